@@ -68,16 +68,16 @@ type Config struct {
 // A Cluster is a node's membership in a cluster. Create one with New, and then call Run. All other methods may be
 // called concurrently, before, during and after Run.
 type Cluster struct {
-	cfg         Config
-	id          peer.ID
-	log         *slog.Logger
-	startedAt   time.Time       // the zero point of the state machine's times
-	newsSeal    *transport.Seal // encrypts the datagrams that carry load reports (news)
-	recordSeal  *transport.Seal // encrypts the datagrams in which members send their descriptions (records)
-	lag         *lag.Meter
-	keys        atomic.Pointer[identity.Keys]
-	tagVerifier *tagVerifier
-	serveSlots  chan struct{} // a semaphore that limits concurrent requests for records to maxServedFetches
+	cfg              Config
+	id               peer.ID
+	log              *slog.Logger
+	startedAt        time.Time       // the zero point of the state machine's times
+	newsSeal         *transport.Seal // encrypts the datagrams that carry load reports (news)
+	recordSeal       *transport.Seal // encrypts the datagrams in which members send their descriptions (records)
+	lag              *lag.Meter
+	keys             atomic.Pointer[identity.Keys]
+	tagVerifier      *tagVerifier
+	recordServeSlots chan struct{} // a semaphore that limits concurrent requests for records to maxConcurrentServedFetches
 
 	serfReady chan struct{} // closed when Serf has started, or has failed to start
 	stopped   chan struct{} // closed when Run has returned
@@ -91,12 +91,12 @@ type Cluster struct {
 	// leaveDelay is how long Leave waits after announcing the departure, so that the node still answers probes.
 	leaveDelay time.Duration
 	// These fields drive the rounds in which memberlist's queued messages are sent to random members; see rounds.go.
-	drawer        *transport.Drawer
+	queueDrawer   *transport.Drawer
 	roundInterval time.Duration
 
 	// pendingTag holds the newest hash and version (tag) of this node's record until announceLoop passes it to Serf.
 	pendingTag       chan announcement
-	resetTimer       chan struct{}  // tells eventLoop that the next tick is earlier than before
+	tickMovedEarlier chan struct{}  // tells eventLoop that the next tick is earlier than before
 	wakeRounds       chan struct{}  // tells gossipLoop that memberlist may have messages queued
 	wakeSuspectCheck chan struct{}  // tells recheckLoop that a member may be suspect or leaving
 	fatalErr         chan error     // receives an error that ends Run
@@ -105,7 +105,7 @@ type Cluster struct {
 	goroutines       sync.WaitGroup // the goroutines that Run waits for
 
 	mu                sync.Mutex
-	machine           *core.Machine
+	stateMachine      *core.Machine
 	watchers          map[*watcher]bool
 	liveness          livenessTable
 	rttByPeer         map[peer.ID]*rttSamples // recent round-trip times to the alive and suspect members
@@ -113,10 +113,10 @@ type Cluster struct {
 	isStopping        bool                    // no more goroutines may be started
 	nextTick          time.Duration
 	counts            counts
-	incarnationRaises raiseHistory
-	awaitingName      map[peer.ID]bool // new members, logged as joined once their names are known
+	incarnationRaises incarnationRaiseHistory
+	joinLogAwaitsName map[peer.ID]bool // new members, logged as joined once their names are known
 
-	lastSuspicion time.Time // when a suspicion of any member, even this node, was last seen
+	lastSuspicionAt time.Time // when a suspicion of any member, even this node, was last seen
 }
 
 // ErrStopped is returned by a Cluster that is not running.
@@ -171,25 +171,25 @@ func New(cfg Config) (*Cluster, error) {
 	}
 	c := &Cluster{
 		cfg: cfg, id: id, log: cfg.Logger, startedAt: time.Now(), newsSeal: seal, recordSeal: recordSeal, lag: new(lag.Meter),
-		serveSlots:       make(chan struct{}, maxServedFetches),
-		fatalErr:         make(chan error, 1),
-		serfReady:        make(chan struct{}),
-		stopped:          make(chan struct{}),
-		pendingTag:       make(chan announcement, 1),
-		resetTimer:       make(chan struct{}, 1),
-		wakeRounds:       make(chan struct{}, 1),
-		wakeSuspectCheck: make(chan struct{}, 1),
-		joinLock:         make(chan struct{}, 1),
-		shutdownLock:     make(chan struct{}, 1),
-		machine:          machine,
-		watchers:         make(map[*watcher]bool),
-		liveness:         newLivenessTable(),
-		rttByPeer:        make(map[peer.ID]*rttSamples),
-		awaitingName:     make(map[peer.ID]bool),
-		nextTick:         core.Never,
+		recordServeSlots:  make(chan struct{}, maxConcurrentServedFetches),
+		fatalErr:          make(chan error, 1),
+		serfReady:         make(chan struct{}),
+		stopped:           make(chan struct{}),
+		pendingTag:        make(chan announcement, 1),
+		tickMovedEarlier:  make(chan struct{}, 1),
+		wakeRounds:        make(chan struct{}, 1),
+		wakeSuspectCheck:  make(chan struct{}, 1),
+		joinLock:          make(chan struct{}, 1),
+		shutdownLock:      make(chan struct{}, 1),
+		stateMachine:      machine,
+		watchers:          make(map[*watcher]bool),
+		liveness:          newLivenessTable(),
+		rttByPeer:         make(map[peer.ID]*rttSamples),
+		joinLogAwaitsName: make(map[peer.ID]bool),
+		nextTick:          core.Never,
 
 		roundInterval:     gossipInterval,
-		incarnationRaises: raiseHistory{tieBreak: int(cfg.Seed % tieBreakRange)},
+		incarnationRaises: incarnationRaiseHistory{tieBreak: int(cfg.Seed % duplicateTieBreakRange)},
 	}
 	if n, ok := cfg.Network.(transport.Lagging); ok {
 		c.lag = n.Lag()
@@ -251,30 +251,30 @@ func (c *Cluster) run(ctx context.Context) error {
 	c.step(core.Tick{})
 	c.spawn(func() { c.announceLoop(ctx) })
 	c.spawn(func() { c.gossipLoop(ctx) })
-	c.spawn(func() { c.coordinateLoop(ctx) })
+	c.spawn(func() { c.coordinateRTTLoop(ctx) })
 	c.spawn(func() { c.recheckLoop(ctx) })
 	return c.eventLoop(ctx, events)
 }
 
 // These constants map the number of a node's start to a range of memberlist's incarnations. A node uses one memberlist
-// incarnation for each change of its record and for each suspicion that it refutes. Each start below maxRangedStarts
+// incarnation for each change of its record and for each suspicion that it refutes. Each start below maxStartsWithOwnRange
 // gets incarnationsPerStart of them. Above that, which only a conflict with a duplicate of the node reaches, each start
 // gets one. A node without a disk numbers its starts by the clock's seconds, from minClockBasedStart on, and uses less
 // than one incarnation a second.
 const (
-	incarnationsPerStart = 1 << 12
-	maxRangedStarts      = 1 << 18
-	minClockBasedStart   = 1 << 30
-	maxIncarnation       = math.MaxUint32 - 1<<20 // well below the value at which members refuse suspicions
+	incarnationsPerStart  = 1 << 12
+	maxStartsWithOwnRange = 1 << 18
+	minClockBasedStart    = 1 << 30
+	maxIncarnation        = math.MaxUint32 - 1<<20 // well below the value at which members refuse suspicions
 )
 
 // firstIncarnation returns the memberlist incarnation above which the given start of the node begins to count.
 func firstIncarnation(start uint64) uint32 {
 	switch {
-	case start < maxRangedStarts:
+	case start < maxStartsWithOwnRange:
 		return uint32(start) * incarnationsPerStart
 	case start < minClockBasedStart:
-		return uint32(maxRangedStarts*incarnationsPerStart + start)
+		return uint32(maxStartsWithOwnRange*incarnationsPerStart + start)
 	}
 	return uint32(min(start, maxIncarnation))
 }
@@ -296,9 +296,9 @@ func (c *Cluster) eventLoop(ctx context.Context, events <-chan serf.Event) error
 				c.wakeGossip() // the outcome of a suspicion must be gossiped too
 			}
 			c.handleSerfEvent(e)
-		case tag := <-c.tagVerifier.own.conflicts:
+		case tag := <-c.tagVerifier.ownTagState.conflicts:
 			c.step(core.MemberSeen{ID: core.ID(c.id), State: core.Alive, Tag: tag})
-		case <-c.resetTimer:
+		case <-c.tickMovedEarlier:
 			timer.Reset(c.timeToNextTick())
 		case due := <-timer.C:
 			now := time.Now()
@@ -313,7 +313,7 @@ func (c *Cluster) eventLoop(ctx context.Context, events <-chan serf.Event) error
 func (c *Cluster) timeToNextTick() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.nextTick = c.machine.NextWake()
+	c.nextTick = c.stateMachine.NextWake()
 	if c.nextTick == core.Never {
 		return time.Hour // an event that needs an earlier tick resets the timer
 	}
@@ -328,7 +328,7 @@ func (c *Cluster) step(e core.Event) {
 	if _, leaves := e.(core.Leaving); leaves {
 		c.wakeGossip()
 	}
-	for _, effect := range c.machine.Step(c.now(), e) {
+	for _, effect := range c.stateMachine.Step(c.now(), e) {
 		c.startEffect(effect)
 		switch effect := effect.(type) {
 		case core.Announce:
@@ -349,9 +349,9 @@ func (c *Cluster) step(e core.Event) {
 // resetTimerIfEarlier makes eventLoop reset its timer if the state machine's next tick has moved earlier. c.mu must be
 // held.
 func (c *Cluster) resetTimerIfEarlier() {
-	if c.machine.NextWake() < c.nextTick {
+	if c.stateMachine.NextWake() < c.nextTick {
 		select {
-		case c.resetTimer <- struct{}{}:
+		case c.tickMovedEarlier <- struct{}{}:
 		default:
 		}
 	}
@@ -412,11 +412,11 @@ func (c *Cluster) SetRecord(f func(*core.Record)) error {
 	r := c.cfg.Record.Clone()
 	f(&r)
 	r.ID = core.ID(c.id)
-	if err := c.machine.CheckOwn(r); err != nil {
+	if err := c.stateMachine.CheckOwn(r); err != nil {
 		return fmt.Errorf("gossip: this node's description of itself (such as its labels and resources) is invalid: %w", err)
 	}
 	c.cfg.Record = r
-	for _, effect := range c.machine.Step(c.now(), core.RecordChanged{Record: r.Clone()}) {
+	for _, effect := range c.stateMachine.Step(c.now(), core.RecordChanged{Record: r.Clone()}) {
 		c.startEffect(effect)
 	}
 	c.resetTimerIfEarlier()

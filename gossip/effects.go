@@ -148,7 +148,7 @@ func (c *Cluster) redial(seeds []core.Seed) {
 	ctx, cancel := context.WithTimeout(c.ctx, redialTimeout)
 	defer cancel()
 	c.mu.Lock()
-	alone := c.machine.Present() <= 1 // the count includes this node
+	alone := c.stateMachine.Present() <= 1 // the count includes this node
 	c.mu.Unlock()
 	var dials sync.WaitGroup
 	failed := make([]error, len(seeds))

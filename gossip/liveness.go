@@ -27,7 +27,7 @@ type memberLiveness struct {
 	suspectIncarnation uint32    // the memberlist incarnation in which the member was suspected
 	recheckAt          time.Time // when to exchange state with the member, if it is still suspect
 	announcedLeave     bool      // the member itself has announced that it is leaving
-	expectsProbes      bool      // the member has probed this node, and has not been reported missing since
+	hasProbedThisNode  bool      // the member has probed this node, and has not been reported missing since
 	unsentProbes       int       // probes that could not be sent to the member since it last probed this node
 }
 
@@ -104,7 +104,7 @@ func (c *Cluster) observeMessage(p transport.Passing) {
 	c.checkTagRollback(p)
 	c.mu.Lock()
 	if p.Kind == transport.Suspected {
-		c.lastSuspicion = time.Now()
+		c.lastSuspicionAt = time.Now()
 	}
 	x, state := c.liveness.applyMessage(p)
 	var tag core.Tag
@@ -127,14 +127,14 @@ func (c *Cluster) observeMessage(p transport.Passing) {
 // recheckInterval is how often recheckLoop looks for members with a state that needs confirming.
 const recheckInterval = time.Second
 
-// leavingCheckRounds is how often recheckLoop checks the members that are leaving, in rounds of recheckInterval. A
+// roundsPerLeavingCheck is how often recheckLoop checks the members that are leaving, in rounds of recheckInterval. A
 // leave takes two or three seconds. A member that is still leaving after this time either never announced the leave, or
 // has refuted it without this node hearing of that.
-const leavingCheckRounds = 8
+const roundsPerLeavingCheck = 8
 
-// idleRoundsBeforePause is the number of rounds without a message about any member after which recheckLoop sleeps until
+// idleRechecksBeforeSleep is the number of rounds without a message about any member after which recheckLoop sleeps until
 // the next message. It is long enough for two checks of the members that are leaving.
-const idleRoundsBeforePause = 2*leavingCheckRounds + 1
+const idleRechecksBeforeSleep = 2*roundsPerLeavingCheck + 1
 
 // recheckLoop exchanges state with members that have been suspect, or leaving, for too long.
 func (c *Cluster) recheckLoop(ctx context.Context) {
@@ -151,7 +151,7 @@ func (c *Cluster) recheckLoop(ctx context.Context) {
 		if id, ok := c.nextSuspectToRecheck(); ok {
 			c.exchangeState(id)
 		}
-		if round%leavingCheckRounds == 0 {
+		if round%roundsPerLeavingCheck == 0 {
 			leaving = c.recheckLeaving(leaving)
 		}
 		select {
@@ -160,7 +160,7 @@ func (c *Cluster) recheckLoop(ctx context.Context) {
 		default:
 			calm++
 		}
-		if calm >= idleRoundsBeforePause && len(leaving) == 0 && !c.anySuspect() {
+		if calm >= idleRechecksBeforeSleep && len(leaving) == 0 && !c.anySuspect() {
 			select {
 			case <-c.wakeSuspectCheck:
 				calm = 0
@@ -233,25 +233,25 @@ const maxUnsentProbes = 10
 // noteProbeFrom records that a member has probed this node.
 func (v livenessTable) noteProbeFrom(name string) {
 	if x := v[name]; x != nil {
-		x.expectsProbes, x.unsentProbes = true, 0
+		x.hasProbedThisNode, x.unsentProbes = true, 0
 	}
 }
 
-// noteReturn records that a failed member is present again. A peer may merely have missed the failure, so the member
+// noteMemberReturned records that a failed member is present again. A peer may merely have missed the failure, so the member
 // counts as missing again unless it sends probes. If it is alive, it will receive that claim and refute it.
-func (v livenessTable) noteReturn(name string) { v[name].expectsProbes = true }
+func (v livenessTable) noteMemberReturned(name string) { v[name].hasProbedThisNode = true }
 
 // noteUnsentProbe records that a probe could not be sent to a member, and reports whether the member now counts as
 // missing. A member that has never probed this node does not, because it may be unable to: two nodes that both cannot
 // be dialled never reach each other. For the same reason, a member is reported missing only once until it probes again.
 func (v livenessTable) noteUnsentProbe(name string) bool {
 	x := v[name]
-	if x == nil || !x.expectsProbes {
+	if x == nil || !x.hasProbedThisNode {
 		return false
 	}
 	x.unsentProbes++
-	x.expectsProbes = x.unsentProbes < maxUnsentProbes
-	return !x.expectsProbes
+	x.hasProbedThisNode = x.unsentProbes < maxUnsentProbes
+	return !x.hasProbedThisNode
 }
 
 // handleProbe is called by the transport for each probe that this node receives. It tells the state machine only of

@@ -278,7 +278,7 @@ func TestSilence(t *testing.T) {
 	}
 	v.remove("a", core.Failed)
 	v.markPresent("a", "a", core.Tag{})
-	v.noteReturn("a")
+	v.noteMemberReturned("a")
 	if failed(2*maxUnsentProbes) != 1 {
 		t.Error("a failed member that another has as present stays for ever")
 	}

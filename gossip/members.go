@@ -40,7 +40,7 @@ func (c *Cluster) Members() []Member {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := c.now()
-	known := c.machine.Members()
+	known := c.stateMachine.Members()
 	all := make([]Member, 0, len(known))
 	ring := c.keys.Load().Ring
 	for _, m := range known {
@@ -59,7 +59,7 @@ func (c *Cluster) Members() []Member {
 func (c *Cluster) Uses() []core.MemberUse {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.machine.Uses(c.now())
+	return c.stateMachine.Uses(c.now())
 }
 
 // Member returns the member with the given ID, or false if it is unknown or expelled. It may be called concurrently.
@@ -67,7 +67,7 @@ func (c *Cluster) Member(id peer.ID) (Member, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := c.now()
-	m, ok := c.machine.Member(core.ID(id))
+	m, ok := c.stateMachine.Member(core.ID(id))
 	if !ok || c.keys.Load().Ring.Expelled(id) {
 		return Member{}, false
 	}
@@ -204,10 +204,10 @@ func (c *Cluster) Stats() Stats {
 	s.TagsRefused, s.TagsVerified = c.tagVerifier.counts()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s.Core = c.machine.Stats()
+	s.Core = c.stateMachine.Stats()
 	s.NewsUnsent, s.NewsRefused, s.RecordsRefused = c.counts.newsUnsent, c.counts.newsRefused, c.counts.recordsRefused
 	s.Suspicions, s.Failures, s.Rounds = c.counts.suspicions, c.counts.failures, c.counts.rounds
 	s.Redials = c.counts.redialErr
-	s.Present, s.Digest = c.machine.Present(), c.machine.Digest()
+	s.Present, s.Digest = c.stateMachine.Present(), c.stateMachine.Digest()
 	return s
 }

@@ -23,11 +23,11 @@ import (
 // ends with the stream. Every length is checked before memory is allocated.
 
 const (
-	// recordTimeout limits the duration of a request for members' records, on both the client and the server.
-	recordTimeout = 10 * time.Second
-	// maxServedFetches is how many requests for members' records a node serves at a time. Together with MaxFetch and
+	// recordFetchTimeout limits the duration of a request for members' records, on both the client and the server.
+	recordFetchTimeout = 10 * time.Second
+	// maxConcurrentServedFetches is how many requests for members' records a node serves at a time. Together with MaxFetch and
 	// MaxRecordLen, it bounds their cost. A peer that is refused asks another member.
-	maxServedFetches = 16
+	maxConcurrentServedFetches = 16
 )
 
 // sendIntroduction sends this node's record to a member, and the record's signed hash (tag) too if e asks for that.
@@ -128,7 +128,7 @@ func (c *Cluster) fetchFrom(from peer.ID, e core.FetchRecords) error {
 	if len(hashes) == 0 || len(hashes) > core.MaxFetch {
 		return fmt.Errorf("cannot request %d node records at once", len(hashes))
 	}
-	ctx, cancel := context.WithTimeout(c.ctx, recordTimeout)
+	ctx, cancel := context.WithTimeout(c.ctx, recordFetchTimeout)
 	defer cancel()
 	s, err := c.cfg.Network.OpenStream(ctx, from, recordProtocol)
 	if err != nil {
@@ -202,7 +202,7 @@ func (c *Cluster) checkRecord(encoded []byte) error {
 // learnAddrs gives the network the addresses in a member's newly accepted record, and returns the member's name. c.mu
 // must be held, so that no later effect sends to the member before the network can reach it.
 func (c *Cluster) learnAddrs(owner core.ID) (name string) {
-	m, _ := c.machine.Member(owner)
+	m, _ := c.stateMachine.Member(owner)
 	if m.Record == nil || c.keys.Load().Ring.Expelled(peer.ID(owner)) {
 		return ""
 	}
@@ -224,13 +224,13 @@ func (c *Cluster) checkCertificate(id peer.ID, b []byte) error {
 // serveRecords handles a peer's request for records. The network calls it on a separate goroutine.
 func (c *Cluster) serveRecords(s Stream) {
 	select {
-	case c.serveSlots <- struct{}{}:
-		defer func() { <-c.serveSlots }()
+	case c.recordServeSlots <- struct{}{}:
+		defer func() { <-c.recordServeSlots }()
 	default:
 		s.Reset()
 		return
 	}
-	s.SetDeadline(time.Now().Add(recordTimeout))
+	s.SetDeadline(time.Now().Add(recordFetchTimeout))
 	if err := c.answerFetch(s); err != nil {
 		c.log.Debug("cannot send node records", "to", s.Peer().String(), "error", err)
 		s.Reset()
@@ -254,7 +254,7 @@ func (c *Cluster) answerFetch(s Stream) error {
 		}
 	}
 	c.mu.Lock()
-	records := c.machine.Records(hashes)
+	records := c.stateMachine.Records(hashes)
 	c.mu.Unlock()
 	var answer []byte
 	for _, r := range records {

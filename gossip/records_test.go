@@ -82,14 +82,14 @@ func TestFetchesAreBounded(t *testing.T) {
 			if got, err := ask(b); err == nil || len(got) != 0 {
 				t.Errorf("%s: %d bytes, %v", name, len(got), err)
 			}
-			if took := time.Since(begun); took > recordTimeout+time.Second {
+			if took := time.Since(begun); took > recordFetchTimeout+time.Second {
 				t.Errorf("%s: held for %v", name, took)
 			}
 		}
 		if got, err := ask(append([]byte{1}, make([]byte, core.HashLen)...)); err != nil || len(got) != 0 {
 			t.Errorf("an unknown hash: %d bytes, %v", len(got), err)
 		}
-		for range maxServedFetches {
+		for range maxConcurrentServedFetches {
 			if _, err := stranger.OpenStream(context.Background(), w.id(0), recordProtocol); err != nil {
 				t.Fatal(err)
 			}
@@ -97,7 +97,7 @@ func TestFetchesAreBounded(t *testing.T) {
 		if _, err := ask([]byte{1}); err == nil {
 			t.Error("more fetches than places are served")
 		}
-		time.Sleep(2 * recordTimeout)
+		time.Sleep(2 * recordFetchTimeout)
 		if _, err := ask(append([]byte{1}, make([]byte, core.HashLen)...)); err != nil {
 			t.Errorf("the places do not become free: %v", err)
 		}

@@ -15,7 +15,7 @@ import (
 // with itself.
 func (c *Cluster) Rekey(k identity.Keys) error {
 	c.keys.Store(&k)
-	c.notifyExpelled()
+	c.notifyWatchersOfExpelled()
 	if err := c.applyKeys(); err != nil {
 		return fmt.Errorf("gossip: %w", err)
 	}
@@ -32,12 +32,12 @@ func (c *Cluster) Rekey(k identity.Keys) error {
 	})
 }
 
-// notifyExpelled tells watchers that the state of each expelled member has changed.
-func (c *Cluster) notifyExpelled() {
+// notifyWatchersOfExpelled tells watchers that the state of each expelled member has changed.
+func (c *Cluster) notifyWatchersOfExpelled() {
 	ring := c.keys.Load().Ring
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, m := range c.machine.Members() {
+	for _, m := range c.stateMachine.Members() {
 		if ring.Expelled(peer.ID(m.ID)) {
 			c.notifyWatchers(core.Changed{ID: m.ID, What: core.ChangedState})
 		}

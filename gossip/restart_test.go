@@ -27,7 +27,7 @@ func (n *simNode) agrees() bool {
 			return false
 		}
 		other.cluster.mu.Lock()
-		own, _ := other.cluster.machine.Own()
+		own, _ := other.cluster.stateMachine.Own()
 		other.cluster.mu.Unlock()
 		if m.Record.Incarnation != own.Incarnation || m.Record.Sequence != own.Sequence {
 			return false
@@ -167,7 +167,7 @@ func TestTwoNodesWithOneIdentity(t *testing.T) {
 		// raise is the incarnation that members pass on of another node that was started some time ago.
 		raise := func(age time.Duration) error {
 			n.cluster.mu.Lock()
-			own, _ := n.cluster.machine.Own()
+			own, _ := n.cluster.stateMachine.Own()
 			n.cluster.mu.Unlock()
 			n.cluster.checkTagRollback(transport.Passing{Kind: transport.Left, Node: n.identity.ID().String(), Meta: string(metaOf(n.signedTag(own.Incarnation+1+seniority(age), 1, 9)))})
 			return ended()
@@ -178,8 +178,8 @@ func TestTwoNodesWithOneIdentity(t *testing.T) {
 				t.Fatalf("after %d raises of a younger node %v", i+1, err)
 			}
 		}
-		time.Sleep(2 * raiseCountTTL)
-		for range maxRaises {
+		time.Sleep(2 * incarnationRaiseTTL)
+		for range maxIncarnationRaises {
 			if err := raise(24 * time.Hour); err != nil {
 				t.Fatalf("too early %v", err)
 			}
@@ -195,12 +195,12 @@ func TestTwoNodesWithOneIdentity(t *testing.T) {
 // both have the same age.
 func TestOneOfTwoNodesEnds(t *testing.T) {
 	for _, ages := range [][2]time.Duration{{time.Second, 2 * time.Second}, {time.Second, time.Minute}, {time.Minute, 2 * time.Minute}, {time.Hour, 24 * time.Hour}} {
-		for lucky := range tieBreakRange * tieBreakRange {
+		for lucky := range duplicateTieBreakRange * duplicateTieBreakRange {
 			young, old := seniority(ages[0]), seniority(ages[1])
 			raises, youngEnds, oldEnds := 0, false, false
 			for ; !youngEnds && !oldEnds && raises < 100; raises++ {
-				youngEnds = duplicateMustExit(raises, young, old, lucky%tieBreakRange)
-				oldEnds = !youngEnds && duplicateMustExit(raises, old, young, lucky/tieBreakRange)
+				youngEnds = duplicateMustExit(raises, young, old, lucky%duplicateTieBreakRange)
+				oldEnds = !youngEnds && duplicateMustExit(raises, old, young, lucky/duplicateTieBreakRange)
 			}
 			if raises == 100 || oldEnds && young != old {
 				t.Errorf("ages %v, luck %d: after %d raises the young one ends: %t, the old one: %t", ages, lucky, raises, youngEnds, oldEnds)

@@ -62,7 +62,7 @@ const maxRoundDelay = time.Second
 func (c *Cluster) roundDelay() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.machine.Leaving() || time.Since(c.lastSuspicion) < suspicionTimeout(len(c.liveness)) {
+	if c.stateMachine.Leaving() || time.Since(c.lastSuspicionAt) < suspicionTimeout(len(c.liveness)) {
 		return 0
 	}
 	return min(c.lag.Patience(time.Now()), maxRoundDelay)
@@ -72,14 +72,14 @@ func (c *Cluster) roundDelay() time.Duration {
 // there were messages or because this node is leaving and Serf is waiting for that to be sent.
 func (c *Cluster) gossipRound(ctx context.Context) (more bool) {
 	c.mu.Lock()
-	some, leaving := c.machine.Some(roundFanout, failedGossipTTL), c.machine.Leaving()
+	some, leaving := c.stateMachine.Some(roundFanout, gossipToFailedDuration), c.stateMachine.Leaving()
 	c.counts.rounds++
 	c.mu.Unlock()
 	if len(some) == 0 && leaving { // Serf waits until its messages have been sent, even if all other members have left.
 		some = []core.ID{core.ID(c.id)}
 	}
 	for _, id := range some {
-		if !c.drawer.Draw(ctx, peer.ID(id)) {
+		if !c.queueDrawer.Draw(ctx, peer.ID(id)) {
 			return leaving
 		}
 		more = true

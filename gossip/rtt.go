@@ -17,8 +17,8 @@ import (
 // from this node.
 
 const (
-	// measureInterval is how often round-trip times are estimated from Serf's network coordinates.
-	measureInterval = 10 * time.Second
+	// coordinateRTTInterval is how often round-trip times are estimated from Serf's network coordinates.
+	coordinateRTTInterval = 10 * time.Second
 	// maxCoordinateError is the highest relative error at which a network coordinate is trusted. The error starts above
 	// it and falls as Serf takes measurements.
 	maxCoordinateError = 0.5
@@ -92,11 +92,11 @@ func (c *Cluster) reportConnectionRTT(id peer.ID) {
 	}
 }
 
-// coordinateLoop periodically estimates, from Serf's network coordinates, the round-trip time to members that have not
+// coordinateRTTLoop periodically estimates, from Serf's network coordinates, the round-trip time to members that have not
 // been measured.
-func (c *Cluster) coordinateLoop(ctx context.Context) {
+func (c *Cluster) coordinateRTTLoop(ctx context.Context) {
 	concluded := make(map[peer.ID]*rttSamples)
-	for range again.Every(ctx, measureInterval) {
+	for range again.Every(ctx, coordinateRTTInterval) {
 		c.reportCoordinateRTTs(concluded)
 	}
 }

@@ -70,7 +70,7 @@ const beyond = 100 * incarnationsPerStart
 func (n *simNode) memberTag(id peer.ID) core.Tag {
 	n.cluster.mu.Lock()
 	defer n.cluster.mu.Unlock()
-	m, _ := n.cluster.machine.Member(core.ID(id))
+	m, _ := n.cluster.stateMachine.Member(core.ID(id))
 	return m.Tag
 }
 
@@ -135,7 +135,7 @@ func TestReplayedTagsAreRefused(t *testing.T) {
 		victim := w.nodes[5]
 		id := victim.identity.ID()
 		victim.cluster.mu.Lock()
-		unsigned, _ := victim.cluster.machine.Own()
+		unsigned, _ := victim.cluster.stateMachine.Own()
 		victim.cluster.mu.Unlock()
 		old := victim.cluster.signTag(unsigned)
 		if err := victim.cluster.SetRecord(func(r *core.Record) { r.Cores = 64 }); err != nil {

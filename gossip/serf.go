@@ -28,7 +28,7 @@ func (c *Cluster) startSerf() (<-chan serf.Event, error) {
 	events := make(chan serf.Event, eventQueueLen)
 	cfg := c.serfConfig(t, events)
 	c.mu.Lock()
-	tag, _ := c.machine.Own()
+	tag, _ := c.stateMachine.Own()
 	c.mu.Unlock()
 	tag = c.signTag(tag)
 	c.tagVerifier.setOwnTag(tag)
@@ -49,7 +49,7 @@ func (c *Cluster) stopSerf(events <-chan serf.Event) {
 		defer close(down)
 		ctx, cancel := context.WithTimeout(context.Background(), probeInterval)
 		defer cancel()
-		c.drawer.EndProbes(ctx)
+		c.queueDrawer.EndProbes(ctx)
 		c.shutdownLock <- struct{}{}
 		defer func() { <-c.shutdownLock }()
 		if err := c.serf.Shutdown(); err != nil {
@@ -111,12 +111,12 @@ func (c *Cluster) handleSerfEvent(e serf.Event) {
 func (c *Cluster) handleMemberSeen(name string, id peer.ID, tag core.Tag, joined bool) {
 	c.mu.Lock()
 	c.liveness.markPresent(name, id, tag)
-	if before, known := c.machine.Member(core.ID(id)); known && before.State == core.Failed {
-		c.liveness.noteReturn(name)
+	if before, known := c.stateMachine.Member(core.ID(id)); known && before.State == core.Failed {
+		c.liveness.noteMemberReturned(name)
 	}
 	named := c.cfg.Names.has(id)
 	if joined && !named {
-		c.awaitingName[id] = true
+		c.joinLogAwaitsName[id] = true
 	}
 	c.mu.Unlock()
 	if joined && id != c.id {
@@ -138,8 +138,8 @@ func (c *Cluster) handleMemberSeen(name string, id peer.ID, tag core.Tag, joined
 func (c *Cluster) setMemberName(id peer.ID, name string) {
 	c.cfg.Names.set(id, name)
 	c.mu.Lock()
-	joined := c.awaitingName[id]
-	delete(c.awaitingName, id)
+	joined := c.joinLogAwaitsName[id]
+	delete(c.joinLogAwaitsName, id)
 	c.mu.Unlock()
 	if joined && id != c.id {
 		c.log.Info("member joined", "member", id)
@@ -150,7 +150,7 @@ func (c *Cluster) handleMemberGone(name string, id peer.ID, state core.State) {
 	c.mu.Lock()
 	state = c.liveness.remove(name, state)
 	delete(c.rttByPeer, id)
-	delete(c.awaitingName, id)
+	delete(c.joinLogAwaitsName, id)
 	if state == core.Failed {
 		c.counts.failures++
 	}
@@ -225,8 +225,8 @@ func (c *Cluster) connectAndJoin(ctx context.Context, p peer.AddrInfo) error {
 func (c *Cluster) joinThrough(id peer.ID) (err error) {
 	through := []string{transport.JoinAddress(id)}
 	c.mu.Lock()
-	own, _ := c.machine.Own()
-	intent := own.Incarnation > 1 && !c.hasJoined || c.machine.Leaving() // Serf refuses to join after Leave
+	own, _ := c.stateMachine.Own()
+	intent := own.Incarnation > 1 && !c.hasJoined || c.stateMachine.Leaving() // Serf refuses to join after Leave
 	c.mu.Unlock()
 	if intent {
 		_, err = c.serf.Join(through, true)
@@ -293,10 +293,10 @@ const (
 	suspicionMult = 4
 	// gossipInterval is how often a node sends queued messages, while there are any.
 	gossipInterval = 200 * time.Millisecond
-	// failedGossipTTL is how long memberlist remembers a failure and still gossips to the failed member, so that the
+	// gossipToFailedDuration is how long memberlist remembers a failure and still gossips to the failed member, so that the
 	// member can refute its failure once messages reach it again. After that time, a node that missed the failure could
 	// bring the failed member back in an exchange of state. Differing digests start such an exchange earlier.
-	failedGossipTTL = 5 * time.Minute
+	gossipToFailedDuration = 5 * time.Minute
 
 	// ReconnectInterval is how often, over the whole cluster, each failed member is tried
 	// again; it bounds how long a healed partition goes unnoticed.
@@ -335,14 +335,14 @@ func (c *Cluster) serfConfig(t *transport.Transport, events chan<- serf.Event) *
 	log := libraryLogger(c.log)
 
 	m := memberlist.DefaultLANConfig()
-	c.drawer = transport.NewDrawer(t, c.wakeGossip)
-	m.Transport = c.drawer
+	c.queueDrawer = transport.NewDrawer(t, c.wakeGossip)
+	m.Transport = c.queueDrawer
 	m.RequireNodeNames = true
 	m.Alive = c.tagVerifier
 	m.Logger = log
 	m.ProbeInterval, m.ProbeTimeout = probeInterval, transport.ProbeTimeout
 	m.SuspicionMult = suspicionMult
-	m.GossipInterval, m.GossipToTheDeadTime = 0, failedGossipTTL // this package runs the rounds; see rounds.go
+	m.GossipInterval, m.GossipToTheDeadTime = 0, gossipToFailedDuration // this package runs the rounds; see rounds.go
 	broadcast, propagate := broadcastTimeout, leavePropagationDelay
 	if within := c.cfg.LeaveWithin; within > 0 && within < 2*broadcastTimeout+leavePropagationDelay {
 		// Leaving sends two messages in turn, Serf's and memberlist's, and each takes four rounds of gossip.

@@ -72,12 +72,12 @@ type tagVerifier struct {
 	refusalCache map[string]error
 	refusalCount uint64 // announcements refused so far
 	verifyCount  uint64 // signatures checked so far
-	own          ownTag
+	ownTagState  ownTagState
 	lastLogged   time.Time
 }
 
 func newTagVerifier(log *slog.Logger, self peer.ID, expelled func(peer.ID) bool) *tagVerifier {
-	return &tagVerifier{log: log, isExpelled: expelled, own: newOwnTag(self), byName: make(map[string]*verifiedTag), refusalCache: make(map[string]error)}
+	return &tagVerifier{log: log, isExpelled: expelled, ownTagState: newOwnTagState(self), byName: make(map[string]*verifiedTag), refusalCache: make(map[string]error)}
 }
 
 // NotifyAlive is called by memberlist before it accepts a member as alive. An error refuses it.
@@ -117,10 +117,10 @@ func (t *tagVerifier) check(n *memberlist.Node) error {
 		}
 		v = &verifiedTag{id: id}
 	}
-	if err := checkAddress(v.id, n); err != nil {
+	if err := checkAddressAndVersions(v.id, n); err != nil {
 		return err
 	}
-	if n.Name == t.own.name {
+	if n.Name == t.ownTagState.name {
 		return t.checkOwn(n.Meta)
 	}
 	if v.meta != nil && bytes.Equal(v.meta, n.Meta) {
@@ -149,9 +149,9 @@ func (t *tagVerifier) check(n *memberlist.Node) error {
 	return nil
 }
 
-// checkAddress returns an error unless the member has the address derived from its ID, and the same protocol versions
+// checkAddressAndVersions returns an error unless the member has the address derived from its ID, and the same protocol versions
 // as this node. One member with other versions would make memberlist refuse every exchange of state that mentions it.
-func checkAddress(id peer.ID, n *memberlist.Node) error {
+func checkAddressAndVersions(id peer.ID, n *memberlist.Node) error {
 	if n.Port != transport.Port || !n.Addr.Equal(transport.IP(id)) {
 		return errors.New("the other node's membership message is invalid: its address is not the one that filch derives from the node's ID")
 	}
@@ -222,9 +222,9 @@ func (t *tagVerifier) counts() (refused, verified uint64) {
 // new tag with a higher incarnation. So this node's old tags must be accepted. A tag that is newer than its own comes
 // from a start that its disk does not remember, or from another node with the same identity.
 
-// ownTag holds the state for checking announcements (tags) that other members forward about this node. Its fields are
+// ownTagState holds the state for checking announcements (tags) that other members forward about this node. Its fields are
 // guarded by tagVerifier.mu.
-type ownTag struct {
+type ownTagState struct {
 	id               peer.ID
 	name             string
 	current          core.Tag // the signed hash of this node's record that is announced, or is about to be
@@ -234,15 +234,15 @@ type ownTag struct {
 	conflicts chan core.Tag
 }
 
-func newOwnTag(id peer.ID) ownTag {
-	return ownTag{id: id, name: id.String(), conflicts: make(chan core.Tag, 1)}
+func newOwnTagState(id peer.ID) ownTagState {
+	return ownTagState{id: id, name: id.String(), conflicts: make(chan core.Tag, 1)}
 }
 
 // setOwnTag records the signed record hash (tag) that this node announces from now on.
 func (t *tagVerifier) setOwnTag(tag core.Tag) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.own.current = tag
+	t.ownTagState.current = tag
 }
 
 // checkTagRollback checks the announcements (tags) for which memberlist calls NotifyAlive too late or not at all. These
@@ -297,7 +297,7 @@ func (t *tagVerifier) checkOwn(meta []byte) error {
 	if err != nil {
 		return err
 	}
-	o := &t.own
+	o := &t.ownTagState
 	if tag == o.current || string(meta) == o.lastVerifiedMeta && core.Follow(tag, o.current) == nil {
 		return nil
 	}
@@ -323,11 +323,11 @@ func (t *tagVerifier) checkOwn(meta []byte) error {
 // Each of the two learns the other's age from its incarnations: a node raises its own above the one that it saw by 1
 // plus its [seniority]. Earlier releases raise it by 1, and so count as young.
 const (
-	maxRaises     = 3
-	raiseCountTTL = 10 * time.Minute
-	// tieBreakRange breaks the tie between two nodes with the same identity and about the same age. Each raises its
-	// start number (incarnation) a random number of extra times, below tieBreakRange, before it exits.
-	tieBreakRange = 4
+	maxIncarnationRaises = 3
+	incarnationRaiseTTL  = 10 * time.Minute
+	// duplicateTieBreakRange breaks the tie between two nodes with the same identity and about the same age. Each raises its
+	// start number (incarnation) a random number of extra times, below duplicateTieBreakRange, before it exits.
+	duplicateTieBreakRange = 4
 	// minSeniorityAge is the uptime at which a node's seniority begins to grow, by seniorityStep each time the uptime
 	// doubles. Of two nodes with the same identity, the one with less seniority exits.
 	minSeniorityAge = 10 * time.Second
@@ -345,44 +345,44 @@ var ErrTwice = errors.New("another node with the same identity is already runnin
 
 // duplicateMustExit reports whether this node is the one that must exit, of two nodes with the same identity. The node
 // has raised its start number (incarnation) raises times in a row, own and other are the two nodes' ages as returned by
-// seniority, and lucky is the node's random number below tieBreakRange.
+// seniority, and lucky is the node's random number below duplicateTieBreakRange.
 func duplicateMustExit(raises int, own, other uint64, lucky int) bool {
 	if own == other {
-		return raises > maxRaises+lucky
+		return raises > maxIncarnationRaises+lucky
 	}
-	return raises > maxRaises && own < other
+	return raises > maxIncarnationRaises && own < other
 }
 
-// countRaise records that this node must raise its start number (incarnation) past above. It returns the node's
+// recordIncarnationRaise records that this node must raise its start number (incarnation) past above. It returns the node's
 // seniority, and whether the node must exit as a duplicate. It is called by one goroutine at a time.
-func (c *Cluster) countRaise(now time.Time, above uint64) (own uint64, ends bool) {
+func (c *Cluster) recordIncarnationRaise(now time.Time, above uint64) (own uint64, ends bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if now.Sub(c.incarnationRaises.lastRaiseAt) > raiseCountTTL {
+	if now.Sub(c.incarnationRaises.lastRaiseAt) > incarnationRaiseTTL {
 		c.incarnationRaises.count = 0
 	}
 	c.incarnationRaises.lastRaiseAt = now
 	c.incarnationRaises.count++
 	own = seniority(now.Sub(c.startedAt))
 	other := uint64(0)
-	if announced, _ := c.machine.Own(); above > announced.Incarnation {
+	if announced, _ := c.stateMachine.Own(); above > announced.Incarnation {
 		other = above - announced.Incarnation - 1
 	}
 	return own, duplicateMustExit(c.incarnationRaises.count, own, other, c.incarnationRaises.tieBreak)
 }
 
-// raiseHistory counts how often this node has recently had to raise its start number (incarnation) above one that other
+// incarnationRaiseHistory counts how often this node has recently had to raise its start number (incarnation) above one that other
 // members remember.
-type raiseHistory struct {
+type incarnationRaiseHistory struct {
 	count       int
-	tieBreak    int // a random number below tieBreakRange; see duplicateMustExit
+	tieBreak    int // a random number below duplicateTieBreakRange; see duplicateMustExit
 	lastRaiseAt time.Time
 }
 
 // raiseIncarnation makes this node announce itself with a higher start number (incarnation) than the one that members
 // remember.
 func (c *Cluster) raiseIncarnation(above uint64) {
-	own, ends := c.countRaise(time.Now(), above)
+	own, ends := c.recordIncarnationRaise(time.Now(), above)
 	if ends {
 		select {
 		case c.fatalErr <- ErrTwice:

@@ -37,7 +37,7 @@ func (a api) activity(ctx context.Context, brief bool) (control.Activity, error)
 		return is, err
 	}
 	is.Cores = n.cores()
-	now, running, ended := n.work.exec.Recent()
+	now, running, ended := n.work.tally.Recent()
 	jobs := n.newActiveJobs(ctx, &is)
 	silent := make(map[core.JobID]bool) // jobs of runs that failed to describe a task
 	var frozen []core.FrozenPiece
@@ -120,30 +120,30 @@ func (n *Node) describeRunning(r *history.Running, now time.Duration, silent map
 	}
 	if body != nil {
 		if b, err := command.DecodeBody(body); err == nil {
-			if t.Runs = showLine(&b); b.Process.Number > 0 {
+			if t.Runs = showUnwrappedCommand(&b); b.Process.Number > 0 {
 				t.Devices, first = b.Devices, b.Process
 			}
 		}
 	} else if j := n.work.table.Job(r.Job.ID); j != nil && j.Name == control.Private {
 		t.Runs = j.Show(int(t.Task))
 	}
-	if n.work.calls != nil && t.Devices == nil {
-		t.Devices = n.work.calls.Devices(r.Job.ID, t.Task)
+	if n.work.callExecutor != nil && t.Devices == nil {
+		t.Devices = n.work.callExecutor.Devices(r.Job.ID, t.Task)
 	}
 	t.Runs = task.Clip(cmp.Or(t.Runs, r.Job.Runs), apiview.MaxLine)
 	return t, first
 }
 
-// showLine is like command.Show, but omits the shell that a run has wrapped around a command line.
-func showLine(b *command.Body) string {
+// showUnwrappedCommand is like command.Show, but omits the shell that a run has wrapped around a command line.
+func showUnwrappedCommand(b *command.Body) string {
 	if len(b.Argv) == 3 && b.Argv[1] == "-c" {
 		return b.Argv[2]
 	}
 	return b.ShownLine()
 }
 
-// activeJobs builds the job list of an Activity, in which each job appears once.
-type activeJobs struct {
+// activeJobsBuilder builds the job list of an Activity, in which each job appears once.
+type activeJobsBuilder struct {
 	ctx      context.Context // the request's context
 	node     *Node
 	activity *control.Activity
@@ -152,13 +152,13 @@ type activeJobs struct {
 	hidden   []bool // for each job, whether the client may see only its name and counts
 }
 
-func (n *Node) newActiveJobs(ctx context.Context, is *control.Activity) *activeJobs {
-	return &activeJobs{ctx: ctx, node: n, activity: is, members: n.Members(), index: make(map[core.JobID]int)}
+func (n *Node) newActiveJobs(ctx context.Context, is *control.Activity) *activeJobsBuilder {
+	return &activeJobsBuilder{ctx: ctx, node: n, activity: is, members: n.Members(), index: make(map[core.JobID]int)}
 }
 
 // indexOf returns the index of a job in the list, and adds the job if necessary. It returns -1 for an attempt that
 // covers several jobs.
-func (a *activeJobs) indexOf(j history.Job) int {
+func (a *activeJobsBuilder) indexOf(j history.Job) int {
 	if j.ID == (core.JobID{}) {
 		return -1
 	}
@@ -166,7 +166,7 @@ func (a *activeJobs) indexOf(j history.Job) int {
 	if ok {
 		return k
 	}
-	is := control.ActiveJob{ID: j.ID.String(), Name: j.Name, Runs: j.Runs, Home: a.node.nameIn(a.members, string(j.ID.Home)), User: j.User, Tenant: j.Tenant}
+	is := control.ActiveJob{ID: j.ID.String(), Name: j.Name, Runs: j.Runs, Home: a.node.nameAmongMembers(a.members, string(j.ID.Home)), User: j.User, Tenant: j.Tenant}
 	if i := slices.IndexFunc(a.members, func(m Member) bool { return m.ID == string(j.ID.Home) }); i >= 0 {
 		is.Level = a.members[i].Level
 	}
@@ -185,7 +185,7 @@ func (a *activeJobs) indexOf(j history.Job) int {
 }
 
 // hides reports whether the client may see only the name and task counts of the job with that index.
-func (a *activeJobs) hides(index int) bool { return index >= 0 && a.hidden[index] }
+func (a *activeJobsBuilder) hides(index int) bool { return index >= 0 && a.hidden[index] }
 
 // recordDeviceUse marks the devices in u that task t uses. The task and its tenant are included only if seen is true,
 // which means that the client may see the job's details.

@@ -26,15 +26,15 @@ import (
 // second. If another node takes the call, it fetches the result directly.
 //
 // If a result is lost, its call runs again, and so do the earlier calls whose results are lost too. To limit that work,
-// the caller's node fetches a copy in the background whenever losing a result would repeat more than copyAfter of work.
+// the caller's node fetches a copy in the background whenever losing a result would repeat more than maxWorkAtRisk of work.
 // A step (one call of After) therefore refers to the sources of its inputs, but not to their futures: a result is
 // retained only while the program can reach its future.
 
 const (
-	copyAfter = 10 * time.Second
-	// stepCost is the least work that a call of After counts for when filch estimates the cost of losing its result. It
+	maxWorkAtRisk = 10 * time.Second
+	// minStepWork is the least work that a call of After counts for when filch estimates the cost of losing its result. It
 	// ensures that the caller's node also copies a result from a long chain of short calls.
-	stepCost = time.Millisecond
+	minStepWork = time.Millisecond
 )
 
 // ErrResultChanged is the error for a result of [Func.After] that was lost after a call had received it, and that had a
@@ -74,13 +74,13 @@ func (f Func[A, R]) After(ctx context.Context, n *Node, a *Future[A], o ...CallO
 	if opt, err := f.d.options(o); err != nil || opt.durableName != "" {
 		return failedFuture[R](cmp.Or(err, errors.New("the Durable option works only with Call, Go and MapSlice")))
 	}
-	s := &step[A, R]{f: f, node: n, options: o, fetchLock: make(chan struct{}, 1)}
+	s := &afterCall[A, R]{f: f, node: n, options: o, fetchLock: make(chan struct{}, 1)}
 	own, cancel := context.WithCancelCause(ctx)
 	future := new(Future[R])
-	future.live = &liveState[R]{source: s, lastFailure: s.lastFailure, cancel: func(cause error) { cancel(cmp.Or(cause, context.Canceled)) }}
+	future.live = &futureExtraState[R]{source: s, lastFailure: s.lastFailure, cancel: func(cause error) { cancel(cmp.Or(cause, context.Canceled)) }}
 	n.work.goTracked(func() {
 		defer context.AfterFunc(n.work.table.Life(), func() { cancel(ErrDraining) })()
-		future.err = s.begin(own, a, future)
+		future.err = s.awaitInputAndRun(own, a, future)
 		cancel(nil)
 		future.settle()
 	})
@@ -90,27 +90,27 @@ func (f Func[A, R]) After(ctx context.Context, n *Node, a *Future[A], o ...CallO
 var errNilFuture = errors.New("cannot wait for a Future that is nil")
 
 // A step is one call that was started with After. Once the call has ended, the step provides its result as a source.
-type step[A, R any] struct {
-	f         Func[A, R]
-	node      *Node
-	options   []CallOption
-	fetchLock chan struct{}             // locked while the result is fetched or computed again
-	running   atomic.Pointer[Future[R]] // the current call; nil before it begins and after it has succeeded
+type afterCall[A, R any] struct {
+	f           Func[A, R]
+	node        *Node
+	options     []CallOption
+	fetchLock   chan struct{}             // locked while the result is fetched or computed again
+	currentCall atomic.Pointer[Future[R]] // the current call; nil before it begins and after it has succeeded
 
-	mu         sync.Mutex  // guards the fields below; never held during a call or a transfer
-	input      source[A]   // provides the call's argument; nil once the result is on this node
-	location   retainedRef // where another node retains the result; zero if none does
-	digest     retained.Digest
-	used       bool  // a later call has been given the result's location, so a recomputed result must not differ
-	changedErr error // set if the result was computed again and differed from the value in use
-	isLocal    bool  // this node has the call's final outcome, in result and err
-	result     R
-	err        error
-	stake      workAtRisk
+	mu                   sync.Mutex     // guards the fields below; never held during a call or a transfer
+	input                valueSource[A] // provides the call's argument; nil once the result is on this node
+	location             retainedRef    // where another node retains the result; zero if none does
+	digest               retained.Digest
+	used                 bool  // a later call has been given the result's location, so a recomputed result must not differ
+	recomputeMismatchErr error // set if the result was computed again and differed from the value in use
+	isLocal              bool  // this node has the call's final outcome, in result and err
+	result               R
+	err                  error
+	atRisk               workAtRisk
 }
 
-// begin waits for the input and runs the call for the first time. It returns the call's error.
-func (s *step[A, R]) begin(ctx context.Context, before *Future[A], future *Future[R]) error {
+// awaitInputAndRun waits for the input and runs the call for the first time. It returns the call's error.
+func (s *afterCall[A, R]) awaitInputAndRun(ctx context.Context, before *Future[A], future *Future[R]) error {
 	defer runtime.KeepAlive(before) // the input's result must be retained until the call has ended
 	if err := before.waitDone(ctx); err != nil {
 		s.setResult(*new(R), err)
@@ -118,19 +118,19 @@ func (s *step[A, R]) begin(ctx context.Context, before *Future[A], future *Futur
 	}
 	input, start := before.source(), time.Now()
 	stays, v, err := s.run(ctx, input, func(r retained.Receipt) {
-		exchangeOf(s.node).Claim(r, futureClaim[A, R]{weak.Make(future), r.Key})
+		retainedExchange(s.node).Claim(r, futureClaim[A, R]{weak.Make(future), r.Key})
 	})
 	if stays == nil {
 		s.setResult(v, err)
 		return err
 	}
-	stake := input.atStake().add(max(stepCost, time.Since(start)), &s.node.retained.work)
-	needsCopy := stake.work > copyAfter
+	stake := input.atStake().add(max(minStepWork, time.Since(start)), &s.node.retained.totalRunTime)
+	needsCopy := stake.work > maxWorkAtRisk
 	if needsCopy {
 		stake.work = 0 // the copy covers the work so far, so later calls count from zero
 	}
 	s.mu.Lock()
-	s.input, s.location, s.digest, s.stake = input, stays.at, stays.digest, stake
+	s.input, s.location, s.digest, s.atRisk = input, stays.location, stays.digest, stake
 	s.mu.Unlock()
 	if stays.digest == (retained.Digest{}) { // an earlier release sends no digest, and may drop the result
 		_ = s.fetch(ctx)
@@ -141,27 +141,27 @@ func (s *step[A, R]) begin(ctx context.Context, before *Future[A], future *Futur
 }
 
 // setResult records the final value or error, unless there already is one.
-func (s *step[A, R]) setResult(v R, err error) {
+func (s *afterCall[A, R]) setResult(v R, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.setResultLocked(v, err)
 }
 
-func (s *step[A, R]) setResultLocked(v R, err error) {
+func (s *afterCall[A, R]) setResultLocked(v R, err error) {
 	if !s.isLocal {
-		s.isLocal, s.result, s.err, s.input, s.stake = true, v, err, nil, workAtRisk{}
+		s.isLocal, s.result, s.err, s.input, s.atRisk = true, v, err, nil, workAtRisk{}
 	}
 }
 
 // run runs the call, preferably where most of its input is. If claim is not nil, a large result may stay on the node
 // that computes it; run then calls claim, and returns the result's location instead of its value.
-func (s *step[A, R]) run(ctx context.Context, input source[A], claim func(retained.Receipt)) (stays *remoteResult, v R, err error) {
-	x := exchangeOf(s.node)
+func (s *afterCall[A, R]) run(ctx context.Context, input valueSource[A], claim func(retained.Receipt)) (stays *remoteResult, v R, err error) {
+	x := retainedExchange(s.node)
 	byValue := false              // the input must be sent with the call, instead of its location
 	var gone map[retainedRef]bool // inputs that their nodes no longer have
-	plain := hasFirstRelease(s.node)
+	plain := anyMemberOnFirstRelease(s.node)
 	for {
-		a, holes, err := resolve(ctx, input, func(at retainedRef) bool { return !plain && !byValue && !gone[at] && x.Reachable(at.node) })
+		a, holes, err := resolveWithHoles(ctx, input, func(at retainedRef) bool { return !plain && !byValue && !gone[at] && x.Reachable(at.node) })
 		if err != nil {
 			return nil, v, err
 		}
@@ -170,7 +170,7 @@ func (s *step[A, R]) run(ctx context.Context, input source[A], claim func(retain
 		}
 		v, err = s.call(ctx, input, a, holes, claim)
 		if stays, ok := err.(*remoteResult); ok || err == nil {
-			s.running.Store(nil)
+			s.currentCall.Store(nil)
 			return stays, v, nil
 		}
 		switch {
@@ -180,7 +180,7 @@ func (s *step[A, R]) run(ctx context.Context, input source[A], claim func(retain
 			return nil, v, err
 		default:
 			known := len(gone)
-			gone = findGone(ctx, x, holes, gone)
+			gone = findLostResults(ctx, x, holes, gone)
 			byValue = len(gone) == known // the node that took the call cannot reach an input
 		}
 	}
@@ -188,19 +188,19 @@ func (s *step[A, R]) run(ctx context.Context, input source[A], claim func(retain
 
 // call makes one call with the argument a. holes lists the parts that a lacks, which the executing node fetches from
 // the nodes that retain them.
-func (s *step[A, R]) call(ctx context.Context, input source[A], a A, holes []hole, claim func(retained.Receipt)) (R, error) {
+func (s *afterCall[A, R]) call(ctx context.Context, input valueSource[A], a A, holes []argumentHole, claim func(retained.Receipt)) (R, error) {
 	var lost atomic.Pointer[error] // why this node could not get the input for a local attempt
 	var from retainedRef
 	var inputs string
 	switch {
 	case len(holes) == 1 && len(holes[0].path) == 0:
-		from = holes[0].at
+		from = holes[0].location
 	case len(holes) > 0:
 		local, _ := s.f.d.args.Append(nil, a) // if encoding fails, the call itself reports the error
 		from.node, inputs = nodeWithMostBytes(string(s.node.peerID()), int64(len(local)), holes), encodeHoles(holes)
 	}
 	placed := func(o *callOptions) {
-		o.argRef, o.step = from, stepOptions{inputs, claim}
+		o.argRef, o.step = from, afterCallOptions{inputs, claim}
 		if claim != nil {
 			rand.Read(o.resultKey[:]) // never fails
 		}
@@ -216,7 +216,7 @@ func (s *step[A, R]) call(ctx context.Context, input source[A], a A, holes []hol
 		}
 	}
 	future := s.f.Go(ctx, s.node, a, append(slices.Clip(s.options), placed)...)
-	s.running.Store(future)
+	s.currentCall.Store(future)
 	v, err := future.Wait(ctx)
 	if why := lost.Load(); why != nil && errors.As(err, new(*TaskError)) {
 		return v, *why
@@ -224,8 +224,8 @@ func (s *step[A, R]) call(ctx context.Context, input source[A], a A, holes []hol
 	return v, err
 }
 
-// stepOptions are the options that After adds to a call, besides callOptions.argRef, fetchArg and resultKey.
-type stepOptions struct {
+// afterCallOptions are the options that After adds to a call, besides callOptions.argRef, fetchArg and resultKey.
+type afterCallOptions struct {
 	// holes lists, in encoded form, the parts of the argument that the executing node must fetch (see hole). If it is
 	// set, callOptions.argRef only names a preferred node.
 	holes string
@@ -234,65 +234,65 @@ type stepOptions struct {
 	claim func(retained.Receipt)
 }
 
-// hasFirstRelease reports whether a member runs the first release of filch, which refuses calls with the envelope
+// anyMemberOnFirstRelease reports whether a member runs the first release of filch, which refuses calls with the envelope
 // fields that After adds. Later releases without After skip most of those fields. The answer may be up to
-// releaseCheckTTL old, which at worst costs a refused call.
-func hasFirstRelease(n *Node) bool {
+// firstReleaseCheckTTL old, which at worst costs a refused call.
+func anyMemberOnFirstRelease(n *Node) bool {
 	if n.network == nil {
 		return false
 	}
-	if c := n.retained.releases.Load(); c != nil && time.Since(c.at) < releaseCheckTTL {
-		return c.hasFirst
+	if c := n.retained.firstReleaseCheck.Load(); c != nil && time.Since(c.at) < firstReleaseCheckTTL {
+		return c.found
 	}
 	first := slices.ContainsFunc(n.network.cluster.Members(), func(m gossip.Member) bool {
 		return m.State.Present() && m.Record != nil && m.Record.Stealing == gossipcore.VersionRange{}
 	})
-	n.retained.releases.Store(&releaseCheck{time.Now(), first})
+	n.retained.firstReleaseCheck.Store(&firstReleaseCheck{time.Now(), first})
 	return first
 }
 
-// A releaseCheck caches the result of hasFirstRelease, because listing the members costs more than a short call.
-type releaseCheck struct {
-	at       time.Time
-	hasFirst bool
+// A firstReleaseCheck caches the result of anyMemberOnFirstRelease, because listing the members costs more than a short call.
+type firstReleaseCheck struct {
+	at    time.Time
+	found bool
 }
 
-const releaseCheckTTL = 100 * time.Millisecond
+const firstReleaseCheckTTL = 100 * time.Millisecond
 
 // lastFailure returns the error of the last attempt of the current call that was followed by a retry, or nil.
-func (s *step[A, R]) lastFailure() error {
-	if f := s.running.Load(); f != nil {
+func (s *afterCall[A, R]) lastFailure() error {
+	if f := s.currentCall.Load(); f != nil {
 		return f.lastFailure()
 	}
 	return nil
 }
 
 // locate implements source.
-func (s *step[A, R]) locate(l *layout, path []int) (v R, err error) {
+func (s *afterCall[A, R]) locate(l *remoteParts, path []int) (v R, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	byValue := s.isLocal && len(path) > 0 && s.digest == retained.Digest{} // an earlier release serves only whole arguments
 	switch {
-	case s.location != retainedRef{} && !byValue && l.usable(s.location):
+	case s.location != retainedRef{} && !byValue && l.mayStayRemote(s.location):
 		s.used = true
-		l.holes = append(l.holes, hole{at: s.location, function: s.f.d.wireName, path: slices.Clone(path), size: s.digest.Size, copied: s.isLocal})
+		l.holes = append(l.holes, argumentHole{location: s.location, function: s.f.d.wireName, path: slices.Clone(path), size: s.digest.Size, callerHasCopy: s.isLocal})
 	case s.isLocal:
 		return s.result, s.err
 	default:
-		l.missing = append(l.missing, s.fetchOrRecompute)
+		l.fetchers = append(l.fetchers, s.fetchOrRecompute)
 	}
 	return v, nil
 }
 
 // atStake implements source.
-func (s *step[A, R]) atStake() workAtRisk {
+func (s *afterCall[A, R]) atStake() workAtRisk {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.stake
+	return s.atRisk
 }
 
 // fetchOrRecompute makes the result available on this node. If it cannot be fetched, the call runs again.
-func (s *step[A, R]) fetchOrRecompute(ctx context.Context) error {
+func (s *afterCall[A, R]) fetchOrRecompute(ctx context.Context) error {
 	select {
 	case s.fetchLock <- struct{}{}:
 		defer func() { <-s.fetchLock }()
@@ -304,7 +304,7 @@ func (s *step[A, R]) fetchOrRecompute(ctx context.Context) error {
 		return err
 	}
 	s.mu.Lock()
-	input, changed := s.input, s.changedErr
+	input, changed := s.input, s.recomputeMismatchErr
 	s.mu.Unlock()
 	switch {
 	case input == nil: // a copy of the result has arrived in the meantime
@@ -320,14 +320,14 @@ func (s *step[A, R]) fetchOrRecompute(ctx context.Context) error {
 }
 
 // recordRecomputed records the result of a repeated call, unless it contradicts a value that has been used.
-func (s *step[A, R]) recordRecomputed(v R) error {
-	b, err := s.f.d.canonical.Append(nil, v)
+func (s *afterCall[A, R]) recordRecomputed(v R) error {
+	b, err := s.f.d.canonicalResultCodec.Append(nil, v)
 	digest := retained.DigestOf(b)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.isLocal && s.used && s.digest != (retained.Digest{}) && (err != nil || digest != s.digest) {
-		s.changedErr = fmt.Errorf("%s: %w: make the function and its codec deterministic, or call it with Go instead of After", s.f.d.fullName(), ErrResultChanged)
-		return s.changedErr
+		s.recomputeMismatchErr = fmt.Errorf("%s: %w: make the function and its codec deterministic, or call it with Go instead of After", s.f.d.fullName(), ErrResultChanged)
+		return s.recomputeMismatchErr
 	}
 	s.location = retainedRef{}
 	s.setResultLocked(v, nil)
@@ -335,7 +335,7 @@ func (s *step[A, R]) recordRecomputed(v R) error {
 }
 
 // fetch copies the result to this node, unless this node has it already.
-func (s *step[A, R]) fetch(ctx context.Context) error {
+func (s *afterCall[A, R]) fetch(ctx context.Context) error {
 	s.mu.Lock()
 	at, here := s.location, s.isLocal
 	s.mu.Unlock()
@@ -343,7 +343,7 @@ func (s *step[A, R]) fetch(ctx context.Context) error {
 		return nil
 	}
 	d := s.f.d
-	b, err := exchangeOf(s.node).Fetch(ctx, at.node, at.key, "")
+	b, err := retainedExchange(s.node).Fetch(ctx, at.node, at.key, "")
 	if no, ok := err.(*retained.Refusal); ok {
 		why := "the result cannot be sent from the node that computed it: " + no.Reason
 		return withNodeName(s.node, home.Failed(d.wireName, core.PeerID(at.node), 0, call.BadResult, why))
@@ -360,11 +360,11 @@ func (s *step[A, R]) fetch(ctx context.Context) error {
 
 // A remoteResult is the outcome of a call whose result has stayed on the node that ran it.
 type remoteResult struct {
-	at     retainedRef
-	digest retained.Digest // the result's size and checksum; zero if its node runs an earlier release
+	location retainedRef
+	digest   retained.Digest // the result's size and checksum; zero if its node runs an earlier release
 }
 
-func (s *remoteResult) Error() string { return "the result is stored on node " + s.at.node }
+func (s *remoteResult) Error() string { return "the result is stored on node " + s.location.node }
 
 // A futureClaim is this node's interest in a result of After that another node retains. It implements retained.Claim,
 // and lasts while the program can reach the result's Future.
@@ -382,7 +382,7 @@ func (c futureClaim[A, R]) TakeOver(ctx context.Context) bool {
 	if f == nil || f.waitDone(ctx) != nil {
 		return false
 	}
-	s := f.live.source.(*step[A, R])
+	s := f.live.source.(*afterCall[A, R])
 	if s.node.leaving.Load() || s.fetch(ctx) != nil {
 		return false
 	}

@@ -25,7 +25,7 @@ func All[R any](futures ...*Future[R]) *Future[[]R] {
 		return Ready([]R{})
 	}
 	futures = slices.Clone(futures)
-	j := newFanIn(len(futures), func() source[[]R] {
+	j := newFanIn(len(futures), func() valueSource[[]R] {
 		parts := make(sliceSource[R], len(futures))
 		for i, f := range futures {
 			parts[i] = f.source()
@@ -49,7 +49,7 @@ func Both[A, B any](first *Future[A], second *Future[B]) *Future[Pair[A, B]] {
 	if first == nil || second == nil {
 		return failedFuture[Pair[A, B]](errNilFuture)
 	}
-	j := newFanIn(2, func() source[Pair[A, B]] { return pairSource[A, B]{first.source(), second.source()} })
+	j := newFanIn(2, func() valueSource[Pair[A, B]] { return pairSource[A, B]{first.source(), second.source()} })
 	addInput(j, first)
 	addInput(j, second)
 	return &j.Future
@@ -62,13 +62,13 @@ type fanIn[R any] struct {
 	finished atomic.Bool  // set by the goroutine that ends the future
 	// combine returns the source of the combined value. It refers to the input futures, so their results are retained
 	// for as long as the fanIn is reachable.
-	combine func() source[R]
+	combine func() valueSource[R]
 }
 
-func newFanIn[R any](inputs int, combine func() source[R]) *fanIn[R] {
+func newFanIn[R any](inputs int, combine func() valueSource[R]) *fanIn[R] {
 	j := &fanIn[R]{combine: combine}
 	j.pending.Store(int64(inputs))
-	j.live = &liveState[R]{cancel: func(cause error) {
+	j.live = &futureExtraState[R]{cancel: func(cause error) {
 		j.fail(func() error { return cmp.Or(cause, context.Canceled) })
 	}}
 	return j
@@ -98,13 +98,13 @@ func (j *fanIn[R]) fail(why func() error) {
 // A failedSource is the source of an All or Both that has failed. Calling it returns the error of that future.
 type failedSource[R any] func() error
 
-func (s failedSource[R]) locate(*layout, []int) (v R, err error) { return v, s() }
-func (s failedSource[R]) atStake() workAtRisk                    { return workAtRisk{} }
+func (s failedSource[R]) locate(*remoteParts, []int) (v R, err error) { return v, s() }
+func (s failedSource[R]) atStake() workAtRisk                         { return workAtRisk{} }
 
 // A sliceSource provides the value of All, from the sources of its inputs.
-type sliceSource[R any] []source[R]
+type sliceSource[R any] []valueSource[R]
 
-func (s sliceSource[R]) locate(l *layout, path []int) (all []R, err error) {
+func (s sliceSource[R]) locate(l *remoteParts, path []int) (all []R, err error) {
 	all, path = make([]R, len(s)), append(path, 0)
 	for i, part := range s {
 		path[len(path)-1] = i
@@ -124,11 +124,11 @@ func (s sliceSource[R]) atStake() (sum workAtRisk) {
 
 // A pairSource provides the value of Both, from the sources of its two inputs.
 type pairSource[A, B any] struct {
-	first  source[A]
-	second source[B]
+	first  valueSource[A]
+	second valueSource[B]
 }
 
-func (s pairSource[A, B]) locate(l *layout, path []int) (p Pair[A, B], err error) {
+func (s pairSource[A, B]) locate(l *remoteParts, path []int) (p Pair[A, B], err error) {
 	if p.First, err = s.first.locate(l, append(path, 0)); err == nil {
 		p.Second, err = s.second.locate(l, append(path, 1))
 	}

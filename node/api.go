@@ -42,7 +42,7 @@ func (a api) Node(context.Context) (control.Node, error) {
 		ID: n.self.identity.ID().String(), Name: n.config.Name,
 		Ready: n.isReady(), Joined: n.Joined(), Leaving: n.leaving.Load(),
 		Listen: []string{}, Addrs: []string{}, Labels: nonNilMap(n.config.Labels),
-		Workers: n.cores(), MemoryBytes: n.memory, Kinds: nonNilList(n.kinds()), WebAssembly: true, Has: nonNilList(formatSupplies(n.config.supplies)),
+		Workers: n.cores(), MemoryBytes: n.memory, Kinds: nonNilList(n.taskKinds()), WebAssembly: true, Has: nonNilList(formatSupplies(n.config.supplies)),
 		Incarnation: n.self.incarnation, DataDir: n.self.dir, PID: os.Getpid(), Version: version(),
 		Started: apiview.ToCurrentClock(n.started), Socket: n.config.Socket, MDNS: n.config.MDNS, Problems: n.problems.List(),
 		DrainTimeoutSeconds: n.config.DrainTimeout.Seconds(),
@@ -70,7 +70,7 @@ func (a api) Node(context.Context) (control.Node, error) {
 	v.Problems = append(v.Problems, n.work.files.Problems()...)
 	if n.network != nil {
 		v.Cluster = n.keyring().Cluster().ID()
-		v.Problems = append(v.Problems, n.reachProblems()...)
+		v.Problems = append(v.Problems, n.connectivityProblems()...)
 		addrs := n.network.wire.Addrs()
 		v.Addrs = nonNilList(announcedAddrs(addrs))
 		v.Listen = control.HostPorts(v.Addrs)
@@ -83,7 +83,7 @@ func (n *Node) About(ctx context.Context) (control.Node, error) { return api{n}.
 
 // Members implements control.Backend.
 func (a api) Members(ctx context.Context) ([]control.Member, error) {
-	members := a.node.namedMembers(ctx)
+	members := a.node.waitForNamedMembers(ctx)
 	if len(members) > 0 { // the node is ready
 		a.node.work.recorder.AddGauges(members)
 	}
@@ -102,9 +102,9 @@ func (a api) Leave(_ context.Context, within time.Duration) error {
 	return nil
 }
 
-// maxInvitedMembers is the number of other members that a join string lists. More members help if some have left by the
+// maxJoinStringMembers is the number of other members that a join string lists. More members help if some have left by the
 // time the string is used, and fewer keep the string short enough to paste.
-const maxInvitedMembers = 2
+const maxJoinStringMembers = 2
 
 // JoinString implements control.Backend.
 func (a api) JoinString(context.Context) (control.JoinString, error) {
@@ -124,7 +124,7 @@ func (a api) JoinString(context.Context) (control.JoinString, error) {
 		inv.Peers = append(inv.Peers, peer.AddrInfo{ID: n.self.identity.ID(), Addrs: addrs})
 	}
 	for _, m := range n.network.cluster.Members() {
-		if len(inv.Peers) > maxInvitedMembers {
+		if len(inv.Peers) > maxJoinStringMembers {
 			break
 		}
 		if m.Self || !m.State.Present() || len(m.Addrs) == 0 {

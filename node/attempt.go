@@ -17,26 +17,26 @@ import (
 // call made inside a function) that stays on its stack needs no separate context. A cancellable context is created only
 // when Done or Future.Cancel needs it.
 type attempt struct {
-	parent context.Context // provides cancellation and values
-	tree   *callTree
-	node   *Node
-	stack  *exec.Ctx // the stack that the function runs on
+	parentCtx context.Context // provides cancellation and values
+	tree      *callTree
+	node      *Node
+	stack     *exec.Ctx // the stack that the function runs on
 	// engineTask is a copy of the task as the engine started it. It is nil for a child call that ran directly from a
 	// deque.
 	engineTask *function.Task
 	caller     *attempt // the attempt that made this call, if that runs on this node
-	// remoteID is the task ID that a child call derives from its parent's ID. It is set if the child was queued in the
+	// exportedTaskID is the task ID that a child call derives from its parent's ID. It is set if the child was queued in the
 	// home node's job table, and not run from its parent's deque.
-	remoteID     string
-	depth        int32  // the number of calls that this call is nested in
-	number       uint32 // the position of this call among the calls that its caller has made, from 1
-	childCount   uint32 // the child calls started so far; written only by the function's goroutine
-	returned     atomic.Bool
-	ownCtx       atomic.Pointer[ownContext] // the attempt's own cancellable context; nil until Done or Cancel needs it
-	needsOwnDone bool                       // Done must use ownCtx, because parent does not end when the function returns
+	exportedTaskID string
+	depth          int32  // the number of calls that this call is nested in
+	childNumber    uint32 // the position of this call among the calls that its caller has made, from 1
+	childCount     uint32 // the child calls started so far; written only by the function's goroutine
+	returned       atomic.Bool
+	ownCtx         atomic.Pointer[ownContext] // the attempt's own cancellable context; nil until Done or Cancel needs it
+	needsOwnDone   bool                       // Done must use ownCtx, because parent does not end when the function returns
 
-	self     spawnedChild // the child call in which this attempt is embedded; constant
-	nextFree spawnedChild // the next entry in the caller's freeChildren
+	enclosingChild spawnedChild // the child call in which this attempt is embedded; constant
+	nextFree       spawnedChild // the next entry in the caller's freeChildren
 	// Only the function's own goroutine uses these fields.
 	freeChildren  spawnedChild // finished child calls with reusable memory, linked by nextFree
 	childrenInUse uint32       // the number of child calls with memory that cannot be reused yet
@@ -50,32 +50,32 @@ type ownContext struct {
 // A callTree is a set of nested attempts with no other context between them. It lets an attempt check for cancellation
 // without asking each ancestor: while no attempt in the tree has its own context, they all share the state of base.
 type callTree struct {
-	base        context.Context // the parent context of the tree's first attempt
-	top         *attempt        // the attempt that the engine started, from which this tree descends
-	ownContexts atomic.Int32    // the number of attempts in the tree that have a cancellable context of their own
+	baseCtx       context.Context // the parent context of the tree's first attempt
+	engineAttempt *attempt        // the attempt that the engine started, from which this tree descends
+	ownContexts   atomic.Int32    // the number of attempts in the tree that have a cancellable context of their own
 }
 
 // A rootAttempt is an attempt that the engine started. It holds the attempt, its tree and its task in one allocation.
 type rootAttempt struct {
 	attempt
-	first callTree
-	task  function.Task
+	firstTree callTree
+	task      function.Task
 }
 
 // newAttempt returns the attempt for a call that the engine runs. If the call is a child of another task, id and depth
 // give its position below that task.
 func newAttempt(ctx context.Context, n *Node, t *function.Task, id string, depth int32) *attempt {
 	r := &rootAttempt{task: *t}
-	r.first.base, r.first.top = ctx, &r.attempt
-	r.parent, r.tree, r.node, r.stack, r.engineTask, r.remoteID, r.depth = ctx, &r.first, n, t.Stack, &r.task, id, depth
+	r.firstTree.baseCtx, r.firstTree.engineAttempt = ctx, &r.attempt
+	r.parentCtx, r.tree, r.node, r.stack, r.engineTask, r.exportedTaskID, r.depth = ctx, &r.firstTree, n, t.Stack, &r.task, id, depth
 	r.needsOwnDone = t.Piece.Len() > 1 // ctx stays alive for the piece's next call
 	return &r.attempt
 }
 
-// nextAttempt is like newAttempt, for the consecutive calls of one piece. It reuses the previous attempt if that had no
+// reuseOrNewAttempt is like newAttempt, for the consecutive calls of one piece. It reuses the previous attempt if that had no
 // children and no context of its own, because nothing can still need it then.
-func nextAttempt(ctx context.Context, n *Node, t *function.Task) *attempt {
-	if at, ok := t.Kept.(*attempt); ok && at.parent == ctx && at.childCount == 0 && at.ownCtx.Load() == nil {
+func reuseOrNewAttempt(ctx context.Context, n *Node, t *function.Task) *attempt {
+	if at, ok := t.Kept.(*attempt); ok && at.parentCtx == ctx && at.childCount == 0 && at.ownCtx.Load() == nil {
 		at.engineTask.Index = t.Index
 		at.returned.Store(false)
 		return at
@@ -87,11 +87,11 @@ func nextAttempt(ctx context.Context, n *Node, t *function.Task) *attempt {
 
 // joinTree adds a child to its caller's tree, or starts a new tree if another context lies between the two.
 func (a *attempt) joinTree() {
-	if a.parent == context.Context(a.caller) {
+	if a.parentCtx == context.Context(a.caller) {
 		a.tree = a.caller.tree
 		return
 	}
-	a.tree = &callTree{base: a.parent, top: a.caller.tree.top}
+	a.tree = &callTree{baseCtx: a.parentCtx, engineAttempt: a.caller.tree.engineAttempt}
 }
 
 type attemptKey struct{}
@@ -106,14 +106,14 @@ func attemptOf(ctx context.Context) *attempt {
 }
 
 // Deadline implements context.Context.
-func (a *attempt) Deadline() (time.Time, bool) { return a.tree.base.Deadline() }
+func (a *attempt) Deadline() (time.Time, bool) { return a.tree.baseCtx.Deadline() }
 
 // Done implements context.Context.
 func (a *attempt) Done() <-chan struct{} {
 	if a.needsOwnDone {
-		return a.cancellable().Done()
+		return a.ensureOwnContext().Done()
 	}
-	return a.parent.Done()
+	return a.parentCtx.Done()
 }
 
 // Err implements context.Context.
@@ -134,11 +134,11 @@ func (a *attempt) contextErr() error {
 	case own != nil:
 		return own.Err()
 	case a.tree.ownContexts.Load() == 0:
-		return a.tree.base.Err()
+		return a.tree.baseCtx.Err()
 	case a.caller != nil && a.caller.tree == a.tree:
 		return a.caller.contextErr()
 	}
-	return a.parent.Err()
+	return a.parentCtx.Err()
 }
 
 // isOrphaned reports whether an ancestor in the attempt's tree has returned without waiting for it. Ancestors outside
@@ -160,44 +160,44 @@ func (a *attempt) Value(key any) any {
 	if own := a.ownCtx.Load(); own != nil {
 		return own.Value(key)
 	}
-	return a.parent.Value(key)
+	return a.parentCtx.Value(key)
 }
 
 // String returns the name that a printed context shows.
 func (a *attempt) String() string { return "filch task " + a.id() }
 
-// cancellable returns the attempt's own context, and creates it on first use.
-func (a *attempt) cancellable() *ownContext {
+// ensureOwnContext returns the attempt's own context, and creates it on first use.
+func (a *attempt) ensureOwnContext() *ownContext {
 	if own := a.ownCtx.Load(); own != nil {
 		return own
 	}
 	own := new(ownContext)
-	own.Context, own.cancel = context.WithCancelCause(a.parent)
+	own.Context, own.cancel = context.WithCancelCause(a.parentCtx)
 	a.tree.ownContexts.Add(1)
 	if !a.ownCtx.CompareAndSwap(nil, own) {
 		own.cancel(nil)
 		return a.ownCtx.Load()
 	}
 	if a.returned.Load() {
-		own.cancel(errReturned)
+		own.cancel(errContextAfterReturn)
 	}
 	return own
 }
 
-var errReturned = fmt.Errorf("%w: a task's context was used after the task's function had returned", context.Canceled)
+var errContextAfterReturn = fmt.Errorf("%w: a task's context was used after the task's function had returned", context.Canceled)
 
 // end records that the function has returned, and cancels the attempt's own context.
 func (a *attempt) end() {
 	a.returned.Store(true)
 	if own := a.ownCtx.Load(); own != nil {
-		own.cancel(errReturned)
+		own.cancel(errContextAfterReturn)
 	}
 }
 
 // nice returns the nice value of the outermost call on this node, which its children inherit. A call from another node
 // gets at least 0, so that it never outweighs this node's own work.
 func (a *attempt) nice() int {
-	t := a.tree.top.engineTask
+	t := a.tree.engineAttempt.engineTask
 	if t.From != "" {
 		return max(0, int(t.Nice))
 	}
@@ -205,7 +205,7 @@ func (a *attempt) nice() int {
 }
 
 // rootJob returns the job that is charged for the call and its descendants.
-func (a *attempt) rootJob() core.JobID { return a.tree.top.engineTask.Root }
+func (a *attempt) rootJob() core.JobID { return a.tree.engineAttempt.engineTask.Root }
 
 // onOwnGoroutine reports whether the current goroutine is the one that runs the function. Only that goroutine may use
 // the stack.
@@ -216,9 +216,9 @@ func (a *attempt) onOwnGoroutine() bool { return a.stack != nil && a.stack.Curre
 func (a *attempt) id() string {
 	switch {
 	case a.caller != nil:
-		return a.caller.id() + "." + strconv.FormatUint(uint64(a.number), 10)
-	case a.remoteID != "":
-		return a.remoteID
+		return a.caller.id() + "." + strconv.FormatUint(uint64(a.childNumber), 10)
+	case a.exportedTaskID != "":
+		return a.exportedTaskID
 	}
 	return a.engineTask.Piece.Job.String() + "/" + strconv.FormatUint(a.engineTask.Index, 10)
 }
@@ -251,7 +251,7 @@ func TaskID(ctx context.Context) string {
 // The field N counts the attempts of all tasks in the job, so it does not tell how often this task has been tried.
 func Attempt(ctx context.Context) task.Attempt {
 	if a := attemptOf(ctx); a != nil {
-		return a.tree.top.engineTask.Piece.Attempt
+		return a.tree.engineAttempt.engineTask.Piece.Attempt
 	}
 	return task.Attempt{}
 }
@@ -262,7 +262,7 @@ func Attempt(ctx context.Context) task.Attempt {
 // devices.
 func Indices(ctx context.Context, resource string) []int {
 	if a := attemptOf(ctx); a != nil {
-		return a.tree.top.engineTask.Devices.Of(resource)
+		return a.tree.engineAttempt.engineTask.Devices.Of(resource)
 	}
 	if t := function.TaskOf(ctx); t != nil {
 		return t.Devices.Of(resource)
@@ -287,7 +287,7 @@ func ShouldYield(ctx context.Context) bool {
 // possible.
 func Hungry(ctx context.Context) bool {
 	a := attemptOf(ctx)
-	return a != nil && a.onOwnGoroutine() && (a.stack.Hungry() || a.node.exporter.wanted.Load() && a.stack.Queued() == 0)
+	return a != nil && a.onOwnGoroutine() && (a.stack.Hungry() || a.node.exporter.peersWantWork.Load() && a.stack.Queued() == 0)
 }
 
 // Blocking runs fn and lends the calling function's core to other work until fn returns. Use it when fn waits for

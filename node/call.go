@@ -57,7 +57,7 @@ func (f Func[A, R]) Go(ctx context.Context, n *Node, a A, o ...CallOption) *Futu
 		return f.d.offload(ctx, n, above, a, &opt)
 	}
 	if opt.decision != nil {
-		return f.d.submitFollowing(ctx, n, above, a, &opt)
+		return f.d.submitWithDecision(ctx, n, above, a, &opt)
 	}
 	return f.d.submit(ctx, n, above, a, &opt)
 }
@@ -83,43 +83,43 @@ var errNoFunction = errors.New("the Func is uninitialized: create it with Define
 // function, have options, or are child calls that were taken from a deque for a peer.
 type liveCall[A, R any] struct {
 	Future[R]
-	live         liveState[R]
-	def          *definition[A, R]
-	codecs       *codecs[A, R] // encode the argument and the result
-	node         *Node
-	arg          A
-	encoded      []byte // arg as it was before the first attempt, which might modify it; nil to encode on demand
-	deadline     time.Time
-	place        atomic.Pointer[home.Place] // the call's position in the job table; nil until it is known
-	depth        int32
-	id           string          // the task ID of a call made inside a function; else empty
-	traceparent  string          // the caller's trace header, if any
-	ctx          context.Context // the caller's context
-	stopWatching func()          // stops watching ctx; guarded by live.mu
-	cause        error           // the cause passed to Future.Cancel; guarded by live.mu
-	ranLocally   bool            // an attempt on this node has stored the result; guarded by live.mu
-	knownErrors  []error         // the errors from Types that the last local failure wraps; guarded by live.mu
-	files        []*fileRef      // retains the result's files until it is decoded; guarded by live.mu
-	argRef       retainedRef     // the node and key of an argument that another node retains; zero if it is in arg
+	futureState   futureExtraState[R]
+	def           *definition[A, R]
+	codecs        *codecs[A, R] // encode the argument and the result
+	node          *Node
+	arg           A
+	encoded       []byte // arg as it was before the first attempt, which might modify it; nil to encode on demand
+	deadline      time.Time
+	tablePosition atomic.Pointer[home.Place] // the call's position in the job table; nil until it is known
+	depth         int32
+	id            string          // the task ID of a call made inside a function; else empty
+	traceparent   string          // the caller's trace header, if any
+	ctx           context.Context // the caller's context
+	stopWatching  func()          // stops watching ctx; guarded by live.mu
+	cancelCause   error           // the cause passed to Future.Cancel; guarded by live.mu
+	ranLocally    bool            // an attempt on this node has stored the result; guarded by live.mu
+	knownErrors   []error         // the errors from Types that the last local failure wraps; guarded by live.mu
+	files         []*fileRef      // retains the result's files until it is decoded; guarded by live.mu
+	argRef        retainedRef     // the node and key of an argument that another node retains; zero if it is in arg
 	// fetchArg fetches the parts of the argument that other nodes retain, if the call runs on this node.
 	fetchArg func(context.Context) (any, error)
 	// resultKey is a random value that lets the executing node retain a large result. Zero means to send it back.
-	resultKey   retainedKey
-	step        stepOptions                  // the additional options of a call of After
-	afterSettle func()                       // called after the future has ended; may be nil
-	releaseSlot func()                       // frees the call's slot under MaxInFlight; may be nil
-	onSettle    func(node string, err error) // called just before the call ends; may be nil
+	resultKey    retainedKey
+	step         afterCallOptions             // the additional options of a call of After
+	afterSettle  func()                       // called after the future has ended; may be nil
+	releaseSlot  func()                       // frees the call's slot under MaxInFlight; may be nil
+	beforeSettle func(node string, err error) // called just before the call ends; may be nil
 }
 
 func newLiveCall[A, R any](d *definition[A, R], n *Node, a A) *liveCall[A, R] {
 	u := &liveCall[A, R]{def: d, codecs: &d.codecs, node: n, arg: a}
-	u.Future.live = &u.live
-	u.live.decode = func(b []byte, err error) (v R, _ error) {
+	u.Future.live = &u.futureState
+	u.futureState.decode = func(b []byte, err error) (v R, _ error) {
 		if err != nil {
 			return v, d.withDecodedErrors(err, b)
 		}
 		if r, ok := retained.ParseReceipt(u.resultKey, b); ok {
-			return v, &remoteResult{retainedRef{u.live.ranOn, r.Key}, r.Digest}
+			return v, &remoteResult{retainedRef{u.futureState.ranOn, r.Key}, r.Digest}
 		}
 		v, err = d.decodeResult(n, u.codecs, b)
 		u.files = nil
@@ -133,7 +133,7 @@ func (d *definition[A, R]) submit(ctx context.Context, n *Node, above *attempt, 
 		return failedFuture[R](contextError(ctx))
 	}
 	u := newLiveCall(d, n, a)
-	u.onSettle = o.onSettle
+	u.beforeSettle = o.beforeSettle
 	if above != nil {
 		u.depth, u.id = above.depth+1, above.id()
 		if !o.hasWeight {
@@ -152,7 +152,7 @@ func (d *definition[A, R]) submit(ctx context.Context, n *Node, above *attempt, 
 	}
 	u.ctx, u.traceparent = ctx, n.traceparent(ctx)
 	u.deadline, _ = ctx.Deadline()
-	calls, by, err := d.callsOf(ctx, n, above, o)
+	calls, by, err := d.tableEntryFor(ctx, n, above, o)
 	if err == nil {
 		if u.codecs, u.argRef, u.fetchArg, u.step = by, o.argRef, o.fetchArg, o.step; by == &d.codecs {
 			u.resultKey = o.resultKey
@@ -160,7 +160,7 @@ func (d *definition[A, R]) submit(ctx context.Context, n *Node, above *attempt, 
 		if u.step.holes != "" {
 			u.argRef = retainedRef{}
 		}
-		err = u.encodeNow(o)
+		err = u.encodeArgIfNeeded(o)
 	}
 	if err != nil {
 		return u.failStart(err)
@@ -169,7 +169,7 @@ func (d *definition[A, R]) submit(ctx context.Context, n *Node, above *attempt, 
 		if above != nil {
 			return calls.GoInside(u)
 		}
-		return u.enqueue(n.inFlightLimiter(d.wireName, o.inFlight), calls, !o.noWait)
+		return u.enqueue(n.inFlightLimiter(d.wireName, o.inFlightLimit), calls, !o.failIfFull)
 	})
 }
 
@@ -221,11 +221,11 @@ func (u *liveCall[A, R]) failStart(err error) *Future[R] {
 	return failedFuture[R](err)
 }
 
-// encodeNow encodes the argument in advance if one attempt could modify it before a retry, or if the call must run on
+// encodeArgIfNeeded encodes the argument in advance if one attempt could modify it before a retry, or if the call must run on
 // another node. In the second case, the caller gets an encoding error immediately.
-func (u *liveCall[A, R]) encodeNow(o *callOptions) error {
-	if o.encoded != nil && u.codecs == &u.def.codecs {
-		u.encoded = o.encoded
+func (u *liveCall[A, R]) encodeArgIfNeeded(o *callOptions) error {
+	if o.encodedArg != nil && u.codecs == &u.def.codecs {
+		u.encoded = o.encodedArg
 		return nil
 	}
 	leaves := len(o.Where.On) > 0 && !slices.Contains(o.Where.On, u.node.ID()) && !slices.Contains(o.Where.On, u.node.config.Name)
@@ -234,7 +234,7 @@ func (u *liveCall[A, R]) encodeNow(o *callOptions) error {
 	}
 	b, err := u.codecs.args.Append([]byte{}, u.arg)
 	n := len(b)
-	if u.encoded = b; leaves && err == nil && n <= home.MaxArgument && n > home.MaxArgument-maxEnvelope {
+	if u.encoded = b; leaves && err == nil && n <= home.MaxArgument && n > home.MaxArgument-maxEnvelopeBytes {
 		all, _ := u.Encode(nil)
 		n = len(all)
 	}
@@ -254,49 +254,49 @@ func (u *liveCall[A, R]) encodeNow(o *callOptions) error {
 	return nil // the call stays on this node, and retries use the same value
 }
 
-// maxEnvelope is an upper bound on the size in bytes of an envelope, the header that precedes a call's argument.
-const maxEnvelope = 1 << 10
+// maxEnvelopeBytes is an upper bound on the size in bytes of an envelope, the header that precedes a call's argument.
+const maxEnvelopeBytes = 1 << 10
 
 // begin calls put to add the call to the job table, and arranges for the call to be cancelled with its context.
 func (u *liveCall[A, R]) begin(put func() (home.Place, error)) *Future[R] {
-	u.live.cancel = func(cause error) {
-		u.live.mu.Lock()
-		u.cause = cmp.Or(cause, context.Canceled)
-		u.live.mu.Unlock()
+	u.futureState.cancel = func(cause error) {
+		u.futureState.mu.Lock()
+		u.cancelCause = cmp.Or(cause, context.Canceled)
+		u.futureState.mu.Unlock()
 		u.cancelInTable()
 	}
 	at, err := put()
 	if err != nil {
 		return u.failStart(err)
 	}
-	u.place.CompareAndSwap(nil, &at) // Moved may have set a newer place already
+	u.tablePosition.CompareAndSwap(nil, &at) // Moved may have set a newer place already
 	if u.ctx.Done() != nil {
-		u.addStopFunc(context.AfterFunc(u.ctx, u.cancelInTable))
+		u.stopWatchingOnEnd(context.AfterFunc(u.ctx, u.cancelInTable))
 	}
 	return &u.Future
 }
 
 func (u *liveCall[A, R]) cancelInTable() {
-	if at := u.place.Load(); at != nil {
+	if at := u.tablePosition.Load(); at != nil {
 		at.Cancel()
 	}
 }
 
 // Moved implements home.Live.
 func (u *liveCall[A, R]) Moved(to home.Place) {
-	u.place.Store(&to)
-	u.live.mu.Lock()
-	cancelled := u.cause != nil
-	u.live.mu.Unlock()
+	u.tablePosition.Store(&to)
+	u.futureState.mu.Lock()
+	cancelled := u.cancelCause != nil
+	u.futureState.mu.Unlock()
 	if cancelled || u.ctx.Err() != nil {
 		to.Cancel()
 	}
 }
 
-// addStopFunc arranges for watch, which stops watching the context, to be called when the call has ended.
-func (u *liveCall[A, R]) addStopFunc(watch func() bool) {
-	u.live.mu.Lock()
-	defer u.live.mu.Unlock()
+// stopWatchingOnEnd arranges for watch, which stops watching the context, to be called when the call has ended.
+func (u *liveCall[A, R]) stopWatchingOnEnd(watch func() bool) {
+	u.futureState.mu.Lock()
+	defer u.futureState.mu.Unlock()
 	if u.isDone() {
 		watch()
 		return
@@ -310,9 +310,9 @@ func (u *liveCall[A, R]) addStopFunc(watch func() bool) {
 	}
 }
 
-// callsOf returns the job table's entry for calls of the function with these options, and the codecs to use. The entry
+// tableEntryFor returns the job table's entry for calls of the function with these options, and the codecs to use. The entry
 // for calls without options is cached. above is the attempt that makes the call, or nil.
-func (d *definition[A, R]) callsOf(ctx context.Context, n *Node, above *attempt, o *callOptions) (home.LiveCalls, *codecs[A, R], error) {
+func (d *definition[A, R]) tableEntryFor(ctx context.Context, n *Node, above *attempt, o *callOptions) (home.LiveCalls, *codecs[A, R], error) {
 	plain, descends := o.isPlain(), above != nil && above.node == n && !o.hasWeight
 	if plain && descends {
 		c, err := d.descendantCalls(n, above, false)
@@ -345,22 +345,22 @@ func (d *definition[A, R]) callsOf(ctx context.Context, n *Node, above *attempt,
 func (d *definition[A, R]) terms(n *Node, o *callOptions) (core.Terms, *codecs[A, R], error) {
 	o.Where.On, o.Where.Avoid = withoutDeadNamesakes(n, o.Where.On), withoutDeadNamesakes(n, o.Where.Avoid)
 	t, err := o.terms(n, d.wireName)
-	if d.legacy == nil || !errors.Is(err, ErrNoCapableNode) {
+	if d.firstReleaseCodecs == nil || !errors.Is(err, ErrNoCapableNode) {
 		return t, &d.codecs, err
 	}
 	first, other := o.terms(n, d.fullName())
 	switch {
 	case other != nil:
 		return t, &d.codecs, err
-	case d.legacy.lossyResult != nil:
-		return t, &d.codecs, fmt.Errorf("%w: all nodes that may run %s have an old release of filch, which could alter the function's result in transit (%v): upgrade those nodes", ErrNoCapableNode, d.fullName(), d.legacy.lossyResult)
+	case d.firstReleaseCodecs.lossyResult != nil:
+		return t, &d.codecs, fmt.Errorf("%w: all nodes that may run %s have an old release of filch, which could alter the function's result in transit (%v): upgrade those nodes", ErrNoCapableNode, d.fullName(), d.firstReleaseCodecs.lossyResult)
 	}
-	return first, &d.legacy.outgoing, nil
+	return first, &d.firstReleaseCodecs.outgoing, nil
 }
 
 // isPlain reports whether no option restricts where or how the call runs.
 func (o *callOptions) isPlain() bool {
-	return len(o.zones) == 0 && o.target == "" && !o.offload && o.argRef.node == "" && o.Common.Plain()
+	return len(o.zones) == 0 && o.targetNode == "" && !o.offload && o.argRef.node == "" && o.Common.Plain()
 }
 
 // decodeResult decodes a result, and retains the contents of its Files for as long as they are reachable.
@@ -377,7 +377,7 @@ func (d *definition[A, R]) decodeResult(n *Node, by *codecs[A, R], b []byte) (R,
 
 // Encode implements home.Live.
 func (u *liveCall[A, R]) Encode(b []byte) ([]byte, error) {
-	e := envelope{depth: u.depth, parent: u.id, traceparent: u.traceparent, resultKey: u.resultKey, claims: true, argRef: u.argRef, holes: u.step.holes}
+	e := envelope{depth: u.depth, parentTaskID: u.id, traceparent: u.traceparent, resultKey: u.resultKey, acceptsReceipt: true, argRef: u.argRef, holes: u.step.holes}
 	if !u.deadline.IsZero() {
 		e.timeLeft = max(1, time.Until(u.deadline))
 	}
@@ -414,34 +414,34 @@ func (u *liveCall[A, R]) Run(ctx context.Context, t *function.Task) error {
 	}
 	v, err := u.def.call(at, u.traceparent, a)
 	if err == nil {
-		u.live.mu.Lock()
+		u.futureState.mu.Lock()
 		if !u.isDone() && !u.ranLocally {
 			u.value, u.ranLocally = v, true
 		}
-		u.live.mu.Unlock()
+		u.futureState.mu.Unlock()
 		return nil
 	}
 	wraps := u.def.knownErrorsIn(err)
-	u.live.mu.Lock()
+	u.futureState.mu.Lock()
 	u.knownErrors = wraps
-	u.live.mu.Unlock()
+	u.futureState.mu.Unlock()
 	return classifyError(ctx, err)
 }
 
 // Retried implements home.RetryWatcher.
 func (u *liveCall[A, R]) Retried(_ uint64, r home.Reply) {
-	u.live.mu.Lock()
-	defer u.live.mu.Unlock()
+	u.futureState.mu.Lock()
+	defer u.futureState.mu.Unlock()
 	if r.Node == u.node.peerID() {
 		r.Err = home.Wrapping(r.Err, u.knownErrors)
 	}
-	u.live.lastFailure = func() error { return u.def.withDecodedErrors(r.Err, r.Value) }
+	u.futureState.lastFailure = func() error { return u.def.withDecodedErrors(r.Err, r.Value) }
 }
 
-// keep implements fileKeeper.
-func (u *liveCall[A, R]) keep(files []*fileRef) {
-	u.live.mu.Lock()
-	defer u.live.mu.Unlock()
+// keepFiles implements fileKeeper.
+func (u *liveCall[A, R]) keepFiles(files []*fileRef) {
+	u.futureState.mu.Lock()
+	defer u.futureState.mu.Unlock()
 	u.files = append(u.files, files...)
 }
 
@@ -452,28 +452,28 @@ func (u *liveCall[A, R]) Settle(r home.Reply) {
 		// Record now that the result is wanted, because its node may ask as soon as it learns of the outcome.
 		u.step.claim(receipt)
 	}
-	u.live.mu.Lock()
+	u.futureState.mu.Lock()
 	switch {
 	case r.Err != nil:
-		f.value, f.err = *new(R), u.node.translateEnded(u.explainError(r.Err))
-		if u.live.raw = r.Value; r.Node == u.node.peerID() {
+		f.value, f.err = *new(R), u.node.endedToDraining(u.withCancelCause(r.Err))
+		if u.futureState.raw = r.Value; r.Node == u.node.peerID() {
 			f.err = home.Wrapping(f.err, u.knownErrors)
 		}
 	case !u.ranLocally:
-		if u.live.raw = r.Value; u.live.raw == nil {
-			u.live.raw = []byte{}
+		if u.futureState.raw = r.Value; u.futureState.raw == nil {
+			u.futureState.raw = []byte{}
 		}
 	}
-	u.live.ranOn = string(r.Node)
+	u.futureState.ranOn = string(r.Node)
 	stop := u.stopWatching
 	if u.releaseSlot != nil {
 		u.releaseSlot() // before Wait returns, so that the caller has room for another call
 	}
-	if u.onSettle != nil {
-		u.onSettle(u.live.ranOn, f.err)
+	if u.beforeSettle != nil {
+		u.beforeSettle(u.futureState.ranOn, f.err)
 	}
 	f.settle()
-	u.live.mu.Unlock()
+	u.futureState.mu.Unlock()
 	if stop != nil {
 		stop()
 	}
@@ -482,13 +482,13 @@ func (u *liveCall[A, R]) Settle(r home.Reply) {
 	}
 }
 
-// explainError replaces ErrCancelled with the cause of the cancellation. The caller must hold live.mu.
-func (u *liveCall[A, R]) explainError(err error) error {
+// withCancelCause replaces ErrCancelled with the cause of the cancellation. The caller must hold live.mu.
+func (u *liveCall[A, R]) withCancelCause(err error) error {
 	switch {
 	case !errors.Is(err, ErrCancelled):
 		return markTimedOut(err, u.deadline)
-	case u.cause != nil:
-		return u.cause
+	case u.cancelCause != nil:
+		return u.cancelCause
 	case u.ctx.Err() != nil:
 		return contextError(u.ctx)
 	}

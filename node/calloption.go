@@ -15,28 +15,28 @@ type CallOption func(*callOptions)
 
 type callOptions struct {
 	Common
-	timeout     time.Duration
-	inFlight    int
-	zones       []string
-	energy      float64
-	asTheyEnd   bool
-	hasWeight   bool   // the Weight option has set Nice
-	target      string // the peer ID of the node that Follow or Offload has chosen, if any
-	durableName string
-	noWait      bool // fail instead of waiting when too many calls are in flight, as TryGo does
+	timeout       time.Duration
+	inFlightLimit int
+	zones         []string
+	energyWeight  float64
+	asTheyEnd     bool
+	hasWeight     bool   // the Weight option has set Nice
+	targetNode    string // the peer ID of the node that Follow or Offload has chosen, if any
+	durableName   string
+	failIfFull    bool // fail instead of waiting when too many calls are in flight, as TryGo does
 
-	decision    *Decision // the decision that was passed to Follow, which chose target
-	offload     bool
-	onPlacement func(Placement)
-	encoded     []byte                       // the argument, if Offload has encoded it already
-	onSettle    func(node string, err error) // called just before a started call ends; must not block
+	decision     *Decision // the decision that was passed to Follow, which chose target
+	offload      bool
+	onPlacement  func(Placement)
+	encodedArg   []byte                       // the argument, if Offload has encoded it already
+	beforeSettle func(node string, err error) // called just before a started call ends; must not block
 
 	// After sets these fields: where the argument is retained, how to fetch it, and the key under which the executing
 	// node may retain a large result.
 	argRef    retainedRef
 	fetchArg  func(context.Context) (any, error)
 	resultKey retainedKey
-	step      stepOptions
+	step      afterCallOptions
 
 	firstBackoff time.Duration
 	maxBackoff   time.Duration
@@ -117,13 +117,13 @@ func As(tenant string) CallOption { return func(o *callOptions) { o.Common.As = 
 // For Map, the limit applies to the calls of that Map and thereby bounds its memory; the default is 1,024. For
 // MapSlice, it limits how many calls run at once. For Call, Go and TryGo, it is shared by all calls that are made
 // outside functions, through the same node, of the same function and with the same n.
-func MaxInFlight(n int) CallOption { return func(o *callOptions) { o.inFlight = n } }
+func MaxInFlight(n int) CallOption { return func(o *callOptions) { o.inFlightLimit = n } }
 
 // withoutWaiting is the option that TryGo adds, so that a call fails if too many calls are in flight.
-func withoutWaiting(o *callOptions) { o.noWait = true }
+func withoutWaiting(o *callOptions) { o.failIfFull = true }
 
 // withoutInFlightLimit is the option that Map adds to its calls, because Map enforces MaxInFlight itself.
-func withoutInFlightLimit(o *callOptions) { o.inFlight = 0 }
+func withoutInFlightLimit(o *callOptions) { o.inFlightLimit = 0 }
 
 // AsTheyEnd makes [Func.Map] yield outcomes in the order in which the calls finish, instead of the order of the inputs.
 func AsTheyEnd() CallOption { return func(o *callOptions) { o.asTheyEnd = true } }
@@ -140,8 +140,8 @@ func applyOptions(list []CallOption) (o callOptions, err error) {
 		}
 	}
 	switch {
-	case o.inFlight < 0 || o.inFlight > maxInFlight:
-		return o, fmt.Errorf("max in flight: %d is not between 1 and %d", o.inFlight, maxInFlight)
+	case o.inFlightLimit < 0 || o.inFlightLimit > maxInFlight:
+		return o, fmt.Errorf("max in flight: %d is not between 1 and %d", o.inFlightLimit, maxInFlight)
 	case o.firstBackoff < 0 || o.maxBackoff < o.firstBackoff:
 		return o, fmt.Errorf("the retry backoff from %v to %v is invalid: the first delay must be between 0 and the longest delay", o.firstBackoff, o.maxBackoff)
 	}

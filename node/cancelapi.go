@@ -11,9 +11,9 @@ import (
 // cancelAcceptTimeout is how long a cancellation waits for a busy node to accept it.
 const cancelAcceptTimeout = 5 * time.Second
 
-// withTimeToAccept returns ctx, or a short-lived replacement if ctx is already done. Accepting a cancellation takes a
+// contextForCancelRequest returns ctx, or a short-lived replacement if ctx is already done. Accepting a cancellation takes a
 // step of the scheduler, so it needs a live context.
-func withTimeToAccept(ctx context.Context) (context.Context, context.CancelFunc) {
+func contextForCancelRequest(ctx context.Context) (context.Context, context.CancelFunc) {
 	if ctx.Err() == nil {
 		return ctx, func() {}
 	}
@@ -26,7 +26,7 @@ func (a api) Cancel(ctx context.Context, name string) (control.Cancelled, error)
 	if err != nil {
 		return control.Cancelled{}, err
 	}
-	ctx, cancel := withTimeToAccept(ctx)
+	ctx, cancel := contextForCancelRequest(ctx)
 	defer cancel()
 	a.node.work.files.BeginCancel(j)
 	c, err := j.Cancel(ctx)
@@ -50,7 +50,7 @@ func (a api) CancelJobs(ctx context.Context, names []string) (map[string]control
 	if len(jobs) == 0 {
 		return answers, a.checkReady()
 	}
-	ctx, cancel := withTimeToAccept(ctx)
+	ctx, cancel := contextForCancelRequest(ctx)
 	defer cancel()
 	all, err := a.node.work.table.CancelAll(ctx, jobs)
 	if err != nil {

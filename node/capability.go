@@ -23,7 +23,7 @@ func (n *Node) checkCapable(t *core.Terms) error {
 	}
 	t.Kind = task.KindFunc
 	members := n.Members()
-	knows := n.membersWith(t.Name)
+	knows := n.hasFunctionPredicate(t.Name)
 	err := fit.CheckKnowing(t, members, knows).Err()
 	if err == nil {
 		return nil
@@ -39,16 +39,16 @@ func (n *Node) checkCapable(t *core.Terms) error {
 	return err
 }
 
-// membersWith returns a predicate that reports whether a member has the function with the given name and version, and
+// hasFunctionPredicate returns a predicate that reports whether a member has the function with the given name and version, and
 // whether that is known at all. It is known for members that announce the same functions as this node, and for members
 // that have listed their functions in offers.
-func (n *Node) membersWith(wire string) func(*control.Member) (yes, known bool) {
+func (n *Node) hasFunctionPredicate(wire string) func(*control.Member) (yes, known bool) {
 	hash := core.FunctionHash(wire)
 	told := make(map[string]bool)
 	if n.network == nil {
 		return func(m *control.Member) (bool, bool) { return m.Self, true }
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), gatherTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), peerInfoTimeout)
 	defer cancel()
 	if err := n.work.driver.Ask(ctx, func(c *core.Core) {
 		for p, functions := range c.Known() {
@@ -78,8 +78,8 @@ func (n *Node) membersWith(wire string) func(*control.Member) (yes, known bool) 
 	}
 }
 
-// failStranded fails calls that only departed nodes could run. It returns when ctx is done.
-func (n *Node) failStranded(ctx context.Context) error {
+// failStrandedCallsLoop fails calls that only departed nodes could run. It returns when ctx is done.
+func (n *Node) failStrandedCallsLoop(ctx context.Context) error {
 	// Changes of members are not enough. The ticker also catches calls that are still waiting for a lost node to be
 	// replaced, and calls that started just as their node was found to be gone.
 	again := time.NewTicker(home.StrandedAfter / 10)
@@ -95,7 +95,7 @@ func (n *Node) failStranded(ctx context.Context) error {
 	}
 }
 
-// memberChanged wakes failStranded, which fails the calls that no remaining node can run.
+// memberChanged wakes failStrandedCallsLoop, which fails the calls that no remaining node can run.
 func (w *work) memberChanged() {
 	select {
 	case w.membersChanged <- struct{}{}:
@@ -115,10 +115,10 @@ func (n *Node) mayRunHere(t *core.Terms) bool {
 
 // warnLocalOnly logs, once per function, that some of its calls cannot leave this node.
 func (n *Node) warnLocalOnly(function string, why error) {
-	if _, told := n.callCache.LoadOrStore(localOnlyKey(function), true); !told {
+	if _, told := n.callCache.LoadOrStore(localOnlyWarnedKey(function), true); !told {
 		n.log.Warn("some calls of a function run only on this node, because their arguments or results cannot be sent to other nodes", "function", function, "err", why)
 	}
 }
 
-// A localOnlyKey in Node.callCache records that warnLocalOnly has logged a function.
-type localOnlyKey string
+// A localOnlyWarnedKey in Node.callCache records that warnLocalOnly has logged a function.
+type localOnlyWarnedKey string

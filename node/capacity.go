@@ -26,7 +26,7 @@ import (
 // hostID returns an ID by which other nodes detect that they run on the same machine. Other software may use the
 // machine ID as a secret, so only hashes with a prefix specific to filch leave the machine.
 func hostID() core.HostID {
-	machine, boot := machineAndBoot()
+	machine, boot := machineAndBootIDs()
 	return core.HostID{Machine: hashHostID("machine", machine), Boot: hashHostID("boot", boot)}
 }
 
@@ -64,9 +64,9 @@ func capacity(c Config) (workers, cpus int, memory int64) {
 	return workerCount(c, t.Workers()), t.Limits.Total - len(t.Limits.Offline), cmp.Or(c.memory, usableMemory(t.Memory, proc.MemoryLimit()))
 }
 
-// parseHas parses c.Has. A later entry replaces an earlier one with the same name. GPUs are detected if no entry
+// parseSupplies parses c.Has. A later entry replaces an earlier one with the same name. GPUs are detected if no entry
 // mentions them.
-func (c *Config) parseHas() error {
+func (c *Config) parseSupplies() error {
 	c.supplies, c.memory = nil, 0
 	for _, text := range c.Has {
 		var r task.Resources
@@ -83,11 +83,11 @@ func (c *Config) parseHas() error {
 		}
 		switch {
 		case s.Name == task.Memory && r.MemoryLimit > 0:
-			return fmt.Errorf("%q: a node's memory must be one amount, such as 8G, not a range such as 4G:8G", clip(text))
+			return fmt.Errorf("%q: a node's memory must be one amount, such as 8G, not a range such as 4G:8G", clipForError(text))
 		case s.Name == task.Memory:
 			c.memory = r.Memory
 		case r.Cores%task.One != 0:
-			return fmt.Errorf("%q: the number of cores must be a whole number", clip(text))
+			return fmt.Errorf("%q: the number of cores must be a whole number", clipForError(text))
 		case c.Workers == 0:
 			c.Workers = r.Cores.Ceil()
 		}
@@ -116,8 +116,8 @@ func (c *Config) addDetectedDevices(found []task.Supply) {
 	}
 }
 
-// parseShares parses c.Shares. A later entry replaces an earlier one for the same tenant.
-func (c *Config) parseShares() error {
+// parseTenantShares parses c.Shares. A later entry replaces an earlier one for the same tenant.
+func (c *Config) parseTenantShares() error {
 	c.shares = nil
 	for _, text := range c.Shares {
 		s, err := task.ParseShare(text)
@@ -126,14 +126,14 @@ func (c *Config) parseShares() error {
 		}
 		c.shares = append(slices.DeleteFunc(c.shares, func(o task.Share) bool { return o.Tenant == s.Tenant }), s)
 	}
-	if len(c.shares) > maxShares {
-		return fmt.Errorf("the node is configured with too many tenants: %d (the limit is %d)", len(c.shares), maxShares)
+	if len(c.shares) > maxTenantShares {
+		return fmt.Errorf("the node is configured with too many tenants: %d (the limit is %d)", len(c.shares), maxTenantShares)
 	}
 	return nil
 }
 
-// maxShares limits the number of tenants with a share. If shares have minimums, every task start examines all of them.
-const maxShares = 256
+// maxTenantShares limits the number of tenants with a share. If shares have minimums, every task start examines all of them.
+const maxTenantShares = 256
 
 // peersWeight returns the weight of all work for other nodes, relative to a weight of 1 for this node's own work.
 func (c *Config) peersWeight() float64 {
@@ -175,10 +175,10 @@ func version() string {
 	return info.Main.Version[:min(len(info.Main.Version), core.MaxWordLen)]
 }
 
-// machineAndBoot returns Linux's machine ID and boot ID. They are empty if unavailable and on other systems; distance
+// machineAndBootIDs returns Linux's machine ID and boot ID. They are empty if unavailable and on other systems; distance
 // levels are then derived from labels and round-trip times. The boot ID comes from the kernel, so a container sees the
 // ID of its host.
-func machineAndBoot() (machine, boot string) {
+func machineAndBootIDs() (machine, boot string) {
 	if runtime.GOOS != "linux" && runtime.GOOS != "android" {
 		return "", ""
 	}
@@ -215,14 +215,14 @@ var coreSpeed = sync.OnceValue(func() int {
 	memory := make([]uint64, 1<<15)
 	for range calibrationRounds {
 		began := time.Now()
-		calibrate(memory)
+		runCalibrationRound(memory)
 		best = min(best, time.Since(began))
 	}
 	return int(min(max(1000*referenceRoundTime/max(best, 1), 16), 64_000, core.MaxSpeed))
 })
 
-// calibrate runs one round of the benchmark that measures the speed of a core.
-func calibrate(memory []uint64) (sum uint64) {
+// runCalibrationRound runs one round of the benchmark that measures the speed of a core.
+func runCalibrationRound(memory []uint64) (sum uint64) {
 	x := uint64(88172645463325252)
 	for range 100_000 { // xorshift: each step depends on the previous one
 		x ^= x << 13
@@ -244,17 +244,17 @@ func calibrate(memory []uint64) (sum uint64) {
 	return sum + binary.LittleEndian.Uint64(block[:]) + x
 }
 
-// coresInterval is how often a node checks whether its affinity mask or cgroup quota has changed, even when it is idle.
-// sharedCoresInterval replaces it while a node with Config.ShareCores is busy.
+// coreCheckInterval is how often a node checks whether its affinity mask or cgroup quota has changed, even when it is idle.
+// sharedCoreCheckInterval replaces it while a node with Config.ShareCores is busy.
 const (
-	coresInterval       = 10 * time.Second
-	sharedCoresInterval = time.Second
+	coreCheckInterval       = 10 * time.Second
+	sharedCoreCheckInterval = time.Second
 )
 
-// followCores resizes a node without a configured number of workers when the number of usable CPUs changes, or when
+// autoResizeLoop resizes a node without a configured number of workers when the number of usable CPUs changes, or when
 // other nodes on the machine need more or fewer of them. A call of Resize stays in effect until the next such change.
 // allowed is topology.WorkersNow, except in tests.
-func (n *Node) followCores(ctx context.Context, allowed func() int) error {
+func (n *Node) autoResizeLoop(ctx context.Context, allowed func() int) error {
 	if n.config.Workers != 0 && !n.config.ShareCores {
 		return nil
 	}
@@ -263,13 +263,13 @@ func (n *Node) followCores(ctx context.Context, allowed func() int) error {
 	if n.config.ShareCores && last != 0 {
 		last = n.workers
 	}
-	look := time.NewTimer(coresInterval)
+	look := time.NewTimer(coreCheckInterval)
 	defer look.Stop()
 	for last != 0 { // 0 means that this system does not report its usable CPUs
-		woken := n.work.exec.NextStart()
-		if n.config.ShareCores && !soon && n.work.exec.BusyCores() > 0 {
+		woken := n.work.tally.NextStart()
+		if n.config.ShareCores && !soon && n.work.tally.BusyCores() > 0 {
 			soon = true
-			look.Reset(sharedCoresInterval)
+			look.Reset(sharedCoreCheckInterval)
 		}
 		select {
 		case <-ctx.Done():
@@ -280,10 +280,10 @@ func (n *Node) followCores(ctx context.Context, allowed func() int) error {
 		}
 		before := cpus
 		cpus = allowed()
-		now := n.shareCores(cpus)
-		soon = n.config.ShareCores && n.work.exec.BusyCores() > 0
-		if look.Reset(coresInterval); soon {
-			look.Reset(sharedCoresInterval)
+		now := n.ownShareOfCores(cpus)
+		soon = n.config.ShareCores && n.work.tally.BusyCores() > 0
+		if look.Reset(coreCheckInterval); soon {
+			look.Reset(sharedCoreCheckInterval)
 		}
 		if now == last || now == 0 || n.config.Workers != 0 {
 			continue
@@ -299,15 +299,15 @@ func (n *Node) followCores(ctx context.Context, allowed func() int) error {
 	return nil
 }
 
-// shareCores returns this node's part of the usable CPUs when it shares them with other nodes on the machine. A node
+// ownShareOfCores returns this node's part of the usable CPUs when it shares them with other nodes on the machine. A node
 // with no idle core asks for all usable CPUs.
-func (n *Node) shareCores(usable int) int {
+func (n *Node) ownShareOfCores(usable int) int {
 	if !n.config.ShareCores || usable == 0 {
 		return usable
 	}
 	wants := 0
 	if n.work != nil {
-		wants = n.work.exec.BusyCores()
+		wants = n.work.tally.BusyCores()
 	}
 	if wants >= n.cores() && n.config.Workers == 0 {
 		wants = usable

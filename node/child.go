@@ -20,7 +20,7 @@ const MaxNesting = 1 << 16
 // another core runs it, or until the exporter takes it for a peer.
 type spawnedChild interface {
 	runHere(c *exec.Ctx)
-	leave(n *Node, t exec.Taken[spawnedChild, struct{}])
+	moveToJobTable(n *Node, t exec.Taken[spawnedChild, struct{}])
 }
 
 // childTask is the engine's task type for running a call that was made inside a function.
@@ -45,10 +45,10 @@ func (d *definition[A, R]) spawn(ctx context.Context, above *attempt, a A) *Futu
 		return failedFuture[R](home.Failed(d.wireName, "", 0, call.TooDeep, fmt.Sprintf("%v: the limit is %d levels", home.ErrTooDeep, MaxNesting)))
 	}
 	k, ok := above.freeChildren.(*child[A, R])
-	if direct, _ := ctx.(*attempt); !ok || k.def != d || direct != above || !k.attempt.renew() {
+	if direct, _ := ctx.(*attempt); !ok || k.def != d || direct != above || !k.attempt.resetForReuse() {
 		k = &child[A, R]{def: d}
-		k.attempt.self = k
-		k.attempt.parent, k.attempt.node, k.attempt.caller = ctx, above.node, above
+		k.attempt.enclosingChild = k
+		k.attempt.parentCtx, k.attempt.node, k.attempt.caller = ctx, above.node, above
 		k.attempt.depth, k.attempt.needsOwnDone = above.depth+1, true
 		k.attempt.joinTree()
 		above.freeChildren = nil // drop free children that do not fit, or the list could grow without limit
@@ -57,11 +57,11 @@ func (d *definition[A, R]) spawn(ctx context.Context, above *attempt, a A) *Futu
 	}
 	above.childCount++
 	above.childrenInUse++
-	k.attempt.number = above.childCount
-	f := &Future[R]{owner: above.stack, child: &k.attempt}
+	k.attempt.childNumber = above.childCount
+	f := &Future[R]{parentStack: above.stack, child: &k.attempt}
 	k.arg, k.future = a, f
-	f.join = childTask.Spawn(above.stack, k)
-	if x := &above.node.exporter; x.wanted.Load() {
+	f.joinHandle = childTask.Spawn(above.stack, k)
+	if x := &above.node.exporter; x.peersWantWork.Load() {
 		x.wake() // after the spawn, because the exporter goes back to sleep if it finds no child
 	}
 	return f
@@ -70,15 +70,15 @@ func (d *definition[A, R]) spawn(ctx context.Context, above *attempt, a A) *Futu
 // recycle puts a child call that its parent has waited for on the parent's free list. It skips a child that has its own
 // context or children that it has not waited for, because those may still refer to it.
 func (a *attempt) recycle() {
-	if a.ownCtx.Load() == nil && a.childrenInUse == 0 && a.parent == context.Context(a.caller) {
+	if a.ownCtx.Load() == nil && a.childrenInUse == 0 && a.parentCtx == context.Context(a.caller) {
 		a.caller.childrenInUse--
-		a.nextFree, a.caller.freeChildren = a.caller.freeChildren, a.self
+		a.nextFree, a.caller.freeChildren = a.caller.freeChildren, a.enclosingChild
 	}
 }
 
-// renew resets a recycled child for reuse. It returns false if a goroutine that outlived the function has created the
+// resetForReuse resets a recycled child for reuse. It returns false if a goroutine that outlived the function has created the
 // child's own context in the meantime. If such a goroutine does so later, its context ends with the new child.
-func (a *attempt) renew() bool {
+func (a *attempt) resetForReuse() bool {
 	a.returned.Store(false)
 	if a.ownCtx.Load() != nil {
 		a.end()
@@ -110,7 +110,7 @@ func (k *child[A, R]) cancelReason() error {
 		return contextError(&k.attempt)
 	}
 	if k.attempt.caller.returned.Load() {
-		return errReturned
+		return errContextAfterReturn
 	}
 	return nil
 }
@@ -139,7 +139,7 @@ func (d *definition[A, R]) call(at *attempt, traceparent string, a A) (R, error)
 	}
 	fn := d.fn
 	if c.EncodeAlways {
-		fn = func(ctx context.Context, a A) (R, error) { return d.callEncoded(ctx, at.node, a) }
+		fn = func(ctx context.Context, a A) (R, error) { return d.callWithCodecRoundTrip(ctx, at.node, a) }
 	}
 	return callObserved(at, d.name, traceparent, a, fn)
 }
@@ -150,11 +150,11 @@ func (d *definition[A, R]) childError(at *attempt, err error) error {
 	if errors.As(err, &is) && is.Function == d.fullName() && err == error(is) {
 		return err // the failure of a recursive call is passed on unchanged
 	}
-	return home.Wrapping(d.childFailed(at, call.KindOf(classifyError(at, err)), err.Error()), d.knownErrorsIn(err))
+	return home.Wrapping(d.newLocalChildError(at, call.KindOf(classifyError(at, err)), err.Error()), d.knownErrorsIn(err))
 }
 
-// childFailed returns the error of a child that ran on its parent's node. Such a child is tried only once.
-func (d *definition[A, R]) childFailed(at *attempt, kind call.Failure, reason string) *TaskError {
+// newLocalChildError returns the error of a child that ran on its parent's node. Such a child is tried only once.
+func (d *definition[A, R]) newLocalChildError(at *attempt, kind call.Failure, reason string) *TaskError {
 	e := home.Failed(d.wireName, at.node.peerID(), Attempt(at).N, kind, reason)
 	e.NodeName, e.Tries = at.node.config.Name, 1
 	return e
@@ -165,11 +165,11 @@ func (d *definition[A, R]) panicError(at *attempt, v any) error {
 		v = exec.ErrGoexit
 	}
 	if err, ok := v.(error); ok && errors.Is(err, exec.ErrTooDeep) { // the engine has found that the stack is too large
-		return d.childFailed(at, call.TooDeep, home.ErrTooDeep.Error())
+		return d.newLocalChildError(at, call.TooDeep, home.ErrTooDeep.Error())
 	}
 	stack := string(debug.Stack())
 	if _, after, ok := strings.Cut(stack, "panic("); ok {
 		stack = "panic(" + after
 	}
-	return d.childFailed(at, call.Panicked, fmt.Sprintf("panic: %v", v)+call.StackMark+stack)
+	return d.newLocalChildError(at, call.Panicked, fmt.Sprintf("panic: %v", v)+call.StackMark+stack)
 }

@@ -36,39 +36,39 @@ import (
 // recursion. Estimating a child's length from its depth needs a clock reading for each child. A job for each MapSlice
 // inside a function would start parents before their children, until memory is full of waiting parents.
 
-// exportAge is how long a child call must have been the oldest in its deque before it is offered to peers. It is a few
+// minChildAgeToExport is how long a child call must have been the oldest in its deque before it is offered to peers. It is a few
 // times the combined cost, on both nodes, of sending a child and returning its result.
-const exportAge = 500 * time.Microsecond
+const minChildAgeToExport = 500 * time.Microsecond
 
 // An exporter holds the state of the goroutine that takes child calls out of the engine's deques for peers. Any
 // goroutine may use wanted and idle.
-type exporter struct {
-	wanted     atomic.Bool // peers are asking for more work than the job table has queued
-	idle       atomic.Bool // the exporter is asleep until it receives from wakeup
-	wakeup     chan struct{}
-	lastOldest map[dequeKey]uint64 // the oldest child of each deque at the last scan; used only by run
+type childExporter struct {
+	peersWantWork    atomic.Bool // peers are asking for more work than the job table has queued
+	idle             atomic.Bool // the exporter is asleep until it receives from wakeup
+	wakeup           chan struct{}
+	oldestAtLastScan map[dequeKey]uint64 // the oldest child of each deque at the last scan; used only by run
 }
 
 type dequeKey struct {
-	job   *exec.Job
-	place int
+	job        *exec.Job
+	stackIndex int
 }
 
-func (x *exporter) init() {
+func (x *childExporter) init() {
 	x.wakeup = make(chan struct{}, 1)
-	x.lastOldest = make(map[dequeKey]uint64)
+	x.oldestAtLastScan = make(map[dequeKey]uint64)
 }
 
 // notifyDemand records that peers are waiting for work. running says whether any function is running on this node.
-func (x *exporter) notifyDemand(running bool) {
-	x.wanted.Store(true)
+func (x *childExporter) notifyDemand(running bool) {
+	x.peersWantWork.Store(true)
 	if running { // otherwise no child calls exist, and the first to be spawned wakes the exporter
 		x.wake()
 	}
 }
 
 // wake wakes the exporter. If it is already awake, this costs one atomic load.
-func (x *exporter) wake() {
+func (x *childExporter) wake() {
 	if !x.idle.Load() || !x.idle.Swap(false) {
 		return
 	}
@@ -78,16 +78,16 @@ func (x *exporter) wake() {
 	}
 }
 
-// run makes child calls available to peers until ctx is done. It scans the deques every exportAge while peers want work
+// run makes child calls available to peers until ctx is done. It scans the deques every minChildAgeToExport while peers want work
 // and children are queued, and sleeps otherwise.
-func (x *exporter) run(ctx context.Context, n *Node) error {
+func (x *childExporter) run(ctx context.Context, n *Node) error {
 	n.work.table.KeepBy(home.Keeper{Able: n.mayRunHere, Kept: n.warnLocalOnly})
 	pause := time.NewTimer(time.Hour)
 	defer pause.Stop()
 	for {
-		clear(x.lastOldest)
+		clear(x.oldestAtLastScan)
 		x.idle.Store(true)
-		if !x.wanted.Load() || !x.hasQueuedChild(n) {
+		if !x.peersWantWork.Load() || !x.hasQueuedChild(n) {
 			select {
 			case <-ctx.Done():
 				return nil
@@ -95,14 +95,14 @@ func (x *exporter) run(ctx context.Context, n *Node) error {
 			}
 		}
 		x.idle.Store(false)
-		for x.wanted.Load() && x.recordOldest(n) {
-			pause.Reset(exportAge)
+		for x.peersWantWork.Load() && x.recordOldest(n) {
+			pause.Reset(minChildAgeToExport)
 			select {
 			case <-ctx.Done():
 				return nil
 			case <-pause.C:
 			}
-			if !x.exportWanted(ctx, n) {
+			if !x.exportWantedChildren(ctx, n) {
 				break
 			}
 		}
@@ -113,8 +113,8 @@ func (x *exporter) run(ctx context.Context, n *Node) error {
 }
 
 // hasQueuedChild reports whether any of the engine's deques contains a child call.
-func (x *exporter) hasQueuedChild(n *Node) (any bool) {
-	for _, j := range n.work.calls.Jobs() {
+func (x *childExporter) hasQueuedChild(n *Node) (any bool) {
+	for _, j := range n.work.callExecutor.Jobs() {
 		j.Oldest(func(int, uint64) bool {
 			any = true
 			return false
@@ -127,25 +127,25 @@ func (x *exporter) hasQueuedChild(n *Node) (any bool) {
 }
 
 // recordOldest records the oldest child call of each deque, and reports whether there are any children.
-func (x *exporter) recordOldest(n *Node) bool {
-	next := make(map[dequeKey]uint64, len(x.lastOldest))
-	for _, j := range n.work.calls.Jobs() {
+func (x *childExporter) recordOldest(n *Node) bool {
+	next := make(map[dequeKey]uint64, len(x.oldestAtLastScan))
+	for _, j := range n.work.callExecutor.Jobs() {
 		j.Oldest(func(place int, number uint64) bool {
 			next[dequeKey{j, place}] = number
 			return true
 		})
 	}
-	x.lastOldest = next
+	x.oldestAtLastScan = next
 	return len(next) > 0
 }
 
-// exportWanted moves as many child calls to the job table as peers currently want, choosing calls that have been the
+// exportWantedChildren moves as many child calls to the job table as peers currently want, choosing calls that have been the
 // oldest in their deques since the last scan. It returns false if no peer wants work any longer.
-func (x *exporter) exportWanted(ctx context.Context, n *Node) bool {
+func (x *childExporter) exportWantedChildren(ctx context.Context, n *Node) bool {
 	old := false
-	for _, j := range n.work.calls.Jobs() {
+	for _, j := range n.work.callExecutor.Jobs() {
 		j.Oldest(func(place int, number uint64) bool {
-			was, ok := x.lastOldest[dequeKey{j, place}]
+			was, ok := x.oldestAtLastScan[dequeKey{j, place}]
 			old = ok && was == number
 			return !old
 		})
@@ -156,41 +156,41 @@ func (x *exporter) exportWanted(ctx context.Context, n *Node) bool {
 	if !old {
 		return true
 	}
-	x.wanted.Store(false) // a peer that asks from now on sets it again
+	x.peersWantWork.Store(false) // a peer that asks from now on sets it again
 	most := 0
 	var ofRoot map[core.JobID]int
 	if n.work.driver.Ask(ctx, func(c *core.Core) { most, ofRoot = c.Appetite(), c.ChildrenWanted() }) != nil || most <= 0 {
 		return false
 	}
-	x.wanted.Store(true)
+	x.peersWantWork.Store(true)
 	for root, wanted := range ofRoot {
-		x.exportFrom(n, n.work.calls.JobsOf(root), wanted)
+		x.exportFrom(n, n.work.callExecutor.JobsOf(root), wanted)
 		most -= wanted
 	}
-	x.exportFrom(n, n.work.calls.Jobs(), most)
+	x.exportFrom(n, n.work.callExecutor.Jobs(), most)
 	return true
 }
 
 // exportFrom moves up to most child calls of the jobs to the job table, choosing calls that have been the oldest in
 // their deques since the last scan.
-func (x *exporter) exportFrom(n *Node, jobs []*exec.Job, most int) {
+func (x *childExporter) exportFrom(n *Node, jobs []*exec.Job, most int) {
 	for _, j := range jobs {
 		j.Oldest(func(place int, number uint64) bool {
-			if was, ok := x.lastOldest[dequeKey{j, place}]; !ok || was != number || most <= 0 {
+			if was, ok := x.oldestAtLastScan[dequeKey{j, place}]; !ok || was != number || most <= 0 {
 				return most > 0
 			}
 			if t, ok := exec.TakeAt(childTask, j, place, number); ok {
 				most--
-				t.Arg().leave(n, t)
+				t.Arg().moveToJobTable(n, t)
 			}
 			return most > 0
 		})
 	}
 }
 
-// leave queues a child call that was taken from its deque in the job table. A peer may then take it, or this node may
+// moveToJobTable queues a child call that was taken from its deque in the job table. A peer may then take it, or this node may
 // run it.
-func (k *child[A, R]) leave(n *Node, t exec.Taken[spawnedChild, struct{}]) {
+func (k *child[A, R]) moveToJobTable(n *Node, t exec.Taken[spawnedChild, struct{}]) {
 	k.attempt.childrenInUse++ // the queued call refers to the child's memory, so prevent its reuse
 	to := k.future
 	over := func(err error) {
@@ -205,16 +205,16 @@ func (k *child[A, R]) leave(n *Node, t exec.Taken[spawnedChild, struct{}]) {
 	}
 	calls, err := k.def.descendantCalls(n, &k.attempt, true)
 	if err != nil {
-		over(n.translateEnded(err))
+		over(n.endedToDraining(err))
 		return
 	}
 	u := newLiveCall(k.def, n, k.arg)
 	u.depth, u.id, u.ctx = k.attempt.depth, k.attempt.id(), &k.attempt
 	u.deadline, _ = k.attempt.Deadline()
-	u.traceparent = n.traceparent(k.attempt.parent)
+	u.traceparent = n.traceparent(k.attempt.parentCtx)
 	u.afterSettle = func() {
 		f := &u.Future
-		to.value, to.err, to.live = f.value, f.err, &u.live
+		to.value, to.err, to.live = f.value, f.err, &u.futureState
 		k.attempt.end()
 		to.settle()
 		t.Finish(struct{}{})

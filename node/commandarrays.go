@@ -12,13 +12,13 @@ import (
 	"github.com/filchsched/filch/node/home"
 )
 
-// maxSeriesNumber is the highest task number that an array job may use.
-const maxSeriesNumber = 1 << 53
+// maxArrayTaskNumber is the highest task number that an array job may use.
+const maxArrayTaskNumber = 1 << 53
 
 // arraySeries returns the series that repeats a command for the numbers from first to last.
 func arraySeries(c Command, first, last uint64) (*home.Series, error) {
 	switch {
-	case first > last || last > maxSeriesNumber:
+	case first > last || last > maxArrayTaskNumber:
 		return nil, fmt.Errorf("array: %d to %d is not a valid range of task numbers", first, last)
 	case last-first >= MaxTasks:
 		return nil, fmt.Errorf("array: %d tasks exceed the limit of %d per job: submit several jobs", last-first+1, MaxTasks)
@@ -30,13 +30,13 @@ func arraySeries(c Command, first, last uint64) (*home.Series, error) {
 		return nil, err
 	}
 	s := &home.Series{N: int(last-first) + 1, Record: record}
-	describeSeries(s)
+	setCommandBuilder(s)
 	_, err = s.Make(s.N - 1) // validate the longest command
 	return s, err
 }
 
-// describeSeries sets s.Make, which builds each command of an array job, from the template stored in s.Record.
-func describeSeries(s *home.Series) {
+// setCommandBuilder sets s.Make, which builds each command of an array job, from the template stored in s.Record.
+func setCommandBuilder(s *home.Series) {
 	var of command.Series
 	bad := msgpack.Unmarshal(s.Record, &of)
 	s.Make = func(i int) ([]byte, error) {

@@ -138,12 +138,12 @@ func (c *Config) isSandboxed() bool {
 // These are the limits of a configuration. The limits on the name, labels and addresses follow from the size of the
 // record that a node announces.
 const (
-	maxName    = 128 // the length of a node's name in bytes
-	maxLabels  = 32
-	maxListen  = 32
-	maxJoin    = 16
-	maxWorkers = 1 << 16
-	minToken   = control.MinToken
+	maxNodeNameLen = 128 // the length of a node's name in bytes
+	maxLabels      = 32
+	maxListenAddrs = 32
+	maxJoinStrings = 16
+	maxWorkers     = 1 << 16
+	minTokenLen    = control.MinToken
 )
 
 // ErrConfig is wrapped by every error that is caused by an invalid [Config].
@@ -169,10 +169,10 @@ func (c Config) withDefaults() (Config, error) {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	c.Accept = slices.Compact(slices.Sorted(slices.Values(c.Accept)))
-	if err := c.parseHas(); err != nil {
+	if err := c.parseSupplies(); err != nil {
 		return c, fmt.Errorf("%w: has: %w", ErrConfig, err)
 	}
-	if err := c.parseShares(); err != nil {
+	if err := c.parseTenantShares(); err != nil {
 		return c, fmt.Errorf("%w: share: %w", ErrConfig, err)
 	}
 	var err error
@@ -191,8 +191,8 @@ func (c Config) withDefaults() (Config, error) {
 
 func (c *Config) check() error {
 	switch {
-	case len(c.Name) > maxName || strings.ContainsFunc(c.Name, task.Unprintable):
-		return fmt.Errorf("name %q: a node name must have at most %d bytes and no control characters", clip(c.Name), maxName)
+	case len(c.Name) > maxNodeNameLen || strings.ContainsFunc(c.Name, task.Unprintable):
+		return fmt.Errorf("name %q: a node name must have at most %d bytes and no control characters", clipForError(c.Name), maxNodeNameLen)
 	case c.Workers < 0 || c.Workers > maxWorkers:
 		return fmt.Errorf("workers: %d is not between 0 (all usable cores) and %d", c.Workers, maxWorkers)
 	case c.PeersNice < fair.NiceMin || c.PeersNice > fair.NiceMax:
@@ -201,12 +201,12 @@ func (c *Config) check() error {
 		return fmt.Errorf("drain timeout: %v is negative", c.DrainTimeout)
 	case c.Remember < 0:
 		return fmt.Errorf("remember: the time to remember finished jobs must not be negative, but is %v", c.Remember)
-	case len(c.Listen) > maxListen:
-		return fmt.Errorf("listen: too many addresses: %d (the limit is %d)", len(c.Listen), maxListen)
-	case len(c.Join) > maxJoin:
-		return fmt.Errorf("join: too many join strings: %d (the limit is %d)", len(c.Join), maxJoin)
-	case c.ControlToken != "" && len(c.ControlToken) < minToken:
-		return fmt.Errorf("control token: %d bytes is too short to be secure; use at least %d", len(c.ControlToken), minToken)
+	case len(c.Listen) > maxListenAddrs:
+		return fmt.Errorf("listen: too many addresses: %d (the limit is %d)", len(c.Listen), maxListenAddrs)
+	case len(c.Join) > maxJoinStrings:
+		return fmt.Errorf("join: too many join strings: %d (the limit is %d)", len(c.Join), maxJoinStrings)
+	case c.ControlToken != "" && len(c.ControlToken) < minTokenLen:
+		return fmt.Errorf("control token: %d bytes is too short to be secure; use at least %d", len(c.ControlToken), minTokenLen)
 	case c.ControlToken != "" && c.ControlListen == "":
 		return errors.New("control token: a token is used only when the control API listens on TCP; set the control listen address too")
 	case c.ControlListen != "" && c.ControlToken == "" && c.DataDir == "":
@@ -228,12 +228,12 @@ func (c *Config) check() error {
 			return fmt.Errorf("control listen: %w", err)
 		}
 		if strings.HasPrefix(c.ControlListen, gossiphost.Private+":") {
-			return fmt.Errorf("control listen: %q means all of this machine's private addresses, but the control API listens on only one: give one IP address", clip(c.ControlListen))
+			return fmt.Errorf("control listen: %q means all of this machine's private addresses, but the control API listens on only one: give one IP address", clipForError(c.ControlListen))
 		}
 	}
 	for _, k := range c.Accept {
 		if k != KindExec && k != KindWasm {
-			return fmt.Errorf("accept: unknown task kind %q; use %q or %q", clip(k), KindExec, KindWasm)
+			return fmt.Errorf("accept: unknown task kind %q; use %q or %q", clipForError(k), KindExec, KindWasm)
 		}
 	}
 	if c.isSandboxed() {
@@ -249,13 +249,13 @@ func (c *Config) check() error {
 func CheckListen(s string) error {
 	host, port, err := net.SplitHostPort(s)
 	if err != nil {
-		return fmt.Errorf("%q is not HOST:PORT (an IPv6 address goes in brackets, as in [::1]:7447)", clip(s))
+		return fmt.Errorf("%q is not HOST:PORT (an IPv6 address goes in brackets, as in [::1]:7447)", clipForError(s))
 	}
 	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
-		return fmt.Errorf("%q: the port must be a number up to 65535 (0 picks a free port)", clip(s))
+		return fmt.Errorf("%q: the port must be a number up to 65535 (0 picks a free port)", clipForError(s))
 	}
 	if _, err := netip.ParseAddr(host); err != nil && host != "" && host != "localhost" && host != gossiphost.Private {
-		return fmt.Errorf("%q: the host must be an IP address of this machine, not a name", clip(s))
+		return fmt.Errorf("%q: the host must be an IP address of this machine, not a name", clipForError(s))
 	}
 	return nil
 }
@@ -270,7 +270,7 @@ func checkLabels(labels map[string]string) error {
 			return err
 		}
 		if other, both := labels[of]; kept && both && other != v {
-			return fmt.Errorf("label %s is given twice, as %q and %q", of, clip(other), clip(v))
+			return fmt.Errorf("label %s is given twice, as %q and %q", of, clipForError(other), clipForError(v))
 		}
 	}
 	if len(withReservedLabels(labels)) > maxLabels {
@@ -291,8 +291,8 @@ func withReservedLabels(labels map[string]string) map[string]string {
 	return all
 }
 
-// clip shortens user input for an error message.
-func clip(s string) string { return task.Clip(s, 60) }
+// clipForError shortens user input for an error message.
+func clipForError(s string) string { return task.Clip(s, 60) }
 
 // kindFunc is the task kind that a node announces if it has registered Go functions.
 const kindFunc = "func"

@@ -20,8 +20,8 @@ import (
 // A reachabilityChecker is a network transport that can report that there is no route to a peer.
 type reachabilityChecker interface{ Unreached(id peer.ID) bool }
 
-// reachProblems lists the current connectivity problems, each in the form "topic: problem: remedy".
-func (n *Node) reachProblems() (all []string) {
+// connectivityProblems lists the current connectivity problems, each in the form "topic: problem: remedy".
+func (n *Node) connectivityProblems() (all []string) {
 	if n.network == nil {
 		return nil
 	}
@@ -37,9 +37,9 @@ func (n *Node) reachProblems() (all []string) {
 		switch r, ok := n.network.wire.(reachabilityChecker); {
 		case m.Self || !m.State.Present():
 		case ok && r.Unreached(m.ID):
-			dark = append(dark, memberLabel(m))
+			dark = append(dark, memberNameOrID(m))
 		case isHost && w.host.PacketsOver(m.ID) == "stream":
-			noUDP = append(noUDP, memberLabel(m))
+			noUDP = append(noUDP, memberNameOrID(m))
 		}
 	}
 	if len(dark) > 0 {
@@ -74,8 +74,8 @@ func whyRefused(err error) string {
 	return ""
 }
 
-// memberLabel returns a member's name, or its ID if it has no name.
-func memberLabel(m gossip.Member) string { return cmp.Or(m.Name, m.ID.String()) }
+// memberNameOrID returns a member's name, or its ID if it has no name.
+func memberNameOrID(m gossip.Member) string { return cmp.Or(m.Name, m.ID.String()) }
 
 // minRedialRounds is the number of times that a node dials its remembered members before it reports them as lost. The
 // first round starts after a second.

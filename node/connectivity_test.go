@@ -56,7 +56,7 @@ func TestJoinStringThatLeadsNowhere(t *testing.T) {
 		{of("/ip4/127.0.0.1/tcp/7447", "/ip4/10.0.0.1/tcp/7447"), ""},
 		{nil, ""},
 	} {
-		if got := loopbackOnly(c.peers); got != c.want {
+		if got := addrIfAllLoopback(c.peers); got != c.want {
 			t.Errorf("%v: %q", c.peers, got)
 		}
 	}

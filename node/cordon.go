@@ -13,8 +13,8 @@ import (
 // This file lets an operator cordon a node in order to empty it; see steal/core/cordon.go. The cordon is stored on
 // disk, because it often prepares for a restart.
 
-// maxBusyListed limits the number of running pieces that cordonStatus lists.
-const maxBusyListed = 100
+// maxCordonPiecesListed limits the number of running pieces that cordonStatus lists.
+const maxCordonPiecesListed = 100
 
 // setCordon stops the node from starting tasks, or lets it start them again.
 func (w *work) setCordon(on bool) {
@@ -52,7 +52,7 @@ func (n *Node) cordonStatus(ctx context.Context) (control.Cordon, error) {
 	is := control.Cordon{Node: n.config.Name, NodeID: n.self.identity.ID().String(), Cordoned: n.work.cordoned.Load(), Busy: []control.Busy{}}
 	var busy []core.Busy
 	var held uint64
-	err := n.work.driver.Ask(ctx, func(c *core.Core) { busy, held = c.Busy(maxBusyListed), c.Held() })
+	err := n.work.driver.Ask(ctx, func(c *core.Core) { busy, held = c.Busy(maxCordonPiecesListed), c.Held() })
 	if err != nil {
 		return is, err
 	}
@@ -60,6 +60,6 @@ func (n *Node) cordonStatus(ctx context.Context) (control.Cordon, error) {
 		is.Busy = append(is.Busy, control.Busy{Job: b.Job.String(), Runs: b.Name, Tasks: int(b.Len()), RanSeconds: b.For.Seconds()})
 	}
 	is.Tasks = int(held)
-	is.Empty = len(busy) == 0 && held == 0 && n.work.exec.BusyCores() == 0
+	is.Empty = len(busy) == 0 && held == 0 && n.work.tally.BusyCores() == 0
 	return is, nil
 }

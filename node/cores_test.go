@@ -28,11 +28,11 @@ func TestCoresFollowTheMachine(t *testing.T) {
 			defer n.Drain(context.Background())
 			var allowed atomic.Int64
 			allowed.Store(4)
-			go n.followCores(ctx, func() int { return int(allowed.Load()) })
+			go n.autoResizeLoop(ctx, func() int { return int(allowed.Load()) })
 			synctest.Wait()
 			look := func(when string, want int) {
 				t.Helper()
-				time.Sleep(2 * coresInterval)
+				time.Sleep(2 * coreCheckInterval)
 				if told != 0 {
 					want = told
 				}
@@ -72,16 +72,16 @@ func TestNodesOfAMachineShareItsCores(t *testing.T) {
 		t.Fatal(err)
 	}
 	const all = 4096 // so that nodes beside this test make no difference
-	n.work, n.cpus, n.workers = &work{exec: recorder.NewTally("a", neverEnds{}, func() {})}, all, all
+	n.work, n.cpus, n.workers = &work{tally: recorder.NewTally("a", neverEnds{}, func() {})}, all, all
 	defer n.coreUse.Close()
 	var other proc.CoreUse
 	other.Divide(all, 0)
 	defer other.Close()
-	idle := n.shareCores(all)
-	occupy(n.work.exec, task.KindProc, all)
-	busy := n.shareCores(all)
+	idle := n.ownShareOfCores(all)
+	occupy(n.work.tally, task.KindProc, all)
+	busy := n.ownShareOfCores(all)
 	other.Divide(all, all)
-	if both := n.shareCores(all); idle > all/2 || busy <= all/2 || both > all/2 {
+	if both := n.ownShareOfCores(all); idle > all/2 || busy <= all/2 || both > all/2 {
 		t.Errorf("of %d cores the node has %d beside an idle one, %d when it uses all, and %d when both do", all, idle, busy, both)
 	}
 }
@@ -95,7 +95,7 @@ func TestSlackThatIsOverAtOnce(t *testing.T) {
 	const cores = 2
 	busy := recorder.NewTally("a", neverEnds{}, func() {})
 	occupy(busy, task.KindFunc, cores)
-	var s slackReporter
+	var s unusedCoreReporter
 	var meanwhile atomic.Bool
 	s.init(func() int {
 		if meanwhile.Swap(false) {
@@ -103,7 +103,7 @@ func TestSlackThatIsOverAtOnce(t *testing.T) {
 		}
 		return cores
 	})
-	s.exec.Store(busy)
+	s.tally.Store(busy)
 	s.setIdle(1)
 	meanwhile.Store(true)
 	ctx, cancel := context.WithCancel(t.Context())

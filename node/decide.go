@@ -24,13 +24,13 @@ import (
 )
 
 const (
-	// viewTTL is how long decisions may use the same view of the cluster. Load reports arrive about once a second, and
+	// clusterViewTTL is how long decisions may use the same view of the cluster. Load reports arrive about once a second, and
 	// reading a thousand members takes about a millisecond.
-	viewTTL = 500 * time.Millisecond
+	clusterViewTTL = 500 * time.Millisecond
 	// decisionTTL is how long a decision may be followed. It is about the age of the load reports behind the decision.
 	decisionTTL = 2 * time.Second
-	// gatherTimeout is how long to wait for the scheduler's information about peers.
-	gatherTimeout = time.Second
+	// peerInfoTimeout is how long to wait for the scheduler's information about peers.
+	peerInfoTimeout = time.Second
 )
 
 // Decide recommends a node for a task, which may be this node. It compares the median and pessimistic estimates of how
@@ -45,7 +45,7 @@ func (n *Node) Decide(ctx context.Context, s Spec, o ...CallOption) (Decision, e
 	if err != nil {
 		return Decision{}, err
 	}
-	a, err := n.costAsk(ctx, &s)
+	a, err := n.specToCostAsk(ctx, &s)
 	if err != nil {
 		return Decision{}, err
 	}
@@ -68,18 +68,18 @@ func (n *Node) Report(d Decision, took time.Duration, err error) {
 // A decider keeps a node's cost model up to date. The lock order is refreshMu, then mu. The driver's goroutine takes
 // mu, so code that holds mu must not wait for the driver.
 type decider struct {
-	node         *Node
-	refreshMu    sync.Mutex // held while the view of the cluster is refreshed
-	shortCommits atomic.Uint64
+	node              *Node
+	refreshMu         sync.Mutex // held while the view of the cluster is refreshed
+	shortOutcomeCount atomic.Uint64
 
 	mu           sync.Mutex
 	model        *cost.Model   // guarded by mu, like the fields below
 	self         cost.Peer     // this node, as last passed to the model
 	refreshedAt  time.Duration // when the view was last refreshed; -1 before the first time
 	lastID       DecisionID
-	lastAsk      cost.Ask          // the task that is being placed; a field so that it is not allocated
+	scratchAsk   cost.Ask          // the task that is being placed; a field so that it is not allocated
 	countByLevel map[string]uint64 // the number of decisions by the target's distance level, or "here"
-	levels       map[string]string // the distance level of each peer
+	levelByPeer  map[string]string // the distance level of each peer
 }
 
 func newDecider(n *Node) *decider {
@@ -95,13 +95,13 @@ func (d *decider) decide(ctx context.Context, a cost.Ask) (Decision, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.updateOwnLoad(now)
-	d.lastAsk = a
-	c := d.model.Choose(now, &d.lastAsk)
-	return d.decision(now, &a, &c), nil
+	d.scratchAsk = a
+	c := d.model.Choose(now, &d.scratchAsk)
+	return d.recordDecision(now, &a, &c), nil
 }
 
-// update calls f with the current time, while holding mu and after refreshing this node's load in the model.
-func (d *decider) update(f func(now time.Duration)) {
+// withFreshModel calls f with the current time, while holding mu and after refreshing this node's load in the model.
+func (d *decider) withFreshModel(f func(now time.Duration)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := proc.Clock()
@@ -109,13 +109,13 @@ func (d *decider) update(f func(now time.Duration)) {
 	f(now)
 }
 
-// decision counts a choice of the cost model for the metrics, and converts it to a Decision. The caller must hold mu.
-func (d *decider) decision(now time.Duration, a *cost.Ask, c *cost.Choice) Decision {
+// recordDecision counts a choice of the cost model for the metrics, and converts it to a Decision. The caller must hold mu.
+func (d *decider) recordDecision(now time.Duration, a *cost.Ask, c *cost.Choice) Decision {
 	d.lastID++
 	if c.Peer != "" {
 		where := "here"
 		if !c.Local {
-			where = cmp.Or(d.levels[c.Peer], levels[len(levels)-1])
+			where = cmp.Or(d.levelByPeer[c.Peer], levels[len(levels)-1])
 		}
 		d.countByLevel[where]++
 	}
@@ -131,7 +131,7 @@ func (d *decider) decision(now time.Duration, a *cost.Ask, c *cost.Choice) Decis
 
 // updateOwnLoad updates the model with this node's free cores. The caller must hold mu.
 func (d *decider) updateOwnLoad(now time.Duration) {
-	d.self.Load.Free, d.self.Load.At = max(0, d.self.Cores-d.node.work.exec.BusyCores()), now
+	d.self.Load.Free, d.self.Load.At = max(0, d.self.Cores-d.node.work.tally.BusyCores()), now
 	d.model.Update(d.self)
 }
 
@@ -142,7 +142,7 @@ func (d *decider) refreshView(ctx context.Context) error {
 	looked := d.refreshedAt
 	d.mu.Unlock()
 	switch {
-	case looked >= 0 && proc.Clock()-looked < viewTTL:
+	case looked >= 0 && proc.Clock()-looked < clusterViewTTL:
 		return nil
 	case looked < 0:
 		d.refreshMu.Lock()
@@ -150,14 +150,14 @@ func (d *decider) refreshView(ctx context.Context) error {
 		return nil
 	}
 	defer d.refreshMu.Unlock()
-	g, err := d.gather(ctx)
+	g, err := d.gatherClusterView(ctx)
 	if err != nil {
 		return err
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.model.Meet(g.peers)
-	d.self, d.levels, d.refreshedAt = g.peers[0], g.levels, g.at
+	d.self, d.levelByPeer, d.refreshedAt = g.peers[0], g.levels, g.at
 	return nil
 }
 
@@ -174,12 +174,12 @@ type peerLink struct {
 	functions []uint32
 }
 
-// gather collects the members, their loads and the speed of the links to them.
-func (d *decider) gather(ctx context.Context) (g clusterView, err error) {
+// gatherClusterView collects the members, their loads and the speed of the links to them.
+func (d *decider) gatherClusterView(ctx context.Context) (g clusterView, err error) {
 	n := d.node
 	var surplus time.Duration
 	lines := make(map[core.PeerID]peerLink)
-	ctx, cancel := context.WithTimeout(ctx, gatherTimeout)
+	ctx, cancel := context.WithTimeout(ctx, peerInfoTimeout)
 	defer cancel()
 	if err := n.work.driver.Ask(ctx, func(c *core.Core) {
 		surplus = c.Surplus()
@@ -195,7 +195,7 @@ func (d *decider) gather(ctx context.Context) (g clusterView, err error) {
 	g.at, g.levels = proc.Clock(), make(map[string]string)
 	self := cost.Peer{
 		ID: n.self.identity.ID().String(), Self: true, Machine: cost.Machine{Score: float64(coreSpeed()) / 1000}, Cores: n.cores(), Memory: n.memory, Has: n.config.supplies,
-		Kinds: fit.Kinds(n.kinds()), Labels: fit.Labels(n.config.Labels, runtime.GOOS, runtime.GOARCH),
+		Kinds: fit.Kinds(n.taskKinds()), Labels: fit.Labels(n.config.Labels, runtime.GOOS, runtime.GOARCH),
 		Zone: n.config.Labels[labelZone], Knows: true,
 		Load: cost.Load{Heard: true, Queued: surplus, At: g.at},
 	}
@@ -207,15 +207,15 @@ func (d *decider) gather(ctx context.Context) (g clusterView, err error) {
 	for _, m := range n.network.cluster.Members() {
 		if !m.Self {
 			id := m.ID.String()
-			g.peers = append(g.peers, memberCost(id, &m, digest, lines[core.PeerID(id)], g.at))
+			g.peers = append(g.peers, toCostPeer(id, &m, digest, lines[core.PeerID(id)], g.at))
 			g.levels[id] = m.Level.String()
 		}
 	}
 	return g, nil
 }
 
-// memberCost converts a member to the cost model's type.
-func memberCost(id string, m *gossip.Member, digest uint64, l peerLink, now time.Duration) cost.Peer {
+// toCostPeer converts a member to the cost model's type.
+func toCostPeer(id string, m *gossip.Member, digest uint64, l peerLink, now time.Duration) cost.Peer {
 	p := cost.Peer{ID: id, RTT: m.RTT, Pace: l.way.Pace, Functions: l.functions}
 	if p.RTT == 0 {
 		p.RTT = l.way.RTT
@@ -257,8 +257,8 @@ func (d *decider) estimates(a *cost.Ask, at time.Duration, chosen *cost.Estimate
 	for k := range list {
 		e := &list[k]
 		told[k] = Estimate{
-			Node: e.Peer, Name: cmp.Or(names[e.Peer], e.Peer), Total: dist(e.Total), Queue: dist(e.Queue.Add(e.Overdue)), Transfer: dist(e.Transfer), Cold: dist(e.Cold),
-			Exec: dist(e.Run), Return: dist(e.Back), StateAge: e.Age, Samples: e.Samples, Rejected: e.Rejected,
+			Node: e.Peer, Name: cmp.Or(names[e.Peer], e.Peer), Total: fromCostDist(e.Total), Queue: fromCostDist(e.Queue.Add(e.Overdue)), Transfer: fromCostDist(e.Transfer), Cold: fromCostDist(e.Cold),
+			Exec: fromCostDist(e.Run), Return: fromCostDist(e.Back), StateAge: e.Age, Samples: e.Samples, Rejected: e.Rejected,
 		}
 	}
 	return told
@@ -288,7 +288,7 @@ func (a api) Decide(ctx context.Context, q control.Deciding) (control.Decision, 
 		}
 		*t.to = time.Duration(t.seconds * float64(time.Second))
 	}
-	ask, err := a.node.costAsk(context.WithoutCancel(ctx), &s) // the request's deadline is not the task's
+	ask, err := a.node.specToCostAsk(context.WithoutCancel(ctx), &s) // the request's deadline is not the task's
 	if err != nil {
 		return control.Decision{}, apierr.From(err)
 	}
@@ -296,7 +296,7 @@ func (a api) Decide(ctx context.Context, q control.Deciding) (control.Decision, 
 	if err != nil {
 		return control.Decision{}, apierr.From(err)
 	}
-	return d.view(), nil
+	return d.toControl(), nil
 }
 
 // collect exports the accuracy of the estimates as a metric.
@@ -320,24 +320,24 @@ func (d *decider) decisionCounts() map[string]uint64 {
 
 // A learner wraps the job table and passes the run time and node of each recorded outcome to the cost model. Decide
 // thereby also learns from tasks that were placed by stealing.
-type learner struct {
+type costLearningTable struct {
 	*home.Table
 	d *decider
 }
 
-var _ steal.Home = learner{}
+var _ steal.Home = costLearningTable{}
 
 // Committed implements steal.Home. It is called on the driver's goroutine.
-func (l learner) Committed(c core.Commit, outputs []steal.Output) {
+func (l costLearningTable) Committed(c core.Commit, outputs []steal.Output) {
 	l.d.learn(l.Table, &c)
 	l.Table.Committed(c, outputs)
 }
 
 const (
-	// The model learns from every task that takes at least sampleBelow. Shorter tasks are numerous and similar, so it
-	// learns from one in sampleEvery.
-	sampleBelow = time.Millisecond
-	sampleEvery = 64
+	// The model learns from every task that takes at least shortTaskThreshold. Shorter tasks are numerous and similar, so it
+	// learns from one in shortTaskSampleEvery.
+	shortTaskThreshold   = time.Millisecond
+	shortTaskSampleEvery = 64
 )
 
 func (d *decider) learn(t *home.Table, c *core.Commit) {
@@ -346,7 +346,7 @@ func (d *decider) learn(t *home.Table, c *core.Commit) {
 		return
 	}
 	each := c.Ran / n
-	if each < sampleBelow && d.shortCommits.Add(1)%sampleEvery != 0 {
+	if each < shortTaskThreshold && d.shortOutcomeCount.Add(1)%shortTaskSampleEvery != 0 {
 		return
 	}
 	name, kind, ok := t.Owns(c.Piece.Job)

@@ -67,7 +67,7 @@ type Estimate struct {
 	Rejected string // why the node cannot run the task; empty if it can
 }
 
-func dist(d cost.Dist) Dist { return Dist{d.P50(), d.P90()} }
+func fromCostDist(d cost.Dist) Dist { return Dist{d.P50(), d.P90()} }
 
 // Expired reports whether the decision is too old to be followed.
 func (d *Decision) Expired() bool { return time.Now().After(d.Expires) }
@@ -78,12 +78,12 @@ func (d *Decision) Placeable() bool { return d.Target != "" }
 // Explain fills in Candidates with the current estimates for all nodes, and returns a readable report: the reason for
 // the decision and a table with a row for each node. It may be called for as long as the node is running.
 func (d *Decision) Explain() string {
-	v := d.view()
+	v := d.toControl()
 	return v.Text()
 }
 
-// view fills in Candidates and converts the decision to the control API's type.
-func (d *Decision) view() control.Decision {
+// toControl fills in Candidates and converts the decision to the control API's type.
+func (d *Decision) toControl() control.Decision {
 	if d.decider != nil && d.Candidates == nil {
 		d.Candidates = d.decider.estimates(&d.ask, d.at, &d.chosen)
 	}
@@ -135,8 +135,8 @@ type Spec struct {
 	Energy float64
 }
 
-// costAsk validates a Spec and converts it to the cost model's type.
-func (n *Node) costAsk(ctx context.Context, s *Spec) (a cost.Ask, err error) {
+// specToCostAsk validates a Spec and converts it to the cost model's type.
+func (n *Node) specToCostAsk(ctx context.Context, s *Spec) (a cost.Ask, err error) {
 	a = cost.Ask{
 		Function: s.Function, Kind: task.KindFunc, In: s.InBytes, Out: s.OutBytes, Hint: s.Takes, Deadline: s.Deadline,
 		Zones: s.Zones, Energy: s.Energy,
@@ -144,8 +144,8 @@ func (n *Node) costAsk(ctx context.Context, s *Spec) (a cost.Ask, err error) {
 	switch {
 	case (s.Function == "") == (s.Command == nil):
 		return a, errors.New("a placement decision needs either a function or a command, but not both")
-	case s.InBytes < 0 || s.Takes < 0 || s.Deadline < 0 || !(s.Energy >= 0 && s.Energy <= maxEnergy):
-		return a, fmt.Errorf("the input size, run time and deadline must not be negative, and the energy weight must be between 0 and %v", float64(maxEnergy))
+	case s.InBytes < 0 || s.Takes < 0 || s.Deadline < 0 || !(s.Energy >= 0 && s.Energy <= maxEnergyWeight):
+		return a, fmt.Errorf("the input size, run time and deadline must not be negative, and the energy weight must be between 0 and %v", float64(maxEnergyWeight))
 	case len(s.Zones) > fit.MaxNamed:
 		return a, fmt.Errorf("the request lists too many zones: %d (the limit is %d)", len(s.Zones), fit.MaxNamed)
 	}
@@ -169,8 +169,8 @@ func (n *Node) costAsk(ctx context.Context, s *Spec) (a cost.Ask, err error) {
 	return a, context.Cause(ctx)
 }
 
-// maxEnergy limits Spec.Energy. Saving one core-second is never worth more than about a quarter of an hour of delay.
-const maxEnergy = 1000
+// maxEnergyWeight limits Spec.Energy. Saving one core-second is never worth more than about a quarter of an hour of delay.
+const maxEnergyWeight = 1000
 
 func idStrings(list []core.PeerID) []string {
 	if len(list) == 0 {

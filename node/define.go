@@ -32,17 +32,17 @@ type definition[A, R any] struct {
 	wireName string
 	fn       func(context.Context, A) (R, error)
 	codecs[A, R]
-	canonical    call.Codec[R] // encodes results so that equal values have equal bytes, for their digests
-	customResult bool          // the program has supplied the result's codec
+	canonicalResultCodec call.Codec[R] // encodes results so that equal values have equal bytes, for their digests
+	hasCustomResultCodec bool          // the program has supplied the result's codec
 
 	argFiles       *call.Finder       // finds the Files in an argument; nil if the type cannot contain any
 	resultFiles    *call.Finder       // finds the Files in a result; nil if the type cannot contain any
 	defaultOptions []CallOption       // applied to every call, before its own options
 	knownTypes     func() *call.Types // the types that interfaces may hold, and the errors that callers can match
-	// legacy holds the codecs for nodes of the first release, which know only plain MessagePack and the name without
+	// firstReleaseCodecs holds the codecs for nodes of the first release, which know only plain MessagePack and the name without
 	// call.ExactMark. It is nil if those nodes understand the function's usual codecs, or cannot exchange the values at
 	// all.
-	legacy *legacyForm[A, R]
+	firstReleaseCodecs *legacyForm[A, R]
 }
 
 // codecs encode and decode the argument and the result of a function.
@@ -72,12 +72,12 @@ func (f Func[A, R]) Version() string {
 type DefOption func(*defOptions)
 
 type defOptions struct {
-	version       string
-	args, reply   any
-	types         []reflect.Type
-	errors        []error
-	pointerErrors []error // registered error variables that are pointers, and of a type that is registered too
-	with          []CallOption
+	version               string
+	argCodec, resultCodec any
+	types                 []reflect.Type
+	errors                []error
+	pointerErrors         []error // registered error variables that are pointers, and of a type that is registered too
+	callOptions           []CallOption
 }
 
 // Version sets the function's version. Nodes exchange calls only if their versions of the function match, so choose a
@@ -93,7 +93,7 @@ type Codec[T any] = call.Codec[T]
 
 // Codecs sets custom codecs for a function's argument and result, in place of MessagePack.
 func Codecs[A, R any](args Codec[A], result Codec[R]) DefOption {
-	return func(o *defOptions) { o.args, o.reply = args, result }
+	return func(o *defOptions) { o.argCodec, o.resultCodec = args, result }
 }
 
 // Types registers error variables and error types, so that callers can match them even if the function ran on another
@@ -139,7 +139,7 @@ func (o *defOptions) addType(v any) {
 // call's own options are applied after them. Inside a function, such a call costs as much as any other call with
 // options.
 func With(o ...CallOption) DefOption {
-	return func(d *defOptions) { d.with = append(d.with, o...) }
+	return func(d *defOptions) { d.callOptions = append(d.callOptions, o...) }
 }
 
 // Define registers fn under a name, so that nodes can call it. The name may contain letters, digits and the characters
@@ -196,8 +196,8 @@ func (d *definition[A, R]) fullName() string { return strings.TrimSuffix(d.wireN
 // handlers returns the handlers for calls from other nodes, keyed by the name that those nodes send.
 func (d *definition[A, R]) handlers() map[string]Function {
 	m := map[string]Function{d.wireName: d.handler(&d.codecs)}
-	if d.legacy != nil {
-		m[d.fullName()] = d.handler(&d.legacy.incoming)
+	if d.firstReleaseCodecs != nil {
+		m[d.fullName()] = d.handler(&d.firstReleaseCodecs.incoming)
 	}
 	return m
 }
@@ -215,8 +215,8 @@ func (d *definition[A, R]) encoders() map[string]encoder {
 		}
 	}
 	m := map[string]encoder{d.wireName: by(d.args)}
-	if d.legacy != nil {
-		m[d.fullName()] = by(d.legacy.incoming.args)
+	if d.firstReleaseCodecs != nil {
+		m[d.fullName()] = by(d.firstReleaseCodecs.incoming.args)
 	}
 	return m
 }
@@ -254,34 +254,34 @@ func newDefinition[A, R any](name string, fn func(context.Context, A) (R, error)
 		return nil, errors.New("the function's name must consist of letters, digits and . _ / -")
 	case len(d.wireName) > call.MaxName:
 		return nil, fmt.Errorf("the function's name and version are %d bytes long, and the limit is %d", len(d.wireName), call.MaxName)
-	case o.args == nil && call.Contains(reflect.TypeFor[A](), isFuture):
+	case o.argCodec == nil && call.Contains(reflect.TypeFor[A](), isFuture):
 		return nil, errors.New("the function's argument contains a Future, which cannot be sent to other nodes: take the results instead, and call the function with After and node.All or node.Both")
 	}
 	var err error
-	if d.args, err = codecOf[A](o.args); err != nil {
+	if d.args, err = codecOf[A](o.argCodec); err != nil {
 		return nil, fmt.Errorf("the function's argument type cannot be sent to other nodes: %w", err)
 	}
-	if d.result, err = codecOf[R](o.reply); err != nil {
+	if d.result, err = codecOf[R](o.resultCodec); err != nil {
 		return nil, fmt.Errorf("the function's result type cannot be sent to other nodes: %w", err)
 	}
 	d.resultFiles = fileFinder(append(slices.Clip(o.types), reflect.TypeFor[R]())...)
 	d.argFiles = fileFinder(append(slices.Clip(o.types), reflect.TypeFor[A]())...)
-	d.defaultOptions = slices.Clip(o.with)
+	d.defaultOptions = slices.Clip(o.callOptions)
 	if _, err := d.options(nil); err != nil {
 		return nil, fmt.Errorf("With: %w", err)
 	}
 	var types []reflect.Type
-	if o.args == nil {
+	if o.argCodec == nil {
 		types = append(types, reflect.TypeFor[A]())
 	}
-	if o.reply == nil {
+	if o.resultCodec == nil {
 		types = append(types, reflect.TypeFor[R]())
 	}
 	d.knownTypes = sync.OnceValue(func() *call.Types {
 		return call.TypesOf(append(slices.Clip(types), o.types...), o.errors, o.pointerErrors...)
 	})
-	err = d.useExactForm(&o, types)
-	d.canonical, d.customResult = call.Canonical(d.result), o.reply != nil
+	err = d.useExactEncodingIfNeeded(&o, types)
+	d.canonicalResultCodec, d.hasCustomResultCodec = call.Canonical(d.result), o.resultCodec != nil
 	return d, err
 }
 
@@ -305,9 +305,9 @@ func codecOf[T any](own any) (call.Codec[T], error) {
 	return nil, nil
 }
 
-// useExactForm switches the function to the lossless encoding (call.Exact) if plain MessagePack would alter its values
+// useExactEncodingIfNeeded switches the function to the lossless encoding (call.Exact) if plain MessagePack would alter its values
 // or cannot encode them.
-func (d *definition[A, R]) useExactForm(o *defOptions, types []reflect.Type) error {
+func (d *definition[A, R]) useExactEncodingIfNeeded(o *defOptions, types []reflect.Type) error {
 	inFirst, marked := d.args != nil && d.result != nil, len(d.wireName)+len(call.ExactMark) <= call.MaxName
 	switch {
 	case !inFirst && !marked:
@@ -317,19 +317,19 @@ func (d *definition[A, R]) useExactForm(o *defOptions, types []reflect.Type) err
 		return nil
 	}
 	if inFirst && call.Readable(types...) {
-		d.legacy = &legacyForm[A, R]{incoming: d.codecs, outgoing: d.codecs}
+		d.firstReleaseCodecs = &legacyForm[A, R]{incoming: d.codecs, outgoing: d.codecs}
 	}
-	if o.args == nil {
+	if o.argCodec == nil {
 		d.args = call.Exact[A](d.knownTypes())
 	}
-	if o.reply == nil {
+	if o.resultCodec == nil {
 		d.result = call.Exact[R](d.knownTypes())
 	}
-	if d.legacy != nil && o.args == nil {
-		d.legacy.outgoing.args = call.Careful(d.legacy.incoming.args, d.args)
+	if d.firstReleaseCodecs != nil && o.argCodec == nil {
+		d.firstReleaseCodecs.outgoing.args = call.Careful(d.firstReleaseCodecs.incoming.args, d.args)
 	}
-	if result := reflect.TypeFor[R](); d.legacy != nil && o.reply == nil && !call.Unchanged(result) {
-		d.legacy.lossyResult = result
+	if result := reflect.TypeFor[R](); d.firstReleaseCodecs != nil && o.resultCodec == nil && !call.Unchanged(result) {
+		d.firstReleaseCodecs.lossyResult = result
 	}
 	d.wireName += call.ExactMark
 	return nil
@@ -352,7 +352,7 @@ func (d *definition[A, R]) handleCall(ctx context.Context, by *codecs[A, R], bod
 	ctx, cancel := e.withDeadline(ctx)
 	defer cancel()
 	n := t.Owner.(*Node)
-	at := newAttempt(ctx, n, t, e.parent, e.depth)
+	at := newAttempt(ctx, n, t, e.parentTaskID, e.depth)
 	defer at.end()
 	a, shared, err := d.loadArgument(at, n, by, &e, args)
 	if err != nil {
@@ -360,7 +360,7 @@ func (d *definition[A, R]) handleCall(ctx context.Context, by *codecs[A, R], bod
 	}
 	fn := d.fn
 	if len(shared) > 0 && n.config.EncodeAlways {
-		fn = func(ctx context.Context, a A) (R, error) { return d.callEncoded(ctx, n, a) }
+		fn = func(ctx context.Context, a A) (R, error) { return d.callWithCodecRoundTrip(ctx, n, a) }
 	}
 	if len(shared) > 0 {
 		defer func() {
@@ -370,7 +370,7 @@ func (d *definition[A, R]) handleCall(ctx context.Context, by *codecs[A, R], bod
 			// Drop the retained inputs, also after a panic. The next attempt must not see an argument that this attempt
 			// has modified.
 			for _, key := range shared {
-				exchangeOf(n).Drop(key)
+				retainedExchange(n).Drop(key)
 			}
 		}()
 		err = ErrPanic
@@ -389,10 +389,10 @@ func (d *definition[A, R]) handleCall(ctx context.Context, by *codecs[A, R], bod
 	return b, err
 }
 
-// callEncoded calls the function as if the caller were on another node, for Config.EncodeAlways. An argument that is
+// callWithCodecRoundTrip calls the function as if the caller were on another node, for Config.EncodeAlways. An argument that is
 // too large or has meaning only in this process is passed as it is, because such a call always stays on its node. A
 // result that is too large fails the call, as it would on another node.
-func (d *definition[A, R]) callEncoded(ctx context.Context, n *Node, a A) (v R, err error) {
+func (d *definition[A, R]) callWithCodecRoundTrip(ctx context.Context, n *Node, a A) (v R, err error) {
 	before, err := d.args.Append(nil, a)
 	if errors.Is(err, call.ErrStays) || errors.Is(err, call.ErrTooLarge) || len(before) > home.MaxArgument {
 		return d.fn(ctx, a)

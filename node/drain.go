@@ -48,7 +48,7 @@ func drainAndHandOver(n *Node, grace time.Duration) {
 		case <-ctx.Done():
 		}
 	})
-	x, handed := exchangeOf(n), make(chan struct{})
+	x, handed := retainedExchange(n), make(chan struct{})
 	background.Go(func() { defer close(handed); x.HandOver(ctx) })
 	n.drain(n.drainCtx)
 	interruptCalls(ctx, n.work)
@@ -61,7 +61,7 @@ func drainAndHandOver(n *Node, grace time.Duration) {
 
 // interruptCalls cancels the running calls of other nodes, and waits briefly until those nodes have taken them back.
 func interruptCalls(ctx context.Context, w *work) {
-	if w.calls == nil || !w.calls.Interrupt() {
+	if w.callExecutor == nil || !w.callExecutor.Interrupt() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, cancelGracePeriod)

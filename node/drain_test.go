@@ -22,7 +22,7 @@ func busyNode(t *testing.T) (*Node, *Future[int]) {
 		t.Fatal(err)
 	}
 	f := sleepy.Go(t.Context(), n, 1)
-	steady.Until(t, "the task runs", func() bool { return n.work.exec.BusyCores() > 0 })
+	steady.Until(t, "the task runs", func() bool { return n.work.tally.BusyCores() > 0 })
 	return n, f
 }
 

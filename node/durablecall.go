@@ -36,7 +36,7 @@ func (d *definition[A, R]) durableJob(ctx context.Context, n *Node, in []A, o *c
 	o.Title = o.durableName
 	t, by, err := d.terms(n, o)
 	if err != nil {
-		return nil, nil, n.translateEnded(err)
+		return nil, nil, n.endedToDraining(err)
 	}
 	t.Kind, t.Durable = task.KindFunc, true
 	s := home.Submission{Title: o.durableName, Terms: t, Header: []byte(t.Name)}
@@ -59,7 +59,7 @@ func (d *definition[A, R]) durableJob(ctx context.Context, n *Node, in []A, o *c
 		return j, by, err
 	}
 	j, err := n.work.table.Submit(ctx, s)
-	return j, by, n.translateEnded(err)
+	return j, by, n.endedToDraining(err)
 }
 
 // findDurableJob returns the durable job with the title of s, or nil. It fails if that job has different calls.
@@ -68,8 +68,8 @@ func (d *definition[A, R]) findDurableJob(n *Node, by *codecs[A, R], s *home.Sub
 		if j.Title != s.Title || j.Kind != task.KindFunc || !j.Durable() {
 			continue
 		}
-		if j.Name != s.Terms.Name || !j.Has(s.Bodies, d.sameCall(by)) {
-			return nil, fmt.Errorf("a job named %q already exists with different calls: pass another name to the Durable option", clip(s.Title))
+		if j.Name != s.Terms.Name || !j.Has(s.Bodies, d.callComparer(by)) {
+			return nil, fmt.Errorf("a job named %q already exists with different calls: pass another name to the Durable option", clipForError(s.Title))
 		}
 		return j, nil
 	}
@@ -85,7 +85,7 @@ func (d *definition[A, R]) durableCall(ctx context.Context, n *Node, a A, o *cal
 	f := new(Future[R])
 	n.work.goTracked(func() {
 		defer f.settle()
-		if f.err = n.translateEnded(waitForJob(ctx, j)); f.err == nil {
+		if f.err = n.endedToDraining(waitForJob(ctx, j)); f.err == nil {
 			f.value, f.err = d.outcomeOf(n, j, by, 0)
 		}
 	})
@@ -120,15 +120,15 @@ func (d *definition[A, R]) outcomeOf(n *Node, j *Job, by *codecs[A, R], i int) (
 	return d.decodeResult(n, by, o.Result)
 }
 
-// durableSlice implements MapSlice with the Durable option.
-func (d *definition[A, R]) durableSlice(ctx context.Context, n *Node, in []A, o *callOptions) ([]R, error) {
+// durableMapSlice implements MapSlice with the Durable option.
+func (d *definition[A, R]) durableMapSlice(ctx context.Context, n *Node, in []A, o *callOptions) ([]R, error) {
 	j, by, err := d.durableJob(ctx, n, in, o)
 	if err != nil {
 		return nil, err
 	}
 	out := make([]R, len(in))
 	if err := waitForJob(ctx, j); err != nil {
-		return out, n.translateEnded(err)
+		return out, n.endedToDraining(err)
 	}
 	for i := range in {
 		if out[i], err = d.outcomeOf(n, j, by, i); err != nil {

@@ -109,24 +109,24 @@ func (d *definition[A, R]) retainArgumentFiles(ctx context.Context, n *Node, by 
 	var refs []*fileRef
 	seen := make(map[pieces.Key]bool)
 	for i, body := range s.Bodies {
-		s.Bodies[i], err = d.changeFiles(by, body, func(r *fileRef) {
+		s.Bodies[i], err = d.rewriteArgFiles(by, body, func(r *fileRef) {
 			if !seen[r.key] {
 				seen[r.key] = true
 				own := *r
 				refs = append(refs, &own)
 			}
-			r.from = n.ID()
+			r.servingNode = n.ID()
 		})
 		if err != nil {
 			return fmt.Errorf("%s: cannot store the files in argument %d of the Durable calls: %w", d.fullName(), i, err)
 		}
 	}
-	s.Files, err = n.files.retainForJob(ctx, refs, func(r *fileRef) []pieces.Member { return n.files.transfers.SourcesOf(r.from) })
+	s.Files, err = n.files.retainForJob(ctx, refs, func(r *fileRef) []pieces.Member { return n.files.transfers.SourcesOf(r.servingNode) })
 	return err
 }
 
-// changeFiles applies change to each File in the argument of an encoded call, and returns the new encoding.
-func (d *definition[A, R]) changeFiles(by *codecs[A, R], body []byte, change func(*fileRef)) ([]byte, error) {
+// rewriteArgFiles applies change to each File in the argument of an encoded call, and returns the new encoding.
+func (d *definition[A, R]) rewriteArgFiles(by *codecs[A, R], body []byte, change func(*fileRef)) ([]byte, error) {
 	e, args, err := openEnvelope(body)
 	if err != nil {
 		return nil, err
@@ -141,14 +141,14 @@ func (d *definition[A, R]) changeFiles(by *codecs[A, R], body []byte, change fun
 	return by.args.Append(e.append(nil), a)
 }
 
-// sameCall returns a function that compares two encoded calls. It compares Files by name and contents, because their
+// callComparer returns a function that compares two encoded calls. It compares Files by name and contents, because their
 // keys differ between processes.
-func (d *definition[A, R]) sameCall(by *codecs[A, R]) func(a, b []byte) bool {
+func (d *definition[A, R]) callComparer(by *codecs[A, R]) func(a, b []byte) bool {
 	if d.argFiles == nil {
 		return bytes.Equal
 	}
 	plain := func(body []byte) []byte {
-		b, err := d.changeFiles(by, body, func(r *fileRef) { r.key, r.from, r.modified = pieces.Key{}, "", 0 })
+		b, err := d.rewriteArgFiles(by, body, func(r *fileRef) { r.key, r.servingNode, r.modified = pieces.Key{}, "", 0 })
 		if err != nil {
 			return body
 		}

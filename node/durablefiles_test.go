@@ -70,7 +70,7 @@ func crowd(t *testing.T, n *Node) {
 		}
 		pin.Release()
 	}
-	collectFiles()
+	gcUnreachableFiles()
 }
 
 // mustSurvive fails if a power failure would take a part of a node's store.
@@ -263,7 +263,7 @@ func TestAForgottenJobKeepsNoFile(t *testing.T) {
 	}
 	late, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	for ; keeps(n) > 0; collectFiles() {
+	for ; keeps(n) > 0; gcUnreachableFiles() {
 		if late.Err() != nil {
 			t.Fatalf("the node keeps %d files for %d jobs", keeps(n), len(n.work.table.Jobs()))
 		}

@@ -20,7 +20,7 @@ const someTraceparent = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01
 
 // TestEnvelope: what goes in comes out.
 func TestEnvelope(t *testing.T) {
-	for _, e := range []envelope{{}, {timeLeft: time.Second}, {depth: 3, parent: "n/1.2/3.4"}, {timeLeft: 1, depth: MaxNesting, parent: ""}, {traceparent: someTraceparent}, {depth: 2, parent: "n/1.2/3.4", traceparent: someTraceparent}, {resultKey: retainedKey{1, 2}}, {resultKey: retainedKey{1}, claims: true, holes: "holes"}, {timeLeft: 1, depth: 1, parent: "p", resultKey: retainedKey{3}, argRef: retainedRef{"node", retainedKey{4}}}} {
+	for _, e := range []envelope{{}, {timeLeft: time.Second}, {depth: 3, parentTaskID: "n/1.2/3.4"}, {timeLeft: 1, depth: MaxNesting, parentTaskID: ""}, {traceparent: someTraceparent}, {depth: 2, parentTaskID: "n/1.2/3.4", traceparent: someTraceparent}, {resultKey: retainedKey{1, 2}}, {resultKey: retainedKey{1}, acceptsReceipt: true, holes: "holes"}, {timeLeft: 1, depth: 1, parentTaskID: "p", resultKey: retainedKey{3}, argRef: retainedRef{"node", retainedKey{4}}}} {
 		got, args, err := openEnvelope(append(e.append(nil), "args"...))
 		if err != nil || got != e || string(args) != "args" {
 			t.Errorf("%+v became %+v, %q, %v", e, got, args, err)
@@ -31,7 +31,7 @@ func TestEnvelope(t *testing.T) {
 // TestEnvelopesOfReleases: those of the first release are read and still written; what a later one appends is skipped, and a later
 // format is refused with what to do.
 func TestEnvelopesOfReleases(t *testing.T) {
-	e := envelope{timeLeft: time.Second, depth: 3, parent: "n/1.2/3.4"}
+	e := envelope{timeLeft: time.Second, depth: 3, parentTaskID: "n/1.2/3.4"}
 	const first = "\x03\x80\x94\xeb\xdc\x03\x03\x09n/1.2/3.4"
 	if got := string(e.append(nil)); got != first {
 		t.Errorf("%q is written, and the first release reads %q", got, first)
@@ -45,8 +45,8 @@ func TestEnvelopesOfReleases(t *testing.T) {
 	const ticket = "0123456789abcdef"
 	for text, want := range map[string]envelope{
 		"\x04\x10" + ticket:                   {resultKey: retainedKey([]byte(ticket))},
-		"\x04\x11" + ticket + "\x01":          {resultKey: retainedKey([]byte(ticket)), claims: true},
-		"\x14\x11" + ticket + "\x01\x05holes": {resultKey: retainedKey([]byte(ticket)), claims: true, holes: "holes"},
+		"\x04\x11" + ticket + "\x01":          {resultKey: retainedKey([]byte(ticket)), acceptsReceipt: true},
+		"\x14\x11" + ticket + "\x01\x05holes": {resultKey: retainedKey([]byte(ticket)), acceptsReceipt: true, holes: "holes"},
 	} {
 		if got, _, err := openEnvelope([]byte(text)); err != nil || got != want || string(want.append(nil)) != text {
 			t.Errorf("%q is read as %+v, %v, and written as %q", text, got, err, want.append(nil))
@@ -59,8 +59,8 @@ func TestEnvelopesOfReleases(t *testing.T) {
 
 // TestTraceparentPassesThroughARelease: a node of the first release has both for the parent's ID, and gives its child's number behind it.
 func TestTraceparentPassesThroughARelease(t *testing.T) {
-	from := envelope{depth: 4, parent: "n/1.2/3.4 " + someTraceparent + ".17"}
-	want := envelope{depth: 4, parent: "n/1.2/3.4.17", traceparent: someTraceparent}
+	from := envelope{depth: 4, parentTaskID: "n/1.2/3.4 " + someTraceparent + ".17"}
+	want := envelope{depth: 4, parentTaskID: "n/1.2/3.4.17", traceparent: someTraceparent}
 	if got, _, err := openEnvelope(from.append(nil)); err != nil || got != want {
 		t.Errorf("%+v, %v", got, err)
 	}
@@ -69,15 +69,15 @@ func TestTraceparentPassesThroughARelease(t *testing.T) {
 // FuzzOpenEnvelope: whatever comes is read as something that append writes, or refused.
 func FuzzOpenEnvelope(f *testing.F) {
 	f.Add([]byte{})
-	f.Add((&envelope{timeLeft: time.Hour, depth: 2, parent: "p"}).append(nil))
-	f.Add((&envelope{depth: 2, parent: "p", traceparent: someTraceparent}).append(nil))
+	f.Add((&envelope{timeLeft: time.Hour, depth: 2, parentTaskID: "p"}).append(nil))
+	f.Add((&envelope{depth: 2, parentTaskID: "p", traceparent: someTraceparent}).append(nil))
 	f.Add([]byte{3, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		e, args, err := openEnvelope(b)
 		if err != nil {
 			return
 		}
-		if e.timeLeft < 0 || e.depth < 0 || e.depth > MaxNesting || len(e.parent) > maxParentID {
+		if e.timeLeft < 0 || e.depth < 0 || e.depth > MaxNesting || len(e.parentTaskID) > maxParentIDLen {
 			t.Fatalf("%+v", e)
 		}
 		again, rest, err := openEnvelope(append(e.append(nil), args...))
@@ -90,7 +90,7 @@ func FuzzOpenEnvelope(f *testing.F) {
 // FuzzHoles checks that holes from another node are decoded and filled, or rejected, without a panic.
 func FuzzHoles(f *testing.F) {
 	for _, path := range [][]int{{0, 1}, {0, 2}, {1, 0}, {1}, {2}, {}} {
-		f.Add(encodeHoles([]hole{{at: retainedRef{"node", retainedKey{1}}, function: "f@v1", path: path}}))
+		f.Add(encodeHoles([]argumentHole{{location: retainedRef{"node", retainedKey{1}}, function: "f@v1", path: path}}))
 	}
 	f.Fuzz(func(t *testing.T, encoded string) {
 		holes, err := decodeHoles(encoded)
@@ -145,11 +145,11 @@ func TestNaNIsNoChange(t *testing.T) {
 	floats := call.MsgPack[[]float64]()
 	d := &definition[[]float64, int]{codecs: codecs[[]float64, int]{floats, call.MsgPack[int]()}}
 	d.fn = func(_ context.Context, in []float64) (int, error) { return len(in), nil }
-	if n, err := d.callEncoded(t.Context(), nil, []float64{1, math.NaN()}); n != 2 || err != nil {
+	if n, err := d.callWithCodecRoundTrip(t.Context(), nil, []float64{1, math.NaN()}); n != 2 || err != nil {
 		t.Errorf("%d, %v", n, err)
 	}
 	d.fn = func(_ context.Context, in []float64) (int, error) { in[0] = 5; return 0, nil }
-	if _, err := d.callEncoded(t.Context(), nil, []float64{1, 2}); err == nil {
+	if _, err := d.callWithCodecRoundTrip(t.Context(), nil, []float64{1, 2}); err == nil {
 		t.Error("a changed argument is not reported")
 	}
 }
@@ -166,18 +166,18 @@ func TestTooLargeForATravel(t *testing.T) {
 	d := &definition[*list, *list]{codecs: codecs[*list, *list]{lists, lists}}
 	var got *list
 	d.fn = func(_ context.Context, in *list) (*list, error) { got = in; return nil, nil }
-	if _, err := d.callEncoded(t.Context(), nil, long); err != nil || got != long {
+	if _, err := d.callWithCodecRoundTrip(t.Context(), nil, long); err != nil || got != long {
 		t.Errorf("the function got its argument as it is: %v; %v", got == long, err)
 	}
 	d.fn = func(context.Context, *list) (*list, error) { return long, nil }
-	if _, err := d.callEncoded(t.Context(), nil, nil); call.KindOf(err) != call.BadResult || !errors.Is(err, call.ErrTooLarge) {
+	if _, err := d.callWithCodecRoundTrip(t.Context(), nil, nil); call.KindOf(err) != call.BadResult || !errors.Is(err, call.ErrTooLarge) {
 		t.Errorf("a result that is too large: %v", err)
 	}
 
 	text := call.MsgPack[string]()
 	s := &definition[string, int]{codecs: codecs[string, int]{text, call.MsgPack[int]()}}
 	s.fn = func(_ context.Context, in string) (int, error) { return len(in), nil }
-	if n, err := s.callEncoded(t.Context(), nil, strings.Repeat("x", home.MaxArgument+1)); n != home.MaxArgument+1 || err != nil {
+	if n, err := s.callWithCodecRoundTrip(t.Context(), nil, strings.Repeat("x", home.MaxArgument+1)); n != home.MaxArgument+1 || err != nil {
 		t.Errorf("%d, %v", n, err)
 	}
 }

@@ -59,8 +59,8 @@ func isBareTimeout(err error) bool {
 	return err != nil && errors.Is(err, ErrTimedOut) && !errors.As(err, new(*TaskError))
 }
 
-// timedOutAfter adds the failure of the last attempt, which may be nil, to the error for a deadline.
-func timedOutAfter(timeout, last error) error {
+// timeoutWithLastFailure adds the failure of the last attempt, which may be nil, to the error for a deadline.
+func timeoutWithLastFailure(timeout, last error) error {
 	if last == nil {
 		return timeout
 	}
@@ -125,11 +125,11 @@ func (n *Node) startError(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return contextError(ctx)
 	}
-	return n.translateEnded(err)
+	return n.endedToDraining(err)
 }
 
-// translateEnded translates ErrEnded into this package's ErrDraining.
-func (n *Node) translateEnded(err error) error {
+// endedToDraining translates ErrEnded into this package's ErrDraining.
+func (n *Node) endedToDraining(err error) error {
 	if errors.Is(err, ErrEnded) {
 		return ErrDraining
 	}

@@ -46,7 +46,7 @@ func (w *work) submitReplicated(ctx context.Context, c *CommandJob, s home.Submi
 	if c.Anywhere {
 		dir = ""
 	}
-	return w.failover.Submit(ctx, s, dir, c.Copies, c.received)
+	return w.failover.Submit(ctx, s, dir, c.Copies, c.receivedFiles)
 }
 
 // Take implements control.Backend.

@@ -19,8 +19,8 @@ func (w *work) newRecorder(n *Node) *recorder.Recorder {
 	c := recorder.Config{
 		ID: string(n.peerID()), Dir: n.self.dir, Supplies: n.config.supplies, InMemory: n.config.inMemory != nil, Log: n.log,
 		HideNames: !n.answersMembers(), // a node that refuses members' requests does not announce job names either
-		Tally:     w.exec, Table: w.table, Runs: &w.runs, Problems: &n.problems,
-		Ask: w.ask, ViewJob: n.viewJob, ViewTask: n.viewTask, NameOf: n.nameOf,
+		Tally:     w.tally, Table: w.table, Runs: &w.runs, Problems: &n.problems,
+		Ask: w.askDriver, ViewJob: n.viewJob, ViewTask: n.viewTask, NameOf: n.nameOf,
 		HasMoved: func(job string) bool { return w.replicas != nil && w.replicas.Next(job) != "" },
 		Devices: func(r *history.Running, silent map[core.JobID]bool) []string {
 			t, _ := n.describeRunning(r, r.Start, silent)
@@ -36,7 +36,7 @@ func (w *work) newRecorder(n *Node) *recorder.Recorder {
 // newTransfers connects the transfer of files to the node.
 func (w *work) newTransfers(n *Node) *transfer.Transfers {
 	c := transfer.Config{
-		ID: string(n.peerID()), Name: n.config.Name, Dir: n.self.dir, Log: n.log, Members: n.Members, OpenStore: n.files.storage.open, Tell: w.tell,
+		ID: string(n.peerID()), Name: n.config.Name, Dir: n.self.dir, Log: n.log, Members: n.Members, OpenStore: n.files.storage.open, Tell: w.tellDriver,
 		Folder: func(key carry.Key) *carry.Folder { return w.files.Folder(key) }, // w.files is created later
 	}
 	if n.network != nil {
@@ -49,12 +49,12 @@ func (w *work) newTransfers(n *Node) *transfer.Transfers {
 func (w *work) newFailover(n *Node) *failover.Replicas {
 	return &failover.Replicas{
 		ID: string(n.peerID()), Name: n.config.Name, Log: n.log, Logs: w.replicas, Table: w.table, Files: w.files,
-		Members: n.Members, NameOf: n.nameOf, FindNode: n.findPeer, Ready: api{n}.checkReady, Describe: describeCommands, Go: w.goTracked,
+		Members: n.Members, NameOf: n.nameOf, FindNode: n.findPeer, Ready: api{n}.checkReady, Describe: setCommandHooks, Go: w.goTracked,
 		ParseJob: func(name string) (core.JobID, error) {
 			id, _, err := n.parseJob(name, false)
 			return id, err
 		},
-		RenewDirProof: func(j *Job, at *core.Where) *steal.Proof { return proveAgain(n, j, at) },
+		RenewDirProof: func(j *Job, at *core.Where) *steal.Proof { return recreateDirProof(n, j, at) },
 	}
 }
 

@@ -33,11 +33,11 @@ type File struct{ ref *fileRef }
 
 // A fileRef is the part of a File that is sent to other nodes. It is immutable once a File points to it.
 type fileRef struct {
-	key      pieces.Key // the secret with which members request the contents
-	name     string
-	modified int64 // nanoseconds since 1970
-	contents store.File
-	from     string // the peer ID of the node that serves the contents
+	key         pieces.Key // the secret with which members request the contents
+	name        string
+	modified    int64 // nanoseconds since 1970
+	contents    store.File
+	servingNode string // the peer ID of the node that serves the contents
 
 	localNode *Node // the node in this process that has the contents; if nil, Open uses its context's node
 }
@@ -225,8 +225,8 @@ func (fileInfo) Sys() any { return nil }
 //	uvarint   the size, followed by a 32-byte hash for each piece
 const fileFormat = 1
 
-// maxFileText limits the length of a file's name and of its source's peer ID, in bytes.
-const maxFileText = 4096
+// maxFileFieldLen limits the length of a file's name and of its source's peer ID, in bytes.
+const maxFileFieldLen = 4096
 
 // MarshalBinary implements encoding.BinaryMarshaler. The encoding contains the secret key with which members can fetch
 // the contents.
@@ -236,9 +236,9 @@ func (f File) MarshalBinary() ([]byte, error) {
 		return []byte{}, nil
 	}
 	b := append(append([]byte{fileFormat}, r.key[:]...), binary.AppendVarint(nil, r.modified)...)
-	for _, text := range []string{r.name, r.from} {
-		if len(text) > maxFileText {
-			return nil, fmt.Errorf("the file name is %d bytes long, and the limit is %d", len(text), maxFileText)
+	for _, text := range []string{r.name, r.servingNode} {
+		if len(text) > maxFileFieldLen {
+			return nil, fmt.Errorf("the file name is %d bytes long, and the limit is %d", len(text), maxFileFieldLen)
 		}
 		b = append(binary.AppendUvarint(b, uint64(len(text))), text...)
 	}
@@ -268,9 +268,9 @@ func (f *File) UnmarshalBinary(b []byte) error {
 		return errFileFormat
 	}
 	r.modified, b = v, b[n:]
-	for _, text := range []*string{&r.name, &r.from} {
+	for _, text := range []*string{&r.name, &r.servingNode} {
 		length, n := binary.Uvarint(b)
-		if n <= 0 || length > maxFileText || length > uint64(len(b)-n) {
+		if n <= 0 || length > maxFileFieldLen || length > uint64(len(b)-n) {
 			return errFileFormat
 		}
 		*text, b = string(b[n:n+int(length)]), b[n+int(length):]

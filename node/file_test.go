@@ -58,7 +58,7 @@ func TestAFileTravelsOncePerNode(t *testing.T) {
 		}
 	}()
 	for range 10 { // the job's end is known a little later
-		if collectFiles(); keeps(home) == 0 {
+		if gcUnreachableFiles(); keeps(home) == 0 {
 			return
 		}
 	}
@@ -66,7 +66,7 @@ func TestAFileTravelsOncePerNode(t *testing.T) {
 }
 
 func someFile() File {
-	return File{&fileRef{key: [16]byte{1}, name: "n", from: "f", modified: -5, contents: store.File{Size: store.PieceSize + 1, Pieces: []store.Hash{{1}, {2}}}}}
+	return File{&fileRef{key: [16]byte{1}, name: "n", servingNode: "f", modified: -5, contents: store.File{Size: store.PieceSize + 1, Pieces: []store.Hash{{1}, {2}}}}}
 }
 
 // TestFilesTravelInBothForms: the zero one, too.

@@ -82,7 +82,7 @@ func BenchmarkFiles(b *testing.B) {
 			}
 			b.StopTimer()
 			away.files.storage.close() // the next one fetches anew
-			away.files.storage = storage{}
+			away.files.storage = lazyStore{}
 			b.StartTimer()
 		})
 	})

@@ -23,13 +23,13 @@ import (
 // to it is garbage collected.
 type fileTable struct {
 	places  store.Places
-	storage storage
+	storage lazyStore
 
 	// connect sets these fields before the node is ready.
 	node      *Node // used only to set fileRef.localNode
 	self      string
 	log       *slog.Logger
-	wire      wire // nil for a standalone node
+	wire      netTransport // nil for a standalone node
 	transfers *transfer.Transfers
 	table     *home.Table
 
@@ -37,8 +37,8 @@ type fileTable struct {
 	entries map[pieces.Key]*fileEntry
 }
 
-// connect gives k what it needs to share files with other members.
-func (k *fileTable) connect(n *Node, t *transfer.Transfers, table *home.Table) {
+// enableSharing gives k what it needs to share files with other members.
+func (k *fileTable) enableSharing(n *Node, t *transfer.Transfers, table *home.Table) {
 	k.node, k.self, k.log, k.transfers, k.table = n, string(n.peerID()), n.log, t, table
 	if n.network != nil {
 		k.wire = n.network.wire
@@ -89,7 +89,7 @@ func (k *fileTable) addRefLocked(r *fileRef) bool {
 		return false
 	}
 	kept.refs++
-	r.localNode, r.from = k.node, k.self
+	r.localNode, r.servingNode = k.node, k.self
 	runtime.AddCleanup(r, func(key pieces.Key) { k.releaseRef(key, kept) }, r.key)
 	return true
 }
@@ -141,8 +141,8 @@ func (k *fileTable) markDurable(key pieces.Key) (path string, here bool) {
 	return kept.path, true
 }
 
-// collectFiles runs the garbage collector to release unreachable Files. The store calls it when it is full.
-func collectFiles() {
+// gcUnreachableFiles runs the garbage collector to release unreachable Files. The store calls it when it is full.
+func gcUnreachableFiles() {
 	done := make(chan struct{})
 	runtime.AddCleanup(new(fileRef), func(done chan struct{}) { close(done) }, done)
 	runtime.GC()
@@ -219,7 +219,7 @@ func (k *fileTable) readFile(ctx context.Context, r *fileRef) (*FileReader, erro
 	}
 	var pin *store.Pin
 	Blocking(ctx, func() {
-		pin, err = k.transfers.Pieces.Fetch(ctx, r.key, r.contents, func() []pieces.Member { return k.transfers.SourcesOf(r.from) })
+		pin, err = k.transfers.Pieces.Fetch(ctx, r.key, r.contents, func() []pieces.Member { return k.transfers.SourcesOf(r.servingNode) })
 	})
 	if err != nil {
 		return nil, err
@@ -235,16 +235,16 @@ func (k *fileTable) readFile(ctx context.Context, r *fileRef) (*FileReader, erro
 const storeDir = "store"
 
 // A storage opens a node's store on first use, in the data directory or else in a temporary directory.
-type storage struct {
+type lazyStore struct {
 	dataDir string // "" if the node has none
 
-	mu     sync.Mutex // guards the fields below
-	store  *store.Store
-	remove func() // removes a temporary store; nil until the store is open
+	mu              sync.Mutex // guards the fields below
+	store           *store.Store
+	removeTempStore func() // removes a temporary store; nil until the store is open
 }
 
 // open returns the store, and opens it if necessary. It may be called concurrently, and again after an error.
-func (s *storage) open() (*store.Store, error) {
+func (s *lazyStore) open() (*store.Store, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.store != nil {
@@ -262,16 +262,16 @@ func (s *storage) open() (*store.Store, error) {
 		remove()
 		return nil, fmt.Errorf("file store: %w", err)
 	}
-	opened.Relieve = collectFiles
-	s.store, s.remove = opened, remove
+	opened.Relieve = gcUnreachableFiles
+	s.store, s.removeTempStore = opened, remove
 	return opened, nil
 }
 
 // close removes the store if it is temporary. The store must no longer be in use.
-func (s *storage) close() {
+func (s *lazyStore) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.remove != nil {
-		s.remove()
+	if s.removeTempStore != nil {
+		s.removeTempStore()
 	}
 }

@@ -21,8 +21,8 @@ type forwardedErrors struct {
 func (p *forwardedErrors) Error() string   { return "errors of " + p.function }
 func (p *forwardedErrors) Unwrap() []error { return p.known }
 
-// maxForwarded limits the number of other functions whose errors are sent with one error.
-const maxForwarded = 16
+// maxForwardedFunctions limits the number of other functions whose errors are sent with one error.
+const maxForwardedFunctions = 16
 
 // encodeError encodes the registered errors (see Types) that err is or wraps. It returns nil if there are none.
 func (d *definition[A, R]) encodeError(err error) []byte {
@@ -30,7 +30,7 @@ func (d *definition[A, R]) encodeError(err error) []byte {
 	isOwn := func(e error) bool { return reflect.ValueOf(e).Comparable() && slices.Contains(own, e) }
 	var others []call.PassedOn
 	for _, function := range failedFunctions(err, nil) {
-		types := defined.typesOf(function)
+		types := definedFuncs.typesOf(function)
 		if types == nil || function == d.fullName() {
 			continue
 		}
@@ -45,7 +45,7 @@ func (d *definition[A, R]) encodeError(err error) []byte {
 func (d *definition[A, R]) decodeError(b []byte) []error {
 	known := d.knownTypes().DecodeWrapped(b)
 	for _, p := range call.PassedOnIn(b) {
-		if types := defined.typesOf(p.Function); types != nil {
+		if types := definedFuncs.typesOf(p.Function); types != nil {
 			known = append(known, &forwardedErrors{p.Function, types.DecodeWrapped(p.Known)})
 		}
 	}
@@ -69,7 +69,7 @@ func failedFunctions(err error, names []string) []string {
 	case *forwardedErrors:
 		name = err.function
 	}
-	if name != "" && len(names) < maxForwarded && !slices.Contains(names, name) {
+	if name != "" && len(names) < maxForwardedFunctions && !slices.Contains(names, name) {
 		names = append(names, name)
 	}
 	switch err := err.(type) {

@@ -52,14 +52,14 @@ const maxEncodeBuffer = 1 << 20 // larger buffers are not returned to the pool
 func Follow(d Decision) CallOption {
 	return func(o *callOptions) {
 		if d.Placeable() && !d.Expired() {
-			o.target, o.decision = d.Target, &d
+			o.targetNode, o.decision = d.Target, &d
 		}
 	}
 }
 
-// submitFollowing submits a call with Follow, and tells the cost model when the call begins and ends. The model can
+// submitWithDecision submits a call with Follow, and tells the cost model when the call begins and ends. The model can
 // then avoid the call's node as soon as the call is overdue, long before the caller reports it.
-func (d *definition[A, R]) submitFollowing(ctx context.Context, n *Node, above *attempt, a A, o *callOptions) *Future[R] {
+func (d *definition[A, R]) submitWithDecision(ctx context.Context, n *Node, above *attempt, a A, o *callOptions) *Future[R] {
 	decision := o.decision
 	by := decision.decider
 	if by == nil || by.node != n || decision.ask.Function != d.wireName || decision.Target != decision.chosen.Peer {
@@ -71,15 +71,15 @@ func (d *definition[A, R]) submitFollowing(ctx context.Context, n *Node, above *
 			flight = by.model.Begin(now, d.wireName, &decision.chosen)
 		}
 	}
-	o.onSettle = func(node string, err error) {
-		by.update(func(now time.Duration) {
+	o.beforeSettle = func(node string, err error) {
+		by.withFreshModel(func(now time.Duration) {
 			begin(now) // a short call can end before submit returns
 			by.model.End(now, flight, classifyEnding(flight, node, err))
 		})
 	}
 	f := d.submit(ctx, n, above, a, o)
 	if !f.isDone() {
-		by.update(begin)
+		by.withFreshModel(begin)
 	}
 	return f
 }
@@ -105,7 +105,7 @@ func isTimeout(err error) bool {
 // if the target is lost, or nil if no decision applies. It does not check the target's capabilities again, because the
 // decision has just done so and the check costs more than a short call.
 func (o *callOptions) applyDecision(n *Node, t core.Terms) (core.Terms, *core.Terms) {
-	to, w := core.PeerID(o.target), &t.Where
+	to, w := core.PeerID(o.targetNode), &t.Where
 	if to == "" || w.Local || len(w.On) > 0 && !slices.Contains(w.On, to) || slices.Contains(w.Avoid, to) {
 		return t, nil
 	}
@@ -126,7 +126,7 @@ func Zones(zones ...string) CallOption {
 
 // Energy tells Decide how many seconds of delay are acceptable to save one core-second on this machine, for example
 // because it runs on a battery.
-func Energy(weight float64) CallOption { return func(o *callOptions) { o.energy = weight } }
+func Energy(weight float64) CallOption { return func(o *callOptions) { o.energyWeight = weight } }
 
 // restrictToZones restricts the terms to the known members in the given zones.
 func (n *Node) restrictToZones(t *core.Terms, zones []string) error {
@@ -165,8 +165,8 @@ func (s Spec) constrained(o *callOptions) Spec {
 	s.Zones = slices.Concat(s.Zones, o.zones)
 	s.Needs = slices.Concat(s.Needs, c.Needs)
 	s.Cores, s.Memory = max(s.Cores, c.Cores), max(s.Memory, c.Memory)
-	if o.energy != 0 {
-		s.Energy = o.energy
+	if o.energyWeight != 0 {
+		s.Energy = o.energyWeight
 	}
 	if o.timeout > 0 && (s.Deadline == 0 || o.timeout < s.Deadline) {
 		s.Deadline = o.timeout

@@ -30,8 +30,8 @@ type Function = func(ctx context.Context, args []byte) ([]byte, error)
 // Register adds a function to the node. The function must have the same name on all nodes that run it. Register fails
 // on a running node that was started without any functions, because such a node cannot run calls.
 func (n *Node) Register(name string, f Function) error {
-	if n.isReady() && n.work.calls == nil {
-		return fmt.Errorf("function %q: this node was started without functions, so it cannot run calls: list at least one in Config.Functions, or register one before Run", clip(name))
+	if n.isReady() && n.work.callExecutor == nil {
+		return fmt.Errorf("function %q: this node was started without functions, so it cannot run calls: list at least one in Config.Functions, or register one before Run", clipForError(name))
 	}
 	if err := n.functions.Register(name, f); err != nil {
 		return err
@@ -48,7 +48,7 @@ func (n *Node) Register(name string, f Function) error {
 	return n.network.cluster.SetRecord(func(r *gossipcore.Record) { r.Functions = n.functionDigest() })
 }
 
-func (n *Node) knowsFunctions() bool { return len(n.functions.Names()) > 0 }
+func (n *Node) hasFunctions() bool { return len(n.functions.Names()) > 0 }
 
 // functionHashes returns the sorted hashes by which offers identify this node's functions.
 func (n *Node) functionHashes() (hashes []uint32) {
@@ -85,13 +85,13 @@ func digestOf(names []string) uint64 {
 	return max(1, h.Sum64())
 }
 
-// kinds returns the task kinds that this node announces to its peers.
-func (n *Node) kinds() []string {
+// taskKinds returns the task kinds that this node announces to its peers.
+func (n *Node) taskKinds() []string {
 	kinds := slices.Clone(n.config.Accept)
 	if slices.Contains(kinds, KindExec) && !slices.Contains(kinds, KindWasm) && proc.Interprets() {
 		kinds = append(kinds, KindWasm)
 	}
-	if n.knowsFunctions() {
+	if n.hasFunctions() {
 		kinds = append(kinds, kindFunc)
 	}
 	return kinds

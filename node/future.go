@@ -18,26 +18,26 @@ type Future[R any] struct {
 	// These fields are written before state becomes endedState. Afterwards they are written only under live.mu.
 	value R
 	err   error
-	live  *liveState[R] // nil if value and err suffice, as for a child call that ran directly from a deque
+	live  *futureExtraState[R] // nil if value and err suffice, as for a child call that ran directly from a deque
 
 	// These fields are set for a child that was spawned on its parent's stack, which is owner. Once the parent has
 	// joined the child, the child's memory is reused, unless another goroutine has asked to be notified (see settle).
 	// Other goroutines must therefore call Done before they use child.
-	owner *exec.Ctx // the parent's stack; constant
-	child *attempt
-	// join is the engine's handle for waiting for the child. Only the parent's goroutine uses it.
-	join *exec.Child[spawnedChild, struct{}]
+	parentStack *exec.Ctx // the parent's stack; constant
+	child       *attempt
+	// joinHandle is the engine's handle for waiting for the child. Only the parent's goroutine uses it.
+	joinHandle *exec.Child[spawnedChild, struct{}]
 }
 
-// A liveState is the additional state of a future, such as that of a call in the job table. A child call that stays in
+// A futureExtraState is the additional state of a future, such as that of a call in the job table. A child call that stays in
 // its parent's deque needs none.
-type liveState[R any] struct {
+type futureExtraState[R any] struct {
 	mu     sync.Mutex
 	raw    []byte // the encoded result from another node, or the encoded errors that its failure wraps; see decode
 	ranOn  string // the peer ID of the node that ran the call
 	decode func(raw []byte, err error) (R, error)
 	cancel func(cause error)
-	source source[R] // provides the result of After, All or Both in place of raw and decode; otherwise nil
+	source valueSource[R] // provides the result of After, All or Both in place of raw and decode; otherwise nil
 
 	// lastFailure returns the error of the last attempt that was followed by a retry, or nil. It may be nil itself, and
 	// must be called without mu.
@@ -171,12 +171,12 @@ func (f *Future[R]) withLastFailure(err error) error {
 	if !isBareTimeout(err) {
 		return err
 	}
-	return timedOutAfter(err, f.lastFailure())
+	return timeoutWithLastFailure(err, f.lastFailure())
 }
 
 // lastFailure returns the error of the last attempt that was followed by a retry, or nil.
 func (f *Future[R]) lastFailure() error {
-	if f.owner != nil || f.live == nil { // a child without options is never retried
+	if f.parentStack != nil || f.live == nil { // a child without options is never retried
 		return nil
 	}
 	f.live.mu.Lock()
@@ -192,13 +192,13 @@ func (f *Future[R]) lastFailure() error {
 func (*Future[R]) isFuture() {}
 
 func (f *Future[R]) await(ctx context.Context) error {
-	if c := f.owner; c != nil && c.Current() {
-		if f.join != nil && f.endsWith(ctx) {
+	if c := f.parentStack; c != nil && c.Current() {
+		if f.joinHandle != nil && f.isCancelledWith(ctx) {
 			f.joinChild(c)
 			return nil
 		}
 		err := f.waitLendingCore(ctx, c)
-		if err == nil && f.join != nil {
+		if err == nil && f.joinHandle != nil {
 			f.joinChild(c) // the child has ended, so this only recycles it
 		}
 		return err
@@ -211,21 +211,21 @@ func (f *Future[R]) await(ctx context.Context) error {
 
 // joinChild runs the child or waits for it, and then recycles it.
 func (f *Future[R]) joinChild(c *exec.Ctx) {
-	t := f.join
-	f.join = nil
+	t := f.joinHandle
+	f.joinHandle = nil
 	t.Join(c)
 	f.child.recycle()
 }
 
-// endsWith reports whether the child is cancelled when ctx is, so that waiting for the child alone is enough.
-func (f *Future[R]) endsWith(ctx context.Context) bool {
+// isCancelledWith reports whether the child is cancelled when ctx is, so that waiting for the child alone is enough.
+func (f *Future[R]) isCancelledWith(ctx context.Context) bool {
 	if a, ok := ctx.(*attempt); ok {
 		return a == f.child.caller
 	}
 	if ctx.Done() == nil {
 		return true
 	}
-	return reflect.TypeOf(ctx).Comparable() && ctx == f.child.parent
+	return reflect.TypeOf(ctx).Comparable() && ctx == f.child.parentCtx
 }
 
 // waitLendingCore waits for the call and lends the core to other work in the meantime.
@@ -254,16 +254,16 @@ func (f *Future[R]) waitDone(ctx context.Context) error {
 func (f *Future[R]) Cancel(cause error) {
 	switch {
 	case f.isDone():
-	case f.owner == nil:
+	case f.parentStack == nil:
 		f.live.cancel(cause)
 	case f.Done() != endedState.ended: // calling Done prevents the reuse of the child's memory
-		f.child.cancellable().cancel(cause)
+		f.child.ensureOwnContext().cancel(cause)
 	}
 }
 
-// node returns the peer ID of the node that ran the call. It returns "" if the call did not run, or was a child that
+// executingNode returns the peer ID of the node that ran the call. It returns "" if the call did not run, or was a child that
 // stayed with its parent.
-func (f *Future[R]) node() string {
+func (f *Future[R]) executingNode() string {
 	if f.live == nil {
 		return ""
 	}

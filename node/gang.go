@@ -14,8 +14,8 @@ func (c *CommandJob) applyGang(t *core.Terms) error {
 	switch n := c.taskCount(); {
 	case c.Gang == 0:
 		return nil
-	case c.Gang < 0 || c.Gang > maxGang:
-		return fmt.Errorf("gang: %d is not between 1 and %d", c.Gang, maxGang)
+	case c.Gang < 0 || c.Gang > maxGangSize:
+		return fmt.Errorf("gang: %d is not between 1 and %d", c.Gang, maxGangSize)
 	case n%c.Gang != 0:
 		return fmt.Errorf("gang: %d commands cannot be split into gangs of %d: the number of commands must be a multiple of the gang size", n, c.Gang)
 	case c.Where.MaxRunning > 0 && c.Where.MaxRunning < c.Gang:
@@ -40,8 +40,8 @@ func (c *CommandJob) taskCount() int {
 	return len(c.Commands)
 }
 
-// maxGang limits the size of a gang, because each of its commands receives the node names of all the others.
-const maxGang = 1024
+// maxGangSize limits the size of a gang, because each of its commands receives the node names of all the others.
+const maxGangSize = 1024
 
 // namesOf returns the names of nodes, or their IDs if they are not known.
 func (n *Node) namesOf(peers []core.PeerID) (names []string) {

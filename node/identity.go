@@ -22,7 +22,7 @@ type nodeIdentity struct {
 	newToCluster      bool              // the node had no stored state for this cluster
 	incarnation       uint64
 	afterOlderRelease bool     // the previous process in the data directory ran an earlier release
-	taskKey           [32]byte // signs the grants to other nodes
+	grantSigningKey   [32]byte // signs the grants to other nodes
 	dir               string   // the data directory; empty if there is none
 }
 
@@ -31,9 +31,9 @@ type nodeIdentity struct {
 func (n *Node) loadIdentity() (*datadir.Dir, error) {
 	if n.config.DataDir == "" {
 		n.self = nodeIdentity{identity: identity.New(), incarnation: 1, newToCluster: true}
-		rand.Read(n.self.taskKey[:]) // never fails
-		if n.self.secret = identity.NewSecret(); n.invite.secret != nil {
-			n.self.secret = *n.invite.secret
+		rand.Read(n.self.grantSigningKey[:]) // never fails
+		if n.self.secret = identity.NewSecret(); n.joinInfo.secret != nil {
+			n.self.secret = *n.joinInfo.secret
 		}
 		n.self.ring = identity.NewKeyring(n.self.secret)
 		n.self.cluster = n.self.ring.Cluster()
@@ -47,7 +47,7 @@ func (n *Node) loadIdentity() (*datadir.Dir, error) {
 	if err != nil {
 		return nil, err
 	}
-	if n.self, err = readIdentity(dir, n.invite.secret); err == nil && n.config.Host != nil {
+	if n.self, err = readIdentity(dir, n.joinInfo.secret); err == nil && n.config.Host != nil {
 		err = n.self.useHostIdentity(n.config.Host)
 	}
 	if err != nil {
@@ -65,7 +65,7 @@ func readIdentity(dir *datadir.Dir, invited *identity.Secret) (nodeIdentity, err
 	}
 	return nodeIdentity{
 		identity: s.Identity, secret: s.Keyring.Secret(), cluster: s.Keyring.Cluster(), ring: s.Keyring, newToCluster: s.Fresh,
-		incarnation: s.Incarnation, afterOlderRelease: s.AfterOlderRelease, taskKey: s.TaskKey, dir: dir.Path,
+		incarnation: s.Incarnation, afterOlderRelease: s.AfterOlderRelease, grantSigningKey: s.TaskKey, dir: dir.Path,
 	}, nil
 }
 
@@ -83,14 +83,14 @@ func ChangeOver(path string) (end func(joins bool) error, err error) {
 }
 
 // An invitation is the combined contents of all join strings.
-type invitation struct {
+type joinInfo struct {
 	secret *identity.Secret // nil without a join string
 	peers  []peer.AddrInfo
 }
 
-// readInvitations parses join strings, which must all be for the same cluster.
-func readInvitations(texts []string) (invitation, error) {
-	var all invitation
+// parseJoinStrings parses join strings, which must all be for the same cluster.
+func parseJoinStrings(texts []string) (joinInfo, error) {
+	var all joinInfo
 	for i, text := range texts {
 		which := "join string"
 		if len(texts) > 1 {
@@ -123,7 +123,7 @@ func readInvitations(texts []string) (invitation, error) {
 // InvitedTo returns the public ID of the cluster that the join strings are for, as [Node.About] reports it. It returns
 // an error if a string is invalid, or if they are for different clusters.
 func InvitedTo(joinStrings []string) (cluster string, err error) {
-	i, err := readInvitations(joinStrings)
+	i, err := parseJoinStrings(joinStrings)
 	if err != nil || i.secret == nil {
 		return "", err
 	}

@@ -70,7 +70,7 @@ func TestANumberOfGPUsIsOfThoseFound(t *testing.T) {
 		"gpu=0": "gpu=0", "gpu=1": "gpu=2-2", "gpu=0,1": "gpu=0-1", "gpu=3": "gpu=0-2", "arm=1": "arm=1 gpu=2-3",
 	} {
 		c := Config{Has: []string{has}}
-		if err := c.parseHas(); err != nil {
+		if err := c.parseSupplies(); err != nil {
 			t.Fatal(err)
 		}
 		c.addDetectedDevices(found)

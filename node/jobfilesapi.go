@@ -39,21 +39,21 @@ func (a api) Send(ctx context.Context, home string, s control.Submission, tell f
 		case one.Dir == "" || len(one.Commands) == 0 || one.Anywhere || one.Array != nil && len(one.Commands) != 1:
 			return j, apierr.From(errors.New("a job submitted with --carry and --home needs at least one command and a working directory"))
 		case one.Dir != all[0].Dir:
-			return j, apierr.From(fmt.Errorf("jobs that are submitted together with --carry and --home must use the same directory, but these use %s and %s: use cd in the commands instead", clip(all[0].Dir), clip(one.Dir)))
+			return j, apierr.From(fmt.Errorf("jobs that are submitted together with --carry and --home must use the same directory, but these use %s and %s: use cd in the commands instead", clipForError(all[0].Dir), clipForError(one.Dir)))
 		case one.Copies != 0 && len(all) > 1:
 			return j, apierr.From(errDependentReplicas)
 		}
 	}
 	if s.From != "" {
-		return a.receive(ctx, &s, all, tell)
+		return a.receiveSubmission(ctx, &s, all, tell)
 	}
 	return a.node.work.files.Remote.Send(ctx, home, all, tell)
 }
 
 var errDependentReplicas = errors.New("copies: jobs with dependencies cannot have replicas, because a node that takes over a job would not have the jobs that it depends on")
 
-// receive accepts the jobs of a submission, and their files, from another member.
-func (a api) receive(ctx context.Context, s *control.Submission, all []control.Submission, tell func(control.Sent)) (j control.Submitted, err error) {
+// receiveSubmission accepts the jobs of a submission, and their files, from another member.
+func (a api) receiveSubmission(ctx context.Context, s *control.Submission, all []control.Submission, tell func(control.Sent)) (j control.Submitted, err error) {
 	n := a.node
 	files, err := n.work.files.Expect(s)
 	if err == nil {

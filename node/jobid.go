@@ -18,16 +18,16 @@ func (n *Node) parseJob(s string, withTask bool) (id core.JobID, index uint64, e
 	if withTask {
 		last := parts[len(parts)-1]
 		if index, err = strconv.ParseUint(last, 10, 64); err != nil || len(parts) < 2 {
-			return id, 0, fmt.Errorf("%q is not a task ID: use JOB/INDEX, where INDEX counts from 0", clip(s))
+			return id, 0, fmt.Errorf("%q is not a task ID: use JOB/INDEX, where INDEX counts from 0", clipForError(s))
 		}
 		parts = parts[:len(parts)-1]
 	}
 	if len(parts) > 2 {
-		return id, 0, fmt.Errorf("%q is not a job ID: %w", clip(s), apierr.ErrBadJobID)
+		return id, 0, fmt.Errorf("%q is not a job ID: %w", clipForError(s), apierr.ErrBadJobID)
 	}
 	seq, ok := apiview.ParseSeq(parts[len(parts)-1])
 	if !ok {
-		return id, 0, fmt.Errorf("%q is not a job ID: %w", clip(s), apierr.ErrBadJobID)
+		return id, 0, fmt.Errorf("%q is not a job ID: %w", clipForError(s), apierr.ErrBadJobID)
 	}
 	id = core.JobID{Home: core.PeerID(n.self.identity.ID().String()), Seq: seq}
 	if len(parts) == 2 {
@@ -38,12 +38,12 @@ func (n *Node) parseJob(s string, withTask bool) (id core.JobID, index uint64, e
 
 // findPeer finds a node by its peer ID, a suffix of that ID, or its name.
 func (n *Node) findPeer(name string) (core.PeerID, error) {
-	ids, err := findMembers(n, func(all []Member) ([]core.PeerID, error) { return fit.Named([]string{name}, all) })
+	ids, err := searchMembersWithRetry(n, func(all []Member) ([]core.PeerID, error) { return fit.Named([]string{name}, all) })
 	switch {
 	case err != nil:
 		return "", err
 	case len(ids) > 1:
-		return "", fmt.Errorf("several nodes are called %q, and none of them answers: use a node ID instead", clip(name))
+		return "", fmt.Errorf("several nodes are called %q, and none of them answers: use a node ID instead", clipForError(name))
 	}
 	return ids[0], nil
 }

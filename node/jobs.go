@@ -100,13 +100,13 @@ type CommandJob struct {
 	Private bool
 	At      time.Time // the earliest time at which a command may start; zero means now
 
-	array        *control.Array        // if set, the only entry of Commands is repeated for each number
-	table        *control.CommandTable // a template that yields all commands; if set, Commands has only the first
-	dependencies []home.Link
-	deferStart   bool               // no task starts before home.Table.Start is called
-	extraPaths   []string           // with Carry, additional paths that commands may read and change
-	received     *jobfiles.Received // with Carry, the files received from another machine; nil if they are local
-	submitter    *string            // the user, as command.Submitter returns it; nil means this process's user
+	array         *control.Array        // if set, the only entry of Commands is repeated for each number
+	table         *control.CommandTable // a template that yields all commands; if set, Commands has only the first
+	dependencies  []home.Link
+	deferStart    bool               // no task starts before home.Table.Start is called
+	extraPaths    []string           // with Carry, additional paths that commands may read and change
+	receivedFiles *jobfiles.Received // with Carry, the files received from another machine; nil if they are local
+	submitter     *string            // the user, as command.Submitter returns it; nil means this process's user
 }
 
 // A CallJob is a job that calls a registered [Function] once for each element of Args.
@@ -125,17 +125,17 @@ func (n *Node) terms(c *Common) (core.Terms, error) {
 	if t, err := fit.Terms(c); err != nil || len(c.On)+len(c.Avoid) == 0 {
 		return t, err
 	}
-	for end := time.Now().Add(memberListDelay); ; time.Sleep(memberListDelay / 50) {
-		t, err := findMembers(n, func(all []Member) (core.Terms, error) { return fit.TermsAmong(c, all) })
+	for end := time.Now().Add(newMemberGracePeriod); ; time.Sleep(newMemberGracePeriod / 50) {
+		t, err := searchMembersWithRetry(n, func(all []Member) (core.Terms, error) { return fit.TermsAmong(c, all) })
 		if err == nil || time.Now().After(end) {
 			return t, err
 		}
 	}
 }
 
-// memberListDelay is how long a node that has just joined may be unknown to members other than the one that it joined
-// through. An unknown name is refused after this time, unless findMembers is still waiting for names.
-const memberListDelay = 500 * time.Millisecond
+// newMemberGracePeriod is how long a node that has just joined may be unknown to members other than the one that it joined
+// through. An unknown name is refused after this time, unless searchMembersWithRetry is still waiting for names.
+const newMemberGracePeriod = 500 * time.Millisecond
 
 // SubmitCommands submits a job of commands, with this node as its home node. The job lasts until the node stops, or
 // longer if it is durable. ctx applies only to the submission; use Job.Cancel to cancel the job. If no known member
@@ -181,18 +181,18 @@ func (n *Node) SubmitCommands(ctx context.Context, c CommandJob) (*Job, error) {
 	}
 	var runs []string // the labels that a node needs to execute the program
 	if one := c.Commands[0]; !c.Anywhere {
-		runs = fit.Program(c.Dir, firstWords(one))
+		runs = fit.Program(c.Dir, shellLineOrProgram(one))
 		if (len(one.Argv) == 0 || command.ShellLine(one.Argv, one.Line) != "") && slices.Contains(runs, task.WebAssembly) {
 			runs = nil // a shell cannot run a WebAssembly program
 		}
 	}
 	if c.Carry {
-		if c.Anywhere || c.Copies > 0 && c.received == nil {
+		if c.Anywhere || c.Copies > 0 && c.receivedFiles == nil {
 			return nil, errors.New("--carry cannot be combined with --anywhere, and can be combined with --copies only if --home names another node")
 		}
 		header.Dir, header.Carry = command.NoDir, &command.Carry{Root: c.Dir, Choice: carry.Choice{Send: c.Send, Fetch: c.Fetch}}
-		if c.received != nil {
-			header.Carry.Away, header.Carry.Env, runs = &c.received.Away, c.Env, nil
+		if c.receivedFiles != nil {
+			header.Carry.Away, header.Carry.Env, runs = &c.receivedFiles.Away, c.Env, nil
 		} else if !slices.Contains(runs, task.WebAssembly) {
 			if err := n.work.files.ExposeMachine(&header, c.Env, toJobfilesCommands(c.Commands), c.extraPaths); err != nil {
 				return nil, fmt.Errorf("carry: %w", err)
@@ -223,7 +223,7 @@ func (n *Node) SubmitCommands(ctx context.Context, c CommandJob) (*Job, error) {
 		}
 		s.Bodies = append(s.Bodies, b)
 	}
-	return n.launch(ctx, &c, &header, s)
+	return n.prepareAndSubmit(ctx, &c, &header, s)
 }
 
 // checkClusterResources validates a job of commands that needs cluster-wide resources. It also makes the commands stop
@@ -251,9 +251,9 @@ func (n *Node) checkClusterResources(t *core.Terms, copies int) error {
 
 var errClusterResourceForCall = errors.New("Go functions cannot use cluster-wide resources: submit the work as a command")
 
-// launch submits a job of commands, after preparing what other nodes need to run them: either the job's files, or a
+// prepareAndSubmit submits a job of commands, after preparing what other nodes need to run them: either the job's files, or a
 // secret file (a proof) that they read to show that they share the job's directory.
-func (n *Node) launch(ctx context.Context, c *CommandJob, header *command.Header, s home.Submission) (j *Job, err error) {
+func (n *Node) prepareAndSubmit(ctx context.Context, c *CommandJob, header *command.Header, s home.Submission) (j *Job, err error) {
 	t := &s.Terms
 	if header.Carry != nil {
 		rand.Read(header.Carry.Key[:]) // never fails
@@ -264,12 +264,12 @@ func (n *Node) launch(ctx context.Context, c *CommandJob, header *command.Header
 			return nil, fmt.Errorf("carry: %w", err)
 		}
 	}
-	s.Show, s.Open = command.Show, openResult
+	s.Show, s.Open = command.Show, decodeCommandResult
 	s.Header, err = header.Append(nil)
 	var proof *steal.Proof
 	if err == nil && header.Carry == nil && !c.Anywhere && !t.Where.Local && n.network != nil {
 		var unproved error
-		if proof, unproved = n.proveDir(header.By, c.Dir); unproved != nil {
+		if proof, unproved = n.createDirProof(header.By, c.Dir); unproved != nil {
 			// Creating the proof file requires write access to the directory. Without a proof, no peer can show that it
 			// shares the directory, so the commands must run on this node.
 			n.log.Info("a job's commands run only on this node, because filch cannot check whether other nodes see the job's working directory on a shared file system", "dir", c.Dir, "err", unproved)
@@ -311,14 +311,14 @@ func toJobfilesCommands(all []Command) []jobfiles.Command {
 func programName(c Command) string {
 	const most = 128
 	name := "sh"
-	if words := strings.Fields(firstWords(c)); len(words) > 0 {
+	if words := strings.Fields(shellLineOrProgram(c)); len(words) > 0 {
 		name = filepath.Base(words[0])
 	}
 	return name[:min(len(name), most)]
 }
 
-// firstWords returns the command's shell line if it needs a shell, and otherwise the name of its program.
-func firstWords(c Command) string {
+// shellLineOrProgram returns the command's shell line if it needs a shell, and otherwise the name of its program.
+func shellLineOrProgram(c Command) string {
 	if line := command.ShellLine(c.Argv, c.Line); line != "" {
 		return line
 	}
@@ -328,8 +328,8 @@ func firstWords(c Command) string {
 	return c.Line
 }
 
-// openResult decodes a command's result.
-func openResult(value []byte) (home.Printed, error) {
+// decodeCommandResult decodes a command's result.
+func decodeCommandResult(value []byte) (home.Printed, error) {
 	r, err := command.DecodeResult(value)
 	return home.Printed{Stdout: r.Stdout, Stderr: r.Stderr, Signal: r.Signal, Reason: r.Reason, Peak: r.Usage.MaxMemory}, err
 }
@@ -363,7 +363,7 @@ func (n *Node) checkCallTerms(function string, t *core.Terms) error {
 		return nil
 	}
 	if n.network == nil || t.Where.Local {
-		return fmt.Errorf("function %q is not registered on this node; register it first", clip(function))
+		return fmt.Errorf("function %q is not registered on this node; register it first", clipForError(function))
 	}
 	t.Where.Avoid = append(t.Where.Avoid, core.PeerID(n.self.identity.ID().String()))
 	return nil

@@ -88,7 +88,7 @@ func (a api) submit(ctx context.Context, s control.Submission, after []home.Link
 	c := CommandJob{
 		Common: s.Demands,
 		Dir:    s.Dir, Anywhere: s.Anywhere, Env: s.Env, Umask: -1, Keep: s.Keep, Durable: a.node.self.dir != "", Copies: s.Copies, Carry: s.Carry, Send: s.Send, Fetch: s.Fetch, extraPaths: s.Show, AutoMemory: s.AutoMemory, Gang: s.Gang, Private: s.Private,
-		array: s.Array, dependencies: after, deferStart: later, received: away,
+		array: s.Array, dependencies: after, deferStart: later, receivedFiles: away,
 	}
 	if s.At != nil {
 		c.At = *s.At
@@ -100,7 +100,7 @@ func (a api) submit(ctx context.Context, s control.Submission, after []home.Link
 		c.Umask = *s.Umask
 	}
 	if s.Guest {
-		if err := a.checkGuestJob(&s); err != nil {
+		if err := a.checkOtherUserJob(&s); err != nil {
 			return nil, err
 		}
 	}
@@ -130,7 +130,7 @@ func (a api) checkDir(s *control.Submission) error {
 	copy(d.Nonce[:], s.Proof.Content)
 	if err := steal.CheckDir(&d); err != nil {
 		return &control.Error{
-			Status: http.StatusConflict, Message: fmt.Sprintf("%s does not have the job's directory %s: %v", a.node.config.Name, clip(s.Dir), err),
+			Status: http.StatusConflict, Message: fmt.Sprintf("%s does not have the job's directory %s: %v", a.node.config.Name, clipForError(s.Dir), err),
 			Reason: control.ReasonNobodyFits, Hint: "share the directory, or use --anywhere if the commands do not need it",
 		}
 	}
@@ -143,7 +143,7 @@ func (a api) Jobs(ctx context.Context) ([]control.Job, error) {
 	if err := a.checkReady(); err != nil {
 		return all, err
 	}
-	cores, shares := coresOf(members), a.node.jobShares(ctx, members)
+	cores, shares := memberCoresFunc(members), a.node.jobShares(ctx, members)
 	for _, j := range a.node.Jobs() {
 		v := a.node.viewJob(j)
 		v.Share = shares[j.ID]
@@ -191,7 +191,7 @@ func (a api) Job(ctx context.Context, name string, from, most int) (control.JobD
 	if d.Ended == nil {
 		d.Share = a.node.jobShare(ctx, members, j.ID)
 	}
-	a.node.addProgress(ctx, j, &d.Job, members, coresOf(members))
+	a.node.addProgress(ctx, j, &d.Job, members, memberCoresFunc(members))
 	if apiview.HidesJob(ctx, j) {
 		if d.Job = apiview.Redact(ctx, j, d.Job); most > 0 {
 			return control.JobDetail{}, apierr.Private("job "+j.ID.String(), a.node.config.Name)
@@ -318,8 +318,8 @@ func (n *Node) formatReasons(why ...string) string {
 	return strings.ReplaceAll(text, self+"/", n.nameOf(self)+"/")
 }
 
-// coresOf returns a function that knows how many cores a member has announced.
-func coresOf(members []Member) func(core.PeerID) int {
+// memberCoresFunc returns a function that knows how many cores a member has announced.
+func memberCoresFunc(members []Member) func(core.PeerID) int {
 	all := make(map[core.PeerID]int)
 	for _, m := range members {
 		all[core.PeerID(m.ID)] = m.Cores
@@ -409,11 +409,11 @@ func (n *Node) viewTask(j *Job, o TaskOutcome) control.Task {
 }
 
 // nameOf returns a node's name, or its ID if the name is unknown or ambiguous.
-func (n *Node) nameOf(id string) string { return n.nameIn(n.Members(), id) }
+func (n *Node) nameOf(id string) string { return n.nameAmongMembers(n.Members(), id) }
 
-// nameIn is like nameOf, but uses the given list of members. A former member keeps its name unless a current member has
+// nameAmongMembers is like nameOf, but uses the given list of members. A former member keeps its name unless a current member has
 // the same one.
-func (n *Node) nameIn(all []Member, id string) string {
+func (n *Node) nameAmongMembers(all []Member, id string) string {
 	if len(all) > 0 && !slices.ContainsFunc(all, func(m Member) bool { return m.ID == id }) {
 		all = append(slices.Clip(all), Member{ID: id, Name: n.work.recorder.MemberName(id)})
 	}

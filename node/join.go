@@ -30,15 +30,15 @@ import (
 // the error and keeps trying, because a node of a running cluster must not stop when a machine at an old address has
 // moved to another cluster.
 type joiner struct {
-	self     *nodeIdentity
-	invited  []peer.AddrInfo // the members in the join strings
-	wire     wire
-	cluster  membership
-	log      *slog.Logger
-	problems *problem.Set
-	joined   *joinState
+	self            *nodeIdentity
+	joinStringPeers []peer.AddrInfo // the members in the join strings
+	wire            netTransport
+	cluster         membership
+	log             *slog.Logger
+	problems        *problem.Set
+	joined          *joinState
 
-	lastFailed atomic.Pointer[failedDiscovery] // the latest discovered member that could not be joined, or nil
+	lastFailedDiscovery atomic.Pointer[failedDiscovery] // the latest discovered member that could not be joined, or nil
 }
 
 // A joinState records that a member has answered, or that there was none to join.
@@ -68,7 +68,7 @@ const (
 
 // run tries the members in the join strings until one answers. It also joins through each member that mDNS discovers.
 func (j *joiner) run(ctx context.Context) error {
-	toTry := slices.DeleteFunc(slices.Clone(j.invited), func(p peer.AddrInfo) bool { return p.ID == j.self.identity.ID() })
+	toTry := slices.DeleteFunc(slices.Clone(j.joinStringPeers), func(p peer.AddrInfo) bool { return p.ID == j.self.identity.ID() })
 	if len(toTry) == 0 {
 		j.joined.set() // this node starts a new cluster, or finds one through mDNS
 	}
@@ -108,7 +108,7 @@ func (j *joiner) joinDiscovered(ctx context.Context, found peer.AddrInfo) {
 		return // joining through every member would connect each node to all others
 	}
 	if err := j.joinOnce(ctx, []peer.AddrInfo{found}); err != nil {
-		j.lastFailed.Store(&failedDiscovery{found.ID, err})
+		j.lastFailedDiscovery.Store(&failedDiscovery{found.ID, err})
 		j.log.Debug("cannot join a node found on the local network", "peer", found.ID, "err", err)
 	}
 }
@@ -122,12 +122,12 @@ type failedDiscovery struct {
 // discoveryProblem describes the last failedDiscovery. It returns "" if there is none, or if that member is known by
 // now.
 func (j *joiner) discoveryProblem() string {
-	u := j.lastFailed.Load()
+	u := j.lastFailedDiscovery.Load()
 	if u == nil {
 		return ""
 	}
 	if _, known := j.cluster.Member(u.id); known { // contact was made, even if the member has left since
-		j.lastFailed.CompareAndSwap(u, nil)
+		j.lastFailedDiscovery.CompareAndSwap(u, nil)
 		return ""
 	}
 	return fmt.Sprintf("mdns: cannot join a node found on the local network: %v", u.why)
@@ -164,7 +164,7 @@ func (j *joiner) handleJoinError(ctx context.Context, err error) error {
 	}
 	if refused := whyRefused(err); refused != "" {
 		err = errors.New(refused)
-	} else if only := loopbackOnly(j.invited); only != "" {
+	} else if only := addrIfAllLoopback(j.joinStringPeers); only != "" {
 		err = fmt.Errorf("the join string contains only the loopback address %s, and no node of its cluster answers there: restart the node that issued it with --listen and an address that other machines can reach, then get a new join string", only)
 	}
 	if j.problems.Note("join", err.Error()) {
@@ -173,8 +173,8 @@ func (j *joiner) handleJoinError(ctx context.Context, err error) error {
 	return nil
 }
 
-// loopbackOnly returns one of the peers' addresses if all of them are loopback addresses, and "" otherwise.
-func loopbackOnly(peers []peer.AddrInfo) string {
+// addrIfAllLoopback returns one of the peers' addresses if all of them are loopback addresses, and "" otherwise.
+func addrIfAllLoopback(peers []peer.AddrInfo) string {
 	at := ""
 	for _, p := range peers {
 		for _, hostPort := range control.HostPorts(announcedAddrs(p.Addrs)) {

@@ -67,7 +67,7 @@ func (n *Node) loadNow(ctx context.Context) (gossipcore.Load, error) {
 	if err != nil {
 		return gossipcore.Load{}, err // the driver may still write to surplus and uses
 	}
-	is := gossipcore.Load{FreeCores: max(0, n.work.cores()-n.work.exec.BusyCores()), Queued: surplus}
+	is := gossipcore.Load{FreeCores: max(0, n.work.cores()-n.work.tally.BusyCores()), Queued: surplus}
 	if _, homes := n.work.driver.Waiting(); len(homes) > 0 {
 		is.FreeCores = 0 // a node with a backlog of output takes no tasks from other nodes
 	}
@@ -84,33 +84,33 @@ func (n *Node) loadNow(ctx context.Context) (gossipcore.Load, error) {
 	return is, err
 }
 
-// A slackReporter tells the scheduler about cores that it counts as busy although the engine leaves them idle, for
+// A unusedCoreReporter tells the scheduler about cores that it counts as busy although the engine leaves them idle, for
 // example because their tasks are waiting for children on other nodes. The scheduler then finds other work for those
 // cores.
-type slackReporter struct {
-	idle     atomic.Int64 // the number of sleeping workers in the engine
-	reported atomic.Int64 // the number of unused cores last reported; -1 while it is being recomputed
-	cores    func() int
-	exec     atomic.Pointer[recorder.Tally] // nil until the executor has been created
-	wake     chan struct{}
+type unusedCoreReporter struct {
+	idleWorkers atomic.Int64 // the number of sleeping workers in the engine
+	reported    atomic.Int64 // the number of unused cores last reported; -1 while it is being recomputed
+	cores       func() int
+	tally       atomic.Pointer[recorder.Tally] // nil until the executor has been created
+	wake        chan struct{}
 }
 
-func (s *slackReporter) init(cores func() int) { s.cores, s.wake = cores, make(chan struct{}, 1) }
+func (s *unusedCoreReporter) init(cores func() int) { s.cores, s.wake = cores, make(chan struct{}, 1) }
 
 // unusedCores returns the number of cores that functions occupy without using them. Commands do not count, because a
 // worker sleeps for each core that a command uses.
-func (s *slackReporter) unusedCores() int64 {
-	x := s.exec.Load()
+func (s *unusedCoreReporter) unusedCores() int64 {
+	x := s.tally.Load()
 	if x == nil {
 		return 0
 	}
-	return max(0, s.idle.Load()-int64(max(0, s.cores()-x.FunctionCores())))
+	return max(0, s.idleWorkers.Load()-int64(max(0, s.cores()-x.FunctionCores())))
 }
 
 // setIdle receives the number of sleeping workers from the engine. It does not block. It wakes no goroutine if all
 // sleeping workers correspond to free cores, which is the usual case at the start and end of a call.
-func (s *slackReporter) setIdle(idle int) {
-	s.idle.Store(int64(idle))
+func (s *unusedCoreReporter) setIdle(idle int) {
+	s.idleWorkers.Store(int64(idle))
 	if s.unusedCores() == 0 && s.reported.Load() == 0 {
 		return
 	}
@@ -121,7 +121,7 @@ func (s *slackReporter) setIdle(idle int) {
 }
 
 // run reports the unused cores to the driver, as fast as the driver accepts the reports, until ctx is done.
-func (s *slackReporter) run(ctx context.Context, w *work) error {
+func (s *unusedCoreReporter) run(ctx context.Context, w *work) error {
 	for {
 		select {
 		case <-ctx.Done():

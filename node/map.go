@@ -41,14 +41,14 @@ func (f Func[A, R]) Map(ctx context.Context, n *Node, in iter.Seq[A], o ...CallO
 		if o = append(slices.Clip(o), withoutInFlightLimit); opt.isPlain() && opt.timeout == 0 && len(f.d.defaultOptions) == 0 {
 			o = nil // the remaining options concern only Map itself
 		}
-		most := cmp.Or(opt.inFlight, defaultInFlight)
+		most := cmp.Or(opt.inFlightLimit, defaultInFlight)
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		more, stop := iter.Pull(in)
 		defer stop()
-		var w window[R] = &orderedWindow[R]{}
+		var w mapWindow[R] = &orderedWindow[R]{}
 		if opt.asTheyEnd {
-			w = &unorderedWindow[R]{ended: make(chan int, most), open: make(map[int]*Future[R])}
+			w = &unorderedWindow[R]{ended: make(chan int, most), pending: make(map[int]*Future[R])}
 		}
 		for i, over := 0, false; ; {
 			for !over && ctx.Err() == nil && w.len() < most {
@@ -66,7 +66,7 @@ func (f Func[A, R]) Map(ctx context.Context, n *Node, in iter.Seq[A], o ...CallO
 }
 
 // A window holds the calls of a Map that are in flight or waiting to be yielded.
-type window[R any] interface {
+type mapWindow[R any] interface {
 	len() int
 	add(i int, f *Future[R])
 	next(ctx context.Context) Outcome[R]
@@ -74,37 +74,37 @@ type window[R any] interface {
 
 func outcomeOf[R any](ctx context.Context, i int, f *Future[R]) Outcome[R] {
 	v, err := f.Wait(context.WithoutCancel(ctx)) // the call ends soon after ctx is done
-	return Outcome[R]{Index: i, Value: v, Err: err, Node: f.node()}
+	return Outcome[R]{Index: i, Value: v, Err: err, Node: f.executingNode()}
 }
 
 // An orderedWindow yields outcomes in the order of the inputs.
 type orderedWindow[R any] struct {
-	first int
-	open  []*Future[R]
+	first   int
+	pending []*Future[R]
 }
 
-func (w *orderedWindow[R]) len() int { return len(w.open) }
+func (w *orderedWindow[R]) len() int { return len(w.pending) }
 
-func (w *orderedWindow[R]) add(_ int, f *Future[R]) { w.open = append(w.open, f) }
+func (w *orderedWindow[R]) add(_ int, f *Future[R]) { w.pending = append(w.pending, f) }
 
 func (w *orderedWindow[R]) next(ctx context.Context) Outcome[R] {
-	f := w.open[0]
-	w.open[0] = nil
-	w.open = w.open[1:]
+	f := w.pending[0]
+	w.pending[0] = nil
+	w.pending = w.pending[1:]
 	w.first++
 	return outcomeOf(ctx, w.first-1, f)
 }
 
 // An unorderedWindow yields outcomes in the order in which the calls end.
 type unorderedWindow[R any] struct {
-	ended chan int // receives the index of each call that ends; buffered for all calls in open
-	open  map[int]*Future[R]
+	ended   chan int // receives the index of each call that ends; buffered for all calls in open
+	pending map[int]*Future[R]
 }
 
-func (w *unorderedWindow[R]) len() int { return len(w.open) }
+func (w *unorderedWindow[R]) len() int { return len(w.pending) }
 
 func (w *unorderedWindow[R]) add(i int, f *Future[R]) {
-	w.open[i] = f
+	w.pending[i] = f
 	f.onEnd(func(bool) { w.ended <- i })
 }
 
@@ -115,7 +115,7 @@ func (w *unorderedWindow[R]) next(ctx context.Context) Outcome[R] {
 	default:
 		Blocking(ctx, func() { i = <-w.ended })
 	}
-	f := w.open[i]
-	delete(w.open, i)
+	f := w.pending[i]
+	delete(w.pending, i)
 	return outcomeOf(ctx, i, f)
 }

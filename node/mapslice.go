@@ -62,15 +62,15 @@ func (f Func[A, R]) MapSlice(ctx context.Context, n *Node, in []A, o ...CallOpti
 	case err != nil:
 		return nil, err
 	case opt.durableName != "":
-		return f.d.durableSlice(ctx, n, in, &opt)
+		return f.d.durableMapSlice(ctx, n, in, &opt)
 	case above != nil:
-		return f.mapInside(ctx, n, in, o, min(cmp.Or(opt.inFlight, maxChildWindow), maxChildWindow))
+		return f.mapAsChildren(ctx, n, in, o, min(cmp.Or(opt.inFlightLimit, maxChildWindow), maxChildWindow))
 	}
 	t, by, err := f.d.terms(n, &opt)
 	if err != nil {
-		return nil, n.translateEnded(err)
+		return nil, n.endedToDraining(err)
 	}
-	t.Where.MaxRunning = uint32(opt.inFlight)
+	t.Where.MaxRunning = uint32(opt.inFlightLimit)
 	in = slices.Clone(in) // a cancelled call may start after MapSlice has returned and the caller has reused the slice
 	s := &sliceCalls[A, R]{def: f.d, codecs: by, node: n, in: in, out: make([]R, len(in)), state: make([]atomic.Uint32, len(in)), firstFailed: -1}
 	if opt.timeout > 0 {
@@ -90,11 +90,11 @@ func (f Func[A, R]) MapSlice(ctx context.Context, n *Node, in []A, o ...CallOpti
 	if err != nil {
 		return nil, n.startError(ctx, err)
 	}
-	s.cancelWith(r)
+	s.cancelRangeOnFailure(r)
 	defer context.AfterFunc(ctx, r.Cancel)()
 	<-r.Done()
 	out, err := s.results(ctx, r.Ended())
-	if calls := n.work.calls; err != nil && calls != nil {
+	if calls := n.work.callExecutor; err != nil && calls != nil {
 		brief, cancel := context.WithTimeout(ctx, cancelGracePeriod)
 		defer cancel()
 		_ = again.Until(brief, 100*time.Microsecond, 10*time.Millisecond, func() (bool, error) { return !calls.Runs(r.ID), nil })
@@ -102,8 +102,8 @@ func (f Func[A, R]) MapSlice(ctx context.Context, n *Node, in []A, o ...CallOpti
 	return out, err
 }
 
-// awaitBriefly waits up to cancelGracePeriod for cancelled children to end.
-func awaitBriefly[R any](ctx context.Context, children []*Future[R]) {
+// awaitCancelledChildren waits up to cancelGracePeriod for cancelled children to end.
+func awaitCancelledChildren[R any](ctx context.Context, children []*Future[R]) {
 	ctx, cancel := context.WithTimeout(ctx, cancelGracePeriod)
 	defer cancel()
 	for _, f := range slices.Backward(children) {
@@ -113,8 +113,8 @@ func awaitBriefly[R any](ctx context.Context, children []*Future[R]) {
 	}
 }
 
-// mapInside implements MapSlice inside a function, with up to most children at a time.
-func (f Func[A, R]) mapInside(ctx context.Context, n *Node, in []A, o []CallOption, most int) ([]R, error) {
+// mapAsChildren implements MapSlice inside a function, with up to most children at a time.
+func (f Func[A, R]) mapAsChildren(ctx context.Context, n *Node, in []A, o []CallOption, most int) ([]R, error) {
 	outer := ctx
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -133,7 +133,7 @@ func (f Func[A, R]) mapInside(ctx context.Context, n *Node, in []A, o []CallOpti
 		for k := half - 1; k >= 0; k-- {
 			if _, err := window[k].Wait(ctx); err != nil {
 				cancel()
-				awaitBriefly(outer, window)
+				awaitCancelledChildren(outer, window)
 				return out, &MapError{Index: len(out) + k, Err: err}
 			}
 		}
@@ -163,16 +163,16 @@ type sliceCalls[A, R any] struct {
 	out   []R // out[i] is written by the goroutine that sets state[i] to resultWritten
 	state []atomic.Uint32
 
-	mu            sync.Mutex
-	raw           [][]byte // the encoded results from other nodes; nil until there is one
-	firstFailed   int      // the index of the first failure, or -1
-	firstErr      error
-	encodedErrors []byte             // the registered errors that firstErr wraps, as another node has sent them
-	knownErrors   map[uint64][]error // the registered errors that failures on this node wrap, by call index
-	stop          func()             // cancels the remaining calls; nil until cancelWith is called
-	files         []*fileRef         // retains the Files in results from other nodes until raw is decoded
+	mu             sync.Mutex
+	encodedResults [][]byte // the encoded results from other nodes; nil until there is one
+	firstFailed    int      // the index of the first failure, or -1
+	firstErr       error
+	encodedErrors  []byte             // the registered errors that firstErr wraps, as another node has sent them
+	knownErrors    map[uint64][]error // the registered errors that failures on this node wrap, by call index
+	stop           func()             // cancels the remaining calls; nil until cancelRangeOnFailure is called
+	files          []*fileRef         // retains the Files in results from other nodes until raw is decoded
 
-	retried map[uint64]home.Reply // the last failure of each retried call, by index
+	lastFailureByIndex map[uint64]home.Reply // the last failure of each retried call, by index
 }
 
 // These are the states of a call's result. The first attempt to deliver a result wins.
@@ -198,9 +198,9 @@ func (s *sliceCalls[A, R]) encodeAll() error {
 	return nil
 }
 
-// cancelWith records r, the range of all calls in the job table, so that a failure cancels it. It cancels r now if a
+// cancelRangeOnFailure records r, the range of all calls in the job table, so that a failure cancels it. It cancels r now if a
 // call has already failed.
-func (s *sliceCalls[A, R]) cancelWith(r *home.Range) {
+func (s *sliceCalls[A, R]) cancelRangeOnFailure(r *home.Range) {
 	s.mu.Lock()
 	s.stop = r.Cancel
 	failed := s.firstFailed >= 0
@@ -237,7 +237,7 @@ func (s *sliceCalls[A, R]) Run(ctx context.Context, t *function.Task) error {
 		ctx, cancel = context.WithDeadlineCause(ctx, s.deadline, ErrTimedOut)
 		defer cancel()
 	}
-	at := nextAttempt(ctx, s.node, t)
+	at := reuseOrNewAttempt(ctx, s.node, t)
 	v, err := s.def.call(at, s.traceparent, a)
 	at.end()
 	if err != nil {
@@ -269,25 +269,25 @@ func (s *sliceCalls[A, R]) Retried(i uint64, r home.Reply) {
 	if r.Node == s.node.peerID() {
 		r.Err = home.Wrapping(r.Err, s.knownErrors[i])
 	}
-	if s.retried == nil {
-		s.retried = make(map[uint64]home.Reply)
+	if s.lastFailureByIndex == nil {
+		s.lastFailureByIndex = make(map[uint64]home.Reply)
 	}
-	s.retried[i] = r
+	s.lastFailureByIndex[i] = r
 }
 
 // lastFailure returns the last failure of the first call that was tried again and has no result, or nil. The caller
 // must hold s.mu.
 func (s *sliceCalls[A, R]) lastFailure() error {
-	for _, i := range slices.Sorted(maps.Keys(s.retried)) {
-		if r := s.retried[i]; s.state[i].Load() != resultWritten && (s.raw == nil || s.raw[i] == nil) {
+	for _, i := range slices.Sorted(maps.Keys(s.lastFailureByIndex)) {
+		if r := s.lastFailureByIndex[i]; s.state[i].Load() != resultWritten && (s.encodedResults == nil || s.encodedResults[i] == nil) {
 			return &MapError{Index: int(i), Err: s.def.withDecodedErrors(r.Err, r.Value)}
 		}
 	}
 	return nil
 }
 
-// keep implements fileKeeper.
-func (s *sliceCalls[A, R]) keep(files []*fileRef) {
+// keepFiles implements fileKeeper.
+func (s *sliceCalls[A, R]) keepFiles(files []*fileRef) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.files = append(s.files, files...)
@@ -302,11 +302,11 @@ func (s *sliceCalls[A, R]) Settle(i uint64, r home.Reply) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if r.Err == nil {
-		if s.raw == nil {
-			s.raw = make([][]byte, len(s.in))
+		if s.encodedResults == nil {
+			s.encodedResults = make([][]byte, len(s.in))
 		}
-		if s.raw[i] = r.Value; r.Value == nil {
-			s.raw[i] = []byte{}
+		if s.encodedResults[i] = r.Value; r.Value == nil {
+			s.encodedResults[i] = []byte{}
 		}
 		return
 	}
@@ -332,7 +332,7 @@ func (s *sliceCalls[A, R]) results(ctx context.Context, ended bool) ([]R, error)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	out := s.out
-	for i, b := range s.raw {
+	for i, b := range s.encodedResults {
 		if b == nil {
 			continue
 		}
@@ -345,13 +345,13 @@ func (s *sliceCalls[A, R]) results(ctx context.Context, ended bool) ([]R, error)
 	s.files = nil
 	switch {
 	case s.firstFailed < 0 && ended:
-		return out, s.node.translateEnded(home.ErrEnded)
+		return out, s.node.endedToDraining(home.ErrEnded)
 	case s.firstFailed < 0:
 		return out, nil
 	case ctx.Err() != nil && errors.Is(s.firstErr, ErrCancelled):
 		err := contextError(ctx)
 		if isBareTimeout(err) {
-			err = timedOutAfter(err, s.lastFailure())
+			err = timeoutWithLastFailure(err, s.lastFailure())
 		}
 		return out, err
 	}

@@ -40,14 +40,16 @@ func (n *Node) Members() []Member {
 
 // A new member's name is part of its record, which arrives a few hundred milliseconds after the member is first seen.
 const (
-	listNamesTimeout = 2 * time.Second // how long a listing of the members waits for the names of new members
-	// lookupNameTimeout is how long the lookup of an unknown name waits for the names of new members. It allows for one
+	nameWaitForListing = 2 * time.Second // how long a listing of the members waits for the names of new members
+	// nameWaitForLookup is how long the lookup of an unknown name waits for the names of new members. It allows for one
 	// retry of fetching a member's record.
-	lookupNameTimeout = 7 * time.Second
+	nameWaitForLookup = 7 * time.Second
 )
 
-// namedMembers is like Members, but first waits briefly for the names of members that have just joined.
-func (n *Node) namedMembers(ctx context.Context) []Member { return n.awaitNames(ctx, listNamesTimeout) }
+// waitForNamedMembers is like Members, but first waits briefly for the names of members that have just joined.
+func (n *Node) waitForNamedMembers(ctx context.Context) []Member {
+	return n.awaitNames(ctx, nameWaitForListing)
+}
 
 // awaitNames returns Members once every member that joined less than within ago has a name, or after within.
 func (n *Node) awaitNames(ctx context.Context, within time.Duration) []Member {
@@ -64,23 +66,23 @@ func (n *Node) awaitNames(ctx context.Context, within time.Duration) []Member {
 	return n.Members()
 }
 
-// findMembers applies find to the members. If find misses a name that may belong to a new member, findMembers waits for
+// searchMembersWithRetry applies find to the members. If find misses a name that may belong to a new member, searchMembersWithRetry waits for
 // the missing names and tries again.
-func findMembers[T any](n *Node, find func([]Member) (T, error)) (T, error) {
-	if found, err := find(n.namedMembers(context.Background())); !errors.Is(err, fit.ErrNamesMissing) {
+func searchMembersWithRetry[T any](n *Node, find func([]Member) (T, error)) (T, error) {
+	if found, err := find(n.waitForNamedMembers(context.Background())); !errors.Is(err, fit.ErrNamesMissing) {
 		return found, err
 	}
-	return find(n.awaitNames(context.Background(), lookupNameTimeout))
+	return find(n.awaitNames(context.Background(), nameWaitForLookup))
 }
 
 // standaloneMember returns the Member that describes a node without a network.
 func (n *Node) standaloneMember() Member {
-	free, age := max(0, n.cores()-n.work.exec.BusyCores()), 0.0
+	free, age := max(0, n.cores()-n.work.tally.BusyCores()), 0.0
 	return Member{
 		Name: n.config.Name, ID: n.self.identity.ID().String(), Self: true, State: control.StateAlive,
 		Addrs: []string{}, Labels: nonNilMap(n.config.Labels), Level: "self", LevelReason: core.BySelf.String(),
 		OS: runtime.GOOS, Arch: runtime.GOARCH, Version: version(),
-		Cores: n.cores(), MemoryBytes: n.memory, Kinds: nonNilList(n.kinds()), Has: formatSupplies(n.config.supplies),
+		Cores: n.cores(), MemoryBytes: n.memory, Kinds: nonNilList(n.taskKinds()), Has: formatSupplies(n.config.supplies),
 		FreeCores: &free, Load: &control.Load{}, AgeSeconds: &age,
 	}
 }

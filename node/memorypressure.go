@@ -8,30 +8,30 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// pressureInterval is how often a node checks for memory pressure. proc.Pressure expects an interval of about a second.
-const pressureInterval = time.Second
+// memoryCheckInterval is how often a node checks for memory pressure. proc.Pressure expects an interval of about a second.
+const memoryCheckInterval = time.Second
 
-// followMemory tells the scheduler when memory is low (see steal/core/pressure.go). It checks while tasks are running,
+// reportMemoryPressure tells the scheduler when memory is low (see steal/core/pressure.go). It checks while tasks are running,
 // and for as long as the pressure lasts. short is proc.Pressure.Short, except in tests.
-func (w *work) followMemory(ctx context.Context, n *Node, short func(now time.Duration) bool) error {
-	pause := time.NewTimer(pressureInterval)
+func (w *work) reportMemoryPressure(ctx context.Context, n *Node, short func(now time.Duration) bool) error {
+	pause := time.NewTimer(memoryCheckInterval)
 	defer pause.Stop()
 	for was := false; ; {
-		woken := w.exec.NextStart()
-		if !was && w.exec.BusyCores() == 0 {
+		woken := w.tally.NextStart()
+		if !was && w.tally.BusyCores() == 0 {
 			select { // an idle node sleeps without a timer
 			case <-ctx.Done():
 				return nil
 			case <-woken:
 			}
 		}
-		pause.Reset(pressureInterval)
+		pause.Reset(memoryCheckInterval)
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-pause.C:
 		}
-		if !was && w.exec.BusyCores() == 0 {
+		if !was && w.tally.BusyCores() == 0 {
 			continue
 		}
 		is := short(proc.Clock())

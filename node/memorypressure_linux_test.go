@@ -29,7 +29,7 @@ func TestACommandRunsAgainWhenMemoryWasShort(t *testing.T) {
 	followed := make(chan error, 1)
 	ctxFollow, end := context.WithCancel(ctx)
 	go func() {
-		followed <- nodes[0].work.followMemory(ctxFollow, nodes[0], func(time.Duration) bool { return strings.Count(began(), "\n") == 1 })
+		followed <- nodes[0].work.reportMemoryPressure(ctxFollow, nodes[0], func(time.Duration) bool { return strings.Count(began(), "\n") == 1 })
 	}()
 	err = j.Wait(ctx)
 	end()

@@ -51,7 +51,7 @@ func (n *Node) Collector() prometheus.Collector { return nodeCollector{n} }
 // series would grow with every new member.
 type nodeCollector struct{ node *Node }
 
-func describe(name, help string, labels ...string) *prometheus.Desc {
+func newMetricDesc(name, help string, labels ...string) *prometheus.Desc {
 	return prometheus.NewDesc("filch_"+name, help, labels, nil)
 }
 
@@ -86,7 +86,7 @@ func (s nodeCollector) Collect(out chan<- prometheus.Metric) {
 	n.work.collect(n, m)
 	n.collectJobs(m)
 	n.collectMachine(m)
-	collectTenants(m, n.work.exec.UsedSinceStart())
+	collectTenants(m, n.work.tally.UsedSinceStart())
 	if n.network != nil {
 		n.network.collect(m)
 	}
@@ -171,7 +171,7 @@ func collectTenants(m metricWriter, rows []control.Used) {
 type metricWriter struct{ out chan<- prometheus.Metric }
 
 func (m metricWriter) gauge(name, help string, v float64, labels []string, values ...string) {
-	m.out <- prometheus.MustNewConstMetric(describe(name, help, labels...), prometheus.GaugeValue, v, values...)
+	m.out <- prometheus.MustNewConstMetric(newMetricDesc(name, help, labels...), prometheus.GaugeValue, v, values...)
 }
 
 func (m metricWriter) counter(name, help string, v uint64, labels []string, values ...string) {
@@ -180,7 +180,7 @@ func (m metricWriter) counter(name, help string, v uint64, labels []string, valu
 
 // floatCounter writes a counter that may have a fractional value.
 func (m metricWriter) floatCounter(name, help string, v float64, labels []string, values ...string) {
-	m.out <- prometheus.MustNewConstMetric(describe(name, help, labels...), prometheus.CounterValue, v, values...)
+	m.out <- prometheus.MustNewConstMetric(newMetricDesc(name, help, labels...), prometheus.CounterValue, v, values...)
 }
 
 func (m metricWriter) histogram(name, help string, h *core.Histogram, labels []string, values ...string) {
@@ -189,7 +189,7 @@ func (m metricWriter) histogram(name, help string, h *core.Histogram, labels []s
 		sum += h.Counts[k]
 		buckets[bound.Seconds()] = sum
 	}
-	m.out <- prometheus.MustNewConstHistogram(describe(name, help, labels...), h.Count(), h.Sum.Seconds(), buckets, values...)
+	m.out <- prometheus.MustNewConstHistogram(newMetricDesc(name, help, labels...), h.Count(), h.Sum.Seconds(), buckets, values...)
 }
 
 // collect exports the counters of the gossip layer, and those of the network transport if it has any.

@@ -35,7 +35,7 @@ type membership interface {
 
 // A network holds the parts of a node that communicate with other nodes. A standalone node has none.
 type network struct {
-	wire     wire
+	wire     netTransport
 	cluster  membership
 	peers    *peerapi.Peers
 	rotation *rotation.Rotator // distributes new secrets of the cluster; nil if the node uses Config.Host
@@ -46,19 +46,19 @@ func (n *network) close() {
 	n.wire.Close()
 }
 
-// connect opens the node's port and prepares the gossip layer. dir is nil if there is no data directory.
-func (n *Node) connect(dir *datadir.Dir) (*network, error) {
+// openNetwork opens the node's port and prepares the gossip layer. dir is nil if there is no data directory.
+func (n *Node) openNetwork(dir *datadir.Dir) (*network, error) {
 	w, err := openWire(n, dir)
 	if err != nil {
 		return nil, err
 	}
 	record := newRecord(n.config, n.workers, n.memory)
-	record.Kinds, record.Functions = n.kinds(), n.functionDigest()
+	record.Kinds, record.Functions = n.taskKinds(), n.functionDigest()
 	record.Addrs = announcedAddrs(w.Addrs())
 	c := gossip.Config{
 		Network: w, Identity: n.self.identity, Secret: n.self.secret, Keyring: n.self.ring,
 		Record: record, Incarnation: n.self.incarnation,
-		Seeds: slices.Concat(n.invite.peers, w.Known()), Logger: n.log, Names: n.names,
+		Seeds: slices.Concat(n.joinInfo.peers, w.Known()), Logger: n.log, Names: n.names,
 		LeaveWithin: n.config.DrainTimeout, InMemory: n.config.inMemory != nil,
 	}
 	if dir != nil {
@@ -83,18 +83,18 @@ func (n *Node) connect(dir *datadir.Dir) (*network, error) {
 	}
 	cluster.SetLoad(core.Load{FreeCores: n.workers}) // nothing runs yet
 	peers := &peerapi.Peers{Network: w, Streams: peerStreams{w}, Cluster: cluster, NameOf: n.nameOf, Log: n.log}
-	j := &joiner{self: &n.self, invited: n.invite.peers, wire: w, cluster: cluster, log: n.log, problems: &n.problems, joined: &n.joined}
+	j := &joiner{self: &n.self, joinStringPeers: n.joinInfo.peers, wire: w, cluster: cluster, log: n.log, problems: &n.problems, joined: &n.joined}
 	return &network{wire: w, cluster: cluster, joiner: j, peers: peers, rotation: r}, nil
 }
 
-// addrsPeriod is how often the node checks whether its addresses have changed. When a laptop changes networks, the
+// addrCheckInterval is how often the node checks whether its addresses have changed. When a laptop changes networks, the
 // peers that it dials learn its new address immediately. The check informs the other peers.
-const addrsPeriod = 15 * time.Second
+const addrCheckInterval = 15 * time.Second
 
-// followAddrs announces this node's addresses again whenever they change.
-func (n *Node) followAddrs(ctx context.Context) error {
+// announceAddrChanges announces this node's addresses again whenever they change.
+func (n *Node) announceAddrChanges(ctx context.Context) error {
 	was := announcedAddrs(n.network.wire.Addrs())
-	for range again.Every(ctx, addrsPeriod) {
+	for range again.Every(ctx, addrCheckInterval) {
 		now := announcedAddrs(n.network.wire.Addrs())
 		if slices.Equal(was, now) {
 			continue

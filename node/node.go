@@ -25,7 +25,7 @@ import (
 // may be called concurrently.
 type Node struct {
 	config   Config
-	invite   invitation // parsed from Config.Join
+	joinInfo joinInfo // parsed from Config.Join
 	workers  int
 	cpus     int // the CPU count of the whole machine
 	coreUse  proc.CoreUse
@@ -49,11 +49,11 @@ type Node struct {
 
 	functions call.Registry
 	// callCache caches the job table's entry (home.LiveCalls) for each function, keyed by name and version. It has
-	// other entries under keys of the types limiterKey and localOnlyKey.
-	callCache   sync.Map
-	descendants descendantCache
-	exporter    exporter
-	resized     atomic.Int64 // the number of cores set by Resize; 0 if it was never called
+	// other entries under keys of the types limiterKey and localOnlyWarnedKey.
+	callCache    sync.Map
+	descendants  descendantCache
+	exporter     childExporter
+	resizedCores atomic.Int64 // the number of cores set by Resize; 0 if it was never called
 
 	joined       joinState
 	leaving      atomic.Bool
@@ -81,20 +81,20 @@ func New(c Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	invite, err := readInvitations(c.Join)
+	invite, err := parseJoinStrings(c.Join)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
 	names := new(gossip.Names)
 	n := &Node{
-		config: c, invite: invite, log: names.Logger(c.Logger), names: names, started: time.Now(),
+		config: c, joinInfo: invite, log: names.Logger(c.Logger), names: names, started: time.Now(),
 		ready: make(chan struct{}), stopping: make(chan struct{}), ended: make(chan struct{}),
 		joined: joinState{done: make(chan struct{})},
 	}
 	n.drainCtx, n.expireDrain = context.WithCancel(context.Background())
 	n.workers, n.cpus, n.memory = capacity(c)
 	n.exporter.init()
-	if err := defined.registerAll(&n.functions); err != nil {
+	if err := definedFuncs.registerAll(&n.functions); err != nil {
 		return nil, fmt.Errorf("%w: functions: %w", ErrConfig, err)
 	}
 	for name, f := range c.Functions {
@@ -130,11 +130,11 @@ func Start(ctx context.Context, c Config) (*Node, error) {
 func (n *Node) Run(ctx context.Context) error {
 	err := ErrEnded
 	n.runOnce.Do(func() {
-		err = n.runParts(ctx)
+		err = n.startAndServe(ctx)
 		n.mu.Lock()
 		n.err = err
 		n.mu.Unlock()
-		n.requestStop() // needed if runParts has returned because of an error
+		n.requestStop() // needed if startAndServe has returned because of an error
 		close(n.ended)
 	})
 	return err
@@ -209,7 +209,7 @@ func (n *Node) WaitJoined(ctx context.Context) error {
 		return errors.New(why)
 	}
 	var at []string
-	for _, p := range n.invite.peers {
+	for _, p := range n.joinInfo.peers {
 		at = append(at, control.HostPorts(nonNilList(announcedAddrs(p.Addrs)))...)
 	}
 	return fmt.Errorf("cannot join the cluster: no node has answered at %s: %w", apiview.JoinTruncated(at), context.Cause(ctx))
@@ -235,11 +235,11 @@ func (n *Node) isReady() bool {
 	}
 }
 
-// runParts implements Run. It locks the data directory, records the new incarnation, opens the port, restores the jobs,
+// startAndServe implements Run. It locks the data directory, records the new incarnation, opens the port, restores the jobs,
 // and opens the control socket, in this order. The incarnation must be on disk before the port opens, because it fences
 // off old attempts and must never be used twice. The node is then ready, whether or not it has joined its cluster. The
 // parts stop in the opposite order.
-func (n *Node) runParts(parent context.Context) (err error) {
+func (n *Node) startAndServe(parent context.Context) (err error) {
 	dir, err := n.loadIdentity()
 	if err != nil {
 		return err
@@ -250,7 +250,7 @@ func (n *Node) runParts(parent context.Context) (err error) {
 	n.files.storage.dataDir = n.self.dir
 	defer n.files.storage.close()
 	if n.config.ShareCores {
-		n.workers = workerCount(n.config, n.shareCores(n.workers))
+		n.workers = workerCount(n.config, n.ownShareOfCores(n.workers))
 		defer n.coreUse.Close()
 	}
 	// The node's background goroutines must keep running during the graceful shutdown, so they are not cancelled with
@@ -272,24 +272,24 @@ func (n *Node) runParts(parent context.Context) (err error) {
 		})
 	}
 	if n.config.networked() {
-		if n.network, err = n.connect(dir); err != nil {
+		if n.network, err = n.openNetwork(dir); err != nil {
 			return err
 		}
 		defer n.network.close()
-		begin("cluster", func(ctx context.Context) error { return n.explainCopied(n.network.cluster.Run(ctx)) })
+		begin("cluster", func(ctx context.Context) error { return n.addCopiedIdentityHint(n.network.cluster.Run(ctx)) })
 		if r := n.network.rotation; r != nil {
 			begin("secret", r.Run)
 			begin("secret distribution", r.Distribute)
 		}
 		begin("join", n.network.joiner.run)
-		begin("addresses", n.followAddrs)
+		begin("addresses", n.announceAddrChanges)
 	} else {
 		n.joined.set()
 	}
 	if n.work, err = n.newWork(); err != nil {
 		return err
 	}
-	n.work.begin(n, begin)
+	n.work.startGoroutines(n, begin)
 	if err := n.serveControlAPI(dir, begin); err != nil {
 		return err
 	}
@@ -307,8 +307,8 @@ func (n *Node) runParts(parent context.Context) (err error) {
 	return nil
 }
 
-// explainCopied adds instructions for getting a new identity to an error that wraps ErrCopied.
-func (n *Node) explainCopied(err error) error {
+// addCopiedIdentityHint adds instructions for getting a new identity to an error that wraps ErrCopied.
+func (n *Node) addCopiedIdentityHint(err error) error {
 	if !errors.Is(err, ErrCopied) || n.self.dir == "" {
 		return err
 	}

@@ -202,13 +202,13 @@ func TestTheRemedyForACopiedNodeWorksAsTyped(t *testing.T) {
 		return s
 	}
 	n := &Node{self: start()}
-	err := n.explainCopied(fmt.Errorf("gossip: %w", ErrCopied))
+	err := n.addCopiedIdentityHint(fmt.Errorf("gossip: %w", ErrCopied))
 	_, command, _ := strings.Cut(err.Error(), "first run: ")
 	if out, err := exec.CommandContext(t.Context(), "sh", "-c", command).CombinedOutput(); err != nil || command == "" {
 		t.Fatalf("%s: %v: %s", command, err, out)
 	}
 	again := start()
-	if again.identity.ID() == n.self.identity.ID() || again.taskKey == n.self.taskKey || again.cluster != n.self.cluster {
+	if again.identity.ID() == n.self.identity.ID() || again.grantSigningKey == n.self.grantSigningKey || again.cluster != n.self.cluster {
 		t.Errorf("after %s it comes back as %s in cluster %s", command, again.identity.ID(), again.cluster.ID())
 	}
 }
@@ -248,7 +248,7 @@ func FuzzSettingsFile(f *testing.F) {
 			}
 			return
 		}
-		if c, err = c.withDefaults(); err == nil && (c.Workers < 0 || len(c.Labels) > maxLabels || len(c.Listen) > maxListen || c.Name == "") {
+		if c, err = c.withDefaults(); err == nil && (c.Workers < 0 || len(c.Labels) > maxLabels || len(c.Listen) > maxListenAddrs || c.Name == "") {
 			t.Errorf("%q: accepted %+v", text, c)
 		}
 	})

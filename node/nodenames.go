@@ -16,8 +16,8 @@ import (
 // a new peer ID at each start. After a crash and a restart, its name belongs to two members until the cluster notices
 // that the old process is gone.
 
-// namesakeTimeout is how long a member may take to answer before another member with its name is chosen.
-const namesakeTimeout = 2 * time.Second
+// namesakeProbeTimeout is how long a member may take to answer before another member with its name is chosen.
+const namesakeProbeTimeout = 2 * time.Second
 
 // withoutDeadNamesakes replaces each name that several members share with a peer ID, if only one of them answers.
 func withoutDeadNamesakes(n *Node, names []string) []string {
@@ -46,7 +46,7 @@ func withoutDeadNamesakes(n *Node, names []string) []string {
 // reachableMembers returns the members that answer a probe. It does not probe again if all but one have recently failed
 // to answer.
 func reachableMembers(n *Node, members []gossip.Member) []gossip.Member {
-	x := exchangeOf(n)
+	x := retainedExchange(n)
 	silent := func(m gossip.Member) bool { return !m.Self && !x.Reachable(m.ID.String()) }
 	if members = slices.DeleteFunc(members, silent); len(members) < 2 {
 		return members
@@ -54,7 +54,7 @@ func reachableMembers(n *Node, members []gossip.Member) []gossip.Member {
 	var all sync.WaitGroup
 	for _, m := range members {
 		if !m.Self {
-			all.Go(func() { x.Probe(context.Background(), m.ID.String(), namesakeTimeout) })
+			all.Go(func() { x.Probe(context.Background(), m.ID.String(), namesakeProbeTimeout) })
 		}
 	}
 	all.Wait()

@@ -71,16 +71,16 @@ type offloadedCall[A, R any] struct {
 	arg     A
 	options callOptions // the options for the call on each node
 
-	ctx      context.Context // the context that the calls on all nodes share
-	release  func()          // cancels the calls on all nodes, stops the timeout and frees the slot under MaxInFlight
-	decision Decision
-	race     *cost.Race   // chooses the nodes; guarded by decider.mu; nil if no node was chosen
-	ended    chan *run[R] // receives each of the calls on single nodes when it ends; buffered for all of them
-	runs     int          // the number of calls on single nodes that have started
+	ctx             context.Context // the context that the calls on all nodes share
+	release         func()          // cancels the calls on all nodes, stops the timeout and frees the slot under MaxInFlight
+	decision        Decision
+	race            *cost.Race              // chooses the nodes; guarded by decider.mu; nil if no node was chosen
+	ended           chan *offloadAttempt[R] // receives each of the calls on single nodes when it ends; buffered for all of them
+	attemptsStarted int                     // the number of calls on single nodes that have started
 }
 
 // A run is the part of a call with Offload that is directed to one node.
-type run[R any] struct {
+type offloadAttempt[R any] struct {
 	future *Future[R]
 	flight *cost.Flight // the cost model's record of this call; nil if no node was chosen
 	reason string
@@ -92,21 +92,21 @@ func (d *definition[A, R]) offload(ctx context.Context, n *Node, above *attempt,
 	if !n.isReady() {
 		return failedFuture[R](errNotReady)
 	}
-	c := &offloadedCall[A, R]{def: d, home: n, caller: above, arg: a, options: *o, ended: make(chan *run[R], cost.MaxFlights)}
-	if err := c.admit(ctx); err != nil {
+	c := &offloadedCall[A, R]{def: d, home: n, caller: above, arg: a, options: *o, ended: make(chan *offloadAttempt[R], cost.MaxFlights)}
+	if err := c.applyCallLimits(ctx); err != nil {
 		return failedFuture[R](err)
 	}
-	var first *run[R]
+	var first *offloadAttempt[R]
 	if c.decide(); c.race == nil {
 		first = c.start(nil, reasonNoChoice)
 	} else {
 		first = c.start(c.race.First, c.decision.Reason)
 	}
-	c.options.noWait = true // a duplicate must not wait for a free slot, which could delay the result
+	c.options.failIfFull = true // a duplicate must not wait for a free slot, which could delay the result
 	if c.race != nil && c.race.Probe != nil {
 		c.start(c.race.Probe, cost.Probes.String())
 	}
-	if err := first.refused(); err != nil && (c.race == nil || !nodeUnable(err)) {
+	if err := first.submitError(); err != nil && (c.race == nil || !isNodeFault(err)) {
 		c.release()
 		return first.future
 	}
@@ -114,25 +114,25 @@ func (d *definition[A, R]) offload(ctx context.Context, n *Node, above *attempt,
 	return &c.Future
 }
 
-// admit applies the options that concern the call as a whole: Timeout and MaxInFlight.
-func (c *offloadedCall[A, R]) admit(ctx context.Context) error {
+// applyCallLimits applies the options that concern the call as a whole: Timeout and MaxInFlight.
+func (c *offloadedCall[A, R]) applyCallLimits(ctx context.Context) error {
 	o, stop := &c.options, func() {}
 	if o.timeout > 0 {
 		ctx, stop = context.WithTimeoutCause(ctx, o.timeout, ErrTimedOut)
 	}
-	bound := c.home.inFlightLimiter(c.def.wireName, o.inFlight)
+	bound := c.home.inFlightLimiter(c.def.wireName, o.inFlightLimit)
 	if c.caller != nil {
 		bound = nil
 	}
 	if bound != nil {
-		if err := bound.Enter(ctx, !o.noWait); err != nil {
+		if err := bound.Enter(ctx, !o.failIfFull); err != nil {
 			defer stop()
 			return c.home.startError(ctx, err)
 		}
 	}
-	o.timeout, o.inFlight, o.target = 0, 0, ""
+	o.timeout, o.inFlightLimit, o.targetNode = 0, 0, ""
 	ctx, cancel := context.WithCancelCause(ctx)
-	c.ctx, c.live = ctx, &liveState[R]{cancel: cancel}
+	c.ctx, c.live = ctx, &futureExtraState[R]{cancel: cancel}
 	c.release = func() {
 		cancel(errOutrun)
 		stop()
@@ -150,69 +150,69 @@ func (c *offloadedCall[A, R]) decide() {
 		return // the argument is the result of an earlier call, and the call prefers the node that holds it
 	}
 	encoded, err := c.def.args.Append([]byte{}, c.arg)
-	if err != nil || len(encoded) > home.MaxArgument-maxEnvelope {
+	if err != nil || len(encoded) > home.MaxArgument-maxEnvelopeBytes {
 		return
 	}
 	s := Spec{Function: c.def.wireName, InBytes: int64(len(encoded)), OutBytes: -1}.constrained(&c.options)
-	ask, err := c.home.costAsk(c.ctx, &s)
+	ask, err := c.home.specToCostAsk(c.ctx, &s)
 	d := c.home.work.decider
 	if err != nil || d.refreshView(c.ctx) != nil {
 		return
 	}
-	d.update(func(now time.Duration) {
+	d.withFreshModel(func(now time.Duration) {
 		race := d.model.Race(now, &ask)
-		if c.decision = d.decision(now, &ask, &race.Choice); race.First != nil {
-			c.race, c.options.encoded = race, encoded
+		if c.decision = d.recordDecision(now, &ask, &race.Choice); race.First != nil {
+			c.race, c.options.encodedArg = race, encoded
 		}
 	})
 }
 
 // start sends the call to the node of flight, or submits it without a target if flight is nil. The returned run is sent
 // to c.ended when it ends, even if it could not begin.
-func (c *offloadedCall[A, R]) start(flight *cost.Flight, reason string) *run[R] {
-	r, o, d := &run[R]{flight: flight, reason: reason}, c.options, c.home.work.decider
-	o.onSettle = func(node string, err error) {
+func (c *offloadedCall[A, R]) start(flight *cost.Flight, reason string) *offloadAttempt[R] {
+	r, o, d := &offloadAttempt[R]{flight: flight, reason: reason}, c.options, c.home.work.decider
+	o.beforeSettle = func(node string, err error) {
 		if flight != nil {
-			d.update(func(now time.Duration) { d.model.End(now, flight, classifyEnding(flight, node, err)) })
+			d.withFreshModel(func(now time.Duration) { d.model.End(now, flight, classifyEnding(flight, node, err)) })
 		}
 		c.ended <- r
 	}
 	if flight != nil {
-		o.target = flight.Expected.Peer
+		o.targetNode = flight.Expected.Peer
 	}
 	r.future = c.def.submit(c.ctx, c.home, c.caller, c.arg, &o)
-	if err := r.refused(); err != nil {
-		o.onSettle("", err)
+	if err := r.submitError(); err != nil {
+		o.beforeSettle("", err)
 	} else {
-		c.runs++
+		c.attemptsStarted++
 	}
 	return r
 }
 
-// refused returns the error that kept the call from being submitted, or nil.
-func (r *run[R]) refused() error {
+// submitError returns the error that kept the call from being submitted, or nil.
+func (r *offloadAttempt[R]) submitError() error {
 	if r.future.live == nil {
 		return r.future.err
 	}
 	return nil
 }
 
-// nodeUnable reports whether a call failed because of its node, so that another node may succeed.
-func nodeUnable(err error) bool {
+// isNodeFault reports whether a call failed because of its node, so that another node may succeed.
+func isNodeFault(err error) bool {
 	return errors.Is(err, ErrLost) || errors.Is(err, ErrUnknownFunction) || errors.Is(err, ErrNoCapableNode)
 }
 
 // await starts duplicates on other nodes while the call is overdue, and returns the run that provides the call's
 // outcome.
-func (c *offloadedCall[A, R]) await() *run[R] {
+func (c *offloadedCall[A, R]) await() *offloadAttempt[R] {
 	if c.race == nil {
 		return <-c.ended
 	}
 	open := 1 // unfinished runs, not counting the duplicate that probes a suspect node
 	for {
-		r := c.next()
+		r := c.awaitNextAttempt()
 		if r == nil {
-			open += c.backUp(reasonOverdue)
+			open += c.startDuplicate(reasonOverdue)
 			continue
 		}
 		_, err := r.future.Wait(context.Background())
@@ -222,20 +222,20 @@ func (c *offloadedCall[A, R]) await() *run[R] {
 		if r.flight == c.race.Probe {
 			continue // the node is suspect, so its failure must not fail the call
 		}
-		if r.refused() == nil && !nodeUnable(err) {
+		if r.submitError() == nil && !isNodeFault(err) {
 			return r
 		}
 		if open--; open == 0 {
-			if open = c.backUp(reasonFailover); open == 0 {
+			if open = c.startDuplicate(reasonFailover); open == 0 {
 				return r
 			}
 		}
 	}
 }
 
-// next waits until the call ends on one of its nodes, and returns that run. It returns nil when it is time to start
+// awaitNextAttempt waits until the call ends on one of its nodes, and returns that run. It returns nil when it is time to start
 // another duplicate.
-func (c *offloadedCall[A, R]) next() *run[R] {
+func (c *offloadedCall[A, R]) awaitNextAttempt() *offloadAttempt[R] {
 	wait, more := c.race.Wait(proc.Clock()) // reads nothing that other goroutines change
 	if !more || c.ctx.Err() != nil {
 		return <-c.ended
@@ -250,15 +250,15 @@ func (c *offloadedCall[A, R]) next() *run[R] {
 	}
 }
 
-// backUp starts a duplicate of the call if the cost model allows it, and returns the number started: 0 or 1.
-func (c *offloadedCall[A, R]) backUp(reason string) int {
+// startDuplicate starts a duplicate of the call if the cost model allows it, and returns the number started: 0 or 1.
+func (c *offloadedCall[A, R]) startDuplicate(reason string) int {
 	d := c.home.work.decider
 	if c.ctx.Err() != nil {
 		return 0
 	}
 	_ = d.refreshView(c.ctx) // on failure, the previous view of the cluster is good enough
 	var flight *cost.Flight
-	d.update(func(now time.Duration) {
+	d.withFreshModel(func(now time.Duration) {
 		if c.race.Running() || reason == reasonFailover { // otherwise a result has just arrived
 			flight = c.race.Backup(now)
 		}
@@ -271,21 +271,21 @@ func (c *offloadedCall[A, R]) backUp(reason string) int {
 }
 
 // finish cancels the call on all other nodes, and ends it with the outcome of r.
-func (c *offloadedCall[A, R]) finish(r *run[R]) {
+func (c *offloadedCall[A, R]) finish(r *offloadAttempt[R]) {
 	c.value, c.err = r.future.Wait(context.Background())
 	c.release()
-	node, d := r.future.node(), c.home.work.decider
+	node, d := r.future.executingNode(), c.home.work.decider
 	switch fl := r.flight; {
 	case fl == nil || c.err != nil:
 	case node != fl.Expected.Peer:
 		r.reason = reasonFailover
 	default:
-		d.update(func(now time.Duration) {
+		d.withFreshModel(func(now time.Duration) {
 			d.model.Report(now, &cost.Report{Ask: c.decision.ask, Expected: fl.Expected, Took: now - fl.Began})
 		})
 	}
 	if report := c.options.onPlacement; report != nil {
-		report(Placement{Node: node, Local: node == c.home.ID(), Reason: r.reason, Duplicates: max(0, c.runs-1), Decision: c.decision})
+		report(Placement{Node: node, Local: node == c.home.ID(), Reason: r.reason, Duplicates: max(0, c.attemptsStarted-1), Decision: c.decision})
 	}
 	c.live.ranOn = node
 	c.settle()

@@ -22,15 +22,15 @@ func (c *Config) parseGroups() error {
 			return err
 		}
 		if g.Right > control.RightSee && !proc.MayChangeUser() {
-			return errors.New(clip(text) + `: only a node running as root on Linux can run commands as the users who submit them: start it with sudo, or give the group only the "see" right`)
+			return errors.New(clipForError(text) + `: only a node running as root on Linux can run commands as the users who submit them: start it with sudo, or give the group only the "see" right`)
 		}
 		c.groups = append(c.groups, g)
 	}
 	return nil
 }
 
-// checkGuestJob returns an error if a job uses features that are reserved for the user that runs the node.
-func (a api) checkGuestJob(s *control.Submission) error {
+// checkOtherUserJob returns an error if a job uses features that are reserved for the user that runs the node.
+func (a api) checkOtherUserJob(s *control.Submission) error {
 	refused := func(message, hint string) error {
 		return &control.Error{Status: http.StatusForbidden, Message: message, Reason: control.ReasonForbidden, Hint: hint}
 	}
@@ -58,10 +58,10 @@ func (a api) Owner(name string) (string, error) {
 	return h.By, nil
 }
 
-// proveDir creates a secret file (a proof) in a job's directory, which peers read to show that they share the
+// createDirProof creates a secret file (a proof) in a job's directory, which peers read to show that they share the
 // directory. It uses the permissions of the user that runs the job's commands. Removing the proof deletes whatever file
 // is at its path by then, which is safe because only proofs have such names.
-func (n *Node) proveDir(by, dir string) (proof *steal.Proof, err error) {
+func (n *Node) createDirProof(by, dir string) (proof *steal.Proof, err error) {
 	as, err := n.config.users.Of(by)
 	if err != nil {
 		return nil, err

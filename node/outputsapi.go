@@ -92,7 +92,7 @@ func (a api) endedOutputs(ctx context.Context, j *Job, after int, wanted control
 		if !wanted.Has(o.Index) {
 			continue
 		}
-		again := cutSeen(j, &o, seen)
+		again := trimSeenOutput(j, &o, seen)
 		v := a.node.viewOutput(j, o)
 		v.Again = again
 		all.Outputs = append(all.Outputs, v)
@@ -116,9 +116,9 @@ func (a api) endedOutputs(ctx context.Context, j *Job, after int, wanted control
 	return all, nil
 }
 
-// cutSeen removes from a finished task's output the part that the client saw while the task ran, and removes the task
+// trimSeenOutput removes from a finished task's output the part that the client saw while the task ran, and removes the task
 // from seen. It reports whether the client saw the output of a different attempt.
-func cutSeen(j *Job, o *TaskOutcome, seen *control.Seen) (again bool) {
+func trimSeenOutput(j *Job, o *TaskOutcome, seen *control.Seen) (again bool) {
 	if seen == nil {
 		return false
 	}

@@ -24,7 +24,7 @@ func DefineReduce[A, R any](name string, fn func(context.Context, A) (R, error),
 		panic(fmt.Sprintf("node: DefineReduce %q: the function and the combine function must not be nil", name))
 	}
 	r := &reduction[A, R]{fn: fn, combine: combine}
-	r.part = Define(name, r.reduce, o...)
+	r.batchFunc = Define(name, r.reduce, o...)
 	return Reducer[A, R]{r}
 }
 
@@ -37,7 +37,7 @@ func (r Reducer[A, R]) Reduce(ctx context.Context, n *Node, in iter.Seq[A], o ..
 	defer cancel()
 	first, whole := true, false
 	o = append(slices.Clip(o), inOrderOnly)
-	for part := range r.r.part.Map(ctx, n, batches(in, reduceBatch, &whole), o...) {
+	for part := range r.r.batchFunc.Map(ctx, n, batches(in, reduceBatch, &whole), o...) {
 		if part.Err != nil {
 			return *new(R), part.Err
 		}
@@ -62,7 +62,7 @@ func (r Reducer[A, R]) ReduceSlice(ctx context.Context, n *Node, in []A, o ...Ca
 	if len(in) == 0 {
 		return *new(R), nil
 	}
-	return r.r.part.Call(ctx, n, in, o...)
+	return r.r.batchFunc.Call(ctx, n, in, o...)
 }
 
 // batches yields the values of in as slices of up to n values. It sets *whole once it has yielded all of them.
@@ -86,9 +86,9 @@ func batches[A any](in iter.Seq[A], n int, whole *bool) iter.Seq[[]A] {
 
 // A reduction holds the functions of a Reducer.
 type reduction[A, R any] struct {
-	fn      func(context.Context, A) (R, error)
-	combine func(R, R) R
-	part    Func[[]A, R]
+	fn        func(context.Context, A) (R, error)
+	combine   func(R, R) R
+	batchFunc Func[[]A, R]
 }
 
 // reduce reduces the inputs in order, and splits off the right half of the remaining inputs whenever an idle core would
@@ -104,7 +104,7 @@ func (r *reduction[A, R]) reduce(ctx context.Context, in []A) (all R, err error)
 	for in = in[1:]; len(in) > 0; {
 		if len(in) > 1 && Hungry(ctx) {
 			half := len(in) / 2
-			parts = append(parts, r.part.Go(ctx, nil, in[half:]))
+			parts = append(parts, r.batchFunc.Go(ctx, nil, in[half:]))
 			in = in[:half]
 			continue
 		}

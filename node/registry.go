@@ -14,16 +14,16 @@ type definitionRegistry struct {
 	mu    sync.Mutex
 	types map[string]func() *call.Types // the registered types and errors of each function, by name and version
 	// handlers, args and results are keyed by the name that other nodes send (definition.wireName).
-	handlers map[string]Function
-	args     map[string]encoder
-	results  map[string]func([]byte) (any, error)
+	handlers       map[string]Function
+	argEncoders    map[string]encoder
+	resultDecoders map[string]func([]byte) (any, error)
 }
 
-var defined definitionRegistry
+var definedFuncs definitionRegistry
 
 // addDefined registers a function under each name that other nodes may use for it: one for each encoding of its values.
 func addDefined[A, R any](f *definition[A, R]) error {
-	d := &defined
+	d := &definedFuncs
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.types[f.fullName()] != nil {
@@ -31,22 +31,22 @@ func addDefined[A, R any](f *definition[A, R]) error {
 	}
 	if d.handlers == nil {
 		d.types, d.handlers = make(map[string]func() *call.Types), make(map[string]Function)
-		d.args, d.results = make(map[string]encoder), make(map[string]func([]byte) (any, error))
+		d.argEncoders, d.resultDecoders = make(map[string]encoder), make(map[string]func([]byte) (any, error))
 	}
 	d.types[f.fullName()] = f.knownTypes
-	d.results[f.wireName] = func(b []byte) (any, error) { return f.result.Decode(b) }
+	d.resultDecoders[f.wireName] = func(b []byte) (any, error) { return f.result.Decode(b) }
 	maps.Copy(d.handlers, f.handlers())
-	maps.Copy(d.args, f.encoders())
+	maps.Copy(d.argEncoders, f.encoders())
 	return nil
 }
 
 // encodeArgument encodes v as the argument of a function, which is named as in calls from other nodes.
 func (d *definitionRegistry) encodeArgument(function string, v any) ([]byte, error) {
 	d.mu.Lock()
-	encode := d.args[function]
+	encode := d.argEncoders[function]
 	d.mu.Unlock()
 	if encode == nil {
-		return nil, fmt.Errorf("%w %q", call.ErrUnknown, clip(function))
+		return nil, fmt.Errorf("%w %q", call.ErrUnknown, clipForError(function))
 	}
 	return encode(v)
 }
@@ -66,10 +66,10 @@ func (d *definitionRegistry) registerAll(r *call.Registry) error {
 // decodeResult decodes a result of a function, which is named as in calls from other nodes.
 func (d *definitionRegistry) decodeResult(function string, b []byte) (any, error) {
 	d.mu.Lock()
-	decode := d.results[function]
+	decode := d.resultDecoders[function]
 	d.mu.Unlock()
 	if decode == nil {
-		return nil, fmt.Errorf("%w %q", call.ErrUnknown, clip(function))
+		return nil, fmt.Errorf("%w %q", call.ErrUnknown, clipForError(function))
 	}
 	return decode(b)
 }

@@ -23,9 +23,9 @@ import (
 
 // This file restores durable jobs after a restart. Package home stores them in the journal.
 
-// A jobProof is a restored job and the secret file in its directory, which peers read to show that they share the
+// A jobDirProof is a restored job and the secret file in its directory, which peers read to show that they share the
 // directory. The file is removed when the job ends.
-type jobProof struct {
+type jobDirProof struct {
 	job   *Job
 	proof *steal.Proof
 }
@@ -36,7 +36,7 @@ func (w *work) restore(n *Node, self core.PeerID) (restored []core.Restored, err
 	if n.self.dir == "" {
 		return nil, nil
 	}
-	former := formerProcess(n.self.dir)
+	former := lastJournalLockPID(n.self.dir)
 	if n.self.afterOlderRelease { // an earlier release did not update the list of accepted jobs
 		_ = os.Remove(filepath.Join(n.self.dir, datadir.AcceptedFile))
 	}
@@ -46,7 +46,7 @@ func (w *work) restore(n *Node, self core.PeerID) (restored []core.Restored, err
 			w.journal, err = journal.Open(filepath.Join(n.self.dir, datadir.JournalDir), record, lost)
 			return w.journal, err
 		},
-		Accepted: filepath.Join(n.self.dir, datadir.AcceptedFile), Describe: describeCommands,
+		Accepted: filepath.Join(n.self.dir, datadir.AcceptedFile), Describe: setCommandHooks,
 		Warn: func(what string, err error) {
 			if err == nil {
 				n.log.Info(what)
@@ -67,15 +67,15 @@ func (w *work) restore(n *Node, self core.PeerID) (restored []core.Restored, err
 		r.Terms.Carries, r.Terms.Origin = c != nil, c != nil && c.Away != nil
 		if j.Ended().IsZero() {
 			open++
-			if proof := proveAgain(n, j, &r.Terms.Where); proof != nil {
-				w.proofs = append(w.proofs, jobProof{j, proof})
+			if proof := recreateDirProof(n, j, &r.Terms.Where); proof != nil {
+				w.proofs = append(w.proofs, jobDirProof{j, proof})
 			}
 		}
 		restored = append(restored, r)
 	}
 	if open > 0 {
 		n.log.Info("resuming jobs from before the restart", "jobs", open)
-		ctx, cancel := context.WithTimeout(context.Background(), formerCommandsTimeout)
+		ctx, cancel := context.WithTimeout(context.Background(), orphanCommandsExitTimeout)
 		defer cancel()
 		if proc.AwaitCommands(ctx, former) != nil {
 			n.log.Warn("commands from before this node's restart are still running, so they may run twice", "process", former)
@@ -120,36 +120,36 @@ func (n *Node) lostJobsProblem() string {
 		len(all), filepath.Join(n.self.dir, datadir.JournalDir), strings.Join(names, ", "), todo)
 }
 
-// formerCommandsTimeout is how long a node waits for the commands of its killed predecessor to exit. Those commands get
+// orphanCommandsExitTimeout is how long a node waits for the commands of its killed predecessor to exit. Those commands get
 // two seconds before they are killed too.
-const formerCommandsTimeout = 5 * time.Second
+const orphanCommandsExitTimeout = 5 * time.Second
 
-// formerProcess returns the ID of the process that last locked the journal, or 0 if it is unknown.
-func formerProcess(dir string) int {
+// lastJournalLockPID returns the ID of the process that last locked the journal, or 0 if it is unknown.
+func lastJournalLockPID(dir string) int {
 	text, _ := os.ReadFile(filepath.Join(dir, datadir.JournalDir, "lock"))
 	n, _ := strconv.Atoi(strings.TrimSpace(string(text)))
 	return n
 }
 
-func describeCommands(s *home.Submission) {
+func setCommandHooks(s *home.Submission) {
 	if s.Series != nil {
-		describeSeries(s.Series)
+		setCommandBuilder(s.Series)
 	}
 	if s.Terms.Kind == task.KindProc {
-		s.Show, s.Open = command.Show, openResult
+		s.Show, s.Open = command.Show, decodeCommandResult
 	}
 }
 
-// proveAgain creates a new proof file, with which peers show that they share a job's directory, if the job needs one.
+// recreateDirProof creates a new proof file, with which peers show that they share a job's directory, if the job needs one.
 // The old file may have been removed when its process exited.
-func proveAgain(n *Node, j *Job, at *core.Where) *steal.Proof {
+func recreateDirProof(n *Node, j *Job, at *core.Where) *steal.Proof {
 	if at.Dir == nil {
 		return nil
 	}
 	header, err := command.DecodeHeader(j.Header())
 	var proof *steal.Proof
 	if err == nil {
-		proof, err = n.proveDir(header.By, at.Dir.Path)
+		proof, err = n.createDirProof(header.By, at.Dir.Path)
 	}
 	if err != nil {
 		n.log.Info("a job's commands run only on this node, because filch cannot check whether other nodes see the job's working directory on a shared file system", "job", j.ID, "dir", at.Dir.Path, "err", err)
@@ -160,8 +160,8 @@ func proveAgain(n *Node, j *Job, at *core.Where) *steal.Proof {
 	return proof
 }
 
-// watchProofs removes the proof file from the directory of each restored job when the job ends.
-func (w *work) watchProofs() {
+// removeProofsWhenDone removes the proof file from the directory of each restored job when the job ends.
+func (w *work) removeProofsWhenDone() {
 	for _, p := range w.proofs {
 		w.goTracked(func() { <-p.job.Done(); p.proof.Remove() })
 	}

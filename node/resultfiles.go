@@ -31,19 +31,19 @@ import (
 // resultsProtocol delivers the files of one call. The two sides send:
 //
 //	executing node  the job, the index and the count as uvarints, then each File's length and encoding
-//	home node       resultWaits every few seconds while it fetches, then resultKept, or resultRefused and a reason
+//	home node       replyStillFetching every few seconds while it fetches, then replyFilesStored, or replyFilesRefused and a reason
 const resultsProtocol protocol.ID = "/filch/results/1"
 
 const (
-	resultWaits   = 'w'
-	resultKept    = 'k'
-	resultRefused = 'r'
+	replyStillFetching = 'w'
+	replyFilesStored   = 'k'
+	replyFilesRefused  = 'r'
 )
 
 const (
-	// homeTimeout is how long the home node may be silent while it fetches the Files of a result. homeHeartbeatInterval
+	// homeSilenceTimeout is how long the home node may be silent while it fetches the Files of a result. homeHeartbeatInterval
 	// is how often it reports that it is still fetching.
-	homeTimeout           = 20 * time.Second
+	homeSilenceTimeout    = 20 * time.Second
 	homeHeartbeatInterval = 5 * time.Second
 
 	// maxHomeRetryDelay is the longest delay between two attempts to reach the home node.
@@ -72,9 +72,9 @@ func refsIn[T any](find *call.Finder, v T) (refs []*fileRef) {
 }
 
 // A refusal is the home node's reason for not storing the files of a result.
-type refusal struct{ why string }
+type resultFilesRefusal struct{ why string }
 
-func (r *refusal) Error() string { return r.why }
+func (r *resultFilesRefusal) Error() string { return r.why }
 
 // deliverToHome blocks until the home node of a running call has the Files of its result, or no longer wants them.
 func (k *fileTable) deliverToHome(ctx context.Context, t *function.Task, refs []*fileRef) error {
@@ -84,7 +84,7 @@ func (k *fileTable) deliverToHome(ctx context.Context, t *function.Task, refs []
 	var own []*fileRef // private copies of the references
 	seen := make(map[pieces.Key]bool)
 	for _, r := range refs {
-		if r.from == home && home != here || seen[r.key] {
+		if r.servingNode == home && home != here || seen[r.key] {
 			continue
 		}
 		seen[r.key] = true
@@ -93,13 +93,13 @@ func (k *fileTable) deliverToHome(ctx context.Context, t *function.Task, refs []
 			return err
 		}
 		body = append(binary.AppendUvarint(body, uint64(len(b))), b...)
-		own = append(own, &fileRef{key: r.key, name: r.name, modified: r.modified, contents: r.contents, from: r.from})
+		own = append(own, &fileRef{key: r.key, name: r.name, modified: r.modified, contents: r.contents, servingNode: r.servingNode})
 	}
 	switch {
 	case len(seen) == 0:
 		return nil
 	case home == here:
-		return k.retainDurableResult(ctx, t.Piece.Job, t.Index, own, func(r *fileRef) []pieces.Member { return k.transfers.SourcesOf(r.from) })
+		return k.retainDurableResult(ctx, t.Piece.Job, t.Index, own, func(r *fileRef) []pieces.Member { return k.transfers.SourcesOf(r.servingNode) })
 	}
 	if len(body) > maxResultRefs {
 		return fmt.Errorf("the result contains too many Files (their metadata takes %d bytes, and the limit is %d): return fewer files, or one archive", len(body), maxResultRefs)
@@ -111,8 +111,8 @@ func (k *fileTable) deliverToHome(ctx context.Context, t *function.Task, refs []
 	head := binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint(nil, t.Piece.Job.Seq), t.Index), uint64(len(seen)))
 	ask := append(head, body...)
 	err = again.Until(ctx, 100*time.Millisecond, maxHomeRetryDelay, func() (bool, error) {
-		err := k.offerResult(ctx, id, ask)
-		if no := new(refusal); err == nil || ctx.Err() != nil || errors.As(err, &no) {
+		err := k.tryDeliverToHome(ctx, id, ask)
+		if no := new(resultFilesRefusal); err == nil || ctx.Err() != nil || errors.As(err, &no) {
 			return true, err
 		}
 		k.log.Debug("result files are waiting to be sent to the home node", "home", home, "err", err)
@@ -124,8 +124,8 @@ func (k *fileTable) deliverToHome(ctx context.Context, t *function.Task, refs []
 	return err
 }
 
-// offerResult makes one attempt to deliver the files. If the error is a *refusal, retrying is pointless.
-func (k *fileTable) offerResult(ctx context.Context, home peer.ID, ask []byte) error {
+// tryDeliverToHome makes one attempt to deliver the files. If the error is a *refusal, retrying is pointless.
+func (k *fileTable) tryDeliverToHome(ctx context.Context, home peer.ID, ask []byte) error {
 	dialled, cancel := context.WithTimeout(ctx, control.MemberDialTimeout)
 	s, err := k.wire.OpenStream(dialled, home, resultsProtocol)
 	cancel()
@@ -134,31 +134,31 @@ func (k *fileTable) offerResult(ctx context.Context, home peer.ID, ask []byte) e
 	}
 	defer s.Reset()
 	defer context.AfterFunc(ctx, func() { s.Reset() })()
-	_ = s.SetWriteDeadline(time.Now().Add(homeTimeout))
+	_ = s.SetWriteDeadline(time.Now().Add(homeSilenceTimeout))
 	if _, err := s.Write(ask); err != nil {
 		return err
 	}
 	for {
-		_ = s.SetReadDeadline(time.Now().Add(homeTimeout))
+		_ = s.SetReadDeadline(time.Now().Add(homeSilenceTimeout))
 		var answer [1]byte
 		if _, err := io.ReadFull(s, answer[:]); err != nil {
 			return err
 		}
 		switch answer[0] {
-		case resultKept:
+		case replyFilesStored:
 			return nil
-		case resultRefused:
-			why, err := io.ReadAll(io.LimitReader(s, maxFileText))
+		case replyFilesRefused:
+			why, err := io.ReadAll(io.LimitReader(s, maxFileFieldLen))
 			if err != nil {
 				return err
 			}
-			return &refusal{task.Clip(string(why), maxFileText)}
+			return &resultFilesRefusal{task.Clip(string(why), maxFileFieldLen)}
 		}
 	}
 }
 
-// serveResults accepts the Files of results from other nodes until ctx is done.
-func (k *fileTable) serveResults(ctx context.Context) error {
+// acceptResultFiles accepts the Files of results from other nodes until ctx is done.
+func (k *fileTable) acceptResultFiles(ctx context.Context) error {
 	k.wire.HandleStreams(resultsProtocol, func(s gossip.Stream) {
 		if err := k.handleResultStream(ctx, s); err != nil {
 			s.Reset()
@@ -172,10 +172,10 @@ func (k *fileTable) serveResults(ctx context.Context) error {
 }
 
 // A fileKeeper is a call that is waiting for its outcome. It retains the Files of its result until that is decoded.
-type fileKeeper interface{ keep([]*fileRef) }
+type fileKeeper interface{ keepFiles([]*fileRef) }
 
 func (k *fileTable) handleResultStream(ctx context.Context, s gossip.Stream) error {
-	_ = s.SetReadDeadline(time.Now().Add(homeTimeout))
+	_ = s.SetReadDeadline(time.Now().Add(homeSilenceTimeout))
 	job, index, refs, err := readResultFiles(bufio.NewReader(s))
 	if err != nil {
 		return err
@@ -200,21 +200,21 @@ func (k *fileTable) handleResultStream(ctx context.Context, s gossip.Stream) err
 	beat := time.NewTicker(homeHeartbeatInterval)
 	defer beat.Stop()
 	for {
-		answer := []byte{resultWaits}
+		answer := []byte{replyStillFetching}
 		select {
 		case <-beat.C:
 		case err := <-fetched:
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
-			_ = s.SetWriteDeadline(time.Now().Add(homeTimeout))
-			if answer[0] = resultKept; err != nil {
-				answer = append([]byte{resultRefused}, task.Clip(err.Error(), maxFileText)...)
+			_ = s.SetWriteDeadline(time.Now().Add(homeSilenceTimeout))
+			if answer[0] = replyFilesStored; err != nil {
+				answer = append([]byte{replyFilesRefused}, task.Clip(err.Error(), maxFileFieldLen)...)
 			}
 			_, err = s.Write(answer)
 			return err
 		}
-		_ = s.SetWriteDeadline(time.Now().Add(homeTimeout))
+		_ = s.SetWriteDeadline(time.Now().Add(homeSilenceTimeout))
 		if _, err := s.Write(answer); err != nil {
 			cancel()
 			<-fetched
@@ -225,7 +225,7 @@ func (k *fileTable) handleResultStream(ctx context.Context, s gossip.Stream) err
 
 // fetchResultFiles fetches and retains the Files for the result of a call that has no outcome yet.
 func (k *fileTable) fetchResultFiles(ctx context.Context, from string, job core.JobID, index uint64, refs []*fileRef) error {
-	members := func(r *fileRef) []pieces.Member { return k.transfers.MembersByID([]string{from, r.from}) }
+	members := func(r *fileRef) []pieces.Member { return k.transfers.MembersByID([]string{from, r.servingNode}) }
 	call, waits := k.table.WaitingCall(job, index).(fileKeeper)
 	if !waits { // the call already has an outcome, or it is durable
 		return k.retainDurableResult(ctx, job, index, refs, members)
@@ -233,7 +233,7 @@ func (k *fileTable) fetchResultFiles(ctx context.Context, from string, job core.
 	if err := k.fetchAll(ctx, refs, members); err != nil {
 		return err
 	}
-	call.keep(refs)
+	call.keepFiles(refs)
 	return nil
 }
 

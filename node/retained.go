@@ -38,19 +38,19 @@ const (
 // is ready to use.
 type retainedResults struct {
 	retained.State
-	work atomic.Int64 // total duration of this node's calls whose results stayed on other nodes; see workAtRisk
+	totalRunTime atomic.Int64 // total duration of this node's calls whose results stayed on other nodes; see workAtRisk
 
-	releases atomic.Pointer[releaseCheck]
+	firstReleaseCheck atomic.Pointer[firstReleaseCheck]
 }
 
-func exchangeOf(n *Node) retained.Exchange {
+func retainedExchange(n *Node) retained.Exchange {
 	return retained.Exchange{State: &n.retained.State, Host: retainedHost{n}}
 }
 
 // serveRetained serves the results that this node retains to other nodes, and drops those that are no longer needed,
 // until ctx is done.
 func (n *Node) serveRetained(ctx context.Context) error {
-	exchangeOf(n).Run(ctx)
+	retainedExchange(n).Run(ctx)
 	return nil
 }
 
@@ -61,7 +61,7 @@ func (h retainedHost) Network() steal.Network { return peerStreams{h.node.networ
 func (h retainedHost) Limit() int64           { return h.node.memory / retainedMemoryDivisor }
 
 func (h retainedHost) EncodeArgument(function string, v any) ([]byte, error) {
-	return defined.encodeArgument(function, v)
+	return definedFuncs.encodeArgument(function, v)
 }
 
 func (h retainedHost) Present(member string) bool {
@@ -88,23 +88,23 @@ func (d *definition[A, R]) encodeAnswer(n *Node, e *envelope, home string, by *c
 	}
 	buf := digestBuffers.Get().(*[]byte)
 	defer digestBuffers.Put(buf)
-	b, err := d.canonical.Append((*buf)[:0], v)
+	b, err := d.canonicalResultCodec.Append((*buf)[:0], v)
 	if err != nil {
 		return nil, call.Errorf(call.BadResult, "%w", err)
 	}
-	if !d.customResult { // a custom codec may return memory that belongs to v
+	if !d.hasCustomResultCodec { // a custom codec may return memory that belongs to v
 		*buf = b
 	}
 	if len(b) < minRetainedSize {
 		return slices.Clone(b), nil
 	}
 	key, answer := e.resultKey, slices.Clone(e.resultKey[:])
-	if e.claims {
+	if e.acceptsReceipt {
 		rand.Read(key[:]) // never fails
 		answer = retained.Receipt{Key: key, Digest: retained.DigestOf(b)}.Encode(e.resultKey)
 	}
 	encode := func() ([]byte, error) { return d.result.Append(nil, v) }
-	if exchangeOf(n).Put(key, retained.Result{Value: v, Encode: encode, Size: int64(len(b)), Home: home, Claimed: e.claims}) {
+	if retainedExchange(n).Put(key, retained.Result{Value: v, Encode: encode, Size: int64(len(b)), Home: home, Claimed: e.acceptsReceipt}) {
 		return answer, nil
 	}
 	return slices.Clone(b), nil
@@ -113,13 +113,13 @@ func (d *definition[A, R]) encodeAnswer(n *Node, e *envelope, home string, by *c
 // loadArgument returns the argument of a call from another node. shared lists the retained results on this node with
 // which the argument shares memory.
 func (d *definition[A, R]) loadArgument(ctx context.Context, n *Node, by *codecs[A, R], e *envelope, args []byte) (a A, shared []retainedKey, err error) {
-	x := exchangeOf(n)
+	x := retainedExchange(n)
 	switch e.argRef.node {
 	case "":
 	case string(n.peerID()): // not n.ID, which is empty until the node is ready
 		r := x.Take(e.argRef.key)
 		if r == nil {
-			return a, nil, errGone
+			return a, nil, errRetainedInputGone
 		}
 		if a, ok := r.Value.(A); ok {
 			return a, []retainedKey{e.argRef.key}, nil
@@ -134,7 +134,7 @@ func (d *definition[A, R]) loadArgument(ctx context.Context, n *Node, by *codecs
 	if err == nil && e.holes != "" {
 		shared, err = fillHoles(ctx, n, reflect.ValueOf(&a).Elem(), e.holes)
 	}
-	if err != nil && err != error(errGone) {
+	if err != nil && err != error(errRetainedInputGone) {
 		err = call.Errorf(call.BadArgument, "%w", err)
 	}
 	return a, shared, err
@@ -147,26 +147,26 @@ func fillHoles(ctx context.Context, n *Node, argument reflect.Value, encoded str
 	if err != nil {
 		return nil, err
 	}
-	x, parts := exchangeOf(n), make([]any, len(holes))
+	x, parts := retainedExchange(n), make([]any, len(holes))
 	var remote []int
 	for i, h := range holes {
-		if h.at.node != string(n.peerID()) {
+		if h.location.node != string(n.peerID()) {
 			remote = append(remote, i)
 			continue
 		}
-		r := x.Take(h.at.key)
+		r := x.Take(h.location.key)
 		if r == nil {
-			return nil, errGone
+			return nil, errRetainedInputGone
 		}
-		parts[i], shared = r.Value, append(shared, h.at.key)
+		parts[i], shared = r.Value, append(shared, h.location.key)
 	}
 	if len(remote) > 0 {
 		Blocking(ctx, func() {
 			err = transferAll(ctx, len(remote), func(ctx context.Context, k int) error {
 				h := &holes[remote[k]]
-				b, err := fetchInput(ctx, x, h.at, "")
+				b, err := fetchInput(ctx, x, h.location, "")
 				if err == nil {
-					parts[remote[k]], err = defined.decodeResult(h.function, b)
+					parts[remote[k]], err = definedFuncs.decodeResult(h.function, b)
 				}
 				return err
 			})
@@ -178,15 +178,15 @@ func fillHoles(ctx context.Context, n *Node, argument reflect.Value, encoded str
 	return shared, err
 }
 
-// fetchInput fetches an input of a call from another node. Its error is errGone, unless the input cannot be encoded.
+// fetchInput fetches an input of a call from another node. Its error is errRetainedInputGone, unless the input cannot be encoded.
 func fetchInput(ctx context.Context, x retained.Exchange, at retainedRef, function string) ([]byte, error) {
 	b, err := x.Fetch(ctx, at.node, at.key, function)
 	if err != nil && !errors.As(err, new(*retained.Refusal)) {
-		return nil, errGone
+		return nil, errRetainedInputGone
 	}
 	return b, err
 }
 
-// errGone fails a call because the node that retained one of its inputs no longer has it. The caller's node then makes
+// errRetainedInputGone fails a call because the node that retained one of its inputs no longer has it. The caller's node then makes
 // a new call.
-var errGone = &call.Error{Kind: call.Permanent, Err: call.ErrGone}
+var errRetainedInputGone = &call.Error{Kind: call.Permanent, Err: call.ErrGone}

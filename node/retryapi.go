@@ -40,7 +40,7 @@ func (a api) Retry(ctx context.Context, name string, which control.Retrying) (co
 			}
 		}
 	}
-	if some = wholeGangs(some, int(j.Terms().Gang)); len(some) == 0 {
+	if some = extendToWholeGangs(some, int(j.Terms().Gang)); len(some) == 0 {
 		return control.Job{}, &control.Error{
 			Status: http.StatusConflict, Message: fmt.Sprintf("job %v has no selected task that is %s", j.ID, strings.Join(states, " or ")), Reason: control.ReasonRefused,
 			Hint: "\"filch jobs JOB\" shows the state of each task; a task that is running or was already retried cannot be retried",
@@ -53,8 +53,8 @@ func (a api) Retry(ctx context.Context, name string, which control.Retrying) (co
 	return apiview.Redact(ctx, again, a.node.viewJob(again)), nil
 }
 
-// wholeGangs extends a sorted list of task indices to all tasks in their gangs.
-func wholeGangs(some []int, size int) (all []int) {
+// extendToWholeGangs extends a sorted list of task indices to all tasks in their gangs.
+func extendToWholeGangs(some []int, size int) (all []int) {
 	if size == 0 {
 		return some
 	}
@@ -102,7 +102,7 @@ func (n *Node) retry(ctx context.Context, of *Job, some []int) (*Job, error) {
 		return nil, fmt.Errorf("job %v cannot be retried, because it was submitted with both --carry and --copies: submit the tasks as a new job on %s", of.ID, header.Carry.Away.Name)
 	}
 	s.Terms.Where.Dir = nil // launch creates a new proof file in the job's directory
-	return n.launch(ctx, &c, &header, s)
+	return n.prepareAndSubmit(ctx, &c, &header, s)
 }
 
 // appendIndex adds i, which must be greater than all earlier indices, to a list of spans.

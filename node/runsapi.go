@@ -43,7 +43,7 @@ func (a api) Runs(ctx context.Context) ([]control.Run, error) {
 		return []control.Run{}, err
 	}
 	known, members := a.node.work.runs.All(), a.node.Members()
-	cores, shares := coresOf(members), a.node.jobShares(ctx, members)
+	cores, shares := memberCoresFunc(members), a.node.jobShares(ctx, members)
 	all := make([]control.Run, len(known))
 	err := a.node.work.driver.Ask(ctx, func(c *core.Core) {
 		for i := range known {

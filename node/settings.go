@@ -62,36 +62,36 @@ func settings() []setting {
 		{name: "run-as", set: text(func(c *Config) *string { return &c.RunAs })},
 		{name: "workers", set: func(c *Config, v []string) (err error) {
 			if c.Workers, err = strconv.Atoi(v[0]); err != nil || c.Workers < 0 {
-				return fmt.Errorf("%q is not a number of workers; 0 means all usable cores", clip(v[0]))
+				return fmt.Errorf("%q is not a number of workers; 0 means all usable cores", clipForError(v[0]))
 			}
 			return nil
 		}},
-		{name: "has", repeatable: true, isSeparator: func(r rune) bool { return r != ',' && isCommaOrSpace(r) }, set: func(c *Config, v []string) error { c.Has = v; return c.parseHas() }},
+		{name: "has", repeatable: true, isSeparator: func(r rune) bool { return r != ',' && isCommaOrSpace(r) }, set: func(c *Config, v []string) error { c.Has = v; return c.parseSupplies() }},
 		{name: "peers-nice", set: func(c *Config, v []string) (err error) {
 			if c.PeersNice, err = strconv.Atoi(v[0]); err != nil || c.PeersNice < fair.NiceMin || c.PeersNice > fair.NiceMax {
-				return fmt.Errorf("%q is not a nice value from %d to %d", clip(v[0]), fair.NiceMin, fair.NiceMax)
+				return fmt.Errorf("%q is not a nice value from %d to %d", clipForError(v[0]), fair.NiceMin, fair.NiceMax)
 			}
 			return nil
 		}},
 		{name: "share", repeatable: true, isSeparator: func(r rune) bool { return r == ';' || r == ' ' }, set: func(c *Config, v []string) error {
 			c.Shares = v
-			return c.parseShares()
+			return c.parseTenantShares()
 		}},
 		{name: "drain-timeout", set: func(c *Config, v []string) (err error) {
 			if c.DrainTimeout, err = time.ParseDuration(v[0]); err != nil || c.DrainTimeout < 0 {
-				return fmt.Errorf("%q is not a duration such as 10s", clip(v[0]))
+				return fmt.Errorf("%q is not a duration such as 10s", clipForError(v[0]))
 			}
 			return nil
 		}},
 		{name: "remember", set: func(c *Config, v []string) (err error) {
 			if c.Remember, err = parseDays(v[0]); err != nil || c.Remember <= 0 {
-				return fmt.Errorf("%q is not a duration such as 7d or 12h", clip(v[0]))
+				return fmt.Errorf("%q is not a duration such as 7d or 12h", clipForError(v[0]))
 			}
 			return nil
 		}},
 		{name: "snapshots", set: func(c *Config, v []string) (err error) {
 			if c.Snapshots, err = task.ParseBytes(v[0]); err != nil || c.Snapshots <= 0 {
-				return fmt.Errorf("%q is not a size like 50G", clip(v[0]))
+				return fmt.Errorf("%q is not a size like 50G", clipForError(v[0]))
 			}
 			return nil
 		}},
@@ -148,7 +148,7 @@ func setLabels(c *Config, v []string) error {
 	for _, l := range v {
 		key, value, ok := strings.Cut(strings.TrimSpace(l), "=")
 		if !ok {
-			return fmt.Errorf("%q is not KEY=VALUE, like rack=r1", clip(l))
+			return fmt.Errorf("%q is not KEY=VALUE, like rack=r1", clipForError(l))
 		}
 		if err := task.CheckLabel(strings.TrimPrefix(key, "!"), value); err != nil {
 			return err
@@ -164,7 +164,7 @@ func setLabels(c *Config, v []string) error {
 func parseBool(s string) (bool, error) {
 	b, err := strconv.ParseBool(s)
 	if err != nil {
-		return false, fmt.Errorf("%q is not true or false", clip(s))
+		return false, fmt.Errorf("%q is not true or false", clipForError(s))
 	}
 	return b, nil
 }
@@ -278,7 +278,7 @@ func (s *Settings) setFromFile(path, key string, v any) error {
 		}
 		var pairs []string
 		for _, k := range slices.Sorted(maps.Keys(table)) {
-			value, ok := scalar(table[k])
+			value, ok := tomlScalarText(table[k])
 			if !ok {
 				return fmt.Errorf("%s.%s: expected a string", where, k)
 			}
@@ -291,7 +291,7 @@ func (s *Settings) setFromFile(path, key string, v any) error {
 	if !ok || key == "join-file" && v == nil {
 		return fmt.Errorf("%s: unknown setting; the settings are %s", where, strings.Join(settingNames(), ", "))
 	}
-	if one, ok := scalar(v); ok {
+	if one, ok := tomlScalarText(v); ok {
 		s.Say(key, where, one)
 		return nil
 	}
@@ -301,7 +301,7 @@ func (s *Settings) setFromFile(path, key string, v any) error {
 	}
 	values := make([]string, len(list))
 	for i, v := range list {
-		if values[i], ok = scalar(v); !ok {
+		if values[i], ok = tomlScalarText(v); !ok {
 			return fmt.Errorf("%s: item %d must be a string, number or boolean", where, i+1)
 		}
 	}
@@ -309,8 +309,8 @@ func (s *Settings) setFromFile(path, key string, v any) error {
 	return nil
 }
 
-// scalar converts a TOML string, integer or boolean to text.
-func scalar(v any) (string, bool) {
+// tomlScalarText converts a TOML string, integer or boolean to text.
+func tomlScalarText(v any) (string, bool) {
 	switch v := v.(type) {
 	case string:
 		return v, true

@@ -25,7 +25,7 @@ func (n *Node) jobShares(ctx context.Context, members []Member, only ...core.Job
 		waitsForCores bool
 	}
 	var estimates []estimate
-	cores := coresOf(members)
+	cores := memberCoresFunc(members)
 	if n.work.driver.Ask(ctx, func(c *core.Core) {
 		for _, s := range c.JobShares(only...) {
 			terms, lacks, _ := c.Lacking(s.Job)
@@ -55,7 +55,7 @@ func (n *Node) jobShares(ctx context.Context, members []Member, only ...core.Job
 		case usable < total && math.Round(e.Held) >= usable: // only the job's placement keeps it from more cores
 		case e.BehindHome != "":
 			s.BehindNodeID = string(e.BehindHome)
-			s.Behind = "the jobs of " + n.nameIn(members, s.BehindNodeID)
+			s.Behind = "the jobs of " + n.nameAmongMembers(members, s.BehindNodeID)
 		case e.BehindJob != core.JobID{}:
 			s.BehindJob, s.Behind = e.BehindJob.String(), n.describeOwnJob(e.BehindJob)
 		}

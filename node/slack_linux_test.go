@@ -19,9 +19,9 @@ func TestCommandsLeaveNoSlack(t *testing.T) {
 	submitSleeping(t, n, Common{}, 10)
 	w := n.work
 	steady.Until(t, "commands hold all cores and all workers sleep",
-		func() bool { return w.exec.BusyCores() >= cores && w.slack.idle.Load() == cores },
+		func() bool { return w.tally.BusyCores() >= cores && w.slack.idleWorkers.Load() == cores },
 		func() string {
-			return fmt.Sprintf("%d busy cores, %d idle workers", w.exec.BusyCores(), w.slack.idle.Load())
+			return fmt.Sprintf("%d busy cores, %d idle workers", w.tally.BusyCores(), w.slack.idleWorkers.Load())
 		})
 	if idle := w.slack.unusedCores(); idle != 0 {
 		t.Errorf("%d cores count as idle while commands hold all of them", idle)

@@ -10,24 +10,24 @@ import (
 )
 
 // A source yields the value of a future that has ended. Parts of the value may be on other nodes.
-type source[R any] interface {
+type valueSource[R any] interface {
 	// locate returns the value, with zero values in place of the parts that are on other nodes. It adds those parts to
 	// l. path has the indices that lead from the outermost value to this value. locate does not wait for other nodes.
-	locate(l *layout, path []int) (R, error)
+	locate(l *remoteParts, path []int) (R, error)
 	// atStake returns the work that would be repeated if the parts on other nodes were lost.
 	atStake() workAtRisk
 }
 
 // A layout collects the parts of a future's value that are on other nodes, and so are left out of the value that
 // source.locate returns.
-type layout struct {
-	usable  func(retainedRef) bool        // reports whether a part may stay on the node that retains it
-	holes   []hole                        // the parts that may stay on other nodes
-	missing []func(context.Context) error // each function brings to this node a part that may not stay on its node
+type remoteParts struct {
+	mayStayRemote func(retainedRef) bool        // reports whether a part may stay on the node that retains it
+	holes         []argumentHole                // the parts that may stay on other nodes
+	fetchers      []func(context.Context) error // each function brings to this node a part that may not stay on its node
 }
 
 // source returns the source of the value of a future that has ended.
-func (f *Future[R]) source() source[R] {
+func (f *Future[R]) source() valueSource[R] {
 	if f.live != nil && f.live.source != nil {
 		return f.live.source
 	}
@@ -37,21 +37,23 @@ func (f *Future[R]) source() source[R] {
 // A localSource is a future that holds its own value.
 type localSource[R any] struct{ future *Future[R] }
 
-func (s localSource[R]) locate(*layout, []int) (R, error) { return s.future.Wait(context.Background()) }
-func (s localSource[R]) atStake() workAtRisk              { return workAtRisk{} }
+func (s localSource[R]) locate(*remoteParts, []int) (R, error) {
+	return s.future.Wait(context.Background())
+}
+func (s localSource[R]) atStake() workAtRisk { return workAtRisk{} }
 
-// resolve returns a source's value without the parts that may stay on other nodes, and lists those parts as holes.
+// resolveWithHoles returns a source's value without the parts that may stay on other nodes, and lists those parts as holes.
 // usable reports whether a part may stay at its location. resolve first brings all other parts to this node.
-func resolve[R any](ctx context.Context, s source[R], usable func(retainedRef) bool) (R, []hole, error) {
+func resolveWithHoles[R any](ctx context.Context, s valueSource[R], usable func(retainedRef) bool) (R, []argumentHole, error) {
 	for {
-		l := layout{usable: usable}
+		l := remoteParts{mayStayRemote: usable}
 		v, err := s.locate(&l, nil)
-		if err == nil && len(l.missing) == 0 {
+		if err == nil && len(l.fetchers) == 0 {
 			return v, l.holes, nil
 		}
 		if err == nil {
 			Blocking(ctx, func() {
-				err = transferAll(ctx, len(l.missing), func(ctx context.Context, i int) error { return l.missing[i](ctx) })
+				err = transferAll(ctx, len(l.fetchers), func(ctx context.Context, i int) error { return l.fetchers[i](ctx) })
 			})
 		}
 		if err != nil {
@@ -61,8 +63,8 @@ func resolve[R any](ctx context.Context, s source[R], usable func(retainedRef) b
 }
 
 // valueOf returns the complete value of a source.
-func valueOf[R any](ctx context.Context, s source[R]) (R, error) {
-	v, _, err := resolve(ctx, s, func(retainedRef) bool { return false })
+func valueOf[R any](ctx context.Context, s valueSource[R]) (R, error) {
+	v, _, err := resolveWithHoles(ctx, s, func(retainedRef) bool { return false })
 	return v, err
 }
 
@@ -94,9 +96,9 @@ func transferAll(ctx context.Context, n int, do func(ctx context.Context, i int)
 	return first
 }
 
-// findGone asks the nodes that retain the parts of an argument which of these results they no longer have, and adds the
+// findLostResults asks the nodes that retain the parts of an argument which of these results they no longer have, and adds the
 // lost results to gone.
-func findGone(ctx context.Context, x retained.Exchange, holes []hole, gone map[retainedRef]bool) map[retainedRef]bool {
+func findLostResults(ctx context.Context, x retained.Exchange, holes []argumentHole, gone map[retainedRef]bool) map[retainedRef]bool {
 	if len(holes) == 1 {
 		return gone // asking would not help: the only alternative is to send the value
 	}
@@ -105,7 +107,7 @@ func findGone(ctx context.Context, x retained.Exchange, holes []hole, gone map[r
 	}
 	keys := make(map[string][]retainedKey)
 	for _, h := range holes {
-		keys[h.at.node] = append(keys[h.at.node], h.at.key)
+		keys[h.location.node] = append(keys[h.location.node], h.location.key)
 	}
 	for node, keys := range keys {
 		has := make([]bool, len(keys))
@@ -124,9 +126,9 @@ func findGone(ctx context.Context, x retained.Exchange, holes []hole, gone map[r
 // A workAtRisk is the work that has gone into results of which the caller's node has no copy.
 type workAtRisk struct {
 	work time.Duration
-	// since is the value of retainedResults.work just before the oldest call that is counted in work. It is meaningless
+	// totalWorkBefore is the value of retainedResults.work just before the oldest call that is counted in work. It is meaningless
 	// if work is 0.
-	since time.Duration
+	totalWorkBefore time.Duration
 }
 
 // plus returns the work that losing both of two inputs would repeat.
@@ -137,7 +139,7 @@ func (s workAtRisk) plus(o workAtRisk) workAtRisk {
 	case o.work == 0:
 		return s
 	}
-	return workAtRisk{s.work + o.work, min(s.since, o.since)}
+	return workAtRisk{s.work + o.work, min(s.totalWorkBefore, o.totalWorkBefore)}
 }
 
 // add returns the work that losing a call's result would repeat, given s for its inputs, and adds the call's own work
@@ -146,6 +148,6 @@ func (s workAtRisk) plus(o workAtRisk) workAtRisk {
 func (s workAtRisk) add(work time.Duration, total *atomic.Int64) workAtRisk {
 	now := time.Duration(total.Add(int64(work)))
 	s = s.plus(workAtRisk{work, now - work})
-	s.work = min(s.work, now-s.since)
+	s.work = min(s.work, now-s.totalWorkBefore)
 	return s
 }

@@ -7,30 +7,30 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// spawningPeriod is how often a busy node measures the workers that are used by functions that make child calls.
-const spawningPeriod = 250 * time.Millisecond
+// spawnUseSampleInterval is how often a busy node measures the workers that are used by functions that make child calls.
+const spawnUseSampleInterval = 250 * time.Millisecond
 
-// reportSpawning tells the scheduler how many workers each job uses while calls spawn children on this node, so that
+// reportSpawnWorkerUse tells the scheduler how many workers each job uses while calls spawn children on this node, so that
 // the job is charged for them. It samples the engine, which adds nothing to a call, and it sleeps while nothing runs.
-func (w *work) reportSpawning(ctx context.Context) error {
-	pause := time.NewTimer(spawningPeriod)
+func (w *work) reportSpawnWorkerUse(ctx context.Context) error {
+	pause := time.NewTimer(spawnUseSampleInterval)
 	defer pause.Stop()
 	reported := false
 	for {
-		if atWork := w.exec.NextStart(); w.exec.BusyCores() == 0 && !reported {
+		if atWork := w.tally.NextStart(); w.tally.BusyCores() == 0 && !reported {
 			select {
 			case <-ctx.Done():
 				return nil
 			case <-atWork:
 			}
 		}
-		pause.Reset(spawningPeriod)
+		pause.Reset(spawnUseSampleInterval)
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-pause.C:
 		}
-		uses := w.calls.Measure()
+		uses := w.callExecutor.Measure()
 		if (len(uses) > 0 || reported) && w.driver.Tell(core.Spawning{Jobs: uses}) != nil {
 			return nil // the driver has stopped
 		}

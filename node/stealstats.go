@@ -15,22 +15,22 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A protocolCount is a snapshot of the scheduler's statistics.
-type protocolCount struct {
-	stats  core.Stats
-	given  []core.GivenCount
-	times  map[task.Kind]core.KindTimes
-	asks   map[uint8]core.Histogram
-	handed map[uint8]uint64
+// A schedulerStats is a snapshot of the scheduler's statistics.
+type schedulerStats struct {
+	stats           core.Stats
+	givenTasks      []core.GivenCount
+	times           map[task.Kind]core.KindTimes
+	offerRTTByLevel map[uint8]core.Histogram
+	grantedByLevel  map[uint8]uint64
 }
 
-// protocolCounts returns the scheduler's statistics.
-func (n *Node) protocolCounts(ctx context.Context) (protocolCount, error) {
-	var p protocolCount
+// readSchedulerStats returns the scheduler's statistics.
+func (n *Node) readSchedulerStats(ctx context.Context) (schedulerStats, error) {
+	var p schedulerStats
 	if err := n.work.driver.Ask(ctx, func(c *core.Core) {
-		p = protocolCount{c.Stats(), c.Given(), c.Times(), c.Asks(), c.Handed()}
+		p = schedulerStats{c.Stats(), c.Given(), c.Times(), c.Asks(), c.Handed()}
 	}); err != nil {
-		return protocolCount{}, apierr.From(err) // the driver may still write to p
+		return schedulerStats{}, apierr.From(err) // the driver may still write to p
 	}
 	return p, nil
 }
@@ -42,7 +42,7 @@ func (n *Node) Steals(ctx context.Context) (control.Steals, error) {
 	if err := (api{n}).checkReady(); err != nil {
 		return control.Steals{Steals: []control.Steal{}}, err
 	}
-	p, err := n.protocolCounts(ctx)
+	p, err := n.readSchedulerStats(ctx)
 	return n.steals(&p), err
 }
 
@@ -52,7 +52,7 @@ func (a api) Steals(ctx context.Context) (control.Steals, error) { return a.node
 // TryLimits implements control.JobBackend.
 func (api) TryLimits(ctx context.Context) control.Limits { return doctor.TryLimits(ctx) }
 
-func (n *Node) steals(p *protocolCount) control.Steals {
+func (n *Node) steals(p *schedulerStats) control.Steals {
 	s := control.Steals{Steals: []control.Steal{}}
 	members := make(map[string]Member)
 	for _, m := range n.Members() {
@@ -72,7 +72,7 @@ func (n *Node) steals(p *protocolCount) control.Steals {
 			x.Home = name(node)
 		}
 	}
-	taken := n.work.exec.Stolen()
+	taken := n.work.tally.Stolen()
 	for k, t := range taken {
 		x := control.Steal{
 			Thief: n.config.Name, ThiefID: self, Victim: name(k.From), FromID: string(k.From), Level: cmp.Or(members[string(k.From)].Level, "-"),
@@ -85,7 +85,7 @@ func (n *Node) steals(p *protocolCount) control.Steals {
 		home(&x, k.Home, node)
 		s.Steals = append(s.Steals, x)
 	}
-	for _, g := range p.given {
+	for _, g := range p.givenTasks {
 		x := control.Steal{
 			Thief: name(g.To), ThiefID: string(g.To), Victim: n.config.Name, FromID: self, Level: cmp.Or(members[string(g.To)].Level, "-"),
 			Tasks: g.Tasks, Failed: g.Failed, Seconds: g.Ran.Seconds(),
@@ -131,17 +131,17 @@ func (w *work) collect(n *Node, m metricWriter) {
 	for kind, waiting := range w.table.Waiting() {
 		m.gauge("queue_tasks", "Unfinished tasks that were submitted to this node, whether waiting or running on any node, by kind.", float64(waiting), []string{"kind"}, string(kind))
 	}
-	running, ended := w.exec.Counts()
+	running, ended := w.tally.Counts()
 	for kind, count := range running {
 		m.gauge("running_tasks", "Tasks running on this node, including stolen tasks, by kind.", float64(count), []string{"kind"}, string(kind))
 	}
 	for k, count := range ended {
 		m.counter("executed_tasks_total", "Task attempts that finished on this node, including stolen tasks, by kind and state.", count, []string{"kind", "state"}, string(k.Kind), k.State.String())
 	}
-	m.gauge("busy_cores", "Cores in use by tasks.", float64(w.exec.BusyCores()), nil)
+	m.gauge("busy_cores", "Cores in use by tasks.", float64(w.tally.BusyCores()), nil)
 	ctx, cancel := context.WithTimeout(context.Background(), scrapeTimeout)
 	defer cancel()
-	if p, err := n.protocolCounts(ctx); err == nil {
+	if p, err := n.readSchedulerStats(ctx); err == nil {
 		n.collectSteals(m, &p)
 		collectTimes(m, &p, w.decider.decisionCounts())
 	}
@@ -154,7 +154,7 @@ func (w *work) collect(n *Node, m metricWriter) {
 }
 
 // collectSteals counts stolen tasks by distance, without naming peers.
-func (n *Node) collectSteals(m metricWriter, p *protocolCount) {
+func (n *Node) collectSteals(m metricWriter, p *schedulerStats) {
 	all := n.steals(p)
 	stolen := make(map[[2]string]uint64)
 	for _, level := range levels {
@@ -182,7 +182,7 @@ func (n *Node) collectSteals(m metricWriter, p *protocolCount) {
 }
 
 // collectTimes exports the histograms of waiting, running and stealing times, and the counts of placements.
-func collectTimes(m metricWriter, p *protocolCount, decided map[string]uint64) {
+func collectTimes(m metricWriter, p *schedulerStats, decided map[string]uint64) {
 	for _, k := range []task.Kind{task.KindFunc, task.KindProc} { // export both kinds even before their first task
 		if _, ok := p.times[k]; !ok {
 			p.times[k] = core.KindTimes{}
@@ -198,7 +198,7 @@ func collectTimes(m metricWriter, p *protocolCount, decided map[string]uint64) {
 	for _, l := range levels {
 		asks[l], handed[l] = core.Histogram{}, 0
 	}
-	for l, h := range p.asks {
+	for l, h := range p.offerRTTByLevel {
 		sum := asks[levelName(l)]
 		sum.Add(&h)
 		asks[levelName(l)] = sum
@@ -206,7 +206,7 @@ func collectTimes(m metricWriter, p *protocolCount, decided map[string]uint64) {
 	for l, h := range asks {
 		m.histogram("steal_rtt_seconds", "Time that other nodes took to answer this node's requests for tasks, by distance level.", &h, []string{"level"}, l)
 	}
-	for l, n := range p.handed {
+	for l, n := range p.grantedByLevel {
 		handed[levelName(l)] += n
 	}
 	const help = "Task placements by this node, made by stealing or by Decide, by distance level of the chosen node."

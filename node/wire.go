@@ -24,7 +24,7 @@ import (
 )
 
 // A wire is the network transport that a node uses: a gossip.Network with the additional methods that the node needs.
-type wire interface {
+type netTransport interface {
 	gossip.Network
 	// Found returns a channel of the members that are discovered on the local network, or nil without mDNS.
 	Found() <-chan peer.AddrInfo
@@ -53,12 +53,12 @@ const DefaultPort = host.DefaultPort
 func PrivateListen(port int) ([]string, error) { return host.PrivateListen(port) }
 
 // openWire opens the node's port. dir is nil if there is no data directory.
-func openWire(n *Node, dir *datadir.Dir) (wire, error) {
+func openWire(n *Node, dir *datadir.Dir) (netTransport, error) {
 	if open := n.config.inMemory; open != nil {
 		return memoryWire{open(n.self.identity.ID())}, nil
 	}
 	if n.config.Host != nil {
-		return openForeign(n)
+		return openUserHostWire(n)
 	}
 	c := host.Config{
 		Identity: n.self.identity, Secret: n.self.secret, Keyring: n.self.ring,
@@ -136,31 +136,31 @@ var refusalReasons = []host.Reason{
 	host.NotFilch, host.Abandoned, host.Silent, host.Crowded, host.TooMany, host.Expelled,
 }
 
-// foreignWire adapts the program's own libp2p host (Config.Host) to the wire interface.
-type foreignWire struct {
+// userHostWire adapts the program's own libp2p host (Config.Host) to the wire interface.
+type userHostWire struct {
 	*gossip.ForeignNetwork
 	foreign *host.Foreign
 }
 
-func openForeign(n *Node) (wire, error) {
+func openUserHostWire(n *Node) (netTransport, error) {
 	f, err := host.NewForeign(n.config.Host, n.self.identity, n.self.secret, n.log)
 	if err != nil {
 		return nil, err
 	}
-	return foreignWire{gossip.NewForeignNetwork(f), f}, nil
+	return userHostWire{gossip.NewForeignNetwork(f), f}, nil
 }
 
 // Found implements wire.
-func (foreignWire) Found() <-chan peer.AddrInfo { return nil }
+func (userHostWire) Found() <-chan peer.AddrInfo { return nil }
 
 // Known implements wire. The program must remember the addresses of former members itself, in its peerstore.
-func (foreignWire) Known() []peer.AddrInfo { return nil }
+func (userHostWire) Known() []peer.AddrInfo { return nil }
 
 // Close implements wire. It does not close the program's host.
-func (w foreignWire) Close() error { return w.foreign.Close() }
+func (w userHostWire) Close() error { return w.foreign.Close() }
 
 // collect exports the host's counters.
-func (w foreignWire) collect(m metricWriter) { collectHost(m, w.foreign.Stats()) }
+func (w userHostWire) collect(m metricWriter) { collectHost(m, w.foreign.Stats()) }
 
 // useHostIdentity replaces the node's identity with that of the libp2p host.
 func (s *nodeIdentity) useHostIdentity(h libp2phost.Host) error {
@@ -201,7 +201,7 @@ type peerStreams struct{ wire gossip.Network }
 func (p peerStreams) Open(ctx context.Context, to core.PeerID, name string) (steal.Stream, error) {
 	id, err := peer.Decode(string(to))
 	if err != nil {
-		return nil, fmt.Errorf("invalid node ID %q: %w", clip(string(to)), err)
+		return nil, fmt.Errorf("invalid node ID %q: %w", clipForError(string(to)), err)
 	}
 	return p.wire.OpenStream(ctx, id, protocol.ID(name))
 }

@@ -47,30 +47,30 @@ import (
 type work struct {
 	driver         *steal.Driver
 	table          *home.Table
-	exec           *recorder.Tally
+	tally          *recorder.Tally
 	runs           runlist.List
 	load           *loadReporter
 	recorder       *recorder.Recorder
-	slack          slackReporter
+	slack          unusedCoreReporter
 	decider        *decider
 	files          *jobfiles.Files
 	cordoned       atomic.Bool
 	coreCount      func() int    // returns the current number of cores for tasks
-	membersChanged chan struct{} // signals to failStranded that a member has changed
+	membersChanged chan struct{} // signals to failStrandedCallsLoop that a member has changed
 
-	engine     *exec.Engine       // runs Go functions on this node's cores; nil if the node has no functions
-	calls      *function.Executor // the executor for calls of Go functions; nil if the node has no functions
-	commands   *crews.Executor
-	goroutines sync.WaitGroup // the goroutines started by goTracked
-	transfers  *transfer.Transfers
-	failover   *failover.Replicas
-	explainer  *explain.Explainer
-	liveOutput *liveoutput.Reader
-	journal    *journal.Log   // stores durable jobs; nil without a data directory
-	proofs     []jobProof     // the files with which peers show that they share the directories of restored jobs
-	durableMu  sync.Mutex     // held while Durable calls look up or create their job
-	retryMu    sync.Mutex     // held while tasks to retry are chosen and submitted
-	replicas   *copies.Copies // the replicas of jobs; nil without a data directory or a network
+	engine       *exec.Engine       // runs Go functions on this node's cores; nil if the node has no functions
+	callExecutor *function.Executor // the executor for calls of Go functions; nil if the node has no functions
+	commands     *crews.Executor
+	goroutines   sync.WaitGroup // the goroutines started by goTracked
+	transfers    *transfer.Transfers
+	failover     *failover.Replicas
+	explainer    *explain.Explainer
+	liveOutput   *liveoutput.Reader
+	journal      *journal.Log   // stores durable jobs; nil without a data directory
+	proofs       []jobDirProof  // the files with which peers show that they share the directories of restored jobs
+	durableMu    sync.Mutex     // held while Durable calls look up or create their job
+	retryMu      sync.Mutex     // held while tasks to retry are chosen and submitted
+	replicas     *copies.Copies // the replicas of jobs; nil without a data directory or a network
 
 	drainTimeout time.Duration // Config.DrainTimeout
 	// closeDeadline is when close stops waiting for running functions. If it is zero, close waits for drainTimeout.
@@ -81,11 +81,11 @@ type work struct {
 // stopped.
 func (w *work) goTracked(f func()) { w.goroutines.Go(f) }
 
-// tell passes events to the driver. It exists for components that are created before w.driver is set.
-func (w *work) tell(events ...core.Event) error { return w.driver.Tell(events...) }
+// tellDriver passes events to the driver. It exists for components that are created before w.driver is set.
+func (w *work) tellDriver(events ...core.Event) error { return w.driver.Tell(events...) }
 
-// ask runs f on the scheduler's state. It exists for components that are created before w.driver is set.
-func (w *work) ask(ctx context.Context, f func(*core.Core)) error { return w.driver.Ask(ctx, f) }
+// askDriver runs f on the scheduler's state. It exists for components that are created before w.driver is set.
+func (w *work) askDriver(ctx context.Context, f func(*core.Core)) error { return w.driver.Ask(ctx, f) }
 
 func (w *work) cores() int { return w.coreCount() }
 
@@ -103,11 +103,11 @@ func (n *Node) newWork() (*work, error) {
 	w.table = home.New(w.notifyActivity)
 	w.table.Remember = n.config.Remember
 	w.table.NameOf = func(p core.PeerID) string { return memberName(n, p) }
-	w.table.Wanted = func() { n.exporter.notifyDemand(w.exec.BusyCores() > 0) }
+	w.table.Wanted = func() { n.exporter.notifyDemand(w.tally.BusyCores() > 0) }
 	w.slack.init(n.cores)
 	w.decider = newDecider(n)
 	w.transfers = w.newTransfers(n)
-	n.files.connect(n, w.transfers, w.table)
+	n.files.enableSharing(n, w.transfers, w.table)
 	w.commands = &crews.Executor{Log: n.log, Name: n.config.Name, Sandboxes: w.transfers.NewSandboxes(), Has: n.config.supplies, Users: n.config.users, Names: n.namesOf}
 	if n.config.isSandboxed() {
 		w.commands.Confinement = &command.Confinement{Memory: n.memory / int64(max(1, n.cores()))}
@@ -120,27 +120,27 @@ func (n *Node) newWork() (*work, error) {
 	w.files = jobfiles.New(jobfiles.Config{
 		ID: string(self), Name: n.config.Name, Dir: n.self.dir, Limit: n.config.Snapshots, Log: n.log,
 		Table: w.table, Sandboxes: w.commands.Sandboxes, Network: streams, Homes: api{n},
-		Members: n.Members, NameOf: n.nameOf, Tell: w.tell, Go: w.goTracked,
+		Members: n.Members, NameOf: n.nameOf, Tell: w.tellDriver, Go: w.goTracked,
 	})
 	w.table.Stage, w.commands.PassOn = w.files, w.files.Remote.ForwardToOrigin
 	if n.self.dir != "" {
 		w.commands.Peaks = peaks.At(filepath.Join(n.self.dir, peaks.FileName))
 	}
 	kinds := map[task.Kind]steal.Executor{task.KindProc: w.commands}
-	if n.knowsFunctions() {
+	if n.hasFunctions() {
 		var err error
 		if w.engine, err = exec.New(exec.Config{Workers: n.cores(), Log: n.log, Idle: w.slack.setIdle}); err != nil {
 			return nil, fmt.Errorf("tasks: %w", err)
 		}
 		w.engine.WeighTenant(function.Tenant, n.config.peersWeight())
-		w.calls = function.New(self, &n.functions, w.engine)
-		w.calls.Owner, w.calls.Has = n, n.config.supplies
-		w.calls.Own = func(p core.Piece) function.Local { return w.table.Local(p.Job) }
-		kinds[task.KindFunc] = w.calls
+		w.callExecutor = function.New(self, &n.functions, w.engine)
+		w.callExecutor.Owner, w.callExecutor.Has = n, n.config.supplies
+		w.callExecutor.Own = func(p core.Piece) function.Local { return w.table.Local(p.Job) }
+		kinds[task.KindFunc] = w.callExecutor
 	}
-	w.exec = recorder.NewTally(self, home.Owners{Table: w.table, Executor: executorsByKind(kinds)}, w.notifyActivity)
-	w.exec.NodeCores, w.exec.Runs, w.exec.OwnJob = n.cores, &w.runs, w.table.Job
-	w.slack.exec.Store(w.exec)
+	w.tally = recorder.NewTally(self, home.Owners{Table: w.table, Executor: steal.ByKind(kinds)}, w.notifyActivity)
+	w.tally.NodeCores, w.tally.Runs, w.tally.OwnJob = n.cores, &w.runs, w.table.Job
+	w.slack.tally.Store(w.tally)
 	w.recorder = w.newRecorder(n)
 	if err := w.openReplicas(n, self); err != nil {
 		w.close()
@@ -155,7 +155,7 @@ func (n *Node) newWork() (*work, error) {
 	config := n.coreConfig(self)
 	config.Restored = restored
 	w.driver, err = steal.New(steal.Config{
-		Core: config, Network: streams, Executor: w.exec, Home: learner{w.table, w.decider}, Clock: proc.Clock, Logger: n.log, Speaks: n.protocolVersions,
+		Core: config, Network: streams, Executor: w.tally, Home: costLearningTable{w.table, w.decider}, Clock: proc.Clock, Logger: n.log, Speaks: n.protocolVersions,
 		Spare: freeTempBytes, Backlog: func(on bool) { w.reportBacklog(n, on) },
 	})
 	if err != nil {
@@ -175,8 +175,8 @@ func (n *Node) newWork() (*work, error) {
 // coreConfig returns the scheduler's configuration for this node.
 func (n *Node) coreConfig(self core.PeerID) core.Config {
 	c := core.Config{
-		ID: self, Incarnation: n.self.incarnation, Key: n.self.taskKey, Seed: seed(),
-		Cores: n.cores(), Memory: n.memory, Has: n.config.supplies, Kinds: fit.Kinds(n.kinds()), Guests: session.IsRun, PeersNice: n.config.PeersNice, Shares: n.config.shares,
+		ID: self, Incarnation: n.self.incarnation, Key: n.self.grantSigningKey, Seed: seed(),
+		Cores: n.cores(), Memory: n.memory, Has: n.config.supplies, Kinds: fit.Kinds(n.taskKinds()), Guests: session.IsRun, PeersNice: n.config.PeersNice, Shares: n.config.shares,
 		Log:  func(at time.Duration, line string) { n.log.Debug("tasks: "+line, "at", at) },
 		Warn: func(line string) { n.log.Warn(line) },
 	}
@@ -191,13 +191,13 @@ func seed() uint64 {
 	return binary.LittleEndian.Uint64(b[:])
 }
 
-// begin starts the background goroutines that schedule and run tasks. It passes each, with a name for errors, to the
+// startGoroutines starts the background goroutines that schedule and run tasks. It passes each, with a name for errors, to the
 // function begin.
-func (w *work) begin(n *Node, begin func(string, func(context.Context) error)) {
+func (w *work) startGoroutines(n *Node, begin func(string, func(context.Context) error)) {
 	begin("tasks", w.driver.Run)
 	begin("jobs", w.table.Run)
 	begin("history", func(ctx context.Context) error { return n.whenReady(ctx, func() error { return w.recorder.Run(ctx) }) })
-	w.watchProofs()
+	w.removeProofsWhenDone()
 	if len(n.config.Accept) > 0 {
 		// Remove the scratch directories that a killed node has left. They may hold many files, and a command that
 		// would clean them up may never come.
@@ -208,13 +208,13 @@ func (w *work) begin(n *Node, begin func(string, func(context.Context) error)) {
 		begin("copies of jobs", w.replicas.Run)
 		w.failover.Resume()
 	}
-	begin("cores", func(ctx context.Context) error { return n.followCores(ctx, topology.WorkersNow) })
-	begin("memory", func(ctx context.Context) error { return w.followMemory(ctx, n, new(proc.Pressure).Short) })
+	begin("cores", func(ctx context.Context) error { return n.autoResizeLoop(ctx, topology.WorkersNow) })
+	begin("memory", func(ctx context.Context) error { return w.reportMemoryPressure(ctx, n, new(proc.Pressure).Short) })
 	if w.engine != nil {
 		begin("children for peers", func(ctx context.Context) error { return n.exporter.run(ctx, n) })
-		begin("cores of children", w.reportSpawning)
+		begin("cores of children", w.reportSpawnWorkerUse)
 		begin("idle cores", func(ctx context.Context) error { return w.slack.run(ctx, w) })
-		begin("calls that no node can run", n.failStranded)
+		begin("calls that no node can run", n.failStrandedCallsLoop)
 	}
 	if hashes := n.functionHashes(); len(hashes) > 0 {
 		_ = w.driver.Tell(core.Functions{Hashes: hashes})
@@ -225,7 +225,7 @@ func (w *work) begin(n *Node, begin func(string, func(context.Context) error)) {
 		begin("explain", w.explainer.Serve)
 		begin("questions of members", n.serveMembers)
 		begin("files for members", w.transfers.Serve)
-		begin("files in results", n.files.serveResults)
+		begin("files in results", n.files.acceptResultFiles)
 		begin("results that stay", n.serveRetained)
 		begin("load", func(ctx context.Context) error {
 			return w.load.run(ctx, n.loadNow, func(l gossipcore.Load) { n.network.cluster.SetLoad(l) })
@@ -248,9 +248,9 @@ func (w *work) drain(ctx context.Context) error {
 			return ctx.Err() == nil, ctx.Err() // the driver may still write to held; unless ctx is done, it has stopped
 		}
 		others = fmt.Sprintf(", and %d tasks of other nodes were unfinished", held)
-		return held == 0 && w.exec.BusyCores() == 0, nil
+		return held == 0 && w.tally.BusyCores() == 0, nil
 	}) != nil {
-		return fmt.Errorf("stopped waiting for tasks to finish: tasks were still running on %d cores%s", w.exec.BusyCores(), others)
+		return fmt.Errorf("stopped waiting for tasks to finish: tasks were still running on %d cores%s", w.tally.BusyCores(), others)
 	}
 	return nil
 }
@@ -283,8 +283,8 @@ const cancelGracePeriod = 500 * time.Millisecond
 // closeFunctions cancels the running functions and waits for them until the shutdown deadline. Go cannot stop a
 // function that ignores its context, so such a function is logged and abandoned.
 func (w *work) closeFunctions() {
-	if w.calls != nil {
-		w.calls.Close()
+	if w.callExecutor != nil {
+		w.callExecutor.Close()
 	}
 	if w.engine == nil {
 		return
@@ -296,7 +296,7 @@ func (w *work) closeFunctions() {
 	defer cancel()
 	if w.engine.CloseWithin(ctx) != nil {
 		w.commands.Log.Warn("functions are still running after the node shut down: make them return when their context is cancelled",
-			"functions", strings.Join(w.calls.Running(), ", "))
+			"functions", strings.Join(w.callExecutor.Running(), ", "))
 	}
 }
 
@@ -320,26 +320,26 @@ func (n *Node) Session(ctx context.Context, conn net.Conn) error {
 		conn.Close()
 		return errNotReady
 	}
-	desk := session.Desk{Table: n.work.table, Came: n.registerRun, Away: n.work.remoteTasks, Past: n.pastJob, Leaving: n.stopping, Check: n.checkRun}
+	desk := session.Desk{Table: n.work.table, Came: n.registerRun, Away: n.work.countTasksOnPeers, Past: n.earlierProcessJobID, Leaving: n.stopping, Check: n.prepareRunTerms}
 	return desk.Serve(ctx, conn)
 }
 
-// checkRun validates the terms of a run's job, and records in them whether it carries files. It implements
+// prepareRunTerms validates the terms of a run's job, and records in them whether it carries files. It implements
 // session.Desk.Check.
-func (n *Node) checkRun(t *core.Terms, header []byte) error {
+func (n *Node) prepareRunTerms(t *core.Terms, header []byte) error {
 	h, err := command.DecodeHeader(header)
 	t.Carries = err == nil && h.Carry != nil
 	return n.checkClusterResources(t, 0)
 }
 
-// pastJob returns the ID of this node's job with the given number, and reports whether an earlier process started it.
-func (n *Node) pastJob(number uint64) (core.JobID, bool) {
+// earlierProcessJobID returns the ID of this node's job with the given number, and reports whether an earlier process started it.
+func (n *Node) earlierProcessJobID(number uint64) (core.JobID, bool) {
 	start := number >> 32
 	return core.JobID{Home: core.PeerID(n.self.identity.ID().String()), Seq: number}, start > 0 && start < n.self.incarnation
 }
 
-// remoteTasks returns the number of a job's tasks that peers hold.
-func (w *work) remoteTasks(ctx context.Context, id core.JobID) (tasks uint64, err error) {
+// countTasksOnPeers returns the number of a job's tasks that peers hold.
+func (w *work) countTasksOnPeers(ctx context.Context, id core.JobID) (tasks uint64, err error) {
 	err = w.driver.Ask(ctx, func(c *core.Core) { tasks = c.Away(id) })
 	return tasks, err
 }
@@ -354,7 +354,7 @@ func (n *Node) Guest(_ context.Context, conn net.Conn) error {
 
 // cores returns the current number of cores for tasks.
 func (n *Node) cores() int {
-	if c := n.resized.Load(); c > 0 {
+	if c := n.resizedCores.Load(); c > 0 {
 		return int(c)
 	}
 	return n.workers
@@ -373,7 +373,7 @@ func (n *Node) Resize(workers int) error {
 			return err
 		}
 	}
-	n.resized.Store(int64(workers))
+	n.resizedCores.Store(int64(workers))
 	if err := n.work.driver.Tell(core.Resize{Cores: workers}); err != nil {
 		return ErrEnded
 	}

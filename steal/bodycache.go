@@ -47,16 +47,16 @@ func (b *bodyCache) ensureEntry(k bodyKey) *jobBodies {
 func (b *bodyCache) putHeader(k bodyKey, header []byte) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !b.makeRoomFor(k) {
+	if !b.makeRoomForJob(k) {
 		return
 	}
 	j := b.ensureEntry(k)
 	j.header, j.hasHeader = header, true
 }
 
-// makeRoomFor reports whether k is already cached or another job fits. If the cache is full, it evicts the jobs that
+// makeRoomForJob reports whether k is already cached or another job fits. If the cache is full, it evicts the jobs that
 // have only a header; such a header is fetched again if a later task arrives without it. The caller must hold b.mu.
-func (b *bodyCache) makeRoomFor(k bodyKey) bool {
+func (b *bodyCache) makeRoomForJob(k bodyKey) bool {
 	if len(b.byKey) < maxCachedHeaders || b.byKey[k] != nil {
 		return true
 	}
@@ -68,7 +68,7 @@ func (b *bodyCache) makeRoomFor(k bodyKey) bool {
 func (b *bodyCache) put(k bodyKey, lo uint64, data [][]byte) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !b.makeRoomFor(k) {
+	if !b.makeRoomForJob(k) {
 		return
 	}
 	j := b.ensureEntry(k)

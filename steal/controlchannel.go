@@ -22,7 +22,7 @@ type controlChannel struct {
 	protocolVersion uint8
 
 	// The following fields are owned by the driver's event loop.
-	unflushed          []byte                  // encoded frames not yet handed to the writer goroutine
+	unflushedFrames    []byte                  // encoded frames not yet handed to the writer goroutine
 	delayedFrame       core.Frame              // if Msg is set, a delayed frame to write next; see supersedesOffer
 	needsFlush         bool                    // the channel is in loop.unflushedChannels
 	urgency            urgency                 // urgency of the most urgent unflushed frame
@@ -32,7 +32,7 @@ type controlChannel struct {
 	abandoned          bool
 	noDirectWriteUntil time.Duration // a failed write disables tryDirectWrite until this time
 
-	grantsAwaitingBodies int           // grants that wait for their task descriptions; see awaitBodies
+	grantsAwaitingBodies int           // grants that wait for their task descriptions; see delayFramesForBodies
 	bodiesDeadline       time.Duration // when grants stop waiting for their task descriptions
 
 	mu          sync.Mutex
@@ -55,17 +55,17 @@ func (d *Driver) newControlChannel(peer core.PeerID, up bool, epoch uint64, vers
 // openChannel starts dialling a new connection to a grantor. Frames are queued until the stream is open.
 func (l *loop) openChannel(e core.Open) {
 	if old := l.grantorChannels[e.Peer]; old != nil {
-		old.abandon()
+		old.closeWithoutEvent()
 	}
 	c := l.newControlChannel(e.Peer, true, e.Epoch, l.protocolVersion(e.Peer))
 	l.grantorChannels[e.Peer] = c
-	l.spawn(c.dial)
+	l.goUnlessStopped(c.dial)
 }
 
 func (l *loop) closeChannel(e core.Close) {
 	if c := l.grantorChannels[e.Peer]; c != nil && c.epoch == e.Epoch {
 		delete(l.grantorChannels, e.Peer)
-		c.abandon()
+		c.closeWithoutEvent()
 	}
 }
 
@@ -73,7 +73,7 @@ func (l *loop) closeChannel(e core.Close) {
 func (c *controlChannel) dial() {
 	ctx, cancel := context.WithTimeout(c.driver.ctx, dialTimeout)
 	stop := make(chan struct{})
-	c.driver.spawn(func() { // abort the dial if the channel is closed
+	c.driver.goUnlessStopped(func() { // abort the dial if the channel is closed
 		select {
 		case <-c.done:
 			cancel()
@@ -90,7 +90,7 @@ func (c *controlChannel) dial() {
 	if !c.attachStream(s) {
 		return
 	}
-	if !c.driver.spawn(func() { c.readLoop(s, bufio.NewReaderSize(s, wire.MaxControl), false) }) {
+	if !c.driver.goUnlessStopped(func() { c.readLoop(s, bufio.NewReaderSize(s, wire.MaxControl), false) }) {
 		return
 	}
 	c.writeLoop(s)
@@ -107,14 +107,14 @@ func (c *controlChannel) attachStream(s Stream) bool {
 	c.stream = s
 	c.mu.Unlock()
 	if closed {
-		c.driver.releaseStream(s)
+		c.driver.untrackAndResetStream(s)
 	}
 	return !closed
 }
 
-// abandon closes the channel on behalf of the loop. Its goroutines exit soon afterwards, and no Broken event is
+// closeWithoutEvent closes the channel on behalf of the loop. Its goroutines exit soon afterwards, and no Broken event is
 // generated.
-func (c *controlChannel) abandon() {
+func (c *controlChannel) closeWithoutEvent() {
 	c.abandoned = true
 	c.close()
 }
@@ -132,7 +132,7 @@ func (c *controlChannel) close() {
 	if s != nil {
 		// Reset the stream outside the loop: a reset is written to the peer, and may block if the peer is stopped. If
 		// the driver is shutting down, it resets all streams itself.
-		c.driver.spawn(func() { c.driver.releaseStream(s) })
+		c.driver.goUnlessStopped(func() { c.driver.untrackAndResetStream(s) })
 	}
 }
 
@@ -147,7 +147,7 @@ func (c *controlChannel) closeWithError(err error) {
 	}
 	c.driver.config.Logger.Debug("a connection to a peer has closed", "peer", c.peer, "epoch", c.epoch, "up", c.toGrantor, "err", err)
 	c.driver.counters.brokenChannels.Add(1)
-	c.driver.mailbox.put(mail{do: func(l *loop) { l.handleBrokenChannel(c) }})
+	c.driver.mailbox.put(mail{callback: func(l *loop) { l.handleBrokenChannel(c) }})
 }
 
 func (l *loop) handleBrokenChannel(c *controlChannel) {
@@ -201,8 +201,8 @@ func (c *controlChannel) flush(l *loop) {
 		c.delayedFrame = core.Frame{}
 		l.encodeFrame(c, held)
 	}
-	if c.abandoned || len(c.unflushed) == 0 {
-		c.unflushed = nil
+	if c.abandoned || len(c.unflushedFrames) == 0 {
+		c.unflushedFrames = nil
 		return
 	}
 	if c.tryDirectWrite(l) {
@@ -211,18 +211,18 @@ func (c *controlChannel) flush(l *loop) {
 	c.mu.Lock()
 	if c.closed {
 		c.mu.Unlock()
-		c.unflushed = nil
+		c.unflushedFrames = nil
 		return
 	}
 	first := len(c.writeQueue) == 0
 	if first {
-		c.writeQueue, c.unflushed = c.unflushed, c.writeQueue[:0]
-		if c.spareBuffer != nil && c.unflushed == nil {
-			c.unflushed, c.spareBuffer = c.spareBuffer, nil
+		c.writeQueue, c.unflushedFrames = c.unflushedFrames, c.writeQueue[:0]
+		if c.spareBuffer != nil && c.unflushedFrames == nil {
+			c.unflushedFrames, c.spareBuffer = c.spareBuffer, nil
 		}
 	} else {
-		c.writeQueue = append(c.writeQueue, c.unflushed...)
-		c.unflushed = c.unflushed[:0]
+		c.writeQueue = append(c.writeQueue, c.unflushedFrames...)
+		c.unflushedFrames = c.unflushedFrames[:0]
 	}
 	size := len(c.writeQueue)
 	c.mu.Unlock()
@@ -255,7 +255,7 @@ const (
 // tryDirectWrite writes a small buffer directly from the loop, to avoid waking the writer. It reports whether the whole
 // buffer was written.
 func (c *controlChannel) tryDirectWrite(l *loop) bool {
-	if len(c.unflushed) > maxDirectWriteBytes || l.now < c.noDirectWriteUntil {
+	if len(c.unflushedFrames) > maxDirectWriteBytes || l.now < c.noDirectWriteUntil {
 		return false
 	}
 	c.mu.Lock()
@@ -265,35 +265,35 @@ func (c *controlChannel) tryDirectWrite(l *loop) bool {
 	if !idle || !ok || bounded.SetWriteDeadline(time.Now().Add(directWriteTimeout)) != nil {
 		return false
 	}
-	n, err := s.Write(c.unflushed)
+	n, err := s.Write(c.unflushedFrames)
 	bounded.SetWriteDeadline(time.Time{})
 	c.driver.counters.controlOut.Add(uint64(n))
 	if err == nil {
-		c.unflushed = c.unflushed[:0]
+		c.unflushedFrames = c.unflushedFrames[:0]
 		return true
 	}
-	c.unflushed = c.unflushed[n:]
+	c.unflushedFrames = c.unflushedFrames[n:]
 	c.noDirectWriteUntil = l.now + directWriteBackoff // the writer sends the rest, or runs into the error again
 	return false
 }
 
 // handleControlStream serves a control stream that a peer has opened.
 func (d *Driver) handleControlStream(from core.PeerID, s Stream) {
-	d.spawn(func() {
+	d.goUnlessStopped(func() {
 		if !d.trackStream(s) {
 			return
 		}
 		p, version, r, err := d.readPreface(from, s)
 		if err != nil {
-			d.releaseStream(s)
+			d.untrackAndResetStream(s)
 			return
 		}
 		c := d.newControlChannel(from, false, p.Epoch, version)
 		c.peerIncarnation = p.Inc
-		if !c.attachStream(s) || !d.spawn(func() { c.writeLoop(s) }) {
+		if !c.attachStream(s) || !d.goUnlessStopped(func() { c.writeLoop(s) }) {
 			return
 		}
-		if p.Epoch != 0 && !d.mailbox.put(mail{do: func(l *loop) { l.acceptChannel(c) }}) {
+		if p.Epoch != 0 && !d.mailbox.put(mail{callback: func(l *loop) { l.acceptChannel(c) }}) {
 			return
 		}
 		c.readLoop(s, r, true)
@@ -359,10 +359,10 @@ func (l *loop) acceptChannel(c *controlChannel) {
 	}
 	if old := l.holderChannels[c.peer]; old != nil {
 		if old.peerIncarnation > c.peerIncarnation || old.peerIncarnation == c.peerIncarnation && old.epoch > c.epoch {
-			c.abandon()
+			c.closeWithoutEvent()
 			return
 		}
-		old.abandon()
+		old.closeWithoutEvent()
 	}
 	l.holderChannels[c.peer] = c
 }
@@ -392,7 +392,7 @@ func (c *controlChannel) readFrames(r *bufio.Reader) error {
 		whole core.Grant // the parts of a split grant received so far
 		batch []mail
 		bytes int
-		used  = newStreamCredit()
+		used  = newMailboxQuota()
 	)
 	for {
 		var err error
@@ -412,7 +412,7 @@ func (c *controlChannel) readFrames(r *bufio.Reader) error {
 				return err
 			}
 			if complete {
-				batch = append(batch, mail{event: core.Received{From: c.peer, Up: !c.toGrantor && f.Epoch != 0, Frame: f}, credit: used, creditBytes: bytes})
+				batch = append(batch, mail{event: core.Received{From: c.peer, Up: !c.toGrantor && f.Epoch != 0, Frame: f}, streamQuota: used, quotaBytes: bytes})
 				bytes = 0
 			}
 		case wire.Header:
@@ -439,10 +439,10 @@ func (c *controlChannel) readFrames(r *bufio.Reader) error {
 
 // deliverFrames delivers a batch of frames to the loop, and returns false if the loop has stopped. If quiet is set, no
 // more input is buffered, so the calling goroutine tries to handle the frames itself.
-func (c *controlChannel) deliverFrames(batch []mail, used *streamCredit, quiet bool) bool {
+func (c *controlChannel) deliverFrames(batch []mail, used *mailboxQuota, quiet bool) bool {
 	sum := 0
 	for k := range batch {
-		sum += batch[k].creditBytes
+		sum += batch[k].quotaBytes
 	}
 	used.acquire(sum)
 	c.driver.counters.framesIn.Add(uint64(len(batch)))

@@ -15,16 +15,16 @@ import (
 // handleDataStream serves a data stream that a peer has opened. It answers fetches, and receives outputs and their
 // reports.
 func (d *Driver) handleDataStream(from core.PeerID, s Stream) {
-	d.spawn(func() {
+	d.goUnlessStopped(func() {
 		if !d.trackStream(s) {
 			return
 		}
-		defer d.releaseStream(s)
+		defer d.untrackAndResetStream(s)
 		p, version, r, err := d.readPreface(from, s)
 		if err != nil {
 			return
 		}
-		v := &dataServer{driver: d, from: from, peerIncarnation: p.Inc, enc: wire.NewEncoder(), partialOutputs: make(map[partialOutputKey]*proc.Spool), credit: newStreamCredit()}
+		v := &dataServer{driver: d, from: from, peerIncarnation: p.Inc, enc: wire.NewEncoder(), partialOutputs: make(map[partialOutputKey]*proc.Spool), mailboxQuota: newMailboxQuota()}
 		v.w = bufio.NewWriterSize(countingWriter{s, &d.counters.dataOut}, 64<<10)
 		v.w.Write(wire.Preface{Inc: d.config.Core.Incarnation}.AppendIn(nil, version))
 		if err = v.w.Flush(); err == nil {
@@ -48,7 +48,7 @@ type dataServer struct {
 	peerIncarnation uint64
 	w               *bufio.Writer
 	enc             *wire.Encoder
-	credit          *streamCredit
+	mailboxQuota    *mailboxQuota
 
 	// lastKeepalive is when the current record began to arrive or the last keepalive for it was sent; 0 before it
 	// begins.
@@ -91,12 +91,12 @@ func (v *dataServer) serve(r *bufio.Reader) error {
 		case wire.Chunk:
 			v.throughput.addBytes(v.driver, len(rec.Data))
 			if err = v.handleChunk(&rec); err == nil {
-				err = v.acknowledge(wire.Missing{N: wire.Alive, Job: rec.Job})
+				err = v.acknowledgeOutputs(wire.Missing{N: wire.Alive, Job: rec.Job})
 			}
 		case wire.Frame:
 			v.throughput.finish(v.driver, v.from)
 			if err = v.handleReport(&rec, len(buf)); err == nil {
-				err = v.acknowledge(wire.Missing{N: 1})
+				err = v.acknowledgeOutputs(wire.Missing{N: 1})
 			}
 		default:
 			err = wire.Garbage("unexpected record on a data stream")
@@ -121,11 +121,11 @@ func (v *dataServer) keepAliveWhileReceiving() {
 
 // sendKeepalive tells the peer that its request is making progress.
 func (v *dataServer) sendKeepalive() {
-	_ = v.acknowledge(wire.Missing{N: wire.Alive}) // the buffered writer returns any error again for the next answer
+	_ = v.acknowledgeOutputs(wire.Missing{N: wire.Alive}) // the buffered writer returns any error again for the next answer
 }
 
-// acknowledge acknowledges outputs to their sender.
-func (v *dataServer) acknowledge(m wire.Missing) error {
+// acknowledgeOutputs acknowledges outputs to their sender.
+func (v *dataServer) acknowledgeOutputs(m wire.Missing) error {
 	if err := writeRecord(v.w, v.enc, m); err != nil {
 		return err
 	}
@@ -199,8 +199,8 @@ func (v *dataServer) handleReport(f *wire.Frame, size int) error {
 	}
 	v.completeOutputs = nil
 	v.driver.counters.framesIn.Add(1)
-	v.credit.acquire(size)
-	v.driver.mailbox.put(mail{credit: v.credit, creditBytes: size, do: func(l *loop) {
+	v.mailboxQuota.acquire(size)
+	v.driver.mailbox.put(mail{streamQuota: v.mailboxQuota, quotaBytes: size, callback: func(l *loop) {
 		l.receiveFrame(core.Received{From: v.from, Up: true, Frame: f.Frame})
 		for k := range m.Outcomes {
 			p := m.Outcomes[k].Piece
@@ -247,7 +247,7 @@ func (v *dataServer) sendDescriptions(f *wire.Fetch) (why string) {
 		s := f.Span
 		s.Hi = min(s.Hi, s.Lo+maxTasksPerFetch)
 		if header, data, ok = d.bodies.getFromAnyPeer(f.Job, s); !ok {
-			d.relayFetch(f.Job, s, v.sendKeepalive)
+			d.fetchFromGrantorAndWait(f.Job, s, v.sendKeepalive)
 			header, data, ok = d.bodies.getFromAnyPeer(f.Job, s)
 		}
 		if !ok {

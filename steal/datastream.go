@@ -39,9 +39,9 @@ type dataStream struct {
 	closed          bool
 	wakeWriter      chan struct{}
 
-	unanswered   []core.Piece  // the piece of each request that the peer has not answered yet, oldest first
-	silenceTimer *time.Timer   // resets the stream if an answer is overdue; nil until the stream is open
-	receivedAt   time.Duration // when bytes last arrived from the peer, by Config.Clock
+	unansweredPieces []core.Piece  // the piece of each request that the peer has not answered yet, oldest first
+	silenceTimer     *time.Timer   // resets the stream if an answer is overdue; nil until the stream is open
+	lastReceivedAt   time.Duration // when bytes last arrived from the peer, by Config.Clock
 }
 
 // A dataRequest is an entry in a dataStream's queue: either a fetch of task descriptions, or a report of an outcome
@@ -68,7 +68,7 @@ func (l *loop) sendOnDataStream(k dataStreamKey, p dataRequest) {
 	f = &dataStream{driver: l.Driver, key: k, reportsInFlight: make(map[core.Piece]struct{}), wakeWriter: make(chan struct{}, 1)}
 	f.enqueue(p)
 	l.dataStreams[k] = f
-	if !l.spawn(f.run) {
+	if !l.goUnlessStopped(f.run) {
 		f.failRequests(f.queue, ErrEnded)
 	}
 }
@@ -105,7 +105,7 @@ func (f *dataStream) isSendingOutputs(p core.Piece) bool {
 func (f *dataStream) expectAnswer(p core.Piece) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.unanswered = append(f.unanswered, p); len(f.unanswered) == 1 {
+	if f.unansweredPieces = append(f.unansweredPieces, p); len(f.unansweredPieces) == 1 {
 		f.silenceTimer.Reset(dataSilenceTimeout)
 	}
 }
@@ -115,12 +115,12 @@ func (f *dataStream) expectAnswer(p core.Piece) {
 func (f *dataStream) noteReceived(last bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.receivedAt = f.driver.config.Clock()
-	if last && len(f.unanswered) > 0 {
-		delete(f.reportsInFlight, f.unanswered[0])
-		f.unanswered = f.unanswered[1:]
+	f.lastReceivedAt = f.driver.config.Clock()
+	if last && len(f.unansweredPieces) > 0 {
+		delete(f.reportsInFlight, f.unansweredPieces[0])
+		f.unansweredPieces = f.unansweredPieces[1:]
 	}
-	if f.silenceTimer.Stop(); len(f.unanswered) > 0 {
+	if f.silenceTimer.Stop(); len(f.unansweredPieces) > 0 {
 		f.silenceTimer.Reset(dataSilenceTimeout)
 	}
 }
@@ -129,7 +129,7 @@ func (f *dataStream) noteReceived(last bool) {
 func (f *dataStream) lastReceived() time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.receivedAt
+	return f.lastReceivedAt
 }
 
 // takeQueue removes and returns the queued requests. If idle is set, the queue is empty and no answer is outstanding,
@@ -138,7 +138,7 @@ func (f *dataStream) takeQueue(idle bool) (queue []dataRequest, closed bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	queue, f.queue = f.queue, nil
-	f.closed = idle && len(queue) == 0 && len(f.unanswered) == 0
+	f.closed = idle && len(queue) == 0 && len(f.unansweredPieces) == 0
 	return queue, f.closed
 }
 
@@ -164,7 +164,7 @@ func (f *dataStream) failRequests(parcels []dataRequest, err error) {
 		}
 		if p.fetch != nil {
 			n := p.fetch.N
-			f.driver.mailbox.put(mail{do: func(l *loop) { l.finishFetch(n, err.Error()) }})
+			f.driver.mailbox.put(mail{callback: func(l *loop) { l.finishFetch(n, err.Error()) }})
 		}
 	}
 }
@@ -180,13 +180,13 @@ func (f *dataStream) openAndWrite() error {
 	if !f.driver.trackStream(s) {
 		return ErrEnded
 	}
-	defer f.driver.releaseStream(s)
+	defer f.driver.untrackAndResetStream(s)
 	f.silenceTimer = time.AfterFunc(time.Hour, func() { s.Reset() })
 	f.silenceTimer.Stop()
 	defer f.silenceTimer.Stop()
 	readerEnded := make(chan struct{})
 	version := f.driver.protocolVersion(f.key.peer)
-	if !f.driver.spawn(func() { defer close(readerEnded); f.readAnswers(s, version) }) {
+	if !f.driver.goUnlessStopped(func() { defer close(readerEnded); f.readAnswers(s, version) }) {
 		return ErrEnded
 	}
 	w := bufio.NewWriterSize(countingWriter{s, &f.driver.counters.dataOut}, 64<<10)
@@ -324,7 +324,7 @@ func (f *dataStream) handleAnswer(rec wire.Record, long *partialBody) error {
 		if f.key.kind == outputStream || rec.N == wire.Alive { // an acknowledgement or a keepalive needs no action
 			return nil
 		}
-		f.driver.mailbox.put(mail{do: func(l *loop) { l.finishFetch(rec.N, rec.Why) }})
+		f.driver.mailbox.put(mail{callback: func(l *loop) { l.finishFetch(rec.N, rec.Why) }})
 	case wire.Chunk:
 		if rec.Name != wire.NameBody || rec.Offset != int64(len(long.data)) || rec.Offset > 0 && (long.lastChunk.Job != rec.Job || long.lastChunk.Index != rec.Index) || rec.Offset+int64(len(rec.Data)) > maxBodyBytes {
 			return wire.Garbage("part of a task definition arrived out of order")
@@ -366,9 +366,9 @@ func (c countingWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// splitOutputReports removes the outcomes that have outputs from a report and sends each of them, after its outputs, on
+// sendOutcomesWithOutputs removes the outcomes that have outputs from a report and sends each of them, after its outputs, on
 // the data stream. It returns the remaining outcomes.
-func (l *loop) splitOutputReports(e core.Send, outcomes []core.Outcome) []core.Outcome {
+func (l *loop) sendOutcomesWithOutputs(e core.Send, outcomes []core.Outcome) []core.Outcome {
 	if !e.Up || !l.outputs.hasAny() {
 		return outcomes
 	}

@@ -36,7 +36,7 @@
 // fetched over a data stream (fetch.go, dataserver.go) from the grantor, or from the home node if the grantor cannot
 // supply them. The holder stores descriptions in a cache (bodycache.go) and fetches them again if they did not fit.
 // Only a task's grantor is trusted to describe it (origins.go). If the home node has to ask another process for the
-// bodies, it delays the grant briefly (loop.awaitBodies).
+// bodies, it delays the grant briefly (loop.delayFramesForBodies).
 //
 // # Task results
 //

@@ -105,7 +105,7 @@ func (d *Driver) Run(ctx context.Context) error {
 	d.ctx = ctx
 	l := newLoop(d)
 	d.loop = l
-	l.turnLock.Lock() // streams may arrive immediately, but must not use the loop before run has started
+	l.stateLock.Lock() // streams may arrive immediately, but must not use the loop before run has started
 	d.config.Network.Handle(controlProtocol, d.handleControlStream)
 	d.config.Network.Handle(dataProtocol, d.handleDataStream)
 	l.run(ctx)
@@ -116,8 +116,8 @@ func (d *Driver) Run(ctx context.Context) error {
 	d.resetAllStreams()
 	for k := range left { // the event loop has stopped, so release the messages that it has not handled
 		m := &left[k]
-		if m.credit != nil {
-			m.credit.release(m.creditBytes)
+		if m.streamQuota != nil {
+			m.streamQuota.release(m.quotaBytes)
 		}
 		if m.runResult != nil {
 			CloseAll(m.runResult.Outputs)
@@ -129,8 +129,8 @@ func (d *Driver) Run(ctx context.Context) error {
 	return nil
 }
 
-// spawn runs f on a goroutine that Run waits for. It returns false, without running f, if the driver has shut down.
-func (d *Driver) spawn(f func()) bool {
+// goUnlessStopped runs f on a goroutine that Run waits for. It returns false, without running f, if the driver has shut down.
+func (d *Driver) goUnlessStopped(f func()) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.stopped {
@@ -157,8 +157,8 @@ func (d *Driver) trackStream(s Stream) bool {
 	return true
 }
 
-// releaseStream unregisters and resets a stream.
-func (d *Driver) releaseStream(s Stream) {
+// untrackAndResetStream unregisters and resets a stream.
+func (d *Driver) untrackAndResetStream(s Stream) {
 	d.mu.Lock()
 	delete(d.streams, s)
 	d.mu.Unlock()
@@ -180,7 +180,7 @@ func (d *Driver) resetAllStreams() {
 // describe a task when it is granted to a peer, or when it starts locally and the Executor wants the description.
 func (d *Driver) Submit(ctx context.Context, t core.Terms, n uint64) (core.JobID, error) {
 	got := make(chan core.JobID, 1)
-	ok := d.mailbox.put(mail{do: func(l *loop) {
+	ok := d.mailbox.put(mail{callback: func(l *loop) {
 		if ctx.Err() != nil {
 			return // the caller would never learn the job's ID, and so could never end the job
 		}
@@ -247,7 +247,7 @@ func (d *Driver) ExtendBy(job core.JobID, more func() uint64) error {
 // retain c.
 func (d *Driver) Ask(ctx context.Context, f func(c *core.Core)) error {
 	done := make(chan struct{})
-	if !d.mailbox.put(mail{do: func(l *loop) { f(l.core); close(done) }}) {
+	if !d.mailbox.put(mail{callback: func(l *loop) { f(l.core); close(done) }}) {
 		return ErrEnded
 	}
 	select {

@@ -33,25 +33,25 @@ func (l *loop) startFetch(from core.PeerID, job core.JobID, s core.Span, header,
 	l.pendingFetches = append(l.pendingFetches, f)
 	l.counters.fetches.Add(1)
 	l.sendOnDataStream(dataStreamKey{from, fetchStream}, dataRequest{fetch: &wire.Fetch{N: f.id, Job: job, Span: s, Header: header}})
-	l.watchFetch(f.id, l.dataStreams[dataStreamKey{from, fetchStream}], fetchStallTimeout)
+	l.failFetchIfStalled(f.id, l.dataStreams[dataStreamKey{from, fetchStream}], fetchStallTimeout)
 }
 
-// watchFetch fails fetch number n once its data stream has received nothing for fetchStallTimeout, and first checks
+// failFetchIfStalled fails fetch number n once its data stream has received nothing for fetchStallTimeout, and first checks
 // this after the given delay. Bytes of earlier answers count as progress too, because the peer answers fetches in
 // order.
-func (l *loop) watchFetch(n uint64, on *dataStream, after time.Duration) {
+func (l *loop) failFetchIfStalled(n uint64, on *dataStream, after time.Duration) {
 	l.afterDelay(after, func(l *loop) {
 		pending := slices.ContainsFunc(l.pendingFetches, func(f *pendingFetch) bool { return f.id == n })
 		if left := on.lastReceived() + fetchStallTimeout - l.now; pending && left > 0 {
-			l.watchFetch(n, on, left)
+			l.failFetchIfStalled(n, on, left)
 			return
 		}
 		l.finishFetch(n, "no answer")
 	})
 }
 
-// prefetch requests the missing task descriptions of a grant before its tasks start.
-func (l *loop) prefetch(from core.PeerID, m *core.Grant) {
+// prefetchDescriptions requests the missing task descriptions of a grant before its tasks start.
+func (l *loop) prefetchDescriptions(from core.PeerID, m *core.Grant) {
 	if l.config.Executor == nil {
 		return
 	}

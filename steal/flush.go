@@ -16,9 +16,9 @@ import (
 type urgency uint8
 
 const (
-	// sendEventually marks a frame that only lets the receiver release state. It is sent with the next more urgent
+	// sendWithinFlushDelay marks a frame that only lets the receiver release state. It is sent with the next more urgent
 	// frame to that peer, or after maxFlushDelay.
-	sendEventually urgency = iota
+	sendWithinFlushDelay urgency = iota
 	// sendAfterShortRuns marks a request for more work that is made in advance because a piece has started. If the
 	// piece finishes immediately, its report is sent in the same write.
 	sendAfterShortRuns
@@ -29,8 +29,8 @@ const (
 const (
 	// maxFlushDelay is the longest time for which a frame that is not urgent is delayed.
 	maxFlushDelay = time.Millisecond
-	// maxDelayedBytes is the most bytes of frames that are delayed on one channel.
-	maxDelayedBytes = 8 << 10
+	// maxUnflushedBytes is the most bytes of frames that are delayed on one channel.
+	maxUnflushedBytes = 8 << 10
 	// shortRunThreshold is the expected run time of a piece below which outgoing frames wait for it to finish, so that
 	// they share a write with its report.
 	shortRunThreshold = 20 * time.Microsecond
@@ -39,7 +39,7 @@ const (
 func urgencyOf(m core.Message) urgency {
 	switch m := m.(type) {
 	case core.Recorded:
-		return sendEventually
+		return sendWithinFlushDelay
 	case core.Offer:
 		if m.Cores == 0 && m.Standing {
 			return sendAfterShortRuns
@@ -72,7 +72,7 @@ func (l *loop) scheduleFlush(c *controlChannel, h urgency) {
 		l.unflushedChannels = append(l.unflushedChannels, c)
 	}
 	c.urgency = max(c.urgency, h)
-	if c.urgency > sendEventually || len(c.unflushed) > maxDelayedBytes {
+	if c.urgency > sendWithinFlushDelay || len(c.unflushedFrames) > maxUnflushedBytes {
 		c.flushAt = l.now
 	}
 }
@@ -107,9 +107,9 @@ func (l *loop) nextFlushTime(before time.Duration) time.Duration {
 	return before
 }
 
-// noteRunStart notes that a piece is starting, and sets l.shortRunStarted if it is expected to finish within
+// noteIfShortRun notes that a piece is starting, and sets l.shortRunStarted if it is expected to finish within
 // shortRunThreshold.
-func (l *loop) noteRunStart(r *core.Run) {
+func (l *loop) noteIfShortRun(r *core.Run) {
 	if r.Terms.Kind == task.KindFunc && time.Duration(r.Piece.Len())*l.lastTaskDuration < shortRunThreshold {
 		l.shortRunStarted = true
 	}

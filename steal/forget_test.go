@@ -70,7 +70,7 @@ func TestRecordedKeepsOutputsOfWhatIsHeld(t *testing.T) {
 	for _, of := range []core.Piece{p, other} {
 		l.outputs.put(outputKey{of.Job, 0, of.Attempt}, Output{Data: Memory("x")})
 	}
-	l.handleRecorded([]core.Piece{p, other})
+	l.releaseAckedPieces([]core.Piece{p, other})
 	if len(l.outputs.take(outputKey{p.Job, 0, p.Attempt})) != 1 {
 		t.Error("the outputs of what is held are gone")
 	}

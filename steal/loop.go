@@ -25,12 +25,12 @@ func (l chanMutex) TryLock() bool {
 	}
 }
 
-// A loop holds the state machine and the driver's related state. Only the goroutine that holds turnLock may use it.
+// A loop holds the state machine and the driver's related state. Only the goroutine that holds stateLock may use it.
 type loop struct {
 	*Driver
 	core *core.Core
 
-	turnLock   chanMutex   // held by the goroutine that handles events; guards all of the loop's state
+	stateLock  chanMutex   // held by the goroutine that handles events; guards all of the loop's state
 	wakeTimer  *time.Timer // wakes the goroutine in loop.run
 	spareBatch []mail      // the buffer of an earlier batch of mailbox entries, for reuse
 	exited     bool        // loop.run has returned
@@ -44,7 +44,7 @@ type loop struct {
 	// lastTaskDuration is the mean time per task of the piece that ended last.
 	lastTaskDuration time.Duration
 	dataStreams      map[dataStreamKey]*dataStream // outgoing data streams
-	dataSeq          uint64                        // last sequence number given to a frame from a data stream
+	lastDataFrameSeq uint64                        // last sequence number given to a frame from a data stream
 
 	lastSubmitRef  uint64
 	pendingSubmits map[uint64]chan core.JobID
@@ -54,84 +54,84 @@ type loop struct {
 	lastFetchID    uint64
 	deferredEvents []core.Event // the events to pass to the core after the effects of the current step
 
-	// reaches is the handle (Reach) of each running batch, through which unstarted tasks can be taken back.
-	reaches          map[core.Piece]*Reach
+	// batchReaches is the handle (Reach) of each running batch, through which unstarted tasks can be taken back.
+	batchReaches     map[core.Piece]*Reach
 	sweepScheduled   bool // a call of sweepCaches is scheduled
 	hasOutputBacklog bool // the core accepts no work because too many outputs are waiting
-	// idleJobs is the set of jobs that had cached descriptions and no held piece at the last sweepCaches.
-	idleJobs       map[core.JobID]struct{}
-	scratchBytes   []byte   // scratch space for headerAndBodies: the descriptions
-	scratchOffsets []int    // scratch space for headerAndBodies: the end of each description
-	scratchBodies  [][]byte // scratch space for headerAndBodies: its result
-	origins        map[core.JobID][]pieceOrigin
-	ownHeaders     map[core.JobID][]byte // the cached shared descriptions (headers) of this process's own jobs
-	timers         map[*time.Timer]struct{}
+	// jobsUnheldAtLastSweep is the set of jobs that had cached descriptions and no held piece at the last sweepCaches.
+	jobsUnheldAtLastSweep map[core.JobID]struct{}
+	scratchBytes          []byte   // scratch space for headerAndBodies: the descriptions
+	scratchOffsets        []int    // scratch space for headerAndBodies: the end of each description
+	scratchBodies         [][]byte // scratch space for headerAndBodies: its result
+	origins               map[core.JobID][]pieceOrigin
+	localJobHeaders       map[core.JobID][]byte // the cached shared descriptions (headers) of this process's own jobs
+	timers                map[*time.Timer]struct{}
 }
 
 func newLoop(d *Driver) *loop {
-	l := &loop{Driver: d, turnLock: newChanMutex(), enc: wire.NewEncoder(), grantorChannels: make(map[core.PeerID]*controlChannel), holderChannels: make(map[core.PeerID]*controlChannel),
+	l := &loop{Driver: d, stateLock: newChanMutex(), enc: wire.NewEncoder(), grantorChannels: make(map[core.PeerID]*controlChannel), holderChannels: make(map[core.PeerID]*controlChannel),
 		dataStreams: make(map[dataStreamKey]*dataStream), pendingSubmits: make(map[uint64]chan core.JobID), origins: make(map[core.JobID][]pieceOrigin),
-		ownHeaders: make(map[core.JobID][]byte), timers: make(map[*time.Timer]struct{}), reaches: make(map[core.Piece]*Reach)}
+		localJobHeaders: make(map[core.JobID][]byte), timers: make(map[*time.Timer]struct{}), batchReaches: make(map[core.Piece]*Reach)}
 	l.now = d.config.Clock()
 	l.wakeTimer = time.NewTimer(time.Hour)
 	l.core = core.New(d.config.Core, l.now)
 	return l
 }
 
-// run handles the mailbox and timers until ctx ends. The caller has locked turnLock.
+// run handles the mailbox and timers until ctx ends. The caller has locked stateLock.
 func (l *loop) run(ctx context.Context) {
 	defer l.wakeTimer.Stop()
-	defer l.turnLock.Unlock()
+	defer l.stateLock.Unlock()
 	defer func() { l.exited = true }()
 	l.step(core.Tick{})
 	l.flushDueChannels()
 	for ctx.Err() == nil {
-		sleep := l.runTurn()
+		sleep := l.handleMailAndTimers()
 		if sleep <= 0 {
 			continue
 		}
 		l.wakeTimer.Reset(sleep)
-		l.turnLock.Unlock()
+		l.stateLock.Unlock()
 		select {
 		case <-l.mailbox.wake:
 		case <-l.wakeTimer.C:
 		case <-ctx.Done():
 		}
-		l.turnLock.Lock()
+		l.stateLock.Lock()
 	}
 }
 
 // postAndHandle is like mailbox.put, but the caller handles the mail itself if the loop is idle, which saves a switch
-// to the loop's goroutine. Mail that remains after maxInlineTurns turns is left to that goroutine.
+// to the loop's goroutine. Mail that remains after maxInlineMailboxPasses turns is left to that goroutine.
 func (l *loop) postAndHandle(more ...mail) bool {
 	first, ok := l.mailbox.putWithoutWake(more...)
 	if !first {
 		return ok
 	}
-	if !l.turnLock.TryLock() {
+	if !l.stateLock.TryLock() {
 		l.mailbox.wakeLoop()
 		return true
 	}
 	sleep := time.Duration(0)
-	for k := 0; k < maxInlineTurns && sleep <= 0 && !l.exited; k++ {
-		sleep = l.runTurn()
+	for k := 0; k < maxInlineMailboxPasses && sleep <= 0 && !l.exited; k++ {
+		sleep = l.handleMailAndTimers()
 	}
 	if sleep > 0 {
 		l.wakeTimer.Reset(sleep)
 	} else {
 		l.mailbox.wakeLoop()
 	}
-	l.turnLock.Unlock()
+	l.stateLock.Unlock()
 	return true
 }
 
-// maxInlineTurns limits how often postAndHandle empties the mailbox (runTurn). It typically needs one pass for its own
+// maxInlineMailboxPasses limits how often postAndHandle empties the mailbox (handleMailAndTimers). It typically needs one pass for its own
 // entries, one for the result of a short task, and one that finds the mailbox empty.
-const maxInlineTurns = 4
+const maxInlineMailboxPasses = 4
 
-// runTurn handles the entries in the mailbox and the timers that are due. It returns how long the loop may sleep; a
+// handleMailAndTimers handles the entries in the mailbox and the timers that are due. It returns how long the loop may sleep; a
 // result of 0 or less means that another call must follow immediately.
-func (l *loop) runTurn() (sleep time.Duration) {
+func (l *loop) handleMailAndTimers() (sleep time.Duration) {
 	// Read the clock before emptying the mailbox, so that frames that arrived while the process was frozen are handled
 	// before the timers that expired.
 	l.now = max(l.now, l.config.Clock())
@@ -141,7 +141,7 @@ func (l *loop) runTurn() (sleep time.Duration) {
 		l.handleMail(&batch[k], k)
 	}
 	due, ok := l.core.Next()
-	if ok && due <= l.now && (len(batch) == 0 || l.now-due > maxTickDelay) {
+	if ok && due <= l.now && (len(batch) == 0 || l.now-due > maxTimerPostponement) {
 		if l.now-due > 100*time.Millisecond {
 			l.counters.lateSteps.Add(1)
 		}
@@ -178,8 +178,8 @@ func (l *loop) handleMail(m *mail, k int) {
 		l.now = max(l.now, l.config.Clock())
 	}
 	switch {
-	case m.do != nil:
-		m.do(l)
+	case m.callback != nil:
+		m.callback(l)
 	case m.runResult != nil:
 		l.handleRunEnd(*m.runResult)
 	case m.countNewTasks != nil:
@@ -195,8 +195,8 @@ func (l *loop) handleMail(m *mail, k int) {
 			l.step(m.event)
 		}
 	}
-	if m.credit != nil {
-		m.credit.release(m.creditBytes)
+	if m.streamQuota != nil {
+		m.streamQuota.release(m.quotaBytes)
 	}
 }
 
@@ -234,15 +234,15 @@ func (l *loop) applyEffect(e core.Effect) {
 	case core.Run:
 		l.startRun(e)
 	case core.Halt:
-		l.orderRun(e.Piece, Halt)
+		l.applyOrderToPiece(e.Piece, Halt)
 	case core.Freeze:
-		l.orderRun(e.Piece, Freeze)
+		l.applyOrderToPiece(e.Piece, Freeze)
 	case core.Thaw:
-		l.orderRun(e.Piece, Thaw)
+		l.applyOrderToPiece(e.Piece, Thaw)
 	case core.TakeBack:
-		l.orderRun(e.Piece, TakeBack)
+		l.applyOrderToPiece(e.Piece, TakeBack)
 	case core.Curtail:
-		l.mailbox.put(mail{do: func(l *loop) { l.shortenRun(e.Piece) }})
+		l.mailbox.put(mail{callback: func(l *loop) { l.takeBackUnstartedTasks(e.Piece) }})
 	case core.Leash:
 		if l.config.Executor != nil {
 			l.config.Executor.Leash(e.Key, e.Until)
@@ -253,31 +253,31 @@ func (l *loop) applyEffect(e core.Effect) {
 			got <- e.Job
 		}
 	case core.Commit:
-		l.commitOutcome(e)
+		l.passOutcomeToHome(e)
 	case core.Retain:
 		l.outputs.retain(e)
 	case core.JobDone:
-		delete(l.ownHeaders, e.Job)
+		delete(l.localJobHeaders, e.Job)
 		l.config.Home.Told(e)
 	case core.Noted, core.Mark, core.CancelAccepted, core.Stopped, core.Unconfirmed, core.Wanted, core.Retried:
 		l.config.Home.Told(e)
 	case core.Prove:
 		l.proveSharedDir(e)
 	case core.Probe:
-		l.probePeer(e.Peer)
+		l.checkIfPeerExited(e.Peer)
 	}
 }
 
-// probePeer checks in the background whether a peer's process has exited, and notifies the core only if it has.
-func (l *loop) probePeer(peer core.PeerID) {
+// checkIfPeerExited checks in the background whether a peer's process has exited, and notifies the core only if it has.
+func (l *loop) checkIfPeerExited(peer core.PeerID) {
 	p, ok := l.config.Network.(Prober)
 	if !ok {
 		return
 	}
 	since := l.now
-	l.spawn(func() {
+	l.goUnlessStopped(func() {
 		if p.Down(l.Driver.ctx, peer) {
-			l.mailbox.put(mail{do: func(l *loop) { l.step(core.Down{Peer: peer, Since: since}) }})
+			l.mailbox.put(mail{callback: func(l *loop) { l.step(core.Down{Peer: peer, Since: since}) }})
 		}
 	})
 }
@@ -285,21 +285,21 @@ func (l *loop) probePeer(peer core.PeerID) {
 // receiveFrame passes a frame to the core, and does the driver's bookkeeping for grants and recorded outcomes.
 func (l *loop) receiveFrame(r core.Received) {
 	if r.Frame.Data { // number these frames on arrival: a stream never loses or repeats, but two streams have no common order
-		l.dataSeq++
-		r.Frame.Seq = l.dataSeq
+		l.lastDataFrameSeq++
+		r.Frame.Seq = l.lastDataFrameSeq
 	}
 	switch m := r.Frame.Msg.(type) {
 	case core.Grant:
 		if !r.Up {
 			l.recordOrigins(r.From, &m)
 			l.step(r)
-			l.prefetch(r.From, &m)
+			l.prefetchDescriptions(r.From, &m)
 			return
 		}
 	case core.Recorded:
 		if !r.Up {
 			l.step(r)
-			l.handleRecorded(m.Pieces)
+			l.releaseAckedPieces(m.Pieces)
 			return
 		}
 	}
@@ -310,7 +310,7 @@ func (l *loop) receiveFrame(r core.Received) {
 func (l *loop) afterDelay(after time.Duration, do func(*loop)) {
 	var t *time.Timer
 	t = time.AfterFunc(after, func() {
-		l.mailbox.put(mail{do: func(l *loop) {
+		l.mailbox.put(mail{callback: func(l *loop) {
 			delete(l.timers, t)
 			do(l)
 		}})

@@ -15,7 +15,7 @@ func TestAChannelThatBreaksBeforeItIsAccepted(t *testing.T) {
 	l, _ := sweptLoop(t)
 	c := l.newControlChannel("holder", false, 1, 2)
 	c.closeWithError(io.EOF) // its writer fails before the loop accepts it
-	l.mailbox.put(mail{do: func(l *loop) { l.acceptChannel(c) }})
+	l.mailbox.put(mail{callback: func(l *loop) { l.acceptChannel(c) }})
 	for _, m := range l.mailbox.takeAll(nil) {
 		l.handleMail(&m, 0)
 	}
@@ -107,11 +107,11 @@ func TestAnswersToADeadProcessAreNotForTheNext(t *testing.T) {
 	l.acceptChannel(c)
 	ack := core.Frame{Inc: 1, Epoch: 3, Seq: 1, Msg: core.Ack{}}
 	l.sendFrame(core.Send{To: "holder", Holder: 1, Frame: ack})
-	if len(c.unflushed) != 0 {
+	if len(c.unflushedFrames) != 0 {
 		t.Error("the new process is sent what was meant for the old one")
 	}
 	l.sendFrame(core.Send{To: "holder", Holder: 2, Frame: ack})
-	if len(c.unflushed) == 0 {
+	if len(c.unflushedFrames) == 0 {
 		t.Error("the new process is not sent what is meant for it")
 	}
 }
@@ -178,14 +178,14 @@ func TestReach(t *testing.T) {
 		})
 		both.Go(func() {
 			for range 10 {
-				left += r.shorten()
+				left += r.takeBackUnstarted()
 			}
 		})
 		both.Wait()
 		if end := r.End(p); ran+left != p.Len() || end.Len() != ran || end.Lo != p.Lo {
 			t.Fatalf("%d ran, %d are left, and it ends as %v", ran, left, end)
 		}
-		if r.shorten() != 0 {
+		if r.takeBackUnstarted() != 0 {
 			t.Fatal("something is left after the end")
 		}
 	}
@@ -193,7 +193,7 @@ func TestReach(t *testing.T) {
 	if !all.Begin() || all.End(p) != p {
 		t.Error("a nil Reach is not of all")
 	}
-	if r := newReach(p); r.shorten() != 0 || r.End(p) != p {
+	if r := newReach(p); r.takeBackUnstarted() != 0 || r.End(p) != p {
 		t.Error("what has not begun is shortened")
 	}
 }

@@ -8,8 +8,8 @@ import (
 
 // A mail is a unit of work for the loop, such as an event to step or a function to call.
 type mail struct {
-	event core.Event
-	do    func(*loop)
+	event    core.Event
+	callback func(*loop)
 	// runResult is the result of executing a piece. The receiver must close its outputs.
 	runResult *End
 	// extend adds tasks to a job, and is used instead of event. Consecutive extensions of a job are merged unless they
@@ -18,10 +18,10 @@ type mail struct {
 	// countNewTasks, if not nil, returns the number of tasks to add to extend.Job. The loop calls it when it handles
 	// the mail.
 	countNewTasks func() uint64
-	// credit, if not nil, is the budget of the stream that delivered this entry. It gets creditBytes back once the
+	// credit, if not nil, is the budget of the stream that delivered this entry. It gets quotaBytes back once the
 	// entry has been handled.
-	credit      *streamCredit
-	creditBytes int
+	streamQuota *mailboxQuota
+	quotaBytes  int
 }
 
 // A mailbox queues mail for the loop, in order. It costs one lock for each mail, and one for
@@ -94,30 +94,30 @@ func (b *mailbox) close() []mail {
 	return b.queue
 }
 
-// A streamCredit limits the bytes that one stream has in the mailbox. At the limit, the stream's reader waits for the
+// A mailboxQuota limits the bytes that one stream has in the mailbox. At the limit, the stream's reader waits for the
 // loop, which never waits for a peer.
-type streamCredit struct {
+type mailboxQuota struct {
 	mu        sync.Mutex
 	hasRoom   sync.Cond
 	usedBytes int
 }
 
-func newStreamCredit() *streamCredit {
-	c := new(streamCredit)
+func newMailboxQuota() *mailboxQuota {
+	c := new(mailboxQuota)
 	c.hasRoom.L = &c.mu
 	return c
 }
 
-func (c *streamCredit) acquire(n int) {
+func (c *mailboxQuota) acquire(n int) {
 	c.mu.Lock()
-	for c.usedBytes > maxUnhandledBytes {
+	for c.usedBytes > maxMailboxBytesPerStream {
 		c.hasRoom.Wait()
 	}
 	c.usedBytes += n
 	c.mu.Unlock()
 }
 
-func (c *streamCredit) release(n int) {
+func (c *mailboxQuota) release(n int) {
 	c.mu.Lock()
 	c.usedBytes -= n
 	c.mu.Unlock()

@@ -35,8 +35,8 @@ type Stream interface {
 
 // Limits of the driver.
 const (
-	// maxUnhandledBytes limits the bytes of frames from one stream that wait in the mailbox.
-	maxUnhandledBytes = 4 << 20
+	// maxMailboxBytesPerStream limits the bytes of frames from one stream that wait in the mailbox.
+	maxMailboxBytesPerStream = 4 << 20
 	// maxWriteQueueBytes limits the bytes waiting to be written to one peer. Beyond it, the peer is assumed to have
 	// stopped reading, and its channel is closed and reopened.
 	maxWriteQueueBytes = 8 << 20
@@ -73,17 +73,17 @@ const (
 	// keepaliveInterval is the interval between the keepalives of a peer that is working on a request but cannot answer
 	// yet.
 	keepaliveInterval = 2 * time.Second
-	// sweepInterval is the interval at which the descriptions and outputs of tasks that are no longer held are removed.
+	// cacheSweepInterval is the interval at which the descriptions and outputs of tasks that are no longer held are removed.
 	// The shared description of a job with no held tasks stays cached for one to two intervals.
-	sweepInterval = time.Minute
+	cacheSweepInterval = time.Minute
 	// maxFetchAttempts is the number of attempts to fetch a task's description from one peer.
 	maxFetchAttempts = 3
 	// fetchRetryDelay is the delay before a failed fetch of task descriptions is retried.
 	fetchRetryDelay = 100 * time.Millisecond
 	// dataIdleTimeout is how long an unused data stream stays open.
 	dataIdleTimeout = 30 * time.Second
-	// maxTickDelay is how long a due timer may be postponed in favour of events that wait in the mailbox.
-	maxTickDelay = 5 * time.Millisecond
+	// maxTimerPostponement is how long a due timer may be postponed in favour of events that wait in the mailbox.
+	maxTimerPostponement = 5 * time.Millisecond
 )
 
 // Protocols of streams.

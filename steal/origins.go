@@ -86,7 +86,7 @@ func (l *loop) scheduleSweep() {
 		return
 	}
 	l.sweepScheduled = true
-	l.afterDelay(sweepInterval, (*loop).sweepCaches)
+	l.afterDelay(cacheSweepInterval, (*loop).sweepCaches)
 }
 
 // sweepCaches removes the task descriptions and outputs of pieces that are no longer held. Most pieces are cleaned up
@@ -111,13 +111,13 @@ func (l *loop) sweepCaches() {
 		if len(l.origins[job]) > 0 {
 			continue
 		}
-		if _, again := l.idleJobs[job]; again {
+		if _, again := l.jobsUnheldAtLastSweep[job]; again {
 			l.bodies.dropJob(job)
 		} else {
 			idle[job] = struct{}{}
 		}
 	}
-	l.idleJobs = idle
+	l.jobsUnheldAtLastSweep = idle
 	l.checkOutputBacklog()
 	if len(l.origins)+len(idle) > 0 || l.outputs.hasAny() {
 		l.scheduleSweep()

@@ -81,13 +81,13 @@ func (o *outputStore) unreserve(n int64) {
 }
 
 const (
-	// maxBacklogBytes is the volume of waiting outputs above which this process stops accepting work.
-	maxBacklogBytes = maxStoredOutputBytes / 2
-	// minBacklogBytes is the volume of outputs that may wait for delivery no matter how little disk space is free.
-	minBacklogBytes = 16 << 20
+	// outputBacklogThreshold is the volume of waiting outputs above which this process stops accepting work.
+	outputBacklogThreshold = maxStoredOutputBytes / 2
+	// lowDiskBacklogThreshold is the volume of outputs that may wait for delivery no matter how little disk space is free.
+	lowDiskBacklogThreshold = 16 << 20
 )
 
-// updateBacklog reports whether the stored outputs exceed maxBacklogBytes, or exceed both minBacklogBytes and the free
+// updateBacklog reports whether the stored outputs exceed outputBacklogThreshold, or exceed both lowDiskBacklogThreshold and the free
 // disk space. Once it has returned true, the volume must fall to half the threshold before it returns false again.
 func (o *outputStore) updateBacklog(spare func() int64) bool {
 	o.mu.Lock()
@@ -96,7 +96,7 @@ func (o *outputStore) updateBacklog(spare func() int64) bool {
 	if o.backlogged {
 		size *= 2
 	}
-	o.backlogged = size > maxBacklogBytes || size > minBacklogBytes && spare != nil && size > spare()
+	o.backlogged = size > outputBacklogThreshold || size > lowDiskBacklogThreshold && spare != nil && size > spare()
 	return o.backlogged
 }
 

@@ -172,12 +172,12 @@ func TestTooManyOutputsAreABacklog(t *testing.T) {
 	if size, homes := d.Waiting(); size != 105<<20 || !slices.Equal(homes, []core.PeerID{"away"}) {
 		t.Errorf("%d bytes wait for %q", size, homes)
 	}
-	l.handleRecorded([]core.Piece{piece(1)})
+	l.releaseAckedPieces([]core.Piece{piece(1)})
 	check("60 MB again", true)
-	l.handleRecorded([]core.Piece{piece(0)})
+	l.releaseAckedPieces([]core.Piece{piece(0)})
 	check("nothing", true, false)
 	free = 1 << 50
-	put(2, maxBacklogBytes+1)
+	put(2, outputBacklogThreshold+1)
 	check("on a large disk", true, false, true)
 }
 

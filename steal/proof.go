@@ -133,7 +133,7 @@ func CheckDir(d *core.Dir) error {
 
 // proveSharedDir reads the file that a peer asks about, and sends the result to the core.
 func (l *loop) proveSharedDir(e core.Prove) {
-	l.spawn(func() {
+	l.goUnlessStopped(func() {
 		ev := core.Proved{Peer: e.Peer, Job: e.Job}
 		if content, err := readProof(e.Path, e.File); err != nil {
 			ev.Refused = err.Error()

@@ -18,8 +18,8 @@ import (
 // machine are removed. A proof's name identifies the boot: it consists of proofPrefix, the result of bootID, "-" and a
 // random number. Earlier releases neither put the boot into the name nor lock the file, so their proofs are left alone.
 
-// maxSweptEntries limits the directory entries that one search for the secret files of dead processes reads.
-const maxSweptEntries = 1 << 16
+// maxProofSweepDirEntries limits the directory entries that one search for the secret files of dead processes reads.
+const maxProofSweepDirEntries = 1 << 16
 
 // bootID returns an identifier of the machine's current boot, or "" if it is unknown.
 func bootID() string {
@@ -41,7 +41,7 @@ func removeOrphanedProofs(dir string) {
 		return
 	}
 	defer d.Close()
-	names, _ := d.Readdirnames(maxSweptEntries)
+	names, _ := d.Readdirnames(maxProofSweepDirEntries)
 	thisBoot, local := bootID(), isLocalFileSystem(d)
 	for _, name := range names {
 		rest, ok := strings.CutPrefix(name, proofPrefix)

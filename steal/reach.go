@@ -40,8 +40,8 @@ func (r *Reach) End(p core.Piece) core.Piece {
 	return p
 }
 
-// shorten takes back the unstarted tasks and returns their number. It does nothing until at least one task has started.
-func (r *Reach) shorten() (left uint64) {
+// takeBackUnstarted takes back the unstarted tasks and returns their number. It does nothing until at least one task has started.
+func (r *Reach) takeBackUnstarted() (left uint64) {
 	for {
 		s := r.state.Load()
 		begun, may := s>>32, s&(1<<32-1)
@@ -60,22 +60,22 @@ func (l *loop) registerReach(r *core.Run) *Reach {
 		return nil
 	}
 	reach := newReach(r.Piece)
-	l.reaches[r.Piece] = reach
+	l.batchReaches[r.Piece] = reach
 	return reach
 }
 
-// shortenRun takes back the unstarted tasks of a running batch (core.Curtail). It runs between two steps, so that the
+// takeBackUnstartedTasks takes back the unstarted tasks of a running batch (core.Curtail). It runs between two steps, so that the
 // batch and the core's record of it change together.
-func (l *loop) shortenRun(p core.Piece) {
-	r := l.reaches[p]
+func (l *loop) takeBackUnstartedTasks(p core.Piece) {
+	r := l.batchReaches[p]
 	if r == nil {
 		return // the batch has ended
 	}
-	if left := r.shorten(); left > 0 {
-		delete(l.reaches, p)
+	if left := r.takeBackUnstarted(); left > 0 {
+		delete(l.batchReaches, p)
 		short := p
 		short.Hi -= left
-		l.reaches[short] = r
+		l.batchReaches[short] = r
 		l.step(core.Curtailed{Piece: p, Left: left})
 	}
 }

@@ -16,11 +16,11 @@ type relayedFetch struct {
 	done chan struct{}
 }
 
-// relayFetch fetches the descriptions of the first tasks of s from their grantor, and waits until the fetch completes
+// fetchFromGrantorAndWait fetches the descriptions of the first tasks of s from their grantor, and waits until the fetch completes
 // or fails. Meanwhile it calls alive every keepaliveInterval.
-func (d *Driver) relayFetch(job core.JobID, s core.Span, alive func()) {
+func (d *Driver) fetchFromGrantorAndWait(job core.JobID, s core.Span, alive func()) {
 	r := &relayedFetch{job: job, span: s, done: make(chan struct{})}
-	if !d.mailbox.put(mail{do: func(l *loop) { l.beginRelayedFetch(r) }}) {
+	if !d.mailbox.put(mail{callback: func(l *loop) { l.beginRelayedFetch(r) }}) {
 		return
 	}
 	tick := time.NewTicker(keepaliveInterval)

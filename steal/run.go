@@ -30,7 +30,7 @@ func (l *loop) startRun(e core.Run) {
 		return
 	}
 	if e.Piece.Job.Home == l.config.Core.ID {
-		l.startOwnRun(e)
+		l.startLocalJobPiece(e)
 		return
 	}
 	w := &waitingRun{Run: e, from: l.grantorOf(e.Piece)}
@@ -39,9 +39,9 @@ func (l *loop) startRun(e core.Run) {
 	}
 }
 
-// startOwnRun starts a piece of a job submitted by this process, with the descriptions from Home.
-func (l *loop) startOwnRun(e core.Run) {
-	header, err := l.ownHeader(e.Piece.Job)
+// startLocalJobPiece starts a piece of a job submitted by this process, with the descriptions from Home.
+func (l *loop) startLocalJobPiece(e core.Run) {
+	header, err := l.localJobHeader(e.Piece.Job)
 	r := Run{Run: e, Header: header}
 	for i := e.Piece.Lo; i < e.Piece.Hi && err == nil; i++ {
 		var b []byte
@@ -73,7 +73,7 @@ func (l *loop) tryStartRun(w *waitingRun) bool {
 
 // passToExecutor gives a piece and its task descriptions to the executor.
 func (l *loop) passToExecutor(r Run) {
-	l.noteRunStart(&r.Run)
+	l.noteIfShortRun(&r.Run)
 	r.Reach = l.registerReach(&r.Run)
 	l.config.Executor.Start(r, func(x End) {
 		if !l.mailbox.put(mail{runResult: &x}) {
@@ -82,9 +82,9 @@ func (l *loop) passToExecutor(r Run) {
 	})
 }
 
-// orderRun applies o to a started piece. A piece that is still waiting for its description uses no resources, so it is
+// applyOrderToPiece applies o to a started piece. A piece that is still waiting for its description uses no resources, so it is
 // cancelled directly by Halt and TakeBack and ignores other orders.
-func (l *loop) orderRun(p core.Piece, o Order) {
+func (l *loop) applyOrderToPiece(p core.Piece, o Order) {
 	k := slices.IndexFunc(l.waitingRuns, func(w *waitingRun) bool { return w.Piece == p })
 	switch {
 	case k >= 0 && (o == Halt || o == TakeBack):
@@ -106,7 +106,7 @@ func (l *loop) failUndescribed(p core.Piece, why string) {
 // handleRunEnd reports the result of executing a piece to the core.
 func (l *loop) handleRunEnd(x End) {
 	p := x.Piece
-	delete(l.reaches, p)
+	delete(l.batchReaches, p)
 	l.lastTaskDuration = x.Ran / time.Duration(max(1, p.Len()))
 	if x.State == task.Cancelled {
 		CloseAll(x.Outputs)
@@ -150,9 +150,9 @@ func extractLongValues(f *core.Finished) (long []Output) {
 	return long
 }
 
-// commitOutcome passes an outcome and its long outputs to Home. Values that were sent as outputs are put back into the
+// passOutcomeToHome passes an outcome and its long outputs to Home. Values that were sent as outputs are put back into the
 // outcome, unless they are longer than maxInMemoryOutput.
-func (l *loop) commitOutcome(e core.Commit) {
+func (l *loop) passOutcomeToHome(e core.Commit) {
 	var outputs []Output
 	if l.outputs.hasAny() {
 		for i := e.Piece.Lo; i < e.Piece.Hi; i++ {
@@ -185,14 +185,14 @@ func (l *loop) commitOutcome(e core.Commit) {
 	l.config.Home.Committed(e, outputs)
 }
 
-// handleRecorded releases the task descriptions and outputs of pieces after a grantor has acknowledged their end. The
+// releaseAckedPieces releases the task descriptions and outputs of pieces after a grantor has acknowledged their end. The
 // acknowledged end need not be the outcome; it may be the notice that the piece was referred to its home node. In that
 // case the outputs stay until the home node records the outcome.
-func (l *loop) handleRecorded(pieces []core.Piece) {
+func (l *loop) releaseAckedPieces(pieces []core.Piece) {
 	any := l.outputs.hasAny()
 	for _, p := range pieces {
 		if any {
-			l.forgetOutputs(p)
+			l.dropUnheldOutputs(p)
 		}
 		l.forgetPiece(p)
 	}
@@ -201,8 +201,8 @@ func (l *loop) handleRecorded(pieces []core.Piece) {
 	}
 }
 
-// forgetOutputs drops the outputs of the tasks in p that are no longer held.
-func (l *loop) forgetOutputs(p core.Piece) {
+// dropUnheldOutputs drops the outputs of the tasks in p that are no longer held.
+func (l *loop) dropUnheldOutputs(p core.Piece) {
 	held := l.core.HeldOf(p)
 	slices.SortFunc(held, func(a, b core.Span) int { return cmp.Compare(a.Lo, b.Lo) })
 	at := p.Lo

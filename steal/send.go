@@ -14,7 +14,7 @@ import (
 // gone or leads to a different process of the holder.
 func (l *loop) sendFrame(e core.Send) {
 	if e.Frame.Epoch == 0 {
-		l.sendWithoutEpoch(e)
+		l.sendOnAnyStream(e)
 		return
 	}
 	side := l.holderChannels
@@ -29,7 +29,7 @@ func (l *loop) sendFrame(e core.Send) {
 	case core.Grant:
 		l.sendInlineBodies(c, &m)
 	case core.Report:
-		if m.Outcomes = l.splitOutputReports(e, m.Outcomes); len(m.Outcomes)+len(m.Ends) == 0 {
+		if m.Outcomes = l.sendOutcomesWithOutputs(e, m.Outcomes); len(m.Outcomes)+len(m.Ends) == 0 {
 			return
 		}
 		e.Frame.Msg = m
@@ -61,7 +61,7 @@ func (l *loop) appendFrame(c *controlChannel, f core.Frame) {
 // because some of the core's frames use the data stream or are never sent.
 func (l *loop) encodeFrame(c *controlChannel, f core.Frame) {
 	var err error
-	c.unflushed, err = l.enc.AppendSplit(c.unflushed, f, func() uint64 { c.lastSeq++; return c.lastSeq })
+	c.unflushedFrames, err = l.enc.AppendSplit(c.unflushedFrames, f, func() uint64 { c.lastSeq++; return c.lastSeq })
 	if err != nil {
 		l.config.Logger.Error("cannot send a message to a peer; reconnecting", "peer", c.peer, "err", err)
 		c.closeWithError(err)
@@ -81,7 +81,7 @@ func (l *loop) encodeFrame(c *controlChannel, f core.Frame) {
 func (l *loop) sendInlineBodies(c *controlChannel, m *core.Grant) {
 	left := maxInlineBodyBytes
 	var undescribed []core.Piece
-	defer func() { l.awaitBodies(c, undescribed, left) }()
+	defer func() { l.delayFramesForBodies(c, undescribed, left) }()
 	for k := range m.Parts {
 		p := &m.Parts[k]
 		header, data, ok := l.headerAndBodies(p.Piece, left)
@@ -126,11 +126,11 @@ func bodiesThatFit(bodies [][]byte, room int) (fit [][]byte, left int) {
 // so this must be short compared with a heartbeat.
 const grantBodiesTimeout = 50 * time.Millisecond
 
-// awaitBodies delays the channel's frames while it asks Home for task descriptions (bodies) that were not immediately
+// delayFramesForBodies delays the channel's frames while it asks Home for task descriptions (bodies) that were not immediately
 // available, and then sends up to room bytes of them ahead of the grant. The bodies of a "filch run" are in another
 // process, but asking that process is much cheaper than a fetch by the peer, which would have to ask it too. If the
 // answer is late, the grant is sent without bodies and the peer fetches them.
-func (l *loop) awaitBodies(c *controlChannel, pieces []core.Piece, room int) {
+func (l *loop) delayFramesForBodies(c *controlChannel, pieces []core.Piece, room int) {
 	late := c.grantsAwaitingBodies > 0 && l.now >= c.bodiesDeadline // Home has not answered an earlier request in time
 	if len(pieces) == 0 || room <= 0 || late {
 		return
@@ -138,7 +138,7 @@ func (l *loop) awaitBodies(c *controlChannel, pieces []core.Piece, room int) {
 	if c.grantsAwaitingBodies++; c.grantsAwaitingBodies == 1 {
 		c.bodiesDeadline = l.now + grantBodiesTimeout
 	}
-	l.spawn(func() {
+	l.goUnlessStopped(func() {
 		var records []wire.Bodies
 		for _, p := range pieces {
 			data, err := l.config.Home.Bodies(p.Job, p.Span, max(room, 1))
@@ -147,19 +147,19 @@ func (l *loop) awaitBodies(c *controlChannel, pieces []core.Piece, room int) {
 			}
 			records = append(records, wire.Bodies{Job: p.Job, Lo: p.Lo, Data: data})
 		}
-		l.postAndHandle(mail{do: func(l *loop) { l.prependBodies(c, records) }})
+		l.postAndHandle(mail{callback: func(l *loop) { l.prependBodies(c, records) }})
 	})
 }
 
-// prependBodies ends one wait of awaitBodies. It puts the records in front of the frames that have been held back.
+// prependBodies ends one wait of delayFramesForBodies. It puts the records in front of the frames that have been held back.
 func (l *loop) prependBodies(c *controlChannel, records []wire.Bodies) {
 	if l.now < c.bodiesDeadline { // otherwise the grant may already have been sent
-		frames := c.unflushed
-		c.unflushed = nil
+		frames := c.unflushedFrames
+		c.unflushedFrames = nil
 		for _, r := range records {
 			l.appendRecord(c, r)
 		}
-		c.unflushed = append(c.unflushed, frames...)
+		c.unflushedFrames = append(c.unflushedFrames, frames...)
 	}
 	c.grantsAwaitingBodies--
 }
@@ -172,7 +172,7 @@ func (l *loop) headerAndBodies(p core.Piece, maxBytes int) (header []byte, data 
 		header, data, _, noHeader := l.bodies.get(bodyKey{l.grantorOf(p), p.Job}, p.Span)
 		return header, data, !noHeader
 	}
-	header, err := l.ownHeader(p.Job)
+	header, err := l.localJobHeader(p.Job)
 	if err != nil {
 		return nil, nil, false
 	}
@@ -193,13 +193,13 @@ func (l *loop) headerAndBodies(p core.Piece, maxBytes int) (header []byte, data 
 	return header, l.scratchBodies, true
 }
 
-func (l *loop) ownHeader(job core.JobID) ([]byte, error) {
-	if h, ok := l.ownHeaders[job]; ok {
+func (l *loop) localJobHeader(job core.JobID) ([]byte, error) {
+	if h, ok := l.localJobHeaders[job]; ok {
 		return h, nil
 	}
 	h, err := l.config.Home.Header(job)
 	if err == nil {
-		l.ownHeaders[job] = h
+		l.localJobHeaders[job] = h
 	}
 	return h, err
 }
@@ -207,19 +207,19 @@ func (l *loop) ownHeader(job core.JobID) ([]byte, error) {
 // appendRecord writes a record with task descriptions to the channel. A record that is too long is skipped, and the
 // peer fetches it.
 func (l *loop) appendRecord(c *controlChannel, r wire.Record) {
-	if b, err := l.enc.Append(c.unflushed, r, wire.MaxControl); err == nil {
-		c.unflushed = b
+	if b, err := l.enc.Append(c.unflushedFrames, r, wire.MaxControl); err == nil {
+		c.unflushedFrames = b
 		l.scheduleFlush(c, sendImmediately)
 	}
 }
 
-// sendWithoutEpoch sends a frame that belongs to no numbered connection, such as an invitation. It uses any open
+// sendOnAnyStream sends a frame that belongs to no numbered connection, such as an invitation. It uses any open
 // channel to the peer, or else a temporary stream.
-func (l *loop) sendWithoutEpoch(e core.Send) {
+func (l *loop) sendOnAnyStream(e core.Send) {
 	for _, c := range []*controlChannel{l.grantorChannels[e.To], l.holderChannels[e.To]} {
 		if c != nil && !c.abandoned {
-			if b, err := l.enc.Append(c.unflushed, wire.Frame{Frame: e.Frame}, wire.MaxControl); err == nil {
-				c.unflushed = b
+			if b, err := l.enc.Append(c.unflushedFrames, wire.Frame{Frame: e.Frame}, wire.MaxControl); err == nil {
+				c.unflushedFrames = b
 				l.scheduleFlush(c, sendImmediately)
 			}
 			return
@@ -229,7 +229,7 @@ func (l *loop) sendWithoutEpoch(e core.Send) {
 	if err != nil {
 		return
 	}
-	l.spawn(func() { l.sendOnTemporaryStream(e.To, b) })
+	l.goUnlessStopped(func() { l.sendOnTemporaryStream(e.To, b) })
 }
 
 // sendOnTemporaryStream opens a control stream, writes b, and waits until the peer closes the stream.
@@ -240,7 +240,7 @@ func (d *Driver) sendOnTemporaryStream(to core.PeerID, b []byte) {
 	if err != nil || !d.trackStream(s) {
 		return
 	}
-	defer d.releaseStream(s)
+	defer d.untrackAndResetStream(s)
 	late := time.AfterFunc(prefaceTimeout, func() { s.Reset() })
 	defer late.Stop()
 	if _, err := s.Write(b); err == nil && s.CloseWrite() == nil {

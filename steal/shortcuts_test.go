@@ -21,14 +21,14 @@ func TestMailThatIsBroughtWhileAnotherGoroutineIsAtIt(t *testing.T) {
 		go d.Run(t.Context())
 		synctest.Wait()
 		var handled atomic.Int32
-		count := mail{do: func(*loop) { handled.Add(1) }}
+		count := mail{callback: func(*loop) { handled.Add(1) }}
 		if d.loop.postAndHandle(count); handled.Load() != 1 {
 			t.Error("the goroutine that has brought it did not handle it")
 		}
-		d.loop.turnLock.Lock()
+		d.loop.stateLock.Lock()
 		d.loop.postAndHandle(count)
 		time.Sleep(directWriteTimeout) // it goes on while a goroutine waits for turns
-		d.loop.turnLock.Unlock()
+		d.loop.stateLock.Unlock()
 		if synctest.Wait(); handled.Load() != 2 {
 			t.Error("it lies in the mailbox")
 		}
@@ -64,7 +64,7 @@ func TestTheLoopDoesNotWaitForAPeer(t *testing.T) {
 	s := &fullStream{room: 8}
 	c.writeQueue, c.stream = nil, s
 	for _, text := range []string{"12345", "67890", "abc"} {
-		c.unflushed = append(c.unflushed, text...)
+		c.unflushedFrames = append(c.unflushedFrames, text...)
 		c.flush(l)
 	}
 	if string(s.got) != "12345678" || string(c.writeQueue) != "90abc" || s.bounded {

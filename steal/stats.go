@@ -50,8 +50,8 @@ type throughputMeter struct {
 	bytes     int64
 }
 
-// minMeasuredBytes is the smallest transfer that is measured. A smaller transfer may have come entirely from buffers.
-const minMeasuredBytes = 128 << 10
+// minThroughputSampleBytes is the smallest transfer that is measured. A smaller transfer may have come entirely from buffers.
+const minThroughputSampleBytes = 128 << 10
 
 // addBytes records the arrival of n bytes.
 func (g *throughputMeter) addBytes(d *Driver, n int) {
@@ -64,7 +64,7 @@ func (g *throughputMeter) addBytes(d *Driver, n int) {
 
 // finish ends a measurement and reports it to the core.
 func (g *throughputMeter) finish(d *Driver, from core.PeerID) {
-	if g.bytes >= minMeasuredBytes {
+	if g.bytes >= minThroughputSampleBytes {
 		d.mailbox.put(mail{event: core.Moved{Peer: from, Bytes: g.bytes, Took: d.config.Clock() - g.startTime}})
 	}
 	*g = throughputMeter{}

@@ -69,7 +69,7 @@ filch reports the progress of each job with these words:
 				if err != nil {
 					return err
 				}
-				if !j.isOneOfMany || link.job.Ended == nil {
+				if !j.isOneOfSeveralMatches || link.job.Ended == nil {
 					links = append(links, link)
 				}
 			}
@@ -88,7 +88,7 @@ filch reports the progress of each job with these words:
 						return err
 					}
 				}
-				if err := writeCancelResult(c.OutOrStdout(), link.name, a, output, len(links) > 1 || len(args) > 1); err != nil {
+				if err := writeCancelResult(c.OutOrStdout(), link.jobDisplayName, a, output, len(links) > 1 || len(args) > 1); err != nil {
 					return err
 				}
 				if a.ResultsDeleted > 0 {

@@ -30,13 +30,13 @@ func waitForPeers(ctx context.Context, n *node.Node) (all []control.Member) {
 	// A timeout is not an error, because the node may be the only member.
 	_ = again.Until(ctx, discoveryTimeout/20, discoveryTimeout/20, func() (bool, error) {
 		all = n.Members()
-		return len(all) > 1 && !slices.ContainsFunc(all, isAwaitingName), nil
+		return len(all) > 1 && !slices.ContainsFunc(all, hasNotAnnouncedName), nil
 	})
 	return all
 }
 
-// isAwaitingName reports whether a member is alive but has not announced its name yet.
-func isAwaitingName(m control.Member) bool { return m.State == control.StateAlive && m.Name == "" }
+// hasNotAnnouncedName reports whether a member is alive but has not announced its name yet.
+func hasNotAnnouncedName(m control.Member) bool { return m.State == control.StateAlive && m.Name == "" }
 
 // discoverNearbyClusters searches the local network for other clusters and describes them for the greeting of a node
 // without peers. It returns "" if it finds none. A cluster that is running "filch admit" takes precedence.

@@ -14,11 +14,11 @@ import (
 // These constants control the layout of the help. They are measured in terminal columns. A term is the flag or verb
 // that stands to the left of a description.
 const (
-	defaultHelpWidth    = 80  // used for pipes and files; suits a pager on any common terminal
-	maxHelpWidth        = 120 // longer lines are hard to read
-	maxTermWidth        = 26  // a longer flag gets a line of its own, so that it does not narrow all descriptions
-	minDescriptionWidth = 36  // with less room beside the terms, descriptions go below them
-	stackedIndent       = 10  // indentation of a description that is below its term
+	defaultHelpWidth         = 80  // used for pipes and files; suits a pager on any common terminal
+	maxHelpWidth             = 120 // longer lines are hard to read
+	maxFlagColumnWidth       = 26  // a longer flag gets a line of its own, so that it does not narrow all descriptions
+	minDescriptionWidth      = 36  // with less room beside the terms, descriptions go below them
+	ownLineDescriptionIndent = 10  // indentation of a description that is below its term
 )
 
 // helpWidth returns the width to which the help is wrapped.
@@ -138,12 +138,12 @@ func (p *helpPage) writeDefinitions(parts []helpSection, define func(name string
 	for _, part := range parts {
 		for _, name := range part.names {
 			term, _ := define(name)
-			column = max(column, min(len(term), maxTermWidth)+gap)
+			column = max(column, min(len(term), maxFlagColumnWidth)+gap)
 		}
 	}
 	stacked := p.width-column < minDescriptionWidth
 	if stacked {
-		column = stackedIndent
+		column = ownLineDescriptionIndent
 	}
 	for _, part := range parts {
 		p.writeHeading(part.title)

@@ -109,7 +109,7 @@ func resolveHistoryJob(ctx context.Context, client *control.Client, word string)
 		}
 	}
 	s := parseSelector(word)
-	if s.hasTaskSuffix || !isJobSpec(s.jobSpec) {
+	if s.hasTaskSuffix || !isJobIDOrKeyword(s.jobSpec) {
 		return word, nil
 	}
 	if s.singleJobRef() == "" {

@@ -188,12 +188,12 @@ func (l *jobsOptions) listJobs(ctx context.Context, c *control.Client, w io.Writ
 	return err
 }
 
-// remoteWorkTimeout is how long "filch jobs" waits for other nodes to report their unfinished work.
-const remoteWorkTimeout = time.Second
+// remoteWorkQueryTimeout is how long "filch jobs" waits for other nodes to report their unfinished work.
+const remoteWorkQueryTimeout = time.Second
 
 // summarizeRemoteWork returns a line that counts the unfinished jobs and runs of other nodes, or "" if there are none.
 func summarizeRemoteWork(ctx context.Context, c *control.Client) string {
-	ctx, cancel := context.WithTimeout(ctx, remoteWorkTimeout)
+	ctx, cancel := context.WithTimeout(ctx, remoteWorkQueryTimeout)
 	defer cancel()
 	all, err := c.AllWork(ctx)
 	if ctx.Err() != nil {
@@ -219,12 +219,12 @@ func jobStatusNotes(jobs []control.Job, node string) (text string) {
 	for _, j := range jobs {
 		if j.Begins != nil {
 			text += fmt.Sprintf("%s starts at %s, and its node reserves resources for that time; to start it now: filch jobs %s --continue\n",
-				render.ShortJob(j.ID), j.Begins.Local().Format("2006-01-02 15:04:05"), at.qualify(render.ShortJob(j.ID)))
+				render.ShortJob(j.ID), j.Begins.Local().Format("2006-01-02 15:04:05"), at.withNodePrefix(render.ShortJob(j.ID)))
 		} else if j.Resumes {
 			text += fmt.Sprintf("%s is not starting tasks: %s; it resumes when there is enough space\n", render.ShortJob(j.ID), render.Sanitize(j.Paused))
 		} else if j.Paused != "" {
 			text += fmt.Sprintf("%s is paused: %s; to resume it: filch jobs %s --continue\n", render.ShortJob(j.ID),
-				render.Sanitize(j.Paused), at.qualify(render.ShortJob(j.ID)))
+				render.Sanitize(j.Paused), at.withNodePrefix(render.ShortJob(j.ID)))
 		} else if j.Waits != "" {
 			text += fmt.Sprintf("%s is waiting: %s\n", render.ShortJob(j.ID), render.Sanitize(j.Waits))
 		}

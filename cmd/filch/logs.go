@@ -188,7 +188,7 @@ func (o *outputOptions) print(c *cobra.Command, client *control.Client, verb str
 	arrange := parallel.Arrange{KeepOrder: o.keepOrder && !one, Tag: o.tag, Pieces: o.ungroup || one && verb != "attach"}
 	out := parallel.NewSequencer(s.CancelableWriter(c.OutOrStdout(), os.Stdout), s.CancelableWriter(c.ErrOrStderr(), os.Stderr), arrange)
 	defer out.Close()
-	shown := outputPrinter{link: link, tasks: tasks, sequencer: out, states: o.states, liveByIndex: make(map[int]*liveOutput)}
+	shown := outputPrinter{client: link, tasks: tasks, sequencer: out, states: o.states, liveByIndex: make(map[int]*liveOutput)}
 	if follow {
 		failed, err = shown.follow(s.StartCtx, (o.lineBuffer || o.ungroup) && !arrange.KeepOrder && len(o.states) == 0)
 	} else {

@@ -69,7 +69,7 @@ func waitForMemberNames(ctx context.Context, n *node.Node) (own string, taken []
 				taken = append(taken, m.Name)
 			}
 		}
-		return !slices.ContainsFunc(all, isAwaitingName) && len(taken) > 0, nil
+		return !slices.ContainsFunc(all, hasNotAnnouncedName) && len(taken) > 0, nil
 	})
 	return own, taken
 }

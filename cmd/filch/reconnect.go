@@ -16,9 +16,9 @@ import (
 // A jobClient sends requests about one job to a node. If the node stops and the job is durable, the client waits for
 // the node to restart and retries. Its requests must therefore be idempotent.
 type jobClient struct {
-	node *control.Client
-	verb string // the verb that the user ran, for notices
-	name string // the job as the user named it, for notices
+	node           *control.Client
+	verb           string // the verb that the user ran, for notices
+	jobDisplayName string // the job as the user named it, for notices
 	// job is the last known state of the job. It has the full ID, which stays valid across restarts of the node.
 	job            control.Job
 	restartTimeout time.Duration // how long to wait for the node to come back
@@ -36,7 +36,7 @@ const (
 // newJobClient looks up a job and returns a client for it. If the node has just restarted and cannot serve the job yet,
 // newJobClient waits.
 func newJobClient(ctx context.Context, node *control.Client, verb string, job selectedJob, notices io.Writer) (*jobClient, error) {
-	l := &jobClient{node: node, verb: verb, name: job.name, restartTimeout: nodeRestartTimeout, notices: notices}
+	l := &jobClient{node: node, verb: verb, jobDisplayName: job.name, restartTimeout: nodeRestartTimeout, notices: notices}
 	if j := job.listEntry; j != nil && j.State != control.JobMoved && j.State != control.JobLost && j.State != control.JobCutOff {
 		// Reuse the list entry, to avoid one request for each of possibly thousands of jobs.
 		l.job = *j
@@ -61,7 +61,7 @@ func newJobClient(ctx context.Context, node *control.Client, verb string, job se
 
 // printNotice prints a line about the job, prefixed with the verb and the job's name.
 func (l *jobClient) printNotice(format string, args ...any) {
-	fmt.Fprintf(l.notices, "filch: %s: %s: %s\n", l.verb, l.name, fmt.Sprintf(format, args...))
+	fmt.Fprintf(l.notices, "filch: %s: %s: %s\n", l.verb, l.jobDisplayName, fmt.Sprintf(format, args...))
 }
 
 // callWithReconnect calls request, and calls it again whenever the node has come back from an outage. It prints one

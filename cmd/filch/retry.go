@@ -50,7 +50,7 @@ again. The old job keeps its outcomes and output.
 					return err
 				}
 				j, err := client.Retry(ctx, old.id, control.Retrying{Tasks: tasks, States: states})
-				if refusal := new(control.Error); old.isOneOfMany && errors.As(err, &refusal) && refusal.Status == http.StatusConflict && refusal.Reason == control.ReasonRefused {
+				if refusal := new(control.Error); old.isOneOfSeveralMatches && errors.As(err, &refusal) && refusal.Status == http.StatusConflict && refusal.Reason == control.ReasonRefused {
 					noTasksErr = fmt.Errorf("retry: %s: %w", old.name, err)
 					continue
 				}

@@ -36,7 +36,7 @@ type jobSelector struct {
 func parseSelector(word string) jobSelector {
 	s := jobSelector{text: word, jobSpec: word}
 	parts := strings.Split(word, "/")
-	if last := len(parts) - 1; last > 0 && (!isJobSpec(parts[last]) || isJobSpec(parts[last-1]) && looksLikeTaskRange(parts[last])) {
+	if last := len(parts) - 1; last > 0 && (!isJobIDOrKeyword(parts[last]) || isJobIDOrKeyword(parts[last-1]) && looksLikeTaskRange(parts[last])) {
 		s.tasks, s.hasTaskSuffix, parts = parts[last], true, parts[:last]
 	}
 	s.jobSpec = parts[len(parts)-1]
@@ -47,8 +47,8 @@ func parseSelector(word string) jobSelector {
 // looksLikeTaskRange reports whether word has only digits and dashes, so that it could select tasks as well as jobs.
 func looksLikeTaskRange(word string) bool { return strings.Trim(word, "0123456789-") == "" }
 
-// isJobSpec reports whether word selects jobs by ID, by number, or as "last" or "all", rather than by name.
-func isJobSpec(word string) bool {
+// isJobIDOrKeyword reports whether word selects jobs by ID, by number, or as "last" or "all", rather than by name.
+func isJobIDOrKeyword(word string) bool {
 	_, _, _, ok := parseJobRange(word)
 	return ok || word == "last" || word == "all"
 }
@@ -75,11 +75,11 @@ func (s *jobSelector) singleJobRef() string {
 	if start, first, last, ok := parseJobRange(s.jobSpec); s.jobSpec == "all" || s.jobSpec == "last" || ok && (start == "" || first != last || strings.Contains(s.jobSpec, "-")) {
 		return ""
 	}
-	return s.qualify(s.jobSpec)
+	return s.withNodePrefix(s.jobSpec)
 }
 
-// qualify prefixes job with the selector's node, if it has one.
-func (s *jobSelector) qualify(job string) string {
+// withNodePrefix prefixes job with the selector's node, if it has one.
+func (s *jobSelector) withNodePrefix(job string) string {
 	if s.node == "" {
 		return job
 	}
@@ -118,13 +118,13 @@ func (s *jobSelector) filterJobs(all []control.Job) (found []control.Job, err er
 
 // A selectedJob is a job that a command-line argument has selected.
 type selectedJob struct {
-	id            string // in a form that the control API accepts
-	name          string // the form to show in messages
-	tasks         string // the selected task numbers; "" means all tasks
-	hasTaskSuffix bool
-	isOneOfMany   bool // the selector matched several jobs
+	id                    string // in a form that the control API accepts
+	name                  string // the form to show in messages
+	tasks                 string // the selected task numbers; "" means all tasks
+	hasTaskSuffix         bool
+	isOneOfSeveralMatches bool // the selector matched several jobs
 
-	listEntry *control.Job // the job's entry in the node's list; nil unless isOneOfMany is set
+	listEntry *control.Job // the job's entry in the node's list; nil unless isOneOfSeveralMatches is set
 }
 
 // resolveJobs returns the jobs that the selectors in words match, restricted to the given states. It requests lists of
@@ -155,8 +155,8 @@ func resolveJobs(ctx context.Context, client *control.Client, words []string, st
 		}
 		for _, j := range some {
 			if states.matches(j.State) {
-				one := selectedJob{id: j.ID, name: s.qualify(render.ShortJob(j.ID)), tasks: s.tasks, hasTaskSuffix: s.hasTaskSuffix, isOneOfMany: len(some) > 1}
-				if one.isOneOfMany {
+				one := selectedJob{id: j.ID, name: s.withNodePrefix(render.ShortJob(j.ID)), tasks: s.tasks, hasTaskSuffix: s.hasTaskSuffix, isOneOfSeveralMatches: len(some) > 1}
+				if one.isOneOfSeveralMatches {
 					one.listEntry = &j
 				}
 				all = append(all, one)
@@ -170,7 +170,7 @@ func resolveJobs(ctx context.Context, client *control.Client, words []string, st
 // name and the part of the selector that names it, or an empty name if there is none. NAME/7 means task 7 only if no
 // node is called NAME. If the selector can only be a name and the lookup fails, findByName returns an error.
 func (s *jobSelector) findByName(ctx context.Context, client *control.Client) (j control.Job, name string, err error) {
-	if isJobSpec(s.jobSpec) && (s.node == "" || s.hasTaskSuffix || !looksLikeTaskRange(s.jobSpec)) {
+	if isJobIDOrKeyword(s.jobSpec) && (s.node == "" || s.hasTaskSuffix || !looksLikeTaskRange(s.jobSpec)) {
 		return j, "", nil
 	}
 	own, err := client.JobsAt(ctx, "")
@@ -182,7 +182,7 @@ func (s *jobSelector) findByName(ctx context.Context, client *control.Client) (j
 	if slash && node != "" {
 		others, err = client.JobsAt(ctx, node)
 	}
-	if isJobSpec(s.jobSpec) && node == s.node && err == nil {
+	if isJobIDOrKeyword(s.jobSpec) && node == s.node && err == nil {
 		return j, "", nil
 	}
 	for _, name := range []string{s.text, s.text[:max(0, strings.LastIndexByte(s.text, '/'))]} {

@@ -35,17 +35,17 @@ func (s serviceManager) sendState(state string) {
 // a drain that outlasts TimeoutStopSec would end with SIGKILL for the node and its tasks.
 const stopTimeoutExtension = 30 * time.Second
 
-// notifyReady reports that the node has started, and runs keepAlive in the background.
+// notifyReady reports that the node has started, and runs watchdogLoop in the background.
 func (s serviceManager) notifyReady(ctx context.Context, n *node.Node) {
 	s.sendState(fmt.Sprintf("%s\nSTATUS=node %s", daemon.SdNotifyReady, n.ID()))
 	if s.wantsNotify {
-		go s.keepAlive(ctx, n)
+		go s.watchdogLoop(ctx, n)
 	}
 }
 
-// keepAlive sends watchdog pings to systemd until the node has stopped, and extends the stop timeout during the
+// watchdogLoop sends watchdog pings to systemd until the node has stopped, and extends the stop timeout during the
 // shutdown. It sends a ping only if the node answers a query, so that systemd restarts a node that hangs.
-func (s serviceManager) keepAlive(ctx context.Context, n *node.Node) {
+func (s serviceManager) watchdogLoop(ctx context.Context, n *node.Node) {
 	var watchdog <-chan time.Time // stays nil if the watchdog is disabled
 	if period, err := daemon.SdWatchdogEnabled(false); err == nil && period > 0 {
 		tick := time.NewTicker(period / 2)

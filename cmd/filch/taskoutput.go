@@ -14,7 +14,7 @@ import (
 // An outputPrinter fetches the output of a job's tasks from the node and prints it, for "filch logs" and "filch
 // attach".
 type outputPrinter struct {
-	link        *jobClient
+	client      *jobClient
 	tasks       control.Tasks
 	states      stateFilter // only tasks in these states are printed
 	sequencer   *parallel.Sequencer
@@ -24,8 +24,8 @@ type outputPrinter struct {
 // fetchPage returns the next page of output. after and seen are the cursors from the previous page; see
 // control.Client.Outputs.
 func (o *outputPrinter) fetchPage(ctx context.Context, after int, seen string, pollTimeout time.Duration) (page control.Outputs, err error) {
-	err = o.link.callWithReconnect(ctx, func(ctx context.Context) (err error) {
-		page, err = o.link.node.Outputs(ctx, o.link.job.ID, o.tasks, after, seen, pollTimeout)
+	err = o.client.callWithReconnect(ctx, func(ctx context.Context) (err error) {
+		page, err = o.client.node.Outputs(ctx, o.client.job.ID, o.tasks, after, seen, pollTimeout)
 		return err
 	})
 	return page, err
@@ -60,13 +60,13 @@ func (o *outputPrinter) printAvailable(ctx context.Context) (failed int64, err e
 // follow prints output until all selected tasks have finished. If live is set, it prints output while the commands run;
 // otherwise it prints each task's output when the task finishes. It returns the number of tasks that did not succeed.
 func (o *outputPrinter) follow(ctx context.Context, live bool) (failed int64, err error) {
-	defer o.link.watchIdleNodes(ctx, func(error) {})()
+	defer o.client.explainIdleNodes(ctx, func(error) {})()
 	seen := ""
 	if live {
 		seen = control.SeenNothing
 	}
 	const pollTimeout = time.Minute // the node applies a shorter limit of its own
-	remaining := o.tasks.Rank(o.link.job.Tasks)
+	remaining := o.tasks.Rank(o.client.job.Tasks)
 	for after := 0; remaining > 0; {
 		page, err := o.fetchPage(ctx, after, seen, pollTimeout)
 		if err != nil {
@@ -91,11 +91,11 @@ func (o *outputPrinter) follow(ctx context.Context, live bool) (failed int64, er
 		}
 	}
 	if remaining > 0 {
-		d, err := o.link.node.Job(ctx, o.link.job.ID, 0, 0)
+		d, err := o.client.node.Job(ctx, o.client.job.ID, 0, 0)
 		if err != nil || d.State != control.JobStuck {
 			return failed, err
 		}
-		o.link.printNotice("%s", d.Waits)
+		o.client.printNotice("%s", d.Waits)
 	}
 	return failed + int64(remaining), nil
 }

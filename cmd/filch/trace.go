@@ -82,7 +82,7 @@ func traceJob(c *cobra.Command, client *control.Client, word string, newest int)
 	if err != nil {
 		return err
 	}
-	job, spans, err := readSpans(cli.ContextOf(c), client, one.id, newest)
+	job, spans, err := readTraceSpans(cli.ContextOf(c), client, one.id, newest)
 	if err != nil {
 		return err
 	}
@@ -98,7 +98,7 @@ func traceNodes(c *cobra.Command, client *control.Client, nodes []string, job st
 	if err != nil {
 		return err
 	}
-	zero, spans := spansFromHistory(all)
+	zero, spans := traceSpansFromHistory(all)
 	gaps := describeHistoryGaps(all, when)
 	if len(spans) == 0 {
 		gaps += "no task ran in that period\n"
@@ -109,8 +109,8 @@ func traceNodes(c *cobra.Command, client *control.Client, nodes []string, job st
 	return writeTrace(c.OutOrStdout(), map[string]any{"zero": zero}, spans)
 }
 
-// spansFromHistory converts the histories of nodes to spans. zero is the earliest start, where the trace begins.
-func spansFromHistory(all control.Histories) (zero time.Time, spans []span) {
+// traceSpansFromHistory converts the histories of nodes to spans. zero is the earliest start, where the trace begins.
+func traceSpansFromHistory(all control.Histories) (zero time.Time, spans []traceSpan) {
 	for _, h := range all.Nodes {
 		if len(h.Spans) > 0 && (zero.IsZero() || h.Spans[0].Start.Before(zero)) {
 			zero = h.Spans[0].Start
@@ -119,9 +119,9 @@ func spansFromHistory(all control.Histories) (zero time.Time, spans []span) {
 	for _, h := range all.Nodes {
 		for _, ran := range h.Spans {
 			j := render.JobOfSpan(&h, &ran)
-			s := span{start: ran.Start.Sub(zero), task: control.Task{Index: int(ran.Task), Runs: control.NameOrProgram(j.Name, j.Runs), State: ran.State, Host: h.Node}}
+			s := traceSpan{start: ran.Start.Sub(zero), task: control.Task{Index: int(ran.Task), Runs: control.NameOrProgram(j.Name, j.Runs), State: ran.State, Host: h.Node}}
 			s.end = s.start + time.Duration(ran.Seconds*float64(time.Second))
-			s.args = map[string]any{"job": j.ID, "tasks": ran.Tasks, "core_seconds": ran.CoreSeconds, "user": j.User, "tenant": j.Tenant}
+			s.viewerDetails = map[string]any{"job": j.ID, "tasks": ran.Tasks, "core_seconds": ran.CoreSeconds, "user": j.User, "tenant": j.Tenant}
 			if ran.Exit != 0 { // nodes do not report the exit codes of private jobs
 				s.task.Exit = &ran.Exit
 			}
@@ -132,25 +132,25 @@ func spansFromHistory(all control.Histories) (zero time.Time, spans []span) {
 }
 
 // A span is one bar of the trace: the period during which a task ran.
-type span struct {
-	start, end time.Duration // measured from the beginning of the trace
-	task       control.Task
-	args       map[string]any // extra details for the trace viewer to show
-	lane       int
+type traceSpan struct {
+	start, end    time.Duration // measured from the beginning of the trace
+	task          control.Task
+	viewerDetails map[string]any // extra details for the trace viewer to show
+	viewerRow     int
 }
 
-// readSpans returns a job and the spans of its running and finished tasks. If newest is not 0, it returns only that
+// readTraceSpans returns a job and the spans of its running and finished tasks. If newest is not 0, it returns only that
 // many spans with the latest ends, and keeps about twice that many in memory.
-func readSpans(ctx context.Context, client *control.Client, id string, newest int) (control.Job, []span, error) {
-	var spans []span
-	lastEnded := func(a, b span) int { return cmp.Compare(b.end, a.end) }
+func readTraceSpans(ctx context.Context, client *control.Client, id string, newest int) (control.Job, []traceSpan, error) {
+	var spans []traceSpan
+	lastEnded := func(a, b traceSpan) int { return cmp.Compare(b.end, a.end) }
 	for from := 0; ; {
 		page, err := client.Job(ctx, id, from, cli.TasksPerPage)
 		if err != nil {
 			return page.Job, nil, err
 		}
 		for _, t := range page.Page {
-			if s, ok := spanFromTask(t, page.Submitted, time.Now()); ok {
+			if s, ok := traceSpanFromTask(t, page.Submitted, time.Now()); ok {
 				spans = append(spans, s)
 			}
 		}
@@ -166,9 +166,9 @@ func readSpans(ctx context.Context, client *control.Client, id string, newest in
 	}
 }
 
-// spanFromTask returns the span of a task, measured from the submission of its job. ran is false if the task has not
+// traceSpanFromTask returns the span of a task, measured from the submission of its job. ran is false if the task has not
 // run.
-func spanFromTask(t control.Task, submitted, now time.Time) (s span, ran bool) {
+func traceSpanFromTask(t control.Task, submitted, now time.Time) (s traceSpan, ran bool) {
 	switch {
 	case t.Host == "": // the task never ran
 		return s, false
@@ -177,23 +177,23 @@ func spanFromTask(t control.Task, submitted, now time.Time) (s span, ran bool) {
 	case t.State != control.TaskRunning:
 		return s, false
 	}
-	s = span{end: now.Sub(submitted), task: t, args: map[string]any{"attempt": t.Attempt}}
+	s = traceSpan{end: now.Sub(submitted), task: t, viewerDetails: map[string]any{"attempt": t.Attempt}}
 	if t.Tries > 0 { // prefer Tries, because Attempt is numbered across the whole job
-		s.args["attempt"] = t.Tries
+		s.viewerDetails["attempt"] = t.Tries
 	}
 	s.start = s.end - time.Duration(t.RanSeconds*float64(time.Second))
 	return s, true
 }
 
-// maxStartShift is how far assignLanes may delay the start of a span. The end of a task is recorded slightly late, so
+// maxOverlapCorrection is how far assignViewerRows may delay the start of a span. The end of a task is recorded slightly late, so
 // consecutive tasks on one core can appear to overlap.
-const maxStartShift = 5 * time.Millisecond
+const maxOverlapCorrection = 5 * time.Millisecond
 
-// assignLanes sorts the spans, puts each into the first free lane (a row in the viewer) of its node, and returns the
-// sorted node names. Spans in one lane never overlap. To fit a span into a lane, assignLanes may delay its start by up
-// to maxStartShift, but by no more than half of its duration.
-func assignLanes(spans []span) (hosts []string) {
-	slices.SortFunc(spans, func(a, b span) int {
+// assignViewerRows sorts the spans, puts each into the first free lane (a row in the viewer) of its node, and returns the
+// sorted node names. Spans in one lane never overlap. To fit a span into a lane, assignViewerRows may delay its start by up
+// to maxOverlapCorrection, but by no more than half of its duration.
+func assignViewerRows(spans []traceSpan) (hosts []string) {
+	slices.SortFunc(spans, func(a, b traceSpan) int {
 		return cmp.Or(cmp.Compare(a.task.Host, b.task.Host), cmp.Compare(a.start, b.start), cmp.Compare(a.task.Index, b.task.Index))
 	})
 	var free []time.Duration // the time at which each lane of the current node becomes free
@@ -202,12 +202,12 @@ func assignLanes(spans []span) (hosts []string) {
 		if i == 0 || s.task.Host != spans[i-1].task.Host {
 			hosts, free = append(hosts, s.task.Host), free[:0]
 		}
-		latest := s.start + min(maxStartShift, (s.end-s.start)/2)
-		s.lane = slices.IndexFunc(free, func(at time.Duration) bool { return at <= latest })
-		if s.lane < 0 {
-			s.lane, free = len(free), append(free, 0)
+		latest := s.start + min(maxOverlapCorrection, (s.end-s.start)/2)
+		s.viewerRow = slices.IndexFunc(free, func(at time.Duration) bool { return at <= latest })
+		if s.viewerRow < 0 {
+			s.viewerRow, free = len(free), append(free, 0)
 		}
-		s.start, free[s.lane] = max(s.start, free[s.lane]), s.end
+		s.start, free[s.viewerRow] = max(s.start, free[s.viewerRow]), s.end
 	}
 	return hosts
 }
@@ -226,8 +226,8 @@ type traceEvent struct {
 
 // writeTrace writes the spans in the Trace Event Format, one event per line. metadata describes the subject of the
 // trace.
-func writeTrace(w io.Writer, metadata map[string]any, spans []span) error {
-	hosts := assignLanes(spans)
+func writeTrace(w io.Writer, metadata map[string]any, spans []traceSpan) error {
+	hosts := assignViewerRows(spans)
 	out := bufio.NewWriterSize(w, 64<<10)
 	about, err := json.Marshal(metadata)
 	if err != nil {
@@ -263,11 +263,11 @@ func writeTrace(w io.Writer, metadata map[string]any, spans []span) error {
 	return out.Flush()
 }
 
-func (s span) toTraceEvent(node int) traceEvent {
+func (s traceSpan) toTraceEvent(node int) traceEvent {
 	took := microseconds(s.end - s.start)
-	e := traceEvent{Name: render.Clip(s.task.Runs), Kind: "X", Start: microseconds(s.start), Took: &took, Node: node, Lane: s.lane + 1}
+	e := traceEvent{Name: render.Clip(s.task.Runs), Kind: "X", Start: microseconds(s.start), Took: &took, Node: node, Lane: s.viewerRow + 1}
 	e.Args = map[string]any{"task": s.task.Index, "state": s.task.State}
-	maps.Copy(e.Args, s.args)
+	maps.Copy(e.Args, s.viewerDetails)
 	if s.task.Exit != nil {
 		e.Args["exit"] = *s.task.Exit
 	}

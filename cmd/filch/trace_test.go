@@ -33,9 +33,9 @@ func TestTraceShowsEachCoreOnce(t *testing.T) {
 		tracedTask(2, "a", 198, 100), tracedTask(3, "a", 201, 99), // and two behind them, whose starts seem to be before that
 		tracedTask(4, "b", 50, 50), running, waiting,
 	}
-	var spans []span
+	var spans []traceSpan
 	for _, task := range tasks {
-		if s, ran := spanFromTask(task, time.Unix(0, 0), time.Unix(1, 0)); ran {
+		if s, ran := traceSpanFromTask(task, time.Unix(0, 0), time.Unix(1, 0)); ran {
 			spans = append(spans, s)
 		}
 	}

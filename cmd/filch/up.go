@@ -54,8 +54,8 @@ SIGTERM or Ctrl-C shuts the node down gracefully. A second signal stops it immed
   filch up --listen 10.0.0.5:7447 --label rack=r1 --label zone=z1
   filch up --solo --data-dir /tmp/try`,
 		Args: func(cmd *cobra.Command, args []string) error {
-			if o.askAddress == cli.DiscoverMember && len(args) == 1 { // accept "--ask HOST" as well as "--ask=HOST"
-				o.askAddress = args[0]
+			if o.admitMemberAddress == cli.DiscoverMember && len(args) == 1 { // accept "--ask HOST" as well as "--ask=HOST"
+				o.admitMemberAddress = args[0]
 				return nil
 			}
 			return cli.NoArguments(cmd, args)
@@ -78,7 +78,7 @@ func runNode(ctx context.Context, o *upOptions, cmd *cobra.Command) error {
 	for _, n := range notices {
 		fmt.Fprintf(errs, "filch: %s\n", n)
 	}
-	if o.askAddress != "" {
+	if o.admitMemberAddress != "" {
 		// Lock the data directory first, so that the users do not exchange the three words for a node that cannot
 		// start.
 		end, err := node.ChangeOver(config.DataDir)
@@ -86,13 +86,13 @@ func runNode(ctx context.Context, o *upOptions, cmd *cobra.Command) error {
 			return err
 		}
 		host, _ := os.Hostname()
-		join, err := hosts.AskToJoin(ctx, o.askAddress, cmp.Or(config.Name, host, "a new machine"), cmd.InOrStdin(), errs)
+		join, err := hosts.AskToJoin(ctx, o.admitMemberAddress, cmp.Or(config.Name, host, "a new machine"), cmd.InOrStdin(), errs)
 		if err := errors.Join(err, end(err == nil)); err != nil {
 			return err
 		}
 		config.Join = append(config.Join, join)
 	}
-	config.Logger = slog.New(slog.NewTextHandler(errs, &slog.HandlerOptions{Level: o.level.level}))
+	config.Logger = slog.New(slog.NewTextHandler(errs, &slog.HandlerOptions{Level: o.logLevel.level}))
 	ctx, stop := cli.SignalContext(ctx)
 	defer stop()
 	service := detectServiceManager(os.Getenv)

@@ -20,10 +20,10 @@ import (
 // upOptions holds the flags of "filch up". Node settings stay unparsed until they are merged with the environment and
 // the configuration file, so that all three sources are validated in the same way.
 type upOptions struct {
-	configFile string
-	askAddress string // the value of --ask: the member to ask for a join string, or ""
-	level      logLevel
-	flags      *pflag.FlagSet
+	configFile         string
+	admitMemberAddress string // the value of --ask: the member to ask for a join string, or ""
+	logLevel           logLevel
+	flags              *pflag.FlagSet
 }
 
 // nodeSettingFlags lists the flags of "filch up" that are node settings, with their help texts.
@@ -89,15 +89,15 @@ func (o *upOptions) register(c *cobra.Command) {
 	}
 	f.Bool("solo", false, "run a standalone node that does not listen on the network or join a cluster")
 	f.Bool("no-mdns", false, "do not use mDNS to find other nodes on the local network or to announce this node")
-	f.StringVar(&o.askAddress, "ask", "",
+	f.StringVar(&o.admitMemberAddress, "ask", "",
 		"ask to join the cluster of a machine that is running \"filch admit\"; give its address as `HOST[:PORT]`, or "+
 			"omit the address to search the local network")
 	f.Lookup("ask").NoOptDefVal = cli.DiscoverMember
 	f.StringVar(&o.configFile, "config", "",
 		"read settings from the TOML file `FILE` (default: ~/.config/filch/filch.toml if it exists, otherwise "+
 			"/etc/filch/filch.toml)")
-	f.Var(&o.level, "log", "log messages of at least this `LEVEL` to standard error: debug, info, warn or error")
-	completeUpFlags(c)
+	f.Var(&o.logLevel, "log", "log messages of at least this `LEVEL` to standard error: debug, info, warn or error")
+	registerUpCompletions(c)
 }
 
 func isRepeatableFlag(name string) bool {
@@ -108,7 +108,7 @@ func isRepeatableFlag(name string) bool {
 	return false
 }
 
-func completeUpFlags(c *cobra.Command) {
+func registerUpCompletions(c *cobra.Command) {
 	cli.CompleteWords(c, map[string][]string{
 		"accept": {"exec\tcommands", "wasm\tonly WebAssembly programs"}, "log": {"debug", "info", "warn", "error"},
 		"label":  {"rack=", "zone=", "host=\ttreat this container as a separate machine"},

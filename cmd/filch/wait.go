@@ -103,7 +103,7 @@ const finalStatusTimeout = time.Second
 func (l *jobClient) wait(ctx, timeoutCtx context.Context) (j control.Job, timedOut bool, err error) {
 	waiting, abort := context.WithCancelCause(timeoutCtx)
 	defer abort(nil)
-	defer l.watchIdleNodes(waiting, abort)()
+	defer l.explainIdleNodes(waiting, abort)()
 	err = l.callWithReconnect(waiting, func(ctx context.Context) (err error) { j, err = l.node.Wait(ctx, l.job.ID); return err })
 	if why := context.Cause(waiting); err != nil && errors.As(why, new(*cli.NoEligibleNodeError)) {
 		return j, false, why
@@ -120,9 +120,9 @@ func (l *jobClient) wait(ctx, timeoutCtx context.Context) (j control.Job, timedO
 	return d.Job, d.Ended == nil, err
 }
 
-// watchIdleNodes starts a goroutine that tells the user why idle nodes do not take the job's tasks, and that calls
+// explainIdleNodes starts a goroutine that tells the user why idle nodes do not take the job's tasks, and that calls
 // abort if no node can run them. The caller must call end to stop the goroutine.
-func (l *jobClient) watchIdleNodes(ctx context.Context, abort context.CancelCauseFunc) (end func()) {
+func (l *jobClient) explainIdleNodes(ctx context.Context, abort context.CancelCauseFunc) (end func()) {
 	return cli.InBackground(ctx, func(ctx context.Context) {
 		last := func() (string, bool) {
 			d, err := l.node.Job(ctx, l.job.ID, 0, 0)
@@ -130,7 +130,7 @@ func (l *jobClient) watchIdleNodes(ctx context.Context, abort context.CancelCaus
 		}
 		w := cli.IdleNodeWatcher{Node: l.node, Task: last, Say: func(text string) { l.printNotice("%s", text) }}
 		if err := w.Watch(ctx); err != nil {
-			abort(fmt.Errorf("%s: %s: %w", l.verb, l.name, err))
+			abort(fmt.Errorf("%s: %s: %w", l.verb, l.jobDisplayName, err))
 		}
 	})
 }

@@ -5,8 +5,8 @@
 // task from another node consists of a function name and bytes. This package resolves the name, and defines the error
 // for a name that is not registered.
 //
-// Values have two encodings, called forms. The first form (MsgPack) is plain MessagePack, as the first release of filch
-// wrote it. The exact form (Exact) preserves details that the first form loses, and is described in encode.go.
+// Values have two encodings, called forms. The msgpack form is plain MessagePack, as the first release of filch
+// wrote it. The exact form (Exact) preserves details that the msgpack form loses, and is described in encode.go.
 //
 // This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package call

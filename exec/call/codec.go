@@ -18,7 +18,7 @@ type Codec[T any] interface {
 	Decode(b []byte) (T, error)
 }
 
-// MsgPack returns the codec for the original encoding of values (the first form), which encodes T as MessagePack by the
+// MsgPack returns the codec for the original encoding of values, which encodes T as MessagePack by the
 // rules of vmihailenco/msgpack. Exported fields are keyed by name or by their msgpack tag. Types that implement
 // EncodeMsgpack and DecodeMsgpack, MarshalMsgpack, MarshalBinary or MarshalText are encoded with these methods.
 // Decoding never panics and uses bounded memory (limits.go), and its errors give the path at which the value does not
@@ -42,20 +42,20 @@ func MsgPack[T any]() Codec[T] {
 	if c, ok := newFastCodec[T](); ok {
 		return c
 	}
-	return newCodec[T](firstForm, nil)
+	return newCodec[T](msgpackForm, nil)
 }
 
 // Supported returns an error if MsgPack cannot encode T, for example because T contains a channel, a function, a
 // complex number, a struct with no exported fields, or an interface that a decoder cannot fill. The error gives the
 // path within T.
-func Supported[T any]() error { return firstForm.checkSupported(reflect.TypeFor[T]()) }
+func Supported[T any]() error { return msgpackForm.checkSupported(reflect.TypeFor[T]()) }
 
 // ExactSupported returns an error if Exact can encode only empty values of T. That is the case if T is, or has an
 // exported part that is, a channel, a function, an address or an opaque standard library type.
 func ExactSupported[T any]() error { return exactForm.checkSupported(reflect.TypeFor[T]()) }
 
 func (f *encodingForm) checkSupported(t reflect.Type) error {
-	err := f.planOf(t).err
+	err := f.planOf(t).unsendableErr
 	if v, ok := err.(*ValueError); ok {
 		return &ValueError{Root: t.String(), Path: v.Path, What: v.What, Err: v.Err}
 	}
@@ -105,8 +105,8 @@ func (c *valueCodec[T]) Append(b []byte, v T) (out []byte, err error) {
 	if err := e.checkSize(); err != nil {
 		return b, err
 	}
-	if n := len(e.buf) - e.startOffset; c.form.exact && e.decodedMemory > maxMemoryPerByte*n+memoryHeadroom {
-		return b, tooLargeError("the value takes %d bytes of memory, which is too much for an encoding of %d bytes", e.decodedMemory, n)
+	if n := len(e.buf) - e.startOffset; c.form.exact && e.memoryToDecode > maxMemoryPerEncodedByte*n+memoryHeadroom {
+		return b, tooLargeError("the value takes %d bytes of memory, which is too much for an encoding of %d bytes", e.memoryToDecode, n)
 	}
 	return e.buf, nil
 }
@@ -115,7 +115,7 @@ func (c *valueCodec[T]) Decode(b []byte) (v T, err error) {
 	if len(b) > MaxValue {
 		return v, tooLargeError("%d bytes, more than %d", len(b), MaxValue)
 	}
-	d := decoder{input: b, memoryBudget: maxMemoryPerByte*len(b) + memoryHeadroom, extraDepth: c.form.maxDepth - MaxDepth, types: c.types}
+	d := decoder{input: b, memoryBudget: maxMemoryPerEncodedByte*len(b) + memoryHeadroom, extraDepthAllowed: c.form.maxDepth - MaxDepth, types: c.types}
 	defer func() {
 		if p := recover(); p != nil {
 			v, err = *new(T), &ValueError{What: fmt.Sprintf("a decoder panicked: %v", p)}

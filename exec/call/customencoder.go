@@ -49,7 +49,7 @@ func (e *encoder) callCustomEncoder(v any, w *marshalMethods) error {
 	whole := s.started && s.remainingPayload == 0 && s.popCompleteContainers()
 	customWriterPool.Put(s)
 	if err != nil {
-		return encoderError(err)
+		return wrapCustomEncoderError(err)
 	}
 	if !whole || e.form.exact && e.buf[at] == 0xc0 {
 		return notOneValueError()
@@ -108,8 +108,8 @@ func (s *customEncoderWriter) popCompleteContainers() bool {
 	return s.depth == 0
 }
 
-// encoderError converts the error of a custom encoder to a *ValueError.
-func encoderError(err error) error {
+// wrapCustomEncoderError converts the error of a custom encoder to a *ValueError.
+func wrapCustomEncoderError(err error) error {
 	if _, ok := err.(*ValueError); ok {
 		return err
 	}

@@ -14,12 +14,12 @@ import (
 
 // A decoder reads values from input, starting at offset.
 type decoder struct {
-	input        []byte
-	offset       int
-	depth        int    // number of arrays and maps that enclose the current value
-	extraDepth   int    // levels of nesting allowed beyond MaxDepth
-	memoryBudget int    // bytes of memory that may still be allocated
-	types        *Types // types allowed in interfaces; used only by the Exact codec
+	input             []byte
+	offset            int
+	depth             int    // number of arrays and maps that enclose the current value
+	extraDepthAllowed int    // levels of nesting allowed beyond MaxDepth
+	memoryBudget      int    // bytes of memory that may still be allocated
+	types             *Types // types allowed in interfaces; used only by the Exact codec
 }
 
 // peekHeader returns the header of the next value without consuming it. It checks that the remaining input is long
@@ -45,7 +45,7 @@ func (d *decoder) consumeNil() bool {
 // chargeMemory deducts n elements of the given size from the memory budget.
 func (d *decoder) chargeMemory(n, size int) error {
 	if size > 0 && n > d.memoryBudget/size {
-		return tooLargeError("%d elements of %d bytes each exceed the memory limit for a %d-byte encoding, which is %d bytes", n, size, len(d.input), maxMemoryPerByte*len(d.input)+memoryHeadroom)
+		return tooLargeError("%d elements of %d bytes each exceed the memory limit for a %d-byte encoding, which is %d bytes", n, size, len(d.input), maxMemoryPerEncodedByte*len(d.input)+memoryHeadroom)
 	}
 	d.memoryBudget -= n * size
 	return nil
@@ -64,8 +64,8 @@ func (d *decoder) enterContainer(want pack.Kind) (n int, ok bool, err error) {
 		return 0, false, nil
 	case h.Kind != want:
 		return 0, false, wrongTypeError("%v where %v is needed", h.Kind, want)
-	case d.depth >= MaxDepth+d.extraDepth:
-		return 0, false, tooDeepError(MaxDepth + d.extraDepth)
+	case d.depth >= MaxDepth+d.extraDepthAllowed:
+		return 0, false, tooDeepError(MaxDepth + d.extraDepthAllowed)
 	}
 	d.offset += h.N
 	d.depth++
@@ -170,8 +170,8 @@ func (d *decoder) skipValue() error {
 	if h.Elements == 0 {
 		return nil
 	}
-	if d.depth >= MaxDepth+d.extraDepth {
-		return tooDeepError(MaxDepth + d.extraDepth)
+	if d.depth >= MaxDepth+d.extraDepthAllowed {
+		return tooDeepError(MaxDepth + d.extraDepthAllowed)
 	}
 	d.depth++
 	for range h.Elements {

@@ -181,7 +181,7 @@ func decodeByteArray(d *decoder, v reflect.Value) error {
 	return nil
 }
 
-func decodeError(d *decoder, v reflect.Value) error {
+func decodeErrorValue(d *decoder, v reflect.Value) error {
 	s, err := d.readStringOrBytes("the text of an error")
 	if err == nil && s != nil {
 		v.Set(reflect.ValueOf(errors.New(string(s))))

@@ -11,7 +11,7 @@ import (
 	"github.com/filchsched/filch/exec/pack"
 )
 
-// The exact form is the second encoding of values. The first form, MsgPack, loses information for some types: a time
+// The exact form is the second encoding of values. The msgpack form, MsgPack, loses information for some types: a time
 // loses its zone, a number in an any loses its type, and a struct that embeds time.Time loses all its other fields.
 // Functions with such types (see Unchanged) use Exact, so that they see identical values on every node. The exact form
 // encodes values as follows:
@@ -35,7 +35,7 @@ import (
 // reader could not look up. In every other case the encoder returns an error that wraps ErrStays, and the call runs in
 // its own process, so no value ever arrives changed.
 //
-// Extending the first form was rejected. Released nodes refuse or drop data that they do not recognise, and that form
+// Extending the msgpack form was rejected. Released nodes refuse or drop data that they do not recognise, and that form
 // has no room for the type of a number.
 
 // ErrStays is wrapped by the error for a value that is meaningful only in its own process.
@@ -49,17 +49,17 @@ func unsendableError(format string, args ...any) error {
 // takes up to two levels, where the MsgPack codec takes one.
 const maxExactDepth = 4 * MaxDepth
 
-// An encoder appends values to buf. depth and decodedMemory mirror the counts that the decoder will make.
+// An encoder appends values to buf. depth and memoryToDecode mirror the counts that the decoder will make.
 type encoder struct {
-	buf           []byte
-	startOffset   int
-	depth         int
-	pointerDepth  int // nesting of pointers for the MsgPack codec, which writes no container for them
-	decodedMemory int
-	form          *encodingForm
-	types         *Types // types allowed in interfaces; used only by the Exact codec
-	keepIntWidth  bool   // integers keep the width of their type
-	sortMaps      bool   // the entries of maps are sorted; see Canonical
+	buf            []byte
+	startOffset    int
+	depth          int
+	pointerDepth   int // nesting of pointers for the MsgPack codec, which writes no container for them
+	memoryToDecode int
+	form           *encodingForm
+	types          *Types // types allowed in interfaces; used only by the Exact codec
+	keepIntWidth   bool   // integers keep the width of their type
+	sortMaps       bool   // the entries of maps are sorted; see Canonical
 }
 
 func (e *encoder) checkSize() error {
@@ -138,8 +138,8 @@ func encodeString(e *encoder, v reflect.Value) error { return e.writeString(v.St
 // encodeBytes encodes a slice or array of bytes.
 func encodeBytes(e *encoder, v reflect.Value) error { return e.writeBytes(v.Bytes()) }
 
-// encodeError writes the text of an error, for the MsgPack codec.
-func encodeError(e *encoder, v reflect.Value) error {
+// encodeErrorText writes the text of an error, for the MsgPack codec.
+func encodeErrorText(e *encoder, v reflect.Value) error {
 	if v.IsNil() {
 		e.writeNil()
 		return nil

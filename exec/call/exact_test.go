@@ -97,7 +97,7 @@ type optional struct {
 	PP    **int
 }
 
-// TestEveryValueIsTheSameAfterTheTrip: what the first form loses.
+// TestEveryValueIsTheSameAfterTheTrip: what the msgpack form loses.
 func TestEveryValueIsTheSameAfterTheTrip(t *testing.T) {
 	berlin, err := time.LoadLocation("Europe/Berlin")
 	if err != nil {

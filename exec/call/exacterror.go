@@ -37,7 +37,7 @@ const (
 	firstPointerSentinel = 1 << 20
 )
 
-func numberSentinels(from int, errs []error) (all []sentinelError) {
+func assignSentinelNumbers(from int, errs []error) (all []sentinelError) {
 	for i, err := range errs {
 		all = append(all, sentinelError{from + i, err})
 	}
@@ -124,14 +124,14 @@ func decodeExactError(d *decoder, v reflect.Value) error {
 		v.Set(x)
 		return nil
 	case pack.Map:
-		return d.readKnownError(v)
+		return d.readErrorWithSentinels(v)
 	}
-	return decodeError(d, v)
+	return decodeErrorValue(d, v)
 }
 
-// readKnownError decodes either a single registered sentinel error, or a text together with the sentinels that it
+// readErrorWithSentinels decodes either a single registered sentinel error, or a text together with the sentinels that it
 // matches.
-func (d *decoder) readKnownError(v reflect.Value) error {
+func (d *decoder) readErrorWithSentinels(v reflect.Value) error {
 	n, _, err := d.enterContainer(pack.Map)
 	if err == nil && n != 2 {
 		err = wrongTypeError("%d elements where the text of an error is needed", n)

@@ -22,14 +22,14 @@ type structPlan struct {
 }
 
 type structField struct {
-	name        string
-	encodedName []byte // the field's name, already encoded as MessagePack
-	position    int    // index in structPlan.fields, for detecting duplicates in the input
-	index       []int  // the path to the field, as for reflect.Value.FieldByIndex
-	typ         reflect.Type
-	plan        *codecPlan
-	omitEmpty   bool // the MsgPack codec omits the field when it is empty
-	unexported  bool // the field is unexported; the Exact codec omits it when it is zero
+	name         string
+	encodedName  []byte // the field's name, already encoded as MessagePack
+	position     int    // index in structPlan.fields, for detecting duplicates in the input
+	reflectIndex []int  // the path to the field, as for reflect.Value.FieldByIndex
+	typ          reflect.Type
+	plan         *codecPlan
+	omitEmpty    bool // the MsgPack codec omits the field when it is empty
+	unexported   bool // the field is unexported; the Exact codec omits it when it is zero
 }
 
 func (s *structPlan) add(f *structField) {
@@ -41,7 +41,7 @@ func (s *structPlan) add(f *structField) {
 func (m *planCompiler) compileStruct(p *codecPlan, t reflect.Type) {
 	s := exactFormFields(t)
 	if !m.exact {
-		s = firstFormFields(t, nil)
+		s = msgpackFormFields(t, nil)
 		if len(s.fields) == 0 && t.NumField() > 0 && t.Size() > 0 {
 			s.setError(wrongTypeError("%s has no exported fields, so it cannot be sent to another node: "+
 				"export them, or implement MarshalBinary and UnmarshalBinary", t))
@@ -49,7 +49,7 @@ func (m *planCompiler) compileStruct(p *codecPlan, t reflect.Type) {
 	}
 	for i, f := range s.fields {
 		f.position, f.encodedName = i, pack.AppendString(nil, f.name)
-		if m.exact && (f.unexported || isSealedStruct(f.typ)) { // such as a mutex, which can be sent while unlocked
+		if m.exact && (f.unexported || mustNotEncodeByFields(f.typ)) { // such as a mutex, which can be sent while unlocked
 			f.plan = m.compile(f.typ)
 		} else {
 			f.plan = m.compilePart(p, f.typ, "."+f.name)
@@ -59,7 +59,7 @@ func (m *planCompiler) compileStruct(p *codecPlan, t reflect.Type) {
 		}
 	}
 	if s.err != nil {
-		p.err = s.err
+		p.unsendableErr = s.err
 	}
 	p.encode, p.decode = s.encode, s.decode
 	if m.exact && isOpaqueStruct(t) {
@@ -84,7 +84,7 @@ func exactFormFields(t reflect.Type) *structPlan {
 			continue
 		}
 		tag := tagparser.Parse(g.Tag.Get("msgpack"))
-		f := &structField{name: tag.Name, index: g.Index, typ: g.Type, unexported: !g.IsExported()}
+		f := &structField{name: tag.Name, reflectIndex: g.Index, typ: g.Type, unexported: !g.IsExported()}
 		if f.unexported {
 			f.name = "." + g.Name
 		} else if f.name == "" {
@@ -101,10 +101,10 @@ func exactFormFields(t reflect.Type) *structPlan {
 	return s
 }
 
-// firstFormFields returns the fields of t for the MsgPack codec (the first form). It follows the rules of
+// msgpackFormFields returns the fields of t for the MsgPack codec. It follows the rules of
 // vmihailenco/msgpack, which the first release used: an embedded struct is inlined into its parent unless a name would
 // be shadowed, and tags can rename, alias or omit a field. parents lists the structs in which t is embedded.
-func firstFormFields(t reflect.Type, parents []reflect.Type) *structPlan {
+func msgpackFormFields(t reflect.Type, parents []reflect.Type) *structPlan {
 	s := &structPlan{byName: make(map[string]*structField)}
 	for _, p := range parents {
 		if p == t {
@@ -127,7 +127,7 @@ func firstFormFields(t reflect.Type, parents []reflect.Type) *structPlan {
 		if tag.HasOption("intern") {
 			s.setError(prependPath("."+f.Name, wrongTypeError(`the struct tag option "intern" is not supported`)))
 		}
-		to := &structField{name: tag.Name, index: f.Index, typ: f.Type, omitEmpty: allEmpty || tag.HasOption("omitempty")}
+		to := &structField{name: tag.Name, reflectIndex: f.Index, typ: f.Type, omitEmpty: allEmpty || tag.HasOption("omitempty")}
 		if to.name == "" {
 			to.name = f.Name
 		}
@@ -160,10 +160,10 @@ func (s *structPlan) inlineEmbedded(f reflect.StructField, forced bool, parents 
 	if t.Kind() != reflect.Struct || t == timeType {
 		return false
 	}
-	if write, read, _ := firstFormMarshaler(t); write != nil || read != nil {
+	if write, read, _ := msgpackFormMarshaler(t); write != nil || read != nil {
 		return false
 	}
-	inner := firstFormFields(t, parents)
+	inner := msgpackFormFields(t, parents)
 	for _, g := range inner.fields {
 		if s.byName[g.name] != nil && !forced {
 			return false
@@ -174,7 +174,7 @@ func (s *structPlan) inlineEmbedded(f reflect.StructField, forced bool, parents 
 	}
 	for _, g := range inner.fields {
 		if s.byName[g.name] == nil {
-			g.index = append(append([]int(nil), f.Index...), g.index...)
+			g.reflectIndex = append(append([]int(nil), f.Index...), g.reflectIndex...)
 			s.add(g)
 		}
 	}
@@ -184,7 +184,7 @@ func (s *structPlan) inlineEmbedded(f reflect.StructField, forced bool, parents 
 // valueIn returns field f of the struct v. If the path to it passes through a nil embedded pointer, it returns that
 // pointer and false.
 func (f *structField) valueIn(v reflect.Value) (reflect.Value, bool) {
-	for i, at := range f.index {
+	for i, at := range f.reflectIndex {
 		if i > 0 && v.Kind() == reflect.Pointer {
 			if v.IsNil() {
 				return v, false
@@ -223,7 +223,7 @@ func isEmpty(v reflect.Value) bool {
 	case reflect.Float32, reflect.Float64:
 		return v.Float() == 0
 	case reflect.Struct:
-		s := layoutOf(v.Type())
+		s := fieldLayoutOf(v.Type())
 		for _, f := range s.fields {
 			if !s.hasOmittable || !f.isOmitted(v) {
 				return false
@@ -238,10 +238,10 @@ func isEmpty(v reflect.Value) bool {
 
 var layoutCache sync.Map // maps a reflect.Type to its *structPlan, without the fields' codecs
 
-func layoutOf(t reflect.Type) *structPlan {
+func fieldLayoutOf(t reflect.Type) *structPlan {
 	s, ok := layoutCache.Load(t)
 	if !ok {
-		s, _ = layoutCache.LoadOrStore(t, firstFormFields(t, nil))
+		s, _ = layoutCache.LoadOrStore(t, msgpackFormFields(t, nil))
 	}
 	return s.(*structPlan)
 }
@@ -347,7 +347,7 @@ func (s *structPlan) decodeArray(d *decoder, v reflect.Value) error {
 // how the fields of a nil embedded pointer are encoded.
 func (f *structField) decode(d *decoder, v reflect.Value) error {
 	x, ok := f.valueIn(v)
-	if len(f.index) > 1 && d.consumeNil() {
+	if len(f.reflectIndex) > 1 && d.consumeNil() {
 		return nil
 	}
 	for !ok { // x is the first pointer that is nil

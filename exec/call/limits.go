@@ -18,14 +18,14 @@ const (
 	// a cyclic value, which would otherwise crash the process. Linked lists can reach the limit; long slices do not.
 	MaxDepth = 64
 
-	// maxMemoryPerByte and memoryHeadroom limit the memory of a decoded value to 32 bytes per encoded byte, plus 1 MiB.
+	// maxMemoryPerEncodedByte and memoryHeadroom limit the memory of a decoded value to 32 bytes per encoded byte, plus 1 MiB.
 	// The largest legitimate ratio is 24: within a slice of slices, an empty slice takes one byte on the wire and 24 in
 	// memory. Strings, interfaces and pointers have lower ratios. The limit stops inputs such as a slice of large
 	// structs that are all sent empty, where 100 KB decode to 51 MB. Memory is counted as element count times element
 	// size, before anything is allocated. The spare capacity of maps (up to fourfold for a map with one entry) is not
 	// counted.
-	maxMemoryPerByte = 32
-	memoryHeadroom   = 1 << 20
+	maxMemoryPerEncodedByte = 32
+	memoryHeadroom          = 1 << 20
 )
 
 // Errors that a ValueError may wrap.

@@ -15,7 +15,7 @@ const ExactMark = "@exact"
 // Unchanged reports whether MsgPack preserves all values of the given types. If not, they need Exact.
 func Unchanged(types ...reflect.Type) bool {
 	for _, t := range types {
-		if !firstFormPreserves(t, make(map[reflect.Type]bool)) {
+		if !msgpackFormPreserves(t, make(map[reflect.Type]bool)) {
 			return false
 		}
 	}
@@ -37,7 +37,7 @@ func Readable(types ...reflect.Type) bool {
 // checks each value against a round trip through exact, and fails with ErrStays if they differ.
 func Careful[T any](first, exact Codec[T]) Codec[T] { return losslessCodec[T]{first, exact} }
 
-type losslessCodec[T any] struct{ first, exact Codec[T] }
+type losslessCodec[T any] struct{ msgpackForm, exact Codec[T] }
 
 func (c losslessCodec[T]) Append(b []byte, v T) ([]byte, error) {
 	kept, err := c.exact.Append(nil, v)
@@ -48,17 +48,17 @@ func (c losslessCodec[T]) Append(b []byte, v T) ([]byte, error) {
 	if err != nil {
 		return b, err
 	}
-	out, err := c.first.Append(b, v)
+	out, err := c.msgpackForm.Append(b, v)
 	if err == nil {
 		var got T
-		if got, err = c.first.Decode(out[len(b):]); err == nil && reflect.DeepEqual(got, want) {
+		if got, err = c.msgpackForm.Decode(out[len(b):]); err == nil && reflect.DeepEqual(got, want) {
 			return out, nil
 		}
 	}
 	return b, unsendableError("the receiving node runs the first release of filch, which cannot decode the value unchanged: upgrade that node")
 }
 
-func (c losslessCodec[T]) Decode(b []byte) (T, error) { return c.first.Decode(b) }
+func (c losslessCodec[T]) Decode(b []byte) (T, error) { return c.msgpackForm.Decode(b) }
 
 // containsType reports whether match returns true for t or any type that it contains.
 func containsType(t reflect.Type, seen map[reflect.Type]bool, match func(reflect.Type) bool) bool {
@@ -84,7 +84,7 @@ func containsType(t reflect.Type, seen map[reflect.Type]bool, match func(reflect
 	return false
 }
 
-func firstFormPreserves(t reflect.Type, seen map[reflect.Type]bool) bool {
+func msgpackFormPreserves(t reflect.Type, seen map[reflect.Type]bool) bool {
 	if seen[t] {
 		return true
 	}
@@ -95,8 +95,8 @@ func firstFormPreserves(t reflect.Type, seen map[reflect.Type]bool) bool {
 	if t == reflect.TypeFor[big.Int]() {
 		return true // the text form of a big.Int is lossless
 	}
-	if write, _, err := firstFormMarshaler(t); write != nil && err == nil {
-		return !hasPromotedMarshaler(t) && (msgpackMarshaler(t) != nil || isOpaqueStruct(t) && bytesMarshaler(t) != nil && !implements(t, gobMethods.marshalerType))
+	if write, _, err := msgpackFormMarshaler(t); write != nil && err == nil {
+		return !hasPromotedMarshaler(t) && (declaredMsgpackMethods(t) != nil || isOpaqueStruct(t) && bytesMarshaler(t) != nil && !implements(t, gobMethods.marshalerType))
 	}
 	switch t.Kind() {
 	case reflect.Interface:
@@ -106,16 +106,16 @@ func firstFormPreserves(t reflect.Type, seen map[reflect.Type]bool) bool {
 		case reflect.Pointer, reflect.Slice, reflect.Map, reflect.Interface:
 			return false // a pointer to a nil comes back as a nil
 		}
-		return firstFormPreserves(t.Elem(), seen)
+		return msgpackFormPreserves(t.Elem(), seen)
 	case reflect.Slice, reflect.Array:
-		return firstFormPreserves(t.Elem(), seen)
+		return msgpackFormPreserves(t.Elem(), seen)
 	case reflect.Map:
-		return firstFormPreserves(t.Key(), seen) && firstFormPreserves(t.Elem(), seen)
+		return msgpackFormPreserves(t.Key(), seen) && msgpackFormPreserves(t.Elem(), seen)
 	case reflect.Struct:
 		all, _ := t.FieldByName("_msgpack") // the options of this marker field apply to the other fields
 		omits := len(all.Index) == 1 && omitsEmpty(&all)
 		for i := range t.NumField() {
-			if f := t.Field(i); isEncodedField(&f) && !firstFormPreservesField(&f, omits, seen) {
+			if f := t.Field(i); isEncodedField(&f) && !msgpackFormPreservesField(&f, omits, seen) {
 				return false
 			}
 		}
@@ -127,7 +127,7 @@ func omitsEmpty(f *reflect.StructField) bool {
 	return tagparser.Parse(f.Tag.Get("msgpack")).HasOption("omitempty")
 }
 
-func firstFormPreservesField(f *reflect.StructField, omits bool, seen map[reflect.Type]bool) bool {
+func msgpackFormPreservesField(f *reflect.StructField, omits bool, seen map[reflect.Type]bool) bool {
 	switch {
 	case !f.IsExported() && !(f.Anonymous && f.Type.Kind() == reflect.Struct && hasExportedFields(f.Type)):
 		return false // an unexported field is omitted
@@ -142,5 +142,5 @@ func firstFormPreservesField(f *reflect.StructField, omits bool, seen map[reflec
 			return false
 		}
 	}
-	return firstFormPreserves(f.Type, seen)
+	return msgpackFormPreserves(f.Type, seen)
 }

@@ -62,8 +62,8 @@ func (m *planCompiler) tryCompileMarshaler(p *codecPlan, t reflect.Type) bool {
 		}
 		return w != nil
 	}
-	write, read, err := firstFormMarshaler(t)
-	if p.err = err; write == nil {
+	write, read, err := msgpackFormMarshaler(t)
+	if p.unsendableErr = err; write == nil {
 		return false
 	}
 	if read == nil {
@@ -87,7 +87,7 @@ func (m *planCompiler) compileMarshaler(p *codecPlan, t reflect.Type, write, rea
 		}
 		b, err := write.marshal(x)
 		if err != nil {
-			return encoderError(err)
+			return wrapCustomEncoderError(err)
 		}
 		if exact && write == textMethods { // text is meant for people and may be lossy, so check the round trip
 			back := reflect.New(t).Interface()
@@ -127,9 +127,9 @@ func addressable(v reflect.Value) reflect.Value {
 	return to
 }
 
-// firstFormMarshaler returns the methods with which t encodes and decodes itself for the MsgPack codec, and an error if
+// msgpackFormMarshaler returns the methods with which t encodes and decodes itself for the MsgPack codec, and an error if
 // they do not match.
-func firstFormMarshaler(t reflect.Type) (write, read *marshalMethods, err error) {
+func msgpackFormMarshaler(t reflect.Type) (write, read *marshalMethods, err error) {
 	if t.Kind() == reflect.Pointer || t.Kind() == reflect.Interface {
 		return nil, nil, nil // the methods are found on the value that t points to or holds
 	}
@@ -164,7 +164,7 @@ func exactFormMarshaler(t reflect.Type) *customMarshaler {
 	if t.Kind() == reflect.Pointer || t.Kind() == reflect.Interface || t == timeType {
 		return nil
 	}
-	if w := msgpackMarshaler(t); w != nil {
+	if w := declaredMsgpackMethods(t); w != nil {
 		return w
 	}
 	if t.Kind() == reflect.Struct && (isOpaqueStruct(t) || hasOpaquePart(t, make(map[reflect.Type]bool))) {
@@ -173,9 +173,9 @@ func exactFormMarshaler(t reflect.Type) *customMarshaler {
 	return nil
 }
 
-// msgpackMarshaler returns the MessagePack-specific methods of t, or nil unless it declares both an encoder and a
+// declaredMsgpackMethods returns the MessagePack-specific methods of t, or nil unless it declares both an encoder and a
 // decoder.
-func msgpackMarshaler(t reflect.Type) *customMarshaler {
+func declaredMsgpackMethods(t reflect.Type) *customMarshaler {
 	var both customMarshaler
 	for i := range msgpackMethods {
 		w := &msgpackMethods[i]
@@ -277,10 +277,10 @@ func isOpaqueStruct(t reflect.Type) bool {
 	return t.Kind() == reflect.Struct && t.Name() != "" && t.Size() > 0 && t != timeType && !hasExportedFields(t)
 }
 
-// isSealedStruct reports whether t is a struct without exported fields that is not encoded by its fields. Either it has
+// mustNotEncodeByFields reports whether t is a struct without exported fields that is not encoded by its fields. Either it has
 // its own marshaling methods, or it comes from the standard library, where the fields of a mutex or an open file are
 // meaningful only within their process.
-func isSealedStruct(t reflect.Type) bool {
+func mustNotEncodeByFields(t reflect.Type) bool {
 	return isOpaqueStruct(t) && (exactFormMarshaler(t) != nil || isStdlibType(t))
 }
 
@@ -342,7 +342,7 @@ func hasOpaquePart(t reflect.Type, open map[reflect.Type]bool) bool {
 		return hasOpaquePart(t.Key(), open) || hasOpaquePart(t.Elem(), open)
 	case reflect.Struct:
 		if isOpaqueStruct(t) {
-			return bytesMarshaler(t) == nil && msgpackMarshaler(t) == nil
+			return bytesMarshaler(t) == nil && declaredMsgpackMethods(t) == nil
 		}
 		for i := range t.NumField() {
 			if f := t.Field(i); isEncodedField(&f) && hasOpaquePart(f.Type, open) {

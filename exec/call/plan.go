@@ -9,7 +9,7 @@ import (
 	"github.com/filchsched/filch/exec/pack"
 )
 
-// An encodingForm is one of the two encodings of values: the first form (MsgPack) or the exact form (Exact).
+// An encodingForm is one of the two encodings of values: the msgpack form (MsgPack) or the exact form (Exact).
 type encodingForm struct {
 	exact    bool
 	maxDepth int      // maximum nesting of containers
@@ -17,8 +17,8 @@ type encodingForm struct {
 }
 
 var (
-	firstForm = &encodingForm{maxDepth: MaxDepth}
-	exactForm = &encodingForm{maxDepth: maxExactDepth, exact: true}
+	msgpackForm = &encodingForm{maxDepth: MaxDepth}
+	exactForm   = &encodingForm{maxDepth: maxExactDepth, exact: true}
 )
 
 // A codecPlan holds the functions that encode and decode one type for either the MsgPack or the Exact codec. It is
@@ -29,9 +29,9 @@ type codecPlan struct {
 
 	mayEncodeAsNil bool // some value of the type is encoded as nil
 	containsAny    bool // the type contains an any, in which MsgPack records an integer's type only by its width
-	// err explains why only empty values of the type can be sent, or is nil. With the MsgPack codec, such a value may
+	// unsendableErr explains why only empty values of the type can be sent, or is nil. With the MsgPack codec, such a value may
 	// still be inside an any, which is decoded without its type.
-	err error
+	unsendableErr error
 }
 
 // A planCompiler builds the encoding and decoding functions (plans) for a type and all its parts. Plans of recursive
@@ -66,7 +66,7 @@ func (m *planCompiler) compile(t reflect.Type) *codecPlan {
 func (m *planCompiler) compilePart(p *codecPlan, t reflect.Type, step string) *codecPlan {
 	q := m.compile(t)
 	p.containsAny = p.containsAny || q.containsAny
-	p.err = cmp.Or(p.err, prependPath(step, q.err))
+	p.unsendableErr = cmp.Or(p.unsendableErr, prependPath(step, q.unsendableErr))
 	return q
 }
 
@@ -104,34 +104,34 @@ func (m *planCompiler) fillPlan(p *codecPlan, t reflect.Type) {
 	case reflect.Map:
 		m.compileMap(p, t)
 	case reflect.Struct:
-		if m.exact && isSealedStruct(t) {
-			m.compileZeroOnly(p, t)
+		if m.exact && mustNotEncodeByFields(t) {
+			m.compileZeroValueOnly(p, t)
 			return
 		}
 		m.compileStruct(p, t)
 	case reflect.Interface:
 		m.compileInterface(p, t)
 	case reflect.Complex64, reflect.Complex128:
-		if m.compileZeroOnly(p, t); m.exact {
-			p.encode, p.decode, p.err = encodeComplex, decodeComplex, nil
+		if m.compileZeroValueOnly(p, t); m.exact {
+			p.encode, p.decode, p.unsendableErr = encodeComplex, decodeComplex, nil
 		}
 	default: // a channel, a function, an address
-		m.compileZeroOnly(p, t)
+		m.compileZeroValueOnly(p, t)
 	}
 }
 
-// compileZeroOnly fills in the functions for a type that the Exact codec can send only as its zero value, and the
+// compileZeroValueOnly fills in the functions for a type that the Exact codec can send only as its zero value, and the
 // MsgPack codec not at all.
-func (m *planCompiler) compileZeroOnly(p *codecPlan, t reflect.Type) {
+func (m *planCompiler) compileZeroValueOnly(p *codecPlan, t reflect.Type) {
 	p.mayEncodeAsNil = true
-	p.err = wrongTypeError("a %s (%s) cannot be sent to another node", t.Kind(), t)
+	p.unsendableErr = wrongTypeError("a %s (%s) cannot be sent to another node", t.Kind(), t)
 	if t.Kind() == reflect.Struct {
-		p.err = wrongTypeError("%s is a standard library type without exported fields, so it cannot be sent to another node", t)
+		p.unsendableErr = wrongTypeError("%s is a standard library type without exported fields, so it cannot be sent to another node", t)
 	}
 	exact := m.exact
 	p.encode = func(e *encoder, v reflect.Value) error {
 		if !exact {
-			return p.err
+			return p.unsendableErr
 		}
 		if !v.IsZero() {
 			return unsendableError("a %s cannot be sent to another process", t)
@@ -155,11 +155,11 @@ func (m *planCompiler) compileInterface(p *codecPlan, t reflect.Type) {
 	case m.exact:
 		p.encode, p.decode = encodeInterface, decodeInterface
 	case t == errorType:
-		p.encode, p.decode = encodeError, decodeError
+		p.encode, p.decode = encodeErrorText, decodeErrorValue
 	default:
 		p.encode, p.decode, p.containsAny = encodeAny, decodeAny, true
 		if t.NumMethod() > 0 {
-			p.err = wrongTypeError("the interface %s cannot be sent to another node; use any, and list its concrete types with Types", t)
+			p.unsendableErr = wrongTypeError("the interface %s cannot be sent to another node; use any, and list its concrete types with Types", t)
 		}
 	}
 }
@@ -170,7 +170,7 @@ func (m *planCompiler) compilePointer(p *codecPlan, t reflect.Type) {
 	p.mayEncodeAsNil = true
 	for e, n := t.Elem(), 0; e.Kind() == reflect.Pointer; e, n = e.Elem(), n+1 {
 		if n == MaxDepth {
-			p.err = wrongTypeError("%s is an endlessly recursive pointer type", t)
+			p.unsendableErr = wrongTypeError("%s is an endlessly recursive pointer type", t)
 			break
 		}
 	}
@@ -180,7 +180,7 @@ func (m *planCompiler) compilePointer(p *codecPlan, t reflect.Type) {
 			e.writeNil()
 			return nil
 		}
-		e.decodedMemory += size
+		e.memoryToDecode += size
 		depth := &e.pointerDepth // a cycle may consist of pointers alone
 		if exact {
 			depth = &e.depth
@@ -241,7 +241,7 @@ func (m *planCompiler) compileSliceOrArray(p *codecPlan, t reflect.Type) {
 		}
 		n := v.Len()
 		if slice {
-			e.decodedMemory += n * size
+			e.memoryToDecode += n * size
 		}
 		if err := e.enterContainer(pack.Array, n); err != nil {
 			return err
@@ -270,7 +270,7 @@ func (m *planCompiler) compileMap(p *codecPlan, t reflect.Type) {
 			e.writeNil()
 			return nil
 		}
-		e.decodedMemory += emptyMapBytes + v.Len()*size
+		e.memoryToDecode += emptyMapBytes + v.Len()*size
 		if err := e.enterContainer(pack.Map, v.Len()); err != nil {
 			return err
 		}

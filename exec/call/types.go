@@ -33,7 +33,7 @@ type Types struct {
 // identity rather than by text. pointers lists further sentinel errors that have a registered type.
 func TypesOf(types []reflect.Type, known []error, pointers ...error) *Types {
 	s := &Types{names: make(map[reflect.Type]string), byName: make(map[string]reflect.Type)}
-	s.sentinels = slices.Concat(numberSentinels(0, builtinSentinels), numberSentinels(firstProgramSentinel, known), numberSentinels(firstPointerSentinel, pointers))
+	s.sentinels = slices.Concat(assignSentinelNumbers(0, builtinSentinels), assignSentinelNumbers(firstProgramSentinel, known), assignSentinelNumbers(firstPointerSentinel, pointers))
 	for _, t := range append(builtinTypes[:len(builtinTypes):len(builtinTypes)], types...) {
 		s.add(t)
 	}
@@ -72,7 +72,7 @@ func (s *Types) add(t reflect.Type) {
 		s.add(t.Key())
 		s.add(t.Elem())
 	case reflect.Struct:
-		if t == timeType || isSealedStruct(t) {
+		if t == timeType || mustNotEncodeByFields(t) {
 			return
 		}
 		for i := range t.NumField() {
@@ -124,8 +124,8 @@ func prefixTypeName(what, elem string) string {
 }
 
 const (
-	maxTypeNesting = 8       // limits composite types in a name, since Go never frees a type built from a peer's input
-	maxArrayLen    = 1 << 12 // limits array types in a name, for the same reason
+	maxTypeNesting        = 8       // limits composite types in a name, since Go never frees a type built from a peer's input
+	maxArrayLenInTypeName = 1 << 12 // limits array types in a name, for the same reason
 )
 
 // lookup returns the type with the given name, or nil.
@@ -145,7 +145,7 @@ func (s *Types) lookup(name string, nested int) reflect.Type {
 	} else if rest, ok := strings.CutPrefix(name, "["); ok {
 		length, rest, _ := strings.Cut(rest, "]")
 		n, err := strconv.Atoi(length)
-		if t := elem(rest); t != nil && err == nil && n >= 0 && n <= maxArrayLen && t.Size() <= maxArrayLen {
+		if t := elem(rest); t != nil && err == nil && n >= 0 && n <= maxArrayLenInTypeName && t.Size() <= maxArrayLenInTypeName {
 			return reflect.ArrayOf(n, t)
 		}
 	} else if rest, ok := strings.CutPrefix(name, "map"); ok {
@@ -177,7 +177,7 @@ func encodeInterface(e *encoder, v reflect.Value) error {
 		return e.writeString(x)
 	case map[string]any:
 		if x != nil {
-			e.decodedMemory += anySize
+			e.memoryToDecode += anySize
 			return e.writeDynamicValue(v.Elem())
 		}
 	}
@@ -193,7 +193,7 @@ func (e *encoder) writeTypedValue(v reflect.Value) error {
 	if err := e.enterContainer(pack.Array, 2); err != nil {
 		return err
 	}
-	e.decodedMemory += int(v.Type().Size())
+	e.memoryToDecode += int(v.Type().Size())
 	if err := e.writeString(name); err != nil {
 		return err
 	}

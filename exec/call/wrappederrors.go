@@ -11,8 +11,8 @@ import (
 // whole. errors.Is and errors.As therefore give one answer no matter where the function ran. Even if it ran on the
 // caller's node, its error is reduced to the parts that would have arrived from another node.
 
-// maxWrappedBytes limits the bytes of wrapped error values that are sent with the text of one error.
-const maxWrappedBytes = 16 << 10
+// maxWrappedErrorBytes limits the bytes of wrapped error values that are sent with the text of one error.
+const maxWrappedErrorBytes = 16 << 10
 
 // A Wrapping is an error that a function returned, together with the encoding of the errors in it that the caller can
 // test for (known errors).
@@ -44,11 +44,11 @@ type PassedOn struct {
 }
 
 // PassedOnIn returns the errors of other functions in the output of EncodeWrapped.
-func PassedOnIn(b []byte) []PassedOn { return decodeWrapped(b).PassedOn }
+func PassedOnIn(b []byte) []PassedOn { return decodeWrappedErrors(b).PassedOn }
 
-// decodeWrapped decodes the output of EncodeWrapped. It returns the zero value if b is invalid.
-func decodeWrapped(b []byte) wrappedErrors {
-	if len(b) == 0 || len(b) > 2*maxWrappedBytes {
+// decodeWrappedErrors decodes the output of EncodeWrapped. It returns the zero value if b is invalid.
+func decodeWrappedErrors(b []byte) wrappedErrors {
+	if len(b) == 0 || len(b) > 2*maxWrappedErrorBytes {
 		return wrappedErrors{}
 	}
 	w, _ := MsgPack[wrappedErrors]().Decode(b)
@@ -76,7 +76,7 @@ func (s *Types) AsElsewhere(err error) []error {
 
 // appendTypedErrors appends to all the errors in err's tree that have a registered type.
 func (s *Types) appendTypedErrors(err error, all []error) []error {
-	if err == nil || len(all) == maxKnownErrors {
+	if err == nil || len(all) == maxTypedErrors {
 		return all
 	}
 	t := reflect.TypeOf(err)
@@ -94,14 +94,14 @@ func (s *Types) appendTypedErrors(err error, all []error) []error {
 	return all
 }
 
-// maxKnownErrors limits the number of errors of registered types that appendTypedErrors collects from one error.
-const maxKnownErrors = 64
+// maxTypedErrors limits the number of errors of registered types that appendTypedErrors collects from one error.
+const maxTypedErrors = 64
 
 // EncodeWrapped encodes the result of Wrapped, followed by as many errors of other functions as fit. It returns nil if
 // none of the errors can be sent.
 func (s *Types) EncodeWrapped(known []error, others ...PassedOn) []byte {
 	var w wrappedErrors
-	values, left := Exact[any](s), maxWrappedBytes
+	values, left := Exact[any](s), maxWrappedErrorBytes
 	for _, err := range known {
 		if n, ok := s.sentinelNumber(err); ok {
 			w.Is = append(w.Is, n)
@@ -140,7 +140,7 @@ func (s *Types) sentinelNumber(err error) (n int, ok bool) {
 // DecodeWrapped decodes the output of EncodeWrapped from another process. It omits errors that this process does not
 // know.
 func (s *Types) DecodeWrapped(b []byte) (known []error) {
-	w := decodeWrapped(b)
+	w := decodeWrappedErrors(b)
 	for _, n := range w.Is {
 		for _, k := range s.sentinels {
 			if k.number == n {

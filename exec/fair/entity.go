@@ -12,25 +12,25 @@ const maxCreditSlices = 4
 
 // An entity is a job or a group: the unit of fairness at one level of the tree.
 type entity struct {
-	q           *Queue
-	parent      *Group // the enclosing group; nil for the root
-	weight      int64
-	vruntime    int64 // virtual runtime: nanoseconds × defaultWeight ÷ weight, compared by difference
-	heapIndex   int   // index in the parent's heap; -1 if not queued
-	turnsOut    int   // turns taken and not yet settled by the job, or by all jobs below the group
-	away        bool  // inactive: not queued and without unsettled turns; vruntime keeps its last value
-	wantsTurn   bool  // the job has work for another turn; unused for groups
-	capped      bool  // the job is blocked by a ceiling and listed in a Group.cappedJobs; unused for groups
-	pausedTurns int32 // number of the job's paused turns (see Pause); unused for groups
-	savedLag    int64 // how far vruntime was below the parent's minVruntime on becoming inactive; ≤ 0
-	group       *Group
-	job         *Job
+	q                *Queue
+	parent           *Group // the enclosing group; nil for the root
+	weight           int64
+	vruntime         int64 // virtual runtime: nanoseconds × defaultWeight ÷ weight, compared by difference
+	heapIndex        int   // index in the parent's heap; -1 if not queued
+	turnsOut         int   // turns taken and not yet settled by the job, or by all jobs below the group
+	inactive         bool  // inactive: not queued and without unsettled turns; vruntime keeps its last value
+	wantsTurn        bool  // the job has work for another turn; unused for groups
+	blockedByCeiling bool  // the job is blocked by a ceiling and listed in a Group.cappedJobs; unused for groups
+	pausedTurns      int32 // number of the job's paused turns (see Pause); unused for groups
+	savedLag         int64 // how far vruntime was below the parent's minVruntime on becoming inactive; ≤ 0
+	group            *Group
+	job              *Job
 }
 
 func (e *entity) setup(q *Queue, parent *Group, weight int64) {
 	e.q, e.parent, e.weight = q, parent, max(1, weight)
 	e.heapIndex = -1
-	e.away = true
+	e.inactive = true
 	if parent != nil {
 		// A new job or group starts one slice in debt. Otherwise a stream of one-task jobs, each starting at the
 		// group's minVruntime, would starve all other jobs.
@@ -65,7 +65,7 @@ func (e *entity) enqueue() {
 	if p == nil || e.heapIndex >= 0 {
 		return
 	}
-	if e.away {
+	if e.inactive {
 		e.markActive()
 	} else if least := p.minVruntime - e.toVruntime(maxCreditSlices*int64(e.q.slice)); e.vruntime-least < 0 {
 		e.vruntime = least
@@ -79,8 +79,8 @@ func (e *entity) enqueue() {
 
 // markActive marks e and the groups above it as active, and restores their lag.
 func (e *entity) markActive() {
-	for ; e.parent != nil && e.away; e = &e.parent.entity {
-		e.away = false
+	for ; e.parent != nil && e.inactive; e = &e.parent.entity {
+		e.inactive = false
 		e.parent.activeWeight += e.weight
 		if back := e.parent.minVruntime + e.savedLag; e.vruntime-back < 0 {
 			e.vruntime = back
@@ -103,11 +103,11 @@ func (e *entity) dequeue() {
 	}
 }
 
-// markAway marks e and the groups above it as inactive (away) and saves their lag, stopping at the first that is queued
+// markInactive marks e and the groups above it as inactive (away) and saves their lag, stopping at the first that is queued
 // or has outstanding turns.
-func (e *entity) markAway() {
-	for ; e.parent != nil && e.heapIndex < 0 && e.turnsOut == 0 && !e.away; e = &e.parent.entity {
-		e.away = true
+func (e *entity) markInactive() {
+	for ; e.parent != nil && e.heapIndex < 0 && e.turnsOut == 0 && !e.inactive; e = &e.parent.entity {
+		e.inactive = true
 		e.parent.activeWeight -= e.weight
 		bound := e.toVruntime(maxCreditSlices * int64(e.q.slice))
 		e.savedLag = min(0, max(e.vruntime-e.parent.minVruntime, -bound))
@@ -128,12 +128,12 @@ type Group struct {
 	minVruntime  int64     // vruntime of the child last chosen as the least served (the floor); never decreases
 	activeWeight int64     // total weight of the children that are queued or have unsettled turns
 
-	name       string            // path from the root, if Child created the group
-	subgroups  map[string]*Group // subgroups created by Child
-	share      Share             // guaranteed minimum and ceiling of each resource; see SetShare
-	scaledMin  []int64           // share.Min, scaled down to fit the capacity
-	held       []int64           // amount of each resource held by turns below the group
-	cappedJobs []*Job            // jobs dequeued because another turn would exceed this group's ceiling
+	name          string            // path from the root, if Child created the group
+	subgroups     map[string]*Group // subgroups created by Child
+	share         Share             // guaranteed minimum and ceiling of each resource; see SetShare
+	scaledMin     []int64           // share.Min, scaled down to fit the capacity
+	resourcesHeld []int64           // amount of each resource held by turns below the group
+	cappedJobs    []*Job            // jobs dequeued because another turn would exceed this group's ceiling
 }
 
 // NewGroup makes a group in g with a weight (1024 is nice 0).
@@ -145,7 +145,7 @@ func (g *Group) NewGroup(weight int64) *Group {
 
 // SetWeight changes the weight of the group; earlier charges stay.
 func (g *Group) SetWeight(weight int64) {
-	if g.parent != nil && !g.away {
+	if g.parent != nil && !g.inactive {
 		g.parent.activeWeight += max(1, weight) - g.weight
 	}
 	g.weight = max(1, weight)
@@ -159,11 +159,11 @@ func (g *Group) init(q *Queue, parent *Group, weight int64) {
 // leastServedChild returns the queued child with the least vruntime and raises g.minVruntime to that value.
 func (g *Group) leastServedChild() *entity {
 	e := g.heap[0]
-	g.raiseFloor(e.vruntime)
+	g.raiseMinVruntime(e.vruntime)
 	return e
 }
 
-func (g *Group) raiseFloor(v int64) {
+func (g *Group) raiseMinVruntime(v int64) {
 	if v-g.minVruntime > 0 {
 		g.minVruntime = v
 	}
@@ -178,7 +178,7 @@ func (e *entity) confirmLeastServed() bool {
 		}
 	}
 	for x := e; x.parent != nil; x = &x.parent.entity {
-		x.parent.raiseFloor(x.vruntime)
+		x.parent.raiseMinVruntime(x.vruntime)
 	}
 	return true
 }
@@ -186,11 +186,11 @@ func (e *entity) confirmLeastServed() bool {
 // A Job is a leaf of the tree: it takes turns. All of its methods need the queue's lock.
 type Job struct {
 	entity
-	maxTurns       int      // maximum number of turns in progress; 0 means no limit
-	needs          *[]int64 // resources held by each turn, or nil; a pointer so that a Job fits in two cache lines
-	usualTaskNanos int64    // nanoseconds that a task of the job usually takes
-	usedNanos      int64    // total nanoseconds used by the job's finished turns
-	Owner          any      // the caller's reference to the job; the queue does not read it
+	maxTurns         int      // maximum number of turns in progress; 0 means no limit
+	resourcesPerTurn *[]int64 // resources held by each turn, or nil; a pointer so that a Job fits in two cache lines
+	usualTaskNanos   int64    // nanoseconds that a task of the job usually takes
+	usedNanos        int64    // total nanoseconds used by the job's finished turns
+	Owner            any      // the caller's reference to the job; the queue does not read it
 }
 
 // NewJob creates a job in g with the given weight (1024 is nice 0) and at most limit outstanding turns. A limit of 0
@@ -216,7 +216,7 @@ func (j *Job) Service() time.Duration { return time.Duration(j.usedNanos) }
 // of its siblings'. Levels yields nothing while the job is neither queued nor has an outstanding turn.
 func (j *Job) Levels() iter.Seq2[float64, [2]int] {
 	return func(yield func(float64, [2]int) bool) {
-		for e := &j.entity; e.parent != nil && !j.away; e = &e.parent.entity {
+		for e := &j.entity; e.parent != nil && !j.inactive; e = &e.parent.entity {
 			all := e.parent.turnsOut
 			if e.parent.parent == nil {
 				all = e.q.turnsOut
@@ -242,12 +242,12 @@ func (j *Job) TurnsOut() int { return j.turnsOut }
 
 // updateQueued queues or dequeues the job according to wantsTurn, turnsOut and maxTurns.
 func (j *Job) updateQueued() {
-	if j.wantsTurn && !j.capped && (j.maxTurns == 0 || j.turnsOut < j.maxTurns) {
+	if j.wantsTurn && !j.blockedByCeiling && (j.maxTurns == 0 || j.turnsOut < j.maxTurns) {
 		j.enqueue()
 		return
 	}
 	j.dequeue()
-	j.markAway()
+	j.markInactive()
 }
 
 // The heap is implemented by hand because container/heap boxes every element and calls through an interface, and every

@@ -157,7 +157,7 @@ func TestRefundAndTopUpAreExact(t *testing.T) {
 		sum, here := 0.0, false
 		for _, j := range jobs {
 			sum += shareOf(j)
-			here = here || !j.away
+			here = here || !j.inactive
 		}
 		if here && math.Abs(sum-1) > 1e-9 || !here && sum != 0 {
 			t.Fatalf("seed %d: the shares of the jobs that are there add up to %v", seed, sum)
@@ -177,8 +177,8 @@ func shareOf(j *Job) float64 {
 func checkHeap(t *testing.T, g *Group, seed uint64) {
 	t.Helper()
 	for i, e := range g.heap {
-		if e.heapIndex != i || e.away {
-			t.Fatalf("seed %d: a queued entity at %d says %d, away %v", seed, i, e.heapIndex, e.away)
+		if e.heapIndex != i || e.inactive {
+			t.Fatalf("seed %d: a queued entity at %d says %d, away %v", seed, i, e.heapIndex, e.inactive)
 		}
 		if i > 0 && g.less(i, (i-1)/2) {
 			t.Fatalf("seed %d: the heap is out of order at %d", seed, i)

@@ -22,7 +22,7 @@ import (
 func (j *Job) TakeBack(r int, amount int64, turns []*Job, first func(*Job) bool) (taken []int) {
 	defer func() {
 		for _, k := range taken {
-			turns[k].addHoldings(1)
+			turns[k].addUnchargedTurns(1)
 		}
 		if amount > 0 {
 			taken = nil
@@ -40,7 +40,7 @@ func (j *Job) TakeBack(r int, amount int64, turns []*Job, first func(*Job) bool)
 			if a == b || !whole && (float64(a.amountHeld(r)+j.need(r)) > a.entitlement(r) || float64(b.amountHeld(r)-x.need(r)) < b.entitlement(r)) {
 				continue
 			}
-			if above := x.excessUpTo(r, b); above > most {
+			if above := x.overShareFactor(r, b); above > most {
 				next, most = k, above
 			}
 		}
@@ -48,7 +48,7 @@ func (j *Job) TakeBack(r int, amount int64, turns []*Job, first func(*Job) bool)
 			return taken
 		}
 		taken = append(taken, next)
-		turns[next].addHoldings(-1)
+		turns[next].addUnchargedTurns(-1)
 		amount -= turns[next].need(r)
 	}
 	return taken
@@ -78,15 +78,15 @@ func (j *Job) Excess(r int) float64 {
 	for top.parent.parent != nil {
 		top = &top.parent.entity
 	}
-	return j.excessUpTo(r, top)
+	return j.overShareFactor(r, top)
 }
 
-// addHoldings adds n turns to the holdings of the job and the groups above it, without charging or requeueing anything.
-func (j *Job) addHoldings(n int) {
+// addUnchargedTurns adds n turns to the holdings of the job and the groups above it, without charging or requeueing anything.
+func (j *Job) addUnchargedTurns(n int) {
 	j.turnsOut += n
 	for g := j.parent; g != nil; g = g.parent {
-		for r, need := range *j.needs {
-			g.held[r] += int64(n) * need
+		for r, need := range *j.resourcesPerTurn {
+			g.resourcesHeld[r] += int64(n) * need
 		}
 	}
 }
@@ -95,29 +95,29 @@ func (j *Job) addHoldings(n int) {
 // its other resources.
 func (q *Queue) Pause(t Turn, used time.Duration) {
 	q.Settle(t, used)
-	t.Job.addPaused(1)
+	t.Job.addPausedTurns(1)
 }
 
 // Resume restarts a paused turn of j.
 func (q *Queue) Resume(j *Job) Turn {
-	j.addPaused(-1)
+	j.addPausedTurns(-1)
 	return q.TakeFor(j)
 }
 
 // Quit ends a turn that was paused.
 func (q *Queue) Quit(j *Job) {
-	j.addPaused(-1)
+	j.addPausedTurns(-1)
 	for g := j.parent; g != nil; g = g.parent {
 		g.requeueCapped()
 	}
 }
 
-// addPaused adds n to the job's paused turns, which hold every resource except resource 0, which turns share over time.
-func (j *Job) addPaused(n int32) {
+// addPausedTurns adds n to the job's paused turns, which hold every resource except resource 0, which turns share over time.
+func (j *Job) addPausedTurns(n int32) {
 	j.pausedTurns += n
-	for g := j.parent; g != nil && j.needs != nil; g = g.parent {
-		for r, need := range (*j.needs)[1:] {
-			g.held[r+1] += int64(n) * need
+	for g := j.parent; g != nil && j.resourcesPerTurn != nil; g = g.parent {
+		for r, need := range (*j.resourcesPerTurn)[1:] {
+			g.resourcesHeld[r+1] += int64(n) * need
 		}
 	}
 }
@@ -134,9 +134,9 @@ func siblingAncestors(a, b *entity) (*entity, *entity) {
 	return a, a
 }
 
-// excessUpTo returns the product of held ÷ share for resource r over the job and its groups up to top, or 0 if any of
+// overShareFactor returns the product of held ÷ share for resource r over the job and its groups up to top, or 0 if any of
 // them is within its share.
-func (j *Job) excessUpTo(r int, top *entity) float64 {
+func (j *Job) overShareFactor(r int, top *entity) float64 {
 	times := 1.0
 	for e := &j.entity; ; e = &e.parent.entity {
 		share := e.entitlement(r)
@@ -187,8 +187,8 @@ func (e *entity) clampShare(r int, n float64) float64 {
 func (g *Group) amountPerWeight(r int, amount float64) float64 {
 	var special []*Group
 	free := g.activeWeight
-	for _, x := range g.q.boundedGroups {
-		if x.parent == g && !x.away {
+	for _, x := range g.q.groupsWithMinOrCeiling {
+		if x.parent == g && !x.inactive {
 			special = append(special, x)
 			free -= x.weight
 		}

@@ -47,12 +47,12 @@ func flexed(amount float64, all []*entity, r int) map[*entity]float64 {
 func shares(g *Group, amount float64, jobs []*Job, r int, into map[*entity]float64) {
 	var all []*entity
 	for _, c := range g.subgroups {
-		if !c.away {
+		if !c.inactive {
 			all = append(all, &c.entity)
 		}
 	}
 	for _, j := range jobs {
-		if j.parent == g && !j.away {
+		if j.parent == g && !j.inactive {
 			all = append(all, &j.entity)
 		}
 	}
@@ -104,9 +104,9 @@ func TestTakingBackPushesNoTenantBelowItsShare(t *testing.T) {
 				if j.Capped() != nil || j.need(r) == 0 || m.used[r]+j.need(r) <= m.has[r] {
 					continue
 				}
-				before := slices.Clone(m.q.Root().held)
+				before := slices.Clone(m.q.Root().resourcesHeld)
 				back := j.TakeBack(r, m.used[r]+j.need(r)-m.has[r], turnsOf(m), none)
-				if !slices.Equal(m.q.Root().held, before) {
+				if !slices.Equal(m.q.Root().resourcesHeld, before) {
 					t.Fatalf("seed %d: a plan changes what is held", seed)
 				}
 				if len(back) == 0 {

@@ -63,8 +63,8 @@ type Queue struct {
 	turnsOut     int   // number of turns that have been taken and not yet settled
 	prepaidNanos int64 // nanoseconds charged in advance for the unsettled turns
 
-	boundedGroups []*Group // groups that have a minimum or a ceiling
-	capacity      []int64  // capacity of each resource; unknown if missing or less than 1
+	groupsWithMinOrCeiling []*Group // groups that have a minimum or a ceiling
+	capacity               []int64  // capacity of each resource; unknown if missing or less than 1
 }
 
 // NewQueue returns an empty queue in which each turn is charged at least slice in advance.
@@ -99,8 +99,8 @@ func (q *Queue) Empty() bool { return len(q.root.heap) == 0 }
 // Take starts a turn on the job that has received the least of its share, within the group that has received the least
 // of its share. It returns false if no job wants a turn.
 func (q *Queue) Take() (Turn, bool) {
-	if len(q.boundedGroups) > 0 {
-		if j := q.applyBounds(); j != nil {
+	if len(q.groupsWithMinOrCeiling) > 0 {
+		if j := q.applyMinimaAndCeilings(); j != nil {
 			return q.TakeFor(j), true
 		}
 	}
@@ -120,7 +120,7 @@ func (q *Queue) TakeFor(j *Job) Turn {
 	t := Turn{Job: j, paid: max(int64(q.slice), j.usualTaskNanos)}
 	j.addTurnsOut(1)
 	j.markActive()
-	if j.needs != nil {
+	if j.resourcesPerTurn != nil {
 		j.holdResources(1)
 	}
 	q.turnsOut++
@@ -137,12 +137,12 @@ func (q *Queue) Renew(t *Turn, used time.Duration) bool {
 	j.settle(t.paid, max(0, int64(used)))
 	j.usedNanos += max(0, int64(used))
 	q.prepaidNanos -= t.paid
-	if !j.confirmLeastServed() || len(q.boundedGroups) > 0 && q.applyBounds() != nil {
+	if !j.confirmLeastServed() || len(q.groupsWithMinOrCeiling) > 0 && q.applyMinimaAndCeilings() != nil {
 		t.paid = 0
 		j.addTurnsOut(-1)
 		q.turnsOut--
 		q.checkPrepaid()
-		if j.needs != nil {
+		if j.resourcesPerTurn != nil {
 			j.holdResources(-1)
 		}
 		j.updateQueued()
@@ -156,8 +156,8 @@ func (q *Queue) Renew(t *Turn, used time.Duration) bool {
 
 // Least returns the job that Take would take a turn on, or nil.
 func (q *Queue) Least() *Job {
-	if len(q.boundedGroups) > 0 {
-		if j := q.applyBounds(); j != nil {
+	if len(q.groupsWithMinOrCeiling) > 0 {
+		if j := q.applyMinimaAndCeilings(); j != nil {
 			return j
 		}
 	}
@@ -198,7 +198,7 @@ func (q *Queue) Settle(t Turn, used time.Duration) {
 	q.checkPrepaid()
 	j.settle(t.paid, max(0, int64(used)))
 	j.usedNanos += max(0, int64(used))
-	if j.needs != nil {
+	if j.resourcesPerTurn != nil {
 		j.holdResources(-1)
 	}
 	j.updateQueued()

@@ -37,7 +37,7 @@ func (g *Group) Child(name string) *Group {
 		}
 		if len(g.subgroups) >= maxSubgroups {
 			for name, c := range g.subgroups {
-				if c.away && !c.hasDeclaredShare() {
+				if c.inactive && !c.hasDeclaredShare() {
 					delete(g.subgroups, name)
 				}
 			}
@@ -86,9 +86,9 @@ func (g *Group) SetShare(s Share) []Excess {
 	s.Weight = g.weight
 	g.share = s
 	q := g.q
-	q.boundedGroups = slices.DeleteFunc(q.boundedGroups, func(x *Group) bool { return x == g })
+	q.groupsWithMinOrCeiling = slices.DeleteFunc(q.groupsWithMinOrCeiling, func(x *Group) bool { return x == g })
 	if len(s.Min)+len(s.Max) > 0 {
-		q.boundedGroups = append(q.boundedGroups, g)
+		q.groupsWithMinOrCeiling = append(q.groupsWithMinOrCeiling, g)
 	}
 	g.requeueCapped()
 	return q.SetCapacity(q.capacity)
@@ -98,7 +98,7 @@ func (g *Group) SetShare(s Share) []Excess {
 // than that, and scales these minima down proportionally.
 func (q *Queue) SetCapacity(has []int64) (over []Excess) {
 	q.capacity = slices.Clone(has)
-	for _, g := range q.boundedGroups {
+	for _, g := range q.groupsWithMinOrCeiling {
 		g.scaledMin = slices.Clone(g.share.Min)
 	}
 	for r, n := range has {
@@ -107,7 +107,7 @@ func (q *Queue) SetCapacity(has []int64) (over []Excess) {
 			continue
 		}
 		over = append(over, Excess{r, sum, n})
-		for _, g := range q.boundedGroups {
+		for _, g := range q.groupsWithMinOrCeiling {
 			if r < len(g.scaledMin) {
 				g.scaledMin[r] = int64(float64(g.scaledMin[r]) * float64(n) / float64(sum))
 			}
@@ -119,9 +119,9 @@ func (q *Queue) SetCapacity(has []int64) (over []Excess) {
 // sumOfMinima returns the sum of the minima for resource r below g. A minimum nested inside another group's minimum
 // counts as part of the outer minimum.
 func (q *Queue) sumOfMinima(g *Group, r int) (sum int64) {
-	for _, x := range q.boundedGroups {
+	for _, x := range q.groupsWithMinOrCeiling {
 		up := x.parent
-		for up != g && up != nil && !slices.Contains(q.boundedGroups, up) {
+		for up != g && up != nil && !slices.Contains(q.groupsWithMinOrCeiling, up) {
 			up = up.parent
 		}
 		if up == g {
@@ -155,21 +155,21 @@ func (j *Job) SetNeeds(needs []int64) {
 		panic("fair: the needs of a job change while it has turns out")
 	}
 	needs = slices.Clone(needs)
-	j.needs = &needs
+	j.resourcesPerTurn = &needs
 }
 
 // need returns how much of resource r a turn of the job holds.
 func (j *Job) need(r int) int64 {
-	if j.needs == nil {
+	if j.resourcesPerTurn == nil {
 		return 0
 	}
-	return elementOr(*j.needs, r, 0)
+	return elementOr(*j.resourcesPerTurn, r, 0)
 }
 
 // Capped returns the group with a ceiling that forbids another turn of the job, or nil. If the job has a paused turn,
 // its next turn resumes that turn and so needs only resource 0, which a paused turn releases.
 func (j *Job) Capped() *Group {
-	for g := j.parent; g != nil && j.needs != nil; g = g.parent {
+	for g := j.parent; g != nil && j.resourcesPerTurn != nil; g = g.parent {
 		for r, most := range g.share.Max {
 			if need := j.need(r); need > 0 && (r == 0 || j.pausedTurns == 0) && most >= 0 && g.Held(r)+need > most {
 				return g
@@ -206,7 +206,7 @@ func (g *Group) Name() string { return g.name }
 func (g *Group) Ceiling(r int) int64 { return elementOr(g.share.Max, r, -1) }
 
 // Held returns how much of resource r the turns below the group hold.
-func (g *Group) Held(r int) int64 { return elementOr(g.held, r, 0) }
+func (g *Group) Held(r int) int64 { return elementOr(g.resourcesHeld, r, 0) }
 
 // fractionOfMin returns the fraction of its minimum of resource r that the group holds, or 1 if it has no minimum.
 func (g *Group) fractionOfMin(r int) float64 {
@@ -220,11 +220,11 @@ func (g *Group) fractionOfMin(r int) float64 {
 // that their ceilings had blocked.
 func (j *Job) holdResources(n int64) {
 	for g := j.parent; g != nil; g = g.parent {
-		if len(g.held) < len(*j.needs) {
-			g.held = append(g.held, make([]int64, len(*j.needs)-len(g.held))...)
+		if len(g.resourcesHeld) < len(*j.resourcesPerTurn) {
+			g.resourcesHeld = append(g.resourcesHeld, make([]int64, len(*j.resourcesPerTurn)-len(g.resourcesHeld))...)
 		}
-		for r, need := range *j.needs {
-			g.held[r] += n * need
+		for r, need := range *j.resourcesPerTurn {
+			g.resourcesHeld[r] += n * need
 		}
 	}
 	for g := j.parent; g != nil && n < 0; g = g.parent {
@@ -237,15 +237,15 @@ func (g *Group) requeueCapped() {
 	jobs := g.cappedJobs
 	g.cappedJobs = nil
 	for _, j := range jobs {
-		j.capped = false
+		j.blockedByCeiling = false
 		j.updateQueued()
 	}
 }
 
-// applyBounds applies minima and ceilings. If a job has priority because a group above it is below its minimum,
-// applyBounds returns that job. Otherwise it dequeues jobs that a ceiling blocks until the next job in line may run,
+// applyMinimaAndCeilings applies minima and ceilings. If a job has priority because a group above it is below its minimum,
+// applyMinimaAndCeilings returns that job. Otherwise it dequeues jobs that a ceiling blocks until the next job in line may run,
 // and returns nil.
-func (q *Queue) applyBounds() *Job {
+func (q *Queue) applyMinimaAndCeilings() *Job {
 	if j := q.nextBelowMin(); j != nil {
 		return j
 	}
@@ -258,7 +258,7 @@ func (q *Queue) applyBounds() *Job {
 		if g == nil {
 			return nil
 		}
-		e.job.capped = true
+		e.job.blockedByCeiling = true
 		g.cappedJobs = append(g.cappedJobs, e.job)
 		e.job.updateQueued()
 	}
@@ -269,7 +269,7 @@ func (q *Queue) applyBounds() *Job {
 // groups that are below their minimum and have a job that can use more, and returns nil if there are none.
 func (q *Queue) nextBelowMin() (next *Job) {
 	least := 1.0
-	for _, g := range q.boundedGroups {
+	for _, g := range q.groupsWithMinOrCeiling {
 		for r := range g.scaledMin {
 			if part := g.fractionOfMin(r); part < least {
 				if j := g.nextJobNeeding(r); j != nil {

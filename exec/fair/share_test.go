@@ -45,14 +45,14 @@ func (m *machine) tenant(path string, s Share, needs ...int64) *Job {
 // price is what a task costs: its length × the largest part of anything that it holds.
 func (m *machine) price(j *Job, d time.Duration) time.Duration {
 	part := 0.0
-	for r, n := range *j.needs {
+	for r, n := range *j.resourcesPerTurn {
 		part = max(part, float64(n)/float64(m.has[r]))
 	}
 	return time.Duration(float64(d) * part)
 }
 
 func (m *machine) fits(j *Job) bool {
-	for r, n := range *j.needs {
+	for r, n := range *j.resourcesPerTurn {
 		if m.used[r]+n > m.has[r] {
 			return false
 		}
@@ -65,13 +65,13 @@ func (m *machine) start(length func(*Job) time.Duration, before func(*Job)) {
 	for j := m.q.Least(); j != nil && m.fits(j); j = m.q.Least() {
 		before(j)
 		d := length(j)
-		cost := time.Duration(float64(d) * m.q.Part(*j.needs))
+		cost := time.Duration(float64(d) * m.q.Part(*j.resourcesPerTurn))
 		j.SetUsual(cost)
 		t, _ := m.q.Take()
 		if t.Job != j {
 			panic("Take takes another job than Least said")
 		}
-		for r, n := range *j.needs {
+		for r, n := range *j.resourcesPerTurn {
 			m.used[r] += n
 		}
 		m.runs = append(m.runs, run{t, m.now + d, cost})
@@ -89,7 +89,7 @@ func (m *machine) end() {
 	r := m.runs[k]
 	m.runs = slices.Delete(m.runs, k, k+1)
 	m.now = r.ends
-	for i, n := range *r.turn.Job.needs {
+	for i, n := range *r.turn.Job.resourcesPerTurn {
 		m.used[i] -= n
 	}
 	m.q.Settle(r.turn, r.cost)

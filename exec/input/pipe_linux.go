@@ -15,7 +15,7 @@ import (
 type Pipe struct {
 	File *os.File // the read end, to be given to the command
 
-	ask          func(context.Context, Question) (Part, error)
+	requestPart  func(context.Context, Question) (Part, error)
 	writeEnd     *os.File // the write end
 	cancel       context.CancelFunc
 	fillDone     chan struct{} // closed when fill has returned
@@ -27,12 +27,12 @@ const (
 	// firstPartSize is the size of the first request. It is small because most commands read nothing.
 	firstPartSize = 4 << 10
 
-	// minReaderPoll and maxReaderPoll are the initial and maximum pauses between checks for a process that waits for
+	// minReaderPollInterval and maxReaderPollInterval are the initial and maximum pauses between checks for a process that waits for
 	// input.
-	minReaderPoll, maxReaderPoll = 5 * time.Millisecond, 500 * time.Millisecond
+	minReaderPollInterval, maxReaderPollInterval = 5 * time.Millisecond, 500 * time.Millisecond
 
-	// minDrainPause and maxDrainPause are the initial and maximum pauses between attempts to shrink the pipe.
-	minDrainPause, maxDrainPause = 100 * time.Microsecond, 100 * time.Millisecond
+	// minEmptyPollInterval and maxEmptyPollInterval are the initial and maximum pauses between attempts to shrink the pipe.
+	minEmptyPollInterval, maxEmptyPollInterval = 100 * time.Microsecond, 100 * time.Millisecond
 )
 
 // Open returns a Pipe that fetches input by calling ask, until Close is called. If fetching fails, the Pipe calls
@@ -47,7 +47,7 @@ func Open(ask func(context.Context, Question) (Part, error), failed func(error))
 		unix.Close(fds[1])
 		return nil, err
 	}
-	p := &Pipe{File: os.NewFile(uintptr(fds[0]), "input"), writeEnd: os.NewFile(uintptr(fds[1]), "input"), ask: ask, fillDone: make(chan struct{})}
+	p := &Pipe{File: os.NewFile(uintptr(fds[0]), "input"), writeEnd: os.NewFile(uintptr(fds[1]), "input"), requestPart: ask, fillDone: make(chan struct{})}
 	ctx, cancel := context.WithCancel(context.Background())
 	p.cancel = cancel
 	go func() {
@@ -64,7 +64,7 @@ func Open(ask func(context.Context, Question) (Part, error), failed func(error))
 func (p *Pipe) fill(ctx context.Context) error {
 	q := Question{Most: firstPartSize}
 	for {
-		part, err := p.ask(ctx, q)
+		part, err := p.requestPart(ctx, q)
 		if err != nil || ctx.Err() != nil {
 			return err
 		}
@@ -73,7 +73,7 @@ func (p *Pipe) fill(ctx context.Context) error {
 		case part.End:
 			return p.writeEnd.Close()
 		case part.Hidden:
-			q.Waits = again.Until(ctx, minReaderPoll, maxReaderPoll, p.hasBlockedReader) == nil
+			q.Waits = again.Until(ctx, minReaderPollInterval, maxReaderPollInterval, p.hasBlockedReader) == nil
 			continue
 		case len(part.Data) > 0:
 			n, err := p.writeEnd.Write(part.Data)
@@ -100,7 +100,7 @@ func (p *Pipe) waitUntilEmpty(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	err = again.Until(ctx, minDrainPause, maxDrainPause, func() (bool, error) {
+	err = again.Until(ctx, minEmptyPollInterval, maxEmptyPollInterval, func() (bool, error) {
 		_, err := unix.FcntlInt(pipe, unix.F_SETPIPE_SZ, os.Getpagesize())
 		if err == unix.EBUSY {
 			return false, nil
@@ -135,7 +135,7 @@ func (p *Pipe) Close(ctx context.Context) error {
 	defer p.File.Close()
 	defer p.writeEnd.Close()
 	if at := p.sent - p.unreadBytes(); at > p.reportedRead && ctx.Err() == nil {
-		_, err := p.ask(ctx, Question{At: at, From: at})
+		_, err := p.requestPart(ctx, Question{At: at, From: at})
 		return err
 	}
 	return nil

@@ -19,16 +19,16 @@ type Source struct {
 	fileType    uint32 // file type (S_IFMT bits) from stat(2)
 	startOffset int64  // for a file, its offset when the Source was created
 
-	mu        sync.Mutex
-	consumed  int64    // bytes that the command has read; -1 if it reads a file directly and moves the offset itself
-	peeked    []byte   // bytes that follow the consumed ones, and were read without being consumed
-	ended     bool     // the end of the input was reached
-	err       error    // sticky error that makes the input unusable
-	saved     []byte   // the consumed bytes, while they fit in maxSavedInMemory
-	spill     *os.File // the consumed bytes, once they exceed maxSavedInMemory; nil until then
-	saveErr   error    // why the consumed bytes could not be saved
-	teePipe   [2]int   // scratch pipe for peeking at a pipe with tee
-	localPipe *Pipe    // feeds a command on this machine; nil if that command reads the input directly
+	mu            sync.Mutex
+	consumedBytes int64    // bytes that the command has read; -1 if it reads a file directly and moves the offset itself
+	peeked        []byte   // bytes that follow the consumed ones, and were read without being consumed
+	ended         bool     // the end of the input was reached
+	err           error    // sticky error that makes the input unusable
+	savedInput    []byte   // the consumed bytes, while they fit in maxSavedInMemory
+	spillFile     *os.File // the consumed bytes, once they exceed maxSavedInMemory; nil until then
+	saveErr       error    // why the consumed bytes could not be saved
+	teePipe       [2]int   // scratch pipe for peeking at a pipe with tee
+	localPipe     *Pipe    // feeds a command on this machine; nil if that command reads the input directly
 }
 
 // maxSavedInMemory is the number of consumed bytes that are saved in memory before they spill to a file.
@@ -101,7 +101,7 @@ func (s *Source) Next(ctx context.Context, q Question) (Part, error) {
 	if err := s.consume(q.At); err != nil || q.Most <= 0 {
 		return Part{}, err
 	}
-	if !s.isSeekable() && q.From > s.consumed+int64(len(s.peeked)) {
+	if !s.isSeekable() && q.From > s.consumedBytes+int64(len(s.peeked)) {
 		return Part{}, errBadOffset
 	}
 	for {
@@ -132,7 +132,7 @@ func (s *Source) Next(ctx context.Context, q Question) (Part, error) {
 
 // consume consumes the input up to at, the number of bytes that the command has read.
 func (s *Source) consume(at int64) error {
-	n := at - s.consumed
+	n := at - s.consumedBytes
 	switch {
 	case s.err != nil:
 		return s.err
@@ -141,7 +141,7 @@ func (s *Source) consume(at int64) error {
 			if _, err := s.file.Seek(s.startOffset+at, io.SeekStart); err != nil {
 				return fmt.Errorf("standard input: %w", err)
 			}
-			s.consumed = at
+			s.consumedBytes = at
 		}
 		return nil
 	case n <= 0:
@@ -171,18 +171,18 @@ func (s *Source) consume(at int64) error {
 
 // save saves consumed bytes, so that the command can be restarted. If they cannot be saved, a restart will fail.
 func (s *Source) save(b []byte) {
-	if s.spill == nil && s.saveErr == nil {
-		if s.consumed+int64(len(b)) <= maxSavedInMemory {
-			s.saved = append(s.saved, b...)
-		} else if s.spill, s.saveErr = createSpill(); s.saveErr == nil {
-			_, s.saveErr = s.spill.Write(s.saved)
-			s.saved = nil
+	if s.spillFile == nil && s.saveErr == nil {
+		if s.consumedBytes+int64(len(b)) <= maxSavedInMemory {
+			s.savedInput = append(s.savedInput, b...)
+		} else if s.spillFile, s.saveErr = createSpill(); s.saveErr == nil {
+			_, s.saveErr = s.spillFile.Write(s.savedInput)
+			s.savedInput = nil
 		}
 	}
-	if s.spill != nil && s.saveErr == nil {
-		_, s.saveErr = s.spill.WriteAt(b, s.consumed)
+	if s.spillFile != nil && s.saveErr == nil {
+		_, s.saveErr = s.spillFile.WriteAt(b, s.consumedBytes)
 	}
-	s.consumed += int64(len(b))
+	s.consumedBytes += int64(len(b))
 }
 
 // createSpill creates an unlinked temporary file, which disappears with this process.
@@ -205,14 +205,14 @@ func (s *Source) nextPart(q *Question) (Part, error) {
 			err = nil
 		}
 		return Part{Data: buf[:n], End: n == 0 && err == nil}, err
-	case q.From < s.consumed:
-		buf := make([]byte, min(int64(most), s.consumed-q.From))
+	case q.From < s.consumedBytes:
+		buf := make([]byte, min(int64(most), s.consumedBytes-q.From))
 		n, err := s.readSaved(buf, q.From)
 		return Part{Data: buf[:n]}, err
 	case s.ended:
 		return Part{End: true}, nil
 	}
-	sent := int(q.From - s.consumed)
+	sent := int(q.From - s.consumedBytes)
 	data, err := s.peek(sent + most)
 	// Never shrink s.peeked: two attempts of the command may be asking at once.
 	if err == nil && len(data) > len(s.peeked) {
@@ -248,15 +248,15 @@ func (s *Source) readSaved(buf []byte, at int64) (int, error) {
 	switch {
 	case s.saveErr != nil:
 		return 0, fmt.Errorf("cannot restart the command, because its standard input could not be saved: %w: free up space, or set TMPDIR to a larger disk", s.saveErr)
-	case s.spill == nil:
-		return copy(buf, s.saved[at:]), nil
+	case s.spillFile == nil:
+		return copy(buf, s.savedInput[at:]), nil
 	}
-	return s.spill.ReadAt(buf, at)
+	return s.spillFile.ReadAt(buf, at)
 }
 
-// pipeSize is the size in bytes to which pipes are enlarged, and the most that Linux allows by default. It lets the
+// enlargedPipeSize is the size in bytes to which pipes are enlarged, and the most that Linux allows by default. It lets the
 // writer produce the next part while the command reads the current part.
-const pipeSize = 2 * MaxPart
+const enlargedPipeSize = 2 * MaxPart
 
 // errCannotPeek means that the input cannot be read without consuming it.
 var errCannotPeek = errors.New("standard input is a kind of file that filch cannot read ahead in without consuming the data")
@@ -280,10 +280,10 @@ func (s *Source) peek(most int) ([]byte, error) {
 			return nil, err
 		}
 	}
-	if s.consumed > 0 { // the command has begun to read
+	if s.consumedBytes > 0 { // the command has begun to read
 		for _, pipe := range []int{fd, s.teePipe[1]} {
-			if size, err := unix.FcntlInt(uintptr(pipe), unix.F_GETPIPE_SZ, 0); err == nil && size < pipeSize {
-				_, _ = unix.FcntlInt(uintptr(pipe), unix.F_SETPIPE_SZ, pipeSize)
+			if size, err := unix.FcntlInt(uintptr(pipe), unix.F_GETPIPE_SZ, 0); err == nil && size < enlargedPipeSize {
+				_, _ = unix.FcntlInt(uintptr(pipe), unix.F_SETPIPE_SZ, enlargedPipeSize)
 			}
 		}
 	}
@@ -346,9 +346,9 @@ func (s *Source) Open(failed func(error)) (*os.File, error) {
 		if _, err := s.file.Seek(s.startOffset, io.SeekStart); err != nil {
 			return nil, fmt.Errorf("standard input: %w", err)
 		}
-		s.consumed = -1 // the command moves the offset, so it is no longer known
+		s.consumedBytes = -1 // the command moves the offset, so it is no longer known
 	}
-	if s.consumed > 0 {
+	if s.consumedBytes > 0 {
 		p, err := Open(s.Next, failed)
 		if err != nil {
 			return nil, err
@@ -385,8 +385,8 @@ func (s *Source) Close() error {
 			unix.Close(fd)
 		}
 	}
-	if s.spill != nil {
-		return s.spill.Close()
+	if s.spillFile != nil {
+		return s.spillFile.Close()
 	}
 	return nil
 }

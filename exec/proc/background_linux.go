@@ -15,19 +15,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// leaveBehind is true if the background processes of finished commands may keep running. LeaveBehind sets it.
-var leaveBehind atomic.Bool
+// keepBackgroundProcesses is true if the background processes of finished commands may keep running. LeaveBehind sets it.
+var keepBackgroundProcesses atomic.Bool
 
 // LeaveBehind lets the background processes of finished commands keep running after the Runner is closed and after this
 // program exits, as a shell does. It must be called before a supervisor is started. Commands that are still running are
 // terminated with the program regardless, each with its process group.
-func LeaveBehind() { leaveBehind.Store(true) }
+func LeaveBehind() { keepBackgroundProcesses.Store(true) }
 
-// leaveBehindVariable is the environment variable that is set for a supervisor if LeaveBehind was called.
-const leaveBehindVariable = "FILCH_LEAVES"
+// keepBackgroundVariable is the environment variable that is set for a supervisor if LeaveBehind was called.
+const keepBackgroundVariable = "FILCH_LEAVES"
 
-// terminateCommands terminates the running commands and their process groups, and spares all other processes.
-func (s *supervisor) terminateCommands() {
+// terminateOnlyCommands terminates the running commands and their process groups, and spares all other processes.
+func (s *supervisor) terminateOnlyCommands() {
 	signal := func(sig syscall.Signal) (any bool) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -42,10 +42,10 @@ func (s *supervisor) terminateCommands() {
 	signal(unix.SIGTERM)
 	signal(unix.SIGCONT)
 	late := time.Now().Add(gracePeriod)
-	for look := minGroupPoll; signal(0) && time.Now().Before(late); look = min(2*look, maxGroupPoll) {
+	for look := minGroupPollInterval; signal(0) && time.Now().Before(late); look = min(2*look, maxGroupPollInterval) {
 		time.Sleep(look)
 	}
-	for look := minGroupPoll; signal(unix.SIGKILL); look = min(2*look, maxGroupPoll) {
+	for look := minGroupPollInterval; signal(unix.SIGKILL); look = min(2*look, maxGroupPollInterval) {
 		time.Sleep(look)
 	}
 }
@@ -71,7 +71,7 @@ func (r *Result) EndRest() {
 		unix.Kill(pid, unix.SIGCONT)
 	}
 	late := time.Now().Add(gracePeriod)
-	for look := minGroupPoll; len(rest()) > 0 && time.Now().Before(late); look = min(2*look, maxGroupPoll) {
+	for look := minGroupPollInterval; len(rest()) > 0 && time.Now().Before(late); look = min(2*look, maxGroupPollInterval) {
 		time.Sleep(look)
 	}
 	killAll(rest)

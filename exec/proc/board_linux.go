@@ -17,14 +17,14 @@ import (
 // slotRequested to slotRefused, in which case the command does not start. Both transitions out of slotRequested use
 // compare-and-swap, so exactly one of them happens.
 type sharedBoard struct {
-	memory      []byte
-	leashes     []atomic.Int64 // for each slot, the command's leash deadline as a leashMark
-	signalledAt *atomic.Int64  // when the supervisor last got a termination signal, in Clock nanoseconds
-	slots       []atomic.Int32
+	memory                []byte
+	leashes               []atomic.Int64 // for each slot, the command's leash deadline as a encodedLeash
+	supervisorSignalledAt *atomic.Int64  // when the supervisor last got a termination signal, in Clock nanoseconds
+	slots                 []atomic.Int32
 
-	mu         sync.Mutex // guards the fields below; only filch uses them
-	freeSlots  []int      // numbers of the slots that are available for reuse
-	nextUnused int        // lowest slot number that no command has used yet
+	mu             sync.Mutex // guards the fields below; only filch uses them
+	freeSlots      []int      // numbers of the slots that are available for reuse
+	nextUnusedSlot int        // lowest slot number that no command has used yet
 }
 
 const (
@@ -40,10 +40,10 @@ const (
 	// boardSlots is the number of command slots in a sharedBoard. It allows one for every command that may run, and one
 	// for every thread that is between two commands.
 	boardSlots = 2 * maxRunningCommands
-	// signalledAtOffset is the byte offset of sharedBoard.signalledAt in the shared memory, after the leashes.
-	signalledAtOffset = boardSlots * int(unsafe.Sizeof(atomic.Int64{}))
-	slotsOffset       = signalledAtOffset + int(unsafe.Sizeof(atomic.Int64{}))
-	boardSize         = slotsOffset + boardSlots*int(unsafe.Sizeof(atomic.Int32{}))
+	// supervisorSignalledOffset is the byte offset of sharedBoard.supervisorSignalledAt in the shared memory, after the leashes.
+	supervisorSignalledOffset = boardSlots * int(unsafe.Sizeof(atomic.Int64{}))
+	slotsOffset               = supervisorSignalledOffset + int(unsafe.Sizeof(atomic.Int64{}))
+	boardSize                 = slotsOffset + boardSlots*int(unsafe.Sizeof(atomic.Int32{}))
 )
 
 // newBoard creates the memory that filch shares with a supervisor, and the file through which the supervisor maps it.
@@ -71,10 +71,10 @@ func openBoard(fd int) (*sharedBoard, error) {
 		return nil, err
 	}
 	return &sharedBoard{
-		memory:      m,
-		leashes:     unsafe.Slice((*atomic.Int64)(unsafe.Pointer(&m[0])), boardSlots),
-		signalledAt: (*atomic.Int64)(unsafe.Pointer(&m[signalledAtOffset])),
-		slots:       unsafe.Slice((*atomic.Int32)(unsafe.Pointer(&m[slotsOffset])), boardSlots),
+		memory:                m,
+		leashes:               unsafe.Slice((*atomic.Int64)(unsafe.Pointer(&m[0])), boardSlots),
+		supervisorSignalledAt: (*atomic.Int64)(unsafe.Pointer(&m[supervisorSignalledOffset])),
+		slots:                 unsafe.Slice((*atomic.Int32)(unsafe.Pointer(&m[slotsOffset])), boardSlots),
 	}, nil
 }
 
@@ -82,11 +82,11 @@ func openBoard(fd int) (*sharedBoard, error) {
 func (b *sharedBoard) allocSlot() int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	slot := b.nextUnused
+	slot := b.nextUnusedSlot
 	if n := len(b.freeSlots); n > 0 {
 		slot, b.freeSlots = b.freeSlots[n-1], b.freeSlots[:n-1]
 	} else {
-		b.nextUnused++ // maxRunningCommands limits the commands, so a slot is always available
+		b.nextUnusedSlot++ // maxRunningCommands limits the commands, so a slot is always available
 	}
 	b.slots[slot].Store(slotRequested)
 	b.leashes[slot].Store(0)
@@ -110,8 +110,8 @@ func (b *sharedBoard) beginFork(slot int) bool {
 	return slot < len(b.slots) && b.slots[slot].CompareAndSwap(slotRequested, slotForking)
 }
 
-// leash returns the encoded leash deadline (a leashMark) of the command in a slot.
-func (b *sharedBoard) leash(slot int) leashMark { return leashMark(b.leashes[slot].Load()) }
+// leash returns the encoded leash deadline (a encodedLeash) of the command in a slot.
+func (b *sharedBoard) leash(slot int) encodedLeash { return encodedLeash(b.leashes[slot].Load()) }
 
 // publishPID publishes the PID of a started command. The supervisor calls it.
 func (b *sharedBoard) publishPID(slot, pid int) { b.slots[slot].Store(int32(pid)) }

@@ -22,19 +22,19 @@ const (
 	// each in filch and the supervisor, and two more threads that the Go runtime creates for these goroutines.
 	processesPerCommand = 6
 
-	// baseThreads is the number of threads reserved for the rest of this program and of the supervisor.
-	baseThreads = 12
+	// baseThreadsSupervised is the number of threads reserved for the rest of this program and of the supervisor.
+	baseThreadsSupervised = 12
 
-	// lowProcessLimit is the process limit below which threads are created in advance (reserveThreads).
-	lowProcessLimit = 600
+	// reserveThreadsBelowLimit is the process limit below which threads are created in advance (reserveThreads).
+	reserveThreadsBelowLimit = 600
 
 	// minProcessesForSupervisor is the process limit below which filch starts commands itself, because a supervisor
 	// uses as much of the limit as three commands.
 	minProcessesForSupervisor = 30
 
-	// processesPerDirectCommand is how much of a process limit one command uses without a supervisor: the command, one
+	// processesPerUnsupervisedCmd is how much of a process limit one command uses without a supervisor: the command, one
 	// child, and a waiting thread.
-	processesPerDirectCommand = 3
+	processesPerUnsupervisedCmd = 3
 
 	// baseThreadsUnsupervised is the number of threads that filch may need without a supervisor, besides one per
 	// command.
@@ -42,15 +42,15 @@ const (
 
 	// minProcessLimit is the lowest usable process limit. Below it, a command may be unable to start a child, although
 	// five would do on an idle machine.
-	minProcessLimit = baseThreadsUnsupervised + processesPerDirectCommand
+	minProcessLimit = baseThreadsUnsupervised + processesPerUnsupervisedCmd
 )
 
 // commandCapacity returns how many commands can run at once, given the limit on open files (0 if unknown) and the
 // number of processes and threads that may still be created.
 func commandCapacity(openFiles, processes int64) int {
-	n := (processes - baseThreads) / processesPerCommand
+	n := (processes - baseThreadsSupervised) / processesPerCommand
 	if processes < minProcessesForSupervisor {
-		n = min((processes-baseThreadsUnsupervised)/processesPerDirectCommand, (minProcessesForSupervisor-baseThreads)/processesPerCommand)
+		n = min((processes-baseThreadsUnsupervised)/processesPerUnsupervisedCmd, (minProcessesForSupervisor-baseThreadsSupervised)/processesPerCommand)
 	}
 	if openFiles > 0 {
 		n = min(n, (openFiles-openFiles/reservedFilesDivisor)/filesPerCommand)
@@ -66,10 +66,10 @@ func (r *Runner) Capacity() int { return cap(r.slots) }
 // ignores a process limit that is too low for any command, because New reports that error.
 func MostCommands() (most int, limit string) {
 	files, processes := maxOpenFiles(), tightestProcessLimit()
-	if processes.free < minProcessLimit {
-		processes.free = math.MaxInt64
+	if processes.remaining < minProcessLimit {
+		processes.remaining = math.MaxInt64
 	}
-	most = commandCapacity(files, processes.free)
+	most = commandCapacity(files, processes.remaining)
 	switch {
 	case most < commandCapacity(files, math.MaxInt64):
 		return most, processes.description
@@ -99,5 +99,5 @@ func (r *Runner) releaseSlot() { <-r.slots }
 
 // tooLowError returns the error for a limit under which no command can run.
 func (l processLimit) tooLowError() error {
-	return fmt.Errorf("%s: filch needs %d more processes to run a command, but only %d are allowed; raise the limit by %d or more", l.description, minProcessLimit, l.free, minProcessLimit-l.free)
+	return fmt.Errorf("%s: filch needs %d more processes to run a command, but only %d are allowed; raise the limit by %d or more", l.description, minProcessLimit, l.remaining, minProcessLimit-l.remaining)
 }

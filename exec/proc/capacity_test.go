@@ -49,7 +49,7 @@ func (p heldProcess) wait() (exitStatus, error) {
 }
 func (heldProcess) signal(syscall.Signal) bool { return false }
 func (heldProcess) groupAlive() bool           { return false }
-func (heldProcess) release()                   {}
+func (heldProcess) closeReadEnds()             {}
 func (heldProcess) pid() int                   { return 0 }
 
 // Beyond its capacity Run waits for room, or for its context.

@@ -13,13 +13,13 @@ var errCaptureClosed = errors.New("proc: the captured output was closed")
 // A Capture holds the output that a command wrote to one stream. A nil *Capture is empty. It can be read repeatedly and
 // concurrently, but Close must follow the last read.
 type Capture struct {
-	mem    []byte
-	file   *os.File // if not nil, the temporary file that holds the output instead of mem
-	base   int64    // offset in file at which this output begins
-	shelf  *Shelf   // set if file is shared with other captures; it then closes the file
-	size   int64
-	err    error // if not nil, the end of the output was lost
-	closed bool
+	mem        []byte
+	file       *os.File // if not nil, the temporary file that holds the output instead of mem
+	fileOffset int64    // offset in file at which this output begins
+	shelf      *Shelf   // set if file is shared with other captures; it then closes the file
+	size       int64
+	err        error // if not nil, the end of the output was lost
+	closed     bool
 }
 
 // Len returns the number of bytes captured. It keeps its value after Close.
@@ -84,22 +84,22 @@ func (c *Capture) Close() error {
 
 // A captureReader reads a Capture from its start, or from where Seek has put it.
 type captureReader struct {
-	c  *Capture
-	at int64
+	c      *Capture
+	offset int64
 }
 
 // Seek implements io.Seeker. Reading beyond the end behaves like reading at the end.
 func (r *captureReader) Seek(offset int64, whence int) (int64, error) {
 	switch whence {
 	case io.SeekCurrent:
-		offset += r.at
+		offset += r.offset
 	case io.SeekEnd:
 		offset += r.c.size
 	}
 	if offset < 0 {
-		return r.at, errors.New("proc: cannot seek to a negative offset in captured output")
+		return r.offset, errors.New("proc: cannot seek to a negative offset in captured output")
 	}
-	r.at = offset
+	r.offset = offset
 	return offset, nil
 }
 
@@ -110,7 +110,7 @@ func (r *captureReader) Read(p []byte) (int, error) {
 		return 0, errCaptureClosed
 	case len(p) == 0:
 		return 0, nil
-	case r.at >= c.size:
+	case r.offset >= c.size:
 		if c.err != nil {
 			return 0, c.err
 		}
@@ -119,9 +119,9 @@ func (r *captureReader) Read(p []byte) (int, error) {
 	var n int
 	var err error
 	if c.file == nil {
-		n = copy(p, c.mem[r.at:])
+		n = copy(p, c.mem[r.offset:])
 	} else {
-		n, err = c.file.ReadAt(p[:min(int64(len(p)), c.size-r.at)], c.base+r.at)
+		n, err = c.file.ReadAt(p[:min(int64(len(p)), c.size-r.offset)], c.fileOffset+r.offset)
 		switch {
 		case n > 0:
 			err = nil // the next Read returns the error again
@@ -129,6 +129,6 @@ func (r *captureReader) Read(p []byte) (int, error) {
 			err = io.ErrUnexpectedEOF // another process shortened the file
 		}
 	}
-	r.at += int64(n)
+	r.offset += int64(n)
 	return n, err
 }

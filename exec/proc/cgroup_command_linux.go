@@ -84,9 +84,9 @@ func (g cgroup) write(file, value string) error {
 	return errors.Join(err, f.Close())
 }
 
-// openEntryFiles opens the files that a thread needs to fork into the cgroup. For v2 that is the cgroup's directory.
+// openFilesForJoining opens the files that a thread needs to fork into the cgroup. For v2 that is the cgroup's directory.
 // For v1 it is the cgroup's tasks file, and this process's own tasks file for the way back.
-func (g cgroup) openEntryFiles() ([]*os.File, error) {
+func (g cgroup) openFilesForJoining() ([]*os.File, error) {
 	if g.unified {
 		f, err := os.Open(g.dir)
 		return []*os.File{f}, err
@@ -103,9 +103,9 @@ func (g cgroup) openEntryFiles() ([]*os.File, error) {
 	return []*os.File{in, out}, nil
 }
 
-// outOfMemory reports whether the OOM killer has killed a process in the cgroup, because either the cgroup or the
+// hadOOMKill reports whether the OOM killer has killed a process in the cgroup, because either the cgroup or the
 // machine ran out of memory.
-func (g cgroup) outOfMemory() bool {
+func (g cgroup) hadOOMKill() bool {
 	if g.unified {
 		return g.hasNonzeroCount("memory.events", "oom_kill")
 	}
@@ -123,12 +123,12 @@ func (g cgroup) reachedLimit() bool {
 	// If swap is limited too, Linux 6.18 does not count the allocations that hit the limit, so compare the peak with
 	// the limit.
 	limit, err := g.readInt("memory.limit_in_bytes")
-	return err == nil && limit-g.peakMemory() < limitTolerance
+	return err == nil && limit-g.peakMemory() < memoryLimitToleranceBytes
 }
 
-// limitTolerance is how many bytes short of its limit a full cgroup may stay: the next page may be a 2 MiB huge page,
+// memoryLimitToleranceBytes is how many bytes short of its limit a full cgroup may stay: the next page may be a 2 MiB huge page,
 // and each CPU charges some pages in advance.
-const limitTolerance = 4 << 20
+const memoryLimitToleranceBytes = 4 << 20
 
 // readInt reads a cgroup file that contains a single integer.
 func (g cgroup) readInt(file string) (int64, error) {

@@ -55,7 +55,7 @@ func findController(name, mountinfo, membership string) (cgroupController, error
 	}
 	c.unified = true
 	if unified != "" {
-		c.dir = subtreeOf(cgroupMountPath(mountinfo, "cgroup2", "", unified))
+		c.dir = parentForNewCgroups(cgroupMountPath(mountinfo, "cgroup2", "", unified))
 	}
 	return c, errIfMissing(c, "cgroups are not available")
 }
@@ -129,8 +129,8 @@ func (c cgroupController) String() string {
 // commandCgroups records, in the supervisor, the cgroups that its Runner created for commands. The supervisor removes
 // them when it exits, because a killed filch cannot.
 type commandCgroups struct {
-	mu       sync.Mutex
-	prefixes map[string]bool // paths of the cgroups, without the command's sequence number at the end
+	mu           sync.Mutex
+	pathPrefixes map[string]bool // paths of the cgroups, without the command's sequence number at the end
 }
 
 // remember records the location of the cgroups in which the request q starts its command.
@@ -144,10 +144,10 @@ func (g *commandCgroups) remember(q *startRequest, fds []int) {
 			path = filepath.Dir(path) // path is the cgroup's tasks file
 		}
 		g.mu.Lock()
-		if g.prefixes == nil {
-			g.prefixes = make(map[string]bool)
+		if g.pathPrefixes == nil {
+			g.pathPrefixes = make(map[string]bool)
 		}
-		g.prefixes[strings.TrimRight(path, "0123456789")] = true
+		g.pathPrefixes[strings.TrimRight(path, "0123456789")] = true
 		g.mu.Unlock()
 	}
 }
@@ -156,7 +156,7 @@ func (g *commandCgroups) remember(q *startRequest, fds []int) {
 func (g *commandCgroups) remove() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for prefix := range g.prefixes {
+	for prefix := range g.pathPrefixes {
 		dir, name := filepath.Split(prefix)
 		for _, path := range globIn(dir, name+"*") {
 			cgroup{dir: path}.remove()

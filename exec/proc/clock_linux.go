@@ -23,22 +23,22 @@ func Clock() time.Duration {
 	}
 	if r := lastClockReading.Load(); r != nil {
 		if since := now.Sub(r.at); r.clocksAgree(now) {
-			return r.boot + since
+			return r.sinceBoot + since
 		}
 	}
-	r := &clockReading{boot: bootTime(), at: time.Now()}
+	r := &clockReading{sinceBoot: bootTime(), at: time.Now()}
 	r.wall = r.at.UnixNano()
 	if r.at.Sub(now) < clockTolerance && r.clocksAgree(now) { // otherwise the thread was preempted between the reads
 		lastClockReading.Store(r)
 	}
-	return r.boot
+	return r.sinceBoot
 }
 
 // A clockReading is the kernel's boot time at one moment, together with Go's monotonic and wall clocks.
 type clockReading struct {
-	boot time.Duration
-	at   time.Time
-	wall int64 // wall-clock time of the reading, in Unix nanoseconds
+	sinceBoot time.Duration
+	at        time.Time
+	wall      int64 // wall-clock time of the reading, in Unix nanoseconds
 }
 
 var lastClockReading atomic.Pointer[clockReading]

@@ -32,7 +32,7 @@ func TestClockInVirtualTime(t *testing.T) {
 // TestClockCountsSuspends: the wall clock has moved on by an hour, and the monotonic one stood still.
 func TestClockCountsSuspends(t *testing.T) {
 	now := time.Now()
-	lastClockReading.Store(&clockReading{boot: -time.Hour, at: now, wall: now.Add(-time.Hour).UnixNano()})
+	lastClockReading.Store(&clockReading{sinceBoot: -time.Hour, at: now, wall: now.Add(-time.Hour).UnixNano()})
 	if got := Clock(); got < 0 {
 		t.Errorf("%v, as if the machine had not been suspended", got)
 	}

@@ -14,20 +14,20 @@ import (
 
 // A supervisorConn is filch's connection to one supervisor process, for that process's lifetime.
 type supervisorConn struct {
-	mu       sync.RWMutex // held for reading to use fd, for writing to close it
-	fd       int          // filch's end of the socket; -1 when closed
-	pid      int
-	board    *sharedBoard
-	runGroup *runGroup     // the cgroup that contains the supervisor and its commands, or nil
-	exited   chan struct{} // closed when the supervisor and all its descendants have exited
+	mu           sync.RWMutex // held for reading to use fd, for writing to close it
+	fd           int          // filch's end of the socket; -1 when closed
+	pid          int
+	board        *sharedBoard
+	runnerCgroup *runnerCgroup // the cgroup that contains the supervisor and its commands, or nil
+	exited       chan struct{} // closed when the supervisor and all its descendants have exited
 
 	forked  bool // the supervisor began as a forkedSupervisor, together with its first command
 	crashed bool // the supervisor died by itself, such as for lack of threads; valid once exited is closed
 }
 
-// ownChildren holds the PIDs of this process's supervisors and helpers, which killOrphans spares. The lock is held
+// helperProcesses holds the PIDs of this process's supervisors and helpers, which killOrphans spares. The lock is held
 // while one of them is started and while orphans are killed, so that none is mistaken for an orphan.
-var ownChildren struct {
+var helperProcesses struct {
 	sync.Mutex
 	pids map[int]bool
 }
@@ -35,7 +35,7 @@ var ownChildren struct {
 // newSupervisorConn starts a supervisor without waiting until it is ready; requests queue in the socket. The supervisor
 // creates threads in advance for as many commands as reserved specifies. If first is not nil, the supervisor is started
 // by that fork if possible, together with the fork's command.
-func newSupervisorConn(group *runGroup, reserved int, first *forkedSupervisor) (*supervisorConn, error) {
+func newSupervisorConn(group *runnerCgroup, reserved int, first *forkedSupervisor) (*supervisorConn, error) {
 	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return nil, err
@@ -52,26 +52,26 @@ func newSupervisorConn(group *runGroup, reserved int, first *forkedSupervisor) (
 		first.slot = &board.slots[board.allocSlot()]
 		first.slot.Store(slotForking)
 	}
-	ownChildren.Lock()
-	defer ownChildren.Unlock()
+	helperProcesses.Lock()
+	defer helperProcesses.Unlock()
 	pid, err := startSupervisor(theirs, file, group, reserved, first)
 	if err != nil {
 		unix.Close(ends[0])
 		board.close()
 		return nil, err
 	}
-	if ownChildren.pids == nil {
-		ownChildren.pids = make(map[int]bool)
+	if helperProcesses.pids == nil {
+		helperProcesses.pids = make(map[int]bool)
 	}
-	ownChildren.pids[pid] = true
-	l := &supervisorConn{fd: ends[0], pid: pid, board: board, runGroup: group, forked: first.hasStarted(), exited: make(chan struct{})}
+	helperProcesses.pids[pid] = true
+	l := &supervisorConn{fd: ends[0], pid: pid, board: board, runnerCgroup: group, forked: first.hasStarted(), exited: make(chan struct{})}
 	go l.awaitExit()
 	return l, nil
 }
 
 // startSupervisor starts the supervisor and returns its PID. It avoids package os, which spends an extra half
 // millisecond probing the kernel's features when it starts its first process.
-func startSupervisor(socket, board *os.File, group *runGroup, reserved int, first *forkedSupervisor) (int, error) {
+func startSupervisor(socket, board *os.File, group *runnerCgroup, reserved int, first *forkedSupervisor) (int, error) {
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err == unix.EINVAL {
 		return 0, errCannotSupervise // as under qemu-user
 	} else if err != nil {
@@ -118,7 +118,7 @@ func supervisorEnv(reserved int) []string {
 		procs = reducedMaxProcs(reserved)
 	}
 	env := []string{
-		spawnersVariable + "=" + strconv.Itoa(reserved),
+		reservedSpawnersVariable + "=" + strconv.Itoa(reserved),
 		filchPIDVariable + "=" + strconv.Itoa(os.Getpid()),
 		// The garbage collector's target is low, because a command's peak memory can be measured only above the
 		// supervisor's, but high enough for a short run to finish before the first collection, which costs as much as
@@ -131,8 +131,8 @@ func supervisorEnv(reserved int) []string {
 		// Only for builds with the race detector, which by default sleeps for a second before exiting.
 		"GORACE=" + os.Getenv("GORACE"),
 	}
-	if leaveBehind.Load() {
-		env = append(env, leaveBehindVariable+"=1")
+	if keepBackgroundProcesses.Load() {
+		env = append(env, keepBackgroundVariable+"=1")
 	}
 	return env
 }
@@ -152,21 +152,21 @@ func (l *supervisorConn) awaitExit() {
 	clean := err == nil && status.Exited() && status.ExitStatus() == 0
 	if !clean {
 		l.crashed = err == nil && status.Signal() != unix.SIGKILL
-		l.runGroup.kill() // before locking: the lock's holder may be waiting for these commands, which cannot die frozen
+		l.runnerCgroup.kill() // before locking: the lock's holder may be waiting for these commands, which cannot die frozen
 	}
-	ownChildren.Lock()
-	defer ownChildren.Unlock()
-	if delete(ownChildren.pids, l.pid); !clean {
+	helperProcesses.Lock()
+	defer helperProcesses.Unlock()
+	if delete(helperProcesses.pids, l.pid); !clean {
 		killOrphans()
 	}
 }
 
 // killOrphans kills and reaps the processes that this process inherited from a dead supervisor. There is no grace
-// period, because their results can no longer be reported. The caller must hold the lock of ownChildren.
+// period, because their results can no longer be reported. The caller must hold the lock of helperProcesses.
 func killOrphans() {
-	self, spare := os.Getpid(), ownChildren.pids
+	self, spare := os.Getpid(), helperProcesses.pids
 	find := func() []int { return descendants(self, spare) }
-	look := minGroupPoll
+	look := minGroupPollInterval
 	for quiet := 0; quiet < 2; { // the process list is not atomic, so require two empty scans
 		killAll(find)
 		left := 0
@@ -181,7 +181,7 @@ func killOrphans() {
 		if quiet++; left > 0 || len(find()) > 0 {
 			quiet = 0
 			time.Sleep(look)
-			look = min(2*look, maxGroupPoll)
+			look = min(2*look, maxGroupPollInterval)
 		}
 	}
 }

@@ -33,7 +33,7 @@ func attachOutput(cmd *exec.Cmd, l *launch) (*outputCopiers, error) {
 		}
 		r, w, err := os.Pipe()
 		if err != nil {
-			d.close()
+			d.closeAfterFailedStart()
 			return nil, &Failure{Op: "cannot open a pipe for a command: " + exhaustionHint(err), Err: err}
 		}
 		*s.is = w // os/exec passes a file directly to the child
@@ -52,16 +52,16 @@ func (d *outputCopiers) begin() {
 	}
 }
 
-func (d *outputCopiers) close() {
+func (d *outputCopiers) closeAfterFailedStart() {
 	for _, s := range d.all {
 		s.r.Close()
 		s.w.Close()
 	}
 }
 
-// release closes the read ends of the output pipes. They stay open until now so that the remaining processes of a
+// closeReadEnds closes the read ends of the output pipes. They stay open until now so that the remaining processes of a
 // stopped command can write while they clean up, without being killed by SIGPIPE.
-func (d *outputCopiers) release() {
+func (d *outputCopiers) closeReadEnds() {
 	for _, s := range d.all {
 		s.r.Close()
 	}

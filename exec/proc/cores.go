@@ -15,8 +15,8 @@ import (
 // A lock per core and command was rejected. It would cost every short command several system calls, even on a machine
 // with only one filch.
 
-// coresLockFormat is the name format of the file that publishes a process's demand: PID, cores, sequence number.
-const coresLockFormat = "filch-cores-%d-%d-%d.lock"
+// coreDemandFileFormat is the name format of the file that publishes a process's demand: PID, cores, sequence number.
+const coreDemandFileFormat = "filch-cores-%d-%d-%d.lock"
 
 // A CoreUse publishes this process's demand for the machine's cores. The zero value has published nothing. It is safe
 // for concurrent use.

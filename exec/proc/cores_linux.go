@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 )
 
-// coresLockSeq numbers the lock files in which this process publishes its demand for cores. It holds the last number.
-var coresLockSeq atomic.Uint64
+// coreDemandFileSeq numbers the lock files in which this process publishes its demand for cores. It holds the last number.
+var coreDemandFileSeq atomic.Uint64
 
 // Divide publishes that this process could use wants cores now, and returns its share of the machine's cores (all is
 // their total), given the demand of other filch processes. If it cannot create a lock file, it returns all.
@@ -20,24 +20,24 @@ func (u *CoreUse) Divide(all, wants int) int {
 	if wants = min(max(wants, 0), all); u.file == nil || u.demand != wants {
 		f, err := (*os.File)(nil), errLocked
 		for errors.Is(err, errLocked) { // another filch probed the file before this process locked it
-			f, err = lockFile(fmt.Sprintf(coresLockFormat, os.Getpid(), wants, coresLockSeq.Add(1)))
+			f, err = lockFile(fmt.Sprintf(coreDemandFileFormat, os.Getpid(), wants, coreDemandFileSeq.Add(1)))
 		}
 		if err != nil {
 			return all
 		}
-		u.withdraw() // remove the old lock file only now, so that this process is always visible
+		u.withdrawDemandLocked() // remove the old lock file only now, so that this process is always visible
 		u.file, u.demand = f, wants
 	}
 	names := heldLocksMatching("filch-cores-*-*-*.lock")
 	self := slices.Index(names, filepath.Base(u.file.Name()))
 	if self < 0 { // a temp-file cleaner has removed the file
-		u.withdraw()
+		u.withdrawDemandLocked()
 		return all
 	}
 	each := make([]int, len(names))
 	for k, name := range names {
 		var pid, number uint64
-		if _, err := fmt.Sscanf(name, coresLockFormat, &pid, &each[k], &number); err != nil {
+		if _, err := fmt.Sscanf(name, coreDemandFileFormat, &pid, &each[k], &number); err != nil {
 			each[k] = 0
 		}
 	}
@@ -48,11 +48,11 @@ func (u *CoreUse) Divide(all, wants int) int {
 func (u *CoreUse) Close() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.withdraw()
+	u.withdrawDemandLocked()
 }
 
-// withdraw is Close for a caller that holds u.mu.
-func (u *CoreUse) withdraw() {
+// withdrawDemandLocked is Close for a caller that holds u.mu.
+func (u *CoreUse) withdrawDemandLocked() {
 	if u.file != nil {
 		os.Remove(u.file.Name()) // remove it while it is locked, so that no other filch can hold it
 		u.file.Close()

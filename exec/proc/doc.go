@@ -55,7 +55,7 @@
 //	                          reports, and filch resumes it in order to cancel a command or to close
 //	both at once              the next filch to start, through the cgroup; without cgroups, processes survive
 //
-// Where it is allowed to, filch creates a cgroup around each run (rungroup_linux.go). It prefers cgroup v2, with or
+// Where it is allowed to, filch creates a cgroup around each run (runnercgroup_linux.go). It prefers cgroup v2, with or
 // without controllers, and falls back to the v1 freezer or pids hierarchy. The supervisor is placed in the cgroup and
 // all commands inherit it, so there is no cost per command. The one-time cost is two mkdirs and two rmdirs in v2, and
 // about 10 ms for moving the supervisor in v1. At the end, cgroup.kill (since Linux 5.14) kills all processes that

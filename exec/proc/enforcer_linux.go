@@ -34,9 +34,9 @@ func (r *Runner) prepareLimits(c *Command, l *launch) (*limitEnforcer, error) {
 	if !ok {
 		return w, nil
 	}
-	w.cgroups = r.limits.createCgroups(c, s.runGroup)
+	w.cgroups = r.cgroupManager.createCgroups(c, s.runnerCgroup)
 	for _, g := range w.cgroups {
-		files, err := g.openEntryFiles()
+		files, err := g.openFilesForJoining()
 		if err != nil {
 			w.releaseCgroups(r, l)
 			return nil, &Failure{Op: "cannot open the cgroup of a command: " + exhaustionHint(err), Err: err}
@@ -76,7 +76,7 @@ func (w *limitEnforcer) pollMemory(gone chan struct{}) {
 // isOutOfMemory reports whether the command has run out of memory.
 func (w *limitEnforcer) isOutOfMemory() bool {
 	if g, ok := w.memoryCgroup(); ok {
-		return g.outOfMemory() // the kernel killed one of its processes, and may have spared the rest
+		return g.hadOOMKill() // the kernel killed one of its processes, and may have spared the rest
 	}
 	pid := w.p.pid()
 	if pid <= 0 {
@@ -120,13 +120,13 @@ func (w *limitEnforcer) stopPolling() {
 	}
 }
 
-// reportMemory records the peak memory and any out-of-memory kill in res. It must be called after stopPolling.
-func (w *limitEnforcer) reportMemory(res *Result) {
+// recordMemoryInResult records the peak memory and any out-of-memory kill in res. It must be called after stopPolling.
+func (w *limitEnforcer) recordMemoryInResult(res *Result) {
 	if w == nil {
 		return
 	}
 	if g, ok := w.memoryCgroup(); ok {
-		w.oomKilled = w.oomKilled || g.outOfMemory()
+		w.oomKilled = w.oomKilled || g.hadOOMKill()
 		if peak := g.peakMemory(); peak > 0 {
 			w.peak, res.Usage.MaxMemory = peak, 0 // the cgroup's figure is more accurate
 		}
@@ -161,7 +161,7 @@ func (w *limitEnforcer) releaseCgroups(r *Runner, l *launch) {
 		f.Close()
 	}
 	l.cgroupFiles = nil
-	r.limits.removeCgroups(w.cgroups)
+	r.cgroupManager.removeCgroups(w.cgroups)
 }
 
 // fallBackToPolling drops l's cgroups so that it starts outside them, and reports whether it had any. Its memory is
@@ -234,8 +234,8 @@ func (r *Runner) NoCgroup(c Command) (memory, cores error) {
 	}
 	memory, cores = errNoSupervisor, errNoSupervisor
 	if _, supervised := r.starter.(*supervisedStarter); supervised {
-		r.limits.findControllers()
-		memory, cores = r.limits.memoryErr, r.limits.cpuErr
+		r.cgroupManager.findControllers()
+		memory, cores = r.cgroupManager.memoryErr, r.cgroupManager.cpuErr
 	}
 	if c.Memory <= 0 {
 		memory = nil
@@ -250,5 +250,5 @@ func (r *Runner) NoCgroup(c Command) (memory, cores error) {
 // cgroups are unavailable.
 func (r *Runner) Limits() string {
 	_, supervised := r.starter.(*supervisedStarter)
-	return r.limits.describe(supervised)
+	return r.cgroupManager.describe(supervised)
 }

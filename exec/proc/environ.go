@@ -15,10 +15,10 @@ const defaultPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bi
 type environment struct {
 	list []string // all variables, as "NAME=value"
 	path []string // the directories of PATH, in order; "" is the working directory
-	// shellOnly holds the command names that only the shell can resolve, namely functions exported by bash. If
+	// exportedFunctions holds the command names that only the shell can resolve, namely functions exported by bash. If
 	// alwaysNeedsShell is set, all command lines must go to the shell.
-	shellOnly        map[string]bool
-	alwaysNeedsShell bool
+	exportedFunctions map[string]bool
+	alwaysNeedsShell  bool
 }
 
 // readEnvironment parses list.
@@ -33,10 +33,10 @@ func readEnvironment(list []string) *environment {
 		case name == "SHELLOPTS" || name == "BASHOPTS":
 			e.alwaysNeedsShell = true // this variable sets options for every bash, such as xtrace
 		case strings.HasPrefix(name, "BASH_FUNC_"):
-			if e.shellOnly == nil {
-				e.shellOnly = make(map[string]bool)
+			if e.exportedFunctions == nil {
+				e.exportedFunctions = make(map[string]bool)
 			}
-			e.shellOnly[strings.TrimRight(strings.TrimPrefix(name, "BASH_FUNC_"), "%()")] = true
+			e.exportedFunctions[strings.TrimRight(strings.TrimPrefix(name, "BASH_FUNC_"), "%()")] = true
 		}
 	}
 	if path == "" {
@@ -104,7 +104,7 @@ func withVariables(list, add []string) []string {
 // environmentOf returns the environment for c. own is the caller's environment, which is shared and must not be
 // modified.
 func environmentOf(c *Command, own *environment) *environment {
-	e := givenEnvironment(c, own)
+	e := baseEnvironment(c, own)
 	add := c.addedEnv(e.list)
 	if len(add) == 0 {
 		return e
@@ -114,8 +114,8 @@ func environmentOf(c *Command, own *environment) *environment {
 	return &with
 }
 
-// givenEnvironment returns c.Env if it is set, and otherwise the caller's environment with PWD set to c.Dir.
-func givenEnvironment(c *Command, own *environment) *environment {
+// baseEnvironment returns c.Env if it is set, and otherwise the caller's environment with PWD set to c.Dir.
+func baseEnvironment(c *Command, own *environment) *environment {
 	switch {
 	case c.Env != nil:
 		return readEnvironment(c.Env)

@@ -12,8 +12,8 @@ import (
 // unknown whether such a command had finished its work.
 var ErrSupervisorLost = errors.New("the process that supervises commands was killed, so the commands were stopped")
 
-// errNotStarted means that the supervisor died before starting the command, so the start can safely be retried.
-const errNotStarted = syscall.EOWNERDEAD
+// errSupervisorDiedEarly means that the supervisor died before starting the command, so the start can safely be retried.
+const errSupervisorDiedEarly = syscall.EOWNERDEAD
 
 // Exit codes that a shell, env(1) and GNU parallel also use.
 const (

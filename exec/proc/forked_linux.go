@@ -14,14 +14,14 @@ import (
 // ExpectOne is like StartEarly for a program that will run a single command, which may finish faster than a supervisor
 // can start. The supervisor then begins as a fork of this process, created together with the command, and executes this
 // program only if necessary. The program must call EndEarly before it exits.
-func ExpectOne() { earlyStarter.Store(&supervisedStarter{expectOne: true}) }
+func ExpectOne() { earlyStarter.Store(&supervisedStarter{expectsOneCommand: true}) }
 
 // A forkedSupervisor is a supervisor that has not executed this program yet. It is a single-threaded fork of filch
 // without a working Go runtime, so it must not allocate, grow its stack or take a lock. Using raw system calls and the
 // data prepared in this struct, it does only four things:
 //
 //   - It becomes a subreaper and starts the first command, like any supervisor.
-//   - It waits up to forkedExecDelay for that command to exit, and reports the exit.
+//   - It waits up to supervisorExecDelay for that command to exit, and reports the exit.
 //   - It exits when filch closes the socket, if it has no descendants left.
 //   - In every other case it executes this program, which takes over its children, including the first command if that
 //     is still running (see supervisor.adoptCommand).
@@ -34,23 +34,23 @@ type forkedSupervisor struct {
 	slot    *atomic.Int32 // where the command's PID is published to filch (see sharedBoard)
 	pid     int           // the supervisor's PID, once it has started
 
-	filchPID uintptr
-	nullFD   uintptr
-	lockFD   uintptr    // descriptor that locks the cgroup of all commands (runGroup), or nullFD if there is none
-	connFDs  [3]uintptr // descriptors of the socket to filch, the shared memory and the pipe for the exit report
-	program  *byte
-	args     []*byte
-	plainEnv []*byte // the supervisor's environment if the first command has exited before its exec
-	adoptEnv []*byte // the supervisor's environment if it takes over the running first command
+	filchPID           uintptr
+	nullFD             uintptr
+	lockFD             uintptr    // descriptor that locks the cgroup of all commands (runnerCgroup), or nullFD if there is none
+	connFDs            [3]uintptr // descriptors of the socket to filch, the shared memory and the pipe for the exit report
+	program            *byte
+	args               []*byte
+	envWithoutAdoption []*byte // the supervisor's environment if the first command has exited before its exec
+	envForAdoption     []*byte // the supervisor's environment if it takes over the running first command
 
 	// These fields are buffers for system calls, because the fork cannot allocate.
-	clone, cloneCommand      cloneArgs
-	savedMask, allSignals    uint64 // filch's signal mask; the set of all signals
-	waitTimeout, zeroTimeout unix.Timespec
-	status                   int32
-	usage, ownUsage          syscall.Rusage
-	info                     unix.Siginfo
-	result                   exitReport
+	supervisorCloneArgs, commandCloneArgs cloneArgs
+	savedMask, allSignals                 uint64 // filch's signal mask; the set of all signals
+	waitTimeout, zeroTimeout              unix.Timespec
+	status                                int32
+	usage, ownUsage                       syscall.Rusage
+	info                                  unix.Siginfo
+	result                                exitReport
 }
 
 // cloneArgs is the kernel's struct clone_args.
@@ -59,9 +59,9 @@ type cloneArgs struct {
 }
 
 const (
-	// forkedExecDelay is how long the first command may run before the supervisor executes this program, which then
+	// supervisorExecDelay is how long the first command may run before the supervisor executes this program, which then
 	// handles leashes, orphans and job control.
-	forkedExecDelay = 100 * time.Millisecond
+	supervisorExecDelay = 100 * time.Millisecond
 
 	// supervisorReportFD is the descriptor of the pipe on which a supervisor reports the exit of the command that it
 	// took over from a forkedSupervisor.
@@ -73,18 +73,18 @@ const (
 	// forkedRSSMargin is how far the memory of a command before its exec may exceed the forkedSupervisor's peak.
 	forkedRSSMargin = 1 << 20
 
-	// adoptVariable is the environment variable that is set for a supervisor that must take over a running command. Its
+	// adoptCommandVariable is the environment variable that is set for a supervisor that must take over a running command. Its
 	// value is the command's process group, or 0 if the command leads its own.
-	adoptVariable = "FILCH_ADOPT"
+	adoptCommandVariable = "FILCH_ADOPT"
 
 	// filchPIDVariable is the environment variable that gives a supervisor the PID of the filch process that started
 	// it, which may already be dead.
 	filchPIDVariable = "FILCH_PID"
 )
 
-// mayFork reports whether a forkedSupervisor can start l. The command's priority for the out-of-memory killer is
+// canUseForkedSupervisor reports whether a forkedSupervisor can start l. The command's priority for the out-of-memory killer is
 // applied only after the supervisor has executed this program, which is early enough.
-func mayFork(l *launch) bool {
+func canUseForkedSupervisor(l *launch) bool {
 	return l.umask < 0 && l.nice == 0 && l.user == nil && l.oomClass == oomBestEffort && len(l.locks) == 0 && l.leash == nil && l.watch == nil && len(l.cgroupFiles) == 0
 }
 
@@ -94,9 +94,9 @@ func newForkedSupervisor(l *launch, fds []int) *forkedSupervisor {
 	f := &forkedSupervisor{
 		streams:     [3]uintptr{uintptr(fds[passedStdin]), uintptr(fds[passedStdout]), uintptr(fds[passedStderr])},
 		filchPID:    uintptr(os.Getpid()),
-		connFDs:     [3]uintptr{2: uintptr(fds[passedReport])},
+		connFDs:     [3]uintptr{2: uintptr(fds[passedReportPipe])},
 		allSignals:  ^uint64(0),
-		waitTimeout: unix.NsecToTimespec(int64(forkedExecDelay)),
+		waitTimeout: unix.NsecToTimespec(int64(supervisorExecDelay)),
 	}
 	if l.foreground {
 		f.pgid = uintptr(unix.Getpgrp())
@@ -112,14 +112,14 @@ func newForkedSupervisor(l *launch, fds []int) *forkedSupervisor {
 func (f *forkedSupervisor) hasStarted() bool { return f != nil && f.pid > 0 }
 
 // start forks the supervisor with its first command. If that is not possible, it returns false and starts nothing.
-func (f *forkedSupervisor) start(socket, board, null int, group *runGroup, slack int) bool {
+func (f *forkedSupervisor) start(socket, board, null int, group *runnerCgroup, slack int) bool {
 	const program = "/proc/self/exe"
 	if unix.Access(program, unix.X_OK) != nil || group != nil && !group.unified {
 		return false
 	}
 	f.connFDs[0], f.connFDs[1], f.nullFD, f.lockFD = uintptr(socket), uintptr(board), uintptr(null), uintptr(null)
-	f.clone = cloneArgs{flags: unix.CLONE_CLEAR_SIGHAND, exitSignal: uint64(unix.SIGCHLD)}
-	f.cloneCommand = cloneArgs{exitSignal: uint64(unix.SIGCHLD)}
+	f.supervisorCloneArgs = cloneArgs{flags: unix.CLONE_CLEAR_SIGHAND, exitSignal: uint64(unix.SIGCHLD)}
+	f.commandCloneArgs = cloneArgs{exitSignal: uint64(unix.SIGCHLD)}
 	env := supervisorEnv(0)
 	if group != nil {
 		home, err := unix.Open(group.supervisorDir(), unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
@@ -127,15 +127,15 @@ func (f *forkedSupervisor) start(socket, board, null int, group *runGroup, slack
 			return false
 		}
 		defer unix.Close(home)
-		f.clone.flags |= unix.CLONE_INTO_CGROUP
-		f.clone.cgroup = uint64(home)
+		f.supervisorCloneArgs.flags |= unix.CLONE_INTO_CGROUP
+		f.supervisorCloneArgs.cgroup = uint64(home)
 		f.lockFD = group.lock.Fd()
-		env = append(env, runGroupVariable+"="+group.dir)
+		env = append(env, runnerCgroupVariable+"="+group.dir)
 	}
 	f.program, _ = syscall.BytePtrFromString(program)
 	f.args, _ = syscall.SlicePtrFromStrings([]string{supervisorName, strconv.Itoa(slack)})
-	f.plainEnv, _ = syscall.SlicePtrFromStrings(env)
-	f.adoptEnv, _ = syscall.SlicePtrFromStrings(append(env, adoptVariable+"="+strconv.Itoa(int(f.pgid))))
+	f.envWithoutAdoption, _ = syscall.SlicePtrFromStrings(env)
+	f.envForAdoption, _ = syscall.SlicePtrFromStrings(append(env, adoptCommandVariable+"="+strconv.Itoa(int(f.pgid))))
 
 	// Go has raised this process's limit on open files. syscall.Exec restores the original limit first, and leaves it
 	// restored if the exec fails. The command should inherit that limit, and it is enough for a program that runs a
@@ -155,7 +155,7 @@ func (f *forkedSupervisor) start(socket, board, null int, group *runGroup, slack
 //go:nocheckptr
 func (f *forkedSupervisor) fork() int {
 	syscall.RawSyscall6(unix.SYS_RT_SIGPROCMASK, unix.SIG_BLOCK, uintptr(unsafe.Pointer(&f.allSignals)), uintptr(unsafe.Pointer(&f.savedMask)), signalSetSize, 0, 0)
-	r, _, errno := syscall.RawSyscall(unix.SYS_CLONE3, uintptr(unsafe.Pointer(&f.clone)), unsafe.Sizeof(f.clone), 0)
+	r, _, errno := syscall.RawSyscall(unix.SYS_CLONE3, uintptr(unsafe.Pointer(&f.supervisorCloneArgs)), unsafe.Sizeof(f.supervisorCloneArgs), 0)
 	if errno == 0 && r == 0 {
 		f.supervise()
 	}
@@ -183,7 +183,7 @@ func (f *forkedSupervisor) restoreSignalMask() {
 func (f *forkedSupervisor) supervise() {
 	syscall.RawSyscall(unix.SYS_SETPGID, 0, 0, 0)
 	syscall.RawSyscall(unix.SYS_PRCTL, unix.PR_SET_CHILD_SUBREAPER, 1, 0)
-	command, _, errno := syscall.RawSyscall(unix.SYS_CLONE3, uintptr(unsafe.Pointer(&f.cloneCommand)), unsafe.Sizeof(f.cloneCommand), 0)
+	command, _, errno := syscall.RawSyscall(unix.SYS_CLONE3, uintptr(unsafe.Pointer(&f.commandCloneArgs)), unsafe.Sizeof(f.commandCloneArgs), 0)
 	switch {
 	case errno != 0:
 		*(*int32)(unsafe.Pointer(f.slot)) = slotRefused
@@ -262,7 +262,7 @@ func (f *forkedSupervisor) arrangeFDs() bool {
 }
 
 // awaitCommand waits for the command to exit and stores the result in f.result. It returns false if the command is
-// still running after forkedExecDelay, or if any other signal arrives first.
+// still running after supervisorExecDelay, or if any other signal arrives first.
 //
 //go:nosplit
 //go:norace
@@ -308,9 +308,9 @@ func (f *forkedSupervisor) execSupervisor(adopt bool) {
 		_, _, errno = syscall.RawSyscall6(unix.SYS_RT_SIGTIMEDWAIT, uintptr(unsafe.Pointer(&f.allSignals)), 0, uintptr(unsafe.Pointer(&f.zeroTimeout)), signalSetSize, 0, 0)
 	}
 	f.restoreSignalMask()
-	env := f.plainEnv
+	env := f.envWithoutAdoption
 	if adopt {
-		env = f.adoptEnv
+		env = f.envForAdoption
 		syscall.RawSyscall(unix.SYS_FCNTL, supervisorReportFD, unix.F_SETFD, 0)
 	}
 	syscall.RawSyscall(unix.SYS_PRCTL, unix.PR_SET_TIMERSLACK, uintptr(supervisorTimerSlack), 0)

@@ -20,11 +20,11 @@ func TestAShortCommandStartsNoSecondProgram(t *testing.T) {
 	// On a busy machine no attempt is short enough, and further attempts only add to the load.
 	for late := time.Now().Add(time.Duration(steady.Rounds(10, 120)) * time.Second); ; {
 		r := newRunner(t, Config{})
-		s := &supervisedStarter{expectOne: true}
+		s := &supervisedStarter{expectsOneCommand: true}
 		r.starter = s
 		if res, out, _ := run(t, r, Command{Argv: []string{"echo", "first"}}); res.Err != nil || out != "first\n" {
 			t.Fatalf("%q, %v", out, res.Err)
-		} else if res.Wall > forkedExecDelay/4 {
+		} else if res.Wall > supervisorExecDelay/4 {
 			if time.Now().After(late) {
 				t.Skip("the machine is too busy for a short command")
 			}
@@ -45,16 +45,16 @@ func TestAShortCommandStartsNoSecondProgram(t *testing.T) {
 
 // TestAForkIsNoMust: where the supervisor cannot be forked into the group of the run, it executes this program at once.
 func TestAForkIsNoMust(t *testing.T) {
-	before := runGroupHierarchies
-	defer func() { runGroupHierarchies = before }()
-	runGroupHierarchies = []string{"freezer"}
-	g := newRunGroup()
+	before := runnerCgroupHierarchies
+	defer func() { runnerCgroupHierarchies = before }()
+	runnerCgroupHierarchies = []string{"freezer"}
+	g := newRunnerCgroup()
 	if g == nil {
 		t.Skip("no right to make cgroups of version 1, or none here")
 	}
 	g.remove()
 	r := newRunner(t, Config{})
-	s := &supervisedStarter{expectOne: true}
+	s := &supervisedStarter{expectsOneCommand: true}
 	r.starter = s
 	for _, word := range []string{"first", "second"} {
 		if res, out, _ := run(t, r, Command{Argv: []string{"echo", word}}); res.Err != nil || out != word+"\n" {
@@ -71,7 +71,7 @@ func TestALongCommandIsAdopted(t *testing.T) {
 	t.Parallel()
 	for script, want := range map[string]int{"exit 7": 7, "kill -9 $$": 0} {
 		r := newRunner(t, Config{})
-		s := &supervisedStarter{expectOne: true}
+		s := &supervisedStarter{expectsOneCommand: true}
 		r.starter = s
 		done := filepath.Join(t.TempDir(), "adopted")
 		isProgram := func() bool {
@@ -147,7 +147,7 @@ func TestTheNextCommandStartsWhateverTheFirstOneDid(t *testing.T) {
 	dir := files(t)
 	for range 40 {
 		r := newRunner(t, Config{SpillDir: dir})
-		r.starter = &supervisedStarter{expectOne: true}
+		r.starter = &supervisedStarter{expectsOneCommand: true}
 		first, _, _ := run(t, r, Command{Argv: []string{dir + "/foreign"}})
 		next, out, _ := run(t, r, Command{Argv: []string{dir + "/hello"}})
 		if first.Exit != ExitNotExecutable || next.State != task.Done || !strings.HasPrefix(out, "hello") {

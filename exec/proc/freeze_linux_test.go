@@ -29,7 +29,7 @@ func eachFreezer(t *testing.T, f func(t *testing.T, r *Runner)) {
 				if err != nil || c.unified != (kind == "unified") {
 					t.Skip("there is no such hierarchy")
 				}
-				if s.group, err = makeRunGroup(c.dir, c.unified); err != nil {
+				if s.group, err = makeRunnerCgroup(c.dir, c.unified); err != nil {
 					t.Skip(err)
 				}
 			}
@@ -196,8 +196,8 @@ func TestACommandThatEndedFirstIsNotTakenBack(t *testing.T) {
 		clear(s.running)
 		s.mu.Unlock()
 		cmd.Wait()
-		if (r.terminatedAt == 0) != ends {
-			t.Errorf("ended before: %v, told to end: %v", ends, r.terminatedAt != 0)
+		if (r.terminationBeganAt == 0) != ends {
+			t.Errorf("ended before: %v, told to end: %v", ends, r.terminationBeganAt != 0)
 		}
 	}
 }

@@ -114,7 +114,7 @@ func gpusInMask(vendor string, all []gpu, mask string) gpuSet {
 		if number != index {
 			g.names[number], index = name, number
 		} else if isPart := strings.HasPrefix(name, "MIG-") || strings.Contains(name, "."); isPart {
-			index = partitionIndex(name)
+			index = gpuPartitionIndex(name)
 			g.names[index] = name
 		} else if index < 0 || index >= len(all) {
 			break
@@ -126,9 +126,9 @@ func gpusInMask(vendor string, all []gpu, mask string) gpuSet {
 	return g
 }
 
-// partitionIndex returns an index for a GPU partition, which has a name but no number. The index is above the indices
+// gpuPartitionIndex returns an index for a GPU partition, which has a name but no number. The index is above the indices
 // of whole GPUs, and every process computes the same value.
-func partitionIndex(name string) int {
+func gpuPartitionIndex(name string) int {
 	const first, last = 1 << 10, 1<<16 - 1
 	h := fnv.New32a()
 	h.Write([]byte(name))
@@ -140,18 +140,18 @@ func partitionIndex(name string) int {
 func nvidiaGPUs(root string) (found []gpu) {
 	all, _ := filepath.Glob(root + "/proc/driver/nvidia/gpus/*/information")
 	for _, path := range all {
-		minor, ok := readField(path, "Device Minor:")
+		minor, ok := readValueAfterPrefix(path, "Device Minor:")
 		if _, err := os.Stat(root + "/dev/nvidia" + minor); ok && err == nil {
-			id, _ := readField(path, "GPU UUID:")
+			id, _ := readValueAfterPrefix(path, "GPU UUID:")
 			found = append(found, gpu{id: id})
 		}
 	}
 	return found
 }
 
-// withoutROCm lists the integrated GPUs that ROCm does not support (LLVM targets gfx902, gfx909, gfx90c, gfx1013,
+// gfxTargetsWithoutROCm lists the integrated GPUs that ROCm does not support (LLVM targets gfx902, gfx909, gfx90c, gfx1013,
 // gfx1033, gfx1035, gfx1036, gfx1037 and gfx1103).
-var withoutROCm = []int{90002, 90009, 90012, 100103, 100303, 100305, 100306, 100307, 110003}
+var gfxTargetsWithoutROCm = []int{90002, 90009, 90012, 100103, 100303, 100305, 100306, 100307, 110003}
 
 // amdGPUs returns the compute driver's nodes that have vector units, in the driver's order. ROCm numbers all of them,
 // even unsupported targets. The driver reports nothing about GPUs that this container may not use.
@@ -161,7 +161,7 @@ func amdGPUs(root string) (found []gpu) {
 		return cmp.Or(len(a)-len(b), strings.Compare(a, b))
 	})
 	number := func(path, name string) uint64 {
-		text, _ := readField(path, name)
+		text, _ := readValueAfterPrefix(path, name)
 		n, _ := strconv.ParseUint(text, 10, 64)
 		return n
 	}
@@ -172,7 +172,7 @@ func amdGPUs(root string) (found []gpu) {
 	}
 	for _, path := range all {
 		target := int(number(path, "gfx_target_version "))
-		one := gpu{displayOnly: slices.Contains(withoutROCm, target)}
+		one := gpu{displayOnly: slices.Contains(gfxTargetsWithoutROCm, target)}
 		if target == 0 { // old drivers do not report the target
 			one.displayOnly = number(path, "simd_count ") < most/4
 		}
@@ -203,8 +203,8 @@ func intelGPUs(root string) (found []gpu) {
 	return found
 }
 
-// readField returns the rest of the line of a file that begins with name.
-func readField(path, name string) (string, bool) {
+// readValueAfterPrefix returns the rest of the line of a file that begins with name.
+func readValueAfterPrefix(path, name string) (string, bool) {
 	text, _ := os.ReadFile(path)
 	for line := range strings.Lines(string(text)) {
 		if rest, ok := strings.CutPrefix(line, name); ok {

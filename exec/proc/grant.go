@@ -40,7 +40,7 @@ type Grant struct {
 	// Amount of them.
 	Of []int
 
-	assigned []int // indices of the devices that were assigned to the command
+	deviceIndices []int // indices of the devices that were assigned to the command
 }
 
 // Give sets c's limits and grants from a task's needs r and this machine's supplies has. It leaves the core and memory
@@ -67,7 +67,7 @@ func (c *Command) Give(r *task.Resources, has []task.Supply) {
 // envValue returns the value of the grant's environment variable: the assigned indices, or the amount.
 func (g *Grant) envValue() string {
 	if g.Of != nil {
-		return formatIndices(g.assigned)
+		return formatIndices(g.deviceIndices)
 	}
 	return g.Amount.String()
 }
@@ -86,7 +86,7 @@ func (g *Grant) env() []string {
 	}, strings.ToUpper(g.Name))
 	all := []string{"FILCH_" + name + "=" + g.envValue()}
 	if g.Name == task.GPU && g.Of != nil {
-		all = append(all, findGPUs("").visibilityEnv(g.assigned)...)
+		all = append(all, findGPUs("").visibilityEnv(g.deviceIndices)...)
 	}
 	return all
 }
@@ -96,11 +96,11 @@ const (
 	// holds.
 	minLockBackoff = 5 * time.Millisecond
 	maxLockBackoff = 200 * time.Millisecond
-	// waitNoticeDelay is how long a command waits before the wait is reported.
-	waitNoticeDelay = 300 * time.Millisecond
+	// resourceWaitNoticeDelay is how long a command waits before the wait is reported.
+	resourceWaitNoticeDelay = 300 * time.Millisecond
 )
 
-// retryUntilFree calls try with exponential backoff until it succeeds or returns an error. After waitNoticeDelay, it
+// retryUntilFree calls try with exponential backoff until it succeeds or returns an error. After resourceWaitNoticeDelay, it
 // passes the reason for the wait to c.Waits. It returns false if ctx is done first.
 func (c *Command) retryUntilFree(ctx context.Context, why func() string, try func() (ok bool, err error)) (ok bool, err error) {
 	began, told := time.Now(), c.Waits == nil
@@ -115,7 +115,7 @@ func (c *Command) retryUntilFree(ctx context.Context, why func() string, try fun
 		if ok, err = try(); ok || err != nil {
 			return ok, err
 		}
-		if !told && time.Since(began) >= waitNoticeDelay {
+		if !told && time.Since(began) >= resourceWaitNoticeDelay {
 			told = true
 			c.Waits(why())
 		}
@@ -176,7 +176,7 @@ func Hold(ctx context.Context, r *task.Resources, has []task.Supply) (indices ma
 	indices = make(map[string][]int)
 	for i := range c.Grants {
 		if g := &c.Grants[i]; g.Of != nil {
-			indices[g.Name] = g.assigned
+			indices[g.Name] = g.deviceIndices
 		}
 	}
 	return indices, func() { releaseLocks(locks) }, nil
@@ -189,21 +189,21 @@ func tryLockDevices(grants []Grant) (locks []*os.File, err error) {
 	locks = []*os.File{}
 	for i := range grants {
 		g := &grants[i]
-		g.assigned = nil
+		g.deviceIndices = nil
 		wanted := g.Amount.Ceil()
 		if g.Of != nil && (g.Amount%task.One != 0 || wanted > len(g.Of)) {
 			err = &Failure{Op: fmt.Sprintf("cannot give a command %v of %s: this machine has the devices %s, which cannot be split", g.Amount, g.Name, formatIndices(g.Of)), Err: os.ErrInvalid}
 		}
 		for _, index := range g.Of {
-			if err != nil || len(g.assigned) == wanted {
+			if err != nil || len(g.deviceIndices) == wanted {
 				break
 			}
 			var f *os.File
-			if f, err = lockIndex(g.Name, index); f != nil {
-				locks, g.assigned = append(locks, f), append(g.assigned, index)
+			if f, err = lockDevice(g.Name, index); f != nil {
+				locks, g.deviceIndices = append(locks, f), append(g.deviceIndices, index)
 			}
 		}
-		if err != nil || g.Of != nil && len(g.assigned) < wanted {
+		if err != nil || g.Of != nil && len(g.deviceIndices) < wanted {
 			releaseLocks(locks)
 			return nil, err
 		}
@@ -211,9 +211,9 @@ func tryLockDevices(grants []Grant) (locks []*os.File, err error) {
 	return locks, nil
 }
 
-// lockIndex locks the device with an index against all other commands on the machine. It returns nil, nil if the device
+// lockDevice locks the device with an index against all other commands on the machine. It returns nil, nil if the device
 // is taken.
-func lockIndex(name string, index int) (*os.File, error) {
+func lockDevice(name string, index int) (*os.File, error) {
 	f, err := lockFile(nestedLockName(fmt.Sprintf("filch-%s-%d.lock", name, index)))
 	if errors.Is(err, errLocked) {
 		return nil, nil
@@ -239,7 +239,7 @@ func Taken(name string, of []int) (taken []int) {
 	deviceLockMu.Lock()
 	defer deviceLockMu.Unlock()
 	for _, index := range of {
-		if f, err := lockIndex(name, index); f != nil {
+		if f, err := lockDevice(name, index); f != nil {
 			f.Close()
 		} else if err == nil {
 			taken = append(taken, index)

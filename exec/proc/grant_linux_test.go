@@ -120,7 +120,7 @@ func TestGrantsThatCannotBe(t *testing.T) {
 			t.Errorf("%+v: %+v", g, res.Outcome)
 		}
 	}
-	held, err := lockIndex(name, 0)
+	held, err := lockDevice(name, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -2,9 +2,9 @@ package proc
 
 import "errors"
 
-// growForRetry reports whether a command that exceeded its memory limit should be restarted. If so, it doubles the
+// growMemoryForRetry reports whether a command that exceeded its memory limit should be restarted. If so, it doubles the
 // command's memory.
-func (c *Command) growForRetry(res *Result) bool {
+func (c *Command) growMemoryForRetry(res *Result) bool {
 	var short *MemoryError
 	if c.Grow <= 0 || c.Stdin != nil || c.Stdout != nil || c.Stderr != nil || !errors.As(res.Err, &short) || short.Machine {
 		return false

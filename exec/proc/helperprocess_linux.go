@@ -7,22 +7,22 @@ import (
 // StartHelper starts a process that is not a command, and so is spared when the supervisor is killed and its orphans
 // are terminated. ended is closed when the process has exited. The streams of c must be files or nil.
 func StartHelper(c *exec.Cmd) (ended <-chan struct{}, err error) {
-	ownChildren.Lock()
-	defer ownChildren.Unlock()
+	helperProcesses.Lock()
+	defer helperProcesses.Unlock()
 	if err := c.Start(); err != nil {
 		return nil, err
 	}
-	if ownChildren.pids == nil {
-		ownChildren.pids = make(map[int]bool)
+	if helperProcesses.pids == nil {
+		helperProcesses.pids = make(map[int]bool)
 	}
-	ownChildren.pids[c.Process.Pid] = true
+	helperProcesses.pids[c.Process.Pid] = true
 	over := make(chan struct{})
 	go func() {
 		defer close(over)
 		_ = c.Wait() // the exit status is of no interest
-		ownChildren.Lock()
-		defer ownChildren.Unlock()
-		delete(ownChildren.pids, c.Process.Pid)
+		helperProcesses.Lock()
+		defer helperProcesses.Unlock()
+		delete(helperProcesses.pids, c.Process.Pid)
 	}()
 	return over, nil
 }

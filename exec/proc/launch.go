@@ -33,7 +33,7 @@ type launch struct {
 	foreground bool       // the command stays in this process's process group
 	leash      *Leash
 	watch      *Watch // namespaces and system call filter for the command, or nil
-	used       *Used  // where the command's process is published while it runs, or nil
+	liveUsage  *Used  // where the command's process is published while it runs, or nil
 	signals    <-chan os.Signal
 	groupGone  chan struct{} // closed when a stopped command's group is gone or its grace period is over
 }
@@ -67,8 +67,8 @@ type process interface {
 	// groupAlive reports whether any process of the command's group is still running. It is called after wait.
 	groupAlive() bool
 
-	// release frees the process's resources. It is called once, after wait.
-	release()
+	// closeReadEnds frees the process's resources. It is called once, after wait.
+	closeReadEnds()
 }
 
 // An exitStatus holds a command's exit status and resource usage.

@@ -188,9 +188,9 @@ func (l *Leash) subscribe(moved func(until time.Duration)) (untie func()) {
 // and would spare its descendants.
 const supervisorKillTimeout = leashPollInterval + gracePeriod + killTimeout
 
-// mustTerminateLocally reports whether this process must now terminate the commands of the expired leash. If not, it
+// mustKillWithoutSupervisor reports whether this process must now terminate the commands of the expired leash. If not, it
 // also returns when to check again.
-func (l *Leash) mustTerminateLocally() (bool, time.Duration) {
+func (l *Leash) mustKillWithoutSupervisor() (bool, time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch ends := !l.suspendsOnExpiry || l.endCause == ErrTakenBack; {
@@ -215,7 +215,7 @@ func (l *Leash) cancelOnExpiry(ctx context.Context) (context.Context, context.Ca
 			timer.Reset(left)
 			return
 		}
-		if here, again := l.mustTerminateLocally(); here {
+		if here, again := l.mustKillWithoutSupervisor(); here {
 			cancel(l.cause())
 		} else {
 			timer.Reset(again)

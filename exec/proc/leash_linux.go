@@ -10,27 +10,27 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A leashMark is a leash as the supervisor sees it: the deadline in Clock nanoseconds, with flags in the lowest bits.
+// A encodedLeash is a leash as the supervisor sees it: the deadline in Clock nanoseconds, with flags in the lowest bits.
 // Zero means that there is no leash.
-type leashMark int64
+type encodedLeash int64
 
 const (
-	markSuspends leashMark = 1 << iota // expiry suspends commands instead of terminating them
-	markFrozen                         // commands are suspended even before the deadline
-	markFlags    = markSuspends | markFrozen
+	leashFlagSuspends encodedLeash = 1 << iota // expiry suspends commands instead of terminating them
+	leashFlagFrozen                            // commands are suspended even before the deadline
+	leashFlagMask     = leashFlagSuspends | leashFlagFrozen
 )
 
 // deadline returns the leash's deadline.
-func (m leashMark) deadline() time.Duration { return time.Duration(m &^ markFlags) }
+func (m encodedLeash) deadline() time.Duration { return time.Duration(m &^ leashFlagMask) }
 
-// mark encodes the leash for the supervisor. The caller must hold l.mu.
-func (l *Leash) mark() leashMark {
-	m := leashMark(max(int64(l.deadline), int64(markFlags)+1)) &^ markFlags
+// encodeForSupervisor encodes the leash for the supervisor. The caller must hold l.mu.
+func (l *Leash) encodeForSupervisor() encodedLeash {
+	m := encodedLeash(max(int64(l.deadline), int64(leashFlagMask)+1)) &^ leashFlagMask
 	if l.suspendsOnExpiry && l.endCause == nil {
-		m |= markSuspends
+		m |= leashFlagSuspends
 	}
 	if l.frozen {
-		m |= markFrozen
+		m |= leashFlagFrozen
 	}
 	return m
 }
@@ -55,10 +55,10 @@ func (s *supervisor) checkLeashes() {
 		}
 		any = true
 		switch over := now >= m.deadline(); {
-		case over && m&markSuspends == 0:
+		case over && m&leashFlagSuspends == 0:
 			s.terminateExpired(pid, r, now, m)
 		default:
-			s.setSuspended(pid, r, over || m&markFrozen != 0)
+			s.setSuspended(pid, r, over || m&leashFlagFrozen != 0)
 		}
 	}
 	s.leashCheckScheduled.Store(false)
@@ -70,16 +70,16 @@ func (s *supervisor) checkLeashes() {
 
 // terminateExpired sends SIGTERM to a command with an expired leash, and SIGKILL after the grace period. The caller
 // must hold s.mu.
-func (s *supervisor) terminateExpired(pid int, r *runningCommand, now time.Duration, m leashMark) {
-	first := r.terminatedAt == 0
+func (s *supervisor) terminateExpired(pid int, r *runningCommand, now time.Duration, m encodedLeash) {
+	first := r.terminationBeganAt == 0
 	if first {
 		if hasExited(pid) {
 			return // the command exited by itself, so its result counts
 		}
-		if m&markFrozen == 0 {
+		if m&leashFlagFrozen == 0 {
 			s.setSuspended(pid, r, false)
 		}
-		r.terminatedAt, r.leftoverPIDs = now, append(r.suspendedPIDs, pid)
+		r.terminationBeganAt, r.leftoverPIDs = now, append(r.suspendedPIDs, pid)
 	}
 	switch {
 	// After a suspend of the machine, the grace period can be over at the first check: the command may be running
@@ -87,7 +87,7 @@ func (s *supervisor) terminateExpired(pid int, r *runningCommand, now time.Durat
 	case now-m.deadline() >= gracePeriod || r.suspendedPIDs != nil:
 		r.leftoverPIDs = append(r.leftoverPIDs, descendants(pid, nil)...)
 		signalCommand(pid, r, unix.SIGKILL)
-		r.freezer.freeze(false)
+		r.freezer.setFrozen(false)
 	case first:
 		r.leftoverPIDs = append(r.leftoverPIDs, descendants(pid, nil)...)
 		signalCommand(pid, r, unix.SIGTERM)
@@ -109,7 +109,7 @@ func hasExited(pid int) bool {
 func (s *supervisor) setSuspended(pid int, r *runningCommand, sleep bool) {
 	switch {
 	case !sleep:
-		if len(r.suspendedPIDs) > 0 && !r.freezer.freeze(false) {
+		if len(r.suspendedPIDs) > 0 && !r.freezer.setFrozen(false) {
 			for _, p := range slices.Backward(r.suspendedPIDs) {
 				unix.Kill(p, unix.SIGCONT)
 			}
@@ -117,16 +117,16 @@ func (s *supervisor) setSuspended(pid int, r *runningCommand, sleep bool) {
 		r.suspendedPIDs, r.orphansSuspended = nil, false
 		return
 	case r.suspendedPIDs == nil:
-		if !r.freezer.freeze(true) {
-			r.freezer = s.runGroup.newFreezer(pid)
+		if !r.freezer.setFrozen(true) {
+			r.freezer = s.runnerCgroup.newFreezer(pid)
 		}
-		r.suspendedPIDs = stopAll(nil, func() []int { return append([]int{pid}, descendants(pid, nil)...) }, r.freezer.suspend)
+		r.suspendedPIDs = suspendAll(nil, func() []int { return append([]int{pid}, descendants(pid, nil)...) }, r.freezer.suspend)
 	}
 	// A command that is being forked is not yet in s.running, so it looks like an orphan. Stopping it before its exec
 	// would block all other starts.
 	if !r.orphansSuspended && s.forking.TryLock() {
 		defer s.forking.Unlock()
-		r.suspendedPIDs = stopAll(r.suspendedPIDs, func() []int { return descendants(s.pid, s.otherCommandPIDs(pid)) }, r.freezer.suspend)
+		r.suspendedPIDs = suspendAll(r.suspendedPIDs, func() []int { return descendants(s.pid, s.otherCommandPIDs(pid)) }, r.freezer.suspend)
 		r.orphansSuspended = true
 	}
 }
@@ -157,7 +157,7 @@ func signalCommand(pid int, r *runningCommand, sig unix.Signal) {
 // awaitLeftovers waits for the processes that outlive a terminated command. They share the command's grace period, are
 // then killed, and get killTimeout to disappear.
 func (s *supervisor) awaitLeftovers(pid int, r *runningCommand) {
-	for look := minGroupPoll; Clock()-r.terminatedAt < gracePeriod+killTimeout; look = min(2*look, maxGroupPoll) {
+	for look := minGroupPollInterval; Clock()-r.terminationBeganAt < gracePeriod+killTimeout; look = min(2*look, maxGroupPollInterval) {
 		rest := slices.DeleteFunc(descendants(s.pid, nil), func(p int) bool {
 			group, err := unix.Getpgid(p)
 			return !slices.Contains(r.leftoverPIDs, p) && (r.foreground || err != nil || group != pid)
@@ -165,7 +165,7 @@ func (s *supervisor) awaitLeftovers(pid int, r *runningCommand) {
 		if len(rest) == 0 {
 			return
 		}
-		if Clock()-r.terminatedAt >= gracePeriod {
+		if Clock()-r.terminationBeganAt >= gracePeriod {
 			killAll(func() []int { return rest })
 		}
 		time.Sleep(look)
@@ -178,7 +178,7 @@ func (s *supervisor) releaseLocks(pid int, r *runningCommand, locks []int) {
 	if len(locks) == 0 {
 		return
 	}
-	r.terminatedAt, r.leftoverPIDs = Clock(), slices.DeleteFunc(descendants(s.pid, nil), func(p int) bool { return !hasAnyOpen(p, locks) })
+	r.terminationBeganAt, r.leftoverPIDs = Clock(), slices.DeleteFunc(descendants(s.pid, nil), func(p int) bool { return !hasAnyOpen(p, locks) })
 	signalCommand(pid, r, unix.SIGTERM)
 	signalCommand(pid, r, unix.SIGCONT)
 	s.awaitLeftovers(pid, r)
@@ -208,7 +208,7 @@ func (l *Leash) mirrorToBoard(b *sharedBoard, slot int) (untie func()) {
 		return func() {}
 	}
 	l.addSupervised(1)
-	loose := l.subscribe(func(time.Duration) { b.leashes[slot].Store(int64(l.mark())) })
+	loose := l.subscribe(func(time.Duration) { b.leashes[slot].Store(int64(l.encodeForSupervisor())) })
 	return func() {
 		loose()
 		l.addSupervised(-1)

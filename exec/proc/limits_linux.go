@@ -51,7 +51,7 @@ func (l *cgroupManager) findControllers() {
 
 // useController checks that c can limit commands, and keeps it usable until close.
 func (l *cgroupManager) useController(c cgroupController) error {
-	l.lockDir(c.dir)
+	l.markDirInUse(c.dir)
 	if !c.unified {
 		return c.checkUsable(l.nextName())
 	}
@@ -73,9 +73,9 @@ func (l *cgroupManager) nextName() string {
 	return fmt.Sprintf(cgroupNameFormat, os.Getpid(), l.runnerID, l.seq.Add(1))
 }
 
-// lockDir marks l's cgroups in dir as in use until close, by locking the byte of dir at offset l.runnerID. The PID
+// markDirInUse marks l's cgroups in dir as in use until close, by locking the byte of dir at offset l.runnerID. The PID
 // alone is not enough, because a filch in another PID namespace appears under a different PID or not at all.
-func (l *cgroupManager) lockDir(dir string) {
+func (l *cgroupManager) markDirInUse(dir string) {
 	f, err := os.Open(dir)
 	if err != nil {
 		return // then no cgroup can be created in dir either
@@ -98,9 +98,9 @@ func runnerIsAlive(dir string, mark int32) bool {
 	return unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &lock) == nil && lock.Type != unix.F_UNLCK
 }
 
-// removeStaleLimits removes the v1 cgroups that dead filch processes created for limits. Their processes were also in
-// the cgroup of all that filch's commands (runGroup), and have been killed with it.
-func removeStaleLimits(mounts, membership string) {
+// removeStaleV1Cgroups removes the v1 cgroups that dead filch processes created for limits. Their processes were also in
+// the cgroup of all that filch's commands (runnerCgroup), and have been killed with it.
+func removeStaleV1Cgroups(mounts, membership string) {
 	for _, name := range []string{"memory", "cpu"} {
 		if c, err := findController(name, mounts, membership); err == nil && !c.unified {
 			removeStaleCgroups(c.dir)
@@ -141,16 +141,16 @@ func (l *cgroupManager) describe(supervised bool) string {
 
 // createCgroups creates the cgroups for c's limits, as far as possible. around returns the cgroup that contains all
 // commands of the Runner, or nil.
-func (l *cgroupManager) createCgroups(c *Command, around func() *runGroup) (groups []cgroup) {
+func (l *cgroupManager) createCgroups(c *Command, around func() *runnerCgroup) (groups []cgroup) {
 	l.findControllers()
 	name := l.nextName()
 	if c.requestedMemory() > 0 && l.memoryErr == nil {
-		if g, err := l.memory.insideRunGroup(around).newCgroup(name, c); err == nil {
+		if g, err := l.memory.insideRunnerCgroup(around).newCgroup(name, c); err == nil {
 			groups = append(groups, g)
 		}
 	}
 	if c.MilliCores > 0 && l.cpuErr == nil {
-		cpu := l.cpu.insideRunGroup(around)
+		cpu := l.cpu.insideRunnerCgroup(around)
 		if len(groups) > 0 && l.cpu.unified && l.memory.unified {
 			cgroup{cpu, groups[0].dir}.applyLimit(c) // one v2 cgroup has all controllers
 		} else if g, err := cpu.newCgroup(name, c); err == nil {
@@ -160,11 +160,11 @@ func (l *cgroupManager) createCgroups(c *Command, around func() *runGroup) (grou
 	return groups
 }
 
-// insideRunGroup returns a controller that creates its cgroups inside the cgroup of all the Runner's commands
-// (runGroup), so that killing the runGroup kills them too. In v1 it returns c, because the runGroup is in a separate
-// hierarchy and a command belongs to both. If a v2 runGroup cannot enable the controller, the cgroups are created next
+// insideRunnerCgroup returns a controller that creates its cgroups inside the cgroup of all the Runner's commands
+// (runnerCgroup), so that killing the runnerCgroup kills them too. In v1 it returns c, because the runnerCgroup is in a separate
+// hierarchy and a command belongs to both. If a v2 runnerCgroup cannot enable the controller, the cgroups are created next
 // to it, and their commands can be found only through their ancestors.
-func (c cgroupController) insideRunGroup(around func() *runGroup) cgroupController {
+func (c cgroupController) insideRunnerCgroup(around func() *runnerCgroup) cgroupController {
 	if !c.unified {
 		return c
 	}

@@ -28,14 +28,14 @@ const hog = `(head -c 100000000 /dev/zero; sleep 1000) | tail >/dev/null`
 func limitWays(t *testing.T, f func(t *testing.T, r *Runner)) {
 	t.Run("cgroups", func(t *testing.T) {
 		r := newRunner(t, Config{})
-		if r.limits.findControllers(); r.limits.memoryErr != nil {
+		if r.cgroupManager.findControllers(); r.cgroupManager.memoryErr != nil {
 			t.Skip(r.Limits())
 		}
 		f(t, r)
 	})
 	t.Run("looking", func(t *testing.T) {
 		r := newRunner(t, Config{})
-		r.limits.once.Do(func() { r.limits.memoryErr, r.limits.cpuErr = errEnough, errEnough })
+		r.cgroupManager.once.Do(func() { r.cgroupManager.memoryErr, r.cgroupManager.cpuErr = errEnough, errEnough })
 		f(t, r)
 	})
 	t.Run("no supervisor", func(t *testing.T) {
@@ -79,7 +79,7 @@ func TestMemoryLimitOfChildrenAndOfNothing(t *testing.T) {
 		if !errors.As(res.Err, &large) || res.State != task.Failed || res.Exit != 0 || res.Signal != int(syscall.SIGKILL) {
 			t.Errorf("a child: %+v", res.Outcome)
 		}
-		if _, inGroup := r.starter.(*supervisedStarter); !inGroup || r.limits.memoryErr != nil {
+		if _, inGroup := r.starter.(*supervisedStarter); !inGroup || r.cgroupManager.memoryErr != nil {
 			return
 		}
 		// The kernel kills tail, and the shell ends before filch looks.
@@ -118,12 +118,12 @@ func TestPeakMemoryIsTheCommands(t *testing.T) {
 
 func TestCoresAreLimited(t *testing.T) {
 	r := newRunner(t, Config{})
-	if r.limits.findControllers(); r.limits.cpuErr != nil || r.limits.cpu.unified {
+	if r.cgroupManager.findControllers(); r.cgroupManager.cpuErr != nil || r.cgroupManager.cpu.unified {
 		t.Skip(r.Limits())
 	}
 	// The last part of the path is the command's own group.
 	script := `cat $0/$(sed -n 's|^[0-9]*:\([^:]*,\)*cpu\(,[^:]*\)*:.*/||p' /proc/self/cgroup)/cpu.cfs_quota_us`
-	res, out, errs := run(t, r, Command{Argv: []string{"sh", "-c", script, r.limits.cpu.dir}, MilliCores: 250})
+	res, out, errs := run(t, r, Command{Argv: []string{"sh", "-c", script, r.cgroupManager.cpu.dir}, MilliCores: 250})
 	if res.Err != nil || out != "25000\n" {
 		t.Errorf("the quota inside is %q: %v %s", out, res.Err, errs)
 	}
@@ -132,11 +132,11 @@ func TestCoresAreLimited(t *testing.T) {
 // Nothing is left of cgroups: not while the run goes on, not after it, not after it was killed.
 func TestGroupsAreRemoved(t *testing.T) {
 	r := newRunner(t, Config{})
-	if r.limits.findControllers(); r.limits.memoryErr != nil {
+	if r.cgroupManager.findControllers(); r.cgroupManager.memoryErr != nil {
 		t.Skip(r.Limits())
 	}
 	groups := func(pid int) (found []string) {
-		for _, c := range []cgroupController{r.limits.memory, r.limits.cpu} {
+		for _, c := range []cgroupController{r.cgroupManager.memory, r.cgroupManager.cpu} {
 			some, _ := filepath.Glob(filepath.Join(c.dir, "filch-"+strconv.Itoa(pid)+"-*"))
 			found = append(found, some...)
 		}
@@ -179,12 +179,12 @@ func TestGroupsAreRemoved(t *testing.T) {
 func TestRunnersKeepTheirGroupsApart(t *testing.T) {
 	t.Parallel()
 	r := newRunner(t, Config{})
-	if r.limits.findControllers(); r.limits.memoryErr != nil {
+	if r.cgroupManager.findControllers(); r.cgroupManager.memoryErr != nil {
 		t.Skip(r.Limits())
 	}
 	c := Command{Shell: fmt.Sprintf("grep -c /filch-%d- /proc/self/cgroup", os.Getpid()), Memory: 64 << 20}
-	groups := r.limits.createCgroups(&c, r.starter.(*supervisedStarter).runGroup)
-	defer r.limits.removeCgroups(groups)
+	groups := r.cgroupManager.createCgroups(&c, r.starter.(*supervisedStarter).runnerCgroup)
+	defer r.cgroupManager.removeCgroups(groups)
 	t.Run("another", func(t *testing.T) {
 		if res, out, _ := run(t, newRunner(t, Config{}), c); res.Err != nil {
 			t.Errorf("its command is in %q groups: %v", out, res.Err)
@@ -203,7 +203,7 @@ func TestGroupsOfAnotherPIDNamespaceAreNotStale(t *testing.T) {
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	l.lockDir(dir)
+	l.markDirInUse(dir)
 	defer l.close()
 	for mark, lives := range map[int32]bool{7: true, 8: false} {
 		group := filepath.Join(dir, fmt.Sprintf(cgroupNameFormat, beyondAllPIDs, mark, 1))
@@ -308,13 +308,13 @@ func TestGroupsAreSetUp(t *testing.T) {
 		{true, "memory.events", "oom_group_kill 1\n", false, "memory.peak", "77\n"},
 	} {
 		g := cgroup{cgroupController{name: "memory", unified: c.unified}, t.TempDir()}
-		if g.outOfMemory() || g.peakMemory() != 0 {
+		if g.hadOOMKill() || g.peakMemory() != 0 {
 			t.Error("an empty directory says something")
 		}
 		os.WriteFile(filepath.Join(g.dir, c.file), []byte(c.text), 0o600)
 		os.WriteFile(filepath.Join(g.dir, c.peakFile), []byte(c.peak), 0o600)
-		if g.outOfMemory() != c.out || g.peakMemory() != 77 {
-			t.Errorf("%+v: %v, %d", c, g.outOfMemory(), g.peakMemory())
+		if g.hadOOMKill() != c.out || g.peakMemory() != 77 {
+			t.Errorf("%+v: %v, %d", c, g.hadOOMKill(), g.peakMemory())
 		}
 	}
 }
@@ -340,7 +340,7 @@ func TestBornInUnifiedGroup(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.stdin, l.out.to, l.err.to, l.cgroupV2 = r.devNull, r.newSpool(), r.newSpool(), true
-	if l.cgroupFiles, err = g.openEntryFiles(); err != nil {
+	if l.cgroupFiles, err = g.openFilesForJoining(); err != nil {
 		t.Fatal(err)
 	}
 	defer l.cgroupFiles[0].Close()

@@ -70,24 +70,24 @@ func tryReserveMemory(need, all int64, around []string) (kept *os.File, err erro
 		return nil, err
 	}
 	defer turn.Close()
-	if own, others := sumReservations(around); others > 0 && own+others+need > all && own+need > enclosingReservations(around) {
+	if own, others := sumReservedMemory(around); others > 0 && own+others+need > all && own+need > enclosingReservedMemory(around) {
 		return nil, nil
 	}
 	return lockFile(fmt.Sprintf(memoryLockFormat, os.Getpid(), need, memoryLockSeq.Add(1)))
 }
 
-// enclosingReservations sums the memory reserved by the commands that started this filch process, directly or
+// enclosingReservedMemory sums the memory reserved by the commands that started this filch process, directly or
 // indirectly. They are waiting for this process, so it may use all of their memory.
-func enclosingReservations(around []string) (all int64) {
+func enclosingReservedMemory(around []string) (all int64) {
 	for _, name := range around {
 		all += reservedBytes(name)
 	}
 	return all
 }
 
-// sumReservations sums the memory reserved by this process and by other processes, excluding the commands that started
+// sumReservedMemory sums the memory reserved by this process and by other processes, excluding the commands that started
 // this one. The caller must hold filch-mem.lock.
-func sumReservations(around []string) (own, others int64) {
+func sumReservedMemory(around []string) (own, others int64) {
 	for _, name := range heldLocksMatching("filch-mem-*-*.lock") {
 		switch bytes := reservedBytes(name); {
 		case slices.Contains(around, name):

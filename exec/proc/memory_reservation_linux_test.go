@@ -52,7 +52,7 @@ func TestMemoryIsNotCountedTwiceOnOneMachine(t *testing.T) {
 	if _, err := out.Read(make([]byte, 10)); err != nil {
 		t.Fatal(err)
 	}
-	if _, others := sumReservations(nil); others != 80<<20 {
+	if _, others := sumReservedMemory(nil); others != 80<<20 {
 		t.Fatalf("others keep %d bytes", others)
 	}
 	if res := r.Run(t.Context(), request(20<<20)); res.Err != nil {
@@ -107,12 +107,12 @@ func ownLocks(t *testing.T) (dir string) {
 // TestChildrenUseWhatTheirParentHolds: a filch inside of a command with the only device gives that to its own commands, one at a time.
 func TestChildrenUseWhatTheirParentHolds(t *testing.T) {
 	ownLocks(t)
-	parent, err := lockIndex("robot", 3)
+	parent, err := lockDevice("robot", 3)
 	if parent == nil || err != nil {
 		t.Fatal(err)
 	}
 	defer parent.Close()
-	if f, err := lockIndex("robot", 3); f != nil || err != nil {
+	if f, err := lockDevice("robot", 3); f != nil || err != nil {
 		t.Fatalf("two have it: %v", err)
 	}
 	needs := task.Resources{Memory: 1 << 20, Named: []task.Need{{Name: "licence", Amount: task.One}, {Name: "robot", Amount: task.One}}}
@@ -125,12 +125,12 @@ func TestChildrenUseWhatTheirParentHolds(t *testing.T) {
 	if res := r.Run(t.Context(), c); text(t, res.Stdout) != "3 filch-robot-3.lock filch-mem-1-1048576-1.lock filch-robot-3.lock.in\n" {
 		t.Errorf("the child: %v", res.Err)
 	}
-	child, err := lockIndex("robot", 3)
+	child, err := lockDevice("robot", 3)
 	if child == nil || err != nil {
 		t.Fatal(err)
 	}
 	defer child.Close()
-	if f, err := lockIndex("robot", 3); f != nil || err != nil {
+	if f, err := lockDevice("robot", 3); f != nil || err != nil {
 		t.Errorf("two children have it: %v", err)
 	}
 	t.Setenv(heldLocksVariable, "")

@@ -17,9 +17,9 @@ import (
 
 // An oomScores sets the oom_score_adj of commands according to their out-of-memory class (see Command.oomClass).
 type oomScores struct {
-	mu   sync.Mutex // held during a fork, because the child inherits the supervisor's current value
-	file int        // descriptor of the supervisor's oom_score_adj; negative if it cannot be changed
-	base int
+	mu            sync.Mutex // held during a fork, because the child inherits the supervisor's current value
+	file          int        // descriptor of the supervisor's oom_score_adj; negative if it cannot be changed
+	originalScore int
 }
 
 // maxOOMScoreAdj is the highest oom_score_adj.
@@ -31,7 +31,7 @@ func newOOMScores() *oomScores {
 	text := make([]byte, 8)
 	n, err := unix.Pread(s.file, text, 0)
 	if err == nil {
-		s.base, err = strconv.Atoi(strings.TrimSpace(string(text[:n])))
+		s.originalScore, err = strconv.Atoi(strings.TrimSpace(string(text[:n])))
 	}
 	if err != nil {
 		s.file = -1
@@ -41,7 +41,7 @@ func newOOMScores() *oomScores {
 
 // forClass returns the oom_score_adj for an out-of-memory class (see Command.oomClass).
 func (s *oomScores) forClass(class int) string {
-	return strconv.Itoa(s.base + (maxOOMScoreAdj-s.base)*class/numOOMClasses)
+	return strconv.Itoa(s.originalScore + (maxOOMScoreAdj-s.originalScore)*class/numOOMClasses)
 }
 
 // setForFork sets the supervisor's oom_score_adj to that of an out-of-memory class until the returned function is
@@ -53,7 +53,7 @@ func (s *oomScores) setForFork(class int) (end func()) {
 	}
 	unix.Pwrite(s.file, []byte(s.forClass(class)), 0)
 	return func() {
-		unix.Pwrite(s.file, []byte(strconv.Itoa(s.base)), 0)
+		unix.Pwrite(s.file, []byte(strconv.Itoa(s.originalScore)), 0)
 		s.mu.Unlock()
 	}
 }

@@ -40,7 +40,7 @@ func TestClassesOfCommands(t *testing.T) {
 		}
 	}
 	one := newRunner(t, Config{})
-	one.starter = &supervisedStarter{expectOne: true}
+	one.starter = &supervisedStarter{expectsOneCommand: true}
 	late := fmt.Sprintf(`until [ "$(cat /proc/self/oom_score_adj)" = %d ]; do sleep 0.01; done`, own+(1000-own)*3/4)
 	if res, _, _ := run(t, one, Command{Shell: late, Timeout: tooLate}); res.Err != nil {
 		t.Errorf("a single command that runs on: %v", res.Err)
@@ -50,13 +50,13 @@ func TestClassesOfCommands(t *testing.T) {
 // TestTheKernelKillsTheLowestClassFirst, whatever the sizes are: here in a group with a limit, which it treats like a machine.
 func TestTheKernelKillsTheLowestClassFirst(t *testing.T) {
 	r := newRunner(t, Config{})
-	if r.limits.findControllers(); r.limits.memoryErr != nil || r.limits.memory.unified {
+	if r.cgroupManager.findControllers(); r.cgroupManager.memoryErr != nil || r.cgroupManager.memory.unified {
 		t.Skip(r.Limits())
 	}
-	if own := newOOMScores().base; own > maxOOMScoreAdj/10 {
+	if own := newOOMScores().originalScore; own > maxOOMScoreAdj/10 {
 		t.Skipf("this process has an oom_score_adj of %d, which leaves too little between the classes", own)
 	}
-	machine := cgroup{r.limits.memory, filepath.Join(r.limits.memory.dir, "filch-test-"+strconv.Itoa(os.Getpid()))}
+	machine := cgroup{r.cgroupManager.memory, filepath.Join(r.cgroupManager.memory.dir, "filch-test-"+strconv.Itoa(os.Getpid()))}
 	if err := os.Mkdir(machine.dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -64,7 +64,7 @@ func TestTheKernelKillsTheLowestClassFirst(t *testing.T) {
 	if err := machine.limitMemory(0, 64<<20); err != nil {
 		t.Fatal(err)
 	}
-	r.limits.memory.dir = machine.dir
+	r.cgroupManager.memory.dir = machine.dir
 
 	// Each takes memory, says so, and keeps it until it is told to end.
 	const holds = `(head -c $0 /dev/zero; echo >$1; read x <$2) >$3 & exec tail <$3 >/dev/null`

@@ -84,16 +84,16 @@ func (s *supervisor) terminateAll() {
 		for _, pid := range r.suspendedPIDs { // kill without resuming: the task may be running elsewhere by now
 			unix.Kill(pid, unix.SIGKILL)
 		}
-		r.freezer.freeze(false)
+		r.freezer.setFrozen(false)
 	}
 	s.mu.Unlock()
-	if os.Getenv(leaveBehindVariable) != "" {
-		s.terminateCommands()
+	if os.Getenv(keepBackgroundVariable) != "" {
+		s.terminateOnlyCommands()
 		return
 	}
 	s.terminateStrays(func() {
-		if s.runGroup.moveSelfOut() {
-			s.runGroup.kill() // kills the whole cgroup if possible; processes moved out of it are still descendants
+		if s.runnerCgroup.moveSelfOut() {
+			s.runnerCgroup.kill() // kills the whole cgroup if possible; processes moved out of it are still descendants
 		}
 	})
 }
@@ -109,13 +109,13 @@ func (s *supervisor) terminateStrays(atOnce func()) {
 		unix.Kill(pid, unix.SIGCONT)
 	}
 	late := time.Now().Add(gracePeriod)
-	for look := minGroupPoll; s.hasChildren() && time.Now().Before(late); look = min(2*look, maxGroupPoll) {
+	for look := minGroupPollInterval; s.hasChildren() && time.Now().Before(late); look = min(2*look, maxGroupPollInterval) {
 		time.Sleep(look)
 	}
 	if atOnce != nil && s.hasChildren() {
 		atOnce()
 	}
-	for look := minGroupPoll; s.hasChildren(); look = min(2*look, maxGroupPoll) {
+	for look := minGroupPollInterval; s.hasChildren(); look = min(2*look, maxGroupPollInterval) {
 		killAll(func() []int { return descendants(s.pid, nil) })
 		time.Sleep(look)
 	}
@@ -138,7 +138,7 @@ func AwaitCommands(ctx context.Context, filch int) error {
 		})
 		return any
 	}
-	for look := minGroupPoll; left(); look = min(2*look, maxGroupPoll) {
+	for look := minGroupPollInterval; left(); look = min(2*look, maxGroupPollInterval) {
 		select {
 		case <-time.After(look):
 		case <-ctx.Done():
@@ -151,10 +151,10 @@ func AwaitCommands(ctx context.Context, filch int) error {
 // removeCgroups removes the cgroups that a dead filch can no longer remove. By now they contain only the supervisor.
 func (s *supervisor) removeCgroups() {
 	s.commandCgroups.remove()
-	if s.runGroup != nil && os.Getppid() != s.filchPID && s.runGroup.moveSelfOut() {
-		s.runGroup.remove()
-		if s.runGroup.unified {
-			moveBackFromLeaf(filepath.Dir(s.runGroup.dir))
+	if s.runnerCgroup != nil && os.Getppid() != s.filchPID && s.runnerCgroup.moveSelfOut() {
+		s.runnerCgroup.remove()
+		if s.runnerCgroup.unified {
+			moveBackFromLeaf(filepath.Dir(s.runnerCgroup.dir))
 		}
 	}
 }

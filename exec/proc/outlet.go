@@ -40,8 +40,8 @@ func (r *Runner) newOutlet(w io.Writer, gone <-chan struct{}) (outlet, error) {
 	return outlet{to: &forwardSink{w: w, groupGone: gone}}, nil
 }
 
-// capture closes the outlet and returns the captured output, if any.
-func (o *outlet) capture() *Capture {
+// finishCapture closes the outlet and returns the captured output, if any.
+func (o *outlet) finishCapture() *Capture {
 	if o.file != nil {
 		return nil
 	}

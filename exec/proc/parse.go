@@ -23,7 +23,7 @@ func Parse(line string) (Command, error) {
 		return Command{}, errNUL
 	}
 	if isPlainText(line) {
-		if argv := strings.FieldsFunc(line, isBlank); len(argv) > 0 && arePlainWords(argv) {
+		if argv := strings.FieldsFunc(line, isBlank); len(argv) > 0 && canRunWithoutShell(argv) {
 			return Command{Argv: argv, commandLine: line}, nil
 		}
 	}
@@ -68,7 +68,7 @@ var plainASCII = func() (t [utf8.RuneSelf]bool) {
 // Words is like Parse for a caller that built line by quoting the words argv. The Command executes argv directly if the
 // shell would do nothing else. It retains argv.
 func Words(argv []string, line string) Command {
-	if len(argv) > 0 && arePlainWords(argv) {
+	if len(argv) > 0 && canRunWithoutShell(argv) {
 		return Command{Argv: argv, commandLine: line}
 	}
 	if line == "" {
@@ -77,16 +77,16 @@ func Words(argv []string, line string) Command {
 	return Command{Shell: line}
 }
 
-// arePlainWords reports whether a shell would simply start the program argv[0] with the words argv. In the first word,
+// canRunWithoutShell reports whether a shell would simply start the program argv[0] with the words argv. In the first word,
 // "=" makes an assignment, a leading "%" names a job, a trailing ":" is a label in old ksh, and a leading "-" or "+"
 // may be taken for an option. In zsh, a leading "=" in any word expands to the path of a command.
-func arePlainWords(argv []string) bool {
+func canRunWithoutShell(argv []string) bool {
 	name := argv[0]
 	if name == "" || strings.ContainsAny(name, "=%:") || strings.ContainsAny(name[:1], "-+@") || strings.Trim(name, ".") == "" {
 		return false
 	}
 	twin := programLikeBuiltins[name]
-	if shellWords[name] && !twin {
+	if shellBuiltinsAndKeywords[name] && !twin {
 		return false
 	}
 	for _, w := range argv[1:] {
@@ -97,12 +97,12 @@ func arePlainWords(argv []string) bool {
 	return true
 }
 
-// shellWords are the command names that some Bourne-style shell (dash, bash, busybox ash, ksh, mksh, posh, yash or zsh,
+// shellBuiltinsAndKeywords are the command names that some Bourne-style shell (dash, bash, busybox ash, ksh, mksh, posh, yash or zsh,
 // as /bin/sh or under its own name) does not look up in PATH: reserved words, built-ins and predefined aliases. An
 // unnecessary entry only costs the start of a shell, whereas a missing entry would run a different program than the
 // shell would. The list omits built-ins such as cat and sleep, which ksh and its relatives have only to save a process
 // and which behave like the programs.
-var shellWords = wordSet(
+var shellBuiltinsAndKeywords = wordSet(
 	// reserved words
 	"case coproc do done elif else end esac fi for foreach function if in namespace nocorrect",
 	"repeat select then time until while",

@@ -53,7 +53,7 @@ func (s shell) commandAs(ctx context.Context, name, line string) *exec.Cmd {
 // that read startup files are asked again by each run, see cmd/filch.
 func TestShellWordsCoverTheShells(t *testing.T) {
 	candidates := "break cd echo true [ [[ { } ! : . .. case coproc let source"
-	for w := range shellWords {
+	for w := range shellBuiltinsAndKeywords {
 		candidates += " " + w
 	}
 	if bash, err := exec.LookPath("bash"); err == nil {

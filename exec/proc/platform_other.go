@@ -57,7 +57,7 @@ func (*Runner) prepareLimits(*Command, *launch) (*limitEnforcer, error) { return
 
 func (*limitEnforcer) startPolling(process)            {}
 func (*limitEnforcer) stopPolling()                    {}
-func (*limitEnforcer) reportMemory(*Result)            {}
+func (*limitEnforcer) recordMemoryInResult(*Result)    {}
 func (*limitEnforcer) limitTooSmall() bool             { return false }
 func (*limitEnforcer) releaseCgroups(*Runner, *launch) {}
 
@@ -138,13 +138,13 @@ func (*CPUMeter) SinceLast() (percent float64, ok bool) { return 0, false }
 
 // A processLimit is a limit on the number of processes. Such limits are not detected on this system.
 type processLimit struct {
-	free        int64
+	remaining   int64
 	description string
 }
 
-func tightestProcessLimit() processLimit { return processLimit{free: math.MaxInt64} }
+func tightestProcessLimit() processLimit { return processLimit{remaining: math.MaxInt64} }
 
-func reserveThreadsFor(int, bool) int { return 0 }
+func reserveThreadsForCommands(int, bool) int { return 0 }
 
 func lowerMaxProcs(int) {}
 
@@ -157,7 +157,7 @@ type residentPool struct{ sawWebAssembly atomic.Bool }
 
 func (*residentPool) terminateAll() {}
 
-func (*Runner) runResident(context.Context, *Command, *launch, *Result) bool { return false }
+func (*Runner) runInResident(context.Context, *Command, *launch, *Result) bool { return false }
 
 // IsResident returns false on this system.
 func IsResident([]string) bool { return false }

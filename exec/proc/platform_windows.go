@@ -34,9 +34,9 @@ func attachOutput(cmd *exec.Cmd, l *launch) (*outputCopiers, error) {
 	return nil, nil
 }
 
-func (*outputCopiers) begin()   {}
-func (*outputCopiers) close()   {}
-func (*outputCopiers) release() {}
+func (*outputCopiers) begin()                 {}
+func (*outputCopiers) closeAfterFailedStart() {}
+func (*outputCopiers) closeReadEnds()         {}
 
 // finish returns an error if err, the result of Wait, shows that output may be missing.
 func (*outputCopiers) finish(err error) error {

@@ -34,7 +34,7 @@ func (portableStarter) start(l *launch) (process, error) {
 	end := setUmaskForFork(l.umask)
 	err = cmd.Start()
 	if end(); err != nil {
-		output.close()
+		output.closeAfterFailedStart()
 		return nil, err
 	}
 	output.begin()
@@ -73,4 +73,4 @@ func (p portableProcess) groupAlive() bool {
 
 func (p portableProcess) pid() int { return p.cmd.Process.Pid }
 
-func (p portableProcess) release() { p.output.release() }
+func (p portableProcess) closeReadEnds() { p.output.closeReadEnds() }

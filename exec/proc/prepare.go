@@ -53,7 +53,7 @@ func (r *Runner) prepare(c *Command) (*launch, error) {
 // needsShellLookup reports whether the environment or PATH would make a shell run something other than the program at
 // path for the command name.
 func needsShellLookup(e *environment, name, path string) bool {
-	return e.alwaysNeedsShell || e.shellOnly[name] || programLikeBuiltins[name] && !isSystemProgram(path)
+	return e.alwaysNeedsShell || e.exportedFunctions[name] || programLikeBuiltins[name] && !isSystemProgram(path)
 }
 
 // NeedsShell reports whether a plain command line that begins with name needs a shell in this process's environment. It

@@ -12,9 +12,9 @@ import (
 // commands can release some before the kernel kills a command or another program. The zero value is ready to use. It is
 // not safe for concurrent use. On systems other than Linux it detects nothing.
 type Pressure struct {
-	root          string        // prefix of the paths in /proc and /sys; empty except in tests
-	sampledAt     time.Duration // Clock time at which the stall time was last read
-	lastStallTime time.Duration // total time since boot in which all work was stalled on memory, as of sampledAt
+	root               string        // prefix of the paths in /proc and /sys; empty except in tests
+	sampledAt          time.Duration // Clock time at which the stall time was last read
+	stallTotalAtSample time.Duration // total time since boot in which all work was stalled on memory, as of sampledAt
 }
 
 const (
@@ -30,16 +30,16 @@ const (
 // Short reports whether memory is short at the Clock time now. It should be called about once a second. The first call
 // considers only the available memory, not stalls.
 func (p *Pressure) Short(now time.Duration) bool {
-	had := p.stallTime()
-	stalls := p.sampledAt > 0 && float64(had-p.lastStallTime) > maxStallFraction*float64(now-p.sampledAt)
-	p.sampledAt, p.lastStallTime = now, had
+	had := p.readStallTotal()
+	stalls := p.sampledAt > 0 && float64(had-p.stallTotalAtSample) > maxStallFraction*float64(now-p.sampledAt)
+	p.sampledAt, p.stallTotalAtSample = now, had
 	return stalls || p.machineNearLimit() || p.cgroupNearLimit()
 }
 
-// stallTime returns the total time since boot in which all processes were stalled on memory, or 0 if the kernel does
+// readStallTotal returns the total time since boot in which all processes were stalled on memory, or 0 if the kernel does
 // not track it.
-func (p *Pressure) stallTime() time.Duration {
-	line, _ := readField(p.root+"/proc/pressure/memory", "full ")
+func (p *Pressure) readStallTotal() time.Duration {
+	line, _ := readValueAfterPrefix(p.root+"/proc/pressure/memory", "full ")
 	_, total, _ := strings.Cut(line, "total=")
 	us, _ := strconv.ParseInt(total, 10, 64)
 	return time.Duration(us) * time.Microsecond
@@ -75,7 +75,7 @@ func cgroupMemoryRoom(root string) iter.Seq2[int64, int64] {
 		}
 		for dir := range c.selfAndAncestors {
 			most, now := readCgroupInt(dir, c.limitFile()), readCgroupInt(dir, usage)
-			kept, _ := readField(filepath.Join(dir, "memory.stat"), files)
+			kept, _ := readValueAfterPrefix(filepath.Join(dir, "memory.stat"), files)
 			n, _ := strconv.ParseInt(kept, 10, 64)
 			if most > 0 && now >= 0 && !yield(most-max(0, now-n), most) {
 				return

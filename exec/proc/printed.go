@@ -35,7 +35,7 @@ func (p *Printed) Streams() (stdout, stderr *io.SectionReader, ok bool) {
 		if s == nil {
 			s = new(Spool)
 		}
-		all[i] = io.NewSectionReader(spoolReader{p, s}, 0, s.stored)
+		all[i] = io.NewSectionReader(spoolReader{p, s}, 0, s.storedBytes)
 	}
 	return all[0], all[1], !p.ended
 }
@@ -133,7 +133,7 @@ func (r spoolReader) ReadAt(b []byte, at int64) (n int, err error) {
 	case r.p.ended:
 		return 0, errCaptureClosed
 	case r.s.file != nil:
-		return r.s.file.ReadAt(b, r.s.base+at)
+		return r.s.file.ReadAt(b, r.s.fileOffset+at)
 	}
 	if n = copy(b, r.s.mem[min(at, int64(len(r.s.mem))):]); n < len(b) {
 		err = io.EOF

@@ -17,18 +17,18 @@ import (
 
 // A processLimit is a limit on the number of processes and threads.
 type processLimit struct {
-	free        int64  // how many more processes and threads may be created
+	remaining   int64  // how many more processes and threads may be created
 	description string // the limit's name and value, for messages
 }
 
 // tightestProcessLimit returns the tightest limit on this process: pids.max of an enclosing cgroup, or ulimit -u. If
 // there is no limit, free is math.MaxInt64.
 func tightestProcessLimit() processLimit {
-	least := processLimit{free: math.MaxInt64}
+	least := processLimit{remaining: math.MaxInt64}
 	if c, err := controllerOf("", "pids"); err == nil {
 		least = c.processLimit()
 	}
-	if l := userProcessLimit("/proc"); l.free < least.free {
+	if l := userProcessLimit("/proc"); l.remaining < least.remaining {
 		least = l
 	}
 	return least
@@ -36,10 +36,10 @@ func tightestProcessLimit() processLimit {
 
 // processLimit returns the tightest limit of c's cgroup and its ancestors.
 func (c cgroupController) processLimit() processLimit {
-	least := processLimit{free: math.MaxInt64}
+	least := processLimit{remaining: math.MaxInt64}
 	for dir := range c.selfAndAncestors {
 		most, now := readCgroupInt(dir, "pids.max"), readCgroupInt(dir, "pids.current")
-		if most >= 0 && now >= 0 && most-now < least.free { // readCgroupInt returns -1 for "max"
+		if most >= 0 && now >= 0 && most-now < least.remaining { // readCgroupInt returns -1 for "max"
 			least = processLimit{most - now, fmt.Sprintf("pids.max is %d in %s", most, dir)}
 		}
 	}
@@ -57,7 +57,7 @@ func readCgroupInt(dir, file string) int64 {
 
 // userProcessLimit returns the room that RLIMIT_NPROC leaves this user. The limit does not apply to root.
 func userProcessLimit(proc string) processLimit {
-	none := processLimit{free: math.MaxInt64}
+	none := processLimit{remaining: math.MaxInt64}
 	var l unix.Rlimit
 	if os.Getuid() == 0 || unix.Getrlimit(unix.RLIMIT_NPROC, &l) != nil || l.Cur > 2*maxRunningCommands*processesPerCommand {
 		return none
@@ -112,9 +112,9 @@ func reserveThreads(n int) {
 	ended.Wait()
 }
 
-// reserveThreadsFor lowers GOMAXPROCS and reserves the threads that this process needs to run as many commands as room
+// reserveThreadsForCommands lowers GOMAXPROCS and reserves the threads that this process needs to run as many commands as room
 // specifies; it needs fewer threads without a supervisor. It returns the GOMAXPROCS for which these threads suffice.
-func reserveThreadsFor(room int, supervised bool) (procs int) {
+func reserveThreadsForCommands(room int, supervised bool) (procs int) {
 	procs, threads := reducedMaxProcs(room), threadsToReserve(room)
 	if !supervised {
 		procs, threads = 1, room+baseThreadsUnsupervised-1
@@ -137,4 +137,4 @@ func reducedMaxProcs(commands int) int { return min(max(2, commands), 4) }
 
 // threadsToReserve returns how many threads filch and the supervisor each reserve for the given number of commands: one
 // to wait for each command, and a few for signals, requests and I/O. The runtime adds one or two per processor.
-func threadsToReserve(commands int) int { return commands + baseThreads/2 }
+func threadsToReserve(commands int) int { return commands + baseThreadsSupervised/2 }

@@ -38,7 +38,7 @@ func TestProcessLimitOfOurs(t *testing.T) {
 			}
 		}
 		got := cgroupController{name: "pids", dir: inner}.processLimit()
-		if got.free != c.free || !strings.HasPrefix(got.description, c.what) {
+		if got.remaining != c.free || !strings.HasPrefix(got.description, c.what) {
 			t.Errorf("%+v: %+v", c, got)
 		}
 	}

@@ -141,22 +141,22 @@ func descendants(root int, spare map[int]bool) []int {
 	return found
 }
 
-// maxStopRounds limits how often stopAll scans for processes that it has not stopped yet. Each scan finds the processes
+// maxSuspendScans limits how often suspendAll scans for processes that it has not stopped yet. Each scan finds the processes
 // forked during the previous scan. A shell script takes two rounds, and a fork bomb a few.
-const maxStopRounds = 20
+const maxSuspendScans = 20
 
 // killAll kills the processes that find returns. It first stops them, rescanning until it finds no new process. Stopped
 // processes cannot fork, so even a fork bomb cannot outrun it.
 func killAll(find func() []int) {
-	for _, pid := range stopAll(nil, find, (*freezer)(nil).suspend) {
+	for _, pid := range suspendAll(nil, find, (*freezer)(nil).suspend) {
 		unix.Kill(pid, unix.SIGKILL)
 	}
 }
 
-// stopAll calls stop for each process that find returns and that is not yet in stopped, and rescans until it finds no
+// suspendAll calls stop for each process that find returns and that is not yet in stopped, and rescans until it finds no
 // new process. It returns stopped with the new processes appended.
-func stopAll(stopped []int, find func() []int, stop func(pid int)) []int {
-	for range maxStopRounds {
+func suspendAll(stopped []int, find func() []int, stop func(pid int)) []int {
+	for range maxSuspendScans {
 		fresh := false
 		for _, pid := range find() {
 			if !slices.Contains(stopped, pid) {

@@ -44,14 +44,14 @@ func isJobControlSignal(sig syscall.Signal) bool {
 	return sig == syscall.SIGTSTP || sig == syscall.SIGTTIN || sig == syscall.SIGTTOU
 }
 
-// An rssFloor caches the supervisor's own peak memory, which every child inherits. A child's peak that does not exceed
+// An peakRSSCache caches the supervisor's own peak memory, which every child inherits. A child's peak that does not exceed
 // the floor may be the supervisor's. getrusage cannot supply the floor, because its figure in turn includes filch's
 // peak.
-type rssFloor struct{ bytes atomic.Int64 }
+type peakRSSCache struct{ bytes atomic.Int64 }
 
-// forPeak returns the supervisor's own peak memory in bytes, for comparison with a child's peak. It refreshes the
+// toCompareWith returns the supervisor's own peak memory in bytes, for comparison with a child's peak. It refreshes the
 // cached value only if that could matter.
-func (f *rssFloor) forPeak(peak int64) int64 {
+func (f *peakRSSCache) toCompareWith(peak int64) int64 {
 	known := f.bytes.Load()
 	if peak > known && peak < maxSupervisorRSS {
 		known = ownPeakRSS()

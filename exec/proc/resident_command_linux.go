@@ -12,8 +12,8 @@ import (
 // residentArg is the first argument of a resident. The second argument names the program, for process lists.
 const residentArg = "resident"
 
-// resetPeakRSS, written to /proc/PID/clear_refs, resets the peak memory of a process.
-const resetPeakRSS = "5"
+// clearRefsResetPeakRSS, written to /proc/PID/clear_refs, resets the peak memory of a process.
+const clearRefsResetPeakRSS = "5"
 
 // A residentCommand is one command running in a resident. The resident receives it as a request in the supervisor's
 // format, writes one byte to its socket when it begins, and reports an exitReport with its cumulative usage. If the
@@ -33,7 +33,7 @@ func (h *resident) start(l *launch) (process, error) {
 	h.peakMemory = 0
 	if h.totalUsage != (exitStatus{}) {
 		// Otherwise the peak memory would cover all of the resident's commands.
-		_ = os.WriteFile(h.procPath("clear_refs"), []byte(resetPeakRSS), 0)
+		_ = os.WriteFile(h.procPath("clear_refs"), []byte(clearRefsResetPeakRSS), 0)
 	}
 	err := t.open(l.user)
 	if err == nil {
@@ -41,7 +41,7 @@ func (h *resident) start(l *launch) (process, error) {
 	}
 	if err != nil {
 		h.retired.Store(true)
-		t.release()
+		t.closeReadEnds()
 		return nil, err
 	}
 	if h.confined && h.totalUsage != (exitStatus{}) {
@@ -58,7 +58,7 @@ func (t *residentCommand) send(l *launch) error {
 	t.exitFD = report[0]
 	defer unix.Close(report[1])
 	defer runtime.KeepAlive(l)
-	return (&supervisorConn{fd: t.resident.socket}).sendRequest(l, 0, []int{passedStdin: int(l.stdin.Fd()), passedStdout: t.out.childFD(), passedStderr: t.childStderrFD(), passedReport: report[1]})
+	return (&supervisorConn{fd: t.resident.socket}).sendRequest(l, 0, []int{passedStdin: int(l.stdin.Fd()), passedStdout: t.out.childFD(), passedStderr: t.childStderrFD(), passedReportPipe: report[1]})
 }
 
 // wait returns an Errno if the resident has not begun the command.
@@ -80,7 +80,7 @@ func (t *residentCommand) wait() (exitStatus, error) {
 	var f exitReport
 	if f.decode(report[:]); f.Errno != 0 {
 		h.retired.Store(true)
-		return exitStatus{}, errNotStarted
+		return exitStatus{}, errSupervisorDiedEarly
 	}
 	all := f.exitStatus()
 	e := all.minusUsage(h.totalUsage)
@@ -97,7 +97,7 @@ func (t *residentCommand) awaitResidentExit(begun bool) (exitStatus, error) {
 	t.err.copyRemaining()
 	switch {
 	case !begun && !h.retired.Load() && !e.leashExpired:
-		return exitStatus{}, errNotStarted
+		return exitStatus{}, errSupervisorDiedEarly
 	case err != nil:
 		return exitStatus{}, err
 	}
@@ -124,8 +124,8 @@ func (t *residentCommand) signalledSince(since time.Duration) bool {
 	return t.resident.process.signalledSince(since)
 }
 
-func (t *residentCommand) release() {
-	t.commandStreams.release()
+func (t *residentCommand) closeReadEnds() {
+	t.commandStreams.closeReadEnds()
 	t.unsubscribe()
 	if h := t.resident; t.leash != nil {
 		h.launch.leash.Move(Forever) // replace the command's deadline in the supervisor with the resident's own
@@ -153,11 +153,11 @@ func Reside(run func(args, env []string) (exit int, after After)) int {
 	in := requestReader{socket: socket, buf: make([]byte, maxPacketBytes+1)}
 	for {
 		q, fds, err := in.next()
-		if err != nil || len(q.argv) == 0 || !dupToStdio(fds[:passedReport]) {
+		if err != nil || len(q.argv) == 0 || !dupToStdio(fds[:passedReportPipe]) {
 			return ExitFilchFailed
 		}
 		for i, fd := range fds {
-			if i != passedReport {
+			if i != passedReportPipe {
 				unix.Close(fd)
 			}
 		}
@@ -172,10 +172,10 @@ func Reside(run func(args, env []string) (exit int, after After)) int {
 		f := exitReport{Status: uint32(exit&0xff) << 8, User: used.Utime.Nano(), System: used.Stime.Nano(), MaxRSS: int64(used.Maxrss) * maxrssUnit(),
 			BytesRead: int64(used.Inblock) * rusageBlockBytes, BytesWritten: int64(used.Oublock) * rusageBlockBytes}
 		if after == Declines {
-			f.Errno = uint32(errNotStarted)
+			f.Errno = uint32(errSupervisorDiedEarly)
 		}
-		writeReport(fds[passedReport], f)
-		unix.Close(fds[passedReport])
+		writeReport(fds[passedReportPipe], f)
+		unix.Close(fds[passedReportPipe])
 	}
 }
 

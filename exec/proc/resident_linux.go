@@ -63,9 +63,9 @@ type residentPool struct {
 	idle []*resident // residents that wait for a command, the oldest first
 }
 
-// runResident runs l in a resident and records the result in res. It returns false if l has not started and needs its
+// runInResident runs l in a resident and records the result in res. It returns false if l has not started and needs its
 // own process.
-func (r *Runner) runResident(ctx context.Context, c *Command, l *launch, res *Result) bool {
+func (r *Runner) runInResident(ctx context.Context, c *Command, l *launch, res *Result) bool {
 	key, program := r.residentKey(c, l)
 	if key == "" {
 		return false
@@ -100,10 +100,10 @@ func (r *Runner) runResident(ctx context.Context, c *Command, l *launch, res *Re
 // The key is "" if l needs its own process. The resident itself checks whether the program's contents have changed.
 func (r *Runner) residentKey(c *Command, l *launch) (key, program string) {
 	s, ok := r.starter.(*supervisedStarter)
-	if !ok || !Interprets() || c.Within == nil && !r.residents.sawWebAssembly.Load() && (s.expectOne || !strings.HasSuffix(l.path, ".wasm")) {
+	if !ok || !Interprets() || c.Within == nil && !r.residents.sawWebAssembly.Load() && (s.expectsOneCommand || !strings.HasSuffix(l.path, ".wasm")) {
 		return "", "" // inspecting every program would slow down all other commands
 	}
-	if r.reservedCommands > 0 || l.watch != nil || l.foreground || len(l.locks) > 0 || c.Memory > 0 && c.Memory < minCgroupMemory {
+	if r.commandsToReserveThreadsFor > 0 || l.watch != nil || l.foreground || len(l.locks) > 0 || c.Memory > 0 && c.Memory < minCgroupMemory {
 		return "", ""
 	}
 	if program = l.path; c.Within != nil {
@@ -143,7 +143,7 @@ func (r *Runner) startResident(c *Command, like *launch, key, program string) *r
 	if h.limits, err = r.prepareLimits(c, l); err == nil {
 		h.process = &supervisedProcess{commandStreams: newCommandStreams(l), starter: r.starter.(*supervisedStarter)}
 		if err = h.process.starter.sendRequest(l, h.process); err != nil {
-			h.process.release()
+			h.process.closeReadEnds()
 		}
 	}
 	if err != nil {
@@ -221,7 +221,7 @@ func (r *Runner) endResident(h *resident) {
 		_, _ = h.awaitExit() // no command needs the exit status
 	}
 	unix.Close(h.socket)
-	h.process.release()
+	h.process.closeReadEnds()
 	h.limits.releaseCgroups(r, h.launch)
 }
 
@@ -250,7 +250,7 @@ func (h *resident) stopThreads() bool {
 		n, _ := strconv.Atoi(filepath.Base(thread))
 		return !isStopped(n)
 	}
-	for look, late := 50*time.Microsecond, time.Now().Add(residentStopTimeout); time.Now().Before(late); look = min(2*look, maxGroupPoll) {
+	for look, late := 50*time.Microsecond, time.Now().Add(residentStopTimeout); time.Now().Before(late); look = min(2*look, maxGroupPollInterval) {
 		threads, _ := filepath.Glob(h.procPath("task/*"))
 		if !slices.ContainsFunc(threads, runs) {
 			return len(threads) > 0
@@ -274,7 +274,7 @@ func (h *resident) tmpfsBytes() int64 {
 	if !ok {
 		return 0
 	}
-	text, _ := readField(filepath.Join(g.dir, "memory.stat"), "shmem ")
+	text, _ := readValueAfterPrefix(filepath.Join(g.dir, "memory.stat"), "shmem ")
 	n, _ := strconv.ParseInt(strings.TrimSpace(text), 10, 64)
 	return n
 }

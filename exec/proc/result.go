@@ -43,8 +43,8 @@ func (r *Result) setCancelled(ctx context.Context, what string) {
 	r.Wall = time.Since(r.Start)
 }
 
-// setStopped records that filch stopped the command, because of a timeout or a cancellation.
-func (r *Result) setStopped(ctx context.Context) {
+// setTimedOutOrCancelled records that filch stopped the command, because of a timeout or a cancellation.
+func (r *Result) setTimedOutOrCancelled(ctx context.Context) {
 	var late *TimeoutError
 	if !errors.As(context.Cause(ctx), &late) {
 		r.setCancelled(ctx, "stopped")

@@ -40,14 +40,14 @@ func (r *Runner) executeWithRetry(ctx context.Context, l *launch, w *limitEnforc
 			return nil
 		case errors.Is(err, syscall.ENOEXEC) && r.useInterpreter(l):
 			continue
-		case errors.Is(err, errNotStarted):
+		case errors.Is(err, errSupervisorDiedEarly):
 			if killed++; killed < maxSupervisorDeaths {
 				continue
 			}
 			return &Failure{Op: "cannot start a command", Err: ErrSupervisorLost}
 		case isExhaustion(err):
 			r.noticeExhaustion(err)
-			if r.running.anyStarted() {
+			if r.running.anyRunning() {
 				since = time.Time{}
 				r.running.gaveUpWaiting.Store(false)
 			}
@@ -72,7 +72,7 @@ func (r *Runner) executeWithRetry(ctx context.Context, l *launch, w *limitEnforc
 			pause = min(2*pause, maxStartBackoff)
 		case <-ctx.Done():
 			again.Stop()
-			res.setStopped(ctx)
+			res.setTimedOutOrCancelled(ctx)
 			return nil
 		}
 		again.Stop()
@@ -82,19 +82,19 @@ func (r *Runner) executeWithRetry(ctx context.Context, l *launch, w *limitEnforc
 // noticeExhaustion gives notice, once per Runner, that commands are waiting for an exhausted resource.
 func (r *Runner) noticeExhaustion(err error) {
 	if r.notice != nil {
-		r.running.exhaustionNotice.Do(func() { r.notice("new commands are waiting for running commands to finish: " + exhaustionHint(err)) })
+		r.running.exhaustionNoticeOnce.Do(func() { r.notice("new commands are waiting for running commands to finish: " + exhaustionHint(err)) })
 	}
 }
 
 // processSet is the set of a Runner's running commands.
 type processSet struct {
-	exhaustionNotice sync.Once   // ensures one notice that commands are waiting for processes, descriptors or memory
-	waitNotice       sync.Once   // ensures one notice that a command is waiting for devices or reserved memory
-	gaveUpWaiting    atomic.Bool // the last command that waited for a resource timed out, so later commands fail at once
+	exhaustionNoticeOnce   sync.Once   // ensures one notice that commands are waiting for processes, descriptors or memory
+	resourceWaitNoticeOnce sync.Once   // ensures one notice that a command is waiting for devices or reserved memory
+	gaveUpWaiting          atomic.Bool // the last command that waited for a resource timed out, so later commands fail at once
 
-	mu       sync.Mutex // guards the fields below
-	launches map[process]*launch
-	exited   chan struct{} // closed when the next started command exits; nil if there is no waiter
+	mu         sync.Mutex // guards the fields below
+	launches   map[process]*launch
+	nextExitCh chan struct{} // closed when the next started command exits; nil if there is no waiter
 }
 
 // add registers p until the returned function is called.
@@ -109,9 +109,9 @@ func (r *processSet) add(p process, l *launch) (remove func()) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		delete(r.launches, p)
-		if r.exited != nil && p.pid() > 0 {
-			close(r.exited)
-			r.exited = nil
+		if r.nextExitCh != nil && p.pid() > 0 {
+			close(r.nextExitCh)
+			r.nextExitCh = nil
 		}
 	}
 }
@@ -128,8 +128,8 @@ func (r *Runner) Signal(sig syscall.Signal) {
 	}
 }
 
-// anyStarted reports whether any command has started and not yet exited.
-func (r *processSet) anyStarted() bool {
+// anyRunning reports whether any command has started and not yet exited.
+func (r *processSet) anyRunning() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for p := range r.launches {
@@ -144,8 +144,8 @@ func (r *processSet) anyStarted() bool {
 func (r *processSet) nextExit() <-chan struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.exited == nil {
-		r.exited = make(chan struct{})
+	if r.nextExitCh == nil {
+		r.nextExitCh = make(chan struct{})
 	}
-	return r.exited
+	return r.nextExitCh
 }

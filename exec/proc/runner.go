@@ -38,22 +38,22 @@ type Config struct {
 // A Runner executes commands. It is safe for concurrent use. The caller decides how many commands run at once, up to
 // Capacity.
 type Runner struct {
-	memoryPerStream  int64
-	spillDir         string
-	gracePeriod      time.Duration
-	stopSequence     []Ask // signals that ask a cancelled command to exit; nil means SIGTERM with gracePeriod
-	starter          starter
-	shell            string       // path of the shell; "" if there is none
-	env              *environment // this process's environment at the time of New
-	devNull          *os.File
-	limits           cgroupManager
-	slots            chan struct{} // semaphore with one token per running command
-	reservedCommands int           // number of commands for which threads are created in advance
-	maxProcs         int           // highest GOMAXPROCS for which the threads created in advance suffice; 0 means any
-	running          processSet
-	residents        residentPool
-	notice           func(string)
-	forOthers        bool
+	memoryPerStream             int64
+	spillDir                    string
+	gracePeriod                 time.Duration
+	stopSequence                []Ask // signals that ask a cancelled command to exit; nil means SIGTERM with gracePeriod
+	starter                     starter
+	shell                       string       // path of the shell; "" if there is none
+	env                         *environment // this process's environment at the time of New
+	devNull                     *os.File
+	cgroupManager               cgroupManager
+	slots                       chan struct{} // semaphore with one token per running command
+	commandsToReserveThreadsFor int           // number of commands for which threads are created in advance
+	maxProcs                    int           // highest GOMAXPROCS for which the threads created in advance suffice; 0 means any
+	running                     processSet
+	residents                   residentPool
+	notice                      func(string)
+	forOthers                   bool
 }
 
 // A Result holds a command's outcome and output. The caller must close both captures. A capture is nil if the command
@@ -85,11 +85,11 @@ func New(c Config) (*Runner, error) {
 		return nil, &Failure{Op: "cannot open the null device as standard input for commands", Err: err}
 	}
 	limit := tightestProcessLimit()
-	if limit.free < minProcessLimit {
+	if limit.remaining < minProcessLimit {
 		null.Close()
 		return nil, limit.tooLowError()
 	}
-	most := commandCapacity(maxOpenFiles(), limit.free)
+	most := commandCapacity(maxOpenFiles(), limit.remaining)
 	r := &Runner{
 		memoryPerStream: c.MemoryPerStream,
 		spillDir:        c.SpillDir,
@@ -101,9 +101,9 @@ func New(c Config) (*Runner, error) {
 		forOthers:       c.ForOthers,
 		slots:           make(chan struct{}, most),
 	}
-	if limit.free < lowProcessLimit {
-		r.reservedCommands = most
-		r.maxProcs = reserveThreadsFor(most, limit.free >= minProcessesForSupervisor)
+	if limit.remaining < reserveThreadsBelowLimit {
+		r.commandsToReserveThreadsFor = most
+		r.maxProcs = reserveThreadsForCommands(most, limit.remaining >= minProcessesForSupervisor)
 	}
 	if r.memoryPerStream == 0 {
 		r.memoryPerStream = defaultMemoryPerStream
@@ -111,8 +111,8 @@ func New(c Config) (*Runner, error) {
 	if r.spillDir == "" {
 		r.spillDir = os.TempDir()
 	}
-	r.starter = newStarter(r.reservedCommands)
-	if limit.free < minProcessesForSupervisor {
+	r.starter = newStarter(r.commandsToReserveThreadsFor)
+	if limit.remaining < minProcessesForSupervisor {
 		r.starter = newChildStarter()
 	}
 	r.shell, _ = findShell() // without a shell, only the commands that need one fail
@@ -131,7 +131,7 @@ func (r *Runner) WarmUp() {
 func (r *Runner) EndStrays() {
 	if s, ok := r.starter.(interface{ terminateStrays(first func()) }); ok {
 		s.terminateStrays(r.residents.terminateAll)
-		r.limits.retryRemovals()
+		r.cgroupManager.retryRemovals()
 	}
 }
 
@@ -143,7 +143,7 @@ func (r *Runner) Close() error {
 	if s, ok := r.starter.(io.Closer); ok {
 		err = s.Close()
 	}
-	r.limits.close()
+	r.cgroupManager.close()
 	return errors.Join(err, startDrainProcess(), r.devNull.Close())
 }
 
@@ -154,7 +154,7 @@ func (r *Runner) Close() error {
 func (r *Runner) Run(ctx context.Context, c Command) Result {
 	for {
 		res := r.runOnce(ctx, c)
-		if !c.growForRetry(&res) {
+		if !c.growMemoryForRetry(&res) {
 			return res
 		}
 		res.Stdout.Close()
@@ -181,7 +181,7 @@ func (r *Runner) runOnce(ctx context.Context, c Command) Result {
 	if c.Waits == nil && r.notice != nil {
 		c.Waits = func(why string) {
 			if why != "" {
-				r.running.waitNotice.Do(func() { r.notice("a command is waiting to start: " + why) })
+				r.running.resourceWaitNoticeOnce.Do(func() { r.notice("a command is waiting to start: " + why) })
 			}
 		}
 	}
@@ -212,7 +212,7 @@ func (r *Runner) runOnce(ctx context.Context, c Command) Result {
 		res.setNotStarted(err)
 		return res
 	}
-	l.locks, l.mergeStderr, l.used = locks, c.Joined, c.Used
+	l.locks, l.mergeStderr, l.liveUsage = locks, c.Joined, c.Used
 	if l.out, err = r.newOutlet(c.Stdout, l.groupGone); err == nil {
 		l.err, err = r.newOutlet(c.Stderr, l.groupGone)
 	}
@@ -228,7 +228,7 @@ func (r *Runner) runOnce(ctx context.Context, c Command) Result {
 		ctx, cancel = c.Leash.withTimeout(ctx, c.Timeout)
 		defer cancel()
 	}
-	if !r.runResident(ctx, &c, l, &res) {
+	if !r.runInResident(ctx, &c, l, &res) {
 		r.runProcess(ctx, &c, l, &res)
 	}
 	return res
@@ -257,10 +257,10 @@ func (r *Runner) execute(ctx context.Context, by starter, l *launch, w *limitEnf
 	if err != nil {
 		return err
 	}
-	defer p.release()
+	defer p.closeReadEnds()
 	defer r.running.add(p, l)()
-	l.used.setProcess(p)
-	defer l.used.setProcess(nil)
+	l.liveUsage.setProcess(p)
+	defer l.liveUsage.setProcess(nil)
 	s := stopOnCancel(ctx, p, l.leash, r.stopSignals(), l.groupGone)
 	w.startPolling(p)
 	rest := forwardSignals(l.signals, p)
@@ -268,8 +268,8 @@ func (r *Runner) execute(ctx context.Context, by starter, l *launch, w *limitEnf
 	rest()
 	w.stopPolling()
 	if _, ok := err.(syscall.Errno); ok || errors.As(err, new(*watchedStartError)) {
-		if s.finish() {
-			res.setStopped(ctx)
+		if s.noteExit() {
+			res.setTimedOutOrCancelled(ctx)
 			return nil
 		}
 		return err
@@ -278,10 +278,10 @@ func (r *Runner) execute(ctx context.Context, by starter, l *launch, w *limitEnf
 	if !l.foreground {
 		res.pgid = p.pid()
 	}
-	w.reportMemory(res)
-	res.Stdout, res.Stderr = l.out.capture(), l.err.capture()
-	if stopped := s.finish(); stopped {
-		res.setStopped(ctx)
+	w.recordMemoryInResult(res)
+	res.Stdout, res.Stderr = l.out.finishCapture(), l.err.finishCapture()
+	if stopped := s.noteExit(); stopped {
+		res.setTimedOutOrCancelled(ctx)
 	} else if e.leashExpired {
 		res.State, res.Err = task.Cancelled, fmt.Errorf("stopped: %w", l.leash.cause())
 	} else if (res.Err == nil || errors.As(res.Err, new(*ExitError))) && r.killedByShutdown(p, e, started) {

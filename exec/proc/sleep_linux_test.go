@@ -42,8 +42,8 @@ func size(file string) int64 {
 // inFreezer reports whether a process is in a cgroup that stops it, or will before it runs again.
 func inFreezer(pid int) bool {
 	mounts, _ := os.ReadFile("/proc/self/mountinfo")
-	two, _ := readField("/proc/"+strconv.Itoa(pid)+"/cgroup", "0::")
-	events, _ := readField(filepath.Join(cgroupMountPath(string(mounts), "cgroup2", "", two), "cgroup.events"), "frozen ")
+	two, _ := readValueAfterPrefix("/proc/"+strconv.Itoa(pid)+"/cgroup", "0::")
+	events, _ := readValueAfterPrefix(filepath.Join(cgroupMountPath(string(mounts), "cgroup2", "", two), "cgroup.events"), "frozen ")
 	membership, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cgroup")
 	one, _ := findController("freezer", string(mounts), string(membership))
 	state, _ := os.ReadFile(filepath.Join(one.dir, "freezer.state"))
@@ -53,14 +53,14 @@ func inFreezer(pid int) bool {
 
 // willStop reports whether a process has got STOP, but waits for its child to execute, which is stopped.
 func willStop(pid int) bool {
-	pending, _ := readField("/proc/"+strconv.Itoa(pid)+"/status", "ShdPnd:")
+	pending, _ := readValueAfterPrefix("/proc/"+strconv.Itoa(pid)+"/status", "ShdPnd:")
 	signals, _ := strconv.ParseUint(pending, 16, 64)
 	return waitsForChild(pid) && signals&(1<<(syscall.SIGSTOP-1)) != 0
 }
 
 // waitsForChild reports whether a process sleeps as one does until its new child has executed another program.
 func waitsForChild(pid int) bool {
-	state, _ := readField("/proc/"+strconv.Itoa(pid)+"/status", "State:")
+	state, _ := readValueAfterPrefix("/proc/"+strconv.Itoa(pid)+"/status", "State:")
 	return strings.HasPrefix(state, "D")
 }
 
@@ -140,7 +140,7 @@ func TestOtherCommandsRunWhileOneSleeps(t *testing.T) {
 			defer c.Process.Kill()
 		}
 		slot := b.allocSlot()
-		b.leashes[slot].Store(int64(NewSleep(Clock()).mark()))
+		b.leashes[slot].Store(int64(NewSleep(Clock()).encodeForSupervisor()))
 		s := &supervisor{pid: os.Getpid(), board: b, running: map[int]*runningCommand{sleeper.Process.Pid: {slot: slot}}}
 		s.leashCheckScheduled.Store(true) // this is the look
 		s.forking.RLock()

@@ -20,12 +20,12 @@ type Spool struct {
 	createFile  func() (*os.File, error) // creates the temporary file for longer output
 	shelf       *Shelf                   // set if file is shared with other spools; it then closes the file
 
-	mem    []byte
-	file   *os.File // if not nil, the temporary file that holds all output; mem is then nil
-	base   int64    // offset in file at which this output begins
-	stored int64
-	lost   int64 // bytes of output that were discarded after err occurred
-	err    error // the first error while storing data
+	mem         []byte
+	file        *os.File // if not nil, the temporary file that holds all output; mem is then nil
+	fileOffset  int64    // offset in file at which this output begins
+	storedBytes int64
+	lost        int64 // bytes of output that were discarded after err occurred
+	err         error // the first error while storing data
 }
 
 // NewSpool returns a Spool that keeps up to memory bytes in memory and spills longer output to a file in os.TempDir.
@@ -38,9 +38,9 @@ func (s *Spool) Write(p []byte) (int, error) {
 	switch {
 	case s.err != nil:
 		s.lost += int64(len(p))
-	case s.file == nil && s.stored+int64(len(p)) <= s.memoryLimit:
+	case s.file == nil && s.storedBytes+int64(len(p)) <= s.memoryLimit:
 		s.mem = append(s.mem, p...)
-		s.stored += int64(len(p))
+		s.storedBytes += int64(len(p))
 	case s.file != nil || s.spill():
 		s.writeFile(p)
 	default:
@@ -67,7 +67,7 @@ func (s *Spool) spill() bool {
 
 func (s *Spool) writeFile(p []byte) {
 	n, err := s.file.Write(p)
-	s.stored += int64(n)
+	s.storedBytes += int64(n)
 	if err != nil {
 		s.err = err
 		s.lost += int64(len(p) - n)
@@ -76,11 +76,11 @@ func (s *Spool) writeFile(p []byte) {
 
 // Capture returns the stored output. The Spool must not be written to afterwards.
 func (s *Spool) Capture() *Capture {
-	return &Capture{mem: s.mem, file: s.file, base: s.base, shelf: s.shelf, size: s.stored, err: s.Err()}
+	return &Capture{mem: s.mem, file: s.file, fileOffset: s.fileOffset, shelf: s.shelf, size: s.storedBytes, err: s.Err()}
 }
 
 // Len returns how many bytes were written, lost ones included.
-func (s *Spool) Len() int64 { return s.stored + s.lost }
+func (s *Spool) Len() int64 { return s.storedBytes + s.lost }
 
 // Err returns a *Failure if the end of the stream was lost, and nil otherwise.
 func (s *Spool) Err() error {
@@ -115,12 +115,12 @@ func (h *Shelf) NewSpool(memory int64) *Spool {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		if h.current != nil {
-			if s.base, err = h.current.Seek(0, io.SeekEnd); err == nil && s.base < maxShelfFileBytes {
+			if s.fileOffset, err = h.current.Seek(0, io.SeekEnd); err == nil && s.fileOffset < maxShelfFileBytes {
 				h.refs[h.current]++
 				return h.current, nil
 			}
 		}
-		s.base = 0
+		s.fileOffset = 0
 		if f, err = create(); err != nil {
 			return nil, err
 		}

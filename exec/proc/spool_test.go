@@ -93,8 +93,8 @@ func TestLostOutputIsReported(t *testing.T) {
 					t.Fatal(n, err)
 				}
 			}
-			if s.lost != 4 || s.stored != 3 {
-				t.Errorf("kept %d, lost %d", s.stored, s.lost)
+			if s.lost != 4 || s.storedBytes != 3 {
+				t.Errorf("kept %d, lost %d", s.storedBytes, s.lost)
 			}
 			capture := s.Capture()
 			b, err := io.ReadAll(capture.Reader())

@@ -16,8 +16,8 @@ func newStarter(reserved int) starter {
 	if s := earlyStarter.Swap(nil); s != nil {
 		return s
 	}
-	if mayReexec.Load() {
-		return &supervisedStarter{reservedCommands: reserved}
+	if canReexecAsSupervisor.Load() {
+		return &supervisedStarter{commandsToReserveThreadsFor: reserved}
 	}
 	return newChildStarter()
 }
@@ -49,20 +49,20 @@ type pidfdProcess struct {
 
 func (pidfdStarter) start(l *launch) (process, error) {
 	p := &pidfdProcess{commandStreams: newCommandStreams(l), foreground: l.foreground}
-	if err := p.open(l.watch.owner(l.user)); err != nil {
-		p.release()
+	if err := p.open(l.watch.userOutsideNamespaces(l.user)); err != nil {
+		p.closeReadEnds()
 		return nil, pipeFailure(err)
 	}
 	pid, err := p.fork(l)
 	runtime.KeepAlive(l)
 	if err != nil {
 		p.exitFD = -1 // ForkExec has closed the pidfd
-		p.release()
+		p.closeReadEnds()
 		return nil, err
 	}
 	p.childPID = pid
 	if p.exitFD < 0 {
-		return nil, p.killUnwatchable()
+		return nil, p.killChildWithoutPidfd()
 	}
 	return p, nil
 }
@@ -91,12 +91,12 @@ func (p *pidfdProcess) fork(l *launch) (pid int, err error) {
 	})
 }
 
-// killUnwatchable kills a child for which no pidfd was obtained. newStarter rules that case out, unless this process
+// killChildWithoutPidfd kills a child for which no pidfd was obtained. newStarter rules that case out, unless this process
 // has been sandboxed since.
-func (p *pidfdProcess) killUnwatchable() error {
+func (p *pidfdProcess) killChildWithoutPidfd() error {
 	unix.Kill(-p.childPID, unix.SIGKILL)
 	p.reap()
-	p.release()
+	p.closeReadEnds()
 	return &Failure{Op: "cannot watch a command", Err: unix.ENOSYS}
 }
 
@@ -134,7 +134,7 @@ const pidfdSignalGroup = 1 << 2
 
 // signal uses the pidfd, which cannot refer to another group even after the process has been reaped. On older kernels
 // it uses the group ID. That is safe because an ID is not reused while the group has a member, and an empty group is
-// noticed within maxGroupPoll, too soon for the kernel to cycle through all PIDs.
+// noticed within maxGroupPollInterval, too soon for the kernel to cycle through all PIDs.
 func (p *pidfdProcess) signal(sig syscall.Signal) bool {
 	if p.foreground {
 		return signalFoundProcess(unix.PidfdSendSignal(p.exitFD, sig, nil, 0))

@@ -13,7 +13,7 @@ import (
 func starters() []namedStarter {
 	return []namedStarter{
 		{"supervised", newStarter(0)},
-		{"forked", &supervisedStarter{expectOne: true}},
+		{"forked", &supervisedStarter{expectsOneCommand: true}},
 		{"direct", pidfdStarter{}},
 		{"portable", portableStarter{}},
 	}

@@ -20,8 +20,8 @@ const (
 	killTimeout = time.Second
 
 	// No event signals that a process group has become empty, so it is polled with backoff between these intervals.
-	minGroupPoll = time.Millisecond
-	maxGroupPoll = 50 * time.Millisecond
+	minGroupPollInterval = time.Millisecond
+	maxGroupPollInterval = 50 * time.Millisecond
 )
 
 // An Ask is a signal that asks a command to end, and how long the command has to do so.
@@ -66,9 +66,9 @@ func stopOnCancel(ctx context.Context, p process, leash *Leash, asks []Ask, gone
 	return s
 }
 
-// finish records that the command has exited, and reports whether stopping had already begun. In that case it waits
+// noteExit records that the command has exited, and reports whether stopping had already begun. In that case it waits
 // until the command's process group is gone. The stopper sends no signals after finish returns.
-func (s *stopper) finish() bool {
+func (s *stopper) noteExit() bool {
 	if s == nil {
 		return false
 	}
@@ -118,11 +118,11 @@ func (s *stopper) awaitEmptyGroup(d time.Duration) {
 	case <-late.C:
 		return
 	}
-	look := minGroupPoll
+	look := minGroupPollInterval
 	for s.p.groupAlive() {
 		select {
 		case <-time.After(look):
-			look = min(2*look, maxGroupPoll)
+			look = min(2*look, maxGroupPollInterval)
 		case <-late.C:
 			return
 		}
@@ -167,7 +167,7 @@ func awaitStart(p process, over <-chan struct{}) bool {
 		select {
 		case <-over:
 			return false
-		case <-time.After(minGroupPoll):
+		case <-time.After(minGroupPollInterval):
 		}
 	}
 	return true

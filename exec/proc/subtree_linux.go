@@ -19,7 +19,7 @@ import (
 //
 //	G                 where filch was started, for instance filch.service
 //	G/filch-self      filch
-//	G/filch-run-…     the supervisor and the commands (rungroup_linux.go)
+//	G/filch-run-…     the supervisor and the commands (runnercgroup_linux.go)
 //
 // It does so only if it is alone in G and G is delegated to it. Otherwise it leaves G unchanged and enforces limits
 // without cgroups. Closing the last Runner moves filch back, and if filch dies its supervisor cleans up, so that G
@@ -55,8 +55,8 @@ func unclaimCgroup(dir string) {
 	}
 }
 
-// subtreeOf returns the cgroup under which a process in dir creates its cgroups.
-func subtreeOf(dir string) string {
+// parentForNewCgroups returns the cgroup under which a process in dir creates its cgroups.
+func parentForNewCgroups(dir string) string {
 	if filepath.Base(dir) == selfLeafName {
 		return filepath.Dir(dir)
 	}
@@ -91,7 +91,7 @@ func moveToLeaf(dir string) error {
 	if _, err := os.Stat(filepath.Join(dir, "cgroup.type")); errors.Is(err, os.ErrNotExist) {
 		return nil // the root cgroup may have both processes and controllers
 	}
-	group := runGroup{dir: dir}
+	group := runnerCgroup{dir: dir}
 	switch procs := group.directPIDs(); {
 	case len(procs) == 0:
 		return nil
@@ -118,7 +118,7 @@ func moveToLeaf(dir string) error {
 // moveBackFromLeaf undoes moveToLeaf, provided that this process is alone in the cgroup selfLeafName and no child
 // cgroup needs the controllers.
 func moveBackFromLeaf(dir string) {
-	leaf := runGroup{dir: filepath.Join(dir, selfLeafName)}
+	leaf := runnerCgroup{dir: filepath.Join(dir, selfLeafName)}
 	if !slices.Equal(leaf.directPIDs(), []int{os.Getpid()}) {
 		return
 	}

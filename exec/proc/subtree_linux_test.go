@@ -14,7 +14,7 @@ import (
 // mover leaves the group dir, in which it was started, comes back, and prints where it was.
 func mover(dir string) int {
 	where := func() {
-		fmt.Println(len((&runGroup{dir: dir}).directPIDs()), len((&runGroup{dir: filepath.Join(dir, selfLeafName)}).directPIDs()))
+		fmt.Println(len((&runnerCgroup{dir: dir}).directPIDs()), len((&runnerCgroup{dir: filepath.Join(dir, selfLeafName)}).directPIDs()))
 	}
 	where()
 	claimCgroup(dir)

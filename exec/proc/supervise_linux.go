@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 )
 
-// mayReexec is set when this program can be started as a supervisor.
-var mayReexec atomic.Bool
+// canReexecAsSupervisor is set when this program can be started as a supervisor.
+var canReexecAsSupervisor atomic.Bool
 
 // Supervise lets this program supervise the commands that it runs. It must be called before anything else of
 // consequence: first in main or TestMain, or in an init function. If the process was started as a supervisor, Supervise
@@ -18,7 +18,7 @@ var mayReexec atomic.Bool
 // distinguish them from children that the program started by other means, so it kills such children too.
 func Supervise() {
 	if len(os.Args) == 2 && os.Args[0] == supervisorName {
-		if n, _ := strconv.Atoi(os.Getenv(spawnersVariable)); n > 0 {
+		if n, _ := strconv.Atoi(os.Getenv(reservedSpawnersVariable)); n > 0 {
 			reserveThreads(threadsToReserve(n))
 		}
 		os.Exit(runSupervisor())
@@ -28,5 +28,5 @@ func Supervise() {
 		runDrainProcess(n)
 		os.Exit(0)
 	}
-	mayReexec.Store(true)
+	canReexecAsSupervisor.Store(true)
 }

@@ -19,13 +19,13 @@ import (
 type supervisedStarter struct {
 	mu           sync.Mutex      // guards the fields below
 	conn         *supervisorConn // connection to the current supervisor; nil before the first command
-	group        *runGroup       // cgroup of all commands; nil before the first command, or if none can be created
+	group        *runnerCgroup   // cgroup of all commands; nil before the first command, or if none can be created
 	closed       bool
 	unsupervised bool // no supervisor could run, so no further attempt is made
 
-	reservedCommands int         // number of commands for which the supervisor creates threads in advance
-	expectOne        bool        // the program will run a single command; see ExpectOne
-	mayHaveStrays    atomic.Bool // commands may have left processes behind
+	commandsToReserveThreadsFor int         // number of commands for which the supervisor creates threads in advance
+	expectsOneCommand           bool        // the program will run a single command; see ExpectOne
+	mayHaveStrays               atomic.Bool // commands may have left processes behind
 }
 
 // A supervisedProcess is a child of the supervisor, or is about to become one. This process holds its output pipes. Its
@@ -41,7 +41,7 @@ type supervisedProcess struct {
 
 func (s *supervisedStarter) start(l *launch) (process, error) {
 	p := &supervisedProcess{commandStreams: newCommandStreams(l), starter: s, foreground: l.foreground}
-	err := p.open(l.watch.owner(l.user))
+	err := p.open(l.watch.userOutsideNamespaces(l.user))
 	if err != nil {
 		err = pipeFailure(err)
 	} else {
@@ -49,7 +49,7 @@ func (s *supervisedStarter) start(l *launch) (process, error) {
 	}
 	runtime.KeepAlive(l)
 	if err != nil {
-		p.release()
+		p.closeReadEnds()
 		if err == errCannotSupervise {
 			return startUnsupervised(l)
 		}
@@ -78,7 +78,7 @@ func (s *supervisedStarter) sendRequest(l *launch, p *supervisedProcess) error {
 	}
 	p.exitFD = report[0]
 	defer unix.Close(report[1])
-	fds := []int{passedStdin: int(l.stdin.Fd()), passedStdout: p.out.childFD(), passedStderr: p.childStderrFD(), passedReport: report[1]}
+	fds := []int{passedStdin: int(l.stdin.Fd()), passedStdout: p.out.childFD(), passedStderr: p.childStderrFD(), passedReportPipe: report[1]}
 	for _, f := range l.cgroupFiles {
 		fds = append(fds, int(f.Fd()))
 	}
@@ -87,7 +87,7 @@ func (s *supervisedStarter) sendRequest(l *launch, p *supervisedProcess) error {
 		fds = append(fds, int(f.Fd()))
 	}
 	var first *forkedSupervisor
-	if s.expectOne && mayFork(l) {
+	if s.expectsOneCommand && canUseForkedSupervisor(l) {
 		first = newForkedSupervisor(l, fds)
 	}
 	for ; ; first = nil {
@@ -200,10 +200,10 @@ func (s *supervisedStarter) ensureConn(first *forkedSupervisor) (*supervisorConn
 		return nil, errCannotSupervise
 	}
 	var err error
-	if !leaveBehind.Load() {
-		s.group = newRunGroup()
+	if !keepBackgroundProcesses.Load() {
+		s.group = newRunnerCgroup()
 	}
-	if s.conn, err = newSupervisorConn(s.group, s.reservedCommands, first); err != nil {
+	if s.conn, err = newSupervisorConn(s.group, s.commandsToReserveThreadsFor, first); err != nil {
 		s.group.remove()
 		s.conn, s.group = nil, nil
 		if err == unix.EAGAIN || err == errCannotSupervise {
@@ -213,9 +213,9 @@ func (s *supervisedStarter) ensureConn(first *forkedSupervisor) (*supervisorConn
 	return s.conn, err
 }
 
-// runGroup returns the cgroup that contains the commands, or nil. It starts the supervisor if necessary, because the
+// runnerCgroup returns the cgroup that contains the commands, or nil. It starts the supervisor if necessary, because the
 // cgroup is created and replaced together with it.
-func (s *supervisedStarter) runGroup() *runGroup {
+func (s *supervisedStarter) runnerCgroup() *runnerCgroup {
 	if _, err := s.ensureConn(nil); err != nil {
 		return nil // start will report the error
 	}
@@ -227,7 +227,7 @@ func (s *supervisedStarter) runGroup() *runGroup {
 // warmUp starts the supervisor in the background. If that fails, the first command retries and reports the error. After
 // ExpectOne it does nothing, because the supervisor starts together with the command.
 func (s *supervisedStarter) warmUp() {
-	if !s.expectOne {
+	if !s.expectsOneCommand {
 		go s.ensureConn(nil)
 	}
 }
@@ -243,7 +243,7 @@ func StartEarly() {
 	earlyStarter.Store(s)
 	go func() {
 		// Under a low process limit, New decides whether to use a supervisor.
-		if tightestProcessLimit().free >= lowProcessLimit {
+		if tightestProcessLimit().remaining >= reserveThreadsBelowLimit {
 			s.ensureConn(nil)
 		}
 	}()
@@ -290,7 +290,7 @@ func (p *supervisedProcess) wait() (exitStatus, error) {
 
 // signalledSince reports whether the supervisor has received a termination signal since the given Clock time.
 func (p *supervisedProcess) signalledSince(since time.Duration) bool {
-	return time.Duration(p.conn.board.signalledAt.Load()) >= since
+	return time.Duration(p.conn.board.supervisorSignalledAt.Load()) >= since
 }
 
 // terminateStrays asks the supervisor to terminate the processes that commands have left behind, and waits until it
@@ -309,7 +309,7 @@ func (s *supervisedStarter) terminateStrays(first func()) {
 	}
 	defer unix.Close(report[0])
 	packet := (&startRequest{umask: -1}).append(nil)
-	err := line.send(packet, []int{passedStdin: report[1], passedStdout: report[1], passedStderr: report[1], passedReport: report[1]})
+	err := line.send(packet, []int{passedStdin: report[1], passedStdout: report[1], passedStderr: report[1], passedReportPipe: report[1]})
 	unix.Close(report[1])
 	if err != nil {
 		return // the supervisor is dead, and filch kills its orphans
@@ -337,7 +337,7 @@ func (p *supervisedProcess) readReport(f *exitReport) error {
 		}
 		<-p.conn.exited
 		if p.conn.board.cancelStart(p.slot) {
-			return errNotStarted
+			return errSupervisorDiedEarly
 		}
 		return &Failure{Op: "lost track of a command", Err: ErrSupervisorLost}
 	}
@@ -365,7 +365,7 @@ func (f *exitReport) exitStatus() exitStatus {
 const forkTimeout = time.Second
 
 // signal addresses the command by its process group ID. That is safe because an ID is not reused while the group has a
-// member, and an empty group is noticed within maxGroupPoll, too soon for the kernel to cycle through all PIDs. If the
+// member, and an empty group is noticed within maxGroupPollInterval, too soon for the kernel to cycle through all PIDs. If the
 // command has not started yet, signal prevents its start. It also resumes the supervisor, which would not report the
 // exit while it is stopped.
 func (p *supervisedProcess) signal(sig syscall.Signal) bool {
@@ -374,7 +374,7 @@ func (p *supervisedProcess) signal(sig syscall.Signal) bool {
 	if refused {
 		return false
 	}
-	for late := time.Now().Add(forkTimeout); ; time.Sleep(minGroupPoll) {
+	for late := time.Now().Add(forkTimeout); ; time.Sleep(minGroupPollInterval) {
 		pid := p.conn.board.slotState(p.slot)
 		switch {
 		case pid > 0 && p.foreground:
@@ -411,8 +411,8 @@ func (p *supervisedProcess) groupAlive() bool {
 
 func (p *supervisedProcess) pid() int { return p.conn.board.slotState(p.slot) }
 
-func (p *supervisedProcess) release() {
-	p.commandStreams.release()
+func (p *supervisedProcess) closeReadEnds() {
+	p.commandStreams.closeReadEnds()
 	if p.conn != nil {
 		p.unsubscribe()
 		if !p.conn.forked || p.slot != firstSlot {

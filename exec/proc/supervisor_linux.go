@@ -28,10 +28,10 @@ const (
 	// bursts.
 	maxIdleSpawners = 8
 
-	// spawnersVariable is the environment variable with the number of commands for which the supervisor must create
+	// reservedSpawnersVariable is the environment variable with the number of commands for which the supervisor must create
 	// threads in advance and keep them, because it may be unable to create threads later. Zero means that threads are
 	// not scarce.
-	spawnersVariable = "FILCH_SPAWNERS"
+	reservedSpawnersVariable = "FILCH_SPAWNERS"
 )
 
 // A supervisor is the state of the process that starts commands, and that outlives filch for as long as it takes to
@@ -43,9 +43,9 @@ type supervisor struct {
 	timerSlack     uint64 // the original timer slack, which commands get, in nanoseconds
 	board          *sharedBoard
 	commandCgroups commandCgroups
-	rssFloor       rssFloor
+	peakRSSCache   peakRSSCache
 	oomScores      *oomScores
-	runGroup       *runGroup // the cgroup that contains the supervisor, or nil
+	runnerCgroup   *runnerCgroup // the cgroup that contains the supervisor, or nil
 
 	maxIdle             int32          // maximum number of threads that wait for a request
 	idleSpawners        atomic.Int32   // number of threads that wait for a request
@@ -73,8 +73,8 @@ type runningCommand struct {
 	orphansSuspended bool     // suspendedPIDs includes the orphans that the command left
 	freezer          *freezer // the cgroup that suspends the command; nil if signals are used
 
-	terminatedAt time.Duration // Clock time at which the command's termination began, or 0
-	leftoverPIDs []int         // the command's descendants when its termination began
+	terminationBeganAt time.Duration // Clock time at which the command's termination began, or 0
+	leftoverPIDs       []int         // the command's descendants when its termination began
 }
 
 // runSupervisor is the main function of a supervisor. It returns the exit code.
@@ -100,12 +100,12 @@ func runSupervisor() int {
 	if s.timerSlack, err = strconv.ParseUint(os.Args[1], 10, 0); err != nil {
 		return ExitFilchFailed
 	}
-	s.runGroup = adoptRunGroup()
+	s.runnerCgroup = adoptRunnerCgroup()
 	s.oomScores = newOOMScores()
 	if n, _ := strconv.Atoi(os.Getenv(filchPIDVariable)); n > 0 {
 		s.filchPID = n
 	}
-	group, adopts := os.LookupEnv(adoptVariable)
+	group, adopts := os.LookupEnv(adoptCommandVariable)
 	s.surviveSignals()
 	resetSignalHandlers(adopts)
 	if adopts {
@@ -113,7 +113,7 @@ func runSupervisor() int {
 	}
 	s.maxIdle = maxIdleSpawners
 	first := 1
-	if n, _ := strconv.Atoi(os.Getenv(spawnersVariable)); n > 0 {
+	if n, _ := strconv.Atoi(os.Getenv(reservedSpawnersVariable)); n > 0 {
 		first = n + 1 // one more thread waits for requests while all commands run
 		s.maxIdle = int32(first)
 	}
@@ -155,7 +155,7 @@ func (s *supervisor) surviveSignals() {
 	go func() { // runs until the process exits
 		for sig := range signals {
 			if isTerminationSignal(sig.(syscall.Signal)) {
-				s.board.signalledAt.Store(int64(Clock()))
+				s.board.supervisorSignalledAt.Store(int64(Clock()))
 			}
 		}
 	}()
@@ -169,7 +169,7 @@ func (s *supervisor) runSpawner() {
 	// Never unlocked, so the thread exits along with its changed settings.
 	runtime.LockOSThread()
 	unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(s.timerSlack), 0, 0, 0) // commands inherit the timer slack
-	t := &spawner{ownUmask: unix.Unshare(unix.CLONE_FS) == nil}
+	t := &spawner{hasOwnUmask: unix.Unshare(unix.CLONE_FS) == nil}
 	// The buffer is too large for the stack, which would have to be cleared and copied.
 	in := requestReader{socket: s.socket, buf: make([]byte, maxPacketBytes+1)}
 	for {
@@ -188,14 +188,14 @@ func (s *supervisor) runSpawner() {
 			locks = fds[q.firstLockIndex():][:q.numLockFDs]
 		}
 		for i, fd := range fds {
-			if i != passedReport && !slices.Contains(locks, fd) {
+			if i != passedReportPipe && !slices.Contains(locks, fd) {
 				unix.Close(fd)
 			}
 		}
 		if pid > 0 {
-			s.awaitAndReport(pid, q.pgid != 0, fds[passedReport], locks)
+			s.awaitAndReport(pid, q.pgid != 0, fds[passedReportPipe], locks)
 		}
-		unix.Close(fds[passedReport])
+		unix.Close(fds[passedReportPipe])
 		if t.tainted {
 			return
 		}
@@ -208,8 +208,8 @@ func (s *supervisor) runSpawner() {
 
 // A spawner holds the state of a thread that starts commands.
 type spawner struct {
-	ownUmask bool // the thread has its own umask
-	tainted  bool // the thread is stuck with a command's cgroup or nice value, and must start no other
+	hasOwnUmask bool // the thread has its own umask
+	tainted     bool // the thread is stuck with a command's cgroup or nice value, and must start no other
 
 	watched *watchedFork // state of the current command's fork, if the command has a Watch
 }
@@ -219,7 +219,7 @@ type spawner struct {
 func (s *supervisor) startCommand(t *spawner, q *startRequest, fds []int) int {
 	if q.path == "" {
 		s.terminateStrays(nil)
-		writeReport(fds[passedReport], exitReport{})
+		writeReport(fds[passedReportPipe], exitReport{})
 		return 0
 	}
 	s.commandCgroups.remember(q, fds)
@@ -239,7 +239,7 @@ func (s *supervisor) startCommand(t *spawner, q *startRequest, fds []int) int {
 		if !ok {
 			errno = syscall.EINVAL
 		}
-		writeReport(fds[passedReport], exitReport{Errno: uint32(errno)})
+		writeReport(fds[passedReportPipe], exitReport{Errno: uint32(errno)})
 		return 0
 	}
 	s.mu.Lock()
@@ -264,7 +264,7 @@ const initialMaxProcs = 3
 
 // raiseMaxProcs raises GOMAXPROCS once several commands run at the same time. All threads that block in the kernel
 // within supervisorTimerSlack can then keep their processors and continue as soon as they wake. Each processor costs
-// memory, so a supervisor with one command does without. If threads are scarce (spawnersVariable), GOMAXPROCS stays
+// memory, so a supervisor with one command does without. If threads are scarce (reservedSpawnersVariable), GOMAXPROCS stays
 // low.
 func (s *supervisor) raiseMaxProcs() {
 	if s.maxIdle == maxIdleSpawners {
@@ -290,7 +290,7 @@ func (t *spawner) fork(q *startRequest, fds []int) (pid int, err error) {
 	for _, fd := range fds[q.firstLockIndex():][:q.numLockFDs] {
 		attr.Files = append(attr.Files, uintptr(fd))
 	}
-	if !t.ownUmask {
+	if !t.hasOwnUmask {
 		defer setUmaskForFork(q.umask)()
 	} else if q.umask >= 0 {
 		defer unix.Umask(unix.Umask(q.umask))
@@ -374,7 +374,7 @@ func (s *supervisor) awaitAndReport(pid int, foreground bool, report int, locks 
 	s.mu.Unlock()
 	r.freezer.remove()
 	leashed := int64(0)
-	if r.terminatedAt != 0 {
+	if r.terminationBeganAt != 0 {
 		leashed = 1
 		s.awaitLeftovers(pid, r)
 	}
@@ -399,7 +399,7 @@ func (s *supervisor) awaitAndReport(pid int, foreground bool, report int, locks 
 		User:         ru.Utime.Nano(),
 		System:       ru.Stime.Nano(),
 		MaxRSS:       peak,
-		Floor:        s.rssFloor.forPeak(peak),
+		Floor:        s.peakRSSCache.toCompareWith(peak),
 		BytesRead:    int64(ru.Inblock) * rusageBlockBytes,
 		BytesWritten: int64(ru.Oublock) * rusageBlockBytes,
 		Leashed:      leashed,

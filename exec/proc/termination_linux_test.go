@@ -27,7 +27,7 @@ func TestSignalsToEverythingAreSeen(t *testing.T) {
 		}
 		line, _ := r.starter.(*supervisedStarter).ensureConn(nil)
 		unix.Kill(line.pid, syscall.SIGTERM)
-		if !steady.Poll(func() bool { return line.board.signalledAt.Load() != 0 }) { // the other order is TestShutdownIsNoFailure's
+		if !steady.Poll(func() bool { return line.board.supervisorSignalledAt.Load() != 0 }) { // the other order is TestShutdownIsNoFailure's
 			t.Error("the supervisor did not notice the signal")
 		}
 		for _, pid := range descendants(line.pid, nil) {
@@ -55,8 +55,8 @@ func TestStraysEndBeforeTheRunner(t *testing.T) {
 		if unix.Kill(n, 0) == nil {
 			t.Errorf("process %d is alive", n)
 		}
-		if len(r.limits.pendingRemoval) > 0 {
-			t.Errorf("its groups are left: %v", r.limits.pendingRemoval)
+		if len(r.cgroupManager.pendingRemoval) > 0 {
+			t.Errorf("its groups are left: %v", r.cgroupManager.pendingRemoval)
 		}
 	}
 	run(t, r, Command{Argv: []string{"true"}})
@@ -110,7 +110,7 @@ func TestAMachineThatSleptKillsAtOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		slot := b.allocSlot()
-		b.leashes[slot].Store(int64(NewLeash(Clock() - test.over).mark()))
+		b.leashes[slot].Store(int64(NewLeash(Clock() - test.over).encodeForSupervisor()))
 		s := &supervisor{board: b, running: map[int]*runningCommand{cmd.Process.Pid: {slot: slot}}}
 		s.leashCheckScheduled.Store(true) // this is the look
 		s.checkLeashes()

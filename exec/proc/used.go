@@ -62,7 +62,7 @@ func (u *Used) setDevices(grants []Grant) {
 
 // devices returns the names of the devices that the command got for this resource.
 func (g *Grant) devices() (all []string) {
-	for _, index := range g.assigned {
+	for _, index := range g.deviceIndices {
 		all = append(all, DeviceName(g.Name, index))
 	}
 	return all

@@ -70,7 +70,7 @@ func readMachineMemory(root string) (all, free int64) {
 
 // readMeminfo returns a field of /proc/meminfo converted to bytes, or -1 if it is missing.
 func readMeminfo(root, name string) int64 {
-	value, _ := readField(root+"/proc/meminfo", name)
+	value, _ := readValueAfterPrefix(root+"/proc/meminfo", name)
 	n, err := strconv.ParseInt(strings.TrimSuffix(value, " kB"), 10, 64)
 	if err != nil {
 		return -1

@@ -31,11 +31,11 @@ func MayChangeUser() bool {
 			return false
 		}
 	}
-	return hasOtherUsers("/proc/self/uid_map") && hasOtherUsers("/proc/self/gid_map")
+	return mapsNonRootIDs("/proc/self/uid_map") && mapsNonRootIDs("/proc/self/gid_map")
 }
 
-// hasOtherUsers reports whether a uid_map or gid_map maps any ID besides root's.
-func hasOtherUsers(path string) bool {
+// mapsNonRootIDs reports whether a uid_map or gid_map maps any ID besides root's.
+func mapsNonRootIDs(path string) bool {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return false

@@ -72,9 +72,9 @@ func (p *outputPipe) closeBothEnds() {
 	p.r, p.w = -1, -1
 }
 
-// release closes the output pipes and the descriptor that signals the exit.
-func (s *commandStreams) release() {
-	if leaveBehind.Load() {
+// closeReadEnds closes the output pipes and the descriptor that signals the exit.
+func (s *commandStreams) closeReadEnds() {
+	if keepBackgroundProcesses.Load() {
 		s.out.discardInBackground()
 		s.err.discardInBackground()
 	}
@@ -105,9 +105,9 @@ func (s *commandStreams) copyUntilExit() error {
 		{Events: unix.POLLIN},
 		{Events: unix.POLLIN},
 	}
-	for pause := firstReadPause; ; {
+	for pause := pauseBeforeFirstRead; ; {
 		fds[1].Fd, fds[2].Fd = int32(s.out.r), int32(s.err.r)
-		err := s.pause(fds[:1], pause)
+		err := s.waitForExitUpTo(fds[:1], pause)
 		if err == nil && fds[0].Revents == 0 {
 			err = poll(fds[:], noTimeout)
 		}
@@ -132,9 +132,9 @@ func (s *commandStreams) copyUntilExit() error {
 }
 
 const (
-	// firstReadPause is how long filch waits before it first reads a command's output. It covers the whole life of a
+	// pauseBeforeFirstRead is how long filch waits before it first reads a command's output. It covers the whole life of a
 	// short command that shares its core with another.
-	firstReadPause = 3 * time.Millisecond
+	pauseBeforeFirstRead = 3 * time.Millisecond
 	// maxReadPause limits how long output waits in the pipe before it is read.
 	maxReadPause = 4 * time.Millisecond
 	// minReadPause is the shortest pause for which sleeping is worth its overhead.
@@ -143,8 +143,8 @@ const (
 	noTimeout = time.Duration(-1)
 )
 
-// pause waits up to d for the command to exit, without watching its output. The first pause uses pollRaw.
-func (s *commandStreams) pause(fds []unix.PollFd, d time.Duration) error {
+// waitForExitUpTo waits up to d for the command to exit, without watching its output. The first pause uses pollRaw.
+func (s *commandStreams) waitForExitUpTo(fds []unix.PollFd, d time.Duration) error {
 	if s.hasPaused {
 		return poll(fds, d)
 	}

@@ -25,7 +25,7 @@ func TestNextPause(t *testing.T) {
 	if p := steps(maxReadPause, copyBufferSize); p >= minReadPause {
 		t.Errorf("after full pipes: %v", p)
 	}
-	if p := steps(firstReadPause, copyBufferSize/2); p != firstReadPause {
+	if p := steps(pauseBeforeFirstRead, copyBufferSize/2); p != pauseBeforeFirstRead {
 		t.Errorf("after half full pipes: %v", p)
 	}
 }
@@ -36,12 +36,12 @@ func TestPeakOfAddressSpace(t *testing.T) {
 	if p := ownPeakRSS(); p < 1<<20 || p == maxSupervisorRSS {
 		t.Errorf("ours is %d", p)
 	}
-	var f rssFloor
+	var f peakRSSCache
 	f.bytes.Store(1 << 20)
-	if got := f.forPeak(maxSupervisorRSS); got != 1<<20 {
+	if got := f.toCompareWith(maxSupervisorRSS); got != 1<<20 {
 		t.Errorf("under a large peak: %d", got)
 	}
-	if got := f.forPeak(3 << 19); got <= 3<<19 {
+	if got := f.toCompareWith(3 << 19); got <= 3<<19 {
 		t.Errorf("under a small peak: %d", got)
 	}
 }

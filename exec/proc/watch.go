@@ -24,8 +24,8 @@ type Watch struct {
 	Owner *User
 }
 
-// owner returns the identity of u outside the Namespaces. w may be nil.
-func (w *Watch) owner(u *User) *User {
+// userOutsideNamespaces returns the identity of u outside the Namespaces. w may be nil.
+func (w *Watch) userOutsideNamespaces(u *User) *User {
 	if w != nil && w.Owner != nil {
 		return w.Owner
 	}

@@ -23,7 +23,7 @@ const watchedShell = "/bin/sh"
 // execvp(3).
 func (l *launch) setSearchPaths(c *Command, env *environment) {
 	script := c.Shell
-	if script == "" && c.commandLine != "" && (env.alwaysNeedsShell || env.shellOnly[c.Argv[0]]) {
+	if script == "" && c.commandLine != "" && (env.alwaysNeedsShell || env.exportedFunctions[c.Argv[0]]) {
 		script = c.commandLine
 	}
 	if script != "" {

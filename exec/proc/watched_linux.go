@@ -27,11 +27,11 @@ type watchedFork struct {
 	groups        []uint32 // the user's groups, plus a dummy so that the slice is never empty
 	search        *programSearch
 
-	filter  unix.SockFprog
-	message unix.Msghdr // the message that sends the seccomp filter's listener descriptor
-	iovec   unix.Iovec
-	payload byte
-	rights  struct {
+	filter           unix.SockFprog
+	message          unix.Msghdr // the message that sends the seccomp filter's listener descriptor
+	iovec            unix.Iovec
+	payload          byte
+	fdControlMessage struct {
 		head unix.Cmsghdr
 		fd   int32
 		_    int32
@@ -79,29 +79,29 @@ func newWatchedFork(q *startRequest, fds, watched []int) (*watchedFork, error) {
 	if w.execArgs, err = newExecArgs(q.path, q.dir, q.argv, q.env); err != nil {
 		return nil, err
 	}
-	if w.search, err = newProgramSearch(q.searchPaths, w.argv, q.runsWasm); err != nil {
+	if w.search, err = newProgramSearch(q.searchPaths, w.argv, q.supportsWasm); err != nil {
 		return nil, err
 	}
 	if q.user != nil {
 		w.user, w.groups = q.user, append(slices.Clone(q.user.Groups), 0)
 	}
-	if q.maxFiles > 0 {
+	if q.openFileLimit > 0 {
 		w.fileLimit = new(unix.Rlimit)
 		if err := unix.Getrlimit(unix.RLIMIT_NOFILE, w.fileLimit); err != nil {
 			return nil, err
 		}
-		w.fileLimit.Cur = min(q.maxFiles, w.fileLimit.Max)
+		w.fileLimit.Cur = min(q.openFileLimit, w.fileLimit.Max)
 	}
-	filter := []byte(q.filter)
+	filter := []byte(q.seccompFilter)
 	w.filter = unix.SockFprog{Len: uint16(len(filter) / sockFilterSize), Filter: (*unix.SockFilter)(unsafe.Pointer(&filter[0]))}
 	w.iovec.Base = &w.payload
 	w.iovec.SetLen(1)
 	w.message.Iov = &w.iovec
 	w.message.SetIovlen(1)
-	w.message.Control = (*byte)(unsafe.Pointer(&w.rights))
+	w.message.Control = (*byte)(unsafe.Pointer(&w.fdControlMessage))
 	w.message.SetControllen(unix.CmsgLen(4))
-	w.rights.head.SetLen(unix.CmsgLen(4))
-	w.rights.head.Level, w.rights.head.Type = unix.SOL_SOCKET, unix.SCM_RIGHTS
+	w.fdControlMessage.head.SetLen(unix.CmsgLen(4))
+	w.fdControlMessage.head.Level, w.fdControlMessage.head.Type = unix.SOL_SOCKET, unix.SCM_RIGHTS
 	return w, nil
 }
 
@@ -300,7 +300,7 @@ func (w *watchedFork) installFilter() syscall.Errno {
 	if errno != 0 {
 		return errno
 	}
-	w.rights.fd = int32(listener)
+	w.fdControlMessage.fd = int32(listener)
 	_, _, errno = syscall.RawSyscall(unix.SYS_SENDMSG, watchedSocketFD, uintptr(unsafe.Pointer(&w.message)), 0)
 	syscall.RawSyscall(unix.SYS_CLOSE, listener, 0, 0)
 	return errno
@@ -349,7 +349,7 @@ func (w *Watch) descriptors() (fds []int) {
 // fillRequest fills in the fields of a request that describe w. w may be nil.
 func (w *Watch) fillRequest(q *startRequest) {
 	if w != nil {
-		q.numWatchFDs, q.filter, q.maxFiles = 1+len(w.Namespaces), string(w.Filter), w.MaxFiles
-		q.runsWasm = Interprets()
+		q.numWatchFDs, q.seccompFilter, q.openFileLimit = 1+len(w.Namespaces), string(w.Filter), w.MaxFiles
+		q.supportsWasm = Interprets()
 	}
 }

@@ -21,11 +21,11 @@ type startRequest struct {
 	cgroupV2     bool // the command's cgroup is in the v2 hierarchy, not in v1
 
 	// These fields describe the command's namespaces and seccomp filter (Watch), and are zero if it has none.
-	numWatchFDs int      // number of descriptors (listener socket, namespaces) after those of the cgroups
-	filter      string   // the seccomp filter's BPF program
-	maxFiles    uint64   // soft limit on open files
-	searchPaths []string // candidate paths of the program
-	runsWasm    bool     // this program runs WebAssembly programs
+	numWatchFDs   int      // number of descriptors (listener socket, namespaces) after those of the cgroups
+	seccompFilter string   // the seccomp filter's BPF program
+	openFileLimit uint64   // soft limit on open files
+	searchPaths   []string // candidate paths of the program
+	supportsWasm  bool     // this program runs WebAssembly programs
 
 	numLockFDs int // number of descriptors of device locks, which follow those of the Watch
 
@@ -38,7 +38,7 @@ const (
 	passedStdin = iota
 	passedStdout
 	passedStderr
-	passedReport // the pipe to which the supervisor writes the command's exitReport
+	passedReportPipe // the pipe to which the supervisor writes the command's exitReport
 	numFixedFDs
 )
 
@@ -86,10 +86,10 @@ func (q *startRequest) append(b []byte) []byte {
 		b[len(b)-1] = 1
 	}
 	b = binary.AppendUvarint(b, uint64(q.numWatchFDs))
-	b = binary.AppendUvarint(appendText(b, q.filter), q.maxFiles)
+	b = binary.AppendUvarint(appendText(b, q.seccompFilter), q.openFileLimit)
 	b = binary.AppendUvarint(b, uint64(q.numLockFDs))
 	b = q.user.append(b)
-	if b = append(b, 0); q.runsWasm {
+	if b = append(b, 0); q.supportsWasm {
 		b[len(b)-1] = 1
 	}
 	for _, list := range [][]string{q.argv, q.env, q.searchPaths} {
@@ -112,15 +112,15 @@ func parseRequest(b []byte) (*startRequest, error) {
 		return nil, errMalformedRequest
 	}
 	q := &startRequest{path: d.text(), dir: d.text(), slot: int(d.uvarint(boardSlots - 1)), pgid: int(d.uvarint(math.MaxInt32)), umask: int(d.varint()), nice: int(d.varint()), oomClass: int(d.uvarint(numOOMClasses - 1)), numCgroupFDs: int(d.uvarint(maxCgroupFDs)), cgroupV2: d.uvarint(1) == 1,
-		numWatchFDs: int(d.uvarint(1 + maxNamespaces)), filter: d.text(), maxFiles: d.uvarint(math.MaxUint64), numLockFDs: int(d.uvarint(maxLockFDs))}
+		numWatchFDs: int(d.uvarint(1 + maxNamespaces)), seccompFilter: d.text(), openFileLimit: d.uvarint(math.MaxUint64), numLockFDs: int(d.uvarint(maxLockFDs))}
 	q.user = d.user()
-	q.runsWasm = d.uvarint(1) == 1
+	q.supportsWasm = d.uvarint(1) == 1
 	q.argv = d.list()
 	q.env = d.list()
 	if paths := d.list(); len(paths) > 0 {
 		q.searchPaths = paths
 	}
-	if d.failed || d.rest != "" || q.umask < -1 || q.umask > 0o777 || !q.cgroupV2 && q.numCgroupFDs%2 != 0 || (q.numWatchFDs > 0) != (q.filter != "") || len(q.filter)%sockFilterSize != 0 {
+	if d.failed || d.rest != "" || q.umask < -1 || q.umask > 0o777 || !q.cgroupV2 && q.numCgroupFDs%2 != 0 || (q.numWatchFDs > 0) != (q.seccompFilter != "") || len(q.seccompFilter)%sockFilterSize != 0 {
 		return nil, errMalformedRequest
 	}
 	return q, nil

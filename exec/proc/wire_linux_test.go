@@ -10,7 +10,7 @@ func someRequests() []startRequest {
 	return []startRequest{
 		{umask: -1, argv: []string{}, env: []string{}},
 		{path: "/bin/echo", dir: "/tmp", argv: []string{"echo", "a b", ""}, env: []string{"A=1", "B=\xff"}, umask: 0o27, numCgroupFDs: 2, slot: 7, pgid: 1 << 22},
-		{path: "/bin/id", argv: []string{"id"}, env: []string{}, runsWasm: true, user: &User{UID: 1000, GID: 100, Groups: []uint32{4, 1 << 31}}},
+		{path: "/bin/id", argv: []string{"id"}, env: []string{}, supportsWasm: true, user: &User{UID: 1000, GID: 100, Groups: []uint32{4, 1 << 31}}},
 		{path: "x", argv: []string{strings.Repeat("y", 1<<17)}, env: []string{}, umask: 0},
 	}
 }

@@ -86,7 +86,7 @@ func (c *pathSyscall) targetPath(n *seccompNotification) string {
 // absolutePathArg returns the path in the argument pathArg of an intercepted system call, or "" if it is empty or
 // cannot be read. A relative path starts at the descriptor in dirfdArg, or at the working directory for noArg.
 func absolutePathArg(n *seccompNotification, dirfdArg, pathArg int) string {
-	path, err := readPath(int(n.thread), n.args[pathArg])
+	path, err := readPathFromProcess(int(n.thread), n.args[pathArg])
 	if err != nil || path == "" {
 		return ""
 	}
@@ -137,9 +137,9 @@ func resolveInRoot(root int, path string, flags int) string {
 // /proc/PID/mem, takes three system calls instead of one.
 var useProcMem atomic.Bool
 
-// readMemory reads up to size bytes from the memory of another process. It stops at the end of the page, because the
+// readProcessMemory reads up to size bytes from the memory of another process. It stops at the end of the page, because the
 // next page may not be mapped.
-func readMemory(thread int, at uint64, size int) ([]byte, error) {
+func readProcessMemory(thread int, at uint64, size int) ([]byte, error) {
 	buf := make([]byte, min(size, os.Getpagesize()-int(at%uint64(os.Getpagesize()))))
 	if !useProcMem.Load() {
 		n, err := unix.ProcessVMReadv(thread, []unix.Iovec{{Base: &buf[0], Len: uint64(len(buf))}}, []unix.RemoteIovec{{Base: uintptr(at), Len: len(buf)}}, 0)
@@ -160,11 +160,11 @@ func readMemory(thread int, at uint64, size int) ([]byte, error) {
 	return buf[:n], nil
 }
 
-// readPath reads a NUL-terminated path from the memory of another process.
-func readPath(thread int, at uint64) (string, error) {
+// readPathFromProcess reads a NUL-terminated path from the memory of another process.
+func readPathFromProcess(thread int, at uint64) (string, error) {
 	var text strings.Builder
 	for text.Len() < unix.PathMax {
-		part, err := readMemory(thread, at+uint64(text.Len()), unix.PathMax-text.Len())
+		part, err := readProcessMemory(thread, at+uint64(text.Len()), unix.PathMax-text.Len())
 		if err != nil {
 			return "", err
 		}

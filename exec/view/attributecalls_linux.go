@@ -15,10 +15,10 @@ import (
 
 // An attributeSyscall describes a system call of the chown, setxattr or removexattr family.
 type attributeSyscall struct {
-	arch   uint32
-	number int32
-	kind   attributeCallKind
-	target callTarget
+	arch         uint32
+	number       int32
+	kind         attributeCallKind
+	fileSelector fileSelector
 }
 
 type attributeCallKind int
@@ -29,14 +29,14 @@ const (
 	removexattrCall
 )
 
-// A callTarget says how the first arguments of a system call select a file.
-type callTarget int
+// A fileSelector says how the first arguments of a system call select a file.
+type fileSelector int
 
 const (
-	byPath     callTarget = iota // the call takes a path
-	byLinkPath                   // the call takes a path, and does not follow a symbolic link at its end
-	byFD                         // the call takes a descriptor
-	byDirFD                      // the call takes a directory's descriptor and a path, as fchownat(2) does
+	byPath         fileSelector = iota // the call takes a path
+	byPathNoFollow                     // the call takes a path, and does not follow a symbolic link at its end
+	byFD                               // the call takes a descriptor
+	byDirFD                            // the call takes a directory's descriptor and a path, as fchownat(2) does
 )
 
 // attributeSyscalls lists, by architecture, the system calls that change owners or extended attributes. It omits
@@ -48,12 +48,12 @@ var attributeSyscalls = map[string][]attributeSyscall{
 	"arm64": attributeSyscallsOf(unix.AUDIT_ARCH_AARCH64, [4]int32{byFD: 55, byDirFD: 54}, 5, 14),
 }[runtime.GOARCH]
 
-// attributeSyscallsOf returns the calls of one architecture. chown has the numbers by callTarget, with 0 for a missing
+// attributeSyscallsOf returns the calls of one architecture. chown has the numbers by fileSelector, with 0 for a missing
 // call. The three forms of setxattr and of removexattr have consecutive numbers.
 func attributeSyscallsOf(arch uint32, chown [4]int32, setxattr, removexattr int32) (all []attributeSyscall) {
 	for target, number := range chown {
 		if number != 0 {
-			all = append(all, attributeSyscall{arch, number, chownCall, callTarget(target)})
+			all = append(all, attributeSyscall{arch, number, chownCall, fileSelector(target)})
 		}
 	}
 	for target := range byDirFD {
@@ -64,9 +64,9 @@ func attributeSyscallsOf(arch uint32, chown [4]int32, setxattr, removexattr int3
 	return all
 }
 
-// firstOperand returns the position of the first argument after those that select the file.
-func (c *attributeSyscall) firstOperand() int {
-	if c.target == byDirFD {
+// firstArgAfterFile returns the position of the first argument after those that select the file.
+func (c *attributeSyscall) firstArgAfterFile() int {
+	if c.fileSelector == byDirFD {
 		return 2
 	}
 	return 1
@@ -75,9 +75,9 @@ func (c *attributeSyscall) firstOperand() int {
 // mappedIDs are the only user and group IDs that a view's user namespace maps.
 type mappedIDs struct {
 	uid, gid uint32
-	// ignoresOverflow is set if commands see files with the owner overflowID. cp -p tries to give that owner to its
+	// showsOverflowOwner is set if commands see files with the owner overflowID. cp -p tries to give that owner to its
 	// copy, and carries on when that fails, as it does with the true owner on the home node.
-	ignoresOverflow bool
+	showsOverflowOwner bool
 }
 
 const (
@@ -89,10 +89,10 @@ const (
 	minNamedACLSize = 4 + 5*8
 )
 
-// harmless returns the IDs that a command may pass to chown(2) and still run in the view, given the only ID that the
+// allowedChownIDs returns the IDs that a command may pass to chown(2) and still run in the view, given the only ID that the
 // user namespace maps.
-func (m *mappedIDs) harmless(mapped uint32) []uint32 {
-	if m.ignoresOverflow {
+func (m *mappedIDs) allowedChownIDs(mapped uint32) []uint32 {
+	if m.showsOverflowOwner {
 		return []uint32{unchangedID, mapped, overflowID}
 	}
 	return []uint32{unchangedID, mapped}
@@ -112,7 +112,7 @@ func attributeFilter(ids *mappedIDs) (program []unix.SockFilter) {
 			const sizeArg = 3
 			tests = append(tests, bpfLoadArg(sizeArg), unix.SockFilter{Code: unix.BPF_JMP | unix.BPF_JGE | unix.BPF_K, K: minNamedACLSize, Jf: 1}, bpfNotify)
 		default:
-			tests = append(notifyUnless(c.firstOperand(), ids.harmless(ids.uid)), notifyUnless(c.firstOperand()+1, ids.harmless(ids.gid))...)
+			tests = append(notifyUnless(c.firstArgAfterFile(), ids.allowedChownIDs(ids.uid)), notifyUnless(c.firstArgAfterFile()+1, ids.allowedChownIDs(ids.gid))...)
 		}
 		program = append(program, bpfIfSyscall(c.arch, c.number, tests)...)
 	}
@@ -128,24 +128,24 @@ func notifyUnless(arg int, values []uint32) []unix.SockFilter {
 	return append(tests, bpfNotify)
 }
 
-// attributeNeed returns why a waiting thread's command has to run on the home node, whose files are mounted at the path
+// attributeCallNeedsHome returns why a waiting thread's command has to run on the home node, whose files are mounted at the path
 // at. It returns false if the thread is not about to change the owner or the attributes of one of these files.
-func attributeNeed(n *seccompNotification, ids *mappedIDs, at string) (need Need, ok bool) {
+func attributeCallNeedsHome(n *seccompNotification, ids *mappedIDs, at string) (need Need, ok bool) {
 	i := slices.IndexFunc(attributeSyscalls, func(c attributeSyscall) bool { return c.arch == n.arch && c.number == n.number })
 	if i < 0 {
 		return need, false
 	}
 	c := &attributeSyscalls[i]
-	operand := n.args[c.firstOperand()]
+	operand := n.args[c.firstArgAfterFile()]
 	need.Why = ErrAttributes
 	if c.kind != chownCall {
 		// Other attributes than ACLs are found in the upper layer once they are set. cp -a, mv and install remove
 		// the ACLs of their copies whether or not there are any, so that is no reason to stop a command.
-		name, err := readPath(int(n.thread), operand)
+		name, err := readPathFromProcess(int(n.thread), operand)
 		if isACL := name == accessACL || name == defaultACL; err != nil || isACL != (c.kind == setxattrCall) {
 			return need, false
 		}
-	} else if !slices.Contains(ids.harmless(ids.uid), uint32(operand)) {
+	} else if !slices.Contains(ids.allowedChownIDs(ids.uid), uint32(operand)) {
 		need.Why = errOwnerChange
 	}
 	need.Path, ok = strings.CutPrefix(c.targetPath(n), at)
@@ -158,20 +158,20 @@ func attributeNeed(n *seccompNotification, ids *mappedIDs, at string) (need Need
 // targetPath returns the path of the file that the call acts on, as the command sees it and with symbolic links
 // resolved. It returns "" if there is no such file.
 func (c *attributeSyscall) targetPath(n *seccompNotification) string {
-	if c.target == byFD {
+	if c.fileSelector == byFD {
 		return descriptorPath(n, 0)
 	}
 	dirfdArg, pathArg, flags := noArg, 0, 0
-	if c.target == byDirFD {
+	if c.fileSelector == byDirFD {
 		dirfdArg, pathArg = 0, 1
 	}
 	const flagsArg = 4 // position of the flags among the arguments of fchownat
-	if c.target == byLinkPath || c.target == byDirFD && n.args[flagsArg]&unix.AT_SYMLINK_NOFOLLOW != 0 {
+	if c.fileSelector == byPathNoFollow || c.fileSelector == byDirFD && n.args[flagsArg]&unix.AT_SYMLINK_NOFOLLOW != 0 {
 		flags = unix.O_NOFOLLOW
 	}
 	path := absolutePathArg(n, dirfdArg, pathArg)
 	if path == "" {
-		if c.target == byDirFD && n.args[flagsArg]&unix.AT_EMPTY_PATH != 0 {
+		if c.fileSelector == byDirFD && n.args[flagsArg]&unix.AT_EMPTY_PATH != 0 {
 			return descriptorPath(n, 0)
 		}
 		return ""

@@ -17,10 +17,10 @@ const (
 	defaultACL = "system.posix_acl_default"
 )
 
-// checkOwnership returns an error if the command gave a file an owner, a group or attributes that cannot be copied
+// checkOwnerAndAttributes returns an error if the command gave a file an owner, a group or attributes that cannot be copied
 // back. at is the file's path in the overlay's upper layer. above describes the file's directory. before is the home
 // node's entry at the same path, and alike reports whether that entry has the same file type.
-func (l *changeCollector) checkOwnership(st, above *unix.Stat_t, at string, before *tree.Entry, alike bool) error {
+func (l *changeCollector) checkOwnerAndAttributes(st, above *unix.Stat_t, at string, before *tree.Entry, alike bool) error {
 	if hasAttributes(at, l.xattrPrefix) {
 		return ErrAttributes
 	}

@@ -22,7 +22,7 @@ import (
 // A changeCollector scans the overlay's writable (upper) layer after a command has ended, and turns it into a list of
 // changes.
 type changeCollector struct {
-	moment          moment
+	filesAtStart    filesAtStart
 	upperDir        string // the overlay's writable layer, which holds the command's changes
 	xattrPrefix     string // prefix of the overlay's extended attributes
 	startTime       int64  // when the command started, in nanoseconds since 1970
@@ -31,10 +31,10 @@ type changeCollector struct {
 	commandFailed   bool
 	copiedHardLinks []string // the home node's hard-linked files that the overlay has copied for writing
 
-	needs        []Need // reasons why the command has to run on the home node
-	present      []upperEntry
-	deleted      []Change
-	mtimeChanges []Change // directories and links with a new modification time; see Result.Times
+	reasonsToRunAtHome []Need // reasons why the command has to run on the home node
+	upperEntries       []upperEntry
+	deleted            []Change
+	mtimeChanges       []Change // directories and links with a new modification time; see Result.Times
 	// deletedHardLinks holds the hard-linked files of which the command deleted one name. The overlay does not mark
 	// copies of such files as copied up.
 	deletedHardLinks map[fileVersion]bool
@@ -63,17 +63,17 @@ func (l *changeCollector) collect(ctx context.Context, before string) ([]Change,
 	if err := l.scanDir(ctx, "/", l.upperDir, "/", root); err != nil {
 		return nil, err
 	}
-	if err := l.findSources(ctx); err != nil {
+	if err := l.findContentsKnownAtHome(ctx); err != nil {
 		return nil, err
 	}
-	slices.SortFunc(l.present, func(a, b upperEntry) int { return cmp.Compare(a.Path, b.Path) })
+	slices.SortFunc(l.upperEntries, func(a, b upperEntry) int { return cmp.Compare(a.Path, b.Path) })
 	l.assignHardLinks()
 	all := l.deleted
 	slices.SortFunc(all, func(a, b Change) int { return cmp.Compare(b.Path, a.Path) })
 	for i := range all {
 		all[i].Was = all[i].Entry
 	}
-	for _, i := range l.present {
+	for _, i := range l.upperEntries {
 		if i.Op == 0 {
 			continue
 		}
@@ -81,7 +81,7 @@ func (l *changeCollector) collect(ctx context.Context, before string) ([]Change,
 			i.Was = l.homeEntry(i.Path, i.original)
 		}
 		if i.From != "" {
-			e, err := l.moment.Find(ctx, i.From)
+			e, err := l.filesAtStart.Find(ctx, i.From)
 			if err != nil || e == nil {
 				return nil, fmt.Errorf("the file %s no longer exists on the job's home node, but the command renamed or linked it to %s: %w", i.From, i.Path, errors.Join(err, fs.ErrNotExist))
 			}
@@ -92,17 +92,17 @@ func (l *changeCollector) collect(ctx context.Context, before string) ([]Change,
 	return slices.Clip(all), nil
 }
 
-// listWrittenTimeout bounds how long listWritten waits for the home node, which the overlay's upper layer is compared
+// listAbandonedTimeout bounds how long listAbandonedWrites waits for the home node, which the overlay's upper layer is compared
 // with.
-const listWrittenTimeout = 2 * time.Second
+const listAbandonedTimeout = 2 * time.Second
 
-// listWritten returns the paths that an aborted command had created or written (Result.Abandoned). Unlike collect, it
+// listAbandonedWrites returns the paths that an aborted command had created or written (Result.Abandoned). Unlike collect, it
 // reads no contents.
-func (l *changeCollector) listWritten(ctx context.Context) (all []Change) {
-	ctx, cancel := context.WithTimeout(ctx, listWrittenTimeout)
+func (l *changeCollector) listAbandonedWrites(ctx context.Context) (all []Change) {
+	ctx, cancel := context.WithTimeout(ctx, listAbandonedTimeout)
 	defer cancel()
 	_ = l.scanDir(ctx, "/", l.upperDir, "/", &tree.Entry{Mode: unix.S_IFDIR}) // an incomplete list is still useful
-	for _, i := range l.present {
+	for _, i := range l.upperEntries {
 		if i.Op == Created || i.Op == Changed {
 			all = append(all, Change{Entry: i.Entry, Op: i.Op})
 		}
@@ -151,7 +151,7 @@ func (l *changeCollector) findOriginal(ctx context.Context, folder *tree.Entry, 
 	if !isDir(folder) {
 		return nil, nil
 	}
-	return l.moment.Find(ctx, path)
+	return l.filesAtStart.Find(ctx, path)
 }
 
 func isDir(e *tree.Entry) bool { return e != nil && e.Mode&unix.S_IFMT == unix.S_IFDIR }
@@ -161,7 +161,7 @@ func isDir(e *tree.Entry) bool { return e != nil && e.Mode&unix.S_IFMT == unix.S
 // records the remaining entries of the replaced directory as deleted.
 func (l *changeCollector) scanReplacedDir(ctx context.Context, path, shows string, before *tree.Entry, seen map[string]bool) error {
 	if shows != "" {
-		moved, err := l.moment.List(ctx, shows)
+		moved, err := l.filesAtStart.List(ctx, shows)
 		if err != nil {
 			return err
 		}
@@ -178,7 +178,7 @@ func (l *changeCollector) scanReplacedDir(ctx context.Context, path, shows strin
 	if !isDir(before) {
 		return nil
 	}
-	had, err := l.moment.List(ctx, path)
+	had, err := l.filesAtStart.List(ctx, path)
 	if err != nil {
 		return err
 	}
@@ -207,20 +207,20 @@ func (l *changeCollector) recordMove(ctx context.Context, path, from string, e, 
 	case unix.S_IFREG:
 		i.From = from
 	case unix.S_IFDIR:
-		l.present = append(l.present, i)
+		l.upperEntries = append(l.upperEntries, i)
 		return l.scanReplacedDir(ctx, path, from, before, make(map[string]bool))
 	case unix.S_IFLNK:
 	default:
 		return nil
 	}
-	l.present = append(l.present, i)
+	l.upperEntries = append(l.upperEntries, i)
 	return nil
 }
 
 // recordDeletion records that an entry of the home node was deleted, including everything below it.
 func (l *changeCollector) recordDeletion(ctx context.Context, path string, e *tree.Entry) error {
 	if kind := e.Mode & unix.S_IFMT; kind != unix.S_IFREG && kind != unix.S_IFDIR && kind != unix.S_IFLNK {
-		l.needs = append(l.needs, Need{path, files.ErrSpecial})
+		l.reasonsToRunAtHome = append(l.reasonsToRunAtHome, Need{path, files.ErrSpecial})
 		return nil
 	}
 	l.deleted = append(l.deleted, Change{Entry: l.homeEntry(path, e), Op: Deleted})
@@ -238,7 +238,7 @@ func (l *changeCollector) recordDeletion(ctx context.Context, path string, e *tr
 
 // homeEntry converts an entry of the home node into an Entry, with the mode that the command saw.
 func (l *changeCollector) homeEntry(path string, e *tree.Entry) Entry {
-	mode, _, _ := l.moment.Owner(e)
+	mode, _, _ := l.filesAtStart.Owner(e)
 	is := Entry{Path: path, Mode: fileMode(mode), MTime: e.MTime, Link: e.Link}
 	if is.Mode.IsRegular() {
 		is.Size, is.Version = e.Size, tree.Version(e.Ino, e.CTime)
@@ -265,8 +265,8 @@ func (l *changeCollector) scanEntry(ctx context.Context, path, at, shows string,
 		i.Op = Changed
 	}
 	alike := before != nil && before.Mode&unix.S_IFMT == st.Mode&unix.S_IFMT
-	if why := l.checkOwnership(&st, above, at, before, alike); why != nil {
-		l.needs = append(l.needs, Need{path, why})
+	if why := l.checkOwnerAndAttributes(&st, above, at, before, alike); why != nil {
+		l.reasonsToRunAtHome = append(l.reasonsToRunAtHome, Need{path, why})
 	}
 	if isDir(before) && !alike {
 		if err := l.scanReplacedDir(ctx, path, "", before, make(map[string]bool)); err != nil {
@@ -283,13 +283,13 @@ func (l *changeCollector) scanEntry(ctx context.Context, path, at, shows string,
 		}
 		i.Fresh = shows == ""
 		i.Retouched = !i.Fresh || above.Mode&^st.Mode&unix.S_ISGID != 0
-		l.present = append(l.present, i)
+		l.upperEntries = append(l.upperEntries, i)
 		if alike && i.MTime != before.MTime && path != "/tmp" && path != "/var/tmp" {
 			l.mtimeChanges = append(l.mtimeChanges, Change{Entry: i.Entry, Op: Attributes, Was: l.homeEntry(path, before)})
 		}
 		if l.commandFailed && l.xattrPrefix == rootXattrPrefix && shows == path && len(path) > files.MaxRedirect {
 			// Once a directory has been copied up, a failed attempt to move it cannot be observed.
-			l.needs = append(l.needs, Need{path, errDeepRename})
+			l.reasonsToRunAtHome = append(l.reasonsToRunAtHome, Need{path, errDeepRename})
 		}
 		return true, l.scanDir(ctx, path, at, shows, before)
 	case unix.S_IFLNK:
@@ -314,13 +314,13 @@ func (l *changeCollector) scanEntry(ctx context.Context, path, at, shows string,
 		}
 	case unix.S_IFIFO:
 		if !isTempPath(path) {
-			l.needs = append(l.needs, Need{path, files.ErrSpecial})
+			l.reasonsToRunAtHome = append(l.reasonsToRunAtHome, Need{path, files.ErrSpecial})
 		}
 		return true, nil
 	default:
 		return true, nil // a socket is useless without its process
 	}
-	l.present = append(l.present, i)
+	l.upperEntries = append(l.upperEntries, i)
 	return true, err
 }
 
@@ -333,7 +333,7 @@ func isTempPath(path string) bool {
 // attributeOp returns the kind of change for an entry with unchanged contents: Attributes if the mode has changed or
 // differ is set, otherwise 0.
 func (l *changeCollector) attributeOp(i *upperEntry, differ bool) Op {
-	if mode, _, _ := l.moment.Owner(i.original); differ || fileMode(mode) != i.Mode {
+	if mode, _, _ := l.filesAtStart.Owner(i.original); differ || fileMode(mode) != i.Mode {
 		return Attributes
 	}
 	return 0
@@ -353,7 +353,7 @@ func (l *changeCollector) mergedHomeDir(ctx context.Context, at, above string) (
 	} else if above == "" {
 		return "", nil
 	}
-	e, err := l.moment.Find(ctx, path)
+	e, err := l.filesAtStart.Find(ctx, path)
 	if err != nil || !isDir(e) {
 		return "", err
 	}

@@ -13,36 +13,36 @@ import (
 const (
 	// maxCreations is how many creations are recorded for one command. It limits the memory to about 10 MB.
 	maxCreations = 1 << 16
-	// maxAbsent limits the created and removed names in Result.Absent, because the home node checks each of them. The
+	// maxCreatedAndRemoved limits the created and removed names in Result.Absent, because the home node checks each of them. The
 	// earliest ones are kept, since a program takes its locks before it does its work.
-	maxAbsent = 1 << 10
+	maxCreatedAndRemoved = 1 << 10
 )
 
 // A creationTracker records the names that a command has tried to create.
 type creationTracker struct {
-	mu        sync.Mutex
-	paths     []string               // the created names, in the order of their first creation
-	requested map[string]fs.FileMode // the type and permissions of the latest creation, by path
+	mu             sync.Mutex
+	paths          []string               // the created names, in the order of their first creation
+	requestedModes map[string]fs.FileMode // the type and permissions of the latest creation, by path
 }
 
 func (t *creationTracker) record(path string, requested fs.FileMode) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if _, known := t.requested[path]; !known {
+	if _, known := t.requestedModes[path]; !known {
 		if len(t.paths) == maxCreations {
 			return
 		}
 		t.paths = append(t.paths, path)
 	}
-	if t.requested == nil {
-		t.requested = make(map[string]fs.FileMode)
+	if t.requestedModes == nil {
+		t.requestedModes = make(map[string]fs.FileMode)
 	}
-	t.requested[path] = requested
+	t.requestedModes[path] = requested
 }
 
-// absentNames returns the paths that were created and removed again (Result.Absent) by a command that has ended with
+// createdAndRemovedPaths returns the paths that were created and removed again (Result.Absent) by a command that has ended with
 // the changes and locks in res.
-func (t *creationTracker) absentNames(ctx context.Context, m moment, res *Result) (absent []string) {
+func (t *creationTracker) createdAndRemovedPaths(ctx context.Context, m filesAtStart, res *Result) (absent []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	// Paths that a change or an element of absent already accounts for.
@@ -67,7 +67,7 @@ func (t *creationTracker) absentNames(ctx context.Context, m moment, res *Result
 			isCovered[path], absent = true, append(absent, path)
 		}
 	}
-	for i := 0; i < len(t.paths) && len(absent) < maxAbsent; i++ {
+	for i := 0; i < len(t.paths) && len(absent) < maxCreatedAndRemoved; i++ {
 		add(t.paths[i])
 	}
 	for _, path := range journals {
@@ -84,7 +84,7 @@ func (t *creationTracker) annotateModes(changes []Change) {
 	var unobserved []*Change
 	for i := range changes {
 		c := &changes[i]
-		switch requested := t.requested[c.Path]; {
+		switch requested := t.requestedModes[c.Path]; {
 		case !c.Fresh || c.Op == Attributes:
 		case requested.Perm() == 0 || requested.Type() != c.Mode.Type():
 			unobserved = append(unobserved, c)

@@ -72,20 +72,20 @@ func isDriverLibrary(name string) bool {
 // each driver file that the home node lacks, because a bind mount needs an existing target.
 const driverLayer = "driver"
 
-// A driverPlacer works out at which paths commands will look for the GPU driver's files, and builds the overlay layer
+// A driverMountPlanner works out at which paths commands will look for the GPU driver's files, and builds the overlay layer
 // that holds their mount points.
-type driverPlacer struct {
-	ctx         context.Context
-	moment      moment
-	layerDir    string
-	bindSources map[string]string      // for each path that commands see, the local file to mount on it
-	layerDirs   map[string]*tree.Entry // directories created in the layer, each with the home node's entry or nil
+type driverMountPlanner struct {
+	ctx          context.Context
+	filesAtStart filesAtStart
+	layerDir     string
+	bindSources  map[string]string      // for each path that commands see, the local file to mount on it
+	layerDirs    map[string]*tree.Entry // directories created in the layer, each with the home node's entry or nil
 }
 
-// placeDriver mounts this machine's driver files at the paths where the home node has a driver, or would have one. m is
+// mountGPUDriver mounts this machine's driver files at the paths where the home node has a driver, or would have one. m is
 // the snapshot of the home node's files for the view's first command.
-func (v *View) placeDriver(ctx context.Context, m moment) error {
-	p := &driverPlacer{ctx: ctx, moment: m, layerDir: filepath.Join(v.dir, driverLayer), bindSources: make(map[string]string), layerDirs: map[string]*tree.Entry{"/": nil}}
+func (v *View) mountGPUDriver(ctx context.Context, m filesAtStart) error {
+	p := &driverMountPlanner{ctx: ctx, filesAtStart: m, layerDir: filepath.Join(v.dir, driverLayer), bindSources: make(map[string]string), layerDirs: map[string]*tree.Entry{"/": nil}}
 	err := removeAll(p.layerDir) // a cancelled command may have left an incomplete layer
 	if err == nil {
 		err = os.Mkdir(p.layerDir, 0o755)
@@ -94,7 +94,7 @@ func (v *View) placeDriver(ctx context.Context, m moment) error {
 		err = p.planMounts(v.gpuDriver)
 	}
 	if err == nil {
-		err = v.copyDirAttributes(p)
+		err = v.copyDriverDirAttributes(p)
 	}
 	for to, from := range p.bindSources {
 		if err == nil {
@@ -108,10 +108,10 @@ func (v *View) placeDriver(ctx context.Context, m moment) error {
 }
 
 // planMounts decides at which paths the files of d are mounted.
-func (p *driverPlacer) planMounts(d *gpuDriver) error {
+func (p *driverMountPlanner) planMounts(d *gpuDriver) error {
 	system := nixDriverDir
 	for _, dir := range slices.Backward(libraryDirs) {
-		e, err := p.moment.Find(p.ctx, dir)
+		e, err := p.filesAtStart.Find(p.ctx, dir)
 		if err != nil {
 			return err
 		}
@@ -138,8 +138,8 @@ func (p *driverPlacer) planMounts(d *gpuDriver) error {
 
 // addMount plans to mount the local file from on the path to. If the home node has no such path, addMount creates a
 // mount point in the layer if always is set, and otherwise does nothing.
-func (p *driverPlacer) addMount(from, to string, always bool) error {
-	e, err := p.moment.Find(p.ctx, to)
+func (p *driverMountPlanner) addMount(from, to string, always bool) error {
+	e, err := p.filesAtStart.Find(p.ctx, to)
 	if err != nil || e == nil && !always {
 		return err
 	}
@@ -157,14 +157,14 @@ func (p *driverPlacer) addMount(from, to string, always bool) error {
 
 // makeDir creates a directory and its parents in the layer. It returns false if that would hide a file or a symbolic
 // link of the home node.
-func (p *driverPlacer) makeDir(dir string) (ok bool, err error) {
+func (p *driverMountPlanner) makeDir(dir string) (ok bool, err error) {
 	if _, known := p.layerDirs[dir]; known {
 		return true, nil
 	}
 	if ok, err = p.makeDir(path.Dir(dir)); err != nil || !ok {
 		return ok, err
 	}
-	e, err := p.moment.Find(p.ctx, dir)
+	e, err := p.filesAtStart.Find(p.ctx, dir)
 	if err != nil || e != nil && !isDir(e) {
 		return false, err
 	}
@@ -172,16 +172,16 @@ func (p *driverPlacer) makeDir(dir string) (ok bool, err error) {
 	return true, os.Mkdir(p.layerDir+dir, 0o755)
 }
 
-// copyDirAttributes gives the directories that hold the GPU driver's mount points the attributes that they have on the
+// copyDriverDirAttributes gives the directories that hold the GPU driver's mount points the attributes that they have on the
 // home node, because the overlay shows the attributes of the uppermost layer.
-func (v *View) copyDirAttributes(p *driverPlacer) error {
+func (v *View) copyDriverDirAttributes(p *driverMountPlanner) error {
 	// Handle children first, because creating an entry changes the modification time of its directory.
 	for _, dir := range slices.Backward(slices.Sorted(maps.Keys(p.layerDirs))) {
 		e := p.layerDirs[dir]
 		if e == nil {
 			continue
 		}
-		mode, uid, gid := p.moment.Owner(e)
+		mode, uid, gid := p.filesAtStart.Owner(e)
 		if v.layerOwner != nil {
 			uid, gid = v.layerOwner.UID, v.layerOwner.GID
 		}

@@ -21,7 +21,7 @@ import (
 func (v *View) At(path string) {
 	v.mountPoint = filepath.Clean(path)
 	if v.mappedIDs != nil {
-		v.mappedIDs.ignoresOverflow = true // this machine's own files have owners that are not mapped
+		v.mappedIDs.showsOverflowOwner = true // this machine's own files have owners that are not mapped
 	}
 }
 
@@ -29,10 +29,10 @@ func (v *View) At(path string) {
 // this machine's files in the working directory, as with /tmp, or the mount point cannot be created.
 const fallbackMountPoint = "/filch"
 
-// mountRoot returns the namespaces in which a command sees the home node's files, and the path at which these are
-// mounted. The path is empty if they are the command's root. If mountRoot has to use fallbackMountPoint, it adjusts
+// mountForCommand returns the namespaces in which a command sees the home node's files, and the path at which these are
+// mounted. The path is empty if they are the command's root. If mountForCommand has to use fallbackMountPoint, it adjusts
 // c.Dir and records the reason in res.Aside.
-func (v *View) mountRoot(layers []string, n string, c *proc.Command, res *Result) (namespaces []*os.File, at string, err error) {
+func (v *View) mountForCommand(layers []string, n string, c *proc.Command, res *Result) (namespaces []*os.File, at string, err error) {
 	if v.mountPoint == "" {
 		namespaces, err = v.holder.Root(layers, n)
 		return namespaces, "", err
@@ -62,13 +62,13 @@ func (v *View) Plain() string { return filepath.Join(v.dir, holder.Plain) }
 // caller first puts all of the home node's files into the directory Plain, and afterwards scans it for changes. before
 // describes its initial contents by path. appended reports whether the command has only appended to a file.
 func (v *View) RunPlain(ctx context.Context, r *proc.Runner, c proc.Command, before map[string]Entry) (res Result, appended func(path string) bool) {
-	namespaces, at, err := v.mountRoot([]string{holder.Plain}, "", &c, &res)
+	namespaces, at, err := v.mountForCommand([]string{holder.Plain}, "", &c, &res)
 	if err != nil {
 		return failedResult(err), nil
 	}
 	defer namespaces[len(namespaces)-1].Close()
 	v.prepareCommand(&c, namespaces)
-	c.Watch.Filter = filterProgram(v.mappedIDs, true, false)
+	c.Watch.Filter = seccompFilterProgram(v.mappedIDs, true, false)
 	a := &appendTracker{upperDir: v.Plain(), initialFiles: before, sizeByPath: make(map[string]int64)}
 	if err := v.execute(ctx, r, c, nil, a, new(creationTracker), at, &res); err != nil {
 		res.fail(err)

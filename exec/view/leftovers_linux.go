@@ -20,11 +20,11 @@ type leftoverReaper struct {
 	mountNamespace uint64          // inode of the command's mount namespace
 	waitingThreads func() []uint32 // returns the threads that are waiting for the home node's files; may be nil
 
-	killedBusyName string    // name of a process that was killed while it was busy, or ""
-	waitStart      time.Time // when the wait for busy processes began; leftoverWorkTimeout counts from here
-	firstKillTime  time.Time
-	cpuTicks       uint64 // total CPU time of the processes at the last poll
-	idlePolls      int    // consecutive polls that found no busy process
+	killedBusyProcessName string    // name of a process that was killed while it was busy, or ""
+	waitStart             time.Time // when the wait for busy processes began; leftoverWorkTimeout counts from here
+	firstKillTime         time.Time
+	cpuTicks              uint64 // total CPU time of the processes at the last poll
+	idlePolls             int    // consecutive polls that found no busy process
 }
 
 const (
@@ -61,7 +61,7 @@ func (r *leftoverReaper) poll() (wait time.Duration, ok bool) {
 		if works != "" && time.Since(r.waitStart) < leftoverWorkTimeout || works == "" && len(all) > 0 && r.idlePolls < maxIdlePolls {
 			return idlePollInterval, true
 		}
-		r.killedBusyName = works
+		r.killedBusyProcessName = works
 	}
 	if r.firstKillTime.IsZero() {
 		r.firstKillTime = time.Now()

@@ -64,16 +64,16 @@ func lockFilter() (program []unix.SockFilter) {
 	return program
 }
 
-// lockOf returns the lock that a thread in an intercepted system call is about to take on one of the home node's files,
+// requestedLockOf returns the lock that a thread in an intercepted system call is about to take on one of the home node's files,
 // which are mounted at the path at. It returns false for any other system call.
-func lockOf(n *seccompNotification, at string) (l Lock, ok bool) {
+func requestedLockOf(n *seccompNotification, at string) (l Lock, ok bool) {
 	i := slices.IndexFunc(lockSyscalls, func(c lockSyscall) bool { return c.arch == n.arch && c.number == n.number })
 	if i < 0 {
 		return l, false
 	}
 	l.Record, l.Exclusive = lockSyscalls[i].isFcntl, n.args[1]&unix.LOCK_EX != 0
 	if l.Record {
-		kind, err := readMemory(int(n.thread), n.args[2], 2) // struct flock begins with its type
+		kind, err := readProcessMemory(int(n.thread), n.args[2], 2) // struct flock begins with its type
 		known := err == nil && len(kind) == 2
 		if known && binary.NativeEndian.Uint16(kind) == unix.F_UNLCK {
 			return l, false
@@ -92,7 +92,7 @@ func lockOf(n *seccompNotification, at string) (l Lock, ok bool) {
 
 // checkLock aborts a command if the home node refuses it a lock. It does not ask about files that the home node did not
 // have when the command started. m may be nil.
-func (v *View) checkLock(ctx context.Context, m moment, one *runningCommand, l Lock) {
+func (v *View) checkLock(ctx context.Context, m filesAtStart, one *runningCommand, l Lock) {
 	if v.locker == nil {
 		return
 	}

@@ -9,12 +9,12 @@ import (
 
 // A lowerSource provides the read-only lower layers of the commands' overlays.
 type lowerSource interface {
-	Begin(context.Context) (moment, error) // returns the snapshot for one command
+	Begin(context.Context) (filesAtStart, error) // returns the snapshot for one command
 	Close() error
 }
 
 // A moment is a snapshot of the home node's files, taken when a command started.
-type moment interface {
+type filesAtStart interface {
 	// Layers returns the lower layers for the overlay, the uppermost first.
 	Layers() []string
 	// Find returns the entry at path, or nil if there is none.

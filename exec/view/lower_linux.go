@@ -13,19 +13,19 @@ type homeSource struct {
 	home files.Home
 }
 
-func (h *homeSource) Begin(ctx context.Context) (moment, error) {
+func (h *homeSource) Begin(ctx context.Context) (filesAtStart, error) {
 	m, err := h.Server.Begin(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return &homeMoment{m, h.home}, nil
+	return &homeFilesAtStart{m, h.home}, nil
 }
 
-type homeMoment struct {
+type homeFilesAtStart struct {
 	*files.Moment
 	home files.Home
 }
 
-func (m *homeMoment) Open(ctx context.Context, path string, e *tree.Entry) (files.Contents, error) {
+func (m *homeFilesAtStart) Open(ctx context.Context, path string, e *tree.Entry) (files.Contents, error) {
 	return m.home.Open(ctx, path, e)
 }

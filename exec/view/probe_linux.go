@@ -21,7 +21,7 @@ func Probe(dir string) error {
 		return err
 	}
 	defer removeAll(at)
-	v, err := startView(newPlan(at+"/view", &files.Owner{UID: uint32(os.Geteuid()), GID: uint32(os.Getegid())}, nil), &files.Owner{})
+	v, err := startView(newHolderPlan(at+"/view", &files.Owner{UID: uint32(os.Geteuid()), GID: uint32(os.Getegid())}, nil), &files.Owner{})
 	if err != nil {
 		o := findMountObstacles()
 		return fmt.Errorf("%w%s", err, o.remedy())
@@ -40,7 +40,7 @@ func Probe(dir string) error {
 	if err != nil {
 		return err
 	}
-	err = (&proc.Watch{Filter: filterProgram(nil, false, true), Listener: socket, Namespaces: namespaces}).Try()
+	err = (&proc.Watch{Filter: seccompFilterProgram(nil, false, true), Listener: socket, Namespaces: namespaces}).Try()
 	socket.Close()
 	if err = errors.Join(err, s.shutdown(&leftoverReaper{ctx: context.Background()})); err != nil {
 		return fmt.Errorf("%w (%w)", err, errors.ErrUnsupported)

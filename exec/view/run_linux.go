@@ -23,9 +23,9 @@ type runningCommand struct {
 	appends   *appendTracker
 	creations *creationTracker
 
-	mu              sync.Mutex
-	needs           []Need
-	copiedHardLinks []string // the home node's hard-linked files that the overlay has copied for writing
+	mu                 sync.Mutex
+	reasonsToRunAtHome []Need
+	copiedHardLinks    []string // the home node's hard-linked files that the overlay has copied for writing
 }
 
 // errMustRunAtHome is the cancellation cause of a command that has to run on the home node.
@@ -34,7 +34,7 @@ var errMustRunAtHome = errors.New("the command must run on the job's home node, 
 // execute runs c and then ends the processes that it leaves behind. The home node's files are mounted at the path at,
 // a records the files that c has only appended to, and created records the names that c creates. m is nil if the files
 // are in an ordinary directory.
-func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m moment, a *appendTracker, created *creationTracker, at string, res *Result) error {
+func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m filesAtStart, a *appendTracker, created *creationTracker, at string, res *Result) error {
 	inode, err := inodeOf(c.Watch.Namespaces[len(c.Watch.Namespaces)-1])
 	if err != nil {
 		return err
@@ -44,9 +44,9 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m mo
 	one := &runningCommand{mountNamespace: inode, cancel: cancel, appends: a, creations: created}
 	var renames func(string)
 	if v.xattrPrefix == userXattrPrefix && m != nil {
-		c.Watch.Filter = filterProgram(v.mappedIDs, false, true)
+		c.Watch.Filter = seccompFilterProgram(v.mappedIDs, false, true)
 		renames = func(path string) {
-			if v.isUnrenamableDir(ctx, m, a.upperDir, path) {
+			if v.isDirFromHome(ctx, m, a.upperDir, path) {
 				one.abort(path, ErrRename)
 			}
 		}
@@ -58,7 +58,7 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m mo
 			v.checkLock(ctx, m, one, l)
 		}
 	}, func(n *seccompNotification) {
-		if need, ok := attributeNeed(n, v.mappedIDs, at); ok {
+		if need, ok := attributeCallNeedsHome(n, v.mappedIDs, at); ok {
 			one.abort(need.Path, need.Why)
 		}
 	})
@@ -86,15 +86,15 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m mo
 	one.mu.Lock()
 	defer one.mu.Unlock()
 	res.copiedHardLinks = one.copiedHardLinks
-	if res.Needs = one.needs; behind.killedBusyName != "" && len(one.needs) == 0 {
-		res.Needs = []Need{{behind.killedBusyName, errBackgroundProcess}}
+	if res.Needs = one.reasonsToRunAtHome; behind.killedBusyProcessName != "" && len(one.reasonsToRunAtHome) == 0 {
+		res.Needs = []Need{{behind.killedBusyProcessName, errBackgroundProcess}}
 	}
 	return err
 }
 
-// abortThread aborts the command to which a thread belongs, because the thread is waiting for a file that the home node
+// abortCommandOfThread aborts the command to which a thread belongs, because the thread is waiting for a file that the home node
 // does not provide.
-func (v *View) abortThread(thread uint32, path string, why error) {
+func (v *View) abortCommandOfThread(thread uint32, path string, why error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for _, one := range v.commandsOf(int(thread)) {
@@ -151,16 +151,16 @@ func (v *View) uniqueCommandOf(thread uint32) *runningCommand {
 // abort kills a command that has to run on the home node, and records the reason.
 func (r *runningCommand) abort(path string, why error) {
 	r.mu.Lock()
-	r.needs = append(r.needs, Need{path, why})
+	r.reasonsToRunAtHome = append(r.reasonsToRunAtHome, Need{path, why})
 	r.mu.Unlock()
 	r.cancel(errMustRunAtHome)
 	killAll(processesInNamespace(r.mountNamespace))
 }
 
-// isUnrenamableDir reports whether path is one of the home node's directories. In an overlay that an ordinary user has
+// isDirFromHome reports whether path is one of the home node's directories. In an overlay that an ordinary user has
 // mounted, renaming such a directory fails with EXDEV, and mv would then copy all of its contents.
-func (v *View) isUnrenamableDir(ctx context.Context, m moment, upper, path string) bool {
-	l := changeCollector{moment: m, xattrPrefix: v.xattrPrefix}
+func (v *View) isDirFromHome(ctx context.Context, m filesAtStart, upper, path string) bool {
+	l := changeCollector{filesAtStart: m, xattrPrefix: v.xattrPrefix}
 	if opaque, _ := l.overlayXattr(filepath.Join(upper, path), "opaque"); opaque == "y" {
 		return false // the command has deleted and recreated the directory
 	}

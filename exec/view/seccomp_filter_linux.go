@@ -39,10 +39,10 @@ func pathSyscallOf(n *seccompNotification) *pathSyscall {
 	return nil
 }
 
-// filterProgram returns a seccomp filter for a command, as a BPF program in the kernel's memory layout. It reports file
+// seccompFilterProgram returns a seccomp filter for a command, as a BPF program in the kernel's memory layout. It reports file
 // locks, the calls that attributeFilter selects for ids and, if asked, opens with O_APPEND and renames. A reported
 // system call can fail with EINTR if the command handles signals, so a filter should report as few calls as possible.
-func filterProgram(ids *mappedIDs, appends, renames bool) (b []byte) {
+func seccompFilterProgram(ids *mappedIDs, appends, renames bool) (b []byte) {
 	program := append(lockFilter(), attributeFilter(ids)...)
 	for _, c := range pathSyscalls {
 		if c.flagsArg == noArg && !renames || c.flagsArg != noArg && !appends {
@@ -50,7 +50,7 @@ func filterProgram(ids *mappedIDs, appends, renames bool) (b []byte) {
 		}
 		tests := []unix.SockFilter{bpfNotify}
 		if c.flagsArg != noArg {
-			tests = []unix.SockFilter{bpfLoadArg(c.flagsArg), {Code: bpfIfAny, K: unix.O_APPEND, Jf: 1}, bpfNotify}
+			tests = []unix.SockFilter{bpfLoadArg(c.flagsArg), {Code: bpfIfAnyBitSet, K: unix.O_APPEND, Jf: 1}, bpfNotify}
 		}
 		program = append(program, bpfIfSyscall(c.arch, c.number, tests)...)
 	}
@@ -63,10 +63,10 @@ func filterProgram(ids *mappedIDs, appends, renames bool) (b []byte) {
 
 // These are the BPF operations of the filters.
 const (
-	bpfLoad    = unix.BPF_LD | unix.BPF_W | unix.BPF_ABS
-	bpfIfEqual = unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K
-	bpfIfAny   = unix.BPF_JMP | unix.BPF_JSET | unix.BPF_K
-	bpfReturn  = unix.BPF_RET | unix.BPF_K
+	bpfLoad        = unix.BPF_LD | unix.BPF_W | unix.BPF_ABS
+	bpfIfEqual     = unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K
+	bpfIfAnyBitSet = unix.BPF_JMP | unix.BPF_JSET | unix.BPF_K
+	bpfReturn      = unix.BPF_RET | unix.BPF_K
 )
 
 // bpfNotify is the instruction that reports a system call.

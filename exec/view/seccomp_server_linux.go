@@ -19,7 +19,7 @@ type seccompServer struct {
 	appends        *appendTracker
 	onRename       func(string)               // called before a file is renamed; nil if the filter does not report renames
 	onLock         func(Lock)                 // called before a lock is taken
-	onOther        func(*seccompNotification) // called before any other intercepted system call
+	onOtherSyscall func(*seccompNotification) // called before any other intercepted system call
 	listenerSocket int                        // socket on which the command sends its seccomp listener descriptors
 	stopFD         int                        // an eventfd that becomes readable when the server has to stop
 	done           chan struct{}              // closed when serve returns
@@ -31,7 +31,7 @@ func newSeccompServer(a *appendTracker, at string, renames func(path string), lo
 	if err != nil {
 		return nil, nil, err
 	}
-	s := &seccompServer{mountPoint: at, appends: a, onRename: renames, onLock: locks, onOther: other, listenerSocket: pair[0], done: make(chan struct{})}
+	s := &seccompServer{mountPoint: at, appends: a, onRename: renames, onLock: locks, onOtherSyscall: other, listenerSocket: pair[0], done: make(chan struct{})}
 	if s.stopFD, err = unix.Eventfd(0, unix.EFD_CLOEXEC); err != nil {
 		unix.Close(pair[0])
 		unix.Close(pair[1])
@@ -147,13 +147,13 @@ func (s *seccompServer) answerNext(listener int) bool {
 
 // handleSyscall reports the system call that a thread is about to make. The thread waits until handleSyscall returns.
 func (s *seccompServer) handleSyscall(n *seccompNotification) {
-	if l, ok := lockOf(n, s.mountPoint); ok {
+	if l, ok := requestedLockOf(n, s.mountPoint); ok {
 		s.onLock(l)
 		return
 	}
 	c := pathSyscallOf(n)
 	if c == nil {
-		s.onOther(n)
+		s.onOtherSyscall(n)
 		return
 	}
 	switch path, ok := strings.CutPrefix(c.targetPath(n), s.mountPoint); {

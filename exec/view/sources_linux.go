@@ -18,10 +18,10 @@ import (
 // fileVersion.
 type fileVersion struct{ size, mtime int64 }
 
-// findSources finds the files with contents that the home node already has, at the same path or another one. A file
+// findContentsKnownAtHome finds the files with contents that the home node already has, at the same path or another one. A file
 // that the overlay has copied up is not necessarily different: the command may have only renamed it or changed its
 // permissions. Programs can reset modification times, so the contents are compared.
-func (l *changeCollector) findSources(ctx context.Context) error {
+func (l *changeCollector) findContentsKnownAtHome(ctx context.Context) error {
 	gone := make(map[fileVersion][]string) // files of the home node that the command has deleted, renamed or replaced
 	for _, c := range l.deleted {
 		if c.Mode.IsRegular() {
@@ -29,15 +29,15 @@ func (l *changeCollector) findSources(ctx context.Context) error {
 			gone[v] = append(gone[v], c.Path)
 		}
 	}
-	for n := range l.present {
-		if i := &l.present[n]; i.original != nil && i.original.Type() == tree.TypeFile {
+	for n := range l.upperEntries {
+		if i := &l.upperEntries[n]; i.original != nil && i.original.Type() == tree.TypeFile {
 			v := fileVersion{i.original.Size, i.original.MTime}
 			gone[v] = append(gone[v], i.Path)
 		}
 	}
 	names := make(map[uint64]string) // by inode of a hard-linked file, the home node's path with its contents
-	for n := range l.present {
-		i := &l.present[n]
+	for n := range l.upperEntries {
+		i := &l.upperEntries[n]
 		if i.File == "" { // not a regular file, or a file that moved with its directory and already has From
 			continue
 		}
@@ -63,22 +63,22 @@ func (l *changeCollector) findSources(ctx context.Context) error {
 		}
 	}
 	intact := make(map[string]bool) // files of the home node that still exist unchanged under some name
-	for n := range l.present {
-		i := &l.present[n]
+	for n := range l.upperEntries {
+		i := &l.upperEntries[n]
 		if i.linkedInode != 0 && i.From == "" {
 			i.From = names[i.linkedInode]
 		}
 		intact[i.From] = true
 		// An ordinary user's overlay fails with ESTALE to rename a new link onto the file that it was made from.
 		if l.commandFailed && l.xattrPrefix == userXattrPrefix && i.linkedInode != 0 && i.From != "" && i.From != i.Path {
-			l.needs = append(l.needs, Need{i.Path, ErrNames})
+			l.reasonsToRunAtHome = append(l.reasonsToRunAtHome, Need{i.Path, ErrNames})
 		}
 		if i.From != "" {
 			i.File = ""
 			// Renaming one hard link of a file onto another does nothing on the home node, but the overlay treats them
 			// as two files.
 			if was := i.original; was != nil && was.Nlink > 1 && l.deletedHardLinks[fileVersion{was.Size, was.MTime}] {
-				l.needs = append(l.needs, Need{i.Path, ErrNames})
+				l.reasonsToRunAtHome = append(l.reasonsToRunAtHome, Need{i.Path, ErrNames})
 			}
 		}
 		switch {
@@ -94,7 +94,7 @@ func (l *changeCollector) findSources(ctx context.Context) error {
 	// The command may have changed a file with several links before it removed or renamed the name that it used.
 	for _, path := range l.copiedHardLinks {
 		if !intact[path] {
-			l.needs = append(l.needs, Need{path, ErrNames})
+			l.reasonsToRunAtHome = append(l.reasonsToRunAtHome, Need{path, ErrNames})
 		}
 	}
 	return nil
@@ -105,14 +105,14 @@ func (l *changeCollector) findSources(ctx context.Context) error {
 func (l *changeCollector) classifyModified(ctx context.Context, i *upperEntry) error {
 	was := i.original != nil && i.original.Type() == tree.TypeFile
 	if was && i.original.Nlink > 1 {
-		l.needs = append(l.needs, Need{i.Path, ErrNames})
+		l.reasonsToRunAtHome = append(l.reasonsToRunAtHome, Need{i.Path, ErrNames})
 	}
 	if !l.appends.isAppendOnly(i.Path) || i.linkedInode != 0 || i.original != nil && (!was || !i.isCopiedUp || i.sourcePath != i.Path || i.Size < i.original.Size) {
 		return nil
 	}
 	if i.original != nil {
 		// The command may have moved another of the home node's files to this path.
-		if same, err := l.hasHomePrefix(ctx, i, i.Path, i.original); err != nil || !same {
+		if same, err := l.beginsWithHomeContents(ctx, i, i.Path, i.original); err != nil || !same {
 			return err
 		}
 	}
@@ -122,19 +122,19 @@ func (l *changeCollector) classifyModified(ctx context.Context, i *upperEntry) e
 
 // hasSameContents reports whether the file i has the same contents as the home node's file at path.
 func (l *changeCollector) hasSameContents(ctx context.Context, i *upperEntry, path string) (bool, error) {
-	e, err := l.moment.Find(ctx, path)
+	e, err := l.filesAtStart.Find(ctx, path)
 	if err != nil || e == nil || e.Mode&unix.S_IFMT != unix.S_IFREG || e.Size != i.Size {
 		return false, err
 	}
-	return l.hasHomePrefix(ctx, i, path, e)
+	return l.beginsWithHomeContents(ctx, i, path, e)
 }
 
-// hasHomePrefix reports whether the file i begins with the whole contents of the home node's file e.
-func (l *changeCollector) hasHomePrefix(ctx context.Context, i *upperEntry, path string, e *tree.Entry) (bool, error) {
+// beginsWithHomeContents reports whether the file i begins with the whole contents of the home node's file e.
+func (l *changeCollector) beginsWithHomeContents(ctx context.Context, i *upperEntry, path string, e *tree.Entry) (bool, error) {
 	if e.Size == 0 {
 		return true, nil
 	}
-	was, err := l.moment.Open(ctx, path, e)
+	was, err := l.filesAtStart.Open(ctx, path, e)
 	if err != nil { // the home node no longer has this version, so treat the file as different
 		return false, ctx.Err()
 	}
@@ -169,8 +169,8 @@ func (l *changeCollector) hasHomePrefix(ctx context.Context, i *upperEntry, path
 // paths. Only that first change retains its File.
 func (l *changeCollector) assignHardLinks() {
 	first := make(map[uint64]*upperEntry)
-	for n := range l.present {
-		i := &l.present[n]
+	for n := range l.upperEntries {
+		i := &l.upperEntries[n]
 		switch {
 		case i.linkedInode == 0 || i.From != "" || i.Op != Created && i.Op != Changed:
 		case first[i.linkedInode] == nil:

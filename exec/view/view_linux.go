@@ -26,15 +26,15 @@ import (
 
 // A View runs commands on this machine with the files of a home node. It is safe for concurrent use.
 type View struct {
-	dir            string
-	user           *proc.User // the user that runs the commands; nil means this process's user
-	layerOwner     *proc.User // local owner of the overlays' writable layers; nil means this process's user
-	holder         *holder.Holder
-	xattrPrefix    string // prefix of the overlay's extended attributes
-	lower          lowerSource
-	lastCommandID  atomic.Int64 // number of the latest command, which names its scratch directory
-	gpuDriver      *gpuDriver   // nil if this machine has no NVIDIA GPU
-	isDriverPlaced bool         // the GPU driver's mounts have been set up (placeDriver); guarded by driverMu
+	dir                string
+	user               *proc.User // the user that runs the commands; nil means this process's user
+	layerOwner         *proc.User // local owner of the overlays' writable layers; nil means this process's user
+	holder             *holder.Holder
+	xattrPrefix        string // prefix of the overlay's extended attributes
+	lower              lowerSource
+	lastCommandID      atomic.Int64 // number of the latest command, which names its scratch directory
+	gpuDriver          *gpuDriver   // nil if this machine has no NVIDIA GPU
+	isGPUDriverMounted bool         // the GPU driver's mounts have been set up (mountGPUDriver); guarded by driverMu
 	// notifyAppend tells the home node that a file is opened to append. It is nil unless the Home is a files.Appender.
 	notifyAppend func(path string)
 	// locker asks the home node before a command locks a file. It is nil unless the Home is a Locker.
@@ -63,12 +63,12 @@ const (
 // its groups. Otherwise, a user namespace maps the local user to the ID of o, and the files of other users appear to
 // belong to that user. If this machine does not support views, the error says why and wraps errors.ErrUnsupported.
 func New(dir string, h files.Home, o files.Owner, u *proc.User) (*View, error) {
-	p := newPlan(dir, &o, u)
+	p := newHolderPlan(dir, &o, u)
 	v, err := startView(p, &o)
 	if err != nil {
 		return nil, err
 	}
-	s, err := files.Serve(v.holder.Fuse, h, o, v.abortThread)
+	s, err := files.Serve(v.holder.Fuse, h, o, v.abortCommandOfThread)
 	if err != nil {
 		v.holder.Close()
 		return nil, err
@@ -87,8 +87,8 @@ func New(dir string, h files.Home, o files.Owner, u *proc.User) (*View, error) {
 	return v, nil
 }
 
-// newPlan decides which user commands run as, and whether they need a user namespace.
-func newPlan(dir string, o *files.Owner, u *proc.User) *holder.Plan {
+// newHolderPlan decides which user commands run as, and whether they need a user namespace.
+func newHolderPlan(dir string, o *files.Owner, u *proc.User) *holder.Plan {
 	p := &holder.Plan{Dir: dir, UID: o.UID, GID: o.GID}
 	o.All = proc.MayChangeUser() && (u == nil || u.UID == o.UID)
 	if p.Own = !o.All; p.Own {
@@ -111,7 +111,7 @@ func startView(p *holder.Plan, o *files.Owner) (*View, error) {
 	if p.Own {
 		v.xattrPrefix = userXattrPrefix
 		// Root sees itself as the owner of all files.
-		v.mappedIDs = &mappedIDs{uid: o.UID, gid: o.GID, ignoresOverflow: o.UID != 0}
+		v.mappedIDs = &mappedIDs{uid: o.UID, gid: o.GID, showsOverflowOwner: o.UID != 0}
 		if int(p.Runs.UID) != os.Geteuid() {
 			v.layerOwner = &p.Runs
 		}
@@ -188,7 +188,7 @@ func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Res
 	var at string
 	layers, err := v.lowerLayers(ctx, m)
 	if err == nil {
-		namespaces, at, err = v.mountRoot(layers, n, &c, &res)
+		namespaces, at, err = v.mountForCommand(layers, n, &c, &res)
 	}
 	if err != nil {
 		res.fail(err)
@@ -203,17 +203,17 @@ func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Res
 	case err != nil:
 		res.fail(err)
 	case len(res.Needs) > 0:
-		l := changeCollector{moment: m, upperDir: a.upperDir, xattrPrefix: v.xattrPrefix}
-		res.Abandoned = l.listWritten(ctx)
+		l := changeCollector{filesAtStart: m, upperDir: a.upperDir, xattrPrefix: v.xattrPrefix}
+		res.Abandoned = l.listAbandonedWrites(ctx)
 	case !wanted || errors.As(res.Err, new(*proc.StartError)):
 	default:
-		l := changeCollector{moment: m, upperDir: a.upperDir, xattrPrefix: v.xattrPrefix, appends: a, fileCreator: v.fileCreator, commandFailed: res.State == task.Failed, copiedHardLinks: res.copiedHardLinks}
+		l := changeCollector{filesAtStart: m, upperDir: a.upperDir, xattrPrefix: v.xattrPrefix, appends: a, fileCreator: v.fileCreator, commandFailed: res.State == task.Failed, copiedHardLinks: res.copiedHardLinks}
 		if res.Changes, err = l.collect(ctx, filepath.Join(scratch, "root")); err != nil {
 			res.fail(fmt.Errorf("%w: %w", ErrCollect, err))
-		} else if res.Needs = l.needs; len(l.needs) > 0 {
+		} else if res.Needs = l.reasonsToRunAtHome; len(l.reasonsToRunAtHome) > 0 {
 			res.Changes = nil
 		} else {
-			res.Times, res.Absent = l.mtimeChanges, created.absentNames(ctx, m, &res)
+			res.Times, res.Absent = l.mtimeChanges, created.createdAndRemovedPaths(ctx, m, &res)
 			created.annotateModes(res.Changes)
 		}
 	}
@@ -221,13 +221,13 @@ func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Res
 }
 
 // lowerLayers returns the directories that lie below the writable layer in a command's overlay, the uppermost first.
-func (v *View) lowerLayers(ctx context.Context, m moment) (all []string, err error) {
+func (v *View) lowerLayers(ctx context.Context, m filesAtStart) (all []string, err error) {
 	if v.gpuDriver != nil && v.mountPoint == "" {
 		v.driverMu.Lock()
 		defer v.driverMu.Unlock()
-		if !v.isDriverPlaced {
-			err = v.placeDriver(ctx, m)
-			v.isDriverPlaced = err == nil
+		if !v.isGPUDriverMounted {
+			err = v.mountGPUDriver(ctx, m)
+			v.isGPUDriverMounted = err == nil
 		}
 		all = append(all, driverLayer)
 	}
@@ -239,7 +239,7 @@ func (v *View) lowerLayers(ctx context.Context, m moment) (all []string, err err
 
 // prepareCommand sets c up to enter the namespaces and to run as the view's user.
 func (v *View) prepareCommand(c *proc.Command, namespaces []*os.File) {
-	c.Watch = &proc.Watch{Filter: filterProgram(v.mappedIDs, false, false), MaxFiles: v.holder.MaxFiles, Namespaces: namespaces, Owner: v.layerOwner}
+	c.Watch = &proc.Watch{Filter: seccompFilterProgram(v.mappedIDs, false, false), MaxFiles: v.holder.MaxFiles, Namespaces: namespaces, Owner: v.layerOwner}
 	c.User = v.user
 	if c.Env != nil && !slices.ContainsFunc(c.Env, func(kv string) bool { return strings.HasPrefix(kv, "PWD=") }) {
 		c.Env = append(slices.Clone(c.Env), "PWD="+c.Dir)

@@ -380,8 +380,8 @@ func TestWhatStillWorksIsNamed(t *testing.T) {
 		return string(name) == "sh\n" && mountNamespaceOf(c.Process.Pid) != mine
 	})
 	left := leftoverReaper{ctx: t.Context(), mountNamespace: mountNamespaceOf(c.Process.Pid), waitStart: time.Now().Add(-leftoverWorkTimeout)}
-	if _, ok := left.poll(); !ok || left.killedBusyName != "sh" {
-		t.Errorf("%q still works, %v", left.killedBusyName, ok)
+	if _, ok := left.poll(); !ok || left.killedBusyProcessName != "sh" {
+		t.Errorf("%q still works, %v", left.killedBusyProcessName, ok)
 	}
 	steady.Until(t, "the process is killed", func() bool { return mountNamespaceOf(c.Process.Pid) == 0 })
 	if all := processesInNamespace(0); len(all) > 0 {

@@ -19,8 +19,8 @@ import (
 // evicted.
 const maxCacheBytes = 512 << 20
 
-// cacheName is the name of the directory of compiled programs.
-const cacheName = "filch-wasm"
+// cacheDirName is the name of the directory of compiled programs.
+const cacheDirName = "filch-wasm"
 
 // cacheDir returns the directory for compiled programs, or "" if there is none, in which case every start compiles. It
 // prefers the home directory from the user database, because HOME is overridden for commands from other nodes. Service
@@ -28,10 +28,10 @@ const cacheName = "filch-wasm"
 func cacheDir() string {
 	var places []string
 	if is, err := user.Current(); err == nil && filepath.IsAbs(is.HomeDir) {
-		places = append(places, filepath.Join(is.HomeDir, ".cache", cacheName))
+		places = append(places, filepath.Join(is.HomeDir, ".cache", cacheDirName))
 	}
 	if uid := os.Geteuid(); uid >= 0 {
-		name := cacheName + "-" + strconv.Itoa(uid)
+		name := cacheDirName + "-" + strconv.Itoa(uid)
 		places = append(places, "/var/tmp/"+name, "/tmp/"+name)
 	}
 	return firstPrivateDir(places)

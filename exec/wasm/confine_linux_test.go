@@ -89,7 +89,7 @@ func TestTheKernelConfinesTheProcess(t *testing.T) {
 // TestConfinedProgramEndsAtItsLimits: each step but the last is within the allowance.
 func TestConfinedProgramEndsAtItsLimits(t *testing.T) {
 	t.Parallel()
-	open := func(f *boundedDir, name string) sys.File {
+	open := func(f *confinedDir, name string) sys.File {
 		file, errno := f.OpenFile(name, sys.O_CREAT|sys.O_RDWR, 0o666)
 		if errno != 0 {
 			t.Fatal(errno)
@@ -97,19 +97,19 @@ func TestConfinedProgramEndsAtItsLimits(t *testing.T) {
 		t.Cleanup(func() { file.Close() })
 		return file
 	}
-	for name, last := range map[string]func(*boundedDir){
-		"file":     func(f *boundedDir) { open(f, "e") },
-		"folder":   func(f *boundedDir) { f.Mkdir("e", 0o777) },
-		"link":     func(f *boundedDir) { f.Symlink("d", "e") },
-		"name":     func(f *boundedDir) { f.Link("d", "e") },
-		"write":    func(f *boundedDir) { open(f, "d").Write(make([]byte, 3)) },
-		"write at": func(f *boundedDir) { open(f, "d").Pwrite([]byte{1}, 10) },
-		"seek":     func(f *boundedDir) { d := open(f, "d"); d.Seek(10, 0); d.Write([]byte{1}) },
-		"extend":   func(f *boundedDir) { open(f, "d").Truncate(11) },
-		"output":   func(*boundedDir) { (&boundedWriter{io.Discard, 2}).Write(make([]byte, 3)) },
+	for name, last := range map[string]func(*confinedDir){
+		"file":     func(f *confinedDir) { open(f, "e") },
+		"folder":   func(f *confinedDir) { f.Mkdir("e", 0o777) },
+		"link":     func(f *confinedDir) { f.Symlink("d", "e") },
+		"name":     func(f *confinedDir) { f.Link("d", "e") },
+		"write":    func(f *confinedDir) { open(f, "d").Write(make([]byte, 3)) },
+		"write at": func(f *confinedDir) { open(f, "d").Pwrite([]byte{1}, 10) },
+		"seek":     func(f *confinedDir) { d := open(f, "d"); d.Seek(10, 0); d.Write([]byte{1}) },
+		"extend":   func(f *confinedDir) { open(f, "d").Truncate(11) },
+		"output":   func(*confinedDir) { (&boundedWriter{io.Discard, 2}).Write(make([]byte, 3)) },
 	} {
 		left := &quota{files: 4, bytes: 10}
-		f, err := newBoundedDir(t.TempDir(), left)
+		f, err := newConfinedDir(t.TempDir(), left)
 		if err != nil {
 			t.Fatal(err)
 		}

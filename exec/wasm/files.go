@@ -71,7 +71,7 @@ func (j *invocation) confinedMounts(left *quota) (all wazero.FSConfig, dir strin
 	}
 	all, dir = wazero.NewFSConfig(), "/"
 	add := func(at, as string) {
-		f, bad := newBoundedDir(at, left)
+		f, bad := newConfinedDir(at, left)
 		if bad != nil {
 			err = bad
 			return

@@ -9,7 +9,7 @@ import (
 )
 
 // allowedSyscalls lists the system calls that this process needs while a program runs, for the Go runtime and for the
-// program's files. Apart from the special cases in newFilter, every other call fails with EPERM. That includes the
+// program's files. Apart from the special cases in newSeccompFilter, every other call fails with EPERM. That includes the
 // calls that create connections, processes or keys, inspect other processes, or change owners, permissions or limits.
 var allowedSyscalls = append([]uint32{
 	unix.SYS_READ, unix.SYS_WRITE, unix.SYS_READV, unix.SYS_WRITEV, unix.SYS_PREAD64, unix.SYS_PWRITE64, unix.SYS_OPENAT, unix.SYS_CLOSE,
@@ -25,7 +25,7 @@ var allowedSyscalls = append([]uint32{
 
 // installSeccompFilter installs the seccomp filter on all threads of this process. It cannot be undone.
 func installSeccompFilter() error {
-	filter := newFilter(uint32(os.Getpid()))
+	filter := newSeccompFilter(uint32(os.Getpid()))
 	program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
 	_, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, unix.SECCOMP_FILTER_FLAG_TSYNC, uintptr(unsafe.Pointer(&program)))
 	runtime.KeepAlive(filter)
@@ -44,10 +44,10 @@ const (
 	seccompArgSize    = 8 // distance between arguments
 )
 
-// newFilter returns the BPF program of the seccomp filter. Besides allowedSyscalls, it allows creating threads but not
+// newSeccompFilter returns the BPF program of the seccomp filter. Besides allowedSyscalls, it allows creating threads but not
 // processes, and sending signals only to this process's own threads. A stopped resident must not be able to resume
 // itself, so the filter denies SIGCONT and signal-driven I/O (F_SETOWN, F_SETSIG).
-func newFilter(self uint32) []unix.SockFilter {
+func newSeccompFilter(self uint32) []unix.SockFilter {
 	load := func(at uint32) unix.SockFilter {
 		return unix.SockFilter{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: at}
 	}

@@ -19,9 +19,9 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 )
 
-// exitTrap is the exit code of a program that was terminated by a trap, such as a division by zero, or for exceeding a
+// trapExitCode is the exit code of a program that was terminated by a trap, such as a division by zero, or for exceeding a
 // limit. Shells use this code for SIGABRT.
-const exitTrap = 128 + 6
+const trapExitCode = 128 + 6
 
 // An invocation is one run of a program.
 type invocation struct {
@@ -45,16 +45,16 @@ func parseInvocation(args, env []string) (j invocation, ok bool) {
 
 // A host is the process that runs a program. A resident host runs many invocations in sequence, all with one set of
 // directories.
-type host struct {
+type programRunner struct {
 	program  []byte // the contents of the loaded WebAssembly file; nil before the first invocation
 	runtime  wazero.Runtime
 	compiled wazero.CompiledModule
 	memory   mappedMemory
 }
 
-// hostMain is the main function of a process named proc.WebAssemblyName. It returns the exit code.
-func hostMain(args []string) int {
-	var h host
+// programRunnerMain is the main function of a process named proc.WebAssemblyName. It returns the exit code.
+func programRunnerMain(args []string) int {
+	var h programRunner
 	if proc.IsResident(args) {
 		return proc.Reside(h.run)
 	}
@@ -64,7 +64,7 @@ func hostMain(args []string) int {
 
 // run runs an invocation and returns its exit code. Unless the program exited by itself, the process must not run
 // another.
-func (h *host) run(args, env []string) (int, proc.After) {
+func (h *programRunner) run(args, env []string) (int, proc.After) {
 	j, ok := parseInvocation(args, env)
 	if !ok {
 		fmt.Fprintln(os.Stderr, proc.WebAssemblyName+": this is an internal helper process of filch; do not run it directly")
@@ -77,7 +77,7 @@ func (h *host) run(args, env []string) (int, proc.After) {
 		return 0, proc.Declines
 	}
 	if err == nil {
-		code, err = h.instantiate(&j)
+		code, err = h.runInNewInstance(&j)
 	}
 	if err != nil {
 		fmt.Fprintf(os.Stderr, "filch: %s: %v\n", j.args[0], err)
@@ -88,7 +88,7 @@ func (h *host) run(args, env []string) (int, proc.After) {
 
 // load compiles the program of j, and confines this process if j is confined. code is meaningful only if err is not
 // nil.
-func (h *host) load(j *invocation) (code int, err error) {
+func (h *programRunner) load(j *invocation) (code int, err error) {
 	cache := cacheDir()
 	if j.allowedDirs != nil {
 		compiling := j.allowedDirs
@@ -118,9 +118,9 @@ func (h *host) load(j *invocation) (code int, err error) {
 	return proc.ExitFilchFailed, err
 }
 
-// instantiate runs j in a new instance, which inherits no memory, table or open file from an earlier instance. It
+// runInNewInstance runs j in a new instance, which inherits no memory, table or open file from an earlier instance. It
 // returns the exit code, and an error if the program did not exit by itself.
-func (h *host) instantiate(j *invocation) (int, error) {
+func (h *programRunner) runInNewInstance(j *invocation) (int, error) {
 	config, done, err := j.moduleConfig(builtByGo(h.program))
 	if err != nil {
 		return proc.ExitFilchFailed, err
@@ -134,9 +134,9 @@ func (h *host) instantiate(j *invocation) (int, error) {
 	case errors.As(err, &exit):
 		return int(exit.ExitCode() & 0xff), nil
 	case errors.As(err, &limit):
-		return exitTrap, limit
+		return trapExitCode, limit
 	case err != nil:
-		return exitTrap, err
+		return trapExitCode, err
 	}
 	_ = instance.Close(ctx) // as at process exit, failing to close a file is not an error
 	return 0, nil
@@ -160,7 +160,7 @@ func (j *invocation) moduleConfig(isGo bool) (c wazero.ModuleConfig, done func()
 		all, dir := unconfinedMounts(isGo)
 		return c.WithFSConfig(all).WithEnv("PWD", dir).WithStdin(in).WithStdout(out).WithStderr(errs), func() {}, nil
 	}
-	left := &quota{files: maxFiles, bytes: maxWrittenBytes}
+	left := &quota{files: maxCreatedFiles, bytes: maxWrittenBytes}
 	all, dir, err := j.confinedMounts(left)
 	out, errs = &boundedWriter{out, maxOutputBytes}, &boundedWriter{errs, maxOutputBytes}
 	return c.WithFSConfig(all).WithEnv("PWD", dir).WithStdin(in).WithStdout(out).WithStderr(errs), left.close, err

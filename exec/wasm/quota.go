@@ -17,7 +17,7 @@ import (
 
 // Limits on the files and output of a confined program, which runs on a machine that belongs to someone else.
 const (
-	maxFiles        = 100_000 // most files, directories and links that a program may create
+	maxCreatedFiles = 100_000 // most files, directories and links that a program may create
 	maxWrittenBytes = 4 << 30 // most bytes that a program may write to files
 	maxOutputBytes  = 1 << 30 // most bytes that a program may write to each output stream
 )
@@ -37,8 +37,8 @@ type quota struct {
 	bytes int64
 	roots []*os.Root // the program's directories
 
-	home     *os.Root // the element of roots that is mounted as proc.ConfinedHome, or nil
-	appended bool     // the program has opened a file for appending
+	home            *os.Root // the element of roots that is mounted as proc.ConfinedHome, or nil
+	openedForAppend bool     // the program has opened a file for appending
 }
 
 // chargeBytes charges n bytes to the quota, and terminates the program if that exceeds the limit.
@@ -51,7 +51,7 @@ func (a *quota) chargeBytes(n int64) {
 
 // close records whether the program appended to a file, and closes the directories.
 func (a *quota) close() {
-	if a.appended && a.home != nil {
+	if a.openedForAppend && a.home != nil {
 		// Without this marker, the home node reports a conflict if two commands append.
 		_ = a.home.WriteFile(proc.ConfinedAppended, nil, 0o666)
 	}
@@ -60,28 +60,28 @@ func (a *quota) close() {
 	}
 }
 
-// A boundedDir is a directory that a program cannot escape from, even through symbolic links. Landlock already
+// A confinedDir is a directory that a program cannot escape from, even through symbolic links. Landlock already
 // denies access to the contents of outside files, but would still let the program read their sizes and change their
 // timestamps.
-type boundedDir struct {
+type confinedDir struct {
 	sys.FS
 	root  *os.Root
 	quota *quota
 }
 
-// newBoundedDir opens a directory, which stays open until the quota left is closed.
-func newBoundedDir(path string, left *quota) (*boundedDir, error) {
+// newConfinedDir opens a directory, which stays open until the quota left is closed.
+func newConfinedDir(path string, left *quota) (*confinedDir, error) {
 	root, err := os.OpenRoot(path)
 	if err != nil {
 		return nil, err
 	}
 	left.roots = append(left.roots, root)
-	return &boundedDir{umaskFS{sysfs.DirFS(path)}, root, left}, nil
+	return &confinedDir{umaskFS{sysfs.DirFS(path)}, root, left}, nil
 }
 
 // checkPath returns EPERM if path escapes from the directory, and 0 otherwise. If follow is true, a symbolic link in
 // the last element is followed.
-func (b *boundedDir) checkPath(path string, follow bool) sys.Errno {
+func (b *confinedDir) checkPath(path string, follow bool) sys.Errno {
 	look := b.root.Lstat
 	if follow {
 		look = b.root.Stat
@@ -94,17 +94,17 @@ func (b *boundedDir) checkPath(path string, follow bool) sys.Errno {
 
 // chargeNewFile charges the quota for a new file unless path exists, and terminates the program if that exceeds the
 // limit. Like checkPath, it returns an error if path escapes.
-func (b *boundedDir) chargeNewFile(path string) sys.Errno {
+func (b *confinedDir) chargeNewFile(path string) sys.Errno {
 	if _, err := b.root.Lstat(path); err != nil {
 		if b.quota.files--; b.quota.files < 0 {
-			panic(limitError(fmt.Sprintf("%d new files", maxFiles)))
+			panic(limitError(fmt.Sprintf("%d new files", maxCreatedFiles)))
 		}
 	}
 	return b.checkPath(path, false)
 }
 
 // OpenFile implements sys.FS.
-func (b *boundedDir) OpenFile(path string, flag sys.Oflag, perm fs.FileMode) (sys.File, sys.Errno) {
+func (b *confinedDir) OpenFile(path string, flag sys.Oflag, perm fs.FileMode) (sys.File, sys.Errno) {
 	if errno := b.checkPath(path, true); errno != 0 {
 		return nil, errno
 	}
@@ -117,12 +117,12 @@ func (b *boundedDir) OpenFile(path string, flag sys.Oflag, perm fs.FileMode) (sy
 	if errno != 0 || flag&(sys.O_RDWR|sys.O_WRONLY) == 0 {
 		return f, errno
 	}
-	b.quota.appended = b.quota.appended || flag&sys.O_APPEND != 0
-	return &boundedFile{f, b.quota}, 0
+	b.quota.openedForAppend = b.quota.openedForAppend || flag&sys.O_APPEND != 0
+	return &quotaFile{f, b.quota}, 0
 }
 
 // Lstat implements sys.FS.
-func (b *boundedDir) Lstat(path string) (wasi.Stat_t, sys.Errno) {
+func (b *confinedDir) Lstat(path string) (wasi.Stat_t, sys.Errno) {
 	if errno := b.checkPath(path, false); errno != 0 {
 		return wasi.Stat_t{}, errno
 	}
@@ -130,7 +130,7 @@ func (b *boundedDir) Lstat(path string) (wasi.Stat_t, sys.Errno) {
 }
 
 // Stat implements sys.FS.
-func (b *boundedDir) Stat(path string) (wasi.Stat_t, sys.Errno) {
+func (b *confinedDir) Stat(path string) (wasi.Stat_t, sys.Errno) {
 	if errno := b.checkPath(path, true); errno != 0 {
 		return wasi.Stat_t{}, errno
 	}
@@ -138,7 +138,7 @@ func (b *boundedDir) Stat(path string) (wasi.Stat_t, sys.Errno) {
 }
 
 // Readlink implements sys.FS.
-func (b *boundedDir) Readlink(path string) (string, sys.Errno) {
+func (b *confinedDir) Readlink(path string) (string, sys.Errno) {
 	if errno := b.checkPath(path, false); errno != 0 {
 		return "", errno
 	}
@@ -146,7 +146,7 @@ func (b *boundedDir) Readlink(path string) (string, sys.Errno) {
 }
 
 // Utimens implements sys.FS.
-func (b *boundedDir) Utimens(path string, atim, mtim int64) sys.Errno {
+func (b *confinedDir) Utimens(path string, atim, mtim int64) sys.Errno {
 	if errno := b.checkPath(path, true); errno != 0 {
 		return errno
 	}
@@ -154,7 +154,7 @@ func (b *boundedDir) Utimens(path string, atim, mtim int64) sys.Errno {
 }
 
 // Mkdir implements sys.FS.
-func (b *boundedDir) Mkdir(path string, perm fs.FileMode) sys.Errno {
+func (b *confinedDir) Mkdir(path string, perm fs.FileMode) sys.Errno {
 	if errno := b.chargeNewFile(path); errno != 0 {
 		return errno
 	}
@@ -162,7 +162,7 @@ func (b *boundedDir) Mkdir(path string, perm fs.FileMode) sys.Errno {
 }
 
 // Symlink implements sys.FS.
-func (b *boundedDir) Symlink(to, path string) sys.Errno {
+func (b *confinedDir) Symlink(to, path string) sys.Errno {
 	if errno := b.chargeNewFile(path); errno != 0 {
 		return errno
 	}
@@ -170,7 +170,7 @@ func (b *boundedDir) Symlink(to, path string) sys.Errno {
 }
 
 // Link implements sys.FS.
-func (b *boundedDir) Link(from, to string) sys.Errno {
+func (b *confinedDir) Link(from, to string) sys.Errno {
 	if errno := max(b.checkPath(from, false), b.chargeNewFile(to)); errno != 0 {
 		return errno
 	}
@@ -178,7 +178,7 @@ func (b *boundedDir) Link(from, to string) sys.Errno {
 }
 
 // Rename implements sys.FS.
-func (b *boundedDir) Rename(from, to string) sys.Errno {
+func (b *confinedDir) Rename(from, to string) sys.Errno {
 	if errno := max(b.checkPath(from, false), b.checkPath(to, false)); errno != 0 {
 		return errno
 	}
@@ -186,7 +186,7 @@ func (b *boundedDir) Rename(from, to string) sys.Errno {
 }
 
 // Rmdir implements sys.FS.
-func (b *boundedDir) Rmdir(path string) sys.Errno {
+func (b *confinedDir) Rmdir(path string) sys.Errno {
 	if errno := b.checkPath(path, false); errno != 0 {
 		return errno
 	}
@@ -194,29 +194,29 @@ func (b *boundedDir) Rmdir(path string) sys.Errno {
 }
 
 // Unlink implements sys.FS.
-func (b *boundedDir) Unlink(path string) sys.Errno {
+func (b *confinedDir) Unlink(path string) sys.Errno {
 	if errno := b.checkPath(path, false); errno != 0 {
 		return errno
 	}
 	return b.FS.Unlink(path)
 }
 
-// A boundedFile charges a program's writes to its quota. Holes count too, since not all file systems support sparse
+// A quotaFile charges a program's writes to its quota. Holes count too, since not all file systems support sparse
 // files.
-type boundedFile struct {
+type quotaFile struct {
 	sys.File
 	quota *quota
 }
 
 // chargeGrowth charges for the bytes by which the file must grow to reach size.
-func (f *boundedFile) chargeGrowth(size int64) {
+func (f *quotaFile) chargeGrowth(size int64) {
 	if is, errno := f.Stat(); errno == 0 && size > is.Size {
 		f.quota.chargeBytes(size - is.Size)
 	}
 }
 
 // Write implements sys.File.
-func (f *boundedFile) Write(b []byte) (int, sys.Errno) {
+func (f *quotaFile) Write(b []byte) (int, sys.Errno) {
 	if at, errno := f.Seek(0, io.SeekCurrent); errno == 0 {
 		f.chargeGrowth(at)
 	}
@@ -225,14 +225,14 @@ func (f *boundedFile) Write(b []byte) (int, sys.Errno) {
 }
 
 // Pwrite implements sys.File.
-func (f *boundedFile) Pwrite(b []byte, at int64) (int, sys.Errno) {
+func (f *quotaFile) Pwrite(b []byte, at int64) (int, sys.Errno) {
 	f.chargeGrowth(at)
 	f.quota.chargeBytes(int64(len(b)))
 	return f.File.Pwrite(b, at)
 }
 
 // Truncate implements sys.File.
-func (f *boundedFile) Truncate(size int64) sys.Errno {
+func (f *quotaFile) Truncate(size int64) sys.Errno {
 	f.chargeGrowth(size)
 	return f.File.Truncate(size)
 }

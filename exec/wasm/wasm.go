@@ -54,7 +54,7 @@ import (
 
 func init() {
 	if os.Args[0] == proc.WebAssemblyName {
-		os.Exit(hostMain(os.Args[1:]))
+		os.Exit(programRunnerMain(os.Args[1:]))
 	}
 	slowWarningPending.Store(runtime.GOARCH != "amd64" && runtime.GOARCH != "arm64")
 	proc.Interpret(proc.Interpreter{Confines: sync.OnceValue(Confines), Slow: Slow})

@@ -13,21 +13,21 @@ const AnnounceGap = 5 * time.Second
 
 // selfState holds this node's own record as last announced, and any change that is waiting to be announced.
 type selfState struct {
-	id            ID
-	shortID       shortID
-	record        Record // this node's description of itself, as last announced
-	encodedRecord []byte // the encoding of record
-	tag           Tag    // the hash and version of encodedRecord, which Serf broadcasts
-	pendingRecord *Record
-	lastAnnounced time.Duration // when this node last announced its record
-	announceAt    time.Duration // when pendingRecord will be announced, or Never
-	// lostIncarnation is the highest incarnation (start number) that other members remember for this node but the node
+	id              ID
+	shortID         shortID
+	record          Record // this node's description of itself, as last announced
+	encodedRecord   []byte // the encoding of record
+	tag             Tag    // the hash and version of encodedRecord, which Serf broadcasts
+	pendingRecord   *Record
+	lastAnnouncedAt time.Duration // when this node last announced its record
+	announceAt      time.Duration // when pendingRecord will be announced, or Never
+	// forgottenIncarnation is the highest incarnation (start number) that other members remember for this node but the node
 	// itself does not. The driver has already been asked to raise the incarnation above it.
-	lostIncarnation uint64
+	forgottenIncarnation uint64
 }
 
 func (o *selfState) init(r Record, incarnation uint64, now time.Duration) error {
-	o.id, o.shortID, o.announceAt, o.lastAnnounced = r.ID, shortIDOf(r.ID), Never, now-AnnounceGap
+	o.id, o.shortID, o.announceAt, o.lastAnnouncedAt = r.ID, shortIDOf(r.ID), Never, now-AnnounceGap
 	return o.setRecord(r.Clone(), incarnation, 1)
 }
 
@@ -64,7 +64,7 @@ func (m *Machine) handleRecordChanged(r Record) {
 		return
 	}
 	m.self.pendingRecord = &r
-	m.self.announceAt = m.self.lastAnnounced + AnnounceGap
+	m.self.announceAt = m.self.lastAnnouncedAt + AnnounceGap
 }
 
 func (m *Machine) announceIfDue() {
@@ -83,7 +83,7 @@ func (m *Machine) announce(r Record, incarnation, sequence uint64) {
 	if err := m.self.setRecord(r, incarnation, sequence); err != nil {
 		return
 	}
-	m.self.lastAnnounced = m.now
+	m.self.lastAnnouncedAt = m.now
 	m.digest.toggle(m.self.id, before)
 	m.digest.toggle(m.self.id, m.self.tag)
 	m.stats.Announcements++
@@ -99,10 +99,10 @@ func (m *Machine) announce(r Record, incarnation, sequence uint64) {
 // tag. If theirs is newer, it asks the driver for a higher incarnation (start number). Older tags circulate for a while
 // after each announcement and are ignored.
 func (m *Machine) checkOwnTag(t Tag) {
-	if Follow(t, m.self.tag) == nil || t.Incarnation <= m.self.lostIncarnation {
+	if Follow(t, m.self.tag) == nil || t.Incarnation <= m.self.forgottenIncarnation {
 		return
 	}
-	m.self.lostIncarnation = t.Incarnation
+	m.self.forgottenIncarnation = t.Incarnation
 	m.emit(RaiseIncarnation{Above: t.Incarnation})
 }
 

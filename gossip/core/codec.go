@@ -29,8 +29,8 @@ const (
 // These are the units in which load reports (news) encode their age and the amount of queued work. They can be coarse,
 // because thieves use the reports only to find candidates. The messages of the stealing protocol carry the exact load.
 const (
-	ageUnit    = 10 * time.Millisecond
-	queuedUnit = time.Millisecond
+	ageUnit        = 10 * time.Millisecond
+	queuedWorkUnit = time.Millisecond
 )
 
 // ErrNews is wrapped by every error from decoding a datagram of load reports (news).
@@ -38,31 +38,31 @@ var ErrNews = errors.New("core: the packet is not a valid load report")
 
 // A datagram is one decoded message of load reports (news), which a node sends to a peer about once a second.
 type datagram struct {
-	digest  uint64
-	entries []Entry // one load report per member; the first describes the sender
-	uses    []useEntry
-	marks   []markEntry
-	gauges  gaugeSection
+	digest      uint64
+	loadEntries []Entry // one load report per member; the first describes the sender
+	quotaUses   []quotaUseEntry
+	statusMarks []statusMarkEntry
+	gauges      gaugeSection
 }
 
 func (d datagram) encode() []byte {
-	b := make([]byte, 0, newsHeaderLen+len(d.entries)*entryLen)
-	b = append(b, newsVersion, byte(len(d.entries)))
+	b := make([]byte, 0, newsHeaderLen+len(d.loadEntries)*entryLen)
+	b = append(b, newsVersion, byte(len(d.loadEntries)))
 	b = binary.BigEndian.AppendUint64(b, d.digest)
-	for _, e := range d.entries {
+	for _, e := range d.loadEntries {
 		b = binary.BigEndian.AppendUint64(b, uint64(e.member))
 		b = binary.BigEndian.AppendUint16(b, e.incarnation)
 		b = binary.BigEndian.AppendUint32(b, e.sequence)
 		b = append(b, byte(e.standing))
 		b = binary.BigEndian.AppendUint16(b, e.freeCores)
-		b = binary.BigEndian.AppendUint16(b, packQueued(e.queuedWork))
+		b = binary.BigEndian.AppendUint16(b, packQueuedWork(e.queuedWork))
 		b = binary.BigEndian.AppendUint16(b, packAge(e.age))
 	}
-	if len(d.uses)+len(d.marks) > 0 || d.gauges.senderGaugeCount > 0 {
-		b = appendUses(b, d.uses)
+	if len(d.quotaUses)+len(d.statusMarks) > 0 || d.gauges.senderGaugeCount > 0 {
+		b = appendQuotaUses(b, d.quotaUses)
 	}
-	if len(d.marks) > 0 || d.gauges.senderGaugeCount > 0 {
-		b = appendMarks(b, d.marks)
+	if len(d.statusMarks) > 0 || d.gauges.senderGaugeCount > 0 {
+		b = appendStatusMarks(b, d.statusMarks)
 	}
 	return appendGauges(b, d.gauges)
 }
@@ -80,16 +80,16 @@ func decodeNews(b []byte) (datagram, error) {
 	if n == 0 || len(b) < newsHeaderLen+n*entryLen {
 		return datagram{}, fmt.Errorf("%w: the packet declares %d entries, which does not match its length of %d bytes", ErrNews, n, len(b))
 	}
-	d := datagram{digest: binary.BigEndian.Uint64(b[2:]), entries: make([]Entry, n)}
-	for i := range d.entries {
-		d.entries[i] = decodeEntry(b[newsHeaderLen+i*entryLen:])
-		if d.entries[i].standing&surplusOrStarved == surplusOrStarved {
+	d := datagram{digest: binary.BigEndian.Uint64(b[2:]), loadEntries: make([]Entry, n)}
+	for i := range d.loadEntries {
+		d.loadEntries[i] = decodeEntry(b[newsHeaderLen+i*entryLen:])
+		if d.loadEntries[i].standing&surplusOrStarved == surplusOrStarved {
 			return datagram{}, fmt.Errorf("%w: entry %d of the packet contradicts itself: it marks one node both as having spare tasks and as needing tasks", ErrNews, i)
 		}
 	}
 	var err error
-	if d.uses, b, err = decodeUses(b[newsHeaderLen+n*entryLen:]); err == nil {
-		d.marks, b, err = decodeMarks(b)
+	if d.quotaUses, b, err = decodeQuotaUses(b[newsHeaderLen+n*entryLen:]); err == nil {
+		d.statusMarks, b, err = decodeStatusMarks(b)
 	}
 	if err == nil {
 		d.gauges, err = decodeGauges(b)
@@ -104,7 +104,7 @@ func decodeEntry(b []byte) Entry {
 		sequence:    binary.BigEndian.Uint32(b[10:]),
 		standing:    Standing(b[14]),
 		freeCores:   binary.BigEndian.Uint16(b[15:]),
-		queuedWork:  unpackQueued(binary.BigEndian.Uint16(b[17:])),
+		queuedWork:  unpackQueuedWork(binary.BigEndian.Uint16(b[17:])),
 		age:         time.Duration(binary.BigEndian.Uint16(b[19:])) * ageUnit,
 	}
 }
@@ -113,10 +113,10 @@ func packAge(d time.Duration) uint16 {
 	return uint16(min(max(d, 0)/ageUnit, math.MaxUint16))
 }
 
-// packQueued encodes a duration in two bytes, as an 11-bit mantissa and a 5-bit exponent. That covers a millisecond to
+// packQueuedWork encodes a duration in two bytes, as an 11-bit mantissa and a 5-bit exponent. That covers a millisecond to
 // a month with a precision of one part in a thousand.
-func packQueued(d time.Duration) uint16 {
-	v, exponent := uint64(max(d, 0)/queuedUnit), uint16(0)
+func packQueuedWork(d time.Duration) uint16 {
+	v, exponent := uint64(max(d, 0)/queuedWorkUnit), uint16(0)
 	for ; v > mantissaMask; v >>= 1 {
 		exponent++
 	}
@@ -126,8 +126,8 @@ func packQueued(d time.Duration) uint16 {
 	return exponent<<mantissaBits | uint16(v)
 }
 
-func unpackQueued(w uint16) time.Duration {
-	return time.Duration(w&mantissaMask) << (w >> mantissaBits) * queuedUnit
+func unpackQueuedWork(w uint16) time.Duration {
+	return time.Duration(w&mantissaMask) << (w >> mantissaBits) * queuedWorkUnit
 }
 
 const (

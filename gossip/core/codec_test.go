@@ -31,7 +31,7 @@ func goldenTag() Tag {
 }
 
 func goldenNews() datagram {
-	return datagram{digest: 0x0102030405060708, entries: []Entry{
+	return datagram{digest: 0x0102030405060708, loadEntries: []Entry{
 		{member: 0xa1a2a3a4a5a6a7a8, incarnation: 300, sequence: 70000, standing: Starved, freeCores: 3},
 		{member: 0xb1b2b3b4b5b6b7b8, incarnation: 1, sequence: 5, standing: Surplus, queuedWork: 5 * time.Hour, age: 1230 * time.Millisecond},
 	}}
@@ -87,11 +87,11 @@ func TestCodecsReadWhatTheyWrite(t *testing.T) {
 	}
 	back, err := decodeNews(goldenNews().encode())
 	want := goldenNews()
-	want.entries[1].queuedWork = back.entries[1].queuedWork // rounded
+	want.loadEntries[1].queuedWork = back.loadEntries[1].queuedWork // rounded
 	if err != nil || !reflect.DeepEqual(back, want) {
 		t.Errorf("news: %+v, %v", back, err)
 	}
-	if q := back.entries[1].queuedWork; q > 5*time.Hour || q < 5*time.Hour*999/1000 {
+	if q := back.loadEntries[1].queuedWork; q > 5*time.Hour || q < 5*time.Hour*999/1000 {
 		t.Errorf("news: five hours came back as %v", q)
 	}
 }
@@ -157,7 +157,7 @@ func TestDecodersRefuse(t *testing.T) {
 		t.Fatal("the name was not found")
 	}
 	both := goldenNews()
-	both.entries[0].standing = surplusOrStarved
+	both.loadEntries[0].standing = surplusOrStarved
 	for _, test := range []struct {
 		name   string
 		decode func([]byte) error
@@ -269,14 +269,14 @@ func FuzzDecodeTag(f *testing.F) {
 func FuzzDecodeNews(f *testing.F) {
 	f.Add(goldenNews().encode())
 	f.Add(append(goldenNews().encode(), "later"...))
-	f.Add(datagram{entries: make([]Entry, 1), gauges: gaugeSection{2, []gaugeEntry{{member: 1, data: []byte("gauge")}}}}.encode())
+	f.Add(datagram{loadEntries: make([]Entry, 1), gauges: gaugeSection{2, []gaugeEntry{{member: 1, data: []byte("gauge")}}}}.encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		d, err := decodeNews(b)
 		if err != nil {
 			return
 		}
-		if len(d.entries) > MaxEntries {
-			t.Fatalf("%d entries", len(d.entries))
+		if len(d.loadEntries) > MaxEntries {
+			t.Fatalf("%d entries", len(d.loadEntries))
 		}
 		if again, err := decodeNews(d.encode()); err != nil || !reflect.DeepEqual(again, d) {
 			t.Fatalf("%+v, written and read, is %+v, %v", d, again, err)

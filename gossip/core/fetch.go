@@ -26,9 +26,9 @@ const (
 	fetchTriesBeforeBackoff = 8
 )
 
-// expectedOriginFetchers is how many members, on average, make their first request for a new record to the member that
+// meanFetchersFromOrigin is how many members, on average, make their first request for a new record to the member that
 // it describes (its origin). The number doubles with each retry.
-const expectedOriginFetchers = 8
+const meanFetchersFromOrigin = 8
 
 // fetchTriesBeforeDial is how many fetches of a record must fail before a node opens a new connection to get it.
 const fetchTriesBeforeDial = 2
@@ -66,7 +66,7 @@ func (m *Machine) markRecordMissing(p *peer) {
 		m.fetch.missing = append(m.fetch.missing, p)
 	}
 	if m.fetch.server == nil {
-		m.fetch.fetchAt = min(m.fetch.fetchAt, m.now+m.lagDelay+m.jitter(FetchDelay, 50))
+		m.fetch.fetchAt = min(m.fetch.fetchAt, m.now+m.overloadDelay+m.jitter(FetchDelay, 50))
 	}
 }
 
@@ -139,14 +139,14 @@ func (m *Machine) chooseFetchServer(batch []*peer) *peer {
 	most := slices.MaxFunc(batch, func(a, b *peer) int { return cmp.Compare(a.missingRecord.failedFetches, b.missingRecord.failedFetches) })
 	tries := most.missingRecord.failedFetches
 	// Small clusters are soon fully connected.
-	if tries < fetchTriesBeforeDial && len(m.roster.present) >= expectedOriginFetchers {
+	if tries < fetchTriesBeforeDial && len(m.roster.present) >= meanFetchersFromOrigin {
 		if p := m.bestConnectedPeer(most); p != nil {
 			return p
 		}
 	}
-	byChance := m.rand.IntN(len(m.roster.present)) < expectedOriginFetchers<<min(tries, 16)
+	byChance := m.rand.IntN(len(m.roster.present)) < meanFetchersFromOrigin<<min(tries, 16)
 	switch {
-	case byChance && (tries > 0 || m.fetch.preferredServer == nil || len(batch) < expectedOriginFetchers):
+	case byChance && (tries > 0 || m.fetch.preferredServer == nil || len(batch) < meanFetchersFromOrigin):
 		return most
 	case m.fetch.preferredServer != nil:
 		return m.fetch.preferredServer
@@ -230,7 +230,7 @@ func (m *Machine) finishFetch(from ID) {
 			w.failedFetches++
 			wait = fetchRetryDelay(w.failedFetches)
 		}
-		w.retryAt = m.now + m.lagDelay + time.Duration(float64(wait)*luck.Seconds())
+		w.retryAt = m.now + m.overloadDelay + time.Duration(float64(wait)*luck.Seconds())
 	}
 	m.fetch.preferredServer = nil
 	switch {

@@ -168,13 +168,13 @@ func (m *Machine) addGauges(d *datagram, size int, to *peer) (left []pendingGaug
 // afterwards.
 func (m *Machine) shouldDeferGauges() bool {
 	const large = 16
-	return len(m.roster.present) > large && (m.lagDelay > 0 || m.sync.isChanging(m.now))
+	return len(m.roster.present) > large && (m.overloadDelay > 0 || m.sync.isChanging(m.now))
 }
 
 // sendGauges sends a datagram with this node's load report and as many of the given gauges as fit.
 func (m *Machine) sendGauges(to *peer, due []pendingGauge) {
 	m.news.sequence++
-	d := datagram{digest: m.Digest(), entries: []Entry{m.ownEntry()}}
+	d := datagram{digest: m.Digest(), loadEntries: []Entry{m.ownLoadEntry()}}
 	d.gauges = gaugeSection{m.countGauges(), m.packGauges(due, MaxDatagramLen-newsHeaderLen-entryLen-gaugeSectionOverhead)}
 	if len(d.gauges.entries) < len(due) && due[len(due)-1].timesSent == 0 {
 		m.speedUpNews() // new gauges arrive faster than this node forwards them

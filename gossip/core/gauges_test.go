@@ -132,7 +132,7 @@ func TestEarlierReleasesGetNoGauges(t *testing.T) {
 }
 
 func TestGaugesInNews(t *testing.T) {
-	d := datagram{entries: make([]Entry, 1), gauges: gaugeSection{7, []gaugeEntry{{1, 2, 3, 4 * time.Second, bytes.Repeat([]byte{5}, MaxGaugeLen)}, {member: 6, data: []byte{7}}}}}
+	d := datagram{loadEntries: make([]Entry, 1), gauges: gaugeSection{7, []gaugeEntry{{1, 2, 3, 4 * time.Second, bytes.Repeat([]byte{5}, MaxGaugeLen)}, {member: 6, data: []byte{7}}}}}
 	b := d.encode()
 	if back, err := decodeNews(append(b, "later"...)); err != nil || !reflect.DeepEqual(back, d) {
 		t.Errorf("%+v, %v", back, err)

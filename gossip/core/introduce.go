@@ -81,9 +81,9 @@ func (m *Machine) introduceIfDue() {
 	}
 }
 
-// handleIntroduced stores a record that a member sent about itself. If the record's signed hash (tag) has not arrived
+// handleSelfSentRecord stores a record that a member sent about itself. If the record's signed hash (tag) has not arrived
 // yet, it sets the record aside until then.
-func (m *Machine) handleIntroduced(encoded []byte) {
+func (m *Machine) handleSelfSentRecord(encoded []byte) {
 	r, err := DecodeRecord(encoded)
 	if err != nil || len(encoded) > MaxIntroductionLen {
 		m.stats.RecordsRefused++

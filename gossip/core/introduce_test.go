@@ -110,7 +110,7 @@ func TestASyncFollowsAWaveOfJoins(t *testing.T) {
 		if now <= wave {
 			m.Step(now, seen(i, 1, 1, 1))
 		}
-		d := datagram{digest: m.Digest() + 1, entries: []Entry{about(1, uint32(i), 0)}}
+		d := datagram{digest: m.Digest() + 1, loadEntries: []Entry{about(1, uint32(i), 0)}}
 		for _, s := range effectsOf[Sync](m.Step(now, NewsArrived{Datagram: d.encode()})) {
 			if m.Step(now, SyncEnded(s)); now > wave {
 				after = append(after, now-wave)

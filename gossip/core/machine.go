@@ -27,7 +27,7 @@ type Machine struct {
 	now            time.Duration
 	rand           *rand.Rand
 	connectedPeers func() []ID
-	lagDelay       time.Duration // how much longer this node waits between messages while it is overloaded
+	overloadDelay  time.Duration // how much longer this node waits between messages while it is overloaded
 	isLeaving      bool
 	effects        []Effect // the instructions for the driver that the current Step will return
 
@@ -75,7 +75,7 @@ func (m *Machine) Step(now time.Duration, e Event) []Effect {
 	case RecordArrived:
 		m.handleRecordArrived(e)
 	case Introduced:
-		m.handleIntroduced(e.Encoded)
+		m.handleSelfSentRecord(e.Encoded)
 	case FetchEnded:
 		m.finishFetch(e.From)
 	case NewsArrived:
@@ -95,7 +95,7 @@ func (m *Machine) Step(now time.Duration, e Event) []Effect {
 	case SeedLearned:
 		m.addSeed(e.Seed)
 	case Lagging:
-		m.lagDelay = min(max(e.Patience, 0), maxLagDelay)
+		m.overloadDelay = min(max(e.Patience, 0), maxOverloadDelay)
 	case Leaving:
 		m.isLeaving = true
 	}
@@ -219,9 +219,9 @@ type SeedLearned struct{ Seed Seed }
 // postpones the extra datagrams for Gauges.
 type Lagging struct{ Patience time.Duration }
 
-// maxLagDelay limits the extra wait between the messages of an overloaded node (see Lagging), so that its load reports
+// maxOverloadDelay limits the extra wait between the messages of an overloaded node (see Lagging), so that its load reports
 // still arrive well within MaxAge.
-const maxLagDelay = 2 * time.Second
+const maxOverloadDelay = 2 * time.Second
 
 // Leaving reports that this node is about to leave the cluster. The Machine sends nothing after it.
 type Leaving struct{}

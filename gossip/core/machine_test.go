@@ -87,7 +87,7 @@ func play(t testing.TB, seed uint64, steps int) (all []Effect) {
 		case 9, 10:
 			d := datagram{digest: m.Digest() + uint64(r.IntN(2))}
 			for range 1 + r.IntN(5) {
-				d.entries = append(d.entries, Entry{member: shortIDOf(idOf(r.IntN(14))), incarnation: uint16(r.IntN(3)), sequence: r.Uint32(), standing: Standing(r.IntN(3)), age: time.Duration(r.Int64N(int64(40 * time.Second)))})
+				d.loadEntries = append(d.loadEntries, Entry{member: shortIDOf(idOf(r.IntN(14))), incarnation: uint16(r.IntN(3)), sequence: r.Uint32(), standing: Standing(r.IntN(3)), age: time.Duration(r.Int64N(int64(40 * time.Second)))})
 			}
 			e = NewsArrived{From: "", Datagram: d.encode()}
 		case 11:

@@ -22,7 +22,7 @@ func TestMarksReachAllMembers(t *testing.T) {
 			x.step(RecordChanged{r})
 		}
 		w.meet()
-		w.run(markTTL)
+		w.run(statusMarkTTL)
 		for _, is := range []Standing{Working, Cordoned, 0} {
 			begun := w.now
 			for _, x := range w.nodes[:c.working] {
@@ -42,14 +42,14 @@ func TestMarksReachAllMembers(t *testing.T) {
 			if is == 0 {
 				most = c.n * c.n
 			}
-			for known()*100 < most*98 && w.now < begun+markTTL {
+			for known()*100 < most*98 && w.now < begun+statusMarkTTL {
 				w.run(time.Second)
 			}
 			if known()*100 < most*98 {
-				t.Errorf("%d of %d: %d of %d know of mark %d after %v", c.working, c.n, known(), most, is, markTTL)
+				t.Errorf("%d of %d: %d of %d know of mark %d after %v", c.working, c.n, known(), most, is, statusMarkTTL)
 			}
 			t.Logf("%d of %d: mark %d is known after %v", c.working, c.n, is, w.now-begun)
-			if w.run(2 * markTTL); known()*100 < most*95 {
+			if w.run(2 * statusMarkTTL); known()*100 < most*95 {
 				t.Errorf("%d of %d: a mark %d that lasts is forgotten: %d of %d", c.working, c.n, is, known(), most)
 			}
 		}
@@ -58,14 +58,14 @@ func TestMarksReachAllMembers(t *testing.T) {
 
 // TestMarksInNews: they follow the uses, and fit beside the most entries and uses that are ever sent.
 func TestMarksInNews(t *testing.T) {
-	for _, uses := range []int{0, maxUsesPerDatagram} {
-		d := datagram{entries: make([]Entry, 1+maxSurplusEntries+maxSurplusEndedEntries+maxStarvedEntries)}
+	for _, uses := range []int{0, maxQuotaUsesPerDatagram} {
+		d := datagram{loadEntries: make([]Entry, 1+maxSurplusEntries+maxSurplusEndedEntries+maxStarvedEntries)}
 		for k := range uses {
-			d.uses = append(d.uses, useEntry{member: shortID(k)})
+			d.quotaUses = append(d.quotaUses, quotaUseEntry{member: shortID(k)})
 		}
-		most := min(maxMarksPerDatagram, (MaxDatagramLen-len(d.encode())-2)/markLen)
+		most := min(maxStatusMarksPerDatagram, (MaxDatagramLen-len(d.encode())-2)/statusMarkLen)
 		for k := range most {
-			d.marks = append(d.marks, markEntry{shortID(k), Working, time.Second})
+			d.statusMarks = append(d.statusMarks, statusMarkEntry{shortID(k), Working, time.Second})
 		}
 		b := d.encode()
 		if back, err := decodeNews(b); err != nil || most < 2 || !reflect.DeepEqual(back, d) {

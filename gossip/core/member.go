@@ -141,7 +141,7 @@ type News struct {
 func (m *Machine) snapshot(p *peer) Member {
 	s := Member{
 		ID: p.id, State: p.state, Tag: p.tag, Record: p.record,
-		Level: p.level, Reason: p.levelReason, RTT: p.rtt, Since: p.stateSince, Marks: p.marks(m.now),
+		Level: p.level, Reason: p.levelReason, RTT: p.rtt, Since: p.stateSince, Marks: p.currentStatusMark(m.now),
 	}
 	if p.hasGauge() {
 		s.Gauge = p.gauge.Gauge
@@ -157,7 +157,7 @@ func (m *Machine) selfAsMember() Member {
 	record := m.self.record
 	return Member{
 		ID: m.self.id, State: Alive, Tag: m.self.tag, Record: &record, Level: LevelSelf, Reason: BySelf, Gauge: m.news.gauge.Gauge,
-		Marks: m.news.standing & markBits, Heard: true, News: News{m.news.standing, m.news.load.FreeCores, m.news.load.Queued, 0},
+		Marks: m.news.standing & statusMarkBits, Heard: true, News: News{m.news.standing, m.news.load.FreeCores, m.news.load.Queued, 0},
 	}
 }
 

@@ -202,7 +202,7 @@ func TestRecordsReachEveryMember(t *testing.T) {
 
 // TestANewMemberIsAskedItself in a small cluster, and not the peer that had the last record: it cannot have this one yet.
 func TestANewMemberIsAskedItself(t *testing.T) {
-	w := newWorld(t, expectedOriginFetchers-1, 5)
+	w := newWorld(t, meanFetchersFromOrigin-1, 5)
 	for _, y := range w.nodes[1:] {
 		tag, _ := y.m.Own()
 		w.nodes[0].step(MemberSeen{ID: y.m.self.id, State: Alive, Tag: tag})

@@ -17,16 +17,16 @@ import (
 const (
 	NewsInterval  = time.Second
 	QuietInterval = 3 * time.Second
-	// quietDelay is the time without a change after which a node sends its load reports only every QuietInterval.
-	quietDelay        = 10 * time.Second
-	newsJitterPercent = 20
+	// quietAfterNoChange is the time without a change after which a node sends its load reports only every QuietInterval.
+	quietAfterNoChange = 10 * time.Second
+	newsJitterPercent  = 20
 
 	// enoughSurplusPeers is how many members must be known to have spare tasks for the report of another such member
 	// not to be urgent. A thief needs two good candidates.
 	enoughSurplusPeers = 2
 	urgentFanout       = 4
-	// maxUrgentAge is the greatest age at which a report of spare tasks is still forwarded at once.
-	maxUrgentAge = 2 * time.Second
+	// maxUrgentNewsAge is the greatest age at which a report of spare tasks is still forwarded at once.
+	maxUrgentNewsAge = 2 * time.Second
 	// UrgentEvery is the long-term minimum time between two datagrams that report spare tasks ahead of the regular
 	// schedule. It is the refill interval of a token bucket of size UrgentBurst.
 	UrgentEvery = 2 * time.Second
@@ -42,9 +42,9 @@ const (
 	maxStarvedEntries      = 2
 )
 
-// nearPeerPercent is how often a datagram of load reports (news) goes to a peer on the same machine or rack, if there
+// newsToNearPeerPercent is how often a datagram of load reports (news) goes to a peer on the same machine or rack, if there
 // is one. Half keeps the news within a rack fresh, and still mixes news across the cluster.
-const nearPeerPercent = 50
+const newsToNearPeerPercent = 50
 
 // newsState holds the load that this node announces, and the schedule of the datagrams in which it sends load reports
 // (news).
@@ -53,15 +53,15 @@ type newsState struct {
 	standing        Standing
 	sequence        uint32        // the sequence number of the last datagram sent
 	sendAt          time.Duration // when load reports are next sent, or Never if there are no peers
-	lastChange      time.Duration // the time of the last change that other members should hear of soon
+	lastChangeAt    time.Duration // the time of the last change that other members should hear of soon
 	urgentLimit     tokenBucket
-	uses            []storedUse // this node's own use of cluster-wide quotas
-	gauge           storedGauge // the data that this node publishes to all members
-	gaugeReplyLimit tokenBucket // limits replies to members that lack some members' Gauges
+	quotaUses       []storedQuotaUse // this node's own use of cluster-wide quotas
+	gauge           storedGauge      // the data that this node publishes to all members
+	gaugeReplyLimit tokenBucket      // limits replies to members that lack some members' Gauges
 }
 
 func (n *newsState) init(now time.Duration) {
-	n.sendAt, n.lastChange = Never, now
+	n.sendAt, n.lastChangeAt = Never, now
 	n.urgentLimit = tokenBucket{tokens: UrgentBurst, refilledAt: now}
 	n.gaugeReplyLimit = tokenBucket{tokens: gaugeReplyBurst, refilledAt: now}
 }
@@ -69,7 +69,7 @@ func (n *newsState) init(now time.Duration) {
 // speedUpNews records that something has changed, so that for a while this node sends its load reports (news) every
 // NewsInterval instead of every QuietInterval.
 func (m *Machine) speedUpNews() {
-	m.news.lastChange = m.now
+	m.news.lastChangeAt = m.now
 	m.scheduleNews(NewsInterval)
 }
 
@@ -80,11 +80,11 @@ func (m *Machine) scheduleNews(interval time.Duration) {
 		m.news.sendAt = Never
 		return
 	}
-	m.news.sendAt = min(m.news.sendAt, m.now+m.lagDelay+m.jitter(interval, newsJitterPercent))
+	m.news.sendAt = min(m.news.sendAt, m.now+m.overloadDelay+m.jitter(interval, newsJitterPercent))
 }
 
 func (m *Machine) currentNewsInterval() time.Duration {
-	if m.now-m.news.lastChange < quietDelay || m.countSurplusPeers(nil, 1) > 0 || m.news.standing&Surplus != 0 || m.hasActiveUses() {
+	if m.now-m.news.lastChangeAt < quietAfterNoChange || m.countSurplusPeers(nil, 1) > 0 || m.news.standing&Surplus != 0 || m.hasActiveQuotaUses() {
 		return NewsInterval
 	}
 	return QuietInterval
@@ -103,7 +103,7 @@ func (m *Machine) sendNewsIfDue() {
 }
 
 func (m *Machine) handleLoadChanged(l Load) {
-	m.setOwnUses(l.Uses)
+	m.setOwnQuotaUses(l.Uses)
 	was := m.news.standing
 	m.news.load, m.news.standing = l, l.Standing(was)
 	if was == m.news.standing {
@@ -122,28 +122,28 @@ func (m *Machine) handleNewsArrived(e NewsArrived) {
 		m.stats.RefusedMalformed++
 		return
 	}
-	from := m.checkSender(e.From, d.entries[0])
+	from := m.validatedSender(e.From, d.loadEntries[0])
 	if from == nil {
 		return
 	}
 	m.stats.NewsReceived++
 	m.sync.lastNewsAt = m.now
-	for _, entry := range d.entries {
-		m.receiveEntry(entry, from)
+	for _, entry := range d.loadEntries {
+		m.receiveLoadEntry(entry, from)
 	}
-	for _, l := range d.uses {
-		m.receiveUse(l)
+	for _, l := range d.quotaUses {
+		m.receiveQuotaUse(l)
 	}
-	for _, k := range d.marks {
-		m.receiveMark(k, markTimeTolerance)
+	for _, k := range d.statusMarks {
+		m.receiveStatusMark(k, statusMarkTimeTolerance)
 	}
 	m.receiveGauges(from, d.gauges)
 	m.compareDigest(from, d.digest)
 }
 
-// checkSender returns the sender of a datagram, given the datagram's first entry. It returns nil if the sender is not a
+// validatedSender returns the sender of a datagram, given the datagram's first entry. It returns nil if the sender is not a
 // present member, if it differs from the authenticated sender from, or if the datagram is a replay.
-func (m *Machine) checkSender(from ID, own Entry) *peer {
+func (m *Machine) validatedSender(from ID, own Entry) *peer {
 	p := m.roster.byShortID[own.member]
 	switch {
 	case p == nil || !p.state.Present():
@@ -159,13 +159,13 @@ func (m *Machine) checkSender(from ID, own Entry) *peer {
 	return nil
 }
 
-// receiveEntry processes one member's load report. It forwards a fresh report of new spare tasks at once, if few other
+// receiveLoadEntry processes one member's load report. It forwards a fresh report of new spare tasks at once, if few other
 // members are known to have any.
-func (m *Machine) receiveEntry(e Entry, from *peer) {
+func (m *Machine) receiveLoadEntry(e Entry, from *peer) {
 	p := m.roster.byShortID[e.member]
 	had := p != nil && p.load.hasSurplus(m.now)
-	_, taken := m.acceptEntry(e)
-	if taken && !had && e.standing&Surplus != 0 && e.age <= maxUrgentAge &&
+	_, taken := m.acceptLoadEntry(e)
+	if taken && !had && e.standing&Surplus != 0 && e.age <= maxUrgentNewsAge &&
 		m.countSurplusPeers(p, enoughSurplusPeers) < enoughSurplusPeers {
 		m.sendUrgentNews(from)
 	}
@@ -203,9 +203,9 @@ func (m *Machine) randomPeerExcept(some []*peer) *peer {
 // (gauges) that is due does not fit into the first.
 func (m *Machine) sendNews(to *peer) {
 	m.news.sequence++
-	d := datagram{digest: m.Digest(), entries: append([]Entry{m.ownEntry()}, m.entriesFor(to)...), uses: m.useEntriesFor(to)}
+	d := datagram{digest: m.Digest(), loadEntries: append([]Entry{m.ownLoadEntry()}, m.loadEntriesFor(to)...), quotaUses: m.quotaUseEntriesFor(to)}
 	b := d.encode()
-	if d.marks = m.marksFor(to, MaxDatagramLen-len(b)); len(d.marks) > 0 {
+	if d.statusMarks = m.statusMarksFor(to, MaxDatagramLen-len(b)); len(d.statusMarks) > 0 {
 		b = d.encode()
 	}
 	left := m.addGauges(&d, len(b), to)
@@ -224,7 +224,7 @@ func (m *Machine) sendDatagram(to *peer, b []byte) {
 	m.emit(SendNews{To: to.id, Datagram: b})
 }
 
-func (m *Machine) ownEntry() Entry {
+func (m *Machine) ownLoadEntry() Entry {
 	return Entry{
 		member:      m.self.shortID,
 		incarnation: uint16(m.self.tag.Incarnation),
@@ -238,7 +238,7 @@ func (m *Machine) ownEntry() Entry {
 // pickNewsPeer picks a random present member, half of the time from the same machine or rack. At least one member must
 // be present.
 func (m *Machine) pickNewsPeer() *peer {
-	if near := m.roster.near; len(near) > 0 && m.rand.IntN(100) < nearPeerPercent {
+	if near := m.roster.near; len(near) > 0 && m.rand.IntN(100) < newsToNearPeerPercent {
 		return near[m.rand.IntN(len(near))]
 	}
 	return m.randomPeer()

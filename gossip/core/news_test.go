@@ -24,7 +24,7 @@ func acquainted(t testing.TB, n int) *Machine {
 // from returns a datagram with member i's own entry first.
 func from(i int, sequence uint32, more ...Entry) NewsArrived {
 	own := about(i, sequence, 0)
-	return NewsArrived{Datagram: datagram{entries: append([]Entry{own}, more...)}.encode()}
+	return NewsArrived{Datagram: datagram{loadEntries: append([]Entry{own}, more...)}.encode()}
 }
 
 func about(i int, sequence uint32, s Standing) Entry {
@@ -98,7 +98,7 @@ func TestForgedNewsDoesNotLast(t *testing.T) {
 	var own uint32
 	for _, s := range effectsOf[SendNews](victim.Step(2*time.Second, Tick{})) {
 		d, _ := decodeNews(s.Datagram)
-		own = d.entries[0].sequence
+		own = d.loadEntries[0].sequence
 	}
 	if own != 1<<30+1 || victim.Stats().Refuted != 1 {
 		t.Errorf("forged: the victim goes on with %d", own)
@@ -132,9 +132,9 @@ func TestForgedEntriesDoNotGrowAnything(t *testing.T) {
 		e := from(1, uint32(i+1))
 		d, _ := decodeNews(e.Datagram)
 		for range MaxEntries - 1 {
-			d.entries = append(d.entries, Entry{member: shortID(r.Uint64()), incarnation: 1, sequence: r.Uint32(), standing: Surplus})
+			d.loadEntries = append(d.loadEntries, Entry{member: shortID(r.Uint64()), incarnation: 1, sequence: r.Uint32(), standing: Surplus})
 		}
-		d.entries[2] = about(2, uint32(i+1), Standing(i%2)) // surplus of a real one, on and off
+		d.loadEntries[2] = about(2, uint32(i+1), Standing(i%2)) // surplus of a real one, on and off
 		e.Datagram = d.encode()
 		m.Step(time.Duration(i)*time.Millisecond, e)
 	}
@@ -184,12 +184,12 @@ func TestAgesAddUp(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			i := slices.IndexFunc(d.entries, func(e Entry) bool { return e.member == shortIDOf(idOf(2)) })
+			i := slices.IndexFunc(d.loadEntries, func(e Entry) bool { return e.member == shortIDOf(idOf(2)) })
 			if s.To == idOf(2) && i >= 0 {
 				t.Errorf("age: told a member about itself")
 			}
-			if want := (3*time.Second + at).Truncate(ageUnit); i >= 0 && d.entries[i].age != want {
-				t.Fatalf("age: passed on as %v old after %v, want %v", d.entries[i].age, at, want)
+			if want := (3*time.Second + at).Truncate(ageUnit); i >= 0 && d.loadEntries[i].age != want {
+				t.Fatalf("age: passed on as %v old after %v, want %v", d.loadEntries[i].age, at, want)
 			}
 		}
 	}

@@ -18,11 +18,11 @@ type peerLoad struct {
 	standing       Standing
 	freeCores      uint16
 	queuedWork     time.Duration
-	sentAt         time.Duration // when the member sent the load report, by this node's clock
-	surplusEndedAt time.Duration // when the member last stopped having spare tasks for thieves
-	hadSurplus     bool          // surplusEndedAt is valid
-	uses           []storedUse   // the member's use of up to MaxUses quotas; each expires on its own
-	mark           storedMark    // the member's Cordoned and Working bits, which expire on their own
+	sentAt         time.Duration    // when the member sent the load report, by this node's clock
+	surplusEndedAt time.Duration    // when the member last stopped having spare tasks for thieves
+	hadSurplus     bool             // surplusEndedAt is valid
+	quotaUses      []storedQuotaUse // the member's use of up to MaxUses quotas; each expires on its own
+	mark           storedStatusMark // the member's Cordoned and Working bits, which expire on their own
 }
 
 func (b *peerLoad) isFresh(now time.Duration) bool { return b.hasEntry && now-b.sentAt < MaxAge }
@@ -40,12 +40,12 @@ func (b *peerLoad) surplusJustEnded(now time.Duration) bool {
 // reports.
 func isNewerSequence(a, b uint32) bool { return int32(a-b) > 0 }
 
-// acceptEntry stores a load entry if it is newer than the one stored for that member. It ignores entries about nodes
+// acceptLoadEntry stores a load entry if it is newer than the one stored for that member. It ignores entries about nodes
 // that are not present members. Any node with the cluster's key can send a false entry, which lasts until the affected
 // member refutes it or MaxAge has passed.
-func (m *Machine) acceptEntry(e Entry) (p *peer, taken bool) {
+func (m *Machine) acceptLoadEntry(e Entry) (p *peer, taken bool) {
 	if e.member == m.self.shortID {
-		m.refuteOwnEntry(e)
+		m.refuteOwnLoadEntry(e)
 		return nil, false
 	}
 	p = m.roster.byShortID[e.member]
@@ -60,16 +60,16 @@ func (m *Machine) acceptEntry(e Entry) (p *peer, taken bool) {
 		m.stats.EntriesKnown++
 	default:
 		m.stats.EntriesTaken++
-		m.storeEntry(p, e)
+		m.storeLoadEntry(p, e)
 		return p, true
 	}
 	return p, false
 }
 
-// storeEntry replaces the stored load of p. It makes this node send load reports more often only when p begins or
+// storeLoadEntry replaces the stored load of p. It makes this node send load reports more often only when p begins or
 // ceases to have spare tasks, to be cordoned, or to be the home node of jobs. In a large cluster, reports of idle
 // members keep arriving for hours, and must not keep the cluster at the higher rate.
-func (m *Machine) storeEntry(p *peer, e Entry) {
+func (m *Machine) storeLoadEntry(p *peer, e Entry) {
 	b := &p.load
 	had, has := b.hasSurplus(m.now), e.standing&Surplus != 0
 	if had && !has {
@@ -84,16 +84,16 @@ func (m *Machine) storeEntry(p *peer, e Entry) {
 	if changed {
 		m.emit(Changed{p.id, ChangedStanding})
 	}
-	slack := markTimeTolerance
+	slack := statusMarkTimeTolerance
 	if e.age == 0 { // the entry came directly from the member
 		slack = 0
 	}
-	m.receiveMark(markEntry{p.shortID, e.standing, e.age}, slack)
+	m.receiveStatusMark(statusMarkEntry{p.shortID, e.standing, e.age}, slack)
 }
 
-// refuteOwnEntry handles a load report (entry) about this node that the node never sent, or sent before a restart. The
+// refuteOwnLoadEntry handles a load report (entry) about this node that the node never sent, or sent before a restart. The
 // node continues its sequence numbers above that entry's, as memberlist does with incarnations.
-func (m *Machine) refuteOwnEntry(e Entry) {
+func (m *Machine) refuteOwnLoadEntry(e Entry) {
 	if e.incarnation == uint16(m.self.tag.Incarnation) && isNewerSequence(e.sequence, m.news.sequence) {
 		m.stats.Refuted++
 		m.news.sequence = e.sequence
@@ -121,7 +121,7 @@ type Entry struct {
 	sequence    uint32 // numbers the member's reports since its start; compared as in RFC 1982
 	standing    Standing
 	freeCores   uint16
-	queuedWork  time.Duration // the core time of the member's waiting tasks; rounded down to queuedUnit
+	queuedWork  time.Duration // the core time of the member's waiting tasks; rounded down to queuedWorkUnit
 	age         time.Duration // the time since the member sent the report; rounded down to ageUnit
 }
 
@@ -146,9 +146,9 @@ func (f *freshestPeers) add(p *peer) {
 	f.list[i] = p
 }
 
-// entriesFor returns the load entries to forward to a peer: the freshest ones of members that have surplus tasks,
+// loadEntriesFor returns the load entries to forward to a peer: the freshest ones of members that have surplus tasks,
 // members that had some until recently, and members with free cores but no tasks.
-func (m *Machine) entriesFor(to *peer) []Entry {
+func (m *Machine) loadEntriesFor(to *peer) []Entry {
 	var store [maxSurplusEntries + maxSurplusEndedEntries + maxStarvedEntries]*peer
 	surplus := freshestPeers{store[0:0:maxSurplusEntries]}
 	settled := freshestPeers{store[maxSurplusEntries : maxSurplusEntries : maxSurplusEntries+maxSurplusEndedEntries]}
@@ -167,13 +167,13 @@ func (m *Machine) entriesFor(to *peer) []Entry {
 	var entries []Entry
 	for _, some := range []freshestPeers{surplus, settled, starved} {
 		for _, p := range some.list {
-			entries = append(entries, m.entryOf(p))
+			entries = append(entries, m.loadEntryOf(p))
 		}
 	}
 	return entries
 }
 
-func (m *Machine) entryOf(p *peer) Entry {
+func (m *Machine) loadEntryOf(p *peer) Entry {
 	b := &p.load
 	return Entry{
 		member: p.shortID, incarnation: uint16(p.tag.Incarnation), sequence: b.sequence,

@@ -26,10 +26,10 @@ const (
 	// the whole list.
 	minDigestMismatches = 2
 
-	SyncGap          = 10 * time.Second      // the base interval between a node's exchanges of its member list
-	SyncGapEach      = 50 * time.Millisecond // added to SyncGap for each member
-	SyncTimeout      = 30 * time.Second      // how long to wait for an exchange of member lists to end
-	maxSyncDoublings = 5                     // how often the interval between exchanges of member lists may double
+	SyncGap                 = 10 * time.Second      // the base interval between a node's exchanges of its member list
+	SyncGapEach             = 50 * time.Millisecond // added to SyncGap for each member
+	SyncTimeout             = 30 * time.Second      // how long to wait for an exchange of member lists to end
+	maxSyncBackoffDoublings = 5                     // how often the interval between exchanges of member lists may double
 
 	// Silence is how long a node with present members waits for a datagram of load reports before it exchanges member
 	// lists with one of the members. On average it gets a datagram every QuietInterval. Silence may mean that other
@@ -41,19 +41,19 @@ const (
 type syncState struct {
 	// mismatches counts the datagrams with a different hash of the member list than this node's, since the hashes last
 	// matched or the lists were last exchanged.
-	mismatches       int
-	firstMismatchAt  time.Duration // when the first datagram that mismatches counts arrived
-	notBefore        time.Duration // the earliest time of the next regular exchange of member lists
-	doublings        int           // how often the pause between exchanges has doubled since the lists last agreed
-	nextSyncDelay    time.Duration // the pause that follows the current exchange of member lists
-	lastNewsAt       time.Duration // when load reports last arrived, or firstMemberAt if that is later
-	firstMemberAt    time.Duration // when this node last went from no present peers to one
-	digestHasMatched bool          // some peer's member list has had the same hash as this node's since firstMemberAt
-	syncPeer         ID            // the peer with which member lists are being exchanged, or empty
+	mismatches          int
+	firstMismatchAt     time.Duration // when the first datagram that mismatches counts arrived
+	notBefore           time.Duration // the earliest time of the next regular exchange of member lists
+	doublings           int           // how often the pause between exchanges has doubled since the lists last agreed
+	nextSyncDelay       time.Duration // the pause that follows the current exchange of member lists
+	lastNewsAt          time.Duration // when load reports last arrived, or stoppedBeingAloneAt if that is later
+	stoppedBeingAloneAt time.Duration // when this node last went from no present peers to one
+	digestHasMatched    bool          // some peer's member list has had the same hash as this node's since stoppedBeingAloneAt
+	syncPeer            ID            // the peer with which member lists are being exchanged, or empty
 
 	membersChanged bool          // the member list has changed since it last matched a peer's or was exchanged
-	firstChange    time.Duration // when membersChanged became true
-	lastChange     time.Duration
+	firstChangeAt  time.Duration // when membersChanged became true
+	lastChangeAt   time.Duration
 
 	unknownProber      ID            // a non-member that has probed this node, or empty
 	unknownProberSince time.Duration // when unknownProber sent its probe
@@ -72,7 +72,7 @@ func (m *Machine) compareDigest(from *peer, theirs uint64) {
 	if r.mismatches++; r.mismatches == 1 {
 		r.firstMismatchAt = m.now
 	}
-	settled := r.membersChanged && r.syncPeer == "" && m.now-r.lastChange >= SettleTime
+	settled := r.membersChanged && r.syncPeer == "" && m.now-r.lastChangeAt >= SettleTime
 	if r.mismatches >= minDigestMismatches && (settled || m.now-r.firstMismatchAt >= DigestPatience && r.maySync(m.now)) {
 		m.syncWith(from.id)
 	}
@@ -81,9 +81,9 @@ func (m *Machine) compareDigest(from *peer, theirs uint64) {
 // noteMemberChange records that a member has joined, departed, or announced a new record.
 func (r *syncState) noteMemberChange(now time.Duration) {
 	if !r.membersChanged {
-		r.membersChanged, r.firstChange = true, now
+		r.membersChanged, r.firstChangeAt = true, now
 	}
-	r.lastChange = now
+	r.lastChangeAt = now
 }
 
 // maySync reports whether the pause after the last exchange of member lists (sync) is over, and the member list is not
@@ -93,12 +93,12 @@ func (r *syncState) maySync(now time.Duration) bool { return now >= r.notBefore 
 // isChanging reports whether the member list has changed within SettleTime. After maxSyncDeferral of continuous changes
 // it returns false, so that exchanges of member lists are not postponed forever.
 func (r *syncState) isChanging(now time.Duration) bool {
-	return r.membersChanged && now-r.lastChange < SettleTime && now-r.firstChange < maxSyncDeferral
+	return r.membersChanged && now-r.lastChangeAt < SettleTime && now-r.firstChangeAt < maxSyncDeferral
 }
 
-// noteFirstMember restarts the timers of syncIfIsolated when a node that was alone gets its first present member.
-func (r *syncState) noteFirstMember(now time.Duration) {
-	r.lastNewsAt, r.firstMemberAt, r.digestHasMatched = now, now, false
+// noteNoLongerAlone restarts the timers of syncIfIsolated when a node that was alone gets its first present member.
+func (r *syncState) noteNoLongerAlone(now time.Duration) {
+	r.lastNewsAt, r.stoppedBeingAloneAt, r.digestHasMatched = now, now, false
 }
 
 // syncIfIsolated exchanges member lists with a random peer if no load report has arrived for a long time, or if no
@@ -107,7 +107,7 @@ func (r *syncState) noteFirstMember(now time.Duration) {
 // datagrams as old, because they know only of its previous start.
 func (m *Machine) syncIfIsolated() {
 	r := &m.sync
-	silent, lost := m.now-r.lastNewsAt >= Silence, !r.digestHasMatched && m.now-r.firstMemberAt >= DigestPatience
+	silent, lost := m.now-r.lastNewsAt >= Silence, !r.digestHasMatched && m.now-r.stoppedBeingAloneAt >= DigestPatience
 	if (silent || lost) && r.maySync(m.now) {
 		m.syncWith(m.randomPeer().id)
 	}
@@ -147,7 +147,7 @@ func (m *Machine) syncWith(id ID) {
 	r := &m.sync
 	r.syncPeer = id
 	r.nextSyncDelay = m.jitter((SyncGap+SyncGapEach*time.Duration(m.Present()))<<r.doublings, 25)
-	r.doublings = min(r.doublings+1, maxSyncDoublings)
+	r.doublings = min(r.doublings+1, maxSyncBackoffDoublings)
 	r.notBefore = m.now + max(r.nextSyncDelay, SyncTimeout)
 	r.mismatches, r.membersChanged = 0, false
 	m.stats.Syncs++

@@ -44,7 +44,7 @@ func TestSyncOnlyWhenDifferencesPersist(t *testing.T) {
 	sequence := uint32(0)
 	hear := func(at time.Duration, digest uint64) []Sync {
 		sequence++
-		d := datagram{digest: digest, entries: []Entry{about(1+int(sequence)%5, sequence, 0)}}
+		d := datagram{digest: digest, loadEntries: []Entry{about(1+int(sequence)%5, sequence, 0)}}
 		return effectsOf[Sync](m.Step(at, NewsArrived{Datagram: d.encode()}))
 	}
 	wrong := m.Digest() + 1
@@ -128,7 +128,7 @@ func TestANodeWithoutAgreementAsks(t *testing.T) {
 			at = append(at, now)
 			m.Step(now, SyncEnded(s))
 			if len(at) == 2 { // this one helped
-				m.Step(now, NewsArrived{Datagram: datagram{digest: m.Digest(), entries: []Entry{about(1, 1, 0)}}.encode()})
+				m.Step(now, NewsArrived{Datagram: datagram{digest: m.Digest(), loadEntries: []Entry{about(1, 1, 0)}}.encode()})
 			}
 		}
 	}
@@ -149,7 +149,7 @@ func TestAProbeFromAStrangerStartsASync(t *testing.T) {
 				m.Step(now, SyncEnded(s))
 			}
 			if m.Present() > 1 {
-				d := datagram{digest: m.Digest(), entries: []Entry{about(1, uint32(now/time.Second)+1, 0)}}
+				d := datagram{digest: m.Digest(), loadEntries: []Entry{about(1, uint32(now/time.Second)+1, 0)}}
 				m.Step(now, NewsArrived{Datagram: d.encode()})
 			}
 		}
@@ -177,7 +177,7 @@ func TestNewMembersThatProbeEarlyStartNoSync(t *testing.T) {
 	m := acquainted(t, 1)
 	for i := 2; i < 60; i++ {
 		now := time.Duration(i) * time.Second
-		m.Step(now, NewsArrived{Datagram: datagram{digest: m.Digest(), entries: []Entry{about(1, uint32(i), 0)}}.encode()})
+		m.Step(now, NewsArrived{Datagram: datagram{digest: m.Digest(), loadEntries: []Entry{about(1, uint32(i), 0)}}.encode()})
 		m.Step(now, Probed{By: idOf(i)})
 		m.Step(now+time.Second/2, seen(i, 1, 1, 1))
 	}
@@ -198,7 +198,7 @@ func TestSilenceIsAskedAbout(t *testing.T) {
 				m.Step(now, SyncEnded(s))
 			}
 			if now == 0 || heard && now%(Silence/2) == 0 {
-				d := datagram{digest: m.Digest(), entries: []Entry{about(1, uint32(now/time.Second)+1, 0)}}
+				d := datagram{digest: m.Digest(), loadEntries: []Entry{about(1, uint32(now/time.Second)+1, 0)}}
 				m.Step(now, NewsArrived{Datagram: d.encode()})
 			}
 		}
@@ -311,7 +311,7 @@ func TestCandidatesAreNearestFirst(t *testing.T) {
 	entries := []Entry{about(2, 1, Surplus), about(3, 1, Surplus), about(4, 1, Surplus), about(5, 1, Starved)}
 	entries[0].age, entries[2].age = 2*time.Second, time.Second
 	own := about(1, 1, Surplus)
-	m.Step(0, NewsArrived{Datagram: datagram{entries: append([]Entry{own}, entries...)}.encode()})
+	m.Step(0, NewsArrived{Datagram: datagram{loadEntries: append([]Entry{own}, entries...)}.encode()})
 	var got []ID
 	for _, c := range m.Candidates(Surplus, LevelRemote, 9) {
 		got = append(got, c.ID)

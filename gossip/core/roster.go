@@ -121,7 +121,7 @@ func (m *Machine) markPresent(p *peer, s State, t Tag) {
 		m.sync.notePresent(p.id)
 		m.roster.present = appendIndexed(m.roster.present, p, &p.presentIndex)
 		if len(m.roster.present) == 1 {
-			m.sync.noteFirstMember(m.now)
+			m.sync.noteNoLongerAlone(m.now)
 		}
 	} else if p.tag != t {
 		m.digest.toggle(p.id, p.tag)

@@ -193,7 +193,7 @@ func TestCostAtTenThousand(t *testing.T) {
 				d := datagram{digest: x.Digest()}
 				for range 5 {
 					i := 1 + r.IntN(n-1)
-					d.entries = append(d.entries, Entry{member: shortIDOf(idOf(i)), incarnation: 1, sequence: uint32(at / time.Millisecond), standing: test.standing(i)})
+					d.loadEntries = append(d.loadEntries, Entry{member: shortIDOf(idOf(i)), incarnation: 1, sequence: uint32(at / time.Millisecond), standing: test.standing(i)})
 				}
 				effects = x.Step(at, NewsArrived{Datagram: d.encode()})
 			}

@@ -18,15 +18,15 @@ import (
 const (
 	// MaxUses is the most cluster-wide quotas for which one member can report a use.
 	MaxUses = 8
-	// useTTL is how long a report of a quota's Use stays valid after its member sent it. It is longer than MaxAge,
+	// quotaUseTTL is how long a report of a quota's Use stays valid after its member sent it. It is longer than MaxAge,
 	// because forgetting a use too soon does more harm than remembering it for too long.
-	useTTL = time.Minute
-	// maxUsesPerDatagram limits the reports of quota use in one datagram, and maxOwnUsesPerDatagram the sender's own
+	quotaUseTTL = time.Minute
+	// maxQuotaUsesPerDatagram limits the reports of quota use in one datagram, and maxOwnQuotaUsesPerDatagram the sender's own
 	// among them. If the sender has more, it rotates through them.
-	maxUsesPerDatagram    = 8
-	maxOwnUsesPerDatagram = 4
+	maxQuotaUsesPerDatagram    = 8
+	maxOwnQuotaUsesPerDatagram = 4
 
-	useLen = 8 + 2 + 4 + 2 + 4 + 8 + 8 + 2
+	quotaUseEntryLen = 8 + 2 + 4 + 2 + 4 + 8 + 8 + 2
 )
 
 // A Use says how much of a cluster-wide quota one member takes.
@@ -37,8 +37,8 @@ type Use struct {
 	Idle time.Duration // the time since the member last took some of the quota; sent in units of ageUnit
 }
 
-// A useEntry is a Use as it appears in a datagram.
-type useEntry struct {
+// A quotaUseEntry is a Use as it appears in a datagram.
+type quotaUseEntry struct {
 	member      shortID
 	incarnation uint16 // the low 16 bits of the member's start number
 	sequence    uint32
@@ -46,16 +46,16 @@ type useEntry struct {
 	Use
 }
 
-// A storedUse is the latest report of how much of a cluster-wide quota a member or this node takes.
-type storedUse struct {
+// A storedQuotaUse is the latest report of how much of a cluster-wide quota a member or this node takes.
+type storedQuotaUse struct {
 	Use
 	sequence uint32
 	sentAt   time.Duration // when the member sent the report; if this node's own use has ended, when it ended
 }
 
-// setOwnUses replaces this node's own uses of cluster-wide quotas. A use that is no longer listed is set to zero.
-func (m *Machine) setOwnUses(now [MaxUses]Use) {
-	own, changed := m.news.uses, false
+// setOwnQuotaUses replaces this node's own uses of cluster-wide quotas. A use that is no longer listed is set to zero.
+func (m *Machine) setOwnQuotaUses(now [MaxUses]Use) {
+	own, changed := m.news.quotaUses, false
 	for k := range own {
 		if t := &own[k]; t.Held+t.Next > 0 && !slices.ContainsFunc(now[:], func(u Use) bool { return u.Of == t.Of }) {
 			t.Held, t.Next, t.sentAt, changed = 0, 0, m.now, true
@@ -65,75 +65,75 @@ func (m *Machine) setOwnUses(now [MaxUses]Use) {
 		if u.Of == 0 {
 			continue
 		}
-		k := slices.IndexFunc(own, func(t storedUse) bool { return t.Of == u.Of })
+		k := slices.IndexFunc(own, func(t storedQuotaUse) bool { return t.Of == u.Of })
 		if k < 0 {
-			k, own = len(own), append(own, storedUse{})
+			k, own = len(own), append(own, storedQuotaUse{})
 		}
 		changed = changed || own[k].Held != u.Held || own[k].Next != u.Next
 		own[k].Use, own[k].sentAt = u, m.now
 	}
-	if m.news.uses = own; changed {
+	if m.news.quotaUses = own; changed {
 		m.speedUpNews()
 	}
 }
 
-// useEntriesFor returns the reports of quota use to send to a peer: some of this node's own, and then the freshest of
+// quotaUseEntriesFor returns the reports of quota use to send to a peer: some of this node's own, and then the freshest of
 // other members. It returns none for members that run the first filch release, which would reject the datagram.
-func (m *Machine) useEntriesFor(to *peer) (lines []useEntry) {
+func (m *Machine) quotaUseEntriesFor(to *peer) (lines []quotaUseEntry) {
 	if to.record == nil || to.record.Stealing == (VersionRange{}) {
 		return nil
 	}
-	m.news.uses = slices.DeleteFunc(m.news.uses, func(t storedUse) bool { return t.Held+t.Next == 0 && m.now-t.sentAt >= useTTL })
-	own := m.news.uses
-	for k := range min(maxOwnUsesPerDatagram, len(own)) {
-		t := own[(int(m.news.sequence)*maxOwnUsesPerDatagram+k)%len(own)]
-		lines = append(lines, useEntry{m.self.shortID, uint16(m.self.tag.Incarnation), m.news.sequence, 0, t.Use})
+	m.news.quotaUses = slices.DeleteFunc(m.news.quotaUses, func(t storedQuotaUse) bool { return t.Held+t.Next == 0 && m.now-t.sentAt >= quotaUseTTL })
+	own := m.news.quotaUses
+	for k := range min(maxOwnQuotaUsesPerDatagram, len(own)) {
+		t := own[(int(m.news.sequence)*maxOwnQuotaUsesPerDatagram+k)%len(own)]
+		lines = append(lines, quotaUseEntry{m.self.shortID, uint16(m.self.tag.Incarnation), m.news.sequence, 0, t.Use})
 	}
 	n := len(lines)
 	for _, p := range m.roster.present {
-		for _, t := range p.load.uses {
-			if p != to && m.now-t.sentAt < useTTL {
-				lines = append(lines, useEntry{p.shortID, uint16(p.tag.Incarnation), t.sequence, m.now - t.sentAt, t.Use})
+		for _, t := range p.load.quotaUses {
+			if p != to && m.now-t.sentAt < quotaUseTTL {
+				lines = append(lines, quotaUseEntry{p.shortID, uint16(p.tag.Incarnation), t.sequence, m.now - t.sentAt, t.Use})
 			}
 		}
 	}
-	slices.SortStableFunc(lines[n:], func(a, b useEntry) int { return cmp.Compare(a.age, b.age) })
-	return lines[:min(len(lines), maxUsesPerDatagram)]
+	slices.SortStableFunc(lines[n:], func(a, b quotaUseEntry) int { return cmp.Compare(a.age, b.age) })
+	return lines[:min(len(lines), maxQuotaUsesPerDatagram)]
 }
 
-// receiveUse stores a report of quota use if it is newer than the one stored for that member and quota.
-func (m *Machine) receiveUse(l useEntry) {
+// receiveQuotaUse stores a report of quota use if it is newer than the one stored for that member and quota.
+func (m *Machine) receiveQuotaUse(l quotaUseEntry) {
 	p := m.roster.byShortID[l.member]
-	if p == nil || !p.state.Present() || l.incarnation != uint16(p.tag.Incarnation) || l.age >= useTTL {
+	if p == nil || !p.state.Present() || l.incarnation != uint16(p.tag.Incarnation) || l.age >= quotaUseTTL {
 		return
 	}
 	b := &p.load
-	k := slices.IndexFunc(b.uses, func(t storedUse) bool { return t.Of == l.Of })
+	k := slices.IndexFunc(b.quotaUses, func(t storedQuotaUse) bool { return t.Of == l.Of })
 	switch {
-	case k >= 0 && !isNewerSequence(l.sequence, b.uses[k].sequence):
+	case k >= 0 && !isNewerSequence(l.sequence, b.quotaUses[k].sequence):
 		return
-	case k < 0 && len(b.uses) >= MaxUses:
+	case k < 0 && len(b.quotaUses) >= MaxUses:
 		k = 0 // replace the oldest use
-		for i := range b.uses {
-			if b.uses[i].sentAt < b.uses[k].sentAt {
+		for i := range b.quotaUses {
+			if b.quotaUses[i].sentAt < b.quotaUses[k].sentAt {
 				k = i
 			}
 		}
 	case k < 0:
-		k, b.uses = len(b.uses), append(b.uses, storedUse{})
+		k, b.quotaUses = len(b.quotaUses), append(b.quotaUses, storedQuotaUse{})
 	}
-	was := b.uses[k].Use
-	b.uses[k] = storedUse{l.Use, l.sequence, m.now - l.age}
+	was := b.quotaUses[k].Use
+	b.quotaUses[k] = storedQuotaUse{l.Use, l.sequence, m.now - l.age}
 	if was.Of != l.Of || was.Held != l.Held || was.Next != l.Next {
 		m.emit(Changed{p.id, ChangedUses})
 	}
 }
 
-// hasActiveUses reports whether any member has an unexpired report of quota use. While that is so, load reports are
+// hasActiveQuotaUses reports whether any member has an unexpired report of quota use. While that is so, load reports are
 // sent every NewsInterval.
-func (m *Machine) hasActiveUses() bool {
-	return len(m.news.uses) > 0 || slices.ContainsFunc(m.roster.present, func(p *peer) bool {
-		return slices.ContainsFunc(p.load.uses, func(t storedUse) bool { return m.now-t.sentAt < useTTL })
+func (m *Machine) hasActiveQuotaUses() bool {
+	return len(m.news.quotaUses) > 0 || slices.ContainsFunc(m.roster.present, func(p *peer) bool {
+		return slices.ContainsFunc(p.load.quotaUses, func(t storedQuotaUse) bool { return m.now-t.sentAt < quotaUseTTL })
 	})
 }
 
@@ -146,8 +146,8 @@ type MemberUse struct {
 // Uses returns the other members' current uses of cluster-wide quotas, as far as this node knows them.
 func (m *Machine) Uses(now time.Duration) (all []MemberUse) {
 	for _, p := range m.roster.present {
-		for _, t := range p.load.uses {
-			if age := now - t.sentAt; age < useTTL && t.Held+t.Next > 0 {
+		for _, t := range p.load.quotaUses {
+			if age := now - t.sentAt; age < quotaUseTTL && t.Held+t.Next > 0 {
 				t.Idle += age
 				all = append(all, MemberUse{p.id, t.Use})
 			}
@@ -156,7 +156,7 @@ func (m *Machine) Uses(now time.Duration) (all []MemberUse) {
 	return all
 }
 
-func appendUses(b []byte, lines []useEntry) []byte {
+func appendQuotaUses(b []byte, lines []quotaUseEntry) []byte {
 	b = append(b, byte(len(lines)))
 	for _, l := range lines {
 		b = binary.BigEndian.AppendUint64(b, uint64(l.member))
@@ -171,23 +171,23 @@ func appendUses(b []byte, lines []useEntry) []byte {
 	return b
 }
 
-// decodeUses decodes the reports of quota use, which follow the load entries of a datagram, and returns the remaining
+// decodeQuotaUses decodes the reports of quota use, which follow the load entries of a datagram, and returns the remaining
 // bytes. Earlier releases omit the section.
-func decodeUses(b []byte) (lines []useEntry, rest []byte, err error) {
+func decodeQuotaUses(b []byte) (lines []quotaUseEntry, rest []byte, err error) {
 	if len(b) == 0 {
 		return nil, nil, nil
 	}
 	n := int(b[0])
-	if b = b[1:]; len(b) < n*useLen {
+	if b = b[1:]; len(b) < n*quotaUseEntryLen {
 		return nil, nil, fmt.Errorf("%w: the packet declares %d usage entries, but has only %d bytes left", ErrNews, n, len(b))
 	}
 	for ; n > 0; n-- {
-		lines = append(lines, useEntry{
+		lines = append(lines, quotaUseEntry{
 			member: shortID(binary.BigEndian.Uint64(b)), incarnation: binary.BigEndian.Uint16(b[8:]), sequence: binary.BigEndian.Uint32(b[10:]),
 			age: time.Duration(binary.BigEndian.Uint16(b[14:])) * ageUnit,
 			Use: Use{Of: binary.BigEndian.Uint32(b[16:]), Held: binary.BigEndian.Uint64(b[20:]), Next: binary.BigEndian.Uint64(b[28:]), Idle: time.Duration(binary.BigEndian.Uint16(b[36:])) * ageUnit},
 		})
-		b = b[useLen:]
+		b = b[quotaUseEntryLen:]
 	}
 	return lines, b, nil
 }

@@ -45,18 +45,18 @@ func TestUsesReachAllMembers(t *testing.T) {
 		for _, x := range users {
 			x.set(Load{FreeCores: 4, Uses: [MaxUses]Use{{Of: 5, Held: held, Next: 1000, Idle: time.Second}}})
 		}
-		if !w.runUntil(useTTL, know(held)) {
-			t.Fatalf("not all know of a use of %d after %v", held, useTTL)
+		if !w.runUntil(quotaUseTTL, know(held)) {
+			t.Fatalf("not all know of a use of %d after %v", held, quotaUseTTL)
 		}
 		t.Logf("all know of a use of %d after %v", held, w.now-began)
-		if w.run(3 * useTTL); !know(held)() {
+		if w.run(3 * quotaUseTTL); !know(held)() {
 			t.Fatalf("a use of %d that lasts is forgotten", held)
 		}
 	}
 	for _, x := range users {
 		x.set(Load{FreeCores: 4})
 	}
-	w.run(useTTL)
+	w.run(quotaUseTTL)
 	for i, x := range w.nodes {
 		if all := x.m.Uses(w.now); len(all) > 0 {
 			t.Errorf("node %d still knows of %v", i, all)
@@ -65,17 +65,17 @@ func TestUsesReachAllMembers(t *testing.T) {
 			t.Errorf("node %d refuses news", i)
 		}
 	}
-	w.run(2 * useTTL)
-	if all := users[0].m.useEntriesFor(w.nodes[1].m.roster.byID[idOf(2)]); len(all) > 0 {
+	w.run(2 * quotaUseTTL)
+	if all := users[0].m.quotaUseEntriesFor(w.nodes[1].m.roster.byID[idOf(2)]); len(all) > 0 {
 		t.Errorf("what has ended is still announced: %v", all)
 	}
 }
 
 // TestUsesInNews: they follow the entries, as many as there are ever sent fit into a datagram, and one that is cut off is refused.
 func TestUsesInNews(t *testing.T) {
-	d := datagram{entries: make([]Entry, 1+maxSurplusEntries+maxSurplusEndedEntries+maxStarvedEntries)}
-	for k := range maxUsesPerDatagram {
-		d.uses = append(d.uses, useEntry{member: shortID(k), incarnation: 2, sequence: 9, age: time.Second, Use: Use{Of: 1<<32 - 1, Held: 1 << 63, Next: 7, Idle: 10 * time.Millisecond}})
+	d := datagram{loadEntries: make([]Entry, 1+maxSurplusEntries+maxSurplusEndedEntries+maxStarvedEntries)}
+	for k := range maxQuotaUsesPerDatagram {
+		d.quotaUses = append(d.quotaUses, quotaUseEntry{member: shortID(k), incarnation: 2, sequence: 9, age: time.Second, Use: Use{Of: 1<<32 - 1, Held: 1 << 63, Next: 7, Idle: 10 * time.Millisecond}})
 	}
 	b := d.encode()
 	if back, err := decodeNews(b); err != nil || !reflect.DeepEqual(back, d) {

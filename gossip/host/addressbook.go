@@ -24,8 +24,8 @@ const (
 	// maxBookPeers limits the peers in the address book. A handful would be enough to rejoin, but more of them survive
 	// the loss of a rack.
 	maxBookPeers = 256
-	// maxBookAddrs limits the addresses stored for each peer.
-	maxBookAddrs = 8
+	// maxBookAddrsPerPeer limits the addresses stored for each peer.
+	maxBookAddrsPerPeer = 8
 	// maxBookFileSize is the size of the largest address book file that is read, in bytes.
 	maxBookFileSize = 1 << 20
 )
@@ -99,7 +99,7 @@ func (b *addressBook) parse(text []byte) error {
 			entry.lastContact = now
 		}
 		for _, s := range p.Addrs {
-			if a, err := ma.NewMultiaddr(s); err == nil && len(entry.addrs) < maxBookAddrs {
+			if a, err := ma.NewMultiaddr(s); err == nil && len(entry.addrs) < maxBookAddrsPerPeer {
 				entry.addrs = append(entry.addrs, a)
 			}
 		}
@@ -125,7 +125,7 @@ func (b *addressBook) recordOutbound(id peer.ID, at ma.Multiaddr, now time.Time)
 	}
 	p.addrs = slices.DeleteFunc(p.addrs, at.Equal)
 	p.addrs = slices.Insert(p.addrs, 0, at)
-	p.addrs = p.addrs[:min(len(p.addrs), maxBookAddrs)]
+	p.addrs = p.addrs[:min(len(p.addrs), maxBookAddrsPerPeer)]
 }
 
 // recordInbound records a peer that has dialled this node, with the addresses that it announced.
@@ -137,7 +137,7 @@ func (b *addressBook) recordInbound(id peer.ID, addrs []ma.Multiaddr, now time.T
 	// networks.
 	all := slices.Clone(p.addrs[:min(1, len(p.addrs))])
 	for _, a := range slices.Concat(addrs, p.addrs) {
-		if len(all) < maxBookAddrs && !slices.ContainsFunc(all, a.Equal) {
+		if len(all) < maxBookAddrsPerPeer && !slices.ContainsFunc(all, a.Equal) {
 			all = append(all, a)
 		}
 	}
@@ -285,9 +285,9 @@ type addrBackoff struct {
 
 func newStaleAddrs() *staleAddrs { return &staleAddrs{peers: make(map[peer.ID]map[string]addrBackoff)} }
 
-// recordMismatches finds the addresses in a dial error at which a different node answered. It starts or extends their
+// recordWrongPeerAddrs finds the addresses in a dial error at which a different node answered. It starts or extends their
 // backoff, and returns them.
-func (t *staleAddrs) recordMismatches(id peer.ID, err error, now time.Time) (others []ma.Multiaddr) {
+func (t *staleAddrs) recordWrongPeerAddrs(id peer.ID, err error, now time.Time) (others []ma.Multiaddr) {
 	var dial *swarm.DialError
 	if !errors.As(err, &dial) {
 		return nil

@@ -235,7 +235,7 @@ func membershipCerts(cert *x509.Certificate) (shown []identity.Certificate, err 
 		case ext.Id.Equal(certificateOID):
 			texts = append([][]byte{ext.Value}, texts...)
 		case ext.Id.Equal(olderCertsOID):
-			for b := ext.Value; len(b) > 0 && len(texts) <= maxPeerCerts; {
+			for b := ext.Value; len(b) > 0 && len(texts) <= maxOlderCertsPerPeer; {
 				n := min(1+int(b[0]), len(b))
 				texts = append(texts, b[1:n])
 				b = b[n:]
@@ -255,8 +255,8 @@ func membershipCerts(cert *x509.Certificate) (shown []identity.Certificate, err 
 	return shown, nil
 }
 
-// maxPeerCerts limits how many older membership certificates of one peer are checked.
-const maxPeerCerts = 32
+// maxOlderCertsPerPeer limits how many older membership certificates of one peer are checked.
+const maxOlderCertsPerPeer = 32
 
 // A Reason says why a connection was refused. Reasons are used as metric labels, so there are few of them.
 type Reason string

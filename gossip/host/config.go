@@ -114,7 +114,7 @@ func (h *Host) Stats() Stats {
 		Admitted:       h.admittedCount.Load(),
 		Refused:        h.refusals.snapshot(),
 		Connections:    len(h.swarm.Conns()),
-		Pending:        h.handshakeLimiters.tcp.pending() + h.handshakeLimiters.quicConns.pending(),
+		Pending:        h.handshakeLimiters.tcp.pendingCount() + h.handshakeLimiters.quicConns.pendingCount(),
 		SentDatagrams:  c.sentUDP.Load(),
 		SentOnStreams:  c.sentStream.Load(),
 		GotDatagrams:   c.gotUDP.Load(),

@@ -53,9 +53,9 @@ func excessConns(all []network.Conn) []network.Conn {
 	return inbound[:min(excess, len(inbound))]
 }
 
-// closeQUIC closes the QUIC connections to a peer that UDP no longer reaches, because new streams on them would block
+// closeQUICConnsTo closes the QUIC connections to a peer that UDP no longer reaches, because new streams on them would block
 // until they time out.
-func (h *Host) closeQUIC(id peer.ID) {
+func (h *Host) closeQUICConnsTo(id peer.ID) {
 	for _, c := range h.swarm.ConnsToPeer(id) {
 		var q *quic.Conn
 		if c.As(&q) {
@@ -67,7 +67,7 @@ func (h *Host) closeQUIC(id peer.ID) {
 // handleDisconnected is called by libp2p at the end of each connection.
 func (h *Host) handleDisconnected(_ network.Network, c network.Conn) {
 	if at, ok := remoteIP(c); ok && h.conns.hasHello(c) {
-		h.departed.record(c.RemotePeer(), at, time.Now())
+		h.disconnected.record(c.RemotePeer(), at, time.Now())
 	}
 	h.conns.remove(c)
 }
@@ -102,10 +102,10 @@ func (h *Host) isMemberAddr(a net.Addr) bool {
 const (
 	// connIdleTimeout is how long a connection without streams stays open, in case it is needed again.
 	connIdleTimeout = time.Minute
-	// A host with more than targetConns connections closes the excess ones after surplusIdleTimeout without streams,
+	// A host with more than targetConns connections closes the excess ones after overTargetIdleTimeout without streams,
 	// the longest unused first. Stealing keeps streams open on up to twelve connections of an idle node.
-	targetConns        = 14
-	surplusIdleTimeout = 5 * time.Second
+	targetConns           = 14
+	overTargetIdleTimeout = 5 * time.Second
 )
 
 // A connTracker records how long each connection has been without streams, and which connections have completed a
@@ -116,7 +116,7 @@ type connTracker struct {
 	// helloRTTs has an entry for each connection that has completed its first exchange (hello). The value is the
 	// round-trip time, or 0 if the peer began the exchange.
 	helloRTTs  map[network.Conn]time.Duration
-	overTarget chan struct{} // wakes closeSurplusLoop when there are more than targetConns connections
+	overTarget chan struct{} // wakes closeExcessConnsLoop when there are more than targetConns connections
 }
 
 func newConnTracker() *connTracker {
@@ -197,16 +197,16 @@ func (h *Host) RTT(id peer.ID) (shortest time.Duration) {
 	return shortest
 }
 
-// expired returns the connections that have been idle for too long. An overloaded node adds the duration patience to
+// idleTooLong returns the connections that have been idle for too long. An overloaded node adds the duration patience to
 // the short timeout for excess connections, because streams that time out are soon opened again.
-func (i *connTracker) expired(now time.Time, patience time.Duration) (idle []network.Conn) {
+func (i *connTracker) idleTooLong(now time.Time, patience time.Duration) (idle []network.Conn) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	for c, since := range i.idleSince {
 		switch {
 		case c.Stat().NumStreams > 0:
 			i.idleSince[c] = now
-		case now.Sub(since) >= surplusIdleTimeout+patience:
+		case now.Sub(since) >= overTargetIdleTimeout+patience:
 			idle = append(idle, c)
 		}
 	}

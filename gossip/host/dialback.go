@@ -25,9 +25,9 @@ import (
 // A request proves only that some member created it at some time. Its only effect is that the receiver tests its
 // connection to the named peer, and dials the peer if there is none, at most once per minDialBackInterval.
 const (
-	// dialBackDelay is how long a dial may take before the peer is asked to dial this node instead. Dials over most
+	// dialBackRequestDelay is how long a dial may take before the peer is asked to dial this node instead. Dials over most
 	// links are faster.
-	dialBackDelay = 250 * time.Millisecond
+	dialBackRequestDelay = 250 * time.Millisecond
 	// dialBackTimeout is how long a node waits for a peer to dial it on request (a dial-back). It allows four round
 	// trips of half a second.
 	dialBackTimeout = 2 * time.Second
@@ -91,7 +91,7 @@ func (h *Host) dialOrRequestDialBack(ctx context.Context, id peer.ID) error {
 	if len(h.usableConns(id)) > 0 { // the peer connected while this call waited for its turn to dial
 		return nil
 	}
-	timer := time.NewTimer(h.extendForLag(h.packets.dialBackDelayFor(id)))
+	timer := time.NewTimer(h.extendForLag(h.packets.dialBackRequestDelayFor(id)))
 	defer timer.Stop()
 	ctx, cancel := context.WithCancel(ctx)
 	dialled := make(chan error, 1)
@@ -132,7 +132,7 @@ func (h *Host) dialOrRequestDialBack(ctx context.Context, id peer.ID) error {
 		if over && left <= 0 {
 			return failed
 		}
-		timer.Reset(max(left, dialBackDelay))
+		timer.Reset(max(left, dialBackRequestDelay))
 	}
 }
 
@@ -167,7 +167,7 @@ func (h *Host) dialOnce(ctx context.Context, id peer.ID) error {
 	h.swarm.Backoff().Clear(id) // override libp2p's own backoff
 	c, err := h.swarm.DialPeer(ctx, id)
 	if err != nil {
-		for _, a := range h.staleAddrs.recordMismatches(id, err, time.Now()) {
+		for _, a := range h.staleAddrs.recordWrongPeerAddrs(id, err, time.Now()) {
 			h.book.removeAddr(id, a)
 		}
 		return dialError(id, shortenDialError(err))
@@ -194,7 +194,7 @@ func (h *Host) dialBackRelays(id peer.ID) (some []peer.ID) {
 	some = slices.DeleteFunc(h.swarm.Peers(), func(p peer.ID) bool { return p == id })
 	rand.Shuffle(len(some), func(i, k int) { some[i], some[k] = some[k], some[i] })
 	if len(some) < maxDialBackRelays {
-		some = append(some, h.packets.directPeers(maxDialBackRelays-len(some), append(some, id))...)
+		some = append(some, h.packets.peersReachableByUDP(maxDialBackRelays-len(some), append(some, id))...)
 	}
 	return some[:min(len(some), maxDialBackRelays)]
 }
@@ -264,17 +264,17 @@ func (h *Host) dialBack(ctx context.Context, id peer.ID) error {
 	return h.dial(ctx, id)
 }
 
-// dialBackDelayFor returns how long a dial may take before the peer is asked to dial back. In a large cluster, a peer
+// dialBackRequestDelayFor returns how long a dial may take before the peer is asked to dial back. In a large cluster, a peer
 // that datagrams reach is more likely busy than behind a firewall, and the request would cost it a second handshake.
-func (p *packetMux) dialBackDelayFor(id peer.ID) time.Duration {
+func (p *packetMux) dialBackRequestDelayFor(id peer.ID) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if entry := p.peers[id]; entry != nil && len(p.peers) > maxPeersProbeAll {
-		if p.assumeDirectLocked(entry, time.Now()); entry.path.state == pathDirect {
-			return quicHeadStartIfUDP
+	if entry := p.peers[id]; entry != nil && len(p.peers) > maxPeersToProbeEach {
+		if p.assumeUDPWorksLocked(entry, time.Now()); entry.path.state == pathUDP {
+			return quicHeadStartIfUDPWorks
 		}
 	}
-	return dialBackDelay
+	return dialBackRequestDelay
 }
 
 // requestDialBack asks a peer to dial this node, both directly and through the members in the argument over. It reports
@@ -368,15 +368,15 @@ func (p *packetMux) handleDialBackFrame(b []byte) {
 	p.handleDialBack(q)
 }
 
-// directPeers returns up to n arbitrary peers that UDP reaches, other than those in the argument without.
-func (p *packetMux) directPeers(n int, without []peer.ID) (some []peer.ID) {
+// peersReachableByUDP returns up to n arbitrary peers that UDP reaches, other than those in the argument without.
+func (p *packetMux) peersReachableByUDP(n int, without []peer.ID) (some []peer.ID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for id, entry := range p.peers {
 		if len(some) == n {
 			break
 		}
-		if entry.path.state == pathDirect && !slices.Contains(without, id) {
+		if entry.path.state == pathUDP && !slices.Contains(without, id) {
 			some = append(some, id)
 		}
 	}

@@ -151,7 +151,7 @@ func TestTakenAddressIsDialledEverMoreSeldom(t *testing.T) {
 	failed := &swarm.DialError{DialErrors: []swarm.TransportError{{Address: at, Cause: sec.ErrPeerIDMismatch{Expected: id, Actual: "other"}}}}
 	last := time.Duration(0)
 	for range 20 {
-		if others := k.recordMismatches(id, failed, now); len(others) != 1 {
+		if others := k.recordWrongPeerAddrs(id, failed, now); len(others) != 1 {
 			t.Fatalf("another one answered at %v", others)
 		}
 		if k.InterceptAddrDial(id, at) {
@@ -169,7 +169,7 @@ func TestTakenAddressIsDialledEverMoreSeldom(t *testing.T) {
 	if last != maxStaleAddrBackoff {
 		t.Errorf("the pauses end at %v", last)
 	}
-	if silent := (&swarm.DialError{DialErrors: []swarm.TransportError{{Address: at, Cause: network.ErrNoConn}}}); len(k.recordMismatches("silent", silent, now)) > 0 || !k.InterceptAddrDial("silent", at) {
+	if silent := (&swarm.DialError{DialErrors: []swarm.TransportError{{Address: at, Cause: network.ErrNoConn}}}); len(k.recordWrongPeerAddrs("silent", silent, now)) > 0 || !k.InterceptAddrDial("silent", at) {
 		t.Error("a peer that does not answer is held off")
 	}
 }
@@ -180,7 +180,7 @@ func TestOneDialIsOneFind(t *testing.T) {
 	k, at, now := newStaleAddrs(), ma.StringCast("/ip4/10.0.0.1/tcp/7447"), time.Now()
 	failed := &swarm.DialError{DialErrors: []swarm.TransportError{{Address: at, Cause: sec.ErrPeerIDMismatch{Expected: id, Actual: "other"}}}}
 	for range 10 {
-		k.recordMismatches(id, failed, now)
+		k.recordWrongPeerAddrs(id, failed, now)
 	}
 	if pause := k.peers[id][string(at.Bytes())].until.Sub(now); pause != minStaleAddrBackoff {
 		t.Errorf("after one dial it is held off for %v", pause)

@@ -19,21 +19,21 @@ import (
 // a slow node from starting more handshakes than it can finish. An overloaded node extends these durations by
 // lag.Meter.Patience.
 const (
-	// maxDials bounds the dials in flight. A dial counts for dialSlotTTL at most, because one to a machine that is
+	// maxConcurrentDials bounds the dials in flight. A dial counts for dialSlotTTL at most, because one to a machine that is
 	// switched off costs nothing and must not hold up the others.
-	maxDials    = 4
-	dialSlotTTL = 100 * time.Millisecond
+	maxConcurrentDials = 4
+	dialSlotTTL        = 100 * time.Millisecond
 
-	// A dial that fails after dialTimeoutThreshold or longer counts as timed out. The next dial to that peer waits for
+	// A dial that fails after minTimedOutDialDuration or longer counts as timed out. The next dial to that peer waits for
 	// minDialBackoff, and the wait doubles with each further timeout, up to maxDialBackoff.
-	dialTimeoutThreshold = time.Second
-	minDialBackoff       = 250 * time.Millisecond
-	maxDialBackoff       = 2 * time.Second
+	minTimedOutDialDuration = time.Second
+	minDialBackoff          = 250 * time.Millisecond
+	maxDialBackoff          = 2 * time.Second
 
 	// QUIC gets a head start on TCP, because with libp2p's 30 ms a busy machine does both handshakes. The head start is
 	// longer if datagrams are known to reach the peer.
-	quicHeadStart      = 150 * time.Millisecond
-	quicHeadStartIfUDP = time.Second
+	quicHeadStart           = 150 * time.Millisecond
+	quicHeadStartIfUDPWorks = time.Second
 )
 
 // A dialLimiter decides when a dial may begin. It is safe for concurrent use.
@@ -51,10 +51,10 @@ type dialBackoff struct {
 }
 
 func newDialLimiter(m *lag.Meter) *dialLimiter {
-	return &dialLimiter{lag: m, slots: make(chan struct{}, maxDials), backoffs: make(map[peer.ID]dialBackoff)}
+	return &dialLimiter{lag: m, slots: make(chan struct{}, maxConcurrentDials), backoffs: make(map[peer.ID]dialBackoff)}
 }
 
-// acquire waits until fewer than maxDials are in flight. The caller calls release when its dial has ended.
+// acquire waits until fewer than maxConcurrentDials are in flight. The caller calls release when its dial has ended.
 func (d *dialLimiter) acquire(ctx context.Context) (release func(), err error) {
 	select {
 	case d.slots <- struct{}{}:
@@ -93,7 +93,7 @@ func (d *dialLimiter) recordFailure(id peer.ID, begun time.Time) {
 	defer d.mu.Unlock()
 	last := d.backoffs[id]
 	// A quick failure is not a timeout, and callers that dialled at the same time share one failure.
-	if now.Sub(begun) < dialTimeoutThreshold || begun.Before(last.until) {
+	if now.Sub(begun) < minTimedOutDialDuration || begun.Before(last.until) {
 		return
 	}
 	if len(d.backoffs) >= maxPeers {
@@ -118,7 +118,7 @@ func (h *Host) rankAddrs(addrs []ma.Multiaddr) []network.AddrDelay {
 	}
 	headStart := h.packets.quicHeadStart(addrs)
 	if headStart > 0 {
-		headStart += min(h.lag.Patience(time.Now()), quicHeadStartIfUDP)
+		headStart += min(h.lag.Patience(time.Now()), quicHeadStartIfUDPWorks)
 	}
 	ranked := swarm.DefaultDialRanker(addrs)
 	for i, a := range ranked {
@@ -142,10 +142,10 @@ func (p *packetMux) quicHeadStart(addrs []ma.Multiaddr) time.Duration {
 	for _, entry := range p.peers {
 		switch path := &entry.path; {
 		case len(path.addrs) == 0 || !slices.Contains(udp, path.addrs[0]):
-		case path.state == pathStream || entry.mtu.isSmall:
+		case path.state == pathStream || entry.mtu.mayDropLongDatagrams:
 			return 0
-		case path.state == pathDirect: // UDP reaches this peer, or is assumed to because it reaches others
-			return quicHeadStartIfUDP
+		case path.state == pathUDP: // UDP reaches this peer, or is assumed to because it reaches others
+			return quicHeadStartIfUDPWorks
 		}
 	}
 	return quicHeadStart

@@ -19,7 +19,7 @@ func TestDialsInFlightAreLimited(t *testing.T) {
 		// fill begins as many dials as are allowed, none of which ends, and returns how long one more has to wait.
 		fill := func() time.Duration {
 			begun := time.Now()
-			for range maxDials + 1 {
+			for range maxConcurrentDials + 1 {
 				if _, err := d.acquire(t.Context()); err != nil {
 					t.Fatal(err)
 				}
@@ -53,10 +53,10 @@ func TestDialsThatTimeOutBackOff(t *testing.T) {
 		}
 		pauses := []time.Duration{pauseAfter(time.Millisecond)} // refused
 		for range 5 {
-			pauses = append(pauses, pauseAfter(dialTimeoutThreshold))
+			pauses = append(pauses, pauseAfter(minTimedOutDialDuration))
 		}
 		d.resetBackoff("a")
-		pauses = append(pauses, pauseAfter(dialTimeoutThreshold))
+		pauses = append(pauses, pauseAfter(minTimedOutDialDuration))
 		if got, want := fmt.Sprint(pauses), "[0s 250ms 500ms 1s 2s 2s 250ms]"; got != want {
 			t.Errorf("the pauses were %s, want %s", got, want)
 		}
@@ -94,14 +94,14 @@ func TestSurplusConnectionsAreClosedSoon(t *testing.T) {
 	}
 	conns[0].streams = 1
 	idle.markUsed(conns[1], start.Add(time.Second))
-	if got := idle.expired(start.Add(surplusIdleTimeout/2), 0); len(got) != 0 {
+	if got := idle.idleTooLong(start.Add(overTargetIdleTimeout/2), 0); len(got) != 0 {
 		t.Errorf("%d connections are closed before they had time to be used", len(got))
 	}
-	got := idle.expired(start.Add(2*surplusIdleTimeout), 0)
+	got := idle.idleTooLong(start.Add(2*overTargetIdleTimeout), 0)
 	if len(got) != 3 || got[0] != conns[2] || got[2] != conns[4] {
 		t.Errorf("%d connections are closed, want the three that have been unused longest", len(got))
 	}
-	if got := idle.expired(start.Add(2*connIdleTimeout), 0); len(got) != len(conns)-1 {
+	if got := idle.idleTooLong(start.Add(2*connIdleTimeout), 0); len(got) != len(conns)-1 {
 		t.Errorf("in the end %d of %d connections are closed, want all but the one with a stream", len(got), len(conns))
 	}
 }

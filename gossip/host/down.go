@@ -17,40 +17,40 @@ import (
 // machine.
 
 const (
-	// downCheckTimeout limits how long Down waits for the peer's machine to answer.
-	downCheckTimeout = time.Second
-	// departedAddrTTL is how long a peer's address is remembered after its last connection closed, or after Down last
+	// portClosedCheckTimeout limits how long Down waits for the peer's machine to answer.
+	portClosedCheckTimeout = time.Second
+	// disconnectedAddrTTL is how long a peer's address is remembered after its last connection closed, or after Down last
 	// found the port closed. After a longer absence, the peer may have a new address, and another machine may have its
 	// old one.
-	departedAddrTTL = 10 * time.Second
+	disconnectedAddrTTL = 10 * time.Second
 )
 
-// departedPeers remembers the IP addresses of peers that have just disconnected. It is safe for concurrent use.
-type departedPeers struct {
+// disconnectedPeers remembers the IP addresses of peers that have just disconnected. It is safe for concurrent use.
+type disconnectedPeers struct {
 	mu     sync.Mutex
-	byPeer map[peer.ID]departedAddr
+	byPeer map[peer.ID]disconnectedAddr
 }
 
-type departedAddr struct {
+type disconnectedAddr struct {
 	addr      netip.Addr
 	expiresAt time.Time
 }
 
-func (p *departedPeers) record(id peer.ID, addr netip.Addr, now time.Time) {
+func (p *disconnectedPeers) record(id peer.ID, addr netip.Addr, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.byPeer == nil {
-		p.byPeer = make(map[peer.ID]departedAddr)
+		p.byPeer = make(map[peer.ID]disconnectedAddr)
 	}
 	for other, was := range p.byPeer {
 		if now.After(was.expiresAt) {
 			delete(p.byPeer, other)
 		}
 	}
-	p.byPeer[id] = departedAddr{addr, now.Add(departedAddrTTL)}
+	p.byPeer[id] = disconnectedAddr{addr, now.Add(disconnectedAddrTTL)}
 }
 
-func (p *departedPeers) lastAddr(id peer.ID, now time.Time) (addr netip.Addr, ok bool) {
+func (p *disconnectedPeers) lastAddr(id peer.ID, now time.Time) (addr netip.Addr, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	was := p.byPeer[id]
@@ -89,7 +89,7 @@ func (h *Host) tcpListenAddrsAt(id peer.ID, at netip.Addr) (all []string) {
 // router might answer instead. Down takes a second at most.
 func (h *Host) Down(ctx context.Context, id peer.ID) bool {
 	now := time.Now()
-	at, ok := h.departed.lastAddr(id, now)
+	at, ok := h.disconnected.lastAddr(id, now)
 	for _, c := range h.usableConns(id) { // these connections may be dead without showing it yet
 		if at, ok = remoteIP(c); ok {
 			break
@@ -98,7 +98,7 @@ func (h *Host) Down(ctx context.Context, id peer.ID) bool {
 	if !ok {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, downCheckTimeout)
+	ctx, cancel := context.WithTimeout(ctx, portClosedCheckTimeout)
 	defer cancel()
 	doors := h.tcpListenAddrsAt(id, at)
 	for _, door := range doors {
@@ -107,7 +107,7 @@ func (h *Host) Down(ctx context.Context, id peer.ID) bool {
 		}
 	}
 	if len(doors) > 0 {
-		h.departed.record(id, at, now)
+		h.disconnected.record(id, at, now)
 	}
 	return len(doors) > 0
 }

@@ -43,7 +43,7 @@ type Foreign struct {
 	protocolsMu sync.Mutex
 	protocols   []protocol.ID // the protocols that have a handler; guarded by protocolsMu
 
-	protected struct {
+	protectedPeers struct {
 		sync.Mutex
 		members map[peer.ID]struct{} // members with connections that the host must not close; nil after Close
 	}
@@ -96,7 +96,7 @@ func NewForeign(h libp2phost.Host, id identity.Identity, secret identity.Secret,
 		return f.OpenStream(ctx, to, packetProtocol)
 	}, f.Knows, &f.packets.counts)
 	f.served.open = make(map[network.Stream]struct{})
-	f.protected.members = make(map[peer.ID]struct{})
+	f.protectedPeers.members = make(map[peer.ID]struct{})
 	f.notifiee = &network.NotifyBundle{DisconnectedF: func(n network.Network, c network.Conn) {
 		if n.Connectedness(c.RemotePeer()) != network.Connected {
 			f.admitter.forget(c.RemotePeer())
@@ -135,31 +135,31 @@ const protectTag = "filch"
 
 // Present protects the connections to a member from being closed by the host's connection manager.
 func (f *Foreign) Present(id peer.ID) {
-	f.protected.Lock()
-	defer f.protected.Unlock()
-	if f.protected.members != nil { // nil after Close
-		f.protected.members[id] = struct{}{}
+	f.protectedPeers.Lock()
+	defer f.protectedPeers.Unlock()
+	if f.protectedPeers.members != nil { // nil after Close
+		f.protectedPeers.members[id] = struct{}{}
 		f.host.ConnManager().Protect(id, protectTag)
 	}
 }
 
 // Gone makes the host treat its connections with a former member like any other.
 func (f *Foreign) Gone(id peer.ID) {
-	f.protected.Lock()
-	defer f.protected.Unlock()
-	delete(f.protected.members, id)
+	f.protectedPeers.Lock()
+	defer f.protectedPeers.Unlock()
+	delete(f.protectedPeers.members, id)
 	f.host.ConnManager().Unprotect(id, protectTag)
 }
 
 // unprotectAll lets the host's connection manager close the connections to members again, and makes later calls of
 // Present do nothing.
 func (f *Foreign) unprotectAll() {
-	f.protected.Lock()
-	defer f.protected.Unlock()
-	for id := range f.protected.members {
+	f.protectedPeers.Lock()
+	defer f.protectedPeers.Unlock()
+	for id := range f.protectedPeers.members {
 		f.host.ConnManager().Unprotect(id, protectTag)
 	}
-	f.protected.members = nil
+	f.protectedPeers.members = nil
 }
 
 // ID returns the host's peer ID.

@@ -32,7 +32,7 @@ const (
 	admitTimeout = 5 * time.Second // limits the whole exchange of certificates
 	// maxConcurrentAdmits is the most certificate exchanges served at once; non-members can start them too.
 	maxConcurrentAdmits = 64
-	admittedOK          = 1
+	admitReplyOK        = 1
 )
 
 // ErrNotAdmitted is returned when the peer refuses this node, although the peer's own certificate is valid.
@@ -186,7 +186,7 @@ func (a *streamAdmitter) requestAdmission(ctx context.Context, id peer.ID) error
 		a.refusals.recordRefusal(reasonOf(err), nil, err)
 		return err
 	}
-	if b[0] != admittedOK {
+	if b[0] != admitReplyOK {
 		return &RefusedError{Peer: id, Cause: ErrNotAdmitted}
 	}
 	a.markAdmitted(id)
@@ -232,7 +232,7 @@ func (a *streamAdmitter) serve(s network.Stream) {
 		a.refusals.recordRefusal(reasonOf(err), from, err)
 	} else {
 		a.markAdmitted(id)
-		answer[0] = admittedOK
+		answer[0] = admitReplyOK
 	}
 	if _, err := s.Write(append(answer, a.certificate()...)); err != nil {
 		s.Reset()

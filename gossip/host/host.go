@@ -46,7 +46,7 @@ type Host struct {
 	refreshMu         sync.Mutex          // held while refreshAddrs reads the interfaces
 	pastListenIPs     map[netip.Addr]bool // listening IPs that this machine has or once had; guarded by refreshMu
 	conns             *connTracker
-	departed          departedPeers
+	disconnected      disconnectedPeers
 	staleAddrs        *staleAddrs
 	lag               *lag.Meter // measures how overloaded this node is; points to packets.lag
 	dialLimiter       *dialLimiter
@@ -54,9 +54,9 @@ type Host struct {
 	connWaiters       connWaiters
 	dialBackRequests  chan peer.ID // peers that have asked this node to dial them
 
-	// privatePort is the port on which the host listens at the machine's private addresses, or 0 if Config.Listen does
+	// privateAddrsPort is the port on which the host listens at the machine's private addresses, or 0 if Config.Listen does
 	// not use Private. New sets it.
-	privatePort uint16
+	privateAddrsPort uint16
 
 	swarm     *swarm.Swarm
 	blankHost *blankhost.BlankHost
@@ -93,7 +93,7 @@ func New(cfg Config) (*Host, error) {
 	h.packets = newPacketMux(cfg.Identity.ID(), cfg.Secret.NewsKey(), cfg.NoUDP, h.sockets)
 	h.lag = &h.packets.lag
 	h.dialLimiter = newDialLimiter(h.lag)
-	h.packets.onUDPBlocked = func(id peer.ID) { go h.closeQUIC(id) }
+	h.packets.onUDPBlocked = func(id peer.ID) { go h.closeQUICConnsTo(id) }
 	h.packets.onDialBackRequest = h.queueDialBack
 	h.packets.isConnected = func(id peer.ID) bool { return len(h.usableConns(id)) > 0 }
 	h.packets.streams = newPacketStreams(
@@ -111,7 +111,7 @@ func New(cfg Config) (*Host, error) {
 		return nil, err
 	}
 	h.wg.Go(h.maintenanceLoop)
-	h.wg.Go(h.closeSurplusLoop)
+	h.wg.Go(h.closeExcessConnsLoop)
 	h.wg.Go(h.saveBookLoop)
 	h.wg.Go(h.pathProbeLoop)
 	h.wg.Go(h.dialBackLoop)
@@ -170,7 +170,7 @@ func (h *Host) addQUIC() error {
 	opts := append([]quicreuse.Option{
 		quicreuse.ConnContext(t.beginHandshake), quicreuse.VerifySourceAddress(t.mustProveAddress), filterSocketsOption(h.packets),
 	}, h.cfg.QUIC...) // a simulated network's sockets replace the filtered ones
-	h.packets.limitedAtSocket = socketsAreFiltered && !h.cfg.quicOnly()
+	h.packets.rateLimitedAtSocket = socketsAreFiltered && !h.cfg.quicOnly()
 	reset, token, err := quicKeys(h.cfg)
 	if err != nil {
 		return err
@@ -204,7 +204,7 @@ func (h *Host) startListening(endpoints []endpoint) error {
 	if err := h.listen(endpoints); err != nil {
 		return err
 	}
-	if err := h.shareSockets(); err != nil {
+	if err := h.shareQUICSockets(); err != nil {
 		return err
 	}
 	h.refreshAddrs()
@@ -215,8 +215,8 @@ func (h *Host) startListening(endpoints []endpoint) error {
 	return nil
 }
 
-// shareSockets lets packets use each UDP socket on which QUIC listens. It skips sockets that are already shared.
-func (h *Host) shareSockets() error {
+// shareQUICSockets lets packets use each UDP socket on which QUIC listens. It skips sockets that are already shared.
+func (h *Host) shareQUICSockets() error {
 	listening := h.swarm.ListenAddresses()
 	h.observedAddrs.setListenPorts(listening)
 	for _, a := range listening {
@@ -230,7 +230,7 @@ func (h *Host) shareSockets() error {
 		if h.sockets.has(at) {
 			continue
 		}
-		if err := h.sockets.share(h.quicConns, at, h.packets.handleDatagram); err != nil {
+		if err := h.sockets.addQUICSocket(h.quicConns, at, h.packets.handleDatagram); err != nil {
 			return fmt.Errorf("cannot use the UDP address %s for both QUIC connections and cluster membership packets: %w", at, err)
 		}
 	}
@@ -347,7 +347,7 @@ func (h *Host) Heard(id peer.ID, from netip.AddrPort) { h.packets.noteVerifiedDa
 
 // Doubt reports that a peer did not answer a packet in time. The host checks whether UDP still reaches
 // the peer.
-func (h *Host) Doubt(id peer.ID) { h.packets.suspectBlocked(id) }
+func (h *Host) Doubt(id peer.ID) { h.packets.suspectUDPBlocked(id) }
 
 // PacketsOver returns how packets currently travel to a peer: "udp" or "stream".
 func (h *Host) PacketsOver(id peer.ID) string { return h.packets.pathName(id) }

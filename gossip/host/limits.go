@@ -119,8 +119,8 @@ func (d *handshakeLimiter) release(k *pendingHandshake) bool {
 	return k.pool.remove(k)
 }
 
-// pending returns how many connections are not admitted yet.
-func (d *handshakeLimiter) pending() int {
+// pendingCount returns how many connections are not admitted yet.
+func (d *handshakeLimiter) pendingCount() int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.pools[0].total + d.pools[1].total
@@ -178,11 +178,11 @@ func addrOf(a net.Addr) netip.Addr {
 // These constants limit incoming packets. Rates are in packets per second, and bursts in packets. In a cluster of 300
 // nodes, a node receives about 5 packets per second in total, and a few hundred at once when all nodes restart.
 const (
-	memberRate, memberBurst     = 500, 1000 // the limit on datagrams from each known address of a member
-	strangerRate, strangerBurst = 20, 40    // the limit on datagrams from each non-member IPv4 address or IPv6 /64
-	allStrangersRate            = 400       // datagrams per second from all non-member addresses together
-	allStrangersBurst           = 800
-	streamRate, streamBurst     = 2000, 4000 // the limit on the packets that each peer sends on streams
+	memberDatagramRate, memberDatagramBurst     = 500, 1000 // the limit on datagrams from each known address of a member
+	strangerDatagramRate, strangerDatagramBurst = 20, 40    // the limit on datagrams from each non-member IPv4 address or IPv6 /64
+	allStrangersDatagramRate                    = 400       // datagrams per second from all non-member addresses together
+	allStrangersDatagramBurst                   = 800
+	streamPacketRate, streamPacketBurst         = 2000, 4000 // the limit on the packets that each peer sends on streams
 	// maxStrangerBuckets is how many non-member addresses get a rate limit of their own. Further addresses are subject
 	// only to the limit that all non-members share.
 	maxStrangerBuckets = 4096
@@ -227,7 +227,7 @@ func newDatagramLimiter() *datagramLimiter {
 // allow reports whether a datagram from the address is within the rate limits, and charges it to them.
 func (s *datagramLimiter) allow(now time.Time, from netip.AddrPort) bool {
 	if b := s.members[from]; b != nil {
-		return b.take(now, memberRate, memberBurst)
+		return b.take(now, memberDatagramRate, memberDatagramBurst)
 	}
 	if now.Sub(s.lastSweep) > strangerBucketTTL || now.Before(s.lastSweep) {
 		s.sweep(now)
@@ -242,10 +242,10 @@ func (s *datagramLimiter) allow(now time.Time, from netip.AddrPort) bool {
 		b = &tokenBucket{}
 		s.strangers[addr] = b
 	}
-	if b != nil && !b.take(now, strangerRate, strangerBurst) {
+	if b != nil && !b.take(now, strangerDatagramRate, strangerDatagramBurst) {
 		return false
 	}
-	return s.allStrangers.take(now, allStrangersRate, allStrangersBurst)
+	return s.allStrangers.take(now, allStrangersDatagramRate, allStrangersDatagramBurst)
 }
 
 // sweep drops the rate limits of non-member addresses that have sent nothing for strangerBucketTTL.

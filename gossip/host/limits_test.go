@@ -65,7 +65,7 @@ func TestSieveKeepsMembersApart(t *testing.T) {
 	if lost > 0 {
 		t.Errorf("%d of 1000 packets of a member were dropped", lost)
 	}
-	if most := allStrangersBurst + 10*allStrangersRate; passed > most+1 {
+	if most := allStrangersDatagramBurst + 10*allStrangersDatagramRate; passed > most+1 {
 		t.Errorf("%d packets of strangers passed in 10 s, more than %d", passed, most)
 	}
 	if len(s.strangers) > maxStrangerBuckets {
@@ -91,7 +91,7 @@ func TestSieveCountsPrefixes(t *testing.T) {
 			passed++
 		}
 	}
-	if passed != strangerBurst {
+	if passed != strangerDatagramBurst {
 		t.Errorf("%d passed", passed)
 	}
 }
@@ -108,8 +108,8 @@ func TestDoor(t *testing.T) {
 	if len(gone) != 1000-maxHandshakesPerAddr || gone[999] || !gone[0] {
 		t.Errorf("%d were given up", len(gone))
 	}
-	if d.pending() != maxHandshakesPerAddr {
-		t.Errorf("%d pending", d.pending())
+	if d.pendingCount() != maxHandshakesPerAddr {
+		t.Errorf("%d pending", d.pendingCount())
 	}
 	if d.release(knocks[0]) || !d.release(knocks[999]) || d.release(knocks[999]) {
 		t.Error("leave counts a knock twice")
@@ -120,8 +120,8 @@ func TestDoor(t *testing.T) {
 			t.Fatal("not let in although something can be given up")
 		}
 	}
-	if d.pending() != maxHandshakes {
-		t.Errorf("%d pending", d.pending())
+	if d.pendingCount() != maxHandshakes {
+		t.Errorf("%d pending", d.pendingCount())
 	}
 	// A connection that cannot be closed is refused, and members have a room of their own.
 	if d.acquire(netip.MustParseAddr("13.0.0.1"), nil) != nil {

@@ -180,7 +180,7 @@ func (h *Host) listenAt(all []endpoint, free uint16) error {
 func (h *Host) recordPrivatePort(all []endpoint, free uint16) {
 	for _, e := range all {
 		if e.private {
-			h.privatePort = e.portOr(free)
+			h.privateAddrsPort = e.portOr(free)
 		}
 	}
 }
@@ -188,7 +188,7 @@ func (h *Host) recordPrivatePort(all []endpoint, free uint16) {
 // listenOnNewAddrs starts listening on the private addresses that the machine has gained, and reports whether there
 // were any. Addresses that fail are retried in the next call.
 func (h *Host) listenOnNewAddrs() (more bool) {
-	if h.privatePort == 0 {
+	if h.privateAddrsPort == 0 {
 		return false
 	}
 	own, err := ownAddrs()
@@ -200,15 +200,15 @@ func (h *Host) listenOnNewAddrs() (more bool) {
 		if len(listening) >= 2*maxListenAddrs || slices.ContainsFunc(listening, func(a ma.Multiaddr) bool { return ipOf(a) == ip }) {
 			continue
 		}
-		if err := h.listenAt([]endpoint{{ip: ip, port: h.privatePort}}, 0); err != nil {
+		if err := h.listenAt([]endpoint{{ip: ip, port: h.privateAddrsPort}}, 0); err != nil {
 			h.log.Warn("this machine has a new address, and the node cannot listen there", "error", err)
 			continue
 		}
-		h.log.Info("listening on a new address of this machine", "address", netip.AddrPortFrom(ip, h.privatePort))
+		h.log.Info("listening on a new address of this machine", "address", netip.AddrPortFrom(ip, h.privateAddrsPort))
 		more = true
 	}
 	if more {
-		if err := h.shareSockets(); err != nil {
+		if err := h.shareQUICSockets(); err != nil {
 			h.log.Warn("cannot send plain UDP packets from this machine's new addresses; the node uses its TCP or QUIC connections instead", "error", err)
 		}
 	}
@@ -218,7 +218,7 @@ func (h *Host) listenOnNewAddrs() (more bool) {
 // Unreachable explains why no other machine can reach this host, and what to do about it. It returns "" if other
 // machines can, or if Config.Listen does not use Private.
 func (h *Host) Unreachable() string {
-	if h.privatePort == 0 {
+	if h.privateAddrsPort == 0 {
 		return ""
 	}
 	for _, a := range h.Addrs() {
@@ -226,7 +226,7 @@ func (h *Host) Unreachable() string {
 			return ""
 		}
 	}
-	return Unreachable(int(h.privatePort))
+	return Unreachable(int(h.privateAddrsPort))
 }
 
 func listenError(ip netip.Addr, port uint16, udp bool, err error) error {

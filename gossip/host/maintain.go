@@ -29,14 +29,14 @@ func (h *Host) maintenanceLoop() {
 // closeIdleConns closes the connections that have been without streams for too long.
 func (h *Host) closeIdleConns() {
 	now := time.Now()
-	for _, c := range h.conns.expired(now, h.lag.Patience(now)) {
+	for _, c := range h.conns.idleTooLong(now, h.lag.Patience(now)) {
 		c.Close()
 	}
 }
 
-// closeSurplusLoop calls closeIdleConns more often while there are more than targetConns connections, until the host is
+// closeExcessConnsLoop calls closeIdleConns more often while there are more than targetConns connections, until the host is
 // closed.
-func (h *Host) closeSurplusLoop() {
+func (h *Host) closeExcessConnsLoop() {
 	for {
 		select {
 		case <-h.conns.overTarget:
@@ -45,7 +45,7 @@ func (h *Host) closeSurplusLoop() {
 		}
 		for h.conns.count() > targetConns {
 			select {
-			case <-time.After(surplusIdleTimeout / 2):
+			case <-time.After(overTargetIdleTimeout / 2):
 			case <-h.ctx.Done():
 				return
 			}

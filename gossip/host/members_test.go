@@ -209,14 +209,14 @@ func TestBookIsBounded(t *testing.T) {
 		var s [32]byte
 		binary.BigEndian.PutUint32(s[:], uint32(i))
 		id := identity.FromSeed(s).ID()
-		for j := range 2 * maxBookAddrs {
+		for j := range 2 * maxBookAddrsPerPeer {
 			a := ma.StringCast("/ip4/10.0.0.1/tcp/" + []string{"1", "2", "3", "4", "5", "6", "7", "8", "9", "10", "11", "12", "13", "14", "15", "16"}[j])
 			b.recordOutbound(id, a, time.Unix(int64(i), 0))
 			if b.peers[id].addrs[0] != nil && !b.peers[id].addrs[0].Equal(a) {
 				t.Fatal("what worked last is not first")
 			}
 		}
-		if len(b.peers) > maxBookPeers || len(b.peers[id].addrs) > maxBookAddrs {
+		if len(b.peers) > maxBookPeers || len(b.peers[id].addrs) > maxBookAddrsPerPeer {
 			t.Fatalf("%d peers, %d addresses", len(b.peers), len(b.peers[id].addrs))
 		}
 	}
@@ -307,12 +307,12 @@ func TestTheBookHasTheLatestAddresses(t *testing.T) {
 	id := identity.New().ID()
 	at := func(n int) ma.Multiaddr { return ma.StringCast(fmt.Sprintf("/ip4/10.0.0.%d/tcp/7447", n)) }
 	b.recordOutbound(id, at(99), time.Now())
-	for n := range 3 * maxBookAddrs {
+	for n := range 3 * maxBookAddrsPerPeer {
 		b.recordInbound(id, []ma.Multiaddr{at(n), at(100 + n)}, time.Now())
 	}
 	got := b.peers[id].addrs
-	if last := 3*maxBookAddrs - 1; len(got) != maxBookAddrs || !got[0].Equal(at(99)) || !got[1].Equal(at(last)) || !got[2].Equal(at(100+last)) {
-		t.Errorf("after %d networks the book has %v", 3*maxBookAddrs, got)
+	if last := 3*maxBookAddrsPerPeer - 1; len(got) != maxBookAddrsPerPeer || !got[0].Equal(at(99)) || !got[1].Equal(at(last)) || !got[2].Equal(at(100+last)) {
+		t.Errorf("after %d networks the book has %v", 3*maxBookAddrsPerPeer, got)
 	}
 }
 

@@ -19,8 +19,8 @@ const (
 	allServicesQuery = "_services._dns-sd._udp.local."
 	// unicastResponseBit is the bit in a DNS question's class that requests a unicast answer (RFC 6762, section 5.4).
 	unicastResponseBit = 1 << 15
-	// maxNeighbours bounds the clusters that Neighbours returns.
-	maxNeighbours = 16
+	// maxNeighbourClusters bounds the clusters that Neighbours returns.
+	maxNeighbourClusters = 16
 )
 
 // Neighbours sends one IPv4 multicast query to the local networks, and collects answers until ctx is done. It returns
@@ -44,7 +44,7 @@ func Neighbours(ctx context.Context) (machines []netip.Addr) {
 	}
 	own, _ := net.InterfaceAddrs()
 	var clusters []string
-	for b := make([]byte, 9000); len(machines) < maxNeighbours; {
+	for b := make([]byte, 9000); len(machines) < maxNeighbourClusters; {
 		n, from, err := conn.ReadFromUDPAddrPort(b)
 		if err != nil {
 			break

@@ -17,7 +17,7 @@ import (
 //
 //	untested ── first packet sent ────────────────▶ probing
 //	direct   ── no replies, or a sign of trouble ─▶ probing
-//	probing  ── maxProbes unanswered ─────────────▶ stream
+//	probing  ── maxUnansweredProbes unanswered ─────────────▶ stream
 //	any      ── authenticated datagram received ──▶ direct
 //
 // While a path is untested or probing, packets go as datagrams, so nothing waits. A probe goes to all addresses of the
@@ -38,14 +38,14 @@ type packetPath struct {
 
 	everReceived bool // an authenticated datagram has arrived from the peer at some time
 
-	lastSuspicion time.Time // when a sign of a broken or repaired UDP path last caused a probe
+	lastTriggeredProbeAt time.Time // when a sign of a broken or repaired UDP path last caused a probe
 }
 
 type pathState uint8
 
 const (
 	pathUntested pathState = iota // no datagram has been sent to the peer or received from it yet
-	pathDirect                    // datagrams reach the peer over UDP
+	pathUDP                       // datagrams reach the peer over UDP
 	pathProbing                   // the host is waiting for answers to its tests of the UDP path
 	pathStream                    // UDP does not reach the peer, so packets go on a stream
 )
@@ -56,14 +56,14 @@ const (
 	// rare, but a probe costs no more than a packet.
 	maxUnansweredSends = 3
 	unansweredTimeout  = 2 * time.Second
-	// UDP counts as blocked after maxProbes unanswered probes, sent probeInterval apart. This must be decided well
+	// UDP counts as blocked after maxUnansweredProbes unanswered probes, sent probeInterval apart. This must be decided well
 	// before gossip declares the peer failed, so it takes one second. Packets to a peer with a longer round-trip time
 	// use a stream.
-	maxProbes     = 4
-	probeInterval = 250 * time.Millisecond
-	// minSuspicionInterval is the minimum time between two tests of the UDP path to a peer that are caused by signs of
-	// trouble (see suspectBlocked).
-	minSuspicionInterval = 2 * time.Second
+	maxUnansweredProbes = 4
+	probeInterval       = 250 * time.Millisecond
+	// minTriggeredProbeInterval is the minimum time between two tests of the UDP path to a peer that are caused by signs of
+	// trouble (see suspectUDPBlocked).
+	minTriggeredProbeInterval = 2 * time.Second
 	// If UDP does not reach a peer, it is tried again after minUDPRetryDelay. The delay doubles with each retry, up to
 	// maxUDPRetryDelay.
 	minUDPRetryDelay = 10 * time.Second
@@ -87,7 +87,7 @@ func (p *packetPath) nextRoute(now time.Time) route {
 	switch p.state {
 	case pathUntested:
 		probe = p.startProbing(now)
-	case pathDirect:
+	case pathUDP:
 		if p.unansweredSends == 0 {
 			p.firstUnansweredAt = now
 		}
@@ -107,11 +107,11 @@ func (p *packetPath) nextRoute(now time.Time) route {
 	return route{to: p.addrs[0], sendProbe: probe}
 }
 
-// assumeDirect treats an untested UDP path to the peer as working, and so skips the first probes. It does nothing if
+// assumeUDPWorks treats an untested UDP path to the peer as working, and so skips the first probes. It does nothing if
 // the probes are needed to choose between several addresses.
-func (p *packetPath) assumeDirect() {
+func (p *packetPath) assumeUDPWorks() {
 	if p.state == pathUntested && len(p.addrs) == 1 {
-		p.state = pathDirect
+		p.state = pathUDP
 	}
 }
 
@@ -123,13 +123,13 @@ func (p *packetPath) startProbing(now time.Time) bool {
 }
 
 // tick reports whether another test of the UDP path (probe) is due, and switches the peer's packets to a stream once
-// maxProbes are unanswered. It is called periodically. An overloaded node waits longer for each answer, by the duration
+// maxUnansweredProbes are unanswered. It is called periodically. An overloaded node waits longer for each answer, by the duration
 // patience.
 func (p *packetPath) tick(now time.Time, patience time.Duration) (probe bool) {
 	if p.state != pathProbing || now.Before(p.nextProbeAt.Add(patience)) {
 		return false
 	}
-	if p.unansweredProbes < maxProbes {
+	if p.unansweredProbes < maxUnansweredProbes {
 		p.unansweredProbes++
 		p.nextProbeAt = now.Add(probeInterval)
 		return true
@@ -142,23 +142,23 @@ func (p *packetPath) tick(now time.Time, patience time.Duration) (probe bool) {
 // isProbing reports whether the UDP path to the peer is being tested, so that tick must be called again.
 func (p *packetPath) isProbing() bool { return p.state == pathProbing }
 
-// suspectBlocked records a sign that UDP does not reach the peer, and reports whether to send a probe now. The signs
+// suspectUDPBlocked records a sign that UDP does not reach the peer, and reports whether to send a probe now. The signs
 // are a connection that was made over TCP although the peer has UDP addresses, an answer that did not come in time, and
 // packets that the peer sends on a stream.
-func (p *packetPath) suspectBlocked(now time.Time) (probe bool) {
-	if len(p.addrs) == 0 || p.state == pathProbing || p.state == pathStream || now.Sub(p.lastSuspicion) < minSuspicionInterval {
+func (p *packetPath) suspectUDPBlocked(now time.Time) (probe bool) {
+	if len(p.addrs) == 0 || p.state == pathProbing || p.state == pathStream || now.Sub(p.lastTriggeredProbeAt) < minTriggeredProbeInterval {
 		return false
 	}
-	p.lastSuspicion = now
+	p.lastTriggeredProbeAt = now
 	return p.startProbing(now)
 }
 
-// retryEarly reports whether to try UDP again now, after a sign that it may reach the peer again.
-func (p *packetPath) retryEarly(now time.Time) (probe bool) {
-	if p.state != pathStream || now.Sub(p.lastSuspicion) < minUDPRetryDelay {
+// retryUDPEarly reports whether to try UDP again now, after a sign that it may reach the peer again.
+func (p *packetPath) retryUDPEarly(now time.Time) (probe bool) {
+	if p.state != pathStream || now.Sub(p.lastTriggeredProbeAt) < minUDPRetryDelay {
 		return false
 	}
-	p.lastSuspicion = now
+	p.lastTriggeredProbeAt = now
 	return true
 }
 
@@ -174,13 +174,15 @@ func (p *packetPath) addCandidate(at netip.AddrPort, now time.Time) (probe bool)
 	return p.startProbing(now)
 }
 
-// isFirstProbe reports whether the test of the UDP path (probe) that is sent now begins a round. All probes of a round
+// isFirstProbeOfRound reports whether the test of the UDP path (probe) that is sent now begins a round. All probes of a round
 // share one nonce, so that an answer to any of them counts, however late it is.
-func (p *packetPath) isFirstProbe() bool { return p.state == pathStream || p.unansweredProbes <= 1 }
+func (p *packetPath) isFirstProbeOfRound() bool {
+	return p.state == pathStream || p.unansweredProbes <= 1
+}
 
 // confirm records an authenticated datagram from the given address, so that packets to the peer go there over UDP.
 func (p *packetPath) confirm(from netip.AddrPort) {
-	p.state, p.unansweredSends, p.unansweredProbes, p.nextProbeAt, p.retryDelay = pathDirect, 0, 0, time.Time{}, 0
+	p.state, p.unansweredSends, p.unansweredProbes, p.nextProbeAt, p.retryDelay = pathUDP, 0, 0, time.Time{}, 0
 	p.everReceived = true
 	p.moveToFront(from)
 }
@@ -212,9 +214,9 @@ func (p *packetPath) addAddrs(addrs []netip.AddrPort) {
 // pathLogState decides when to log that a peer's packets have switched between UDP and a stream. Only lasting changes
 // are logged. Every path starts out as UDP.
 type pathLogState struct {
-	loggedStream bool      // the last log line said that the peer's packets go on a stream
-	changedAt    time.Time // since when the peer's packets have gone another way than last logged, or zero
-	loggedAt     time.Time // the time of the last log line
+	lastLoggedAsStream bool      // the last log line said that the peer's packets go on a stream
+	changedAt          time.Time // since when the peer's packets have gone another way than last logged, or zero
+	loggedAt           time.Time // the time of the last log line
 }
 
 const (
@@ -228,12 +230,12 @@ const (
 // periodically.
 func (w *pathLogState) shouldLog(now time.Time, stream bool) bool {
 	switch {
-	case stream == w.loggedStream:
+	case stream == w.lastLoggedAsStream:
 		w.changedAt = time.Time{}
 	case w.changedAt.IsZero():
 		w.changedAt = now
 	case now.Sub(w.changedAt) >= pathLogDelay && (w.loggedAt.IsZero() || now.Sub(w.loggedAt) >= pathLogInterval):
-		*w = pathLogState{loggedStream: stream, loggedAt: now}
+		*w = pathLogState{lastLoggedAsStream: stream, loggedAt: now}
 		return true
 	}
 	return false
@@ -266,9 +268,9 @@ const (
 	relayDialBackType      = 4 // asks a member to pass on a request that a peer dial the sender
 )
 
-// probeLabel is the label with which the key of UDP probes is derived from the cluster's key for datagrams. It keeps
+// probeKeyLabel is the label with which the key of UDP probes is derived from the cluster's key for datagrams. It keeps
 // that key distinct from all others that are derived from the same key.
-const probeLabel = "filch 1 path probe"
+const probeKeyLabel = "filch 1 path probe"
 
 var errBadProbe = errors.New("a packet that tests UDP connectivity is malformed, or does not come from a node of this cluster")
 
@@ -280,7 +282,7 @@ func shortID(id peer.ID) [8]byte {
 
 func probeKey(newsKey []byte) []byte {
 	m := hmac.New(sha256.New, newsKey)
-	m.Write([]byte(probeLabel))
+	m.Write([]byte(probeKeyLabel))
 	return m.Sum(nil)
 }
 

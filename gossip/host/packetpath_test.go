@@ -160,7 +160,7 @@ func tell(t *testing.T, p *packetPath, line string) {
 		case "tick":
 			probe = p.tick(now, 0)
 		case "suspect":
-			probe = p.suspectBlocked(now)
+			probe = p.suspectUDPBlocked(now)
 		case "maybe":
 			probe = p.addCandidate(named(words[2]), now)
 		}

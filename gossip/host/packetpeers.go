@@ -21,9 +21,9 @@ type packetPeer struct {
 // because QUIC begins with long packets, but a busy machine causes that as well. So the host sends a padded probe, and
 // sends long packets on a stream until that is answered. Earlier releases never answer padded probes.
 type pathMTU struct {
-	isSmall bool      // the last long test datagram is unanswered, so the path may drop long ones
-	nonce   uint64    // the random number in the last long test datagram
-	retryAt time.Time // the earliest time at which another long test datagram may be sent
+	mayDropLongDatagrams bool      // the last long test datagram is unanswered, so the path may drop long ones
+	nonce                uint64    // the random number in the last long test datagram
+	retryAt              time.Time // the earliest time at which another long test datagram may be sent
 }
 
 // hasPeer reports whether the packetMux has an entry for a peer.
@@ -35,7 +35,7 @@ func (p *packetMux) hasPeer(id peer.ID) bool {
 
 // fitsDatagram reports whether a datagram of n bytes is short enough for the path to the peer.
 func (p *packetPeer) fitsDatagram(n int) bool {
-	return n <= smallMTUDatagramLen || n <= maxDatagramLen && !p.mtu.isSmall
+	return n <= smallMTUDatagramLen || n <= maxDatagramLen && !p.mtu.mayDropLongDatagrams
 }
 
 // addAddrs adds addresses of a peer, and reports whether there is a new one among them.

@@ -54,14 +54,14 @@ const maxPeers = 20_000
 // A packetMux sends and receives the host's packets, and dispatches them by kind. It uses datagrams on QUIC's UDP
 // ports, or streams where UDP does not get through. It is safe for concurrent use.
 type packetMux struct {
-	self            peer.ID
-	selfShortID     [8]byte
-	probeKeys       atomic.Pointer[[][]byte] // the keys of UDP probes: the first is for sending, and all are accepted
-	noUDP           bool
-	limitedAtSocket bool // the sockets already rate-limit incoming datagrams, as they do on Linux
-	sockets         *udpSockets
-	streams         *packetStreams
-	onUDPBlocked    func(id peer.ID) // called when a peer's packets switch from UDP to a stream; must not block
+	self                peer.ID
+	selfShortID         [8]byte
+	probeKeys           atomic.Pointer[[][]byte] // the keys of UDP probes: the first is for sending, and all are accepted
+	noUDP               bool
+	rateLimitedAtSocket bool // the sockets already rate-limit incoming datagrams, as they do on Linux
+	sockets             *udpSockets
+	streams             *packetStreams
+	onUDPBlocked        func(id peer.ID) // called when a peer's packets switch from UDP to a stream; must not block
 
 	onDialBackRequest func(by peer.ID) // called when a peer asks this node to dial it; must not block
 	isConnected       func(id peer.ID) bool
@@ -132,16 +132,16 @@ func (p *packetMux) setHandler(kind byte, f func(Source, []byte)) {
 	p.handlers[kind].Store(&f)
 }
 
-// maxPeersProbeAll is the number of peers up to which the first packet to each peer is accompanied by a probe, which
+// maxPeersToProbeEach is the number of peers up to which the first packet to each peer is accompanied by a probe, which
 // tests whether UDP reaches the peer. In a larger cluster most packets are first packets, so a node with working UDP
 // probes a peer only if it has a reason to doubt the path.
-const maxPeersProbeAll = 16
+const maxPeersToProbeEach = 16
 
-// assumeDirectLocked assumes without a test that UDP reaches a peer that has not been tried yet, if the cluster is
+// assumeUDPWorksLocked assumes without a test that UDP reaches a peer that has not been tried yet, if the cluster is
 // large and UDP has worked lately.
-func (p *packetMux) assumeDirectLocked(entry *packetPeer, now time.Time) {
-	if len(p.peers) > maxPeersProbeAll && now.Sub(p.lastReceivedAt) < minUDPRetryDelay {
-		entry.path.assumeDirect()
+func (p *packetMux) assumeUDPWorksLocked(entry *packetPeer, now time.Time) {
+	if len(p.peers) > maxPeersToProbeEach && now.Sub(p.lastReceivedAt) < minUDPRetryDelay {
+		entry.path.assumeUDPWorks()
 	}
 }
 
@@ -159,11 +159,11 @@ func (p *packetMux) send(to peer.ID, kind byte, b []byte) error {
 	switch entry, now := p.peers[to], time.Now(); {
 	case entry == nil || p.noUDP || !p.sockets.hasAny():
 	case entry.fitsDatagram(len(frame)):
-		p.assumeDirectLocked(entry, now)
+		p.assumeUDPWorksLocked(entry, now)
 		if r = entry.path.nextRoute(now); r.sendProbe {
 			p.probeLocked(to, entry)
 		}
-	case entry.mtu.isSmall && entry.path.state == pathDirect && !now.Before(entry.mtu.retryAt):
+	case entry.mtu.mayDropLongDatagrams && entry.path.state == pathUDP && !now.Before(entry.mtu.retryAt):
 		p.probeMTULocked(to, entry)
 	}
 	p.mu.Unlock()
@@ -178,7 +178,7 @@ func (p *packetMux) send(to peer.ID, kind byte, b []byte) error {
 // probeLocked sends a test datagram (probe) to all addresses of the peer. Writing to a UDP socket does not block for
 // longer than the copy takes.
 func (p *packetMux) probeLocked(id peer.ID, entry *packetPeer) {
-	if entry.path.isFirstProbe() {
+	if entry.path.isFirstProbeOfRound() {
 		entry.nonce = newNonce()
 	}
 	b := probe{nonce: entry.nonce, from: p.selfShortID, to: shortID(id)}.marshal(p.currentProbeKey())
@@ -197,7 +197,7 @@ func (p *packetMux) probeLocked(id peer.ID, entry *packetPeer) {
 // probeMTULocked sends a test datagram (probe) that is padded to maxDatagramLen. The path's MTU counts as small until
 // the probe is answered.
 func (p *packetMux) probeMTULocked(id peer.ID, entry *packetPeer) {
-	entry.mtu = pathMTU{isSmall: true, nonce: newNonce(), retryAt: time.Now().Add(minUDPRetryDelay)}
+	entry.mtu = pathMTU{mayDropLongDatagrams: true, nonce: newNonce(), retryAt: time.Now().Add(minUDPRetryDelay)}
 	b := make([]byte, maxDatagramLen)
 	copy(b, probe{nonce: entry.mtu.nonce, from: p.selfShortID, to: shortID(id)}.marshal(p.currentProbeKey()))
 	for _, a := range entry.path.addrs {
@@ -229,7 +229,7 @@ func (p *packetMux) allow(from netip.AddrPort) bool {
 func (p *packetMux) handleDatagram(b []byte, from netip.AddrPort) {
 	from = netip.AddrPortFrom(from.Addr().Unmap(), from.Port())
 	switch {
-	case !p.limitedAtSocket && !p.allow(from):
+	case !p.rateLimitedAtSocket && !p.allow(from):
 	case len(b) == 0 || len(b) > MaxPacket+1:
 		p.counts.oversized.Add(1)
 	case b[0] == probeKind:
@@ -289,7 +289,7 @@ func (p *packetMux) handleProbe(b []byte, from netip.AddrPort) {
 	defer p.mu.Unlock()
 	id := p.byShortID[q.from]
 	switch entry := p.peers[id]; {
-	case entry != nil && entry.mtu.isSmall && entry.mtu.nonce == q.nonce:
+	case entry != nil && entry.mtu.mayDropLongDatagrams && entry.mtu.nonce == q.nonce:
 		entry.mtu = pathMTU{}
 	case entry != nil && entry.nonce == q.nonce:
 		p.confirmPathLocked(id, entry, from)
@@ -304,7 +304,7 @@ func (p *packetMux) retryUDPAfterProbe(short [8]byte) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	id := p.byShortID[short]
-	if entry := p.peers[id]; entry != nil && entry.path.retryEarly(time.Now()) {
+	if entry := p.peers[id]; entry != nil && entry.path.retryUDPEarly(time.Now()) {
 		p.probeLocked(id, entry)
 	}
 }
@@ -354,15 +354,15 @@ func (p *packetMux) noteConnection(id peer.ID, quic bool) {
 	}
 	p.mu.Unlock()
 	if !quic {
-		p.suspectBlocked(id)
+		p.suspectUDPBlocked(id)
 	}
 }
 
-// suspectBlocked records a sign that UDP does not reach the peer.
-func (p *packetMux) suspectBlocked(id peer.ID) {
+// suspectUDPBlocked records a sign that UDP does not reach the peer.
+func (p *packetMux) suspectUDPBlocked(id peer.ID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if entry := p.peers[id]; entry != nil && !p.noUDP && p.sockets.hasAny() && entry.path.suspectBlocked(time.Now()) {
+	if entry := p.peers[id]; entry != nil && !p.noUDP && p.sockets.hasAny() && entry.path.suspectUDPBlocked(time.Now()) {
 		p.probeLocked(id, entry)
 	}
 }
@@ -386,8 +386,8 @@ func (p *packetMux) tick(now time.Time) (more bool) {
 		if p.onUDPBlocked != nil {
 			p.onUDPBlocked(id)
 		}
-		if now.Sub(p.lastReceivedAt) >= maxProbes*probeInterval+patience {
-			more = p.probeAllLocked(now) || more
+		if now.Sub(p.lastReceivedAt) >= maxUnansweredProbes*probeInterval+patience {
+			more = p.probeOtherPathsLocked(now) || more
 		}
 	}
 	return more
@@ -401,7 +401,7 @@ func (p *packetMux) pathChanges(now time.Time, connected []peer.ID) map[peer.ID]
 	changed := make(map[peer.ID]bool)
 	for _, id := range connected {
 		if entry := p.peers[id]; entry != nil && entry.logState.shouldLog(now, entry.path.state == pathStream) {
-			changed[id] = entry.logState.loggedStream
+			changed[id] = entry.logState.lastLoggedAsStream
 		}
 	}
 	return changed
@@ -410,16 +410,16 @@ func (p *packetMux) pathChanges(now time.Time, connected []peer.ID) map[peer.ID]
 // maxPathsProbedAtOnce limits how many peers' UDP paths are tested at once, when UDP seems to be blocked at this node.
 const maxPathsProbedAtOnce = 64
 
-// probeAllLocked starts testing the UDP paths to the other peers, after one peer has not answered and no datagram has
+// probeOtherPathsLocked starts testing the UDP paths to the other peers, after one peer has not answered and no datagram has
 // come from any other either. UDP may be blocked at this node, and the other paths should not have to discover that one
 // by one.
-func (p *packetMux) probeAllLocked(now time.Time) (probed bool) {
+func (p *packetMux) probeOtherPathsLocked(now time.Time) (probed bool) {
 	left := maxPathsProbedAtOnce
 	for id, entry := range p.peers {
 		if left == 0 {
 			break
 		}
-		if entry.path.suspectBlocked(now) {
+		if entry.path.suspectUDPBlocked(now) {
 			p.probeLocked(id, entry)
 			probed = true
 			left--

@@ -184,9 +184,9 @@ func (s *packetStreams) close() {
 	s.wg.Wait()
 }
 
-// maxPacketReaders limits the packet streams that one peer may have open to this node. A peer needs one, but a few
+// maxPacketStreamsPerPeer limits the packet streams that one peer may have open to this node. A peer needs one, but a few
 // older ones may still be closing.
-const maxPacketReaders = 4
+const maxPacketStreamsPerPeer = 4
 
 // packetReaders reads the packets that peers send over streams.
 type packetReaders struct {
@@ -227,7 +227,7 @@ func (r *packetReaders) serve(s network.Stream) {
 			return
 		}
 		r.mu.Lock()
-		pass := r.buckets[id].take(time.Now(), streamRate, streamBurst)
+		pass := r.buckets[id].take(time.Now(), streamPacketRate, streamPacketBurst)
 		r.mu.Unlock()
 		if !pass {
 			r.packets.counts.rateLimited.Add(1)
@@ -240,7 +240,7 @@ func (r *packetReaders) serve(s network.Stream) {
 func (r *packetReaders) acquire(id peer.ID) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.streamCounts[id] >= maxPacketReaders {
+	if r.streamCounts[id] >= maxPacketStreamsPerPeer {
 		return false
 	}
 	if r.streamCounts[id]++; r.streamCounts[id] == 1 {

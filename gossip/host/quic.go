@@ -91,7 +91,7 @@ func (t *quicTransport) Listen(addr ma.Multiaddr) (transport.Listener, error) {
 	conf := &tls.Config{
 		NextProtos: []string{alpn},
 		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-			k, ok := hello.Context().Value(handshakeKey{}).(*pendingHandshake)
+			k, ok := hello.Context().Value(handshakeContextKey{}).(*pendingHandshake)
 			if !ok {
 				// beginHandshake stores a pendingHandshake for every connection, so this would be a bug.
 				return nil, errors.New("internal error: a connection was set up without the check that its peer belongs to the cluster")
@@ -108,8 +108,8 @@ func (t *quicTransport) Listen(addr ma.Multiaddr) (transport.Listener, error) {
 	return &quicListener{Listener: l, transport: t}, nil
 }
 
-// handshakeKey is the context key under which a connection's pendingHandshake is stored.
-type handshakeKey struct{}
+// handshakeContextKey is the context key under which a connection's pendingHandshake is stored.
+type handshakeContextKey struct{}
 
 // beginHandshake is called by quic-go for the first packet of an inbound connection. It takes a slot in the handshake
 // limiter, which is released when the handshake succeeds or the connection ends.
@@ -125,7 +125,7 @@ func (t *quicTransport) beginHandshake(ctx context.Context, info *quic.ClientInf
 			t.recordFailedHandshake(info.RemoteAddr, context.Cause(ctx))
 		}
 	})
-	return context.WithValue(ctx, handshakeKey{}, k), nil
+	return context.WithValue(ctx, handshakeContextKey{}, k), nil
 }
 
 // recordFailedHandshake counts and logs an inbound handshake that ended before the peer showed a certificate.
@@ -171,7 +171,7 @@ func (l *quicListener) Accept() (transport.CapableConn, error) {
 		if err != nil {
 			return nil, err
 		}
-		if k, ok := q.Context().Value(handshakeKey{}).(*pendingHandshake); ok {
+		if k, ok := q.Context().Value(handshakeContextKey{}).(*pendingHandshake); ok {
 			l.transport.handshakes.release(k)
 		}
 		c, err := l.wrapAccepted(q)

@@ -24,8 +24,8 @@ type udpSockets struct {
 
 var errNoSocket = errors.New("this node has no UDP socket for the IP version (IPv4 or IPv6) of the peer's address")
 
-// share adds the QUIC socket at local, and starts a goroutine that passes its non-QUIC datagrams to the function got.
-func (s *udpSockets) share(cm *quicreuse.ConnManager, local *net.UDPAddr, got func([]byte, netip.AddrPort)) error {
+// addQUICSocket adds the QUIC socket at local, and starts a goroutine that passes its non-QUIC datagrams to the function got.
+func (s *udpSockets) addQUICSocket(cm *quicreuse.ConnManager, local *net.UDPAddr, got func([]byte, netip.AddrPort)) error {
 	if err := enableNonQUICReads(cm, local); err != nil {
 		return err
 	}
@@ -121,8 +121,8 @@ func (s *udpSockets) socketFor(to netip.Addr) net.PacketConn {
 	return fits[0]
 }
 
-// maxCachedSources limits the remote IP addresses for which the local address to send from is cached.
-const maxCachedSources = 4096
+// maxCachedSourceAddrs limits the remote IP addresses for which the local address to send from is cached.
+const maxCachedSourceAddrs = 4096
 
 // sourceFor returns the local address from which the system would send to an address, and caches it. It consults the
 // routing table by connecting a UDP socket, which sends nothing.
@@ -138,7 +138,7 @@ func (s *udpSockets) sourceFor(to netip.Addr) netip.Addr {
 		c.Close()
 	}
 	s.mu.Lock()
-	if s.sourceCache == nil || len(s.sourceCache) >= maxCachedSources {
+	if s.sourceCache == nil || len(s.sourceCache) >= maxCachedSourceAddrs {
 		s.sourceCache = make(map[netip.Addr]netip.Addr)
 	}
 	s.sourceCache[to] = source

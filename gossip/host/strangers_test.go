@@ -369,7 +369,7 @@ func TestFloodOfForeignDatagrams(t *testing.T) {
 		lost.Stop()
 	}
 	s := b.Stats()
-	granted := int64(sources * (strangerBurst + strangerRate*(time.Since(begun).Seconds()+1)))
+	granted := int64(sources * (strangerDatagramBurst + strangerDatagramRate*(time.Since(begun).Seconds()+1)))
 	t.Logf("%d of %d packets arrived within 200 ms each; %d foreign ones were dropped by the sieve, %d handed on", arrived, packets, s.Dropped.Limited, handed.Load())
 	if arrived < packets*9/10 {
 		t.Errorf("%d of %d packets arrived", arrived, packets)

@@ -24,22 +24,22 @@ import (
 	manet "github.com/multiformats/go-multiaddr/net"
 )
 
-// securityID is the security protocol that both sides negotiate at the start of a TCP connection. It differs from
+// tlsProtocolID is the security protocol that both sides negotiate at the start of a TCP connection. It differs from
 // libp2p's, so that other libp2p programs get no further than this step.
-const securityID protocol.ID = "/filch/tls/1"
+const tlsProtocolID protocol.ID = "/filch/tls/1"
 
 const (
 	// acceptTimeout is how long a TCP connection may take until it is admitted.
 	acceptTimeout = 5 * time.Second
-	// maxStreams bounds the streams that one admitted peer may open on one connection.
-	maxStreams = 1024
+	// maxStreamsPerConn bounds the streams that one admitted peer may open on one connection.
+	maxStreamsPerConn = 1024
 )
 
 // newTCP returns libp2p's TCP transport, extended by membership checks and the handshake limiter.
 func newTCP(a *admission, d *handshakeLimiter, neighbour func(net.Addr) bool) (transport.Transport, error) {
 	mux := &muxer{*yamux.DefaultTransport} // a copy: the default is shared by the whole process
-	mux.MaxIncomingStreams = maxStreams
-	front := &tcpUpgrader{handshakes: d, refusals: a.refusals, isMemberAddr: neighbour, pending: make(map[net.Conn]*tcpScope)}
+	mux.MaxIncomingStreams = maxStreamsPerConn
+	front := &tcpUpgrader{handshakes: d, refusals: a.refusals, isMemberAddr: neighbour, pending: make(map[net.Conn]*pendingTCPConn)}
 	u, err := upgrader.New(
 		[]sec.SecureTransport{&tlsTransport{admission: a, upgrader: front}},
 		[]upgrader.StreamMuxer{{ID: yamux.ID, Muxer: mux}},
@@ -60,7 +60,7 @@ type tcpUpgrader struct {
 	isMemberAddr func(net.Addr) bool // reports whether a member has the address
 
 	mu      sync.Mutex
-	pending map[net.Conn]*tcpScope // accepted connections that are not admitted yet; handshakes limits their number
+	pending map[net.Conn]*pendingTCPConn // accepted connections that are not admitted yet; handshakes limits their number
 }
 
 // GateMaListener is called by libp2p for each listener.
@@ -106,7 +106,7 @@ func (l *tcpListener) Accept() (manet.Conn, network.ConnManagementScope, error) 
 	f := l.upgrader
 	heard := &preambleChecker{tcpSocket: socket}
 	conn = heard
-	s := &tcpScope{upgrader: f, conn: conn, preamble: heard, acceptedAt: time.Now()}
+	s := &pendingTCPConn{upgrader: f, conn: conn, preamble: heard, acceptedAt: time.Now()}
 	f.mu.Lock()
 	f.pending[conn] = s
 	f.mu.Unlock()
@@ -114,9 +114,9 @@ func (l *tcpListener) Accept() (manet.Conn, network.ConnManagementScope, error) 
 	return conn, s, nil
 }
 
-// A tcpScope tracks one accepted connection until it is admitted or closed. libp2p treats it as a resource scope, and
+// A pendingTCPConn tracks one accepted connection until it is admitted or closed. libp2p treats it as a resource scope, and
 // so reports both events to it.
-type tcpScope struct {
+type pendingTCPConn struct {
 	network.NullScope
 	upgrader   *tcpUpgrader
 	conn       net.Conn
@@ -131,16 +131,16 @@ type tcpScope struct {
 }
 
 // SetPeer is called after a successful TLS handshake.
-func (s *tcpScope) SetPeer(peer.ID) error {
+func (s *pendingTCPConn) SetPeer(peer.ID) error {
 	s.release()
 	return nil
 }
 
 // PeerScope returns nil, so that no per-peer resource limits apply.
-func (s *tcpScope) PeerScope() network.PeerScope { return nil }
+func (s *pendingTCPConn) PeerScope() network.PeerScope { return nil }
 
 // Done is called when the connection is closed or its handshake has failed.
-func (s *tcpScope) Done() {
+func (s *pendingTCPConn) Done() {
 	if !s.release() {
 		return
 	}
@@ -170,14 +170,14 @@ var (
 	errHandshakeTimeout  = errors.New("the handshake timed out")
 )
 
-func (s *tcpScope) release() bool {
+func (s *pendingTCPConn) release() bool {
 	s.upgrader.mu.Lock()
 	delete(s.upgrader.pending, s.conn)
 	s.upgrader.mu.Unlock()
 	return s.upgrader.handshakes.release(s.handshake)
 }
 
-func (s *tcpScope) evict() {
+func (s *pendingTCPConn) evict() {
 	s.upgrader.mu.Lock()
 	s.wasEvicted = true
 	delete(s.upgrader.pending, s.conn)
@@ -221,7 +221,7 @@ type tlsTransport struct {
 }
 
 // ID names the protocol.
-func (t *tlsTransport) ID() protocol.ID { return securityID }
+func (t *tlsTransport) ID() protocol.ID { return tlsProtocolID }
 
 // SecureInbound runs the handshake with a peer that dialled.
 func (t *tlsTransport) SecureInbound(ctx context.Context, insecure net.Conn, p peer.ID) (sec.SecureConn, error) {
@@ -316,13 +316,13 @@ func (c *secureConn) RemotePublicKey() crypto.PubKey { return c.key }
 // ConnState names yamux as the multiplexer, without negotiation: all
 // members use it, and that saves a round trip.
 func (c *secureConn) ConnState() network.ConnectionState {
-	return network.ConnectionState{StreamMultiplexer: yamux.ID, Security: securityID, UsedEarlyMuxerNegotiation: true}
+	return network.ConnectionState{StreamMultiplexer: yamux.ID, Security: tlsProtocolID, UsedEarlyMuxerNegotiation: true}
 }
 
-// tcpPreamble is the first data that every member sends over TCP: libp2p's negotiation header, followed by securityID.
+// tcpPreamble is the first data that every member sends over TCP: libp2p's negotiation header, followed by tlsProtocolID.
 // A peer that begins differently is not a filch node. One that closes during the preamble or the following handshake
 // may be a member that connected faster over QUIC.
-const tcpPreamble = "\x13/multistream/1.0.0\n\x0d" + string(securityID) + "\n"
+const tcpPreamble = "\x13/multistream/1.0.0\n\x0d" + string(tlsProtocolID) + "\n"
 
 // tcpSocket is an accepted TCP connection, with the methods by which libp2p sets socket options.
 type tcpSocket interface {

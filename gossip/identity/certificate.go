@@ -16,17 +16,17 @@ const Slack = 24 * time.Hour
 // Certificate proves that a peer is a member of a cluster for a time. The zero
 // Certificate is not valid for any peer.
 type Certificate struct {
-	cluster     Cluster // the cluster that claims to have signed the certificate; Verify checks that
-	id          peer.ID
-	from, until int64 // the certificate's period of validity, in Unix seconds
-	signature   [ed25519.SignatureSize]byte
+	cluster               Cluster // the cluster that claims to have signed the certificate; Verify checks that
+	id                    peer.ID
+	validFrom, validUntil int64 // the certificate's period of validity, in Unix seconds
+	signature             [ed25519.SignatureSize]byte
 }
 
 const (
 	certificateVersion = 1
-	// certificateLabel keeps signatures of certificates distinct from signatures of
+	// certificateSignaturePrefix keeps signatures of certificates distinct from signatures of
 	// other data with the same key.
-	certificateLabel = "filch 1 membership certificate:"
+	certificateSignaturePrefix = "filch 1 membership certificate:"
 	// maxPeerIDLen limits the length of an encoded peer ID, in bytes. An Ed25519 peer ID has 38.
 	maxPeerIDLen = 64
 	// MaxCertificate bounds a certificate's encoding, in bytes.
@@ -89,7 +89,7 @@ func (s Secret) Issue(id peer.ID, from, until time.Time) Certificate {
 		panic(fmt.Sprintf("identity: a certificate for a peer ID of %d bytes", len(id)))
 	}
 	key := s.signingKey()
-	c := Certificate{id: id, from: from.Unix(), until: until.Unix()}
+	c := Certificate{id: id, validFrom: from.Unix(), validUntil: until.Unix()}
 	copy(c.cluster.key[:], key.Public().(ed25519.PublicKey))
 	copy(c.signature[:], ed25519.Sign(key, c.signedBytes()))
 	return c
@@ -119,10 +119,10 @@ func (c Certificate) Peer() peer.ID { return c.id }
 func (c Certificate) Cluster() Cluster { return c.cluster }
 
 // From returns the beginning of the certificate's validity.
-func (c Certificate) From() time.Time { return time.Unix(c.from, 0) }
+func (c Certificate) From() time.Time { return time.Unix(c.validFrom, 0) }
 
 // Until returns the end of the certificate's validity.
-func (c Certificate) Until() time.Time { return time.Unix(c.until, 0) }
+func (c Certificate) Until() time.Time { return time.Unix(c.validUntil, 0) }
 
 // Marshal returns the encoding that [ParseCertificate] reads, at most
 // [MaxCertificate] bytes. Nothing in it is secret.
@@ -134,12 +134,14 @@ func (c Certificate) body() []byte {
 	b = append(b, c.cluster.key[:]...)
 	b = append(b, byte(len(c.id)))
 	b = append(b, c.id...)
-	b = binary.BigEndian.AppendUint64(b, uint64(c.from))
-	return binary.BigEndian.AppendUint64(b, uint64(c.until))
+	b = binary.BigEndian.AppendUint64(b, uint64(c.validFrom))
+	return binary.BigEndian.AppendUint64(b, uint64(c.validUntil))
 }
 
 // signedBytes returns the bytes that the signature covers.
-func (c Certificate) signedBytes() []byte { return append([]byte(certificateLabel), c.body()...) }
+func (c Certificate) signedBytes() []byte {
+	return append([]byte(certificateSignaturePrefix), c.body()...)
+}
 
 // ParseCertificate decodes the output of Marshal. It checks only the format, and its errors wrap [ErrMalformed]. Unlike
 // filch's other decoders, it refuses trailing bytes, so that a restriction added by a later version is never ignored.
@@ -163,8 +165,8 @@ func ParseCertificate(b []byte) (Certificate, error) {
 		return Certificate{}, fmt.Errorf("%w: the peer ID is invalid: %v", ErrMalformed, err)
 	}
 	c.id = id
-	c.from = int64(binary.BigEndian.Uint64(rest[n:]))
-	c.until = int64(binary.BigEndian.Uint64(rest[n+8:]))
+	c.validFrom = int64(binary.BigEndian.Uint64(rest[n:]))
+	c.validUntil = int64(binary.BigEndian.Uint64(rest[n+8:]))
 	copy(c.signature[:], rest[n+16:])
 	return c, nil
 }

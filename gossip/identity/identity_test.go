@@ -49,7 +49,7 @@ func TestKeysOfOneSecretDiffer(t *testing.T) {
 	s := known(1)
 	seen := map[string]string{}
 	for name, key := range map[string][]byte{
-		"secret": s[:], "gossip": s.GossipKey(), "news": s.NewsKey(), "signing": s.deriveKey(signingLabel), "verify": s.Cluster().Key(),
+		"secret": s[:], "gossip": s.GossipKey(), "news": s.NewsKey(), "signing": s.deriveKey(signingKeyLabel), "verify": s.Cluster().Key(),
 	} {
 		if len(key) != KeySize {
 			t.Errorf("%s key has %d bytes", name, len(key))
@@ -169,7 +169,7 @@ func TestSignatureOfOtherKeys(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	sig, err := key.Sign(withSignatureLabel([]byte("x")))
+	sig, err := key.Sign(withSignaturePrefix([]byte("x")))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -184,7 +184,7 @@ func TestCertificateVerify(t *testing.T) {
 	secret, member, other := known(1), FromSeed(known(1)).ID(), FromSeed(known(2)).ID()
 	cert := secret.Issue(member, noon, noon.Add(time.Hour))
 	forged := cert
-	forged.until += 3600
+	forged.validUntil += 3600
 	selfMade := known(2).Issue(member, noon, noon.Add(time.Hour))
 	claims := selfMade
 	claims.cluster = secret.Cluster()

@@ -24,9 +24,9 @@ type Invitation struct {
 // These are the limits of a join string. A few members with a few addresses each are enough for the first contact, and
 // keep the string short enough to paste.
 const (
-	MaxInvitedPeers   = 16
-	MaxInvitedAddrs   = 16  // the most addresses of each peer in a join string
-	maxInvitedAddrLen = 255 // the maximum size of an encoded multiaddr, in bytes
+	MaxInvitedPeers      = 16
+	MaxInvitedAddrs      = 16  // the most addresses of each peer in a join string
+	maxJoinStringAddrLen = 255 // the maximum size of an encoded multiaddr, in bytes
 )
 
 // Encode returns the join string. Peers and addresses beyond MaxInvitedPeers and MaxInvitedAddrs are left out, the last
@@ -37,7 +37,7 @@ func (inv Invitation) Encode() string {
 	b = append(b, byte(len(peers)))
 	for _, p := range peers {
 		b = appendField(b, []byte(p.ID))
-		addrs := invitedAddrs(p)
+		addrs := addrsForJoinString(p)
 		b = append(b, byte(len(addrs)))
 		for _, a := range addrs {
 			b = appendField(b, a)
@@ -46,14 +46,14 @@ func (inv Invitation) Encode() string {
 	return joinStringKind.encode(b)
 }
 
-// invitedAddrs returns the addresses of p for the join string, without the peer ID that
+// addrsForJoinString returns the addresses of p for the join string, without the peer ID that
 // some end with.
-func invitedAddrs(p peer.AddrInfo) (addrs [][]byte) {
+func addrsForJoinString(p peer.AddrInfo) (addrs [][]byte) {
 	for _, a := range p.Addrs {
 		if transport, id := peer.SplitAddr(a); id != "" {
 			a = transport
 		}
-		if b := a.Bytes(); len(b) > 0 && len(b) <= maxInvitedAddrLen && len(addrs) < MaxInvitedAddrs {
+		if b := a.Bytes(); len(b) > 0 && len(b) <= maxJoinStringAddrLen && len(addrs) < MaxInvitedAddrs {
 			addrs = append(addrs, b)
 		}
 	}
@@ -93,7 +93,7 @@ func parseInvitation(b []byte) (Invitation, error) {
 		}
 		info := peer.AddrInfo{ID: id}
 		for range r.count(MaxInvitedAddrs) {
-			a, err := ma.NewMultiaddrBytes(r.take(r.count(maxInvitedAddrLen)))
+			a, err := ma.NewMultiaddrBytes(r.take(r.count(maxJoinStringAddrLen)))
 			if err != nil {
 				return Invitation{}, fmt.Errorf("%w (address: %v)", ErrTyped, err)
 			}

@@ -36,10 +36,10 @@ import (
 //
 // The model in keyring_test.go checks these rules with partitions, absent members and a hostile expelled node.
 type Keyring struct {
-	heads        []headRotation // the secret rotations that no other has replaced, sorted by ID
-	baseSecret   Secret         // the cluster's secret until it is first rotated
-	current      cachedSecret
-	olderSecrets []cachedSecret // earlier secrets, newest first; they admit members that missed a rotation
+	heads         []headRotation // the secret rotations that no other has replaced, sorted by ID
+	initialSecret Secret         // the cluster's secret until it is first rotated
+	current       cachedSecret
+	olderSecrets  []cachedSecret // earlier secrets, newest first; they admit members that missed a rotation
 }
 
 // A headRotation is a replacement of the cluster's secret (a Rotation) that no later one has superseded, together with
@@ -78,7 +78,7 @@ var (
 )
 
 // NewKeyring returns the keyring of a node that knows one secret.
-func NewKeyring(s Secret) *Keyring { return &Keyring{baseSecret: s, current: newCachedSecret(s)} }
+func NewKeyring(s Secret) *Keyring { return &Keyring{initialSecret: s, current: newCachedSecret(s)} }
 
 // Secret returns the cluster's current secret.
 func (k *Keyring) Secret() Secret { return k.current.secret }
@@ -127,7 +127,7 @@ func (k *Keyring) Root() Cluster {
 	if len(k.heads) == 0 {
 		return k.current.cluster
 	}
-	return k.heads[0].root
+	return k.heads[0].initialCluster
 }
 
 // Expelled reports whether a rotation of the cluster's secret has expelled the peer.
@@ -191,7 +191,7 @@ func (k *Keyring) Admit(id peer.ID, shown []Certificate, now time.Time) error {
 // expelled peer has that secret. A node that joined on one side of a partition, after a rotation on that side, has such
 // a secret although no rotation lists it.
 func (k *Keyring) isUncompromisedHead(c Cluster) bool {
-	at := slices.IndexFunc(k.heads, func(h headRotation) bool { return h.cluster == c })
+	at := slices.IndexFunc(k.heads, func(h headRotation) bool { return h.newCluster == c })
 	return at >= 0 && !slices.ContainsFunc(k.heads, func(other headRotation) bool {
 		return slices.ContainsFunc(other.expelled, func(id peer.ID) bool { return !k.heads[at].expels(id) })
 	})
@@ -210,7 +210,7 @@ func (k *Keyring) Rotate(o Operator, to Secret, members, expel []peer.ID) (Rotat
 // RotateOver is like Rotate, for a caller that has only the public part of a keyring: the public part of the first
 // secret (root), and the rotations in force.
 func RotateOver(o Operator, root Cluster, in []Rotation, to Secret, members, expel []peer.ID) (Rotation, error) {
-	r := Rotation{root: root, cluster: to.Cluster(), members: slices.Clone(members), expelled: slices.Clone(expel)}
+	r := Rotation{initialCluster: root, newCluster: to.Cluster(), members: slices.Clone(members), expelled: slices.Clone(expel)}
 	for _, h := range in {
 		if h.operator != o.Public() {
 			return Rotation{}, ErrOperator
@@ -229,9 +229,9 @@ func (k *Keyring) Adopt(r Rotation, to Secret) (*Keyring, error) {
 	switch o, ok := k.Operator(); {
 	case ok && r.operator != o:
 		return nil, ErrOperator
-	case r.root != k.Root():
+	case r.initialCluster != k.Root():
 		return nil, ErrOtherCluster
-	case r.cluster != to.Cluster():
+	case r.newCluster != to.Cluster():
 		return nil, fmt.Errorf("%w: the new cluster secret is not the one that the operator signed", ErrRotation)
 	case slices.ContainsFunc(k.heads, func(h headRotation) bool { return !r.replaces(h.id) }):
 		return nil, ErrStale
@@ -267,7 +267,7 @@ func (k *Keyring) mergedWith(heads []headRotation, older []cachedSecret) *Keyrin
 	all = slices.DeleteFunc(slices.Clone(all), func(h headRotation) bool {
 		return slices.ContainsFunc(all, func(other headRotation) bool { return other.replaces(h.id) })
 	})
-	merged := &Keyring{heads: all, baseSecret: k.baseSecret, current: newCachedSecret(effectiveSecret(all, k.baseSecret))}
+	merged := &Keyring{heads: all, initialSecret: k.initialSecret, current: newCachedSecret(effectiveSecret(all, k.initialSecret))}
 	root := merged.Root()
 	for _, o := range slices.Concat([]cachedSecret{k.current}, k.olderSecrets, older) {
 		if o.cluster != merged.current.cluster && !slices.ContainsFunc(merged.olderSecrets, func(p cachedSecret) bool { return p.cluster == o.cluster }) {
@@ -276,7 +276,7 @@ func (k *Keyring) mergedWith(heads []headRotation, older []cachedSecret) *Keyrin
 	}
 	if len(merged.olderSecrets) > maxOlderSecrets { // retain the first secret, for the longest-absent members
 		slices.SortStableFunc(merged.olderSecrets[maxOlderSecrets-1:], func(x, y cachedSecret) int {
-			return cmp.Compare(trueFirst(x.cluster == root), trueFirst(y.cluster == root))
+			return cmp.Compare(compareTrueFirst(x.cluster == root), compareTrueFirst(y.cluster == root))
 		})
 		merged.olderSecrets = merged.olderSecrets[:maxOlderSecrets:maxOlderSecrets]
 	}
@@ -286,7 +286,7 @@ func (k *Keyring) mergedWith(heads []headRotation, older []cachedSecret) *Keyrin
 	return merged
 }
 
-func trueFirst(first bool) int {
+func compareTrueFirst(first bool) int {
 	if first {
 		return 0
 	}
@@ -329,7 +329,7 @@ type headJSON struct {
 
 // Marshal encodes the keyring, including all its secrets.
 func (k *Keyring) Marshal() []byte {
-	t := keyringJSON{Version: 1, Base: k.baseSecret[:]}
+	t := keyringJSON{Version: 1, Base: k.initialSecret[:]}
 	for _, h := range k.heads {
 		t.Heads = append(t.Heads, headJSON{h.encoded, h.secret[:]})
 	}
@@ -354,7 +354,7 @@ func ParseKeyring(b []byte) (*Keyring, error) {
 		return nil, fmt.Errorf("the keyring has format %d, but this version of filch reads only format 1: %w", t.Version, ErrTextVersion)
 	}
 	k := &Keyring{}
-	if copy(k.baseSecret[:], t.Base) != KeySize {
+	if copy(k.initialSecret[:], t.Base) != KeySize {
 		return nil, errors.New("malformed keyring: the stored copy of the cluster's original secret is truncated")
 	}
 	for _, one := range t.Heads {
@@ -363,15 +363,15 @@ func ParseKeyring(b []byte) (*Keyring, error) {
 			return nil, err
 		}
 		h := headRotation{Rotation: r}
-		if copy(h.secret[:], one.Secret) != KeySize || h.secret.Cluster() != r.cluster {
+		if copy(h.secret[:], one.Secret) != KeySize || h.secret.Cluster() != r.newCluster {
 			return nil, fmt.Errorf("%w: the stored cluster secret is not the one that the operator signed", ErrRotation)
 		}
-		if len(k.heads) > 0 && (r.operator != k.heads[0].operator || r.root != k.heads[0].root) {
+		if len(k.heads) > 0 && (r.operator != k.heads[0].operator || r.initialCluster != k.heads[0].initialCluster) {
 			return nil, ErrOperator
 		}
 		k.heads = append(k.heads, h)
 	}
-	k.current = newCachedSecret(effectiveSecret(k.heads, k.baseSecret))
+	k.current = newCachedSecret(effectiveSecret(k.heads, k.initialSecret))
 	var older []cachedSecret
 	for _, o := range t.Older {
 		var s Secret

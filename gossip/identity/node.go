@@ -21,9 +21,9 @@ type Identity struct {
 	id   peer.ID
 }
 
-// signatureLabel keeps the signatures made by Sign distinct from those that libp2p makes with the same key in its
+// signaturePrefix keeps the signatures made by Sign distinct from those that libp2p makes with the same key in its
 // handshakes.
-const signatureLabel = "filch 1 signature:"
+const signaturePrefix = "filch 1 signature:"
 
 // New makes the identity of a new node.
 func New() Identity {
@@ -77,7 +77,7 @@ func (i Identity) Key() crypto.PrivKey { return i.key }
 // Sign signs msg; [VerifySignature] checks it. A caller that signs several kinds of
 // messages begins each with a label. It panics on the zero Identity.
 func (i Identity) Sign(msg []byte) []byte {
-	return ed25519.Sign(ed25519.NewKeyFromSeed(i.seed[:]), withSignatureLabel(msg))
+	return ed25519.Sign(ed25519.NewKeyFromSeed(i.seed[:]), withSignaturePrefix(msg))
 }
 
 // VerifySignature reports whether the node with the given peer ID signed msg.
@@ -86,11 +86,11 @@ func VerifySignature(id peer.ID, msg, sig []byte) bool {
 	if err != nil || key.Type() != pb.KeyType_Ed25519 {
 		return false
 	}
-	ok, err := key.Verify(withSignatureLabel(msg), sig)
+	ok, err := key.Verify(withSignaturePrefix(msg), sig)
 	return err == nil && ok
 }
 
-func withSignatureLabel(msg []byte) []byte { return append([]byte(signatureLabel), msg...) }
+func withSignaturePrefix(msg []byte) []byte { return append([]byte(signaturePrefix), msg...) }
 
 // String returns the peer ID.
 func (i Identity) String() string { return i.id.String() }

@@ -77,20 +77,20 @@ type RotationID [16]byte
 // that secret, so it may be shown to any peer. It is immutable once [Keyring.Rotate] or [ParseRotation] has returned
 // it.
 type Rotation struct {
-	id       RotationID
-	operator OperatorKey
-	root     Cluster      // the public part of the cluster's first secret
-	cluster  Cluster      // the public part of the new secret
-	replaced []RotationID // the earlier rotations that this one replaces, directly or through others
-	members  []peer.ID    // the peers that may exchange an older secret for the new one
-	expelled []peer.ID    // the peers that never get the new secret
-	encoded  []byte
+	id             RotationID
+	operator       OperatorKey
+	initialCluster Cluster      // the public part of the cluster's first secret
+	newCluster     Cluster      // the public part of the new secret
+	replaced       []RotationID // the earlier rotations that this one replaces, directly or through others
+	members        []peer.ID    // the peers that may exchange an older secret for the new one
+	expelled       []peer.ID    // the peers that never get the new secret
+	encoded        []byte
 }
 
 const (
 	rotationVersion = 1
-	// rotationLabel keeps signatures of secret rotations distinct from signatures of other data.
-	rotationLabel = "filch 1 secret rotation:"
+	// rotationSignaturePrefix keeps signatures of secret rotations distinct from signatures of other data.
+	rotationSignaturePrefix = "filch 1 secret rotation:"
 	// maxReplacedRotations limits the earlier rotations of the cluster's secret that one rotation replaces.
 	// maxListedPeers limits the members that a rotation lists, and separately the peers that it expels.
 	maxReplacedRotations, maxListedPeers = 4096, 20_000
@@ -113,7 +113,7 @@ func (o Operator) signRotation(r Rotation) (Rotation, error) {
 		return Rotation{}, ErrTooLong
 	}
 	b := append([]byte{rotationVersion}, r.operator[:]...)
-	b = append(append(b, r.root.key[:]...), r.cluster.key[:]...)
+	b = append(append(b, r.initialCluster.key[:]...), r.newCluster.key[:]...)
 	b = binary.BigEndian.AppendUint32(b, uint32(len(r.replaced)))
 	for _, id := range r.replaced {
 		b = append(b, id[:]...)
@@ -127,7 +127,7 @@ func (o Operator) signRotation(r Rotation) (Rotation, error) {
 			b = append(append(b, byte(len(id))), id...)
 		}
 	}
-	r.encoded = append(b, ed25519.Sign(o.privateKey(), append([]byte(rotationLabel), b...))...)
+	r.encoded = append(b, ed25519.Sign(o.privateKey(), append([]byte(rotationSignaturePrefix), b...))...)
 	r.id = rotationIDOf(r.encoded)
 	return r, nil
 }
@@ -157,8 +157,8 @@ func ParseRotation(b []byte) (Rotation, error) {
 	}
 	in := rotationReader{fieldReader{b: b[1:body]}}
 	copy(r.operator[:], in.take(len(r.operator)))
-	copy(r.root.key[:], in.take(len(r.root.key)))
-	copy(r.cluster.key[:], in.take(len(r.cluster.key)))
+	copy(r.initialCluster.key[:], in.take(len(r.initialCluster.key)))
+	copy(r.newCluster.key[:], in.take(len(r.newCluster.key)))
 	for range in.count(maxReplacedRotations) {
 		var id RotationID
 		copy(id[:], in.take(len(id)))
@@ -168,7 +168,7 @@ func ParseRotation(b []byte) (Rotation, error) {
 	if in.failed || len(in.b) > 0 {
 		return Rotation{}, fmt.Errorf("%w: the message is truncated, or has extra bytes at its end", ErrRotation)
 	}
-	if !ed25519.Verify(r.operator[:], append([]byte(rotationLabel), b[:body]...), b[body:]) {
+	if !ed25519.Verify(r.operator[:], append([]byte(rotationSignaturePrefix), b[:body]...), b[body:]) {
 		return Rotation{}, fmt.Errorf("%w: the message's signature is wrong", ErrRotation)
 	}
 	r.id = rotationIDOf(b)
@@ -179,7 +179,7 @@ func ParseRotation(b []byte) (Rotation, error) {
 func (r Rotation) Marshal() []byte { return bytes.Clone(r.encoded) }
 
 // Cluster returns the public part of the new secret.
-func (r Rotation) Cluster() Cluster { return r.cluster }
+func (r Rotation) Cluster() Cluster { return r.newCluster }
 
 // Operator returns the key that has signed the rotation.
 func (r Rotation) Operator() OperatorKey { return r.operator }

@@ -22,9 +22,9 @@ type Secret [KeySize]byte
 
 // These are the HKDF labels of the derived keys. Nodes with different labels cannot form a cluster.
 const (
-	gossipLabel  = "filch 1 gossip encryption"
-	newsLabel    = "filch 1 news encryption"
-	signingLabel = "filch 1 membership signing"
+	gossipKeyLabel  = "filch 1 gossip encryption"
+	newsKeyLabel    = "filch 1 news encryption"
+	signingKeyLabel = "filch 1 membership signing"
 )
 
 // NewSecret makes the secret of a new cluster.
@@ -63,10 +63,10 @@ func (s Secret) IsZero() bool { return s.Equal(Secret{}) }
 func (s Secret) Equal(t Secret) bool { return subtle.ConstantTimeCompare(s[:], t[:]) == 1 }
 
 // GossipKey returns the 32-byte key for memberlist's packets and streams.
-func (s Secret) GossipKey() []byte { return s.deriveKey(gossipLabel) }
+func (s Secret) GossipKey() []byte { return s.deriveKey(gossipKeyLabel) }
 
 // NewsKey returns the 32-byte key for filch's own datagrams.
-func (s Secret) NewsKey() []byte { return s.deriveKey(newsLabel) }
+func (s Secret) NewsKey() []byte { return s.deriveKey(newsKeyLabel) }
 
 // Cluster returns the public part of the secret. It derives a key on each call, so callers should cache the result.
 func (s Secret) Cluster() Cluster {
@@ -76,7 +76,7 @@ func (s Secret) Cluster() Cluster {
 }
 
 func (s Secret) signingKey() ed25519.PrivateKey {
-	return ed25519.NewKeyFromSeed(s.deriveKey(signingLabel))
+	return ed25519.NewKeyFromSeed(s.deriveKey(signingKeyLabel))
 }
 
 func (s Secret) deriveKey(label string) []byte {

@@ -59,18 +59,18 @@ func (n *Node) queueHandshake(cost time.Duration) time.Duration {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	now := time.Now()
-	if n.busyUntil.Before(now) {
-		n.busyUntil = now
+	if n.cpuBusyUntil.Before(now) {
+		n.cpuBusyUntil = now
 	}
-	n.busyUntil = n.busyUntil.Add(cost)
-	return n.busyUntil.Sub(now)
+	n.cpuBusyUntil = n.cpuBusyUntil.Add(cost)
+	return n.cpuBusyUntil.Sub(now)
 }
 
 // cpuBacklog returns the time until the node's simulated processor has finished its queued handshakes.
 func (n *Node) cpuBacklog() time.Duration {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
-	return max(0, time.Until(n.busyUntil))
+	return max(0, time.Until(n.cpuBusyUntil))
 }
 
 // touchConnection creates the node's connection to d, or resets its idle timeout.

@@ -32,8 +32,8 @@ type Node struct {
 	streamHandlers map[protocol.ID]func(transport.Stream)
 	openStreams    map[*stream]bool
 
-	connections map[peer.ID]connection // the simulated connections to peers; guarded by mu
-	busyUntil   time.Time              // when the node's simulated processor finishes its handshakes; guarded by mu
+	connections  map[peer.ID]connection // the simulated connections to peers; guarded by mu
+	cpuBusyUntil time.Time              // when the node's simulated processor finishes its handshakes; guarded by mu
 
 	packetsSent, packetBytesSent         atomic.Int64
 	packetsReceived, packetBytesReceived atomic.Int64
@@ -148,7 +148,7 @@ func (n *Node) stop(how nodeState) {
 	n.openStreams = make(map[*stream]bool)
 	n.mu.Unlock()
 	for s := range held {
-		s.fail(how == closed)
+		s.reset(how == closed)
 	}
 }
 
@@ -187,7 +187,7 @@ func (n *Node) SendPacket(to peer.ID, kind byte, b []byte) error {
 	}
 	n.packetsSent.Add(1)
 	n.packetBytesSent.Add(int64(len(b)))
-	latency, open := n.world.pathState(n.id, to)
+	latency, open := n.world.latencyIfOpen(n.id, to)
 	if !n.hasState(running) {
 		return nil
 	}
@@ -200,7 +200,7 @@ func (n *Node) SendPacket(to peer.ID, kind byte, b []byte) error {
 		latency += d.cpuBacklog()
 	}
 	time.AfterFunc(latency, func() {
-		if _, open := n.world.pathState(n.id, to); !open {
+		if _, open := n.world.latencyIfOpen(n.id, to); !open {
 			return
 		}
 		if d := n.world.nodeByID(to); d != nil {
@@ -237,8 +237,8 @@ const handshakeRetryDelay = time.Second
 // dial simulates connecting to a peer, which takes a round trip, and returns that peer. If the path is cut or the peer
 // has crashed, it blocks until ctx is done.
 func (n *Node) dial(ctx context.Context, to peer.ID) (*Node, error) {
-	there, open := n.world.pathState(n.id, to)
-	back, openBack := n.world.pathState(to, n.id)
+	there, open := n.world.latencyIfOpen(n.id, to)
+	back, openBack := n.world.latencyIfOpen(to, n.id)
 	d := n.world.nodeByID(to)
 	if !open || !openBack || !n.hasState(running) || d != nil && d.hasState(crashed) {
 		<-ctx.Done()

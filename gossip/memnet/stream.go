@@ -63,7 +63,7 @@ func (s *stream) Write(b []byte) (int, error) {
 // send sends a segment of data, or the end of the stream if end is set. If the path is cut, this direction of the
 // stream delivers nothing from then on.
 func (s *stream) send(b []byte, end bool) {
-	latency, open := s.node.world.pathState(s.node.id, s.remote.id)
+	latency, open := s.node.world.latencyIfOpen(s.node.id, s.remote.id)
 	if !open || !s.node.hasState(running) {
 		s.out.cut()
 		return
@@ -90,14 +90,14 @@ func (s *stream) Close() error {
 // Reset ends both directions at once.
 func (s *stream) Reset() error {
 	s.node.untrackStream(s)
-	s.fail(true)
+	s.reset(true)
 	return nil
 }
 
-// fail resets this end of the stream. If tell is true and the path is open, the other end gets the reset too.
-func (s *stream) fail(tell bool) {
+// reset resets this end of the stream. If tell is true and the path is open, the other end gets the reset too.
+func (s *stream) reset(tell bool) {
 	s.in.fail(errReset)
-	if _, open := s.node.world.pathState(s.node.id, s.remote.id); tell && open {
+	if _, open := s.node.world.latencyIfOpen(s.node.id, s.remote.id); tell && open {
 		s.out.fail(errReset)
 	} else {
 		s.out.cut()

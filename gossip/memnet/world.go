@@ -37,12 +37,12 @@ import (
 
 // World is a network of nodes. It may be used concurrently.
 type World struct {
-	mu      sync.RWMutex
-	nodes   map[peer.ID]*Node
-	cuts    map[path]bool
-	loss    float64
-	latency func(from, to peer.ID) time.Duration
-	tap     func(from, to peer.ID, kind byte, b []byte)
+	mu       sync.RWMutex
+	nodes    map[peer.ID]*Node
+	cutPaths map[path]bool
+	lossRate float64
+	latency  func(from, to peer.ID) time.Duration
+	tap      func(from, to peer.ID, kind byte, b []byte)
 
 	handshakeCost time.Duration
 
@@ -56,7 +56,7 @@ type path struct{ from, to peer.ID }
 func New(seed uint64) *World {
 	return &World{
 		nodes:    make(map[peer.ID]*Node),
-		cuts:     make(map[path]bool),
+		cutPaths: make(map[path]bool),
 		latency:  func(peer.ID, peer.ID) time.Duration { return 0 },
 		lossRand: rand.New(rand.NewPCG(seed, 0x6d656d6e6574)),
 	}
@@ -73,7 +73,7 @@ func (w *World) SetLatency(f func(from, to peer.ID) time.Duration) {
 func (w *World) SetLoss(share float64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.loss = share
+	w.lossRate = share
 }
 
 // Tap registers f for every packet that is sent, as an observer on the wire would see it; nil
@@ -98,7 +98,7 @@ func (w *World) notifyTap(from, to peer.ID, kind byte, b []byte) {
 func (w *World) Cut(from, to peer.ID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.cuts[path{from, to}] = true
+	w.cutPaths[path{from, to}] = true
 }
 
 // Partition cuts every path, both ways, between nodes of a and nodes of b.
@@ -107,8 +107,8 @@ func (w *World) Partition(a, b []peer.ID) {
 	defer w.mu.Unlock()
 	for _, x := range a {
 		for _, y := range b {
-			w.cuts[path{x, y}] = true
-			w.cuts[path{y, x}] = true
+			w.cutPaths[path{x, y}] = true
+			w.cutPaths[path{y, x}] = true
 		}
 	}
 }
@@ -117,7 +117,7 @@ func (w *World) Partition(a, b []peer.ID) {
 func (w *World) Heal() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	clear(w.cuts)
+	clear(w.cutPaths)
 }
 
 // Node attaches a new node with the given ID. It replaces any earlier node with that ID, which simulates a restart.
@@ -136,17 +136,17 @@ func (w *World) nodeByID(id peer.ID) *Node {
 	return w.nodes[id]
 }
 
-// pathState returns the latency from one node to another, and whether that path is open.
-func (w *World) pathState(from, to peer.ID) (time.Duration, bool) {
+// latencyIfOpen returns the latency from one node to another, and whether that path is open.
+func (w *World) latencyIfOpen(from, to peer.ID) (time.Duration, bool) {
 	w.mu.RLock()
 	defer w.mu.RUnlock()
-	return w.latency(from, to), !w.cuts[path{from, to}]
+	return w.latency(from, to), !w.cutPaths[path{from, to}]
 }
 
 // shouldDrop decides at random whether a packet is lost.
 func (w *World) shouldDrop() bool {
 	w.mu.RLock()
-	loss := w.loss
+	loss := w.lossRate
 	w.mu.RUnlock()
 	if loss == 0 {
 		return false

@@ -148,7 +148,7 @@ func checkMessage(b []byte, s *messageInfo) error {
 	case typeSuspect, typeAlive, typeDead:
 		err = checkStateMessage(&c, b[0], s)
 	case typeUser:
-		err = checkSerf(&c)
+		err = checkSerfMessage(&c)
 		s.stateMessages = append(s.stateMessages, Passing{Kind: Intent})
 	default:
 		return fmt.Errorf("unexpected message type %d", b[0])
@@ -169,7 +169,7 @@ func checkStateMessage(c *msgpackReader, typ byte, s *messageInfo) error {
 	err := c.forEachField(func(key string, t msgpackToken) (bool, error) {
 		switch key {
 		case "Node", "From":
-			if t.text == nil || len(t.text) > maxNameLen {
+			if t.text == nil || len(t.text) > maxMemberNameLen {
 				return false, errMsgpack
 			}
 			if key == "Node" {
@@ -255,7 +255,7 @@ func checkMemberEntry(c *msgpackReader, s *messageInfo) error {
 	err := c.forEachField(func(key string, t msgpackToken) (bool, error) {
 		switch key {
 		case "Name":
-			if t.text == nil || len(t.text) > maxNameLen {
+			if t.text == nil || len(t.text) > maxMemberNameLen {
 				return false, errMsgpack
 			}
 			p.Node = string(t.text)

@@ -225,7 +225,7 @@ func TestMsgpackNumbers(t *testing.T) {
 	}{
 		{[]byte{0x05}, 5}, {[]byte{0xcc, 200}, 200}, {[]byte{0xcd, 1, 0}, 256},
 		{[]byte{0xd1, 0, 0xb5}, 181}, // Go's int, as go-msgpack writes it
-		{[]byte{0xd0, 0xff}, negativeNumber}, {[]byte{0xff}, negativeNumber},
+		{[]byte{0xd0, 0xff}, anyNegativeMarker}, {[]byte{0xff}, anyNegativeMarker},
 		{append([]byte{0xd3}, binary.BigEndian.AppendUint64(nil, 1<<40)...), 1 << 40},
 		{[]byte{0xc3}, 1}, {[]byte{0xc2}, 0},
 	} {
@@ -314,7 +314,7 @@ func TestAddressFollowsFromThePeer(t *testing.T) {
 // that have spread already are taken out.
 func TestWhatIsDrawnIsWhatWasQueued(t *testing.T) {
 	var a announcements
-	for i := range maxMembersRepeatAll + 1 {
+	for i := range maxMembersToRegossipAll + 1 {
 		a.suppress([]Passing{{Kind: Alive, Node: string(rune('a' + i)), Incarnation: 1}})
 	}
 	about := func(kind byte, node string, incarnation uint) []byte {

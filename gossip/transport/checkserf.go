@@ -17,8 +17,8 @@ const maxLamportTime = MaxIntent + 1<<32
 
 var errLamportTime = errors.New("a peer sent an invalid membership message: its logical clock (Lamport time) is too large")
 
-// checkSerf checks Serf's part of a packet.
-func checkSerf(c *msgpackReader) error {
+// checkSerfMessage checks Serf's part of a packet.
+func checkSerfMessage(c *msgpackReader) error {
 	if len(c.b) == 0 {
 		return errors.New("empty Serf message")
 	}
@@ -122,7 +122,7 @@ func readNames(c *msgpackReader, t msgpackToken) (map[string]bool, error) {
 		if err != nil {
 			return nil, err
 		}
-		if name.text == nil || len(name.text) > maxNameLen {
+		if name.text == nil || len(name.text) > maxMemberNameLen {
 			return nil, errMsgpack
 		}
 		all[string(name.text)] = true

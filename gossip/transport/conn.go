@@ -32,10 +32,10 @@ type conn struct {
 	releaseSlot func() // lets another inbound stream be served; nil for outbound streams
 	closeOnce   sync.Once
 
-	sentState bool         // this side has sent its member list
-	frameRead bool         // the peer's only message has been read, or reading it has failed
-	unread    bytes.Reader // the part of the peer's message that Read has not returned yet
-	readErr   error        // what Read returns after the peer's message: io.EOF or the failure
+	sentMemberList bool         // this side has sent its member list
+	hasReadFrame   bool         // the peer's only message has been read, or reading it has failed
+	unread         bytes.Reader // the part of the peer's message that Read has not returned yet
+	readErr        error        // what Read returns after the peer's message: io.EOF or the failure
 }
 
 // Write encrypts b and sends it as one frame.
@@ -49,7 +49,7 @@ func (c *conn) Write(b []byte) (int, error) {
 	if _, err := c.Stream.Write(frame); err != nil {
 		return 0, err
 	}
-	if c.sentState = len(b) > 0 && b[0] == typePushPull; c.sentState && c.isOutbound {
+	if c.sentMemberList = len(b) > 0 && b[0] == typePushPull; c.sentMemberList && c.isOutbound {
 		c.t.announcements.noteSentList(c.t.net.ID().String(), b)
 	}
 	return len(b), nil
@@ -57,8 +57,8 @@ func (c *conn) Write(b []byte) (int, error) {
 
 // Read returns the peer's message, once all of it has arrived and been checked.
 func (c *conn) Read(b []byte) (int, error) {
-	if !c.frameRead {
-		c.frameRead = true
+	if !c.hasReadFrame {
+		c.hasReadFrame = true
 		plain, err := c.receiveFrame()
 		c.unread.Reset(plain)
 		if c.readErr = err; err == nil {
@@ -121,19 +121,19 @@ func (c *conn) readFrame() (plain []byte, reason string, err error) {
 	if plain[0] == typePushPull {
 		c.t.announcements.noteReceivedList(s.stateMessages, c.isOutbound)
 	}
-	c.t.notifyObserver(&s)
+	c.t.reportStateMessages(&s)
 	return plain, "", nil
 }
 
-// mergeTimeout is how long Close waits for the peer to merge this node's state.
-const mergeTimeout = time.Second
+// peerMergeTimeout is how long Close waits for the peer to merge this node's state.
+const peerMergeTimeout = time.Second
 
 // Close closes the stream and lets another inbound stream be served. It may be called more than once. If this node
 // began an exchange of state, Close first waits for the peer to close its side. memberlist does that after merging this
 // node's state, so a node that has joined is already in that peer's member list.
 func (c *conn) Close() error {
-	if c.isOutbound && c.sentState && c.readErr == io.EOF && c.SetReadDeadline(time.Now().Add(mergeTimeout)) == nil {
-		c.sentState = false
+	if c.isOutbound && c.sentMemberList && c.readErr == io.EOF && c.SetReadDeadline(time.Now().Add(peerMergeTimeout)) == nil {
+		c.sentMemberList = false
 		_, _ = c.Stream.Read(make([]byte, 1)) // returns at the end of the stream or at the deadline
 	}
 	err := c.Stream.Close()

@@ -16,33 +16,33 @@ import (
 // draws messages out of the queue: it injects a fake probe, strips the answer from the resulting packet, and sends the
 // rest as memberlist would have.
 
-// drawPort is the source port of the fake probes with which a Drawer takes queued messages out of memberlist. The
+// fakeProbePort is the source port of the fake probes with which a Drawer takes queued messages out of memberlist. The
 // Drawer recognises their answers by this port, because real members have Port.
-const drawPort = Port + 1
+const fakeProbePort = Port + 1
 
-var drawSuffix = ":" + strconv.Itoa(drawPort)
+var fakeProbeAddrSuffix = ":" + strconv.Itoa(fakeProbePort)
 
 // A Drawer is a Transport with which the caller decides when memberlist sends queued messages.
 type Drawer struct {
 	*Transport
-	onQueued func()          // called when an outgoing packet contained queued messages
-	results  chan drawResult // tells drawOnce what memberlist attached to its answer to a fake probe
-	mu       sync.Mutex      // held by Draw, so that only one fake probe is in progress
+	onQueuedMessagesSent func()             // called when an outgoing packet contained queued messages
+	results              chan dequeueResult // tells dequeueOnePacket what memberlist attached to its answer to a fake probe
+	mu                   sync.Mutex         // held by Draw, so that only one fake probe is in progress
 }
 
-// A drawResult says what one call of drawOnce took from memberlist's queue of messages to gossip.
-type drawResult uint8
+// A dequeueResult says what one call of dequeueOnePacket took from memberlist's queue of messages to gossip.
+type dequeueResult uint8
 
 const (
-	drewNothing        drawResult = iota // memberlist had no messages queued
-	drewOnlySuppressed                   // memberlist had only announcements that this node does not repeat
-	drewMessages                         // memberlist had messages queued, and they were sent
+	dequeuedNothing        dequeueResult = iota // memberlist had no messages queued
+	dequeuedOnlySuppressed                      // memberlist had only announcements that this node does not repeat
+	dequeuedMessages                            // memberlist had messages queued, and they were sent
 )
 
 // NewDrawer wraps t for use by memberlist. The function queued is called when memberlist may have more messages queued,
 // and must not block.
 func NewDrawer(t *Transport, queued func()) *Drawer {
-	return &Drawer{Transport: t, onQueued: queued, results: make(chan drawResult, 1)}
+	return &Drawer{Transport: t, onQueuedMessagesSent: queued, results: make(chan dequeueResult, 1)}
 }
 
 // Draw sends a member one packet of memberlist's queued messages, and reports whether there were any. A
@@ -51,29 +51,29 @@ func (d *Drawer) Draw(ctx context.Context, to peer.ID) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for {
-		if result := d.drawOnce(ctx, to); result != drewOnlySuppressed {
-			return result == drewMessages
+		if result := d.dequeueOnePacket(ctx, to); result != dequeuedOnlySuppressed {
+			return result == dequeuedMessages
 		}
 	}
 }
 
-// drawOnce makes memberlist take one packet's worth of messages from its queue. d.mu must be held.
-func (d *Drawer) drawOnce(ctx context.Context, to peer.ID) drawResult {
-	b := append(appendKey([]byte{typePing, 0x80 | 4}, "SeqNo"), 0)
-	b = appendRaw(appendKey(b, "SourceAddr"), IP(to))
-	b = append(appendKey(b, "SourcePort"), drawPort)
-	b = appendRaw(appendKey(b, "SourceNode"), []byte(to.String()))
-	b = appendRaw(appendKey(b, "Node"), []byte(d.net.ID().String()))
+// dequeueOnePacket makes memberlist take one packet's worth of messages from its queue. d.mu must be held.
+func (d *Drawer) dequeueOnePacket(ctx context.Context, to peer.ID) dequeueResult {
+	b := append(appendMsgpackKey([]byte{typePing, 0x80 | 4}, "SeqNo"), 0)
+	b = appendMsgpackRaw16(appendMsgpackKey(b, "SourceAddr"), IP(to))
+	b = append(appendMsgpackKey(b, "SourcePort"), fakeProbePort)
+	b = appendMsgpackRaw16(appendMsgpackKey(b, "SourceNode"), []byte(to.String()))
+	b = appendMsgpackRaw16(appendMsgpackKey(b, "Node"), []byte(d.net.ID().String()))
 	select {
 	case d.packets <- &memberlist.Packet{Buf: b, From: peerAddr("this node"), Timestamp: time.Now()}:
 	case <-ctx.Done():
-		return drewNothing
+		return dequeuedNothing
 	}
 	select {
 	case result := <-d.results:
 		return result
 	case <-ctx.Done():
-		return drewNothing
+		return dequeuedNothing
 	}
 }
 
@@ -103,22 +103,22 @@ func (d *Drawer) EndProbes(ctx context.Context) {
 func (d *Drawer) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
 	messages := splitCompound(b)
 	queued := d.announcements.dropSuppressed(messages[1:])
-	if !strings.HasSuffix(a.Addr, drawSuffix) {
+	if !strings.HasSuffix(a.Addr, fakeProbeAddrSuffix) {
 		if len(queued) == 0 {
 			return d.Transport.WriteToAddress(messages[0], a)
 		}
-		d.onQueued()
+		d.onQueuedMessagesSent()
 		return d.Transport.WriteToAddress(joinCompound(append(messages[:1], queued...)), a)
 	}
 	switch {
 	case len(messages) == 1:
-		d.results <- drewNothing
+		d.results <- dequeuedNothing
 		return time.Now(), nil
 	case len(queued) == 0:
-		d.results <- drewOnlySuppressed
+		d.results <- dequeuedOnlySuppressed
 		return time.Now(), nil
 	}
-	d.results <- drewMessages
+	d.results <- dequeuedMessages
 	to, err := PeerOf(a.Name)
 	if err != nil || to == d.net.ID() {
 		return time.Now(), err

@@ -18,9 +18,9 @@ import (
 // a member list. A newcomer of an earlier release repeats its own announcement, which then spreads as usual.
 // Suspicions, refutations and failures are always repeated.
 
-// maxMembersRepeatAll is the number of members up to which a node repeats all announcements that members are alive,
+// maxMembersToRegossipAll is the number of members up to which a node repeats all announcements that members are alive,
 // because that costs little.
-const maxMembersRepeatAll = 16
+const maxMembersToRegossipAll = 16
 
 // announcements holds this node's own announcement that it is alive, and the announcements of members that it does not
 // gossip further. It is safe for concurrent use.
@@ -98,7 +98,7 @@ func (a *announcements) suppress(messages []Passing) {
 func (a *announcements) isSuppressed(p Passing) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return p.Kind == Alive && len(a.suppressed) > maxMembersRepeatAll && a.suppressed[p.Node] == p.Incarnation
+	return p.Kind == Alive && len(a.suppressed) > maxMembersToRegossipAll && a.suppressed[p.Node] == p.Incarnation
 }
 
 // dropSuppressed returns the messages without the announcements of members that this node does not gossip further.

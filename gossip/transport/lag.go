@@ -33,9 +33,9 @@ const (
 	ExchangeTimeout = 10 * time.Second
 )
 
-// ignoreSuspicionsLag is how much longer than usual an overloaded node must be waiting for answers (lag.Meter.Patience)
+// minLagToIgnoreSuspicions is how much longer than usual an overloaded node must be waiting for answers (lag.Meter.Patience)
 // before it ignores reports that other members are suspect.
-const ignoreSuspicionsLag = time.Second
+const minLagToIgnoreSuspicions = time.Second
 
 var errNoAnswer = errors.New("no answer to the probe, even after waiting longer")
 
@@ -51,7 +51,7 @@ func (t *Transport) shouldAwaitLateAck(sent time.Time) bool {
 // overloaded, and returns the packet. It also removes them from s, which describes the packet. Suspicions of this node
 // stay, so that it can refute them.
 func (t *Transport) dropSuspicionsIfLagging(packet []byte, s *messageInfo) []byte {
-	if packet[0] != typeCompound || t.lag.Patience(time.Now()) < ignoreSuspicionsLag {
+	if packet[0] != typeCompound || t.lag.Patience(time.Now()) < minLagToIgnoreSuspicions {
 		return packet
 	}
 	self := t.net.ID().String()
@@ -131,5 +131,5 @@ func (c *lateAckConn) SetWriteDeadline(time.Time) error { return nil }
 
 // ackMessage returns memberlist's answer to the probe with a sequence number.
 func ackMessage(seq uint32) []byte {
-	return binary.BigEndian.AppendUint32(append(appendKey([]byte{typeAck, 0x80 | 1}, "SeqNo"), 0xce), seq)
+	return binary.BigEndian.AppendUint32(append(appendMsgpackKey([]byte{typeAck, 0x80 | 1}, "SeqNo"), 0xce), seq)
 }

@@ -17,12 +17,12 @@ const maxDepth = 8
 type msgpackToken struct {
 	kind  pack.Kind
 	count int    // the number of elements of an array, or of pairs in a map
-	num   uint64 // an integer's value or negativeNumber; 1 for true and 0 for false
+	num   uint64 // an integer's value or anyNegativeMarker; 1 for true and 0 for false
 	text  []byte // a string's or byte array's contents, sharing the input's memory; else nil
 }
 
-// negativeNumber stands for any negative integer. No field may be negative, and this value exceeds every limit.
-const negativeNumber = 1<<64 - 1
+// anyNegativeMarker stands for any negative integer. No field may be negative, and this value exceeds every limit.
+const anyNegativeMarker = 1<<64 - 1
 
 // A msgpackReader reads msgpack values and never reads beyond its input. It allocates no memory, so a large declared
 // length costs nothing.
@@ -44,7 +44,7 @@ func (c *msgpackReader) next() (t msgpackToken, err error) {
 	case pack.Int, pack.Uint:
 		n, below := pack.Number(h.Kind, body)
 		if t.num = n; below {
-			t.num = negativeNumber
+			t.num = anyNegativeMarker
 		}
 	case pack.String, pack.Bytes:
 		t.text = body

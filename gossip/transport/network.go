@@ -157,8 +157,8 @@ func hostPort(id peer.ID) string {
 // PeerOf parses a member's name as a peer ID. It accepts only the form that peer.ID.String returns, so that a member
 // cannot have two names.
 func PeerOf(name string) (peer.ID, error) {
-	if len(name) > maxNameLen {
-		return "", fmt.Errorf("a member's name is %d bytes long, and the limit is %d", len(name), maxNameLen)
+	if len(name) > maxMemberNameLen {
+		return "", fmt.Errorf("a member's name is %d bytes long, and the limit is %d", len(name), maxMemberNameLen)
 	}
 	id, err := peer.Decode(name)
 	if err != nil {
@@ -170,8 +170,8 @@ func PeerOf(name string) (peer.ID, error) {
 	return id, nil
 }
 
-// maxNameLen limits the length of a member's name. It is longer than any peer ID in text form.
-const maxNameLen = 128
+// maxMemberNameLen limits the length of a member's name. It is longer than any peer ID in text form.
+const maxMemberNameLen = 128
 
 // peerAddr is a net.Addr that names a peer in memberlist's log lines.
 type peerAddr string

@@ -22,12 +22,12 @@ type probeHistory struct {
 }
 
 type probe struct {
-	seq        uint32
-	to         peer.ID // the member that was probed; "" if this entry of the history was never used
-	sentAt     time.Time
-	isPending  bool          // no answer to the probe has arrived yet
-	wasRelayed bool          // other members were asked to probe too, and may have relayed the answer
-	answered   chan struct{} // closed when the first answer to the probe arrives
+	seq                    uint32
+	to                     peer.ID // the member that was probed; "" if this entry of the history was never used
+	sentAt                 time.Time
+	isPending              bool          // no answer to the probe has arrived yet
+	indirectProbeRequested bool          // other members were asked to probe too, and may have relayed the answer
+	answered               chan struct{} // closed when the first answer to the probe arrives
 }
 
 func (p *probeHistory) add(now time.Time, to peer.ID, seqs []uint32) {
@@ -80,10 +80,10 @@ func (p *probeHistory) markAnswered(seq uint32) (probe, bool) {
 	})
 }
 
-// markRelayed records that other members have been asked to repeat a probe.
-func (p *probeHistory) markRelayed(seq uint32) {
+// markIndirectProbe records that other members have been asked to repeat a probe.
+func (p *probeHistory) markIndirectProbe(seq uint32) {
 	p.findLatest(func(x *probe) bool {
-		x.wasRelayed = x.wasRelayed || x.seq == seq
+		x.indirectProbeRequested = x.indirectProbeRequested || x.seq == seq
 		return x.seq == seq
 	})
 }
@@ -101,12 +101,12 @@ func (t *Transport) Remind(to peer.ID, meta []byte, versions [6]byte) error {
 // aliveMessage returns memberlist's announcement of a member.
 func aliveMessage(id peer.ID, incarnation uint32, meta []byte, versions [6]byte) []byte {
 	b := []byte{typeAlive, 0x80 | 6}
-	b = binary.BigEndian.AppendUint32(append(appendKey(b, "Incarnation"), 0xce), incarnation)
-	b = appendRaw(appendKey(b, "Node"), []byte(id.String()))
-	b = appendRaw(appendKey(b, "Addr"), IP(id))
-	b = binary.BigEndian.AppendUint16(append(appendKey(b, "Port"), 0xcd), Port)
-	b = appendRaw(appendKey(b, "Meta"), meta)
-	return appendRaw(appendKey(b, "Vsn"), versions[:])
+	b = binary.BigEndian.AppendUint32(append(appendMsgpackKey(b, "Incarnation"), 0xce), incarnation)
+	b = appendMsgpackRaw16(appendMsgpackKey(b, "Node"), []byte(id.String()))
+	b = appendMsgpackRaw16(appendMsgpackKey(b, "Addr"), IP(id))
+	b = binary.BigEndian.AppendUint16(append(appendMsgpackKey(b, "Port"), 0xcd), Port)
+	b = appendMsgpackRaw16(appendMsgpackKey(b, "Meta"), meta)
+	return appendMsgpackRaw16(appendMsgpackKey(b, "Vsn"), versions[:])
 }
 
 // CountFrom makes memberlist continue this node's incarnations, the version numbers of its state, above the given one.
@@ -116,20 +116,20 @@ func aliveMessage(id peer.ID, incarnation uint32, meta []byte, versions [6]byte)
 func (t *Transport) CountFrom(incarnation uint32) {
 	self := t.net.ID().String()
 	b := []byte{typeSuspect, 0x80 | 3}
-	b = binary.BigEndian.AppendUint32(append(appendKey(b, "Incarnation"), 0xce), min(incarnation, maxSuspectIncarnation))
-	b = appendRaw(appendKey(b, "Node"), []byte(self))
-	b = appendRaw(appendKey(b, "From"), []byte(self))
+	b = binary.BigEndian.AppendUint32(append(appendMsgpackKey(b, "Incarnation"), 0xce), min(incarnation, maxSuspectIncarnation))
+	b = appendMsgpackRaw16(appendMsgpackKey(b, "Node"), []byte(self))
+	b = appendMsgpackRaw16(appendMsgpackKey(b, "From"), []byte(self))
 	select {
 	case t.packets <- &memberlist.Packet{Buf: b, From: peerAddr(self), Timestamp: time.Now()}:
 	case <-t.ctx.Done():
 	}
 }
 
-func appendKey(b []byte, key string) []byte {
+func appendMsgpackKey(b []byte, key string) []byte {
 	return append(append(b, 0xa0|byte(len(key))), key...)
 }
 
-// appendRaw appends value in the "raw 16" format of the old msgpack specification, which memberlist uses.
-func appendRaw(b, value []byte) []byte {
+// appendMsgpackRaw16 appends value in the "raw 16" format of the old msgpack specification, which memberlist uses.
+func appendMsgpackRaw16(b, value []byte) []byte {
 	return append(binary.BigEndian.AppendUint16(append(b, 0xda), uint16(len(value))), value...)
 }

@@ -245,7 +245,7 @@ func (t *Transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 		// Other members would refuse this packet, so log it here.
 		t.refusals.record("own packet", to.String(), err)
 	}
-	t.notifyObserver(&s)
+	t.reportStateMessages(&s)
 	t.probes.add(now, to, s.pings)
 	if len(s.indirectPings) > 0 {
 		if p, ok := t.probes.findLatest(func(p *probe) bool { return p.seq == s.indirectPings[0] }); ok && t.shouldAwaitLateAck(p.sentAt) {
@@ -318,7 +318,7 @@ func (t *Transport) handlePacket(from Source, b []byte) {
 	if d, ok := t.net.(Doubts); ok && from.ID != "" {
 		d.Doubt(from.ID) // the peer had to use a stream, so UDP may fail in this direction too
 	}
-	t.notifyObserver(&s) // first, so that the observer sees the message before its consequences
+	t.reportStateMessages(&s) // first, so that the observer sees the message before its consequences
 	select {
 	case t.packets <- &memberlist.Packet{Buf: plain, From: peerAddr(from.String()), Timestamp: time.Now()}:
 	default:
@@ -340,7 +340,7 @@ func (t *Transport) learnFromPacket(s *messageInfo, from Source) {
 		if took > ProbeInterval {
 			t.lag.AnswerWasLate(now, took)
 		}
-		if p.wasRelayed {
+		if p.indirectProbeRequested {
 			continue
 		}
 		t.onRTT(p.to, took)
@@ -363,7 +363,7 @@ func (t *Transport) learnFromPacket(s *messageInfo, from Source) {
 // may have come through another member, and then shows neither the peer's address nor its round-trip time.
 func (t *Transport) noteIndirectPings(s *messageInfo) {
 	for _, seq := range s.indirectPings {
-		t.probes.markRelayed(seq)
+		t.probes.markIndirectProbe(seq)
 	}
 	d, ok := t.net.(Doubts)
 	if !ok {
@@ -376,7 +376,7 @@ func (t *Transport) noteIndirectPings(s *messageInfo) {
 	}
 }
 
-func (t *Transport) notifyObserver(s *messageInfo) {
+func (t *Transport) reportStateMessages(s *messageInfo) {
 	for _, p := range s.stateMessages {
 		p.Spread = t.announcements.isSuppressed(p)
 		t.onStateMessage(p)

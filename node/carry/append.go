@@ -24,14 +24,14 @@ func (f *Folder) canAppend(c *fileChange) bool {
 // isAlreadyAppended reports whether an earlier, interrupted attempt to apply the same results has already appended the
 // text in the temporary file s to its destination.
 func (f *Folder) isAlreadyAppended(d *delivery, s *stagedFile) bool {
-	if !s.appends || d.appending == nil {
+	if !s.appends || d.appendRecorder == nil {
 		return false
 	}
 	size := int64(0)
 	if info, err := f.root.Lstat(s.Path); err == nil {
 		size = info.Size()
 	}
-	first := d.appending(s.Path, size)
+	first := d.appendRecorder(s.Path, size)
 	if size == first {
 		return false
 	}

@@ -27,30 +27,30 @@ func (f *Folder) Apply(results func() io.Reader, succeeded bool, name string, ma
 // Validate.
 func (v *Validated) Apply(succeeded bool, name string) (t Taken, err error) {
 	conflict := v.conflict
-	commit := &delivery{succeeded: succeeded, atomic: true, mayGuess: !v.mayRerun, absent: v.absent}
+	commit := &delivery{succeeded: succeeded, atomic: true, mayGuessAttributes: !v.mayRerun, mustBeAbsent: v.mustBeAbsent}
 	if conflict == nil {
 		t, conflict = v.folder.deliver(v.Changes(), commit)
 		if v.mayRerun || !errors.As(conflict, new(*ConflictError)) {
 			return t, conflict
 		}
 	}
-	rescue := &delivery{suffix: name, mayGuess: true, afterConflict: true, keepExisting: v.conflict != nil || commit.keepExisting}
+	rescue := &delivery{conflictSuffix: name, mayGuessAttributes: true, afterConflict: true, keepExisting: v.conflict != nil || commit.keepExisting}
 	if t, err = v.folder.deliver(v.Changes(), rescue); err != nil || t.Err() != nil {
 		if cause := new(ConflictError); errors.As(conflict, &cause) && cause.Reason != replace.ErrChanged.Error() {
 			t.cause = cause
 		}
 		return t, err
 	}
-	return t, cannotRerun(conflict)
+	return t, cannotRerunError(conflict)
 }
 
 // Check returns the *ConflictError that Apply would return at this moment, and changes nothing.
 func (v *Validated) Check(succeeded bool) error {
-	_, err := v.folder.deliver(v.Changes(), &delivery{succeeded: succeeded, atomic: true, dryRun: true, mayGuess: !v.mayRerun, absent: v.absent})
+	_, err := v.folder.deliver(v.Changes(), &delivery{succeeded: succeeded, atomic: true, dryRun: true, mayGuessAttributes: !v.mayRerun, mustBeAbsent: v.mustBeAbsent})
 	return err
 }
 
-// cannotRerun returns the error for a command that has conflicting results and cannot be restarted at home.
-func cannotRerun(conflict error) error {
+// cannotRerunError returns the error for a command that has conflicting results and cannot be restarted at home.
+func cannotRerunError(conflict error) error {
 	return fmt.Errorf("%w, and the command cannot be restarted on the machine that has the file: run it again", conflict)
 }

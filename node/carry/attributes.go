@@ -53,35 +53,35 @@ func (c *fileChange) changesMode() bool { return chmodBits(c.Mode) != chmodBits(
 // writtenInPlace reports whether the command wrote into the existing file instead of replacing it, as far as that is
 // known. If the file was not sent to the peer, the command cannot have removed it first.
 func (s *stagedFile) writtenInPlace() bool {
-	return s.old != nil && s.old.Mode().IsRegular() && s.hasContents() && (!s.Fresh || s.Was.Path == "")
+	return s.existingFile != nil && s.existingFile.Mode().IsRegular() && s.hasContents() && (!s.Fresh || s.Was.Path == "")
 }
 
 // planPermissions decides which permissions and attributes a regular result file gets in the directory dir. It records
 // a conflict if they might differ from the ones that the command would have produced at home.
 func (f *Folder) planPermissions(d *delivery, s *stagedFile, dir string) {
 	s.perm = s.Mode.Perm()
-	if d.intoSnapshot || s.onlyForLinks || !s.hasContents() || s.appends && s.old != nil {
+	if d.intoSnapshot || s.onlyForLinks || !s.hasContents() || s.appends && s.existingFile != nil {
 		return
 	}
 	doubt := func(why error) {
-		if !f.isCache(s.Path) {
+		if !f.isInToolCache(s.Path) {
 			d.noteConflict(s.Path, why)
 		}
-		if d.afterConflict && s.old != nil {
+		if d.afterConflict && s.existingFile != nil {
 			s.cannotReplace = why
 		}
 	}
 	inherited := d.tx.Inherited(dir)
 	if !s.writtenInPlace() {
 		sure := false
-		if s.perm, sure = inherited.NewPerm(s.Mode, s.Requested, s.Retouched || s.MayChooseMode); !sure && !d.mayGuess {
-			doubt(errPermissions)
+		if s.perm, sure = inherited.NewPerm(s.Mode, s.Requested, s.Retouched || s.MayChooseMode); !sure && !d.mayGuessAttributes {
+			doubt(errPermissionsFromACL)
 		}
 	}
-	if s.old == nil || !s.old.Mode().IsRegular() {
+	if s.existingFile == nil || !s.existingFile.Mode().IsRegular() {
 		return
 	}
-	attributes := d.tx.Attributes(s.Path, s.old)
+	attributes := d.tx.Attributes(s.Path, s.existingFile)
 	if !s.writtenInPlace() {
 		// Tools such as sed -i copy the attributes to their new file, and others do not. The better guess is to keep
 		// them, because the mask of a lost ACL would become the rights of the group.
@@ -89,8 +89,8 @@ func (f *Folder) planPermissions(d *delivery, s *stagedFile, dir string) {
 			if attributes.Copyable(inherited) {
 				s.attributes = &attributes
 			}
-			if !d.mayGuess {
-				doubt(errAttributes)
+			if !d.mayGuessAttributes {
+				doubt(errAttributesMayDiffer)
 			}
 		}
 		return
@@ -100,12 +100,12 @@ func (f *Folder) planPermissions(d *delivery, s *stagedFile, dir string) {
 	}
 	switch {
 	case s.Was.Path == "" && !s.Retouched, s.Was.Path != "" && !s.changesMode():
-		s.perm = s.old.Mode().Perm()
-	case s.Was.Path != "" && s.old.Mode().Perm() != s.Was.Mode.Perm():
+		s.perm = s.existingFile.Mode().Perm()
+	case s.Was.Path != "" && s.existingFile.Mode().Perm() != s.Was.Mode.Perm():
 		doubt(replace.ErrChanged)
 	}
-	if replace.Links(s.old) > 1 && s.Link == "" && f.isMachineRoot || f.hasUnsentLinks(d, s.old) {
-		doubt(errLinked)
+	if replace.Links(s.existingFile) > 1 && s.Link == "" && f.isMachineRoot || f.hasUnsentLinks(d, s.existingFile) {
+		doubt(errHasHardLinks)
 	}
 }
 
@@ -123,9 +123,9 @@ func (f *Folder) setPermissions(d *delivery, s *stagedFile, file *os.File) error
 	return file.Chmod(s.perm)
 }
 
-// finishDir sets the permissions and modification time of a directory. It is called after the directory's contents are
+// setDirModeAndTime sets the permissions and modification time of a directory. It is called after the directory's contents are
 // in place, because the directory may be read-only.
-func (f *Folder) finishDir(d *delivery, c *fileChange) error {
+func (f *Folder) setDirModeAndTime(d *delivery, c *fileChange) error {
 	if c.Op == 0 {
 		return nil
 	}
@@ -137,9 +137,9 @@ func (f *Folder) finishDir(d *delivery, c *fileChange) error {
 		return &fs.PathError{Op: "mkdir", Path: c.Path, Err: syscall.ENOTDIR}
 	}
 	has, mode, made := chmodBits(info.Mode()), chmodBits(c.Mode), d.newDirs[c.Path]
-	// The times of directories that existed before are sent after the changes (see applyTimes). Peers of earlier
+	// The times of directories that existed before are sent after the changes (see applyDirAndSymlinkTimes). Peers of earlier
 	// releases send a directory's time only if the command has set it back.
-	if at := time.Unix(0, c.MTime); made || at.Before(f.since) && c.MTime != c.Was.MTime {
+	if at := time.Unix(0, c.MTime); made || at.Before(f.commandsStartedAt) && c.MTime != c.Was.MTime {
 		if err := f.root.Chtimes(c.Path, time.Time{}, at); err != nil {
 			return err
 		}
@@ -166,7 +166,7 @@ func (f *Folder) applyAttributes(d *delivery, c *fileChange) error {
 	info, err := d.tx.Lstat(c.Path)
 	if err != nil || !f.isUnchanged(&c.Was) && !matchesEntry(info, &c.Entry) {
 		// The modification time may already be set through another hard link.
-		if d.atomic && c.Was.Path != "" && !f.isCache(c.Path) {
+		if d.atomic && c.Was.Path != "" && !f.isInToolCache(c.Path) {
 			return withPath(c.Path, replace.ErrChanged)
 		}
 		return nil
@@ -184,10 +184,10 @@ func (f *Folder) applyAttributes(d *delivery, c *fileChange) error {
 	return withPath(c.Path, d.tx.Touch(c.Path, info, mode, mtime))
 }
 
-// applyTimes reads the modification times of directories and symbolic links, which follow the changes in r, and sets
+// applyDirAndSymlinkTimes reads the modification times of directories and symbolic links, which follow the changes in r, and sets
 // them where that is allowed. Without them, a directory would be newer than a stamp file that the command wrote last. A
 // directory keeps its time if another process changed it later than the command did.
-func (f *Folder) applyTimes(r *bufio.Reader, d *delivery) {
+func (f *Folder) applyDirAndSymlinkTimes(r *bufio.Reader, d *delivery) {
 	atHome := f.resultFilter()
 	for {
 		c, err := readResult(r)

@@ -39,10 +39,10 @@ func Path(path string) string {
 
 // Secret reports whether a path relative to the carried directory is excluded unless a pattern names it. The exclusion
 // covers everything below the path.
-func Secret(path string) bool { return secretIndex(strings.Split(path, "/")) >= 0 }
+func Secret(path string) bool { return secretComponentIndex(strings.Split(path, "/")) >= 0 }
 
-// secretIndex returns the index of the first path component that makes a path Secret, or -1 if there is none.
-func secretIndex(parts []string) int {
+// secretComponentIndex returns the index of the first path component that makes a path Secret, or -1 if there is none.
+func secretComponentIndex(parts []string) int {
 	git, within := -1, false // the index of the last .git, and whether the path is in its modules or worktrees
 	for i, p := range parts {
 		p = canonicalName(p)
@@ -81,7 +81,7 @@ func (c *Choice) reachesOutside(dir string) (bool, error) {
 	for _, patterns := range [][]string{c.Send, c.Fetch} {
 		w := selection{workDir: dir}
 		for _, text := range patterns {
-			if r, err := w.parseRule(text); err != nil || r.isOutside || r.stripped > 0 {
+			if r, err := w.parseRule(text); err != nil || r.isOutside || r.numStrippedParts > 0 {
 				return true, err
 			}
 		}
@@ -152,13 +152,13 @@ func (f *Folder) isOmittedByDefault(at string) bool {
 // the command saw. If the file was not sent to the command, it must be older than the Folder, and must not have been
 // written by another command.
 func (f *Folder) mayReplace(c *fileChange) bool {
-	if c.overrides || f.isUnchanged(&c.Was) {
+	if c.replacesAnyFile || f.isUnchanged(&c.Was) {
 		return true
 	}
 	if c.Was.Path != "" || f.send.includes(c.Path) {
 		return false
 	}
-	_, placed := f.placedUnsent.Load(c.Path)
+	_, placed := f.unsentResultPaths.Load(c.Path)
 	info, err := f.root.Lstat(c.Path)
-	return err == nil && !info.IsDir() && !placed && info.ModTime().Before(f.since)
+	return err == nil && !info.IsDir() && !placed && info.ModTime().Before(f.commandsStartedAt)
 }

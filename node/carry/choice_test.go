@@ -65,7 +65,7 @@ func TestPatternsChooseWhatTravels(t *testing.T) {
 			if folders[e.Path] = e.Mode.IsDir(); e.Mode.IsDir() {
 				continue
 			}
-			if file, err := f.openUnchanged(&e); err != nil {
+			if file, err := f.openIfUnchanged(&e); err != nil {
 				t.Errorf("%q: %v", c.patterns, err)
 			} else {
 				file.Close()
@@ -180,7 +180,7 @@ func TestManyResultsCostLittle(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	if n := len(f.fetchRoots()); n > maxLookupsPerDir {
+	if n := len(f.resultWalkRoots()); n > maxLookupsPerDir {
 		t.Errorf("%d paths are looked at", n)
 	}
 	all, err := f.Entries()

@@ -23,19 +23,19 @@ func (e *ConflictError) Error() string { return fmt.Sprintf("%q %s", e.Path, e.R
 
 // These errors are reasons for conflicts, in addition to the errors of package replace.
 var (
-	errRemoved      = errors.New("was removed by another process")
-	errCreated      = errors.New("was created by another process, and the command has used the same name for a lock or a temporary file")
-	errForeignOwner = errors.New("has an owner, a group or attributes that only a command on its own machine can preserve")
-	errAttributes   = errors.New("has a group, an ACL or extended attributes that the command could not see on another node")
-	errPermissions  = errors.New("gets its permissions from a default ACL that the command could not see on another node")
-	errLinked       = errors.New("has other hard links, which the change would not reach")
+	errRemoved             = errors.New("was removed by another process")
+	errCreated             = errors.New("was created by another process, and the command has used the same name for a lock or a temporary file")
+	errForeignOwner        = errors.New("has an owner, a group or attributes that only a command on its own machine can preserve")
+	errAttributesMayDiffer = errors.New("has a group, an ACL or extended attributes that the command could not see on another node")
+	errPermissionsFromACL  = errors.New("gets its permissions from a default ACL that the command could not see on another node")
+	errHasHardLinks        = errors.New("has other hard links, which the change would not reach")
 )
 
 // checkConflicts looks for conflicts between a command's results and the files at home before the first file changes,
 // so that other processes rarely see a step that is later undone. Each step checks its own file again.
 func (f *Folder) checkConflicts(d *delivery) error {
 	for i := range d.files {
-		if s := &d.files[i]; !s.onlyForLinks && !f.isCache(s.Path) {
+		if s := &d.files[i]; !s.onlyForLinks && !f.isInToolCache(s.Path) {
 			d.noteConflict(s.Path, f.checkFile(d, s))
 		}
 		if d.conflict != nil {
@@ -43,15 +43,15 @@ func (f *Folder) checkConflicts(d *delivery) error {
 		}
 	}
 	for i := range d.deleted {
-		if c := &d.deleted[i]; d.deletes && d.conflict == nil && !f.isCache(c.Path) {
+		if c := &d.deleted[i]; d.deletionsEnabled && d.conflict == nil && !f.isInToolCache(c.Path) {
 			d.noteConflict(c.Path, f.checkDeletion(d, c))
 		}
 	}
-	for name := range d.displaced {
+	for name := range d.filesReplacedByDirs {
 		d.noteConflict(name, d.tx.Probe(name, d.blockingUse(false)))
 	}
 	for i := range d.attributeChanges {
-		if c := &d.attributeChanges[i]; d.conflict == nil && !f.isCache(c.Path) {
+		if c := &d.attributeChanges[i]; d.conflict == nil && !f.isInToolCache(c.Path) {
 			d.noteConflict(c.Path, f.checkAttributes(d, c))
 		}
 	}
@@ -60,7 +60,7 @@ func (f *Folder) checkConflicts(d *delivery) error {
 	}
 	// Validate has checked that these paths do not exist, but it cannot reserve them, and receiving the result files
 	// may have taken long.
-	for _, name := range d.absent {
+	for _, name := range d.mustBeAbsent {
 		if _, err := f.root.Lstat(name); err == nil {
 			d.noteConflict(name, errCreated)
 			d.keepExisting = true
@@ -83,18 +83,18 @@ func (f *Folder) checkFile(d *delivery, s *stagedFile) error {
 		return nil
 	case s.From != "" && !f.isUnchanged(&s.Source):
 		return withPath(s.Source.Path, replace.ErrChanged)
-	case s.old == nil && s.Was.Path != "":
+	case s.existingFile == nil && s.Was.Path != "":
 		return errRemoved
-	case s.old == nil:
+	case s.existingFile == nil:
 		return s.cannotReplace
 	case !f.mayReplace(&s.fileChange):
 		return replace.ErrChanged
 	case s.cannotReplace != nil:
 		return s.cannotReplace
-	case s.old.IsDir() && !d.deletes:
+	case s.existingFile.IsDir() && !d.deletionsEnabled:
 		return replace.ErrChanged // the deletions that would empty the directory are not applied
-	case s.old.IsDir():
-		return f.checkEmptied(d, s.Path)
+	case s.existingFile.IsDir():
+		return f.checkAllEntriesDeleted(d, s.Path)
 	}
 	return d.tx.Probe(s.Path, d.blockingUse(s.writtenInPlace()))
 }
@@ -106,7 +106,7 @@ func (d *delivery) blockingUse(inPlace bool) replace.Use {
 	switch {
 	case d.intoSnapshot:
 		return replace.Ignored
-	case d.atomic && !d.mayGuess, inPlace && (d.atomic || d.afterConflict):
+	case d.atomic && !d.mayGuessAttributes, inPlace && (d.atomic || d.afterConflict):
 		return replace.Readers
 	}
 	return replace.Writers
@@ -119,18 +119,18 @@ func (f *Folder) checkDeletion(d *delivery, c *fileChange) error {
 	case !f.isUnchanged(&c.Was):
 		return replace.ErrChanged
 	case c.Mode.IsDir():
-		return f.checkEmptied(d, c.Path)
+		return f.checkAllEntriesDeleted(d, c.Path)
 	}
 	return d.tx.Probe(c.Path, d.blockingUse(false))
 }
 
-// checkEmptied returns an error if a directory has an entry that the command would have found there, but has not
+// checkAllEntriesDeleted returns an error if a directory has an entry that the command would have found there, but has not
 // deleted.
-func (f *Folder) checkEmptied(d *delivery, dir string) error {
+func (f *Folder) checkAllEntriesDeleted(d *delivery, dir string) error {
 	entries, _ := f.readDir(dir)
 	for _, e := range entries {
 		name := path.Join(dir, e.Name())
-		if !d.isDeleted[name] && !isFilchFile(e.Name()) && !f.isCache(name) && f.send.includes(name) && f.fetch.includes(name) {
+		if !d.isDeleted[name] && !isFilchFile(e.Name()) && !f.isInToolCache(name) && f.send.includes(name) && f.fetch.includes(name) {
 			return withPath(name, replace.ErrChanged)
 		}
 	}
@@ -175,29 +175,29 @@ func (f *Folder) checkMoves(d *delivery) {
 	}
 	for i := range d.deleted {
 		c := &d.deleted[i]
-		if len(moved[c.Mode.IsDir()]) == 0 || c.Mode.Type() == fs.ModeSymlink || d.stagedBySource[c.Path] != "" || f.isCache(c.Path) {
+		if len(moved[c.Mode.IsDir()]) == 0 || c.Mode.Type() == fs.ModeSymlink || d.tempPathByOldPath[c.Path] != "" || f.isInToolCache(c.Path) {
 			continue
 		}
 		info, err := d.tx.Lstat(c.Path)
 		if err != nil {
 			continue
 		}
-		if !d.mayGuess && !d.intoSnapshot && f.hasUnsentLinks(d, info) {
-			d.noteConflict(c.Path, errLinked)
+		if !d.mayGuessAttributes && !d.intoSnapshot && f.hasUnsentLinks(d, info) {
+			d.noteConflict(c.Path, errHasHardLinks)
 			return
 		}
 		attributes := d.tx.Attributes(c.Path, info)
 		for dir := range moved[c.Mode.IsDir()] {
 			if !attributes.AreInherited(d.tx.Inherited(dir), info.IsDir()) {
-				d.noteConflict(c.Path, errAttributes)
+				d.noteConflict(c.Path, errAttributesMayDiffer)
 				return
 			}
 		}
 	}
 }
 
-// isCache reports whether a path is in a tool's cache directory. Such files never conflict: the first version stays.
-func (f *Folder) isCache(at string) bool {
+// isInToolCache reports whether a path is in a tool's cache directory. Such files never conflict: the first version stays.
+func (f *Folder) isInToolCache(at string) bool {
 	if f.isMachineRoot {
 		return f.machine.IsCache("/" + at)
 	}
@@ -207,7 +207,7 @@ func (f *Folder) isCache(at string) bool {
 // abort undoes an attempt to apply a command's results that has ended with err, which may be nil, and returns the error
 // for Apply to return.
 func (f *Folder) abort(d *delivery, err error) error {
-	if d.settled {
+	if d.committed {
 		return err
 	}
 	if bad := d.tx.Rollback(); bad != nil {
@@ -225,7 +225,7 @@ func (f *Folder) abort(d *delivery, err error) error {
 	switch errno := syscall.Errno(0); {
 	case errors.Is(why, fs.ErrNotExist):
 		why = errRemoved
-	case errors.Is(why, fs.ErrExist), hasChanged(why):
+	case errors.Is(why, fs.ErrExist), isFileChangedError(why):
 		why = replace.ErrChanged
 	case errors.As(why, &errno):
 		why = fmt.Errorf("cannot be written for another node (%w)", errno)
@@ -237,13 +237,13 @@ func (f *Folder) abort(d *delivery, err error) error {
 // attributes cannot be preserved.
 func isConflict(err error) bool {
 	return errors.Is(err, replace.ErrChanged) || errors.Is(err, replace.ErrBusy) || errors.Is(err, errRemoved) || errors.Is(err, errForeignOwner) ||
-		errors.Is(err, errCreated) || errors.Is(err, errAttributes) || errors.Is(err, errPermissions) || errors.Is(err, errLinked) || errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrExist)
+		errors.Is(err, errCreated) || errors.Is(err, errAttributesMayDiffer) || errors.Is(err, errPermissionsFromACL) || errors.Is(err, errHasHardLinks) || errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrExist)
 }
 
 // isRefusal reports whether applying a change has failed for a reason that the command might not encounter if it ran at
 // home, or that it would have to handle itself.
 func isRefusal(err error) bool {
-	return hasChanged(err) || errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.ENOTDIR) || errors.Is(err, syscall.ELOOP) ||
+	return isFileChangedError(err) || errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.ENOTDIR) || errors.Is(err, syscall.ELOOP) ||
 		errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.EBUSY) || errors.Is(err, syscall.EXDEV)
 }
 

@@ -249,7 +249,7 @@ func TestTheNextRunRemovesTemporaryFiles(t *testing.T) {
 	live := killed.newTempPath(d, "sub")
 	died := strings.NewReplacer(fmt.Sprintf("-%d-", os.Getpid()), fmt.Sprintf("-%d-", ended.Process.Pid))
 	write(t, dir, map[string]string{live: "", died.Replace(live): ""})
-	if err := os.Rename(filepath.Join(stagingRecordDir(), killed.ownerTag()), filepath.Join(stagingRecordDir(), died.Replace(killed.ownerTag()))); err != nil {
+	if err := os.Rename(filepath.Join(stagingRecordDir(), killed.tempNameTag()), filepath.Join(stagingRecordDir(), died.Replace(killed.tempNameTag()))); err != nil {
 		t.Fatal(err)
 	}
 	folder(t, nil)

@@ -39,7 +39,7 @@ func (c *fileChange) refersToHomeFile() bool { return c.From != "" && c.Mode.IsR
 func (f *Folder) Complete(data io.Reader, to io.Writer) error {
 	r := bufio.NewReaderSize(data, 64<<10)
 	if f.readMachineMarker(r) {
-		if _, err := to.Write([]byte{machineResults}); err != nil {
+		if _, err := to.Write([]byte{machineResultsMarker}); err != nil {
 			return err
 		}
 		f = f.machineRoot
@@ -62,10 +62,10 @@ func (f *Folder) Complete(data io.Reader, to io.Writer) error {
 func (f *Folder) completeResult(c *fileChange, r *bufio.Reader, to io.Writer) error {
 	contents := c.contents(r)
 	if c.refersToHomeFile() {
-		file, err := f.openUnchanged(&c.Source)
+		file, err := f.openIfUnchanged(&c.Source)
 		// An earlier attempt to apply these results may already have moved the file.
 		if err != nil && f.isUnchanged(&c.Entry) {
-			file, err = f.openUnchanged(&c.Entry)
+			file, err = f.openIfUnchanged(&c.Entry)
 		}
 		if err != nil {
 			return err

@@ -32,7 +32,7 @@ func (s *copiedSandbox) confine(c *proc.Command) (leave func(), err error) {
 	c.Within = []proc.Folder{{Path: home, As: proc.ConfinedHome}, {Path: s.dir, As: cmp.Or(s.homePath, s.dir)}}
 	return func() {
 		left, _ := os.ReadDir(home)
-		s.appended = slices.ContainsFunc(left, func(e fs.DirEntry) bool { return e.Name() == proc.ConfinedAppended })
+		s.openedForAppend = slices.ContainsFunc(left, func(e fs.DirEntry) bool { return e.Name() == proc.ConfinedAppended })
 		for _, e := range left {
 			_ = os.RemoveAll(filepath.Join(home, e.Name())) // any leftovers are removed with the sandbox
 		}
@@ -68,7 +68,7 @@ func (s *Sandboxes) runResident(ctx context.Context, r *proc.Runner, c proc.Comm
 	b.nonResidentJob = &at.Key
 	b.client.switchJob(at.Key)
 	b.client.homeValidates.Store(at.Checks)
-	list, err := b.client.list(beforeStart(ctx))
+	list, err := b.client.list(withHomeUnreachableTimeout(ctx))
 	if err != nil || !list.isSmall() {
 		return res, nil, false
 	}
@@ -80,7 +80,7 @@ func (s *Sandboxes) runResident(ctx context.Context, r *proc.Runner, c proc.Comm
 	defer release()
 	defer ran.Close()
 	stopped := ran.State == task.Cancelled || ran.Signal != 0 || errors.As(ran.Err, new(*proc.TimeoutError))
-	if ran.State != task.Cancelled && b.sandbox.(*copiedSandbox).appended || ran.Err != nil && !stopped {
+	if ran.State != task.Cancelled && b.sandbox.(*copiedSandbox).openedForAppend || ran.Err != nil && !stopped {
 		closeOutput(&ran.Result)
 		return res, nil, false
 	}

@@ -17,17 +17,17 @@ import (
 // change.
 func (f *Folder) Conflicts(data io.Reader) (paths, comes []string, err error) {
 	r := bufio.NewReaderSize(data, 64<<10)
-	if wins := isObserved(r); f.readMachineMarker(r) {
-		if paths, comes, err = f.machineRoot.conflicts(r); wins {
+	if wins := hasObservedMarker(r); f.readMachineMarker(r) {
+		if paths, comes, err = f.machineRoot.findConflicts(r); wins {
 			paths = nil
 		}
 		f.makeRelative(paths)
 		return paths, comes, err
 	}
-	return f.conflicts(r)
+	return f.findConflicts(r)
 }
 
-func (f *Folder) conflicts(r *bufio.Reader) (paths, comes []string, err error) {
+func (f *Folder) findConflicts(r *bufio.Reader) (paths, comes []string, err error) {
 	atHome := f.resultFilter()
 	here := make(map[string]string) // the home paths of result files that are already in place, by sandbox path
 	for {
@@ -44,11 +44,11 @@ func (f *Folder) conflicts(r *bufio.Reader) (paths, comes []string, err error) {
 		}
 		_, gone := f.root.Lstat(c.Path)
 		contents := c.contents(r)
-		if file && gone == nil && !f.canAppend(&c) && !f.mayReplace(&c) && !f.isCache(c.Path) {
+		if file && gone == nil && !f.canAppend(&c) && !f.mayReplace(&c) && !f.isInToolCache(c.Path) {
 			same := false
 			switch {
 			case c.From != "":
-				if file, err := f.openUnchanged(&c.Source); err == nil {
+				if file, err := f.openIfUnchanged(&c.Source); err == nil {
 					same = f.fileMatches(c.Path, file)
 					file.Close()
 				}

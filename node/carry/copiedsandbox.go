@@ -39,16 +39,16 @@ type fetchFunc func(ctx context.Context, e view.Entry, w io.Writer) error
 // differs, or if both its store.Stamp and its contents differ.
 type copiedSandbox struct {
 	*Folder
-	fetch    fetchFunc
-	ctx      context.Context       // the context for the file transfers in the next call of Plant
-	planted  map[string]view.Entry // the files that Plant has put into the sandbox, by path
-	owner    *proc.User            // the owner of the files, or nil for this process's user
-	homePath string                // the carried directory's path at home, or ""
-	mounted  *mountedSandbox       // mounts the copy at homePath; if nil, only relative paths work
+	fetch         fetchFunc
+	ctx           context.Context       // the context for the file transfers in the next call of Plant
+	initialFiles  map[string]view.Entry // the files that Plant has put into the sandbox, by path
+	owner         *proc.User            // the owner of the files, or nil for this process's user
+	homePath      string                // the carried directory's path at home, or ""
+	homePathMount *mountedSandbox       // mounts the copy at homePath; if nil, only relative paths work
 
-	stamps   map[string]store.Stamp // the states of the sandbox's files before the command, for detecting changes
-	inUse    map[string]bool        // files that were in use at home, so they can change without a new version
-	appended bool                   // the last command ran confined to the sandbox, and opened a file for appending
+	stampsBeforeCommand map[string]store.Stamp // the states of the sandbox's files before the command, for detecting changes
+	inUseAtHome         map[string]bool        // files that were in use at home, so they can change without a new version
+	openedForAppend     bool                   // the last command ran confined to the sandbox, and opened a file for appending
 }
 
 func newCopiedSandbox(dir string, owner *proc.User, fetch fetchFunc) (*copiedSandbox, error) {
@@ -59,7 +59,7 @@ func newCopiedSandbox(dir string, owner *proc.User, fetch fetchFunc) (*copiedSan
 	if err != nil {
 		return nil, err
 	}
-	s := &copiedSandbox{Folder: &Folder{root: root, dir: dir}, fetch: fetch, ctx: context.Background(), planted: make(map[string]view.Entry), owner: owner}
+	s := &copiedSandbox{Folder: &Folder{root: root, dir: dir}, fetch: fetch, ctx: context.Background(), initialFiles: make(map[string]view.Entry), owner: owner}
 	return s, s.chown(".")
 }
 
@@ -71,14 +71,14 @@ func (s *Sandboxes) switchToCopy(b *pooledSandbox, why error) (err error) {
 	if under != nil && under.view != nil {
 		dir = under.view.Plain()
 	} else {
-		b.pathErr, under = why, nil
+		b.homePathMountErr, under = why, nil
 	}
 	var w *copiedSandbox
 	w, err = newCopiedSandbox(dir, b.user, func(ctx context.Context, e view.Entry, to io.Writer) error {
 		err := b.client.fetch(ctx, e, to)
 		if errors.Is(err, errInUse) { // copy it anyway, since the command may never read it, as with the run's own log
-			w.inUse[e.Path] = true
-			err = b.client.fetchInUse(ctx, e, to)
+			w.inUseAtHome[e.Path] = true
+			err = b.client.fetchFileInUse(ctx, e, to)
 		}
 		if err == nil {
 			b.inputs.noteFetched(&e)
@@ -88,7 +88,7 @@ func (s *Sandboxes) switchToCopy(b *pooledSandbox, why error) (err error) {
 	if err != nil {
 		return err
 	}
-	w.mounted, w.homePath = under, b.Path
+	w.homePathMount, w.homePath = under, b.Path
 	b.sandbox, b.listing, b.inputs = w, nil, inputSpace{space: &s.space}
 	return nil
 }
@@ -107,8 +107,8 @@ func (s *copiedSandbox) Fill(context.Context, string) error { return nil }
 // Close implements sandbox.
 func (s *copiedSandbox) Close() error {
 	err := errors.Join(s.Folder.Close(), os.RemoveAll(s.dir))
-	if s.mounted != nil {
-		err = errors.Join(err, s.mounted.Close())
+	if s.homePathMount != nil {
+		err = errors.Join(err, s.homePathMount.Close())
 	}
 	return err
 }
@@ -125,53 +125,53 @@ func (s *copiedSandbox) Plant(all []view.Entry) error {
 		wanted[e.Path] = e
 	}
 	for _, e := range slices.Backward(there) {
-		if w, ok := wanted[e.Path]; !ok || w.Mode.Type() != e.Mode.Type() || w.Link != e.Link || w.Version != s.planted[e.Path].Version || s.inUse[e.Path] || e.Mode.Type() == fs.ModeSymlink || s.isTouched(e.Path) {
+		if w, ok := wanted[e.Path]; !ok || w.Mode.Type() != e.Mode.Type() || w.Link != e.Link || w.Version != s.initialFiles[e.Path].Version || s.inUseAtHome[e.Path] || e.Mode.Type() == fs.ModeSymlink || s.isChangedByCommand(e.Path) {
 			if err := s.root.RemoveAll(e.Path); err != nil {
 				return err
 			}
 		}
 	}
-	s.stamps, s.inUse = nil, make(map[string]bool)
+	s.stampsBeforeCommand, s.inUseAtHome = nil, make(map[string]bool)
 	for _, e := range all {
 		if err := s.createEntry(&e); err != nil {
 			return fmt.Errorf("%s: %w", e.Path, err)
 		}
 		wanted[e.Path] = e
 	}
-	s.planted, s.stamps = wanted, make(map[string]store.Stamp, len(all))
+	s.initialFiles, s.stampsBeforeCommand = wanted, make(map[string]store.Stamp, len(all))
 	for _, e := range all {
 		if e.Mode.IsRegular() {
-			s.stamps[e.Path] = store.StampOf(filepath.Join(s.dir, e.Path))
+			s.stampsBeforeCommand[e.Path] = store.StampOf(filepath.Join(s.dir, e.Path))
 		}
 	}
 	return nil
 }
 
-// isTouched reports whether a command has done anything to a file in the sandbox other than read it.
-func (s *copiedSandbox) isTouched(path string) bool {
-	was, ok := s.stamps[path]
+// isChangedByCommand reports whether a command has done anything to a file in the sandbox other than read it.
+func (s *copiedSandbox) isChangedByCommand(path string) bool {
+	was, ok := s.stampsBeforeCommand[path]
 	return ok && was != store.StampOf(filepath.Join(s.dir, path))
 }
 
-// isRewritten reports whether the contents of a readable file differ from the contents that it had before the command,
+// hasDifferentContents reports whether the contents of a readable file differ from the contents that it had before the command,
 // although the size is the same.
-func (s *copiedSandbox) isRewritten(ctx context.Context, e *view.Entry) bool {
-	return e.Mode&0o400 != 0 && s.isTouched(e.Path) && !s.startsWithOriginal(ctx, &view.Change{Entry: *e, Was: s.planted[e.Path], File: filepath.Join(s.dir, e.Path)})
+func (s *copiedSandbox) hasDifferentContents(ctx context.Context, e *view.Entry) bool {
+	return e.Mode&0o400 != 0 && s.isChangedByCommand(e.Path) && !s.startsWithOriginal(ctx, &view.Change{Entry: *e, Was: s.initialFiles[e.Path], File: filepath.Join(s.dir, e.Path)})
 }
 
 // maxRelists is how often the list of the home's files is requested again because files change while they are fetched.
 const maxRelists = 20
 
-// plantLatest fills the sandbox with the files in l, like plant, but retries with a newer list if files change at home
+// populateWithRetries fills the sandbox with the files in l, like plant, but retries with a newer list if files change at home
 // meanwhile, as they do when the results of other commands arrive.
-func (b *pooledSandbox) plantLatest(ctx context.Context, l *listing) error {
-	err := b.plant(l)
+func (b *pooledSandbox) populateWithRetries(ctx context.Context, l *listing) error {
+	err := b.populate(l)
 	for n := 0; err != nil && n < maxRelists; n++ {
-		newer, unlisted := b.client.list(beforeStart(ctx))
+		newer, unlisted := b.client.list(withHomeUnreachableTimeout(ctx))
 		if unlisted != nil || newer.sum == l.sum {
 			break
 		}
-		l, err = newer, b.plant(newer)
+		l, err = newer, b.populate(newer)
 	}
 	return err
 }
@@ -225,8 +225,8 @@ func (s *copiedSandbox) createEntry(e *view.Entry) error {
 func (s *copiedSandbox) Run(ctx context.Context, r *proc.Runner, c proc.Command) view.Result {
 	var res view.Result
 	appended := func(string) bool { return false }
-	if s.mounted != nil {
-		res, appended = s.mounted.runPlain(ctx, r, c, s.planted)
+	if s.homePathMount != nil {
+		res, appended = s.homePathMount.runInPlainDir(ctx, r, c, s.initialFiles)
 	} else {
 		c.Dir = filepath.Join(s.dir, c.Dir)
 		c.Env = withoutPWD(c.Env, "PWD="+c.Dir)
@@ -249,21 +249,21 @@ func (s *copiedSandbox) Run(ctx context.Context, r *proc.Runner, c proc.Command)
 		res.Stderr.Close()
 		return view.Result{Result: cannotRunResult(err)}
 	}
-	gone := make(map[string]bool, len(s.planted))
-	for path := range s.planted {
+	gone := make(map[string]bool, len(s.initialFiles))
+	for path := range s.initialFiles {
 		gone[path] = true
 	}
 	inherits := view.HasAttributes(filepath.Dir(s.dir)) // a default ACL on this machine gives every file attributes
 	for _, e := range resolveHardLinks(after) {
 		if !inherits && view.HasAttributes(filepath.Join(s.dir, e.Path)) {
 			_ = s.root.RemoveAll(e.Path) // so that the next command gets the file without attributes
-			return view.Result{Result: replaceResult(&res.Result, &proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%s: %w", e.Path, view.ErrAttributes)})}
+			return view.Result{Result: replaceResultWithError(&res.Result, &proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%s: %w", e.Path, view.ErrAttributes)})}
 		}
 		gone[e.Path] = false
-		was, ok := s.planted[e.Path]
+		was, ok := s.initialFiles[e.Path]
 		op := view.Created
 		switch {
-		case ok && e.Mode.Type() == was.Mode.Type() && e.Link == was.Link && (e.Mode.IsDir() || e.Size == was.Size && e.MTime == was.MTime && !s.isRewritten(ctx, &e) || e.Mode.Type() == fs.ModeSymlink):
+		case ok && e.Mode.Type() == was.Mode.Type() && e.Link == was.Link && (e.Mode.IsDir() || e.Size == was.Size && e.MTime == was.MTime && !s.hasDifferentContents(ctx, &e) || e.Mode.Type() == fs.ModeSymlink):
 			if e.Mode.IsDir() || e.Mode == was.Mode {
 				continue
 			}
@@ -277,12 +277,12 @@ func (s *copiedSandbox) Run(ctx context.Context, r *proc.Runner, c proc.Command)
 	markHardLinks(res.Changes)
 	s.markAppended(ctx, res.Changes, appended)
 	for i := range res.Changes {
-		res.Changes[i].Source = s.planted[res.Changes[i].From]
+		res.Changes[i].Source = s.initialFiles[res.Changes[i].From]
 	}
 	var deleted []view.Change
 	for path, is := range gone {
 		if is {
-			deleted = append(deleted, view.Change{Entry: s.planted[path], Op: view.Deleted, Was: s.planted[path]})
+			deleted = append(deleted, view.Change{Entry: s.initialFiles[path], Op: view.Deleted, Was: s.initialFiles[path]})
 		}
 	}
 	slices.SortFunc(deleted, func(a, b view.Change) int { return cmp.Compare(b.Path, a.Path) })

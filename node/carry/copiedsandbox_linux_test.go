@@ -68,9 +68,9 @@ func TestAWholeFolderArrivesWhileItsFilesChange(t *testing.T) {
 	b.sandbox = w
 	list, err := b.client.list(t.Context())
 	if err == nil {
-		err = b.plantLatest(t.Context(), list)
+		err = b.populateWithRetries(t.Context(), list)
 	}
-	if err != nil || textOf(w.dir, "b") != "newer" || len(w.planted) != 2 {
-		t.Errorf("%v: %+v", err, w.planted)
+	if err != nil || textOf(w.dir, "b") != "newer" || len(w.initialFiles) != 2 {
+		t.Errorf("%v: %+v", err, w.initialFiles)
 	}
 }

@@ -24,18 +24,18 @@ type diskSpace struct {
 	statDisk func(dir string) (total, free int64, err error) // returns sizes in bytes
 	dir      string
 
-	mu            sync.Mutex         // guards the fields below
-	reserved      int64              // the bytes that are reserved for all commands together
-	running       int                // how many commands have a reservation
-	maxResultSize map[folderID]int64 // the size in bytes of the largest results so far, for each carried directory
+	mu                sync.Mutex         // guards the fields below
+	reserved          int64              // the bytes that are reserved for all commands together
+	running           int                // how many commands have a reservation
+	largestResultSize map[folderID]int64 // the size in bytes of the largest results so far, for each carried directory
 }
 
 // An inputSpace accounts for the disk space that the input files of one sandbox take. space.mu guards its fields.
 type inputSpace struct {
-	space     *diskSpace
-	reserved  int64                 // the bytes that are reserved for files not yet fetched
-	fetched   map[string]view.Entry // the files in the sandbox, as they were when they were fetched
-	dataBytes map[view.Entry]int64  // the sizes of sparse files without holes; see measureSparseFiles
+	space             *diskSpace
+	reserved          int64                 // the bytes that are reserved for files not yet fetched
+	fetched           map[string]view.Entry // the files in the sandbox, as they were when they were fetched
+	sizesWithoutHoles map[view.Entry]int64  // the sizes of sparse files without holes; see measureSparseFiles
 }
 
 const (
@@ -74,7 +74,7 @@ func (i *inputSpace) reserve(dir string, folder folderID, files map[string]view.
 		}
 	}
 	results := int64(defaultResultSpace)
-	if made, ok := r.maxResultSize[folder]; ok {
+	if made, ok := r.largestResultSize[folder]; ok {
 		results = 2*made + resultSpaceMargin // one copy in the sandbox, and one in the spool for the home
 	}
 	if have, err := r.available(dir); err == nil && have < missing+results {
@@ -101,7 +101,7 @@ func (i *inputSpace) reserve(dir string, folder folderID, files map[string]view.
 
 // spaceFor returns how many bytes of disk space a file needs. The caller holds space.mu.
 func (i *inputSpace) spaceFor(e *view.Entry) int64 {
-	if n, ok := i.dataBytes[*e]; ok {
+	if n, ok := i.sizesWithoutHoles[*e]; ok {
 		return n
 	}
 	return e.Size
@@ -113,7 +113,7 @@ func (b *pooledSandbox) measureSparseFiles(ctx context.Context, files map[string
 	if len(files) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, homeTimeout) // if this times out, a later request may find the hashes ready
+	ctx, cancel := context.WithTimeout(ctx, homeUnreachableTimeout) // if this times out, a later request may find the hashes ready
 	defer cancel()
 	data := make(map[view.Entry]int64)
 	for _, more := range b.client.cache.lastListing(b.client.folder).entries {
@@ -137,23 +137,23 @@ func (b *pooledSandbox) measureSparseFiles(ctx context.Context, files map[string
 	}
 	b.inputs.space.mu.Lock()
 	defer b.inputs.space.mu.Unlock()
-	b.inputs.dataBytes = data
+	b.inputs.sizesWithoutHoles = data
 }
 
 // noteResultSize records how many bytes the results of a command have taken.
 func (r *diskSpace) noteResultSize(folder folderID, size int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.maxResultSize == nil {
-		r.maxResultSize = make(map[folderID]int64)
+	if r.largestResultSize == nil {
+		r.largestResultSize = make(map[folderID]int64)
 	}
-	for other := range r.maxResultSize {
-		if _, ok := r.maxResultSize[folder]; ok || len(r.maxResultSize) < maxCachedListings {
+	for other := range r.largestResultSize {
+		if _, ok := r.largestResultSize[folder]; ok || len(r.largestResultSize) < maxCachedListings {
 			break
 		}
-		delete(r.maxResultSize, other)
+		delete(r.largestResultSize, other)
 	}
-	r.maxResultSize[folder] = max(r.maxResultSize[folder], size)
+	r.largestResultSize[folder] = max(r.largestResultSize[folder], size)
 }
 
 // isLowOnSpace reports whether so little space is left that prefetched files could displace files that are needed.
@@ -180,13 +180,13 @@ type Later struct{ why error }
 
 func (l *Later) Error() string { return l.why.Error() }
 
-// laterForSpace returns the error for a command that has to wait until disk space is freed.
-func laterForSpace(why error) *Later { return &Later{fmt.Errorf("%s: %w", core.NoRoom, why)} }
+// waitForSpaceError returns the error for a command that has to wait until disk space is freed.
+func waitForSpaceError(why error) *Later { return &Later{fmt.Errorf("%s: %w", core.NoRoom, why)} }
 
 const (
-	// spaceTimeout is how long a command waits for disk space before it is given to another node. idleSpaceTimeout
+	// spaceWaitTimeout is how long a command waits for disk space before it is given to another node. idleNodeSpaceWaitTimeout
 	// applies instead if no other command is running on this node.
-	spaceTimeout, idleSpaceTimeout = 2 * time.Second, 200 * time.Millisecond
+	spaceWaitTimeout, idleNodeSpaceWaitTimeout = 2 * time.Second, 200 * time.Millisecond
 	// minSpacePollInterval and maxSpacePollInterval bound the pause between two checks of the free space.
 	minSpacePollInterval, maxSpacePollInterval = 10 * time.Millisecond, 200 * time.Millisecond
 )
@@ -198,7 +198,7 @@ func (s *Sandboxes) reserve(ctx context.Context, b *pooledSandbox, files map[str
 	begun, measured := time.Now(), false
 	for pause := minSpacePollInterval; ; pause = min(2*pause, maxSpacePollInterval) {
 		waited := time.Since(begun)
-		release, err = b.inputs.reserve(s.directory(), b.client.folder, files, waited >= idleSpaceTimeout)
+		release, err = b.inputs.reserve(s.directory(), b.client.folder, files, waited >= idleNodeSpaceWaitTimeout)
 		short, ok := err.(*noSpaceError)
 		if ok {
 			short.disk = s.diskName()
@@ -210,24 +210,24 @@ func (s *Sandboxes) reserve(ctx context.Context, b *pooledSandbox, files map[str
 			b.measureSparseFiles(ctx, files)
 			measured = true
 			continue
-		case s.dropIdle():
+		case s.removeIdleSandboxOrView():
 			continue
-		case short.othersRunning && waited >= spaceTimeout:
-			return nil, laterForSpace(err)
-		case !short.othersRunning && waited >= idleSpaceTimeout:
+		case short.othersRunning && waited >= spaceWaitTimeout:
+			return nil, waitForSpaceError(err)
+		case !short.othersRunning && waited >= idleNodeSpaceWaitTimeout:
 			return nil, &proc.Failure{Op: core.NoRoom, Err: err}
 		}
 		select {
 		case <-time.After(pause):
 		case <-ctx.Done():
-			return nil, laterForSpace(err)
+			return nil, waitForSpaceError(err)
 		}
 	}
 }
 
-// dropIdle removes the sandbox that has been idle for the longest time or, if there is none, an idle view. It reports
+// removeIdleSandboxOrView removes the sandbox that has been idle for the longest time or, if there is none, an idle view. It reports
 // whether it has removed anything.
-func (s *Sandboxes) dropIdle() bool {
+func (s *Sandboxes) removeIdleSandboxOrView() bool {
 	s.mu.Lock()
 	i := slices.IndexFunc(s.idle, func(b *pooledSandbox) bool { return b.idleTimer.Stop() })
 	if i < 0 {
@@ -296,11 +296,11 @@ func (i *inputSpace) isFetched(e *view.Entry) bool {
 func (b *pooledSandbox) likelyInputs(c *proc.Command, at Place) map[string]view.Entry {
 	files := make(map[string]view.Entry)
 	add := func(path string) {
-		if e, ok := b.plantedEntry(path); ok && e.Mode.IsRegular() {
+		if e, ok := b.entryAt(path); ok && e.Mode.IsRegular() {
 			files[e.Path] = e
 		}
 	}
-	for _, path := range b.opened {
+	for _, path := range b.openedFiles {
 		add(path)
 	}
 	for _, text := range append([]string{c.Shell}, c.Argv...) {

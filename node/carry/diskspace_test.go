@@ -22,7 +22,7 @@ import (
 func TestRoomIsReservedForAllInputs(t *testing.T) {
 	free := int64(100e6)
 	folder := folderID{home: "home"}
-	r := &diskSpace{statDisk: func(string) (int64, int64, error) { return 1e9, free, nil }, maxResultSize: map[folderID]int64{folder: 0}}
+	r := &diskSpace{statDisk: func(string) (int64, int64, error) { return 1e9, free, nil }, largestResultSize: map[folderID]int64{folder: 0}}
 	files := map[string]view.Entry{"a": {Path: "a", Size: 40e6}, "b": {Path: "b", Size: 20e6}}
 	one, two := inputSpace{space: r}, inputSpace{space: r}
 	end, err := one.reserve("/disk", folder, files, false)
@@ -133,7 +133,7 @@ func TestCommandsTakeTurnsOnASmallDisk(t *testing.T) {
 		if _, err := s.reserve(t.Context(), two, nil); !errors.As(err, new(*Later)) {
 			t.Errorf("while the first one runs: %v", err)
 		}
-		time.AfterFunc(spaceTimeout/2, end)
+		time.AfterFunc(spaceWaitTimeout/2, end)
 		if end, err = s.reserve(t.Context(), two, nil); err != nil {
 			t.Fatalf("after the first one: %v", err)
 		}
@@ -148,10 +148,10 @@ func TestCommandsTakeTurnsOnASmallDisk(t *testing.T) {
 			t.Errorf("when nothing runs here: %v", err)
 		}
 		warm := &pooledSandbox{client: new(homeClient), idleTimer: time.NewTimer(time.Hour), sandbox: &copiedSandbox{Folder: &Folder{root: root(t)}}}
-		s.live.Add(1)
+		s.liveSandboxes.Add(1)
 		s.idle = append(s.idle, warm)
 		begun := time.Now()
-		if _, err := s.reserve(t.Context(), two, nil); err == nil || len(s.idle) > 0 || time.Since(begun) < idleSpaceTimeout {
+		if _, err := s.reserve(t.Context(), two, nil); err == nil || len(s.idle) > 0 || time.Since(begun) < idleNodeSpaceWaitTimeout {
 			t.Errorf("a sandbox without a command stays: %v", err)
 		}
 	})
@@ -227,9 +227,9 @@ func TestADiskThatWasFullForAMomentIsNoticed(t *testing.T) {
 
 // TestWordsNameInputs: relative paths, absolute ones of the home, and those in a line for the shell.
 func TestWordsNameInputs(t *testing.T) {
-	b := pooledSandbox{planted: make(map[string]view.Entry), opened: []string{"seen", "gone"}}
+	b := pooledSandbox{filesByPath: make(map[string]view.Entry), openedFiles: []string{"seen", "gone"}}
 	for _, path := range []string{"seen", "sub/in", "sub/x.h", "top", "other"} {
-		b.planted[path] = view.Entry{Path: path}
+		b.filesByPath[path] = view.Entry{Path: path}
 	}
 	at := Place{Path: "/home/me/project", Dir: "sub"}
 	for _, c := range []proc.Command{

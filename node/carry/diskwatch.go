@@ -23,8 +23,8 @@ const (
 	maxFillRate = 4000
 	// minSampleGap and maxSampleGap bound the time between two measurements of the free disk space.
 	minSampleGap, maxSampleGap = time.Millisecond, 250 * time.Millisecond
-	// inodeBytes is how much space a free inode stands for: a disk that has run out of inodes is full, too.
-	inodeBytes = 16 << 10
+	// bytesPerFreeInode is how much space a free inode stands for: a disk that has run out of inodes is full, too.
+	bytesPerFreeInode = 16 << 10
 )
 
 // A diskSample is the free space of a disk, in bytes, at a point in time.
@@ -48,8 +48,8 @@ func (s diskSample) mayHaveFilled(previous diskSample) bool {
 // sample measures the disk that holds dir. It returns false if that is not possible.
 func (r *diskSpace) sample(dir string) (diskSample, bool) {
 	_, free, err := r.statDisk(dir)
-	if inodes, limited := freeInodes(dir); limited && inodes < uint64(max(free, 0)/inodeBytes) {
-		free = int64(inodes) * inodeBytes
+	if inodes, limited := freeInodes(dir); limited && inodes < uint64(max(free, 0)/bytesPerFreeInode) {
+		free = int64(inodes) * bytesPerFreeInode
 	}
 	return diskSample{free, time.Now()}, err == nil
 }

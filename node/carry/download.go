@@ -32,17 +32,17 @@ type download struct {
 	done   chan struct{} // closed when run has returned; nil while the download is stopped
 	pin    *store.Pin    // keeps the file's pieces in the store; owned by run, and by stop after run returns
 
-	mu          sync.Mutex    // guards the fields below
-	changed     chan struct{} // closed and replaced whenever a field that mu guards changes
-	file        store.File    // holds the hashes of the file's pieces that the home has sent
-	numHashes   int           // how many hashes of the file's pieces have arrived
-	pinned      bool          // all hashes have arrived, and the file's pieces are protected from eviction
-	states      []pieceState
-	numFromHome int   // how many pieces of the file were fetched from the home
-	nextPiece   int   // the index of the file piece at which claimPiece starts its search
-	isOnlyPeer  bool  // no other peer has requested the file
-	fetchQuota  int   // how many more file pieces may be requested from the home, unless isOnlyPeer
-	err         error // the error that has ended the download
+	mu                sync.Mutex    // guards the fields below
+	changed           chan struct{} // closed and replaced whenever a field that mu guards changes
+	file              store.File    // holds the hashes of the file's pieces that the home has sent
+	numHashes         int           // how many hashes of the file's pieces have arrived
+	pinned            bool          // all hashes have arrived, and the file's pieces are protected from eviction
+	states            []pieceState
+	numPiecesFromHome int   // how many pieces of the file were fetched from the home
+	nextPiece         int   // the index of the file piece at which claimPiece starts its search
+	isOnlyDownloader  bool  // no other peer has requested the file
+	homePieceQuota    int   // how many more file pieces may be requested from the home, unless isOnlyDownloader
+	err               error // the error that has ended the download
 }
 
 type pieceState uint8
@@ -57,9 +57,9 @@ const (
 	// firstRoundPieces is how many pieces of a file are fetched before the download looks for other peers again, if it
 	// found none. The number doubles with each round, because most peers start at about the same time.
 	firstRoundPieces = 3
-	// maxPieceFetches is how many pieces of a file are requested at a time, so that the network stays busy while pieces
+	// maxConcurrentPieceFetches is how many pieces of a file are requested at a time, so that the network stays busy while pieces
 	// are written to disk.
-	maxPieceFetches = 3
+	maxConcurrentPieceFetches = 3
 )
 
 // newDownload returns a download for the file e, which has times by the home's clock. Nothing is fetched before start.
@@ -142,7 +142,7 @@ func (g *download) run(ctx context.Context) error {
 	defer fetching.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	for range min(maxPieceFetches, len(g.states)) {
+	for range min(maxConcurrentPieceFetches, len(g.states)) {
 		fetching.Go(func() { g.fetchPieces(ctx) })
 	}
 	if is, known := g.knownHashes(&g.entry); known {
@@ -163,9 +163,9 @@ func (g *download) run(ctx context.Context) error {
 			return err
 		}
 		left, err := g.pinPieces()
-		if err == nil && left > 0 && skip <= 0 && g.cache.near != nil {
+		if err == nil && left > 0 && skip <= 0 && g.cache.peerFetcher != nil {
 			before := left
-			g.cache.near(ctx, g.folder.home, g.jobKey(), g.file, others)
+			g.cache.peerFetcher(ctx, g.folder.home, g.jobKey(), g.file, others)
 			if left, err = g.pinPieces(); left < before {
 				fruitless = 0
 			} else {
@@ -200,7 +200,7 @@ func (g *download) setPieceHash(others []string, i int, h store.Hash) {
 	}
 	here := !g.lacksPiece(&p)
 	g.update(func() {
-		g.isOnlyPeer = len(others) == 0
+		g.isOnlyDownloader = len(others) == 0
 		switch {
 		case i < g.numHashes && g.file.Pieces[i] != h:
 			g.err = errChanged
@@ -258,12 +258,12 @@ func (g *download) countMissing() (n int) {
 // returns how many pieces are still missing.
 func (g *download) fetchMore(ctx context.Context, more int) (left int, err error) {
 	g.update(func() {
-		g.fetchQuota = more
-		more += g.numFromHome
+		g.homePieceQuota = more
+		more += g.numPiecesFromHome
 	})
 	err = g.wait(ctx, func() bool {
 		left = g.countMissing()
-		return left == 0 || g.numFromHome >= more
+		return left == 0 || g.numPiecesFromHome >= more
 	})
 	return left, err
 }
@@ -290,7 +290,7 @@ func (g *download) fetchPieces(ctx context.Context) {
 			switch {
 			case err == nil:
 				g.states[p.Number] = pieceStored
-				g.numFromHome++
+				g.numPiecesFromHome++
 			case ctx.Err() == nil:
 				g.err = err
 				fallthrough
@@ -310,10 +310,10 @@ func (g *download) claimPiece() (p store.Piece, ok bool) {
 	if !g.pinned {
 		n-- // hold back the file's last piece, so that its request can reuse the stream that delivers the hashes
 	}
-	if n < 1 || !g.isOnlyPeer && g.fetchQuota <= 0 {
+	if n < 1 || !g.isOnlyDownloader && g.homePieceQuota <= 0 {
 		return p, false
 	}
-	if !g.isOnlyPeer {
+	if !g.isOnlyDownloader {
 		from = rand.IntN(n)
 	}
 	for i := range n {
@@ -323,7 +323,7 @@ func (g *download) claimPiece() (p store.Piece, ok bool) {
 		}
 		if p = g.file.Piece(i); g.lacksPiece(&p) {
 			g.states[i], g.nextPiece = pieceInFlight, i+1
-			g.fetchQuota--
+			g.homePieceQuota--
 			return p, true
 		}
 		g.states[i] = pieceStored // another piece of the file has the same contents

@@ -50,7 +50,7 @@ func TestALargeFileIsReadWhileItComes(t *testing.T) {
 		c, err := dial(ctx, key)
 		return &slow{c, left, open}, err
 	}
-	const some = maxPieceFetches*store.PieceSize + 10_000 // so that one of those that are under way at a time is whole
+	const some = maxConcurrentPieceFetches*store.PieceSize + 10_000 // so that one of those that are under way at a time is whole
 	left <- some
 	end := o.startPrefetch(t.Context())
 	file, err := o.Open(t.Context(), filepath.Join(dir, "large"), &all.Entries[0])

@@ -29,13 +29,13 @@ const (
 	queryEdits             // asks which of the files that a command has read changed first
 )
 
-// A startState is the state of the home when a command began. The command's context holds it under startStateKey.
-type startState struct {
+// A homeStateAtStart is the state of the home when a command began. The command's context holds it under homeStateAtStartKey.
+type homeStateAtStart struct {
 	changeCursor
-	clock int64 // the home's time, in nanoseconds since 1970
+	homeUnixNanos int64 // the home's time, in nanoseconds since 1970
 }
 
-type startStateKey struct{}
+type homeStateAtStartKey struct{}
 
 // A homeEdit is the first change at home to a file that a command may have read.
 type homeEdit struct {
@@ -64,8 +64,8 @@ func (o *machineClient) noteRead(at string) {
 
 // noteReadLocked is like noteRead, but the caller holds mu.
 func (o *machineClient) noteReadLocked(at string) {
-	if !o.isCached[at] && !o.listings[path.Dir(at)].installed {
-		o.isCached[at], o.cached = true, append(o.cached, at)
+	if !o.isCached[at] && !o.listings[path.Dir(at)].inSystemOrProgramDir {
+		o.isCached[at], o.cachedFiles = true, append(o.cachedFiles, at)
 	}
 }
 
@@ -85,14 +85,14 @@ func (o *machineClient) noteCachedFiles(f *dirUpdate) {
 	}
 }
 
-// askWithReads is like ask, but adds to the query the cached files that one filch process at home, identified by the
+// askReportingCachedFiles is like ask, but adds to the query the cached files that one filch process at home, identified by the
 // argument of, does not know about yet. complete is false if a different process has answered, and does not know about
 // all of them.
-func (o *machineClient) askWithReads(ctx context.Context, of uint64, l machineQuery) (s queryReply, news map[string]tree.Folder, complete bool, err error) {
+func (o *machineClient) askReportingCachedFiles(ctx context.Context, of uint64, l machineQuery) (s queryReply, news map[string]tree.Folder, complete bool, err error) {
 	o.mu.Lock()
-	n := len(o.cached)
+	n := len(o.cachedFiles)
 	if of != 0 {
-		l.Reads = o.cached[o.process(of).numReads:]
+		l.Reads = o.cachedFiles[o.homeProcessLocked(of).numCachedFilesReported:]
 	}
 	o.mu.Unlock()
 	if s, news, err = o.ask(ctx, l); err != nil {
@@ -100,16 +100,16 @@ func (o *machineClient) askWithReads(ctx context.Context, of uint64, l machineQu
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	by := o.process(s.Of)
+	by := o.homeProcessLocked(s.Of)
 	if s.Of == of {
-		by.numReads = max(by.numReads, n)
+		by.numCachedFilesReported = max(by.numCachedFilesReported, n)
 	}
-	return s, news, by.numReads >= n, nil
+	return s, news, by.numCachedFilesReported >= n, nil
 }
 
-// registerReads tells the machine which files a peer has cached. For queryChanged, which precedes each command, it also
+// registerCachedFiles tells the machine which files a peer has cached. For queryChanged, which precedes each command, it also
 // checks all of these files for changes.
-func registerReads(shown servedMachine, l *machineQuery) {
+func registerCachedFiles(shown servedMachine, l *machineQuery) {
 	m, ok := shown.(*machine.Machine)
 	if !ok {
 		return
@@ -122,14 +122,14 @@ func registerReads(shown servedMachine, l *machineQuery) {
 	}
 }
 
-// answerCheck answers the queries about locks, edits and files in use, which also occur in directory mode. It returns
+// answerLockOrEditQuery answers the queries about locks, edits and files in use, which also occur in directory mode. It returns
 // false for other kinds of query.
-func (f *Folder) answerCheck(l *machineQuery) (s queryReply, ok bool) {
+func (f *Folder) answerLockOrEditQuery(l *machineQuery) (s queryReply, ok bool) {
 	switch l.Kind {
 	case queryInUse:
 		f.notifyInUse(l.Path, reasonBeingWritten)
 	case queryLocks:
-		s.Paths = f.answerLock(l.Locks)
+		s.Paths = f.locksHeldAtHome(l.Locks)
 	case queryEdits:
 		s = f.answerEdits(l)
 	default:
@@ -167,7 +167,7 @@ func answerMayChange(shown servedMachine, l *machineQuery) (s queryReply, err er
 func (f *Folder) answerEdits(l *machineQuery) (s queryReply) {
 	first := homeEdit{at: time.Now().UnixNano()}
 	for _, k := range l.Knows {
-		root, at, ok := f.conflictPath(k.Path, false)
+		root, at, ok := f.homePathIfMayConflict(k.Path, false)
 		if !ok {
 			continue
 		}
@@ -188,11 +188,11 @@ func versionOrTime(version uint64, mtime int64) uint64 {
 	return version
 }
 
-// firstEdit asks the home for the first edit to a file that a command in directory mode may have read.
-func (b *pooledSandbox) firstEdit(ctx context.Context, ran *view.Result) homeEdit {
-	read := slices.Clone(b.opened)
+// askFirstHomeEdit asks the home for the first edit to a file that a command in directory mode may have read.
+func (b *pooledSandbox) askFirstHomeEdit(ctx context.Context, ran *view.Result) homeEdit {
+	read := slices.Clone(b.openedFiles)
 	_, onDemand := b.sandbox.(*mountedSandbox)
-	for at, e := range b.planted {
+	for at, e := range b.filesByPath {
 		if !onDemand || e.Size == 0 { // the kernel does not ask for the contents of an empty file
 			read = append(read, at)
 		}
@@ -203,14 +203,14 @@ func (b *pooledSandbox) firstEdit(ctx context.Context, ran *view.Result) homeEdi
 	}
 	l := machineQuery{Kind: queryEdits, Began: ran.Start.UnixNano() + b.client.clockOffset}
 	for _, at := range read {
-		if e, ok := b.planted[at]; ok && e.Mode.IsRegular() && !changed[at] {
+		if e, ok := b.filesByPath[at]; ok && e.Mode.IsRegular() && !changed[at] {
 			l.Knows = append(l.Knows, pathValue{at, versionOrTime(e.Version, e.MTime+b.client.clockOffset)})
 		}
 	}
 	if len(l.Knows) == 0 {
 		return homeEdit{}
 	}
-	ctx, cancel := context.WithTimeout(ctx, homeAwayTimeout)
+	ctx, cancel := context.WithTimeout(ctx, finalQueryTimeout)
 	defer cancel()
 	s, err := askFramed(ctx, b.client, requestQuery, l.code, replyQuery, (*queryReply).code)
 	return editFromReply(&s, err, l.Began)
@@ -247,9 +247,9 @@ func dateBefore(changes []view.Change, before, end int64) {
 	}
 }
 
-// backdate makes the result files of a command that has just ended older than the edit e. ahead is how far the home's
+// backdateResults makes the result files of a command that has just ended older than the edit e. ahead is how far the home's
 // clock is ahead of this node's, in nanoseconds.
-func (e homeEdit) backdate(ran *view.Result, ahead int64) {
+func (e homeEdit) backdateResults(ran *view.Result, ahead int64) {
 	if e.at != 0 {
 		all := slices.Concat(ran.Changes, ran.Times)
 		dateBefore(all, e.at-ahead, time.Now().UnixNano())

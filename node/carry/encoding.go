@@ -31,7 +31,7 @@ func appendText(b []byte, s string) []byte {
 func appendEntry(b []byte, e *view.Entry) []byte {
 	mode := e.Mode
 	if e.Version != 0 {
-		mode |= hasVersion
+		mode |= modeHasVersion
 	}
 	b = binary.AppendUvarint(appendText(b, e.Path), uint64(mode))
 	b = binary.AppendVarint(binary.AppendUvarint(b, uint64(e.Size)), e.MTime)
@@ -41,9 +41,9 @@ func appendEntry(b []byte, e *view.Entry) []byte {
 	return b
 }
 
-// hasVersion is set in the encoded mode of an entry that ends with its version. Only peers that have sent
+// modeHasVersion is set in the encoded mode of an entry that ends with its version. Only peers that have sent
 // requestVersionedList receive such entries and send them back.
-const hasVersion fs.FileMode = 1 << 15
+const modeHasVersion fs.FileMode = 1 << 15
 
 func readText(r *bufio.Reader, most int) (string, error) {
 	n, err := binary.ReadUvarint(r)
@@ -82,7 +82,7 @@ func readEntry(r *bufio.Reader) (e view.Entry, err error) {
 	if e.MTime, err = binary.ReadVarint(r); err != nil {
 		return e, err
 	}
-	if e.Link, err = readText(r, maxPathLen); err == nil && fs.FileMode(mode)&hasVersion != 0 {
+	if e.Link, err = readText(r, maxPathLen); err == nil && fs.FileMode(mode)&modeHasVersion != 0 {
 		err = binary.Read(r, binary.LittleEndian, &e.Version)
 	}
 	return e, err
@@ -105,9 +105,9 @@ func (f *remoteError) Is(target error) bool {
 	return strings.HasSuffix(f.text, target.Error())
 }
 
-// protocolTexts holds the texts that stand for errors between nodes. Released nodes recognize these errors by the end
+// protocolErrorTexts holds the texts that stand for errors between nodes. Released nodes recognize these errors by the end
 // of a remoteError's text, so the texts must not change.
-var protocolTexts = map[error]string{
+var protocolErrorTexts = map[error]string{
 	errChanged:          "it has changed since the command began",
 	machine.ErrChanged:  "it has changed since it was listed",
 	machine.ErrWithheld: "it does not travel: name it with --show, or run the command at home",
@@ -115,7 +115,7 @@ var protocolTexts = map[error]string{
 
 // toProtocolText returns the text that is sent to another node for an error message.
 func toProtocolText(message string) string {
-	for err, text := range protocolTexts {
+	for err, text := range protocolErrorTexts {
 		if before, ok := strings.CutSuffix(message, err.Error()); ok {
 			return before + text
 		}
@@ -125,7 +125,7 @@ func toProtocolText(message string) string {
 
 // fromProtocolText is the inverse of toProtocolText.
 func fromProtocolText(received string) string {
-	for err, text := range protocolTexts {
+	for err, text := range protocolErrorTexts {
 		if before, ok := strings.CutSuffix(received, text); ok {
 			return before + err.Error()
 		}

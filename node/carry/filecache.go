@@ -20,9 +20,9 @@ import (
 // their hashes. All sandboxes, jobs and checkouts share it, so a file is fetched only once. Without a store, each
 // sandbox fetches its own files. Its methods may be called concurrently.
 type fileCache struct {
-	store  *store.Store // nil if the node has no store
-	near   Near         // fetches parts of files from other peers; nil if that is not possible
-	hashes store.Places // the hashes of the pieces of each cached file, by cacheKey
+	store       *store.Store // nil if the node has no store
+	peerFetcher Near         // fetches parts of files from other peers; nil if that is not possible
+	hashes      store.Places // the hashes of the pieces of each cached file, by cacheKey
 
 	mu       sync.Mutex
 	listings map[folderID]*listing // the latest list of the files in each carried directory
@@ -87,7 +87,7 @@ func (s *fileCache) largeCachedFiles(id folderID) (all []view.Entry) {
 	}
 	for i := range l.entries {
 		e := &l.entries[i]
-		if e.Size < minLocatedSize || !e.Mode.IsRegular() {
+		if e.Size < minSizeForLocality || !e.Mode.IsRegular() {
 			continue
 		}
 		if _, ok := s.knownHashes(id, e); ok && len(all) < maxReportedFiles {
@@ -104,9 +104,9 @@ func (s *fileCache) rememberHashes(id folderID, e *view.Entry, is store.File) {
 	}
 }
 
-// candidates returns the hashes of cached contents that may equal the file e, with the most likely one first. It
+// candidateHashes returns the hashes of cached contents that may equal the file e, with the most likely one first. It
 // returns so few that sending their hash prefixes costs less than fetching the file.
-func (s *fileCache) candidates(id folderID, e *view.Entry) []store.Hash {
+func (s *fileCache) candidateHashes(id folderID, e *view.Entry) []store.Hash {
 	most := int(min(maxHashPrefixes, e.Size/(2*hashPrefixLen)))
 	if s.store == nil || most == 0 {
 		return nil

@@ -191,7 +191,7 @@ func TestPeersGiveEachOtherLargeFiles(t *testing.T) {
 	f, _ := folder(t, map[string]string{"large": text})
 	stocks := map[string]*fileCache{"one": newStock(t, t.TempDir()), "two": newStock(t, t.TempDir())}
 	for _, s := range stocks {
-		s.near = func(_ context.Context, _ string, _ Key, is store.File, others []string) {
+		s.peerFetcher = func(_ context.Context, _ string, _ Key, is store.File, others []string) {
 			for _, other := range others {
 				for i, h := range is.Pieces {
 					var b bytes.Buffer

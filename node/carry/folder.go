@@ -44,19 +44,19 @@ type fileRoot interface {
 // A Folder is the home's side of a job with carried commands. It serves the files of a directory to peers, and applies
 // the results that come back. Its methods may be called concurrently.
 type Folder struct {
-	root     fileRoot
-	dir      string // the absolute path of root
-	givenDir string // dir as the user gave it, with symbolic links unresolved
-	id       string // a random ID that makes temporary names unique
+	root          fileRoot
+	dir           string // the absolute path of root
+	unresolvedDir string // dir as the user gave it, with symbolic links unresolved
+	tempNameID    string // a random ID that makes temporary names unique
 
-	send, fetch   *selection   // the files that go to peers (send) and come back (fetch); nil selects all
-	since         time.Time    // when the commands began; see mayReplace
-	sweptDirs     sync.Map     // directories that were already cleared of stale temporary files
-	placedUnsent  sync.Map     // paths that results have written and that are not sent to peers
-	pieceHashes   store.Places // the hashes of the pieces of files that peers have requested
-	locator       *Locator
-	machine       servedMachine // what peers may see of the machine; nil in directory mode
-	sharesMachine bool          // other Folders use machine too, so Close leaves it open
+	send, fetch       *selection   // the files that go to peers (send) and come back (fetch); nil selects all
+	commandsStartedAt time.Time    // when the commands began; see mayReplace
+	sweptDirs         sync.Map     // directories that were already cleared of stale temporary files
+	unsentResultPaths sync.Map     // paths that results have written and that are not sent to peers
+	pieceHashes       store.Places // the hashes of the pieces of files that peers have requested
+	locator           *Locator
+	machine           servedMachine // what peers may see of the machine; nil in directory mode
+	machineIsBorrowed bool          // other Folders use machine too, so Close leaves it open
 	// onSent is told about installed programs that are sent to peers; see WhenSent.
 	onSent     func(string, int, time.Time)
 	onReturned func(Return) // is told why a command is sent back; see WhenReturned
@@ -104,7 +104,7 @@ func Open(dir string, choice Choice) (*Folder, error) {
 		top = filepath.Join(top, filepath.FromSlash(above))
 		given, within = top, strings.TrimPrefix(strings.TrimPrefix(within, above), "/")
 	}
-	f := &Folder{dir: top, givenDir: given, id: rand.Text(), since: time.Now()}
+	f := &Folder{dir: top, unresolvedDir: given, tempNameID: rand.Text(), commandsStartedAt: time.Now()}
 	f.locator = newLocator(f)
 	if f.send, err = newSelection(above, within, choice.Send); err == nil {
 		f.fetch, err = newSelection(above, within, choice.Fetch)
@@ -117,7 +117,7 @@ func Open(dir string, choice Choice) (*Folder, error) {
 			return nil, fmt.Errorf("%s: this directory is too broad for --carry: run the command from your project's directory", at)
 		}
 	}
-	sweepAbandoned()
+	removeAbandonedTempFiles()
 	f.root, err = os.OpenRoot(top)
 	return f, err
 }
@@ -132,7 +132,7 @@ func TooMuch(dir string) bool {
 }
 
 // Root returns the absolute path of the carried directory.
-func (f *Folder) Root() string { return f.givenDir }
+func (f *Folder) Root() string { return f.unresolvedDir }
 
 // Dir returns the working directory of commands, relative to Root. It is "" if they run in Root itself.
 func (f *Folder) Dir() string { return filepath.FromSlash(f.send.workDir) }
@@ -140,8 +140,8 @@ func (f *Folder) Dir() string { return filepath.FromSlash(f.send.workDir) }
 // Since sets the time at which the Folder's commands began, for a Folder that is reopened. It must be called
 // before the Folder is shared with other goroutines.
 func (f *Folder) Since(at time.Time) {
-	if f.since = at; f.machineRoot != nil {
-		f.machineRoot.since = at
+	if f.commandsStartedAt = at; f.machineRoot != nil {
+		f.machineRoot.commandsStartedAt = at
 	}
 }
 
@@ -152,7 +152,7 @@ func (f *Folder) Close() error {
 		return f.root.Close()
 	}
 	err := errors.Join(f.root.Close(), f.machineRoot.root.Close())
-	if !f.sharesMachine {
+	if !f.machineIsBorrowed {
 		err = errors.Join(err, f.machine.Close())
 	}
 	return err
@@ -175,7 +175,7 @@ func (f *Folder) walk() (*listBuilder, error) {
 	if f.send != nil {
 		starts = f.send.roots()
 		l.addParents(path.Join(f.send.workDir, "x")) // the working directory must exist
-		for _, start := range f.fetchRoots() {
+		for _, start := range f.resultWalkRoots() {
 			if info, err := f.root.Lstat(path.Dir(start)); err == nil && info.IsDir() { // otherwise the command creates it
 				l.addParents(f.fetch.sandboxPath(start))
 			}
@@ -212,13 +212,13 @@ func (f *Folder) walk() (*listBuilder, error) {
 }
 
 // maxLookupsPerDir is how many named result files in one directory are looked up one by one. If there are more,
-// fetchRoots reads the directory instead, because every command requests a listing.
+// resultWalkRoots reads the directory instead, because every command requests a listing.
 const maxLookupsPerDir = 16
 
-// fetchRoots returns the paths from which a walk finds all files that may be fetched back as results. If the user has
+// resultWalkRoots returns the paths from which a walk finds all files that may be fetched back as results. If the user has
 // named many result files in one directory, it returns only one of these files and any subdirectories, since the list
 // of files needs only their parent.
-func (f *Folder) fetchRoots() (few []string) {
+func (f *Folder) resultWalkRoots() (few []string) {
 	groups := f.fetch.groupedRoots()
 	few = slices.Clone(groups.others)
 	for up, all := range groups.byDir {
@@ -324,8 +324,8 @@ func (f *Folder) readDir(at string) ([]os.DirEntry, error) {
 // errChanged means that a file is no longer the version that a command has seen.
 var errChanged = errors.New("the file has changed since the command started")
 
-// openUnchanged opens the file that e describes. It fails if peers may not read the file, or if it no longer matches e.
-func (f *Folder) openUnchanged(e *view.Entry) (*os.File, error) {
+// openIfUnchanged opens the file that e describes. It fails if peers may not read the file, or if it no longer matches e.
+func (f *Folder) openIfUnchanged(e *view.Entry) (*os.File, error) {
 	if path.IsAbs(e.Path) && f.machine != nil {
 		return f.openMachineFile(e)
 	}

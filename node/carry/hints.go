@@ -30,7 +30,7 @@ func (b *pooledSandbox) noteOmitted(e *view.Entry) {
 	} else if !path.IsAbs(name) { // make the path relative to the working directory
 		name = path.Join(strings.Repeat("../", len(splitPath(b.Place.Dir))), name)
 	}
-	b.omitted[e.Path] = fmt.Sprintf("%s: %s%s", why, Named, name)
+	b.omissionReasons[e.Path] = fmt.Sprintf("%s: %s%s", why, Named, name)
 }
 
 // Named begins the advice for a file that a command needed and that was not sent. The file's name follows it.
@@ -40,12 +40,12 @@ const Named = "add --send "
 // not sent. missed holds the paths that it looked for.
 func (b *pooledSandbox) explainOmitted(r *proc.Result, missed []string) {
 	var ran *proc.ExitError
-	if len(b.omitted) == 0 || !errors.As(r.Err, &ran) || ran.Signal != 0 || errors.As(r.Err, new(*proc.Failure)) {
+	if len(b.omissionReasons) == 0 || !errors.As(r.Err, &ran) || ran.Signal != 0 || errors.As(r.Err, new(*proc.Failure)) {
 		return
 	}
 	for _, name := range missed {
 		for up := name; up != "." && up != "/"; up = path.Dir(up) {
-			if why := b.omitted[up]; why != "" {
+			if why := b.omissionReasons[up]; why != "" {
 				r.Err = fmt.Errorf("the command failed (exit code %d) after looking for %s, %s", ran.Code, name, why)
 				return
 			}
@@ -58,8 +58,8 @@ func (b *pooledSandbox) explainOmitted(r *proc.Result, missed []string) {
 func (b *pooledSandbox) explainAbsolutePath(r *proc.Result, argv []string, line string) {
 	var ran *proc.ExitError
 	names := func(arg string) bool { return strings.Contains(arg, b.Path) }
-	if b.pathErr == nil || b.Path == "" || !errors.As(r.Err, &ran) || ran.Signal != 0 || errors.As(r.Err, new(*proc.Failure)) || !names(line) && !slices.ContainsFunc(argv, names) {
+	if b.homePathMountErr == nil || b.Path == "" || !errors.As(r.Err, &ran) || ran.Signal != 0 || errors.As(r.Err, new(*proc.Failure)) || !names(line) && !slices.ContainsFunc(argv, names) {
 		return
 	}
-	r.Err = fmt.Errorf("the command failed (exit code %d); it uses absolute paths under %s, but only relative paths work on the node that ran it: %w", ran.Code, b.Path, b.pathErr)
+	r.Err = fmt.Errorf("the command failed (exit code %d); it uses absolute paths under %s, but only relative paths work on the node that ran it: %w", ran.Code, b.Path, b.homePathMountErr)
 }

@@ -90,10 +90,10 @@ func copyPieces(w io.Writer, f *os.File, from, size int64, take func(piece []byt
 	return nil
 }
 
-// copyUnchanged copies the file that e describes to w, provided that it still matches e. It returns the number of bytes
+// copyIfUnchanged copies the file that e describes to w, provided that it still matches e. It returns the number of bytes
 // copied.
-func (f *Folder) copyUnchanged(w sparseFile, e *view.Entry) (int64, error) {
-	from, err := f.openUnchanged(e)
+func (f *Folder) copyIfUnchanged(w sparseFile, e *view.Entry) (int64, error) {
+	from, err := f.openIfUnchanged(e)
 	if err != nil {
 		return 0, err
 	}

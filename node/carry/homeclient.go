@@ -28,18 +28,18 @@ type homeClient struct {
 	// of putting the file into the store.
 	cacheLater func(path string)
 
-	mu              sync.Mutex
-	key             Key // the key of the current job
-	idle            []*homeStream
-	inFlight        sync.Map     // by view.Entry, a channel that is closed when fetchBatch is done with the file
-	batched         sync.Map     // by view.Entry, what fetchBatch received: contents, or the Hash of a cached piece
-	unreported      []view.Entry // cached large files not yet reported to the home, with times by its clock
-	needsFullReport bool         // the home has not been told which files were cached before its job
-	wantsReport     bool         // the home wants to be told about cached files
-	sendAppends     bool         // the home accepts only the new text of a file that was appended to
-	sendSparse      bool         // the home accepts result files without their holes
-	sendHardLinks   bool         // the home accepts hard-linked result files with their contents sent once
-	closed          bool
+	mu                    sync.Mutex
+	key                   Key // the key of the current job
+	idle                  []*homeStream
+	batchDoneByFile       sync.Map     // by view.Entry, a channel that is closed when fetchBatch is done with the file
+	batchResults          sync.Map     // by view.Entry, what fetchBatch received: contents, or the Hash of a cached piece
+	unreportedCachedFiles []view.Entry // cached large files not yet reported to the home, with times by its clock
+	needsFullReport       bool         // the home has not been told which files were cached before its job
+	homeWantsCacheReport  bool         // the home wants to be told about cached files
+	sendAppends           bool         // the home accepts only the new text of a file that was appended to
+	sendSparse            bool         // the home accepts result files without their holes
+	sendHardLinks         bool         // the home accepts hard-linked result files with their contents sent once
+	closed                bool
 
 	homeValidates atomic.Bool  // the home validates the latest command's results (Place.Checks)
 	downloads     sync.Map     // the set of each *download that is not closed
@@ -71,7 +71,7 @@ func (s *homeClient) switchJob(key Key) {
 	if s.key != key {
 		s.key = key
 		s.closeIdleStreams()
-		s.unreported, s.needsFullReport = nil, true
+		s.unreportedCachedFiles, s.needsFullReport = nil, true
 	}
 }
 
@@ -79,8 +79,8 @@ func (s *homeClient) switchJob(key Key) {
 func (s *homeClient) noteCached(e view.Entry) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if e.Size >= minLocatedSize && len(s.unreported) < maxReportedFiles {
-		s.unreported = append(s.unreported, e)
+	if e.Size >= minSizeForLocality && len(s.unreportedCachedFiles) < maxReportedFiles {
+		s.unreportedCachedFiles = append(s.unreportedCachedFiles, e)
 	}
 }
 
@@ -89,7 +89,7 @@ func (s *homeClient) noteCached(e view.Entry) {
 // files.
 func (s *homeClient) reportCached(ctx context.Context, before func() []view.Entry) {
 	s.mu.Lock()
-	wanted, fresh, news := s.wantsReport, s.needsFullReport, s.unreported
+	wanted, fresh, news := s.homeWantsCacheReport, s.needsFullReport, s.unreportedCachedFiles
 	s.mu.Unlock()
 	if !wanted || !fresh && len(news) == 0 {
 		return
@@ -107,7 +107,7 @@ func (s *homeClient) reportCached(ctx context.Context, before func() []view.Entr
 	if err == nil && fresh {
 		s.needsFullReport = false
 	} else if err == nil {
-		s.unreported = s.unreported[min(len(news), len(s.unreported)):]
+		s.unreportedCachedFiles = s.unreportedCachedFiles[min(len(news), len(s.unreportedCachedFiles)):]
 	}
 }
 
@@ -137,7 +137,7 @@ func (s *homeClient) closeIdleStreams() {
 
 // ask sends the request that question returns, and calls f to read the reply. It retries with backoff until the home
 // has answered or ctx is done, since an unreachable home either comes back or the waiting command is stopped. See also
-// beforeStart.
+// withHomeUnreachableTimeout.
 func (s *homeClient) ask(ctx context.Context, question func() []byte, f func(*homeStream) error) error {
 	var firstFailure time.Time
 	for pause := minRetryDelay; ; pause = min(2*pause, maxRetryDelay) {
@@ -230,9 +230,9 @@ func (t *homeStream) readReplyKind() (byte, error) {
 	return b, err
 }
 
-// maxFullLists is how often a peer requests the home's full list of files after an incremental update has produced a
+// maxFullListRetries is how often a peer requests the home's full list of files after an incremental update has produced a
 // wrong list.
-const maxFullLists = 4
+const maxFullListRetries = 4
 
 // list returns the current list of the files in the carried directory. It requests only the difference from the cached
 // list.
@@ -263,7 +263,7 @@ func (s *homeClient) list(ctx context.Context) (l *listing, err error) {
 				return err
 			}
 			s.mu.Lock()
-			s.wantsReport, s.sendAppends, s.sendSparse, s.sendHardLinks = b&wantsCachedFiles != 0, b&wantsAppends != 0, b&wantsSparse != 0, b&wantsHardLinks != 0
+			s.homeWantsCacheReport, s.sendAppends, s.sendSparse, s.sendHardLinks = b&wantsCachedFiles != 0, b&wantsAppends != 0, b&wantsSparse != 0, b&wantsHardLinks != 0
 			s.mu.Unlock()
 			s.setClockOffset(asked, at)
 			if l, err = has.readDifference(t.r); errors.Is(err, errListMismatch) {
@@ -274,7 +274,7 @@ func (s *homeClient) list(ctx context.Context) (l *listing, err error) {
 		if err != nil || l != nil {
 			break
 		}
-		if whole++; whole > maxFullLists {
+		if whole++; whole > maxFullListRetries {
 			return nil, errProtocol
 		}
 		has = nil
@@ -301,14 +301,14 @@ func (s *homeClient) fetch(ctx context.Context, e view.Entry, w io.Writer) error
 	}
 	got := store.File{Size: e.Size}
 	var buf []byte
-	if soon, ok := s.inFlight.Load(e); ok {
+	if soon, ok := s.batchDoneByFile.Load(e); ok {
 		select {
 		case <-soon.(chan struct{}):
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
 	}
-	came, _ := s.batched.LoadAndDelete(e)
+	came, _ := s.batchResults.LoadAndDelete(e)
 	switch came := came.(type) {
 	case []byte:
 		if _, err := w.Write(came); err != nil {
@@ -355,7 +355,7 @@ func (s *homeClient) fetch(ctx context.Context, e view.Entry, w io.Writer) error
 // rememberHashes records the piece hashes of a file. If the file could still change without getting a new time, they
 // are recorded only for this client, not for the whole node.
 func (s *homeClient) rememberHashes(e *view.Entry, is store.File) {
-	if s.isSettled(e) {
+	if s.hasSettledMtime(e) {
 		s.cache.rememberHashes(s.folder, e, is)
 		s.noteCached(*e)
 	} else if s.cache.store != nil {
@@ -371,8 +371,8 @@ func (s *homeClient) knownHashes(e *view.Entry) (store.File, bool) {
 	return s.recentHashes.Recall(cacheKey(s.folder, e), e.Size, e.MTime)
 }
 
-// isSettled reports whether a file is old enough that a change now would give it a different modification time.
-func (s *homeClient) isSettled(e *view.Entry) bool {
+// hasSettledMtime reports whether a file is old enough that a change now would give it a different modification time.
+func (s *homeClient) hasSettledMtime(e *view.Entry) bool {
 	return time.Now().UnixNano()+s.clockOffset-e.MTime > int64(store.Settled)
 }
 
@@ -416,7 +416,7 @@ func (t *homeStream) readPart(buf []byte, offered bool) (n int, here bool, h sto
 func (s *homeClient) fetchPiece(ctx context.Context, e *view.Entry, from int64, buf []byte, w io.Writer) (h store.Hash, err error) {
 	var has []store.Hash
 	if e.Size < largeFileSize {
-		has = s.cache.candidates(s.folder, e)
+		has = s.cache.candidateHashes(s.folder, e)
 	}
 	had, here := 0, false
 	question := func() []byte {

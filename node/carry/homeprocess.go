@@ -13,18 +13,18 @@ import (
 // A homeProcess is what a peer knows about one process at the home: the paths for which it reports changes.
 type homeProcess struct {
 	changeCursor
-	watchedDirs  map[string]bool
-	watchedPaths map[string]bool // single names that were looked up in directories that may not be listed
-	numReads     int             // how many of the files in machineClient.cached were reported to the process
+	watchedDirs            map[string]bool
+	watchedPaths           map[string]bool // single names that were looked up in directories that may not be listed
+	numCachedFilesReported int             // how many of the files in machineClient.cached were reported to the process
 }
 
 // maxHomeProcesses limits the filch processes at home that a peer tracks. With recursive makefiles, each directory has
 // its own.
 const maxHomeProcesses = 32
 
-// process returns the record of the filch process at home with the given ID, which it creates if necessary, and marks
+// homeProcessLocked returns the record of the filch process at home with the given ID, which it creates if necessary, and marks
 // it as the most recent one. The caller holds mu.
-func (o *machineClient) process(of uint64) *homeProcess {
+func (o *machineClient) homeProcessLocked(of uint64) *homeProcess {
 	i := slices.IndexFunc(o.processes, func(t *homeProcess) bool { return t.Of == of })
 	t := &homeProcess{changeCursor: changeCursor{Of: of}, watchedDirs: make(map[string]bool), watchedPaths: make(map[string]bool)}
 	if i >= 0 {
@@ -36,10 +36,10 @@ func (o *machineClient) process(of uint64) *homeProcess {
 	return t
 }
 
-// changedQuery returns a query for changed directories. of is the ID of the filch process at home that is expected to
+// changedDirsQuery returns a query for changed directories. of is the ID of the filch process at home that is expected to
 // answer, or 0 for the most recent process, and by is the ID that was used. The query lists the cached directories that
 // this process does not watch.
-func (o *machineClient) changedQuery(of uint64) (l machineQuery, by uint64) {
+func (o *machineClient) changedDirsQuery(of uint64) (l machineQuery, by uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	l.Kind = queryChanged
@@ -52,7 +52,7 @@ func (o *machineClient) changedQuery(of uint64) (l machineQuery, by uint64) {
 	if of == 0 {
 		of = o.processes[0].Of
 	}
-	has := o.process(of).watchedDirs
+	has := o.homeProcessLocked(of).watchedDirs
 	for path, f := range o.listings {
 		if !has[path] {
 			l.Knows = append(l.Knows, pathValue{path, f.sum})
@@ -69,7 +69,7 @@ func (o *machineClient) noteLookup(at string, s *queryReply) {
 	dir := path.Dir(at)
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.process(s.Of).watchedPaths[at] = true
+	o.homeProcessLocked(s.Of).watchedPaths[at] = true
 	for _, t := range o.processes {
 		if !t.watchedPaths[at] {
 			delete(t.watchedDirs, dir)

@@ -18,14 +18,14 @@ import (
 // has no outcome that could carry them, and the peer does not know why the task was cancelled. So the peer offers the
 // files on a separate stream, and the home decides:
 //
-//	peer   requestInterrupted and the index of the task, as soon as the command is told to stop
+//	peer   requestInterruptedUpload and the index of the task, as soon as the command is told to stop
 //	home   replyOK if it wants the files; otherwise it ends the stream, as earlier releases do
 //	peer   the length of the changes and the changes, when the command has ended
 //	home   ends the stream when the files are in place
-const requestInterrupted = 'x'
+const requestInterruptedUpload = 'x'
 
-// offerTimeout is how long a peer waits for the home to accept its files. The home may be gone.
-const offerTimeout = 4 * time.Second
+// interruptedUploadTimeout is how long a peer waits for the home to accept its files. The home may be gone.
+const interruptedUploadTimeout = 4 * time.Second
 
 // WhenInterrupted sets a function that is called for each command that is being stopped on a peer. To accept the
 // command's files, offered calls receive, which waits for the command to end. The caller passes the result of receive
@@ -34,8 +34,8 @@ func (f *Folder) WhenInterrupted(offered func(index uint64, receive func() (*pro
 	f.onInterrupted = offered
 }
 
-// answerInterrupted handles requestInterrupted. It always returns an error, so that Serve ends the stream.
-func (f *Folder) answerInterrupted(r *bufio.Reader, w *bufio.Writer) error {
+// receiveInterruptedChanges handles requestInterruptedUpload. It always returns an error, so that Serve ends the stream.
+func (f *Folder) receiveInterruptedChanges(r *bufio.Reader, w *bufio.Writer) error {
 	index, err := binary.ReadUvarint(r)
 	if err != nil {
 		return err
@@ -80,7 +80,7 @@ func (s *Sandboxes) runInterruptible(ctx context.Context, at Place, run func(con
 		defer giveUp()
 		select {
 		case <-ctx.Done():
-			s.offerChanges(wanted, at, accepted)
+			s.offerInterruptedChanges(wanted, at, accepted)
 		case <-wanted.Done():
 		}
 	})
@@ -105,19 +105,19 @@ func (s *Sandboxes) runInterruptible(ctx context.Context, at Place, run func(con
 	return res, nil
 }
 
-// offerChanges offers the files of a command to its home. If the home wants them, it sends the stream to accepted. It
+// offerInterruptedChanges offers the files of a command to its home. If the home wants them, it sends the stream to accepted. It
 // returns when the stream has ended.
-func (s *Sandboxes) offerChanges(ctx context.Context, at Place, accepted chan<- io.Writer) {
+func (s *Sandboxes) offerInterruptedChanges(ctx context.Context, at Place, accepted chan<- io.Writer) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	late := time.AfterFunc(offerTimeout, cancel)
+	late := time.AfterFunc(interruptedUploadTimeout, cancel)
 	defer late.Stop()
 	home, err := s.Dial(ctx, at.Home, at.Key)
 	if err != nil {
 		return
 	}
 	context.AfterFunc(ctx, func() { home.Close() })
-	if _, err := home.Write(binary.AppendUvarint([]byte{requestInterrupted}, at.Task)); err != nil {
+	if _, err := home.Write(binary.AppendUvarint([]byte{requestInterruptedUpload}, at.Task)); err != nil {
 		return
 	}
 	var answer [1]byte

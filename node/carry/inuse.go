@@ -37,19 +37,19 @@ var (
 // Snapshots, commands that only append, and peers of earlier releases do not set it.
 const modeOnlyIfIdle = fs.ModeExclusive
 
-// needsIdle reports whether the home should refuse a requested file while it is in use. In directory mode, that is
+// mustRefuseIfInUse reports whether the home should refuse a requested file while it is in use. In directory mode, that is
 // implied by a request with a version.
-func needsIdle(e *view.Entry) bool { return e.Mode&modeOnlyIfIdle != 0 || e.Version != 0 }
+func mustRefuseIfInUse(e *view.Entry) bool { return e.Mode&modeOnlyIfIdle != 0 || e.Version != 0 }
 
-// evenInUse returns a request for the same file that the home does not refuse for being in use.
-func evenInUse(e view.Entry) view.Entry {
+// requestEvenIfInUse returns a request for the same file that the home does not refuse for being in use.
+func requestEvenIfInUse(e view.Entry) view.Entry {
 	e.Mode, e.Version = e.Mode&^modeOnlyIfIdle, 0
 	return e
 }
 
-// requestEntry returns the entry with which a peer requests a file that a command reads in machine mode. The times of e
+// entryForRequest returns the entry with which a peer requests a file that a command reads in machine mode. The times of e
 // are by the home's clock.
-func (o *machineClient) requestEntry(at string, e *tree.Entry) view.Entry {
+func (o *machineClient) entryForRequest(at string, e *tree.Entry) view.Entry {
 	is := versionedEntry(at, e)
 	if _, appends := o.appendOnly.Load(at); !appends {
 		is.Mode |= modeOnlyIfIdle
@@ -57,11 +57,11 @@ func (o *machineClient) requestEntry(at string, e *tree.Entry) view.Entry {
 	return is
 }
 
-// openIdle is like openUnchanged, but returns errInUse if the request needsIdle and a process at home is using the
+// openIfNotInUse is like openIfUnchanged, but returns errInUse if the request mustRefuseIfInUse and a process at home is using the
 // file.
-func (f *Folder) openIdle(e *view.Entry) (*os.File, error) {
-	file, err := f.openUnchanged(e)
-	if err != nil || !needsIdle(e) || f.snapshotOf() != nil {
+func (f *Folder) openIfNotInUse(e *view.Entry) (*os.File, error) {
+	file, err := f.openIfUnchanged(e)
+	if err != nil || !mustRefuseIfInUse(e) || f.servedSnapshot() != nil {
 		return file, err
 	}
 	isCache := machine.HasCacheName(e.Path)
@@ -75,10 +75,10 @@ func (f *Folder) openIdle(e *view.Entry) (*os.File, error) {
 	return file, nil
 }
 
-// fetchInUse writes the current contents of a file that is in use to w. It does not record them as the contents of the
+// fetchFileInUse writes the current contents of a file that is in use to w. It does not record them as the contents of the
 // file's version.
-func (s *homeClient) fetchInUse(ctx context.Context, e view.Entry, w io.Writer) error {
-	e = evenInUse(e)
+func (s *homeClient) fetchFileInUse(ctx context.Context, e view.Entry, w io.Writer) error {
+	e = requestEvenIfInUse(e)
 	e.MTime += s.clockOffset
 	buf := make([]byte, min(e.Size, store.PieceSize))
 	for at := int64(0); at < e.Size; at += store.PieceSize {
@@ -107,13 +107,13 @@ func (o *machineClient) resultIfInUse(ctx context.Context, r *proc.Result, n *vi
 	reason := reasonLocked
 	if errors.Is(n.Why, errInUse) {
 		reason = reasonBeingWritten
-		ctx, cancel := context.WithTimeout(ctx, returnTimeout)
+		ctx, cancel := context.WithTimeout(ctx, sendBackReportTimeout)
 		defer cancel()
 		_, _, _ = o.ask(ctx, machineQuery{Kind: queryInUse, Path: at}) // only the notice to the user depends on this query
 	} else if !errors.Is(n.Why, errLocked) {
 		return proc.Result{}, false
 	}
-	return replaceResult(r, &proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%s, which %s", at, reason)}), true
+	return replaceResultWithError(r, &proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%s, which %s", at, reason)}), true
 }
 
 // MayLock implements view.Locker.
@@ -134,8 +134,8 @@ func (s *mountedSandbox) MayLock(ctx context.Context, l view.Lock) error {
 	return s.remote.MayLock(ctx, l)
 }
 
-// answerLock returns the paths of the locks that are held at home, so that a command cannot take them.
-func (f *Folder) answerLock(locks []view.Lock) (refused []string) {
+// locksHeldAtHome returns the paths of the locks that are held at home, so that a command cannot take them.
+func (f *Folder) locksHeldAtHome(locks []view.Lock) (refused []string) {
 	for _, l := range locks {
 		at, wholeMachine := l.Path, false
 		if l.Path, wholeMachine = strings.CutPrefix(at, "/"); wholeMachine && f.machineRoot == nil {
@@ -154,8 +154,8 @@ func (f *Folder) answerLock(locks []view.Lock) (refused []string) {
 // tryLock takes a command's lock at home. The lock is held until the returned file is closed. The file is nil if there
 // is nothing to lock.
 func (f *Folder) tryLock(l view.Lock, wholeMachine bool) (*os.File, *ConflictError) {
-	root, at, ok := f.conflictPath(l.Path, wholeMachine)
-	if !ok || l.Path == changedLockPath {
+	root, at, ok := f.homePathIfMayConflict(l.Path, wholeMachine)
+	if !ok || l.Path == skippedLockPlaceholder {
 		return nil, nil
 	}
 	file, err := openFileOrDir(root, at)

@@ -119,7 +119,7 @@ func (g *lazySnapshot) fetch(at, file string) error {
 			return err
 		}
 	}
-	g.reportMissing(soon, source, at, file)
+	g.addToOriginTrail(soon, source, at, file)
 	if file == "" {
 		return nil
 	}
@@ -138,16 +138,16 @@ func (g *lazySnapshot) fetch(at, file string) error {
 	return c.copyFile(within, to, &snapshotFile{file, all[i]}, versionedEntry(file, &all[i]))
 }
 
-// reportMissing asks the original machine to add the missing paths to its record of the files that a program uses (the
+// addToOriginTrail asks the original machine to add the missing paths to its record of the files that a program uses (the
 // trail), so that the next snapshot includes them.
-func (g *lazySnapshot) reportMissing(ctx context.Context, source *homeClient, dir, file string) {
+func (g *lazySnapshot) addToOriginTrail(ctx context.Context, source *homeClient, dir, file string) {
 	news := []pathValue{{Path: strings.TrimSuffix(dir, "/") + "/"}}
 	if file != "" {
 		news = append(news, pathValue{Path: file})
 	}
 	if len(g.Programs) > 0 { // the first program stands for the whole command line
 		// After an error, the next snapshot lacks these paths too.
-		_, _, _ = newMachineClient(source, "").ask(ctx, machineQuery{Kind: queryTrail, Path: g.Programs[0], Knows: news})
+		_, _, _ = newMachineClient(source, "").ask(ctx, machineQuery{Kind: queryExtendTrail, Path: g.Programs[0], Knows: news})
 	}
 }
 

@@ -49,10 +49,10 @@ func resolveHardLinks(list []view.Entry) []view.Entry {
 	return all
 }
 
-// plantedEntry returns the entry of a path in the sandbox. For a hard link, it returns the entry of the first path.
-func (b *pooledSandbox) plantedEntry(path string) (view.Entry, bool) {
-	e, ok := b.planted[path]
-	if first, linked := b.planted[e.Link]; ok && linked && e.Mode.IsRegular() {
+// entryAt returns the entry of a path in the sandbox. For a hard link, it returns the entry of the first path.
+func (b *pooledSandbox) entryAt(path string) (view.Entry, bool) {
+	e, ok := b.filesByPath[path]
+	if first, linked := b.filesByPath[e.Link]; ok && linked && e.Mode.IsRegular() {
 		return first, true
 	}
 	return e, ok
@@ -66,14 +66,14 @@ func (f *Folder) hasUnsentLinks(d *delivery, info fs.FileInfo) bool {
 	if !several || f.isMachineRoot || !info.Mode().IsRegular() {
 		return false
 	}
-	if d.sentLinks == nil {
+	if d.sentPathsByInode == nil {
 		l, err := f.walk()
 		if err != nil {
 			return true
 		}
-		d.sentLinks = l.namesByInode
+		d.sentPathsByInode = l.namesByInode
 	}
-	return len(d.sentLinks[inode]) < replace.Links(info)
+	return len(d.sentPathsByInode[inode]) < replace.Links(info)
 }
 
 // isExtraLink reports whether a change is a further hard link to a file that occurs earlier in the results.
@@ -109,8 +109,8 @@ func markHardLinks(changes []view.Change) {
 func (f *Folder) tryLink(d *delivery, s *stagedFile) bool {
 	at := s.firstLink
 	if s.From != "" {
-		if at = d.stagedBySource[s.From]; at == "" {
-			d.stagedBySource[s.From] = s.tempPath
+		if at = d.tempPathByOldPath[s.From]; at == "" {
+			d.tempPathByOldPath[s.From] = s.tempPath
 			at = f.linkTarget(d, s)
 		}
 	}
@@ -126,9 +126,9 @@ func (f *Folder) linkTarget(d *delivery, s *stagedFile) string {
 	at := s.Source.Path
 	info, err := f.root.Lstat(at)
 	if err != nil || s.Size != s.Source.Size || !f.send.includes(at) || !f.isUnchanged(&s.Source) {
-		return "" // copyUnchanged reports the error
+		return "" // copyIfUnchanged reports the error
 	}
-	if file, err := f.openUnchanged(&s.Source); err != nil { // a link must not expose a file that peers may not read
+	if file, err := f.openIfUnchanged(&s.Source); err != nil { // a link must not expose a file that peers may not read
 		return ""
 	} else {
 		file.Close()

@@ -215,17 +215,17 @@ func TestALinkOutsideTheDirectoryIsNotBroken(t *testing.T) {
 		outside := h.t.TempDir()
 		h.must(os.Link(h.dir+"/single", outside+"/single"), os.Link(h.dir+"/pair", outside+"/pair"),
 			os.Link(h.dir+"/pair", h.dir+"/pair2"), os.Link(h.dir+"/inside", h.dir+"/inside2"))
-		h.reruns("echo 2 >single", nil, errLinked.Error())
-		h.reruns("echo 2 >>single; mv single moved", nil, errLinked.Error())
+		h.reruns("echo 2 >single", nil, errHasHardLinks.Error())
+		h.reruns("echo 2 >>single; mv single moved", nil, errHasHardLinks.Error())
 		if h.Plain { // without a mount, an append looks like any other write
 			h.must(os.WriteFile(h.dir+"/single", []byte("12"), 0o644))
 		} else {
 			h.prints("printf 2 >>single", "")
 		}
 		h.pinned = true
-		h.reruns("echo 3 >single", nil, errLinked.Error())
+		h.reruns("echo 3 >single", nil, errHasHardLinks.Error())
 		h.pinned = false
-		h.reruns("echo 2 >pair", nil, errLinked.Error())
+		h.reruns("echo 2 >pair", nil, errHasHardLinks.Error())
 		h.prints("printf 3 >inside", "")
 		if got := textOf(h.dir, "single") + textOf(outside, "single") + textOf(h.dir, "pair") + textOf(h.dir, "inside2"); got != "121213" {
 			h.t.Errorf("the files contain %q", got)

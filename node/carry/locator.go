@@ -25,8 +25,8 @@ type Locator struct {
 	// peers deterministic.
 	peers []core.PeerID
 
-	endedMu sync.Mutex // guards ended, and is only held briefly
-	ended   []uint64   // finished tasks that removeEnded has yet to remove
+	endedMu    sync.Mutex // guards ended, and is only held briefly
+	endedTasks []uint64   // finished tasks that removeEnded has yet to remove
 }
 
 // A fileVersion identifies a version of a file that a peer may have cached.
@@ -36,12 +36,12 @@ type fileVersion struct {
 }
 
 const (
-	// minLocatedSize is the size in bytes from which a file's location affects scheduling. A smaller file is
+	// minSizeForLocality is the size in bytes from which a file's location affects scheduling. A smaller file is
 	// transferred in the time of a few round trips.
-	minLocatedSize = 64 << 10
-	// maxLocated limits the tasks, and the files, that a Locator tracks. Further tasks are placed regardless of their
+	minSizeForLocality = 64 << 10
+	// maxLocatorEntries limits the tasks, and the files, that a Locator tracks. Further tasks are placed regardless of their
 	// files.
-	maxLocated = 100_000
+	maxLocatorEntries = 100_000
 	// maxPeers limits the peers that a Locator tracks.
 	maxPeers = 256
 )
@@ -63,7 +63,7 @@ func (f *Folder) Locate(tell func([]core.Files)) *Locator {
 // are ignored.
 func (l *Locator) Add(task uint64, words []string) {
 	l.mu.Lock()
-	full := len(l.filesByTask) >= maxLocated
+	full := len(l.filesByTask) >= maxLocatorEntries
 	l.mu.Unlock()
 	if full {
 		return
@@ -113,7 +113,7 @@ func (l *Locator) lookUp(word string) (v fileVersion, ok bool) {
 		return v, false
 	}
 	info, err := l.folder.root.Lstat(path)
-	if err != nil || !info.Mode().IsRegular() || info.Size() < minLocatedSize {
+	if err != nil || !info.Mode().IsRegular() || info.Size() < minSizeForLocality {
 		return v, false
 	}
 	return fileVersion{filepath.ToSlash(path), info.Size(), info.ModTime().UnixNano()}, true
@@ -135,14 +135,14 @@ func (l *Locator) relativePath(path string) string {
 func (l *Locator) Ended(task uint64) {
 	l.endedMu.Lock()
 	defer l.endedMu.Unlock()
-	l.ended = append(l.ended, task)
+	l.endedTasks = append(l.endedTasks, task)
 }
 
 // removeEnded removes the tasks that Ended has queued. The caller holds mu.
 func (l *Locator) removeEnded() {
 	l.endedMu.Lock()
-	ended := l.ended
-	l.ended = nil
+	ended := l.endedTasks
+	l.endedTasks = nil
 	l.endedMu.Unlock()
 	for _, t := range ended {
 		l.removeTask(t)
@@ -172,9 +172,9 @@ func (l *Locator) taskFiles(task uint64) core.Files {
 	return f
 }
 
-// wantsFlag returns wantsCachedFiles if there are several tasks to place, and otherwise 0. A single task is already
+// wantsCachedFilesFlag returns wantsCachedFiles if there are several tasks to place, and otherwise 0. A single task is already
 // running by the time its peer could report.
-func (l *Locator) wantsFlag() byte {
+func (l *Locator) wantsCachedFilesFlag() byte {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.notify != nil && len(l.filesByTask) > 1 {
@@ -202,7 +202,7 @@ func (l *Locator) recordCached(p core.PeerID, files []view.Entry) {
 	for _, e := range files {
 		v := fileVersion{l.relativePath(e.Path), e.Size, e.MTime}
 		if l.peersByFile[v] == nil {
-			if len(l.peersByFile) >= maxLocated {
+			if len(l.peersByFile) >= maxLocatorEntries {
 				continue
 			}
 			l.peersByFile[v] = make(map[core.PeerID]bool)

@@ -54,11 +54,11 @@ func TestTheSchedulerLearnsWhoHasTheFilesOfATask(t *testing.T) {
 	old.MTime--
 	l.recordCached("p1", []view.Entry{a, old})
 	l.Add(0, []string{"in/a b.png"})
-	if f.locator.wantsFlag() != 0 {
+	if f.locator.wantsCachedFilesFlag() != 0 {
 		t.Error("peers are asked what they have for a single task")
 	}
 	l.Add(1, []string{"in/a b.png", "--to", "./in/b.png"})
-	if f.locator.wantsFlag() != 1 {
+	if f.locator.wantsCachedFilesFlag() != 1 {
 		t.Error("peers are not asked what they have")
 	}
 	l.Add(2, []string{"in/small", "in/none", "", "../../etc/passwd", "/etc/passwd"})

@@ -45,13 +45,13 @@ func (o *machineClient) fetchLogPrefix(ctx context.Context, f *view.Entry, name 
 	part, failed := int64(len(buf)), 0
 	for at := int64(0); at < f.Size && err == nil; {
 		var is view.Entry
-		if is, err = o.describe(ctx, f.Path); err == nil && is.Size < f.Size {
+		if is, err = o.statAtHome(ctx, f.Path); err == nil && is.Size < f.Size {
 			err = errChanged
 		}
 		if err != nil {
 			break
 		}
-		is = evenInUse(is)
+		is = requestEvenIfInUse(is)
 		n := min(part, f.Size-at)
 		if _, bad := o.client.fetchPiece(ctx, &is, at, buf[:n], file); bad == nil {
 			at, failed = at+n, 0

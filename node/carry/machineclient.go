@@ -29,8 +29,8 @@ type machineClient struct {
 	client   *homeClient
 	spillDir string // a local directory for fetched files that are not stored as one piece in the store
 
-	// describe returns the current state of a file, with times by the home's clock.
-	describe func(context.Context, string) (view.Entry, error)
+	// statAtHome returns the current state of a file, with times by the home's clock.
+	statAtHome func(context.Context, string) (view.Entry, error)
 	// appendOnly is the set of paths that commands have opened only for appending.
 	appendOnly sync.Map
 
@@ -42,29 +42,29 @@ type machineClient struct {
 	processes      []*homeProcess           // the filch processes at home that have answered, the most recent first
 	pendingFetches map[string]*pendingFetch
 
-	cached   []string        // the files with contents on this node, except system and program files; it only grows
-	isCached map[string]bool // the elements of cached, as a set
+	cachedFiles []string        // the files with contents on this node, except system and program files; it only grows
+	isCached    map[string]bool // the elements of cached, as a set
 
-	changedAt map[string]time.Time // when a command last found that a file had changed; see isFirstChange
-	// hasTrail holds the programs for which the home has sent the paths that they usually access (the trail).
-	hasTrail     map[string]bool
-	trailPaths   map[string]bool // the paths that programs are known to access, from all their trails
-	unreported   []pathValue     // the newly accessed paths in trailPaths, which the home does not know yet
-	numCommands  int             // how many commands are running
-	prefetcher   *prefetcher     // fetches files before commands open them; nil while no command runs
-	stopPrefetch func()
+	changeNoticedAt map[string]time.Time // when a command last found that a file had changed; see noteFirstRecentChange
+	// programsWithTrail holds the programs for which the home has sent the paths that they usually access (the trail).
+	programsWithTrail    map[string]bool
+	trailPaths           map[string]bool // the paths that programs are known to access, from all their trails
+	unreportedTrailPaths []pathValue     // the newly accessed paths in trailPaths, which the home does not know yet
+	numCommands          int             // how many commands are running
+	prefetcher           *prefetcher     // fetches files before commands open them; nil while no command runs
+	stopPrefetch         func()
 
 	// offerToKernel passes prefetched contents to the kernel (see view.View.Offer). It is set before the first command.
 	// If it is nil, the kernel requests the contents when a command reads them.
-	offerToKernel func(path string, e *tree.Entry, contents []byte)
-	numOffered    atomic.Int64
+	offerToKernel            func(path string, e *tree.Entry, contents []byte)
+	numKernelOfferCandidates atomic.Int64
 }
 
 // A cachedListing is a directory listing from the home. Its entries are never modified in place.
 type cachedListing struct {
 	tree.Folder
-	sum       uint64
-	installed bool
+	sum                  uint64
+	inSystemOrProgramDir bool
 }
 
 // A pendingFetch is a fetch in progress, on which other callers that need the same file wait.
@@ -75,9 +75,9 @@ type pendingFetch struct {
 
 func newMachineClient(s *homeClient, kept string) *machineClient {
 	o := &machineClient{
-		client: s, spillDir: kept, listings: make(map[string]cachedListing), pendingChanges: make(map[string]tree.Folder), pendingFetches: make(map[string]*pendingFetch), hasTrail: make(map[string]bool), trailPaths: make(map[string]bool),
+		client: s, spillDir: kept, listings: make(map[string]cachedListing), pendingChanges: make(map[string]tree.Folder), pendingFetches: make(map[string]*pendingFetch), programsWithTrail: make(map[string]bool), trailPaths: make(map[string]bool),
 	}
-	o.describe, o.isCached = o.currentEntry, make(map[string]bool)
+	o.statAtHome, o.isCached = o.currentEntry, make(map[string]bool)
 	return o
 }
 
@@ -89,7 +89,7 @@ func (o *machineClient) ask(ctx context.Context, l machineQuery) (s queryReply, 
 	}
 	if l.Kind == queryChanged {
 		o.client.mu.Lock()
-		o.client.wantsReport = s.Wants
+		o.client.homeWantsCacheReport = s.Wants
 		o.client.mu.Unlock()
 	}
 	s.Entry = o.toLocalTime(s.Entry)
@@ -106,7 +106,7 @@ func (o *machineClient) largeCachedFiles(dir string) (all []view.Entry) {
 		}
 		for i := range f.Entries {
 			e := view.Entry{Path: filepath.Join(path, f.Entries[i].Name), Size: f.Entries[i].Size, MTime: f.Entries[i].MTime, Link: versionOf(&f.Entries[i])}
-			if e.Size < minLocatedSize || f.Entries[i].Type() != tree.TypeFile {
+			if e.Size < minSizeForLocality || f.Entries[i].Type() != tree.TypeFile {
 				continue
 			}
 			if _, ok := o.client.knownHashes(&e); ok && len(all) < maxReportedFiles {
@@ -165,14 +165,14 @@ func (o *machineClient) storeListings(of uint64, folders []dirUpdate) map[string
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	by, news := o.process(of), make(map[string]tree.Folder)
+	by, news := o.homeProcessLocked(of), make(map[string]tree.Folder)
 	for i := range folders {
 		f := &folders[i]
 		was, known := o.listings[f.Path]
 		if f.Part && !known {
 			continue // the directory was deleted meanwhile
 		}
-		now := cachedListing{Folder: f.Folder, installed: f.Installed}
+		now := cachedListing{Folder: f.Folder, inSystemOrProgramDir: f.Installed}
 		if f.Part {
 			now.Folder = f.applyTo(&was.Folder)
 		}
@@ -214,12 +214,12 @@ func (o *machineClient) Changed(ctx context.Context) (map[string]tree.Folder, er
 	defer o.changedMu.Unlock()
 	var unseen, expected []string // directories and files that earlier runs of the program have accessed
 	for of := uint64(0); ; {
-		l, by := o.changedQuery(of)
+		l, by := o.changedDirsQuery(of)
 		for _, dir := range unseen {
 			l.Knows = append(l.Knows, pathValue{Path: dir})
 		}
 		l.Path = o.programNeedingTrail(ctx)
-		s, news, complete, err := o.askWithReads(ctx, by, l)
+		s, news, complete, err := o.askReportingCachedFiles(ctx, by, l)
 		if err != nil {
 			return nil, err
 		}
@@ -228,7 +228,7 @@ func (o *machineClient) Changed(ctx context.Context) (map[string]tree.Folder, er
 		}
 		maps.Copy(o.pendingChanges, news)
 		o.mu.Lock()
-		now := o.process(s.Of)
+		now := o.homeProcessLocked(s.Of)
 		now.Now = s.Now
 		for _, k := range l.Knows {
 			now.watchedDirs[k.Path] = true
@@ -236,8 +236,8 @@ func (o *machineClient) Changed(ctx context.Context) (map[string]tree.Folder, er
 		whole := by == s.Of || !slices.ContainsFunc(slices.Collect(maps.Keys(o.listings)), func(path string) bool { return !now.watchedDirs[path] })
 		o.mu.Unlock()
 		if whole && complete && len(unseen) == 0 {
-			if began, ok := ctx.Value(startStateKey{}).(*startState); ok {
-				*began = startState{s.changeCursor, s.Clock}
+			if began, ok := ctx.Value(homeStateAtStartKey{}).(*homeStateAtStart); ok {
+				*began = homeStateAtStart{s.changeCursor, s.Clock}
 			}
 			o.prefetchTrail(expected)
 			all := o.pendingChanges
@@ -248,8 +248,8 @@ func (o *machineClient) Changed(ctx context.Context) (map[string]tree.Folder, er
 	}
 }
 
-// askOwner asks for the user that runs commands at home. It also measures the offset of the home's clock.
-func (o *machineClient) askOwner(ctx context.Context) (files.Owner, error) {
+// askHomeUser asks for the user that runs commands at home. It also measures the offset of the home's clock.
+func (o *machineClient) askHomeUser(ctx context.Context) (files.Owner, error) {
 	asked := time.Now()
 	s, _, err := o.ask(ctx, machineQuery{Kind: queryOwner})
 	if err == nil && s.System != platform {
@@ -273,7 +273,7 @@ func (s *homeClient) setClockOffset(asked time.Time, at int64) {
 
 // writeChanges encodes the changes of a command that ran in machine mode.
 func (o *machineClient) writeChanges(w io.Writer, changes []view.Change) error {
-	if _, err := w.Write([]byte{machineResults}); err != nil {
+	if _, err := w.Write([]byte{machineResultsMarker}); err != nil {
 		return err
 	}
 	return o.client.writeChanges(w, changes)
@@ -291,17 +291,17 @@ func rootRelative(e view.Entry) view.Entry {
 // askMayChange returns the changed paths that the home does not allow peers to change, and the first edit at home since
 // the command began. If the home does not answer by the deadline of ctx, it returns no paths. The results then wait for
 // the home, which rejects forbidden changes itself.
-func (o *machineClient) askMayChange(ctx context.Context, changes []view.Change, began startState) ([]string, homeEdit, error) {
-	l := machineQuery{Kind: queryMayChange, Since: []changeCursor{began.changeCursor}, Began: began.clock}
+func (o *machineClient) askMayChange(ctx context.Context, changes []view.Change, began homeStateAtStart) ([]string, homeEdit, error) {
+	l := machineQuery{Kind: queryMayChange, Since: []changeCursor{began.changeCursor}, Began: began.homeUnixNanos}
 	for i := range changes {
 		c := &changes[i]
 		l.Knows = append(l.Knows, pathValue{c.Path, uint64(statMode(c.Mode, c.Op == view.Deleted))})
 	}
-	s, _, complete, err := o.askWithReads(ctx, began.Of, l)
+	s, _, complete, err := o.askReportingCachedFiles(ctx, began.Of, l)
 	for err == nil && !complete {
-		s, _, complete, err = o.askWithReads(ctx, s.Of, l)
+		s, _, complete, err = o.askReportingCachedFiles(ctx, s.Of, l)
 	}
-	first := editFromReply(&s, err, began.clock)
+	first := editFromReply(&s, err, began.homeUnixNanos)
 	if errors.Is(err, context.DeadlineExceeded) {
 		return nil, first, nil
 	}
@@ -320,7 +320,7 @@ func (o *machineClient) Open(ctx context.Context, path string, e *tree.Entry) (f
 	if _, appends := o.appendOnly.Load(path); appends || f.Size <= store.PieceSize || stock == nil || !stock.HasRoom(f.Size) {
 		return o.open(ctx, &f)
 	}
-	o.cacheLocalTwin(&f)
+	o.cacheMatchingLocalFile(&f)
 	g := o.client.newDownload(&f)
 	g.start()
 	if e.Blocks*512 < e.Size { // the file is sparse, and Seek needs all hashes to find its holes
@@ -336,7 +336,7 @@ func (o *machineClient) Open(ctx context.Context, path string, e *tree.Entry) (f
 func (o *machineClient) homeEntry(path string, e *tree.Entry) view.Entry {
 	at := *e
 	at.MTime, at.CTime = e.MTime+o.client.clockOffset, e.CTime+o.client.clockOffset
-	return o.requestEntry(path, &at)
+	return o.entryForRequest(path, &at)
 }
 
 // open returns a local file with the contents of f, which it fetches if necessary. The times of f are by the home's
@@ -344,7 +344,7 @@ func (o *machineClient) homeEntry(path string, e *tree.Entry) view.Entry {
 func (o *machineClient) open(ctx context.Context, f *view.Entry) (*os.File, error) {
 	name := o.spillPath(f)
 	for first := true; ; first = false {
-		file := o.openPiece(f)
+		file := o.openIfSinglePiece(f)
 		if file == nil {
 			file, _ = os.Open(name) // nil if the file has not been fetched
 		}
@@ -365,8 +365,8 @@ func (o *machineClient) spillPath(f *view.Entry) string {
 	return filepath.Join(o.spillDir, store.HashOf(fmt.Append(nil, f.Path, "\x00", f.Link, "\x00", f.Size, f.MTime, f.Version)).String())
 }
 
-// openPiece opens the contents of f if they are a single piece in the store. Otherwise it returns nil.
-func (o *machineClient) openPiece(f *view.Entry) *os.File {
+// openIfSinglePiece opens the contents of f if they are a single piece in the store. Otherwise it returns nil.
+func (o *machineClient) openIfSinglePiece(f *view.Entry) *os.File {
 	is, ok := o.client.knownHashes(f)
 	if !ok || len(is.Pieces) != 1 || o.client.cache.store == nil {
 		return nil
@@ -412,7 +412,7 @@ func (o *machineClient) fetchOnce(ctx context.Context, f *view.Entry, name strin
 
 // fetch fetches the contents of f into the store if they fit into one piece, and otherwise into the local file name.
 func (o *machineClient) fetch(ctx context.Context, f *view.Entry, name string, small io.Writer) error {
-	o.cacheLocalTwin(f)
+	o.cacheMatchingLocalFile(f)
 	asked := *f
 	asked.MTime -= o.client.clockOffset // homeClient.fetch adds the offset back
 	if o.client.cache.store != nil && f.Size > 0 && f.Size <= store.PieceSize {
@@ -441,9 +441,9 @@ func (o *machineClient) fetch(ctx context.Context, f *view.Entry, name string, s
 	return nil
 }
 
-// cacheLocalTwin puts this machine's own file at the path of f into the store if it has the same size and time, as
+// cacheMatchingLocalFile puts this machine's own file at the path of f into the store if it has the same size and time, as
 // programs from the same release of a distribution do. The home then only has to confirm the hashes.
-func (o *machineClient) cacheLocalTwin(f *view.Entry) {
+func (o *machineClient) cacheMatchingLocalFile(f *view.Entry) {
 	if o.client.cache.store == nil || f.Size == 0 || !path.IsAbs(f.Path) {
 		return
 	}

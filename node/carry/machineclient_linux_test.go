@@ -44,7 +44,7 @@ func seenBy(t testing.TB, f *Folder) (o *machineClient, in, asked *atomic.Int64)
 		return questions{c, asked}, err
 	}
 	o = newMachineClient(s, t.TempDir())
-	if _, err := o.askOwner(t.Context()); err != nil {
+	if _, err := o.askHomeUser(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	return o, in, asked

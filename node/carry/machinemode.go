@@ -23,11 +23,11 @@ func (f *Folder) answerQuery(r *bufio.Reader, w *bufio.Writer) error {
 	if err := readFrame(r, maxQuerySize, l.code); err != nil {
 		return err
 	}
-	if s, ok := f.answerCheck(&l); ok {
+	if s, ok := f.answerLockOrEditQuery(&l); ok {
 		return writeQueryReply(w, &s)
 	}
-	if l.Kind == queryNeeds || l.Kind == queryReturned {
-		return f.answerReturn(&l, w)
+	if l.Kind == queryShowAdvice || l.Kind == queryCommandSentBack {
+		return f.answerSendBackReport(&l, w)
 	}
 	if f.machine == nil {
 		return writeFailure(w, errors.New("this command can access only the files in its directory"))
@@ -39,11 +39,11 @@ func (f *Folder) answerQuery(r *bufio.Reader, w *bufio.Writer) error {
 	s, err := answerMachineQuery(f.machine, &l)
 	switch {
 	case l.Kind == queryChanged:
-		s.Wants = f.locator.wantsFlag() != 0
+		s.Wants = f.locator.wantsCachedFilesFlag() != 0
 		if l.Path != "" {
 			s.Paths = append(above, f.trailFor(l.Path)...)
 		}
-	case l.Kind == queryTrail:
+	case l.Kind == queryExtendTrail:
 		f.extendTrail(l.Path, l.Knows)
 	}
 	for i := range s.Folders {
@@ -66,10 +66,10 @@ func writeQueryReply(w *bufio.Writer, s *queryReply) error {
 }
 
 func answerMachineQuery(m servedMachine, l *machineQuery) (s queryReply, err error) {
-	registerReads(m, l)
+	registerCachedFiles(m, l)
 	switch l.Kind {
 	case queryOwner:
-		a := aboutOf(m)
+		a := describeMachine(m)
 		s.UID, s.GID, s.Groups, s.System, s.Clock = a.UID, a.GID, a.Groups, a.System, time.Now().Add(a.Ahead).UnixNano()
 	case queryDir:
 		s.Folders = []dirUpdate{{Path: l.Path}}
@@ -82,7 +82,7 @@ func answerMachineQuery(m servedMachine, l *machineQuery) (s queryReply, err err
 		return answerChanged(m, l)
 	case queryMayChange:
 		return answerMayChange(m, l)
-	case queryTrail:
+	case queryExtendTrail:
 	default:
 		err = errProtocol
 	}
@@ -159,23 +159,23 @@ func Views(env []string) bool { return !slices.Contains(env, ViewVariable+"=fold
 // See enables machine mode, in which commands on peers see this machine as m presents it. Close closes m, unless shared
 // is set. See must be called before the Folder is used, and only for a Folder without a Choice.
 func (f *Folder) See(m *machine.Machine, shared bool) {
-	f.sharesMachine = shared
+	f.machineIsBorrowed = shared
 	f.setMachine(m, m.Root())
 }
 
 // setMachine enables machine mode for m, which may be a snapshot. Results are applied below root.
 func (f *Folder) setMachine(m servedMachine, root fileRoot) {
-	f.machine, f.machineRoot = m, &Folder{root: root, dir: string(filepath.Separator), id: f.id, since: f.since, machine: m, isMachineRoot: true}
+	f.machine, f.machineRoot = m, &Folder{root: root, dir: string(filepath.Separator), tempNameID: f.tempNameID, commandsStartedAt: f.commandsStartedAt, machine: m, isMachineRoot: true}
 }
 
-// machineResults is the first byte of the results of a command that ran in machine mode. The paths in such results are
+// machineResultsMarker is the first byte of the results of a command that ran in machine mode. The paths in such results are
 // relative to the root of the file system.
-const machineResults = 'M'
+const machineResultsMarker = 'M'
 
 // readMachineMarker reports whether the results in r are for the whole machine. If so, it consumes their first byte.
 func (f *Folder) readMachineMarker(r *bufio.Reader) bool {
 	b, err := r.Peek(1)
-	if err != nil || b[0] != machineResults && b[0] != observedResults || f.machineRoot == nil {
+	if err != nil || b[0] != machineResultsMarker && b[0] != observedResultsMarker || f.machineRoot == nil {
 		return false
 	}
 	_, _ = r.Discard(1)

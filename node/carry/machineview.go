@@ -33,16 +33,16 @@ type machineView struct {
 	view     *view.View
 	openErr  error // the home did not answer, or this machine cannot mount its files
 
-	retired       bool        // new commands get another view; Sandboxes.mu guards this and the fields below
-	commandsByJob map[Key]int // how many commands of each job are running in the view
-	numCommands   int
-	totalCommands int         // how many commands have ever used the view
-	idleTimer     *time.Timer // closes the view after viewIdleTimeout; nil while commands use it
+	retired         bool        // new commands get another view; Sandboxes.mu guards this and the fields below
+	commandsByJob   map[Key]int // how many commands of each job are running in the view
+	numCommands     int
+	numCommandsEver int         // how many commands have ever used the view
+	idleTimer       *time.Timer // closes the view after viewIdleTimeout; nil while commands use it
 }
 
-// homeAwayTimeout is how long a command that has ended waits for an unreachable home to answer its final queries. After
+// finalQueryTimeout is how long a command that has ended waits for an unreachable home to answer its final queries. After
 // that, the results are stored until the home returns.
-const homeAwayTimeout = 2 * time.Second
+const finalQueryTimeout = 2 * time.Second
 
 // viewIdleTimeout is how long an idle view is retained. It is long, because listing the home's directories again takes
 // several seconds.
@@ -75,7 +75,7 @@ func (s *Sandboxes) acquireView(at Place, u *proc.User) (*machineView, error) {
 		c := &machineView{place: at, user: u, dir: filepath.Join(s.dir, strconv.Itoa(s.numCreated)), commandsByJob: make(map[Key]int)}
 		c.remote = newMachineClient(s.newClient(at), filepath.Join(c.dir, "kept"))
 		c.remote.client.hello = appendText([]byte{requestPeerName}, s.Name)
-		s.live.Add(1)
+		s.liveSandboxes.Add(1)
 		i, s.views = len(s.views), append(s.views, c)
 	}
 	c := s.views[i]
@@ -84,7 +84,7 @@ func (s *Sandboxes) acquireView(at Place, u *proc.User) (*machineView, error) {
 		c.idleTimer = nil
 	}
 	c.numCommands++
-	c.totalCommands++
+	c.numCommandsEver++
 	c.commandsByJob[at.Key]++
 	c.remote.client.switchJob(at.Key)
 	c.remote.client.homeValidates.Store(at.Checks)
@@ -107,7 +107,7 @@ func (s *Sandboxes) retireView(c *machineView) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c.retired = true
-	return c.totalCommands > 1
+	return c.numCommandsEver > 1
 }
 
 // maxLostViews is how many views with lost mounts a node replaces.
@@ -144,7 +144,7 @@ func (s *Sandboxes) closeView(c *machineView) {
 	}
 	s.views = slices.Delete(s.views, i, i+1)
 	s.mu.Unlock()
-	defer s.live.Done()
+	defer s.liveSandboxes.Done()
 	c.remote.client.close()
 	if c.view != nil {
 		_ = c.view.Close() // any leftovers are in a temporary directory
@@ -156,7 +156,7 @@ func (s *Sandboxes) closeView(c *machineView) {
 func (c *machineView) open(ctx context.Context) error {
 	c.openOnce.Do(func() {
 		var owner files.Owner
-		if owner, c.openErr = c.remote.askOwner(beforeStart(ctx)); c.openErr == nil {
+		if owner, c.openErr = c.remote.askHomeUser(withHomeUnreachableTimeout(ctx)); c.openErr == nil {
 			c.openErr = os.MkdirAll(c.remote.spillDir, 0o700)
 		} else if ctx.Err() != nil { // other commands that wait for this view must not fail too
 			c.openErr = &Later{c.openErr}
@@ -196,9 +196,9 @@ func (s *Sandboxes) runInView(ctx context.Context, r *proc.Runner, c proc.Comman
 	var ran view.Result
 	defer ran.Close()
 	program := programOf(&inside)
-	var began startState
+	var began homeStateAtStart
 	unread := s.withStreams(ctx, at, inside, func(ctx context.Context, c proc.Command) *proc.Result {
-		ctx = context.WithValue(context.WithValue(ctx, startStateKey{}, &began), programKey{}, program)
+		ctx = context.WithValue(context.WithValue(ctx, homeStateAtStartKey{}, &began), programKey{}, program)
 		ran = s.runWatchingDisk(func() view.Result { return sc.view.Run(ctx, r, c) })
 		return &ran.Result
 	})
@@ -206,7 +206,7 @@ func (s *Sandboxes) runInView(ctx context.Context, r *proc.Runner, c proc.Comman
 	if !wanted {
 		collection = ctx
 	}
-	soon, cancel := context.WithTimeout(collection, homeAwayTimeout)
+	soon, cancel := context.WithTimeout(collection, finalQueryTimeout)
 	defer cancel()
 	var telling sync.WaitGroup
 	telling.Go(func() {
@@ -223,7 +223,7 @@ func (s *Sandboxes) runInView(ctx context.Context, r *proc.Runner, c proc.Comman
 		return s.runInView(ctx, r, c, at)
 	}
 	if len(ran.Needs) > 0 {
-		return s.resultForNeed(ctx, sc, &ran, began), nil
+		return s.resultForUnavailableFile(ctx, sc, &ran, began), nil
 	}
 	if ran.State == task.Failed && ran.Exit == proc.ExitNotFound && sc.remote.isProgramLocalOnly(ctx, &c, at.Env) {
 		closeOutput(&ran.Result)
@@ -259,7 +259,7 @@ func (o *machineClient) isProgramLocalOnly(ctx context.Context, c *proc.Command,
 
 // collectViewChanges returns the result of a command in machine mode, and its encoded changes. If the home forbids any
 // of the changes, the result sends the command back home instead.
-func (s *Sandboxes) collectViewChanges(ctx context.Context, c *machineView, ran *view.Result, at Place, began startState) (res proc.Result, changes *proc.Capture) {
+func (s *Sandboxes) collectViewChanges(ctx context.Context, c *machineView, ran *view.Result, at Place, began homeStateAtStart) (res proc.Result, changes *proc.Capture) {
 	if !hasResults(ran, at) {
 		return ran.Result, nil
 	}
@@ -268,7 +268,7 @@ func (s *Sandboxes) collectViewChanges(ctx context.Context, c *machineView, ran 
 		return refusedResult(ran, refused), nil
 	}
 	ahead := c.remote.client.clockOffset
-	first.backdate(ran, ahead)
+	first.backdateResults(ran, ahead)
 	return s.spoolChanges(ran, c.remote.client, func(w io.Writer, changes []view.Change) error {
 		if err == nil && at.Checks {
 			err = premisesOf(ran, true, first.path, ahead, func(was *view.Entry) uint64 { return was.Version + uint64(ahead) }).write(w)

@@ -34,14 +34,14 @@ type mountedSandbox struct {
 	view      *view.View
 	mountErr  error
 
-	mu          sync.Mutex             // guards the fields below
-	planted     map[string]view.Entry  // the files that the sandbox shows (see Plant), by path
-	omitted     map[string]string      // the paths of the carried directory that were not sent
-	dirs        map[string]tree.Folder // the files of the sandbox as directory listings, by absolute path
-	changedDirs map[string]tree.Folder // listings that have changed since the last call of Changed
-	opened      []string               // the files that commands have read, without duplicates
-	isOpened    map[string]bool        // the elements of opened, as a set
-	missed      []string               // the paths that the last command looked for, but that were not sent
+	mu                  sync.Mutex             // guards the fields below
+	filesByPath         map[string]view.Entry  // the files that the sandbox shows (see Plant), by path
+	omitted             map[string]string      // the paths of the carried directory that were not sent
+	dirs                map[string]tree.Folder // the files of the sandbox as directory listings, by absolute path
+	changedDirs         map[string]tree.Folder // listings that have changed since the last call of Changed
+	openedFiles         []string               // the files that commands have read, without duplicates
+	isOpened            map[string]bool        // the elements of opened, as a set
+	unsentPathsLookedUp []string               // the paths that the last command looked for, but that were not sent
 }
 
 func newMountedSandbox(dir, at string, user *proc.User, from *machineClient, open func(context.Context, view.Entry) (*os.File, error)) *mountedSandbox {
@@ -49,7 +49,7 @@ func newMountedSandbox(dir, at string, user *proc.User, from *machineClient, ope
 		at = fallbackMountPoint
 	}
 	s := &mountedSandbox{dir: dir, mountPoint: at, user: user, remote: from, open: open, changedDirs: make(map[string]tree.Folder), isOpened: make(map[string]bool)}
-	from.describe = s.currentEntry
+	from.statAtHome = s.currentEntry
 	return s
 }
 
@@ -79,12 +79,12 @@ func (s *mountedSandbox) owner() files.Owner {
 func (s *mountedSandbox) Plant(all []view.Entry) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.planted = make(map[string]view.Entry, len(all))
+	s.filesByPath = make(map[string]view.Entry, len(all))
 	folders, names := map[string]tree.Folder{"/": {}}, make(map[string]uint32)
 	for _, e := range all {
-		s.planted[e.Path] = e
+		s.filesByPath[e.Path] = e
 		if e.Mode.IsRegular() {
-			names[firstName(&e)]++
+			names[firstHardLinkPath(&e)]++
 		}
 	}
 	o := s.owner()
@@ -96,7 +96,7 @@ func (s *mountedSandbox) Plant(all []view.Entry) error {
 			folders[at] = tree.Folder{}
 			is.Size = 0
 		case e.Mode.IsRegular():
-			is.Ino, is.Nlink, is.Blocks = inodeOf(firstName(&e))^s.planted[firstName(&e)].Version, names[firstName(&e)], (e.Size+511)/512
+			is.Ino, is.Nlink, is.Blocks = inodeOf(firstHardLinkPath(&e))^s.filesByPath[firstHardLinkPath(&e)].Version, names[firstHardLinkPath(&e)], (e.Size+511)/512
 		default:
 			is.Link = e.Link
 		}
@@ -115,8 +115,8 @@ func (s *mountedSandbox) Plant(all []view.Entry) error {
 	return nil
 }
 
-// firstName returns the first path of a file that may have several hard links (see resolveHardLinks).
-func firstName(e *view.Entry) string {
+// firstHardLinkPath returns the first path of a file that may have several hard links (see resolveHardLinks).
+func firstHardLinkPath(e *view.Entry) string {
 	if e.Link != "" {
 		return e.Link
 	}
@@ -156,11 +156,11 @@ func (s *mountedSandbox) Changed(context.Context) (map[string]tree.Folder, error
 // Open implements files.Home.
 func (s *mountedSandbox) Open(ctx context.Context, path string, is *tree.Entry) (files.Contents, error) {
 	s.mu.Lock()
-	e := s.planted[path[1:]]
-	e = s.planted[firstName(&e)]
+	e := s.filesByPath[path[1:]]
+	e = s.filesByPath[firstHardLinkPath(&e)]
 	if !s.isOpened[e.Path] {
 		s.isOpened[e.Path] = true
-		s.opened = append(s.opened, e.Path)
+		s.openedFiles = append(s.openedFiles, e.Path)
 	}
 	s.mu.Unlock()
 	if !e.Mode.IsRegular() || e.Size != is.Size || e.MTime != is.MTime || inodeOf(e.Path)^e.Version != is.Ino {
@@ -196,8 +196,8 @@ func (s *mountedSandbox) currentEntry(ctx context.Context, path string) (view.En
 func (s *mountedSandbox) Missed(path string) (wanted bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if _, wanted = s.omitted[path[1:]]; wanted && !slices.Contains(s.missed, path[1:]) {
-		s.missed = append(s.missed, path[1:])
+	if _, wanted = s.omitted[path[1:]]; wanted && !slices.Contains(s.unsentPathsLookedUp, path[1:]) {
+		s.unsentPathsLookedUp = append(s.unsentPathsLookedUp, path[1:])
 	}
 	return wanted
 }
@@ -205,7 +205,7 @@ func (s *mountedSandbox) Missed(path string) (wanted bool) {
 // Fill implements sandbox.
 func (s *mountedSandbox) Fill(ctx context.Context, path string) error {
 	s.mu.Lock()
-	e, ok := s.planted[path]
+	e, ok := s.filesByPath[path]
 	s.mu.Unlock()
 	if !ok || !e.Mode.IsRegular() {
 		return nil
@@ -223,24 +223,24 @@ func (s *mountedSandbox) Run(ctx context.Context, r *proc.Runner, c proc.Command
 		return view.Result{Result: cannotRunResult(err)}
 	}
 	s.mu.Lock()
-	s.missed = nil
+	s.unsentPathsLookedUp = nil
 	s.mu.Unlock()
 	res := s.view.Run(ctx, r, s.withMountPaths(c))
 	if len(res.Needs) > 0 && !needsPlainDir(&res) {
-		s.resolveNeed(ctx, &res)
+		s.setMissingFileResult(ctx, &res)
 	}
 	s.remote.appendOnly.Clear() // the next command may read these files
 	return res
 }
 
-// resolveNeed replaces the result of a command that was aborted for lack of a file with one that restarts it or sends
+// setMissingFileResult replaces the result of a command that was aborted for lack of a file with one that restarts it or sends
 // it home. The reason names the file by its path in the carried directory.
-func (s *mountedSandbox) resolveNeed(ctx context.Context, res *view.Result) {
+func (s *mountedSandbox) setMissingFileResult(ctx context.Context, res *view.Result) {
 	need := res.Needs[0]
 	need.Path = cmp.Or(strings.TrimPrefix(need.Path, "/"), ".")
 	end, ok := s.remote.resultIfInUse(ctx, &res.Result, &need, need.Path)
 	if !ok {
-		end = s.remote.resultForNeed(&res.Result, &need)
+		end = s.remote.resultForUnavailableFile(&res.Result, &need)
 	}
 	res.Result, res.Needs = end, nil
 }
@@ -260,12 +260,12 @@ func withoutPWD(env []string, more ...string) []string {
 	return append(slices.DeleteFunc(slices.Clone(env), func(kv string) bool { return strings.HasPrefix(kv, "PWD=") }), more...)
 }
 
-// runPlain executes c with an ordinary directory at the mount point, for a copiedSandbox. The returned function reports
+// runInPlainDir executes c with an ordinary directory at the mount point, for a copiedSandbox. The returned function reports
 // whether the command has only appended to a path.
-func (s *mountedSandbox) runPlain(ctx context.Context, r *proc.Runner, c proc.Command, was map[string]view.Entry) (view.Result, func(path string) bool) {
+func (s *mountedSandbox) runInPlainDir(ctx context.Context, r *proc.Runner, c proc.Command, was map[string]view.Entry) (view.Result, func(path string) bool) {
 	res, appended := s.view.RunPlain(ctx, r, s.withMountPaths(c), was)
 	if len(res.Needs) > 0 {
-		s.resolveNeed(ctx, &res)
+		s.setMissingFileResult(ctx, &res)
 	}
 	return res, appended
 }
@@ -290,5 +290,5 @@ func (s *mountedSandbox) Close() error {
 func (s *mountedSandbox) accessedPaths() (opened, missed []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.Clone(s.opened), s.missed
+	return slices.Clone(s.openedFiles), s.unsentPathsLookedUp
 }

@@ -27,13 +27,13 @@ func (f *Folder) planDir(d *delivery, c *fileChange) error {
 	info, err := d.lstat(c.Path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		if c.Was.Path != "" && !f.isCache(c.Path) {
+		if c.Was.Path != "" && !f.isInToolCache(c.Path) {
 			d.noteConflict(c.Path, errRemoved)
 		}
 	case err != nil:
 		return err
 	case info.IsDir() || !f.isMachineRoot && !f.isUnchanged(&c.Was) && d.isDir(c.Path):
-		if !c.Was.Mode.IsDir() && !d.overrides || !info.IsDir() { // another command has created this directory too
+		if !c.Was.Mode.IsDir() && !d.replacesAnyFile || !info.IsDir() { // another command has created this directory too
 			c.Op = 0
 		} else if !d.intoSnapshot && !d.tx.Attributes(c.Path, info).Owned() {
 			d.noteConflict(c.Path, errForeignOwner)
@@ -44,7 +44,7 @@ func (f *Folder) planDir(d *delivery, c *fileChange) error {
 		return nil
 	case info.Mode().IsRegular() || d.dryRun:
 		// The command may have moved this file into the new directory of the same name, so the file stays for now.
-		d.isDeleted[c.Path], d.displaced[c.Path] = true, info
+		d.isDeleted[c.Path], d.filesReplacedByDirs[c.Path] = true, info
 	default: // later paths must not be resolved through the symbolic link
 		if err := f.removeFile(d, c.Path, info); err != nil {
 			return err
@@ -53,8 +53,8 @@ func (f *Folder) planDir(d *delivery, c *fileChange) error {
 	d.newDirs[c.Path] = true
 	if !d.intoSnapshot {
 		perm, sure := d.tx.Inherited(d.stagingDir(c.Path)).NewPerm(c.Mode, c.Requested, c.Retouched || c.MayChooseMode)
-		if c.Mode = c.Mode&^fs.ModePerm | perm; !sure && !d.mayGuess && !f.isCache(c.Path) {
-			d.noteConflict(c.Path, errPermissions)
+		if c.Mode = c.Mode&^fs.ModePerm | perm; !sure && !d.mayGuessAttributes && !f.isInToolCache(c.Path) {
+			d.noteConflict(c.Path, errPermissionsFromACL)
 		}
 	}
 	return nil
@@ -70,7 +70,7 @@ func (f *Folder) prepareStagingDir(d *delivery, at string) error {
 		}
 		// If the command had created this directory, it would be among the changes, provided that it is selected. So
 		// another process has removed it.
-		if d.newDirs[up] = true; f.fetch.includes(up) && f.send.includes(up) && !f.isCache(up) {
+		if d.newDirs[up] = true; f.fetch.includes(up) && f.send.includes(up) && !f.isInToolCache(up) {
 			d.noteConflict(up, errRemoved)
 		}
 	}
@@ -82,7 +82,7 @@ func (f *Folder) prepareDirs(d *delivery, t *Taken) error {
 		return err
 	}
 	for _, name := range slices.Sorted(maps.Keys(d.newDirs)) {
-		if info := d.displaced[name]; info != nil {
+		if info := d.filesReplacedByDirs[name]; info != nil {
 			if err := f.removeFile(d, name, info); err != nil {
 				return withPath(name, err)
 			}
@@ -102,14 +102,14 @@ func (f *Folder) prepareDirs(d *delivery, t *Taken) error {
 // corrupt if it gets its new contents and keeps its old journal.
 func (f *Folder) appliesDeletions(d *delivery) bool {
 	return d.succeeded || !d.afterConflict && slices.ContainsFunc(d.files, func(s stagedFile) bool {
-		return s.Was.Path != "" && s.Was.Mode.IsRegular() && s.Mode&fs.ModeAppend == 0 && !s.onlyForLinks && !f.isCache(s.Path)
+		return s.Was.Path != "" && s.Was.Mode.IsRegular() && s.Mode&fs.ModeAppend == 0 && !s.onlyForLinks && !f.isInToolCache(s.Path)
 	})
 }
 
-// isDeletionDue reports whether a path is deleted in the pass of applyDeletions that inTheWay selects. After a
+// isDeletedInPass reports whether a path is deleted in the pass of applyDeletions that inTheWay selects. After a
 // conflict, only the journals of replaced databases are deleted.
-func (d *delivery) isDeletionDue(at string, inTheWay bool) bool {
-	if d.deletes {
+func (d *delivery) isDeletedInPass(at string, inTheWay bool) bool {
+	if d.deletionsEnabled {
 		return d.isInTheWay(at) == inTheWay
 	}
 	return d.afterConflict && slices.ContainsFunc(view.JournalSuffixes, func(suffix string) bool {
@@ -123,13 +123,13 @@ func (d *delivery) isDeletionDue(at string, inTheWay bool) bool {
 func (f *Folder) applyDeletions(d *delivery, t *Taken, inTheWay bool) error {
 	for i := range d.deleted {
 		c := &d.deleted[i]
-		if !d.isDeletionDue(c.Path, inTheWay) {
+		if !d.isDeletedInPass(c.Path, inTheWay) {
 			continue
 		}
 		f.makeParentWritable(d, c.Path)
 		info, err := d.tx.Lstat(c.Path)
 		switch {
-		case err != nil || !c.overrides && !f.isUnchanged(&c.Was):
+		case err != nil || !c.replacesAnyFile && !f.isUnchanged(&c.Was):
 			err = replace.ErrChanged
 		case !info.IsDir():
 			if err = f.removeFile(d, c.Path, info); err == nil {
@@ -139,12 +139,12 @@ func (f *Folder) applyDeletions(d *delivery, t *Taken, inTheWay bool) error {
 			if err = d.tx.Rmdir(c.Path); err == nil {
 				delete(d.savedDirModes, c.Path)
 			} else if errors.Is(err, fs.ErrExist) { // the directory is not empty, which may be legitimate
-				err = f.checkEmptied(d, c.Path)
+				err = f.checkAllEntriesDeleted(d, c.Path)
 			}
 		}
 		if err == nil {
 			t.Changed++
-		} else if d.atomic && c.Was.Path != "" && !f.isCache(c.Path) {
+		} else if d.atomic && c.Was.Path != "" && !f.isInToolCache(c.Path) {
 			return withPath(c.Path, err)
 		}
 	}
@@ -155,11 +155,11 @@ func (f *Folder) applyDeletions(d *delivery, t *Taken, inTheWay bool) error {
 // results are applied, in a directory that is not itself removed.
 func (f *Folder) removeFile(d *delivery, name string, seen fs.FileInfo) error {
 	up := path.Dir(name)
-	for d.atomic && up != "." && (d.isDeleted[up] || d.incoming[strings.ToLower(up)]) {
+	for d.atomic && up != "." && (d.isDeleted[up] || d.lowercaseResultPaths[strings.ToLower(up)]) {
 		up = path.Dir(up)
 	}
 	f.makeParentWritable(d, path.Join(up, "x"))
-	defer d.stepDone()
+	defer d.commitUnlessAtomic()
 	return d.tx.Remove(name, f.newTempPath(d, up), seen, d.blockingUse(false))
 }
 
@@ -170,7 +170,7 @@ func (d *delivery) isInTheWay(at string) bool {
 		return true
 	}
 	for at = strings.ToLower(at); at != "." && at != "/"; at = path.Dir(at) {
-		if d.incoming[at] {
+		if d.lowercaseResultPaths[at] {
 			return true
 		}
 	}

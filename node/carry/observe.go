@@ -18,17 +18,17 @@ import (
 // This file handles commands that belong to a job with a snapshot but run on the machine with the original files. Their
 // changes have to be copied into the snapshot, so that later commands see them.
 
-// observedResults is the first byte, in place of machineResults, of changes that a command has made on the machine with
+// observedResultsMarker is the first byte, in place of machineResultsMarker, of changes that a command has made on the machine with
 // a snapshot's original files (see Observe). The changes describe that machine, so they override whatever the snapshot
 // has, and are not sent back to it.
-const observedResults = 'O'
+const observedResultsMarker = 'O'
 
 // IsObserved reports whether results were written by Observe.
-func IsObserved(results io.Reader) bool { return isObserved(bufio.NewReaderSize(results, 16)) }
+func IsObserved(results io.Reader) bool { return hasObservedMarker(bufio.NewReaderSize(results, 16)) }
 
-func isObserved(r *bufio.Reader) bool {
+func hasObservedMarker(r *bufio.Reader) bool {
 	first, err := r.Peek(1)
-	return err == nil && first[0] == observedResults
+	return err == nil && first[0] == observedResultsMarker
 }
 
 // Observe calls run, and writes to to, in the format of results, the changes made meanwhile in the trees that a
@@ -56,9 +56,9 @@ func (f *Folder) Observe(to io.Writer, run func()) error {
 		return nil
 	}
 	w := bufio.NewWriterSize(to, 64<<10)
-	_ = w.WriteByte(observedResults) // Flush returns its error
+	_ = w.WriteByte(observedResultsMarker) // Flush returns its error
 	for _, c := range changes {
-		if err := packObserved(m, &fileChange{Change: c}, w); err != nil {
+		if err := writeObservedChange(m, &fileChange{Change: c}, w); err != nil {
 			return err
 		}
 	}
@@ -129,7 +129,7 @@ func diffTrees(before, after map[string]view.Entry) (changes []view.Change) {
 	return changes
 }
 
-func packObserved(m *machine.Machine, c *fileChange, w io.Writer) error {
+func writeObservedChange(m *machine.Machine, c *fileChange, w io.Writer) error {
 	c.isSparse = c.hasContents()
 	if _, err := w.Write(c.appendTo(nil)); err != nil || !c.isSparse {
 		return err

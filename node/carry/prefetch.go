@@ -19,16 +19,16 @@ type prefetcher struct {
 	target prefetchTarget
 	client *homeClient
 
-	mu           sync.Mutex   // guards the fields below
-	files        []view.Entry // the home's files, sorted by path
-	queueChanged sync.Cond    // signalled when the queue grows or stopped is set
-	queue        []string     // paths that are waiting to be fetched
-	stopped      bool
-	nextIndex    int             // the index in files at which readahead continues, or -1
-	windowShift  int             // how often the number of files to read ahead has doubled
-	missesByDir  map[string]int  // how many files the command had to wait for in each directory
-	queued       map[string]bool // files that enqueueFrom has queued
-	started      map[string]bool // files that are being fetched, or that the command has opened
+	mu                 sync.Mutex   // guards the fields below
+	files              []view.Entry // the home's files, sorted by path
+	queueChanged       sync.Cond    // signalled when the queue grows or stopped is set
+	queue              []string     // paths that are waiting to be fetched
+	stopped            bool
+	nextIndex          int             // the index in files at which readahead continues, or -1
+	readaheadDoublings int             // how often the number of files to read ahead has doubled
+	missesByDir        map[string]int  // how many files the command had to wait for in each directory
+	queued             map[string]bool // files that enqueueFrom has queued
+	started            map[string]bool // files that are being fetched, or that the command has opened
 }
 
 // A prefetchTarget is the place into which a prefetcher fetches files.
@@ -44,7 +44,7 @@ type prefetchTarget interface {
 }
 
 func (b *pooledSandbox) missingFile(path string) (view.Entry, bool) {
-	e, ok := b.plantedEntry(path)
+	e, ok := b.entryAt(path)
 	return e, ok && e.Mode.IsRegular() && !b.inputs.isFetched(&e)
 }
 
@@ -53,8 +53,8 @@ func (b *pooledSandbox) isLowOnSpace() bool                              { retur
 func (b *pooledSandbox) knownFiles() []view.Entry                        { return nil }
 
 const (
-	// maxPrefetchBatches is how many batches of small files are fetched at a time.
-	maxPrefetchBatches = 4
+	// maxConcurrentPrefetches is how many batches of small files are fetched at a time.
+	maxConcurrentPrefetches = 4
 	// maxBatchFiles and maxBatchBytes bound a batch, a group of small files that are requested together.
 	maxBatchFiles, maxBatchBytes = 64, 1 << 20
 	// minReadahead is how many files are prefetched when the command opens two consecutive files. The window doubles
@@ -88,7 +88,7 @@ func (b *pooledSandbox) startPrefetch(ctx context.Context, first []string) (end 
 func (a *prefetcher) run(ctx context.Context) (end func()) {
 	ctx, cancel := context.WithCancel(context.WithValue(ctx, prefetchKey{}, true))
 	var all sync.WaitGroup
-	for range maxPrefetchBatches {
+	for range maxConcurrentPrefetches {
 		all.Go(func() {
 			for batch, came := a.nextBatch(); len(batch) > 0; batch, came = a.nextBatch() {
 				if len(batch) > 1 {
@@ -108,7 +108,7 @@ func (a *prefetcher) run(ctx context.Context) (end func()) {
 		a.queueChanged.Broadcast()
 		a.mu.Unlock()
 		all.Wait()
-		a.client.batched.Clear()
+		a.client.batchResults.Clear()
 	}
 }
 
@@ -167,10 +167,10 @@ func (a *prefetcher) noteMiss(file string) {
 	folder := path.Dir(file)
 	a.missesByDir[folder]++
 	if a.nextIndex >= 0 && at >= a.nextIndex && !slices.ContainsFunc(a.files[a.nextIndex:at], a.shouldPrefetch) {
-		a.nextIndex = a.enqueueFrom(at+1, a.nextWindow(), "")
+		a.nextIndex = a.enqueueFrom(at+1, a.nextReadaheadCount(), "")
 		return
 	}
-	a.nextIndex, a.windowShift = at+1, 0
+	a.nextIndex, a.readaheadDoublings = at+1, 0
 	if n := a.missesByDir[folder]; n >= dirPrefetchMisses {
 		if a.enqueueFrom(at+1, 2*n, folder) == len(a.files) {
 			first, _ := a.find(folder + "/")
@@ -192,7 +192,7 @@ func (a *prefetcher) noteHit(file string) {
 // maxReadahead files in front. The caller holds mu.
 func (a *prefetcher) extendReadahead(at int) {
 	if a.nextIndex-at < maxReadahead {
-		a.nextIndex = a.enqueueFrom(a.nextIndex, a.nextWindow(), "")
+		a.nextIndex = a.enqueueFrom(a.nextIndex, a.nextReadaheadCount(), "")
 	}
 }
 
@@ -222,10 +222,10 @@ func (a *prefetcher) find(path string) (at int, ok bool) {
 	return slices.BinarySearchFunc(a.files, path, func(e view.Entry, path string) int { return strings.Compare(e.Path, path) })
 }
 
-// nextWindow returns how many files to read ahead now, and doubles that number for the next call. The caller holds mu.
-func (a *prefetcher) nextWindow() int {
-	n := min(minReadahead<<a.windowShift, maxReadahead)
-	a.windowShift = min(a.windowShift+1, 16)
+// nextReadaheadCount returns how many files to read ahead now, and doubles that number for the next call. The caller holds mu.
+func (a *prefetcher) nextReadaheadCount() int {
+	n := min(minReadahead<<a.readaheadDoublings, maxReadahead)
+	a.readaheadDoublings = min(a.readaheadDoublings+1, 16)
 	return n
 }
 
@@ -264,13 +264,13 @@ func (s *homeClient) markInFlight(files []view.Entry) (came func()) {
 	over := make(chan struct{})
 	for _, e := range files {
 		e.MTime += s.clockOffset
-		s.inFlight.Store(e, over)
+		s.batchDoneByFile.Store(e, over)
 	}
 	return func() {
 		close(over)
 		for _, e := range files {
 			e.MTime += s.clockOffset
-			s.inFlight.CompareAndDelete(e, over)
+			s.batchDoneByFile.CompareAndDelete(e, over)
 		}
 	}
 }
@@ -286,7 +286,7 @@ func (s *homeClient) fetchBatch(ctx context.Context, files []view.Entry) {
 	for _, e := range files {
 		e.MTime += s.clockOffset
 		if _, known := s.knownHashes(&e); !known && e.Size > 0 {
-			all = append(all, missing{e, s.cache.candidates(s.folder, &e)})
+			all = append(all, missing{e, s.cache.candidateHashes(s.folder, &e)})
 		}
 	}
 	if len(all) == 0 {
@@ -307,9 +307,9 @@ func (s *homeClient) fetchBatch(ctx context.Context, files []view.Entry) {
 			case err != nil:
 				return err
 			case here:
-				s.batched.Store(all[0].Entry, h)
+				s.batchResults.Store(all[0].Entry, h)
 			default:
-				s.batched.Store(all[0].Entry, buf)
+				s.batchResults.Store(all[0].Entry, buf)
 			}
 		}
 		return nil

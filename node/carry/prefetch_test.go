@@ -27,9 +27,9 @@ func TestAReaderWaitsForFewFiles(t *testing.T) {
 		{"one of each folder", []int{950, 850, 750, 650, 550, 450, 350, 250, 150, 50}, 10, 0},
 		{"the first half", order(len(files) / 2), 10, 512},
 	} {
-		b := &pooledSandbox{planted: make(map[string]view.Entry), inputs: inputSpace{space: new(diskSpace)}, client: new(homeClient)}
+		b := &pooledSandbox{filesByPath: make(map[string]view.Entry), inputs: inputSpace{space: new(diskSpace)}, client: new(homeClient)}
 		for _, e := range files {
-			b.planted[e.Path] = e
+			b.filesByPath[e.Path] = e
 		}
 		a := newPrefetcher(b, b.client, files, nil)
 		opened := make(map[string]bool)

@@ -30,7 +30,7 @@ const platform = runtime.GOOS + "/" + runtime.GOARCH
 type machineQuery struct {
 	Kind uint8
 	// Path is the absolute path for queryDir and queryEntry. For queryChanged, it is the program that is about to
-	// start, if the peer wants the paths that this program usually accesses (its trail). For queryTrail, it is the
+	// start, if the peer wants the paths that this program usually accesses (its trail). For queryExtendTrail, it is the
 	// program that has accessed the reported paths.
 	Path string
 	// Since holds, for queryChanged, the position up to which the peer has received the changes of each filch process
@@ -47,13 +47,13 @@ type machineQuery struct {
 
 // These are the values of machineQuery.Kind. There are more in edits.go and returns.go.
 const (
-	queryOwner     = iota + 1 // asks for the user that runs commands at home
-	queryDir                  // asks for the listing of a directory
-	queryEntry                // looks up one name in a directory that may not be listed
-	queryChanged              // asks which of the listed directories have changed
-	queryMayChange            // asks which of the given paths peers may not change
-	queryNeeds                // asks what to pass to --show for a path that is not shared (see returns.go)
-	queryTrail                // adds to the home's record of the paths that a program accesses
+	queryOwner       = iota + 1 // asks for the user that runs commands at home
+	queryDir                    // asks for the listing of a directory
+	queryEntry                  // looks up one name in a directory that may not be listed
+	queryChanged                // asks which of the listed directories have changed
+	queryMayChange              // asks which of the given paths peers may not change
+	queryShowAdvice             // asks what to pass to --show for a path that is not shared (see returns.go)
+	queryExtendTrail            // adds to the home's record of the paths that a program accesses
 )
 
 // A changeCursor is a position in the changes that one filch process at home reports. Of is the ID of the process, and
@@ -97,8 +97,8 @@ const (
 	// maxQuerySize and maxReplySize limit the encoded size of queries and replies, in bytes.
 	maxQuerySize = 64 << 20
 	maxReplySize = 256 << 20
-	// maxNames limits the names in one directory, and the length of every other list in a message.
-	maxNames = 10_000_000
+	// maxListLen limits the names in one directory, and the length of every other list in a message.
+	maxListLen = 10_000_000
 	// minEntrySize is the smallest encoded size of a tree.Entry, in bytes.
 	minEntrySize = 15
 )
@@ -107,17 +107,17 @@ func (l *machineQuery) code(c *pack.Coder) {
 	extra := c.OpenLater(4, 3)
 	c.U8(&l.Kind)
 	c.Text(&l.Path, maxPathLen)
-	pack.List(c, &l.Since, maxNames, 3, func(c *pack.Coder, k *changeCursor) {
+	pack.List(c, &l.Since, maxListLen, 3, func(c *pack.Coder, k *changeCursor) {
 		extra := c.Open(2)
 		c.U64(&k.Of)
 		c.U64(&k.Now)
 		c.Close(extra)
 	})
-	pack.List(c, &l.Knows, maxNames, 3, codePathValue)
+	pack.List(c, &l.Knows, maxListLen, 3, codePathValue)
 	if extra >= 3 {
-		pack.List(c, &l.Reads, maxNames, 1, codePath)
+		pack.List(c, &l.Reads, maxListLen, 1, codePath)
 		c.I64(&l.Began)
-		pack.List(c, &l.Locks, maxNames, 4, codeLock)
+		pack.List(c, &l.Locks, maxListLen, 4, codeLock)
 		extra -= 3
 	}
 	c.Close(extra)
@@ -137,22 +137,22 @@ func (s *queryReply) code(c *pack.Coder) {
 	c.Bool(&s.Missing)
 	c.U32(&s.UID)
 	c.U32(&s.GID)
-	pack.List(c, &s.Groups, maxNames, 1, func(c *pack.Coder, g *uint32) { c.U32(g) })
+	pack.List(c, &s.Groups, maxListLen, 1, func(c *pack.Coder, g *uint32) { c.U32(g) })
 	c.I64(&s.Clock)
 	c.Text(&s.System, maxPathLen)
 	c.U64(&s.Of)
 	c.U64(&s.Now)
 	codeTreeEntry(c, &s.Entry)
-	pack.List(c, &s.Folders, maxNames, 6, func(c *pack.Coder, f *dirUpdate) {
+	pack.List(c, &s.Folders, maxListLen, 6, func(c *pack.Coder, f *dirUpdate) {
 		extra := c.Open(5)
 		codePath(c, &f.Path)
 		codeDir(c, &f.Folder)
 		c.Bool(&f.Part)
-		pack.List(c, &f.Gone, maxNames, 1, codePath)
+		pack.List(c, &f.Gone, maxListLen, 1, codePath)
 		c.Bool(&f.Installed)
 		c.Close(extra)
 	})
-	pack.List(c, &s.Paths, maxNames, 1, codePath)
+	pack.List(c, &s.Paths, maxListLen, 1, codePath)
 	c.Bool(&s.Wants)
 	if extra >= 1 {
 		codePath(c, &s.Edited)
@@ -163,7 +163,7 @@ func (s *queryReply) code(c *pack.Coder) {
 
 func codeDir(c *pack.Coder, f *tree.Folder) {
 	extra := c.Open(4)
-	pack.List(c, &f.Entries, maxNames, minEntrySize, codeTreeEntry)
+	pack.List(c, &f.Entries, maxListLen, minEntrySize, codeTreeEntry)
 	codeTreeEntry(c, &f.Own)
 	c.Bool(&f.Partial)
 	c.Bool(&f.Missing)

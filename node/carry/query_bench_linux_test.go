@@ -29,7 +29,7 @@ func BenchmarkAnotherProcess(b *testing.B) {
 		if err != nil {
 			b.Fatal(err)
 		}
-		l, _ := o.changedQuery(0)
+		l, _ := o.changedDirsQuery(0)
 		o.mu.Lock()
 		for at, f := range o.listings {
 			l.Knows = append(l.Knows, pathValue{at, f.sum})

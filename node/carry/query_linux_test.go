@@ -71,7 +71,7 @@ func TestAMemberCannotTakeMoreThanTheRulesAllow(t *testing.T) {
 			f.Since(time.Now())
 			f.See(m, false)
 			defer f.Close()
-			b := []byte{machineResults}
+			b := []byte{machineResultsMarker}
 			for _, r := range c.results {
 				if b = r.appendTo(b); r.hasContents() {
 					b = append(b, "result"...)
@@ -127,7 +127,7 @@ func TestAFileThatChangesWhileItIsReadIsRefused(t *testing.T) {
 	}
 	e := view.Entry{Path: at, Size: is.Size, MTime: is.MTime, Link: versionOf(&is)}
 	f := &Folder{machine: m}
-	file, err := f.openUnchanged(&e)
+	file, err := f.openIfUnchanged(&e)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -175,7 +175,7 @@ func TestALinkOfAResultDoesNotWidenTheNextRun(t *testing.T) {
 	}
 	f, _ := open()
 	link := fileChange{Change: view.Change{Entry: view.Entry{Path: strings.TrimPrefix(project, "/") + "/made", Mode: fs.ModeSymlink | 0o777, Link: "../notes"}, Op: view.Created}}
-	_, err := f.Take(bytes.NewReader(append(link.appendTo([]byte{machineResults}), endOfResults)), true, "1")
+	_, err := f.Take(bytes.NewReader(append(link.appendTo([]byte{machineResultsMarker}), endOfResults)), true, "1")
 	f.Close()
 	if to, bad := os.Readlink(filepath.Join(project, "made")); err != nil || to != "../notes" {
 		t.Fatalf("%q, %v, %v", to, err, bad)

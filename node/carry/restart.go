@@ -15,10 +15,10 @@ import (
 // instead.
 
 const (
-	// homeTimeout is how long a command that has not started keeps trying to reach its home. An answer that is merely
+	// homeUnreachableTimeout is how long a command that has not started keeps trying to reach its home. An answer that is merely
 	// slow, such as the listing of a large directory, has no time limit. A command that has started waits for as long
 	// as its lease lasts.
-	homeTimeout = 30 * time.Second
+	homeUnreachableTimeout = 30 * time.Second
 	// maxRestarts is how many times in a row the commands of a job restart on one node. After that the fault counts as
 	// a failure of the node.
 	maxRestarts = 2
@@ -30,17 +30,17 @@ const (
 // asleep.
 var errHomeSilent = errors.New("the node that has the files does not answer")
 
-type beforeStartKey struct{}
+type homeUnreachableTimeoutKey struct{}
 
-// beforeStart returns a context in which homeClient.ask gives up with errHomeSilent once its attempts have failed for
-// homeTimeout.
-func beforeStart(ctx context.Context) context.Context {
-	return context.WithValue(ctx, beforeStartKey{}, true)
+// withHomeUnreachableTimeout returns a context in which homeClient.ask gives up with errHomeSilent once its attempts have failed for
+// homeUnreachableTimeout.
+func withHomeUnreachableTimeout(ctx context.Context) context.Context {
+	return context.WithValue(ctx, homeUnreachableTimeoutKey{}, true)
 }
 
 // shouldGiveUp reports whether to stop retrying a request that first failed at the given time.
 func shouldGiveUp(ctx context.Context, firstFailure time.Time) bool {
-	return ctx.Value(beforeStartKey{}) != nil && time.Since(firstFailure) > homeTimeout
+	return ctx.Value(homeUnreachableTimeoutKey{}) != nil && time.Since(firstFailure) > homeUnreachableTimeout
 }
 
 // A restartCounter counts the consecutive restarts of each job. Its methods may be called concurrently.
@@ -77,14 +77,14 @@ func (r *restartCounter) reset(job Key) {
 	delete(r.byJob, job)
 }
 
-// runRestarting calls run, which executes a command of a job. If filch itself has failed in a way that is probably
+// runOrRequestRestart calls run, which executes a command of a job. If filch itself has failed in a way that is probably
 // transient, it replaces the result with one that restarts the command.
-func (s *Sandboxes) runRestarting(ctx context.Context, job Key, run func() (proc.Result, *proc.Capture)) (proc.Result, *proc.Capture) {
-	began, cleanups := time.Now(), s.checkCleaned()
+func (s *Sandboxes) runOrRequestRestart(ctx context.Context, job Key, run func() (proc.Result, *proc.Capture)) (proc.Result, *proc.Capture) {
+	began, cleanups := time.Now(), s.resetIfDirCleaned()
 	res, changes := run()
 	var fault error
 	switch {
-	case s.checkCleaned() != cleanups:
+	case s.resetIfDirCleaned() != cleanups:
 		fault = fmt.Errorf("the temporary directory of node %s was cleaned while the command ran", s.Name)
 	case errors.Is(res.Err, errHomeSilent):
 		fault = errHomeSilent
@@ -100,9 +100,9 @@ func (s *Sandboxes) runRestarting(ctx context.Context, job Key, run func() (proc
 	changes.Close()
 	switch {
 	case ctx.Err() != nil || s.restarts.allow(job, began):
-		return replaceResult(&res, &Later{fault}), nil
+		return replaceResultWithError(&res, &Later{fault}), nil
 	case fault == errHomeSilent:
 		return res, nil
 	}
-	return replaceResult(&res, &proc.Failure{Op: opCannotRun, Err: fault}), nil
+	return replaceResultWithError(&res, &proc.Failure{Op: opCannotRun, Err: fault}), nil
 }

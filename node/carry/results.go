@@ -15,9 +15,9 @@ import (
 // hasContents is true, the file's contents follow it in the stream.
 type fileChange struct {
 	view.Change
-	sandboxPath string // the path in the sandbox, before Path was converted to a path at home
-	isSparse    bool   // the contents are in the format of sparseEncoder
-	overrides   bool   // the change was made on a snapshot's original machine, so it replaces any existing file
+	sandboxPath     string // the path in the sandbox, before Path was converted to a path at home
+	isSparse        bool   // the contents are in the format of sparseEncoder
+	replacesAnyFile bool   // the change was made on a snapshot's original machine, so it replaces any existing file
 
 	keepsMode bool // the command has appended to the file and has not changed its permissions
 }
@@ -27,7 +27,7 @@ const (
 	modeFresh fs.FileMode = 1 << (12 + iota)
 	modeRetouched
 	modeKeepsMode
-	_ // this bit is taken by hasVersion
+	_ // this bit is taken by modeHasVersion
 	modeMayChoose
 
 	resultFlags = modeFresh | modeRetouched | modeKeepsMode | modeMayChoose

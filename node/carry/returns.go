@@ -22,19 +22,19 @@ import (
 // This file tells the home why a peer has sent a command back to run there, so that the user can be informed. The peer
 // sends one of two queries:
 //
-//   - In queryNeeds, Knows lists the withheld paths that the command wanted to change. Path is the first of them, or
+//   - In queryShowAdvice, Knows lists the withheld paths that the command wanted to change. Path is the first of them, or
 //     else a withheld path that the command wanted to read. The reply has the arguments for --show in Paths, or sets
 //     Missing if there is no advice. Earlier releases set neither.
-//   - In queryReturned, Path is the text of any other reason. If the reason is a failure of the peer, Knows has the
+//   - In queryCommandSentBack, Path is the text of any other reason. If the reason is a failure of the peer, Knows has the
 //     peer's name. Earlier releases reject this query.
-const queryReturned = 16
+const queryCommandSentBack = 16
 
 const (
-	// returnTimeout is how long a peer tries to tell the home why it sends a command back. The command is sent back in
+	// sendBackReportTimeout is how long a peer tries to tell the home why it sends a command back. The command is sent back in
 	// any case, but after a timeout the user gets no notice, so the limit must be generous enough for a busy machine.
-	returnTimeout = homeTimeout
-	// maxNeeds bounds the unshared paths that a peer reports to the home as needed by one command.
-	maxNeeds = 64
+	sendBackReportTimeout = homeUnreachableTimeout
+	// maxReportedWithheldPaths bounds the unshared paths that a peer reports to the home as needed by one command.
+	maxReportedWithheldPaths = 64
 )
 
 // A Return says why a command was sent back to run at home. Either Needs or Reason is set.
@@ -67,35 +67,35 @@ func WithoutAdvice(reason string, isPrivate func(path string) bool) string {
 
 // A withheldError means that a command needs to read or change paths that its home withholds from other nodes.
 type withheldError struct {
-	read     string   // the path that the command wanted to read, or ""
-	changes  []string // the paths that the command wanted to change
-	showArgs []string // the arguments for --show that the home advises
+	readPath        string   // the path that the command wanted to read, or ""
+	changes         []string // the paths that the command wanted to change
+	advisedShowArgs []string // the arguments for --show that the home advises
 }
 
 func (e *withheldError) Error() string {
-	why, effect := e.read, adviceReadSuffix
+	why, effect := e.readPath, adviceReadSuffix
 	if len(e.changes) > 0 {
-		why, effect = cmp.Or(e.read, "the right to change "+e.changes[0]), adviceChangeSuffix
+		why, effect = cmp.Or(e.readPath, "the right to change "+e.changes[0]), adviceChangeSuffix
 	}
-	if len(e.showArgs) == 0 {
+	if len(e.advisedShowArgs) == 0 {
 		return why
 	}
-	return why + advicePrefix + strings.Join(e.showArgs, " --show ") + effect
+	return why + advicePrefix + strings.Join(e.advisedShowArgs, " --show ") + effect
 }
 
 // withheldResult returns the result of a command that must run at home because it needs paths that the home does not
 // share: read, which may be "", and the paths in changes.
 func withheldResult(r *proc.Result, read string, changes []string) proc.Result {
-	e := &withheldError{read: read}
+	e := &withheldError{readPath: read}
 	dirs := make(map[string]bool)
 	for _, at := range changes { // report only one path for each directory
-		if dir := path.Dir(at); !dirs[dir] && len(e.changes) < maxNeeds {
+		if dir := path.Dir(at); !dirs[dir] && len(e.changes) < maxReportedWithheldPaths {
 			e.changes = append(e.changes, at)
 			dirs[dir] = true
 		}
 		dirs[at] = true
 	}
-	return replaceResult(r, &proc.Failure{Op: core.AtHome, Err: e})
+	return replaceResultWithError(r, &proc.Failure{Op: core.AtHome, Err: e})
 }
 
 // errSetID is the reason for sending a command back that no --show can remove.
@@ -109,15 +109,15 @@ func isSetID(mode fs.FileMode) bool {
 func refusedResult(ran *view.Result, refused []string) proc.Result {
 	for i := range ran.Changes {
 		if c := &ran.Changes[i]; c.Op != view.Deleted && isSetID(c.Mode) && slices.Contains(refused, c.Path) {
-			return replaceResult(&ran.Result, &proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%s: %w", c.Path, errSetID)})
+			return replaceResultWithError(&ran.Result, &proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%s: %w", c.Path, errSetID)})
 		}
 	}
 	return withheldResult(&ran.Result, "", refused)
 }
 
-// reportReturn tells the home if err sends a command back to it, or if this node has lost the work of a command. It adds
+// reportSendBack tells the home if err sends a command back to it, or if this node has lost the work of a command. It adds
 // the home's advice to err.
-func (s *Sandboxes) reportReturn(ctx context.Context, at Place, err error) {
+func (s *Sandboxes) reportSendBack(ctx context.Context, at Place, err error) {
 	var back *proc.Failure
 	isNodeFailure := errors.Is(err, view.ErrCollect) || errors.As(err, new(fetchError))
 	if !errors.As(err, &back) || back.Op != core.AtHome && !isNodeFailure {
@@ -127,18 +127,18 @@ func (s *Sandboxes) reportReturn(ctx context.Context, at Place, err error) {
 	if strings.HasSuffix(reason, reasonBeingWritten) || strings.HasSuffix(reason, reasonLocked) {
 		return // the home already knows; see WhenInUse
 	}
-	l := machineQuery{Kind: queryReturned, Path: reason[:min(len(reason), maxPathLen)]}
+	l := machineQuery{Kind: queryCommandSentBack, Path: reason[:min(len(reason), maxPathLen)]}
 	if isNodeFailure {
 		l.Knows = []pathValue{{Path: s.Name}}
 	}
 	var needs *withheldError
 	if errors.As(err, &needs) {
-		l = machineQuery{Kind: queryNeeds, Path: needs.read}
+		l = machineQuery{Kind: queryShowAdvice, Path: needs.readPath}
 		for _, at := range needs.changes {
 			l.Path, l.Knows = cmp.Or(l.Path, at), append(l.Knows, pathValue{Path: at})
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, returnTimeout)
+	ctx, cancel := context.WithTimeout(ctx, sendBackReportTimeout)
 	defer cancel()
 	// Use a new client, because the streams of a sandbox may lead to another run in the same project.
 	home := &homeClient{key: at.Key, dial: func(ctx context.Context, key Key) (io.ReadWriteCloser, error) { return s.Dial(ctx, at.Home, key) }}
@@ -148,15 +148,15 @@ func (s *Sandboxes) reportReturn(ctx context.Context, at Place, err error) {
 		return
 	}
 	for _, at := range answer.Paths {
-		needs.showArgs = append(needs.showArgs, ShellWord(at))
+		needs.advisedShowArgs = append(needs.advisedShowArgs, ShellWord(at))
 	}
-	if needs.showArgs == nil {
-		needs.showArgs = []string{l.Path}
+	if needs.advisedShowArgs == nil {
+		needs.advisedShowArgs = []string{l.Path}
 	}
 }
 
-// answerReturn answers a queryNeeds or a queryReturned, with which a peer explains why it sends a command back.
-func (f *Folder) answerReturn(l *machineQuery, w *bufio.Writer) error {
+// answerSendBackReport answers a queryShowAdvice or a queryCommandSentBack, with which a peer explains why it sends a command back.
+func (f *Folder) answerSendBackReport(l *machineQuery, w *bufio.Writer) error {
 	back := returnOf(l)
 	var answer queryReply
 	if f.onReturned != nil {
@@ -169,12 +169,12 @@ func (f *Folder) answerReturn(l *machineQuery, w *bufio.Writer) error {
 	return writeQueryReply(w, &answer)
 }
 
-// returnOf returns the Return that a queryNeeds or a queryReturned describes.
+// returnOf returns the Return that a queryShowAdvice or a queryCommandSentBack describes.
 func returnOf(l *machineQuery) (back Return) {
 	switch {
-	case l.Kind == queryReturned && len(l.Knows) > 0:
+	case l.Kind == queryCommandSentBack && len(l.Knows) > 0:
 		return Return{Reason: "node " + l.Knows[0].Path + ": " + l.Path, IsNodeFailure: true}
-	case l.Kind == queryReturned:
+	case l.Kind == queryCommandSentBack:
 		return Return{Reason: l.Path}
 	case len(l.Knows) == 0 || l.Knows[0].Path != l.Path:
 		// Check the file's mode now, because the command may change the mode when it runs at home.
@@ -183,7 +183,7 @@ func returnOf(l *machineQuery) (back Return) {
 		}
 		back.Needs = []machine.Need{{Path: l.Path}}
 	}
-	for _, k := range l.Knows[:min(len(l.Knows), maxNeeds)] {
+	for _, k := range l.Knows[:min(len(l.Knows), maxReportedWithheldPaths)] {
 		back.Needs = append(back.Needs, machine.Need{Path: k.Path, Change: true})
 	}
 	return back

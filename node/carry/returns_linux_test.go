@@ -46,7 +46,7 @@ func TestASlowHomeLearnsOfEveryReturn(t *testing.T) {
 		f.WhenReturned(func(back Return) { got = append(got, back.Reason) })
 		f.WhenInUse(func(c *ConflictError) { got = append(got, c.Path) })
 		s := slowPeer(f)
-		s.reportReturn(t.Context(), Place{}, &proc.Failure{Op: core.AtHome, Err: errors.New("a: a reason")})
+		s.reportSendBack(t.Context(), Place{}, &proc.Failure{Op: core.AtHome, Err: errors.New("a: a reason")})
 		client := &homeClient{dial: func(ctx context.Context, key Key) (io.ReadWriteCloser, error) { return s.Dial(ctx, "", key) }}
 		defer client.close()
 		newMachineClient(client, t.TempDir()).resultIfInUse(t.Context(), &proc.Result{}, &view.Need{Why: errInUse}, "db")

@@ -87,14 +87,14 @@ func (s *Sandboxes) directory() string {
 	return s.dir
 }
 
-// checkCleaned gives up all sandboxes if their directory has been cleaned, so that the next command creates a new one.
+// resetIfDirCleaned gives up all sandboxes if their directory has been cleaned, so that the next command creates a new one.
 // It returns how often that has happened so far. If the number grows while a command runs, some of the command's files
 // may have been removed.
-func (s *Sandboxes) checkCleaned() int {
+func (s *Sandboxes) resetIfDirCleaned() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed || !slices.ContainsFunc(s.canaries, canary.isGone) {
-		return s.cleanups
+		return s.numExternalCleanups
 	}
 	for _, c := range s.views {
 		if c.retired = true; c.idleTimer != nil && c.idleTimer.Stop() {
@@ -108,6 +108,6 @@ func (s *Sandboxes) checkCleaned() int {
 	}
 	s.removeDir()
 	s.dir, s.removeDir, s.canaries, s.idle = "", nil, nil, nil
-	s.cleanups++
-	return s.cleanups
+	s.numExternalCleanups++
+	return s.numExternalCleanups
 }

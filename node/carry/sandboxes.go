@@ -44,23 +44,23 @@ type Sandboxes struct {
 	// Notice, unless it is nil, is called when a feature is not available on this node, with the reason.
 	Notice func(what string, why error)
 
-	mu          sync.Mutex
-	dir         string
-	removeDir   func()     // removes the directory that holds the sandboxes
-	cannotMount bool       // this machine cannot mount the files of a home
-	cache       *fileCache // the cache of the homes' files; nil before the first command
-	space       diskSpace
-	numCreated  int
-	idle        []*pooledSandbox
-	live        sync.WaitGroup
-	closed      bool
+	mu            sync.Mutex
+	dir           string
+	removeDir     func()     // removes the directory that holds the sandboxes
+	cannotMount   bool       // this machine cannot mount the files of a home
+	cache         *fileCache // the cache of the homes' files; nil before the first command
+	space         diskSpace
+	numCreated    int
+	idle          []*pooledSandbox
+	liveSandboxes sync.WaitGroup
+	closed        bool
 
 	views     []*machineView
 	lostViews int // how many views have lost their mounts
 
-	canaries []canary // files in dir that reveal, by vanishing, that another program has cleaned it
-	cleanups int      // how often another program has cleaned dir
-	restarts restartCounter
+	canaries            []canary // files in dir that reveal, by vanishing, that another program has cleaned it
+	numExternalCleanups int      // how often another program has cleaned dir
+	restarts            restartCounter
 }
 
 // A Key is a secret that identifies a carried directory. Only nodes that have a command of the job know it.
@@ -95,21 +95,21 @@ type Place struct {
 type pooledSandbox struct {
 	sandbox
 	Place
-	dir        string     // the local directory that holds all files of the sandbox
-	user       *proc.User // the owner of the files, or nil for the node's user
-	client     *homeClient
-	inputs     inputSpace
-	listing    *listing              // the home's list of files that the sandbox last showed, or nil
-	entries    []view.Entry          // the files that the sandbox shows, with directories before their contents
-	planted    map[string]view.Entry // the files that the sandbox shows, by path
-	opened     []string              // the files that commands have read in this sandbox
-	prefetcher atomic.Pointer[prefetcher]
-	idleTimer  *time.Timer
-	epoch      int // the value of Sandboxes.cleanups when the sandbox was created
+	dir                string     // the local directory that holds all files of the sandbox
+	user               *proc.User // the owner of the files, or nil for the node's user
+	client             *homeClient
+	inputs             inputSpace
+	listing            *listing              // the home's list of files that the sandbox last showed, or nil
+	entries            []view.Entry          // the files that the sandbox shows, with directories before their contents
+	filesByPath        map[string]view.Entry // the files that the sandbox shows, by path
+	openedFiles        []string              // the files that commands have read in this sandbox
+	prefetcher         atomic.Pointer[prefetcher]
+	idleTimer          *time.Timer
+	cleanupsAtCreation int // the value of Sandboxes.cleanups when the sandbox was created
 
-	omitted        map[string]string // for each path that was not sent, the reason and the remedy
-	pathErr        error             // why commands do not find the carried directory at Path, or nil if they do
-	nonResidentJob *Key              // the job in which WebAssembly programs need mounts and cannot stay loaded, or nil
+	omissionReasons  map[string]string // for each path that was not sent, the reason and the remedy
+	homePathMountErr error             // why commands do not find the carried directory at Path, or nil if they do
+	nonResidentJob   *Key              // the job in which WebAssembly programs need mounts and cannot stay loaded, or nil
 }
 
 const (
@@ -123,9 +123,9 @@ const (
 // the home, or is nil if there are none. The caller closes it.
 func (s *Sandboxes) Run(ctx context.Context, r *proc.Runner, c proc.Command, at Place) (res proc.Result, changes *proc.Capture) {
 	res, changes = s.runInterruptible(ctx, at, func(ctx context.Context) (proc.Result, *proc.Capture) {
-		return s.runRestarting(ctx, at.Key, func() (proc.Result, *proc.Capture) { return s.run(ctx, r, c, at) })
+		return s.runOrRequestRestart(ctx, at.Key, func() (proc.Result, *proc.Capture) { return s.run(ctx, r, c, at) })
 	})
-	s.reportReturn(ctx, at, res.Err)
+	s.reportSendBack(ctx, at, res.Err)
 	res.Err = PrintableError(res.Err)
 	return res, changes
 }
@@ -161,7 +161,7 @@ func (s *Sandboxes) runInDirMode(ctx context.Context, r *proc.Runner, c proc.Com
 	b.client.homeValidates.Store(at.Checks)
 	var mounting sync.WaitGroup
 	mounting.Go(func() { err = s.mount(b) })
-	list, unlisted := b.client.list(beforeStart(ctx))
+	list, unlisted := b.client.list(withHomeUnreachableTimeout(ctx))
 	mounting.Wait()
 	if err = cmp.Or(err, unlisted); err != nil {
 		return cannotRunResult(fmt.Errorf("cannot prepare the command's copy of the files from %s: %w", at.Home, err)), nil
@@ -191,7 +191,7 @@ func (s *Sandboxes) runInSandbox(ctx context.Context, b *pooledSandbox, l *listi
 	if err != nil {
 		return ran, nil, err
 	}
-	end := b.startPrefetch(ctx, slices.Concat(known, b.opened))
+	end := b.startPrefetch(ctx, slices.Concat(known, b.openedFiles))
 	unread := s.withStreams(ctx, at, c, func(ctx context.Context, c proc.Command) *proc.Result {
 		ran = s.runWatchingDisk(func() view.Result { return b.sandbox.Run(ctx, r, c) })
 		return &ran.Result
@@ -202,12 +202,12 @@ func (s *Sandboxes) runInSandbox(ctx context.Context, b *pooledSandbox, l *listi
 		return view.Result{Result: *unread}, release, nil
 	}
 	if _, ok := b.sandbox.(*mountedSandbox); ok {
-		b.pathErr = ran.Aside
+		b.homePathMountErr = ran.Aside
 	}
 	b.explainAbsolutePath(&ran.Result, c.Argv, c.Shell)
 	if s, ok := b.sandbox.(*mountedSandbox); ok {
 		var missed []string
-		b.opened, missed = s.accessedPaths()
+		b.openedFiles, missed = s.accessedPaths()
 		b.explainOmitted(&ran.Result, missed)
 	}
 	return ran, release, nil
@@ -265,7 +265,7 @@ func (s *Sandboxes) prepare(ctx context.Context, b *pooledSandbox, l *listing, c
 			return nil, nil, err
 		}
 	}
-	if err = b.plantLatest(ctx, l); err != nil {
+	if err = b.populateWithRetries(ctx, l); err != nil {
 		b.listing = nil
 		if fetches {
 			release()
@@ -296,8 +296,8 @@ func notStartedResult(err error) proc.Result {
 	return proc.Result{Start: time.Now(), Outcome: task.Outcome{State: task.Failed, Exit: proc.ExitFilchFailed, Err: err}}
 }
 
-// plant makes the sandbox match a list of files from the home, for the next command.
-func (b *pooledSandbox) plant(l *listing) error {
+// populate makes the sandbox match a list of files from the home, for the next command.
+func (b *pooledSandbox) populate(l *listing) error {
 	shown, isShown := b.sandbox.(*mountedSandbox)
 	if b.listing != nil && b.listing.sum == l.sum {
 		if isShown {
@@ -305,7 +305,7 @@ func (b *pooledSandbox) plant(l *listing) error {
 		}
 		return b.Plant(b.entries)
 	}
-	b.omitted = make(map[string]string)
+	b.omissionReasons = make(map[string]string)
 	all := slices.DeleteFunc(resolveHardLinks(l.entries), func(e view.Entry) bool {
 		if e.Mode == modeOmitted {
 			b.noteOmitted(&e)
@@ -323,12 +323,12 @@ func (b *pooledSandbox) plant(l *listing) error {
 	for _, e := range out { // links that lead outside the carried directory would point to the peer's own files
 		b.noteOmitted(&e)
 	}
-	b.listing, b.entries, b.planted = l, all, make(map[string]view.Entry, len(all))
+	b.listing, b.entries, b.filesByPath = l, all, make(map[string]view.Entry, len(all))
 	for _, e := range all {
-		b.planted[e.Path] = e
+		b.filesByPath[e.Path] = e
 	}
 	if isShown {
-		shown.setOmitted(b.omitted)
+		shown.setOmitted(b.omissionReasons)
 	}
 	return b.Plant(all)
 }
@@ -355,7 +355,7 @@ func (s *Sandboxes) acquireSandbox(at Place, u *proc.User) (*pooledSandbox, erro
 	}
 	s.openCache()
 	s.numCreated++
-	b := &pooledSandbox{Place: at, user: u, epoch: s.cleanups}
+	b := &pooledSandbox{Place: at, user: u, cleanupsAtCreation: s.numExternalCleanups}
 	b.client = s.newClient(at)
 	s.initDiskSpace()
 	b.inputs.space = &s.space
@@ -385,7 +385,7 @@ func (s *Sandboxes) acquireSandbox(at Place, u *proc.User) (*pooledSandbox, erro
 			return f, err
 		})
 	}
-	s.live.Add(1)
+	s.liveSandboxes.Add(1)
 	return b, nil
 }
 
@@ -422,7 +422,7 @@ func (s *Sandboxes) openCache() {
 	if s.cache != nil {
 		return
 	}
-	s.cache = &fileCache{near: s.Near}
+	s.cache = &fileCache{peerFetcher: s.Near}
 	if s.Store == nil {
 		return
 	}
@@ -438,7 +438,7 @@ func (s *Sandboxes) openCache() {
 func (s *Sandboxes) releaseSandbox(b *pooledSandbox) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closed || b.epoch != s.cleanups {
+	if s.closed || b.cleanupsAtCreation != s.numExternalCleanups {
 		go s.destroy(b)
 		return
 	}
@@ -452,7 +452,7 @@ func (s *Sandboxes) releaseSandbox(b *pooledSandbox) {
 }
 
 func (s *Sandboxes) destroy(b *pooledSandbox) {
-	defer s.live.Done()
+	defer s.liveSandboxes.Done()
 	b.client.close()
 	_ = errors.Join(b.sandbox.Close(), os.RemoveAll(b.dir)) // any leftovers are in a temporary directory
 }
@@ -472,7 +472,7 @@ func (s *Sandboxes) Close() {
 			s.destroy(b)
 		}
 	}
-	s.live.Wait()
+	s.liveSandboxes.Wait()
 	if s.removeDir != nil {
 		s.removeDir()
 	}

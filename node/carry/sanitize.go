@@ -30,7 +30,7 @@ func sanitizeList(list []view.Entry, at string) (all, out []view.Entry) {
 			e.Link = ""
 			p[e.Path] = e
 		}
-		if e.Mode&fs.ModeSymlink != 0 && p.leadsOut(&e, at) {
+		if e.Mode&fs.ModeSymlink != 0 && p.linkLeadsOutside(&e, at) {
 			out = append(out, e)
 		} else {
 			all = append(all, e)
@@ -58,10 +58,10 @@ func (p entryIndex) isValidHardLink(e view.Entry) bool {
 	return isFirst && first == e
 }
 
-// leadsOut reports whether a symbolic link leads outside the carried directory, directly or through other links. A path
+// linkLeadsOutside reports whether a symbolic link leads outside the carried directory, directly or through other links. A path
 // that is not in the index counts as a directory without links. A loop does not lead outside, since the kernel refuses
 // to follow it.
-func (p entryIndex) leadsOut(link *view.Entry, root string) bool {
+func (p entryIndex) linkLeadsOutside(link *view.Entry, root string) bool {
 	at, rest := path.Dir(link.Path), link.Link
 	for followed := 0; rest != ""; {
 		if rest[0] == '/' {

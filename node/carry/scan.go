@@ -17,9 +17,9 @@ type sharedScan struct {
 	err     error
 }
 
-// fresh returns the result of a directory walk that began after the call, so it has every change made before the call.
+// freshEntries returns the result of a directory walk that began after the call, so it has every change made before the call.
 // The caller must not modify it.
-func (s *sharedScan) fresh(walk func() ([]view.Entry, error)) ([]view.Entry, error) {
+func (s *sharedScan) freshEntries(walk func() ([]view.Entry, error)) ([]view.Entry, error) {
 	return s.walkAfter(s.numStarted.Load(), walk)
 }
 

@@ -15,12 +15,12 @@ import (
 type patternRule struct {
 	// parts are the pattern's path components, relative to the carried directory's root. Each is a pattern for
 	// path.Match, or "**" for any number of directories.
-	parts       []string
-	negated     bool
-	isLiteral   bool // the pattern is a path without wildcards, and is not negated
-	namesSecret bool // the pattern names a Secret path
-	isOutside   bool // the pattern leads outside the working directory
-	stripped    int  // how many leading components are dropped from the path in the sandbox
+	parts            []string
+	negated          bool
+	isLiteral        bool // the pattern is a path without wildcards, and is not negated
+	namesSecret      bool // the pattern names a Secret path
+	isOutside        bool // the pattern leads outside the working directory
+	numStrippedParts int  // how many leading components are dropped from the path in the sandbox
 }
 
 // A selection decides which files are transferred in one direction, to the peers or back. Paths are relative to the
@@ -66,7 +66,7 @@ func (w *selection) add(patterns []string) error {
 		if err != nil {
 			return err
 		}
-		w.onlyNamed = w.onlyNamed || !r.negated && !r.namesSecret && !r.isOutside && r.stripped == 0
+		w.onlyNamed = w.onlyNamed || !r.negated && !r.namesSecret && !r.isOutside && r.numStrippedParts == 0
 		if !r.isLiteral || i < last {
 			w.rules = append(w.rules, r)
 			continue
@@ -76,8 +76,8 @@ func (w *selection) add(patterns []string) error {
 			w.names[at] = &namedPath{patternRule: r}
 		}
 		w.names[at].refs++
-		if r.stripped > 0 {
-			w.homePaths[w.stripPrefix(at, r.stripped)] = at
+		if r.numStrippedParts > 0 {
+			w.homePaths[w.stripPrefix(at, r.numStrippedParts)] = at
 		}
 	}
 	return nil
@@ -96,7 +96,7 @@ func (w *selection) remove(paths []string) {
 		}
 		if n.refs--; n.refs == 0 {
 			delete(w.names, at)
-			delete(w.homePaths, w.stripPrefix(at, n.stripped))
+			delete(w.homePaths, w.stripPrefix(at, n.numStrippedParts))
 		}
 	}
 }
@@ -121,14 +121,14 @@ func (w *selection) parseRule(given string) (r patternRule, err error) {
 	}
 	r = patternRule{parts: parts(text), negated: not}
 	if i := strings.LastIndex(text, "/./"); i >= 0 {
-		r.stripped = len(parts(text[:max(i, 1)]))
+		r.numStrippedParts = len(parts(text[:max(i, 1)]))
 	}
 	for _, part := range r.parts {
 		if _, err := path.Match(part, ""); err != nil {
 			return r, fmt.Errorf("%q is not a valid pattern: it has an unclosed bracket or a trailing backslash", given)
 		}
 	}
-	if countLiteralParts(r.parts) < r.stripped {
+	if countLiteralParts(r.parts) < r.numStrippedParts {
 		return r, fmt.Errorf("%q: the part before \"/./\" must be a directory name without wildcards; write one pattern for each directory", given)
 	}
 	r.isLiteral = !not && countLiteralParts(r.parts) == len(r.parts)
@@ -136,7 +136,7 @@ func (w *selection) parseRule(given string) (r patternRule, err error) {
 	if r.isOutside = len(inside) < len(dir) || !slices.Equal(inside[:len(dir)], dir); !r.isOutside {
 		inside = inside[len(dir):]
 	}
-	r.namesSecret = secretIndex(inside) >= 0
+	r.namesSecret = secretComponentIndex(inside) >= 0
 	return r, nil
 }
 
@@ -221,7 +221,7 @@ func (w *selection) match(at string) (travels bool, moved int) {
 	travels = !w.onlyNamed && !w.isOutsideWorkDir(at)
 	named := false
 	judge := func(r *patternRule) {
-		travels, moved = !r.negated, r.stripped
+		travels, moved = !r.negated, r.numStrippedParts
 		named = travels && (named || r.namesSecret)
 	}
 	for i := range w.rules {
@@ -284,10 +284,10 @@ func (w *selection) homePath(box string) string {
 		}
 	}
 	for _, r := range slices.Backward(w.rules) {
-		if r.stripped == 0 || w.isOutsideWorkDir(box) {
+		if r.numStrippedParts == 0 || w.isOutsideWorkDir(box) {
 			continue
 		}
-		at := path.Join(literalPath(r.parts[:r.stripped]), strings.TrimPrefix(box, w.workDir))
+		at := path.Join(literalPath(r.parts[:r.numStrippedParts]), strings.TrimPrefix(box, w.workDir))
 		if matchesPath(r.parts, splitPath(at)) {
 			return at
 		}
@@ -333,7 +333,7 @@ func (w *selection) groupedRoots() *rootGroups {
 	}
 	g := &rootGroups{byDir: make(map[string][]string)}
 	for _, at := range w.rootsLocked() {
-		if n := w.names[at]; n != nil && n.stripped == 0 {
+		if n := w.names[at]; n != nil && n.numStrippedParts == 0 {
 			g.byDir[path.Dir(at)] = append(g.byDir[path.Dir(at)], at)
 		} else {
 			g.others = append(g.others, at)

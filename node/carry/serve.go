@@ -108,9 +108,9 @@ func (f *Folder) Serve(s io.ReadWriter) error {
 		case requestInputSeek:
 			err = f.answerInputSeek(r, w)
 		case requestOutput:
-			err = f.answerShow(r, w)
-		case requestInterrupted:
-			err = f.answerInterrupted(r, w)
+			err = f.receiveOutput(r, w)
+		case requestInterruptedUpload:
+			err = f.receiveInterruptedChanges(r, w)
 		default:
 			err = errProtocol
 		}
@@ -156,10 +156,10 @@ func (f *Folder) answerList(r *bufio.Reader, w *bufio.Writer, versions bool) err
 	if err != nil {
 		return err
 	}
-	if f.snapshotOf() != nil { // in directory mode, the peer's programs would replace the snapshot's
+	if f.servedSnapshot() != nil { // in directory mode, the peer's programs would replace the snapshot's
 		return writeFailure(w, errors.New("the job uses a snapshot of another machine's files, so it can run only on Linux nodes that have permission to mount that snapshot"))
 	}
-	all, err := f.scan.fresh(f.Entries)
+	all, err := f.scan.freshEntries(f.Entries)
 	if err != nil {
 		return writeFailure(w, err)
 	}
@@ -169,7 +169,7 @@ func (f *Folder) answerList(r *bufio.Reader, w *bufio.Writer, versions bool) err
 			all[i].Version = 0
 		}
 	}
-	_, err = w.Write(appendDifference(append(binary.AppendVarint([]byte{replyList}, time.Now().UnixNano()), f.locator.wantsFlag()|wantsAppends|wantsSparse|wantsHardLinks), all, has))
+	_, err = w.Write(appendDifference(append(binary.AppendVarint([]byte{replyList}, time.Now().UnixNano()), f.locator.wantsCachedFilesFlag()|wantsAppends|wantsSparse|wantsHardLinks), all, has))
 	return err
 }
 
@@ -231,7 +231,7 @@ func (f *Folder) answerPieceHashes(r *bufio.Reader, w *bufio.Writer) error {
 
 // hashPieces calls found with the hash of each piece of a file. It fails if the file no longer matches e.
 func (f *Folder) hashPieces(e *view.Entry, found func(store.Hash) error) error {
-	file, err := f.openIdle(e)
+	file, err := f.openIfNotInUse(e)
 	if err != nil {
 		return err
 	}
@@ -262,7 +262,7 @@ func (f *Folder) answerRead(e *view.Entry, r *bufio.Reader, w *bufio.Writer) err
 	if part[0] > uint64(e.Size) || part[1] > uint64(e.Size)-part[0] {
 		return errProtocol
 	}
-	file, err := f.openIdle(e)
+	file, err := f.openIfNotInUse(e)
 	if err != nil {
 		return writeFailure(w, err)
 	}

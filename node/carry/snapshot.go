@@ -38,8 +38,8 @@ var (
 	_ servedMachine = (*lazySnapshot)(nil)
 )
 
-// aboutOf returns the user and platform of a machine. For a snapshot, it returns the complete description.
-func aboutOf(m servedMachine) (a snapshot.About) {
+// describeMachine returns the user and platform of a machine. For a snapshot, it returns the complete description.
+func describeMachine(m servedMachine) (a snapshot.About) {
 	if g, ok := m.(*lazySnapshot); ok {
 		return g.About
 	}
@@ -59,7 +59,7 @@ func (s *Sandboxes) OpenSnapshot(at, dir string, since time.Time, from Place) (*
 	if err != nil {
 		return nil, fmt.Errorf("cannot open the stored copy of the directory %s: %w", dir, err)
 	}
-	f := &Folder{dir: dir, givenDir: dir, id: rand.Text(), since: since}
+	f := &Folder{dir: dir, unresolvedDir: dir, tempNameID: rand.Text(), commandsStartedAt: since}
 	f.locator = newLocator(f)
 	if f.root, err = kept.Root().OpenRoot(strings.TrimPrefix(dir, "/")); err == nil {
 		f.send, err = newSelection("", "", nil)
@@ -71,9 +71,9 @@ func (s *Sandboxes) OpenSnapshot(at, dir string, since time.Time, from Place) (*
 	return f, nil
 }
 
-// snapshotOf returns the snapshot that contains the carried directory, or nil if the carried directory has this
+// servedSnapshot returns the snapshot that contains the carried directory, or nil if the carried directory has this
 // machine's own files.
-func (f *Folder) snapshotOf() *snapshot.Snapshot {
+func (f *Folder) servedSnapshot() *snapshot.Snapshot {
 	if g, ok := f.machine.(*lazySnapshot); ok {
 		return g.Snapshot
 	}
@@ -96,8 +96,8 @@ type snapshotRequest struct {
 
 func (q *snapshotRequest) code(c *pack.Coder) {
 	extra := c.Open(2)
-	pack.List(c, &q.Folders, maxNames, 1, codePath)
-	pack.List(c, &q.Programs, maxNames, 1, codePath)
+	pack.List(c, &q.Folders, maxListLen, 1, codePath)
+	pack.List(c, &q.Programs, maxListLen, 1, codePath)
 	c.Close(extra)
 }
 
@@ -118,11 +118,11 @@ func (a *snapshotReply) code(c *pack.Coder) {
 	extra := c.Open(3)
 	a.About.Code(c)
 	c.I64(&a.Clock)
-	pack.List(c, &a.Folders, maxNames, 6, func(c *pack.Coder, f *snapshotDir) {
+	pack.List(c, &a.Folders, maxListLen, 6, func(c *pack.Coder, f *snapshotDir) {
 		extra := c.Open(3)
 		codePath(c, &f.Path)
 		codeDir(c, &f.Folder)
-		pack.List(c, &f.Hashes, maxNames, 1, func(c *pack.Coder, h *uint64) { c.U64(h) })
+		pack.List(c, &f.Hashes, maxListLen, 1, func(c *pack.Coder, h *uint64) { c.U64(h) })
 		c.Close(extra)
 	})
 	c.Close(extra)
@@ -153,7 +153,7 @@ func (f *Folder) buildSnapshotReply(q *snapshotRequest) (a snapshotReply, err er
 		return a, errors.New("cannot take a snapshot of the job's files, because the originals are on another machine")
 	}
 	if len(q.Folders) == 0 {
-		a.About = aboutOf(m)
+		a.About = describeMachine(m)
 		a.About.Kept = m.Kept()
 		for _, program := range q.Programs {
 			a.About.Trail = append(a.About.Trail, f.trailFor(program)...)

@@ -65,7 +65,7 @@ func (l *laptop) boxes(t *testing.T) *Sandboxes {
 		}()
 		return here, nil
 	}}
-	t.Cleanup(s.live.Wait)
+	t.Cleanup(s.liveSandboxes.Wait)
 	return s
 }
 
@@ -183,7 +183,7 @@ func TestResultsAreTakenTwice(t *testing.T) {
 		}
 		return append(c.appendTo(nil), text...)
 	}
-	results := slices.Concat([]byte{machineResults}, result(view.Created, "new", "result"), result(view.Changed, "both", "theirs"), result(view.Deleted, "gone", ""), []byte{endOfResults})
+	results := slices.Concat([]byte{machineResultsMarker}, result(view.Created, "new", "result"), result(view.Changed, "both", "theirs"), result(view.Deleted, "gone", ""), []byte{endOfResults})
 	if got, err := f.Take(bytes.NewReader(results), true, "7"); err != nil || got.Err() != nil || len(got.New) != 1 || got.Changed != 3 {
 		t.Fatalf("%+v, %v", got, err)
 	}
@@ -219,7 +219,7 @@ func TestWhatWasCopiedNeedsNoSource(t *testing.T) {
 	is := view.Entry{Path: strings.TrimPrefix(filepath.Join(l.dir, "in"), "/"), Mode: 0o644, Size: info.Size(), MTime: info.ModTime().UnixNano()}
 	c := fileChange{Change: view.Change{Entry: is, Op: view.Created, From: is.Path, Source: is}}
 	c.Path = strings.TrimPrefix(filepath.Join(l.dir, "copy"), "/")
-	borrowed := slices.Concat([]byte{machineResults}, c.appendTo(nil), []byte{endOfResults})
+	borrowed := slices.Concat([]byte{machineResultsMarker}, c.appendTo(nil), []byte{endOfResults})
 	if needs, err := f.NeedsFiles(bytes.NewReader(borrowed)); err != nil || !needs {
 		t.Errorf("it needs a file: %v, %v", needs, err)
 	}

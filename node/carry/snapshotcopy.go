@@ -26,12 +26,12 @@ type snapshotCopier struct {
 	about  snapshot.About
 
 	// extraFiles holds settings files and files that the job's programs usually open, outside the fully copied trees.
-	extraFiles    map[string]bool
-	requestedDirs map[string]bool // directories that are already requested or queued
-	firstNames    map[[2]uint64]string
-	hardLinks     [][2]string // for each extra hard link, its own path and the first path of the file
-	files         []snapshotFile
-	totalBytes    int64 // the total size of the files to copy
+	extraFiles       map[string]bool
+	requestedDirs    map[string]bool // directories that are already requested or queued
+	firstPathByInode map[[2]uint64]string
+	hardLinks        [][2]string // for each extra hard link, its own path and the first path of the file
+	files            []snapshotFile
+	totalBytes       int64 // the total size of the files to copy
 
 	copiedBytes atomic.Int64 // how many bytes have been written to the snapshot
 }
@@ -45,8 +45,8 @@ type snapshotFile struct {
 const (
 	// maxDirsPerRequest is how many directories a snapshotCopier requests at once.
 	maxDirsPerRequest = 200
-	// maxSnapshotBatches is how many batches of files are fetched at a time.
-	maxSnapshotBatches = 8
+	// maxConcurrentCopyBatches is how many batches of files are fetched at a time.
+	maxConcurrentCopyBatches = 8
 )
 
 // A Copying reports the progress of a snapshot: its total size and the part that is done, in bytes.
@@ -114,7 +114,7 @@ func (s *Sandboxes) makeSnapshot(ctx context.Context, from Place, programs []str
 		return err
 	}
 	defer to.Close()
-	c := &snapshotCopier{client: source, maker: to, extraFiles: make(map[string]bool), requestedDirs: make(map[string]bool), firstNames: make(map[[2]uint64]string)}
+	c := &snapshotCopier{client: source, maker: to, extraFiles: make(map[string]bool), requestedDirs: make(map[string]bool), firstPathByInode: make(map[[2]uint64]string)}
 	if err := c.copyTree(ctx, programs); err != nil {
 		return err
 	}
@@ -161,8 +161,8 @@ func (s *Sandboxes) openClient(from Place) (c *homeClient, done func(), err erro
 	s.openCache()
 	c = s.newClient(from)
 	c.hello, c.key = appendText([]byte{requestPeerName}, s.Name), from.Key
-	s.live.Add(1)
-	return c, func() { c.close(); s.live.Done() }, nil
+	s.liveSandboxes.Add(1)
+	return c, func() { c.close(); s.liveSandboxes.Done() }, nil
 }
 
 // askSnapshot asks the home for directory listings or, if q names no directory, for what a snapshot should include.
@@ -257,11 +257,11 @@ func (c *snapshotCopier) addDir(f *snapshotDir) (more []string, err error) {
 				more = append(more, at)
 			}
 		case e.Type() == tree.TypeFile && !e.Withheld && (mine || isOwn || c.extraFiles[at]):
-			if id := [2]uint64{e.Dev, e.Ino}; e.Nlink > 1 && c.firstNames[id] != "" {
-				c.hardLinks = append(c.hardLinks, [2]string{at, c.firstNames[id]})
+			if id := [2]uint64{e.Dev, e.Ino}; e.Nlink > 1 && c.firstPathByInode[id] != "" {
+				c.hardLinks = append(c.hardLinks, [2]string{at, c.firstPathByInode[id]})
 				continue
 			} else if e.Nlink > 1 {
-				c.firstNames[id] = at
+				c.firstPathByInode[id] = at
 			}
 			c.files = append(c.files, snapshotFile{at, *e})
 			c.totalBytes += e.Size
@@ -291,7 +291,7 @@ func (c *snapshotCopier) copyContents(ctx context.Context) error {
 		c.files = c.files[len(some):]
 		return some
 	}
-	errs := make([]error, maxSnapshotBatches)
+	errs := make([]error, maxConcurrentCopyBatches)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var all sync.WaitGroup
@@ -327,7 +327,7 @@ func (c *snapshotCopier) copyBatch(ctx context.Context, to *snapshot.Maker, some
 	}
 	for i := range some {
 		err := c.copyFile(ctx, to, &some[i], asked[i])
-		for tries := 0; err != nil && hasChanged(err) && tries < maxCopyRetries && ctx.Err() == nil; tries++ {
+		for tries := 0; err != nil && isFileChangedError(err) && tries < maxCopyRetries && ctx.Err() == nil; tries++ {
 			if err = c.refreshEntry(ctx, &some[i]); err == nil {
 				e := versionedEntry(some[i].path, &some[i].entry)
 				e.MTime -= c.client.clockOffset

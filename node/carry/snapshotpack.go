@@ -21,12 +21,12 @@ import (
 const (
 	packedFormat = 1
 
-	packedDir      = 'd'
-	packedLink     = 'l'
-	packedFile     = 'f' // a regular file; its contents follow, in the format of sparseEncoder
-	packedHollow   = 'h' // a placeholder for a file without its contents
-	packedHardLink = 'n' // a hard link to the file in Link
-	packedDeleted  = 'x'
+	packedDir         = 'd'
+	packedLink        = 'l'
+	packedFile        = 'f' // a regular file; its contents follow, in the format of sparseEncoder
+	packedPlaceholder = 'h' // a placeholder for a file without its contents
+	packedHardLink    = 'n' // a hard link to the file in Link
+	packedDeleted     = 'x'
 )
 
 // PackSnapshot writes an archive of the whole snapshot in dir. It must be called before any results are applied to it.
@@ -42,7 +42,7 @@ func PackSnapshot(dir string, to io.Writer) error {
 // the position from. It returns the position for the next call. The function pack writes an archive of the new files
 // for UnpackSnapshot.
 func (f *Folder) PackGrown(dir string, from int64, keep func(pack func(io.Writer) error) error) (to int64, err error) {
-	return f.snapshotOf().Grown(from, func(paths []string) error {
+	return f.servedSnapshot().Grown(from, func(paths []string) error {
 		return keep(func(w io.Writer) error { return packPaths(dir, paths, w) })
 	})
 }
@@ -81,7 +81,7 @@ func packPath(root *os.Root, at string, first map[store.Inode]string, w io.Write
 		kind = packedLink
 		e.Link, err = root.Readlink(at)
 	case e.Mode&snapshot.Hollow != 0:
-		kind, e.Size = packedHollow, info.Size()
+		kind, e.Size = packedPlaceholder, info.Size()
 	default:
 		kind, e.Size = packedFile, info.Size()
 		if inode, several := store.HasNames(info); several {
@@ -162,7 +162,7 @@ func unpackPath(root *os.Root, kind byte, e *view.Entry, r *bufio.Reader) error 
 		return root.Symlink(e.Link, e.Path)
 	case packedHardLink:
 		return root.Link(e.Link, e.Path)
-	case packedHollow:
+	case packedPlaceholder:
 		mode |= snapshot.Hollow
 	case packedFile:
 	default:

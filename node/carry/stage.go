@@ -26,7 +26,7 @@ type stagedFile struct {
 	onlyForLinks bool   // the file gets no final name itself, but other hard links to it may
 	firstLink    string // for an extra hard link, the temporary name of the file's first link
 
-	old           fs.FileInfo         // the file at the destination when the result file arrived, or nil
+	existingFile  fs.FileInfo         // the file at the destination when the result file arrived, or nil
 	perm          fs.FileMode         // the permissions that the result file gets
 	attributes    *replace.Attributes // the ACL and other attributes to set, or nil for those of a new file
 	cannotReplace error               // why replacing the old file would lose attributes, or nil
@@ -36,39 +36,39 @@ type stagedFile struct {
 
 // A delivery holds the options and the state for applying the results of one command to a carried directory.
 type delivery struct {
-	succeeded     bool      // the command has succeeded
-	atomic        bool      // all changes are applied or none; see Apply
-	dryRun        bool      // nothing is written; see Check
-	mayGuess      bool      // the command cannot run at home, so guessed file attributes are better than a conflict
-	afterConflict bool      // an earlier attempt to apply the results found a conflict, and that file must not change
-	keepExisting  bool      // a fact that the command relied on no longer holds, so no existing file is replaced
-	absent        []string  // paths that the command created and removed again, and that must not exist at home
-	suffix        string    // the text that is added to the names of conflicting files
-	appending     Appending // records file sizes before appends; nil if these results cannot have been applied before
-	overrides     bool      // the changes were made on a snapshot's original machine, so they replace any existing file
-	intoSnapshot  bool      // the files go into a snapshot, which no process uses and which has no attributes
-	workDir       string    // the directory in which the command ran
+	succeeded          bool      // the command has succeeded
+	atomic             bool      // all changes are applied or none; see Apply
+	dryRun             bool      // nothing is written; see Check
+	mayGuessAttributes bool      // the command cannot run at home, so guessed file attributes are better than a conflict
+	afterConflict      bool      // an earlier attempt to apply the results found a conflict, and that file must not change
+	keepExisting       bool      // a fact that the command relied on no longer holds, so no existing file is replaced
+	mustBeAbsent       []string  // paths that the command created and removed again, and that must not exist at home
+	conflictSuffix     string    // the text that is added to the names of conflicting files
+	appendRecorder     Appending // records file sizes before appends; nil if these results cannot have been applied before
+	replacesAnyFile    bool      // the changes were made on a snapshot's original machine, so they replace any existing file
+	intoSnapshot       bool      // the files go into a snapshot, which no process uses and which has no attributes
+	workDir            string    // the directory in which the command ran
 
-	tx           *replace.Tx
-	conflict     error // the first reason why the results cannot be committed
-	settled      bool  // the changes can no longer be undone
-	deletes      bool  // the command's deletions are applied; see appliesDeletions
-	numTempNames int   // how many temporary names have been used
+	tx               *replace.Tx
+	conflict         error // the first reason why the results cannot be committed
+	committed        bool  // the changes can no longer be undone
+	deletionsEnabled bool  // the command's deletions are applied; see appliesDeletions
+	numTempNames     int   // how many temporary names have been used
 
-	// sentLinks holds, for each hard-linked file, its paths that are sent to peers; see hasUnsentLinks.
-	sentLinks map[store.Inode][]string
+	// sentPathsByInode holds, for each hard-linked file, its paths that are sent to peers; see hasUnsentLinks.
+	sentPathsByInode map[store.Inode][]string
 
 	files                           []stagedFile
 	deleted, dirs, attributeChanges []fileChange
 	isDeleted                       map[string]bool        // paths that the command has deleted, or replaced by a directory
 	replaced                        map[string]bool        // the existing files that result files have replaced
 	newDirs                         map[string]bool        // directories to create once all result files have arrived
-	displaced                       map[string]fs.FileInfo // the files that new directories replace
-	incoming                        map[string]bool        // the paths of the result files, in lower case
-	// stagedByLink holds the temporary name of each hard-linked result file, by the sandbox path of its first link.
-	stagedByLink map[string]string
-	// stagedBySource holds the temporary names of renamed or linked files, by their old path.
-	stagedBySource map[string]string
+	filesReplacedByDirs             map[string]fs.FileInfo // the files that new directories replace
+	lowercaseResultPaths            map[string]bool        // the paths of the result files, in lower case
+	// tempPathByFirstLink holds the temporary name of each hard-linked result file, by the sandbox path of its first link.
+	tempPathByFirstLink map[string]string
+	// tempPathByOldPath holds the temporary names of renamed or linked files, by their old path.
+	tempPathByOldPath map[string]string
 	// savedDirTimes holds the modification times of directories before results were written to them.
 	savedDirTimes map[string]time.Time
 	savedDirModes map[string]fs.FileMode // the original modes of directories that were made writable
@@ -81,14 +81,14 @@ type delivery struct {
 
 func (d *delivery) begin(root fileRoot) {
 	d.tx, d.syncSlots = replace.Begin(root), make(chan struct{}, maxConcurrentSyncs)
-	d.isDeleted, d.newDirs, d.incoming, d.unsyncedDirs = make(map[string]bool), make(map[string]bool), make(map[string]bool), make(map[string]bool)
-	d.stagedByLink, d.stagedBySource, d.replaced = make(map[string]string), make(map[string]string), make(map[string]bool)
-	d.displaced, d.savedDirTimes, d.savedDirModes = make(map[string]fs.FileInfo), make(map[string]time.Time), make(map[string]fs.FileMode)
+	d.isDeleted, d.newDirs, d.lowercaseResultPaths, d.unsyncedDirs = make(map[string]bool), make(map[string]bool), make(map[string]bool), make(map[string]bool)
+	d.tempPathByFirstLink, d.tempPathByOldPath, d.replaced = make(map[string]string), make(map[string]string), make(map[string]bool)
+	d.filesReplacedByDirs, d.savedDirTimes, d.savedDirModes = make(map[string]fs.FileInfo), make(map[string]time.Time), make(map[string]fs.FileMode)
 }
 
-// stepDone makes the last file change final at once, unless the results are applied atomically and it may have to be
+// commitUnlessAtomic makes the last file change final at once, unless the results are applied atomically and it may have to be
 // undone.
-func (d *delivery) stepDone() {
+func (d *delivery) commitUnlessAtomic() {
 	if !d.atomic {
 		d.tx.Keep()
 	}
@@ -104,15 +104,15 @@ func (d *delivery) startSync(file *os.File, path string) {
 	d.syncing.Go(func() {
 		defer func() { <-d.syncSlots }()
 		if err := errors.Join(file.Sync(), file.Close()); err != nil {
-			err = writeError(path, err)
+			err = resultWriteError(path, err)
 			d.syncErr.CompareAndSwap(nil, &err)
 		}
 	})
 }
 
-// writeError returns the error for a result file that could not be written. It names the file's final path instead of
+// resultWriteError returns the error for a result file that could not be written. It names the file's final path instead of
 // the temporary one.
-func writeError(path string, err error) error {
+func resultWriteError(path string, err error) error {
 	if hidden := new(fs.PathError); errors.As(err, &hidden) {
 		err = hidden.Err
 	}
@@ -152,20 +152,20 @@ func (f *Folder) stage(d *delivery, next stagedFile, contents io.Reader) error {
 	d.files = append(d.files, next)
 	s, up := &d.files[len(d.files)-1], d.stagingDir(next.Path)
 	if !s.onlyForLinks {
-		d.incoming[strings.ToLower(s.Path)] = true
-		s.old, _ = d.lstat(s.Path)
+		d.lowercaseResultPaths[strings.ToLower(s.Path)] = true
+		s.existingFile, _ = d.lstat(s.Path)
 	}
 	if s.Mode.IsRegular() {
 		f.planPermissions(d, s, up)
 	}
 	if d.dryRun || d.atomic && d.conflict != nil {
-		d.stagedBySource[s.From] = s.From
+		d.tempPathByOldPath[s.From] = s.From
 		return nil
 	}
 	s.tempPath = f.newTempPath(d, up)
 	d.tx.Stage(s.tempPath)
 	if s.isFirstLink() {
-		d.stagedByLink[s.sandboxPath] = s.tempPath
+		d.tempPathByFirstLink[s.sandboxPath] = s.tempPath
 	}
 	if s.From != "" && !d.atomic && !f.isUnchanged(&s.Source) && f.isUnchanged(&s.Entry) {
 		s.Source = s.Entry // an earlier attempt to apply these results has already moved the file
@@ -214,7 +214,7 @@ func (f *Folder) stageFile(d *delivery, s *stagedFile, dir *os.Root, contents io
 	var n int64
 	switch {
 	case s.From != "":
-		n, err = f.copyUnchanged(sparseFile{file}, &s.Source)
+		n, err = f.copyIfUnchanged(sparseFile{file}, &s.Source)
 	case s.isExtraLink():
 		n, err = f.copyStaged(sparseFile{file}, s.firstLink, s.Size)
 	default:
@@ -227,7 +227,7 @@ func (f *Folder) stageFile(d *delivery, s *stagedFile, dir *os.Root, contents io
 		err = file.Truncate(s.Size) // the file may end with a hole
 	}
 	if err != nil {
-		return writeError(filepath.Join(f.dir, s.Path), errors.Join(err, file.Close()))
+		return resultWriteError(filepath.Join(f.dir, s.Path), errors.Join(err, file.Close()))
 	}
 	err = errors.Join(dir.Chtimes(name, time.Time{}, time.Unix(0, s.MTime)), f.setPermissions(d, s, file))
 	d.startSync(file, filepath.Join(f.dir, s.Path))

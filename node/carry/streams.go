@@ -25,7 +25,7 @@ const maxOutputChunk = 1 << 20
 // be called before the Folder is used.
 func (f *Folder) Show(show func(stream int, at int64, text []byte) error) { f.onOutput = show }
 
-func (f *Folder) answerShow(r *bufio.Reader, w *bufio.Writer) error {
+func (f *Folder) receiveOutput(r *bufio.Reader, w *bufio.Writer) error {
 	var q [3]uint64
 	for i := range q {
 		var err error

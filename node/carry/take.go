@@ -68,7 +68,7 @@ type Appending func(path string, size int64) (first int64)
 // TakeOnce is like Take, for changes that a process may have been applying when it was killed. Text that was already
 // appended is not appended again. appending may be nil.
 func (f *Folder) TakeOnce(data io.Reader, succeeded bool, name string, appending Appending) (Taken, error) {
-	return f.deliver(data, &delivery{succeeded: succeeded, suffix: name, appending: appending})
+	return f.deliver(data, &delivery{succeeded: succeeded, conflictSuffix: name, appendRecorder: appending})
 }
 
 // deliver applies the changes in data according to the options in d.
@@ -76,16 +76,16 @@ func (f *Folder) deliver(data io.Reader, d *delivery) (t Taken, err error) {
 	deliveryMu.Lock()
 	defer deliveryMu.Unlock()
 	r := bufio.NewReaderSize(data, 64<<10)
-	d.overrides, d.workDir = isObserved(r), f.Dir()
-	d.intoSnapshot = d.overrides || f.snapshotOf() != nil
+	d.replacesAnyFile, d.workDir = hasObservedMarker(r), f.Dir()
+	d.intoSnapshot = d.replacesAnyFile || f.servedSnapshot() != nil
 	if !f.readMachineMarker(r) {
 		return f.deliverToRoot(r, d)
 	}
-	if _, err := os.Stat(f.dir); err != nil && f.snapshotOf() == nil {
+	if _, err := os.Stat(f.dir); err != nil && f.servedSnapshot() == nil {
 		// The carried directory was moved, and would be recreated with only these changes.
 		return t, err
 	}
-	d.succeeded, d.workDir = d.succeeded || d.overrides, strings.TrimPrefix(filepath.Join(f.dir, f.Dir()), "/")
+	d.succeeded, d.workDir = d.succeeded || d.replacesAnyFile, strings.TrimPrefix(filepath.Join(f.dir, f.Dir()), "/")
 	t, err = f.machineRoot.deliverToRoot(r, d)
 	f.makeRelative(t.Conflict)
 	if conflict := new(ConflictError); errors.As(err, &conflict) {
@@ -102,13 +102,13 @@ func (f *Folder) deliverToRoot(r *bufio.Reader, d *delivery) (t Taken, err error
 	defer d.tx.Close()
 	defer f.restoreDirModes(d)
 	err = f.receive(r, d, &t)
-	d.deletes = f.appliesDeletions(d)
+	d.deletionsEnabled = f.appliesDeletions(d)
 	if err = errors.Join(err, d.waitSynced()); err == nil && len(t.Refused) == 0 && d.atomic {
 		err = f.checkConflicts(d)
 	}
 	if err == nil && len(t.Refused) == 0 && !d.dryRun {
 		if err = f.apply(d, &t); err == nil {
-			f.applyTimes(r, d)
+			f.applyDirAndSymlinkTimes(r, d)
 			return t, nil
 		}
 	}
@@ -153,10 +153,10 @@ func (f *Folder) apply(d *delivery, t *Taken) error {
 		return err
 	}
 	d.tx.Settle()
-	d.settled = true
+	d.committed = true
 	f.restoreDirModes(d)
 	for _, c := range slices.Backward(d.dirs) {
-		if err := f.finishDir(d, &c); err != nil {
+		if err := f.setDirModeAndTime(d, &c); err != nil {
 			return err
 		}
 	}
@@ -175,7 +175,7 @@ func (f *Folder) receive(r *bufio.Reader, d *delivery, t *Taken) error {
 			return fmt.Errorf("the command's result files arrived incomplete: %w", err)
 		}
 		contents := c.contents(r)
-		switch c.overrides = d.overrides; {
+		switch c.replacesAnyFile = d.replacesAnyFile; {
 		case !atHome(&c):
 			if f.isForbidden(&c) {
 				t.Refused = append(t.Refused, "/"+c.Path)
@@ -199,7 +199,7 @@ func (f *Folder) receive(r *bufio.Reader, d *delivery, t *Taken) error {
 			d.attributeChanges = append(d.attributeChanges, c)
 			t.Changed, t.Old = t.Changed+1, append(t.Old, c.Path)
 		default:
-			err = f.stage(d, stagedFile{fileChange: c, appends: f.canAppend(&c) || d.isInNewDir(c.Path) && c.isAppend(), firstLink: d.stagedByLink[c.Link]}, contents)
+			err = f.stage(d, stagedFile{fileChange: c, appends: f.canAppend(&c) || d.isInNewDir(c.Path) && c.isAppend(), firstLink: d.tempPathByFirstLink[c.Link]}, contents)
 		}
 		if err != nil {
 			return withPath(c.Path, err)
@@ -220,7 +220,7 @@ func (f *Folder) placeAll(d *delivery, files []stagedFile, t *Taken) error {
 			return withPath(s.Path, err)
 		}
 		d.unsyncedDirs[path.Dir(s.Path)] = true
-		d.stepDone()
+		d.commitUnlessAtomic()
 	}
 	return nil
 }
@@ -229,7 +229,7 @@ func (f *Folder) placeAll(d *delivery, files []stagedFile, t *Taken) error {
 // otherwise uses a different name.
 func (f *Folder) place(d *delivery, s *stagedFile, t *Taken) error {
 	err := fs.ErrExist
-	if s.old == nil || s.appends {
+	if s.existingFile == nil || s.appends {
 		err = d.tx.Create(s.tempPath, s.Path)
 	}
 	switch {
@@ -246,22 +246,22 @@ func (f *Folder) place(d *delivery, s *stagedFile, t *Taken) error {
 		switch err = f.overwrite(d, s); {
 		case err == nil:
 			t.Old, d.replaced[s.Path] = append(t.Old, s.Path), true
-		case isConflict(err) && f.isCache(s.Path):
+		case isConflict(err) && f.isInToolCache(s.Path):
 			return nil
 		case isConflict(err) && !d.atomic:
-			return f.placeBeside(d, s, t)
+			return f.saveConflictCopy(d, s, t)
 		default:
 			return err
 		}
 	}
 	t.Changed++
-	f.notePlaced(s.Path)
+	f.noteResultWritten(s.Path)
 	return nil
 }
 
-func (f *Folder) notePlaced(at string) {
+func (f *Folder) noteResultWritten(at string) {
 	if !f.send.includes(at) {
-		f.placedUnsent.Store(at, true)
+		f.unsentResultPaths.Store(at, true)
 	}
 }
 
@@ -286,17 +286,17 @@ func (f *Folder) overwrite(d *delivery, s *stagedFile) error {
 	case d.intoSnapshot:
 		return d.tx.Replace(s.tempPath, s.Path, info, replace.Ignored)
 	}
-	return d.tx.Replace(s.tempPath, s.Path, cmp.Or(s.old, info), d.blockingUse(s.writtenInPlace()))
+	return d.tx.Replace(s.tempPath, s.Path, cmp.Or(s.existingFile, info), d.blockingUse(s.writtenInPlace()))
 }
 
-// placeBeside saves a conflicting file under another name, unless the same contents are already there.
-func (f *Folder) placeBeside(d *delivery, s *stagedFile, t *Taken) error {
+// saveConflictCopy saves a conflicting file under another name, unless the same contents are already there.
+func (f *Folder) saveConflictCopy(d *delivery, s *stagedFile, t *Taken) error {
 	if f.matchesStaged(s) {
 		return nil
 	}
 	t.Conflict = append(t.Conflict, s.Path)
 	// Tasks of other runs can have the same suffix, so extend the name until it is free.
-	for s.Path += ".filch-" + d.suffix; !f.matchesStaged(s); s.Path += "+" {
+	for s.Path += ".filch-" + d.conflictSuffix; !f.matchesStaged(s); s.Path += "+" {
 		if err := d.tx.Create(s.tempPath, s.Path); !errors.Is(err, fs.ErrExist) {
 			t.Changed++
 			return err

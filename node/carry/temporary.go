@@ -35,11 +35,13 @@ var machineID = sync.OnceValue(func() string {
 	return strconv.FormatUint(h.Sum64(), 36)
 })
 
-// ownerTag returns the part of a temporary name that identifies this process and this Folder.
-func (f *Folder) ownerTag() string { return fmt.Sprintf("%s-%d-%s", machineID(), os.Getpid(), f.id) }
+// tempNameTag returns the part of a temporary name that identifies this process and this Folder.
+func (f *Folder) tempNameTag() string {
+	return fmt.Sprintf("%s-%d-%s", machineID(), os.Getpid(), f.tempNameID)
+}
 
-// ownerHasExited reports whether owner begins with the ownerTag of a process that is known to have exited.
-func ownerHasExited(owner string) bool {
+// tagProcessHasExited reports whether owner begins with the tempNameTag of a process that is known to have exited.
+func tagProcessHasExited(owner string) bool {
 	rest, ok := strings.CutPrefix(owner, machineID()+"-")
 	number, _, _ := strings.Cut(rest, "-")
 	pid, err := strconv.Atoi(number)
@@ -54,12 +56,12 @@ func ownerHasExited(owner string) bool {
 	return errors.Is(p.Signal(syscall.Signal(0)), os.ErrProcessDone)
 }
 
-// isStale reports whether a name is that of a temporary file which no process can need.
-func isStale(name string) bool {
+// isStaleTempName reports whether a name is that of a temporary file which no process can need.
+func isStaleTempName(name string) bool {
 	rest, ok := strings.CutPrefix(name, tempPrefix)
 	at, owner, _ := strings.Cut(rest, "-")
 	began, err := strconv.ParseInt(at, 10, 64)
-	return ok && err == nil && (time.Since(time.Unix(began, 0)) > tempFileTTL || ownerHasExited(owner))
+	return ok && err == nil && (time.Since(time.Unix(began, 0)) > tempFileTTL || tagProcessHasExited(owner))
 }
 
 // newTempPath returns a new temporary name in a directory. The first call for a directory also deletes the stale
@@ -67,18 +69,18 @@ func isStale(name string) bool {
 func (f *Folder) newTempPath(d *delivery, dir string) string {
 	if _, known := f.sweptDirs.LoadOrStore(dir, true); !known {
 		if root, err := d.tx.Dir(dir); err == nil {
-			sweep(root)
+			removeStaleTempFiles(root)
 		}
 		if !d.intoSnapshot {
-			f.recordStaging(filepath.Join(f.dir, dir))
+			f.recordStagingDir(filepath.Join(f.dir, dir))
 		}
 	}
 	d.numTempNames++
-	return path.Join(dir, fmt.Sprintf("%s%d-%s-%d", tempPrefix, time.Now().Unix(), f.ownerTag(), d.numTempNames))
+	return path.Join(dir, fmt.Sprintf("%s%d-%s-%d", tempPrefix, time.Now().Unix(), f.tempNameTag(), d.numTempNames))
 }
 
-// sweep deletes the temporary files in a directory that no process needs.
-func sweep(dir *os.Root) {
+// removeStaleTempFiles deletes the temporary files in a directory that no process needs.
+func removeStaleTempFiles(dir *os.Root) {
 	d, err := dir.Open(".")
 	if err != nil {
 		return
@@ -86,14 +88,14 @@ func sweep(dir *os.Root) {
 	defer d.Close()
 	names, _ := d.Readdirnames(-1)
 	for _, name := range names {
-		if isStale(name) {
+		if isStaleTempName(name) {
 			_ = dir.Remove(name)
 		}
 	}
 }
 
 // stagingRecordDir returns the directory with the records of where each Folder has created temporary files. A record is
-// named after its Folder's ownerTag. The result is "" if the user has no cache directory. Stale temporary files are
+// named after its Folder's tempNameTag. The result is "" if the user has no cache directory. Stale temporary files are
 // then deleted only when the next results arrive in their directory.
 func stagingRecordDir() string {
 	cache, err := os.UserCacheDir()
@@ -103,14 +105,14 @@ func stagingRecordDir() string {
 	return filepath.Join(cache, "filch", "staging")
 }
 
-// recordStaging adds a directory to the file that records where f has created temporary files. In that record, each
+// recordStagingDir adds a directory to the file that records where f has created temporary files. In that record, each
 // path ends with a NUL byte.
-func (f *Folder) recordStaging(dir string) {
+func (f *Folder) recordStagingDir(dir string) {
 	records := stagingRecordDir()
 	if records == "" || os.MkdirAll(records, 0o700) != nil {
 		return
 	}
-	if file, err := os.OpenFile(filepath.Join(records, f.ownerTag()), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600); err == nil {
+	if file, err := os.OpenFile(filepath.Join(records, f.tempNameTag()), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600); err == nil {
 		_, _ = file.WriteString(dir + "\x00")
 		file.Close()
 	}
@@ -119,23 +121,23 @@ func (f *Folder) recordStaging(dir string) {
 // forgetStaging deletes the file that records where f has created temporary files.
 func (f *Folder) forgetStaging() {
 	if records := stagingRecordDir(); records != "" {
-		_ = os.Remove(filepath.Join(records, f.ownerTag()))
+		_ = os.Remove(filepath.Join(records, f.tempNameTag()))
 	}
 }
 
-// sweepAbandoned deletes the temporary files that killed processes of this user have left behind.
-func sweepAbandoned() {
+// removeAbandonedTempFiles deletes the temporary files that killed processes of this user have left behind.
+func removeAbandonedTempFiles() {
 	records := stagingRecordDir()
 	entries, _ := os.ReadDir(records)
 	for _, e := range entries {
-		if !ownerHasExited(e.Name()) {
+		if !tagProcessHasExited(e.Name()) {
 			continue
 		}
 		record := filepath.Join(records, e.Name())
 		text, _ := os.ReadFile(record)
 		for dir := range strings.SplitSeq(string(text), "\x00") {
 			if root, err := os.OpenRoot(dir); err == nil {
-				sweep(root)
+				removeStaleTempFiles(root)
 				root.Close()
 			}
 		}

@@ -104,7 +104,7 @@ func (f *Folder) workDirChain() (all []string) {
 // trailFor returns the paths that a command of a program will probably access. A snapshot has one such list for all
 // programs.
 func (f *Folder) trailFor(program string) []string {
-	if s := f.snapshotOf(); s != nil {
+	if s := f.servedSnapshot(); s != nil {
 		return s.Trail
 	}
 	trail, _ := loadTrail(program)
@@ -117,7 +117,7 @@ var trailMu sync.Mutex
 // extendTrail adds to the stored record of the paths that a program accesses (its trail). Of the paths in news, it
 // takes only system and program files.
 func (f *Folder) extendTrail(program string, news []pathValue) {
-	if f.snapshotOf() != nil {
+	if f.servedSnapshot() != nil {
 		return // a snapshot has no system or program files other than the recorded ones
 	}
 	trailMu.Lock()
@@ -156,7 +156,7 @@ func (o *machineClient) programNeedingTrail(ctx context.Context) string {
 	program, _ := ctx.Value(programKey{}).(string)
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.hasTrail[program] {
+	if o.programsWithTrail[program] {
 		return ""
 	}
 	return program
@@ -167,7 +167,7 @@ func (o *machineClient) programNeedingTrail(ctx context.Context) string {
 func (o *machineClient) acceptTrail(program string, trail []string) (folders, files []string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.hasTrail[program] = true
+	o.programsWithTrail[program] = true
 	for _, at := range trail {
 		o.trailPaths[at] = true
 		dir, isFolder := strings.CutSuffix(at, "/")
@@ -209,7 +209,7 @@ func (o *machineClient) addToTrail(at string) {
 	defer o.mu.Unlock()
 	if !o.trailPaths[at] {
 		o.trailPaths[at] = true
-		o.unreported = append(o.unreported, pathValue{Path: at})
+		o.unreportedTrailPaths = append(o.unreportedTrailPaths, pathValue{Path: at})
 	}
 }
 
@@ -217,18 +217,18 @@ func (o *machineClient) addToTrail(at string) {
 // program accesses. If other commands are running at the same time, their paths are included too.
 func (o *machineClient) reportTrail(ctx context.Context, program string) {
 	o.mu.Lock()
-	news := slices.DeleteFunc(o.unreported, func(k pathValue) bool {
+	news := slices.DeleteFunc(o.unreportedTrailPaths, func(k pathValue) bool {
 		dir, isFolder := strings.CutSuffix(k.Path, "/")
 		if !isFolder {
 			dir = path.Dir(k.Path)
 		}
-		return !o.listings[path.Join("/", dir)].installed
+		return !o.listings[path.Join("/", dir)].inSystemOrProgramDir
 	})
-	o.unreported = nil
+	o.unreportedTrailPaths = nil
 	o.mu.Unlock()
 	if program != "" && len(news) > 0 {
 		// The record only speeds up later commands, so errors are ignored.
-		_, _, _ = o.ask(ctx, machineQuery{Kind: queryTrail, Path: program, Knows: news})
+		_, _, _ = o.ask(ctx, machineQuery{Kind: queryExtendTrail, Path: program, Knows: news})
 	}
 }
 
@@ -288,7 +288,7 @@ func (o *machineClient) knownFiles() (all []view.Entry) {
 	defer o.mu.Unlock()
 	for dir, f := range o.listings {
 		for i := range f.Entries {
-			if e := &f.Entries[i]; !f.installed && e.Type() == tree.TypeFile && !e.Withheld {
+			if e := &f.Entries[i]; !f.inSystemOrProgramDir && e.Type() == tree.TypeFile && !e.Withheld {
 				all = append(all, versionedEntry(path.Join(dir, e.Name), e))
 			}
 		}
@@ -306,7 +306,7 @@ func (o *machineClient) missingFile(at string) (e view.Entry, ok bool) {
 	if !ok || entries[i].Type() != tree.TypeFile || entries[i].Withheld || entries[i].Size == 0 {
 		return e, false
 	}
-	e = o.requestEntry(at, &entries[i])
+	e = o.entryForRequest(at, &entries[i])
 	_, here := o.client.knownHashes(&e)
 	e.MTime -= o.client.clockOffset
 	return e, !here
@@ -322,7 +322,7 @@ func (o *machineClient) prefetchFile(ctx context.Context, e *view.Entry) {
 	there.MTime += o.client.clockOffset
 	o.noteRead(e.Path)
 	var text bytes.Buffer
-	if err := o.fetchOnce(ctx, &there, o.spillPath(&there), &text); err != nil || o.offerToKernel == nil || int64(text.Len()) != e.Size || o.numOffered.Add(1)%unofferedEvery == 0 {
+	if err := o.fetchOnce(ctx, &there, o.spillPath(&there), &text); err != nil || o.offerToKernel == nil || int64(text.Len()) != e.Size || o.numKernelOfferCandidates.Add(1)%kernelOfferSkipPeriod == 0 {
 		return
 	}
 	if is, err := parseVersion(&there); err == nil {
@@ -331,9 +331,9 @@ func (o *machineClient) prefetchFile(ctx context.Context, e *view.Entry) {
 	}
 }
 
-// unofferedEvery makes every 16th prefetched file bypass offerToKernel. The command's requests for these files tell the
+// kernelOfferSkipPeriod makes every 16th prefetched file bypass offerToKernel. The command's requests for these files tell the
 // prefetcher how far the command has got.
-const unofferedEvery = 16
+const kernelOfferSkipPeriod = 16
 
 // isLowOnSpace implements prefetchTarget. It returns false, because the store evicts the least recently used pieces.
 func (o *machineClient) isLowOnSpace() bool { return false }

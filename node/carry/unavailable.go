@@ -25,7 +25,7 @@ import (
 // time, such as a log, counts as one that keeps changing.
 const volatileFileTTL = time.Minute
 
-// resultForNeed returns the result for a command in machine mode that could not get a file. It depends on the
+// resultForUnavailableFile returns the result for a command in machine mode that could not get a file. It depends on the
 // cause:
 //
 //   - If the file has changed since the command began, the command restarts on any node. If that happens twice, it
@@ -34,7 +34,7 @@ const volatileFileTTL = time.Minute
 //     are no such files, another node runs it.
 //   - If this node could not fetch the file, another node runs the command.
 //   - If the home withholds the file or does not have it, the command runs at home.
-func (s *Sandboxes) resultForNeed(ctx context.Context, c *machineView, ran *view.Result, began startState) proc.Result {
+func (s *Sandboxes) resultForUnavailableFile(ctx context.Context, c *machineView, ran *view.Result, began homeStateAtStart) proc.Result {
 	r, n := &ran.Result, &ran.Needs[0]
 	if res, ok := c.remote.resultIfInUse(ctx, r, n, n.Path); ok {
 		return res
@@ -43,31 +43,31 @@ func (s *Sandboxes) resultForNeed(ctx context.Context, c *machineView, ran *view
 	case isDiskFull(n.Why):
 		full := fmt.Errorf("%s is full", s.diskName())
 		if s.retireView(c) {
-			return replaceResult(r, laterForSpace(full))
+			return replaceResultWithError(r, waitForSpaceError(full))
 		}
-		return replaceResult(r, &proc.Failure{Op: core.NoRoom, Err: full})
+		return replaceResultWithError(r, &proc.Failure{Op: core.NoRoom, Err: full})
 	case errors.Is(n.Why, files.ErrWithheld), errors.Is(n.Why, files.ErrUnlisted), errors.Is(n.Why, machine.ErrWithheld):
 		// The user should not need a second run to learn about unshared files that the command has already begun to
 		// write.
 		var refused []string
 		if len(ran.Abandoned) > 0 {
-			ctx, cancel := context.WithTimeout(ctx, returnTimeout)
+			ctx, cancel := context.WithTimeout(ctx, sendBackReportTimeout)
 			defer cancel()
 			// Only the advice about --show depends on this query.
 			refused, _, _ = c.remote.askMayChange(ctx, ran.Abandoned, began)
 		}
 		return withheldResult(r, n.Path, refused)
 	}
-	return c.remote.resultForNeed(r, n)
+	return c.remote.resultForUnavailableFile(r, n)
 }
 
-// resultForNeed handles the causes of Sandboxes.resultForNeed that also occur in directory mode: all but a full disk
+// resultForUnavailableFile handles the causes of Sandboxes.resultForUnavailableFile that also occur in directory mode: all but a full disk
 // and a path that the home does not share.
-func (o *machineClient) resultForNeed(r *proc.Result, n *view.Need) proc.Result {
+func (o *machineClient) resultForUnavailableFile(r *proc.Result, n *view.Need) proc.Result {
 	why := &proc.Failure{Op: opCannotRun, Err: fmt.Errorf("%s: %w", n.Path, n.Why)}
-	switch changed := hasChanged(n.Why); {
-	case changed && o.isFirstChange(n.Path):
-		return replaceResult(r, &Later{fmt.Errorf("%s changed after the command started, so the command is restarted", n.Path)})
+	switch changed := isFileChangedError(n.Why); {
+	case changed && o.noteFirstRecentChange(n.Path):
+		return replaceResultWithError(r, &Later{fmt.Errorf("%s changed after the command started, so the command is restarted", n.Path)})
 	case changed:
 		why = &proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%s: the file keeps changing while other nodes read it", n.Path)}
 	case n.AtHome(), errors.Is(n.Why, errAttributeTool), errors.As(n.Why, new(*remoteError)):
@@ -75,7 +75,7 @@ func (o *machineClient) resultForNeed(r *proc.Result, n *view.Need) proc.Result 
 	default:
 		why.Err = fetchError{why.Err}
 	}
-	return replaceResult(r, why)
+	return replaceResultWithError(r, why)
 }
 
 // A fetchError means that a command was stopped because this node could not fetch one of its files.
@@ -106,26 +106,26 @@ func attributeToolOf(c *proc.Command) string {
 	return ""
 }
 
-// hasChanged reports whether err means that a file is no longer the version that the command has seen.
-func hasChanged(err error) bool {
+// isFileChangedError reports whether err means that a file is no longer the version that the command has seen.
+func isFileChangedError(err error) bool {
 	return errors.Is(err, errChanged) || errors.Is(err, machine.ErrChanged) || errors.Is(err, store.ErrChanged)
 }
 
-// isFirstChange records that a file has changed before a command could read it. It returns false if that has also
+// noteFirstRecentChange records that a file has changed before a command could read it. It returns false if that has also
 // happened within the last volatileFileTTL.
-func (o *machineClient) isFirstChange(path string) bool {
+func (o *machineClient) noteFirstRecentChange(path string) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	at, known := o.changedAt[path]
-	if o.changedAt == nil || len(o.changedAt) >= maxReportedFiles {
-		o.changedAt = make(map[string]time.Time)
+	at, known := o.changeNoticedAt[path]
+	if o.changeNoticedAt == nil || len(o.changeNoticedAt) >= maxReportedFiles {
+		o.changeNoticedAt = make(map[string]time.Time)
 	}
-	o.changedAt[path] = time.Now()
+	o.changeNoticedAt[path] = time.Now()
 	return !known || time.Since(at) > volatileFileTTL
 }
 
-// replaceResult discards the output of a command, and returns a result that reports err instead.
-func replaceResult(r *proc.Result, err error) proc.Result {
+// replaceResultWithError discards the output of a command, and returns a result that reports err instead.
+func replaceResultWithError(r *proc.Result, err error) proc.Result {
 	closeOutput(r)
 	res := notStartedResult(err)
 	res.Start = r.Start
@@ -141,7 +141,7 @@ func (s *Sandboxes) reserveForView(ctx context.Context, c *machineView) (release
 		return sync.OnceFunc(release), nil
 	}
 	if !errors.As(err, new(*Later)) && s.retireView(c) {
-		err = laterForSpace(err)
+		err = waitForSpaceError(err)
 	}
 	return nil, err
 }

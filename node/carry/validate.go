@@ -45,29 +45,29 @@ type premises struct {
 // A filePremise is the state of a regular file as a command saw it. Times are by the home's clock.
 type filePremise struct {
 	view.Entry
-	appended bool // the command only appended, but under a lock, so the new text may depend on the old
+	appendedUnderLock bool // the command only appended, but under a lock, so the new text may depend on the old
 }
 
 func (p *premises) code(c *pack.Coder) {
 	extra := c.OpenLater(8, 1)
 	c.Bool(&p.Machine)
-	pack.List(c, &p.Files, maxNames, 6, func(c *pack.Coder, f *filePremise) {
+	pack.List(c, &p.Files, maxListLen, 6, func(c *pack.Coder, f *filePremise) {
 		extra := c.Open(5)
 		codePath(c, &f.Path)
 		c.I64(&f.Size)
 		c.I64(&f.MTime)
 		c.U64(&f.Version)
-		c.Bool(&f.appended)
+		c.Bool(&f.appendedUnderLock)
 		c.Close(extra)
 	})
-	pack.List(c, &p.Parents, maxNames, 1, codePath)
-	pack.List(c, &p.Emptied, maxNames, 3, codePathValue)
-	pack.List(c, &p.Locks, maxNames, 4, codeLock)
+	pack.List(c, &p.Parents, maxListLen, 1, codePath)
+	pack.List(c, &p.Emptied, maxListLen, 3, codePathValue)
+	pack.List(c, &p.Locks, maxListLen, 4, codeLock)
 	codePath(c, &p.Edited)
 	c.Bool(&p.Guarded)
 	c.Bool(&p.ReadOnly)
 	if extra > 0 {
-		pack.List(c, &p.Absent, maxNames, 1, codePath)
+		pack.List(c, &p.Absent, maxListLen, 1, codePath)
 		extra--
 	}
 	c.Close(extra)
@@ -109,15 +109,15 @@ func premisesOf(ran *view.Result, wholeMachine bool, edited string, ahead int64,
 		l.Path, p.Edited = l.Path[1:], strings.TrimPrefix(edited, "/")
 		p.Guarded = p.Guarded || l.Exclusive && (c == nil && !l.Record || c != nil && c.Size == 0)
 		if c != nil && !c.Mode.IsDir() {
-			l.Path = changedLockPath // Apply checks this file for locks, and must not find the command's own
+			l.Path = skippedLockPlaceholder // Apply checks this file for locks, and must not find the command's own
 		}
 		p.Locks = append(p.Locks, l)
 	}
 	return p
 }
 
-// changedLockPath replaces the path of a lock on a file that the command has changed, so that tryLock skips it.
-const changedLockPath = "\x00"
+// skippedLockPlaceholder replaces the path of a lock on a file that the command has changed, so that tryLock skips it.
+const skippedLockPlaceholder = "\x00"
 
 func (p *premises) addDirectories(changes []view.Change, changed map[string]*view.Change, deleted map[string]uint64) {
 	parents := make(map[string]bool)
@@ -140,9 +140,9 @@ func (b *pooledSandbox) changeWriter(ctx context.Context, ran *view.Result, at P
 	if !at.Checks {
 		return b.client.writeChanges
 	}
-	first := b.firstEdit(ctx, ran)
-	first.backdate(ran, b.client.clockOffset)
-	p := premisesOf(ran, false, first.path, b.client.clockOffset, func(was *view.Entry) uint64 { return b.planted[was.Path].Version })
+	first := b.askFirstHomeEdit(ctx, ran)
+	first.backdateResults(ran, b.client.clockOffset)
+	p := premisesOf(ran, false, first.path, b.client.clockOffset, func(was *view.Entry) uint64 { return b.filesByPath[was.Path].Version })
 	return func(w io.Writer, changes []view.Change) error {
 		if err := p.write(w); err != nil {
 			return err
@@ -171,13 +171,13 @@ func readPremises(r *bufio.Reader) (p premises, err error) {
 // A Validated holds results that have passed Folder.Validate. The locks of their command are held at home until
 // Release.
 type Validated struct {
-	folder    *Folder
-	results   func() io.Reader
-	mayRerun  bool
-	usesLocks bool
-	lockFiles []*os.File
-	absent    []string // the paths at home that the command created and removed again, and that must not exist
-	conflict  error    // the conflict that Validate has found, if the command cannot run again
+	folder       *Folder
+	results      func() io.Reader
+	mayRerun     bool
+	usesLocks    bool
+	lockFiles    []*os.File
+	mustBeAbsent []string // the paths at home that the command created and removed again, and that must not exist
+	conflict     error    // the conflict that Validate has found, if the command cannot run again
 }
 
 // Validate checks that what a command has relied on still holds. Each call of results returns the command's results
@@ -227,11 +227,11 @@ func (v *Validated) check(p *premises) error {
 		}
 	}
 	for _, name := range p.Absent {
-		if root, at, ok := f.conflictPath(name, p.Machine); ok {
+		if root, at, ok := f.homePathIfMayConflict(name, p.Machine); ok {
 			if _, err := root.Lstat(at); err == nil {
 				return f.conflictAt(name, p.Machine, errCreated.Error())
 			}
-			v.absent = append(v.absent, at)
+			v.mustBeAbsent = append(v.mustBeAbsent, at)
 		}
 	}
 	// A peer cannot tell which of its commands has read a file, nor whether a command has read a file to which it has
@@ -242,13 +242,13 @@ func (v *Validated) check(p *premises) error {
 	}
 	for i := range p.Files {
 		seen := &p.Files[i]
-		root, at, ok := f.conflictPath(seen.Path, p.Machine)
-		if !ok || seen.appended && !v.mayRerun {
+		root, at, ok := f.homePathIfMayConflict(seen.Path, p.Machine)
+		if !ok || seen.appendedUnderLock && !v.mayRerun {
 			continue
 		}
 		// Differences in size or time are left to Apply, after which the command's version can be saved.
 		info, err := root.Lstat(at)
-		if err == nil && seen.Version != 0 && localVersion(info) != seen.Version && (seen.appended || matchesEntry(info, &seen.Entry)) {
+		if err == nil && seen.Version != 0 && localVersion(info) != seen.Version && (seen.appendedUnderLock || matchesEntry(info, &seen.Entry)) {
 			return f.conflictAt(seen.Path, p.Machine, "was changed by another process")
 		}
 	}
@@ -258,7 +258,7 @@ func (v *Validated) check(p *premises) error {
 // isLockFile reports whether a locked path is a directory or an empty file, so that the lock can only be meant to
 // protect other files.
 func (f *Folder) isLockFile(box string, wholeMachine bool) bool {
-	root, at, ok := f.conflictPath(box, wholeMachine)
+	root, at, ok := f.homePathIfMayConflict(box, wholeMachine)
 	if !ok {
 		return false
 	}
@@ -273,22 +273,22 @@ func hasResults(ran *view.Result, at Place) bool {
 
 func (f *Folder) checkDirectories(p *premises) error {
 	for _, dir := range p.Parents {
-		if root, at, ok := f.conflictPath(dir, p.Machine); ok {
+		if root, at, ok := f.homePathIfMayConflict(dir, p.Machine); ok {
 			if info, err := root.Lstat(at); errors.Is(err, fs.ErrNotExist) || err == nil && !info.IsDir() {
 				return f.conflictAt(dir, p.Machine, "was moved or deleted by another process")
 			}
 		}
 	}
 	for _, dir := range p.Emptied {
-		if root, at, ok := f.conflictPath(dir.Path, p.Machine); ok && countNames(root, at) > dir.Is {
+		if root, at, ok := f.homePathIfMayConflict(dir.Path, p.Machine); ok && countDirEntries(root, at) > dir.Is {
 			return f.conflictAt(dir.Path, p.Machine, "received new files from another process")
 		}
 	}
 	return nil
 }
 
-// countNames returns how many names commands see in a directory, or 0 if it cannot be read.
-func countNames(root fileRoot, at string) uint64 {
+// countDirEntries returns how many names commands see in a directory, or 0 if it cannot be read.
+func countDirEntries(root fileRoot, at string) uint64 {
 	dir, err := openFileOrDir(root, at)
 	if err != nil {
 		return 0
@@ -298,9 +298,9 @@ func countNames(root fileRoot, at string) uint64 {
 	return uint64(len(slices.DeleteFunc(names, isFilchFile)))
 }
 
-// conflictPath returns the root and the path at home for a path in a command's results. It returns false if the path
+// homePathIfMayConflict returns the root and the path at home for a path in a command's results. It returns false if the path
 // cannot conflict, because it is in a cache directory or is not shared with peers.
-func (f *Folder) conflictPath(box string, wholeMachine bool) (root fileRoot, at string, ok bool) {
+func (f *Folder) homePathIfMayConflict(box string, wholeMachine bool) (root fileRoot, at string, ok bool) {
 	if wholeMachine {
 		return f.machineRoot.root, box, !f.machine.IsCache("/"+box) && f.machine.ForResult()("/"+box, 0) == nil
 	}

@@ -11,10 +11,10 @@ import (
 // Each encoding is a MessagePack array. headerFields, bodyFields and resultFields are the numbers of fields that the
 // first release wrote. The other constants count the optional fields that later releases appended.
 const (
-	headerFields = 8
-	tailFields   = 3 // optional fields of every Header: Nice, By and Grow
+	headerFields         = 8
+	optionalHeaderFields = 3 // optional fields of every Header: Nice, By and Grow
 	// carryFields is the number of fields of a Carry, which come between Header.Nice and Header.By. A decoder assumes
-	// that a header has a Carry if it has more than carryFields optional fields, so tailFields must never exceed
+	// that a header has a Carry if it has more than carryFields optional fields, so optionalHeaderFields must never exceed
 	// carryFields.
 	carryFields   = 5
 	viewFields    = 2 // Carry.Env and Carry.Show, which follow Header.Grow
@@ -39,7 +39,7 @@ func (h *Header) Append(b []byte) ([]byte, error) {
 func DecodeHeader(b []byte) (Header, error) { return unmarshal[Header](b, MaxHeader) }
 
 func (h *Header) code(c *pack.Coder) {
-	later := tailFields
+	later := optionalHeaderFields
 	if h.Carry != nil {
 		later += carryFields + viewFields + streamFields + awayFields
 	}
@@ -49,12 +49,12 @@ func (h *Header) code(c *pack.Coder) {
 	later = c.OpenLater(headerFields, later)
 	c.Text(&h.Dir, maxPath)
 	c.Bool(&h.Anywhere)
-	pack.List(c, &h.Env, maxEnv, 1, codeText)
+	pack.List(c, &h.Env, maxEnvVars, 1, codeText)
 	pack.Between(c, &h.Umask, -1, 0o777)
 	pack.Between(c, &h.Timeout, 0, math.MaxInt64)
 	pack.Between(c, &h.Cores, 0, math.MaxInt32)
 	pack.Between(c, &h.Memory, 0, math.MaxInt64)
-	c.Text(&h.Job, maxName)
+	c.Text(&h.Job, maxNameBytes)
 	if later > 0 {
 		pack.Between(c, &h.Nice, minNice, maxNice)
 	}
@@ -66,17 +66,17 @@ func (h *Header) code(c *pack.Coder) {
 		later -= carryFields
 	}
 	if later > 1 {
-		c.Text(&h.By, maxName)
+		c.Text(&h.By, maxNameBytes)
 	}
 	if later > 2 {
 		pack.Between(c, &h.Grow, 0, MaxGrow)
 	}
-	if later >= tailFields+viewFields && h.Carry != nil {
-		pack.List(c, &h.Carry.Env, maxEnv, 1, codeText)
+	if later >= optionalHeaderFields+viewFields && h.Carry != nil {
+		pack.List(c, &h.Carry.Env, maxEnvVars, 1, codeText)
 		pack.List(c, &h.Carry.Show, maxArgs, 1, codeText)
 		later -= viewFields
 	}
-	if later >= tailFields+streamFields && h.Carry != nil {
+	if later >= optionalHeaderFields+streamFields && h.Carry != nil {
 		c.Bool(&h.Carry.Input)
 		c.Bool(&h.Carry.Short)
 		c.Bool(&h.Carry.Joined)
@@ -84,15 +84,15 @@ func (h *Header) code(c *pack.Coder) {
 		pack.Between(c, &h.Carry.Shows[1], 0, math.MaxInt64)
 		later -= streamFields
 	}
-	if later >= tailFields+awayFields && h.Carry != nil {
+	if later >= optionalHeaderFields+awayFields && h.Carry != nil {
 		h.Carry.codeAway(c)
 		later -= awayFields
 	}
-	if later >= tailFields+checksFields && h.Carry != nil {
+	if later >= optionalHeaderFields+checksFields && h.Carry != nil {
 		c.Bool(&h.Carry.Checks)
 		later -= checksFields
 	}
-	c.Close(later - tailFields)
+	c.Close(later - optionalHeaderFields)
 }
 
 // codeAway encodes or decodes f.Away as a byte string, which is nil if there is no Away.
@@ -103,7 +103,7 @@ func (f *Carry) codeAway(c *pack.Coder) {
 		f.Away.code(&in)
 	}
 	b := in.B
-	if c.Bytes(&b, maxAway); !c.Reading || b == nil {
+	if c.Bytes(&b, maxEncodedAwaySize); !c.Reading || b == nil {
 		return
 	}
 	rest, ok := pack.Skip(b, maxNestingDepth)
@@ -117,14 +117,14 @@ func (f *Carry) codeAway(c *pack.Coder) {
 	c.Fail(in.Err)
 }
 
-// maxAway is the maximum size of an encoded Away in bytes.
-const maxAway = 4 * maxName
+// maxEncodedAwaySize is the maximum size of an encoded Away in bytes.
+const maxEncodedAwaySize = 4 * maxNameBytes
 
 func (a *Away) code(c *pack.Coder) {
 	extra := c.Open(4)
-	c.Text(&a.Snapshot, maxName)
-	c.Text(&a.Node, maxName)
-	c.Text(&a.Name, maxName)
+	c.Text(&a.Snapshot, maxNameBytes)
+	c.Text(&a.Node, maxNameBytes)
+	c.Text(&a.Name, maxNameBytes)
 	c.Fixed(a.Key[:])
 	c.Close(extra)
 }
@@ -177,11 +177,11 @@ func DecodeResult(b []byte) (Result, error) { return unmarshal[Result](b, MaxRes
 func (r *Result) code(c *pack.Coder) {
 	later := c.Open(resultFields)
 	c.U8((*uint8)(&r.State))
-	c.Text(&r.Detail, maxName)
+	c.Text(&r.Detail, maxNameBytes)
 	pack.Between(c, &r.Exit, math.MinInt32, math.MaxInt32)
 	pack.Between(c, &r.Signal, 0, math.MaxInt32)
-	c.Text(&r.Reason, maxReason)
-	c.Text(&r.Host, maxName)
+	c.Text(&r.Reason, maxReasonBytes)
+	c.Text(&r.Host, maxNameBytes)
 	start := r.Start.UnixNano()
 	if c.I64(&start); c.Reading {
 		r.Start = time.Unix(0, start)

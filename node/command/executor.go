@@ -79,21 +79,21 @@ type Executor struct {
 	log    *slog.Logger
 	clock  func() time.Duration
 
-	ctx    context.Context // cancelled by Close
-	cancel context.CancelFunc
-	group  sync.WaitGroup
+	ctx        context.Context // cancelled by Close
+	cancel     context.CancelFunc
+	goroutines sync.WaitGroup
 
-	mu      sync.Mutex
-	closed  bool
-	runs    map[core.Piece]*runningPiece
-	leashes map[uint64]*leashGroup
+	mu            sync.Mutex
+	closed        bool
+	runningPieces map[core.Piece]*runningPiece
+	leashes       map[uint64]*leashGroup
 }
 
 // A runningPiece is a piece that has started and has not ended.
 type runningPiece struct {
-	leash  *proc.Leash
-	cancel context.CancelCauseFunc
-	begun  []*Begun // the tasks that have started, in order; guarded by Executor.mu
+	leash        *proc.Leash
+	cancel       context.CancelCauseFunc
+	startedTasks []*Begun // the tasks that have started, in order; guarded by Executor.mu
 }
 
 // Begun describes a command that has been started on this node.
@@ -117,8 +117,8 @@ func (b *Begun) Waits() string {
 // A leashGroup holds the deadline that the driver has set for one key (steal.Run.Leash), and the leashes of the pieces
 // that run under that key. A group without pieces is dropped once its deadline has passed.
 type leashGroup struct {
-	until   time.Duration
-	byPiece map[core.Piece]*proc.Leash
+	deadline time.Duration
+	byPiece  map[core.Piece]*proc.Leash
 }
 
 // ErrHalted is the cancellation cause of a command that the driver ordered to stop.
@@ -130,7 +130,7 @@ func NewExecutor(runner *proc.Runner, log *slog.Logger) *Executor {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
-	x := &Executor{runner: runner, log: log, clock: proc.Clock, runs: make(map[core.Piece]*runningPiece), leashes: make(map[uint64]*leashGroup)}
+	x := &Executor{runner: runner, log: log, clock: proc.Clock, runningPieces: make(map[core.Piece]*runningPiece), leashes: make(map[uint64]*leashGroup)}
 	x.Host, _ = os.Hostname()
 	x.ctx, x.cancel = context.WithCancel(context.Background())
 	return x
@@ -147,15 +147,15 @@ func (x *Executor) Start(r steal.Run, end func(steal.End)) {
 	ctx, cancel := context.WithCancelCause(x.ctx)
 	l := x.attachLeash(&r)
 	piece := &runningPiece{cancel: cancel, leash: l}
-	x.runs[r.Piece] = piece
+	x.runningPieces[r.Piece] = piece
 	begun := !x.closed
 	if begun {
-		x.group.Go(func() { x.run(ctx, r, piece, l, end) })
+		x.goroutines.Go(func() { x.run(ctx, r, piece, l, end) })
 		return
 	}
-	delete(x.runs, r.Piece)
+	delete(x.runningPieces, r.Piece)
 	x.detachLeash(&r)
-	go end(pieceEnd(r.Piece, nil, "")) // not on the driver's goroutine, which waits for this call
+	go end(endFromResults(r.Piece, nil, "")) // not on the driver's goroutine, which waits for this call
 }
 
 func (x *Executor) run(ctx context.Context, r steal.Run, piece *runningPiece, l *proc.Leash, end func(steal.End)) {
@@ -167,7 +167,7 @@ func (x *Executor) run(ctx context.Context, r steal.Run, piece *runningPiece, l 
 		}
 		b := &Begun{Printed: new(proc.Printed), Used: new(proc.Used), Attempt: r.Piece.Attempt, At: time.Now()}
 		x.mu.Lock()
-		piece.begun = append(piece.begun, b)
+		piece.startedTasks = append(piece.startedTasks, b)
 		x.mu.Unlock()
 		res, files := x.execute(ctx, r, i, l, b)
 		x.Peaks.Add(strings.TrimPrefix(r.Terms.Name, "exec "), res.Usage.MaxMemory) // a run names its terms "exec PROGRAM"
@@ -177,14 +177,14 @@ func (x *Executor) run(ctx context.Context, r steal.Run, piece *runningPiece, l 
 		}
 	}
 	x.mu.Lock()
-	delete(x.runs, r.Piece)
+	delete(x.runningPieces, r.Piece)
 	x.detachLeash(&r)
 	x.mu.Unlock()
 	piece.cancel(nil)
-	for _, b := range piece.begun {
+	for _, b := range piece.startedTasks {
 		b.Printed.End() // the buffered output is about to be handed over
 	}
-	e := pieceEnd(r.Piece, results, x.Host)
+	e := endFromResults(r.Piece, results, x.Host)
 	if e.State == task.Cancelled {
 		steal.CloseAll(made)
 	} else {
@@ -242,8 +242,8 @@ func (x *Executor) execute(
 	defer leave()
 	res, files = x.Boxes.Run(ctx, x.runner, c, carry.Place{Home: string(r.Piece.Job.Home), Folder: h.Carry.Folder, Key: h.Carry.Key, Dir: h.Carry.Dir, Path: h.Carry.Root, Env: h.Carry.Env, Input: h.Carry.Input, Short: h.Carry.Short, Shows: h.Carry.Shows,
 		Task: index, Checks: h.Carry.Checks, WebAssembly: slices.Contains(r.Terms.Where.Require, task.WebAssembly)})
-	if h.Carry.Away != nil && r.From == "" && x.PassOn != nil && needsOrigin(&res) {
-		return x.runAtOrigin(ctx, &r.Terms, h.Carry.Away, Passed{Key: h.Carry.Away.Key, Body: r.Bodies[k], Try: try, Timeout: h.Timeout, Memory: h.Memory}, res)
+	if h.Carry.Away != nil && r.From == "" && x.PassOn != nil && mustRunAtSnapshotOrigin(&res) {
+		return x.runAtSnapshotOrigin(ctx, &r.Terms, h.Carry.Away, Passed{Key: h.Carry.Away.Key, Body: r.Bodies[k], Try: try, Timeout: h.Timeout, Memory: h.Memory}, res)
 	}
 	return res, files
 }
@@ -260,7 +260,7 @@ func notStartedResult(err error) proc.Result {
 func (x *Executor) Order(p core.Piece, o steal.Order) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	r := x.runs[p]
+	r := x.runningPieces[p]
 	if r == nil {
 		return
 	}
@@ -282,9 +282,9 @@ func (x *Executor) Order(p core.Piece, o steal.Order) {
 func (x *Executor) Begun(job core.JobID, index uint64) *Begun {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	for p, r := range x.runs {
-		if k := index - p.Lo; p.Job == job && index >= p.Lo && k < uint64(len(r.begun)) {
-			return r.begun[k]
+	for p, r := range x.runningPieces {
+		if k := index - p.Lo; p.Job == job && index >= p.Lo && k < uint64(len(r.startedTasks)) {
+			return r.startedTasks[k]
 		}
 	}
 	return nil
@@ -295,9 +295,9 @@ func (x *Executor) Begun(job core.JobID, index uint64) *Begun {
 func (x *Executor) Waiting(job core.JobID) (n int, why string) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	for p, r := range x.runs {
-		if k := len(r.begun); p.Job == job && k > 0 && r.begun[k-1].Waits() != "" {
-			n, why = n+1, r.begun[k-1].Waits()
+	for p, r := range x.runningPieces {
+		if k := len(r.startedTasks); p.Job == job && k > 0 && r.startedTasks[k-1].Waits() != "" {
+			n, why = n+1, r.startedTasks[k-1].Waits()
 		}
 	}
 	return n, why
@@ -311,7 +311,7 @@ func (x *Executor) Leash(key uint64, until time.Duration) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if l := x.leashes[key]; l != nil {
-		l.until = until
+		l.deadline = until
 		for _, one := range l.byPiece {
 			one.Move(until)
 		}
@@ -319,11 +319,11 @@ func (x *Executor) Leash(key uint64, until time.Duration) {
 	}
 	now := x.clock()
 	for k, l := range x.leashes { // a short loop: there is one entry for each lease that this node holds
-		if len(l.byPiece) == 0 && l.until < now {
+		if len(l.byPiece) == 0 && l.deadline < now {
 			delete(x.leashes, k)
 		}
 	}
-	x.leashes[key] = &leashGroup{until: until, byPiece: make(map[core.Piece]*proc.Leash)}
+	x.leashes[key] = &leashGroup{deadline: until, byPiece: make(map[core.Piece]*proc.Leash)}
 }
 
 // attachLeash returns a new leash for a piece that is starting. The deadline of the piece's lease counts as expired
@@ -334,12 +334,12 @@ func (x *Executor) attachLeash(r *steal.Run) *proc.Leash {
 	}
 	l := x.leashes[r.Leash]
 	if l == nil {
-		l = &leashGroup{until: x.clock(), byPiece: make(map[core.Piece]*proc.Leash)}
+		l = &leashGroup{deadline: x.clock(), byPiece: make(map[core.Piece]*proc.Leash)}
 		x.leashes[r.Leash] = l
 	}
-	one := proc.NewLeash(l.until)
+	one := proc.NewLeash(l.deadline)
 	if r.Sleeps {
-		one = proc.NewSleep(l.until)
+		one = proc.NewSleep(l.deadline)
 	}
 	l.byPiece[r.Piece] = one
 	return one
@@ -357,6 +357,6 @@ func (x *Executor) Close() error {
 	x.closed = true
 	x.mu.Unlock()
 	x.cancel()
-	x.group.Wait()
+	x.goroutines.Wait()
 	return nil
 }

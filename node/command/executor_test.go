@@ -460,7 +460,7 @@ func TestACommandOfAUserWhoIsNotHereIsRefusedWithTheRemedy(t *testing.T) {
 
 func TestOneUserRunsTheCommandsOfAllOthers(t *testing.T) {
 	x := asRoot(t)
-	x.Users.runAs = &proc.User{Name: "worker", UID: 777, GID: 777}
+	x.Users.userForOthers = &proc.User{Name: "worker", UID: 777, GID: 777}
 	for _, by := range []string{"", "carol:1000"} {
 		if end, all := execute(t, x, Header{Dir: "/", Umask: -1, By: by}, Body{Line: "id -u"}); end.State != task.Done || string(all[0].Stdout) != "777\n" {
 			t.Errorf("submitted by %q: %v %s", by, end.State, end.Reason)

@@ -28,18 +28,18 @@ const (
 	MaxInline = 32 << 10
 	// inlineThreshold is the most bytes of output that this release puts into a Result. Longer output would not fit
 	// into the message that reports outcomes to the home node, and is sent separately.
-	inlineThreshold = steal.MaxValues - maxReason
+	inlineThreshold = steal.MaxValues - maxReasonBytes
 
-	maxEnv  = 1 << 16 // environment variables in a Header
-	maxArgs = 1 << 20
-	maxPath = 4096
+	maxEnvVars = 1 << 16 // environment variables in a Header
+	maxArgs    = 1 << 20
+	maxPath    = 4096
 	// MaxGrow is the maximum number of times that a command restarts with twice its memory.
 	MaxGrow = 10
 
 	maxDevices = 1024 // devices, such as GPUs, per command
 
-	maxName   = 1024 // bytes of a job or host name
-	maxReason = 4096 // bytes of a failure's reason; longer reasons are truncated
+	maxNameBytes   = 1024 // bytes of a job or host name
+	maxReasonBytes = 4096 // bytes of a failure's reason; longer reasons are truncated
 
 	minNice, maxNice = -20, 19
 )
@@ -176,8 +176,8 @@ func (h *Header) check() error {
 		return fmt.Errorf("invalid submitter %.40q: expected NAME:UID", h.By)
 	case h.Grow < 0 || h.Grow > MaxGrow:
 		return fmt.Errorf("invalid number of restarts for a command that runs out of memory: %d (the limit is %d)", h.Grow, MaxGrow)
-	case len(h.Job) > maxName:
-		return fmt.Errorf("the job name is %d bytes long, and the limit is %d", len(h.Job), maxName)
+	case len(h.Job) > maxNameBytes:
+		return fmt.Errorf("the job name is %d bytes long, and the limit is %d", len(h.Job), maxNameBytes)
 	}
 	env := h.Env
 	if h.Carry != nil {

@@ -51,17 +51,17 @@ const (
 	maxSpoolMemory = 64 << 10
 )
 
-// needsOrigin reports whether a command was stopped because it needs a file that may not leave the machine that the
+// mustRunAtSnapshotOrigin reports whether a command was stopped because it needs a file that may not leave the machine that the
 // job's snapshot came from.
-func needsOrigin(r *proc.Result) bool {
+func mustRunAtSnapshotOrigin(r *proc.Result) bool {
 	why := failureReason(r)
 	return strings.HasPrefix(why, core.AtHome) && !strings.Contains(why, core.Away)
 }
 
-// runAtOrigin forwards a command to the machine that the job's snapshot came from (the origin). It returns the result
+// runAtSnapshotOrigin forwards a command to the machine that the job's snapshot came from (the origin). It returns the result
 // from that machine, which replaces the local result in the parameter here. If the origin is unreachable, it returns a
 // failure that makes the task wait for the origin.
-func (x *Executor) runAtOrigin(ctx context.Context, t *core.Terms, to *Away, p Passed, here proc.Result) (res proc.Result, files *proc.Capture) {
+func (x *Executor) runAtSnapshotOrigin(ctx context.Context, t *core.Terms, to *Away, p Passed, here proc.Result) (res proc.Result, files *proc.Capture) {
 	err := x.PassOn(ctx, t, to, func(s steal.Stream) error {
 		b, err := msgpack.Marshal(&p)
 		if err == nil {
@@ -87,7 +87,7 @@ func (x *Executor) runAtOrigin(ctx context.Context, t *core.Terms, to *Away, p P
 	return here, nil
 }
 
-// readOriginResult reads the response to a command that runAtOrigin forwarded. files is nil if the command changed no
+// readOriginResult reads the response to a command that runAtSnapshotOrigin forwarded. files is nil if the command changed no
 // files.
 func readOriginResult(from io.Reader) (res proc.Result, files *proc.Capture, err error) {
 	b, err := steal.ReadFrame(from, MaxResult)
@@ -129,7 +129,7 @@ func readOriginResult(from io.Reader) (res proc.Result, files *proc.Capture, err
 	return res, files, err
 }
 
-// AnswerPassed serves runAtOrigin on the machine that a job's snapshot came from. It reads a forwarded command from s,
+// AnswerPassed serves runAtSnapshotOrigin on the machine that a job's snapshot came from. It reads a forwarded command from s,
 // calls run, and responds with the result and the data that run wrote to changes. An error from run fails the task. The
 // context of run is cancelled when the stream ends.
 func AnswerPassed(ctx context.Context, s steal.Stream, run func(ctx context.Context, p *Passed, changes io.Writer) (proc.Result, error)) error {

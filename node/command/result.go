@@ -16,9 +16,9 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// pieceEnd combines the results of a piece's commands into a steal.End, and takes ownership of their captured output.
+// endFromResults combines the results of a piece's commands into a steal.End, and takes ownership of their captured output.
 // If any command was stopped, or has to start later or on another node, the whole piece is reported as cancelled.
-func pieceEnd(p core.Piece, results []proc.Result, host string) steal.End {
+func endFromResults(p core.Piece, results []proc.Result, host string) steal.End {
 	end := steal.End{Finished: core.Finished{Piece: p, State: task.Done}}
 	back := ""
 	for k := range results {

@@ -61,7 +61,7 @@ func NameOf(submitter string) string {
 func splitSubmitter(s string) (name string, uid uint32, err error) {
 	name, number, ok := strings.Cut(s, ":")
 	n, err := strconv.ParseUint(number, 10, 32)
-	if !ok || err != nil || name == "" || len(s) > maxName || strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r == 0x7f }) {
+	if !ok || err != nil || name == "" || len(s) > maxNameBytes || strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r == 0x7f }) {
 		return "", 0, fmt.Errorf("invalid submitter %.40q: expected NAME:UID", s)
 	}
 	return name, uint32(n), nil
@@ -70,8 +70,8 @@ func splitSubmitter(s string) (name string, uid uint32, err error) {
 // Users decides which user runs each command on a node. With a nil *Users, all commands run as the node's user. It is
 // safe for concurrent use.
 type Users struct {
-	runAs *proc.User // if set, the user that runs the commands of other users and nodes
-	find  func(name string) (*proc.User, error)
+	userForOthers *proc.User // if set, the user that runs the commands of other users and nodes
+	find          func(name string) (*proc.User, error)
 
 	mu    sync.Mutex
 	cache map[string]cachedUser
@@ -101,7 +101,7 @@ func NewUsers(as string) (*Users, error) {
 	u := &Users{find: findUser, cache: make(map[string]cachedUser)}
 	if as != "" {
 		var err error
-		if u.runAs, err = findUser(as); err != nil {
+		if u.userForOthers, err = findUser(as); err != nil {
 			return nil, fmt.Errorf("run-as: %w", err)
 		}
 	}
@@ -113,8 +113,8 @@ func (u *Users) String() string {
 	switch {
 	case u == nil:
 		return cmp.Or(NameOf(Submitter()), "this user")
-	case u.runAs != nil:
-		return u.runAs.Name
+	case u.userForOthers != nil:
+		return u.userForOthers.Name
 	}
 	return "the users who submitted them"
 }
@@ -125,8 +125,8 @@ func (u *Users) userFor(by string, own bool) (*proc.User, error) {
 	switch {
 	case u == nil || own && by == Submitter():
 		return nil, nil
-	case u.runAs != nil:
-		return nilIfSelf(u.runAs), nil
+	case u.userForOthers != nil:
+		return nilIfSelf(u.userForOthers), nil
 	case by == "": // submitted by an earlier release
 		return nil, nil
 	}
@@ -137,7 +137,7 @@ func (u *Users) userFor(by string, own bool) (*proc.User, error) {
 	is, err := u.lookUp(name)
 	if own && errors.As(err, new(user.UnknownUserError)) && name == strconv.FormatUint(uint64(uid), 10) {
 		// The local submitter has no account, but the kernel has vouched for its UID.
-		return &proc.User{Name: name, UID: uid, GID: noGroup}, nil
+		return &proc.User{Name: name, UID: uid, GID: noGroupGID}, nil
 	}
 	switch {
 	case errors.As(err, new(user.UnknownUserError)):
@@ -150,8 +150,8 @@ func (u *Users) userFor(by string, own bool) (*proc.User, error) {
 	return nilIfSelf(is), nil
 }
 
-// noGroup is the group ID for users without an account. No file should belong to it.
-const noGroup = 65534
+// noGroupGID is the group ID for users without an account. No file should belong to it.
+const noGroupGID = 65534
 
 // Of returns the user that runs the commands of a job that by submitted to this node, or nil for this process's user.
 func (u *Users) Of(by string) (*proc.User, error) { return u.userFor(by, true) }

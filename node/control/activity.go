@@ -14,12 +14,12 @@ import (
 // request names the nodes, and the server queries only these.
 
 const (
-	maxNodesPerRequest  = 32       // nodes that one request for activity may name
-	maxActivityBytes    = 64 << 10 // longest accepted activity response of a member, in bytes
-	maxCachedActivities = 256      // members' activity responses that are cached
-	activityIdleTimeout = time.Minute
-	quickQueryTimeout   = 2 * time.Second // timeout for each member; short, so that one node does not delay the rest
-	activityPath        = "/" + Version + "/activity"
+	maxNodesPerRequest   = 32       // nodes that one request for activity may name
+	maxActivityBytes     = 64 << 10 // longest accepted activity response of a member, in bytes
+	maxCachedActivities  = 256      // members' activity responses that are cached
+	activityIdleTimeout  = time.Minute
+	activityQueryTimeout = 2 * time.Second // timeout for each member; short, so that one node does not delay the rest
+	activityPath         = "/" + Version + "/activity"
 )
 
 // Activity describes the tasks that one node is running and has run recently.
@@ -197,14 +197,14 @@ func (s *Server) handleActivity(w http.ResponseWriter, r *http.Request) error {
 	}
 	defer liftWriteDeadline(w)()
 	// The responses are cached for other viewers, so the queries must outlive this request.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), quickQueryTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), activityQueryTimeout)
 	defer cancel()
 	found, errs := make([]Activity, len(names)), make([]error, len(names))
-	AtOnce(len(names), maxLiveQueries, func(i int) { found[i], errs[i] = s.activityOf(ctx, names[i], path, here) })
+	AtOnce(len(names), maxConcurrentWorkQueries, func(i int) { found[i], errs[i] = s.activityOf(ctx, names[i], path, here) })
 	all := Activities{Nodes: []Activity{}, Silent: []Silent{}}
 	for i, err := range errs {
 		if err != nil {
-			all.Silent = append(all.Silent, Silent{clip(names[i]), err.Error()})
+			all.Silent = append(all.Silent, Silent{truncateForQuoting(names[i]), err.Error()})
 		} else {
 			all.Nodes = append(all.Nodes, found[i])
 		}

@@ -170,7 +170,7 @@ func TestASilentMemberIsNotWaitedForTooLong(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "no reply for 1ms") {
 		t.Error(err)
 	}
-	if most := max(forwardTimeout, maxWait+forwardTimeoutSlack); most >= responseTimeout {
+	if most := max(forwardTimeout, maxJobWaitPerRequest+forwardTimeoutSlack); most >= responseTimeout {
 		t.Errorf("a member may take %v, and a client waits for %v", most, responseTimeout)
 	}
 }

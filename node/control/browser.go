@@ -25,11 +25,11 @@ func NewBrowser(token string, steers bool, hosts ...string) *Browser {
 // Steers reports whether the page of "filch web" may change anything, for example cancel a job.
 func (b *Browser) Steers() bool { return b.canModify }
 
-// pageReadPaths lists the paths that the page of "filch web" may read, in addition to the paths of jobs.
-var pageReadPaths = []string{"/node", "/nodes", "/work", "/activity", "/explain", "/runs", "/steals", "/failures", "/history", "/usage"}
+// webPageReadPaths lists the paths that the page of "filch web" may read, in addition to the paths of jobs.
+var webPageReadPaths = []string{"/node", "/nodes", "/work", "/activity", "/explain", "/runs", "/steals", "/failures", "/history", "/usage"}
 
-// pageJobActions lists the actions that the page of "filch web" may apply to a job.
-var pageJobActions = []string{"cancel", "continue", "retry"}
+// webPageJobActions lists the actions that the page of "filch web" may apply to a job.
+var webPageJobActions = []string{"cancel", "continue", "retry"}
 
 // Check returns an error if an API request, of any method, must be refused, or nil if it may be sent to the node.
 func (b *Browser) Check(r *http.Request) *Error {
@@ -46,18 +46,18 @@ func (b *Browser) Check(r *http.Request) *Error {
 	}
 	switch r.Method {
 	case http.MethodGet, http.MethodHead:
-		if slices.Contains(pageReadPaths, path) || path == "/jobs" || job != "" {
+		if slices.Contains(webPageReadPaths, path) || path == "/jobs" || job != "" {
 			return nil
 		}
 	case http.MethodPost:
-		if steers := path == "/cordon" || job != "" && slices.Contains(pageJobActions, verb); !steers {
+		if steers := path == "/cordon" || job != "" && slices.Contains(webPageJobActions, verb); !steers {
 			break
 		} else if b.canModify {
 			return nil
 		}
 		return &Error{http.StatusForbidden, "this page is read-only, because it is reachable from other machines", ReasonForbidden, "use the filch command on a machine that runs a node"}
 	}
-	return &Error{http.StatusForbidden, "the web page does not allow " + clip(r.Method) + " " + clip(r.URL.Path), ReasonForbidden, "use the Unix socket"}
+	return &Error{http.StatusForbidden, "the web page does not allow " + truncateForQuoting(r.Method) + " " + truncateForQuoting(r.URL.Path), ReasonForbidden, "use the Unix socket"}
 }
 
 // CheckPage returns an error if a request for one of the page's static files must be refused. These files contain no
@@ -67,7 +67,7 @@ func (b *Browser) CheckPage(r *http.Request) *Error {
 		return err
 	}
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
-		return &Error{http.StatusMethodNotAllowed, clip(r.Method) + " is not allowed for web pages", ReasonMethod, "use GET"}
+		return &Error{http.StatusMethodNotAllowed, truncateForQuoting(r.Method) + " is not allowed for web pages", ReasonMethod, "use GET"}
 	}
 	return nil
 }
@@ -76,7 +76,7 @@ func (b *Browser) CheckPage(r *http.Request) *Error {
 func (b *Browser) checkOrigin(r *http.Request) *Error {
 	switch {
 	case !b.guard.allowsHost(r.Host):
-		return &Error{http.StatusForbidden, "this page is not served under the host name " + clip(r.Host), ReasonForbidden, "open it by its IP address"}
+		return &Error{http.StatusForbidden, "this page is not served under the host name " + truncateForQuoting(r.Host), ReasonForbidden, "open it by its IP address"}
 	case isCrossSite(r):
 		return &Error{http.StatusForbidden, "the request comes from a web page of another site", ReasonForbidden, `open the URL that "filch web" printed in a new tab`}
 	}

@@ -34,10 +34,10 @@ type Client struct {
 
 // Limits that protect the client from a broken node.
 const (
-	maxResponseBytes  = 64 << 20         // longest accepted response, in bytes; 10,000 members take about 6 MB
-	maxEventBytes     = 1 << 20          // longest accepted event of /v1/watch, in bytes
-	responseTimeout   = 30 * time.Second // timeout for a response to start
-	slowResponseDelay = time.Second      // how long a response may take before Client.Slow is called
+	maxResponseBytes      = 64 << 20         // longest accepted response, in bytes; 10,000 members take about 6 MB
+	maxEventBytes         = 1 << 20          // longest accepted event of /v1/watch, in bytes
+	responseTimeout       = 30 * time.Second // timeout for a response to start
+	slowResponseThreshold = time.Second      // how long a response may take before Client.Slow is called
 )
 
 // NewClient returns a client for the node at socket. It does not connect yet.
@@ -152,9 +152,9 @@ func get[T any](ctx context.Context, c *Client, path string) (v T, err error) {
 	return v, err
 }
 
-// callJob requests /v1/jobs/ID/VERB, or the job itself if verb is "", and decodes the response as a T. It rejects an
+// callJobEndpoint requests /v1/jobs/ID/VERB, or the job itself if verb is "", and decodes the response as a T. It rejects an
 // empty id, which would change the meaning of the path.
-func callJob[T any](ctx context.Context, c *Client, method, id, verb string, q url.Values) (v T, err error) {
+func callJobEndpoint[T any](ctx context.Context, c *Client, method, id, verb string, q url.Values) (v T, err error) {
 	if id == "" {
 		return v, errors.New("the job name is empty; \"filch jobs\" lists the jobs")
 	}
@@ -238,14 +238,14 @@ func (e *noResponseError) Error() string {
 
 func (e *noResponseError) Unwrap() error { return e.err }
 
-// startSlowTimer calls Client.Slow unless the caller calls end within slowResponseDelay.
+// startSlowTimer calls Client.Slow unless the caller calls end within slowResponseThreshold.
 func (c *Client) startSlowTimer(r *http.Request) (end func()) {
 	id, verb := splitJobPath(r)
 	if c.Slow == nil || verb == "wait" || verb == "outputs" || r.URL.Path == "/"+Version+"/leave" {
 		return func() {}
 	}
 	of := cmp.Or(r.URL.Query().Get("home"), homeOf(id))
-	late := time.AfterFunc(slowResponseDelay, func() {
+	late := time.AfterFunc(slowResponseThreshold, func() {
 		if r.Context().Err() == nil {
 			c.Slow(of)
 		}
@@ -305,13 +305,13 @@ func (c *Client) JobsAt(ctx context.Context, home string) ([]Job, error) {
 
 // Job returns a job and a page of its tasks.
 func (c *Client) Job(ctx context.Context, id string, from, most int) (JobDetail, error) {
-	return callJob[JobDetail](ctx, c, http.MethodGet, id, "", url.Values{"from": {strconv.Itoa(from)}, "limit": {strconv.Itoa(most)}})
+	return callJobEndpoint[JobDetail](ctx, c, http.MethodGet, id, "", url.Values{"from": {strconv.Itoa(from)}, "limit": {strconv.Itoa(most)}})
 }
 
 // Wait blocks until a job has ended or is JobStuck, or until ctx is done.
 func (c *Client) Wait(ctx context.Context, id string) (Job, error) {
 	for {
-		j, err := callJob[Job](ctx, c, http.MethodPost, id, "wait", url.Values{"stuck": {"true"}})
+		j, err := callJobEndpoint[Job](ctx, c, http.MethodPost, id, "wait", url.Values{"stuck": {"true"}})
 		if err != nil || j.Ended != nil || j.State == JobStuck {
 			return j, err
 		}
@@ -323,7 +323,7 @@ func (c *Client) Wait(ctx context.Context, id string) (Job, error) {
 
 // Continue resumes a paused job.
 func (c *Client) Continue(ctx context.Context, id string) (Job, error) {
-	return callJob[Job](ctx, c, http.MethodPost, id, "continue", nil)
+	return callJobEndpoint[Job](ctx, c, http.MethodPost, id, "continue", nil)
 }
 
 // Retry resubmits finished tasks of a job as a new job, and returns the new job.
@@ -335,7 +335,7 @@ func (c *Client) Retry(ctx context.Context, id string, which Retrying) (Job, err
 	if len(which.States) > 0 {
 		q.Set("state", strings.Join(which.States, ","))
 	}
-	j, err := callJob[Job](ctx, c, http.MethodPost, id, "retry", q)
+	j, err := callJobEndpoint[Job](ctx, c, http.MethodPost, id, "retry", q)
 	if refusal := new(Error); errors.As(err, &refusal) && refusal.Reason == ReasonMethod {
 		err = fmt.Errorf("the job's home node runs an older release of filch, which cannot retry tasks: %w", err)
 	}
@@ -344,19 +344,19 @@ func (c *Client) Retry(ctx context.Context, id string, which Retrying) (Job, err
 
 // Cancel cancels a job, and returns its state when it has stopped, or after patience.
 func (c *Client) Cancel(ctx context.Context, id string, patience time.Duration) (Cancelled, error) {
-	return callJob[Cancelled](ctx, c, http.MethodPost, id, "cancel", url.Values{"timeout": {formatSeconds(patience)}})
+	return callJobEndpoint[Cancelled](ctx, c, http.MethodPost, id, "cancel", url.Values{"timeout": {formatSeconds(patience)}})
 }
 
 // Take makes the node take over a job that has lost its home node.
 func (c *Client) Take(ctx context.Context, id string, force bool) (Taken, error) {
 	// The node applies its own timeouts, except to the transfer of the job's files, which may be large.
 	const patience = 24 * time.Hour
-	return callJob[Taken](ctx, newClient(c.socket, patience, c.dial), http.MethodPost, id, "take", url.Values{"force": {strconv.FormatBool(force)}})
+	return callJobEndpoint[Taken](ctx, newClient(c.socket, patience, c.dial), http.MethodPost, id, "take", url.Values{"force": {strconv.FormatBool(force)}})
 }
 
 // Output returns the stored output of a task.
 func (c *Client) Output(ctx context.Context, id string, index int) (Output, error) {
-	return callJob[Output](ctx, c, http.MethodGet, id, "output", url.Values{"task": {strconv.Itoa(index)}})
+	return callJobEndpoint[Output](ctx, c, http.MethodGet, id, "output", url.Values{"task": {strconv.Itoa(index)}})
 }
 
 // Outputs returns finished tasks with their output, in order of completion. It skips the first after tasks; pass
@@ -372,7 +372,7 @@ func (c *Client) Outputs(ctx context.Context, id string, tasks Tasks, after int,
 	if seen != "" {
 		q.Set("seen", seen)
 	}
-	return callJob[Outputs](ctx, c, http.MethodGet, id, "outputs", q)
+	return callJobEndpoint[Outputs](ctx, c, http.MethodGet, id, "outputs", q)
 }
 
 func formatSeconds(d time.Duration) string { return strconv.FormatFloat(d.Seconds(), 'f', -1, 64) }

@@ -43,12 +43,12 @@ func (s *Server) handleCordon(w http.ResponseWriter, r *http.Request) error {
 		if text := q.Get(name); text != "" {
 			on, err := strconv.ParseBool(text)
 			if err != nil {
-				return badRequest("%s: %s is neither true nor false", name, clip(text))
+				return badRequest("%s: %s is neither true nor false", name, truncateForQuoting(text))
 			}
 			set(on)
 		}
 	}
-	within, err := durationParam(q, "timeout", 0, maxWait)
+	within, err := durationParam(q, "timeout", 0, maxJobWaitPerRequest)
 	if err != nil {
 		return err
 	}

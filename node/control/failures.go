@@ -16,10 +16,10 @@ const (
 	failuresPath     = "/" + Version + "/failures"
 	failuresCacheTTL = 5 * time.Second
 	maxFailuresBytes = 2 << 20 // longest accepted list of a member's failures, in bytes
-	// queryAllThreshold is the number of other members up to which all of them are asked for their failures. In a
+	// maxMembersToQueryAll is the number of other members up to which all of them are asked for their failures. In a
 	// larger cluster, a member is asked only if its announced measurements (Gauges) suggest failures, although these
 	// arrive with a delay.
-	queryAllThreshold = 32
+	maxMembersToQueryAll = 32
 )
 
 // Failures is the response to GET /v1/failures.
@@ -144,20 +144,20 @@ func (s *Server) queryFailures(ctx context.Context) memberFailures {
 		// A failed member is reported as a LostNode instead.
 		return m.Self || !m.isPresent() && (m.State != StateLeft || failureLikelihood(&m) < 3)
 	})
-	if len(members) > queryAllThreshold {
+	if len(members) > maxMembersToQueryAll {
 		members = slices.DeleteFunc(members, func(m Member) bool { return failureLikelihood(&m) == 0 })
 		slices.SortStableFunc(members, func(a, b Member) int { return failureLikelihood(&b) - failureLikelihood(&a) })
 	}
 	all := memberFailures{unresponsive: []Silent{}, unqueried: max(0, len(members)-maxQueriedMembers)}
 	members = members[:min(len(members), maxQueriedMembers)]
-	ctx, cancel := context.WithTimeout(ctx, quickQueryTimeout)
+	ctx, cancel := context.WithTimeout(ctx, activityQueryTimeout)
 	defer cancel()
 	found, errs := queryEach(ctx, s, memberIDs(members), failuresPath, maxFailuresBytes, func() (none HomeFailures, _ error) { return none, nil })
 	for i, err := range errs {
 		if err == nil {
 			all.homes = append(all.homes, found[i])
 		} else if failureLikelihood(&members[i]) > 0 { // otherwise its announced measurements show no failures
-			all.unresponsive = append(all.unresponsive, silentEntry(&members[i], err))
+			all.unresponsive = append(all.unresponsive, unresponsiveMemberEntry(&members[i], err))
 		}
 	}
 	sortSilent(all.unresponsive)

@@ -35,7 +35,7 @@ func (s *Server) forward(w http.ResponseWriter, r *http.Request, member string) 
 	if err := checkForwardable(r); err != nil {
 		return true, err
 	}
-	within, err := durationParam(r.URL.Query(), "timeout", maxWait, maxWait)
+	within, err := durationParam(r.URL.Query(), "timeout", maxJobWaitPerRequest, maxJobWaitPerRequest)
 	if err != nil {
 		return true, err
 	}
@@ -47,7 +47,7 @@ func (s *Server) forward(w http.ResponseWriter, r *http.Request, member string) 
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.Out.URL.Scheme, p.Out.URL.Host = "http", "filch"
 			p.Out.Header.Set(memberHeader, "1")
-			if s.bodyHandler(r) == nil { // the body has already been consumed
+			if s.handlerForBodyRequest(r) == nil { // the body has already been consumed
 				p.Out.Body, p.Out.ContentLength = http.NoBody, 0
 			}
 		},
@@ -56,7 +56,7 @@ func (s *Server) forward(w http.ResponseWriter, r *http.Request, member string) 
 		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) {
 			var e *Error
 			if !errors.As(err, &e) {
-				e = &Error{http.StatusBadGateway, clip(member) + " does not answer: " + err.Error(), ReasonUnreachable, "check its state with \"filch nodes\"; if the job has replicas, \"filch take\" resumes it on this node"}
+				e = &Error{http.StatusBadGateway, truncateForQuoting(member) + " does not answer: " + err.Error(), ReasonUnreachable, "check its state with \"filch nodes\"; if the job has replicas, \"filch take\" resumes it on this node"}
 			}
 			s.writeError(w, r, e)
 		},
@@ -110,13 +110,13 @@ func NewMemberGuard(closed func() error) *Guard { return &Guard{memberAccess: cl
 // members. A later release may allow more paths.
 const OtherPath = "members ask each other"
 
-// memberPaths are the paths that members may request, in addition to the paths of individual jobs.
-var memberPaths = []string{"/jobs", "/cancel", "/cordon", "/work", "/activity", "/sent", "/failures", "/history", "/usage"}
+// pathsAllowedToMembers are the paths that members may request, in addition to the paths of individual jobs.
+var pathsAllowedToMembers = []string{"/jobs", "/cancel", "/cordon", "/work", "/activity", "/sent", "/failures", "/history", "/usage"}
 
-// checkMember returns an error if a member's request is not allowed.
-func (g *Guard) checkMember(r *http.Request) error {
+// checkMemberRequest returns an error if a member's request is not allowed.
+func (g *Guard) checkMemberRequest(r *http.Request) error {
 	path, version := strings.CutPrefix(r.URL.Path, "/"+Version)
-	allowed := version && (slices.Contains(memberPaths, path) || strings.HasPrefix(path, "/jobs/"))
+	allowed := version && (slices.Contains(pathsAllowedToMembers, path) || strings.HasPrefix(path, "/jobs/"))
 	if r.Header.Get(memberHeader) == "" || !allowed {
 		return &Error{http.StatusForbidden, OtherPath + " only about jobs and draining, so this request is not allowed from another node", ReasonForbidden, "run the command on the node's machine"}
 	}

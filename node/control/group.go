@@ -48,16 +48,16 @@ func ParseGroup(text string) (g Group, err error) {
 	g = Group{Name: name, Right: RightSee, Path: path}
 	if right != "" {
 		if g.Right = Right(slices.Index(rightNames, right) + 1); g.Right == 0 {
-			return g, fmt.Errorf("unknown right %q for a group: use one of %s", clip(right), strings.Join(rightNames, ", "))
+			return g, fmt.Errorf("unknown right %q for a group: use one of %s", truncateForQuoting(right), strings.Join(rightNames, ", "))
 		}
 	}
 	switch {
 	case name == "" || strings.ContainsAny(name, "/ "):
-		return g, fmt.Errorf("%q has no valid group name: use NAME=RIGHT, such as lab=run", clip(text))
+		return g, fmt.Errorf("%q has no valid group name: use NAME=RIGHT, such as lab=run", truncateForQuoting(text))
 	case path == "":
 		g.Path = filepath.Join(groupSocketDir, name+".sock")
 	case !filepath.IsAbs(path):
-		return g, fmt.Errorf("the socket path %q must be absolute", clip(path))
+		return g, fmt.Errorf("the socket path %q must be absolute", truncateForQuoting(path))
 	}
 	return g, nil
 }
@@ -68,7 +68,7 @@ func (g *Group) Listen() (*Socket, error) {
 	if err != nil {
 		known, err := user.LookupGroup(g.Name)
 		if errors.As(err, new(user.UnknownGroupError)) {
-			return nil, fmt.Errorf("--group %s: this machine has no such group: create it, or give a numeric group ID", clip(g.Name))
+			return nil, fmt.Errorf("--group %s: this machine has no such group: create it, or give a numeric group ID", truncateForQuoting(g.Name))
 		}
 		if err != nil {
 			return nil, fmt.Errorf("group %s: %w", g.Name, err)
@@ -200,7 +200,7 @@ func (s *Server) checkJobAccess(r *http.Request, id, verb string) error {
 	owner, err := s.jobs.Owner(id)
 	if err == nil && owner != u.name {
 		name, _, _ := strings.Cut(owner, ":")
-		err = &Error{http.StatusForbidden, fmt.Sprintf("job %s belongs to %s, not to you", clip(id), name), ReasonForbidden, `your group needs the "steer" right to do this with other users' jobs`}
+		err = &Error{http.StatusForbidden, fmt.Sprintf("job %s belongs to %s, not to you", truncateForQuoting(id), name), ReasonForbidden, `your group needs the "steer" right to do this with other users' jobs`}
 	}
 	return err
 }

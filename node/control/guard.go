@@ -18,7 +18,7 @@ const MinToken = 16
 type Guard struct {
 	tokenHash    [sha256.Size]byte
 	hosts        []string
-	memberAccess func() error // set if the guard is for requests from other members; see checkMember
+	memberAccess func() error // set if the guard is for requests from other members; see checkMemberRequest
 
 	right         Right // set if the guard is for the socket of a group of users; see checkUser
 	submitterName func(uid uint32) string
@@ -30,27 +30,27 @@ func NewGuard(token string, hosts ...string) *Guard {
 	return &Guard{tokenHash: sha256.Sum256([]byte(token)), hosts: hosts}
 }
 
-// secretPaths are the API paths that concern the cluster's secret. They are not served over TCP, which is not
+// clusterSecretPaths are the API paths that concern the cluster's secret. They are not served over TCP, which is not
 // encrypted.
-var secretPaths = []string{"/" + Version + "/join-string", "/" + Version + "/secret"}
+var clusterSecretPaths = []string{"/" + Version + "/join-string", "/" + Version + "/secret"}
 
 // check returns an error if the request must be refused. The order matters: a cross-site request from a browser is
 // refused regardless of its token.
 func (g *Guard) check(r *http.Request) error {
 	switch {
 	case g.memberAccess != nil:
-		return g.checkMember(r)
+		return g.checkMemberRequest(r)
 	case g.right > 0:
 		return g.checkUser(r)
 	case !g.allowsHost(r.Host):
-		return &Error{http.StatusForbidden, "this node is not served under the host name " + clip(r.Host), ReasonForbidden, "use its IP address"}
+		return &Error{http.StatusForbidden, "this node is not served under the host name " + truncateForQuoting(r.Host), ReasonForbidden, "use its IP address"}
 	case isCrossSite(r):
 		return &Error{http.StatusForbidden, "the request comes from a web page of another site", ReasonForbidden, ""}
 	case !g.hasToken(r.Header.Get("Authorization")):
 		return &Error{http.StatusUnauthorized, "the bearer token is missing or wrong", ReasonUnauthorized, `send "Authorization: Bearer TOKEN" with the token from the node's control token file`}
-	case r.Method == http.MethodPost && (r.URL.Path == "/"+Version+"/jobs" || r.URL.Path == sentPath):
+	case r.Method == http.MethodPost && (r.URL.Path == "/"+Version+"/jobs" || r.URL.Path == sendJobPath):
 		return &Error{http.StatusForbidden, "jobs cannot be submitted over TCP, where the token could be intercepted", ReasonForbidden, `use the Unix socket: run "filch submit" on the node's machine`}
-	case slices.Contains(secretPaths, r.URL.Path):
+	case slices.Contains(clusterSecretPaths, r.URL.Path):
 		return &Error{http.StatusForbidden, "the cluster's secret is not available over TCP", ReasonForbidden, `use the Unix socket, as the filch command does on the node's machine`}
 	}
 	return nil

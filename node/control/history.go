@@ -74,7 +74,7 @@ func parseHistoryQuery(v url.Values) (q HistoryQuery, err error) {
 	case errFrom != nil || errTo != nil:
 		return q, cmp.Or(errFrom, errTo)
 	case err != nil || q.Limit < 1 || q.Limit > maxSpans:
-		return q, badRequest("limit: %q is not between 1 and %d", clip(v.Get("limit")), maxSpans)
+		return q, badRequest("limit: %q is not between 1 and %d", truncateForQuoting(v.Get("limit")), maxSpans)
 	case !q.To.IsZero() && q.To.Before(q.From):
 		return q, badRequest(`to: the time must not be earlier than "from"`)
 	case len(q.Nodes) > maxNodesPerRequest:
@@ -116,7 +116,7 @@ func (s *Server) handleHistory(w http.ResponseWriter, r *http.Request) error {
 	if sortSilent(all.Silent); !q.All {
 		members = nil
 		for _, name := range q.Nodes {
-			members = append(members, Member{ID: name, Name: clip(name)})
+			members = append(members, Member{ID: name, Name: truncateForQuoting(name)})
 		}
 	}
 	q.Nodes, q.All, q.Limit = nil, false, max(1, min(q.Limit, maxTotalSpans/max(1, len(members))))
@@ -129,7 +129,7 @@ func (s *Server) handleHistory(w http.ResponseWriter, r *http.Request) error {
 			err = errors.New("the node replied with invalid history data")
 		}
 		if err != nil {
-			all.Silent = append(all.Silent, silentEntry(&members[i], err))
+			all.Silent = append(all.Silent, unresponsiveMemberEntry(&members[i], err))
 			// The request may name a node twice.
 		} else if is := found[i].Nodes[0]; is.NodeID == "" || !slices.ContainsFunc(all.Nodes, func(h History) bool { return h.NodeID == is.NodeID }) {
 			all.Nodes = append(all.Nodes, is)

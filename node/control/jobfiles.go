@@ -88,7 +88,7 @@ type FilesBackend interface {
 	Room() int64
 }
 
-const sentPath = "/" + Version + "/sent"
+const sendJobPath = "/" + Version + "/sent"
 
 // senderOf returns the member that a request comes from.
 func senderOf(r *http.Request) (s Sender, err error) {
@@ -175,7 +175,7 @@ func (c *Client) sendJob(ctx context.Context, home string, s Submission, tell fu
 		return j, err
 	}
 	patient := newClient(c.socket, submitTimeout, c.dial)
-	body, err := patient.openWithBody(ctx, http.MethodPost, sentPath+homeQuery(home), bytes.NewReader(b))
+	body, err := patient.openWithBody(ctx, http.MethodPost, sendJobPath+homeQuery(home), bytes.NewReader(b))
 	if err != nil {
 		return j, err
 	}
@@ -189,7 +189,7 @@ func SendOver(ctx context.Context, way http.RoundTripper, s Submission, tell fun
 	if err != nil {
 		return j, err
 	}
-	body, err := openMemberRequest(ctx, way, http.MethodPost, sentPath, bytes.NewReader(b))
+	body, err := openMemberRequest(ctx, way, http.MethodPost, sendJobPath, bytes.NewReader(b))
 	if err != nil {
 		return j, err
 	}
@@ -293,7 +293,7 @@ func TakenOver(ctx context.Context, way http.RoundTripper, id string, upTo uint6
 // Fetch makes the node copy the waiting results from a job's home into the job's local directory.
 func (c *Client) Fetch(ctx context.Context, id string) (Fetched, error) {
 	const patience = 24 * time.Hour // results may be large, and the link slow
-	return callJob[Fetched](ctx, newClient(c.socket, patience, c.dial), http.MethodPost, id, "fetch", nil)
+	return callJobEndpoint[Fetched](ctx, newClient(c.socket, patience, c.dial), http.MethodPost, id, "fetch", nil)
 }
 
 // Left returns the jobs that the node has sent to other nodes with their files. Older releases return none.
@@ -320,7 +320,7 @@ func (s *Server) handleJobFiles(w http.ResponseWriter, r *http.Request, id, verb
 		}
 		upTo, err := strconv.ParseUint(r.URL.Query().Get("upto"), 10, 64)
 		if err != nil {
-			return true, badRequest("upto: %s is not a number", clip(r.URL.Query().Get("upto")))
+			return true, badRequest("upto: %s is not a number", truncateForQuoting(r.URL.Query().Get("upto")))
 		}
 		return true, writeJSON(w, struct{}{}, s.jobs.Taken(r.Context(), id, by, upTo))
 	case "fetch":

@@ -385,8 +385,8 @@ func TestUnknownFieldsAreSkipped(t *testing.T) {
 	} {
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, httptest.NewRequest("POST", "/v1/jobs", strings.NewReader(c.body)))
-		if (w.Code == http.StatusOK) != (c.refused == "") || !strings.Contains(w.Body.String(), c.refused) || w.Header().Get(skippedHeader) != c.skipped {
-			t.Errorf("%s: %d %s, it skipped %s", c.body, w.Code, w.Body, w.Header().Get(skippedHeader))
+		if (w.Code == http.StatusOK) != (c.refused == "") || !strings.Contains(w.Body.String(), c.refused) || w.Header().Get(skippedFieldsHeader) != c.skipped {
+			t.Errorf("%s: %d %s, it skipped %s", c.body, w.Code, w.Body, w.Header().Get(skippedFieldsHeader))
 		}
 	}
 }

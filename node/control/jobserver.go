@@ -68,14 +68,14 @@ type JobBackend interface {
 
 // Limits of jobs in the API.
 const (
-	maxSubmissionBytes = 256 << 20        // longest accepted submission, in bytes: enough for a million short commands
-	submitTimeout      = 2 * time.Minute  // timeout for a submission to arrive
-	maxWait            = 25 * time.Second // longest wait for a job; the client then repeats the request
-	maxPageSize        = 1000             // tasks in one response about a job
-	defaultPageSize    = 100
-	// maxRuns limits concurrent runs, so that connections remain for other requests. Each run may open a few more
+	maxSubmissionBytes   = 256 << 20        // longest accepted submission, in bytes: enough for a million short commands
+	submitTimeout        = 2 * time.Minute  // timeout for a submission to arrive
+	maxJobWaitPerRequest = 25 * time.Second // longest wait for a job; the client then repeats the request
+	maxPageSize          = 1000             // tasks in one response about a job
+	defaultPageSize      = 100
+	// maxConcurrentRuns limits concurrent runs, so that connections remain for other requests. Each run may open a few more
 	// connections for its files.
-	maxRuns = 64
+	maxConcurrentRuns = 64
 )
 
 // Protocols that a connection can be upgraded to.
@@ -247,7 +247,7 @@ func (s *Server) handleOutputs(w http.ResponseWriter, r *http.Request, id string
 
 // withRequestTimeout calls f with a context that expires after the query's timeout parameter.
 func withRequestTimeout[T any](w http.ResponseWriter, r *http.Request, q url.Values, f func(context.Context, string) (T, error), id string) (v T, err error) {
-	within, err := durationParam(q, "timeout", maxWait, maxWait)
+	within, err := durationParam(q, "timeout", maxJobWaitPerRequest, maxJobWaitPerRequest)
 	if err != nil {
 		return v, err
 	}
@@ -266,7 +266,7 @@ func durationParam(q url.Values, name string, usual, most time.Duration) (time.D
 	}
 	n, err := strconv.ParseFloat(text, 64)
 	if err != nil || !(n >= 0) {
-		return 0, badRequest("%s: %s is not a number of seconds", name, clip(text))
+		return 0, badRequest("%s: %s is not a number of seconds", name, truncateForQuoting(text))
 	}
 	return min(most, time.Duration(min(n, most.Seconds())*float64(time.Second))), nil
 }
@@ -278,7 +278,7 @@ func intParam(q url.Values, name string, usual, least, most int) (int, error) {
 	}
 	n, err := strconv.Atoi(text)
 	if err != nil || n < least || n > most {
-		return 0, badRequest("%s: %s is not a number from %d to %d", name, clip(text), least, most)
+		return 0, badRequest("%s: %s is not a number from %d to %d", name, truncateForQuoting(text), least, most)
 	}
 	return n, nil
 }
@@ -361,10 +361,10 @@ func refuseLegacyRun(_ context.Context, conn net.Conn) error {
 
 // Requests from clients of other releases may contain fields that this node does not know.
 
-// skippedHeader is the response header that lists the request fields that the node ignored.
-const skippedHeader = "Filch-Skipped"
+// skippedFieldsHeader is the response header that lists the request fields that the node ignored.
+const skippedFieldsHeader = "Filch-Skipped"
 
-// readBody decodes a request body of up to most bytes as one T. Unknown fields are ignored and listed in skippedHeader,
+// readBody decodes a request body of up to most bytes as one T. Unknown fields are ignored and listed in skippedFieldsHeader,
 // unless the body's "must" list names them, which is an error. An entry in that list looks like "zone", or
 // "commands.shell" for a nested field.
 func readBody[T any](w http.ResponseWriter, r *http.Request, most int64, what string) (v T, err error) {
@@ -373,12 +373,12 @@ func readBody[T any](w http.ResponseWriter, r *http.Request, most int64, what st
 		return v, bodyTooLargeError()
 	}
 	if err != nil {
-		return v, badRequest("the request body is not a valid %s: %s", what, clip(err.Error()))
+		return v, badRequest("the request body is not a valid %s: %s", what, truncateForQuoting(err.Error()))
 	}
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()
 	if err = d.Decode(&v); unknownField(err) != "" {
-		if err := skipUnknown[T](w, b); err != nil {
+		if err := reportUnknownFields[T](w, b); err != nil {
 			return v, err
 		}
 		v = *new(T)
@@ -386,7 +386,7 @@ func readBody[T any](w http.ResponseWriter, r *http.Request, most int64, what st
 		err = d.Decode(&v)
 	}
 	if err != nil {
-		return v, badRequest("the request body is not a valid %s: %s", what, clip(err.Error()))
+		return v, badRequest("the request body is not a valid %s: %s", what, truncateForQuoting(err.Error()))
 	}
 	if _, err := d.Token(); err != io.EOF {
 		return v, badRequest("the request body has extra data after the %s", what)
@@ -394,17 +394,17 @@ func readBody[T any](w http.ResponseWriter, r *http.Request, most int64, what st
 	return v, nil
 }
 
-// skipUnknown lists the body's fields that T lacks in skippedHeader. It returns an error if "must" names such a field.
-func skipUnknown[T any](w http.ResponseWriter, b []byte) error {
+// reportUnknownFields lists the body's fields that T lacks in skippedFieldsHeader. It returns an error if "must" names such a field.
+func reportUnknownFields[T any](w http.ResponseWriter, b []byte) error {
 	var wish struct {
 		Must []string `json:"must"`
 	}
 	if err := json.NewDecoder(bytes.NewReader(b)).Decode(&wish); err != nil {
-		return badRequest("must: expected a list of field names: %s", clip(err.Error()))
+		return badRequest("must: expected a list of field names: %s", truncateForQuoting(err.Error()))
 	}
 	for _, field := range wish.Must {
 		if !hasField(reflect.TypeFor[T](), field) {
-			return &Error{http.StatusBadRequest, fmt.Sprintf("unknown field %q, which the request marks as required", clip(field)), ReasonBadRequest,
+			return &Error{http.StatusBadRequest, fmt.Sprintf("unknown field %q, which the request marks as required", truncateForQuoting(field)), ReasonBadRequest,
 				"use a node with a newer release, or remove the field"}
 		}
 	}
@@ -413,11 +413,11 @@ func skipUnknown[T any](w http.ResponseWriter, b []byte) error {
 	var skipped []string
 	for _, field := range slices.Sorted(maps.Keys(all)) {
 		if field != "must" && !hasField(reflect.TypeFor[T](), field) {
-			skipped = append(skipped, strconv.QuoteToASCII(clip(field)))
+			skipped = append(skipped, strconv.QuoteToASCII(truncateForQuoting(field)))
 		}
 	}
 	if len(skipped) > 0 {
-		w.Header().Set(skippedHeader, clip(strings.Join(skipped, ", ")))
+		w.Header().Set(skippedFieldsHeader, truncateForQuoting(strings.Join(skipped, ", ")))
 	}
 	return nil
 }

@@ -79,7 +79,7 @@ func ParseSeen(text string) (*Seen, error) {
 			}
 			v, err := strconv.ParseUint(f, 36, bits)
 			if err != nil || len(fields) != len(n) || k == 0 && v > 1<<31-1 {
-				return nil, fmt.Errorf("%q is not a valid position in the job's output: pass the position from the node's previous reply, or start with %s to read from the beginning", clip(text), SeenNothing)
+				return nil, fmt.Errorf("%q is not a valid position in the job's output: pass the position from the node's previous reply, or start with %s to read from the beginning", truncateForQuoting(text), SeenNothing)
 			}
 			n[k] = int64(v)
 		}

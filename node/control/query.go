@@ -50,15 +50,15 @@ func (s *Server) formerMembers(members []Member, since time.Time) (all []Acquain
 func (m *Acquaintance) asSilent() Silent { return Silent{cmp.Or(m.Name, m.ID), goneReason} }
 
 const (
-	maxRecordQueries = 32               // concurrent queries in queryEach
-	queryAllTimeout  = 20 * time.Second // timeout for querying all members; shorter than the client's timeout
+	maxConcurrentQueries = 32               // concurrent queries in queryEach
+	queryAllTimeout      = 20 * time.Second // timeout for querying all members; shorter than the client's timeout
 )
 
 // queryEach requests path from each member, given by name or ID. Each response is limited to queryTimeout and to most
 // bytes. For the local node it calls own instead.
 func queryEach[T any](ctx context.Context, s *Server, members []string, path string, most int64, own func() (T, error)) ([]T, []error) {
 	found, errs := make([]T, len(members)), make([]error, len(members))
-	AtOnce(len(members), maxRecordQueries, func(i int) {
+	AtOnce(len(members), maxConcurrentQueries, func(i int) {
 		ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 		defer cancel()
 		switch way, err := s.backend.Way(members[i]); {
@@ -83,9 +83,9 @@ func rewordUnsupported(err error) error {
 	return err
 }
 
-// silentEntry returns the entry for a member that did not respond. It strips the member's name and the hint about jobs
+// unresponsiveMemberEntry returns the entry for a member that did not respond. It strips the member's name and the hint about jobs
 // from the reason.
-func silentEntry(m *Member, err error) Silent {
+func unresponsiveMemberEntry(m *Member, err error) Silent {
 	why := err.Error()
 	if refusal := new(Error); errors.As(err, &refusal) && refusal.Reason == ReasonUnreachable {
 		_, cause, _ := strings.Cut(refusal.Message, " does not answer: ")
@@ -133,7 +133,7 @@ func (k *responseCache[T]) get(key string, fresh func(*T) time.Duration, ask fun
 func timeParam(q url.Values, name, layout, example string) (t time.Time, err error) {
 	if text := q.Get(name); text != "" {
 		if t, err = time.Parse(layout, text); err != nil {
-			return t, badRequest("%s: %q is not of the form %s", name, clip(text), example)
+			return t, badRequest("%s: %q is not of the form %s", name, truncateForQuoting(text), example)
 		}
 	}
 	return t, nil

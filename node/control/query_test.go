@@ -116,7 +116,7 @@ func TestViewersOfFailuresCostLittle(t *testing.T) {
 				t.Errorf("since %v: %s: %+v", since, got, f)
 			}
 		}
-		if c.asked.Load() != 1 || time.Since(begun) != quickQueryTimeout {
+		if c.asked.Load() != 1 || time.Since(begun) != activityQueryTimeout {
 			t.Errorf("%d questions in %v", c.asked.Load(), time.Since(begun))
 		}
 		for k := range 100 {

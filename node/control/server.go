@@ -75,7 +75,7 @@ func NewServer(b Backend, log *slog.Logger) *Server {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
-	return &Server{backend: b, jobs: b, log: log, watcherSlots: make(chan struct{}, maxWatchers), runSlots: make(chan struct{}, maxRuns)}
+	return &Server{backend: b, jobs: b, log: log, watcherSlots: make(chan struct{}, maxWatchers), runSlots: make(chan struct{}, maxConcurrentRuns)}
 }
 
 // Serve serves requests on l until ctx is done, and then waits up to two seconds for pending requests. It closes l
@@ -170,7 +170,7 @@ func (s *Server) Handler(g *Guard) http.Handler {
 		if !ok {
 			to, ok = s.jobRoute(r)
 		}
-		if own := s.bodyHandler(r); own != nil {
+		if own := s.handlerForBodyRequest(r); own != nil {
 			if err := own(w, r); err != nil {
 				s.writeError(w, r, err)
 			}
@@ -179,10 +179,10 @@ func (s *Server) Handler(g *Guard) http.Handler {
 		r.Body = http.MaxBytesReader(w, r.Body, maxBodyBytes)
 		switch {
 		case !ok:
-			s.writeError(w, r, &Error{http.StatusNotFound, "there is no " + clip(r.URL.Path), ReasonNotFound, "GET / lists the available paths; a newer version of filch may have more"})
+			s.writeError(w, r, &Error{http.StatusNotFound, "there is no " + truncateForQuoting(r.URL.Path), ReasonNotFound, "GET / lists the available paths; a newer version of filch may have more"})
 		case r.Method != to.method && !(to.method == http.MethodGet && r.Method == http.MethodHead):
 			w.Header().Set("Allow", to.method)
-			s.writeError(w, r, &Error{http.StatusMethodNotAllowed, clip(r.Method) + " is not allowed for " + r.URL.Path, ReasonMethod, "use " + to.method})
+			s.writeError(w, r, &Error{http.StatusMethodNotAllowed, truncateForQuoting(r.Method) + " is not allowed for " + r.URL.Path, ReasonMethod, "use " + to.method})
 		default:
 			if _, err := io.Copy(io.Discard, r.Body); err != nil {
 				s.writeError(w, r, bodyTooLargeError())
@@ -195,8 +195,8 @@ func (s *Server) Handler(g *Guard) http.Handler {
 	})
 }
 
-// bodyHandler returns the handler for a request that takes a body, or nil for any other request.
-func (s *Server) bodyHandler(r *http.Request) func(http.ResponseWriter, *http.Request) error {
+// handlerForBodyRequest returns the handler for a request that takes a body, or nil for any other request.
+func (s *Server) handlerForBodyRequest(r *http.Request) func(http.ResponseWriter, *http.Request) error {
 	switch r.Method + " " + r.URL.Path {
 	case "POST /" + Version + "/jobs":
 		return s.handleSubmit
@@ -206,7 +206,7 @@ func (s *Server) bodyHandler(r *http.Request) func(http.ResponseWriter, *http.Re
 		return s.handleRotate
 	case "POST " + cancelPath:
 		return s.handleCancelJobs
-	case "POST " + sentPath:
+	case "POST " + sendJobPath:
 		return s.handleSend
 	}
 	return nil
@@ -234,17 +234,17 @@ func (s *Server) jobRoute(r *http.Request) (route, bool) {
 	return route{http.MethodGet, s.handleJob}, true
 }
 
-// clip truncates a string from a request, so that it can be quoted in a response.
-func clip(s string) string { return task.Clip(s, 100) }
+// truncateForQuoting truncates a string from a request, so that it can be quoted in a response.
+func truncateForQuoting(s string) string { return task.Clip(s, 100) }
 
 // writeError writes err as the response.
 func (s *Server) writeError(w http.ResponseWriter, r *http.Request, err error) {
 	var e *Error
 	if !errors.As(err, &e) {
 		e = &Error{http.StatusInternalServerError, err.Error(), ReasonInternal, ""}
-		s.log.Warn("control request failed", "path", clip(r.URL.Path), "err", err)
+		s.log.Warn("control request failed", "path", truncateForQuoting(r.URL.Path), "err", err)
 	}
-	if skipped := w.Header().Get(skippedHeader); skipped != "" && (e.Hint == "" || e.Hint == docsHint) {
+	if skipped := w.Header().Get(skippedFieldsHeader); skipped != "" && (e.Hint == "" || e.Hint == docsHint) {
 		with := *e
 		with.Hint = "this release does not support " + skipped + " and ignored it: " + docsHint
 		e = &with

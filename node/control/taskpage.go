@@ -19,7 +19,7 @@ func (s *Server) taskPage(ctx context.Context, id string, from, most int, states
 	wanted := strings.Split(states, ",")
 	for _, one := range wanted {
 		if states != "" && !slices.Contains([]string{TaskWaiting, TaskRunning, TaskDone, TaskFailed, TaskCancelled}, one) {
-			return JobDetail{}, badRequest("state: unknown task state %q", clip(one))
+			return JobDetail{}, badRequest("state: unknown task state %q", truncateForQuoting(one))
 		}
 	}
 	if states == "" || most == 0 {
@@ -50,5 +50,5 @@ func (s *Server) taskPage(ctx context.Context, id string, from, most int, states
 // TasksIn is like Job, but returns only tasks in the given states. A page may be empty even though Next is not 0.
 func (c *Client) TasksIn(ctx context.Context, id string, from, most int, states []string) (JobDetail, error) {
 	q := url.Values{"from": {strconv.Itoa(from)}, "limit": {strconv.Itoa(most)}, "state": {strings.Join(states, ",")}}
-	return callJob[JobDetail](ctx, c, http.MethodGet, id, "", q)
+	return callJobEndpoint[JobDetail](ctx, c, http.MethodGet, id, "", q)
 }

@@ -33,7 +33,7 @@ func ParseTasks(text string) (all Tasks, err error) {
 		from, err1 := strconv.ParseUint(first, 10, 31)
 		to, err2 := strconv.ParseUint(last, 10, 31)
 		if err1 != nil || err2 != nil || from > to {
-			return nil, fmt.Errorf("%q is not a valid task selection: give numbers from 0, such as 3, 10-20 or 0,4-7", clip(part))
+			return nil, fmt.Errorf("%q is not a valid task selection: give numbers from 0, such as 3, 10-20 or 0,4-7", truncateForQuoting(part))
 		}
 		all = append(all, TaskRange{int(from), int(to)})
 	}

@@ -25,9 +25,9 @@ const MaxValues = 10
 const (
 	valuesField = "values_base64"
 
-	maxTemplates  = 4096    // templates that commands of a CommandList can share; further ones serve one command
-	maxPlainTasks = 1000    // a job with more tasks is sent as templates and values instead of plain commands
-	maxTableTasks = 1 << 20 // the maximum number of tasks in a job
+	maxTemplates             = 4096    // templates that commands of a CommandList can share; further ones serve one command
+	maxTasksWithoutTemplates = 1000    // a job with more tasks is sent as templates and values instead of plain commands
+	maxTableTasks            = 1 << 20 // the maximum number of tasks in a job
 )
 
 // A CommandList collects the commands of a job in compact form. The zero value is an empty list.
@@ -47,7 +47,7 @@ func (l *CommandList) Len() int { return l.count }
 func (l *CommandList) Add(c Command, values []string) {
 	values = values[:min(len(values), MaxValues)]
 	used := 0
-	template := c.mapText(func(text string) string { return cutValues(text, values, &used) })
+	template := c.mapText(func(text string) string { return replaceValuesByNumbers(text, values, &used) })
 	l.keyBuf = append(strconv.AppendInt(l.keyBuf[:0], int64(len(template.Line)), 10), ' ')
 	l.keyBuf = append(l.keyBuf, template.Line...)
 	for _, word := range template.Argv {
@@ -65,7 +65,7 @@ func (l *CommandList) Add(c Command, values []string) {
 	}
 	l.values = append(strconv.AppendInt(l.values, int64(k), 10), 0)
 	for _, v := range values[:used] {
-		if !strings.Contains(v, "\x00") { // cutValues has left any other value in the template
+		if !strings.Contains(v, "\x00") { // replaceValuesByNumbers has left any other value in the template
 			l.values = append(l.values, v...)
 		}
 		l.values = append(l.values, 0)
@@ -73,9 +73,9 @@ func (l *CommandList) Add(c Command, values []string) {
 	l.count++
 }
 
-// cutValues replaces the values in a text by their numbers, preferring the longest one at each position. It raises
+// replaceValuesByNumbers replaces the values in a text by their numbers, preferring the longest one at each position. It raises
 // *used to the number of values that the result needs.
-func cutValues(text string, values []string, used *int) string {
+func replaceValuesByNumbers(text string, values []string, used *int) string {
 	var b strings.Builder
 	b.Grow(len(text))
 	for text != "" {
@@ -103,7 +103,7 @@ func cutValues(text string, values []string, used *int) string {
 // Fill sets the commands of a submission. A small job gets plain commands, which nodes of every release accept.
 func (l *CommandList) Fill(s *Submission) error {
 	s.Commands, s.Values = l.templates, l.values
-	if l.count <= maxPlainTasks {
+	if l.count <= maxTasksWithoutTemplates {
 		return s.Expand()
 	}
 	return nil

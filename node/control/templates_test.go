@@ -57,7 +57,7 @@ func TestInvalidTemplatesAreRefused(t *testing.T) {
 // largeSubmission returns a job with too many tasks for plain commands.
 func largeSubmission(t *testing.T) (s Submission) {
 	var list CommandList
-	for i := range 2 * maxPlainTasks {
+	for i := range 2 * maxTasksWithoutTemplates {
 		name := fmt.Sprint("photo", i)
 		list.Add(Command{Line: "convert " + name + ".png " + name + ".jpg"}, []string{name + ".png", name})
 	}
@@ -89,7 +89,7 @@ func TestANodeWithoutTemplatesGetsPlainCommands(t *testing.T) {
 			}
 			return Submitted{Job: Job{Tasks: len(s.Together[0].Commands)}}, nil
 		})
-		if err != nil || j.Tasks != 2*maxPlainTasks || all[0].Values == nil {
+		if err != nil || j.Tasks != 2*maxTasksWithoutTemplates || all[0].Values == nil {
 			t.Errorf("%s: %d tasks were submitted, %v", refusal, j.Tasks, err)
 		}
 	}

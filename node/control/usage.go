@@ -98,7 +98,7 @@ func (s *Server) queryUsage(ctx context.Context, first, last time.Time) (all Usa
 	found, errs := queryEach(ctx, s, ids, usageQuery(first, last), maxUsageBytes, func() (none Usage, _ error) { return none, nil })
 	for i, err := range errs {
 		if err != nil {
-			all.Silent = append(all.Silent, silentEntry(&members[i], err))
+			all.Silent = append(all.Silent, unresponsiveMemberEntry(&members[i], err))
 			continue
 		}
 		all.Rows, all.Silent, all.Nodes = append(all.Rows, found[i].Rows...), append(all.Silent, found[i].Silent...), all.Nodes+1

@@ -16,12 +16,12 @@ import (
 // members that announce work and briefly caches their responses, so that many viewers cost no more than one.
 
 const (
-	maxListedJobs     = 50              // jobs listed per node, and likewise runs
-	maxQueriedMembers = 64              // members that one request asks for their work or failures
-	maxLiveQueries    = 16              // members that are asked for their current work at a time
-	maxWorkBytes      = 16 << 10        // longest response to /v1/work between members, in bytes
-	queryTimeout      = 5 * time.Second // timeout for a member's response
-	workCacheTTL      = 2 * time.Second
+	maxListedJobs            = 50              // jobs listed per node, and likewise runs
+	maxQueriedMembers        = 64              // members that one request asks for their work or failures
+	maxConcurrentWorkQueries = 16              // members that are asked for their current work at a time
+	maxWorkBytes             = 16 << 10        // longest response to /v1/work between members, in bytes
+	queryTimeout             = 5 * time.Second // timeout for a member's response
+	workCacheTTL             = 2 * time.Second
 )
 
 // Work lists one node's unfinished jobs and runs. It is the response to GET /v1/work.
@@ -93,8 +93,8 @@ func (s *Server) localWork(ctx context.Context) (own Work, err error) {
 	own = Work{Node: n.Name, NodeID: n.ID}
 	jobs = slices.DeleteFunc(slices.Clone(jobs), func(j Job) bool { return j.Ended != nil || j.State == JobMoved })
 	runs = slices.DeleteFunc(slices.Clone(runs), func(r Run) bool { return r.Ended != nil })
-	own.Jobs, own.More = newest(jobs, own.More)
-	own.Runs, own.More = newest(runs, own.More)
+	own.Jobs, own.More = newestJobsFirst(jobs, own.More)
+	own.Runs, own.More = newestJobsFirst(runs, own.More)
 	return own, err
 }
 
@@ -118,8 +118,8 @@ func (w *Work) trimToSize(most int) {
 	}
 }
 
-// newest returns the last maxListedJobs elements of all in reverse order, and more plus the number of omitted elements.
-func newest[T any](all []T, more int) ([]T, int) {
+// newestJobsFirst returns the last maxListedJobs elements of all in reverse order, and more plus the number of omitted elements.
+func newestJobsFirst[T any](all []T, more int) ([]T, int) {
 	left := max(0, len(all)-maxListedJobs)
 	all = append([]T{}, all[left:]...)
 	slices.Reverse(all)
@@ -133,7 +133,7 @@ func (s *Server) queryWork(ctx context.Context, members []Member) AllWork {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	var mu sync.Mutex
-	AtOnce(len(members), maxLiveQueries, func(i int) {
+	AtOnce(len(members), maxConcurrentWorkQueries, func(i int) {
 		m := members[i]
 		var work Work
 		way, err := s.backend.Way(m.ID)

@@ -66,15 +66,15 @@ const (
 // nodes. Its methods may be called concurrently.
 type Copies struct {
 	Config
-	ctx         context.Context // context of the logs' goroutines, which Run waits for
-	stop        context.CancelFunc
-	goroutines  sync.WaitGroup
-	mu          sync.Mutex
-	files       map[string]*logFile // all logs on disk, by job ID; mu guards this and the fields below
-	logs        map[string]*Log     // the logs of this node's own jobs, which it writes as their home node
-	lastTouched map[string]time.Time
-	lastBallot  uint64
-	lastKey     uint64
+	ctx             context.Context // context of the logs' goroutines, which Run waits for
+	stop            context.CancelFunc
+	goroutines      sync.WaitGroup
+	mu              sync.Mutex
+	files           map[string]*logFile // all logs on disk, by job ID; mu guards this and the fields below
+	logs            map[string]*Log     // the logs of this node's own jobs, which it writes as their home node
+	lastTouched     map[string]time.Time
+	lastBallot      uint64
+	lastDeadlineKey uint64
 }
 
 // Open loads the logs that earlier processes left in c.Dir.
@@ -109,7 +109,7 @@ func Open(c Config) (*Copies, error) {
 			continue
 		}
 		if !mine {
-			f.sums = nil
+			f.cumulativeChecksums = nil
 		}
 		s.files[f.head.Job] = f
 	}
@@ -219,7 +219,7 @@ func (c *Copies) handleRequest(from string, q *request) (a response) {
 		}
 	}
 	c.touch(q.Job, f)
-	a.Stuck = home == c.Self && c.isStuck(q.Job)
+	a.Stuck = home == c.Self && c.isBlockedWithoutSuccessor(q.Job)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	err := c.applyRequest(f, from, q, &a)
@@ -259,7 +259,7 @@ func (c *Copies) applyRequest(f *logFile, from string, q *request, a *response) 
 		return f.saveState(f.replica.Accept(q.Ballot, q.Next))
 	case requestDecide:
 		if err = f.saveState(f.replica.Decide(q.Next)); err == nil {
-			c.notifyMoved(f.head.Job)
+			c.notifyTakenOver(f.head.Job)
 		}
 	case requestRead:
 		a.Records, err = f.read(from, q.First, f.replica.Records, c.Log.Warn)
@@ -267,9 +267,9 @@ func (c *Copies) applyRequest(f *logFile, from string, q *request, a *response) 
 	return err
 }
 
-// isStuck reports whether this node, as the job's home, can commit no more records and knows of no job that continues
+// isBlockedWithoutSuccessor reports whether this node, as the job's home, can commit no more records and knows of no job that continues
 // it after a takeover.
-func (c *Copies) isStuck(job string) bool {
+func (c *Copies) isBlockedWithoutSuccessor(job string) bool {
 	c.mu.Lock()
 	l := c.logs[job]
 	c.mu.Unlock()
@@ -282,9 +282,9 @@ func (c *Copies) isStuck(job string) bool {
 	return ended && next == ""
 }
 
-// notifyMoved wakes the goroutines of a job's Log, if this node is its home, so that they notice that the job has been
+// notifyTakenOver wakes the goroutines of a job's Log, if this node is its home, so that they notice that the job has been
 // taken over.
-func (c *Copies) notifyMoved(job string) {
+func (c *Copies) notifyTakenOver(job string) {
 	c.mu.Lock()
 	l := c.logs[job]
 	c.mu.Unlock()

@@ -31,14 +31,14 @@ const (
 type logFile struct {
 	dir string
 
-	mu       sync.Mutex
-	log      *journal.Log // nil once closed or deleted; mu guards this and the fields below
-	head     Head
-	replica  quorum.Copy
-	complete bool
-	elected  bool
-	sums     []uint64           // the records' cumulative checksums, which the home node needs when it starts
-	cursors  map[string]*cursor // read positions, by the member that the records are read for
+	mu                  sync.Mutex
+	log                 *journal.Log // nil once closed or deleted; mu guards this and the fields below
+	head                Head
+	replica             quorum.Copy
+	complete            bool
+	electedAsSuccessor  bool
+	cumulativeChecksums []uint64           // the records' cumulative checksums, which the home node needs when it starts
+	cursors             map[string]*cursor // read positions, by the member that the records are read for
 }
 
 // A cursor is a position in a log. It lets a long log be read once, rather than from the start for each message.
@@ -117,11 +117,11 @@ func (f *logFile) replayRecord(b []byte) (err error) {
 		}
 	case recordJobData:
 		f.replica = f.replica.Wrote(b[1:])
-		f.sums = append(f.sums, f.replica.Sum)
+		f.cumulativeChecksums = append(f.cumulativeChecksums, f.replica.Sum)
 	case recordComplete:
 		f.complete = true
 	case recordElected:
-		f.elected = true
+		f.electedAsSuccessor = true
 	default:
 		err = fmt.Errorf("a job's replica contains the unknown record type %d, possibly from a newer release", b[0])
 	}

@@ -22,21 +22,21 @@ type Log struct {
 	copies *Copies
 	file   *logFile
 
-	key      uint64     // identifies the job's deadline in calls to Config.Until
-	appendMu sync.Mutex // held by Append
+	deadlineKey uint64     // identifies the job's deadline in calls to Config.Until
+	appendMu    sync.Mutex // held by Append
 
-	mu             sync.Mutex
-	state          *quorum.Home // the progress of replication; mu guards this and the fields below
-	recent         [][]byte     // the latest records, cached for members that lag
-	memberErrs     []error      // for each member, the error of its last request
-	changed        chan struct{}
-	initialRecords uint64        // number of records that an earlier process wrote
-	wasReady       bool          // a majority has stored the records of earlier processes; see isReady
-	notBefore      time.Duration // the job must not run before this time
-	deadline       time.Duration // when the job's commands must stop, as last passed to Config.Until
-	jobFinished    bool          // the job has ended, so it no longer depends on the members
-	damageLogged   bool          // a warning about lost records has been logged
-	closed         bool          // the log is closed, because the job was forgotten or has moved
+	mu               sync.Mutex
+	state            *quorum.Home // the progress of replication; mu guards this and the fields below
+	recentRecords    [][]byte     // the latest records, cached for members that lag
+	memberErrs       []error      // for each member, the error of its last request
+	changed          chan struct{}
+	numRecordsAtOpen uint64        // number of records that an earlier process wrote
+	wasReady         bool          // a majority has stored the records of earlier processes; see isReady
+	runNotBefore     time.Duration // the job must not run before this time
+	commandDeadline  time.Duration // when the job's commands must stop, as last passed to Config.Until
+	jobFinished      bool          // the job has ended, so it no longer depends on the members
+	damageLogged     bool          // a warning about lost records has been logged
+	closed           bool          // the log is closed, because the job was forgotten or has moved
 }
 
 const (
@@ -60,9 +60,9 @@ const (
 	takeoverTimeout = 10 * time.Second
 )
 
-// undecided is the value of Log.notBefore for a job that was created in a takeover, until the members have voted for it
+// notBeforeUntilElected is the value of Log.runNotBefore for a job that was created in a takeover, until the members have voted for it
 // to succeed the old job.
-const undecided = time.Duration(math.MaxInt64)
+const notBeforeUntilElected = time.Duration(math.MaxInt64)
 
 // errLogClosed is the error for operations on a closed log.
 var errLogClosed = errors.New("cannot record changes to the job, because this node has stopped managing it")
@@ -76,19 +76,19 @@ func (c *Copies) Create(head Head) (*Log, error) {
 	l := c.startLog(f)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.initialRecords = math.MaxUint64 // the job may not run until Log.Keep is called
+	l.numRecordsAtOpen = math.MaxUint64 // the job may not run until Log.Keep is called
 	return l, nil
 }
 
 // startLog returns the Log for f and starts replicating it to its members.
 func (c *Copies) startLog(f *logFile) *Log {
-	l := &Log{copies: c, file: f, initialRecords: f.replica.Records, state: quorum.NewHome(len(f.head.Members), f.sums, f.replica.Damaged), memberErrs: make([]error, len(f.head.Members)), changed: make(chan struct{})}
-	f.sums = nil
+	l := &Log{copies: c, file: f, numRecordsAtOpen: f.replica.Records, state: quorum.NewHome(len(f.head.Members), f.cumulativeChecksums, f.replica.Damaged), memberErrs: make([]error, len(f.head.Members)), changed: make(chan struct{})}
+	f.cumulativeChecksums = nil
 	c.mu.Lock()
 	c.logs[f.head.Job] = l
 	if len(f.head.Members) > 0 {
-		c.lastKey++
-		l.key = c.lastKey | 1<<63
+		c.lastDeadlineKey++
+		l.deadlineKey = c.lastDeadlineKey | 1<<63
 	}
 	c.mu.Unlock()
 	for i := range f.head.Members {
@@ -96,12 +96,12 @@ func (c *Copies) startLog(f *logFile) *Log {
 	}
 	switch {
 	case f.head.Of == "":
-	case f.elected: // the takeover may have been recent, so wait again
-		l.notBefore = c.Clock() + quorum.Wait
+	case f.electedAsSuccessor: // the takeover may have been recent, so wait again
+		l.runNotBefore = c.Clock() + quorum.Wait
 	default:
-		l.notBefore = undecided
-		if l.initialRecords > 0 {
-			c.goroutines.Go(l.resolveVote)
+		l.runNotBefore = notBeforeUntilElected
+		if l.numRecordsAtOpen > 0 {
+			c.goroutines.Go(l.resolveTakeoverVote)
 		}
 	}
 	return l
@@ -109,7 +109,7 @@ func (c *Copies) startLog(f *logFile) *Log {
 
 // Key returns the key that identifies the log in calls to Config.Until. It returns 0 if no other member stores a
 // replica, in which case there are no such calls.
-func (l *Log) Key() uint64 { return l.key }
+func (l *Log) Key() uint64 { return l.deadlineKey }
 
 // Head returns the log's metadata, which every replica stores.
 func (l *Log) Head() Head { return l.file.head }
@@ -144,7 +144,7 @@ func (l *Log) Append(record []byte, apply func()) error {
 	}
 	l.mu.Lock()
 	l.state.Wrote(sum)
-	l.recent = append(l.recent, bytes.Clone(record))
+	l.recentRecords = append(l.recentRecords, bytes.Clone(record))
 	l.trimRecent()
 	l.wake()
 	kept := l.isReady()
@@ -241,7 +241,7 @@ const maxWaitingListed = 5
 func (l *Log) Keep() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.initialRecords = 0
+	l.numRecordsAtOpen = 0
 	l.wake()
 }
 
@@ -280,9 +280,9 @@ func (l *Log) Size() (int64, error) { return 0, nil }
 // trimRecent drops old records from memory. l.mu must be held.
 func (l *Log) trimRecent() {
 	size := 0
-	for i := len(l.recent) - 1; i >= 0; i-- {
-		if size += len(l.recent[i]); size > maxRecentBytes && i < len(l.recent)-1 {
-			l.recent = append([][]byte(nil), l.recent[i+1:]...)
+	for i := len(l.recentRecords) - 1; i >= 0; i-- {
+		if size += len(l.recentRecords[i]); size > maxRecentBytes && i < len(l.recentRecords)-1 {
+			l.recentRecords = append([][]byte(nil), l.recentRecords[i+1:]...)
 			return
 		}
 	}
@@ -291,7 +291,7 @@ func (l *Log) trimRecent() {
 // records returns records in [first, end), up to about maxBatchBytes, from memory if possible.
 func (l *Log) records(member string, first, end uint64) (some [][]byte, err error) {
 	l.mu.Lock()
-	recent, total := l.recent, l.state.Records()
+	recent, total := l.recentRecords, l.state.Records()
 	l.mu.Unlock()
 	if from := total - uint64(len(recent)); first >= from {
 		size := 0
@@ -372,9 +372,9 @@ func (l *Log) sendAppend(ctx context.Context, i int, first, end uint64) (more bo
 		l.damageLogged = true
 		l.copies.Log.Warn("this node's disk has lost records of a job: the job resumes from its replicas when enough of them can be reached", "job", l.file.head.Job)
 	}
-	if until := l.state.Until(); until > l.deadline {
-		l.deadline = until
-		l.copies.Until(l.key, until)
+	if until := l.state.Until(); until > l.commandDeadline {
+		l.commandDeadline = until
+		l.copies.Until(l.deadlineKey, until)
 	}
 	if _, ended := l.state.Ended(); ended || l.state.Told() != told || l.mayRun() != may {
 		l.wake()
@@ -385,13 +385,13 @@ func (l *Log) sendAppend(ctx context.Context, i int, first, end uint64) (more bo
 // mayRun reports whether the home may run the job now. l.mu must be held.
 func (l *Log) mayRun() bool {
 	now := l.copies.Clock()
-	return l.isReady() && now >= l.notBefore && now < l.state.Until()-stopMargin
+	return l.isReady() && now >= l.runNotBefore && now < l.state.Until()-stopMargin
 }
 
 // isReady reports whether a majority has stored all records from earlier processes and, if the job was created in a
 // takeover, whether the members have voted for it. l.mu must be held.
 func (l *Log) isReady() bool {
-	if !l.wasReady && !l.state.Damaged() && l.state.Heard() && l.state.Told() >= l.initialRecords && l.notBefore != undecided {
+	if !l.wasReady && !l.state.Damaged() && l.state.Heard() && l.state.Told() >= l.numRecordsAtOpen && l.runNotBefore != notBeforeUntilElected {
 		l.wasReady = true
 	}
 	return l.wasReady && !l.closed

@@ -173,7 +173,7 @@ func (c *Copies) mayHaveLostVote(job string) bool {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.replica.Damaged && !f.elected
+	return f.replica.Damaged && !f.electedAsSuccessor
 }
 
 // gatherPromises asks the members to promise to accept no more records, until enough have done so. It then adopts the
@@ -288,9 +288,9 @@ func (t *Taking) Propose(ctx context.Context, l *Log) (next string, err error) {
 	return next, nil
 }
 
-// resolveVote determines whether the members have voted for a job that this node created in a takeover, after an
+// resolveTakeoverVote determines whether the members have voted for a job that this node created in a takeover, after an
 // earlier process or request ended without knowing. It deletes the log if the job has lost the vote.
-func (l *Log) resolveVote() {
+func (l *Log) resolveTakeoverVote() {
 	of := l.file.head
 	t := &Taking{Head: Head{Job: of.Of, Members: of.OfMembers}, Records: [][]byte{}, copies: l.copies}
 	for l.copies.ctx.Err() == nil {
@@ -317,17 +317,17 @@ func (l *Log) resolveVote() {
 
 // Conclude determines in the background whether the members have voted for this job to continue the job that was taken
 // over. Call it after Propose has failed.
-func (l *Log) Conclude() { l.copies.goroutines.Go(l.resolveVote) }
+func (l *Log) Conclude() { l.copies.goroutines.Go(l.resolveTakeoverVote) }
 
 // markElected records that the job has won the vote of a takeover and may run from time at.
 func (l *Log) markElected(at time.Duration) error {
 	l.file.mu.Lock()
 	err := l.file.write(recordElected, struct{}{})
-	l.file.elected = err == nil
+	l.file.electedAsSuccessor = err == nil
 	l.file.mu.Unlock()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.notBefore = at
+	l.runNotBefore = at
 	l.wake()
 	return err
 }

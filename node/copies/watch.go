@@ -19,9 +19,9 @@ type Hooks struct {
 	Lost func(context.Context) error
 }
 
-// tryRecover calls lost, which tries to take over the home's own job, and returns the time of the next attempt. The
+// tryTakeOverOwnJob calls lost, which tries to take over the home's own job, and returns the time of the next attempt. The
 // string holds the last error, so that repeated errors are logged only once.
-func (l *Log) tryRecover(lost func(context.Context) error, said *string) time.Duration {
+func (l *Log) tryTakeOverOwnJob(lost func(context.Context) error, said *string) time.Duration {
 	if err := lost(l.copies.ctx); err != nil && err.Error() != *said {
 		*said = err.Error()
 		l.copies.Log.Warn("this node lost part of a job's saved state: the job waits until that state is restored from replicas on other nodes", "job", l.file.head.Job, "err", err)
@@ -36,7 +36,7 @@ func (l *Log) Watch(h Hooks) {
 		l.mu.Lock()
 		next, ended := l.state.Ended()
 		ready, may, changed, over := l.isReady(), l.mayRun(), l.changed, l.closed
-		again := l.notBefore // when the state can change merely because time passes
+		again := l.runNotBefore // when the state can change merely because time passes
 		if may {
 			again = l.state.Until() - stopMargin
 		}
@@ -46,12 +46,12 @@ func (l *Log) Watch(h Hooks) {
 		if ended && retry == 0 && !l.state.Damaged() {
 			retry = l.copies.Clock() + takeoverTimeout
 		}
-		lost := (ended || l.state.Damaged()) && l.notBefore != undecided
+		lost := (ended || l.state.Damaged()) && l.runNotBefore != notBeforeUntilElected
 		if lost {
 			again = retry
 		}
 		l.mu.Unlock()
-		if next = l.successor(next); next != "" {
+		if next = l.successorJobID(next); next != "" {
 			if running {
 				h.Run(false)
 			}
@@ -71,7 +71,7 @@ func (l *Log) Watch(h Hooks) {
 			h.Run(may)
 		}
 		if lost && l.copies.Clock() >= retry {
-			retry = l.tryRecover(h.Lost, &said)
+			retry = l.tryTakeOverOwnJob(h.Lost, &said)
 			continue
 		}
 		var later <-chan time.Time
@@ -87,9 +87,9 @@ func (l *Log) Watch(h Hooks) {
 	}
 }
 
-// successor returns the ID under which the job continues after a takeover, or "". If the argument holds such an ID from
+// successorJobID returns the ID under which the job continues after a takeover, or "". If the argument holds such an ID from
 // a member, it is saved to disk.
-func (l *Log) successor(said string) string {
+func (l *Log) successorJobID(said string) string {
 	l.file.mu.Lock()
 	defer l.file.mu.Unlock()
 	if said != "" && !l.file.replica.Decided {

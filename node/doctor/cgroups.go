@@ -19,10 +19,10 @@ import (
 // cgroups differ from this process's. The command is not a job, so it is neither listed nor logged.
 
 const (
-	// probeMemory, in bytes, and probeCores are the limits of the command that tests whether the kernel enforces
+	// probeMemoryLimit, in bytes, and probeCoreLimit are the limits of the command that tests whether the kernel enforces
 	// limits.
-	probeMemory = 96 << 20
-	probeCores  = 1
+	probeMemoryLimit = 96 << 20
+	probeCoreLimit   = 1
 
 	probeTimeout = 5 * time.Second
 )
@@ -52,7 +52,7 @@ func checkCgroups(ctx context.Context, p Patient) Finding {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	if p.Client != nil {
-		c.probeAtNode(ctx, p.Client)
+		c.runLimitProbeOnNode(ctx, p.Client)
 	} else {
 		c.Limits = TryLimits(ctx)
 	}
@@ -70,8 +70,8 @@ func readCgroups(root string) cgroupFacts {
 	return cgroupFacts{}
 }
 
-// probeAtNode asks the node to run the command that tests whether the kernel enforces resource limits.
-func (c *cgroupFacts) probeAtNode(ctx context.Context, node *control.Client) {
+// runLimitProbeOnNode asks the node to run the command that tests whether the kernel enforces resource limits.
+func (c *cgroupFacts) runLimitProbeOnNode(ctx context.Context, node *control.Client) {
 	l, err := node.TryLimits(ctx)
 	if errors.As(err, new(*control.Error)) {
 		err = fmt.Errorf("the running node refused to run a test command, probably because it is an older release: restart the node: %w", err)
@@ -91,7 +91,7 @@ func TryLimits(ctx context.Context) (l control.Limits) {
 		return l
 	}
 	defer r.Close()
-	command := proc.Command{Shell: probeScript, Memory: probeMemory, MilliCores: 1000 * probeCores}
+	command := proc.Command{Shell: probeScript, Memory: probeMemoryLimit, MilliCores: 1000 * probeCoreLimit}
 	memory, cpu := r.NoCgroup(command)
 	l.Memory, l.CPU = errorText(memory), errorText(cpu)
 	res := r.Run(ctx, command)
@@ -108,8 +108,8 @@ func errorText(err error) string {
 	return err.Error()
 }
 
-// printedLimit returns the limit that the test command printed for a resource.
-func (c *cgroupFacts) printedLimit(resource string) string {
+// limitSeenByProbe returns the limit that the test command printed for a resource.
+func (c *cgroupFacts) limitSeenByProbe(resource string) string {
 	for l := range strings.Lines(c.Printed) {
 		if v, ok := strings.CutPrefix(strings.TrimSpace(l), resource+" "); ok {
 			return v
@@ -123,15 +123,15 @@ func judgeCgroups(c cgroupFacts) Finding {
 		without  = "filch polls the memory use of commands instead of having the kernel limit it"
 		delegate = "start the node as a systemd service with Delegate=yes (docs/filch.service); the node's log has details"
 	)
-	memory := c.printedLimit("memory") == fmt.Sprint(probeMemory)
-	cpu := strings.HasPrefix(c.printedLimit("cpu"), "100000")
+	memory := c.limitSeenByProbe("memory") == fmt.Sprint(probeMemoryLimit)
+	cpu := strings.HasPrefix(c.limitSeenByProbe("cpu"), "100000")
 	switch {
 	case c.version == 0:
 		return Finding{"cgroups", Warning, "no cgroups are visible to this process; " + without, ""}
 	case c.Failed != "":
 		return Finding{"cgroups", Warning, "a test command with limits failed to run: " + c.Failed, "check the node's log"}
 	case memory && cpu:
-		return Finding{"cgroups", OK, fmt.Sprintf("version %d; a test command was limited to %d MiB of memory and %d core", c.version, probeMemory>>20, probeCores), ""}
+		return Finding{"cgroups", OK, fmt.Sprintf("version %d; a test command was limited to %d MiB of memory and %d core", c.version, probeMemoryLimit>>20, probeCoreLimit), ""}
 	case c.version == 2 && !slices.Contains(c.controllers, "memory"):
 		return Finding{"cgroups", Warning, "the memory controller is disabled, which is the default on Raspberry Pi OS; " + without, "add cgroup_enable=memory to the kernel's command line"}
 	case !memory && c.Memory != "":

@@ -15,5 +15,5 @@ func readClock(now time.Time) clockFacts {
 	if _, err := unix.Adjtimex(&t); err != nil {
 		return clockFacts{now: now}
 	}
-	return clockFacts{now: now, synchronized: t.Status&clockUnsynchronized == 0, known: true}
+	return clockFacts{now: now, synchronized: t.Status&clockUnsynchronized == 0, syncStatusKnown: true}
 }

@@ -54,17 +54,17 @@ func Examine(ctx context.Context, p Patient) []Finding {
 		all = append(all, checkBoundPorts(node.Listen))
 		members := fetchMembers(ctx, p)
 		all = append(all, judgePeers(members)...)
-		all = append(all, judgeGauges(members)...)
+		all = append(all, judgeSpeedAndDiskTrends(members)...)
 		all = append(all, judgeJobs(fetchJobs(ctx, p))...)
 	} else {
-		all = append(all, checkPorts(p.Listen))
+		all = append(all, checkPortsAvailable(p.Listen))
 	}
 	return append(all,
 		checkUDP(),
 		checkMulticast(),
 		checkClock(),
 		checkCgroups(ctx, p),
-		checkQuota(),
+		checkCPUQuota(),
 		judgeMemory(new(proc.Pressure).Short(0)),
 		checkDisk(p.DataDir),
 		checkOpenFileLimit(),

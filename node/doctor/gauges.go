@@ -16,9 +16,9 @@ import (
 // maxNamedMembers is the maximum number of members that a finding names.
 const maxNamedMembers = 5
 
-// judgeGauges reports the present members that are slow or whose disk is filling up. It returns no finding for a
+// judgeSpeedAndDiskTrends reports the present members that are slow or whose disk is filling up. It returns no finding for a
 // quantity that no member has measured.
-func judgeGauges(members []control.Member) (all []Finding) {
+func judgeSpeedAndDiskTrends(members []control.Member) (all []Finding) {
 	members = slices.DeleteFunc(slices.Clone(members), func(m control.Member) bool { return m.Gauges == nil || m.Gone != nil })
 	timed := slices.DeleteFunc(slices.Clone(members), func(m control.Member) bool { return m.Gauges.Speed == nil })
 	slices.SortStableFunc(timed, func(a, b control.Member) int { return cmp.Compare(*a.Gauges.Speed, *b.Gauges.Speed) })

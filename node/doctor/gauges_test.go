@@ -23,7 +23,7 @@ func TestDoctorNamesASlowNodeAndAFillingDisk(t *testing.T) {
 		6: {"warning: tasks of the same jobs take longer than elsewhere on hot (2.5 times as long)", "warning: full has 1536 MiB free, 1.5 % of its disk (full in about 1h30m)"},
 	} {
 		var got []string
-		for _, f := range judgeGauges(members[:n]) {
+		for _, f := range judgeSpeedAndDiskTrends(members[:n]) {
 			got = append(got, string(f.Status)+": "+f.Found)
 		}
 		if !reflect.DeepEqual(got, want) {

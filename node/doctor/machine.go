@@ -17,9 +17,9 @@ import (
 
 // clockFacts describe the machine's clock.
 type clockFacts struct {
-	now          time.Time
-	synchronized bool
-	known        bool // the system reports whether its clock is synchronized
+	now             time.Time
+	synchronized    bool
+	syncStatusKnown bool // the system reports whether its clock is synchronized
 }
 
 // earliestValidTime is about the date of this source code, so a clock that shows an earlier time is wrong. Certificates
@@ -33,24 +33,24 @@ func judgeClock(c clockFacts) Finding {
 	switch {
 	case c.now.Before(earliestValidTime):
 		return Finding{"clock", Wrong, "the time is " + at + ", which is in the past: other nodes will reject this node's certificates", "set the clock and enable time synchronisation (timedatectl set-ntp true)"}
-	case c.known && !c.synchronized:
+	case c.syncStatusKnown && !c.synchronized:
 		return Finding{"clock", Warning, "the time is " + at + " and the clock is not synchronised; filch tolerates an error of up to a day", "timedatectl set-ntp true"}
-	case !c.known:
+	case !c.syncStatusKnown:
 		return Finding{"clock", OK, "the time is " + at + "; filch cannot tell on this system whether the clock is synchronised", ""}
 	}
 	return Finding{"clock", OK, "the time is " + at + ", synchronised", ""}
 }
 
-func checkQuota() Finding {
+func checkCPUQuota() Finding {
 	t, err := topology.Read()
 	if err != nil && t == nil {
 		return Finding{"quota", Skipped, err.Error(), ""}
 	}
-	return judgeQuota(len(t.CPUs), t.Limits.Total, t.Quota, t.QuotaFrom)
+	return judgeCPUQuota(len(t.CPUs), t.Limits.Total, t.Quota, t.QuotaFrom)
 }
 
-// judgeQuota checks how much of the machine the node may use.
-func judgeQuota(usable, total int, quota float64, from string) Finding {
+// judgeCPUQuota checks how much of the machine the node may use.
+func judgeCPUQuota(usable, total int, quota float64, from string) Finding {
 	switch {
 	case quota > 0 && quota < 1:
 		return Finding{"quota", Warning, fmt.Sprintf("a cgroup allows only %.2f CPUs (%s): the node will be throttled, and other nodes may mark it as failed", quota, from), "allow at least one CPU"}

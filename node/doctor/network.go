@@ -19,8 +19,8 @@ import (
 // packetTimeout is the timeout for a packet that this machine sends to itself.
 const packetTimeout = time.Second
 
-// checkPorts checks whether a node could listen at its addresses.
-func checkPorts(listen []string) Finding {
+// checkPortsAvailable checks whether a node could listen at its addresses.
+func checkPortsAvailable(listen []string) Finding {
 	if len(listen) == 0 {
 		return Finding{"port", Skipped, "no listen address is configured", ""}
 	}

@@ -72,9 +72,9 @@ type Verdict struct {
 
 // A jobMatcher decides which members could take a job.
 type jobMatcher struct {
-	terms       *core.Terms
-	missingDir  []core.Lack                             // members that have reported lacking the job's directory
-	hasFunction func(*control.Member) (yes, known bool) // whether a member has the called function; nil if all do
+	terms             *core.Terms
+	membersLackingDir []core.Lack                             // members that have reported lacking the job's directory
+	hasFunction       func(*control.Member) (yes, known bool) // whether a member has the called function; nil if all do
 }
 
 // Check determines which members could take a job that is submitted on the member marked Self. That member can run the
@@ -93,7 +93,7 @@ func CheckKnowing(t *core.Terms, members []control.Member, knows func(*control.M
 // members that have reported that they lack the job's directory.
 func UsableCores(t *core.Terms, members []control.Member, lacks []core.Lack) (cores int) {
 	for k := range members {
-		if why, _ := (jobMatcher{terms: t, missingDir: lacks}).checkMember(&members[k]); why == 0 && !members[k].Cordoned {
+		if why, _ := (jobMatcher{terms: t, membersLackingDir: lacks}).checkMember(&members[k]); why == 0 && !members[k].Cordoned {
 			cores += members[k].Cores
 		}
 	}
@@ -182,11 +182,11 @@ func (j jobMatcher) checkMember(m *control.Member) (why Reason, of string) {
 			return Function, t.Name
 		}
 	}
-	k := slices.IndexFunc(j.missingDir, func(l core.Lack) bool { return string(l.Peer) == m.ID })
+	k := slices.IndexFunc(j.membersLackingDir, func(l core.Lack) bool { return string(l.Peer) == m.ID })
 	switch {
 	case k < 0 || w.Dir == nil || m.State != control.StateAlive: // m may have the directory when it returns
 		return 0, ""
-	case strings.Contains(j.missingDir[k].Reason, "permission denied"):
+	case strings.Contains(j.membersLackingDir[k].Reason, "permission denied"):
 		return Unreadable, w.Dir.Path
 	}
 	return Directory, w.Dir.Path

@@ -26,7 +26,7 @@ func Admit(t *core.Terms, members []control.Member) error {
 
 // CheckSpread returns an error if no member has the label that the job's tasks are to be spread over.
 func CheckSpread(t *core.Terms, members []control.Member) error {
-	if t.Spread == "" || anyHasLabel(members, func(l string) bool { return strings.HasPrefix(l, t.Spread+"=") }) {
+	if t.Spread == "" || anyMayHaveLabel(members, func(l string) bool { return strings.HasPrefix(l, t.Spread+"=") }) {
 		return nil
 	}
 	return fmt.Errorf("no node has the label %s that --spread uses: add it to nodes "+
@@ -36,16 +36,16 @@ func CheckSpread(t *core.Terms, members []control.Member) error {
 // Unpreferred returns a warning about preferred labels that no member has, or "" if there are none. This is not an
 // error, because the job would then be refused whenever the only such node is off.
 func Unpreferred(prefer []string, members []control.Member) string {
-	lacked := slices.DeleteFunc(slices.Clone(prefer), func(l string) bool { return anyHasLabel(members, func(has string) bool { return has == l }) })
+	lacked := slices.DeleteFunc(slices.Clone(prefer), func(l string) bool { return anyMayHaveLabel(members, func(has string) bool { return has == l }) })
 	if len(lacked) == 0 {
 		return ""
 	}
 	return fmt.Sprintf("--prefer: no node has the label %s, so commands start on any node: add it to nodes with filch up --label %s", joinNames(lacked), lacked[0])
 }
 
-// anyHasLabel reports whether any member has a label that satisfies like, or might have one because it has not
+// anyMayHaveLabel reports whether any member has a label that satisfies like, or might have one because it has not
 // announced itself yet.
-func anyHasLabel(members []control.Member, like func(label string) bool) bool {
+func anyMayHaveLabel(members []control.Member, like func(label string) bool) bool {
 	return slices.ContainsFunc(members, func(m control.Member) bool {
 		silent := m.Cores == 0 && m.State != control.StateLeft
 		return silent || slices.ContainsFunc(Labels(m.Labels, m.OS, m.Arch), like)
@@ -63,7 +63,7 @@ func checkGang(t *core.Terms, members []control.Member) error {
 			return nil
 		}
 		if why == 0 && m.State != control.StateLeft {
-			able += concurrentTasks(t, m)
+			able += maxConcurrentTasks(t, m)
 		}
 		if m.Self { // this node is the job's home, which accounts for cluster-wide resources
 			most = tasksThatFit(t.Needs.ClusterWide(), m, most)
@@ -75,8 +75,8 @@ func checkGang(t *core.Terms, members []control.Member) error {
 	return fmt.Errorf("gang: %d commands must start together, each with %v, but the eligible nodes have room for only %d: use a smaller gang, or add nodes", t.Gang, t.Needs, able)
 }
 
-// concurrentTasks returns how many tasks of a job a member can run at a time.
-func concurrentTasks(t *core.Terms, m *control.Member) int {
+// maxConcurrentTasks returns how many tasks of a job a member can run at a time.
+func maxConcurrentTasks(t *core.Terms, m *control.Member) int {
 	n := int(task.Count(m.Cores) / t.Needs.CoresOrOne())
 	if t.Needs.Memory > 0 && m.MemoryBytes > 0 {
 		n = min(n, int(m.MemoryBytes/t.Needs.Memory))

@@ -24,7 +24,7 @@ func Idle(t *core.Terms, members []control.Member, lacks []core.Lack) []control.
 		if m.State != control.StateAlive {
 			continue
 		}
-		switch why, of := (jobMatcher{terms: t, missingDir: lacks}).checkMember(m); why {
+		switch why, of := (jobMatcher{terms: t, membersLackingDir: lacks}).checkMember(m); why {
 		case 0:
 			if cordoned.Nodes++; !m.Cordoned {
 				others = true
@@ -58,7 +58,7 @@ func Idle(t *core.Terms, members []control.Member, lacks []core.Lack) []control.
 // Hopeless returns an error if no member can run a job's tasks and a missing or unreadable directory is among the
 // reasons. It returns nil if a member can run them, or is down and might do so after it returns.
 func Hopeless(t *core.Terms, members []control.Member, lacks []core.Lack) error {
-	v := jobMatcher{terms: t, missingDir: lacks}.checkAll(members)
+	v := jobMatcher{terms: t, membersLackingDir: lacks}.checkAll(members)
 	has := func(reasons ...Reason) bool {
 		return slices.ContainsFunc(v.Counts, func(c Count) bool { return slices.Contains(reasons, c.Reason) })
 	}

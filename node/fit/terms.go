@@ -137,8 +137,8 @@ func TermsAmong(d *control.Demands, members []control.Member) (t core.Terms, err
 	return t, nil
 }
 
-// minIDSuffix is the length of the shortest suffix of a peer ID that may identify a node.
-const minIDSuffix = 6
+// minIDSuffixLen is the length of the shortest suffix of a peer ID that may identify a node.
+const minIDSuffixLen = 6
 
 // Named resolves node names, peer IDs and suffixes of peer IDs to peer IDs. If several nodes match, it chooses the one
 // that is present. If all of them have failed or left, it returns them all, since any of them may return.
@@ -147,7 +147,7 @@ func Named(names []string, members []control.Member) (ids []core.PeerID, err err
 		var there, away []core.PeerID
 		for _, m := range members {
 			switch {
-			case m.Name != name && m.ID != name && (len(name) < minIDSuffix || !strings.HasSuffix(m.ID, name)):
+			case m.Name != name && m.ID != name && (len(name) < minIDSuffixLen || !strings.HasSuffix(m.ID, name)):
 			case m.State == control.StateLeft || m.State == control.StateFailed:
 				away = append(away, core.PeerID(m.ID))
 			default:

@@ -53,10 +53,10 @@ type Executor struct {
 	// Has lists the node's resources other than cores and memory. It must be set before the first Start.
 	Has []task.Supply
 
-	mu     sync.Mutex
-	jobs   []*rootJob               // the engine's jobs, each for one root job (see roots.go); guarded by mu
-	runs   map[core.Piece]*pieceRun // the started pieces, keyed by runKey; guarded by mu
-	closed bool
+	mu            sync.Mutex
+	jobs          []*rootEngineJob         // the engine's jobs, each for one root job (see roots.go); guarded by mu
+	runningPieces map[core.Piece]*pieceRun // the started pieces, keyed by pieceKey; guarded by mu
+	closed        bool
 }
 
 var _ steal.Executor = (*Executor)(nil)
@@ -64,21 +64,21 @@ var _ steal.Executor = (*Executor)(nil)
 // A pieceRun is a piece that has been started.
 type pieceRun struct {
 	steal.Run
-	onEnd     func(steal.End)
-	engineJob *rootJob
-	fn        call.Func
-	local     Local // if set, runs the calls on Go values, and fn and Bodies are unused
-	funcName  string
-	callCount int                // number of calls to run; used only by the running goroutine
-	cancel    context.CancelFunc // cancels the calls; nil until they run; guarded by Executor.mu
-	halted    bool               // the piece's results are to be discarded; guarded by Executor.mu
+	onEnd          func(steal.End)
+	engineJob      *rootEngineJob
+	fn             call.Func
+	local          Local // if set, runs the calls on Go values, and fn and Bodies are unused
+	funcName       string
+	callCount      int                // number of calls to run; used only by the running goroutine
+	cancel         context.CancelFunc // cancels the calls; nil until they run; guarded by Executor.mu
+	discardResults bool               // the piece's results are to be discarded; guarded by Executor.mu
 
 	devices *Devices // the devices that the piece holds; guarded by Executor.mu
 }
 
 // New returns an executor that runs the functions in funcs on engine. The caller keeps ownership of the engine.
 func New(self core.PeerID, funcs *call.Registry, engine *exec.Engine) *Executor {
-	return &Executor{self: self, funcs: funcs, engine: engine, runs: make(map[core.Piece]*pieceRun)}
+	return &Executor{self: self, funcs: funcs, engine: engine, runningPieces: make(map[core.Piece]*pieceRun)}
 }
 
 // Wants implements steal.Executor. All calls need their encoded arguments, except for this process's own calls whose
@@ -92,25 +92,25 @@ func (x *Executor) Start(r steal.Run, end func(steal.End)) {
 	if r.Header == nil && r.Bodies == nil && r.Piece.Job.Home == x.self && x.Own != nil {
 		u := &pieceRun{Run: r, onEnd: end, funcName: r.Terms.Name, local: x.Own(r.Piece)}
 		if u.local == nil {
-			end(refusedEnd(r.Piece, "the function was not run, because its caller is no longer waiting for the result"))
+			end(endForRefusedPiece(r.Piece, "the function was not run, because its caller is no longer waiting for the result"))
 			return
 		}
 		if err := x.submit(u); err != nil {
-			end(refusedEnd(r.Piece, err.Error()))
+			end(endForRefusedPiece(r.Piece, err.Error()))
 		}
 		return
 	}
 	if uint64(len(r.Bodies)) != r.Piece.Len() {
-		end(refusedEnd(r.Piece, fmt.Sprintf("received %d arguments for %d calls", len(r.Bodies), r.Piece.Len())))
+		end(endForRefusedPiece(r.Piece, fmt.Sprintf("received %d arguments for %d calls", len(r.Bodies), r.Piece.Len())))
 		return
 	}
 	u := &pieceRun{Run: r, onEnd: end, funcName: string(r.Header)}
 	if u.fn = x.funcs.Lookup(u.funcName); u.fn == nil {
-		end(refusedEnd(r.Piece, fmt.Sprintf("%v %q", call.ErrUnknown, task.Clip(u.funcName, call.MaxName))))
+		end(endForRefusedPiece(r.Piece, fmt.Sprintf("%v %q", call.ErrUnknown, task.Clip(u.funcName, call.MaxName))))
 		return
 	}
 	if err := x.submit(u); err != nil {
-		end(refusedEnd(r.Piece, err.Error()))
+		end(endForRefusedPiece(r.Piece, err.Error()))
 	}
 }
 
@@ -124,7 +124,7 @@ func (x *Executor) submit(u *pieceRun) error {
 	}
 	u.engineJob = h
 	u.callCount = int(u.Piece.Len())
-	x.runs[runKey(u.Piece)] = u
+	x.runningPieces[pieceKey(u.Piece)] = u
 	x.mu.Unlock()
 	// The engine's queue of submitted tasks has room for far more pieces than there are cores, so this does not block.
 	if err := h.bag.Submit(context.Background(), u); err != nil {
@@ -134,9 +134,9 @@ func (x *Executor) submit(u *pieceRun) error {
 	return nil
 }
 
-// runKey returns the key of a started piece in Executor.runs. The key omits the piece's length, because a piece may be
+// pieceKey returns the key of a started piece in Executor.runs. The key omits the piece's length, because a piece may be
 // shortened while it runs.
-func runKey(p core.Piece) core.Piece {
+func pieceKey(p core.Piece) core.Piece {
 	p.Hi = p.Lo
 	return p
 }
@@ -145,7 +145,7 @@ func (x *Executor) removeRun(u *pieceRun) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	u.engineJob.runningPieces--
-	delete(x.runs, runKey(u.Piece))
+	delete(x.runningPieces, pieceKey(u.Piece))
 }
 
 // executePiece is the engine task that runs the calls of a piece in order.
@@ -156,7 +156,7 @@ func (x *Executor) executePiece(c *exec.Ctx, u *pieceRun) {
 	defer cancel()
 	x.mu.Lock()
 	u.cancel = cancel
-	halted := u.halted
+	halted := u.discardResults
 	x.mu.Unlock()
 	e := steal.End{Finished: core.Finished{State: task.Done}}
 	defer func() { // also runs if a function calls runtime.Goexit
@@ -174,7 +174,7 @@ func (x *Executor) executePiece(c *exec.Ctx, u *pieceRun) {
 	if !halted && len(u.Terms.Needs.Named) > 0 {
 		indices, free, err := proc.Hold(ctx, &u.Terms.Needs, x.Has)
 		if err != nil {
-			e = refusedEnd(u.Piece, err.Error())
+			e = endForRefusedPiece(u.Piece, err.Error())
 			return
 		}
 		defer free()
@@ -268,9 +268,9 @@ func panicStack() string {
 	return s
 }
 
-// refusedEnd returns the End for a piece that this node cannot run. The failure is attributed to the node, so the home
+// endForRefusedPiece returns the End for a piece that this node cannot run. The failure is attributed to the node, so the home
 // tries another node.
-func refusedEnd(p core.Piece, why string) steal.End {
+func endForRefusedPiece(p core.Piece, why string) steal.End {
 	return steal.End{Finished: core.Finished{Piece: p, State: task.Failed, Smell: true, Reason: task.Clip(why, maxReasonBytes)}}
 }
 
@@ -278,7 +278,7 @@ func refusedEnd(p core.Piece, why string) steal.End {
 func (x *Executor) Order(p core.Piece, o steal.Order) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if u := x.runs[runKey(p)]; u != nil && o == steal.Halt {
+	if u := x.runningPieces[pieceKey(p)]; u != nil && o == steal.Halt {
 		u.halt()
 	}
 }
@@ -291,7 +291,7 @@ func (x *Executor) Close() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.closed = true
-	for _, u := range x.runs {
+	for _, u := range x.runningPieces {
 		u.halt()
 	}
 	for _, h := range x.jobs {
@@ -304,7 +304,7 @@ func (x *Executor) Close() {
 func (x *Executor) Interrupt() (some bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	for _, u := range x.runs {
+	for _, u := range x.runningPieces {
 		if u.Piece.Job.Home != x.self {
 			u.halt()
 			some = true
@@ -315,7 +315,7 @@ func (x *Executor) Interrupt() (some bool) {
 
 // halt cancels a started piece and discards its results. The caller must hold Executor.mu.
 func (u *pieceRun) halt() {
-	u.halted = true
+	u.discardResults = true
 	if u.cancel != nil {
 		u.cancel()
 	}
@@ -325,7 +325,7 @@ func (u *pieceRun) halt() {
 func (x *Executor) Runs(job core.JobID) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	for _, u := range x.runs {
+	for _, u := range x.runningPieces {
 		if u.Piece.Job == job && u.cancel != nil {
 			return true
 		}
@@ -350,7 +350,7 @@ func (x *Executor) Jobs() []*exec.Job {
 func (x *Executor) Running() (names []string) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	for _, u := range x.runs {
+	for _, u := range x.runningPieces {
 		if u.cancel != nil {
 			names = append(names, u.funcName)
 		}
@@ -381,7 +381,7 @@ type Devices struct{ indices map[string][]int }
 func (x *Executor) Devices(job core.JobID, index uint64) (all []string) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	for _, u := range x.runs {
+	for _, u := range x.runningPieces {
 		if u.Piece.Job != job || u.devices == nil || index < u.Piece.Lo || index >= u.Piece.Hi {
 			continue
 		}

@@ -24,10 +24,10 @@ type jobSettings struct {
 	cores  int
 }
 
-// A rootJob is an exec.Job that runs the calls of one root job at a time: that job's own calls and all calls that they
+// A rootEngineJob is an exec.Job that runs the calls of one root job at a time: that job's own calls and all calls that they
 // spawn. It is reused for another root once it has no calls. Executor.mu guards all fields except the first three,
 // which are constant.
-type rootJob struct {
+type rootEngineJob struct {
 	settings jobSettings
 	job      *exec.Job
 	bag      *exec.Bag[*pieceRun]
@@ -41,7 +41,7 @@ type rootJob struct {
 }
 
 // acquireRootJob returns the engine's job for the piece u, and counts u as running in it. x.mu must be held.
-func (x *Executor) acquireRootJob(u *pieceRun) (*rootJob, error) {
+func (x *Executor) acquireRootJob(u *pieceRun) (*rootEngineJob, error) {
 	if x.closed {
 		return nil, exec.ErrClosed
 	}
@@ -50,7 +50,7 @@ func (x *Executor) acquireRootJob(u *pieceRun) (*rootJob, error) {
 	if !k.isHome {
 		k.nice = max(k.nice, 0) // a remote job may lower its priority, but not raise it above other nodes' jobs
 	}
-	var j *rootJob
+	var j *rootEngineJob
 	for _, o := range x.jobs {
 		if o.settings == k && (o.root == root || j == nil && o.runningPieces == 0) {
 			if j = o; o.root == root {
@@ -73,9 +73,9 @@ func (x *Executor) acquireRootJob(u *pieceRun) (*rootJob, error) {
 }
 
 // newRootJob creates an engine job. x.mu must be held.
-func (x *Executor) newRootJob(k jobSettings) (*rootJob, error) {
+func (x *Executor) newRootJob(k jobSettings) (*rootEngineJob, error) {
 	if len(x.jobs) >= idleJobSweepThreshold {
-		x.jobs = slices.DeleteFunc(x.jobs, func(j *rootJob) bool {
+		x.jobs = slices.DeleteFunc(x.jobs, func(j *rootEngineJob) bool {
 			if j.runningPieces == 0 {
 				j.job.Close()
 			}
@@ -90,7 +90,7 @@ func (x *Executor) newRootJob(k jobSettings) (*rootJob, error) {
 	if err != nil {
 		return nil, err
 	}
-	j := &rootJob{settings: k, job: job, bag: exec.NewBag(job, x.executePiece)}
+	j := &rootEngineJob{settings: k, job: job, bag: exec.NewBag(job, x.executePiece)}
 	j.bag.SetCores(k.cores)
 	x.jobs = append(x.jobs, j)
 	return j, nil
@@ -136,7 +136,7 @@ func (x *Executor) Measure() (uses []core.WorkerUse) {
 
 // measureWorkerUse returns the job's use of workers since the last measurement. The first measurement assumes that each
 // piece uses the cores it holds.
-func (j *rootJob) measureWorkerUse(now time.Time) core.WorkerUse {
+func (j *rootEngineJob) measureWorkerUse(now time.Time) core.WorkerUse {
 	use := core.WorkerUse{Root: j.root, Cores: task.Count(j.runningPieces * j.settings.cores)}
 	served := j.job.Stats().Service
 	if d := now.Sub(j.measuredAt); !j.measuredAt.IsZero() && d > 0 {

@@ -17,8 +17,8 @@ const (
 	// MaxDevices is the maximum number of devices, such as GPUs, for which a Reading reports the job that uses them.
 	MaxDevices = 64
 
-	maxNameBytes = 24 // longest announced name of a job, tenant or user, in bytes
-	maxHolders   = 8  // entries of Reading.Held, each for the devices of one job
+	maxNameBytes         = 24 // longest announced name of a job, tenant or user, in bytes
+	maxDeviceHoldingJobs = 8  // entries of Reading.Held, each for the devices of one job
 )
 
 // A Reading is one announcement of a node's measurements. Sizes are in bytes, and are encoded with a precision of about
@@ -32,7 +32,7 @@ type Reading struct {
 	DiskFree, DiskSize     int64         // both 0 if unknown
 	FullIn                 time.Duration // whole minutes until the disk is full; 0 if more than a day
 
-	Times        []Times // how long tasks of recent jobs took on the node; at most maxTimes
+	Times        []Times // how long tasks of recent jobs took on the node; at most maxJobsWithDurations
 	Open, Failed int     // the node's unfinished jobs, and its jobs with a failure in the last day
 	More         int     // unfinished or failed jobs omitted from Jobs
 	Jobs         []Job
@@ -75,9 +75,9 @@ func (r Reading) Encode() []byte {
 	for {
 		b := r.encode()
 		switch last := len(r.Held) - 1; {
-		case len(b) <= MaxLen && last < maxHolders:
+		case len(b) <= MaxLen && last < maxDeviceHoldingJobs:
 			return b
-		case last >= maxHolders || last > len(r.Jobs):
+		case last >= maxDeviceHoldingJobs || last > len(r.Jobs):
 			r.Held = append(r.Held[:last-1], Held{Devices: r.Held[last-1].Devices | r.Held[last].Devices})
 		case len(r.Jobs) > 0:
 			r.Jobs, r.More = r.Jobs[:len(r.Jobs)-1], r.More+1
@@ -94,7 +94,7 @@ func (r *Reading) encode() []byte {
 	}
 	b = appendNumbers(b, int(r.FullIn/time.Minute), r.Open, r.Failed, r.More)
 	b = appendRunLengths(b, r.Past[max(0, len(r.Past)-(Steps-1)):])
-	times := r.Times[:min(len(r.Times), maxTimes)]
+	times := r.Times[:min(len(r.Times), maxJobsWithDurations)]
 	b = append(b, byte(len(times)))
 	for _, t := range times {
 		b = append(binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint32(b, t.Job), t.Mean), t.Doubt)

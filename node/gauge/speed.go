@@ -11,10 +11,10 @@ import (
 )
 
 const (
-	maxTimes       = 3  // jobs for which a Reading reports task durations
-	maxTrackedJobs = 64 // jobs that a Timer tracks
-	minSamples     = 5  // finished pieces that a job needs before its task durations are announced
-	timesTTL       = 24 * time.Hour
+	maxJobsWithDurations = 3  // jobs for which a Reading reports task durations
+	maxTrackedJobs       = 64 // jobs that a Timer tracks
+	minSamples           = 5  // finished pieces that a job needs before its task durations are announced
+	jobTimingTTL         = 24 * time.Hour
 	// minMeanDuration is the minimum mean duration of a job's pieces. Shorter pieces mostly measure process startup,
 	// which differs between a run and a node.
 	minMeanDuration = 20 * time.Millisecond
@@ -36,8 +36,8 @@ type Times struct {
 // A Timer tracks how long the tasks of recent jobs take. The zero value is ready to use. Its methods must not be called
 // concurrently.
 type Timer struct {
-	jobs map[core.JobID]*jobTiming
-	last *jobTiming
+	jobs           map[core.JobID]*jobTiming
+	lastUsedTiming *jobTiming
 }
 
 type jobTiming struct {
@@ -53,10 +53,10 @@ func (t *Timer) Add(now time.Duration, id core.JobID, tasks uint64, ran time.Dur
 	if tasks == 0 || ran <= 0 {
 		return
 	}
-	if t.last == nil || t.last.id != id {
-		t.last = t.timingFor(id)
+	if t.lastUsedTiming == nil || t.lastUsedTiming.id != id {
+		t.lastUsedTiming = t.timingFor(id)
 	}
-	j := t.last
+	j := t.lastUsedTiming
 	j.lastSampleAt, j.samples = now, min(j.samples+1, averagingWindow)
 	off := math.Log(max(1, float64(ran)/float64(tasks))) - j.mean
 	j.mean += off / j.samples
@@ -89,7 +89,7 @@ func (t *Timer) timingFor(id core.JobID) *jobTiming {
 func (t *Timer) Times(now time.Duration, self core.PeerID) (all []Times) {
 	var latest []*jobTiming
 	for _, j := range t.jobs {
-		if j.samples >= minSamples && j.meanSeconds >= minMeanDuration.Seconds() && now-j.lastSampleAt < timesTTL {
+		if j.samples >= minSamples && j.meanSeconds >= minMeanDuration.Seconds() && now-j.lastSampleAt < jobTimingTTL {
 			latest = append(latest, j)
 		}
 	}
@@ -98,7 +98,7 @@ func (t *Timer) Times(now time.Duration, self core.PeerID) (all []Times) {
 	})
 	own := false
 	for _, j := range latest {
-		if len(all) == maxTimes || own && j.id.Home == self {
+		if len(all) == maxJobsWithDurations || own && j.id.Home == self {
 			continue
 		}
 		own = own || j.id.Home == self
@@ -110,9 +110,9 @@ func (t *Timer) Times(now time.Duration, self core.PeerID) (all []Times) {
 	return all
 }
 
-// similarTimes reports whether a and b cover identical jobs, with mean durations within about 10 % and similar standard
+// similarTaskDurations reports whether a and b cover identical jobs, with mean durations within about 10 % and similar standard
 // errors.
-func similarTimes(a, b []Times) bool {
+func similarTaskDurations(a, b []Times) bool {
 	return slices.EqualFunc(a, b, func(a, b Times) bool {
 		return a.Job == b.Job && !differByMore(int(a.Mean), int(b.Mean), logScale/10) && !differByMore(int(a.Doubt), int(b.Doubt), max(int(b.Doubt)/2, logScale/32))
 	})

@@ -16,9 +16,9 @@ const (
 
 // Loads is the history of a node's load. The zero value starts at time 0.
 type Loads struct {
-	recordedUntil time.Duration // the time up to which the load is recorded
-	stepSum       float64       // the busy share of the cores, integrated over the seconds of the current Step
-	past          []uint8
+	recordedUntil     time.Duration // the time up to which the load is recorded
+	busySecondsInStep float64       // the busy share of the cores, integrated over the seconds of the current Step
+	pastLoads         []uint8
 }
 
 // Add records that tasks held a share of the cores, from 0 to 1, from the last call until now.
@@ -26,15 +26,15 @@ func (l *Loads) Add(now time.Duration, share float64) {
 	l.recordedUntil = max(l.recordedUntil, now-Steps*Step)
 	for l.recordedUntil < now {
 		end := l.recordedUntil.Truncate(Step) + Step
-		l.stepSum += min(max(share, 0), 1) * (min(end, now) - l.recordedUntil).Seconds()
+		l.busySecondsInStep += min(max(share, 0), 1) * (min(end, now) - l.recordedUntil).Seconds()
 		if l.recordedUntil = min(end, now); l.recordedUntil == end {
-			l.past, l.stepSum = append(l.past[max(0, len(l.past)-(Steps-2)):], uint8(math.Round(10*l.stepSum/Step.Seconds()))), 0
+			l.pastLoads, l.busySecondsInStep = append(l.pastLoads[max(0, len(l.pastLoads)-(Steps-2)):], uint8(math.Round(10*l.busySecondsInStep/Step.Seconds()))), 0
 		}
 	}
 }
 
 // Past returns a copy of the history for Reading.Past.
-func (l *Loads) Past() []uint8 { return slices.Clone(l.past) }
+func (l *Loads) Past() []uint8 { return slices.Clone(l.pastLoads) }
 
 // History returns the load in percent for each Step up to the present, given the reading's age. It assumes that the
 // load has not changed since the reading.

@@ -38,16 +38,16 @@ type Tab struct {
 	Rows    []Use `json:"rows"`
 	Damaged bool  `json:"damaged,omitempty"` // part of the stored totals could not be read
 
-	byPayer map[Payer]int
-	lastRow int // index in Rows of the row that was added to last
+	byPayer     map[Payer]int
+	lastUsedRow int // index in Rows of the row that was added to last
 }
 
 // Add adds u to the totals of its tenant and user.
 func (t *Tab) Add(u Use) {
-	if t.lastRow >= len(t.Rows) || t.Rows[t.lastRow].Payer != u.Payer {
-		t.lastRow = t.rowFor(u.Payer)
+	if t.lastUsedRow >= len(t.Rows) || t.Rows[t.lastUsedRow].Payer != u.Payer {
+		t.lastUsedRow = t.rowFor(u.Payer)
 	}
-	sum := &t.Rows[t.lastRow]
+	sum := &t.Rows[t.lastUsedRow]
 	sum.Cores, sum.GPUs, sum.Tasks, sum.Failed = sum.Cores+u.Cores, sum.GPUs+u.GPUs, sum.Tasks+u.Tasks, sum.Failed+u.Failed
 }
 
@@ -72,14 +72,14 @@ func (t *Tab) clone() *Tab { return &Tab{Rows: slices.Clone(t.Rows), Damaged: t.
 // Accounts holds a table of resource use (Tab) for each UTC day. The zero value is empty. Its methods must not be
 // called concurrently.
 type Accounts struct {
-	days  pages[Tab]
-	added Tab // the sum of everything that this process has passed to Add
+	days            periodPages[Tab]
+	totalSinceStart Tab // the sum of everything that this process has passed to Add
 }
 
 // Add charges u to the day that contains now, which is a time since the Unix epoch.
 func (a *Accounts) Add(now time.Duration, u Use) {
 	a.days.modify(int64(now/oneDay), Days).Add(u)
-	a.added.Add(u)
+	a.totalSinceStart.Add(u)
 }
 
 // Restore adds the stored totals of a day. Days are numbered from the Unix epoch.
@@ -96,7 +96,7 @@ func (a *Accounts) Restore(day int64, stored *Tab) {
 func (a *Accounts) Changes() map[int64]*Tab { return a.days.takeChanges((*Tab).clone) }
 
 // Added returns the totals of all calls to Add. They never decrease.
-func (a *Accounts) Added() []Use { return slices.Clone(a.added.Rows) }
+func (a *Accounts) Added() []Use { return slices.Clone(a.totalSinceStart.Rows) }
 
 // Between returns the rows of the days from first to last, inclusive, with one row per tenant, user and day. missing is
 // a day in that range whose data is damaged or may have been dropped, or -1 if there is none.

@@ -14,7 +14,7 @@ const Hours = 25
 
 // A Day records the attempts that a node ran. It has a Sheet for each hour in which attempts ended, so a burst cannot
 // evict earlier hours. The zero Day is empty. Its methods must not be called concurrently.
-type Day struct{ hours pages[Sheet] }
+type Day struct{ hours periodPages[Sheet] }
 
 // Add records a span of finished attempts of job j.
 func (d *Day) Add(j *Job, s Span) { d.hours.modify(int64(s.End/time.Hour), Hours).Add(j, s) }
@@ -28,7 +28,7 @@ func (d *Day) Restore(hour int64, stored *Sheet) {
 	for _, s := range stored.Spans {
 		if s.State >= Done && s.State <= Lost {
 			j := stored.job(&s)
-			clipped := j.clipped(j.ID)
+			clipped := j.withTruncatedStrings(j.ID)
 			t.Add(&clipped, s)
 		}
 	}
@@ -39,7 +39,7 @@ func (d *Day) Restore(hour int64, stored *Sheet) {
 func (d *Day) AddLost(stored *Sheet) {
 	for _, s := range stored.Spans {
 		j := stored.job(&s)
-		clipped := j.clipped(j.ID)
+		clipped := j.withTruncatedStrings(j.ID)
 		s.State = Lost
 		d.Add(&clipped, s)
 	}
@@ -74,7 +74,7 @@ func Select(from []*Sheet, wanted func(*Job, *Span) bool, most int) (found *Shee
 	for _, t := range from {
 		for _, s := range t.Spans {
 			if j := t.job(&s); wanted(j, &s) {
-				s.Job = all.indexJob(j, math.MaxInt)
+				s.Job = all.findOrAddJob(j, math.MaxInt)
 				all.addOrMerge(s)
 			}
 		}
@@ -85,19 +85,19 @@ func Select(from []*Sheet, wanted func(*Job, *Span) bool, most int) (found *Shee
 		if all.Grain[0] >= longest || all.countByClass[1] > all.countByClass[0] && all.Grain[1] < longest {
 			class = 1
 		}
-		all.coarsen(class)
+		all.doubleSlotLength(class)
 	}
 	slices.SortStableFunc(all.Spans, func(a, b Span) int { return cmp.Compare(a.Start, b.Start) })
 	more, found = max(0, len(all.Spans)-most), new(Sheet)
 	for _, s := range all.Spans[more:] {
-		s.Job = found.indexJob(all.job(&s), math.MaxInt)
+		s.Job = found.findOrAddJob(all.job(&s), math.MaxInt)
 		found.addOrMerge(s)
 	}
 	return found, more
 }
 
-// pages holds one value (a page) for each hour or day number, and tracks which of them the caller needs to store.
-type pages[T any] struct {
+// periodPages holds one value (a page) for each hour or day number, and tracks which of them the caller needs to store.
+type periodPages[T any] struct {
 	byNumber      map[int64]*T
 	changed       map[int64]bool
 	current       *T // the value that was changed last; nil after a call to takeChanges
@@ -106,7 +106,7 @@ type pages[T any] struct {
 
 // getOrCreate returns the page with the given number, creating it if necessary. If there are already most pages, it
 // drops the page furthest from number. It does not drop pages by age, so a temporarily wrong clock costs only one page.
-func (p *pages[T]) getOrCreate(number int64, most int) *T {
+func (p *periodPages[T]) getOrCreate(number int64, most int) *T {
 	if p.byNumber == nil {
 		p.byNumber, p.changed = make(map[int64]*T), make(map[int64]bool)
 	}
@@ -122,7 +122,7 @@ func (p *pages[T]) getOrCreate(number int64, most int) *T {
 }
 
 // modify is like getOrCreate, but also marks the page as changed.
-func (p *pages[T]) modify(number int64, most int) *T {
+func (p *periodPages[T]) modify(number int64, most int) *T {
 	if p.current == nil || p.currentNumber != number {
 		p.current, p.currentNumber = p.getOrCreate(number, most), number
 		p.changed[number] = true
@@ -130,7 +130,7 @@ func (p *pages[T]) modify(number int64, most int) *T {
 	return p.current
 }
 
-func (p *pages[T]) takeChanges(clone func(*T) *T) map[int64]*T {
+func (p *periodPages[T]) takeChanges(clone func(*T) *T) map[int64]*T {
 	all := make(map[int64]*T, len(p.changed))
 	for number := range p.changed {
 		if all[number] = nil; p.byNumber[number] != nil {

@@ -61,7 +61,7 @@ func TestADayIsBounded(t *testing.T) {
 	long := strings.Repeat("x", 200)
 	for hour := range time.Duration(Hours + 3) {
 		for range 1 + 5000*(hour/(Hours+2)) { // the last one is full
-			j := Job{Name: long, Runs: long, User: long, Tenant: long}.clipped(jobNamed(rng.IntN(400)).ID)
+			j := Job{Name: long, Runs: long, User: long, Tenant: long}.withTruncatedStrings(jobNamed(rng.IntN(400)).ID)
 			end := noon + hour*time.Hour + time.Duration(rng.Int64N(int64(time.Hour)))
 			d.Add(&j, Span{Task: rng.Uint64N(1e6), Tasks: 1, Start: end - time.Duration(rng.Int64N(int64(100*time.Hour))), End: end, Held: rng.Float64(), State: State(1 + rng.IntN(3))})
 			added++

@@ -30,8 +30,8 @@ type Job struct {
 	Tenant string `json:"tenant,omitempty"`
 }
 
-// clipped returns j with the given ID and with its strings truncated to the stored lengths.
-func (j Job) clipped(id core.JobID) Job {
+// withTruncatedStrings returns j with the given ID and with its strings truncated to the stored lengths.
+func (j Job) withTruncatedStrings(id core.JobID) Job {
 	return Job{id, task.Clip(j.Name, maxNameBytes), task.Clip(j.Runs, maxNameBytes), task.Clip(j.User, maxNameBytes), task.Clip(j.Tenant, maxTenantBytes)}
 }
 
@@ -53,16 +53,16 @@ type Rows struct{ First, N int }
 
 // A record is an Attempt packed into 32 bytes.
 type record struct {
-	start    time.Duration
-	took     float32 // the attempt's duration in seconds
-	busy     float32
-	task     uint32
-	tasks    uint32
-	job      uint16 // index in Log.jobs; 0 for several jobs
-	firstRow uint16 // the first of the adjacent cores that the attempt held
-	rows     uint16
-	state    uint8
-	exit     uint8
+	start           time.Duration
+	durationSeconds float32 // the attempt's duration in seconds
+	busySeconds     float32
+	firstTask       uint32
+	numTasks        uint32
+	job             uint16 // index in Log.jobs; 0 for several jobs
+	firstCore       uint16 // the first of the adjacent cores that the attempt held
+	numCores        uint16
+	state           uint8
+	exit            uint8
 }
 
 type jobEntry struct {
@@ -73,15 +73,15 @@ type jobEntry struct {
 // A Log holds one node's running and recent attempts. The zero Log is empty. Its methods must not be called
 // concurrently.
 type Log struct {
-	records     []record // ring buffer of finished attempts
-	next        uint64   // number of the next record; its index is next % Capacity
-	oldest      uint64   // number of the oldest valid record
-	latestByRow []uint64 // for each core (row), the number of its latest record plus 1
-	jobs        []jobEntry
-	byID        map[core.JobID]uint16
-	rows        rowAllocator
-	running     []*Running // the running pieces, in no particular order
-	freeList    []*Running // unused values, for Begin to reuse
+	records            []record // ring buffer of finished attempts
+	nextRecord         uint64   // number of the next record; its index is next % Capacity
+	oldestRecord       uint64   // number of the oldest valid record
+	latestRecordByCore []uint64 // for each core (row), the number of its latest record plus 1
+	jobs               []jobEntry
+	byID               map[core.JobID]uint16
+	coreAllocator      coreRowAllocator
+	running            []*Running // the running pieces, in no particular order
+	freeList           []*Running // unused values, for Begin to reuse
 }
 
 // A Running describes a piece that has not ended.
@@ -113,9 +113,9 @@ func (l *Log) Begin(now time.Duration, id core.JobID, about func() Job, tasks co
 	r.jobIndex = l.acquireJob(id, about)
 	r.Job, r.Tasks, r.Start, r.Charged, r.Bodies = l.jobs[r.jobIndex].Job, tasks, now, now, nil
 	if r.jobIndex == 0 {
-		r.Job = about().clipped(id) // all job entries are in use by running pieces
+		r.Job = about().withTruncatedStrings(id) // all job entries are in use by running pieces
 	}
-	r.Rows = l.rows.allocate(r.Rows[:0], max(1, cores), of)
+	r.Rows = l.coreAllocator.allocate(r.Rows[:0], max(1, cores), of)
 	r.runningIndex, l.running = len(l.running), append(l.running, r)
 	return r
 }
@@ -126,7 +126,7 @@ func (l *Log) End(r *Running, now time.Duration, tasks core.Span, state task.Sta
 	l.running[r.runningIndex], l.running[last].runningIndex = l.running[last], r.runningIndex
 	l.running[last], l.running = nil, l.running[:last]
 	defer l.releaseJob(r.jobIndex)
-	l.rows.free(r.Rows)
+	l.coreAllocator.free(r.Rows)
 	l.freeList = append(l.freeList, r)
 	if tasks.Len() == 0 {
 		return
@@ -134,8 +134,8 @@ func (l *Log) End(r *Running, now time.Duration, tasks core.Span, state task.Sta
 	took := float32((now - r.Start).Seconds())
 	for _, rows := range r.Rows {
 		l.add(record{
-			start: r.Start, took: took, busy: took, task: uint32(min(tasks.Lo, math.MaxUint32)), tasks: uint32(min(tasks.Len(), math.MaxUint32)),
-			firstRow: uint16(rows.First), rows: uint16(rows.N), state: uint8(state), exit: uint8(min(max(exit, 0), math.MaxUint8)), job: r.jobIndex,
+			start: r.Start, durationSeconds: took, busySeconds: took, firstTask: uint32(min(tasks.Lo, math.MaxUint32)), numTasks: uint32(min(tasks.Len(), math.MaxUint32)),
+			firstCore: uint16(rows.First), numCores: uint16(rows.N), state: uint8(state), exit: uint8(min(max(exit, 0), math.MaxUint8)), job: r.jobIndex,
 		})
 	}
 }
@@ -160,19 +160,19 @@ func (l *Log) Each(f func(*Running)) {
 
 func (l *Log) recordAt(number uint64) *record { return &l.records[number%Capacity] }
 
-// mergeThreshold returns the longest time, in seconds, that a record of merged attempts may span. It is chosen so that
+// maxMergedSeconds returns the longest time, in seconds, that a record of merged attempts may span. It is chosen so that
 // two records per core in each such interval would fill the log in Window.
-func (l *Log) mergeThreshold() float32 {
-	return float32(Window.Seconds()) * float32(l.rows.highWater) * 2 / Capacity
+func (l *Log) maxMergedSeconds() float32 {
+	return float32(Window.Seconds()) * float32(l.coreAllocator.highWater) * 2 / Capacity
 }
 
 // add appends a record, or merges it into the latest record of the same cores.
 func (l *Log) add(r record) {
-	for len(l.latestByRow) < int(r.firstRow)+int(r.rows) {
-		l.latestByRow = append(l.latestByRow, 0)
+	for len(l.latestRecordByCore) < int(r.firstCore)+int(r.numCores) {
+		l.latestRecordByCore = append(l.latestRecordByCore, 0)
 	}
-	if n := l.latestByRow[r.firstRow]; n > l.oldest {
-		if old := l.recordAt(n - 1); old.tryMerge(&r, l.mergeThreshold()) {
+	if n := l.latestRecordByCore[r.firstCore]; n > l.oldestRecord {
+		if old := l.recordAt(n - 1); old.tryMerge(&r, l.maxMergedSeconds()) {
 			if old.job != r.job {
 				l.releaseJob(old.job)
 				old.job = 0
@@ -180,36 +180,36 @@ func (l *Log) add(r record) {
 			return
 		}
 	}
-	if l.next-l.oldest == Capacity {
+	if l.nextRecord-l.oldestRecord == Capacity {
 		l.dropOldest()
 	}
 	if len(l.records) < Capacity {
 		l.records = append(l.records, r)
 	} else {
-		*l.recordAt(l.next) = r
+		*l.recordAt(l.nextRecord) = r
 	}
 	l.jobs[r.job].refs++
-	l.next++
-	for k := range r.rows {
-		l.latestByRow[r.firstRow+k] = l.next
+	l.nextRecord++
+	for k := range r.numCores {
+		l.latestRecordByCore[r.firstCore+k] = l.nextRecord
 	}
 }
 
 // tryMerge merges a later record into r, and reports whether it did. It merges only records that have equal cores and
 // outcomes and together span at most most seconds.
 func (r *record) tryMerge(later *record, most float32) bool {
-	took := float32((later.start - r.start).Seconds()) + later.took
-	if r.firstRow != later.firstRow || r.rows != later.rows || r.state != later.state || r.exit != later.exit || took > most || later.start < r.start {
+	took := float32((later.start - r.start).Seconds()) + later.durationSeconds
+	if r.firstCore != later.firstCore || r.numCores != later.numCores || r.state != later.state || r.exit != later.exit || took > most || later.start < r.start {
 		return false
 	}
-	r.took, r.busy, r.tasks = took, r.busy+later.busy, r.tasks+later.tasks
+	r.durationSeconds, r.busySeconds, r.numTasks = took, r.busySeconds+later.busySeconds, r.numTasks+later.numTasks
 	return true
 }
 
 // dropOldest drops the oldest record.
 func (l *Log) dropOldest() {
-	l.releaseJob(l.recordAt(l.oldest).job)
-	l.oldest++
+	l.releaseJob(l.recordAt(l.oldestRecord).job)
+	l.oldestRecord++
 }
 
 // acquireJob returns the index of a job's entry, creating it if necessary, and increments its reference count. It
@@ -223,7 +223,7 @@ func (l *Log) acquireJob(id core.JobID, about func() Job) uint16 {
 		l.byID = make(map[core.JobID]uint16)
 		l.jobs = append(l.jobs, jobEntry{})
 	}
-	for len(l.byID) == maxJobs && l.oldest < l.next {
+	for len(l.byID) == maxJobs && l.oldestRecord < l.nextRecord {
 		l.dropOldest()
 	}
 	if len(l.byID) == maxJobs {
@@ -233,7 +233,7 @@ func (l *Log) acquireJob(id core.JobID, about func() Job) uint16 {
 	if k == 0 {
 		k, l.jobs = len(l.jobs), append(l.jobs, jobEntry{})
 	}
-	l.jobs[k], l.byID[id] = jobEntry{about().clipped(id), 1}, uint16(k)
+	l.jobs[k], l.byID[id] = jobEntry{about().withTruncatedStrings(id), 1}, uint16(k)
 	return uint16(k)
 }
 
@@ -253,19 +253,19 @@ func (l *Log) releaseJob(k uint16) {
 // attempts that share cores, and then omits the oldest if necessary.
 func (l *Log) Lately(now time.Duration, most int) []Attempt {
 	var all []record
-	for n := l.oldest; n < l.next; n++ {
-		if r := l.recordAt(n); r.start+secondsToDuration(r.took) >= now-Window {
+	for n := l.oldestRecord; n < l.nextRecord; n++ {
+		if r := l.recordAt(n); r.start+secondsToDuration(r.durationSeconds) >= now-Window {
 			all = append(all, *r)
 		}
 	}
-	for short := l.mergeThreshold(); len(all) > most && short <= float32(Window.Seconds()); short *= 2 {
+	for short := l.maxMergedSeconds(); len(all) > most && short <= float32(Window.Seconds()); short *= 2 {
 		all = mergeRecords(all, short)
 	}
 	all = all[max(0, len(all)-most):]
 	list := make([]Attempt, 0, len(all))
 	for _, r := range all {
 		a := Attempt{
-			Task: uint64(r.task), Tasks: uint64(r.tasks), Rows: Rows{int(r.firstRow), int(r.rows)}, Start: r.start, Took: secondsToDuration(r.took), Busy: secondsToDuration(r.busy),
+			Task: uint64(r.firstTask), Tasks: uint64(r.numTasks), Rows: Rows{int(r.firstCore), int(r.numCores)}, Start: r.start, Took: secondsToDuration(r.durationSeconds), Busy: secondsToDuration(r.busySeconds),
 			State: task.State(r.state), Exit: int(r.exit),
 		}
 		if r.job != 0 {
@@ -281,14 +281,14 @@ func mergeRecords(all []record, short float32) []record {
 	latest := make(map[uint16]int) // maps a core to its latest record in kept
 	kept := all[:0]
 	for _, r := range all {
-		if k, ok := latest[r.firstRow]; ok && kept[k].tryMerge(&r, short) {
+		if k, ok := latest[r.firstCore]; ok && kept[k].tryMerge(&r, short) {
 			if kept[k].job != r.job {
 				kept[k].job = 0
 			}
 			continue
 		}
-		for k := range r.rows {
-			latest[r.firstRow+k] = len(kept)
+		for k := range r.numCores {
+			latest[r.firstCore+k] = len(kept)
 		}
 		kept = append(kept, r)
 	}

@@ -72,7 +72,7 @@ func TestTheLastAttemptsAreRemembered(t *testing.T) {
 		now := time.Duration(k) * time.Second
 		l.End(l.begin(now, jobNamed(k%maxJobs), one(uint64(k)), 1, 2), now+time.Second, one(uint64(k)), task.Failed, 300)
 	}
-	if n := l.next - l.oldest; n != Capacity {
+	if n := l.nextRecord - l.oldestRecord; n != Capacity {
 		t.Errorf("%d are remembered", n)
 	}
 	got := l.Lately((Capacity+10)*time.Second, 1000)

@@ -3,30 +3,30 @@ package history
 import "math/bits"
 
 const (
-	wordBits = 64
-	maxRows  = 1 << 16
+	wordBits    = 64
+	maxCoreRows = 1 << 16
 )
 
-// rowAllocator tracks which rows are occupied by attempts in a display that has one row per core. There may be more
+// coreRowAllocator tracks which rows are occupied by attempts in a display that has one row per core. There may be more
 // rows than cores while tasks hold fractions of a core.
-type rowAllocator struct {
+type coreRowAllocator struct {
 	taken     []uint64 // one bit per row, set while an attempt occupies it
 	highWater int      // the highest number of cores or rows in use so far
 }
 
-func (r *rowAllocator) grow(to int) {
+func (r *coreRowAllocator) grow(to int) {
 	r.highWater = max(r.highWater, to)
 	for len(r.taken)*wordBits < r.highWater {
 		r.taken = append(r.taken, 0)
 	}
 }
 
-func (r *rowAllocator) isTaken(k int) bool { return r.taken[k/wordBits]>>(k%wordBits)&1 != 0 }
+func (r *coreRowAllocator) isTaken(k int) bool { return r.taken[k/wordBits]>>(k%wordBits)&1 != 0 }
 
 // allocate occupies n free display rows (one per core) and appends them to all. It uses the first gap of that size
 // among the node's cores, or else the lowest free rows.
-func (r *rowAllocator) allocate(all []Rows, n, cores int) []Rows {
-	n, cores = min(n, maxRows/2), min(cores, maxRows/2)
+func (r *coreRowAllocator) allocate(all []Rows, n, cores int) []Rows {
+	n, cores = min(n, maxCoreRows/2), min(cores, maxCoreRows/2)
 	r.grow(cores)
 	if n > 1 {
 		for k, free := 0, 0; k < cores; k++ {
@@ -40,7 +40,7 @@ func (r *rowAllocator) allocate(all []Rows, n, cores int) []Rows {
 	}
 	for ; n > 0; n-- {
 		k := r.lowestFree()
-		if k == maxRows { // too many tasks share cores, so the rest are not drawn
+		if k == maxCoreRows { // too many tasks share cores, so the rest are not drawn
 			return all
 		}
 		r.markTaken(k, 1)
@@ -53,17 +53,17 @@ func (r *rowAllocator) allocate(all []Rows, n, cores int) []Rows {
 	return all
 }
 
-// lowestFree returns the first free row, or maxRows if there is none.
-func (r *rowAllocator) lowestFree() int {
+// lowestFree returns the first free row, or maxCoreRows if there is none.
+func (r *coreRowAllocator) lowestFree() int {
 	for w, word := range r.taken {
 		if word != ^uint64(0) {
 			return w*wordBits + bits.TrailingZeros64(^word)
 		}
 	}
-	return min(len(r.taken)*wordBits, maxRows)
+	return min(len(r.taken)*wordBits, maxCoreRows)
 }
 
-func (r *rowAllocator) markTaken(first, n int) Rows {
+func (r *coreRowAllocator) markTaken(first, n int) Rows {
 	r.grow(first + n)
 	for k := first; k < first+n; k++ {
 		r.taken[k/wordBits] |= 1 << (k % wordBits)
@@ -71,7 +71,7 @@ func (r *rowAllocator) markTaken(first, n int) Rows {
 	return Rows{first, n}
 }
 
-func (r *rowAllocator) free(all []Rows) {
+func (r *coreRowAllocator) free(all []Rows) {
 	for _, g := range all {
 		for k := g.First; k < g.First+g.N; k++ {
 			r.taken[k/wordBits] &^= 1 << (k % wordBits)

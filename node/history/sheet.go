@@ -65,17 +65,17 @@ type slotKey struct {
 	state  int32
 }
 
-// class returns 0 for done or cancelled spans, and 1 for the rest, which readers care about most.
-func (s *Span) class() int {
+// importanceClass returns 0 for done or cancelled spans, and 1 for the rest, which readers care about most.
+func (s *Span) importanceClass() int {
 	if s.State == Done || s.State == Cancelled {
 		return 0
 	}
 	return 1
 }
 
-// indexJob returns the index of j in t.Jobs, adding it if necessary. It returns -1 if j has no ID, or if the sheet
+// findOrAddJob returns the index of j in t.Jobs, adding it if necessary. It returns -1 if j has no ID, or if the sheet
 // already has most jobs.
-func (t *Sheet) indexJob(j *Job, most int) int {
+func (t *Sheet) findOrAddJob(j *Job, most int) int {
 	if t.lastJob < len(t.Jobs) && t.Jobs[t.lastJob].ID == j.ID {
 		return t.lastJob
 	}
@@ -96,19 +96,19 @@ func (t *Sheet) indexJob(j *Job, most int) int {
 
 // Add adds a span of job j, merging spans as needed to stay within an hour's limits. It overwrites s.Job.
 func (t *Sheet) Add(j *Job, s Span) {
-	s.Job = t.indexJob(j, maxSheetJobs)
+	s.Job = t.findOrAddJob(j, maxSheetJobs)
 	s.Start = min(max(s.Start, 0), maxTime-1)
 	s.End = min(max(s.End, s.Start), maxTime-1)
 	t.addOrMerge(s)
-	if c, most := s.class(), [2]int{maxSheetSpans, maxSheetFailures}; t.countByClass[c] > most[c] {
-		for t.countByClass[c] > most[c]*3/4 && t.coarsen(c) {
+	if c, most := s.importanceClass(), [2]int{maxSheetSpans, maxSheetFailures}; t.countByClass[c] > most[c] {
+		for t.countByClass[c] > most[c]*3/4 && t.doubleSlotLength(c) {
 		}
 	}
 }
 
 // addOrMerge appends a span, or merges it into the existing span that has the same time slot, job and state.
 func (t *Sheet) addOrMerge(s Span) {
-	if grain := t.Grain[s.class()]; s.End-s.Start < grain {
+	if grain := t.Grain[s.importanceClass()]; s.End-s.Start < grain {
 		at := slotKey{int64(s.Start / grain), int32(s.Job), int32(s.State)}
 		if k, ok := t.bySlot[at]; ok {
 			t.Spans[k].merge(&s)
@@ -120,7 +120,7 @@ func (t *Sheet) addOrMerge(s Span) {
 		t.bySlot[at] = len(t.Spans)
 	}
 	t.Spans = append(t.Spans, s)
-	t.countByClass[s.class()]++
+	t.countByClass[s.importanceClass()]++
 }
 
 func (s *Span) merge(other *Span) {
@@ -130,9 +130,9 @@ func (s *Span) merge(other *Span) {
 	s.End, s.Tasks, s.Held = max(s.End, other.End), s.Tasks+other.Tasks, s.Held+other.Held
 }
 
-// coarsen doubles the length of the time slots for one class of spans (see Span.class), and merges these spans again.
+// doubleSlotLength doubles the length of the time slots for one class of spans (see Span.class), and merges these spans again.
 // It returns false if the length is at its maximum.
-func (t *Sheet) coarsen(class int) bool {
+func (t *Sheet) doubleSlotLength(class int) bool {
 	if t.Grain[class] >= maxTime {
 		return false
 	}

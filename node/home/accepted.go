@@ -36,14 +36,14 @@ type LostJob struct {
 const (
 	// lostJobTTL is how long the node remembers a job that is missing from its journal.
 	lostJobTTL = 30 * 24 * time.Hour
-	// maxAcceptedSlack is how many lines the file of accepted jobs may have, beyond two for each job, before it is
+	// maxAcceptedExtraLines is how many lines the file of accepted jobs may have, beyond two for each job, before it is
 	// rewritten.
-	maxAcceptedSlack = 10_000
+	maxAcceptedExtraLines = 10_000
 )
 
-// An acceptedList is the file that lists accepted jobs, one JSON object per line. The zero value has no file and
+// An acceptedJobsFile is the file that lists accepted jobs, one JSON object per line. The zero value has no file and
 // records nothing.
-type acceptedList struct {
+type acceptedJobsFile struct {
 	path string
 
 	mu    sync.Mutex
@@ -53,8 +53,8 @@ type acceptedList struct {
 }
 
 // openAcceptedList reads the list at path. It skips damaged lines.
-func openAcceptedList(path string) (*acceptedList, error) {
-	a := &acceptedList{path: path, jobs: make(map[uint64]LostJob)}
+func openAcceptedList(path string) (*acceptedJobsFile, error) {
+	a := &acceptedJobsFile{path: path, jobs: make(map[uint64]LostJob)}
 	text, err := os.ReadFile(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return a, err
@@ -68,7 +68,7 @@ func openAcceptedList(path string) (*acceptedList, error) {
 	return a, nil
 }
 
-func (a *acceptedList) apply(j LostJob) {
+func (a *acceptedJobsFile) apply(j LostJob) {
 	if j.Forgotten {
 		delete(a.jobs, j.Seq)
 	} else {
@@ -80,7 +80,7 @@ func (a *acceptedList) apply(j LostJob) {
 // reconcile compares the list with the journal and returns the lost jobs, oldest first. here has the jobs that are in
 // the journal, and forgotten has the jobs that the journal records as deliberately dropped. reconcile then rewrites the
 // list to contain the present and the lost jobs.
-func (a *acceptedList) reconcile(here map[uint64]LostJob, forgotten map[uint64]bool) ([]LostJob, error) {
+func (a *acceptedJobsFile) reconcile(here map[uint64]LostJob, forgotten map[uint64]bool) ([]LostJob, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	now := time.Now()
@@ -103,7 +103,7 @@ func (a *acceptedList) reconcile(here map[uint64]LostJob, forgotten map[uint64]b
 }
 
 // rewrite replaces the file of accepted jobs with one line for each job. a.mu must be held.
-func (a *acceptedList) rewrite() error {
+func (a *acceptedJobsFile) rewrite() error {
 	var b bytes.Buffer
 	w := json.NewEncoder(&b)
 	for _, seq := range slices.Sorted(maps.Keys(a.jobs)) {
@@ -122,7 +122,7 @@ func (a *acceptedList) rewrite() error {
 }
 
 // add records that a job was accepted or forgotten.
-func (a *acceptedList) add(j LostJob) {
+func (a *acceptedJobsFile) add(j LostJob) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.file == nil {
@@ -131,13 +131,13 @@ func (a *acceptedList) add(j LostJob) {
 	a.apply(j)
 	b, _ := json.Marshal(j) // a LostJob can always be encoded
 	_, err := a.file.Write(append(b, '\n'))
-	if err != nil || a.lines > 2*len(a.jobs)+maxAcceptedSlack {
+	if err != nil || a.lines > 2*len(a.jobs)+maxAcceptedExtraLines {
 		_ = a.rewrite() // if this fails, the list stops and later losses go unreported
 	}
 }
 
 // sync flushes the list to disk, so that it survives a power failure.
-func (a *acceptedList) sync() {
+func (a *acceptedJobsFile) sync() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.file != nil {
@@ -145,7 +145,7 @@ func (a *acceptedList) sync() {
 	}
 }
 
-func (a *acceptedList) close() {
+func (a *acceptedJobsFile) close() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.file != nil {

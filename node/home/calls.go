@@ -24,17 +24,17 @@ type Calls struct {
 	table   *Table
 	variant callsVariant
 
-	mu             sync.Mutex
-	pages          []*callPage // the calls without an outcome; pages[0] is page number firstPage
-	firstPage      uint64
-	nextIndex      uint64        // index of the next call
-	announced      uint64        // number of calls that have been announced to the scheduler's driver
-	announceQueued bool          // the driver has been asked to call announceFunc, and has not done so yet
-	announceFunc   func() uint64 // the method value of announceNew, allocated once
-	closed         bool          // the node has shut down
-	numPending     int           // number of calls without an outcome
-	recentlyUsed   bool          // a call was added since the table last looked for idle Calls to forget
-	retired        bool          // the table forgot this Calls; new calls go to a replacement
+	mu                   sync.Mutex
+	pages                []*callPage // the calls without an outcome; pages[0] is page number firstPage
+	firstPage            uint64
+	nextIndex            uint64        // index of the next call
+	numAnnounced         uint64        // number of calls that have been announced to the scheduler's driver
+	announceQueued       bool          // the driver has been asked to call takeNewCallCountFunc, and has not done so yet
+	takeNewCallCountFunc func() uint64 // the method value of takeNewCallCount, allocated once
+	closed               bool          // the node has shut down
+	numPending           int           // number of calls without an outcome
+	recentlyUsed         bool          // a call was added since the table last looked for idle Calls to forget
+	retired              bool          // the table forgot this Calls; new calls go to a replacement
 
 	// strandedSince is the time since which no known node may run the calls, or zero if one may. Only FailStranded uses
 	// it.
@@ -49,9 +49,9 @@ type callPage struct {
 
 const callsPerPage = 256
 
-// maxIdleCalls is the number of Calls objects at which the table begins to forget those without a pending call.
+// callsSweepThreshold is the number of Calls objects at which the table begins to forget those without a pending call.
 // MaxInFlight bounds the number of Calls objects that have one.
-const maxIdleCalls = 1024
+const callsSweepThreshold = 1024
 
 // sweepDescendantsEvery is how many Calls objects the table creates for calls spawned by other calls before it forgets
 // the idle objects of that kind. Each root job (the job that spawned calls descend from) has its own Calls, and most
@@ -69,20 +69,20 @@ type callsVariant struct {
 // A callsKey is a comparable summary of a job's scheduling terms, used to look up a Calls object. Few of them share a
 // key.
 type callsKey struct {
-	live  bool
-	name  string
-	nice  int8
-	root  core.JobID
-	on    core.PeerID // the first of the nodes that the calls are restricted to (Where.On)
-	label string      // the first of the labels that the calls require (Where.Require)
+	live               bool
+	name               string
+	nice               int8
+	root               core.JobID
+	firstAllowedNode   core.PeerID // the first of the nodes that the calls are restricted to (Where.On)
+	firstRequiredLabel string      // the first of the labels that the calls require (Where.Require)
 }
 
 func callsKeyOf(terms *core.Terms, live bool) callsKey {
 	k := callsKey{live: live, name: terms.Name, nice: terms.Nice, root: terms.Root}
 	if w := &terms.Where; len(w.On) > 0 {
-		k.on = w.On[0]
+		k.firstAllowedNode = w.On[0]
 	} else if len(w.Require) > 0 {
-		k.label = w.Require[0]
+		k.firstRequiredLabel = w.Require[0]
 	}
 	return k
 }
@@ -100,7 +100,7 @@ func (t *Table) findCalls(terms *core.Terms, kind callsVariant) *Calls {
 // A pendingCall is a call without an outcome. It holds the arguments and the receiver of the result.
 type pendingCall struct {
 	args     []byte
-	value    Live                // if set, the call uses Go values, and args, replyCh and callback are unused
+	live     Live                // if set, the call uses Go values, and args, replyCh and callback are unused
 	replyCh  chan<- reply        // buffered channel on which a waiting caller receives the result
 	callback func([]byte, error) // receives the result if replyCh is nil
 	inUse    bool
@@ -152,16 +152,16 @@ func (t *Table) findOrCreateCalls(ctx context.Context, terms core.Terms, kind ca
 		return c, nil
 	}
 	c = &Calls{ID: id, name: terms.Name, terms: terms, table: t, variant: kind, recentlyUsed: true}
-	c.announceFunc = c.announceNew
+	c.takeNewCallCountFunc = c.takeNewCallCount
 	forgotten = t.forgetIdleCalls()
 	if terms.Root != (core.JobID{}) {
-		if t.newDescendants++; t.newDescendants == sweepDescendantsEvery {
-			t.newDescendants, forgotten = 0, t.sweepCalls(forgotten, true, func(k callsKey) bool { return k.root != core.JobID{} })
+		if t.descendantsSinceSweep++; t.descendantsSinceSweep == sweepDescendantsEvery {
+			t.descendantsSinceSweep, forgotten = 0, t.sweepCalls(forgotten, true, func(k callsKey) bool { return k.root != core.JobID{} })
 		}
 	}
 	k := callsKeyOf(&terms, kind.live)
 	t.calls[k], t.entries[id] = append(t.calls[k], c), c
-	t.numCalls++
+	t.numCallsObjects++
 	return c, nil
 }
 
@@ -177,7 +177,7 @@ func appendForgetEvents(events []core.Event, id core.JobID) []core.Event {
 // replacement. t.mu must be held.
 func (t *Table) forgetIdleCalls() (forgotten []core.Event) {
 	for _, sparing := range []bool{true, false} {
-		if t.numCalls < maxIdleCalls {
+		if t.numCallsObjects < callsSweepThreshold {
 			break
 		}
 		forgotten = t.sweepCalls(forgotten, sparing, func(callsKey) bool { return true })
@@ -197,7 +197,7 @@ func (t *Table) sweepCalls(forgotten []core.Event, sparing bool, match func(call
 				return false
 			}
 			delete(t.entries, c.ID)
-			t.numCalls--
+			t.numCallsObjects--
 			forgotten = appendForgetEvents(forgotten, c.ID)
 			return true
 		})
@@ -247,7 +247,7 @@ func (c *Calls) add(ctx context.Context, p pendingCall, wait bool) (Place, error
 	if len(p.args) > MaxBody {
 		return Place{}, limitError("bytes of arguments", len(p.args), MaxBody)
 	}
-	if err := c.table.flight.Enter(ctx, wait); err != nil {
+	if err := c.table.inFlightLimiter.Enter(ctx, wait); err != nil {
 		return Place{}, err
 	}
 	return c.enqueue(ctx, p)
@@ -260,7 +260,7 @@ func (c *Calls) enqueue(ctx context.Context, p pendingCall) (Place, error) {
 		c.mu.Unlock()
 		next, err := c.table.findOrCreateCalls(ctx, c.terms, c.variant)
 		if err != nil {
-			c.table.flight.Leave(1)
+			c.table.inFlightLimiter.Leave(1)
 			return Place{}, err
 		}
 		c = next
@@ -268,7 +268,7 @@ func (c *Calls) enqueue(ctx context.Context, p pendingCall) (Place, error) {
 	}
 	if c.closed {
 		c.mu.Unlock()
-		c.table.flight.Leave(1)
+		c.table.inFlightLimiter.Leave(1)
 		return Place{}, ErrEnded
 	}
 	c.numPending++
@@ -285,17 +285,17 @@ func (c *Calls) enqueue(ctx context.Context, p pendingCall) (Place, error) {
 	if first {
 		c.table.notifyLoad()
 		// If the driver has stopped, the table's owner notices and ends all calls.
-		_ = c.table.driver.ExtendBy(c.ID, c.announceFunc)
+		_ = c.table.driver.ExtendBy(c.ID, c.takeNewCallCountFunc)
 	}
 	return Place{c, at}, nil
 }
 
-// announceNew returns the number of calls that were added since the driver last asked, and marks them as announced.
-func (c *Calls) announceNew() uint64 {
+// takeNewCallCount returns the number of calls that were added since the driver last asked, and marks them as announced.
+func (c *Calls) takeNewCallCount() uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	n := c.nextIndex - c.announced
-	c.announced, c.announceQueued = c.nextIndex, false
+	n := c.nextIndex - c.numAnnounced
+	c.numAnnounced, c.announceQueued = c.nextIndex, false
 	return n
 }
 
@@ -317,12 +317,12 @@ func (c *Calls) body(b []byte, i uint64) ([]byte, error) {
 	if p == nil || !p.inUse {
 		return b, fmt.Errorf("call %d of %s has already returned", i, c.name)
 	}
-	if p.value != nil {
-		all, err := safeEncode(b, p.value.Encode)
+	if p.live != nil {
+		all, err := safeEncode(b, p.live.Encode)
 		if err != nil {
 			// The call will run on this node instead. That is deferred because c.mu is held. After shutdown no caller
 			// waits for the call.
-			c.table.deferred.push(func() { c.fallBackToLocal(i, err) })
+			c.table.backgroundQueue.push(func() { c.fallBackToLocal(i, err) })
 		}
 		return all, err
 	}
@@ -384,7 +384,7 @@ func (c *Calls) settle(m core.Commit, outputs []steal.Output) func() {
 		taken++
 		var r reply
 		if m.State != task.Done {
-			r.err = c.table.failure(c.name, &m)
+			r.err = c.table.commitErrorWithNode(c.name, &m)
 		}
 		if m.Values != nil { // for a failure, the value encodes the wrapped errors
 			r.value = m.Values[i-m.Piece.Lo]
@@ -393,7 +393,7 @@ func (c *Calls) settle(m core.Commit, outputs []steal.Output) func() {
 			value, err := readLongResult(c.name, &m, outputs, i)
 			r.value, r.err = value, cmp.Or(r.err, err)
 		}
-		if r.err != nil && p.value == nil {
+		if r.err != nil && p.live == nil {
 			r.value = nil
 		}
 		if isEncodingFailure(r.err) && m.Host != c.ID.Home {
@@ -401,8 +401,8 @@ func (c *Calls) settle(m core.Commit, outputs []steal.Output) func() {
 			again = append(again, func() { c.runLocally(p, r.err) })
 			continue
 		}
-		if p.value != nil {
-			settled = append(settled, settledCall{p.value, Reply{Value: r.value, Err: r.err, Node: m.Host, Attempt: m.Piece.Attempt, Ran: m.Ran / time.Duration(m.Piece.Len())}})
+		if p.live != nil {
+			settled = append(settled, settledCall{p.live, Reply{Value: r.value, Err: r.err, Node: m.Host, Attempt: m.Piece.Attempt, Ran: m.Ran / time.Duration(m.Piece.Len())}})
 		} else if p.replyCh != nil {
 			p.replyCh <- r
 		} else {
@@ -414,7 +414,7 @@ func (c *Calls) settle(m core.Commit, outputs []steal.Output) func() {
 		c.table.runLater(f)
 	}
 	c.table.counts.add(task.KindFunc, m.State, uint64(taken))
-	c.table.flight.Leave(taken - len(back))
+	c.table.inFlightLimiter.Leave(taken - len(back))
 	for i := range settled { // outside the lock, because Live.Settle may make new calls
 		settled[i].call.Settle(settled[i].reply)
 	}
@@ -422,7 +422,7 @@ func (c *Calls) settle(m core.Commit, outputs []steal.Output) func() {
 		return nil
 	}
 	return func() {
-		defer c.table.flight.Leave(len(back))
+		defer c.table.inFlightLimiter.Leave(len(back))
 		for _, b := range back {
 			b.done(b.value, b.err)
 		}
@@ -452,14 +452,14 @@ func (c *Calls) shutdown() {
 	for _, p := range all {
 		p.fail(ErrEnded)
 	}
-	c.table.flight.Leave(len(all))
+	c.table.inFlightLimiter.Leave(len(all))
 }
 
 // fail completes the call with an error.
 func (p *pendingCall) fail(err error) {
 	switch {
-	case p.value != nil:
-		p.value.Settle(Reply{Err: err})
+	case p.live != nil:
+		p.live.Settle(Reply{Err: err})
 	case p.replyCh != nil:
 		p.replyCh <- reply{err: err}
 	default:

@@ -20,10 +20,10 @@ type Cancelled struct {
 
 // cancelState tracks the cancellation of a job. It is guarded by Job.mu.
 type cancelState struct {
-	status   Cancelled
-	changed  chan struct{} // closed when the cancellation's state next changes; nil while no caller waits
-	answered bool          // the driver has reported core.Stopped or core.Unconfirmed for the job
-	closed   bool          // the driver will report nothing more about the cancellation
+	status         Cancelled
+	changed        chan struct{} // closed when the cancellation's state next changes; nil while no caller waits
+	driverAnswered bool          // the driver has reported core.Stopped or core.Unconfirmed for the job
+	closed         bool          // the driver will report nothing more about the cancellation
 }
 
 func (c *cancelState) handleEffect(e core.Effect) {
@@ -32,14 +32,14 @@ func (c *cancelState) handleEffect(e core.Effect) {
 		c.status.Accepted = true
 	case core.Stopped:
 		c.status.Accepted, c.status.Stopped, c.status.Unconfirmed, c.status.Unknown = true, true, nil, false
-		c.answered = true
+		c.driverAnswered = true
 	case core.Unconfirmed:
 		c.status.Unconfirmed = nil
 		for _, p := range e.Peers {
 			c.status.Unconfirmed = append(c.status.Unconfirmed, string(p))
 		}
 		c.status.Unknown = len(e.Peers) == 0
-		c.answered = true
+		c.driverAnswered = true
 	default:
 		return
 	}
@@ -105,7 +105,7 @@ func (t *Table) CancelAll(ctx context.Context, jobs []*Job) ([]Cancelled, error)
 func (j *Job) awaitCancel(ctx context.Context) (Cancelled, error) {
 	for {
 		j.mu.Lock()
-		now, answered, over := j.cancel.status, j.cancel.answered, j.cancel.closed
+		now, answered, over := j.cancel.status, j.cancel.driverAnswered, j.cancel.closed
 		if j.cancel.changed == nil {
 			j.cancel.changed = make(chan struct{})
 		}
@@ -143,7 +143,7 @@ func (j *Job) Hold(n int) {
 func (j *Job) tryForget() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if j.endedAt.IsZero() || j.pins > 0 || j.cancel.changed != nil && !j.cancel.answered {
+	if j.endedAt.IsZero() || j.pins > 0 || j.cancel.changed != nil && !j.cancel.driverAnswered {
 		return false
 	}
 	j.cancel.status.Accepted = true // every task has its outcome

@@ -50,64 +50,64 @@ func (a *Again) originalSpans(s core.Span) (old []core.Span) {
 // depGraph is the dependency graph of a table's jobs. Its mu is locked before that of the table or a job, never after.
 type depGraph struct {
 	table   *Table
-	mu      sync.Mutex    // guards changed and every depNode
+	mu      sync.Mutex    // guards changed and every depJob
 	changed chan struct{} // closed when the graph next changes; nil while no caller waits
 }
 
-// A depNode is a job in the dependency graph.
-type depNode struct {
-	job        atomic.Pointer[Job] // nil once the job is forgotten
-	name       string              // the job's name in messages
-	id         string              // the job's full ID, for hints that are also read on other nodes
-	numTasks   uint64
-	results    core.Spans[bool] // whether each ended task or its retry succeeded; unset during a retry
-	numDone    uint64           // number of successes in results
-	released   core.Spans[bool] // the tasks that have met all their dependencies
-	dependsOn  []depEdge
-	dependents []depEdge
-	retryOf    *Again // the tasks of origin that this job retries, or nil
-	origin     *depNode
-	retries    []*depNode // jobs that retry tasks of this job
-	pins       int        // number of unfinished jobs that depend on this job
-	finished   bool
+// A depJob is a job in the dependency graph.
+type depJob struct {
+	job           atomic.Pointer[Job] // nil once the job is forgotten
+	name          string              // the job's name in messages
+	id            string              // the job's full ID, for hints that are also read on other nodes
+	numTasks      uint64
+	taskSucceeded core.Spans[bool] // whether each ended task or its retry succeeded; unset during a retry
+	numDone       uint64           // number of successes in results
+	readyTasks    core.Spans[bool] // the tasks that have met all their dependencies
+	dependsOn     []depEdge
+	dependents    []depEdge
+	retryOf       *Again // the tasks of origin that this job retries, or nil
+	retriedJob    *depJob
+	retries       []*depJob // jobs that retry tasks of this job
+	pins          int       // number of unfinished jobs that depend on this job
+	finished      bool
 }
 
 type depEdge struct {
-	to       *depNode
+	to       *depJob
 	oneToOne bool
 }
 
-func (x *depNode) numFailed() uint64 { return x.results.Len() - x.numDone }
+func (x *depJob) numFailed() uint64 { return x.taskSucceeded.Len() - x.numDone }
 
-func (x *depNode) setResult(s core.Span, done bool) {
+func (x *depJob) setResult(s core.Span, done bool) {
 	x.clearResult(s)
-	x.results.Set(s, done)
+	x.taskSucceeded.Set(s, done)
 	if done {
 		x.numDone += s.Len()
 	}
 }
 
-func (x *depNode) clearResult(s core.Span) {
-	for _, r := range spansWithValue(&x.results, s, true) {
+func (x *depJob) clearResult(s core.Span) {
+	for _, r := range spansWithValue(&x.taskSucceeded, s, true) {
 		x.numDone -= r.Len()
 	}
-	x.results.Clear(s)
+	x.taskSucceeded.Clear(s)
 }
 
-// reopen clears the results of tasks that are being retried, and also those of the original tasks if this job is a
+// clearResultsForRetry clears the results of tasks that are being retried, and also those of the original tasks if this job is a
 // retry itself.
-func (x *depNode) reopen(s core.Span) {
+func (x *depJob) clearResultsForRetry(s core.Span) {
 	x.clearResult(s)
-	if x.origin != nil {
+	if x.retriedJob != nil {
 		for _, old := range x.retryOf.originalSpans(s) {
-			x.origin.reopen(old)
+			x.retriedJob.clearResultsForRetry(old)
 		}
 	}
 }
 
 // pin adds n to the pin count of the job and its retries, so that the table does not forget them while other jobs
 // depend on them.
-func (x *depNode) pin(n int) {
+func (x *depJob) pin(n int) {
 	if j := x.job.Load(); j != nil {
 		j.Hold(n)
 	}
@@ -155,16 +155,16 @@ func (l *depGraph) check(s *Submission) error {
 }
 
 // nodeOf returns the graph node of a job, and creates it if necessary. l.mu must be held.
-func (l *depGraph) nodeOf(j *Job) *depNode {
-	if x := j.deps.Load(); x != nil {
+func (l *depGraph) nodeOf(j *Job) *depJob {
+	if x := j.depEntry.Load(); x != nil {
 		return x
 	}
-	x := &depNode{numTasks: uint64(j.N), id: j.ID.String(), name: shortJobID(j.ID)}
+	x := &depJob{numTasks: uint64(j.N), id: j.ID.String(), name: shortJobID(j.ID)}
 	if j.Title != "" {
 		x.name = fmt.Sprintf("%s (%s)", j.Title, x.name)
 	}
 	x.job.Store(j)
-	j.deps.Store(x) // first, so that tasksEnded sees every later outcome
+	j.depEntry.Store(x) // first, so that tasksEnded sees every later outcome
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for p, page := range j.outcomes.pages {
@@ -187,7 +187,7 @@ func (l *depGraph) startJob(j *Job) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	free := l.connect(j)
+	free := l.addEdges(j)
 	if len(j.dependsOn) == 0 {
 		return l.table.driver.Tell(core.Extend{Job: j.ID, N: uint64(j.N)})
 	}
@@ -198,11 +198,11 @@ func (l *depGraph) startJob(j *Job) error {
 	return l.table.driver.Tell(all...)
 }
 
-// connect adds a job's edges to the graph and returns the tasks that may start. l.mu must be held.
-func (l *depGraph) connect(j *Job) []core.Span {
+// addEdges adds a job's edges to the graph and returns the tasks that may start. l.mu must be held.
+func (l *depGraph) addEdges(j *Job) []core.Span {
 	x := l.nodeOf(j)
 	for _, a := range j.dependsOn {
-		p := &depNode{name: "job " + shortJobID(a.Job) + ", which this node no longer knows", id: a.Job.String(), numTasks: x.numTasks}
+		p := &depJob{name: "job " + shortJobID(a.Job) + ", which this node no longer knows", id: a.Job.String(), numTasks: x.numTasks}
 		if of := l.table.Job(a.Job); of != nil {
 			p = l.nodeOf(of)
 		} else {
@@ -216,13 +216,13 @@ func (l *depGraph) connect(j *Job) []core.Span {
 	}
 	if j.retryOf != nil {
 		if of := l.table.Job(j.retryOf.Job); of != nil {
-			x.retryOf, x.origin = j.retryOf, l.nodeOf(of)
-			x.origin.retries = append(x.origin.retries, x)
-			x.pin(x.origin.pins)
+			x.retryOf, x.retriedJob = j.retryOf, l.nodeOf(of)
+			x.retriedJob.retries = append(x.retriedJob.retries, x)
+			x.pin(x.retriedJob.pins)
 			for _, s := range x.retryOf.Tasks {
-				x.origin.reopen(s)
+				x.retriedJob.clearResultsForRetry(s)
 			}
-			for _, r := range x.results.In(core.Span{Hi: x.numTasks}) {
+			for _, r := range x.taskSucceeded.In(core.Span{Hi: x.numTasks}) {
 				l.propagate(x, r.Span, r.Value)
 			}
 		}
@@ -232,7 +232,7 @@ func (l *depGraph) connect(j *Job) []core.Span {
 
 // tasksEnded records that a span of a job's tasks has ended, successfully if done is set.
 func (l *depGraph) tasksEnded(j *Job, s core.Span, done bool) {
-	x := j.deps.Load()
+	x := j.depEntry.Load()
 	if x == nil {
 		return
 	}
@@ -251,11 +251,11 @@ func (l *depGraph) tasksEnded(j *Job, s core.Span, done bool) {
 	}
 }
 
-func (l *depGraph) propagate(x *depNode, s core.Span, done bool) {
+func (l *depGraph) propagate(x *depJob, s core.Span, done bool) {
 	x.setResult(s, done)
-	if x.origin != nil {
+	if x.retriedJob != nil {
 		for _, old := range x.retryOf.originalSpans(s) {
-			l.propagate(x.origin, old, done)
+			l.propagate(x.retriedJob, old, done)
 		}
 	}
 	if !done {
@@ -283,8 +283,8 @@ func (l *depGraph) propagate(x *depNode, s core.Span, done bool) {
 }
 
 // releaseReady marks and returns the tasks in s that have met their dependencies and were not released before.
-func (l *depGraph) releaseReady(x *depNode, s core.Span) []core.Span {
-	free := unsetSpans(&x.released, s)
+func (l *depGraph) releaseReady(x *depJob, s core.Span) []core.Span {
+	free := unsetSpans(&x.readyTasks, s)
 	for _, e := range x.dependsOn {
 		if !e.oneToOne && e.to.numDone < e.to.numTasks {
 			return nil
@@ -292,13 +292,13 @@ func (l *depGraph) releaseReady(x *depNode, s core.Span) []core.Span {
 		if e.oneToOne {
 			var both []core.Span
 			for _, f := range free {
-				both = append(both, spansWithValue(&e.to.results, f, true)...)
+				both = append(both, spansWithValue(&e.to.taskSucceeded, f, true)...)
 			}
 			free = both
 		}
 	}
 	for _, f := range free {
-		x.released.Set(f, true)
+		x.readyTasks.Set(f, true)
 	}
 	return free
 }
@@ -355,30 +355,30 @@ func (l *depGraph) restore() {
 	defer l.mu.Unlock()
 	for _, j := range l.table.Jobs() {
 		if len(j.dependsOn) > 0 || j.retryOf != nil {
-			l.connect(j)
+			l.addEdges(j)
 		}
 	}
 }
 
 // blockedTasks returns the tasks of a restored job that are waiting for dependencies.
 func (j *Job) blockedTasks() (all []core.Span) {
-	x := j.deps.Load()
+	x := j.depEntry.Load()
 	if x == nil || len(x.dependsOn) == 0 {
 		return nil
 	}
-	for _, s := range unsetSpans(&x.released, core.Span{Hi: x.numTasks}) {
-		all = append(all, unsetSpans(&x.results, s)...)
+	for _, s := range unsetSpans(&x.readyTasks, core.Span{Hi: x.numTasks}) {
+		all = append(all, unsetSpans(&x.taskSucceeded, s)...)
 	}
 	return all
 }
 
 // stuckReason returns why no task of the job can start until a user intervenes. It returns "" if a task may still
 // start, or if all have ended. depGraph.mu must be held.
-func (x *depNode) stuckReason() string { return x.stuckReasonMemo(make(map[*depNode]string)) }
+func (x *depJob) stuckReason() string { return x.stuckReasonMemo(make(map[*depJob]string)) }
 
 // stuckReasonMemo is stuckReason with a cache of the results for other jobs.
-func (x *depNode) stuckReasonMemo(known map[*depNode]string) (why string) {
-	if x.released.Len() > x.results.Len() || x.results.Len() == x.numTasks || len(x.dependsOn) == 0 {
+func (x *depJob) stuckReasonMemo(known map[*depJob]string) (why string) {
+	if x.readyTasks.Len() > x.taskSucceeded.Len() || x.taskSucceeded.Len() == x.numTasks || len(x.dependsOn) == 0 {
 		return ""
 	}
 	if why, ok := known[x]; ok {
@@ -399,13 +399,13 @@ func (x *depNode) stuckReasonMemo(known map[*depNode]string) (why string) {
 		if before != "" && !e.oneToOne {
 			return before
 		}
-		for _, s := range spansWithValue(&p.results, core.Span{Hi: x.numTasks}, false) {
+		for _, s := range spansWithValue(&p.taskSucceeded, core.Span{Hi: x.numTasks}, false) {
 			never.Set(s, true)
 		}
 		why = cmp.Or(why, before)
 	}
 	for _, s := range unsetSpans(&never, core.Span{Hi: x.numTasks}) {
-		if len(unsetSpans(&x.released, s)) > 0 {
+		if len(unsetSpans(&x.readyTasks, s)) > 0 {
 			return ""
 		}
 	}
@@ -418,7 +418,7 @@ func (j *Job) Follows() bool { return len(j.dependsOn) > 0 }
 // Links describes the dependency that the job is waiting for. It returns "" if a task may start or has started. stuck
 // reports that the wait will not end unless a user intervenes.
 func (j *Job) Links() (waits string, stuck bool) {
-	x := j.deps.Load()
+	x := j.depEntry.Load()
 	if x == nil || len(x.dependsOn) == 0 {
 		return "", false
 	}
@@ -428,7 +428,7 @@ func (j *Job) Links() (waits string, stuck bool) {
 	if why := x.stuckReason(); why != "" {
 		return why, true
 	}
-	if x.released.Len() > x.results.Len() || x.results.Len() == x.numTasks {
+	if x.readyTasks.Len() > x.taskSucceeded.Len() || x.taskSucceeded.Len() == x.numTasks {
 		return "", false
 	}
 	for _, e := range x.dependsOn {
@@ -447,7 +447,7 @@ func (j *Job) Await(ctx context.Context) error {
 		if l.changed == nil {
 			l.changed = make(chan struct{})
 		}
-		changed, x := l.changed, j.deps.Load()
+		changed, x := l.changed, j.depEntry.Load()
 		stuck := x != nil && x.stuckReason() != ""
 		l.mu.Unlock()
 		if stuck {
@@ -466,7 +466,7 @@ func (j *Job) Await(ctx context.Context) error {
 // Anew reports whether an ended task is running again or has succeeded in another job. That job is a retry either of
 // this job or of the job that this one retries.
 func (j *Job) Anew(index int) bool {
-	x := j.deps.Load()
+	x := j.depEntry.Load()
 	if x == nil {
 		return false
 	}
@@ -474,16 +474,16 @@ func (j *Job) Anew(index int) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for at := uint64(index); ; {
-		if done, ended := x.results.Get(at); done || !ended {
+		if done, ended := x.taskSucceeded.Get(at); done || !ended {
 			return true
 		}
-		if x.origin == nil {
+		if x.retriedJob == nil {
 			return false
 		}
 		old := x.retryOf.originalSpans(core.Span{Lo: at, Hi: at + 1})
 		if len(old) == 0 {
 			return false
 		}
-		at, x = old[0].Lo, x.origin
+		at, x = old[0].Lo, x.retriedJob
 	}
 }

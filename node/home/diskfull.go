@@ -33,17 +33,17 @@ const (
 	minReserveSize = 1 << 20
 )
 
-// saveError returns the error for a job that was refused because it could not be written to the journal.
-func saveError(err error) error {
+// journalWriteError returns the error for a job that was refused because it could not be written to the journal.
+func journalWriteError(err error) error {
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
 		return fmt.Errorf("cannot save the job: %w: free up space on its home node's disk", err)
 	}
 	return fmt.Errorf("cannot save the job: %w", err)
 }
 
-// appendReserved is like append, but may use the disk space that the journal has reserved for a full disk. It is for
+// appendUsingDiskReserve is like append, but may use the disk space that the journal has reserved for a full disk. It is for
 // changes to accepted jobs.
-func (s *jobStore) appendReserved(record []byte, apply func()) error {
+func (s *jobStore) appendUsingDiskReserve(record []byte, apply func()) error {
 	s.logBytes.Add(int64(len(record)))
 	err := s.log.AppendReserved(record, apply)
 	if err == nil {
@@ -65,7 +65,7 @@ func (s *jobStore) checkSpace() {
 	}
 	s.mu.Lock()
 	s.fullReason = ""
-	s.pending, s.deferred = append(s.deferred, s.pending...), nil
+	s.pending, s.awaitingDiskSpace = append(s.awaitingDiskSpace, s.pending...), nil
 	s.mu.Unlock()
 	s.Warn("the journal of jobs can be written again, so jobs resume", nil)
 	s.table.Steer()
@@ -98,7 +98,7 @@ func (t *Table) Steer() {
 	}
 	for _, j := range t.Jobs() {
 		if !j.isFinished() {
-			j.syncPause()
+			j.tellDriverPauseState()
 		}
 	}
 }
@@ -108,7 +108,7 @@ func (s *jobStore) deferIfFull(c *jobChange) bool {
 	if len(c.files) == 0 && (c.outcome == nil || len(c.outcome.outputs) == 0) || s.reserveUsed < maxReservedOutput || s.Full() == "" {
 		return false
 	}
-	s.deferred = append(s.deferred, *c)
+	s.awaitingDiskSpace = append(s.awaitingDiskSpace, *c)
 	return true
 }
 
@@ -116,19 +116,19 @@ func (s *jobStore) deferIfFull(c *jobChange) bool {
 // It turns the deferred outcomes into cancellations. Otherwise the journal would have no trace of the cancellation, and
 // these tasks would run again after a crash. before has the changes that precede c in its batch.
 func (s *jobStore) cancelDeferred(c *jobChange, before []jobChange) {
-	if len(s.deferred) == 0 || c.job.Counts().Cancelled > 0 || slices.ContainsFunc(before, func(o jobChange) bool { return o.job == c.job && o.outcome != nil && o.outcome.state == task.Cancelled }) {
+	if len(s.awaitingDiskSpace) == 0 || c.job.Counts().Cancelled > 0 || slices.ContainsFunc(before, func(o jobChange) bool { return o.job == c.job && o.outcome != nil && o.outcome.state == task.Cancelled }) {
 		return
 	}
 	size := int64(0)
-	s.deferred = slices.DeleteFunc(s.deferred, func(o jobChange) bool {
+	s.awaitingDiskSpace = slices.DeleteFunc(s.awaitingDiskSpace, func(o jobChange) bool {
 		if o.job != c.job || o.outcome == nil {
 			return false
 		}
 		for _, k := range o.outcome.outputs {
 			size += k.size()
 		}
-		o.outcome.outputs, o.outcome.outcome = nil, outcome{state: task.Cancelled, attempt: o.outcome.attempt, ran: o.outcome.ran, endedAfter: o.outcome.endedAfter, reason: "cancelled"}
-		c.cancelled = append(c.cancelled, o)
+		o.outcome.outputs, o.outcome.outcome = nil, outcome{state: task.Cancelled, attempt: o.outcome.attempt, runTime: o.outcome.runTime, endedAfter: o.outcome.endedAfter, reason: "cancelled"}
+		c.cancelledOutcomes = append(c.cancelledOutcomes, o)
 		return true
 	})
 	s.table.mu.Lock()
@@ -144,8 +144,8 @@ func (s *jobStore) recheckTimer() <-chan time.Time {
 	return time.After(diskRetryInterval)
 }
 
-// syncPause tells the driver whether tasks of the job may start.
-func (j *Job) syncPause() {
+// tellDriverPauseState tells the driver whether tasks of the job may start.
+func (j *Job) tellDriverPauseState() {
 	j.pauseMu.Lock()
 	defer j.pauseMu.Unlock()
 	p := core.PauseJob{Job: j.ID, Halt: j.halted.Load(), Why: j.Paused()}

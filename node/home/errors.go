@@ -117,8 +117,8 @@ func (e *TaskError) Error() string {
 	return fmt.Sprintf("%s (attempt %d, on %s)", what, e.Tries, cmp.Or(e.NodeName, e.Node))
 }
 
-// failure is like commitError, but also names the node that ran the call.
-func (t *Table) failure(function string, c *core.Commit) error {
+// commitErrorWithNode is like commitError, but also names the node that ran the call.
+func (t *Table) commitErrorWithNode(function string, c *core.Commit) error {
 	err := commitError(function, c)
 	if e, ok := err.(*TaskError); ok && t.NameOf != nil {
 		e.NodeName = t.NameOf(c.Host)
@@ -133,15 +133,15 @@ type RetryWatcher interface {
 	Retried(index uint64, r Reply)
 }
 
-// retried tells a call that implements RetryWatcher of a failure after which it is tried again.
-func (t *Table) retried(c *core.Commit) {
+// notifyRetryWatcher tells a call that implements RetryWatcher of a failure after which it is tried again.
+func (t *Table) notifyRetryWatcher(c *core.Commit) {
 	w, ok := t.WaitingCall(c.Piece.Job, c.Piece.Lo).(RetryWatcher)
 	record := t.entry(c.Piece.Job)
 	if !ok || record == nil {
 		return
 	}
 	function, _ := record.header() // the header of a job of calls is the function's name
-	r := Reply{Err: t.failure(string(function), c), Node: c.Host, Attempt: c.Piece.Attempt, Ran: c.Ran}
+	r := Reply{Err: t.commitErrorWithNode(string(function), c), Node: c.Host, Attempt: c.Piece.Attempt, Ran: c.Ran}
 	if len(c.Values) == 1 {
 		r.Value = c.Values[0]
 	}

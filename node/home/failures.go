@@ -28,7 +28,7 @@ func triesOf(c *core.Commit) uint8 {
 
 // noteFailure records failed tasks. It must be called before their outcomes are stored, with j.mu held.
 func (j *Job) noteFailure(e *spanOutcome) {
-	j.lastFailure = max(j.lastFailure, e.endedAfter)
+	j.lastFailureAfter = max(j.lastFailureAfter, e.endedAfter)
 	for i := int(e.Lo); i < int(e.Hi) && len(j.firstFailed) < FirstFailed; i++ {
 		if j.outcomes.at(i).state == 0 {
 			j.firstFailed = append(j.firstFailed, i)
@@ -44,7 +44,7 @@ func (j *Job) Failures() (first []Outcome, latest time.Time) {
 	for _, i := range j.firstFailed {
 		first = append(first, j.outcome(i, false))
 	}
-	return first, j.Submitted.Add(j.lastFailure)
+	return first, j.Submitted.Add(j.lastFailureAfter)
 }
 
 // recordStats adds an outcome to the statistics behind the methods Left (remaining time) and Failures.

@@ -40,7 +40,7 @@ func readLongResult(function string, c *core.Commit, outputs []steal.Output, ind
 
 // runLater queues f for Run, so that the driver does not wait for it. If Run has returned, it calls f at once.
 func (t *Table) runLater(f func()) {
-	if !t.deferred.push(f) {
+	if !t.backgroundQueue.push(f) {
 		f()
 	}
 }
@@ -62,7 +62,7 @@ func (c *Calls) runLocally(p pendingCall, why error) {
 	here, err := c.table.localCalls(cmp.Or(c.variant.fallback, &c.terms), c.variant.live, c.ID.Home, why)
 	if err != nil {
 		c.table.counts.add(task.KindFunc, task.Failed, 1)
-		c.table.flight.Leave(1)
+		c.table.inFlightLimiter.Leave(1)
 		p.fail(err)
 		return
 	}
@@ -76,8 +76,8 @@ func (c *Calls) adopt(p pendingCall) {
 		p.fail(err)
 		return
 	}
-	if p.value != nil {
-		p.value.Moved(place)
+	if p.live != nil {
+		p.live.Moved(place)
 	}
 }
 
@@ -90,7 +90,7 @@ type Keeper struct {
 
 // KeepBy sets the table's hooks for calls that cannot be sent to a peer. Without them, the node is assumed to have no
 // labels.
-func (t *Table) KeepBy(k Keeper) { t.keeper.Store(&k) }
+func (t *Table) KeepBy(k Keeper) { t.localOnlyHooks.Store(&k) }
 
 // localCalls returns the Calls that has the given terms but is restricted to this node. It returns the error why if the
 // terms exclude this node.
@@ -99,7 +99,7 @@ func (t *Table) localCalls(terms *core.Terms, live bool, home core.PeerID, why e
 	if w.Local || len(w.On) > 0 && !slices.Contains(w.On, home) || slices.Contains(w.Avoid, home) {
 		return nil, why
 	}
-	k := t.keeper.Load()
+	k := t.localOnlyHooks.Load()
 	if k == nil && len(w.Require) > 0 || k != nil && !k.Able(terms) {
 		return nil, why
 	}
@@ -214,7 +214,7 @@ func (r *Range) settleOne(i uint64, reply Reply) {
 
 // countSettled records that n calls have an outcome, and closes the range after the last one.
 func (r *Range) countSettled(n int64) {
-	r.table.rangeCalls.Add(-n)
+	r.table.pendingRangeCalls.Add(-n)
 	if r.remaining.Add(-n) == 0 {
 		r.close()
 	}

@@ -21,7 +21,7 @@ type Flight struct {
 // NewFlight returns a Flight that admits at most the given number of calls. The calls also count against the table's
 // own limit.
 func (t *Table) NewFlight(most int) *Flight {
-	return &Flight{limit: int64(most), slotFreed: make(chan struct{}, 1), tableDone: t.life.Done()}
+	return &Flight{limit: int64(most), slotFreed: make(chan struct{}, 1), tableDone: t.lifetimeCtx.Done()}
 }
 
 // Enter takes a slot for one call. If none is free, it blocks if wait is set, and otherwise returns ErrFull.

@@ -38,12 +38,12 @@ type Job struct {
 	halted    atomic.Bool
 	notBefore atomic.Int64 // earliest start time in Unix nanoseconds, or 0; Continue clears it
 	dependsOn []Link
-	retryOf   *Again                  // nil unless the job retries tasks of another job
-	deps      atomic.Pointer[depNode] // the job's entry in the graph of dependencies and retries, or nil
+	retryOf   *Again                 // nil unless the job retries tasks of another job
+	depEntry  atomic.Pointer[depJob] // the job's entry in the graph of dependencies and retries, or nil
 
 	countedFinished bool // the job counts in Table.numFinished; guarded by Table.mu
 
-	pauseMu       sync.Mutex // held while syncPause tells the driver whether tasks may start
+	pauseMu       sync.Mutex // held while tellDriverPauseState tells the driver whether tasks may start
 	terms         core.Terms
 	encodedHeader []byte
 	tasks         taskBodies
@@ -51,29 +51,29 @@ type Job struct {
 	formatTask    func([]byte) string
 	parsePrinted  func([]byte) (Printed, error)
 
-	mu           sync.Mutex
-	outcomes     outcomeTable
-	finishOrder  []uint32 // task indices, in the order in which the tasks ended
-	newOutcome   chan struct{}
-	hosts        []core.PeerID
-	outputs      map[uint32]*output
-	counts       JobCounts
-	pace         Pace
-	firstFailed  []int         // indices of the first failed tasks, at most FirstFailed
-	lastFailure  time.Duration // time of the latest failure, relative to Submitted
-	endedAt      time.Time
-	interrupted  bool                  // the node shut down before the job finished
-	journalBytes int64                 // approximate bytes of outcomes and file records in the journal
-	files        []KeptFile            // files that the node retains for a durable job; nil once it is forgotten
-	notes        core.Spans[core.Note] // failed and lost attempts of a durable job's tasks
-	crashes      uint8                 // consecutive node crashes without an outcome of this job; see paused.go
-	priorCrashes uint8                 // the value of crashes when this process started
-	pauseReason  string                // why the job was paused at a restart, or ""
-	startedEarly bool                  // Continue started the job before its start time
-	granted      core.Granted          // the tasks that peers may hold, as stored in the journal
-	cancel       cancelState
-	pins         int           // while positive, the table does not forget the job; see Hold
-	done         chan struct{} // closed when every task has an outcome, or at shutdown
+	mu                   sync.Mutex
+	outcomes             outcomeTable
+	finishOrder          []uint32 // task indices, in the order in which the tasks ended
+	newOutcome           chan struct{}
+	executingNodes       []core.PeerID
+	outputs              map[uint32]*output
+	counts               JobCounts
+	pace                 Pace
+	firstFailed          []int         // indices of the first failed tasks, at most FirstFailed
+	lastFailureAfter     time.Duration // time of the latest failure, relative to Submitted
+	endedAt              time.Time
+	interrupted          bool                  // the node shut down before the job finished
+	journalBytes         int64                 // approximate bytes of outcomes and file records in the journal
+	files                []KeptFile            // files that the node retains for a durable job; nil once it is forgotten
+	attemptNotes         core.Spans[core.Note] // failed and lost attempts of a durable job's tasks
+	nodeCrashes          uint8                 // consecutive node crashes without an outcome of this job; see paused.go
+	nodeCrashesAtStartup uint8                 // the value of crashes when this process started
+	pauseReason          string                // why the job was paused at a restart, or ""
+	startedEarly         bool                  // Continue started the job before its start time
+	granted              core.Granted          // the tasks that peers may hold, as stored in the journal
+	cancel               cancelState
+	pins                 int           // while positive, the table does not forget the job; see Hold
+	done                 chan struct{} // closed when every task has an outcome, or at shutdown
 }
 
 // An Outcome describes how a task ended.
@@ -154,7 +154,7 @@ func (j *Job) recordCommit(c core.Commit, outputs []steal.Output) {
 	e := &spanOutcome{
 		Span: core.Span{Lo: c.Piece.Lo, Hi: min(c.Piece.Hi, uint64(j.N))}, host: c.Host, outputs: j.retainOutputs(c, outputs),
 		outcome: outcome{
-			state: c.State, tries: triesOf(&c), exit: c.Exit, attempt: c.Piece.Attempt.N, startMark: Mark(j.ID, c.Piece.Attempt.Incarnation), ran: ran, endedAfter: time.Since(j.Submitted), reason: clipReason(c.Reason),
+			state: c.State, tries: triesOf(&c), exit: c.Exit, attempt: c.Piece.Attempt.N, homeProcessMark: Mark(j.ID, c.Piece.Attempt.Incarnation), runTime: ran, endedAfter: time.Since(j.Submitted), reason: clipReason(c.Reason),
 		},
 	}
 	if j.terms.Durable {
@@ -180,15 +180,15 @@ func (c *JobCounts) add(s task.State) {
 	}
 }
 
-// hostIndex returns the position of p in j.hosts, counted from 1, and adds p if necessary. It returns 0 for no host.
-func (j *Job) hostIndex(p core.PeerID) uint16 {
+// executingNodeIndex returns the position of p in j.hosts, counted from 1, and adds p if necessary. It returns 0 for no host.
+func (j *Job) executingNodeIndex(p core.PeerID) uint16 {
 	if p == "" {
 		return 0
 	}
-	i := slices.Index(j.hosts, p)
-	if i < 0 && len(j.hosts) < 1<<16-1 {
-		i = len(j.hosts)
-		j.hosts = append(j.hosts, p)
+	i := slices.Index(j.executingNodes, p)
+	if i < 0 && len(j.executingNodes) < 1<<16-1 {
+		i = len(j.executingNodes)
+		j.executingNodes = append(j.executingNodes, p)
 	}
 	return uint16(i + 1)
 }
@@ -337,20 +337,20 @@ func (j *Job) Outcomes(from, most int) []Outcome {
 // outcome converts the stored outcome of task i to an Outcome, with its output if whole is set. j.mu must be held.
 func (j *Job) outcome(i int, whole bool) Outcome {
 	in := j.outcomes.at(i)
-	o := Outcome{Index: i, State: in.state, Exit: int(in.exit), Reason: in.reason, Attempt: in.attempt, Tries: int(in.tries), Ran: in.ran}
+	o := Outcome{Index: i, State: in.state, Exit: int(in.exit), Reason: in.reason, Attempt: in.attempt, Tries: int(in.tries), Ran: in.runTime}
 	if in.state == 0 {
 		return o
 	}
 	o.Ended = j.Submitted.Add(in.endedAfter)
-	if in.host > 0 {
-		o.Host = string(j.hosts[in.host-1])
+	if in.nodeIndex > 0 {
+		o.Host = string(j.executingNodes[in.nodeIndex-1])
 	}
 	k := j.outputs[uint32(i)]
 	if k == nil {
 		return o
 	}
-	o.StdoutLength, o.StderrLength, o.Peak = k.length[0], k.length[1], k.peak
-	o.StdoutMissing, o.StderrMissing = k.missing[0], k.missing[1]
+	o.StdoutLength, o.StderrLength, o.Peak = k.fullLength[0], k.fullLength[1], k.peakMemory
+	o.StdoutMissing, o.StderrMissing = k.omittedBytes[0], k.omittedBytes[1]
 	o.OutputDropped, o.ResultDropped = k.dropped, k.dropped && j.Kind == task.KindFunc
 	if whole {
 		o.Result, o.Stdout, o.Stderr = k.result, k.streams[0], k.streams[1]

@@ -20,7 +20,7 @@ func (t *Table) persistJob(j *Job, apart func(core.JobID) Journal) (err error) {
 	}
 	j.store = newStore(t, apart(j.ID))
 	if j.store.log, err = j.store.Open(nil, nil); err != nil {
-		return saveError(err)
+		return journalWriteError(err)
 	}
 	if err = j.store.saveJob(j); err == nil {
 		go j.store.run()
@@ -53,7 +53,7 @@ var ErrNoJob = errors.New("the job's journal is incomplete, because its submissi
 // readJobJournal replays the journal of a single job and returns that job.
 func (t *Table) readJobJournal(s *jobStore) (*Job, error) {
 	r := replayer{table: t, store: s, jobs: make(map[uint64]*replayedJob)}
-	if err := r.open(r.markDamaged); err != nil {
+	if err := r.openAndReplay(r.markDamaged); err != nil {
 		return nil, err
 	}
 	for id, j := range r.jobs {
@@ -95,7 +95,7 @@ func (t *Table) Succeed(ctx context.Context, from Journal, apart func(core.JobID
 		n.Value.Failed = core.Attempt{} // attempt numbers of another home node mean nothing on this one
 		notes.Set(n.Span, n.Value)
 	}
-	j.notes = notes
+	j.attemptNotes = notes
 	s.Journal = apart(id)
 	if s.log, err = s.Open(nil, nil); err != nil {
 		return nil, err
@@ -135,7 +135,7 @@ func (t *Table) Enlist(j *Job, terms core.Terms) error {
 // Halt(true) stops the job's running tasks and prevents further ones from starting, until Halt(false) is called.
 func (j *Job) Halt(on bool) {
 	j.halted.Store(on)
-	j.syncPause()
+	j.tellDriverPauseState()
 }
 
 // Halted reports whether Halt has stopped the job, which means that it has to wait for the nodes that store its

@@ -90,30 +90,30 @@ func (l LiveCalls) Job() core.JobID { return l.calls.ID }
 // Go adds a call and returns its Place. It blocks while MaxInFlight calls are pending. If Go returns an error, Settle
 // is not called.
 func (l LiveCalls) Go(ctx context.Context, call Live) (Place, error) {
-	return l.calls.add(ctx, pendingCall{value: call, inUse: true}, true)
+	return l.calls.add(ctx, pendingCall{live: call, inUse: true}, true)
 }
 
 // TryGo is like Go, but returns ErrFull instead of blocking.
 func (l LiveCalls) TryGo(ctx context.Context, call Live) (Place, error) {
-	return l.calls.add(ctx, pendingCall{value: call, inUse: true}, false)
+	return l.calls.add(ctx, pendingCall{live: call, inUse: true}, false)
 }
 
 // GoInside is like Go for a call that a running task makes, and never blocks. Back-pressure applies only to outside
 // callers, because a task that waited for a slot might be the task that has to free it.
 func (l LiveCalls) GoInside(call Live) (Place, error) {
-	l.calls.table.flight.inFlight.Add(1)
-	return l.calls.enqueue(context.Background(), pendingCall{value: call, inUse: true})
+	l.calls.table.inFlightLimiter.inFlight.Add(1)
+	return l.calls.enqueue(context.Background(), pendingCall{live: call, inUse: true})
 }
 
 // Cancel cancels the call unless it has an outcome. It does not wait.
 func (p Place) Cancel() {
 	c, index := p.calls, p.index
 	c.mu.Lock()
-	untold := index >= c.announced
+	untold := index >= c.numAnnounced
 	c.mu.Unlock()
 	if untold {
 		// The driver cannot cancel a call that it does not know, and another caller may not have announced it yet.
-		_ = c.table.driver.ExtendBy(c.ID, c.announceFunc)
+		_ = c.table.driver.ExtendBy(c.ID, c.takeNewCallCountFunc)
 	}
 	_ = c.table.driver.Tell(core.CancelTasks{Job: c.ID, Span: core.Span{Lo: index, Hi: index + 1}})
 }
@@ -124,7 +124,7 @@ func (c *Calls) Run(ctx context.Context, t *function.Task) error {
 	p := c.lookup(t.Index)
 	var v Live
 	if p != nil && p.inUse {
-		v = p.value
+		v = p.live
 	}
 	c.mu.Unlock()
 	if v == nil {
@@ -156,8 +156,8 @@ func (t *Table) WaitingCall(id core.JobID, index uint64) any {
 	case *Calls:
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if p := r.lookup(index); p != nil && p.value != nil {
-			return p.value
+		if p := r.lookup(index); p != nil && p.live != nil {
+			return p.live
 		}
 	case *Range:
 		return r.calls
@@ -228,7 +228,7 @@ func (t *Table) LiveRange(
 	}
 	t.entries[id] = r
 	t.mu.Unlock()
-	t.rangeCalls.Add(int64(n))
+	t.pendingRangeCalls.Add(int64(n))
 	if err := t.driver.Tell(core.Extend{Job: id, N: r.n}); err != nil {
 		r.shutdown()
 		return nil, mapDriverError(err)
@@ -266,7 +266,7 @@ func (r *Range) body(b []byte, i uint64) ([]byte, error) {
 	}
 	all, err := safeEncode(b, func(b []byte) ([]byte, error) { return r.calls.Encode(b, i) })
 	if err != nil {
-		r.table.deferred.push(func() { r.fallBackToLocal(i, err) })
+		r.table.backgroundQueue.push(func() { r.fallBackToLocal(i, err) })
 	}
 	return all, err
 }
@@ -285,7 +285,7 @@ func (r *Range) handleCommit(c core.Commit, outputs []steal.Output) func() {
 func (r *Range) settle(c core.Commit, outputs []steal.Output) {
 	reply := Reply{Node: c.Host, Attempt: c.Piece.Attempt, Ran: c.Ran / time.Duration(max(1, c.Piece.Len()))}
 	if c.State != task.Done {
-		reply.Err = r.table.failure(r.name, &c)
+		reply.Err = r.table.commitErrorWithNode(r.name, &c)
 	}
 	n := int64(c.Piece.Len())
 	here := c.State == task.Done && c.Host == r.ID.Home
@@ -331,7 +331,7 @@ func (r *Range) close() {
 func (r *Range) shutdown() {
 	if left := r.remaining.Load(); left > 0 {
 		r.interrupted.Store(true)
-		r.table.rangeCalls.Add(-left)
+		r.table.pendingRangeCalls.Add(-left)
 	}
 	r.close()
 }

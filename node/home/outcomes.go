@@ -11,17 +11,17 @@ import (
 
 // outcome is the compact form of Outcome. A table may store millions of them.
 type outcome struct {
-	state   task.State
-	tries   uint8 // how often the task was started; 0 if unknown or cancelled
-	host    uint16
-	exit    int32
-	attempt uint32
-	// startMark identifies the process of the home node that began the attempt (see Mark). It is 0 if the outcome was
+	state     task.State
+	tries     uint8 // how often the task was started; 0 if unknown or cancelled
+	nodeIndex uint16
+	exit      int32
+	attempt   uint32
+	// homeProcessMark identifies the process of the home node that began the attempt (see Mark). It is 0 if the outcome was
 	// read from the journal.
-	startMark  uint32
-	ran        time.Duration
-	endedAfter time.Duration // when the task ended, relative to Job.Submitted
-	reason     string
+	homeProcessMark uint32
+	runTime         time.Duration
+	endedAfter      time.Duration // when the task ended, relative to Job.Submitted
+	reason          string
 }
 
 // An outcomeTable stores the outcomes of a job's tasks by index. Its pages are allocated when their first task ends, so
@@ -81,7 +81,7 @@ func (j *Job) publishOutcome(e *spanOutcome) {
 	j.mu.Lock()
 	j.storeOutcome(e)
 	if e.state != task.Cancelled {
-		j.pace.Add(time.Now(), e.Len(), e.ran)
+		j.pace.Add(time.Now(), e.Len(), e.runTime)
 	}
 	last := j.counts.Ended() == j.N && j.endedAt.IsZero() && !j.interrupted
 	if last {
@@ -100,8 +100,8 @@ func (j *Job) publishOutcome(e *spanOutcome) {
 
 // storeOutcome stores the outcome of each task in the span. j.mu must be held.
 func (j *Job) storeOutcome(e *spanOutcome) {
-	host := j.hostIndex(e.host)
-	j.crashes, j.priorCrashes = 0, 0
+	host := j.executingNodeIndex(e.host)
+	j.nodeCrashes, j.nodeCrashesAtStartup = 0, 0
 	if e.state == task.Failed {
 		j.noteFailure(e)
 	}
@@ -114,7 +114,7 @@ func (j *Job) storeOutcome(e *spanOutcome) {
 			continue // a task is committed only once, which core asserts
 		}
 		o, k := e.taskOutcome(i)
-		o.host = host
+		o.nodeIndex = host
 		j.outcomes.set(int(i), o)
 		if n := int64(outcomeSize(&o, k)); j.terms.Durable {
 			j.journalBytes += n
@@ -139,7 +139,7 @@ func (j *Job) storeOutcomePage(e *spanOutcome, i uint64, host uint16) (n uint64)
 	}
 	if e.sharedPage == nil {
 		o := e.outcome
-		o.host = host
+		o.nodeIndex = host
 		e.sharedPage = slices.Repeat([]outcome{o}, outcomesPerPage)
 	}
 	j.outcomes.pages[i/outcomesPerPage] = e.sharedPage // safe to share, because outcomes never change

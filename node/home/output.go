@@ -74,7 +74,7 @@ func (j *Job) stageChanges(c *core.Commit, ran time.Duration, outputs []steal.Ou
 		_ = j.table.driver.Tell(core.Rerun{Of: *c, Reason: discarded.Reason})
 		return nil
 	case waits && !j.Cancellation().Accepted:
-		j.recordLater(*c, outputs)
+		j.retryRecordingOutcome(*c, outputs)
 		return nil
 	case waits:
 		c.State, c.Reason = task.Cancelled, "cancelled"
@@ -84,11 +84,11 @@ func (j *Job) stageChanges(c *core.Commit, ran time.Duration, outputs []steal.Ou
 	return place
 }
 
-// recordLater retries an outcome that is waiting for disk space. If the table shuts down first, the task runs again
+// retryRecordingOutcome retries an outcome that is waiting for disk space. If the table shuts down first, the task runs again
 // after the next start.
-func (j *Job) recordLater(c core.Commit, outputs []steal.Output) {
+func (j *Job) retryRecordingOutcome(c core.Commit, outputs []steal.Output) {
 	time.AfterFunc(diskRetryInterval, func() {
-		if !j.table.deferred.push(func() { j.recordCommit(c, outputs) }) {
+		if !j.table.backgroundQueue.push(func() { j.recordCommit(c, outputs) }) {
 			steal.CloseAll(outputs)
 		}
 	})
@@ -99,14 +99,14 @@ const exitFilchFailed = 125
 
 // output is the retained part of a task's result or printed output.
 type output struct {
-	result     []byte
-	streams    [2][]byte // standard output and error
-	length     [2]int64  // the full length of each stream
-	missing    [2]int64  // bytes omitted from the middle of each stream
-	dropped    bool      // the output did not fit within MaxAllKept, or was evicted later
-	signalExit int       // 128 plus the signal that ended a command, or 0
-	reason     string
-	peak       int64 // the command's peak memory use in bytes, or 0 if unknown
+	result       []byte
+	streams      [2][]byte // standard output and error
+	fullLength   [2]int64  // the full length of each stream
+	omittedBytes [2]int64  // bytes omitted from the middle of each stream
+	dropped      bool      // the output did not fit within MaxAllKept, or was evicted later
+	signalExit   int       // 128 plus the signal that ended a command, or 0
+	reason       string
+	peakMemory   int64 // the command's peak memory use in bytes, or 0 if unknown
 }
 
 func (o *output) size() int64 {
@@ -167,7 +167,7 @@ func (j *Job) retainValue(k *output, v []byte) {
 		k.reason = err.Error()
 		return
 	}
-	k.peak = p.Peak
+	k.peakMemory = p.Peak
 	if k.reason = p.Reason; p.Signal > 0 {
 		k.signalExit = 128 + p.Signal
 	}
@@ -182,7 +182,7 @@ func (j *Job) Needs() task.Resources { return j.terms.Needs }
 // retainText stores a stream of size bytes in k. Of a long stream it stores only the beginning and the end.
 func (j *Job) retainText(k *output, stream int, r io.Reader, size int64) error {
 	b, missing, err := excerpt(r, size)
-	k.length[stream], k.missing[stream] = size, missing
+	k.fullLength[stream], k.omittedBytes[stream] = size, missing
 	j.retainBytes(k, &k.streams[stream], b)
 	return err
 }
@@ -218,10 +218,12 @@ func excerpt(r io.Reader, size int64) (text []byte, missing int64, err error) {
 	if text[len(text)-1] != '\n' {
 		text = append(text, '\n')
 	}
-	return append(append(text, missingLine(missing)...), tail...), missing, err
+	return append(append(text, omittedBytesNotice(missing)...), tail...), missing, err
 }
 
-func missingLine(n int64) string { return fmt.Sprintf("[filch: %d bytes are missing here]\n", n) }
+func omittedBytesNotice(n int64) string {
+	return fmt.Sprintf("[filch: %d bytes are missing here]\n", n)
+}
 
 // maxReaderLag is how many bytes a reader that follows a running command may fall behind before it misses output.
 const maxReaderLag = 1 << 20
@@ -254,26 +256,26 @@ func (j *Job) Counted(index int, start, n uint32) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	o := j.outcomes.at(index)
-	return o.attempt == n && (o.startMark == start || o.startMark == 0)
+	return o.attempt == n && (o.homeProcessMark == start || o.homeProcessMark == 0)
 }
 
 // Without removes the given numbers of bytes from the beginning of standard output and standard error. It is for a
 // reader that received these bytes while the command ran.
 func (o *Outcome) Without(stdout, stderr int64) {
-	o.Stdout, o.StdoutMissing = excerptAfter(o.Stdout, o.StdoutLength, o.StdoutMissing, stdout)
-	o.Stderr, o.StderrMissing = excerptAfter(o.Stderr, o.StderrLength, o.StderrMissing, stderr)
+	o.Stdout, o.StdoutMissing = excerptFromOffset(o.Stdout, o.StdoutLength, o.StdoutMissing, stdout)
+	o.Stderr, o.StderrMissing = excerptFromOffset(o.Stderr, o.StderrLength, o.StderrMissing, stderr)
 }
 
-// excerptAfter returns the part of a shortened text (see excerpt) that follows offset at of the original text, and the
+// excerptFromOffset returns the part of a shortened text (see excerpt) that follows offset at of the original text, and the
 // number of bytes that are missing from that part. length is the size of the original text.
-func excerptAfter(text []byte, length, missing, at int64) ([]byte, int64) {
+func excerptFromOffset(text []byte, length, missing, at int64) ([]byte, int64) {
 	if missing == 0 || at == 0 || len(text) == 0 {
 		return text[min(at, int64(len(text))):], missing
 	}
 	// Search for the line about missing bytes only near the cut, because the command may have printed such a line
 	// itself.
 	from := min(len(text), MaxKept/2-lineSearchLen-utf8.UTFMax)
-	_, tail, found := bytes.Cut(text[from:], []byte(missingLine(missing)))
+	_, tail, found := bytes.Cut(text[from:], []byte(omittedBytesNotice(missing)))
 	if !found {
 		return text, missing
 	}
@@ -282,7 +284,7 @@ func excerptAfter(text []byte, length, missing, at int64) ([]byte, int64) {
 	case at <= gap-missing:
 		return text[at:], missing
 	case at < gap:
-		return append([]byte(missingLine(gap-at)), tail...), gap - at
+		return append([]byte(omittedBytesNotice(gap-at)), tail...), gap - at
 	}
 	return tail[min(at-gap, int64(len(tail))):], 0
 }

@@ -17,9 +17,9 @@ const (
 	// minPaceSamples is how many finished tasks an estimate of the remaining time requires, unless a tenth of all tasks
 	// have finished. The first few say little about thousands.
 	minPaceSamples = 30
-	// maxPaceRatio is the largest ratio of the fastest to the slowest rate of finishing tasks for which there is an
+	// maxFastToSlowRatio is the largest ratio of the fastest to the slowest rate of finishing tasks for which there is an
 	// estimate. A wider range is of no use to the user.
-	maxPaceRatio = 8
+	maxFastToSlowRatio = 8
 	// There is no estimate of the remaining time if the rate of finishing tasks falls in every time window and ends
 	// below slowdownRatio times the first rate. That happens when long tasks occupy one core after another and none of
 	// them has ended.
@@ -96,7 +96,7 @@ func (p *Pace) Left(now time.Time, open, running int) (l Left, ok bool) {
 	if mean > 0 {
 		doubt += 2 * math.Sqrt(max(0, p.sumSquares/p.n-mean*mean)*(1/p.n+1/rest)) / mean
 	}
-	if slow, fast = slow/doubt, fast*doubt; fast > maxPaceRatio*slow {
+	if slow, fast = slow/doubt, fast*doubt; fast > maxFastToSlowRatio*slow {
 		return l, false
 	}
 	l = Left{Likely: rest * elapsed / p.n, Least: (rest - begun) / fast}

@@ -32,18 +32,18 @@ type pauseRecord struct {
 	Why      string
 }
 
-// recordStartup increments each unfinished job's count of consecutive node crashes, and pauses the jobs that have
+// countCrashAndMaybePause increments each unfinished job's count of consecutive node crashes, and pauses the jobs that have
 // reached maxCrashes.
-func (t *Table) recordStartup() {
+func (t *Table) countCrashAndMaybePause() {
 	var some []jobChange
 	for _, j := range t.Jobs() {
 		j.mu.Lock()
 		if j.endedAt.IsZero() {
-			if j.crashes >= maxCrashes && j.pauseReason == "" {
-				j.pauseReason = fmt.Sprintf("the node crashed or was killed %d times in a row before any task of the job finished", j.crashes)
+			if j.nodeCrashes >= maxCrashes && j.pauseReason == "" {
+				j.pauseReason = fmt.Sprintf("the node crashed or was killed %d times in a row before any task of the job finished", j.nodeCrashes)
 			}
-			if j.priorCrashes = j.crashes; j.pauseReason == "" {
-				j.crashes++
+			if j.nodeCrashesAtStartup = j.nodeCrashes; j.pauseReason == "" {
+				j.nodeCrashes++
 			}
 			some = append(some, jobChange{job: j, savePause: true})
 		}
@@ -56,7 +56,7 @@ func (t *Table) recordStartup() {
 		t.store.Warn("cannot record this node's restart in the journal of jobs", err)
 		for _, c := range some {
 			c.job.mu.Lock()
-			c.job.crashes = c.job.priorCrashes
+			c.job.nodeCrashes = c.job.nodeCrashesAtStartup
 			c.job.mu.Unlock()
 		}
 	}
@@ -65,12 +65,12 @@ func (t *Table) recordStartup() {
 	}
 }
 
-// recordCleanShutdown undoes recordStartup's increments of the jobs' crash counts.
+// recordCleanShutdown undoes countCrashAndMaybePause's increments of the jobs' crash counts.
 func (t *Table) recordCleanShutdown() {
 	for _, j := range t.Jobs() {
 		j.mu.Lock()
-		if j.store == t.store && j.endedAt.IsZero() && j.crashes != j.priorCrashes {
-			j.crashes = j.priorCrashes
+		if j.store == t.store && j.endedAt.IsZero() && j.nodeCrashes != j.nodeCrashesAtStartup {
+			j.nodeCrashes = j.nodeCrashesAtStartup
 			t.store.enqueue(jobChange{job: j, savePause: true})
 		}
 		j.mu.Unlock()
@@ -110,7 +110,7 @@ func (j *Job) Paused() string {
 func (j *Job) Continue(ctx context.Context) error {
 	j.mu.Lock()
 	paused, early := j.pauseReason != "", j.notBeforeReason() != ""
-	j.pauseReason, j.crashes, j.priorCrashes = "", 1, 0
+	j.pauseReason, j.nodeCrashes, j.nodeCrashesAtStartup = "", 1, 0
 	if early && !paused {
 		j.notBefore.Store(0)
 		j.startedEarly = true
@@ -120,12 +120,12 @@ func (j *Job) Continue(ctx context.Context) error {
 		return nil
 	}
 	if j.store == nil {
-		j.syncPause()
+		j.tellDriverPauseState()
 		return nil
 	}
 	done := make(chan struct{})
 	j.store.enqueue(jobChange{job: j, savePause: true, onWritten: func() {
-		j.syncPause()
+		j.tellDriverPauseState()
 		close(done)
 	}})
 	select {

@@ -246,7 +246,7 @@ type holderRecord struct {
 }
 
 func newOutputRecord(k *output) *outputRecord {
-	r := &outputRecord{Stdout: k.streams[0], Stderr: k.streams[1], OutLength: k.length[0], ErrLength: k.length[1], OutMissed: k.missing[0], ErrMissed: k.missing[1], Dropped: k.dropped, Result: k.result, Peak: k.peak}
+	r := &outputRecord{Stdout: k.streams[0], Stderr: k.streams[1], OutLength: k.fullLength[0], ErrLength: k.fullLength[1], OutMissed: k.omittedBytes[0], ErrMissed: k.omittedBytes[1], Dropped: k.dropped, Result: k.result, Peak: k.peakMemory}
 	if r.OutLength == int64(len(r.Stdout)) {
 		r.OutLength = 0
 	}
@@ -257,10 +257,10 @@ func newOutputRecord(k *output) *outputRecord {
 }
 
 func (r *outputRecord) output() *output {
-	k := &output{result: r.Result, streams: [2][]byte{r.Stdout, r.Stderr}, length: [2]int64{r.OutLength, r.ErrLength}, missing: [2]int64{r.OutMissed, r.ErrMissed}, dropped: r.Dropped, peak: r.Peak}
+	k := &output{result: r.Result, streams: [2][]byte{r.Stdout, r.Stderr}, fullLength: [2]int64{r.OutLength, r.ErrLength}, omittedBytes: [2]int64{r.OutMissed, r.ErrMissed}, dropped: r.Dropped, peakMemory: r.Peak}
 	for i, b := range k.streams {
-		if k.length[i] == 0 {
-			k.length[i] = int64(len(b))
+		if k.fullLength[i] == 0 {
+			k.fullLength[i] = int64(len(b))
 		}
 	}
 	return k
@@ -397,7 +397,7 @@ func indexOrAppend[T comparable](all *[]T, one T) int {
 func (w *changesWriter) addOutcome(j *Job, first, n uint64, o *outcome, host core.PeerID, k *output) error {
 	e := outcomeRecord{
 		Job: w.jobIndex(j), First: first, N: n, State: uint8(o.state), Exit: o.exit, Host: w.hostIndex(host), Attempt: o.attempt,
-		Ran: o.ran.Microseconds(), At: o.endedAfter.Milliseconds(), Reason: o.reason, Tries: o.tries,
+		Ran: o.runTime.Microseconds(), At: o.endedAfter.Milliseconds(), Reason: o.reason, Tries: o.tries,
 	}
 	if k != nil {
 		e.Output = newOutputRecord(k)
@@ -434,7 +434,7 @@ func (w *changesWriter) addGrant(j *Job, g *core.Granted) error {
 
 func (w *changesWriter) addPause(j *Job) error {
 	j.mu.Lock()
-	w.batch.Pauses = append(w.batch.Pauses, pauseRecord{Job: w.jobIndex(j), Ends: j.crashes, Why: j.pauseReason})
+	w.batch.Pauses = append(w.batch.Pauses, pauseRecord{Job: w.jobIndex(j), Ends: j.nodeCrashes, Why: j.pauseReason})
 	if j.startedEarly {
 		w.batch.Begun = append(w.batch.Begun, w.jobIndex(j))
 	}

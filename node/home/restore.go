@@ -25,7 +25,7 @@ func (t *Table) Restore(from Journal) ([]*Job, error) {
 		s.Warn("part of the journal of jobs is lost", err)
 		r.markDamaged(err)
 	}
-	if err := r.open(lost); err != nil {
+	if err := r.openAndReplay(lost); err != nil {
 		return nil, err
 	}
 	size, err := s.log.Size()
@@ -52,14 +52,14 @@ func (t *Table) Restore(from Journal) ([]*Job, error) {
 	t.mu.Unlock()
 	t.deps.restore()
 	t.reserveOutput(0)
-	if r.damaged || r.renamed {
+	if r.damaged || r.homeIDChanged {
 		// Rewrite the journal, so that the problem is reported only once. Damaged files stay under another name.
 		s.accepted.sync()
 		if err := s.log.Snapshot(s.snapshotRecords); err != nil {
 			s.Warn("cannot repair the damaged journal", err)
 		}
 	}
-	t.recordStartup()
+	t.countCrashAndMaybePause()
 	return t.Jobs(), nil
 }
 
@@ -114,20 +114,20 @@ type replayedJob struct {
 
 // A replayer rebuilds jobs from the records of a journal.
 type replayer struct {
-	table     *Table
-	store     *jobStore
-	jobs      map[uint64]*replayedJob
-	damaged   bool            // some journal records are lost
-	home      core.PeerID     // if set, replaces the home node in the ID of every job
-	renamed   bool            // a job's ID in the journal names a different home node than the field home
-	forgotten map[uint64]bool // jobs that the journal records as forgotten; nil if not needed
+	table         *Table
+	store         *jobStore
+	jobs          map[uint64]*replayedJob
+	damaged       bool            // some journal records are lost
+	home          core.PeerID     // if set, replaces the home node in the ID of every job
+	homeIDChanged bool            // a job's ID in the journal names a different home node than the field home
+	forgotten     map[uint64]bool // jobs that the journal records as forgotten; nil if not needed
 
 	inflater   inflater
 	outcomeBuf outcomeRecords // decoding buffer, reused for each record
 }
 
-// open opens the store's log and replays its records. It calls lost for each damaged part.
-func (r *replayer) open(lost func(error)) (err error) {
+// openAndReplay opens the store's log and replays its records. It calls lost for each damaged part.
+func (r *replayer) openAndReplay(lost func(error)) (err error) {
 	r.store.log, err = r.store.Open(func(record []byte) {
 		if err := r.applyRecord(record); err != nil {
 			lost(err)
@@ -158,7 +158,7 @@ func (r *replayer) applyRecord(b []byte) error {
 		begin.Home = cmp.Or(string(r.home), former)
 		j := &replayedJob{Job: r.table.jobFromRecord(r.store, &begin)}
 		if former != begin.Home {
-			r.renamed = true
+			r.homeIDChanged = true
 			j.pauseReason = fmt.Sprintf("this node had the identity %s when the job was submitted, so other nodes may still be running some of its tasks", former)
 		}
 		if begin.Series != nil {
@@ -249,13 +249,13 @@ func (r *replayer) applyChanges(all *changesRecord) {
 	for i := range all.Ends {
 		e := &all.Ends[i]
 		if j := job(e.Job, e.First, e.N); j != nil {
-			end := e.ending(host(e.Host))
+			end := e.toSpanOutcome(host(e.Host))
 			j.storeOutcome(&end)
 		}
 	}
 	for _, n := range all.Notes {
 		if j := job(n.Job, n.First, n.N); j != nil {
-			j.notes.Set(core.Span{Lo: n.First, Hi: n.First + n.N}, core.Note{
+			j.attemptNotes.Set(core.Span{Lo: n.First, Hi: n.First + n.N}, core.Note{
 				Fails: n.Fails, Losses: n.Losses, Smells: n.Smells, Failed: core.Attempt{Incarnation: n.Incarnation, N: n.Attempt}, Suspect: n.Suspect,
 			})
 		}
@@ -270,7 +270,7 @@ func (r *replayer) applyChanges(all *changesRecord) {
 	}
 	for _, p := range all.Pauses {
 		if j := job(p.Job, 0, 1); j != nil {
-			j.crashes, j.pauseReason = p.Ends, p.Why
+			j.nodeCrashes, j.pauseReason = p.Ends, p.Why
 		}
 	}
 	for _, place := range all.Begun {
@@ -286,12 +286,12 @@ func (r *replayer) applyChanges(all *changesRecord) {
 	}
 }
 
-func (r *outcomeRecord) ending(host core.PeerID) spanOutcome {
+func (r *outcomeRecord) toSpanOutcome(host core.PeerID) spanOutcome {
 	e := spanOutcome{
 		Span: core.Span{Lo: r.First, Hi: r.First + r.N}, host: host,
 		outcome: outcome{
 			state: task.State(r.State), tries: r.Tries, exit: r.Exit, attempt: r.Attempt, reason: r.Reason,
-			ran: time.Duration(r.Ran) * time.Microsecond, endedAfter: time.Duration(r.At) * time.Millisecond,
+			runTime: time.Duration(r.Ran) * time.Microsecond, endedAfter: time.Duration(r.At) * time.Millisecond,
 		},
 	}
 	if r.Output != nil {

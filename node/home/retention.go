@@ -16,7 +16,7 @@ func (t *Table) jobEnded(j *Job) {
 	t.numFinished++
 	j.countedFinished = true
 	postponed := t.activeCancels > 0
-	if t.expiry == nil {
+	if t.expiryTimer == nil {
 		t.scheduleExpiry(t.Remember) // jobs that end later also expire later
 	}
 	t.mu.Unlock()
@@ -28,7 +28,7 @@ func (t *Table) jobEnded(j *Job) {
 // scheduleExpiry arranges for forgetExpired to run after d. t.mu must be held.
 func (t *Table) scheduleExpiry(d time.Duration) {
 	if t.Remember > 0 && !t.closed {
-		t.expiry = time.AfterFunc(d, func() { t.deferred.push(t.forgetExpired) })
+		t.expiryTimer = time.AfterFunc(d, func() { t.backgroundQueue.push(t.forgetExpired) })
 	}
 }
 
@@ -44,7 +44,7 @@ func (t *Table) forgetExpired() {
 	})
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.expiry = nil
+	t.expiryTimer = nil
 	next := time.Duration(math.MaxInt64)
 	for _, j := range t.jobs {
 		if at := j.Ended(); !at.IsZero() {
@@ -81,7 +81,7 @@ func (t *Table) forgetJobs(which func(*Job) (due, enough bool)) {
 		}
 		t.jobs = slices.Delete(t.jobs, i, i+1)
 		delete(t.entries, j.ID)
-		if x := j.deps.Load(); x != nil {
+		if x := j.depEntry.Load(); x != nil {
 			x.job.Store(nil)
 		}
 		t.numFinished--

@@ -41,7 +41,7 @@ func (j *Job) scheduleStart() {
 	if j.notBefore.Load() == 0 {
 		return
 	}
-	j.syncPause()
+	j.tellDriverPauseState()
 	if at := j.Begins(); !at.IsZero() {
 		time.AfterFunc(min(max(time.Until(at), time.Millisecond), clockCheckInterval), j.scheduleStart)
 	}
@@ -63,11 +63,11 @@ func fromUnixNano(at int64) time.Time {
 	return time.Unix(0, at)
 }
 
-// withdraw forgets a job that could not be accepted. The driver has none of its tasks yet.
-func (t *Table) withdraw(j *Job) {
+// forgetUnacceptedJob forgets a job that could not be accepted. The driver has none of its tasks yet.
+func (t *Table) forgetUnacceptedJob(j *Job) {
 	t.mu.Lock()
 	delete(t.entries, j.ID)
 	t.mu.Unlock()
-	t.release(j)
+	t.releaseRoom(j)
 	_ = t.driver.Tell(core.Forget{Job: j.ID}) // a stopped driver has no jobs to forget
 }

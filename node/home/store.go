@@ -59,15 +59,15 @@ type jobStore struct {
 	log   Log
 	// jobs has the jobs in the log, by core.JobID.Seq. Only the log's callbacks use it, and they run one at a time.
 	jobs      map[uint64]*storedJob
-	accepted  *acceptedList
+	accepted  *acceptedJobsFile
 	logBytes  atomic.Int64 // approximate bytes in the journal
 	liveBytes atomic.Int64 // approximate bytes that the journal would have after a compaction
 
 	// reserveUsed counts the bytes written since a full disk paused the jobs. Only the method run uses it and the next
 	// two fields.
-	reserveUsed int64
-	deferred    []jobChange // changes that wait for disk space
-	nextCompact time.Time   // the earliest time for a compaction
+	reserveUsed       int64
+	awaitingDiskSpace []jobChange // changes that wait for disk space
+	nextCompact       time.Time   // the earliest time for a compaction
 
 	mu         sync.Mutex
 	pending    []jobChange // changes to be written; guarded by mu, like closed and fullReason
@@ -80,7 +80,7 @@ type jobStore struct {
 
 func newStore(t *Table, of Journal) *jobStore {
 	return &jobStore{
-		Journal: of, table: t, accepted: new(acceptedList), jobs: make(map[uint64]*storedJob),
+		Journal: of, table: t, accepted: new(acceptedJobsFile), jobs: make(map[uint64]*storedJob),
 		wake: make(chan struct{}, 1), closing: make(chan struct{}), done: make(chan struct{}),
 	}
 }
@@ -94,16 +94,16 @@ type storedJob struct {
 // A jobChange is a change to a durable job that is queued for the journal. The fields that are set are written, and
 // then onWritten is called.
 type jobChange struct {
-	job       *Job
-	outcome   *spanOutcome
-	files     []KeptFile
-	notes     *core.Stretch[core.Note]
-	granted   *core.Granted
-	savePause bool        // write the job's crash count and the reason why it is paused
-	isCancel  bool        // the change acknowledges a cancellation
-	cancelled []jobChange // unwritten outcomes that were turned into cancellations; see cancelDeferred
-	forgetSeq uint64      // the core.JobID.Seq of a job to forget, or 0
-	onWritten func()
+	job               *Job
+	outcome           *spanOutcome
+	files             []KeptFile
+	notes             *core.Stretch[core.Note]
+	granted           *core.Granted
+	savePause         bool        // write the job's crash count and the reason why it is paused
+	isCancel          bool        // the change acknowledges a cancellation
+	cancelledOutcomes []jobChange // unwritten outcomes that were turned into cancellations; see cancelDeferred
+	forgetSeq         uint64      // the core.JobID.Seq of a job to forget, or 0
+	onWritten         func()
 }
 
 // saveJob writes a new job to the journal and returns when it is on disk.
@@ -122,7 +122,7 @@ func (s *jobStore) saveJob(j *Job) error {
 			err = s.log.Reserve(more)
 		}
 		if err != nil {
-			return saveError(err)
+			return journalWriteError(err)
 		}
 		err = s.append(record, func() {
 			there.numTasks += n
@@ -132,7 +132,7 @@ func (s *jobStore) saveJob(j *Job) error {
 		})
 		if err != nil {
 			s.forget(j) // part of the job may have been written
-			return saveError(err)
+			return journalWriteError(err)
 		}
 	}
 	s.accepted.add(j.acceptedEntry())
@@ -165,7 +165,7 @@ func (s *jobStore) handleEffect(j *Job, e core.Effect) {
 		s.enqueue(jobChange{job: j, notes: &e.Notes, onWritten: func() {
 			j.mu.Lock()
 			defer j.mu.Unlock()
-			j.notes.Set(e.Notes.Span, e.Notes.Value)
+			j.attemptNotes.Set(e.Notes.Span, e.Notes.Value)
 		}})
 	case core.Mark:
 		s.enqueue(jobChange{job: j, granted: &e.Granted, onWritten: func() {
@@ -214,7 +214,7 @@ func (s *jobStore) run() {
 			continue
 		}
 		if over {
-			if len(s.deferred) > 0 {
+			if len(s.awaitingDiskSpace) > 0 {
 				s.Warn("there is no disk space for the output of some finished tasks, so they will run again", errors.New(s.Full()))
 			}
 			return
@@ -232,7 +232,7 @@ func (s *jobStore) run() {
 // attempt fails.
 func (s *jobStore) writeWithRetry(some []jobChange) bool {
 	for {
-		err := s.write(some, s.appendReserved)
+		err := s.write(some, s.appendUsingDiskReserve)
 		if err == nil {
 			s.checkSpace()
 			return true
@@ -244,7 +244,7 @@ func (s *jobStore) writeWithRetry(some []jobChange) bool {
 		select {
 		case <-time.After(diskRetryInterval):
 		case <-s.closing:
-			return s.write(some, s.appendReserved) == nil
+			return s.write(some, s.appendUsingDiskReserve) == nil
 		}
 	}
 }
@@ -274,7 +274,7 @@ func (s *jobStore) write(some []jobChange, add func([]byte, func()) error) error
 			}
 		case c.isCancel:
 			s.cancelDeferred(c, some[:i])
-			for _, g := range c.cancelled {
+			for _, g := range c.cancelledOutcomes {
 				err = errors.Join(err, g.outcome.write(&w, g.job))
 			}
 		case c.notes != nil:
@@ -335,8 +335,8 @@ func (s *jobStore) afterWrite(some []jobChange) {
 		}
 	}
 	for i := range some {
-		for k := range some[i].cancelled {
-			follow(&some[i].cancelled[k])
+		for k := range some[i].cancelledOutcomes {
+			follow(&some[i].cancelledOutcomes[k])
 		}
 		follow(&some[i])
 	}
@@ -386,7 +386,7 @@ func (s *jobStore) snapshotRecords() iter.Seq[[]byte] {
 			}
 			w := changesWriter{write: func(record []byte) error {
 				if !yield(record) {
-					return errStopped
+					return errJournalReadStopped
 				}
 				return nil
 			}}
@@ -410,7 +410,7 @@ func (s *jobStore) snapshotRecords() iter.Seq[[]byte] {
 	}
 }
 
-var errStopped = errors.New("reading the journal was stopped early, because no more records are needed")
+var errJournalReadStopped = errors.New("reading the journal was stopped early, because no more records are needed")
 
 // writeOutcome adds the outcome at position at of j.finishOrder to w.
 func (j *Job) writeOutcome(w *changesWriter, at int) error {
@@ -419,8 +419,8 @@ func (j *Job) writeOutcome(w *changesWriter, at int) error {
 	i := j.finishOrder[at]
 	o := j.outcomes.at(int(i))
 	host := core.PeerID("")
-	if o.host > 0 {
-		host = j.hosts[o.host-1]
+	if o.nodeIndex > 0 {
+		host = j.executingNodes[o.nodeIndex-1]
 	}
 	return w.addOutcome(j, uint64(i), 1, o, host, j.outputs[i])
 }
@@ -428,7 +428,7 @@ func (j *Job) writeOutcome(w *changesWriter, at int) error {
 // unfinishedNotes returns the counts of failed and lost attempts (core.Note) of the tasks that have no outcome. j.mu
 // must be held.
 func (j *Job) unfinishedNotes() (open []core.Stretch[core.Note]) {
-	for r := range j.notes.Runs() {
+	for r := range j.attemptNotes.Runs() {
 		for i := r.Lo; i < r.Hi; i++ {
 			if j.outcomes.at(int(i)).state != 0 {
 				continue

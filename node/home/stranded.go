@@ -73,7 +73,7 @@ func checkStranded(since *time.Time, now time.Time, terms *core.Terms, waits boo
 func (c *Calls) failAll(why error) {
 	all := c.removeAll()
 	c.table.counts.add(task.KindFunc, task.Failed, uint64(len(all)))
-	c.table.flight.Leave(len(all))
+	c.table.inFlightLimiter.Leave(len(all))
 	for _, p := range all {
 		p.fail(why)
 	}
@@ -103,7 +103,7 @@ func (c *Calls) removeAll() []pendingCall {
 	}
 	c.mu.Unlock()
 	c.table.notifyLoad()
-	_ = c.table.driver.ExtendBy(c.ID, c.announceFunc) // the driver can only cancel calls that it knows
+	_ = c.table.driver.ExtendBy(c.ID, c.takeNewCallCountFunc) // the driver can only cancel calls that it knows
 	_ = c.table.driver.Tell(core.CancelTasks{Job: c.ID, Span: core.Span{Lo: first, Hi: end}})
 	return all
 }

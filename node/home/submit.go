@@ -64,12 +64,12 @@ func (t *Table) Submit(ctx context.Context, s Submission) (*Job, error) {
 		return nil, err
 	}
 	t.forgetExcess(0)
-	if err := t.reserve(j); err != nil {
+	if err := t.reserveRoom(j); err != nil {
 		return nil, err
 	}
 	id, err := t.driver.Submit(ctx, j.terms, 0)
 	if err != nil {
-		t.release(j)
+		t.releaseRoom(j)
 		return nil, mapDriverError(err)
 	}
 	// Register the job before it has any task, because the driver asks for task bodies at once.
@@ -77,14 +77,14 @@ func (t *Table) Submit(ctx context.Context, s Submission) (*Job, error) {
 	t.mu.Lock()
 	if t.closed { // shutdown began meanwhile, and may have missed this job
 		t.mu.Unlock()
-		t.release(j)
+		t.releaseRoom(j)
 		return nil, ErrEnded
 	}
 	t.entries[id] = j
 	t.mu.Unlock()
 	if j.terms.Durable {
 		if err := t.persistJob(j, s.Apart); err != nil {
-			t.withdraw(j)
+			t.forgetUnacceptedJob(j)
 			return nil, err
 		}
 	}
@@ -101,7 +101,7 @@ func (t *Table) Submit(ctx context.Context, s Submission) (*Job, error) {
 func (t *Table) Start(j *Job) error {
 	j.scheduleStart()
 	if j.stageWaitReason() != "" {
-		j.syncPause()
+		j.tellDriverPauseState()
 	}
 	if err := t.deps.startJob(j); err != nil {
 		j.shutdown()
@@ -116,7 +116,7 @@ func (t *Table) Start(j *Job) error {
 	t.numUnlisted--
 	t.mu.Unlock()
 	if j.Waits() != "" {
-		j.syncPause() // Table.Steer skipped the job while it was not in t.jobs
+		j.tellDriverPauseState() // Table.Steer skipped the job while it was not in t.jobs
 	}
 	t.notifyLoad()
 	return nil
@@ -127,7 +127,7 @@ func (t *Table) Withdraw(j *Job) {
 	if j.terms.Durable {
 		j.store.forget(j)
 	}
-	t.withdraw(j)
+	t.forgetUnacceptedJob(j)
 	j.shutdown()
 }
 
@@ -136,7 +136,7 @@ func (t *Table) newJob(s *Submission, at time.Time) *Job {
 	j := &Job{
 		Title: s.Title, Name: s.Terms.Name, Kind: s.Terms.Kind, N: s.Len(), Nice: int(s.Terms.Nice), Submitted: at,
 		table: t, terms: s.Terms, encodedHeader: s.Header, tasks: taskBodies{bodies: s.Bodies, series: s.Series}, formatTask: s.Show, parsePrinted: s.Open, files: s.Files, dependsOn: s.After, retryOf: s.Again,
-		outcomes: newOutcomes(s.Len()), newOutcome: make(chan struct{}), done: make(chan struct{}), crashes: 1,
+		outcomes: newOutcomes(s.Len()), newOutcome: make(chan struct{}), done: make(chan struct{}), nodeCrashes: 1,
 	}
 	j.notBefore.Store(toUnixNano(s.At))
 	j.terms.Receipts = j.terms.Durable || j.terms.Carries
@@ -165,26 +165,26 @@ func mapDriverError(err error) error {
 func (t *Table) CheckRoom(n int) error {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	return t.checkRoom(n)
+	return t.checkRoomLocked(n)
 }
 
-// checkRoom is CheckRoom with t.mu held.
-func (t *Table) checkRoom(n int) error {
+// checkRoomLocked is CheckRoom with t.mu held.
+func (t *Table) checkRoomLocked(n int) error {
 	if n += len(t.jobs) + t.numUnlisted - t.numFinished; n > MaxJobs {
 		return limitError("unfinished jobs", n, MaxJobs)
 	}
 	return nil
 }
 
-// reserve counts a new job against the table's limits, or returns an error if it does not fit.
-func (t *Table) reserve(j *Job) error {
+// reserveRoom counts a new job against the table's limits, or returns an error if it does not fit.
+func (t *Table) reserveRoom(j *Job) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch {
 	case t.closed:
 		return ErrEnded
-	case t.checkRoom(1) != nil:
-		return t.checkRoom(1)
+	case t.checkRoomLocked(1) != nil:
+		return t.checkRoomLocked(1)
 	case t.numTasks+j.N > MaxAllTasks:
 		return limitError("tasks of all jobs", t.numTasks+j.N, MaxAllTasks)
 	case t.bodyBytes+j.size > MaxAllBodies:
@@ -196,7 +196,7 @@ func (t *Table) reserve(j *Job) error {
 	return nil
 }
 
-func (t *Table) release(j *Job) {
+func (t *Table) releaseRoom(j *Job) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.numUnlisted--

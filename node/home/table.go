@@ -49,31 +49,31 @@ type Table struct {
 	calls         map[callsKey][]*Calls
 	closed        bool
 	lostJobs      []LostJob       // accepted jobs that Restore did not find in the journal
-	life          context.Context // cancelled when the table has shut down
+	lifetimeCtx   context.Context // cancelled when the table has shut down
 	endLife       context.CancelFunc
 
-	numCalls       int // number of Calls objects in the map calls
-	newDescendants int // Calls objects made for spawned calls since idle objects were last forgotten
+	numCallsObjects       int // number of Calls objects in the map calls
+	descendantsSinceSweep int // Calls objects made for spawned calls since idle objects were last forgotten
 
-	deps       depGraph
-	flight     *Flight
-	rangeCalls atomic.Int64 // calls without an outcome in all Ranges
-	deferred   workQueue
-	counts     stateCounters
+	deps              depGraph
+	inFlightLimiter   *Flight
+	pendingRangeCalls atomic.Int64 // calls without an outcome in all Ranges
+	backgroundQueue   workQueue
+	counts            stateCounters
 
 	// Stage, if not nil, applies the file changes of carried commands. It must be set before Restore.
 	Stage Stage
 	// Remember is the longest time for which finished jobs are remembered. If it is 0, they stay until a limit is
 	// reached. It must be set before Begin.
-	Remember time.Duration
-	expiry   *time.Timer // runs forgetExpired; nil if no job can expire; guarded by mu
+	Remember    time.Duration
+	expiryTimer *time.Timer // runs forgetExpired; nil if no job can expire; guarded by mu
 
 	// Wanted, if not nil, is called when offers of peers are waiting for work. It must be set before Begin and must not
 	// block.
 	Wanted func()
 	// NameOf, if not nil, returns a node's name for error messages, or "". It is set before Begin and must not block.
-	NameOf func(core.PeerID) string
-	keeper atomic.Pointer[Keeper] // hooks for calls that cannot be sent to a peer; set by KeepBy
+	NameOf         func(core.PeerID) string
+	localOnlyHooks atomic.Pointer[Keeper] // hooks for calls that cannot be sent to a peer; set by KeepBy
 }
 
 var _ steal.Home = (*Table)(nil)
@@ -85,10 +85,10 @@ func New(stir func()) *Table {
 		stir = func() {}
 	}
 	t := &Table{notifyLoad: stir, entries: make(map[core.JobID]tableEntry), calls: make(map[callsKey][]*Calls)}
-	t.life, t.endLife = context.WithCancel(context.Background())
-	t.flight = t.NewFlight(MaxInFlight)
+	t.lifetimeCtx, t.endLife = context.WithCancel(context.Background())
+	t.inFlightLimiter = t.NewFlight(MaxInFlight)
 	t.deps.table = t
-	t.deferred.wake = make(chan struct{}, 1)
+	t.backgroundQueue.wake = make(chan struct{}, 1)
 	return t
 }
 
@@ -108,7 +108,7 @@ func (t *Table) Run(ctx context.Context) error {
 	}
 	for {
 		for {
-			f, ok := t.deferred.pop()
+			f, ok := t.backgroundQueue.pop()
 			if !ok {
 				break
 			}
@@ -117,7 +117,7 @@ func (t *Table) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-t.deferred.wake:
+		case <-t.backgroundQueue.wake:
 		}
 	}
 }
@@ -126,8 +126,8 @@ func (t *Table) Run(ctx context.Context) error {
 func (t *Table) shutdown() {
 	t.mu.Lock()
 	t.closed = true
-	if t.expiry != nil {
-		t.expiry.Stop()
+	if t.expiryTimer != nil {
+		t.expiryTimer.Stop()
 	}
 	all := make([]tableEntry, 0, len(t.entries))
 	for _, r := range t.entries {
@@ -135,7 +135,7 @@ func (t *Table) shutdown() {
 	}
 	t.mu.Unlock()
 	for {
-		f, ok := t.deferred.pop()
+		f, ok := t.backgroundQueue.pop()
 		if !ok {
 			break
 		}
@@ -149,14 +149,14 @@ func (t *Table) shutdown() {
 	for _, r := range all {
 		r.shutdown()
 	}
-	for _, f := range t.deferred.close() { // outcomes that arrived during the shutdown
+	for _, f := range t.backgroundQueue.close() { // outcomes that arrived during the shutdown
 		f()
 	}
 	t.endLife()
 }
 
 // Life returns a context that is cancelled when the table has shut down.
-func (t *Table) Life() context.Context { return t.life }
+func (t *Table) Life() context.Context { return t.lifetimeCtx }
 
 // Refuse makes the table reject new work, because the node is about to shut down.
 func (t *Table) Refuse() {
@@ -199,7 +199,7 @@ func (t *Table) Committed(c core.Commit, outputs []steal.Output) {
 		return
 	}
 	t.notifyLoad()
-	if f := r.handleCommit(c, outputs); f != nil && !t.deferred.push(f) {
+	if f := r.handleCommit(c, outputs); f != nil && !t.backgroundQueue.push(f) {
 		f() // Run has returned
 	}
 }
@@ -221,7 +221,7 @@ func (t *Table) Told(e core.Effect) {
 	case core.JobDone:
 		id = e.Job
 	case core.Retried:
-		t.retried(&e.Failure)
+		t.notifyRetryWatcher(&e.Failure)
 		return
 	case core.Wanted:
 		if t.Wanted != nil {
@@ -240,13 +240,13 @@ func (t *Table) Told(e core.Effect) {
 		return
 	}
 	if r != nil {
-		t.deferred.push(func() { r.handleEffect(e) }) // queued behind the earlier commits
+		t.backgroundQueue.push(func() { r.handleEffect(e) }) // queued behind the earlier commits
 		return
 	}
 	switch e.(type) {
 	case core.Stopped, core.Unconfirmed:
 		// The table forgot the job while a task was still running, so the driver ignored the first Forget.
-		t.deferred.push(func() { _ = t.driver.Tell(core.Forget{Job: id}) })
+		t.backgroundQueue.push(func() { _ = t.driver.Tell(core.Forget{Job: id}) })
 	}
 }
 
@@ -391,7 +391,7 @@ func (t *Table) Counts() (all []Count) {
 
 // Waiting returns the number of tasks without an outcome, by kind.
 func (t *Table) Waiting() map[task.Kind]int64 {
-	all := map[task.Kind]int64{task.KindFunc: t.flight.inFlight.Load() + t.rangeCalls.Load(), task.KindProc: 0}
+	all := map[task.Kind]int64{task.KindFunc: t.inFlightLimiter.inFlight.Load() + t.pendingRangeCalls.Load(), task.KindProc: 0}
 	for _, j := range t.Jobs() {
 		if !j.isFinished() {
 			all[j.Kind] += int64(j.N) - int64(j.Counts().Ended())

@@ -35,8 +35,8 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 //
 // Later formats must keep the layout of bytes 0 to 27, so that this code can report their format number.
 type batch struct {
-	buf     []byte // the header, which seal fills in, and the records
-	records uint64
+	buf        []byte // the header, which seal fills in, and the records
+	numRecords uint64
 }
 
 func newBatch() batch { return batch{buf: make([]byte, headerLen, 1<<10)} }
@@ -48,7 +48,7 @@ func (b *batch) fits(record []byte) bool {
 
 func (b *batch) add(record []byte) {
 	b.buf = append(binary.AppendUvarint(b.buf, uint64(len(record))), record...)
-	b.records++
+	b.numRecords++
 }
 
 // seal fills in the header, given the number of the first record, and returns the bytes to write.
@@ -66,7 +66,7 @@ func (b *batch) seal(number uint64) []byte {
 // A batchHeader is the decoded header of a batch of records. Its checksum has been verified.
 type batchHeader struct {
 	format, length, sum uint32
-	number              uint64
+	firstRecordNumber   uint64
 }
 
 // maxRecordNumber bounds record numbers so that their sums cannot overflow. No real journal reaches it.
@@ -77,12 +77,12 @@ func parseBatchHeader(b []byte) (h batchHeader, ok bool) {
 		return h, false
 	}
 	h = batchHeader{
-		format: binary.LittleEndian.Uint32(b[4:]),
-		number: binary.LittleEndian.Uint64(b[8:]),
-		length: binary.LittleEndian.Uint32(b[16:]),
-		sum:    binary.LittleEndian.Uint32(b[20:]),
+		format:            binary.LittleEndian.Uint32(b[4:]),
+		firstRecordNumber: binary.LittleEndian.Uint64(b[8:]),
+		length:            binary.LittleEndian.Uint32(b[16:]),
+		sum:               binary.LittleEndian.Uint32(b[20:]),
 	}
-	return h, h.format != formatVersion || h.length <= maxPayload && h.number < maxRecordNumber
+	return h, h.format != formatVersion || h.length <= maxPayload && h.firstRecordNumber < maxRecordNumber
 }
 
 // records yields the records of an intact payload.

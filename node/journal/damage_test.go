@@ -143,7 +143,7 @@ func TestLostRecordsAreReportedToTheLast(t *testing.T) {
 	lose := func(what string, change func(*disk)) {
 		t.Helper()
 		d := diskOf(files)
-		d.writeMark(newMark(uint64(len(all))))
+		d.writeSyncedCount(encodeSyncedCount(uint64(len(all))))
 		change(d)
 		got := replayed(t, d)
 		if n := len(got) - 1; n < 0 || got[n] != lostHere || !slices.Equal(got[:n], all[:n]) {
@@ -164,7 +164,7 @@ func TestLostRecordsAreReportedToTheLast(t *testing.T) {
 	lose("the last file deleted", func(d *disk) { delete(d.names, last) })
 
 	d := diskOf(files) // a write that was cut off leaves more than what was acknowledged
-	d.writeMark(newMark(uint64(len(all))))
+	d.writeSyncedCount(encodeSyncedCount(uint64(len(all))))
 	d.names[last].data = append(d.names[last].data, "filj and more"...)
 	if got := replayed(t, d); !slices.Equal(got, all) {
 		t.Errorf("with a part of a batch behind it: have %q, want %q", got, all)
@@ -173,13 +173,13 @@ func TestLostRecordsAreReportedToTheLast(t *testing.T) {
 
 // TestMark: a mark that is damaged is none.
 func TestMark(t *testing.T) {
-	good := newMark(1234567)
-	if got := parseMark(good); got != 1234567 {
+	good := encodeSyncedCount(1234567)
+	if got := parseSyncedCount(good); got != 1234567 {
 		t.Errorf("have %d", got)
 	}
 	for at := range good {
 		bad := slices.Clone(good)
-		if bad[at] ^= 4; parseMark(bad) != 0 || parseMark(good[:at]) != 0 {
+		if bad[at] ^= 4; parseSyncedCount(bad) != 0 || parseSyncedCount(good[:at]) != 0 {
 			t.Errorf("byte %d is damaged, or missing, and the mark counts", at)
 		}
 	}

@@ -227,13 +227,13 @@ func (d *disk) remove(name string) error {
 	return nil
 }
 
-func (d *disk) writeMark(text []byte) {
+func (d *disk) writeSyncedCount(text []byte) {
 	if d.crashAt == 0 || d.steps < d.crashAt {
 		d.marks = append(d.marks, text)
 	}
 }
 
-func (d *disk) readMark() []byte {
+func (d *disk) readSyncedCount() []byte {
 	if len(d.marks) == 0 {
 		return nil
 	}

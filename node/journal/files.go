@@ -22,9 +22,9 @@ type fileSystem interface {
 	rename(from, to string) error
 	link(from, to string) error
 	remove(name string) error
-	sync(name string) error // syncs a file, or the directory if name is "."
-	writeMark(text []byte)  // stores the count of durable records, without syncing; see mark.go
-	readMark() []byte       // returns what writeMark stored, or nothing
+	sync(name string) error       // syncs a file, or the directory if name is "."
+	writeSyncedCount(text []byte) // stores the count of durable records, without syncing; see mark.go
+	readSyncedCount() []byte      // returns what writeSyncedCount stored, or nothing
 }
 
 type reader interface {

@@ -31,8 +31,8 @@ type Log struct {
 	files fileSystem
 	lock  io.Closer
 
-	mu        sync.Mutex
-	openGroup *commitGroup // the callers' records for the next write, or nil; guarded by mu
+	mu           sync.Mutex
+	pendingGroup *commitGroup // the callers' records for the next write, or nil; guarded by mu
 
 	snapshotMu sync.Mutex // held while the method Snapshot runs
 
@@ -109,7 +109,7 @@ func open(f fileSystem, record func([]byte), lost func(error)) (*Log, error) {
 		unsynced = errors.Join(unsynced, f.sync(logs[len(logs)-1].name))
 	}
 	r := replayer{files: f, onRecord: record, onLost: lost}
-	if err := r.replayAll(snapshot, logs, parseMark(f.readMark())); err != nil {
+	if err := r.replayAll(snapshot, logs, parseSyncedCount(f.readSyncedCount())); err != nil {
 		return nil, err
 	}
 	if unsynced != nil {
@@ -146,16 +146,16 @@ func (l *Log) append(record []byte, reserved bool, apply func()) error {
 func (l *Log) joinGroup(record []byte, reserved bool, apply func()) (g *commitGroup, first bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for l.openGroup != nil && !l.openGroup.fits(record) {
-		full := l.openGroup
+	for l.pendingGroup != nil && !l.pendingGroup.fits(record) {
+		full := l.pendingGroup
 		l.mu.Unlock()
 		<-full.done
 		l.mu.Lock()
 	}
-	if first = l.openGroup == nil; first {
-		l.openGroup = &commitGroup{batch: newBatch(), done: make(chan struct{})}
+	if first = l.pendingGroup == nil; first {
+		l.pendingGroup = &commitGroup{batch: newBatch(), done: make(chan struct{})}
 	}
-	g = l.openGroup
+	g = l.pendingGroup
 	g.add(record)
 	g.apply, g.reserved = append(g.apply, apply), append(g.reserved, reserved)
 	return g, first
@@ -166,7 +166,7 @@ func (l *Log) commit(g *commitGroup) {
 	l.writeMu.Lock()
 	defer l.writeMu.Unlock()
 	l.mu.Lock()
-	l.openGroup = nil
+	l.pendingGroup = nil
 	l.mu.Unlock()
 	if g.err = errFull; !l.diskFull {
 		g.err = l.write(&g.batch)
@@ -216,8 +216,8 @@ func (l *Log) write(b *batch) error {
 		return fmt.Errorf("journal: %w", err)
 	}
 	l.size += int64(len(text))
-	l.nextRecord += b.records
-	l.files.writeMark(newMark(l.nextRecord))
+	l.nextRecord += b.numRecords
+	l.files.writeSyncedCount(encodeSyncedCount(l.nextRecord))
 	return nil
 }
 
@@ -283,9 +283,9 @@ func (l *Log) writeSnapshot(number uint64, all iter.Seq[[]byte]) (name string, e
 	defer l.files.remove(tempSnapshotFile) // no effect after the rename
 	b, count := newBatch(), uint64(0)
 	flush := func() {
-		if err == nil && b.records > 0 {
+		if err == nil && b.numRecords > 0 {
 			_, err = f.Write(b.seal(count))
-			count += b.records
+			count += b.numRecords
 			b = batch{buf: b.buf[:headerLen]}
 		}
 	}

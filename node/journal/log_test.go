@@ -277,8 +277,8 @@ func TestOneSyncForManyRecords(t *testing.T) {
 		synctest.Wait()
 		l.commit(g)
 		synctest.Wait()
-		if n := d.synces - before; n != 1 || g.records != 51 {
-			t.Errorf("%d syncs, the first for %d records, want 1 for 51", n, g.records)
+		if n := d.synces - before; n != 1 || g.numRecords != 51 {
+			t.Errorf("%d syncs, the first for %d records, want 1 for 51", n, g.numRecords)
 		}
 	})
 }

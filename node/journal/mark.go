@@ -11,21 +11,21 @@ import (
 // file after each batch and is not synced, so it costs little compared with the batch's fsync. The mark is never ahead
 // of the log. It is exact after the process is killed, and a few seconds behind after a power failure.
 
-// markFile is the file that holds the number following the last durable record (the mark) and its CRC-32C, both little
+// syncedCountFile is the file that holds the number following the last durable record (the mark) and its CRC-32C, both little
 // endian.
-const markFile = "synced"
+const syncedCountFile = "synced"
 
-const markLen = 12
+const syncedCountLen = 12
 
-func newMark(next uint64) []byte {
+func encodeSyncedCount(next uint64) []byte {
 	b := binary.LittleEndian.AppendUint64(nil, next)
 	return binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
-// parseMark returns the number that follows the last durable record. It returns 0 if the content of markFile is missing
+// parseSyncedCount returns the number that follows the last durable record. It returns 0 if the content of syncedCountFile is missing
 // or invalid, as in a journal from an older release.
-func parseMark(b []byte) uint64 {
-	if len(b) != markLen || crc32.Checksum(b[:8], castagnoli) != binary.LittleEndian.Uint32(b[8:]) {
+func parseSyncedCount(b []byte) uint64 {
+	if len(b) != syncedCountLen || crc32.Checksum(b[:8], castagnoli) != binary.LittleEndian.Uint32(b[8:]) {
 		return 0
 	}
 	if next := binary.LittleEndian.Uint64(b); next < maxRecordNumber {
@@ -34,8 +34,8 @@ func parseMark(b []byte) uint64 {
 	return 0
 }
 
-func (d osDir) writeMark(text []byte) {
-	f, err := os.OpenFile(d.path(markFile), os.O_WRONLY|os.O_CREATE, 0o600)
+func (d osDir) writeSyncedCount(text []byte) {
+	f, err := os.OpenFile(d.path(syncedCountFile), os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {
 		return
 	}
@@ -43,7 +43,7 @@ func (d osDir) writeMark(text []byte) {
 	_ = f.Close()
 }
 
-func (d osDir) readMark() []byte {
-	b, _ := os.ReadFile(d.path(markFile))
-	return b[:min(len(b), markLen)]
+func (d osDir) readSyncedCount() []byte {
+	b, _ := os.ReadFile(d.path(syncedCountFile))
+	return b[:min(len(b), syncedCountLen)]
 }

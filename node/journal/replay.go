@@ -14,10 +14,10 @@ import (
 
 // A segment is one of the journal's log or snapshot files.
 type segment struct {
-	name   string
-	size   int64
-	number uint64 // number of a log file's first record, or of the first record after a snapshot file
-	count  uint64 // number of records in a snapshot
+	name               string
+	size               int64
+	number             uint64 // number of a log file's first record, or of the first record after a snapshot file
+	numSnapshotRecords uint64 // number of records in a snapshot
 }
 
 // maxDamagedFiles is the number of damaged files to keep. The oldest are deleted first.
@@ -69,7 +69,7 @@ var errStopped = errors.New("reading the journal was stopped early, because no m
 // open at the time, in which case concurrently appended records may be omitted. Read calls lost for damaged records.
 func Read(dir string, lost func(error)) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
-		synced := parseMark(osDir(dir).readMark()) // read this count first, because an open Log may advance it
+		synced := parseSyncedCount(osDir(dir).readSyncedCount()) // read this count first, because an open Log may advance it
 		all, err := osDir(dir).list()
 		if err == nil {
 			snapshot, logs, _ := classifyFiles(all)
@@ -86,10 +86,10 @@ func Read(dir string, lost func(error)) iter.Seq2[[]byte, error] {
 // replayAll replays the snapshot and the logs. The records before number synced are known to have been durable.
 func (r *replayer) replayAll(snapshot *segment, logs []segment, synced uint64) error {
 	if snapshot != nil {
-		if err := r.replaySegment(*snapshot, snapshot.count); err != nil {
+		if err := r.replaySegment(*snapshot, snapshot.numSnapshotRecords); err != nil {
 			return err
 		}
-		r.reportGap(snapshot.count)
+		r.reportGap(snapshot.numSnapshotRecords)
 		r.nextRecord = snapshot.number
 	}
 	for i, p := range logs {
@@ -127,11 +127,11 @@ func (r *replayer) replaySegment(p segment, end uint64) error {
 		if h.format != formatVersion {
 			return fmt.Errorf("%s has format %d, but this version of filch reads only format %d: use the newer filch that wrote it, or move the file away", p.name, h.format, formatVersion)
 		}
-		if h.number >= end {
+		if h.firstRecordNumber >= end {
 			break
 		}
-		r.reportGap(h.number)
-		if h.number < r.nextRecord {
+		r.reportGap(h.firstRecordNumber)
+		if h.firstRecordNumber < r.nextRecord {
 			continue // stale data from an older file
 		}
 		for b := range records(payload) {

@@ -26,11 +26,11 @@ import (
 // Systems without preallocation (macOS, Windows, NFS 3) have no reserve, so a full disk rejects all records.
 
 const (
-	reserveFile  = "reserve-%d"
-	reserveFiles = 4
-	reserveSize  = MaxRecord + 64<<10 // bytes preallocated in each reserve file; enough for the largest batch
-	reserveBlock = 4 << 10
-	probeFile    = "reserve.new"
+	reserveFile    = "reserve-%d"
+	reserveFiles   = 4
+	reserveSize    = MaxRecord + 64<<10 // bytes preallocated in each reserve file; enough for the largest batch
+	reserveBlock   = 4 << 10
+	spaceProbeFile = "reserve.new"
 )
 
 // errFull is the error that Append returns while the journal is using the space that it reserved for a full disk.
@@ -51,18 +51,18 @@ func (l *Log) Reserve(more int64) error {
 	if l.closed {
 		return ErrClosed
 	}
-	if err := l.reserve(); err != nil || more == 0 {
+	if err := l.ensureReserveFiles(); err != nil || more == 0 {
 		return err
 	}
-	defer l.files.remove(probeFile) // no effect if the allocation fails
-	if err := l.files.reserve(probeFile, more); err != nil && !errors.Is(err, errors.ErrUnsupported) {
+	defer l.files.remove(spaceProbeFile) // no effect if the allocation fails
+	if err := l.files.reserve(spaceProbeFile, more); err != nil && !errors.Is(err, errors.ErrUnsupported) {
 		return fmt.Errorf("journal: cannot reserve another %d MiB of disk space: %w", more>>20+1, err)
 	}
 	return nil
 }
 
-// reserve creates any missing files that hold preallocated space for a full disk. l.writeMu must be held.
-func (l *Log) reserve() error {
+// ensureReserveFiles creates any missing files that hold preallocated space for a full disk. l.writeMu must be held.
+func (l *Log) ensureReserveFiles() error {
 	for i := range reserveFiles {
 		name := fmt.Sprintf(reserveFile, i)
 		err := l.files.reserve(name, reserveSize)
@@ -89,7 +89,7 @@ func (l *Log) AppendReserved(record []byte, apply func()) error { return l.appen
 // and all other records are rejected. l.writeMu must be held.
 func (l *Log) writeToReserve(g *commitGroup) {
 	g.dropUnreserved()
-	if g.records == 0 {
+	if g.numRecords == 0 {
 		return
 	}
 	l.diskFull = true
@@ -158,8 +158,8 @@ func (l *Log) padToBlock(text []byte) []byte {
 // empty.
 func findReserveFiles(all []fs.FileInfo) (spare, old []string) {
 	for _, info := range all {
-		if info.Name() == probeFile {
-			old = append(old, probeFile)
+		if info.Name() == spaceProbeFile {
+			old = append(old, spaceProbeFile)
 		}
 		var i int
 		if n, _ := fmt.Sscanf(info.Name(), reserveFile, &i); n != 1 || info.Name() != fmt.Sprintf(reserveFile, i) {

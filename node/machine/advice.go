@@ -20,26 +20,26 @@ type Need struct {
 	Change bool
 }
 
-// maxSecretSearch bounds the entries of a directory tree that are searched for secrets. Any further secrets are still
+// maxSecretSearchEntries bounds the entries of a directory tree that are searched for secrets. Any further secrets are still
 // not shared because of their names.
-const maxSecretSearch = 20_000
+const maxSecretSearchEntries = 20_000
 
 // sharedToolDirs are the directories below HOME in which unrelated programs keep their files.
 var sharedToolDirs = []string{".config", ".cache", ".local", ".local/share", ".local/state"}
 
 // An adviser holds the state for choosing the paths that the user is advised to pass to --show.
-type adviser struct {
-	*scope
-	safe map[string]bool // for each path, whether it may be advised; caches isSafe
+type showAdviser struct {
+	*projectRules
+	isSafeCache map[string]bool // for each path, whether it may be advised; caches isSafe
 }
 
-// advise returns the sorted paths to pass to --show so that commands get access to the paths in needs. Paths that have
+// pathsToShow returns the sorted paths to pass to --show so that commands get access to the paths in needs. Paths that have
 // a common ancestor which is safe to share are covered by that ancestor.
-func (s *scope) advise(needs []Need) (show []string) {
-	a := adviser{s, make(map[string]bool)}
+func (s *projectRules) pathsToShow(needs []Need) (show []string) {
+	a := showAdviser{s, make(map[string]bool)}
 	covered := make(map[string][]Need)
 	for _, n := range needs {
-		at := a.choose(n)
+		at := a.pathToShow(n)
 		if at == "" {
 			continue
 		}
@@ -58,9 +58,9 @@ func (s *scope) advise(needs []Need) (show []string) {
 	return slices.Compact(show)
 }
 
-// choose returns the directory to pass to --show for a path that a command needs, or else the path itself. It returns
+// pathToShow returns the directory to pass to --show for a path that a command needs, or else the path itself. It returns
 // "" if neither is safe to share and sufficient.
-func (a *adviser) choose(n Need) string {
+func (a *showAdviser) pathToShow(n Need) string {
 	if !path.IsAbs(n.Path) || path.Clean(n.Path) != n.Path || a.isSecret(n.Path) || a.fileHasSecret(n.Path) {
 		return ""
 	}
@@ -77,9 +77,9 @@ func (a *adviser) choose(n Need) string {
 }
 
 // satisfies reports whether passing the path shown to --show gives commands all the access in needs.
-func (a *adviser) satisfies(shown string, needs ...Need) bool {
+func (a *showAdviser) satisfies(shown string, needs ...Need) bool {
 	with := *a.rules
-	with.named = map[string]int{shown: 1}
+	with.namedPathCounts = map[string]int{shown: 1}
 	return !slices.ContainsFunc(needs, func(n Need) bool {
 		if n.Change {
 			return !with.mayChange(n.Path, modeOf(n.Path))
@@ -90,24 +90,24 @@ func (a *adviser) satisfies(shown string, needs ...Need) bool {
 
 // isSafe reports whether a path may be suggested for --show: it is neither HOME nor a similarly broad directory, and
 // has no secrets in it.
-func (a *adviser) isSafe(at string) bool {
-	safe, known := a.safe[at]
+func (a *showAdviser) isSafe(at string) bool {
+	safe, known := a.isSafeCache[at]
 	if !known {
 		broad := a.isTooBroad(at) || slices.Contains(sharedToolDirs, strings.TrimPrefix(at, a.home+"/"))
 		safe = !broad && !a.isSecret(at) && !a.treeHasSecret(at)
-		a.safe[at] = safe
+		a.isSafeCache[at] = safe
 	}
 	return safe
 }
 
 // treeHasSecret searches a directory tree for secrets, breadth first.
-func (a *adviser) treeHasSecret(top string) bool {
-	left := maxSecretSearch
+func (a *showAdviser) treeHasSecret(top string) bool {
+	left := maxSecretSearchEntries
 	for queue := []string{top}; len(queue) > 0 && left > 0; queue = queue[1:] {
 		for _, e := range readDirLimit(queue[0], left) {
 			left--
 			at := path.Join(queue[0], e.Name())
-			if a.excluded[at] || secretIndex(strings.Split(at[len(path.Dir(top)):], "/"), e.IsDir()) >= 0 || a.fileHasSecret(at) {
+			if a.excluded[at] || secretComponentIndex(strings.Split(at[len(path.Dir(top)):], "/"), e.IsDir()) >= 0 || a.fileHasSecret(at) {
 				return true
 			}
 			if e.IsDir() {
@@ -119,7 +119,7 @@ func (a *adviser) treeHasSecret(top string) bool {
 }
 
 // fileHasSecret reports whether a path is a settings file with a key or a password in it.
-func (a *adviser) fileHasSecret(at string) bool {
+func (a *showAdviser) fileHasSecret(at string) bool {
 	if !a.needsSecretScan(at) {
 		return false
 	}
@@ -131,12 +131,12 @@ func (a *adviser) fileHasSecret(at string) bool {
 		return false
 	}
 	defer f.Close()
-	text, _ := io.ReadAll(io.LimitReader(f, maxSettingsSize))
+	text, _ := io.ReadAll(io.LimitReader(f, maxSettingsFileSize))
 	return HasSecret(text)
 }
 
-// maxSettingsSize is the maximum size of a settings or key file in bytes. A longer file is not shared.
-const maxSettingsSize = 4 << 20
+// maxSettingsFileSize is the maximum size of a settings or key file in bytes. A longer file is not shared.
+const maxSettingsFileSize = 4 << 20
 
 // readDirLimit returns up to n entries of a directory, and none if the path is not a readable directory.
 func readDirLimit(dir string, n int) []os.DirEntry {

@@ -22,7 +22,7 @@ type watcher struct {
 	maxWatches  int
 	buffer      []byte
 	stale       map[*dirState]bool // directories with names that may have changed
-	polled      map[*dirState]bool // directories with entries that inotify does not watch, and that are polled
+	polledDirs  map[*dirState]bool // directories with entries that inotify does not watch, and that are polled
 	mounts      mountTable
 	newlyLinked map[inode]bool // files with a new hard link; entries for their other names may be stale
 
@@ -47,7 +47,7 @@ func (w *watcher) open() {
 	w.firstSeq = rand.Uint64()>>2 | 1<<40 // random, so that sequence numbers from another Machine are not valid
 	w.lastSeq = w.firstSeq
 	w.targets, w.buffer = make(map[int32][]watchTarget), make([]byte, 1<<16)
-	w.stale, w.polled, w.newlyLinked = make(map[*dirState]bool), make(map[*dirState]bool), make(map[inode]bool)
+	w.stale, w.polledDirs, w.newlyLinked = make(map[*dirState]bool), make(map[*dirState]bool), make(map[inode]bool)
 	var err error
 	if w.inotifyFD, err = unix.InotifyInit1(unix.IN_NONBLOCK | unix.IN_CLOEXEC); err != nil {
 		w.inotifyFD = -1
@@ -100,7 +100,7 @@ func (w *watcher) watch(f *dirState, name, at string, what uint32) (isNew bool) 
 	}
 	f.watches[name] = int32(id)
 	if id < 0 {
-		w.polled[f] = true
+		w.polledDirs[f] = true
 	} else {
 		w.targets[int32(id)] = append(w.targets[int32(id)], watchTarget{f, name})
 	}
@@ -162,7 +162,7 @@ func (m *Machine) markTreeStale(dir string) {
 
 // drainEvents handles all pending mount and inotify events. m.mu must be held.
 func (m *Machine) drainEvents() {
-	for _, at := range m.mounts.changed() {
+	for _, at := range m.mounts.takeChangedMountPoints() {
 		m.markStale(path.Dir(at), path.Base(at))
 		m.markTreeStale(at)
 	}
@@ -190,7 +190,7 @@ func (m *Machine) handleEvent(id int32, mask uint32, name string) {
 	}
 	for _, k := range m.targets[id] {
 		if mask&unix.IN_CLOSE_WRITE != 0 {
-			k.dir.noteClosed(name)
+			k.dir.noteClosedByWriter(name)
 		}
 		switch {
 		case k.name != "":
@@ -215,13 +215,13 @@ func (m *Machine) handleEvent(id int32, mask uint32, name string) {
 func (m *Machine) takeStaleNames(first bool) map[*dirState]map[string]bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	all := make(map[*dirState]map[string]bool, len(m.stale)+len(m.polled))
+	all := make(map[*dirState]map[string]bool, len(m.stale)+len(m.polledDirs))
 	if first {
 		m.drainEvents()
-		for f := range m.polled {
+		for f := range m.polledDirs {
 			if all[f] = f.staleNames(); len(all[f]) == 0 {
 				delete(all, f)
-				delete(m.polled, f)
+				delete(m.polledDirs, f)
 			}
 		}
 	}
@@ -288,7 +288,7 @@ func (m *Machine) Changed(since uint64) (Changes, error) {
 	c.Folders = make(map[string]tree.Folder, len(changed))
 	for _, f := range changed {
 		f.mu.Lock()
-		if f.listed {
+		if f.listingRequested {
 			c.Folders[f.path] = f.listing
 		}
 		f.mu.Unlock()

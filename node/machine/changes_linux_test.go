@@ -165,7 +165,7 @@ func changeAtRandom(p *place, r *rand.Rand, loses bool) {
 		a.ask()
 		for _, dir := range slices.Sorted(maps.Keys(a.known)) {
 			var now tree.Folder
-			if fresh, err := (&Machine{scope: p.scope, dirs: make(map[string]*dirState), watcher: watcher{inotifyFD: -1, mounts: mountTable{fd: -1}, polled: map[*dirState]bool{}, newlyLinked: map[inode]bool{}}}).List(dir); err == nil {
+			if fresh, err := (&Machine{scope: p.scope, dirs: make(map[string]*dirState), watcher: watcher{inotifyFD: -1, mounts: mountTable{fd: -1}, polledDirs: map[*dirState]bool{}, newlyLinked: map[inode]bool{}}}).List(dir); err == nil {
 				now = fresh
 			}
 			if !reflect.DeepEqual(a.known[dir], now) {

@@ -18,11 +18,11 @@ import (
 type dirState struct {
 	path string
 
-	mu       sync.Mutex      // held while the directory is read; guards the next four fields
-	loaded   bool            // the listing has been read from disk
-	listing  tree.Folder     // the cached listing; its Entries are shared with callers and never modified
-	lookedUp map[string]bool // names requested with Look; the only entries if the directory may not be listed
-	listed   bool            // a member has requested the listing
+	mu               sync.Mutex      // held while the directory is read; guards the next four fields
+	loaded           bool            // the listing has been read from disk
+	listing          tree.Folder     // the cached listing; its Entries are shared with callers and never modified
+	lookedUp         map[string]bool // names requested with Look; the only entries if the directory may not be listed
+	listingRequested bool            // a member has requested the listing
 
 	// The remaining fields are guarded by Machine.mu.
 	changedSeq    uint64            // the sequence number of the listing's latest change
@@ -52,7 +52,7 @@ func (m *Machine) List(dir string) (tree.Folder, error) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.listed = true
+	f.listingRequested = true
 	if names := m.staleNamesOf(f); !f.loaded || len(names) > 0 {
 		err = m.update(f, names, "")
 	}
@@ -145,7 +145,7 @@ func (m *Machine) update(f *dirState, names map[string]bool, first string) error
 			other = true
 			f.noteChange(name, next)
 			if d.writable && a.Type() == tree.TypeFile && a.Size == 0 && b.Size > 0 {
-				m.noteFilled(f, name, next)
+				m.noteFormerlyEmptyChanged(f, name, next)
 			}
 		}
 		if a.Type() == tree.TypeFolder && (a.Ino != b.Ino || a.Dev != b.Dev) {
@@ -200,14 +200,14 @@ func entryOf(all []tree.Entry, name string) (e tree.Entry) {
 
 // A dirReader reads the entries of one open directory.
 type dirReader struct {
-	machine          *Machine
-	state            *dirState
-	fd               int // the open directory, or -1 if it is missing or is shown as empty
-	self             tree.Entry
-	missing, partial bool
-	private          bool // only public files are shared here, and other users may not search the directory
-	writable         bool // members may change the files in the directory
-	buffer           []byte
+	machine              *Machine
+	state                *dirState
+	fd                   int // the open directory, or -1 if it is missing or is shown as empty
+	self                 tree.Entry
+	missing, partial     bool
+	unsearchableByOthers bool // only public files are shared here, and other users may not search the directory
+	writable             bool // members may change the files in the directory
+	buffer               []byte
 }
 
 func (d *dirReader) close() {
@@ -245,8 +245,8 @@ func (m *Machine) openDir(f *dirState) (*dirReader, error) {
 		m.allowLinkTargets()
 		rights = m.accessTo(f.path, st.Mode)
 	}
-	d.private = m.accessTo(f.path, tree.TypeFolder|0o777)&publicOnly != 0 && !isWorldSearchable(f.path)
-	d.self.Withheld, d.writable = rights&mayList == 0 || d.private, rights&mayWrite != 0
+	d.unsearchableByOthers = m.accessTo(f.path, tree.TypeFolder|0o777)&publicOnly != 0 && !isWorldSearchable(f.path)
+	d.self.Withheld, d.writable = rights&mayList == 0 || d.unsearchableByOthers, rights&mayWrite != 0
 	d.partial = d.self.Withheld || unix.Faccessat(fd, ".", unix.R_OK, unix.AT_EACCESS) != nil
 	return d, nil
 }
@@ -362,9 +362,9 @@ func (d *dirReader) visibleEntry(name string, st *unix.Stat_t) (e tree.Entry, ok
 		e.Link = string(d.buffer[:max(n, 0)])
 		return e, err == nil
 	case tree.TypeFolder:
-		e.Withheld = rights&mayList == 0 || d.private
+		e.Withheld = rights&mayList == 0 || d.unsearchableByOthers
 	default:
-		e.Withheld = rights&(mayRead|mayReadSettings|perMachine) == 0 || d.private
+		e.Withheld = rights&(mayRead|mayReadSettings|perMachine) == 0 || d.unsearchableByOthers
 	}
 	return e, true
 }

@@ -21,7 +21,7 @@ import (
 // must close it.
 type Machine struct {
 	scopeMu     sync.RWMutex
-	scope       scope
+	scope       projectRules
 	linksOnce   sync.Once
 	linkTargets []string // targets of the project's symbolic links; written once, under linksOnce
 
@@ -31,9 +31,9 @@ type Machine struct {
 	numLookups int                  // how many names members have looked up or cached, in all directories
 	watcher
 
-	dirsWithReads []*dirState   // directories with files that members have cached; append-only, guarded by mu
-	checkMu       sync.Mutex    // serializes the calls of CheckReads
-	numChecks     atomic.Uint64 // how many checks of cached files CheckReads has begun
+	dirsWithCachedFiles  []*dirState   // directories with files that members have cached; append-only, guarded by mu
+	checkMu              sync.Mutex    // serializes the calls of CheckReads
+	numReadChecksStarted atomic.Uint64 // how many checks of cached files CheckReads has begun
 }
 
 // Open returns the view of this machine for the commands of a project. The error wraps errors.ErrUnsupported if this
@@ -65,8 +65,8 @@ func (m *Machine) Name(args []string) (drop func()) {
 		m.scopeMu.Lock()
 		defer m.scopeMu.Unlock()
 		for _, at := range all {
-			if m.scope.named[at] += by; m.scope.named[at] == 0 {
-				delete(m.scope.named, at)
+			if m.scope.namedPathCounts[at] += by; m.scope.namedPathCounts[at] == 0 {
+				delete(m.scope.namedPathCounts, at)
 			}
 		}
 	}
@@ -111,7 +111,7 @@ func (m *Machine) addVenvs(venvs []string) {
 func (m *Machine) Advise(needs []Need) []string {
 	m.scopeMu.RLock()
 	defer m.scopeMu.RUnlock()
-	return m.scope.advise(needs)
+	return m.scope.pathsToShow(needs)
 }
 
 // ID returns a number that distinguishes this Machine from all others on the home node.
@@ -202,7 +202,7 @@ func (m *Machine) ForResult() func(at string, mode uint32) error {
 	return func(at string, mode uint32) error {
 		err := m.mayChange(at, mode)
 		if dir := path.Dir(at); err == nil && mode != 0 && !reached[dir] { // an unreachable path needs no deletion
-			err = checkReachable(dir, at)
+			err = checkNoSymlinkInDir(dir, at)
 			reached[dir] = err == nil
 		}
 		if err == nil && mode&tree.TypeMask == tree.TypeFolder {
@@ -226,8 +226,8 @@ func (m *Machine) mayChange(at string, mode uint32) error {
 	return nil
 }
 
-// checkReachable returns an error if dir, the parent of at, cannot be reached without following a symbolic link.
-func checkReachable(dir, at string) error {
+// checkNoSymlinkInDir returns an error if dir, the parent of at, cannot be reached without following a symbolic link.
+func checkNoSymlinkInDir(dir, at string) error {
 	for up := range ancestors(dir) {
 		fd, err := openPath(up, unix.O_PATH|unix.O_DIRECTORY)
 		if err == nil {
@@ -335,7 +335,7 @@ func (m *Machine) open(at string, e *tree.Entry) (*os.File, error) {
 		return nil, err
 	}
 	if m.accessTo(at, st.Mode)&perMachine != 0 {
-		return sealedFile(nil, at, &st)
+		return newSealedMemFile(nil, at, &st)
 	}
 	if !m.canSend(at, &st) {
 		return nil, ErrWithheld
@@ -387,7 +387,7 @@ func (m *Machine) screenFile(f *os.File, at string, st *unix.Stat_t) (*os.File, 
 		return f, nil
 	}
 	defer f.Close()
-	if hasRights || st.Size > maxSettingsSize {
+	if hasRights || st.Size > maxSettingsFileSize {
 		return nil, ErrWithheld
 	}
 	text := make([]byte, st.Size+1)
@@ -397,11 +397,11 @@ func (m *Machine) screenFile(f *os.File, at string, st *unix.Stat_t) (*os.File, 
 	if HasSecret(text[:n]) {
 		return nil, ErrWithheld
 	}
-	return sealedFile(text[:n], at, st)
+	return newSealedMemFile(text[:n], at, st)
 }
 
-// sealedFile returns an immutable in-memory file with the given contents and the modification time in st.
-func sealedFile(text []byte, at string, st *unix.Stat_t) (*os.File, error) {
+// newSealedMemFile returns an immutable in-memory file with the given contents and the modification time in st.
+func newSealedMemFile(text []byte, at string, st *unix.Stat_t) (*os.File, error) {
 	fd, err := unix.MemfdCreate("settings", unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING)
 	if err != nil {
 		return nil, err

@@ -33,8 +33,8 @@ func (m *mountTable) close() {
 	}
 }
 
-// changed returns the mount points that have changed since the previous call.
-func (m *mountTable) changed() (places []string) {
+// takeChangedMountPoints returns the mount points that have changed since the previous call.
+func (m *mountTable) takeChangedMountPoints() (places []string) {
 	ask := []unix.PollFd{{Fd: int32(m.fd), Events: unix.POLLPRI}} // poll ignores a negative descriptor
 	if n, err := unix.Poll(ask, 0); n <= 0 || err != nil || ask[0].Revents&unix.POLLPRI == 0 {
 		return nil

@@ -90,9 +90,9 @@ var (
 	autorunDirs = newNameSet(`.ssh .gnupg .vim .emacs.d .vscode .config/fish .config/autostart .config/systemd .config/environment.d .config/nvim .config/git .config/direnv .husky .githooks`)
 )
 
-// secretIndex returns the index of the first path element that marks a secret, or -1 if there is none. dir reports that
+// secretComponentIndex returns the index of the first path element that marks a secret, or -1 if there is none. dir reports that
 // the path is a directory.
-func secretIndex(parts []string, dir bool) int {
+func secretComponentIndex(parts []string, dir bool) int {
 	up := ""
 	for i, p := range parts {
 		p = foldName(p)
@@ -100,7 +100,7 @@ func secretIndex(parts []string, dir bool) int {
 		switch {
 		case folder && secretDirs.has(up, p), !folder && secretFiles.has(up, p):
 			return i
-		case strings.HasPrefix(p, ".env") && !isSample(p) && !(i < len(parts)-1 && venvEntries[foldName(parts[i+1])]):
+		case strings.HasPrefix(p, ".env") && !hasSampleExtension(p) && !(i < len(parts)-1 && venvEntries[foldName(parts[i+1])]):
 			return i
 		}
 		up = p
@@ -115,7 +115,7 @@ func IsInternalName(name string) bool { return name == ".filch" || strings.HasPr
 // a secret.
 var venvEntries = map[string]bool{"bin": true, "lib": true, "lib64": true, "include": true, "share": true, "pyvenv.cfg": true}
 
-func isSample(name string) bool {
+func hasSampleExtension(name string) bool {
 	switch path.Ext(name) {
 	case ".example", ".sample", ".template", ".dist":
 		return true
@@ -123,9 +123,9 @@ func isSample(name string) bool {
 	return false
 }
 
-// autorunIndex returns the index of the first path element through which a program could start automatically on the
+// autorunComponentIndex returns the index of the first path element through which a program could start automatically on the
 // home machine, or -1 if there is none. dir reports that the path is a directory.
-func autorunIndex(parts []string, dir bool) int {
+func autorunComponentIndex(parts []string, dir bool) int {
 	// git is the index of the latest git directory, and within reports that the path is in its modules or worktrees.
 	up, git, within := "", -1, false
 	for i, p := range parts {

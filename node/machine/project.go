@@ -42,12 +42,12 @@ func (p *Project) Named() ([]string, error) {
 }
 
 const (
-	maxLinkSearch = 1_000_000 // how many files of a project are searched for symbolic links
-	maxWords      = 100_000   // how many words of a command line are examined as paths
+	maxLinkSearchFiles      = 1_000_000 // how many files of a project are searched for symbolic links
+	maxCommandWordsExamined = 100_000   // how many words of a command line are examined as paths
 )
 
 // A scope combines the access rules for a project with its location.
-type scope struct {
+type projectRules struct {
 	*rules
 	home        string // the user's home directory, or ""
 	dir         string // the commands' working directory
@@ -58,7 +58,7 @@ type scope struct {
 
 // scope examines the disk to compute the paths that other machines may read and change. It does not add the targets of
 // the project's symbolic links.
-func (p *Project) scope() (s scope, err error) {
+func (p *Project) scope() (s projectRules, err error) {
 	env := p.Env
 	if env == nil {
 		env = os.Environ()
@@ -80,22 +80,22 @@ func (p *Project) scope() (s scope, err error) {
 	s.rules = newRules(s.home)
 	if u, err := user.LookupId(strconv.Itoa(os.Geteuid())); err == nil { // Java accesses this directory at startup
 		at := "/tmp/hsperfdata_" + u.Username
-		s.areas[at], s.cache[at] = perMachine|mayList, true
+		s.areas[at], s.toolCacheDirs[at] = perMachine|mayList, true
 	}
-	s.followAreaLinks()
+	s.shareHomeLinkTargets()
 	for _, at := range p.Never {
 		s.excluded[realPath(at)] = true
 	}
 	s.addProjectRoot(realPath(p.Above))
 	for _, at := range filepath.SplitList(vars["PATH"]) {
 		if filepath.IsAbs(at) {
-			s.addPrograms(realPath(at), true)
+			s.shareProgramDir(realPath(at), true)
 		}
 	}
 	for _, name := range programDirVars {
 		for _, at := range filepath.SplitList(vars[name]) {
 			if at = realPath(at); filepath.IsAbs(at) {
-				s.addPrograms(at, false)
+				s.shareProgramDir(at, false)
 			}
 		}
 	}
@@ -103,7 +103,7 @@ func (p *Project) scope() (s scope, err error) {
 		if venv, ok := strings.CutPrefix(show, venvPrefix+"/"); ok {
 			s.addVenv("/" + venv)
 		} else if s.showAll = s.showAll || show == "all"; show != "all" {
-			s.named[realPath(s.absolute(show))]++
+			s.namedPathCounts[realPath(s.absolute(show))]++
 		}
 	}
 	return s, nil
@@ -114,7 +114,7 @@ var programDirVars = []string{"VIRTUAL_ENV", "CONDA_PREFIX", "PYENV_ROOT", "PYTH
 	"RUSTUP_HOME", "NVM_DIR", "NODE_PATH", "JAVA_HOME", "GEM_HOME", "GEM_PATH", "JULIA_DEPOT_PATH"}
 
 // absolute resolves a word of a command line to an absolute path, as the commands would.
-func (s *scope) absolute(word string) string {
+func (s *projectRules) absolute(word string) string {
 	if rest, ok := strings.CutPrefix(word, "~/"); ok {
 		return filepath.Join(s.home, rest)
 	}
@@ -136,9 +136,9 @@ func realPath(at string) string {
 	return at
 }
 
-// followAreaLinks finds the shared paths below HOME that are symbolic links, and gives each target the rights of its
+// shareHomeLinkTargets finds the shared paths below HOME that are symbolic links, and gives each target the rights of its
 // link. Settings are often links into another directory.
-func (s *scope) followAreaLinks() {
+func (s *projectRules) shareHomeLinkTargets() {
 	for _, at := range slices.Sorted(maps.Keys(s.areas)) {
 		if at == s.home || !isWithin(s.home, at) {
 			continue
@@ -146,19 +146,19 @@ func (s *scope) followAreaLinks() {
 		if to, err := filepath.EvalSymlinks(at); err == nil && to != at && !s.isTooBroad(to) && !s.isSecret(to) {
 			rights := s.areas[at]
 			s.allow(to, rights)
-			s.cache[to] = s.cache[at]
+			s.toolCacheDirs[to] = s.toolCacheDirs[at]
 		}
 	}
 }
 
 // isSecret reports whether a path is hidden from members unless the user names it.
-func (s *scope) isSecret(at string) bool {
-	top, _ := s.area(at)
-	return s.isExcluded(at) || s.isRestricted(at, top, "", true, secretIndex) || s.isRestricted(at, top, "", false, secretIndex)
+func (s *projectRules) isSecret(at string) bool {
+	top, _ := s.enclosingArea(at)
+	return s.isExcluded(at) || s.isRestricted(at, top, "", true, secretComponentIndex) || s.isRestricted(at, top, "", false, secretComponentIndex)
 }
 
 // isTooBroad reports whether a directory contains the user's home directory, or is shared by all users.
-func (s *scope) isTooBroad(at string) bool {
+func (s *projectRules) isTooBroad(at string) bool {
 	_, shared := systemAreas[at]
 	return shared || isWithin(at, s.home) || slices.Contains([]string{"/", "/home", "/root", "/var", "/run", "/mnt", "/media", "/srv"}, at)
 }
@@ -166,7 +166,7 @@ func (s *scope) isTooBroad(at string) bool {
 // addProjectRoot finds the project's root and shares it. The root is the git work tree that contains the working
 // directory, or else the working directory itself. If above contains that root, it takes its place. A directory that is
 // too broad is never the root.
-func (s *scope) addProjectRoot(above string) {
+func (s *projectRules) addProjectRoot(above string) {
 	for at := s.dir; !s.isTooBroad(at) && s.projectRoot == ""; at = filepath.Dir(at) {
 		info, err := os.Lstat(filepath.Join(at, ".git"))
 		if err != nil || !isOwnedByUser(info) {
@@ -219,9 +219,9 @@ func gitCommonDir(tree string) string {
 	return at
 }
 
-// addPrograms lets members read a directory with programs or packages. If path is set, the directory is in PATH:
+// shareProgramDir lets members read a directory with programs or packages. If path is set, the directory is in PATH:
 // members may then also read the installation that it belongs to, and may not change the directory.
-func (s *scope) addPrograms(at string, path bool) {
+func (s *projectRules) shareProgramDir(at string, path bool) {
 	if s.isTooBroad(at) || isWithin(at, s.projectRoot) || s.isSecret(at) {
 		return
 	}
@@ -229,7 +229,7 @@ func (s *scope) addPrograms(at string, path bool) {
 	if !path {
 		return
 	}
-	s.pathDirs[foldPath(at)] = true
+	s.searchPathDirs[foldPath(at)] = true
 	s.addLinkedPrograms(at)
 	up := filepath.Dir(at)
 	if name := filepath.Base(at); name != "bin" && name != "sbin" || up == filepath.Join(s.home, ".local") {
@@ -237,14 +237,14 @@ func (s *scope) addPrograms(at string, path bool) {
 	}
 	for _, beside := range []string{"lib", "lib64", "libexec", "pyvenv.cfg", "conda-meta"} {
 		if _, err := os.Stat(filepath.Join(up, beside)); err == nil {
-			s.addPrograms(up, false)
+			s.shareProgramDir(up, false)
 			return
 		}
 	}
 }
 
 // addLinkedPrograms lets members read the programs below HOME that the symbolic links in a PATH directory point to.
-func (s *scope) addLinkedPrograms(dir string) {
+func (s *projectRules) addLinkedPrograms(dir string) {
 	if !isWithin(s.home, dir) {
 		return
 	}
@@ -265,8 +265,8 @@ func (s *scope) addLinkedPrograms(dir string) {
 
 // findLinks returns the targets of the project's symbolic links that lie outside the project. It omits targets that are
 // secret or too broad, and links that results have created.
-func (s *scope) findLinks(made func(link fs.DirEntry, to string) bool) (all []string) {
-	left := maxLinkSearch
+func (s *projectRules) findLinks(made func(link fs.DirEntry, to string) bool) (all []string) {
+	left := maxLinkSearchFiles
 	_ = filepath.WalkDir(s.projectRoot, func(at string, d fs.DirEntry, err error) error {
 		if left--; left < 0 {
 			return filepath.SkipAll
@@ -288,15 +288,15 @@ func (s *scope) findLinks(made func(link fs.DirEntry, to string) bool) (all []st
 
 // namedPaths returns the paths that appear in a command line, other than those that members may read and change anyway.
 // venvs are the Python virtual environments that the line refers to and that have not been added yet.
-func (s *scope) namedPaths(args []string) (all, venvs []string) {
+func (s *projectRules) namedPaths(args []string) (all, venvs []string) {
 	seen, folders := make(map[string]bool), make(map[string]string)
 	unnamed := *s.rules // ignore paths of other command lines, which may be dropped sooner
-	unnamed.named = nil
+	unnamed.namedPathCounts = nil
 	add := func(word string) {
 		if i := strings.IndexAny(word, "*?["); i >= 0 {
 			word = word[:strings.LastIndex(word[:i], "/")+1]
 		}
-		if word == "" || seen[word] || len(seen) > maxWords || len(word) > 4096 || strings.ContainsRune(word, 0) {
+		if word == "" || seen[word] || len(seen) > maxCommandWordsExamined || len(word) > 4096 || strings.ContainsRune(word, 0) {
 			return
 		}
 		seen[word] = true

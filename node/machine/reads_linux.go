@@ -38,33 +38,33 @@ func (m *Machine) WasRead(at string) {
 func (m *Machine) trackReads(f *dirState) {
 	if f.cachedFiles == nil {
 		f.cachedFiles, f.formerlyEmpty = make(map[string]bool), make(map[string]uint64)
-		m.dirsWithReads = append(m.dirsWithReads, f)
+		m.dirsWithCachedFiles = append(m.dirsWithCachedFiles, f)
 	}
 }
 
-// noteFilled records that a formerly empty file has changed, with the sequence number of that change. Members never
+// noteFormerlyEmptyChanged records that a formerly empty file has changed, with the sequence number of that change. Members never
 // request the contents of an empty file, so any of their commands may have read it. m.mu must be held.
-func (m *Machine) noteFilled(f *dirState, name string, when uint64) {
-	if m.trackReads(f); len(f.formerlyEmpty) < maxFilled {
+func (m *Machine) noteFormerlyEmptyChanged(f *dirState, name string, when uint64) {
+	if m.trackReads(f); len(f.formerlyEmpty) < maxFormerlyEmptyFiles {
 		f.formerlyEmpty[name] = when
 	}
 }
 
-// maxFilled bounds the formerly empty files that are remembered for each directory.
-const maxFilled = 10_000
+// maxFormerlyEmptyFiles bounds the formerly empty files that are remembered for each directory.
+const maxFormerlyEmptyFiles = 10_000
 
 // CheckReads finds cached files that have changed without an event, so that the next call of Changed reports them.
 func (m *Machine) CheckReads() {
-	before := m.numChecks.Load()
+	before := m.numReadChecksStarted.Load()
 	m.checkMu.Lock()
 	defer m.checkMu.Unlock()
-	if m.numChecks.Load() != before {
+	if m.numReadChecksStarted.Load() != before {
 		return // a check that began after this call has already examined the files
 	}
-	m.numChecks.Add(1)
+	m.numReadChecksStarted.Add(1)
 	m.mu.Lock()
 	m.drainEvents()
-	folders := m.dirsWithReads
+	folders := m.dirsWithCachedFiles
 	m.mu.Unlock()
 	for _, f := range folders {
 		m.checkDirReads(f)
@@ -120,8 +120,8 @@ func (m *Machine) checkDirReads(f *dirState) {
 	}
 }
 
-// noteClosed records that a process has closed a file that it had open for writing. Machine.mu must be held.
-func (f *dirState) noteClosed(name string) {
+// noteClosedByWriter records that a process has closed a file that it had open for writing. Machine.mu must be held.
+func (f *dirState) noteClosedByWriter(name string) {
 	if _, cached := f.cachedFiles[name]; cached {
 		f.cachedFiles[name] = true
 	}
@@ -137,7 +137,7 @@ func (m *Machine) Edited(since uint64, began time.Time) (map[string]tree.Entry, 
 		return nil, err
 	}
 	m.mu.Lock()
-	folders := m.dirsWithReads
+	folders := m.dirsWithCachedFiles
 	m.mu.Unlock()
 	edited := make(map[string]tree.Entry)
 	for _, f := range folders {

@@ -76,19 +76,19 @@ func HasCacheName(at string) bool {
 // rules decide which files of this machine a member may read and change. They use only paths and modes, and open no
 // files. All paths are absolute and free of symbolic links.
 type rules struct {
-	areas    map[string]access
-	named    map[string]int  // how often the user has named each path, in a command line or with --show
-	showAll  bool            // the user passed --show all
-	excluded map[string]bool // paths that are never shared, even if they are named
-	pathDirs map[string]bool // the directories in PATH, folded with foldPath
-	cache    map[string]bool
+	areas           map[string]access
+	namedPathCounts map[string]int  // how often the user has named each path, in a command line or with --show
+	showAll         bool            // the user passed --show all
+	excluded        map[string]bool // paths that are never shared, even if they are named
+	searchPathDirs  map[string]bool // the directories in PATH, folded with foldPath
+	toolCacheDirs   map[string]bool
 
 	cacheParents map[string]bool // ancestors of caches, which tools create along with them
 }
 
 // newRules returns the access rules, without a project, for a user with the given home directory. home may be "".
 func newRules(home string) *rules {
-	r := &rules{areas: maps.Clone(systemAreas), cache: make(map[string]bool), cacheParents: make(map[string]bool), named: make(map[string]int), excluded: make(map[string]bool), pathDirs: make(map[string]bool)}
+	r := &rules{areas: maps.Clone(systemAreas), toolCacheDirs: make(map[string]bool), cacheParents: make(map[string]bool), namedPathCounts: make(map[string]int), excluded: make(map[string]bool), searchPathDirs: make(map[string]bool)}
 	if home == "" || home == "/" {
 		return r
 	}
@@ -104,7 +104,7 @@ func newRules(home string) *rules {
 	}
 	for _, p := range strings.Fields(homeCaches + " " + volatileCaches) {
 		r.allow(path.Join(home, p), mayRead)
-		r.cache[path.Join(home, p)] = true
+		r.toolCacheDirs[path.Join(home, p)] = true
 		for up := path.Dir(p); up != "."; up = path.Dir(up) {
 			r.cacheParents[path.Join(home, up)] = true
 		}
@@ -128,7 +128,7 @@ func ancestors(at string) func(func(string) bool) {
 
 // allow adds rights to a path and to everything below it.
 func (r *rules) allow(at string, rights access) {
-	_, has := r.area(at)
+	_, has := r.enclosingArea(at)
 	r.areas[at] = has
 	for in := range r.areas {
 		if isWithin(at, in) {
@@ -137,9 +137,9 @@ func (r *rules) allow(at string, rights access) {
 	}
 }
 
-// area returns the deepest path that has rights of its own (an area) and that is or contains at, together with these
+// enclosingArea returns the deepest path that has rights of its own (an area) and that is or contains at, together with these
 // rights.
-func (r *rules) area(at string) (top string, rights access) {
+func (r *rules) enclosingArea(at string) (top string, rights access) {
 	for top = range ancestors(at) {
 		if rights, ok := r.areas[top]; ok {
 			return top, rights
@@ -151,9 +151,9 @@ func (r *rules) area(at string) (top string, rights access) {
 // namedAncestor returns the deepest path that the user has named and that is or contains at. It returns "" if there is
 // none.
 func (r *rules) namedAncestor(at string) string {
-	if len(r.named) > 0 {
+	if len(r.namedPathCounts) > 0 {
 		for up := range ancestors(at) {
-			if r.named[up] > 0 {
+			if r.namedPathCounts[up] > 0 {
 				return up
 			}
 		}
@@ -199,7 +199,7 @@ func (r *rules) isRestricted(at, top, named string, folder bool, find func(parts
 
 // accessTo returns the rights that members have to a path with the given mode.
 func (r *rules) accessTo(at string, mode uint32) access {
-	top, rights := r.area(at)
+	top, rights := r.enclosingArea(at)
 	if rights&perMachine != 0 {
 		return rights
 	}
@@ -211,7 +211,7 @@ func (r *rules) accessTo(at string, mode uint32) access {
 		rights = rights&^(publicOnly|mayReadSettings) | mayList | mayRead | mayWrite
 	}
 	folder := mode&tree.TypeMask == tree.TypeFolder
-	if r.isRestricted(at, top, named, folder, secretIndex) || rights&publicOnly != 0 && mode&everyoneRead == 0 {
+	if r.isRestricted(at, top, named, folder, secretComponentIndex) || rights&publicOnly != 0 && mode&everyoneRead == 0 {
 		rights &^= mayList | mayRead | mayReadSettings
 	}
 	// Another node would run this setuid or setgid program without its privileges.
@@ -226,14 +226,14 @@ func (r *rules) accessTo(at string, mode uint32) access {
 
 // needsSecretScan reports whether a file's contents must be scanned for secrets before it is shared.
 func (r *rules) needsSecretScan(at string) bool {
-	_, rights := r.area(at)
+	_, rights := r.enclosingArea(at)
 	up, name := path.Split(at)
-	return !r.showAll && r.named[at] == 0 && (rights&mayReadSettings != 0 || settingsFiles.has(foldName(path.Base(up)), foldName(name)))
+	return !r.showAll && r.namedPathCounts[at] == 0 && (rights&mayReadSettings != 0 || settingsFiles.has(foldName(path.Base(up)), foldName(name)))
 }
 
 // mayChange reports whether a result file with the given mode may create or replace a path.
 func (r *rules) mayChange(at string, mode uint32) bool {
-	top, rights := r.area(at)
+	top, rights := r.enclosingArea(at)
 	if rights&perMachine != 0 || r.isExcluded(at) || mode&tree.TypeMask == tree.TypeFile && mode&setID != 0 {
 		return false
 	}
@@ -246,12 +246,12 @@ func (r *rules) mayChange(at string, mode uint32) bool {
 	}
 	all := foldPath(at)
 	for up := range ancestors(at) {
-		if r.pathDirs[all] && len(named) < len(up) {
+		if r.searchPathDirs[all] && len(named) < len(up) {
 			return false
 		}
 		all = all[:max(strings.LastIndexByte(all, '/'), 0)]
 	}
-	return !r.isRestricted(at, top, named, mode&tree.TypeMask == tree.TypeFolder, autorunIndex)
+	return !r.isRestricted(at, top, named, mode&tree.TypeMask == tree.TypeFolder, autorunComponentIndex)
 }
 
 func foldPath(at string) string {
@@ -265,7 +265,7 @@ func foldPath(at string) string {
 // isCache reports whether a path is in a cache, where new files stay on the node that created them.
 func (r *rules) isCache(at string) bool {
 	for up := range ancestors(at) {
-		if r.cache[up] || cacheNames[path.Base(up)] {
+		if r.toolCacheDirs[up] || cacheNames[path.Base(up)] {
 			return true
 		}
 	}

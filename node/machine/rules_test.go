@@ -13,10 +13,10 @@ func TestRules(t *testing.T) {
 	r := newRules(home)
 	r.allow(project, mayList|mayRead|mayWrite)
 	r.allow("/data/linked", mayList|mayRead)
-	r.pathDirs[project+"/node_modules/.bin"] = true
+	r.searchPathDirs[project+"/node_modules/.bin"] = true
 	r.excluded["/home/ann/src/p/state"] = true
 	for _, at := range []string{"/home/ann/data", "/home/ann/.aws", "/home/ann/out/new", project + "/.env.local", project + "/sub/.git", project + "/vendor/.git/hooks", "/etc/shadow", "/home/ann/state"} {
-		r.named[at]++
+		r.namedPathCounts[at]++
 	}
 	const file, secretFile, program, setuid, dir, closedDir = 0o100644, 0o100600, 0o100755, 0o104755, 0o040755, 0o040700
 	for _, test := range []struct {

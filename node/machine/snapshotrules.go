@@ -30,7 +30,7 @@ func HashName(name string) uint64 {
 const (
 	ruleArea = iota
 	ruleNamed
-	ruleNever
+	ruleExcluded
 	rulePathDir
 	ruleCache
 	ruleCacheParent
@@ -50,7 +50,7 @@ func (k *Kept) Code(c *pack.Coder) {
 	extra := c.Open(4)
 	if k.rules == nil {
 		k.rules = &rules{
-			areas: make(map[string]access), named: make(map[string]int), excluded: make(map[string]bool), pathDirs: make(map[string]bool), cache: make(map[string]bool), cacheParents: make(map[string]bool),
+			areas: make(map[string]access), namedPathCounts: make(map[string]int), excluded: make(map[string]bool), searchPathDirs: make(map[string]bool), toolCacheDirs: make(map[string]bool), cacheParents: make(map[string]bool),
 		}
 	}
 	c.Text(&k.Tree, maxRulePathLen)
@@ -75,10 +75,10 @@ func (r *rules) flatten() (all []pathRule) {
 	for at, rights := range r.areas {
 		all = append(all, pathRule{at, ruleArea, uint8(rights)})
 	}
-	for at := range r.named {
+	for at := range r.namedPathCounts {
 		all = append(all, pathRule{at, ruleNamed, 0})
 	}
-	for kind, of := range map[uint8]map[string]bool{ruleNever: r.excluded, rulePathDir: r.pathDirs, ruleCache: r.cache, ruleCacheParent: r.cacheParents} {
+	for kind, of := range map[uint8]map[string]bool{ruleExcluded: r.excluded, rulePathDir: r.searchPathDirs, ruleCache: r.toolCacheDirs, ruleCacheParent: r.cacheParents} {
 		for at, is := range of {
 			if is {
 				all = append(all, pathRule{at, kind, 0})
@@ -95,13 +95,13 @@ func (r *rules) addAll(all []pathRule) {
 		case ruleArea:
 			r.areas[one.path] = access(one.rights)
 		case ruleNamed:
-			r.named[one.path] = 1
-		case ruleNever:
+			r.namedPathCounts[one.path] = 1
+		case ruleExcluded:
 			r.excluded[one.path] = true
 		case rulePathDir:
-			r.pathDirs[one.path] = true
+			r.searchPathDirs[one.path] = true
 		case ruleCache:
-			r.cache[one.path] = true
+			r.toolCacheDirs[one.path] = true
 		case ruleCacheParent:
 			r.cacheParents[one.path] = true
 		}
@@ -109,10 +109,10 @@ func (r *rules) addAll(all []pathRule) {
 }
 
 // exportRules returns a Kept with the scope's access rules. linked has the targets of the project's symbolic links.
-func (s *scope) exportRules(linked []string) *Kept {
+func (s *projectRules) exportRules(linked []string) *Kept {
 	of := *s.rules
-	of.areas, of.named = maps.Clone(of.areas), maps.Clone(of.named)
-	k := &Kept{Tree: s.projectRoot, rules: &of, Whole: slices.Concat(slices.Collect(maps.Keys(of.named)), linked)}
+	of.areas, of.namedPathCounts = maps.Clone(of.areas), maps.Clone(of.namedPathCounts)
+	k := &Kept{Tree: s.projectRoot, rules: &of, Whole: slices.Concat(slices.Collect(maps.Keys(of.namedPathCounts)), linked)}
 	if s.projectRoot != "" {
 		k.Whole = append(k.Whole, s.projectRoot)
 	}
@@ -154,12 +154,12 @@ func (k *Kept) Known() (folders, files []string) {
 
 // IsOwn reports whether each machine supplies its own contents for a path, as for /proc.
 func (k *Kept) IsOwn(at string) bool {
-	_, rights := k.rules.area(at)
+	_, rights := k.rules.enclosingArea(at)
 	return rights&perMachine != 0
 }
 
 // isInstalled implements Machine.IsInstalled.
 func (r *rules) isInstalled(at string) bool {
-	_, rights := r.area(at)
+	_, rights := r.enclosingArea(at)
 	return rights&mayWrite == 0 && rights&(mayList|mayRead) != 0
 }

@@ -32,7 +32,7 @@ func venvOf(at string, isDir bool) string {
 
 // addVenv lets members read a virtual environment and the Python installation that it is based on. It returns the paths
 // whose rights may have changed.
-func (s *scope) addVenv(venv string) []string {
+func (s *projectRules) addVenv(venv string) []string {
 	if s.venvs == nil {
 		s.venvs = make(map[string]bool)
 	}
@@ -46,7 +46,7 @@ func (s *scope) addVenv(venv string) []string {
 		all = append(all, filepath.Join(venv, name))
 	}
 	for _, at := range all {
-		s.addPrograms(at, false)
+		s.shareProgramDir(at, false)
 	}
 	return all
 }

@@ -85,7 +85,7 @@ func (c *Cluster) start() *node.Node {
 	for _, set := range c.setup {
 		set(i, &config)
 	}
-	if first := c.anyAlive(); first != nil {
+	if first := c.anyLiveNode(); first != nil {
 		join, err := first.JoinString(context.Background())
 		if err != nil {
 			c.t.Fatalf("node %d: %v", i, err)
@@ -130,7 +130,7 @@ func (c *Cluster) Nodes() (all []*node.Node) {
 	return all
 }
 
-func (c *Cluster) anyAlive() *node.Node {
+func (c *Cluster) anyLiveNode() *node.Node {
 	if all := c.Nodes(); len(all) > 0 {
 		return all[0]
 	}

@@ -15,26 +15,26 @@ import (
 // methods may be called concurrently.
 type Feed struct {
 	store     *Store
-	set       string
+	setName   string
 	members   []string
 	ctx       context.Context // cancelled by Close, or when the Store stops
 	cancel    context.CancelCauseFunc
 	sentBytes atomic.Int64
 
-	mu         sync.Mutex // guards the fields below
-	parts      []Part
-	added      map[Part]bool
-	numStored  []int   // for each member, how many of the job's files it has, counted from the first
-	memberErrs []error // for each member, the error of the last attempt to send it files
-	changed    chan struct{}
+	mu                sync.Mutex // guards the fields below
+	parts             []Part
+	added             map[Part]bool
+	numStoredByMember []int   // for each member, how many of the job's files it has, counted from the first
+	memberErrs        []error // for each member, the error of the last attempt to send it files
+	changed           chan struct{}
 }
 
 const (
 	// retryDelay is the delay before a failed attempt to send files to a member is repeated.
 	retryDelay = time.Second
-	// checkInterval is how often a member that has all files of a job is asked how many it has, in case its disk has
+	// replicaCheckInterval is how often a member that has all files of a job is asked how many it has, in case its disk has
 	// lost some.
-	checkInterval = 30 * time.Second
+	replicaCheckInterval = 30 * time.Second
 )
 
 // errClosed is the cancellation cause of a closed Feed.
@@ -44,8 +44,8 @@ var errClosed = errors.New("the job's files are no longer being replicated")
 // locally. Config.Needs must report the set until the Feed is closed.
 func (s *Store) Feed(set string, members []string, first []Part) *Feed {
 	f := &Feed{
-		store: s, set: set, members: members, added: make(map[Part]bool),
-		numStored: make([]int, len(members)), memberErrs: make([]error, len(members)), changed: make(chan struct{}),
+		store: s, setName: set, members: members, added: make(map[Part]bool),
+		numStoredByMember: make([]int, len(members)), memberErrs: make([]error, len(members)), changed: make(chan struct{}),
 	}
 	f.ctx, f.cancel = context.WithCancelCause(s.ctx)
 	f.Add(first...)
@@ -97,7 +97,7 @@ func (f *Feed) await(ctx context.Context, members int, givesUp bool) error {
 	defer f.mu.Unlock()
 	for count := len(f.parts); ; {
 		have := 0
-		for _, has := range f.numStored {
+		for _, has := range f.numStoredByMember {
 			if has >= count {
 				have++
 			}
@@ -154,7 +154,7 @@ func (f *Feed) Close() {
 	f.store.Sweep()
 	for _, m := range f.members {
 		// Members that miss this request check by themselves when they return.
-		f.store.spawn(func() { _, _ = f.store.query(f.store.ctx, m, request{Kind: requestSweep, Set: f.set}) })
+		f.store.spawn(func() { _, _ = f.store.query(f.store.ctx, m, request{Kind: requestSweep, Set: f.setName}) })
 	}
 }
 
@@ -162,14 +162,14 @@ func (f *Feed) Close() {
 func (f *Feed) replicateTo(i int) {
 	for f.ctx.Err() == nil {
 		f.mu.Lock()
-		first := f.numStored[i]
+		first := f.numStoredByMember[i]
 		some := f.parts[first:min(len(f.parts), first+maxBatchParts)]
 		f.mu.Unlock()
-		count, err := f.offer(f.members[i], some)
+		count, err := f.sendMissingParts(f.members[i], some)
 		f.mu.Lock()
 		if err == nil {
-			if f.numStored[i] += len(some); count < f.numStored[i] { // the member has lost files, so start over
-				f.numStored[i] = 0
+			if f.numStoredByMember[i] += len(some); count < f.numStoredByMember[i] { // the member has lost files, so start over
+				f.numStoredByMember[i] = 0
 			}
 		}
 		news := (err == nil) != (f.memberErrs[i] == nil)
@@ -188,13 +188,13 @@ func (f *Feed) replicateTo(i int) {
 
 // awaitNextOffer waits until it is time to offer files to member i again.
 func (f *Feed) awaitNextOffer(i int, failed bool) {
-	pause := checkInterval
+	pause := replicaCheckInterval
 	if failed {
 		pause = retryDelay
 	}
 	for late := time.After(pause); ; {
 		f.mu.Lock()
-		behind, changed := f.numStored[i] < len(f.parts), f.changed
+		behind, changed := f.numStoredByMember[i] < len(f.parts), f.changed
 		f.mu.Unlock()
 		if behind && !failed {
 			return
@@ -209,10 +209,10 @@ func (f *Feed) awaitNextOffer(i int, failed bool) {
 	}
 }
 
-// offer sends a member those of the given files that it lacks, and returns how many of the job's files it then has.
-func (f *Feed) offer(member string, some []Part) (count int, err error) {
-	err = f.store.exchange(f.ctx, member, request{Kind: requestOffer, Set: f.set, Parts: some}, func(t *timedStream, a response) error {
-		if err := f.store.sendAll(countingWriter{t, &f.sentBytes}, f.set, a.Lacks); err != nil {
+// sendMissingParts sends a member those of the given files that it lacks, and returns how many of the job's files it then has.
+func (f *Feed) sendMissingParts(member string, some []Part) (count int, err error) {
+	err = f.store.exchange(f.ctx, member, request{Kind: requestOffer, Set: f.setName, Parts: some}, func(t *timedStream, a response) error {
+		if err := f.store.sendAll(countingWriter{t, &f.sentBytes}, f.setName, a.Lacks); err != nil {
 			return err
 		}
 		a, err := t.readResponse()

@@ -97,8 +97,8 @@ type partSet struct {
 }
 
 const (
-	formatDir      = "1" // the subdirectory of Config.Dir for this version of the on-disk format
-	homeFilePrefix = "for-"
+	formatVersionDir = "1" // the subdirectory of Config.Dir for this version of the on-disk format
+	homeFilePrefix   = "for-"
 
 	// sweepInterval is how often a member asks the home nodes whether they still need the files that it stores for
 	// them.
@@ -134,7 +134,7 @@ func Open(c Config) *Store {
 	return s
 }
 
-func (s *Store) setDir(set string) string { return filepath.Join(s.Dir, formatDir, set) }
+func (s *Store) setDir(set string) string { return filepath.Join(s.Dir, formatVersionDir, set) }
 
 // Path returns the path of one file in a job's set. The caller may read or link the file while Config.Needs reports the
 // set.
@@ -346,7 +346,7 @@ func (s *Store) sweep(ctx context.Context, name string, silent map[string]bool) 
 	s.mu.Unlock()
 	maps.DeleteFunc(over, func(home string, offered time.Time) bool {
 		if !silent[home] {
-			a, err := s.query(ctx, home, request{Kind: requestNeed, Set: name})
+			a, err := s.query(ctx, home, request{Kind: requestIsSetNeeded, Set: name})
 			if silent[home] = err != nil; err == nil {
 				return a.Needs
 			}

@@ -29,7 +29,7 @@ const Protocol = "/filch/parts/1"
 const (
 	requestOffer = iota + 1
 	requestFetch
-	requestNeed
+	requestIsSetNeeded
 	requestSweep
 )
 

@@ -27,10 +27,10 @@ import (
 )
 
 const (
-	maxPeaks     = 100  // measurements that are stored per program
-	maxPrograms  = 1000 // programs that are stored; the most recently measured stay
-	maxFileBytes = 4 << 20
-	maxUnsaved   = 10_000 // measurements that may wait in memory to be saved
+	maxPeaksPerProgram = 100  // measurements that are stored per program
+	maxPrograms        = 1000 // programs that are stored; the most recently measured stay
+	maxFileBytes       = 4 << 20
+	maxUnsaved         = 10_000 // measurements that may wait in memory to be saved
 
 	// saveInterval is how often Add saves the measurements to the file.
 	saveInterval = time.Minute
@@ -97,8 +97,8 @@ func (p *Peaks) Request(program string) int64 {
 	return known[(len(known)*percent+99)/100-1]
 }
 
-// maxDoublings is how many times a command may be restarted with twice its memory.
-const maxDoublings = 4
+// maxMemoryDoublings is how many times a command may be restarted with twice its memory.
+const maxMemoryDoublings = 4
 
 // Give sets the memory request in r to the 95th percentile of the program's peaks, and the limit to twice that. The
 // result is the number of restarts with more memory to allow in proc.Command. If the program has never been measured,
@@ -109,7 +109,7 @@ func (p *Peaks) Give(r *task.Resources, program string) (grow int) {
 		return 0
 	}
 	r.Memory, r.MemoryLimit = most, 2*most
-	return maxDoublings
+	return maxMemoryDoublings
 }
 
 // Save adds the measurements since the last Save to the file.
@@ -126,7 +126,7 @@ func (p *Peaks) Save() error {
 	all, order := readFile(p.path)
 	for _, f := range p.unsaved {
 		list := append(all[f.program], f.bytes)
-		all[f.program] = list[max(0, len(list)-maxPeaks):]
+		all[f.program] = list[max(0, len(list)-maxPeaksPerProgram):]
 		order = append(slices.DeleteFunc(order, func(name string) bool { return name == f.program }), f.program)
 	}
 	var b strings.Builder
@@ -169,7 +169,7 @@ func parse(text string) (all map[string][]int64, order []string) {
 			}
 		}
 		if name != "" && len(list) > 0 && all[name] == nil {
-			all[name] = list[max(0, len(list)-maxPeaks):]
+			all[name] = list[max(0, len(list)-maxPeaksPerProgram):]
 			order = append(order, name)
 		}
 	}

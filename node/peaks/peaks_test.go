@@ -40,7 +40,7 @@ func TestARequestIsThe95thPercentile(t *testing.T) {
 	if err := p.Save(); err != nil {
 		t.Fatal(err)
 	}
-	if all, _ := readFile(path); len(all["gcc"]) != maxPeaks || all["gcc"][98] != 1000 || all["gcc"][99] != 2000 {
+	if all, _ := readFile(path); len(all["gcc"]) != maxPeaksPerProgram || all["gcc"][98] != 1000 || all["gcc"][99] != 2000 {
 		t.Errorf("two processes: %v", all["gcc"])
 	}
 	if err := os.WriteFile(path, []byte("gcc\tmany\nnoise"), 0o600); err != nil {
@@ -60,7 +60,7 @@ func FuzzParse(f *testing.F) {
 			t.Fatalf("%d programs in an order of %d", len(all), len(order))
 		}
 		for name, list := range all {
-			if name == "" || len(list) == 0 || len(list) > maxPeaks || list[0] <= 0 {
+			if name == "" || len(list) == 0 || len(list) > maxPeaksPerProgram || list[0] <= 0 {
 				t.Fatalf("%q: %v", name, list)
 			}
 		}

@@ -24,8 +24,8 @@ const (
 	// written. Each takes up to PieceSize bytes.
 	maxBufferedPieces = 3
 
-	// maxIdleRounds is the number of rounds over all members without progress after which a fetch fails.
-	maxIdleRounds = 2
+	// maxRoundsWithoutProgress is the number of rounds over all members without progress after which a fetch fails.
+	maxRoundsWithoutProgress = 2
 )
 
 // A Member is a node that may have a file.
@@ -51,7 +51,7 @@ func (x *Exchange) Fetch(ctx context.Context, key Key, f store.File, from func()
 	if err != nil {
 		return nil, err
 	}
-	x.shareFetched(key, f)
+	x.shareWhileFetching(key, f)
 	s.Inspect(f)
 	for len(s.Missing(f)) > 0 {
 		if err = x.fetchOnce(ctx, key, f, func() error { return x.fetch(ctx, s, key, f, from()) }); err != nil {
@@ -103,7 +103,7 @@ func (x *Exchange) fetchOnce(ctx context.Context, key Key, f store.File, fetch f
 func (x *Exchange) fetch(ctx context.Context, s *store.Store, key Key, f store.File, from []Member) error {
 	why := make(map[Member]error)
 	missing := missingPieces(s, f)
-	for idle := 0; idle < maxIdleRounds; idle++ {
+	for idle := 0; idle < maxRoundsWithoutProgress; idle++ {
 		before := len(missing)
 		for _, member := range from {
 			if len(missing) == 0 {

@@ -271,11 +271,11 @@ func TestFetchedKeysAreBounded(t *testing.T) {
 	x := New(nil, nil)
 	f := store.File{Size: 1, Pieces: []store.Hash{{1}}}
 	x.Share(Key{}, f, nil)
-	x.shareFetched(Key{}, f)
+	x.shareWhileFetching(Key{}, f)
 	key := func(i int) (k Key) { binary.BigEndian.PutUint32(k[4:], uint32(i+1)); return k }
 	for i := range maxFetchedKeys + 10 {
-		x.shareFetched(key(i), f)
-		x.shareFetched(key(0), f)
+		x.shareWhileFetching(key(i), f)
+		x.shareWhileFetching(key(0), f)
 	}
 	if len(x.shares) != maxFetchedKeys+1 || x.shares[Key{}] == nil || x.shares[key(0)] == nil || x.shares[key(1)] != nil {
 		t.Errorf("%d keys", len(x.shares))

@@ -28,7 +28,7 @@ type Exchange struct {
 	dial      func(ctx context.Context, member string) (gossip.Stream, error)
 
 	mu     sync.Mutex // guards shares, fetchedKeys and activeFetches
-	shares map[Key]*share
+	shares map[Key]*sharedPieceSet
 	// fetchedKeys lists the keys of files that are shared only because this node fetched them, least recently fetched
 	// first.
 	fetchedKeys   list.List
@@ -40,11 +40,11 @@ type Exchange struct {
 // New returns an Exchange. open returns this process's store, and may open it on the first call. dial opens a stream
 // that the member passes to Serve.
 func New(open func() (*store.Store, error), dial func(ctx context.Context, member string) (gossip.Stream, error)) *Exchange {
-	return &Exchange{openStore: open, dial: dial, shares: make(map[Key]*share), activeFetches: make(map[store.Hash]*activeFetch)}
+	return &Exchange{openStore: open, dial: dial, shares: make(map[Key]*sharedPieceSet), activeFetches: make(map[store.Hash]*activeFetch)}
 }
 
 // A share is the set of file pieces that members may read with one key.
-type share struct {
+type sharedPieceSet struct {
 	pieces  map[store.Hash]sharedPiece
 	lruElem *list.Element // the key's element in Exchange.fetchedKeys; nil if Share was called for the key
 }
@@ -80,9 +80,9 @@ func (x *Exchange) Share(key Key, f store.File, from Source) {
 	s.add(f, from)
 }
 
-// shareFetched is like Share for a file that is being fetched. If there are more than maxFetchedKeys such keys, it
+// shareWhileFetching is like Share for a file that is being fetched. If there are more than maxFetchedKeys such keys, it
 // drops the least recently used.
-func (x *Exchange) shareFetched(key Key, f store.File) {
+func (x *Exchange) shareWhileFetching(key Key, f store.File) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	_, known := x.shares[key]
@@ -100,17 +100,17 @@ func (x *Exchange) shareFetched(key Key, f store.File) {
 }
 
 // shareOf returns the set of file pieces that is shared under key, creating it if necessary. x.mu must be held.
-func (x *Exchange) shareOf(key Key) *share {
+func (x *Exchange) shareOf(key Key) *sharedPieceSet {
 	s := x.shares[key]
 	if s == nil {
-		s = &share{pieces: make(map[store.Hash]sharedPiece)}
+		s = &sharedPieceSet{pieces: make(map[store.Hash]sharedPiece)}
 		x.shares[key] = s
 	}
 	return s
 }
 
 // add adds the pieces of f to the share. A piece that is already shared keeps its source.
-func (s *share) add(f store.File, from Source) {
+func (s *sharedPieceSet) add(f store.File, from Source) {
 	for i, h := range f.Pieces {
 		if _, known := s.pieces[h]; !known {
 			s.pieces[h] = sharedPiece{f.Piece(i), from}

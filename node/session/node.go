@@ -21,9 +21,9 @@ import (
 const (
 	// openTimeout is how long a run may take to open its job. It is short because the run is on the same machine.
 	openTimeout = 5 * time.Second
-	// describeTimeout is how long a run may take to send the definitions of tasks that a peer is to get. After a
+	// taskBodiesTimeout is how long a run may take to send the definitions of tasks that a peer is to get. After a
 	// timeout the peer asks again.
-	describeTimeout = time.Second
+	taskBodiesTimeout = time.Second
 	// idlePollInterval is how often the node checks whether peers still hold tasks of a paused job.
 	idlePollInterval = 20 * time.Millisecond
 )
@@ -125,20 +125,20 @@ type runSession struct {
 	report *Report
 	job    atomic.Pointer[home.Stream] // the run's job; nil until the run has opened it
 
-	lastHeard  time.Time // when data last arrived; only readLoop uses this and graceGiven
-	graceGiven bool      // the timeout for a silent run has been extended once; see Read
+	lastHeard              time.Time // when data last arrived; only readLoop uses this and silenceTimeoutExtended
+	silenceTimeoutExtended bool      // the timeout for a silent run has been extended once; see Read
 
-	mu              sync.Mutex      // guards the fields below
-	writeCond       sync.Cond       // signalled when there is data to write or closed is set
-	sendBuf         []byte          // encoded frames to send: at most one frameStart per core of the run, and answers
-	outcomes        []remoteOutcome // outcomes with outputs, which are sent in chunks between other frames
-	idlePending     bool            // once all outcomes are sent, tell the run that no peer holds a task
-	cancelRequested bool            // the run has cancelled its job
-	closed          bool
-	hasDeadline     bool                   // a read deadline is set, because the run is executing tasks
-	running         map[uint64]runningTask // the tasks that the run is executing, by index
-	lastQueryID     uint64
-	pendingQueries  map[uint64]chan string // unanswered requests for task definitions (frameDescribe), by ID
+	mu               sync.Mutex      // guards the fields below
+	writeCond        sync.Cond       // signalled when there is data to write or closed is set
+	sendBuf          []byte          // encoded frames to send: at most one frameStart per core of the run, and answers
+	outcomes         []remoteOutcome // outcomes with outputs, which are sent in chunks between other frames
+	idleFramePending bool            // once all outcomes are sent, tell the run that no peer holds a task
+	cancelRequested  bool            // the run has cancelled its job
+	closed           bool
+	hasReadDeadline  bool                   // a read deadline is set, because the run is executing tasks
+	running          map[uint64]runningTask // the tasks that the run is executing, by index
+	lastQueryID      uint64
+	pendingQueries   map[uint64]chan string // unanswered requests for task definitions (frameDescribe), by ID
 
 	pauseMu sync.Mutex // guards paused and silent, and orders the calls to the Stream; locked before mu
 	paused  bool       // the run has asked that no more tasks start
@@ -166,7 +166,7 @@ func (v *runSession) readLoop(ctx context.Context, r *bufio.Reader, s *home.Stre
 			}
 			return nil // the run disconnected
 		}
-		if err := v.noteActivity(s, f.kind == framePause); err != nil {
+		if err := v.resumeIfSilent(s, f.kind == framePause); err != nil {
 			return err
 		}
 		switch f.kind {
@@ -179,8 +179,8 @@ func (v *runSession) readLoop(ctx context.Context, r *bufio.Reader, s *home.Stre
 		case frameEnded:
 			v.handleEnded(&f)
 		case frameAnswer:
-			if f.nums[0] == failedCommandID {
-				v.report.add(f.text[0])
+			if f.nums[0] == failedCommandQueryID {
+				v.report.addFailedCommand(f.text[0])
 			}
 			v.mu.Lock()
 			if answer := v.pendingQueries[f.nums[0]]; answer != nil {
@@ -198,7 +198,7 @@ func (v *runSession) readLoop(ctx context.Context, r *bufio.Reader, s *home.Stre
 			}
 			err = s.Reads([]core.Files{{Span: core.Span{Lo: f.nums[0], Hi: f.nums[1]}, Bytes: int64(min(f.nums[2], 1<<62)), At: splitPeers(f.text[0])}})
 		case framePause:
-			parts.Go(func() { v.awaitIdle(ctx, s.ID) })
+			parts.Go(func() { v.reportWhenPeersIdle(ctx, s.ID) })
 		case frameCancel:
 			v.markCancelled()
 			err = s.Cancel()
@@ -213,8 +213,8 @@ func (v *runSession) readLoop(ctx context.Context, r *bufio.Reader, s *home.Stre
 	}
 }
 
-// awaitIdle waits until no peer holds a task of the job, and then has writeLoop tell the run (frameIdle).
-func (v *runSession) awaitIdle(ctx context.Context, id core.JobID) {
+// reportWhenPeersIdle waits until no peer holds a task of the job, and then has writeLoop tell the run (frameIdle).
+func (v *runSession) reportWhenPeersIdle(ctx context.Context, id core.JobID) {
 	tick := time.NewTicker(idlePollInterval)
 	defer tick.Stop()
 	for {
@@ -232,7 +232,7 @@ func (v *runSession) awaitIdle(ctx context.Context, id core.JobID) {
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.idlePending = true
+	v.idleFramePending = true
 	v.writeCond.Signal()
 }
 
@@ -266,8 +266,8 @@ func (v *runSession) Start(r core.Run, end func(steal.End)) {
 	}
 	defer v.mu.Unlock()
 	v.running[r.Piece.Lo] = runningTask{r.Piece, end}
-	if !v.hasDeadline {
-		v.hasDeadline = true
+	if !v.hasReadDeadline {
+		v.hasReadDeadline = true
 		_ = v.conn.SetReadDeadline(time.Now().Add(silenceTimeout))
 	}
 	v.sendLocked(frame{kind: frameStart, nums: [5]uint64{r.Piece.Lo, uint64(r.Fails)}})
@@ -303,7 +303,7 @@ func (v *runSession) Bodies(s core.Span, most int) ([][]byte, error) {
 	v.pendingQueries[q] = answer
 	v.sendLocked(frame{kind: frameDescribe, nums: [5]uint64{q, s.Lo, s.Hi, uint64(most)}})
 	v.mu.Unlock()
-	late := time.NewTimer(describeTimeout)
+	late := time.NewTimer(taskBodiesTimeout)
 	defer late.Stop()
 	select {
 	case text := <-answer:
@@ -357,7 +357,7 @@ func (v *runSession) Ended(c core.Commit, outputs []steal.Output) {
 	}
 	o := remoteOutcome{c, outputs}
 	if len(outputs) == 0 { // send the outcome ahead of later starts, because the run may halt on a failure
-		v.sendBuf = (&outcomeSender{remoteOutcome: o}).append(v.sendBuf)
+		v.sendBuf = (&outcomeSender{remoteOutcome: o}).appendNextFrames(v.sendBuf)
 	} else {
 		v.outcomes = append(v.outcomes, o)
 	}
@@ -392,11 +392,11 @@ func (v *runSession) writeLoop() {
 	defer now.close()
 	for {
 		v.mu.Lock()
-		for len(v.sendBuf) == 0 && len(v.outcomes) == 0 && !now.isActive() && !v.idlePending && !v.closed {
+		for len(v.sendBuf) == 0 && len(v.outcomes) == 0 && !now.isActive() && !v.idleFramePending && !v.closed {
 			v.writeCond.Wait()
 		}
-		if v.idlePending && len(v.outcomes) == 0 && !now.isActive() {
-			v.idlePending = false
+		if v.idleFramePending && len(v.outcomes) == 0 && !now.isActive() {
+			v.idleFramePending = false
 			v.sendLocked(frame{kind: frameIdle})
 		}
 		out, v.sendBuf = v.sendBuf, out[:0]
@@ -408,7 +408,7 @@ func (v *runSession) writeLoop() {
 		if gone {
 			return
 		}
-		if out = now.append(out); len(out) == 0 {
+		if out = now.appendNextFrames(out); len(out) == 0 {
 			continue
 		}
 		if _, err := v.conn.Write(out); err != nil {

@@ -16,9 +16,9 @@ const (
 	// home.FirstFailed, since the run and its home node may see failures in different orders.
 	maxFailedCommands   = 16
 	maxFailedCommandLen = 256 // longest reported command, in bytes
-	// failedCommandID is the query ID of a frameAnswer that carries a failed command. Real queries are numbered from 1,
+	// failedCommandQueryID is the query ID of a frameAnswer that carries a failed command. Real queries are numbered from 1,
 	// so nodes of earlier releases ignore such a frame.
-	failedCommandID = 0
+	failedCommandQueryID = 0
 )
 
 // A Report holds the commands of the first failed tasks that a run has sent over one connection, and whether the node
@@ -43,8 +43,8 @@ func (r *Report) Command(index uint64) string {
 // Abandoned reports whether the node began to shut down while the run was connected.
 func (r *Report) Abandoned() bool { return r != nil && r.abandoned.Load() }
 
-// add decodes and stores a command that Job.Failed sent.
-func (r *Report) add(text string) {
+// addFailedCommand decodes and stores a command that Job.Failed sent.
+func (r *Report) addFailedCommand(text string) {
 	index, n := binary.Uvarint([]byte(text[:min(len(text), binary.MaxVarintLen64)]))
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -63,5 +63,5 @@ func (j *Job) Failed(index uint64, command string) {
 		return
 	}
 	text := string(binary.AppendUvarint(nil, index)) + task.Clip(command, maxFailedCommandLen)
-	_ = j.send(frame{kind: frameAnswer, nums: [5]uint64{failedCommandID}, text: [6]string{text}}) // best effort
+	_ = j.send(frame{kind: frameAnswer, nums: [5]uint64{failedCommandQueryID}, text: [6]string{text}}) // best effort
 }

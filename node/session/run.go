@@ -40,13 +40,13 @@ type Job struct {
 	goroutines sync.WaitGroup
 	closed     chan struct{} // closed by Close
 
-	executing atomic.Int64 // number of tasks that the node has told this process to start and that have not ended
-	failures  atomic.Int64 // number of calls to the method Failed
-	pingTimer *time.Timer
-	shelf     proc.Shelf // stores the outputs from peers, which the owner may retain for a long time
-	ownerAcks bool       // the owner acknowledges outcomes itself, by calling Kept
+	numExecuting atomic.Int64 // number of tasks that the node has told this process to start and that have not ended
+	failures     atomic.Int64 // number of calls to the method Failed
+	pingTimer    *time.Timer
+	shelf        proc.Shelf // stores the outputs from peers, which the owner may retain for a long time
+	ownerAcks    bool       // the owner acknowledges outcomes itself, by calling Kept
 
-	replies []byte // frames to send before the next read from conn; only readLoop uses it
+	queuedReplies []byte // frames to send before the next read from conn; only readLoop uses it
 
 	mu  sync.Mutex // guards buf and serializes writes to conn
 	buf []byte
@@ -79,7 +79,7 @@ func Resume(conn net.Conn, t core.Terms, header []byte, a About, p Past, o Owner
 }
 
 func open(conn net.Conn, t core.Terms, header []byte, a About, p *Past, o Owner) (*Job, error) {
-	f, err := openFrame(&t, header, a)
+	f, err := newOpenFrame(&t, header, a)
 	if err != nil {
 		conn.Close()
 		return nil, err
@@ -88,7 +88,7 @@ func open(conn net.Conn, t core.Terms, header []byte, a About, p *Past, o Owner)
 		f.nums[2], f.nums[3], f.text[5] = p.Job, p.Tasks, p.encodeSpans()
 	}
 	j := &Job{conn: conn, owner: o, closed: make(chan struct{}), pingTimer: time.NewTimer(pingInterval), ownerAcks: t.Carries}
-	j.reader = bufio.NewReaderSize(replyingReader{j}, outputChunkSize)
+	j.reader = bufio.NewReaderSize(replyFlushingReader{j}, outputChunkSize)
 	err = j.send(f) // if this fails, the next read fails too
 	if p != nil {
 		if err == nil {
@@ -180,19 +180,19 @@ func (j *Job) write(frames []byte) error {
 
 // queueReply queues an answer to a frame from the node. The answers to all frames that arrived together are sent in one
 // write, so the node wakes up only once for them.
-func (j *Job) queueReply(f frame) { j.replies = f.append(j.replies) }
+func (j *Job) queueReply(f frame) { j.queuedReplies = f.append(j.queuedReplies) }
 
-// A replyingReader reads from a job's connection, and sends the queued replies first.
-type replyingReader struct{ job *Job }
+// A replyFlushingReader reads from a job's connection, and sends the queued replies first.
+type replyFlushingReader struct{ job *Job }
 
-func (r replyingReader) Read(p []byte) (int, error) {
+func (r replyFlushingReader) Read(p []byte) (int, error) {
 	j := r.job
-	if len(j.replies) > 0 {
+	if len(j.queuedReplies) > 0 {
 		j.mu.Lock()
-		_ = j.write(j.replies) // a node that is gone needs no replies
+		_ = j.write(j.queuedReplies) // a node that is gone needs no replies
 		j.mu.Unlock()
-		if j.replies = j.replies[:0]; cap(j.replies) > outputChunkSize {
-			j.replies = nil
+		if j.queuedReplies = j.queuedReplies[:0]; cap(j.queuedReplies) > outputChunkSize {
+			j.queuedReplies = nil
 		}
 	}
 	return j.conn.Read(p)
@@ -218,7 +218,7 @@ func (j *Job) pingLoop() {
 				return
 			}
 			j.pingTimer.Reset(pingInterval) // reset before reading j.executing, because a task may start now
-			if j.executing.Load() > 0 {
+			if j.numExecuting.Load() > 0 {
 				j.pingTimer.Reset(busyPingInterval)
 			}
 		}
@@ -252,8 +252,8 @@ func (j *Job) readLoop() {
 
 // An outputKey identifies one output of a task that ran on a peer.
 type outputKey struct {
-	task uint64
-	name uint8
+	task   uint64
+	stream uint8
 }
 
 func (j *Job) handleFrame(f *frame, arriving map[outputKey]*proc.Spool) {
@@ -262,7 +262,7 @@ func (j *Job) handleFrame(f *frame, arriving map[outputKey]*proc.Spool) {
 	case frameOpened:
 		j.number.Store(i)
 	case frameStart:
-		if j.executing.Add(1) == 1 {
+		if j.numExecuting.Add(1) == 1 {
 			j.pingTimer.Reset(busyPingInterval)
 		}
 		j.owner.Start(core.Run{Piece: core.Piece{Span: core.Span{Lo: i, Hi: i + 1}}, Fails: uint8(f.nums[1])}, func(e steal.End) { j.reportEnd(i, &e) })
@@ -301,7 +301,7 @@ func (j *Job) handleFrame(f *frame, arriving map[outputKey]*proc.Spool) {
 		var outputs []steal.Output
 		for k, s := range arriving {
 			if k.task == i {
-				outputs = append(outputs, steal.Output{Index: i, Name: k.name, Data: s.Capture()})
+				outputs = append(outputs, steal.Output{Index: i, Name: k.stream, Data: s.Capture()})
 				delete(arriving, k)
 			}
 		}
@@ -349,7 +349,7 @@ func (j *Job) awaitFrame(r *bufio.Reader) bool {
 
 // reportEnd tells the node that a task has ended. It ignores write errors, which mean that the node is gone.
 func (j *Job) reportEnd(i uint64, e *steal.End) {
-	j.executing.Add(-1)
+	j.numExecuting.Add(-1)
 	f := frame{kind: frameEnded, nums: [5]uint64{i, uint64(e.State), uint64(uint32(e.Exit)), uint64(max(e.Ran, time.Duration(0)))}, text: [6]string{e.Reason}}
 	switch {
 	case e.State != task.Failed:

@@ -22,8 +22,8 @@ func (s *outcomeSender) close() { steal.CloseAll(s.outputs) }
 // outputChunkSize is the number of bytes of output in one frame.
 const outputChunkSize = 64 << 10
 
-// append appends the next frames of the outcome to b. It does nothing if no outcome is being sent.
-func (s *outcomeSender) append(b []byte) []byte {
+// appendNextFrames appends the next frames of the outcome to b. It does nothing if no outcome is being sent.
+func (s *outcomeSender) appendNextFrames(b []byte) []byte {
 	if !s.isActive() {
 		return b
 	}

@@ -111,33 +111,33 @@ const mayRerunBit = 1 << 8
 
 // A frameLayout gives the count of numbers in a kind of frame, and the maximum length of each of its strings.
 type frameLayout struct {
-	numbers     int
+	numberCount int
 	maxTextLens []int
 }
 
 const (
-	maxText  = 4096     // longest UTF-8 string in a frame, in bytes; longer ones are truncated
-	maxData  = 32 << 20 // longest binary data in a frame, in bytes; more than any answer to frameDescribe
-	maxTasks = 1 << 48  // most tasks that a run's job may have
+	maxFrameTextLen = 4096     // longest UTF-8 string in a frame, in bytes; longer ones are truncated
+	maxFrameDataLen = 32 << 20 // longest binary data in a frame, in bytes; more than any answer to frameDescribe
+	maxTasks        = 1 << 48  // most tasks that a run's job may have
 )
 
 var frameLayouts = [numFrameKinds]frameLayout{
-	frameOpen:       {4, []int{maxText, maxText, maxText, maxData, maxData, maxData}},
+	frameOpen:       {4, []int{maxFrameTextLen, maxFrameTextLen, maxFrameTextLen, maxFrameDataLen, maxFrameDataLen, maxFrameDataLen}},
 	frameOpened:     {1, nil},
 	frameAdd:        {2, nil},
-	frameEnded:      {5, []int{maxText}},
-	frameAnswer:     {1, []int{maxData}},
+	frameEnded:      {5, []int{maxFrameTextLen}},
+	frameAnswer:     {1, []int{maxFrameDataLen}},
 	frameAck:        {1, nil},
-	frameRerun:      {3, []int{maxText, maxText}},
-	frameInputFiles: {3, []int{maxData}},
+	frameRerun:      {3, []int{maxFrameTextLen, maxFrameTextLen}},
+	frameInputFiles: {3, []int{maxFrameDataLen}},
 	frameStart:      {2, nil},
 	frameHalt:       {1, nil},
 	frameFreeze:     {2, nil},
 	frameTakeBack:   {1, nil},
 	frameDescribe:   {4, nil},
-	frameOutput:     {2, []int{maxData}},
-	frameOutcome:    {5, []int{maxText, maxText, maxData}},
-	frameStopped:    {0, []int{maxData}},
+	frameOutput:     {2, []int{maxFrameDataLen}},
+	frameOutcome:    {5, []int{maxFrameTextLen, maxFrameTextLen, maxFrameDataLen}},
+	frameStopped:    {0, []int{maxFrameDataLen}},
 }
 
 // A frame is one message. Its kind determines which of the numbers and strings are sent; see frameLayouts.
@@ -161,13 +161,13 @@ type About struct {
 func (f *frame) append(b []byte) []byte {
 	b = append(b, byte(f.kind))
 	s := &frameLayouts[f.kind]
-	for _, n := range f.nums[:s.numbers] {
+	for _, n := range f.nums[:s.numberCount] {
 		b = binary.AppendUvarint(b, n)
 	}
 	for k, most := range s.maxTextLens {
 		text := f.text[k]
-		if most == maxText {
-			text = strings.ToValidUTF8(text[:min(len(text), maxText)], "")
+		if most == maxFrameTextLen {
+			text = strings.ToValidUTF8(text[:min(len(text), maxFrameTextLen)], "")
 		}
 		b = append(binary.AppendUvarint(b, uint64(len(text))), text...)
 	}
@@ -186,7 +186,7 @@ func readFrame(r *bufio.Reader) (f frame, err error) {
 		return f, fmt.Errorf("%w: the message type %d is unknown", errProtocol, k)
 	}
 	s := &frameLayouts[f.kind]
-	for i := range s.numbers {
+	for i := range s.numberCount {
 		if f.nums[i], err = binary.ReadUvarint(r); err != nil {
 			return f, fmt.Errorf("%w: %w", errProtocol, err)
 		}
@@ -208,7 +208,7 @@ func readText(r *bufio.Reader, most int) (string, error) {
 	if _, err := io.CopyN(&text, r, int64(n)); err != nil { // allocates for the bytes that arrive, not for n
 		return "", fmt.Errorf("%w: %w", errProtocol, err)
 	}
-	if most == maxText && !utf8.ValidString(text.String()) {
+	if most == maxFrameTextLen && !utf8.ValidString(text.String()) {
 		return "", fmt.Errorf("%w: a string is not valid UTF-8", errProtocol)
 	}
 	return text.String(), nil
@@ -272,8 +272,8 @@ func (f *frame) discardedCommit() core.Commit {
 	return core.Commit{Piece: core.Piece{Span: core.Span{Lo: i, Hi: i + 1}}, State: task.State(f.nums[1]), Ran: time.Duration(min(f.nums[2], 1<<62)), Host: core.PeerID(f.text[0])}
 }
 
-// openFrame returns the frame that opens a job with the given terms and encoded header.
-func openFrame(t *core.Terms, header []byte, a About) (frame, error) {
+// newOpenFrame returns the frame that opens a job with the given terms and encoded header.
+func newOpenFrame(t *core.Terms, header []byte, a About) (frame, error) {
 	terms, err := wire.AppendTerms(nil, t)
 	f := frame{kind: frameOpen, text: [6]string{string(a.ID), a.Job, a.Runs, string(terms), string(header)}, nums: [5]uint64{uint64(t.Here)}}
 	if t.Over {

@@ -239,7 +239,7 @@ func TestARunThatSaysNothingIsLeftInPeace(t *testing.T) {
 				}
 			}
 			terms, starts := termsOf(1), atomic.Int64{}
-			write(must(openFrame(&terms, nil, About{})))
+			write(must(newOpenFrame(&terms, nil, About{})))
 			go func() {
 				for r := bufio.NewReader(conn); ; {
 					f, err := readFrame(r)
@@ -391,7 +391,7 @@ func TestOutputsThatWaitKeepFewFilesOpen(t *testing.T) {
 func TestNonsenseEndsTheConnection(t *testing.T) {
 	opening := func(change func(*core.Terms, *frame)) []byte {
 		terms := termsOf(1)
-		f, err := openFrame(&terms, nil, About{})
+		f, err := newOpenFrame(&terms, nil, About{})
 		if change != nil {
 			change(&terms, &f)
 			f.text[3] = string(must(wire.AppendTerms(nil, &terms)))
@@ -431,7 +431,7 @@ func must[T any](v T, err error) T {
 // FuzzReadFrame: what is read is what is written, whatever comes.
 func FuzzReadFrame(f *testing.F) {
 	terms := termsOf(7)
-	open := must(openFrame(&terms, []byte("header"), About{ID: "run-1", Job: "a job", Runs: "é"}))
+	open := must(newOpenFrame(&terms, []byte("header"), About{ID: "run-1", Job: "a job", Runs: "é"}))
 	f.Add(open.append(nil))
 	f.Add((&frame{kind: frameEnded, nums: [5]uint64{1, 2, 3, 4, 1 << 63}, text: [6]string{"why"}}).append(nil))
 	f.Add((&frame{kind: frameAnswer, text: [6]string{joinBodies([][]byte{[]byte("a"), nil})}}).append(nil))
@@ -445,7 +445,7 @@ func FuzzReadFrame(f *testing.F) {
 			t.Errorf("%+v became %+v, %v", got, again, err)
 		}
 		if terms, err := got.terms(); got.kind == frameOpen && err == nil {
-			f, err := openFrame(&terms, nil, About{})
+			f, err := newOpenFrame(&terms, nil, About{})
 			if back, e := f.terms(); err != nil || e != nil || !reflect.DeepEqual(back, terms) {
 				t.Errorf("%+v became %+v, %v, %v", terms, back, err, e)
 			}
@@ -468,7 +468,7 @@ func TestARunHearsOfAllOutcomesBeforeItsJobIsIdle(t *testing.T) {
 		v.Ended(core.Commit{Piece: core.Piece{Span: core.Span{Lo: i, Hi: i + 1}}, State: task.Done},
 			[]steal.Output{{Index: i, Name: home.Stdout, Data: steal.Memory(make([]byte, parts*outputChunkSize))}})
 	}
-	v.awaitIdle(t.Context(), core.JobID{})
+	v.reportWhenPeersIdle(t.Context(), core.JobID{})
 	var writing sync.WaitGroup
 	writing.Go(v.writeLoop)
 	r, outcomes := bufio.NewReader(here), 0

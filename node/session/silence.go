@@ -21,13 +21,13 @@ func (v *runSession) Read(p []byte) (int, error) {
 		n, err := v.conn.Read(p)
 		s := v.job.Load()
 		if s == nil || !errors.Is(err, os.ErrDeadlineExceeded) {
-			v.lastHeard, v.graceGiven = time.Now(), false
+			v.lastHeard, v.silenceTimeoutExtended = time.Now(), false
 			return n, err
 		}
 		left := silenceTimeout - time.Since(v.lastHeard)
-		if left <= 0 && !v.graceGiven {
+		if left <= 0 && !v.silenceTimeoutExtended {
 			// Read once more, because this process may have been suspended itself while data arrived.
-			v.graceGiven, left = true, silenceTimeout/4
+			v.silenceTimeoutExtended, left = true, silenceTimeout/4
 		}
 		if v.armReadDeadline(left) && left <= 0 {
 			v.pauseMu.Lock()
@@ -46,7 +46,7 @@ func (v *runSession) armReadDeadline(left time.Duration) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	until, executes := time.Time{}, len(v.running) > 0
-	if v.hasDeadline = executes && left > 0; v.hasDeadline {
+	if v.hasReadDeadline = executes && left > 0; v.hasReadDeadline {
 		until = time.Now().Add(left)
 	}
 	_ = v.conn.SetReadDeadline(until) // if this fails, the next read fails too
@@ -59,9 +59,9 @@ func (v *runSession) pauseSilentRun(s *home.Stream) error {
 	return s.Lend()
 }
 
-// noteActivity is called for each frame from the run, and undoes pauseSilentRun. pause reports that the frame asks to
+// resumeIfSilent is called for each frame from the run, and undoes pauseSilentRun. pause reports that the frame asks to
 // pause the job.
-func (v *runSession) noteActivity(s *home.Stream, pause bool) (err error) {
+func (v *runSession) resumeIfSilent(s *home.Stream, pause bool) (err error) {
 	v.pauseMu.Lock()
 	defer v.pauseMu.Unlock()
 	was := v.silent

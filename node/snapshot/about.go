@@ -30,7 +30,7 @@ const (
 	filesDir      = "files"
 	formatVersion = 1 // the version of the format of the whole snapshot directory
 
-	maxGroups, maxTrail, maxText = 1 << 16, 1_000_000, 4096
+	maxGroups, maxTrailPaths, maxTextBytes = 1 << 16, 1_000_000, 4096
 )
 
 // Code encodes or decodes a.
@@ -39,14 +39,14 @@ func (a *About) Code(c *pack.Coder) {
 	c.U32(&a.UID)
 	c.U32(&a.GID)
 	pack.List(c, &a.Groups, maxGroups, 1, func(c *pack.Coder, g *uint32) { c.U32(g) })
-	c.Text(&a.System, maxText)
+	c.Text(&a.System, maxTextBytes)
 	pack.Between(c, &a.Ahead, math.MinInt64, math.MaxInt64)
 	if c.Reading {
 		a.Kept = new(machine.Kept)
 	}
 	a.Kept.Code(c)
-	pack.List(c, &a.Trail, maxTrail, 1, func(c *pack.Coder, at *string) { c.Text(at, maxText) })
-	pack.List(c, &a.Programs, maxTrail, 1, func(c *pack.Coder, name *string) { c.Text(name, maxText) })
+	pack.List(c, &a.Trail, maxTrailPaths, 1, func(c *pack.Coder, at *string) { c.Text(at, maxTextBytes) })
+	pack.List(c, &a.Programs, maxTrailPaths, 1, func(c *pack.Coder, name *string) { c.Text(name, maxTextBytes) })
 	c.Close(extra)
 }
 

@@ -89,28 +89,28 @@ func (s *Snapshot) List(dir string) (f tree.Folder, err error) {
 	if err == nil && !info.IsDir() {
 		return tree.Folder{Missing: true}, nil
 	}
-	hashes, err := s.nameHashes(dir)
+	hashes, err := s.unlistedDirNameHashes(dir)
 	if err == nil && hashes != nil && len(hashes) == 0 {
 		err = ErrAway
 	}
 	if err != nil {
 		return f, err
 	}
-	f.Own, f.Partial = s.describe(dir, info), hashes != nil
+	f.Own, f.Partial = s.originalEntry(dir, info), hashes != nil
 	found, err := d.ReadDir(-1)
 	for _, one := range found {
 		if info, err := one.Info(); err == nil && !machine.IsInternalName(one.Name()) { // an error means that a result just replaced it
-			f.Entries = append(f.Entries, s.describe(path.Join(dir, one.Name()), info))
+			f.Entries = append(f.Entries, s.originalEntry(path.Join(dir, one.Name()), info))
 		}
 	}
 	slices.SortFunc(f.Entries, func(a, b tree.Entry) int { return strings.Compare(a.Name, b.Name) })
 	return f, err
 }
 
-// nameHashes returns the hashes of the names in a directory that may not be listed. It returns nil for a listed
+// unlistedDirNameHashes returns the hashes of the names in a directory that may not be listed. It returns nil for a listed
 // directory, and an empty slice for an unknown one. The result is shorter than one hash for a private directory with
 // unknown names.
-func (s *Snapshot) nameHashes(dir string) ([]byte, error) {
+func (s *Snapshot) unlistedDirNameHashes(dir string) ([]byte, error) {
 	b, err := s.files.ReadFile(relPath(path.Join(dir, nameHashesFile)))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -133,7 +133,7 @@ func (s *Snapshot) missingError(at string) error {
 	case !info.IsDir():
 		return gone
 	}
-	hashes, err := s.nameHashes(up)
+	hashes, err := s.unlistedDirNameHashes(up)
 	if err != nil || hashes == nil {
 		return errors.Join(err, gone)
 	}
@@ -155,12 +155,12 @@ func (s *Snapshot) Look(at string) (e tree.Entry, err error) {
 	if err != nil {
 		return e, s.missingError(at)
 	}
-	return s.describe(at, info), nil
+	return s.originalEntry(at, info), nil
 }
 
-// describe returns the entry for a file as it was on the original machine. It restores the owner, because all files of
+// originalEntry returns the entry for a file as it was on the original machine. It restores the owner, because all files of
 // a snapshot belong to this node's user.
-func (s *Snapshot) describe(at string, info fs.FileInfo) tree.Entry {
+func (s *Snapshot) originalEntry(at string, info fs.FileInfo) tree.Entry {
 	e := entryFromInfo(info)
 	e.Name, e.UID, e.GID, e.CTime = path.Base(at), s.UID, s.GID, e.MTime
 	if s.IsInstalled(at) {

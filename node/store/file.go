@@ -169,7 +169,7 @@ func (s *Store) storePiece(h Hash, data []byte, synced bool) error {
 	p.writeMu.Lock()
 	defer p.writeMu.Unlock()
 	s.mu.Lock()
-	done, sound := p.present && (p.synced || !synced), p.verified
+	done, sound := p.present && (p.synced || !synced), p.stampAtLastVerify
 	s.mu.Unlock()
 	if done {
 		if is, err := stampAt(s.piecePath(h)); err == nil && is == sound { // otherwise the stored piece may be damaged
@@ -182,7 +182,7 @@ func (s *Store) storePiece(h Hash, data []byte, synced bool) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	p.verified = is
+	p.stampAtLastVerify = is
 	if !p.present {
 		p.length = int64(len(data))
 		s.bySize.add(p.length, h)
@@ -204,7 +204,7 @@ func (s *Store) writeFile(path string, data []byte, synced bool) (is stamp, err 
 	}
 	var sealed time.Time
 	if _, err = f.Write(data); err == nil {
-		sealed, err = seal(f.Name())
+		sealed, err = backdateMtime(f.Name())
 	}
 	if err == nil && synced {
 		if err = f.Chmod(syncedMode); err == nil {
@@ -217,7 +217,7 @@ func (s *Store) writeFile(path string, data []byte, synced bool) (is stamp, err 
 	if err != nil {
 		return is, errors.Join(err, os.Remove(f.Name()))
 	}
-	if is, err = stampAt(path); err != nil || is.modified != sealed.UnixNano() || is.size != int64(len(data)) {
+	if is, err = stampAt(path); err != nil || is.mtime != sealed.UnixNano() || is.size != int64(len(data)) {
 		return stamp{}, nil
 	}
 	return is, nil

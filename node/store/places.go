@@ -29,14 +29,14 @@ type cachedFile struct {
 
 // A stamp identifies one version of a file.
 type stamp struct {
-	inode             uint64
-	size              int64 // the file's size in bytes
-	modified, changed int64 // the file's mtime and ctime, in nanoseconds since the Unix epoch
+	inode        uint64
+	size         int64 // the file's size in bytes
+	mtime, ctime int64 // the file's mtime and ctime, in nanoseconds since the Unix epoch
 }
 
 // settledAt reports whether the file is old enough at the given moment that any later change must alter its timestamps.
 func (s stamp) settledAt(moment time.Time) bool {
-	return moment.UnixNano()-max(s.modified, s.changed) > int64(Settled)
+	return moment.UnixNano()-max(s.mtime, s.ctime) > int64(Settled)
 }
 
 const (
@@ -99,13 +99,13 @@ func (p *Places) DescribeOpen(f *os.File, found func(Hash) error) (File, error) 
 // Recall returns the File that was passed to Remember under name, if its size in bytes and its modification time in
 // Unix nanoseconds still match.
 func (p *Places) Recall(name string, size, modified int64) (File, bool) {
-	return p.lookup(name, stamp{size: size, modified: modified})
+	return p.lookup(name, stamp{size: size, mtime: modified})
 }
 
 // Remember caches the File for a name on another machine. The caller must know that any change to the content also
 // changes the size or the modification time.
 func (p *Places) Remember(name string, modified int64, f File) {
-	p.remember(&cachedFile{name, stamp{size: f.Size, modified: modified}, f})
+	p.remember(&cachedFile{name, stamp{size: f.Size, mtime: modified}, f})
 }
 
 // lookup returns the cached File for path, if the file still has the version that now describes.

@@ -96,7 +96,7 @@ func TestYoungFilesAreReadAgain(t *testing.T) {
 	if len(places.byPath) != 0 {
 		t.Error("the hashes of a young file are trusted")
 	}
-	changed := stamp{modified: 5e9, changed: 7e9}
+	changed := stamp{mtime: 5e9, ctime: 7e9}
 	if changed.settledAt(time.Unix(8, 0)) || !changed.settledAt(time.Unix(10, 0)) {
 		t.Error("a change counts as settled after another time than two seconds")
 	}

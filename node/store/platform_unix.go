@@ -59,7 +59,7 @@ func readStamp(s *unix.Stat_t, path string, err error) (stamp, error) {
 	if err != nil {
 		return stamp{}, &os.PathError{Op: "stat", Path: path, Err: err}
 	}
-	return stamp{inode: uint64(s.Ino), size: s.Size, modified: s.Mtim.Nano(), changed: s.Ctim.Nano()}, nil
+	return stamp{inode: uint64(s.Ino), size: s.Size, mtime: s.Mtim.Nano(), ctime: s.Ctim.Nano()}, nil
 }
 
 // lastUsed returns the time when a file was last used.
@@ -92,8 +92,8 @@ func HasNames(info fs.FileInfo) (Inode, bool) {
 // A Stamp changes whenever its file does, even if the size and modification time are preserved. Some kernels miss a
 // second change within one clock tick.
 type Stamp struct {
-	inode   uint64
-	changed int64
+	inode uint64
+	ctime int64
 }
 
 // StampOf returns the stamp of the file at path, or the zero value if there is no such file.

@@ -38,7 +38,7 @@ func readStamp(st fs.FileInfo, err error) (stamp, error) {
 	if err != nil {
 		return stamp{}, err
 	}
-	return stamp{size: st.Size(), modified: st.ModTime().UnixNano()}, nil
+	return stamp{size: st.Size(), mtime: st.ModTime().UnixNano()}, nil
 }
 
 // lastUsed returns a file's modification time, as an approximation of its last use.

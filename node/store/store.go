@@ -17,11 +17,11 @@ import (
 )
 
 const (
-	// A store may use 1/diskShareDivisor of its disk.
-	diskShareDivisor = 10
+	// A store may use 1/maxDiskUseDivisor of its disk.
+	maxDiskUseDivisor = 10
 
-	// A store leaves 1/freeShareDivisor of its disk free for other uses.
-	freeShareDivisor = 20
+	// A store leaves 1/minFreeDiskDivisor of its disk free for other uses.
+	minFreeDiskDivisor = 20
 
 	// blockSize is the assumed unit of disk allocation in bytes.
 	blockSize = 4 << 10
@@ -65,10 +65,10 @@ type piece struct {
 	present  bool
 	synced   bool
 	pins     int
-	// verified is the version that the piece's file had when its hash was last checked. It is zero if this process has
+	// stampAtLastVerify is the version that the piece's file had when its hash was last checked. It is zero if this process has
 	// not checked it.
-	verified stamp
-	idleElem *list.Element // the piece's element in Store.idle; nil if it is pinned or not stored
+	stampAtLastVerify stamp
+	idleElem          *list.Element // the piece's element in Store.idle; nil if it is pinned or not stored
 
 	writeMu sync.Mutex // held while the file is written; acquired before Store.mu
 }
@@ -101,16 +101,16 @@ func open(dir, boot string, disk func() (total, free int64, err error)) (*Store,
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	if err := s.scan(boot != "" && string(last) == boot); err != nil {
+	if err := s.loadPiecesFromDisk(boot != "" && string(last) == boot); err != nil {
 		return nil, err
 	}
 	_, err = s.writeFile(s.path(bootIDFile), []byte(boot), false)
 	return s, err
 }
 
-// scan scans the directory for stored file pieces. It deletes unsynced pieces unless ranOn reports that the machine has
+// loadPiecesFromDisk scans the directory for stored file pieces. It deletes unsynced pieces unless ranOn reports that the machine has
 // not rebooted since they were written.
-func (s *Store) scan(ranOn bool) error {
+func (s *Store) loadPiecesFromDisk(ranOn bool) error {
 	type one struct {
 		hash Hash
 		used time.Time
@@ -201,7 +201,7 @@ func (s *Store) makeRoom(need int64) error {
 
 // available returns how many more bytes the store may use without evicting anything. s.mu must be held.
 func (s *Store) available(total, free int64) int64 {
-	return min(total/diskShareDivisor-s.usedBytes, free-total/freeShareDivisor-s.reservedBytes)
+	return min(total/maxDiskUseDivisor-s.usedBytes, free-total/minFreeDiskDivisor-s.reservedBytes)
 }
 
 // HasRoom reports whether the given number of bytes would fit now. Unlike Pin, it reserves nothing.

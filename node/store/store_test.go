@@ -51,7 +51,7 @@ func (d *disk) reopen(t testing.TB, dir, boot string) *Store {
 }
 
 // roomFor is a disk on which a store may take so many pieces of one block.
-func roomFor(pieces int64) *disk { return &disk{total: pieces * blockSize * diskShareDivisor} }
+func roomFor(pieces int64) *disk { return &disk{total: pieces * blockSize * maxDiskUseDivisor} }
 
 func put(t testing.TB, s *Store, text string) *Pin {
 	t.Helper()
@@ -156,7 +156,7 @@ func TestTheOldestGoesFirst(t *testing.T) {
 	if _, err := s.Pin(more); !errors.As(err, &full) || full.Need != 3*blockSize || full.Have != 2*blockSize || here(s) != "abde" {
 		t.Errorf("no room: %v; %s stay", err, here(s))
 	}
-	d.others = d.total - d.total/freeShareDivisor - 3*blockSize // others fill the disk, up to three pieces
+	d.others = d.total - d.total/minFreeDiskDivisor - 3*blockSize // others fill the disk, up to three pieces
 	if _, err := s.Put(strings.NewReader("new")); err != nil || sizeOf(t, dir) > 3*blockSize {
 		t.Errorf("on a full disk: %v, the store takes %d bytes", err, sizeOf(t, dir))
 	}

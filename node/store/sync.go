@@ -83,7 +83,7 @@ func (s *Store) syncPiece(h Hash) error {
 		err = f.Sync()
 	}
 	if after, bad := stampOf(f); bad == nil {
-		s.restamp(p, before, after)
+		s.updateVerifiedStamp(p, before, after)
 	}
 	if err = errors.Join(err, f.Close()); err != nil {
 		return err

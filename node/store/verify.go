@@ -18,20 +18,20 @@ import (
 // file systems record time in steps, a change could leave the stamp unchanged. The store therefore first seals the file
 // by backdating its modification time, so that any later write produces a different time.
 
-// sealBackdate is how far the modification time of a verified file is set back, so that any later write changes it. It
+// mtimeBackdateOffset is how far the modification time of a verified file is set back, so that any later write changes it. It
 // is at least two time steps of any file system.
-const sealBackdate = 2 * Settled
+const mtimeBackdateOffset = 2 * Settled
 
-// seal backdates a file's modification time to a value that no later write can produce.
-func seal(path string) (at time.Time, err error) {
-	at = time.Now().Truncate(Settled).Add(-sealBackdate)
+// backdateMtime backdates a file's modification time to a value that no later write can produce.
+func backdateMtime(path string) (at time.Time, err error) {
+	at = time.Now().Truncate(Settled).Add(-mtimeBackdateOffset)
 	return at, os.Chtimes(path, time.Time{}, at)
 }
 
 // sameContents reports whether two stamps of a file that seal has backdated show unchanged content. Its permissions and
 // names may differ.
 func (s stamp) sameContents(other stamp) bool {
-	s.changed = other.changed
+	s.ctime = other.ctime
 	return s == other && s != stamp{}
 }
 
@@ -56,7 +56,7 @@ func (s *Store) openVerified(h Hash, p *piece) (*os.File, stamp, error) {
 func (s *Store) verifiedStamp(p *piece) stamp {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return p.verified
+	return p.stampAtLastVerify
 }
 
 // verify opens a stored piece of a file, checks its hash, and deletes it if it is damaged.
@@ -68,7 +68,7 @@ func (s *Store) verify(h Hash, p *piece) (*os.File, stamp, error) {
 		return f, is, err
 	}
 	if !is.sameContents(s.verifiedStamp(p)) { // otherwise the file's time is still backdated
-		_, err = seal(f.Name())
+		_, err = backdateMtime(f.Name())
 	}
 	hash := sha256.New()
 	if err == nil {
@@ -99,7 +99,7 @@ func (s *Store) verify(h Hash, p *piece) (*os.File, stamp, error) {
 func (s *Store) setVerified(p *piece, is stamp) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	p.verified = is
+	p.stampAtLastVerify = is
 }
 
 // Inspect deletes any pieces of f that are damaged on disk, so that Missing reports them.
@@ -129,13 +129,13 @@ func (s *Store) Inspect(f File) {
 	})
 }
 
-// restamp updates the version that is recorded as verified for a piece's file, after the store itself has changed the
+// updateVerifiedStamp updates the version that is recorded as verified for a piece's file, after the store itself has changed the
 // file's permissions or times, but not its content. p.writeMu must be held.
-func (s *Store) restamp(p *piece, before, after stamp) {
+func (s *Store) updateVerifiedStamp(p *piece, before, after stamp) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if p.verified == before && after.sameContents(before) {
-		p.verified = after
+	if p.stampAtLastVerify == before && after.sameContents(before) {
+		p.stampAtLastVerify = after
 	}
 }
 
@@ -155,7 +155,7 @@ func (s *Store) touch(h Hash) {
 		err = os.Chtimes(path, time.Now(), time.Time{})
 	}
 	if after, bad := stampAt(path); err == nil && bad == nil {
-		s.restamp(p, before, after)
+		s.updateVerifiedStamp(p, before, after)
 	}
 }
 

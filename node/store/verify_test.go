@@ -23,7 +23,7 @@ var harms = map[string]func(path, other string) error{
 		}
 		for before, _ := stampAt(path); err == nil; {
 			err = os.Chtimes(path, info.ModTime(), info.ModTime())
-			if now, _ := stampAt(path); now.changed > before.changed { // the clock of the file system has ticked
+			if now, _ := stampAt(path); now.ctime > before.ctime { // the clock of the file system has ticked
 				break
 			}
 		}
@@ -158,8 +158,8 @@ func TestAPieceIsCheckedOnce(t *testing.T) {
 	h := pin.File.Pieces[0]
 	checked := func(when string) {
 		t.Helper()
-		if is, err := stampAt(s.piecePath(h)); err != nil || is != s.pieces[h].verified {
-			t.Errorf("%s: the piece has to be read again: %v, %v (%v)", when, is, s.pieces[h].verified, err)
+		if is, err := stampAt(s.piecePath(h)); err != nil || is != s.pieces[h].stampAtLastVerify {
+			t.Errorf("%s: the piece has to be read again: %v, %v (%v)", when, is, s.pieces[h].stampAtLastVerify, err)
 		}
 	}
 	checked("stored")
@@ -198,7 +198,7 @@ func BenchmarkCopyTo(b *testing.B) {
 			for b.Loop() {
 				if !again {
 					for _, h := range pin.File.Pieces {
-						s.pieces[h].verified = stamp{}
+						s.pieces[h].stampAtLastVerify = stamp{}
 					}
 				}
 				if err := s.CopyTo(struct{ io.Writer }{io.Discard}, pin.File); err != nil {

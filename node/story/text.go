@@ -30,8 +30,8 @@ var (
 		"committed from": "finished on",
 		"committed":      "finished",
 	}
-	// endingPhrases holds more specific wordings for the event "ended at", keyed by the first word of its reason.
-	endingPhrases = map[string]string{
+	// endReasonPhrases holds more specific wordings for the event "ended at", keyed by the first word of its reason.
+	endReasonPhrases = map[string]string{
 		"returned":         "handed back by",
 		"dropped":          "withdrawn from",
 		"killed":           "stopped on",
@@ -126,8 +126,8 @@ func formatEvent(e *control.Incident) string {
 	what, link, why := cmp.Or(eventPhrases[e.What], e.What), ": ", e.Why
 	if decision, ok := decisionPhrases[e.What]; ok {
 		what, link = decision, " because "
-	} else if first, rest, _ := strings.Cut(why, ": "); e.What == "ended at" && endingPhrases[first] != "" {
-		what, why = endingPhrases[first], rest
+	} else if first, rest, _ := strings.Cut(why, ": "); e.What == "ended at" && endReasonPhrases[first] != "" {
+		what, why = endReasonPhrases[first], rest
 	}
 	text := e.Time.Format("15:04:05.000 ") + what
 	if e.Node != "" {

@@ -103,18 +103,18 @@ func JoinStrings(text string) (all []string) {
 			continue
 		}
 		if broken != "" && !joinStringPattern().MatchString(line) {
-			if whole := broken + strings.Trim(line, `"'`); !isInvalid(whole) || isTruncated(whole) {
+			if whole := broken + strings.Trim(line, `"'`); !isInvalidJoinString(whole) || isTruncatedJoinString(whole) {
 				all[len(all)-1], broken = whole, whole
 				continue
 			}
 		}
 		found := []string{line}
-		if some := joinStringPattern().FindAllString(line, -1); isInvalid(line) && len(some) > 0 {
+		if some := joinStringPattern().FindAllString(line, -1); isInvalidJoinString(line) && len(some) > 0 {
 			found = some
 		}
 		all = append(all, found...)
 		broken = ""
-		if last := found[len(found)-1]; isTruncated(last) {
+		if last := found[len(found)-1]; isTruncatedJoinString(last) {
 			broken = last
 		}
 	}
@@ -129,12 +129,12 @@ func LeadsElsewhere(join string) bool {
 	})
 }
 
-func isInvalid(text string) bool {
+func isInvalidJoinString(text string) bool {
 	_, err := identity.ParseInvitation(text)
 	return err != nil
 }
 
-func isTruncated(text string) bool {
+func isTruncatedJoinString(text string) bool {
 	_, err := identity.ParseInvitation(text)
 	return errors.Is(err, identity.ErrTruncated)
 }

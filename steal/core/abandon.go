@@ -10,9 +10,9 @@ import (
 // except for tasks of durable jobs that have already started. The outcomes of these tasks are kept for the grantor's
 // return.
 
-// checkSilentGrantor abandons a grantor once it has been silent for so long (Config.GiveUp) that no home node can still
+// abandonGrantorIfSilent abandons a grantor once it has been silent for so long (Config.GiveUp) that no home node can still
 // want its tasks. If the grantor comes back, it may see this node as a new incarnation; see abandonGrantor.
-func (c *Core) checkSilentGrantor(u *uplink) {
+func (c *Core) abandonGrantorIfSilent(u *uplink) {
 	if u.holdsNothing() {
 		return
 	}
@@ -72,9 +72,9 @@ func (c *Core) abandonGrantor(u *uplink) {
 	u.pruneEmptyJobs()
 	u.abandoned = !u.holdsNothing()
 	for _, l := range u.laneList {
-		// The lease on commands that can be suspended (suspendLane) lasts until it expires or the home node is back,
+		// The lease on commands that can be suspended (suspendableLaneNumber) lasts until it expires or the home node is back,
 		// because a home node that has left is no longer running.
-		if l != u.lanes[suspendLane] {
+		if l != u.lanes[suspendableLaneNumber] {
 			u.endLane(l)
 		}
 	}
@@ -100,5 +100,5 @@ func (c *Core) handlePeerLeft(p PeerID) {
 		}
 	}
 	c.thief.forgetPeer(p)
-	c.recheckPlacement()
+	c.recheckStartFailuresSoon()
 }

@@ -33,22 +33,22 @@ type tenantAccount struct {
 	jobsWithCores []*job  // jobs that hold cores or did recently; jobs that only wait are never visited
 	heaviestJob   *job    // the active job with the highest weight, or nil; see home.accountWeight
 
-	gossipKey   uint32      // the key of the tenant in gossip; 0 if Config.Shares does not declare the tenant
-	remoteCores []homeCores // the cores that other home nodes hold for a declared tenant
+	gossipKey   uint32            // the key of the tenant in gossip; 0 if Config.Shares does not declare the tenant
+	remoteCores []remoteHomeCores // the cores that other home nodes hold for a declared tenant
 
 	cachedCores float64       // the cached result of coresHeld
 	cachedAt    time.Duration // when cachedCores was computed
 	cacheStale  bool          // a lease on the tenant's tasks has begun or ended since cachedAt
 }
 
-// A homeCores is the number of cores that another home node holds for a tenant.
-type homeCores struct {
+// A remoteHomeCores is the number of cores that another home node holds for a tenant.
+type remoteHomeCores struct {
 	home  PeerID
 	cores float64
 }
 
-// declareAccounts opens the accounts of the tenants in Config.Shares. They stay open without jobs.
-func (c *home) declareAccounts() {
+// openConfiguredAccounts opens the accounts of the tenants in Config.Shares. They stay open without jobs.
+func (c *home) openConfiguredAccounts() {
 	for _, s := range c.cfg.Shares {
 		name, _, nested := strings.Cut(s.Tenant, "/")
 		if name == task.OwnTenant || name == task.PeersTenant {
@@ -59,7 +59,7 @@ func (c *home) declareAccounts() {
 			h := fnv.New32a()
 			// Hashed like the gossip key of a tenant's resource limit, with an empty resource name.
 			h.Write([]byte(name + "\x00"))
-			a.gossipKey, c.declaredAccounts = max(1, h.Sum32()), append(c.declaredAccounts, a)
+			a.gossipKey, c.configuredAccounts = max(1, h.Sum32()), append(c.configuredAccounts, a)
 		}
 		if !nested {
 			a.weight = s.Weight
@@ -75,16 +75,16 @@ func (c *home) accountFor(name string) *tenantAccount {
 	return c.accounts[name]
 }
 
-// openAccount attaches a new job to the account of its tenant.
-func (c *home) openAccount(j *job) {
+// attachToAccount attaches a new job to the account of its tenant.
+func (c *home) attachToAccount(j *job) {
 	name, _, _ := strings.Cut(j.terms.As, "/")
 	a := c.accountFor(name)
 	a.jobCount++
 	j.usage.account = a
 }
 
-// closeAccount detaches a job that the home node forgets.
-func (c *home) closeAccount(j *job) {
+// detachFromAccount detaches a job that the home node forgets.
+func (c *home) detachFromAccount(j *job) {
 	a := j.usage.account
 	if a.jobCount--; a.jobCount == 0 && a.gossipKey == 0 {
 		delete(c.accounts, a.name)
@@ -94,8 +94,8 @@ func (c *home) closeAccount(j *job) {
 	}
 }
 
-// leasesChanged notifies the job's account that the number of its leased tasks has changed.
-func (j *job) leasesChanged() {
+// noteLeasesChanged notifies the job's account that the number of its leased tasks has changed.
+func (j *job) noteLeasesChanged() {
 	a := j.usage.account
 	a.cacheStale = true
 	if !j.usage.inAccountList && j.competesForShare() {
@@ -137,7 +137,7 @@ func (c *home) accountWeight(a *tenantAccount) float64 {
 	}
 	if a.heaviestJob == nil || !a.heaviestJob.isActive() {
 		a.heaviestJob = nil
-		for _, list := range [][]*job{a.jobsWithCores, c.representatives} {
+		for _, list := range [][]*job{a.jobsWithCores, c.representativeQueue} {
 			for _, j := range list {
 				if a.heaviestJob != nil && a.heaviestJob.terms.Nice <= 0 {
 					break
@@ -166,7 +166,7 @@ func (a *tenantAccount) effectiveCores(own float64) float64 {
 // appendTenantUses appends to all the cores that this home node holds for each tenant in Config.Shares, up to a length
 // of MaxUses. The amounts are rounded, so that the figures which the node gossips do not change with every task.
 func (c *home) appendTenantUses(all []Use) []Use {
-	for _, a := range c.declaredAccounts {
+	for _, a := range c.configuredAccounts {
 		if held := math.Round(a.coresHeld() * float64(task.One) / tenantUseGranularity); held > 0 && len(all) < MaxUses {
 			all = append(all, Use{Ceiling: a.gossipKey, Held: task.Amount(held * tenantUseGranularity)})
 		}
@@ -179,19 +179,19 @@ const tenantUseGranularity = float64(task.One) / 2
 
 // setRemoteTenantUse replaces the record of the cores that other home nodes hold for declared tenants.
 func (c *home) setRemoteTenantUse(list []HomeUse) {
-	for _, a := range c.declaredAccounts {
+	for _, a := range c.configuredAccounts {
 		a.remoteCores = a.remoteCores[:0]
 		for _, u := range list {
 			if u.Ceiling == a.gossipKey && u.Home != c.cfg.ID && u.Held > 0 {
-				a.remoteCores = append(a.remoteCores, homeCores{u.Home, float64(u.Held) / float64(task.One)})
+				a.remoteCores = append(a.remoteCores, remoteHomeCores{u.Home, float64(u.Held) / float64(task.One)})
 			}
 		}
 	}
 }
 
-// localWeight returns the part of a tenant's weight that falls to this home node, in proportion to the cores that it
+// localPartOfTenantWeight returns the part of a tenant's weight that falls to this home node, in proportion to the cores that it
 // holds for the tenant.
-func (c *home) localWeight(a *tenantAccount) float64 {
+func (c *home) localPartOfTenantWeight(a *tenantAccount) float64 {
 	own := max(1, a.coresHeld())
 	return c.accountWeight(a) * own / a.effectiveCores(own)
 }
@@ -201,7 +201,7 @@ func (c *home) totalWeight() Weight {
 	sum := uint64(0) // an integer, so that the order of the map does not matter
 	for _, a := range c.accounts {
 		if a.coresHeld() > 0 {
-			sum += uint64(min(math.Ceil(1000*c.localWeight(a)), math.MaxUint32))
+			sum += uint64(min(math.Ceil(1000*c.localPartOfTenantWeight(a)), math.MaxUint32))
 		}
 	}
 	if sum == 1000 {

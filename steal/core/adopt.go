@@ -9,7 +9,7 @@ import (
 
 // This file takes over jobs from earlier incarnations of this home node. Durable jobs come from the journal
 // (restoreJobs). For other jobs an owner, a `filch run` that has outlived its node, knows which tasks still lack an
-// outcome (inheritJob).
+// outcome (takeOverPreRestartJob).
 //
 // Holders may keep tasks from an earlier incarnation for one lease period after this process starts. During this grace
 // period the tasks are recorded as held by the pseudo-downlink home.graceHolds. A holder that connects in time reports
@@ -59,14 +59,14 @@ func (c *Core) handleRestore(ev Restore) {
 	}
 	c.restoreJobs([]Restored{ev.Restored})
 	c.handlePause(PauseJob{Job: ev.Job, On: ev.Paused || ev.Held != "", Why: ev.Held})
-	c.resumeDeferredSets()
+	c.resumeDeferredClaimLists()
 	c.serveOffersSoon()
 }
 
-// inheritJob takes over a job from an earlier incarnation on behalf of its owner. The owner resubmits, as a new job,
+// takeOverPreRestartJob takes over a job from an earlier incarnation on behalf of its owner. The owner resubmits, as a new job,
 // every task that gets no outcome in the inherited job. No task of that job is therefore granted or started any more,
 // and a task without a holder is committed as cancelled.
-func (c *Core) inheritJob(ev Adopt) {
+func (c *Core) takeOverPreRestartJob(ev Adopt) {
 	if c.jobs[ev.Job] != nil || !c.isFromEarlierIncarnation(ev.Job) {
 		return
 	}
@@ -84,7 +84,7 @@ func (c *Core) inheritJob(ev Adopt) {
 	if j.done {
 		c.emit(JobDone{j.id})
 	}
-	c.resumeDeferredSets()
+	c.resumeDeferredClaimLists()
 }
 
 // isFromEarlierIncarnation reports whether a job belongs to an earlier process (incarnation) of this home node.
@@ -147,7 +147,7 @@ func (c *Core) checkGracePeriod() {
 	for _, j := range c.allJobs {
 		if j.inGrace {
 			c.endJobGrace(j)
-			c.settleUnheld(j, Span{0, j.taskCount})
+			c.requeueOrCancelUnheld(j, Span{0, j.taskCount})
 		}
 	}
 }
@@ -163,7 +163,7 @@ func (c *Core) endJobGrace(j *job) {
 }
 
 // cancelUnheldTasks commits the tasks in s that have no holder as cancelled. j must be a job that was taken over from
-// before a restart (inheritJob).
+// before a restart (takeOverPreRestartJob).
 func (c *Core) cancelUnheldTasks(j *job, s Span) {
 	for _, r := range j.state.In(s) {
 		if r.Value == taskQueued || r.Value == taskNeedsOtherNode {
@@ -178,15 +178,15 @@ const reasonNoHolder = "the home node restarted, and no node has the task"
 // restart, and the job's owner may still reconnect. Until then the list is neither processed nor acknowledged, because
 // processing it would stop tasks that the owner still wants.
 func (c *Core) mustAwaitOwner(d *downlink) bool {
-	if _, hello := d.claimsHeader.(Hello); !hello || c.now >= c.startTime+ownerReconnectTimeout {
+	if _, hello := d.claimsFirstMessage.(Hello); !hello || c.now >= c.startTime+ownerReconnectTimeout {
 		return false
 	}
 	return slices.ContainsFunc(d.receivedClaims, func(q Claim) bool { return c.jobs[q.Job] == nil && c.isFromEarlierIncarnation(q.Job) })
 }
 
-// resumeDeferredSets processes the holders' lists of pieces that mustAwaitOwner has put off, if the jobs' owners have
+// resumeDeferredClaimLists processes the holders' lists of pieces that mustAwaitOwner has put off, if the jobs' owners have
 // reconnected or the wait is over.
-func (c *Core) resumeDeferredSets() {
+func (c *Core) resumeDeferredClaimLists() {
 	for _, d := range c.activeDownlinks {
 		if d.awaitsOwner {
 			c.reconcileClaims(d)

@@ -41,15 +41,15 @@ func (c *Core) handleOutcomeAtHome(d *downlink, o *Outcome) {
 		c.stats.ForgedOutcomes++
 		return
 	}
-	c.confirmAttemptEnded(o.Piece)
+	c.forgetLostPiece(o.Piece)
 	if !o.noneStarted() {
 		j.recordSuccessfulStart(o)
 	}
 	ignored := j.isGangDisbanded(o.Lo)
-	live := append(c.endAttemptHolds(j, d, o.Piece, onEdge), c.unclaimedGraceSpans(j, o.Piece)...)
+	live := append(c.removeAttemptHolds(j, d, o.Piece, onEdge), c.unclaimedGraceSpans(j, o.Piece)...)
 	if ignored || j.terms.Gang > 0 && len(live) == 0 { // ignore the outcome, because the task's whole gang restarts
-		c.settleUnheld(j, o.Span)
-		c.checkStopped(j)
+		c.requeueOrCancelUnheld(j, o.Span)
+		c.reportCancelProgress(j)
 		return
 	}
 	failed := slices.Grow(j.discardedSpans(o), len(o.Exceptions))
@@ -65,13 +65,13 @@ func (c *Core) handleOutcomeAtHome(d *downlink, o *Outcome) {
 	for _, ok := range o.Span.subtract(failed) {
 		c.commitSuccess(j, o, ok)
 	}
-	c.settleUnheld(j, o.Span)
-	c.checkStopped(j)
+	c.requeueOrCancelUnheld(j, o.Span)
+	c.reportCancelProgress(j)
 }
 
-// endAttemptHolds removes the records (holds) of the nodes that have p's attempt, and returns the spans that they
+// removeAttemptHolds removes the records (holds) of the nodes that have p's attempt, and returns the spans that they
 // covered. If onEdge is set, d is known to hold all of p. Otherwise all other channels are searched too.
-func (c *Core) endAttemptHolds(j *job, d *downlink, p Piece, onEdge bool) (live []Span) {
+func (c *Core) removeAttemptHolds(j *job, d *downlink, p Piece, onEdge bool) (live []Span) {
 	take := func(d *downlink) {
 		for _, part := range d.removeHolds(j.id, p.Span, func(h *hold) bool { return h.attempt == p.Attempt }) {
 			c.uncountHold(j, part.Span)
@@ -89,9 +89,9 @@ func (c *Core) endAttemptHolds(j *job, d *downlink, p Piece, onEdge bool) (live 
 
 // requeueLocalPiece requeues a piece that ended on this node without an outcome.
 func (c *Core) requeueLocalPiece(j *job, p Piece) {
-	c.endAttemptHolds(j, c.localHolds, p, true)
-	c.settleUnheld(j, p.Span)
-	c.checkStopped(j)
+	c.removeAttemptHolds(j, c.localHolds, p, true)
+	c.requeueOrCancelUnheld(j, p.Span)
+	c.reportCancelProgress(j)
 }
 
 // commitSuccess commits the tasks in s as done. Tasks that already have an outcome are counted as duplicates.
@@ -187,9 +187,9 @@ func (c *Core) handleEndAtHome(d *downlink, p Piece, h hold, how EndKind, refuse
 		j.failures.forceStart = j.failures.forceStart || j.failures.capableNodes[d.peer]
 		j.recordStartFailure(d.peer, reasonCannotStartJob, p.Lo)
 	}
-	c.settleUnheld(j, p.Span)
+	c.requeueOrCancelUnheld(j, p.Span)
 	j.logEvent(logEntry{Kind: logEnded, Span: p.Span, Attempt: p.Attempt, Peer: d.peer, Why: why})
-	c.checkStopped(j)
+	c.reportCancelProgress(j)
 }
 
 // issueWarrant returns a signed statement that this home node granted attempt a at span s to holder. A node with a data

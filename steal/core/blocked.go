@@ -34,8 +34,8 @@ func (c *machine) allocatedCores() task.Amount { return c.resources[resCores].us
 // coresInUse returns how many cores the started tasks actually use, excluding the idle cores of blocked functions.
 func (c *machine) coresInUse() task.Amount { return c.allocatedCores() - c.blockedCores }
 
-// isFull reports whether less than a core is free.
-func (c *machine) isFull() bool { return c.coresInUse() > task.Count(c.cores-1) }
+// hasNoFreeCore reports whether less than a core is free.
+func (c *machine) hasNoFreeCore() bool { return c.coresInUse() > task.Count(c.cores-1) }
 
 // tooManyBlockedRuns reports whether so many tasks have started in place of blocked functions that only child tasks,
 // for which those functions may be waiting, may start now.

@@ -32,14 +32,14 @@ func (c *Core) cancelJob(id JobID) {
 		}
 	}
 	c.emit(CancelAccepted{id})
-	if c.checkStopped(j); !j.stopConfirmed {
+	if c.reportCancelProgress(j); !j.stopConfirmed {
 		c.stoppingJobs.add(j)
 	}
 }
 
-// checkStopped emits the second answer to a cancellation: Stopped if no task runs any more, or Unconfirmed if some
+// reportCancelProgress emits the second answer to a cancellation: Stopped if no task runs any more, or Unconfirmed if some
 // peers have not confirmed that. It first completes a cancellation that a restart has interrupted.
-func (c *Core) checkStopped(j *job) {
+func (c *Core) reportCancelProgress(j *job) {
 	if j.cancelInterrupted {
 		j.cancelInterrupted = false
 		c.cancelJob(j.id)
@@ -56,9 +56,9 @@ func (c *Core) checkStopped(j *job) {
 		c.emit(Stopped{j.id})
 		return
 	}
-	if !j.unconfirmedSent {
-		j.unconfirmedSent = true
-		c.emit(Unconfirmed{j.id, j.unconfirmedPeers()})
+	if !j.unconfirmedEmitted {
+		j.unconfirmedEmitted = true
+		c.emit(Unconfirmed{j.id, j.peersWithLostPieces()})
 	}
 }
 
@@ -69,8 +69,8 @@ func (c *home) hasHolders(id JobID) bool {
 	return j.outstanding > 0 || j.inGrace
 }
 
-// unconfirmedPeers returns the peers that vanished with tasks of the job and never confirmed that these ended.
-func (j *job) unconfirmedPeers() (peers []PeerID) {
+// peersWithLostPieces returns the peers that vanished with tasks of the job and never confirmed that these ended.
+func (j *job) peersWithLostPieces() (peers []PeerID) {
 	for _, l := range j.lostPieces {
 		if !slices.Contains(peers, l.lostHolder) {
 			peers = append(peers, l.lostHolder)

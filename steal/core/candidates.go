@@ -39,9 +39,9 @@ func (t *thief) updateVictims(now time.Duration, list []Candidate) {
 	}
 }
 
-// renewVictim keeps the information about a peer's waiting work from expiring while this node runs the peer's tasks,
+// refreshVictimInfo keeps the information about a peer's waiting work from expiring while this node runs the peer's tasks,
 // which may take longer than victimInfoTTL.
-func (t *thief) renewVictim(now time.Duration, u *uplink) {
+func (t *thief) refreshVictimInfo(now time.Duration, u *uplink) {
 	if now-u.victimInfoRenewedAt < victimInfoTTL/8 {
 		return
 	}
@@ -77,7 +77,7 @@ func (t *thief) pickVictim(c *peerSelector) (victimInfo, bool) {
 	t.backoffs = slices.DeleteFunc(t.backoffs, func(s peerBackoff) bool { return c.now >= s.retryAt+minStealBackoff<<maxStealBackoffShift })
 	t.victims = slices.DeleteFunc(t.victims, func(b victimInfo) bool { return c.now-b.updatedAt > victimInfoTTL })
 	var near []victimInfo
-	plenty := t.failedTries > 0 && c.knowsLargeSurplus() || c.lagAllowance() > 0
+	plenty := t.failedTries > 0 && c.knowsLargeSurplus() || c.extraAnswerTimeout() > 0
 	for _, b := range t.victims {
 		if b.Surplus <= 0 || b.Peer == c.cfg.ID || t.isBackingOff(c.now, b.Peer) || plenty && b.hasOnlyPrefetched() {
 			continue
@@ -98,15 +98,15 @@ func (t *thief) pickVictim(c *peerSelector) (victimInfo, bool) {
 		if b >= a {
 			b++
 		}
-		if near[b].Surplus > near[a].Surplus && !near[b].competesUnreported(&near[a].serviceReport) {
+		if near[b].Surplus > near[a].Surplus && !near[b].competesWithoutService(&near[a].serviceReport) {
 			a = b
 		}
 	}
 	return near[a], true
 }
 
-// consumeInvitation ends the priority that an invitation gave to a peer.
-func (t *thief) consumeInvitation(p PeerID) {
+// clearInviterPriority ends the priority that an invitation gave to a peer.
+func (t *thief) clearInviterPriority(p PeerID) {
 	if k := slices.IndexFunc(t.victims, func(b victimInfo) bool { return b.Peer == p }); k >= 0 {
 		t.victims[k].hasInvited = false
 	}

@@ -27,11 +27,11 @@ func (c *holder) holdsRemoteTasks() bool {
 // bring cores.
 func (c *Core) inviteToCatchUp() {
 	v := &c.inviter
-	j := v.newestJob
-	if j == nil || c.now < v.catchUpAt {
+	j := v.lastExtendedJob
+	if j == nil || c.now < v.nextCatchUpInviteAt {
 		return
 	}
-	v.newestJob = nil
+	v.lastExtendedJob = nil
 	highest, n := c.thief.highestService(c.now), min(j.queue.Len(), c.allowedTasks(j), maxCatchUpInvitations)
 	if n == 0 || !j.competesForShare() || highest == 0 && !c.holdsRemoteTasks() {
 		return
@@ -40,22 +40,22 @@ func (c *Core) inviteToCatchUp() {
 	if highest > 0 && service > highest/3*2 {
 		return
 	}
-	v.catchUpAt = c.now + minInviteInterval
+	v.nextCatchUpInviteAt = c.now + minInviteInterval
 	c.noteCompetition()
-	if service > j.usage.invitedAtService {
-		v.newestJob, j.usage.invitedAtService = j, service
+	if service > j.usage.highestInviteService {
+		v.lastExtendedJob, j.usage.highestInviteService = j, service
 	}
 	invite := Invite{Surplus: c.estimator.totalRunTime(&j.terms, j.queue.Len()), Service: service}
-	for _, p := range c.catchUpInvitees(j, int(n), c.inviteSpread(j)) {
+	for _, p := range c.catchUpInvitees(j, int(n), c.inviteePoolSize(j)) {
 		c.emit(Send{To: p, Frame: Frame{Inc: c.cfg.Incarnation, Seq: 1, Msg: invite}})
 	}
 }
 
-// inviteSpread returns among how many members a job's invitations are scattered: enough to have twice the cores that it
+// inviteePoolSize returns among how many members a job's invitations are scattered: enough to have twice the cores that it
 // can expect. A job whose share is larger than its neighbourhood has to become known in other racks, too.
-func (c *Core) inviteSpread(j *job) int {
+func (c *Core) inviteePoolSize(j *job) int {
 	total, weight := max(1, c.clusterCores()), c.accountWeight(j.usage.account)
-	share := total * weight / (weight + c.rivalWeight(j.usage.account.remoteCores))
+	share := total * weight / (weight + c.otherHomesWeight(j.usage.account.remoteCores))
 	return int(2 * min(share, float64(j.queue.Len())*j.taskCores()) / total * float64(len(c.cluster.members)))
 }
 

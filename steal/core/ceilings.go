@@ -30,9 +30,9 @@ import (
 // part would often be smaller than a task.
 
 const (
-	// ceilingDemandTTL is how long a home node counts as waiting after a tenant's resource limit (ceiling) last blocked
+	// ceilingWaiterTTL is how long a home node counts as waiting after a tenant's resource limit (ceiling) last blocked
 	// one of its tasks. If it has room and leaves it unused for this long, it is waiting for something else.
-	ceilingDemandTTL = 3 * time.Second
+	ceilingWaiterTTL = 3 * time.Second
 	// MaxUses limits the number of Use entries that a home node announces at a time.
 	MaxUses = 8
 	// MaxUse limits the amounts that other home nodes report, so that sums cannot overflow.
@@ -61,7 +61,7 @@ type ceiling struct {
 	gossipKey     uint32
 	heldAmount    task.Amount
 	lastStartAt   time.Duration // when a task last started under this limit
-	lastBlockedAt time.Duration // when this limit last blocked a task; initially ceilingDemandTTL in the past
+	lastBlockedAt time.Duration // when this limit last blocked a task; initially ceilingWaiterTTL in the past
 	remoteUses    []remoteCeilingUse
 }
 
@@ -83,7 +83,7 @@ func (c *home) initCeilings() {
 		for _, most := range s.Max {
 			h := fnv.New32a()
 			h.Write([]byte(s.Tenant + "\x00" + most.Name))
-			c.ceilings = append(c.ceilings, &ceiling{share: s, limit: most, gossipKey: h.Sum32(), lastStartAt: c.now, lastBlockedAt: c.now - ceilingDemandTTL})
+			c.ceilings = append(c.ceilings, &ceiling{share: s, limit: most, gossipKey: h.Sum32(), lastStartAt: c.now, lastBlockedAt: c.now - ceilingWaiterTTL})
 		}
 	}
 }
@@ -110,9 +110,9 @@ func (x *ceiling) taskNeed(t *Terms) task.Amount {
 	return t.Needs.Of(x.limit.Name)
 }
 
-// acquisitionUnit returns how much of the limited resource is acquired at once: the need of one task, or of a whole
+// taskOrGangNeed returns how much of the limited resource is acquired at once: the need of one task, or of a whole
 // gang.
-func (x *ceiling) acquisitionUnit(t *Terms) task.Amount {
+func (x *ceiling) taskOrGangNeed(t *Terms) task.Amount {
 	n := task.Amount(max(1, t.Gang))
 	return min(x.taskNeed(t), MaxUse/n) * n
 }
@@ -121,16 +121,16 @@ func (x *ceiling) acquisitionUnit(t *Terms) task.Amount {
 // a gang that has begun to collect its members.
 func (c *home) localCeilingUse(x *ceiling) task.Amount {
 	if j := c.gatheringJob; j != nil && slices.Contains(j.ceilings, x) {
-		return x.heldAmount + x.taskNeed(&j.terms)*task.Amount(j.countQueued(j.gangSpan(j.gang.gatheringIndex)))
+		return x.heldAmount + x.taskNeed(&j.terms)*task.Amount(j.countQueued(j.gangSpan(j.gang.gatheringGangNumber)))
 	}
 	return x.heldAmount
 }
 
-// addOutstanding adds n, which may be negative, to the number of the job's tasks that are started or granted, and
+// addOutstandingTasks adds n, which may be negative, to the number of the job's tasks that are started or granted, and
 // updates the usage of its tenant's resource limits.
-func (j *job) addOutstanding(n int64) {
+func (j *job) addOutstandingTasks(n int64) {
 	j.outstanding += uint64(n)
-	j.leasesChanged()
+	j.noteLeasesChanged()
 	for _, x := range j.ceilings {
 		x.heldAmount += x.taskNeed(&j.terms) * task.Amount(n)
 		if n > 0 {
@@ -146,7 +146,7 @@ func (c *home) allowedByCeilings(j *job) uint64 {
 		return n // the whole gang is counted already
 	}
 	for _, x := range j.ceilings {
-		n = min(n, c.roomUnderCeiling(x, x.acquisitionUnit(&j.terms))*uint64(max(1, j.terms.Gang)))
+		n = min(n, c.roomUnderCeiling(x, x.taskOrGangNeed(&j.terms))*uint64(max(1, j.terms.Gang)))
 	}
 	return n
 }
@@ -201,14 +201,14 @@ func (c *home) Uses() (all []Use) {
 	next := make(map[*ceiling]task.Amount)
 	for j := range c.representativeJobs() {
 		for _, x := range j.ceilings {
-			need := x.acquisitionUnit(&j.terms)
+			need := x.taskOrGangNeed(&j.terms)
 			if j.paused || j.gang.isGathering || next[x] > 0 || need > x.limit.Amount {
 				continue
 			}
 			if c.roomUnderCeiling(x, need) == 0 {
 				x.lastBlockedAt = c.now
 			}
-			if c.now-x.lastBlockedAt < ceilingDemandTTL {
+			if c.now-x.lastBlockedAt < ceilingWaiterTTL {
 				next[x] = need
 			}
 		}
@@ -221,8 +221,8 @@ func (c *home) Uses() (all []Use) {
 	return c.appendTenantUses(all)
 }
 
-// setRemoteUse replaces the record of the resources that other home nodes hold for tenants.
-func (c *home) setRemoteUse(list []HomeUse) {
+// setRemoteCeilingUses replaces the record of the resources that other home nodes hold for tenants.
+func (c *home) setRemoteCeilingUses(list []HomeUse) {
 	if c.setRemoteTenantUse(list); len(c.ceilings) == 0 {
 		return
 	}
@@ -242,7 +242,7 @@ func (c *home) setRemoteUse(list []HomeUse) {
 // none does.
 func (c *home) ceilingWaitReason(j *job) string {
 	for _, x := range j.ceilings {
-		need := x.acquisitionUnit(&j.terms)
+		need := x.taskOrGangNeed(&j.terms)
 		if j.gang.isGathering || c.roomUnderCeiling(x, need) > 0 {
 			continue
 		}

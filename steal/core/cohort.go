@@ -28,10 +28,10 @@ type cohort struct {
 	// that the scheduler orders jobs by: see precedesInCohort.
 	members jobQueue
 
-	// owedCoreCount is the number of the cohort's jobs that wait for a core to which they are entitled
+	// jobsOwedCoreCount is the number of the cohort's jobs that wait for a core to which they are entitled
 	// (tenant.entitledSince).
-	owedCoreCount int
-	lastRefusedAt map[refusalKey]time.Duration // when a job of the cohort was last denied to a peer, by peer and reason
+	jobsOwedCoreCount int
+	lastRefusedAt     map[refusalKey]time.Duration // when a job of the cohort was last denied to a peer, by peer and reason
 }
 
 // A cohortKey holds the properties that interchangeable waiting jobs (a cohort) have in common.
@@ -54,8 +54,8 @@ func (j *job) cohortKey() cohortKey {
 	return cohortKey{j.termsKey, j.taskCount, j.inputs != nil}
 }
 
-// representedJobs returns how many jobs a job from representativeJobs stands for, including itself.
-func (j *job) representedJobs() uint64 {
+// representedJobCount returns how many jobs a job from representativeJobs stands for, including itself.
+func (j *job) representedJobCount() uint64 {
 	if j.cohort == nil {
 		return 1
 	}
@@ -65,15 +65,15 @@ func (j *job) representedJobs() uint64 {
 // sharedCohort returns the group of interchangeable jobs (cohort) that a job from representativeJobs stands for, or nil
 // if the job stands only for itself.
 func (j *job) sharedCohort() *cohort {
-	if j.representedJobs() == 1 {
+	if j.representedJobCount() == 1 {
 		return nil
 	}
 	return j.cohort
 }
 
-// isPristine reports whether all tasks of a job are queued and nothing distinguishes the job from other jobs with equal
+// canJoinCohort reports whether all tasks of a job are queued and nothing distinguishes the job from other jobs with equal
 // terms. Any code that can change the answer from true to false must call leaveCohort.
-func (c *Core) isPristine(j *job) bool {
+func (c *Core) canJoinCohort(j *job) bool {
 	t, m := &j.terms, &j.failures
 	switch {
 	case j.attemptCount > 0 || j.outstanding > 0 || j.queue.Len() != j.taskCount || j.paused:
@@ -93,17 +93,17 @@ func (c *Core) isPristine(j *job) bool {
 // precedesInCohort reports whether job a may stand before job b in a group of interchangeable jobs (a cohort). That
 // requires that a is no later than b by any time that the scheduler orders jobs by.
 func precedesInCohort(a, b *job) bool {
-	return a.submittedAt <= b.submittedAt && a.lastGrownAt <= b.lastGrownAt && a.reclaim.waitingSince <= b.reclaim.waitingSince &&
+	return a.submittedAt <= b.submittedAt && a.tasksLastAddedAt <= b.tasksLastAddedAt && a.reclaim.waitingSince <= b.reclaim.waitingSince &&
 		cmp.Or(a.tenant.waitingSince, never) <= cmp.Or(b.tenant.waitingSince, never)
 }
 
-// formCohorts groups the waiting jobs that have equal terms and have started nothing (isPristine) into cohorts.
+// formCohorts groups the waiting jobs that have equal terms and have started nothing (canJoinCohort) into cohorts.
 func (c *Core) formCohorts() {
-	if len(c.representatives) < 2 || c.cohortsDisabled {
+	if len(c.representativeQueue) < 2 || c.cohortsDisabled {
 		return
 	}
-	for k := 0; k < len(c.representatives); k++ {
-		if j := c.representatives[k]; j.cohort == nil && c.isPristine(j) {
+	for k := 0; k < len(c.representativeQueue); k++ {
+		if j := c.representativeQueue[k]; j.cohort == nil && c.canJoinCohort(j) {
 			if c.joinCohort(j); j.cohort.members[0] != j {
 				k-- // the job has left c.representatives, so the next job is now at index k
 			}
@@ -126,9 +126,9 @@ func (l *jobLists) joinCohort(j *job) {
 	} else {
 		j.cohort, j.termsKey = all[k], all[k].key.termsText // the jobs of a cohort share one copy of the text
 		if first := j.cohort.members[0]; first.queuePos < j.queuePos {
-			l.representatives.remove(j)
+			l.representativeQueue.remove(j)
 		} else {
-			l.representatives.remove(first)
+			l.representativeQueue.remove(first)
 		}
 	}
 	j.cohort.members.insert(j)
@@ -139,9 +139,9 @@ func (l *jobLists) joinCohort(j *job) {
 // entitled.
 func (j *job) setOwedCore(owed bool) {
 	if owed && !j.isOwedCore {
-		j.cohort.owedCoreCount++
+		j.cohort.jobsOwedCoreCount++
 	} else if !owed && j.isOwedCore {
-		j.cohort.owedCoreCount--
+		j.cohort.jobsOwedCoreCount--
 	}
 	j.isOwedCore = owed
 }
@@ -159,9 +159,9 @@ func (j *job) leaveCohort() {
 	g.members.remove(j)
 	switch {
 	case !wasFirst:
-		l.representatives.insert(j)
+		l.representativeQueue.insert(j)
 	case len(g.members) > 0:
-		l.representatives.insert(g.members[0])
+		l.representativeQueue.insert(g.members[0])
 	case len(l.cohorts[g.key]) == 1:
 		delete(l.cohorts, g.key)
 	default:
@@ -281,8 +281,8 @@ func walkCohorts[T any](list []T, w cohortWalker[T]) {
 // (cohort) of such a job, and that all members belong in their cohorts.
 func (c *Core) assertCohorts() {
 	jobs := uint64(0)
-	for _, first := range c.representatives {
-		jobs += first.representedJobs()
+	for _, first := range c.representativeQueue {
+		jobs += first.representedJobCount()
 		g := first.cohort
 		if g == nil {
 			continue
@@ -290,13 +290,13 @@ func (c *Core) assertCohorts() {
 		assertf(g.members[0] == first, "cohort: %v stands for a cohort that begins with %v", first.id, g.members[0].id)
 		owed := 0
 		for k, j := range g.members {
-			assertf(j.cohort == g && j.cohortKey() == g.key && c.isPristine(j), "cohort: %v differs from the other members", j.id)
+			assertf(j.cohort == g && j.cohortKey() == g.key && c.canJoinCohort(j), "cohort: %v differs from the other members", j.id)
 			assertf(k == 0 || precedesInCohort(g.members[k-1], j), "cohort: %v is out of order", j.id)
 			if j.tenant.entitledSince > 0 {
 				owed++
 			}
 		}
-		assertf(owed == g.owedCoreCount, "cohort: %d jobs like %v are owed a core, and %d are counted", owed, first.id, g.owedCoreCount)
+		assertf(owed == g.jobsOwedCoreCount, "cohort: %d jobs like %v are owed a core, and %d are counted", owed, first.id, g.jobsOwedCoreCount)
 	}
 	assertf(jobs == uint64(len(c.waitingJobs)), "cohort: %d jobs wait, and the distinct ones stand for %d", len(c.waitingJobs), jobs)
 }

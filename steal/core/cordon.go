@@ -16,9 +16,9 @@ import (
 // otherwise never finish.
 
 const (
-	reasonBacklog  = "the node has too much output waiting to be delivered to home nodes"
-	reasonCordoned = "cordoned"
-	reasonEvicted  = "the task was stopped because its node was drained by force"
+	reasonOutputBacklog = "the node has too much output waiting to be delivered to home nodes"
+	reasonCordoned      = "cordoned"
+	reasonEvicted       = "the task was stopped because its node was drained by force"
 )
 
 // noWorkReason returns the reason why this node accepts no work from peers, or "" if it accepts work.
@@ -29,7 +29,7 @@ func (c *machine) noWorkReason() string {
 	case c.cordoned:
 		return reasonCordoned
 	case c.outputBacklog:
-		return reasonBacklog
+		return reasonOutputBacklog
 	case c.isMemoryLow():
 		return reasonLowMemory
 	}
@@ -54,7 +54,7 @@ func (c *Core) returnUnstarted(why string) {
 	}
 }
 
-func (c *Core) setBacklog(on bool) {
+func (c *Core) setOutputBacklog(on bool) {
 	if c.outputBacklog == on {
 		return
 	}
@@ -62,7 +62,7 @@ func (c *Core) setBacklog(on bool) {
 		c.thief.nextStealAt = c.now
 		return
 	}
-	c.returnUnstarted(reasonBacklog)
+	c.returnUnstarted(reasonOutputBacklog)
 }
 
 func (c *Core) setCordon(on bool) {

@@ -86,9 +86,9 @@ type home struct {
 	inGracePeriod bool          // some jobs still wait for holders from before a restart to reconnect (adopt.go)
 	startTime     time.Duration // when this process started, plus the time for which it was frozen
 
-	accounts         map[string]*tenantAccount // the service accounts of the local jobs, by top-level tenant
-	competingUntil   time.Duration             // the time until which local jobs count as competing for thieves
-	declaredAccounts []*tenantAccount          // accounts of the tenants in Config.Shares
+	accounts           map[string]*tenantAccount // the service accounts of the local jobs, by top-level tenant
+	competingUntil     time.Duration             // the time until which local jobs count as competing for thieves
+	configuredAccounts []*tenantAccount          // accounts of the tenants in Config.Shares
 
 	childJobs    []*job        // the jobs of spawned tasks, for which running functions may be waiting
 	gangJobs     []*job        // jobs that start their tasks in gangs
@@ -101,14 +101,14 @@ type home struct {
 // A holder holds the state of the tasks that peers have granted to this node, with one uplink per grantor.
 type holder struct {
 	*stepContext
-	uplinks       map[PeerID]*uplink
-	activeUplinks []*uplink  // uplinks that are not idle
-	dirtyUplinks  []*uplink  // uplinks with a report to send at the end of the step
-	minNewStamp   epochStamp // the minimum for new uplinks: the highest session and connection numbers of deleted ones
-	lastLeashKey  uint64
-	gangCheckAt   time.Duration // when to check for gang members that have waited too long, or never
+	uplinks           map[PeerID]*uplink
+	activeUplinks     []*uplink  // uplinks that are not idle
+	dirtyUplinks      []*uplink  // uplinks with a report to send at the end of the step
+	minNewUplinkEpoch epochStamp // the minimum for new uplinks: the highest session and connection numbers of deleted ones
+	lastLeashKey      uint64
+	gangCheckAt       time.Duration // when to check for gang members that have waited too long, or never
 	// Whether the commands of other home nodes' jobs could start on this node, newest job last.
-	startRecords []startRecord
+	jobStartResults []jobStartResult
 }
 
 // A grantor holds the state of the tasks that this node has granted to peers, with one downlink per holder.
@@ -123,8 +123,8 @@ type grantor struct {
 	rebalanceAt                 time.Duration // when to check for tasks that wait at peers, or never
 	pruneLinksAt                time.Duration // earliest time of the next scan for idle links to delete
 	lastLaneNumber              uint32
-	// newsCount is the number of announcements of surplus work (News) that this node has originated.
-	newsCount uint64
+	// originatedNewsCount is the number of announcements of surplus work (News) that this node has originated.
+	originatedNewsCount uint64
 }
 
 // A peerSelector tracks the members of the cluster, and chooses which of them to ask for work or to invite.
@@ -140,7 +140,7 @@ type peerMetrics struct {
 	*stepContext
 	steals         stealCounts
 	outcomes       outcomeCounts
-	transit        transitLogs
+	remoteJobLogs  remoteJobLogs
 	stealLatencies map[uint8]Histogram // time to answer steal requests, by distance level
 	grantedByLevel map[uint8]uint64    // tasks granted to peers, by distance level
 }
@@ -177,7 +177,7 @@ func New(cfg Config, now time.Duration) *Core {
 	c.reclaimer.core, c.descendants.core = c, c
 	c.thief.init()
 	c.initCeilings()
-	c.declareAccounts()
+	c.openConfiguredAccounts()
 	c.restoreJobs(cfg.Restored)
 	return c
 }
@@ -211,7 +211,7 @@ func (c *Core) Step(now time.Duration, ev Event) []Effect {
 	case Release:
 		c.releaseWithheld(ev)
 	case Adopt:
-		c.inheritJob(ev)
+		c.takeOverPreRestartJob(ev)
 	case CancelJob:
 		c.cancelJob(ev.Job)
 	case CancelTasks:
@@ -237,20 +237,20 @@ func (c *Core) Step(now time.Duration, ev Event) []Effect {
 	case Candidates:
 		c.thief.updateVictims(c.now, ev.List)
 	case UsedElsewhere:
-		c.setRemoteUse(ev.List)
+		c.setRemoteCeilingUses(ev.List)
 	case Members:
 		c.setMembers(ev.List)
-		c.recheckPlacement()
+		c.recheckStartFailuresSoon()
 	case SettlingMembers:
-		c.setSettlingMembers(ev.List)
-		c.recheckPlacement()
+		c.setMembersKeepLifelines(ev.List)
+		c.recheckStartFailuresSoon()
 	case Resize:
 		c.resize(ev.Cores)
-		c.recheckPlacement()
+		c.recheckStartFailuresSoon()
 	case Drain:
 		c.drain()
 	case Backlog:
-		c.setBacklog(ev.On)
+		c.setOutputBacklog(ev.On)
 	case Scarce:
 		c.handleLowMemory()
 	case Cordon:
@@ -276,9 +276,9 @@ func (c *Core) Step(now time.Duration, ev Event) []Effect {
 	case Moved:
 		c.recordTransfer(ev)
 	case Supply:
-		c.handleOriginReachable(ev.Job)
+		c.handleSubmitterReachable(ev.Job)
 	}
-	c.finishAbortedRuns()
+	c.reportAbortedGangRuns()
 	c.checkGangs()
 	c.recheckStartFailures()
 	c.dispatch()
@@ -308,13 +308,13 @@ func (c *Core) tick(beats bool) {
 	c.expireHolders()
 	c.expireLimboHolds()
 	c.checkGracePeriod()
-	c.resumeDeferredSets()
+	c.resumeDeferredClaimLists()
 	for _, u := range slices.Clone(c.activeUplinks) {
 		c.checkLeaseExpiry(u)
-		c.checkSilentGrantor(u)
+		c.abandonGrantorIfSilent(u)
 		c.maintainLink(u, beats)
 		u.probeHomeIfDue()
-		u.returnReclaimed()
+		u.handBackLateReclaimTasks()
 	}
 	c.activeUplinks = slices.DeleteFunc(c.activeUplinks, func(u *uplink) bool { u.inActiveList = !u.isIdle(); return !u.inActiveList })
 	c.checkStealTimeout()
@@ -322,15 +322,15 @@ func (c *Core) tick(beats bool) {
 	c.descendants.checkExpiry()
 	c.checkStragglers()
 	c.checkOverdueBatches()
-	c.returnLateGangMembers()
+	c.handBackLateGangMembers()
 	c.returnBlockedBySchedule()
 	c.checkRebalance()
-	c.returnUntakenTasks()
+	c.handBackUnstolenTasks()
 	c.checkDeferredAcks()
-	c.schedulePressureEnd()
+	c.wakeAtMemoryPressureEnd()
 	c.releaseDueRetries()
 	for _, j := range slices.Clone(c.stoppingJobs) {
-		if c.checkStopped(j); j.stopConfirmed {
+		if c.reportCancelProgress(j); j.stopConfirmed {
 			c.stoppingJobs.remove(j)
 		}
 	}

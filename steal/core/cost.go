@@ -53,7 +53,7 @@ func (u *uplink) recordRTT(rtt time.Duration) {
 		u.rtt = max(rtt, 1)
 		return
 	}
-	u.rtt += (rtt - u.rtt) / estimateSmoothing
+	u.rtt += (rtt - u.rtt) / movingAverageDivisor
 }
 
 // tasksSoonerAtThief returns how many of the waiting tasks in src would start sooner at the thief. That is so while the
@@ -61,7 +61,7 @@ func (u *uplink) recordRTT(rtt time.Duration) {
 // core is prefetching, and a task is assumed to wait half a run time on either node. This keeps two almost idle nodes
 // from stealing the same tasks back and forth forever.
 //
-// A thief with a free core always gets a task that has waited for two round trips, stealGraceDelay and the transfer
+// A thief with a free core always gets a task that has waited for two round trips, toleratedLocalWait and the transfer
 // time of its files. If no local core is free, a task that a running function has spawned is granted at once.
 func (s *grantBuilder) tasksSoonerAtThief(src *taskSource, each time.Duration) uint64 {
 	c := s.core
@@ -70,7 +70,7 @@ func (s *grantBuilder) tasksSoonerAtThief(src *taskSource, each time.Duration) u
 	}
 	since := src.waitingSince
 	if src.job != nil {
-		since = src.job.lastGrownAt
+		since = src.job.tasksLastAddedAt
 	}
 	if at := since + each; src.filesElsewhere && c.now < at {
 		c.serveOffersAt(at)
@@ -79,7 +79,7 @@ func (s *grantBuilder) tasksSoonerAtThief(src *taskSource, each time.Duration) u
 	files := c.transferRate(s.link.peer).Of(src.missingBytes)
 	there := c.transferDelay(s.link.peer, src.terms) + files + s.thiefQueueDelay(each)
 	// wait is the time that moving would save the last queued task, plus its own run time, summed over all cores.
-	wait := s.localWork + (each/2-there)*time.Duration(c.cores)
+	wait := s.ungrantedLocalWork + (each/2-there)*time.Duration(c.cores)
 	if n := (wait - 1) / max(each, files); wait > 0 && n > 0 { // files of several tasks are transferred sequentially
 		return uint64(n)
 	}
@@ -90,15 +90,15 @@ func (s *grantBuilder) tasksSoonerAtThief(src *taskSource, each time.Duration) u
 		// The spawned task has already waited in the engine, and its parent is waiting for it.
 		return uint64(s.offer.Cores)
 	}
-	if at := since + 2*c.rttTo(s.link.peer) + stealGraceDelay + files; c.now < at {
+	if at := since + 2*c.rttTo(s.link.peer) + toleratedLocalWait + files; c.now < at {
 		c.serveOffersAt(at)
 		return 0
 	}
 	return uint64(s.offer.Cores)
 }
 
-// stealGraceDelay is how long, beyond two round trips, a task may wait while another node has a free core.
-const stealGraceDelay = 50 * time.Millisecond
+// toleratedLocalWait is how long, beyond two round trips, a task may wait while another node has a free core.
+const toleratedLocalWait = 50 * time.Millisecond
 
 // recordTransfer records a transfer that the driver has measured.
 func (c *Core) recordTransfer(ev Moved) {

@@ -13,8 +13,8 @@ import (
 // batchSplitDelay is how long a batch that was expected to take batchRunTime may run before it is split.
 const batchSplitDelay = 10 * batchRunTime
 
-// watchBatch schedules a check after batchSplitDelay if the started piece is a batch of several tasks.
-func (c *machine) watchBatch(p Piece, r *activeRun) {
+// scheduleBatchSplit schedules a check after batchSplitDelay if the started piece is a batch of several tasks.
+func (c *machine) scheduleBatchSplit(p Piece, r *activeRun) {
 	if p.Len() > 1 {
 		r.splitAt = c.now + batchSplitDelay
 		c.batchCheckAt = min(c.batchCheckAt, r.splitAt)
@@ -90,7 +90,7 @@ func (c *Core) splitHeldBatch(u *uplink, h *heldJob, ran Piece, rest Span) bool 
 	case flags&slotDropPending != 0: // the grantor has dropped the batch, which is being stopped
 		c.dropHeld(u, Piece{ran.Job, rest, ran.Attempt})
 	case c.draining || flags&slotRecallPending != 0:
-		c.recallHeld(u, Piece{ran.Job, rest, ran.Attempt})
+		c.handleRecall(u, Piece{ran.Job, rest, ran.Attempt})
 	}
 	for _, r := range h.droppedInBatches.In(rest) {
 		c.dropHeld(u, Piece{ran.Job, r.Span, ran.Attempt})

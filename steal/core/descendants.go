@@ -51,24 +51,24 @@ type JobCores struct {
 // descendantTracker tracks the cores that spawned tasks use, for each job about which this node has measurements or
 // reports.
 type descendantTracker struct {
-	core             *Core
-	byRoot           map[JobID]*descendantUsage
-	list             []*descendantUsage
-	engineReportedAt time.Duration // when the engine last reported the use of its workers (Spawning)
-	expireAt         time.Duration // when old reports from holders are dropped next
+	core              *Core
+	byRoot            map[JobID]*descendantUsage
+	list              []*descendantUsage
+	engineReportedAt  time.Duration // when the engine last reported the use of its workers (Spawning)
+	nextExpiryCheckAt time.Duration // when old reports from holders are dropped next
 }
 
 // A descendantUsage holds the measurements and reports about the tasks that one job's calls have spawned, directly or
 // indirectly.
 type descendantUsage struct {
-	root               JobID
-	runsLocally        bool        // the engine's last report of its workers (Spawning) lists the job
-	spawnsChildren     bool        // the job's calls have spawned tasks on this node, or were spawned themselves
-	hasWaitingChildren bool        // tasks that the job has spawned wait in the engine's deques
-	workerCores        task.Amount // the average number of workers that the job's calls and their spawned tasks held
-	extraCores         task.Amount // workerCores, less the cores of the job's own started calls
-	holderReports      map[PeerID]coresReport
-	reclaim            reclaimState
+	root                JobID
+	runsLocally         bool        // the engine's last report of its workers (Spawning) lists the job
+	spawnsChildren      bool        // the job's calls have spawned tasks on this node, or were spawned themselves
+	hasWaitingChildren  bool        // tasks that the job has spawned wait in the engine's deques
+	workerCores         task.Amount // the average number of workers that the job's calls and their spawned tasks held
+	coresBeyondOwnCalls task.Amount // workerCores, less the cores of the job's own started calls
+	holderReports       map[PeerID]coresReport
+	reclaim             reclaimState
 }
 
 type coresReport struct {
@@ -76,8 +76,8 @@ type coresReport struct {
 	receivedAt time.Duration
 }
 
-// ensureRoot returns the record of the tasks that a job has spawned, and creates it if necessary.
-func (fs *descendantTracker) ensureRoot(root JobID) *descendantUsage {
+// ensureUsage returns the record of the tasks that a job has spawned, and creates it if necessary.
+func (fs *descendantTracker) ensureUsage(root JobID) *descendantUsage {
 	f := fs.byRoot[root]
 	if f == nil {
 		if fs.byRoot == nil {
@@ -92,7 +92,7 @@ func (fs *descendantTracker) ensureRoot(root JobID) *descendantUsage {
 // totalExtraCores returns the cores that the job holds beyond its leases because of spawned tasks, on this node and on
 // the holders that report to it.
 func (f *descendantUsage) totalExtraCores() task.Amount {
-	n := f.extraCores
+	n := f.coresBeyondOwnCalls
 	for _, r := range f.holderReports {
 		n += r.cores
 	}
@@ -104,12 +104,12 @@ func (fs *descendantTracker) handleSpawning(ev Spawning) {
 	c := fs.core
 	fs.engineReportedAt = c.now
 	for _, f := range fs.list {
-		f.runsLocally, f.spawnsChildren, f.hasWaitingChildren, f.workerCores, f.extraCores = false, false, false, 0, 0
+		f.runsLocally, f.spawnsChildren, f.hasWaitingChildren, f.workerCores, f.coresBeyondOwnCalls = false, false, false, 0, 0
 	}
 	for _, use := range ev.Jobs {
-		f := fs.ensureRoot(use.Root)
+		f := fs.ensureUsage(use.Root)
 		f.runsLocally, f.spawnsChildren, f.hasWaitingChildren, f.workerCores = true, use.Spawns, use.Waiting, use.Cores
-		f.extraCores = use.Cores - c.coresOfJob(use.Root)
+		f.coresBeyondOwnCalls = use.Cores - c.coresOfJob(use.Root)
 	}
 	c.recheckEntitlement()
 	fs.pruneAndCharge()
@@ -133,16 +133,16 @@ func (fs *descendantTracker) recordReports(from PeerID, all []JobCores) {
 	for _, f := range fs.list {
 		delete(f.holderReports, from)
 	}
-	const most = maxDemand * task.One
-	for _, r := range all[:min(len(all), maxJobReports)] {
-		fs.ensureRoot(r.Job).holderReports[from] = coresReport{min(max(r.Cores, -most), most), fs.core.now}
+	const most = maxReportedDemand * task.One
+	for _, r := range all[:min(len(all), maxJobsPerMessage)] {
+		fs.ensureUsage(r.Job).holderReports[from] = coresReport{min(max(r.Cores, -most), most), fs.core.now}
 	}
 	fs.pruneAndCharge()
 }
 
 // checkExpiry periodically drops the holders' outdated reports of the cores that spawned tasks use.
 func (fs *descendantTracker) checkExpiry() {
-	if len(fs.list) > 0 && fs.core.consumeDeadline(&fs.expireAt) {
+	if len(fs.list) > 0 && fs.core.consumeDeadline(&fs.nextExpiryCheckAt) {
 		fs.pruneAndCharge()
 	}
 }
@@ -163,8 +163,8 @@ func (fs *descendantTracker) pruneAndCharge() {
 		return true
 	})
 	if len(fs.list) > 0 {
-		fs.expireAt = c.now + coresReportTTL/3
-		c.wakeAt(fs.expireAt)
+		fs.nextExpiryCheckAt = c.now + coresReportTTL/3
+		c.wakeAt(fs.nextExpiryCheckAt)
 	}
 }
 
@@ -172,14 +172,14 @@ func (fs *descendantTracker) pruneAndCharge() {
 func (j *job) chargeDescendants(cores task.Amount, spawns bool) {
 	j.leaveCohort()
 	j.usage.descendantCores, j.usage.spawnsChildren = float64(cores)/float64(task.One), j.usage.spawnsChildren || spawns
-	j.leasesChanged()
+	j.noteLeasesChanged()
 }
 
 // reportsFor returns the core counts of spawned tasks for a heartbeat on u. They cover the jobs for which this grantor
 // is the next node towards the home node.
 func (fs *descendantTracker) reportsFor(u *uplink) (all []JobCores) {
 	for _, f := range fs.list {
-		if n := f.totalExtraCores(); n != 0 && len(all) < maxJobReports && f.root.Home != u.cfg.ID && fs.core.uplinkTowardHome(f.root) == u {
+		if n := f.totalExtraCores(); n != 0 && len(all) < maxJobsPerMessage && f.root.Home != u.cfg.ID && fs.core.uplinkTowardHome(f.root) == u {
 			all = append(all, JobCores{f.root, n})
 		}
 	}

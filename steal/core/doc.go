@@ -102,7 +102,7 @@
 //	grace       A restarted home node waits one lease period before it grants tasks that may be held: beginJobGrace,
 //	            checkGracePeriod (adopt.go). For a command it waits even if a holder returns with the task, because that
 //	            attempt may be an old one: adoptClaim (homeclaims.go).
-//	unacc       Stopped waits for pieces lost without a confirmed end: handleLostAttempt (retrybudget.go), checkStopped
+//	unacc       Stopped waits for pieces lost without a confirmed end: handleLostAttempt (retrybudget.go), reportCancelProgress
 //	            (cancel.go).
 //	dropsub     A middle confirms a drop only after its own holder has: dropHeld (cancel.go), handleEndAtMiddle.
 //	oldepoch    Frames of an older epoch are ignored: handleGrantorFrame (uplink.go), handleHolderFrame (grantor.go).
@@ -115,7 +115,7 @@
 //	            adoptClaim (homeclaims.go), handleOutcomeAtHome (attempt.go).
 //	owner       A restarted home node neither stops nor records pieces that may belong to a `filch run` which has
 //	            yet to reconnect: mustAwaitOwner (adopt.go).
-//	giveup      Tasks are stopped after their home node has been silent for a long time: checkSilentGrantor
+//	giveup      Tasks are stopped after their home node has been silent for a long time: abandonGrantorIfSilent
 //	            (abandon.go).
 //	gone        A middle answers an unknown claim with Gone, not Drop: handleClaimAtMiddle (middle.go).
 //	freshinc    A grantor's new incarnation does not extend the old one's sub-grants: updateGrantorIncarnation

@@ -17,10 +17,10 @@ type runTimeEstimate struct {
 }
 
 const (
-	estimateSmoothing = 8  // a new sample has a weight of 1/8 in a moving average
-	p90StepDivisor    = 50 // a sample moves the estimated 90th percentile in steps of 1/50 of the mean
-	defaultRunTime    = 100 * time.Millisecond
-	maxEstimate       = 7 * 24 * time.Hour // the cap on a run time sample, so that sums over all cores cannot overflow
+	movingAverageDivisor = 8  // a new sample has a weight of 1/8 in a moving average
+	p90StepDivisor       = 50 // a sample moves the estimated 90th percentile in steps of 1/50 of the mean
+	defaultRunTime       = 100 * time.Millisecond
+	maxRunTimeSample     = 7 * 24 * time.Hour // the cap on a run time sample, so that sums over all cores cannot overflow
 	// maxEstimatedNames is the size of runTimeEstimator.current; up to twice as many names are remembered.
 	maxEstimatedNames = 4096
 )
@@ -32,13 +32,13 @@ func (e *runTimeEstimator) recordRunTime(name string, ran time.Duration, n uint6
 	if n == 0 {
 		return
 	}
-	each := min(max(ran/time.Duration(min(n, 1<<32)), 0), maxEstimate) // clamped, because a peer may report any value
-	s := e.ensureCurrent(name)
+	each := min(max(ran/time.Duration(min(n, 1<<32)), 0), maxRunTimeSample) // clamped, because a peer may report any value
+	s := e.ensureEstimate(name)
 	if s.samples++; s.samples == 1 {
 		s.mean, s.p90 = each, each
 		return
 	}
-	s.mean += (each - s.mean) / estimateSmoothing
+	s.mean += (each - s.mean) / movingAverageDivisor
 	step := max(s.mean/p90StepDivisor, 1)
 	if each > s.p90 {
 		s.p90 += 9 * step
@@ -64,8 +64,8 @@ func (e *runTimeEstimator) find(name string) *runTimeEstimate {
 	return e.previous[name]
 }
 
-// ensureCurrent returns the estimate for a function, creating it if necessary, and moves it into e.current.
-func (e *runTimeEstimator) ensureCurrent(name string) *runTimeEstimate {
+// ensureEstimate returns the estimate for a function, creating it if necessary, and moves it into e.current.
+func (e *runTimeEstimator) ensureEstimate(name string) *runTimeEstimate {
 	if s := e.current[name]; s != nil {
 		return s
 	}
@@ -87,7 +87,7 @@ func (e *runTimeEstimator) meanRunTime(t *Terms) time.Duration {
 	case s != nil:
 		return max(s.mean, time.Microsecond)
 	case t.Estimate > 0:
-		return min(t.Estimate, maxEstimate)
+		return min(t.Estimate, maxRunTimeSample)
 	}
 	return defaultRunTime
 }
@@ -100,14 +100,14 @@ func (e *runTimeEstimator) sampleCount(name string) uint64 {
 	return 0
 }
 
-// totalRunTime returns the estimated total run time of n tasks, at most maxWorkEstimate.
+// totalRunTime returns the estimated total run time of n tasks, at most maxTotalRunTime.
 func (e *runTimeEstimator) totalRunTime(t *Terms, n uint64) time.Duration {
 	each := e.meanRunTime(t)
-	return each * time.Duration(min(n, uint64(maxWorkEstimate/each)))
+	return each * time.Duration(min(n, uint64(maxTotalRunTime/each)))
 }
 
-// maxWorkEstimate is the cap on any sum of estimates.
-const maxWorkEstimate = 1 << 60 * time.Nanosecond
+// maxTotalRunTime is the cap on any sum of estimates.
+const maxTotalRunTime = 1 << 60 * time.Nanosecond
 
 // p90 returns the 90th percentile of a function's run time, or 0 if it is unknown.
 func (e *runTimeEstimator) p90(name string) time.Duration {
@@ -120,7 +120,7 @@ func (e *runTimeEstimator) p90(name string) time.Duration {
 // recordResultSize records the total size of the results of n tasks.
 func (e *runTimeEstimator) recordResultSize(name string, bytes int64, n uint64) {
 	if s := e.find(name); s != nil && n > 0 {
-		s.resultBytes += (bytes/int64(n) - s.resultBytes) / estimateSmoothing
+		s.resultBytes += (bytes/int64(n) - s.resultBytes) / movingAverageDivisor
 	}
 }
 

@@ -39,7 +39,7 @@ func TestABagOfAnySizeIsSurplus(t *testing.T) {
 		c.Step(0, Submit{Ref: 1, Terms: Terms{Name: "f", Kind: task.KindProc, Estimate: each}, N: 1 << 50})
 		c.Step(0, Submit{Ref: 2, Terms: Terms{Name: "f", Kind: task.KindProc, Estimate: each}, N: 1 << 50})
 		_, sum, stays := c.surplus()
-		if sum < each/2 && sum < time.Hour || sum > maxWorkEstimate || stays < 0 || stays > sum {
+		if sum < each/2 && sum < time.Hour || sum > maxTotalRunTime || stays < 0 || stays > sum {
 			t.Errorf("tasks of %v: a surplus of %v, of which %v may start here", each, sum, stays)
 		}
 		c.Step(0, Submit{Ref: 2, Terms: Terms{Name: "f", Kind: task.KindProc, Estimate: each}, N: 3})

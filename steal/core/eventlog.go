@@ -99,27 +99,27 @@ func (e *logEntry) toLine() Line {
 	return Line{e.At, what, e.Span, e.Attempt, e.Peer, e.Why, e.Choice, e.Ended}
 }
 
-// transitLogs holds the event logs of other home nodes' jobs that passed through this node: where their pieces were
+// remoteJobLogs holds the event logs of other home nodes' jobs that passed through this node: where their pieces were
 // sub-granted, how these ended, and which peers were refused. Runs on this node are recorded by the job's home node.
-type transitLogs struct {
+type remoteJobLogs struct {
 	byJob       map[JobID]*eventLog
 	oldestFirst []JobID // the jobs in the order in which their logs were created
 }
 
-// maxTransitLogs limits the logs in transitLogs, which take up to 170 KB each. Most jobs pass through quickly and have
+// maxRemoteJobLogs limits the logs in remoteJobLogs, which take up to 170 KB each. Most jobs pass through quickly and have
 // few entries.
-const maxTransitLogs = 64
+const maxRemoteJobLogs = 64
 
 // ensureLog returns the event log of a job, creating it if necessary. At the limit it evicts the oldest log, preferring
 // jobs that this node no longer holds according to the here function.
-func (p *transitLogs) ensureLog(id JobID, here func(JobID) bool) *eventLog {
+func (p *remoteJobLogs) ensureLog(id JobID, here func(JobID) bool) *eventLog {
 	if s := p.byJob[id]; s != nil {
 		return s
 	}
 	if p.byJob == nil {
 		p.byJob = make(map[JobID]*eventLog)
 	}
-	if len(p.oldestFirst) == maxTransitLogs {
+	if len(p.oldestFirst) == maxRemoteJobLogs {
 		k := max(0, slices.IndexFunc(p.oldestFirst, func(o JobID) bool { return !here(o) }))
 		delete(p.byJob, p.oldestFirst[k])
 		p.oldestFirst = slices.Delete(p.oldestFirst, k, k+1)
@@ -130,17 +130,17 @@ func (p *transitLogs) ensureLog(id JobID, here func(JobID) bool) *eventLog {
 	return s
 }
 
-// transitLog returns the event log of another home node's job.
-func (c *Core) transitLog(id JobID) *eventLog { return c.transit.ensureLog(id, c.holdsTasksOf) }
+// remoteJobLog returns the event log of another home node's job.
+func (c *Core) remoteJobLog(id JobID) *eventLog { return c.remoteJobLogs.ensureLog(id, c.holdsTasksOf) }
 
 // holdsTasksOf reports whether this node holds any task of a job.
 func (c *holder) holdsTasksOf(id JobID) bool {
 	return slices.ContainsFunc(c.activeUplinks, func(u *uplink) bool { return u.findJob(id) != nil })
 }
 
-// logTransitEvent records an event for a piece of another home node's job.
-func (c *Core) logTransitEvent(p Piece, kind logKind, peer PeerID, why string, choice Choice) {
-	c.transitLog(p.Job).record(c.now, logEntry{Kind: kind, Span: p.Span, Attempt: p.Attempt, Peer: peer, Why: why, Choice: choice})
+// logRemoteJobEvent records an event for a piece of another home node's job.
+func (c *Core) logRemoteJobEvent(p Piece, kind logKind, peer PeerID, why string, choice Choice) {
+	c.remoteJobLog(p.Job).record(c.now, logEntry{Kind: kind, Span: p.Span, Attempt: p.Attempt, Peer: peer, Why: why, Choice: choice})
 }
 
 // Holding reports whether this node holds any part of p from the given grantor, in any state. It is for tests that
@@ -197,7 +197,7 @@ func (c *holder) Held() (n uint64) {
 // Surplus returns the estimated run time of the waiting tasks that peers may steal, which the node announces by gossip.
 func (c *Core) Surplus() time.Duration {
 	_, sum, _ := c.surplus()
-	if sum < minLargeSurplus && len(c.jobs) == 0 && c.lagAllowance() > 0 {
+	if sum < minLargeSurplus && len(c.jobs) == 0 && c.extraAnswerTimeout() > 0 {
 		return 0 // an overloaded node does not announce the few tasks that it has prefetched (lag.go)
 	}
 	return sum

@@ -10,7 +10,7 @@ import (
 
 // expireHolders takes tasks back from holders that have sent no heartbeat for LeaseTTL.
 func (c *Core) expireHolders() {
-	c.scheduleFreezeCheck()
+	c.scheduleProcessStallCheck()
 	if c.now < c.expiryCheckAt {
 		c.wakeAt(c.expiryCheckAt)
 		return
@@ -37,9 +37,9 @@ func (c *Core) expireHolders() {
 	}
 }
 
-// scheduleFreezeCheck requests a step every second while any peer holds tasks, so that a freeze of this process can be
+// scheduleProcessStallCheck requests a step every second while any peer holds tasks, so that a freeze of this process can be
 // measured to within a second.
-func (c *grantor) scheduleFreezeCheck() {
+func (c *grantor) scheduleProcessStallCheck() {
 	if slices.ContainsFunc(c.activeDownlinks, func(d *downlink) bool { return !d.holdsNothing() }) {
 		c.wakeAt(c.now + BeatEvery)
 	}
@@ -79,7 +79,7 @@ func (c *Core) expireHolder(d *downlink) {
 	}
 	d.epochOpen = false
 	d.offers = nil
-	c.recheckPlacement()
+	c.recheckStartFailuresSoon()
 	for _, id := range slices.Clone(d.jobIDs) {
 		for _, h := range slices.Clone(d.holdsByJob[id]) {
 			for _, part := range d.removeHolds(id, h.Span, func(o *hold) bool { return o.attempt == h.attempt && o.limboUntil == 0 }) {
@@ -166,7 +166,7 @@ func (c *Core) pruneIdleLinks() {
 // forgetUplink deletes an uplink, but records its session and connection (epoch) numbers as the minimum for all future
 // uplinks. A grantor that remembers the link for longer would ignore a Hello with older numbers.
 func (c *holder) forgetUplink(u *uplink) {
-	c.minNewStamp.session = max(c.minNewStamp.session, u.session)
-	c.minNewStamp.epoch = max(c.minNewStamp.epoch, u.epoch)
+	c.minNewUplinkEpoch.session = max(c.minNewUplinkEpoch.session, u.session)
+	c.minNewUplinkEpoch.epoch = max(c.minNewUplinkEpoch.epoch, u.epoch)
 	delete(c.uplinks, u.peer)
 }

@@ -117,11 +117,11 @@ func (c *Core) ExplainTask(id JobID, index uint64) Story {
 	case taskQueued:
 		s.Waits = c.jobWaitReasons(j)
 	case taskWithheld:
-		if why := j.failures.originWaits[index]; why != "" {
+		if why := j.failures.submitterWaitReasons[index]; why != "" {
 			s.Waits = []string{why}
 		}
 	case taskNeedsOtherNode:
-		s.Waits = []string{"the task could not start on this node and needs another one", c.remoteWaitReason(id)}
+		s.Waits = []string{"the task could not start on this node and needs another one", c.notStolenReason(id)}
 	}
 	return s
 }
@@ -141,7 +141,7 @@ func (c *Core) explainHeld(s *Story) {
 			s.Waits = append(s.Waits, reasonFrozen(f.For))
 		}
 	}
-	if p := c.transit.byJob[s.Job]; p != nil {
+	if p := c.remoteJobLogs.byJob[s.Job]; p != nil {
 		s.Lines, s.Older = append(s.Lines, p.linesForTask(s.Index)...), p.droppedCount
 		s.Refusals = append(s.Refusals, p.refusals.sorted()...)
 	}
@@ -173,7 +173,7 @@ func (c *Core) heldWaitReasons(h *heldJob, q *slot) (why []string) {
 	default:
 		why = append(why, c.localWaitReasons(&h.terms, h.tenant)...)
 	}
-	return append(why, c.remoteWaitReason(h.id))
+	return append(why, c.notStolenReason(h.id))
 }
 
 // jobWaitReasons returns the reasons why a queued task of a local job has not started.
@@ -189,9 +189,9 @@ func (c *Core) jobWaitReasons(j *job) (why []string) {
 		why = append(why, fmt.Sprintf("the job waits up to %v for a preferred node: %s", preferenceTimeout, wish))
 	}
 	if j.failures.avoidsLocalNode {
-		return []string{"this node cannot run it: " + reasonCannotStartJob, c.remoteWaitReason(j.id)}
+		return []string{"this node cannot run it: " + reasonCannotStartJob, c.notStolenReason(j.id)}
 	}
-	return append(append(why, c.localWaitReasons(&j.terms, j.tenant)...), c.remoteWaitReason(j.id))
+	return append(append(why, c.localWaitReasons(&j.terms, j.tenant)...), c.notStolenReason(j.id))
 }
 
 // jobLimitReason returns why a job's next task could not start even on a free core, or "" if it could.
@@ -245,7 +245,7 @@ func (c *machine) noRoomReasons(t *Terms, x *tenant) []string {
 		x := c.blockingScheduledTenant(t)
 		return []string{fmt.Sprintf("this node is reserving room for job %v, which starts in %v, and this task may take up to %v", x.jobID, max(0, x.startsAt-c.now).Round(time.Second), c.pessimisticRunTime(t).Round(time.Second))}
 	case x != nil && x.cappingGroup() != nil:
-		return []string{c.describeCeiling(x.cappingGroup(), x)}
+		return []string{c.describeBlockingCeiling(x.cappingGroup(), x)}
 	case c.blockingReserver(t) != nil:
 		r := c.blockingReserver(t)
 		return []string{fmt.Sprintf("this node is reserving freed resources for a task of job %v, which needs %v", r.jobID, r.terms.Needs)}
@@ -255,8 +255,8 @@ func (c *machine) noRoomReasons(t *Terms, x *tenant) []string {
 	return nil
 }
 
-// describeCeiling describes the resource limit of tenant group g that blocks the next task of tenant x.
-func (c *machine) describeCeiling(g *fair.Group, x *tenant) string {
+// describeBlockingCeiling describes the resource limit of tenant group g that blocks the next task of tenant x.
+func (c *machine) describeBlockingCeiling(g *fair.Group, x *tenant) string {
 	for k, need := range x.needs {
 		most := g.Ceiling(k)
 		if need == 0 || most < 0 || g.Held(k)+need <= most {
@@ -332,7 +332,7 @@ func (c *machine) tenantPathOf(id JobID) string {
 // job is finished or unknown.
 func (c *Core) WaitsFor(id JobID) []string {
 	j := c.jobs[id]
-	if why := cmp.Or(c.frozenWaitReason(j), j.originWaitReason()); why != "" {
+	if why := cmp.Or(c.frozenWaitReason(j), j.submitterWaitReason()); why != "" {
 		return []string{why}
 	}
 	if j == nil || j.outstanding > 0 && !(j.gang.isGathering && len(j.gang.runningGangs) == 0) || !j.hasQueuedTasks() && !j.gang.isGathering {
@@ -353,8 +353,8 @@ func (c *Core) WaitsToBegin(id JobID) string {
 	return strings.Join(why, "; ")
 }
 
-// remoteWaitReason returns the reason why no other node has taken a task of the job.
-func (c *grantor) remoteWaitReason(id JobID) string {
+// notStolenReason returns the reason why no other node has taken a task of the job.
+func (c *grantor) notStolenReason(id JobID) string {
 	room, asked := 0, 0
 	for _, d := range c.activeDownlinks {
 		if d.isWaitingForWork() {

@@ -97,7 +97,7 @@ func TestANodeRemembersWhatItLentOn(t *testing.T) {
 
 // TestPassingIsBounded: the jobs that were here longest ago are forgotten, before those that are here still.
 func TestPassingIsBounded(t *testing.T) {
-	var p transitLogs
+	var p remoteJobLogs
 	var g outcomeCounts
 	for k := range uint64(3000) {
 		p.ensureLog(JobID{Seq: k}, func(id JobID) bool { return id.Seq == 7 }).record(0, logEntry{})
@@ -107,7 +107,7 @@ func TestPassingIsBounded(t *testing.T) {
 	for _, n := range g.byKey {
 		sum += n.Tasks
 	}
-	if len(p.byJob) != maxTransitLogs || len(p.oldestFirst) != maxTransitLogs || p.byJob[JobID{Seq: 2999}] == nil || p.byJob[JobID{Seq: 7}] == nil || len(g.byKey) > maxOutcomeCounts+1 || sum != 6000 || g.byKey[outcomeCountKey{"peer", "run2999"}] == nil {
+	if len(p.byJob) != maxRemoteJobLogs || len(p.oldestFirst) != maxRemoteJobLogs || p.byJob[JobID{Seq: 2999}] == nil || p.byJob[JobID{Seq: 7}] == nil || len(g.byKey) > maxOutcomeCounts+1 || sum != 6000 || g.byKey[outcomeCountKey{"peer", "run2999"}] == nil {
 		t.Errorf("%d stories, %d counts of %d tasks", len(p.byJob), len(g.byKey), sum)
 	}
 }

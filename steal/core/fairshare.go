@@ -56,7 +56,7 @@ func (c *home) competingJobs() (jobs jobSet) {
 			}
 		}
 	}
-	add(c.representatives)
+	add(c.representativeQueue)
 	for _, a := range c.accounts {
 		add(a.jobsWithCores)
 	}
@@ -80,21 +80,21 @@ func (c *Core) estimateShares(jobs []*job) []JobShare {
 
 	// This node's tenants divide the cluster with the other home nodes.
 	total, held := c.clusterCores(), 0.0
-	var siblings []homeCores // other home nodes with jobs of the same declared tenants
+	var siblings []remoteHomeCores // other home nodes with jobs of the same declared tenants
 	var siblingWeight float64
 	tenants, wants := make([]shareDemand, len(accounts)), make([]shareDemand, len(jobs))
 	for k, a := range accounts {
-		tenants[k].weight = c.localWeight(a)
+		tenants[k].weight = c.localPartOfTenantWeight(a)
 		siblingWeight += c.accountWeight(a) - tenants[k].weight
 		siblings = append(siblings, a.remoteCores...)
 		held += a.coresHeld()
 		for _, i := range members[a] {
-			j, n := jobs[i], float64(jobs[i].representedJobs())
+			j, n := jobs[i], float64(jobs[i].representedJobCount())
 			wants[i] = shareDemand{weight: n * j.weight(), demand: n * float64(j.outstanding+min(j.queue.Len(), c.allowedTasks(j))) * j.taskCores()}
 			tenants[k].demand += wants[i].demand
 		}
 	}
-	rivals, strongest := c.rivalDemands(total, siblings)
+	rivals, strongest := c.otherHomeDemands(total, siblings)
 	tenants = append(append(tenants, rivals...), shareDemand{weight: siblingWeight, demand: total})
 	divideFairly(total, tenants)
 
@@ -106,7 +106,7 @@ func (c *Core) estimateShares(jobs []*job) []JobShare {
 		}
 		divideFairly(tenants[k].fairCores, parts)
 		for n, i := range members[a] {
-			shares[i] = JobShare{Job: jobs[i].id, Held: jobs[i].coresHeld(), Fair: parts[n].fairCores / float64(jobs[i].representedJobs())}
+			shares[i] = JobShare{Job: jobs[i].id, Held: jobs[i].coresHeld(), Fair: parts[n].fairCores / float64(jobs[i].representedJobCount())}
 		}
 		fair += tenants[k].fairCores
 	}
@@ -140,11 +140,11 @@ func (c *Core) clusterCores() float64 {
 	return total
 }
 
-// rivalDemands returns the demands of the other home nodes for cores, and the home node that holds the most cores. A
+// otherHomeDemands returns the demands of the other home nodes for cores, and the home node that holds the most cores. A
 // home node with waiting tasks is assumed to want all of the cluster's cores, and any other only its current cores. A
 // node that has not reported its weight counts as 1. The home nodes in siblings get no entry, because they share the
 // weight of a tenant with this node.
-func (c *peerSelector) rivalDemands(total float64, siblings []homeCores) (rivals []shareDemand, strongest PeerID) {
+func (c *peerSelector) otherHomeDemands(total float64, siblings []remoteHomeCores) (rivals []shareDemand, strongest PeerID) {
 	var best *victimInfo
 	held := func(b *victimInfo) float64 { return b.service.cores() * b.weight.value() }
 	for k := range c.thief.victims {
@@ -157,7 +157,7 @@ func (c *peerSelector) rivalDemands(total float64, siblings []homeCores) (rivals
 			best, strongest = b, b.Peer
 		}
 		switch {
-		case slices.ContainsFunc(siblings, func(s homeCores) bool { return s.home == b.Peer }):
+		case slices.ContainsFunc(siblings, func(s remoteHomeCores) bool { return s.home == b.Peer }):
 		case waits:
 			rivals = append(rivals, shareDemand{weight: b.weight.value(), demand: total})
 		default:
@@ -167,10 +167,10 @@ func (c *peerSelector) rivalDemands(total float64, siblings []homeCores) (rivals
 	return rivals, strongest
 }
 
-// rivalWeight returns the total weight of the other home nodes that hold or want cores, except those in siblings, which
+// otherHomesWeight returns the total weight of the other home nodes that hold or want cores, except those in siblings, which
 // share a tenant with this node.
-func (c *peerSelector) rivalWeight(siblings []homeCores) (sum float64) {
-	rivals, _ := c.rivalDemands(0, siblings)
+func (c *peerSelector) otherHomesWeight(siblings []remoteHomeCores) (sum float64) {
+	rivals, _ := c.otherHomeDemands(0, siblings)
 	for _, r := range rivals {
 		sum += r.weight
 	}

@@ -12,7 +12,7 @@ import (
 // and either all members of a gang start or none does.
 //
 // A member acquires its cores and other resources like any task and counts as a run, but is not yet passed to the
-// engine (activeRun.gatedRun). Its holder sends StartAsk to the home node. While the home node collects these requests,
+// engine (activeRun.runAwaitingGang). Its holder sends StartAsk to the home node. While the home node collects these requests,
 // the gang is "gathering". Once all members have asked, it sends StartOK to each, so they start within one message
 // delay of each other. If some members have not asked in time (gatherTimeout), the home node drops them all and gathers
 // no gang for about as long again, so that other tasks and other home nodes' gangs get the cores. The timeout grows
@@ -37,9 +37,9 @@ const (
 	minGatherTimeout = 3 * time.Second
 	maxGatherTimeout = 5 * time.Minute
 	gangRetryDelay   = time.Second
-	// gangMemberTimeout is how long a member may wait at its holder, for offered cores or for its turn to
+	// gangTaskRoomTimeout is how long a member may wait at its holder, for offered cores or for its turn to
 	// oversubscribe.
-	gangMemberTimeout = 2 * oversubscribeDelay
+	gangTaskRoomTimeout = 2 * oversubscribeDelay
 )
 
 // gangCoresResource is a pseudo-resource in Offer.Free that marks a node which runs commands and supports gangs. Its
@@ -64,7 +64,7 @@ func (c *machine) offeredResources(home PeerID) []task.Need {
 			switch {
 			case r.isGangMember && p.Job.Home == home:
 				cores -= r.cores
-			case r.gatedRun != nil:
+			case r.runAwaitingGang != nil:
 				cores = 0
 			}
 		}
@@ -93,14 +93,14 @@ func (o *Offer) subtractGangCores(t *Terms, n uint64) {
 
 // gangState is the gang scheduling state of a job.
 type gangState struct {
-	isGathering    bool   // a gang of the job is collecting its members; only one per home node can (home.gatheringJob)
-	gatheringIndex uint64 // the index of the gang that is collecting its members
-	readyMembers   map[uint64]gangMember
-	gatherDeadline time.Duration // when the gang that is collecting its members stops waiting for them
-	nextGatherAt   time.Duration // the earliest time at which a gang of the job may begin to collect its members
-	timeoutCount   int           // how many times in a row a gang has failed to collect its members in time
-	waitingSince   time.Duration // when the next gang began to wait: at submission, or when its predecessor started
-	runningGangs   []uint64      // gangs that have started and not finished
+	isGathering         bool   // a gang of the job is collecting its members; only one per home node can (home.gatheringJob)
+	gatheringGangNumber uint64 // the index of the gang that is collecting its members
+	readyMembers        map[uint64]gangMember
+	gatherDeadline      time.Duration // when the gang that is collecting its members stops waiting for them
+	nextGatherAt        time.Duration // the earliest time at which a gang of the job may begin to collect its members
+	consecutiveTimeouts int           // how many times in a row a gang has failed to collect its members in time
+	waitingSince        time.Duration // when the next gang began to wait: at submission, or when its predecessor started
+	runningGangs        []uint64      // gangs that have started and not finished
 }
 
 // A gangMember is a task of a gang that has acquired its cores and waits for the rest of the gang.
@@ -126,7 +126,7 @@ func (j *job) gangSpan(number uint64) Span {
 // nextGang returns the tasks of the gang that is next to leave the queue, even if it may not leave yet.
 func (j *job) nextGang() (s Span, ok bool) {
 	if j.gang.isGathering {
-		return j.gangSpan(j.gang.gatheringIndex), true
+		return j.gangSpan(j.gang.gatheringGangNumber), true
 	}
 	for r := range j.queue.Runs() {
 		return j.gangSpan(r.Lo / uint64(j.terms.Gang)), true
@@ -182,7 +182,7 @@ func (c *home) beginGathering(j *job, i uint64) {
 		return
 	}
 	c.gatheringJob = j
-	g.isGathering, g.gatheringIndex, g.readyMembers = true, i/uint64(j.terms.Gang), make(map[uint64]gangMember)
+	g.isGathering, g.gatheringGangNumber, g.readyMembers = true, i/uint64(j.terms.Gang), make(map[uint64]gangMember)
 	g.gatherDeadline = c.now + c.gatherTimeout(g)
 	c.wakeAt(g.gatherDeadline)
 }
@@ -236,7 +236,7 @@ func (u *uplink) resendGangStartAsks() {
 func (c *Core) handleGangMemberReady(j *job, p Piece, at PeerID) {
 	g, number := &j.gang, p.Lo/uint64(j.terms.Gang)
 	s := j.gangSpan(number)
-	if !g.isGathering || g.gatheringIndex != number {
+	if !g.isGathering || g.gatheringGangNumber != number {
 		if slices.Contains(g.runningGangs, number) { // the gang has started, so the StartOK for this member was lost
 			c.startGangMember(p, at, c.gangHosts(j, s))
 		}
@@ -249,7 +249,7 @@ func (c *Core) handleGangMemberReady(j *job, p Piece, at PeerID) {
 		}
 	}
 	ready := g.readyMembers
-	g.runningGangs, g.timeoutCount, g.waitingSince = append(g.runningGangs, number), 0, c.now
+	g.runningGangs, g.consecutiveTimeouts, g.waitingSince = append(g.runningGangs, number), 0, c.now
 	c.endGathering(j)
 	hosts := c.gangHosts(j, s)
 	for i := s.Lo; i < s.Hi; i++ {
@@ -260,7 +260,7 @@ func (c *Core) handleGangMemberReady(j *job, p Piece, at PeerID) {
 // startGangMember tells the node at to start a gang member.
 func (c *Core) startGangMember(p Piece, at PeerID, hosts []PeerID) {
 	if at == c.cfg.ID {
-		c.releaseGangRun(p, hosts)
+		c.startRunAwaitingGang(p, hosts)
 	} else if d := c.downlinks[at]; d != nil && d.epochOpen && !d.disconnected {
 		d.send(StartOK{Piece: p, Hosts: hosts})
 	}
@@ -274,18 +274,18 @@ func (c *Core) startHeldGangMember(u *uplink, m *StartOK) {
 		return
 	}
 	if k := h.searchSlot(m.Piece.Lo); k < len(h.slots) && h.slots[k].attempt == m.Piece.Attempt && c.hasLeaseToStart(h, &h.slots[k]) {
-		c.releaseGangRun(m.Piece, m.Hosts)
+		c.startRunAwaitingGang(m.Piece, m.Hosts)
 	}
 }
 
-// releaseGangRun passes a gang member that has been waiting for the rest of its gang to the engine.
-func (c *machine) releaseGangRun(p Piece, hosts []PeerID) {
+// startRunAwaitingGang passes a gang member that has been waiting for the rest of its gang to the engine.
+func (c *machine) startRunAwaitingGang(p Piece, hosts []PeerID) {
 	r := c.runs[p]
-	if r == nil || r.gatedRun == nil || r.halted || r.preempted {
+	if r == nil || r.runAwaitingGang == nil || r.halted || r.preempted {
 		return
 	}
-	e := *r.gatedRun
-	e.Hosts, r.gatedRun, r.startedAt = hosts, nil, c.now
+	e := *r.runAwaitingGang
+	e.Hosts, r.runAwaitingGang, r.startedAt = hosts, nil, c.now
 	c.emit(e)
 }
 
@@ -320,7 +320,7 @@ func (j *job) isGangDisbanded(i uint64) bool {
 		return false
 	}
 	number := i / uint64(j.terms.Gang)
-	return !slices.Contains(j.gang.runningGangs, number) && !(j.gang.isGathering && j.gang.gatheringIndex == number)
+	return !slices.Contains(j.gang.runningGangs, number) && !(j.gang.isGathering && j.gang.gatheringGangNumber == number)
 }
 
 // checkGangs disbands gangs that have lost a member or timed out.
@@ -354,7 +354,7 @@ func (c *Core) checkJobGangs(j *job) {
 	}
 	if g.isGathering && c.now >= g.gatherDeadline {
 		c.nextGatherAt = c.now + c.gatherTimeout(g)
-		g.timeoutCount++
+		g.consecutiveTimeouts++
 		c.abortGathering(j)
 		g.nextGatherAt = c.nextGatherAt + c.jitter(gangRetryDelay)
 	} else if g.isGathering {
@@ -369,7 +369,7 @@ func (c *Core) checkJobGangs(j *job) {
 func (c *Core) abortGathering(j *job) {
 	if j.gang.isGathering {
 		c.endGathering(j)
-		c.disbandGang(j, j.gangSpan(j.gang.gatheringIndex))
+		c.disbandGang(j, j.gangSpan(j.gang.gatheringGangNumber))
 	}
 }
 
@@ -414,7 +414,7 @@ func (j *job) isWaitingForGang(i uint64) bool {
 // isWaitingForGang reports whether a piece holds its resources and is waiting for the rest of its gang.
 func (c *machine) isWaitingForGang(p Piece) bool {
 	r := c.runs[p]
-	return r != nil && r.gatedRun != nil
+	return r != nil && r.runAwaitingGang != nil
 }
 
 // gangWaitReason describes why a job's next gang has not started.
@@ -425,15 +425,15 @@ func (c *home) gangWaitReason(j *job) string {
 		text += fmt.Sprintf("; %d have room so far", len(g.readyMembers))
 	case c.gatheringJob != nil:
 		text += "; another gang is ahead of it"
-	case g.timeoutCount > 0:
-		text += fmt.Sprintf("; attempts so far: %d", g.timeoutCount)
+	case g.consecutiveTimeouts > 0:
+		text += fmt.Sprintf("; attempts so far: %d", g.consecutiveTimeouts)
 	}
 	return text
 }
 
-// returnLateGangMembers hands back gang members that did not find room promptly, because the rest of their gang is
+// handBackLateGangMembers hands back gang members that did not find room promptly, because the rest of their gang is
 // waiting.
-func (c *Core) returnLateGangMembers() {
+func (c *Core) handBackLateGangMembers() {
 	if !c.consumeDeadline(&c.gangCheckAt) {
 		return
 	}
@@ -446,10 +446,10 @@ func (c *Core) returnLateGangMembers() {
 			var back []Piece
 			held := slices.ContainsFunc(holders, func(id JobID) bool { return id != h.id })
 			for _, q := range h.unstartedSlots() {
-				if c.now >= q.receivedAt+gangMemberTimeout || held && !c.fits(&h.terms) {
+				if c.now >= q.receivedAt+gangTaskRoomTimeout || held && !c.fits(&h.terms) {
 					back = append(back, h.pieceOf(q))
 				} else {
-					c.gangCheckAt = min(c.gangCheckAt, q.receivedAt+gangMemberTimeout)
+					c.gangCheckAt = min(c.gangCheckAt, q.receivedAt+gangTaskRoomTimeout)
 				}
 			}
 			u.handBack(h, back, reasonGangNoRoom)
@@ -461,15 +461,15 @@ func (c *Core) returnLateGangMembers() {
 	}
 }
 
-// abortGatedRun ends a gang member that holds its resources but was never passed to the engine. finishAbortedRuns
+// abortRunAwaitingGang ends a gang member that holds its resources but was never passed to the engine. reportAbortedGangRuns
 // reports the end later.
-func (c *machine) abortGatedRun(p Piece) {
+func (c *machine) abortRunAwaitingGang(p Piece) {
 	c.abortedRuns = append(c.abortedRuns, p)
 	c.wakeAt(c.now)
 }
 
-// finishAbortedRuns reports the gang members that abortGatedRun has ended as cancelled.
-func (c *Core) finishAbortedRuns() {
+// reportAbortedGangRuns reports the gang members that abortRunAwaitingGang has ended as cancelled.
+func (c *Core) reportAbortedGangRuns() {
 	for p, ok := c.popAbortedRun(); ok; p, ok = c.popAbortedRun() {
 		c.handleFinished(Finished{Piece: p, State: task.Cancelled})
 	}

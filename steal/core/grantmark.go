@@ -113,7 +113,7 @@ func (j *job) journalWaitReason() string {
 func (c *Core) mayStillHold(h Holder) bool {
 	d := c.downlinks[h.Peer]
 	switch {
-	case d == nil || !d.hasSentHello: // the peer has not connected since this home node restarted
+	case d == nil || !d.helloReceived: // the peer has not connected since this home node restarted
 		return c.now < c.startTime+LeaseTTL
 	case d.isSameProcess(h):
 		// The session does not matter, because a holder that gives up on its grantor keeps its started tasks.
@@ -134,8 +134,8 @@ func (c *Core) noteHolderReconnected(d *downlink) {
 		j.awaitedHolders = slices.DeleteFunc(j.awaitedHolders, func(h Holder) bool { return h == d.holder() })
 		if len(j.awaitedHolders) == 0 {
 			c.endJobGrace(j)
-			c.settleUnheld(j, Span{0, j.taskCount})
-			c.checkStopped(j)
+			c.requeueOrCancelUnheld(j, Span{0, j.taskCount})
+			c.reportCancelProgress(j)
 		}
 	}
 }

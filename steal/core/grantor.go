@@ -31,7 +31,7 @@ type downlink struct {
 	peer              PeerID
 	helloStamp        epochStamp // identifies the current connection; from its Hello
 	epoch             uint64
-	hasSentHello      bool // the peer has sent a Hello
+	helloReceived     bool // the peer has sent a Hello
 	epochOpen         bool
 	disconnected      bool // the connection ended; no grants until the next Hello
 	lastSentSeq       uint64
@@ -47,10 +47,10 @@ type downlink struct {
 	holdsOverlap bool             // some pieces in holdsByJob overlap, or once did
 	jobIDs       []JobID
 
-	receivedClaims   []Claim // the part of the peer's list of pieces received so far
-	claimsHeader     Message // the Hello or Beat that began receivedClaims
-	awaitsOwner      bool    // receivedClaims waits for a job's owner (mustAwaitOwner)
-	isNewIncarnation bool    // the peer restarted, and its claims are not processed yet
+	receivedClaims     []Claim // the part of the peer's list of pieces received so far
+	claimsFirstMessage Message // the Hello or Beat that began receivedClaims
+	awaitsOwner        bool    // receivedClaims waits for a job's owner (mustAwaitOwner)
+	isNewIncarnation   bool    // the peer restarted, and its claims are not processed yet
 
 	oldLeaseExpiresAt time.Duration // when the leases from before the peer's restart expire
 
@@ -60,7 +60,7 @@ type downlink struct {
 	dirProofs      []dirProof
 	offerExamined  bool      // serveOffers left the peer's offer pending in this step
 	inOfferingList bool      // the downlink is in core.offeringPeers
-	level          uint8     // distance of the peer
+	distanceLevel  uint8     // distance of the peer
 	transferRate   cost.Pace // measured rate of transfers with the peer
 
 	// The pieces to send at the end of this step, by message type.
@@ -78,8 +78,8 @@ type pieceRefusal struct {
 	reason    string
 }
 
-// maxClaimsPerSet limits the pieces that a holder may list. It has a second's work per home node, in up to 4096 pieces.
-const maxClaimsPerSet = 1 << 17
+// maxClaimsPerHolder limits the pieces that a holder may list. It has a second's work per home node, in up to 4096 pieces.
+const maxClaimsPerHolder = 1 << 17
 
 const (
 	refusalTTL         = 2 * time.Second
@@ -149,15 +149,15 @@ func (c *Core) handleHolderFrame(from PeerID, f *Frame) {
 	at := epochStamp{f.Inc, f.Session, f.Epoch}
 	d := c.downlinkTo(from)
 	if m, ok := f.Msg.(Hello); ok {
-		if d.hasSentHello && at.compare(d.helloStamp) <= 0 {
+		if d.helloReceived && at.compare(d.helloStamp) <= 0 {
 			return
 		}
 		c.handleHello(d, at, f.Seq, &m)
 		return
 	}
 	if !d.epochOpen || at != d.helloStamp {
-		if !f.Data && (!d.hasSentHello || at.compare(d.helloStamp) >= 0) { // a data frame may overtake the Hello
-			c.refuseEpoch(from, f)
+		if !f.Data && (!d.helloReceived || at.compare(d.helloStamp) >= 0) { // a data frame may overtake the Hello
+			c.demandReconnect(from, f)
 		}
 		return
 	}
@@ -170,7 +170,7 @@ func (c *Core) handleHolderFrame(from PeerID, f *Frame) {
 	}
 	if !f.Data && f.Seq != d.lastReceivedSeq[0]+1 {
 		c.logf("%s: frames are missing", from)
-		c.refuseEpoch(from, f)
+		c.demandReconnect(from, f)
 		return
 	}
 	d.lastReceivedSeq[stream] = f.Seq
@@ -181,10 +181,10 @@ func (c *Core) handleHolderFrame(from PeerID, f *Frame) {
 	case Beat:
 		c.handleHeartbeat(d, &m)
 	case Page:
-		if len(d.receivedClaims)+len(m.Claims) > maxClaimsPerSet || d.claimsHeader == nil {
+		if len(d.receivedClaims)+len(m.Claims) > maxClaimsPerHolder || d.claimsFirstMessage == nil {
 			c.logf("%s: a set without an end, or without a beginning", from)
-			c.refuseEpoch(from, f)
-			d.receivedClaims, d.claimsHeader = nil, nil
+			c.demandReconnect(from, f)
+			d.receivedClaims, d.claimsFirstMessage = nil, nil
 			return
 		}
 		d.receivedClaims = append(d.receivedClaims, m.Claims...)
@@ -209,8 +209,8 @@ func (c *Core) handleHolderFrame(from PeerID, f *Frame) {
 	}
 }
 
-// refuseEpoch tells the holder to open a new connection (epoch). The frame is exempt from sequence checks.
-func (c *stepContext) refuseEpoch(to PeerID, f *Frame) {
+// demandReconnect tells the holder to open a new connection (epoch). The frame is exempt from sequence checks.
+func (c *stepContext) demandReconnect(to PeerID, f *Frame) {
 	c.emit(Send{To: to, Holder: f.Inc, Frame: Frame{Inc: c.cfg.Incarnation, Session: f.Session, Epoch: f.Epoch, Seq: refusedFrameSeq, Msg: Refused{}}})
 }
 
@@ -219,19 +219,19 @@ const refusedFrameSeq = 1 << 62
 
 // handleHello handles a Hello, with which a holder opens a new connection (epoch).
 func (c *Core) handleHello(d *downlink, at epochStamp, seq uint64, m *Hello) {
-	if d.hasSentHello && !d.isNewIncarnation && (at.incarnation != d.helloStamp.incarnation || at.session != d.helloStamp.session) {
+	if d.helloReceived && !d.isNewIncarnation && (at.incarnation != d.helloStamp.incarnation || at.session != d.helloStamp.session) {
 		d.isNewIncarnation, d.oldLeaseExpiresAt = true, d.expiresAt
 		c.logf("%s is a new incarnation", d.peer)
 	}
 	d.expiresAt = max(d.expiresAt, c.now+LeaseTTL)
 	c.scheduleExpiryCheck(d.expiresAt)
-	d.helloStamp, d.epoch, d.hasSentHello, d.epochOpen, d.disconnected = at, at.epoch, true, true, false
+	d.helloStamp, d.epoch, d.helloReceived, d.epochOpen, d.disconnected = at, at.epoch, true, true, false
 	d.lastSentSeq, d.lastGrantNumber, d.lastAppliedGrant = 0, 0, 0
 	d.lastReceivedSeq = [2]uint64{seq, 0}
 	d.offers, d.refusals, d.dirProofs = nil, nil, nil
-	d.level = c.cluster.levelOf(d.peer)
+	d.distanceLevel = c.cluster.levelOf(d.peer)
 	d.pendingDrops, d.pendingGones, d.pendingRecorded, d.pendingRecalls = nil, nil, nil, nil
-	d.receivedClaims, d.claimsHeader, d.awaitsOwner = m.Claims, *m, false
+	d.receivedClaims, d.claimsFirstMessage, d.awaitsOwner = m.Claims, *m, false
 	if !m.More {
 		c.reconcileClaims(d)
 	}
@@ -242,21 +242,21 @@ func (c *Core) handleHeartbeat(d *downlink, m *Beat) {
 	d.lastAppliedGrant = m.Applied
 	c.descendants.recordReports(d.peer, m.Descendants)
 	if m.Full {
-		d.receivedClaims, d.claimsHeader = m.Claims, *m
+		d.receivedClaims, d.claimsFirstMessage = m.Claims, *m
 		if !m.More {
 			c.reconcileClaims(d)
 		}
 		return
 	}
-	c.renewLease(d, m.N, d.digest() != m.Digest)
+	c.renewLease(d, m.N, d.heldPiecesChecksum() != m.Digest)
 }
 
-// digest returns the checksum of the pieces that the holder must have, given the grants that it has applied.
-func (d *downlink) digest() (sum uint64) {
+// heldPiecesChecksum returns the checksum of the pieces that the holder must have, given the grants that it has applied.
+func (d *downlink) heldPiecesChecksum() (sum uint64) {
 	for _, id := range d.jobIDs {
 		for k := range d.holdsByJob[id] {
 			if h := &d.holdsByJob[id][k]; h.limboUntil == 0 && !d.isGrantInFlight(h, d.lastAppliedGrant) {
-				sum += pieceDigest(Piece{id, h.Span, h.attempt})
+				sum += pieceChecksum(Piece{id, h.Span, h.attempt})
 			}
 		}
 	}
@@ -273,7 +273,7 @@ func (c *Core) renewLease(d *downlink, beat uint64, sync bool) {
 	d.lastHeardAt, d.ackedBeatAt, d.leaseExtendedOnce = c.now, c.now, false
 	d.expiresAt = c.now + LeaseTTL
 	c.scheduleExpiryCheck(d.expiresAt)
-	c.scheduleFreezeCheck() // the Hello may have claimed tasks
+	c.scheduleProcessStallCheck() // the Hello may have claimed tasks
 	// The disconnect may come from a late close of a connection from before the holder restarted. Without an Ack, the
 	// holder reconnects.
 	if d.disconnected {
@@ -297,14 +297,14 @@ func (d *downlink) remainingLeases() []LaneLeft {
 }
 
 func (d *downlink) appendLane(lefts []LaneLeft, l *leaseLane) []LaneLeft {
-	if l.subGrantNumber == 0 {
+	if l.numberForSubHolders == 0 {
 		d.core.lastLaneNumber++
-		l.subGrantNumber = d.core.lastLaneNumber
+		l.numberForSubHolders = d.core.lastLaneNumber
 	}
-	if slices.ContainsFunc(lefts, func(x LaneLeft) bool { return x.Lane == l.subGrantNumber }) {
+	if slices.ContainsFunc(lefts, func(x LaneLeft) bool { return x.Lane == l.numberForSubHolders }) {
 		return lefts
 	}
-	return append(lefts, LaneLeft{l.subGrantNumber, d.remainingLease(l)})
+	return append(lefts, LaneLeft{l.numberForSubHolders, d.remainingLease(l)})
 }
 
 // reconcileClaims reconciles the records with a holder's full list of pieces. A recorded piece that is missing from the
@@ -320,7 +320,7 @@ func (c *Core) reconcileClaims(d *downlink) {
 		claims[q.Job] = append(claims[q.Job], q)
 	}
 	hello, beat := false, uint64(0)
-	switch m := d.claimsHeader.(type) {
+	switch m := d.claimsFirstMessage.(type) {
 	case Hello:
 		hello = true
 	case Beat:
@@ -340,7 +340,7 @@ func (c *Core) reconcileClaims(d *downlink) {
 			c.handleClaimAtMiddle(d, q)
 		}
 	}
-	d.receivedClaims, d.claimsHeader = nil, nil
+	d.receivedClaims, d.claimsFirstMessage = nil, nil
 	if hello && c.inGracePeriod {
 		c.noteHolderReconnected(d)
 	}
@@ -425,7 +425,7 @@ func (c *Core) handleEnd(d *downlink, e *End) {
 			d.recordRefusal(e.Piece, e.Refused)
 		}
 		if e.Job.Home != c.cfg.ID && d.holdsPiece(e.Piece) {
-			c.transitLog(e.Job).refusals.record(d.peer, e.Refused, e.Len(), c.now)
+			c.remoteJobLog(e.Job).refusals.record(d.peer, e.Refused, e.Len(), c.now)
 		}
 	}
 	parts := d.removeHolds(e.Job, e.Span, func(h *hold) bool { return h.attempt == e.Attempt && h.limboUntil == 0 })
@@ -433,7 +433,7 @@ func (c *Core) handleEnd(d *downlink, e *End) {
 		c.handleHoldEnded(d, Piece{e.Job, part.Span, part.attempt}, part, e.Kind, e.Refused)
 	}
 	if e.Kind != EndLost && e.Job.Home == c.cfg.ID && (len(parts) > 0 || c.verifyWarrant(e.Piece, &e.Warrant)) {
-		c.confirmAttemptEnded(e.Piece)
+		c.forgetLostPiece(e.Piece)
 	}
 }
 
@@ -482,13 +482,13 @@ func (c *Core) sendGrant(d *downlink, offer uint64, parts []Part, holds []hold, 
 		h.epoch, h.grantNumber, h.grantedAt = d.epoch, d.lastGrantNumber, c.now
 		if h.lane != nil {
 			lefts = d.appendLane(lefts, h.lane)
-			parts[k].Lane = h.lane.subGrantNumber
+			parts[k].Lane = h.lane.numberForSubHolders
 		}
 		d.addHold(parts[k].Job, h)
 		c.stats.Granted += h.Len()
 		c.countGranted(c.cluster.levelOf(d.peer), h.Len())
 	}
-	c.scheduleFreezeCheck()
+	c.scheduleProcessStallCheck()
 	d.flush()
 	d.send(Grant{N: d.lastGrantNumber, Offer: offer, Parts: parts, Lanes: lefts, Rest: rest, Service: c.lowestServiceHeldBy(d), Weight: c.totalWeight()})
 }

@@ -11,9 +11,9 @@ import (
 // that fails to start a command hands back the job's other waiting commands. A middle stops sub-granting a job to a
 // peer that failed to start one of its commands.
 
-// returnUntakenTasks runs on a node without cores. It hands back tasks that the node took on behalf of peers, if no
+// handBackUnstolenTasks runs on a node without cores. It hands back tasks that the node took on behalf of peers, if no
 // peer has taken them within refusalTTL.
-func (c *Core) returnUntakenTasks() {
+func (c *Core) handBackUnstolenTasks() {
 	if c.cores > 0 {
 		return
 	}
@@ -44,14 +44,14 @@ func (u *uplink) handBack(h *heldJob, pieces []Piece, why string) {
 	}
 }
 
-// A startRecord records whether any command of another home node's job has started on this node.
-type startRecord struct {
+// A jobStartResult records whether any command of another home node's job has started on this node.
+type jobStartResult struct {
 	job        JobID
 	anyStarted bool
 }
 
-// maxStartRecords limits the jobs for which a holder remembers whether their commands could start (startRecord).
-const maxStartRecords = 64
+// maxJobStartResults limits the jobs for which a holder remembers whether their commands could start (jobStartResult).
+const maxJobStartResults = 64
 
 // recordStartResult records whether a held command was able to start on this node. If no command of the job has started
 // so far, its remaining waiting tasks are handed back.
@@ -59,15 +59,15 @@ func (c *Core) recordStartResult(u *uplink, h *heldJob, of *grantInfo, o *Outcom
 	if h.terms.Kind != task.KindProc || o.failedForTaskReasons() {
 		return
 	}
-	k := slices.IndexFunc(c.startRecords, func(s startRecord) bool { return s.job == h.id })
+	k := slices.IndexFunc(c.jobStartResults, func(s jobStartResult) bool { return s.job == h.id })
 	if k < 0 {
-		if len(c.startRecords) == maxStartRecords {
-			c.startRecords = slices.Delete(c.startRecords, 0, 1)
+		if len(c.jobStartResults) == maxJobStartResults {
+			c.jobStartResults = slices.Delete(c.jobStartResults, 0, 1)
 		}
-		k = len(c.startRecords)
-		c.startRecords = append(c.startRecords, startRecord{job: h.id})
+		k = len(c.jobStartResults)
+		c.jobStartResults = append(c.jobStartResults, jobStartResult{job: h.id})
 	}
-	s := &c.startRecords[k]
+	s := &c.jobStartResults[k]
 	if s.anyStarted = s.anyStarted || !o.noneStarted(); s.anyStarted || of.ignoreStartFailures {
 		return
 	}
@@ -80,9 +80,9 @@ func (c *Core) recordStartResult(u *uplink, h *heldJob, of *grantInfo, o *Outcom
 	u.handBack(h, back, reasonCannotStartJob)
 }
 
-// cannotStart reports whether commands of another home node's job have failed to start on this node, and none has run.
-func (c *holder) cannotStart(id JobID) bool {
-	return slices.ContainsFunc(c.startRecords, func(s startRecord) bool { return s.job == id && !s.anyStarted })
+// jobFailsToStartLocally reports whether commands of another home node's job have failed to start on this node, and none has run.
+func (c *holder) jobFailsToStartLocally(id JobID) bool {
+	return slices.ContainsFunc(c.jobStartResults, func(s jobStartResult) bool { return s.job == id && !s.anyStarted })
 }
 
 // recordPeerStartResult records whether the peer that produced an outcome was able to start the job's commands. This
@@ -100,7 +100,7 @@ func (h *heldJob) recordPeerStartResult(c *Core, o *Outcome) {
 			h.startFailedAt = make(map[PeerID]time.Duration)
 		}
 		h.startFailedAt[o.Host] = c.now
-		c.recheckPlacement()
+		c.recheckStartFailuresSoon()
 	}
 }
 

@@ -70,7 +70,7 @@ func (c *Core) hedgeJob(j *job) {
 func (c *Core) hedgeTask(j *job, i uint64, holder *downlink, below []PeerID) bool {
 	var best *downlink
 	for _, d := range c.offeringPeers { // offeringPeers includes every peer that waits for work
-		if d != holder && d.isWaitingForWork() && !slices.Contains(below, d.peer) && (best == nil || d.level < best.level) && c.mayHedgeAt(j, i, d) {
+		if d != holder && d.isWaitingForWork() && !slices.Contains(below, d.peer) && (best == nil || d.distanceLevel < best.distanceLevel) && c.mayHedgeAt(j, i, d) {
 			best = d
 		}
 	}

@@ -33,7 +33,7 @@ type grantInfo struct {
 	excludedNodes       []PeerID      // nodes that must not start the tasks
 	ignoreStartFailures bool          // start the tasks even if others of the job failed to start on this node
 	hasInputFiles       bool          // this node has the tasks' input files
-	protectedTime       time.Duration // how long a task may run before it can be preempted and requeued
+	minRunBeforePreempt time.Duration // how long a task may run before it can be preempted and requeued
 	receivedAt          time.Duration // when the grant arrived
 
 	hopsFromHome     uint32 // number of grants from the home node of the job that is charged
@@ -60,11 +60,11 @@ type heldJob struct {
 	terms Terms
 	slots []slot
 
-	tenant           *tenant     // the job's place in the fair-share tree; nil until it has a task
-	droppedInBatches Spans[bool] // dropped tasks in batches that keep running for their other tasks
-	unstartedCount   uint64      // number of tasks that have not started
-	pendingStartAsks int         // unstarted tasks that have asked for permission to start
-	lowestUnstarted  uint64      // no unstarted task has a lower index
+	tenant              *tenant     // the job's place in the fair-share tree; nil until it has a task
+	droppedInBatches    Spans[bool] // dropped tasks in batches that keep running for their other tasks
+	unstartedCount      uint64      // number of tasks that have not started
+	pendingStartAsks    int         // unstarted tasks that have asked for permission to start
+	unstartedIndexFloor uint64      // no unstarted task has a lower index
 
 	capablePeers  map[PeerID]bool          // peers that have run tasks which this node granted on
 	startFailedAt map[PeerID]time.Duration // peers that failed to start a task, and when
@@ -111,7 +111,7 @@ func (h *heldJob) updateSlots(s Span, a Attempt, f func(*slot) bool) {
 	h.slots = slices.Delete(h.slots, at, to)
 }
 
-// adjustCounts updates unstartedCount, pendingStartAsks and lowestUnstarted for a piece that is added (comes is true)
+// adjustCounts updates unstartedCount, pendingStartAsks and unstartedIndexFloor for a piece that is added (comes is true)
 // or removed.
 func (h *heldJob) adjustCounts(q *slot, comes bool) {
 	asked := int(q.flags & slotStartAsked)
@@ -120,7 +120,7 @@ func (h *heldJob) adjustCounts(q *slot, comes bool) {
 	case comes:
 		h.unstartedCount += q.Len()
 		h.pendingStartAsks += asked
-		h.lowestUnstarted = min(h.lowestUnstarted, q.Lo)
+		h.unstartedIndexFloor = min(h.unstartedIndexFloor, q.Lo)
 	default:
 		h.unstartedCount -= q.Len()
 		h.pendingStartAsks -= asked
@@ -129,7 +129,7 @@ func (h *heldJob) adjustCounts(q *slot, comes bool) {
 
 // recount recomputes the counts after a change that bypassed updateSlots.
 func (h *heldJob) recount() {
-	h.unstartedCount, h.pendingStartAsks, h.lowestUnstarted = 0, 0, 0
+	h.unstartedCount, h.pendingStartAsks, h.unstartedIndexFloor = 0, 0, 0
 	for k := range h.slots {
 		h.adjustCounts(&h.slots[k], true)
 	}
@@ -142,13 +142,13 @@ func (h *heldJob) unstartedSlots() iter.Seq2[int, *slot] {
 			return
 		}
 		begun := false
-		for k := h.searchSlot(h.lowestUnstarted); k < len(h.slots); k++ {
+		for k := h.searchSlot(h.unstartedIndexFloor); k < len(h.slots); k++ {
 			q := &h.slots[k]
 			if q.state != ClaimUnstarted {
 				continue
 			}
 			if !begun {
-				h.lowestUnstarted, begun = q.Lo, true
+				h.unstartedIndexFloor, begun = q.Lo, true
 			}
 			if !yield(k, q) {
 				return
@@ -185,7 +185,7 @@ func (u *uplink) pruneEmptyJobs() {
 	u.jobList = slices.DeleteFunc(u.jobList, func(h *heldJob) bool {
 		if len(h.slots) == 0 {
 			delete(u.jobs, h.id)
-			h.tenant.updateDemand()
+			h.tenant.clearDemandIfNoTasks()
 			return true
 		}
 		return false
@@ -263,9 +263,9 @@ func (c *Core) handleGrant(u *uplink, m *Grant) {
 	conditional := c.thief.currentVictim == u.peer && c.thief.serviceLimit > 0
 	reclaimed := u.isReclaimOffer(m.Offer)
 	stale := c.thief.handleOfferGranted(c, u, m.Offer, m.Parts, m.Rest)
-	c.thief.recordGrant(c.now, u.peer, m.Service, conditional)
+	c.thief.recordGrantService(c.now, u.peer, m.Service, conditional)
 	c.thief.recordWeight(u.peer, m.Weight)
-	c.thief.recordUnreported(u.peer, m)
+	c.thief.recordGrantWithoutService(u.peer, m)
 	taken := uint64(0)
 	for k := range m.Parts {
 		p := &m.Parts[k]
@@ -289,16 +289,16 @@ func (c *Core) handleGrant(u *uplink, m *Grant) {
 		}
 		h.addSlot(slot{Span: p.Span, state: ClaimUnstarted, grantInfo: &grantInfo{
 			attempt: p.Attempt, warrant: p.Warrant, lane: u.ensureLane(u.laneNumberOf(p)), leaseDepth: p.Depth, suspect: p.Suspect, failureCount: p.Fails, unsolicited: m.Offer == 0, receivedAt: c.now,
-			excludedNodes: p.Not, ignoreStartFailures: p.Anyway, hasInputFiles: p.Here, protectedTime: p.Safe, hopsFromHome: max(p.Terms.Hops, uint32(p.Depth)), forOccupiedCores: reclaimed}})
+			excludedNodes: p.Not, ignoreStartFailures: p.Anyway, hasInputFiles: p.Here, minRunBeforePreempt: p.Safe, hopsFromHome: max(p.Terms.Hops, uint32(p.Depth)), forOccupiedCores: reclaimed}})
 		if len(p.Not) > 0 {
-			c.recheckPlacement()
+			c.recheckStartFailuresSoon()
 		}
 		if p.Terms.Gang > 0 {
 			c.gangCheckAt = c.now // check the gang members that do not start in this step
 			c.wakeAt(c.now)
 		}
 		c.wakeHeldJob(u, h)
-		u.expediteReclaimed(h, reclaimed)
+		u.expediteReclaimingTasks(h, reclaimed)
 	}
 	if taken > 0 {
 		c.steals.recordSuccess(u.peer, c.cluster.levelOf(u.peer), taken)
@@ -308,7 +308,7 @@ func (c *Core) handleGrant(u *uplink, m *Grant) {
 	case l == nil || c.now >= l.expiresAt:
 		u.nextHeartbeatAt = c.now // there is no valid lease, so request one now
 	default:
-		u.advanceHeartbeat()
+		u.bringHeartbeatForward()
 	}
 	c.wakeAt(u.nextHeartbeatAt)
 }
@@ -340,7 +340,7 @@ func (c *Core) refusalReason(u *uplink, p *Part) string {
 		return why
 	case c.alreadyHolds(p):
 		return reasonOtherAttempt
-	case slices.Contains(p.Not, c.cfg.ID), !p.Anyway && c.cannotStart(p.Job):
+	case slices.Contains(p.Not, c.cfg.ID), !p.Anyway && c.jobFailsToStartLocally(p.Job):
 		return reasonCannotStartJob
 	}
 	return c.cannotRunReason(&p.Terms)
@@ -418,9 +418,9 @@ func (c *Core) startSlot(u *uplink, h *heldJob, k int) {
 	if h.terms.needsFencing() {
 		key = s.lane.ensureLeash(c)
 	}
-	c.startRun(Run{Piece: h.pieceOf(s), Terms: h.terms, Leash: key, Sleeps: u.suspendsOnExpiry(h), Suspect: s.suspect, Fails: s.failureCount, Safe: s.protectedTime, From: u.peer, Depth: s.leaseDepth}, s.receivedAt)
+	c.startRun(Run{Piece: h.pieceOf(s), Terms: h.terms, Leash: key, Sleeps: u.suspendsOnExpiry(h), Suspect: s.suspect, Fails: s.failureCount, Safe: s.minRunBeforePreempt, From: u.peer, Depth: s.leaseDepth}, s.receivedAt)
 	if !c.isOversubscribing() {
-		u.reclaim.recordFreeStart(c.now, h.id)
+		u.reclaim.recordFreeCoreStart(c.now, h.id)
 	}
 }
 
@@ -465,7 +465,7 @@ func (c *Core) finishHeldRun(ev Finished, o Outcome, r *activeRun) {
 		}
 		if found {
 			u.growStealWindow(ev.Piece.Len())
-			c.thief.renewVictim(c.now, u)
+			c.thief.refreshVictimInfo(c.now, u)
 			return
 		}
 	}

@@ -32,15 +32,15 @@ type job struct {
 	holdCounts     Spans[uint8] // the number of nodes that hold each task
 	notes          Spans[Note]  // the failure counts of each task; tasks without failures have no entry
 
-	attemptCount   uint32 // the number of attempts issued since this process started
-	committedCount uint64
-	outstanding    uint64        // the number of started or granted tasks that have not ended, counted once per attempt
-	submittedAt    time.Duration // when the job was submitted or restored
-	lastGrownAt    time.Duration // when tasks were last added
-	arrivals       arrivalTimes
-	nextStartAt    time.Duration // when Terms.Every allows the next task to start
+	attemptCount     uint32 // the number of attempts issued since this process started
+	committedCount   uint64
+	outstanding      uint64        // the number of started or granted tasks that have not ended, counted once per attempt
+	submittedAt      time.Duration // when the job was submitted or restored
+	tasksLastAddedAt time.Duration // when tasks were last added
+	arrivals         arrivalTimes
+	nextStartAt      time.Duration // when Terms.Every allows the next task to start
 
-	cancelled, stopConfirmed, unconfirmedSent, done, paused bool
+	cancelled, stopConfirmed, unconfirmedEmitted, done, paused bool
 	// inQueueList is set while the job is in jobLists.waitingJobs, and needsInviteRound until a round of invitations
 	// has seen it there.
 	inQueueList, needsInviteRound bool
@@ -49,13 +49,13 @@ type job struct {
 	// fetchGraceUntil is the time until which a failure to fetch a task's description is blamed on a pause.
 	fetchGraceUntil   time.Duration
 	cancelledAt       time.Duration
-	cancelInterrupted bool // a crash interrupted the job's cancellation; see checkStopped
+	cancelInterrupted bool // a crash interrupted the job's cancellation; see reportCancelProgress
 	lostPieces        []lostPiece
 	hasUnknownHolders bool     // tasks may still be running on unidentified nodes
 	inGrace           bool     // holders from before a restart may still have tasks
 	awaitedHolders    []Holder // the holders of a durable job that have yet to reconnect after a restart
 	// inherited is set if the job was taken over from before a restart, and none of its tasks may start; see
-	// inheritJob.
+	// takeOverPreRestartJob.
 	inherited bool
 
 	// grantMark is the journaled bound on which tasks of a durable job were granted, and to which peers.
@@ -90,7 +90,7 @@ func (c *home) addJob(id JobID, t Terms) *job {
 	j := &job{stepContext: c.stepContext, id: id, terms: t, submittedAt: c.now, log: eventLog{maxEntries: c.cfg.Story}, ceilings: c.ceilingsFor(&t)}
 	c.jobs[id] = j
 	c.registerJob(j)
-	c.openAccount(j)
+	c.attachToAccount(j)
 	c.trackChildJob(j)
 	if j.gang.waitingSince = c.now; t.Gang > 0 {
 		c.gangJobs = append(c.gangJobs, j)
@@ -127,7 +127,7 @@ func (c *Core) appendTasks(j *job, n uint64) {
 	j.arrivals.add(c.now, j.taskCount, oldest)
 	j.setState(Span{j.taskCount, j.taskCount + n}, taskQueued)
 	j.taskCount += n
-	j.lastGrownAt = c.now
+	j.tasksLastAddedAt = c.now
 	c.wakeJob(j)
 }
 
@@ -164,7 +164,7 @@ func (c *home) addHold(j *job, d *downlink, h hold) {
 // countHold counts one more holder for the tasks in s, and takes them out of the queue.
 func (c *home) countHold(j *job, s Span) {
 	j.holdCounts.update(s, func(n uint8) uint8 { return n + 1 })
-	j.addOutstanding(int64(s.Len()))
+	j.addOutstandingTasks(int64(s.Len()))
 	for _, r := range j.state.In(s) {
 		if r.Value == taskQueued || r.Value == taskNeedsOtherNode {
 			j.setState(r.Span, taskHeld)
@@ -173,10 +173,10 @@ func (c *home) countHold(j *job, s Span) {
 }
 
 // uncountHold reverses the counting of countHold, after the piece has been removed from its downlink. It does not
-// requeue the tasks; see settleUnheld.
+// requeue the tasks; see requeueOrCancelUnheld.
 func (c *home) uncountHold(j *job, s Span) {
 	j.holdCounts.update(s, func(n uint8) uint8 { return n - 1 })
-	if j.addOutstanding(-int64(s.Len())); j.terms.Where.MaxRunning > 0 || len(j.terms.Needs.Named)+len(j.ceilings) > 0 || j.reclaim.grantedAt > 0 {
+	if j.addOutstandingTasks(-int64(s.Len())); j.terms.Where.MaxRunning > 0 || len(j.terms.Needs.Named)+len(j.ceilings) > 0 || j.reclaim.grantedAt > 0 {
 		c.serveOffersSoon()
 		c.recheckEntitlement()
 	}
@@ -187,9 +187,9 @@ func (c *home) uncountHold(j *job, s Span) {
 	}
 }
 
-// settleUnheld requeues the tasks in s that have neither a holder nor an outcome. In a job that was taken over from
+// requeueOrCancelUnheld requeues the tasks in s that have neither a holder nor an outcome. In a job that was taken over from
 // before a restart, it cancels them instead.
-func (c *Core) settleUnheld(j *job, s Span) {
+func (c *Core) requeueOrCancelUnheld(j *job, s Span) {
 	c.requeue(j, s)
 	if j.inherited {
 		c.cancelUnheldTasks(j, s)
@@ -243,7 +243,7 @@ func (c *Core) recordOutcome(j *job, o Commit) {
 	if j.terms.Receipts && o.State != task.Cancelled && !o.Owner && (o.Host != c.cfg.ID || j.terms.Origin) {
 		j.awaitingOwner.Set(o.Piece.Span, true)
 	}
-	c.emit(c.offerRerun(j, o))
+	c.emit(c.markIfRerunnable(j, o))
 	j.logEvent(logEntry{Kind: logCommitted, Span: o.Piece.Span, Attempt: o.Piece.Attempt, Peer: o.Host, Why: o.resultText(), Ended: o.State})
 	if j.committedCount == j.taskCount && !j.done {
 		j.done = true
@@ -278,14 +278,14 @@ func (c *Core) startLocalTask(j *job) bool {
 		n := j.noteAt(r.Lo)
 		susp := n.Suspect
 		if !susp {
-			s.Hi = r.Lo + c.batchSizeUpTo(&j.terms, min(spare, j.uniformPrefix(r.Span).Len()), maxLocalBatchSize)
+			s.Hi = r.Lo + c.batchSizeUpTo(&j.terms, min(spare, j.singlePiecePrefix(r.Span).Len()), maxLocalBatchSize)
 		}
 		c.beginGathering(j, s.Lo)
 		a := j.issueAttempt(s.Len())
 		c.addHold(j, c.localHolds, hold{Span: s, attempt: a, suspect: susp, startRecorded: susp, knownStarted: true})
 		p := Piece{j.id, s, a}
 		j.logEvent(logEntry{Kind: logStarted, Span: s, Attempt: a, Peer: c.cfg.ID, Why: "the home node had a free core", Choice: Choice{Task: c.estimator.meanRunTime(&j.terms)}})
-		c.startRun(Run{Piece: p, Terms: j.terms, Suspect: susp, Fails: n.Fails, Safe: j.protectedRunTime(r.Lo)}, j.arrivalTime(r.Lo))
+		c.startRun(Run{Piece: p, Terms: j.terms, Suspect: susp, Fails: n.Fails, Safe: j.minRunBeforePreempt(r.Lo)}, j.arrivalTime(r.Lo))
 		return true
 	}
 	return false
@@ -308,8 +308,8 @@ func (c *Core) finishLocalRun(ev Finished, o Outcome, r *activeRun) {
 	c.handleOutcomeAtHome(c.localHolds, &o)
 }
 
-// confirmAttemptEnded removes p from the job's lost pieces, because its fate is now known.
-func (c *Core) confirmAttemptEnded(p Piece) {
+// forgetLostPiece removes p from the job's lost pieces, because its fate is now known.
+func (c *Core) forgetLostPiece(p Piece) {
 	j := c.jobs[p.Job]
 	if j == nil || len(j.lostPieces) == 0 {
 		return
@@ -327,7 +327,7 @@ func (c *Core) confirmAttemptEnded(p Piece) {
 		}
 	}
 	j.lostPieces = left
-	c.checkStopped(j)
+	c.reportCancelProgress(j)
 }
 
 // handleStartAsk handles a holder's request to start a task that may have crashed a node (a suspect), or a gang member.
@@ -364,7 +364,7 @@ func (c *Core) forgetJob(id JobID) {
 		c.setScheduledStart(c.tenantForJob(j), true, 0)
 		delete(c.jobs, id)
 		c.unregisterJob(j)
-		c.closeAccount(j)
+		c.detachFromAccount(j)
 		c.childJobs = slices.DeleteFunc(c.childJobs, func(o *job) bool { return o == j })
 	}
 }

@@ -42,16 +42,16 @@ func (c *Core) handleClaimAtHome(d *downlink, q *Claim) {
 			part.limboUntil = 0
 			d.addHold(j.id, part)
 		}
-		c.dropCommitted(j, d, Piece{j.id, s, q.Attempt})
+		c.tellHolderToDropUnwanted(j, d, Piece{j.id, s, q.Attempt})
 	}
 	for _, s := range q.Span.subtract(mine) {
 		c.handleUnrecordedClaim(j, d, q, s)
 	}
 }
 
-// dropCommitted tells a holder to drop the tasks of p that already have an outcome or belong to a disbanded gang. If
+// tellHolderToDropUnwanted tells a holder to drop the tasks of p that already have an outcome or belong to a disbanded gang. If
 // the job is halted, the holder must drop all of p.
-func (c *Core) dropCommitted(j *job, d *downlink, p Piece) {
+func (c *Core) tellHolderToDropUnwanted(j *job, d *downlink, p Piece) {
 	for _, r := range j.state.In(p.Span) {
 		if r.Value == taskCommitted || j.halted || j.isGangDisbanded(r.Lo) {
 			d.queuePiece(&d.pendingDrops, Piece{j.id, r.Span, p.Attempt})
@@ -91,7 +91,7 @@ func (c *Core) moveHolds(j *job, d *downlink, q *Claim, s Span) (moved []Span) {
 				o.queuePiece(&o.pendingDrops, Piece{j.id, part.Span, q.Attempt})
 				part.epoch, part.grantNumber, part.limboUntil, part.knownStarted = d.epoch, 0, 0, true
 				d.addHold(j.id, part)
-				c.dropCommitted(j, d, Piece{j.id, part.Span, q.Attempt})
+				c.tellHolderToDropUnwanted(j, d, Piece{j.id, part.Span, q.Attempt})
 			}
 		}
 	}
@@ -121,7 +121,7 @@ func (c *Core) adoptClaim(j *job, d *downlink, q *Claim, s Span) {
 			continue
 		}
 		c.addHold(j, d, hold{Span: r.Span, attempt: q.Attempt, epoch: d.epoch, knownStarted: q.State != ClaimUnstarted, fenced: j.terms.needsFencing()})
-		c.confirmAttemptEnded(p)
+		c.forgetLostPiece(p)
 		j.logEvent(logEntry{Kind: logAdopted, Span: r.Span, Attempt: q.Attempt, Peer: d.peer, Why: "the node reconnected and still had the task"})
 		if r.Value == taskCommitted || j.halted || j.terms.Gang > 0 {
 			d.queuePiece(&d.pendingDrops, p)
@@ -134,7 +134,7 @@ func (c *Core) adoptClaim(j *job, d *downlink, q *Claim, s Span) {
 			c.addHold(j, c.graceHolds, g)
 		}
 	}
-	c.settleUnheld(j, s)
+	c.requeueOrCancelUnheld(j, s)
 }
 
 // hasCountedFailure reports whether a failure has already been counted for any task of p, under the same attempt or a

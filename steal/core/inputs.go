@@ -18,9 +18,9 @@ import (
 
 // inputFiles records the input files of a job's tasks. A task's entry is kept until the task has an outcome.
 type inputFiles struct {
-	sizeBits   Spans[uint8] // the bit length of the total size of each task's files
-	byPeer     []peerInputs // the tasks for which each peer has the files, in order of the peers' first mention
-	atSomePeer Spans[bool]  // tasks for which some peer has the files
+	sizeBitLengths Spans[uint8] // the bit length of the total size of each task's files
+	byPeer         []peerInputs // the tasks for which each peer has the files, in order of the peers' first mention
+	atSomePeer     Spans[bool]  // tasks for which some peer has the files
 }
 
 // A peerInputs set holds the tasks for which a peer has all files.
@@ -55,7 +55,7 @@ func (j *job) recordInputFiles(all []Files) {
 	in := j.inputs
 	for _, f := range all {
 		in.forget(f.Span)
-		in.sizeBits.Set(f.Span, uint8(bits.Len64(uint64(max(0, f.Bytes)))))
+		in.sizeBitLengths.Set(f.Span, uint8(bits.Len64(uint64(max(0, f.Bytes)))))
 		for _, p := range f.At {
 			l := in.ensurePeer(p)
 			l.tasksWithFiles.Set(f.Span, true)
@@ -116,7 +116,7 @@ func (in *inputFiles) forget(s Span) {
 	if in == nil {
 		return
 	}
-	in.sizeBits.Clear(s)
+	in.sizeBitLengths.Clear(s)
 	in.atSomePeer.Clear(s)
 	for k := range in.byPeer {
 		in.byPeer[k].tasksWithFiles.Clear(s)
@@ -169,7 +169,7 @@ func (j *job) queuedSpansFor(p PeerID) iter.Seq[queuedSpan] {
 					if s.Value != elsewhere {
 						continue
 					}
-					if !in.yieldMissing(s, has, yield) {
+					if !in.yieldSpansLackingFiles(s, has, yield) {
 						return
 					}
 				}
@@ -178,14 +178,14 @@ func (j *job) queuedSpansFor(p PeerID) iter.Seq[queuedSpan] {
 	}
 }
 
-// yieldMissing yields the tasks of s, a range from in.atSomePeer, that are not in has, split by file size. It returns
+// yieldSpansLackingFiles yields the tasks of s, a range from in.atSomePeer, that are not in has, split by file size. It returns
 // false if yield does.
-func (in *inputFiles) yieldMissing(s Stretch[bool], has *Spans[bool], yield func(queuedSpan) bool) bool {
+func (in *inputFiles) yieldSpansLackingFiles(s Stretch[bool], has *Spans[bool], yield func(queuedSpan) bool) bool {
 	for r := range has.stretchesWithGaps(s.Span) {
 		if r.Value {
 			continue
 		}
-		for size := range in.sizeBits.stretchesWithGaps(r.Span) {
+		for size := range in.sizeBitLengths.stretchesWithGaps(r.Span) {
 			if !yield(queuedSpan{size.Span, 3 << size.Value >> 2, s.Value}) {
 				return false
 			}

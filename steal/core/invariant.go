@@ -109,9 +109,9 @@ func (c *Core) assertJob(j *job) {
 }
 
 // assertTriedTasks asserts that a task which failed to start somewhere waits only while another node may be able to
-// start it. If a state change is not followed by recheckPlacement, such a task waits forever.
+// start it. If a state change is not followed by recheckStartFailuresSoon, such a task waits forever.
 func (c *Core) assertTriedTasks(j *job) {
-	if len(j.failures.triedTasks) > maxTriedCheckedAtOnce || c.placementRecheck.inThisStep {
+	if len(j.failures.triedTasks) > maxTriedCheckedAtOnce || c.startFailureRecheck.inThisStep {
 		return // so many failed starts are rechecked later, not at once
 	}
 	for i, t := range j.failures.triedTasks {
@@ -121,7 +121,7 @@ func (c *Core) assertTriedTasks(j *job) {
 		not := j.failures.excludedForTried(t)
 		may, until := c.hasCapablePeer(j, not, (*downlink).reportedNoDir)
 		here := !slices.Contains(not, c.cfg.ID) && c.canRunLocally(&j.terms)
-		assertf(c.liveAttempts(j, i) > 0 || here || may && until == 0 || c.placementRecheck.dueAt <= max(until, c.now+busyPeerRecheckInterval), "elsewhere: task %d of %v waits for another node, and no look is due when there is none", i, j.id)
+		assertf(c.liveAttempts(j, i) > 0 || here || may && until == 0 || c.startFailureRecheck.dueAt <= max(until, c.now+busyPeerRecheckInterval), "elsewhere: task %d of %v waits for another node, and no look is due when there is none", i, j.id)
 	}
 }
 
@@ -138,7 +138,7 @@ func (c *Core) assertSlots(u *uplink, h *heldJob) {
 		if q.state == ClaimUnstarted {
 			unstarted += q.Len()
 			asked += int(q.flags & slotStartAsked)
-			assertf(q.Lo >= h.lowestUnstarted, "unstarted: %v from %s waits below %d", h.pieceOf(q), u.peer, h.lowestUnstarted)
+			assertf(q.Lo >= h.unstartedIndexFloor, "unstarted: %v from %s waits below %d", h.pieceOf(q), u.peer, h.unstartedIndexFloor)
 		}
 		assertf(q.Lo >= at && q.Lo < q.Hi, "slots: %v from %s overlap at %v", h.id, u.peer, q.Span)
 		at = q.Hi

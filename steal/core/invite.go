@@ -12,16 +12,16 @@ import (
 
 // An inviter records when to invite next, and which members were invited.
 type inviter struct {
-	nextFullRoundAt time.Duration // the earliest time of the next round of invitations for all jobs
-	needsRound      bool          // another round of invitations is needed
-	backoff         time.Duration
-	lastRoundAt     time.Duration // the time of the last round of invitations
-	hasNewJobs      bool          // some job may have had no invitations yet, and need not wait for nextFullRoundAt
-	nextSource      int           // the index in the list of waiting work at which the next round for all jobs begins
-	recent          []invitation  // recently invited members
-	newestJob       *job          // the job that received tasks last, until inviteToCatchUp has seen it
-	catchUpAt       time.Duration // inviteToCatchUp does nothing before this time
-	directed        []*job        // jobs that have just received calls for one particular member
+	nextFullRoundAt     time.Duration // the earliest time of the next round of invitations for all jobs
+	needsRound          bool          // another round of invitations is needed
+	backoff             time.Duration
+	lastRoundAt         time.Duration // the time of the last round of invitations
+	hasNewJobs          bool          // some job may have had no invitations yet, and need not wait for nextFullRoundAt
+	nextSourceIndex     int           // the index in the list of waiting work at which the next round for all jobs begins
+	recentInvitations   []invitation  // recently invited members
+	lastExtendedJob     *job          // the job that received tasks last, until inviteToCatchUp has seen it
+	nextCatchUpInviteAt time.Duration // inviteToCatchUp does nothing before this time
+	singleTargetJobs    []*job        // jobs that have just received calls for one particular member
 }
 
 // An invitation records that a peer was invited. It is not repeated before expiresAt, except for a new job.
@@ -41,30 +41,30 @@ const (
 	maxRecentInvitations = 64 // the most invitations that are remembered
 )
 
-// minDirectedCall is the shortest call for which a member is invited at once, without waiting for the next round of
+// minRunTimeToInviteAtOnce is the shortest call for which a member is invited at once, without waiting for the next round of
 // invitations. Shorter calls tend to come in quick succession, and an invitation for each would cost too much.
-const minDirectedCall = time.Millisecond
+const minRunTimeToInviteAtOnce = time.Millisecond
 
-// noteDirected remembers a job of calls that only one other member may run. Such calls are placed by the cost model or
+// noteSingleTargetJob remembers a job of calls that only one other member may run. Such calls are placed by the cost model or
 // by their caller, which is waiting. The member need not have an offer at this node, so it is invited without waiting
 // for the next round.
-func (v *inviter) noteDirected(c *Core, j *job) {
+func (v *inviter) noteSingleTargetJob(c *Core, j *job) {
 	on := j.terms.Where.On
-	if j.terms.Kind == task.KindFunc && len(on) == 1 && on[0] != c.cfg.ID && len(v.directed) < maxJobsPerRound &&
-		c.estimator.meanRunTime(&j.terms) >= minDirectedCall {
-		v.directed = append(v.directed, j)
+	if j.terms.Kind == task.KindFunc && len(on) == 1 && on[0] != c.cfg.ID && len(v.singleTargetJobs) < maxJobsPerRound &&
+		c.estimator.meanRunTime(&j.terms) >= minRunTimeToInviteAtOnce {
+		v.singleTargetJobs = append(v.singleTargetJobs, j)
 	}
 }
 
-// inviteDirected invites the members for the jobs that noteDirected has remembered, unless their offers have arrived.
-func (v *inviter) inviteDirected(c *Core) {
-	for _, j := range v.directed {
+// inviteSingleTargets invites the members for the jobs that noteSingleTargetJob has remembered, unless their offers have arrived.
+func (v *inviter) inviteSingleTargets(c *Core) {
+	for _, j := range v.singleTargetJobs {
 		if j.hasQueuedTasks() && c.allowedTasks(j) > 0 {
 			r := inviteRound{surplus: c.estimator.totalRunTime(&j.terms, j.queue.Len())}
 			c.inviteForSource(&r, &taskSource{terms: &j.terms, job: j}, true)
 		}
 	}
-	v.directed = slices.Delete(v.directed, 0, len(v.directed))
+	v.singleTargetJobs = slices.Delete(v.singleTargetJobs, 0, len(v.singleTargetJobs))
 }
 
 // nextRoundAt returns the time of the next round of invitations.
@@ -90,9 +90,9 @@ type inviteRound struct {
 	surplus           time.Duration // estimated work that is waiting and cannot start on this node
 	remainingSearches int           // how many more jobs may search the member list
 	// lastJob is the job that searched the member list last; entries of one job are adjacent in the waiting work.
-	lastJob      JobID
-	invitedJobs  []JobID // jobs for which members were invited
-	needsMembers bool    // some job has work for which members must be invited
+	lastJob          JobID
+	invitedJobs      []JobID // jobs for which members were invited
+	needsInvitations bool    // some job has work for which members must be invited
 }
 
 func (r *inviteRound) isExhausted() bool {
@@ -104,7 +104,7 @@ func (r *inviteRound) isExhausted() bool {
 // rest.
 func (c *Core) sendInvitations() {
 	v := &c.inviter
-	v.inviteDirected(c)
+	v.inviteSingleTargets(c)
 	if c.now < v.nextRoundAt() {
 		v.needsRound = true // the next round picks up any work that has arrived meanwhile
 		c.wakeAt(v.nextRoundAt())
@@ -144,10 +144,10 @@ func (c *Core) inviteRoundRobin(r *inviteRound, sources []taskSource) {
 		if r.isExhausted() {
 			break
 		}
-		v.nextSource = v.nextSource%len(sources) + 1
-		c.inviteForSource(r, &sources[v.nextSource-1], false)
+		v.nextSourceIndex = v.nextSourceIndex%len(sources) + 1
+		c.inviteForSource(r, &sources[v.nextSourceIndex-1], false)
 	}
-	if !r.needsMembers {
+	if !r.needsInvitations {
 		v.needsRound, v.backoff = false, 0
 		v.nextFullRoundAt = c.now + minInviteInterval
 		return
@@ -162,7 +162,7 @@ func (c *Core) inviteForSource(r *inviteRound, s *taskSource, first bool) {
 	if c.cores > 0 && s.canRunLocally || s.terms.Where.Local || s.tried == nil && s.jobID() == r.lastJob || slices.Contains(r.invitedJobs, s.jobID()) || c.hasMatchingOffer(s) {
 		return
 	}
-	r.needsMembers, r.lastJob, r.remainingSearches = true, s.jobID(), r.remainingSearches-1
+	r.needsInvitations, r.lastJob, r.remainingSearches = true, s.jobID(), r.remainingSearches-1
 	missing := 0 // cores for the rest of a gang, which must all find room at once
 	if j := s.job; j != nil && j.terms.Gang > 0 {
 		missing = int(c.allowedTasks(j)) * c.coresOf(&j.terms).Ceil()
@@ -199,7 +199,7 @@ func (c *Core) pickInvitee(s *taskSource, uninvited bool) (PeerID, bool) {
 	v := &c.inviter
 	v.pruneExpired(c.now)
 	asked := func(p PeerID) bool {
-		return slices.ContainsFunc(v.recent, func(i invitation) bool { return i.peer == p && (!uninvited || c.now < i.sentAt+4*minInviteInterval) })
+		return slices.ContainsFunc(v.recentInvitations, func(i invitation) bool { return i.peer == p && (!uninvited || c.now < i.sentAt+4*minInviteInterval) })
 	}
 	var best *Member
 	n := len(c.cluster.members)
@@ -224,27 +224,27 @@ func (c *Core) pickInvitee(s *taskSource, uninvited bool) (PeerID, bool) {
 
 // recordInvitation records an invitation, so that it is not repeated at once.
 func (v *inviter) recordInvitation(c *stepContext, p PeerID) {
-	if len(v.recent) == maxRecentInvitations {
-		v.recent = slices.Delete(v.recent, 0, 1)
+	if len(v.recentInvitations) == maxRecentInvitations {
+		v.recentInvitations = slices.Delete(v.recentInvitations, 0, 1)
 	}
-	v.recent = append(v.recent, invitation{peer: p, sentAt: c.now, expiresAt: c.now + c.jitter(4*max(v.backoff, minInviteInterval))})
+	v.recentInvitations = append(v.recentInvitations, invitation{peer: p, sentAt: c.now, expiresAt: c.now + c.jitter(4*max(v.backoff, minInviteInterval))})
 }
 
 // pruneExpired forgets the invitations that may be repeated.
 func (v *inviter) pruneExpired(now time.Duration) {
-	v.recent = slices.DeleteFunc(v.recent, func(i invitation) bool { return now >= i.expiresAt })
+	v.recentInvitations = slices.DeleteFunc(v.recentInvitations, func(i invitation) bool { return now >= i.expiresAt })
 }
 
 // recentlyInvited reports whether a peer was invited within the last second.
 func (v *inviter) recentlyInvited(now time.Duration, p PeerID) bool {
-	return slices.ContainsFunc(v.recent, func(i invitation) bool { return i.peer == p && now < i.sentAt+4*minInviteInterval })
+	return slices.ContainsFunc(v.recentInvitations, func(i invitation) bool { return i.peer == p && now < i.sentAt+4*minInviteInterval })
 }
 
 // forgetPeer forgets that a peer was invited once it has been granted work, so that it can be invited for the next work
 // too.
 func (v *inviter) forgetPeer(p PeerID) {
-	if len(v.recent) > 0 {
-		v.recent = slices.DeleteFunc(v.recent, func(i invitation) bool { return i.peer == p })
+	if len(v.recentInvitations) > 0 {
+		v.recentInvitations = slices.DeleteFunc(v.recentInvitations, func(i invitation) bool { return i.peer == p })
 		v.backoff = 0
 	}
 }
@@ -267,7 +267,7 @@ func (c *Core) handleInvite(from PeerID, surplus time.Duration) {
 	if _, ok := c.cluster.find(from); !ok || surplus <= 0 {
 		return
 	}
-	if c.cores > 0 && c.isFull() {
+	if c.cores > 0 && c.hasNoFreeCore() {
 		c.uplinkTo(from).invitedAt = c.now
 	}
 	t := &c.thief
@@ -307,12 +307,12 @@ func (c *Core) unmetPeerDemand() (n int) {
 		return 0
 	}
 	left := uint64(n)
-	for _, j := range c.representatives {
+	for _, j := range c.representativeQueue {
 		if !j.terms.Where.Local {
-			left -= min(left, min(j.queue.Len(), c.allowedTasks(j))*j.representedJobs())
+			left -= min(left, min(j.queue.Len(), c.allowedTasks(j))*j.representedJobCount())
 		}
 	}
-	for _, j := range c.timeLimitedJobs {
+	for _, j := range c.timeDelayedJobs {
 		if !j.terms.Where.Local {
 			c.allowedTasks(j) // called for its side effect: it requests a Tick for when the job may next start a task
 		}

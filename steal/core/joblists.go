@@ -14,11 +14,11 @@ type jobLists struct {
 	allJobs               jobSet // every job that the home node remembers
 	jobsNeedingOtherNodes jobSet // jobs with tasks that wait for another node, or that had some recently
 	stoppingJobs          jobSet // cancelled jobs that may not have stopped yet
-	timeLimitedJobs       jobSet // the jobs with terms that can hold tasks back until a certain time
+	timeDelayedJobs       jobSet // the jobs with terms that can hold tasks back until a certain time
 
-	waitingJobs     jobQueue // jobs that have tasks in their queue and are not paused, or that were in this state recently
-	representatives jobQueue // waitingJobs, with only the first of each group of interchangeable jobs (cohort.go)
-	cohorts         map[cohortKey][]*cohort
+	waitingJobs         jobQueue // jobs that have tasks in their queue and are not paused, or that were in this state recently
+	representativeQueue jobQueue // waitingJobs, with only the first of each group of interchangeable jobs (cohort.go)
+	cohorts             map[cohortKey][]*cohort
 
 	lastSerial      uint64 // the most recent job.creationOrder or job.queuePos
 	examinedCount   uint64 // the number of calls of allowedTasks, one for each look at a waiting job; tests read it
@@ -31,7 +31,7 @@ type listPosition struct {
 	creationOrder uint64  // the job's sort key in a jobSet
 	queuePos      uint64  // the job's sort key in a jobQueue
 	cohort        *cohort // the job's group of interchangeable waiting jobs, or nil
-	isOwedCore    bool    // the job is counted in cohort.owedCoreCount
+	isOwedCore    bool    // the job is counted in cohort.jobsOwedCoreCount
 	termsKey      string  // the job's terms as text, cached for cohortKey.termsText
 }
 
@@ -46,13 +46,13 @@ func (l *jobLists) registerJob(j *job) {
 	j.lists, j.creationOrder = l, l.nextSerial()
 	l.allJobs.add(j)
 	if j.terms.Every > 0 || len(j.terms.Needs.ClusterWide()) > 0 {
-		l.timeLimitedJobs.add(j)
+		l.timeDelayedJobs.add(j)
 	}
 }
 
 // unregisterJob removes a job that the home node forgets. It leaves the queue by itself, because it has no tasks there.
 func (l *jobLists) unregisterJob(j *job) {
-	for _, set := range []*jobSet{&l.allJobs, &l.jobsNeedingOtherNodes, &l.stoppingJobs, &l.timeLimitedJobs} {
+	for _, set := range []*jobSet{&l.allJobs, &l.jobsNeedingOtherNodes, &l.stoppingJobs, &l.timeDelayedJobs} {
 		set.remove(j)
 	}
 }
@@ -60,21 +60,21 @@ func (l *jobLists) unregisterJob(j *job) {
 // enqueue puts a job at the end of the queue.
 func (l *jobLists) enqueue(j *job) {
 	j.inQueueList, j.queuePos = true, l.nextSerial()
-	l.waitingJobs, l.representatives = append(l.waitingJobs, j), append(l.representatives, j)
+	l.waitingJobs, l.representativeQueue = append(l.waitingJobs, j), append(l.representativeQueue, j)
 }
 
 // representativeJobs yields the jobs that have tasks in their queue and are not paused, in the order in which they
 // began to wait. The first member of a group of interchangeable jobs (a cohort) stands for the whole group: see
-// job.representedJobs. Jobs that no longer wait are removed from the queue on the way.
+// job.representedJobCount. Jobs that no longer wait are removed from the queue on the way.
 func (l *jobLists) representativeJobs() iter.Seq[*job] {
 	return func(yield func(*job) bool) {
-		for k := 0; k < len(l.representatives); {
-			j := l.representatives[k]
+		for k := 0; k < len(l.representativeQueue); {
+			j := l.representativeQueue[k]
 			if !j.hasQueuedTasks() || j.paused {
 				j.inQueueList = false
-				l.representatives = slices.Delete(l.representatives, k, k+1)
+				l.representativeQueue = slices.Delete(l.representativeQueue, k, k+1)
 				l.waitingJobs.remove(j)
-				j.tenant.updateDemand()
+				j.tenant.clearDemandIfNoTasks()
 				continue
 			}
 			if !yield(j) {

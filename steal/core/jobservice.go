@@ -13,8 +13,8 @@ import (
 // knows that, so it puts the figures into its acknowledgements, and middles pass them on to their own holders. Tasks
 // that a function has spawned count towards their root job, which made the first call (Terms.Root).
 
-// maxJobReports limits the jobs for which one message reports service or cores.
-const maxJobReports = 16
+// maxJobsPerMessage limits the jobs for which one message reports service or cores.
+const maxJobsPerMessage = 16
 
 // A JobService describes how well a job, including the tasks that its calls spawn, is served in the whole cluster.
 type JobService struct {
@@ -76,12 +76,12 @@ func (c *Core) jobService(root JobID) (s JobService, ok bool) {
 	}
 	nearest := uint32(math.MaxUint32)
 	for _, u := range c.activeUplinks {
-		k := slices.IndexFunc(u.services, func(s JobService) bool { return s.Job == root })
+		k := slices.IndexFunc(u.jobServices, func(s JobService) bool { return s.Job == root })
 		if k < 0 || c.now-u.ackedBeatSentAt > HolderTTL {
 			continue
 		}
-		if hops, _, holds := u.hopRange(root); holds && hops <= nearest {
-			s, ok, nearest = u.services[k], true, hops
+		if hops, _, holds := u.hopsFromHomeRange(root); holds && hops <= nearest {
+			s, ok, nearest = u.jobServices[k], true, hops
 		}
 	}
 	return s, ok
@@ -105,9 +105,9 @@ func (d *downlink) rootOf(id JobID) JobID {
 // bytes, jobs of this home node are sent without its name.
 func (d *downlink) jobServices() (all []JobService) {
 	var seen []JobID
-	for _, id := range d.jobIDs[:min(len(d.jobIDs), 4*maxJobReports)] {
+	for _, id := range d.jobIDs[:min(len(d.jobIDs), 4*maxJobsPerMessage)] {
 		root := d.rootOf(id)
-		if len(all) == maxJobReports || slices.Contains(seen, root) {
+		if len(all) == maxJobsPerMessage || slices.Contains(seen, root) {
 			continue
 		}
 		seen = append(seen, root)
@@ -123,17 +123,17 @@ func (d *downlink) jobServices() (all []JobService) {
 
 // recordServices stores the services that came with an acknowledgement.
 func (u *uplink) recordServices(all []JobService) {
-	u.services = append(u.services[:0], all[:min(len(all), maxJobReports)]...)
-	for k := range u.services {
-		id := &u.services[k].Job
+	u.jobServices = append(u.jobServices[:0], all[:min(len(all), maxJobsPerMessage)]...)
+	for k := range u.jobServices {
+		id := &u.jobServices[k].Job
 		id.Home = cmp.Or(id.Home, u.peer)
 	}
 }
 
-// hopRange considers the unfinished tasks from this grantor that are charged to the job with the ID root. It returns
+// hopsFromHomeRange considers the unfinished tasks from this grantor that are charged to the job with the ID root. It returns
 // the lowest and the highest number of grants between them and that job's home node. ok is false if there are no such
 // tasks.
-func (u *uplink) hopRange(root JobID) (lowest, highest uint32, ok bool) {
+func (u *uplink) hopsFromHomeRange(root JobID) (lowest, highest uint32, ok bool) {
 	lowest = math.MaxUint32
 	for _, h := range u.jobList {
 		if h.terms.rootJob(h.id) != root {
@@ -155,17 +155,17 @@ func (u *uplink) hopRange(root JobID) (lowest, highest uint32, ok bool) {
 func (c *holder) uplinkTowardHome(root JobID) (best *uplink) {
 	nearest := uint32(math.MaxUint32)
 	for _, u := range c.activeUplinks {
-		if hops, _, ok := u.hopRange(root); ok && (best == nil || hops < nearest) {
+		if hops, _, ok := u.hopsFromHomeRange(root); ok && (best == nil || hops < nearest) {
 			best, nearest = u, hops
 		}
 	}
 	return best
 }
 
-// nextHops returns Terms.Hops for a task that the job with the ID root has spawned and that this node grants now.
-func (c *holder) nextHops(root JobID) (hops uint32) {
+// hopsForSpawnedTask returns Terms.Hops for a task that the job with the ID root has spawned and that this node grants now.
+func (c *holder) hopsForSpawnedTask(root JobID) (hops uint32) {
 	for _, u := range c.activeUplinks {
-		_, highest, _ := u.hopRange(root)
+		_, highest, _ := u.hopsFromHomeRange(root)
 		hops = max(hops, highest)
 	}
 	return min(hops, math.MaxUint32-1) + 1

@@ -7,45 +7,45 @@ import "time"
 // steps come, and while they do, it waits longer for an answer, pauses after a failure, leaves no standing offers, and
 // neither announces nor chases the few tasks that thieves have taken ahead.
 const (
-	// maxMembersIgnoringLag is the cluster size up to which a thief behaves as usual even if its own steps come late.
+	// maxMembersIgnoringStepDelay is the cluster size up to which a thief behaves as usual even if its own steps come late.
 	// In such a cluster it is soon connected with all members.
-	maxMembersIgnoringLag = 32
-	// maxHarmlessLag is the delay of a step that a healthy machine may show.
-	maxHarmlessLag = 30 * time.Millisecond
-	// maxLag bounds one measurement of how late a step is, because a machine that wakes from sleep finds its step hours
+	maxMembersIgnoringStepDelay = 32
+	// maxHarmlessStepDelay is the delay of a step that a healthy machine may show.
+	maxHarmlessStepDelay = 30 * time.Millisecond
+	// maxStepDelaySample bounds one measurement of how late a step is, because a machine that wakes from sleep finds its step hours
 	// late.
-	maxLag = time.Second
-	// lagHalfLife is the time in which the remembered delay of a late step halves.
-	lagHalfLife = 2 * time.Second
-	// lagsPerAnswer is about how often a dial, an offer and its answer wait for the CPU.
-	lagsPerAnswer = 8
+	maxStepDelaySample = time.Second
+	// stepDelayHalfLife is the time in which the remembered delay of a late step halves.
+	stepDelayHalfLife = 2 * time.Second
+	// stepDelaysPerAnswer is about how often a dial, an offer and its answer wait for the CPU.
+	stepDelaysPerAnswer = 8
 )
 
-// A lagMeter remembers the longest recent delay of a step. The zero value is a healthy node.
-type lagMeter struct{ peak, peakAt time.Duration }
+// A stepDelayMeter remembers the longest recent delay of a step. The zero value is a healthy node.
+type stepDelayMeter struct{ peak, peakAt time.Duration }
 
 // observe records a step that came late by the given time.
-func (m *lagMeter) observe(now, late time.Duration) {
-	if late = min(late, maxLag); late >= maxHarmlessLag && late > m.currentLag(now) {
+func (m *stepDelayMeter) observe(now, late time.Duration) {
+	if late = min(late, maxStepDelaySample); late >= maxHarmlessStepDelay && late > m.recentPeakDelay(now) {
 		m.peak, m.peakAt = late, now
 	}
 }
 
-// currentLag returns the longest recent delay of a step, reduced for its age, or zero if that is below maxHarmlessLag.
-func (m *lagMeter) currentLag(now time.Duration) time.Duration {
-	if lag := m.peak >> min(max(now-m.peakAt, 0)/lagHalfLife, 63); lag >= maxHarmlessLag {
+// recentPeakDelay returns the longest recent delay of a step, reduced for its age, or zero if that is below maxHarmlessStepDelay.
+func (m *stepDelayMeter) recentPeakDelay(now time.Duration) time.Duration {
+	if lag := m.peak >> min(max(now-m.peakAt, 0)/stepDelayHalfLife, 63); lag >= maxHarmlessStepDelay {
 		return lag
 	}
 	return 0
 }
 
-// lagAllowance returns how much longer than usual a peer's answer may take, judging by how late this node's own steps
+// extraAnswerTimeout returns how much longer than usual a peer's answer may take, judging by how late this node's own steps
 // come. It is zero on a healthy node and in a small cluster.
-func (c *peerSelector) lagAllowance() time.Duration {
-	if len(c.cluster.members) <= maxMembersIgnoringLag {
+func (c *peerSelector) extraAnswerTimeout() time.Duration {
+	if len(c.cluster.members) <= maxMembersIgnoringStepDelay {
 		return 0
 	}
-	return lagsPerAnswer * c.lag.currentLag(c.now)
+	return stepDelaysPerAnswer * c.stepDelay.recentPeakDelay(c.now)
 }
 
 // advanceClock advances the clock and notices if the step comes late, because the process was frozen, suspended or
@@ -56,11 +56,11 @@ func (c *Core) advanceClock(now time.Duration) {
 	if c.nextTickAt != never {
 		late = now - c.nextTickAt
 	}
-	c.lag.observe(now, late)
-	if late > freezeThreshold/5 { // a few short gaps within one lease would use up the holders' margin like one long gap
+	c.stepDelay.observe(now, late)
+	if late > processStallThreshold/5 { // a few short gaps within one lease would use up the holders' margin like one long gap
 		c.postponeDeadlines(late)
 	}
-	if late > freezeThreshold {
+	if late > processStallThreshold {
 		c.stats.FrozenSteps++
 		c.logf("frozen: lease deadlines of holders moved by %v", late.Round(time.Millisecond))
 	}

@@ -32,7 +32,7 @@ func TestALaggingThiefDialsFewPeers(t *testing.T) {
 	if n := peersTried(40, 0); n < 3 {
 		t.Errorf("a healthy thief tries only %d peers", n)
 	}
-	if n := peersTried(maxMembersIgnoringLag, late); n < 3 {
+	if n := peersTried(maxMembersIgnoringStepDelay, late); n < 3 {
 		t.Errorf("a lagging thief in a small cluster tries only %d peers", n)
 	}
 }

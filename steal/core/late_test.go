@@ -26,7 +26,7 @@ func TestAnOldSetDoesNotReviveAFailure(t *testing.T) {
 	}
 	stalled := func(f flight) bool { return f.from == first && !f.frame.Data }
 	u := w.nodes[first].uplinks["home"]
-	w.deaf["home"], u.sendFullSet, u.nextHeartbeatAt = true, true, w.now
+	w.deaf["home"], u.mustListAllClaims, u.nextHeartbeatAt = true, true, w.now
 	w.step(first, Tick{}) // shows that it runs
 	set := slices.Clone(w.wire)
 	w.wire = nil

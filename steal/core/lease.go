@@ -12,8 +12,8 @@ import (
 type leaseLane struct {
 	expiresAt time.Duration // when the lease ends, after which its tasks may not start; 0 if there is no lease
 	// leashKey is the key under which the supervisor enforces the deadline (Leash); 0 until one is needed.
-	leashKey       uint64
-	subGrantNumber uint32 // the number by which this node's own holders know this lease; 0 until one is needed
+	leashKey            uint64
+	numberForSubHolders uint32 // the number by which this node's own holders know this lease; 0 until one is needed
 }
 
 // isValidAt reports whether the lease is valid at now. It guards every start.
@@ -40,8 +40,10 @@ func (u *uplink) ensureLane(n uint32) *leaseLane {
 	return l
 }
 
-// hasExpired reports whether the lease has expired and checkLeaseExpiry has not handled that yet.
-func (l *leaseLane) hasExpired(now time.Duration) bool { return l.expiresAt != 0 && now >= l.expiresAt }
+// hasUnhandledExpiry reports whether the lease has expired and checkLeaseExpiry has not handled that yet.
+func (l *leaseLane) hasUnhandledExpiry(now time.Duration) bool {
+	return l.expiresAt != 0 && now >= l.expiresAt
+}
 
 // handleAck extends the leases when a heartbeat is acknowledged. They count from when the heartbeat was sent, which is
 // before the grantor can have received it.
@@ -63,7 +65,7 @@ func (c *Core) handleAck(u *uplink, m *Ack) {
 	u.recordServices(m.Jobs)
 	c.thief.recordService(c.now, u.peer, m.Service)
 	if m.Sync {
-		u.sendFullSet = true
+		u.mustListAllClaims = true
 		u.nextHeartbeatAt = c.now
 		c.wakeAt(c.now)
 	}
@@ -83,13 +85,13 @@ func (u *uplink) extendLanes(lefts []LaneLeft, from time.Duration) {
 		}
 		u.extendLane(l, until)
 		if left.Lane == 0 {
-			u.extendLane(u.lanes[suspendLane], until)
+			u.extendLane(u.lanes[suspendableLaneNumber], until)
 		}
 	}
 }
 
 func (u *uplink) extendLane(l *leaseLane, until time.Duration) {
-	if l == nil || until <= max(l.expiresAt, u.now) || l.hasExpired(u.now) {
+	if l == nil || until <= max(l.expiresAt, u.now) || l.hasUnhandledExpiry(u.now) {
 		return
 	}
 	if l.expiresAt < u.now+minLeaseToStart {
@@ -120,7 +122,7 @@ func (c *Core) checkLeaseExpiry(u *uplink) bool {
 	u.expiryCheckAt = never
 	var over []*leaseLane
 	for _, l := range u.laneList {
-		if l.hasExpired(c.now) {
+		if l.hasUnhandledExpiry(c.now) {
 			over = append(over, l)
 		} else if l.expiresAt != 0 {
 			u.scheduleExpiryCheck(l.expiresAt)

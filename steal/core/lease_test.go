@@ -14,11 +14,11 @@ func TestMain(m *testing.M) { steady.Tests(m).Run() }
 func TestDigestDoesNotDependOnSplits(t *testing.T) {
 	j := JobID{"home", 1 << 32}
 	a := Attempt{Incarnation: 1, N: 7}
-	whole := pieceDigest(Piece{j, Span{0, 10}, a})
-	if parts := pieceDigest(Piece{j, Span{3, 10}, a}) + pieceDigest(Piece{j, Span{0, 1}, a}) + pieceDigest(Piece{j, Span{1, 3}, a}); parts != whole {
+	whole := pieceChecksum(Piece{j, Span{0, 10}, a})
+	if parts := pieceChecksum(Piece{j, Span{3, 10}, a}) + pieceChecksum(Piece{j, Span{0, 1}, a}) + pieceChecksum(Piece{j, Span{1, 3}, a}); parts != whole {
 		t.Error("the parts make another sum than the whole")
 	}
-	if pieceDigest(Piece{j, Span{0, 10}, Attempt{Incarnation: 1, N: 8}}) == whole || pieceDigest(Piece{j, Span{0, 9}, a}) == whole {
+	if pieceChecksum(Piece{j, Span{0, 10}, Attempt{Incarnation: 1, N: 8}}) == whole || pieceChecksum(Piece{j, Span{0, 9}, a}) == whole {
 		t.Error("another attempt or span has the same digest")
 	}
 }
@@ -265,10 +265,10 @@ func TestASetHasABeginningAndAnEnd(t *testing.T) {
 		t.Error("a page that belongs to nothing is taken for a set")
 	}
 	say(Beat{N: 1000, Full: true, More: true})
-	for range 2 * maxClaimsPerSet / maxClaimsPerFrame {
+	for range 2 * maxClaimsPerHolder / maxClaimsPerFrame {
 		say(Page{Claims: claims, More: true})
 	}
-	if n := len(home.downlinks["thief"].receivedClaims); n > maxClaimsPerSet {
+	if n := len(home.downlinks["thief"].receivedClaims); n > maxClaimsPerHolder {
 		t.Errorf("%d claims of a set without an end are kept", n)
 	}
 }

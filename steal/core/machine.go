@@ -25,7 +25,7 @@ type machine struct {
 
 	resources          []resource // capacity and usage of each resource
 	cores              int
-	namedResourceFreed bool          // a task has released a named resource since the last call of takeFreedFlag
+	namedResourceFreed bool          // a task has released a named resource since the last call of takeNamedResourceFreed
 	batchCheckAt       time.Duration // when to check for batches of calls that take longer than expected, or never
 	blockedCores       task.Amount   // cores that functions hold but leave idle
 	functionCores      task.Amount   // cores that functions hold
@@ -47,7 +47,7 @@ type tenantWork interface {
 	isBlockedOnRoom() bool   // reports, after startNext has failed, whether the task is waiting for room
 	pendingStartAsks() int   // returns how many tasks that may have crashed a node have asked to start
 	hasAllowedSuspect() bool // reports whether a task that may have crashed a node is allowed to start
-	onReserve()              // is called just before resources are reserved for the tenant
+	beforeReserve()          // is called just before resources are reserved for the tenant
 }
 
 // A workProvider gives the machine access to the waiting work in the rest of the Core.
@@ -67,7 +67,7 @@ type workProvider interface {
 // its gang.
 func (c *machine) allocateRun(e Run, came time.Duration) (gated bool) {
 	n := c.coresOf(&e.Terms)
-	r := &activeRun{cores: n, isFunction: e.Terms.Kind == task.KindFunc, yieldPolicy: e.Terms.Yield, memClass: memoryClassOf(&e.Terms.Needs), protectedTime: e.Safe, startedAt: c.now, expectedRunTime: c.pessimisticRunTime(&e.Terms) * time.Duration(e.Piece.Len()), histograms: c.timesOf(e.Terms.Kind)}
+	r := &activeRun{cores: n, isFunction: e.Terms.Kind == task.KindFunc, yieldPolicy: e.Terms.Yield, memClass: memoryClassOf(&e.Terms.Needs), minRunBeforePreempt: e.Safe, startedAt: c.now, expectedRunTime: c.pessimisticRunTime(&e.Terms) * time.Duration(e.Piece.Len()), histograms: c.timesOf(e.Terms.Kind)}
 	r.histograms.Waits.observe(c.now-came, e.Piece.Len())
 	c.chargeRun(r, e.Piece, &e.Terms)
 	c.runs[e.Piece] = r
@@ -81,10 +81,10 @@ func (c *machine) allocateRun(e Run, came time.Duration) (gated bool) {
 	if r.yieldPolicy > task.YieldBeside {
 		c.preemption.preemptibleRuns++
 	}
-	c.watchBatch(e.Piece, r)
+	c.scheduleBatchSplit(e.Piece, r)
 	if r.isGangMember = e.Terms.Gang > 0; r.isGangMember {
 		gate := e // copy, so that e does not escape to the heap on every start
-		r.gatedRun = &gate
+		r.runAwaitingGang = &gate
 	}
 	return r.isGangMember
 }
@@ -124,7 +124,7 @@ func (r *activeRun) preemptionReason() string { return r.preemptReason }
 // for a long time, for the rest of their gang.
 func (c *machine) jobsWaitingForGang() (jobs []JobID) {
 	for p, r := range c.runs {
-		if r.gatedRun != nil {
+		if r.runAwaitingGang != nil {
 			jobs = append(jobs, p.Job)
 		}
 	}
@@ -147,8 +147,8 @@ func (c *machine) lendPieceCores(p Piece, on bool) {
 	}
 }
 
-// startUpToCores starts tasks of a tenant until over cores are in use, even if the machine has fewer.
-func (c *machine) startUpToCores(x *tenant, over task.Amount) {
+// startUntilCoresInUse starts tasks of a tenant until over cores are in use, even if the machine has fewer.
+func (c *machine) startUntilCoresInUse(x *tenant, over task.Amount) {
 	c.oversub.raisedCoreLimit = over
 	for started := true; started; {
 		started, _ = c.startNextTask(x)
@@ -163,14 +163,14 @@ func (c *machine) unallocatedCores() task.Amount {
 	return c.resources[resCores].capacity - c.allocatedCores()
 }
 
-// lastFreeCoreStart returns when a task last started on a free core.
-func (c *machine) lastFreeCoreStart() time.Duration { return c.oversub.lastFreeStartAt }
+// lastFreeCoreStartAt returns when a task last started on a free core.
+func (c *machine) lastFreeCoreStartAt() time.Duration { return c.oversub.lastFreeCoreStartAt }
 
 // hasReservedCores reports whether cores are reserved for a tenant.
 func (c *machine) hasReservedCores(x *tenant) bool { return c.resources[resCores].reservedFor == x }
 
-// schedulePressureEnd requests a Tick for the end of the current memory shortage.
-func (c *machine) schedulePressureEnd() {
+// wakeAtMemoryPressureEnd requests a Tick for the end of the current memory shortage.
+func (c *machine) wakeAtMemoryPressureEnd() {
 	if c.isMemoryLow() {
 		c.wakeAt(c.preemption.lowMemoryUntil)
 	}
@@ -179,8 +179,8 @@ func (c *machine) schedulePressureEnd() {
 func (x *tenant) markWantsCore()            { x.leaf.SetWant(true) }
 func (x *tenant) cappingGroup() *fair.Group { return x.leaf.Capped() }
 
-// takeFreedFlag reports whether a task has released a named resource since the previous call.
-func (c *machine) takeFreedFlag() (yes bool) {
+// takeNamedResourceFreed reports whether a task has released a named resource since the previous call.
+func (c *machine) takeNamedResourceFreed() (yes bool) {
 	yes, c.namedResourceFreed = c.namedResourceFreed, false
 	return yes
 }

@@ -61,7 +61,7 @@ func (c *Core) handleEndAtMiddle(d *downlink, p Piece, how EndKind) {
 	c.forEachSubGrant(p, d.peer, func(u *uplink, h *heldJob, q *slot) bool {
 		if !told {
 			told = true
-			c.logTransitEvent(p, logEnded, d.peer, how.String(), Choice{})
+			c.logRemoteJobEvent(p, logEnded, d.peer, how.String(), Choice{})
 		}
 		end := End{Piece: h.pieceOf(q), Kind: how, Warrant: q.warrant}
 		switch {
@@ -84,7 +84,7 @@ func (c *Core) handleEndAtMiddle(d *downlink, p Piece, how EndKind) {
 		q.state, q.subHolder, q.flags = ClaimUnstarted, "", 0
 		c.wakeHeldJob(u, h)
 		if len(q.excludedNodes)+len(h.startFailedAt) > 0 {
-			c.recheckPlacement()
+			c.recheckStartFailuresSoon()
 		}
 		return true
 	})
@@ -142,7 +142,7 @@ func (c *Core) forwardOutcome(d *downlink, u *uplink, h *heldJob, o *Outcome) {
 		lot = q.grantInfo
 		return false
 	})
-	c.logTransitEvent(o.Piece, logEnded, d.peer, "with its outcome", Choice{})
+	c.logRemoteJobEvent(o.Piece, logEnded, d.peer, "with its outcome", Choice{})
 	up := *o
 	up.Warrant = lot.warrant
 	h.addSlot(slot{Span: o.Span, grantInfo: lot, state: ClaimEnded, outcome: &up})

@@ -21,16 +21,16 @@ type Occupant struct {
 	Uses   task.Amount // the cores that this job's tasks can use on the offering machine now
 }
 
-// A reclaimLink is the state of a channel to a home node that wants cores of this node for a job which is far below its
+// A reclaimOfferState is the state of a channel to a home node that wants cores of this node for a job which is far below its
 // share.
-type reclaimLink struct {
+type reclaimOfferState struct {
 	job           JobService    // the job that wants cores, from the last invitation
 	expiresAt     time.Duration // when the invitation ends and the offer is withdrawn; 0 if there is no invitation
 	nextCheckAt   time.Duration // the earliest time at which the jobs on this node's cores are listed again
 	occupants     []Occupant    // the jobs on this node's cores, as listed in the current offer
 	replacedOffer uint64        // the offer that the current one has replaced; a grant for it may be under way
-	// freeStarts is the list of starts on free cores within the last oversubscribeDelay, with or without an invitation.
-	freeStarts []freeCoreStart
+	// recentFreeCoreStarts is the list of starts on free cores within the last oversubscribeDelay, with or without an invitation.
+	recentFreeCoreStarts []freeCoreStart
 }
 
 // A freeCoreStart records when a task of a job last started on a free core.
@@ -39,20 +39,20 @@ type freeCoreStart struct {
 	startedAt time.Duration
 }
 
-// A jobFootprint sums up the cores that one job's tasks, including spawned tasks, hold on this machine.
-type jobFootprint struct {
-	root             JobID
-	terms            *Terms
-	totalCores       task.Amount // the cores of all started tasks of the job
-	recentCores      task.Amount // the cores of tasks that started after the engine last reported on its workers
-	briefCores       task.Amount // the cores of tasks that are expected to end soon
-	longCommandCores task.Amount // cores of long commands that other tasks may start beside
-	freezableCores   task.Amount // cores of long commands that are or may be frozen
+// A jobCoreUse sums up the cores that one job's tasks, including spawned tasks, hold on this machine.
+type jobCoreUse struct {
+	root                   JobID
+	terms                  *Terms
+	totalCores             task.Amount // the cores of all started tasks of the job
+	coresSinceEngineReport task.Amount // the cores of tasks that started after the engine last reported on its workers
+	soonFreedCores         task.Amount // the cores of tasks that are expected to end soon
+	longCommandCores       task.Amount // cores of long commands that other tasks may start beside
+	freezableCores         task.Amount // cores of long commands that are or may be frozen
 }
 
-// jobFootprints returns the cores held by each job that runs on this machine, including its spawned tasks, largest
+// coreUseByJob returns the cores held by each job that runs on this machine, including its spawned tasks, largest
 // first.
-func (c *machine) jobFootprints(reportedAt time.Duration) (all []jobFootprint) {
+func (c *machine) coreUseByJob(reportedAt time.Duration) (all []jobCoreUse) {
 	index := make(map[JobID]int)
 	for piece, r := range c.runs {
 		if r.tenant == nil || r.halted || r.preempted {
@@ -61,11 +61,11 @@ func (c *machine) jobFootprints(reportedAt time.Duration) (all []jobFootprint) {
 		root := r.tenant.terms.rootJob(piece.Job)
 		k, ok := index[root]
 		if !ok {
-			k, index[root], all = len(all), len(all), append(all, jobFootprint{root: root, terms: r.tenant.terms})
+			k, index[root], all = len(all), len(all), append(all, jobCoreUse{root: root, terms: r.tenant.terms})
 		}
 		p, age := &all[k], c.now-r.startedAt
 		if p.totalCores += r.cores; r.startedAt >= reportedAt {
-			p.recentCores += r.cores
+			p.coresSinceEngineReport += r.cores
 		}
 		if r.tenant.terms.Nice < p.terms.Nice {
 			p.terms = r.tenant.terms
@@ -73,17 +73,17 @@ func (c *machine) jobFootprints(reportedAt time.Duration) (all []jobFootprint) {
 		switch {
 		case r.isFunction:
 			if max(age, r.expectedRunTime) <= refusalTTL {
-				p.briefCores += r.cores
+				p.soonFreedCores += r.cores
 			}
 		case age < oversubscribeDelay:
-			p.briefCores += r.cores
+			p.soonFreedCores += r.cores
 		case r.yieldPolicy >= task.YieldFreeze && !r.isGangMember:
 			p.freezableCores += r.cores
 		default:
 			p.longCommandCores += r.cores
 		}
 	}
-	slices.SortFunc(all, func(a, b jobFootprint) int {
+	slices.SortFunc(all, func(a, b jobCoreUse) int {
 		return cmp.Or(cmp.Compare(b.totalCores, a.totalCores), cmp.Compare(a.root.Home, b.root.Home), cmp.Compare(a.root.Seq, b.root.Seq))
 	})
 	return all
@@ -95,18 +95,18 @@ func (c *machine) jobFootprints(reportedAt time.Duration) (all []jobFootprint) {
 // thief.
 func (r *reclaimer) listOccupants(to *JobService) (all []Occupant) {
 	c := r.core
-	list := c.jobFootprints(c.descendants.engineReportedAt)
-	for _, p := range list[:min(len(list), maxJobReports)] {
+	list := c.coreUseByJob(c.descendants.engineReportedAt)
+	for _, p := range list[:min(len(list), maxJobsPerMessage)] {
 		o := Occupant{Uses: p.totalCores, Yields: p.longCommandCores + task.Count((p.freezableCores / 2).Ceil())}
 		f := c.descendants.byRoot[p.root]
 		if to.Spawns {
-			o.Yields += p.briefCores
+			o.Yields += p.soonFreedCores
 		}
 		switch o.Yields = min(o.Yields, task.Count(c.cores)); {
 		case f != nil && f.hasWaitingChildren:
 			o.Uses, o.Yields = task.Count(callsPerWorker*c.cores), task.Count(callsPerWorker*c.cores)
 		case f != nil: // calls that wait for spawned tasks on other nodes use no core
-			o.Uses = min(p.totalCores, f.workerCores+p.recentCores)
+			o.Uses = min(p.totalCores, f.workerCores+p.coresSinceEngineReport)
 		}
 		var known bool
 		if o.JobService, known = c.jobService(p.root); !known {
@@ -127,7 +127,7 @@ func (r *reclaimer) listOccupants(to *JobService) (all []Occupant) {
 // silent unless the job may take some of its cores.
 func (r *reclaimer) handleInvite(from PeerID, job *JobService) {
 	c := r.core
-	if _, member := c.cluster.find(from); !member || c.cores == 0 || !c.isFull() || c.noWorkReason() != "" {
+	if _, member := c.cluster.find(from); !member || c.cores == 0 || !c.hasNoFreeCore() || c.noWorkReason() != "" {
 		return
 	}
 	if job.Calls && !job.Spawns && !slices.Contains(c.oversubscribableKinds(), task.KindFunc) {
@@ -139,15 +139,15 @@ func (r *reclaimer) handleInvite(from PeerID, job *JobService) {
 		if l.expiresAt == 0 {
 			l.nextCheckAt = 0
 		}
-		l.job, l.expiresAt = *job, c.now+invitationTTL
+		l.job, l.expiresAt = *job, c.now+busyOfferTTL
 		if h := u.findJob(job.Job); h != nil && h.hasUnstarted() {
-			u.expediteReclaimed(h, false)
+			u.expediteReclaimingTasks(h, false)
 		}
 	}
 }
 
 // updateReclaimOffer keeps an offer, which lists the jobs on this node's cores, at a home node that wants some of these
-// cores, until that node has had no use for it for invitationTTL.
+// cores, until that node has had no use for it for busyOfferTTL.
 func (u *uplink) updateReclaimOffer() {
 	c, l := u.core, &u.reclaim
 	if l.expiresAt == 0 {
@@ -162,7 +162,7 @@ func (u *uplink) updateReclaimOffer() {
 	if len(l.occupants) > 0 && u.offer.busyTaskLimit == 0 { // the offer was answered, or an ordinary one has replaced it
 		l.occupants, l.nextCheckAt = nil, 0
 	}
-	if !c.isFull() {
+	if !c.hasNoFreeCore() {
 		if c.thief.lifelineOffer != 0 { // the node has run out of work, and a lifeline needs its ordinary offer
 			u.withdrawReclaimOffer()
 		}
@@ -217,10 +217,10 @@ func (u *uplink) isReclaimOffer(n uint64) bool {
 	return n != 0 && (u.offer.number == n || u.reclaim.replacedOffer == n) && u.offer.busyTaskLimit > 0 && len(u.reclaim.occupants) > 0
 }
 
-// expediteReclaimed handles waiting tasks that were granted for occupied cores, or were fetched ahead for the job that
+// expediteReclaimingTasks handles waiting tasks that were granted for occupied cores, or were fetched ahead for the job that
 // has sent the invitation. The job has waited at its home node already, so they start at once, unless the job has just
 // had a free core on this machine and may soon get the next.
-func (u *uplink) expediteReclaimed(h *heldJob, forOccupied bool) {
+func (u *uplink) expediteReclaimingTasks(h *heldJob, forOccupied bool) {
 	if forOccupied {
 		u.reclaim.extendInvitation(u.now)
 		u.wakeAt(u.now + refusalTTL)
@@ -228,7 +228,7 @@ func (u *uplink) expediteReclaimed(h *heldJob, forOccupied bool) {
 		return
 	}
 	recent := func(s freeCoreStart) bool { return s.job == h.id && u.now-s.startedAt < oversubscribeDelay }
-	if !slices.ContainsFunc(u.reclaim.freeStarts, recent) {
+	if !slices.ContainsFunc(u.reclaim.recentFreeCoreStarts, recent) {
 		u.core.skipOversubscribeDelay(h.tenant)
 	}
 }
@@ -236,28 +236,28 @@ func (u *uplink) expediteReclaimed(h *heldJob, forOccupied bool) {
 // extendInvitation extends the invitation, because a task that was granted for occupied cores has arrived or ended. A
 // standing offer remains valid, unless it is for spawned tasks: only the offer tells the grantor how many cores they
 // use on this machine.
-func (l *reclaimLink) extendInvitation(now time.Duration) {
-	if l.expiresAt = now + invitationTTL; len(l.occupants) == 0 || l.job.Spawns {
+func (l *reclaimOfferState) extendInvitation(now time.Duration) {
+	if l.expiresAt = now + busyOfferTTL; len(l.occupants) == 0 || l.job.Spawns {
 		l.nextCheckAt = 0
 	}
 }
 
-// recordFreeStart records that a task of a job has started on a free core.
-func (l *reclaimLink) recordFreeStart(now time.Duration, id JobID) {
-	for k := range l.freeStarts {
-		if s := &l.freeStarts[k]; s.job == id {
+// recordFreeCoreStart records that a task of a job has started on a free core.
+func (l *reclaimOfferState) recordFreeCoreStart(now time.Duration, id JobID) {
+	for k := range l.recentFreeCoreStarts {
+		if s := &l.recentFreeCoreStarts[k]; s.job == id {
 			s.startedAt = now
 			return
 		}
 	}
-	l.freeStarts = slices.DeleteFunc(l.freeStarts, func(s freeCoreStart) bool { return now-s.startedAt >= oversubscribeDelay })
-	l.freeStarts = append(l.freeStarts, freeCoreStart{id, now})
+	l.recentFreeCoreStarts = slices.DeleteFunc(l.recentFreeCoreStarts, func(s freeCoreStart) bool { return now-s.startedAt >= oversubscribeDelay })
+	l.recentFreeCoreStarts = append(l.recentFreeCoreStarts, freeCoreStart{id, now})
 }
 
-// returnReclaimed hands back tasks that came for occupied cores and have not started in time, because the weights or
+// handBackLateReclaimTasks hands back tasks that came for occupied cores and have not started in time, because the weights or
 // the memory of this machine allow the job less than its home node assumed. The node then makes no offer until another
 // reclaimed task ends or the invitation runs out.
-func (u *uplink) returnReclaimed() {
+func (u *uplink) handBackLateReclaimTasks() {
 	if u.reclaim.expiresAt == 0 {
 		return
 	}

@@ -56,9 +56,9 @@ func (c *Core) setMembers(list []Member) {
 	c.thief.setLifelines(c, lines)
 }
 
-// setSettlingMembers replaces the member list without choosing new lifelines. It only drops the lifelines that are no
+// setMembersKeepLifelines replaces the member list without choosing new lifelines. It only drops the lifelines that are no
 // longer members.
-func (c *Core) setSettlingMembers(list []Member) {
+func (c *Core) setMembersKeepLifelines(list []Member) {
 	c.cluster.setMembers(c.cfg.ID, list)
 	c.thief.setLifelines(c, slices.DeleteFunc(slices.Clone(c.thief.lifelines), func(p PeerID) bool {
 		_, member := c.cluster.find(p)
@@ -149,9 +149,9 @@ func (c *Core) serveOffers() {
 // with no free core comes after all peers that have room.
 func (d *downlink) offerRank() int {
 	if d.hasBusyOffer() {
-		return 256 + int(d.level)
+		return 256 + int(d.distanceLevel)
 	}
-	return int(d.level)
+	return int(d.distanceLevel)
 }
 
 // isWaitingForWork reports whether the peer has a pending offer and room for the tasks that it asks for.
@@ -167,9 +167,9 @@ func (c *Core) answerOffer(d *downlink) {
 	case ok:
 		d.offers = slices.Delete(d.offers, 0, 1)
 		c.inviter.forgetPeer(d.peer)
-		if hops := c.newsHops(rest); o.Standing && rest > 0 && hops > 0 {
-			c.newsCount++
-			d.send(News{Source: c.cfg.ID, Event: c.newsCount, Hops: hops, Rest: rest})
+		if hops := c.newsHopLimit(rest); o.Standing && rest > 0 && hops > 0 {
+			c.originatedNewsCount++
+			d.send(News{Source: c.cfg.ID, Event: c.originatedNewsCount, Hops: hops, Rest: rest})
 		}
 	case o.Standing || why == reasonProofPending || why == reasonFilesUnreported:
 		d.offerExamined = true

@@ -18,43 +18,43 @@ type Supply struct{ Job JobID }
 
 func (Supply) event() {}
 
-// withholdForOrigin withholds a task that failed because it needs the submitting machine, and reports whether it did.
-func (j *job) withholdForOrigin(x *Exception) bool {
+// withholdForSubmitter withholds a task that failed because it needs the submitting machine, and reports whether it did.
+func (j *job) withholdForSubmitter(x *Exception) bool {
 	if !strings.Contains(x.Reason, Away) {
 		return false
 	}
-	if j.failures.originWaits == nil {
-		j.failures.originWaits = make(map[uint64]string)
+	if j.failures.submitterWaitReasons == nil {
+		j.failures.submitterWaitReasons = make(map[uint64]string)
 	}
 	why := strings.TrimPrefix(strings.TrimPrefix(x.Reason, AtHome), ": ")
 	if path, rest, _ := strings.Cut(why, ": "); strings.HasPrefix(rest, path+": ") {
 		why = rest
 	}
-	j.failures.originWaits[x.Index] = why
+	j.failures.submitterWaitReasons[x.Index] = why
 	j.setState(Span{x.Index, x.Index + 1}, taskWithheld)
 	return true
 }
 
-func (c *Core) handleOriginReachable(id JobID) {
+func (c *Core) handleSubmitterReachable(id JobID) {
 	j := c.jobs[id]
-	if j == nil || len(j.failures.originWaits) == 0 {
+	if j == nil || len(j.failures.submitterWaitReasons) == 0 {
 		return
 	}
-	for i := range j.failures.originWaits {
+	for i := range j.failures.submitterWaitReasons {
 		if st, _ := j.state.Get(i); st == taskWithheld {
 			j.setState(Span{i, i + 1}, taskQueued)
 		}
 	}
-	j.failures.originWaits = nil
+	j.failures.submitterWaitReasons = nil
 	c.wakeJob(j)
 }
 
-// originWaitReason returns why the remaining tasks of a job are waiting for the submitting machine, or "" if they are
+// submitterWaitReason returns why the remaining tasks of a job are waiting for the submitting machine, or "" if they are
 // not. j may be nil.
-func (j *job) originWaitReason() string {
-	if j == nil || j.outstanding > 0 || j.hasQueuedTasks() || len(j.failures.originWaits) == 0 {
+func (j *job) submitterWaitReason() string {
+	if j == nil || j.outstanding > 0 || j.hasQueuedTasks() || len(j.failures.submitterWaitReasons) == 0 {
 		return ""
 	}
-	first := slices.Min(slices.Collect(maps.Keys(j.failures.originWaits)))
-	return j.failures.originWaits[first]
+	first := slices.Min(slices.Collect(maps.Keys(j.failures.submitterWaitReasons)))
+	return j.failures.submitterWaitReasons[first]
 }

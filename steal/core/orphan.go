@@ -109,17 +109,17 @@ func (c *Core) updateGrantorIncarnation(u *uplink, inc uint64) {
 	}
 	former := u.lanes
 	u.lanes = map[uint32]*leaseLane{}
-	for _, n := range []uint32{0, suspendLane} { // keep the leases that cover the peer's own jobs
+	for _, n := range []uint32{0, suspendableLaneNumber} { // keep the leases that cover the peer's own jobs
 		if l := former[n]; l != nil {
 			u.lanes[n] = l
 		}
 	}
 	for _, l := range slices.Clone(u.laneList) {
-		if l == u.lanes[0] || l == u.lanes[suspendLane] {
+		if l == u.lanes[0] || l == u.lanes[suspendableLaneNumber] {
 			continue
 		}
 		c.expireLane(u, l)
 		c.redirectLaneToHome(u, l, false)
 	}
-	u.laneList = slices.DeleteFunc(u.laneList, func(l *leaseLane) bool { return l != u.lanes[0] && l != u.lanes[suspendLane] })
+	u.laneList = slices.DeleteFunc(u.laneList, func(l *leaseLane) bool { return l != u.lanes[0] && l != u.lanes[suspendableLaneNumber] })
 }

@@ -26,7 +26,7 @@ func (c *Core) mayStartExcluding(j *job, not []PeerID) bool {
 	}
 	may, until := c.hasCapablePeer(j, not, (*downlink).lacksDir)
 	if may && until > 0 {
-		c.recheckPlacementAt(until)
+		c.recheckStartFailuresAt(until)
 	}
 	return may
 }
@@ -58,7 +58,7 @@ func (c *Core) hasCapablePeer(j *job, not []PeerID, lacksDir func(*downlink, Job
 		}
 		unknown = true
 		// A peer with a very recent offer counts as busy too, because its devices have only just become free.
-		busy = busy || d != nil && (d.hasDevicesInUse(t) || d.isWaitingForWork() && c.now-d.offers[0].receivedAt < triedRecheckInterval)
+		busy = busy || d != nil && (d.isOnlyWaitingForDevices(t) || d.isWaitingForWork() && c.now-d.offers[0].receivedAt < triedRecheckInterval)
 		return j.failures.capableNodes[p]
 	}
 	for k := range c.cluster.members {
@@ -67,7 +67,7 @@ func (c *Core) hasCapablePeer(j *job, not []PeerID, lacksDir func(*downlink, Job
 		}
 	}
 	for _, d := range c.activeDownlinks { // gossip may not have announced every connected peer yet
-		if (d.epochOpen && !d.disconnected && d.lastOffer.N > 0 && d.lastOffer.cannotRunReason(d.peer, t) == "" || d.hasDevicesInUse(t)) && may(d.peer) {
+		if (d.epochOpen && !d.disconnected && d.lastOffer.N > 0 && d.lastOffer.cannotRunReason(d.peer, t) == "" || d.isOnlyWaitingForDevices(t)) && may(d.peer) {
 			return true, 0
 		}
 	}
@@ -89,9 +89,9 @@ func (j *job) mayRunAt(m *Member, t *Terms) bool {
 	return m.mayRun(t)
 }
 
-// hasDevicesInUse reports whether a peer has the named resources that a task needs, and is unable to run the task only
+// isOnlyWaitingForDevices reports whether a peer has the named resources that a task needs, and is unable to run the task only
 // because other tasks are using them.
-func (d *downlink) hasDevicesInUse(t *Terms) bool {
+func (d *downlink) isOnlyWaitingForDevices(t *Terms) bool {
 	if !d.epochOpen || d.disconnected || d.lastOffer.N == 0 {
 		return false
 	}
@@ -102,10 +102,10 @@ func (d *downlink) hasDevicesInUse(t *Terms) bool {
 
 // recheckStartFailures rechecks the jobs with failed starts, if such a check has been requested or is due.
 func (c *Core) recheckStartFailures() {
-	if !c.consumeRecheck(&c.placementRecheck) {
+	if !c.consumeRecheck(&c.startFailureRecheck) {
 		return
 	}
-	c.placementRecheck.dueAt = never // each job schedules its next check
+	c.startFailureRecheck.dueAt = never // each job schedules its next check
 	for _, j := range c.allJobs {
 		if len(j.failures.byReason) > 0 && !j.done {
 			c.recheckJobStartFailures(j)
@@ -118,11 +118,11 @@ func (c *Core) recheckStartFailures() {
 func (c *Core) recheckJobStartFailures(j *job) {
 	m := &j.failures
 	if len(m.triedTasks) > maxTriedCheckedAtOnce && c.now < m.nextCheckAt {
-		c.recheckPlacementAt(m.nextCheckAt)
+		c.recheckStartFailuresAt(m.nextCheckAt)
 	} else {
 		m.nextCheckAt = c.now + triedRecheckInterval
 		for _, i := range slices.Sorted(maps.Keys(m.triedTasks)) {
-			if t := m.triedTasks[i]; c.liveAttempts(j, i) == 0 && (m.usesStartExitCodes && t.lastReason == "" || !c.mayStartSomewhere(j, t)) {
+			if t := m.triedTasks[i]; c.liveAttempts(j, i) == 0 && (m.commandsExit126Or127 && t.lastReason == "" || !c.mayStartSomewhere(j, t)) {
 				c.failUnstartableTask(j, i, t)
 			}
 		}
@@ -172,7 +172,7 @@ func (c *Core) failUnstartableTask(j *job, i uint64, t *triedTask) {
 // may start locally.
 func (j *job) setAsideForOtherNodes(s Span) {
 	for _, i := range j.failures.triedTasksIn(s) {
-		j.recheckPlacement() // the last suitable node may have been ruled out while the task was held
+		j.recheckStartFailuresSoon() // the last suitable node may have been ruled out while the task was held
 		if t := j.failures.triedTasks[i]; !t.needsHome() && slices.Contains(j.failures.excludedForTried(t), j.cfg.ID) {
 			j.setState(Span{i, i + 1}, taskNeedsOtherNode)
 		}

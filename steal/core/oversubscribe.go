@@ -38,22 +38,22 @@ const (
 	// busyOfferDelay is how long all cores must have been busy before peers get an offer that says so (allCoresBusy).
 	// Short tasks end sooner.
 	busyOfferDelay = 250 * time.Millisecond
-	// invitationTTL is how long the offer of a node without free cores (allCoresBusy) stays at a peer that grants no
+	// busyOfferTTL is how long the offer of a node without free cores (allCoresBusy) stays at a peer that grants no
 	// tasks.
-	invitationTTL = 10 * time.Second
+	busyOfferTTL = 10 * time.Second
 	// allCoresBusy is the value of Offer.Cores when long-running tasks hold all of the thief's cores.
 	allCoresBusy = -1
 )
 
 // oversubscription holds the state for starting tasks beside the running ones when no core is free.
 type oversubscription struct {
-	nextCheckAt     time.Duration // the earliest time of the next check for tenants that are owed a core
-	active          bool          // the task now being started may oversubscribe the cores
-	raisedCoreLimit task.Amount   // during startUpToCores, the cores that may be in use, if more than the machine has
-	lastFreeStartAt time.Duration // when a task last started on a free core
-	// replaceUntil is the time until which the next task may at once replace a finished task that oversubscribed the
+	nextCheckAt            time.Duration // the earliest time of the next check for tenants that are owed a core
+	allowedForCurrentStart bool          // the task now being started may oversubscribe the cores
+	raisedCoreLimit        task.Amount   // during startUntilCoresInUse, the cores that may be in use, if more than the machine has
+	lastFreeCoreStartAt    time.Duration // when a task last started on a free core
+	// instantReplacementUntil is the time until which the next task may at once replace a finished task that oversubscribed the
 	// cores.
-	replaceUntil time.Duration
+	instantReplacementUntil time.Duration
 	// coresByMode is the cores that started tasks use, by the reason why they were allowed to start.
 	coresByMode [numStartModes]task.Amount
 }
@@ -72,9 +72,9 @@ const (
 func (c *machine) startModeFor(n task.Amount) startMode {
 	switch e := &c.oversub; {
 	case c.coresInUse()+n <= c.resources[resCores].capacity:
-		e.lastFreeStartAt = c.now
+		e.lastFreeCoreStartAt = c.now
 		return startOnFreeCore
-	case e.active:
+	case e.allowedForCurrentStart:
 		return startOversubscribed
 	case e.raisedCoreLimit > 0:
 		return startOverLimit
@@ -84,23 +84,23 @@ func (c *machine) startModeFor(n task.Amount) startMode {
 
 // coreLimit returns how many cores may be in use once the current task has started.
 func (c *machine) coreLimit() task.Amount {
-	if c.oversub.active {
+	if c.oversub.allowedForCurrentStart {
 		return task.Count(c.cores*(1+maxOversubscription)) + c.oversub.coresByMode[startOverLimit]
 	}
 	return max(c.resources[resCores].capacity, c.oversub.raisedCoreLimit)
 }
 
-// startEntitled oversubscribes the cores with tasks of tenants that have waited long enough for their share.
-func (c *machine) startEntitled() {
+// oversubscribeForEntitled oversubscribes the cores with tasks of tenants that have waited long enough for their share.
+func (c *machine) oversubscribeForEntitled() {
 	e := &c.oversub
-	if !c.isFull() || c.cores == 0 || c.entitlementChecked {
+	if !c.hasNoFreeCore() || c.cores == 0 || c.noEntitledTenantWaits {
 		return
 	}
 	if c.now < e.nextCheckAt {
 		c.wakeAt(e.nextCheckAt)
 		return
 	}
-	e.nextCheckAt, c.entitlementChecked = c.now+oversubscribeInterval, true
+	e.nextCheckAt, c.noEntitledTenantWaits = c.now+oversubscribeInterval, true
 	c.visitWaiting(func(x *tenant) (tried bool) {
 		x.waitingSince = cmp.Or(x.waitingSince, c.now)
 		may := c.mayOversubscribeOnce
@@ -115,7 +115,7 @@ func (c *machine) startEntitled() {
 		}
 		c.recheckEntitlement()
 		c.wakeAt(e.nextCheckAt)
-		held := c.now-e.lastFreeStartAt >= oversubscribeDelay && (c.now < e.replaceUntil || c.now-x.waitingSince >= oversubscribeDelay)
+		held := c.now-e.lastFreeCoreStartAt >= oversubscribeDelay && (c.now < e.instantReplacementUntil || c.now-x.waitingSince >= oversubscribeDelay)
 		if held || x.entitledSince > 0 && (c.provider.sharesWorkers(x.jobID, x.terms) || c.now < x.oversubscribeUntil || c.now-x.entitledSince >= oversubscribeDelay) {
 			c.oversubscribe(x, may)
 			return true
@@ -133,10 +133,10 @@ func (c *machine) mayOversubscribeOnce(x *tenant) bool {
 // oversubscribe oversubscribes the cores with tasks of x for as long as may(x) holds.
 func (c *machine) oversubscribe(x *tenant, may func(*tenant) bool) {
 	x.oversubscribeUntil = never
-	c.oversub.active = true
-	defer func() { c.oversub.active = false }()
-	for first := true; may(x) && c.hasWorker(x) && (first || x.hasTasks()); first = false {
-		c.freezeFor(x)
+	c.oversub.allowedForCurrentStart = true
+	defer func() { c.oversub.allowedForCurrentStart = false }()
+	for first := true; may(x) && c.hasWorkerFor(x) && (first || x.hasTasks()); first = false {
+		c.freezeCommandsFor(x)
 		if started, _ := c.startNextTask(x); !started {
 			if first { // x may need a resource of a command that was just frozen for it
 				c.thawBlockerOf(x)
@@ -160,15 +160,15 @@ func (c *machine) visitWaiting(visit func(*tenant) (tried bool)) {
 }
 
 // waitsForRoom reports whether a tenant has a task that could start if there were room.
-func (c *machine) waitsForRoom(x *tenant) bool { return c.hasWorker(x) && c.hasStartableTask(x) }
+func (c *machine) waitsForRoom(x *tenant) bool { return c.hasWorkerFor(x) && c.hasStartableTask(x) }
 
-// hasWorker reports whether the engine has a worker for a task of the tenant. Commands need no worker.
-func (c *machine) hasWorker(x *tenant) bool {
+// hasWorkerFor reports whether the engine has a worker for a task of the tenant. Commands need no worker.
+func (c *machine) hasWorkerFor(x *tenant) bool {
 	return x.terms.Kind != task.KindFunc || c.functionCores < c.resources[resCores].capacity || c.provider.sharesWorkers(x.jobID, x.terms)
 }
 
 // isOversubscribing reports whether the task that is starting now is entitled to its core and has not found a free one.
-func (c *machine) isOversubscribing() bool { return c.oversub.active }
+func (c *machine) isOversubscribing() bool { return c.oversub.allowedForCurrentStart }
 
 // skipOversubscribeDelay lets a tenant oversubscribe the cores at once, because its job has already waited on another
 // node.
@@ -260,7 +260,7 @@ func (c *machine) allowReplacementRun(x *tenant) {
 	if x.leaf.TurnsOut() == 0 {
 		x.oversubscribeUntil = c.now + oversubscribeInterval
 	}
-	c.oversub.nextCheckAt, c.oversub.replaceUntil = 0, c.now+oversubscribeInterval
+	c.oversub.nextCheckAt, c.oversub.instantReplacementUntil = 0, c.now+oversubscribeInterval
 	c.recheckEntitlement()
 }
 
@@ -271,8 +271,8 @@ func (c *Core) updateBusyOffer(u *uplink) {
 	if u.updateReclaimOffer(); u.invitedAt == 0 {
 		return
 	}
-	full, at := c.cores > 0 && c.isFull(), c.lastFreeCoreStart()+busyOfferDelay
-	over := c.now-u.invitedAt >= invitationTTL && u.holdsNothing()
+	full, at := c.cores > 0 && c.hasNoFreeCore(), c.lastFreeCoreStartAt()+busyOfferDelay
+	over := c.now-u.invitedAt >= busyOfferTTL && u.holdsNothing()
 	switch {
 	case !full || over:
 		if u.offer.busyTaskLimit > 0 {
@@ -306,12 +306,12 @@ func (c *Core) buildBusyOffer(u *uplink) Offer {
 	if len(u.reclaim.occupants) > 0 && u.reclaim.job.Spawns {
 		kinds = c.cfg.Kinds // a spawned task may also wait for a brief call to end
 	}
-	return Offer{N: u.offer.number, Standing: true, Cores: allCoresBusy, Tasks: u.offer.busyTaskLimit, Time: maxOfferTime, Occupants: u.reclaim.occupants,
+	return Offer{N: u.offer.number, Standing: true, Cores: allCoresBusy, Tasks: u.offer.busyTaskLimit, Time: unlimitedOfferTime, Occupants: u.reclaim.occupants,
 		Memory: c.cfg.Memory, Kinds: kinds, Labels: c.cfg.Labels, Functions: c.functionHashes, Free: c.offeredResources(u.peer)}
 }
 
-// maxOfferTime is an Offer.Time that means no limit, but is small enough not to overflow in sums.
-const maxOfferTime = 1 << 60 * time.Nanosecond
+// unlimitedOfferTime is an Offer.Time that means no limit, but is small enough not to overflow in sums.
+const unlimitedOfferTime = 1 << 60 * time.Nanosecond
 
 // oversubscribableKinds returns the kinds of tasks that could start by oversubscribing the cores.
 func (c *machine) oversubscribableKinds() []task.Kind {
@@ -352,7 +352,7 @@ func (s *grantBuilder) tasksForBusyPeer(src *taskSource) uint64 {
 	}
 	since := src.waitingSince
 	if src.job != nil {
-		out, since = src.job.outstanding, src.job.lastGrownAt
+		out, since = src.job.outstanding, src.job.tasksLastAddedAt
 	} else {
 		for k := range src.held.slots {
 			if q := &src.held.slots[k]; q.state == ClaimRunning || q.state == ClaimSub {
@@ -368,7 +368,7 @@ func (s *grantBuilder) tasksForBusyPeer(src *taskSource) uint64 {
 	if elsewhere || has >= uint64(s.offer.Tasks) {
 		return 0
 	}
-	if at := since + 2*c.rttTo(s.link.peer) + stealGraceDelay; c.now < at {
+	if at := since + 2*c.rttTo(s.link.peer) + toleratedLocalWait; c.now < at {
 		c.serveOffersAt(at)
 		return 0
 	}

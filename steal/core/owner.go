@@ -13,10 +13,10 @@ import (
 // environment, writes its output, and decides whether the result is final. The home node only records the owner's
 // report.
 
-// finishOwnerRun records the outcome of a task that the job's owner has executed, or requeues the task. If the task
+// finishOwnerExecutedTask records the outcome of a task that the job's owner has executed, or requeues the task. If the task
 // failed to start, the home node first looks for another node, as for any job, and the owner later gets the outcome as
 // a Commit.
-func (c *Core) finishOwnerRun(ev Finished) {
+func (c *Core) finishOwnerExecutedTask(ev Finished) {
 	j := c.jobs[ev.Piece.Job]
 	r := c.runOf(ev.Piece)
 	if !c.endRun(ev.Piece, ev.Ran, ev.State == task.Cancelled) || j == nil {
@@ -33,7 +33,7 @@ func (c *Core) finishOwnerRun(ev Finished) {
 		j.recordUsage(ev.Ran, ev.Piece.Len())
 		j.recordSuccessfulStart(&Outcome{Piece: ev.Piece, Host: c.cfg.ID})
 	}
-	c.endAttemptHolds(j, c.localHolds, ev.Piece, true)
+	c.removeAttemptHolds(j, c.localHolds, ev.Piece, true)
 	end := Commit{Piece: ev.Piece, State: ev.State, Exit: ev.Exit, Host: c.cfg.ID, Ran: ev.Ran, Owner: true}
 	switch at, _ := j.state.Get(ev.Piece.Lo); {
 	case at == taskCommitted: // the job was cancelled in the meantime
@@ -45,8 +45,8 @@ func (c *Core) finishOwnerRun(ev Finished) {
 	default:
 		c.commit(j, end)
 	}
-	c.settleUnheld(j, ev.Piece.Span)
-	c.checkStopped(j)
+	c.requeueOrCancelUnheld(j, ev.Piece.Span)
+	c.reportCancelProgress(j)
 }
 
 // lendJobCores makes the cores of a job's running tasks count as free if on is set, and as used again otherwise. If
@@ -81,7 +81,7 @@ func (c *Core) startBeyondCores() {
 		if !j.terms.Over || j.tenant == nil {
 			continue
 		}
-		c.startUpToCores(j.tenant, task.Amount(j.terms.Here)*c.coresOf(&j.terms))
+		c.startUntilCoresInUse(j.tenant, task.Amount(j.terms.Here)*c.coresOf(&j.terms))
 	}
 }
 

@@ -47,12 +47,12 @@ type preemptionLoss struct {
 // isPreemptible reports whether the running task may be preempted now to free resource k.
 func (r *activeRun) isPreemptible(now time.Duration, k int) bool {
 	switch {
-	case r.isFunction || r.halted || r.preempted || r.tenant == nil || r.gatedRun != nil:
+	case r.isFunction || r.halted || r.preempted || r.tenant == nil || r.runAwaitingGang != nil:
 		return false
 	case k == resCores:
 		return r.yieldPolicy >= task.YieldFreeze && !r.coresLent && !r.isGangMember
 	}
-	return r.yieldPolicy == task.YieldRequeue && now-r.startedAt >= r.protectedTime
+	return r.yieldPolicy == task.YieldRequeue && now-r.startedAt >= r.minRunBeforePreempt
 }
 
 // selectRunsToPreempt selects the running commands to preempt so that a tenant's next task gets the lacking amount of
@@ -89,8 +89,8 @@ func (c *machine) compareYoungestFirst(a, b Piece) int {
 	return cmp.Or(cmp.Compare(c.runs[b].startedAt, c.runs[a].startedAt), cmp.Compare(b.Job.Home, a.Job.Home), cmp.Compare(b.Job.Seq, a.Job.Seq), cmp.Compare(b.Lo, a.Lo))
 }
 
-// freezeFor freezes running commands to free cores for a tenant's next task, if any may be frozen.
-func (c *machine) freezeFor(x *tenant) {
+// freezeCommandsFor freezes running commands to free cores for a tenant's next task, if any may be frozen.
+func (c *machine) freezeCommandsFor(x *tenant) {
 	if c.preemption.preemptibleRuns == 0 || c.lackingResource(x.terms, 1, resCores+1) != noShortage {
 		return
 	}
@@ -98,8 +98,8 @@ func (c *machine) freezeFor(x *tenant) {
 	for _, p := range c.selectRunsToPreempt(x, resCores, lacks) {
 		r := c.runs[p]
 		ran := c.now - r.startedAt - r.frozenTime
-		c.tenants.queue.Pause(r.fairTurn, r.turnCost(ran))
-		r.fairTurn, r.chargedTime = fair.Turn{}, ran
+		c.tenants.queue.Pause(r.advanceCharge, r.chargeSinceStartOrThaw(ran))
+		r.advanceCharge, r.chargedTime = fair.Turn{}, ran
 		c.lendRunCores(r, true)
 		r.frozenAt, r.frozenFor = c.now, x
 		r.tenant.frozenRuns = append(r.tenant.frozenRuns, p)
@@ -127,7 +127,7 @@ func (c *machine) thawRun(p Piece) bool {
 	r.mode = c.startModeFor(r.cores)
 	c.lendRunCores(r, false)
 	x.resetWaitTimes(c)
-	r.fairTurn = c.tenants.queue.Resume(x.leaf)
+	r.advanceCharge = c.tenants.queue.Resume(x.leaf)
 	c.emit(Thaw{p})
 	return true
 }
@@ -228,8 +228,8 @@ func (c *machine) preemptRun(p Piece, why string) {
 	r.preempted, r.preemptReason = true, why
 	c.settleCharge(r, 0) // the tenant is not charged for the lost run time
 	c.logf("%v ends after %v, and starts anew: %s", p, (c.now - r.startedAt).Round(time.Second), why)
-	if r.gatedRun != nil {
-		c.abortGatedRun(p)
+	if r.runAwaitingGang != nil {
+		c.abortRunAwaitingGang(p)
 		return
 	}
 	c.emit(TakeBack{p})
@@ -245,8 +245,8 @@ func (j *job) recordPreemption(p Piece, at PeerID, ran time.Duration, why string
 	}
 }
 
-// protectedRunTime returns how long task i may run before it can be stopped and requeued again.
-func (j *job) protectedRunTime(i uint64) time.Duration {
+// minRunBeforePreempt returns how long task i may run before it can be stopped and requeued again.
+func (j *job) minRunBeforePreempt(i uint64) time.Duration {
 	l, _ := j.preemptions.Get(i)
 	if l.count < maxUnprotectedPreemptions {
 		return 0

@@ -57,7 +57,7 @@ func (c *machine) relieveMemoryPressure() {
 		if r.preempted {
 			return // a run is already being stopped
 		}
-		if r.isPreemptible(c.now, resMemory) && (!found || c.stopsBefore(p, first)) {
+		if r.isPreemptible(c.now, resMemory) && (!found || c.stopsFirstOnLowMemory(p, first)) {
 			first, found = p, true
 		}
 	}
@@ -66,15 +66,15 @@ func (c *machine) relieveMemoryPressure() {
 	}
 }
 
-// stopsBefore reports whether command a should be stopped before command b when memory is short.
-func (c *machine) stopsBefore(a, b Piece) bool {
+// stopsFirstOnLowMemory reports whether command a should be stopped before command b when memory is short.
+func (c *machine) stopsFirstOnLowMemory(a, b Piece) bool {
 	x, y := c.runs[a], c.runs[b]
-	return cmp.Or(cmp.Compare(x.memClass, y.memClass), cmp.Compare(y.excessShare(), x.excessShare()), c.compareYoungestFirst(a, b)) < 0
+	return cmp.Or(cmp.Compare(x.memClass, y.memClass), cmp.Compare(y.tenantExcessOverShare(), x.tenantExcessOverShare()), c.compareYoungestFirst(a, b)) < 0
 }
 
-// excessShare returns how far the command's tenant is above its share of memory, or above its share of cores if the
+// tenantExcessOverShare returns how far the command's tenant is above its share of memory, or above its share of cores if the
 // command requested no memory.
-func (r *activeRun) excessShare() float64 {
+func (r *activeRun) tenantExcessOverShare() float64 {
 	if r.memClass == memoryBestEffort {
 		return r.tenant.leaf.Excess(resCores)
 	}

@@ -129,7 +129,7 @@ func (p *dirProof) markRefused(c *stepContext, reason string) {
 	p.deadline = c.now + c.jitter(proofRetryDelay<<min(p.refusalCount, maxProofBackoffShift))
 	p.refusalCount++
 	c.serveOffersAt(p.deadline)
-	c.recheckPlacement() // a task may be waiting for this peer alone
+	c.recheckStartFailuresSoon() // a task may be waiting for this peer alone
 }
 
 // handleProof verifies a peer's answer to a challenge to prove that it sees a job's directory. Unsolicited answers are
@@ -200,7 +200,7 @@ func (d *downlink) lacksDir(id JobID, t *Terms) bool {
 	proving := d.epochOpen && !d.disconnected && d.checkDirProof(id, t) == reasonProofPending
 	for _, p := range d.dirProofs {
 		if p.state == proofPending && p.job != id && p.appliesTo(id, t) && d.now < p.deadline {
-			d.recheckPlacementAt(p.deadline) // another job's unanswered challenge then stops counting for this job
+			d.recheckStartFailuresAt(p.deadline) // another job's unanswered challenge then stops counting for this job
 		}
 	}
 	return !proving && d.reportedNoDir(id, t)

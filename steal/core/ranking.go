@@ -81,7 +81,7 @@ func (w tenantWalker) visit(r *rankedTenant) visitResult {
 	switch {
 	case tried || !wanted: // a tenant that wants a core again reduces the shares of the others
 		return visitChanged
-	case r.cohort != nil && r.cohort.owedCoreCount == 0:
+	case r.cohort != nil && r.cohort.jobsOwedCoreCount == 0:
 		return visitSkipCohort
 	}
 	return visitUnchanged // each job of the cohort has been owed a core since a different time

@@ -25,7 +25,7 @@ func (c *grantor) scheduleRebalance() {
 }
 
 func (c *Core) checkRebalance() {
-	if c.consumeDeadline(&c.rebalanceAt) && c.rebalance() {
+	if c.consumeDeadline(&c.rebalanceAt) && c.recallForIdleCores() {
 		c.scheduleRebalance()
 	}
 }
@@ -37,9 +37,9 @@ type recallCandidate struct {
 	maybeUnstarted uint64
 }
 
-// rebalance recalls as many tasks as there are idle cores. It begins with the holders that may have the most waiting
+// recallForIdleCores recalls as many tasks as there are idle cores. It begins with the holders that may have the most waiting
 // tasks, and takes at most half from each. It reports whether any holder may have waiting tasks.
-func (c *Core) rebalance() (any bool) {
+func (c *Core) recallForIdleCores() (any bool) {
 	var all []recallCandidate
 	for _, d := range c.activeDownlinks {
 		for _, id := range d.jobIDs {
@@ -116,7 +116,7 @@ func (c *Core) idleCapacityFor(d *downlink, id JobID) (n uint64) {
 	}
 	for _, o := range c.offeringPeers {
 		if o != d && o.isWaitingForWork() && o.offers[0].Cores > 0 && o.offers[0].cannotRunReason(o.peer, t) == "" && o.checkDirProof(id, t) == "" {
-			n += uint64(min(o.offers[0].Cores, maxDemand))
+			n += uint64(min(o.offers[0].Cores, maxReportedDemand))
 		}
 	}
 	return n * uint64(task.One) / uint64(t.Needs.CoresOrOne())

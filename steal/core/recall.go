@@ -20,9 +20,9 @@ func (c *Core) recallSpan(id JobID, s Span) {
 	}
 }
 
-// recallHeld answers a Recall with EndReturned for unstarted tasks and EndStarted for running tasks. It forwards the
+// handleRecall answers a Recall with EndReturned for unstarted tasks and EndStarted for running tasks. It forwards the
 // recall for sub-granted tasks.
-func (c *Core) recallHeld(u *uplink, p Piece) {
+func (c *Core) handleRecall(u *uplink, p Piece) {
 	h := u.findJob(p.Job)
 	if h == nil {
 		return
@@ -57,10 +57,10 @@ func (c *grantor) forwardRecall(p Piece, q *slot) {
 }
 
 // returnToGrantor returns up to n unstarted tasks to their grantor, which has made offer o and so has room itself.
-// Tasks that arrived after since stay until they have waited for two round trips and stealGraceDelay. It returns the
+// Tasks that arrived after since stay until they have waited for two round trips and toleratedLocalWait. It returns the
 // number of tasks handed back.
 func (c *Core) returnToGrantor(u *uplink, o *Offer, n uint64, since time.Duration) (given uint64) {
-	settled := c.now - 2*c.rttTo(u.peer) - stealGraceDelay
+	settled := c.now - 2*c.rttTo(u.peer) - toleratedLocalWait
 	for _, h := range slices.Clone(u.jobList) {
 		if h.terms.Where.exclusionReason(u.peer, o.Labels) != "" {
 			continue // the grantor cannot run the job's tasks, and would only give them away again
@@ -93,7 +93,7 @@ func (c *Core) drain() {
 		}
 		for _, h := range slices.Clone(u.jobList) {
 			for _, q := range slices.Clone(h.slots) {
-				c.recallHeld(u, h.pieceOf(&q))
+				c.handleRecall(u, h.pieceOf(&q))
 			}
 		}
 		u.killSuspended()

@@ -37,9 +37,9 @@ const (
 	// reclaimInvitesPerRound is how many members a job that is far below its share invites at first, and again while
 	// that brings cores.
 	reclaimInvitesPerRound = 16
-	// reclaimProbeInvites is how many members a job that is far below its share invites after a round that brought no
+	// reclaimInvitesAfterMiss is how many members a job that is far below its share invites after a round that brought no
 	// cores.
-	reclaimProbeInvites = 2
+	reclaimInvitesAfterMiss = 2
 	// reclaimJobsPerRound is how many of the newest waiting jobs one round of invitations for occupied cores examines,
 	// and how many of the older jobs, which take turns.
 	reclaimJobsPerRound = 4
@@ -47,22 +47,22 @@ const (
 
 // A reclaimer invites busy members to give cores to this node's jobs that are far below their share of the cluster.
 type reclaimer struct {
-	core        *Core
-	nextRoundAt time.Duration // the earliest time of the next round of invitations
-	nextJob     int           // the position in Core.waitingJobs of the older job that was examined last
-	// nextMember is the position of the member that was considered last, counted from a place that depends on this
+	core           *Core
+	nextRoundAt    time.Duration // the earliest time of the next round of invitations
+	olderJobCursor int           // the position in Core.waitingJobs of the older job that was examined last
+	// memberCursor is the position of the member that was considered last, counted from a place that depends on this
 	// node's name.
-	nextMember uint64
+	memberCursor uint64
 }
 
 // A reclaimState records one job's attempts to get cores that better served jobs occupy.
 type reclaimState struct {
-	waitingSince  time.Duration // when the job began to wait
-	remoteCores   float64       // the job's cores on other machines at lastGrownAt, or fewer if it has lost some
-	lastGrownAt   time.Duration // when remoteCores last grew by a quarter
-	invitedAt     time.Duration // when the job last invited members, or 0
-	inviteBackoff time.Duration // the delay between invitedAt and the next invitations
-	grantedAt     time.Duration // when a member last got tasks for occupied cores, or 0
+	waitingSince            time.Duration // when the job began to wait
+	remoteCoresAtLastGrowth float64       // the job's cores on other machines at lastGrownAt, or fewer if it has lost some
+	lastGrownAt             time.Duration // when remoteCores last grew by a quarter
+	invitedAt               time.Duration // when the job last invited members, or 0
+	inviteBackoff           time.Duration // the delay between invitedAt and the next invitations
+	grantedAt               time.Duration // when a member last got tasks for occupied cores, or 0
 }
 
 // beginWait records that the job has waiting tasks again. A job that is reclaiming cores does not wait anew.
@@ -74,16 +74,16 @@ func (r *reclaimState) beginWait(now time.Duration) {
 
 // reclaimedRecently reports whether the job has recently been granted a core that another job occupied.
 func (r *reclaimState) reclaimedRecently(now time.Duration) bool {
-	return r.grantedAt > 0 && now-r.grantedAt < invitationTTL
+	return r.grantedAt > 0 && now-r.grantedAt < busyOfferTTL
 }
 
 // nextInviteCount returns how many members to invite now for a job with a fair share of fair cores. cores is the total
 // that the job holds, and remote is the part on other machines. Rounds that bring nothing become smaller and rarer.
 func (r *reclaimState) nextInviteCount(now time.Duration, cores, remote, fair float64) int {
-	if remote > 1.25*r.remoteCores {
-		r.remoteCores, r.lastGrownAt = remote, now
+	if remote > 1.25*r.remoteCoresAtLastGrowth {
+		r.remoteCoresAtLastGrowth, r.lastGrownAt = remote, now
 	}
-	r.remoteCores = max(0, min(r.remoteCores, remote))
+	r.remoteCoresAtLastGrowth = max(0, min(r.remoteCoresAtLastGrowth, remote))
 	fruitful := r.invitedAt > 0 && r.grantedAt >= r.invitedAt
 	switch {
 	case now-r.waitingSince < oversubscribeDelay, cores >= fair:
@@ -91,7 +91,7 @@ func (r *reclaimState) nextInviteCount(now time.Duration, cores, remote, fair fl
 	case !fruitful && (cores >= maxReclaimRatio*fair || now-r.lastGrownAt < catchUpWindow || now < r.invitedAt+r.inviteBackoff):
 		return 0
 	}
-	n := reclaimProbeInvites
+	n := reclaimInvitesAfterMiss
 	if fruitful || r.invitedAt == 0 {
 		n, r.inviteBackoff = reclaimInvitesPerRound, 0
 	}
@@ -112,8 +112,8 @@ func (r *reclaimer) runRoundIfDue() {
 			r.inviteForJob(j)
 		}
 		for range min(older, reclaimJobsPerRound) {
-			r.nextJob = (r.nextJob + 1) % older
-			r.inviteForJob(c.waitingJobs[r.nextJob])
+			r.olderJobCursor = (r.olderJobCursor + 1) % older
+			r.inviteForJob(c.waitingJobs[r.olderJobCursor])
 		}
 		for _, f := range c.descendants.list {
 			r.inviteForChildren(f)
@@ -164,19 +164,19 @@ func (r *reclaimer) estimateShare(s *JobService) (cores, fair float64) {
 	c := r.core
 	total, j := c.clusterCores(), c.jobs[s.Job]
 	if j == nil { // another node is its home, so the figures are per unit of weight
-		return s.Service.cores(), total / max(1, c.rivalWeight(nil))
+		return s.Service.cores(), total / max(1, c.otherHomesWeight(nil))
 	}
 	a := j.usage.account
 	cores, held, weight := j.coresLeased(), a.coresHeld(), c.accountWeight(a)
-	fair = total*weight/(weight+c.rivalWeight(a.remoteCores)) - (held - j.coresHeld())
+	fair = total*weight/(weight+c.otherHomesWeight(a.remoteCores)) - (held - j.coresHeld())
 	for _, other := range a.jobsWithCores {
 		if other != j {
 			fair = max(fair, (other.coresHeld()+cores)*j.weight()/(other.weight()+j.weight()))
 		}
 	}
 	for _, u := range c.activeUplinks {
-		for k := range u.services {
-			if b := &u.services[k]; c.now-u.ackedBeatSentAt < HolderTTL && !s.sharesTenant(b) {
+		for k := range u.jobServices {
+			if b := &u.jobServices[k]; c.now-u.ackedBeatSentAt < HolderTTL && !s.sharesTenant(b) {
 				fair = max(fair, min(b.TenantService.cores()*weight, total)-(held-j.coresHeld()))
 			}
 		}
@@ -194,8 +194,8 @@ func (r *reclaimer) inviteMembers(src *taskSource, s JobService, n int, succeeds
 	c, members := r.core, r.core.cluster.members
 	mayGoFar := n > 0 && (succeeds || c.thief.mayTryStranger(c.now))
 	for k := 0; n > 0 && k < len(members); k++ {
-		r.nextMember++
-		m := &members[(hashPeerID(c.cfg.ID)+r.nextMember)%uint64(len(members))]
+		r.memberCursor++
+		m := &members[(hashPeerID(c.cfg.ID)+r.memberCursor)%uint64(len(members))]
 		if m.Peer == c.cfg.ID || !m.mayRun(src.terms) || src.job != nil && src.excludesPeer(m.Peer) {
 			continue
 		}
@@ -225,9 +225,9 @@ func (d *downlink) hasOfferFor(src *taskSource) bool {
 	return d.hasBusyOffer() && len(d.offers[0].Occupants) > 0
 }
 
-// reclaimLimit returns the service up to which job a may take cores that job b occupies, and a's own service on that
+// reclaimServiceLimit returns the service up to which job a may take cores that job b occupies, and a's own service on that
 // scale. Jobs of one tenant are compared with each other, and otherwise their tenants are.
-func (a *JobService) reclaimLimit(b *JobService) (limit, service float64) {
+func (a *JobService) reclaimServiceLimit(b *JobService) (limit, service float64) {
 	part := maxReclaimRatio
 	if a.Spawns || b.Spawns {
 		part = maxReclaimRatioForCalls
@@ -250,7 +250,7 @@ func (a *JobService) reclaimableCores(occupants []Occupant) (cores task.Amount, 
 		if a.Nice > max(0, o.Nice) {
 			return 0, nil
 		}
-		if limit, service := a.reclaimLimit(&o.JobService); o.Yields > 0 && service < limit {
+		if limit, service := a.reclaimServiceLimit(&o.JobService); o.Yields > 0 && service < limit {
 			if cores = max(cores, o.Yields); limit-service > most {
 				most, from = limit-service, &o.JobService
 			}
@@ -292,7 +292,7 @@ func (s *grantBuilder) reclaimGrantSize(src *taskSource, has uint64) (n uint64) 
 	} else if at := state.waitingSince + oversubscribeDelay; c.now < at {
 		c.serveOffersAt(at)
 	} else {
-		n = s.reclaimLimit(j, &service, has)
+		n = s.reclaimTaskLimit(j, &service, has)
 	}
 	if n > 0 {
 		state.grantedAt = c.now
@@ -300,9 +300,9 @@ func (s *grantBuilder) reclaimGrantSize(src *taskSource, has uint64) (n uint64) 
 	return n
 }
 
-// reclaimLimit returns how many more tasks of a job fit within two bounds: the cores that the jobs on the thief's
+// reclaimTaskLimit returns how many more tasks of a job fit within two bounds: the cores that the jobs on the thief's
 // machine yield, and the part of their service that the job may reach in the cluster.
-func (s *grantBuilder) reclaimLimit(j *job, service *JobService, has uint64) uint64 {
+func (s *grantBuilder) reclaimTaskLimit(j *job, service *JobService, has uint64) uint64 {
 	account, leased := j.usage.account, j.coresLeased()
 	tenantWeight := s.core.accountWeight(account)
 	service.Service = encodeService(leased / j.weight())
@@ -311,7 +311,7 @@ func (s *grantBuilder) reclaimLimit(j *job, service *JobService, has uint64) uin
 	if from == nil {
 		return 0
 	}
-	limit, current := service.reclaimLimit(from)
+	limit, current := service.reclaimServiceLimit(from)
 	weight := tenantWeight
 	if service.sharesTenant(from) {
 		weight = j.weight()

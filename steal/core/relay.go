@@ -25,7 +25,7 @@ const (
 	relayFanout         = 32                            // thieves for which one nearby member (a relay) asks
 	offerDeferTimeout   = 500 * time.Millisecond        // how long a relay defers an offer; a quarter of stealTimeout
 	minLargeSurplus     = relayFanout * prefetchHorizon // enough work to keep relayFanout thieves busy
-	maxDemand           = 1 << 20                       // cap on the cores or tasks that peers report, to bound sums
+	maxReportedDemand   = 1 << 20                       // cap on the cores or tasks that peers report, to bound sums
 	lastVictimTTL       = 3 * time.Second               // how long a thief prefers the peer that granted tasks last
 )
 
@@ -43,17 +43,17 @@ func (c *peerSelector) isLargeCluster() bool {
 //
 // A peer that has invited this node comes first. In a large cluster, the peer that granted tasks a moment ago comes
 // next, unless a nearer peer has a lot of work. Otherwise the request goes to the next hop towards the peer that has
-// the work. The last try may go to the largest job instead; see lastTryVictim.
+// the work. The last try may go to the largest job instead; see victimForFinalTry.
 func (c *peerSelector) chooseVictim(lends func(PeerID) bool) (peer, source PeerID, ok bool) {
 	t := &c.thief
 	best, ok := t.pickVictim(c)
-	if large := t.lastTryVictim(c); large != nil {
+	if large := t.victimForFinalTry(c); large != nil {
 		return c.nextHopTo(large.Peer), large.Peer, true
 	}
 	switch {
 	case !c.isLargeCluster(), ok && best.hasInvited:
 		return best.Peer, best.Peer, ok
-	case t.lastVictim != "" && c.now-t.lastStealAt < lastVictimTTL+c.lagAllowance() && !t.isBackingOff(c.now, t.lastVictim) && !(ok && best.Surplus >= minLargeSurplus && best.Level < c.cluster.levelOf(t.lastVictim) && !lends(best.Peer)):
+	case t.lastVictim != "" && c.now-t.lastStealAt < lastVictimTTL+c.extraAnswerTimeout() && !t.isBackingOff(c.now, t.lastVictim) && !(ok && best.Surplus >= minLargeSurplus && best.Level < c.cluster.levelOf(t.lastVictim) && !lends(best.Peer)):
 		return t.lastVictim, t.lastStealSource, true
 	case !ok:
 		return "", "", false
@@ -173,7 +173,7 @@ func (c *peerSelector) relayParent(s uint64, g distanceGroup) (p PeerID, first b
 // shouldDeferOffer reports whether an offer that this node cannot satisfy now should wait until this node's own steal
 // request is answered.
 func (c *Core) shouldDeferOffer(d *downlink, o *pendingOffer) bool {
-	t, until := &c.thief, o.receivedAt+offerDeferTimeout+c.lagAllowance()/2
+	t, until := &c.thief, o.receivedAt+offerDeferTimeout+c.extraAnswerTimeout()/2
 	if !c.isLargeCluster() || c.noWorkReason() != "" || t.failedTries > 0 || c.now >= until || c.now < t.nextStealAt && t.currentVictim == "" {
 		return false
 	}
@@ -208,9 +208,9 @@ type combinedDemand struct {
 	work  time.Duration
 }
 
-// newsHops returns how many hops news of a surplus should travel. In a large cluster, it reaches about as many members
+// newsHopLimit returns how many hops news of a surplus should travel. In a large cluster, it reaches about as many members
 // as the surplus can keep busy.
-func (c *peerSelector) newsHops(rest time.Duration) uint8 {
+func (c *peerSelector) newsHopLimit(rest time.Duration) uint8 {
 	if !c.isLargeCluster() {
 		return maxNewsHops
 	}
@@ -235,9 +235,9 @@ func (c *Core) deferredDemand() (n combinedDemand) {
 }
 
 func (n *combinedDemand) add(o *Offer) {
-	n.cores = min(n.cores+min(max(o.Cores, 0), maxDemand), maxDemand)
-	n.tasks = min(n.tasks+min(o.Tasks, maxDemand), maxDemand)
-	n.work = min(n.work+min(max(o.Time, 0), maxDemand*prefetchHorizon), maxDemand*prefetchHorizon)
+	n.cores = min(n.cores+min(max(o.Cores, 0), maxReportedDemand), maxReportedDemand)
+	n.tasks = min(n.tasks+min(o.Tasks, maxReportedDemand), maxReportedDemand)
+	n.work = min(n.work+min(max(o.Time, 0), maxReportedDemand*prefetchHorizon), maxReportedDemand*prefetchHorizon)
 }
 
 // hashPeerID returns a well-mixed FNV-1a hash of a peer's ID.

@@ -261,7 +261,7 @@ func TestDemandsStayInBounds(t *testing.T) {
 		n.add(&Offer{Cores: 1<<31 - 1, Tasks: 1<<32 - 1, Time: 1<<63 - 1})
 		n.add(&Offer{Cores: -1 << 31, Time: -1 << 63})
 	}
-	if n != (combinedDemand{maxDemand, maxDemand, maxDemand * prefetchHorizon}) {
+	if n != (combinedDemand{maxReportedDemand, maxReportedDemand, maxReportedDemand * prefetchHorizon}) {
 		t.Errorf("%+v", n)
 	}
 }

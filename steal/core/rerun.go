@@ -22,17 +22,17 @@ const (
 	// minStayHomeTime is how long the rest of a job runs only on its home node after a task had to be rerun there. The
 	// time doubles with each further task, up to maxStayHomeTime.
 	minStayHomeTime, maxStayHomeTime = time.Second, time.Minute
-	// After returnsBeforeLongStay tasks in a row had to be rerun on the home node, the job stays there for at least as
+	// After rerunsBeforeLongStayHome tasks in a row had to be rerun on the home node, the job stays there for at least as
 	// long as the last of them ran in vain. That doubles too, at most maxStayHomeDoublings times, so that long commands
 	// do not each run twice either.
-	returnsBeforeLongStay, maxStayHomeDoublings = 2, 4
+	rerunsBeforeLongStayHome, maxStayHomeDoublings = 2, 4
 	// exitDiscarded is the exit code of a task that had its outcome discarded and then cannot run on its home node
 	// after all.
 	exitDiscarded = 125
 )
 
-// offerRerun returns an outcome with MayRerun set if it comes from another node and can be discarded.
-func (c *machine) offerRerun(j *job, o Commit) Commit {
+// markIfRerunnable returns an outcome with MayRerun set if it comes from another node and can be discarded.
+func (c *machine) markIfRerunnable(j *job, o Commit) Commit {
 	t := &j.terms
 	o.MayRerun = t.Carries && t.Receipts && !t.Origin && t.Gang == 0 && !j.cancelled && o.State != task.Cancelled && c.isRemoteHost(o.Host) && c.canRunLocally(t)
 	return o
@@ -71,7 +71,7 @@ func (c *Core) handleRerun(ev Rerun) {
 	}
 	j.recordStartFailure(ev.Of.Host, AtHome, one.Lo) // so that recheckStartFailures fails the task if the home stops running commands
 	c.serveOffersAt(j.extendStayHome(ev.Of.Ran))
-	c.settleUnheld(j, one)
+	c.requeueOrCancelUnheld(j, one)
 	c.serveOffersSoon()
 }
 
@@ -79,8 +79,8 @@ func (c *Core) handleRerun(ev Rerun) {
 // ran elsewhere for the given time. It returns when tasks may leave again.
 func (j *job) extendStayHome(ran time.Duration) (until time.Duration) {
 	m := &j.failures
-	m.stayHomeUntil = max(m.stayHomeUntil, j.now+StayAtHome(m.returnedHomeCount, ran))
-	m.returnedHomeCount++
+	m.stayHomeUntil = max(m.stayHomeUntil, j.now+StayAtHome(m.consecutiveHomeReruns, ran))
+	m.consecutiveHomeReruns++
 	return m.stayHomeUntil
 }
 
@@ -88,15 +88,15 @@ func (j *job) extendStayHome(ran time.Duration) (until time.Duration) {
 // how many tasks were rerun in a row before it, and ran is how long it ran elsewhere.
 func StayAtHome(before int, ran time.Duration) time.Duration {
 	stay := min(minStayHomeTime<<min(before, 10), maxStayHomeTime)
-	if before >= returnsBeforeLongStay {
-		stay = max(stay, min(ran, 24*time.Hour)<<min(before-returnsBeforeLongStay, maxStayHomeDoublings))
+	if before >= rerunsBeforeLongStayHome {
+		stay = max(stay, min(ran, 24*time.Hour)<<min(before-rerunsBeforeLongStayHome, maxStayHomeDoublings))
 	}
 	return stay
 }
 
 // endStayHome lets the job's tasks leave the home node again, because a task has run on another node and its outcome
 // counts.
-func (m *startFailures) endStayHome() { m.returnedHomeCount, m.stayHomeUntil = 0, 0 }
+func (m *startFailures) endStayHome() { m.consecutiveHomeReruns, m.stayHomeUntil = 0, 0 }
 
 // discardedSpans returns the tasks of an outcome from another node for which an outcome was discarded before. A holder
 // sends an outcome again until it is acknowledged.

@@ -33,7 +33,7 @@ func (c *machine) reserve(x *tenant, first ...*tenant) {
 		return
 	}
 	c.releaseReservations(x)
-	x.onReserve()
+	x.beforeReserve()
 	t := x.terms
 	for k := c.lastResourceIndex(t); k >= resCores; k-- {
 		if c.resourceNeed(t, k) == 0 {

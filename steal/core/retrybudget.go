@@ -31,10 +31,10 @@ func (j *job) noteAt(i uint64) Note {
 	return n
 }
 
-// uniformPrefix returns the longest prefix of s that can be granted or started as one piece: it contains no task that
+// singlePiecePrefix returns the longest prefix of s that can be granted or started as one piece: it contains no task that
 // may have crashed a node, and all its tasks have failed equally often. A task that failed to start on some node is
 // returned alone.
-func (j *job) uniformPrefix(s Span) Span {
+func (j *job) singlePiecePrefix(s Span) Span {
 	if len(j.failures.triedTasks) > 0 {
 		s = j.failures.untriedPrefix(s)
 	}

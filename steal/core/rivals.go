@@ -18,24 +18,24 @@ import (
 // behind sends invitations (catchup.go), which lift both limits.
 
 const (
-	// nearServiceFactor is how much more service a nearer home node may have than a farther one, and still be preferred
+	// nearHomeServiceTolerance is how much more service a nearer home node may have than a farther one, and still be preferred
 	// by a thief.
-	nearServiceFactor = 1.25
-	// localServiceFactor is how much more service a node's own jobs must have than another home node before the node
+	nearHomeServiceTolerance = 1.25
+	// localJobServiceTolerance is how much more service a node's own jobs must have than another home node before the node
 	// gives up cores that they could use.
-	localServiceFactor = 1.1
+	localJobServiceTolerance = 1.1
 	// declineBackoffRTTs is how many round trips a thief waits, on average, before it tries a home node that has
 	// declined.
 	declineBackoffRTTs = 32
-	// noReportBackoff is added to a thief's backoff from a home node that declined an offer without reporting its
+	// noServiceReportBackoff is added to a thief's backoff from a home node that declined an offer without reporting its
 	// service.
-	noReportBackoff = time.Second
-	// maxConditionalMisses is how many more home nodes a thief tries for one free core after finding one without
+	noServiceReportBackoff = time.Second
+	// maxServiceLimitMisses is how many more home nodes a thief tries for one free core after finding one without
 	// suitable work.
-	maxConditionalMisses = 2
+	maxServiceLimitMisses = 2
 
-	// minNeighbours is the size of the smallest group of members that counts as a neighbourhood.
-	minNeighbours = 8
+	// minNeighbourhoodSize is the size of the smallest group of members that counts as a neighbourhood.
+	minNeighbourhoodSize = 8
 	// strangerOfferInterval is the time between two offers to distant home nodes that have never reported their
 	// service, for each home node that the thief knows.
 	strangerOfferInterval = 2 * time.Second
@@ -54,9 +54,9 @@ type serviceReport struct {
 	weight       Weight        // the total weight of the peer's jobs, as last reported
 	reportedAt   time.Duration // when the peer last reported its service
 	// declineCount is the number of offers with a service limit that a distant peer has declined since its last grant.
-	declineCount   uint8
-	retryAt        time.Duration // the earliest time at which the peer gets another offer with a service limit
-	unreportedHome PeerID        // the home node of the job in the peer's last grant, if that grant reported no service
+	declineCount              uint8
+	retryAt                   time.Duration // the earliest time at which the peer gets another offer with a service limit
+	homeOfGrantWithoutService PeerID        // the home node of the job in the peer's last grant, if that grant reported no service
 }
 
 // findVictim returns the thief's information about a peer, or nil.
@@ -86,53 +86,53 @@ func (t *thief) recordWeight(p PeerID, w Weight) {
 	}
 }
 
-// recordGrant records the service that came with a grant. If there is one, the thief now works for the sender. A sender
+// recordGrantService records the service that came with a grant. If there is one, the thief now works for the sender. A sender
 // that answers an offer that has a service limit (Offer.Below) with a grant but no service runs a release that ignores
 // the limit.
-func (t *thief) recordGrant(now time.Duration, p PeerID, s Service, conditional bool) {
+func (t *thief) recordGrantService(now time.Duration, p PeerID, s Service, conditional bool) {
 	if s > 0 {
 		t.recordService(now, p, s)
 		if b := t.findVictim(p); b != nil {
 			b.declineCount = 0
 		}
-		if t.currentHome != "" && t.currentHome != p {
-			t.switchedHomeUntil = now + victimInfoTTL
+		if t.lastGrantingHome != "" && t.lastGrantingHome != p {
+			t.recentHomeSwitchUntil = now + victimInfoTTL
 		}
-		if t.currentHome = p; conditional {
+		if t.lastGrantingHome = p; conditional {
 			t.nextUnderservedOfferAt = now
 		}
 	} else if b := t.findVictim(p); b != nil {
-		b.service, b.retryAt = 0, max(b.retryAt, now+noReportBackoff)
+		b.service, b.retryAt = 0, max(b.retryAt, now+noServiceReportBackoff)
 		if conditional {
 			b.retryAt = now + victimInfoTTL
 		}
 	}
 }
 
-// recordUnreported records the home node of the job in a grant, if the grant reports no service, as in earlier
+// recordGrantWithoutService records the home node of the job in a grant, if the grant reports no service, as in earlier
 // releases.
-func (t *thief) recordUnreported(p PeerID, g *Grant) {
+func (t *thief) recordGrantWithoutService(p PeerID, g *Grant) {
 	if b := t.findVictim(p); b != nil {
-		b.unreportedHome = ""
+		b.homeOfGrantWithoutService = ""
 		if g.Service == 0 && len(g.Parts) > 0 && !g.Parts[0].Terms.Child {
-			b.unreportedHome = g.Parts[0].Job.Home
+			b.homeOfGrantWithoutService = g.Parts[0].Job.Home
 		}
 	}
 }
 
-// competesUnreported reports whether two peers grant the jobs of different home nodes and report no service. A thief
+// competesWithoutService reports whether two peers grant the jobs of different home nodes and report no service. A thief
 // then chooses between them at random, because preferring the one with more work would starve the smaller job.
-func (r *serviceReport) competesUnreported(other *serviceReport) bool {
-	return r.unreportedHome != "" && other.unreportedHome != "" && r.unreportedHome != other.unreportedHome
+func (r *serviceReport) competesWithoutService(other *serviceReport) bool {
+	return r.homeOfGrantWithoutService != "" && other.homeOfGrantWithoutService != "" && r.homeOfGrantWithoutService != other.homeOfGrantWithoutService
 }
 
-// handleDeclined records that an offer with a service limit (Offer.Below) has brought nothing. It does not count as a
+// handleServiceLimitDecline records that an offer with a service limit (Offer.Below) has brought nothing. It does not count as a
 // failed try.
-func (t *thief) handleDeclined(c *peerSelector, p PeerID, s Service) {
+func (t *thief) handleServiceLimitDecline(c *peerSelector, p PeerID, s Service) {
 	if b := t.findVictim(p); b != nil {
 		pause, from, distant := declineBackoffRTTs*(c.now-t.requestSentAt), c.now, c.isDistant(b.Level)
 		if s == 0 {
-			pause += noReportBackoff
+			pause += noServiceReportBackoff
 		} else if !distant {
 			// A thief can save up one try for each core. Cores that come free together would otherwise all go to the
 			// home node that got the first of them, and a home node with long tasks would keep that gain for long.
@@ -148,12 +148,12 @@ func (t *thief) handleDeclined(c *peerSelector, p PeerID, s Service) {
 	c.wakeAt(c.now)
 }
 
-// handleMissed records that an offer with a service limit (Offer.Below) has failed for another reason than service.
+// handleServiceLimitMiss records that an offer with a service limit (Offer.Below) has failed for another reason than service.
 // Usually the home node has granted its last task since the thief heard of it, so the thief tries the next home node
 // that seems behind. After silence the core has been idle for too long already.
-func (t *thief) handleMissed(c *peerSelector, p PeerID, reason string) {
-	t.handleDeclined(c, p, 0)
-	if t.conditionalMisses++; t.conditionalMisses <= maxConditionalMisses && reason != reasonNoAnswer {
+func (t *thief) handleServiceLimitMiss(c *peerSelector, p PeerID, reason string) {
+	t.handleServiceLimitDecline(c, p, 0)
+	if t.serviceLimitMisses++; t.serviceLimitMisses <= maxServiceLimitMisses && reason != reasonNoAnswer {
 		t.serviceLimit = 0
 	}
 }
@@ -166,7 +166,7 @@ func (t *thief) isCompetingHome(now time.Duration, b *victimInfo) bool {
 // fairVictim returns the peer to ask in place of the usual victim, and the service limit for the offer (Offer.Below),
 // or 0. After a declined offer the thief returns to the home node that it works for.
 func (t *thief) fairVictim(c *peerSelector, usual PeerID) (PeerID, Service) {
-	u, current := t.findVictim(usual), t.findVictim(t.currentHome)
+	u, current := t.findVictim(usual), t.findVictim(t.lastGrantingHome)
 	if !t.isCompetingHome(c.now, u) || u.hasInvited && !u.isBelowShare || u.service == 0 && c.now < u.retryAt {
 		return usual, 0
 	}
@@ -176,15 +176,15 @@ func (t *thief) fairVictim(c *peerSelector, usual PeerID) (PeerID, Service) {
 	if t.serviceLimit > 0 || current.service == 0 {
 		return current.Peer, 0
 	}
-	return t.furthestBehind(c, current.Candidate, current.service)
+	return t.leastServedHome(c, current.Candidate, current.service)
 }
 
-// lastTryVictim returns the home node with the most work for the last try of a thief that has recently moved between
+// victimForFinalTry returns the home node with the most work for the last try of a thief that has recently moved between
 // home nodes in a large cluster, and otherwise nil. Small jobs end sooner than the thief's information about them
 // expires, so a thief that has left a large job for small ones could spend all of its tries on nearer nodes that have
 // no work any more.
-func (t *thief) lastTryVictim(c *peerSelector) (largest *victimInfo) {
-	if !c.isLargeCluster() || t.failedTries < maxStealTries-1 || c.now >= t.switchedHomeUntil {
+func (t *thief) victimForFinalTry(c *peerSelector) (largest *victimInfo) {
+	if !c.isLargeCluster() || t.failedTries < maxStealTries-1 || c.now >= t.recentHomeSwitchUntil {
 		return nil
 	}
 	for k := range t.victims {
@@ -198,11 +198,11 @@ func (t *thief) lastTryVictim(c *peerSelector) (largest *victimInfo) {
 	return largest
 }
 
-// furthestBehind returns the home node that seems furthest below the service of the current one, and the limit for
+// leastServedHome returns the home node that seems furthest below the service of the current one, and the limit for
 // the offer. If there is none, it returns the current one and 0. Ties are broken at random, in favour of near nodes.
 // A node gives up cores that its own jobs could use only to a home node that is behind even with all of its own
 // cores, if it can use them.
-func (t *thief) furthestBehind(c *peerSelector, current Candidate, service Service) (best PeerID, limit Service) {
+func (t *thief) leastServedHome(c *peerSelector, current Candidate, service Service) (best PeerID, limit Service) {
 	best, lowest, mayMeet := current.Peer, 1.0, c.isLargeCluster() && t.mayTryStranger(c.now)
 	for k := range t.victims {
 		b := &t.victims[k]
@@ -213,9 +213,9 @@ func (t *thief) furthestBehind(c *peerSelector, current Candidate, service Servi
 			continue
 		}
 		guess := float64(b.service)*decayFactor(c.now-b.reportedAt) + c.rng.Float64()*float64(1+b.Level)
-		below := float64(service) * math.Pow(nearServiceFactor, float64(cmp.Compare(current.Level, b.Level)))
+		below := float64(service) * math.Pow(nearHomeServiceTolerance, float64(cmp.Compare(current.Level, b.Level)))
 		if current.Peer == c.cfg.ID {
-			below = float64(service) / localServiceFactor
+			below = float64(service) / localJobServiceTolerance
 			if m, _ := c.cluster.find(b.Peer); !b.isConfined {
 				guess = max(guess, float64(encodeService(float64(m.Cores)/b.weight.value())))
 			}
@@ -235,9 +235,9 @@ func (t *thief) furthestBehind(c *peerSelector, current Candidate, service Servi
 }
 
 // isDistant reports whether a peer lies outside this node's neighbourhood in a large cluster. The neighbourhood is the
-// nearest group with at least minNeighbours members, which is usually the rack.
+// nearest group with at least minNeighbourhoodSize members, which is usually the rack.
 func (c *peerSelector) isDistant(level uint8) bool {
-	k := slices.IndexFunc(c.cluster.groups, func(g distanceGroup) bool { return g.size(c) >= minNeighbours })
+	k := slices.IndexFunc(c.cluster.groups, func(g distanceGroup) bool { return g.size(c) >= minNeighbourhoodSize })
 	return c.isLargeCluster() && k >= 0 && level > c.cluster.groups[k].level
 }
 
@@ -291,8 +291,8 @@ func (c *Core) offerToUnderserved() {
 	if own == math.MaxUint32 {
 		return
 	}
-	if p, limit := t.furthestBehind(&c.peerSelector, Candidate{Peer: c.cfg.ID}, own); limit > 0 {
-		t.workSource, t.currentVictim, t.requestSentAt, t.serviceLimit, t.nextUnderservedOfferAt = p, p, c.now, limit, c.now+noReportBackoff
+	if p, limit := t.leastServedHome(&c.peerSelector, Candidate{Peer: c.cfg.ID}, own); limit > 0 {
+		t.workSource, t.currentVictim, t.requestSentAt, t.serviceLimit, t.nextUnderservedOfferAt = p, p, c.now, limit, c.now+noServiceReportBackoff
 		c.offerTo(p, false)
 		c.wakeAt(c.now + stealTimeout)
 	}

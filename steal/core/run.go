@@ -17,24 +17,24 @@ type activeRun struct {
 	halted        bool
 	coresLent     bool // the piece's cores count as free, for example while it is frozen
 	mode          startMode
-	// fairTurn is the advance charge to the tenant; zero without a tenant, or while frozen or preempted.
-	fairTurn        fair.Turn
-	tenant          *tenant       // the tenant that is charged; nil if dispatch did not start the piece
-	chargedTime     time.Duration // the run time for which the tenant has already been charged
-	yieldPolicy     task.Yield
-	frozenAt        time.Duration // when the command was frozen; 0 if it is not frozen
-	frozenFor       *tenant       // the tenant that uses the cores while the command is frozen
-	frozenTime      time.Duration // the total duration of the command's earlier freezes
-	memClass        memoryClass   // how firmly memory was promised to the task
-	preempted       bool          // the command is being stopped, and its task will be requeued
-	preemptReason   string        // why the command was preempted
-	protectedTime   time.Duration // how long the command may run before it can be stopped and requeued
-	gatedRun        *Run          // the Run to emit once the task's whole gang is ready; nil if the engine has it
-	isGangMember    bool
-	startedAt       time.Duration
-	expectedRunTime time.Duration // a pessimistic estimate of the run time, made at the start
-	histograms      *KindTimes    // the wait and run time histograms for this kind of task
-	splitAt         time.Duration // when to take the unstarted tasks out of this batch; 0 means never
+	// advanceCharge is the advance charge to the tenant; zero without a tenant, or while frozen or preempted.
+	advanceCharge       fair.Turn
+	tenant              *tenant       // the tenant that is charged; nil if dispatch did not start the piece
+	chargedTime         time.Duration // the run time for which the tenant has already been charged
+	yieldPolicy         task.Yield
+	frozenAt            time.Duration // when the command was frozen; 0 if it is not frozen
+	frozenFor           *tenant       // the tenant that uses the cores while the command is frozen
+	frozenTime          time.Duration // the total duration of the command's earlier freezes
+	memClass            memoryClass   // how firmly memory was promised to the task
+	preempted           bool          // the command is being stopped, and its task will be requeued
+	preemptReason       string        // why the command was preempted
+	minRunBeforePreempt time.Duration // how long the command may run before it can be stopped and requeued
+	runAwaitingGang     *Run          // the Run to emit once the task's whole gang is ready; nil if the engine has it
+	isGangMember        bool
+	startedAt           time.Duration
+	expectedRunTime     time.Duration // a pessimistic estimate of the run time, made at the start
+	histograms          *KindTimes    // the wait and run time histograms for this kind of task
+	splitAt             time.Duration // when to take the unstarted tasks out of this batch; 0 means never
 }
 
 // startRun allocates resources for a piece and passes it to the engine. A gang member first waits for the rest of its
@@ -90,8 +90,8 @@ func (c *machine) endRun(p Piece, ran time.Duration, stopped bool) bool {
 func (c *machine) haltRun(p Piece) {
 	if r := c.runs[p]; r != nil && !r.halted {
 		r.halted = true
-		if r.gatedRun != nil {
-			c.abortGatedRun(p)
+		if r.runAwaitingGang != nil {
+			c.abortRunAwaitingGang(p)
 			return
 		}
 		c.emit(Halt{p})
@@ -106,7 +106,7 @@ func (c *Core) handleFinished(ev Finished) {
 		ev.Ran = max(1, ev.Ran-r.totalFrozenTime(c.now))
 	}
 	if ev.Owner {
-		c.finishOwnerRun(ev)
+		c.finishOwnerExecutedTask(ev)
 		return
 	}
 	if !c.endRun(ev.Piece, ev.Ran, ev.State == task.Cancelled) {

@@ -21,16 +21,16 @@ import (
 // Reserving capacity on other nodes was rejected, because the tasks would have to be granted before their start time.
 
 const (
-	// unknownRunTime is the assumed run time of a task if no similar task has finished yet.
-	unknownRunTime = 10 * time.Minute
+	// assumedRunTimeIfUnknown is the assumed run time of a task if no similar task has finished yet.
+	assumedRunTimeIfUnknown = 10 * time.Minute
 
 	reasonScheduledStart = "resources are reserved for a job that starts soon"
 )
 
 // scheduledStart holds the state of a tenant with a job that is paused until a known time.
 type scheduledStart struct {
-	startsAt      time.Duration // when the paused job is expected to resume; 0 if it is not paused or the time is unknown
-	priorityTasks uint64        // the number of the job's tasks that start ahead of all other tasks
+	startsAt          time.Duration // when the paused job is expected to resume; 0 if it is not paused or the time is unknown
+	priorityTaskCount uint64        // the number of the job's tasks that start ahead of all other tasks
 }
 
 // setScheduledStart records that a tenant's job is paused and expected to resume after in (0 if unknown), or that it
@@ -45,7 +45,7 @@ func (c *machine) setScheduledStart(x *tenant, paused bool, in time.Duration) {
 		k, _ := slices.BinarySearchFunc(c.scheduledTenants, x.startsAt, func(o *tenant, at time.Duration) int { return cmp.Or(cmp.Compare(o.startsAt, at), -1) })
 		c.scheduledTenants = slices.Insert(c.scheduledTenants, k, x)
 	case !paused && x.startsAt > 0:
-		x.scheduledStart = scheduledStart{priorityTasks: c.scheduledTaskCount(x)}
+		x.scheduledStart = scheduledStart{priorityTaskCount: c.reservedTaskCount(x)}
 		c.dueTenants = append(c.dueTenants, x)
 	case paused:
 		x.scheduledStart = scheduledStart{}
@@ -53,9 +53,9 @@ func (c *machine) setScheduledStart(x *tenant, paused bool, in time.Duration) {
 	c.recheckEntitlement()
 }
 
-// scheduledTaskCount returns the number of a tenant's tasks for which capacity is reserved: as many as are queued and
+// reservedTaskCount returns the number of a tenant's tasks for which capacity is reserved: as many as are queued and
 // can run on this machine at once.
-func (c *machine) scheduledTaskCount(x *tenant) uint64 {
+func (c *machine) reservedTaskCount(x *tenant) uint64 {
 	n := x.maxConcurrent()
 	for k := c.lastResourceIndex(x.terms); k >= resCores && n > 0; k-- {
 		if need := c.resourceNeed(x.terms, k); need > 0 {
@@ -71,9 +71,9 @@ func (c *machine) pessimisticRunTime(t *Terms) time.Duration {
 	case s != nil && s.samples > 0:
 		return s.p90
 	case t.Estimate > 0 && t.Estimate != defaultRunTime: // the home node has measured the run time
-		return min(t.Estimate, maxEstimate)
+		return min(t.Estimate, maxRunTimeSample)
 	}
-	return unknownRunTime
+	return assumedRunTimeIfUnknown
 }
 
 // endsAfter reports whether the task is expected to continue past at. An overdue task is expected to need as much time
@@ -99,7 +99,7 @@ func (c *machine) roomBesideScheduled(t *Terms, k int) (left task.Amount, first 
 		if need == 0 {
 			continue
 		}
-		if n := c.scheduledTaskCount(x); n > 0 {
+		if n := c.reservedTaskCount(x); n > 0 {
 			if first == nil {
 				left, first = c.expectedFreeAt(k, x.startsAt), x
 			}
@@ -144,17 +144,17 @@ func (c *machine) blockingScheduledTenant(t *Terms) *tenant {
 // startScheduled starts the tasks of scheduled jobs that are now due. Resources that they still lack are reserved for
 // them, in the order of the jobs.
 func (c *machine) startScheduled() {
-	c.dueTenants = slices.DeleteFunc(c.dueTenants, func(x *tenant) bool { return x.priorityTasks == 0 || !x.hasPendingTasks() })
+	c.dueTenants = slices.DeleteFunc(c.dueTenants, func(x *tenant) bool { return x.priorityTaskCount == 0 || !x.hasPendingTasks() })
 	var first []*tenant
 	for _, x := range c.dueTenants {
 		if !c.hasStartableTask(x) {
 			continue
 		}
 		x.leaf.SetWant(true)
-		for started := true; started && x.priorityTasks > 0 && x.hasPendingTasks(); {
+		for started := true; started && x.priorityTaskCount > 0 && x.hasPendingTasks(); {
 			started, _ = c.startNextTask(x)
 		}
-		if x.priorityTasks == 0 || !c.hasStartableTask(x) {
+		if x.priorityTaskCount == 0 || !c.hasStartableTask(x) {
 			c.releaseReservations(x)
 			continue
 		}
@@ -183,8 +183,8 @@ func (c *Core) returnBlockedBySchedule() {
 
 // describeScheduled describes the reservation for a tenant's scheduled start, or returns "" if it has none.
 func (c *machine) describeScheduled(x *tenant) string {
-	if x == nil || x.startsAt == 0 || c.scheduledTaskCount(x) == 0 {
+	if x == nil || x.startsAt == 0 || c.reservedTaskCount(x) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("; this node reserves room for %d of them by then", c.scheduledTaskCount(x))
+	return fmt.Sprintf("; this node reserves room for %d of them by then", c.reservedTaskCount(x))
 }

@@ -14,8 +14,8 @@ import (
 // before jobs, and reports its service in grants and acknowledgements so that thieves can compare home nodes
 // (rivals.go). Tasks that a middle lends on need no accounting, because their home node counts them already.
 
-// usageWindow is the time in which past use of cores, and reports of service, decay to 1/e of their value.
-const usageWindow = 4 * time.Second
+// usageDecayTime is the time in which past use of cores, and reports of service, decay to 1/e of their value.
+const usageDecayTime = 4 * time.Second
 
 // reasonServiceAboveLimit is a home node's answer to an offer if its service is not below the offer's limit
 // (Offer.Below).
@@ -38,9 +38,9 @@ type Weight uint32
 func (w Weight) value() float64 { return float64(cmp.Or(w, 1000)) / 1000 }
 
 // decayFactor returns the factor by which a measurement has decayed after d.
-func decayFactor(d time.Duration) float64 { return math.Exp(-float64(d) / float64(usageWindow)) }
+func decayFactor(d time.Duration) float64 { return math.Exp(-float64(d) / float64(usageDecayTime)) }
 
-// A jobUsage records the recent run time of a job's tasks. All three sums decay over usageWindow.
+// A jobUsage records the recent run time of a job's tasks. All three sums decay over usageDecayTime.
 type jobUsage struct {
 	runSeconds     float64       // run time of the tasks that have ended
 	endedTasks     float64       // the number of tasks that have ended
@@ -51,16 +51,16 @@ type jobUsage struct {
 	descendantCores float64 // the cores that the job holds beyond its leases because of spawned tasks (descendants.go)
 	spawnsChildren  bool    // the job's calls have spawned tasks
 
-	account          *tenantAccount // the account of the job's top-level tenant
-	inAccountList    bool           // the job is in tenantAccount.jobsWithCores
-	invitedAtService Service        // the highest service at which the job has invited thieves
+	account              *tenantAccount // the account of the job's top-level tenant
+	inAccountList        bool           // the job is in tenantAccount.jobsWithCores
+	highestInviteService Service        // the highest service at which the job has invited thieves
 }
 
 func (u *jobUsage) decayTo(now time.Duration) {
-	if d := now - u.decayedAt; d > usageWindow/64 {
+	if d := now - u.decayedAt; d > usageDecayTime/64 {
 		f := decayFactor(d)
 		u.runSeconds, u.endedTasks, u.decayedAt = u.runSeconds*f, u.endedTasks*f, now
-		u.elapsedSeconds = u.elapsedSeconds*f + (1-f)*usageWindow.Seconds()
+		u.elapsedSeconds = u.elapsedSeconds*f + (1-f)*usageDecayTime.Seconds()
 	}
 }
 
@@ -74,7 +74,7 @@ func (j *job) recordUsage(ran time.Duration, n uint64) {
 		u.elapsedSeconds, u.decayedAt = 0, j.now
 	}
 	u.decayTo(j.now)
-	u.runSeconds, u.endedTasks, u.lastEndAt = u.runSeconds+min(ran, maxEstimate).Seconds(), u.endedTasks+float64(n), j.now
+	u.runSeconds, u.endedTasks, u.lastEndAt = u.runSeconds+min(ran, maxRunTimeSample).Seconds(), u.endedTasks+float64(n), j.now
 	u.account.cacheStale = true
 }
 

@@ -224,10 +224,10 @@ func TestDistantHomeNodesAreTriedRarely(t *testing.T) {
 	c.thief.updateVictims(c.now, homes)
 	tried := make(map[PeerID]int)
 	for end := c.now + 100*time.Second; c.now < end; c.now += 10 * time.Millisecond {
-		if p, limit := c.thief.furthestBehind(&c.peerSelector, homes[0], encodeService(8)); limit > 0 {
+		if p, limit := c.thief.leastServedHome(&c.peerSelector, homes[0], encodeService(8)); limit > 0 {
 			tried[p]++
 			c.thief.requestSentAt = c.now
-			c.thief.handleDeclined(&c.peerSelector, p, encodeService(8))
+			c.thief.handleServiceLimitDecline(&c.peerSelector, p, encodeService(8))
 		}
 	}
 	if len(tried) != 2 {
@@ -246,7 +246,7 @@ func TestOnlyLargeJobsInviteAcrossRacks(t *testing.T) {
 		j := c.addJob(JobID{c.cfg.ID, 1}, Terms{Kind: task.KindFunc})
 		c.appendTasks(j, tasks)
 		near, far := 0, 0
-		for _, p := range c.catchUpInvitees(j, maxCatchUpInvitations, c.inviteSpread(j)) {
+		for _, p := range c.catchUpInvitees(j, maxCatchUpInvitations, c.inviteePoolSize(j)) {
 			if p < "n20" {
 				near++
 			} else {
@@ -303,7 +303,7 @@ func TestAThiefDividesItsRequestsBetweenEarlierReleases(t *testing.T) {
 		w.know("thief", "small", 1, time.Minute)
 		thief := w.nodes["thief"]
 		for peer, home := range map[PeerID]PeerID{"large": "large", "small": c.homeOfSmall} {
-			thief.thief.recordUnreported(peer, &Grant{Parts: []Part{{Piece: Piece{Job: JobID{Home: home}}}}})
+			thief.thief.recordGrantWithoutService(peer, &Grant{Parts: []Part{{Piece: Piece{Job: JobID{Home: home}}}}})
 		}
 		small := 0
 		for range 100 {

@@ -11,9 +11,9 @@ import (
 // heldQueuePos is the queue position of work that is held for another home node. It comes after all jobs of this node.
 const heldQueuePos = math.MaxUint64
 
-// forMember returns the waiting work of job j, which is interchangeable with the job of s, with the input files that
+// forCohortJob returns the waiting work of job j, which is interchangeable with the job of s, with the input files that
 // peer p lacks.
-func (s taskSource) forMember(j *job, p PeerID) taskSource {
+func (s taskSource) forCohortJob(j *job, p PeerID) taskSource {
 	s.job, s.terms, s.waitingSince, s.queuePos = j, &j.terms, j.submittedAt, j.queuePos
 	if s.tenantService > 0 {
 		s.jobService = j.service()
@@ -26,7 +26,7 @@ func (s taskSource) forMember(j *job, p PeerID) taskSource {
 	return s
 }
 
-// expandCohorts returns a list from surplusFor with an entry for every job in each group of interchangeable jobs
+// expandCohorts returns a list from surplusInOrderFor with an entry for every job in each group of interchangeable jobs
 // (cohort).
 func expandCohorts(list []taskSource, p PeerID) []taskSource {
 	n := len(list)
@@ -35,7 +35,7 @@ func expandCohorts(list []taskSource, p PeerID) []taskSource {
 			list[k].cohort = nil
 			list = slices.Grow(list, len(g.members)-1)
 			for _, j := range g.members[1:] {
-				list = append(list, list[k].forMember(j, p))
+				list = append(list, list[k].forCohortJob(j, p))
 			}
 		}
 	}
@@ -50,7 +50,7 @@ type sourceWalker struct{ *grantBuilder }
 
 func (w sourceWalker) position(s *taskSource) (*cohort, uint64) { return s.cohort, s.queuePos }
 func (w sourceWalker) itemFor(j *job, like *taskSource) taskSource {
-	return like.forMember(j, w.link.peer)
+	return like.forCohortJob(j, w.link.peer)
 }
 
 func (w sourceWalker) compare(a, b *taskSource) int {
@@ -88,11 +88,11 @@ func (w sourceWalker) nextToVisit(g *cohort, k int) int {
 	return next
 }
 
-// A grantStage records how far grantBuilder.addFromSource has got in checking some waiting tasks.
-type grantStage uint8
+// A grantCheckStage records how far grantBuilder.addFromSource has got in checking some waiting tasks.
+type grantCheckStage uint8
 
 const (
-	checkedTerms grantStage = iota // addFromSource checked whether the peer can run such tasks at all
+	checkedTerms grantCheckStage = iota // addFromSource checked whether the peer can run such tasks at all
 	// addFromSource checked whether the offer has room for the tasks, and whether they should move.
 	checkedRoom
 	checkedTasks // addFromSource checked which tasks of the job may go

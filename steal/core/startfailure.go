@@ -28,7 +28,7 @@ type startFailures struct {
 	nextCheckAt    time.Duration // the earliest time of the next recheck, if many tasks have failed to start
 	scanCursor     uint64        // the task index at which tasksForOtherNodes continues
 
-	usesStartExitCodes bool // the job's commands themselves exit with 126 or 127
+	commandsExit126Or127 bool // the job's commands themselves exit with 126 or 127
 	// forceStart is set if a node that has run the job's tasks has handed some back as unstartable, so grants set
 	// Part.Anyway.
 	forceStart      bool
@@ -38,20 +38,20 @@ type startFailures struct {
 	avoidedNodes   []PeerID
 	allNodesFailed bool // no suitable node is left, so the job's remaining tasks may start on any node
 
-	originWaits map[uint64]string // why each task waits for the submitting machine, by task index (origin.go)
+	submitterWaitReasons map[uint64]string // why each task waits for the submitting machine, by task index (origin.go)
 
-	// returnedHomeCount is the number of tasks that had to be rerun on the home node since one last succeeded on a
+	// consecutiveHomeReruns is the number of tasks that had to be rerun on the home node since one last succeeded on a
 	// peer.
-	returnedHomeCount int
+	consecutiveHomeReruns int
 	// stayHomeUntil is the time until which no task is granted, because it would probably have to be rerun at home too.
 	stayHomeUntil time.Duration
 }
 
 // A nodeStartFailure records that a node failed to start tasks of a job.
 type nodeStartFailure struct {
-	node         PeerID
-	firstTask    uint64 // index of the first task that failed
-	hasMoreTasks bool   // another task of the job failed to start on the node too
+	node                  PeerID
+	firstTask             uint64 // index of the first task that failed
+	hasSeveralFailedTasks bool   // another task of the job failed to start on the node too
 }
 
 // A triedTask is a task that failed to start on some node and has no outcome yet.
@@ -67,8 +67,8 @@ type triedTask struct {
 const (
 	// otherNodeTimeout limits how long tasks wait for busy nodes that may be able to run them, as long as none of these
 	// nodes has run a task of the job. A misspelt program name therefore fails soon.
-	otherNodeTimeout = 10 * time.Second
-	maxRepeatedTries = 3
+	otherNodeTimeout         = 10 * time.Second
+	maxRepeatedStartFailures = 3
 	// maxTriedCheckedAtOnce is the most tasks with a failed start that are rechecked after every new failure. If a job
 	// has more, they are rechecked only every triedRecheckInterval.
 	maxTriedCheckedAtOnce   = 64
@@ -96,7 +96,7 @@ func (j *job) recordSuccessfulStart(o *Outcome) {
 	}
 	m.capableNodes[at] = true
 	if len(m.byReason) > 0 {
-		j.recheckPlacement()
+		j.recheckStartFailuresSoon()
 	}
 }
 
@@ -138,22 +138,22 @@ func (c *Core) retryOnOtherNode(j *job, o *Outcome, x *Exception) bool {
 	// The task needs the submitting machine. The home node runs it through that machine, or withholds it until that
 	// machine is reachable.
 	if j.terms.Origin && strings.HasPrefix(x.Reason, AtHome) {
-		if waits := j.withholdForOrigin(x); waits || at == c.cfg.ID {
+		if waits := j.withholdForSubmitter(x); waits || at == c.cfg.ID {
 			return waits
 		}
 	}
 	if isFetchFailure(x.Reason) && (j.paused || c.now < j.fetchGraceUntil) {
 		return true
 	}
-	if x.Reason == "" && (m.usesStartExitCodes || m.capableNodes[at]) {
+	if x.Reason == "" && (m.commandsExit126Or127 || m.capableNodes[at]) {
 		// 126 or 127 is the command's own exit code, and would be the same on other nodes.
-		m.usesStartExitCodes = true
+		m.commandsExit126Or127 = true
 		delete(m.byReason, "")
 		if t := m.triedTasks[x.Index]; t != nil {
 			c.releaseRetainedOutput(t)
 			delete(m.triedTasks, x.Index)
 		}
-		c.recheckPlacement()
+		c.recheckStartFailuresSoon()
 		return false
 	}
 	j.recordStartFailure(at, x.Reason, x.Index)
@@ -175,7 +175,7 @@ func (c *Core) retryOnOtherNode(j *job, o *Outcome, x *Exception) bool {
 	if t.needsHome() && at != c.cfg.ID && c.canRunLocally(&j.terms) {
 		c.serveOffersAt(j.extendStayHome(o.Ran))
 	}
-	if t.repeatCount > maxRepeatedTries || !c.mayStartSomewhere(j, t) {
+	if t.repeatCount > maxRepeatedStartFailures || !c.mayStartSomewhere(j, t) {
 		delete(m.triedTasks, x.Index)
 		return false
 	}
@@ -207,11 +207,11 @@ func (j *job) recordStartFailure(at PeerID, why string, i uint64) {
 	k := slices.IndexFunc(alike, func(l nodeStartFailure) bool { return l.node == at })
 	switch {
 	case k >= 0:
-		alike[k].hasMoreTasks = alike[k].hasMoreTasks || alike[k].firstTask != i
+		alike[k].hasSeveralFailedTasks = alike[k].hasSeveralFailedTasks || alike[k].firstTask != i
 	case len(alike) > 0 || len(m.byReason) < maxFailureReasons:
 		m.byReason[why] = append(alike, nodeStartFailure{node: at, firstTask: i})
 	}
-	j.recheckPlacement()
+	j.recheckStartFailuresSoon()
 }
 
 // incapableNodes returns the nodes that have failed to start a task of the job and have never run one. Failures for
@@ -234,7 +234,7 @@ func (m *startFailures) incapableNodes() (nodes []PeerID) {
 func (m *startFailures) excludedForTried(t *triedTask) []PeerID {
 	nodes := slices.Clone(t.failedNodes)
 	for _, l := range m.byReason[t.lastReason] {
-		if (t.lastReason != "" || l.hasMoreTasks) && !isTaskSpecific(t.lastReason) && !slices.Contains(nodes, l.node) {
+		if (t.lastReason != "" || l.hasSeveralFailedTasks) && !isTaskSpecific(t.lastReason) && !slices.Contains(nodes, l.node) {
 			nodes = append(nodes, l.node)
 		}
 	}
@@ -248,7 +248,7 @@ func (m *startFailures) excludedForTask(i uint64) (nodes []PeerID, anyway bool) 
 		nodes = m.excludedForTried(t)
 		return nodes[:min(len(nodes), maxExcludedNodes)], true
 	}
-	return m.avoidedNodes[:min(len(m.avoidedNodes), maxExcludedNodes)], m.allNodesFailed || m.usesStartExitCodes || m.forceStart
+	return m.avoidedNodes[:min(len(m.avoidedNodes), maxExcludedNodes)], m.allNodesFailed || m.commandsExit126Or127 || m.forceStart
 }
 
 // needsHome reports whether the task can run only on its home node's machine.
@@ -263,7 +263,7 @@ func (m *startFailures) excludesPeer(t *triedTask, p PeerID) bool {
 // could otherwise bar its new tasks from every node for ever.
 func (j *job) reopen() {
 	if j.done && len(j.failures.byReason) > 0 {
-		j.recheckPlacement()
+		j.recheckStartFailuresSoon()
 	}
 	j.done = false
 }

@@ -279,7 +279,7 @@ func TestABacklogOfOutputsStopsNewWork(t *testing.T) {
 	if queued, held, _ := w.nodes["home"].Counts(job); queued != 9 || held != 0 {
 		t.Errorf("%d tasks wait at home, and %d are held", queued, held)
 	}
-	if s := w.nodes["home"].ExplainTask(job, 5); len(s.Refusals) != 1 || s.Refusals[0].Reason != reasonBacklog {
+	if s := w.nodes["home"].ExplainTask(job, 5); len(s.Refusals) != 1 || s.Refusals[0].Reason != reasonOutputBacklog {
 		t.Errorf("the home explains it by %+v", s.Refusals)
 	}
 	w.step("a", Backlog{})
@@ -401,7 +401,7 @@ func TestATaskThatCouldNotStartIsTriedAtABusyNodeSoon(t *testing.T) {
 			t.Error("the busy node hands it back to where it cannot start")
 		}
 		there.holdsByJob[there.jobIDs[0]][0].grantedAt -= rebalanceInterval
-		if w.nodes["node"].rebalance(); len(there.pendingRecalls) > 0 {
+		if w.nodes["node"].recallForIdleCores(); len(there.pendingRecalls) > 0 {
 			t.Error("the busy node is asked for it before it can start there")
 		}
 		if done, failed := s.play("node", 1600*time.Millisecond); done != c.done || failed != c.failed {
@@ -427,7 +427,7 @@ func TestTasksWaitForDevicesInUse(t *testing.T) {
 	} {
 		d := newDownlink("peer")
 		d.epochOpen, d.lastOffer = true, Offer{N: 1, Kinds: []task.Kind{task.KindProc}, Free: c.free}
-		if got := d.hasDevicesInUse(&c.terms); got != c.want {
+		if got := d.isOnlyWaitingForDevices(&c.terms); got != c.want {
 			t.Errorf("%s: busy is %v", c.what, got)
 		}
 	}

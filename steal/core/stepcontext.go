@@ -16,19 +16,19 @@ type stepContext struct {
 	effects    []Effect
 	stats      Stats
 	estimator  runTimeEstimator // run time estimates
-	lag        lagMeter
+	stepDelay  stepDelayMeter
 
-	offerRecheck     recheck // when to answer the pending offers; see serveOffers
-	placementRecheck recheck // when to recheck tasks that wait for another node; see recheckStartFailures
-	// entitlementChecked is set if startEntitled found no tenant waiting for its share, and no task has arrived,
+	offerRecheck        recheck // when to answer the pending offers; see serveOffers
+	startFailureRecheck recheck // when to recheck tasks that wait for another node; see recheckStartFailures
+	// noEntitledTenantWaits is set if oversubscribeForEntitled found no tenant waiting for its share, and no task has arrived,
 	// started or ended since.
-	entitlementChecked bool
+	noEntitledTenantWaits bool
 }
 
 func newStepContext(cfg Config, now time.Duration) *stepContext {
 	m := &stepContext{cfg: cfg, now: now, nextTickAt: now, rng: rand.New(rand.NewPCG(cfg.Seed, cfg.Incarnation))}
 	m.estimator.init()
-	m.offerRecheck.dueAt, m.placementRecheck.dueAt = never, never
+	m.offerRecheck.dueAt, m.startFailureRecheck.dueAt = never, never
 	return m
 }
 
@@ -45,13 +45,13 @@ func (c *stepContext) serveOffersSoon() { c.offerRecheck.inThisStep = true }
 // serveOffersAt schedules the pending offers to be answered at the given time, when some obstacle to a grant expires.
 func (c *stepContext) serveOffersAt(at time.Duration) { c.scheduleRecheck(&c.offerRecheck, at) }
 
-// recheckPlacement schedules a check, in this step, of the tasks that wait for another node. It is called when a
+// recheckStartFailuresSoon schedules a check, in this step, of the tasks that wait for another node. It is called when a
 // suitable node may have appeared or disappeared.
-func (c *stepContext) recheckPlacement() { c.placementRecheck.inThisStep = true }
+func (c *stepContext) recheckStartFailuresSoon() { c.startFailureRecheck.inThisStep = true }
 
-// recheckPlacementAt is like recheckPlacement, but schedules the check for the given time.
-func (c *stepContext) recheckPlacementAt(at time.Duration) {
-	c.scheduleRecheck(&c.placementRecheck, at)
+// recheckStartFailuresAt is like recheckStartFailuresSoon, but schedules the check for the given time.
+func (c *stepContext) recheckStartFailuresAt(at time.Duration) {
+	c.scheduleRecheck(&c.startFailureRecheck, at)
 }
 
 func (c *stepContext) scheduleRecheck(a *recheck, at time.Duration) {
@@ -61,7 +61,7 @@ func (c *stepContext) scheduleRecheck(a *recheck, at time.Duration) {
 
 // recheckEntitlement makes the machine check again for tenants that wait for their share. It is called when a task
 // arrives, becomes able to start, or ends.
-func (c *stepContext) recheckEntitlement() { c.entitlementChecked = false }
+func (c *stepContext) recheckEntitlement() { c.noEntitledTenantWaits = false }
 
 // consumeRecheck reports whether the check a is due in this step, and clears the request if so.
 func (c *stepContext) consumeRecheck(a *recheck) bool {

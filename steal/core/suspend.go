@@ -31,12 +31,12 @@ const (
 	// maxSuspendTime is how long a suspended command waits for its home node, keeping all its memory. It is long enough
 	// for a home node that is switched off overnight.
 	maxSuspendTime = 24 * time.Hour
-	// probeInterval is the interval between checks of whether a silent home node's process has ended. Several checks
+	// silentHomeProbeInterval is the interval between checks of whether a silent home node's process has ended. Several checks
 	// fit into one lease.
-	probeInterval = 2 * time.Second
-	// suspendLane is the number of the lease (lane) on an uplink that covers commands which can be suspended. It
+	silentHomeProbeInterval = 2 * time.Second
+	// suspendableLaneNumber is the number of the lease (lane) on an uplink that covers commands which can be suspended. It
 	// expires no earlier than lane 0, the lease on the grantor's own jobs. No grantor uses this number.
-	suspendLane = math.MaxUint32
+	suspendableLaneNumber = math.MaxUint32
 )
 
 // suspendsOnExpiry reports whether the commands of a job held from u are suspended instead of killed when their lease
@@ -48,7 +48,7 @@ func (u *uplink) suspendsOnExpiry(h *heldJob) bool {
 // laneNumberOf returns the number of the lease on this uplink (lane) to which a granted part belongs.
 func (u *uplink) laneNumberOf(p *Part) uint32 {
 	if p.Lane == 0 && p.Terms.Sleep && p.Terms.needsFencing() && p.Job.Home == u.peer {
-		return suspendLane
+		return suspendableLaneNumber
 	}
 	return p.Lane
 }
@@ -56,12 +56,12 @@ func (u *uplink) laneNumberOf(p *Part) uint32 {
 // probeHomeIfDue probes an unresponsive home node while the lease on its suspendable commands is valid and covers
 // unfinished tasks.
 func (u *uplink) probeHomeIfDue() {
-	l := u.lanes[suspendLane]
+	l := u.lanes[suspendableLaneNumber]
 	if l == nil || u.state == linkOpen || !l.isValidAt(u.now) || !u.hasLiveSlotsOnLane(l) {
 		return
 	}
 	if u.now >= u.probeAt {
-		u.probeAt = u.now + probeInterval
+		u.probeAt = u.now + silentHomeProbeInterval
 		u.emit(Probe{u.peer})
 	}
 	u.wakeAt(u.probeAt)
@@ -77,7 +77,7 @@ func (u *uplink) hasLiveSlotsOnLane(l *leaseLane) bool {
 // handleHomeDown extends the lease on the suspendable commands of a home node that a probe has found not to be running.
 func (c *Core) handleHomeDown(ev Down) {
 	if u := c.uplinks[ev.Peer]; u != nil {
-		if l := u.lanes[suspendLane]; l != nil && ev.Since < l.expiresAt {
+		if l := u.lanes[suspendableLaneNumber]; l != nil && ev.Since < l.expiresAt {
 			u.extendLane(l, ev.Since+HolderTTL)
 		}
 	}
@@ -95,7 +95,7 @@ func (u *uplink) endLane(l *leaseLane) {
 // lendSuspendedCores makes the cores of the suspendable commands under lease l count as free if on is set, and as used
 // otherwise. It ignores other leases.
 func (u *uplink) lendSuspendedCores(l *leaseLane, on bool) {
-	if l.leashKey == 0 || l != u.lanes[suspendLane] {
+	if l.leashKey == 0 || l != u.lanes[suspendableLaneNumber] {
 		return
 	}
 	for _, h := range u.jobList {

@@ -161,7 +161,7 @@ func (c *machine) dispatch() {
 	c.startOnFreeCores()
 	c.thawOnIdleCores()
 	c.provider.startBeyondCores()
-	c.startEntitled()
+	c.oversubscribeForEntitled()
 	c.preemptForResources()
 }
 
@@ -243,15 +243,15 @@ func (c *machine) chargeRun(r *activeRun, p Piece, t *Terms) {
 	cost := time.Duration(float64(expected) * r.costPerSecond)
 	c.chargedTenant.leaf.SetUsual(cost)
 	c.chargedTenant.resetWaitTimes(c)
-	c.chargedTenant.priorityTasks -= min(c.chargedTenant.priorityTasks, p.Len())
+	c.chargedTenant.priorityTaskCount -= min(c.chargedTenant.priorityTaskCount, p.Len())
 	r.tenant = c.chargedTenant
 	// Usually the least served tenant, but a spawned task may go early.
-	r.fairTurn = c.tenants.queue.TakeFor(c.chargedTenant.leaf)
+	r.advanceCharge = c.tenants.queue.TakeFor(c.chargedTenant.leaf)
 }
 
 // resetWaitTimes resets the tenant's waiting times when one of its tasks starts.
 func (x *tenant) resetWaitTimes(c *machine) {
-	if x.waitingSince, x.entitledSince = 0, 0; !c.oversub.active {
+	if x.waitingSince, x.entitledSince = 0, 0; !c.oversub.allowedForCurrentStart {
 		x.oversubscribeUntil = 0
 	}
 }
@@ -259,23 +259,23 @@ func (x *tenant) resetWaitTimes(c *machine) {
 // settleCharge replaces the estimate that a tenant was charged for a piece with the actual cost. ran is the piece's
 // total run time, including the time before any freeze.
 func (c *machine) settleCharge(r *activeRun, ran time.Duration) {
-	if r.fairTurn.Job != nil {
-		c.tenants.queue.Settle(r.fairTurn, r.turnCost(ran))
-		r.fairTurn, r.chargedTime = fair.Turn{}, ran
+	if r.advanceCharge.Job != nil {
+		c.tenants.queue.Settle(r.advanceCharge, r.chargeSinceStartOrThaw(ran))
+		r.advanceCharge, r.chargedTime = fair.Turn{}, ran
 		r.tenant.lastRunStart, r.tenant.lastRunTime = r.startedAt, ran
 		c.allowReplacementRun(r.tenant)
 	}
 }
 
-// turnCost returns the tenant's charge for the time since the piece started or was last thawed, given its total run
+// chargeSinceStartOrThaw returns the tenant's charge for the time since the piece started or was last thawed, given its total run
 // time.
-func (r *activeRun) turnCost(ran time.Duration) time.Duration {
+func (r *activeRun) chargeSinceStartOrThaw(ran time.Duration) time.Duration {
 	return time.Duration(float64(max(0, ran-r.chargedTime)) * r.costPerSecond)
 }
 
-// updateDemand stops a tenant from competing for a share once it has no waiting tasks, because it would otherwise
+// clearDemandIfNoTasks stops a tenant from competing for a share once it has no waiting tasks, because it would otherwise
 // reduce the shares of other tenants. x may be nil.
-func (x *tenant) updateDemand() {
+func (x *tenant) clearDemandIfNoTasks() {
 	if x != nil && x.leaf.Want() && !x.hasTasks() {
 		x.leaf.SetWant(false)
 	}

@@ -127,7 +127,7 @@ func TestWideTasksPayForTheirCores(t *testing.T) {
 	w.step("node", Tick{})
 	w.submit("node", 1, Terms{Estimate: time.Second, Needs: task.Resources{Cores: 3 * task.One}})
 	node := w.nodes["node"]
-	if paid := node.runs[w.runs["node"][0].Piece].fairTurn.Paid(); paid != 3*time.Second {
+	if paid := node.runs[w.runs["node"][0].Piece].advanceCharge.Paid(); paid != 3*time.Second {
 		t.Errorf("three cores for a second cost %v in advance", paid)
 	}
 	w.done("node", 100*time.Millisecond)

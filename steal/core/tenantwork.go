@@ -50,7 +50,7 @@ func (w *localWork) maxConcurrent() uint64 {
 
 func (w *localWork) pendingStartAsks() int   { return 0 }
 func (w *localWork) hasAllowedSuspect() bool { return false }
-func (w *localWork) onReserve()              { w.job.leaveCohort() }
+func (w *localWork) beforeReserve()          { w.job.leaveCohort() }
 
 // heldWork is the tenantWork of the tasks of one job that are held from one grantor.
 type heldWork struct {
@@ -64,7 +64,7 @@ func (w *heldWork) hasPendingTasks() bool   { return w.held.hasUnstarted() }
 func (w *heldWork) maxConcurrent() uint64   { return 0 }
 func (w *heldWork) startNext() bool         { return w.core.startHeld(w.uplink, w.held) }
 func (w *heldWork) isBlockedOnRoom() bool   { return w.held.hasUnstarted() }
-func (w *heldWork) onReserve()              {}
+func (w *heldWork) beforeReserve()          {}
 func (w *heldWork) pendingStartAsks() int   { return w.held.pendingStartAsks }
 func (w *heldWork) hasAllowedSuspect() bool { return w.held.hasAllowedSuspect() }
 
@@ -85,7 +85,7 @@ func (c *holder) waitingHeldTenants() (all []*tenant) {
 	for _, u := range c.activeUplinks {
 		for _, h := range u.jobList {
 			if !h.hasUnstarted() {
-				h.tenant.updateDemand()
+				h.tenant.clearDemandIfNoTasks()
 			} else if h.tenant != nil {
 				all = append(all, h.tenant)
 			}
@@ -94,11 +94,11 @@ func (c *holder) waitingHeldTenants() (all []*tenant) {
 	return all
 }
 
-// callOverdueDelay is how long a held call waits before it may start out of turn. Calls that were fetched ahead
+// outOfTurnCallDelay is how long a held call waits before it may start out of turn. Calls that were fetched ahead
 // normally start sooner.
-const callOverdueDelay = 3 * prefetchHorizon
+const outOfTurnCallDelay = 3 * prefetchHorizon
 
-// startOwedCall starts a call of another home node out of turn, if it has waited for callOverdueDelay and its job is
+// startOwedCall starts a call of another home node out of turn, if it has waited for outOfTurnCallDelay and its job is
 // owed a core. The tenant tree charges a long task when it ends, even for time in which no other tenant wanted the
 // core, so a tenant can be far in debt. A command would then oversubscribe the cores (oversubscribe.go), but a call
 // needs a free worker. Its home node cannot help either, because it counts the waiting call as served.
@@ -107,7 +107,7 @@ func (c *Core) startOwedCall() bool {
 		for _, h := range u.jobList {
 			overdue := false
 			for _, next := range h.unstartedSlots() {
-				overdue = c.now-next.receivedAt >= callOverdueDelay
+				overdue = c.now-next.receivedAt >= outOfTurnCallDelay
 				break
 			}
 			if overdue && h.terms.Kind == task.KindFunc && c.isOwedRun(h.tenant) {
@@ -125,9 +125,9 @@ func (c *Core) wakeJob(j *job) {
 	if !j.inQueueList {
 		j.reclaim.beginWait(c.now)
 		c.enqueue(j)
-		j.needsInviteRound, c.inviter.hasNewJobs, c.inviter.newestJob = true, true, j
+		j.needsInviteRound, c.inviter.hasNewJobs, c.inviter.lastExtendedJob = true, true, j
 	}
-	c.inviter.noteDirected(c, j)
+	c.inviter.noteSingleTargetJob(c, j)
 	j.markActive()
 	c.tenantForJob(j).markWantsCore()
 	c.recheckEntitlement()

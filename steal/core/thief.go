@@ -21,15 +21,15 @@ type thief struct {
 	lastVictim      PeerID // the peer that last granted a steal request
 	lastStealSource PeerID // the workSource of the last steal request that was granted
 	// lastStealDepth is the number of leases between the home node and the tasks that were stolen last.
-	lastStealDepth uint8
-	lastStealAt    time.Duration // when the last steal request was granted
-	currentHome    PeerID        // the home node that granted tasks last
+	lastStealDepth   uint8
+	lastStealAt      time.Duration // when the last steal request was granted
+	lastGrantingHome PeerID        // the home node that granted tasks last
 	// serviceLimit is the service limit (Offer.Below) of the offer that is pending or was just declined.
 	serviceLimit           Service
 	nextUnderservedOfferAt time.Duration // offerToUnderserved does nothing before this time
 	lastStrangerOfferAt    time.Duration // when a distant home node of unknown service last got an offer; 0 if none did
-	conditionalMisses      int           // the number of consecutive offers with a service limit that found no work
-	switchedHomeUntil      time.Duration // the time until which the thief counts as having switched home nodes recently
+	serviceLimitMisses     int           // the number of consecutive offers with a service limit that found no work
+	recentHomeSwitchUntil  time.Duration // the time until which the thief counts as having switched home nodes recently
 	requestSentAt          time.Duration
 	nextStealAt            time.Duration
 	failedTries            int
@@ -93,7 +93,7 @@ func (c *Core) roomForTasks() int {
 		if room -= int(tasks); room < -c.cores*maxPrefetchPerCore {
 			return 0
 		}
-		followers += tasks * (j.representedJobs() - 1)
+		followers += tasks * (j.representedJobCount() - 1)
 	}
 	room -= int(min(followers, 1<<30))
 	room = min(room, c.coresAllowedForPeers().Ceil())
@@ -160,7 +160,7 @@ func (c *Core) seekWork() {
 	} else if t.hasRoomSince == never {
 		t.hasRoomSince = c.now
 	}
-	if freed := c.takeFreedFlag(); t.lifelineOffer != 0 && (t.lifelineOfferBusy && c.freeCores() > 0 || freed) {
+	if freed := c.takeNamedResourceFreed(); t.lifelineOffer != 0 && (t.lifelineOfferBusy && c.freeCores() > 0 || freed) {
 		// Renew the offer. It still says that no core or device is free, so a victim with little work would not answer
 		// it.
 		t.withdrawLifelineOffers(c)
@@ -175,22 +175,22 @@ func (c *Core) seekWork() {
 	}
 	if p, source, ok := c.chooseVictim(c.hasGrantedTo); ok && t.failedTries < maxStealTries {
 		p, t.serviceLimit = t.fairVictim(&c.peerSelector, p)
-		t.consumeInvitation(source)
+		t.clearInviterPriority(source)
 		t.workSource, t.currentVictim, t.requestSentAt = source, p, c.now
 		c.offerTo(t.currentVictim, false)
 		c.wakeAt(c.now + stealTimeout)
 		return
 	}
-	t.failedTries, t.serviceLimit, t.conditionalMisses = 0, 0, 0
+	t.failedTries, t.serviceLimit, t.serviceLimitMisses = 0, 0, 0
 	t.nextStealAt = c.now + c.jitter(time.Second)
-	if t.knowsVictims() || c.lagAllowance() > 0 {
+	if t.knowsVictims() || c.extraAnswerTimeout() > 0 {
 		c.wakeAt(t.nextStealAt)
 	}
 	if kept.tasks > 0 {
 		c.serveOffersSoon() // tell the peers with deferred offers that there is no work
 		c.wakeAt(c.now)
 	}
-	if t.lifelineOffer == 0 && room > 0 && c.lagAllowance() == 0 {
+	if t.lifelineOffer == 0 && room > 0 && c.extraAnswerTimeout() == 0 {
 		c.placeLifelineOffers()
 	}
 	if c.freeCores() > 0 {
@@ -277,7 +277,7 @@ func (t *thief) recordFailedSteal(c *Core, p PeerID, reason string) {
 	c.steals.recordFailure(p, c.cluster.levelOf(p), reason)
 	t.backOff(c, p, reason)
 	if t.serviceLimit > 0 {
-		t.handleMissed(&c.peerSelector, p, reason)
+		t.handleServiceLimitMiss(&c.peerSelector, p, reason)
 		return
 	}
 	t.currentVictim = ""
@@ -285,8 +285,8 @@ func (t *thief) recordFailedSteal(c *Core, p PeerID, reason string) {
 	if c.isLargeCluster() {
 		c.serveOffersSoon() // answer the offers that were deferred for this request
 	}
-	if t.nextStealAt = c.now; c.lagAllowance() > 0 {
-		t.nextStealAt += c.jitter(c.lagAllowance() / 2)
+	if t.nextStealAt = c.now; c.extraAnswerTimeout() > 0 {
+		t.nextStealAt += c.jitter(c.extraAnswerTimeout() / 2)
 	}
 	c.wakeAt(t.nextStealAt)
 }
@@ -308,7 +308,7 @@ func (t *thief) handleOfferGranted(c *Core, u *uplink, n uint64, parts []Part, r
 	t.recordLastVictim(u.peer, c.now, parts)
 	if t.currentVictim == u.peer {
 		c.observeStealLatency(c.cluster.levelOf(u.peer), c.now-t.requestSentAt)
-		t.currentVictim, t.serviceLimit, t.conditionalMisses = "", 0, 0
+		t.currentVictim, t.serviceLimit, t.serviceLimitMisses = "", 0, 0
 	}
 	t.failedTries, t.nextStealAt = 0, c.now
 	t.backoffs = slices.DeleteFunc(t.backoffs, func(s peerBackoff) bool { return s.peer == u.peer })
@@ -325,7 +325,7 @@ func (t *thief) handleNoWork(c *Core, u *uplink, m *NoWork) {
 	t.restoreLifelineOffer(c, u)
 	if m.Reason == reasonServiceAboveLimit && t.currentVictim == u.peer {
 		t.recordWeight(u.peer, m.Weight)
-		t.handleDeclined(&c.peerSelector, u.peer, m.Service)
+		t.handleServiceLimitDecline(&c.peerSelector, u.peer, m.Service)
 		return
 	}
 	t.addSuggestedVictims(c, m.Ask)
@@ -358,7 +358,7 @@ func (c *Core) checkStealTimeout() {
 	if t.currentVictim == "" {
 		return
 	}
-	if at := t.requestSentAt + stealTimeout + c.lagAllowance(); c.now < at {
+	if at := t.requestSentAt + stealTimeout + c.extraAnswerTimeout(); c.now < at {
 		c.wakeAt(at)
 		return
 	}

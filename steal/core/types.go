@@ -176,8 +176,8 @@ const (
 	// outcomeRetention is how long a holder keeps outcomes of durable jobs for an unreachable home node. Their number
 	// is limited to the tasks that the home node had granted at one time.
 	outcomeRetention = 7 * 24 * time.Hour
-	// freezeThreshold is how late a step may be before the node assumes that it was frozen.
-	freezeThreshold = LeaseTTL / 4
+	// processStallThreshold is how late a step may be before the node assumes that it was frozen.
+	processStallThreshold = LeaseTTL / 4
 	// maxLeaseDepth limits how many times in a row a task may be granted from node to node.
 	maxLeaseDepth = 4
 	// maxClaimsPerFrame limits the pieces that a holder lists in one frame. At about 100 bytes each, they stay below 64

@@ -38,7 +38,7 @@ type uplink struct {
 	rtt                 time.Duration // smoothed round-trip time of heartbeats
 	lastAckAt           time.Duration // when the peer last acknowledged anything
 	abandoned           bool          // this node gave up on the peer, but retains its durable jobs' started tasks
-	sendFullSet         bool          // the next heartbeat lists all held pieces
+	mustListAllClaims   bool          // the next heartbeat lists all held pieces
 	// nextResendAt is the earliest time at which outcomes are resent, since the home node's disk may be slow or full.
 	nextResendAt  time.Duration
 	resendBackoff time.Duration // the current delay between resends of outcomes; Recorded resets it to 0
@@ -61,8 +61,8 @@ type uplink struct {
 	victimInfoRenewedAt time.Duration // when the record of the peer's surplus work was last kept from expiring
 	pendingProofs       []JobID       // the jobs for which this node is proving that it sees their directory
 
-	services []JobService // the service of each job that is charged for held tasks, from the last Ack
-	reclaim  reclaimLink
+	jobServices []JobService // the service of each job that is charged for held tasks, from the last Ack
+	reclaim     reclaimOfferState
 
 	core         *Core
 	dirty        bool // a report waits to be sent; see core.dirtyUplinks
@@ -79,7 +79,7 @@ func (c *Core) uplinkTo(p PeerID) *uplink {
 	u := c.uplinks[p]
 	if u == nil {
 		c.pruneIdleLinks()
-		u = &uplink{stepContext: c.stepContext, peer: p, session: c.minNewStamp.session, epoch: c.minNewStamp.epoch, lanes: make(map[uint32]*leaseLane), jobs: make(map[JobID]*heldJob), lastAckAt: c.now, redialBackoff: minRedialDelay, lastUsedAt: c.now, core: c, expiryCheckAt: never}
+		u = &uplink{stepContext: c.stepContext, peer: p, session: c.minNewUplinkEpoch.session, epoch: c.minNewUplinkEpoch.epoch, lanes: make(map[uint32]*leaseLane), jobs: make(map[JobID]*heldJob), lastAckAt: c.now, redialBackoff: minRedialDelay, lastUsedAt: c.now, core: c, expiryCheckAt: never}
 		c.uplinks[p] = u
 	}
 	if !u.inActiveList {
@@ -96,7 +96,7 @@ func (u *uplink) dial() {
 	u.state = linkHelloSent
 	u.controlSeq, u.dataSeq, u.lastReceivedSeq, u.lastAppliedGrant, u.heartbeatCount = 0, 0, 0, 0, 0
 	u.unackedHeartbeats = append(u.unackedHeartbeats[:0], sentHeartbeat{0, u.now})
-	u.ackedInEpoch, u.sendFullSet, u.pendingProofs = false, false, nil
+	u.ackedInEpoch, u.mustListAllClaims, u.pendingProofs = false, false, nil
 	u.nextHeartbeatAt = u.now + BeatEvery
 	u.emit(Open{u.peer, u.epoch})
 	claims := u.claims()
@@ -175,7 +175,7 @@ func (c *Core) handleBrokenLink(ev Broken) {
 	if d := c.downlinks[ev.Peer]; d != nil && d.epoch == ev.Epoch {
 		d.disconnected = true // no grants until the peer's next Hello
 		d.offers = nil
-		c.recheckPlacement()
+		c.recheckStartFailuresSoon()
 	}
 }
 
@@ -257,10 +257,10 @@ func (u *uplink) sendHeartbeat() {
 	}
 	u.nextHeartbeatAt = u.now + every
 	u.unackedHeartbeats = append(u.unackedHeartbeats, sentHeartbeat{u.heartbeatCount, u.now})
-	b := Beat{N: u.heartbeatCount, Applied: u.lastAppliedGrant, Digest: u.digest(), Full: u.sendFullSet, Descendants: u.core.descendants.reportsFor(u)}
+	b := Beat{N: u.heartbeatCount, Applied: u.lastAppliedGrant, Digest: u.heldPiecesChecksum(), Full: u.mustListAllClaims, Descendants: u.core.descendants.reportsFor(u)}
 	var rest []Claim
-	if u.shouldResend() || u.sendFullSet {
-		b.Full, u.sendFullSet = true, false
+	if u.shouldResend() || u.mustListAllClaims {
+		b.Full, u.mustListAllClaims = true, false
 		b.Claims, rest = splitClaimPage(u.claims())
 		b.More = len(rest) > 0
 		u.resendOutcomes()
@@ -269,8 +269,8 @@ func (u *uplink) sendHeartbeat() {
 	u.sendClaimPages(rest)
 }
 
-// advanceHeartbeat moves the next heartbeat forward when an idle channel begins to hold tasks.
-func (u *uplink) advanceHeartbeat() {
+// bringHeartbeatForward moves the next heartbeat forward when an idle channel begins to hold tasks.
+func (u *uplink) bringHeartbeatForward() {
 	last := u.ackedBeatSentAt
 	if n := len(u.unackedHeartbeats); n > 0 {
 		last = u.unackedHeartbeats[n-1].sentAt
@@ -281,7 +281,7 @@ func (u *uplink) advanceHeartbeat() {
 // shouldResend reports whether this heartbeat should resend the reports of ended pieces. They are first resent after a
 // whole heartbeat interval without acknowledgement, and then with exponential backoff.
 func (u *uplink) shouldResend() bool {
-	if !u.checkOverdueAcks() || u.now < u.nextResendAt {
+	if !u.checkAndMarkUnackedReports() || u.now < u.nextResendAt {
 		return false
 	}
 	u.resendBackoff = min(max(BeatEvery, 2*u.resendBackoff), maxResendInterval)
@@ -289,9 +289,9 @@ func (u *uplink) shouldResend() bool {
 	return true
 }
 
-// checkOverdueAcks reports whether the report of an ended piece has been unacknowledged since the previous call, and
+// checkAndMarkUnackedReports reports whether the report of an ended piece has been unacknowledged since the previous call, and
 // marks all current reports for the next call. Streams lose nothing, but peers may.
-func (u *uplink) checkOverdueAcks() (late bool) {
+func (u *uplink) checkAndMarkUnackedReports() (late bool) {
 	for _, h := range u.jobList {
 		for k := range h.slots {
 			if q := &h.slots[k]; !q.isLive() {
@@ -325,21 +325,21 @@ func (u *uplink) claims() (all []Claim) {
 	return all
 }
 
-// digest returns a checksum of the held pieces that have no reported end. It does not depend on their order or on how
+// heldPiecesChecksum returns a checksum of the held pieces that have no reported end. It does not depend on their order or on how
 // spans are split, so both sides compute the same value.
-func (u *uplink) digest() (d uint64) {
+func (u *uplink) heldPiecesChecksum() (d uint64) {
 	for _, h := range u.jobList {
 		for k := range h.slots {
 			if q := &h.slots[k]; q.isLive() {
-				d += pieceDigest(h.pieceOf(q))
+				d += pieceChecksum(h.pieceOf(q))
 			}
 		}
 	}
 	return d
 }
 
-// pieceDigest returns the checksum of a piece. The checksums of adjacent pieces add up to the checksum of their union.
-func pieceDigest(p Piece) uint64 {
+// pieceChecksum returns the checksum of a piece. The checksums of adjacent pieces add up to the checksum of their union.
+func pieceChecksum(p Piece) uint64 {
 	h := mixHash(p.Job.Seq ^ mixHash(p.Attempt.Incarnation^mixHash(uint64(p.Attempt.N))))
 	for _, b := range []byte(p.Job.Home) {
 		h = mixHash(h ^ uint64(b))
@@ -449,7 +449,7 @@ func (c *Core) handleGrantorFrame(from PeerID, f *Frame) {
 		u.allowStart(m.Piece)
 	case Recall:
 		for _, p := range m.Pieces {
-			c.recallHeld(u, p)
+			c.handleRecall(u, p)
 		}
 		u.pruneEmptyJobs()
 	case Refused:

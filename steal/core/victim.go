@@ -56,7 +56,7 @@ func (c *Core) grantForOffer(d *downlink, o *pendingOffer) (why string, rest tim
 	if back := c.returnSurplusToGrantor(d.peer, o); back != "" {
 		return back, 0, false
 	}
-	sources, surplus, stays := c.surplusFor(d.peer)
+	sources, surplus, stays := c.surplusInOrderFor(d.peer)
 	if o.Below == 0 && hasCompetingJobs(sources) && slices.ContainsFunc(sources, func(s taskSource) bool { return !s.job.competesForShare() }) {
 		// Every other job affects the position of a job that does not compete for a share.
 		sources = expandCohorts(sources, d.peer)
@@ -71,7 +71,7 @@ func (c *Core) grantForOffer(d *downlink, o *pendingOffer) (why string, rest tim
 	}
 	offer := o.Offer
 	offer.Free = slices.Clone(o.Free)
-	s := grantBuilder{core: c, link: d, offer: &offer, offeredAt: o.receivedAt, localQueueDelay: surplus / time.Duration(max(1, c.cores)), localWork: stays, workBudget: max(0, min(half, o.Time)), remainingTasks: uint64(o.Tasks), refusalReason: reasonNoSurplus}
+	s := grantBuilder{core: c, link: d, offer: &offer, offeredAt: o.receivedAt, localQueueDelay: surplus / time.Duration(max(1, c.cores)), ungrantedLocalWork: stays, workBudget: max(0, min(half, o.Time)), remainingTasks: uint64(o.Tasks), refusalReason: reasonNoSurplus}
 	walkCohorts(sources, sourceWalker{&s})
 	if len(s.parts) == 0 && o.lowestRefusedService > 0 && s.refusalReason != reasonProofPending && s.refusalReason != reasonFilesUnreported {
 		// The peer cannot run the jobs below its service limit, and may run the remaining jobs later.
@@ -86,10 +86,12 @@ func (c *Core) grantForOffer(d *downlink, o *pendingOffer) (why string, rest tim
 
 // surplus returns the waiting tasks that peers may steal, their estimated total run time, and the part of that time
 // which could also run on this node. The list has only the first of each group of interchangeable jobs (cohort).
-func (c *Core) surplus() (list []taskSource, sum, stays time.Duration) { return c.surplusFor("") }
+func (c *Core) surplus() (list []taskSource, sum, stays time.Duration) {
+	return c.surplusInOrderFor("")
+}
 
-// surplusFor is like surplus, but lists the tasks of each job in the order in which peer p should get them.
-func (c *Core) surplusFor(p PeerID) (list []taskSource, sum, stays time.Duration) {
+// surplusInOrderFor is like surplus, but lists the tasks of each job in the order in which peer p should get them.
+func (c *Core) surplusInOrderFor(p PeerID) (list []taskSource, sum, stays time.Duration) {
 	count := func(s *taskSource, n uint64) {
 		if s.terms.Where.Local {
 			return // these tasks cannot move; they are listed only so that the refusal is counted
@@ -97,11 +99,11 @@ func (c *Core) surplusFor(p PeerID) (list []taskSource, sum, stays time.Duration
 		work := c.estimator.totalRunTime(s.terms, n)
 		if s.cohort != nil {
 			jobs := time.Duration(len(s.cohort.members))
-			work = min(work, maxWorkEstimate/jobs+1) * jobs
+			work = min(work, maxTotalRunTime/jobs+1) * jobs
 		}
-		sum = min(sum+work, maxWorkEstimate)
+		sum = min(sum+work, maxTotalRunTime)
 		if s.canRunLocally {
-			stays = min(stays+work, maxWorkEstimate)
+			stays = min(stays+work, maxTotalRunTime)
 		}
 	}
 	c.jobsNeedingOtherNodes = slices.DeleteFunc(c.jobsNeedingOtherNodes, func(j *job) bool { return j.needsOtherNode.Len() == 0 })
@@ -181,23 +183,23 @@ func (c *Core) returnSurplusToGrantor(p PeerID, o *pendingOffer) (why string) {
 
 // A grantBuilder collects the parts of the grant that answers one offer.
 type grantBuilder struct {
-	core            *Core
-	link            *downlink
-	offer           *Offer
-	workBudget      time.Duration
-	grantedWork     time.Duration
-	remainingTasks  uint64
-	localQueueDelay time.Duration // time until all waiting tasks would have started locally
-	offeredAt       time.Duration // when the offer arrived
-	localWork       time.Duration // work that could start locally and has not been granted
-	// coreLimitedTasks is the number of granted tasks of jobs for which the thief gets only one task per free core.
-	coreLimitedTasks uint64
-	hasSuspect       bool // the grant has a task that may have crashed a node, which must be granted alone
-	parts            []Part
-	holds            []hold
-	refusalReason    string
+	core               *Core
+	link               *downlink
+	offer              *Offer
+	workBudget         time.Duration
+	grantedWork        time.Duration
+	remainingTasks     uint64
+	localQueueDelay    time.Duration // time until all waiting tasks would have started locally
+	offeredAt          time.Duration // when the offer arrived
+	ungrantedLocalWork time.Duration // work that could start locally and has not been granted
+	// noPrefetchTaskCount is the number of granted tasks of jobs for which the thief gets only one task per free core.
+	noPrefetchTaskCount uint64
+	hasSuspect          bool // the grant has a task that may have crashed a node, which must be granted alone
+	parts               []Part
+	holds               []hold
+	refusalReason       string
 
-	lastStage grantStage // how far the last call of addFromSource got
+	lastStage grantCheckStage // how far the last call of addFromSource got
 }
 
 // isFull reports whether the grant has reached any of its limits.
@@ -265,10 +267,10 @@ func (s *grantBuilder) addFromSource(src *taskSource) {
 	for at := src.span.Lo; at < src.span.Hi && !s.isFull(); {
 		n := max(1, min(uint64((s.workBudget-s.grantedWork)/e), s.remainingTasks))
 		if blind {
-			if s.coreLimitedTasks >= uint64(max(1, s.offer.Cores)) {
+			if s.noPrefetchTaskCount >= uint64(max(1, s.offer.Cores)) {
 				return
 			}
-			n = min(n, uint64(max(1, s.offer.Cores))-s.coreLimitedTasks)
+			n = min(n, uint64(max(1, s.offer.Cores))-s.noPrefetchTaskCount)
 		}
 		if src.job != nil {
 			if n = min(n, s.core.allowedByClusterLimits(src.job)); n == 0 {
@@ -295,7 +297,7 @@ func (s *grantBuilder) addFromSource(src *taskSource) {
 		at = part.Hi
 		suspect := false
 		if src.job != nil {
-			clean := src.job.uniformPrefix(part)
+			clean := src.job.singlePiecePrefix(part)
 			if suspect = clean.Len() == 0; suspect {
 				if at = part.Lo + 1; len(s.parts) > 0 {
 					continue
@@ -328,12 +330,12 @@ func (s *grantBuilder) addFromSource(src *taskSource) {
 		s.addPart(src, part, suspect)
 		s.grantedWork += e * time.Duration(part.Len())
 		if src.canRunLocally {
-			s.localWork -= e * time.Duration(part.Len())
+			s.ungrantedLocalWork -= e * time.Duration(part.Len())
 		}
 		s.remainingTasks -= min(s.remainingTasks, part.Len())
 		s.offer.subtractResources(src.terms, part.Len())
 		if blind {
-			s.coreLimitedTasks += part.Len()
+			s.noPrefetchTaskCount += part.Len()
 		}
 	}
 }
@@ -353,7 +355,7 @@ func (s *grantBuilder) recordRefusal(src *taskSource, why string) {
 	if src.job != nil {
 		src.job.log.refusals.record(s.link.peer, why, src.span.Len(), s.core.now)
 	} else {
-		s.core.transitLog(src.held.id).refusals.record(s.link.peer, why, src.span.Len(), s.core.now)
+		s.core.remoteJobLog(src.held.id).refusals.record(s.link.peer, why, src.span.Len(), s.core.now)
 	}
 }
 
@@ -371,22 +373,22 @@ func (s *grantBuilder) addPart(src *taskSource, span Span, suspect bool) {
 		p.Piece = Piece{j.id, span, h.attempt}
 		p.Not, p.Anyway = j.failures.excludedForTask(span.Lo)
 		p.Here = j.inputs.peerHasFiles(s.link.peer, span.Lo)
-		p.Safe = j.protectedRunTime(span.Lo)
+		p.Safe = j.minRunBeforePreempt(span.Lo)
 		c.countHold(j, span)
 		j.logEvent(logEntry{Kind: logGranted, Span: span, Attempt: h.attempt, Peer: s.link.peer, Why: reasonSpareCapacity, Choice: s.placementEstimates(src)})
 	} else {
 		h.attempt, h.lane = src.grant.attempt, src.grant.lane
 		p.Warrant, p.Depth, p.Fails = src.grant.warrant, src.grant.leaseDepth+1, src.grant.failureCount
-		p.Not, p.Anyway, p.Safe = src.grant.excludedNodes, src.grant.ignoreStartFailures, src.grant.protectedTime
+		p.Not, p.Anyway, p.Safe = src.grant.excludedNodes, src.grant.ignoreStartFailures, src.grant.minRunBeforePreempt
 		p.Piece = Piece{src.held.id, span, h.attempt}
 		src.held.updateSlots(span, h.attempt, func(q *slot) bool {
 			q.state, q.subHolder = ClaimSub, s.link.peer
 			return true
 		})
-		c.logTransitEvent(p.Piece, logSubGranted, s.link.peer, reasonSpareCapacity, s.placementEstimates(src))
+		c.logRemoteJobEvent(p.Piece, logSubGranted, s.link.peer, reasonSpareCapacity, s.placementEstimates(src))
 	}
 	if p.Terms.Estimate = c.estimator.meanRunTime(t); t.isDescendant() {
-		p.Terms.Hops = c.nextHops(t.Root)
+		p.Terms.Hops = c.hopsForSpawnedTask(t.Root)
 	}
 	s.parts = append(s.parts, p)
 	s.holds = append(s.holds, h)

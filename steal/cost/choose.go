@@ -57,7 +57,7 @@ func (m *Model) Choose(now time.Duration, a *Ask) Choice {
 
 func (m *Model) newSearch(now time.Duration, a *Ask) peerSearch {
 	f := m.ensureFunction(a.Function)
-	return peerSearch{model: m, fn: f, ask: a, now: now, profile: f.profileTask(now, a)}
+	return peerSearch{model: m, fn: f, ask: a, now: now, profile: f.newTaskProfile(now, a)}
 }
 
 // choose picks the node for the task and records the choice in the model.
@@ -70,8 +70,8 @@ func (s *peerSearch) choose() Choice {
 	}
 	f.lastLogInputSize = s.profile.logInputSize
 	f.choiceCount++
-	c := s.makeChoice()
-	c.Guess = s.profile.isGuess
+	c := s.choiceFromResult()
+	c.Guess = s.profile.isSizeOutsideSamples
 	if c.Why != Nowhere {
 		m.peers[c.Chosen.slot].recordPlacement(now, c.Chosen.Run.Mean)
 	}
@@ -87,15 +87,15 @@ type peerSearch struct {
 	profile        taskProfile
 	ignoreDeadline bool // no peer meets the deadline, or the search is for a second attempt at an overdue call
 
-	// probesAreDuplicates is set if the caller tests failed nodes with duplicate calls, so the choice itself is never
+	// callerSendsProbes is set if the caller tests failed nodes with duplicate calls, so the choice itself is never
 	// such a test.
-	probesAreDuplicates bool
+	callerSendsProbes bool
 
-	candidateCount      int
-	best, runnerUp      Estimate // the two best candidates so far; slot is −1 if there is none
-	local, current      Estimate // the estimates for this node and the function's last node, if they are candidates
-	trialCandidate      Estimate // the most promising of the peers with few samples, which may get a trial run
-	trialOptimisticTime float64  // optimistic total time of trialCandidate
+	candidateCount                  int
+	best, runnerUp                  Estimate // the two best candidates so far; slot is −1 if there is none
+	localEstimate, lastNodeEstimate Estimate // the estimates for this node and the function's last node, if they are candidates
+	trialCandidate                  Estimate // the most promising of the peers with few samples, which may get a trial run
+	trialOptimisticTime             float64  // optimistic total time of trialCandidate
 }
 
 // compareAll compares all peers. If onTime is set, it skips peers that would miss the deadline. Most peers cannot win,
@@ -103,9 +103,9 @@ type peerSearch struct {
 // labels and zones last.
 func (s *peerSearch) compareAll(onTime bool) {
 	s.candidateCount = 0
-	s.best.slot, s.runnerUp.slot, s.local.slot, s.current.slot, s.trialCandidate.slot = -1, -1, -1, -1, -1
-	tracks, staying := s.fn.tracks, s.fn.placement.currentSlot(s.model)
-	from, to := s.nextTrialWindow()
+	s.best.slot, s.runnerUp.slot, s.localEstimate.slot, s.lastNodeEstimate.slot, s.trialCandidate.slot = -1, -1, -1, -1, -1
+	tracks, staying := s.fn.runTimesByPeer, s.fn.lastPlacement.currentSlot(s.model)
+	from, to := s.nextTrialPeerRange()
 	for k := range s.model.peers {
 		p := &s.model.peers[k]
 		if p.ID == "" || p.Away != "" {
@@ -114,7 +114,7 @@ func (s *peerSearch) compareAll(onTime bool) {
 		for len(tracks) > 0 && tracks[0].slot < p.slot {
 			tracks = tracks[1:]
 		}
-		var t *runTimeTrack
+		var t *runTimeStats
 		if len(tracks) > 0 && tracks[0].slot == p.slot && tracks[0].generation == p.generation {
 			t = &tracks[0]
 		}
@@ -126,7 +126,7 @@ func (s *peerSearch) compareAll(onTime bool) {
 		parts := s.profile.estimateParts(s.now, s.ask, p, t)
 		total := parts.total()
 		p90 := total.p90()
-		trial = trial && isNewcomer(t, parts.run) && !s.fn.hasUnansweredCalls(p)
+		trial = trial && needsTrialRun(t, parts.run) && !s.fn.hasUnansweredCalls(p)
 		hopeless := !special && s.runnerUp.slot >= 0 && p90 >= s.runnerUp.score
 		if hopeless && !(trial && (s.trialCandidate.slot < 0 || total.optimisticMean() < s.trialOptimisticTime)) {
 			s.candidateCount++
@@ -148,10 +148,10 @@ func (s *peerSearch) compareAll(onTime bool) {
 // considerCandidate compares a candidate with the best candidates so far.
 func (s *peerSearch) considerCandidate(p *peerStats, e *Estimate, trial bool) {
 	if p.Self {
-		s.local = *e
+		s.localEstimate = *e
 	}
-	if p.slot == s.fn.placement.peerSlot {
-		s.current = *e
+	if p.slot == s.fn.lastPlacement.peerSlot {
+		s.lastNodeEstimate = *e
 	}
 	switch {
 	case s.best.slot < 0 || e.score < s.best.score:
@@ -218,7 +218,7 @@ var rejectionByBar = [...]struct {
 
 // rejectionReason returns the reason why the task cannot run on p, or "" if it can. t is the function's run time
 // statistics on p, or nil.
-func (a *Ask) rejectionReason(p *peerStats, t *runTimeTrack) string {
+func (a *Ask) rejectionReason(p *peerStats, t *runTimeStats) string {
 	bounds := task.Bounds[string]{Kind: a.Kind, Needs: &a.Needs, Require: a.Require, On: a.On, Avoid: a.Avoid,
 		Local: a.Local}
 	bar, of := bounds.Bar(&task.Site[string]{ID: p.ID, Home: p.Self, Kinds: p.Kinds, Labels: p.Labels, Cores: p.Cores,

@@ -183,7 +183,7 @@ func TestStaysForAFewRuns(t *testing.T) {
 	for range 4 {
 		m.functions["f"].trialCredit = 0
 		for k := range m.peers {
-			m.peers[k].placedCoreTime = 0
+			m.peers[k].coreTimeSentSinceLoad = 0
 		}
 		went = append(went, m.Choose(1, askF(0)).Peer)
 	}
@@ -330,7 +330,7 @@ func TestChoiceIsTheBestOfTheEstimates(t *testing.T) {
 		a := &Ask{Function: "f", Kind: task.KindFunc, In: r.Int64N(1 << 22), Out: -1, Energy: r.Float64()}
 		best := m.Estimates(now, a, nil)[0]
 		f := m.ensureFunction("f")
-		s := peerSearch{model: m, fn: f, ask: a, now: now, profile: f.profileTask(now, a)}
+		s := peerSearch{model: m, fn: f, ask: a, now: now, profile: f.newTaskProfile(now, a)}
 		if s.compareAll(true); s.best.Peer != best.Peer {
 			t.Fatalf("seed %d: %s is the best, found was %s", seed, best.Peer, s.best.Peer)
 		}

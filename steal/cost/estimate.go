@@ -26,30 +26,30 @@ type Estimate struct {
 // costParts holds the components of a task's estimated total time on one node.
 type costParts struct {
 	queue, transfer, coldStart, run, transferBack Dist
-	unexplained                                   Dist // the part of the transfer time that no known cost explains
+	unexplainedDelay                              Dist // the part of the transfer time that no known cost explains
 	// overdue is the time that is added because the node has left calls unanswered.
 	overdue Dist
 }
 
 // estimateParts estimates the components of the total time on one candidate.
-func (v *taskProfile) estimateParts(now time.Duration, a *Ask, p *peerStats, t *runTimeTrack) costParts {
-	e := v.partsFromSamples(now, a, p, t)
+func (v *taskProfile) estimateParts(now time.Duration, a *Ask, p *peerStats, t *runTimeStats) costParts {
+	e := v.partsIgnoringUnanswered(now, a, p, t)
 	if h := v.fn.findHealth(p); h != nil {
-		h.raiseEstimate(now, p, &e)
+		h.addUnansweredPenalty(now, p, &e)
 	}
 	return e
 }
 
-// partsFromSamples estimates the components of the total time without regard to unanswered calls.
-func (v *taskProfile) partsFromSamples(now time.Duration, a *Ask, p *peerStats, t *runTimeTrack) (e costParts) {
+// partsIgnoringUnanswered estimates the components of the total time without regard to unanswered calls.
+func (v *taskProfile) partsIgnoringUnanswered(now time.Duration, a *Ask, p *peerStats, t *runTimeStats) (e costParts) {
 	e.run = v.runTime(now, p, t)
-	if (t == nil || t.samples < 0.75) && v.coldStartShare > 0 {
-		e.coldStart = uncertainDist(e.run.Mean*v.coldStartShare, 0.5)
+	if (t == nil || t.samples < 0.75) && v.coldStartExtraFraction > 0 {
+		e.coldStart = uncertainDist(e.run.Mean*v.coldStartExtraFraction, 0.5)
 	}
 	e.queue, e.transfer, e.transferBack = p.queueWait(now, e.run.Mean), p.transferTime(float64(a.In)), p.transferTime(v.resultBytes)
 	if t != nil {
-		e.unexplained = t.unexplained.decayedDist(now)
-		e.transfer = e.transfer.Add(e.unexplained)
+		e.unexplainedDelay = t.unexplainedDelay.decayedDist(now)
+		e.transfer = e.transfer.Add(e.unexplainedDelay)
 	}
 	return e
 }
@@ -60,15 +60,15 @@ func (e *costParts) total() Dist {
 }
 
 // estimate returns a candidate's Estimate with all fields but score.
-func (v *taskProfile) estimate(now time.Duration, a *Ask, p *peerStats, t *runTimeTrack) Estimate {
+func (v *taskProfile) estimate(now time.Duration, a *Ask, p *peerStats, t *runTimeStats) Estimate {
 	parts := v.estimateParts(now, a, p, t)
 	return parts.toEstimate(now, p, t)
 }
 
 // toEstimate returns the Estimate that consists of these parts.
-func (e *costParts) toEstimate(now time.Duration, p *peerStats, t *runTimeTrack) Estimate {
+func (e *costParts) toEstimate(now time.Duration, p *peerStats, t *runTimeStats) Estimate {
 	all := Estimate{
-		Peer: p.ID, Total: e.total(), Queue: e.queue, Transfer: e.transfer, Cold: e.coldStart, Run: e.run, Back: e.transferBack, Toll: e.unexplained,
+		Peer: p.ID, Total: e.total(), Queue: e.queue, Transfer: e.transfer, Cold: e.coldStart, Run: e.run, Back: e.transferBack, Toll: e.unexplainedDelay,
 		Overdue: e.overdue, RTT: p.RTT, Age: -1, slot: p.slot,
 	}
 	if p.Load.Heard {
@@ -97,14 +97,14 @@ func (a *Ask) energyCost(p *peerStats, e *Estimate) float64 {
 // allocates a slice of all members.
 func (m *Model) Estimates(now time.Duration, a *Ask, decided *Estimate) []Estimate {
 	f := m.ensureFunction(a.Function)
-	v := f.profileTask(now, a)
+	v := f.newTaskProfile(now, a)
 	list := make([]Estimate, 0, len(m.slotByID))
 	for k := range m.peers {
 		p := &m.peers[k]
 		if p.ID == "" {
 			continue
 		}
-		t := f.findTrack(p)
+		t := f.findRunTimeStats(p)
 		e := v.estimate(now, a, p, t)
 		if decided != nil && decided.Peer == p.ID {
 			e = *decided

@@ -5,44 +5,44 @@ import "math"
 // This file decides when to try a peer with few samples. Until a function has run on a peer, its estimate rests on the
 // peer's announced speed, and only a trial run can improve it. Each decision earns a little credit, and a trial costs
 // the fraction by which it is expected to be slower than the choice that it displaces. Exploration therefore takes at
-// most a fixed share (creditPerChoice) of the total time, however many new peers there are, and costs nothing when a
+// most a fixed share (trialCreditPerChoice) of the total time, however many new peers there are, and costs nothing when a
 // new peer looks best anyway. For exploring new peers and normalizing by input size, see ALTO, arXiv 1901.05205.
 
 const (
-	creditPerChoice = 0.05 // credit for trial runs per decision, as a fraction of the chosen node's total time
-	maxTrialCredit  = 1.0  // the most credit for trial runs on little-known peers that can be saved up
-	minTrialPrice   = 0.1  // the least credit that a trial run costs, so that trials are not too frequent
-	// maxSlowdownFactor is a peer expected to be more than this many times slower than the chosen node gets no trial
+	trialCreditPerChoice = 0.05 // credit for trial runs per decision, as a fraction of the chosen node's total time
+	maxTrialCredit       = 1.0  // the most credit for trial runs on little-known peers that can be saved up
+	minTrialPrice        = 0.1  // the least credit that a trial run costs, so that trials are not too frequent
+	// maxTrialPeerSlowdown is a peer expected to be more than this many times slower than the chosen node gets no trial
 	// run.
-	maxSlowdownFactor = 3.0
-	newcomerSamples   = 2.0  // a peer with fewer samples than this may get a trial run
-	newcomerVariance  = 0.25 // a peer may get a trial run again above this relative variance of its mean run time
-	optimismStdDevs   = 1.5  // standard deviations below the mean for the optimistic estimate; see optimisticMean
+	maxTrialPeerSlowdown     = 3.0
+	minSamplesToSkipTrial    = 2.0  // a peer with fewer samples than this may get a trial run
+	retrialVarianceThreshold = 0.25 // a peer may get a trial run again above this relative variance of its mean run time
+	optimismStdDevs          = 1.5  // standard deviations below the mean for the optimistic estimate; see optimisticMean
 
-	trialWindow = 64 // the number of peers that one choice examines for a trial run
+	trialPeersPerChoice = 64 // the number of peers that one choice examines for a trial run
 )
 
-// nextTrialWindow returns the range of Model.peers that this choice searches for peers with few samples, which is empty
+// nextTrialPeerRange returns the range of Model.peers that this choice searches for peers with few samples, which is empty
 // if there is no credit for a trial run. The window advances with each choice, so the cost of the search does not grow
 // with the number of peers.
-func (s *peerSearch) nextTrialWindow() (from, to int32) {
+func (s *peerSearch) nextTrialPeerRange() (from, to int32) {
 	if s.fn.trialCredit < minTrialPrice || s.ignoreDeadline {
 		return 0, 0
 	}
 	if from = s.fn.trialCursor; from >= int32(len(s.model.peers)) {
 		from = 0
 	}
-	s.fn.trialCursor = from + trialWindow
+	s.fn.trialCursor = from + trialPeersPerChoice
 	return from, s.fn.trialCursor
 }
 
 func (f *functionStats) earnTrialCredit() {
-	f.trialCredit = min(f.trialCredit+creditPerChoice, maxTrialCredit)
+	f.trialCredit = min(f.trialCredit+trialCreditPerChoice, maxTrialCredit)
 }
 
-// isNewcomer reports whether so little is known about a function on a peer that a trial run would improve the estimate.
-func isNewcomer(t *runTimeTrack, run Dist) bool {
-	return t == nil || t.samples < newcomerSamples || run.Doubt > newcomerVariance*run.Mean*run.Mean
+// needsTrialRun reports whether so little is known about a function on a peer that a trial run would improve the estimate.
+func needsTrialRun(t *runTimeStats, run Dist) bool {
+	return t == nil || t.samples < minSamplesToSkipTrial || run.Doubt > retrialVarianceThreshold*run.Mean*run.Mean
 }
 
 // hasUnansweredCalls reports whether p has not answered an earlier call. Such a peer gets no trial run, but it may get
@@ -62,7 +62,7 @@ func (s *peerSearch) tryStartTrial(chosen *Estimate) bool {
 		return false
 	}
 	best, worst := chosen.Total.Mean, s.trialCandidate.Total.Mean
-	if s.trialOptimisticTime >= best || worst > maxSlowdownFactor*best {
+	if s.trialOptimisticTime >= best || worst > maxTrialPeerSlowdown*best {
 		return false
 	}
 	price := max(minTrialPrice, (worst-best)/best)

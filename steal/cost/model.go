@@ -5,20 +5,20 @@ import "time"
 // A Model holds one node's measurements of how long tasks take on each member. All now arguments must come from one
 // monotonic clock. A Model is not safe for concurrent use. Create one with New.
 type Model struct {
-	peers        []peerStats // the known members; a member's index is its slot, and an empty ID marks a free slot
-	slotByID     map[string]int32
-	freeSlots    []int32
-	selfSlot     int32                     // the index of this node in peers, or −1 if it is not known yet
-	functions    map[string]*functionStats // recently used functions, by name
-	oldFunctions map[string]*functionStats // the entries that were in functions when it last became full
-	accuracy     accuracyStats
+	peers             []peerStats // the known members; a member's index is its slot, and an empty ID marks a free slot
+	slotByID          map[string]int32
+	freeSlots         []int32
+	selfSlot          int32                     // the index of this node in peers, or −1 if it is not known yet
+	functions         map[string]*functionStats // recently used functions, by name
+	previousFunctions map[string]*functionStats // the entries that were in functions when it last became full
+	accuracy          accuracyStats
 }
 
-// maxFunctions is the size of Model.functions. With oldFunctions, a Model remembers at most twice as many functions.
+// maxFunctions is the size of Model.functions. With previousFunctions, a Model remembers at most twice as many functions.
 const maxFunctions = 4096
 
-// awayUnknownMember is the Away reason of a peer that is known only from outcomes.
-const awayUnknownMember = "is not known to be in the cluster"
+// reasonUnknownMember is the Away reason of a peer that is known only from outcomes.
+const reasonUnknownMember = "is not known to be in the cluster"
 
 // MaxPeers bounds the known members.
 const MaxPeers = 1 << 16
@@ -92,7 +92,7 @@ func (m *Model) findPeer(id string) *peerStats {
 func (m *Model) Learn(now time.Duration, name, peer string, s Sample) {
 	p := m.findPeer(peer)
 	if p == nil {
-		m.Update(Peer{ID: peer, Away: awayUnknownMember})
+		m.Update(Peer{ID: peer, Away: reasonUnknownMember})
 		p = m.findPeer(peer)
 	}
 	if p == nil || s.Ran < 0 {
@@ -100,7 +100,7 @@ func (m *Model) Learn(now time.Duration, name, peer string, s Sample) {
 	}
 	f := m.ensureFunction(name)
 	f.learn(now, p, s)
-	t := f.ensureTrack(p)
+	t := f.ensureRunTimeStats(p)
 	t.lastOutcomeAt, t.lastRunTime = max(now, 1), float64(s.Ran)
 	p.recomputeSpeed()
 }
@@ -111,11 +111,11 @@ func (m *Model) ensureFunction(name string) *functionStats {
 	if f != nil {
 		return f
 	}
-	if f = m.oldFunctions[name]; f == nil {
-		f = &functionStats{lastLogInputSize: logSize(0), placement: placement{peerSlot: -1}, trial: trial{slot: -1}}
+	if f = m.previousFunctions[name]; f == nil {
+		f = &functionStats{lastLogInputSize: logSize(0), lastPlacement: placement{peerSlot: -1}, trial: trial{slot: -1}}
 	}
 	if len(m.functions) >= maxFunctions {
-		m.oldFunctions, m.functions = m.functions, make(map[string]*functionStats)
+		m.previousFunctions, m.functions = m.functions, make(map[string]*functionStats)
 	}
 	m.functions[name] = f
 	return f

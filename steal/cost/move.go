@@ -14,16 +14,16 @@ const (
 	minGainToMove         = 0.03 // gain required to move between peers or back to this node
 	minConfidenceToLeave  = 0.8  // the required probability that a peer is faster, to leave this node
 	// minConfidenceToMove is the required probability that a node is faster, for moves that do not leave this node.
-	minConfidenceToMove = 0.6
-	stickyRuns          = 3    // number of runs after a move during which minGainWhileSticky replaces minGainToMove
-	minGainWhileSticky  = 0.07 // gain required to move again soon after a move
+	minConfidenceToMove  = 0.6
+	stickyRunsAfterMove  = 3    // number of runs after a move during which minGainSoonAfterMove replaces minGainToMove
+	minGainSoonAfterMove = 0.07 // gain required to move again soon after a move
 )
 
 // A placement is the node where a function ran last, and for how many runs.
 type placement struct {
-	peerSlot   int32 // the node's index in Model.peers, or −1 before the first choice
-	generation uint32
-	runs       int // how many times in a row the node was chosen
+	peerSlot           int32 // the node's index in Model.peers, or −1 before the first choice
+	generation         uint32
+	consecutiveChoices int // how many times in a row the node was chosen
 }
 
 // currentSlot returns the index in Model.peers of the node where the function ran last, or −1 if another member has
@@ -37,31 +37,31 @@ func (s *placement) currentSlot(m *Model) int32 {
 
 func (s *placement) recordChoice(p *peerStats) {
 	if s.peerSlot == p.slot && s.generation == p.generation {
-		s.runs++
+		s.consecutiveChoices++
 		return
 	}
 	*s = placement{p.slot, p.generation, 1}
 }
 
-// makeChoice makes a Choice from the result of the search.
-func (s *peerSearch) makeChoice() Choice {
+// choiceFromResult makes a Choice from the result of the search.
+func (s *peerSearch) choiceFromResult() Choice {
 	c := Choice{Why: Nowhere, Candidates: s.candidateCount}
 	if p := s.model.selfSlot; p >= 0 {
-		c.Here = s.local
-		if s.local.slot < 0 {
-			c.Here = s.profile.estimate(s.now, s.ask, &s.model.peers[p], s.fn.findTrack(&s.model.peers[p]))
+		c.Here = s.localEstimate
+		if s.localEstimate.slot < 0 {
+			c.Here = s.profile.estimate(s.now, s.ask, &s.model.peers[p], s.fn.findRunTimeStats(&s.model.peers[p]))
 			c.Here.Rejected = s.ask.rejectionReason(&s.model.peers[p], nil)
 		}
 	}
 	if s.best.slot < 0 {
 		return c
 	}
-	chosen, why := s.decideMove()
+	chosen, why := s.decideStayOrMove()
 	if !s.ignoreDeadline && s.tryStartTrial(chosen) {
 		chosen, why = &s.trialCandidate, Explores
 	}
 	var probe Estimate
-	if why != Explores && !s.probesAreDuplicates {
+	if why != Explores && !s.callerSendsProbes {
 		var due bool
 		if probe, due = s.tryStartProbe(chosen, false); due {
 			chosen, why = &probe, Probes
@@ -69,7 +69,7 @@ func (s *peerSearch) makeChoice() Choice {
 	}
 	s.fn.earnTrialCredit()
 	if why != Explores && why != Probes {
-		s.fn.placement.recordChoice(&s.model.peers[chosen.slot])
+		s.fn.lastPlacement.recordChoice(&s.model.peers[chosen.slot])
 	}
 	if s.ignoreDeadline && why != Probes {
 		why = Hurries
@@ -94,12 +94,12 @@ func (c *Choice) compareWithBestOther(s *peerSearch) {
 	c.Margin = time.Duration(min(max(other.score-c.Chosen.score, -1e18), 1e18))
 }
 
-// decideMove decides whether the function stays on its current node or moves to the best candidate, and returns that
+// decideStayOrMove decides whether the function stays on its current node or moves to the best candidate, and returns that
 // node's estimate and the reason.
-func (s *peerSearch) decideMove() (*Estimate, Why) {
-	from := &s.current
-	if s.fn.placement.peerSlot < 0 || from.slot < 0 {
-		from = &s.local
+func (s *peerSearch) decideStayOrMove() (*Estimate, Why) {
+	from := &s.lastNodeEstimate
+	if s.fn.lastPlacement.peerSlot < 0 || from.slot < 0 {
+		from = &s.localEstimate
 	}
 	switch {
 	case s.runnerUp.slot < 0:
@@ -109,7 +109,7 @@ func (s *peerSearch) decideMove() (*Estimate, Why) {
 	}
 	gain, need, sure := from.score-s.best.score, minGainToMove*from.score, minConfidenceToMove
 	leaving := from.slot == s.model.selfSlot
-	staying := !leaving && s.fn.placement.runs < stickyRuns
+	staying := !leaving && s.fn.lastPlacement.consecutiveChoices < stickyRunsAfterMove
 	switch {
 	case leaving:
 		share := minGainToLeave
@@ -118,7 +118,7 @@ func (s *peerSearch) decideMove() (*Estimate, Why) {
 		}
 		need, sure = max(share*from.score, float64(minRTTsGainedToLeave*s.best.RTT)), minConfidenceToLeave
 	case staying:
-		need = minGainWhileSticky * from.score
+		need = minGainSoonAfterMove * from.score
 	}
 	switch {
 	case gain <= need && staying:

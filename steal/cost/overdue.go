@@ -18,14 +18,14 @@ import (
 const (
 	overdueP90Factor = 1.5 // a call is overdue after at least this multiple of its 90th percentile
 	// overdueSlack is a margin for scheduling delays, which would otherwise make every short call overdue.
-	overdueSlack     = 10 * time.Millisecond
-	unansweredFactor = 2 // a call that has gone unanswered for some time is expected to take twice as long
+	overdueSlack         = 10 * time.Millisecond
+	unansweredTimeFactor = 2 // a call that has gone unanswered for some time is expected to take twice as long
 	// unansweredStdDev is the standard deviation of the delay that unanswered calls imply, as a fraction of it.
-	unansweredStdDev = 0.3
-	missRateWindow   = 20.0 // calls over which the share of unanswered calls is averaged
-	// maxMissRate is the share of unanswered calls above which a call counts against a node even if a later call was
+	unansweredStdDev     = 0.3
+	unansweredRateWindow = 20.0 // calls over which the share of unanswered calls is averaged
+	// maxUnansweredRate is the share of unanswered calls above which a call counts against a node even if a later call was
 	// answered.
-	maxMissRate = 0.1
+	maxUnansweredRate = 0.1
 	// maxFlightsExamined is how many of the oldest unanswered calls an estimate examines, which bounds its cost.
 	maxFlightsExamined = 4
 )
@@ -77,7 +77,7 @@ type peerHealth struct {
 	newestAnsweredStart time.Duration // when the most recently sent of the answered calls began
 	lastEndAt           time.Duration // when the last call ended
 	longestUnanswered   time.Duration // longest time for which a call went unanswered; 0 once the node answers again
-	missRate            float64       // discounted share of the calls that went unanswered
+	unansweredRate      float64       // discounted share of the calls that went unanswered
 	probes              probeSchedule
 }
 
@@ -120,8 +120,8 @@ func (h *peerHealth) observeEnd(now time.Duration, p *peerStats, fl *Flight, how
 	case how == Answered:
 		h.observeAnswer(now, p, fl)
 	case took > fl.overdueTimeout, how == TimedOut && took > fl.Expected.totalWithoutOverdue().P50():
-		h.missRate += (1 - h.missRate) / missRateWindow
-		if overtaken := fl.Began < h.newestAnsweredStart; !overtaken || h.missRate > maxMissRate {
+		h.unansweredRate += (1 - h.unansweredRate) / unansweredRateWindow
+		if overtaken := fl.Began < h.newestAnsweredStart; !overtaken || h.unansweredRate > maxUnansweredRate {
 			h.longestUnanswered = max(h.longestUnanswered, took)
 		}
 	}
@@ -134,17 +134,17 @@ func (h *peerHealth) observeAnswer(now time.Duration, p *peerStats, fl *Flight) 
 		h.pendingFlights.Remove(e)
 	}
 	took := now - fl.Began
-	h.probes.shouldRepeat = fl.Expected.isProbe && took < h.probes.rivalP90 && !h.probes.wasRepeated
+	h.probes.shouldRepeat = fl.Expected.isProbe && took < h.probes.chosenNodeP90 && !h.probes.wasRepeated
 	if took > fl.overdueTimeout {
 		// The node is slow, but the answer shows how slow.
-		h.longestUnanswered = min(h.longestUnanswered, took/unansweredFactor)
+		h.longestUnanswered = min(h.longestUnanswered, took/unansweredTimeFactor)
 		return
 	}
 	if fl.Expected.isProbe {
-		h.observeProbeAnswer(fl.fn.findTrack(p), took <= fl.Expected.Total.P90())
+		h.observeProbeAnswer(fl.fn.findRunTimeStats(p), took <= fl.Expected.Total.P90())
 	}
 	h.probes.resetBackoffIfStable(now)
-	if h.missRate -= h.missRate / missRateWindow; h.missRate <= maxMissRate {
+	if h.unansweredRate -= h.unansweredRate / unansweredRateWindow; h.unansweredRate <= maxUnansweredRate {
 		h.longestUnanswered = 0
 	}
 }
@@ -161,8 +161,8 @@ func (h *peerHealth) overdueCalls(now time.Duration) (calls int, bound time.Dura
 	return calls, bound
 }
 
-// raiseEstimate raises an estimate for p to the time that its unanswered calls imply.
-func (h *peerHealth) raiseEstimate(now time.Duration, p *peerStats, e *costParts) {
+// addUnansweredPenalty raises an estimate for p to the time that its unanswered calls imply.
+func (h *peerHealth) addUnansweredPenalty(now time.Duration, p *peerStats, e *costParts) {
 	// If this node's unfinished calls explain most of the queue, the queue is known better than any announcement shows
 	// it.
 	cores := float64(max(1, p.Cores))
@@ -170,7 +170,7 @@ func (h *peerHealth) raiseEstimate(now time.Duration, p *peerStats, e *costParts
 		e.queue = uncertainDist(max(wait, e.queue.Mean), announcedQueueError)
 	}
 	if _, bound := h.overdueCalls(now); bound > 0 {
-		e.overdue = uncertainDist(max(0, unansweredFactor*float64(bound)-e.total().Mean), unansweredStdDev)
+		e.overdue = uncertainDist(max(0, unansweredTimeFactor*float64(bound)-e.total().Mean), unansweredStdDev)
 	}
 }
 
@@ -191,7 +191,7 @@ func (f *functionStats) ensureHealth(p *peerStats) *peerHealth {
 	if h := f.findHealth(p); h != nil {
 		return h
 	}
-	full := len(f.peerHealths) >= maxTracks
+	full := len(f.peerHealths) >= maxPeersPerFunction
 	f.peerHealths = slices.DeleteFunc(f.peerHealths, func(h *peerHealth) bool { return h.slot == p.slot || full && h.callsInFlight == 0 })
 	h := &peerHealth{slot: p.slot, generation: p.generation, lastEndAt: -1}
 	k, _ := f.healthIndex(p.slot)

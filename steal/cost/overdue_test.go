@@ -193,7 +193,7 @@ func TestALateProbeThatWinsIsRepeatedSoon(t *testing.T) {
 func TestAWaitingCallEarnsItsDuplicate(t *testing.T) {
 	g := newGateway()
 	g.Update(Peer{ID: "here", Self: true, Cores: 4, Load: Load{Heard: true, Queued: time.Second, At: g.now + 1}})
-	g.ensureFunction("f").duplicateBudget.spent = maxSavedDuplicates
+	g.ensureFunction("f").duplicateBudget.spent = maxDuplicateCredit
 	r := g.Race(g.now, askF(0))
 	for range 100 {
 		wait, _ := r.Wait(g.now)

@@ -42,25 +42,25 @@ type peerStats struct {
 	// used.
 	generation uint32
 
-	announcedLogSpeed float64 // logarithm of the speed that the peer announced
-	speedSource       int     // the source of the announced speed: speedFromScore, speedFromClock or speedUnknown
-	speedCorrection   logCorrection
-	logSpeed          float64 // announcedLogSpeed plus speedCorrection, as of the beginning of the choice
-	timeFactor        float64 // the peer's run time relative to a core of speed 1, e^−logSpeed
-	speedVariance     float64 // variance of logSpeed
-	nanosPerByte      float64 // transfer time per byte, in nanoseconds
-	queueWaits        queueWaitStats
-	placedCoreTime    float64       // nanoseconds of core time placed on the peer since its last announcement
-	placedAt          time.Duration // when placedCoreTime was last updated
-	callsInFlight     int           // the calls of all functions that were sent to the peer and have not ended
+	announcedLogSpeed     float64 // logarithm of the speed that the peer announced
+	speedSource           int     // the source of the announced speed: speedFromCalibration, speedFromClockRate or speedUnknown
+	speedCorrection       logCorrection
+	logSpeed              float64 // announcedLogSpeed plus speedCorrection, as of the beginning of the choice
+	timeFactor            float64 // the peer's run time relative to a core of speed 1, e^−logSpeed
+	speedVariance         float64 // variance of logSpeed
+	nanosPerByte          float64 // transfer time per byte, in nanoseconds
+	queueWaits            queueWaitStats
+	coreTimeSentSinceLoad float64       // nanoseconds of core time placed on the peer since its last announcement
+	sentCoreTimeUpdatedAt time.Duration // when coreTimeSentSinceLoad was last updated
+	callsInFlight         int           // the calls of all functions that were sent to the peer and have not ended
 }
 
 // update replaces the peer's description. It keeps the previous load unless from has a newer one.
 func (p *peerStats) update(from Peer) {
 	if from.Load.Heard && from.Load.At > p.Load.At {
 		p.queueWaits.learnFromLoad(from.Load, from.Cores)
-		if from.Load.At > p.placedAt {
-			p.placedCoreTime = 0 // the new announcement includes the placed tasks
+		if from.Load.At > p.sentCoreTimeUpdatedAt {
+			p.coreTimeSentSinceLoad = 0 // the new announcement includes the placed tasks
 		}
 	} else if p.Load.Heard {
 		from.Load = p.Load
@@ -117,25 +117,25 @@ const Reference = 3000 // MHz, with vectors of 256 bits
 // Sources of a peer's announced speed, from most to least accurate. They index speedVarianceBySource, the variance of
 // the speed's logarithm.
 const (
-	speedFromScore = iota // the speed comes from a calibration
-	speedFromClock        // the speed is inferred from the clock rate
-	speedUnknown          // the peer has announced nothing about its speed
+	speedFromCalibration = iota // the speed comes from a calibration
+	speedFromClockRate          // the speed is inferred from the clock rate
+	speedUnknown                // the peer has announced nothing about its speed
 )
 
-var speedVarianceBySource = [...]float64{speedFromScore: 0.3 * 0.3, speedFromClock: 0.5 * 0.5, speedUnknown: 0.7 * 0.7}
+var speedVarianceBySource = [...]float64{speedFromCalibration: 0.3 * 0.3, speedFromClockRate: 0.5 * 0.5, speedUnknown: 0.7 * 0.7}
 
 // speed returns the announced speed of a core relative to the reference, and its source. Individual functions may run
 // faster or slower.
 func (m Machine) speed() (times float64, by int) {
 	switch {
 	case m.Score > 0:
-		return min(max(m.Score, 1.0/64), 64), speedFromScore
+		return min(max(m.Score, 1.0/64), 64), speedFromCalibration
 	case m.MHz > 0:
 		times = m.MHz / Reference
 		if m.Wide > 0 {
 			times *= math.Pow(float64(m.Wide)/256, 0.25) // most programs gain little from wide vectors
 		}
-		return min(max(times, 1.0/16), 16), speedFromClock
+		return min(max(times, 1.0/16), 16), speedFromClockRate
 	}
 	return 1, speedUnknown
 }
@@ -226,7 +226,7 @@ func (p *peerStats) usualQueueWait(run float64) (mean, variance float64) {
 // announcedQueueWait returns the wait implied by the peer's announced load and the tasks placed on it since.
 func (p *peerStats) announcedQueueWait(now time.Duration, run float64) float64 {
 	cores := float64(max(1, p.Cores))
-	placed := max(0, p.placedCoreTime-cores*float64(now-p.placedAt))
+	placed := max(0, p.coreTimeSentSinceLoad-cores*float64(now-p.sentCoreTimeUpdatedAt))
 	if free := float64(p.Load.Free) * run; p.Load.Free > 0 {
 		if placed < free {
 			return 0
@@ -241,6 +241,6 @@ func (p *peerStats) announcedQueueWait(now time.Duration, run float64) float64 {
 // core before the peer's next announcement.
 func (p *peerStats) recordPlacement(now time.Duration, run float64) {
 	cores := float64(max(1, p.Cores))
-	p.placedCoreTime = max(0, p.placedCoreTime-cores*float64(now-p.placedAt)) + run
-	p.placedAt = now
+	p.coreTimeSentSinceLoad = max(0, p.coreTimeSentSinceLoad-cores*float64(now-p.sentCoreTimeUpdatedAt)) + run
+	p.sentCoreTimeUpdatedAt = now
 }

@@ -28,17 +28,17 @@ const (
 	// choicesBeforeProbe is the number of choices before the first test call that a caller has to wait for; it doubles
 	// with each backoff level.
 	choicesBeforeProbe = 8
-	// choicesBeforeSlowProbe is the least number of choices between calls that test a slow node which does answer,
+	// choicesBeforeSlowNodeProbe is the least number of choices between calls that test a slow node which does answer,
 	// where less is to be gained.
-	choicesBeforeSlowProbe = 128
-	maxBackoffLevel        = 5
+	choicesBeforeSlowNodeProbe = 128
+	maxBackoffLevel            = 5
 	// backoffResetDelay is the time after the last test call at which an answer resets the backoff level.
 	backoffResetDelay = time.Minute
 	// maxProbeCandidates is the most nodes that one choice examines for a test call, which bounds its cost.
 	maxProbeCandidates = 8
-	// slowdownThreshold is the logarithm of the factor (1.5) by which a node must have slowed down to get test calls.
-	slowdownThreshold   = 0.4
-	formerRunTimeWeight = 3.0 // the number of samples that a recovered node's former run time counts as
+	// minLogSlowdownToProbe is the logarithm of the factor (1.5) by which a node must have slowed down to get test calls.
+	minLogSlowdownToProbe = 0.4
+	formerRunTimeWeight   = 3.0 // the number of samples that a recovered node's former run time counts as
 )
 
 // A probeSchedule decides when a slow or silent node gets the next call of a function that tests whether it has
@@ -49,15 +49,15 @@ type probeSchedule struct {
 	lastActivityAt        time.Duration // when a call to the node last began or ended
 	choicesAtLastActivity uint64        // functionStats.choiceCount at lastActivityAt
 
-	// rivalP90 is the 90th percentile of the node that was chosen instead when the last test call was sent.
-	rivalP90     time.Duration
-	shouldRepeat bool // the last test call beat rivalP90, so the next follows after the shortest interval
-	wasRepeated  bool // the last test call was sent because of shouldRepeat, and is not repeated again
+	// chosenNodeP90 is the 90th percentile of the node that was chosen instead when the last test call was sent.
+	chosenNodeP90 time.Duration
+	shouldRepeat  bool // the last test call beat chosenNodeP90, so the next follows after the shortest interval
+	wasRepeated   bool // the last test call was sent because of shouldRepeat, and is not repeated again
 }
 
 // recordProbe records that a call is sent to test whether the node has recovered.
 func (s *probeSchedule) recordProbe(now time.Duration, f *functionStats, chosen *Estimate) {
-	s.backoffLevel, s.lastProbeAt, s.rivalP90 = min(s.backoffLevel+1, maxBackoffLevel), now, chosen.Total.P90()
+	s.backoffLevel, s.lastProbeAt, s.chosenNodeP90 = min(s.backoffLevel+1, maxBackoffLevel), now, chosen.Total.P90()
 	s.shouldRepeat, s.wasRepeated = false, s.shouldRepeat
 	s.postpone(now, f)
 }
@@ -75,38 +75,38 @@ func (s *probeSchedule) resetBackoffIfStable(now time.Duration) {
 }
 
 // hasSlowedDown reports whether calls on the node take clearly longer than they used to. t may be nil.
-func (t *runTimeTrack) hasSlowedDown() bool {
-	return t != nil && (t.runTimeHasRisen() || t.unexplained.mean > 0)
+func (t *runTimeStats) hasSlowedDown() bool {
+	return t != nil && (t.runTimeHasRisen() || t.unexplainedDelay.mean > 0)
 }
 
 // runTimeHasRisen reports whether the 90th percentile of the run time has clearly risen. A few slow runs can raise it
 // through the variance alone.
-func (t *runTimeTrack) runTimeHasRisen() bool {
-	return t.logSlowdown+z90*max(0, math.Sqrt(t.variance())-priorStdDev) > slowdownThreshold
+func (t *runTimeStats) runTimeHasRisen() bool {
+	return t.logSlowdown+z90*max(0, math.Sqrt(t.variance())-priorStdDev) > minLogSlowdownToProbe
 }
 
 // beforeSlowdown returns the run time statistics as they were before the node slowed down.
-func (t *runTimeTrack) beforeSlowdown() runTimeTrack {
+func (t *runTimeStats) beforeSlowdown() runTimeStats {
 	was := *t
 	if t.runTimeHasRisen() {
 		was.meanLogTime, was.logSlowdown, was.samples, was.logVariance, was.outlierStreak = t.meanLogTime-t.logSlowdown, 0, formerRunTimeWeight, 0, 0
 		was.medianTime = math.Exp(was.meanLogTime)
 	}
-	was.unexplained = unexplainedDelay{}
+	was.unexplainedDelay = unexplainedDelay{}
 	return was
 }
 
 // observeProbeAnswer learns from a test call (probe) that was answered before it was overdue. t is the node's run time
 // statistics, or nil, and fast reports whether the probe took no longer than calls used to take.
-func (h *peerHealth) observeProbeAnswer(t *runTimeTrack, fast bool) {
+func (h *peerHealth) observeProbeAnswer(t *runTimeStats, fast bool) {
 	if fast && t != nil {
 		*t = t.beforeSlowdown()
 	}
-	if !t.hasSlowedDown() && h.missRate <= 1/missRateWindow {
+	if !t.hasSlowedDown() && h.unansweredRate <= 1/unansweredRateWindow {
 		// One slow call does not mean that the node fails repeatedly.
 		h.probes.backoffLevel = max(h.probes.backoffLevel-1, 0)
 	}
-	h.missRate = 0
+	h.unansweredRate = 0
 	h.probes.shouldRepeat = h.probes.shouldRepeat && t.hasSlowedDown()
 }
 
@@ -118,7 +118,7 @@ func (s *peerSearch) tryStartProbe(chosen *Estimate, duplicate bool) (Estimate, 
 		f.probeCursor = (f.probeCursor + 1) % len(f.peerHealths)
 		h := f.peerHealths[f.probeCursor]
 		p := &s.model.peers[h.slot]
-		if p.generation != h.generation || p.slot == chosen.slot || !s.isProbeDue(h, f.findTrack(p), duplicate) {
+		if p.generation != h.generation || p.slot == chosen.slot || !s.isProbeDue(h, f.findRunTimeStats(p), duplicate) {
 			continue
 		}
 		if e, ok := s.recoveredEstimate(h, p, chosen); ok {
@@ -132,7 +132,7 @@ func (s *peerSearch) tryStartProbe(chosen *Estimate, duplicate bool) (Estimate, 
 
 // isProbeDue reports whether a node has become slow or silent, and has had no call for long enough to be tested again.
 // t is its run time statistics, or nil.
-func (s *peerSearch) isProbeDue(h *peerHealth, t *runTimeTrack, duplicate bool) bool {
+func (s *peerSearch) isProbeDue(h *peerHealth, t *runTimeStats, duplicate bool) bool {
 	overdue, bound := h.overdueCalls(s.now)
 	level := h.probes.backoffLevel
 	if h.probes.shouldRepeat {
@@ -144,7 +144,7 @@ func (s *peerSearch) isProbeDue(h *peerHealth, t *runTimeTrack, duplicate bool) 
 			return false
 		}
 		// Tasks that the node steals measure it as well as a test call does.
-		since, choices, need = max(since, t.lastSampleAt), max(choices, t.choicesAtLastSample), max(need, choicesBeforeSlowProbe)
+		since, choices, need = max(since, t.lastSampleAt), max(choices, t.choicesAtLastSample), max(need, choicesBeforeSlowNodeProbe)
 	}
 	longest := maxProbeInterval
 	if t == nil {
@@ -160,7 +160,7 @@ func (s *peerSearch) isProbeDue(h *peerHealth, t *runTimeTrack, duplicate bool) 
 // recoveredEstimate returns the estimate that p would have if it had recovered, and reports whether p may run the task
 // and might then be better than chosen.
 func (s *peerSearch) recoveredEstimate(h *peerHealth, p *peerStats, chosen *Estimate) (Estimate, bool) {
-	t := s.fn.findTrack(p)
+	t := s.fn.findRunTimeStats(p)
 	if s.ask.rejectionReason(p, t) != "" {
 		return Estimate{}, false
 	}
@@ -168,7 +168,7 @@ func (s *peerSearch) recoveredEstimate(h *peerHealth, p *peerStats, chosen *Esti
 		former := t.beforeSlowdown()
 		t = &former
 	}
-	parts := s.profile.partsFromSamples(s.now, s.ask, p, t)
+	parts := s.profile.partsIgnoringUnanswered(s.now, s.ask, p, t)
 	e := parts.toEstimate(s.now, p, t)
 	e.isProbe, e.score = true, e.Total.p90()+s.ask.energyCost(p, &e)
 	hope := e.Total.optimisticMean()

@@ -13,13 +13,13 @@ import (
 const (
 	// MaxFlights is the most attempts at one call in a Race: the first attempt, one that tests a failed node for
 	// recovery (a probe), and two that replace overdue attempts (backups).
-	MaxFlights = 2 + maxBackups
+	MaxFlights = 2 + maxBackupAttempts
 
-	maxBackups         = 2
-	duplicatesPerCall  = 0.05 // the budget for duplicate calls that each call earns
-	maxSavedDuplicates = 10.0 // duplicates that can be saved up, for the calls that are under way when a node fails
-	// reservedForBackups is the part of the saved duplicates that tests of failed nodes must leave for overdue calls.
-	reservedForBackups = 5.0
+	maxBackupAttempts      = 2
+	duplicateCreditPerCall = 0.05 // the budget for duplicate calls that each call earns
+	maxDuplicateCredit     = 10.0 // duplicates that can be saved up, for the calls that are under way when a node fails
+	// duplicatesKeptForOverdue is the part of the saved duplicates that tests of failed nodes must leave for overdue calls.
+	duplicatesKeptForOverdue = 5.0
 	// trialOverdueFactor is the multiple of the best known node's time after which a trial run on a little-known peer
 	// is overdue.
 	trialOverdueFactor = 1.5
@@ -31,10 +31,10 @@ type duplicateBudget struct {
 	refilledUntil time.Duration // the time up to which overdue calls have added to the budget
 }
 
-func (b *duplicateBudget) earn(calls float64) { b.spent = max(0, b.spent-calls*duplicatesPerCall) }
+func (b *duplicateBudget) earn(calls float64) { b.spent = max(0, b.spent-calls*duplicateCreditPerCall) }
 
 // canAfford reports whether the budget can pay for a duplicate call and still have keep duplicates left.
-func (b *duplicateBudget) canAfford(keep float64) bool { return b.spent+1+keep <= maxSavedDuplicates }
+func (b *duplicateBudget) canAfford(keep float64) bool { return b.spent+1+keep <= maxDuplicateCredit }
 
 // earnWhileOverdue earns a call's share for each period of the given length during which any call has been overdue.
 // Without this, a call could wait forever for the budget when no other calls follow.
@@ -62,7 +62,7 @@ type Race struct {
 func (m *Model) Race(now time.Duration, a *Ask) *Race {
 	r := &Race{model: m, ask: *a}
 	s := m.newSearch(now, a)
-	s.probesAreDuplicates = true
+	s.callerSendsProbes = true
 	if r.Choice = s.choose(); r.Choice.Why == Nowhere {
 		return r
 	}
@@ -73,7 +73,7 @@ func (m *Model) Race(now time.Duration, a *Ask) *Race {
 		r.First.overdueTimeout = min(r.First.overdueTimeout, toDuration(trialOverdueFactor*c.Other.Total.Mean)+overdueSlack)
 	}
 	b := &s.fn.duplicateBudget
-	if b.earn(1); !b.canAfford(reservedForBackups) {
+	if b.earn(1); !b.canAfford(duplicatesKeptForOverdue) {
 		return r
 	}
 	if e, ok := s.tryStartProbe(&c.Chosen, true); ok {
@@ -91,7 +91,7 @@ func (r *Race) beginFlight(now time.Duration, e *Estimate) *Flight {
 // Wait returns the time from now after which Backup should be called. It returns false if no further attempt will
 // follow.
 func (r *Race) Wait(now time.Duration) (time.Duration, bool) {
-	if len(r.flights) == 0 || len(r.flights) > maxBackups {
+	if len(r.flights) == 0 || len(r.flights) > maxBackupAttempts {
 		return 0, false
 	}
 	last := r.flights[len(r.flights)-1]
@@ -110,7 +110,7 @@ func (r *Race) Running() bool {
 // Backup begins another attempt at a call that is overdue or no longer running. It returns nil if there is no suitable
 // node, or no budget.
 func (r *Race) Backup(now time.Duration) *Flight {
-	if len(r.flights) == 0 || len(r.flights) > maxBackups {
+	if len(r.flights) == 0 || len(r.flights) > maxBackupAttempts {
 		return nil
 	}
 	s := r.model.newSearch(now, &r.ask)
@@ -138,18 +138,18 @@ func (r *Race) chooseBackupNode(s *peerSearch) *Estimate {
 	}
 	b := &s.fn.duplicateBudget
 	b.earnWhileOverdue(s.now, r.First.Began+r.First.overdueTimeout, r.First.overdueTimeout)
-	e, here := &s.best, s.local.slot >= 0
-	idle := here && r.model.peers[s.local.slot].hasFreeCores(s.ask)
+	e, here := &s.best, s.localEstimate.slot >= 0
+	idle := here && r.model.peers[s.localEstimate.slot].hasFreeCores(s.ask)
 	// A node that has overdue calls itself helps only a call that has waited even longer.
 	usable := b.canAfford(0) && (e.Overdue.Mean == 0 || e.Total.Mean < float64(s.now-r.First.Began))
-	last := len(r.flights) == maxBackups
+	last := len(r.flights) == maxBackupAttempts
 	switch {
-	case idle && (!usable || last || s.local.Total.Mean <= maxSlowdownFactor*e.Total.Mean):
-		return &s.local
+	case idle && (!usable || last || s.localEstimate.Total.Mean <= maxTrialPeerSlowdown*e.Total.Mean):
+		return &s.localEstimate
 	case !usable:
 		return nil
 	case here && last:
-		e = &s.local
+		e = &s.localEstimate
 	}
 	b.spent++
 	return e

@@ -35,9 +35,9 @@ func (m *Model) Report(now time.Duration, r *Report) {
 		return
 	}
 	m.accuracy.learn(r.Expected.Total, r.Took)
-	if t := f.findTrack(p); t != nil && t.lastOutcomeAt > 0 && now-t.lastOutcomeAt <= r.Took {
+	if t := f.findRunTimeStats(p); t != nil && t.lastOutcomeAt > 0 && now-t.lastOutcomeAt <= r.Took {
 		e := &r.Expected // Learn has received the task's run time meanwhile
-		t.unexplained.learn(now, float64(r.Took)-t.lastRunTime-(e.Total.Mean-e.Run.Mean-e.Toll.Mean), e.Total)
+		t.unexplainedDelay.learn(now, float64(r.Took)-t.lastRunTime-(e.Total.Mean-e.Run.Mean-e.Toll.Mean), e.Total)
 		return
 	}
 	if h.longestUnanswered > 0 && r.Took > fl.overdueTimeout {
@@ -76,12 +76,12 @@ type unexplainedDelay struct {
 }
 
 const (
-	maxDelaySamples = 4.0 // the most reports that the average of an unexplained delay counts as
-	// maxDelayFactor is the cap on one report's delay, in expected total times, so that one stall does not dominate.
-	maxDelayFactor = 8.0
-	// delayHalfLife is the half-life of an unexplained delay, which must fade because only a new call can show a
+	maxUnexplainedDelaySamples = 4.0 // the most reports that the average of an unexplained delay counts as
+	// maxUnexplainedDelayFactor is the cap on one report's delay, in expected total times, so that one stall does not dominate.
+	maxUnexplainedDelayFactor = 8.0
+	// unexplainedDelayHalfLife is the half-life of an unexplained delay, which must fade because only a new call can show a
 	// recovery.
-	delayHalfLife = 10 * time.Second
+	unexplainedDelayHalfLife = 10 * time.Second
 	// delayNoiseStdDevs is the number of standard deviations of the estimate below which an unexplained delay is noise.
 	delayNoiseStdDevs = 3.0
 	// minExcessStreak is the number of reports that must show a delay, since a single call may have waited in a queue.
@@ -98,17 +98,17 @@ func (t *unexplainedDelay) learn(now time.Duration, over float64, whole Dist) {
 	} else if t.excessStreak++; t.excessStreak < minExcessStreak && t.mean == 0 {
 		return
 	}
-	over = min(over, maxDelayFactor*whole.Mean)
+	over = min(over, maxUnexplainedDelayFactor*whole.Mean)
 	t.mean *= t.decayFactor(now)
 	t.updatedAt = now
-	t.samples = min(t.samples+1, maxDelaySamples)
+	t.samples = min(t.samples+1, maxUnexplainedDelaySamples)
 	d := over - t.mean
 	t.mean += d / t.samples
 	t.variance += (d*d*(1-1/t.samples) - t.variance) / t.samples
 }
 
 func (t *unexplainedDelay) decayFactor(now time.Duration) float64 {
-	return math.Exp2(-float64(now-t.updatedAt) / float64(delayHalfLife))
+	return math.Exp2(-float64(now-t.updatedAt) / float64(unexplainedDelayHalfLife))
 }
 
 // decayedDist returns the delay, decayed to the given time.

@@ -35,20 +35,20 @@ const (
 	// stream do not wait long.
 	MaxChunk = 256 << 10
 
-	maxNestingDepth = 16
-	maxNameLen      = 256  // the most bytes in the name of a peer, label, kind or function
-	maxTextLen      = 1024 // the most bytes in a reason; the writer truncates longer text
-	maxPathLen      = 4096
-	maxClaims       = 4096 // the most pieces that one frame lists; core sends at most 500
-	maxParts        = 1024 // the most pieces in a grant; core sends at most 256
-	// maxReports is the most outcomes in a report, and the most pieces ended without one; core sends at most 256.
-	maxReports        = 1024
-	maxLanes          = 4096
-	maxValues         = 4096 // the most result values in an outcome; core sends at most 64
-	maxLabels         = 256
-	maxPeers          = 1024 // the most peers in one list, such as the nodes that a job names
-	maxFunctionHashes = 8192 // the most function hashes in an offer
-	maxBodies         = 8192
-	maxPeerBackRefs   = 16   // how many recent peer IDs a writer searches for one that it can refer to by index
-	maxInternedNames  = 4096 // the most names that a reader keeps interned
+	maxNestingDepth   = 16
+	maxNameLen        = 256  // the most bytes in the name of a peer, label, kind or function
+	maxReasonLen      = 1024 // the most bytes in a reason; the writer truncates longer text
+	maxPathLen        = 4096
+	maxClaimsPerFrame = 4096 // the most pieces that one frame lists; core sends at most 500
+	maxPartsPerGrant  = 1024 // the most pieces in a grant; core sends at most 256
+	// maxReportEntries is the most outcomes in a report, and the most pieces ended without one; core sends at most 256.
+	maxReportEntries    = 1024
+	maxLanes            = 4096
+	maxValuesPerOutcome = 4096 // the most result values in an outcome; core sends at most 64
+	maxLabels           = 256
+	maxPeersPerList     = 1024 // the most peers in one list, such as the nodes that a job names
+	maxFunctionHashes   = 8192 // the most function hashes in an offer
+	maxBodies           = 8192
+	peerBackRefWindow   = 16   // how many recent peer IDs a writer searches for one that it can refer to by index
+	maxInternedNames    = 4096 // the most names that a reader keeps interned
 )

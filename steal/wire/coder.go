@@ -43,11 +43,11 @@ func (c *coder) intern(b []byte) string {
 
 func (c *coder) codeTaskKind(k *task.Kind) { c.codeName((*string)(k)) }
 
-// codePeer encodes or decodes a peer ID. The ID is written in full the first time, and as an index into c.seenPeers if
-// it recurs within the last maxPeerBackRefs entries.
-func (c *coder) codePeer(p *core.PeerID) {
+// codePeerID encodes or decodes a peer ID. The ID is written in full the first time, and as an index into c.seenPeers if
+// it recurs within the last peerBackRefWindow entries.
+func (c *coder) codePeerID(p *core.PeerID) {
 	if !c.Reading {
-		for k := len(c.seenPeers) - 1; k >= max(0, len(c.seenPeers)-maxPeerBackRefs); k-- {
+		for k := len(c.seenPeers) - 1; k >= max(0, len(c.seenPeers)-peerBackRefWindow); k-- {
 			if c.seenPeers[k] == *p {
 				c.B = pack.AppendUint(c.B, uint64(k))
 				return

@@ -118,7 +118,7 @@ func init() {
 		newRecordCodec(tagRecorded, 1, func(c *coder, m *core.Recorded) { c.codePieces(&m.Pieces) }),
 		newRecordCodec(tagStartOK, 1, func(c *coder, m *core.StartOK) { c.codePiece(&m.Piece) }, optionalField[core.StartOK]{
 			func(m *core.StartOK) bool { return len(m.Hosts) > 0 }, // the nodes of a gang
-			func(c *coder, m *core.StartOK) { codeList(c, &m.Hosts, maxGangHosts, 1, (*coder).codePeer) },
+			func(c *coder, m *core.StartOK) { codeList(c, &m.Hosts, maxGangHosts, 1, (*coder).codePeerID) },
 		}),
 		newRecordCodec(tagRecall, 1, func(c *coder, m *core.Recall) { c.codePieces(&m.Pieces) }),
 		newRecordCodec(tagRefused, 0, func(*coder, *core.Refused) {}),
@@ -148,8 +148,8 @@ func (c *coder) codeBeat(m *core.Beat) {
 }
 
 func (c *coder) codeReport(m *core.Report) {
-	codeList(c, &m.Outcomes, maxReports, minOutcomeSize, (*coder).codeOutcome)
-	codeList(c, &m.Ends, maxReports, minEndSize, (*coder).codeEnd)
+	codeList(c, &m.Outcomes, maxReportEntries, minOutcomeSize, (*coder).codeOutcome)
+	codeList(c, &m.Ends, maxReportEntries, minAttemptEndSize, (*coder).codeAttemptEnd)
 }
 
 func (c *coder) codeOffer(m *core.Offer) {
@@ -176,9 +176,9 @@ func (c *coder) codeNeed(n *task.Need) {
 }
 
 func (c *coder) codeProof(m *core.Proof) {
-	c.codeJob(&m.Job)
+	c.codeJobID(&m.Job)
 	c.Fixed(m.MAC[:])
-	c.Text(&m.Refused, maxTextLen)
+	c.Text(&m.Refused, maxReasonLen)
 }
 
 func (c *coder) codeAck(m *core.Ack) {
@@ -197,19 +197,19 @@ func (c *coder) codeGrant(m *core.Grant) {
 
 func (c *coder) codeNoWork(m *core.NoWork) {
 	c.U64(&m.Offer)
-	c.Text(&m.Reason, maxTextLen)
-	codeList(c, &m.Ask, maxPeers, 1, (*coder).codePeer)
+	c.Text(&m.Reason, maxReasonLen)
+	codeList(c, &m.Ask, maxPeersPerList, 1, (*coder).codePeerID)
 }
 
 func (c *coder) codeNews(m *core.News) {
-	c.codePeer(&m.Source)
+	c.codePeerID(&m.Source)
 	c.U64(&m.Event)
 	c.U8(&m.Hops)
 	c.Duration(&m.Rest)
 }
 
 func (c *coder) codeChallenge(m *core.Challenge) {
-	c.codeJob(&m.Job)
+	c.codeJobID(&m.Job)
 	c.codePath(&m.Path)
 	c.codeName(&m.File)
 }

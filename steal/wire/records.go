@@ -80,31 +80,31 @@ func (Missing) record() {}
 func (Chunk) record()   {}
 
 func (c *coder) codeHeader(r *Header) {
-	c.codeJob(&r.Job)
+	c.codeJobID(&r.Job)
 	c.Bytes(&r.Data, MaxData)
 }
 
 func (c *coder) codeBodies(r *Bodies) {
-	c.codeJob(&r.Job)
+	c.codeJobID(&r.Job)
 	c.U64(&r.Lo)
 	codeList(c, &r.Data, maxBodies, 1, (*coder).codeBytes)
 }
 
 func (c *coder) codeFetch(r *Fetch) {
 	c.U64(&r.N)
-	c.codeJob(&r.Job)
+	c.codeJobID(&r.Job)
 	c.codeSpan(&r.Span)
 	c.Bool(&r.Header)
 }
 
 func (c *coder) codeMissing(r *Missing) {
 	c.U64(&r.N)
-	c.codeJob(&r.Job)
-	c.Text(&r.Why, maxTextLen)
+	c.codeJobID(&r.Job)
+	c.Text(&r.Why, maxReasonLen)
 }
 
 func (c *coder) codeChunk(r *Chunk) {
-	c.codeJob(&r.Job)
+	c.codeJobID(&r.Job)
 	c.U64(&r.Index)
 	c.codeAttempt(&r.Attempt)
 	c.U8(&r.Name)

@@ -10,30 +10,30 @@ import (
 // tasks spawned by its calls hold, and the cores that it occupies on one machine.
 
 const (
-	maxJobReports     = 256 // the most jobs that one message reports on; core sends at most 16
+	maxJobsPerMessage = 256 // the most jobs that one message reports on; core sends at most 16
 	minJobServiceSize = 1 + 2 + 6
 	minJobCoresSize   = 1 + 2 + 1
 	minOccupantSize   = 1 + minJobServiceSize + 2
 )
 
-// jobReportsField returns the optional field that carries a list of per-job figures.
-func jobReportsField[M, T any](of func(*M) *[]T, least int, code func(*coder, *T)) optionalField[M] {
+// perJobListField returns the optional field that carries a list of per-job figures.
+func perJobListField[M, T any](of func(*M) *[]T, least int, code func(*coder, *T)) optionalField[M] {
 	return optionalField[M]{
 		func(m *M) bool { return len(*of(m)) > 0 },
-		func(c *coder, m *M) { codeList(c, of(m), maxJobReports, least, code) },
+		func(c *coder, m *M) { codeList(c, of(m), maxJobsPerMessage, least, code) },
 	}
 }
 
 var (
-	beatDescendantsField = jobReportsField(func(m *core.Beat) *[]core.JobCores { return &m.Descendants }, minJobCoresSize, (*coder).codeJobCores)
-	offerOccupantsField  = jobReportsField(func(m *core.Offer) *[]core.Occupant { return &m.Occupants }, minOccupantSize, (*coder).codeOccupant)
-	ackJobsField         = jobReportsField(func(m *core.Ack) *[]core.JobService { return &m.Jobs }, minJobServiceSize, (*coder).codeJobService)
+	beatDescendantsField = perJobListField(func(m *core.Beat) *[]core.JobCores { return &m.Descendants }, minJobCoresSize, (*coder).codeJobCores)
+	offerOccupantsField  = perJobListField(func(m *core.Offer) *[]core.Occupant { return &m.Occupants }, minOccupantSize, (*coder).codeOccupant)
+	ackJobsField         = perJobListField(func(m *core.Ack) *[]core.JobService { return &m.Jobs }, minJobServiceSize, (*coder).codeJobService)
 	inviteReclaimField   = optionalField[core.Invite]{func(m *core.Invite) bool { return m.Reclaim != nil }, (*coder).codeReclaim}
 )
 
 func (c *coder) codeJobService(s *core.JobService) {
 	x := c.Open(8)
-	c.codeJob(&s.Job)
+	c.codeJobID(&s.Job)
 	c.codeName(&s.Tenant)
 	c.U32((*uint32)(&s.TenantService))
 	c.U32((*uint32)(&s.Service))
@@ -45,7 +45,7 @@ func (c *coder) codeJobService(s *core.JobService) {
 
 func (c *coder) codeJobCores(r *core.JobCores) {
 	x := c.Open(3)
-	c.codeJob(&r.Job)
+	c.codeJobID(&r.Job)
 	c.I64((*int64)(&r.Cores))
 	c.Close(x)
 }

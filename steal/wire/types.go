@@ -10,19 +10,19 @@ import (
 
 // Minimum encoded sizes of the structs in this file, in bytes.
 const (
-	minPieceSize     = 7
-	minClaimSize     = 1 + minPieceSize + 1 + minWarrantSize
-	minWarrantSize   = 1 + 3 + 18
-	minLaneSize      = 3
-	minPartSize      = 1 + minPieceSize + 1 + minWarrantSize + 4
-	minJobTermsSize  = 1 + 2 + 16
-	minEndSize       = 1 + minPieceSize + 2 + minWarrantSize
-	minExceptionSize = 6
-	minOutcomeSize   = 1 + minPieceSize + minWarrantSize + 4
+	minPieceSize      = 7
+	minClaimSize      = 1 + minPieceSize + 1 + minWarrantSize
+	minWarrantSize    = 1 + 3 + 18
+	minLaneSize       = 3
+	minPartSize       = 1 + minPieceSize + 1 + minWarrantSize + 4
+	minJobTermsSize   = 1 + 2 + 16
+	minAttemptEndSize = 1 + minPieceSize + 2 + minWarrantSize
+	minExceptionSize  = 6
+	minOutcomeSize    = 1 + minPieceSize + minWarrantSize + 4
 )
 
-func (c *coder) codeJob(j *core.JobID) {
-	c.codePeer(&j.Home)
+func (c *coder) codeJobID(j *core.JobID) {
+	c.codePeerID(&j.Home)
 	c.U64(&j.Seq)
 }
 
@@ -41,14 +41,14 @@ func (c *coder) codeAttempt(a *core.Attempt) {
 
 func (c *coder) codePiece(p *core.Piece) {
 	x := c.Open(6)
-	c.codeJob(&p.Job)
+	c.codeJobID(&p.Job)
 	c.codeSpan(&p.Span)
 	c.codeAttempt(&p.Attempt)
 	c.Close(x)
 }
 
 func (c *coder) codePieces(p *[]core.Piece) {
-	codeList(c, p, maxClaims, minPieceSize, (*coder).codePiece)
+	codeList(c, p, maxClaimsPerFrame, minPieceSize, (*coder).codePiece)
 }
 
 // codeWarrant encodes or decodes a Warrant, the home node's signature of a grant. Unlike a span, its range may be
@@ -57,7 +57,7 @@ func (c *coder) codeWarrant(w *core.Warrant) {
 	x := c.Open(4)
 	c.U64(&w.Lo)
 	c.U64(&w.Hi)
-	c.codePeer(&w.Holder)
+	c.codePeerID(&w.Holder)
 	c.Fixed(w.MAC[:])
 	c.Close(x)
 }
@@ -73,7 +73,7 @@ func (c *coder) codeClaim(q *core.Claim) {
 }
 
 func (c *coder) codeClaims(q *[]core.Claim) {
-	codeList(c, q, maxClaims, minClaimSize, (*coder).codeClaim)
+	codeList(c, q, maxClaimsPerFrame, minClaimSize, (*coder).codeClaim)
 }
 
 func (c *coder) codeLane(l *core.LaneLeft) {
@@ -200,8 +200,8 @@ func (c *coder) codeExactNeeds(r *task.Resources) {
 func (c *coder) codeWhere(w *core.Where) {
 	x := c.Open(6)
 	codeList(c, &w.Require, maxLabels, 1, (*coder).codeName)
-	codeList(c, &w.On, maxPeers, 1, (*coder).codePeer)
-	codeList(c, &w.Avoid, maxPeers, 1, (*coder).codePeer)
+	codeList(c, &w.On, maxPeersPerList, 1, (*coder).codePeerID)
+	codeList(c, &w.Avoid, maxPeersPerList, 1, (*coder).codePeerID)
 	c.Bool(&w.Local)
 	c.U32(&w.MaxRunning)
 	c.codeDir(&w.Dir)
@@ -241,7 +241,7 @@ type jobTerms struct {
 
 func (c *coder) codeJobTerms(j *jobTerms) {
 	x := c.Open(3)
-	c.codeJob(&j.job)
+	c.codeJobID(&j.job)
 	c.codeTerms(&j.terms)
 	c.Close(x)
 }
@@ -272,8 +272,8 @@ func (c *coder) codeParts(parts *[]core.Part) {
 			}
 		}
 	}
-	codeList(c, &jobs, maxParts, minJobTermsSize, (*coder).codeJobTerms)
-	codeList(c, parts, maxParts, minPartSize-minPieceSize, func(c *coder, p *core.Part) {
+	codeList(c, &jobs, maxPartsPerGrant, minJobTermsSize, (*coder).codeJobTerms)
+	codeList(c, parts, maxPartsPerGrant, minPartSize-minPieceSize, func(c *coder, p *core.Part) {
 		n := uint32(0)
 		if !c.Reading {
 			n = uint32(slices.IndexFunc(jobs, func(j jobTerms) bool { return j.matchesPart(p) }))
@@ -306,7 +306,7 @@ func (c *coder) codeParts(parts *[]core.Part) {
 		c.Bool(&p.Suspect)
 		c.U8(&p.Fails)
 		if x > 1 {
-			codeList(c, &p.Not, maxPeers, 1, (*coder).codePeer)
+			codeList(c, &p.Not, maxPeersPerList, 1, (*coder).codePeerID)
 			c.Bool(&p.Anyway)
 			x -= 2
 		} else if c.Reading {
@@ -324,13 +324,13 @@ func (c *coder) codeParts(parts *[]core.Part) {
 	})
 }
 
-func (c *coder) codeEnd(e *core.End) {
+func (c *coder) codeAttemptEnd(e *core.End) {
 	x := c.Open(4)
 	c.codePiece(&e.Piece)
 	if c.U8((*uint8)(&e.Kind)); c.Reading && (e.Kind < core.EndReturned || e.Kind > core.EndStarted) {
 		c.Failf("a task report has the unknown kind %d", e.Kind)
 	}
-	c.Text(&e.Refused, maxTextLen)
+	c.Text(&e.Refused, maxReasonLen)
 	c.codeWarrant(&e.Warrant)
 	c.Close(x)
 }
@@ -341,7 +341,7 @@ func (c *coder) codeException(e *core.Exception) {
 	c.U8((*uint8)(&e.State))
 	c.I32(&e.Exit)
 	c.Bool(&e.Smell)
-	c.Text(&e.Reason, maxTextLen)
+	c.Text(&e.Reason, maxReasonLen)
 	c.Close(x)
 }
 
@@ -349,13 +349,13 @@ func (c *coder) codeOutcome(o *core.Outcome) {
 	x := c.Open(6)
 	c.codePiece(&o.Piece)
 	c.codeWarrant(&o.Warrant)
-	codeList(c, &o.Values, maxValues, 1, (*coder).codeBytes)
+	codeList(c, &o.Values, maxValuesPerOutcome, 1, (*coder).codeBytes)
 	if c.Reading && c.Err == nil && len(o.Values) > 0 && uint64(len(o.Values)) != o.Len() {
 		c.Failf("a message has %d results for %d tasks", len(o.Values), o.Len())
 	}
-	codeList(c, &o.Exceptions, maxValues, minExceptionSize, (*coder).codeException)
+	codeList(c, &o.Exceptions, maxValuesPerOutcome, minExceptionSize, (*coder).codeException)
 	c.Duration(&o.Ran)
-	c.codePeer(&o.Host)
+	c.codePeerID(&o.Host)
 	c.Close(x)
 }
 

@@ -357,12 +357,12 @@ func TestTermsAreWrittenOncePerJob(t *testing.T) {
 }
 
 func TestLongReasonsAreCut(t *testing.T) {
-	r := Missing{Why: strings.Repeat("ä", maxTextLen)}
+	r := Missing{Why: strings.Repeat("ä", maxReasonLen)}
 	back, err := NewDecoder().Decode(encoded(t, r))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if why := back.(Missing).Why; len(why) > maxTextLen || len(why) < maxTextLen-4 || !strings.HasPrefix(r.Why, why) || strings.Contains(why, "\ufffd") {
+	if why := back.(Missing).Why; len(why) > maxReasonLen || len(why) < maxReasonLen-4 || !strings.HasPrefix(r.Why, why) || strings.Contains(why, "\ufffd") {
 		t.Errorf("%d bytes", len(why))
 	}
 }

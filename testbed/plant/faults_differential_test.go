@@ -22,8 +22,8 @@ var differentialFaults = []fault{
 	{
 		name: "a file that is open at home is replaced",
 		file: "node/carry/internal/replace/lease_linux.go",
-		old:  `func (l *lease) acquire() bool {`,
-		new:  `func (l *lease) acquire() bool { return true;`,
+		old:  `func (l *fileLease) acquire() bool {`,
+		new:  `func (l *fileLease) acquire() bool { return true;`,
 		test: differentialTest("write"),
 		says: noLocalOrder,
 	},

@@ -141,7 +141,7 @@ var journalFaults = []fault{
 	{
 		name: "a log is read beyond the beginning of the next one",
 		file: "node/journal/replay.go",
-		old:  `if h.number >= end {`,
+		old:  `if h.firstRecordNumber >= end {`,
 		new:  `if false {`,
 		test: journalCrash,
 		says: "a crash was reported as damage",
@@ -165,7 +165,7 @@ var journalFaults = []fault{
 	{
 		name: "records that are missing are not noticed",
 		file: "node/journal/replay.go",
-		old:  `r.reportGap(h.number)`,
+		old:  `r.reportGap(h.firstRecordNumber)`,
 		new:  ``,
 		test: journalDamage,
 		says: "byte 0 changed",

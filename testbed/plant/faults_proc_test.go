@@ -142,7 +142,7 @@ var procFaults = []fault{
 	},
 	{
 		name: "a group with a lock on it is stale",
-		file: "exec/proc/rungroup_linux.go",
+		file: "exec/proc/runnercgroup_linux.go",
 		old:  "unix.LOCK_EX|unix.LOCK_NB); err != nil {",
 		new:  "unix.LOCK_SH|unix.LOCK_NB); err != nil {",
 		test: procStale,
@@ -150,7 +150,7 @@ var procFaults = []fault{
 	},
 	{
 		name: "a group of a living process is stale",
-		file: "exec/proc/rungroup_linux.go",
+		file: "exec/proc/runnercgroup_linux.go",
 		old:  "|| processStartTicks(pid) == start {",
 		new:  "{",
 		test: procStale,

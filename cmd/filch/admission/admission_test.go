@@ -90,12 +90,12 @@ func TestNoKeyAfterTheCommitment(t *testing.T) {
 	_, first := NewAsker(seed(), pi)
 	m := NewMember(seed(), laptop)
 	ok(t)(m.Step(first))
-	if _, err := m.Step(encode(newSecretKey(seed()).reveal())); err == nil || m.Words() != "" {
+	if _, err := m.Step(encode(newEphemeralKey(seed()).reveal())); err == nil || m.Words() != "" {
 		t.Error("the member takes another key than the committed one:", err)
 	}
 	a, first := NewAsker(seed(), pi)
 	ok(t)(a.Step(ok(t)(NewMember(seed(), laptop).Step(first))))
-	if _, err := a.Step(encode(newSecretKey(seed()).reveal())); err == nil || a.Words() != "" {
+	if _, err := a.Step(encode(newEphemeralKey(seed()).reveal())); err == nil || a.Words() != "" {
 		t.Error("the asker takes another key than the committed one:", err)
 	}
 }
@@ -182,7 +182,7 @@ func TestNoIsFinal(t *testing.T) {
 	if _, err := a.Confirm(); err == nil {
 		t.Error("the asker confirms what no member has accepted")
 	}
-	if _, err := m.Invite(encode(proof{a.derive("confirmed", 32)}), "filch1secret"); err == nil {
+	if _, err := m.Invite(encode(proof{a.deriveKeyMaterial("confirmed", 32)}), "filch1secret"); err == nil {
 		t.Error("a member invites without typed words")
 	}
 	if m.Accept(m.Words()) != nil {
@@ -251,7 +251,7 @@ func differences(a, b string) (n int) {
 // FuzzSteps: no message of a stranger causes a panic, or words without a key that was committed to.
 func FuzzSteps(f *testing.F) {
 	_, first := NewAsker([SeedSize]byte{}, pi)
-	f.Add(first, encode(newSecretKey([SeedSize]byte{}).reveal()))
+	f.Add(first, encode(newEphemeralKey([SeedSize]byte{}).reveal()))
 	f.Add([]byte(`{"version":2}`), []byte(`{}`))
 	f.Fuzz(func(t *testing.T, one, two []byte) {
 		m := NewMember([SeedSize]byte{1}, laptop)

@@ -78,8 +78,8 @@ func decode[T any](b []byte) (v T, err error) {
 	return v, nil
 }
 
-// A secretKey is one side's private key for one exchange, with the nonce that hides the public key in its commitment.
-type secretKey struct {
+// A ephemeralKey is one side's private key for one exchange, with the nonce that hides the public key in its commitment.
+type ephemeralKey struct {
 	key   *ecdh.PrivateKey
 	nonce []byte
 }
@@ -87,15 +87,15 @@ type secretKey struct {
 // SeedSize is the number of random bytes that each side needs for an exchange.
 const SeedSize = 64
 
-func newSecretKey(seed [SeedSize]byte) secretKey {
+func newEphemeralKey(seed [SeedSize]byte) ephemeralKey {
 	key, err := ecdh.X25519().NewPrivateKey(seed[:32])
 	if err != nil {
 		panic(err) // cannot happen, because any 32 bytes are a valid key
 	}
-	return secretKey{key, seed[32:]}
+	return ephemeralKey{key, seed[32:]}
 }
 
-func (k secretKey) reveal() keyReveal { return keyReveal{k.key.PublicKey().Bytes(), k.nonce} }
+func (k ephemeralKey) reveal() keyReveal { return keyReveal{k.key.PublicKey().Bytes(), k.nonce} }
 
 // commitment returns a hash that binds the sender to its key without revealing it. Including role prevents an attacker
 // from reflecting a side's own commitment back to it.

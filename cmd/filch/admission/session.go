@@ -15,21 +15,21 @@ import (
 type state int
 
 const (
-	stateAwaitHello state = iota // waiting for the other side's hello
-	stateAwaitKey                // waiting for the other side's key
-	stateComparing               // the words are available
-	stateAccepted                // the member's user has typed the words
-	stateClosed                  // the exchange has finished or failed, and no message is allowed
+	stateAwaitHello     state = iota // waiting for the other side's hello
+	stateAwaitKey                    // waiting for the other side's key
+	stateComparingWords              // the words are available
+	stateAccepted                    // the member's user has typed the words
+	stateClosed                      // the exchange has finished or failed, and no message is allowed
 )
 
 // An exchange is the protocol state that Asker and Member have in common. Any error ends it, because a side that
 // continued after an error would give an attacker repeated attempts.
 type exchange struct {
-	state      state
-	key        secretKey
-	peerHello  hello
-	transcript []byte // all messages that precede the words, each prefixed with its length
-	secret     []byte
+	state        state
+	key          ephemeralKey
+	peerHello    hello
+	transcript   []byte // all messages that precede the words, each prefixed with its length
+	sharedSecret []byte
 }
 
 func (x *exchange) addToTranscript(b []byte) {
@@ -73,14 +73,14 @@ func (x *exchange) handleKey(b []byte, role string) error {
 	if err != nil {
 		return err
 	}
-	x.secret, err = x.key.key.ECDH(key) // fails for low-order keys, which would give a predictable secret
+	x.sharedSecret, err = x.key.key.ECDH(key) // fails for low-order keys, which would give a predictable secret
 	return err
 }
 
-// derive returns n bytes of key material for one purpose, derived from the shared secret and the transcript.
-func (x *exchange) derive(purpose string, n int) []byte {
+// deriveKeyMaterial returns n bytes of key material for one purpose, derived from the shared secret and the transcript.
+func (x *exchange) deriveKeyMaterial(purpose string, n int) []byte {
 	said := sha256.Sum256(x.transcript)
-	b, err := hkdf.Key(sha256.New, x.secret, said[:], "filch admission: "+purpose, n)
+	b, err := hkdf.Key(sha256.New, x.sharedSecret, said[:], "filch admission: "+purpose, n)
 	if err != nil {
 		panic(err) // cannot happen, because the sizes are constant
 	}
@@ -89,10 +89,10 @@ func (x *exchange) derive(purpose string, n int) []byte {
 
 // Words returns the three distinct words that both users compare, or "" before the keys have been exchanged.
 func (x *exchange) Words() string {
-	if x.secret == nil {
+	if x.sharedSecret == nil {
 		return ""
 	}
-	return chooseWords(x.derive("words", 8))
+	return chooseWords(x.deriveKeyMaterial("words", 8))
 }
 
 // Other returns the other side's description of itself.
@@ -100,14 +100,14 @@ func (x *exchange) Other() Party { return x.peerHello.Party }
 
 func (x *exchange) verifyProof(b []byte, purpose string) error {
 	p, err := decode[proof](b)
-	if err == nil && !hmac.Equal(p.Proof, x.derive(purpose, sha256.Size)) {
+	if err == nil && !hmac.Equal(p.Proof, x.deriveKeyMaterial(purpose, sha256.Size)) {
 		err = errors.New("the handshake failed, possibly because someone is intercepting the connection: the two machines derived different keys")
 	}
 	return err
 }
 
 func (x *exchange) invitationCipher() cipher.AEAD {
-	block, err := aes.NewCipher(x.derive("invitation", 32))
+	block, err := aes.NewCipher(x.deriveKeyMaterial("invitation", 32))
 	if err != nil {
 		panic(err)
 	}
@@ -125,7 +125,7 @@ type Asker struct{ exchange }
 
 // NewAsker begins an exchange and returns its first message. seed must be random and used only once.
 func NewAsker(seed [SeedSize]byte, me Party) (*Asker, []byte) {
-	a := &Asker{exchange{key: newSecretKey(seed)}}
+	a := &Asker{exchange{key: newEphemeralKey(seed)}}
 	first := encode(hello{Version, me, a.key.reveal().commitment(roleAsker)})
 	a.addToTranscript(first)
 	return a, first
@@ -148,9 +148,9 @@ func (a *Asker) Step(message []byte) (answer []byte, err error) {
 			return nil, a.fail(err)
 		}
 		a.addToTranscript(message)
-		a.state = stateComparing
+		a.state = stateComparingWords
 		return nil, nil
-	case stateComparing:
+	case stateComparingWords:
 		if err := a.verifyProof(message, "accepted"); err != nil {
 			return nil, a.fail(err)
 		}
@@ -168,7 +168,7 @@ func (a *Asker) Confirm() ([]byte, error) {
 	if a.state != stateAccepted {
 		return nil, a.fail(errOutOfOrder)
 	}
-	return encode(proof{a.derive("confirmed", sha256.Size)}), nil
+	return encode(proof{a.deriveKeyMaterial("confirmed", sha256.Size)}), nil
 }
 
 // Invitation decrypts the member's last message and returns the join string.
@@ -198,7 +198,7 @@ type Member struct {
 
 // NewMember returns a Member that expects the first message of an Asker. seed must be random and used only once.
 func NewMember(seed [SeedSize]byte, me Party) *Member {
-	return &Member{exchange{key: newSecretKey(seed)}, me}
+	return &Member{exchange{key: newEphemeralKey(seed)}, me}
 }
 
 // Step handles a message and returns the answer. After the second message, Words is available. The member's machine
@@ -220,7 +220,7 @@ func (m *Member) Step(message []byte) (answer []byte, err error) {
 		m.addToTranscript(message)
 		answer = encode(m.key.reveal())
 		m.addToTranscript(answer)
-		m.state = stateComparing
+		m.state = stateComparingWords
 		return answer, nil
 	}
 	return nil, m.fail(errOutOfOrder)
@@ -229,11 +229,11 @@ func (m *Member) Step(message []byte) (answer []byte, err error) {
 // Accept compares the typed text with the words. It returns the message that tells the Asker of the acceptance, or nil
 // if they do not match.
 func (m *Member) Accept(typed string) []byte {
-	if m.state != stateComparing || !wordsMatch(typed, m.Words()) {
+	if m.state != stateComparingWords || !wordsMatch(typed, m.Words()) {
 		return nil
 	}
 	m.state = stateAccepted
-	return encode(proof{m.derive("accepted", sha256.Size)})
+	return encode(proof{m.deriveKeyMaterial("accepted", sha256.Size)})
 }
 
 // Invite checks that the other user has agreed, and returns the last message, with the join string.

@@ -193,9 +193,9 @@ func delegateCommand(args []string) {
 		return
 	}
 	for _, sig := range []syscall.Signal{syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM} {
-		restoreDefault(sig) // the Go runtime would print its stacks or ignore the signal
+		restoreDefaultSignalAction(sig) // the Go runtime would print its stacks or ignore the signal
 	}
-	caught := stopOnSignal(fd)
+	caught := stopCommandOnSignal(fd)
 	code, ok := readByte(fd)
 	if len(caught) > 0 {
 		exitBySignal(<-caught)
@@ -208,13 +208,13 @@ func delegateCommand(args []string) {
 	syscall.Exit(int(code))
 }
 
-// stopOnSignal makes the attendant stop the command when this process is interrupted or terminated. This process lives
+// stopCommandOnSignal makes the attendant stop the command when this process is interrupted or terminated. This process lives
 // on until the attendant has copied back the command's files and closed the connection, or until a second signal
 // arrives. The first signal is sent to the returned channel.
 //
 // Under make, a signal ends this process at once, because the files of an interrupted command are not copied back in
 // that case.
-func stopOnSignal(fd int) <-chan syscall.Signal {
+func stopCommandOnSignal(fd int) <-chan syscall.Signal {
 	if level, _ := syscall.Getenv("MAKELEVEL"); level != "" {
 		return nil
 	}
@@ -234,13 +234,13 @@ func stopOnSignal(fd int) <-chan syscall.Signal {
 
 // exitBySignal ends this process by a signal, so that a calling shell sees the interruption.
 func exitBySignal(sig syscall.Signal) {
-	restoreDefault(sig)
+	restoreDefaultSignalAction(sig)
 	_ = syscall.Tgkill(syscall.Getpid(), syscall.Gettid(), sig)
 	syscall.Exit(128 + int(sig))
 }
 
-// restoreDefault gives a signal its default action, in place of the Go runtime's handler.
-func restoreDefault(sig syscall.Signal) {
+// restoreDefaultSignalAction gives a signal its default action, in place of the Go runtime's handler.
+func restoreDefaultSignalAction(sig syscall.Signal) {
 	var defaults [8]uint64 // a struct sigaction
 	syscall.RawSyscall6(syscall.SYS_RT_SIGACTION, uintptr(sig), uintptr(unsafe.Pointer(&defaults)), 0, 8, 0, 0)
 }

@@ -80,7 +80,7 @@ func TestAddressesAreUnique(t *testing.T) {
 		}
 		seen := make(map[netip.Addr]string)
 		for _, n := range p.Nodes() {
-			for addr, in := range map[netip.Addr]netip.Prefix{n.RackAddr: p.network(n.Rack), n.BackboneAddr: p.network(backboneByte)} {
+			for addr, in := range map[netip.Addr]netip.Prefix{n.RackAddr: p.network(n.Rack), n.BackboneAddr: p.network(backboneThirdOctet)} {
 				if seen[addr] != "" || !in.Contains(addr) {
 					t.Errorf("%s has %v, as has %q; its network is %v", n.Name, addr, seen[addr], in)
 				}

@@ -74,7 +74,7 @@ func (p *Plan) Write(dir string, parts Parts, arch string) error {
 	if err := ensureSecrets(dir); err != nil {
 		return err
 	}
-	if err := p.setOwner(dir); err != nil {
+	if err := p.chownNodeFiles(dir); err != nil {
 		return err
 	}
 	return parts.writeImageFiles(filepath.Join(dir, "root"))
@@ -84,9 +84,9 @@ func (p *Plan) Write(dir string, parts Parts, arch string) error {
 // that belong to root.
 func Caller() string { return fmt.Sprintf("%d:%d", max(os.Getuid(), 0), max(os.Getgid(), 0)) }
 
-// setOwner makes the user of the nodes the owner of the files that they read and write: without capabilities, even
+// chownNodeFiles makes the user of the nodes the owner of the files that they read and write: without capabilities, even
 // root cannot bypass a file's mode.
-func (p *Plan) setOwner(dir string) error {
+func (p *Plan) chownNodeFiles(dir string) error {
 	if p.User == Caller() && os.Getuid() != 0 {
 		return nil
 	}

@@ -160,7 +160,7 @@ func (e *Engine) Down(ctx context.Context, dir string, w io.Writer) error {
 	if err != nil {
 		return err
 	}
-	_, elsewhere, err := e.projectDirs(ctx, dir, name)
+	_, elsewhere, err := e.findContainerOrigins(ctx, dir, name)
 	if err != nil {
 		return err
 	}
@@ -213,7 +213,7 @@ func (e *Engine) Assemble(ctx context.Context, p *Plan) error {
 				return fmt.Errorf("the nodes did not find each other: %w (%w)", missing, context.Cause(ctx))
 			}
 			if missing = err; err == nil {
-				missing = missingPeers(n.Name, members, all)
+				missing = checkSeesAllNodes(n.Name, members, all)
 			}
 			if missing == nil {
 				break
@@ -227,8 +227,8 @@ func (e *Engine) Assemble(ctx context.Context, p *Plan) error {
 	return nil
 }
 
-// missingPeers returns an error if the member list sees, from the node name, lacks one of the nodes in all.
-func missingPeers(name string, sees []control.Member, all []Node) error {
+// checkSeesAllNodes returns an error if the member list sees, from the node name, lacks one of the nodes in all.
+func checkSeesAllNodes(name string, sees []control.Member, all []Node) error {
 	alive := make(map[string]bool)
 	for _, m := range sees {
 		alive[m.Name] = alive[m.Name] || m.State == control.StateAlive && m.Cores > 0
@@ -288,7 +288,7 @@ func ProjectIn(dir string) (string, error) {
 // checkNameFree returns an error if a testbed in dir cannot be named project. Either another testbed has that name, or
 // dir has a testbed of another name, and its containers would be orphaned.
 func (e *Engine) checkNameFree(ctx context.Context, dir, project string) error {
-	_, elsewhere, err := e.projectDirs(ctx, dir, project)
+	_, elsewhere, err := e.findContainerOrigins(ctx, dir, project)
 	if err != nil {
 		return err
 	}
@@ -299,15 +299,15 @@ func (e *Engine) checkNameFree(ctx context.Context, dir, project string) error {
 	if err != nil || old == project {
 		return nil // dir has no testbed
 	}
-	if here, _, err := e.projectDirs(ctx, dir, old); err != nil || !here {
+	if here, _, err := e.findContainerOrigins(ctx, dir, old); err != nil || !here {
 		return err
 	}
 	return fmt.Errorf("the testbed in %s is called %s: remove it first (filch testbed down), or choose another directory", dir, old)
 }
 
-// projectDirs reports whether a project has containers that were created from dir, and returns any other directory that
+// findContainerOrigins reports whether a project has containers that were created from dir, and returns any other directory that
 // has some. A deleted directory does not count, so its containers may be taken over.
-func (e *Engine) projectDirs(ctx context.Context, dir, project string) (here bool, elsewhere string, err error) {
+func (e *Engine) findContainerOrigins(ctx context.Context, dir, project string) (here bool, elsewhere string, err error) {
 	ours, _ := os.Stat(dir) // may be missing
 	out, err := e.Docker(ctx, "ps", "--all", "--filter", projectFilter(project), "--format", `{{.Label "`+composeLabel+`.working_dir"}}`)
 	for line := range strings.Lines(string(out)) {

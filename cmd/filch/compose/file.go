@@ -87,7 +87,7 @@ func (p *Plan) File() []byte {
 	for r := 1; r <= p.Racks; r++ {
 		p.writeNetwork(&b, fmt.Sprint("rack", r), r)
 	}
-	p.writeNetwork(&b, backbone, backboneByte)
+	p.writeNetwork(&b, backboneNetworkName, backboneThirdOctet)
 	fmt.Fprintf(&b, "  outside:\n    name: %s_outside\n\n", p.Project)
 	b.WriteString("secrets:\n  join: {file: ./join}\n  token: {file: ./token}\n")
 	return []byte(b.String())
@@ -100,7 +100,7 @@ func (p *Plan) writeService(b *strings.Builder, n *Node) {
 	}
 	fmt.Fprintf(b, "    container_name: %s\n    hostname: %s\n    cpus: %s\n", n.Container, n.Name, formatCores(n.CPUs))
 	fmt.Fprintf(b, "    command: [\"up\", \"--name\", %q, \"--listen\", \"0.0.0.0:%d\", \"--label\", \"host=%[1]s\", \"--label\", \"rack=%[3]s\", \"--label\", \"zone=%s\"]\n", n.Name, nodePort, n.RackName, n.Zone)
-	fmt.Fprintf(b, "    networks:\n      %s: {ipv4_address: %s}\n      %s: {ipv4_address: %s}\n\n", n.rackNetInFile, n.RackAddr, backbone, n.BackboneAddr)
+	fmt.Fprintf(b, "    networks:\n      %s: {ipv4_address: %s}\n      %s: {ipv4_address: %s}\n\n", n.composeRackNetwork, n.RackAddr, backboneNetworkName, n.BackboneAddr)
 }
 
 // writeNetwork writes a network without address translation, so that no packet leaves the machine. An internal network

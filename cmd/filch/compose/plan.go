@@ -114,20 +114,20 @@ func (p *Plan) Check() error {
 
 // A Node is one of a plan's nodes.
 type Node struct {
-	Name           string // also the name of the service and of the host
-	Container      string
-	Rack           int // counted from 1
-	RackAddr       netip.Addr
-	BackboneAddr   netip.Addr
-	CPUs           float64
-	RackNet, Spine string // the engine's names for the node's rack network and for the backbone
-	RackName, Zone string // the values of the labels rack and zone
-	rackNetInFile  string
-	number         int // the position among all nodes, counted from 1
+	Name               string // also the name of the service and of the host
+	Container          string
+	Rack               int // counted from 1
+	RackAddr           netip.Addr
+	BackboneAddr       netip.Addr
+	CPUs               float64
+	RackNet, Spine     string // the engine's names for the node's rack network and for the backbone
+	RackName, Zone     string // the values of the labels rack and zone
+	composeRackNetwork string
+	number             int // the position among all nodes, counted from 1
 }
 
-// backbone is the compose file's name of the network that joins the racks.
-const backbone = "backbone"
+// backboneNetworkName is the compose file's name of the network that joins the racks.
+const backboneNetworkName = "backbone"
 
 // Nodes returns the plan's nodes, rack by rack.
 func (p *Plan) Nodes() (all []Node) {
@@ -135,11 +135,11 @@ func (p *Plan) Nodes() (all []Node) {
 		for i := 1; i <= p.PerRack; i++ {
 			n := Node{Name: fmt.Sprintf("r%dn%d", r, i), Rack: r, CPUs: p.CPUs, number: len(all) + 1}
 			n.Container = p.Project + "-" + n.Name
-			n.rackNetInFile = fmt.Sprint("rack", r)
-			n.RackNet, n.Spine = p.Project+"_"+n.rackNetInFile, p.Project+"_"+backbone
+			n.composeRackNetwork = fmt.Sprint("rack", r)
+			n.RackNet, n.Spine = p.Project+"_"+n.composeRackNetwork, p.Project+"_"+backboneNetworkName
 			n.RackName, n.Zone = fmt.Sprint("r", r), fmt.Sprint("z", (r+RacksPerZone-1)/RacksPerZone)
-			n.RackAddr = p.addr(r, firstHost+i)
-			n.BackboneAddr = p.addr(backboneByte, firstHost+n.number)
+			n.RackAddr = p.addr(r, hostOctetBase+i)
+			n.BackboneAddr = p.addr(backboneThirdOctet, hostOctetBase+n.number)
 			all = append(all, n)
 		}
 	}
@@ -149,11 +149,11 @@ func (p *Plan) Nodes() (all []Node) {
 	return all
 }
 
-// The third byte of an address is the rack's number, or backboneByte. The fourth byte starts above firstHost, because
+// The third byte of an address is the rack's number, or backboneThirdOctet. The fourth byte starts above hostOctetBase, because
 // the engine uses the lowest addresses for itself and for containers without a fixed address.
 const (
-	backboneByte = 255
-	firstHost    = 10
+	backboneThirdOctet = 255
+	hostOctetBase      = 10
 )
 
 func (p *Plan) addr(third, host int) netip.Addr {

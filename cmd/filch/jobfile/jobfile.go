@@ -64,7 +64,7 @@ type Group struct {
 
 	After, Along []int // indices of earlier groups in File.Groups
 
-	tableIndex int // the group's position in the file
+	indexInFile int // the group's position in the file
 }
 
 // A Range is the numbers from First to Last, inclusive.
@@ -86,12 +86,12 @@ func Parse(name string, text []byte) (*File, error) {
 }
 
 type parser struct {
-	name, text string
-	doc        map[string]any
-	meta       toml.MetaData
-	indexByID  map[string]int // maps a group's ID to its position in the file
-	after      [][]int        // each group's dependencies, by position in the file; likewise along
-	along      [][]int
+	name, text       string
+	doc              map[string]any
+	meta             toml.MetaData
+	indexByID        map[string]int // maps a group's ID to its position in the file
+	afterDepsByGroup [][]int        // each group's dependencies, by position in the file; likewise along
+	alongDepsByGroup [][]int
 }
 
 func (p *parser) parseFile() (*File, error) {
@@ -101,7 +101,7 @@ func (p *parser) parseFile() (*File, error) {
 		for _, key := range slices.Sorted(maps.Keys(p.doc)) {
 			switch p.doc[key].(type) {
 			case map[string]any, []map[string]any:
-				return nil, fmt.Errorf("%s: %s: the file has no tasks: begin each group of tasks with the line [[task]]", p.position(-1, key), key)
+				return nil, fmt.Errorf("%s: %s: the file has no tasks: begin each group of tasks with the line [[task]]", p.fileAndLineOf(-1, key), key)
 			}
 		}
 		return nil, fmt.Errorf("%s: the file has no tasks: begin each group of tasks with the line [[task]]", p.name)
@@ -123,20 +123,20 @@ func (p *parser) parseFile() (*File, error) {
 		id, said := t["id"]
 		text, ok := id.(string)
 		if _, twice := p.indexByID[text]; said && (!ok || text == "" || twice) {
-			return nil, fmt.Errorf("%s: id: %v: each group's id must be a unique, non-empty string in quotes", p.position(i, "id"), id)
+			return nil, fmt.Errorf("%s: id: %v: each group's id must be a unique, non-empty string in quotes", p.fileAndLineOf(i, "id"), id)
 		}
 		if said {
 			p.indexByID[text] = i
 		}
 	}
 	groups := make([]Group, len(tables))
-	p.after, p.along = make([][]int, len(tables)), make([][]int, len(tables))
+	p.afterDepsByGroup, p.alongDepsByGroup = make([][]int, len(tables)), make([][]int, len(tables))
 	for i, t := range tables {
 		if err := p.parseGroup(i, t, &groups[i]); err != nil {
 			return nil, err
 		}
 	}
-	order, err := p.sortGroups(groups)
+	order, err := p.sortByDependencies(groups)
 	if err != nil {
 		return nil, err
 	}
@@ -146,10 +146,10 @@ func (p *parser) parseFile() (*File, error) {
 	}
 	for _, i := range order {
 		g := groups[i]
-		for _, k := range p.after[i] {
+		for _, k := range p.afterDepsByGroup[i] {
 			g.After = append(g.After, at[k])
 		}
-		for _, k := range p.along[i] {
+		for _, k := range p.alongDepsByGroup[i] {
 			g.Along = append(g.Along, at[k])
 		}
 		f.Groups = append(f.Groups, g)
@@ -159,7 +159,7 @@ func (p *parser) parseFile() (*File, error) {
 
 // parseGroup parses table i into g.
 func (p *parser) parseGroup(i int, t map[string]any, g *Group) error {
-	g.tableIndex = i
+	g.indexInFile = i
 	inputs := 0
 	for _, key := range slices.Sorted(maps.Keys(t)) {
 		values, err := p.stringValues(i, key, t[key])
@@ -167,7 +167,7 @@ func (p *parser) parseGroup(i int, t map[string]any, g *Group) error {
 			return err
 		}
 		wrong := func(format string, args ...any) error {
-			return fmt.Errorf("%s: %s: %s", p.position(i, key), key, fmt.Sprintf(format, args...))
+			return fmt.Errorf("%s: %s: %s", p.fileAndLineOf(i, key), key, fmt.Sprintf(format, args...))
 		}
 		one := ""
 		if len(values) == 1 {
@@ -200,9 +200,9 @@ func (p *parser) parseGroup(i int, t map[string]any, g *Group) error {
 				if !ok {
 					return wrong("no group has the id %q: %s", id, p.describeIDs())
 				}
-				to := &p.after[i]
+				to := &p.afterDepsByGroup[i]
 				if key == "along" {
-					to = &p.along[i]
+					to = &p.alongDepsByGroup[i]
 				}
 				*to = append(*to, k)
 			}
@@ -216,9 +216,9 @@ func (p *parser) parseGroup(i int, t map[string]any, g *Group) error {
 		if len(t) > 0 {
 			has = ", only " + strings.Join(slices.Sorted(maps.Keys(t)), ", ")
 		}
-		return fmt.Errorf("%s: this [[task]] has no run key%s: add run = \"COMMAND\"", p.position(i, ""), has)
+		return fmt.Errorf("%s: this [[task]] has no run key%s: add run = \"COMMAND\"", p.fileAndLineOf(i, ""), has)
 	case inputs > 1:
-		return fmt.Errorf("%s: this [[task]] can have only one of the keys each, array and lines-of", p.position(i, ""))
+		return fmt.Errorf("%s: this [[task]] can have only one of the keys each, array and lines-of", p.fileAndLineOf(i, ""))
 	}
 	return nil
 }
@@ -254,16 +254,16 @@ func (p *parser) stringValues(group int, key string, v any) (all []string, err e
 		case int64, bool, float64:
 			all = append(all, fmt.Sprint(one))
 		case time.Time:
-			return nil, fmt.Errorf("%s: %s: a date or time must be written in quotes", p.position(group, key), key)
+			return nil, fmt.Errorf("%s: %s: a date or time must be written in quotes", p.fileAndLineOf(group, key), key)
 		default:
-			return nil, fmt.Errorf("%s: %s: the value must be a string, a number, true, false, or a list of these", p.position(group, key), key)
+			return nil, fmt.Errorf("%s: %s: the value must be a string, a number, true, false, or a list of these", p.fileAndLineOf(group, key), key)
 		}
 	}
 	return all, nil
 }
 
-// sortGroups sorts the groups topologically, so that each follows its dependencies. It returns an error for a cycle.
-func (p *parser) sortGroups(groups []Group) (order []int, err error) {
+// sortByDependencies sorts the groups topologically, so that each follows its dependencies. It returns an error for a cycle.
+func (p *parser) sortByDependencies(groups []Group) (order []int, err error) {
 	const (
 		open = iota + 1
 		done
@@ -280,10 +280,10 @@ func (p *parser) sortGroups(groups []Group) (order []int, err error) {
 			for _, k := range append(path[slices.Index(path, i):], i) {
 				names = append(names, groups[k].ID)
 			}
-			return fmt.Errorf("%s: these groups wait for each other, so none of them can start: %s", p.position(i, ""), strings.Join(names, " waits for "))
+			return fmt.Errorf("%s: these groups wait for each other, so none of them can start: %s", p.fileAndLineOf(i, ""), strings.Join(names, " waits for "))
 		}
 		state[i], path = open, append(path, i)
-		for _, k := range slices.Concat(p.after[i], p.along[i]) {
+		for _, k := range slices.Concat(p.afterDepsByGroup[i], p.alongDepsByGroup[i]) {
 			if err := visit(k); err != nil {
 				return err
 			}
@@ -314,7 +314,7 @@ func (f *File) inheritInputs(p *parser) error {
 		}
 		for _, k := range g.Along {
 			if a, b := g.taskCount(), f.Groups[k].taskCount(); a != 0 && b != 0 && a != b {
-				return fmt.Errorf("%s: along: this group has %d tasks and %s has %d: the key \"along\" pairs tasks by number, so both groups need the same number of tasks", p.position(g.tableIndex, ""), a, f.Groups[k].ID, b)
+				return fmt.Errorf("%s: along: this group has %d tasks and %s has %d: the key \"along\" pairs tasks by number, so both groups need the same number of tasks", p.fileAndLineOf(g.indexInFile, ""), a, f.Groups[k].ID, b)
 			}
 		}
 	}
@@ -336,16 +336,16 @@ func (g *Group) taskCount() uint64 {
 // key selects the group's [[task]] line.
 func (f *File) Where(group int, key string) string {
 	if group >= 0 {
-		group = f.Groups[group].tableIndex
+		group = f.Groups[group].indexInFile
 	}
-	return f.parser.position(group, key)
+	return f.parser.fileAndLineOf(group, key)
 }
 
-// position returns the position, as FILE:LINE, of a key in table i, or of a top-level key if i is -1.
+// fileAndLineOf returns the position, as FILE:LINE, of a key in table i, or of a top-level key if i is -1.
 //
 // The TOML library reports line numbers only for syntax errors, but it lists the keys in order. The right line is
 // therefore the one above which the text is a valid document with exactly the preceding keys.
-func (p *parser) position(i int, key string) string {
+func (p *parser) fileAndLineOf(i int, key string) string {
 	before, group := 0, -1
 	for _, k := range p.meta.Keys() {
 		if len(k) == 1 && k[0] == "task" {

@@ -30,9 +30,9 @@ var hostScript string
 // from the login, such as a banner.
 const Ready = "filch: ready for orders"
 
-// sshEpilogue is appended to hostScript for a machine that is reached by ssh. It switches to root if sudo or doas needs
+// sshScriptEpilogue is appended to hostScript for a machine that is reached by ssh. It switches to root if sudo or doas needs
 // no password, and then waits for orders.
-const sshEpilogue = `
+const sshScriptEpilogue = `
 if [ "$(id -u)" != 0 ] && [ -z "${1:-}" ]; then
 	for as in 'sudo -n' 'doas -n'; do
 		$as true 2>/dev/null </dev/null && exec $as sh -c "$script" filch "$HOME"
@@ -47,7 +47,7 @@ obey "${1:-}"
 // interprets that line in the same way. sh then reads exactly the length of the script, byte by byte, so that the
 // orders that follow it stay in the pipe.
 func Command() (line, input string) {
-	script := hostScript + sshEpilogue
+	script := hostScript + sshScriptEpilogue
 	return fmt.Sprintf(`exec sh -c 'script=$(dd bs=1 count=%d 2>/dev/null); eval "$script"' filch`, len(script)), script
 }
 

@@ -48,11 +48,11 @@ func (s *cachingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Method == http.MethodPost {
 		defer s.invalidate()
 	}
-	a := s.acquire(r)
+	a := s.acquireEntry(r)
 	if a == nil {
 		return s.node.RoundTrip(r)
 	}
-	defer s.release(a)
+	defer s.releaseEntry(a)
 	select {
 	case a.lock <- struct{}{}:
 		defer func() { <-a.lock }()
@@ -75,9 +75,9 @@ func (s *cachingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusOK, Header: header, ContentLength: int64(len(a.body)), Body: io.NopCloser(bytes.NewReader(a.body))}, nil
 }
 
-// acquire returns the cache entry for a request, or nil if the request cannot be cached. It also drops expired entries.
+// acquireEntry returns the cache entry for a request, or nil if the request cannot be cached. It also drops expired entries.
 // The caller releases the entry.
-func (s *cachingTransport) acquire(r *http.Request) *cachedResponse {
+func (s *cachingTransport) acquireEntry(r *http.Request) *cachedResponse {
 	if r.Method != http.MethodGet || !slices.Contains(cachedPaths, r.URL.Path) {
 		return nil
 	}
@@ -99,7 +99,7 @@ func (s *cachingTransport) acquire(r *http.Request) *cachedResponse {
 	return s.responses[url]
 }
 
-func (s *cachingTransport) release(a *cachedResponse) {
+func (s *cachingTransport) releaseEntry(a *cachedResponse) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	a.refCount--

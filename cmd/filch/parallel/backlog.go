@@ -23,20 +23,20 @@ type backlog struct {
 	firstRow     uint64 // the row that states[0] describes; the output of earlier rows has been printed
 	states       []rowState
 	inMemory     map[uint64]Output
-	memoryBytes  int64      // the estimated size of the outputs in inMemory
-	data         *blockFile // one record per row: the lengths of stdout and stderr, then their contents
-	index        *blockFile // at offset row*8, the offset of the row's record in data
-	dataEnd      int64      // the offset in data for the next record
-	spilledCount int        // how many records in data have not been printed yet
+	memoryBytes  int64            // the estimated size of the outputs in inMemory
+	dataFile     *blockCachedFile // one record per row: the lengths of stdout and stderr, then their contents
+	indexFile    *blockCachedFile // at offset row*8, the offset of the row's record in data
+	dataEnd      int64            // the offset in data for the next record
+	spilledCount int              // how many records in data have not been printed yet
 }
 
 type rowState byte
 
 const (
-	rowRunning  rowState = iota // the row's command is not known to have ended
-	rowSilent                   // the command ended without output
-	rowInMemory                 // the output is in backlog.inMemory
-	rowOnDisk                   // the output is in backlog.data
+	rowRunning            rowState = iota // the row's command is not known to have ended
+	rowEndedWithoutOutput                 // the command ended without output
+	rowInMemory                           // the output is in backlog.inMemory
+	rowOnDisk                             // the output is in backlog.data
 )
 
 const (
@@ -73,8 +73,8 @@ func (b *backlog) add(o Output, s *Sequencer) error {
 	return nil
 }
 
-// release writes the output of row seq through s. It returns false if the row has not ended yet.
-func (b *backlog) release(seq uint64, s *Sequencer) (found bool, err error) {
+// printIfEnded writes the output of row seq through s. It returns false if the row has not ended yet.
+func (b *backlog) printIfEnded(seq uint64, s *Sequencer) (found bool, err error) {
 	state := b.takeState(seq)
 	switch state {
 	case rowRunning:
@@ -85,7 +85,7 @@ func (b *backlog) release(seq uint64, s *Sequencer) (found bool, err error) {
 		b.memoryBytes -= o.memoryBytes()
 		err = s.write(o)
 	case rowOnDisk:
-		err = b.unspill(seq, s)
+		err = b.printSpilled(seq, s)
 	}
 	return true, err
 }
@@ -125,7 +125,7 @@ func (b *backlog) spill(o Output, s *Sequencer) error {
 		return err
 	}
 	start := b.dataEnd
-	w := &offsetWriter{file: b.data, offset: start + recordHeaderSize}
+	w := &offsetWriter{file: b.dataFile, offset: start + recordHeaderSize}
 	if err := s.render(w, o.Stdout, "", &o); err != nil {
 		return err
 	}
@@ -141,7 +141,7 @@ func (b *backlog) spill(o Output, s *Sequencer) error {
 	}
 	var place [8]byte
 	binary.NativeEndian.PutUint64(place[:], uint64(start))
-	if _, err := b.index.WriteAt(place[:], int64(o.Seq)*8); err != nil {
+	if _, err := b.indexFile.WriteAt(place[:], int64(o.Seq)*8); err != nil {
 		return err
 	}
 	b.dataEnd = w.offset
@@ -149,21 +149,21 @@ func (b *backlog) spill(o Output, s *Sequencer) error {
 	return nil
 }
 
-// unspill prints the output of row seq, which spill has stored on disk.
-func (b *backlog) unspill(seq uint64, s *Sequencer) error {
+// printSpilled prints the output of row seq, which spill has stored on disk.
+func (b *backlog) printSpilled(seq uint64, s *Sequencer) error {
 	var place [8]byte
 	var header [recordHeaderSize]byte
-	if _, err := b.index.ReadAt(place[:], int64(seq)*8); err != nil {
+	if _, err := b.indexFile.ReadAt(place[:], int64(seq)*8); err != nil {
 		return fmt.Errorf("cannot read back the output of task %d: %w", seq, err)
 	}
 	start := int64(binary.NativeEndian.Uint64(place[:]))
-	if _, err := b.data.ReadAt(header[:], start); err != nil {
+	if _, err := b.dataFile.ReadAt(header[:], start); err != nil {
 		return fmt.Errorf("cannot read back the output of task %d: %w", seq, err)
 	}
 	out := int64(binary.NativeEndian.Uint64(header[:8]))
 	errs := int64(binary.NativeEndian.Uint64(header[8:]))
 	body := start + recordHeaderSize
-	if err := s.writeRendered(io.NewSectionReader(b.data, body, out), io.NewSectionReader(b.data, body+out, errs)); err != nil {
+	if err := s.writeRendered(io.NewSectionReader(b.dataFile, body, out), io.NewSectionReader(b.dataFile, body+out, errs)); err != nil {
 		return err
 	}
 	if b.spilledCount--; b.spilledCount == 0 {
@@ -175,30 +175,30 @@ func (b *backlog) unspill(seq uint64, s *Sequencer) error {
 // truncateFiles empties the data file and the index file. It is called when no row needs them any more.
 func (b *backlog) truncateFiles() error {
 	b.dataEnd = 0
-	return errors.Join(b.data.Truncate(0), b.index.Truncate(0))
+	return errors.Join(b.dataFile.Truncate(0), b.indexFile.Truncate(0))
 }
 
 // openFiles creates the unlinked data and index files, unless they exist.
 func (b *backlog) openFiles() (err error) {
-	if b.data != nil {
+	if b.dataFile != nil {
 		return nil
 	}
-	if b.data, err = newBlockFile(b.dir); err != nil {
+	if b.dataFile, err = newBlockCachedFile(b.dir); err != nil {
 		return err
 	}
-	if b.index, err = newBlockFile(b.dir); err != nil {
-		b.data.Close()
-		b.data = nil
+	if b.indexFile, err = newBlockCachedFile(b.dir); err != nil {
+		b.dataFile.Close()
+		b.dataFile = nil
 	}
 	return err
 }
 
-func newBlockFile(dir string) (*blockFile, error) {
+func newBlockCachedFile(dir string) (*blockCachedFile, error) {
 	f, err := createUnlinkedFile(dir)
 	if err != nil {
 		return nil, err
 	}
-	return &blockFile{File: f}, nil
+	return &blockCachedFile{File: f}, nil
 }
 
 // createUnlinkedFile creates a temporary file and removes its name, so that the file vanishes when it is closed.
@@ -227,10 +227,10 @@ func (b *backlog) close() error {
 		o.close()
 	}
 	clear(b.inMemory)
-	if b.data == nil {
+	if b.dataFile == nil {
 		return nil
 	}
-	return errors.Join(b.data.Close(), b.index.Close())
+	return errors.Join(b.dataFile.Close(), b.indexFile.Close())
 }
 
 // memoryBytes estimates the memory that o uses.
@@ -242,7 +242,7 @@ func (o *Output) memoryBytes() int64 {
 // An offsetWriter writes sequentially from an offset in a file. It buffers small writes, so that a short output costs
 // one system call.
 type offsetWriter struct {
-	file   *blockFile
+	file   *blockCachedFile
 	offset int64 // the file offset after the last byte written, including the bytes in buf
 	buf    []byte
 }
@@ -277,21 +277,21 @@ func (a *offsetWriter) finish(start int64, header []byte) error {
 	return err
 }
 
-// A blockFile caches one block of a file in memory. Rows end roughly in order, so about a hundred short outputs are
+// A blockCachedFile caches one block of a file in memory. Rows end roughly in order, so about a hundred short outputs are
 // written or read with each system call.
-type blockFile struct {
+type blockCachedFile struct {
 	*os.File
 	blockOffset int64  // the offset of block in the file, a multiple of blockSize
 	block       []byte // the cached part of the file; nil before the first use
 	dirty       bool   // block is newer than the file
 }
 
-// blockSize is how many bytes a blockFile caches. It is small enough that switching blocks costs no more than the
+// blockSize is how many bytes a blockCachedFile caches. It is small enough that switching blocks costs no more than the
 // system calls for one uncached output.
 const blockSize = 8 << 10
 
 // loadBlock caches the block that contains the offset off, and returns the offset within that block.
-func (b *blockFile) loadBlock(off int64) (in int, err error) {
+func (b *blockCachedFile) loadBlock(off int64) (in int, err error) {
 	base := off &^ (blockSize - 1)
 	if in = int(off - base); b.block != nil && b.blockOffset == base {
 		return in, nil
@@ -315,7 +315,7 @@ func (b *blockFile) loadBlock(off int64) (in int, err error) {
 }
 
 // WriteAt implements io.WriterAt.
-func (b *blockFile) WriteAt(p []byte, off int64) (n int, err error) {
+func (b *blockCachedFile) WriteAt(p []byte, off int64) (n int, err error) {
 	for n < len(p) {
 		in, err := b.loadBlock(off + int64(n))
 		if err != nil {
@@ -334,7 +334,7 @@ func (b *blockFile) WriteAt(p []byte, off int64) (n int, err error) {
 }
 
 // ReadAt implements io.ReaderAt.
-func (b *blockFile) ReadAt(p []byte, off int64) (n int, err error) {
+func (b *blockCachedFile) ReadAt(p []byte, off int64) (n int, err error) {
 	for n < len(p) {
 		in, err := b.loadBlock(off + int64(n))
 		if err != nil {
@@ -349,7 +349,7 @@ func (b *blockFile) ReadAt(p []byte, off int64) (n int, err error) {
 }
 
 // Truncate drops the cached block and truncates the file. It is correct only for size 0.
-func (b *blockFile) Truncate(size int64) error {
+func (b *blockCachedFile) Truncate(size int64) error {
 	b.block, b.dirty = nil, false
 	return b.File.Truncate(size)
 }

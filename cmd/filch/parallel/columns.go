@@ -167,11 +167,11 @@ func (s *columnSplitter) unquote(record string) (column *string, after string, _
 type columnReader struct {
 	valueReader
 	Columns
-	splitter    *columnSplitter // splits records into columns; nil if each record is a single value
-	sourceName  string          // the name of the input source, for error messages
-	columnNames []string        // the names of the columns, from the source's header
-	atEOF       bool            // next has returned io.EOF
-	skipsFirst  bool            // the first record is skipped
+	splitter         *columnSplitter // splits records into columns; nil if each record is a single value
+	sourceName       string          // the name of the input source, for error messages
+	columnNames      []string        // the names of the columns, from the source's header
+	atEOF            bool            // next has returned io.EOF
+	skipsFirstRecord bool            // the first record is skipped
 }
 
 func newColumnReader(v valueReader, name string, c Columns) (*columnReader, error) {
@@ -276,7 +276,7 @@ func (t *columnReader) restart() error {
 		return err
 	}
 	var err error
-	if t.skipsFirst {
+	if t.skipsFirstRecord {
 		_, err = t.next()
 	}
 	if t.Header && err == nil {

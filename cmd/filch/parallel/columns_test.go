@@ -100,7 +100,7 @@ func FuzzLanguage(f *testing.F) {
 		template.Words(row)
 		one := len(template.Line(row))
 		row.Columns = []string{value, value}
-		if two := len(template.Line(row)); len(l.Expressions()) == 0 && !strings.Contains(text, "{2") && !strings.Contains(text, "{-") && !template.verbatim && two != one+template.lengthAddedBy(value) {
+		if two := len(template.Line(row)); len(l.Expressions()) == 0 && !strings.Contains(text, "{2") && !strings.Contains(text, "{-") && !template.insertsValuesUnquoted && two != one+template.lengthAddedBy(value) {
 			t.Errorf("%q of %q: %d bytes, then %d, not %d more", text, value, one, two, template.lengthAddedBy(value))
 		}
 	})

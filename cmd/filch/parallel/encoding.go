@@ -55,7 +55,7 @@ func (s *recordReader) handleBOM() error {
 	mark, _ := s.r.Peek(2)
 	switch {
 	case string(mark) == bomUTF16LE || string(mark) == bomUTF16BE:
-		if order := s.firstLineUTF16(); order != nil {
+		if order := s.detectUTF16ByteOrder(); order != nil {
 			s.r = utf16Reader(s.r, order)
 		}
 	default:
@@ -66,9 +66,9 @@ func (s *recordReader) handleBOM() error {
 	return err
 }
 
-// firstLineUTF16 returns the byte order of a UTF-16 source. It returns nil unless the first line, or a full buffer of
+// detectUTF16ByteOrder returns the byte order of a UTF-16 source. It returns nil unless the first line, or a full buffer of
 // it, is printable text.
-func (s *recordReader) firstLineUTF16() binary.ByteOrder {
+func (s *recordReader) detectUTF16ByteOrder() binary.ByteOrder {
 	for size := 2 * len(bomUTF16LE); ; size = min(max(size+2, s.r.Buffered()), readBufferSize) {
 		b, err := s.r.Peek(size)
 		order, line := detectUTF16(b)

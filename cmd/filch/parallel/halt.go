@@ -71,12 +71,12 @@ func ParseHalt(s string) (HaltRule, error) {
 
 // A Halter applies a HaltRule to a run. It is not safe for concurrent use.
 type Halter struct {
-	rule   HaltRule
-	done   int64
-	failed int64
-	total  int64 // the number of tasks in the run, or 0 while it is unknown
-	halted bool
-	exit   int
+	rule         HaltRule
+	done         int64
+	failed       int64
+	total        int64 // the number of tasks in the run, or 0 while it is unknown
+	halted       bool
+	haltExitCode int
 }
 
 // NewHalter makes a Halter.
@@ -89,16 +89,16 @@ func (h *Halter) Ended(exit int) bool {
 	if exit != 0 {
 		h.failed++
 	}
-	return h.checkRule(exit)
+	return h.haltIfRuleMet(exit)
 }
 
 // Total sets the number of tasks, which a percentage needs. It reports whether the run halts now.
 func (h *Halter) Total(n int64) bool {
 	h.total = n
-	return h.checkRule(1)
+	return h.haltIfRuleMet(1)
 }
 
-func (h *Halter) checkRule(exit int) bool {
+func (h *Halter) haltIfRuleMet(exit int) bool {
 	if h.halted || h.rule.Why == Never {
 		return false
 	}
@@ -110,7 +110,7 @@ func (h *Halter) checkRule(exit int) bool {
 		h.halted = counted > 0 && float64(counted) >= float64(h.total)*h.rule.Percent/100
 	}
 	if h.halted {
-		h.exit = h.exitCode(exit)
+		h.haltExitCode = h.exitCode(exit)
 	}
 	return h.halted
 }
@@ -144,7 +144,7 @@ func (h *Halter) AtEnd(failed int64) int {
 }
 
 // Halted reports whether the run has halted, and the exit code for it.
-func (h *Halter) Halted() (exit int, ok bool) { return h.exit, h.halted }
+func (h *Halter) Halted() (exit int, ok bool) { return h.haltExitCode, h.halted }
 
 // Exit codes of a run.
 const (

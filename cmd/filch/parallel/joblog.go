@@ -174,12 +174,12 @@ func abbreviated(line string) string {
 //
 // Each task takes 8 bytes if the sequence numbers are dense, and at most one page if they are far apart.
 type Finished struct {
-	pages map[uint64]*finishedPage
+	pages map[uint64]*commandHashPage
 }
 
 const tasksPerPage = 512
 
-type finishedPage [tasksPerPage]uint64
+type commandHashPage [tasksPerPage]uint64
 
 // Add records that the task of a job log entry has run. A later entry with the same sequence number replaces it.
 func (f *Finished) Add(e Entry) { f.set(e.Seq, commandHash(e.Command)) }
@@ -189,11 +189,11 @@ func (f *Finished) Remove(seq uint64) { f.set(seq, 0) }
 
 func (f *Finished) set(seq, hash uint64) {
 	if f.pages == nil {
-		f.pages = map[uint64]*finishedPage{}
+		f.pages = map[uint64]*commandHashPage{}
 	}
 	page := f.pages[seq/tasksPerPage]
 	if page == nil {
-		page = new(finishedPage)
+		page = new(commandHashPage)
 		f.pages[seq/tasksPerPage] = page
 	}
 	page[seq%tasksPerPage] = hash

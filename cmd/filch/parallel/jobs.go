@@ -36,8 +36,8 @@ func ParseJobs(s string, cpus int) (int, error) {
 // Slots allocates the job slot numbers for {%}. They start at 1, and each command gets the lowest number that no
 // running command has. The zero value is ready to use. It is safe for concurrent use.
 type Slots struct {
-	mu   sync.Mutex
-	used []uint64 // a bit set of the slots in use
+	mu        sync.Mutex
+	inUseBits []uint64 // a bit set of the slots in use
 }
 
 // Acquire returns the slot wanted if it is free, and otherwise the lowest free slot. A wanted of 0 means any slot.
@@ -47,28 +47,28 @@ func (s *Slots) Acquire(wanted int) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if w := wanted - 1; w >= 0 {
-		for w/64 >= len(s.used) {
-			s.used = append(s.used, 0)
+		for w/64 >= len(s.inUseBits) {
+			s.inUseBits = append(s.inUseBits, 0)
 		}
-		if s.used[w/64]&(1<<(w%64)) == 0 {
-			s.used[w/64] |= 1 << (w % 64)
+		if s.inUseBits[w/64]&(1<<(w%64)) == 0 {
+			s.inUseBits[w/64] |= 1 << (w % 64)
 			return wanted
 		}
 	}
-	for i, w := range s.used {
+	for i, w := range s.inUseBits {
 		if w != ^uint64(0) {
 			b := bits.TrailingZeros64(^w)
-			s.used[i] |= 1 << b
+			s.inUseBits[i] |= 1 << b
 			return i*64 + b + 1
 		}
 	}
-	s.used = append(s.used, 1)
-	return (len(s.used)-1)*64 + 1
+	s.inUseBits = append(s.inUseBits, 1)
+	return (len(s.inUseBits)-1)*64 + 1
 }
 
 // Release frees a job slot number that Acquire has returned.
 func (s *Slots) Release(slot int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.used[(slot-1)/64] &^= 1 << ((slot - 1) % 64)
+	s.inUseBits[(slot-1)/64] &^= 1 << ((slot - 1) % 64)
 }

@@ -15,13 +15,13 @@ import (
 // A Language is the set of replacement strings that templates may contain. Only one goroutine at a time may parse with
 // it, but the resulting templates are safe for concurrent use.
 type Language struct {
-	tags                []replacementTag // the replacement strings, with the longest text first
-	exprOpen, exprClose string           // the delimiters of a Perl expression, by default {= and =}
-	columnNames         []string
-	expressions         []Expression // the Perl expressions of all parsed templates, in the order of Row.Computed
-	wrapsColumns        bool
-	strictNames         bool
-	isDefault           bool // this is the shared defaultLanguage, which allows no Perl expressions
+	replacementDefs       []replacementDef // the replacement strings, with the longest text first
+	exprOpen, exprClose   string           // the delimiters of a Perl expression, by default {= and =}
+	columnNames           []string
+	expressions           []Expression // the Perl expressions of all parsed templates, in the order of Row.Computed
+	wrapsColumnIndex      bool
+	rejectsUnknownColumns bool
+	isDefault             bool // this is the shared defaultLanguage, which allows no Perl expressions
 }
 
 // An Expression is a piece of Perl in a template.
@@ -47,8 +47,8 @@ type Replacements struct {
 	Strict  bool              // {name} is an error if the columns have names and none of them matches
 }
 
-// A replacementTag defines a replacement string: its text, and the replacement that it stands for.
-type replacementTag struct {
+// A replacementDef defines a replacement string: its text, and the replacement that it stands for.
+type replacementDef struct {
 	// text is the spelling of the replacement string, such as "{.}". A column may follow the opening brace, as in {2.}
 	// or {name.}.
 	text          string
@@ -76,19 +76,19 @@ const (
 	kindShellText                        // the text in replacement.code, which a shell expands
 )
 
-// defaultTags are the replacement strings that need no flag.
-var defaultTags = []replacementTag{
-	fixedTag("{}", replacement{}),
-	fixedTag("{.}", replacement{transform: withoutExtension}),
-	fixedTag("{/}", replacement{transform: baseName}),
-	fixedTag("{//}", replacement{transform: dirName}),
-	fixedTag("{/.}", replacement{transform: stem}),
-	fixedTag("{#}", replacement{kind: kindSeq}),
-	fixedTag("{%}", replacement{kind: kindSlot}),
+// defaultReplacementDefs are the replacement strings that need no flag.
+var defaultReplacementDefs = []replacementDef{
+	fixedReplacementDef("{}", replacement{}),
+	fixedReplacementDef("{.}", replacement{transform: withoutExtension}),
+	fixedReplacementDef("{/}", replacement{transform: baseName}),
+	fixedReplacementDef("{//}", replacement{transform: dirName}),
+	fixedReplacementDef("{/.}", replacement{transform: stem}),
+	fixedReplacementDef("{#}", replacement{kind: kindSeq}),
+	fixedReplacementDef("{%}", replacement{kind: kindSlot}),
 }
 
-func fixedTag(text string, r replacement) replacementTag {
-	return replacementTag{text: text, toReplacement: func([]string) (replacement, error) { return r, nil }}
+func fixedReplacementDef(text string, r replacement) replacementDef {
+	return replacementDef{text: text, toReplacement: func([]string) (replacement, error) { return r, nil }}
 }
 
 // defaultLanguage returns the Language of a run that has no flags for replacement strings.
@@ -103,27 +103,27 @@ var defaultLanguage = sync.OnceValue(func() *Language {
 
 // NewLanguage makes a Language.
 func NewLanguage(r Replacements) (*Language, error) {
-	l := &Language{tags: slices.Clone(defaultTags), exprOpen: "{=", exprClose: "=}", columnNames: r.Names, wrapsColumns: r.Wraps, strictNames: r.Strict}
-	for i, t := range l.tags {
+	l := &Language{replacementDefs: slices.Clone(defaultReplacementDefs), exprOpen: "{=", exprClose: "=}", columnNames: r.Names, wrapsColumnIndex: r.Wraps, rejectsUnknownColumns: r.Strict}
+	for i, t := range l.replacementDefs {
 		if now, ok := r.Renamed[t.text]; ok {
 			if now == "" {
 				return nil, fmt.Errorf("the replacement string %s cannot be renamed to an empty string", t.text)
 			}
-			l.tags[i].text = now
+			l.replacementDefs[i].text = now
 		}
 	}
 	if r.Plus {
-		l.tags = append(l.tags, plusTags()...)
+		l.replacementDefs = append(l.replacementDefs, plusReplacementDefs()...)
 	}
 	for _, d := range r.Defined {
-		t, err := parseRplTag(d)
+		t, err := parseRplDefinition(d)
 		if err != nil {
 			return nil, fmt.Errorf("--rpl: %w", err)
 		}
-		l.tags = slices.DeleteFunc(l.tags, func(old replacementTag) bool { return old.text == t.text })
-		l.tags = append(l.tags, t)
+		l.replacementDefs = slices.DeleteFunc(l.replacementDefs, func(old replacementDef) bool { return old.text == t.text })
+		l.replacementDefs = append(l.replacementDefs, t)
 	}
-	slices.SortStableFunc(l.tags, func(a, b replacementTag) int { return cmp.Compare(b.sortKey(), a.sortKey()) })
+	slices.SortStableFunc(l.replacementDefs, func(a, b replacementDef) int { return cmp.Compare(b.matchPriority(), a.matchPriority()) })
 	if n := len(r.Parens); n > 0 {
 		if n%2 == 1 {
 			return nil, fmt.Errorf("--parens: %q must have an even length: its first half opens an expression and its second half closes it", r.Parens)
@@ -133,9 +133,9 @@ func NewLanguage(r Replacements) (*Language, error) {
 	return l, nil
 }
 
-// sortKey ranks replacement strings for matching, the highest first. Longer texts rank higher, counting their regexp
+// matchPriority ranks replacement strings for matching, the highest first. Longer texts rank higher, counting their regexp
 // groups, and a text without groups beats one of equal length with groups.
-func (t *replacementTag) sortKey() int {
+func (t *replacementDef) matchPriority() int {
 	if t.pattern != nil {
 		return 2 * len(t.text)
 	}
@@ -145,14 +145,14 @@ func (t *replacementTag) sortKey() int {
 // perlQuoteEscaper escapes text for use between single quotes in Perl.
 var perlQuoteEscaper = strings.NewReplacer(`\`, `\\`, `'`, `\'`)
 
-// parseRplTag parses the argument of --rpl.
-func parseRplTag(s string) (replacementTag, error) {
+// parseRplDefinition parses the argument of --rpl.
+func parseRplDefinition(s string) (replacementDef, error) {
 	text, code, ok := strings.Cut(s, " ")
 	if !ok || text == "" {
-		return replacementTag{}, fmt.Errorf("%q: give a replacement string followed by a Perl expression, such as '{..} s/\\.[^.]+\\.[^.]+$//'", s)
+		return replacementDef{}, fmt.Errorf("%q: give a replacement string followed by a Perl expression, such as '{..} s/\\.[^.]+\\.[^.]+$//'", s)
 	}
 	code = strings.TrimSpace(code)
-	t := fixedTag(text, expressionReplacement(code))
+	t := fixedReplacementDef(text, expressionReplacement(code))
 	if !strings.Contains(text, "(") {
 		return t, nil
 	}
@@ -170,7 +170,7 @@ func parseRplTag(s string) (replacementTag, error) {
 }
 
 // compilePattern returns t with its pattern compiled from a text that contains groups.
-func (t replacementTag) compilePattern() (replacementTag, error) {
+func (t replacementDef) compilePattern() (replacementDef, error) {
 	var b strings.Builder
 	b.WriteString("^")
 	rest := t.text
@@ -195,9 +195,9 @@ func (t replacementTag) compilePattern() (replacementTag, error) {
 	return t, err
 }
 
-// nativeExpressions returns Go implementations of common Perl expressions, which therefore need no Perl. GNU parallel's
+// perlExpressionsInGo returns Go implementations of common Perl expressions, which therefore need no Perl. GNU parallel's
 // manual defines its replacement strings by these expressions, and scripts copy them.
-var nativeExpressions = sync.OnceValue(func() map[string]func(string) string {
+var perlExpressionsInGo = sync.OnceValue(func() map[string]func(string) string {
 	return map[string]func(string) string{
 		"":                          nil,
 		"s:.*/::":                   baseName,
@@ -210,7 +210,7 @@ var nativeExpressions = sync.OnceValue(func() map[string]func(string) string {
 })
 
 func expressionReplacement(code string) replacement {
-	if of, ok := nativeExpressions()[code]; ok {
+	if of, ok := perlExpressionsInGo()[code]; ok {
 		return replacement{transform: of}
 	}
 	return replacement{kind: kindPerl, code: code}
@@ -219,13 +219,13 @@ func expressionReplacement(code string) replacement {
 // A placeholder is one occurrence of a replacement string in a template.
 type placeholder struct {
 	replacement
-	column          int // the input column to insert, from 1; negative counts from the end; 0 is all columns
-	wrapsColumns    bool
-	expressionIndex int // for a Perl expression, its index in Language.expressions
+	column           int // the input column to insert, from 1; negative counts from the end; 0 is all columns
+	wrapsColumnIndex bool
+	expressionIndex  int // for a Perl expression, its index in Language.expressions
 }
 
-// parseField parses the replacement string at the start of s and returns its length, which is 0 if there is none.
-func (l *Language) parseField(s string) (f placeholder, length int, err error) {
+// parsePlaceholder parses the replacement string at the start of s and returns its length, which is 0 if there is none.
+func (l *Language) parsePlaceholder(s string) (f placeholder, length int, err error) {
 	if l.exprOpen != "" && strings.HasPrefix(s, l.exprOpen) {
 		if end := strings.Index(s[len(l.exprOpen):], l.exprClose); end >= 0 {
 			code := s[len(l.exprOpen) : len(l.exprOpen)+end]
@@ -234,10 +234,10 @@ func (l *Language) parseField(s string) (f placeholder, length int, err error) {
 			return f, len(l.exprOpen) + end + len(l.exprClose), nil
 		}
 	}
-	for i := range l.tags {
-		t := &l.tags[i]
+	for i := range l.replacementDefs {
+		t := &l.replacementDefs[i]
 		if t.pattern != nil {
-			f, length, err = l.matchPatternTag(t, s)
+			f, length, err = l.matchPatternDef(t, s)
 		} else if length = t.matchLength(l, s, &f.column); length > 0 {
 			f.replacement, err = t.toReplacement(nil)
 		}
@@ -250,7 +250,7 @@ func (l *Language) parseField(s string) (f placeholder, length int, err error) {
 
 // matchLength returns the length of the replacement string t at the start of s, or 0 if s does not start with it. It
 // sets column to the column that follows the opening brace, if any.
-func (t *replacementTag) matchLength(l *Language, s string, column *int) int {
+func (t *replacementDef) matchLength(l *Language, s string, column *int) int {
 	*column = 0
 	if strings.HasPrefix(s, t.text) {
 		return len(t.text)
@@ -266,9 +266,9 @@ func (t *replacementTag) matchLength(l *Language, s string, column *int) int {
 	return len(s) - len(rest) + len(t.text) - 1
 }
 
-// matchPatternTag matches a replacement string that has regexp groups at the start of s. It returns the placeholder and
+// matchPatternDef matches a replacement string that has regexp groups at the start of s. It returns the placeholder and
 // the length of the match, which is 0 if there is none.
-func (l *Language) matchPatternTag(t *replacementTag, s string) (f placeholder, length int, err error) {
+func (l *Language) matchPatternDef(t *replacementDef, s string) (f placeholder, length int, err error) {
 	if s[0] != t.text[0] {
 		return f, 0, nil
 	}
@@ -333,7 +333,7 @@ func (l *Language) parse(line string) (parts []templatePart, found bool, err err
 func (l *Language) splitParts(line string) (parts []templatePart, found bool, err error) {
 	text := 0 // start of the text not yet in parts
 	for i := 0; i < len(line); {
-		f, n, err := l.parseField(line[i:])
+		f, n, err := l.parsePlaceholder(line[i:])
 		if err != nil {
 			return nil, false, err
 		}
@@ -344,7 +344,7 @@ func (l *Language) splitParts(line string) (parts []templatePart, found bool, er
 		if text < i {
 			parts = append(parts, templatePart{text: line[text:i]})
 		}
-		f.wrapsColumns = l.wrapsColumns
+		f.wrapsColumnIndex = l.wrapsColumnIndex
 		if f.kind == kindPerl {
 			if l.isDefault {
 				return nil, false, ErrPerl
@@ -377,7 +377,7 @@ var awkKeywords = strings.Fields("print printf next nextfile exit return break c
 // checkColumnNames returns an error if the text refers to a column name that no input has. Otherwise the command would
 // silently get the name in place of a value.
 func (l *Language) checkColumnNames(parts []templatePart) error {
-	if !l.strictNames || len(l.columnNames) == 0 {
+	if !l.rejectsUnknownColumns || len(l.columnNames) == 0 {
 		return nil
 	}
 	for _, p := range parts {

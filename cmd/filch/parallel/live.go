@@ -7,9 +7,9 @@ import (
 	"os"
 )
 
-// maxLiveLine limits the memory for an unfinished line. A longer line is written in pieces, which may interleave with
+// maxPartialLineSize limits the memory for an unfinished line. A longer line is written in pieces, which may interleave with
 // other lines. Without the limit, `yes | tr -d '\n'` would use unlimited memory.
-const maxLiveLine = 1 << 20
+const maxPartialLineSize = 1 << 20
 
 // A liveOutput holds the writers of a command that prints its output while it runs.
 type liveOutput struct{ out, err *liveWriter }
@@ -73,7 +73,7 @@ func (l *liveWriter) Write(p []byte) (int, error) {
 		n += len(l.partialLine)
 	}
 	l.partialLine = append(l.partialLine, p...)
-	if l.sequencer.config.Pieces || n == 0 && len(l.partialLine) > maxLiveLine {
+	if l.sequencer.config.Pieces || n == 0 && len(l.partialLine) > maxPartialLineSize {
 		n = len(l.partialLine)
 	}
 	return len(p), l.emit(n)

@@ -124,7 +124,7 @@ func (s *Sequencer) Put(o Output) error {
 	}
 	s.firstErr = s.write(o)
 	for s.nextRow++; s.config.KeepOrder && s.firstErr == nil; s.nextRow++ {
-		found, err := s.backlog.release(s.nextRow, s)
+		found, err := s.backlog.printIfEnded(s.nextRow, s)
 		if err != nil {
 			s.firstErr = err
 		}
@@ -144,7 +144,7 @@ func (s *Sequencer) Drain() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for last := s.backlog.lastRow(); s.firstErr == nil && s.nextRow <= last; s.nextRow++ {
-		_, s.firstErr = s.backlog.release(s.nextRow, s)
+		_, s.firstErr = s.backlog.printIfEnded(s.nextRow, s)
 	}
 	return s.firstErr
 }
@@ -160,7 +160,7 @@ func (s *Sequencer) Close() error {
 func (s *Sequencer) postpone(o Output) error {
 	if o.isEmpty() {
 		o.close()
-		s.backlog.setState(o.Seq, rowSilent)
+		s.backlog.setState(o.Seq, rowEndedWithoutOutput)
 		return nil
 	}
 	return s.backlog.add(o, s)

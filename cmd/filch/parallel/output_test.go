@@ -132,10 +132,10 @@ func TestKeepOrder(t *testing.T) {
 					t.Fatalf("stream %d was not closed", i)
 				}
 			}
-			if s.backlog.data == nil {
+			if s.backlog.dataFile == nil {
 				t.Error("nothing went to disk: the test tests less than it should")
 			}
-			if info, err := s.backlog.data.Stat(); err != nil || info.Size() != 0 {
+			if info, err := s.backlog.dataFile.Stat(); err != nil || info.Size() != 0 {
 				t.Errorf("the disk was not given back: %v, %v", info, err)
 			}
 			if len(s.backlog.inMemory) != 0 || s.backlog.memoryBytes != 0 {
@@ -303,14 +303,14 @@ func TestLiveLongLine(t *testing.T) {
 	s := NewSequencer(&out, &out, Arrange{Tag: true})
 	defer s.Close()
 	w, _, end := s.Live(1, "T")
-	for range 3 * maxLiveLine / 1024 {
+	for range 3 * maxPartialLineSize / 1024 {
 		w.Write(bytes.Repeat([]byte("x"), 1024))
-		if held := cap(w.(*liveWriter).partialLine); held > 3*maxLiveLine {
+		if held := cap(w.(*liveWriter).partialLine); held > 3*maxPartialLineSize {
 			t.Fatalf("%d bytes are held", held)
 		}
 	}
 	end()
-	if got := out.String(); len(got) != 3*maxLiveLine+2 || strings.Count(got, "T\t") != 1 {
+	if got := out.String(); len(got) != 3*maxPartialLineSize+2 || strings.Count(got, "T\t") != 1 {
 		t.Errorf("%d bytes, %d tags", len(got), strings.Count(got, "T\t"))
 	}
 }

@@ -76,7 +76,7 @@ func OpenPipe(r io.Reader, b Blocks) (*Pipe, error) {
 	}
 	p := &Pipe{removesSeparators: b.Remove, jobs: max(1, b.Jobs), checksEncoding: b.Text}
 	p.hasRoom.L = &p.mu
-	p.cutter = &blockCutter{r: r, separator: m, blockSize: cmp.Or(b.Size, DefaultBlock), recordsPerBlock: b.Records, linesPerRecord: max(1, b.Lines), warn: b.Warn, freeBuffers: make(chan []byte, p.jobs+spareBlocks)}
+	p.cutter = &blockCutter{r: r, separator: m, blockSize: cmp.Or(b.Size, DefaultBlock), recordsPerBlock: b.Records, linesPerRecord: max(1, b.Lines), warn: b.Warn, freeBuffers: make(chan []byte, p.jobs+readAheadBlocks)}
 	if b.Header != "" {
 		if p.headerPattern, err = regexp.Compile(`\A(?:` + b.Header + ")"); err != nil {
 			return nil, fmt.Errorf("--header: %q is not a valid regular expression (filch uses RE2 syntax): %w", b.Header, err)
@@ -87,15 +87,15 @@ func OpenPipe(r io.Reader, b Blocks) (*Pipe, error) {
 
 // These constants limit how many blocks of input a Pipe reads ahead. Next blocks only when both limits are reached.
 const (
-	spareBlocks = 2
-	spareBytes  = 1 << 20 // further blocks are read while those in memory have fewer bytes than this
+	readAheadBlocks = 2
+	readAheadBytes  = 1 << 20 // further blocks are read while those in memory have fewer bytes than this
 )
 
 // waitForRoom blocks until another block of input may be read. It returns false if the Pipe has been closed.
 func (p *Pipe) waitForRoom() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for p.blocksInUse >= p.jobs+spareBlocks && p.bytesInUse >= spareBytes && !p.closed {
+	for p.blocksInUse >= p.jobs+readAheadBlocks && p.bytesInUse >= readAheadBytes && !p.closed {
 		p.hasRoom.Wait()
 	}
 	return !p.closed
@@ -135,7 +135,7 @@ func (p *Pipe) nextBlock() (*block, error) {
 			warnOfUTF16(slices.Concat(b.header, data[:min(len(data), encodingSampleSize)]), "standard input", p.cutter.warn)
 		}
 		if p.removesSeparators {
-			b.data = p.cutter.separator.remove(data)
+			b.data = p.cutter.separator.stripFromBlock(data)
 		}
 	}
 	p.mu.Lock()

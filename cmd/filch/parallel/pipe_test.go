@@ -107,14 +107,14 @@ func FuzzBlocks(f *testing.F) {
 
 // TestBlocksWaitForRoom reads ahead of commands no more than a few blocks.
 func TestBlocksWaitForRoom(t *testing.T) {
-	const size, jobs = spareBytes, 2
+	const size, jobs = readAheadBytes, 2
 	read := &countingReader{}
 	p, err := OpenPipe(read, Blocks{Marks: Marks{End: "\n"}, Size: size, Jobs: jobs})
 	if err != nil {
 		t.Fatal(err)
 	}
 	var first Row
-	for i := range jobs + spareBlocks {
+	for i := range jobs + readAheadBlocks {
 		row, err := p.Next()
 		if err != nil {
 			t.Fatal(err)
@@ -141,7 +141,7 @@ func TestBlocksWaitForRoom(t *testing.T) {
 	if err := <-next; err == nil {
 		t.Error("a block was read without room for it")
 	}
-	if most := int64(jobs+spareBlocks+2) * size; read.n > most {
+	if most := int64(jobs+readAheadBlocks+2) * size; read.n > most {
 		t.Errorf("%d bytes were read, and %d are needed", read.n, most)
 	}
 }

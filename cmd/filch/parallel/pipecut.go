@@ -74,7 +74,7 @@ func (c *blockCutter) nextBoundary() int {
 	case c.recordsPerBlock > 0 || !whole:
 		return 0
 	case c.linesPerRecord > 1:
-		return c.separator.lastGroupBoundary(block, c.linesPerRecord)
+		return c.separator.lastBoundaryAtMultiple(block, c.linesPerRecord)
 	case c.readErr == io.EOF && len(block) == len(c.buf):
 		return len(block)
 	}

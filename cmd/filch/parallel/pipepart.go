@@ -79,7 +79,7 @@ func Concatenate(names []string) (io.Reader, error) {
 // WholeFiles returns a Feed with one row for each named file, which becomes the command's standard input. It opens all
 // files at once, so the caller may remove them afterwards.
 func WholeFiles(names []string) (Feed, error) {
-	w := new(wholeFiles)
+	w := new(wholeFileFeed)
 	for _, name := range names {
 		f, err := os.Open(name)
 		if err != nil {
@@ -90,12 +90,12 @@ func WholeFiles(names []string) (Feed, error) {
 	return w, nil
 }
 
-type wholeFiles struct {
+type wholeFileFeed struct {
 	files     []*os.File
 	nextIndex int
 }
 
-func (w *wholeFiles) Next() (Row, error) {
+func (w *wholeFileFeed) Next() (Row, error) {
 	if w.nextIndex == len(w.files) {
 		return Row{}, io.EOF
 	}
@@ -108,7 +108,7 @@ func (w *wholeFiles) Next() (Row, error) {
 	return Row{Seq: uint64(w.nextIndex), Stdin: fileSection(f, 0, info.Size(), nil)}, nil
 }
 
-func (w *wholeFiles) Close() (err error) {
+func (w *wholeFileFeed) Close() (err error) {
 	for _, f := range w.files {
 		err = errors.Join(err, f.Close())
 	}
@@ -175,9 +175,9 @@ func fileSection(f *os.File, from, to int64, header []byte) Input {
 // copyBufferSize is the size of the reads with which a file is copied to a command.
 const copyBufferSize = 256 << 10
 
-// patternSearchSize is the number of bytes that are first searched for a separator that is a regular expression. The
+// initialRegexpSearchSize is the number of bytes that are first searched for a separator that is a regular expression. The
 // last match counts, so this size determines the cuts, as it does in GNU parallel.
-const patternSearchSize = 128 << 10
+const initialRegexpSearchSize = 128 << 10
 
 // boundaryFrom returns a record boundary at or after the offset at, or the size of the file if there is none.
 func (p *Parts) boundaryFrom(f *os.File, at, size int64) (int64, error) {
@@ -186,7 +186,7 @@ func (p *Parts) boundaryFrom(f *os.File, at, size int64) (int64, error) {
 	}
 	length := int64(readBufferSize)
 	if p.separator.pattern != nil {
-		length = patternSearchSize
+		length = initialRegexpSearchSize
 	}
 	for ; at < size; length *= 4 {
 		b := make([]byte, min(length, size-at))

@@ -12,10 +12,10 @@ import (
 // A Robin is the Feed for --round-robin. It has one row for each job slot, and distributes the blocks of a stream among
 // their running commands. Each block goes to a command that has read its previous input.
 type Robin struct {
-	source        *Pipe
-	jobs          int
-	strictOrder   bool // commands get blocks strictly in turn, so that a stream is always divided the same way
-	startTimedOut bool // a command did not start in time, so dispatch no longer waits for a particular command
+	source         *Pipe
+	jobs           int
+	strictRotation bool // commands get blocks strictly in turn, so that a stream is always divided the same way
+	startTimedOut  bool // a command did not start in time, so dispatch no longer waits for a particular command
 
 	inputs       []*robinInput
 	sharedBlocks chan *block // blocks of input for the first command that is ready
@@ -26,7 +26,7 @@ type Robin struct {
 // RoundRobin returns a Robin that distributes the blocks of from among jobs commands, strictly in turn if turn is set.
 // Closing the Robin closes from.
 func RoundRobin(from *Pipe, jobs int, turn bool) *Robin {
-	return &Robin{source: from, jobs: jobs, strictOrder: turn, sharedBlocks: make(chan *block), closed: make(chan struct{})}
+	return &Robin{source: from, jobs: jobs, strictRotation: turn, sharedBlocks: make(chan *block), closed: make(chan struct{})}
 }
 
 // Next returns a new row for each of the first blocks. It then distributes the remaining blocks among those rows'
@@ -69,7 +69,7 @@ func (r *Robin) dispatch(b *block) error {
 		m := r.inputs[0]
 		r.inputs = append(r.inputs[1:], m)
 		any, late := r.sharedBlocks, make(<-chan time.Time)
-		if !r.startTimedOut && (r.strictOrder || m.bytesAssigned+len(b.data) <= linuxPipeCapacity) {
+		if !r.startTimedOut && (r.strictRotation || m.bytesAssigned+len(b.data) <= linuxPipeCapacity) {
 			any = nil
 			if !m.isOpen.Load() {
 				timer := time.NewTimer(robinStartTimeout)

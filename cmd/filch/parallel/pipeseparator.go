@@ -128,9 +128,9 @@ func (m *recordSeparator) lastMatch(b []byte) int {
 	}
 }
 
-// lastGroupBoundary returns the last boundary between records in a buffer that completes a multiple of n separators, or
+// lastBoundaryAtMultiple returns the last boundary between records in a buffer that completes a multiple of n separators, or
 // 0 if there is none.
-func (m *recordSeparator) lastGroupBoundary(b []byte, n int) (border int) {
+func (m *recordSeparator) lastBoundaryAtMultiple(b []byte, n int) (border int) {
 	if m.pattern != nil {
 		found := m.pattern.FindAllSubmatchIndex(b, -1)
 		if whole := len(found) / n * n; whole > 0 {
@@ -152,9 +152,9 @@ func (m *recordSeparator) lastGroupBoundary(b []byte, n int) (border int) {
 	}
 }
 
-// remove deletes the separators from a block in place and returns the result. It also deletes Start from the first
+// stripFromBlock deletes the separators from a block in place and returns the result. It also deletes Start from the first
 // record and End from the last.
-func (m *recordSeparator) remove(b []byte) []byte {
+func (m *recordSeparator) stripFromBlock(b []byte) []byte {
 	if len(m.text) == 0 {
 		return b
 	}

@@ -8,31 +8,31 @@ import (
 	"strings"
 )
 
-// plusTags returns the replacement strings of --plus. GNU parallel's manual defines them as Perl expressions, and these
+// plusReplacementDefs returns the replacement strings of --plus. GNU parallel's manual defines them as Perl expressions, and these
 // functions give the same results without Perl.
-func plusTags() []replacementTag {
-	return slices.Concat([]replacementTag{
-		fixedTag("{+/}", replacement{transform: groupExtractor(`^(.*)/[^/]*$`)}),
-		fixedTag("{+.}", replacement{transform: groupExtractor(`^.*\.(.*)$`)}),
-		fixedTag("{+..}", replacement{transform: groupExtractor(`^.*\.([^/.]+\.[^/.]+)$`)}),
-		fixedTag("{+...}", replacement{transform: groupExtractor(`^.*\.([^/.]+\.[^/.]+\.[^/.]+)$`)}),
-		fixedTag("{..}", replacement{transform: matchRemover(twoExtensions)}),
-		fixedTag("{...}", replacement{transform: matchRemover(threeExtensions)}),
-		fixedTag("{/..}", replacement{transform: func(v string) string { return matchRemover(twoExtensions)(baseName(v)) }}),
-		fixedTag("{/...}", replacement{transform: func(v string) string { return matchRemover(threeExtensions)(baseName(v)) }}),
-		fixedTag("{##}", replacement{kind: kindTotal}),
-		fixedTag("{0#}", replacement{kind: kindSeq, zeroPadded: true}),
-		fixedTag("{00#}", replacement{kind: kindSeq, zeroPadded: true}),
-		fixedTag("{0%}", replacement{kind: kindSlot, zeroPadded: true}),
-		fixedTag("{00%}", replacement{kind: kindSlot, zeroPadded: true}),
-		fixedTag("{choose_k}", replacement{skipsRow: isNotAscending}),
-		fixedTag("{uniq}", replacement{skipsRow: hasDuplicates}),
-		fixedTag("{slot}", replacement{kind: kindShellText, code: "${PARALLEL_JOBSLOT}"}),
-		fixedTag("{host}", replacement{kind: kindShellText, code: "${PARALLEL_SSHHOST}"}),
-		fixedTag("{sshlogin}", replacement{kind: kindShellText, code: "${PARALLEL_SSHLOGIN}"}),
-		fixedTag("{hgrp}", replacement{kind: kindShellText, code: "${PARALLEL_HOSTGROUPS}"}),
-		fixedTag("{agrp}", replacement{kind: kindShellText, code: "${PARALLEL_ARGHOSTGROUPS}"}),
-	}, bashExpansionTags())
+func plusReplacementDefs() []replacementDef {
+	return slices.Concat([]replacementDef{
+		fixedReplacementDef("{+/}", replacement{transform: groupExtractor(`^(.*)/[^/]*$`)}),
+		fixedReplacementDef("{+.}", replacement{transform: groupExtractor(`^.*\.(.*)$`)}),
+		fixedReplacementDef("{+..}", replacement{transform: groupExtractor(`^.*\.([^/.]+\.[^/.]+)$`)}),
+		fixedReplacementDef("{+...}", replacement{transform: groupExtractor(`^.*\.([^/.]+\.[^/.]+\.[^/.]+)$`)}),
+		fixedReplacementDef("{..}", replacement{transform: matchRemover(twoExtensions)}),
+		fixedReplacementDef("{...}", replacement{transform: matchRemover(threeExtensions)}),
+		fixedReplacementDef("{/..}", replacement{transform: func(v string) string { return matchRemover(twoExtensions)(baseName(v)) }}),
+		fixedReplacementDef("{/...}", replacement{transform: func(v string) string { return matchRemover(threeExtensions)(baseName(v)) }}),
+		fixedReplacementDef("{##}", replacement{kind: kindTotal}),
+		fixedReplacementDef("{0#}", replacement{kind: kindSeq, zeroPadded: true}),
+		fixedReplacementDef("{00#}", replacement{kind: kindSeq, zeroPadded: true}),
+		fixedReplacementDef("{0%}", replacement{kind: kindSlot, zeroPadded: true}),
+		fixedReplacementDef("{00%}", replacement{kind: kindSlot, zeroPadded: true}),
+		fixedReplacementDef("{choose_k}", replacement{skipsRow: isNotAscending}),
+		fixedReplacementDef("{uniq}", replacement{skipsRow: hasDuplicates}),
+		fixedReplacementDef("{slot}", replacement{kind: kindShellText, code: "${PARALLEL_JOBSLOT}"}),
+		fixedReplacementDef("{host}", replacement{kind: kindShellText, code: "${PARALLEL_SSHHOST}"}),
+		fixedReplacementDef("{sshlogin}", replacement{kind: kindShellText, code: "${PARALLEL_SSHLOGIN}"}),
+		fixedReplacementDef("{hgrp}", replacement{kind: kindShellText, code: "${PARALLEL_HOSTGROUPS}"}),
+		fixedReplacementDef("{agrp}", replacement{kind: kindShellText, code: "${PARALLEL_ARGHOSTGROUPS}"}),
+	}, bashExpansionDefs())
 }
 
 const (
@@ -80,10 +80,10 @@ func isNotAscending(columns []string) bool {
 	return false
 }
 
-// bashExpansionTags returns the replacement strings of --plus that imitate bash's parameter expansion.
-func bashExpansionTags() (tags []replacementTag) {
+// bashExpansionDefs returns the replacement strings of --plus that imitate bash's parameter expansion.
+func bashExpansionDefs() (tags []replacementDef) {
 	add := func(text string, meaning func(groups []string) (func(string) string, error)) {
-		t, err := replacementTag{text: text, toReplacement: func(groups []string) (replacement, error) {
+		t, err := replacementDef{text: text, toReplacement: func(groups []string) (replacement, error) {
 			of, err := meaning(groups)
 			if err != nil {
 				err = fmt.Errorf("%s: %q is not a valid regular expression (filch uses RE2 syntax): %w", text, groups[0], err)

@@ -51,7 +51,7 @@ func appendEscaped(dst []byte, s string) []byte {
 		switch c := s[i]; {
 		case c == '\n':
 			dst = append(dst, "\"\\\n\""...)
-		case specialByte[c]:
+		case isShellSpecialByte[c]:
 			dst = append(dst, '\\', c)
 		default:
 			dst = append(dst, c)
@@ -64,7 +64,7 @@ func appendEscaped(dst []byte, s string) []byte {
 func appendQuotedRc(dst []byte, s string) []byte {
 	for s != "" {
 		n := 0
-		for n < len(s) && (specialByte[s[n]] || s[n] == '\n' || s[n] > 0x81) {
+		for n < len(s) && (isShellSpecialByte[s[n]] || s[n] == '\n' || s[n] > 0x81) {
 			n++
 		}
 		if n > 0 {
@@ -80,8 +80,8 @@ func appendQuotedRc(dst []byte, s string) []byte {
 	return dst
 }
 
-// specialByte holds the ASCII bytes that csh and rc may treat as more than text, apart from the newline.
-var specialByte = func() (set [256]bool) {
+// isShellSpecialByte holds the ASCII bytes that csh and rc may treat as more than text, apart from the newline.
+var isShellSpecialByte = func() (set [256]bool) {
 	set = byteSet("\\#?`(){}[]^*<=>~|; \"!$&'")
 	for c := 2; c <= 26; c++ {
 		set[c] = c != '\n'

@@ -50,7 +50,7 @@ func RecordStream(r Record, stdout, stderr Stream) (Stream, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot encode task %d as JSON: %w", r.Seq, err)
 	}
-	return &recordStream{head: head[:len(head)-1], out: stdout, err: stderr}, nil
+	return &jsonRecordStream{head: head[:len(head)-1], out: stdout, err: stderr}, nil
 }
 
 // setRawFields sets RawCommand and RawInputs if the texts are not valid UTF-8, which JSON cannot express.
@@ -66,17 +66,17 @@ func (r *Record) setRawFields() {
 	}
 }
 
-type recordStream struct {
+type jsonRecordStream struct {
 	head     []byte // the encoded Record without its closing brace
 	out, err Stream
 }
 
 // Len returns an estimate, which is never 0.
-func (r *recordStream) Len() int64 {
+func (r *jsonRecordStream) Len() int64 {
 	return int64(len(r.head)) + streamLength(r.out) + streamLength(r.err) + 1
 }
 
-func (r *recordStream) WriteTo(w io.Writer) (int64, error) {
+func (r *jsonRecordStream) WriteTo(w io.Writer) (int64, error) {
 	b := bufio.NewWriterSize(w, outputBufferSize)
 	c := &byteCounter{w: b}
 	c.Write(r.head)
@@ -92,7 +92,7 @@ func (r *recordStream) WriteTo(w io.Writer) (int64, error) {
 	return c.n, b.Flush() // Flush returns any earlier write error
 }
 
-func (r *recordStream) Close() error {
+func (r *jsonRecordStream) Close() error {
 	o := Output{Stdout: r.out, Stderr: r.err}
 	o.close()
 	return nil
@@ -175,7 +175,7 @@ func (e *jsonEscaper) Write(p []byte) (int, error) {
 			return start, err
 		}
 		escape := fmt.Sprintf(`\u%04x`, c)
-		if short, ok := shortEscapes[c]; ok {
+		if short, ok := jsonShortEscapes[c]; ok {
 			escape = short
 		}
 		if _, err := io.WriteString(e.w, escape); err != nil {
@@ -189,4 +189,4 @@ func (e *jsonEscaper) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-var shortEscapes = map[byte]string{'\n': `\n`, '\r': `\r`, '\t': `\t`, '"': `\"`, '\\': `\\`}
+var jsonShortEscapes = map[byte]string{'\n': `\n`, '\r': `\r`, '\t': `\t`, '"': `\"`, '\\': `\\`}

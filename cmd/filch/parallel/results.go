@@ -64,17 +64,17 @@ func (r *Results) Files(row Row) (stdout, stderr, seq string, err error) {
 	dir := ""
 	if r.nameTemplate != nil {
 		if dir = r.nameTemplate.Line(row); !strings.HasSuffix(dir, "/") {
-			return dir, dir + ".err", dir + ".seq", r.checkContained(row)
+			return dir, dir + ".err", dir + ".seq", r.checkInsideResultsDir(row)
 		}
-		err = r.checkContained(row)
+		err = r.checkInsideResultsDir(row)
 	} else {
 		dir = filepath.Join(r.dir, r.dirOf(row))
 	}
 	return filepath.Join(dir, "stdout"), filepath.Join(dir, "stderr"), filepath.Join(dir, "seq"), err
 }
 
-// checkContained returns an error if a value would lead out of the directory that the user has named.
-func (r *Results) checkContained(row Row) error {
+// checkInsideResultsDir returns an error if a value would lead out of the directory that the user has named.
+func (r *Results) checkInsideResultsDir(row Row) error {
 	for _, v := range row.Columns {
 		if !filepath.IsLocal(strings.TrimLeft(v, "/")) && slices.Contains(strings.Split(v, "/"), "..") {
 			return fmt.Errorf("--results: the input %q would put files outside the results directory: use {/} or {#} in the file names", v)

@@ -25,12 +25,12 @@ type Rows struct {
 	storedRows     [][][]string   // the rows of each of otherGroups
 	maxStoredBytes int64          // the limit on the memory for storedRows
 
-	currentFirst []string // the current row of firstGroup
-	odometer     []int    // the index of the current row of each of otherGroups; nil before the first row
-	seq          uint64
-	readers      []*columnReader
-	skipsBlank   bool
-	finalErr     error // the error that ended the rows
+	firstGroupRow        []string // the current row of firstGroup
+	otherGroupRowIndexes []int    // the index of the current row of each of otherGroups; nil before the first row
+	seq                  uint64
+	readers              []*columnReader
+	skipsBlank           bool
+	finalErr             error // the error that ended the rows
 }
 
 // Options configure how sources are read.
@@ -62,7 +62,7 @@ func OpenRows(sources []Source, o Options) (*Rows, error) {
 		}
 		t, err := newColumnReader(v, name, o.Columns)
 		if err == nil && o.SkipFirst && len(groups) == 0 {
-			t.skipsFirst = true
+			t.skipsFirstRecord = true
 			_, err = t.next()
 			t.atEOF = false
 		}
@@ -75,7 +75,7 @@ func OpenRows(sources []Source, o Options) (*Rows, error) {
 			return nil, err
 		}
 		if !s.Linked && !o.Link || len(groups) == 0 {
-			groups = append(groups, &sourceGroup{bytesAvailable: &r.maxStoredBytes})
+			groups = append(groups, &sourceGroup{memoryBudgetLeft: &r.maxStoredBytes})
 		}
 		g := groups[len(groups)-1]
 		g.sources = append(g.sources, t)
@@ -171,36 +171,36 @@ func allBlank(columns []string) bool {
 }
 
 func (r *Rows) next() ([]string, error) {
-	if r.odometer == nil {
+	if r.otherGroupRowIndexes == nil {
 		if err := r.start(); err != nil {
 			return nil, err
 		}
-	} else if !r.advanceOdometer() {
+	} else if !r.advanceOtherGroups() {
 		head, err := r.firstGroup.next()
 		if err != nil {
 			return nil, err
 		}
-		r.currentFirst = head
+		r.firstGroupRow = head
 	}
 	if len(r.otherGroups) == 0 {
-		return r.currentFirst, nil
+		return r.firstGroupRow, nil
 	}
-	columns := slices.Clone(r.currentFirst)
+	columns := slices.Clone(r.firstGroupRow)
 	for i, rows := range r.storedRows {
-		columns = append(columns, rows[r.odometer[i]]...)
+		columns = append(columns, rows[r.otherGroupRowIndexes[i]]...)
 	}
 	return columns, nil
 }
 
-// advanceOdometer moves to the next combination of storedRows. It returns false when all indexes have wrapped around to
+// advanceOtherGroups moves to the next combination of storedRows. It returns false when all indexes have wrapped around to
 // zero.
-func (r *Rows) advanceOdometer() bool {
-	for i := len(r.odometer) - 1; i >= 0; i-- {
-		r.odometer[i]++
-		if r.odometer[i] < len(r.storedRows[i]) {
+func (r *Rows) advanceOtherGroups() bool {
+	for i := len(r.otherGroupRowIndexes) - 1; i >= 0; i-- {
+		r.otherGroupRowIndexes[i]++
+		if r.otherGroupRowIndexes[i] < len(r.storedRows[i]) {
 			return true
 		}
-		r.odometer[i] = 0
+		r.otherGroupRowIndexes[i] = 0
 	}
 	return false
 }
@@ -208,13 +208,13 @@ func (r *Rows) advanceOdometer() bool {
 // start reads the first row of the first group of linked sources, then all rows of the other groups, in this order
 // because standard input may be in both. If no source has a value there are no rows.
 func (r *Rows) start() error {
-	r.odometer = make([]int, len(r.otherGroups))
+	r.otherGroupRowIndexes = make([]int, len(r.otherGroups))
 	head, err := r.firstGroup.next()
 	if err != nil {
 		return err
 	}
-	r.currentFirst = head
-	some := r.firstGroup.hasValue
+	r.firstGroupRow = head
+	some := r.firstGroup.anySourceHadValue
 	var size int64
 	for _, g := range r.otherGroups {
 		var rows [][]string
@@ -235,7 +235,7 @@ func (r *Rows) start() error {
 			rows = append(rows, row)
 		}
 		r.storedRows = append(r.storedRows, rows)
-		some = some || g.hasValue
+		some = some || g.anySourceHadValue
 	}
 	if !some {
 		return io.EOF
@@ -245,12 +245,12 @@ func (r *Rows) start() error {
 
 // A sourceGroup is a set of linked sources, which advance together.
 type sourceGroup struct {
-	sources    []*columnReader
-	hasStarted bool
-	hasValue   bool // at least one source has produced a value
+	sources           []*columnReader
+	hasStarted        bool
+	anySourceHadValue bool // at least one source has produced a value
 	// loops holds the state of each repeating source with --link. If it is nil, the shortest source ends the group.
-	loops          []sourceLoop
-	bytesAvailable *int64 // how many more bytes of input values may be stored in memory
+	loops            []sourceLoop
+	memoryBudgetLeft *int64 // how many more bytes of input values may be stored in memory
 }
 
 // next returns the next columns of all sources, until one of them ends. A source that is empty from the start counts as
@@ -265,7 +265,7 @@ func (g *sourceGroup) next() ([]string, error) {
 		columns, err := next()
 		switch {
 		case err == nil:
-			g.hasValue = true
+			g.anySourceHadValue = true
 		case err == io.EOF && !g.hasStarted:
 			columns = []string{""}
 		default:
@@ -298,9 +298,9 @@ func (g *sourceGroup) nextLooping(s *columnReader, l *sourceLoop) ([]string, err
 	columns, err := s.next()
 	if err == nil && !l.reachedEnd && !s.canRewind() {
 		for _, c := range columns {
-			*g.bytesAvailable -= int64(len(c)) + stringOverhead
+			*g.memoryBudgetLeft -= int64(len(c)) + stringOverhead
 		}
-		if *g.bytesAvailable < 0 {
+		if *g.memoryBudgetLeft < 0 {
 			return nil, fmt.Errorf("%s is too large for --link to keep in memory, and a pipe cannot be read twice: save it to a file first", s.sourceName)
 		}
 		l.storedRows = append(l.storedRows, columns)

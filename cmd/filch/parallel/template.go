@@ -56,13 +56,13 @@ type Value struct {
 // A Template is a command with replacement strings. It is immutable, so any
 // number of goroutines may use it at once.
 type Template struct {
-	parts    []templatePart // the text and replacement strings of the whole line, for a shell
-	chunks   []chunk        // parts split at blanks, if words are repeated for each value
-	words    []word         // the line split into words; nil if that needs a shell
-	verbatim bool           // values are inserted without quoting
-	quoted   bool           // words holds the user's arguments as given, and Line quotes them
-	syntax   Syntax         // the syntax of the shell that runs Line
-	jobs     int            // the number of commands that run at once
+	parts                 []templatePart // the text and replacement strings of the whole line, for a shell
+	chunks                []chunk        // parts split at blanks, if words are repeated for each value
+	words                 []word         // the line split into words; nil if that needs a shell
+	insertsValuesUnquoted bool           // values are inserted without quoting
+	quotesCommandWords    bool           // words holds the user's arguments as given, and Line quotes them
+	syntax                Syntax         // the syntax of the shell that runs Line
+	jobs                  int            // the number of commands that run at once
 }
 
 // A Style sets how the words of a command are interpreted.
@@ -110,7 +110,7 @@ func ParseTemplate(command []string, s Style) (*Template, error) {
 		parts = append(parts, templatePart{placeholder: new(placeholder)})
 	}
 	t.parts = parts
-	if t.verbatim = valueNamesCommand(parts); t.verbatim {
+	if t.insertsValuesUnquoted = firstWordHasPlaceholder(parts); t.insertsValuesUnquoted {
 		return t, nil
 	}
 	if s.Repeat {
@@ -130,13 +130,13 @@ func ParseName(name string) (t *Template, found bool) {
 // ParseName is like the function ParseName, but uses the replacement strings of l.
 func (l *Language) ParseName(name string) (t *Template, found bool, err error) {
 	parts, found, err := l.parse(name)
-	return &Template{parts: parts, verbatim: true}, found, err
+	return &Template{parts: parts, insertsValuesUnquoted: true}, found, err
 }
 
 // ParseText makes a template from the contents of a file. An unknown {name} is left as text.
 func (l *Language) ParseText(text string) (*Template, error) {
 	parts, _, err := l.splitParts(text)
-	return &Template{parts: parts, verbatim: true}, err
+	return &Template{parts: parts, insertsValuesUnquoted: true}, err
 }
 
 // Repeated returns a copy of t in which a word with {} is repeated for each value of a row.
@@ -147,7 +147,7 @@ func (t *Template) Repeated() *Template {
 }
 
 func literalTemplate(command []string, x Syntax) *Template {
-	t := &Template{quoted: true, syntax: x}
+	t := &Template{quotesCommandWords: true, syntax: x}
 	for _, w := range command {
 		p := templatePart{text: w}
 		t.parts = append(t.parts, p)
@@ -158,7 +158,7 @@ func literalTemplate(command []string, x Syntax) *Template {
 
 // parseQuoted parses a command for Style.Quote, where each of the user's arguments stays one word.
 func (t *Template) parseQuoted(l *Language, command []string, s Style) error {
-	t.quoted = true
+	t.quotesCommandWords = true
 	var all []templatePart
 	any := false
 	for _, w := range command {
@@ -168,8 +168,8 @@ func (t *Template) parseQuoted(l *Language, command []string, s Style) error {
 		}
 		any = any || found
 		all = append(all, parts...)
-		word := word{parts: parts, presentIfEmpty: !found || slices.ContainsFunc(parts, func(p templatePart) bool { return p.text != "" }), repeats: s.Repeat && hasAllValuesPlaceholder(parts)}
-		if chunks := splitChunks(parts); word.repeats && len(chunks) > 1 {
+		word := word{parts: parts, presentIfEmpty: !found || slices.ContainsFunc(parts, func(p templatePart) bool { return p.text != "" }), repeatsPerValue: s.Repeat && hasAllValuesPlaceholder(parts)}
+		if chunks := splitChunks(parts); word.repeatsPerValue && len(chunks) > 1 {
 			word.repeatedParts = chunks[len(chunks)-1].parts
 		}
 		t.words = append(t.words, word)
@@ -183,9 +183,9 @@ func (t *Template) parseQuoted(l *Language, command []string, s Style) error {
 	return nil
 }
 
-// valueNamesCommand reports whether the first word of parts contains a replacement string, in which case the values are
+// firstWordHasPlaceholder reports whether the first word of parts contains a replacement string, in which case the values are
 // commands.
-func valueNamesCommand(parts []templatePart) bool {
+func firstWordHasPlaceholder(parts []templatePart) bool {
 	if len(parts) > 0 && parts[0].placeholder != nil {
 		return true
 	}
@@ -194,7 +194,7 @@ func valueNamesCommand(parts []templatePart) bool {
 
 // Verbatim reports whether the values are inserted into the command line unquoted, so that only the finished
 // line of a row shows whether it needs a shell.
-func (t *Template) Verbatim() bool { return t.verbatim }
+func (t *Template) Verbatim() bool { return t.insertsValuesUnquoted }
 
 // Program returns the first word of the command, or "" if it depends on a shell.
 func (t *Template) Program() string {
@@ -245,7 +245,7 @@ func (t *Template) Skips(r Row) bool {
 // Words returns the words that a shell would find in Line(r), or nil if that needs a shell. The caller has to
 // check whether the first one is a program or a shell's own command.
 func (t *Template) Words(r Row) []string {
-	if t.words == nil || !t.quoted && (r.Blank || r.hasUnquotedValue()) {
+	if t.words == nil || !t.quotesCommandWords && (r.Blank || r.hasUnquotedValue()) {
 		return nil
 	}
 	return t.argv(&r)
@@ -256,7 +256,7 @@ func (t *Template) Words(r Row) []string {
 func (t *Template) Line(r Row) string {
 	var dst []byte
 	switch {
-	case t.quoted:
+	case t.quotesCommandWords:
 		for i, w := range t.argv(&r) {
 			if i > 0 {
 				dst = append(dst, ' ')
@@ -266,7 +266,7 @@ func (t *Template) Line(r Row) string {
 	case t.chunks != nil && len(r.Columns) > 1:
 		for _, c := range t.chunks {
 			dst = append(dst, c.leadingSpace...)
-			if !c.repeats {
+			if !c.repeatsPerValue {
 				dst = t.appendParts(dst, c.parts, &r, allValues)
 				continue
 			}
@@ -313,7 +313,7 @@ func (t *Template) appendParts(dst []byte, parts []templatePart, r *Row, only in
 				dst = append(dst, ' ')
 			}
 			v, bare := p.placeholder.value(r, i, t.jobs)
-			if t.verbatim || bare {
+			if t.insertsValuesUnquoted || bare {
 				dst = append(dst, v...)
 			} else {
 				dst = t.syntax.AppendQuoted(dst, v)
@@ -349,7 +349,7 @@ func (t *Template) lengthAddedBy(v string) (n int) {
 		return n
 	}
 	for _, c := range t.chunks {
-		if !c.repeats {
+		if !c.repeatsPerValue {
 			continue
 		}
 		measure(c.parts)
@@ -363,9 +363,9 @@ func (t *Template) lengthAddedBy(v string) (n int) {
 
 // A chunk is a part of a command line between blanks.
 type chunk struct {
-	leadingSpace string // the white space before the chunk
-	parts        []templatePart
-	repeats      bool // the chunk contains {}, so it is repeated for each value of a row
+	leadingSpace    string // the white space before the chunk
+	parts           []templatePart
+	repeatsPerValue bool // the chunk contains {}, so it is repeated for each value of a row
 }
 
 // splitChunks cuts parts at white space.
@@ -373,7 +373,7 @@ func splitChunks(parts []templatePart) (chunks []chunk) {
 	var cur chunk
 	end := func() {
 		if len(cur.parts) > 0 || cur.leadingSpace != "" {
-			cur.repeats = hasAllValuesPlaceholder(cur.parts)
+			cur.repeatsPerValue = hasAllValuesPlaceholder(cur.parts)
 			chunks = append(chunks, cur)
 		}
 		cur = chunk{}
@@ -479,7 +479,7 @@ func (f *placeholder) formatNumber(n, largest uint64) string {
 func (f *placeholder) columnIndex(n int) int {
 	i := f.column - 1
 	if f.column < 0 {
-		if i = n + f.column; i < 0 && f.wrapsColumns {
+		if i = n + f.column; i < 0 && f.wrapsColumnIndex {
 			i += n
 		}
 	}

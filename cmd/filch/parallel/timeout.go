@@ -44,7 +44,7 @@ func (t Timeout) Limit(m *Median) time.Duration {
 		return 0
 	}
 	limit := float64(m.Value()) * t.Percent / 100
-	return max(minRunTime, time.Duration(min(limit, float64(maxDuration))))
+	return max(smallestBucketRunTime, time.Duration(min(limit, float64(maxDuration))))
 }
 
 // A Median estimates the median of any number of durations in constant memory. It counts them in buckets that are 2%
@@ -55,9 +55,9 @@ type Median struct {
 }
 
 const (
-	minRunTime     = 100 * time.Microsecond // shorter run times are rounded up to this; no process is faster
-	logBucketWidth = 0.0198026272961797     // math.Log(1.02), since each bucket of a Median is 2% wider than the last
-	bucketCount    = 1550                   // log(maxDuration / minRunTime) / logBucketWidth, rounded up
+	smallestBucketRunTime = 100 * time.Microsecond // shorter run times are rounded up to this; no process is faster
+	logBucketWidth        = 0.0198026272961797     // math.Log(1.02), since each bucket of a Median is 2% wider than the last
+	bucketCount           = 1550                   // log(maxDuration / smallestBucketRunTime) / logBucketWidth, rounded up
 )
 
 // Add records a duration.
@@ -74,17 +74,17 @@ func (m *Median) Value() time.Duration {
 	var seen uint64
 	for i, n := range m.counts {
 		if seen += uint64(n); seen > 0 && seen*2 >= m.total {
-			return time.Duration(float64(minRunTime) * math.Exp((float64(i)+0.5)*logBucketWidth))
+			return time.Duration(float64(smallestBucketRunTime) * math.Exp((float64(i)+0.5)*logBucketWidth))
 		}
 	}
 	return 0
 }
 
 func bucketOf(d time.Duration) int {
-	if d <= minRunTime {
+	if d <= smallestBucketRunTime {
 		return 0
 	}
-	i := int(math.Log(float64(d)/float64(minRunTime)) / logBucketWidth)
+	i := int(math.Log(float64(d)/float64(smallestBucketRunTime)) / logBucketWidth)
 	return min(i, bucketCount-1)
 }
 
@@ -105,13 +105,13 @@ func ParseDuration(s string) (time.Duration, error) {
 		n := len(rest) - len(strings.TrimLeft(rest, ".0123456789"))
 		number, err := strconv.ParseFloat(rest[:n], 64)
 		if err != nil {
-			return 0, errDuration(s)
+			return 0, invalidDurationError(s)
 		}
 		rest = rest[n:]
 		n = len(rest) - len(strings.TrimLeft(rest, "dhms"))
 		unit, ok := durationUnits[rest[:n]]
 		if !ok || rest[:n] == "" && (rest != "" || strings.ContainsAny(s, "dhms")) {
-			return 0, errDuration(s)
+			return 0, invalidDurationError(s)
 		}
 		total += number * float64(unit)
 		if rest = rest[n:]; rest == "" {
@@ -124,6 +124,6 @@ func ParseDuration(s string) (time.Duration, error) {
 	return time.Duration(math.Round(total)), nil
 }
 
-func errDuration(s string) error {
+func invalidDurationError(s string) error {
 	return fmt.Errorf("%q is not a duration: give seconds (10, 0.5), or numbers with units (500ms, 90s, 1m30s, 2h, 1d)", s)
 }

@@ -52,7 +52,7 @@ func TestMedian(t *testing.T) {
 	for range 200 {
 		var m Median
 		var all []time.Duration
-		scale := float64(minRunTime) * math.Exp(rng.Float64()*28)
+		scale := float64(smallestBucketRunTime) * math.Exp(rng.Float64()*28)
 		for range 1 + rng.IntN(200) {
 			d := time.Duration(scale * (1 + 9*rng.Float64()))
 			m.Add(d)

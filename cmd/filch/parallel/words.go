@@ -11,9 +11,9 @@ type word struct {
 	parts []templatePart
 	// presentIfEmpty reports that the word is passed even if its values are empty, because it has text or empty quotes.
 	// In contrast, a word that is only {7} is omitted for rows with six columns.
-	presentIfEmpty bool
-	repeats        bool           // the word contains {}, so it is repeated for each value of a row
-	repeatedParts  []templatePart // if not nil, only these parts repeat: with -q, the text after the last blank
+	presentIfEmpty  bool
+	repeatsPerValue bool           // the word contains {}, so it is repeated for each value of a row
+	repeatedParts   []templatePart // if not nil, only these parts repeat: with -q, the text after the last blank
 }
 
 // splitWords splits a template like a shell, or returns nil if that needs a shell. It does not interpret the
@@ -22,7 +22,7 @@ type word struct {
 // to the shell. For a shell without Bourne syntax it handles blanks only.
 // With repeat, a word with {} stands for as many words as there are values.
 func splitWords(parts []templatePart, x Syntax, repeat bool) []word {
-	s := wordSplitter{rejectsQuotes: x != Bourne, repeat: repeat}
+	s := wordSplitter{leavesQuotesToShell: x != Bourne, repeat: repeat}
 	for _, p := range parts {
 		if p.placeholder != nil {
 			s.addPlaceholder(p.placeholder)
@@ -36,10 +36,10 @@ func splitWords(parts []templatePart, x Syntax, repeat bool) []word {
 
 // A wordSplitter splits the parts of a template into words.
 type wordSplitter struct {
-	words         []word
-	cur           word
-	buf           []byte // text of the current word that has not been added as a part yet
-	rejectsQuotes bool   // quotes and backslashes are left to the shell
+	words               []word
+	cur                 word
+	buf                 []byte // text of the current word that has not been added as a part yet
+	leavesQuotesToShell bool   // quotes and backslashes are left to the shell
 
 	repeat bool // a word with {} is repeated; blanks delimit such a word even inside quotes
 }
@@ -60,7 +60,7 @@ func (s *wordSplitter) endText() {
 func (s *wordSplitter) endWord() {
 	s.endText()
 	if len(s.cur.parts) > 0 || s.cur.presentIfEmpty {
-		s.cur.repeats = s.repeat && hasAllValuesPlaceholder(s.cur.parts)
+		s.cur.repeatsPerValue = s.repeat && hasAllValuesPlaceholder(s.cur.parts)
 		s.words = append(s.words, s.cur)
 	}
 	s.cur = word{}
@@ -73,7 +73,7 @@ func (s *wordSplitter) addText(t string) bool {
 		switch c := t[i]; {
 		case c == ' ' || c == '\t':
 			s.endWord()
-		case s.rejectsQuotes && (c == '\'' || c == '"' || c == '\\' || c >= 0x80):
+		case s.leavesQuotesToShell && (c == '\'' || c == '"' || c == '\\' || c >= 0x80):
 			return false
 		case c == '\'' || c == '"':
 			n := strings.IndexByte(t[i+1:], c)
@@ -110,7 +110,7 @@ func (t *Template) argv(r *Row) []string {
 	argv := make([]string, 0, len(t.words)+len(r.Columns))
 	for i := range t.words {
 		w := &t.words[i]
-		if !w.repeats || len(r.Columns) < 2 {
+		if !w.repeatsPerValue || len(r.Columns) < 2 {
 			argv = w.appendTo(argv, r, allValues, t.jobs)
 			continue
 		}

@@ -19,8 +19,8 @@ import (
 
 // A caller is the thread that waits for the reply to a FUSE request.
 type caller struct {
-	pid    uint32          // the thread ID, or 0 if the thread is outside this PID namespace
-	cancel <-chan struct{} // closed at the thread's first signal or, if pid is 0, when the caller gives up
+	threadID    uint32          // the thread ID, or 0 if the thread is outside this PID namespace
+	interrupted <-chan struct{} // closed at the thread's first signal or, if pid is 0, when the caller gives up
 }
 
 func callerOf(cancel <-chan struct{}, h *fuse.InHeader) caller { return caller{h.Pid, cancel} }
@@ -37,7 +37,7 @@ func (c caller) wait(done <-chan struct{}) error {
 	select {
 	case <-done:
 		return nil
-	case <-c.cancel:
+	case <-c.interrupted:
 	}
 	tick := time.NewTicker(killPollInterval)
 	defer tick.Stop()
@@ -55,10 +55,10 @@ func (c caller) wait(done <-chan struct{}) error {
 
 // isKilled reports whether SIGKILL is pending for the thread. The kernel turns every fatal signal into SIGKILL.
 func (c caller) isKilled() bool {
-	if c.pid == 0 {
+	if c.threadID == 0 {
 		return true
 	}
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", c.pid))
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", c.threadID))
 	if err != nil {
 		return true
 	}
@@ -98,13 +98,13 @@ func (s *Server) singleFlight(c caller, name string, f func(context.Context) err
 		})
 	}
 	q.waiters++
-	s.waitsByThread[c.pid]++
+	s.waitsByThread[c.threadID]++
 	s.mu.Unlock()
 	err := c.wait(q.done)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.waitsByThread[c.pid]--; s.waitsByThread[c.pid] == 0 {
-		delete(s.waitsByThread, c.pid)
+	if s.waitsByThread[c.threadID]--; s.waitsByThread[c.threadID] == 0 {
+		delete(s.waitsByThread, c.threadID)
 	}
 	if q.waiters--; q.waiters == 0 {
 		q.cancel()
@@ -118,9 +118,9 @@ func (s *Server) singleFlight(c caller, name string, f func(context.Context) err
 	return q.err
 }
 
-// resolve calls try with s.mu held. As long as try returns a question for the home node (tree.Question), resolve asks
+// askHomeUntilResolved calls try with s.mu held. As long as try returns a question for the home node (tree.Question), resolve asks
 // the home node and calls try again.
-func (s *Server) resolve(c caller, try func() *tree.Question) error {
+func (s *Server) askHomeUntilResolved(c caller, try func() *tree.Question) error {
 	for {
 		s.mu.Lock()
 		q := try()
@@ -167,7 +167,7 @@ func (s *Server) askHome(ctx context.Context, q *tree.Question) error {
 }
 
 // reportFailure handles a request that cannot be served, and returns its FUSE status. Unless the thread was killed, the
-// server is closing or the error is an ordinary lack of permission, it first reports the failure to s.onNeed.
+// server is closing or the error is an ordinary lack of permission, it first reports the failure to s.onMustRunAtHome.
 func (s *Server) reportFailure(c caller, path string, why error) fuse.Status {
 	var at *pathError
 	switch {
@@ -183,26 +183,26 @@ func (s *Server) reportFailure(c caller, path string, why error) fuse.Status {
 	done := make(chan struct{})
 	s.goroutines.Go(func() {
 		defer close(done)
-		s.onNeed(c.pid, path, why)
+		s.onMustRunAtHome(c.threadID, path, why)
 	})
 	_ = c.wait(done)
 	return fuse.EIO
 }
 
-// sleepWaitTimeout is how long currentSyscall waits for the thread that made a request to go to sleep. It takes that
+// threadBlockTimeout is how long currentSyscall waits for the thread that made a request to go to sleep. It takes that
 // long only if the kernel is reading ahead for a thread that is not waiting for the data.
-const sleepWaitTimeout = 2 * time.Second
+const threadBlockTimeout = 2 * time.Second
 
 // currentSyscall returns the system call that the thread is in. ok is false if that cannot be determined.
 func (c caller) currentSyscall() (number int, args [4]uint64, ok bool) {
 	var buf [256]byte
-	fd, err := unix.Open("/proc/"+strconv.Itoa(int(c.pid))+"/syscall", unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	fd, err := unix.Open("/proc/"+strconv.Itoa(int(c.threadID))+"/syscall", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return 0, args, false
 	}
 	defer unix.Close(fd)
 	n, err := unix.Pread(fd, buf[:], 0)
-	for began := time.Now(); err == nil && string(buf[:n]) == "running\n" && time.Since(began) < sleepWaitTimeout; {
+	for began := time.Now(); err == nil && string(buf[:n]) == "running\n" && time.Since(began) < threadBlockTimeout; {
 		pause := unix.NsecToTimespec(int64(time.Since(began)/4 + time.Microsecond))
 		_ = unix.Nanosleep(&pause, nil)
 		n, err = unix.Pread(fd, buf[:], 0)
@@ -220,7 +220,7 @@ func (c caller) currentSyscall() (number int, args [4]uint64, ok bool) {
 
 // readPath returns the path at an address in the thread's memory, or "" if it cannot be read.
 func (c caller) readPath(at uint64) string {
-	mem, err := os.Open("/proc/" + strconv.Itoa(int(c.pid)) + "/mem")
+	mem, err := os.Open("/proc/" + strconv.Itoa(int(c.threadID)) + "/mem")
 	if err != nil {
 		return ""
 	}

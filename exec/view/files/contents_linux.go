@@ -12,19 +12,19 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// maxOpen is the number of files that stay open for later reads, in addition to files that are being read.
-const maxOpen = 256
+// maxIdleOpenFiles is the number of files that stay open for later reads, in addition to files that are being read.
+const maxIdleOpenFiles = 256
 
 // openFiles is an LRU cache of open file contents, by FUSE node ID.
 type openFiles struct {
 	mu       sync.Mutex
 	byNode   map[uint64]*openFile
-	useCount uint64 // counts all uses, and serves as the clock for lastUse
+	useClock uint64 // counts all uses, and serves as the clock for lastUse
 }
 
 type openFile struct {
 	Contents
-	lastUse   uint64 // the value of openFiles.useCount at the latest use
+	lastUse   uint64 // the value of openFiles.useClock at the latest use
 	readers   int
 	isEvicted bool // the file has left the cache, so its last reader closes it
 }
@@ -39,7 +39,7 @@ func (s *Server) acquireContents(c caller, n tree.Node) (*openFile, error) {
 		if s.owner.mayWrite(n.Entry) {
 			// The overlay reads a file to copy it before a write, and the home node serves a file differently if it is
 			// only appended to.
-			s.reportOpen(c, n.Path)
+			s.reportAppendOpen(c, n.Path)
 		}
 		err := s.singleFlight(c, fmt.Sprint("contents ", n.ID), func(ctx context.Context) error {
 			f, err := s.home.Open(ctx, n.Path, n.Entry)
@@ -64,8 +64,8 @@ func (o *openFiles) acquire(id uint64) *openFile {
 	defer o.mu.Unlock()
 	f := o.byNode[id]
 	if f != nil {
-		o.useCount++
-		f.lastUse = o.useCount
+		o.useClock++
+		f.lastUse = o.useClock
 		f.readers++
 	}
 	return f
@@ -74,7 +74,7 @@ func (o *openFiles) acquire(id uint64) *openFile {
 func (o *openFiles) add(id uint64, file Contents) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if len(o.byNode) >= maxOpen {
+	if len(o.byNode) >= maxIdleOpenFiles {
 		oldest, at := uint64(0), (*openFile)(nil)
 		for other, f := range o.byNode {
 			if at == nil || f.lastUse < at.lastUse {
@@ -83,8 +83,8 @@ func (o *openFiles) add(id uint64, file Contents) {
 		}
 		o.remove(oldest)
 	}
-	o.useCount++
-	o.byNode[id] = &openFile{Contents: file, lastUse: o.useCount}
+	o.useClock++
+	o.byNode[id] = &openFile{Contents: file, lastUse: o.useClock}
 }
 
 // remove evicts a file, which is closed as soon as no request is reading it. The caller holds o.mu.

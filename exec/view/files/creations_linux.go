@@ -14,21 +14,21 @@ import (
 
 // A nameCall is a system call that opens a file, or creates, removes or tests a name. The zero nameCall stands for any
 // other call.
-type nameCall struct {
-	removes bool // the call is unlink, rmdir or rename
-	probes  bool // the call is stat or access
+type pathSyscall struct {
+	removes        bool // the call is unlink, rmdir or rename
+	testsExistence bool // the call is stat or access
 
-	flags uint64      // as for open(2); O_CREAT is set for every call that may create a name
-	mode  fs.FileMode // the requested type and permissions; a link has no permissions
-	dirfd int32       // descriptor of the directory to which the path is relative
-	path  uint64      // the address of the path in the thread's memory
+	flags    uint64      // as for open(2); O_CREAT is set for every call that may create a name
+	mode     fs.FileMode // the requested type and permissions; a link has no permissions
+	dirfd    int32       // descriptor of the directory to which the path is relative
+	pathAddr uint64      // the address of the path in the thread's memory
 }
 
 // fstatat is the number of a system call that package unix names differently on each architecture.
 var fstatat = map[string]int{"amd64": 262, "arm64": 79}[runtime.GOARCH]
 
-// nameCall returns the system call that the thread is in.
-func (c caller) nameCall() nameCall {
+// currentPathSyscall returns the system call that the thread is in.
+func (c caller) currentPathSyscall() pathSyscall {
 	// System call numbers on amd64 and i386.
 	const open, creat, mkdir, link, symlink, open32, openat32 = 2, 85, 83, 86, 88, 5, 295
 	// System call numbers on amd64.
@@ -37,50 +37,50 @@ func (c caller) nameCall() nameCall {
 	switch number, args, ok := c.currentSyscall(); {
 	case !ok:
 	case number == unix.SYS_OPENAT, runtime.GOARCH == "amd64" && number == openat32:
-		return nameCall{flags: args[2], mode: perm(args[3]), dirfd: int32(args[0]), path: args[1]}
+		return pathSyscall{flags: args[2], mode: perm(args[3]), dirfd: int32(args[0]), pathAddr: args[1]}
 	case number == unix.SYS_MKDIRAT:
-		return nameCall{flags: unix.O_CREAT, mode: fs.ModeDir | perm(args[2]), dirfd: int32(args[0]), path: args[1]}
+		return pathSyscall{flags: unix.O_CREAT, mode: fs.ModeDir | perm(args[2]), dirfd: int32(args[0]), pathAddr: args[1]}
 	case number == unix.SYS_SYMLINKAT:
-		return nameCall{flags: unix.O_CREAT, dirfd: int32(args[1]), path: args[2]}
+		return pathSyscall{flags: unix.O_CREAT, dirfd: int32(args[1]), pathAddr: args[2]}
 	case number == unix.SYS_LINKAT:
-		return nameCall{flags: unix.O_CREAT, dirfd: int32(args[2]), path: args[3]}
+		return pathSyscall{flags: unix.O_CREAT, dirfd: int32(args[2]), pathAddr: args[3]}
 	case number == unix.SYS_UNLINKAT, number == unix.SYS_RENAMEAT, number == unix.SYS_RENAMEAT2:
-		return nameCall{removes: true}
+		return pathSyscall{removes: true}
 	case number == unix.SYS_STATX, number == unix.SYS_FACCESSAT, number == unix.SYS_FACCESSAT2, number == fstatat:
-		return nameCall{probes: true}
+		return pathSyscall{testsExistence: true}
 	case runtime.GOARCH != "amd64":
 	case number == unlink, number == rmdir, number == rename:
-		return nameCall{removes: true}
+		return pathSyscall{removes: true}
 	case number == stat, number == lstat, number == access:
-		return nameCall{probes: true}
+		return pathSyscall{testsExistence: true}
 	case number == open, number == open32:
-		return nameCall{flags: args[1], mode: perm(args[2]), dirfd: unix.AT_FDCWD, path: args[0]}
+		return pathSyscall{flags: args[1], mode: perm(args[2]), dirfd: unix.AT_FDCWD, pathAddr: args[0]}
 	case number == creat:
-		return nameCall{flags: unix.O_CREAT | unix.O_WRONLY | unix.O_TRUNC, mode: perm(args[1]), dirfd: unix.AT_FDCWD, path: args[0]}
+		return pathSyscall{flags: unix.O_CREAT | unix.O_WRONLY | unix.O_TRUNC, mode: perm(args[1]), dirfd: unix.AT_FDCWD, pathAddr: args[0]}
 	case number == mkdir:
-		return nameCall{flags: unix.O_CREAT, mode: fs.ModeDir | perm(args[1]), dirfd: unix.AT_FDCWD, path: args[0]}
+		return pathSyscall{flags: unix.O_CREAT, mode: fs.ModeDir | perm(args[1]), dirfd: unix.AT_FDCWD, pathAddr: args[0]}
 	case number == link, number == symlink:
-		return nameCall{flags: unix.O_CREAT, dirfd: unix.AT_FDCWD, path: args[1]}
+		return pathSyscall{flags: unix.O_CREAT, dirfd: unix.AT_FDCWD, pathAddr: args[1]}
 	}
-	return nameCall{}
+	return pathSyscall{}
 }
 
-func (n nameCall) creates() bool { return n.flags&unix.O_CREAT != 0 }
+func (n pathSyscall) creates() bool { return n.flags&unix.O_CREAT != 0 }
 
 // createdName returns the name that a call creates directly in the home node's directory dir, or "" if there is none.
 // It compares only the end of the path, because the files may be mounted below the root. It does not resolve symbolic
 // links, because the thread holds locks in its overlay.
-func (c caller) createdName(call nameCall, dir string) string {
+func (c caller) createdName(call pathSyscall, dir string) string {
 	if !call.creates() {
 		return ""
 	}
-	at := c.readPath(call.path)
+	at := c.readPath(call.pathAddr)
 	if at != "" && !path.IsAbs(at) {
 		base := "/cwd"
 		if call.dirfd != unix.AT_FDCWD {
 			base = "/fd/" + strconv.Itoa(int(call.dirfd))
 		}
-		from, _ := os.Readlink("/proc/" + strconv.Itoa(int(c.pid)) + base)
+		from, _ := os.Readlink("/proc/" + strconv.Itoa(int(c.threadID)) + base)
 		at = path.Join(from, at)
 	}
 	if at = path.Clean(at); !strings.HasSuffix(path.Dir(at), dir) {
@@ -90,34 +90,34 @@ func (c caller) createdName(call nameCall, dir string) string {
 }
 
 const (
-	// maxProbes is how often commands may test for a missing name, without creating it, before the kernel caches that it
+	// maxUncachedMisses is how often commands may test for a missing name, without creating it, before the kernel caches that it
 	// is missing. Each such test costs a request, and compilers and shells repeat theirs in every command.
-	maxProbes = 16
-	// maxProbedNames limits the missing names that a probeCounter tracks, to bound its memory.
-	maxProbedNames = 1 << 16
+	maxUncachedMisses = 16
+	// maxTrackedMissingNames limits the missing names that a missingNameCounter tracks, to bound its memory.
+	maxTrackedMissingNames = 1 << 16
 )
 
-// A probeCounter decides which missing names the kernel may cache. Shells test for a lock file before they create it,
+// A missingNameCounter decides which missing names the kernel may cache. Shells test for a lock file before they create it,
 // which hides the creation. The overlay looks the name up once more when it is removed, but that lookup arrives only if
 // the name is not cached.
-type probeCounter struct {
+type missingNameCounter struct {
 	mu     sync.Mutex
 	counts map[string]int // by path, how often it was tested for since it was last created or removed
 }
 
-// mayCache records that a call has looked up a missing path, and reports whether the kernel may cache the answer.
-func (p *probeCounter) mayCache(path string, call nameCall) bool {
+// recordMissAndMayCache records that a call has looked up a missing path, and reports whether the kernel may cache the answer.
+func (p *missingNameCounter) recordMissAndMayCache(path string, call pathSyscall) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch {
 	case call.creates() || call.removes:
 		delete(p.counts, path)
 		return false
-	case !call.probes:
+	case !call.testsExistence:
 		return true
-	case p.counts == nil || len(p.counts) >= maxProbedNames:
+	case p.counts == nil || len(p.counts) >= maxTrackedMissingNames:
 		p.counts = make(map[string]int)
 	}
 	p.counts[path]++
-	return p.counts[path] > maxProbes
+	return p.counts[path] > maxUncachedMisses
 }

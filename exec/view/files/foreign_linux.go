@@ -8,18 +8,18 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// foreignNodes tracks the files and directories (FUSE nodes), called foreign, that are shown with their true mode and
+// trueOwnerEntries tracks the files and directories (FUSE nodes), called foreign, that are shown with their true mode and
 // an owner that the user namespace lacks, so that copies of them get the same permissions as on the home node. All
 // other entries of other users appear to belong to the user (see Owner.shownOwnership).
 //
 // An overlay can neither copy up nor remove an entry with such an owner. Entries are therefore foreign only in
 // directories that the user may not change, and a directory stops being foreign when a writable entry is found below
 // it.
-type foreignNodes struct {
-	mu          sync.Mutex
-	pathByNode  map[uint64]string          // paths of the entries shown with their true owner, by FUSE node ID
-	nodesByDir  map[string]map[uint64]bool // FUSE node IDs of each such directory, one for each layer
-	hasWritable map[string]bool            // directories with a writable entry somewhere below them
+type trueOwnerEntries struct {
+	mu                    sync.Mutex
+	pathByNode            map[uint64]string          // paths of the entries shown with their true owner, by FUSE node ID
+	nodesByDir            map[string]map[uint64]bool // FUSE node IDs of each such directory, one for each layer
+	dirsWithWritableEntry map[string]bool            // directories with a writable entry somewhere below them
 }
 
 // isSystemPath reports whether a path is below /usr, /etc or /opt. Other directories are never shown with their true
@@ -28,22 +28,22 @@ func isSystemPath(path string) bool {
 	return strings.HasPrefix(path, "/usr/") || strings.HasPrefix(path, "/etc/") || strings.HasPrefix(path, "/opt/")
 }
 
-// classifyOwner decides whether the entry n in the directory dir is shown with its true owner (is foreign). It runs
+// decideShownOwner decides whether the entry n in the directory dir is shown with its true owner (is foreign). It runs
 // before the kernel learns of n.
-func (s *Server) classifyOwner(dir, n *tree.Node) {
+func (s *Server) decideShownOwner(dir, n *tree.Node) {
 	if s.owner.All || s.owner.UID == 0 || n.Path == "" || dir.Entry == nil {
 		return
 	}
-	f, isDir := &s.foreign, n.Entry.Type() == tree.TypeFolder
+	f, isDir := &s.trueOwnerEntries, n.Entry.Type() == tree.TypeFolder
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.pathByNode == nil {
-		f.pathByNode, f.nodesByDir, f.hasWritable = make(map[uint64]string), make(map[string]map[uint64]bool), make(map[string]bool)
+		f.pathByNode, f.nodesByDir, f.dirsWithWritableEntry = make(map[uint64]string), make(map[string]map[uint64]bool), make(map[string]bool)
 	}
 	switch mine := n.Entry.UID == s.owner.UID || s.owner.mayWrite(n.Entry) && n.Entry.Type() != tree.TypeLink; {
 	case mine:
-		for up := path.Dir(n.Path); isSystemPath(up) && !f.hasWritable[up]; up = path.Dir(up) {
-			f.hasWritable[up] = true
+		for up := path.Dir(n.Path); isSystemPath(up) && !f.dirsWithWritableEntry[up]; up = path.Dir(up) {
+			f.dirsWithWritableEntry[up] = true
 			for id := range f.nodesByDir[up] {
 				delete(f.pathByNode, id)
 				// Invalidate only the attributes. For that, the kernel needs no lock that a request holds.
@@ -51,10 +51,10 @@ func (s *Server) classifyOwner(dir, n *tree.Node) {
 			}
 			delete(f.nodesByDir, up)
 		}
-	case !s.owner.mayShowOwner(n.Entry), s.owner.mayWrite(dir.Entry), dir.Entry.UID == s.owner.UID, dir.Path == "/":
+	case !s.owner.mayShowTrueOwner(n.Entry), s.owner.mayWrite(dir.Entry), dir.Entry.UID == s.owner.UID, dir.Path == "/":
 	case !isDir:
 		f.pathByNode[n.ID] = n.Path
-	case isSystemPath(n.Path) && !f.hasWritable[n.Path]:
+	case isSystemPath(n.Path) && !f.dirsWithWritableEntry[n.Path]:
 		if f.nodesByDir[n.Path] == nil {
 			f.nodesByDir[n.Path] = make(map[uint64]bool)
 		}
@@ -62,17 +62,17 @@ func (s *Server) classifyOwner(dir, n *tree.Node) {
 	}
 }
 
-// isForeign reports whether a file or directory is shown with its true owner.
-func (s *Server) isForeign(n *tree.Node) bool {
-	if !s.owner.mayShowOwner(n.Entry) {
+// showsTrueOwner reports whether a file or directory is shown with its true owner.
+func (s *Server) showsTrueOwner(n *tree.Node) bool {
+	if !s.owner.mayShowTrueOwner(n.Entry) {
 		return false
 	}
-	s.foreign.mu.Lock()
-	defer s.foreign.mu.Unlock()
-	return s.foreign.pathByNode[n.ID] != ""
+	s.trueOwnerEntries.mu.Lock()
+	defer s.trueOwnerEntries.mu.Unlock()
+	return s.trueOwnerEntries.pathByNode[n.ID] != ""
 }
 
-func (f *foreignNodes) forget(id uint64) {
+func (f *trueOwnerEntries) forget(id uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	at := f.pathByNode[id]

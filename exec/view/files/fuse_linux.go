@@ -14,10 +14,10 @@ import (
 )
 
 const (
-	// maxRead is the size of the largest read request, in bytes. Linux has the same limit.
-	maxRead = 1 << 20
-	// minSplice is the read size, in bytes, from which splicing from a descriptor is cheaper than copying.
-	minSplice = 1 << 16
+	// maxReadBytes is the size of the largest read request, in bytes. Linux has the same limit.
+	maxReadBytes = 1 << 20
+	// minSpliceBytes is the read size, in bytes, from which splicing from a descriptor is cheaper than copying.
+	minSpliceBytes = 1 << 16
 	// cacheTTL is how long the kernel may cache names and attributes: in effect, until they are invalidated.
 	cacheTTL = 10 * 365 * 24 * time.Hour
 )
@@ -33,7 +33,7 @@ func (k *fuseHandler) String() string { return "filch" }
 func (k *fuseHandler) Lookup(cancel <-chan struct{}, in *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
 	c := callerOf(cancel, in)
 	var n *tree.Node
-	err := k.resolve(c, func() (q *tree.Question) {
+	err := k.askHomeUntilResolved(c, func() (q *tree.Question) {
 		n, q = k.tree.Lookup(in.NodeId, name)
 		return q
 	})
@@ -78,7 +78,7 @@ func isSpecial(n *tree.Node) bool {
 }
 
 func (k *fuseHandler) fillEntry(dir, n *tree.Node, out *fuse.EntryOut) {
-	k.classifyOwner(dir, n)
+	k.decideShownOwner(dir, n)
 	out.NodeId = n.ID
 	// The kernel opens special files without a request, so it must not cache their names, nor those of whiteouts.
 	if !isSpecial(n) && !isWhiteout(n) {
@@ -91,7 +91,7 @@ func (k *fuseHandler) fillEntry(dir, n *tree.Node, out *fuse.EntryOut) {
 func (k *fuseHandler) fillAttributes(n *tree.Node, out *fuse.Attr) {
 	e := n.Entry
 	out.Mode, out.Uid, out.Gid = k.owner.shownOwnership(e)
-	if k.isForeign(n) {
+	if k.showsTrueOwner(n) {
 		out.Mode, out.Uid, out.Gid = e.Mode, e.UID, e.GID
 	}
 	out.Ino, out.Nlink, out.Size, out.Blocks, out.Blksize = inodeNumber(e), e.Nlink, uint64(e.Size), uint64(e.Blocks), 4096
@@ -115,7 +115,7 @@ func (s *Server) forget(id, count uint64) {
 	_, known := s.tree.Node(id)
 	s.mu.Unlock()
 	if !known {
-		s.foreign.forget(id)
+		s.trueOwnerEntries.forget(id)
 		s.openFiles.mu.Lock()
 		s.openFiles.remove(id)
 		s.openFiles.mu.Unlock()
@@ -177,7 +177,7 @@ func (k *fuseHandler) ReadDirPlus(cancel <-chan struct{}, in *fuse.ReadIn, out *
 func (k *fuseHandler) listDir(c caller, in *fuse.ReadIn, add func(*tree.Entry) bool) fuse.Status {
 	var all []tree.Entry
 	var partial bool
-	err := k.resolve(c, func() (q *tree.Question) {
+	err := k.askHomeUntilResolved(c, func() (q *tree.Question) {
 		all, partial, q = k.tree.List(in.NodeId)
 		return q
 	})
@@ -210,7 +210,7 @@ func (k *fuseHandler) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) 
 	}
 	at := int64(in.Offset)
 	size := int(max(0, min(int64(len(buf)), n.Entry.Size-at)))
-	if file, ok := f.Contents.(*os.File); ok && size >= minSplice {
+	if file, ok := f.Contents.(*os.File); ok && size >= minSpliceBytes {
 		return &splicedRead{fuse.ReadResultFd(file.Fd(), at, size), &k.openFiles, f, file.Fd(), at, size}, fuse.OK
 	}
 	defer k.openFiles.release(f)

@@ -13,7 +13,7 @@ import (
 // does not list, it returns the entries that were looked up.
 func (m *Moment) List(ctx context.Context, dir string) ([]tree.Entry, error) {
 	var names []string
-	err := m.server.resolve(caller{cancel: ctx.Done()}, func() (q *tree.Question) {
+	err := m.server.askHomeUntilResolved(caller{interrupted: ctx.Done()}, func() (q *tree.Question) {
 		names, q = m.server.tree.Names(m.treeMoment, dir)
 		return q
 	})

@@ -40,10 +40,10 @@ func (o *Owner) shownOwnership(e *tree.Entry) (mode, uid, gid uint32) {
 // mayWrite reports whether the user may write to a file or directory on the home node.
 func (o *Owner) mayWrite(e *tree.Entry) bool { return o.permissions(e)&2 != 0 }
 
-// mayShowOwner reports whether an entry could be shown with its true owner. That requires that shownOwnership changes
+// mayShowTrueOwner reports whether an entry could be shown with its true owner. That requires that shownOwnership changes
 // its mode only to keep the user from writing, and that the user would have the same permissions if the owner were
 // unmapped.
-func (o *Owner) mayShowOwner(e *tree.Entry) bool {
+func (o *Owner) mayShowTrueOwner(e *tree.Entry) bool {
 	if o.All || e.UID == o.UID || o.mayWrite(e) || e.Mode&setIDBits != 0 || e.Type() != tree.TypeFile && e.Type() != tree.TypeFolder {
 		return false
 	}

@@ -23,16 +23,16 @@ import (
 
 // A Server answers the kernel's requests for one mounted file system. Its methods may be called concurrently.
 type Server struct {
-	home       Home
-	owner      Owner
-	onNeed     Needs
-	fuseServer *fuse.Server
-	fuseFD     int           // a descriptor of /dev/fuse
-	serveDone  chan struct{} // closed when go-fuse has stopped reading requests
+	home            Home
+	owner           Owner
+	onMustRunAtHome Needs
+	fuseServer      *fuse.Server
+	fuseFD          int           // a descriptor of /dev/fuse
+	serveDone       chan struct{} // closed when go-fuse has stopped reading requests
 
 	ctx        context.Context // context of the requests to the home node
 	cancel     context.CancelFunc
-	goroutines sync.WaitGroup // counts the goroutines that ask the home node or call onNeed
+	goroutines sync.WaitGroup // counts the goroutines that ask the home node or call onMustRunAtHome
 
 	beginMu         sync.Mutex // held by Begin while it asks the home node for changes
 	mu              sync.Mutex
@@ -41,9 +41,9 @@ type Server struct {
 	waitsByThread   map[uint32]int          // the number of answers that each thread is waiting for
 	openFiles       openFiles
 
-	watcher atomic.Pointer[Watcher]
-	probes  probeCounter
-	foreign foreignNodes
+	watcher          atomic.Pointer[Watcher]
+	missingNames     missingNameCounter
+	trueOwnerEntries trueOwnerEntries
 }
 
 // Serve answers the requests on fd, a mounted /dev/fuse descriptor, until Close. The process that mounted it must share
@@ -67,12 +67,12 @@ func Serve(fd *os.File, h Home, o Owner, n Needs) (*Server, error) {
 		}
 		copies[i] = one
 	}
-	s := &Server{home: h, owner: o, onNeed: n, fuseFD: copies[1], serveDone: make(chan struct{}), tree: tree.New(), pendingRequests: make(map[string]*homeRequest), waitsByThread: make(map[uint32]int)}
+	s := &Server{home: h, owner: o, onMustRunAtHome: n, fuseFD: copies[1], serveDone: make(chan struct{}), tree: tree.New(), pendingRequests: make(map[string]*homeRequest), waitsByThread: make(map[uint32]int)}
 	s.openFiles.byNode = make(map[uint64]*openFile)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	var err error
 	s.fuseServer, err = fuse.NewServer(&fuseHandler{fuse.NewDefaultRawFileSystem(), s}, fmt.Sprint("/dev/fd/", copies[0]), &fuse.MountOptions{
-		MaxWrite:                 maxRead,
+		MaxWrite:                 maxReadBytes,
 		MaxBackground:            64,
 		EnableSymlinkCaching:     true,
 		ExplicitDataCacheControl: true,
@@ -165,7 +165,7 @@ func (m *Moment) Layers() []string { return m.treeMoment.Layers() }
 // Find returns the entry that the command saw at an absolute path, or nil if the path did not exist. It does not follow
 // symbolic links.
 func (m *Moment) Find(ctx context.Context, path string) (e *tree.Entry, err error) {
-	err = m.server.resolve(caller{cancel: ctx.Done()}, func() (q *tree.Question) {
+	err = m.server.askHomeUntilResolved(caller{interrupted: ctx.Done()}, func() (q *tree.Question) {
 		e, q = m.server.tree.Find(m.treeMoment, path)
 		return q
 	})

@@ -44,15 +44,15 @@ const MaxRedirect = 256
 // Watch sets the Watcher of the Server.
 func (s *Server) Watch(w Watcher) { s.watcher.Store(&w) }
 
-// reportOpen notifies the Watcher if a thread is opening a path to append to it. It returns the thread's call.
-func (s *Server) reportOpen(c caller, path string) nameCall {
+// reportAppendOpen notifies the Watcher if a thread is opening a path to append to it. It returns the thread's call.
+func (s *Server) reportAppendOpen(c caller, path string) pathSyscall {
 	w := s.watcher.Load()
 	if w == nil {
-		return nameCall{}
+		return pathSyscall{}
 	}
-	call := c.nameCall()
+	call := c.currentPathSyscall()
 	if flags := call.flags; flags&unix.O_APPEND != 0 && flags&unix.O_TRUNC == 0 && flags&unix.O_ACCMODE != unix.O_RDONLY {
-		(*w).Appends(c.pid, path, flags&unix.O_ACCMODE == unix.O_WRONLY)
+		(*w).Appends(c.threadID, path, flags&unix.O_ACCMODE == unix.O_WRONLY)
 	}
 	return call
 }
@@ -64,11 +64,11 @@ func (k *fuseHandler) reportCreation(c caller, dir *tree.Node, name string) bool
 		return false
 	}
 	at := path.Join(dir.Path, name)
-	call := k.reportOpen(c, at)
+	call := k.reportAppendOpen(c, at)
 	if call.creates() || call.removes {
-		(*k.watcher.Load()).Creates(c.pid, at, call.mode)
+		(*k.watcher.Load()).Creates(c.threadID, at, call.mode)
 	}
-	return !k.probes.mayCache(at, call)
+	return !k.missingNames.recordMissAndMayCache(at, call)
 }
 
 // ListXAttr answers that extended attributes are not supported, and uses the request to notify the Watcher that the
@@ -79,24 +79,24 @@ func (k *fuseHandler) ListXAttr(cancel <-chan struct{}, in *fuse.InHeader, _ []b
 	case !ok || w == nil:
 	case n.Entry.Type() == tree.TypeFile:
 		if n.Entry.Nlink > 1 {
-			(*w).CopiesLinked(c.pid, n.Path)
+			(*w).CopiesLinked(c.threadID, n.Path)
 		}
 		if k.owner.mayWrite(n.Entry) {
-			k.reportOpen(c, n.Path)
+			k.reportAppendOpen(c, n.Path)
 		}
-	case n.Entry.Type() == tree.TypeFolder && len(n.Path) > MaxRedirect && c.isMovingOut(path.Base(n.Path)):
-		(*w).MovesDeep(c.pid, n.Path)
+	case n.Entry.Type() == tree.TypeFolder && len(n.Path) > MaxRedirect && c.isRenamingToOtherDir(path.Base(n.Path)):
+		(*w).MovesDeep(c.threadID, n.Path)
 	case n.Entry.Type() == tree.TypeFolder && k.owner.mayWrite(n.Entry):
-		call := c.nameCall()
+		call := c.currentPathSyscall()
 		if name := c.createdName(call, n.Path); name != "" {
-			(*w).Creates(c.pid, path.Join(n.Path, name), call.mode)
+			(*w).Creates(c.threadID, path.Join(n.Path, name), call.mode)
 		}
 	}
 	return 0, fuse.Status(unix.EOPNOTSUPP)
 }
 
-// isMovingOut reports whether the thread is renaming an entry with this name into another directory.
-func (c caller) isMovingOut(name string) bool {
+// isRenamingToOtherDir reports whether the thread is renaming an entry with this name into another directory.
+func (c caller) isRenamingToOtherDir(name string) bool {
 	const rename = 82 // the system call's number on amd64
 	number, args, ok := c.currentSyscall()
 	switch {

@@ -211,7 +211,7 @@ func (h *Holder) request(question string) ([]*os.File, error) {
 		return nil, err
 	case text == "":
 		return nil, ErrGone
-	case text != replyDone:
+	case text != replyOK:
 		return nil, errors.New(text)
 	}
 	return files, nil
@@ -239,8 +239,8 @@ func unsupportedError(why string, err error) error {
 	return fmt.Errorf("%s (%w)", why, errors.ErrUnsupported)
 }
 
-// replyDone is the reply to a request that succeeded.
-const replyDone = "done"
+// replyOK is the reply to a request that succeeded.
+const replyOK = "done"
 
 // send sends a message with file descriptors over a socket.
 func send(socket int, text string, fds ...int) error {

@@ -29,11 +29,11 @@ func (m *mounter) mountIntoHostRoot(n string, layers []string, at, dir string) e
 	}
 	parts := []string{at}
 	if Hides(at) != "" {
-		if parts, err = mountableParts(box, at, dir); err != nil {
+		if parts, err = mountableSubpaths(box, at, dir); err != nil {
 			return err
 		}
 	}
-	return wrapError("mount the files at "+at, mountParts(box, at, parts))
+	return wrapError("mount the files at "+at, mountSubpaths(box, at, parts))
 }
 
 // Hides returns a path that programs need and that a mount at the path at would hide, or "" if there is none.
@@ -47,10 +47,10 @@ func Hides(at string) string {
 	return ""
 }
 
-// mountableParts returns the parts of the directory box that can be mounted below the path at without hiding files that
+// mountableSubpaths returns the parts of the directory box that can be mounted below the path at without hiding files that
 // programs need. These are the working directory dir and each outermost directory that contains files or is empty. In a
 // directory that programs need, the files are mounted one by one.
-func mountableParts(box, at, dir string) (parts []string, err error) {
+func mountableSubpaths(box, at, dir string) (parts []string, err error) {
 	if at == dir {
 		return []string{at}, nil
 	}
@@ -64,7 +64,7 @@ func mountableParts(box, at, dir string) (parts []string, err error) {
 	for _, d := range names {
 		more := []string{filepath.Join(at, d.Name())}
 		if d.IsDir() {
-			if more, err = mountableParts(filepath.Join(box, d.Name()), more[0], dir); err != nil {
+			if more, err = mountableSubpaths(filepath.Join(box, d.Name()), more[0], dir); err != nil {
 				return nil, err
 			}
 		}
@@ -73,17 +73,17 @@ func mountableParts(box, at, dir string) (parts []string, err error) {
 	return parts, nil
 }
 
-// A missingMount is a bind mount for which the mount point does not exist on this machine.
-type missingMount struct {
+// A mountWithoutMountPoint is a bind mount for which the mount point does not exist on this machine.
+type mountWithoutMountPoint struct {
 	missingPath string // the rest of the path, below the deepest ancestor that exists
 	sourceFD    int    // the file or directory to mount
 	isDir       bool
 }
 
-// mountParts bind-mounts parts of the directory box, which corresponds to the path at, at their paths. If a mount point
-// is missing, its deepest existing ancestor is replaced by a tmpfs that has room for it (see extendDir).
-func mountParts(box, at string, parts []string) error {
-	extended := make(map[string][]missingMount) // mounts without a mount point, by their deepest existing ancestor
+// mountSubpaths bind-mounts parts of the directory box, which corresponds to the path at, at their paths. If a mount point
+// is missing, its deepest existing ancestor is replaced by a tmpfs that has room for it (see addMountPointsViaTmpfs).
+func mountSubpaths(box, at string, parts []string) error {
+	extended := make(map[string][]mountWithoutMountPoint) // mounts without a mount point, by their deepest existing ancestor
 	for _, path := range parts {
 		within, err := filepath.Rel(at, path)
 		if err != nil {
@@ -113,7 +113,7 @@ func mountParts(box, at string, parts []string) error {
 	}
 	// Extend the deepest directories first, so that the tmpfs that replaces a parent includes their mounts.
 	for _, exists := range slices.Backward(slices.Sorted(maps.Keys(extended))) {
-		if err := extendDir(exists, extended[exists]); err != nil {
+		if err := addMountPointsViaTmpfs(exists, extended[exists]); err != nil {
 			return err
 		}
 	}
@@ -121,12 +121,12 @@ func mountParts(box, at string, parts []string) error {
 }
 
 // findExistingPrefix splits the mount point at for the open file part into the prefix that exists and the missing rest.
-func findExistingPrefix(at string, part int) (exists string, m missingMount, err error) {
+func findExistingPrefix(at string, part int) (exists string, m mountWithoutMountPoint, err error) {
 	var st unix.Stat_t
 	if err := unix.Fstat(part, &st); err != nil {
 		return "", m, err
 	}
-	m = missingMount{sourceFD: part, isDir: st.Mode&unix.S_IFMT == unix.S_IFDIR}
+	m = mountWithoutMountPoint{sourceFD: part, isDir: st.Mode&unix.S_IFMT == unix.S_IFDIR}
 	for exists = at; ; exists, m.missingPath = filepath.Dir(exists), filepath.Join(filepath.Base(exists), m.missingPath) {
 		info, err := os.Stat(exists)
 		if m.missingPath == "" && !m.isDir {
@@ -142,7 +142,7 @@ func findExistingPrefix(at string, part int) (exists string, m missingMount, err
 }
 
 // createMountPoint creates the empty file or directory for the mount below root.
-func (m *missingMount) createMountPoint(root string) error {
+func (m *mountWithoutMountPoint) createMountPoint(root string) error {
 	at := filepath.Join(root, m.missingPath)
 	if m.isDir {
 		return os.MkdirAll(at, 0o755)
@@ -178,12 +178,12 @@ func isTempDir(dir string) bool {
 	return err == nil && info.Mode()&(fs.ModeSticky|0o002) == fs.ModeSticky|0o002 || dir == filepath.Clean(os.TempDir())
 }
 
-// maxMirroredEntries limits the entries of a directory that extendDir mirrors, because each of them needs a mount.
+// maxMirroredEntries limits the entries of a directory that addMountPointsViaTmpfs mirrors, because each of them needs a mount.
 const maxMirroredEntries = 1000
 
-// extendDir adds missing mount points to dir without changing it on disk. It mounts a tmpfs on dir, and bind-mounts
+// addMountPointsViaTmpfs adds missing mount points to dir without changing it on disk. It mounts a tmpfs on dir, and bind-mounts
 // both the original entries and parts into it.
-func extendDir(dir string, parts []missingMount) error {
+func addMountPointsViaTmpfs(dir string, parts []mountWithoutMountPoint) error {
 	beside, err := os.ReadDir(dir)
 	if err != nil {
 		return err
@@ -203,7 +203,7 @@ func extendDir(dir string, parts []missingMount) error {
 	defer unix.Close(memory)
 	root := filepath.Join("/proc/self/fd", strconv.Itoa(memory))
 	for _, d := range beside {
-		if slices.ContainsFunc(parts, func(m missingMount) bool { return strings.HasPrefix(m.missingPath+"/", d.Name()+"/") }) {
+		if slices.ContainsFunc(parts, func(m mountWithoutMountPoint) bool { return strings.HasPrefix(m.missingPath+"/", d.Name()+"/") }) {
 			continue
 		}
 		if err := mirrorEntry(old, d, filepath.Join(root, d.Name())); err != nil {

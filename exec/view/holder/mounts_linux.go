@@ -52,7 +52,7 @@ func runHolder(args []string) int {
 	}
 	m := &mounter{inUserNamespace: args[2] != "", hostMounts: defaultHostMounts}
 	passed, err := m.mountLower(args[0], args[1], args[3])
-	text := "files " + strconv.FormatUint(fileLimit(), 10)
+	text := "files " + strconv.FormatUint(openFileLimit(), 10)
 	if err != nil {
 		text = err.Error()
 	}
@@ -71,7 +71,7 @@ func runHolder(args []string) int {
 			defer files[0].Close()
 			var made []int
 			err := m.handleRequest(question, &made)
-			text := replyDone
+			text := replyOK
 			if err != nil {
 				text = err.Error()
 			}
@@ -83,9 +83,9 @@ func runHolder(args []string) int {
 	}
 }
 
-// fileLimit returns the limit on open files for programs that the mount holder's parent starts. The Go runtime raises
+// openFileLimit returns the limit on open files for programs that the mount holder's parent starts. The Go runtime raises
 // the limit at startup, and only an exec, even a failed one, restores the original value.
-func fileLimit() uint64 {
+func openFileLimit() uint64 {
 	_ = syscall.Exec("", nil, nil)
 	var limit unix.Rlimit
 	if unix.Getrlimit(unix.RLIMIT_NOFILE, &limit) != nil {

@@ -11,10 +11,10 @@ import (
 // versions of a tree thus differ only where their pointers do, and a listing that arrives later applies to all versions
 // that share the directory.
 type dirVersion struct {
-	id          uint64 // identifies the directory in all its versions, until another directory replaces it
-	ino, dev    uint64
-	generation  int  // the Tree.generation that created this version; only that Begin may modify it
-	ownsEntries bool // no other version of the directory shares the array behind entries
+	id                 uint64 // identifies the directory in all its versions, until another directory replaces it
+	ino, dev           uint64
+	generation         int  // the Tree.generation that created this version; only that Begin may modify it
+	hasUnsharedEntries bool // no other version of the directory shares the array behind entries
 
 	isListed  bool // the directory was listed: the fields below are set, and only lookups change them
 	isMissing bool // the directory did not exist when it was listed
@@ -68,19 +68,19 @@ func (t *Tree) newDir(e *Entry) *dirVersion {
 
 // fillListing stores a listing from the home node in f. was is the previous version of the directory, or nil.
 func (t *Tree) fillListing(f *dirVersion, l Folder, was *dirVersion) {
-	f.isListed, f.isMissing, f.isPartial, f.entries, f.ownsEntries = true, l.Missing, l.Partial, normalizeEntries(l.Entries), true
+	f.isListed, f.isMissing, f.isPartial, f.entries, f.hasUnsharedEntries = true, l.Missing, l.Partial, normalizeEntries(l.Entries), true
 	f.lookedUp, f.subdirs = nil, make(map[string]*dirVersion)
 	if was != nil && l.Partial {
 		maps.Copy(f.subdirs, was.subdirs) // later lookups will check whether the subdirectories still exist
 	}
 	for i := range f.entries {
-		t.linkSubdir(f, &f.entries[i], was)
+		t.updateSubdir(f, &f.entries[i], was)
 	}
 }
 
-// linkSubdir updates f.subdirs for the entry e. It reuses the subdirectory from the previous version was, if e still
+// updateSubdir updates f.subdirs for the entry e. It reuses the subdirectory from the previous version was, if e still
 // refers to the same directory.
-func (t *Tree) linkSubdir(f *dirVersion, e *Entry, was *dirVersion) {
+func (t *Tree) updateSubdir(f *dirVersion, e *Entry, was *dirVersion) {
 	var old *dirVersion
 	if was != nil {
 		old = was.subdirs[e.Name]

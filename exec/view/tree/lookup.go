@@ -32,7 +32,7 @@ func (t *Tree) Looked(q *Question, e *Entry) {
 		e = &one
 	}
 	if e != nil {
-		t.linkSubdir(q.folder, e, q.folder)
+		t.updateSubdir(q.folder, e, q.folder)
 	}
 	q.folder.recordLookup(name, e, q.folder.subdirs[name])
 }
@@ -80,10 +80,10 @@ func (t *Tree) findEntry(f *dirVersion, dir, name string) (*Entry, *Question) {
 // shows only entries that differ from its base, and a marker (whiteout) for each deleted entry.
 func (t *Tree) layerEntry(l *layer, dir string, f *dirVersion, name string) (*Entry, *Question) {
 	e, q := t.findEntry(f, dir, name)
-	if l.under == nil || q != nil {
+	if l.baseLayer == nil || q != nil {
 		return e, q
 	}
-	below := l.under.root.descendant(dir)
+	below := l.baseLayer.root.descendant(dir)
 	if below == nil {
 		return e, nil
 	}
@@ -101,15 +101,15 @@ func (t *Tree) layerEntry(l *layer, dir string, f *dirVersion, name string) (*En
 	return e, nil
 }
 
-// openDir returns the directory with a FUSE node ID, along with its layer and path. It returns a question if this
+// listedDirOfNode returns the directory with a FUSE node ID, along with its layer and path. It returns a question if this
 // directory, or its counterpart in the base layer, is not listed yet.
-func (t *Tree) openDir(id uint64) (l *layer, dir string, f *dirVersion, q *Question) {
+func (t *Tree) listedDirOfNode(id uint64) (l *layer, dir string, f *dirVersion, q *Question) {
 	l, dir, f = t.dirOfNode(id)
 	if f == nil {
 		return nil, "", nil, nil
 	}
-	if q = listQuestion(f, dir); q == nil && l.under != nil {
-		if below := l.under.root.descendant(dir); below != nil {
+	if q = listQuestion(f, dir); q == nil && l.baseLayer != nil {
+		if below := l.baseLayer.root.descendant(dir); below != nil {
 			q = listQuestion(below, dir)
 		}
 	}
@@ -121,11 +121,11 @@ func (t *Tree) openDir(id uint64) (l *layer, dir string, f *dirVersion, q *Quest
 func (t *Tree) Lookup(parent uint64, name string) (*Node, *Question) {
 	if parent == RootNode {
 		if l := t.layers[name]; l != nil {
-			return t.referenceNode(nodeKey{layer: l, path: "/", dirID: l.root.id}, rootEntry), nil
+			return t.acquireNode(nodeKey{layer: l, path: "/", dirID: l.root.id}, rootEntry), nil
 		}
 		return nil, nil
 	}
-	l, dir, f, q := t.openDir(parent)
+	l, dir, f, q := t.listedDirOfNode(parent)
 	if f == nil || q != nil {
 		return nil, q
 	}
@@ -142,20 +142,20 @@ func (t *Tree) Lookup(parent uint64, name string) (*Node, *Question) {
 	} else {
 		k.ino, k.dev, k.ctime, k.size = e.Ino, e.Dev, e.CTime, e.Size
 	}
-	return t.referenceNode(k, e), nil
+	return t.acquireNode(k, e), nil
 }
 
 // List returns the entries of the directory with a FUSE node ID, sorted by name. partial is true if the home node does
 // not list all names.
 func (t *Tree) List(id uint64) (all []Entry, partial bool, q *Question) {
-	l, dir, f, q := t.openDir(id)
+	l, dir, f, q := t.listedDirOfNode(id)
 	if f == nil || q != nil {
 		return nil, false, q
 	}
-	if l.under == nil {
+	if l.baseLayer == nil {
 		return f.entries, f.isPartial, nil
 	}
-	below := l.under.root.descendant(dir)
+	below := l.baseLayer.root.descendant(dir)
 	if below == f {
 		return nil, f.isPartial, nil
 	}

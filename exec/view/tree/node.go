@@ -37,8 +37,8 @@ type nodeKey struct {
 	ctime, size int64
 }
 
-// referenceNode returns the FUSE node with the key k, creating it if needed, and increments its lookup count.
-func (t *Tree) referenceNode(k nodeKey, e *Entry) *Node {
+// acquireNode returns the FUSE node with the key k, creating it if needed, and increments its lookup count.
+func (t *Tree) acquireNode(k nodeKey, e *Entry) *Node {
 	id, ok := t.nodeIDs[k]
 	if !ok {
 		t.lastNodeID++

@@ -14,7 +14,7 @@ type Stale struct {
 func (t *Tree) updateBase() []Stale {
 	f := staleCollector{tree: t}
 	f.compareDirs("/", t.base.root, t.currentRoot)
-	t.base.root, t.delta, t.changedListings = t.currentRoot, nil, 0
+	t.base.root, t.delta, t.listingsChangedSinceBase = t.currentRoot, nil, 0
 	return f.stale
 }
 

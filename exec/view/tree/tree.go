@@ -15,12 +15,12 @@ type Tree struct {
 	pendingDirAttrs map[string]Entry // directories' own entries from listings, by path, for the next Begin
 	generation      int
 
-	base               *layer // the newest complete layer of files, which commands share
-	delta              *layer // the newest layer of changes on top of base; nil if base is up to date
-	layers             map[string]*layer
-	layerCount         int // number of layers created so far, used to name new layers
-	changedListings    int // upper bound on the listings that differ between currentRoot and base
-	maxChangedListings int
+	base                     *layer // the newest complete layer of files, which commands share
+	delta                    *layer // the newest layer of changes on top of base; nil if base is up to date
+	layers                   map[string]*layer
+	layersCreated            int // number of layers created so far, used to name new layers
+	listingsChangedSinceBase int // upper bound on the listings that differ between currentRoot and base
+	maxChangedListings       int
 
 	nodes      map[uint64]*kernelNode
 	nodeIDs    map[nodeKey]uint64
@@ -36,10 +36,10 @@ const maxChangedListings = 1000
 // A layer is a directory in the root of the mount. A command sees an overlay of a complete layer (base) and at most one
 // layer of changes (delta).
 type layer struct {
-	name     string
-	root     *dirVersion
-	under    *layer // nil for a complete layer; otherwise only root's differences from under are shown
-	refCount int    // number of snapshots (Moment) that use the layer
+	name      string
+	root      *dirVersion
+	baseLayer *layer // nil for a complete layer; otherwise only root's differences from under are shown
+	refCount  int    // number of snapshots (Moment) that use the layer
 }
 
 // A Moment is a snapshot of the home node's files, taken when a command started.
@@ -65,12 +65,12 @@ func New() *Tree {
 }
 
 func (t *Tree) addBase() {
-	t.base, t.delta, t.changedListings = t.addLayer("base", nil), nil, 0
+	t.base, t.delta, t.listingsChangedSinceBase = t.addLayer("base", nil), nil, 0
 }
 
 func (t *Tree) addLayer(kind string, under *layer) *layer {
-	t.layerCount++
-	l := &layer{name: fmt.Sprint(kind, t.layerCount), root: t.currentRoot, under: under}
+	t.layersCreated++
+	l := &layer{name: fmt.Sprint(kind, t.layersCreated), root: t.currentRoot, baseLayer: under}
 	t.layers[l.name] = l
 	return l
 }
@@ -88,7 +88,7 @@ func (t *Tree) Begin(changed map[string]Folder) (*Moment, []Stale) {
 	case t.currentRoot == t.base.root:
 	case t.base.refCount == 0:
 		stale = t.updateBase()
-	case t.changedListings > t.maxChangedListings:
+	case t.listingsChangedSinceBase > t.maxChangedListings:
 		t.addBase()
 	case t.delta == nil || t.delta.root != t.currentRoot:
 		t.delta = t.addLayer("g", t.base)
@@ -136,7 +136,7 @@ func (t *Tree) applyListing(dir string, l Folder) {
 		one := &dirVersion{id: f.id, ino: f.ino, dev: f.dev, generation: t.generation}
 		t.fillListing(one, l, f)
 		t.replaceDir(dir, one)
-		t.changedListings++
+		t.listingsChangedSinceBase++
 	}
 	t.pendingDirAttrs[dir] = l.Own
 }
@@ -146,16 +146,16 @@ func (t *Tree) replaceDir(dir string, one *dirVersion) {
 	if dir == "/" {
 		t.currentRoot = one
 	} else {
-		t.writableDir(path.Dir(dir)).subdirs[path.Base(dir)] = one
+		t.copyDirForUpdate(path.Dir(dir)).subdirs[path.Base(dir)] = one
 	}
 }
 
-// writableDir returns the version of a directory that the current Begin may modify, and copies the directory if needed.
-func (t *Tree) writableDir(dir string) *dirVersion {
+// copyDirForUpdate returns the version of a directory that the current Begin may modify, and copies the directory if needed.
+func (t *Tree) copyDirForUpdate(dir string) *dirVersion {
 	f := t.currentRoot.descendant(dir)
 	if f.generation != t.generation {
 		one := *f
-		one.generation, one.ownsEntries = t.generation, false
+		one.generation, one.hasUnsharedEntries = t.generation, false
 		one.lookedUp, one.subdirs = maps.Clone(f.lookedUp), maps.Clone(f.subdirs)
 		f = &one
 		t.replaceDir(dir, f)
@@ -176,12 +176,12 @@ func (t *Tree) applyDirAttrs() {
 		if e, _ := around.get(own.Name); e == nil || *e == own || e.CTime > own.CTime {
 			continue
 		}
-		around = t.writableDir(path.Dir(dir))
+		around = t.copyDirForUpdate(path.Dir(dir))
 		if i, ok := Find(around.entries, own.Name); !ok {
 			around.lookedUp[own.Name] = &own
 		} else {
-			if !around.ownsEntries {
-				around.entries, around.ownsEntries = slices.Clone(around.entries), true
+			if !around.hasUnsharedEntries {
+				around.entries, around.hasUnsharedEntries = slices.Clone(around.entries), true
 			}
 			around.entries[i] = own
 		}

@@ -16,20 +16,20 @@ import (
 )
 
 const (
-	// minDelay is the lateness of timers and answers below which a node counts as healthy. It is a fifth of
+	// healthyDelayThreshold is the lateness of timers and answers below which a node counts as healthy. It is a fifth of
 	// transport.ProbeTimeout.
-	minDelay = 100 * time.Millisecond
-	// maxDelay limits the lateness that one timer can record, because a machine that wakes from sleep finds its timers
+	healthyDelayThreshold = 100 * time.Millisecond
+	// maxTimerDelay limits the lateness that one timer can record, because a machine that wakes from sleep finds its timers
 	// hours late.
-	maxDelay = 5 * time.Second
+	maxTimerDelay = 5 * time.Second
 	// maxAnswerDelay limits the delay that one late answer can record, because the slow node may be the peer and not
 	// this one.
 	maxAnswerDelay = time.Second
 	// halfLife is the time in which the recorded lateness of a timer or answer halves. Gossip has a timer at least
 	// every three seconds, so lasting overload renews the record.
 	halfLife = 4 * time.Second
-	// delaysPerExchange is how often a request and its answer wait for the CPU: twice on each node.
-	delaysPerExchange = 4
+	// cpuWaitsPerRoundTrip is how often a request and its answer wait for the CPU: twice on each node.
+	cpuWaitsPerRoundTrip = 4
 )
 
 // A Meter remembers the longest recent delay of a timer or answer, as a measure of how overloaded the node is. The zero
@@ -41,7 +41,7 @@ type Meter struct {
 }
 
 // TimerFired records that a timer which was set for the time due has fired at the time now.
-func (m *Meter) TimerFired(now, due time.Time) { m.observe(now, min(now.Sub(due), maxDelay)) }
+func (m *Meter) TimerFired(now, due time.Time) { m.observe(now, min(now.Sub(due), maxTimerDelay)) }
 
 // AnswerWasLate records an answer that arrived after its timeout, with its round-trip time.
 func (m *Meter) AnswerWasLate(now time.Time, rtt time.Duration) {
@@ -52,11 +52,11 @@ func (m *Meter) AnswerWasLate(now time.Time, rtt time.Duration) {
 func (m *Meter) Patience(now time.Time) time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return delaysPerExchange * m.delayLocked(now)
+	return cpuWaitsPerRoundTrip * m.delayLocked(now)
 }
 
 func (m *Meter) observe(now time.Time, delay time.Duration) {
-	if delay < minDelay {
+	if delay < healthyDelayThreshold {
 		return
 	}
 	m.mu.Lock()
@@ -67,13 +67,13 @@ func (m *Meter) observe(now time.Time, delay time.Duration) {
 }
 
 // delayLocked returns the longest recent delay of a timer or answer after exponential decay, or zero once that is below
-// minDelay. m.mu must be held.
+// healthyDelayThreshold. m.mu must be held.
 func (m *Meter) delayLocked(now time.Time) time.Duration {
 	if m.peakDelay == 0 {
 		return 0
 	}
 	delay := time.Duration(float64(m.peakDelay) * math.Exp2(-max(now.Sub(m.peakAt), 0).Seconds()/halfLife.Seconds()))
-	if delay < minDelay {
+	if delay < healthyDelayThreshold {
 		return 0
 	}
 	return delay

@@ -14,7 +14,7 @@ func TestPatienceFollowsDelaysAndFades(t *testing.T) {
 			t.Errorf("%s: patience %v, want %v", what, got, want)
 		}
 	}
-	m.TimerFired(start, start.Add(-minDelay/2))
+	m.TimerFired(start, start.Add(-healthyDelayThreshold/2))
 	check("a harmless delay", 0, 0)
 	m.TimerFired(start, start.Add(-time.Second))
 	m.TimerFired(start, start.Add(-time.Second/2))
@@ -22,8 +22,8 @@ func TestPatienceFollowsDelaysAndFades(t *testing.T) {
 	check("after one half-life", halfLife, 2*time.Second)
 	check("after four", 4*halfLife, 0)
 	m.AnswerWasLate(start, time.Minute)
-	check("one peer that was frozen", 0, delaysPerExchange*maxAnswerDelay)
+	check("one peer that was frozen", 0, cpuWaitsPerRoundTrip*maxAnswerDelay)
 	m.TimerFired(start, start.Add(-8*time.Hour))
-	check("a machine that has slept", 0, delaysPerExchange*maxDelay)
+	check("a machine that has slept", 0, cpuWaitsPerRoundTrip*maxTimerDelay)
 	check("half a minute later", 30*time.Second, 0)
 }

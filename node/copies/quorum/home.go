@@ -8,17 +8,17 @@ import (
 
 // A Home tracks the replication of a job's log on the job's home node. It is not safe for concurrent use.
 type Home struct {
-	sums    []uint64 // the cumulative checksum of each record on the home's disk; see Sum
-	damaged bool     // the home's disk has lost records
-	members []member
+	cumulativeChecksums []uint64 // the cumulative checksum of each record on the home's disk; see Sum
+	damaged             bool     // the home's disk has lost records
+	members             []member
 }
 
 type member struct {
-	replica       Copy
-	responded     bool          // the member has responded, so the field replica is valid
-	inFlight      bool          // a request to the member is in flight
-	lastSent      time.Duration // when the last request was sent
-	lastConfirmed time.Duration // send time of the last request that found the replica accepting records
+	replica               Copy
+	responded             bool          // the member has responded, so the field replica is valid
+	inFlight              bool          // a request to the member is in flight
+	lastSent              time.Duration // when the last request was sent
+	lastConfirmedSendTime time.Duration // send time of the last request that found the replica accepting records
 }
 
 const never = time.Duration(math.MinInt64 / 2) // halved so that arithmetic cannot overflow
@@ -26,15 +26,15 @@ const never = time.Duration(math.MinInt64 / 2) // halved so that arithmetic cann
 // NewHome returns the state of a home that has just started. sums holds the Sum of each record on its disk, and damaged
 // reports that the disk has lost records.
 func NewHome(members int, sums []uint64, damaged bool) *Home {
-	h := &Home{sums: sums, damaged: damaged, members: make([]member, members)}
+	h := &Home{cumulativeChecksums: sums, damaged: damaged, members: make([]member, members)}
 	for i := range h.members {
-		h.members[i].lastSent, h.members[i].lastConfirmed = never, never
+		h.members[i].lastSent, h.members[i].lastConfirmedSendTime = never, never
 	}
 	return h
 }
 
 // Records returns how many records the home has.
-func (h *Home) Records() uint64 { return uint64(len(h.sums)) }
+func (h *Home) Records() uint64 { return uint64(len(h.cumulativeChecksums)) }
 
 // Damaged reports whether the home has lost records. A damaged home commits no more records and runs no more commands,
 // and any node may take over the job.
@@ -48,7 +48,7 @@ func (h *Home) Behind(i int) bool {
 }
 
 // Wrote notes that the home has written one more record, with the given cumulative checksum (see Sum), to its disk.
-func (h *Home) Wrote(sum uint64) { h.sums = append(h.sums, sum) }
+func (h *Home) Wrote(sum uint64) { h.cumulativeChecksums = append(h.cumulativeChecksums, sum) }
 
 // Ask reports whether a request to member i is due, and returns the range [first, end) of records to send, which may be
 // empty. Each request must be followed by one call to Answered or Silent.
@@ -72,12 +72,12 @@ func (h *Home) Answered(i int, c Copy) {
 	switch n := c.Records; {
 	case c.Damaged && c.Needs == 0:
 		c.Records = 0 // it needs all records again
-	case n > h.Records() || n > 0 && c.Sum != 0 && c.Sum != h.sums[n-1]: // c.Sum is 0 if the member sent no checksum
+	case n > h.Records() || n > 0 && c.Sum != 0 && c.Sum != h.cumulativeChecksums[n-1]: // c.Sum is 0 if the member sent no checksum
 		h.damaged = true
 	}
 	m.replica, m.responded, m.inFlight = c, true, false
 	if c.Open() {
-		m.lastConfirmed = m.lastSent
+		m.lastConfirmedSendTime = m.lastSent
 	}
 }
 
@@ -118,7 +118,7 @@ func (h *Home) Until() time.Duration {
 	}
 	all := []time.Duration{math.MaxInt64} // the home itself
 	for _, m := range h.members {
-		all = append(all, m.lastConfirmed)
+		all = append(all, m.lastConfirmedSendTime)
 	}
 	slices.Sort(all)
 	at := all[len(all)-majority(len(all))]

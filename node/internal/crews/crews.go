@@ -40,11 +40,11 @@ type Executor struct {
 	retiring sync.WaitGroup
 
 	mu     sync.Mutex
-	closed bool    // guarded by mu, like the fields below
-	crews  []*crew // the supervisors: one for each job with running commands, and the idle ones
+	closed bool                // guarded by mu, like the fields below
+	crews  []*supervisedRunner // the supervisors: one for each job with running commands, and the idle ones
 	// leashes has the lease deadlines by key, as set by Leash, which also removes expired entries.
-	leashes       map[uint64]time.Duration
-	limitsChecked bool // whether the kernel's support for limits was checked and logged
+	leashes             map[uint64]time.Duration
+	limitSupportChecked bool // whether the kernel's support for limits was checked and logged
 }
 
 // maxIdleCrews is how many idle supervisor processes are retained for later jobs.
@@ -52,13 +52,13 @@ const maxIdleCrews = 4
 
 // A crew is a runner with its supervisor process, and runs the commands of one job at a time. Executor.mu guards job,
 // activePieces and cleaning.
-type crew struct {
+type supervisedRunner struct {
 	runner   *proc.Runner
 	executor *command.Executor
 
-	job          core.JobID
-	activePieces int  // pieces that have started and not ended
-	cleaning     bool // the job's leftover processes are being killed, so this supervisor accepts no work
+	job              core.JobID
+	activePieces     int  // pieces that have started and not ended
+	killingLeftovers bool // the job's leftover processes are being killed, so this supervisor accepts no work
 }
 
 var _ steal.Executor = (*Executor)(nil)
@@ -82,22 +82,24 @@ func (c *Executor) Start(r steal.Run, end func(steal.End)) {
 
 // acquireCrew returns the runner and supervisor (the crew) for the job of r, and counts one more active piece. It
 // reuses an idle crew or creates a new one if the job has none.
-func (c *Executor) acquireCrew(r steal.Run) (*crew, error) {
+func (c *Executor) acquireCrew(r steal.Run) (*supervisedRunner, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed {
 		return nil, home.ErrEnded
 	}
-	i := slices.IndexFunc(c.crews, func(w *crew) bool { return w.activePieces > 0 && !w.cleaning && w.job == r.Piece.Job })
+	i := slices.IndexFunc(c.crews, func(w *supervisedRunner) bool {
+		return w.activePieces > 0 && !w.killingLeftovers && w.job == r.Piece.Job
+	})
 	if i < 0 {
-		i = slices.IndexFunc(c.crews, func(w *crew) bool { return w.activePieces == 0 })
+		i = slices.IndexFunc(c.crews, func(w *supervisedRunner) bool { return w.activePieces == 0 })
 	}
 	if i < 0 {
 		runner, err := proc.New(proc.Config{ForOthers: true, Notice: func(why string) { c.Log.Warn(why) }})
 		if err != nil {
 			return nil, err
 		}
-		w := &crew{runner: runner, executor: command.NewExecutor(runner, c.Log)}
+		w := &supervisedRunner{runner: runner, executor: command.NewExecutor(runner, c.Log)}
 		w.executor.Host, w.executor.Boxes, w.executor.Has, w.executor.Users, w.executor.Peaks, w.executor.Names = c.Name, c.Sandboxes, c.Has, c.Users, c.Peaks, c.Names
 		w.executor.Confined, w.executor.PassOn = c.Confinement, c.PassOn
 		i = len(c.crews)
@@ -115,16 +117,16 @@ func (c *Executor) acquireCrew(r steal.Run) (*crew, error) {
 // releaseCrew records that a piece has ended. After the job's last piece, it kills all processes that the job left
 // running. The caller must call retire after it has reported the end of the piece. retire stops the supervisor of w if
 // more than maxIdleCrews supervisors are idle.
-func (c *Executor) releaseCrew(w *crew) (retire func()) {
+func (c *Executor) releaseCrew(w *supervisedRunner) (retire func()) {
 	c.mu.Lock()
-	w.cleaning = w.activePieces == 1
-	if !w.cleaning {
+	w.killingLeftovers = w.activePieces == 1
+	if !w.killingLeftovers {
 		w.activePieces--
 		c.mu.Unlock()
 		return func() {}
 	}
-	firstCheck := !c.limitsChecked
-	c.limitsChecked = true
+	firstCheck := !c.limitSupportChecked
+	c.limitSupportChecked = true
 	c.mu.Unlock()
 	w.runner.EndStrays()
 	if memory, cores := w.runner.NoCgroup(proc.Command{Memory: 1, MilliCores: 1}); firstCheck && (memory != nil || cores != nil) {
@@ -132,7 +134,7 @@ func (c *Executor) releaseCrew(w *crew) (retire func()) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	w.activePieces, w.cleaning = 0, false
+	w.activePieces, w.killingLeftovers = 0, false
 	idle := 0
 	for _, other := range c.crews {
 		if other.activePieces == 0 {
@@ -142,7 +144,7 @@ func (c *Executor) releaseCrew(w *crew) (retire func()) {
 	if idle <= maxIdleCrews || c.closed {
 		return func() {}
 	}
-	c.crews = slices.DeleteFunc(c.crews, func(other *crew) bool { return other == w })
+	c.crews = slices.DeleteFunc(c.crews, func(other *supervisedRunner) bool { return other == w })
 	c.retiring.Add(1)
 	return func() {
 		defer c.retiring.Done()

@@ -22,16 +22,16 @@ import (
 // These are the files of a data directory. They are replaced atomically, by writing a temporary file, syncing it and
 // renaming it.
 const (
-	fileLock        = "lock"          // contains the process ID; a running node locks both this file and the directory
-	fileIdentity    = "identity"      // the node's private key
-	fileSecret      = "secret"        // the cluster's secret
-	fileCordoned    = "cordoned"      // exists while the node is cordoned
-	fileIncarnation = "incarnation"   // how many times a node has started in this directory
-	fileStarts      = "starts"        // a second copy of the number of starts, in case one file is damaged
-	fileToken       = "control-token" // the bearer token for the control API over TCP
-	fileTaskKey     = "task-key"      // the key that signs grants to other nodes
-	PeersFile       = "peers"         // recently seen members; written by package gossip/host
-	AcceptedFile    = "accepted"      // lists the accepted jobs, to detect if the journal loses any
+	fileLock              = "lock"          // contains the process ID; a running node locks both this file and the directory
+	fileIdentity          = "identity"      // the node's private key
+	fileSecret            = "secret"        // the cluster's secret
+	fileCordoned          = "cordoned"      // exists while the node is cordoned
+	fileIncarnation       = "incarnation"   // how many times a node has started in this directory
+	fileIncarnationBackup = "starts"        // a second copy of the number of starts, in case one file is damaged
+	fileToken             = "control-token" // the bearer token for the control API over TCP
+	fileTaskKey           = "task-key"      // the key that signs grants to other nodes
+	PeersFile             = "peers"         // recently seen members; written by package gossip/host
+	AcceptedFile          = "accepted"      // lists the accepted jobs, to detect if the journal loses any
 )
 
 // maxSmallFileBytes limits the size of the data directory's one-line files, such as the identity and the secret.
@@ -103,15 +103,15 @@ func (d *Dir) acquireLock() (err error) {
 func (d *Dir) removeTempFiles() {
 	entries, _ := os.ReadDir(d.Path) // leftover files do no harm if the directory cannot be listed
 	for _, entry := range entries {
-		if name, _, isTemp := strings.Cut(entry.Name(), ".new"); isTemp && slices.Contains(replacedFiles, name) {
+		if name, _, isTemp := strings.Cut(entry.Name(), ".new"); isTemp && slices.Contains(atomicallyWrittenFiles, name) {
 			_ = os.Remove(d.File(entry.Name()))
 		}
 	}
 }
 
-// replacedFiles lists the files that are written through a temporary file.
-var replacedFiles = []string{
-	fileIdentity, fileSecret, fileIncarnation, fileStarts, fileToken, fileTaskKey, PeersFile, fileCordoned, fileRotations, AcceptedFile,
+// atomicallyWrittenFiles lists the files that are written through a temporary file.
+var atomicallyWrittenFiles = []string{
+	fileIdentity, fileSecret, fileIncarnation, fileIncarnationBackup, fileToken, fileTaskKey, PeersFile, fileCordoned, fileRotations, AcceptedFile,
 }
 
 // firstLine returns the first line of a small file. It ignores further lines, which later releases may add. It returns

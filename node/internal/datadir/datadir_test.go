@@ -128,7 +128,7 @@ func TestStartsAreCountedTwice(t *testing.T) {
 		"lower":   func(path string) error { return os.WriteFile(path, []byte("02\n"), 0o600) },
 		"bytes":   func(path string) error { return os.WriteFile(path, []byte{0xff, '2', '\n'}, 0o600) },
 	} {
-		for _, damaged := range [][]string{{fileIncarnation}, {fileStarts}, {fileIncarnation, fileStarts}} {
+		for _, damaged := range [][]string{{fileIncarnation}, {fileIncarnationBackup}, {fileIncarnation, fileIncarnationBackup}} {
 			d, err := Open(t.TempDir())
 			if err != nil {
 				t.Fatal(err)

@@ -84,7 +84,7 @@ func (d *Dir) loadIdentity() (identity.Identity, error) {
 
 // isNew reports whether no node has ever started in this directory.
 func (d *Dir) isNew() bool {
-	return !slices.ContainsFunc([]string{fileIdentity, fileIncarnation, fileStarts, JournalDir}, func(name string) bool {
+	return !slices.ContainsFunc([]string{fileIdentity, fileIncarnation, fileIncarnationBackup, JournalDir}, func(name string) bool {
 		lacks, err := d.isMissing(name)
 		return !lacks || err != nil
 	})
@@ -97,7 +97,7 @@ func (d *Dir) isNew() bool {
 // older reports whether the previous process was of a release that does not write the second file.
 func (d *Dir) nextIncarnation() (next uint64, older bool, err error) {
 	last, known := uint64(0), false
-	for _, name := range []string{fileIncarnation, fileStarts} {
+	for _, name := range []string{fileIncarnation, fileIncarnationBackup} {
 		text, ok, err := d.readPrivate(name)
 		if err != nil {
 			return 0, false, fmt.Errorf("cannot record in the data directory that the node has started: %w", err)
@@ -121,7 +121,7 @@ func (d *Dir) nextIncarnation() (next uint64, older bool, err error) {
 // RaiseIncarnation sets the incarnation, which counts the node's starts, to above+1, syncs it to disk, and returns it.
 func (d *Dir) RaiseIncarnation(above uint64) (uint64, error) {
 	text := []byte(strconv.FormatUint(above+1, 10) + "\n")
-	return above + 1, errors.Join(d.write(fileStarts, text), d.write(fileIncarnation, text))
+	return above + 1, errors.Join(d.write(fileIncarnationBackup, text), d.write(fileIncarnation, text))
 }
 
 // ControlToken returns the bearer token for the control API over TCP. It creates the token on first use.

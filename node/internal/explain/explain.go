@@ -25,9 +25,9 @@ import (
 // These limits bound the work for one explanation. An account, which is one node's record of the events of a task, has
 // at most a few thousand lines.
 const (
-	maxConcurrentAnswers = 8  // questions from peers that are answered at once; further peers have to retry
-	maxExplainedPeers    = 32 // peers that one explanation describes
-	maxAccounts          = 16 // nodes that are asked for their record of a task's events
+	maxConcurrentAnswers   = 8  // questions from peers that are answered at once; further peers have to retry
+	maxExplainedPeers      = 32 // peers that one explanation describes
+	maxNodesAskedForEvents = 16 // nodes that are asked for their record of a task's events
 	// holderTimeout is how long to wait for the holders of a task. It is short, so that a departed holder does not
 	// delay the answer.
 	holderTimeout         = time.Second
@@ -84,12 +84,12 @@ func (x *Explainer) Explain(ctx context.Context, which string) (control.Explanat
 	return x.searchRun(ctx, t)
 }
 
-// noRunPrefix begins the error message for an unknown run. searchRun recognizes the error by this prefix.
-const noRunPrefix = "no run is called"
+// unknownRunErrorPrefix begins the error message for an unknown run. searchRun recognizes the error by this prefix.
+const unknownRunErrorPrefix = "no run is called"
 
 func noRunError(name, where string) error {
 	return &control.Error{
-		Status: http.StatusNotFound, Message: fmt.Sprintf(noRunPrefix+" %q %s", apierr.Clip(name), where), Reason: control.ReasonNotFound,
+		Status: http.StatusNotFound, Message: fmt.Sprintf(unknownRunErrorPrefix+" %q %s", apierr.Clip(name), where), Reason: control.ReasonNotFound,
 		Hint: "\"filch jobs --runs\" lists a node's runs; a job ID has the form NODE/START.NUMBER",
 	}
 }
@@ -120,16 +120,16 @@ func (x *Explainer) explainLocalJob(ctx context.Context, id core.JobID, index ui
 			}
 		}
 	}
-	err := x.addAccounts(ctx, &e, id, index)
+	err := x.addTaskEvents(ctx, &e, id, index)
 	if j := e.Job; j != nil && j.State == control.JobStuck && e.State == control.TaskWaiting {
 		e.Hopeless = j.Waits
 	}
 	return e, err
 }
 
-// localAccount returns this node's record of the events of a task, and the task's state, whichever node is its home. If
+// localTaskEvents returns this node's record of the events of a task, and the task's state, whichever node is its home. If
 // fromOne is true, tasks are numbered from 1, as in a run.
-func (x *Explainer) localAccount(ctx context.Context, id core.JobID, index uint64, fromOne bool) (
+func (x *Explainer) localTaskEvents(ctx context.Context, id core.JobID, index uint64, fromOne bool) (
 	a control.Account, state string, err error,
 ) {
 	var s core.Story
@@ -166,11 +166,11 @@ func (x *Explainer) localAccount(ctx context.Context, id core.JobID, index uint6
 	return story.Of(self, &s, c), story.State(&s), nil
 }
 
-// addAccounts completes e with the records of the task's events (the accounts) from this node and from the task's
+// addTaskEvents completes e with the records of the task's events (the accounts) from this node and from the task's
 // holders. It then replaces node IDs with names, describes the nodes that are mentioned, and renders the accounts as
 // text.
-func (x *Explainer) addAccounts(ctx context.Context, e *control.Explanation, id core.JobID, index uint64) error {
-	own, state, err := x.localAccount(ctx, id, index, e.Run != nil)
+func (x *Explainer) addTaskEvents(ctx context.Context, e *control.Explanation, id core.JobID, index uint64) error {
+	own, state, err := x.localTaskEvents(ctx, id, index, e.Run != nil)
 	if err != nil {
 		return err
 	}
@@ -194,7 +194,7 @@ func (x *Explainer) addAccounts(ctx context.Context, e *control.Explanation, id 
 		_ = x.Ask(ctx, func(c *core.Core) { e.NotBegun = c.WaitsToBegin(id) }) // this detail is optional
 	}
 	all := x.Members()
-	x.addUnableNodes(ctx, e, id, all)
+	x.addIdleNodeReasons(ctx, e, id, all)
 	story.Name(e.Accounts, func(peer string) string {
 		if e.Run != nil && peer == e.Run.ID {
 			return "the run"
@@ -242,11 +242,11 @@ func (x *Explainer) explainRun(ctx context.Context, k *runlist.Run, number uint6
 		return e, err
 	}
 	e.Runs = line
-	return e, x.addAccounts(ctx, &e, k.Stream.ID, number-1)
+	return e, x.addTaskEvents(ctx, &e, k.Stream.ID, number-1)
 }
 
-// addUnableNodes adds to e the reasons why idle nodes cannot take a waiting task.
-func (x *Explainer) addUnableNodes(ctx context.Context, e *control.Explanation, id core.JobID, members []control.Member) {
+// addIdleNodeReasons adds to e the reasons why idle nodes cannot take a waiting task.
+func (x *Explainer) addIdleNodeReasons(ctx context.Context, e *control.Explanation, id core.JobID, members []control.Member) {
 	e.Unable = []control.Unable{}
 	if e.State != control.TaskWaiting {
 		return

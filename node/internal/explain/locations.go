@@ -13,9 +13,9 @@ import (
 // maxAskedPeers limits how many peers FindTasks queries. Tasks that further peers hold are assumed to be running.
 const maxAskedPeers = 64
 
-// localPlaces returns the locations of a job's tasks with indices in [from, to), as far as this node's scheduler knows
+// localTaskLocations returns the locations of a job's tasks with indices in [from, to), as far as this node's scheduler knows
 // them.
-func (x *Explainer) localPlaces(ctx context.Context, id core.JobID, from, to uint64) ([]control.Place, error) {
+func (x *Explainer) localTaskLocations(ctx context.Context, id core.JobID, from, to uint64) ([]control.Place, error) {
 	all := []control.Place{}
 	err := x.Ask(ctx, func(c *core.Core) {
 		for _, w := range c.Whereabouts(id, core.Span{Lo: from, Hi: to}) {
@@ -56,7 +56,7 @@ func (x *Explainer) addRunTimes(id core.JobID, all []control.Place) []control.Pl
 func (x *Explainer) FindTasks(ctx context.Context, id core.JobID, from, to uint64) []control.Place {
 	ctx, cancel := context.WithTimeout(ctx, holderTimeout)
 	defer cancel()
-	open, err := x.localPlaces(ctx, id, from, to)
+	open, err := x.localTaskLocations(ctx, id, from, to)
 	if err != nil {
 		return nil
 	}
@@ -64,7 +64,7 @@ func (x *Explainer) FindTasks(ctx context.Context, id core.JobID, from, to uint6
 	answers := map[string][]control.Place{self: open}
 	var found []control.Place
 	for len(open) > 0 {
-		x.askPlaces(ctx, answers, open, fmt.Sprintf("%v/%d", id, from), to)
+		x.askTaskLocations(ctx, answers, open, fmt.Sprintf("%v/%d", id, from), to)
 		var further []control.Place
 		for _, p := range open {
 			switch there := answers[p.NodeID]; {
@@ -91,9 +91,9 @@ func (x *Explainer) FindTasks(ctx context.Context, id core.JobID, from, to uint6
 	return found
 }
 
-// askPlaces queries the nodes in open that have not been queried yet, and adds their replies to answers. The entry is
+// askTaskLocations queries the nodes in open that have not been queried yet, and adds their replies to answers. The entry is
 // nil for a node that does not answer.
-func (x *Explainer) askPlaces(ctx context.Context, answers map[string][]control.Place, open []control.Place, task string, to uint64) {
+func (x *Explainer) askTaskLocations(ctx context.Context, answers map[string][]control.Place, open []control.Place, task string, to uint64) {
 	var next []string
 	for _, p := range open {
 		if _, asked := answers[p.NodeID]; !asked {

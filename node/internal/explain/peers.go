@@ -28,11 +28,11 @@ func (x *Explainer) askHolders(ctx context.Context, e *control.Explanation, task
 	if e.Run != nil {
 		asked[e.Run.ID] = true
 	}
-	for from := 0; from < len(e.Accounts) && len(e.Accounts) < maxAccounts; {
+	for from := 0; from < len(e.Accounts) && len(e.Accounts) < maxNodesAskedForEvents; {
 		var next []string
 		for ; from < len(e.Accounts); from++ {
 			for _, id := range story.Peers(&e.Accounts[from]) {
-				if !asked[id] && len(asked) < maxAccounts {
+				if !asked[id] && len(asked) < maxNodesAskedForEvents {
 					asked[id] = true
 					next = append(next, id)
 				}
@@ -40,7 +40,7 @@ func (x *Explainer) askHolders(ctx context.Context, e *control.Explanation, task
 		}
 		answers := make([]*control.Account, len(next))
 		q := control.Explaining{Task: task, Held: true, FromOne: e.Run != nil}
-		control.AtOnce(len(next), maxAccounts, func(k int) {
+		control.AtOnce(len(next), maxNodesAskedForEvents, func(k int) {
 			if a, err := x.askPeer(ctx, core.PeerID(next[k]), q); err == nil {
 				answers[k] = a.Account
 			}
@@ -113,7 +113,7 @@ func (x *Explainer) searchRun(ctx context.Context, t taskName) (control.Explanat
 		case err != nil:
 		case a.Explanation != nil:
 			found = append(found, *a.Explanation)
-		case a.Error != nil && !strings.HasPrefix(a.Error.Message, noRunPrefix):
+		case a.Error != nil && !strings.HasPrefix(a.Error.Message, unknownRunErrorPrefix):
 			a.Error.Status = http.StatusNotFound
 			taskErr = a.Error
 		}
@@ -152,9 +152,9 @@ func (x *Explainer) answerLocally(ctx context.Context, q control.Explaining) (a 
 		id, index, ok := parseCanonicalTask(q.Task)
 		switch {
 		case ok && q.To > index:
-			a.Places, _ = x.localPlaces(ctx, id, index, q.To)
+			a.Places, _ = x.localTaskLocations(ctx, id, index, q.To)
 		case ok:
-			if own, _, err := x.localAccount(ctx, id, index, q.FromOne); err == nil {
+			if own, _, err := x.localTaskEvents(ctx, id, index, q.FromOne); err == nil {
 				a.Account = &own
 			}
 		}

@@ -18,10 +18,10 @@ type taskName struct {
 	index uint64      // the task's number, counted from 0 for a job and from 1 for a run
 }
 
-// withoutChildren strips the child numbers from a task name of the form …/INDEX.CHILD. A child call is explained
+// trimChildNumbers strips the child numbers from a task name of the form …/INDEX.CHILD. A child call is explained
 // together with its parent, because it belongs to the parent's attempt, and no other node has a record of a child that
 // stayed on the parent's node.
-func withoutChildren(s string) string {
+func trimChildNumbers(s string) string {
 	head, last := "", s
 	if k := strings.LastIndexByte(s, '/'); k >= 0 {
 		head, last = s[:k+1], s[k+1:]
@@ -35,7 +35,7 @@ func withoutChildren(s string) string {
 
 // parseTask parses JOB/INDEX (see Explainer.ParseTask), RUN/NUMBER or NODE/RUN/NUMBER.
 func (x *Explainer) parseTask(s string) (t taskName, err error) {
-	s = withoutChildren(s)
+	s = trimChildNumbers(s)
 	parts := strings.Split(s, "/")
 	last := len(parts) - 1
 	index, bad := strconv.ParseUint(parts[last], 10, 64)

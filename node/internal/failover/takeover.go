@@ -31,7 +31,7 @@ func (f *Replicas) Take(ctx context.Context, name string, force bool) (t control
 			members = append(members, m.ID)
 		}
 	}
-	head, err := f.findHead(ctx, name, members)
+	head, err := f.findLogMetadata(ctx, name, members)
 	if err != nil {
 		return t, err
 	}
@@ -68,8 +68,8 @@ func (f *Replicas) Take(ctx context.Context, name string, force bool) (t control
 	return t, nil
 }
 
-// findHead returns the metadata (the head) of a replicated job's log, given the job's ID or NODE/NAME.
-func (f *Replicas) findHead(ctx context.Context, name string, members []string) (head copies.Head, err error) {
+// findLogMetadata returns the metadata (the head) of a replicated job's log, given the job's ID or NODE/NAME.
+func (f *Replicas) findLogMetadata(ctx context.Context, name string, members []string) (head copies.Head, err error) {
 	id, err := f.ParseJob(name)
 	job := id.String()
 	if err != nil {
@@ -132,7 +132,7 @@ func (f *Replicas) becomeSuccessor(ctx context.Context, t *control.Taken, from *
 	if c != nil && c.Away != nil {
 		sender = c.Away.Node
 	}
-	head.Members, head.Of, head.OfMembers = f.chooseSuccessorKeepers(&terms, of, sender), of.Job, of.Members
+	head.Members, head.Of, head.OfMembers = f.chooseNewReplicaNodes(&terms, of, sender), of.Job, of.Members
 	if sender != "" {
 		done, err := f.Files.Inherit(context.WithoutCancel(ctx), oldJob, c, from, head.Members)
 		if err != nil {
@@ -169,10 +169,10 @@ func (f *Replicas) becomeSuccessor(ctx context.Context, t *control.Taken, from *
 	return nil
 }
 
-// chooseSuccessorKeepers chooses the members that store the replicas of a job that this node takes over. It aims for as
+// chooseNewReplicaNodes chooses the members that store the replicas of a job that this node takes over. It aims for as
 // many as before. If too few are available, it adds the nodes that stored the job before, even if they are unreachable,
 // as long as a majority of the new group remains reachable.
-func (f *Replicas) chooseSuccessorKeepers(t *core.Terms, of copies.Head, sender string) (group []string) {
+func (f *Replicas) chooseNewReplicaNodes(t *core.Terms, of copies.Head, sender string) (group []string) {
 	for k := len(of.Members); k > 0 && group == nil; k-- {
 		group, _ = f.ChooseKeepers(t, k, sender)
 	}

@@ -63,7 +63,7 @@ func (f *follower) Run(ctx context.Context) error {
 				f.onChange()
 				sooner(min(batchDelay+time.Duration(max(len(f.known)-maxSmallCluster, 0))*batchDelayPerMember, maxBatchDelay))
 			}
-			if f.concernsWork(c) {
+			if f.mayChangeSurplus(c) {
 				sooner(0)
 			}
 		case <-settled.C:
@@ -88,13 +88,13 @@ type follower struct {
 	send     func(...core.Event) error
 	onChange func()
 
-	departed      map[peer.ID]bool         // members that were reported as having left
-	known         map[peer.ID]cachedMember // the members in the last report
-	hadCandidates bool                     // the last scan found members with surplus work
-	// hadUses is true if the last scan found jobs of other nodes that count against a tenant's limits.
-	hadUses  bool
-	nextScan time.Time // the earliest time for the next scan of the members
-	settling settling
+	departed   map[peer.ID]bool         // members that were reported as having left
+	known      map[peer.ID]cachedMember // the members in the last report
+	sawSurplus bool                     // the last scan found members with surplus work
+	// sawTenantUse is true if the last scan found jobs of other nodes that count against a tenant's limits.
+	sawTenantUse bool
+	nextScan     time.Time // the earliest time for the next scan of the members
+	settling     membershipSettling
 }
 
 // Cluster is the part of a gossip.Cluster that a follower reads.
@@ -125,14 +125,14 @@ func (f *follower) report(members bool) bool {
 		f.reportMembers(all)
 	}
 	candidates, uses := f.reportCandidates(all), f.reportTenantUse()
-	f.hadCandidates = candidates
+	f.sawSurplus = candidates
 	f.nextScan = time.Now().Add(time.Duration(len(all)) * scanDelayPerMember)
 	return candidates || uses
 }
 
-// concernsWork reports whether a change may mean that work has appeared or disappeared, which the scheduler should
+// mayChangeSurplus reports whether a change may mean that work has appeared or disappeared, which the scheduler should
 // learn at once.
-func (f *follower) concernsWork(c gossip.Change) bool {
+func (f *follower) mayChangeSurplus(c gossip.Change) bool {
 	if c.What&gossipcore.ChangedUses != 0 {
 		return true
 	}
@@ -140,7 +140,7 @@ func (f *follower) concernsWork(c gossip.Change) bool {
 		return false
 	}
 	m, _ := f.cluster.Member(c.ID)
-	return f.hadCandidates || m.News.Standing&gossipcore.Surplus != 0
+	return f.sawSurplus || m.News.Standing&gossipcore.Surplus != 0
 }
 
 // reportDeparture notifies the scheduler once when a member has left the cluster. It does not report a failed member,
@@ -168,7 +168,7 @@ func (f *follower) reportMembers(all []gossip.Member) {
 		}
 		a, ok := f.known[m.ID]
 		if !ok || a.record != m.Record {
-			a = cachedMember{m.Record, core.Member{Peer: core.PeerID(m.ID.String()), Place: placeOf(m),
+			a = cachedMember{m.Record, core.Member{Peer: core.PeerID(m.ID.String()), Place: zoneRackHostPath(m),
 				Labels: fit.Labels(m.Labels, "", "")}}
 			if m.Record != nil {
 				a.Labels = fit.Labels(m.Labels, m.Record.OS, m.Record.Arch)
@@ -220,15 +220,15 @@ func (f *follower) reportTenantUse() bool {
 		use := core.Use{Ceiling: u.Of, Held: task.Amount(min(u.Held, core.MaxUse)), Next: task.Amount(min(u.Next, core.MaxUse)), Idle: u.Idle}
 		list = append(list, core.HomeUse{Home: core.PeerID(peer.ID(u.ID).String()), Use: use})
 	}
-	if f.hadUses || len(list) > 0 {
+	if f.sawTenantUse || len(list) > 0 {
 		_ = f.send(core.UsedElsewhere{List: list})
 	}
-	f.hadUses = len(list) > 0
-	return f.hadUses
+	f.sawTenantUse = len(list) > 0
+	return f.sawTenantUse
 }
 
-// placeOf returns the location of a member as ZONE/RACK/HOST. Parts that the member has not announced are empty.
-func placeOf(m gossip.Member) string {
+// zoneRackHostPath returns the location of a member as ZONE/RACK/HOST. Parts that the member has not announced are empty.
+func zoneRackHostPath(m gossip.Member) string {
 	host := ""
 	if m.Record != nil {
 		host = string(m.Record.Host.Boot[:])

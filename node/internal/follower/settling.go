@@ -16,33 +16,33 @@ const (
 	maxSettleDelay        = time.Minute
 )
 
-// settling decides whether the list of members counts as still changing. The zero value is a stable list.
-type settling struct {
-	since time.Time // when the member list began to change; zero if it is stable
-	until time.Time // when the member list counts as stable again
+// membershipSettling decides whether the list of members counts as still changing. The zero value is a stable list.
+type membershipSettling struct {
+	changingSince time.Time // when the member list began to change; zero if it is stable
+	until         time.Time // when the member list counts as stable again
 }
 
 // recordChange records that the member list has changed, and now has the given number of members.
-func (s *settling) recordChange(now time.Time, members int) {
+func (s *membershipSettling) recordChange(now time.Time, members int) {
 	if members <= maxSmallCluster {
-		*s = settling{}
+		*s = membershipSettling{}
 		return
 	}
-	if s.since.IsZero() {
-		s.since = now
+	if s.changingSince.IsZero() {
+		s.changingSince = now
 	}
 	s.until = now.Add(settleDelay + rand.N(min(time.Duration(members)*settleJitterPerMember, maxSettleDelay/2)))
-	if latest := s.since.Add(maxSettleDelay); latest.Before(s.until) {
+	if latest := s.changingSince.Add(maxSettleDelay); latest.Before(s.until) {
 		s.until = latest
 	}
 }
 
 // isActive reports whether the member list still counts as changing. Once it has returned false, the next change begins
 // a new period.
-func (s *settling) isActive(now time.Time) bool {
+func (s *membershipSettling) isActive(now time.Time) bool {
 	if now.Before(s.until) {
 		return true
 	}
-	*s = settling{}
+	*s = membershipSettling{}
 	return false
 }

@@ -7,7 +7,7 @@ import (
 
 func TestLifelinesWaitUntilTheMembersHaveSettled(t *testing.T) {
 	const members = 50
-	var s settling
+	var s membershipSettling
 	now := time.Unix(1000, 0)
 	if s.recordChange(now, maxSmallCluster); s.isActive(now) {
 		t.Error("a small cluster waits")

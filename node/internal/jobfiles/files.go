@@ -26,13 +26,13 @@ import (
 // result written to the job's directory. If the node crashes in between, restoreStaged performs the last step after the
 // restart, even if part of it was already done.
 type Files struct {
-	node       *Config
+	config     *Config
 	dataDir    string // the node's data directory, which is never shared; "" if there is none
 	resultsDir string // the directory that stores the file changes of durable jobs' commands until they are applied
 	log        *slog.Logger
 	retryWake  chan struct{} // wakes retryLoop when an entry is added to unplaced
 
-	waitsChanged func() // called when the reason why a job's tasks must wait (see Waits) may have changed
+	onWaitReasonChange func() // called when the reason why a job's tasks must wait (see Waits) may have changed
 
 	snapshots *snapshotStore // snapshots of jobs that other machines have sent to this node
 	Remote    *RemoteJobs    // jobs that this machine has sent to other nodes
@@ -40,9 +40,9 @@ type Files struct {
 
 	mu      sync.Mutex // guards the fields below
 	folders map[carry.Key]*carry.Folder
-	// unplaced lists, in order, the file changes of commands that could not be written to their job's directory yet.
-	// Only retryUnplaced removes entries.
-	unplaced []unplacedResult
+	// unappliedResults lists, in order, the file changes of commands that could not be written to their job's directory yet.
+	// Only retryUnapplied removes entries.
+	unappliedResults []unappliedResult
 	// diskFullReasons explains, for each job with a snapshot, how a full disk keeps it from recording outcomes.
 	diskFullReasons map[*home.Job]string
 	// pendingPaths has a channel for each path that a command's stored file changes are about to overwrite. The channel
@@ -87,7 +87,7 @@ type Command struct {
 // New returns the Files of a node. The caller calls Restore if the node has a data directory, and then Run.
 func New(c Config) *Files {
 	f := &Files{
-		node: &c, log: c.Log, waitsChanged: c.Table.Steer, retryWake: make(chan struct{}, 1),
+		config: &c, log: c.Log, onWaitReasonChange: c.Table.Steer, retryWake: make(chan struct{}, 1),
 		folders: make(map[carry.Key]*carry.Folder), diskFullReasons: make(map[*home.Job]string), pendingPaths: make(map[string]chan struct{}),
 	}
 	if c.Dir != "" {
@@ -138,13 +138,13 @@ func (f *Files) Attach(j *home.Job, c *command.Carry, commands []Command) {
 	if c.Away != nil {
 		f.snapshots.attachJob(c.Away.Snapshot, j)
 	}
-	f.node.Go(func() { f.reportFileLocations(f.node.Table, j.ID, c, commands) })
+	f.config.Go(func() { f.reportFileLocations(f.config.Table, j.ID, c, commands) })
 	f.closeWhenDone(j, c)
 }
 
 // closeWhenDone starts a goroutine that releases a job's files when the job ends.
 func (f *Files) closeWhenDone(j *home.Job, c *command.Carry) {
-	f.node.Go(func() {
+	f.config.Go(func() {
 		<-j.Done()
 		if j.Cancellation().Accepted {
 			f.FinishCancel(j)
@@ -160,7 +160,7 @@ func (f *Files) Describe(j *home.Job, c *command.Carry, v *control.Job) {
 		v.Results, v.ResultsDeleted, v.FilesKept = f.snapshots.resultCounts(c.Away.Snapshot)
 	}
 	if v.Ended != nil {
-		v.Waits = f.unplacedReason(j)
+		v.Waits = f.unappliedReason(j)
 	}
 }
 

@@ -21,9 +21,9 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// placeWaitTimeout is how long a command's file changes wait for earlier changes to the same files to be written to the
+// earlierChangesTimeout is how long a command's file changes wait for earlier changes to the same files to be written to the
 // job's directory. Writing them normally takes a few milliseconds.
-const placeWaitTimeout = 2 * time.Second
+const earlierChangesTimeout = 2 * time.Second
 
 // dirResults is the subdirectory of the data directory that stores the file changes of commands until they are written
 // to their job's directory.
@@ -154,7 +154,7 @@ func (f *Files) Stage(j *home.Job, o home.Outcome, changes steal.Blob, mayRerun 
 	}
 	f.mu.Unlock()
 	if was != full {
-		f.waitsChanged()
+		f.onWaitReasonChange()
 	}
 	if full {
 		err = home.ErrNoRoom // wait instead of failing, since the submitting machine may be off and unable to resubmit
@@ -218,7 +218,7 @@ func (f *Files) stageCarried(j *home.Job, c *command.Carry, o home.Outcome, chan
 	}
 	placed := f.markPendingPaths(paths)
 	return func() {
-		f.place(folder, unplacedResult{file: file, carry: c, job: j, succeeded: o.State == task.Done, taskName: fmt.Sprint(o.Index)})
+		f.applyChanges(folder, unappliedResult{file: file, carry: c, job: j, succeeded: o.State == task.Done, taskName: fmt.Sprint(o.Index)})
 		placed()
 	}, failure
 }
@@ -233,9 +233,9 @@ func wrapSaveError(err error) error {
 }
 
 // awaitPendingPaths waits until no earlier command's changes are about to be written to any of the given files, or for
-// at most placeWaitTimeout. It reports whether it had to wait.
+// at most earlierChangesTimeout. It reports whether it had to wait.
 func (f *Files) awaitPendingPaths(files []string) (waited bool) {
-	late := time.After(placeWaitTimeout)
+	late := time.After(earlierChangesTimeout)
 	for _, path := range files {
 		f.mu.Lock()
 		placed := f.pendingPaths[path]
@@ -342,12 +342,12 @@ func (f *Files) restoreJob(j *home.Job, staged []stagedResult) {
 		f.log.Warn("cannot open a job's directory: this node will try again when results arrive", "job", j.ID, "err", openErr)
 	}
 	for _, s := range staged {
-		u := unplacedResult{file: s.file, carry: c, job: j, succeeded: s.state == task.Done, taskName: fmt.Sprint(s.index)}
+		u := unappliedResult{file: s.file, carry: c, job: j, succeeded: s.state == task.Done, taskName: fmt.Sprint(s.index)}
 		switch o, err := j.Outcome(int(s.index)); {
 		case err != nil || o.State == 0 || o.Attempt != s.attempt: // no such outcome, so the task runs again
 			os.Remove(s.file)
 		case openErr == nil:
-			f.place(f.Folder(c.Key), u)
+			f.applyChanges(f.Folder(c.Key), u)
 		default:
 			f.queueRetry(u, openErr)
 		}

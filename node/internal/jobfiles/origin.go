@@ -24,9 +24,9 @@ import (
 // work from the cluster: it runs only commands that it submitted itself, and only at the request of the job's home
 // node.
 
-// originProtocol lets a job's home node run a command on the machine that submitted the job, with one stream for each
+// runOnSubmitterProtocol lets a job's home node run a command on the machine that submitted the job, with one stream for each
 // command. See command.Passed.
-const originProtocol = "/filch/origin/1"
+const runOnSubmitterProtocol = "/filch/origin/1"
 
 const (
 	// maxForwardedCommands is how many commands that home nodes have sent back to this machine may wait for their turn.
@@ -39,7 +39,7 @@ const (
 
 // ForwardToOrigin forwards a command to the machine that submitted its job. It implements command.PassOn.
 func (l *RemoteJobs) ForwardToOrigin(ctx context.Context, t *core.Terms, to *command.Away, talk func(steal.Stream) error) error {
-	members := l.node.Members()
+	members := l.config.Members()
 	i := slices.IndexFunc(members, func(m control.Member) bool { return m.ID == to.Node && m.State == control.StateAlive })
 	if i < 0 {
 		return errors.New("the node that submitted the job is not in the cluster")
@@ -57,7 +57,7 @@ func (l *RemoteJobs) ForwardToOrigin(ctx context.Context, t *core.Terms, to *com
 		<-answered
 		return err
 	}
-	return steal.Ask(ctx, l.node.Network, core.PeerID(to.Node), originProtocol, talk)
+	return steal.Ask(ctx, l.config.Network, core.PeerID(to.Node), runOnSubmitterProtocol, talk)
 }
 
 // A pipeStream is a steal.Stream within this process.
@@ -73,7 +73,7 @@ func (p pipeStream) Reset() error      { return p.Close() }
 
 // serveForwarded runs the commands that home nodes forward to this machine, until ctx is done.
 func (l *RemoteJobs) serveForwarded(ctx context.Context) {
-	steal.Serve(ctx, l.node.Network, originProtocol, maxForwardedCommands, forwardedCommandTimeout, l.handleForwarded)
+	steal.Serve(ctx, l.config.Network, runOnSubmitterProtocol, maxForwardedCommands, forwardedCommandTimeout, l.handleForwarded)
 }
 
 // handleForwarded reads from s one command that its home node has sent back to this machine, runs it, and replies with
@@ -83,11 +83,11 @@ func (l *RemoteJobs) handleForwarded(ctx context.Context, from core.PeerID, s st
 	return command.AnswerPassed(ctx, s, func(ctx context.Context, p *command.Passed, changes io.Writer) (proc.Result, error) {
 		j := l.find(func(j *remoteJob) bool { return j.header != nil && j.header.Carry.Key == p.Key })
 		if j == nil {
-			return proc.Result{}, fmt.Errorf("the command needs files that only %s has, but that node no longer has a record of the job: submit the job again", l.node.Name)
+			return proc.Result{}, fmt.Errorf("the command needs files that only %s has, but that node no longer has a record of the job: submit the job again", l.config.Name)
 		}
 		select {
-		case l.runSlot <- struct{}{}:
-			defer func() { <-l.runSlot }()
+		case l.forwardedCommandSlot <- struct{}{}:
+			defer func() { <-l.forwardedCommandSlot }()
 		case <-ctx.Done():
 			return proc.Result{}, ctx.Err()
 		}
@@ -95,7 +95,7 @@ func (l *RemoteJobs) handleForwarded(ctx context.Context, from core.PeerID, s st
 		defer j.fetchMu.Unlock()
 		// Fetch all waiting results first, because the command may need the output files of earlier commands.
 		if err := l.poll(ctx, j, true); err != nil || j.header == nil || copies.HomeOf(j.currentID()) != string(from) {
-			l.node.Log.Info("a command cannot start until this machine has fetched the result files of the job's earlier commands", "job", j.id, "err", err)
+			l.config.Log.Info("a command cannot start until this machine has fetched the result files of the job's earlier commands", "job", j.id, "err", err)
 			return proc.Result{Outcome: task.Outcome{State: task.Cancelled}}, nil
 		}
 		return l.runForwarded(ctx, j, p, changes)
@@ -111,7 +111,7 @@ func (l *RemoteJobs) runForwarded(ctx context.Context, j *remoteJob, p *command.
 	}
 	of, err := l.findSubmission(j, &b)
 	if err != nil {
-		return res, fmt.Errorf("%s refused to run the command: %w", l.node.Name, err)
+		return res, fmt.Errorf("%s refused to run the command: %w", l.config.Name, err)
 	}
 	folder, err := l.ensureFolder(j)
 	if err != nil {
@@ -124,11 +124,11 @@ func (l *RemoteJobs) runForwarded(ctx context.Context, j *remoteJob, p *command.
 	defer runner.Close()
 	h := *j.header
 	h.Job, h.Umask, h.Nice = of.Title, of.Umask, of.Nice
-	l.node.Log.Info("a job submitted with --home is running one of its commands on this machine, because the command needs files that only this machine has", "job", j.id, "task", b.Seq-1)
+	l.config.Log.Info("a job submitted with --home is running one of its commands on this machine, because the command needs files that only this machine has", "job", j.id, "task", b.Seq-1)
 	l.setRunningLocally(j, true)
 	defer l.setRunningLocally(j, false)
 	if err := folder.Observe(changes, func() { res = h.RunPassed(ctx, runner, p, &b) }); err != nil {
-		return res, fmt.Errorf("cannot send the command's result files from %s: %w", l.node.Name, err)
+		return res, fmt.Errorf("cannot send the command's result files from %s: %w", l.config.Name, err)
 	}
 	if res.State != task.Cancelled {
 		l.updateRecord(j, func(r *remoteRecord) { r.Fetched.RanHere++ })

@@ -22,12 +22,12 @@ import (
 // RemoteJobs tracks the jobs that this machine has sent to other nodes together with their files. It serves the files
 // that their snapshots lack, and fetches their results from each job's current home node.
 type RemoteJobs struct {
-	node  *Config
-	files *Files
-	dir   string // where the jobs are recorded; "" without a data directory
-	// runSlot is a semaphore for the commands that home nodes send back to this machine. It admits one command at a
+	config *Config
+	files  *Files
+	dir    string // where the jobs are recorded; "" without a data directory
+	// forwardedCommandSlot is a semaphore for the commands that home nodes send back to this machine. It admits one command at a
 	// time, so that file changes can be attributed to that command.
-	runSlot chan struct{}
+	forwardedCommandSlot chan struct{}
 
 	mu   sync.Mutex   // guards jobs, and the fields of remoteJob that mention it
 	jobs []*remoteJob // oldest first
@@ -60,7 +60,7 @@ const (
 )
 
 func newRemoteJobs(n *Config, files *Files) *RemoteJobs {
-	l := &RemoteJobs{node: n, files: files, runSlot: make(chan struct{}, 1)}
+	l := &RemoteJobs{config: n, files: files, forwardedCommandSlot: make(chan struct{}, 1)}
 	if n.Dir != "" {
 		l.dir = filepath.Join(n.Dir, dirRemoteJobs)
 	}
@@ -132,7 +132,7 @@ type homeClient struct {
 }
 
 func (l *RemoteJobs) homeClientFor(id string) (h homeClient, err error) {
-	a, self := l.node.Homes, control.Sender{Node: l.node.ID, User: command.Submitter()}
+	a, self := l.config.Homes, control.Sender{Node: l.config.ID, User: command.Submitter()}
 	way, err := a.Way(copies.HomeOf(id))
 	if way == nil {
 		h.job = func(ctx context.Context, id string) (control.JobDetail, error) { return a.Job(ctx, id, 0, 0) }
@@ -191,7 +191,7 @@ func (l *RemoteJobs) poll(ctx context.Context, j *remoteJob, urgent bool) (err e
 	}
 	l.mu.Unlock()
 	if j.Fetched.Lost {
-		l.node.Log.Warn("a job that was submitted with --home is no longer known to its home node", "job", j.id)
+		l.config.Log.Warn("a job that was submitted with --home is no longer known to its home node", "job", j.id)
 	} else if err != nil || d.Ended == nil || d.Results > 0 || d.FilesKept {
 		return err
 	}
@@ -211,7 +211,7 @@ func isJobUnknown(err error) bool {
 // unreachable or no longer has it, queryHome searches for the node that has taken it over.
 func (l *RemoteJobs) queryHome(ctx context.Context, j *remoteJob, urgent bool) (home homeClient, d control.JobDetail, err error) {
 	for range copies.MaxMoves {
-		members := l.node.Members()
+		members := l.config.Members()
 		homeAlive := slices.ContainsFunc(members, func(m control.Member) bool {
 			return m.ID == copies.HomeOf(j.currentID()) && m.State == control.StateAlive
 		})
@@ -283,7 +283,7 @@ func (l *RemoteJobs) fetchResults(ctx context.Context, j *remoteJob, home homeCl
 	var last *uint64
 	err = home.results(ctx, func(r control.Result, body io.Reader) error {
 		if r.ID == 0 || !j.fetchedIDs[r.ID] {
-			t, err := folder.TakeOnce(body, r.Done, fmt.Sprint(r.Task), l.appendRecorder(j, r.ID))
+			t, err := folder.TakeOnce(body, r.Done, fmt.Sprint(r.Task), l.sizesBeforeAppendSaver(j, r.ID))
 			if err != nil {
 				return err
 			}
@@ -304,7 +304,7 @@ func (l *RemoteJobs) fetchResults(ctx context.Context, j *remoteJob, home homeCl
 // returns the entries to append to the job's log of fetched results.
 func (l *RemoteJobs) recordFetched(j *remoteJob, id uint64, t *carry.Taken) (entries []byte) {
 	if len(t.Conflict)+len(t.Refused) > 0 {
-		l.node.Log.Warn(`some of a job's result files were not written to this machine: "filch fetch" lists them`, "job", j.id, "changed here", t.Conflict, "refused", t.Refused)
+		l.config.Log.Warn(`some of a job's result files were not written to this machine: "filch fetch" lists them`, "job", j.id, "changed here", t.Conflict, "refused", t.Refused)
 		l.updateRecord(j, func(r *remoteRecord) {
 			r.Fetched.Conflicts, r.Fetched.Refused, r.Untold = mergePaths(r.Fetched.Conflicts, t.Conflict), mergePaths(r.Fetched.Refused, t.Refused), true
 		})
@@ -351,7 +351,7 @@ func (l *RemoteJobs) Fetch(ctx context.Context, id string) (f control.Fetched, e
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	f = j.Fetched
-	f.Job, f.Home, f.Conflicts, f.Refused = j.currentID(), l.node.NameOf(copies.HomeOf(j.currentID())), append([]string{}, f.Conflicts...), append([]string{}, f.Refused...)
+	f.Job, f.Home, f.Conflicts, f.Refused = j.currentID(), l.config.NameOf(copies.HomeOf(j.currentID())), append([]string{}, f.Conflicts...), append([]string{}, f.Refused...)
 	for _, one := range j.statuses {
 		f.Waits = cmp.Or(f.Waits, one.Paused, one.Waits)
 	}
@@ -368,7 +368,7 @@ func (l *RemoteJobs) findBySuccessorID(ctx context.Context, id string) *remoteJo
 	l.mu.Unlock()
 	for _, j := range all {
 		j.fetchMu.Lock()
-		for i := 0; i < copies.MaxMoves && l.findSuccessor(ctx, j, l.node.Members()); i++ {
+		for i := 0; i < copies.MaxMoves && l.findSuccessor(ctx, j, l.config.Members()); i++ {
 		}
 		found := slices.Contains(j.Names, id)
 		if j.fetchMu.Unlock(); found {
@@ -380,7 +380,7 @@ func (l *RemoteJobs) findBySuccessorID(ctx context.Context, id string) *remoteJo
 
 // unreachableReason explains to the user why the results of a job cannot be fetched.
 func (l *RemoteJobs) unreachableReason(j *remoteJob) string {
-	why := l.node.NameOf(copies.HomeOf(j.currentID())) + " holds the job and its results: " + j.pollError
+	why := l.config.NameOf(copies.HomeOf(j.currentID())) + " holds the job and its results: " + j.pollError
 	if j.Copies > 0 {
 		why += `; if that node will not come back, resume the job with "filch take"`
 	}

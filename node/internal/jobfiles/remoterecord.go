@@ -113,7 +113,7 @@ func (l *RemoteJobs) updateRecord(j *remoteJob, change func(*remoteRecord)) {
 	r := j.remoteRecord
 	l.mu.Unlock()
 	if err := l.writeRecord(j.id, &r); err != nil {
-		l.node.Log.Warn("cannot save the status of a job that was submitted with --home", "job", j.id, "err", err)
+		l.config.Log.Warn("cannot save the status of a job that was submitted with --home", "job", j.id, "err", err)
 	}
 }
 
@@ -130,12 +130,12 @@ func (l *RemoteJobs) restore() {
 		seen[id] = true
 		j, err := l.loadJob(id)
 		if err != nil {
-			l.node.Log.Warn("cannot read the record of a job that was submitted with --home", "job", id, "err", err)
+			l.config.Log.Warn("cannot read the record of a job that was submitted with --home", "job", id, "err", err)
 			continue
 		}
 		if j.header != nil {
 			if err := l.files.Open(j.header.Carry, j.Submitted); err != nil {
-				l.node.Log.Warn("cannot open the local directory of a job that was submitted with --home, so the job's result files stay on the node that --home named", "job", id, "err", err)
+				l.config.Log.Warn("cannot open the local directory of a job that was submitted with --home, so the job's result files stay on the node that --home named", "job", id, "err", err)
 			}
 		}
 		l.jobs = append(l.jobs, j)
@@ -261,10 +261,10 @@ type sizesBeforeAppend struct {
 	Sizes  map[uint64]int64 `json:"sizes"`
 }
 
-// appendRecorder returns a function that saves the sizesBeforeAppend of a result, so that applying the result again
+// sizesBeforeAppendSaver returns a function that saves the sizesBeforeAppend of a result, so that applying the result again
 // does not append twice. The record survives a crash of the process, but not necessarily a power failure. The caller
 // must hold j.fetchMu.
-func (l *RemoteJobs) appendRecorder(j *remoteJob, result uint64) carry.Appending {
+func (l *RemoteJobs) sizesBeforeAppendSaver(j *remoteJob, result uint64) carry.Appending {
 	var is sizesBeforeAppend
 	return func(path string, size int64) int64 {
 		name := l.basePath(j.id) + suffixAppends

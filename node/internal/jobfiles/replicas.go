@@ -37,17 +37,17 @@ type replicaState struct {
 	replicatedJob string // the job's ID; the snapshot is dropped when another node takes it over
 	// feed sends the snapshot to the members that store its replicas. It is nil until the job is read from its log.
 	feed *parts.Feed
-	// packedOffset is the offset, in the snapshot's list of files that were fetched later, up to which those files have
+	// packedFileListOffset is the offset, in the snapshot's list of files that were fetched later, up to which those files have
 	// been packed for the replicas. See snapshot.Snapshot.Grown.
-	packedOffset int64
-	inheriting   bool // this node is taking the job over
+	packedFileListOffset int64
+	takingOver           bool // this node is taking the job over
 }
 
 // A partRecord is the entry in a job's log for one part of its replicated snapshot: an archive of files, or the file
 // changes of one command (a result).
 type partRecord struct {
 	Part  parts.Part `msgpack:"p"`
-	Grown int64      `msgpack:"g,omitempty"` // for files fetched later, replicaState.packedOffset after them
+	Grown int64      `msgpack:"g,omitempty"` // for files fetched later, replicaState.packedFileListOffset after them
 
 	// The remaining fields are set only for a result, which has a nonzero Attempt. The result is valid if its task's
 	// outcome has the same attempt number and run time. The number alone is not enough, because a new home node reuses
@@ -87,10 +87,10 @@ const dirParts = "parts"
 // UseReplicas opens the store for the parts of replicated snapshots, which serves both this node's jobs and those of
 // other nodes. A node that stores the logs of replicated jobs calls it before Restore.
 func (f *Files) UseReplicas(logs *copies.Copies) {
-	n, s := f.node, f.snapshots
+	n, s := f.config, f.snapshots
 	s.replicaLogs = logs
 	s.parts = parts.Open(parts.Config{
-		Dir: filepath.Join(n.Dir, dirParts), Network: logs.Network, Log: n.Log, Accepts: logs.Accepts, Name: n.NameOf, Full: s.noSpaceReason, Changed: s.waitsChanged,
+		Dir: filepath.Join(n.Dir, dirParts), Network: logs.Network, Log: n.Log, Accepts: logs.Accepts, Name: n.NameOf, Full: s.noSpaceReason, Changed: s.onWaitReasonChange,
 		Needs: func(id string) bool {
 			_, _, here := s.resultCounts(id)
 			return here
@@ -142,7 +142,7 @@ func (s *snapshotStore) replicateNew(ctx context.Context, id string, keepers []s
 // startFeed starts sending the parts of a snapshot to the given members, including parts that are added later.
 func (s *snapshotStore) startFeed(id string, members []string, all []parts.Part, grown int64) *parts.Feed {
 	feed := s.parts.Feed(id, members, all)
-	s.update(id, func(k *storedSnapshot) { k.feed, k.packedOffset = feed, grown })
+	s.update(id, func(k *storedSnapshot) { k.feed, k.packedFileListOffset = feed, grown })
 	return feed
 }
 
@@ -185,7 +185,7 @@ func (s *snapshotStore) publishPart(j *home.Job, id string, p partRecord) {
 // the last call. It must be called before a command's changes can modify these files.
 func (s *snapshotStore) replicateAddedFiles(j *home.Job, id string, folder *carry.Folder) error {
 	var from int64
-	s.update(id, func(k *storedSnapshot) { from = k.packedOffset })
+	s.update(id, func(k *storedSnapshot) { from = k.packedFileListOffset })
 	var p partRecord
 	to, err := folder.PackGrown(filepath.Join(s.dir, id), from, func(pack func(io.Writer) error) (err error) {
 		p.Part, err = s.parts.Add(id, pack)
@@ -194,7 +194,7 @@ func (s *snapshotStore) replicateAddedFiles(j *home.Job, id string, folder *carr
 	if err != nil {
 		return err
 	}
-	s.update(id, func(k *storedSnapshot) { k.packedOffset = to })
+	s.update(id, func(k *storedSnapshot) { k.packedFileListOffset = to })
 	if p.Grown = to; p.Part.Size > 0 {
 		s.publishPart(j, id, p)
 	}
@@ -275,7 +275,7 @@ func (f *Files) RestoreReplicated(j *home.Job, c *command.Carry, members []strin
 	}
 	defer s.release(id)
 	s.attachJob(id, j)
-	_ = os.Remove(filepath.Join(s.dir, id, fileInherited)) // the marker matters only while there is no log
+	_ = os.Remove(filepath.Join(s.dir, id, fileTakeoverMarker)) // the marker matters only while there is no log
 	if _, all, grown, err := validParts(j); err != nil {
 		s.log.Warn("cannot keep the replicas of a job's files up to date", "job", j.ID, "err", err)
 	} else if s.feedOf(id) == nil {
@@ -286,12 +286,12 @@ func (f *Files) RestoreReplicated(j *home.Job, c *command.Carry, members []strin
 	}
 }
 
-// dropMoved drops the snapshots of jobs that another node has taken over, or that this node has failed to take over.
-func (s *snapshotStore) dropMoved(logs *copies.Copies) {
+// dropMovedJobSnapshots drops the snapshots of jobs that another node has taken over, or that this node has failed to take over.
+func (s *snapshotStore) dropMovedJobSnapshots(logs *copies.Copies) {
 	var moved []string
 	s.mu.Lock()
 	for id, k := range s.byID {
-		if k.replicatedJob != "" && !k.inheriting && !logs.Waits(k.replicatedJob) {
+		if k.replicatedJob != "" && !k.takingOver && !logs.Waits(k.replicatedJob) {
 			moved = append(moved, id)
 		}
 	}
@@ -309,10 +309,10 @@ func (s *snapshotStore) replaceForTakeover(ctx context.Context, id string, k *st
 	var feed *parts.Feed
 	s.update(id, func(old *storedSnapshot) {
 		former, feed = old.jobs, old.feed
-		old.jobs, old.replicatedJob, old.inheriting = nil, k.replicatedJob, true
+		old.jobs, old.replicatedJob, old.takingOver = nil, k.replicatedJob, true
 	})
 	for _, j := range former {
-		s.node.Table.Part(j)
+		s.config.Table.Part(j)
 	}
 	if feed != nil {
 		feed.Close()
@@ -323,26 +323,26 @@ func (s *snapshotStore) replaceForTakeover(ctx context.Context, id string, k *st
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		old := s.byID[id]
-		if old != nil && old.refs+old.unplacedCount > 0 {
+		if old != nil && old.refs+old.unappliedCount > 0 {
 			return false, nil
 		}
 		s.byID[id] = k
 		return true, nil
 	})
 	if err != nil {
-		s.update(id, func(old *storedSnapshot) { old.inheriting = false })
+		s.update(id, func(old *storedSnapshot) { old.takingOver = false })
 		return errors.New("this node is still using an older copy of the job's files, which must be replaced first")
 	}
 	return nil
 }
 
-// fileInherited is a marker file in a snapshot that was rebuilt from replicas during a takeover. It is removed when the
+// fileTakeoverMarker is a marker file in a snapshot that was rebuilt from replicas during a takeover. It is removed when the
 // job starts on this node. While it exists, the snapshot's results can safely be deleted, because other nodes have them
 // too.
-const fileInherited = "inherited"
+const fileTakeoverMarker = "inherited"
 
-func isInherited(dir string) bool {
-	_, err := os.Lstat(filepath.Join(dir, fileInherited))
+func hasTakeoverMarker(dir string) bool {
+	_, err := os.Lstat(filepath.Join(dir, fileTakeoverMarker))
 	return err == nil
 }
 
@@ -350,7 +350,7 @@ func isInherited(dir string) bool {
 // nodes, and sends them to keepers, the job's new replica nodes, until a majority has them. The caller must call done
 // after it has created the job's log, or has failed to.
 func (f *Files) Inherit(ctx context.Context, oldJob *home.Job, c *command.Carry, from *copies.Taking, keepers []string) (done func(), err error) {
-	n, s, id, terms := f.node, f.snapshots, c.Away.Snapshot, oldJob.Terms()
+	n, s, id, terms := f.config, f.snapshots, c.Away.Snapshot, oldJob.Terms()
 	if err := fit.MayKeepFiles(&terms, n.Members()); err != nil && c.Away.Node != n.ID {
 		return nil, err
 	}
@@ -358,11 +358,11 @@ func (f *Files) Inherit(ctx context.Context, oldJob *home.Job, c *command.Carry,
 	if err != nil {
 		return nil, err
 	}
-	if err := s.replaceForTakeover(ctx, id, &storedSnapshot{refs: 1, replicaState: replicaState{replicatedJob: from.Head.Job, inheriting: true}}); err != nil {
+	if err := s.replaceForTakeover(ctx, id, &storedSnapshot{refs: 1, replicaState: replicaState{replicatedJob: from.Head.Job, takingOver: true}}); err != nil {
 		return nil, err
 	}
 	done = func() {
-		s.update(id, func(k *storedSnapshot) { k.inheriting = false })
+		s.update(id, func(k *storedSnapshot) { k.takingOver = false })
 		s.release(id)
 	}
 	group := append(slices.Clone(from.Head.Members), copies.HomeOf(from.Head.Job))
@@ -400,7 +400,7 @@ func (f *Files) rebuildSnapshot(oldJob *home.Job, c *command.Carry, named []part
 	if why := s.noSpaceReason(size); why != "" {
 		return errors.New(why)
 	}
-	if err := errors.Join(os.RemoveAll(dir), os.MkdirAll(dir, 0o700), os.WriteFile(filepath.Join(dir, fileInherited), nil, 0o600)); err != nil {
+	if err := errors.Join(os.RemoveAll(dir), os.MkdirAll(dir, 0o700), os.WriteFile(filepath.Join(dir, fileTakeoverMarker), nil, 0o600)); err != nil {
 		return err
 	}
 	for _, p := range named {
@@ -428,9 +428,9 @@ func (f *Files) rebuildSnapshot(oldJob *home.Job, c *command.Carry, named []part
 		if p.Attempt == 0 {
 			continue
 		}
-		u := unplacedResult{file: filepath.Join(dir, "result"), carry: c, job: oldJob, succeeded: p.Done, taskName: fmt.Sprint(p.Task)}
+		u := unappliedResult{file: filepath.Join(dir, "result"), carry: c, job: oldJob, succeeded: p.Done, taskName: fmt.Sprint(p.Task)}
 		if err = os.Link(s.parts.Path(id, p.Part), u.file); err == nil {
-			err = f.tryPlace(folder, u)
+			err = f.tryApplyChanges(folder, u)
 		}
 		if err != nil {
 			return fmt.Errorf("cannot restore the result files of task %d: %w", p.Task, err)

@@ -28,7 +28,7 @@ import (
 
 // resultFileName returns the name NUMBER-TASK-DONE-ID of the file that stores one command's file changes until they are
 // fetched. DONE is 1 if the command succeeded.
-func resultFileName(number uint64, u *unplacedResult) string {
+func resultFileName(number uint64, u *unappliedResult) string {
 	done := 0
 	if u.succeeded {
 		done = 1
@@ -45,8 +45,8 @@ func parseResultFileName(name string) (r control.Result, ok bool) {
 }
 
 // storeResult moves a command's file changes, which were applied to its snapshot, into the queue of results for the
-// submitting machine to fetch. The caller must hold the snapshot's placeLock.
-func (s *snapshotStore) storeResult(u *unplacedResult) error {
+// submitting machine to fetch. The caller must hold the snapshot's applyChangesLock.
+func (s *snapshotStore) storeResult(u *unappliedResult) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	k := s.byID[u.carry.Away.Snapshot]
@@ -132,7 +132,7 @@ func (f *Files) FinishCancel(j *home.Job) {
 	}
 	s.update(c.Away.Snapshot, func(k *storedSnapshot) {
 		if len(k.resultFiles) > 0 && !k.hasUnfinishedJob() && !slices.ContainsFunc(k.jobs, func(j *home.Job) bool { return !k.cancelled[j] && j.Counts().Cancelled == 0 }) {
-			id, dir := c.Away.Snapshot, filepath.Join(filepath.Dir(s.dir), dirDeleted)
+			id, dir := c.Away.Snapshot, filepath.Join(filepath.Dir(s.dir), dirDeletedResultCounts)
 			s.deletedResults[id], k.resultFiles = len(k.resultFiles), nil
 			if os.MkdirAll(dir, 0o700) == nil {
 				// If this write fails, the count is merely lost on restart.
@@ -142,14 +142,14 @@ func (f *Files) FinishCancel(j *home.Job) {
 	})
 }
 
-// dirDeleted is a subdirectory of the data directory. It has an empty file named SNAPSHOT-COUNT for each entry of
+// dirDeletedResultCounts is a subdirectory of the data directory. It has an empty file named SNAPSHOT-COUNT for each entry of
 // snapshotStore.deletedResults.
-const dirDeleted = "deleted"
+const dirDeletedResultCounts = "deleted"
 
-// restoreDeletedCounts loads s.deletedResults from dirDeleted, and removes the files of snapshots for which remembered
+// restoreDeletedCounts loads s.deletedResults from dirDeletedResultCounts, and removes the files of snapshots for which remembered
 // returns false.
 func (s *snapshotStore) restoreDeletedCounts(remembered func(id string) bool) {
-	dir := filepath.Join(filepath.Dir(s.dir), dirDeleted)
+	dir := filepath.Join(filepath.Dir(s.dir), dirDeletedResultCounts)
 	found, _ := os.ReadDir(dir)
 	for _, d := range found {
 		id, count, _ := strings.Cut(d.Name(), "-")
@@ -236,6 +236,6 @@ func (f *Files) DeleteResults(j *home.Job, by control.Sender, upTo uint64) error
 			k.resultFiles, err = k.resultFiles[1:], nil
 		}
 	})
-	s.waitsChanged()
+	s.onWaitReasonChange()
 	return err
 }

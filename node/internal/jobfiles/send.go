@@ -33,7 +33,7 @@ type Received struct {
 // Send submits jobs to the node home together with their files, and passes its progress to report. Nothing is submitted
 // if ctx is done before that node has all files.
 func (l *RemoteJobs) Send(ctx context.Context, home string, all []control.Submission, report func(control.Sent)) (j control.Submitted, err error) {
-	way, err := l.node.Homes.Way(home)
+	way, err := l.config.Homes.Way(home)
 	if err == nil && way == nil {
 		err = apierr.From(errors.New("--home names the node that you are submitting from, so there is no need to send the files: remove --home"))
 	}
@@ -107,7 +107,7 @@ func (l *RemoteJobs) shareFiles(all []control.Submission) (*command.Header, erro
 // Expect validates a submission from another member and returns the source of its files. It returns an error if this
 // node cannot store them.
 func (f *Files) Expect(s *control.Submission) (*Received, error) {
-	files := &Received{Away: command.Away{Node: s.From, Name: f.node.NameOf(s.From)}}
+	files := &Received{Away: command.Away{Node: s.From, Name: f.config.NameOf(s.From)}}
 	switch {
 	case s.Files == nil || len(s.Files.Key) != len(files.Key):
 		return nil, errors.New("another machine sent a malformed job submission: the ID of the job's files is missing or invalid")
@@ -126,7 +126,7 @@ func (f *Files) Expect(s *control.Submission) (*Received, error) {
 func (f *Files) Receive(ctx context.Context, files *Received, all []control.Submission, report func(control.Sent), submit func() error) (err error) {
 	var progress control.Sent
 	for _, m := range files.Keepers {
-		progress.Keepers = append(progress.Keepers, f.node.NameOf(m))
+		progress.Keepers = append(progress.Keepers, f.config.NameOf(m))
 	}
 	id, stock, err := f.snapshots.create(ctx, all, carry.Place{Home: files.Node, Key: files.Key}, files.Keepers != nil, func(c carry.Copying) {
 		progress.Size, progress.Done = c.Size, c.Done
@@ -141,7 +141,7 @@ func (f *Files) Receive(ctx context.Context, files *Received, all []control.Subm
 			f.snapshots.drop(id)
 			return
 		}
-		f.node.Go(func() { stock(); f.snapshots.release(id) })
+		f.config.Go(func() { stock(); f.snapshots.release(id) })
 	}()
 	if files.Keepers != nil {
 		files.Parts, err = f.snapshots.replicateNew(ctx, id, files.Keepers, func(bytes int64) {

@@ -33,35 +33,35 @@ import (
 // the results of their commands. A snapshot is retained until the submitting machine has fetched the results or the job
 // is cancelled.
 type snapshotStore struct {
-	node            *Config
-	dir             string // where snapshots are stored; "" without a data directory
-	configuredLimit int64  // bytes for all snapshots; 0 selects the default share of the disk
-	nodeName        string
-	sandboxes       *carry.Sandboxes
-	log             *slog.Logger
-	waitsChanged    func()         // called when noSpaceReason may return a different answer
-	replicaLogs     *copies.Copies // logs of replicated jobs; nil if this node stores none
-	parts           *parts.Store   // stores the replicated snapshots of any node's jobs; nil if replicaLogs is nil
+	config             *Config
+	dir                string // where snapshots are stored; "" without a data directory
+	configuredLimit    int64  // bytes for all snapshots; 0 selects the default share of the disk
+	nodeName           string
+	sandboxes          *carry.Sandboxes
+	log                *slog.Logger
+	onWaitReasonChange func()         // called when noSpaceReason may return a different answer
+	replicaLogs        *copies.Copies // logs of replicated jobs; nil if this node stores none
+	parts              *parts.Store   // stores the replicated snapshots of any node's jobs; nil if replicaLogs is nil
 
 	mu             sync.Mutex // guards the fields below
 	byID           map[string]*storedSnapshot
 	deletedResults map[string]int // by snapshot, how many results a cancellation deleted; shown to the submitter
 }
 
-// A storedSnapshot is the in-memory state of one snapshot on disk. snapshotStore.mu guards all fields but placeMu.
+// A storedSnapshot is the in-memory state of one snapshot on disk. snapshotStore.mu guards all fields but applyMu.
 type storedSnapshot struct {
-	// placeMu is held while a command's file changes are applied to the snapshot, so that results are numbered in the
+	// applyMu is held while a command's file changes are applied to the snapshot, so that results are numbered in the
 	// order of application.
-	placeMu sync.Mutex
+	applyMu sync.Mutex
 
-	jobs          []*home.Job // the jobs that use the snapshot; the job table does not forget them while it exists
-	folder        *carry.Folder
-	refs          int                // references to the snapshot; release closes folder at 0
-	unplacedCount int                // commands with file changes that could not be applied to the snapshot yet
-	size          int64              // bytes on disk, including the results
-	resultFiles   []string           // the names of the result files that await fetching, oldest first
-	nextResult    uint64             // the sequence number for the next entry of resultFiles
-	cancelled     map[*home.Job]bool // jobs that were cancelled
+	jobs           []*home.Job // the jobs that use the snapshot; the job table does not forget them while it exists
+	folder         *carry.Folder
+	refs           int                // references to the snapshot; release closes folder at 0
+	unappliedCount int                // commands with file changes that could not be applied to the snapshot yet
+	size           int64              // bytes on disk, including the results
+	resultFiles    []string           // the names of the result files that await fetching, oldest first
+	nextResult     uint64             // the sequence number for the next entry of resultFiles
+	cancelled      map[*home.Job]bool // jobs that were cancelled
 
 	replicaState
 }
@@ -76,7 +76,7 @@ const (
 )
 
 func newSnapshotStore(n *Config) *snapshotStore {
-	s := &snapshotStore{node: n, configuredLimit: n.Limit, nodeName: n.Name, sandboxes: n.Sandboxes, log: n.Log, waitsChanged: n.Table.Steer, byID: make(map[string]*storedSnapshot), deletedResults: make(map[string]int)}
+	s := &snapshotStore{config: n, configuredLimit: n.Limit, nodeName: n.Name, sandboxes: n.Sandboxes, log: n.Log, onWaitReasonChange: n.Table.Steer, byID: make(map[string]*storedSnapshot), deletedResults: make(map[string]int)}
 	if n.Dir != "" {
 		s.dir = filepath.Join(n.Dir, dirSnapshots)
 	}
@@ -115,15 +115,15 @@ func (s *snapshotStore) noSpaceReason(need int64) string {
 		return err.Error()
 	case used+need < usable:
 	case usable < limit:
-		return fmt.Sprintf("the disk of %s is nearly full: free up space there%s", s.nodeName, s.fetchAdvice())
+		return fmt.Sprintf("the disk of %s is nearly full: free up space there%s", s.nodeName, s.fetchToFreeSpaceHint())
 	default:
-		return fmt.Sprintf("%s stores at most %d MB of files and results for other machines (filch up --snapshots), but needs %d MB: raise the limit, or cancel a job%s", s.nodeName, usable/1e6, (used+need)/1e6, s.fetchAdvice())
+		return fmt.Sprintf("%s stores at most %d MB of files and results for other machines (filch up --snapshots), but needs %d MB: raise the limit, or cancel a job%s", s.nodeName, usable/1e6, (used+need)/1e6, s.fetchToFreeSpaceHint())
 	}
 	return ""
 }
 
-// fetchAdvice returns a hint to run filch fetch if that would free space on this node, and "" otherwise.
-func (s *snapshotStore) fetchAdvice() string {
+// fetchToFreeSpaceHint returns a hint to run filch fetch if that would free space on this node, and "" otherwise.
+func (s *snapshotStore) fetchToFreeSpaceHint() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, k := range s.byID {
@@ -219,7 +219,7 @@ func (s *snapshotStore) drop(id string) {
 	for _, j := range k.jobs {
 		j.Hold(-1)
 	}
-	s.waitsChanged()
+	s.onWaitReasonChange()
 }
 
 var errSnapshotDropped = errors.New("this node no longer has the job's files: submit the job again")
@@ -262,7 +262,7 @@ func (s *snapshotStore) update(id string, f func(*storedSnapshot)) {
 // isUnneeded reports whether the snapshot can be deleted. The caller must hold snapshotStore.mu.
 func (k *storedSnapshot) isUnneeded() bool {
 	unread := k.replicatedJob != "" && len(k.jobs) == 0
-	return !unread && k.refs == 0 && k.unplacedCount == 0 && len(k.resultFiles) == 0 && !k.hasUnfinishedJob()
+	return !unread && k.refs == 0 && k.unappliedCount == 0 && len(k.resultFiles) == 0 && !k.hasUnfinishedJob()
 }
 
 // hasUnfinishedJob reports whether an unfinished job uses the snapshot. The caller must hold snapshotStore.mu.
@@ -280,10 +280,10 @@ func (s *snapshotStore) release(id string) {
 	})
 }
 
-// addUnplaced adds n to the number of results that have yet to be applied to the snapshot of c, if c has one.
-func (s *snapshotStore) addUnplaced(c *command.Carry, n int) {
+// addUnappliedCount adds n to the number of results that have yet to be applied to the snapshot of c, if c has one.
+func (s *snapshotStore) addUnappliedCount(c *command.Carry, n int) {
 	if c.Away != nil {
-		s.update(c.Away.Snapshot, func(k *storedSnapshot) { k.unplacedCount += n })
+		s.update(c.Away.Snapshot, func(k *storedSnapshot) { k.unappliedCount += n })
 	}
 }
 
@@ -297,12 +297,12 @@ func (s *snapshotStore) attachJob(id string, j *home.Job) {
 	}
 }
 
-// placeLock returns the lock that must be held while a command's file changes are applied to a snapshot.
-func (s *snapshotStore) placeLock(id string) sync.Locker {
+// applyChangesLock returns the lock that must be held while a command's file changes are applied to a snapshot.
+func (s *snapshotStore) applyChangesLock(id string) sync.Locker {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if k := s.byID[id]; k != nil {
-		return &k.placeMu
+		return &k.applyMu
 	}
 	return new(sync.Mutex)
 }
@@ -329,7 +329,7 @@ func (s *snapshotStore) restore(jobs []*home.Job, logs map[string]string) (done 
 			}
 		}
 		lost := len(k.jobs) == 0 && k.replicatedJob == ""
-		if strings.HasSuffix(d.Name(), ".gone") || lost && (len(k.resultFiles) == 0 || isInherited(dir)) {
+		if strings.HasSuffix(d.Name(), ".gone") || lost && (len(k.resultFiles) == 0 || hasTakeoverMarker(dir)) {
 			_ = os.RemoveAll(dir)
 			continue
 		}
@@ -375,9 +375,9 @@ func (s *snapshotStore) maintain(ctx context.Context) {
 		if s.isEmpty() {
 			continue
 		}
-		s.dropMoved(s.replicaLogs)
+		s.dropMovedJobSnapshots(s.replicaLogs)
 		alive := make(map[string]bool)
-		for _, m := range s.node.Members() {
+		for _, m := range s.config.Members() {
 			alive[m.ID] = m.State == control.StateAlive
 		}
 		s.mu.Lock()
@@ -390,7 +390,7 @@ func (s *snapshotStore) maintain(ctx context.Context) {
 			}
 		}
 		s.mu.Unlock()
-		if len(events) > 0 && s.node.Tell(events...) != nil {
+		if len(events) > 0 && s.config.Tell(events...) != nil {
 			return // the scheduler has stopped
 		}
 	}

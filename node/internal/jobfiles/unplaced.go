@@ -17,9 +17,9 @@ import (
 	"github.com/filchsched/filch/node/internal/apiview"
 )
 
-// An unplacedResult is the file changes of one command, which are stored in the data directory and still have to be
+// An unappliedResult is the file changes of one command, which are stored in the data directory and still have to be
 // written to the job's directory. The outcome of the command's task is already recorded.
-type unplacedResult struct {
+type unappliedResult struct {
 	file      string
 	carry     *command.Carry
 	job       *home.Job
@@ -31,14 +31,14 @@ type unplacedResult struct {
 // These delays bound the backoff between attempts to write a command's file changes to the job's directory. An attempt
 // can fail because the disk is full or the directory is missing.
 const (
-	minPlaceRetryDelay = time.Second
-	maxPlaceRetryDelay = time.Minute
+	minApplyRetryDelay = time.Second
+	maxApplyRetryDelay = time.Minute
 )
 
-// place writes a command's file changes to its job's directory. If that fails, retryLoop tries again, and so does the
+// applyChanges writes a command's file changes to its job's directory. If that fails, retryLoop tries again, and so does the
 // next start of the node.
-func (f *Files) place(folder *carry.Folder, u unplacedResult) {
-	if err := f.tryPlace(folder, u); err != nil {
+func (f *Files) applyChanges(folder *carry.Folder, u unappliedResult) {
+	if err := f.tryApplyChanges(folder, u); err != nil {
 		f.log.Warn("cannot write a command's result files to its directory: this node will keep trying", "folder", u.carry.Root, "kept", u.file, "err", err)
 		f.queueRetry(u, err)
 	}
@@ -46,23 +46,23 @@ func (f *Files) place(folder *carry.Folder, u unplacedResult) {
 
 // queueRetry hands a command's file changes to retryLoop. It keeps the job table from forgetting the job until they are
 // written, because after a restart the node needs the job to know where they belong.
-func (f *Files) queueRetry(u unplacedResult, why error) {
+func (f *Files) queueRetry(u unappliedResult, why error) {
 	u.lastErr = why
 	u.job.Hold(1)
-	f.snapshots.addUnplaced(u.carry, 1)
+	f.snapshots.addUnappliedCount(u.carry, 1)
 	f.mu.Lock()
-	f.unplaced = append(f.unplaced, u)
+	f.unappliedResults = append(f.unappliedResults, u)
 	f.mu.Unlock()
-	f.waitsChanged()
+	f.onWaitReasonChange()
 	select {
 	case f.retryWake <- struct{}{}:
 	default:
 	}
 }
 
-func (f *Files) tryPlace(folder *carry.Folder, u unplacedResult) error {
+func (f *Files) tryApplyChanges(folder *carry.Folder, u unappliedResult) error {
 	if u.carry.Away != nil {
-		placing := f.snapshots.placeLock(u.carry.Away.Snapshot)
+		placing := f.snapshots.applyChangesLock(u.carry.Away.Snapshot)
 		placing.Lock()
 		defer placing.Unlock()
 		if err := makeSelfContained(folder, u.file); err != nil {
@@ -80,7 +80,7 @@ func (f *Files) tryPlace(folder *carry.Folder, u unplacedResult) error {
 	// The submitting machine has yet to fetch this result, unless it ran the command itself.
 	case u.carry.Away != nil && !carry.IsObserved(io.NewSectionReader(r, 0, 1)):
 		err = f.snapshots.storeResult(&u)
-		f.waitsChanged() // the snapshot store may be full now
+		f.onWaitReasonChange() // the snapshot store may be full now
 	default:
 		os.Remove(u.file)
 	}
@@ -89,12 +89,12 @@ func (f *Files) tryPlace(folder *carry.Folder, u unplacedResult) error {
 
 // retryLoop retries writing the queued file changes of commands, with exponential backoff, until ctx is done.
 func (f *Files) retryLoop(ctx context.Context) {
-	for pause := minPlaceRetryDelay; ; {
+	for pause := minApplyRetryDelay; ; {
 		f.mu.Lock()
-		waiting := len(f.unplaced)
+		waiting := len(f.unappliedResults)
 		f.mu.Unlock()
 		if waiting == 0 {
-			pause = minPlaceRetryDelay
+			pause = minApplyRetryDelay
 			select {
 			case <-f.retryWake:
 				continue
@@ -107,23 +107,23 @@ func (f *Files) retryLoop(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		if pause = min(2*pause, maxPlaceRetryDelay); f.retryUnplaced() < waiting {
-			pause = minPlaceRetryDelay
+		if pause = min(2*pause, maxApplyRetryDelay); f.retryUnapplied() < waiting {
+			pause = minApplyRetryDelay
 		}
 	}
 }
 
-// retryUnplaced tries to write all queued file changes to their jobs' directories, in order, and returns how many
+// retryUnapplied tries to write all queued file changes to their jobs' directories, in order, and returns how many
 // commands' changes remain.
-func (f *Files) retryUnplaced() int {
+func (f *Files) retryUnapplied() int {
 	f.mu.Lock()
-	all := f.unplaced
+	all := f.unappliedResults
 	f.mu.Unlock()
-	var remaining []unplacedResult
+	var remaining []unappliedResult
 	for _, u := range all {
 		folder, err := f.openFolder(u.carry, u.job.Submitted)
 		if err == nil {
-			err = f.tryPlace(folder, u)
+			err = f.tryApplyChanges(folder, u)
 			f.releaseFolder(u.carry, folder)
 		} else if errors.Is(err, errSnapshotDropped) { // another node has taken the job over
 			_ = os.Remove(u.file)
@@ -133,15 +133,15 @@ func (f *Files) retryUnplaced() int {
 			remaining = append(remaining, u)
 		} else {
 			u.job.Hold(-1)
-			f.snapshots.addUnplaced(u.carry, -1)
+			f.snapshots.addUnappliedCount(u.carry, -1)
 		}
 	}
 	f.mu.Lock()
-	f.unplaced = append(remaining, f.unplaced[len(all):]...)
-	waiting := len(f.unplaced)
+	f.unappliedResults = append(remaining, f.unappliedResults[len(all):]...)
+	waiting := len(f.unappliedResults)
 	f.mu.Unlock()
 	if len(remaining) < len(all) {
-		f.waitsChanged()
+		f.onWaitReasonChange()
 	}
 	return waiting
 }
@@ -151,7 +151,7 @@ func (f *Files) retryUnplaced() int {
 func (f *Files) Waits(j *home.Job) string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if len(f.unplaced) == 0 && f.snapshots.isEmpty() {
+	if len(f.unappliedResults) == 0 && f.snapshots.isEmpty() {
 		return ""
 	}
 	c := apiview.CarriedBy(j)
@@ -163,22 +163,22 @@ func (f *Files) Waits(j *home.Job) string {
 			return why
 		}
 	}
-	k := slices.IndexFunc(f.unplaced, func(u unplacedResult) bool { return u.carry.Root == c.Root })
+	k := slices.IndexFunc(f.unappliedResults, func(u unappliedResult) bool { return u.carry.Root == c.Root })
 	if k < 0 {
 		return ""
 	}
-	return fmt.Sprintf("the result files of earlier commands could not be written to %s yet: %v", c.Root, f.unplaced[k].lastErr)
+	return fmt.Sprintf("the result files of earlier commands could not be written to %s yet: %v", c.Root, f.unappliedResults[k].lastErr)
 }
 
-// unplacedReason explains why some results of a finished job are not in its directory yet. It returns "" if all are.
-func (f *Files) unplacedReason(j *home.Job) string {
+// unappliedReason explains why some results of a finished job are not in its directory yet. It returns "" if all are.
+func (f *Files) unappliedReason(j *home.Job) string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	k := slices.IndexFunc(f.unplaced, func(u unplacedResult) bool { return u.job.ID == j.ID })
+	k := slices.IndexFunc(f.unappliedResults, func(u unappliedResult) bool { return u.job.ID == j.ID })
 	if k < 0 {
 		return ""
 	}
-	return fmt.Sprintf("the job's result files could not be written to %s yet, and this node will keep trying: %v", f.unplaced[k].carry.Root, f.unplaced[k].lastErr)
+	return fmt.Sprintf("the job's result files could not be written to %s yet, and this node will keep trying: %v", f.unappliedResults[k].carry.Root, f.unappliedResults[k].lastErr)
 }
 
 // problem returns a message for filch doctor if the file changes of some commands could not be written yet, and ""
@@ -186,8 +186,8 @@ func (f *Files) unplacedReason(j *home.Job) string {
 func (f *Files) problem() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if len(f.unplaced) == 0 {
+	if len(f.unappliedResults) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("results: the result files of %d commands could not be written yet, for example to %s (%v): free up space or restore the directory; this node retries at least once a minute", len(f.unplaced), f.unplaced[0].carry.Root, f.unplaced[0].lastErr)
+	return fmt.Sprintf("results: the result files of %d commands could not be written yet, for example to %s (%v): free up space or restore the directory; this node retries at least once a minute", len(f.unappliedResults), f.unappliedResults[0].carry.Root, f.unappliedResults[0].lastErr)
 }

@@ -31,7 +31,7 @@ func TestResultsArePlacedWhenThereIsRoom(t *testing.T) {
 			if err := os.WriteFile(file, newResult(text, text), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			f.queueRetry(unplacedResult{file: file, job: new(home.Job), carry: &command.Carry{Root: dir}, succeeded: true, taskName: "1"}, fs.ErrNotExist)
+			f.queueRetry(unappliedResult{file: file, job: new(home.Job), carry: &command.Carry{Root: dir}, succeeded: true, taskName: "1"}, fs.ErrNotExist)
 		}
 		time.Sleep(time.Hour)
 		if p := f.problem(); !strings.Contains(p, "2 commands") || !strings.Contains(p, dir) {
@@ -40,7 +40,7 @@ func TestResultsArePlacedWhenThereIsRoom(t *testing.T) {
 		if err := os.Mkdir(dir, 0o755); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(maxPlaceRetryDelay + time.Second)
+		time.Sleep(maxApplyRetryDelay + time.Second)
 		for _, text := range []string{"one", "two"} {
 			if got, err := os.ReadFile(filepath.Join(dir, text)); string(got) != text {
 				t.Errorf("%s: %q, %v", text, got, err)

@@ -60,7 +60,7 @@ func (l *Reader) Read(ctx context.Context, j *home.Job, wanted control.Tasks, se
 		}
 		control.AtOnce(len(some), maxConcurrentRequests, func(i int) { some[i].send(ctx, l, j.ID) })
 		for _, a := range some {
-			for _, o := range a.printed {
+			for _, o := range a.outputs {
 				if k := slices.IndexFunc(a.tasks, func(t control.Task) bool { return t.Index == o.Index }); k >= 0 {
 					a.tasks[k].Attempt = o.Attempt
 					o.Task = a.tasks[k]
@@ -83,7 +83,7 @@ type holderRequest struct {
 	node    string
 	tasks   []control.Task
 	seen    control.Seen // how much of each task's output the client has already read
-	printed []control.Output
+	outputs []control.Output
 }
 
 // planRequests returns one request for each node that runs wanted tasks. It includes all running tasks in seen, and
@@ -128,7 +128,7 @@ func (l *Reader) planRequests(ctx context.Context, j *home.Job, wanted control.T
 // send performs the request, and updates a.seen and a.printed. It leaves them unchanged if the node does not answer.
 func (a *holderRequest) send(ctx context.Context, l *Reader, job core.JobID) {
 	if a.node == l.ID {
-		a.printed = l.ReadLocal(job, &a.seen).Running
+		a.outputs = l.ReadLocal(job, &a.seen).Running
 		return
 	}
 	way, err := l.Way(a.node)
@@ -142,7 +142,7 @@ func (a *holderRequest) send(ctx context.Context, l *Reader, job core.JobID) {
 	}
 	now, err := control.ParseSeen(answer.Seen)
 	if err == nil && len(now.Tasks) == len(a.seen.Tasks) && !slices.ContainsFunc(now.Tasks, func(t control.SeenTask) bool { return a.seen.Of(t.Index) == nil }) {
-		a.seen, a.printed = *now, answer.Running
+		a.seen, a.outputs = *now, answer.Running
 	}
 }
 

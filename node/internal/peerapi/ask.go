@@ -15,9 +15,9 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// probeDelay is how long a node waits for an answer before it checks whether the member's process has exited. That
+// exitProbeDelay is how long a node waits for an answer before it checks whether the member's process has exited. That
 // check detects a dead member seconds before gossip marks it as failed.
-const probeDelay = 300 * time.Millisecond
+const exitProbeDelay = 300 * time.Millisecond
 
 // Ask opens a stream of the given protocol to a member and calls talk with it. It gives up as soon as the member is
 // known to be gone. The error is a *control.Error that names the member.
@@ -40,7 +40,7 @@ func (p *Peers) requestContext(ctx context.Context, id core.PeerID) (asked conte
 		return asked, func() {}
 	}
 	go func() {
-		look := time.NewTimer(probeDelay)
+		look := time.NewTimer(exitProbeDelay)
 		defer look.Stop()
 		for {
 			select {

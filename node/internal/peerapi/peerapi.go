@@ -43,7 +43,7 @@ type Cluster interface {
 // Way returns a transport for requests to the control API of another member.
 func (p *Peers) Way(id core.PeerID) http.RoundTripper {
 	name := p.NameOf(string(id))
-	return submitterTransport{memberTransport{peers: p, to: id, Transport: &http.Transport{
+	return userHeaderTransport{memberTransport{peers: p, to: id, Transport: &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			ctx, cancel := context.WithTimeout(ctx, control.MemberDialTimeout)
 			defer cancel()
@@ -74,12 +74,12 @@ func (p *Peers) Serve(ctx context.Context, server *control.Server, guard *contro
 // apiProtocol carries the control API, with one HTTP connection per stream.
 const apiProtocol protocol.ID = "/filch/api/1"
 
-// A submitterTransport adds a header with this process's user to each request, because a job that is sent to another
+// A userHeaderTransport adds a header with this process's user to each request, because a job that is sent to another
 // node runs as that user.
-type submitterTransport struct{ http.RoundTripper }
+type userHeaderTransport struct{ http.RoundTripper }
 
 // RoundTrip implements http.RoundTripper.
-func (t submitterTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+func (t userHeaderTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	r = r.Clone(r.Context())
 	r.Header.Set(control.ForSubmitter, command.Submitter())
 	return t.RoundTripper.RoundTrip(r)

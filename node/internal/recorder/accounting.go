@@ -43,9 +43,9 @@ func (p *ledger) charge(r *history.Running, now, wall time.Duration, tasks, fail
 	r.Charged, p.coreSeconds = now, p.coreSeconds+u.Cores
 }
 
-// spanOf returns the history entry (a span) for a piece from its start until now. It omits the task index for a private
+// historyEntryOf returns the history entry (a span) for a piece from its start until now. It omits the task index for a private
 // job.
-func spanOf(r *history.Running, now, wall time.Duration) history.Span {
+func historyEntryOf(r *history.Running, now, wall time.Duration) history.Span {
 	took := now - r.Start
 	s := history.Span{Task: r.Tasks.Lo, Tasks: r.Tasks.Len(), Start: wall - took, End: wall, Held: took.Seconds() * r.Cores, State: history.Unfinished}
 	if r.Job.Runs == control.Private {
@@ -57,7 +57,7 @@ func spanOf(r *history.Running, now, wall time.Duration) history.Span {
 // recordEnd records the end of a piece. If only some tasks failed, they get a separate history entry with their share
 // of the core time.
 func (p *ledger) recordEnd(r *history.Running, e *steal.End, now, wall time.Duration) {
-	s := spanOf(r, now, wall)
+	s := historyEntryOf(r, now, wall)
 	s.Tasks, s.State = e.Piece.Len(), history.Done
 	bad := history.Span{Start: s.Start, End: s.End, State: history.Failed}
 	switch {
@@ -90,13 +90,13 @@ func exitByte(exit int32) uint8 { return uint8(min(max(exit, 0), math.MaxUint8))
 // is counted on each day that it runs, and a crash loses little. The caller must hold x.mu.
 func (x *Tally) chargeRunning() {
 	at := time.Now()
-	x.recent.Each(func(r *history.Running) { x.ledger.charge(r, at.Sub(x.epoch), sinceUnixEpoch(at), 0, 0) })
+	x.recentAttempts.Each(func(r *history.Running) { x.ledger.charge(r, at.Sub(x.epoch), sinceUnixEpoch(at), 0, 0) })
 }
 
-// runningSheet returns a history entry for each running piece. The caller must hold x.mu.
-func (x *Tally) runningSheet() *history.Sheet {
+// runningHistoryEntries returns a history entry for each running piece. The caller must hold x.mu.
+func (x *Tally) runningHistoryEntries() *history.Sheet {
 	at, all := time.Now(), new(history.Sheet)
-	x.recent.Each(func(r *history.Running) { all.Add(&r.Job, spanOf(r, at.Sub(x.epoch), sinceUnixEpoch(at))) })
+	x.recentAttempts.Each(func(r *history.Running) { all.Add(&r.Job, historyEntryOf(r, at.Sub(x.epoch), sinceUnixEpoch(at))) })
 	return all
 }
 
@@ -114,11 +114,11 @@ func (r *Recorder) Usage(first, last time.Time) (used []control.Used, incomplete
 	x.chargeRunning()
 	rows, missing := x.ledger.accounts.Between(first.Unix()/secondsPerDay, last.Unix()/secondsPerDay)
 	x.mu.Unlock()
-	incomplete = r.loadProblem
+	incomplete = r.restoreProblem
 	if missing >= 0 {
 		incomplete = cmp.Or(incomplete, "its usage record for "+time.Unix(missing*secondsPerDay, 0).UTC().Format(time.DateOnly)+" is damaged, or older than the 62 days that a node keeps")
 	}
-	return viewUses(rows), incomplete
+	return toControlUsage(rows), incomplete
 }
 
 // UsedSinceStart returns the usage on this node since its process started, by tenant and user. There are at most 257
@@ -127,10 +127,10 @@ func (x *Tally) UsedSinceStart() []control.Used {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.chargeRunning()
-	return viewUses(x.ledger.accounts.Added())
+	return toControlUsage(x.ledger.accounts.Added())
 }
 
-func viewUses(rows []history.Use) []control.Used {
+func toControlUsage(rows []history.Use) []control.Used {
 	all := slices.Grow([]control.Used{}, len(rows))
 	for _, u := range rows {
 		all = append(all, control.Used{Tenant: u.Tenant, User: u.User, CoreHours: u.Cores / 3600, GPUHours: u.GPUs / 3600, Tasks: u.Tasks, Failed: u.Failed})
@@ -146,7 +146,7 @@ func (r *Recorder) History(q control.HistoryQuery, id core.JobID) (control.Histo
 		from = q.From.Sub(fromUnixEpoch(0))
 	}
 	x.mu.Lock()
-	sheets, since := append(x.ledger.day.Sheets(from), x.runningSheet()), x.ledger.day.Since()
+	sheets, since := append(x.ledger.day.Sheets(from), x.runningHistoryEntries()), x.ledger.day.Since()
 	x.mu.Unlock()
 	found, more := history.Select(sheets, func(j *history.Job, s *history.Span) bool {
 		return s.End >= from && (q.To.IsZero() || !fromUnixEpoch(s.Start).After(q.To)) && (q.Job == "" || control.NameOrProgram(j.Name, j.Runs) == q.Job || s.Job >= 0 && j.ID == id)

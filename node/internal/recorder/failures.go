@@ -58,8 +58,8 @@ func (f *failedJobs) restore(stored []FailedJob) {
 	}
 }
 
-// A liveFailure describes a job or run with failures that the node still has in memory.
-type liveFailure struct {
+// A inMemoryFailedJob describes a job or run with failures that the node still has in memory.
+type inMemoryFailedJob struct {
 	failed   int
 	ended    bool
 	describe func(*FailedJob) *control.FailedJob
@@ -95,9 +95,9 @@ func (f *failedJobs) refresh(ctx context.Context, n *Config) []FailedJob {
 
 // collectLive returns the node's current jobs and runs that had a failure in the last day, and adds them to f. The
 // caller must hold f.mu.
-func (f *failedJobs) collectLive(ctx context.Context, n *Config) map[string]liveFailure {
-	live := make(map[string]liveFailure)
-	enter := func(key string, id core.JobID, last time.Time, is liveFailure) {
+func (f *failedJobs) collectLive(ctx context.Context, n *Config) map[string]inMemoryFailedJob {
+	live := make(map[string]inMemoryFailedJob)
+	enter := func(key string, id core.JobID, last time.Time, is inMemoryFailedJob) {
 		if time.Since(last) >= failureTTL || n.HasMoved(key) {
 			return
 		}
@@ -109,7 +109,7 @@ func (f *failedJobs) collectLive(ctx context.Context, n *Config) map[string]live
 	for _, j := range n.Table.Jobs() {
 		if failed := j.Counts().Failed; failed > 0 {
 			_, last := j.Failures()
-			enter(j.ID.String(), j.ID, last, liveFailure{failed: failed, ended: !j.Ended().IsZero(), describe: func(was *FailedJob) *control.FailedJob { return n.describeFailedJob(j, was) }})
+			enter(j.ID.String(), j.ID, last, inMemoryFailedJob{failed: failed, ended: !j.Ended().IsZero(), describe: func(was *FailedJob) *control.FailedJob { return n.describeFailedJob(j, was) }})
 		}
 	}
 	for _, k := range n.Runs.All() {
@@ -119,7 +119,7 @@ func (f *failedJobs) collectLive(ctx context.Context, n *Config) map[string]live
 			is.FailedAt = was.Last
 		}
 		if !is.FailedAt.IsZero() {
-			enter(k.ID, k.JobID, is.FailedAt, liveFailure{failed: is.Counts.Failed, ended: k.Ended != nil, describe: func(was *FailedJob) *control.FailedJob { return n.describeFailedRun(ctx, &k, was) }})
+			enter(k.ID, k.JobID, is.FailedAt, inMemoryFailedJob{failed: is.Counts.Failed, ended: k.Ended != nil, describe: func(was *FailedJob) *control.FailedJob { return n.describeFailedRun(ctx, &k, was) }})
 		}
 	}
 	return live

@@ -32,7 +32,7 @@ type gaugeMeter struct {
 	lastCoreSeconds float64                // ledger.coreSeconds when sampleCoreUse last ran
 	devices         map[pieceKey][]string  // the devices of the pieces that ran at the last measurement
 
-	announced timedReading
+	lastAnnounced timedReading
 }
 
 // A timedReading is a measurement of a node's load, with the time at which it was taken.
@@ -79,15 +79,15 @@ func (m *gaugeMeter) measure(ctx context.Context, n *Config, failed []FailedJob)
 	if !n.InMemory { // a simulated node has no machine to measure, and its clock is not real
 		m.measureMachine(n, &r)
 	}
-	n.addJobs(ctx, &r, failed)
+	n.addJobsToReading(ctx, &r, failed)
 	is := timedReading{r, time.Now()}
 	m.latest.Store(&is)
-	if n.Cluster != nil && (m.announced.at.IsZero() || gauge.Due(&m.announced.Reading, &r, is.at.Sub(m.announced.at), n.Cluster.Stats().Present)) {
+	if n.Cluster != nil && (m.lastAnnounced.at.IsZero() || gauge.Due(&m.lastAnnounced.Reading, &r, is.at.Sub(m.lastAnnounced.at), n.Cluster.Stats().Present)) {
 		if n.HideNames {
 			r = r.Nameless()
 		}
 		n.Cluster.SetGauge(r.Encode())
-		m.announced = is
+		m.lastAnnounced = is
 	}
 }
 
@@ -134,7 +134,7 @@ func (m *gaugeMeter) deviceHolders(n *Config) (all []gauge.Held) {
 	}
 	x, known, silent := n.Tally, m.devices, make(map[core.JobID]bool)
 	x.mu.Lock()
-	running := slices.DeleteFunc(x.recent.Running(), func(r history.Running) bool { return !r.Named })
+	running := slices.DeleteFunc(x.recentAttempts.Running(), func(r history.Running) bool { return !r.Named })
 	x.mu.Unlock()
 	m.devices = make(map[pieceKey][]string)
 	for _, r := range running {
@@ -158,8 +158,8 @@ func (m *gaugeMeter) deviceHolders(n *Config) (all []gauge.Held) {
 	return all
 }
 
-// addJobs adds this node's jobs and runs to r: first the newest unfinished jobs, then the most recently failed jobs.
-func (n *Config) addJobs(ctx context.Context, r *gauge.Reading, failed []FailedJob) {
+// addJobsToReading adds this node's jobs and runs to r: first the newest unfinished jobs, then the most recently failed jobs.
+func (n *Config) addJobsToReading(ctx context.Context, r *gauge.Reading, failed []FailedJob) {
 	open := make(map[uint64]func() control.Job)
 	var order []uint64
 	for _, j := range n.Table.Jobs() {

@@ -27,10 +27,10 @@ import (
 const (
 	activeInterval = 2 * time.Second  // between measurements while tasks run or anything changes
 	idleInterval   = 20 * time.Second // between measurements otherwise, since other programs also use the machine
-	// While tasks run, the history is saved every storeInterval, so a crash loses at most that much. New failures,
-	// changes of members, and the end of all work are saved sooner, but at least minStoreInterval after the last write.
-	storeInterval    = 30 * time.Second
-	minStoreInterval = 3 * time.Second
+	// While tasks run, the history is saved every saveInterval, so a crash loses at most that much. New failures,
+	// changes of members, and the end of all work are saved sooner, but at least minSaveInterval after the last write.
+	saveInterval    = 30 * time.Second
+	minSaveInterval = 3 * time.Second
 )
 
 // The history is stored in the subdirectory dirHistory of the data directory. Each of its files is called a page.
@@ -38,12 +38,12 @@ const (
 	dirHistory     = "history"
 	historyVersion = 1
 
-	pageBegun    = "begun"    // the time at which the node's history begins
-	pageRunning  = "running"  // the tasks that were running at the last write
-	pageFailures = "failures" // the jobs with recent failures; see failures.go
-	pageMembers  = "members"  // the members that the node has seen; see roster.go
-	pageHour     = "hour"     // the attempts of one hour (history.Sheet); the suffix "-N" counts hours since 1970
-	pageDay      = "day"      // the usage of one day (history.Tab); the suffix "-N" counts days since 1970
+	pageHistoryStart = "begun"    // the time at which the node's history begins
+	pageRunning      = "running"  // the tasks that were running at the last write
+	pageFailures     = "failures" // the jobs with recent failures; see failures.go
+	pageMembers      = "members"  // the members that the node has seen; see roster.go
+	pageHour         = "hour"     // the attempts of one hour (history.Sheet); the suffix "-N" counts hours since 1970
+	pageDay          = "day"      // the usage of one day (history.Tab); the suffix "-N" counts days since 1970
 )
 
 // A Recorder measures a node's load, and stores its history, failed jobs and known members.
@@ -55,14 +55,14 @@ type Recorder struct {
 	meter  gaugeMeter
 
 	// These fields are set before Run is called.
-	node         *Config
-	historyStart time.Time
-	loadProblem  string       // why the stored history cannot be used; "" if it can
-	shelf        *shelf.Shelf // writes the history's files; nil if nothing is stored
+	node           *Config
+	historyStart   time.Time
+	restoreProblem string       // why the stored history cannot be used; "" if it can
+	historyFiles   *shelf.Shelf // writes the history's files; nil if nothing is stored
 
 	// Only Run uses these fields, and Close after Run has returned.
 	pendingPages   map[string]any // the history files to write, by name; a nil value deletes the file
-	lastStored     time.Time
+	lastSavedAt    time.Time
 	hasRunningPage bool // whether the stored list of running tasks (pageRunning) has any entries
 }
 
@@ -127,7 +127,7 @@ func (r *Recorder) Restore() {
 	s := shelf.At(filepath.Join(n.Dir, dirHistory), historyVersion)
 	pages, err := s.Read()
 	if err != nil {
-		r.loadProblem = "the node cannot store its history: " + err.Error()
+		r.restoreProblem = "the node cannot store its history: " + err.Error()
 		n.Problems.Note(dirHistory, "cannot be saved: "+err.Error())
 		return
 	}
@@ -140,11 +140,11 @@ func (r *Recorder) Restore() {
 			}
 		}
 	}
-	if r.shelf, r.hasRunningPage = s, len(running.Spans) > 0; r.hasRunningPage {
+	if r.historyFiles, r.hasRunningPage = s, len(running.Spans) > 0; r.hasRunningPage {
 		p.day.AddLost(&running)
 	}
 	if r.historyStart.Equal(started) { // no start time was stored
-		r.pendingPages[pageBegun] = r.historyStart
+		r.pendingPages[pageHistoryStart] = r.historyStart
 	}
 }
 
@@ -152,7 +152,7 @@ func (r *Recorder) restorePage(p *ledger, page shelf.Page, running *history.Shee
 	kind, suffix, _ := strings.Cut(page.Name, "-")
 	number, _ := strconv.ParseInt(suffix, 10, 32)
 	switch kind {
-	case pageBegun:
+	case pageHistoryStart:
 		r.historyStart, err = shelf.Decode(page, r.historyStart)
 	case pageRunning:
 		*running, err = shelf.Decode(page, history.Sheet{})
@@ -187,7 +187,7 @@ func (r *Recorder) Run(ctx context.Context) error {
 		idle := !r.signal.Clear() && n.Tally.BusyCores() == 0
 		r.meter.measure(ctx, n, r.failed.refresh(ctx, n))
 		wake, period := (<-chan struct{})(nil), activeInterval
-		if r.storeIfDue(idle) && idle {
+		if r.saveIfDue(idle) && idle {
 			wake, period = r.signal.Wake, idleInterval
 		}
 		for due := false; !due; wake, period = nil, activeInterval {
@@ -204,14 +204,14 @@ func (r *Recorder) Run(ctx context.Context) error {
 	}
 }
 
-// storeIfDue writes the history files that are due. If the node is idle, all changes are due. It returns false if the
+// saveIfDue writes the history files that are due. If the node is idle, all changes are due. It returns false if the
 // last write was too recent, so that the caller has to try again soon.
-func (r *Recorder) storeIfDue(idle bool) bool {
-	ago := time.Since(r.lastStored)
-	if r.shelf == nil || ago < minStoreInterval {
-		return r.shelf == nil
+func (r *Recorder) saveIfDue(idle bool) bool {
+	ago := time.Since(r.lastSavedAt)
+	if r.historyFiles == nil || ago < minSaveInterval {
+		return r.historyFiles == nil
 	}
-	r.writeChanges(idle || ago >= storeInterval)
+	r.writeChanges(idle || ago >= saveInterval)
 	return true
 }
 
@@ -229,7 +229,7 @@ func (r *Recorder) writeChanges(all bool) {
 	}
 	x := r.node.Tally
 	x.mu.Lock()
-	hours, days, running := x.ledger.day.Changes(), x.ledger.accounts.Changes(), x.runningSheet()
+	hours, days, running := x.ledger.day.Changes(), x.ledger.accounts.Changes(), x.runningHistoryEntries()
 	x.mu.Unlock()
 	addPages(r.pendingPages, pageHour, hours)
 	addPages(r.pendingPages, pageDay, days)
@@ -243,13 +243,13 @@ func (r *Recorder) writeChanges(all bool) {
 	}
 	var failure error
 	for name, page := range r.pendingPages {
-		if err := r.shelf.Write(name, page); err != nil {
+		if err := r.historyFiles.Write(name, page); err != nil {
 			failure = err
 		} else {
 			delete(r.pendingPages, name)
 		}
 	}
-	if r.lastStored = time.Now(); failure == nil {
+	if r.lastSavedAt = time.Now(); failure == nil {
 		r.node.Problems.Solve(dirHistory)
 	} else {
 		r.node.Problems.Note(dirHistory, fmt.Sprintf("cannot save the latest entries, so they would be lost on restart: %v", failure))
@@ -267,7 +267,7 @@ func addPages[T any](to map[string]any, kind string, pages map[int64]*T) {
 
 // Close saves the remaining changes. Call it after Run has returned and the scheduler has stopped.
 func (r *Recorder) Close() {
-	if r.shelf == nil {
+	if r.historyFiles == nil {
 		return
 	}
 	ended, cancel := context.WithCancel(context.Background())

@@ -34,16 +34,16 @@ type Tally struct {
 	OwnJob        func(core.JobID) *home.Job // returns a job of this node, or nil; set before the first Start
 	epoch         time.Time                  // the instant from which the times in recent are measured
 
-	mu            sync.Mutex
-	nextStart     chan struct{}       // closed when the node next becomes busy; nil if nothing waits; guarded by mu
-	recent        history.Log         // the running and recently ended attempts; guarded by mu
-	ledger        ledger              // the history and the usage by tenant; guarded by mu
-	runningByKind map[task.Kind]int64 // the number of running tasks; guarded by mu
-	endCounts     map[EndKey]uint64   // the number of ended tasks by kind and state; guarded by mu
-	// stolen has the totals of the tasks that this node ran for other nodes, in at most maxSources entries plus
+	mu             sync.Mutex
+	becameBusy     chan struct{}       // closed when the node next becomes busy; nil if nothing waits; guarded by mu
+	recentAttempts history.Log         // the running and recently ended attempts; guarded by mu
+	ledger         ledger              // the history and the usage by tenant; guarded by mu
+	runningByKind  map[task.Kind]int64 // the number of running tasks; guarded by mu
+	endCounts      map[EndKey]uint64   // the number of ended tasks by kind and state; guarded by mu
+	// stolenBySource has the totals of the tasks that this node ran for other nodes, in at most maxStealSources entries plus
 	// overflowSource. It is guarded by mu.
-	stolen    map[Source]*Stolen
-	stolenSeq uint64 // counts the updates of stolen; guarded by mu
+	stolenBySource map[Source]*Stolen
+	stolenSeq      uint64 // counts the updates of stolen; guarded by mu
 }
 
 // An EndKey groups the tasks that ended on this node by their kind and final state, whichever node is their home.
@@ -66,9 +66,9 @@ type Stolen struct {
 	Direct        bool       // the grantor was the home itself, or the node of the run that is the home
 }
 
-// maxSources limits how many pairs of home node and grantor have their stolen tasks counted separately. A limit is
+// maxStealSources limits how many pairs of home node and grantor have their stolen tasks counted separately. A limit is
 // needed because each filch run can be a home of its own. The least recently used pairs are merged into overflowSource.
-const maxSources = 256
+const maxStealSources = 256
 
 var overflowSource = Source{}
 
@@ -79,7 +79,7 @@ var _ steal.Executor = (*Tally)(nil)
 func NewTally(self core.PeerID, to steal.Executor, stir func()) *Tally {
 	return &Tally{
 		Executor: to, self: self, onChange: stir, NodeCores: func() int { return 1 }, Runs: new(runlist.List), OwnJob: func(core.JobID) *home.Job { return nil }, epoch: time.Now(),
-		runningByKind: make(map[task.Kind]int64), endCounts: make(map[EndKey]uint64), stolen: make(map[Source]*Stolen),
+		runningByKind: make(map[task.Kind]int64), endCounts: make(map[EndKey]uint64), stolenBySource: make(map[Source]*Stolen),
 	}
 }
 
@@ -88,10 +88,10 @@ func NewTally(self core.PeerID, to steal.Executor, stir func()) *Tally {
 func (x *Tally) NextStart() <-chan struct{} {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if x.nextStart == nil {
-		x.nextStart = make(chan struct{})
+	if x.becameBusy == nil {
+		x.becameBusy = make(chan struct{})
 	}
-	return x.nextStart
+	return x.becameBusy
 }
 
 // Start implements steal.Executor.
@@ -102,9 +102,9 @@ func (x *Tally) Start(r steal.Run, end func(steal.End)) {
 		x.functionCores.Add(cores)
 	}
 	x.mu.Lock()
-	if first && x.nextStart != nil {
-		close(x.nextStart)
-		x.nextStart = nil
+	if first && x.becameBusy != nil {
+		close(x.becameBusy)
+		x.becameBusy = nil
 	}
 	x.runningByKind[kind] += n
 	running := x.recordStart(&r)
@@ -139,7 +139,7 @@ func (x *Tally) countEnd(r *steal.Run, e *steal.End, running *history.Running) {
 	x.endCounts[EndKey{kind, task.Failed}] += failed
 	x.endCounts[EndKey{kind, task.Done}] += n - failed
 	if home := e.Piece.Job.Home; home != x.self {
-		t := x.touchSource(Source{home, r.From})
+		t := x.touchStolenTotals(Source{home, r.From})
 		t.Tasks += n
 		t.Failed += failed
 		t.Ran += e.Ran
@@ -163,16 +163,16 @@ func jobName(r *steal.Run) string {
 	return h.Job
 }
 
-// touchSource returns the totals of the tasks stolen from one home node and grantor, creating them if necessary, and
+// touchStolenTotals returns the totals of the tasks stolen from one home node and grantor, creating them if necessary, and
 // marks them as recently used. The caller must hold x.mu.
-func (x *Tally) touchSource(k Source) *Stolen {
-	t := x.stolen[k]
+func (x *Tally) touchStolenTotals(k Source) *Stolen {
+	t := x.stolenBySource[k]
 	if t == nil {
-		if len(x.stolen) >= maxSources {
+		if len(x.stolenBySource) >= maxStealSources {
 			x.evictOldestSource()
 		}
 		t = new(Stolen)
-		x.stolen[k] = t
+		x.stolenBySource[k] = t
 	}
 	x.stolenSeq++
 	t.lastSeq = x.stolenSeq
@@ -183,20 +183,20 @@ func (x *Tally) touchSource(k Source) *Stolen {
 // hold x.mu.
 func (x *Tally) evictOldestSource() {
 	oldest := overflowSource
-	for k, t := range x.stolen {
-		if k != overflowSource && (oldest == overflowSource || t.lastSeq < x.stolen[oldest].lastSeq) {
+	for k, t := range x.stolenBySource {
+		if k != overflowSource && (oldest == overflowSource || t.lastSeq < x.stolenBySource[oldest].lastSeq) {
 			oldest = k
 		}
 	}
-	sum, t := x.stolen[overflowSource], x.stolen[oldest]
+	sum, t := x.stolenBySource[overflowSource], x.stolenBySource[oldest]
 	if sum == nil {
 		sum = new(Stolen)
-		x.stolen[overflowSource] = sum
+		x.stolenBySource[overflowSource] = sum
 	}
 	sum.Tasks += t.Tasks
 	sum.Failed += t.Failed
 	sum.Ran += t.Ran
-	delete(x.stolen, oldest)
+	delete(x.stolenBySource, oldest)
 }
 
 // BusyCores returns the number of cores that running tasks use, rounded up.
@@ -206,8 +206,8 @@ func (x *Tally) BusyCores() int { return task.Amount(x.busyCores.Load()).Ceil() 
 func (x *Tally) Stolen() map[Source]Stolen {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	all := make(map[Source]Stolen, len(x.stolen))
-	for k, t := range x.stolen {
+	all := make(map[Source]Stolen, len(x.stolenBySource))
+	for k, t := range x.stolenBySource {
 		all[k] = *t
 	}
 	return all
@@ -233,14 +233,14 @@ func (x *Tally) Counts() (running map[task.Kind]int64, ended map[EndKey]uint64) 
 // FunctionCores returns the number of cores that running Go functions use, rounded up.
 func (x *Tally) FunctionCores() int { return task.Amount(x.functionCores.Load()).Ceil() }
 
-// maxAttempts is how many finished attempts Recent returns. In an API answer they take about 8 KiB.
-const maxAttempts = 256
+// maxRecentAttempts is how many finished attempts Recent returns. In an API answer they take about 8 KiB.
+const maxRecentAttempts = 256
 
 // recordStart adds a starting piece to the recent history. The caller must hold x.mu.
 func (x *Tally) recordStart(r *steal.Run) *history.Running {
 	runs := strings.TrimPrefix(r.Terms.Name, "exec ") // a run adds this prefix to the name in its terms
 	about := func() history.Job { return x.describeJob(r, runs) }
-	running := x.recent.Begin(time.Since(x.epoch), r.Piece.Job, about, r.Piece.Span, r.Terms.Needs.CoresOrOne().Ceil(), x.NodeCores())
+	running := x.recentAttempts.Begin(time.Since(x.epoch), r.Piece.Job, about, r.Piece.Span, r.Terms.Needs.CoresOrOne().Ceil(), x.NodeCores())
 	needs := &r.Terms.Needs
 	running.Cores, running.GPUs, running.Named = float64(needs.CoresOrOne())/float64(task.One), float64(needs.Of(task.GPU).Ceil()), len(needs.Named) > 0
 	if r.Terms.Kind == task.KindProc && runs != control.Private {
@@ -278,7 +278,7 @@ func (x *Tally) recordEnd(running *history.Running, e *steal.End) {
 	}
 	at := time.Now()
 	x.ledger.recordEnd(running, e, at.Sub(x.epoch), sinceUnixEpoch(at))
-	x.recent.End(running, at.Sub(x.epoch), e.Piece.Span, state, exit)
+	x.recentAttempts.End(running, at.Sub(x.epoch), e.Piece.Span, state, exit)
 }
 
 // Recent returns the running pieces, oldest first, and the recently ended attempts. now is the current time on the
@@ -286,9 +286,9 @@ func (x *Tally) recordEnd(running *history.Running, e *steal.End) {
 func (x *Tally) Recent() (now time.Duration, running []history.Running, ended []history.Attempt) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	now, running = time.Since(x.epoch), x.recent.Running()
+	now, running = time.Since(x.epoch), x.recentAttempts.Running()
 	slices.SortFunc(running, func(a, b history.Running) int {
 		return cmp.Or(cmp.Compare(a.Start, b.Start), slices.CompareFunc(a.Rows, b.Rows, func(a, b history.Rows) int { return a.First - b.First }))
 	})
-	return now, running, x.recent.Lately(now, maxAttempts)
+	return now, running, x.recentAttempts.Lately(now, maxRecentAttempts)
 }

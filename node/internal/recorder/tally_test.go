@@ -20,13 +20,13 @@ func TestHomesTakenAreBounded(t *testing.T) {
 			Piece: core.Piece{Job: core.JobID{Home: home, Seq: 1}, Span: core.Span{Lo: 0, Hi: 1}}, State: task.Done, Ran: time.Second,
 		}}, x.recordStart(r))
 	}
-	const runs = 5 * maxSources
+	const runs = 5 * maxStealSources
 	for k := range runs {
 		end("always")
 		end(core.PeerID(fmt.Sprint("run-", k)))
 	}
 	all := x.Stolen()
-	if len(all) > maxSources+1 {
+	if len(all) > maxStealSources+1 {
 		t.Errorf("%d homes are told apart", len(all))
 	}
 	tasks, ran := uint64(0), time.Duration(0)

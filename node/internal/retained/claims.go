@@ -85,8 +85,8 @@ const (
 	maxConcurrentTakeovers = 8
 )
 
-// takeOver copies the wanted results among keys to this node, and returns which of them it has copied.
-func (s *claimTable) takeOver(ctx context.Context, keys []Key, limit int64) []bool {
+// copyWantedResults copies the wanted results among keys to this node, and returns which of them it has copied.
+func (s *claimTable) copyWantedResults(ctx context.Context, keys []Key, limit int64) []bool {
 	var size int64
 	for _, key := range keys {
 		if c := s.findWanted(key); c != nil {

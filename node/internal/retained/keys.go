@@ -116,7 +116,7 @@ func (x Exchange) serveKeys(ctx context.Context, _ core.PeerID, raw steal.Stream
 	case askHas:
 		yes = func(i int) bool { return x.store.has(keys[i]) }
 	case askTakeOver:
-		taken := x.claims.takeOver(ctx, keys, x.Host.Limit())
+		taken := x.claims.copyWantedResults(ctx, keys, x.Host.Limit())
 		yes = func(i int) bool { return taken[i] }
 	default:
 		return errMalformedQuestion

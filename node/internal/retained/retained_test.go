@@ -22,12 +22,12 @@ func TestResultsThatStayAreForgotten(t *testing.T) {
 	if put(4, 101, "a") || put(4, 30, "a") || len(s.byKey) != 3 {
 		t.Error("the store exceeds its limit")
 	}
-	s.take(Key{1})
-	if !put(4, 30, "a") || s.take(Key{1}) != nil {
+	s.getAndMarkUsed(Key{1})
+	if !put(4, 30, "a") || s.getAndMarkUsed(Key{1}) != nil {
 		t.Error("a used result was not evicted")
 	}
 	present := func(home string) bool { return home != "gone" }
-	s.take(Key{2})
+	s.getAndMarkUsed(Key{2})
 	for _, c := range []struct {
 		after time.Duration
 		left  int
@@ -43,7 +43,7 @@ func TestASilentHomeLosesItsResults(t *testing.T) {
 	var s resultStore
 	for k := range byte(2) {
 		s.put(Key{k}, Result{Size: 1, Claimed: true}, 100)
-		s.take(Key{k})
+		s.getAndMarkUsed(Key{k})
 	}
 	present, soon := func(string) bool { return true }, time.Now().Add(2*usedResultTTL)
 	if due := s.dropExpired(soon, present); len(due[""]) != 2 {
@@ -69,7 +69,7 @@ func TestAHomeTakesOverNoMoreThanItsLimit(t *testing.T) {
 	for k := range wanted {
 		x.Claim(Receipt{Key{byte(k)}, Digest{Size: 60}}, wantedIf{&wanted[k]})
 	}
-	take := func(k byte) bool { return x.claims.takeOver(t.Context(), []Key{{k}}, 100)[0] }
+	take := func(k byte) bool { return x.claims.copyWantedResults(t.Context(), []Key{{k}}, 100)[0] }
 	if got := []bool{take(0), take(0), take(1), take(2)}; !slices.Equal(got, []bool{true, true, false, false}) {
 		t.Errorf("taken over: %v", got)
 	}

@@ -15,8 +15,8 @@ const (
 	// call that used it may be retried meanwhile. It is also the time after which a home node is first asked whether it
 	// still wants a result.
 	usedResultTTL = 10 * time.Second
-	// confirmInterval is how often a home node is asked again whether it still wants a result.
-	confirmInterval = time.Minute
+	// askStillWantedInterval is how often a home node is asked again whether it still wants a result.
+	askStillWantedInterval = time.Minute
 )
 
 // A Result is the result of a call, as the node that computed it stores it. It must not be changed after Put.
@@ -40,12 +40,12 @@ type storedResult struct {
 
 // A resultStore holds the results that this node keeps for other nodes.
 type resultStore struct {
-	mu          sync.Mutex // guards the fields below and those of the entries, except for Result and key
-	byKey       map[Key]*storedResult
-	evictable   list.List // of *storedResult: the results that may be evicted, least recently used first
-	totalBytes  int64
-	unusedBytes int64 // bytes of the results that are not in evictable
-	closed      bool
+	mu             sync.Mutex // guards the fields below and those of the entries, except for Result and key
+	byKey          map[Key]*storedResult
+	evictable      list.List // of *storedResult: the results that may be evicted, least recently used first
+	totalBytes     int64
+	neverUsedBytes int64 // bytes of the results that are not in evictable
+	closed         bool
 }
 
 // Put stores a result. It returns false if the node is shutting down or has no room, in which case the caller must send
@@ -53,7 +53,7 @@ type resultStore struct {
 func (x Exchange) Put(key Key, r Result) bool { return x.store.put(key, r, x.Host.Limit()) }
 
 // Take returns a stored result for use by a call, or nil. From then on the result may be evicted.
-func (x Exchange) Take(key Key) *Result { return x.store.take(key) }
+func (x Exchange) Take(key Key) *Result { return x.store.getAndMarkUsed(key) }
 
 // Drop deletes a stored result, if it exists.
 func (x Exchange) Drop(key Key) {
@@ -66,7 +66,7 @@ func (s *resultStore) put(key Key, r Result, limit int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.dropLocked(key) // if the home node runs an earlier release, all attempts at a call share their key
-	if s.closed || s.unusedBytes+r.Size > limit {
+	if s.closed || s.neverUsedBytes+r.Size > limit {
 		return false
 	}
 	for s.totalBytes+r.Size > limit {
@@ -78,7 +78,7 @@ func (s *resultStore) put(key Key, r Result, limit int64) bool {
 	now := time.Now()
 	s.byKey[key] = &storedResult{Result: r, key: key, lastUsed: now, nextConfirmAt: now.Add(usedResultTTL)}
 	s.totalBytes += r.Size
-	s.unusedBytes += r.Size
+	s.neverUsedBytes += r.Size
 	return true
 }
 
@@ -93,11 +93,11 @@ func (s *resultStore) dropLocked(key Key) {
 	if e.evictableElem != nil {
 		s.evictable.Remove(e.evictableElem)
 	} else {
-		s.unusedBytes -= e.Size
+		s.neverUsedBytes -= e.Size
 	}
 }
 
-func (s *resultStore) take(key Key) *Result {
+func (s *resultStore) getAndMarkUsed(key Key) *Result {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e := s.byKey[key]
@@ -107,7 +107,7 @@ func (s *resultStore) take(key Key) *Result {
 	e.lastUsed = time.Now()
 	if e.evictableElem == nil {
 		e.evictableElem = s.evictable.PushBack(e)
-		s.unusedBytes -= e.Size
+		s.neverUsedBytes -= e.Size
 	}
 	s.evictable.MoveToBack(e.evictableElem)
 	return &e.Result
@@ -130,7 +130,7 @@ func (s *resultStore) dropExpired(now time.Time, present func(home string) bool)
 		case idle > resultTTL, !e.Claimed && e.evictableElem != nil && idle > usedResultTTL, !present(e.Home):
 			s.dropLocked(key)
 		case e.Claimed && !now.Before(e.nextConfirmAt):
-			e.nextConfirmAt = now.Add(confirmInterval)
+			e.nextConfirmAt = now.Add(askStillWantedInterval)
 			due[e.Home] = append(due[e.Home], key)
 		}
 	}

@@ -20,26 +20,26 @@ const maxConcurrentExchanges = 32
 func (r *Rotator) Rotate(to control.Rotation) error {
 	statement, err := identity.ParseRotation(to.Rotation)
 	if err != nil {
-		return refused(err, "use \"filch secret rotate\" to change the cluster's secret")
+		return refusedError(err, "use \"filch secret rotate\" to change the cluster's secret")
 	}
 	if slices.Contains(statement.Expelled(), r.node.Self) {
-		return refused(errors.New("a node cannot expel itself from the cluster"), "run the command on another node")
+		return refusedError(errors.New("a node cannot expel itself from the cluster"), "run the command on another node")
 	}
 	secret, err := identity.ParseSecret(to.Secret)
 	if err != nil {
-		return refused(err, "use \"filch secret rotate\" to change the cluster's secret")
+		return refusedError(err, "use \"filch secret rotate\" to change the cluster's secret")
 	}
 	_, err = r.updateKeyring(false, func(k *identity.Keyring) (*identity.Keyring, error) { return k.Adopt(statement, secret) })
 	switch {
 	case errors.Is(err, identity.ErrOperator):
-		return refused(err, "use the operator key that was created when the cluster's secret was first rotated")
+		return refusedError(err, "use the operator key that was created when the cluster's secret was first rotated")
 	case errors.Is(err, identity.ErrStale), errors.Is(err, identity.ErrOtherCluster), errors.Is(err, identity.ErrRotation):
-		return refused(err, "try again")
+		return refusedError(err, "try again")
 	}
 	return err
 }
 
-func refused(err error, hint string) error {
+func refusedError(err error, hint string) error {
 	return apierr.Refused(err.Error(), hint)
 }
 

@@ -22,11 +22,11 @@ import (
 const secretProtocol protocol.ID = "/filch/secret/1"
 
 const (
-	maxLetterBytes  = 48 << 20 // allows for a keyring that is encoded in base64
-	exchangeTimeout = 10 * time.Second
+	maxSecretMessageBytes = 48 << 20 // allows for a keyring that is encoded in base64
+	exchangeTimeout       = 10 * time.Second
 	// These delays bound the backoff between exchanges that undecryptable messages trigger. The delay doubles while the
 	// exchanges find no difference, because nodes outside the cluster can send such messages too.
-	minUndecryptableDelay, maxUndecryptableDelay = time.Second, 2 * time.Minute
+	minExchangeBackoff, maxExchangeBackoff = time.Second, 2 * time.Minute
 	// maxUpToDateStreak is how many members in a row must already have the secret before a node stops spreading it.
 	// This misses a member with a probability of about one in a thousand. That member then receives messages that it
 	// cannot decrypt, and asks for the secret.
@@ -66,16 +66,16 @@ type Rotator struct {
 	mu       sync.Mutex
 	turnover identity.Turnover // the keyring, and the schedule for switching to a new secret; guarded by mu
 
-	keysChanged   chan struct{} // wakes Run when the keys may have changed
-	newSecret     chan struct{} // wakes Distribute when members may lack the current secret
-	undecryptable chan peer.ID  // senders of messages that could not be decrypted; "" if unknown
+	keysChanged          chan struct{} // wakes Run when the keys may have changed
+	spreadWake           chan struct{} // wakes Distribute when members may lack the current secret
+	undecryptableSenders chan peer.ID  // senders of messages that could not be decrypted; "" if unknown
 }
 
 // New returns a Rotator. The caller calls SetCluster before the cluster or the Rotator runs.
 func New(c Config) *Rotator {
 	return &Rotator{
 		node: c, turnover: identity.NewTurnover(c.Keyring, time.Now()),
-		keysChanged: make(chan struct{}, 1), newSecret: make(chan struct{}, 1), undecryptable: make(chan peer.ID, 1),
+		keysChanged: make(chan struct{}, 1), spreadWake: make(chan struct{}, 1), undecryptableSenders: make(chan peer.ID, 1),
 	}
 }
 
@@ -94,7 +94,7 @@ func (r *Rotator) Keyring() *identity.Keyring {
 // not block.
 func (r *Rotator) Doubt(from peer.ID) {
 	select {
-	case r.undecryptable <- from:
+	case r.undecryptableSenders <- from:
 	default:
 	}
 }
@@ -152,7 +152,7 @@ func (r *Rotator) updateKeyring(settled bool, change func(*identity.Keyring) (*i
 	another := ring.Cluster() != before.Cluster()
 	if another {
 		r.node.Log.Info("the cluster has a new secret", "cluster", ring.Cluster().ID())
-		wake(r.newSecret)
+		wake(r.spreadWake)
 	}
 	wake(r.keysChanged)
 	_, err = r.applyKeys()
@@ -169,20 +169,20 @@ func wake(c chan struct{}) {
 // Distribute spreads each new secret to other members, and asks for a missed secret when messages cannot be decrypted.
 // It runs until ctx is done.
 func (r *Rotator) Distribute(ctx context.Context) error {
-	pause := minUndecryptableDelay
+	pause := minExchangeBackoff
 	for {
 		select {
-		case <-r.newSecret:
+		case <-r.spreadWake:
 			r.spreadSecret(ctx)
-		case from := <-r.undecryptable:
-			if pause = min(2*pause, maxUndecryptableDelay); r.exchangeWithSender(ctx, from) {
-				pause = minUndecryptableDelay
+		case from := <-r.undecryptableSenders:
+			if pause = min(2*pause, maxExchangeBackoff); r.exchangeWithSender(ctx, from) {
+				pause = minExchangeBackoff
 			}
 			select {
 			case <-time.After(pause):
-			case <-r.newSecret:
-				wake(r.newSecret)
-				pause = minUndecryptableDelay
+			case <-r.spreadWake:
+				wake(r.spreadWake)
+				pause = minExchangeBackoff
 			case <-ctx.Done():
 			}
 		case <-ctx.Done():
@@ -262,7 +262,7 @@ func (r *Rotator) exchange(ctx context.Context, id peer.ID) (differed bool, err 
 	if err != nil {
 		return false, err
 	}
-	if _, err := r.receive(id, got); err != nil {
+	if _, err := r.mergeReceivedSecrets(id, got); err != nil {
 		return false, err
 	}
 	reply := r.reply(id, got)
@@ -300,7 +300,7 @@ func (r *Rotator) answerExchange(s gossip.Stream) error {
 	if err != nil {
 		return err
 	}
-	if _, err := r.receive(s.Peer(), last); err != nil {
+	if _, err := r.mergeReceivedSecrets(s.Peer(), last); err != nil {
 		return err
 	}
 	_, err = s.Write([]byte{1})
@@ -316,16 +316,16 @@ func (r *Rotator) reply(to peer.ID, got identity.Letter) identity.Letter {
 	return l
 }
 
-// receive merges the secrets in a member's message into the keyring, and reports whether the current secret has
+// mergeReceivedSecrets merges the secrets in a member's message into the keyring, and reports whether the current secret has
 // changed.
-func (r *Rotator) receive(from peer.ID, got identity.Letter) (bool, error) {
+func (r *Rotator) mergeReceivedSecrets(from peer.ID, got identity.Letter) (bool, error) {
 	return r.updateKeyring(got.Settled, func(k *identity.Keyring) (*identity.Keyring, error) { return k.Receive(from, got, time.Now()) })
 }
 
 func writeLetter(w io.Writer, l identity.Letter) error { return steal.WriteFrame(w, l.Marshal()) }
 
 func readLetter(r io.Reader) (l identity.Letter, err error) {
-	b, err := steal.ReadFrame(r, maxLetterBytes)
+	b, err := steal.ReadFrame(r, maxSecretMessageBytes)
 	if err != nil {
 		return l, err
 	}

@@ -15,10 +15,10 @@ import (
 
 // A List holds the runs that have their home on this node, or had it recently. It is safe for concurrent use.
 type List struct {
-	mu              sync.Mutex
-	byID            map[core.PeerID]*Run
-	order           []*Run // oldest first
-	endedWithEvents int    // how many ended runs still have their Stream, and so their events for filch explain
+	mu                 sync.Mutex
+	byID               map[core.PeerID]*Run
+	order              []*Run // oldest first
+	numEndedWithEvents int    // how many ended runs still have their Stream, and so their events for filch explain
 }
 
 // A Run is a node's record of one "filch run" process.
@@ -89,8 +89,8 @@ func (r *List) End(id core.PeerID, at time.Time) {
 		return
 	}
 	k.Ended = &at
-	r.endedWithEvents++
-	for i := 0; r.endedWithEvents > maxEndedWithEvents && i < len(r.order); i++ {
+	r.numEndedWithEvents++
+	for i := 0; r.numEndedWithEvents > maxEndedWithEvents && i < len(r.order); i++ {
 		if o := r.order[i]; o != k && o.Ended != nil {
 			r.forgetEvents(o)
 		}
@@ -103,7 +103,7 @@ func (r *List) forgetEvents(k *Run) {
 		k.finalOutcomes = k.Outcomes()
 		k.Stream.Forget()
 		k.Stream = nil
-		r.endedWithEvents--
+		r.numEndedWithEvents--
 	}
 }
 

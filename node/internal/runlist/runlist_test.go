@@ -47,8 +47,8 @@ func TestRunsAreBounded(t *testing.T) {
 		}
 	}
 	newest := r.byID[runID(3*maxRuns-1)]
-	if len(all) != maxRuns || len(r.byID) != maxRuns || left != maxEndedWithEvents || r.endedWithEvents != left || all[0].Name != "lives" || newest.Stream == nil {
-		t.Errorf("%d runs, %d of them with a story; told %d", len(all), left, r.endedWithEvents)
+	if len(all) != maxRuns || len(r.byID) != maxRuns || left != maxEndedWithEvents || r.numEndedWithEvents != left || all[0].Name != "lives" || newest.Stream == nil {
+		t.Errorf("%d runs, %d of them with a story; told %d", len(all), left, r.numEndedWithEvents)
 	}
 	jobs = slices.DeleteFunc(jobs, func(id core.JobID) bool { return table.StreamOf(id) == nil })
 	if len(jobs) != maxEndedWithEvents+1 {

@@ -35,37 +35,37 @@ import (
 const filesProtocol protocol.ID = "/filch/files/1"
 
 const (
-	// handoverTimeout is how long a peer's request for a run's files waits for that run to open a connection to serve
+	// runConnectTimeout is how long a peer's request for a run's files waits for that run to open a connection to serve
 	// it.
-	handoverTimeout = 5 * time.Second
+	runConnectTimeout = 5 * time.Second
 	// keyReadTimeout is how long a peer or run may take to send the key that identifies a job's directory.
 	keyReadTimeout = 5 * time.Second
 )
 
-// A handoverTable matches peers' streams that request files with the connections from the runs that serve those files,
+// A rendezvousTable matches peers' streams that request files with the connections from the runs that serve those files,
 // by the key of the directory.
-type handoverTable struct {
+type rendezvousTable struct {
 	mu    sync.Mutex
-	byKey map[carry.Key]*handover
+	byKey map[carry.Key]*streamRendezvous
 
 	traffic byteCounters
 }
 
-type handover struct {
+type streamRendezvous struct {
 	streams chan io.ReadWriteCloser
-	refs    int // the goroutines that are using this entry; guarded by handoverTable.mu
+	refs    int // the goroutines that are using this entry; guarded by rendezvousTable.mu
 }
 
 // acquire returns the entry at which a peer's stream and a run's connection for one directory meet, and creates it if
 // necessary. The caller must call leave when it is done.
-func (h *handoverTable) acquire(key carry.Key) (x *handover, leave func()) {
+func (h *rendezvousTable) acquire(key carry.Key) (x *streamRendezvous, leave func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.byKey == nil {
-		h.byKey = make(map[carry.Key]*handover)
+		h.byKey = make(map[carry.Key]*streamRendezvous)
 	}
 	if x = h.byKey[key]; x == nil {
-		x = &handover{streams: make(chan io.ReadWriteCloser)}
+		x = &streamRendezvous{streams: make(chan io.ReadWriteCloser)}
 		h.byKey[key] = x
 	}
 	x.refs++
@@ -89,7 +89,7 @@ func (t *Transfers) HandOver(ctx context.Context, conn net.Conn) error {
 		return err
 	}
 	_ = conn.SetReadDeadline(time.Time{})
-	at, leave := t.handovers.acquire(key)
+	at, leave := t.rendezvous.acquire(key)
 	gone := make(chan error, 1)
 	go func() { // the run only answers requests, so this read detects a disconnect
 		_, err := conn.Read(make([]byte, 1))
@@ -149,9 +149,9 @@ func (t *Transfers) Serve(ctx context.Context) error {
 			files.Close()
 			return
 		}
-		at, leave := t.handovers.acquire(key)
+		at, leave := t.rendezvous.acquire(key)
 		defer leave()
-		late := time.NewTimer(handoverTimeout)
+		late := time.NewTimer(runConnectTimeout)
 		defer late.Stop()
 		select {
 		case at.streams <- files:
@@ -179,7 +179,7 @@ type byteCounters struct{ in, out atomic.Uint64 }
 // meteredStream wraps a stream on which a peer requests files, so that the sending speed is reported to the scheduler.
 func (t *Transfers) meteredStream(s gossip.Stream) filesStream {
 	to := core.PeerID(s.Peer().String())
-	return filesStream{s, &t.handovers.traffic, &speedMeter{report: func(bytes int64, took time.Duration) {
+	return filesStream{s, &t.rendezvous.traffic, &speedMeter{report: func(bytes int64, took time.Duration) {
 		_ = t.node.Tell(core.Moved{Peer: to, Bytes: bytes, Took: took}) // fails only during shutdown
 	}}}
 }
@@ -227,7 +227,7 @@ func (t *Transfers) dialFiles(ctx context.Context, home string, key carry.Key) (
 		s.Reset()
 		return nil, err
 	}
-	return filesStream{Stream: s, traffic: &t.handovers.traffic}, nil
+	return filesStream{Stream: s, traffic: &t.rendezvous.traffic}, nil
 }
 
 // dialLocalFiles is like dialFiles for a directory on this node, which it serves over an in-memory pipe.

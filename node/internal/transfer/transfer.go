@@ -33,7 +33,7 @@ type Transfers struct {
 	Pieces *pieces.Exchange
 
 	node         Config
-	handovers    handoverTable
+	rendezvous   rendezvousTable
 	reachability Reachability   // which members accept streams of piecesProtocol
 	localServers sync.WaitGroup // the goroutines that dialLocalFiles starts
 }
@@ -47,7 +47,7 @@ func New(c Config) *Transfers {
 
 // FolderBytes returns how many bytes the node has received and sent for the directories of carried commands.
 func (t *Transfers) FolderBytes() (in, out uint64) {
-	return t.handovers.traffic.in.Load(), t.handovers.traffic.out.Load()
+	return t.rendezvous.traffic.in.Load(), t.rendezvous.traffic.out.Load()
 }
 
 // Wait blocks until no directory is being served to a command on this node. The node calls it after its commands have

@@ -55,12 +55,12 @@ func TestOutcome(t *testing.T) {
 			s.Stop(c.stop)
 		}
 		if c.abandon != nil {
-			s.abandon(c.abandon)
+			s.cancelOutputCtx(c.abandon)
 		}
 		if got := s.Outcome(c.err); got != c.want {
 			t.Errorf("%+v: got %v", c, got)
 		}
-		s.abandon(nil)
+		s.cancelOutputCtx(nil)
 	}
 	if code := Report(failed, io.Discard); code != 255 {
 		t.Errorf("exit code %d", code)

@@ -31,9 +31,9 @@ type Stopper struct {
 	CommandCtx context.Context // cancelled by Stop, or when the run is abandoned
 	StartCtx   context.Context // cancelled at any of the three stages
 
-	abandon context.CancelCauseFunc
-	Stop    context.CancelCauseFunc
-	Finish  context.CancelCauseFunc
+	cancelOutputCtx context.CancelCauseFunc
+	Stop            context.CancelCauseFunc
+	Finish          context.CancelCauseFunc
 
 	RepeatedSignal chan struct{} // receives a value if another signal arrives after the run was abandoned
 }
@@ -44,7 +44,7 @@ func NewStopper(parent context.Context) *Stopper {
 		parent = context.Background()
 	}
 	s := &Stopper{RepeatedSignal: make(chan struct{}, 1)}
-	s.OutputCtx, s.abandon = context.WithCancelCause(parent)
+	s.OutputCtx, s.cancelOutputCtx = context.WithCancelCause(parent)
 	s.CommandCtx, s.Stop = context.WithCancelCause(s.OutputCtx)
 	s.StartCtx, s.Finish = context.WithCancelCause(s.CommandCtx)
 	return s
@@ -88,7 +88,7 @@ func (s *Stopper) HandleSignals(gnu, single bool, notices io.Writer) {
 			if s.OutputCtx.Err() != nil && len(s.RepeatedSignal) == 0 {
 				s.RepeatedSignal <- struct{}{}
 			}
-			s.abandon(cause)
+			s.cancelOutputCtx(cause)
 		}
 	}()
 }

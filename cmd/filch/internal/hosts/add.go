@@ -203,7 +203,7 @@ func (a *hostAdder) planAddition(ctx context.Context, h *sshHost, members []cont
 	if err := a.checkSameCluster(h); err != nil {
 		return plan, err
 	}
-	if n, _ := h.facts.Node(); h.facts["added"] != "" && !a.waitForMember(ctx, n, rejoinTimeout) {
+	if n, _ := h.facts.Node(); h.facts["added"] != "" && !a.waitForMember(ctx, n, runningNodeJoinTimeout) {
 		return plan, nil // restart the node, so that it learns the addresses in the join string
 	}
 	return h.facts.Addition(ownRelease(), func(string) bool { return true })
@@ -266,8 +266,8 @@ func sendBinary(h *sshHost, r *progressReport) error {
 
 // These timeouts limit how long the local node may take to see the node on another machine.
 const (
-	joinTimeout   = 20 * time.Second // for a node that has just started
-	rejoinTimeout = 10 * time.Second // for a node that was already running, before it is restarted
+	joinTimeout            = 20 * time.Second // for a node that has just started
+	runningNodeJoinTimeout = 10 * time.Second // for a node that was already running, before it is restarted
 )
 
 // waitForMember reports whether the local node sees n as an alive member within the timeout.

@@ -35,9 +35,9 @@ const (
 	maxPendingRequests = 8
 	// joinRequestTimeout is the time after which a request to join expires.
 	joinRequestTimeout = 2 * time.Minute
-	// maxWrongEntries limits how often the user may type words that match no request, because each entry gives an
+	// maxWrongWordAttempts limits how often the user may type words that match no request, because each entry gives an
 	// attacker a guess.
-	maxWrongEntries = 3
+	maxWrongWordAttempts = 3
 	// maxTotalRequests limits how many requests get verification words. Otherwise a man in the middle could keep
 	// sending requests until both machines show the same words.
 	maxTotalRequests = 20
@@ -87,12 +87,12 @@ type admitServer struct {
 	self       admission.Party
 	joinString string
 
-	mu              sync.Mutex
-	pending         []*joinRequest
-	openConns       int
-	wordsIssued     int // the number of requests that have reached the stage of verification words
-	joined          chan string
-	tooManyRequests chan struct{} // closed when wordsIssued exceeds maxTotalRequests
+	mu                 sync.Mutex
+	pending            []*joinRequest
+	openConns          int
+	requestsGivenWords int // the number of requests that have reached the stage of verification words
+	joinedNames        chan string
+	tooManyRequests    chan struct{} // closed when requestsGivenWords exceeds maxTotalRequests
 }
 
 // A joinRequest is the server's side of the exchange with one machine that asks to join.
@@ -113,7 +113,7 @@ func admit(ctx context.Context, client *control.Client, listen string, mdns bool
 		return err
 	}
 	me := admission.Party{Name: about.Name, Cluster: join.Cluster, Release: ownRelease().String()}
-	d := &admitServer{out: out, joinString: join.JoinString, self: me, joined: make(chan string, maxPendingRequests), tooManyRequests: make(chan struct{})}
+	d := &admitServer{out: out, joinString: join.JoinString, self: me, joinedNames: make(chan string, maxPendingRequests), tooManyRequests: make(chan struct{})}
 	at := []string{listen}
 	if listen == "" {
 		if at, err = node.PrivateListen(admitPort); err != nil {
@@ -168,7 +168,7 @@ func (d *admitServer) promptLoop(ctx context.Context, typed <-chan string) error
 		select {
 		case <-ctx.Done():
 			return nil
-		case name := <-d.joined:
+		case name := <-d.joinedNames:
 			fmt.Fprintf(d.out, "%s has joined\n", render.Sanitize(name))
 			return nil
 		case <-d.tooManyRequests:
@@ -177,10 +177,10 @@ func (d *admitServer) promptLoop(ctx context.Context, typed <-chan string) error
 			if !ok {
 				return errors.New("admit: the input ended before you typed the three words that the new machine shows")
 			}
-			if strings.TrimSpace(line) == "" || d.matchWords(line) { // an empty line does not count as a wrong entry
+			if strings.TrimSpace(line) == "" || d.acceptIfWordsMatch(line) { // an empty line does not count as a wrong entry
 				continue
 			}
-			if wrong++; wrong == maxWrongEntries {
+			if wrong++; wrong == maxWrongWordAttempts {
 				return errors.New("admit: giving up, because the words that you typed repeatedly match no request to join: someone may be intercepting the connection")
 			}
 			fmt.Fprintln(d.out, "these words match no request to join: type the three words exactly as the new machine shows them")
@@ -188,9 +188,9 @@ func (d *admitServer) promptLoop(ctx context.Context, typed <-chan string) error
 	}
 }
 
-// matchWords reports whether line contains the verification words of a pending request. If so, it tells that machine
+// acceptIfWordsMatch reports whether line contains the verification words of a pending request. If so, it tells that machine
 // that the words were accepted.
-func (d *admitServer) matchWords(line string) bool {
+func (d *admitServer) acceptIfWordsMatch(line string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, r := range d.pending {
@@ -251,7 +251,7 @@ func (d *admitServer) handleConn(c net.Conn) {
 	last, err := r.Invite(confirmed, d.joinString)
 	d.mu.Unlock()
 	if err == nil && r.conn.send(last) == nil {
-		d.joined <- r.Other().Name
+		d.joinedNames <- r.Other().Name
 	}
 }
 
@@ -260,11 +260,11 @@ func (d *admitServer) handleConn(c net.Conn) {
 func (d *admitServer) allowRequest() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.wordsIssued++
-	if d.wordsIssued == maxTotalRequests+1 {
+	d.requestsGivenWords++
+	if d.requestsGivenWords == maxTotalRequests+1 {
 		close(d.tooManyRequests)
 	}
-	return d.wordsIssued <= maxTotalRequests
+	return d.requestsGivenWords <= maxTotalRequests
 }
 
 // addRequest adds r to the pending requests and prompts the user for its words.

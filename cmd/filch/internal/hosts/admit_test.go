@@ -29,7 +29,7 @@ func TestASilentRequestExpires(t *testing.T) {
 			begun := time.Now()
 			d.handleConn(there)
 			synctest.Wait()
-			if took := time.Since(begun); took != 2*time.Minute || (a.Words() != "") != getsWords || d.matchWords(a.Words()) {
+			if took := time.Since(begun); took != 2*time.Minute || (a.Words() != "") != getsWords || d.acceptIfWordsMatch(a.Words()) {
 				t.Errorf("after %v, with the words %q, %d requests wait", took, a.Words(), len(d.pending))
 			}
 		})
@@ -38,8 +38,8 @@ func TestASilentRequestExpires(t *testing.T) {
 
 // TestEmptyLinesAreNoGuesses: a user who presses Enter while waiting keeps all tries.
 func TestEmptyLinesAreNoGuesses(t *testing.T) {
-	typed := make(chan string, maxWrongEntries)
-	for range maxWrongEntries {
+	typed := make(chan string, maxWrongWordAttempts)
+	for range maxWrongWordAttempts {
 		typed <- " "
 	}
 	close(typed)
@@ -52,7 +52,7 @@ func TestEmptyLinesAreNoGuesses(t *testing.T) {
 
 // TestFewRequestsGetWords: a machine that asks again and again, until the words are those of another one, soon gets none, and "filch admit" ends.
 func TestFewRequestsGetWords(t *testing.T) {
-	d := &admitServer{out: io.Discard, self: admission.Party{Name: "ann-laptop"}, joined: make(chan string, maxPendingRequests), tooManyRequests: make(chan struct{})}
+	d := &admitServer{out: io.Discard, self: admission.Party{Name: "ann-laptop"}, joinedNames: make(chan string, maxPendingRequests), tooManyRequests: make(chan struct{})}
 	words := 0
 	for i := range 3 * maxTotalRequests {
 		here, there := net.Pipe()

@@ -19,15 +19,15 @@ type progressReport struct {
 	nameWidth      int  // length of the longest host name
 	isTerminal     bool // stderr is a terminal, so the status line is shown
 
-	mu            sync.Mutex
-	activeHosts   []string          // unfinished machines, in the order in which they began
-	steps         map[string]string // the current step, by host name
-	waitAnnounced []string          // machines for which setWaitingStep has printed a line
-	numFailed     int
+	mu                    sync.Mutex
+	activeHosts           []string          // unfinished machines, in the order in which they began
+	currentStepByHost     map[string]string // the current step, by host name
+	hostsAnnouncedWaiting []string          // machines for which setWaitingStep has printed a line
+	numFailed             int
 }
 
 func newProgressReport(out, errs io.Writer, targets []string) *progressReport {
-	r := &progressReport{stdout: out, stderr: errs, steps: make(map[string]string)}
+	r := &progressReport{stdout: out, stderr: errs, currentStepByHost: make(map[string]string)}
 	for _, target := range targets {
 		r.nameWidth = max(r.nameWidth, len(hostName(target)))
 	}
@@ -43,8 +43,8 @@ func (r *progressReport) setStep(name, step string) {
 	if !slices.Contains(r.activeHosts, name) {
 		r.activeHosts = append(r.activeHosts, name)
 	}
-	if r.steps[name] != step {
-		r.steps[name] = step
+	if r.currentStepByHost[name] != step {
+		r.currentStepByHost[name] = step
 		r.drawStatusLine()
 	}
 }
@@ -55,8 +55,8 @@ func (r *progressReport) setWaitingStep(name, step string) {
 	r.setStep(name, step)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.isTerminal && !slices.Contains(r.waitAnnounced, name) {
-		r.waitAnnounced = append(r.waitAnnounced, name)
+	if !r.isTerminal && !slices.Contains(r.hostsAnnouncedWaiting, name) {
+		r.hostsAnnouncedWaiting = append(r.hostsAnnouncedWaiting, name)
 		fmt.Fprintf(r.stderr, "filch: %s %s\n", name, step)
 	}
 }
@@ -68,7 +68,7 @@ func (r *progressReport) drawStatusLine() {
 	}
 	var all []string
 	for _, name := range r.activeHosts {
-		all = append(all, name+" "+r.steps[name])
+		all = append(all, name+" "+r.currentStepByHost[name])
 	}
 	width, _ := render.TerminalSize(os.Stderr)
 	io.WriteString(r.stderr, render.ClearLine+render.TruncateLine(strings.Join(all, "   "), width-1))

@@ -39,8 +39,8 @@ func (t Style) Apply(text string) string {
 // WantsColour reports whether the environment allows colours on a terminal. See https://no-color.org.
 func WantsColour() bool { return os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" }
 
-// stateTints maps the states of jobs, tasks and nodes to their colours.
-var stateTints = map[string]Style{
+// stateColors maps the states of jobs, tasks and nodes to their colours.
+var stateColors = map[string]Style{
 	control.JobFailed: Red, control.JobLost: Red, control.JobStuck: Red, control.JobCutOff: Red,
 	control.JobPaused: Yellow, control.JobCancelled: Yellow, control.StateSuspect: Yellow,
 	control.JobRunning: Cyan, control.JobDone: Green,
@@ -48,7 +48,7 @@ var stateTints = map[string]Style{
 
 // StateCell returns the coloured cell for the state of a job, task or node.
 func StateCell(state string) Cell {
-	return Cell{Text: stateTints[state].Apply(DashIfBlank(Sanitize(state)))}
+	return Cell{Text: stateColors[state].Apply(DashIfBlank(Sanitize(state)))}
 }
 
 // CountCell returns the cell for a count.
@@ -117,8 +117,8 @@ func RoughDuration(seconds float64) string {
 	return two(day, "d", hour, "h")
 }
 
-// formatEstimate formats an estimated duration in a single unit, as in 45s, 12m, 1.8h or 7d.
-func formatEstimate(seconds float64) string {
+// formatRoughDuration formats an estimated duration in a single unit, as in 45s, 12m, 1.8h or 7d.
+func formatRoughDuration(seconds float64) string {
 	switch minutes, hours := seconds/60, seconds/3600; {
 	case seconds < 90:
 		return fmt.Sprintf("%.0fs", max(seconds, 0))

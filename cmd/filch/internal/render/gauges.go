@@ -61,7 +61,7 @@ func DiskCell(g *control.Gauges) Cell {
 func DescribeDiskSpace(g *control.Gauges) string {
 	text := formatBytes(g.DiskFreeBytes) + " of " + formatBytes(g.DiskSizeBytes) + " free"
 	if g.DiskFullSeconds != nil {
-		text += ", full in about " + formatEstimate(*g.DiskFullSeconds)
+		text += ", full in about " + formatRoughDuration(*g.DiskFullSeconds)
 	}
 	return text
 }

@@ -31,7 +31,7 @@ func TimeLeftCell(j *control.Job) Cell {
 	case j.Waits != "":
 		return Cell{Yellow.Apply("waits"), math.Inf(1)}
 	case j.LeftRange != nil:
-		least, most := formatEstimate(j.LeftRange[0]), formatEstimate(j.LeftRange[1])
+		least, most := formatRoughDuration(j.LeftRange[0]), formatRoughDuration(j.LeftRange[1])
 		if least == most {
 			return Cell{"~" + most, j.LeftRange[1]}
 		}

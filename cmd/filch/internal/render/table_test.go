@@ -42,7 +42,7 @@ func TestAmountsAndTimesAreShort(t *testing.T) {
 	for _, c := range [][2]string{
 		{formatBytes(0), "0.0K"}, {formatBytes(310 << 20), "310M"}, {formatBytes(1023 << 20), "1.0G"}, {formatBytes(1<<63 - 1), "8.0E"},
 		{RoughDuration(59.6), "1m"}, {RoughDuration(321), "5m21s"}, {RoughDuration(176 * 3600), "7d8h"}, {RoughDuration(-3), "0s"}, {RoughDuration(1e300), "999d"},
-		{formatEstimate(45), "45s"}, {formatEstimate(6540), "1.8h"}, {formatEstimate(176 * 3600), "7d"},
+		{formatRoughDuration(45), "45s"}, {formatRoughDuration(6540), "1.8h"}, {formatRoughDuration(176 * 3600), "7d"},
 		{formatMemoryUse(53_000_000, 210_583_552), "51M/201M"},
 		{NodeCell("12D3KooWT1ofkmjC6fmA3EappCne6rQBECYE1XcRCUfa64ZzUjAz").Text, "64ZzUjAz"},
 		{TimeLeftCell(&control.Job{State: control.JobRunning, LeftSeconds: new(99.0)}).Text, "-"}, // a single figure is no estimate

@@ -12,9 +12,9 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// runWorker executes the command of u, and then those of any rows that the home has started in the meantime. It runs in
+// workerLoop executes the command of u, and then those of any rows that the home has started in the meantime. It runs in
 // its own goroutine.
-func (c *client) runWorker(u *unfinishedRow) {
+func (c *client) workerLoop(u *unfinishedRow) {
 	defer c.workers.Done()
 	for u != nil {
 		f := c.executeRow(u)
@@ -81,9 +81,9 @@ func (c *client) executeRow(u *unfinishedRow) (end core.Finished) {
 		return end
 	}
 	if c.run.gates.pacer.interval > 0 && u.failedAttempts == 0 {
-		c.scheduleNextRow()
+		c.armDelayTimer()
 	}
-	f := finishedTask{row: u.Row, attempts: u.failedAttempts + 1, leash: u.leash, usage: u.processInfo}
+	f := finishedTask{row: u.Row, attempts: u.failedAttempts + 1, leash: u.leash, processInfo: u.processInfo}
 	if u.Stdin != nil && !u.Part { // with --pipe-part, the command reads directly from the file
 		f.bytesSent = u.Stdin.Len()
 	}
@@ -139,7 +139,7 @@ func (c *client) executeRow(u *unfinishedRow) (end core.Finished) {
 // should be retried. elsewhere reports that it could not start on this machine, so that the home should try another
 // node.
 func (c *client) runAttempt(ctx context.Context, f *finishedTask) (again, elsewhere bool) {
-	c.run.status.taskStarted()
+	c.run.statusLine.taskStarted()
 	f.commandLine = c.run.inputs.template.Line(f.row)
 	if f.attempts == 1 && c.run.options.terminal.interactive {
 		yes, err := c.run.gates.prompter.confirm(f.commandLine, c.run.stderr)
@@ -148,7 +148,7 @@ func (c *client) runAttempt(ctx context.Context, f *finishedTask) (again, elsewh
 		}
 		if f.skipped = !yes; f.skipped {
 			f.result = notStartedResult(err)
-			c.run.status.taskEnded(true, true)
+			c.run.statusLine.taskEnded(true, true)
 			return false, false
 		}
 	} else if f.attempts == 1 {
@@ -159,7 +159,7 @@ func (c *client) runAttempt(ctx context.Context, f *finishedTask) (again, elsewh
 		f.result = notStartedResult(err)
 	} else {
 		cmd.Attempt.N = uint32(f.attempts)
-		c.run.attemptOnce(ctx, cmd, f)
+		c.run.runProcessWithTimeout(ctx, cmd, f)
 		if c.run.plan.removesTemplateCopies {
 			c.run.inputs.removeTemplateCopies(f.row)
 		}
@@ -170,8 +170,8 @@ func (c *client) runAttempt(ctx context.Context, f *finishedTask) (again, elsewh
 	}
 	over := !again && !elsewhere
 	if over && f.result.State != task.Cancelled {
-		c.run.status.recordRunTime(f.result.Wall)
+		c.run.statusLine.recordRunTime(f.result.Wall)
 	}
-	c.run.status.taskEnded(f.result.State == task.Failed && over, f.result.State != task.Cancelled && over)
+	c.run.statusLine.taskEnded(f.result.State == task.Failed && over, f.result.State != task.Cancelled && over)
 	return again, elsewhere
 }

@@ -11,12 +11,12 @@ import (
 // buildTools lists the programs that start a project's build commands, possibly through shells or through each other.
 var buildTools = []string{"make", "gmake", "ninja", "samu", "cmake", "ctest", "scons", "waf"}
 
-// maxAncestors limits how many ancestor processes buildRoot examines.
+// maxAncestors limits how many ancestor processes outermostBuildDir examines.
 const maxAncestors = 64
 
-// buildRoot returns the working directory of the outermost build tool among process pid and its ancestors. It returns
+// outermostBuildDir returns the working directory of the outermost build tool among process pid and its ancestors. It returns
 // "" if there is no such tool, or if the system has no /proc.
-func buildRoot(pid int) (dir string) {
+func outermostBuildDir(pid int) (dir string) {
 	for range maxAncestors {
 		// The file reads like "77 (make) S 70 77 …": process ID, name, state, parent ID and further fields.
 		stat, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "stat"))

@@ -24,7 +24,7 @@ import (
 type carryOptions struct {
 	carry       bool
 	send, fetch []string
-	show        []string
+	showPaths   []string
 	callerPID   int // the process that requested the command; 0 means this process
 
 	explicit explicitFlags
@@ -46,7 +46,7 @@ func (o *carryOptions) register(f *pflag.FlagSet) {
 	f.StringArrayVar(&o.fetch, "fetch", nil,
 		"copy back only the files that match `PATTERN`; commands then use the programs installed on the other "+
 			"node instead of yours; implies --carry; may be repeated")
-	f.StringArrayVar(&o.show, "show", nil,
+	f.StringArrayVar(&o.showPaths, "show", nil,
 		"give other nodes both read and write access to `PATH` on this machine; \"all\" grants access to everything, "+
 			"including secrets; implies --carry; may be repeated")
 }
@@ -69,7 +69,7 @@ func (o *carryOptions) registerTransfer(f *pflag.FlagSet) {
 
 // carriesFiles reports whether the run transfers files. Each flag of carryOptions implies --carry.
 func (o *carryOptions) carriesFiles() bool {
-	return o.carry || o.transfer || len(o.send)+len(o.fetch)+len(o.show)+len(o.transferFiles)+len(o.returnFiles)+len(o.baseFiles)+len(o.transferReturnFiles) > 0
+	return o.carry || o.transfer || len(o.send)+len(o.fetch)+len(o.showPaths)+len(o.transferFiles)+len(o.returnFiles)+len(o.baseFiles)+len(o.transferReturnFiles) > 0
 }
 
 // applyCarryDefault turns on --carry if the configuration or the environment asks for it and no flag has decided the

@@ -30,13 +30,13 @@ type carryServer struct {
 	folderID, runKey carry.Key // identify the directory and this run to peers
 	selection        *fileSelection
 	printedNotices   map[string]bool // used by isNewNotice
-	// machine decides which files of this machine remote commands may see. If it is nil, they see only the carried
+	// machineAccess decides which files of this machine remote commands may see. If it is nil, they see only the carried
 	// directory.
-	machine         *machine.Machine
+	machineAccess   *machine.Machine
 	revokeArgAccess func() // revokes access to the paths on the command line
 
-	returnStats      returnStats  // counts the commands that other nodes sent back
-	pendingTransfers atomic.Int32 // interrupted commands with files still in transit
+	sentBack         sentBackStats // counts the commands that other nodes sent back
+	pendingTransfers atomic.Int32  // interrupted commands with files still in transit
 
 	ctx     context.Context
 	cancel  context.CancelFunc
@@ -49,7 +49,7 @@ func newCarryServer(dir string, t *fileSelection) (*carryServer, error) {
 		return nil, err
 	}
 	c := &carryServer{folder: f, locator: newFileLocator(f), selection: t, printedNotices: make(map[string]bool), revokeArgAccess: func() {}}
-	f.WhenReturned(c.returnStats.add)
+	f.WhenReturned(c.sentBack.add)
 	rand.Read(c.runKey[:]) // crypto/rand.Read never fails
 	c.folderID = folderIDOf(f.Root() + "/./" + f.Dir())
 	c.ctx, c.cancel = context.WithCancel(context.Background())
@@ -64,13 +64,13 @@ func (c *carryServer) enableView(caller int, args, show, env []string) ([]string
 	if !carry.Views(env) || c.selection.namesFiles() {
 		return nil, nil
 	}
-	m, err := cachedMachine(filepath.Join(c.folder.Root(), c.folder.Dir()), buildRoot(caller), show)
+	m, err := cachedMachine(filepath.Join(c.folder.Root(), c.folder.Dir()), outermostBuildDir(caller), show)
 	if err != nil {
 		return nil, err
 	}
 	c.folder.See(m, true)
 	c.revokeArgAccess = m.Name(args)
-	c.machine, c.folderID = m, folderIDOf("machine of "+m.Project())
+	c.machineAccess, c.folderID = m, folderIDOf("machine of "+m.Project())
 	return slices.DeleteFunc(env, func(kv string) bool {
 		name, _, _ := strings.Cut(kv, "=")
 		return name == "" || name == "PWD"
@@ -133,8 +133,8 @@ func folderIDOf(dir string) (name carry.Key) {
 // It does nothing if c is nil.
 func (c *carryServer) shareRowFiles(row parallel.Row, template *parallel.Template) (drop func(), err error) {
 	switch {
-	case c != nil && c.machine != nil:
-		return c.machine.Name([]string{template.Line(row)}), nil
+	case c != nil && c.machineAccess != nil:
+		return c.machineAccess.Name([]string{template.Line(row)}), nil
 	case c == nil || !c.selection.choice.More:
 		return func() {}, nil
 	}
@@ -170,15 +170,15 @@ func (c *carryServer) acceptLoop(relay fileRelay) {
 			return
 		}
 		select {
-		case <-time.After(filesRetryDelay):
+		case <-time.After(relayReconnectDelay):
 		case <-c.ctx.Done():
 			return
 		}
 	}
 }
 
-// filesRetryDelay is how long acceptLoop waits before it reconnects to the node, which may be restarting.
-const filesRetryDelay = 200 * time.Millisecond
+// relayReconnectDelay is how long acceptLoop waits before it reconnects to the node, which may be restarting.
+const relayReconnectDelay = 200 * time.Millisecond
 
 // servePeer waits for a peer on conn, opens a new connection for the next peer, and serves the first peer's requests.
 // It returns false if conn failed before a peer arrived.
@@ -217,11 +217,11 @@ func (c *carryServer) isNewNotice(notice string) bool {
 	return is
 }
 
-// failureHint prepares for display the reason that a peer gave for a failed command. It removes advice to share a
+// failureReasonToShow prepares for display the reason that a peer gave for a failed command. It removes advice to share a
 // private path, and returns "" if the reason suggests the same flag as that of an earlier command.
-func (c *carryServer) failureHint(reason string) string {
-	if c != nil && c.machine != nil {
-		reason = carry.WithoutAdvice(reason, func(path string) bool { return filepath.IsAbs(path) && c.machine.IsPrivate(path) })
+func (c *carryServer) failureReasonToShow(reason string) string {
+	if c != nil && c.machineAccess != nil {
+		reason = carry.WithoutAdvice(reason, func(path string) bool { return filepath.IsAbs(path) && c.machineAccess.IsPrivate(path) })
 	}
 	if c != nil {
 		reason = carry.Printable(reason) // nodes of earlier releases do not escape file names

@@ -28,14 +28,14 @@ import (
 // already running continues, and counts as the row's attempt when the new home starts that row. Rows that a peer may be
 // running move to the new home when the peer's lease has expired.
 type client struct {
-	run           *execution
-	maxUnfinished int            // limit on the size of unfinished
-	feedRoom      chan struct{}  // signalled when more rows may be read
-	workers       sync.WaitGroup // goroutines that execute commands
-	allDone       chan struct{}  // closed when all rows have their outcomes
-	noMoreStarts  chan struct{}  // closed when the home will start no more rows
-	closed        chan struct{}  // closed when the run is over
-	id            core.PeerID    // identifies the run to its node
+	run             *execution
+	maxUnfinished   int            // limit on the size of unfinished
+	canReadMoreRows chan struct{}  // signalled when more rows may be read
+	workers         sync.WaitGroup // goroutines that execute commands
+	allDone         chan struct{}  // closed when all rows have their outcomes
+	noMoreStarts    chan struct{}  // closed when the home will start no more rows
+	closed          chan struct{}  // closed when the run is over
+	runPeerID       core.PeerID    // identifies the run to its node
 
 	feedMu         sync.Mutex     // guards the fields below; lock it before mu
 	currentSession *homeSession   // receives new rows
@@ -85,7 +85,7 @@ const maxReadAhead = 4096
 
 // readAheadLimit returns how many rows may be unfinished at a time.
 func (x *execution) readAheadLimit() int {
-	if x.plan.needsTotal() {
+	if x.plan.needsInputCount() {
 		return maxReadAheadForTotal
 	}
 	return maxReadAhead
@@ -93,14 +93,14 @@ func (x *execution) readAheadLimit() int {
 
 func newClient(x *execution) *client {
 	return &client{
-		run: x, maxUnfinished: x.readAheadLimit(), id: session.NewID(), delayElapsed: true, unfinished: make(map[uint64]*unfinishedRow),
-		feedRoom: make(chan struct{}, 1), allDone: make(chan struct{}), noMoreStarts: make(chan struct{}), closed: make(chan struct{}),
+		run: x, maxUnfinished: x.readAheadLimit(), runPeerID: session.NewID(), delayElapsed: true, unfinished: make(map[uint64]*unfinishedRow),
+		canReadMoreRows: make(chan struct{}, 1), allDone: make(chan struct{}), noMoreStarts: make(chan struct{}), closed: make(chan struct{}),
 	}
 }
 
 // runRows runs the command of every row, and returns when no command is running any more.
 func (x *execution) runRows() error {
-	defer x.warnOfForeignNodes()()
+	defer x.warnOfUnusableNodes()()
 	size := x.capacity(x.maxJobs)
 	if n := x.plan.needs; x.distributor == nil && (n.CoresOrOne() > size.Cores || size.Memory > 0 && n.Memory > size.Memory) {
 		return fmt.Errorf("no command can ever start: each needs %v, but only %v are available (see --cores, --mem and --jobs)", n, size)
@@ -118,7 +118,7 @@ func (x *execution) runRows() error {
 	defer c.close()
 	defer c.watchCPUs()()
 	defer x.gates.suspender.Watch()()
-	defer c.listOnSignal()()
+	defer c.listCommandsOnSignal()()
 	if x.distributor != nil {
 		defer x.distributor.start(c)()
 	}
@@ -185,8 +185,8 @@ func (c *client) openInProcessSession() error {
 	return nil
 }
 
-// resize gives the scheduler in this process enough cores to run the given number of commands at a time.
-func (c *client) resize(jobs int) {
+// resizeLocalScheduler gives the scheduler in this process enough cores to run the given number of commands at a time.
+func (c *client) resizeLocalScheduler(jobs int) {
 	c.feedMu.Lock()
 	defer c.feedMu.Unlock()
 	if c.inProcessHome != nil {
@@ -260,7 +260,7 @@ func (c *client) addRow(row parallel.Row) error {
 	for len(c.unfinished) >= c.maxUnfinished && !c.inputDone {
 		c.mu.Unlock()
 		select {
-		case <-c.feedRoom:
+		case <-c.canReadMoreRows:
 		case <-c.run.stopper.StartCtx.Done():
 		}
 		c.mu.Lock()
@@ -320,14 +320,14 @@ func (c *client) removeRow(u *unfinishedRow) {
 	}
 	if len(c.unfinished) == c.maxUnfinished/2 {
 		select {
-		case c.feedRoom <- struct{}{}:
+		case c.canReadMoreRows <- struct{}{}:
 		default:
 		}
 	}
 }
 
-// newestRow returns the highest index among the unfinished rows. ok is false if no row is unfinished.
-func (c *client) newestRow() (index uint64, ok bool) {
+// highestUnfinishedRow returns the highest index among the unfinished rows. ok is false if no row is unfinished.
+func (c *client) highestUnfinishedRow() (index uint64, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for i := range c.unfinished {

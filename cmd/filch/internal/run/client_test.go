@@ -211,7 +211,7 @@ func TestAHaltedRunEndsWithTheLastOutcome(t *testing.T) {
 		u := &unfinishedRow{Row: row, isRunning: true, releaseFiles: func() {}}
 		c.unfinished[0] = u
 		c.workers.Add(1)
-		go c.runWorker(u)
+		go c.workerLoop(u)
 		go func() {
 			synctest.Wait()
 			c.mu.Lock()
@@ -288,7 +288,7 @@ func TestAnInterruptEndsNoCommand(t *testing.T) {
 				}
 			}
 			x.node, x.timeouts = node, new(timeoutTracker)
-			x.distributor = &distributor{run: x, canRunLocally: true, cluster: &localCluster{}, terms: core.Terms{Kind: task.KindProc}}
+			x.distributor = &distributor{run: x, canRunLocally: true, cluster: &clusterAccess{}, terms: core.Terms{Kind: task.KindProc}}
 			x.distributor.outcomes.init()
 			_ = x.execute(io.Discard, io.Discard)
 			if ended != 1 {
@@ -353,7 +353,7 @@ func TestARunReturnsToANodeThatHasLostItsJob(t *testing.T) {
 			return proc.Result{Outcome: task.Outcome{State: task.Done}}
 		})
 		x.node, x.timeouts = node, new(timeoutTracker)
-		x.distributor = &distributor{run: x, canRunLocally: true, cluster: &localCluster{}, terms: core.Terms{Kind: task.KindProc}}
+		x.distributor = &distributor{run: x, canRunLocally: true, cluster: &clusterAccess{}, terms: core.Terms{Kind: task.KindProc}}
 		x.distributor.outcomes.init()
 		if err := x.execute(io.Discard, io.Discard); err != nil {
 			t.Error(err)

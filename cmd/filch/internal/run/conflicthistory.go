@@ -67,10 +67,10 @@ func (d *distributor) programInProject() programInProject {
 	return programInProject{d.carry.folderID, d.run.programName()}
 }
 
-// avoidConflicts pins the command of "filch exec" to this machine if recent commands of the same program and project
+// pinLocallyAfterConflicts pins the command of "filch exec" to this machine if recent commands of the same program and project
 // have conflicted.
-func (d *distributor) avoidConflicts() {
-	if d.carry != nil && d.run.options.literal && !d.needsPeers() && recentConflicts.shouldStayLocal(d.programInProject(), time.Now()) {
+func (d *distributor) pinLocallyAfterConflicts() {
+	if d.carry != nil && d.run.options.literal && !d.termsRequireNode() && recentConflicts.shouldStayLocal(d.programInProject(), time.Now()) {
 		d.terms.Where.Local = true
 	}
 }

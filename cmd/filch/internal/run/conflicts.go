@@ -24,7 +24,7 @@ func (d *distributor) applyChanges(c *client, o *outcome, index uint64, state ta
 	if changes.Len() == 0 {
 		return false, nil
 	}
-	mayRerun := o.MayRerun && d.run.stopper.StartCtx.Err() == nil && !d.run.liveOutput.wasRead()
+	mayRerun := o.MayRerun && d.run.stopper.StartCtx.Err() == nil && !d.run.liveOutput.wasSentToProgram()
 	t, err := d.carry.folder.Apply(changes.Reader, state == task.Done, fmt.Sprint(index+1), mayRerun)
 	for _, name := range t.Secret {
 		if d.carry.isNewNotice(name) {
@@ -50,7 +50,7 @@ func (d *distributor) applyChanges(c *client, o *outcome, index uint64, state ta
 func (d *distributor) noteConflict(reason string, ran time.Duration) {
 	if d.canRunLocally {
 		recentConflicts.add(d.programInProject(), ran, time.Now())
-		d.conflictNotice.Do(func() { d.run.notice("restarting a command on this machine, because %s", reason) })
+		d.conflictNoticeOnce.Do(func() { d.run.notice("restarting a command on this machine, because %s", reason) })
 	}
 }
 
@@ -60,14 +60,14 @@ func (c *client) requeueLocally(o *outcome, reason string) {
 	c.mu.Lock()
 	o.row.outcomeClaimed = false
 	// If the home has stopped, the failover skipped this row, because its outcome was claimed at the time.
-	stranded := h.homeStopped && o.row.session == h
+	stranded := h.homeStoppedStarting && o.row.session == h
 	if stranded {
 		o.row.sentToPeer = false
 	}
 	c.mu.Unlock()
 	o.ack = nil
 	if stranded {
-		h.recovery.Go(h.reclaimRows)
+		h.recoveryGoroutines.Go(h.reclaimRows)
 		return
 	}
 	h.nodeJob.Rerun(&o.Commit, reason)

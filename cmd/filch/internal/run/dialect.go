@@ -11,17 +11,17 @@ import (
 type dialect struct {
 	programName string // the prefix of messages
 
-	// normalizesInput decodes UTF-16 input, and removes byte-order marks, carriage returns before newlines, and quotes
+	// normalizesInputEncoding decodes UTF-16 input, and removes byte-order marks, carriage returns before newlines, and quotes
 	// around columns.
-	normalizesInput bool
+	normalizesInputEncoding bool
 	// defaultMaxChars limits the length of a command line with several inputs if --max-chars is not given. 0 means
 	// parallel.DefaultChars.
 	defaultMaxChars         int
-	splitsValues            bool // a value after ::: is split at the input delimiter
+	splitsArgsAtDelimiter   bool // a value after ::: is split at the input delimiter
 	emptySourceReadsStdin   bool // a lone ::: without values reads standard input
 	resumeByNumber          bool // --resume matches tasks by number and ignores their commands
-	logsInOrder             bool // with --keep-order, the job log is in input order too
-	exactResultPaths        bool // --results names directories after values, even empty or overlong ones
+	joblogKeepsOrder        bool // with --keep-order, the job log is in input order too
+	verbatimResultDirNames  bool // --results names directories after values, even empty or overlong ones
 	makesWorkdir            bool // a missing --workdir is created
 	setsParallelEnv         bool // commands always get PARALLEL_SEQ, PARALLEL_JOBSLOT and PARALLEL_PID
 	ungroupOverridesOrder   bool // -u together with -k means -u, and is not an error
@@ -32,16 +32,16 @@ type dialect struct {
 	timeoutExitCode         int  // with --halt, the exit code of a command that timed out
 	haltDoneExitCode        int  // with --halt WHEN,done=N, the exit code if none of several commands failed
 	progressWithoutTerminal bool // --bar, --eta and --progress write even without a terminal
-	pipeHasEmptyInput       bool // each block of --pipe has one empty input, so {} expands to ''
+	blocksGetEmptyInput     bool // each block of --pipe has one empty input, so {} expands to ''
 	// gnuQuirks enables GNU parallel's remaining peculiarities. For example, a negative number of inputs means 1,
 	// packing may drop inputs, and die in a Perl expression ends the run with Perl's exit code.
 	gnuQuirks bool
 }
 
 var (
-	filchDialect = &dialect{programName: "filch", normalizesInput: true, timeoutExitCode: cli.ExitTimedOut}
+	filchDialect = &dialect{programName: "filch", normalizesInputEncoding: true, timeoutExitCode: cli.ExitTimedOut}
 	gnuDialect   = &dialect{
-		programName: "parallel", defaultMaxChars: 63664, splitsValues: true, emptySourceReadsStdin: true, resumeByNumber: true, logsInOrder: true, exactResultPaths: true, makesWorkdir: true, setsParallelEnv: true, wrapsColumnIndex: true, ungroupOverridesOrder: true,
-		tagsAfterCR: true, noHints: true, firstInterruptKills: true, timeoutExitCode: parallel.ExitError, haltDoneExitCode: parallel.MaxFailures + 1, progressWithoutTerminal: true, pipeHasEmptyInput: true, gnuQuirks: true,
+		programName: "parallel", defaultMaxChars: 63664, splitsArgsAtDelimiter: true, emptySourceReadsStdin: true, resumeByNumber: true, joblogKeepsOrder: true, verbatimResultDirNames: true, makesWorkdir: true, setsParallelEnv: true, wrapsColumnIndex: true, ungroupOverridesOrder: true,
+		tagsAfterCR: true, noHints: true, firstInterruptKills: true, timeoutExitCode: parallel.ExitError, haltDoneExitCode: parallel.MaxFailures + 1, progressWithoutTerminal: true, blocksGetEmptyInput: true, gnuQuirks: true,
 	}
 )

@@ -32,21 +32,21 @@ import (
 // outcomes that come back. The run's node handles the communication with the peers (see client.go).
 type distributor struct {
 	run           *execution
-	cluster       *localCluster
+	cluster       *clusterAccess
 	terms         core.Terms
 	encodedHeader []byte
 	dirProof      *steal.Proof
 	carry         *carryServer // serves the run's files to peers; nil without --carry
 
-	canRunLocally bool                   // this machine is eligible to run the commands
-	unfitReason   atomic.Pointer[string] // why no node can run the commands; nil if a node can
-	extraCores    int                    // cores that --jobs asks for beyond those of the node
-	outcomes      outcomeQueue
-	committer     sync.WaitGroup // the goroutine that runs commitLoop
-	watchers      sync.WaitGroup
-	nodeNames     nodeNames
+	canRunLocally       bool                   // this machine is eligible to run the commands
+	unfitReason         atomic.Pointer[string] // why no node can run the commands; nil if a node can
+	oversubscribedCores int                    // cores that --jobs asks for beyond those of the node
+	outcomes            outcomeQueue
+	committer           sync.WaitGroup // the goroutine that runs commitLoop
+	watchers            sync.WaitGroup
+	nodeNames           nodeNames
 
-	conflictNotice sync.Once // used by noteConflict
+	conflictNoticeOnce sync.Once // used by noteConflict
 }
 
 // newDistributor prepares a run to use the cluster of this machine's node, or a cluster that it joins with a temporary
@@ -84,14 +84,14 @@ func newDistributor(ctx context.Context, x *execution, runner *proc.Runner) (*di
 		}
 	}
 	switch {
-	case d.cluster == nil && wantsPeers && d.run.foreignNodes != nil:
-		return nil, d.run.foreignNodes
+	case d.cluster == nil && wantsPeers && d.run.unusableNodesErr != nil:
+		return nil, d.run.unusableNodesErr
 	case d.cluster == nil && wantsPeers:
 		return nil, errNoNode
 	case d.cluster == nil:
 		return nil, nil
 	case localFlag != "":
-		if peersRunCommands(d.cluster.members) && !x.options.quiet {
+		if anyPeerAcceptsCommands(d.cluster.members) && !x.options.quiet {
 			fmt.Fprintf(x.streams.err, "filch: because of %s, commands run on this machine only\n", localFlag)
 		}
 		// A node with too little memory would never start a command, so it is not used as the home.
@@ -100,7 +100,7 @@ func newDistributor(ctx context.Context, x *execution, runner *proc.Runner) (*di
 		}
 		return nil, nil
 	}
-	if !o.anywhere && d.cluster.node.Cluster != "" && peersRunCommands(d.cluster.members) {
+	if !o.anywhere && d.cluster.node.Cluster != "" && anyPeerAcceptsCommands(d.cluster.members) {
 		notices := io.Writer(x.streams.err)
 		if x.options.quiet {
 			notices = io.Discard
@@ -108,17 +108,17 @@ func newDistributor(ctx context.Context, x *execution, runner *proc.Runner) (*di
 		o.files.applyCarryDefault(d.directory(), notices)
 	}
 	if d.terms, err = d.makeTerms(); err == nil {
-		err = d.makeHeader(runner)
+		err = d.encodeSharedSettings(runner)
 	}
 	if err == nil {
-		d.extraCores = d.countExtraCores()
+		d.oversubscribedCores = d.countOversubscribedCores()
 		err = d.checkEligibleNodes()
 	}
 	if err != nil {
 		d.close()
 		return nil, err
 	}
-	d.avoidConflicts()
+	d.pinLocallyAfterConflicts()
 	x.node = d.cluster.client
 	d.nodeNames.init(d.cluster)
 	d.outcomes.init()
@@ -128,7 +128,7 @@ func newDistributor(ctx context.Context, x *execution, runner *proc.Runner) (*di
 // findOrJoinCluster returns the cluster of this machine's node. Without such a node, it joins the cluster that the
 // flags or the environment name, or returns nil if they name none. localFlag is the result of localOnlyFlag; if it is
 // not empty, the run joins no cluster.
-func (d *distributor) findOrJoinCluster(ctx context.Context, localFlag string) (*localCluster, error) {
+func (d *distributor) findOrJoinCluster(ctx context.Context, localFlag string) (*clusterAccess, error) {
 	o := &d.run.options.job
 	environment := node.EnvironmentSettings(os.LookupEnv)
 	var request joinRequest
@@ -143,7 +143,7 @@ func (d *distributor) findOrJoinCluster(ctx context.Context, localFlag string) (
 		return nil, err
 	}
 	if absent != nil && len(absent.Others) > 0 && localFlag == "" {
-		d.run.foreignNodes = absent
+		d.run.unusableNodesErr = absent
 	}
 	if cluster != nil {
 		if err := request.checkLocalNode(cluster.node); err != nil {
@@ -160,7 +160,7 @@ func (d *distributor) findOrJoinCluster(ctx context.Context, localFlag string) (
 	if err != nil {
 		return nil, err
 	}
-	if cluster, err = newLocalCluster(ctx, own); err != nil {
+	if cluster, err = newClusterAccess(ctx, own); err != nil {
 		own.close()
 		return nil, err
 	}
@@ -168,19 +168,19 @@ func (d *distributor) findOrJoinCluster(ctx context.Context, localFlag string) (
 	return cluster, nil
 }
 
-// peersRunCommands reports whether any other member accepts commands from its peers.
-func peersRunCommands(members []control.Member) bool {
+// anyPeerAcceptsCommands reports whether any other member accepts commands from its peers.
+func anyPeerAcceptsCommands(members []control.Member) bool {
 	return slices.ContainsFunc(members, func(m control.Member) bool {
 		return !m.Self && m.State != control.StateLeft && (slices.Contains(m.Kinds, node.KindExec) || render.OnlyWebAssembly(m.Kinds))
 	})
 }
 
-// countExtraCores returns how many more cores --jobs asks for than the node has. Users oversubscribe the cores in this
+// countOversubscribedCores returns how many more cores --jobs asks for than the node has. Users oversubscribe the cores in this
 // way for commands that mostly wait.
-func (d *distributor) countExtraCores() int {
+func (d *distributor) countOversubscribedCores() int {
 	w := &d.terms.Where
 	self := core.PeerID(d.cluster.node.ID)
-	if !d.run.plan.setsJobs || d.excludesNode(self) || w.MaxRunning > 0 {
+	if !d.run.plan.hasExplicitJobLimit || d.excludesNode(self) || w.MaxRunning > 0 {
 		return 0
 	}
 	return max(0, d.run.capacity(d.run.maxJobs).Cores.Ceil()-d.cluster.node.Workers)
@@ -204,7 +204,7 @@ func (d *distributor) makeTerms() (core.Terms, error) {
 	t.Keep, t.Retries, t.CrashLimit = o.cutOffAction == cutOffKeep, uint8(d.run.options.job.retries-1), uint8(o.crashLimit)
 	t.Carries = o.files.carriesFiles()
 	if !o.anywhere {
-		d.requireProgram(&t)
+		d.restrictToCapableNodes(&t)
 	}
 	if o.anywhere || o.files.carriesFiles() || t.Where.Local {
 		return t, nil
@@ -224,9 +224,9 @@ func (d *distributor) makeTerms() (core.Terms, error) {
 	return t, nil
 }
 
-// requireProgram restricts t to the nodes that can execute the commands' program. It applies to WebAssembly programs
+// restrictToCapableNodes restricts t to the nodes that can execute the commands' program. It applies to WebAssembly programs
 // and to carried commands.
-func (d *distributor) requireProgram(t *core.Terms) {
+func (d *distributor) restrictToCapableNodes(t *core.Terms) {
 	runs, why := fit.Program(d.directory(), strings.Join(d.run.commandWords, " ")), ""
 	switch isWasm := slices.Contains(runs, task.WebAssembly); {
 	case isWasm && (d.run.inputs.template.Program() == "" || strings.Contains(d.run.inputs.template.Program(), "=")):
@@ -277,9 +277,9 @@ func (d *distributor) directory() string {
 	return dir
 }
 
-// makeHeader encodes the settings that all commands share, such as the environment and the directory. With --carry, it
+// encodeSharedSettings encodes the settings that all commands share, such as the environment and the directory. With --carry, it
 // also creates the carryServer.
-func (d *distributor) makeHeader(runner *proc.Runner) (err error) {
+func (d *distributor) encodeSharedSettings(runner *proc.Runner) (err error) {
 	h := &command.Header{
 		Umask: readUmask(), Cores: d.run.plan.needs.Cores.Ceil(), Memory: d.run.plan.needs.MostMemory(),
 		Job: d.run.options.jobName, Nice: currentNice(), By: command.Submitter(), Grow: d.run.plan.memoryRetries,
@@ -302,7 +302,7 @@ func (d *distributor) makeHeader(runner *proc.Runner) (err error) {
 		var env []string
 		// A WebAssembly program needs only the carried files, and no view of this machine.
 		if !slices.Contains(d.terms.Where.Require, task.WebAssembly) {
-			env, err = d.carry.enableView(cmp.Or(d.run.options.job.files.callerPID, os.Getpid()), d.run.commandWords, d.run.options.job.files.show, append(os.Environ(), declared...))
+			env, err = d.carry.enableView(cmp.Or(d.run.options.job.files.callerPID, os.Getpid()), d.run.commandWords, d.run.options.job.files.showPaths, append(os.Environ(), declared...))
 		}
 		if err != nil {
 			return fmt.Errorf("--carry: %w", err)
@@ -313,7 +313,7 @@ func (d *distributor) makeHeader(runner *proc.Runner) (err error) {
 		}
 		if d.run.liveOutput != nil {
 			d.carry.folder.Show(d.run.liveOutput.show)
-			h.Carry.Shows, h.Carry.Joined = d.run.liveOutput.thresholds, d.run.liveOutput.sameFile
+			h.Carry.Shows, h.Carry.Joined = d.run.liveOutput.bytesBeforeStreaming, d.run.liveOutput.streamsShareFile
 		}
 	case d.run.options.job.anywhere:
 		h.Anywhere, h.Env = true, declared
@@ -344,9 +344,9 @@ func (d *distributor) close() {
 	d.cluster.tempNode.close()
 }
 
-// needsPeers reports whether the job's terms prevent the run from executing all commands in this process without a
+// termsRequireNode reports whether the job's terms prevent the run from executing all commands in this process without a
 // node. It is safe to call on nil.
-func (d *distributor) needsPeers() bool {
+func (d *distributor) termsRequireNode() bool {
 	return d != nil && (!d.canRunLocally || len(d.terms.Where.On) > 0 || d.excludesNode(core.PeerID(d.cluster.node.ID)))
 }
 
@@ -355,7 +355,7 @@ func (d *distributor) needsPeers() bool {
 func (d *distributor) start(c *client) (end func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	d.committer.Go(func() { d.commitLoop(c) })
-	d.acceptInterrupted(c)
+	d.acceptFilesAfterSignal(c)
 	d.carry.serve(d.cluster.client)
 	d.watchers.Go(func() { d.watchEligibility(ctx, c) })
 	return func() {
@@ -363,7 +363,7 @@ func (d *distributor) start(c *client) (end func()) {
 		d.watchers.Wait()
 		d.flushOutcomes()
 		if d.canRunLocally {
-			for _, line := range d.carry.returnNotices() {
+			for _, line := range d.carry.sentBackNotices() {
 				d.run.notice("%s", line)
 			}
 		}
@@ -394,7 +394,7 @@ func (x *execution) commitIfUnrunnable(row parallel.Row) (failed bool, err error
 	} else {
 		return false, nil
 	}
-	x.status.taskStarted()
-	x.status.taskEnded(true, true)
+	x.statusLine.taskStarted()
+	x.statusLine.taskEnded(true, true)
 	return true, x.commit(f)
 }

@@ -32,7 +32,7 @@ func (d *distributor) checkEligibleNodes() error {
 		if lacked := fit.Unpreferred(d.terms.Prefer, d.cluster.members); lacked != "" && !d.run.options.quiet {
 			fmt.Fprintf(d.run.streams.err, "filch: %s\n", lacked)
 		}
-		return fit.Admit(&d.terms, d.withExtraCores(d.cluster.members))
+		return fit.Admit(&d.terms, d.withOversubscribedCores(d.cluster.members))
 	}
 	err := d.checkFit(d.cluster.members).Err()
 	if err == nil {
@@ -55,7 +55,7 @@ func (d *distributor) awaitEligibleNodes() error {
 		}
 		// A node name may now refer to a different node ID.
 		d.cluster.members, d.terms.Where.On, d.terms.Where.Avoid = members, t.Where.On, t.Where.Avoid
-		return fit.Returning(&d.terms, d.withExtraCores(members))
+		return fit.Returning(&d.terms, d.withOversubscribedCores(members))
 	}
 	if len(absent(d.cluster.members)) == 0 {
 		return nil
@@ -74,7 +74,7 @@ func (p *runPlan) clusterResources() []task.Need { return p.needs.ClusterWide() 
 
 // needsNode reports whether the commands cannot run without this machine's node.
 func (c *client) needsNode() bool {
-	return len(c.run.plan.clusterResources()) > 0 || c.run.distributor.needsPeers()
+	return len(c.run.plan.clusterResources()) > 0 || c.run.distributor.termsRequireNode()
 }
 
 // errResourceManagerLost stops a run when the node that manages its cluster-wide resources stops. After a restart, that
@@ -100,15 +100,15 @@ func (d *distributor) checkClusterResources() error {
 
 // checkFit reports which of the members can run the commands.
 func (d *distributor) checkFit(members []control.Member) fit.Verdict {
-	return fit.Check(&d.terms, d.withExtraCores(members))
+	return fit.Check(&d.terms, d.withOversubscribedCores(members))
 }
 
-// withExtraCores returns a copy of members in which this machine's node also has the extra cores that --jobs asks for.
-func (d *distributor) withExtraCores(members []control.Member) []control.Member {
+// withOversubscribedCores returns a copy of members in which this machine's node also has the extra cores that --jobs asks for.
+func (d *distributor) withOversubscribedCores(members []control.Member) []control.Member {
 	all := slices.Clone(members)
 	for k := range all {
 		if all[k].Self {
-			all[k].Cores += d.extraCores
+			all[k].Cores += d.oversubscribedCores
 		}
 	}
 	return all
@@ -123,7 +123,7 @@ const eligibilityPollInterval = 2 * time.Second
 func (d *distributor) watchEligibility(ctx context.Context, c *client) {
 	var idle sync.WaitGroup
 	defer idle.Wait()
-	idle.Go(func() { d.watchIdleNodes(ctx, c) })
+	idle.Go(func() { d.explainIdleNodes(ctx, c) })
 	if d.canRunLocally {
 		return
 	}
@@ -189,10 +189,10 @@ func returningNodesFor(s *control.Submission, members []control.Member) []string
 	return fit.Returning(&t, members)
 }
 
-// watchIdleNodes tells the user why idle nodes do not take this run's commands. If no node can run them and no command
+// explainIdleNodes tells the user why idle nodes do not take this run's commands. If no node can run them and no command
 // has ended yet, it stops the run. A run that has already finished a command keeps waiting, because the obstacle may be
 // temporary.
-func (d *distributor) watchIdleNodes(ctx context.Context, c *client) {
+func (d *distributor) explainIdleNodes(ctx context.Context, c *client) {
 	node, ok := d.cluster.client.(interface {
 		Explain(context.Context, string) (control.Explanation, error)
 	})
@@ -200,8 +200,8 @@ func (d *distributor) watchIdleNodes(ctx context.Context, c *client) {
 		return
 	}
 	newest := func() (string, bool) {
-		index, ok := c.newestRow()
-		return fmt.Sprintf("%s/%d", c.id, index+1), ok
+		index, ok := c.highestUnfinishedRow()
+		return fmt.Sprintf("%s/%d", c.runPeerID, index+1), ok
 	}
 	w := cli.IdleNodeWatcher{Node: node, Task: newest, Say: func(text string) { d.run.notice("%s", text) }}
 	why := w.Watch(ctx)
@@ -220,18 +220,18 @@ func (o *tempNode) Explain(ctx context.Context, task string) (control.Explanatio
 	return o.node.Explain(ctx, task)
 }
 
-// warnOfForeignNodes tells the user, after cli.IdleCheckDelay, that commands run only on this machine although a node
+// warnOfUnusableNodes tells the user, after cli.IdleCheckDelay, that commands run only on this machine although a node
 // is running. That node belongs to another user or has its socket in another place. The caller must call end when the
 // commands have ended.
-func (x *execution) warnOfForeignNodes() (end func()) {
-	if x.foreignNodes == nil {
+func (x *execution) warnOfUnusableNodes() (end func()) {
+	if x.unusableNodesErr == nil {
 		return func() {}
 	}
 	return cli.InBackground(context.Background(), func(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 		case <-time.After(cli.IdleCheckDelay):
-			x.notice("commands run on this machine only: %v", x.foreignNodes)
+			x.notice("commands run on this machine only: %v", x.unusableNodesErr)
 		}
 	})
 }

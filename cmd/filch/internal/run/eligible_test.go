@@ -25,7 +25,7 @@ func TestARunNamesTheNodeThatItCannotAsk(t *testing.T) {
 	}{{ann, time.Second, ""}, {ann, time.Minute, says}, {nil, time.Minute, ""}} {
 		synctest.Test(t, func(t *testing.T) {
 			var said strings.Builder
-			end := (&execution{notices: &said, foreignNodes: c.strangers}).warnOfForeignNodes()
+			end := (&execution{notices: &said, unusableNodesErr: c.strangers}).warnOfUnusableNodes()
 			time.Sleep(c.lasts)
 			end()
 			if said.String() != c.says {

@@ -170,7 +170,7 @@ func (o *execOptions) toRunOptions() *runOptions {
 	r.input.pack.maxArgs = 0
 	r.job.timeout, r.job.workdir = o.timeout, o.workdir
 	r.job.demands.Nice, r.job.demands.On = o.nice, o.allowedNodes
-	r.job.files = carryOptions{carry: true, send: o.send, fetch: o.fetch, show: o.show, callerPID: o.callerPID}
+	r.job.files = carryOptions{carry: true, send: o.send, fetch: o.fetch, showPaths: o.showPaths, callerPID: o.callerPID}
 	r.explicit = func(name string) bool { return name == "nice" && o.nice != 0 }
 	return r
 }

@@ -17,7 +17,7 @@ func parsedRunOptions(t *testing.T, flags string) *runOptions {
 		t.Fatal(err)
 	}
 	o.explicit, o.input.explicit, o.job.files.explicit = nil, nil, nil
-	o.alwaysOn, o.input.renamedReplacements = nil, nil
+	o.alwaysOnFlagValues, o.input.renamedReplacements = nil, nil
 	return o
 }
 
@@ -29,7 +29,7 @@ func TestDefaultOptionsAreThoseOfTheFlags(t *testing.T) {
 
 func TestExecWithCarryIsARunOfOneTask(t *testing.T) {
 	exec := execOptions{timeout: "5", workdir: "d", nice: 3, allowedNodes: []string{"a", "b"}}
-	exec.send, exec.fetch, exec.show = []string{"s"}, []string{"f"}, []string{"p"}
+	exec.send, exec.fetch, exec.showPaths = []string{"s"}, []string{"f"}, []string{"p"}
 	got := exec.toRunOptions()
 	if !got.isSet("nice") || new(execOptions).toRunOptions().isSet("nice") {
 		t.Error("the run must change the nice value exactly if --nice is not 0")

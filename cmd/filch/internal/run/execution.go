@@ -39,26 +39,26 @@ type execution struct {
 	jobsForCPUs  func(cpus int) int // recomputes maxJobs for a number of usable CPUs
 	stopper      *cli.Stopper
 
-	runCommand     func(context.Context, proc.Command) proc.Result
-	streams        streams // filch's own streams, for commands that write directly
-	output         *parallel.Sequencer
-	notices        io.Writer
-	stderr         io.Writer       // standard error; clears the status line before each write
-	slots          *parallel.Slots // nil if no command needs its slot number
-	timeouts       *timeoutTracker
-	joblog         *joblog
-	listRequests   chan os.Signal // receives listSignals; nil if they are not handled
-	status         *statusLine
-	latestLines    *parallel.Latest // draws --latest-line; nil if that display is off
-	liveOutput     *liveOutput      // streams the output of "filch exec"; nil in other runs
-	gates          startGates
-	failedCount    atomic.Int64
-	runningCount   atomic.Int32 // commands that are running in this process
-	raiseProcsOnce sync.Once    // used by raiseMaxProcs
-	distributor    *distributor // nil if commands run only on this machine
+	runCommand          func(context.Context, proc.Command) proc.Result
+	streams             streams // filch's own streams, for commands that write directly
+	output              *parallel.Sequencer
+	notices             io.Writer
+	stderr              io.Writer       // standard error; clears the status line before each write
+	slots               *parallel.Slots // nil if no command needs its slot number
+	timeouts            *timeoutTracker
+	joblog              *joblog
+	listCommandsSignals chan os.Signal // receives signalsToListCommands; nil if they are not handled
+	statusLine          *statusLine
+	latestLines         *parallel.Latest // draws --latest-line; nil if that display is off
+	liveOutput          *liveOutput      // streams the output of "filch exec"; nil in other runs
+	gates               startGates
+	failedCount         atomic.Int64
+	runningCount        atomic.Int32 // commands that are running in this process
+	raiseProcsOnce      sync.Once    // used by raiseMaxProcs
+	distributor         *distributor // nil if commands run only on this machine
 
-	node         sessionDialer            // the node that schedules the commands; nil if there is none
-	foreignNodes *control.NotRunningError // describes local nodes that the run cannot use, or is nil
+	node             sessionDialer            // the node that schedules the commands; nil if there is none
+	unusableNodesErr *control.NotRunningError // describes local nodes that the run cannot use, or is nil
 
 	haltMu sync.Mutex // guards halter
 	halter *parallel.Halter
@@ -106,22 +106,22 @@ func setUpAndExecute(x *execution, std streams) error {
 		return err
 	}
 	defer x.distributor.close()
-	if x.options.runner == nil && len(listSignals) > 0 {
-		x.listRequests = make(chan os.Signal, 1)
-		signal.Notify(x.listRequests, listSignals...)
-		defer signal.Stop(x.listRequests)
+	if x.options.runner == nil && len(signalsToListCommands) > 0 {
+		x.listCommandsSignals = make(chan os.Signal, 1)
+		signal.Notify(x.listCommandsSignals, signalsToListCommands...)
+		defer signal.Stop(x.listCommandsSignals)
 	}
-	x.status = x.startStatusLine(std.err)
-	defer x.status.close()
+	x.statusLine = x.startStatusLine(std.err)
+	defer x.statusLine.close()
 	if !x.options.quiet {
-		for _, n := range limitNotices(runner, x.plan.needs) {
+		for _, n := range unenforcedLimitNotices(runner, x.plan.needs) {
 			fmt.Fprintln(std.err, "filch: "+n)
 		}
 	}
 	stdout := io.Writer(std.out)
 	// An attendant outlives the run, so it must not keep the pipe open by watching it.
 	if x.options.runner == nil {
-		stdout = watchReader(std.out, x.stopper.Stop)
+		stdout = watchForBrokenPipe(std.out, x.stopper.Stop)
 	}
 	return x.execute(x.stopper.CancelableWriter(stdout, std.out), x.stopper.CancelableWriter(std.err, std.err))
 }
@@ -137,9 +137,9 @@ func (x *execution) execute(stdout, stderr io.Writer) error {
 	halt.AllWell = x.options.activeDialect().haltDoneExitCode
 	x.halter = parallel.NewHalter(halt)
 	x.gates.pacer.interval = x.plan.delay
-	x.stderr = x.status.wrapWriter(stderr)
+	x.stderr = x.statusLine.wrapWriter(stderr)
 	if x.options.print.latestLine && x.options.print.lineBuffer && render.IsTerminal(x.streams.out) {
-		x.latestLines = parallel.NewLatest(x.status.wrapWriter(stdout), func() (int, int) { return render.TerminalSize(x.streams.out) })
+		x.latestLines = parallel.NewLatest(x.statusLine.wrapWriter(stdout), func() (int, int) { return render.TerminalSize(x.streams.out) })
 		if render.IsTerminal(x.streams.err) {
 			x.stderr = x.latestLines.Beside(x.stderr)
 		}
@@ -153,12 +153,12 @@ func (x *execution) execute(stdout, stderr io.Writer) error {
 		return err
 	}
 	x.gates.suspender = x.options.throttle.NewSuspender()
-	x.output = parallel.NewSequencer(x.status.wrapWriter(x.inputs.results.outputWriter(stdout)), x.stderr,
+	x.output = parallel.NewSequencer(x.statusLine.wrapWriter(x.inputs.results.outputWriter(stdout)), x.stderr,
 		parallel.Arrange{KeepOrder: x.options.print.keepOrder, Tag: x.inputs.tagsOutput && x.plan.parset == nil, TagReturns: x.options.activeDialect().tagsAfterCR})
 	defer x.output.Close()
 	defer x.inputs.results.close()
 	if x.liveOutput != nil {
-		x.liveOutput.writers, x.liveOutput.onWriteError = [2]io.Writer{x.status.wrapWriter(stdout), x.stderr}, func(err error) { x.stopper.Stop(asWriteError(err)) }
+		x.liveOutput.writers, x.liveOutput.onWriteError = [2]io.Writer{x.statusLine.wrapWriter(stdout), x.stderr}, func(err error) { x.stopper.Stop(asWriteError(err)) }
 	}
 
 	// Even an empty write fails if standard output is broken, so write only for parset.
@@ -246,7 +246,7 @@ func (x *execution) countForHalt(exit int) bool {
 // setTotal gives the total number of tasks to the status line and the halter. It halts the run if a --halt percentage
 // turns out to have been reached already.
 func (x *execution) setTotal(n int64) {
-	x.status.setTotal(n)
+	x.statusLine.setTotal(n)
 	x.haltMu.Lock()
 	halts := x.halter.Total(n)
 	x.haltMu.Unlock()
@@ -337,8 +337,8 @@ func (c *client) releaseDelayedRow() error {
 	return c.currentSession.addRow(i)
 }
 
-// scheduleNextRow arranges for releaseDelayedRow to be called when the --delay interval has passed.
-func (c *client) scheduleNextRow() {
+// armDelayTimer arranges for releaseDelayedRow to be called when the --delay interval has passed.
+func (c *client) armDelayTimer() {
 	time.AfterFunc(c.run.gates.pacer.interval, func() {
 		c.feedMu.Lock()
 		defer c.feedMu.Unlock()

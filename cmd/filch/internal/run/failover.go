@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// reclaimDelay is how long reclaimRows waits for further rows to come back from peers.
-	reclaimDelay = 50 * time.Millisecond
+	// reclaimBatchDelay is how long reclaimRows waits for further rows to come back from peers.
+	reclaimBatchDelay = 50 * time.Millisecond
 	// reconnectInterval is how often a run checks whether its node is back.
 	reconnectInterval = 100 * time.Millisecond
 	// maxSessions limits the sessions of a run. Beyond it, the run no longer returns to a node that keeps stopping.
@@ -26,8 +26,8 @@ func (h *homeSession) Left(closed bool) {
 	h.client.feedMu.Lock()
 	defer h.client.feedMu.Unlock()
 	h.client.mu.Lock()
-	ended, first := h.client.startsStopped, !h.homeStopped
-	h.homeStopped = true
+	ended, first := h.client.startsStopped, !h.homeStoppedStarting
+	h.homeStoppedStarting = true
 	h.thawAll()
 	h.client.mu.Unlock()
 	if closed {
@@ -48,7 +48,7 @@ func (h *homeSession) Left(closed bool) {
 		h.failOver(false)
 	}
 	if closed {
-		h.recovery.Go(h.reconnect)
+		h.recoveryGoroutines.Go(h.reconnect)
 	}
 }
 
@@ -65,7 +65,7 @@ func (h *homeSession) reconnect() {
 			return
 		}
 	}
-	if len(h.rowIndexes(true)) > 0 && !h.sleep(time.Until(end)) {
+	if len(h.unclaimedRowIndexes(true)) > 0 && !h.sleep(time.Until(end)) {
 		return
 	}
 	h.client.feedMu.Lock()
@@ -73,11 +73,11 @@ func (h *homeSession) reconnect() {
 	if h.client.hasStoppedStarting() {
 		return
 	}
-	if !back && h.client.run.distributor.needsPeers() {
+	if !back && h.client.run.distributor.termsRequireNode() {
 		h.client.run.stopper.Stop(errNodeGone)
 		return
 	}
-	if n := len(h.rowIndexes(true)); n > 0 {
+	if n := len(h.unclaimedRowIndexes(true)); n > 0 {
 		h.client.run.notice("restarting %d commands that were on other nodes, because this machine's node lost track of them and cannot collect their results", n)
 		h.failOver(true)
 	}
@@ -91,7 +91,7 @@ func (h *homeSession) tryReconnect() bool {
 	if h.client.hasStoppedStarting() || len(h.client.sessions) > maxSessions {
 		return false
 	}
-	if onPeers := h.rowIndexes(true); len(onPeers) > 0 {
+	if onPeers := h.unclaimedRowIndexes(true); len(onPeers) > 0 {
 		past := session.Past{Job: h.nodeJob.Number(), Tasks: h.nextIndex}
 		for _, i := range onPeers {
 			past.Out = append(past.Out, core.Span{Lo: i, Hi: i + 1})
@@ -124,9 +124,9 @@ func (h *homeSession) tryReconnect() bool {
 	return true
 }
 
-// rowIndexes returns the sorted indexes of the session's rows without a claimed outcome. If onPeers is true, it selects
+// unclaimedRowIndexes returns the sorted indexes of the session's rows without a claimed outcome. If onPeers is true, it selects
 // the rows that were sent to peers, and otherwise the remaining rows.
-func (h *homeSession) rowIndexes(onPeers bool) (all []uint64) {
+func (h *homeSession) unclaimedRowIndexes(onPeers bool) (all []uint64) {
 	h.client.mu.Lock()
 	defer h.client.mu.Unlock()
 	for i, u := range h.client.unfinished {
@@ -139,7 +139,7 @@ func (h *homeSession) rowIndexes(onPeers bool) (all []uint64) {
 }
 
 // failOver moves rows of this session to a new job: on the node if the run has reconnected to it, and otherwise in this
-// process. onPeers selects the rows as in rowIndexes. The caller must hold feedMu.
+// process. onPeers selects the rows as in unclaimedRowIndexes. The caller must hold feedMu.
 func (h *homeSession) failOver(onPeers bool) {
 	if h.client.currentSession != h && h.client.currentSession.nodeJob != nil {
 		if next, err := h.client.openNodeSession(h.client.run.node, nil); err == nil {
@@ -148,7 +148,7 @@ func (h *homeSession) failOver(onPeers bool) {
 			return
 		}
 	}
-	if h.client.run.distributor.needsPeers() {
+	if h.client.run.distributor.termsRequireNode() {
 		h.client.run.stopper.Stop(errNodeGone)
 		return
 	}
@@ -159,10 +159,10 @@ func (h *homeSession) failOver(onPeers bool) {
 	h.moveRowsTo(h.client.currentSession, onPeers)
 }
 
-// moveRowsTo moves the rows that onPeers selects, as in rowIndexes, to the session next. A running command continues,
+// moveRowsTo moves the rows that onPeers selects, as in unclaimedRowIndexes, to the session next. A running command continues,
 // and counts as the row's attempt when the new home starts that row. The caller must hold feedMu.
 func (h *homeSession) moveRowsTo(next *homeSession, onPeers bool) {
-	rows := h.rowIndexes(onPeers)
+	rows := h.unclaimedRowIndexes(onPeers)
 	var ends []func()
 	h.client.mu.Lock()
 	for _, i := range rows {
@@ -191,10 +191,10 @@ func (h *homeSession) moveRowsTo(next *homeSession, onPeers bool) {
 	}
 }
 
-// reclaimRows moves the rows that peers no longer have to another home. It first waits for reclaimDelay, because such
+// reclaimRows moves the rows that peers no longer have to another home. It first waits for reclaimBatchDelay, because such
 // rows tend to come back in batches.
 func (h *homeSession) reclaimRows() {
-	if !h.sleep(reclaimDelay) {
+	if !h.sleep(reclaimBatchDelay) {
 		return
 	}
 	h.client.feedMu.Lock()

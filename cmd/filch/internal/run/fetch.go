@@ -161,14 +161,14 @@ func formatSendProgress(p *control.Sent, took time.Duration) string {
 	return fmt.Sprintf(": %s, %v left", formatSize(p.Done), left)
 }
 
-// firstCommandTimeout is how long adviseDisconnect waits for the first command of a job to finish.
-const firstCommandTimeout = 15 * time.Second
+// firstOutcomeWaitTimeout is how long reportIfSafeToDisconnect waits for the first command of a job to finish.
+const firstOutcomeWaitTimeout = 15 * time.Second
 
-// adviseDisconnect tells the user whether this machine can be disconnected from the job's home node. That is considered
+// reportIfSafeToDisconnect tells the user whether this machine can be disconnected from the job's home node. That is considered
 // safe once one command has finished, because the other commands are then unlikely to need files that the home node
 // lacks. It waits for that command only if standard error is a terminal.
-func adviseDisconnect(ctx context.Context, client *control.Client, home string, j control.Job, notices io.Writer) {
-	for deadline := time.Now().Add(firstCommandTimeout); render.IsTerminal(os.Stderr) && ctx.Err() == nil && time.Now().Before(deadline); time.Sleep(firstCommandTimeout / 50) {
+func reportIfSafeToDisconnect(ctx context.Context, client *control.Client, home string, j control.Job, notices io.Writer) {
+	for deadline := time.Now().Add(firstOutcomeWaitTimeout); render.IsTerminal(os.Stderr) && ctx.Err() == nil && time.Now().Before(deadline); time.Sleep(firstOutcomeWaitTimeout / 50) {
 		d, err := client.Job(ctx, j.ID, 0, 0)
 		if err == nil && d.Done > 0 {
 			fmt.Fprintf(notices, "filch: you can now disconnect this machine: %s keeps the results until you return\n", home)

@@ -60,15 +60,15 @@ func expandShebang(args []string) ([]string, error) {
 	return args, nil
 }
 
-// definitionsVariable is the environment variable in which env_parallel passes the shell's definitions.
-const definitionsVariable = "PARALLEL_ENV"
+// shellDefinitionsEnvVar is the environment variable in which env_parallel passes the shell's definitions.
+const shellDefinitionsEnvVar = "PARALLEL_ENV"
 
-// takeEnvDefinitions returns the shell variables, functions and aliases that the shell function env_parallel passes to
+// takeShellDefinitions returns the shell variables, functions and aliases that the shell function env_parallel passes to
 // the commands. $PARALLEL_ENV contains either these definitions or the name of a file with them. The variable is
 // removed from the environment, so that commands do not inherit it.
-func takeEnvDefinitions() (string, error) {
-	text := os.Getenv(definitionsVariable)
-	os.Unsetenv(definitionsVariable)
+func takeShellDefinitions() (string, error) {
+	text := os.Getenv(shellDefinitionsEnvVar)
+	os.Unsetenv(shellDefinitionsEnvVar)
 	if _, err := os.Stat(text); err == nil {
 		file, err := os.ReadFile(text)
 		if err != nil {

@@ -23,9 +23,9 @@ const gnuVersion = 20221122
 // way already, or reaches the same goal by other means, as docs/parallel.md describes.
 var ignoredGNUFlags = strings.Fields(`compress compress-program decompress-program ctrl-c no-ctrl-c session plain profile ssh ssh-delay rsync-opts controlmaster filter-hosts debug`)
 
-// hostOptions are the GNU parallel flags that name remote machines or print information, together with a few other
+// gnuCompatOptions are the GNU parallel flags that name remote machines or print information, together with a few other
 // compatibility flags.
-type hostOptions struct {
+type gnuCompatOptions struct {
 	sshLogins     []string
 	sshLoginFiles []string
 	nonall        bool
@@ -43,7 +43,7 @@ type hostOptions struct {
 	jobsByCores, jobsBySockets bool // --jobs counts cores or sockets instead of CPU threads
 }
 
-func (o *hostOptions) register(f *pflag.FlagSet) {
+func (o *gnuCompatOptions) register(f *pflag.FlagSet) {
 	before := make(map[string]bool)
 	f.VisitAll(func(f *pflag.Flag) { before[f.Name] = true })
 	f.StringArrayVarP(&o.sshLogins, "sshlogin", "S", nil, "")
@@ -75,7 +75,7 @@ func (o *hostOptions) register(f *pflag.FlagSet) {
 }
 
 // check rejects --sshlogin entries that name other machines, because filch reaches machines through their nodes.
-func (o *hostOptions) check() error {
+func (o *gnuCompatOptions) check() error {
 	logins := strings.Split(strings.Join(o.sshLogins, ","), ",")
 	for _, name := range o.sshLoginFiles {
 		text, err := os.ReadFile(name)
@@ -98,7 +98,7 @@ func (o *hostOptions) check() error {
 
 // printInfo handles the flags that only print information, such as --version. informed reports whether the run should
 // end without running commands.
-func (o *hostOptions) printInfo(out io.Writer) (informed bool, err error) {
+func (o *gnuCompatOptions) printInfo(out io.Writer) (informed bool, err error) {
 	answer := ""
 	switch {
 	case o.showVersion:

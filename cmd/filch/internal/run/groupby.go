@@ -97,8 +97,8 @@ func (o *runOptions) partitionCommand(in io.Reader, names ...string) (*exec.Cmd,
 // input.
 const groupSeparator = "\n\x1bfilch: the next group\x1b\n"
 
-// openGroups implements --group-by. It returns a feed of blocks that each consist of whole groups.
-func (o *runOptions) openGroups(b parallel.Blocks, in io.Reader) (*parallel.Pipe, error) {
+// openGroupByFeed implements --group-by. It returns a feed of blocks that each consist of whole groups.
+func (o *runOptions) openGroupByFeed(b parallel.Blocks, in io.Reader) (*parallel.Pipe, error) {
 	c, err := o.partitionCommand(in, groupSeparator)
 	if err != nil {
 		return nil, err
@@ -111,17 +111,17 @@ func (o *runOptions) openGroups(b parallel.Blocks, in io.Reader) (*parallel.Pipe
 		return nil, fmt.Errorf("--group-by: %w", err)
 	}
 	b.Marks, b.Remove, b.Text = parallel.Marks{End: groupSeparator}, true, false
-	return parallel.OpenPipe(&commandReader{out, c}, b)
+	return parallel.OpenPipe(&groupByOutputReader{out, c}, b)
 }
 
-// A commandReader reads the output of the --group-by process. At the end of the output, it returns an error instead of
+// A groupByOutputReader reads the output of the --group-by process. At the end of the output, it returns an error instead of
 // io.EOF if the process failed.
-type commandReader struct {
+type groupByOutputReader struct {
 	io.Reader
 	command *exec.Cmd
 }
 
-func (r *commandReader) Read(p []byte) (int, error) {
+func (r *groupByOutputReader) Read(p []byte) (int, error) {
 	n, err := r.Reader.Read(p)
 	if err == io.EOF && n == 0 {
 		if failed := r.command.Wait(); failed != nil && r.command.ProcessState != nil && !r.command.ProcessState.Success() {
@@ -131,9 +131,9 @@ func (r *commandReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// openBins implements --bin and --shard. It reads in to its end, distributes the lines over jobs temporary files, and
+// openBinOrShardFeed implements --bin and --shard. It reads in to its end, distributes the lines over jobs temporary files, and
 // returns a feed with one row for each file.
-func (o *runOptions) openBins(in io.Reader, jobs int) (parallel.Feed, error) {
+func (o *runOptions) openBinOrShardFeed(in io.Reader, jobs int) (parallel.Feed, error) {
 	dir, err := os.MkdirTemp("", "filch-bins-")
 	if err != nil {
 		return nil, err

@@ -23,15 +23,15 @@ import (
 // when its node stops or returns (failover.go). A row belongs to one session at a time, and messages about the row from
 // any other session are ignored.
 type homeSession struct {
-	client         *client
-	job            homeJob
-	nodeJob        *session.Job  // the same as job if the home is a node, and otherwise nil
-	nextIndex      uint64        // the job's next task index; guarded by client.feedMu
-	homeStopped    bool          // the home starts no more tasks; guarded by client.mu
-	reclaimPending bool          // a call of reclaimRows is scheduled; guarded by client.mu
-	peersIdle      chan struct{} // closed when no peer has a row of this job or will get one
-	cancelReplies  chan core.Effect
-	recovery       sync.WaitGroup // goroutines that run reconnect or reclaimRows
+	client              *client
+	job                 homeJob
+	nodeJob             *session.Job  // the same as job if the home is a node, and otherwise nil
+	nextIndex           uint64        // the job's next task index; guarded by client.feedMu
+	homeStoppedStarting bool          // the home starts no more tasks; guarded by client.mu
+	reclaimPending      bool          // a call of reclaimRows is scheduled; guarded by client.mu
+	peersDone           chan struct{} // closed when no peer has a row of this job or will get one
+	cancelReplies       chan core.Effect
+	recoveryGoroutines  sync.WaitGroup // goroutines that run reconnect or reclaimRows
 }
 
 // A homeJob is the run's handle on its job at a home. It is a *home.Stream or a *session.Job.
@@ -47,7 +47,7 @@ const nodeRequestTimeout = 5 * time.Second
 
 // newSession adds a session that has no job yet. The caller must hold feedMu.
 func (c *client) newSession() *homeSession {
-	h := &homeSession{client: c, peersIdle: make(chan struct{}), cancelReplies: make(chan core.Effect, 1)}
+	h := &homeSession{client: c, peersDone: make(chan struct{}), cancelReplies: make(chan core.Effect, 1)}
 	c.sessions = append(c.sessions, h)
 	return h
 }
@@ -70,8 +70,8 @@ func (c *client) openNodeSession(node sessionDialer, past *session.Past) (*homeS
 	if needs := proc.BeyondKept(terms.Needs); !needs.Equal(&terms.Needs) {
 		terms.Needs, terms.Where = needs, core.Where{Local: true}
 	}
-	terms.Here, terms.Over = uint32(max(1, c.run.maxJobs)), c.run.plan.setsJobs
-	about := session.About{ID: c.id, Job: c.run.options.jobName, Runs: strings.Join(c.run.commandWords, " ")}
+	terms.Here, terms.Over = uint32(max(1, c.run.maxJobs)), c.run.plan.hasExplicitJobLimit
+	about := session.About{ID: c.runPeerID, Job: c.run.options.jobName, Runs: strings.Join(c.run.commandWords, " ")}
 	if c.run.options.job.private {
 		about.Runs = control.Private
 	}
@@ -106,7 +106,7 @@ func (h *homeSession) close() {
 	if h.nodeJob != nil {
 		h.nodeJob.Close() // waits until Left has returned
 	}
-	h.recovery.Wait()
+	h.recoveryGoroutines.Wait()
 }
 
 // Start implements home.Owner. It prefers to hand the row to a worker that has just finished a command, which is faster
@@ -142,7 +142,7 @@ func (h *homeSession) Start(r core.Run, end func(steal.End)) {
 	default:
 		u.isRunning = true
 		c.workers.Add(1)
-		go c.runWorker(u)
+		go c.workerLoop(u)
 	}
 }
 
@@ -155,13 +155,13 @@ func (h *homeSession) Bodies(s core.Span, maxBytes int) ([][]byte, error) {
 	return steal.Bodies(s, max(maxBytes, 1), func(index uint64) ([]byte, error) {
 		h.client.mu.Lock()
 		u := h.client.unfinished[index]
-		if u == nil || u.session != h || h.homeStopped || h.client.startsStopped || forPeer && u.isRunning && u.reportEnd == nil {
+		if u == nil || u.session != h || h.homeStoppedStarting || h.client.startsStopped || forPeer && u.isRunning && u.reportEnd == nil {
 			h.client.mu.Unlock()
 			return nil, errRowGone
 		}
 		u.sentToPeer = u.sentToPeer || forPeer
 		h.client.mu.Unlock()
-		body, err := h.client.run.remoteBody(u.Row)
+		body, err := h.client.run.remoteCommandBody(u.Row)
 		if err != nil {
 			return nil, err
 		}
@@ -196,7 +196,7 @@ func (h *homeSession) Ended(e core.Commit, outputs []steal.Output) {
 	}
 	h.client.mu.Unlock()
 	if lost {
-		h.recovery.Go(h.reclaimRows)
+		h.recoveryGoroutines.Go(h.reclaimRows)
 	}
 	o := outcome{Commit: e, outputs: outputs, row: u, session: h}
 	if h.nodeJob != nil && h.client.run.distributor != nil && h.client.run.distributor.terms.Carries {
@@ -220,9 +220,9 @@ func (h *homeSession) Told(e core.Effect) {
 // Idle implements session.Owner.
 func (h *homeSession) Idle() {
 	select {
-	case <-h.peersIdle:
+	case <-h.peersDone:
 	default:
-		close(h.peersIdle)
+		close(h.peersDone)
 	}
 }
 
@@ -237,14 +237,14 @@ func (c *client) cancelAll() {
 		h.client.mu.Lock()
 		h.thawAll()
 		h.client.mu.Unlock()
-		if h.nodeJob != nil && len(h.rowIndexes(true)) > 0 {
+		if h.nodeJob != nil && len(h.unclaimedRowIndexes(true)) > 0 {
 			withPeers = append(withPeers, h)
 			_ = h.job.Pause()
 		}
 	}
 	for _, h := range withPeers {
 		select {
-		case <-h.peersIdle:
+		case <-h.peersDone:
 		case <-c.run.stopper.CommandCtx.Done():
 		}
 	}
@@ -269,7 +269,7 @@ func (c *client) cancelAll() {
 				c.run.notice("could not confirm that all commands have stopped on %s", c.run.distributor.nodeNames.joinNames(u.Peers))
 			}
 		case <-timeout.C:
-			if c.run.distributor.hasPendingFiles(!waited) {
+			if c.run.distributor.isReceivingFiles(!waited) {
 				waited = true
 				timeout.Reset(stopConfirmTimeout)
 				continue
@@ -284,8 +284,8 @@ func (c *client) cancelAll() {
 // confirmation, the commands are still stopped when the node notices that the run has exited.
 const stopConfirmTimeout = 5 * time.Second
 
-// remoteBody returns the command of row in the form that is sent to peers.
-func (x *execution) remoteBody(row parallel.Row) (*command.Body, error) {
+// remoteCommandBody returns the command of row in the form that is sent to peers.
+func (x *execution) remoteCommandBody(row parallel.Row) (*command.Body, error) {
 	line := x.inputs.template.Line(row)
 	if _, err := x.buildCommand(row, line); err != nil {
 		return nil, err

@@ -28,7 +28,7 @@ type inputOptions struct {
 	csv              bool
 	header           string
 	trim             string
-	skipFirst        bool
+	skipFirstLine    bool
 	raw              bool
 	linkSources      bool
 	linkInputSources []int
@@ -53,14 +53,14 @@ type inputOptions struct {
 
 // packOptions are the flags that say how many inputs each command gets.
 type packOptions struct {
-	maxArgs       int    // -n
-	replaceArgs   int    // -N
-	maxLines      string // -L
-	fill          bool   // -X
-	fillWords     bool   // -m
-	xargs         bool
-	maxChars      string
-	exitIfTooLong bool
+	maxArgs            int    // -n
+	maxReplaceArgs     int    // -N
+	maxLines           string // -L
+	fillWithContext    bool   // -X
+	fillWithoutContext bool   // -m
+	xargs              bool
+	maxChars           string
+	exitIfTooLong      bool
 }
 
 // replacementFlags lists the flags that rename a standard replacement string.
@@ -85,7 +85,7 @@ func (o *inputOptions) register(f *pflag.FlagSet) {
 	f.StringVar(&o.header, "header", "",
 		"write \"--header `:`\" to treat the first line of each input source as column names, so that the command "+
 			"can refer to a column as {name}")
-	f.BoolVar(&o.skipFirst, "skip-first-line", false, "")
+	f.BoolVar(&o.skipFirstLine, "skip-first-line", false, "")
 	f.StringVar(&o.trim, "trim", "",
 		"remove white space from one `SIDE` of each input: l (left), r (right), lr (both) or n (neither)")
 	f.BoolVar(&o.raw, "raw", false,
@@ -99,16 +99,16 @@ func (o *inputOptions) register(f *pflag.FlagSet) {
 	f.IntVarP(&o.pack.maxArgs, "max-args", "n", 1,
 		"pass up to `N` inputs to each command; with 0, the command runs once per input but does not receive the "+
 			"input as an argument")
-	f.IntVarP(&o.pack.replaceArgs, "max-replace-args", "N", 0,
+	f.IntVarP(&o.pack.maxReplaceArgs, "max-replace-args", "N", 0,
 		"pass up to `N` inputs to each command, and repeat any text attached to {} for each input; with the "+
 			"inputs 1 and 2, a{} becomes a1 a2")
 	f.StringVarP(&o.pack.maxLines, "max-lines", "L", "",
 		"pass up to `N` input lines to each command; a line that ends in a space continues on the next line")
 	f.Var(f.Lookup("max-lines").Value, "max-lines-optional", "")
-	f.BoolVarP(&o.pack.fill, "fill", "X", false,
+	f.BoolVarP(&o.pack.fillWithContext, "fill", "X", false,
 		"like --xargs, but divide the last inputs evenly among the parallel commands, and repeat any text "+
 			"attached to {} for each input, as -N does")
-	f.BoolVarP(&o.pack.fillWords, "fill-words", "m", false,
+	f.BoolVarP(&o.pack.fillWithoutContext, "fill-words", "m", false,
 		"like --xargs, but divide the last inputs evenly among the parallel commands; with the inputs 1 and 2, "+
 			"a{} becomes a1 2, whereas -X gives a1 a2")
 	f.BoolVar(&o.pack.xargs, "xargs", false, "pass as many inputs to each command as fit on its command line")
@@ -155,8 +155,8 @@ func (o *inputOptions) check() error {
 	switch {
 	case o.pack.maxArgs < 0:
 		return fmt.Errorf("--max-args: %d must not be negative", o.pack.maxArgs)
-	case o.pack.replaceArgs < 0:
-		return fmt.Errorf("--max-replace-args: %d must not be negative", o.pack.replaceArgs)
+	case o.pack.maxReplaceArgs < 0:
+		return fmt.Errorf("--max-replace-args: %d must not be negative", o.pack.maxReplaceArgs)
 	case o.isSet("header") && !o.isSet("pipe") && !o.isSet("pipe-part") && o.header != ":" && o.header != "0" && o.header != ".*\\n":
 		if n, err := strconv.Atoi(o.header); err != nil || n < 0 {
 			return fmt.Errorf("--header: invalid value %q: use \"--header :\" to take the column names from the first line", o.header)
@@ -166,7 +166,7 @@ func (o *inputOptions) check() error {
 	}
 	_, err := o.packing(1)
 	if err == nil {
-		_, err = o.readOptions(nil, filchDialect)
+		_, err = o.sourceReaderOptions(nil, filchDialect)
 	}
 	return err
 }
@@ -196,9 +196,9 @@ func (o *inputOptions) linkByPosition(sources []parallel.Source) {
 	}
 }
 
-// readOptions returns the options for reading the input sources.
-func (o *inputOptions) readOptions(stdin io.Reader, d *dialect) (parallel.Options, error) {
-	r := parallel.Options{Stdin: stdin, SkipBlank: o.skipBlank, Link: o.linkSources, SkipFirst: o.skipFirst, Tidy: d.normalizesInput && !o.raw, Delimiter: unescape(o.delimiter)}
+// sourceReaderOptions returns the options for reading the input sources.
+func (o *inputOptions) sourceReaderOptions(stdin io.Reader, d *dialect) (parallel.Options, error) {
+	r := parallel.Options{Stdin: stdin, SkipBlank: o.skipBlank, Link: o.linkSources, SkipFirst: o.skipFirstLine, Tidy: d.normalizesInputEncoding && !o.raw, Delimiter: unescape(o.delimiter)}
 	if o.nullDelimited {
 		r.Delimiter = "\x00"
 	}
@@ -206,7 +206,7 @@ func (o *inputOptions) readOptions(stdin io.Reader, d *dialect) (parallel.Option
 	if err != nil {
 		return r, fmt.Errorf("--trim: %w", err)
 	}
-	r.SplitValues = d.splitsValues
+	r.SplitValues = d.splitsArgsAtDelimiter
 	r.Columns = parallel.Columns{
 		Separator: o.colsep, Trim: trim, End: o.eofMarker, Continued: o.pack.maxLines != "", Header: o.isSet("header") && o.header != "0",
 	}
@@ -258,17 +258,17 @@ func unescape(s string) string {
 // fillsCommandLine reports whether each command gets as many inputs as fit on its command line, with no limit on their
 // number.
 func (o *inputOptions) fillsCommandLine() bool {
-	return (o.pack.fill || o.pack.fillWords || o.pack.xargs) && !o.isSet("max-args") && !o.isSet("max-replace-args") && o.pack.maxLines == ""
+	return (o.pack.fillWithContext || o.pack.fillWithoutContext || o.pack.xargs) && !o.isSet("max-args") && !o.isSet("max-replace-args") && o.pack.maxLines == ""
 }
 
 // packing returns the rules for how many inputs each command gets. jobs is the number of commands that run at a time.
 func (o *inputOptions) packing(jobs int) (parallel.Packing, error) {
 	const all = 1 << 30
 	p := parallel.Packing{Most: o.pack.maxArgs, None: o.pack.maxArgs == 0, Share: 1}
-	fills := o.pack.fill || o.pack.fillWords || o.pack.xargs
+	fills := o.pack.fillWithContext || o.pack.fillWithoutContext || o.pack.xargs
 	counted := o.isSet("max-args")
 	if o.isSet("max-replace-args") {
-		p.Most, p.None, counted = o.pack.replaceArgs, o.pack.replaceArgs == 0, true
+		p.Most, p.None, counted = o.pack.maxReplaceArgs, o.pack.maxReplaceArgs == 0, true
 	}
 	// -N and -n take precedence over -L.
 	if o.pack.maxLines != "" && (!counted || p.None && !o.isSet("max-replace-args")) {
@@ -282,7 +282,7 @@ func (o *inputOptions) packing(jobs int) (parallel.Packing, error) {
 		p.Most = all
 		p.None = counted
 	}
-	if (o.pack.fill || o.pack.fillWords) && !o.pack.xargs {
+	if (o.pack.fillWithContext || o.pack.fillWithoutContext) && !o.pack.xargs {
 		p.Share = jobs
 	}
 	if o.pack.maxChars != "" {
@@ -335,7 +335,7 @@ func parseCount(s string) (int, error) {
 
 // repeatsWords reports whether a word that contains {} is repeated for each input.
 func (o *inputOptions) repeatsWords() bool {
-	return o.isSet("max-replace-args") || (o.pack.fill || o.pack.maxLines != "") && !o.pack.fillWords && !o.pack.xargs
+	return o.isSet("max-replace-args") || (o.pack.fillWithContext || o.pack.maxLines != "") && !o.pack.fillWithoutContext && !o.pack.xargs
 }
 
 // buildLanguage returns the set of replacement strings that the flags define. names lists the column names.

@@ -31,8 +31,8 @@ type runInputs struct {
 	templateFiles []templateFile // the files of --template
 }
 
-// An inputEnv holds the settings for reading inputs that do not come from the input flags.
-type inputEnv struct {
+// An inputSettings holds the settings for reading inputs that do not come from the input flags.
+type inputSettings struct {
 	stdin   io.Reader
 	notices io.Writer
 	dialect *dialect
@@ -41,9 +41,9 @@ type inputEnv struct {
 	literal bool            // the command contains no replacement strings
 }
 
-// open opens the input sources and parses the command template. The caller must then call wrapFeed.
-func (o *inputOptions) open(command []string, sources []parallel.Source, env inputEnv) (*runInputs, error) {
-	options, err := o.readOptions(env.stdin, env.dialect)
+// open opens the input sources and parses the command template. The caller must then call addShuffleTotalAndPerl.
+func (o *inputOptions) open(command []string, sources []parallel.Source, env inputSettings) (*runInputs, error) {
+	options, err := o.sourceReaderOptions(env.stdin, env.dialect)
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +65,7 @@ func (o *inputOptions) open(command []string, sources []parallel.Source, env inp
 }
 
 // parseCommand parses the command template, and sets in.rows to pack the inputs into one row per command.
-func (in *runInputs) parseCommand(o *inputOptions, rows *parallel.Rows, command []string, env inputEnv) (err error) {
+func (in *runInputs) parseCommand(o *inputOptions, rows *parallel.Rows, command []string, env inputSettings) (err error) {
 	names := rows.Names()
 	if o.header == "0" {
 		names = o.sourceFileNames
@@ -93,9 +93,9 @@ func (in *runInputs) parseCommand(o *inputOptions, rows *parallel.Rows, command 
 	return err
 }
 
-// wrapFeed wraps in.rows as the flags and templates require: it shuffles the rows, adds their total number, and
+// addShuffleTotalAndPerl wraps in.rows as the flags and templates require: it shuffles the rows, adds their total number, and
 // evaluates Perl expressions and filters. On an error it closes the feed.
-func (in *runInputs) wrapFeed(o *inputOptions) error {
+func (in *runInputs) addShuffleTotalAndPerl(o *inputOptions) error {
 	total := o.totalJobs == 0 && (in.template.UsesTotal() || in.tagTemplate != nil && in.tagTemplate.UsesTotal())
 	if o.shuffle || total {
 		var order *rand.Rand
@@ -162,7 +162,7 @@ func (o *runOptions) openInputs(command []string, sources []parallel.Source, std
 	if _, ok := o.pipe.activeFlag(); ok {
 		open = o.openPipe
 	}
-	in, err := open(command, sources, inputEnv{stdin: stdin, notices: notices, dialect: o.activeDialect(), syntax: syntax, maxJobs: jobs, literal: o.literal})
+	in, err := open(command, sources, inputSettings{stdin: stdin, notices: notices, dialect: o.activeDialect(), syntax: syntax, maxJobs: jobs, literal: o.literal})
 	if err != nil {
 		return nil, err
 	}
@@ -176,7 +176,7 @@ func (o *runOptions) openInputs(command []string, sources []parallel.Source, std
 			in.tagTemplate = in.tagTemplate.Repeated()
 		}
 	}
-	if in.tagsOutput && (o.host.onall || o.host.nonall) && in.tagTemplate == nil && o.activeDialect().gnuQuirks {
+	if in.tagsOutput && (o.gnuCompat.onall || o.gnuCompat.nonall) && in.tagTemplate == nil && o.activeDialect().gnuQuirks {
 		in.tagTemplate, _, _ = in.language.ParseName(":") // the tag is the host name, which is ":" for this machine
 	}
 	if o.hasWorkdirTemplate() {
@@ -189,18 +189,18 @@ func (o *runOptions) openInputs(command []string, sources []parallel.Source, std
 	}
 	if err == nil && o.print.results != "" {
 		var r *parallel.Results
-		if r, err = parallel.ParseResults(o.print.results, in.language, o.activeDialect().exactResultPaths); err != nil {
+		if r, err = parallel.ParseResults(o.print.results, in.language, o.activeDialect().verbatimResultDirNames); err != nil {
 			err = fmt.Errorf("--results: %w", err)
 		} else if info, e := os.Stat(r.Dir()); r.Dir() != "" && e == nil && !info.IsDir() {
 			err = fmt.Errorf("--results: %s is a file, not a directory: give another name", r.Dir())
 		}
-		in.results = &resultStore{Results: r, tagsOutput: in.tagsOutput && o.activeDialect().exactResultPaths}
+		in.results = &resultStore{Results: r, tagsOutput: in.tagsOutput && o.activeDialect().verbatimResultDirNames}
 		in.tagsOutput = in.tagsOutput && (r == nil || r.Table == "")
 	}
 	if err != nil {
 		return nil, errors.Join(err, in.rows.Close())
 	}
-	err = in.wrapFeed(&o.input)
+	err = in.addShuffleTotalAndPerl(&o.input)
 	if in.perl != nil {
 		in.perl.propagatesExit = o.activeDialect().gnuQuirks
 	}
@@ -263,7 +263,7 @@ func (c *client) feedAll() error {
 			c.run.skipOutput(parallel.Row{Seq: last})
 		}
 		if c.isAlreadyDone(row) {
-			c.run.status.taskSkipped()
+			c.run.statusLine.taskSkipped()
 			c.run.skipOutput(row)
 			row.Free()
 			continue

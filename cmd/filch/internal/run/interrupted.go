@@ -12,29 +12,29 @@ import (
 // This file copies back the files of carried commands that a signal has stopped on other nodes. The files are applied
 // like those of a failed command.
 
-// acceptInterrupted makes the run accept the files that nodes send back after a signal has ended the run.
+// acceptFilesAfterSignal makes the run accept the files that nodes send back after a signal has ended the run.
 //
 // A run under make accepts none. make deletes unfinished targets at the moment of the signal, and would consider a
 // partial target that arrived afterwards to be up to date.
-func (d *distributor) acceptInterrupted(c *client) {
+func (d *distributor) acceptFilesAfterSignal(c *client) {
 	if d.carry == nil || os.Getenv("MAKELEVEL") != "" {
 		return
 	}
 	d.carry.folder.WhenInterrupted(func(index uint64, receive func() (*proc.Capture, error)) {
-		if d.run.stopper.OutputCtx.Err() == nil || !c.claimForPeer(index) {
+		if d.run.stopper.OutputCtx.Err() == nil || !c.claimOutcomeForPeer(index) {
 			return
 		}
 		d.carry.pendingTransfers.Add(1)
 		defer d.carry.pendingTransfers.Add(-1)
-		if err := d.carry.applyInterrupted(index, receive); err != nil {
+		if err := d.carry.applyInterruptedFiles(index, receive); err != nil {
 			d.run.noticeAfterSignal("cannot save the files of interrupted task %d: %v", index+1, err)
 		}
 	})
 }
 
-// claimForPeer claims the outcome of a row for an attempt on another node. It returns false if the row already has an
+// claimOutcomeForPeer claims the outcome of a row for an attempt on another node. It returns false if the row already has an
 // outcome or is running on this machine.
-func (c *client) claimForPeer(index uint64) bool {
+func (c *client) claimOutcomeForPeer(index uint64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	u := c.unfinished[index]
@@ -45,8 +45,8 @@ func (c *client) claimForPeer(index uint64) bool {
 	return true
 }
 
-// applyInterrupted waits for the files of an interrupted command and applies them.
-func (c *carryServer) applyInterrupted(index uint64, receive func() (*proc.Capture, error)) error {
+// applyInterruptedFiles waits for the files of an interrupted command and applies them.
+func (c *carryServer) applyInterruptedFiles(index uint64, receive func() (*proc.Capture, error)) error {
 	changes, err := receive()
 	if changes == nil {
 		return err
@@ -59,9 +59,9 @@ func (c *carryServer) applyInterrupted(index uint64, receive func() (*proc.Captu
 	return t.Err()
 }
 
-// hasPendingFiles reports whether files of interrupted commands are still being received. If so, and announce is true,
+// isReceivingFiles reports whether files of interrupted commands are still being received. If so, and announce is true,
 // it tells the user.
-func (d *distributor) hasPendingFiles(announce bool) bool {
+func (d *distributor) isReceivingFiles(announce bool) bool {
 	if d == nil || d.carry == nil || d.carry.pendingTransfers.Load() == 0 {
 		return false
 	}
@@ -71,8 +71,8 @@ func (d *distributor) hasPendingFiles(announce bool) bool {
 	return true
 }
 
-// finalNoticeTimeout limits how long noticeAfterSignal waits for standard error, which may be a stopped terminal.
-const finalNoticeTimeout = time.Second
+// noticeWriteTimeout limits how long noticeAfterSignal waits for standard error, which may be a stopped terminal.
+const noticeWriteTimeout = time.Second
 
 // noticeAfterSignal is like notice, but writes directly to standard error. It is for a run that a signal has abandoned,
 // because the usual writers then discard all output.
@@ -87,6 +87,6 @@ func (x *execution) noticeAfterSignal(format string, args ...any) {
 	}()
 	select {
 	case <-written:
-	case <-time.After(finalNoticeTimeout):
+	case <-time.After(noticeWriteTimeout):
 	}
 }

@@ -159,13 +159,13 @@ func (o *jobOptions) resolveEnv() (env, missing []string) {
 	return env, missing
 }
 
-// applyStartFlags copies --gang and --at, which control when commands start, into s.
-func (o *jobOptions) applyStartFlags(s *control.Submission, now time.Time) error {
+// applyGangAndStartTime copies --gang and --at, which control when commands start, into s.
+func (o *jobOptions) applyGangAndStartTime(s *control.Submission, now time.Time) error {
 	if s.Gang = o.gangSize; o.gangSize < 0 {
 		return fmt.Errorf("--gang: %d must not be negative", o.gangSize)
 	}
 	if o.startAt != "" {
-		at, err := parseAt(o.startAt, now)
+		at, err := parseStartTime(o.startAt, now)
 		if err != nil {
 			return fmt.Errorf("--at: %w", err)
 		}
@@ -174,9 +174,9 @@ func (o *jobOptions) applyStartFlags(s *control.Submission, now time.Time) error
 	return nil
 }
 
-// parseAt parses the value of --at: a time of day, which means its next occurrence, a date with a time, or "+" and a
+// parseStartTime parses the value of --at: a time of day, which means its next occurrence, a date with a time, or "+" and a
 // duration from now. Times are interpreted in the location of now.
-func parseAt(text string, now time.Time) (at time.Time, err error) {
+func parseStartTime(text string, now time.Time) (at time.Time, err error) {
 	if after, ok := strings.CutPrefix(text, "+"); ok {
 		d, err := parallel.ParseDuration(after)
 		if err != nil {

@@ -13,7 +13,7 @@ func TestParseAt(t *testing.T) {
 		"2026-12-24 18:30": "2026-12-24 18:30:00", "2026-12-24T18:30:05Z": "2026-12-24 19:30:05",
 		"": "", "+": "", "25:00": "", "tomorrow": "", "2026-12-20 18:30": "", "2126-12-24 18:30": "", "+100000d": "", "-1h": "",
 	} {
-		at, err := parseAt(text, noon)
+		at, err := parseStartTime(text, noon)
 		if (err == nil) != (want != "") || err == nil && at.In(noon.Location()).Format("2006-01-02 15:04:05") != want {
 			t.Errorf("%q: %v, %v, want %q", text, at, err, want)
 		}
@@ -25,7 +25,7 @@ func FuzzParseAt(f *testing.F) {
 	f.Add("+2h30m")
 	f.Add("2026-12-24 18:30")
 	f.Fuzz(func(t *testing.T, text string) {
-		if at, err := parseAt(text, noon); err == nil && (at.Before(noon) || at.Sub(noon) > maxStartDelay) {
+		if at, err := parseStartTime(text, noon); err == nil && (at.Before(noon) || at.Sub(noon) > maxStartDelay) {
 			t.Errorf("%q: %v", text, at)
 		}
 	})

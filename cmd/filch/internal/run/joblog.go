@@ -19,9 +19,9 @@ import (
 // GNU parallel's dialect, however, --keep-order also orders the log. After a crash, --resume then repeats the tasks
 // that had finished but were still waiting for their turn to print.
 type joblog struct {
-	file      *os.File
-	sequencer *parallel.Sequencer // orders the entries and writes them to file
-	done      parallel.Finished   // the tasks that the log listed when the run resumed
+	file          *os.File
+	sequencer     *parallel.Sequencer // orders the entries and writes them to file
+	alreadyLogged parallel.Finished   // the tasks that the log listed when the run resumed
 
 	matchByNumber bool // a logged task counts as done even if its command has changed
 	rerunFailed   bool // a logged task that failed does not count as done
@@ -44,7 +44,7 @@ func (p *runPlan) openJoblog() (*joblog, error) {
 		return nil, fmt.Errorf("--joblog %s: %w", name, err)
 	}
 	o := p.options
-	order := parallel.Arrange{KeepOrder: o.print.keepOrder && o.activeDialect().logsInOrder}
+	order := parallel.Arrange{KeepOrder: o.print.keepOrder && o.activeDialect().joblogKeepsOrder}
 	l := &joblog{file: f, sequencer: parallel.NewSequencer(f, io.Discard, order), matchByNumber: o.activeDialect().resumeByNumber, rerunFailed: o.joblog.resumeFailed}
 	if err := l.load(resume); err != nil {
 		f.Close()
@@ -84,9 +84,9 @@ func (l *joblog) load(resume bool) error {
 	end, err := parallel.ReadJoblog(l.file, func(e parallel.Entry, _ int64) {
 		switch {
 		case l.rerunFailed && e.Failed():
-			l.done.Remove(e.Seq)
+			l.alreadyLogged.Remove(e.Seq)
 		case resume:
-			l.done.Add(e)
+			l.alreadyLogged.Add(e)
 		}
 	})
 	if err != nil {
@@ -110,9 +110,9 @@ func (l *joblog) load(resume bool) error {
 // isDone reports whether the resumed log lists the task with this number and command as done.
 func (l *joblog) isDone(seq uint64, command string) bool {
 	if l != nil && l.matchByNumber {
-		return l.done.HasNumber(seq)
+		return l.alreadyLogged.HasNumber(seq)
 	}
-	return l != nil && l.done.Has(seq, command) // needs no lock, because done is not modified after load
+	return l != nil && l.alreadyLogged.Has(seq, command) // needs no lock, because done is not modified after load
 }
 
 // add appends the entry of a finished task to the log.

@@ -33,11 +33,11 @@ const (
 
 // A joinRequest describes the cluster that a run was asked to join.
 type joinRequest struct {
-	joinStrings   []string // empty if the run was not asked to join
-	source        string   // where the strings came from, such as "--join" or "FILCH_JOIN"
-	clusterName   string   // the public name of the cluster
-	fromFlag      bool     // the request came from a flag, not from the environment
-	inProcessList bool     // other users can see the strings in the process list
+	joinStrings         []string // empty if the run was not asked to join
+	source              string   // where the strings came from, such as "--join" or "FILCH_JOIN"
+	clusterName         string   // the public name of the cluster
+	fromFlag            bool     // the request came from a flag, not from the environment
+	visibleToOtherUsers bool     // other users can see the strings in the process list
 }
 
 // parseJoinRequest reads the join strings from the flags or, without such flags, from the environment. It refuses to
@@ -50,7 +50,7 @@ func (o *clusterOptions) parseJoinRequest(environment *node.Settings) (i joinReq
 	if o.joinFile != "" {
 		flags.Say("join-file", "--join-file", o.joinFile)
 	}
-	i.fromFlag, i.inProcessList = o.hasJoinFlag(), len(o.join) > 0
+	i.fromFlag, i.visibleToOtherUsers = o.hasJoinFlag(), len(o.join) > 0
 	for _, name := range []string{"join", "join-file"} {
 		if v, where, ok := environment.Said(name); ok && !i.fromFlag {
 			env.Say(name, where, v...)
@@ -217,8 +217,8 @@ func (o *tempNode) close() {
 
 // printWarnings warns about effects of --join that the user may not expect. own is this machine's node, or nil if there
 // is none.
-func (i *joinRequest) printWarnings(w io.Writer, own *localCluster) {
-	if i.inProcessList {
+func (i *joinRequest) printWarnings(w io.Writer, own *clusterAccess) {
+	if i.visibleToOtherUsers {
 		fmt.Fprintf(w, "filch: %s\n", cli.JoinStringWarning)
 	}
 	if i.fromFlag && own != nil {
@@ -228,9 +228,9 @@ func (i *joinRequest) printWarnings(w io.Writer, own *localCluster) {
 
 var errNoNode = errors.New("no node is running on this machine, so commands cannot run on other machines: start one with \"filch up\", join a cluster with --join, or omit the flags that select other nodes")
 
-// A localCluster is the run's access to the cluster: the node that it uses, which is either this machine's node or a
+// A clusterAccess is the run's access to the cluster: the node that it uses, which is either this machine's node or a
 // temporary one, and the members that this node knows.
-type localCluster struct {
+type clusterAccess struct {
 	client   clusterNode
 	tempNode *tempNode // the same as client if the node is temporary, and otherwise nil
 	node     control.Node
@@ -239,7 +239,7 @@ type localCluster struct {
 
 // findCluster connects to this machine's node. If no node is running, cluster is nil and absent describes any nodes of
 // other users. If the user named a specific node, it is an error not to find it.
-func (o *clusterOptions) findCluster(ctx context.Context) (cluster *localCluster, absent *control.NotRunningError, err error) {
+func (o *clusterOptions) findCluster(ctx context.Context) (cluster *clusterAccess, absent *control.NotRunningError, err error) {
 	client, err := o.node.Find(ctx)
 	if errors.As(err, &absent) && o.node.SocketPath() == "" {
 		return nil, absent, nil
@@ -247,7 +247,7 @@ func (o *clusterOptions) findCluster(ctx context.Context) (cluster *localCluster
 	if err != nil {
 		return nil, nil, err
 	}
-	cluster, err = newLocalCluster(ctx, client)
+	cluster, err = newClusterAccess(ctx, client)
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
 		err = fmt.Errorf("%w: %w", errNodeUnresponsive, err)
 	}
@@ -256,8 +256,8 @@ func (o *clusterOptions) findCluster(ctx context.Context) (cluster *localCluster
 
 var errNodeUnresponsive = errors.New("this machine's node does not respond")
 
-func newLocalCluster(ctx context.Context, node clusterNode) (_ *localCluster, err error) {
-	c := &localCluster{client: node}
+func newClusterAccess(ctx context.Context, node clusterNode) (_ *clusterAccess, err error) {
+	c := &clusterAccess{client: node}
 	ctx, cancel := context.WithTimeout(ctx, nodeRequestTimeout)
 	defer cancel()
 	if c.node, err = node.Node(ctx); err == nil {

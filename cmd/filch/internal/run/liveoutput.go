@@ -23,12 +23,12 @@ import (
 //
 // In the arrays, index 0 is standard output and index 1 is standard error.
 type liveOutput struct {
-	// thresholds is how many bytes the command must have printed before streaming begins. 0 means that the output is
+	// bytesBeforeStreaming is how many bytes the command must have printed before streaming begins. 0 means that the output is
 	// printed only when the command ends.
-	thresholds   [2]int64
-	sameFile     bool         // both streams go to one file, pipe or terminal, so their order matters
-	writers      [2]io.Writer // set before the command starts, like onWriteError
-	onWriteError func(error)  // stops the command when its output has no reader any more
+	bytesBeforeStreaming [2]int64
+	streamsShareFile     bool         // both streams go to one file, pipe or terminal, so their order matters
+	writers              [2]io.Writer // set before the command starts, like onWriteError
+	onWriteError         func(error)  // stops the command when its output has no reader any more
 
 	mu          sync.Mutex
 	bytesShown  [2]int64
@@ -46,12 +46,12 @@ func newLiveOutput(std streams) *liveOutput {
 	for i, f := range []*os.File{std.out, std.err} {
 		info, err := f.Stat()
 		if are[i] = info; render.IsTerminal(f) {
-			l.thresholds[i] = 1
+			l.bytesBeforeStreaming[i] = 1
 		} else if err == nil && info.Mode()&(os.ModeNamedPipe|os.ModeSocket) != 0 {
-			l.thresholds[i] = pipeStreamThreshold
+			l.bytesBeforeStreaming[i] = pipeStreamThreshold
 		}
 	}
-	l.sameFile = are[0] != nil && are[1] != nil && os.SameFile(are[0], are[1])
+	l.streamsShareFile = are[0] != nil && are[1] != nil && os.SameFile(are[0], are[1])
 	return l
 }
 
@@ -75,16 +75,16 @@ func (l *liveOutput) show(stream int, at int64, text []byte) error {
 	return err
 }
 
-// wasRead reports whether a program has already received part of the output, in which case the command must not
+// wasSentToProgram reports whether a program has already received part of the output, in which case the command must not
 // restart. Output on a terminal does not count, because a notice can tell the user about the restart. It returns false
 // for a nil *liveOutput.
-func (l *liveOutput) wasRead() bool {
+func (l *liveOutput) wasSentToProgram() bool {
 	if l == nil {
 		return false
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.bytesShown[0] > 0 && l.thresholds[0] > 1 || l.bytesShown[1] > 0 && l.thresholds[1] > 1
+	return l.bytesShown[0] > 0 && l.bytesBeforeStreaming[0] > 1 || l.bytesShown[1] > 0 && l.bytesBeforeStreaming[1] > 1
 }
 
 // follow streams the output of the local command c until end is called.
@@ -92,8 +92,8 @@ func (l *liveOutput) follow(c *proc.Command) (end func()) {
 	if l == nil {
 		return func() {}
 	}
-	c.Printed, c.Joined = new(proc.Printed), l.sameFile
-	shown := cli.InBackground(context.Background(), func(ctx context.Context) { c.Printed.Follow(ctx, l.thresholds, l.show) })
+	c.Printed, c.Joined = new(proc.Printed), l.streamsShareFile
+	shown := cli.InBackground(context.Background(), func(ctx context.Context) { c.Printed.Follow(ctx, l.bytesBeforeStreaming, l.show) })
 	return func() {
 		shown()
 		c.Printed.End()
@@ -118,7 +118,7 @@ func (l *liveOutput) trimShown(f *finishedTask) {
 		case l.bytesShown[i] == 0:
 		case rest.prefixMatches(l.shownHashes[i]):
 			all[i] = rest
-		case l.thresholds[i] == 1:
+		case l.bytesBeforeStreaming[i] == 1:
 			all[i] = parallel.Headed{Head: render.RestartNotice, Stream: stream}
 		default:
 			f.result.State, f.result.Exit, f.result.Signal = task.Failed, proc.ExitFilchFailed, 0

@@ -32,7 +32,7 @@ func TestASecondOutputGoesOnBehindTheFirst(t *testing.T) {
 	} {
 		var out bytes.Buffer
 		s := newLiveOutput(streams{})
-		s.thresholds, s.writers = [2]int64{row.from, row.from}, [2]io.Writer{&out, io.Discard}
+		s.bytesBeforeStreaming, s.writers = [2]int64{row.from, row.from}, [2]io.Writer{&out, io.Discard}
 		if err := s.show(0, 0, []byte(row.first)); err != nil {
 			t.Fatal(err)
 		}

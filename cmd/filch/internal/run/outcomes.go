@@ -130,8 +130,8 @@ func (d *distributor) commitOutcome(c *client, o *outcome) error {
 	if u.startFailure != nil && host == joblogLocalHost { // no node could start the command
 		f := *u.startFailure
 		f.attempts, f.nodeJob = max(1, int(o.Fails)), u.session.nodeJob
-		d.run.status.taskStarted()
-		d.run.status.taskEnded(true, true)
+		d.run.statusLine.taskStarted()
+		d.run.statusLine.taskEnded(true, true)
 		return d.run.commit(f)
 	}
 	if u.startFailure != nil {
@@ -160,7 +160,7 @@ func (d *distributor) commitOutcome(c *client, o *outcome) error {
 	if missing {
 		r.Reason = cmp.Or(r.Reason, o.Reason)
 	}
-	if r.Reason = d.carry.failureHint(r.Reason); r.Reason != "" {
+	if r.Reason = d.carry.failureReasonToShow(r.Reason); r.Reason != "" {
 		f.result.Err = errors.New(core.Reword(r.Reason))
 		if strings.Contains(r.Reason, command.NoDir) {
 			f.result.Err = fmt.Errorf("%s runs an earlier release of filch, which does not support --carry: upgrade it, or exclude it with --avoid", f.host)
@@ -181,9 +181,9 @@ func (d *distributor) commitOutcome(c *client, o *outcome) error {
 	} else {
 		d.run.timeouts.recordRunTime(r.Wall)
 	}
-	d.run.status.taskStarted()
-	d.run.status.recordRunTime(r.Wall)
-	d.run.status.taskEnded(r.State == task.Failed, true)
+	d.run.statusLine.taskStarted()
+	d.run.statusLine.recordRunTime(r.Wall)
+	d.run.statusLine.taskEnded(r.State == task.Failed, true)
 	return d.run.commit(f)
 }
 
@@ -263,7 +263,7 @@ const joblogLocalHost = ":"
 // nodeNames translates node IDs into names for messages and the job log.
 type nodeNames struct {
 	mu          sync.Mutex
-	cluster     *localCluster
+	cluster     *clusterAccess
 	byID        map[core.PeerID]string
 	refreshedAt time.Time
 }
@@ -272,7 +272,7 @@ type nodeNames struct {
 // request.
 const nameRefreshInterval = time.Second
 
-func (n *nodeNames) init(c *localCluster) {
+func (n *nodeNames) init(c *clusterAccess) {
 	n.cluster, n.byID = c, make(map[core.PeerID]string)
 	n.indexMembers()
 }

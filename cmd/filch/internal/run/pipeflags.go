@@ -104,7 +104,7 @@ func (o *runOptions) parseBlockFlags(jobs int, notices io.Writer) (b parallel.Bl
 	if !b.Regexp {
 		b.Start, b.End = unescape(b.Start), unescape(b.End)
 	}
-	b.Text = o.activeDialect().normalizesInput && !o.input.raw && !o.isSet("recend")
+	b.Text = o.activeDialect().normalizesInputEncoding && !o.input.raw && !o.isSet("recend")
 	if b.Size, err = parseCount(strings.TrimPrefix(o.pipe.blockSize, "-")); err == nil && b.Size == 0 {
 		err = errors.New("the block size must be at least 1 byte")
 	}
@@ -123,7 +123,7 @@ func (o *runOptions) parseBlockFlags(jobs int, notices io.Writer) (b parallel.Bl
 	}
 	switch {
 	case o.isSet("max-replace-args"):
-		b.Records = o.input.pack.replaceArgs
+		b.Records = o.input.pack.maxReplaceArgs
 	case o.isSet("max-args"):
 		b.Records = o.input.pack.maxArgs
 	}
@@ -131,7 +131,7 @@ func (o *runOptions) parseBlockFlags(jobs int, notices io.Writer) (b parallel.Bl
 }
 
 // openPipe opens standard input or the input files as a feed of blocks, and parses the command template.
-func (o *runOptions) openPipe(command []string, sources []parallel.Source, env inputEnv) (*runInputs, error) {
+func (o *runOptions) openPipe(command []string, sources []parallel.Source, env inputSettings) (*runInputs, error) {
 	if len(command) == 0 {
 		return nil, errors.New("--pipe: give the command that reads the blocks, such as cat")
 	}
@@ -160,7 +160,7 @@ func (o *runOptions) openPipe(command []string, sources []parallel.Source, env i
 		in.rows, err = parallel.Name(in.rows, mkfifo)
 	case o.pipe.cat:
 		in.rows, err = parallel.Name(in.rows, nil)
-	case env.dialect.pipeHasEmptyInput && !o.pipe.pipePart:
+	case env.dialect.blocksGetEmptyInput && !o.pipe.pipePart:
 		in.rows = emptyInputFeed{in.rows}
 	}
 	return in, err
@@ -170,7 +170,7 @@ func (o *runOptions) openPipe(command []string, sources []parallel.Source, env i
 const partsPerJob = 10
 
 // openBlocks returns a feed of blocks from standard input or, with --pipe-part, from the input files.
-func (o *runOptions) openBlocks(b parallel.Blocks, sources []parallel.Source, env inputEnv) (parallel.Feed, error) {
+func (o *runOptions) openBlocks(b parallel.Blocks, sources []parallel.Source, env inputSettings) (parallel.Feed, error) {
 	var files []string
 	var given []parallel.Source
 	for _, s := range sources {
@@ -190,7 +190,7 @@ func (o *runOptions) openBlocks(b parallel.Blocks, sources []parallel.Source, en
 				return nil, err
 			}
 			env.stdin = stream
-			return o.openStream(b, given, env)
+			return o.openStdinBlocks(b, given, env)
 		}
 		parts := 0
 		switch {
@@ -203,11 +203,11 @@ func (o *runOptions) openBlocks(b parallel.Blocks, sources []parallel.Source, en
 		}
 		return parallel.OpenParts(files, b, parts)
 	}
-	return o.openStream(b, given, env)
+	return o.openStdinBlocks(b, given, env)
 }
 
-// openStream returns a feed of blocks from env.stdin. given lists the sources of values after :::.
-func (o *runOptions) openStream(b parallel.Blocks, given []parallel.Source, env inputEnv) (parallel.Feed, error) {
+// openStdinBlocks returns a feed of blocks from env.stdin. given lists the sources of values after :::.
+func (o *runOptions) openStdinBlocks(b parallel.Blocks, given []parallel.Source, env inputSettings) (parallel.Feed, error) {
 	var values parallel.Feed
 	if len(given) > 0 {
 		in, err := o.input.open([]string{"{}"}, given, env)
@@ -227,11 +227,11 @@ func (o *runOptions) openStream(b parallel.Blocks, given []parallel.Source, env 
 	}
 	how, _ := o.pipe.partitionMode()
 	if how == "bin" || how == "shard" {
-		return o.openBins(env.stdin, env.maxJobs)
+		return o.openBinOrShardFeed(env.stdin, env.maxJobs)
 	}
 	openPipe := parallel.OpenPipe
 	if how == "group" {
-		openPipe = func(r io.Reader, b parallel.Blocks) (*parallel.Pipe, error) { return o.openGroups(b, r) }
+		openPipe = func(r io.Reader, b parallel.Blocks) (*parallel.Pipe, error) { return o.openGroupByFeed(b, r) }
 	}
 	rows, err := openPipe(env.stdin, b)
 	switch {

@@ -34,14 +34,14 @@ type runPlan struct {
 	parset           *parsetFormatter // nil unless the shell function parset called filch
 	shellDefinitions string           // shell code from env_parallel that precedes each command
 
-	setsJobs              bool // the user has chosen how many commands run at a time
+	hasExplicitJobLimit   bool // the user has chosen how many commands run at a time
 	setsNice              bool // the run changes the nice value of this process
 	removesTemplateCopies bool // the copies made by --template are removed after each command
 }
 
 // plan parses and validates the flags. It also applies --tmpdir and --env to the environment of this process.
 func (o *runOptions) plan() (*runPlan, error) {
-	p := &runPlan{options: o, setsJobs: o.setsJobs(), setsNice: o.isSet("nice"), removesTemplateCopies: o.isSet("cleanup")}
+	p := &runPlan{options: o, hasExplicitJobLimit: o.hasExplicitJobLimit(), setsNice: o.isSet("nice"), removesTemplateCopies: o.isSet("cleanup")}
 	for _, f := range []struct {
 		name, value string
 		parse       func(string) error
@@ -78,7 +78,7 @@ func (o *runOptions) plan() (*runPlan, error) {
 func (p *runPlan) checkCompatibility() error {
 	o := p.options
 	for _, name := range alwaysOnFlags {
-		if on := o.alwaysOn[name]; on != nil && !*on {
+		if on := o.alwaysOnFlagValues[name]; on != nil && !*on {
 			return fmt.Errorf("--%s=false is not supported: use --ungroup or --line-buffer to change how output is grouped", name)
 		}
 	}
@@ -91,8 +91,8 @@ func (p *runPlan) checkCompatibility() error {
 		return o.checkPipe()
 	case o.isSet("profile") && !o.activeDialect().gnuQuirks:
 		return errors.New("--profile: \"filch run\" does not read profiles: put the flags in a shell alias, or run filch under the name parallel (see docs/parallel.md)")
-	case o.host.check() != nil:
-		return o.host.check()
+	case o.gnuCompat.check() != nil:
+		return o.gnuCompat.check()
 	case o.input.check() != nil:
 		return o.input.check()
 	case o.job.retries < 0:
@@ -119,8 +119,8 @@ func (p *runPlan) checkCompatibility() error {
 	return nil
 }
 
-// needsTotal reports whether the run has to count its inputs early, for a progress estimate or a --halt percentage.
-func (p *runPlan) needsTotal() bool {
+// needsInputCount reports whether the run has to count its inputs early, for a progress estimate or a --halt percentage.
+func (p *runPlan) needsInputCount() bool {
 	return p.options.input.totalJobs == 0 && (p.options.print.progressBar || p.options.print.eta || p.halt.Percent > 0)
 }
 
@@ -181,7 +181,7 @@ func dryRun(ctx context.Context, in *runInputs, o *runOptions, p *parsetFormatte
 		row.Free()
 		row.Slot = int((row.Seq-1)%uint64(jobs)) + 1
 		line := in.template.Line(row) + "\n"
-		for range o.host.shellQuote {
+		for range o.gnuCompat.shellQuote {
 			line = string(parallel.AppendQuoted(nil, strings.TrimSuffix(line, "\n"))) + "\n"
 		}
 		if in.tagsOutput {

@@ -53,11 +53,11 @@ func dupFile(f *os.File) (*os.File, error) {
 }
 
 const (
-	// filesPerJob is how many file descriptors a running command may need in this process: two pipes, two files for
+	// fdsPerCommand is how many file descriptors a running command may need in this process: two pipes, two files for
 	// spilled output, a process handle, and a margin.
-	filesPerJob = 8
-	// filesReserved is how many file descriptors are reserved for other purposes.
-	filesReserved = 64
+	fdsPerCommand = 8
+	// reservedFDs is how many file descriptors are reserved for other purposes.
+	reservedFDs = 64
 )
 
 // systemJobLimit returns how many commands can run at once within the resource limits of this process, and a
@@ -67,37 +67,37 @@ func systemJobLimit() (maxJobs int, limit string) {
 	var l unix.Rlimit
 	if unix.Getrlimit(unix.RLIMIT_NOFILE, &l) == nil {
 		files := uint64(l.Cur)
-		if n := (max(files, filesReserved+filesPerJob) - filesReserved) / filesPerJob; n < uint64(maxJobs) {
+		if n := (max(files, reservedFDs+fdsPerCommand) - reservedFDs) / fdsPerCommand; n < uint64(maxJobs) {
 			return int(n), fmt.Sprintf("ulimit -n is %d", files)
 		}
 	}
 	return maxJobs, limit
 }
 
-// listSignals are the signals that make a run list its running commands.
-var listSignals = []os.Signal{syscall.SIGUSR1}
+// signalsToListCommands are the signals that make a run list its running commands.
+var signalsToListCommands = []os.Signal{syscall.SIGUSR1}
 
-// watchReader returns a writer to out that calls stop when the reader of the pipe exits, even while there is nothing to
+// watchForBrokenPipe returns a writer to out that calls stop when the reader of the pipe exits, even while there is nothing to
 // write. For example, `filch run … | head -1` should end after the first line, and not wait for a command that prints
 // an hour later.
 //
 // Watching begins after the first write, because a run that prints nothing needs no reader.
-func watchReader(out *os.File, stop context.CancelCauseFunc) io.Writer {
+func watchForBrokenPipe(out *os.File, stop context.CancelCauseFunc) io.Writer {
 	info, err := out.Stat()
 	if err != nil || info.Mode()&(os.ModeNamedPipe|os.ModeSocket) == 0 {
 		return out
 	}
-	return &pipeWatcher{out: out, stop: stop}
+	return &brokenPipeWatcher{out: out, stop: stop}
 }
 
-// A pipeWatcher is the writer that watchReader returns for a pipe or socket.
-type pipeWatcher struct {
+// A brokenPipeWatcher is the writer that watchForBrokenPipe returns for a pipe or socket.
+type brokenPipeWatcher struct {
 	out  *os.File
 	stop context.CancelCauseFunc
 	once sync.Once
 }
 
-func (w *pipeWatcher) Write(p []byte) (int, error) {
+func (w *brokenPipeWatcher) Write(p []byte) (int, error) {
 	n, err := w.out.Write(p)
 	w.once.Do(func() { go w.watch(int(w.out.Fd())) })
 	return n, err
@@ -105,7 +105,7 @@ func (w *pipeWatcher) Write(p []byte) (int, error) {
 
 // watch blocks until the other end of fd is closed, and then stops the run. It is never cancelled: it may live as long
 // as the process, on a thread that sleeps in the kernel.
-func (w *pipeWatcher) watch(fd int) {
+func (w *brokenPipeWatcher) watch(fd int) {
 	set := []unix.PollFd{{Fd: int32(fd)}}
 	for {
 		n, err := unix.Poll(set, -1)

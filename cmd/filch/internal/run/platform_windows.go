@@ -30,11 +30,11 @@ func umask() *int { return nil }
 // systemJobLimit returns how many commands can run at once, and a description of that limit.
 func systemJobLimit() (maxJobs int, limit string) { return 256, "that is the maximum on this system" }
 
-// listSignals is empty, because Windows has no signal that could make a run list its commands.
-var listSignals []os.Signal
+// signalsToListCommands is empty, because Windows has no signal that could make a run list its commands.
+var signalsToListCommands []os.Signal
 
-// watchReader returns out unchanged. Without poll, a closed pipe is detected only by the next write.
-func watchReader(out *os.File, _ context.CancelCauseFunc) io.Writer { return out }
+// watchForBrokenPipe returns out unchanged. Without poll, a closed pipe is detected only by the next write.
+func watchForBrokenPipe(out *os.File, _ context.CancelCauseFunc) io.Writer { return out }
 
 // setNice returns an error, because Windows has no nice values.
 func setNice(int) error { return errors.New("nice values are not supported on this system") }

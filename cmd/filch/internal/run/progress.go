@@ -26,10 +26,10 @@ type statusLine struct {
 	stop       chan struct{}
 	stopped    chan struct{}
 
-	mu        sync.Mutex
-	progress  parallel.Progress
-	estimator home.Pace
-	onScreen  bool // the line is currently visible
+	mu           sync.Mutex
+	progress     parallel.Progress
+	etaEstimator home.Pace
+	onScreen     bool // the line is currently visible
 }
 
 // statusRedrawInterval is how often the status line is redrawn, which is often enough to look alive.
@@ -95,7 +95,7 @@ func (s *statusLine) update(change func(*parallel.Progress), show bool) {
 		return
 	}
 	s.progress.Elapsed = time.Since(s.startedAt)
-	left, _ := s.estimator.Left(time.Now(), int(s.progress.Total-s.progress.Done), int(s.progress.Running))
+	left, _ := s.etaEstimator.Left(time.Now(), int(s.progress.Total-s.progress.Done), int(s.progress.Running))
 	const longest = 1e9 // seconds; a Duration overflows at about nine times this value
 	s.progress.Least, s.progress.Most = time.Duration(min(left.Least, longest)*float64(time.Second)), time.Duration(min(left.Most, longest)*float64(time.Second))
 	io.WriteString(s.terminal, s.format(s.progress))
@@ -120,7 +120,7 @@ func (s *statusLine) taskEnded(failed, counts bool) {
 
 // recordRunTime adds the run time of a finished task to the estimate of the remaining time.
 func (s *statusLine) recordRunTime(ran time.Duration) {
-	s.update(func(*parallel.Progress) { s.estimator.Add(time.Now(), 1, ran) }, false)
+	s.update(func(*parallel.Progress) { s.etaEstimator.Add(time.Now(), 1, ran) }, false)
 }
 
 func (s *statusLine) taskSkipped() { s.update(func(p *parallel.Progress) { p.Done++ }, false) }
@@ -159,15 +159,15 @@ func (b statusClearingWriter) Write(p []byte) (int, error) {
 	return b.w.Write(p)
 }
 
-// listOnSignal prints the locally running commands to standard error each time SIGUSR1 arrives, until end is called.
-func (c *client) listOnSignal() (end func()) {
-	if c.run.listRequests == nil {
+// listCommandsOnSignal prints the locally running commands to standard error each time SIGUSR1 arrives, until end is called.
+func (c *client) listCommandsOnSignal() (end func()) {
+	if c.run.listCommandsSignals == nil {
 		return func() {}
 	}
 	return cli.InBackground(context.Background(), func(ctx context.Context) {
 		for {
 			select {
-			case <-c.run.listRequests:
+			case <-c.run.listCommandsSignals:
 			case <-ctx.Done():
 				return
 			}

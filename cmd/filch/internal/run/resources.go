@@ -59,9 +59,9 @@ func (x *execution) namedResources() (has []task.Supply) {
 	return has
 }
 
-// limitNotices returns a notice for each of --mem and --cores that no cgroup can enforce. The notice explains how the
+// unenforcedLimitNotices returns a notice for each of --mem and --cores that no cgroup can enforce. The notice explains how the
 // limit is handled instead.
-func limitNotices(r *proc.Runner, needs task.Resources) (notices []string) {
+func unenforcedLimitNotices(r *proc.Runner, needs task.Resources) (notices []string) {
 	memory, cores := r.NoCgroup(proc.Command{Memory: needs.MostMemory(), MemoryRequest: needs.Memory, MilliCores: int(needs.Cores)})
 	if memory != nil {
 		notices = append(notices, fmt.Sprintf("--mem is %s: no cgroup: %v", proc.MemoryWithoutCgroup, memory))
@@ -87,7 +87,7 @@ func (c *client) watchCPUs() (end func()) {
 			cpus := cli.UsableCPUs()
 			if now := c.run.jobsForCPUs(cpus); now != jobs {
 				jobs = now
-				c.resize(jobs)
+				c.resizeLocalScheduler(jobs)
 			}
 			if n := c.inProcessCores(); n > 0 {
 				use.Divide(cpus, n)

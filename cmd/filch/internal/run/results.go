@@ -23,8 +23,8 @@ type resultStore struct {
 	tagsOutput bool     // output lines in the table are prefixed with tags
 }
 
-// maxTableOutput limits the output of one task in a table, in bytes, because each record is built in memory.
-const maxTableOutput = 1 << 30
+// maxTaskOutputInTable limits the output of one task in a table, in bytes, because each record is built in memory.
+const maxTaskOutputInTable = 1 << 30
 
 // openTable creates the table file and returns the header for the caller to print. The header depends on row, the first
 // row of the run. It does nothing if r is nil or has no table.
@@ -91,8 +91,8 @@ func (r *resultStore) stdoutPath(row parallel.Row) string {
 }
 
 func (r *resultStore) formatRecord(row parallel.Row, e parallel.Entry, tag string, stdout, stderr parallel.Stream) (string, error) {
-	if stdout.Len()+stderr.Len() > maxTableOutput {
-		return "", fmt.Errorf("the output exceeds %d bytes, which is too large for a table: give --results a directory instead", maxTableOutput)
+	if stdout.Len()+stderr.Len() > maxTaskOutputInTable {
+		return "", fmt.Errorf("the output exceeds %d bytes, which is too large for a table: give --results a directory instead", maxTaskOutputInTable)
 	}
 	var texts [2]strings.Builder
 	for i, s := range []parallel.Stream{stdout, stderr} {

@@ -18,81 +18,81 @@ import (
 const (
 	// maxNeededPaths limits how many distinct paths a returnStats records.
 	maxNeededPaths = 256
-	// maxShowHints limits the --show flags that one notice suggests, and maxReturnReasons limits the notices about
+	// maxSuggestedShowFlags limits the --show flags that one notice suggests, and maxSentBackReasons limits the notices about
 	// other causes.
-	maxShowHints, maxReturnReasons = 8, 4
+	maxSuggestedShowFlags, maxSentBackReasons = 8, 4
 )
 
-// returnStats counts, by cause, the commands that other nodes sent back. It is safe for concurrent use.
-type returnStats struct {
-	mu            sync.Mutex
-	withheldCount int                  // commands that needed paths which are not sent to other nodes
-	neededPaths   map[machine.Need]int // how many of those commands needed each path
-	reasons       []returnReason       // the causes for all other commands, in order of appearance
-	nodeFailures  returnReason         // commands that were restarted because another node failed
+// sentBackStats counts, by cause, the commands that other nodes sent back. It is safe for concurrent use.
+type sentBackStats struct {
+	mu                   sync.Mutex
+	withheldPathCommands int                  // commands that needed paths which are not sent to other nodes
+	commandsByNeededPath map[machine.Need]int // how many of those commands needed each path
+	reasons              []sentBackReason     // the causes for all other commands, in order of appearance
+	nodeFailures         sentBackReason       // commands that were restarted because another node failed
 }
 
-// A returnReason counts the commands that were sent back for the same reason, apart from the path that it names.
-type returnReason struct {
+// A sentBackReason counts the commands that were sent back for the same reason, apart from the path that it names.
+type sentBackReason struct {
 	example string
 	count   int
 }
 
-func (r *returnStats) add(back carry.Return) {
+func (r *sentBackStats) add(back carry.Return) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if back.IsNodeFailure {
-		r.nodeFailures = returnReason{cmp.Or(r.nodeFailures.example, back.Reason), r.nodeFailures.count + 1}
+		r.nodeFailures = sentBackReason{cmp.Or(r.nodeFailures.example, back.Reason), r.nodeFailures.count + 1}
 		return
 	}
 	if len(back.Needs) == 0 {
 		r.addReason(back.Reason)
 		return
 	}
-	if r.withheldCount++; r.neededPaths == nil {
-		r.neededPaths = make(map[machine.Need]int)
+	if r.withheldPathCommands++; r.commandsByNeededPath == nil {
+		r.commandsByNeededPath = make(map[machine.Need]int)
 	}
 	for _, n := range back.Needs {
-		if r.neededPaths[n] > 0 || len(r.neededPaths) < maxNeededPaths {
-			r.neededPaths[n]++
+		if r.commandsByNeededPath[n] > 0 || len(r.commandsByNeededPath) < maxNeededPaths {
+			r.commandsByNeededPath[n]++
 		}
 	}
 }
 
 // addReason counts a command that was sent back for a reason other than a withheld path. The caller must hold mu.
-func (r *returnStats) addReason(reason string) {
+func (r *sentBackStats) addReason(reason string) {
 	kind := func(reason string) string { return reason[strings.LastIndex(reason, ": ")+1:] }
-	i := slices.IndexFunc(r.reasons, func(known returnReason) bool { return kind(known.example) == kind(reason) })
+	i := slices.IndexFunc(r.reasons, func(known sentBackReason) bool { return kind(known.example) == kind(reason) })
 	switch {
 	case i >= 0:
 		r.reasons[i].count++
-	case len(r.reasons) < maxReturnReasons:
-		r.reasons = append(r.reasons, returnReason{reason, 1})
-	case len(r.reasons) == maxReturnReasons:
-		r.reasons = append(r.reasons, returnReason{"further reasons are not listed", 1})
+	case len(r.reasons) < maxSentBackReasons:
+		r.reasons = append(r.reasons, sentBackReason{reason, 1})
+	case len(r.reasons) == maxSentBackReasons:
+		r.reasons = append(r.reasons, sentBackReason{"further reasons are not listed", 1})
 	default:
-		r.reasons[maxReturnReasons].count++
+		r.reasons[maxSentBackReasons].count++
 	}
 }
 
-// returnNotices returns the notices about the commands that were sent back, one for each kind of cause.
-func (c *carryServer) returnNotices() []string {
+// sentBackNotices returns the notices about the commands that were sent back, one for each kind of cause.
+func (c *carryServer) sentBackNotices() []string {
 	if c == nil {
 		return nil
 	}
 	advise := func([]machine.Need) []string { return nil }
-	if c.machine != nil {
-		advise = c.machine.Advise
+	if c.machineAccess != nil {
+		advise = c.machineAccess.Advise
 	}
-	return c.returnStats.notices(advise)
+	return c.sentBack.notices(advise)
 }
 
 // notices returns one notice for each kind of cause. advise chooses the paths to suggest for --show.
-func (r *returnStats) notices(advise func([]machine.Need) []string) (lines []string) {
+func (r *sentBackStats) notices(advise func([]machine.Need) []string) (lines []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.withheldCount > 0 {
-		lines = append(lines, r.withheldNotice(advise))
+	if r.withheldPathCommands > 0 {
+		lines = append(lines, r.withheldPathsNotice(advise))
 	}
 	for _, reason := range r.reasons {
 		if reason.count == 1 {
@@ -110,14 +110,14 @@ func (r *returnStats) notices(advise func([]machine.Need) []string) (lines []str
 	return lines
 }
 
-// withheldNotice describes the commands that needed withheld paths. The caller must hold mu.
-func (r *returnStats) withheldNotice(advise func([]machine.Need) []string) string {
-	needs := slices.SortedFunc(maps.Keys(r.neededPaths), func(a, b machine.Need) int {
-		return cmp.Or(cmp.Compare(r.neededPaths[b], r.neededPaths[a]), cmp.Compare(a.Path, b.Path))
+// withheldPathsNotice describes the commands that needed withheld paths. The caller must hold mu.
+func (r *sentBackStats) withheldPathsNotice(advise func([]machine.Need) []string) string {
+	needs := slices.SortedFunc(maps.Keys(r.commandsByNeededPath), func(a, b machine.Need) int {
+		return cmp.Or(cmp.Compare(r.commandsByNeededPath[b], r.commandsByNeededPath[a]), cmp.Compare(a.Path, b.Path))
 	})
 	subject, object := "one command ran on this machine because it needs", "it"
-	if r.withheldCount > 1 {
-		subject, object = fmt.Sprintf("%d commands ran on this machine because they need", r.withheldCount), "them"
+	if r.withheldPathCommands > 1 {
+		subject, object = fmt.Sprintf("%d commands ran on this machine because they need", r.withheldPathCommands), "them"
 	}
 	example, show := withTilde(needs[0].Path), advise(needs)
 	switch {
@@ -129,11 +129,11 @@ func (r *returnStats) withheldNotice(advise func([]machine.Need) []string) strin
 		example += " or other files that are not sent to other nodes"
 	}
 	var flags strings.Builder
-	for _, at := range show[:min(len(show), maxShowHints)] {
+	for _, at := range show[:min(len(show), maxSuggestedShowFlags)] {
 		flags.WriteString(" --show " + withTilde(at))
 	}
-	if len(show) > maxShowHints {
-		fmt.Fprintf(&flags, " and %d more paths", len(show)-maxShowHints)
+	if len(show) > maxSuggestedShowFlags {
+		fmt.Fprintf(&flags, " and %d more paths", len(show)-maxSuggestedShowFlags)
 	}
 	line := fmt.Sprintf("%s %s: add%s to let other nodes run %s", subject, example, &flags, object)
 	if i := slices.IndexFunc(needs, func(n machine.Need) bool { return len(advise([]machine.Need{n})) == 0 }); i >= 0 {

@@ -10,7 +10,7 @@ import (
 )
 
 func TestEveryReturnedCommandIsInANotice(t *testing.T) {
-	var r returnStats
+	var r sentBackStats
 	for _, path := range []string{"/my data/a", "/my data/b", "/keys/id"} {
 		r.add(carry.Return{Needs: []machine.Need{{Path: path}}})
 	}

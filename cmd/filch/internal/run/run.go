@@ -81,7 +81,7 @@ func newRunCmdForDialect(d *dialect) *cobra.Command {
 		},
 	}
 	o.register(c)
-	completeRunFlags(c)
+	registerRunCompletions(c)
 	o.job.registerCompletions(c)
 	return c
 }
@@ -96,14 +96,14 @@ func run(ctx context.Context, o *runOptions, args []string, std streams) error {
 	if o.print.parset != "" {
 		infoOut = std.err
 	}
-	if informed, err := o.host.printInfo(infoOut); informed {
+	if informed, err := o.gnuCompat.printInfo(infoOut); informed {
 		return err
 	}
 	o.applyImpliedFlags()
 	definitions := ""
 	if o.activeDialect().gnuQuirks {
 		var err error
-		if definitions, err = takeEnvDefinitions(); err != nil {
+		if definitions, err = takeShellDefinitions(); err != nil {
 			return err
 		}
 		o.job.demands.Local = o.job.demands.Local || definitions != ""
@@ -123,7 +123,7 @@ func run(ctx context.Context, o *runOptions, args []string, std streams) error {
 	if o.usesSemaphore() {
 		return o.runWithSemaphore(ctx, plan, command, sources, std)
 	}
-	if o.host.nonall {
+	if o.gnuCompat.nonall {
 		sources, o.input.pack.maxArgs = []parallel.Source{{Values: []string{""}}}, 0
 	}
 	return plan.start(ctx, command, sources, std)
@@ -142,7 +142,7 @@ func (p *runPlan) start(ctx context.Context, command []string, sources []paralle
 		return err
 	}
 	if !o.quiet && !o.literal && !o.activeDialect().noHints {
-		hintIfTerminal(sources, std)
+		hintIfInputIsTerminal(sources, std)
 		if !o.input.quote {
 			shell.WarnOfSplitting(std.err, command)
 		}
@@ -169,7 +169,7 @@ func (p *runPlan) start(ctx context.Context, command []string, sources []paralle
 	if o.runner == nil {
 		s.HandleSignals(o.activeDialect().firstInterruptKills, o.literal, notices)
 	}
-	if o.dryRun || o.host.shellQuote > 0 {
+	if o.dryRun || o.gnuCompat.shellQuote > 0 {
 		err = dryRun(s.StartCtx, in, o, p.parset, jobs, s.CancelableWriter(std.out, std.out))
 	} else {
 		jobsOf := func(cpus int) int {
@@ -185,8 +185,8 @@ func (p *runPlan) start(ctx context.Context, command []string, sources []paralle
 	return s.Outcome(err)
 }
 
-// hintIfTerminal tells the user that filch is waiting for inputs from the terminal, in case they forgot to give any.
-func hintIfTerminal(sources []parallel.Source, std streams) {
+// hintIfInputIsTerminal tells the user that filch is waiting for inputs from the terminal, in case they forgot to give any.
+func hintIfInputIsTerminal(sources []parallel.Source, std streams) {
 	if len(sources) > 0 || !render.IsTerminal(std.in) {
 		return
 	}

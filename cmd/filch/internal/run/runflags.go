@@ -35,7 +35,7 @@ type runOptions struct {
 	job       clusterOptions
 	throttle  throttle.Options
 	terminal  terminalOptions
-	host      hostOptions
+	gnuCompat gnuCompatOptions
 	semaphore semaphoreOptions
 
 	jobs         string
@@ -48,8 +48,8 @@ type runOptions struct {
 	detached     bool
 	quiet        bool
 
-	alwaysOn map[string]*bool // the values of alwaysOnFlags, by name
-	explicit explicitFlags
+	alwaysOnFlagValues map[string]*bool // the values of alwaysOnFlags, by name
+	explicit           explicitFlags
 }
 
 // joblogOptions are the flags of "filch run" that write a job log or resume from one.
@@ -67,8 +67,8 @@ func (f explicitFlags) has(name string) bool { return f != nil && f(name) }
 // isSet reports whether the named flag was on the command line.
 func (o *runOptions) isSet(name string) bool { return o.explicit.has(name) }
 
-// setsJobs reports whether the user has chosen how many commands run at a time.
-func (o *runOptions) setsJobs() bool { return o.isSet("jobs") || o.isSet("max-procs") }
+// hasExplicitJobLimit reports whether the user has chosen how many commands run at a time.
+func (o *runOptions) hasExplicitJobLimit() bool { return o.isSet("jobs") || o.isSet("max-procs") }
 
 // defaultRunOptions returns the options of "filch run" without any flags.
 func defaultRunOptions() *runOptions {
@@ -107,12 +107,12 @@ func (o *runOptions) register(c *cobra.Command) {
 	// -P is an alias of -j.
 	f.VarP(f.Lookup("jobs").Value, "max-procs", "P", "")
 	f.Lookup("max-procs").Hidden = true
-	o.alwaysOn = make(map[string]*bool)
+	o.alwaysOnFlagValues = make(map[string]*bool)
 	for _, name := range alwaysOnFlags {
-		o.alwaysOn[name] = f.BoolP(name, alwaysOnShorthands[name], true, "")
+		o.alwaysOnFlagValues[name] = f.BoolP(name, alwaysOnShorthands[name], true, "")
 		f.Lookup(name).Hidden = true
 	}
-	o.host.register(f)
+	o.gnuCompat.register(f)
 	c.SetFlagErrorFunc(explainRunFlagError)
 }
 
@@ -184,14 +184,14 @@ var (
 // concurrency returns how many commands may run at once on a machine with cpus usable CPUs. It prints a notice to
 // stderr if a system limit lowers that number.
 func (o *runOptions) concurrency(cpus int, stderr io.Writer) (int, error) {
-	if o.host.jobsByCores || o.host.jobsBySockets {
-		cpus = min(cpus, countCoresOrSockets(o.host.jobsBySockets))
+	if o.gnuCompat.jobsByCores || o.gnuCompat.jobsBySockets {
+		cpus = min(cpus, countCoresOrSockets(o.gnuCompat.jobsBySockets))
 	}
 	n, err := parallel.ParseJobs(resolveJobsFile(o.jobs), cpus)
 	if err != nil {
 		return 0, fmt.Errorf("--jobs: %w", err)
 	}
-	if _, t, err := o.job.parseDemands(); err == nil && t.Needs.CoresOrOne() < task.One && !o.setsJobs() {
+	if _, t, err := o.job.parseDemands(); err == nil && t.Needs.CoresOrOne() < task.One && !o.hasExplicitJobLimit() {
 		n = int(task.Count(n) / t.Needs.Cores)
 	}
 	maxJobs, limit := systemJobLimit()
@@ -213,8 +213,8 @@ func (o *runOptions) concurrency(cpus int, stderr io.Writer) (int, error) {
 
 // applyImpliedFlags sets the options that other flags imply or override. For example, --tty implies -j1.
 func (o *runOptions) applyImpliedFlags() {
-	o.print.keepOrder = o.print.keepOrder && !o.host.noKeepOrder
-	if o.terminal.tty && !o.setsJobs() {
+	o.print.keepOrder = o.print.keepOrder && !o.gnuCompat.noKeepOrder
+	if o.terminal.tty && !o.hasExplicitJobLimit() {
 		o.jobs = "1"
 	}
 	if o.terminal.tty && !o.print.keepOrder && !o.print.lineBuffer && !o.print.tag && o.print.output != cli.OutputJSON && o.print.results == "" && !o.print.outputToFiles {
@@ -229,8 +229,8 @@ func (o *runOptions) applyImpliedFlags() {
 	if o.input.pack.maxArgs < 0 {
 		o.input.pack.maxArgs = 1
 	}
-	if o.input.pack.replaceArgs < 0 {
-		o.input.pack.replaceArgs = 1
+	if o.input.pack.maxReplaceArgs < 0 {
+		o.input.pack.maxReplaceArgs = 1
 	}
 	if strings.HasPrefix(o.input.pack.maxLines, "-") {
 		o.input.pack.maxLines = "1"
@@ -272,8 +272,8 @@ func explainRunFlagError(c *cobra.Command, err error) error {
 	return cli.ExplainFlagError(c, err)
 }
 
-// completeRunFlags registers shell completions for the flag values of "filch run".
-func completeRunFlags(c *cobra.Command) {
+// registerRunCompletions registers shell completions for the flag values of "filch run".
+func registerRunCompletions(c *cobra.Command) {
 	cli.CompleteWords(c, map[string][]string{
 		"halt":    {"never", "now,fail=1", "soon,fail=1", "now,success=1", "soon,fail=10%", "now,done=1"},
 		"output":  {"text", "json"},

@@ -92,7 +92,7 @@ func (o *runOptions) runWithSemaphore(ctx context.Context, plan *runPlan, comman
 		}
 		return errors.New("--semaphore requires a command")
 	}
-	if o.dryRun || o.host.shellQuote > 0 {
+	if o.dryRun || o.gnuCompat.shellQuote > 0 {
 		return plan.runInSlot(ctx, command, std)
 	}
 	held, err := o.acquireSlot(ctx, s, std)
@@ -129,7 +129,7 @@ const maxSemaphoreName = 240
 // negative, gives up.
 func (o *runOptions) acquireSlot(ctx context.Context, s *semaphore, std streams) (*semaphoreSlot, error) {
 	jobs := 1
-	if o.setsJobs() {
+	if o.hasExplicitJobLimit() {
 		var err error
 		if jobs, err = o.concurrency(cli.UsableCPUs(), std.err); err != nil {
 			return nil, err
@@ -342,7 +342,7 @@ func (s *semaphoreSlot) runInBackground(plan *runPlan, std streams) error {
 	c.Args[0] = os.Args[0]
 	c.Env = append(os.Environ(), firstinit.HeldSlot+"="+strings.Join(shellArgv, "\n"))
 	if plan.shellDefinitions != "" {
-		c.Env = append(c.Env, definitionsVariable+"="+plan.shellDefinitions)
+		c.Env = append(c.Env, shellDefinitionsEnvVar+"="+plan.shellDefinitions)
 	}
 	c.Stdout, c.Stderr = std.out, std.err
 	if !render.IsTerminal(std.in) { // a background command cannot read from a terminal

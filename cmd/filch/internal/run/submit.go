@@ -140,7 +140,7 @@ func (o *submitOptions) submit(ctx context.Context, args []string, stdin io.Read
 // applyPlacement completes the settings of s that determine where its commands can run: the home node for cluster-wide
 // resources, the default for --carry, and the files to transfer.
 func (o *submitOptions) applyPlacement(ctx context.Context, s *control.Submission, notices io.Writer) error {
-	if err := o.homeAtResourceManager(ctx, s); err != nil {
+	if err := o.setHomeToResourceManager(ctx, s); err != nil {
 		return err
 	}
 	if s.Dir != "" && o.home == "" && o.replicas == 0 && !o.demands.Local {
@@ -150,9 +150,9 @@ func (o *submitOptions) applyPlacement(ctx context.Context, s *control.Submissio
 	return nil
 }
 
-// homeAtResourceManager makes the node that manages a cluster-wide resource, such as cluster:licence, the home of a job
+// setHomeToResourceManager makes the node that manages a cluster-wide resource, such as cluster:licence, the home of a job
 // that needs this resource. It does nothing if --home is set.
-func (o *submitOptions) homeAtResourceManager(ctx context.Context, s *control.Submission) error {
+func (o *submitOptions) setHomeToResourceManager(ctx context.Context, s *control.Submission) error {
 	t, err := fit.Terms(&s.Demands)
 	if err != nil || len(t.Needs.ClusterWide()) == 0 || o.home != "" {
 		return err
@@ -235,7 +235,7 @@ func (o *submitOptions) submitAll(ctx context.Context, all []control.Submission,
 		}
 	}
 	if o.home != "" && all[0].Carry {
-		adviseDisconnect(ctx, client, o.home, jobs[0], notices)
+		reportIfSafeToDisconnect(ctx, client, o.home, jobs[0], notices)
 	}
 	return nil
 }
@@ -255,13 +255,13 @@ func (o *submitOptions) baseSubmission() (s control.Submission, err error) {
 	case len(o.env) > 0 && !o.anywhere:
 		return s, errors.New("--env requires --anywhere: without --anywhere, commands already get your whole environment")
 	}
-	s = control.Submission{Anywhere: o.anywhere, Keep: o.keepIfCutOff, Copies: o.replicas, Carry: o.files.carriesFiles(), Show: o.files.show, Private: o.private,
+	s = control.Submission{Anywhere: o.anywhere, Keep: o.keepIfCutOff, Copies: o.replicas, Carry: o.files.carriesFiles(), Show: o.files.showPaths, Private: o.private,
 		AutoMemory: o.mem == autoMemory}
 	if s.Demands, _, err = o.parseDemands(); err != nil {
 		return s, err
 	}
 	s.Retries = o.retries - 1
-	if err := o.applyStartFlags(&s, time.Now()); err != nil {
+	if err := o.applyGangAndStartTime(&s, time.Now()); err != nil {
 		return s, err
 	}
 	if o.timeout != "" {
@@ -315,14 +315,14 @@ func (o *submitOptions) setCommands(s *control.Submission, words []string, sourc
 	if !o.input.quote {
 		shell.WarnOfSplitting(notices, words)
 	}
-	in, err := o.input.open(words, sources, inputEnv{stdin: stdin, dialect: filchDialect, syntax: sh.Syntax, maxJobs: 1})
+	in, err := o.input.open(words, sources, inputSettings{stdin: stdin, dialect: filchDialect, syntax: sh.Syntax, maxJobs: 1})
 	if err != nil {
 		return err
 	}
 	if in.template.UsesSlot() {
 		return errors.Join(errors.New("{%} (the slot number) cannot be used in a submitted job, because only a foreground \"filch run\" has job slots: remove it from the command"), in.rows.Close())
 	}
-	if err := in.wrapFeed(&o.input); err != nil {
+	if err := in.addShuffleTotalAndPerl(&o.input); err != nil {
 		return err
 	}
 	defer in.rows.Close()
@@ -397,7 +397,7 @@ func (o *runOptions) detach(ctx context.Context, args []string, std streams) err
 		notices = io.Discard
 	} else {
 		_, sources := o.input.splitArgs(args)
-		hintIfTerminal(sources, std)
+		hintIfInputIsTerminal(sources, std)
 	}
 	return s.submit(ctx, args, std.in, std.out, notices)
 }

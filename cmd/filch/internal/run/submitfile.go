@@ -164,7 +164,7 @@ func (o *submitOptions) groupSubmission(ctx context.Context, g *jobfile.Group, s
 	o.input.quote = g.Words
 	switch {
 	case g.Array != nil:
-		err = o.setArray(&s, g.Run, *g.Array, notices)
+		err = o.setArrayTasks(&s, g.Run, *g.Array, notices)
 	case g.LinesOf != "":
 		err = o.setCommands(&s, g.Run, []parallel.Source{{File: g.LinesOf}}, stdin, notices)
 	case g.Each != nil:
@@ -179,9 +179,9 @@ func (o *submitOptions) groupSubmission(ctx context.Context, g *jobfile.Group, s
 	return s, o.applyPlacement(ctx, &s, notices)
 }
 
-// setArray sets the tasks of s to a single command and the range of numbers to substitute into it. If the tasks differ
+// setArrayTasks sets the tasks of s to a single command and the range of numbers to substitute into it. If the tasks differ
 // in more than that number, as with {#}, it sets a separate command for each number.
-func (o *submitOptions) setArray(s *control.Submission, words []string, r jobfile.Range, notices io.Writer) error {
+func (o *submitOptions) setArrayTasks(s *control.Submission, words []string, r jobfile.Range, notices io.Writer) error {
 	// Build the command for two numbers that are unlikely to occur in it by chance, and compare the results.
 	numbers := []string{"7310482659", "8642097531"}
 	files := o.files.selection(false)
@@ -208,6 +208,6 @@ func (o *submitOptions) setArray(s *control.Submission, words []string, r jobfil
 	return o.setCommands(s, words, []parallel.Source{{Values: all}}, nil, notices)
 }
 
-// maxExpandedTasks limits how many numbers setArray expands. A range that is cut off at this limit is already too large
+// maxExpandedTasks limits how many numbers setArrayTasks expands. A range that is cut off at this limit is already too large
 // for a job.
 const maxExpandedTasks = 1 << 20

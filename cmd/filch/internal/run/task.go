@@ -34,14 +34,14 @@ type finishedTask struct {
 	result         proc.Result
 	attempts       int
 	leash          *proc.Leash // freezes or kills the command for another job; may be nil
-	usage          *proc.Used  // records the command's process and devices; may be nil
+	processInfo    *proc.Used  // records the command's process and devices; may be nil
 	timedOut       bool        // the command exceeded --timeout
 	skipped        bool        // a Perl expression or --interactive skipped the command
 	countedForHalt bool        // countForHalt has already been called for this task
 	triggersHalt   bool        // that call returned true
 
-	nodeJob    *session.Job // the node's job that contains the row; nil if the home is not a node
-	beforeHalt func()       // reports the end to the home; nil if the home already knows it
+	nodeJob             *session.Job // the node's job that contains the row; nil if the home is not a node
+	reportEndBeforeHalt func()       // reports the end to the home; nil if the home already knows it
 
 	// The remaining fields matter mainly for tasks that ran on another node.
 	host           string          // the node's name; "" means this machine
@@ -77,7 +77,7 @@ func notStartedResult(err error) proc.Result {
 	return proc.Result{Outcome: task.Outcome{State: task.Failed, Exit: proc.ExitFilchFailed, Err: err}, Start: time.Now()}
 }
 
-func (x *execution) attemptOnce(ctx context.Context, c proc.Command, f *finishedTask) {
+func (x *execution) runProcessWithTimeout(ctx context.Context, c proc.Command, f *finishedTask) {
 	x.runWithTimeout(ctx, f, func(ctx context.Context) proc.Result { return x.runProcess(ctx, c, f) })
 }
 
@@ -158,8 +158,8 @@ func (x *execution) commit(f finishedTask) error {
 		return err
 	}
 	if f.triggersHalt || !f.countedForHalt && x.countForHalt(f.exitCode(x.options.activeDialect().timeoutExitCode)) {
-		if f.beforeHalt != nil {
-			f.beforeHalt()
+		if f.reportEndBeforeHalt != nil {
+			f.reportEndBeforeHalt()
 		}
 		x.halt()
 		// With --semaphore, the halt only passes on the exit code, so background processes may continue.
@@ -176,7 +176,7 @@ func (c *client) commitLocal(u *unfinishedRow, f finishedTask, end core.Finished
 	c.mu.Lock()
 	f.nodeJob = u.session.nodeJob
 	c.mu.Unlock()
-	f.beforeHalt = func() {
+	f.reportEndBeforeHalt = func() {
 		c.mu.Lock()
 		report := u.reportEnd
 		end.Piece, end.Owner = u.piece, true
@@ -333,7 +333,7 @@ func (x *execution) runProcess(ctx context.Context, c proc.Command, f *finishedT
 		c.Stdin, c.Foreground = in, render.IsTerminal(in)
 	}
 	defer x.options.terminal.giveTerminal(&c).Close()
-	c.Leash, c.Used = f.leash, f.usage
+	c.Leash, c.Used = f.leash, f.processInfo
 	if x.gates.suspender != nil {
 		leash, end := x.gates.suspender.Begin()
 		defer end()
@@ -355,7 +355,7 @@ func (x *execution) runProcess(ctx context.Context, c proc.Command, f *finishedT
 		var finish func() error
 		c.Stdout, c.Stderr, finish = x.output.Live(f.row.Seq, x.inputs.tagOf(f.row))
 		if x.latestLines != nil {
-			finish = x.showLatest(&c, f.row, finish)
+			finish = x.attachLatestLine(&c, f.row, finish)
 		}
 		io.WriteString(c.Stdout, head) // finish reports any error
 		result := x.runCommand(ctx, c)
@@ -368,9 +368,9 @@ func (x *execution) runProcess(ctx context.Context, c proc.Command, f *finishedT
 	return x.runCommand(ctx, c)
 }
 
-// showLatest directs the output of c to its own terminal line for --latest-line. Standard error is included only if the
+// attachLatestLine directs the output of c to its own terminal line for --latest-line. Standard error is included only if the
 // run's standard error is a terminal. It returns a function to call when c has ended, which also calls finish.
-func (x *execution) showLatest(c *proc.Command, row parallel.Row, finish func() error) func() error {
+func (x *execution) attachLatestLine(c *proc.Command, row parallel.Row, finish func() error) func() error {
 	tag := ""
 	if x.inputs.tagsOutput {
 		tag = x.inputs.tagOf(row) + "\t"

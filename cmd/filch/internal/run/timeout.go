@@ -71,9 +71,9 @@ func (t *timedAttempt) elapsed() time.Duration {
 	return d
 }
 
-// minRecheckDelay is the shortest timer for an attempt that can be frozen. It prevents busy polling while the attempt
+// minFrozenRecheckDelay is the shortest timer for an attempt that can be frozen. It prevents busy polling while the attempt
 // is frozen just short of its limit.
-const minRecheckDelay = 50 * time.Millisecond
+const minFrozenRecheckDelay = 50 * time.Millisecond
 
 func (t *timedAttempt) end(byItself bool) {
 	k := t.tracker
@@ -125,7 +125,7 @@ func (t *timedAttempt) arm(limit time.Duration) {
 	}
 	left := max(0, limit-t.elapsed())
 	if t.leash != nil {
-		left = max(left, minRecheckDelay)
+		left = max(left, minFrozenRecheckDelay)
 	}
 	if t.timer == nil {
 		t.timer = time.AfterFunc(left, t.expire)

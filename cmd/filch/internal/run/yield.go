@@ -41,7 +41,7 @@ func (h *homeSession) Order(index uint64, o steal.Order) {
 	if u == nil || u.session != h {
 		return
 	}
-	lasts := !h.homeStopped && !h.client.startsStopped
+	lasts := !h.homeStoppedStarting && !h.client.startsStopped
 	switch {
 	case o == steal.Halt && u.cancel != nil && !h.client.startsStopped:
 		u.cancel()

@@ -132,11 +132,11 @@ func (s *Shell) Command(words []string, line string) proc.Command {
 	return proc.Command{Argv: s.shellArgv(s.Argv[0], line)}
 }
 
-// portableCommand is like Command, but for another machine, which looks up the shell by its name and reports an error
+// commandForOtherMachine is like Command, but for another machine, which looks up the shell by its name and reports an error
 // if it is missing. It returns the arguments to execute, a script for sh, which every machine has, or both. If both are
 // set, argv is the result of splitting script, and the other machine falls back to script if its sh would treat those
 // words differently.
-func (s *Shell) portableCommand(words []string, line string) (argv []string, script string) {
+func (s *Shell) commandForOtherMachine(words []string, line string) (argv []string, script string) {
 	switch {
 	case s.Argv == nil:
 		c := proc.Words(words, line)
@@ -152,11 +152,11 @@ func (s *Shell) portableCommand(words []string, line string) (argv []string, scr
 func (s *Shell) RemoteCommand(variables, words []string, line string) (argv []string, script string) {
 	switch {
 	case len(variables) == 0:
-		return s.portableCommand(words, line)
+		return s.commandForOtherMachine(words, line)
 	case s.Syntax == parallel.Bourne:
-		return s.portableCommand(nil, "export "+strings.Join(variables, " ")+"; "+line)
+		return s.commandForOtherMachine(nil, "export "+strings.Join(variables, " ")+"; "+line)
 	}
-	argv, _ = s.portableCommand(nil, line) // the script result is empty, because this shell is not sh
+	argv, _ = s.commandForOtherMachine(nil, line) // the script result is empty, because this shell is not sh
 	return append(append([]string{"env"}, variables...), argv...), ""
 }
 
@@ -244,9 +244,9 @@ func WarnOfSplitting(out io.Writer, command []string) {
 }
 
 const (
-	// maxProbes limits how many different programs probeIsProgram asks the shell about. Commands with further programs
+	// maxProbedPrograms limits how many different programs probeIsProgram asks the shell about. Commands with further programs
 	// run in the shell.
-	maxProbes = 8
+	maxProbedPrograms = 8
 	// probeTimeout limits the duration of a probe. Startup files that take this long delay every command anyway.
 	probeTimeout = 10 * time.Second
 )
@@ -255,7 +255,7 @@ const (
 // with an unchanged environment. The shell's startup files may define a function or an alias of that name, or change
 // variables. A probe costs as much as running one command in the shell. The caller must hold s.mu.
 func (s *Shell) probeIsProgram(word string) bool {
-	if len(s.bypassCache) >= maxProbes {
+	if len(s.bypassCache) >= maxProbedPrograms {
 		return false
 	}
 	question := "type -t -- "
@@ -310,7 +310,7 @@ func sameEnvironment(printed, own []string) bool {
 // SubmittedCommand returns a command for a background job that does what the shell does with line, on any node. The
 // result also carries the line in the syntax of sh, for display and for nodes that do not use the arguments.
 func (s *Shell) SubmittedCommand(words []string, line string) control.Command {
-	argv, script := s.portableCommand(words, line)
+	argv, script := s.commandForOtherMachine(words, line)
 	if script == "" {
 		var quoted []byte
 		for i, w := range argv {

@@ -131,7 +131,7 @@ func TestTheShellTravelsByItsName(t *testing.T) {
 		{bash, nil, "-a &> b", []string{"bash", "-c", " -a &> b"}, "", "the other machine must not take sh"},
 		{bash, []string{"gzip", "a b"}, "gzip 'a b'", []string{"gzip", "a b"}, "", "nor for a program"},
 	} {
-		argv, script := New([]string{c.shell}, os.Getenv).portableCommand(c.words, c.line)
+		argv, script := New([]string{c.shell}, os.Getenv).commandForOtherMachine(c.words, c.line)
 		if !reflect.DeepEqual(argv, c.argv) || script != c.script {
 			t.Errorf("%s: got %q and %q, want %q and %q: %s", c.shell, argv, script, c.argv, c.script, c.why)
 		}

@@ -49,25 +49,25 @@ func (s *Suspender) unregister(l *proc.Leash) {
 	if i < s.runningCount {
 		s.runningCount--
 	}
-	s.setRunning(s.runningCount)
+	s.suspendAllButOldest(s.runningCount)
 }
 
-// adjust suspends or resumes commands according to the number of free bytes of memory.
-func (s *Suspender) adjust(free int64) {
+// adjustToFreeMemory suspends or resumes commands according to the number of free bytes of memory.
+func (s *Suspender) adjustToFreeMemory(free int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
 	case free < s.minFreeBytes:
-		s.setRunning(1)
+		s.suspendAllButOldest(1)
 	case free < 2*s.minFreeBytes:
-		s.setRunning(s.runningCount - 1)
+		s.suspendAllButOldest(s.runningCount - 1)
 	default:
-		s.setRunning(s.runningCount + 1)
+		s.suspendAllButOldest(s.runningCount + 1)
 	}
 }
 
-// setRunning lets the n oldest commands run, but at least one, and suspends the others. The caller must hold mu.
-func (s *Suspender) setRunning(n int) {
+// suspendAllButOldest lets the n oldest commands run, but at least one, and suspends the others. The caller must hold mu.
+func (s *Suspender) suspendAllButOldest(n int) {
 	n = min(max(n, 1), len(s.leashes))
 	for ; s.runningCount < n; s.runningCount++ {
 		s.leashes[s.runningCount].Thaw()
@@ -85,7 +85,7 @@ func (s *Suspender) Watch() (end func()) {
 	return cli.InBackground(context.Background(), func(ctx context.Context) {
 		for range again.Every(ctx, pollInterval) {
 			if free, err := freeMemory(); err == nil {
-				s.adjust(free)
+				s.adjustToFreeMemory(free)
 			}
 		}
 	})

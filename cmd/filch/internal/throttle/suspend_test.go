@@ -14,11 +14,11 @@ func TestSuspender(t *testing.T) {
 		free int64
 		want int
 	}{{1000, 4}, {150, 3}, {150, 2}, {50, 1}, {50, 1}, {1000, 2}, {1000, 3}} {
-		if s.adjust(step.free); s.runningCount != step.want {
+		if s.adjustToFreeMemory(step.free); s.runningCount != step.want {
 			t.Fatalf("with %d bytes free %d commands run, want %d", step.free, s.runningCount, step.want)
 		}
 	}
-	s.adjust(50)
+	s.adjustToFreeMemory(50)
 	ends[0]() // end the only running command
 	if s.runningCount != 1 || len(s.leashes) != 3 {
 		t.Errorf("after the end of the oldest %d of %d commands run, want 1 of 3", s.runningCount, len(s.leashes))

@@ -72,8 +72,8 @@ type Throttle struct {
 	limitCommand       string // commands wait while this sh command line fails; "" means no such check
 	notice             func(format string, args ...any)
 
-	mu       sync.Mutex // held throughout Wait, so that commands are admitted one at a time
-	notified bool
+	mu                sync.Mutex // held throughout Wait, so that commands are admitted one at a time
+	busyNoticePrinted bool
 }
 
 // NewThrottle returns the Throttle that the flags ask for, or nil if they ask for none. The Throttle calls notice to
@@ -154,8 +154,8 @@ func (t *Throttle) Wait(ctx context.Context) bool {
 		if err != nil || why == "" {
 			return ctx.Err() == nil
 		}
-		if !t.notified {
-			t.notified = true
+		if !t.busyNoticePrinted {
+			t.busyNoticePrinted = true
 			t.notice("delaying the next command: %s", why)
 		}
 		select {
@@ -169,7 +169,7 @@ func (t *Throttle) Wait(ctx context.Context) bool {
 // busyReason returns the reason why no command may start now, or "" if a command may start.
 func (t *Throttle) busyReason() (why string, err error) {
 	if t.maxLoad > 0 {
-		running, err := runningProcesses()
+		running, err := countRunnableProcesses()
 		if err != nil || running >= t.maxLoad {
 			return fmt.Sprintf("%d processes are running, and --load allows %d", running, t.maxLoad), err
 		}
@@ -198,17 +198,17 @@ func (t *Throttle) busyReason() (why string, err error) {
 	return "", nil
 }
 
-var errNoProc = errors.New("checking this machine's load, memory or I/O requires /proc, which this system does not have")
+var errNoProcFS = errors.New("checking this machine's load, memory or I/O requires /proc, which this system does not have")
 
-// runningProcesses returns the number of currently runnable processes, not counting this one.
-func runningProcesses() (int, error) {
+// countRunnableProcesses returns the number of currently runnable processes, not counting this one.
+func countRunnableProcesses() (int, error) {
 	text, err := os.ReadFile("/proc/loadavg")
 	if err != nil {
-		return 0, errNoProc
+		return 0, errNoProcFS
 	}
 	f := strings.Fields(string(text))
 	if len(f) < 4 {
-		return 0, errNoProc
+		return 0, errNoProcFS
 	}
 	running, _, _ := strings.Cut(f[3], "/")
 	n, err := strconv.Atoi(running)
@@ -219,14 +219,14 @@ func runningProcesses() (int, error) {
 func readProcValue(file, name string) (int64, error) {
 	text, err := os.ReadFile(file)
 	if err != nil {
-		return 0, errNoProc
+		return 0, errNoProcFS
 	}
 	for lines := bufio.NewScanner(bytes.NewReader(text)); lines.Scan(); {
 		if f := strings.Fields(lines.Text()); len(f) > 1 && f[0] == name {
 			return strconv.ParseInt(f[1], 10, 64)
 		}
 	}
-	return 0, errNoProc
+	return 0, errNoProcFS
 }
 
 // freeMemory returns how many bytes of memory are available to new commands without swapping.
@@ -256,7 +256,7 @@ func diskBusyPercent() (int, error) {
 func diskBusyTimes() (map[string]time.Duration, error) {
 	text, err := os.ReadFile("/proc/diskstats")
 	if err != nil {
-		return nil, errNoProc
+		return nil, errNoProcFS
 	}
 	const name, busy = 2, 12 // field indexes in a line of /proc/diskstats
 	times := make(map[string]time.Duration)

@@ -131,9 +131,9 @@ func taskRowID(index int) string { return fmt.Sprint("task ", index) }
 // stateFilterCycle lists the task states through which the key f cycles. "" shows all tasks.
 var stateFilterCycle = []string{"", control.TaskFailed, control.TaskRunning, control.TaskWaiting, control.TaskDone, control.TaskCancelled}
 
-// cycleStateOrPage handles the keys f and n in a task list. f switches to the next state filter, and n to the next
+// nextStateFilterOrPage handles the keys f and n in a task list. f switches to the next state filter, and n to the next
 // page, wrapping around after the last.
-func (p *screenState) cycleStateOrPage(key string) {
+func (p *screenState) nextStateFilterOrPage(key string) {
 	if p.kind != screenTasks {
 		return
 	}

@@ -17,9 +17,9 @@ import (
 type panel struct {
 	columns []render.Column // the header of the first column is also the panel's name
 	rows    []panelRow
-	// preferredRows limits the panel's rows as long as other panels need more room. If it is 0, the panel gets an equal
+	// softRowLimit limits the panel's rows as long as other panels need more room. If it is 0, the panel gets an equal
 	// share.
-	preferredRows int
+	softRowLimit int
 }
 
 func (p *panel) name() string { return p.columns[0].Head }
@@ -119,7 +119,7 @@ func allocateRows(panels []panel, lines int, selectedID string) []int {
 		for before := 0; before != lines; {
 			before = lines
 			for i, p := range panels {
-				if lines > 0 && rows[i] > 0 && rows[i] < len(p.rows) && (!limited || p.preferredRows == 0 || rows[i] < p.preferredRows) {
+				if lines > 0 && rows[i] > 0 && rows[i] < len(p.rows) && (!limited || p.softRowLimit == 0 || rows[i] < p.softRowLimit) {
 					rows[i], lines = rows[i]+1, lines-1
 				}
 			}

@@ -92,7 +92,7 @@ func (m *topModel) handleKey(key string) tea.Cmd {
 	case "tab":
 		m.selectNextPanel(panels)
 	case "f", "n":
-		m.screen.cycleStateOrPage(key)
+		m.screen.nextStateFilterOrPage(key)
 	default:
 		if _, row := m.selectedRow(panels); !m.moveSelection(panels, key) && row != nil {
 			m.pendingAction, m.statusMessage = m.actionForKey(row, key)

@@ -264,7 +264,7 @@ var commandColumns = []render.Column{
 // commandPanel lists the running commands by descending memory use. If the screen belongs to a node or a run, the panel
 // has only the commands of that node or run.
 func (v *clusterState) commandPanel(at *screenState) panel {
-	p := panel{columns: commandColumns, preferredRows: 2}
+	p := panel{columns: commandColumns, softRowLimit: 2}
 	for _, m := range v.members.value {
 		a := v.activity.value[m.ID]
 		for k, t := range a.Running {

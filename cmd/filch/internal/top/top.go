@@ -89,7 +89,7 @@ In the CORES column, each character stands for one core:
 type clusterState struct {
 	members  pollResult[[]control.Member] // sorted by name, without departed members
 	work     pollResult[control.AllWork]
-	activity pollResult[map[string]control.Activity] // by node ID, for up to maxActivityNodes nodes
+	activity pollResult[map[string]control.Activity] // by node ID, for up to maxNodesAskedForTasks nodes
 	failures pollResult[render.ExplainedFailures]
 
 	startedAt, now time.Time
@@ -144,10 +144,10 @@ func clusterPollers(c *control.Client) []pollFunc {
 	}
 }
 
-// maxActivityNodes is the maximum number of nodes that are asked for their running tasks.
-const maxActivityNodes = 32
+// maxNodesAskedForTasks is the maximum number of nodes that are asked for their running tasks.
+const maxNodesAskedForTasks = 32
 
-// readActivities returns the running tasks of up to maxActivityNodes nodes, by node ID. It prefers busy nodes, and
+// readActivities returns the running tasks of up to maxNodesAskedForTasks nodes, by node ID. It prefers busy nodes, and
 // among these the nodes that use the most memory.
 func readActivities(ctx context.Context, c *control.Client) (map[string]control.Activity, error) {
 	members, err := c.Members(ctx)
@@ -166,7 +166,7 @@ func readActivities(ctx context.Context, c *control.Client) (map[string]control.
 	}
 	slices.SortStableFunc(members, func(a, b control.Member) int { return cmp.Compare(used(&b), used(&a)) })
 	var ids []string
-	for _, m := range members[:min(len(members), maxActivityNodes)] {
+	for _, m := range members[:min(len(members), maxNodesAskedForTasks)] {
 		ids = append(ids, m.ID)
 	}
 	all, err := c.Activities(ctx, ids...)
@@ -226,7 +226,7 @@ func printTop(ctx context.Context, c *control.Client, p render.Page, w io.Writer
 // but it may wait five seconds for a peer when it lists the jobs.
 const (
 	StaleMembersAge = 4 * time.Second
-	staleWorkAge    = 10 * time.Second
+	staleJobListAge = 10 * time.Second
 )
 
 // headline returns the summary line, followed by a warning if the data is stale.
@@ -245,7 +245,7 @@ func (v *clusterState) headline() []string {
 		return []string{"loading …"}
 	case members.err != nil || v.now.Sub(members.receivedAt) >= StaleMembersAge:
 		return []string{render.Faint.Apply(ansi.Strip(v.summaryLine())), alarm("NO ANSWER from the node; this data is "+age(members.receivedAt)+" old", members.err)}
-	case work.err != nil || v.now.Sub(cmp.Or(work.receivedAt, v.startedAt)) >= staleWorkAge:
+	case work.err != nil || v.now.Sub(cmp.Or(work.receivedAt, v.startedAt)) >= staleJobListAge:
 		return []string{v.summaryLine(), alarm("NO ANSWER about jobs for "+age(work.receivedAt), work.err)}
 	}
 	return []string{v.summaryLine()}

@@ -11,7 +11,7 @@ import (
 type Attributes struct {
 	uid, gid   int
 	setgid     bool              // the setgid bit, which is recorded only for a directory
-	extended   map[string]string // the extended attributes by name, including the ACLs
+	xattrs     map[string]string // the extended attributes by name, including the ACLs
 	incomplete bool              // an extended attribute could not be read
 	umask      fs.FileMode       // the process's umask; set by Inherited if there is a default ACL
 }
@@ -54,16 +54,16 @@ func (a Attributes) AreInherited(from Attributes, isDir bool) bool {
 	if a.incomplete || a.gid != from.gid || from.uid == 0 && a.uid != 0 { // programs that run as root preserve the owner
 		return false
 	}
-	if isDir && (a.setgid != from.setgid || a.extended[defaultACL] != from.extended[defaultACL]) {
+	if isDir && (a.setgid != from.setgid || a.xattrs[defaultACL] != from.xattrs[defaultACL]) {
 		return false
 	}
-	for name := range a.extended {
+	for name := range a.xattrs {
 		if name != accessACL && name != defaultACL && !strings.HasPrefix(name, "security.") {
 			return false
 		}
 	}
-	_, has := splitACL(a.extended[accessACL])
-	_, gets := splitACL(from.extended[defaultACL])
+	_, has := splitACL(a.xattrs[accessACL])
+	_, gets := splitACL(from.xattrs[defaultACL])
 	return has == gets
 }
 
@@ -75,7 +75,7 @@ func (a Attributes) AreInherited(from Attributes, isDir bool) bool {
 // A default ACL takes the place of the umask when a file is created, but it does not restrict chmod(2). sure is false
 // if the result depends on which of the two calls has set the mode.
 func (a Attributes) NewPerm(mode, requested fs.FileMode, retouched bool) (perm fs.FileMode, sure bool) {
-	acl, ok := a.extended[defaultACL]
+	acl, ok := a.xattrs[defaultACL]
 	if perm = mode.Perm(); !ok {
 		return perm, true
 	}

@@ -20,7 +20,7 @@ func (tx *Tx) Attributes(name string, info fs.FileInfo) (a Attributes) {
 		a = Attributes{uid: int(st.Uid), gid: int(st.Gid), setgid: info.IsDir() && info.Mode()&fs.ModeSetgid != 0}
 	}
 	if d, err := tx.dir(path.Dir(name)); err == nil { // opening the file would break the file leases of other processes
-		a.extended, a.incomplete = readExtended(procPath(d.file) + "/" + path.Base(name))
+		a.xattrs, a.incomplete = readXattrs(procPath(d.file) + "/" + path.Base(name))
 	}
 	return a
 }
@@ -32,18 +32,18 @@ func (tx *Tx) Inherited(name string) Attributes {
 	if err != nil {
 		return a
 	}
-	if d.inherited == nil {
+	if d.inheritedAttributes == nil {
 		fd := int(d.file.Fd())
 		var st unix.Stat_t
 		if unix.Fstat(fd, &st) == nil && st.Mode&unix.S_ISGID != 0 {
 			a.gid, a.setgid = int(st.Gid), true
 		}
-		if acl, ok := readValue(func(b []byte) (int, error) { return unix.Fgetxattr(fd, defaultACL, b) }); ok {
-			a.extended, a.umask = map[string]string{defaultACL: acl}, umask()
+		if acl, ok := readWithSizeProbe(func(b []byte) (int, error) { return unix.Fgetxattr(fd, defaultACL, b) }); ok {
+			a.xattrs, a.umask = map[string]string{defaultACL: acl}, umask()
 		}
-		d.inherited = &a
+		d.inheritedAttributes = &a
 	}
-	return *d.inherited
+	return *d.inheritedAttributes
 }
 
 // umask returns the umask of this process. The system call of that name would change it for other goroutines.
@@ -57,9 +57,9 @@ func umask() fs.FileMode {
 
 func procPath(file *os.File) string { return "/proc/self/fd/" + strconv.Itoa(int(file.Fd())) }
 
-// readExtended returns the extended attributes of a file that survive a write to it.
-func readExtended(file string) (all map[string]string, partial bool) {
-	names, _ := readValue(func(b []byte) (int, error) { return unix.Listxattr(file, b) })
+// readXattrs returns the extended attributes of a file that survive a write to it.
+func readXattrs(file string) (all map[string]string, partial bool) {
+	names, _ := readWithSizeProbe(func(b []byte) (int, error) { return unix.Listxattr(file, b) })
 	for name := range strings.SplitSeq(names, "\x00") {
 		if name == "" || name == "security.capability" || name == "security.ima" || name == "security.evm" {
 			continue
@@ -67,7 +67,7 @@ func readExtended(file string) (all map[string]string, partial bool) {
 		if all == nil {
 			all = make(map[string]string)
 		}
-		value, ok := readValue(func(b []byte) (int, error) { return unix.Getxattr(file, name, b) })
+		value, ok := readWithSizeProbe(func(b []byte) (int, error) { return unix.Getxattr(file, name, b) })
 		if partial = partial || !ok; ok {
 			all[name] = value
 		}
@@ -75,9 +75,9 @@ func readExtended(file string) (all map[string]string, partial bool) {
 	return all, partial
 }
 
-// readValue returns the bytes from a system call, such as getxattr(2), that reports the size it needs when it gets no
+// readWithSizeProbe returns the bytes from a system call, such as getxattr(2), that reports the size it needs when it gets no
 // buffer.
-func readValue(call func([]byte) (int, error)) (value string, ok bool) {
+func readWithSizeProbe(call func([]byte) (int, error)) (value string, ok bool) {
 	for {
 		size, err := call(nil)
 		if err != nil || size == 0 {
@@ -114,16 +114,16 @@ func (a Attributes) CopyTo(file *os.File) error {
 	if err == nil && (int(st.Uid) != a.uid || int(st.Gid) != a.gid) {
 		err = unix.Fchown(fd, a.uid, a.gid)
 	}
-	has, _ := readExtended(procPath(file))
+	has, _ := readXattrs(procPath(file))
 	for _, name := range []string{accessACL, defaultACL} {
-		if has[name] != "" && a.extended[name] == "" && err == nil {
+		if has[name] != "" && a.xattrs[name] == "" && err == nil {
 			err = unix.Fremovexattr(fd, name)
 		}
 	}
 	// The ACL can take away the write permission that user.* attributes need, so it comes after them.
-	for _, name := range slices.Backward(slices.Sorted(maps.Keys(a.extended))) {
-		if value, ok := has[name]; err == nil && (!ok || value != a.extended[name]) {
-			err = unix.Fsetxattr(fd, name, []byte(a.extended[name]), 0)
+	for _, name := range slices.Backward(slices.Sorted(maps.Keys(a.xattrs))) {
+		if value, ok := has[name]; err == nil && (!ok || value != a.xattrs[name]) {
+			err = unix.Fsetxattr(fd, name, []byte(a.xattrs[name]), 0)
 		}
 	}
 	return err

@@ -9,9 +9,9 @@ import (
 
 // An openDir is a cached open directory. Resolving its path for each step would take most of the time for a small file.
 type openDir struct {
-	root      *os.Root
-	file      *os.File    // the same directory, for system calls that os.Root lacks
-	inherited *Attributes // the attributes that new files in the directory get; nil until Inherited is called
+	root                *os.Root
+	file                *os.File    // the same directory, for system calls that os.Root lacks
+	inheritedAttributes *Attributes // the attributes that new files in the directory get; nil until Inherited is called
 }
 
 // maxOpenDirs limits the directories that a Tx keeps open.
@@ -70,8 +70,8 @@ func (tx *Tx) Lstat(name string) (fs.FileInfo, error) {
 	return d.root.Lstat(path.Base(name))
 }
 
-// renameNewInSteps is the fallback of renameNew for file systems on which rename cannot refuse to overwrite.
-func (tx *Tx) renameNewInSteps(from, to string) error {
+// renameNoReplaceInSteps is the fallback of renameNoReplace for file systems on which rename cannot refuse to overwrite.
+func (tx *Tx) renameNoReplaceInSteps(from, to string) error {
 	if _, err := tx.Lstat(to); err == nil {
 		return &os.LinkError{Op: "rename", Old: from, New: to, Err: fs.ErrExist}
 	}
@@ -90,11 +90,11 @@ func (tx *Tx) exchangeInSteps(staged, name string) error {
 	}
 	if err := tx.root.Rename(staged, name); err != nil {
 		if linked {
-			tx.discard(spare)
+			tx.removeTempFile(spare)
 			return err
 		}
 		return errors.Join(err, tx.root.Rename(spare, name))
 	}
-	tx.temporary[spare] = true // a rename between two hard links to one file leaves both
+	tx.tempFiles[spare] = true // a rename between two hard links to one file leaves both
 	return tx.root.Rename(spare, staged)
 }

@@ -13,11 +13,11 @@ import (
 // A lease is an open file that no other process was using when it was opened. It holds a Linux file lease (see
 // fcntl(2)) if possible, which is unrelated to leases on tasks. Its methods accept nil, which stands for a file about
 // which nothing can be known.
-type lease struct {
-	fd     int
-	kind   int  // the type of file lease: F_WRLCK, F_RDLCK, or F_UNLCK if the kernel grants none
-	use    Use  // which accesses by other processes break the file lease
-	locked bool // the file is locked with flock(2)
+type fileLease struct {
+	fd          int
+	kind        int  // the type of file lease: F_WRLCK, F_RDLCK, or F_UNLCK if the kernel grants none
+	breakingUse Use  // which accesses by other processes break the file lease
+	locked      bool // the file is locked with flock(2)
 }
 
 // open opens a file without waiting for another process to give up its file lease (see fcntl(2)).
@@ -34,9 +34,9 @@ func (tx *Tx) open(name string) (fd int, err error) {
 	}
 }
 
-// lease opens a file and takes a Linux file lease on it, which reveals accesses by other processes. It returns ErrBusy
+// openWithFileLease opens a file and takes a Linux file lease on it, which reveals accesses by other processes. It returns ErrBusy
 // if the file is in use.
-func (tx *Tx) lease(name string, use Use) (*lease, error) {
+func (tx *Tx) openWithFileLease(name string, use Use) (*fileLease, error) {
 	if use == Ignored {
 		return nil, nil
 	}
@@ -47,7 +47,7 @@ func (tx *Tx) lease(name string, use Use) (*lease, error) {
 	if err != nil { // a symbolic link, an unreadable file, or a missing one, which the caller notices
 		return nil, nil
 	}
-	l := &lease{fd: fd, kind: unix.F_UNLCK, use: use}
+	l := &fileLease{fd: fd, kind: unix.F_UNLCK, breakingUse: use}
 	if !l.acquire() {
 		l.release()
 		return nil, ErrBusy
@@ -56,13 +56,13 @@ func (tx *Tx) lease(name string, use Use) (*lease, error) {
 }
 
 // acquire takes the strongest file lease or lock that is available, and reports whether the file is idle.
-func (l *lease) acquire() bool {
+func (l *fileLease) acquire() bool {
 	// The kernel grants a write lease only if no other process has the file open, so none can hold a lock on it.
 	err := l.set(unix.F_WRLCK)
 	if err == nil {
 		return true
 	}
-	if err == unix.EAGAIN && !isRemote(l.fd) && (l.use == Readers || l.set(unix.F_RDLCK) == unix.EAGAIN) {
+	if err == unix.EAGAIN && !isOnNetworkFS(l.fd) && (l.breakingUse == Readers || l.set(unix.F_RDLCK) == unix.EAGAIN) {
 		return false
 	}
 	lock := unix.Flock_t{Type: unix.F_WRLCK}
@@ -74,7 +74,7 @@ func (l *lease) acquire() bool {
 	return err != unix.EWOULDBLOCK
 }
 
-func (l *lease) set(kind int) error {
+func (l *fileLease) set(kind int) error {
 	// A broken file lease raises SIGIO by default. The Go runtime already uses and ignores SIGURG.
 	_, _ = unix.FcntlInt(uintptr(l.fd), unix.F_SETSIG, int(unix.SIGURG))
 	_, err := unix.FcntlInt(uintptr(l.fd), unix.F_SETLEASE, kind)
@@ -84,8 +84,8 @@ func (l *lease) set(kind int) error {
 	return err
 }
 
-// isRemote reports whether a file is on a network file system, which may refuse a lease although the file is idle.
-func isRemote(fd int) bool {
+// isOnNetworkFS reports whether a file is on a network file system, which may refuse a lease although the file is idle.
+func isOnNetworkFS(fd int) bool {
 	var st unix.Statfs_t
 	if unix.Fstatfs(fd, &st) != nil {
 		return true
@@ -95,17 +95,17 @@ func isRemote(fd int) bool {
 }
 
 // isBroken reports whether another process is waiting to use the file.
-func (l *lease) isBroken() bool {
+func (l *fileLease) isBroken() bool {
 	if l == nil || l.kind == unix.F_UNLCK {
 		return false
 	}
 	// While a file lease is being broken, the kernel reports the kind to which it has to be reduced.
 	kind, err := unix.FcntlInt(uintptr(l.fd), unix.F_GETLEASE, 0)
-	return err != nil || kind == unix.F_UNLCK || l.use == Readers && kind != l.kind
+	return err != nil || kind == unix.F_UNLCK || l.breakingUse == Readers && kind != l.kind
 }
 
-// covers reports whether info describes the leased file.
-func (l *lease) covers(info fs.FileInfo) bool {
+// isSameFile reports whether info describes the leased file.
+func (l *fileLease) isSameFile(info fs.FileInfo) bool {
 	var st unix.Stat_t
 	other, ok := info.Sys().(*syscall.Stat_t)
 	return l == nil || !ok || unix.Fstat(l.fd, &st) != nil || st.Ino == other.Ino
@@ -113,7 +113,7 @@ func (l *lease) covers(info fs.FileInfo) bool {
 
 // release closes the file. It unlocks the file explicitly first, because a child process between fork and exec shares
 // the descriptor.
-func (l *lease) release() {
+func (l *fileLease) release() {
 	if l == nil {
 		return
 	}
@@ -126,9 +126,9 @@ func (l *lease) release() {
 	unix.Close(l.fd)
 }
 
-// renameNew renames a file unless its new name exists.
-func (tx *Tx) renameNew(from, to string) error {
-	return tx.rename(from, to, unix.RENAME_NOREPLACE, tx.renameNewInSteps)
+// renameNoReplace renames a file unless its new name exists.
+func (tx *Tx) renameNoReplace(from, to string) error {
+	return tx.rename(from, to, unix.RENAME_NOREPLACE, tx.renameNoReplaceInSteps)
 }
 
 // exchange swaps the names of two files.

@@ -9,15 +9,15 @@ import (
 )
 
 // A lease stands in for a Linux file lease. It is empty, because this system does not tell which processes use a file.
-type lease struct{}
+type fileLease struct{}
 
-func (*Tx) lease(string, Use) (*lease, error) { return nil, nil }
-func (*lease) isBroken() bool                 { return false }
-func (*lease) covers(fs.FileInfo) bool        { return true }
-func (*lease) release()                       {}
+func (*Tx) openWithFileLease(string, Use) (*fileLease, error) { return nil, nil }
+func (*fileLease) isBroken() bool                             { return false }
+func (*fileLease) isSameFile(fs.FileInfo) bool                { return true }
+func (*fileLease) release()                                   {}
 
-func (tx *Tx) renameNew(from, to string) error    { return tx.renameNewInSteps(from, to) }
-func (tx *Tx) exchange(staged, name string) error { return tx.exchangeInSteps(staged, name) }
+func (tx *Tx) renameNoReplace(from, to string) error { return tx.renameNoReplaceInSteps(from, to) }
+func (tx *Tx) exchange(staged, name string) error    { return tx.exchangeInSteps(staged, name) }
 
 // SetLinkTime does nothing on this system.
 func (*Tx) SetLinkTime(string, time.Time) {}

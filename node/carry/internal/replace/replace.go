@@ -53,7 +53,7 @@ type Tx struct {
 	root      Root
 	dirs      map[string]*openDir // open directories by path
 	lastDir   *openDir            // the directory that was used last
-	temporary map[string]bool     // the temporary files, which Settle deletes
+	tempFiles map[string]bool     // the temporary files, which Settle deletes
 	displaced []displacedFile
 	undo      []func() error
 }
@@ -67,24 +67,24 @@ type displacedFile struct {
 
 // Begin returns an empty Tx. The caller closes it.
 func Begin(root Root) *Tx {
-	return &Tx{root: root, dirs: make(map[string]*openDir), temporary: make(map[string]bool)}
+	return &Tx{root: root, dirs: make(map[string]*openDir), tempFiles: make(map[string]bool)}
 }
 
 // Stage registers a temporary file. The Tx deletes it at the end, unless a step has given the file its final name.
-func (tx *Tx) Stage(name string) { tx.temporary[name] = true }
+func (tx *Tx) Stage(name string) { tx.tempFiles[name] = true }
 
 // Create renames a temporary file (see Stage) to a name that must not exist. If it does, the error wraps fs.ErrExist.
 func (tx *Tx) Create(staged, name string) error {
 	placed, err := tx.Lstat(staged)
 	if err == nil {
-		err = tx.renameNew(staged, name)
+		err = tx.renameNoReplace(staged, name)
 	}
 	if err != nil {
 		return err
 	}
-	delete(tx.temporary, staged)
+	delete(tx.tempFiles, staged)
 	tx.undo = append(tx.undo, func() error {
-		tx.temporary[staged] = true
+		tx.tempFiles[staged] = true
 		return restoreError(name, tx.moveAside(name, staged, placed, Writers))
 	})
 	return nil
@@ -100,7 +100,7 @@ func (tx *Tx) Replace(staged, name string, seen fs.FileInfo, use Use) error {
 		return err
 	}
 	tx.displaced = append(tx.displaced, displacedFile{name, staged, seen, use})
-	tx.undo = append(tx.undo, func() error { return tx.rescue(name, staged, tx.swap(staged, name, placed, Writers)) })
+	tx.undo = append(tx.undo, func() error { return tx.saveIfRestoreFailed(name, staged, tx.swap(staged, name, placed, Writers)) })
 	return nil
 }
 
@@ -110,9 +110,9 @@ func (tx *Tx) Remove(name, aside string, seen fs.FileInfo, use Use) error {
 	if err := tx.moveAside(name, aside, seen, use); err != nil {
 		return err
 	}
-	tx.temporary[aside] = true
+	tx.tempFiles[aside] = true
 	tx.displaced = append(tx.displaced, displacedFile{name, aside, seen, use})
-	tx.undo = append(tx.undo, func() error { return tx.rescue(name, aside, tx.renameNew(aside, name)) })
+	tx.undo = append(tx.undo, func() error { return tx.saveIfRestoreFailed(name, aside, tx.renameNoReplace(aside, name)) })
 	return nil
 }
 
@@ -122,7 +122,7 @@ func (tx *Tx) swap(staged, name string, seen fs.FileInfo, use Use) error {
 }
 
 func (tx *Tx) moveAside(name, aside string, seen fs.FileInfo, use Use) error {
-	return tx.displace(displacedFile{name, aside, seen, use}, func() error { return tx.renameNew(name, aside) }, func() error { return tx.renameNew(aside, name) })
+	return tx.displace(displacedFile{name, aside, seen, use}, func() error { return tx.renameNoReplace(name, aside) }, func() error { return tx.renameNoReplace(aside, name) })
 }
 
 // beforeMove is called between the last check of a file and its rename. Tests act as another process there.
@@ -130,7 +130,7 @@ var beforeMove = func() {}
 
 // displace calls move to rename a file to its temporary name, and moveBack if it turns out to be changed or in use.
 func (tx *Tx) displace(d displacedFile, move, moveBack func() error) error {
-	l, err := tx.awaitLease(d.path, d.use)
+	l, err := tx.awaitFileLease(d.path, d.use)
 	if err != nil {
 		return err
 	}
@@ -143,7 +143,7 @@ func (tx *Tx) displace(d displacedFile, move, moveBack func() error) error {
 		return err
 	}
 	switch now, bad := tx.Lstat(d.asidePath); {
-	case bad != nil || !unchanged(now, d.seen) || !l.covers(now):
+	case bad != nil || !unchanged(now, d.seen) || !l.isSameFile(now):
 		err = ErrChanged
 	case l.isBroken():
 		err = ErrBusy
@@ -151,7 +151,7 @@ func (tx *Tx) displace(d displacedFile, move, moveBack func() error) error {
 		return nil
 	}
 	if bad := moveBack(); bad != nil {
-		return tx.rescue(d.path, d.asidePath, bad)
+		return tx.saveIfRestoreFailed(d.path, d.asidePath, bad)
 	}
 	return err
 }
@@ -161,16 +161,16 @@ func unchanged(a, b fs.FileInfo) bool {
 	return a.Mode() == b.Mode() && a.Size() == b.Size() && a.ModTime().Equal(b.ModTime())
 }
 
-// rescue saves a displaced file under a permanent name after err has prevented its restoration. It does nothing if err
+// saveIfRestoreFailed saves a displaced file under a permanent name after err has prevented its restoration. It does nothing if err
 // is nil. The returned error does not wrap err, since callers take ErrChanged and ErrBusy to mean that nothing has
 // changed.
-func (tx *Tx) rescue(name, aside string, err error) error {
+func (tx *Tx) saveIfRestoreFailed(name, aside string, err error) error {
 	if err == nil {
 		return nil
 	}
-	delete(tx.temporary, aside)
+	delete(tx.tempFiles, aside)
 	kept := fmt.Sprintf("%s.filch-old-%d", name, time.Now().UnixNano())
-	if tx.renameNew(aside, kept) != nil {
+	if tx.renameNoReplace(aside, kept) != nil {
 		kept = aside
 	}
 	return fmt.Errorf("cannot restore %s (%v): its earlier contents are in %s", name, err, kept)
@@ -183,15 +183,15 @@ func restoreError(name string, err error) error {
 	return fmt.Errorf("cannot restore %s (%v)", name, err)
 }
 
-// maxLeasePause is the longest of the doubling pauses of awaitLease, which add up to twice as much. They outlast a
+// maxFileLeaseRetryDelay is the longest of the doubling pauses of awaitFileLease, which add up to twice as much. They outlast a
 // short read, and a child process that holds a descriptor between fork and exec.
-const maxLeasePause = 64 * time.Millisecond
+const maxFileLeaseRetryDelay = 64 * time.Millisecond
 
-// awaitLease returns a Linux file lease on a file, and waits briefly if the file is in use.
-func (tx *Tx) awaitLease(name string, use Use) (*lease, error) {
+// awaitFileLease returns a Linux file lease on a file, and waits briefly if the file is in use.
+func (tx *Tx) awaitFileLease(name string, use Use) (*fileLease, error) {
 	for pause := time.Millisecond; ; pause *= 2 {
-		l, err := tx.lease(name, use)
-		if err != ErrBusy || pause > maxLeasePause {
+		l, err := tx.openWithFileLease(name, use)
+		if err != ErrBusy || pause > maxFileLeaseRetryDelay {
 			return l, err
 		}
 		time.Sleep(pause)
@@ -200,7 +200,7 @@ func (tx *Tx) awaitLease(name string, use Use) (*lease, error) {
 
 // Probe returns ErrBusy if a file is in use.
 func (tx *Tx) Probe(name string, use Use) error {
-	l, err := tx.awaitLease(name, use)
+	l, err := tx.awaitFileLease(name, use)
 	l.release()
 	return err
 }
@@ -307,21 +307,21 @@ func (tx *Tx) Rollback() (err error) {
 // Keep makes the steps so far final, and deletes the files that they have replaced or removed.
 func (tx *Tx) Keep() {
 	for _, d := range tx.displaced {
-		tx.discard(d.asidePath)
+		tx.removeTempFile(d.asidePath)
 	}
 	tx.undo, tx.displaced = nil, nil
 }
 
-func (tx *Tx) discard(name string) {
-	delete(tx.temporary, name)
+func (tx *Tx) removeTempFile(name string) {
+	delete(tx.tempFiles, name)
 	_ = tx.inDir(name, (*os.Root).Remove)
 }
 
 // Settle calls Keep, and also deletes the temporary files that no step has used.
 func (tx *Tx) Settle() {
 	tx.Keep()
-	for _, name := range slices.Sorted(maps.Keys(tx.temporary)) { // sorted, so that each directory is opened once
-		tx.discard(name)
+	for _, name := range slices.Sorted(maps.Keys(tx.tempFiles)) { // sorted, so that each directory is opened once
+		tx.removeTempFile(name)
 	}
 }
 

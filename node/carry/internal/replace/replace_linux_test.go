@@ -34,7 +34,7 @@ func begin(t *testing.T) (tx *Tx, dir string, seen fs.FileInfo) {
 	if err = errors.Join(err, bad); err != nil {
 		t.Fatal(err)
 	}
-	l, _ := tx.awaitLease("a", Writers)
+	l, _ := tx.awaitFileLease("a", Writers)
 	defer l.release()
 	if l == nil || l.kind == unix.F_UNLCK {
 		t.Skip("the file system has no leases")

@@ -13,59 +13,59 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A runGroup is a cgroup that contains all commands of a Runner and their descendants. The supervisor is placed in it
+// A runnerCgroup is a cgroup that contains all commands of a Runner and their descendants. The supervisor is placed in it
 // at startup and every descendant inherits it, so there is no cost per command. It has no limits and serves only to
 // find and kill processes.
 //
 //	filch-run-PID-START-N       belongs to process PID, which started START ticks after boot
 //	filch-run-PID-START-N/all   v2 only: the supervisor and the commands without limits
 //	filch-run-PID-START-N/…     v2 with controllers: the commands with limits (limits_linux.go); in v1 their
-//	                            cgroups are in other hierarchies, and they are members of the runGroup too
+//	                            cgroups are in other hierarchies, and they are members of the runnerCgroup too
 //
 // filch and the supervisor each hold a lock on the directory. If it is unlocked and the process is gone, both were
-// killed at once and the runGroup is stale. The next filch that starts in the same parent cgroup kills its members.
-type runGroup struct {
+// killed at once and the runnerCgroup is stale. The next filch that starts in the same parent cgroup kills its members.
+type runnerCgroup struct {
 	dir     string
 	unified bool
 	lock    *os.File // the cgroup's directory, open and locked to mark the cgroup as in use
 }
 
-// runGroupHierarchies lists the hierarchies for the cgroup of all commands (runGroup) in order of preference: v2, with
+// runnerCgroupHierarchies lists the hierarchies for the cgroup of all commands (runnerCgroup) in order of preference: v2, with
 // or without controllers, and then the v1 hierarchies that filch does not use for limits.
-var runGroupHierarchies = []string{"unified", "freezer", "pids"}
+var runnerCgroupHierarchies = []string{"unified", "freezer", "pids"}
 
-// runGroupNameFormat is the name format of the cgroup of all commands (runGroup): PID, start time, sequence number.
-const runGroupNameFormat = "filch-run-%d-%d-%d"
+// runnerCgroupNameFormat is the name format of the cgroup of all commands (runnerCgroup): PID, start time, sequence number.
+const runnerCgroupNameFormat = "filch-run-%d-%d-%d"
 
-// runGroupSeq numbers the cgroups of type runGroup that this process creates. It holds the last number.
-var runGroupSeq atomic.Uint64
+// runnerCgroupSeq numbers the cgroups of type runnerCgroup that this process creates. It holds the last number.
+var runnerCgroupSeq atomic.Uint64
 
-// newRunGroup creates a cgroup for all commands of a Runner, after cleaning up those that dead filch processes left. It
+// newRunnerCgroup creates a cgroup for all commands of a Runner, after cleaning up those that dead filch processes left. It
 // returns nil if it cannot create one.
-func newRunGroup() *runGroup {
+func newRunnerCgroup() *runnerCgroup {
 	mounts, err1 := os.ReadFile("/proc/self/mountinfo")
 	membership, err2 := os.ReadFile("/proc/self/cgroup")
 	if err1 != nil || err2 != nil {
 		return nil
 	}
-	for _, kind := range runGroupHierarchies {
+	for _, kind := range runnerCgroupHierarchies {
 		c, err := findController(kind, string(mounts), string(membership))
 		if err != nil || c.unified != (kind == "unified") {
 			continue
 		}
-		if killStaleRunGroups(c.dir) {
-			removeStaleLimits(string(mounts), string(membership))
+		if killStaleRunnerCgroups(c.dir) {
+			removeStaleV1Cgroups(string(mounts), string(membership))
 		}
-		if g, err := makeRunGroup(c.dir, c.unified); err == nil {
+		if g, err := makeRunnerCgroup(c.dir, c.unified); err == nil {
 			return g
 		}
 	}
 	return nil
 }
 
-func makeRunGroup(parent string, unified bool) (*runGroup, error) {
-	name := fmt.Sprintf(runGroupNameFormat, os.Getpid(), processStartTicks(os.Getpid()), runGroupSeq.Add(1))
-	g := &runGroup{dir: filepath.Join(parent, name), unified: unified}
+func makeRunnerCgroup(parent string, unified bool) (*runnerCgroup, error) {
+	name := fmt.Sprintf(runnerCgroupNameFormat, os.Getpid(), processStartTicks(os.Getpid()), runnerCgroupSeq.Add(1))
+	g := &runnerCgroup{dir: filepath.Join(parent, name), unified: unified}
 	if err := os.Mkdir(g.dir, 0o755); err != nil {
 		return nil, err
 	}
@@ -81,7 +81,7 @@ func makeRunGroup(parent string, unified bool) (*runGroup, error) {
 }
 
 // acquireLock takes the lock that marks the cgroup as in use.
-func (g *runGroup) acquireLock() (err error) {
+func (g *runnerCgroup) acquireLock() (err error) {
 	if g.lock, err = os.Open(g.dir); err != nil {
 		return err
 	}
@@ -89,38 +89,38 @@ func (g *runGroup) acquireLock() (err error) {
 }
 
 // supervisorDir returns the directory of the cgroup that contains the supervisor.
-func (g *runGroup) supervisorDir() string {
+func (g *runnerCgroup) supervisorDir() string {
 	if g.unified {
 		return filepath.Join(g.dir, "all")
 	}
 	return g.dir
 }
 
-// runGroupVariable is the environment variable that tells the supervisor which cgroup it was placed in.
-const runGroupVariable = "FILCH_RUN_GROUP"
+// runnerCgroupVariable is the environment variable that tells the supervisor which cgroup it was placed in.
+const runnerCgroupVariable = "FILCH_RUN_GROUP"
 
-// adoptRunGroup locks and returns the cgroup that filch placed the supervisor in, or nil. The supervisor calls it.
-func adoptRunGroup() *runGroup {
-	dir := os.Getenv(runGroupVariable)
+// adoptRunnerCgroup locks and returns the cgroup that filch placed the supervisor in, or nil. The supervisor calls it.
+func adoptRunnerCgroup() *runnerCgroup {
+	dir := os.Getenv(runnerCgroupVariable)
 	if dir == "" {
 		return nil
 	}
 	_, err := os.Stat(filepath.Join(dir, "all"))
-	g := &runGroup{dir: dir, unified: err == nil}
+	g := &runnerCgroup{dir: dir, unified: err == nil}
 	if g.acquireLock() != nil {
 		return nil
 	}
 	return g
 }
 
-// startInside calls fork to start the supervisor inside the cgroup, and passes it the cgroup in runGroupVariable. If
+// startInside calls fork to start the supervisor inside the cgroup, and passes it the cgroup in runnerCgroupVariable. If
 // that fails, the supervisor is started outside the cgroup. g may be nil.
-func (g *runGroup) startInside(attr *syscall.ProcAttr, fork func(*syscall.ProcAttr) (int, error)) (int, error) {
+func (g *runnerCgroup) startInside(attr *syscall.ProcAttr, fork func(*syscall.ProcAttr) (int, error)) (int, error) {
 	if g == nil {
 		return fork(attr)
 	}
 	inside, sys := *attr, *attr.Sys
-	inside.Env = append(attr.Env[:len(attr.Env):len(attr.Env)], runGroupVariable+"="+g.dir)
+	inside.Env = append(attr.Env[:len(attr.Env):len(attr.Env)], runnerCgroupVariable+"="+g.dir)
 	if !g.unified {
 		pid, err := fork(&inside)
 		if err == nil { // the supervisor has no children yet, so all of them will be in the cgroup
@@ -140,7 +140,7 @@ func (g *runGroup) startInside(attr *syscall.ProcAttr, fork func(*syscall.ProcAt
 }
 
 // moveSelfOut moves the calling supervisor into filch's cgroup, and reports whether it succeeded.
-func (g *runGroup) moveSelfOut() bool {
+func (g *runnerCgroup) moveSelfOut() bool {
 	if g == nil {
 		return false
 	}
@@ -150,7 +150,7 @@ func (g *runGroup) moveSelfOut() bool {
 }
 
 // kill kills all processes in the cgroup except the caller. It does not wait for them to exit.
-func (g *runGroup) kill() {
+func (g *runnerCgroup) kill() {
 	if g == nil {
 		return
 	}
@@ -168,7 +168,7 @@ func (g *runGroup) kill() {
 
 // directPIDs returns the PIDs in the cgroup itself, without its child cgroups. A process that the caller cannot see
 // appears as 0.
-func (g *runGroup) directPIDs() (pids []int) {
+func (g *runnerCgroup) directPIDs() (pids []int) {
 	text, _ := os.ReadFile(filepath.Join(g.dir, "cgroup.procs"))
 	for _, f := range strings.Fields(string(text)) {
 		if pid, err := strconv.Atoi(f); err == nil {
@@ -179,13 +179,13 @@ func (g *runGroup) directPIDs() (pids []int) {
 }
 
 // allPIDs returns the PIDs in the cgroup and its child cgroups, except for the caller and processes that it cannot see.
-func (g *runGroup) allPIDs() (pids []int) {
+func (g *runnerCgroup) allPIDs() (pids []int) {
 	self := os.Getpid()
 	filepath.WalkDir(g.dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || !d.IsDir() {
 			return nil
 		}
-		for _, pid := range (&runGroup{dir: path}).directPIDs() {
+		for _, pid := range (&runnerCgroup{dir: path}).directPIDs() {
 			if pid > 0 && pid != self {
 				pids = append(pids, pid)
 			}
@@ -196,7 +196,7 @@ func (g *runGroup) allPIDs() (pids []int) {
 }
 
 // remove removes the cgroup and its child cgroups, as far as they are empty.
-func (g *runGroup) remove() {
+func (g *runnerCgroup) remove() {
 	if g == nil {
 		return
 	}
@@ -228,17 +228,17 @@ func processStartTicks(pid int) uint64 {
 	return p.startTicks
 }
 
-// lockIfStale reports whether path is a cgroup of commands (runGroup) that has outlived both its filch and its
+// lockIfStale reports whether path is a cgroup of commands (runnerCgroup) that has outlived both its filch and its
 // supervisor. If so, it returns the group, locked. PID and start time alone are not enough, because a filch in another
 // PID or time namespace appears as a different process or not at all.
-func lockIfStale(path string) (g *runGroup, ok bool) {
+func lockIfStale(path string) (g *runnerCgroup, ok bool) {
 	var pid int
 	var start, number uint64
-	if n, _ := fmt.Sscanf(filepath.Base(path), runGroupNameFormat, &pid, &start, &number); n != 3 || pid <= 0 || processStartTicks(pid) == start {
+	if n, _ := fmt.Sscanf(filepath.Base(path), runnerCgroupNameFormat, &pid, &start, &number); n != 3 || pid <= 0 || processStartTicks(pid) == start {
 		return nil, false
 	}
 	_, err := os.Stat(filepath.Join(path, "all"))
-	g = &runGroup{dir: path, unified: err == nil}
+	g = &runnerCgroup{dir: path, unified: err == nil}
 	if g.lock, err = os.Open(path); err != nil {
 		return nil, false
 	}
@@ -253,9 +253,9 @@ func lockIfStale(path string) (g *runGroup, ok bool) {
 // stuck in the kernel, and the next filch tries again.
 const maxStaleKillRounds = 200
 
-// killStaleRunGroups kills the processes in the cgroups that dead filch processes left in dir, and removes these
+// killStaleRunnerCgroups kills the processes in the cgroups that dead filch processes left in dir, and removes these
 // cgroups. It reports whether it found any.
-func killStaleRunGroups(dir string) (found bool) {
+func killStaleRunnerCgroups(dir string) (found bool) {
 	for _, path := range globIn(dir, "filch-run-*") {
 		g, ok := lockIfStale(path)
 		if !ok {
@@ -267,7 +267,7 @@ func killStaleRunGroups(dir string) (found bool) {
 				break
 			}
 			g.kill()
-			unix.Poll(nil, int(minGroupPoll.Milliseconds()))
+			unix.Poll(nil, int(minGroupPollInterval.Milliseconds()))
 		}
 		g.remove()
 	}

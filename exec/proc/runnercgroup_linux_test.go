@@ -16,16 +16,16 @@ import (
 	"github.com/filchsched/filch/testbed/steady"
 )
 
-// victimRunGroup is the only hierarchy that a victim makes its runGroup in.
+// victimRunGroup is the only hierarchy that a victim makes its runnerCgroup in.
 const victimRunGroup = "FILCH_TEST_RUN_GROUP"
 
 func init() {
 	if kind := os.Getenv(victimRunGroup); kind != "" {
-		runGroupHierarchies = []string{kind}
+		runnerCgroupHierarchies = []string{kind}
 	}
 }
 
-// runGroupOf returns the runGroup of the process pid, or "".
+// runGroupOf returns the runnerCgroup of the process pid, or "".
 func runGroupOf(t *testing.T, kind string, pid int) string {
 	t.Helper()
 	mounts, _ := os.ReadFile("/proc/self/mountinfo")
@@ -58,10 +58,10 @@ func limitGroupsOf(pid int) (found []string) {
 func eachRunGroupKind(t *testing.T, f func(t *testing.T, kind string)) {
 	for _, kind := range []string{"unified", "freezer"} {
 		t.Run(kind, func(t *testing.T) {
-			before := runGroupHierarchies
-			defer func() { runGroupHierarchies = before }()
-			runGroupHierarchies = []string{kind}
-			if g := newRunGroup(); g == nil {
+			before := runnerCgroupHierarchies
+			defer func() { runnerCgroupHierarchies = before }()
+			runnerCgroupHierarchies = []string{kind}
+			if g := newRunnerCgroup(); g == nil {
 				t.Skip("no right to make cgroups, or none of this kind")
 			} else {
 				g.remove()
@@ -112,7 +112,7 @@ func TestNextFilchEndsWhatBothLeft(t *testing.T) {
 // A group with a lock is in use, though no process has the number and start in its name.
 func TestLockedGroupIsNotStale(t *testing.T) {
 	dir := t.TempDir()
-	g, err := makeRunGroup(dir, false)
+	g, err := makeRunnerCgroup(dir, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -123,7 +123,7 @@ func TestLockedGroupIsNotStale(t *testing.T) {
 	if err := g.acquireLock(); err != nil {
 		t.Fatal(err)
 	}
-	other := filepath.Join(dir, fmt.Sprintf(runGroupNameFormat, os.Getpid(), processStartTicks(os.Getpid())+1, 1)) // of a process that is no more
+	other := filepath.Join(dir, fmt.Sprintf(runnerCgroupNameFormat, os.Getpid(), processStartTicks(os.Getpid())+1, 1)) // of a process that is no more
 	if err := os.Rename(g.dir, other); err != nil {
 		t.Fatal(err)
 	}
@@ -149,7 +149,7 @@ func TestRunGroupHoldsEverything(t *testing.T) {
 	eachRunGroupKind(t, func(t *testing.T, kind string) {
 		v := startVictim(t, map[string]string{"a": escapes["plain"], "b": escapes["setsid, double fork, env -i"], "left": escapes["left behind, setsid"]})
 		dir := runGroupOf(t, kind, v.cmd.Process.Pid)
-		if n := len((&runGroup{dir: dir}).allPIDs()); n < 1+len(v.escaped) {
+		if n := len((&runnerCgroup{dir: dir}).allPIDs()); n < 1+len(v.escaped) {
 			t.Errorf("%d processes in %q", n, dir)
 		}
 		supervisor := openPidfd(t, v.supervisor)
@@ -176,26 +176,26 @@ func TestRunGroupHoldsEverything(t *testing.T) {
 // The groups of commands with limits, of version 2, are in the run's, which allows it the controller; and what is in
 // there is found and killed with the rest.
 func TestLimitedGroupsAreInTheRuns(t *testing.T) {
-	run := &runGroup{dir: t.TempDir(), unified: true}
+	run := &runnerCgroup{dir: t.TempDir(), unified: true}
 	beside := cgroupController{name: "memory", dir: t.TempDir(), unified: true}
-	around := func() *runGroup { return run }
+	around := func() *runnerCgroup { return run }
 	os.WriteFile(filepath.Join(run.dir, "cgroup.controllers"), []byte("cpu memory pids\n"), 0o600)
 	os.WriteFile(filepath.Join(run.dir, "cgroup.subtree_control"), nil, 0o600)
-	in := beside.insideRunGroup(around)
+	in := beside.insideRunnerCgroup(around)
 	control, _ := os.ReadFile(filepath.Join(run.dir, "cgroup.subtree_control"))
 	if in.dir != run.dir || in.name != "memory" || !in.unified || string(control) != "+memory" {
 		t.Errorf("%+v, %q", in, control)
 	}
-	for why, around := range map[string]func() *runGroup{
-		"no group":               func() *runGroup { return nil },
-		"a group of version 1":   func() *runGroup { return &runGroup{dir: run.dir} },
-		"a group without rights": func() *runGroup { return &runGroup{dir: filepath.Join(run.dir, "missing"), unified: true} },
+	for why, around := range map[string]func() *runnerCgroup{
+		"no group":               func() *runnerCgroup { return nil },
+		"a group of version 1":   func() *runnerCgroup { return &runnerCgroup{dir: run.dir} },
+		"a group without rights": func() *runnerCgroup { return &runnerCgroup{dir: filepath.Join(run.dir, "missing"), unified: true} },
 	} {
-		if got := beside.insideRunGroup(around); got != beside {
+		if got := beside.insideRunnerCgroup(around); got != beside {
 			t.Errorf("%s: %+v", why, got)
 		}
 	}
-	if old := (cgroupController{name: "memory", dir: "/x"}); old.insideRunGroup(around) != old {
+	if old := (cgroupController{name: "memory", dir: "/x"}); old.insideRunnerCgroup(around) != old {
 		t.Error("one of version 1 is inside one of version 2")
 	}
 
@@ -205,7 +205,7 @@ func TestLimitedGroupsAreInTheRuns(t *testing.T) {
 	if err != nil || !c.unified {
 		t.Skip("no cgroups of version 2 here: ", err)
 	}
-	g, err := makeRunGroup(c.dir, true)
+	g, err := makeRunnerCgroup(c.dir, true)
 	if err != nil {
 		t.Skip(err)
 	}
@@ -243,7 +243,7 @@ func TestKillInMountedCgroup2(t *testing.T) {
 	defer unix.Unmount(dir, 0)
 	controllers, _ := os.ReadFile(filepath.Join(dir, "cgroup.controllers"))
 	t.Logf("controllers of version 2 here: %q", strings.TrimSpace(string(controllers)))
-	g, err := makeRunGroup(dir, true)
+	g, err := makeRunnerCgroup(dir, true)
 	if err != nil {
 		t.Fatal(err)
 	}
