@@ -74,7 +74,7 @@ func (f Func[A, R]) After(ctx context.Context, n *Node, a *Future[A], o ...CallO
 	if opt, err := f.d.options(o); err != nil || opt.durableName != "" {
 		return failedFuture[R](cmp.Or(err, errors.New("the Durable option works only with Call, Go and MapSlice")))
 	}
-	s := &afterCall[A, R]{f: f, node: n, options: o, fetchLock: make(chan struct{}, 1)}
+	s := &afterCall[A, R]{f: f, node: n, options: slices.Clone(o), fetchLock: make(chan struct{}, 1)}
 	own, cancel := context.WithCancelCause(ctx)
 	future := new(Future[R])
 	future.live = &futureExtraState[R]{source: s, lastFailure: s.lastFailure, cancel: func(cause error) { cancel(cmp.Or(cause, context.Canceled)) }}

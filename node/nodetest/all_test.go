@@ -173,3 +173,21 @@ func TestDefineRefusesAFutureInAnArgument(t *testing.T) {
 	}
 	_ = nested{}.inputs
 }
+
+// TestAfterCopiesItsOptions reuses one slice of options for calls that start later.
+func TestAfterCopiesItsOptions(t *testing.T) {
+	inCluster(t, 3, func(t *testing.T, _ *nodetest.Cluster, n *node.Node) {
+		input, names := tilesAt(t, n, "n1"), []string{"n0", "n1", "n2"}
+		options := make([]node.CallOption, 1)
+		var futures []*node.Future[string]
+		for _, name := range names {
+			options[0] = node.At(name)
+			futures = append(futures, describeTiles.After(t.Context(), n, input, options...))
+		}
+		for i, f := range futures {
+			if got, err := f.Wait(t.Context()); err != nil || !strings.HasPrefix(got, names[i]) {
+				t.Errorf("the call for %s returned %q, %v", names[i], got, err)
+			}
+		}
+	})
+}
