@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A encodedLeash is a leash as the supervisor sees it: the deadline in Clock nanoseconds, with flags in the lowest bits.
+// An encodedLeash is a leash as the supervisor sees it: the deadline in Clock nanoseconds, with flags in the lowest bits.
 // Zero means that there is no leash.
 type encodedLeash int64
 

@@ -121,7 +121,7 @@ func (s *supervisor) terminateStrays(atOnce func()) {
 	}
 }
 
-// AwaitCommands waits until the supervisors of a dead instance of this program, which had the PID filch, have
+// AwaitCommands waits until the supervisors of a dead instance of this program, identified by its PID, have
 // terminated its commands. It returns the cause of ctx if that is done first. On systems without a supervisor it
 // returns immediately.
 func AwaitCommands(ctx context.Context, filch int) error {

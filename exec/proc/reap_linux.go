@@ -44,7 +44,7 @@ func isJobControlSignal(sig syscall.Signal) bool {
 	return sig == syscall.SIGTSTP || sig == syscall.SIGTTIN || sig == syscall.SIGTTOU
 }
 
-// An peakRSSCache caches the supervisor's own peak memory, which every child inherits. A child's peak that does not exceed
+// A peakRSSCache caches the supervisor's own peak memory, which every child inherits. A child's peak that does not exceed
 // the floor may be the supervisor's. getrusage cannot supply the floor, because its figure in turn includes filch's
 // peak.
 type peakRSSCache struct{ bytes atomic.Int64 }

@@ -17,7 +17,7 @@ const (
 	// textBusyTimeout is how long a start is retried after ETXTBSY. The program's writer is probably about to close it.
 	textBusyTimeout = 2 * time.Second
 
-	// maxSupervisorDeaths is the number of supervisors that may die before starting a command until the command fails.
+	// maxSupervisorDeaths limits retries: a command fails once this many supervisors have died before starting it.
 	maxSupervisorDeaths = 5
 
 	minStartBackoff = 5 * time.Millisecond

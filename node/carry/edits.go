@@ -24,7 +24,7 @@ import (
 // These kinds of machineQuery concern files that are in use or edited. queryEdits is used only in directory mode, and
 // queryInUse and queryLocks in machine mode too.
 const (
-	queryInUse = iota + 32 // notifies the home that a command has read a file in use, and will run at home
+	queryInUse = iota + 32 // tells the home that a command needs a file in use there, and must be rerun at home
 	queryLocks             // asks which of the given locks are held at home
 	queryEdits             // asks which of the files that a command has read changed first
 )

@@ -135,9 +135,9 @@ func (s *homeClient) closeIdleStreams() {
 	s.idle = nil
 }
 
-// ask sends the request that question returns, and calls f to read the reply. It retries with backoff until the home
-// has answered or ctx is done, since an unreachable home either comes back or the waiting command is stopped. See also
-// withHomeUnreachableTimeout.
+// ask sends the request that question returns, and calls f to read the reply. It retries with backoff until f
+// succeeds, the home node returns an error, or ctx is done, so both functions may be called several times. An
+// unreachable home either comes back or the waiting command is stopped. See also withHomeUnreachableTimeout.
 func (s *homeClient) ask(ctx context.Context, question func() []byte, f func(*homeStream) error) error {
 	var firstFailure time.Time
 	for pause := minRetryDelay; ; pause = min(2*pause, maxRetryDelay) {

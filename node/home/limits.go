@@ -24,7 +24,7 @@ const (
 	maxReasonLen = 4 << 10   // bytes of a failure's reason
 )
 
-// ErrTooMany is wrapped by the errors that report an exceeded limit.
+// ErrTooMany is wrapped by the errors for an exceeded limit on size or count. See also ErrFull and ErrTooDeep.
 var ErrTooMany = errors.New("limit exceeded")
 
 // ErrEnded reports that the table's node has shut down, or is shutting down and accepts no more work.

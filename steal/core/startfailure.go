@@ -7,9 +7,10 @@ import (
 	"time"
 )
 
-// This file is the home node's side of handling nodes that lack a job's program or directory. A task that failed to
-// start (Exception.Smell) has had no effects. The home node tries it once on each other node, and keeps the rest of the
-// job away from the node that failed. When no node is left, the last failure becomes the task's outcome.
+// This file is the home node's side of handling nodes that lack a job's program or directory. A task that appears not
+// to have started (Exception.Smell) is assumed to have had no effects, although a script that exits with 126 or 127 may
+// have had some. The home node tries it once on each other node, and keeps the rest of the job away from the node that
+// failed. When no node is left, the last failure becomes the task's outcome.
 //
 // A node that has run other commands of the job evidently has the program. On such a node, an exit code of 126 or 127
 // without a reason is treated as the command's own result.

@@ -78,7 +78,7 @@ func decode[T any](b []byte) (v T, err error) {
 	return v, nil
 }
 
-// A ephemeralKey is one side's private key for one exchange, with the nonce that hides the public key in its commitment.
+// An ephemeralKey is one side's private key for one exchange, with the nonce that hides the public key in its commitment.
 type ephemeralKey struct {
 	key   *ecdh.PrivateKey
 	nonce []byte

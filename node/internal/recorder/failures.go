@@ -58,7 +58,7 @@ func (f *failedJobs) restore(stored []FailedJob) {
 	}
 }
 
-// A inMemoryFailedJob describes a job or run with failures that the node still has in memory.
+// An inMemoryFailedJob describes a job or run with failures that the node still has in memory.
 type inMemoryFailedJob struct {
 	failed   int
 	ended    bool

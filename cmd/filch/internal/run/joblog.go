@@ -112,7 +112,7 @@ func (l *joblog) isDone(seq uint64, command string) bool {
 	if l != nil && l.matchByNumber {
 		return l.alreadyLogged.HasNumber(seq)
 	}
-	return l != nil && l.alreadyLogged.Has(seq, command) // needs no lock, because done is not modified after load
+	return l != nil && l.alreadyLogged.Has(seq, command) // needs no lock, because alreadyLogged is not modified after load
 }
 
 // add appends the entry of a finished task to the log.
