@@ -21,6 +21,7 @@ import (
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/node/machine"
 	"github.com/filchsched/filch/steal/core"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // A seeing node runs commands that see this machine, and begin in a folder of it.
@@ -205,6 +206,15 @@ func TestAFullNodeIsNamed(t *testing.T) {
 		{"cat one | wc -c", "", false},
 		{"cat two | wc -c", full, true},
 	} {
+		if c.says == "" {
+			// The kernel frees the output of the previous command only after it has torn down that command's mounts.
+			free := func() (bytes uint64) {
+				var fs unix.Statfs_t
+				_ = unix.Statfs(disk, &fs)
+				return fs.Bavail * uint64(fs.Bsize)
+			}
+			steady.Until(t, "the disk has room again", func() bool { return free() > 16<<20 }, free)
+		}
 		res := n.run(t, c.script, nil)
 		if (res.Err == nil) != (c.says == "") || res.Err != nil && !strings.Contains(res.Err.Error(), c.says) || errors.As(res.Err, new(*Later)) != c.later {
 			t.Errorf("%s: %+v", c.script, res.Outcome)
