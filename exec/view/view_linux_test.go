@@ -195,6 +195,7 @@ func TestACommandThatNeedsMoreRunsAtHome(t *testing.T) {
 		"echo 2 >n":                            "n",
 		"echo 2 >n; rm n":                      "n",
 		"chmod 600 n; echo 2 >c; mv c n":       "n",
+		"echo 2 >c; mv c n":                    "n",
 		"mv n o; echo 2 >o":                    "n",
 		"mv n o; echo 2 >>o; rm o":             "n",
 		"rm n":                                 "",

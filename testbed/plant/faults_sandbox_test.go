@@ -37,8 +37,8 @@ var sandboxFaults = []fault{
 		file: "exec/view/sources_linux.go",
 		old:  `if was && i.original.Nlink > 1 {`,
 		new:  `if false {`,
-		test: carryTest("TestLinksStayLinks"),
-		says: "followed",
+		test: check{folder: "exec/view", run: "^TestACommandThatNeedsMoreRunsAtHome$", root: true},
+		says: "mv c n: needs []",
 	},
 	{
 		name: "a log that has grown at home is no file to append to",
