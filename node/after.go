@@ -106,7 +106,7 @@ type afterCall[A, R any] struct {
 	isLocal              bool  // this node has the call's final outcome, in result and err
 	result               R
 	err                  error
-	atRisk               workAtRisk
+	atRisk               retained.WorkAtRisk
 }
 
 // awaitInputAndRun waits for the input and runs the call for the first time. It returns the call's error.
@@ -124,10 +124,10 @@ func (s *afterCall[A, R]) awaitInputAndRun(ctx context.Context, before *Future[A
 		s.setResult(v, err)
 		return err
 	}
-	stake := input.atStake().add(max(minStepWork, time.Since(start)), &s.node.retained.totalRunTime)
-	needsCopy := stake.work > maxWorkAtRisk
+	stake := input.atStake().Add(max(minStepWork, time.Since(start)), &s.node.retained.totalRunTime)
+	needsCopy := stake.Work > maxWorkAtRisk
 	if needsCopy {
-		stake.work = 0 // the copy covers the work so far, so later calls count from zero
+		stake.Work = 0 // the copy covers the work so far, so later calls count from zero
 	}
 	s.mu.Lock()
 	s.input, s.location, s.digest, s.atRisk = input, stays.location, stays.digest, stake
@@ -149,7 +149,7 @@ func (s *afterCall[A, R]) setResult(v R, err error) {
 
 func (s *afterCall[A, R]) setResultLocked(v R, err error) {
 	if !s.isLocal {
-		s.isLocal, s.result, s.err, s.input, s.atRisk = true, v, err, nil, workAtRisk{}
+		s.isLocal, s.result, s.err, s.input, s.atRisk = true, v, err, nil, retained.WorkAtRisk{}
 	}
 }
 
@@ -161,7 +161,7 @@ func (s *afterCall[A, R]) run(ctx context.Context, input valueSource[A], claim f
 	var gone map[retainedRef]bool // inputs that their nodes no longer have
 	plain := anyMemberOnFirstRelease(s.node)
 	for {
-		a, holes, err := resolveWithHoles(ctx, input, func(at retainedRef) bool { return !plain && !byValue && !gone[at] && x.Reachable(at.node) })
+		a, holes, err := resolveWithHoles(ctx, input, func(at retainedRef) bool { return !plain && !byValue && !gone[at] && x.Reachable(at.Node) })
 		if err != nil {
 			return nil, v, err
 		}
@@ -180,7 +180,7 @@ func (s *afterCall[A, R]) run(ctx context.Context, input valueSource[A], claim f
 			return nil, v, err
 		default:
 			known := len(gone)
-			gone = findLostResults(ctx, x, holes, gone)
+			gone = x.FindLost(ctx, holes, gone)
 			byValue = len(gone) == known // the node that took the call cannot reach an input
 		}
 	}
@@ -188,16 +188,16 @@ func (s *afterCall[A, R]) run(ctx context.Context, input valueSource[A], claim f
 
 // call makes one call with the argument a. holes lists the parts that a lacks, which the executing node fetches from
 // the nodes that retain them.
-func (s *afterCall[A, R]) call(ctx context.Context, input valueSource[A], a A, holes []argumentHole, claim func(retained.Receipt)) (R, error) {
+func (s *afterCall[A, R]) call(ctx context.Context, input valueSource[A], a A, holes []retained.Hole, claim func(retained.Receipt)) (R, error) {
 	var lost atomic.Pointer[error] // why this node could not get the input for a local attempt
 	var from retainedRef
 	var inputs string
 	switch {
-	case len(holes) == 1 && len(holes[0].path) == 0:
-		from = holes[0].location
+	case len(holes) == 1 && len(holes[0].Path) == 0:
+		from = holes[0].Location
 	case len(holes) > 0:
 		local, _ := s.f.d.args.Append(nil, a) // if encoding fails, the call itself reports the error
-		from.node, inputs = nodeWithMostBytes(string(s.node.peerID()), int64(len(local)), holes), encodeHoles(holes)
+		from.Node, inputs = retained.NodeWithMostBytes(string(s.node.peerID()), int64(len(local)), holes), retained.EncodeHoles(holes)
 	}
 	placed := func(o *callOptions) {
 		o.argRef, o.step = from, afterCallOptions{inputs, claim}
@@ -275,7 +275,7 @@ func (s *afterCall[A, R]) locate(l *remoteParts, path []int) (v R, err error) {
 	switch {
 	case s.location != retainedRef{} && !byValue && l.mayStayRemote(s.location):
 		s.used = true
-		l.holes = append(l.holes, argumentHole{location: s.location, function: s.f.d.wireName, path: slices.Clone(path), size: s.digest.Size, callerHasCopy: s.isLocal})
+		l.holes = append(l.holes, retained.Hole{Location: s.location, Function: s.f.d.wireName, Path: slices.Clone(path), Size: s.digest.Size, CallerHasCopy: s.isLocal})
 	case s.isLocal:
 		return s.result, s.err
 	default:
@@ -285,7 +285,7 @@ func (s *afterCall[A, R]) locate(l *remoteParts, path []int) (v R, err error) {
 }
 
 // atStake implements source.
-func (s *afterCall[A, R]) atStake() workAtRisk {
+func (s *afterCall[A, R]) atStake() retained.WorkAtRisk {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.atRisk
@@ -343,10 +343,10 @@ func (s *afterCall[A, R]) fetch(ctx context.Context) error {
 		return nil
 	}
 	d := s.f.d
-	b, err := retainedExchange(s.node).Fetch(ctx, at.node, at.key, "")
+	b, err := retainedExchange(s.node).Fetch(ctx, at.Node, at.Key, "")
 	if no, ok := err.(*retained.Refusal); ok {
 		why := "the result cannot be sent from the node that computed it: " + no.Reason
-		return withNodeName(s.node, home.Failed(d.wireName, core.PeerID(at.node), 0, call.BadResult, why))
+		return withNodeName(s.node, home.Failed(d.wireName, core.PeerID(at.Node), 0, call.BadResult, why))
 	}
 	if err != nil {
 		return err
@@ -364,7 +364,7 @@ type remoteResult struct {
 	digest   retained.Digest // the result's size and checksum; zero if its node runs an earlier release
 }
 
-func (s *remoteResult) Error() string { return "the result is stored on node " + s.location.node }
+func (s *remoteResult) Error() string { return "the result is stored on node " + s.location.Node }
 
 // A futureClaim is this node's interest in a result of After that another node retains. It implements retained.Claim,
 // and lasts while the program can reach the result's Future.
@@ -388,7 +388,7 @@ func (c futureClaim[A, R]) TakeOver(ctx context.Context) bool {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.location.key == c.key {
+	if s.location.Key == c.key {
 		s.location = retainedRef{} // later calls must not wait for the node that is leaving
 	}
 	return true

@@ -5,6 +5,8 @@ import (
 	"context"
 	"slices"
 	"sync/atomic"
+
+	"github.com/filchsched/filch/node/internal/retained"
 )
 
 // All returns a Future for the results of all the given futures, in the same order. Pass it to [Func.After] to run a
@@ -99,7 +101,7 @@ func (j *fanIn[R]) fail(why func() error) {
 type failedSource[R any] func() error
 
 func (s failedSource[R]) locate(*remoteParts, []int) (v R, err error) { return v, s() }
-func (s failedSource[R]) atStake() workAtRisk                         { return workAtRisk{} }
+func (s failedSource[R]) atStake() retained.WorkAtRisk                { return retained.WorkAtRisk{} }
 
 // A sliceSource provides the value of All, from the sources of its inputs.
 type sliceSource[R any] []valueSource[R]
@@ -115,9 +117,9 @@ func (s sliceSource[R]) locate(l *remoteParts, path []int) (all []R, err error) 
 	return all, nil
 }
 
-func (s sliceSource[R]) atStake() (sum workAtRisk) {
+func (s sliceSource[R]) atStake() (sum retained.WorkAtRisk) {
 	for _, part := range s {
-		sum = sum.plus(part.atStake())
+		sum = sum.Plus(part.atStake())
 	}
 	return sum
 }
@@ -135,4 +137,6 @@ func (s pairSource[A, B]) locate(l *remoteParts, path []int) (p Pair[A, B], err 
 	return p, err
 }
 
-func (s pairSource[A, B]) atStake() workAtRisk { return s.first.atStake().plus(s.second.atStake()) }
+func (s pairSource[A, B]) atStake() retained.WorkAtRisk {
+	return s.first.atStake().Plus(s.second.atStake())
+}

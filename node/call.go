@@ -12,6 +12,7 @@ import (
 	"github.com/filchsched/filch/exec/call"
 	"github.com/filchsched/filch/node/function"
 	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/envelope"
 	"github.com/filchsched/filch/node/internal/retained"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -119,7 +120,7 @@ func newLiveCall[A, R any](d *definition[A, R], n *Node, a A) *liveCall[A, R] {
 			return v, d.withDecodedErrors(err, b)
 		}
 		if r, ok := retained.ParseReceipt(u.resultKey, b); ok {
-			return v, &remoteResult{retainedRef{u.futureState.ranOn, r.Key}, r.Digest}
+			return v, &remoteResult{retainedRef{Node: u.futureState.ranOn, Key: r.Key}, r.Digest}
 		}
 		v, err = d.decodeResult(n, u.codecs, b)
 		u.files = nil
@@ -229,7 +230,7 @@ func (u *liveCall[A, R]) encodeArgIfNeeded(o *callOptions) error {
 		return nil
 	}
 	leaves := len(o.Where.On) > 0 && !slices.Contains(o.Where.On, u.node.ID()) && !slices.Contains(o.Where.On, u.node.config.Name)
-	if o.Retries == 0 && !leaves || u.argRef.node != "" {
+	if o.Retries == 0 && !leaves || u.argRef.Node != "" {
 		return nil
 	}
 	b, err := u.codecs.args.Append([]byte{}, u.arg)
@@ -360,7 +361,7 @@ func (d *definition[A, R]) terms(n *Node, o *callOptions) (core.Terms, *codecs[A
 
 // isPlain reports whether no option restricts where or how the call runs.
 func (o *callOptions) isPlain() bool {
-	return len(o.zones) == 0 && o.targetNode == "" && !o.offload && o.argRef.node == "" && o.Common.Plain()
+	return len(o.zones) == 0 && o.targetNode == "" && !o.offload && o.argRef.Node == "" && o.Common.Plain()
 }
 
 // decodeResult decodes a result, and retains the contents of its Files for as long as they are reachable.
@@ -377,12 +378,12 @@ func (d *definition[A, R]) decodeResult(n *Node, by *codecs[A, R], b []byte) (R,
 
 // Encode implements home.Live.
 func (u *liveCall[A, R]) Encode(b []byte) ([]byte, error) {
-	e := envelope{depth: u.depth, parentTaskID: u.id, traceparent: u.traceparent, resultKey: u.resultKey, acceptsReceipt: true, argRef: u.argRef, holes: u.step.holes}
+	e := envelope.Envelope{Depth: u.depth, ParentTaskID: u.id, Traceparent: u.traceparent, ResultKey: u.resultKey, AcceptsReceipt: true, ArgRef: u.argRef, Holes: u.step.holes}
 	if !u.deadline.IsZero() {
-		e.timeLeft = max(1, time.Until(u.deadline))
+		e.TimeLeft = max(1, time.Until(u.deadline))
 	}
-	b = e.append(b)
-	if u.encoded != nil || u.argRef.node != "" {
+	b = e.Append(b)
+	if u.encoded != nil || u.argRef.Node != "" {
 		return append(b, u.encoded...), nil
 	}
 	return u.codecs.args.Append(b, u.arg)

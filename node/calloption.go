@@ -166,7 +166,7 @@ func (o *callOptions) terms(n *Node, wire string) (core.Terms, error) {
 	if err != nil {
 		return t, err
 	}
-	t.Name, t.Rest, t.LongestRest, t.Near = wire, o.firstBackoff, o.maxBackoff, core.PeerID(o.argRef.node)
+	t.Name, t.Rest, t.LongestRest, t.Near = wire, o.firstBackoff, o.maxBackoff, core.PeerID(o.argRef.Node)
 	if err := n.restrictToZones(&t, o.zones); err != nil {
 		return t, err
 	}

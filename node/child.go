@@ -10,11 +10,12 @@ import (
 	"github.com/filchsched/filch/exec"
 	"github.com/filchsched/filch/exec/call"
 	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/envelope"
 )
 
 // MaxNesting is the maximum depth of nested calls. A deeper call fails with [ErrTooDeep]. The limit exists because a
 // child that no other core takes runs on its parent's goroutine, and Go limits the size of a goroutine's stack.
-const MaxNesting = 1 << 16
+const MaxNesting = envelope.MaxDepth
 
 // A spawnedChild is a call that was made inside a function. It waits in one of the engine's deques until its parent or
 // another core runs it, or until the exporter takes it for a peer.

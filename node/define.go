@@ -14,6 +14,7 @@ import (
 	"github.com/filchsched/filch/exec/call"
 	"github.com/filchsched/filch/node/function"
 	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/envelope"
 )
 
 // A Func is a named Go function that nodes can run. Create one with [Define]. Every node in the program can run it, and
@@ -345,14 +346,17 @@ func (d *definition[A, R]) handleCall(ctx context.Context, by *codecs[A, R], bod
 	if t == nil {
 		return nil, errors.New("a function created with Define was called directly, but it must be run by a node")
 	}
-	e, args, err := openEnvelope(body)
+	e, args, err := envelope.Open(body)
 	if err != nil {
 		return nil, call.Errorf(call.BadArgument, "%w", err)
 	}
-	ctx, cancel := e.withDeadline(ctx)
-	defer cancel()
+	if e.TimeLeft > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, e.TimeLeft, ErrTimedOut)
+		defer cancel()
+	}
 	n := t.Owner.(*Node)
-	at := newAttempt(ctx, n, t, e.parentTaskID, e.depth)
+	at := newAttempt(ctx, n, t, e.ParentTaskID, e.Depth)
 	defer at.end()
 	a, shared, err := d.loadArgument(at, n, by, &e, args)
 	if err != nil {
@@ -375,7 +379,7 @@ func (d *definition[A, R]) handleCall(ctx context.Context, by *codecs[A, R], bod
 		}()
 		err = ErrPanic
 	}
-	v, err := callObserved(at, d.name, e.traceparent, a, fn)
+	v, err := callObserved(at, d.name, e.Traceparent, a, fn)
 	if err != nil {
 		return nil, d.withEncodedErrors(classifyError(ctx, err))
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/filchsched/filch/exec/call"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/envelope"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -41,7 +42,7 @@ func (d *definition[A, R]) durableJob(ctx context.Context, n *Node, in []A, o *c
 	t.Kind, t.Durable = task.KindFunc, true
 	s := home.Submission{Title: o.durableName, Terms: t, Header: []byte(t.Name)}
 	for i, a := range in {
-		b, err := by.args.Append((&envelope{}).append(nil), a)
+		b, err := by.args.Append((&envelope.Envelope{}).Append(nil), a)
 		if err != nil {
 			return nil, nil, fmt.Errorf("%s: cannot encode argument %d of the Durable calls: %w", d.fullName(), i, err)
 		}

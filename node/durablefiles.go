@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/envelope"
 	"github.com/filchsched/filch/node/pieces"
 	"github.com/filchsched/filch/node/store"
 	"github.com/filchsched/filch/steal/core"
@@ -127,7 +128,7 @@ func (d *definition[A, R]) retainArgumentFiles(ctx context.Context, n *Node, by 
 
 // rewriteArgFiles applies change to each File in the argument of an encoded call, and returns the new encoding.
 func (d *definition[A, R]) rewriteArgFiles(by *codecs[A, R], body []byte, change func(*fileRef)) ([]byte, error) {
-	e, args, err := openEnvelope(body)
+	e, args, err := envelope.Open(body)
 	if err != nil {
 		return nil, err
 	}
@@ -138,7 +139,7 @@ func (d *definition[A, R]) rewriteArgFiles(by *codecs[A, R], body []byte, change
 	for _, r := range refsIn(d.argFiles, a) {
 		change(r)
 	}
-	return by.args.Append(e.append(nil), a)
+	return by.args.Append(e.Append(nil), a)
 }
 
 // callComparer returns a function that compares two encoded calls. It compares Files by name and contents, because their

@@ -16,6 +16,7 @@ import (
 	"github.com/filchsched/filch/exec/call"
 	"github.com/filchsched/filch/node/function"
 	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/envelope"
 )
 
 // A MapError identifies the call of a [Func.MapSlice] that failed first. The remaining calls were cancelled.
@@ -212,11 +213,11 @@ func (s *sliceCalls[A, R]) cancelRangeOnFailure(r *home.Range) {
 
 // Encode implements home.LiveRange.
 func (s *sliceCalls[A, R]) Encode(b []byte, i uint64) ([]byte, error) {
-	e := envelope{traceparent: s.traceparent}
+	e := envelope.Envelope{Traceparent: s.traceparent}
 	if !s.deadline.IsZero() {
-		e.timeLeft = max(1, time.Until(s.deadline))
+		e.TimeLeft = max(1, time.Until(s.deadline))
 	}
-	b = e.append(b)
+	b = e.Append(b)
 	if s.encoded != nil && s.encoded[i] != nil {
 		return append(b, s.encoded[i]...), nil
 	}

@@ -2,8 +2,8 @@ package node
 
 import (
 	"context"
-	"regexp"
-	"sync"
+
+	"github.com/filchsched/filch/node/internal/envelope"
 )
 
 // An Observer is notified of the calls of typed functions, so that a program can trace or count them across the
@@ -26,17 +26,12 @@ type Observer interface {
 	Running(ctx context.Context, function, traceparent string) (of context.Context, ended func(error))
 }
 
-// traceparentLen is the length of a traceparent header of version 00.
-const traceparentLen = 55
-
-var traceparentPattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^00-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$`) })
-
 // traceparent returns the trace header for a call that is made with ctx, or "" if there is no valid one.
 func (n *Node) traceparent(ctx context.Context) string {
 	if n.config.Observer == nil {
 		return ""
 	}
-	if t := n.config.Observer.Traceparent(ctx); traceparentPattern().MatchString(t) {
+	if t := n.config.Observer.Traceparent(ctx); envelope.IsTraceparent(t) {
 		return t
 	}
 	return ""

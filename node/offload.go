@@ -146,7 +146,7 @@ func (c *offloadedCall[A, R]) applyCallLimits(ctx context.Context) error {
 // decide encodes the argument and chooses a node. If either is impossible, it leaves race nil. The call is then
 // submitted without a target, which keeps it on this node or yields the usual error.
 func (c *offloadedCall[A, R]) decide() {
-	if c.options.argRef.node != "" {
+	if c.options.argRef.Node != "" {
 		return // the argument is the result of an earlier call, and the call prefers the node that holds it
 	}
 	encoded, err := c.def.args.Append([]byte{}, c.arg)

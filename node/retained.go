@@ -12,6 +12,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/filchsched/filch/exec/call"
+	"github.com/filchsched/filch/node/internal/envelope"
 	"github.com/filchsched/filch/node/internal/retained"
 	"github.com/filchsched/filch/steal"
 )
@@ -24,10 +25,7 @@ import (
 type retainedKey = retained.Key
 
 // A retainedRef is the location of a result that has stayed on the node that computed it.
-type retainedRef struct {
-	node string // the peer ID of the node that has the result
-	key  retainedKey
-}
+type retainedRef = retained.Ref
 
 const (
 	minRetainedSize       = 64 << 10 // in bytes; a result with a shorter encoding is sent to the caller's node at once
@@ -38,7 +36,7 @@ const (
 // is ready to use.
 type retainedResults struct {
 	retained.State
-	totalRunTime atomic.Int64 // total duration of this node's calls whose results stayed on other nodes; see workAtRisk
+	totalRunTime atomic.Int64 // total duration of this node's calls whose results stayed on other nodes; see retained.WorkAtRisk
 
 	firstReleaseCheck atomic.Pointer[firstReleaseCheck]
 }
@@ -78,8 +76,8 @@ var digestBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // encodeAnswer returns the response to a call from the given home node: the encoded result, or only its key and digest
 // (a retained.Receipt) if this node retains the result.
-func (d *definition[A, R]) encodeAnswer(n *Node, e *envelope, home string, by *codecs[A, R], v R) ([]byte, error) {
-	if e.resultKey == (retainedKey{}) || d.resultFiles != nil || by != &d.codecs || home == string(n.peerID()) {
+func (d *definition[A, R]) encodeAnswer(n *Node, e *envelope.Envelope, home string, by *codecs[A, R], v R) ([]byte, error) {
+	if e.ResultKey == (retainedKey{}) || d.resultFiles != nil || by != &d.codecs || home == string(n.peerID()) {
 		b, err := by.result.Append(nil, v)
 		if err != nil {
 			return nil, call.Errorf(call.BadResult, "%w", err)
@@ -98,13 +96,13 @@ func (d *definition[A, R]) encodeAnswer(n *Node, e *envelope, home string, by *c
 	if len(b) < minRetainedSize {
 		return slices.Clone(b), nil
 	}
-	key, answer := e.resultKey, slices.Clone(e.resultKey[:])
-	if e.acceptsReceipt {
+	key, answer := e.ResultKey, slices.Clone(e.ResultKey[:])
+	if e.AcceptsReceipt {
 		rand.Read(key[:]) // never fails
-		answer = retained.Receipt{Key: key, Digest: retained.DigestOf(b)}.Encode(e.resultKey)
+		answer = retained.Receipt{Key: key, Digest: retained.DigestOf(b)}.Encode(e.ResultKey)
 	}
 	encode := func() ([]byte, error) { return d.result.Append(nil, v) }
-	if retainedExchange(n).Put(key, retained.Result{Value: v, Encode: encode, Size: int64(len(b)), Home: home, Claimed: e.acceptsReceipt}) {
+	if retainedExchange(n).Put(key, retained.Result{Value: v, Encode: encode, Size: int64(len(b)), Home: home, Claimed: e.AcceptsReceipt}) {
 		return answer, nil
 	}
 	return slices.Clone(b), nil
@@ -112,27 +110,27 @@ func (d *definition[A, R]) encodeAnswer(n *Node, e *envelope, home string, by *c
 
 // loadArgument returns the argument of a call from another node. shared lists the retained results on this node with
 // which the argument shares memory.
-func (d *definition[A, R]) loadArgument(ctx context.Context, n *Node, by *codecs[A, R], e *envelope, args []byte) (a A, shared []retainedKey, err error) {
+func (d *definition[A, R]) loadArgument(ctx context.Context, n *Node, by *codecs[A, R], e *envelope.Envelope, args []byte) (a A, shared []retainedKey, err error) {
 	x := retainedExchange(n)
-	switch e.argRef.node {
+	switch e.ArgRef.Node {
 	case "":
 	case string(n.peerID()): // not n.ID, which is empty until the node is ready
-		r := x.Take(e.argRef.key)
+		r := x.Take(e.ArgRef.Key)
 		if r == nil {
 			return a, nil, errRetainedInputGone
 		}
 		if a, ok := r.Value.(A); ok {
-			return a, []retainedKey{e.argRef.key}, nil
+			return a, []retainedKey{e.ArgRef.Key}, nil
 		}
 		args, err = r.Encode()
 	default:
-		Blocking(ctx, func() { args, err = fetchInput(ctx, x, e.argRef, d.wireName) })
+		Blocking(ctx, func() { args, err = fetchInput(ctx, x, e.ArgRef, d.wireName) })
 	}
 	if err == nil {
 		a, err = by.args.Decode(args)
 	}
-	if err == nil && e.holes != "" {
-		shared, err = fillHoles(ctx, n, reflect.ValueOf(&a).Elem(), e.holes)
+	if err == nil && e.Holes != "" {
+		shared, err = fillHoles(ctx, n, reflect.ValueOf(&a).Elem(), e.Holes)
 	}
 	if err != nil && err != error(errRetainedInputGone) {
 		err = call.Errorf(call.BadArgument, "%w", err)
@@ -143,44 +141,44 @@ func (d *definition[A, R]) loadArgument(ctx context.Context, n *Node, by *codecs
 // fillHoles completes an argument with the parts that were not sent with the call, which are results that this node or
 // other nodes retain. It returns the keys of the results that this node retains.
 func fillHoles(ctx context.Context, n *Node, argument reflect.Value, encoded string) (shared []retainedKey, err error) {
-	holes, err := decodeHoles(encoded)
+	holes, err := retained.DecodeHoles(encoded)
 	if err != nil {
 		return nil, err
 	}
 	x, parts := retainedExchange(n), make([]any, len(holes))
 	var remote []int
 	for i, h := range holes {
-		if h.location.node != string(n.peerID()) {
+		if h.Location.Node != string(n.peerID()) {
 			remote = append(remote, i)
 			continue
 		}
-		r := x.Take(h.location.key)
+		r := x.Take(h.Location.Key)
 		if r == nil {
 			return nil, errRetainedInputGone
 		}
-		parts[i], shared = r.Value, append(shared, h.location.key)
+		parts[i], shared = r.Value, append(shared, h.Location.Key)
 	}
 	if len(remote) > 0 {
 		Blocking(ctx, func() {
-			err = transferAll(ctx, len(remote), func(ctx context.Context, k int) error {
+			err = retained.TransferAll(ctx, len(remote), func(ctx context.Context, k int) error {
 				h := &holes[remote[k]]
-				b, err := fetchInput(ctx, x, h.location, "")
+				b, err := fetchInput(ctx, x, h.Location, "")
 				if err == nil {
-					parts[remote[k]], err = definedFuncs.decodeResult(h.function, b)
+					parts[remote[k]], err = definedFuncs.decodeResult(h.Function, b)
 				}
 				return err
 			})
 		})
 	}
 	for i := 0; i < len(holes) && err == nil; i++ {
-		err = holes[i].fill(argument, parts[i])
+		err = holes[i].Fill(argument, parts[i])
 	}
 	return shared, err
 }
 
 // fetchInput fetches an input of a call from another node. Its error is errRetainedInputGone, unless the input cannot be encoded.
 func fetchInput(ctx context.Context, x retained.Exchange, at retainedRef, function string) ([]byte, error) {
-	b, err := x.Fetch(ctx, at.node, at.key, function)
+	b, err := x.Fetch(ctx, at.Node, at.Key, function)
 	if err != nil && !errors.As(err, new(*retained.Refusal)) {
 		return nil, errRetainedInputGone
 	}

@@ -1,0 +1,75 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"math"
+	"strings"
+	"testing"
+
+	"github.com/filchsched/filch/exec/call"
+	"github.com/filchsched/filch/node/home"
+)
+
+// TestAChildCostsOneAllocation, whatever else it does.
+func TestAChildCostsOneAllocation(t *testing.T) {
+	n, err := Start(t.Context(), Config{Workers: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Drain(context.Background())
+	few, err := allocs.Call(t.Context(), n, 1000)
+	if err != nil || few > 1.2 {
+		t.Errorf("%.2f allocations for a child, %v", few, err)
+	}
+}
+
+// allocs is how many allocations a child takes, of so many.
+var allocs = Define("test/allocs", func(ctx context.Context, n int) (float64, error) {
+	for i := range n { // frames of the engine
+		benchSame.Go(ctx, nil, i).Wait(ctx)
+	}
+	return testing.AllocsPerRun(n, func() { benchSame.Go(ctx, nil, 1).Wait(ctx) }), nil
+})
+
+// TestNaNIsNoChange: an argument with a NaN differs from itself, and its function has not written to it.
+func TestNaNIsNoChange(t *testing.T) {
+	floats := call.MsgPack[[]float64]()
+	d := &definition[[]float64, int]{codecs: codecs[[]float64, int]{floats, call.MsgPack[int]()}}
+	d.fn = func(_ context.Context, in []float64) (int, error) { return len(in), nil }
+	if n, err := d.callWithCodecRoundTrip(t.Context(), nil, []float64{1, math.NaN()}); n != 2 || err != nil {
+		t.Errorf("%d, %v", n, err)
+	}
+	d.fn = func(_ context.Context, in []float64) (int, error) { in[0] = 5; return 0, nil }
+	if _, err := d.callWithCodecRoundTrip(t.Context(), nil, []float64{1, 2}); err == nil {
+		t.Error("a changed argument is not reported")
+	}
+}
+
+// TestTooLargeForATravel: an argument that is too large keeps its call on its node, where the function gets it as it is. A result that is too
+// large fails the call, since it may have run elsewhere.
+func TestTooLargeForATravel(t *testing.T) {
+	type list struct{ Next *list }
+	long := new(list)
+	for range call.MaxDepth + 1 {
+		long = &list{long}
+	}
+	lists := call.MsgPack[*list]()
+	d := &definition[*list, *list]{codecs: codecs[*list, *list]{lists, lists}}
+	var got *list
+	d.fn = func(_ context.Context, in *list) (*list, error) { got = in; return nil, nil }
+	if _, err := d.callWithCodecRoundTrip(t.Context(), nil, long); err != nil || got != long {
+		t.Errorf("the function got its argument as it is: %v; %v", got == long, err)
+	}
+	d.fn = func(context.Context, *list) (*list, error) { return long, nil }
+	if _, err := d.callWithCodecRoundTrip(t.Context(), nil, nil); call.KindOf(err) != call.BadResult || !errors.Is(err, call.ErrTooLarge) {
+		t.Errorf("a result that is too large: %v", err)
+	}
+
+	text := call.MsgPack[string]()
+	s := &definition[string, int]{codecs: codecs[string, int]{text, call.MsgPack[int]()}}
+	s.fn = func(_ context.Context, in string) (int, error) { return len(in), nil }
+	if n, err := s.callWithCodecRoundTrip(t.Context(), nil, strings.Repeat("x", home.MaxArgument+1)); n != home.MaxArgument+1 || err != nil {
+		t.Errorf("%d, %v", n, err)
+	}
+}
