@@ -279,7 +279,9 @@ func (n *Node) autoResizeLoop(ctx context.Context, allowed func() int) error {
 		case <-look.C:
 		}
 		before := cpus
-		cpus = allowed()
+		if n.config.Workers == 0 {
+			cpus = allowed()
+		}
 		now := n.ownShareOfCores(cpus)
 		soon = n.config.ShareCores && n.work.tally.BusyCores() > 0
 		if look.Reset(coreCheckInterval); soon {
@@ -300,7 +302,7 @@ func (n *Node) autoResizeLoop(ctx context.Context, allowed func() int) error {
 }
 
 // ownShareOfCores returns this node's part of the usable CPUs when it shares them with other nodes on the machine. A node
-// with no idle core asks for all usable CPUs.
+// with no idle core asks for all usable CPUs. A node with a fixed number of workers only publishes its demand.
 func (n *Node) ownShareOfCores(usable int) int {
 	if !n.config.ShareCores || usable == 0 {
 		return usable
@@ -309,7 +311,11 @@ func (n *Node) ownShareOfCores(usable int) int {
 	if n.work != nil {
 		wants = n.work.tally.BusyCores()
 	}
-	if wants >= n.cores() && n.config.Workers == 0 {
+	if n.config.Workers != 0 {
+		n.coreUse.Publish(n.cpus, min(wants, usable))
+		return usable
+	}
+	if wants >= n.cores() {
 		wants = usable
 	}
 	return min(n.coreUse.Divide(n.cpus, min(wants, usable)), usable)

@@ -17,16 +17,8 @@ var coreDemandFileSeq atomic.Uint64
 func (u *CoreUse) Divide(all, wants int) int {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if wants = min(max(wants, 0), all); u.file == nil || u.demand != wants {
-		f, err := (*os.File)(nil), errLocked
-		for errors.Is(err, errLocked) { // another filch probed the file before this process locked it
-			f, err = lockFile(fmt.Sprintf(coreDemandFileFormat, os.Getpid(), wants, coreDemandFileSeq.Add(1)))
-		}
-		if err != nil {
-			return all
-		}
-		u.withdrawDemandLocked() // remove the old lock file only now, so that this process is always visible
-		u.file, u.demand = f, wants
+	if !u.publishLocked(all, wants) {
+		return all
 	}
 	names := heldLocksMatching("filch-cores-*-*-*.lock")
 	self := slices.Index(names, filepath.Base(u.file.Name()))
@@ -42,6 +34,34 @@ func (u *CoreUse) Divide(all, wants int) int {
 		}
 	}
 	return shareOfCores(all, each, self)
+}
+
+// Publish is like Divide for a process with a fixed number of cores, which has no use for its share. It does not read
+// the demand of other processes, so its cost does not grow with their number.
+func (u *CoreUse) Publish(all, wants int) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.file != nil && !exists(u.file.Name()) { // a temp-file cleaner has removed the file
+		u.withdrawDemandLocked()
+	}
+	u.publishLocked(all, wants)
+}
+
+// publishLocked makes the lock file show a demand for wants of all cores, and reports whether it could.
+func (u *CoreUse) publishLocked(all, wants int) bool {
+	if wants = min(max(wants, 0), all); u.file != nil && u.demand == wants {
+		return true
+	}
+	f, err := (*os.File)(nil), errLocked
+	for errors.Is(err, errLocked) { // another filch probed the file before this process locked it
+		f, err = lockFile(fmt.Sprintf(coreDemandFileFormat, os.Getpid(), wants, coreDemandFileSeq.Add(1)))
+	}
+	if err != nil {
+		return false
+	}
+	u.withdrawDemandLocked() // remove the old lock file only now, so that this process is always visible
+	u.file, u.demand = f, wants
+	return true
 }
 
 // Close withdraws the published demand. Divide may be called again afterwards.

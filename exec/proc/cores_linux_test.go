@@ -47,6 +47,13 @@ func TestCoresOfAMachineAreNotCountedTwice(t *testing.T) {
 	divide(&a, 8, 8)
 	divide(&b, 8, 4)
 	divide(&a, 8, 4)
+	b.Publish(8, 2)
+	divide(&a, 8, 6)
+	if err := os.Remove(b.file.Name()); err != nil { // as a cleaner of temporary files would
+		t.Fatal(err)
+	}
+	b.Publish(8, 2)
+	divide(&a, 8, 6)
 	b.Close()
 	divide(&a, 8, 8)
 	a.Close()

@@ -206,7 +206,12 @@ func intelGPUs(root string) (found []gpu) {
 // readValueAfterPrefix returns the rest of the line of a file that begins with name.
 func readValueAfterPrefix(path, name string) (string, bool) {
 	text, _ := os.ReadFile(path)
-	for line := range strings.Lines(string(text)) {
+	return valueAfterPrefix(string(text), name)
+}
+
+// valueAfterPrefix is like readValueAfterPrefix for a text that has already been read.
+func valueAfterPrefix(text, name string) (string, bool) {
+	for line := range strings.Lines(text) {
 		if rest, ok := strings.CutPrefix(line, name); ok {
 			return strings.TrimSpace(rest), true
 		}

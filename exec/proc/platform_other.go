@@ -103,8 +103,14 @@ func reserveMemory(context.Context, *Command) (free func(), ok bool, err error) 
 // Divide returns all, because filch processes do not coordinate their cores on this system.
 func (*CoreUse) Divide(all, _ int) int { return all }
 
+// Publish does nothing on this system.
+func (*CoreUse) Publish(_, _ int) {}
+
 // Close does nothing on this system.
 func (*CoreUse) Close() {}
+
+// RelaxTimers does nothing, because timers have no adjustable slack on this system.
+func RelaxTimers() {}
 
 // MayChangeUser reports whether this process may run commands as other users. On this system it returns false.
 func MayChangeUser() bool { return false }

@@ -25,6 +25,10 @@ const (
 	// minAvailableFraction is the fraction of memory plus swap, or of a cgroup's limit, that must remain available. A
 	// machine without swap shows no pressure until it is too late.
 	minAvailableFraction = 1.0 / 32
+
+	// noMemoryLimit is the size from which a cgroup's memory limit means that there is none. cgroup v1 shows a missing
+	// limit as the largest multiple of the page size.
+	noMemoryLimit = 1 << 62
 )
 
 // Short reports whether memory is short at the Clock time now. It should be called about once a second. The first call
@@ -46,7 +50,8 @@ func (p *Pressure) readStallTotal() time.Duration {
 }
 
 func (p *Pressure) machineNearLimit() bool {
-	has := func(name string) float64 { return float64(max(0, readMeminfo(p.root, name))) }
+	info := readMeminfo(p.root)
+	has := func(name string) float64 { return float64(max(0, info.bytes(name))) }
 	all := has("MemTotal:") + has("SwapTotal:")
 	return all > 0 && has("MemAvailable:")+has("SwapFree:") < minAvailableFraction*all
 }
@@ -74,10 +79,14 @@ func cgroupMemoryRoom(root string) iter.Seq2[int64, int64] {
 			usage, files = "memory.current", "inactive_file "
 		}
 		for dir := range c.selfAndAncestors {
-			most, now := readCgroupInt(dir, c.limitFile()), readCgroupInt(dir, usage)
+			most := readCgroupInt(dir, c.limitFile())
+			if most <= 0 || most >= noMemoryLimit {
+				continue // memory.stat takes the kernel milliseconds to compute for a large hierarchy
+			}
+			now := readCgroupInt(dir, usage)
 			kept, _ := readValueAfterPrefix(filepath.Join(dir, "memory.stat"), files)
 			n, _ := strconv.ParseInt(kept, 10, 64)
-			if most > 0 && now >= 0 && !yield(most-max(0, now-n), most) {
+			if now >= 0 && !yield(most-max(0, now-n), most) {
 				return
 			}
 		}

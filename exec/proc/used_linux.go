@@ -56,7 +56,8 @@ func MemoryOf(all []Process) []int64 {
 func MachineMemory() (all, free int64) { return readMachineMemory("") }
 
 func readMachineMemory(root string) (all, free int64) {
-	all, free = max(0, readMeminfo(root, "MemTotal:")), readMeminfo(root, "MemAvailable:")
+	info := readMeminfo(root)
+	all, free = max(0, info.bytes("MemTotal:")), info.bytes("MemAvailable:")
 	if free < 0 {
 		return 0, 0
 	}
@@ -68,9 +69,18 @@ func readMachineMemory(root string) (all, free int64) {
 	return all, free
 }
 
-// readMeminfo returns a field of /proc/meminfo converted to bytes, or -1 if it is missing.
-func readMeminfo(root, name string) int64 {
-	value, _ := readValueAfterPrefix(root+"/proc/meminfo", name)
+// A meminfo is the text of /proc/meminfo.
+type meminfo string
+
+// readMeminfo returns the empty text if the file cannot be read.
+func readMeminfo(root string) meminfo {
+	text, _ := os.ReadFile(root + "/proc/meminfo")
+	return meminfo(text)
+}
+
+// bytes returns a field converted to bytes, or -1 if it is missing.
+func (m meminfo) bytes(name string) int64 {
+	value, _ := valueAfterPrefix(string(m), name)
 	n, err := strconv.ParseInt(strings.TrimSuffix(value, " kB"), 10, 64)
 	if err != nil {
 		return -1

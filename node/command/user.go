@@ -129,6 +129,8 @@ func (u *Users) userFor(by string, own bool) (*proc.User, error) {
 		return nilIfSelf(u.userForOthers), nil
 	case by == "": // submitted by an earlier release
 		return nil, nil
+	case by == Submitter():
+		return nil, nil
 	}
 	name, uid, err := splitSubmitter(by)
 	if err != nil {
