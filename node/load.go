@@ -59,6 +59,14 @@ func (l *loadReporter) run(ctx context.Context, now func(context.Context) (gossi
 	}
 }
 
+// announceLoad passes a changed load to the other members and to Config.OnBusy.
+func (n *Node) announceLoad(l gossipcore.Load) {
+	if n.config.OnBusy != nil {
+		n.config.OnBusy(l.Working || l.FreeCores < n.cores())
+	}
+	n.network.cluster.SetLoad(l)
+}
+
 // loadNow returns this node's load: its free cores, and the queued work that other nodes could take.
 func (n *Node) loadNow(ctx context.Context) (gossipcore.Load, error) {
 	var surplus time.Duration

@@ -10,7 +10,6 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 
@@ -18,6 +17,7 @@ import (
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/hosts"
+	"github.com/filchsched/filch/cmd/filch/internal/processors"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/exec/wasm"
 	"github.com/filchsched/filch/node"
@@ -96,8 +96,8 @@ func runNode(ctx context.Context, o *upOptions, cmd *cobra.Command) error {
 	ctx, stop := cli.SignalContext(ctx)
 	defer stop()
 	service := detectServiceManager(os.Getenv)
-	// Tasks may use all cores, because reserveNetworkThread adds a thread for the network.
-	config.ShareCores = true
+	config.ShareCores = true // tasks may use all cores, because Tune adds a processor for the network
+	processors.Tune(&config, cmp.Or(config.Workers, cli.UsableCPUs()))
 	if config.Labels[cli.LabelBattery] == "" && hasBattery(powerSupplyDir) {
 		config.Labels = withLabel(config.Labels, cli.LabelBattery, "yes")
 	}
@@ -108,7 +108,6 @@ func runNode(ctx context.Context, o *upOptions, cmd *cobra.Command) error {
 	if slow := wasm.Slow(); slow != "" {
 		config.Logger.Info(slow)
 	}
-	reserveNetworkThread(cmp.Or(config.Workers, cli.UsableCPUs()), os.Getenv)
 	if render.IsTerminal(os.Stdout) && !service.isPresent() {
 		members, others := waitForPeers(ctx, n), ""
 		if len(members) == 1 && config.MDNS && n.Joined() {
@@ -143,14 +142,6 @@ func nodeExitError(err error, errs io.Writer) error {
 	}
 	fmt.Fprintf(errs, "filch: %v\n", err)
 	return cli.ExitCode(exitDuplicateIdentity)
-}
-
-// reserveNetworkThread sets GOMAXPROCS to one more than the number of workers. Otherwise busy workers would starve the
-// network goroutines, and peers would declare the node failed. GOMAXPROCS in the environment takes precedence.
-func reserveNetworkThread(workers int, getenv func(string) string) {
-	if getenv("GOMAXPROCS") == "" {
-		runtime.GOMAXPROCS(workers + 1)
-	}
 }
 
 // printNodeInfo prints the node's name, its addresses and its join string. Under a service manager it omits the join

@@ -82,17 +82,14 @@ func startSupervisor(socket, board *os.File, group *runnerCgroup, reserved int, 
 		return 0, err
 	}
 	defer unix.Close(null)
-	// The Go runtime's sysmon thread wakes every 20 µs while a program is busy, to look for threads blocked in the
-	// kernel. In the supervisor all threads are blocked and the check is not urgent, so a larger timer slack saves a
-	// tenth of the CPU time per command. Threads and programs inherit the slack, so it is set before the fork, and the
-	// supervisor restores the original value for commands.
+	// The supervisor inherits its timer slack from this thread; see timerslack_linux.go.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	slack, err := unix.PrctlRetInt(unix.PR_GET_TIMERSLACK, 0, 0, 0, 0)
 	if err != nil {
 		return 0, err
 	}
-	if first != nil && first.start(int(socket.Fd()), int(board.Fd()), null, group, slack) {
+	if first != nil && first.start(int(socket.Fd()), int(board.Fd()), null, group, timerSlackForCommands(slack)) {
 		return first.pid, nil
 	}
 	unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(supervisorTimerSlack), 0, 0, 0)
@@ -103,7 +100,7 @@ func startSupervisor(socket, board *os.File, group *runnerCgroup, reserved int, 
 		Files: []uintptr{uintptr(null), uintptr(null), uintptr(null), socket.Fd(), board.Fd()},
 		Sys:   &syscall.SysProcAttr{Setpgid: true},
 	}, func(attr *syscall.ProcAttr) (int, error) {
-		return syscall.ForkExec("/proc/self/exe", []string{supervisorName, strconv.Itoa(slack)}, attr)
+		return syscall.ForkExec("/proc/self/exe", []string{supervisorName, strconv.Itoa(timerSlackForCommands(slack))}, attr)
 	})
 	runtime.KeepAlive(socket)
 	runtime.KeepAlive(board)
@@ -136,9 +133,6 @@ func supervisorEnv(reserved int) []string {
 	}
 	return env
 }
-
-// supervisorTimerSlack is how late timers in the supervisor may fire. None of them needs more precision.
-const supervisorTimerSlack = 2 * time.Millisecond
 
 // awaitExit waits for the supervisor to exit, and kills any processes that it left behind.
 func (l *supervisorConn) awaitExit() {
