@@ -109,3 +109,53 @@ func TestSimLateAnswersAreNoFailure(t *testing.T) {
 		w.detect(w.id(3), core.Failed, 30*time.Second)
 	})
 }
+
+// TestSimARestartedRackSendsNoIntents restarts all nodes at once. No member remembers an intent to leave, so there is no
+// need for intents to join, which every node would repeat.
+func TestSimARestartedRackSendsNoIntents(t *testing.T) {
+	inBubble(t, 14, 24, func(w *world) {
+		for _, s := range w.nodes {
+			s.startWithBook()
+			s.crash()
+		}
+		for _, s := range w.nodes {
+			s.start()
+		}
+		w.await(time.Minute, "complete views", (*simNode).complete)
+		time.Sleep(lastIntentCheck)
+		for _, s := range w.nodes {
+			if clock := s.cluster.serf.Stats()["member_time"]; clock != "1" {
+				t.Errorf("node %d has seen an intent: Serf's clock is at %s", s.i, clock)
+			}
+		}
+	})
+}
+
+// TestSimAReturningNodeOverridesItsLeave restarts a node that has left, together with the only peer that it knows. That
+// peer remembers no intent, so the node has to send its own later, when it has met the other members.
+func TestSimAReturningNodeOverridesItsLeave(t *testing.T) {
+	inBubble(t, 15, 4, func(w *world) {
+		w.burst()
+		w.await(time.Minute, "complete views", (*simNode).complete)
+		leaver, peer := w.nodes[3], w.nodes[2]
+		if err := leaver.cluster.Leave(context.Background()); err != nil {
+			w.t.Fatal(err)
+		}
+		leaver.stop()
+		peer.crash()
+		time.Sleep(time.Minute)
+		clock := func() string { return w.nodes[0].cluster.serf.Stats()["member_time"] }
+		before := clock()
+
+		w.net.Partition(w.ids(0, 2), w.ids(2, 4))
+		peer.startWithBook()
+		leaver.startWithBook(peer)
+		time.Sleep(3 * time.Second)
+		w.net.Heal()
+		time.Sleep(time.Minute)
+		w.await(time.Minute, "complete views", (*simNode).complete)
+		if clock() == before {
+			t.Errorf("no intent to join has arrived: Serf's clock is still at %s", before)
+		}
+	})
+}

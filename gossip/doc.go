@@ -21,7 +21,7 @@
 // Membership needs no connection per member. A newcomer connects to one member, and gets the member list and all
 // records from it. It then sends its own tag and record to each member as datagrams, and members do not repeat a tag
 // that reached them in this way. A node that misses a record asks the peers to which it is already connected before it
-// dials any other. See core/introduce.go and transport/introduce.go.
+// dials any other. See core/introduce.go and transport/introduce.go, and joinintent.go for nodes that restart.
 //
 // Connections are for stealing. An idle node has about a dozen, and the host closes the excess within seconds. It also
 // limits the dials in flight, and backs off after one has timed out (host/dials.go).

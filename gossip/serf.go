@@ -220,25 +220,6 @@ func (c *Cluster) connectAndJoin(ctx context.Context, p peer.AddrInfo) error {
 	}
 }
 
-// joinThrough exchanges the member list with a peer. Serf's Join also broadcasts an intent to join, which only serves
-// to override an earlier intent to leave. So it is used just once, and not at a node's first start.
-func (c *Cluster) joinThrough(id peer.ID) (err error) {
-	through := []string{transport.JoinAddress(id)}
-	c.mu.Lock()
-	own, _ := c.stateMachine.Own()
-	intent := own.Incarnation > 1 && !c.hasJoined || c.stateMachine.Leaving() // Serf refuses to join after Leave
-	c.mu.Unlock()
-	if intent {
-		_, err = c.serf.Join(through, true)
-	} else {
-		_, err = c.serf.Memberlist().Join(through)
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.hasJoined = c.hasJoined || err == nil
-	return err
-}
-
 // Leave tells the other members that this node is leaving, so that they do not declare it failed. Run continues
 // afterwards, but the Cluster cannot join again.
 func (c *Cluster) Leave(ctx context.Context) error {

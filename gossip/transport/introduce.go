@@ -14,8 +14,9 @@ import (
 //
 // So a newcomer sends its announcement straight to each member, alone in a packet, and nodes do not repeat an
 // announcement that came from the announced member itself. Nor does the newcomer repeat its own, or those in the first
-// member list that it receives. A member that the newcomer does not reach notices that its digest differs, and asks for
-// a member list. A newcomer of an earlier release repeats its own announcement, which then spreads as usual.
+// member list that it receives. The same holds for any list with many new members, as when the groups of a restarted
+// rack merge. A member that is not reached in this way notices that its digest differs, and asks for a member list.
+// A newcomer of an earlier release repeats its own announcement, which then spreads as usual.
 // Suspicions, refutations and failures are always repeated.
 
 // maxMembersToRegossipAll is the number of members up to which a node repeats all announcements that members are alive,
@@ -67,11 +68,17 @@ func (a *announcements) noteSentList(self string, list []byte) {
 // asked says whether this node began the exchange.
 func (a *announcements) noteReceivedList(list []Passing, asked bool) {
 	a.mu.Lock()
-	first, own := !a.hasReceivedList, a.own
+	first, own, unknown := !a.hasReceivedList, a.own, 0
+	for _, p := range list {
+		if _, known := a.suppressed[p.Node]; p.Kind == Alive && !known {
+			unknown++
+		}
+	}
 	a.hasReceivedList = true
 	a.mu.Unlock()
 	switch {
-	case first && asked: // the listed members know each other, and this node will announce itself to them
+	case first && asked, unknown > maxMembersToRegossipAll:
+		// The listed members know each other, and this node will announce itself to them.
 		a.suppress(append(slices.Clip(list), own))
 	case !asked: // the sender will announce itself to the members that are new to it
 		if i := slices.IndexFunc(list, func(p Passing) bool { return p.Itself }); i >= 0 {
