@@ -9,6 +9,8 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -101,18 +103,36 @@ func awaitEach[T any](t *testing.T, description string, items []T, condition fun
 	}, append(state, progress)...)
 }
 
-// awaitWhole waits until every node lists all nodes as alive and has their records.
+// awaitWhole waits until every node has listed all nodes as alive and with their records. Once one lagging node has
+// caught up, it asks all others at the same time, because an overloaded machine takes many seconds to answer in turn.
 func (c *cluster) awaitWhole(t *testing.T) {
 	t.Helper()
-	var lastView string
-	awaitEach(t, "every node sees every other", c.nodes, func(p *nodes.Process) bool {
+	var lastView atomic.Value
+	lastView.Store("no node has answered")
+	seesAll := func(p *nodes.Process) bool {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		members, err := p.Client().Members(ctx)
 		members = slices.DeleteFunc(members, func(m control.Member) bool { return m.State != control.StateAlive || m.Cores == 0 })
-		lastView = fmt.Sprintf("%s sees %d of %d nodes (error: %v)", p.Name, len(members), c.size, err)
+		if len(members) != c.size {
+			lastView.Store(fmt.Sprintf("%s sees %d of %d nodes (error: %v)", p.Name, len(members), c.size, err))
+		}
 		return len(members) == c.size
-	}, &lastView)
+	}
+	for lagging := c.nodes; len(lagging) > 0; {
+		awaitEach(t, "every node sees every other", lagging[len(lagging)-1:], seesAll, func() string { return lastView.Load().(string) })
+		others := slices.Clone(lagging[:len(lagging)-1])
+		var requests sync.WaitGroup
+		for i, p := range others {
+			requests.Go(func() {
+				if seesAll(p) {
+					others[i] = nil
+				}
+			})
+		}
+		requests.Wait()
+		lagging = slices.DeleteFunc(others, func(p *nodes.Process) bool { return p == nil })
+	}
 }
 
 // describe summarises the logs for a test that has given up waiting.

@@ -15,7 +15,7 @@
 // The small round forms 40 nodes and lets them idle. It checks only the counts of false failures and of connections.
 //
 // Observing must not disturb the cluster, which may need all of the CPU. CPU time therefore comes from the kernel, and
-// failures are counted in the logs. While the test waits for all nodes, it polls only the first one that lags behind.
+// failures are counted in the logs. While the test waits for all nodes, it polls only one that lags behind.
 package crowd
 
 import (
