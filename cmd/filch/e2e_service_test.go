@@ -16,6 +16,7 @@ import (
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // A manager stands in for systemd: it hears what a service tells it.
@@ -190,6 +191,26 @@ func TestUpMakesRoom(t *testing.T) {
 			t.Errorf("with %q it has not %s", env, want)
 		}
 	}
+}
+
+// TestAnIdleNodeHasOneProcessor checks that a node of a cluster gets its processors back when it has work.
+func TestAnIdleNodeHasOneProcessor(t *testing.T) {
+	t.Parallel()
+	p := startUp(t, t.TempDir(), "", "--listen", "127.0.0.1:0", "--workers", "5")
+	awaitProcessors := func(want string) {
+		t.Helper()
+		steady.Until(t, "GOMAXPROCS is "+want, func() bool {
+			var metrics strings.Builder
+			err := control.NewClient(p.socket).Metrics(t.Context(), &metrics)
+			return err == nil && strings.Contains(metrics.String(), "\ngo_sched_gomaxprocs_threads "+want+"\n")
+		}, p.said.String)
+	}
+	awaitProcessors("1")
+	if _, errs, code := p.jobVerb(t, "submit", "--", "sleep", ":::", "1000"); code != 0 {
+		t.Fatalf("submit: exit %d: %s", code, errs)
+	}
+	awaitProcessors("6")
+	p.jobVerb(t, "cancel", "all")
 }
 
 // TestCompletionOfUp offers what the flags take.

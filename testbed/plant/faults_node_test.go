@@ -189,9 +189,9 @@ var nodeFaults = []fault{
 	},
 	{
 		name: "no thread is left for the network",
-		file: "cmd/filch/up.go",
-		old:  `runtime.GOMAXPROCS(workers + 1)`,
-		new:  `runtime.GOMAXPROCS(workers)`,
+		file: "cmd/filch/internal/processors/processors.go",
+		old:  `govern(workers+1, `,
+		new:  `govern(workers, `,
 		test: upRoom,
 		says: `with "" it has not 6`,
 	},
