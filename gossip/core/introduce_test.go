@@ -101,12 +101,12 @@ func TestRecordsAreFetchedFromConnectedPeersFirst(t *testing.T) {
 }
 
 // TestASyncFollowsAWaveOfJoins checks that the syncs that were tried in vain while members kept joining do not delay the
-// one that can repair the view afterwards.
+// one that can repair the view afterwards. If that sync does not help either, it is repeated soon, but only once.
 func TestASyncFollowsAWaveOfJoins(t *testing.T) {
 	const wave = 40 * time.Second
 	m := acquainted(t, 1)
 	var after []time.Duration
-	for i, now := 2, time.Duration(0); now < wave+SyncGap; i, now = i+1, now+time.Second/2 {
+	for i, now := 2, time.Duration(0); now < wave+2*SyncGap; i, now = i+1, now+time.Second/2 {
 		if now <= wave {
 			m.Step(now, seen(i, 1, 1, 1))
 		}
@@ -117,7 +117,7 @@ func TestASyncFollowsAWaveOfJoins(t *testing.T) {
 			}
 		}
 	}
-	if len(after) != 1 || after[0] > SettleTime {
-		t.Errorf("syncs %v after the last join, want one within %v", after, SettleTime)
+	if len(after) != 2 || after[0] > SettleTime || after[1] > SettleTime+2*DigestPatience {
+		t.Errorf("syncs %v after the last join, want one within %v and one repetition soon after it", after, SettleTime)
 	}
 }

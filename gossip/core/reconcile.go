@@ -15,7 +15,8 @@ import (
 //
 // While members keep joining, digests never agree and a sync is soon out of date. So a node whose member list keeps
 // changing postpones syncs, for up to maxSyncDeferral. In return it may sync once without the usual waits, as soon as
-// its list has been stable for SettleTime and still differs.
+// its list has been stable for SettleTime and still differs. Its peer may have missed the same member, so the first such
+// sync can be repeated after DigestPatience.
 const (
 	// DigestPatience is how long the hash of this node's member list must differ from those that its peers send before
 	// the node exchanges the whole list with a peer (a sync).
@@ -74,7 +75,11 @@ func (m *Machine) compareDigest(from *peer, theirs uint64) {
 	}
 	settled := r.membersChanged && r.syncPeer == "" && m.now-r.lastChangeAt >= SettleTime
 	if r.mismatches >= minDigestMismatches && (settled || m.now-r.firstMismatchAt >= DigestPatience && r.maySync(m.now)) {
+		first := r.doublings == 0
 		m.syncWith(from.id)
+		if settled && first {
+			r.nextSyncDelay = m.jitter(DigestPatience, 25)
+		}
 	}
 }
 
