@@ -23,6 +23,7 @@ const (
 	maxFormerMembers = 4096 // departed members to remember; the earliest to depart are dropped first
 	maxLostNodes     = 1024 // records of members that failed in the last day; the latest are retained
 	formerMemberTTL  = history.Days * 24 * time.Hour
+	maxSmallCluster  = 16 // members up to which every arrival is saved at once
 )
 
 // A roster lists the other members that a node has seen. It is safe for concurrent use.
@@ -51,7 +52,8 @@ func (r *roster) restore(s storedRoster, now time.Time) {
 	}
 }
 
-// follow records changes of the cluster's members until ctx is done, and calls changed after each change.
+// follow records changes of the cluster's members until ctx is done, and calls changed after each change that should
+// be saved soon. In a large cluster only departures are that urgent, because a rack that boots changes all the time.
 func (r *roster) follow(ctx context.Context, c Cluster, changed func()) error {
 	changes := c.Watch(ctx)
 	for _, m := range c.Members() {
@@ -65,8 +67,9 @@ func (r *roster) follow(ctx context.Context, c Cluster, changed func()) error {
 		if !ok { // the member was expelled, or gossip has dropped it
 			m = gossip.Member{ID: change.ID}
 		}
-		r.observe(&m, time.Now())
-		changed()
+		if r.observe(&m, time.Now()); !m.State.Present() || c.Stats().Present <= maxSmallCluster {
+			changed()
+		}
 	}
 	return nil
 }
