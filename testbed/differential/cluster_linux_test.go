@@ -19,7 +19,8 @@ import (
 	"github.com/filchsched/filch/testbed/spaces"
 )
 
-// A cluster is three nodes: the home, a node of root and a node of an ordinary user. Only the home has the work directory.
+// A cluster is four nodes: the home, a node of root, a node of an ordinary user and a node with a small disk. Only the home
+// has the work directory.
 type cluster struct {
 	filch, actor string
 	work         string
@@ -68,6 +69,9 @@ func startCluster(t *testing.T, filch, actor string) *cluster {
 	start("home")
 	start("root")
 	start("user", "setpriv", "--reuid=65534", "--regid=65534", "--clear-groups", "env", "HOME=/run/filch/user")
+	spaces.Run(t, "mkdir /run/small")
+	spaces.Run(t, fmt.Sprintf("mount -t tmpfs -o size=%d none /run/small", smallDisk))
+	start("small", "env", "TMPDIR=/run/small")
 	nodes.Assemble(t, all, nil)
 	c.home = all[0]
 	c.listen(t)
@@ -116,7 +120,11 @@ type job struct {
 
 // startJob starts a job that prefers one peer. Without a preference, filch would keep such short commands at home.
 func (c *cluster) startJob(project, peer string, directoryMode bool) (*job, error) {
-	j := &job{cmd: c.home.In(c.filch, "run", "--carry", "-j", strconv.Itoa(workers), "--prefer", "peer="+peer, "-o", "json", c.actor, c.address)}
+	args := []string{c.filch, "run", "--carry", "-j", strconv.Itoa(workers), "--prefer", "peer=" + peer, "-o", "json"}
+	if peer != "small" {
+		args = append(args, "--avoid", "peer=small")
+	}
+	j := &job{cmd: c.home.In(append(args, c.actor, c.address)...)}
 	j.cmd.Dir, j.cmd.Stderr = project, &j.notices
 	j.cmd.Env = append(os.Environ(), "FILCH_SOCKET="+c.home.Socket())
 	if directoryMode {

@@ -28,7 +28,7 @@ const (
 // failFastVariable passes the flag -failfast on to the process inside the namespaces.
 const failFastVariable = "FILCH_DIFFERENTIAL_FAILFAST"
 
-// Seeds run in batches, which share a project directory and two jobs. Batches are small because filch keeps a job at
+// Seeds run in batches, which share a project directory and three jobs. Batches are small because filch keeps a job at
 // home for a while after each conflict.
 const (
 	batchSize     = 10
@@ -94,7 +94,7 @@ func seedSource(t *testing.T) func(count int) []uint64 {
 	}
 }
 
-// inDirectoryMode reports whether a seed is among the quarter that runs in directory mode. Ten seeds in a row have all themes.
+// inDirectoryMode reports whether a seed is among the quarter that runs in directory mode.
 func inDirectoryMode(seed uint64) bool { return (seed-1)/10%4 == 1 }
 
 // playSeeds divides seeds into batches of one mode, and plays them.
@@ -133,7 +133,7 @@ func (c *cluster) playBatch(t *testing.T, seeds []uint64, total *tally) (err err
 			err = errors.Join(err, j.end())
 		}
 	}()
-	for _, peer := range []string{"root", "user"} {
+	for _, peer := range []string{"root", "user", smallDiskJob: "small"} {
 		j, err := c.startJob(project, peer, directoryMode)
 		if err != nil {
 			return err
@@ -173,6 +173,7 @@ type tally struct {
 	remote                   int            // commands that ended on another node
 	commits                  map[string]int // by node, those of them that changed a file
 	reruns                   int            // commands that ran at home after a remote attempt
+	fullDisks                int            // attempts in which a write has found the disk full
 }
 
 // add judges a history and counts it. err is the error of its play.
@@ -199,6 +200,11 @@ func (y *tally) add(t *testing.T, h *History, err error) {
 	}
 	for _, run := range h.Runs[editor+1:] {
 		y.commands++
+		for _, attempt := range run.Attempts {
+			if slices.ContainsFunc(attempt.Events, func(e Event) bool { return e.Result.Err == "ENOSPC" }) {
+				y.fullDisks++
+			}
+		}
 		switch final := run.final(); {
 		case final.Remote:
 			y.remote++
@@ -213,6 +219,7 @@ func (y *tally) add(t *testing.T, h *History, err error) {
 
 func (y *tally) String() string {
 	return fmt.Sprintf("%d seeds: %d failed, %d passed only with reordering. Of %d commands in the passed seeds, %d ended remotely "+
-		"(%d committed changes from root's node and %d from the user's), %d were rerun at home, and %d started at home.",
-		y.seeds, y.failed, y.reordered, y.commands, y.remote, y.commits["root"], y.commits["user"], y.reruns, y.commands-y.remote-y.reruns)
+		"(%d committed changes from root's node and %d from the user's), %d were rerun at home, and %d started at home. "+
+		"%d attempts ran out of disk space.",
+		y.seeds, y.failed, y.reordered, y.commands, y.remote, y.commits["root"], y.commits["user"], y.reruns, y.commands-y.remote-y.reruns, y.fullDisks)
 }

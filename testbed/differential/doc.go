@@ -5,7 +5,8 @@
 //
 // A seed determines a [Scenario]: a few files, the programs of several commands and of an editor that runs at home,
 // and a schedule. A program is a list of system calls that write, append, rename, link, remove, lock and map files, and
-// change their modes and times. Every write has its own contents, except that increments of one value are equal.
+// change their modes and times. Every write has its own contents, except that increments of one value are equal. One
+// node has a small disk, which some programs fill while they write. The model has no such limit, like the disk at home.
 //
 // Each command is a process of package actor, which "filch run --carry" starts on any node. It connects to a [Play] in
 // the test and performs the operations that it is sent. The Play therefore sees every attempt, including those that
@@ -31,6 +32,6 @@
 //
 // # Limits
 //
-// The programs use no directories, symbolic links, ACLs or extended attributes. No node fails and no disk fills up;
-// package carried tests those cases.
+// The programs use no directories, symbolic links, ACLs or extended attributes. No node is killed or cut off; package
+// carried tests those cases.
 package differential

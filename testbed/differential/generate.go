@@ -12,12 +12,15 @@ type Scenario struct {
 	Seed     uint64
 	Files    map[string]File // the files at the start
 	Programs [][]Op          // the editor's program, followed by those of the commands
-	Jobs     []int           // for each command, which of two runs of filch it belongs to
+	Jobs     []int           // for each command, which run of filch it belongs to: 0, 1 or smallDiskJob
 	Schedule []Step
 }
 
 // editor is the index of the program that always runs at home, outside of filch.
 const editor = 0
+
+// smallDiskJob is the run of filch that prefers the node with a small disk. It has the commands that fill their disk.
+const smallDiskJob = 2
 
 // A Step is one entry of a schedule.
 type Step struct {
@@ -84,6 +87,7 @@ var themes = []theme{
 	{"lockfile", []idiom{(*generator).incrementGuarded}},
 	{"database", []idiom{(*generator).database}},
 	{"build", []idiom{(*generator).build}},
+	{"disk", []idiom{(*generator).read, (*generator).rewriteCrowded}},
 }
 
 // mainTheme returns the theme that the scenario of a seed always has.
@@ -113,6 +117,9 @@ func Generate(seed uint64) Scenario {
 		}
 		for range count {
 			s.Programs[g.program] = append(s.Programs[g.program], pick(g, idioms...)(g)...)
+		}
+		if slices.ContainsFunc(s.Programs[g.program], func(op Op) bool { return op.Flags&Crowded != 0 }) {
+			s.Jobs[g.program] = smallDiskJob
 		}
 	}
 	s.Schedule = g.schedule(s.Programs)
@@ -168,6 +175,11 @@ func (g *generator) write() Op { return Op{Kind: Write, Data: g.line()} }
 func (g *generator) read() []Op { return opened(g.name(), 0, Op{Kind: Read}) }
 
 func (g *generator) rewrite() []Op { return opened(g.name(), WriteOnly|Create|Truncate, g.write()) }
+
+// rewriteCrowded imitates a script that ignores a failed write, and deletes its scratch file before it ends.
+func (g *generator) rewriteCrowded() []Op {
+	return opened(g.name(), WriteOnly|Create|Truncate, Op{Kind: Write, Flags: Crowded, Data: g.line()})
+}
 
 func (g *generator) patch() []Op { return opened(g.name(), ReadWrite, g.write()) }
 

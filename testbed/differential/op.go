@@ -29,7 +29,7 @@ const (
 	Exit      Kind = "exit" // ends an actor; it is not part of any program
 )
 
-// Flags modify Open, Lock and TryLock.
+// Flags modify Open, Write, Lock and TryLock.
 type Flags uint8
 
 // The zero Flags open a file for reading, and take an exclusive lock with flock(2).
@@ -39,11 +39,12 @@ const (
 	Create
 	Truncate
 	Append
-	Shared // takes a shared lock
-	Fcntl  // locks with fcntl(2); all locks of a scenario agree in this flag
+	Shared  // takes a shared lock
+	Fcntl   // locks with fcntl(2); all locks of a scenario agree in this flag
+	Crowded // fills the disk for the time of a Write, if it is a small one
 )
 
-var flagNames = []string{"write-only", "read-write", "create", "truncate", "append", "shared", "fcntl"}
+var flagNames = []string{"write-only", "read-write", "create", "truncate", "append", "shared", "fcntl", "crowded"}
 
 // slots is the number of files that a program can have open: a data file and a lock file.
 const slots = 2

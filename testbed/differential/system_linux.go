@@ -47,6 +47,9 @@ func (p *Process) call(op Op, seen *File) (err error) {
 	case Read:
 		seen.Data, err = readAll(file)
 	case Write, Increment:
+		if op.Flags&Crowded != 0 {
+			defer fillSmallDisk(p.Dir)()
+		}
 		_, err = unix.Pwrite(int(file.Fd()), []byte(op.Data), 0) // Linux ignores the offset under O_APPEND
 	case Lock, TryLock:
 		err = lock(file, op.Flags)
@@ -76,6 +79,38 @@ func (p *Process) call(op Op, seen *File) (err error) {
 		err = fmt.Errorf("unknown operation %q", op.Kind)
 	}
 	return err
+}
+
+const (
+	// smallDisk is the size in bytes of the disk of the one node on which commands run out of space.
+	smallDisk = 96 << 20
+	// fullDiskTime is how long a disk stays full. filch samples the free space, and may miss a few milliseconds.
+	fullDiskTime = 200 * time.Millisecond
+)
+
+// fillSmallDisk fills the disk of dir with a scratch file, unless the disk is larger than smallDisk. The returned function
+// frees the space again.
+func fillSmallDisk(dir string) (free func()) {
+	var disk unix.Statfs_t
+	if unix.Statfs(dir, &disk) != nil || disk.Blocks*uint64(disk.Bsize) > smallDisk {
+		return func() {}
+	}
+	scratch, err := os.CreateTemp(dir, "scratch")
+	if err != nil {
+		return func() {}
+	}
+	_ = os.Remove(scratch.Name()) // a file that remains fails the scenario
+	for size, step := int64(0), int64(8<<20); step >= maxSize && size <= smallDisk; {
+		if unix.Fallocate(int(scratch.Fd()), 0, size, step) == nil {
+			size += step
+		} else {
+			step /= 2
+		}
+	}
+	return func() {
+		time.Sleep(fullDiskTime)
+		scratch.Close()
+	}
 }
 
 func openFlags(flags Flags) (system int) {

@@ -12,6 +12,30 @@ const noLocalOrder = "no local order explains the history"
 // differentialFaults let a carried command damage the files at home.
 var differentialFaults = []fault{
 	{
+		name: "a query removes the log of a database that is open at home",
+		file: "node/carry/inuse.go",
+		old:  `if !ok || l.Path == skippedLockPlaceholder {`,
+		new:  `if !ok || l.Path == skippedLockPlaceholder || l.Exclusive {`,
+		test: differentialTest("database"),
+		says: noLocalOrder,
+	},
+	{
+		name: "results are accepted from a disk that was full for a while",
+		file: "node/carry/diskwatch.go",
+		old:  `return last.free, filled`,
+		new:  `return last.free, last.free <= fullDiskBytes`,
+		test: differentialTest("disk"),
+		says: "crowded -> ENOSPC)",
+	},
+	{
+		name: "the overlay copies up a file without its contents",
+		file: "exec/view/holder/mounts_linux.go",
+		old:  `",redirect_dir=on"`,
+		new:  `",redirect_dir=on,metacopy=on"`, // as if the kernel's default were not overridden
+		test: differentialTest("attributes"),
+		says: `"\x00\x00\x00\x00\x00\x00"`,
+	},
+	{
 		name: "an update under a lock is lost",
 		file: "node/machine/inuse_linux.go",
 		old:  `func TryLock(f *os.File, record, exclusive bool) bool {`,
