@@ -289,7 +289,9 @@ func (l *changeCollector) scanEntry(ctx context.Context, path, at, shows string,
 		}
 		if l.commandFailed && l.xattrPrefix == rootXattrPrefix && shows == path && len(path) > files.MaxRedirect {
 			// Once a directory has been copied up, a failed attempt to move it cannot be observed.
-			l.reasonsToRunAtHome = append(l.reasonsToRunAtHome, Need{path, errDeepRename})
+			if _, isMovable := l.overlayXattr(at, "redirect"); !isMovable {
+				l.reasonsToRunAtHome = append(l.reasonsToRunAtHome, Need{path, errDeepRename})
+			}
 		}
 		return true, l.scanDir(ctx, path, at, shows, before)
 	case unix.S_IFLNK:

@@ -3,19 +3,25 @@ package view
 import (
 	"context"
 	"io/fs"
+	"os"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
 	"sync"
 )
 
-// This file records the names that a command creates, to learn two things that the upper layer does not show: which
-// names the command has removed again, and which permissions it requested before the umask was applied. Package files
-// cannot report every creation (see files/writes_linux.go), so both are incomplete.
+// This file records the names that a command creates, to learn three things that the upper layer does not show: which
+// names the command has removed again, which permissions it requested before the umask was applied, and whether it
+// relied on being the first to create a directory. Package files cannot report every creation (see
+// files/writes_linux.go), so all three are incomplete.
 
 const (
 	// maxCreations is how many creations are recorded for one command. It limits the memory to about 10 MB.
 	maxCreations = 1 << 16
-	// maxCreatedAndRemoved limits the created and removed names in Result.Absent, because the home node checks each of them. The
+	// maxAbsentPaths limits the names in Result.Absent, because the home node checks each of them. The
 	// earliest ones are kept, since a program takes its locks before it does its work.
-	maxCreatedAndRemoved = 1 << 10
+	maxAbsentPaths = 1 << 10
 )
 
 // A creationTracker records the names that a command has tried to create.
@@ -23,6 +29,11 @@ type creationTracker struct {
 	mu             sync.Mutex
 	paths          []string               // the created names, in the order of their first creation
 	requestedModes map[string]fs.FileMode // the type and permissions of the latest creation, by path
+
+	claimedDirs map[string]bool // the directories that the mkdir program has created without -p
+	sharedDirs  map[string]bool // the operands of mkdir -p, each as the end of a path that begins with a slash
+	lastMkdir   uint32          // the latest thread that ran the mkdir program
+	lastShares  bool            // that thread has the option -p
 }
 
 func (t *creationTracker) record(path string, requested fs.FileMode) {
@@ -40,15 +51,70 @@ func (t *creationTracker) record(path string, requested fs.FileMode) {
 	t.requestedModes[path] = requested
 }
 
-// createdAndRemovedPaths returns the paths that were created and removed again (Result.Absent) by a command that has ended with
-// the changes and locks in res.
-func (t *creationTracker) createdAndRemovedPaths(ctx context.Context, m filesAtStart, res *Result) (absent []string) {
+// recordMkdir records whether a thread that creates the directory dir would have accepted an existing one. "mkdir lock"
+// and "mkdir -p out" make the same system call, so only the command line can tell, and nothing is recorded for other
+// programs. A script that tests for a directory before it creates it accepts an existing one, too.
+func (t *creationTracker) recordMkdir(thread uint32, dir, mountPoint string, untested bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.claimedDirs == nil {
+		t.claimedDirs, t.sharedDirs = make(map[string]bool), make(map[string]bool)
+	}
+	if len(t.claimedDirs)+len(t.sharedDirs) >= maxCreations {
+		return
+	}
+	if thread != t.lastMkdir {
+		args := mkdirArguments(thread)
+		if args == nil {
+			return
+		}
+		t.lastMkdir, t.lastShares = thread, slices.ContainsFunc(args, isParentsOption)
+		for i := 0; i < len(args) && t.lastShares; i++ {
+			t.sharedDirs[path.Join("/", strings.TrimPrefix(args[i], mountPoint))] = true
+		}
+	}
+	if !t.lastShares && untested {
+		t.claimedDirs[dir] = true
+	}
+}
+
+// mkdirArguments returns the arguments of a thread if it runs the mkdir program, and otherwise nil.
+func mkdirArguments(thread uint32) []string {
+	process := "/proc/" + strconv.Itoa(int(thread))
+	if name, _ := os.ReadFile(process + "/comm"); string(name) != "mkdir\n" {
+		return nil
+	}
+	line, _ := os.ReadFile(process + "/cmdline")
+	return strings.Split(strings.TrimSuffix(string(line), "\x00"), "\x00")[1:]
+}
+
+// isParentsOption reports whether an argument of mkdir is -p, alone, among other letters or as --parents.
+func isParentsOption(arg string) bool {
+	if strings.HasPrefix(arg, "--") {
+		return strings.HasPrefix(arg, "--p")
+	}
+	return strings.HasPrefix(arg, "-") && strings.Contains(arg, "p")
+}
+
+// isSharedDir reports whether a directory was an operand of mkdir -p. The caller holds mu.
+func (t *creationTracker) isSharedDir(dir string) bool {
+	for i := range len(dir) {
+		if dir[i] == '/' && t.sharedDirs[dir[i:]] {
+			return true
+		}
+	}
+	return false
+}
+
+// absentPaths returns Result.Absent for a command that has ended with the changes and locks in res.
+func (t *creationTracker) absentPaths(ctx context.Context, m filesAtStart, res *Result) (absent []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	// Paths that a change or an element of absent already accounts for.
 	isCovered := make(map[string]bool, len(res.Changes))
 	for i := range res.Changes {
-		isCovered[res.Changes[i].Path] = true
+		c := &res.Changes[i]
+		isCovered[c.Path] = !c.Mode.IsDir() || !t.claimedDirs[c.Path]
 	}
 	// SQLite looks for its journals before it creates them, which hides their creation.
 	var journals []string
@@ -67,7 +133,7 @@ func (t *creationTracker) createdAndRemovedPaths(ctx context.Context, m filesAtS
 			isCovered[path], absent = true, append(absent, path)
 		}
 	}
-	for i := 0; i < len(t.paths) && len(absent) < maxCreatedAndRemoved; i++ {
+	for i := 0; i < len(t.paths) && len(absent) < maxAbsentPaths; i++ {
 		add(t.paths[i])
 	}
 	for _, path := range journals {
@@ -76,25 +142,15 @@ func (t *creationTracker) createdAndRemovedPaths(ctx context.Context, m filesAtS
 	return absent
 }
 
-// annotateModes sets Requested and MayChooseMode in the changes that create a file or directory.
-func (t *creationTracker) annotateModes(changes []Change) {
+// annotate sets Requested and MayExist in the changes that create a file or directory.
+func (t *creationTracker) annotate(changes []Change) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	choosesModes := false
-	var unobserved []*Change
 	for i := range changes {
 		c := &changes[i]
-		switch requested := t.requestedModes[c.Path]; {
-		case !c.Fresh || c.Op == Attributes:
-		case requested.Perm() == 0 || requested.Type() != c.Mode.Type():
-			unobserved = append(unobserved, c)
-		default:
+		if requested := t.requestedModes[c.Path]; c.Fresh && c.Op != Attributes && requested.Type() == c.Mode.Type() {
 			c.Requested = requested.Perm()
-			// Temporary files are private, and say nothing about the command's other files.
-			choosesModes = choosesModes || c.Requested != 0o666 && c.Requested != 0o777 && c.Requested&0o077 != 0
 		}
-	}
-	for _, c := range unobserved {
-		c.MayChooseMode = choosesModes
+		c.MayExist = c.Mode.IsDir() && t.isSharedDir(c.Path)
 	}
 }

@@ -114,9 +114,20 @@ func (w writeWatcher) Appends(thread uint32, path string, writeOnly bool) {
 	}
 }
 
-func (w writeWatcher) Creates(thread uint32, path string, requested fs.FileMode) {
+func (w writeWatcher) Creates(thread uint32, path string, requested fs.FileMode, untested bool) {
 	if one := w.uniqueCommandOf(thread); one != nil {
 		one.creations.record(path, requested)
+		if requested.IsDir() {
+			one.creations.recordMkdir(thread, path, w.mountPoint, untested)
+		}
+	}
+}
+
+func (w writeWatcher) Removes(thread uint32, path string) {
+	if one := w.uniqueCommandOf(thread); one != nil {
+		if _, err := os.Lstat(filepath.Join(one.appends.upperDir, path)); !errors.Is(err, fs.ErrNotExist) {
+			one.creations.record(path, 0)
+		}
 	}
 }
 

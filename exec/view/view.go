@@ -52,8 +52,9 @@ type Change struct {
 	// Requested holds the permissions with which the command created the entry, before the umask was applied. It is 0
 	// if they are unknown.
 	Requested fs.FileMode
-	// MayChooseMode is set if Requested is unknown, and the command has requested unusual permissions for other entries.
-	MayChooseMode bool
+	// MayExist is set for a directory that the command created with mkdir -p, so that it would have accepted an
+	// existing one.
+	MayExist bool
 }
 
 // An Op is a kind of change.
@@ -135,9 +136,12 @@ type Result struct {
 	// Abandoned lists the paths that a command had created or written when it was aborted. It may be incomplete, and
 	// only Entry and Op are meaningful.
 	Abandoned []Change
-	// Absent lists paths that did not exist and that the command has created and removed again, as it would a lock
-	// file. It may be incomplete.
+	// Absent lists paths that did not exist and that the command may have used as locks: it has created and removed
+	// them again, or has created them with mkdir and without -p. The list may be incomplete.
 	Absent []string
+	// MayRestart is set together with Needs if the View has removed the obstacle, so that the command can run in it
+	// again.
+	MayRestart bool
 
 	removeFiles     func()
 	copiedHardLinks []string // the home node's hard-linked files that the overlay has copied for writing

@@ -43,6 +43,8 @@ type View struct {
 	mappedIDs   *mappedIDs // the IDs that the user namespace maps; nil if there is no such namespace
 	fileCreator *proc.User // the user that owns new files; nil if commands cannot change owners
 
+	deepMoves deepMoves
+
 	driverMu sync.Mutex
 	cleanups sync.WaitGroup // goroutines that delete the scratch directories of finished commands
 
@@ -180,6 +182,9 @@ func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Res
 		// The root of the upper layer is the directory that the command sees at the mount point.
 		err = os.Chown(filepath.Join(scratch, "upper"), int(v.user.UID), int(v.user.GID))
 	}
+	if err == nil {
+		err = v.deepMoves.prepare(ctx, m, filepath.Join(scratch, "upper"))
+	}
 	if err != nil {
 		res.fail(err)
 		return res
@@ -213,10 +218,11 @@ func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Res
 		} else if res.Needs = l.reasonsToRunAtHome; len(l.reasonsToRunAtHome) > 0 {
 			res.Changes = nil
 		} else {
-			res.Times, res.Absent = l.mtimeChanges, created.createdAndRemovedPaths(ctx, m, &res)
-			created.annotateModes(res.Changes)
+			res.Times, res.Absent = l.mtimeChanges, created.absentPaths(ctx, m, &res)
+			created.annotate(res.Changes)
 		}
 	}
+	res.MayRestart = v.xattrPrefix == rootXattrPrefix && v.mountPoint == "" && v.deepMoves.learn(res.Needs)
 	return res
 }
 

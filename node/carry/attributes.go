@@ -74,7 +74,7 @@ func (f *Folder) planPermissions(d *delivery, s *stagedFile, dir string) {
 	inherited := d.tx.Inherited(dir)
 	if !s.writtenInPlace() {
 		sure := false
-		if s.perm, sure = inherited.NewPerm(s.Mode, s.Requested, s.Retouched || s.MayChooseMode); !sure && !d.mayGuessAttributes {
+		if s.perm, sure = inherited.NewPerm(s.Mode, s.Requested, s.Retouched); !sure && !d.mayGuessAttributes {
 			doubt(errPermissionsFromACL)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"unicode"
 
 	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/node/machine"
 )
 
 // A Choice selects by patterns which files are sent to the peers that run commands, and which results are fetched back.
@@ -47,7 +48,7 @@ func secretComponentIndex(parts []string) int {
 	for i, p := range parts {
 		p = canonicalName(p)
 		switch {
-		case p == ".ssh", p == ".gnupg", strings.HasPrefix(p, ".env"), isFilchFile(p):
+		case p == ".ssh", p == ".gnupg", strings.HasPrefix(p, ".env"), machine.IsInternalName(p):
 			return i
 		case git >= 0 && (within || i == git+1) && (p == "hooks" || p == "config" || p == "config.worktree"):
 			return i
@@ -72,9 +73,6 @@ func canonicalName(name string) string {
 	}, name)
 	return strings.TrimRight(name, " .")
 }
-
-// isFilchFile reports whether a file name is one that filch uses for its own files, which are never transferred.
-func isFilchFile(name string) bool { return name == ".filch" || strings.HasPrefix(name, ".filch-") }
 
 // reachesOutside reports whether a choice may name anything that is not below the working directory dir.
 func (c *Choice) reachesOutside(dir string) (bool, error) {
@@ -145,7 +143,7 @@ func (f *Folder) mapToHome(c *fileChange) bool {
 // isOmittedByDefault reports whether a result file is left out only because it is Secret or outside the working
 // directory, rather than because of the user's patterns.
 func (f *Folder) isOmittedByDefault(at string) bool {
-	return f.fetch != nil && !f.fetch.onlyNamed && !isFilchFile(path.Base(at)) && (f.fetch.isSecret(at) || f.fetch.isOutsideWorkDir(at))
+	return f.fetch != nil && !f.fetch.onlyNamed && !machine.IsInternalName(path.Base(at)) && (f.fetch.isSecret(at) || f.fetch.isOutsideWorkDir(at))
 }
 
 // mayReplace reports whether a change may replace the file that is now at its path. That file must be the version that

@@ -58,6 +58,9 @@ func (f *Folder) checkConflicts(d *delivery) error {
 	if d.conflict == nil {
 		f.checkMoves(d)
 	}
+	if d.conflict == nil && !d.mayGuessAttributes && !d.intoSnapshot {
+		f.checkInheritedACLs(d)
+	}
 	// Validate has checked that these paths do not exist, but it cannot reserve them, and receiving the result files
 	// may have taken long.
 	for _, name := range d.mustBeAbsent {
@@ -130,7 +133,7 @@ func (f *Folder) checkAllEntriesDeleted(d *delivery, dir string) error {
 	entries, _ := f.readDir(dir)
 	for _, e := range entries {
 		name := path.Join(dir, e.Name())
-		if !d.isDeleted[name] && !isFilchFile(e.Name()) && !f.isInToolCache(name) && f.send.includes(name) && f.fetch.includes(name) {
+		if !d.isDeleted[name] && !machine.IsInternalName(e.Name()) && !f.isInToolCache(name) && f.send.includes(name) && f.fetch.includes(name) {
 			return withPath(name, replace.ErrChanged)
 		}
 	}
@@ -192,6 +195,42 @@ func (f *Folder) checkMoves(d *delivery) {
 				d.noteConflict(c.Path, errAttributesMayDiffer)
 				return
 			}
+		}
+	}
+}
+
+// checkInheritedACLs records a conflict if the command may have created an entry under one default ACL, and then moved
+// or linked it to a directory with another default ACL or with none. Locally, the entry would keep its first ACL.
+func (f *Folder) checkInheritedACLs(d *delivery) {
+	dirs := make(map[string]bool) // the directories in which the command has created names
+	mayBeMoved := ""
+	add := func(c *fileChange) {
+		if !f.isInToolCache(c.Path) {
+			if dirs[d.stagingDir(c.Path)] = true; c.Requested == 0 || c.Retouched {
+				mayBeMoved = c.Path
+			}
+		}
+	}
+	for i := range d.files {
+		if s := &d.files[i]; s.Mode.IsRegular() && s.From == "" && !s.writtenInPlace() && !s.onlyForLinks {
+			add(&s.fileChange)
+		}
+	}
+	for i := range d.dirs {
+		if c := &d.dirs[i]; d.newDirs[c.Path] {
+			add(c)
+		}
+	}
+	if mayBeMoved == "" {
+		return
+	}
+	for _, name := range d.mustBeAbsent {
+		dirs[d.stagingDir(name)] = true
+	}
+	acl := d.tx.Inherited(d.stagingDir(mayBeMoved)).DefaultACL()
+	for dir := range dirs {
+		if d.tx.Inherited(dir).DefaultACL() != acl {
+			d.noteConflict(mayBeMoved, errPermissionsFromACL)
 		}
 	}
 }

@@ -150,11 +150,12 @@ func TestAFileIsMoreThanItsBytes(t *testing.T) {
 			t.Skip("the file system has no ACLs: ", err)
 		}
 	}
-	const faithful = "echo 2 >a; echo 3 >team/new; mkdir -p team/d/e; echo 4 >team/d/e/f; (umask 77; echo 5 >own); " +
+	const inherits = "umask 007; echo 3 >team/new; mkdir -p team/d/e; echo 4 >team/d/e/f" // another umask would send it home
+	const faithful = "echo 2 >a; (umask 77; echo 5 >own); " +
 		"touch stamp; mkdir made; echo >made/x; echo >built/y; ln -s a new; touch -h -d @1500000000 link new; touch done"
 	local := t.TempDir()
 	prepare(local)
-	if res := r.Run(t.Context(), proc.Command{Argv: []string{"sh", "-c", faithful}, Dir: local}); res.Err != nil {
+	if res := r.Run(t.Context(), proc.Command{Argv: []string{"sh", "-c", "(" + inherits + "); " + faithful}, Dir: local}); res.Err != nil {
 		t.Fatal(res.Err)
 	}
 	for _, wholeMachine := range []bool{false, true} {
@@ -184,7 +185,7 @@ func TestAFileIsMoreThanItsBytes(t *testing.T) {
 				t.Errorf("whole machine %v: %s does not run at home: %v", wholeMachine, script, err)
 			}
 		}
-		if err := commit(faithful); err != nil {
+		if err := errors.Join(commit(inherits), commit(faithful)); err != nil {
 			t.Fatal(err)
 		}
 		if got, want := describeTree(t, dir, false), describeTree(t, local, false); got != want {

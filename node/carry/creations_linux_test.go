@@ -1,10 +1,12 @@
 package carry
 
 import (
+	"fmt"
 	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -78,37 +80,108 @@ func TestANewJournalAtHomeConflicts(t *testing.T) {
 	})
 }
 
-// TestADefaultACLLimitsTheRequestedMode compares new files with local ones. A script that is not exact may run at home
-// instead.
-func TestADefaultACLLimitsTheRequestedMode(t *testing.T) {
-	defer unix.Umask(unix.Umask(0o022))
+// TestOnlyOneCommandWinsAMkdir creates a directory at home that a running command has created, too.
+func TestOnlyOneCommandWinsAMkdir(t *testing.T) {
+	const library = `perl -e 'mkdir "d"'`
 	inModes(t, nil, mounted, func(h *checking) {
 		for _, c := range []struct {
-			dir, script string
-			exact       bool
+			script         string
+			reruns, pinned bool // whether the command conflicts if it can run at home, and if it cannot
 		}{
-			{"cp", "cp ../src team/f", true},
-			{"shell", "echo >team/a; echo >team/b; mkdir team/d; echo >team/d/c", true},
-			{"several", "cp ../src team/f; cp ../src team/g", false},
-			{"chmod", "echo >team/a; chmod +x team/a", false},
+			{"mkdir d", true, true},
+			{"mkdir -m 755 d; echo >d/mine", true, true},
+			{"mkdir -p d; mkdir d/sub", true, false},
+			{library, true, false},
+			{library + "; echo >d/mine", false, false},
+			{"mkdir -p d", false, false},
+			{"mkdir --parents $PWD/d/sub", false, false},
+			{"test -d d || mkdir d; echo >d/mine", false, false},
 		} {
-			local := h.t.TempDir()
+			for pinned, want := range map[bool]bool{false: c.reruns, true: c.pinned} {
+				h.pinned = pinned
+				_, rerun := h.try(c.script+pause+"true", func() { h.must(os.MkdirAll(h.dir+"/d/sub", 0o755)) })
+				if strings.Contains(rerun, "was created by another process") != want || !want && rerun != "" {
+					h.t.Errorf("%s (pinned: %v): the reason for a rerun is %q", c.script, pinned, rerun)
+				}
+				h.must(os.RemoveAll(h.dir + "/d"))
+			}
+		}
+		h.prints("mkdir d", "")
+	})
+}
+
+// TestRemovingAMissingNameIsNoLock lets a process at home create a file that the command has tried to remove.
+func TestRemovingAMissingNameIsNoLock(t *testing.T) {
+	inModes(t, nil, mounted, func(h *checking) {
+		if _, rerun := h.try("unlink old 2>&-; rm -f stale; echo >mine"+pause+"true", func() { write(h.t, h.dir, map[string]string{"old": "", "stale": ""}) }); rerun != "" {
+			h.t.Error(rerun)
+		}
+	})
+}
+
+// TestNewFilesUnderADefaultACLAreExact compares new files with local ones. A command must get the same files or run at
+// home. If it cannot run there, its files must not get more permissions than locally.
+func TestNewFilesUnderADefaultACLAreExact(t *testing.T) {
+	defer unix.Umask(unix.Umask(0o022))
+	inModes(t, nil, allModes, func(h *checking) {
+		for i, c := range []struct {
+			umask  int
+			script string
+			pinned bool
+			exact  bool // where creations are observed, the command gets the same files without a rerun
+		}{
+			{0o022, "echo >team/x; cp src team/y", false, false},
+			{0o022, "mkdir team/d; cp src team/d/y", false, false},
+			{0o022, "cp src team/f; cp src team/g", false, false},
+			{0o022, "echo >team/a; chmod +x team/a", false, false},
+			{0o022, "echo >team/a; chmod 644 team/a; echo 2 >team/a", false, false},
+			{0o022, "umask 077; echo >team/a", false, false},
+			{0o002, "echo >tmp; mv tmp team/a", false, false},
+			{0o002, "echo >team/tmp; mv team/tmp a", false, false},
+			{0o002, "echo >team/a; echo >team/b; mkdir team/d; echo >team/d/c", false, true},
+			{0o022, "cp src team/f", false, true},
+			{0o022, "echo >team/a; echo >team/b; mkdir team/d", true, true},
+			{0o022, "echo >team/x; cp src team/y", true, true},
+		} {
+			observed := !h.Plain
+			if c.pinned && !observed {
+				continue
+			}
+			local, dir := h.t.TempDir(), strconv.Itoa(i)
 			for _, top := range []string{local, h.dir} {
-				write(h.t, top, map[string]string{"src": "1", c.dir + "/team/x": ""})
-				h.must(os.Chmod(top+"/src", 0o644))
+				write(h.t, top, map[string]string{dir + "/src": "1", dir + "/team/old": ""})
+				h.must(os.Chmod(filepath.Join(top, dir, "src"), 0o644))
 				acl := sharedACL(7)
 				acl[len(acl)-6] = 5 // others may read and search
-				if err := unix.Setxattr(filepath.Join(top, c.dir, "team"), "system.posix_acl_default", acl, 0); err != nil {
+				if err := unix.Setxattr(filepath.Join(top, dir, "team"), "system.posix_acl_default", acl, 0); err != nil {
 					h.t.Skip("the file system has no ACLs: ", err)
 				}
 			}
-			script := "cd " + c.dir + "; " + c.script
+			if !observed && strings.Contains(c.script, "mv ") {
+				continue // the manual lists this among the limits
+			}
+			script := fmt.Sprintf("umask %o; cd %s; %s", c.umask, dir, c.script)
 			h.must(h.r.Run(h.t.Context(), proc.Command{Argv: []string{"sh", "-c", script}, Dir: local}).Err)
+			h.pinned = c.pinned
 			_, rerun := h.try(script, nil)
-			got, want := describeTree(h.t, filepath.Join(h.dir, c.dir), false), describeTree(h.t, filepath.Join(local, c.dir), false)
-			if got != want && (c.exact || rerun == "") {
-				h.t.Errorf("%s leaves\n%swant\n%sreason for a rerun: %q", c.script, got, want, rerun)
+			got, want := describeTree(h.t, filepath.Join(h.dir, dir), false), describeTree(h.t, filepath.Join(local, dir), false)
+			if got != want && (c.exact && observed || rerun == "") {
+				h.t.Errorf("%s leaves\n%swant\n%sreason for a rerun: %q", script, got, want, rerun)
 			}
 		}
+	})
+}
+
+// TestManySmallResultsComeHome takes the paths for more than manyResults files, and reads one of the files again.
+func TestManySmallResultsComeHome(t *testing.T) {
+	inModes(t, nil, mounted, func(h *checking) {
+		const count = manyResults + 20
+		h.prints(fmt.Sprintf("for i in $(seq %d); do echo $i >$i; done", count), "")
+		for i := 1; i <= count; i++ {
+			if text := textOf(h.dir, strconv.Itoa(i)); text != fmt.Sprintln(i) {
+				h.t.Fatalf("the file %d has %q", i, text)
+			}
+		}
+		h.prints("cat 99", "99\n")
 	})
 }

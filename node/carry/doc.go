@@ -37,7 +37,7 @@
 //
 // # Caching and transfer
 //
-// A peer caches contents in its store, including the files that its own commands have written (filecache.go), so each
+// A peer caches contents in its store, including most files that its own commands have written (filecache.go), so each
 // node fetches a file only once. It recognizes a file by its path and its version, which is derived from the inode and
 // ctime. With a home of an earlier release, it uses the path, size and time.
 //

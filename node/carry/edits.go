@@ -127,7 +127,7 @@ func registerCachedFiles(shown servedMachine, l *machineQuery) {
 func (f *Folder) answerLockOrEditQuery(l *machineQuery) (s queryReply, ok bool) {
 	switch l.Kind {
 	case queryInUse:
-		f.notifyInUse(l.Path, reasonBeingWritten)
+		f.notifyInUse(l)
 	case queryLocks:
 		s.Paths = f.locksHeldAtHome(l.Locks)
 	case queryEdits:

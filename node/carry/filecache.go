@@ -145,8 +145,9 @@ func (s *fileCache) copyPiece(w io.Writer, h store.Hash, size int64) (bool, erro
 	return err == nil, err
 }
 
-// copyFile copies size bytes of a result file, starting at offset from, to w, and caches them. It preserves holes.
-func (s *fileCache) copyFile(w io.Writer, path string, from, size int64) (is store.File, err error) {
+// copyFile copies size bytes of a result file, starting at offset from, to w, and caches them if cache is set. It
+// preserves holes.
+func (s *fileCache) copyFile(w io.Writer, path string, from, size int64, cache bool) (is store.File, err error) {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrPermission) { // the command has made the file unreadable even for its owner
 		if info, bad := os.Lstat(path); bad == nil && os.Chmod(path, info.Mode()|0o400) == nil {
@@ -158,8 +159,10 @@ func (s *fileCache) copyFile(w io.Writer, path string, from, size int64) (is sto
 	}
 	defer f.Close()
 	err = copyPieces(w, f, from, size, func(piece []byte) {
-		is.Size += int64(len(piece))
-		is.Pieces = append(is.Pieces, s.storePiece(piece))
+		if cache {
+			is.Size += int64(len(piece))
+			is.Pieces = append(is.Pieces, s.storePiece(piece))
+		}
 	})
 	return is, err
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/filchsched/filch/exec/input"
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/node/machine"
 	"github.com/filchsched/filch/node/store"
 )
 
@@ -294,7 +295,7 @@ func (l *listBuilder) add(at string, info fs.FileInfo) {
 const modeOmitted = fs.ModeIrregular
 
 func (l *listBuilder) addOmitted(at string) {
-	if l.send.isSecret(at) && !isFilchFile(path.Base(at)) {
+	if l.send.isSecret(at) && !machine.IsInternalName(path.Base(at)) {
 		l.entries = append(l.entries, view.Entry{Path: at, Mode: modeOmitted})
 	}
 }

@@ -93,27 +93,42 @@ func (s *homeClient) fetchFileInUse(ctx context.Context, e view.Entry, w io.Writ
 // The function may be called concurrently. WhenInUse must be called before the Folder is used.
 func (f *Folder) WhenInUse(call func(*ConflictError)) { f.onInUse = call }
 
-// notifyInUse calls the function of WhenInUse, if there is one. The path at is absolute in machine mode.
-func (f *Folder) notifyInUse(at, reason string) {
-	if box, wholeMachine := strings.CutPrefix(at, "/"); f.onInUse != nil {
+// notifyInUse answers a queryInUse by calling the function of WhenInUse, if there is one.
+func (f *Folder) notifyInUse(l *machineQuery) {
+	reason := reasonBeingWritten
+	if len(l.Locks) > 0 {
+		reason = reasonLocked
+	}
+	if box, wholeMachine := strings.CutPrefix(l.Path, "/"); f.onInUse != nil {
 		f.onInUse(f.conflictAt(box, wholeMachine, reason))
 	}
 }
 
+// An inUseError means that a command needs a file that is in use at home.
+type inUseError struct{ path, reason string }
+
+func (e *inUseError) Error() string { return fmt.Sprintf("%s, which %s", e.path, e.reason) }
+
+// query returns the queryInUse that tells the home of e.
+func (e *inUseError) query() machineQuery {
+	l := machineQuery{Kind: queryInUse, Path: e.path}
+	if e.reason == reasonLocked {
+		l.Locks = []view.Lock{{Path: e.path}}
+	}
+	return l
+}
+
 // resultIfInUse returns the result that sends a command back home, if the command was stopped because a file is in use
-// there. It returns false if the command was stopped for another reason. at is the path by which the home knows the
-// file.
-func (o *machineClient) resultIfInUse(ctx context.Context, r *proc.Result, n *view.Need, at string) (proc.Result, bool) {
+// there. It returns false if the command was stopped for another reason. n.Path is the path by which the home knows
+// the file.
+func resultIfInUse(r *proc.Result, n *view.Need) (proc.Result, bool) {
 	reason := reasonLocked
 	if errors.Is(n.Why, errInUse) {
 		reason = reasonBeingWritten
-		ctx, cancel := context.WithTimeout(ctx, sendBackReportTimeout)
-		defer cancel()
-		_, _, _ = o.ask(ctx, machineQuery{Kind: queryInUse, Path: at}) // only the notice to the user depends on this query
 	} else if !errors.Is(n.Why, errLocked) {
 		return proc.Result{}, false
 	}
-	return replaceResultWithError(r, &proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%s, which %s", at, reason)}), true
+	return replaceResultWithError(r, &proc.Failure{Op: core.AtHome, Err: &inUseError{n.Path, reason}}), true
 }
 
 // MayLock implements view.Locker.
@@ -142,7 +157,6 @@ func (f *Folder) locksHeldAtHome(locks []view.Lock) (refused []string) {
 			continue
 		}
 		if file, conflict := f.tryLock(l, wholeMachine); conflict != nil {
-			f.notifyInUse(at, conflict.Reason)
 			refused = append(refused, at)
 		} else if file != nil {
 			file.Close()

@@ -223,7 +223,7 @@ func (s *Sandboxes) runInView(ctx context.Context, r *proc.Runner, c proc.Comman
 		return s.runInView(ctx, r, c, at)
 	}
 	if len(ran.Needs) > 0 {
-		return s.resultForUnavailableFile(ctx, sc, &ran, began), nil
+		return s.resultForUnavailableFile(ctx, sc, &inside, &ran, began), nil
 	}
 	if ran.State == task.Failed && ran.Exit == proc.ExitNotFound && sc.remote.isProgramLocalOnly(ctx, &c, at.Env) {
 		closeOutput(&ran.Result)

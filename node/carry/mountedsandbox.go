@@ -227,7 +227,7 @@ func (s *mountedSandbox) Run(ctx context.Context, r *proc.Runner, c proc.Command
 	s.mu.Unlock()
 	res := s.view.Run(ctx, r, s.withMountPaths(c))
 	if len(res.Needs) > 0 && !needsPlainDir(&res) {
-		s.setMissingFileResult(ctx, &res)
+		s.setMissingFileResult(&res)
 	}
 	s.remote.appendOnly.Clear() // the next command may read these files
 	return res
@@ -235,10 +235,10 @@ func (s *mountedSandbox) Run(ctx context.Context, r *proc.Runner, c proc.Command
 
 // setMissingFileResult replaces the result of a command that was aborted for lack of a file with one that restarts it or sends
 // it home. The reason names the file by its path in the carried directory.
-func (s *mountedSandbox) setMissingFileResult(ctx context.Context, res *view.Result) {
+func (s *mountedSandbox) setMissingFileResult(res *view.Result) {
 	need := res.Needs[0]
 	need.Path = cmp.Or(strings.TrimPrefix(need.Path, "/"), ".")
-	end, ok := s.remote.resultIfInUse(ctx, &res.Result, &need, need.Path)
+	end, ok := resultIfInUse(&res.Result, &need)
 	if !ok {
 		end = s.remote.resultForUnavailableFile(&res.Result, &need)
 	}
@@ -265,7 +265,7 @@ func withoutPWD(env []string, more ...string) []string {
 func (s *mountedSandbox) runInPlainDir(ctx context.Context, r *proc.Runner, c proc.Command, was map[string]view.Entry) (view.Result, func(path string) bool) {
 	res, appended := s.view.RunPlain(ctx, r, s.withMountPaths(c), was)
 	if len(res.Needs) > 0 {
-		s.setMissingFileResult(ctx, &res)
+		s.setMissingFileResult(&res)
 	}
 	return res, appended
 }

@@ -52,7 +52,7 @@ func (f *Folder) planDir(d *delivery, c *fileChange) error {
 	}
 	d.newDirs[c.Path] = true
 	if !d.intoSnapshot {
-		perm, sure := d.tx.Inherited(d.stagingDir(c.Path)).NewPerm(c.Mode, c.Requested, c.Retouched || c.MayChooseMode)
+		perm, sure := d.tx.Inherited(d.stagingDir(c.Path)).NewPerm(c.Mode, c.Requested, c.Retouched)
 		if c.Mode = c.Mode&^fs.ModePerm | perm; !sure && !d.mayGuessAttributes && !f.isInToolCache(c.Path) {
 			d.noteConflict(c.Path, errPermissionsFromACL)
 		}
@@ -89,6 +89,9 @@ func (f *Folder) prepareDirs(d *delivery, t *Taken) error {
 		}
 		if err := d.tx.Mkdir(name); errors.Is(err, fs.ErrExist) && d.isDir(name) {
 			d.newDirs[name] = false // another process has created the directory first
+			if slices.Contains(d.mustBeAbsent, name) {
+				return withPath(name, errCreated)
+			}
 		} else if err != nil {
 			return withPath(name, err)
 		}

@@ -27,17 +27,14 @@ const (
 	modeFresh fs.FileMode = 1 << (12 + iota)
 	modeRetouched
 	modeKeepsMode
-	_ // this bit is taken by modeHasVersion
-	modeMayChoose
 
-	resultFlags = modeFresh | modeRetouched | modeKeepsMode | modeMayChoose
+	resultFlags = modeFresh | modeRetouched | modeKeepsMode
 )
 
 // flags yields each field that is encoded as a bit of the mode, together with that bit.
 func (c *fileChange) flags() iter.Seq2[fs.FileMode, *bool] {
 	return func(yield func(fs.FileMode, *bool) bool) {
-		_ = yield(modeSparse, &c.isSparse) && yield(modeFresh, &c.Fresh) && yield(modeRetouched, &c.Retouched) && yield(modeKeepsMode, &c.keepsMode) &&
-			yield(modeMayChoose, &c.MayChooseMode)
+		_ = yield(modeSparse, &c.isSparse) && yield(modeFresh, &c.Fresh) && yield(modeRetouched, &c.Retouched) && yield(modeKeepsMode, &c.keepsMode)
 	}
 }
 
@@ -100,13 +97,22 @@ func readResult(r *bufio.Reader) (c fileChange, err error) {
 	return c, err
 }
 
+const (
+	// manyResults is the number of changes above which a command's result files are handled in bulk: the peer does not
+	// cache the small ones, and the home syncs them together.
+	manyResults = 256
+	// minCachedResultSize is the size in bytes from which one of manyResults is cached. Caching a smaller file takes
+	// about as long as fetching it later, which most often is not necessary.
+	minCachedResultSize = 4 << 10
+)
+
 // writeChanges encodes a command's changes with their contents, followed by endOfResults.
 func (s *homeClient) writeChanges(w io.Writer, changes []view.Change) error {
 	for _, change := range changes {
-		file := change.File
+		file, cache := change.File, len(changes) <= manyResults || change.Size >= minCachedResultSize
 		change.Entry, change.Was, change.Source = rootRelative(change.Entry), rootRelative(change.Was), rootRelative(change.Source)
 		change.From = change.Source.Path
-		if err := s.writeChange(w, &fileChange{Change: change, sandboxPath: change.Path}, file); err != nil {
+		if err := s.writeChange(w, &fileChange{Change: change, sandboxPath: change.Path}, file, cache); err != nil {
 			return err
 		}
 	}
@@ -123,9 +129,9 @@ func (s *homeClient) writeTimes(w io.Writer, times []view.Change) error {
 	return s.writeChanges(w, times)
 }
 
-// writeChange encodes one change, with the contents of the local file. It also caches the contents, since a later
-// command on this node may need them.
-func (s *homeClient) writeChange(w io.Writer, c *fileChange, file string) error {
+// writeChange encodes one change, with the contents of the local file. With cache, it also caches the contents, since a
+// later command on this node may need them.
+func (s *homeClient) writeChange(w io.Writer, c *fileChange, file string, cache bool) error {
 	if c.isExtraLink() && c.Mode&fs.ModeAppend != 0 {
 		return nil // the home must append to the file only once
 	}
@@ -153,8 +159,8 @@ func (s *homeClient) writeChange(w io.Writer, c *fileChange, file string) error 
 		parts := &sparseEncoder{Writer: w}
 		to, end = parts, parts.flush
 	}
-	is, err := s.cache.copyFile(to, file, from, c.Size)
-	if err = errors.Join(err, end()); err != nil || from > 0 {
+	is, err := s.cache.copyFile(to, file, from, c.Size, cache)
+	if err = errors.Join(err, end()); err != nil || from > 0 || !cache {
 		return err
 	}
 	s.cache.rememberHashes(s.folder, &c.Entry, is)

@@ -24,10 +24,16 @@ import (
 //
 //   - In queryShowAdvice, Knows lists the withheld paths that the command wanted to change. Path is the first of them, or
 //     else a withheld path that the command wanted to read. The reply has the arguments for --show in Paths, or sets
-//     Missing if there is no advice. Earlier releases set neither.
+//     Missing if there is no advice. Earlier releases set neither. Further elements of Knows have the value
+//     likelyPathMark, and are paths that the command would probably have needed next.
 //   - In queryCommandSentBack, Path is the text of any other reason. If the reason is a failure of the peer, Knows has the
 //     peer's name. Earlier releases reject this query.
+//
+// A file that is in use is reported with queryInUse instead.
 const queryCommandSentBack = 16
+
+// likelyPathMark marks the elements of withheldError.likelyPaths in a queryShowAdvice.
+const likelyPathMark = 1
 
 const (
 	// sendBackReportTimeout is how long a peer tries to tell the home why it sends a command back. The command is sent back in
@@ -69,6 +75,7 @@ func WithoutAdvice(reason string, isPrivate func(path string) bool) string {
 type withheldError struct {
 	readPath        string   // the path that the command wanted to read, or ""
 	changes         []string // the paths that the command wanted to change
+	likelyPaths     []string // further paths that the command would probably have needed; see likelyWithheldPaths
 	advisedShowArgs []string // the arguments for --show that the home advises
 }
 
@@ -84,9 +91,8 @@ func (e *withheldError) Error() string {
 }
 
 // withheldResult returns the result of a command that must run at home because it needs paths that the home does not
-// share: read, which may be "", and the paths in changes.
-func withheldResult(r *proc.Result, read string, changes []string) proc.Result {
-	e := &withheldError{readPath: read}
+// share: the paths in e, to which it adds changes.
+func withheldResult(r *proc.Result, e *withheldError, changes []string) proc.Result {
 	dirs := make(map[string]bool)
 	for _, at := range changes { // report only one path for each directory
 		if dir := path.Dir(at); !dirs[dir] && len(e.changes) < maxReportedWithheldPaths {
@@ -112,7 +118,7 @@ func refusedResult(ran *view.Result, refused []string) proc.Result {
 			return replaceResultWithError(&ran.Result, &proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%s: %w", c.Path, errSetID)})
 		}
 	}
-	return withheldResult(&ran.Result, "", refused)
+	return withheldResult(&ran.Result, new(withheldError), refused)
 }
 
 // reportSendBack tells the home if err sends a command back to it, or if this node has lost the work of a command. It adds
@@ -124,18 +130,23 @@ func (s *Sandboxes) reportSendBack(ctx context.Context, at Place, err error) {
 		return
 	}
 	reason := back.Err.Error()
-	if strings.HasSuffix(reason, reasonBeingWritten) || strings.HasSuffix(reason, reasonLocked) {
-		return // the home already knows; see WhenInUse
-	}
 	l := machineQuery{Kind: queryCommandSentBack, Path: reason[:min(len(reason), maxPathLen)]}
 	if isNodeFailure {
 		l.Knows = []pathValue{{Path: s.Name}}
+	}
+	if inUse := new(inUseError); errors.As(err, &inUse) {
+		l = inUse.query()
 	}
 	var needs *withheldError
 	if errors.As(err, &needs) {
 		l = machineQuery{Kind: queryShowAdvice, Path: needs.readPath}
 		for _, at := range needs.changes {
 			l.Path, l.Knows = cmp.Or(l.Path, at), append(l.Knows, pathValue{Path: at})
+		}
+		for _, at := range needs.likelyPaths {
+			if !slices.ContainsFunc(needs.changes, func(changed string) bool { return isAtOrBelow(changed, at) }) {
+				l.Knows = append(l.Knows, pathValue{at, likelyPathMark})
+			}
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, sendBackReportTimeout)
@@ -157,14 +168,26 @@ func (s *Sandboxes) reportSendBack(ctx context.Context, at Place, err error) {
 
 // answerSendBackReport answers a queryShowAdvice or a queryCommandSentBack, with which a peer explains why it sends a command back.
 func (f *Folder) answerSendBackReport(l *machineQuery, w *bufio.Writer) error {
+	var likely []machine.Need
+	l.Knows = slices.DeleteFunc(l.Knows, func(k pathValue) bool {
+		if k.Is == likelyPathMark && len(likely) < maxReportedWithheldPaths {
+			likely = append(likely, machine.Need{Path: k.Path})
+		}
+		return k.Is == likelyPathMark
+	})
 	back := returnOf(l)
 	var answer queryReply
-	if f.onReturned != nil {
-		f.onReturned(back)
-	}
 	if m, ok := f.machine.(*machine.Machine); ok {
+		// A guess helps only if the path that has stopped the command can be shared, too.
+		if len(likely) > 0 && len(m.Advise(back.Needs)) > 0 {
+			likely = slices.DeleteFunc(likely, func(n machine.Need) bool { return len(m.Advise([]machine.Need{n})) == 0 })
+			back.Needs = append(back.Needs, likely...)
+		}
 		answer.Paths = m.Advise(back.Needs)
 		answer.Missing = len(answer.Paths) == 0
+	}
+	if f.onReturned != nil {
+		f.onReturned(back)
 	}
 	return writeQueryReply(w, &answer)
 }

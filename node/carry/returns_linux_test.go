@@ -15,6 +15,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/node/machine"
@@ -47,9 +49,8 @@ func TestASlowHomeLearnsOfEveryReturn(t *testing.T) {
 		f.WhenInUse(func(c *ConflictError) { got = append(got, c.Path) })
 		s := slowPeer(f)
 		s.reportSendBack(t.Context(), Place{}, &proc.Failure{Op: core.AtHome, Err: errors.New("a: a reason")})
-		client := &homeClient{dial: func(ctx context.Context, key Key) (io.ReadWriteCloser, error) { return s.Dial(ctx, "", key) }}
-		defer client.close()
-		newMachineClient(client, t.TempDir()).resultIfInUse(t.Context(), &proc.Result{}, &view.Need{Why: errInUse}, "db")
+		res, _ := resultIfInUse(&proc.Result{}, &view.Need{Path: "db", Why: errInUse})
+		s.reportSendBack(t.Context(), Place{}, res.Err)
 		if want := []string{"a: a reason", "db"}; !slices.Equal(got, want) {
 			t.Errorf("the home was told of %q, want %q", got, want)
 		}
@@ -126,5 +127,105 @@ func TestAReaderIsNotCalledAWriter(t *testing.T) {
 		h.pinned = true
 		h.open("a", os.O_RDONLY)
 		h.reruns("echo 2 >a", nil, `"a" is locked or open in another process`)
+	})
+}
+
+// TestAFileInUseIsReportedToItsOwnRun lets two runs share the view of a peer, which asks the home of the later run for
+// files.
+func TestAFileInUseIsReportedToItsOwnRun(t *testing.T) {
+	inModes(t, map[string]string{"db": "rows", "lock": ""}, []string{machineMode}, func(h *checking) {
+		m, err := machine.Open(machine.Project{Dir: h.dir, Env: []string{"HOME=/nowhere"}})
+		h.must(err)
+		other, err := Open(h.dir, Choice{})
+		h.must(err)
+		h.t.Cleanup(func() { other.Close() })
+		other.See(m, false)
+		var own, others []string
+		h.folder.WhenInUse(func(c *ConflictError) { own = append(own, c.Error()) })
+		other.WhenInUse(func(c *ConflictError) { others = append(others, c.Error()) })
+		dial, otherKey := h.Dial, Key{1}
+		h.Dial = func(ctx context.Context, home string, key Key) (io.ReadWriteCloser, error) {
+			if key != otherKey {
+				return dial(ctx, home, key)
+			}
+			here, there := net.Pipe()
+			go func() {
+				defer there.Close()
+				_ = other.Serve(there)
+			}()
+			return here, nil
+		}
+		h.open("db", os.O_RDWR)
+		h.lock("lock", unix.LOCK_EX)
+		for _, script := range []string{"cat db", "flock -n lock true"} {
+			h.reruns("true"+pause+script, func() {
+				at := h.at
+				at.Key = otherKey
+				c, err := h.acquireView(at, nil)
+				h.must(err)
+				h.t.Cleanup(func() { h.releaseView(c, at) })
+			}, "another process")
+		}
+		if want := []string{`"db" ` + reasonBeingWritten, `"lock" ` + reasonLocked}; !slices.Equal(own, want) || others != nil {
+			h.t.Errorf("the command's run was told of %q, and the other run of %q", own, others)
+		}
+	})
+}
+
+// TestAllDirectoriesThatAScriptReadsAreAdvised stops commands at the first of two directories.
+func TestAllDirectoriesThatAScriptReadsAreAdvised(t *testing.T) {
+	home := t.TempDir()
+	write(t, home, map[string]string{"in/a": "1", "ref/b": "2", "unused/c": "3", "keys/.ssh/id_rsa": "secret"})
+	t.Setenv("HOME", home)
+	for _, script := range []string{
+		"cat " + home + "/in/a " + home + "/ref/b",
+		"# not ~/unused\ncat ~/in/a; cat \"$HOME\"/ref/b$1 ~/keys/.ssh/id_rsa",
+		"for d in 'in' 'ref'; do cat $HOME/$d/*; done",
+	} {
+		n := newSeeing(t, t.TempDir(), map[string]string{"job": script, "other": "cat ~/unused/c"})
+		m, err := machine.Open(machine.Project{Dir: n.dir, Env: []string{"HOME=" + home}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		n.folder.See(m, false)
+		res := n.run(t, "cat other; . ./job", nil)
+		if advice := fmt.Sprintf("; --show %s/in --show %[1]s/ref lets", home); !strings.Contains(fmt.Sprint(res.Err), advice) {
+			t.Errorf("%s: %v", script, res.Err)
+		}
+	}
+}
+
+// FuzzMentionedPaths checks that any text yields only clean, absolute paths.
+func FuzzMentionedPaths(f *testing.F) {
+	f.Add(`cat ~/in/a "${HOME}"/ref ../x; join(home, "in")`)
+	f.Fuzz(func(t *testing.T, text string) {
+		for _, at := range mentionedPaths(text, "/home/u/p", []string{"HOME=/home/u"}, "/home/u/in/a") {
+			if !filepath.IsAbs(at) || filepath.Clean(at) != at || at == "/home/u" {
+				t.Errorf("%q mentions %q", text, at)
+			}
+		}
+	})
+}
+
+// TestADirectoryWithALongPathCanBeMoved moves two such directories, which takes one restart on a node that runs as root.
+func TestADirectoryWithALongPathCanBeMoved(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("only root's overlays can move directories")
+	}
+	deep := strings.Repeat("d", 250)
+	inModes(t, map[string]string{deep + "/a/f": "1", deep + "/b/f": "2", "to/x": ""}, []string{machineMode}, func(h *checking) {
+		script := "mv " + deep + "/* to; cat to/*/f"
+		res, changes := h.Run(h.t.Context(), h.r, proc.Command{Argv: []string{"sh", "-c", script}}, h.at)
+		if changes != nil || !errors.As(res.Err, new(*Later)) {
+			h.t.Fatalf("the first attempt has ended with %v", res.Err)
+		}
+		if res, changes = h.Run(h.t.Context(), h.r, proc.Command{Argv: []string{"false"}}, h.at); changes != nil || res.Exit != 1 {
+			h.t.Errorf("a command that changes nothing has results, or has ended with %v", res.Err)
+		}
+		before := h.stat(deep + "/a/f")
+		h.prints(script, "12")
+		if left, _ := os.ReadDir(filepath.Join(h.dir, deep)); len(left) > 0 || !os.SameFile(before, h.stat("to/a/f")) {
+			h.t.Errorf("the files were not moved; %d directories remain", len(left))
+		}
 	})
 }

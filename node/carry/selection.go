@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/filchsched/filch/node/machine"
 )
 
 // A patternRule is a parsed pattern of a Choice.
@@ -235,7 +237,7 @@ func (w *selection) match(at string) (travels bool, moved int) {
 			break
 		}
 	}
-	if len(parts) > 0 && isFilchFile(parts[len(parts)-1]) {
+	if len(parts) > 0 && machine.IsInternalName(parts[len(parts)-1]) {
 		return false, 0
 	}
 	return travels && (named || !w.isSecret(at)), moved

@@ -42,7 +42,7 @@ type delivery struct {
 	mayGuessAttributes bool      // the command cannot run at home, so guessed file attributes are better than a conflict
 	afterConflict      bool      // an earlier attempt to apply the results found a conflict, and that file must not change
 	keepExisting       bool      // a fact that the command relied on no longer holds, so no existing file is replaced
-	mustBeAbsent       []string  // paths that the command created and removed again, and that must not exist at home
+	mustBeAbsent       []string  // paths that the command may have used as locks, and that must not exist at home
 	conflictSuffix     string    // the text that is added to the names of conflicting files
 	appendRecorder     Appending // records file sizes before appends; nil if these results cannot have been applied before
 	replacesAnyFile    bool      // the changes were made on a snapshot's original machine, so they replace any existing file
@@ -77,10 +77,12 @@ type delivery struct {
 	syncing   sync.WaitGroup
 	syncSlots chan struct{}         // a semaphore that limits how many files are synced at once
 	syncErr   atomic.Pointer[error] // the first error from syncing a file
+	// unsyncedDevices holds an open result file on each file system that waitSynced has to sync as a whole.
+	unsyncedDevices map[uint64]*os.File
 }
 
 func (d *delivery) begin(root fileRoot) {
-	d.tx, d.syncSlots = replace.Begin(root), make(chan struct{}, maxConcurrentSyncs)
+	d.tx, d.syncSlots, d.unsyncedDevices = replace.Begin(root), make(chan struct{}, maxConcurrentSyncs), make(map[uint64]*os.File)
 	d.isDeleted, d.newDirs, d.lowercaseResultPaths, d.unsyncedDirs = make(map[string]bool), make(map[string]bool), make(map[string]bool), make(map[string]bool)
 	d.tempPathByFirstLink, d.tempPathByOldPath, d.replaced = make(map[string]string), make(map[string]string), make(map[string]bool)
 	d.filesReplacedByDirs, d.savedDirTimes, d.savedDirModes = make(map[string]fs.FileInfo), make(map[string]time.Time), make(map[string]fs.FileMode)
@@ -98,16 +100,30 @@ func (d *delivery) commitUnlessAtomic() {
 // journal.
 const maxConcurrentSyncs = 64
 
-// startSync syncs and closes a result file in the background. waitSynced waits for all such syncs.
+// startSync syncs and closes a result file in the background. waitSynced waits for all such syncs. After manyResults
+// files, it leaves the rest to one sync of their whole file system, which saves a write to the disk for each file.
 func (d *delivery) startSync(file *os.File, path string) {
+	if len(d.files) > manyResults {
+		if device, ok := syncableDevice(file); ok && d.unsyncedDevices[device] == nil {
+			d.unsyncedDevices[device] = file
+			return
+		} else if ok {
+			d.noteSyncError(path, file.Close())
+			return
+		}
+	}
 	d.syncSlots <- struct{}{}
 	d.syncing.Go(func() {
 		defer func() { <-d.syncSlots }()
-		if err := errors.Join(file.Sync(), file.Close()); err != nil {
-			err = resultWriteError(path, err)
-			d.syncErr.CompareAndSwap(nil, &err)
-		}
+		d.noteSyncError(path, errors.Join(file.Sync(), file.Close()))
 	})
+}
+
+func (d *delivery) noteSyncError(path string, err error) {
+	if err != nil {
+		err = resultWriteError(path, err)
+		d.syncErr.CompareAndSwap(nil, &err)
+	}
 }
 
 // resultWriteError returns the error for a result file that could not be written. It names the file's final path instead of
@@ -120,6 +136,10 @@ func resultWriteError(path string, err error) error {
 }
 
 func (d *delivery) waitSynced() error {
+	for _, file := range d.unsyncedDevices {
+		d.noteSyncError(filepath.Dir(file.Name()), errors.Join(syncFileSystem(file), file.Close()))
+	}
+	clear(d.unsyncedDevices)
 	d.syncing.Wait()
 	if err := d.syncErr.Load(); err != nil {
 		return *err

@@ -30,16 +30,19 @@ const volatileFileTTL = time.Minute
 //
 //   - If the file has changed since the command began, the command restarts on any node. If that happens twice, it
 //     runs at home.
+//   - If the command moves a directory with a long path, it restarts, and the view is prepared for the move.
 //   - If this node's disk is full, the command restarts after the files of earlier commands are removed. If there
 //     are no such files, another node runs it.
 //   - If this node could not fetch the file, another node runs the command.
 //   - If the home withholds the file or does not have it, the command runs at home.
-func (s *Sandboxes) resultForUnavailableFile(ctx context.Context, c *machineView, ran *view.Result, began homeStateAtStart) proc.Result {
+func (s *Sandboxes) resultForUnavailableFile(ctx context.Context, c *machineView, command *proc.Command, ran *view.Result, began homeStateAtStart) proc.Result {
 	r, n := &ran.Result, &ran.Needs[0]
-	if res, ok := c.remote.resultIfInUse(ctx, r, n, n.Path); ok {
+	if res, ok := resultIfInUse(r, n); ok {
 		return res
 	}
 	switch {
+	case ran.MayRestart:
+		return replaceResultWithError(r, &Later{fmt.Errorf("%s has a long path, so the command is restarted before it can move that directory", n.Path)})
 	case isDiskFull(n.Why):
 		full := fmt.Errorf("%s is full", s.diskName())
 		if s.retireView(c) {
@@ -50,13 +53,13 @@ func (s *Sandboxes) resultForUnavailableFile(ctx context.Context, c *machineView
 		// The user should not need a second run to learn about unshared files that the command has already begun to
 		// write.
 		var refused []string
+		ctx, cancel := context.WithTimeout(ctx, sendBackReportTimeout)
+		defer cancel()
 		if len(ran.Abandoned) > 0 {
-			ctx, cancel := context.WithTimeout(ctx, sendBackReportTimeout)
-			defer cancel()
 			// Only the advice about --show depends on this query.
 			refused, _, _ = c.remote.askMayChange(ctx, ran.Abandoned, began)
 		}
-		return withheldResult(r, n.Path, refused)
+		return withheldResult(r, &withheldError{readPath: n.Path, likelyPaths: c.remote.likelyWithheldPaths(ctx, command, n.Path)}, refused)
 	}
 	return c.remote.resultForUnavailableFile(r, n)
 }

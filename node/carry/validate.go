@@ -39,7 +39,8 @@ type premises struct {
 	Guarded  bool   // the command took an exclusive lock that evidently protects other files
 	ReadOnly bool   // the command changed nothing, so its locks need not be taken at home
 
-	Absent []string // names that the command has created and removed again, which may have served as locks
+	Absent    []string // names that may have served as locks; see view.Result.Absent
+	EmptyDirs []string // new directories that the command has left empty, except for those of mkdir -p
 }
 
 // A filePremise is the state of a regular file as a command saw it. Times are by the home's clock.
@@ -49,7 +50,7 @@ type filePremise struct {
 }
 
 func (p *premises) code(c *pack.Coder) {
-	extra := c.OpenLater(8, 1)
+	extra := c.OpenLater(8, 2)
 	c.Bool(&p.Machine)
 	pack.List(c, &p.Files, maxListLen, 6, func(c *pack.Coder, f *filePremise) {
 		extra := c.Open(5)
@@ -70,6 +71,10 @@ func (p *premises) code(c *pack.Coder) {
 		pack.List(c, &p.Absent, maxListLen, 1, codePath)
 		extra--
 	}
+	if extra > 0 {
+		pack.List(c, &p.EmptyDirs, maxListLen, 1, codePath)
+		extra--
+	}
 	c.Close(extra)
 }
 
@@ -80,7 +85,7 @@ func localVersion(info fs.FileInfo) uint64 { return tree.Version(inodeAndCtime(i
 // home while the command ran, or "". ahead is the offset of the home's clock in nanoseconds. version returns the
 // version that a file had at home.
 func premisesOf(ran *view.Result, wholeMachine bool, edited string, ahead int64, version func(was *view.Entry) uint64) *premises {
-	p := &premises{Machine: wholeMachine, ReadOnly: len(ran.Changes) == 0}
+	p := &premises{Machine: wholeMachine, ReadOnly: len(ran.Changes) == 0, EmptyDirs: emptyNewDirs(ran.Changes)}
 	exclusive := slices.ContainsFunc(ran.Locks, func(l view.Lock) bool { return l.Exclusive })
 	changed := make(map[string]*view.Change, len(ran.Changes))
 	deleted := make(map[string]uint64) // how many names were deleted in each directory
@@ -114,6 +119,20 @@ func premisesOf(ran *view.Result, wholeMachine bool, edited string, ahead int64,
 		p.Locks = append(p.Locks, l)
 	}
 	return p
+}
+
+// emptyNewDirs returns premises.EmptyDirs. Commands that create a directory for their files may share it, but an empty
+// one may be a lock that a program has taken with mkdir(2).
+func emptyNewDirs(changes []view.Change) (empty []string) {
+	hasEntries := make(map[string]bool)
+	for i := range slices.Backward(changes) { // directories precede their entries
+		c := &changes[i]
+		if c.Op == view.Created && c.Mode.IsDir() && !c.MayExist && !hasEntries[c.Path] {
+			empty = append(empty, strings.TrimPrefix(c.Path, "/"))
+		}
+		hasEntries[path.Dir(c.Path)] = true
+	}
+	return empty
 }
 
 // skippedLockPlaceholder replaces the path of a lock on a file that the command has changed, so that tryLock skips it.
@@ -176,7 +195,7 @@ type Validated struct {
 	mayRerun     bool
 	usesLocks    bool
 	lockFiles    []*os.File
-	mustBeAbsent []string // the paths at home that the command created and removed again, and that must not exist
+	mustBeAbsent []string // the paths at home that the command may have used as locks, and that must not exist
 	conflict     error    // the conflict that Validate has found, if the command cannot run again
 }
 
@@ -225,6 +244,9 @@ func (v *Validated) check(p *premises) error {
 		if file != nil {
 			v.lockFiles = append(v.lockFiles, file)
 		}
+	}
+	if v.mayRerun { // an empty directory need not be a lock, so it justifies a rerun but not a failure
+		p.Absent = append(p.Absent, p.EmptyDirs...)
 	}
 	for _, name := range p.Absent {
 		if root, at, ok := f.homePathIfMayConflict(name, p.Machine); ok {
@@ -295,7 +317,7 @@ func countDirEntries(root fileRoot, at string) uint64 {
 	}
 	defer dir.Close()
 	names, _ := dir.Readdirnames(-1)
-	return uint64(len(slices.DeleteFunc(names, isFilchFile)))
+	return uint64(len(slices.DeleteFunc(names, machine.IsInternalName)))
 }
 
 // homePathIfMayConflict returns the root and the path at home for a path in a command's results. It returns false if the path

@@ -193,6 +193,10 @@ func (s *Server) reportFailure(c caller, path string, why error) fuse.Status {
 // long only if the kernel is reading ahead for a thread that is not waiting for the data.
 const threadBlockTimeout = 2 * time.Second
 
+// maxYields is how often currentSyscall yields its core to a thread that is still running, before it starts to sleep.
+// The thread usually needs a few microseconds, and the shortest sleep takes more than 50.
+const maxYields = 4
+
 // currentSyscall returns the system call that the thread is in. ok is false if that cannot be determined.
 func (c caller) currentSyscall() (number int, args [4]uint64, ok bool) {
 	var buf [256]byte
@@ -202,9 +206,13 @@ func (c caller) currentSyscall() (number int, args [4]uint64, ok bool) {
 	}
 	defer unix.Close(fd)
 	n, err := unix.Pread(fd, buf[:], 0)
-	for began := time.Now(); err == nil && string(buf[:n]) == "running\n" && time.Since(began) < threadBlockTimeout; {
-		pause := unix.NsecToTimespec(int64(time.Since(began)/4 + time.Microsecond))
-		_ = unix.Nanosleep(&pause, nil)
+	for began, try := time.Now(), 0; err == nil && string(buf[:n]) == "running\n" && time.Since(began) < threadBlockTimeout; try++ {
+		if try < maxYields {
+			_, _, _ = unix.Syscall(unix.SYS_SCHED_YIELD, 0, 0, 0)
+		} else {
+			pause := unix.NsecToTimespec(int64(time.Since(began)/4 + time.Microsecond))
+			_ = unix.Nanosleep(&pause, nil)
+		}
 		n, err = unix.Pread(fd, buf[:], 0)
 	}
 	fields := strings.Fields(string(buf[:max(n, 0)]))

@@ -27,9 +27,12 @@ type Watcher interface {
 	// writeOnly is false if the thread can read the file, too.
 	Appends(thread uint32, path string, writeOnly bool)
 	// Creates reports that a thread creates a file, a directory or a link, unless the path exists. requested holds the
-	// type and the permissions before the umask is applied, and is 0 for a link. Creates is also called, with 0,
-	// for a name that a thread removes or renames, since its creation may have gone unnoticed.
-	Creates(thread uint32, path string, requested fs.FileMode)
+	// type and the permissions before the umask is applied, and is 0 for a link. untested is set if the command has not
+	// looked for the name before.
+	Creates(thread uint32, path string, requested fs.FileMode, untested bool)
+	// Removes reports that a thread passes a name that the home node lacks to unlink, rmdir or rename. If the name
+	// exists, the command has created it, which may have gone unnoticed.
+	Removes(thread uint32, path string)
 	// CopiesLinked reports that the overlay copies up a file with several hard links, which separates this name from
 	// the others.
 	CopiesLinked(thread uint32, path string)
@@ -65,8 +68,10 @@ func (k *fuseHandler) reportCreation(c caller, dir *tree.Node, name string) bool
 	}
 	at := path.Join(dir.Path, name)
 	call := k.reportAppendOpen(c, at)
-	if call.creates() || call.removes {
-		(*k.watcher.Load()).Creates(c.threadID, at, call.mode)
+	if call.creates() {
+		(*k.watcher.Load()).Creates(c.threadID, at, call.mode, true)
+	} else if call.removes {
+		(*k.watcher.Load()).Removes(c.threadID, at)
 	}
 	return !k.missingNames.recordMissAndMayCache(at, call)
 }
@@ -89,7 +94,7 @@ func (k *fuseHandler) ListXAttr(cancel <-chan struct{}, in *fuse.InHeader, _ []b
 	case n.Entry.Type() == tree.TypeFolder && k.owner.mayWrite(n.Entry):
 		call := c.currentPathSyscall()
 		if name := c.createdName(call, n.Path); name != "" {
-			(*w).Creates(c.threadID, path.Join(n.Path, name), call.mode)
+			(*w).Creates(c.threadID, path.Join(n.Path, name), call.mode, false)
 		}
 	}
 	return 0, fuse.Status(unix.EOPNOTSUPP)

@@ -67,37 +67,36 @@ func (a Attributes) AreInherited(from Attributes, isDir bool) bool {
 	return has == gets
 }
 
+// DefaultACL returns the default ACL in the kernel's encoding, or "" if there is none.
+func (a Attributes) DefaultACL() string { return a.xattrs[defaultACL] }
+
 // NewPerm returns the permissions for a new file in a directory. a is the result of Inherited for that directory. The
 // file was created on a machine that did not know the directory's default ACL, and ended up with mode there. requested
-// holds the permissions that its creator asked for, or 0 if they are unknown. retouched says that the mode may have been
-// chosen on purpose, for example with chmod(2).
+// holds the permissions that its creator asked for, or 0 if they are unknown. retouched says that the mode may come from
+// chmod(2) or from another path.
 //
-// A default ACL takes the place of the umask when a file is created, but it does not restrict chmod(2). sure is false
-// if the result depends on which of the two calls has set the mode.
+// A default ACL takes the place of the umask when a file is created, but it does not restrict chmod(2), and a call of
+// chmod(2) cannot be ruled out. So sure is true only if both would have led to the file's mode. Otherwise perm is a
+// guess, which adds permissions only if the creator was seen to request them.
 func (a Attributes) NewPerm(mode, requested fs.FileMode, retouched bool) (perm fs.FileMode, sure bool) {
 	acl, ok := a.xattrs[defaultACL]
 	if perm = mode.Perm(); !ok {
 		return perm, true
 	}
-	allowed, _ := splitACL(acl)
-	if requested != 0 && perm != requested&^a.umask { // the requested permissions and the umask do not explain the mode
-		requested, retouched = 0, true
-	}
+	allowed, named := splitACL(acl)
+	most := requested // the most that the creator can have requested
 	if requested == 0 {
-		requested = 0o666 // what programs request if they leave the permissions to the umask
-		if mode.IsDir() || perm&0o111 != 0 {
-			requested = 0o777
+		if most = 0o666; mode.IsDir() || perm&0o111 != 0 {
+			most = 0o777
 		}
 	}
-	switch inherited := allowed & requested; {
-	case perm != requested&^a.umask:
-		return perm, perm&^allowed == 0
-	case perm == inherited:
-		return perm, true
-	case retouched, perm&0o077 == 0, !mode.IsDir() && perm&0o111 != 0:
-		// Private files and programs get their modes on purpose.
+	switch {
+	case perm == most&allowed:
+		return perm, !retouched || named == "" // cp -p and install remove the inherited entries
+	case retouched, requested != 0 && perm != requested&^a.umask:
 		return perm, false
-	default:
-		return inherited, true
+	case requested != 0:
+		return requested & allowed, false
 	}
+	return perm & allowed, false
 }
