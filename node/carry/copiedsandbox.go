@@ -212,7 +212,7 @@ func (s *copiedSandbox) createEntry(e *view.Entry) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(s.fetch(s.ctx, *e, sparseFile{f}), f.Truncate(e.Size), f.Close(), s.chown(e.Path)); err != nil {
+	if err := errors.Join(s.fetch(s.ctx, *e, sparseFile{f}), f.Close(), s.chown(e.Path)); err != nil {
 		return err
 	}
 	if err := s.root.Chmod(e.Path, e.Mode.Perm()); err != nil {

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/node/store"
@@ -148,8 +149,8 @@ func (s *fileCache) copyPiece(w io.Writer, h store.Hash, size int64) (bool, erro
 // copyFile copies size bytes of a result file, starting at offset from, to w, and caches them if cache is set. It
 // preserves holes.
 func (s *fileCache) copyFile(w io.Writer, path string, from, size int64, cache bool) (is store.File, err error) {
-	f, err := os.Open(path)
-	if errors.Is(err, fs.ErrPermission) { // the command has made the file unreadable even for its owner
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // O_NONBLOCK saves package os four system calls
+	if errors.Is(err, fs.ErrPermission) {                          // the command has made the file unreadable even for its owner
 		if info, bad := os.Lstat(path); bad == nil && os.Chmod(path, info.Mode()|0o400) == nil {
 			f, err = os.Open(path)
 		}

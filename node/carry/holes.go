@@ -112,10 +112,13 @@ func copySparse(w sparseFile, from *os.File, size int64) (int64, error) {
 // A sparseFile is a newly created file in which Skip leaves holes.
 type sparseFile struct{ *os.File }
 
-// Skip implements holeWriter.
+// Skip implements holeWriter. It extends the file, which may end with the hole.
 func (s sparseFile) Skip(n int64) error {
-	_, err := s.Seek(n, io.SeekCurrent)
-	return err
+	end, err := s.Seek(n, io.SeekCurrent)
+	if err != nil {
+		return err
+	}
+	return s.Truncate(end)
 }
 
 // contents returns a reader for the file contents that follow the change in r. The caller has just read the change.

@@ -428,9 +428,6 @@ func (o *machineClient) fetch(ctx context.Context, f *view.Entry, name string, s
 		return err
 	}
 	err = o.client.fetch(ctx, asked, sparseFile{file})
-	if err == nil {
-		err = file.Truncate(f.Size) // the file may end with a hole
-	}
 	if err = errors.Join(err, file.Close()); err == nil {
 		err = os.Rename(file.Name(), name)
 	}

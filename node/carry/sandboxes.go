@@ -1,6 +1,7 @@
 package carry
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -232,9 +233,10 @@ func (s *Sandboxes) collectChanges(ctx context.Context, b *pooledSandbox, ran *v
 // command fails.
 func (s *Sandboxes) spoolChanges(ran *view.Result, from *homeClient, pack func(io.Writer, []view.Change) error) (res proc.Result, changes *proc.Capture) {
 	spool := proc.NewSpool(maxResultMemory)
-	err := pack(spool, ran.Changes)
+	w := bufio.NewWriterSize(spool, maxResultMemory)
+	err := pack(w, ran.Changes)
 	if err == nil {
-		err = from.writeTimes(spool, ran.Times)
+		err = cmp.Or(from.writeTimes(w, ran.Times), w.Flush())
 	}
 	s.space.noteResultSize(from.folder, spool.Len())
 	changes = spool.Capture()

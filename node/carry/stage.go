@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/filchsched/filch/node/carry/internal/replace"
@@ -79,6 +80,7 @@ type delivery struct {
 	syncErr   atomic.Pointer[error] // the first error from syncing a file
 	// unsyncedDevices holds an open result file on each file system that waitSynced has to sync as a whole.
 	unsyncedDevices map[uint64]*os.File
+	lastDeferredDir string // the directory of the last file that deferSync has accepted
 }
 
 func (d *delivery) begin(root fileRoot) {
@@ -103,20 +105,31 @@ const maxConcurrentSyncs = 64
 // startSync syncs and closes a result file in the background. waitSynced waits for all such syncs. After manyResults
 // files, it leaves the rest to one sync of their whole file system, which saves a write to the disk for each file.
 func (d *delivery) startSync(file *os.File, path string) {
-	if len(d.files) > manyResults {
-		if device, ok := syncableDevice(file); ok && d.unsyncedDevices[device] == nil {
-			d.unsyncedDevices[device] = file
-			return
-		} else if ok {
-			d.noteSyncError(path, file.Close())
-			return
-		}
+	if len(d.files) > manyResults && d.deferSync(file, path) {
+		return
 	}
 	d.syncSlots <- struct{}{}
 	d.syncing.Go(func() {
 		defer func() { <-d.syncSlots }()
 		d.noteSyncError(path, errors.Join(file.Sync(), file.Close()))
 	})
+}
+
+// deferSync leaves a result file to the sync of its file system, and takes over closing it. It returns false if the file
+// needs its own sync.
+func (d *delivery) deferSync(file *os.File, path string) bool {
+	if dir := filepath.Dir(path); dir != d.lastDeferredDir {
+		device, ok := syncableDevice(file)
+		if !ok {
+			return false
+		}
+		if d.lastDeferredDir = dir; d.unsyncedDevices[device] == nil {
+			d.unsyncedDevices[device] = file
+			return true
+		}
+	}
+	d.noteSyncError(path, file.Close())
+	return true
 }
 
 func (d *delivery) noteSyncError(path string, err error) {
@@ -222,11 +235,12 @@ func (f *Folder) stageLink(d *delivery, s *stagedFile, dir *os.Root) error {
 }
 
 func (f *Folder) stageFile(d *delivery, s *stagedFile, dir *os.Root, contents io.Reader) error {
+	const flags = os.O_WRONLY | os.O_CREATE | os.O_EXCL | syscall.O_NONBLOCK // O_NONBLOCK saves package os four system calls
 	name := path.Base(s.tempPath)
-	file, err := dir.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	file, err := dir.OpenFile(name, flags, 0o600)
 	// An existing file with this temporary name is left over from an earlier attempt to apply results.
 	if errors.Is(err, fs.ErrExist) && dir.Remove(name) == nil {
-		file, err = dir.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+		file, err = dir.OpenFile(name, flags, 0o600)
 	}
 	if err != nil {
 		return err
@@ -242,9 +256,6 @@ func (f *Folder) stageFile(d *delivery, s *stagedFile, dir *os.Root, contents io
 	}
 	if err == nil && n != s.Size {
 		err = io.ErrUnexpectedEOF
-	}
-	if err == nil {
-		err = file.Truncate(s.Size) // the file may end with a hole
 	}
 	if err != nil {
 		return resultWriteError(filepath.Join(f.dir, s.Path), errors.Join(err, file.Close()))
