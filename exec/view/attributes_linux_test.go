@@ -24,16 +24,12 @@ func TestAppendsSurviveSignals(t *testing.T) {
 	}
 }
 
-// TestWhatDoesNotTravelRunsAtHome covers attributes that a command sets, and directories that an overlay cannot move.
+// TestWhatDoesNotTravelRunsAtHome covers attributes that a command sets, and directories that an overlay can move only
+// after a restart.
 func TestWhatDoesNotTravelRunsAtHome(t *testing.T) {
 	h := newHome(t)
 	deep := strings.Repeat("d", 250)
 	h.begin(t, "echo 1 >a; mkdir -p short "+deep)
-	v, err := New(filepath.Join(t.TempDir(), "view"), h, files.Owner{UID: ann.UID, GID: ann.GID, Groups: []uint32{100}}, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer v.Close()
 	r := newRunner(t)
 	const python = "/usr/bin/python3 -ISc "
 	for script, want := range map[string]error{
@@ -45,7 +41,13 @@ func TestWhatDoesNotTravelRunsAtHome(t *testing.T) {
 		"echo >" + deep + "/x; mv short long": nil,
 		"echo >" + deep + "/x; " + python + `"import os; os.rename('` + deep + `', 'short/x')"`: ErrRename,
 	} {
-		res := v.Run(t.Context(), r, proc.Command{Argv: []string{"sh", "-c", script}, Dir: project, Env: environ})
+		v, err := New(filepath.Join(t.TempDir(), "view"), h, files.Owner{UID: ann.UID, GID: ann.GID, Groups: []uint32{100}}, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer v.Close()
+		c := proc.Command{Argv: []string{"sh", "-c", script}, Dir: project, Env: environ}
+		res := v.Run(t.Context(), r, c)
 		var got error
 		if len(res.Needs) > 0 && res.Needs[0].AtHome() {
 			got = res.Needs[0].Why
@@ -53,7 +55,14 @@ func TestWhatDoesNotTravelRunsAtHome(t *testing.T) {
 		if !errors.Is(got, want) {
 			t.Errorf("%s: needs %v, want %v: %s", strings.ReplaceAll(script, deep, "DEEP"), got, want, text(res.Stderr))
 		}
-		res.Close()
+		if res.Close(); res.MayRestart != (want == ErrRename) {
+			t.Errorf("%s: MayRestart is %v", strings.ReplaceAll(script, deep, "DEEP"), res.MayRestart)
+		} else if res.MayRestart {
+			if res = v.Run(t.Context(), r, c); res.Err != nil || len(res.Needs) > 0 {
+				t.Errorf("%s after a restart: %v, needs %v: %s", strings.ReplaceAll(script, deep, "DEEP"), res.Err, res.Needs, text(res.Stderr))
+			}
+			res.Close()
+		}
 	}
 }
 

@@ -33,14 +33,21 @@ type deepMoves struct {
 	parents map[string]bool
 }
 
-// learn remembers the moves for which a command was stopped. It reports whether they were the only reasons, and will
-// succeed from now on.
-func (d *deepMoves) learn(needs []Need) bool {
+// known returns the directories that learn has remembered.
+func (d *deepMoves) known() []string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.Collect(maps.Keys(d.parents))
+}
+
+// learn remembers the moves for which a command was stopped, although the directories in prepared were known at its
+// start. It reports whether these moves were the only reasons, and a restart will help.
+func (d *deepMoves) learn(needs []Need, prepared []string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, n := range needs {
 		parent := filepath.Dir(n.Path)
-		if n.Why != errDeepRename || !d.parents[parent] && len(d.parents) == maxDeepMoveParents {
+		if n.Why != errDeepRename || slices.Contains(prepared, parent) || !d.parents[parent] && len(d.parents) == maxDeepMoveParents {
 			return false
 		}
 		if d.parents == nil {
@@ -51,10 +58,10 @@ func (d *deepMoves) learn(needs []Need) bool {
 	return len(needs) > 0
 }
 
-// prepare creates the remembered directories and their subdirectories in upper, an upper layer that is not mounted yet.
-// They get the owners, modes and times that they have in m, so they do not count as changes.
-func (d *deepMoves) prepare(ctx context.Context, m filesAtStart, upper string) error {
-	dirs, err := d.directories(ctx, m)
+// prepareDeepMoves creates the parents and their subdirectories with long paths in upper, an upper layer that is not
+// mounted yet. They get the owners, modes and times that they have in m, so they do not count as changes.
+func prepareDeepMoves(ctx context.Context, m filesAtStart, parents []string, upper string) error {
+	dirs, err := dirsForDeepMoves(ctx, m, parents)
 	if err != nil {
 		return err
 	}
@@ -78,11 +85,8 @@ func (d *deepMoves) prepare(ctx context.Context, m filesAtStart, upper string) e
 	return nil
 }
 
-// directories returns the entries of the directories that prepare creates, by path.
-func (d *deepMoves) directories(ctx context.Context, m filesAtStart) (map[string]*tree.Entry, error) {
-	d.mu.Lock()
-	parents := slices.Collect(maps.Keys(d.parents))
-	d.mu.Unlock()
+// dirsForDeepMoves returns the entries of the directories that prepareDeepMoves creates, by path.
+func dirsForDeepMoves(ctx context.Context, m filesAtStart, parents []string) (map[string]*tree.Entry, error) {
 	dirs := make(map[string]*tree.Entry)
 	for _, parent := range parents {
 		for up := parent; up != "/"; up = filepath.Dir(up) {

@@ -182,8 +182,9 @@ func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Res
 		// The root of the upper layer is the directory that the command sees at the mount point.
 		err = os.Chown(filepath.Join(scratch, "upper"), int(v.user.UID), int(v.user.GID))
 	}
+	deepParents := v.deepMoves.known()
 	if err == nil {
-		err = v.deepMoves.prepare(ctx, m, filepath.Join(scratch, "upper"))
+		err = prepareDeepMoves(ctx, m, deepParents, filepath.Join(scratch, "upper"))
 	}
 	if err != nil {
 		res.fail(err)
@@ -222,7 +223,7 @@ func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Res
 			created.annotate(res.Changes)
 		}
 	}
-	res.MayRestart = v.xattrPrefix == rootXattrPrefix && v.mountPoint == "" && v.deepMoves.learn(res.Needs)
+	res.MayRestart = v.xattrPrefix == rootXattrPrefix && v.mountPoint == "" && v.deepMoves.learn(res.Needs, deepParents)
 	return res
 }
 
