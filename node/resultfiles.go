@@ -20,6 +20,7 @@ import (
 	"github.com/filchsched/filch/gossip"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/function"
+	"github.com/filchsched/filch/node/internal/stall"
 	"github.com/filchsched/filch/node/pieces"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -127,24 +128,24 @@ func (k *fileTable) deliverToHome(ctx context.Context, t *function.Task, refs []
 // tryDeliverToHome makes one attempt to deliver the files. If the error is a *refusal, retrying is pointless.
 func (k *fileTable) tryDeliverToHome(ctx context.Context, home peer.ID, ask []byte) error {
 	dialled, cancel := context.WithTimeout(ctx, control.MemberDialTimeout)
-	s, err := k.wire.OpenStream(dialled, home, resultsProtocol)
+	raw, err := k.wire.OpenStream(dialled, home, resultsProtocol)
 	cancel()
 	if err != nil {
 		return err
 	}
-	defer s.Reset()
-	defer context.AfterFunc(ctx, func() { s.Reset() })()
-	_ = s.SetWriteDeadline(time.Now().Add(homeSilenceTimeout))
+	defer raw.Reset()
+	defer context.AfterFunc(ctx, func() { raw.Reset() })()
+	s := stall.Watch(raw, homeSilenceTimeout)
+	defer s.Stop()
 	if _, err := s.Write(ask); err != nil {
 		return err
 	}
 	for {
-		_ = s.SetReadDeadline(time.Now().Add(homeSilenceTimeout))
-		var answer [1]byte
-		if _, err := io.ReadFull(s, answer[:]); err != nil {
+		answer, err := s.ReadByte()
+		if err != nil {
 			return err
 		}
-		switch answer[0] {
+		switch answer {
 		case replyFilesStored:
 			return nil
 		case replyFilesRefused:
@@ -175,12 +176,11 @@ func (k *fileTable) acceptResultFiles(ctx context.Context) error {
 type fileKeeper interface{ keepFiles([]*fileRef) }
 
 func (k *fileTable) handleResultStream(ctx context.Context, s gossip.Stream) error {
-	_ = s.SetReadDeadline(time.Now().Add(homeSilenceTimeout))
-	job, index, refs, err := readResultFiles(bufio.NewReader(s))
-	if err != nil {
+	request := stall.Watch(s, homeSilenceTimeout)
+	job, index, refs, err := readResultFiles(bufio.NewReader(request))
+	if request.Stop(); err != nil {
 		return err
 	}
-	_ = s.SetReadDeadline(time.Time{})
 	ctx, cancel := context.WithCancel(ctx)
 	over := make(chan struct{})
 	go func() { // the other node sends nothing more, so Read returns only when the stream ends

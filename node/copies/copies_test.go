@@ -33,6 +33,8 @@ type cluster struct {
 	mu     sync.Mutex
 	serves map[string]func(core.PeerID, steal.Stream)
 	down   map[string]bool
+	// perKiB is how long a stream needs to deliver 1 KiB. It must be set before the nodes start.
+	perKiB time.Duration
 }
 
 type wire struct {
@@ -43,6 +45,13 @@ type wire struct {
 type stream struct {
 	*io.PipeReader
 	*io.PipeWriter
+	perKiB time.Duration
+}
+
+func (s stream) Read(b []byte) (int, error) {
+	n, err := s.PipeReader.Read(b[:min(len(b), 4<<10)])
+	time.Sleep(s.perKiB * time.Duration(n) >> 10)
+	return n, err
 }
 
 func (s stream) Close() error      { return errors.Join(s.PipeReader.Close(), s.PipeWriter.Close()) }
@@ -66,8 +75,8 @@ func (n wire) Open(_ context.Context, to core.PeerID, _ string) (steal.Stream, e
 	}
 	r1, w1 := io.Pipe()
 	r2, w2 := io.Pipe()
-	go f(core.PeerID(n.self), stream{r1, w2})
-	return stream{r2, w1}, nil
+	go f(core.PeerID(n.self), stream{r1, w2, n.w.perKiB})
+	return stream{r2, w1, n.w.perKiB}, nil
 }
 
 func newCluster(t *testing.T) *cluster {
@@ -322,6 +331,25 @@ func TestOldCopiesAreDeleted(t *testing.T) {
 		defer stop()
 		if len(c.files) != 1 || c.files["me/1.1"] == nil {
 			t.Errorf("left are %v", slices.Collect(maps.Keys(c.files)))
+		}
+	})
+}
+
+// TestRecordsCrossASlowLink in both directions, although each message takes half a minute.
+func TestRecordsCrossASlowLink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newCluster(t)
+		w.perKiB = 120 * time.Millisecond
+		a, stopA := w.boot("A")
+		defer stopA()
+		_, stopB := w.boot("B")
+		defer stopB()
+		head, record := &Head{Job: "A/1.1", Members: []string{"B"}}, make([]byte, 256<<10)
+		if _, err := a.send(t.Context(), "B", request{Kind: requestAppend, Job: head.Job, Head: head, Records: [][]byte{record}, All: 1}); err != nil {
+			t.Fatal("writing: ", err)
+		}
+		if got, err := a.readAll(t.Context(), "B", head.Job); err != nil || len(got) != 1 {
+			t.Errorf("reading: %d records, %v", len(got), err)
 		}
 	})
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/filchsched/filch/node/copies/quorum"
+	"github.com/filchsched/filch/node/internal/stall"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -23,9 +24,10 @@ const Protocol = "/filch/copies/1"
 const (
 	maxMessageSize        = 16 << 20         // longest message in bytes: a few records of up to journal.MaxRecord each
 	maxBatchBytes         = 256 << 10        // a message gets no more records once it has this many bytes
-	requestTimeout        = 5 * time.Second  // timeout for a response
+	requestTimeout        = 5 * time.Second  // how long a request may go without progress
 	maxConcurrentRequests = 64               // requests served concurrently
-	serveTimeout          = 20 * time.Second // timeout for serving a request
+	serveTimeout          = 20 * time.Second // how long a request that is being served may go without progress
+	maxServeTime          = 24 * time.Hour   // the longest that a request may take, even if it keeps making progress
 )
 
 // A requestKind is the type of a request.
@@ -96,10 +98,15 @@ func (c *Copies) send(ctx context.Context, member string, q request) (a response
 	if member == c.Self {
 		return c.handleRequest(c.Self, &q), nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	err = steal.Ask(ctx, c.Network, core.PeerID(member), Protocol, func(s steal.Stream) error {
-		if err := errors.Join(writeMessage(s, &q), s.CloseWrite()); err != nil {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	dialTimer := time.AfterFunc(requestTimeout, func() { cancel(context.DeadlineExceeded) })
+	defer dialTimer.Stop()
+	err = steal.Ask(ctx, c.Network, core.PeerID(member), Protocol, func(raw steal.Stream) error {
+		dialTimer.Stop()
+		s := stall.Watch(raw, requestTimeout)
+		defer s.Stop()
+		if err := errors.Join(writeMessage(s, &q), raw.CloseWrite()); err != nil {
 			return err
 		}
 		return readMessage(s, &a)
@@ -112,7 +119,9 @@ func (c *Copies) send(ctx context.Context, member string, q request) (a response
 
 // serve handles requests from members until ctx is done.
 func (c *Copies) serve(ctx context.Context) {
-	steal.Serve(ctx, c.Network, Protocol, maxConcurrentRequests, serveTimeout, func(_ context.Context, from core.PeerID, s steal.Stream) error {
+	steal.Serve(ctx, c.Network, Protocol, maxConcurrentRequests, maxServeTime, func(_ context.Context, from core.PeerID, raw steal.Stream) error {
+		s := stall.Watch(raw, serveTimeout)
+		defer s.Stop()
 		var q request
 		if err := readMessage(s, &q); err != nil {
 			return err

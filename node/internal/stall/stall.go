@@ -1,0 +1,74 @@
+// Package stall resets streams that have stopped making progress. It puts no limit on the duration of a transfer, so a
+// large message can cross a slow link.
+//
+// This package is internal and is not stable API.
+package stall
+
+import (
+	"io"
+	"time"
+)
+
+const (
+	// chunkBytes is the number of bytes that must be written within the timeout.
+	chunkBytes = 16 << 10
+	// maxBufferedBytes is the most that a transport is assumed to buffer. Write returns when its bytes are buffered, so
+	// the writer cannot see whether these bytes are still moving.
+	maxBufferedBytes = 4 << 20
+	// bufferBytesPerSecond is the lowest speed at which buffered bytes are assumed to reach the other side.
+	bufferBytesPerSecond = 32 << 10
+)
+
+// A Resetter is a stream that can be ended in both directions at once.
+type Resetter interface {
+	io.ReadWriter
+	Reset() error
+}
+
+// A Stream is reset when it has made no progress for its timeout. Only one goroutine may use it at a time.
+type Stream struct {
+	raw        Resetter
+	timeout    time.Duration
+	timer      *time.Timer
+	unanswered int // bytes that were written since the last Read
+}
+
+// Watch starts to watch a stream. The caller must call Stop.
+func Watch(raw Resetter, timeout time.Duration) *Stream {
+	return &Stream{raw: raw, timeout: timeout, timer: time.AfterFunc(timeout, func() { raw.Reset() })}
+}
+
+// Stop stops the timeout until a Write begins or a Read returns.
+func (s *Stream) Stop() { s.timer.Stop() }
+
+// Read implements io.Reader.
+func (s *Stream) Read(b []byte) (int, error) {
+	n, err := s.raw.Read(b)
+	s.unanswered = 0
+	s.timer.Reset(s.timeout)
+	return n, err
+}
+
+// ReadByte implements io.ByteReader.
+func (s *Stream) ReadByte() (byte, error) {
+	var b [1]byte
+	_, err := io.ReadFull(s, b[:])
+	return b[0], err
+}
+
+// Write implements io.Writer. The answer to a large message gets extra time, because the end of the message may still
+// be in the transport's buffers when Write returns.
+func (s *Stream) Write(b []byte) (written int, err error) {
+	for written < len(b) && err == nil {
+		var n int
+		s.extend()
+		n, err = s.raw.Write(b[written:min(len(b), written+chunkBytes)])
+		written, s.unanswered = written+n, min(s.unanswered+n, maxBufferedBytes)
+	}
+	s.extend()
+	return written, err
+}
+
+func (s *Stream) extend() {
+	s.timer.Reset(s.timeout + time.Duration(s.unanswered)*time.Second/bufferBytesPerSecond)
+}
