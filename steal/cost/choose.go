@@ -57,7 +57,7 @@ func (m *Model) Choose(now time.Duration, a *Ask) Choice {
 
 func (m *Model) newSearch(now time.Duration, a *Ask) peerSearch {
 	f := m.ensureFunction(a.Function)
-	return peerSearch{model: m, fn: f, ask: a, now: now, profile: f.newTaskProfile(now, a)}
+	return peerSearch{model: m, fn: f, ask: a, now: now, profile: m.newTaskProfile(now, f, a)}
 }
 
 // choose picks the node for the task and records the choice in the model.
@@ -173,6 +173,8 @@ type Ask struct {
 	Kind     task.Kind
 	In       int64 // bytes of input that would have to be transferred
 	Out      int64 // bytes of the result; −1 means the function's average
+	// Stored holds the bytes of further input that other nodes store, by their IDs. The node that runs the task fetches them.
+	Stored map[string]int64
 	// Hint is the caller's estimate of the run time on a reference core, or 0. Samples take precedence.
 	Hint     time.Duration
 	Deadline time.Duration // time from now by which the outcome must be back; 0 means none
@@ -186,6 +188,15 @@ type Ask struct {
 	// Energy is the number of seconds of waiting that are worth one second of a busy core on this machine. A second of
 	// network transfer counts as RadioShare of a core second.
 	Energy float64
+}
+
+// inputBytes returns the size of the task's whole input, wherever it is.
+func (a *Ask) inputBytes() int64 {
+	sum := a.In
+	for _, bytes := range a.Stored {
+		sum += bytes
+	}
+	return sum
 }
 
 // RadioShare is the power of sending and receiving, as a share of the power of a busy core.

@@ -12,7 +12,7 @@ type Estimate struct {
 	Total                            Dist
 	Queue, Transfer, Cold, Run, Back Dist
 	Toll                             Dist // the part of Transfer that no known cost explains
-	Overdue                          Dist // the part of Total that is added because the peer has left calls unanswered
+	Overdue                          Dist // the part of Total that is added because the peer has left calls unanswered or failed them
 	RTT                              time.Duration
 	Age                              time.Duration // age of the peer's announced load; −1 if it has announced none
 	Samples                          int           // samples of the function on this peer, discounted by age
@@ -27,7 +27,7 @@ type Estimate struct {
 type costParts struct {
 	queue, transfer, coldStart, run, transferBack Dist
 	unexplainedDelay                              Dist // the part of the transfer time that no known cost explains
-	// overdue is the time that is added because the node has left calls unanswered.
+	// overdue is the time that is added because the node has left calls unanswered or failed them.
 	overdue Dist
 }
 
@@ -36,6 +36,7 @@ func (v *taskProfile) estimateParts(now time.Duration, a *Ask, p *peerStats, t *
 	e := v.partsIgnoringUnanswered(now, a, p, t)
 	if h := v.fn.findHealth(p); h != nil {
 		h.addUnansweredPenalty(now, p, &e)
+		h.failures.addPenalty(&e)
 	}
 	return e
 }
@@ -47,11 +48,39 @@ func (v *taskProfile) partsIgnoringUnanswered(now time.Duration, a *Ask, p *peer
 		e.coldStart = uncertainDist(e.run.Mean*v.coldStartExtraFraction, 0.5)
 	}
 	e.queue, e.transfer, e.transferBack = p.queueWait(now, e.run.Mean), p.transferTime(float64(a.In)), p.transferTime(v.resultBytes)
+	if len(a.Stored) > 0 {
+		e.transfer = e.transfer.Add(v.fetchTime(a, p))
+	}
 	if t != nil {
 		e.unexplainedDelay = t.unexplainedDelay.decayedDist(now)
 		e.transfer = e.transfer.Add(e.unexplainedDelay)
 	}
 	return e
+}
+
+// newTaskProfile computes the taskProfile for a choice, including the parts that depend on the members.
+func (m *Model) newTaskProfile(now time.Duration, f *functionStats, a *Ask) taskProfile {
+	v := f.newTaskProfile(now, a)
+	for id, bytes := range a.Stored {
+		if p := m.findPeer(id); p != nil {
+			if d := p.transferTime(float64(bytes)); d.Mean > v.localFetchTime.Mean {
+				v.localFetchTime = d
+			}
+		}
+	}
+	return v
+}
+
+// fetchTime estimates how long p needs to fetch the inputs that other nodes store. The links between peers are unknown, so
+// a peer is assumed to reach the others as fast as it reaches this node.
+func (v *taskProfile) fetchTime(a *Ask, p *peerStats) Dist {
+	if p.Self {
+		return v.localFetchTime
+	}
+	if missing := v.inputBytes - a.In - a.Stored[p.ID]; missing > 0 {
+		return p.transferTime(float64(missing))
+	}
+	return Dist{}
 }
 
 // total adds up the components, each once.
@@ -97,7 +126,7 @@ func (a *Ask) energyCost(p *peerStats, e *Estimate) float64 {
 // allocates a slice of all members.
 func (m *Model) Estimates(now time.Duration, a *Ask, decided *Estimate) []Estimate {
 	f := m.ensureFunction(a.Function)
-	v := f.newTaskProfile(now, a)
+	v := m.newTaskProfile(now, f, a)
 	list := make([]Estimate, 0, len(m.slotByID))
 	for k := range m.peers {
 		p := &m.peers[k]

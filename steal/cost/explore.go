@@ -45,11 +45,11 @@ func needsTrialRun(t *runTimeStats, run Dist) bool {
 	return t == nil || t.samples < minSamplesToSkipTrial || run.Doubt > retrialVarianceThreshold*run.Mean*run.Mean
 }
 
-// hasUnansweredCalls reports whether p has not answered an earlier call. Such a peer gets no trial run, but it may get
+// hasUnansweredCalls reports whether p has not answered an earlier call, or fails its calls. Such a peer gets no trial run, but it may get
 // a call that tests whether it has recovered (a probe).
 func (f *functionStats) hasUnansweredCalls(p *peerStats) bool {
 	h := f.findHealth(p)
-	return h != nil && (h.callsInFlight > 0 || h.longestUnanswered > 0)
+	return h != nil && (h.callsInFlight > 0 || h.longestUnanswered > 0 || h.failures.blamesNode())
 }
 
 // optimisticMean returns an optimistic estimate of the mean, given its uncertainty.

@@ -133,6 +133,8 @@ const minColdStartLogRatio = 0.4
 // A taskProfile holds the peer-independent values for one function and input size. It is computed once per choice.
 type taskProfile struct {
 	fn                          *functionStats
+	inputBytes                  int64 // the size of the whole input
+	localFetchTime              Dist  // the time that this node needs to fetch the inputs that other nodes store
 	logInputSize                float64
 	sizeExponent                float64
 	sizeExponentVariance        float64 // the variance of slope, the exponent in time ∝ size^slope
@@ -163,7 +165,8 @@ func square(x float64) float64 { return x * x }
 
 // newTaskProfile computes the taskProfile for a choice.
 func (f *functionStats) newTaskProfile(now time.Duration, a *Ask) taskProfile {
-	v := taskProfile{fn: f, logInputSize: logSize(a.In), runVariance: priorStdDev * priorStdDev, resultBytes: float64(a.Out)}
+	in := a.inputBytes()
+	v := taskProfile{fn: f, inputBytes: in, logInputSize: logSize(in), runVariance: priorStdDev * priorStdDev, resultBytes: float64(a.Out)}
 	if a.Out < 0 {
 		v.resultBytes = f.meanResultBytes
 	}

@@ -64,7 +64,8 @@ type Ending uint8
 const (
 	Answered  Ending = iota // the node returned a result
 	TimedOut                // the call's deadline passed
-	Abandoned               // the call failed, was cancelled, or ran on another node
+	Abandoned               // the call was cancelled, ran on another node, or failed because of its input
+	Failed                  // the function failed on the node
 )
 
 // A peerHealth records how reliably one node answers the calls of one function.
@@ -78,6 +79,7 @@ type peerHealth struct {
 	lastEndAt           time.Duration // when the last call ended
 	longestUnanswered   time.Duration // longest time for which a call went unanswered; 0 once the node answers again
 	unansweredRate      float64       // discounted share of the calls that went unanswered
+	failures            failureStats
 	probes              probeSchedule
 }
 
@@ -116,9 +118,13 @@ func (m *Model) End(now time.Duration, fl *Flight, how Ending) {
 func (h *peerHealth) observeEnd(now time.Duration, p *peerStats, fl *Flight, how Ending) {
 	took := now - fl.Began
 	h.probes.postpone(now, fl.fn)
+	if how == Failed {
+		h.failures.observeFailure()
+	}
 	switch {
 	case how == Answered:
 		h.observeAnswer(now, p, fl)
+		h.failures.observeResult(fl.Expected.isProbe)
 	case took > fl.overdueTimeout, how == TimedOut && took > fl.Expected.totalWithoutOverdue().P50():
 		h.unansweredRate += (1 - h.unansweredRate) / unansweredRateWindow
 		if overtaken := fl.Began < h.newestAnsweredStart; !overtaken || h.unansweredRate > maxUnansweredRate {

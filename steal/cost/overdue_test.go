@@ -77,6 +77,23 @@ func TestATimeoutIsALowerBound(t *testing.T) {
 	}
 }
 
+func TestOnlyFrequentFailuresCount(t *testing.T) {
+	for every, wantAvoided := range map[int]bool{10: false, 2: true, 1: true} {
+		g, avoided := newGateway(), false
+		for k := range 100 {
+			how := Answered
+			if k%every == 0 {
+				how = Failed
+			}
+			g.call(40*ms, how)
+			avoided = avoided || g.choice() == "here"
+		}
+		if avoided != wantAvoided {
+			t.Errorf("one call in %d fails, and the peer is avoided: %v", every, avoided)
+		}
+	}
+}
+
 func TestOvertakenCallsCountOnlyIfTheyAreFrequent(t *testing.T) {
 	for every, wantAvoided := range map[int]bool{50: false, 3: true} {
 		g, avoided := newGateway(), false

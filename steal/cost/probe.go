@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// This file decides when to probe a node that was given up. A node that has stopped answering or has become slow gets
+// This file decides when to probe a node that was given up. A node that has stopped answering, fails or has become slow gets
 // no more calls, so no sample would ever show that it has recovered. It is therefore sent a single call at growing
 // intervals, provided that it would be the best choice if it were as fast as it used to be. If the probe is answered in
 // that time, the node gets its former estimate back at once.
@@ -102,7 +102,7 @@ func (h *peerHealth) observeProbeAnswer(t *runTimeStats, fast bool) {
 	if fast && t != nil {
 		*t = t.beforeSlowdown()
 	}
-	if !t.hasSlowedDown() && h.unansweredRate <= 1/unansweredRateWindow {
+	if !t.hasSlowedDown() && h.unansweredRate <= 1/unansweredRateWindow && h.failures.rate <= maxFailureRate {
 		// One slow call does not mean that the node fails repeatedly.
 		h.probes.backoffLevel = max(h.probes.backoffLevel-1, 0)
 	}
@@ -139,7 +139,7 @@ func (s *peerSearch) isProbeDue(h *peerHealth, t *runTimeStats, duplicate bool) 
 		level = 0
 	}
 	since, choices, need := h.probes.lastActivityAt, h.probes.choicesAtLastActivity, uint64(choicesBeforeProbe)<<level
-	if bound == 0 {
+	if bound == 0 && !h.failures.blamesNode() {
 		if !t.hasSlowedDown() {
 			return false
 		}
@@ -172,7 +172,7 @@ func (s *peerSearch) recoveredEstimate(h *peerHealth, p *peerStats, chosen *Esti
 	e := parts.toEstimate(s.now, p, t)
 	e.isProbe, e.score = true, e.Total.p90()+s.ask.energyCost(p, &e)
 	hope := e.Total.optimisticMean()
-	if _, bound := h.overdueCalls(s.now); bound == 0 {
+	if _, bound := h.overdueCalls(s.now); bound == 0 && !h.failures.blamesNode() {
 		hope = e.Total.Mean / (1 - minGainToLeave)
 	}
 	return e, hope+s.ask.energyCost(p, &e) < chosen.Total.Mean+s.ask.energyCost(&s.model.peers[chosen.slot], chosen)

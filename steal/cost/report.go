@@ -12,6 +12,8 @@ type Report struct {
 	Took     time.Duration // the time from the decision to the outcome
 	Failed   bool
 	TimedOut bool // the task failed because its deadline passed
+	// Blameless means that the failure says nothing about the node, for example because the task was cancelled.
+	Blameless bool
 }
 
 // Report learns from the total time of a placed task, which does not reveal the run time. If Learn has meanwhile
@@ -34,6 +36,9 @@ func (m *Model) Report(now time.Duration, r *Report) {
 	if r.Failed {
 		return
 	}
+	if h.failures.streak > 0 {
+		return // the task failed on the peer, and the result came from a retry on another node
+	}
 	m.accuracy.learn(r.Expected.Total, r.Took)
 	if t := f.findRunTimeStats(p); t != nil && t.lastOutcomeAt > 0 && now-t.lastOutcomeAt <= r.Took {
 		e := &r.Expected // Learn has received the task's run time meanwhile
@@ -47,7 +52,7 @@ func (m *Model) Report(now time.Duration, r *Report) {
 	off := (float64(r.Took) - e.Total.Mean) / max(e.Total.Var, 1)
 	p.queueWaits.learn(max(0, e.Queue.Mean+off*e.Queue.Var))
 	ran := max(toDuration(e.Run.Mean+off*(e.Run.Var+e.Cold.Var)), time.Duration(minRunTimeShare*float64(r.Took)))
-	f.learn(now, p, Sample{In: r.Ask.In, Out: -1, Ran: ran})
+	f.learn(now, p, Sample{In: r.Ask.inputBytes(), Out: -1, Ran: ran})
 	p.recomputeSpeed()
 }
 
@@ -57,8 +62,10 @@ func (r *Report) ending() Ending {
 		return Answered
 	case r.TimedOut:
 		return TimedOut
+	case r.Blameless:
+		return Abandoned
 	}
-	return Abandoned
+	return Failed
 }
 
 // minRunTimeShare is the smallest share of the time that counts as run time, however wrong the rest of the estimate
