@@ -71,10 +71,12 @@ func (f Func[A, R]) After(ctx context.Context, n *Node, a *Future[A], o ...CallO
 	case a == nil:
 		return failedFuture[R](errNilFuture)
 	}
-	if opt, err := f.d.options(o); err != nil || opt.durableName != "" {
+	opt, err := f.d.options(o)
+	if err != nil || opt.durableName != "" {
 		return failedFuture[R](cmp.Or(err, errors.New("the Durable option works only with Call, Go and MapSlice")))
 	}
-	s := &afterCall[A, R]{f: f, node: n, options: slices.Clone(o), fetchLock: make(chan struct{}, 1)}
+	s := &afterCall[A, R]{f: f, node: n, options: slices.Clone(o), offload: opt.offload, fetchLock: make(chan struct{}, 1)}
+	s.awaitedInput.Store(a)
 	own, cancel := context.WithCancelCause(ctx)
 	future := new(Future[R])
 	future.live = &futureExtraState[R]{source: s, lastFailure: s.lastFailure, cancel: func(cause error) { cancel(cmp.Or(cause, context.Canceled)) }}
@@ -91,11 +93,13 @@ var errNilFuture = errors.New("cannot wait for a Future that is nil")
 
 // A step is one call that was started with After. Once the call has ended, the step provides its result as a source.
 type afterCall[A, R any] struct {
-	f           Func[A, R]
-	node        *Node
-	options     []CallOption
-	fetchLock   chan struct{}             // locked while the result is fetched or computed again
-	currentCall atomic.Pointer[Future[R]] // the current call; nil before it begins and after it has succeeded
+	f            Func[A, R]
+	node         *Node
+	options      []CallOption
+	offload      bool                      // the options include Offload
+	awaitedInput atomic.Pointer[Future[A]] // the future that the call waits for; nil once that has succeeded
+	fetchLock    chan struct{}             // locked while the result is fetched or computed again
+	currentCall  atomic.Pointer[Future[R]] // the current call; nil before it begins and after it has succeeded
 
 	mu                   sync.Mutex     // guards the fields below; never held during a call or a transfer
 	input                valueSource[A] // provides the call's argument; nil once the result is on this node
@@ -116,10 +120,17 @@ func (s *afterCall[A, R]) awaitInputAndRun(ctx context.Context, before *Future[A
 		s.setResult(*new(R), err)
 		return err
 	}
+	if !before.hasFailed() {
+		s.awaitedInput.Store(nil)
+	}
 	input, start := before.source(), time.Now()
-	stays, v, err := s.run(ctx, input, func(r retained.Receipt) {
+	claim := func(r retained.Receipt) {
 		retainedExchange(s.node).Claim(r, futureClaim[A, R]{weak.Make(future), r.Key})
-	})
+	}
+	if s.offload { // a result that stayed on a peer would be lost with that peer
+		ctx, claim = retained.Urgent(ctx), nil
+	}
+	stays, v, err := s.run(ctx, input, claim, "")
 	if stays == nil {
 		s.setResult(v, err)
 		return err
@@ -154,30 +165,38 @@ func (s *afterCall[A, R]) setResultLocked(v R, err error) {
 }
 
 // run runs the call, preferably where most of its input is. If claim is not nil, a large result may stay on the node
-// that computes it; run then calls claim, and returns the result's location instead of its value.
-func (s *afterCall[A, R]) run(ctx context.Context, input valueSource[A], claim func(retained.Receipt)) (stays *remoteResult, v R, err error) {
+// that computes it; run then calls claim, and returns the result's location instead of its value. silent is the
+// peer ID of a node that the call must not depend on, or "".
+func (s *afterCall[A, R]) run(ctx context.Context, input valueSource[A], claim func(retained.Receipt), silent string) (stays *remoteResult, v R, err error) {
 	x := retainedExchange(s.node)
-	byValue := false              // the input must be sent with the call, instead of its location
+	byValue := silent != ""       // the input must be sent with the call, instead of its location
 	var gone map[retainedRef]bool // inputs that their nodes no longer have
 	plain := anyMemberOnFirstRelease(s.node)
+	how := remoteParts{mayStayRemote: func(at retainedRef) bool { return !plain && !byValue && !gone[at] && x.Reachable(at.Node) }}
+	lending, endLending := context.WithCancel(context.Background())
+	defer endLending()
 	for {
-		a, holes, err := resolveWithHoles(ctx, input, func(at retainedRef) bool { return !plain && !byValue && !gone[at] && x.Reachable(at.Node) })
+		a, holes, err := resolveWithHoles(ctx, input, how)
 		if err != nil {
 			return nil, v, err
 		}
-		if plain {
+		if plain = plain || how.lendUntil != nil && len(holes) == 0; plain {
 			claim = nil
 		}
-		v, err = s.call(ctx, input, a, holes, claim)
+		v, err = s.call(ctx, input, a, holes, claim, silent)
 		if stays, ok := err.(*remoteResult); ok || err == nil {
 			s.currentCall.Store(nil)
 			return stays, v, nil
 		}
 		switch {
+		case !plain && how.lendUntil == nil && errors.Is(err, ErrArgument): // the inputs may be too large for one message
+			how.lendUntil = lending
 		case !plain && errors.Is(err, ErrArgument): // an earlier release, or a node that cannot decode an input
-			plain = true
+			plain, how.lendUntil = true, nil
 		case len(holes) == 0 || !errors.Is(err, call.ErrGone):
 			return nil, v, err
+		case byValue: // the node that took the call cannot fetch from this node either
+			plain, how.lendUntil = true, nil
 		default:
 			known := len(gone)
 			gone = x.FindLost(ctx, holes, gone)
@@ -188,7 +207,7 @@ func (s *afterCall[A, R]) run(ctx context.Context, input valueSource[A], claim f
 
 // call makes one call with the argument a. holes lists the parts that a lacks, which the executing node fetches from
 // the nodes that retain them.
-func (s *afterCall[A, R]) call(ctx context.Context, input valueSource[A], a A, holes []retained.Hole, claim func(retained.Receipt)) (R, error) {
+func (s *afterCall[A, R]) call(ctx context.Context, input valueSource[A], a A, holes []retained.Hole, claim func(retained.Receipt), silent string) (R, error) {
 	var lost atomic.Pointer[error] // why this node could not get the input for a local attempt
 	var from retainedRef
 	var inputs string
@@ -200,14 +219,21 @@ func (s *afterCall[A, R]) call(ctx context.Context, input valueSource[A], a A, h
 		from.Node, inputs = retained.NodeWithMostBytes(string(s.node.peerID()), int64(len(local)), holes), retained.EncodeHoles(holes)
 	}
 	placed := func(o *callOptions) {
-		o.argRef, o.step = from, afterCallOptions{inputs, claim}
+		o.argRef, o.step = from, afterCallOptions{holes: inputs, claim: claim}
+		if silent != "" {
+			o.Where.Avoid = append(o.Where.Avoid, silent)
+		}
 		if claim != nil {
 			rand.Read(o.resultKey[:]) // never fails
 		}
 		if len(holes) == 0 {
 			return
 		}
+		o.step.storedBytes = retained.BytesByNode(holes)
 		o.fetchArg = func(ctx context.Context) (any, error) {
+			if s.offload {
+				ctx = retained.Urgent(ctx)
+			}
 			a, err := valueOf(ctx, input)
 			if err != nil && ctx.Err() == nil {
 				lost.Store(&err)
@@ -229,6 +255,8 @@ type afterCallOptions struct {
 	// holes lists, in encoded form, the parts of the argument that the executing node must fetch (see hole). If it is
 	// set, callOptions.argRef only names a preferred node.
 	holes string
+	// storedBytes holds the bytes of the argument that are retained, by the peer ID of the node that has them.
+	storedBytes map[string]int64
 	// claim records that this node wants a result that has stayed on another node. It is called on the driver's
 	// goroutine and must not block.
 	claim func(retained.Receipt)
@@ -260,9 +288,12 @@ type firstReleaseCheck struct {
 const firstReleaseCheckTTL = 100 * time.Millisecond
 
 // lastFailure returns the error of the last attempt of the current call that was followed by a retry, or nil.
-func (s *afterCall[A, R]) lastFailure() error {
+func (s *afterCall[A, R]) lastFailure(seen visitedFutures) error {
 	if f := s.currentCall.Load(); f != nil {
-		return f.lastFailure()
+		return f.lastFailure(seen)
+	}
+	if f := s.awaitedInput.Load(); f != nil {
+		return f.lastFailure(seen)
 	}
 	return nil
 }
@@ -276,6 +307,10 @@ func (s *afterCall[A, R]) locate(l *remoteParts, path []int) (v R, err error) {
 	case s.location != retainedRef{} && !byValue && l.mayStayRemote(s.location):
 		s.used = true
 		l.holes = append(l.holes, retained.Hole{Location: s.location, Function: s.f.d.wireName, Path: slices.Clone(path), Size: s.digest.Size, CallerHasCopy: s.isLocal})
+	case s.isLocal && s.err == nil && l.lendUntil != nil && s.f.d.resultFiles == nil:
+		result := s.result
+		key := retainedExchange(s.node).Lend(l.lendUntil, result, func() ([]byte, error) { return s.f.d.result.Append(nil, result) })
+		l.holes = append(l.holes, retained.Hole{Location: retainedRef{Node: s.node.ID(), Key: key}, Function: s.f.d.wireName, Path: slices.Clone(path), Size: s.digest.Size})
 	case s.isLocal:
 		return s.result, s.err
 	default:
@@ -293,6 +328,12 @@ func (s *afterCall[A, R]) atStake() retained.WorkAtRisk {
 
 // fetchOrRecompute makes the result available on this node. If it cannot be fetched, the call runs again.
 func (s *afterCall[A, R]) fetchOrRecompute(ctx context.Context) error {
+	s.mu.Lock()
+	keeper := s.location.Node
+	s.mu.Unlock()
+	if retainedExchange(s.node).TooSlow(ctx, keeper) && s.recompute(ctx, keeper) == nil {
+		return nil
+	}
 	select {
 	case s.fetchLock <- struct{}{}:
 		defer func() { <-s.fetchLock }()
@@ -303,6 +344,11 @@ func (s *afterCall[A, R]) fetchOrRecompute(ctx context.Context) error {
 	if err == nil || errors.Is(err, ErrResult) { // ErrResult: the result cannot be sent, but its node still has it
 		return err
 	}
+	return s.recompute(ctx, "")
+}
+
+// recompute runs the call again, unless its result is on this node. silent is as for run.
+func (s *afterCall[A, R]) recompute(ctx context.Context, silent string) error {
 	s.mu.Lock()
 	input, changed := s.input, s.recomputeMismatchErr
 	s.mu.Unlock()
@@ -312,7 +358,7 @@ func (s *afterCall[A, R]) fetchOrRecompute(ctx context.Context) error {
 	case changed != nil:
 		return changed
 	}
-	_, v, err := s.run(ctx, input, nil)
+	_, v, err := s.run(ctx, input, nil, silent)
 	if err != nil { // not final: another caller may wait longer, or find a node that can run the call
 		return err
 	}

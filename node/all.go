@@ -34,6 +34,12 @@ func All[R any](futures ...*Future[R]) *Future[[]R] {
 		}
 		return parts
 	})
+	j.live.lastFailure = func(seen visitedFutures) (err error) {
+		for i := 0; i < len(futures) && err == nil; i++ {
+			err = futures[i].lastFailure(seen)
+		}
+		return err
+	}
 	for _, f := range futures {
 		addInput(j, f)
 	}
@@ -52,6 +58,7 @@ func Both[A, B any](first *Future[A], second *Future[B]) *Future[Pair[A, B]] {
 		return failedFuture[Pair[A, B]](errNilFuture)
 	}
 	j := newFanIn(2, func() valueSource[Pair[A, B]] { return pairSource[A, B]{first.source(), second.source()} })
+	j.live.lastFailure = func(seen visitedFutures) error { return cmp.Or(first.lastFailure(seen), second.lastFailure(seen)) }
 	addInput(j, first)
 	addInput(j, second)
 	return &j.Future
@@ -81,7 +88,7 @@ func addInput[R, T any](j *fanIn[R], f *Future[T]) {
 	f.onEnd(func(failed bool) {
 		switch {
 		case failed:
-			j.fail(func() error { _, err := f.Wait(context.Background()); return err })
+			j.fail(func() error { _, err := f.result(context.Background()); return err })
 		case j.pending.Add(-1) == 0 && j.finished.CompareAndSwap(false, true):
 			j.live.source = j.combine()
 			j.settle()

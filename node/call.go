@@ -54,13 +54,20 @@ func (f Func[A, R]) Go(ctx context.Context, n *Node, a A, o ...CallOption) *Futu
 	if opt.durableName != "" {
 		return f.d.durableCall(ctx, n, a, &opt)
 	}
-	if opt.offload {
-		return f.d.offload(ctx, n, above, a, &opt)
+	return f.d.start(ctx, n, above, a, &opt)
+}
+
+// start starts a call that is not durable.
+func (d *definition[A, R]) start(ctx context.Context, n *Node, above *attempt, a A, o *callOptions) *Future[R] {
+	switch {
+	case o.Retries != 0 && (o.offload || o.decision != nil):
+		return d.retryDirected(ctx, n, above, a, o)
+	case o.offload:
+		return d.offload(ctx, n, above, a, o)
+	case o.decision != nil:
+		return d.submitWithDecision(ctx, n, above, a, o)
 	}
-	if opt.decision != nil {
-		return f.d.submitWithDecision(ctx, n, above, a, &opt)
-	}
-	return f.d.submit(ctx, n, above, a, &opt)
+	return d.submit(ctx, n, above, a, o)
 }
 
 // TryGo is like [Func.Go], but returns false instead of blocking when too many calls are in flight (see [MaxInFlight]).
@@ -194,25 +201,6 @@ func (u *liveCall[A, R]) enqueue(bound *home.Flight, calls home.LiveCalls, wait 
 	return at, err
 }
 
-// inFlightLimiter returns the limiter shared by a function's calls with this MaxInFlight value, or nil if most is 0.
-func (n *Node) inFlightLimiter(wire string, most int) *home.Flight {
-	if most == 0 {
-		return nil
-	}
-	key := limiterKey{wire, most}
-	if f, ok := n.callCache.Load(key); ok {
-		return f.(*home.Flight)
-	}
-	f, _ := n.callCache.LoadOrStore(key, n.work.table.NewFlight(most))
-	return f.(*home.Flight)
-}
-
-// A limiterKey is the key in Node.callCache of the limiter for one function and one value of MaxInFlight.
-type limiterKey struct {
-	function string
-	limit    int
-}
-
 // failStart returns the future of a call that could not be started.
 func (u *liveCall[A, R]) failStart(err error) *Future[R] {
 	err = u.node.startError(u.ctx, err) // this must read the context before stopWatching cancels it
@@ -324,7 +312,7 @@ func (d *definition[A, R]) tableEntryFor(ctx context.Context, n *Node, above *at
 			return c.(home.LiveCalls), &d.codecs, nil
 		}
 	}
-	t, by, err := d.terms(n, o)
+	t, by, err := d.terms(ctx, n, o)
 	if err != nil {
 		return home.LiveCalls{}, nil, err
 	}
@@ -343,8 +331,10 @@ func (d *definition[A, R]) tableEntryFor(ctx context.Context, n *Node, above *at
 // terms returns the scheduling terms and the codecs for a call. If the first release's encoding could alter its values,
 // the call goes to nodes that know the lossless encoding (call.Exact). The old encoding is used only if options such as
 // At or Require leave no such node, and only for an argument that it preserves.
-func (d *definition[A, R]) terms(n *Node, o *callOptions) (core.Terms, *codecs[A, R], error) {
-	o.Where.On, o.Where.Avoid = withoutDeadNamesakes(n, o.Where.On), withoutDeadNamesakes(n, o.Where.Avoid)
+func (d *definition[A, R]) terms(ctx context.Context, n *Node, o *callOptions) (core.Terms, *codecs[A, R], error) {
+	if resolveNamesakes(ctx, n, &o.Common) != nil {
+		return core.Terms{}, nil, contextError(ctx)
+	}
 	t, err := o.terms(n, d.wireName)
 	if d.firstReleaseCodecs == nil || !errors.Is(err, ErrNoCapableNode) {
 		return t, &d.codecs, err
@@ -357,11 +347,6 @@ func (d *definition[A, R]) terms(n *Node, o *callOptions) (core.Terms, *codecs[A
 		return t, &d.codecs, fmt.Errorf("%w: all nodes that may run %s have an old release of filch, which could alter the function's result in transit (%v): upgrade those nodes", ErrNoCapableNode, d.fullName(), d.firstReleaseCodecs.lossyResult)
 	}
 	return first, &d.firstReleaseCodecs.outgoing, nil
-}
-
-// isPlain reports whether no option restricts where or how the call runs.
-func (o *callOptions) isPlain() bool {
-	return len(o.zones) == 0 && o.targetNode == "" && !o.offload && o.argRef.Node == "" && o.Common.Plain()
 }
 
 // decodeResult decodes a result, and retains the contents of its Files for as long as they are reachable.
@@ -436,7 +421,7 @@ func (u *liveCall[A, R]) Retried(_ uint64, r home.Reply) {
 	if r.Node == u.node.peerID() {
 		r.Err = home.Wrapping(r.Err, u.knownErrors)
 	}
-	u.futureState.lastFailure = func() error { return u.def.withDecodedErrors(r.Err, r.Value) }
+	u.futureState.lastFailure = func(visitedFutures) error { return u.def.withDecodedErrors(r.Err, r.Value) }
 }
 
 // keepFiles implements fileKeeper.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -28,7 +29,7 @@ type callOptions struct {
 	decision     *Decision // the decision that was passed to Follow, which chose target
 	offload      bool
 	onPlacement  func(Placement)
-	encodedArg   []byte                       // the argument, if Offload has encoded it already
+	encodedArg   []byte                       // the argument, if it has been encoded already
 	beforeSettle func(node string, err error) // called just before a started call ends; must not block
 
 	// After sets these fields: where the argument is retained, how to fetch it, and the key under which the executing
@@ -156,6 +157,14 @@ func (d *definition[A, R]) options(list []CallOption) (callOptions, error) {
 	return applyOptions(list)
 }
 
+// isPlain reports whether no option restricts where or how the call runs.
+func (o *callOptions) isPlain() bool {
+	return len(o.zones) == 0 && o.targetNode == "" && !o.offload && o.argRef.Node == "" && o.Common.Plain()
+}
+
+// isArgRetained reports whether the whole argument is a result that some node retains.
+func (o *callOptions) isArgRetained() bool { return o.argRef.Node != "" && o.step.holes == "" }
+
 // restrictsNodes reports whether w excludes any members.
 func restrictsNodes(w *core.Where) bool { return len(w.Require)+len(w.On)+len(w.Avoid) > 0 || w.Local }
 
@@ -177,4 +186,23 @@ func (o *callOptions) terms(n *Node, wire string) (core.Terms, error) {
 		return t, nil // this node can run the call
 	}
 	return t, n.checkCapable(&t)
+}
+
+// inFlightLimiter returns the limiter shared by a function's calls with this MaxInFlight value, or nil if most is 0.
+func (n *Node) inFlightLimiter(wire string, most int) *home.Flight {
+	if most == 0 {
+		return nil
+	}
+	key := limiterKey{wire, most}
+	if f, ok := n.callCache.Load(key); ok {
+		return f.(*home.Flight)
+	}
+	f, _ := n.callCache.LoadOrStore(key, n.work.table.NewFlight(most))
+	return f.(*home.Flight)
+}
+
+// A limiterKey is the key in Node.callCache of the limiter for one function and one value of MaxInFlight.
+type limiterKey struct {
+	function string
+	limit    int
 }

@@ -54,7 +54,7 @@ func (n *Node) Decide(ctx context.Context, s Spec, o ...CallOption) (Decision, e
 
 // Report records the outcome of a task that was placed by d: the time from the decision to the outcome, and the error,
 // if any. A timeout or a late failure shows that the task takes at least that long on d's target, and later decisions
-// avoid that node until it has recovered. Do not report tasks that were placed in another way. Report may be called
+// avoid that node until it has recovered. So they do after several failures. Do not report tasks that were placed in another way. Report may be called
 // concurrently.
 func (n *Node) Report(d Decision, took time.Duration, err error) {
 	if d.decider == nil || d.decider.node != n || !d.Placeable() {
@@ -62,7 +62,7 @@ func (n *Node) Report(d Decision, took time.Duration, err error) {
 	}
 	d.decider.mu.Lock()
 	defer d.decider.mu.Unlock()
-	d.decider.model.Report(proc.Clock(), &cost.Report{Ask: d.ask, Expected: d.chosen, Took: took, Failed: err != nil, TimedOut: isTimeout(err)})
+	d.decider.model.Report(proc.Clock(), &cost.Report{Ask: d.ask, Expected: d.chosen, Took: took, Failed: err != nil, TimedOut: isTimeout(err), Blameless: !mayBlameNode(err)})
 }
 
 // A decider keeps a node's cost model up to date. The lock order is refreshMu, then mu. The driver's goroutine takes

@@ -157,6 +157,9 @@ func (n *Node) specToCostAsk(ctx context.Context, s *Spec) (a cost.Ask, err erro
 		}
 		a.Hash, a.NotHere = core.FunctionHash(a.Function), n.functions.Lookup(a.Function) == nil
 	}
+	if err := resolveNamesakes(ctx, n, &s.Common); err != nil {
+		return a, err
+	}
 	t, err := n.terms(&s.Common)
 	if err != nil {
 		return a, err
@@ -166,7 +169,7 @@ func (n *Node) specToCostAsk(ctx context.Context, s *Spec) (a cost.Ask, err erro
 	if at, ok := ctx.Deadline(); ok && a.Deadline == 0 {
 		a.Deadline = max(time.Until(at), 1)
 	}
-	return a, context.Cause(ctx)
+	return a, nil
 }
 
 // maxEnergyWeight limits Spec.Energy. Saving one core-second is never worth more than about a quarter of an hour of delay.

@@ -371,10 +371,8 @@ func (d *definition[A, R]) handleCall(ctx context.Context, by *codecs[A, R], bod
 			if err == nil {
 				return
 			}
-			// Drop the retained inputs, also after a panic. The next attempt must not see an argument that this attempt
-			// has modified.
-			for _, key := range shared {
-				retainedExchange(n).Drop(key)
+			for _, key := range shared { // also after a panic
+				retainedExchange(n).DropIfModified(key)
 			}
 		}()
 		err = ErrPanic

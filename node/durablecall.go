@@ -35,7 +35,7 @@ func (d *definition[A, R]) durableJob(ctx context.Context, n *Node, in []A, o *c
 		return nil, nil, errors.New("Durable calls need a node with a Config.DataDir")
 	}
 	o.Title = o.durableName
-	t, by, err := d.terms(n, o)
+	t, by, err := d.terms(ctx, n, o)
 	if err != nil {
 		return nil, nil, n.endedToDraining(err)
 	}

@@ -46,6 +46,7 @@ const maxEncodeBuffer = 1 << 20 // larger buffers are not returned to the pool
 // Follow sends a call to the node that a decision chose, which may be the caller's node. The call waits there for a
 // free core. The decision is only advice: it is ignored if it has expired, found no node or contradicts other options,
 // and for Durable calls. If the target is lost before or while it runs the call, any node may take the call.
+// [Retries] go to other nodes if possible, except in a MapSlice outside of a function.
 //
 // While the call is overdue, later decisions avoid its node. The call itself keeps waiting; see [Offload] for an
 // alternative.
@@ -92,8 +93,15 @@ func classifyEnding(fl *cost.Flight, node string, err error) cost.Ending {
 		return cost.Answered
 	case isTimeout(err):
 		return cost.TimedOut
+	case node == fl.Expected.Peer && errors.As(err, new(*TaskError)) && mayBlameNode(err):
+		return cost.Failed
 	}
 	return cost.Abandoned
+}
+
+// mayBlameNode reports whether a call that has failed with err might have succeeded on another node.
+func mayBlameNode(err error) bool {
+	return !errors.Is(err, ErrPermanent) && !errors.Is(err, context.Canceled) && !errors.Is(err, ErrCancelled)
 }
 
 // isTimeout reports whether err means that a deadline has passed, be it that of a context or of a network connection.
@@ -110,6 +118,7 @@ func (o *callOptions) applyDecision(n *Node, t core.Terms) (core.Terms, *core.Te
 		return t, nil
 	}
 	otherwise := t
+	t.Near = ""
 	if to == n.peerID() {
 		t.Where.Local = true
 	} else {

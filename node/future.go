@@ -41,8 +41,11 @@ type futureExtraState[R any] struct {
 
 	// lastFailure returns the error of the last attempt that was followed by a retry, or nil. It may be nil itself, and
 	// must be called without mu.
-	lastFailure func() error
+	lastFailure func(visitedFutures) error
 }
+
+// visitedFutures is the set of futures that a search for a failure has seen. Many paths in a graph can lead to one future.
+type visitedFutures map[any]bool
 
 // A waiter is an entry in the list of parties to notify when a future ends.
 type waiter struct {
@@ -134,8 +137,8 @@ func (f *Future[R]) Done() <-chan struct{} {
 
 // Wait waits for the call to end and returns its result. If the function failed, the error is a [*TaskError]. If ctx is
 // done first, Wait returns its cause, or [ErrTimedOut] for a deadline, and the call continues unless it was started
-// with the same context. If a deadline passes while the call is being retried, the error also wraps the failure of the
-// last attempt.
+// with the same context. If a deadline passes while the call, or a call that it waits for, is being retried, the
+// error also wraps the failure of the last attempt.
 //
 // Inside a function, on that function's goroutine, Wait runs a child itself if no other core has taken it. Otherwise it
 // lends the core to other work while it waits.
@@ -148,11 +151,19 @@ func (f *Future[R]) Wait(ctx context.Context) (v R, err error) {
 	if f.live == nil {
 		return f.value, f.err
 	}
-	if f.live.source != nil {
+	v, err = f.result(ctx)
+	return v, f.withLastFailure(err)
+}
+
+// result is like Wait for a future that has ended, but does not search for the failure behind a timeout.
+func (f *Future[R]) result(ctx context.Context) (R, error) {
+	switch {
+	case f.live == nil:
+		return f.value, f.err
+	case f.live.source != nil:
 		return valueOf(ctx, f.live.source)
 	}
-	v, err = f.decodeResult()
-	return v, f.withLastFailure(err)
+	return f.decodeResult()
 }
 
 // decodeResult returns the result of a call that was queued in the job table and has ended.
@@ -171,21 +182,26 @@ func (f *Future[R]) withLastFailure(err error) error {
 	if !isBareTimeout(err) {
 		return err
 	}
-	return timeoutWithLastFailure(err, f.lastFailure())
+	return timeoutWithLastFailure(err, f.lastFailure(make(visitedFutures)))
 }
 
-// lastFailure returns the error of the last attempt that was followed by a retry, or nil.
-func (f *Future[R]) lastFailure() error {
+// lastFailure returns the error of the last attempt that was followed by a retry, or nil. It also searches the
+// calls that this future waits for.
+func (f *Future[R]) lastFailure(seen visitedFutures) error {
 	if f.parentStack != nil || f.live == nil { // a child without options is never retried
 		return nil
 	}
+	if seen[f] || f.isDone() && !f.hasFailed() {
+		return nil
+	}
+	seen[f] = true
 	f.live.mu.Lock()
 	last := f.live.lastFailure
 	f.live.mu.Unlock()
 	if last == nil {
 		return nil
 	}
-	return last()
+	return last(seen)
 }
 
 // isFuture marks the type for Define, which refuses it in arguments.

@@ -67,7 +67,7 @@ func (f Func[A, R]) MapSlice(ctx context.Context, n *Node, in []A, o ...CallOpti
 	case above != nil:
 		return f.mapAsChildren(ctx, n, in, o, min(cmp.Or(opt.inFlightLimit, maxChildWindow), maxChildWindow))
 	}
-	t, by, err := f.d.terms(n, &opt)
+	t, by, err := f.d.terms(ctx, n, &opt)
 	if err != nil {
 		return nil, n.endedToDraining(err)
 	}

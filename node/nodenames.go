@@ -19,8 +19,14 @@ import (
 // namesakeProbeTimeout is how long a member may take to answer before another member with its name is chosen.
 const namesakeProbeTimeout = 2 * time.Second
 
+// resolveNamesakes applies withoutDeadNamesakes to the nodes that c names. It fails only if ctx is done.
+func resolveNamesakes(ctx context.Context, n *Node, c *Common) error {
+	c.On, c.Avoid = withoutDeadNamesakes(ctx, n, c.On), withoutDeadNamesakes(ctx, n, c.Avoid)
+	return context.Cause(ctx)
+}
+
 // withoutDeadNamesakes replaces each name that several members share with a peer ID, if only one of them answers.
-func withoutDeadNamesakes(n *Node, names []string) []string {
+func withoutDeadNamesakes(ctx context.Context, n *Node, names []string) []string {
 	if len(names) == 0 || !n.isReady() || n.network == nil {
 		return names
 	}
@@ -36,7 +42,7 @@ func withoutDeadNamesakes(n *Node, names []string) []string {
 		if len(namesakes) < 2 {
 			continue
 		}
-		if live := reachableMembers(n, namesakes); len(live) == 1 {
+		if live := reachableMembers(ctx, n, namesakes); len(live) == 1 {
 			names[i] = live[0].ID.String()
 		}
 	}
@@ -45,7 +51,7 @@ func withoutDeadNamesakes(n *Node, names []string) []string {
 
 // reachableMembers returns the members that answer a probe. It does not probe again if all but one have recently failed
 // to answer.
-func reachableMembers(n *Node, members []gossip.Member) []gossip.Member {
+func reachableMembers(ctx context.Context, n *Node, members []gossip.Member) []gossip.Member {
 	x := retainedExchange(n)
 	silent := func(m gossip.Member) bool { return !m.Self && !x.Reachable(m.ID.String()) }
 	if members = slices.DeleteFunc(members, silent); len(members) < 2 {
@@ -54,7 +60,7 @@ func reachableMembers(n *Node, members []gossip.Member) []gossip.Member {
 	var all sync.WaitGroup
 	for _, m := range members {
 		if !m.Self {
-			all.Go(func() { x.Probe(context.Background(), m.ID.String(), namesakeProbeTimeout) })
+			all.Go(func() { x.Probe(ctx, m.ID.String(), namesakeProbeTimeout) })
 		}
 	}
 	all.Wait()
@@ -66,12 +72,17 @@ func memberName(n *Node, node core.PeerID) string {
 	if node == n.peerID() {
 		return n.config.Name
 	}
-	id, err := peer.Decode(string(node))
-	if err != nil || n.network == nil {
-		return ""
-	}
-	m, _ := n.network.cluster.Member(id)
+	m, _ := memberByID(n, string(node))
 	return m.Name
+}
+
+// memberByID returns the member with the given peer ID, and reports whether it is known.
+func memberByID(n *Node, node string) (gossip.Member, bool) {
+	id, err := peer.Decode(node)
+	if err != nil || n.network == nil {
+		return gossip.Member{}, false
+	}
+	return n.network.cluster.Member(id)
 }
 
 // withNodeName sets e.NodeName and returns e.

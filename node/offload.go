@@ -14,14 +14,18 @@ import (
 // Offload runs a call on the node that is expected to finish it first, which may be the caller's own node, and protects
 // the caller from a node that hangs, crashes or becomes unreachable. If the call takes clearly longer than estimated,
 // it also starts on the caller's node or on the next best node. The first result wins, and the other runs are
-// cancelled. An error that the function returns counts as a result.
+// cancelled. An error that the function returns counts as a result, but a node on which several calls fail is avoided,
+// and with [Retries] the next attempt goes to another node.
 //
 // The function may therefore run on several nodes at the same time, and a cancelled run may still be in progress when
-// the call returns. Each run gets its own copy of the argument.
+// the call returns. Each run gets its own copy of the argument, except for large results of [Func.After].
 //
 // A duplicate on an idle core of the caller's node is always allowed. Other duplicates are limited to 5 % of the
 // function's calls, plus a reserve of ten. They include probes: a node that was given up gets a duplicate of a call
 // every few seconds, until it has recovered.
+//
+// With After, the result always returns to the caller's node. If the node that keeps an input does not answer promptly,
+// that input is computed again.
 //
 // Options that restrict the nodes, such as Zones and At, apply to every run, and Timeout covers all runs together.
 // Offload takes precedence over Follow, and cannot be combined with Durable, Prefer, Rate or Spread. It has no effect
@@ -71,8 +75,7 @@ type offloadedCall[A, R any] struct {
 	arg     A
 	options callOptions // the options for the call on each node
 
-	ctx             context.Context // the context that the calls on all nodes share
-	release         func()          // cancels the calls on all nodes, stops the timeout and frees the slot under MaxInFlight
+	callLimits
 	decision        Decision
 	race            *cost.Race              // chooses the nodes; guarded by decider.mu; nil if no node was chosen
 	ended           chan *offloadAttempt[R] // receives each of the calls on single nodes when it ends; buffered for all of them
@@ -89,13 +92,12 @@ type offloadAttempt[R any] struct {
 // offload begins a call with Offload. It sends the call to the first node on the caller's goroutine, which may have to
 // wait if too many calls are in flight.
 func (d *definition[A, R]) offload(ctx context.Context, n *Node, above *attempt, a A, o *callOptions) *Future[R] {
-	if !n.isReady() {
-		return failedFuture[R](errNotReady)
-	}
 	c := &offloadedCall[A, R]{def: d, home: n, caller: above, arg: a, options: *o, ended: make(chan *offloadAttempt[R], cost.MaxFlights)}
-	if err := c.applyCallLimits(ctx); err != nil {
+	var err error
+	if c.callLimits, err = limitCall(ctx, n, above, d.wireName, &c.options); err != nil {
 		return failedFuture[R](err)
 	}
+	c.live, c.options.targetNode = &futureExtraState[R]{cancel: c.cancel}, ""
 	var first *offloadAttempt[R]
 	if c.decide(); c.race == nil {
 		first = c.start(nil, reasonNoChoice)
@@ -114,42 +116,14 @@ func (d *definition[A, R]) offload(ctx context.Context, n *Node, above *attempt,
 	return &c.Future
 }
 
-// applyCallLimits applies the options that concern the call as a whole: Timeout and MaxInFlight.
-func (c *offloadedCall[A, R]) applyCallLimits(ctx context.Context) error {
-	o, stop := &c.options, func() {}
-	if o.timeout > 0 {
-		ctx, stop = context.WithTimeoutCause(ctx, o.timeout, ErrTimedOut)
-	}
-	bound := c.home.inFlightLimiter(c.def.wireName, o.inFlightLimit)
-	if c.caller != nil {
-		bound = nil
-	}
-	if bound != nil {
-		if err := bound.Enter(ctx, !o.failIfFull); err != nil {
-			defer stop()
-			return c.home.startError(ctx, err)
-		}
-	}
-	o.timeout, o.inFlightLimit, o.targetNode = 0, 0, ""
-	ctx, cancel := context.WithCancelCause(ctx)
-	c.ctx, c.live = ctx, &futureExtraState[R]{cancel: cancel}
-	c.release = func() {
-		cancel(errOutrun)
-		stop()
-		if bound != nil {
-			bound.Leave(1)
-		}
-	}
-	return nil
-}
-
 // decide encodes the argument and chooses a node. If either is impossible, it leaves race nil. The call is then
 // submitted without a target, which keeps it on this node or yields the usual error.
 func (c *offloadedCall[A, R]) decide() {
-	if c.options.argRef.Node != "" {
-		return // the argument is the result of an earlier call, and the call prefers the node that holds it
+	encoded := c.options.encodedArg
+	var err error
+	if encoded == nil && !c.options.isArgRetained() {
+		encoded, err = c.def.args.Append([]byte{}, c.arg)
 	}
-	encoded, err := c.def.args.Append([]byte{}, c.arg)
 	if err != nil || len(encoded) > home.MaxArgument-maxEnvelopeBytes {
 		return
 	}
@@ -159,6 +133,7 @@ func (c *offloadedCall[A, R]) decide() {
 	if err != nil || d.refreshView(c.ctx) != nil {
 		return
 	}
+	ask.Stored = c.options.step.storedBytes
 	d.withFreshModel(func(now time.Duration) {
 		race := d.model.Race(now, &ask)
 		if c.decision = d.recordDecision(now, &ask, &race.Choice); race.First != nil {

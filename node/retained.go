@@ -8,8 +8,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-
-	"github.com/libp2p/go-libp2p/core/peer"
+	"time"
 
 	"github.com/filchsched/filch/exec/call"
 	"github.com/filchsched/filch/node/internal/envelope"
@@ -63,12 +62,13 @@ func (h retainedHost) EncodeArgument(function string, v any) ([]byte, error) {
 }
 
 func (h retainedHost) Present(member string) bool {
-	id, err := peer.Decode(member)
-	if err != nil || h.node.network == nil {
-		return false
-	}
-	m, known := h.node.network.cluster.Member(id)
+	m, known := memberByID(h.node, member)
 	return known && m.State.Present()
+}
+
+func (h retainedHost) RTT(member string) time.Duration {
+	m, _ := memberByID(h.node, member)
+	return m.RTT
 }
 
 // digestBuffers holds buffers for encodings that are needed only for their digest.
@@ -96,13 +96,18 @@ func (d *definition[A, R]) encodeAnswer(n *Node, e *envelope.Envelope, home stri
 	if len(b) < minRetainedSize {
 		return slices.Clone(b), nil
 	}
+	digest := retained.DigestOf(b)
 	key, answer := e.ResultKey, slices.Clone(e.ResultKey[:])
 	if e.AcceptsReceipt {
 		rand.Read(key[:]) // never fails
-		answer = retained.Receipt{Key: key, Digest: retained.DigestOf(b)}.Encode(e.ResultKey)
+		answer = retained.Receipt{Key: key, Digest: digest}.Encode(e.ResultKey)
 	}
 	encode := func() ([]byte, error) { return d.result.Append(nil, v) }
-	if retainedExchange(n).Put(key, retained.Result{Value: v, Encode: encode, Size: int64(len(b)), Home: home, Claimed: e.AcceptsReceipt}) {
+	intact := func() bool {
+		b, err := d.canonicalResultCodec.Append(nil, v)
+		return err == nil && retained.DigestOf(b) == digest
+	}
+	if retainedExchange(n).Put(key, retained.Result{Value: v, Encode: encode, Size: int64(len(b)), Home: home, Claimed: e.AcceptsReceipt, Intact: intact}) {
 		return answer, nil
 	}
 	return slices.Clone(b), nil

@@ -18,9 +18,12 @@ type valueSource[R any] interface {
 // A layout collects the parts of a future's value that are on other nodes, and so are left out of the value that
 // source.locate returns.
 type remoteParts struct {
-	mayStayRemote func(retainedRef) bool        // reports whether a part may stay on the node that retains it
-	holes         []retained.Hole               // the parts that may stay on other nodes
-	fetchers      []func(context.Context) error // each function brings to this node a part that may not stay on its node
+	mayStayRemote func(retainedRef) bool // reports whether a part may stay on the node that retains it
+	// lendUntil, if not nil, turns the results of After that are on this node into holes too. Other nodes can fetch them
+	// until it is done.
+	lendUntil context.Context
+	holes     []retained.Hole               // the parts that may stay on other nodes
+	fetchers  []func(context.Context) error // each function brings to this node a part that may not stay on its node
 }
 
 // source returns the source of the value of a future that has ended.
@@ -35,15 +38,15 @@ func (f *Future[R]) source() valueSource[R] {
 type localSource[R any] struct{ future *Future[R] }
 
 func (s localSource[R]) locate(*remoteParts, []int) (R, error) {
-	return s.future.Wait(context.Background())
+	return s.future.result(context.Background())
 }
 func (s localSource[R]) atStake() retained.WorkAtRisk { return retained.WorkAtRisk{} }
 
 // resolveWithHoles returns a source's value without the parts that may stay on other nodes, and lists those parts as holes.
-// usable reports whether a part may stay at its location. resolve first brings all other parts to this node.
-func resolveWithHoles[R any](ctx context.Context, s valueSource[R], usable func(retainedRef) bool) (R, []retained.Hole, error) {
+// The options in how say which parts those are. resolveWithHoles first brings all other parts to this node.
+func resolveWithHoles[R any](ctx context.Context, s valueSource[R], how remoteParts) (R, []retained.Hole, error) {
 	for {
-		l := remoteParts{mayStayRemote: usable}
+		l := how
 		v, err := s.locate(&l, nil)
 		if err == nil && len(l.fetchers) == 0 {
 			return v, l.holes, nil
@@ -61,6 +64,6 @@ func resolveWithHoles[R any](ctx context.Context, s valueSource[R], usable func(
 
 // valueOf returns the complete value of a source.
 func valueOf[R any](ctx context.Context, s valueSource[R]) (R, error) {
-	v, _, err := resolveWithHoles(ctx, s, func(retainedRef) bool { return false })
+	v, _, err := resolveWithHoles(ctx, s, remoteParts{mayStayRemote: func(retainedRef) bool { return false }})
 	return v, err
 }

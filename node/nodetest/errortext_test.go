@@ -56,6 +56,8 @@ func TestAChildsErrorKeepsItsTypes(t *testing.T) {
 	})
 }
 
+var addPair = node.Define("add-pair", func(_ context.Context, p node.Pair[int, int]) (int, error) { return p.First + p.Second, nil })
+
 // TestADeadlineDuringBackoffShowsTheLastError, however the call is made and its deadline is set.
 func TestADeadlineDuringBackoffShowsTheLastError(t *testing.T) {
 	inCluster(t, 2, func(t *testing.T, _ *nodetest.Cluster, n *node.Node) {
@@ -65,6 +67,19 @@ func TestADeadlineDuringBackoffShowsTheLastError(t *testing.T) {
 			"MapSlice": func(ctx context.Context, o options) (any, error) { return reserve.MapSlice(ctx, n, []int{0, 1}, o...) },
 			"After": func(ctx context.Context, o options) (any, error) {
 				return reserve.After(ctx, n, node.Ready(0), o...).Wait(ctx)
+			},
+			"Offload": func(ctx context.Context, o options) (any, error) {
+				return reserve.Call(ctx, n, 0, append(o, node.Offload())...)
+			},
+			"All": func(ctx context.Context, o options) (any, error) {
+				return node.Both(node.Ready(0), node.All(reserve.Go(ctx, n, 0, o...))).Wait(ctx)
+			},
+			"a graph of later calls": func(ctx context.Context, o options) (any, error) {
+				f := reserve.After(ctx, n, node.Ready(0), o...)
+				for range 50 { // there are 2^50 paths to the call that fails
+					f = addPair.After(ctx, n, node.Both(f, f))
+				}
+				return f.Wait(ctx)
 			},
 		} {
 			for _, at := range []string{"n0", "n1"} {

@@ -137,12 +137,12 @@ func (g *gateway) offloading(fn node.Func[frame, string], i int, o ...node.CallO
 }
 
 // deciding returns a caller that uses Decide, Follow and Report on node 0, with a timeout of half a second.
-func (g *gateway) deciding() caller {
+func (g *gateway) deciding(o ...node.CallOption) caller {
 	return func(f frame, s *shot) {
 		n, began := g.Node(0), time.Now()
 		d, err := detectFaces.Decide(g.t.Context(), n, f)
 		if s.err = err; err == nil {
-			s.node, s.err = detectFaces.Call(g.t.Context(), n, f, node.Follow(d), node.Timeout(500*time.Millisecond))
+			s.node, s.err = detectFaces.Call(g.t.Context(), n, f, append(slices.Clip(o), node.Follow(d), node.Timeout(500*time.Millisecond))...)
 			n.Report(d, time.Since(began), s.err)
 		}
 	}

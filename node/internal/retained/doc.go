@@ -14,6 +14,8 @@
 // A keeper asks the home node now and then which results it still wants. A keeper that shuts down gracefully asks the
 // home node to fetch them. Both requests are lists of keys (keys.go).
 //
+// A home node also lends results of its own to the node that runs a call, if they are too large to be sent with the call.
+//
 // # Earlier releases
 //
 // An earlier release, as a home node, chooses the key itself and records no claims. Its results expire after a fixed
@@ -44,6 +46,8 @@ type Host interface {
 	Network() steal.Network
 	// Present reports whether a node is believed to be a live member of the cluster.
 	Present(node string) bool
+	// RTT returns the round-trip time to a node, or 0 if it is unknown.
+	RTT(node string) time.Duration
 	// Limit returns how many bytes of results the node may keep for others, and how many it may take over from them.
 	Limit() int64
 	// EncodeArgument encodes v as the argument of the named function.

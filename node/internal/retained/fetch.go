@@ -4,12 +4,16 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
+	"time"
 
+	"github.com/filchsched/filch/exec/again"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/stall"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -30,21 +34,58 @@ type Refusal struct{ Reason string }
 
 func (r *Refusal) Error() string { return r.Reason }
 
+// The timeouts for reaching a node in the first and the last attempt of Fetch. They double in between.
+const firstFetchTimeout, lastFetchTimeout = 2 * time.Second, 16 * time.Second
+
 // Fetch returns a result that another node keeps, encoded as the argument of the named function. If function is empty,
 // the value is encoded as a result.
+//
+// A result that cannot be fetched has to be computed again, and may then differ. Fetch therefore keeps trying for about
+// half a minute while the node is a member of the cluster, but only once if the node is not Reachable.
 func (x Exchange) Fetch(ctx context.Context, node string, key Key, function string) ([]byte, error) {
-	if !x.Reachable(node) {
-		return nil, ErrGone
-	}
-	s, end, err := x.openStream(ctx, node, fetchProtocol)
-	if err != nil {
-		if ctx.Err() == nil {
-			x.markUnreachable(node)
+	at := Ref{node, key}
+	for timeout := firstFetchTimeout; x.Host.Present(node); timeout *= 2 {
+		next := time.Now().Add(timeout)
+		b, err := x.fetchOnce(ctx, at, function, timeout)
+		if err == nil {
+			x.markReachable(node)
 		}
+		if err == nil || ctx.Err() != nil || errors.As(err, new(*Refusal)) || errors.Is(err, home.ErrTooMany) {
+			return b, err
+		}
+		if err == ErrGone { // the protocol does not tell a missing result from a broken stream
+			if has, answered := x.stillHas(ctx, at, timeout); answered && !has {
+				break
+			}
+		}
+		if !x.Reachable(node) || x.hasExited(ctx, node) {
+			break
+		}
+		if timeout >= lastFetchTimeout {
+			x.markUnreachable(node)
+			break
+		}
+		pause, cancel := context.WithDeadline(ctx, next)
+		_ = again.Until(pause, 100*time.Millisecond, 100*time.Millisecond, func() (bool, error) { return !x.Host.Present(node), nil })
+		cancel()
+	}
+	return nil, ErrGone
+}
+
+// hasExited reports whether a node's process is known not to be running.
+func (x Exchange) hasExited(ctx context.Context, node string) bool {
+	p, ok := x.Host.Network().(steal.Prober)
+	return ok && p.Down(ctx, core.PeerID(node))
+}
+
+// fetchOnce makes one attempt of Fetch. timeout applies to opening the stream.
+func (x Exchange) fetchOnce(ctx context.Context, at Ref, function string, timeout time.Duration) ([]byte, error) {
+	s, end, err := x.openStream(ctx, at.Node, fetchProtocol, timeout)
+	if err != nil {
 		return nil, err
 	}
 	defer end()
-	if _, err := s.Write(append(append(key[:], byte(len(function))), function...)); err != nil {
+	if _, err := s.Write(append(append(at.Key[:], byte(len(function))), function...)); err != nil {
 		return nil, err
 	}
 	size, err := binary.ReadUvarint(s)
@@ -75,8 +116,8 @@ func readGrowing(r io.Reader, size int) ([]byte, error) {
 }
 
 func (x Exchange) serveFetch(_ context.Context, _ core.PeerID, raw steal.Stream) error {
-	s := withIdleTimeout(raw)
-	defer s.idleTimer.Stop()
+	s := stall.Watch(raw, idleTimeout)
+	defer s.Stop()
 	var head [len(Key{}) + 1]byte
 	if _, err := io.ReadFull(s, head[:]); err != nil {
 		return err

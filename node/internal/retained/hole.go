@@ -115,9 +115,9 @@ func (h *Hole) Fill(argument reflect.Value, part any) error {
 // NodeWithMostBytes returns the node that has most of an argument's bytes. holes lists the parts that nodes retain.
 // self is the caller's node, and local is the size of the remaining parts, which it has.
 func NodeWithMostBytes(self string, local int64, holes []Hole) string {
-	bytes := map[string]int64{self: local}
+	bytes := BytesByNode(holes)
+	bytes[self] += local
 	for _, h := range holes {
-		bytes[h.Location.Node] += h.Size
 		if h.CallerHasCopy {
 			bytes[self] += h.Size
 		}
@@ -129,6 +129,15 @@ func NodeWithMostBytes(self string, local int64, holes []Hole) string {
 		}
 	}
 	return best
+}
+
+// BytesByNode returns how many bytes of the holes each node retains.
+func BytesByNode(holes []Hole) map[string]int64 {
+	bytes := make(map[string]int64)
+	for _, h := range holes {
+		bytes[h.Location.Node] += h.Size
+	}
+	return bytes
 }
 
 // transfersAtOnce is the number of parts of one value that are fetched or computed again concurrently.
@@ -170,7 +179,9 @@ func (x Exchange) FindLost(ctx context.Context, holes []Hole, gone map[Ref]bool)
 	}
 	keys := make(map[string][]Key)
 	for _, h := range holes {
-		keys[h.Location.Node] = append(keys[h.Location.Node], h.Location.Key)
+		if !x.store.has(h.Location.Key) { // otherwise this node has lent the result
+			keys[h.Location.Node] = append(keys[h.Location.Node], h.Location.Key)
+		}
 	}
 	for node, keys := range keys {
 		has := make([]bool, len(keys))

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/filchsched/filch/node/internal/stall"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -38,13 +39,24 @@ func (x Exchange) Has(ctx context.Context, node string, keys []Key) []bool {
 
 // Probe checks that a node answers within the timeout. A node that does not is no longer Reachable for a while.
 func (x Exchange) Probe(ctx context.Context, node string, timeout time.Duration) {
-	soon, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	_, err := x.askAboutKeys(soon, node, askHas, []Key{{}})
-	// An earlier release lacks this protocol, but its refusal shows that it is alive.
-	if err != nil && ctx.Err() == nil && !strings.Contains(err.Error(), "protocols not supported") {
+	if !x.answers(ctx, node, timeout) && ctx.Err() == nil {
 		x.markUnreachable(node)
 	}
+}
+
+// answers reports whether a node answers within the timeout.
+func (x Exchange) answers(ctx context.Context, node string, timeout time.Duration) bool {
+	_, answered := x.stillHas(ctx, Ref{Node: node}, timeout)
+	return answered
+}
+
+// stillHas asks a node whether it stores a result, and reports whether it has answered within the timeout.
+func (x Exchange) stillHas(ctx context.Context, at Ref, timeout time.Duration) (has, answered bool) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	answers, err := x.askAboutKeys(ctx, at.Node, askHas, []Key{at.Key})
+	// An earlier release lacks this protocol, but its refusal shows that it is alive.
+	return err == nil && answers[0], err == nil || strings.Contains(err.Error(), "protocols not supported")
 }
 
 // askAboutKeys asks a node one question of keysProtocol about each key. If it fails, it returns the answers that it has
@@ -63,7 +75,7 @@ func (x Exchange) askAboutKeys(ctx context.Context, node string, question byte, 
 }
 
 func (x Exchange) askAboutBatch(ctx context.Context, node string, question byte, keys []Key) ([]byte, error) {
-	s, end, err := x.openStream(ctx, node, keysProtocol)
+	s, end, err := x.openStream(ctx, node, keysProtocol, dialTimeout)
 	if err != nil {
 		if question == askTakeOver && ctx.Err() == nil {
 			x.markUnreachable(node) // the shutdown must not wait for this node twice
@@ -79,7 +91,7 @@ func (x Exchange) askAboutBatch(ctx context.Context, node string, question byte,
 		return nil, err
 	}
 	if question == askTakeOver {
-		s.idleTimer.Stop() // the answer follows the transfers, so only ctx limits the wait
+		s.Stop() // the answer follows the transfers, so only ctx limits the wait
 	}
 	answers := make([]byte, len(keys))
 	_, err = io.ReadFull(s, answers)
@@ -98,13 +110,13 @@ func parseQuestion(b []byte) (question byte, keys []Key, err error) {
 }
 
 func (x Exchange) serveKeys(ctx context.Context, _ core.PeerID, raw steal.Stream) error {
-	s := withIdleTimeout(raw)
-	defer s.idleTimer.Stop()
+	s := stall.Watch(raw, idleTimeout)
+	defer s.Stop()
 	request, err := steal.ReadFrame(s, uint32(1+maxKeysPerRequest*len(Key{})))
 	if err != nil {
 		return err
 	}
-	s.idleTimer.Stop()
+	s.Stop()
 	question, keys, err := parseQuestion(request)
 	if err != nil {
 		return err

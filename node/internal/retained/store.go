@@ -2,6 +2,8 @@ package retained
 
 import (
 	"container/list"
+	"context"
+	"crypto/rand"
 	"slices"
 	"sync"
 	"time"
@@ -27,6 +29,8 @@ type Result struct {
 	Home   string                 // the peer ID of the caller's node
 	// Claimed is true if the home node can say whether it still wants the result. An earlier release cannot.
 	Claimed bool
+	// Intact reports whether Value still has the digest that it had when it was computed. It is nil for a lent result.
+	Intact func() bool
 }
 
 type storedResult struct {
@@ -46,6 +50,7 @@ type resultStore struct {
 	totalBytes     int64
 	neverUsedBytes int64 // bytes of the results that are not in evictable
 	closed         bool
+	lent           map[Key]*Result // results of this node's own calls; see Lend
 }
 
 // Put stores a result. It returns false if the node is shutting down or has no room, in which case the caller must send
@@ -55,11 +60,34 @@ func (x Exchange) Put(key Key, r Result) bool { return x.store.put(key, r, x.Hos
 // Take returns a stored result for use by a call, or nil. From then on the result may be evicted.
 func (x Exchange) Take(key Key) *Result { return x.store.getAndMarkUsed(key) }
 
-// Drop deletes a stored result, if it exists.
-func (x Exchange) Drop(key Key) {
+// DropIfModified deletes a stored result if a call has modified it, so that the next attempt at that call does not see the
+// change.
+func (x Exchange) DropIfModified(key Key) {
+	if r := x.Take(key); r == nil || r.Intact == nil || r.Intact() {
+		return
+	}
 	x.store.mu.Lock()
 	defer x.store.mu.Unlock()
 	x.store.dropLocked(key)
+}
+
+// Lend lets other nodes fetch a value that this node has anyway, until ctx is done. The value does not count towards the
+// limit on memory.
+func (x Exchange) Lend(ctx context.Context, v any, encode func() ([]byte, error)) (key Key) {
+	rand.Read(key[:]) // never fails
+	s := &x.store
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.lent == nil {
+		s.lent = make(map[Key]*Result)
+	}
+	s.lent[key] = &Result{Value: v, Encode: encode}
+	context.AfterFunc(ctx, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.lent, key)
+	})
+	return key
 }
 
 func (s *resultStore) put(key Key, r Result, limit int64) bool {
@@ -102,7 +130,7 @@ func (s *resultStore) getAndMarkUsed(key Key) *Result {
 	defer s.mu.Unlock()
 	e := s.byKey[key]
 	if e == nil {
-		return nil
+		return s.lent[key]
 	}
 	e.lastUsed = time.Now()
 	if e.evictableElem == nil {
@@ -116,7 +144,7 @@ func (s *resultStore) getAndMarkUsed(key Key) *Result {
 func (s *resultStore) has(key Key) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.byKey[key] != nil
+	return s.byKey[key] != nil || s.lent[key] != nil
 }
 
 // dropExpired drops the results that have expired or whose home node is gone. It returns, by home node, the keys of the

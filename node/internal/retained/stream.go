@@ -3,11 +3,10 @@ package retained
 import (
 	"context"
 	"errors"
-	"io"
 	"maps"
 	"time"
 
-	"github.com/filchsched/filch/steal"
+	"github.com/filchsched/filch/node/internal/stall"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -18,14 +17,13 @@ const (
 	idleTimeout = 20 * time.Second
 	// unreachableTTL is how long a node counts as unreachable after it has failed to answer.
 	unreachableTTL = time.Minute
-	// writeChunkBytes is the number of bytes that must be written within idleTimeout.
-	writeChunkBytes = 16 << 10
 )
 
 // ErrGone is the error for a retained result if the node that stored it no longer has it, or cannot be reached.
 var ErrGone = errors.New("the result of the call is no longer available from the node that stored it")
 
-// Reachable reports whether a node is in the cluster and has not recently failed to answer.
+// Reachable reports whether a node is in the cluster and has not recently failed to answer. It is only a hint: Fetch
+// still tries a node that has failed to answer.
 func (x Exchange) Reachable(node string) bool {
 	x.mu.Lock()
 	since, silent := x.unreachableSince[node]
@@ -44,50 +42,22 @@ func (x Exchange) markUnreachable(node string) {
 	x.unreachableSince[node] = time.Now()
 }
 
-// openStream opens a stream to a node. The stream is reset when ctx is done. The caller must call end.
-func (x Exchange) openStream(ctx context.Context, node, protocol string) (s *idleTimeoutStream, end func(), err error) {
-	dial, cancel := context.WithTimeout(ctx, dialTimeout)
+// markReachable records that a node has answered.
+func (x Exchange) markReachable(node string) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	delete(x.unreachableSince, node)
+}
+
+// openStream opens a stream to a node within the timeout. The stream is reset when ctx is done. The caller must call end.
+func (x Exchange) openStream(ctx context.Context, node, protocol string, timeout time.Duration) (s *stall.Stream, end func(), err error) {
+	dial, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	raw, err := x.Host.Network().Open(dial, core.PeerID(node), protocol)
 	if err != nil {
 		return nil, nil, err
 	}
-	s = withIdleTimeout(raw)
+	s = stall.Watch(raw, idleTimeout)
 	stop := context.AfterFunc(ctx, func() { raw.Reset() })
-	return s, func() { stop(); s.idleTimer.Stop(); raw.Reset() }, nil
-}
-
-// An idleTimeoutStream is reset when it has made no progress for idleTimeout.
-type idleTimeoutStream struct {
-	raw       steal.Stream
-	idleTimer *time.Timer // must be stopped by the stream's owner
-}
-
-func withIdleTimeout(s steal.Stream) *idleTimeoutStream {
-	return &idleTimeoutStream{s, time.AfterFunc(idleTimeout, func() { s.Reset() })}
-}
-
-// Read implements io.Reader.
-func (s *idleTimeoutStream) Read(b []byte) (int, error) {
-	n, err := s.raw.Read(b)
-	s.idleTimer.Reset(idleTimeout)
-	return n, err
-}
-
-// ReadByte implements io.ByteReader.
-func (s *idleTimeoutStream) ReadByte() (byte, error) {
-	var b [1]byte
-	_, err := io.ReadFull(s, b[:])
-	return b[0], err
-}
-
-// Write implements io.Writer.
-func (s *idleTimeoutStream) Write(b []byte) (written int, err error) {
-	for written < len(b) && err == nil {
-		var n int
-		s.idleTimer.Reset(idleTimeout)
-		n, err = s.raw.Write(b[written:min(len(b), written+writeChunkBytes)])
-		written += n
-	}
-	return written, err
+	return s, func() { stop(); s.Stop(); raw.Reset() }, nil
 }

@@ -1,0 +1,200 @@
+package nodetest_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/filchsched/filch/node"
+	"github.com/filchsched/filch/node/nodetest"
+)
+
+// These tests cover futures and offloaded calls beside failing consumers and unhealthy nodes.
+
+// failsAfterReading reads its argument, and then fails in the way that is named.
+var failsAfterReading = node.Define("fails-after-reading", func(ctx context.Context, p node.Pair[string, []byte]) (int, error) {
+	switch p.First {
+	case "panic":
+		panic("no")
+	case "hang":
+		<-ctx.Done()
+	}
+	return 0, errSoldOut
+})
+
+func TestAFailedConsumerLeavesItsInput(t *testing.T) {
+	inCluster(t, 2, func(t *testing.T, _ *nodetest.Cluster, n *node.Node) {
+		ctx, there := t.Context(), node.At("n1")
+		for _, how := range []string{"error", "panic", "hang"} {
+			input := draw.After(ctx, n, node.Ready(large), there)
+			first := wait(t, serial.After(ctx, n, input, there))
+			if _, err := failsAfterReading.After(ctx, n, node.Both(node.Ready(how), input), there, node.Timeout(time.Second)).Wait(ctx); err == nil {
+				t.Errorf("%s: the call has not failed", how)
+			}
+			time.Sleep(time.Second)
+			if got, err := serial.After(ctx, n, input, there).Wait(ctx); got != first || err != nil {
+				t.Errorf("%s: after a consumer has failed, value %d has become %d, %v", how, first, got, err)
+			}
+		}
+	})
+}
+
+// TestAShortPartitionLosesNoResult, neither for the Wait that runs into it nor for later ones.
+func TestAShortPartitionLosesNoResult(t *testing.T) {
+	inCluster(t, 2, func(t *testing.T, c *nodetest.Cluster, n *node.Node) {
+		ctx, there := t.Context(), node.At("n1")
+		during, later := draw.After(ctx, n, node.Ready(large), there), draw.After(ctx, n, node.Ready(large), there)
+		wait(t, node.All(serial.After(ctx, n, during, there), serial.After(ctx, n, later, there)))
+		before := draws.Load()
+		c.Cut(1)
+		time.AfterFunc(time.Second, c.Heal)
+		for _, f := range []*node.Future[[]byte]{during, later} {
+			if _, err := f.Wait(ctx); err != nil || draws.Load() > before {
+				t.Errorf("%d calls were repeated after a partition of a second: %v", draws.Load()-before, err)
+			}
+		}
+	})
+}
+
+var totalLength = node.Define("total-length", func(_ context.Context, parts [][]byte) (sum int, _ error) {
+	for _, b := range parts {
+		sum += len(b)
+	}
+	return sum, nil
+})
+
+// TestAWideAllHasNoSizeLimit if its inputs are on the caller's node, because they were computed there or handed over.
+func TestAWideAllHasNoSizeLimit(t *testing.T) {
+	inCluster(t, 3, func(t *testing.T, c *nodetest.Cluster, n *node.Node) {
+		ctx := t.Context()
+		for _, at := range []string{"n1", "n0"} {
+			parts := make([]*node.Future[[]byte], 17)
+			for i := range parts {
+				parts[i] = draw.After(ctx, n, node.Ready(1<<20), node.At(at))
+			}
+			all := node.All(parts...)
+			<-all.Done()
+			before := draws.Load()
+			c.Node(1).Drain(ctx)
+			if got, err := totalLength.After(ctx, n, all, node.At("n2")).Wait(ctx); got != 17<<20 || err != nil || draws.Load() > before {
+				t.Errorf("inputs from %s: %d bytes after %d repeated calls, %v", at, got, draws.Load()-before, err)
+			}
+		}
+	})
+}
+
+var capture = node.Define("capture", func(_ context.Context, size int) (frame, error) {
+	return frame{Effort: 1, Pixels: make([]byte, size)}, nil
+})
+
+var passFrame = node.Define("pass-frame", func(_ context.Context, f frame) (frame, error) { return f, nil })
+
+// TestOffloadProtectsACallWithARemoteInput, also if the node that fails is the one that has the input.
+func TestOffloadProtectsACallWithARemoteInput(t *testing.T) {
+	for _, o := range outages[:4] {
+		t.Run(o.name, func(t *testing.T) {
+			withGateway(t, 2, func(t *testing.T, g *gateway) {
+				n, ctx := g.Node(0), t.Context()
+				g.film(2*time.Second, g.offloading(detectFaces, 0))
+				g.frames.Wait()
+				for range 3 { // occupies the local cores, so that the input is computed on the peer
+					obeys.Go(ctx, n, time.Second, node.Local())
+				}
+				time.Sleep(frameEvery)
+				input := passFrame.After(ctx, n, capture.After(ctx, n, node.Ready(large)))
+				time.Sleep(2 * time.Second)
+				var p node.Placement
+				options := []node.CallOption{node.Offload(), node.OnPlacement(func(got node.Placement) { p = got })}
+				if at := wait(t, detectFaces.After(ctx, n, input, options...)); at != "n1" || p.Duplicates > 0 {
+					t.Fatalf("with a healthy peer, the call ran on %s with %d duplicates", at, p.Duplicates)
+				}
+				o.begin(g)
+				began := time.Now()
+				at, err := detectFaces.After(ctx, n, input, options...).Wait(ctx)
+				if took := time.Since(began); at != "n0" || err != nil || took > 3*localTime {
+					t.Errorf("the call ran on %q and took %v: %v", at, took, err)
+				}
+			})
+		})
+	}
+}
+
+// broken is the outage in which the function fails at once.
+var broken = outage{
+	name:  "fails",
+	begin: func(g *gateway) { g.detector(detectFaces, 1).fails.Store(true) },
+	end:   func(g *gateway) { g.detector(detectFaces, 1).fails.Store(false) },
+}
+
+func TestAPeerThatFailsQuicklyIsAvoidedDuringOutages(t *testing.T) {
+	for name, test := range map[string]struct {
+		call    func(*gateway) caller
+		mayFail int
+	}{
+		"Offload":             {func(g *gateway) caller { return g.offloading(detectFaces, 0) }, 5},
+		"Decide":              {func(g *gateway) caller { return g.deciding() }, 20},
+		"Offload and Retries": {func(g *gateway) caller { return g.offloading(detectFaces, 0, node.Retries(1)) }, 0},
+		"Decide and Retries":  {func(g *gateway) caller { return g.deciding(node.Retries(1)) }, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withGateway(t, 2, func(t *testing.T, g *gateway) {
+				if bad := throughOutage(t, g, broken, test.call(g)); bad.failed() > test.mayFail {
+					t.Errorf("more than %d frames failed: %v", test.mayFail, bad)
+				}
+			})
+		})
+	}
+}
+
+// TestDirectedCallsCountTheirRetries when the function fails everywhere, and report one placement.
+func TestDirectedCallsCountTheirRetries(t *testing.T) {
+	withGateway(t, 2, func(t *testing.T, g *gateway) {
+		here, there := g.detector(detectFaces, 0), g.detector(detectFaces, 1)
+		here.fails.Store(true)
+		there.fails.Store(true)
+		placements := 0
+		d, _ := detectFaces.Decide(t.Context(), g.Node(0), frame{})
+		for _, o := range []node.CallOption{node.Offload(), node.Follow(d)} {
+			_, err := detectFaces.Call(t.Context(), g.Node(0), frame{}, o, node.Retries(3), node.OnPlacement(func(node.Placement) { placements++ }))
+			if a, b := here.runs.Swap(0), there.runs.Swap(0); a+b != 4 || a == 0 || b == 0 || err == nil || !strings.Contains(err.Error(), "attempt 4,") {
+				t.Errorf("%d local and %d remote runs: %v", a, b, err)
+			}
+		}
+		if placements != 1 {
+			t.Errorf("%d placements were reported for one call with Offload", placements)
+		}
+	})
+}
+
+// TestDecisionsFindARestartedNodeByName, and do not outlast their context while they look for it.
+func TestDecisionsFindARestartedNodeByName(t *testing.T) {
+	inCluster(t, 3, func(t *testing.T, c *nodetest.Cluster, _ *node.Node) {
+		c.Kill(2)
+		restarted, at := c.Add(), node.At("camera")
+		var callers sync.WaitGroup
+		defer callers.Wait()
+		callers.Go(func() {
+			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+			defer cancel()
+			began := time.Now()
+			if _, err := obeys.Call(ctx, c.Node(0), 0, at); !errors.Is(err, node.ErrTimedOut) || time.Since(began) > 100*time.Millisecond {
+				t.Errorf("a call with a deadline of 100ms ended after %v: %v", time.Since(began), err)
+			}
+			if d, err := obeys.Decide(t.Context(), c.Node(0), 0, at); d.Target != restarted.ID() || err != nil {
+				t.Errorf("Decide chose %q: %v", d.Target, err)
+			}
+		})
+		var p node.Placement
+		_, err := obeys.Call(t.Context(), c.Node(1), 0, at, node.Offload(), node.OnPlacement(func(got node.Placement) { p = got }))
+		if p.Decision.Target != restarted.ID() || err != nil {
+			t.Errorf("Offload chose %q: %v", p.Decision.Target, err)
+		}
+	}, func(i int, c *node.Config) {
+		if i > 1 {
+			c.Name = "camera"
+		}
+	})
+}

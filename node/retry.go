@@ -1,0 +1,135 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/filchsched/filch/node/fit"
+)
+
+// A retriedCall is a call with Retries and either Offload or Follow. The scheduler would retry such a call on the node to
+// which it is directed, so each attempt is a separate call without retries, which avoids the nodes that have failed.
+type retriedCall[A, R any] struct {
+	Future[R]
+	limits      callLimits
+	options     callOptions // the options for the next attempt
+	start       func(*callOptions) *Future[R]
+	failedNodes []string
+}
+
+// retryDirected begins a retriedCall. It starts the first attempt on the caller's goroutine.
+func (d *definition[A, R]) retryDirected(ctx context.Context, n *Node, above *attempt, a A, o *callOptions) *Future[R] {
+	_, err := fit.Terms(&o.Common) // checks the number of retries
+	c := &retriedCall[A, R]{options: *o}
+	if err == nil {
+		c.limits, err = limitCall(ctx, n, above, d.wireName, &c.options)
+	}
+	if err != nil {
+		return failedFuture[R](err)
+	}
+	if encoded, err := d.args.Append([]byte{}, a); err == nil && !o.isArgRetained() {
+		c.options.encodedArg = encoded // an attempt might modify the argument
+	}
+	var placement Placement
+	retries, report := o.Retries, o.onPlacement
+	c.options.Retries, c.options.onPlacement = 0, func(p Placement) { placement = p }
+	c.start = func(o *callOptions) *Future[R] { return d.start(c.limits.ctx, n, above, a, o) }
+	first := c.startAttempt()
+	if first.live == nil {
+		c.limits.release()
+		return first
+	}
+	c.live = &futureExtraState[R]{cancel: c.limits.cancel}
+	c.options.targetNode, c.options.decision, c.options.failIfFull = "", nil, false
+	n.work.goTracked(func() {
+		defer context.AfterFunc(n.work.table.Life(), func() { c.limits.cancel(ErrDraining) })()
+		c.retry(first, retries)
+		if c.limits.release(); c.options.offload && report != nil {
+			report(placement)
+		}
+		c.start = nil // frees the argument
+		c.settle()
+	})
+	return &c.Future
+}
+
+// startAttempt starts an attempt on a node that has not failed yet, or on any node if there is none.
+func (c *retriedCall[A, R]) startAttempt() *Future[R] {
+	o := c.options
+	o.Where.Avoid = slices.Concat(o.Where.Avoid, c.failedNodes)
+	f := c.start(&o)
+	if f.live == nil && len(c.failedNodes) > 0 {
+		c.failedNodes = nil
+		return c.startAttempt()
+	}
+	return f
+}
+
+// retry waits for the attempt f and makes further attempts, until it has stored the call's outcome.
+func (c *retriedCall[A, R]) retry(f *Future[R], retries int) {
+	ctx, pause := c.limits.ctx, c.options.firstBackoff
+	for tries := 1; ; tries++ {
+		c.value, c.err = f.Wait(context.Background())
+		c.live.ranOn = f.executingNode()
+		failure, ok := c.err.(*TaskError)
+		if !ok || failure.Node == "" || errors.Is(failure, ErrLost) {
+			return
+		}
+		if failure.Tries = tries; tries > retries || errors.Is(failure, ErrPermanent) || ctx.Err() != nil {
+			return
+		}
+		c.live.mu.Lock()
+		c.live.lastFailure = func(visitedFutures) error { return failure }
+		c.live.mu.Unlock()
+		select {
+		case <-time.After(pause - pause/4 + rand.N(cmp.Or(pause/2, 1))):
+		case <-ctx.Done():
+			c.err = contextError(ctx)
+			return
+		}
+		pause += min(pause, c.options.maxBackoff-pause)
+		c.failedNodes = append(c.failedNodes, failure.Node)
+		f = c.startAttempt()
+	}
+}
+
+// callLimits holds what the parts of a call with Offload, or of a retriedCall, have in common.
+type callLimits struct {
+	ctx     context.Context
+	cancel  context.CancelCauseFunc
+	release func() // cancels ctx, stops the timeout and frees the slot under MaxInFlight
+}
+
+// limitCall applies the options that concern a call as a whole, Timeout and MaxInFlight, and removes them from o.
+func limitCall(ctx context.Context, n *Node, above *attempt, function string, o *callOptions) (callLimits, error) {
+	if !n.isReady() {
+		return callLimits{}, errNotReady
+	}
+	stop := func() {}
+	if o.timeout > 0 {
+		ctx, stop = context.WithTimeoutCause(ctx, o.timeout, ErrTimedOut)
+	}
+	bound := n.inFlightLimiter(function, o.inFlightLimit)
+	if above != nil {
+		bound = nil
+	}
+	if bound != nil {
+		if err := bound.Enter(ctx, !o.failIfFull); err != nil {
+			defer stop()
+			return callLimits{}, n.startError(ctx, err)
+		}
+	}
+	o.timeout, o.inFlightLimit = 0, 0
+	ctx, cancel := context.WithCancelCause(ctx)
+	return callLimits{ctx, cancel, func() {
+		cancel(errOutrun)
+		stop()
+		if bound != nil {
+			bound.Leave(1)
+		}
+	}}, nil
+}
