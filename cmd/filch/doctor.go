@@ -45,7 +45,7 @@ The exit code is 1 if a check finds a problem. Warnings only suggest improvement
 			}
 			ctx := cli.ContextOf(cmd)
 			p.Socket = filepath.Join(p.DataDir, control.SocketName)
-			if p.Client, err = local.Find(ctx); err == nil {
+			if p.Client, err = local.FindRunning(ctx); err == nil {
 				p.Socket = p.Client.Socket()
 				if n, err := p.Client.Node(ctx); err == nil && local.DataDir == "" && n.DataDir != "" {
 					p.DataDir = n.DataDir

@@ -31,7 +31,8 @@ const asFilch = "FILCH_TEST_AS_FILCH"
 const crashing = "crashing"
 
 func TestMain(m *testing.M) {
-	if as := os.Getenv(asFilch); as != "" || os.Getenv(firstinit.HeldSlot) != "" { // which filch starts again
+	isBackgroundNode := len(os.Args) > 1 && os.Args[1] == "up"
+	if as := os.Getenv(asFilch); as != "" || os.Getenv(firstinit.HeldSlot) != "" || isBackgroundNode { // which filch starts again
 		os.Unsetenv(asFilch)
 		if as == crashing {
 			go panic("planted")

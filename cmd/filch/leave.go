@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/filchsched/filch/cmd/filch/internal/background"
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/cmd/filch/parallel"
@@ -27,7 +28,10 @@ that are still running after three quarters of --drain-timeout are stopped. Othe
 "left" rather than "failed".
 
 The data directory is kept, so a later "filch up" starts the same node in the same cluster and resumes its jobs. If
-the node has jobs that are not saved on disk, those jobs are lost, and filch lists them on standard error.`,
+the node has jobs that are not saved on disk, those jobs are lost, and filch lists them on standard error.
+
+If "filch add" started the node, other commands start it again after a reboot. "filch leave" turns that off, even
+if the node is not running.`,
 		Args: cli.NoArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			ctx := cli.ContextOf(cmd)
@@ -38,7 +42,16 @@ the node has jobs that are not saved on disk, those jobs are lost, and filch lis
 					return fmt.Errorf("--drain-timeout: %w", err)
 				}
 			}
-			c, err := local.Find(ctx)
+			// Delete the record first, so that no other command restarts the node as soon as it has left.
+			wasRemembered, err := background.Forget(local.Sockets())
+			if err != nil {
+				return err
+			}
+			c, err := local.FindRunning(ctx)
+			if err != nil && wasRemembered {
+				_, err = fmt.Fprintln(cmd.OutOrStdout(), "this machine's node is not running, and filch will no longer start it by itself")
+				return err
+			}
 			if err != nil {
 				return err
 			}

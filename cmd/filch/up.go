@@ -15,6 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/filchsched/filch/cmd/filch/internal/background"
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/hosts"
 	"github.com/filchsched/filch/cmd/filch/internal/processors"
@@ -28,10 +29,10 @@ func newUpCmd() *cobra.Command {
 	var o upOptions
 	cmd := &cobra.Command{
 		Use:   "up",
-		Short: "Run a node on this machine, in the foreground",
-		Long: `Run a node on this machine, in the foreground. The node connects to the other nodes of its cluster
-and shares work with them. It runs their commands only if you pass --accept exec. Other filch commands reach the
-node through a control socket that only your user can open.
+		Short: "Run a node on this machine",
+		Long: `Run a node on this machine, in the foreground unless you pass --detach. The node connects to the other
+nodes of its cluster and shares work with them. It runs their commands only if you pass --accept exec. Other filch
+commands reach the node through a control socket that only your user can open.
 
 On its first start, the node creates a new cluster, unless you tell it to join an existing cluster. Its data
 directory remembers the node's identity and its cluster. Nodes of one cluster find each other automatically on a
@@ -51,6 +52,7 @@ SIGTERM or Ctrl-C shuts the node down gracefully. A second signal stops it immed
 		Example: `  filch up --accept exec          # start the first node of a cluster
   ssh first filch join-string | filch up --accept exec --join-file -
   filch up --accept exec --ask    # join through "filch admit"
+  filch up --detach               # run the node in the background
   filch up --listen 10.0.0.5:7447 --label rack=r1 --label zone=z1
   filch up --solo --data-dir /tmp/try`,
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -92,6 +94,10 @@ func runNode(ctx context.Context, o *upOptions, cmd *cobra.Command) error {
 		}
 		config.Join = append(config.Join, join)
 	}
+	if o.detach {
+		return o.startDetached(ctx, &config, out)
+	}
+	startedByUser := !background.IsRemembered()
 	config.Logger = slog.New(slog.NewTextHandler(errs, &slog.HandlerOptions{Level: o.logLevel.level}))
 	ctx, stop := cli.SignalContext(ctx)
 	defer stop()
@@ -104,6 +110,16 @@ func runNode(ctx context.Context, o *upOptions, cmd *cobra.Command) error {
 	n, err := startWithUniqueName(ctx, config, errs)
 	if err != nil {
 		return cli.ExplainStartError(err)
+	}
+	// A node that "filch add" started is no longer restarted once the user has started it by hand, perhaps with other
+	// settings, or has made it leave.
+	forget := func() {
+		if err := background.ForgetDir(config.DataDir); err != nil {
+			config.Logger.Warn(err.Error())
+		}
+	}
+	if startedByUser {
+		forget()
 	}
 	if slow := wasm.Slow(); slow != "" {
 		config.Logger.Info(slow)
@@ -121,6 +137,9 @@ func runNode(ctx context.Context, o *upOptions, cmd *cobra.Command) error {
 	<-n.Ending()
 	service.notifyStopping()
 	<-n.Done()
+	if ctx.Err() == nil && n.Err() == nil { // neither a signal nor a failure has ended the node
+		forget()
+	}
 	return nodeExitError(n.Err(), errs)
 }
 

@@ -23,6 +23,7 @@ type upOptions struct {
 	configFile         string
 	admitMemberAddress string // the value of --ask: the member to ask for a join string, or ""
 	logLevel           logLevel
+	detach             bool
 	flags              *pflag.FlagSet
 }
 
@@ -87,6 +88,8 @@ func (o *upOptions) register(c *cobra.Command) {
 			f.String(to.name, "", to.help)
 		}
 	}
+	f.BoolVar(&o.detach, "detach", false,
+		"run the node in the background, with its log in the data directory, and return once it has started")
 	f.Bool("solo", false, "run a standalone node that does not listen on the network or join a cluster")
 	f.Bool("no-mdns", false, "do not use mDNS to find other nodes on the local network or to announce this node")
 	f.StringVar(&o.admitMemberAddress, "ask", "",
@@ -125,16 +128,19 @@ func registerUpCompletions(c *cobra.Command) {
 // flagSettings returns the node settings that were given on the command line.
 func (o *upOptions) flagSettings() (s node.Settings) {
 	o.flags.Visit(func(f *pflag.Flag) {
-		if f.Name == "config" || f.Name == "log" || f.Name == "ask" {
-			return
+		if f.Name != "config" && f.Name != "log" && f.Name != "ask" && f.Name != "detach" {
+			s.Say(f.Name, "--"+f.Name, flagValues(f)...)
 		}
-		values := []string{f.Value.String()}
-		if list, ok := f.Value.(pflag.SliceValue); ok {
-			values = list.GetSlice()
-		}
-		s.Say(f.Name, "--"+f.Name, values...)
 	})
 	return s
+}
+
+// flagValues returns the values of a flag: one for each time that a repeatable flag was given, and otherwise just one.
+func flagValues(f *pflag.Flag) []string {
+	if list, ok := f.Value.(pflag.SliceValue); ok {
+		return list.GetSlice()
+	}
+	return []string{f.Value.String()}
 }
 
 // buildConfig builds the node's configuration from the flags, the environment, the configuration file and the defaults,

@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/filchsched/filch/cmd/filch/internal/background"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/node/control"
 )
@@ -95,9 +96,43 @@ func (l *LocalNode) Register(c *cobra.Command) {
 	c.MarkFlagsMutuallyExclusive("socket", "data-dir")
 }
 
-// Find returns a client of the node. If standard error is a terminal, the client prints a notice there when the node
-// is slow to answer.
+// Find is FindOrRestart with its notice on standard error.
 func (l *LocalNode) Find(ctx context.Context) (*control.Client, error) {
+	return l.FindOrRestart(ctx, os.Stderr)
+}
+
+// FindOrRestart is like FindRunning, but first starts the node again if "filch add" had started it and it is no longer
+// running. It reports a restart on notices.
+func (l *LocalNode) FindOrRestart(ctx context.Context, notices io.Writer) (*control.Client, error) {
+	c, err := l.FindRunning(ctx)
+	if err == nil {
+		background.Await(ctx, l.Sockets())
+		return c, nil
+	}
+	if restarted, restartErr := background.Restart(ctx, l.Sockets(), notices); restartErr != nil {
+		return nil, RestartError{restartErr}
+	} else if restarted == nil {
+		return nil, err
+	}
+	return l.FindRunning(ctx)
+}
+
+// A RestartError is the reason why FindOrRestart could not start the node.
+type RestartError struct{ Err error }
+
+func (e RestartError) Error() string { return e.Err.Error() }
+
+// Sockets returns the paths at which the node may have its socket.
+func (l *LocalNode) Sockets() []string {
+	if path := l.SocketPath(); path != "" {
+		return []string{path}
+	}
+	return control.Places(os.Getenv)
+}
+
+// FindRunning returns a client of the node, or a *control.NotRunningError. If standard error is a terminal, the client
+// prints a notice there when the node is slow to answer.
+func (l *LocalNode) FindRunning(ctx context.Context) (*control.Client, error) {
 	c, err := control.Find(ctx, l.SocketPath(), os.Getenv)
 	if err == nil && render.IsTerminal(os.Stderr) {
 		var once sync.Once

@@ -88,7 +88,7 @@ func (u *upgradeOptions) upgradeHosts(ctx context.Context, targets []string, out
 // warnIfLocalReleaseDiffers prints a notice if this machine's node runs a different release than this program, because
 // "filch upgrade" does not restart the local node.
 func warnIfLocalReleaseDiffers(ctx context.Context, errs io.Writer) {
-	client, err := new(cli.LocalNode).Find(ctx)
+	client, err := new(cli.LocalNode).FindRunning(ctx)
 	if err != nil {
 		return
 	}

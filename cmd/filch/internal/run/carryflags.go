@@ -78,16 +78,8 @@ func (o *carryOptions) applyCarryDefault(dir string, notices io.Writer) bool {
 	if o.carriesFiles() || o.explicit.has("carry") {
 		return o.carriesFiles()
 	}
-	settings, err := cli.ReadConfigFile("", os.Getenv)
-	settings = node.EnvironmentSettings(os.LookupEnv).Over(settings)
-	values, where, _ := settings.Said("carry")
-	if len(values) == 1 && err == nil {
-		o.carry, err = strconv.ParseBool(values[0])
-		if err != nil {
-			err = fmt.Errorf("%s: %q is not true or false", where, values[0])
-		}
-	}
-	if err == nil && o.carry {
+	var err error
+	if o.carry, err = readCarryDefault(); err == nil && o.carry {
 		var folder *carry.Folder
 		if folder, err = carry.Open(dir, carry.Choice{}); err == nil {
 			folder.Close()
@@ -99,6 +91,24 @@ func (o *carryOptions) applyCarryDefault(dir string, notices io.Writer) bool {
 		fmt.Fprintf(notices, "filch: continuing without --carry: %v\n", err)
 	}
 	return false
+}
+
+// carriesByDefault reports whether the setting "carry" is true, and no flag overrides it.
+func (o *carryOptions) carriesByDefault() bool {
+	on, _ := readCarryDefault()
+	return on && !o.explicit.has("carry")
+}
+
+// readCarryDefault returns the setting "carry" from the environment or the configuration file.
+func readCarryDefault() (on bool, err error) {
+	settings, err := cli.ReadConfigFile("", os.Getenv)
+	settings = node.EnvironmentSettings(os.LookupEnv).Over(settings)
+	if values, where, _ := settings.Said("carry"); len(values) == 1 && err == nil {
+		if on, err = strconv.ParseBool(values[0]); err != nil {
+			err = fmt.Errorf("%s: %q is not true or false", where, values[0])
+		}
+	}
+	return on, err
 }
 
 // A fileSelection lists the files that the flags select for transfer: patterns that apply to all commands, and

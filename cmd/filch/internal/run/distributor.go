@@ -14,6 +14,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/filchsched/filch/cmd/filch/internal/background"
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/exec/proc"
@@ -62,7 +64,11 @@ func newDistributor(ctx context.Context, x *execution, runner *proc.Runner) (*di
 	}
 	d := &distributor{run: x}
 	var err error
-	d.cluster, err = d.findOrJoinCluster(ctx, localFlag)
+	d.cluster, err = d.findOrJoinCluster(ctx, localFlag, wantsPeers)
+	if errors.As(err, new(cli.RestartError)) && !wantsPeers && o.node.SocketPath() == "" {
+		fmt.Fprintf(d.notices(), "filch: commands run on this machine only: %v\n", err)
+		return nil, nil
+	}
 	if errors.Is(err, errNodeUnresponsive) && !wantsPeers {
 		if !x.options.quiet {
 			fmt.Fprintf(x.streams.err, "filch: commands run on this machine only, and may compete for cores with the node's own tasks: %v\n", err)
@@ -89,6 +95,9 @@ func newDistributor(ctx context.Context, x *execution, runner *proc.Runner) (*di
 	case d.cluster == nil && wantsPeers:
 		return nil, errNoNode
 	case d.cluster == nil:
+		if localFlag == "" {
+			d.reportMissingNode()
+		}
 		return nil, nil
 	case localFlag != "":
 		if anyPeerAcceptsCommands(d.cluster.members) && !x.options.quiet {
@@ -101,11 +110,7 @@ func newDistributor(ctx context.Context, x *execution, runner *proc.Runner) (*di
 		return nil, nil
 	}
 	if !o.anywhere && d.cluster.node.Cluster != "" && anyPeerAcceptsCommands(d.cluster.members) {
-		notices := io.Writer(x.streams.err)
-		if x.options.quiet {
-			notices = io.Discard
-		}
-		o.files.applyCarryDefault(d.directory(), notices)
+		o.files.applyCarryDefault(d.directory(), d.notices())
 	}
 	if d.terms, err = d.makeTerms(); err == nil {
 		err = d.encodeSharedSettings(runner)
@@ -127,8 +132,8 @@ func newDistributor(ctx context.Context, x *execution, runner *proc.Runner) (*di
 
 // findOrJoinCluster returns the cluster of this machine's node. Without such a node, it joins the cluster that the
 // flags or the environment name, or returns nil if they name none. localFlag is the result of localOnlyFlag; if it is
-// not empty, the run joins no cluster.
-func (d *distributor) findOrJoinCluster(ctx context.Context, localFlag string) (*clusterAccess, error) {
+// not empty, the run joins no cluster. wantsPeers reports that the flags make no sense without a cluster.
+func (d *distributor) findOrJoinCluster(ctx context.Context, localFlag string, wantsPeers bool) (*clusterAccess, error) {
 	o := &d.run.options.job
 	environment := node.EnvironmentSettings(os.LookupEnv)
 	var request joinRequest
@@ -138,7 +143,8 @@ func (d *distributor) findOrJoinCluster(ctx context.Context, localFlag string) (
 			return nil, err
 		}
 	}
-	cluster, absent, err := o.findCluster(ctx)
+	needsNode := wantsPeers || o.node.SocketPath() != "" || o.files.carriesFiles() || background.CanRestart(o.node.Sockets()) && o.files.carriesByDefault()
+	cluster, absent, err := o.findCluster(ctx, needsNode && localFlag == "" && len(request.joinStrings) == 0, d.notices())
 	if err != nil {
 		return nil, err
 	}
@@ -166,6 +172,37 @@ func (d *distributor) findOrJoinCluster(ctx context.Context, localFlag string) (
 	}
 	cluster.tempNode = own
 	return cluster, nil
+}
+
+// notices returns the writer for messages that --quiet suppresses.
+func (d *distributor) notices() io.Writer {
+	if d.run.options.quiet {
+		return io.Discard
+	}
+	return d.run.streams.err
+}
+
+// reportMissingNode tells the user that the run does not use the cluster because this machine has no node, if there is
+// reason to think that the user expects a cluster.
+func (d *distributor) reportMissingNode() {
+	o := d.run.options
+	files, sockets, remedy := &o.job.files, o.job.node.Sockets(), `start one with "filch up --detach"`
+	switch {
+	case o.job.maxLevel == levelHost:
+		return
+	case background.CanRestart(sockets):
+		remedy = `"filch nodes" starts it again, as does any other command that needs it`
+	case o.literal: // a build runs "filch exec" for every file
+		if !background.IsAbsenceNews(sockets) {
+			return
+		}
+	case !files.carry && len(files.send)+len(files.fetch)+len(files.showPaths) == 0 && (!background.HasBeenInCluster(sockets) || !files.carriesByDefault()):
+		return
+	}
+	if others := d.run.unusableNodesErr; others != nil {
+		remedy, d.run.unusableNodesErr = others.Error(), nil
+	}
+	fmt.Fprintf(d.notices(), "filch: the cluster is not being used, because you have no node running on this machine: %s\n", remedy)
 }
 
 // anyPeerAcceptsCommands reports whether any other member accepts commands from its peers.

@@ -238,9 +238,15 @@ type clusterAccess struct {
 }
 
 // findCluster connects to this machine's node. If no node is running, cluster is nil and absent describes any nodes of
-// other users. If the user named a specific node, it is an error not to find it.
-func (o *clusterOptions) findCluster(ctx context.Context) (cluster *clusterAccess, absent *control.NotRunningError, err error) {
-	client, err := o.node.Find(ctx)
+// other users. If the user named a specific node, it is an error not to find it. If restart is true, a node that "filch
+// add" had started is started again, which is reported on notices.
+func (o *clusterOptions) findCluster(ctx context.Context, restart bool, notices io.Writer) (cluster *clusterAccess, absent *control.NotRunningError, err error) {
+	var client *control.Client
+	if restart {
+		client, err = o.node.FindOrRestart(ctx, notices)
+	} else {
+		client, err = o.node.FindRunning(ctx)
+	}
 	if errors.As(err, &absent) && o.node.SocketPath() == "" {
 		return nil, absent, nil
 	}
