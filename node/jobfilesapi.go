@@ -30,6 +30,10 @@ func (a api) Send(ctx context.Context, home string, s control.Submission, tell f
 	if err := a.checkReady(); err != nil {
 		return j, err
 	}
+	if s.Resend != nil && s.From == "" {
+		s.Resend.Job = a.fullJobID(s.Resend.Job)
+		return a.node.work.files.Remote.Resend(ctx, s.Resend, s.Env, tell)
+	}
 	if err := s.Expand(); err != nil { // any command may name files
 		return j, apierr.From(err)
 	}
@@ -159,4 +163,25 @@ func (a api) Left() []control.Job {
 		return nil
 	}
 	return a.node.work.files.Remote.List()
+}
+
+// RecordSent implements control.SenderBackend.
+func (a api) RecordSent(jobs []control.Job) { a.node.work.files.Remote.Sent.Add(jobs) }
+
+// SentJobs implements control.SenderBackend.
+func (a api) SentJobs(ctx context.Context) (jobs []control.Job, unreported []string) {
+	return a.node.work.files.Remote.Sent.Jobs(ctx), a.node.work.files.Remote.Unreported()
+}
+
+// RetryNeedsFiles implements control.SenderBackend.
+func (a api) RetryNeedsFiles(name string) bool {
+	return a.checkReady() == nil && a.node.work.files.Remote.CanResend(a.fullJobID(name))
+}
+
+// fullJobID returns the full ID of a job, or name itself if parseJob does not accept it.
+func (a api) fullJobID(name string) string {
+	if id, _, err := a.node.parseJob(name, false); err == nil {
+		return id.String()
+	}
+	return name
 }

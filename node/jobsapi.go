@@ -131,7 +131,7 @@ func (a api) checkDir(s *control.Submission) error {
 	if err := steal.CheckDir(&d); err != nil {
 		return &control.Error{
 			Status: http.StatusConflict, Message: fmt.Sprintf("%s does not have the job's directory %s: %v", a.node.config.Name, clipForError(s.Dir), err),
-			Reason: control.ReasonNobodyFits, Hint: "share the directory, or use --anywhere if the commands do not need it",
+			Reason: control.ReasonNobodyFits, Hint: "use --carry to send the files, or share the directory",
 		}
 	}
 	return nil

@@ -3,9 +3,7 @@ package node
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
-	"strings"
 
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/node/command"
@@ -27,10 +25,7 @@ func (a api) Retry(ctx context.Context, name string, which control.Retrying) (co
 	}
 	a.node.work.retryMu.Lock() // prevents concurrent requests from retrying the same task
 	defer a.node.work.retryMu.Unlock()
-	states := which.States
-	if len(states) == 0 {
-		states = []string{control.TaskFailed, control.TaskCancelled}
-	}
+	states := apiview.RetriedStates(which.States)
 	const atOnce = 4096
 	var some []int
 	for from := 0; from < j.N; from += atOnce {
@@ -40,34 +35,14 @@ func (a api) Retry(ctx context.Context, name string, which control.Retrying) (co
 			}
 		}
 	}
-	if some = extendToWholeGangs(some, int(j.Terms().Gang)); len(some) == 0 {
-		return control.Job{}, &control.Error{
-			Status: http.StatusConflict, Message: fmt.Sprintf("job %v has no selected task that is %s", j.ID, strings.Join(states, " or ")), Reason: control.ReasonRefused,
-			Hint: "\"filch jobs JOB\" shows the state of each task; a task that is running or was already retried cannot be retried",
-		}
+	if some = apiview.ExtendToWholeGangs(some, int(j.Terms().Gang)); len(some) == 0 {
+		return control.Job{}, apierr.NothingToRetry(j.ID.String(), states)
 	}
 	again, err := a.node.retry(ctx, j, some)
 	if err != nil {
 		return control.Job{}, apierr.From(err)
 	}
 	return apiview.Redact(ctx, again, a.node.viewJob(again)), nil
-}
-
-// extendToWholeGangs extends a sorted list of task indices to all tasks in their gangs.
-func extendToWholeGangs(some []int, size int) (all []int) {
-	if size == 0 {
-		return some
-	}
-	for _, i := range some {
-		first := i - i%size
-		if len(all) > 0 && all[len(all)-1] >= first {
-			continue
-		}
-		for k := range size {
-			all = append(all, first+k)
-		}
-	}
-	return all
 }
 
 // retry submits some tasks of a job again as a new job. The original job keeps its outcomes and output.

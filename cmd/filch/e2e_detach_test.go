@@ -30,8 +30,11 @@ func TestADetachedRun(t *testing.T) {
 	if out, _, code := run("", "--detach", "--dry-run", "echo", ":::", "a"); out != "echo a\n" || code != 0 {
 		t.Errorf("--dry-run: exit %d: %q", code, out)
 	}
-	if _, errs, code := run("", "--home", "one", "echo", ":::", "a"); code != 255 || !strings.Contains(errs, "add --detach") {
-		t.Errorf("--home alone: exit %d: %s", code, errs)
+	if out, errs, code := run("", "--home", node.id(t), "echo", ":::", "a"); code != 0 || !strings.HasSuffix(out, "/1.2\n") {
+		t.Errorf("--home does not imply --detach: exit %d: %q %q", code, out, errs)
+	}
+	if _, errs, code := run("", "--home", "one", "-k", "echo", ":::", "a"); code != 255 || !strings.Contains(errs, "--keep-order cannot be used with --home") {
+		t.Errorf("--home with -k: exit %d: %s", code, errs)
 	}
 	out, _, _ = run("", "--detach", "printf '%s\\n'", ":::", "a\xff", "é")
 	if out, _, _ := node.jobVerb(t, "attach", "-k", strings.TrimSpace(out)); out != "a\xff\né\n" {

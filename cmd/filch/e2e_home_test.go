@@ -31,8 +31,8 @@ func TestAJobIsLeftWithAnotherNode(t *testing.T) {
 	if out, errs, code := laptop.jobVerb(t, "jobs", "--task", "0", job); out != dir+"\n" || code != 0 {
 		t.Errorf("jobs --task: exit %d, %q %q", code, out, errs)
 	}
-	for args, want := range map[string]string{"": "JOB", "--home server": "1.1"} {
-		if out, errs, code := laptop.jobVerb(t, "jobs", strings.Fields(args)...); code != 0 || !strings.Contains(out, want) || strings.Contains(out, "1.1") != (want == "1.1") {
+	for args, want := range map[string]string{"": "\nserver/1.1 ", "--home server": "\n1.1 "} {
+		if out, errs, code := laptop.jobVerb(t, "jobs", strings.Fields(args)...); code != 0 || !strings.Contains(out, want) {
 			t.Errorf("jobs %s: exit %d, %q %q", args, code, out, errs)
 		}
 	}

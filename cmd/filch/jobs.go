@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,8 +16,8 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-const jobsHelp = `List the jobs of this machine's node, oldest first. With JOB, list that job's tasks with their
-state, exit code and node.
+const jobsHelp = `List the jobs of this machine's node, and the jobs that you submitted from this machine to other nodes
+with --home, oldest first. With JOB, list that job's tasks with their state, exit code and node.
 
 ` + selectorHelp + ` A job without a name is listed under the name of its program.
 
@@ -167,9 +166,16 @@ func (l *jobsOptions) excludesJob(j control.Job) bool {
 
 func (l *jobsOptions) excludesRun(r control.Run) bool { return l.excludesJob(render.RunAsJob(&r)) }
 
-// listJobs prints the jobs of one node. For the local node, the text format adds notes about work on other nodes.
-func (l *jobsOptions) listJobs(ctx context.Context, c *control.Client, w io.Writer) error {
-	jobs, err := c.JobsAt(ctx, l.homeNode)
+// listJobs prints the jobs of one node. For the local node, it adds the jobs that were submitted from this machine to
+// other nodes, and the text format ends with a note about the other work in the cluster.
+func (l *jobsOptions) listJobs(ctx context.Context, c *control.Client, w io.Writer) (err error) {
+	var jobs []control.Job
+	var unreported []string
+	if l.homeNode == "" {
+		jobs, unreported, err = cli.JobsFromHere(ctx, c)
+	} else {
+		jobs, err = c.JobsAt(ctx, l.homeNode)
+	}
 	if err != nil {
 		return err
 	}
@@ -177,22 +183,37 @@ func (l *jobsOptions) listJobs(ctx context.Context, c *control.Client, w io.Writ
 	if l.format == cli.OutputJSON {
 		return render.WriteJSON(w, jobs)
 	}
-	if _, err = io.WriteString(w, l.page.JobTable(jobs)+jobStatusNotes(jobs, l.homeNode)); err != nil || l.homeNode != "" {
+	if _, err = io.WriteString(w, l.page.JobTable(jobs)+jobStatusNotes(jobs, l.homeNode)+sentJobNotes(jobs, unreported)); err != nil || l.homeNode != "" {
 		return err
 	}
-	left, err := describeRemoteCarriedJobs(ctx, c)
-	if err != nil {
-		return err
-	}
-	_, err = io.WriteString(w, left+summarizeRemoteWork(ctx, c))
+	_, err = io.WriteString(w, summarizeRemoteWork(ctx, c, jobs))
 	return err
+}
+
+// sentJobNotes returns lines that name the home nodes that do not answer, and the jobs that "filch fetch" would report.
+func sentJobNotes(jobs []control.Job, unreported []string) (text string) {
+	var silent, arrived []string
+	for _, j := range jobs {
+		if home := render.Sanitize(j.Home); j.Stale && !slices.Contains(silent, home) {
+			silent = append(silent, home)
+			text += home + " does not answer, so its jobs are listed with their last known state\n"
+		}
+		if slices.Contains(unreported, j.ID) && j.Waits == "" && j.Done+j.Failed > 0 {
+			arrived = append(arrived, render.ListedJobRef(&j))
+		}
+	}
+	if len(arrived) > 0 {
+		text += fmt.Sprintf("the results of %s have arrived: \"filch fetch\" reports them\n", render.NameList(arrived))
+	}
+	return text
 }
 
 // remoteWorkQueryTimeout is how long "filch jobs" waits for other nodes to report their unfinished work.
 const remoteWorkQueryTimeout = time.Second
 
-// summarizeRemoteWork returns a line that counts the unfinished jobs and runs of other nodes, or "" if there are none.
-func summarizeRemoteWork(ctx context.Context, c *control.Client) string {
+// summarizeRemoteWork returns a line that counts the unfinished jobs and runs of other nodes that are not among
+// listed, or "" if there are none.
+func summarizeRemoteWork(ctx context.Context, c *control.Client, listed []control.Job) string {
 	ctx, cancel := context.WithTimeout(ctx, remoteWorkQueryTimeout)
 	defer cancel()
 	all, err := c.AllWork(ctx)
@@ -204,6 +225,9 @@ func summarizeRemoteWork(ctx context.Context, c *control.Client) string {
 	}
 	n := 0
 	for _, w := range all.Nodes[1:] {
+		w.Jobs = slices.DeleteFunc(w.Jobs, func(j control.Job) bool {
+			return slices.ContainsFunc(listed, func(l control.Job) bool { return l.ID == j.ID })
+		})
 		n += len(w.Jobs) + len(w.Runs) + w.More
 	}
 	if n == 0 {
@@ -217,19 +241,24 @@ func summarizeRemoteWork(ctx context.Context, c *control.Client) string {
 func jobStatusNotes(jobs []control.Job, node string) (text string) {
 	at := jobSelector{node: node}
 	for _, j := range jobs {
+		ref := render.ListedJobRef(&j)
 		if j.Begins != nil {
 			text += fmt.Sprintf("%s starts at %s, and its node reserves resources for that time; to start it now: filch jobs %s --continue\n",
-				render.ShortJob(j.ID), j.Begins.Local().Format("2006-01-02 15:04:05"), at.withNodePrefix(render.ShortJob(j.ID)))
+				ref, j.Begins.Local().Format("2006-01-02 15:04:05"), at.withNodePrefix(ref))
 		} else if j.Resumes {
-			text += fmt.Sprintf("%s is not starting tasks: %s; it resumes when there is enough space\n", render.ShortJob(j.ID), render.Sanitize(j.Paused))
+			text += fmt.Sprintf("%s is not starting tasks: %s; it resumes when there is enough space\n", ref, render.Sanitize(j.Paused))
 		} else if j.Paused != "" {
-			text += fmt.Sprintf("%s is paused: %s; to resume it: filch jobs %s --continue\n", render.ShortJob(j.ID),
-				render.Sanitize(j.Paused), at.withNodePrefix(render.ShortJob(j.ID)))
+			text += fmt.Sprintf("%s is paused: %s; to resume it: filch jobs %s --continue\n", ref,
+				render.Sanitize(j.Paused), at.withNodePrefix(ref))
+		} else if j.Waits != "" && j.Home != "" && (j.Ended != nil || j.Stale || j.State == control.JobLost) {
+			text += fmt.Sprintf("%s: %s\n", ref, render.Sanitize(j.Waits))
 		} else if j.Waits != "" {
-			text += fmt.Sprintf("%s is waiting: %s\n", render.ShortJob(j.ID), render.Sanitize(j.Waits))
+			text += fmt.Sprintf("%s is waiting: %s\n", ref, render.Sanitize(j.Waits))
 		}
-		if j.Results > 0 {
-			text += fmt.Sprintf("%s: the results of %d tasks are stored on this node until %s fetches them\n", render.ShortJob(j.ID), j.Results, render.Sanitize(j.Sender))
+		if j.Results > 0 && j.Home != "" {
+			text += fmt.Sprintf("%s: the results of %d tasks are ready to fetch\n", ref, j.Results)
+		} else if j.Results > 0 {
+			text += fmt.Sprintf("%s: the results of %d tasks are stored on this node until %s fetches them\n", ref, j.Results, render.Sanitize(j.Sender))
 		}
 	}
 	return text
@@ -279,7 +308,7 @@ func readTasks(ctx context.Context, c *control.Client, job selectedJob, states s
 	for ; ; from = all.Next {
 		page, err := c.Job(ctx, job.id, from, min(cli.TasksPerPage, max(1, last-from+1)))
 		if err != nil {
-			return all, err
+			return all, job.withHomeName(err)
 		}
 		page.Page = append(all.Page, slices.DeleteFunc(page.Page, func(t control.Task) bool { return !wanted.Has(t.Index) || !states.matches(t.State) })...)
 		if all = page; all.Next == 0 || all.Next > last {
@@ -300,29 +329,4 @@ func printTaskOutput(c *cobra.Command, client *control.Client, job selectedJob, 
 		return err
 	}
 	return render.WriteJSON(c.OutOrStdout(), o)
-}
-
-// describeRemoteCarriedJobs returns a line for each job that this machine submitted to another home node together with
-// its files, and for which the results have not been fetched yet.
-func describeRemoteCarriedJobs(ctx context.Context, c *control.Client) (text string, err error) {
-	left, err := c.Left(ctx)
-	if err != nil || len(left) == 0 {
-		return "", err
-	}
-	members, err := c.Members(ctx)
-	for _, j := range left {
-		text += fmt.Sprintf("%s, submitted with its files: %s", render.JobRef(members, j.ID), render.Sanitize(j.State))
-		// Tasks is 0 if the job's home node has not answered since the local node started.
-		if j.Tasks > 0 {
-			text += ", " + render.JobProgress(j)
-		}
-		if j.Results > 0 {
-			text += fmt.Sprintf("; the results of %d tasks are ready to fetch", j.Results)
-		}
-		if why := cmp.Or(j.Waits, j.Paused); why != "" {
-			text += ": " + render.Sanitize(why)
-		}
-		text += "\n"
-	}
-	return text, err
 }

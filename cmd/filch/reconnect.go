@@ -48,7 +48,7 @@ func newJobClient(ctx context.Context, node *control.Client, verb string, job se
 		refusal := new(control.Error)
 		if !errors.As(err, &refusal) || refusal.Status != http.StatusServiceUnavailable {
 			l.job = d.Job
-			return l, err
+			return l, job.withHomeName(err)
 		}
 		if !notified {
 			l.printNotice("%s: waiting up to %v", refusal.Message, l.restartTimeout)

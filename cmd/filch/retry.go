@@ -10,6 +10,7 @@ import (
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/cmd/filch/internal/run"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -26,6 +27,9 @@ func newRetryCmd() *cobra.Command {
 		Long: `Submit the failed and cancelled tasks of a job as a new job, and print the new job's ID. The new
 job has the same commands, directory, environment and flags. Its tasks keep their order, but are numbered from 0
 again. The old job keeps its outcomes and output.
+
+If you submitted the job from this machine with --home and its files, filch first fetches its results, and then sends
+your current files along with the new job.
 
 ` + selectorHelp + ` A range or "all" skips jobs that have no tasks to retry.`,
 		Example: `  filch retry last
@@ -50,6 +54,9 @@ again. The old job keeps its outcomes and output.
 					return err
 				}
 				j, err := client.Retry(ctx, old.id, control.Retrying{Tasks: tasks, States: states})
+				if refusal := new(control.Error); errors.As(err, &refusal) && refusal.Reason == control.ReasonNeedsFiles {
+					j, err = run.Resend(ctx, client, control.Resend{Job: old.id, Tasks: tasks.String(), States: states}, c.ErrOrStderr())
+				}
 				if refusal := new(control.Error); old.isOneOfSeveralMatches && errors.As(err, &refusal) && refusal.Status == http.StatusConflict && refusal.Reason == control.ReasonRefused {
 					noTasksErr = fmt.Errorf("retry: %s: %w", old.name, err)
 					continue
@@ -61,7 +68,7 @@ again. The old job keeps its outcomes and output.
 					_, err = fmt.Fprintln(c.OutOrStdout(), j.ID)
 				}
 				if err != nil {
-					return fmt.Errorf("retry: %s: %w", old.name, err)
+					return fmt.Errorf("retry: %s: %w", old.name, old.withHomeName(err))
 				}
 			}
 			if retried {

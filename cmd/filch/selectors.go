@@ -21,7 +21,8 @@ import (
 // a range of either, "last", "all", or a job's name.
 
 const selectorHelp = `JOB is an ID as shown by "filch jobs" (3.7), a job number (7), a range of numbers (7-9),
-"last", "all", or a name, which selects the newest job with that name.`
+"last", "all", or a name, which selects the newest job with that name. "last" and names also find the jobs that you
+submitted from this machine with --home; numbers and "all" do not.`
 
 // A jobSelector is a parsed command-line argument that selects one or more jobs.
 type jobSelector struct {
@@ -120,11 +121,21 @@ func (s *jobSelector) filterJobs(all []control.Job) (found []control.Job, err er
 type selectedJob struct {
 	id                    string // in a form that the control API accepts
 	name                  string // the form to show in messages
+	homeName              string // the name of the home node, if the job was found among those sent to other nodes
 	tasks                 string // the selected task numbers; "" means all tasks
 	hasTaskSuffix         bool
 	isOneOfSeveralMatches bool // the selector matched several jobs
 
 	listEntry *control.Job // the job's entry in the node's list; nil unless isOneOfSeveralMatches is set
+}
+
+// withHomeName returns err with the ID of the job's home node replaced by its name, which the user knows.
+func (j *selectedJob) withHomeName(err error) error {
+	if refusal := new(control.Error); j.homeName != "" && errors.As(err, &refusal) {
+		home, _, _ := strings.Cut(j.id, "/")
+		refusal.Message = strings.ReplaceAll(refusal.Message, home, render.Sanitize(j.homeName))
+	}
+	return err
 }
 
 // resolveJobs returns the jobs that the selectors in words match, restricted to the given states. It requests lists of
@@ -138,7 +149,7 @@ func resolveJobs(ctx context.Context, client *control.Client, words []string, st
 		}
 		if name != "" {
 			if states.matches(j.State) {
-				all = append(all, selectedJob{id: j.ID, name: name, tasks: strings.TrimPrefix(word[len(name):], "/"), hasTaskSuffix: name != word})
+				all = append(all, selectedJob{id: j.ID, name: name, homeName: j.Home, tasks: strings.TrimPrefix(word[len(name):], "/"), hasTaskSuffix: name != word})
 			}
 			continue
 		}
@@ -155,7 +166,7 @@ func resolveJobs(ctx context.Context, client *control.Client, words []string, st
 		}
 		for _, j := range some {
 			if states.matches(j.State) {
-				one := selectedJob{id: j.ID, name: s.withNodePrefix(render.ShortJob(j.ID)), tasks: s.tasks, hasTaskSuffix: s.hasTaskSuffix, isOneOfSeveralMatches: len(some) > 1}
+				one := selectedJob{id: j.ID, name: s.withNodePrefix(render.ListedJobRef(&j)), homeName: j.Home, tasks: s.tasks, hasTaskSuffix: s.hasTaskSuffix, isOneOfSeveralMatches: len(some) > 1}
 				if one.isOneOfSeveralMatches {
 					one.listEntry = &j
 				}
@@ -173,7 +184,7 @@ func (s *jobSelector) findByName(ctx context.Context, client *control.Client) (j
 	if isJobIDOrKeyword(s.jobSpec) && (s.node == "" || s.hasTaskSuffix || !looksLikeTaskRange(s.jobSpec)) {
 		return j, "", nil
 	}
-	own, err := client.JobsAt(ctx, "")
+	own, _, err := cli.JobsFromHere(ctx, client)
 	if err != nil {
 		return j, "", err
 	}
@@ -222,7 +233,13 @@ func (s *jobSelector) fetchJobs(ctx context.Context, client *control.Client) ([]
 		d, err := client.Job(ctx, job, 0, 0)
 		return []control.Job{d.Job}, err
 	}
-	jobs, err := client.JobsAt(ctx, s.node)
+	var jobs []control.Job
+	var err error
+	if s.node == "" && s.jobSpec == "last" {
+		jobs, _, err = cli.JobsFromHere(ctx, client)
+	} else {
+		jobs, err = client.JobsAt(ctx, s.node)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -239,6 +256,24 @@ func resolveOneJob(ctx context.Context, client *control.Client, word string) (se
 		return selectedJob{}, fmt.Errorf("%s matches %d jobs: give exactly one", word, len(all))
 	}
 	return all[0], nil
+}
+
+// resolveSentJob returns the ID of the job that word selects, if word is "last" or the name of a job that was submitted
+// from this machine to another node. Otherwise it returns word, for the node to interpret. Unlike resolveOneJob, it
+// works while the job's home node is down.
+func resolveSentJob(ctx context.Context, client *control.Client, word string) (string, error) {
+	if word == "last" {
+		j, err := resolveOneJob(ctx, client, word)
+		return j.id, err
+	}
+	if isJobIDOrKeyword(parseSelector(word).jobSpec) {
+		return word, nil
+	}
+	jobs, _, err := cli.JobsFromHere(ctx, client)
+	if j, ok := newestJobNamed(slices.DeleteFunc(jobs, func(j control.Job) bool { return j.Home == "" }), word); ok {
+		word = j.ID
+	}
+	return word, err
 }
 
 // A stateFilter is the value of --state, a list of job or task states. An empty filter matches every state.

@@ -46,7 +46,11 @@ that some tasks had already finished.`,
 			if err != nil {
 				return err
 			}
-			t, err := client.Take(ctx, args[0], force)
+			job, err := resolveSentJob(ctx, client, args[0])
+			if err != nil {
+				return err
+			}
+			t, err := client.Take(ctx, job, force)
 			if err != nil {
 				return err
 			}

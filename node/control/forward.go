@@ -51,8 +51,9 @@ func (s *Server) forward(w http.ResponseWriter, r *http.Request, member string) 
 				p.Out.Body, p.Out.ContentLength = http.NoBody, 0
 			}
 		},
-		FlushInterval: -1, // flush at once, so that streamed responses are not delayed
-		ErrorLog:      slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
+		ModifyResponse: s.recordForwarded(r),
+		FlushInterval:  -1, // flush at once, so that streamed responses are not delayed
+		ErrorLog:       slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
 		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) {
 			var e *Error
 			if !errors.As(err, &e) {

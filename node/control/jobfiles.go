@@ -54,6 +54,15 @@ type Fetched struct {
 	Deleted   int      `json:"deleted,omitempty"`  // tasks that lost unfetched results to a cancellation
 	Waits     string   `json:"waits,omitempty"`    // why the job is not progressing
 	Over      bool     `json:"over"`               // the job has ended, and nothing remains to be fetched
+	// Recent counts what has arrived since the previous request. It is nil if the node runs an earlier release.
+	Recent *Arrivals `json:"recent,omitempty"`
+}
+
+// Arrivals counts results and their files. The fields have the meanings of those in Fetched.
+type Arrivals struct {
+	Results int `json:"results"`
+	Changed int `json:"changed"`
+	New     int `json:"new"`
 }
 
 // A Result is the header of one task's file changes on their way to the submitter. In the response to GET

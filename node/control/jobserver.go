@@ -144,7 +144,11 @@ func (s *Server) handleListJobs(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	j, err := s.jobs.Jobs(r.Context())
-	return writeJSON(w, Jobs{Jobs: j, Left: s.jobs.Left(), Room: s.jobs.Room()}, err)
+	all := Jobs{Jobs: j, Left: s.jobs.Left(), Room: s.jobs.Room()}
+	if sender := s.senderFor(r); sender != nil && err == nil && r.URL.Query().Get("sent") == "true" {
+		all.Sent, all.Unreported = sender.SentJobs(r.Context())
+	}
+	return writeJSON(w, all, err)
 }
 
 // handleJob serves requests about one job.
@@ -168,6 +172,9 @@ func (s *Server) handleJob(w http.ResponseWriter, r *http.Request) error {
 		r.URL.Path, r.URL.RawPath = strings.TrimSuffix("/"+Version+"/jobs/"+id+"/"+verb, "/"), ""
 	}
 	if err := s.checkJobAccess(r, id, verb); err != nil {
+		return err
+	}
+	if err := s.checkRetry(r, id, verb); err != nil {
 		return err
 	}
 	away, err := s.forward(w, r, homeOf(id))

@@ -68,6 +68,8 @@ type Submission struct {
 	// Files locates the files of a job that another member sends, and From is that member's ID. See FilesBackend.
 	Files *SentFiles `json:"files,omitempty"`
 	From  string     `json:"-"`
+	// Resend, in a request to POST /v1/sent, replaces all other fields but Env, whose variables override those of the job.
+	Resend *Resend `json:"resend,omitempty"`
 	// Guest reports that By is another user of this machine, and that the job arrived over a group socket.
 	Guest bool `json:"-"`
 }
@@ -151,6 +153,10 @@ type Job struct {
 	Tenant string `json:"tenant,omitempty"`
 	// Share compares the job's cores with its fair share. It is nil unless the job holds cores or waits for some.
 	Share *Share `json:"share,omitempty"`
+	// Home is the name of the job's home node, and is set only in Jobs.Sent. Stale reports that this node has not
+	// answered, so that the other fields hold the last known state.
+	Home  string `json:"home,omitempty"`
+	Stale bool   `json:"stale,omitempty"`
 }
 
 // Taken is the response to POST /v1/jobs/ID/take.
@@ -175,6 +181,11 @@ type Jobs struct {
 	Jobs []Job `json:"jobs"`
 	// Left lists the jobs that this machine has sent to other nodes with their files. Their results return to it.
 	Left []Job `json:"left,omitempty"`
+	// Sent lists all jobs that were submitted through this node to other nodes, if the request has sent=true.
+	Sent []Job `json:"sent,omitempty"`
+	// Unreported, also set only for sent=true, has the IDs of the jobs that have been fetched completely since the last
+	// request to fetch them.
+	Unreported []string `json:"unreported,omitempty"`
 	// Room is the number of bytes available for the files of other machines' jobs.
 	Room int64 `json:"room_bytes,omitempty"`
 }

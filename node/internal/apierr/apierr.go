@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/node/control"
@@ -51,3 +52,11 @@ var ErrStandalone = errors.New("this node runs standalone, without a network con
 
 // ErrBadJobID is the error for a malformed job ID. Its message explains the format.
 var ErrBadJobID = errors.New("use an ID as shown by \"filch jobs\": NODE/START.NUMBER, such as web1/3.7; on the job's home node you can omit NODE/")
+
+// NothingToRetry returns the error for a retry that selects no task of a job in the given states.
+func NothingToRetry(job string, states []string) error {
+	return &control.Error{
+		Status: http.StatusConflict, Message: "job " + job + " has no selected task that is " + strings.Join(states, " or "), Reason: control.ReasonRefused,
+		Hint: "\"filch jobs JOB\" shows the state of each task; a task that is running or was already retried cannot be retried",
+	}
+}

@@ -108,3 +108,28 @@ func CarriedBy(j *home.Job) *command.Carry {
 	}
 	return nil
 }
+
+// RetriedStates returns the states of the tasks that a retry selects if the client has asked for the given states.
+func RetriedStates(states []string) []string {
+	if len(states) == 0 {
+		return []string{control.TaskFailed, control.TaskCancelled}
+	}
+	return states
+}
+
+// ExtendToWholeGangs extends a sorted list of task indices to all tasks in their gangs.
+func ExtendToWholeGangs(some []int, size int) (all []int) {
+	if size == 0 {
+		return some
+	}
+	for _, i := range some {
+		first := i - i%size
+		if len(all) > 0 && all[len(all)-1] >= first {
+			continue
+		}
+		for k := range size {
+			all = append(all, first+k)
+		}
+	}
+	return all
+}

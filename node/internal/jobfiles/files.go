@@ -72,6 +72,7 @@ type Config struct {
 // another member. For the local node it returns nil, and the caller uses the other methods instead.
 type Homes interface {
 	Way(member string) (http.RoundTripper, error)
+	Follow(id string) string
 	Job(ctx context.Context, name string, from, limit int) (control.JobDetail, error)
 	Results(ctx context.Context, name string, to control.Sender, send func(control.Result, io.Reader) error) error
 	Taken(ctx context.Context, name string, by control.Sender, upTo uint64) error

@@ -16,6 +16,7 @@ import (
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/copies"
+	"github.com/filchsched/filch/node/internal/sentjobs"
 	"github.com/filchsched/filch/node/machine"
 )
 
@@ -25,6 +26,8 @@ type RemoteJobs struct {
 	config *Config
 	files  *Files
 	dir    string // where the jobs are recorded; "" without a data directory
+	// Sent lists these jobs for the user, along with the jobs that were submitted to other nodes without files.
+	Sent *sentjobs.List
 	// forwardedCommandSlot is a semaphore for the commands that home nodes send back to this machine. It admits one command at a
 	// time, so that file changes can be attributed to that command.
 	forwardedCommandSlot chan struct{}
@@ -36,6 +39,8 @@ type RemoteJobs struct {
 // A remoteJob is a job that was sent to another node, or several jobs that were sent together and share a snapshot.
 type remoteJob struct {
 	id string // the ID at submission, which names the job's files in RemoteJobs.dir
+
+	resendMu sync.Mutex // held while tasks of the job are sent again, so that two requests do not retry the same task
 
 	// fetchMu is held while results are fetched, or while a command of the job runs on this machine. It guards the next
 	// four fields.
@@ -50,6 +55,7 @@ type remoteJob struct {
 	header         *command.Header // describes the job's files; nil once all results have been fetched
 	statuses       []control.Job   // the latest status of each job, as reported by its home node
 	runningLocally bool            // the home node has sent back a command of the job, which is running on this machine
+	recentPaths    map[uint64]bool // hashes of the paths that were fetched since the last report to the user
 	pollError      string          // why the last poll failed; "" if it succeeded
 }
 
@@ -64,7 +70,18 @@ func newRemoteJobs(n *Config, files *Files) *RemoteJobs {
 	if n.Dir != "" {
 		l.dir = filepath.Join(n.Dir, dirRemoteJobs)
 	}
+	follow := func(id string) string { return n.Homes.Follow(id) }
+	l.Sent = sentjobs.Open(sentjobs.Config{ID: n.ID, Dir: n.Dir, Log: n.Log, Members: n.Members, NameOf: n.NameOf, Follow: follow, JobsAt: l.jobsAt})
 	return l
+}
+
+// jobsAt returns the jobs of another member.
+func (l *RemoteJobs) jobsAt(ctx context.Context, member string) ([]control.Job, error) {
+	way, err := l.config.Homes.Way(member)
+	if way == nil {
+		return nil, err
+	}
+	return control.JobsOver(ctx, way)
 }
 
 // find returns the first job for which match returns true, or nil. It calls match with l.mu held.
@@ -190,6 +207,9 @@ func (l *RemoteJobs) poll(ctx context.Context, j *remoteJob, urgent bool) (err e
 		}
 	}
 	l.mu.Unlock()
+	if err == nil {
+		l.Sent.Update(slices.DeleteFunc(slices.Clone(all), func(one control.Job) bool { return one.Tasks == 0 }), j.Submitted) // some may never have been reported
+	}
 	if j.Fetched.Lost {
 		l.config.Log.Warn("a job that was submitted with --home is no longer known to its home node", "job", j.id)
 	} else if err != nil || d.Ended == nil || d.Results > 0 || d.FilesKept {
@@ -311,6 +331,7 @@ func (l *RemoteJobs) recordFetched(j *remoteJob, id uint64, t *carry.Taken) (ent
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	j.countRewrites(slices.Concat(t.New, t.Old))
 	for _, path := range t.New {
 		entries = j.markFetched(entries, entryNewFile, machine.HashName(path))
 	}
@@ -328,7 +349,8 @@ func mergePaths(all, more []string) []string {
 	return all[:min(len(all), maxListedPaths)]
 }
 
-// Fetch fetches the waiting results of the job with the given ID, and returns a summary of all results fetched so far.
+// Fetch fetches the waiting results of the job with the given ID. It returns a summary of all results fetched so far,
+// and of those that have arrived since the previous call.
 func (l *RemoteJobs) Fetch(ctx context.Context, id string) (f control.Fetched, err error) {
 	j := l.find(func(j *remoteJob) bool { return slices.Contains(j.Names, id) })
 	if j == nil { // id may come from a takeover that this node has not noticed yet
@@ -344,13 +366,12 @@ func (l *RemoteJobs) Fetch(ctx context.Context, id string) (f control.Fetched, e
 		if err := l.poll(ctx, j, true); err != nil {
 			return f, &control.Error{Status: http.StatusBadGateway, Message: l.unreachableReason(j), Reason: control.ReasonUnreachable, Hint: "this node will keep trying"}
 		}
-		if j.Untold {
-			l.updateRecord(j, func(r *remoteRecord) { r.Untold = false })
-		}
+		defer l.markReported(j)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	f = j.Fetched
+	f.Recent = j.recentArrivals()
 	f.Job, f.Home, f.Conflicts, f.Refused = j.currentID(), l.config.NameOf(copies.HomeOf(j.currentID())), append([]string{}, f.Conflicts...), append([]string{}, f.Refused...)
 	for _, one := range j.statuses {
 		f.Waits = cmp.Or(f.Waits, one.Paused, one.Waits)

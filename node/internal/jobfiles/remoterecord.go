@@ -29,17 +29,23 @@ import (
 //	JOB            the command header, which describes the job's files; deleted once all results are fetched
 //	JOB+record     a remoteRecord in JSON; retained afterwards for filch fetch
 //	JOB+commands   a list of storedCommands in MessagePack
+//	JOB+submitted  the jobs as they were submitted (see encodeSubmissions); retained afterwards for filch retry
+//	JOB+retried    the tasks that were sent again, in JSON (see loadRetried); retained too
 //	JOB+taken      the fetch log, which stores remoteJob.fetchedIDs, because a new home node offers all results again
 //	JOB+appends    a sizesBeforeAppend in JSON, for the latest result that appended to files
 const (
 	dirRemoteJobs = "left"
 
 	suffixRecord, suffixCommands, suffixFetched, suffixAppends = "+record", "+commands", "+taken", "+appends"
+	suffixSubmissions, suffixRetried                           = "+submitted", "+retried"
 	remoteRecordFormat                                         = 1
 
 	// maxFinishedRecords is how many records of completely fetched jobs are retained. maxListedPaths limits each list
 	// of files in a record.
 	maxFinishedRecords, maxListedPaths = 64, 1000
+	// maxUnreportedRecords replaces maxFinishedRecords for a job that filch fetch has not reported yet. It is the number
+	// of finished jobs that a home node keeps.
+	maxUnreportedRecords = 1024
 )
 
 // A remoteRecord is the stored status of a remote job.
@@ -52,6 +58,12 @@ type remoteRecord struct {
 	Submitted time.Time       `json:"submitted"`
 	Fetched   control.Fetched `json:"fetched"`
 	Untold    bool            `json:"untold,omitempty"` // Fetched has problems that the user has not seen yet
+	// Unreported is set from the arrival of the job's last result until the user asks for the results.
+	Unreported bool `json:"unreported,omitempty"`
+	// Reported holds the counts of Fetched when the user last asked for them. Rewritten counts the files that had arrived
+	// by then, and have been changed again since.
+	Reported  control.Arrivals `json:"reported,omitzero"`
+	Rewritten int              `json:"rewritten,omitempty"`
 }
 
 // storedCommands holds the commands of one job as they were submitted.
@@ -86,8 +98,11 @@ func (l *RemoteJobs) add(h *command.Header, all []control.Submission, submitted 
 	}
 	header, err := h.Append(nil)
 	packed, packErr := msgpack.Marshal(commands)
-	if err = errors.Join(err, packErr, os.MkdirAll(l.dir, 0o700)); err == nil {
-		err = errors.Join(durable.Replace(l.basePath(j.id), bytes.NewReader(header)), l.writeRecord(j.id, &j.remoteRecord), durable.Replace(l.basePath(j.id)+suffixCommands, bytes.NewReader(packed)))
+	submissions, encodeErr := encodeSubmissions(all)
+	l.Sent.Add(j.statuses)
+	if err = errors.Join(err, packErr, encodeErr, os.MkdirAll(l.dir, 0o700)); err == nil {
+		err = errors.Join(durable.Replace(l.basePath(j.id), bytes.NewReader(header)), l.writeRecord(j.id, &j.remoteRecord), durable.Replace(l.basePath(j.id)+suffixCommands, bytes.NewReader(packed)),
+			durable.Replace(l.basePath(j.id)+suffixSubmissions, bytes.NewReader(submissions)))
 	}
 	if err != nil {
 		return fmt.Errorf("job %s is running, but this node cannot save the record that it needs to fetch the results later: %w", j.id, err)
@@ -180,7 +195,7 @@ func (l *RemoteJobs) loadJob(id string) (*remoteJob, error) {
 	for i := range j.statuses {
 		j.statuses[i].State = control.JobRunning
 	}
-	j.header, j.pollError, j.Fetched.Dir = &h, "it has not answered yet", filepath.Join(h.Carry.Root, h.Carry.Dir)
+	j.header, j.Fetched.Dir = &h, filepath.Join(h.Carry.Root, h.Carry.Dir)
 	return j, nil
 }
 
@@ -190,6 +205,7 @@ func (l *RemoteJobs) finish(j *remoteJob) {
 	l.updateRecord(j, func(r *remoteRecord) {
 		f := &r.Fetched
 		f.Over, r.Untold = true, r.Untold || f.Lost || f.Failed+f.Deleted > 0
+		r.Unreported = true
 	})
 	for _, end := range []string{"", suffixCommands, suffixFetched, suffixAppends} {
 		_ = os.Remove(l.basePath(j.id) + end) // on failure, the next process polls the job and finishes it again
@@ -197,14 +213,16 @@ func (l *RemoteJobs) finish(j *remoteJob) {
 	l.files.Close(j.header.Carry)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	j.header, j.fetchedIDs, j.commands, j.pollError = nil, nil, nil, ""
+	j.header, j.fetchedIDs, j.recentPaths, j.commands, j.pollError = nil, nil, nil, nil, ""
 	fetched := 0
 	for i, old := range slices.Backward(l.jobs) {
 		if old.header != nil {
 			continue
 		}
-		if fetched++; fetched > maxFinishedRecords {
-			_ = os.Remove(l.basePath(old.id) + suffixRecord) // on failure, the next process tries again
+		if fetched++; fetched > maxUnreportedRecords || fetched > maxFinishedRecords && !old.Unreported {
+			for _, end := range []string{suffixSubmissions, suffixRetried, suffixRecord} {
+				_ = os.Remove(l.basePath(old.id) + end) // on failure, the next process tries again
+			}
 			l.jobs = slices.Delete(l.jobs, i, i+1)
 		}
 	}
@@ -253,6 +271,50 @@ func (j *remoteJob) markFetched(b []byte, kind byte, id uint64) []byte {
 		f.Changed++
 	}
 	return binary.LittleEndian.AppendUint64(append(b, kind), id)
+}
+
+// countRewrites counts those of a result's paths that the user was told about before. It must be called before
+// markFetched, by a caller that holds j.fetchMu and RemoteJobs.mu.
+func (j *remoteJob) countRewrites(paths []string) {
+	if j.recentPaths == nil {
+		j.recentPaths = make(map[uint64]bool)
+	}
+	for _, path := range paths {
+		hash := machine.HashName(path)
+		if j.fetchedIDs[hash] && !j.recentPaths[hash] {
+			// recentPaths does not survive a restart, so without the limit a file could be counted once for each process.
+			j.Rewritten = min(j.Rewritten+1, j.Reported.Changed)
+		}
+		j.recentPaths[hash] = true
+	}
+}
+
+// recentArrivals counts what has been fetched since the last call of markReported. The caller must hold j.fetchMu or
+// RemoteJobs.mu.
+func (j *remoteJob) recentArrivals() *control.Arrivals {
+	now, before := &j.Fetched, &j.Reported
+	return &control.Arrivals{Results: max(0, now.Results-before.Results), Changed: max(0, now.Changed-before.Changed) + j.Rewritten, New: max(0, now.New-before.New)}
+}
+
+// markReported records that the user has seen the job's present state. The caller must hold j.fetchMu.
+func (l *RemoteJobs) markReported(j *remoteJob) {
+	if j.Untold || j.Unreported || *j.recentArrivals() != (control.Arrivals{}) {
+		l.updateRecord(j, func(r *remoteRecord) {
+			r.Reported = control.Arrivals{Results: r.Fetched.Results, Changed: r.Fetched.Changed, New: r.Fetched.New}
+			r.Untold, r.Unreported, r.Rewritten, j.recentPaths = false, false, 0, nil
+		})
+	}
+}
+
+// Unreported returns the IDs of the jobs that have been fetched completely since the user last asked for them.
+func (l *RemoteJobs) Unreported() (ids []string) {
+	l.find(func(j *remoteJob) bool {
+		if j.Unreported {
+			ids = append(ids, j.currentID())
+		}
+		return false
+	})
+	return ids
 }
 
 // sizesBeforeAppend holds the sizes that files had before a result appended to them, keyed by the hash of their path.

@@ -20,7 +20,7 @@ func (l *LocalNode) completeFromNode(maxArgs int, ask func(context.Context, *con
 		ctx, cancel := context.WithTimeout(ContextOf(c), completionTimeout)
 		defer cancel()
 		if maxArgs == 0 || len(args) < maxArgs {
-			if client, err := l.Find(ctx); err == nil {
+			if client, err := l.FindRunning(ctx); err == nil {
 				words = ask(ctx, client)
 			}
 		}
@@ -35,6 +35,10 @@ func (l *LocalNode) CompleteJobs(maxArgs int) cobra.CompletionFunc {
 		jobs, _ := client.Jobs(ctx)
 		for _, j := range jobs {
 			words = append(words, render.ShortJob(j.ID)+"\t"+render.Sanitize(j.Name)+" "+j.State)
+		}
+		all, _ := client.JobsAndSent(ctx) // a slow home node must not cost the completions above
+		for _, j := range all.Sent {
+			words = append(words, render.ListedJobRef(&j)+"\t"+render.Sanitize(j.Name)+" "+j.State)
 		}
 		return words
 	})

@@ -22,6 +22,37 @@ func ReadFailures(ctx context.Context, c *control.Client, since time.Time) (cont
 	return all, ExplainOldNode(err, "record failures")
 }
 
+// JobsFromHere returns the jobs of the client's node together with the jobs that were submitted through it to other
+// nodes, oldest first. Only the latter have Home set. unreported is control.Jobs.Unreported.
+func JobsFromHere(ctx context.Context, c *control.Client) (jobs []control.Job, unreported []string, err error) {
+	all, err := c.JobsAndSent(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	jobs, unreported = append(all.Jobs, all.Sent...), all.Unreported
+	if len(all.Sent)+len(all.Left) == 0 {
+		return jobs, unreported, nil
+	}
+	index := make(map[string]int)
+	for i, j := range jobs {
+		index[j.ID] = i
+	}
+	var members []control.Member
+	for _, left := range all.Left {
+		i, listed := index[left.ID]
+		if !listed { // an earlier release has submitted the job, or is running this node
+			if members == nil {
+				members, _ = c.Members(ctx) // without members, the job is shown with its full ID
+			}
+			left.Home, _, _ = strings.Cut(render.JobRef(members, left.ID), "/")
+			i, jobs = len(jobs), append(jobs, left)
+		}
+		jobs[i].Waits = cmp.Or(left.Waits, jobs[i].Waits) // only this machine knows why results do not arrive
+	}
+	slices.SortStableFunc(jobs, func(a, b control.Job) int { return a.Submitted.Compare(b.Submitted) })
+	return jobs, unreported, nil
+}
+
 // ExplainOldNode turns the error from a node that lacks an API route into advice to upgrade. The parameter lacks
 // describes what the node cannot do, such as "record failures". Other errors are returned unchanged.
 func ExplainOldNode(err error, lacks string) error {

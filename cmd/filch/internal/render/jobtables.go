@@ -48,7 +48,16 @@ var (
 	commandColumn = Column{Head: "RUNS", Shorten: CutEnd, DropOrder: 9}
 )
 
-// JobTable draws the jobs of one home node, with their short IDs.
+// ListedJobRef returns the reference under which a node lists a job: START.NUMBER for one of its own jobs, and
+// NODE/START.NUMBER for a job that it has sent to another node.
+func ListedJobRef(j *control.Job) string {
+	if j.Home == "" {
+		return ShortJob(j.ID)
+	}
+	return Sanitize(j.Home) + "/" + ShortJob(j.ID)
+}
+
+// JobTable draws the jobs that one node lists.
 func (p Page) JobTable(jobs []control.Job) string {
 	var rows [][]Cell
 	for _, j := range jobs {
@@ -57,7 +66,7 @@ func (p Page) JobTable(jobs []control.Job) string {
 			runs += ", continued as " + j.Next
 		}
 		rows = append(rows, []Cell{
-			TextCell(ShortJob(j.ID)), TextCell(JobName(&j)), StateCell(j.State), CountCell(j.Tasks), CountCell(j.Done), FailedCell(j.Failed), CountCell(j.Cancelled),
+			TextCell(ListedJobRef(&j)), TextCell(JobName(&j)), StateCell(j.State), CountCell(j.Tasks), CountCell(j.Done), FailedCell(j.Failed), CountCell(j.Cancelled),
 			AgeCell(j.Submitted, time.Now()), {Text: formatElapsed(j.Submitted, j.Ended)}, TimeLeftCell(&j), TextCell(j.User), TextCell(j.Tenant), TextCell(runs),
 		})
 	}

@@ -19,8 +19,8 @@ import (
 
 // This file handles jobs that are stored on another node together with their files (--home with --carry).
 
-// NewFetchCmd returns the command "filch fetch".
-func NewFetchCmd() *cobra.Command {
+// NewFetchCmd returns the command "filch fetch". resolve turns an argument such as "last" into a job's ID.
+func NewFetchCmd(resolve func(context.Context, *control.Client, string) (string, error)) *cobra.Command {
 	var (
 		local  cli.LocalNode
 		output cli.OutputFormat
@@ -28,8 +28,9 @@ func NewFetchCmd() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "fetch [job…]",
 		Short: "Copy back the results of jobs stored on other nodes",
-		Long: `Copy back the result files of jobs that you submitted from this machine with --carry and --home,
-and report which files have arrived. Without JOB, filch fetches the results of all such jobs.
+		Long: `Copy back the result files of jobs that you sent to another node with --home, and report how many
+files have arrived since you last asked. JOB is an ID, a name or "last". Without JOB, filch fetches all such jobs,
+except those that it has already reported as finished.
 
 Results are also copied back automatically whenever this machine's node and the job's home node are both running.
 Use this command to get them immediately.
@@ -46,24 +47,34 @@ name.`,
 				return err
 			}
 			if len(args) == 0 {
-				left, err := client.Left(ctx)
+				listed, err := client.JobsAndSent(ctx)
 				if err != nil {
 					return err
 				}
-				for _, j := range left {
-					args = append(args, j.ID)
+				args = listed.Unreported
+				for _, j := range listed.Left {
+					if !slices.Contains(args, j.ID) {
+						args = append(args, j.ID)
+					}
+				}
+				if len(args) == 0 && output != cli.OutputJSON {
+					fmt.Fprintln(c.ErrOrStderr(), "filch: fetch: no results have arrived since you last asked, and none are expected")
 				}
 			}
 			all := []control.Fetched{}
 			var failed error
 			for _, job := range args {
-				f, err := client.Fetch(ctx, job)
+				var f control.Fetched
+				id, err := resolve(ctx, client, job)
+				if err == nil {
+					f, err = client.Fetch(ctx, id)
+				}
 				if err != nil {
 					failed = errors.Join(failed, fmt.Errorf("fetch: %w", err))
 					continue
 				}
-				if slices.ContainsFunc(all, func(o control.Fetched) bool { return o.Job == f.Job }) {
-					continue // the groups of a job file are fetched together
+				if slices.ContainsFunc(all, func(o control.Fetched) bool { return o.Job == f.Job && o.Results == f.Results && o.Over == f.Over }) {
+					continue // the groups of a job file are fetched together, and nothing has happened since the first
 				}
 				if f.Deleted > 0 {
 					failed = errors.Join(failed, fmt.Errorf("fetch: job %s was cancelled, so the results of %d tasks were deleted from %s", job, f.Deleted, render.Sanitize(f.Home)))
@@ -72,7 +83,7 @@ name.`,
 					failed = errors.Join(failed, fmt.Errorf("fetch: node %s no longer has job %s, so results may be missing: submit the job again", render.Sanitize(f.Home), job))
 				}
 				if all = append(all, f); output != cli.OutputJSON {
-					printFetched(c.OutOrStdout(), c.ErrOrStderr(), &f)
+					printFetched(c.OutOrStdout(), c.ErrOrStderr(), &f, len(args) > 1)
 				}
 			}
 			if output == cli.OutputJSON {
@@ -86,10 +97,26 @@ name.`,
 	return c
 }
 
-// printFetched prints how many files a fetch has copied back, followed by notices about conflicts, failures and
-// unfinished work.
-func printFetched(out, notices io.Writer, f *control.Fetched) {
-	fmt.Fprintf(out, "%s: %d new files, %d changed\n", render.Sanitize(f.Dir), f.New, f.Changed-f.New)
+// formatArrivals returns the line that says how many files of a job have arrived since the user last asked. It names
+// the job if it is one of several.
+func formatArrivals(f *control.Fetched, several bool) string {
+	count := func(a *control.Arrivals) string {
+		return fmt.Sprintf("%d new files, %d changed", a.New, a.Changed-a.New)
+	}
+	total := control.Arrivals{Results: f.Results, Changed: f.Changed, New: f.New}
+	text := count(&total)
+	if f.Recent != nil && count(f.Recent) != text {
+		text = fmt.Sprintf("%s since you last asked (in total: %s)", count(f.Recent), text)
+	}
+	if several {
+		text += ", from " + render.ListedJobRef(&control.Job{ID: f.Job, Home: f.Home})
+	}
+	return render.Sanitize(f.Dir) + ": " + text
+}
+
+// printFetched prints the line of formatArrivals, followed by notices about conflicts, failures and unfinished work.
+func printFetched(out, notices io.Writer, f *control.Fetched, several bool) {
+	fmt.Fprintln(out, formatArrivals(f, several))
 	for _, path := range f.Conflicts {
 		fmt.Fprintf(notices, "filch: fetch: %s was changed both on this machine and by the job: the job's version is saved as %[1]s.filch-…\n", render.Sanitize(path))
 	}

@@ -55,8 +55,8 @@ func (o *jobOptions) registerPlacement(f *pflag.FlagSet) {
 // jobs.
 func (o *jobOptions) register(f *pflag.FlagSet, detached string) {
 	f.Var((*cli.NonEmptyString)(&o.home), "home",
-		detached+"store the job on `NODE`, given by name or ID, so that the job can continue while this machine is "+
-			"off")
+		"store the job on `NODE`, given by name or ID, so that it can continue in the background while this machine "+
+			"is off; auto picks a node that stays on; implies --carry if that node lacks your directory")
 	f.StringVar(&o.workdir, "workdir", "", "run the commands in the directory `DIR`")
 	f.IntVar(&o.demands.Nice, "nice", 0,
 		"run the commands with the nice value `N`, from -20 (highest priority) to 19 (lowest); a lower value also "+
@@ -103,9 +103,13 @@ func (o *jobOptions) registerCompletions(c *cobra.Command) {
 		"yield": {"beside", "freeze", "requeue"}, "prefer": nil, "spread": {"rack", "zone"}, "rate": nil, "gang": nil,
 		"at": nil, "max-running": nil, "nice": nil, "retries": nil, "env": nil,
 	})
-	for _, name := range []string{"on", "avoid", "home"} {
+	for _, name := range []string{"on", "avoid"} {
 		cli.CompleteFlag(c, name, o.node.CompleteNodes(0))
 	}
+	cli.CompleteFlag(c, "home", func(c *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
+		nodes, directive := o.node.CompleteNodes(0)(c, args, typed)
+		return append(nodes, autoHome+"\ta node that stays on"), directive
+	})
 }
 
 // parseDemands returns the job's requirements, both as demands for the control API and as terms for the scheduler. Node

@@ -98,7 +98,7 @@ func (p *runPlan) checkCompatibility() error {
 	case o.job.retries < 0:
 		return fmt.Errorf("--retries: %d must not be negative: give the number of tries per command, or 0 to retry until it succeeds", o.job.retries)
 	case o.job.home != "" && !o.detached:
-		return errors.New("--home applies only to background jobs: add --detach")
+		return errors.New("--home starts a background job, so it cannot be used with --detach=false")
 	case !o.detached && (o.job.gangSize != 0 || o.job.startAt != ""):
 		return errors.New("--gang and --at apply only to background jobs: add --detach")
 	case o.joblog.resume && o.joblog.file == "" && o.print.results == "":

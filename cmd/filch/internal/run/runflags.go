@@ -213,6 +213,7 @@ func (o *runOptions) concurrency(cpus int, stderr io.Writer) (int, error) {
 
 // applyImpliedFlags sets the options that other flags imply or override. For example, --tty implies -j1.
 func (o *runOptions) applyImpliedFlags() {
+	o.detached = o.detached || o.job.home != "" && !o.isSet("detach")
 	o.print.keepOrder = o.print.keepOrder && !o.gnuCompat.noKeepOrder
 	if o.terminal.tty && !o.hasExplicitJobLimit() {
 		o.jobs = "1"

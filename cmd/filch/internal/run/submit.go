@@ -21,7 +21,6 @@ import (
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/fit"
-	"github.com/filchsched/filch/steal"
 )
 
 const submitLong = `Submit commands to this machine's node as a background job, print the job's ID and return
@@ -37,8 +36,9 @@ started with "filch up --accept exec" and shares that directory, for example ove
 use --carry to send your files and copy the changes back, or use --anywhere if the commands need no files.
 
 The node that stores the job is called its home node. Once the ID is printed, the job is on disk and survives a
-restart of that node. To let the job continue while this machine is off, choose another home node with --home. To
-let it survive the permanent loss of its home node, use --copies 2 and see "filch help take".
+restart of that node. To let the job continue while this machine is off, choose another home node with --home NODE,
+or let filch choose with --home auto. If that node lacks your directory, --home implies --carry. To let the job
+survive the permanent loss of its home node, use --copies 2 and see "filch help take".
 
 With --file, filch reads groups of tasks and their dependencies from a job file, and submits each group as a
 separate job. Other flags on the command line apply to all groups.`
@@ -54,6 +54,9 @@ type submitOptions struct {
 	// taskPerInput is set by "filch run --detach". The job then always has one task per input, and reads the inputs
 	// from standard input if no other source is given.
 	taskPerInput bool
+
+	isHomeImplied bool // a cluster-wide resource has chosen the home node, and the user has not
+	refusesCarry  bool // the user has given --carry=false
 
 	flags      *pflag.FlagSet // the parsed flags; nil for "filch run --detach"
 	fileChoice carry.Choice   // the files to transfer; setCommands adds those of each command
@@ -146,6 +149,7 @@ func (o *submitOptions) applyPlacement(ctx context.Context, s *control.Submissio
 	if s.Dir != "" && o.home == "" && o.replicas == 0 && !o.demands.Local {
 		s.Carry = o.files.applyCarryDefault(s.Dir, notices)
 	}
+	o.refusesCarry = o.files.explicit.has("carry") && !o.files.carriesFiles()
 	s.Send, s.Fetch = o.fileChoice.Send, o.fileChoice.Fetch
 	return nil
 }
@@ -173,7 +177,7 @@ func (o *submitOptions) setHomeToResourceManager(ctx context.Context, s *control
 		return fmt.Errorf("--need %s: node %s manages this cluster-wide resource and must be the job's home node: to use --carry, "+
 			"submit the job on that node's machine", need, cmp.Or(m.Name, m.ID))
 	}
-	o.home = cmp.Or(m.ID, m.Name)
+	o.home, o.isHomeImplied = cmp.Or(m.ID, m.Name), true
 	return nil
 }
 
@@ -197,31 +201,11 @@ func (o *submitOptions) submitAll(ctx context.Context, all []control.Submission,
 			lastNotice = lacked
 			fmt.Fprintf(notices, "filch: %s\n", lacked)
 		}
-		if o.homeIsLocal(members) {
-			o.home = ""
-		}
-		if o.home != "" && !s.Anywhere && !s.Carry {
-			proof, err := steal.NewProof(s.Dir)
-			if err != nil {
-				return fmt.Errorf("--home: cannot check whether that node shares the job's directory: %w (use --anywhere if the job does not need the directory)", err)
-			}
-			defer proof.Remove()
-			s.Proof = &control.DirProof{File: proof.File, Content: proof.Nonce[:]}
-		}
 	}
-	if o.home == "" && render.IsTerminal(os.Stderr) {
-		fmt.Fprint(notices, suggestHome(members, func(m *control.Member) (string, bool) { return hasSpaceForJob(ctx, client, m, &all[0]) }))
+	if err := o.resolveHome(ctx, client, members, all, notices); err != nil {
+		return err
 	}
-	var jobs []control.Job
-	if o.home != "" && all[0].Carry {
-		jobs, err = sendToHome(ctx, client, o.home, all, notices)
-	} else if len(all) > 1 {
-		jobs, err = client.SubmitTogether(ctx, o.home, all)
-	} else {
-		var j control.Job
-		j, err = client.SubmitAt(ctx, o.home, all[0])
-		jobs = append(jobs, j)
-	}
+	jobs, err := o.submitToHome(ctx, client, all, notices)
 	if err != nil {
 		return err
 	}
@@ -380,9 +364,13 @@ var foregroundOnlyFlags = []struct{ flag, instead string }{
 
 // detach submits the commands of a run to this machine's node, as "filch submit" does, and prints the job's ID.
 func (o *runOptions) detach(ctx context.Context, args []string, std streams) error {
+	cause := "--detach"
+	if !o.isSet("detach") {
+		cause = "--home, which starts a background job"
+	}
 	for _, f := range foregroundOnlyFlags {
 		if o.isSet(f.flag) {
-			return fmt.Errorf("--%s cannot be used with --detach: %s", f.flag, f.instead)
+			return fmt.Errorf("--%s cannot be used with %s: %s", f.flag, cause, f.instead)
 		}
 	}
 	s := submitOptions{jobOptions: o.job.jobOptions, input: o.input, taskPerInput: true, keepIfCutOff: o.job.cutOffAction == cutOffKeep}

@@ -49,10 +49,11 @@ func (o *submitOptions) submitFile(ctx context.Context, args []string, stdin io.
 			return fmt.Errorf("%s: %w", f.Where(i, ""), err)
 		}
 		if o.home == "" && i == 0 {
-			o.home = of.home
+			o.home, o.isHomeImplied = of.home, of.isHomeImplied
 		} else if of.home != o.home {
 			return fmt.Errorf("%s: this group needs a different home node (%s) than the groups before it: submit it separately", f.Where(i, ""), of.home)
 		}
+		o.refusesCarry = o.refusesCarry || of.refusesCarry
 		for _, k := range s.Along {
 			if a, b := countTasks(&s), countTasks(&all[k]); a != b {
 				return fmt.Errorf("%s: along: this group has %d tasks and %s has %d: the key \"along\" pairs tasks by number, so both groups need the same number of tasks", f.Where(i, "along"), a, f.Groups[k].ID, b)

@@ -1,0 +1,124 @@
+package control
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"io"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// This file lets the node of the machine that submitted a job keep track of it, although another node is its home.
+
+// A SenderBackend is a Backend that remembers the jobs that were submitted through it to other nodes.
+type SenderBackend interface {
+	// RecordSent remembers jobs that another node has just accepted.
+	RecordSent([]Job)
+	// SentJobs returns the remembered jobs, oldest first. It asks their home nodes for their current state.
+	// unreported is the value for Jobs.Unreported.
+	SentJobs(context.Context) (jobs []Job, unreported []string)
+	// RetryNeedsFiles reports whether the tasks of a job must be retried through Submission.Resend, because this
+	// machine has their files.
+	RetryNeedsFiles(id string) bool
+}
+
+// A Resend selects the tasks of a job that was sent to another node with its files. They are submitted to that node as
+// a new job, with the current files.
+type Resend struct {
+	Job    string   `json:"job"`
+	Tasks  string   `json:"tasks,omitempty"`  // in the syntax of ParseTasks
+	States []string `json:"states,omitempty"` // as in Retrying
+}
+
+// ReasonNeedsFiles is the reason for refusing to retry a job for which the client has to use Submission.Resend.
+const ReasonNeedsFiles = "needs_files"
+
+// senderFor returns the backend's record of sent jobs. It returns nil if there is none, or if r comes from another
+// member or another user, who cannot have submitted these jobs.
+func (s *Server) senderFor(r *http.Request) SenderBackend {
+	if r.Header.Get(memberHeader) != "" || userOf(r) != nil {
+		return nil
+	}
+	sender, _ := s.backend.(SenderBackend)
+	return sender
+}
+
+// checkRetry returns an error if r asks to retry a job, and must not be forwarded to the job's home node.
+func (s *Server) checkRetry(r *http.Request, id, verb string) error {
+	if sender := s.senderFor(r); verb != "retry" || sender == nil || !sender.RetryNeedsFiles(id) {
+		return nil
+	}
+	return &Error{http.StatusConflict, "the files of job " + truncateForQuoting(id) + " must be sent again to retry it", ReasonNeedsFiles, `use "filch retry" of the same release as this node`}
+}
+
+// recordForwarded returns a function for httputil.ReverseProxy.ModifyResponse, which records the jobs that the
+// forwarded request r creates. It returns nil if r creates none.
+func (s *Server) recordForwarded(r *http.Request) func(*http.Response) error {
+	sender := s.senderFor(r)
+	if _, verb := splitJobPath(r); sender == nil || r.Method != http.MethodPost || verb != "retry" && r.URL.Path != "/"+Version+"/jobs" {
+		return nil
+	}
+	return func(resp *http.Response) error {
+		if resp.StatusCode != http.StatusOK {
+			return nil
+		}
+		b, err := io.ReadAll(io.LimitReader(resp.Body, maxJobListBytes))
+		resp.Body.Close()
+		resp.Body = io.NopCloser(bytes.NewReader(b))
+		var submitted Submitted
+		if err == nil && json.Unmarshal(b, &submitted) == nil {
+			sender.RecordSent(submitted.Jobs())
+		}
+		return err
+	}
+}
+
+// Jobs returns all jobs of the submission.
+func (s *Submitted) Jobs() []Job {
+	if len(s.Together) > 0 {
+		return s.Together
+	}
+	return []Job{s.Job}
+}
+
+// maxJobListBytes limits a member's response that lists jobs or a page of tasks.
+const maxJobListBytes = 64 << 20
+
+// JobsOver requests the list of a member's own jobs over the transport way.
+func JobsOver(ctx context.Context, way http.RoundTripper) ([]Job, error) {
+	var all Jobs
+	err := queryMember(ctx, way, "/"+Version+"/jobs", maxJobListBytes, &all)
+	return all.Jobs, err
+}
+
+// TasksOver is like Client.TasksIn, but asks a member over the transport way. It calls visit for each task, in order.
+func TasksOver(ctx context.Context, way http.RoundTripper, id string, states []string, visit func(*Task)) error {
+	for from := 0; ; {
+		var d JobDetail
+		q := url.Values{"from": {strconv.Itoa(from)}, "limit": {strconv.Itoa(maxPageSize)}, "state": {strings.Join(states, ",")}}
+		page, cancel := context.WithTimeout(ctx, forwardTimeout)
+		err := queryMember(page, way, "/"+Version+"/jobs/"+escapeID(id)+"?"+q.Encode(), maxJobListBytes, &d)
+		if cancel(); err != nil {
+			return err
+		}
+		for i := range d.Page {
+			if slices.Contains(states, d.Page[i].State) { // an older release ignores the filter
+				visit(&d.Page[i])
+			}
+		}
+		if d.Next <= from {
+			return nil
+		}
+		from = d.Next
+	}
+}
+
+// JobsAndSent is like Jobs, but returns the whole response, including the jobs that were submitted through this node to
+// other nodes.
+func (c *Client) JobsAndSent(ctx context.Context) (Jobs, error) {
+	return get[Jobs](ctx, c, "/v1/jobs?sent=true")
+}

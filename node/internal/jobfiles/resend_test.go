@@ -1,0 +1,53 @@
+//go:build unix
+
+package jobfiles
+
+import (
+	"os"
+	"os/exec"
+	"reflect"
+	"testing"
+	"time"
+
+	"github.com/filchsched/filch/node/control"
+)
+
+func TestSubmissionsAreStoredWithAllSettings(t *testing.T) {
+	want := []control.Submission{{
+		Demands:  control.Demands{Title: "sums", Needs: []string{"gpu=1"}, Retries: 2},
+		Commands: []control.Command{{Argv: []string{"cat", "\xff"}, Line: "cat \xff"}},
+		Dir:      "/caf\xe9", Env: []string{"A=\xfe"}, Umask: new(0), Copies: 2, Private: true, Array: &control.Array{First: 3, Last: 9}, After: []int{0},
+	}}
+	l := &RemoteJobs{dir: t.TempDir()}
+	b, err := encodeSubmissions(want)
+	if err != nil || os.WriteFile(l.basePath("job")+suffixSubmissions, b, 0o600) != nil {
+		t.Fatal("cannot store the submissions: ", err)
+	}
+	if got, err := l.loadSubmissions(&remoteJob{id: "job"}); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, %v, want %+v", got, err, want)
+	}
+}
+
+func TestARetriedTaskKeepsItsInputAndItsNumber(t *testing.T) {
+	const script = "printenv FILCH_TASK_ID; echo \x00"
+	for _, c := range []control.Command{
+		{Line: script},
+		{Argv: []string{"sh", "-c", script}},
+		{Argv: []string{"sh", "-c", script}, Line: "sh -c '" + script + "'"},
+	} {
+		s := withTasks(control.Submission{Commands: []control.Command{c}, Array: &control.Array{First: 10, Last: 19}, After: []int{0}, At: new(time.Now())}, []int{4})
+		if s.Array != nil || s.After != nil || s.At != nil || len(s.Commands) != 1 {
+			t.Fatalf("the new job is %+v", s)
+		}
+		for _, argv := range [][]string{s.Commands[0].Argv, {"sh", "-c", s.Commands[0].Line}} {
+			if len(argv) == 0 || argv[2] == "" {
+				continue
+			}
+			run := exec.Command(argv[0], argv[1:]...)
+			run.Env = append(os.Environ(), "FILCH_TASK_ID=1")
+			if out, err := run.Output(); string(out) != "5\n14\n" {
+				t.Errorf("%q prints %q, %v", argv, out, err)
+			}
+		}
+	}
+}
