@@ -127,6 +127,7 @@ func TestFetchCountsWhatIsNewAndRetrySendsTheFilesAgain(t *testing.T) {
 	h.expect("retry last/7", 255, "has only tasks 0 to 2")
 	h.expect("retry last", 0, `/1\.2\n`)
 	h.expect("wait last", 1, "n0/1.2 failed")
+	h.expect("jobs", 0, `\nn0/1\.2 +sleep +failed `)
 	h.expect("retry n0/1.1", 255, "was already retried")
 	h.write("in3", "c\n")
 	h.expect("retry last", 0, `/1\.3\n`)

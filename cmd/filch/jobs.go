@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -258,7 +259,7 @@ func jobStatusNotes(jobs []control.Job, node string) (text string) {
 		if j.Results > 0 && j.Home != "" {
 			text += fmt.Sprintf("%s: the results of %d tasks are ready to fetch\n", ref, j.Results)
 		} else if j.Results > 0 {
-			text += fmt.Sprintf("%s: the results of %d tasks are stored on this node until %s fetches them\n", ref, j.Results, render.Sanitize(j.Sender))
+			text += fmt.Sprintf("%s: the results of %d tasks are stored on %s until %s fetches them\n", ref, j.Results, cmp.Or(node, "this node"), render.Sanitize(j.Sender))
 		}
 	}
 	return text

@@ -95,7 +95,7 @@ func pickHome(ctx context.Context, client *control.Client, members []control.Mem
 		return answered[0], nil
 	}
 	if len(rejected) == 0 {
-		return control.Member{}, errors.New(`this machine's node sees no other node: add a machine with "filch add HOST", or omit --home`)
+		return control.Member{}, errors.New(`this machine's node sees no other node: switch your other machines on, add one with "filch add HOST", or omit --home`)
 	}
 	return control.Member{}, fmt.Errorf("no other node is suitable (%s): name a node with --home NODE, or omit --home", render.NameList(rejected))
 }
