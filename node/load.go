@@ -59,15 +59,8 @@ func (l *loadReporter) run(ctx context.Context, now func(context.Context) (gossi
 	}
 }
 
-// announceLoad passes a changed load to the other members and to Config.OnBusy.
-func (n *Node) announceLoad(l gossipcore.Load) {
-	if n.config.OnBusy != nil {
-		n.config.OnBusy(l.Working || l.FreeCores < n.cores())
-	}
-	n.network.cluster.SetLoad(l)
-}
-
-// loadNow returns this node's load: its free cores, and the queued work that other nodes could take.
+// loadNow returns this node's load: its free cores, and the queued work that other nodes could take. It also calls
+// Config.OnBusy.
 func (n *Node) loadNow(ctx context.Context) (gossipcore.Load, error) {
 	var surplus time.Duration
 	var uses []core.Use
@@ -86,6 +79,9 @@ func (n *Node) loadNow(ctx context.Context) (gossipcore.Load, error) {
 		is.Waiting = 1
 	}
 	is.Working = n.work.unfinishedJobs() > 0 || slices.ContainsFunc(n.work.runs.All(), func(k runlist.Run) bool { return k.Ended == nil })
+	if n.config.OnBusy != nil {
+		n.config.OnBusy(is.Working || n.work.tally.BusyCores() > 0)
+	}
 	if n.work.cordoned.Load() {
 		is.FreeCores, is.Cordoned = 0, true
 	}

@@ -205,7 +205,9 @@ func TestAnIdleNodeHasOneProcessor(t *testing.T) {
 			return err == nil && strings.Contains(metrics.String(), "\ngo_sched_gomaxprocs_threads "+want+"\n")
 		}, p.said.String)
 	}
+	p.jobVerb(t, "cordon")
 	awaitProcessors("1")
+	p.jobVerb(t, "uncordon")
 	if _, errs, code := p.jobVerb(t, "submit", "--", "sleep", ":::", "1000"); code != 0 {
 		t.Fatalf("submit: exit %d: %s", code, errs)
 	}

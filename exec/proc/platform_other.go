@@ -152,8 +152,6 @@ func tightestProcessLimit() processLimit { return processLimit{remaining: math.M
 
 func reserveThreadsForCommands(int, bool) int { return 0 }
 
-func lowerMaxProcs(int) {}
-
 func newStarter(int) starter { return portableStarter{} }
 
 func newChildStarter() starter { return portableStarter{} }

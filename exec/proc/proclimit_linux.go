@@ -124,13 +124,6 @@ func reserveThreadsForCommands(room int, supervised bool) (procs int) {
 	return procs
 }
 
-// lowerMaxProcs lowers GOMAXPROCS to procs.
-func lowerMaxProcs(procs int) {
-	if runtime.GOMAXPROCS(0) > procs {
-		runtime.GOMAXPROCS(procs)
-	}
-}
-
 // reducedMaxProcs returns the GOMAXPROCS that filch and the supervisor each use for the given number of commands under
 // a low process limit. The runtime may need a thread per processor, in addition to the threads blocked in the kernel.
 func reducedMaxProcs(commands int) int { return min(max(2, commands), 4) }

@@ -26,8 +26,13 @@ var slackBeforeRelaxing atomic.Int64
 // RelaxTimers lets this process's timers fire a fraction of a millisecond late, which saves CPU time in a process that
 // wakes often for little work. The saving is largest on an overloaded machine, where sysmon keeps polling while the
 // other threads wait for a CPU. Commands keep the original precision. RelaxTimers interrupts all threads, so call it
-// when the program starts. It does nothing in programs that use cgo.
+// when the program starts. It does nothing in programs that use cgo, or under a tight limit on processes, where
+// commands may have to start without the supervisor that restores their slack.
 func RelaxTimers() {
+	const ampleProcesses = 256
+	if tightestProcessLimit().remaining < ampleProcesses {
+		return
+	}
 	slack, err := unix.PrctlRetInt(unix.PR_GET_TIMERSLACK, 0, 0, 0, 0)
 	if err != nil || slack >= int(nodeTimerSlack) {
 		return

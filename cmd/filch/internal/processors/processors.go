@@ -10,7 +10,6 @@ package processors
 
 import (
 	"os"
-	"runtime"
 	"sync"
 	"time"
 
@@ -28,14 +27,14 @@ const idleDelay = 10 * time.Second
 func Tune(config *node.Config, workers int) {
 	proc.RelaxTimers()
 	if os.Getenv("GOMAXPROCS") == "" {
-		config.OnBusy = govern(workers+1, runtime.GOMAXPROCS).setBusy
+		config.OnBusy = govern(workers+1, proc.SetMaxProcs).setBusy
 	}
 }
 
 // A governor sets GOMAXPROCS to 1 while a node is idle. It is safe for concurrent use.
 type governor struct {
 	whenBusy int
-	set      func(int) int // runtime.GOMAXPROCS, except in tests
+	set      func(int) // proc.SetMaxProcs, except in tests
 
 	mu      sync.Mutex
 	raised  bool          // GOMAXPROCS is whenBusy
@@ -45,7 +44,7 @@ type governor struct {
 
 // govern returns a governor for a node that is about to start. GOMAXPROCS is whenBusy until the node reports that it is
 // idle, which a standalone node never does.
-func govern(whenBusy int, set func(int) int) *governor {
+func govern(whenBusy int, set func(int)) *governor {
 	set(whenBusy)
 	return &governor{whenBusy: whenBusy, set: set, raised: true}
 }
@@ -70,8 +69,7 @@ func (g *governor) setBusy(busy bool) {
 			g.mu.Lock()
 			defer g.mu.Unlock()
 			if g.lowerAt == timer { // otherwise work arrived while this function was waiting for the lock
-				// A limit on processes may have made package proc lower GOMAXPROCS, and that value must stay.
-				g.whenBusy = g.set(1)
+				g.set(1)
 				g.raised, g.lowerAt = false, nil
 			}
 		})

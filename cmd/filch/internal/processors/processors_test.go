@@ -10,7 +10,7 @@ import (
 func TestOnlyAnIdleNodeHasOneProcessor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var procs atomic.Int64
-		g := govern(5, func(n int) int { return int(procs.Swap(int64(n))) })
+		g := govern(5, func(n int) { procs.Store(int64(n)) })
 		after := func(pause time.Duration, want int64, when string) {
 			t.Helper()
 			time.Sleep(pause)
@@ -28,11 +28,9 @@ func TestOnlyAnIdleNodeHasOneProcessor(t *testing.T) {
 		after(idleDelay/2, 5, "in a short pause")
 		g.setBusy(true)
 		after(2*idleDelay, 5, "with long work after the pause")
-
-		procs.Store(3) // as under a limit on processes
 		g.setBusy(false)
 		after(idleDelay, 1, "after the work")
 		g.setBusy(true)
-		after(0, 3, "with new work under a limit")
+		after(0, 5, "with new work")
 	})
 }
