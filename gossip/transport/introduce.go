@@ -14,8 +14,10 @@ import (
 //
 // So a newcomer sends its announcement straight to each member, alone in a packet, and nodes do not repeat an
 // announcement that came from the announced member itself. Nor does the newcomer repeat its own, or those in the first
-// member list that it receives. The same holds for any list with many new members, as when the groups of a restarted
-// rack merge. A member that is not reached in this way notices that its digest differs, and asks for a member list.
+// member list that it receives. If a later list has many new members, as when the groups of a restarted rack merge, their
+// announcements are not repeated either. A member that is not reached in this way notices that its digest differs, and
+// asks for a member list.
+//
 // A newcomer of an earlier release repeats its own announcement, which then spreads as usual.
 // Suspicions, refutations and failures are always repeated.
 
@@ -29,6 +31,7 @@ type announcements struct {
 	mu              sync.Mutex
 	own             Passing // this node's entry in the last member list that it sent; zero before the first
 	hasReceivedList bool
+	heard           map[string]bool // the names of the members that have been announced as alive; at most MaxMembers
 	// suppressed maps a member's name to the memberlist incarnation of its announcement that this node does not gossip
 	// further. It has at most MaxMembers entries.
 	suppressed map[string]uint32
@@ -67,24 +70,39 @@ func (a *announcements) noteSentList(self string, list []byte) {
 // noteReceivedList records which entries of a received member list this node need not gossip further. The argument
 // asked says whether this node began the exchange.
 func (a *announcements) noteReceivedList(list []Passing, asked bool) {
+	unknown := a.noteHeard(list)
 	a.mu.Lock()
-	first, own, unknown := !a.hasReceivedList, a.own, 0
-	for _, p := range list {
-		if _, known := a.suppressed[p.Node]; p.Kind == Alive && !known {
-			unknown++
-		}
-	}
+	first, own := !a.hasReceivedList, a.own
 	a.hasReceivedList = true
 	a.mu.Unlock()
 	switch {
-	case first && asked, unknown > maxMembersToRegossipAll:
+	case first && (asked || len(unknown) > maxMembersToRegossipAll):
 		// The listed members know each other, and this node will announce itself to them.
 		a.suppress(append(slices.Clip(list), own))
+	case len(unknown) > maxMembersToRegossipAll:
+		a.suppress(unknown)
 	case !asked: // the sender will announce itself to the members that are new to it
 		if i := slices.IndexFunc(list, func(p Passing) bool { return p.Itself }); i >= 0 {
 			a.suppress(list[i : i+1])
 		}
 	}
+}
+
+// noteHeard records the members that the messages announce as alive, and returns the messages about those of which
+// this node had not heard before.
+func (a *announcements) noteHeard(messages []Passing) (unknown []Passing) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, p := range messages {
+		if p.Kind != Alive || a.heard[p.Node] {
+			continue
+		}
+		if a.heard == nil || len(a.heard) >= MaxMembers {
+			a.heard = make(map[string]bool)
+		}
+		a.heard[p.Node], unknown = true, append(unknown, p)
+	}
+	return unknown
 }
 
 // suppress records that this node need not gossip further those of the messages that announce a member as alive.

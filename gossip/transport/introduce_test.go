@@ -19,7 +19,12 @@ func TestOnlyAFewNewMembersOfAListAreRepeated(t *testing.T) {
 	if a.isSuppressed(alive(22)) {
 		t.Error("the three new members of a list are not repeated")
 	}
-	a.noteReceivedList(listOf(60), false)
+	merging := listOf(60)
+	merging[3].Incarnation++ // a known member has refuted a suspicion
+	a.noteReceivedList(merging, false)
+	if a.isSuppressed(merging[3]) {
+		t.Error("a refutation in a list with many new members is not repeated")
+	}
 	if !a.isSuppressed(alive(59)) {
 		t.Error("the dozens of new members of a list are repeated")
 	}

@@ -311,6 +311,7 @@ func (t *Transport) handlePacket(from Source, b []byte) {
 		return
 	}
 	plain = t.dropSuspicionsIfLagging(plain, &s)
+	t.announcements.noteHeard(s.stateMessages)
 	if plain[0] == typeAlive { // a newcomer sent this itself: memberlist never sends a bare announcement
 		t.announcements.suppress(s.stateMessages)
 	}
