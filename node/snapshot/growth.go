@@ -9,6 +9,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"strings"
 )
 
 // This file logs the paths that are added to the snapshot of a replicated job after the job has started, so that the
@@ -76,6 +77,9 @@ func (s *Snapshot) Grown(from int64, use func(paths []string) error) (to int64, 
 		if !seen[string(at)] {
 			seen[string(at)], paths = true, append(paths, string(at))
 		}
+	}
+	for i := 0; i < len(paths) && err == nil; i++ { // damage must not spread to the replicas
+		err = s.verify(strings.TrimPrefix(paths[i], filesDir), true)
 	}
 	if err == nil && len(paths) > 0 {
 		err = use(paths)

@@ -21,12 +21,15 @@ type Maker struct {
 	files         *os.Root
 	cachedDir     *os.Root // the most recently used directory, or nil
 	cachedDirPath string
-	growthLog     *os.File // the log of added paths, for replicas; nil if paths are not logged
+	growthLog     *os.File   // the log of added paths, for replicas; nil if paths are not logged
+	checksums     *Checksums // records the changes; nil for a new snapshot
 }
 
 // Maker returns a Maker that adds previously unknown paths to the snapshot. Existing files must stay as nodes have seen
 // them.
-func (s *Snapshot) Maker() *Maker { return &Maker{files: s.files, growthLog: s.growthLog} }
+func (s *Snapshot) Maker() *Maker {
+	return &Maker{files: s.files, growthLog: s.growthLog, checksums: s.checksums.Load()}
+}
 
 // Make begins a snapshot in a new directory.
 func Make(dir string) (*Maker, error) {
@@ -42,7 +45,7 @@ func Make(dir string) (*Maker, error) {
 }
 
 // With returns another Maker for the same snapshot. The caller must close each Maker.
-func (m *Maker) With() *Maker { return &Maker{dir: m.dir, files: m.files} }
+func (m *Maker) With() *Maker { return &Maker{dir: m.dir, files: m.files, checksums: m.checksums} }
 
 // Close releases the Maker's cached directory.
 func (m *Maker) Close() {
@@ -65,10 +68,11 @@ func (m *Maker) openParent(at string) (dir *os.Root, name string, err error) {
 }
 
 // Folder creates a directory and its parents. Its contents count as unknown until Listed is called.
-func (m *Maker) Folder(at string) error {
+func (m *Maker) Folder(at string) (err error) {
 	if info, err := m.files.Lstat(relPath(at)); err == nil && info.IsDir() {
 		return nil
 	}
+	defer m.track(&err, at, path.Join(at, nameHashesFile))()
 	if up := path.Dir(at); up != at {
 		if err := m.Folder(up); err != nil {
 			return err
@@ -83,7 +87,8 @@ func (m *Maker) Folder(at string) error {
 // Listed records that the names in a directory are known. For an ordinary directory these are the entries that the
 // Maker has created. For a private directory they are the names with the given hashes; if there are no hashes, any name
 // may exist.
-func (m *Maker) Listed(at string, own *tree.Entry, private bool, hashes []uint64) error {
+func (m *Maker) Listed(at string, own *tree.Entry, private bool, hashes []uint64) (err error) {
+	defer m.track(&err, at, path.Join(at, nameHashesFile))()
 	name := relPath(path.Join(at, nameHashesFile))
 	if err := m.logGrowth(at, name); err != nil {
 		return err
@@ -103,10 +108,11 @@ func (m *Maker) Listed(at string, own *tree.Entry, private bool, hashes []uint64
 
 // Entry creates a directory, a symbolic link or a placeholder for a file without its contents. The parent of a link or
 // file must exist.
-func (m *Maker) Entry(at string, e *tree.Entry) error {
+func (m *Maker) Entry(at string, e *tree.Entry) (err error) {
 	if e.Type() == tree.TypeFolder {
 		return m.Folder(at)
 	}
+	defer m.track(&err, at)()
 	dir, name, err := m.openParent(at)
 	if err = errors.Join(err, m.logGrowth(at)); err != nil {
 		return err
@@ -127,7 +133,8 @@ func (m *Maker) Entry(at string, e *tree.Entry) error {
 }
 
 // File creates a file and calls write to fill it.
-func (m *Maker) File(at string, e *tree.Entry, write func(*os.File) error) error {
+func (m *Maker) File(at string, e *tree.Entry, write func(*os.File) error) (err error) {
+	defer m.track(&err, at)()
 	dir, name, err := m.openParent(at)
 	if err != nil {
 		return err
@@ -155,7 +162,10 @@ func (m *Maker) File(at string, e *tree.Entry, write func(*os.File) error) error
 }
 
 // Name creates the hard link at to the existing file first.
-func (m *Maker) Name(at, first string) error { return m.files.Link(relPath(first), relPath(at)) }
+func (m *Maker) Name(at, first string) (err error) {
+	defer m.track(&err, at)()
+	return m.files.Link(relPath(first), relPath(at))
+}
 
 // End completes the snapshot. If it returns nil, the snapshot survives a power failure.
 func (m *Maker) End(a *About) error {

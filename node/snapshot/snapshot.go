@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/filchsched/filch/exec/view/tree"
 	"github.com/filchsched/filch/node/machine"
@@ -22,15 +23,20 @@ import (
 // caller must close it.
 type Snapshot struct {
 	About
+	dir      string
 	files    *os.Root
 	firstSeq uint64 // the sequence number from which changes are counted
+
+	checksums atomic.Pointer[Checksums] // nil unless Guard was called
+	closed    atomic.Bool
 
 	growthLog *os.File   // the log of added paths, for replicas; nil if there is none
 	growMu    sync.Mutex // serializes the calls of Grow and Grown
 
-	mu          sync.Mutex // guards the fields below
-	lastSeq     uint64     // the sequence number of the latest change
-	changedDirs map[string]uint64
+	mu           sync.Mutex // guards the fields below
+	lastSeq      uint64     // the sequence number of the latest change
+	changedDirs  map[string]uint64
+	changedPaths []string // the paths that have changed since the last call of takeChangedPaths
 }
 
 // ErrAway reports that a path or its contents are not in the snapshot, so only the original machine can answer.
@@ -54,7 +60,7 @@ func Open(dir string) (*Snapshot, error) {
 	if err != nil {
 		return nil, errors.Join(err, files.Close())
 	}
-	s := &Snapshot{About: about, files: files, growthLog: grown, changedDirs: make(map[string]uint64)}
+	s := &Snapshot{About: about, dir: dir, files: files, growthLog: grown, changedDirs: make(map[string]uint64)}
 	s.firstSeq = rand.Uint64()>>2 | 1<<40 // random, so that sequence numbers from an earlier process are not valid
 	s.lastSeq = s.firstSeq
 	return s, nil
@@ -62,6 +68,7 @@ func Open(dir string) (*Snapshot, error) {
 
 // Close closes the snapshot's open files. It deletes nothing.
 func (s *Snapshot) Close() error {
+	s.closed.Store(true)
 	if s.growthLog != nil {
 		s.growthLog.Close()
 	}
@@ -77,6 +84,9 @@ func relPath(at string) string { return path.Join(".", strings.TrimPrefix(at, "/
 // List returns the entries of a directory, including the results that were applied to it. The error wraps ErrAway if
 // its contents are unknown.
 func (s *Snapshot) List(dir string) (f tree.Folder, err error) {
+	if err := s.verifyDir(dir); err != nil {
+		return f, err
+	}
 	d, err := s.files.Open(relPath(dir))
 	if err != nil {
 		if err = s.missingError(dir); errors.Is(err, fs.ErrNotExist) {
@@ -151,6 +161,9 @@ func (s *Snapshot) missingError(at string) error {
 // Look returns the entry for a path in a directory that may not be listed. The error wraps fs.ErrNotExist if the path
 // did not exist, and ErrAway if that is unknown.
 func (s *Snapshot) Look(at string) (e tree.Entry, err error) {
+	if err := s.verify(at, false); err != nil {
+		return e, err
+	}
 	info, err := s.files.Lstat(relPath(at))
 	if err != nil {
 		return e, s.missingError(at)
@@ -181,6 +194,9 @@ const stickyBit = 0o1000
 // Open opens a file for reading if it still matches e. If e is nil, it opens the current version. The caller must close
 // the file.
 func (s *Snapshot) Open(at string, e *tree.Entry) (*os.File, error) {
+	if err := s.verify(at, true); err != nil {
+		return nil, err
+	}
 	f, err := s.files.Open(relPath(at))
 	if err != nil {
 		if err = s.missingError(at); errors.Is(err, fs.ErrNotExist) {
@@ -240,10 +256,22 @@ func (s *Snapshot) markChanged(name string) {
 	defer s.mu.Unlock()
 	s.lastSeq++
 	at := path.Join("/", filepath.ToSlash(name))
+	if s.checksums.Load() != nil {
+		s.changedPaths = append(s.changedPaths, at)
+	}
 	for range 3 {
 		s.changedDirs[at] = s.lastSeq
 		at = path.Dir(at)
 	}
+}
+
+// takeChangedPaths returns the paths that markChanged has recorded since the last call.
+func (s *Snapshot) takeChangedPaths() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	paths := s.changedPaths
+	s.changedPaths = nil
+	return paths
 }
 
 // ForResult returns the function that checks the paths in one command's results, which is MayChange.
