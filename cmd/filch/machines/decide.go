@@ -131,7 +131,7 @@ func (f Facts) Removal(jobs string, force bool) (r Removal, err error) {
 		return r, refuse("that machine was not added with \"filch add\": remove it the way it was installed")
 	}
 	n, answers := f.Node()
-	open, ended, err := jobsAtRisk(jobs)
+	open, unfetched, ended, err := jobsAtRisk(jobs)
 	switch {
 	case force:
 		return Removal{Drain: answers && err == nil && len(open) == 0}, nil
@@ -141,32 +141,43 @@ func (f Facts) Removal(jobs string, force bool) (r Removal, err error) {
 		return r, refuse("cannot list the jobs on that machine's node: use --force to remove the node anyway")
 	case len(open) > 0:
 		return r, refuse("that machine holds the only copy of unfinished jobs (%d): wait for each, as in \"filch wait %s/%s\", or discard them with --force", len(open), n.Name, open[0])
+	case len(unfetched) > 0:
+		return r, refuse("that machine holds the only copy of unfetched results of finished jobs (%d): run \"filch fetch %s/%s\" on the machine that submitted the job, or discard them with --force",
+			len(unfetched), n.Name, unfetched[0])
 	case len(ended) > 0:
-		return r, refuse("that machine holds the only copy of the results of finished jobs (%d): save them, for example with \"filch logs %s/%s\" or \"filch fetch\", then use --force",
+		return r, refuse("that machine holds the only copy of the output of finished jobs (%d): save it, for example with \"filch logs %s/%s\", then use --force",
 			len(ended), n.Name, ended[0])
 	}
 	return Removal{Drain: true}, nil
 }
 
-// jobsAtRisk returns the short names of the unfinished and the finished jobs that no other node has taken over. jobs is
-// the output of "filch jobs -o json".
-func jobsAtRisk(jobs string) (open, ended []string, err error) {
+// jobsAtRisk returns the short names of the jobs that would be lost with their node. open has the unfinished jobs, and
+// unfetched has the finished jobs with result files that wait for the submitting machine. ended has the finished jobs
+// without uploaded files that have output, which may be their only result. jobs is the output of "filch jobs -o json".
+func jobsAtRisk(jobs string) (open, unfetched, ended []string, err error) {
 	var all []struct {
-		ID    string `json:"id"`
-		State string `json:"state"`
+		ID       string `json:"id"`
+		State    string `json:"state"`
+		Sender   string `json:"sender"`
+		Results  int    `json:"results"`
+		NoOutput bool   `json:"no_output"`
 	}
 	if err := json.Unmarshal([]byte(jobs), &all); err != nil {
-		return nil, nil, err
+		return nil, nil, nil, err
 	}
 	for _, j := range all {
 		name := j.ID[strings.LastIndexByte(j.ID, '/')+1:]
 		switch j.State {
 		case "moved", "lost":
 		case "done", "failed", "cancelled":
-			ended = append(ended, name)
+			if j.Results > 0 {
+				unfetched = append(unfetched, name)
+			} else if j.Sender == "" && !j.NoOutput {
+				ended = append(ended, name)
+			}
 		default:
 			open = append(open, name)
 		}
 	}
-	return open, ended, nil
+	return open, unfetched, ended, nil
 }

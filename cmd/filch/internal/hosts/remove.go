@@ -30,9 +30,9 @@ func NewRemoveCmd() *cobra.Command {
 		Long: `Uninstall the node that "filch add" installed on HOST. filch waits for the node's running tasks,
 stops the node, and deletes the cluster's secret and the installed files from that machine.
 
-filch refuses to remove a node that has the only copy of a job or its results. With --force, filch removes the node
-anyway and deletes those jobs. If a deleted job is unfinished, filch stops the node without waiting for its running
-tasks.
+filch refuses to remove a node that has the only copy of an unfinished job or of unfetched results. With --force,
+filch removes the node anyway and deletes those jobs. If a deleted job is unfinished, filch stops the node without
+waiting for its running tasks.
 
 If the machine is lost or no longer trusted, add --expel. The other nodes then switch to a new secret, and all
 earlier join strings become invalid.
@@ -109,6 +109,13 @@ func (r *removeOptions) planRemoval(h *sshHost) (machines.Removal, error) {
 // untrusted machine may ignore the request to uninstall.
 func (r *removeOptions) expelAndRemove(c *cobra.Command, host addedHost) error {
 	target := host.target
+	r.rotation.nodesToExpel = []string{cmp.Or(host.nodeID, hostName(target))}
+	if client, err := r.rotation.local.Find(cli.ContextOf(c)); err == nil { // the rotation reports an error
+		r.rotation.warned = true
+		if warnOfUnfetchedResults(cli.ContextOf(c), client, r.rotation.nodesToExpel, c.ErrOrStderr()) {
+			fmt.Fprintf(c.ErrOrStderr(), "filch: warning: removing %s deletes the results that it holds\n", hostName(target))
+		}
+	}
 	if !r.skipConfirmation {
 		fmt.Fprintf(c.ErrOrStderr(), "This changes the cluster's secret to lock out %s. All existing join strings will stop working. Continue? [y/N] ", hostName(target))
 		answer, err := bufio.NewReader(c.InOrStdin()).ReadString('\n')
@@ -116,7 +123,6 @@ func (r *removeOptions) expelAndRemove(c *cobra.Command, host addedHost) error {
 			return errors.Join(errors.New("nothing was changed"), ignoreEOF(err))
 		}
 	}
-	r.rotation.nodesToExpel = []string{cmp.Or(host.nodeID, hostName(target))}
 	if err := r.rotation.run(c); err != nil {
 		return err
 	}

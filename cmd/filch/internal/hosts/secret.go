@@ -26,6 +26,7 @@ type secretRotation struct {
 	keyFile      string
 	nodesToExpel []string
 	force        bool
+	warned       bool // the user has been warned of unfetched results
 }
 
 const operatorKeyHelp = `The first time that you change the cluster's secret, filch creates a key file, the
@@ -126,6 +127,9 @@ func (r *secretRotation) run(c *cobra.Command) error {
 		if in[i], err = identity.ParseRotation(b); err != nil {
 			return err
 		}
+	}
+	if len(expelled) > 0 && !r.warned {
+		warnOfUnfetchedResults(ctx, client, r.nodesToExpel, errs)
 	}
 	key, err := r.loadOrCreateKey(len(in) == 0, c.InOrStdin(), errs)
 	if err != nil {
