@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -61,7 +62,7 @@ func (a api) receiveSubmission(ctx context.Context, s *control.Submission, all [
 	n := a.node
 	files, err := n.work.files.Expect(s)
 	if err == nil {
-		files.Keepers, err = a.chooseFileReplicas(all, s.From)
+		files.Keepers, err = a.chooseFileReplicas(ctx, all, s.From)
 	}
 	if err != nil {
 		return j, apierr.From(err)
@@ -83,15 +84,15 @@ func (a api) receiveSubmission(ctx context.Context, s *control.Submission, all [
 
 // chooseFileReplicas checks that this node may store the files of jobs from sender. It returns the members that get
 // replicas of the files, or nil if the jobs ask for none.
-func (a api) chooseFileReplicas(all []control.Submission, sender string) (keepers []string, err error) {
+func (a api) chooseFileReplicas(ctx context.Context, all []control.Submission, sender string) (keepers []string, err error) {
 	n := a.node
 	for i := range all {
 		t, err := n.terms(&all[i].Demands)
 		if err == nil {
-			err = fit.MayKeepFiles(&t, n.Members())
+			err = cmp.Or(fit.MayKeepFiles(&t, n.Members()), n.work.failover.CheckRunnable(ctx, &t))
 		}
 		if err == nil && all[i].Copies != 0 {
-			keepers, err = n.work.failover.ChooseKeepers(&t, all[i].Copies, sender)
+			keepers, err = n.work.failover.ChooseKeepers(ctx, &t, all[i].Copies, sender)
 		}
 		if err != nil {
 			return nil, err
@@ -133,12 +134,12 @@ func (a api) Results(ctx context.Context, name string, to control.Sender, send f
 }
 
 // Taken implements control.Backend.
-func (a api) Taken(_ context.Context, name string, by control.Sender, upTo uint64) error {
+func (a api) Taken(_ context.Context, name string, by control.Sender, r control.Receipt) error {
 	j, err := a.findJob(name)
 	if err != nil {
 		return err
 	}
-	return a.node.work.files.DeleteResults(j, by, upTo)
+	return a.node.work.files.DeleteResults(j, by, r)
 }
 
 // Fetch implements control.Backend.

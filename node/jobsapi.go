@@ -337,7 +337,7 @@ func (n *Node) viewJob(j *Job) control.Job {
 	v.Tenant = j.Terms().As
 	if at := j.Ended(); !at.IsZero() {
 		at = apiview.ToCurrentClock(at)
-		v.Ended, v.State = &at, control.JobDone
+		v.Ended, v.State, v.NoOutput = &at, control.JobDone, !j.HasOutput()
 	}
 	if h := apiview.HeaderOf(j); h != nil {
 		if v.User = command.NameOf(h.By); h.Carry != nil {

@@ -122,7 +122,7 @@ func (n *Node) newWork() (*work, error) {
 		Table: w.table, Sandboxes: w.commands.Sandboxes, Network: streams, Homes: api{n},
 		Members: n.Members, NameOf: n.nameOf, Tell: w.tellDriver, Go: w.goTracked,
 	})
-	w.table.Stage, w.commands.PassOn = w.files, w.files.Remote.ForwardToOrigin
+	w.table.Stage, w.table.RecodeHeader, w.commands.PassOn = w.files, command.RecodeHeader, w.files.Remote.ForwardToOrigin
 	if n.self.dir != "" {
 		w.commands.Peaks = peaks.At(filepath.Join(n.self.dir, peaks.FileName))
 	}

@@ -31,6 +31,22 @@ func smallDisk(t *testing.T, size int) string {
 	return dir
 }
 
+// leaveFree shrinks a smallDisk until it has the given number of free bytes, and returns a function that undoes this.
+func leaveFree(t *testing.T, disk string, bytes uint64) (restore func()) {
+	t.Helper()
+	var was unix.Statfs_t
+	if err := unix.Statfs(disk, &was); err != nil {
+		t.Fatal(err)
+	}
+	resize := func(size uint64) {
+		if err := unix.Mount("none", disk, "tmpfs", unix.MS_REMOUNT, fmt.Sprint("size=", size)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	resize((was.Blocks-was.Bfree)*uint64(was.Bsize) + bytes)
+	return func() { resize(was.Blocks * uint64(was.Bsize)) }
+}
+
 // fill writes a file until the disk is full.
 func fill(t *testing.T, path string) {
 	t.Helper()

@@ -79,6 +79,9 @@ func (f *Folder) Serve(s io.ReadWriter) error {
 		if err != nil {
 			return err
 		}
+		if s := f.servedSnapshot(); s != nil && s.IsClosed() { // the peer connects again, and reaches the reopened snapshot
+			return os.ErrClosed
+		}
 		switch ask {
 		case requestList, requestVersionedList:
 			err = f.answerList(r, w, ask == requestVersionedList)

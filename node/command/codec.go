@@ -1,8 +1,10 @@
 package command
 
 import (
+	"bytes"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/filchsched/filch/exec/pack"
@@ -20,7 +22,8 @@ const (
 	viewFields    = 2 // Carry.Env and Carry.Show, which follow Header.Grow
 	streamFields  = 5 // Carry.Input, Short, Joined and both Shows, which follow Carry.Show
 	awayFields    = 1 // Carry.Away, as a nested byte string that follows Carry.Shows
-	checksFields  = 1 // Carry.Checks, which comes last and is written only if it is set
+	checksFields  = 1 // Carry.Checks, which is written only if it or a later field is set
+	projectFields = 1 // Carry.Project, which comes last and is written only if it is set
 	bodyFields    = 4
 	processFields = 3 // optional fields of a Body for a running command: Process and Devices
 	resultFields  = 16
@@ -35,6 +38,27 @@ func (h *Header) Append(b []byte) ([]byte, error) {
 	return marshal(b, h, MaxHeader, what)
 }
 
+// RecodeHeader converts an encoded Header to the form in which a journal stores it or, if stored is false, back to the
+// form that is sent to peers.
+//
+// The forms differ only for a job with a snapshot. Release 5404487 does not know Carry.Away, and would run such a job
+// on its own files at the same path. So the stored header has its first field, Dir, as MessagePack bytes instead of a
+// string. That release refuses to decode it, whereas later releases accept both types.
+func RecodeHeader(b []byte, stored bool) []byte {
+	if h, err := DecodeHeader(b); err != nil || h.Carry == nil || h.Carry.Away == nil {
+		return b
+	}
+	from, to := pack.AppendString(nil, NoDir), pack.AppendBytes(nil, []byte(NoDir))
+	if !stored {
+		from, to = to, from
+	}
+	const lengthSize = 3 // the header has more than 15 fields, so its length takes three bytes
+	if !bytes.HasPrefix(b[lengthSize:], from) {
+		return b
+	}
+	return slices.Concat(b[:lengthSize], to, b[lengthSize+len(from):])
+}
+
 // DecodeHeader reads a Header.
 func DecodeHeader(b []byte) (Header, error) { return unmarshal[Header](b, MaxHeader) }
 
@@ -43,7 +67,9 @@ func (h *Header) code(c *pack.Coder) {
 	if h.Carry != nil {
 		later += carryFields + viewFields + streamFields + awayFields
 	}
-	if h.Carry != nil && h.Carry.Checks {
+	if h.Carry != nil && h.Carry.Project != nil {
+		later += checksFields + projectFields
+	} else if h.Carry != nil && h.Carry.Checks {
 		later += checksFields
 	}
 	later = c.OpenLater(headerFields, later)
@@ -91,6 +117,10 @@ func (h *Header) code(c *pack.Coder) {
 	if later >= optionalHeaderFields+checksFields && h.Carry != nil {
 		c.Bool(&h.Carry.Checks)
 		later -= checksFields
+	}
+	if later >= optionalHeaderFields+projectFields && h.Carry != nil {
+		c.Bytes(&h.Carry.Project, maxNameBytes)
+		later -= projectFields
 	}
 	c.Close(later - optionalHeaderFields)
 }

@@ -42,6 +42,7 @@ var examples = []struct {
 	{"read", &Header{Dir: NoDir, Umask: -1, Carry: &Carry{Root: "/home/a", Env: []string{"HOME=/home/a"}, Input: true}}, decodeHeader},
 	{"away", &Header{Dir: NoDir, Umask: -1, Carry: &Carry{Root: "/home/a", Env: []string{"HOME=/home/a"}, Away: &Away{Snapshot: "X1", Node: "12D3", Name: "laptop", Key: carry.Key{3}}}}, decodeHeader},
 	{"checks", &Header{Dir: NoDir, Umask: -1, Carry: &Carry{Root: "/home/a", Checks: true}}, decodeHeader},
+	{"project", &Header{Dir: NoDir, Umask: -1, Carry: &Carry{Root: "/home/a", Project: []byte{1, 2, 3}}}, decodeHeader},
 	{"words", &Body{Argv: []string{"gzip", "-9", "", "\x80"}, Line: "gzip -9 '' \x80", Seq: 1 << 40, Timeout: time.Hour}, decodeBody},
 	{"line", &Body{Line: "a | b", Seq: 1}, decodeBody},
 	{"used", &Body{Line: "a | b", Seq: 1, Process: proc.Process{Number: 7, Start: 1 << 40}, Devices: []string{"gpu=1"}}, decodeBody},
@@ -114,7 +115,7 @@ func TestHeadersWithoutASubmitter(t *testing.T) {
 
 func TestFieldsThatANewerFilchAddsAreLeftOut(t *testing.T) {
 	for _, x := range examples {
-		if h, ok := x.value.(*Header); ok && h.Carry != nil && !h.Carry.Checks {
+		if h, ok := x.value.(*Header); ok && h.Carry != nil && h.Carry.Project == nil {
 			continue // its last field is left out, which a newer filch writes before its own
 		}
 		b, _ := x.value.Append(nil)
@@ -210,6 +211,18 @@ func TestDecodersAllocateNoMoreThanTheyGot(t *testing.T) {
 			if _, err := x.decode(b); err == nil {
 				t.Errorf("%s: % x was accepted", x.name, b)
 			}
+		}
+	}
+}
+
+// TestOnlyHeadersWithSnapshotsAreStoredDifferently checks that both forms of a header have the same meaning.
+func TestOnlyHeadersWithSnapshotsAreStoredDifferently(t *testing.T) {
+	for _, x := range examples {
+		b, _ := x.value.Append(nil)
+		stored := RecodeHeader(b, true)
+		got, err := x.decode(stored)
+		if err != nil || !reflect.DeepEqual(got, x.value) || !reflect.DeepEqual(RecodeHeader(stored, false), b) || reflect.DeepEqual(stored, b) == (x.name == "away") {
+			t.Errorf("%s: %x is stored as %x, %v", x.name, b, stored, err)
 		}
 	}
 }

@@ -89,6 +89,8 @@ type Carry struct {
 	Shows  [2]int64
 	Away   *Away // set if the home node has only a snapshot of the files
 	Checks bool  // the home node validates the command against the original files; see carry.Place
+	// Project lets the node that has the directory recognise it later; see node/internal/projectdir. It may be nil.
+	Project []byte
 }
 
 // Away describes the snapshot from which a home node serves a command's files, and the origin of that snapshot.

@@ -10,6 +10,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"time"
 )
@@ -52,6 +53,7 @@ type Fetched struct {
 	Lost      bool     `json:"lost,omitempty"`     // the home node forgot the job before all results arrived
 	Failed    int      `json:"failed,omitempty"`   // number of failed tasks
 	Deleted   int      `json:"deleted,omitempty"`  // tasks that lost unfetched results to a cancellation
+	Missing   []string `json:"missing,omitempty"`  // IDs of the tasks with results that the home node has lost
 	Waits     string   `json:"waits,omitempty"`    // why the job is not progressing
 	Over      bool     `json:"over"`               // the job has ended, and nothing remains to be fetched
 	// Recent counts what has arrived since the previous request. It is nil if the node runs an earlier release.
@@ -74,10 +76,33 @@ type Result struct {
 	Task  uint64 `json:"task"`
 	Done  bool   `json:"done"` // the command succeeded
 	Bytes int64  `json:"bytes"`
+	// Lost is the ID of the task if its result was damaged or deleted on the home node. No data follows.
+	Lost string `json:"lost,omitempty"`
 }
 
+// A Receipt names the results that a submitter has received: the results with the IDs in Only or, if that is empty,
+// all results up to the number UpTo.
+type Receipt struct {
+	UpTo uint64
+	Only []uint64
+}
+
+// Covers reports whether the receipt includes a result.
+func (r Receipt) Covers(result Result) bool {
+	if len(r.Only) > 0 {
+		return slices.Contains(r.Only, result.ID)
+	}
+	return result.Number <= r.UpTo
+}
+
+// maxReceiptIDs is the most results that one request names. It keeps the URL short.
+const maxReceiptIDs = 200
+
 // A Sender identifies the member that sent a job's files, and the submitting user on that member.
-type Sender struct{ Node, User string }
+type Sender struct {
+	Node, User string
+	IsNodeUser bool // the request comes instead from the user who runs the home node, who may read all results
+}
 
 // A FilesBackend is the part of a node that handles jobs with uploaded files, so that the submitter's machine may be
 // off while they run.
@@ -85,10 +110,10 @@ type FilesBackend interface {
 	// Send submits a job and its files to another member or, if Submission.From is set, receives them from that member.
 	// It reports progress to the callback, and stops when ctx is done.
 	Send(ctx context.Context, home string, s Submission, tell func(Sent)) (Submitted, error)
-	// Results calls send for each result that is waiting for a sender. Taken records that the sender has received all
-	// results up to the number upTo.
+	// Results calls send for each result that is waiting for a sender. Taken records that the sender has received some
+	// of them.
 	Results(ctx context.Context, id string, to Sender, send func(Result, io.Reader) error) error
-	Taken(ctx context.Context, id string, by Sender, upTo uint64) error
+	Taken(ctx context.Context, id string, by Sender, r Receipt) error
 	// Fetch copies the waiting results from a job's home into the job's local directory.
 	Fetch(ctx context.Context, id string) (Fetched, error)
 	// Left returns the jobs that this machine has sent to other nodes with their files.
@@ -104,7 +129,7 @@ func senderOf(r *http.Request) (s Sender, err error) {
 	if r.Header.Get(memberHeader) == "" {
 		return s, &Error{http.StatusForbidden, "only the machine that submitted the job can fetch its results", ReasonForbidden, "run \"filch fetch\" on that machine"}
 	}
-	return Sender{r.RemoteAddr, r.Header.Get(ForSubmitter)}, nil
+	return Sender{Node: r.RemoteAddr, User: r.Header.Get(ForSubmitter)}, nil
 }
 
 // handleSend serves POST /v1/sent.
@@ -237,7 +262,7 @@ func JobOver(ctx context.Context, way http.RoundTripper, id string) (j JobDetail
 // handleResults serves GET /v1/jobs/ID/results.
 func (s *Server) handleResults(w http.ResponseWriter, r *http.Request, id string) error {
 	to, err := senderOf(r)
-	if err != nil {
+	if to.IsNodeUser = r.Context().Value(outsideRequestKey{}) == nil; err != nil && !to.IsNodeUser {
 		return err
 	}
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Time{})
@@ -266,6 +291,21 @@ func ResultsOver(ctx context.Context, way http.RoundTripper, id string, take fun
 	if err != nil {
 		return err
 	}
+	return readResults(body, take)
+}
+
+// Results is like ResultsOver for a job of the client's own node. It requires the node's own socket, and leaves the
+// results on the node.
+func (c *Client) Results(ctx context.Context, id string, take func(Result, io.Reader) error) error {
+	body, err := newClient(c.socket, submitTimeout, c.dial).open(ctx, http.MethodGet, "/"+Version+"/jobs/"+escapeID(id)+"/results")
+	if err != nil {
+		return err
+	}
+	return readResults(body, take)
+}
+
+// readResults reads and closes the response to GET /v1/jobs/ID/results.
+func readResults(body io.ReadCloser, take func(Result, io.Reader) error) error {
 	defer body.Close()
 	for in := bufio.NewReaderSize(body, 64<<10); ; {
 		line, err := in.ReadSlice('\n')
@@ -289,14 +329,43 @@ func ResultsOver(ctx context.Context, way http.RoundTripper, id string, take fun
 	}
 }
 
-// TakenOver acknowledges to a member that this node has received all results up to the number upTo.
-func TakenOver(ctx context.Context, way http.RoundTripper, id string, upTo uint64) error {
-	q := url.Values{"upto": {strconv.FormatUint(upTo, 10)}}
-	body, err := openMemberRequest(ctx, way, http.MethodPost, "/"+Version+"/jobs/"+escapeID(id)+"/taken?"+q.Encode(), nil)
-	if err != nil {
-		return err
+// TakenOver acknowledges to a member that this node has received some results.
+func TakenOver(ctx context.Context, way http.RoundTripper, id string, r Receipt) error {
+	post := func(q url.Values) error {
+		body, err := openMemberRequest(ctx, way, http.MethodPost, "/"+Version+"/jobs/"+escapeID(id)+"/taken?"+q.Encode(), nil)
+		if err != nil {
+			return err
+		}
+		return body.Close()
 	}
-	return body.Close()
+	if len(r.Only) == 0 {
+		return post(url.Values{"upto": {strconv.FormatUint(r.UpTo, 10)}})
+	}
+	for some := range slices.Chunk(r.Only, maxReceiptIDs) {
+		q := url.Values{}
+		for _, one := range some {
+			q.Add("only", strconv.FormatUint(one, 10))
+		}
+		if err := post(q); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// parseReceipt reads the query of POST /v1/jobs/ID/taken.
+func parseReceipt(q url.Values) (r Receipt, err error) {
+	for _, text := range q["only"] {
+		id, err := strconv.ParseUint(text, 10, 64)
+		if err != nil {
+			return r, badRequest("only: %s is not a number", truncateForQuoting(text))
+		}
+		r.Only = append(r.Only, id)
+	}
+	if r.UpTo, err = strconv.ParseUint(q.Get("upto"), 10, 64); err != nil && len(r.Only) == 0 {
+		return r, badRequest("upto: %s is not a number", truncateForQuoting(q.Get("upto")))
+	}
+	return r, nil
 }
 
 // Fetch makes the node copy the waiting results from a job's home into the job's local directory.
@@ -327,11 +396,11 @@ func (s *Server) handleJobFiles(w http.ResponseWriter, r *http.Request, id, verb
 		if err != nil {
 			return true, err
 		}
-		upTo, err := strconv.ParseUint(r.URL.Query().Get("upto"), 10, 64)
+		receipt, err := parseReceipt(r.URL.Query())
 		if err != nil {
-			return true, badRequest("upto: %s is not a number", truncateForQuoting(r.URL.Query().Get("upto")))
+			return true, err
 		}
-		return true, writeJSON(w, struct{}{}, s.jobs.Taken(r.Context(), id, by, upTo))
+		return true, writeJSON(w, struct{}{}, s.jobs.Taken(r.Context(), id, by, receipt))
 	case "fetch":
 		defer liftWriteDeadline(w)()
 		l, err := s.jobs.Fetch(r.Context(), id)

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 )
@@ -25,10 +26,13 @@ func (fake) Send(_ context.Context, home string, s Submission, tell func(Sent)) 
 	return Submitted{Job: Job{ID: home + "/1.1"}}, nil
 }
 
-func (fake) Results(context.Context, string, Sender, func(Result, io.Reader) error) error {
+func (fake) Results(_ context.Context, _ string, to Sender, _ func(Result, io.Reader) error) error {
+	if to.IsNodeUser {
+		return nil
+	}
 	return errors.New("a user of this machine is no sender")
 }
-func (fake) Taken(context.Context, string, Sender, uint64) error { return nil }
+func (fake) Taken(context.Context, string, Sender, Receipt) error { return nil }
 func (fake) Fetch(_ context.Context, id string) (Fetched, error) {
 	return Fetched{Job: id, Results: 3}, nil
 }
@@ -50,13 +54,18 @@ func TestAJobIsSentWithItsFiles(t *testing.T) {
 	}
 }
 
-// TestOnlyMembersGetResults: the user of a job's home does not, and takes none away.
+// TestOnlyMembersGetResults: the user of a job's home may read its results, but takes none away. Other clients get none.
 func TestOnlyMembersGetResults(t *testing.T) {
 	c, _ := serve(t)
-	for method, path := range map[string]string{http.MethodGet: "/v1/jobs/1.1/results", http.MethodPost: "/v1/jobs/1.1/taken?upto=1"} {
-		if _, err := c.open(t.Context(), method, path); err == nil || !strings.Contains(err.Error(), "only the machine") {
-			t.Errorf("%s %s: %v", method, path, err)
-		}
+	if _, err := c.open(t.Context(), http.MethodPost, "/v1/jobs/1.1/taken?upto=1"); err == nil || !strings.Contains(err.Error(), "only the machine") {
+		t.Errorf("the node's user acknowledges results: %v", err)
+	}
+	if err := c.Results(t.Context(), "1.1", func(Result, io.Reader) error { return nil }); err != nil {
+		t.Errorf("the node's user cannot read results: %v", err)
+	}
+	outside := httptest.NewRequestWithContext(Outside(t.Context()), http.MethodGet, "/v1/jobs/1.1/results", nil)
+	if err := new(Server).handleResults(httptest.NewRecorder(), outside, "1.1"); err == nil || !strings.Contains(err.Error(), "only the machine") {
+		t.Errorf("a client over TCP or a group socket reads results: %v", err)
 	}
 	if f, err := c.Fetch(t.Context(), "server/1.1"); err != nil || f.Results != 3 || f.Job != "server/1.1" {
 		t.Errorf("%+v, %v", f, err)

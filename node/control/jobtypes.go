@@ -145,6 +145,8 @@ type Job struct {
 	FilesKept bool `json:"files_kept,omitempty"`
 	// ResultsDeleted counts the tasks whose unfetched results were deleted by a cancellation.
 	ResultsDeleted int `json:"results_deleted,omitempty"`
+	// NoOutput reports that the job has ended, and that its home node keeps no output of its tasks.
+	NoOutput bool `json:"no_output,omitempty"`
 	// MemoryBytes is the memory reserved for each command, or 0 if none was requested.
 	MemoryBytes int64 `json:"memory_bytes,omitempty"`
 	// User is the submitter's name, and Tenant is the value of --as. They are empty if unknown or hidden from the

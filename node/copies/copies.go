@@ -69,6 +69,7 @@ type Copies struct {
 	ctx             context.Context // context of the logs' goroutines, which Run waits for
 	stop            context.CancelFunc
 	goroutines      sync.WaitGroup
+	renounced       sync.Map // the IDs of the jobs for which Renounce is in effect
 	mu              sync.Mutex
 	files           map[string]*logFile // all logs on disk, by job ID; mu guards this and the fields below
 	logs            map[string]*Log     // the logs of this node's own jobs, which it writes as their home node
@@ -192,7 +193,7 @@ func (c *Copies) deleteLog(job string) {
 // handleRequest handles a request from another member or from this node.
 func (c *Copies) handleRequest(from string, q *request) (a response) {
 	if q.Title != "" {
-		return response{Head: c.findByTitle(q.Job, q.Title)}
+		return response{Head: c.findByTitle(q)}
 	}
 	refuse := func(err error) response { a.Refused = err.Error(); return a }
 	home := HomeOf(q.Job)
@@ -219,7 +220,8 @@ func (c *Copies) handleRequest(from string, q *request) (a response) {
 		}
 	}
 	c.touch(q.Job, f)
-	a.Stuck = home == c.Self && c.isBlockedWithoutSuccessor(q.Job)
+	_, renounced := c.renounced.Load(q.Job)
+	a.Stuck = home == c.Self && (renounced || c.isBlockedWithoutSuccessor(q.Job))
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	err := c.applyRequest(f, from, q, &a)

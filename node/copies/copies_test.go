@@ -299,7 +299,7 @@ func TestAJobIsFoundByItsName(t *testing.T) {
 		d, stop := w.boot("D")
 		defer stop()
 		for title, want := range map[string]string{"sums": "A/1.2", "other": "A/1.3", "none": ""} {
-			if got := d.Titled(t.Context(), "A", title, []string{"A", "C"}); got != want {
+			if got := d.Titled(t.Context(), "A", "", title, []string{"A", "C"}); got != want {
 				t.Errorf("%s is %q, want %q", title, got, want)
 			}
 		}

@@ -1,12 +1,14 @@
 package copies
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -57,21 +59,28 @@ func (c *Copies) Find(ctx context.Context, job string, members []string) (Head, 
 	return Head{}, ErrUnknown
 }
 
-// Titled returns the ID of home's newest replicated job with the given title, as far as this node and members know. It
-// returns "" if there is none.
-func (c *Copies) Titled(ctx context.Context, home, title string, members []string) (job string) {
+// Titled returns the ID of the newest replicated job that has the given title or short ID, as far as this node and
+// members know. The job's home must have the ID home, or have had the name homeName. It returns "" if there is none.
+func (c *Copies) Titled(ctx context.Context, home, homeName, title string, members []string) (job string) {
 	asked := append([]string{c.Self}, members[:min(len(members), maxMembersQueried)]...)
 	var newest time.Time
-	for _, a := range c.broadcast(ctx, asked, request{Kind: requestState, Job: home, Title: title}) {
-		if a != nil && a.Head != nil && HomeOf(a.Head.Job) == home && a.Head.Title == title && (job == "" || a.Head.Submitted.After(newest)) {
+	q := request{Kind: requestState, Job: home, HomeName: homeName, Title: title}
+	for _, a := range c.broadcast(ctx, asked, q) {
+		if a != nil && a.Head != nil && q.selects(a.Head) && (job == "" || a.Head.Submitted.After(newest)) {
 			job, newest = a.Head.Job, a.Head.Submitted
 		}
 	}
 	return job
 }
 
+// selects reports whether a request with a Title matches a job.
+func (q *request) selects(h *Head) bool {
+	home, shortID, _ := strings.Cut(h.Job, "/")
+	return (home == q.Job || h.HomeName != "" && h.HomeName == q.HomeName) && (cmp.Or(h.Title, h.Runs) == q.Title || shortID == q.Title)
+}
+
 // findByTitle is like Titled, but searches only this node's logs and returns the log's metadata.
-func (c *Copies) findByTitle(home, title string) (newest *Head) {
+func (c *Copies) findByTitle(q *request) (newest *Head) {
 	c.mu.Lock()
 	files := slices.Collect(maps.Values(c.files))
 	c.mu.Unlock()
@@ -79,11 +88,17 @@ func (c *Copies) findByTitle(home, title string) (newest *Head) {
 		f.mu.Lock()
 		head := f.head
 		f.mu.Unlock()
-		if HomeOf(head.Job) == home && head.Title == title && (newest == nil || head.Submitted.After(newest.Submitted)) {
+		if q.selects(&head) && (newest == nil || head.Submitted.After(newest.Submitted)) {
 			newest = &head
 		}
 	}
 	return newest
+}
+
+// Renounce lets one of this node's jobs be taken over without force although its home answers, until done is called.
+func (c *Copies) Renounce(job string) (done func()) {
+	c.renounced.Store(job, true)
+	return func() { c.renounced.Delete(job) }
 }
 
 // broadcast sends q to all members concurrently. The result is nil for a member that does not respond or refuses.

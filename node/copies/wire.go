@@ -54,6 +54,8 @@ type request struct {
 	Next    string        `msgpack:"n,omitempty"`
 	// Title, if set, requests the Head of the newest job with that title. Job then holds only the home's ID.
 	Title string `msgpack:"t,omitempty"`
+	// HomeName, if set with Title, also selects the jobs of any home that had this name.
+	HomeName string `msgpack:"o,omitempty"`
 }
 
 type response struct {
@@ -79,6 +81,9 @@ type Head struct {
 	// Files names the snapshot in which the commands run, and also the set of that snapshot's replicas in package
 	// parts. It is empty if there is none.
 	Files string `msgpack:"f,omitempty"`
+	// HomeName is the name that the home had when it created the log. Members forget the name of a lost node when they
+	// restart. It is empty if the home or the member ran an earlier release at the time.
+	HomeName string `msgpack:"h,omitempty"`
 }
 
 var jobIDPattern = sync.OnceValue(func() *regexp.Regexp {
@@ -115,6 +120,12 @@ func (c *Copies) send(ctx context.Context, member string, q request) (a response
 		err = fmt.Errorf("it refused: %s", a.Refused)
 	}
 	return a, err
+}
+
+// Answers reports whether a member answers a request of this protocol.
+func (c *Copies) Answers(ctx context.Context, member string) bool {
+	a, err := c.send(ctx, member, request{Kind: requestState})
+	return err == nil || a.Refused != ""
 }
 
 // serve handles requests from members until ctx is done.

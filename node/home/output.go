@@ -349,3 +349,15 @@ func readResult(outputs []steal.Output, index uint64) ([]byte, error) {
 	}
 	return nil, nil
 }
+
+// HasOutput reports whether the table retains any output or result of the job's tasks.
+func (j *Job) HasOutput() bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for _, k := range j.outputs {
+		if len(k.result)+len(k.streams[0])+len(k.streams[1]) > 0 {
+			return true
+		}
+	}
+	return false
+}

@@ -63,6 +63,9 @@ type Table struct {
 
 	// Stage, if not nil, applies the file changes of carried commands. It must be set before Restore.
 	Stage Stage
+	// RecodeHeader, if not nil, converts the header of a job of commands to the form in which journals store it or, if
+	// stored is false, back. It must be set before Restore.
+	RecodeHeader func(header []byte, stored bool) []byte
 	// Remember is the longest time for which finished jobs are remembered. If it is 0, they stay until a limit is
 	// reached. It must be set before Begin.
 	Remember    time.Duration

@@ -130,6 +130,12 @@ func (s *Store) exchange(ctx context.Context, member string, q request, then fun
 	return err
 }
 
+// Answers reports whether a member answers a request of this protocol.
+func (s *Store) Answers(ctx context.Context, member string) bool {
+	_, err := s.query(ctx, member, request{Kind: requestIsSetNeeded, Set: "0"})
+	return err == nil
+}
+
 // query is like exchange, with a short timeout, for a request that transfers no content.
 func (s *Store) query(ctx context.Context, member string, q request) (a response, err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
@@ -157,6 +163,7 @@ func (s *Store) serve(ctx context.Context) {
 			}
 			return t.send(a)
 		case q.Kind == requestFetch:
+			s.dropDamaged(q.Set, q.Parts) // a truncated or missing file would break off the stream, and hide later files
 			lacked, _ := s.missingParts(q.Set, q.Parts)
 			if err := t.send(response{Lacks: lacked}); err != nil {
 				return err
@@ -241,6 +248,10 @@ func (s *Store) receiveAll(r io.Reader, set string, all []Part) (first error) {
 // ErrNone is returned by Gather if all members have responded and no node has any of the requested files.
 var ErrNone = errors.New("no reachable node has the job's files")
 
+// ErrIncomplete is wrapped by the error of Gather if all members have responded, and some of the requested files are on
+// no node.
+var ErrIncomplete = errors.New("some of the job's files are unavailable")
+
 // Gather ensures that all the given files of a job's set are stored locally and intact, fetching missing or damaged
 // files from members. Config.Needs must report the set during the call.
 func (s *Store) Gather(ctx context.Context, set string, all []Part, members []string) error {
@@ -250,6 +261,7 @@ func (s *Store) Gather(ctx context.Context, set string, all []Part, members []st
 		return errors.New(why)
 	}
 	var why []string
+	cause := ErrIncomplete
 	for _, m := range members {
 		for some := range slices.Chunk(lacked, maxBatchParts) {
 			err := s.exchange(ctx, m, request{Kind: requestFetch, Set: set, Parts: some}, func(t *timedStream, a response) error {
@@ -259,6 +271,7 @@ func (s *Store) Gather(ctx context.Context, set string, all []Part, members []st
 				why = append(why, fmt.Sprintf("; %s: %v", s.Name(m), err))
 			}
 			if err != nil && !errors.Is(err, errDamaged) {
+				cause = errors.New(ErrIncomplete.Error()) // this member may have the files later
 				break
 			}
 		}
@@ -268,7 +281,7 @@ func (s *Store) Gather(ctx context.Context, set string, all []Part, members []st
 		return ErrNone
 	}
 	if len(lacked) > 0 {
-		return fmt.Errorf("some of the job's files are unavailable: %d of the %d parts of their stored copy are not on any reachable node%s", len(lacked), len(all), strings.Join(slices.Compact(why), ""))
+		return fmt.Errorf("%w: %d of the %d parts of their stored copy are not on any reachable node%s", cause, len(lacked), len(all), strings.Join(slices.Compact(why), ""))
 	}
 	return nil
 }

@@ -15,7 +15,10 @@ import (
 
 	"github.com/filchsched/filch/exec/view/tree"
 	"github.com/filchsched/filch/node/machine"
+	"github.com/filchsched/filch/testbed/steady"
 )
+
+func TestMain(m *testing.M) { steady.Tests(m).Run() }
 
 // A guarded is a small snapshot with checksums.
 type guarded struct {

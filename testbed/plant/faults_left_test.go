@@ -16,9 +16,9 @@ var leftFaults = []fault{
 	},
 	{
 		name: "results that a first home has given are taken again from the next one",
-		file: "node/internal/jobfiles/remote.go",
-		old:  `if r.ID == 0 || !j.fetchedIDs[r.ID] {`,
-		new:  `if true {`,
+		file: "node/internal/jobfiles/delivery.go",
+		old:  `case r.ID != 0 && d.job.fetchedIDs[r.ID]:`,
+		new:  `case false:`,
 		test: leftOutlives,
 		says: `the log "1\n2\n1\n2\n`,
 	},

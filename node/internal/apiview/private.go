@@ -25,7 +25,10 @@ func Redact(ctx context.Context, j *home.Job, v control.Job) control.Job {
 	if !HidesJob(ctx, j) {
 		return v
 	}
-	return NameAndCounts(v)
+	visible := NameAndCounts(v)
+	// The machine that sent the job's files needs these fields to fetch the results.
+	visible.Sender, visible.Results, visible.ResultsDeleted, visible.FilesKept = v.Sender, v.Results, v.ResultsDeleted, v.FilesKept
+	return visible
 }
 
 // NameAndCounts returns the fields of v that are visible to all users even if the job is private.

@@ -12,7 +12,6 @@ import (
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/copies"
-	"github.com/filchsched/filch/node/fit"
 	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/node/internal/apiview"
 	"github.com/filchsched/filch/node/internal/jobfiles"
@@ -52,6 +51,11 @@ const maxReplicas = 6
 
 // Resume resumes the replicated jobs that earlier processes of this node stored.
 func (f *Replicas) Resume() {
+	f.Files.OnDamage(func(ctx context.Context, job string) error {
+		defer f.Logs.Renounce(job)()
+		_, err := f.Take(ctx, job, false)
+		return err
+	})
 	for _, l := range f.Logs.Own() {
 		f.superviseJob(l, nil)
 	}
@@ -65,7 +69,7 @@ func (f *Replicas) Submit(ctx context.Context, s home.Submission, dir string, re
 	if files != nil {
 		head.Members, head.Files, s.Files = files.Keepers, files.Snapshot, files.Parts
 		head.Dir = command.NoDir // keeps nodes of earlier releases from taking the job over
-	} else if head.Members, err = f.ChooseKeepers(&s.Terms, replicas, ""); err != nil {
+	} else if head.Members, err = f.ChooseKeepers(ctx, &s.Terms, replicas, ""); err != nil {
 		return nil, err
 	}
 	journal, log := f.newJournal(head)
@@ -82,16 +86,19 @@ func (f *Replicas) Submit(ctx context.Context, s home.Submission, dir string, re
 
 // ChooseKeepers chooses the k members that store the replicas of a job. sender is the node that sent the job's files,
 // or "". It is never chosen, because it is expected to be switched off.
-func (f *Replicas) ChooseKeepers(t *core.Terms, k int, sender string) ([]string, error) {
+func (f *Replicas) ChooseKeepers(ctx context.Context, t *core.Terms, k int, sender string) ([]string, error) {
 	switch {
 	case k < 0 || k > maxReplicas:
 		return nil, fmt.Errorf("copies: %d is not between 0 and %d", k, maxReplicas)
 	case f.Logs == nil:
 		return nil, errors.New("copies: replicas require a node that has a data directory and belongs to a cluster")
 	}
-	group, err := fit.Keepers(t, slices.DeleteFunc(slices.Clone(f.Members()), func(m control.Member) bool { return m.ID == sender }), k)
+	group, old, err := f.chooseRecentKeepers(ctx, t, slices.DeleteFunc(slices.Clone(f.Members()), func(m control.Member) bool { return m.ID == sender }), k, sender != "")
 	if err != nil && sender != "" {
 		err = fmt.Errorf("%w, not counting %s and the machine that has the files", err, f.Name)
+	}
+	if err != nil && len(old) > 0 {
+		err = fmt.Errorf("%w; these nodes run a release of filch that is too old to store the replicas: %s", err, f.listNames(old))
 	}
 	return group, err
 }
@@ -101,7 +108,7 @@ func (f *Replicas) ChooseKeepers(t *core.Terms, k int, sender string) ([]string,
 func (f *Replicas) newJournal(head copies.Head) (journal func(core.JobID) home.Journal, log **copies.Log) {
 	log = new(*copies.Log)
 	return func(id core.JobID) home.Journal {
-		head.Job = id.String()
+		head.Job, head.HomeName = id.String(), f.Name
 		return f.journalForLog(log, func(func([]byte), func(error)) (err error) {
 			*log, err = f.Logs.Create(head)
 			return err

@@ -70,25 +70,26 @@ func (f *Replicas) Take(ctx context.Context, name string, force bool) (t control
 
 // findLogMetadata returns the metadata (the head) of a replicated job's log, given the job's ID or NODE/NAME.
 func (f *Replicas) findLogMetadata(ctx context.Context, name string, members []string) (head copies.Head, err error) {
-	id, err := f.ParseJob(name)
-	job := id.String()
-	if err != nil {
-		node, title, slash := strings.Cut(name, "/")
-		if !slash {
-			return head, apierr.From(fmt.Errorf("%q does not name the job's home node: use NODE/NAME or NODE/START.NUMBER", apierr.Clip(name)))
-		}
-		at, err := f.FindNode(node)
-		if err != nil {
-			return head, apierr.From(err)
-		}
-		if job = f.Logs.Titled(ctx, string(at), title, members); job == "" {
-			return head, noReplicaError(apierr.Clip(name))
+	id, parseErr := f.ParseJob(name)
+	if parseErr == nil {
+		if head, err = f.Logs.Find(ctx, id.String(), members); err == nil {
+			return head, nil
 		}
 	}
-	if head, err = f.Logs.Find(ctx, job, members); err != nil {
-		return head, noReplicaError(job)
+	node, title, slash := strings.Cut(name, "/")
+	if !slash && parseErr == nil {
+		return head, noReplicaError(id.String())
+	} else if !slash {
+		return head, apierr.From(fmt.Errorf("%q does not name the job's home node: use NODE/NAME or NODE/START.NUMBER", apierr.Clip(name)))
 	}
-	return head, nil
+	// The lost node may no longer be a member, or a new node may have its name. The replicas still know the name.
+	at, _ := f.FindNode(node)
+	if job := f.Logs.Titled(ctx, string(at), node, title, members); job != "" {
+		if head, err = f.Logs.Find(ctx, job, members); err == nil {
+			return head, nil
+		}
+	}
+	return head, noReplicaError(apierr.Clip(name))
 }
 
 func noReplicaError(job string) error {
@@ -132,7 +133,7 @@ func (f *Replicas) becomeSuccessor(ctx context.Context, t *control.Taken, from *
 	if c != nil && c.Away != nil {
 		sender = c.Away.Node
 	}
-	head.Members, head.Of, head.OfMembers = f.chooseNewReplicaNodes(&terms, of, sender), of.Job, of.Members
+	head.Members, head.Of, head.OfMembers = f.chooseNewReplicaNodes(ctx, &terms, of, sender), of.Job, of.Members
 	if sender != "" {
 		done, err := f.Files.Inherit(context.WithoutCancel(ctx), oldJob, c, from, head.Members)
 		if err != nil {
@@ -172,9 +173,9 @@ func (f *Replicas) becomeSuccessor(ctx context.Context, t *control.Taken, from *
 // chooseNewReplicaNodes chooses the members that store the replicas of a job that this node takes over. It aims for as
 // many as before. If too few are available, it adds the nodes that stored the job before, even if they are unreachable,
 // as long as a majority of the new group remains reachable.
-func (f *Replicas) chooseNewReplicaNodes(t *core.Terms, of copies.Head, sender string) (group []string) {
+func (f *Replicas) chooseNewReplicaNodes(ctx context.Context, t *core.Terms, of copies.Head, sender string) (group []string) {
 	for k := len(of.Members); k > 0 && group == nil; k-- {
-		group, _ = f.ChooseKeepers(t, k, sender)
+		group, _ = f.ChooseKeepers(ctx, t, k, sender)
 	}
 	size := min(len(of.Members), 2*len(group))
 	for _, m := range append(slices.Clone(of.Members), copies.HomeOf(of.Job)) {

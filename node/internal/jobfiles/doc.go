@@ -7,9 +7,10 @@
 //     the command's outcome is recorded, and then places it (folders.go, unplaced.go).
 //   - Another machine has sent the job to this node with --home. This node stores a snapshot of the directory, and the
 //     results, until that machine fetches them (snapshots.go, results.go). If the job has replicas, other members store
-//     the parts of the snapshot (replicas.go).
+//     the parts of the snapshot (replicas.go). Damage is found and repaired in snapshotrepair.go and resultrepair.go.
 //   - This machine has sent a job to another node. [RemoteJobs] records the job, fetches its results, and runs the
-//     commands that need files which must not leave this machine (send.go, remote.go, remoterecord.go, origin.go).
+//     commands that need files which must not leave this machine (send.go, remote.go, remoterecord.go, delivery.go,
+//     origin.go).
 //
 // A node calls [New], [Files.Restore] and [Files.Run]. For each new job it calls [Files.Open] before it submits the
 // job, and then [Files.Attach], or [Files.Close] if the submission has failed. Package carry moves the files

@@ -45,6 +45,10 @@ type Files struct {
 	unappliedResults []unappliedResult
 	// diskFullReasons explains, for each job with a snapshot, how a full disk keeps it from recording outcomes.
 	diskFullReasons map[*home.Job]string
+	// pausedForSpace is set when a job is told to wait because snapshots have no room, and cleared by resumeIfRoom.
+	pausedForSpace bool
+	// replacedDirReasons explains, for each restored job, why the directory at its path is not the job's own.
+	replacedDirReasons map[*home.Job]string
 	// pendingPaths has a channel for each path that a command's stored file changes are about to overwrite. The channel
 	// is closed once they have been written.
 	pendingPaths map[string]chan struct{}
@@ -75,7 +79,7 @@ type Homes interface {
 	Follow(id string) string
 	Job(ctx context.Context, name string, from, limit int) (control.JobDetail, error)
 	Results(ctx context.Context, name string, to control.Sender, send func(control.Result, io.Reader) error) error
-	Taken(ctx context.Context, name string, by control.Sender, upTo uint64) error
+	Taken(ctx context.Context, name string, by control.Sender, r control.Receipt) error
 }
 
 // A Command is one command of a job. It has the fields of node.Command. Its MessagePack encoding is stored in the
@@ -90,6 +94,7 @@ func New(c Config) *Files {
 	f := &Files{
 		config: &c, log: c.Log, onWaitReasonChange: c.Table.Steer, retryWake: make(chan struct{}, 1),
 		folders: make(map[carry.Key]*carry.Folder), diskFullReasons: make(map[*home.Job]string), pendingPaths: make(map[string]chan struct{}),
+		replacedDirReasons: make(map[*home.Job]string),
 	}
 	if c.Dir != "" {
 		f.dataDir, f.resultsDir = c.Dir, filepath.Join(c.Dir, dirResults)
@@ -124,6 +129,8 @@ func (f *Files) Run(ctx context.Context) error {
 	var loops sync.WaitGroup
 	defer loops.Wait()
 	loops.Go(func() { f.retryLoop(ctx) })
+	loops.Go(func() { f.watch(ctx) })
+	loops.Go(func() { f.repairLoop(ctx) })
 	loops.Go(func() { f.Remote.pollLoop(ctx) })
 	loops.Go(func() { f.snapshots.maintain(ctx) })
 	if f.snapshots.replicaLogs == nil {
@@ -167,5 +174,5 @@ func (f *Files) Describe(j *home.Job, c *command.Carry, v *control.Job) {
 
 // Problems returns the messages about results and snapshots that filch doctor should report.
 func (f *Files) Problems() []string {
-	return slices.DeleteFunc([]string{f.problem(), f.snapshots.problem()}, func(p string) bool { return p == "" })
+	return slices.DeleteFunc([]string{f.problem(), f.snapshots.problem(), f.snapshots.damageProblem()}, func(p string) bool { return p == "" })
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/node/internal/apiview"
+	"github.com/filchsched/filch/node/internal/projectdir"
 	"github.com/filchsched/filch/node/journal"
 	"github.com/filchsched/filch/node/machine"
 	"github.com/filchsched/filch/steal"
@@ -30,8 +31,17 @@ const earlierChangesTimeout = 2 * time.Second
 const dirResults = "results"
 
 // Open makes the files of a job available to peers until Close is called. at is the job's submission time. Open sets
-// c.Root and c.Dir to the location of the files.
+// c.Root and c.Dir to the location of the files, and c.Project to their description.
 func (f *Files) Open(c *command.Carry, at time.Time) error {
+	if c.Away == nil && c.Project == nil {
+		c.Project = projectdir.Describe(filepath.Join(c.Root, c.Dir), at)
+	}
+	return f.reopen(c, at)
+}
+
+// reopen is like Open for a job that was submitted earlier. It fails if another directory has taken the place of the
+// job's own.
+func (f *Files) reopen(c *command.Carry, at time.Time) error {
 	folder, err := f.openFolder(c, at)
 	if err != nil {
 		return err
@@ -50,6 +60,9 @@ func (f *Files) openFolder(c *command.Carry, at time.Time) (*carry.Folder, error
 		return f.snapshots.openFolder(c, at)
 	}
 	dir := filepath.Join(c.Root, c.Dir)
+	if err := projectdir.Check(dir, c.Project); err != nil {
+		return nil, err
+	}
 	folder, err := carry.Open(dir, c.Choice)
 	if err != nil {
 		return nil, err
@@ -165,7 +178,13 @@ func (f *Files) Stage(j *home.Job, o home.Outcome, changes steal.Blob, mayRerun 
 // stageCarried does the work of Stage for a job with the carried files c.
 func (f *Files) stageCarried(j *home.Job, c *command.Carry, o home.Outcome, changes steal.Blob, mayRerun bool) (place func(), err error) {
 	none := func() {}
+	if c.Away != nil {
+		f.reopenIfDeleted(j, c)
+	}
 	folder := f.Folder(c.Key)
+	if folder == nil && f.replacedDirReason(j) != "" {
+		return none, home.ErrNoRoom // the outcome waits until the directory is back
+	}
 	if folder == nil {
 		return none, fmt.Errorf("cannot save the command's result files: %s no longer exists", c.Root)
 	}
@@ -186,7 +205,8 @@ func (f *Files) stageCarried(j *home.Job, c *command.Carry, o home.Outcome, chan
 	// is not durable does not survive a restart, so storing them would gain nothing. A command that uses locks expects
 	// other writers, so there must be no gap between the check of its files and their replacement. If the node crashes
 	// before the outcome is recorded, such a command runs again, like a command that was running on this node.
-	if f.resultsDir == "" || !j.Durable() || v.CannotWait() {
+	// A result for a snapshot is always stored, because the submitting machine has yet to fetch it.
+	if c.Away == nil && (f.resultsDir == "" || !j.Durable() || v.CannotWait()) {
 		defer v.Release()
 		t, err := v.Apply(o.State == task.Done, fmt.Sprint(o.Index))
 		f.logWithheldSecrets(&t)
@@ -194,7 +214,8 @@ func (f *Files) stageCarried(j *home.Job, c *command.Carry, o home.Outcome, chan
 	}
 	v.Release()
 	conflicts, paths, err := folder.Conflicts(v.Changes())
-	if err == nil && f.awaitPendingPaths(paths) {
+	repaired := len(conflicts) > 0 && c.Away != nil && repairChangedPaths(folder, v.Changes()) == nil
+	if err == nil && (f.awaitPendingPaths(paths) || repaired) {
 		conflicts, _, err = folder.Conflicts(v.Changes())
 	}
 	if err != nil {
@@ -337,7 +358,12 @@ func (f *Files) restoreJob(j *home.Job, staged []stagedResult) {
 	if c == nil {
 		return
 	}
-	openErr := f.Open(c, j.Submitted)
+	openErr := f.reopen(c, j.Submitted)
+	if open && errors.Is(openErr, projectdir.ErrReplaced) {
+		f.mu.Lock()
+		f.replacedDirReasons[j] = openErr.Error()
+		f.mu.Unlock()
+	}
 	if openErr != nil {
 		f.log.Warn("cannot open a job's directory: this node will try again when results arrive", "job", j.ID, "err", openErr)
 	}

@@ -43,12 +43,13 @@ type remoteJob struct {
 	resendMu sync.Mutex // held while tasks of the job are sent again, so that two requests do not retry the same task
 
 	// fetchMu is held while results are fetched, or while a command of the job runs on this machine. It guards the next
-	// four fields.
+	// five fields.
 	fetchMu             sync.Mutex
 	fetchedIDs          map[uint64]bool  // IDs of fetched results and hashes of their paths; nil until loaded
 	commands            []storedCommands // the submitted commands; nil until loaded
 	replicaNodes        []string         // the nodes that have replicas of the job; nil if unknown
 	lastSuccessorSearch time.Time        // when members were last asked whether another node has taken the job over
+	writeFailure        writeFailure     // the results that the last fetch could not write
 
 	// To write the fields below, hold both fetchMu and RemoteJobs.mu. To read them, hold either.
 	remoteRecord
@@ -145,7 +146,7 @@ func (l *RemoteJobs) pollLoop(ctx context.Context) {
 type homeClient struct {
 	job         func(ctx context.Context, id string) (control.JobDetail, error)
 	results     func(ctx context.Context, take func(control.Result, io.Reader) error) error
-	acknowledge func(ctx context.Context, upTo uint64) error
+	acknowledge func(ctx context.Context, r control.Receipt) error
 }
 
 func (l *RemoteJobs) homeClientFor(id string) (h homeClient, err error) {
@@ -156,7 +157,7 @@ func (l *RemoteJobs) homeClientFor(id string) (h homeClient, err error) {
 		h.results = func(ctx context.Context, take func(control.Result, io.Reader) error) error {
 			return a.Results(ctx, id, self, take)
 		}
-		h.acknowledge = func(ctx context.Context, upTo uint64) error { return a.Taken(ctx, id, self, upTo) }
+		h.acknowledge = func(ctx context.Context, r control.Receipt) error { return a.Taken(ctx, id, self, r) }
 		return h, err
 	}
 	h.job = func(ctx context.Context, id string) (control.JobDetail, error) {
@@ -167,7 +168,7 @@ func (l *RemoteJobs) homeClientFor(id string) (h homeClient, err error) {
 	h.results = func(ctx context.Context, take func(control.Result, io.Reader) error) error {
 		return control.ResultsOver(ctx, way, id, take)
 	}
-	h.acknowledge = func(ctx context.Context, upTo uint64) error { return control.TakenOver(ctx, way, id, upTo) }
+	h.acknowledge = func(ctx context.Context, r control.Receipt) error { return control.TakenOver(ctx, way, id, r) }
 	return h, nil
 }
 
@@ -179,8 +180,11 @@ func (l *RemoteJobs) poll(ctx context.Context, j *remoteJob, urgent bool) (err e
 		return nil
 	}
 	home, d, err := l.queryHome(ctx, j, urgent)
+	if err == nil && d.Sender == "" && d.Runs != control.Private { // release 331f348 hides the sender of a private job
+		err = errOlderHome
+	}
 	if err == nil && d.Results > 0 {
-		if err = l.fetchResults(ctx, j, home); err != nil {
+		if err = l.fetchResults(ctx, j, home, d.Results, urgent); err != nil {
 			err = fmt.Errorf("cannot fetch the job's results: %w", err)
 		} else {
 			d, err = home.job(ctx, j.currentID())
@@ -275,49 +279,6 @@ func (l *RemoteJobs) findSuccessor(ctx context.Context, j *remoteJob, members []
 	j.replicaNodes = nil
 	l.updateRecord(j, func(r *remoteRecord) { r.Names = append(r.Names, next) })
 	return true
-}
-
-// ensureFolder returns the local directory of a job, and opens it if necessary. The caller must hold j.fetchMu.
-func (l *RemoteJobs) ensureFolder(j *remoteJob) (*carry.Folder, error) {
-	c := j.header.Carry
-	if l.files.Folder(c.Key) == nil { // the directory was missing when this node started
-		if err := l.files.Open(c, time.Now()); err != nil {
-			return nil, err
-		}
-	}
-	return l.files.Folder(c.Key), nil
-}
-
-// fetchResults applies the results that are waiting at the job's home node to the local directory, and skips any that
-// were applied before. The caller must hold j.fetchMu.
-func (l *RemoteJobs) fetchResults(ctx context.Context, j *remoteJob, home homeClient) error {
-	folder, err := l.ensureFolder(j)
-	if err != nil {
-		return err
-	}
-	taken, err := l.openFetchLog(j)
-	if err != nil {
-		return err
-	}
-	defer taken.Close()
-	var last *uint64
-	err = home.results(ctx, func(r control.Result, body io.Reader) error {
-		if r.ID == 0 || !j.fetchedIDs[r.ID] {
-			t, err := folder.TakeOnce(body, r.Done, fmt.Sprint(r.Task), l.sizesBeforeAppendSaver(j, r.ID))
-			if err != nil {
-				return err
-			}
-			_, _ = taken.Write(l.recordFetched(j, r.ID, &t)) // even on a full disk, the result is acknowledged
-		}
-		last = &r.Number
-		return nil
-	})
-	if last != nil {
-		_ = taken.Sync() // a failure must not prevent the acknowledgement
-		l.updateRecord(j, func(*remoteRecord) {})
-		err = errors.Join(err, home.acknowledge(context.WithoutCancel(ctx), *last))
-	}
-	return err
 }
 
 // recordFetched counts the fetched file changes of one command, and records their conflicts and refused files. It
@@ -422,6 +383,8 @@ func (l *RemoteJobs) List() (all []control.Job) {
 			v.Waits = l.unreachableReason(j)
 		case f.Lost:
 			v.State, v.Waits = control.JobLost, "its home node no longer knows the job"
+		case len(f.Missing) > 0:
+			v.Waits = fmt.Sprintf(`the result files of %d tasks were lost on its home node: "filch fetch" lists them`, len(f.Missing))
 		case f.Deleted > 0:
 			v.Waits = fmt.Sprintf("the results of %d tasks were deleted when the job was cancelled", f.Deleted)
 		case j.Untold && v.Waits == "" && len(f.Conflicts)+len(f.Refused) > 0:

@@ -64,6 +64,8 @@ type remoteRecord struct {
 	// by then, and have been changed again since.
 	Reported  control.Arrivals `json:"reported,omitzero"`
 	Rewritten int              `json:"rewritten,omitempty"`
+	// EditedAt is when the project was first edited after the submission, in nanoseconds since 1970, or 0.
+	EditedAt int64 `json:"edited_at,omitempty"`
 }
 
 // storedCommands holds the commands of one job as they were submitted.
@@ -149,7 +151,7 @@ func (l *RemoteJobs) restore() {
 			continue
 		}
 		if j.header != nil {
-			if err := l.files.Open(j.header.Carry, j.Submitted); err != nil {
+			if err := l.files.reopen(j.header.Carry, j.Submitted); err != nil {
 				l.config.Log.Warn("cannot open the local directory of a job that was submitted with --home, so the job's result files stay on the node that --home named", "job", id, "err", err)
 			}
 		}

@@ -41,6 +41,7 @@ type replicaState struct {
 	// been packed for the replicas. See snapshot.Snapshot.Grown.
 	packedFileListOffset int64
 	takingOver           bool // this node is taking the job over
+	replicasDamaged      bool // the replicas cannot repair the snapshot, because they are incomplete too
 }
 
 // A partRecord is the entry in a job's log for one part of its replicated snapshot: an archive of files, or the file
@@ -154,6 +155,11 @@ func (s *snapshotStore) feedOf(id string) *parts.Feed {
 		return k.feed
 	}
 	return nil
+}
+
+// AnswersAboutParts reports whether a member answers requests about the parts of snapshots.
+func (f *Files) AnswersAboutParts(ctx context.Context, member string) bool {
+	return f.snapshots.parts.Answers(ctx, member)
 }
 
 // SetReplicatedJob records the ID of the replicated job that uses a snapshot.
@@ -400,7 +406,7 @@ func (f *Files) rebuildSnapshot(oldJob *home.Job, c *command.Carry, named []part
 	if why := s.noSpaceReason(size); why != "" {
 		return errors.New(why)
 	}
-	if err := errors.Join(os.RemoveAll(dir), os.MkdirAll(dir, 0o700), os.WriteFile(filepath.Join(dir, fileTakeoverMarker), nil, 0o600)); err != nil {
+	if err := errors.Join(os.RemoveAll(s.checksumsDir(id)), os.RemoveAll(dir), os.MkdirAll(dir, 0o700), os.WriteFile(filepath.Join(dir, fileTakeoverMarker), nil, 0o600)); err != nil {
 		return err
 	}
 	for _, p := range named {

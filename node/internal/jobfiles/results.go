@@ -26,15 +26,21 @@ import (
 
 // This file stores the results of jobs that run from a snapshot, and serves them to the submitting machine.
 
-// resultFileName returns the name NUMBER-TASK-DONE-ID of the file that stores one command's file changes until they are
-// fetched. DONE is 1 if the command succeeded.
-func resultFileName(number uint64, u *unappliedResult) string {
+// resultFileName returns the name NUMBER-TASK-DONE-ID-SUM of the file that stores one command's file changes until they
+// are fetched. DONE is 1 if the command succeeded, and SUM is the file's hash.
+func resultFileName(number uint64, u *unappliedResult, sum string) string {
 	done := 0
 	if u.succeeded {
 		done = 1
 	}
-	sum := sha256.Sum256(append(u.carry.Key[:], u.taskName...)) // unlike the job's ID, the key survives a takeover
-	return fmt.Sprintf("%016d-%s-%d-%d", number, u.taskName, done, binary.LittleEndian.Uint64(sum[:]))
+	return fmt.Sprintf("%016d-%s-%d-%d-%s", number, u.taskName, done, resultID(u.carry, u.taskName), sum)
+}
+
+// resultID returns the control.Result.ID of a task. It is derived from the key of the job's files, which unlike the
+// job's ID survives a takeover.
+func resultID(c *command.Carry, taskName string) uint64 {
+	sum := sha256.Sum256(append(c.Key[:], taskName...))
+	return binary.LittleEndian.Uint64(sum[:])
 }
 
 func parseResultFileName(name string) (r control.Result, ok bool) {
@@ -46,7 +52,11 @@ func parseResultFileName(name string) (r control.Result, ok bool) {
 
 // storeResult moves a command's file changes, which were applied to its snapshot, into the queue of results for the
 // submitting machine to fetch. The caller must hold the snapshot's applyChangesLock.
-func (s *snapshotStore) storeResult(u *unappliedResult) error {
+func (s *snapshotStore) storeResult(folder *carry.Folder, u *unappliedResult) error {
+	sum, outline, err := describeResult(folder, u.file)
+	if err != nil {
+		return err
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	k := s.byID[u.carry.Away.Snapshot]
@@ -57,13 +67,14 @@ func (s *snapshotStore) storeResult(u *unappliedResult) error {
 	if err != nil {
 		return err
 	}
-	dir, name := filepath.Join(s.dir, u.carry.Away.Snapshot, dirSnapshotResults), resultFileName(k.nextResult, u)
+	dir, name := filepath.Join(s.dir, u.carry.Away.Snapshot, dirSnapshotResults), resultFileName(k.nextResult, u, sum)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
 	if err := os.Rename(u.file, filepath.Join(dir, name)); err != nil {
 		return err
 	}
+	s.saveOutline(u.carry.Away.Snapshot, name, outline)
 	k.nextResult++
 	k.resultFiles = append(k.resultFiles, name)
 	k.size += 2 * info.Size() // the data is in both the result file and the snapshot
@@ -161,46 +172,65 @@ func (s *snapshotStore) restoreDeletedCounts(remembered func(id string) bool) {
 	}
 }
 
-// authorizedSnapshot returns the ID of a job's snapshot. It returns an error if the job has none, or if sender did not
-// submit the job.
-func authorizedSnapshot(j *home.Job, sender control.Sender) (id string, err error) {
+// authorizedFiles returns the description of a job's snapshot. It returns an error if the job has none, or if sender is
+// neither the job's submitter nor this node's own user.
+func authorizedFiles(j *home.Job, sender control.Sender) (*command.Carry, error) {
 	h, err := command.DecodeHeader(j.Header())
 	if err != nil || h.Carry == nil || h.Carry.Away == nil {
-		return "", &control.Error{Status: http.StatusConflict, Message: "job " + j.ID.String() + " does not use files from another machine", Reason: control.ReasonRefused}
+		return nil, &control.Error{Status: http.StatusConflict, Message: "job " + j.ID.String() + " does not use files from another machine", Reason: control.ReasonRefused}
 	}
-	if h.Carry.Away.Node != sender.Node || h.By != sender.User {
-		return "", &control.Error{Status: http.StatusForbidden, Message: "job " + j.ID.String() + " was submitted by another user or from another machine", Reason: control.ReasonForbidden, Hint: "its results can be fetched only on " + h.Carry.Away.Name}
+	if !sender.IsNodeUser && (h.Carry.Away.Node != sender.Node || h.By != sender.User) {
+		return nil, &control.Error{Status: http.StatusForbidden, Message: "job " + j.ID.String() + " was submitted by another user or from another machine", Reason: control.ReasonForbidden, Hint: "its results can be fetched only on " + h.Carry.Away.Name + `, or with "filch fetch --into" on its home node`}
 	}
-	return h.Carry.Away.Snapshot, nil
+	return h.Carry, nil
 }
 
-// SendResults calls send for each unfetched result of a job, oldest first. It returns an error unless to is the job's
-// submitter.
+// SendResults calls send for each unfetched result of a job, oldest first. It repairs damaged results if it can, and
+// otherwise sends them as lost. After a repair from replicas it sends the earlier results again.
 func (f *Files) SendResults(ctx context.Context, j *home.Job, to control.Sender, send func(control.Result, io.Reader) error) error {
-	id, err := authorizedSnapshot(j, to)
+	c, err := authorizedFiles(j, to)
 	if err != nil {
 		return err
 	}
-	s := f.snapshots
-	s.mu.Lock()
-	var all []string
-	if k := s.byID[id]; k != nil {
-		all = slices.Clone(k.resultFiles)
+	s, id := f.snapshots, c.Away.Snapshot
+	for names, repaired := s.waitingResults(id), false; len(names) > 0 && ctx.Err() == nil; {
+		name := names[0]
+		names = names[1:]
+		err := s.sendResult(j, c, name, send)
+		if errors.Is(err, errResultDamaged) {
+			if !s.isWaiting(id, name) { // it was fetched or cancelled meanwhile, or the snapshot is being replaced
+				return nil
+			}
+			// The node's user gets the intact results at once, and without a takeover.
+			if !repaired && !to.IsNodeUser {
+				if repaired, err = s.repairFromReplicas(ctx, id); err != nil {
+					return err
+				} else if repaired {
+					names = s.waitingResults(id)
+					continue
+				}
+			}
+			err = s.sendLoss(j, id, name, send)
+		}
+		if err != nil {
+			return err
+		}
 	}
-	s.mu.Unlock()
-	for _, name := range all {
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-		if err := s.sendResult(id, name, send); err != nil {
-			return err
-		}
+	return ctx.Err()
+}
+
+// waitingResults returns the names of the results of a snapshot that have yet to be fetched, oldest first.
+func (s *snapshotStore) waitingResults(id string) []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if k := s.byID[id]; k != nil {
+		return slices.Clone(k.resultFiles)
 	}
 	return nil
 }
 
-func (s *snapshotStore) sendResult(id, name string, send func(control.Result, io.Reader) error) error {
-	f, err := os.Open(filepath.Join(s.dir, id, dirSnapshotResults, name))
+func (s *snapshotStore) sendResult(j *home.Job, c *command.Carry, name string, send func(control.Result, io.Reader) error) error {
+	f, err := s.openResult(j, c, name)
 	if err != nil {
 		return err
 	}
@@ -211,30 +241,45 @@ func (s *snapshotStore) sendResult(id, name string, send func(control.Result, io
 	}
 	r, _ := parseResultFileName(name)
 	r.Bytes = info.Size()
-	return send(r, f)
+	return send(r, io.NewSectionReader(f, 0, r.Bytes))
 }
 
-// DeleteResults deletes the results of a job up to the given number, because its submitter has fetched them.
-func (f *Files) DeleteResults(j *home.Job, by control.Sender, upTo uint64) error {
-	id, err := authorizedSnapshot(j, by)
+// sendLoss reports that a result is lost. The result belongs to j or to another job with the same snapshot.
+func (s *snapshotStore) sendLoss(j *home.Job, id, name string, send func(control.Result, io.Reader) error) error {
+	r, _ := parseResultFileName(name)
+	s.update(id, func(k *storedSnapshot) {
+		for _, other := range k.jobs {
+			if resultID(apiview.CarriedBy(other), fmt.Sprint(r.Task)) == r.ID {
+				j = other
+			}
+		}
+	})
+	r.Lost = fmt.Sprintf("%v/%d", j.ID, r.Task)
+	return send(r, strings.NewReader(""))
+}
+
+// DeleteResults deletes the results of a job that its submitter has fetched.
+func (f *Files) DeleteResults(j *home.Job, by control.Sender, fetched control.Receipt) error {
+	c, err := authorizedFiles(j, by)
 	if err != nil {
 		return err
 	}
-	s := f.snapshots
+	s, id := f.snapshots, c.Away.Snapshot
 	s.update(id, func(k *storedSnapshot) {
-		for len(k.resultFiles) > 0 {
-			file := filepath.Join(s.dir, id, dirSnapshotResults, k.resultFiles[0])
-			if r, _ := parseResultFileName(k.resultFiles[0]); r.Number > upTo {
-				break
+		k.resultFiles = slices.DeleteFunc(k.resultFiles, func(name string) bool {
+			if r, _ := parseResultFileName(name); err != nil || !fetched.Covers(r) {
+				return false
 			}
-			if info, bad := os.Stat(file); bad == nil {
-				k.size -= info.Size()
+			// The outline goes first, because an outline without its result means that the result is lost.
+			if err = os.Remove(s.outlinePath(id, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+				return false
 			}
-			if err = os.Remove(file); err != nil && !errors.Is(err, fs.ErrNotExist) {
-				break
+			err = nil
+			if info, missing := os.Lstat(s.resultPath(id, name)); missing == nil {
+				k.size, err = k.size-info.Size(), os.RemoveAll(s.resultPath(id, name))
 			}
-			k.resultFiles, err = k.resultFiles[1:], nil
-		}
+			return err == nil
+		})
 	})
 	s.onWaitReasonChange()
 	return err

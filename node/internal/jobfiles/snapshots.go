@@ -16,6 +16,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/filchsched/filch/node/carry"
@@ -25,6 +26,7 @@ import (
 	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/node/internal/apiview"
 	"github.com/filchsched/filch/node/parts"
+	"github.com/filchsched/filch/node/snapshot"
 	"github.com/filchsched/filch/node/store"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -39,20 +41,25 @@ type snapshotStore struct {
 	nodeName           string
 	sandboxes          *carry.Sandboxes
 	log                *slog.Logger
-	onWaitReasonChange func()         // called when noSpaceReason may return a different answer
-	replicaLogs        *copies.Copies // logs of replicated jobs; nil if this node stores none
-	parts              *parts.Store   // stores the replicated snapshots of any node's jobs; nil if replicaLogs is nil
+	onWaitReasonChange func()                                                      // called when noSpaceReason may return a different answer
+	replicaLogs        *copies.Copies                                              // logs of replicated jobs; nil if this node stores none
+	parts              *parts.Store                                                // stores the replicated snapshots of any node's jobs; nil if replicaLogs is nil
+	takeOverOwnJob     atomic.Pointer[func(ctx context.Context, job string) error] // see Files.OnDamage
 
 	mu             sync.Mutex // guards the fields below
 	byID           map[string]*storedSnapshot
 	deletedResults map[string]int // by snapshot, how many results a cancellation deleted; shown to the submitter
 }
 
-// A storedSnapshot is the in-memory state of one snapshot on disk. snapshotStore.mu guards all fields but applyMu.
+// A storedSnapshot is the in-memory state of one snapshot on disk. snapshotStore.mu guards the fields from jobs on.
 type storedSnapshot struct {
 	// applyMu is held while a command's file changes are applied to the snapshot, so that results are numbered in the
 	// order of application.
-	applyMu sync.Mutex
+	applyMu  sync.Mutex
+	repairMu sync.Mutex // held during repairFromReplicas
+
+	checksumsMu sync.Mutex                         // held while checksums is loaded
+	checksums   atomic.Pointer[snapshot.Checksums] // nil until the snapshot is first opened
 
 	jobs           []*home.Job // the jobs that use the snapshot; the job table does not forget them while it exists
 	folder         *carry.Folder
@@ -209,6 +216,7 @@ func (s *snapshotStore) drop(id string) {
 		k.feed.Close()
 	}
 	dir := filepath.Join(s.dir, id)
+	s.deleteChecksums(id)
 	gone := dir + ".gone" // renaming makes the deletion atomic, even if the process is killed
 	if os.Rename(dir, gone) == nil {
 		dir = gone
@@ -226,10 +234,14 @@ var errSnapshotDropped = errors.New("this node no longer has the job's files: su
 
 // openFolder returns the job's directory within its snapshot. The caller must call release.
 func (s *snapshotStore) openFolder(c *command.Carry, at time.Time) (*carry.Folder, error) {
+	sums, err := s.prepareChecksums(c)
+	if err != nil {
+		return nil, err
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	k := s.byID[c.Away.Snapshot]
-	if k == nil {
+	if k == nil || sums == nil || sums != k.checksums.Load() {
 		return nil, fmt.Errorf("%s: %w", c.Root, errSnapshotDropped)
 	}
 	if k.folder == nil {
@@ -238,6 +250,7 @@ func (s *snapshotStore) openFolder(c *command.Carry, at time.Time) (*carry.Folde
 		if err != nil {
 			return nil, err
 		}
+		folder.Snapshot().Guard(sums)
 		k.folder = folder
 	}
 	k.refs++
@@ -318,18 +331,17 @@ func (s *snapshotStore) restore(jobs []*home.Job, logs map[string]string) (done 
 		}
 	}
 	s.restoreDeletedCounts(func(id string) bool { return len(of[id]) > 0 || logs[id] != "" })
-	found, _ := os.ReadDir(s.dir)
-	for _, d := range found {
-		dir := filepath.Join(s.dir, d.Name())
-		k := &storedSnapshot{jobs: of[d.Name()], replicaState: replicaState{replicatedJob: logs[d.Name()]}, refs: 1}
-		waiting, _ := os.ReadDir(filepath.Join(dir, dirSnapshotResults))
-		for _, r := range waiting {
-			if is, ok := parseResultFileName(r.Name()); ok {
-				k.resultFiles, k.nextResult = append(k.resultFiles, r.Name()), is.Number+1
-			}
+	for _, id := range s.listSnapshots() {
+		dir := filepath.Join(s.dir, id)
+		k := &storedSnapshot{jobs: of[id], replicaState: replicaState{replicatedJob: logs[id]}, refs: 1, resultFiles: s.listResults(id)}
+		if n := len(k.resultFiles); n > 0 {
+			last, _ := parseResultFileName(k.resultFiles[n-1])
+			k.nextResult = last.Number + 1
 		}
+		_, missing := os.Lstat(dir)
 		lost := len(k.jobs) == 0 && k.replicatedJob == ""
-		if strings.HasSuffix(d.Name(), ".gone") || lost && (len(k.resultFiles) == 0 || hasTakeoverMarker(dir)) {
+		if strings.HasSuffix(id, ".gone") || lost && (missing != nil || len(k.resultFiles) == 0 || hasTakeoverMarker(dir)) {
+			s.deleteChecksums(id)
 			_ = os.RemoveAll(dir)
 			continue
 		}
@@ -337,7 +349,7 @@ func (s *snapshotStore) restore(jobs []*home.Job, logs map[string]string) (done 
 			s.log.Warn("found result files of a job that this node no longer has a record of: they were never fetched, so they are kept in this directory", "dir", dir)
 		}
 		k.size = dirSize(dir)
-		s.byID[d.Name()] = k
+		s.byID[id] = k
 		for _, j := range k.jobs {
 			j.Hold(1)
 		}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/node/internal/apiview"
+	"github.com/filchsched/filch/node/internal/projectdir"
 )
 
 // An unappliedResult is the file changes of one command, which are stored in the data directory and still have to be
@@ -68,18 +70,25 @@ func (f *Files) tryApplyChanges(folder *carry.Folder, u unappliedResult) error {
 		if err := makeSelfContained(folder, u.file); err != nil {
 			return err
 		}
+	} else if err := projectdir.Check(filepath.Join(u.carry.Root, u.carry.Dir), u.carry.Project); err != nil {
+		return err
 	}
 	r, err := os.Open(u.file)
 	if err != nil {
 		return err
 	}
 	defer r.Close()
-	t, err := folder.Take(r, u.succeeded, u.taskName)
+	var t carry.Taken
+	if u.carry.Away != nil {
+		t, err = takeIntoSnapshot(folder, r, &u)
+	} else {
+		t, err = folder.Take(r, u.succeeded, u.taskName)
+	}
 	switch f.logWithheldSecrets(&t); {
 	case err != nil:
 	// The submitting machine has yet to fetch this result, unless it ran the command itself.
 	case u.carry.Away != nil && !carry.IsObserved(io.NewSectionReader(r, 0, 1)):
-		err = f.snapshots.storeResult(&u)
+		err = f.snapshots.storeResult(folder, &u)
 		f.onWaitReasonChange() // the snapshot store may be full now
 	default:
 		os.Remove(u.file)
@@ -125,7 +134,8 @@ func (f *Files) retryUnapplied() int {
 		if err == nil {
 			err = f.tryApplyChanges(folder, u)
 			f.releaseFolder(u.carry, folder)
-		} else if errors.Is(err, errSnapshotDropped) { // another node has taken the job over
+		}
+		if errors.Is(err, errSnapshotDropped) || err != nil && f.snapshots.isBeingReplaced(u) { // the job has been taken over
 			_ = os.Remove(u.file)
 		}
 		if _, statErr := os.Lstat(u.file); err != nil && !errors.Is(statErr, fs.ErrNotExist) {
@@ -151,15 +161,17 @@ func (f *Files) retryUnapplied() int {
 func (f *Files) Waits(j *home.Job) string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if len(f.unappliedResults) == 0 && f.snapshots.isEmpty() {
-		return ""
+	if why := f.replacedDirReasons[j]; why != "" || len(f.unappliedResults) == 0 && f.snapshots.isEmpty() {
+		return why
 	}
 	c := apiview.CarriedBy(j)
 	if c == nil {
 		return ""
 	}
 	if c.Away != nil {
-		if why := cmp.Or(f.snapshots.noSpaceReason(0), f.diskFullReasons[j], f.snapshots.underReplicatedReason(c.Away.Snapshot)); why != "" {
+		noSpace := f.snapshots.noSpaceReason(0)
+		f.pausedForSpace = f.pausedForSpace || noSpace != ""
+		if why := cmp.Or(noSpace, f.diskFullReasons[j], f.snapshots.underReplicatedReason(c.Away.Snapshot)); why != "" {
 			return why
 		}
 	}

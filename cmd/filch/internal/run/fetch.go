@@ -24,6 +24,7 @@ func NewFetchCmd(resolve func(context.Context, *control.Client, string) (string,
 	var (
 		local  cli.LocalNode
 		output cli.OutputFormat
+		into   string
 	)
 	c := &cobra.Command{
 		Use:   "fetch [job…]",
@@ -45,6 +46,9 @@ name.`,
 			client, err := local.Find(ctx)
 			if err != nil {
 				return err
+			}
+			if into != "" {
+				return rescueResults(ctx, client, args, into, c.OutOrStdout())
 			}
 			if len(args) == 0 {
 				listed, err := client.JobsAndSent(ctx)
@@ -79,6 +83,7 @@ name.`,
 				if f.Deleted > 0 {
 					failed = errors.Join(failed, fmt.Errorf("fetch: job %s was cancelled, so the results of %d tasks were deleted from %s", job, f.Deleted, render.Sanitize(f.Home)))
 				}
+				failed = errors.Join(failed, missingResultsError(&f))
 				if f.Lost {
 					failed = errors.Join(failed, fmt.Errorf("fetch: node %s no longer has job %s, so results may be missing: submit the job again", render.Sanitize(f.Home), job))
 				}
@@ -94,6 +99,10 @@ name.`,
 	}
 	local.Register(c)
 	output.Register(c)
+	c.Flags().StringVar(&into, "into", "",
+		"on the job's home node, write the unfetched result files below the new directory `DIR`, for example if the "+
+			"machine that submitted the job is lost")
+	c.MarkFlagsMutuallyExclusive("into", "output")
 	return c
 }
 

@@ -1,0 +1,189 @@
+package jobfiles
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"github.com/filchsched/filch/node/carry"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/internal/projectdir"
+	"github.com/filchsched/filch/node/machine"
+)
+
+// This file writes the results of a remote job to its directory on this machine.
+//
+// Results are applied in order. If one cannot be written, it stays at the home node, and so do the later results that
+// change the same files. All other results are applied.
+
+// A writeFailure describes the results that the last fetch of a job could not write.
+type writeFailure struct {
+	count int // 0 if all results were written
+	at    time.Time
+	err   error // why the first of these results was not written
+}
+
+func (w *writeFailure) Error() string {
+	return fmt.Sprintf("the result files of %d tasks could not be written, and stay on that node until they can; the other results have arrived: %v", w.count, w.err)
+}
+
+// writeRetryDelay is how long results that could not be written are not downloaded again, unless the user asks or more
+// results are waiting.
+const writeRetryDelay = 30 * time.Second
+
+// ensureFolder returns the local directory of a job, and opens it if necessary. It fails if another directory has taken
+// its place. The caller must hold j.fetchMu.
+func (l *RemoteJobs) ensureFolder(j *remoteJob) (*carry.Folder, error) {
+	c := j.header.Carry
+	err := projectdir.Check(filepath.Join(c.Root, c.Dir), c.Project)
+	if err == nil && l.files.Folder(c.Key) == nil { // the directory was missing when this node started
+		err = l.files.reopen(c, j.Submitted)
+	}
+	return l.files.Folder(c.Key), err
+}
+
+// fetchResults applies the results that are waiting at the job's home node to the local directory, and skips any that
+// were applied before. waiting is their number, and urgent is as for poll. The caller must hold j.fetchMu.
+func (l *RemoteJobs) fetchResults(ctx context.Context, j *remoteJob, home homeClient, waiting int, urgent bool) error {
+	if w := j.writeFailure; !urgent && w.count == waiting && time.Since(w.at) < writeRetryDelay {
+		return &w
+	}
+	folder, err := l.ensureFolder(j)
+	if err != nil {
+		return err
+	}
+	log, err := l.openFetchLog(j)
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	l.noteFirstEdit(j, folder)
+	d := delivery{jobs: l, job: j, folder: folder, log: log, blockedPaths: make(map[string]bool)}
+	err = home.results(ctx, d.take)
+	if d.upTo != nil || len(d.laterIDs) > 0 {
+		_ = log.Sync() // a failure must not prevent the acknowledgement
+		l.updateRecord(j, func(*remoteRecord) {})
+		err = errors.Join(err, d.acknowledge(context.WithoutCancel(ctx), home))
+	}
+	if j.writeFailure = d.failure; err == nil && d.failure.count > 0 {
+		return &d.failure
+	}
+	return err
+}
+
+// noteFirstEdit records when a file of the project was first edited after the job was submitted, unless that is known
+// already. The job has not seen this edit, so its results must not be newer. The caller must hold j.fetchMu.
+func (l *RemoteJobs) noteFirstEdit(j *remoteJob, folder *carry.Folder) {
+	if j.EditedAt != 0 {
+		return
+	}
+	since := cmp.Or(projectdir.Time(j.header.Carry.Project), j.Submitted)
+	if at := folder.FirstEdit(since, func(path string) bool { return j.fetchedIDs[machine.HashName(path)] }); at != 0 {
+		l.updateRecord(j, func(r *remoteRecord) { r.EditedAt = at })
+	}
+}
+
+// A delivery is one pass over the results that wait at a job's home node.
+type delivery struct {
+	jobs   *RemoteJobs
+	job    *remoteJob
+	folder *carry.Folder
+	log    io.Writer // the job's log of fetched results
+
+	failure writeFailure
+	// blockedPaths has the paths that the unwritten results change. The value is true if all these changes commute.
+	blockedPaths map[string]bool
+	upTo         *uint64  // the number of the last result before the first unwritten result; nil if there is none
+	laterIDs     []uint64 // the results that were handled after the first unwritten result
+}
+
+// take handles one result. It returns an error only if the connection has failed.
+func (d *delivery) take(r control.Result, body io.Reader) error {
+	switch {
+	case r.ID != 0 && d.job.fetchedIDs[r.ID]:
+	case r.Lost != "":
+		d.jobs.config.Log.Warn("the result files of a task were damaged or deleted on the job's home node", "task", r.Lost)
+		d.jobs.updateRecord(d.job, func(of *remoteRecord) {
+			of.Fetched.Missing, of.Untold = mergePaths(of.Fetched.Missing, []string{r.Lost}), true
+		})
+	default:
+		if written, err := d.write(r, body); !written {
+			return err
+		}
+	}
+	if d.failure.count == 0 {
+		d.upTo = &r.Number
+	} else {
+		d.laterIDs = append(d.laterIDs, r.ID)
+	}
+	return nil
+}
+
+// write applies one result to the job's directory, or records why it could not. err is an error from reading body.
+func (d *delivery) write(r control.Result, body io.Reader) (written bool, err error) {
+	var touched []carry.Touched
+	var screening sync.WaitGroup
+	from, to := io.Pipe()
+	screening.Go(func() {
+		touched, err = d.folder.Screen(body, to, carry.Screening{MustWait: d.isBlocked, EditedAt: d.job.EditedAt})
+		to.CloseWithError(err)
+	})
+	t, writeErr := d.folder.TakeOnce(from, r.Done, fmt.Sprint(r.Task), d.jobs.sizesBeforeAppendSaver(d.job, r.ID))
+	from.Close()
+	screening.Wait()
+	if writeErr = cmp.Or(writeErr, unreachablePathError(t.Refused)); writeErr == nil {
+		_, _ = d.log.Write(d.jobs.recordFetched(d.job, r.ID, &t)) // even on a full disk, the result is acknowledged
+		return true, nil
+	}
+	if err != nil && !errors.Is(err, carry.ErrMustWait) {
+		return false, fmt.Errorf("the result files of task %d arrived incomplete: %w", r.Task, err)
+	}
+	for _, one := range touched {
+		commutes, known := d.blockedPaths[one.Path]
+		d.blockedPaths[one.Path] = one.Commutes && (commutes || !known)
+	}
+	if d.failure.count++; d.failure.count == 1 {
+		d.failure.at, d.failure.err = time.Now(), fmt.Errorf("task %d: %w", r.Task, carry.PrintableError(writeErr))
+	}
+	return false, nil
+}
+
+// unreachablePathError returns an error if one of the refused paths of a result cannot even be looked up, for example
+// because a file has taken the place of its directory. Unlike a protected path, that is a fault which the user can fix.
+func unreachablePathError(refused []string) error {
+	for _, path := range refused {
+		if _, err := os.Lstat(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
+}
+
+// isBlocked reports whether a change must wait, because an unwritten result changes the same path.
+func (d *delivery) isBlocked(t carry.Touched) bool {
+	commutes, known := d.blockedPaths[t.Path]
+	return known && !(commutes && t.Commutes)
+}
+
+// acknowledge tells the home node which results it may delete.
+func (d *delivery) acknowledge(ctx context.Context, home homeClient) (err error) {
+	if d.upTo != nil {
+		err = home.acknowledge(ctx, control.Receipt{UpTo: *d.upTo})
+	}
+	if len(d.laterIDs) > 0 {
+		// An earlier release refuses this form. It then offers these results again, and they are skipped.
+		_ = home.acknowledge(ctx, control.Receipt{Only: d.laterIDs})
+	}
+	return err
+}
+
+// errOlderHome is the error for a job with a home node that was taken back to a release without snapshots. Such a node
+// reports no waiting results, although they are still on its disk.
+var errOlderHome = errors.New("that node now runs an older release of filch, which cannot use the job's files: upgrade it again")
