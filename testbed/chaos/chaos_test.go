@@ -44,6 +44,8 @@
 //   - a job comes back paused only if its home ended three times without an outcome of it.
 //
 // In TestChaosLeft a job is left with another node together with its files, and either of the two nodes fails: the results come back whole, each once.
+// In half of these rounds, files in the home node's snapshots are altered, truncated or deleted. No wrong result may arrive, and
+// a result may be missing only if the job has no replicas and "filch fetch" names its task.
 //
 // The moments are wall-clock times, and processes run freely in between: a seed repeats the plan of a round,
 // not its every step. The simulator (testbed/sim) repeats steps.

@@ -4,11 +4,15 @@ package chaos
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
+	"io/fs"
 	"math/rand/v2"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"testing"
 	"time"
 
@@ -17,6 +21,7 @@ import (
 
 // TestChaosLeft: a job that is left with another node together with its files brings whole results home, whichever of the two nodes is killed, frozen or cut off meanwhile.
 // Every other one has a copy at the third node, which gets blows as well, and takes the job in the end.
+// In half of the rounds, the home node's snapshots are damaged as well (damage_test.go).
 func TestChaosLeft(t *testing.T) { chaos(t, (*rig).leave, "../../cmd/filch", "./work") }
 
 // leave is a round with such a job.
@@ -48,30 +53,32 @@ func (r *rig) leave(t *testing.T, seed uint64) {
 	if err != nil {
 		t.Fatalf("%v: %s", err, &said)
 	}
+	damages := seed%4 < 2
 	for range blows {
 		f := fault{kind: []kind{killed, killed, frozen, unplugged}[rng.IntN(4)], a: []int{from, to, third}[rng.IntN(2+copies)]}
 		time.Sleep(time.Duration(rng.IntN(2000)) * time.Millisecond) // the moment is what is tested
 		end := r.begin(t, f)
 		time.Sleep(time.Duration(500+rng.IntN(3000)) * time.Millisecond)
+		if damages {
+			r.damageSnapshots(t, r.members[to], dir, rand.New(rand.NewPCG(seed, rng.Uint64())))
+		}
 		end()
 		t.Log(f.kind, r.members[f.a].Name)
 	}
 	if copies > 0 {
 		r.takeLeft(t, to, third, string(bytes.TrimSpace(job)))
 	}
-	for late := time.Now().Add(perRound / 2); ; time.Sleep(100 * time.Millisecond) {
-		left, err := r.members[from].Client().Left(t.Context())
-		if err == nil && len(left) == 0 {
-			break
-		}
-		if time.Now().After(late) {
-			t.Fatalf("%+v, %v", left, err)
-		}
+	missing := r.awaitResults(t, from, string(bytes.TrimSpace(job)))
+	if len(missing) > 0 && (!damages || copies > 0) {
+		t.Errorf("results are lost, although they were intact on some node: %v", missing)
 	}
+	r.count("results that were reported as lost", len(missing))
 	for i := range inputs {
 		name := filepath.Join(dir, fmt.Sprint("in", i))
 		in, _ := os.ReadFile(name)
-		if out, err := os.ReadFile(name + ".2"); err != nil || !bytes.Equal(out, append(in, in...)) {
+		if out, err := os.ReadFile(name + ".2"); missing[i] && errors.Is(err, fs.ErrNotExist) {
+			continue
+		} else if err != nil || !bytes.Equal(out, append(in, in...)) {
 			t.Errorf("%s.2 is not whole: %d bytes, %v", name, len(out), err)
 		}
 	}
@@ -79,7 +86,7 @@ func (r *rig) leave(t *testing.T, seed uint64) {
 	for _, line := range lines(filepath.Join(dir, "log")) {
 		seen[line]++
 	}
-	if len(seen) != inputs {
+	if len(seen) != inputs-len(missing) {
 		t.Errorf("the log has %d of %d inputs", len(seen), inputs)
 	}
 	if all, err := filepath.Glob(filepath.Join(dir, "*.filch-*")); err != nil || len(all) > 0 {
@@ -90,7 +97,8 @@ func (r *rig) leave(t *testing.T, seed uint64) {
 		for _, m := range r.members {
 			snapshots, _ := filepath.Glob(filepath.Join(m.Dir(), "snapshots/*"))
 			parts, _ := filepath.Glob(filepath.Join(m.Dir(), "parts/*/*"))
-			kept = slices.Concat(kept, snapshots, parts)
+			checksums, _ := filepath.Glob(filepath.Join(m.Dir(), "checksums/*"))
+			kept = slices.Concat(kept, snapshots, parts, checksums)
 		}
 		if len(kept) == 0 {
 			break
@@ -100,6 +108,25 @@ func (r *rig) leave(t *testing.T, seed uint64) {
 	}
 	r.waitIdle(t)
 	r.count("rounds with a job that was left with its files", 1)
+}
+
+// awaitResults waits until a member has fetched all results of a job, and returns the tasks with results that were
+// reported as lost.
+func (r *rig) awaitResults(t *testing.T, member int, job string) (missing map[int]bool) {
+	for late := time.Now().Add(perRound / 2); ; time.Sleep(100 * time.Millisecond) {
+		f, err := r.members[member].Client().Fetch(t.Context(), job)
+		if err == nil && f.Over {
+			missing = make(map[int]bool)
+			for _, id := range f.Missing {
+				index, _ := strconv.Atoi(path.Base(id))
+				missing[index] = true
+			}
+			return missing
+		}
+		if time.Now().After(late) {
+			t.Fatalf("%+v, %v", f, err)
+		}
+	}
 }
 
 // takeLeft kills the home of a job, and has the node with its copy take it, unless all results are where they belong. The home is back afterwards.
