@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -292,6 +293,23 @@ func TestAJobIsTakenByNameAfterAllNodesRestart(t *testing.T) {
 	startUp(t, t.TempDir(), h.nodes[1].join, "--listen", "127.0.0.1:0", "--name", "n0", "--join-file", "-")
 	h.nodes[1].until(t, "a new n0 has joined", func(all map[string]control.Member) bool { return count(all, control.StateAlive) == 3 })
 	take("n0" + job[strings.IndexByte(job, '/'):])
+}
+
+// TestSimultaneousTakeoversLoseNoResults asks one node several times at once to take a job over.
+func TestSimultaneousTakeoversLoseNoResults(t *testing.T) {
+	h := newHousehold(t, 3, map[string]string{"in": "text"})
+	job := h.leaveOvernight("--copies 2", "cat in >out", "1")
+	h.finishOvernight(job)
+	h.nodes[0].switchOff()
+	var taking sync.WaitGroup
+	for range 3 {
+		taking.Go(func() { _, _ = control.NewClient(h.nodes[1].socket).Take(t.Context(), job, false) })
+	}
+	taking.Wait()
+	steady.Until(t, "the job is taken", func() bool { _, _, code := h.nodes[1].jobVerb(t, "take", job); return code == 0 })
+	h.openLaptop()
+	h.fetched(job)
+	h.expect(map[string]string{"out": "text"})
 }
 
 // TestResultsOfALostLaptopCanBeRescued expels the laptop, and gets its results out on the home node.

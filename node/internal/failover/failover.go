@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
@@ -43,6 +44,8 @@ type Replicas struct {
 	RenewDirProof func(*home.Job, *core.Where) *steal.Proof
 	// Go starts a goroutine that the node waits for when it closes.
 	Go func(func())
+
+	takeovers sync.Map // a channel for each takeover in progress, which is closed when it ends
 }
 
 // maxReplicas limits the replicas of a job. More replicas tolerate more simultaneous failures, but each costs the home

@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,6 +37,11 @@ func (f *Replicas) Take(ctx context.Context, name string, force bool) (t control
 		return t, err
 	}
 	t.Was = head.Job
+	done, err := f.awaitOtherTakeover(ctx, cmp.Or(head.Files, head.Job))
+	if err != nil {
+		return t, err
+	}
+	defer done()
 	for range copies.MaxMoves {
 		if _, err := os.Stat(head.Dir); head.Dir != "" && head.Files == "" && err != nil {
 			return t, apierr.Refused(fmt.Sprintf("the directory of job %s is not on this machine: %v", head.Job, err), `run "filch take" on a machine that has the directory`)
@@ -66,6 +72,23 @@ func (f *Replicas) Take(ctx context.Context, name string, force bool) (t control
 		}
 	}
 	return t, nil
+}
+
+// awaitOtherTakeover waits until this node makes no other attempt to take over the job with the given key, and keeps
+// further attempts waiting until done is called. Two attempts would rebuild the same snapshot, and the one that loses
+// the vote would delete the results of the winner.
+func (f *Replicas) awaitOtherTakeover(ctx context.Context, key string) (done func(), err error) {
+	for mine := make(chan struct{}); ; {
+		other, busy := f.takeovers.LoadOrStore(key, mine)
+		if !busy {
+			return func() { f.takeovers.Delete(key); close(mine) }, nil
+		}
+		select {
+		case <-other.(chan struct{}):
+		case <-ctx.Done():
+			return nil, apierr.Refused("this node is already taking the job over", "if that succeeds, the job will appear in \"filch jobs\"")
+		}
+	}
 }
 
 // findLogMetadata returns the metadata (the head) of a replicated job's log, given the job's ID or NODE/NAME.
