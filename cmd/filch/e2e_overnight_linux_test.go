@@ -78,8 +78,8 @@ func (h *household) decay(file string) {
 	h.must(os.WriteFile(file, []byte(strings.Replace(string(b), "text", "tuxt", 1)), 0), os.Chtimes(file, time.Time{}, info.ModTime()))
 }
 
-// expect compares files of the project with their expected contents. A missing file has the contents "".
-func (h *household) expect(want map[string]string) {
+// expectFiles compares files of the project with their expected contents. A missing file has the contents "".
+func (h *household) expectFiles(want map[string]string) {
 	h.t.Helper()
 	for name, text := range want {
 		if got := h.read(name); got != text {
@@ -125,8 +125,14 @@ func TestDamagedResultsAreRepairedOrReported(t *testing.T) {
 			if said := h.fetchFails(job, "the result files of 1 tasks were damaged or deleted on n0"); !strings.Contains(said, job+`/4"`) {
 				t.Errorf("fetch does not name the task: %s", said)
 			}
-			h.expect(map[string]string{"out1": "text", "out2": "text", "out3": "text", "out4": "", "out5": "text", "log": "0\n1\n2\n3\n5\n"})
+			h.expectFiles(map[string]string{"out1": "text", "out2": "text", "out3": "text", "out4": "", "out5": "text", "log": "0\n1\n2\n3\n5\n"})
 			h.emptied(h.nodes...)
+			out, errs, code := h.laptop.jobVerb(t, "retry", "--state", "done,failed", job+"/4") // the remedy that fetch prints
+			if code != 0 {
+				t.Fatalf("retry: exit %d: %s", code, errs)
+			}
+			h.fetched(strings.TrimSpace(out))
+			h.expectFiles(map[string]string{"out4": "text", "log": "0\n1\n2\n3\n5\n4\n"})
 		})
 	}
 }
@@ -155,7 +161,7 @@ func TestDeletedResultsAreReportedOrRestored(t *testing.T) {
 				h.fetchFails(job, job+`/1,2"`)
 			} else {
 				h.fetched(job)
-				h.expect(map[string]string{"out1": "text", "out2": "text", "log": "1\n2\n"})
+				h.expectFiles(map[string]string{"out1": "text", "out2": "text", "log": "1\n2\n"})
 			}
 			h.emptied(h.nodes...)
 		})
@@ -189,7 +195,7 @@ func TestDamagedInputsAreNotComputedOn(t *testing.T) {
 			}
 			h.openLaptop()
 			h.fetched(job)
-			h.expect(map[string]string{"out1": "text a,text b,text c", "out2": "text a,text b,text c"})
+			h.expectFiles(map[string]string{"out1": "text a,text b,text c", "out2": "text a,text b,text c"})
 		})
 	}
 }
@@ -204,7 +210,7 @@ func TestResultsWaitForTheProjectItself(t *testing.T) {
 	h.fetchFails(job, "mount the project's disk")
 	h.must(os.Remove(h.project), os.Rename(h.project+".disk", h.project)) // Remove fails if a result was written
 	h.fetched(job)
-	h.expect(map[string]string{"out": "text"})
+	h.expectFiles(map[string]string{"out": "text"})
 }
 
 // TestResultsAreOlderThanAnEditAfterSubmit also checks that the results keep their order, and that a later task can
@@ -218,7 +224,7 @@ func TestResultsAreOlderThanAnEditAfterSubmit(t *testing.T) {
 	if said := h.fetched(job); strings.Contains(said, "changed both") {
 		t.Errorf("fetch reports a conflict: %s", said)
 	}
-	h.expect(map[string]string{"out1": "text", "last": "2\n"})
+	h.expectFiles(map[string]string{"out1": "text", "last": "2\n"})
 	var previous time.Time
 	for _, name := range []string{"out1", "out2", "in"} {
 		info, err := os.Stat(filepath.Join(h.project, name))
@@ -239,11 +245,11 @@ func TestAnUnwritableResultBlocksOnlyItsOwnFiles(t *testing.T) {
 	h.must(os.Rename(sub, sub+".away"), os.WriteFile(sub, nil, 0o600))
 	h.openLaptop()
 	h.fetchFails(job, "the result files of 2 tasks could not be written")
-	h.expect(map[string]string{"out1": "", "out2": "2\n", "out3": "", "out4": "4\n", "shared": ""})
+	h.expectFiles(map[string]string{"out1": "", "out2": "2\n", "out3": "", "out4": "4\n", "shared": ""})
 	h.until(h.nodes[0], job, "the home node keeps only these results", func(j control.Job) bool { return j.Results == 2 })
 	h.must(os.Remove(sub), os.Rename(sub+".away", sub))
 	h.fetched(job)
-	h.expect(map[string]string{"sub/out": "1\n", "out1": "1\n", "out3": "3\n", "shared": "3\n", "log": "2\n4\n1\n3\n"})
+	h.expectFiles(map[string]string{"sub/out": "1\n", "out1": "1\n", "out3": "3\n", "shared": "3\n", "log": "2\n4\n1\n3\n"})
 }
 
 // TestAJobResumesWhenItsHomeHasRoomAgain fills the disk only as far as snapshots may, so that the journal notices
@@ -309,7 +315,7 @@ func TestSimultaneousTakeoversLoseNoResults(t *testing.T) {
 	steady.Until(t, "the job is taken", func() bool { _, _, code := h.nodes[1].jobVerb(t, "take", job); return code == 0 })
 	h.openLaptop()
 	h.fetched(job)
-	h.expect(map[string]string{"out": "text"})
+	h.expectFiles(map[string]string{"out": "text"})
 }
 
 // TestResultsOfALostLaptopCanBeRescued expels the laptop, and gets its results out on the home node.
@@ -333,7 +339,7 @@ func TestResultsOfALostLaptopCanBeRescued(t *testing.T) {
 		t.Fatalf("fetch --into: exit %d: %s", code, errs)
 	}
 	h.project = filepath.Join(into, h.project)
-	h.expect(map[string]string{"in": "", "out1": "text", "out2": "text", "log": "1\n2\n", "last": "2\n"})
+	h.expectFiles(map[string]string{"in": "", "out1": "text", "out2": "text", "log": "1\n2\n", "last": "2\n"})
 	h.nodes[0].jobVerb(t, "cancel", short)
 	h.emptied(h.nodes[0])
 }
