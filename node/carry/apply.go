@@ -52,5 +52,12 @@ func (v *Validated) Check(succeeded bool) error {
 
 // cannotRerunError returns the error for a command that has conflicting results and cannot be restarted at home.
 func cannotRerunError(conflict error) error {
-	return fmt.Errorf("%w, and the command cannot be restarted on the machine that has the file: run it again", conflict)
+	remedy := "run it again"
+	if c := new(ConflictError); errors.As(conflict, &c) {
+		switch c.Reason {
+		case errForeignOwner.Error(), errAttributesMayDiffer.Error(), errPermissionsFromACL.Error(), errHasHardLinks.Error():
+			remedy = "run it without --carry" // another remote attempt would end in the same way
+		}
+	}
+	return fmt.Errorf("%w, and the command cannot be restarted on the machine that has the file: %s", conflict, remedy)
 }

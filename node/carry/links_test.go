@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -230,5 +231,17 @@ func TestALinkOutsideTheDirectoryIsNotBroken(t *testing.T) {
 		if got := textOf(h.dir, "single") + textOf(outside, "single") + textOf(h.dir, "pair") + textOf(h.dir, "inside2"); got != "121213" {
 			h.t.Errorf("the files contain %q", got)
 		}
+	})
+}
+
+// TestALastingConflictDoesNotAdviseAnotherAttempt moves a file whose attribute would be lost, in a command that may not
+// run at home.
+func TestALastingConflictDoesNotAdviseAnotherAttempt(t *testing.T) {
+	inModes(t, map[string]string{"a": "1"}, []string{inAdvance}, func(h *checking) {
+		if err := syscall.Setxattr(h.dir+"/a", "user.k", []byte("v"), 0); err != nil {
+			h.t.Skip(err)
+		}
+		h.pinned = true
+		h.reruns("cp -p a b; rm a", nil, "run it without --carry")
 	})
 }
