@@ -356,10 +356,10 @@ func (n *Node) viewJob(j *Job) control.Job {
 			v.State = control.JobPaused
 		}
 	}
-	stuck := false
+	stuck, pausedFor := false, v.Waits
 	if v.Ended == nil {
 		v.Waits, stuck = j.Links()
-		v.Waits = n.formatReasons(v.Waits)
+		v.Waits = n.formatReasons(cmp.Or(v.Waits, pausedFor))
 		if v.Waits == "" && n.work.replicas != nil {
 			if why := n.work.replicas.Lacks(v.ID); why != "" {
 				v.Waits = "too few of its replicas can be written: " + why

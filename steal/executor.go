@@ -46,6 +46,8 @@ type Run struct {
 	Header []byte   // the description shared by all tasks of the job
 	Bodies [][]byte // the description of each task; nil if the Executor does not want descriptions
 	Reach  *Reach   // lets the driver take back tasks that have not begun; may be nil
+	// SetIdle reports whether the piece is waiting and uses no cores (see core.Idle). It may be nil.
+	SetIdle func(bool)
 }
 
 // An End is the result of a Run.

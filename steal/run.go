@@ -75,6 +75,9 @@ func (l *loop) tryStartRun(w *waitingRun) bool {
 func (l *loop) passToExecutor(r Run) {
 	l.noteIfShortRun(&r.Run)
 	r.Reach = l.registerReach(&r.Run)
+	if piece := r.Piece; r.Terms.Carries {
+		r.SetIdle = func(on bool) { l.mailbox.put(mail{event: core.Idle{Piece: piece, On: on}}) }
+	}
 	l.config.Executor.Start(r, func(x End) {
 		if !l.mailbox.put(mail{runResult: &x}) {
 			CloseAll(x.Outputs)

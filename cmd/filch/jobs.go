@@ -256,7 +256,7 @@ func jobStatusNotes(jobs []control.Job, node string) (text string) {
 		} else if j.Waits != "" {
 			text += fmt.Sprintf("%s is waiting: %s\n", ref, render.Sanitize(j.Waits))
 		}
-		if j.Results > 0 && j.Home != "" {
+		if text += render.UploadNotice(ref, j.Upload); j.Results > 0 && j.Home != "" {
 			text += fmt.Sprintf("%s: the results of %d tasks are ready to fetch\n", ref, j.Results)
 		} else if j.Results > 0 {
 			text += fmt.Sprintf("%s: the results of %d tasks are stored on %s until %s fetches them\n", ref, j.Results, cmp.Or(node, "this node"), render.Sanitize(j.Sender))

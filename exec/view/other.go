@@ -42,6 +42,12 @@ func (v *View) RunPlain(ctx context.Context, r *proc.Runner, c proc.Command, _ m
 	return v.Run(ctx, r, c), nil
 }
 
+// IsInUse returns false.
+func (*View) IsInUse() bool { return false }
+
+// ReportPaused does nothing.
+func (*View) ReportPaused(*Need) {}
+
 // Offer does nothing on this system.
 func (*View) Offer(string, *tree.Entry, []byte) {}
 

@@ -22,6 +22,7 @@ type runningCommand struct {
 
 	appends   *appendTracker
 	creations *creationTracker
+	pause     pauseState
 
 	mu                 sync.Mutex
 	reasonsToRunAtHome []Need
@@ -42,6 +43,9 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m fi
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	one := &runningCommand{mountNamespace: inode, cancel: cancel, appends: a, creations: created}
+	if m != nil {
+		one.pause = pauseState{report: c.Waits, waitingThreads: m.Waiting}
+	}
 	var renames func(string)
 	if v.xattrPrefix == userXattrPrefix && m != nil {
 		c.Watch.Filter = seccompFilterProgram(v.mappedIDs, false, true)
@@ -82,9 +86,11 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m fi
 	res.Locks = slices.Collect(maps.Keys(locks))
 	v.mu.Lock()
 	delete(v.running, inode)
+	timedOutFor := one.pause.end(res.Err)
 	v.mu.Unlock()
 	one.mu.Lock()
 	defer one.mu.Unlock()
+	one.reasonsToRunAtHome = append(one.reasonsToRunAtHome, timedOutFor...)
 	res.copiedHardLinks = one.copiedHardLinks
 	if res.Needs = one.reasonsToRunAtHome; behind.killedBusyProcessName != "" && len(one.reasonsToRunAtHome) == 0 {
 		res.Needs = []Need{{behind.killedBusyProcessName, errBackgroundProcess}}

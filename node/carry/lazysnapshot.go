@@ -4,36 +4,45 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/filchsched/filch/exec/view/tree"
+	"github.com/filchsched/filch/node/internal/installed"
 	"github.com/filchsched/filch/node/machine"
 	"github.com/filchsched/filch/node/snapshot"
 )
 
-// A lazySnapshot is a snapshot that fetches missing files on demand from its origin, the machine from which it was
-// taken, if that machine is online.
+// A lazySnapshot is a snapshot that adds paths to its tree when a command first needs them. They come from the
+// snapshot's installed files or else from its origin, the machine from which it was taken, if that machine is online.
 type lazySnapshot struct {
 	*snapshot.Snapshot
+	installed *installed.Set // nil if the origin runs an earlier release
 	sandboxes *Sandboxes
 	origin    Place
 	ctx       context.Context // cancelled by Close
 	cancel    context.CancelFunc
 
-	mu      sync.Mutex // held during a fetch from the machine with the original files
-	retryAt time.Time  // the machine with the original files is not contacted before this time
+	closeMu   sync.RWMutex // read-locked while a path is added, so that Close can wait for that
+	entriesMu sync.RWMutex // locked while entries are half made, and read-locked while they are read
+	fileLocks sync.Map     // by path, a *sync.Mutex that is held while the file's contents are added
+
+	mu       sync.Mutex // guards the fields below
+	retryAt  time.Time  // the origin is not contacted before this time
+	wanted   string     // the last path that only the origin could have supplied
+	wantedAt time.Time
 }
 
 const (
 	// originTimeout is how long the machine with a snapshot's original files may take to answer the first request.
 	// originRetryDelay is how long it is not contacted after a request has failed.
 	originTimeout, originRetryDelay = 3 * time.Second, 2 * time.Second
-	// originFileTimeout is how long the transfer of one file may take.
-	originFileTimeout = 10 * time.Minute
+	// wantedTTL is how long a path counts as wanted after a request for it has failed. A waiting command repeats its
+	// request well within that time.
+	wantedTTL = 10 * time.Second
 )
 
 func (s *Sandboxes) newLazySnapshot(of *snapshot.Snapshot, from Place) *lazySnapshot {
@@ -42,57 +51,216 @@ func (s *Sandboxes) newLazySnapshot(of *snapshot.Snapshot, from Place) *lazySnap
 	return g
 }
 
+// UseInstalled gives the Folder of a snapshot its installed files, which Close closes. It must be called before Serve.
+func (f *Folder) UseInstalled(set *installed.Set) { f.machine.(*lazySnapshot).installed = set }
+
+// Wanted returns a path that commands are waiting for because only the snapshot's origin has it, and the argument for
+// --show that would have put it into the snapshot. Both are "" if no command waits.
+func (f *Folder) Wanted() (at, show string) {
+	g := f.machine.(*lazySnapshot)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	switch {
+	case g.wanted == "" || time.Since(g.wantedAt) > wantedTTL:
+		return "", ""
+	case g.IsInstalled(g.wanted):
+		return g.wanted, g.wanted
+	}
+	return g.wanted, g.Kept.PathToShow(g.wanted)
+}
+
 // Close implements servedMachine.
 func (g *lazySnapshot) Close() error {
 	g.cancel()
-	g.mu.Lock()
-	defer g.mu.Unlock()
+	g.closeMu.Lock()
+	defer g.closeMu.Unlock()
+	g.installed.Close()
+	g.installed = nil
 	return g.Snapshot.Close()
 }
 
 // List implements servedMachine.
 func (g *lazySnapshot) List(dir string) (f tree.Folder, err error) {
-	err = g.fetchIfMissing(dir, "", func() (err error) { f, err = g.Snapshot.List(dir); return err })
+	err = g.addIfMissing(dir, false, func() (err error) { f, err = g.Snapshot.List(dir); return err })
 	return f, err
 }
 
 // Look implements servedMachine.
 func (g *lazySnapshot) Look(at string) (e tree.Entry, err error) {
-	err = g.fetchIfMissing(at, "", func() (err error) { e, err = g.Snapshot.Look(at); return err })
+	err = g.addIfMissing(at, false, func() (err error) { e, err = g.Snapshot.Look(at); return err })
 	return e, err
 }
 
 // Open implements servedMachine.
 func (g *lazySnapshot) Open(at string, e *tree.Entry) (f *os.File, err error) {
-	err = g.fetchIfMissing(path.Dir(at), at, func() (err error) { f, err = g.Snapshot.Open(at, e); return err })
+	err = g.addIfMissing(at, true, func() (err error) { f, err = g.Snapshot.Open(at, e); return err })
 	return f, err
 }
 
-// fetchIfMissing calls look. If that fails because only the machine with the original files has the data, it fetches
-// the path at, and the contents of file unless that is "", and calls look again.
-func (g *lazySnapshot) fetchIfMissing(at, file string, look func() error) error {
-	err := look()
-	if !errors.Is(err, snapshot.ErrAway) {
+// addIfMissing calls look. If that fails with snapshot.ErrAway, it adds the path at, with its contents if these are
+// wanted, and calls look again.
+func (g *lazySnapshot) addIfMissing(at string, contents bool, look func() error) (err error) {
+	isMissing := func() bool {
+		g.entriesMu.RLock()
+		defer g.entriesMu.RUnlock()
+		err = look()
+		return errors.Is(err, snapshot.ErrAway)
+	}
+	if !isMissing() {
+		return err
+	}
+	g.closeMu.RLock()
+	defer g.closeMu.RUnlock()
+	if contents {
+		lock, _ := g.fileLocks.LoadOrStore(at, new(sync.Mutex))
+		lock.(*sync.Mutex).Lock()
+		defer lock.(*sync.Mutex).Unlock()
+	}
+	if why := g.addIndexed(at, !contents); why != nil {
+		return why
+	}
+	if !isMissing() {
+		return err
+	}
+	var why error
+	if contents {
+		why = g.addContents(at)
+		if errors.Is(why, installed.ErrDamaged) { // the damaged contents have left the pool
+			why = g.addContents(at)
+		}
+	} else {
+		why = g.askOrigin(func() error { return g.fetch(at, "") })
+	}
+	if why != nil && !errors.Is(why, snapshot.ErrAway) {
+		return why
+	}
+	wanted := isMissing()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if wanted {
+		g.wanted, g.wantedAt = at, time.Now()
+	} else if g.wanted == at {
+		g.wanted = ""
+	}
+	return err
+}
+
+// addIndexed adds the listings of the ancestors of at from the index of the installed files, as far as it has them. If
+// self is set and at is a directory, it adds its listing too.
+func (g *lazySnapshot) addIndexed(at string, self bool) error {
+	if g.installed == nil {
+		return nil
+	}
+	if up := path.Dir(at); up != at && g.isUnknown(at) {
+		if err := g.addIndexed(up, false); err != nil {
+			return err
+		}
+		if err := g.addIndexedDir(up, path.Base(at)); err != nil {
+			return err
+		}
+	}
+	if self {
+		return g.addIndexedDir(at, "")
+	}
+	return nil
+}
+
+// isUnknown reports whether the tree neither has a path nor knows that it does not exist.
+func (g *lazySnapshot) isUnknown(at string) bool {
+	g.entriesMu.RLock()
+	defer g.entriesMu.RUnlock()
+	_, err := g.Snapshot.Look(at)
+	return errors.Is(err, snapshot.ErrAway)
+}
+
+// addIndexedDir adds the listing of dir from the index. If dir is private, it adds only the entry with the given name.
+func (g *lazySnapshot) addIndexedDir(dir, name string) error {
+	if e, err := g.Snapshot.Look(dir); err != nil || e.Type() != tree.TypeFolder {
+		return nil // a result may have deleted the directory
+	}
+	f, hashes, ok := g.installed.List(dir, name)
+	if !ok {
+		return g.addUnknownPrivateDir(dir)
+	}
+	if f.Partial && g.Kept.ShowsAll() { // the index ignores --show all
+		return nil
+	}
+	return g.addDir(&snapshotDir{dirUpdate{Path: dir, Folder: f}, orNoName(hashes)})
+}
+
+// addUnknownPrivateDir marks dir as private if it is, and if nothing is known about its names. A command then waits for
+// the file that it looks up in dir instead of the listing, so the user learns the name of that file.
+func (g *lazySnapshot) addUnknownPrivateDir(dir string) error {
+	if g.Kept.MayRead(dir, tree.TypeFolder|0o755) {
+		return nil
+	}
+	to := g.Maker()
+	defer to.Close()
+	return g.Grow(func() error {
+		if _, err := g.Snapshot.List(dir); !errors.Is(err, snapshot.ErrAway) {
+			return nil
+		}
+		return to.Listed(dir, nil, true, nil)
+	})
+}
+
+// addContents fills the placeholder of a file. It returns snapshot.ErrAway if that needs the origin, which is offline.
+func (g *lazySnapshot) addContents(at string) error {
+	has, err := g.Snapshot.Look(at)
+	if err == nil && !g.Kept.MayRead(at, has.Mode) {
+		return fmt.Errorf("%s: %w", at, machine.ErrWithheld)
+	}
+	if err != nil || g.installed == nil {
+		return g.askOrigin(func() error { return g.fetch(path.Dir(at), at) })
+	}
+	e, ok := g.installed.Look(at)
+	if ok && e.Size == has.Size && e.MTime == has.MTime {
+		if !g.installed.Has(at, &e) {
+			err = g.askOrigin(func() error { return g.installed.Fetch(g.ctx, at, &e) })
+		}
+		if err == nil {
+			err = g.copyInstalled(at, &e)
+		}
+		if !errors.Is(err, machine.ErrWithheld) || !g.Kept.ShowsAll() {
+			return err
+		}
+	}
+	return g.askOrigin(func() error { return g.fetch(path.Dir(at), at) })
+}
+
+// copyInstalled fills the placeholder of a file from the installed files.
+func (g *lazySnapshot) copyInstalled(at string, e *tree.Entry) error {
+	to := g.Maker()
+	defer to.Close()
+	g.entriesMu.Lock()
+	defer g.entriesMu.Unlock()
+	err := to.File(at, e, func(file *os.File) error { return g.installed.Copy(file, at, e) })
+	if err != nil {
+		return errors.Join(fmt.Errorf("%s: %w", at, err), to.Entry(at, e))
+	}
+	return nil
+}
+
+// askOrigin calls ask, unless the origin has just failed to answer. It returns snapshot.ErrAway if there is no answer.
+func (g *lazySnapshot) askOrigin(ask func() error) error {
+	g.mu.Lock()
+	tooSoon := time.Now().Before(g.retryAt)
+	g.mu.Unlock()
+	if tooSoon {
+		return snapshot.ErrAway
+	}
+	err := ask()
+	if err == nil || errors.As(err, new(*remoteError)) || errors.Is(err, installed.ErrChanged) {
 		return err
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if err = look(); !errors.Is(err, snapshot.ErrAway) || time.Now().Before(g.retryAt) {
-		// Another caller may have fetched the path meanwhile.
-		return err
-	}
-	if why := g.fetch(at, file); why != nil {
-		if said := new(remoteError); errors.As(why, &said) {
-			return why
-		}
-		g.retryAt = time.Now().Add(originRetryDelay)
-		return err
-	}
-	return look()
+	g.retryAt = time.Now().Add(originRetryDelay)
+	return snapshot.ErrAway
 }
 
 // fetch adds the original machine's listings of at and its parent to the snapshot, and the contents of file unless that
-// is "". The caller holds mu.
+// is "".
 func (g *lazySnapshot) fetch(at, file string) error {
 	source, done, err := g.sandboxes.openClient(g.origin)
 	if err != nil {
@@ -112,14 +280,11 @@ func (g *lazySnapshot) fetch(at, file string) error {
 	if len(a.Folders) != len(folders) {
 		return fmt.Errorf("%w: it listed %d directories instead of %d", errProtocol, len(a.Folders), len(folders))
 	}
-	to := g.Maker()
-	defer to.Close()
 	for i := range a.Folders {
-		if err := g.Grow(func() error { return g.addDir(to, &a.Folders[i]) }); err != nil {
+		if err := g.addDir(&a.Folders[i]); err != nil {
 			return err
 		}
 	}
-	g.addToOriginTrail(soon, source, at, file)
 	if file == "" {
 		return nil
 	}
@@ -127,45 +292,71 @@ func (g *lazySnapshot) fetch(at, file string) error {
 	i, ok := tree.Find(all, path.Base(file))
 	has, err := g.Snapshot.Look(file)
 	if err != nil || !ok || all[i].Size != has.Size || all[i].MTime != has.MTime {
-		return errors.Join(err, &remoteError{fmt.Sprintf("%s: the file has changed on the submitting machine since the job was submitted", file)})
+		return errors.Join(err, &remoteError{fmt.Sprintf("%s: %v", file, installed.ErrChanged)})
 	}
 	if all[i].Withheld {
 		return &remoteError{fmt.Sprintf("%s: %v", file, machine.ErrWithheld)}
 	}
-	within, cancel := context.WithTimeout(g.ctx, originFileTimeout)
-	defer cancel()
-	c := &snapshotCopier{client: source}
-	return c.copyFile(within, to, &snapshotFile{file, all[i]}, versionedEntry(file, &all[i]))
+	return g.fetchContents(source, &snapshotFile{file, all[i]})
 }
 
-// addToOriginTrail asks the original machine to add the missing paths to its record of the files that a program uses (the
-// trail), so that the next snapshot includes them.
-func (g *lazySnapshot) addToOriginTrail(ctx context.Context, source *homeClient, dir, file string) {
-	news := []pathValue{{Path: strings.TrimSuffix(dir, "/") + "/"}}
-	if file != "" {
-		news = append(news, pathValue{Path: file})
+// fetchContents fills the placeholder of a file from the origin. It gives up if the transfer stalls, however long it
+// takes otherwise.
+func (g *lazySnapshot) fetchContents(source *homeClient, f *snapshotFile) error {
+	ctx, cancel := context.WithCancel(g.ctx)
+	defer cancel()
+	stall := time.AfterFunc(installed.StallTimeout, cancel)
+	defer stall.Stop()
+	source.closeIdleStreams() // no other goroutine uses source yet
+	dial := source.dial
+	source.dial = func(ctx context.Context, key Key) (io.ReadWriteCloser, error) {
+		stream, err := dial(ctx, key)
+		return progressStream{stream, func() { stall.Reset(installed.StallTimeout) }}, err
 	}
-	if len(g.Programs) > 0 { // the first program stands for the whole command line
-		// After an error, the next snapshot lacks these paths too.
-		_, _, _ = newMachineClient(source, "").ask(ctx, machineQuery{Kind: queryExtendTrail, Path: g.Programs[0], Knows: news})
+	to := g.Maker()
+	defer to.Close()
+	c := &snapshotCopier{client: source}
+	if err := c.copyFile(ctx, to, f, versionedEntry(f.path, &f.entry)); err != nil {
+		return errors.Join(err, to.Entry(f.path, &f.entry)) // the writes have changed the placeholder's time
 	}
+	return nil
+}
+
+// A progressStream calls a function whenever data has arrived.
+type progressStream struct {
+	io.ReadWriteCloser
+	arrived func()
+}
+
+func (s progressStream) Read(b []byte) (int, error) {
+	n, err := s.ReadWriteCloser.Read(b)
+	if n > 0 {
+		s.arrived()
+	}
+	return n, err
 }
 
 // addDir creates the entries of a directory that the snapshot does not have yet.
-func (g *lazySnapshot) addDir(to *snapshot.Maker, f *snapshotDir) error {
-	if known, err := g.Snapshot.List(f.Path); f.Missing || err == nil && !known.Partial {
-		return nil // the snapshot ignores later changes on the original machine
-	}
-	if err := to.Folder(f.Path); err != nil {
-		return err
-	}
-	for i := range f.Entries {
-		at := path.Join(f.Path, f.Entries[i].Name)
-		if _, err := g.Snapshot.Look(at); errors.Is(err, os.ErrNotExist) || errors.Is(err, snapshot.ErrAway) {
-			if err := to.Entry(at, &f.Entries[i]); err != nil {
-				return err
+func (g *lazySnapshot) addDir(f *snapshotDir) error {
+	to := g.Maker()
+	defer to.Close()
+	return g.Grow(func() error {
+		g.entriesMu.Lock()
+		defer g.entriesMu.Unlock()
+		if known, err := g.Snapshot.List(f.Path); f.Missing || err == nil && !known.Partial {
+			return nil // the snapshot ignores later changes on the original machine
+		}
+		if err := to.Folder(f.Path); err != nil {
+			return err
+		}
+		for i := range f.Entries {
+			at := path.Join(f.Path, f.Entries[i].Name)
+			if _, err := g.Snapshot.Look(at); errors.Is(err, os.ErrNotExist) || errors.Is(err, snapshot.ErrAway) {
+				if err := to.Entry(at, &f.Entries[i]); err != nil {
+					return err
+				}
 			}
 		}
-	}
-	return to.Listed(f.Path, &f.Own, f.Partial, f.Hashes)
+		return to.Listed(f.Path, &f.Own, f.Partial, f.Hashes)
+	})
 }

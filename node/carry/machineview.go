@@ -162,8 +162,9 @@ func (c *machineView) open(ctx context.Context) error {
 			c.openErr = &Later{c.openErr}
 		}
 		if c.openErr == nil {
-			if c.view, c.openErr = view.New(filepath.Join(c.dir, "view"), c.remote, owner, c.user); c.openErr == nil {
-				c.remote.offerToKernel = c.view.Offer
+			home := &pausingHome{machineClient: c.remote}
+			if c.view, c.openErr = view.New(filepath.Join(c.dir, "view"), home, owner, c.user); c.openErr == nil {
+				c.remote.offerToKernel, home.view = c.view.Offer, c.view
 			}
 		}
 	})

@@ -59,6 +59,12 @@ func (f *Folder) WhenReturned(returned func(Return)) { f.onReturned = returned }
 // Nodes of all releases recognize the advice by these texts.
 const advicePrefix, adviceReadSuffix, adviceChangeSuffix = "; --show ", " lets others read it", " gives it to others"
 
+// CutAdvice splits a reason into its text and its advice about --show, which begins with a semicolon or is "".
+func CutAdvice(reason string) (why, advice string) {
+	why, _, _ = strings.Cut(reason, advicePrefix)
+	return why, reason[len(why):]
+}
+
 // WithoutAdvice removes the advice about --show from a reason if the advice names a private path, because the user
 // should not be encouraged to share it.
 func WithoutAdvice(reason string, isPrivate func(path string) bool) string {
@@ -185,6 +191,12 @@ func (f *Folder) answerSendBackReport(l *machineQuery, w *bufio.Writer) error {
 		}
 		answer.Paths = m.Advise(back.Needs)
 		answer.Missing = len(answer.Paths) == 0
+	} else if s := f.servedSnapshot(); s != nil {
+		for _, need := range back.Needs {
+			if show := s.Kept.PathToShow(path.Join("/", need.Path)); !slices.Contains(answer.Paths, show) {
+				answer.Paths = append(answer.Paths, show)
+			}
+		}
 	}
 	if f.onReturned != nil {
 		f.onReturned(back)

@@ -104,6 +104,8 @@ func (f *Folder) Serve(s io.ReadWriter) error {
 			err = f.answerQuery(r, w)
 		case requestSnapshot:
 			err = f.answerSnapshot(r, w)
+		case requestInstalled:
+			err = f.answerInstalled(r, w)
 		case requestInput:
 			err = f.answerInput(r, w)
 		case requestInputFile:

@@ -2,9 +2,11 @@ package carry
 
 import (
 	"bufio"
+	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path"
@@ -13,6 +15,7 @@ import (
 
 	"github.com/filchsched/filch/exec/pack"
 	"github.com/filchsched/filch/exec/view/tree"
+	"github.com/filchsched/filch/node/internal/installed"
 	"github.com/filchsched/filch/node/machine"
 	"github.com/filchsched/filch/node/snapshot"
 )
@@ -87,6 +90,41 @@ const (
 	replySnapshot   = 'K'
 )
 
+// requestInstalled precedes a request that installed.Answer reads and answers. It requires snapshotReply.HasInstalled.
+const requestInstalled = 'y'
+
+// answerInstalled answers a request for the installed files of this machine.
+func (f *Folder) answerInstalled(r *bufio.Reader, w *bufio.Writer) error {
+	m, ok := f.machine.(*machine.Machine)
+	if !ok {
+		return errProtocol
+	}
+	return installed.Answer(m, r, w)
+}
+
+// DialInstalled returns the function with which package installed reaches the machine from which a snapshot is taken.
+func (s *Sandboxes) DialInstalled(from Place) installed.Dial {
+	return func(ctx context.Context) (io.ReadWriteCloser, error) {
+		stream, err := s.Dial(ctx, from.Home, from.Key)
+		if err != nil {
+			return nil, err
+		}
+		if _, err := stream.Write([]byte{requestInstalled}); err != nil {
+			return nil, errors.Join(err, stream.Close())
+		}
+		return stream, nil
+	}
+}
+
+// orNoName returns the hashes of the names in a private directory. For an empty directory, it returns the hash of a name
+// that cannot exist, because a snapshot takes a directory without hashes for one with unknown names.
+func orNoName(hashes []uint64) []uint64 {
+	if len(hashes) == 0 {
+		return []uint64{machine.HashName("")}
+	}
+	return hashes
+}
+
 // A snapshotRequest asks for the listings of some directories. If it names none, it asks what a snapshot should
 // include.
 type snapshotRequest struct {
@@ -106,6 +144,8 @@ type snapshotReply struct {
 	About   snapshot.About
 	Clock   int64 // the time at home, in nanoseconds since 1970
 	Folders []snapshotDir
+	// HasInstalled reports that the home answers requestInstalled. Earlier releases do not.
+	HasInstalled bool
 }
 
 // A snapshotDir is a directory in a snapshotReply. If peers may not list it, Hashes holds the hashes of its names.
@@ -115,7 +155,7 @@ type snapshotDir struct {
 }
 
 func (a *snapshotReply) code(c *pack.Coder) {
-	extra := c.Open(3)
+	extra := c.OpenLater(3, 1)
 	a.About.Code(c)
 	c.I64(&a.Clock)
 	pack.List(c, &a.Folders, maxListLen, 6, func(c *pack.Coder, f *snapshotDir) {
@@ -125,6 +165,10 @@ func (a *snapshotReply) code(c *pack.Coder) {
 		pack.List(c, &f.Hashes, maxListLen, 1, func(c *pack.Coder, h *uint64) { c.U64(h) })
 		c.Close(extra)
 	})
+	if extra >= 1 {
+		c.Bool(&a.HasInstalled)
+		extra--
+	}
 	c.Close(extra)
 }
 
@@ -154,7 +198,7 @@ func (f *Folder) buildSnapshotReply(q *snapshotRequest) (a snapshotReply, err er
 	}
 	if len(q.Folders) == 0 {
 		a.About = describeMachine(m)
-		a.About.Kept = m.Kept()
+		a.About.Kept, a.HasInstalled = m.Kept(), true
 		for _, program := range q.Programs {
 			a.About.Trail = append(a.About.Trail, f.trailFor(program)...)
 		}
@@ -171,7 +215,9 @@ func (f *Folder) buildSnapshotReply(q *snapshotRequest) (a snapshotReply, err er
 		one := snapshotDir{dirUpdate: dirUpdate{Path: dir}}
 		if one.Folder, err = m.List(dir); err == nil && one.Partial {
 			// If the user cannot list the directory either, the snapshot knows no names in it.
-			one.Hashes, _ = m.Names(dir)
+			if hashes, err := m.Names(dir); err == nil {
+				one.Hashes = orNoName(hashes)
+			}
 		}
 		if err != nil {
 			return a, err

@@ -125,7 +125,7 @@ func TestASnapshotHasTheProjectAndNothingElse(t *testing.T) {
 		if errors.Is(err, os.ErrNotExist) != missing || err == nil {
 			t.Errorf("%s: %v", name, err)
 		}
-		if !missing && !strings.Contains(err.Error(), snapshot.ErrAway.Error()) {
+		if name == "project/.env" && !errors.Is(err, machine.ErrWithheld) || name == "notes" && !isOriginAway(err) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -24,9 +24,8 @@ type snapshotCopier struct {
 	client *homeClient
 	maker  *snapshot.Maker
 	about  snapshot.About
+	offer  *Offer
 
-	// extraFiles holds settings files and files that the job's programs usually open, outside the fully copied trees.
-	extraFiles       map[string]bool
 	requestedDirs    map[string]bool // directories that are already requested or queued
 	firstPathByInode map[[2]uint64]string
 	hardLinks        [][2]string // for each extra hard link, its own path and the first path of the file
@@ -50,9 +49,19 @@ const (
 )
 
 // A Copying reports the progress of a snapshot: its total size and the part that is done, in bytes.
-type Copying struct{ Size, Done int64 }
+type Copying struct {
+	Size, Done int64
+	// Offer is set in the first report, which precedes the contents, unless the home runs an earlier release.
+	Offer *Offer
+}
 
-// Snapshot takes a snapshot of the home's machine for a job that starts the given programs. dir is a new directory,
+// An Offer tells that the home can send its installed files too (see package installed).
+type Offer struct {
+	Trail    []string // the paths that earlier runs of the job's programs have accessed
+	ShowsAll bool     // the user has passed --show all
+}
+
+// Snapshot takes a snapshot of the home's project for a job that starts the given programs. dir is a new directory,
 // which the caller removes after an error. tell is called with the progress, and can abort the snapshot by returning an
 // error.
 //
@@ -114,11 +123,11 @@ func (s *Sandboxes) makeSnapshot(ctx context.Context, from Place, programs []str
 		return err
 	}
 	defer to.Close()
-	c := &snapshotCopier{client: source, maker: to, extraFiles: make(map[string]bool), requestedDirs: make(map[string]bool), firstPathByInode: make(map[[2]uint64]string)}
+	c := &snapshotCopier{client: source, maker: to, requestedDirs: make(map[string]bool), firstPathByInode: make(map[[2]uint64]string)}
 	if err := c.copyTree(ctx, programs); err != nil {
 		return err
 	}
-	if err := tell(Copying{Size: c.totalBytes}); err != nil {
+	if err := tell(Copying{Size: c.totalBytes, Offer: c.offer}); err != nil {
 		return err
 	}
 	over := make(chan struct{})
@@ -127,7 +136,7 @@ func (s *Sandboxes) makeSnapshot(ctx context.Context, from Place, programs []str
 		for tick := time.NewTicker(100 * time.Millisecond); ; {
 			select {
 			case <-tick.C:
-				if err := tell(Copying{c.totalBytes, c.copiedBytes.Load()}); err != nil {
+				if err := tell(Copying{Size: c.totalBytes, Done: c.copiedBytes.Load()}); err != nil {
 					cancel(err)
 				}
 			case <-over:
@@ -185,6 +194,11 @@ func (c *snapshotCopier) copyTree(ctx context.Context, starts []string) error {
 	if c.about.Kept.Tree == "" {
 		return errors.New("this directory is too broad to send to other nodes (for example, it is your home directory): run the command from your project's directory")
 	}
+	if a.HasInstalled {
+		c.offer = &Offer{c.about.Trail, c.about.Kept.ShowsAll()}
+	} else {
+		c.about.Trail = nil // prefetching these paths would need the home, which may be offline by then
+	}
 	var folders []string
 	want := func(dir string) {
 		for ; !c.requestedDirs[dir]; dir = path.Dir(dir) {
@@ -194,23 +208,6 @@ func (c *snapshotCopier) copyTree(ctx context.Context, starts []string) error {
 	}
 	for _, at := range c.about.Kept.Whole {
 		want(at)
-	}
-	programs, settings := c.about.Kept.Known()
-	for _, at := range programs { // otherwise a lookup of a missing program would wait for the original machine
-		want(at)
-	}
-	for _, at := range settings {
-		c.extraFiles[at] = true
-		want(path.Dir(at))
-	}
-	for _, at := range c.about.Trail {
-		dir, isFolder := strings.CutSuffix(at, "/")
-		if isFolder {
-			want(path.Join("/", dir))
-		} else {
-			c.extraFiles[at] = true
-			want(path.Dir(at))
-		}
 	}
 	for len(folders) > 0 {
 		some := folders[:min(len(folders), maxDirsPerRequest)]
@@ -256,7 +253,7 @@ func (c *snapshotCopier) addDir(f *snapshotDir) (more []string, err error) {
 				c.requestedDirs[at] = true
 				more = append(more, at)
 			}
-		case e.Type() == tree.TypeFile && !e.Withheld && (mine || isOwn || c.extraFiles[at]):
+		case e.Type() == tree.TypeFile && !e.Withheld && (mine || isOwn):
 			if id := [2]uint64{e.Dev, e.Ino}; e.Nlink > 1 && c.firstPathByInode[id] != "" {
 				c.hardLinks = append(c.hardLinks, [2]string{at, c.firstPathByInode[id]})
 				continue

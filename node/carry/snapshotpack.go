@@ -47,6 +47,18 @@ func (f *Folder) PackGrown(dir string, from int64, keep func(pack func(io.Writer
 	})
 }
 
+// PackFile writes an archive for UnpackSnapshot with a single file, to which write writes exactly size bytes.
+func PackFile(to io.Writer, name string, size int64, write func(io.Writer) error) error {
+	w := bufio.NewWriterSize(to, 256<<10)
+	_, _ = w.Write(appendEntry([]byte{packedFormat, packedFile}, &view.Entry{Path: name, Mode: 0o600, Size: size})) // Flush returns its error
+	parts := &sparseEncoder{Writer: w}
+	if err := errors.Join(write(parts), parts.flush()); err != nil {
+		return err
+	}
+	_ = w.WriteByte(endOfResults)
+	return w.Flush()
+}
+
 func packPaths(dir string, paths []string, to io.Writer) error {
 	root, err := os.OpenRoot(dir)
 	if err != nil {

@@ -49,7 +49,7 @@ func programOf(c *proc.Command) string {
 }
 
 // Programs returns the names of all programs that a command or shell line starts. Sandboxes.Snapshot uses them to find
-// the files that these programs will open.
+// the files that these programs will probably open first.
 func Programs(argv []string, line string) (all []string) {
 	all = append(all, programOf(&proc.Command{Argv: argv, Shell: line}))
 	if len(argv) > 2 && strings.HasSuffix(argv[0], "sh") && argv[1] == "-c" {
@@ -118,7 +118,7 @@ var trailMu sync.Mutex
 // takes only system and program files.
 func (f *Folder) extendTrail(program string, news []pathValue) {
 	if f.servedSnapshot() != nil {
-		return // a snapshot has no system or program files other than the recorded ones
+		return // the record belongs to the machine that the snapshot was taken from
 	}
 	trailMu.Lock()
 	defer trailMu.Unlock()

@@ -106,12 +106,21 @@ type Begun struct {
 	waitReason atomic.Pointer[string]
 }
 
-// Waits returns the reason why the command is still waiting to start, or "" if it is running.
+// Waits returns the reason why the command is still waiting to start or is paused, or "" if it is running.
 func (b *Begun) Waits() string {
 	if why := b.waitReason.Load(); why != nil {
 		return *why
 	}
 	return ""
+}
+
+// setWaits records why the command waits. A command that is paused for the machine that its snapshot came from gives up
+// its cores with setIdle, which may be nil.
+func (b *Begun) setWaits(why string, setIdle func(bool)) {
+	was, is := strings.Contains(b.Waits(), core.Away), strings.Contains(why, core.Away)
+	if b.waitReason.Store(&why); (was || is) && setIdle != nil {
+		setIdle(is)
+	}
 }
 
 // A leashGroup holds the deadline that the driver has set for one key (steal.Run.Leash), and the leashes of the pieces
@@ -215,7 +224,7 @@ func (x *Executor) execute(
 		return notStartedResult(err), nil
 	}
 	c.Give(&r.Terms.Needs, x.Has)
-	c.Leash, c.Printed, c.Used, c.Waits = l, begun.Printed, begun.Used, func(why string) { begun.waitReason.Store(&why) }
+	c.Leash, c.Printed, c.Used, c.Waits = l, begun.Printed, begun.Used, func(why string) { begun.setWaits(why, r.SetIdle) }
 	if size := len(r.Hosts); size > 0 {
 		c.Also = append(c.Also, fmt.Sprintf("FILCH_GANG_RANK=%d", index%uint64(size)), fmt.Sprintf("FILCH_GANG_SIZE=%d", size), "FILCH_GANG_HOSTS="+strings.Join(x.Names(r.Hosts), ","))
 	}

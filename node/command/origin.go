@@ -82,7 +82,8 @@ func (x *Executor) runAtSnapshotOrigin(ctx context.Context, t *core.Terms, to *A
 		here.Err = &proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%w: %s", err, needs)}
 	default:
 		x.log.Debug("a command is waiting for the machine that has its files", "node", to.Name, "err", err)
-		here.Err = &proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%s: %s", carry.WithoutAdvice(needs, func(string) bool { return true }), core.Away)}
+		file, advice := carry.CutAdvice(needs)
+		here.Err = &proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%s: %s%s", file, core.Away, advice)}
 	}
 	return here, nil
 }

@@ -29,6 +29,9 @@ type SentFiles struct {
 type Sent struct {
 	Size int64 `json:"size,omitempty"` // total bytes of the files
 	Done int64 `json:"done,omitempty"` // bytes transferred so far
+	// Comparing is set while the home compares the machine's installed files with its own. Upload is then its plan.
+	Comparing bool    `json:"comparing,omitempty"`
+	Upload    *Upload `json:"upload,omitempty"`
 	// Keepers names the nodes that get replicas of the files after the upload.
 	Keepers  []string `json:"keepers,omitempty"`
 	Copied   int64    `json:"copied,omitempty"` // total bytes sent to the nodes in Keepers

@@ -143,6 +143,8 @@ type Job struct {
 	// FilesKept reports that the home still stores the sent files. Until they are deleted, more results may arrive,
 	// also from other jobs that share the files.
 	FilesKept bool `json:"files_kept,omitempty"`
+	// Upload describes the installed files of an unfinished job's snapshot.
+	Upload *Upload `json:"upload,omitempty"`
 	// ResultsDeleted counts the tasks whose unfetched results were deleted by a cancellation.
 	ResultsDeleted int `json:"results_deleted,omitempty"`
 	// NoOutput reports that the job has ended, and that its home node keeps no output of its tasks.

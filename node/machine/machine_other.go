@@ -23,6 +23,9 @@ func Open(Project) (*Machine, error) { return nil, errUnsupportedOS }
 // List returns an error.
 func (*Machine) List(string) (tree.Folder, error) { return tree.Folder{}, errUnsupportedOS }
 
+// Survey returns List.
+func (m *Machine) Survey() func(string) (tree.Folder, error) { return m.List }
+
 // Look returns an error.
 func (*Machine) Look(string) (tree.Entry, error) { return tree.Entry{}, errUnsupportedOS }
 

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/filchsched/filch/exec/pack"
+	"github.com/filchsched/filch/exec/view/tree"
 )
 
 // Kept is the part of a Machine that is stored with a snapshot on another machine. It says which paths commands may
@@ -132,25 +133,40 @@ func (k *Kept) MayChange(at string, mode uint32) bool {
 	return path.IsAbs(at) && path.Clean(at) == at && k.rules.mayChange(at, mode)
 }
 
+// MayRead reports whether members may read a file or list a directory, judging only by its path and mode.
+func (k *Kept) MayRead(at string, mode uint32) bool {
+	rights := k.rules.accessTo(at, mode)
+	if mode&tree.TypeMask == tree.TypeFolder {
+		return rights&mayList != 0
+	}
+	return rights&(mayRead|mayReadSettings|perMachine) != 0
+}
+
+// ShowsAll reports whether the user passed --show all.
+func (k *Kept) ShowsAll() bool { return k.rules.showAll }
+
+// Areas returns the paths that have rights of their own, such as /usr, HOME and the project, in no particular order.
+func (k *Kept) Areas() []string { return slices.Collect(maps.Keys(k.rules.areas)) }
+
+// IsSecret reports whether the name of a path, or of a directory above it, marks it as a secret.
+func (k *Kept) IsSecret(at string) bool { return (&projectRules{rules: k.rules}).isSecret(at) }
+
+// PathToShow returns the argument for --show that lets members use a path. That is the directory of the path, so that
+// its neighbours are covered too, unless the path is a secret or the directory is broad, as HOME is.
+func (k *Kept) PathToShow(at string) string {
+	dir := path.Dir(at)
+	hasArea := slices.ContainsFunc(k.Areas(), func(area string) bool { return isWithin(dir, area) })
+	if hasArea || k.IsSecret(at) || k.rules.needsSecretScan(at) || (&projectRules{rules: k.rules}).isTooBroad(dir) {
+		return at
+	}
+	return dir
+}
+
 // IsCache is Machine.IsCache.
 func (k *Kept) IsCache(at string) bool { return k.rules.isCache(at) }
 
 // IsInstalled is Machine.IsInstalled.
 func (k *Kept) IsInstalled(at string) bool { return k.rules.isInstalled(at) }
-
-// Known returns the paths that programs read at startup if they exist: directories with programs and packages, and
-// settings files.
-func (k *Kept) Known() (folders, files []string) {
-	for at, rights := range k.rules.areas {
-		switch {
-		case rights&(mayList|perMachine) == mayList:
-			folders = append(folders, at)
-		case rights&mayReadSettings != 0:
-			files = append(files, at)
-		}
-	}
-	return folders, files
-}
 
 // IsOwn reports whether each machine supplies its own contents for a path, as for /proc.
 func (k *Kept) IsOwn(at string) bool {

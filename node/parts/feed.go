@@ -76,6 +76,9 @@ func (f *Feed) wake() {
 // Sent returns the total number of bytes sent to all members.
 func (f *Feed) Sent() int64 { return f.sentBytes.Load() }
 
+// Members returns the members that get the files. The caller must not modify the list.
+func (f *Feed) Members() []string { return f.members }
+
 // Majority returns how many members must have a file so that, with the home, a majority of the job's nodes has it.
 func (f *Feed) Majority() int { return (len(f.members) + 1) / 2 }
 

@@ -15,12 +15,13 @@
 // # Contents
 //
 // A snapshot contains the whole project, the paths that the user named, and the targets of the project's symbolic
-// links. Of programs, libraries and settings it contains the files that earlier runs opened (node/carry/trail.go). It
-// never contains a file that the machine refuses to share (node/machine).
+// links. The programs, libraries and settings of the machine are stored separately (node/internal/installed), and are
+// copied into the tree when a command first needs them (node/carry/lazysnapshot.go). A snapshot never contains a file
+// that the machine refuses to share (node/machine).
 //
-// A file that is not in the snapshot is never reported as nonexistent, and never replaced by a file of another machine.
-// A command that needs it gets no answer, and its task waits for the submitter's machine. A snapshot therefore has
-// three kinds of directories:
+// A file that is not in the snapshot is never reported as nonexistent, and never replaced by a different file of another
+// machine. A command that needs it pauses until the submitter's machine is back (node/carry/pause.go). The tree
+// therefore has three kinds of directories:
 //
 //	listed     All names are present. A file with the sticky bit is a placeholder without contents.
 //	private    The directory may not be listed. The file .filch-names has the hashes of its names, so a name

@@ -176,7 +176,8 @@ func (s *Snapshot) Look(at string) (e tree.Entry, err error) {
 func (s *Snapshot) originalEntry(at string, info fs.FileInfo) tree.Entry {
 	e := entryFromInfo(info)
 	e.Name, e.UID, e.GID, e.CTime = path.Base(at), s.UID, s.GID, e.MTime
-	if s.IsInstalled(at) {
+	// An installed file that only its owner may read is the user's own, as the packages that pip installs often are.
+	if s.IsInstalled(at) && (e.Mode&0o004 != 0 || !s.Kept.MayRead(at, e.Mode)) {
 		e.UID, e.GID = 0, 0
 	}
 	switch info.Mode().Type() {

@@ -275,6 +275,8 @@ func (c *Core) Step(now time.Duration, ev Event) []Effect {
 		c.handleProved(ev)
 	case Moved:
 		c.recordTransfer(ev)
+	case Idle:
+		c.handleIdle(ev)
 	case Supply:
 		c.handleSubmitterReachable(ev.Job)
 	}

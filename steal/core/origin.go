@@ -18,6 +18,31 @@ type Supply struct{ Job JobID }
 
 func (Supply) event() {}
 
+// Idle reports that a running command is paused until the submitting machine is back, or that it continues. Its cores
+// count as free meanwhile. The driver repeats the event while the command is paused.
+type Idle struct {
+	Piece Piece
+	On    bool
+}
+
+func (Idle) event() {}
+
+// maxIdleRunsPerCore limits the paused commands that give up their cores. They keep their memory, and the tasks that
+// start in their place may pause too.
+const maxIdleRunsPerCore = 8
+
+func (c *machine) handleIdle(ev Idle) {
+	lent := 0
+	for _, r := range c.runs {
+		if r.coresLent {
+			lent++
+		}
+	}
+	if !ev.On || lent < maxIdleRunsPerCore*c.cores {
+		c.lendPieceCores(ev.Piece, ev.On)
+	}
+}
+
 // withholdForSubmitter withholds a task that failed because it needs the submitting machine, and reports whether it did.
 func (j *job) withholdForSubmitter(x *Exception) bool {
 	if !strings.Contains(x.Reason, Away) {

@@ -64,3 +64,26 @@ func TestWhatIsNotInASnapshotWaitsForItsMachine(t *testing.T) {
 	w.step("node", Supply{Job: job})
 	run(func() bool { return done() == n })
 }
+
+// TestAPausedCommandGivesUpItsCore pauses each command as it starts on one core, until the limit stops further starts.
+func TestAPausedCommandGivesUpItsCore(t *testing.T) {
+	b := newBench(t, Config{Cores: 1})
+	b.submit("node", 100, Terms{Name: "exec p", Kind: task.KindProc, Origin: true, Where: Where{Local: true}})
+	for range 2 * maxIdleRunsPerCore {
+		b.pass(10 * time.Millisecond)
+		for _, r := range b.runs["node"] {
+			b.step("node", Idle{Piece: r.Piece, On: true})
+		}
+	}
+	started := b.runs["node"]
+	if len(started) != maxIdleRunsPerCore+1 {
+		t.Fatalf("%d commands have started", len(started))
+	}
+	for _, r := range started {
+		b.step("node", Idle{Piece: r.Piece})
+	}
+	b.step("node", Finished{Piece: started[0].Piece, State: task.Done, Ran: time.Second})
+	if b.pass(100 * time.Millisecond); len(b.runs["node"]) != len(started) {
+		t.Error("a command has started although the others have taken their core back")
+	}
+}

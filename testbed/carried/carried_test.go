@@ -15,6 +15,7 @@
 //   - [TestSpeed] prints a table of what --carry costs: a build, single commands, many results, large and small files, each beside the same without it. "make carry-speed"
 //     runs it alone. On a machine with other work the ratios mean little, so it only reports goals as met or missed.
 //   - [TestNothingIsLostOrHalf]: nodes are killed, disks are full, and an input changes while commands read it.
+//   - [TestAJobFinishesWithoutTheLaptop] and its neighbours give a laptop a small system, and print what its snapshots cost.
 //   - [TestTwoUsersShareFourMachines] has nodes of its own, and prints a timeline of the cores that two users hold.
 package carried
 

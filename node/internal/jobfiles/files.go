@@ -133,6 +133,7 @@ func (f *Files) Run(ctx context.Context) error {
 	loops.Go(func() { f.repairLoop(ctx) })
 	loops.Go(func() { f.Remote.pollLoop(ctx) })
 	loops.Go(func() { f.snapshots.maintain(ctx) })
+	loops.Go(func() { f.snapshots.uploadLoop(ctx) })
 	if f.snapshots.replicaLogs == nil {
 		return nil
 	}
@@ -165,6 +166,7 @@ func (f *Files) closeWhenDone(j *home.Job, c *command.Carry) {
 func (f *Files) Describe(j *home.Job, c *command.Carry, v *control.Job) {
 	if c.Away != nil {
 		v.Sender = c.Away.Name
+		f.snapshots.describeUpload(c.Away, v)
 		v.Results, v.ResultsDeleted, v.FilesKept = f.snapshots.resultCounts(c.Away.Snapshot)
 	}
 	if v.Ended != nil {

@@ -49,6 +49,8 @@ type replicaState struct {
 type partRecord struct {
 	Part  parts.Part `msgpack:"p"`
 	Grown int64      `msgpack:"g,omitempty"` // for files fetched later, replicaState.packedFileListOffset after them
+	// Installed is set for the archive of the installed files.
+	Installed bool `msgpack:"i,omitempty"`
 
 	// The remaining fields are set only for a result, which has a nonzero Attempt. The result is valid if its task's
 	// outcome has the same attempt number and run time. The number alone is not enough, because a new home node reuses
@@ -128,16 +130,7 @@ func (s *snapshotStore) replicateNew(ctx context.Context, id string, keepers []s
 		return nil, err
 	}
 	feed := s.startFeed(id, keepers, []parts.Part{p}, 0)
-	reached := make(chan error, 1)
-	go func() { reached <- feed.Reach(ctx, len(keepers)) }()
-	for {
-		select {
-		case err := <-reached:
-			return []home.KeptFile{(&partRecord{Part: p}).encode()}, err
-		case <-time.After(100 * time.Millisecond):
-			report(feed.Sent())
-		}
-	}
+	return []home.KeptFile{(&partRecord{Part: p}).encode()}, awaitFeed(ctx, feed, len(keepers), report)
 }
 
 // startFeed starts sending the parts of a snapshot to the given members, including parts that are added later.
@@ -315,6 +308,7 @@ func (s *snapshotStore) replaceForTakeover(ctx context.Context, id string, k *st
 	var feed *parts.Feed
 	s.update(id, func(old *storedSnapshot) {
 		former, feed = old.jobs, old.feed
+		old.stopUpload()
 		old.jobs, old.replicatedJob, old.takingOver = nil, k.replicatedJob, true
 	})
 	for _, j := range former {
@@ -422,7 +416,7 @@ func (f *Files) rebuildSnapshot(oldJob *home.Job, c *command.Carry, named []part
 		}
 		s.update(id, func(k *storedSnapshot) { k.size += p.Part.Size })
 	}
-	if err := snapshot.Track(dir, grown); err != nil {
+	if err := errors.Join(s.importInstalled(c.Away), snapshot.Track(dir, grown)); err != nil {
 		return err
 	}
 	folder, err := f.openFolder(c, oldJob.Submitted)

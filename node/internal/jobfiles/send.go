@@ -31,7 +31,7 @@ type Received struct {
 }
 
 // Send submits jobs to the node home together with their files, and passes its progress to report. Nothing is submitted
-// if ctx is done before that node has all files.
+// if ctx is done before that node has the project. The installed files follow afterwards (upload.go).
 func (l *RemoteJobs) Send(ctx context.Context, home string, all []control.Submission, report func(control.Sent)) (j control.Submitted, err error) {
 	way, err := l.config.Homes.Way(home)
 	if err == nil && way == nil {
@@ -121,16 +121,16 @@ func (f *Files) Expect(s *control.Submission) (*Received, error) {
 	return files, nil
 }
 
-// Receive copies the files that Expect has described into a new snapshot, replicates it to files.Keepers, and then
+// Receive copies the project that Expect has described into a new snapshot, replicates it to files.Keepers, and then
 // calls submit. It passes its progress to report. If any step fails, the snapshot is deleted.
 func (f *Files) Receive(ctx context.Context, files *Received, all []control.Submission, report func(control.Sent), submit func() error) (err error) {
 	var progress control.Sent
 	for _, m := range files.Keepers {
 		progress.Keepers = append(progress.Keepers, f.config.NameOf(m))
 	}
-	id, stock, err := f.snapshots.create(ctx, all, carry.Place{Home: files.Node, Key: files.Key}, files.Keepers != nil, func(c carry.Copying) {
-		progress.Size, progress.Done = c.Size, c.Done
-		report(progress)
+	id, stock, err := f.snapshots.create(ctx, all, carry.Place{Home: files.Node, Key: files.Key}, len(files.Keepers), func(p control.Sent) {
+		progress.Size, progress.Done, p.Keepers = p.Size, p.Done, progress.Keepers
+		report(p)
 	})
 	if err != nil {
 		return apierr.From(err)

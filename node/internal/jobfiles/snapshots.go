@@ -25,6 +25,7 @@ import (
 	"github.com/filchsched/filch/node/copies"
 	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/node/internal/apiview"
+	"github.com/filchsched/filch/node/internal/installed"
 	"github.com/filchsched/filch/node/parts"
 	"github.com/filchsched/filch/node/snapshot"
 	"github.com/filchsched/filch/node/store"
@@ -45,6 +46,8 @@ type snapshotStore struct {
 	replicaLogs        *copies.Copies                                              // logs of replicated jobs; nil if this node stores none
 	parts              *parts.Store                                                // stores the replicated snapshots of any node's jobs; nil if replicaLogs is nil
 	takeOverOwnJob     atomic.Pointer[func(ctx context.Context, job string) error] // see Files.OnDamage
+	installed          *installed.Store
+	uploadWake         chan struct{} // wakes uploadLoop
 
 	mu             sync.Mutex // guards the fields below
 	byID           map[string]*storedSnapshot
@@ -69,6 +72,7 @@ type storedSnapshot struct {
 	resultFiles    []string           // the names of the result files that await fetching, oldest first
 	nextResult     uint64             // the sequence number for the next entry of resultFiles
 	cancelled      map[*home.Job]bool // jobs that were cancelled
+	upload         *upload            // the transfer of the installed files; nil until it is planned or resumed
 
 	replicaState
 }
@@ -87,17 +91,19 @@ func newSnapshotStore(n *Config) *snapshotStore {
 	if n.Dir != "" {
 		s.dir = filepath.Join(n.Dir, dirSnapshots)
 	}
+	s.installed, s.uploadWake = installed.NewStore(filepath.Join(n.Dir, dirInstalled)), make(chan struct{}, 1)
 	return s
 }
 
 // diskUsage returns three sizes in bytes: the configured limit for all snapshots, the effective limit given the free
-// disk space, and the space in use.
+// disk space, and the space in use. The installed files of past jobs count as free space.
 func (s *snapshotStore) diskUsage() (limit, usable, used int64, err error) {
 	total, free, err := store.DiskOf(filepath.Dir(s.dir))
 	if err != nil {
 		return 0, 0, 0, err
 	}
-	used = s.parts.Size()
+	used, idle := s.installed.Size()
+	used, free = used+s.parts.Size(), free+idle
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, k := range s.byID {
@@ -153,18 +159,20 @@ func (f *Files) FreeSpace() int64 {
 	return max(0, usable-used)
 }
 
-// create copies the files of jobs from the submitting machine into a new snapshot, and returns the snapshot's ID. If
-// replicated is true, the job has replicas, and the snapshot needs twice the space. The caller must call stock, which
-// caches the snapshot's small files in the store, and then release.
-func (s *snapshotStore) create(ctx context.Context, jobs []control.Submission, from carry.Place, replicated bool, report func(carry.Copying)) (id string, stock func(), err error) {
+// create copies the project of jobs from the submitting machine into a new snapshot, plans the upload of the installed
+// files, and returns the snapshot's ID. If the job has replicas, the snapshot needs twice the space. The caller must
+// call stock, which caches the snapshot's small files in the store, and then release.
+func (s *snapshotStore) create(ctx context.Context, jobs []control.Submission, from carry.Place, replicas int, report func(control.Sent)) (id string, stock func(), err error) {
 	id = rand.Text()
+	wish, err := takeWish(jobs)
+	if err != nil {
+		return id, nil, err
+	}
 	var programs []string
-	for _, j := range jobs {
-		for _, c := range j.Commands[:min(len(j.Commands), maxScannedCommands)] {
-			for _, p := range carry.Programs(c.Argv, c.Line) {
-				if !slices.Contains(programs, p) {
-					programs = append(programs, p)
-				}
+	for _, c := range sampleCommands(jobs) {
+		for _, p := range carry.Programs(c.Argv, c.Line) {
+			if !slices.Contains(programs, p) {
+				programs = append(programs, p)
 			}
 		}
 	}
@@ -172,17 +180,26 @@ func (s *snapshotStore) create(ctx context.Context, jobs []control.Submission, f
 	s.mu.Lock()
 	s.byID[id] = k
 	s.mu.Unlock()
-	stock, err = s.sandboxes.Snapshot(ctx, from, programs, filepath.Join(s.dir, id), func(c carry.Copying) error {
+	stock, err = s.sandboxes.Snapshot(ctx, from, programs, filepath.Join(s.dir, id), func(c carry.Copying) (err error) {
 		s.mu.Lock()
 		known, more := k.size > 0, int64(0)
-		if k.size = c.Size; replicated {
+		if k.size = c.Size; replicas > 0 {
 			more = c.Size
 		}
 		s.mu.Unlock()
 		if why := s.noSpaceReason(more); !known && why != "" {
 			return noSpaceError(why)
 		}
-		report(c)
+		progress := control.Sent{Size: c.Size, Done: c.Done}
+		if c.Offer != nil {
+			report(control.Sent{Comparing: true})
+			if progress.Upload, err = s.planUpload(ctx, &uploadRequest{id, jobs, from, c.Offer, wish, replicas}); err != nil {
+				return err
+			}
+		}
+		if report(progress); progress.Upload != nil && progress.Upload.Coverage == control.CoverageAsk {
+			return mustChooseError(progress.Upload.Why)
+		}
 		return nil
 	})
 	if err != nil {
@@ -196,8 +213,8 @@ func noSpaceError(why string) error {
 	return &control.Error{Status: http.StatusInsufficientStorage, Message: why, Reason: control.ReasonBusy}
 }
 
-// maxScannedCommands is how many commands of a job are searched for programs to include in the snapshot. Most commands
-// of a job run the same program.
+// maxScannedCommands is how many commands at each end of a job are searched for the programs of a partial snapshot.
+// Most commands of a job run the same program.
 const maxScannedCommands = 1000
 
 // drop deletes a snapshot and all of its unfetched results.
@@ -208,10 +225,14 @@ func (s *snapshotStore) drop(id string) {
 	if k != nil && k.folder != nil { // the job has moved to another node, or was not accepted
 		k.folder.Close()
 	}
+	if k != nil {
+		k.stopUpload()
+	}
 	s.mu.Unlock()
 	if k == nil {
 		return
 	}
+	s.installed.Drop(id)
 	if s.parts.Sweep(); k.feed != nil {
 		k.feed.Close()
 	}
@@ -251,6 +272,11 @@ func (s *snapshotStore) openFolder(c *command.Carry, at time.Time) (*carry.Folde
 			return nil, err
 		}
 		folder.Snapshot().Guard(sums)
+		set, err := s.openInstalled(c.Away)
+		if err != nil {
+			s.log.Warn("cannot read the list of a job's installed files, so its commands need the machine that submitted it", "err", err)
+		}
+		folder.UseInstalled(set)
 		k.folder = folder
 	}
 	k.refs++
@@ -308,6 +334,7 @@ func (s *snapshotStore) attachJob(id string, j *home.Job) {
 		j.Hold(1)
 		k.jobs = append(k.jobs, j)
 	}
+	s.wakeUploads()
 }
 
 // applyChangesLock returns the lock that must be held while a command's file changes are applied to a snapshot.
@@ -354,6 +381,7 @@ func (s *snapshotStore) restore(jobs []*home.Job, logs map[string]string) (done 
 			j.Hold(1)
 		}
 	}
+	s.installed.Restore(func(id string) bool { return s.byID[id] != nil })
 	all := slices.Collect(maps.Keys(s.byID))
 	return func() {
 		for _, id := range all {

@@ -40,6 +40,18 @@ func TimeLeftCell(j *control.Job) Cell {
 	return NoValue
 }
 
+// UploadNotice returns a line about the installed files that a job's snapshot still lacks, or "" if it lacks none.
+func UploadNotice(job string, u *control.Upload) string {
+	if u == nil || u.Missing == 0 {
+		return ""
+	}
+	line := fmt.Sprintf("%s: %.1f MB of installed files have not arrived from the submitting machine", job, max(0.1, float64(u.Missing)/1e6))
+	if u.Problem != "" {
+		line += ": " + Sanitize(u.Problem)
+	}
+	return line + "\n"
+}
+
 // These columns appear in several tables.
 var (
 	nameColumn    = Column{Head: "NAME", Shorten: CutMiddle}

@@ -183,7 +183,7 @@ func Resend(ctx context.Context, client *control.Client, which control.Resend, n
 	if err != nil {
 		return control.Job{}, err
 	}
-	reportIfSafeToDisconnect(ctx, client, home, jobs[0], notices)
+	_ = awaitUpload(ctx, client, home, jobs, notices) // it has printed what is missing, and the caller prints the new job
 	return jobs[0], nil
 }
 

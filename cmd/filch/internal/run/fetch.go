@@ -5,10 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -146,78 +144,4 @@ func printFetched(out, notices io.Writer, f *control.Fetched, several bool) {
 // homeIsLocal reports whether --home names this machine's own node.
 func (o *submitOptions) homeIsLocal(members []control.Member) bool {
 	return o.home != "" && slices.ContainsFunc(members, func(m control.Member) bool { return m.Self && (m.Name == o.home || m.ID == o.home) })
-}
-
-// sendToHome submits jobs to the node home together with their files, and prints the progress of the upload to notices.
-func sendToHome(ctx context.Context, client *control.Client, home string, all []control.Submission, notices io.Writer) ([]control.Job, error) {
-	s := all[0]
-	if len(all) > 1 {
-		s = control.Submission{Together: all}
-	}
-	isTerminal, began, last := render.IsTerminal(os.Stderr), time.Now(), ""
-	j, err := client.Send(ctx, home, s, func(p control.Sent) {
-		if last == "" && len(p.Keepers) > 0 {
-			fmt.Fprintf(notices, "filch: the job's files take %s of disk space on %s and on each node with a replica (%s); results are replicated too\n", formatSize(p.Size), home, render.Sanitize(strings.Join(p.Keepers, ", ")))
-		}
-		text := fmt.Sprintf("filch: sending %s to %s", formatSize(p.Size), home)
-		if isTerminal {
-			text += formatSendProgress(&p, time.Since(began))
-		}
-		if isTerminal && text != last {
-			fmt.Fprintf(notices, "\r\x1b[K%s", text)
-		} else if last == "" {
-			fmt.Fprintln(notices, text)
-		}
-		last = text
-	})
-	if isTerminal && last != "" && err == nil {
-		before, _, _ := strings.Cut(strings.TrimPrefix(last, "filch: "), ": ")
-		fmt.Fprintf(notices, "\r\x1b[Kfilch: %s … done", before)
-	}
-	if isTerminal && last != "" {
-		fmt.Fprintln(notices)
-	}
-	if len(all) > 1 {
-		return j.Together, err
-	}
-	return []control.Job{j.Job}, err
-}
-
-// formatSendProgress describes how much of an upload is done, and estimates the remaining time from the elapsed time
-// took. It returns "" if the upload has not begun or is complete.
-func formatSendProgress(p *control.Sent, took time.Duration) string {
-	done, all := p.Done+p.Copied, p.Size*int64(1+len(p.Keepers))
-	if done <= 0 || done >= all {
-		return ""
-	}
-	left := time.Duration(float64(took) * float64(all-done) / float64(done)).Round(time.Second)
-	if p.Copied > 0 {
-		return fmt.Sprintf(": %s sent to replicas, %v left", formatSize(p.Copied), left)
-	}
-	return fmt.Sprintf(": %s, %v left", formatSize(p.Done), left)
-}
-
-// firstOutcomeWaitTimeout is how long reportIfSafeToDisconnect waits for the first command of a job to finish.
-const firstOutcomeWaitTimeout = 15 * time.Second
-
-// reportIfSafeToDisconnect tells the user whether this machine can be disconnected from the job's home node. That is considered
-// safe once one command has finished, because the other commands are then unlikely to need files that the home node
-// lacks. It waits for that command only if standard error is a terminal.
-func reportIfSafeToDisconnect(ctx context.Context, client *control.Client, home string, j control.Job, notices io.Writer) {
-	for deadline := time.Now().Add(firstOutcomeWaitTimeout); render.IsTerminal(os.Stderr) && ctx.Err() == nil && time.Now().Before(deadline); time.Sleep(firstOutcomeWaitTimeout / 50) {
-		d, err := client.Job(ctx, j.ID, 0, 0)
-		if err == nil && d.Done > 0 {
-			fmt.Fprintf(notices, "filch: you can now disconnect this machine: %s keeps the results until you return\n", home)
-			return
-		}
-	}
-	fmt.Fprintf(notices, "filch: keep this machine connected until the first command has finished, because %s may need more files from it. That node keeps the results until you return\n", home)
-}
-
-// formatSize formats a number of bytes in kB or MB.
-func formatSize(n int64) string {
-	if n < 1e6 {
-		return fmt.Sprintf("%d kB", (n+999)/1000)
-	}
-	return fmt.Sprintf("%d MB", n/1e6)
 }

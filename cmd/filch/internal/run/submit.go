@@ -219,7 +219,7 @@ func (o *submitOptions) submitAll(ctx context.Context, all []control.Submission,
 		}
 	}
 	if o.home != "" && all[0].Carry {
-		reportIfSafeToDisconnect(ctx, client, o.home, jobs[0], notices)
+		return awaitUpload(ctx, client, o.home, jobs, notices)
 	}
 	return nil
 }

@@ -1,0 +1,43 @@
+package run
+
+import (
+	"context"
+	"strings"
+	"testing"
+
+	"github.com/filchsched/filch/node/control"
+)
+
+// TestThePromiseIsPrintedOnlyWhenItIsTrue lists what submit says after each kind of upload.
+func TestThePromiseIsPrintedOnlyWhenItIsTrue(t *testing.T) {
+	const promise = "you can close this machine"
+	for _, c := range []struct {
+		upload *control.Upload
+		err    error
+		says   string
+	}{
+		{&control.Upload{Coverage: "full", Over: true}, nil, promise},
+		{nil, nil, "already ended, so " + promise},
+		{&control.Upload{Coverage: "full", Missing: 5e6}, context.Canceled, "5 MB of installed files are still missing\nfilch: the upload continues"},
+		{&control.Upload{Coverage: "full", Over: true, Missing: 1, Example: "/usr/a", Problem: "1 files changed"}, nil, "such as /usr/a: 1 files changed"},
+		{&control.Upload{Coverage: "full", Over: true, ShowsAll: true}, nil, "keep this machine connected"},
+		{&control.Upload{Coverage: "partial", Over: true, Programs: []string{"python3"}}, nil, "the whole packages of python3"},
+		{&control.Upload{Coverage: "project", Over: true, Why: "no room"}, nil, "only the project, because no room"},
+		{&control.Upload{}, context.Canceled, "still missing"},
+	} {
+		text := uploadVerdict("server", c.upload, c.err)
+		if !strings.Contains(text, c.says) || strings.Contains(text, promise) != strings.Contains(c.says, promise) {
+			t.Errorf("%+v: submit says %q", c.upload, text)
+		}
+	}
+}
+
+func TestALargeSnapshotIsSentOnlyAfterAYes(t *testing.T) {
+	plan := &control.Upload{Plan: &control.UploadCost{Bytes: 9e7, Send: 9e7, Seconds: 2}, FullPlan: &control.UploadCost{Bytes: 7e9, Send: 3e9, Seconds: 600}}
+	for answer, want := range map[string]string{"y\n": "full", "\n": "partial", "": "partial"} {
+		var said strings.Builder
+		if got := askCoverage(strings.NewReader(answer), &said, "server", plan); got != want || !strings.Contains(said.String(), "7000 MB (3000 MB to send, the rest from the files of server), about 10m0s") {
+			t.Errorf("%q chooses %s after the question %q", answer, got, &said)
+		}
+	}
+}

@@ -1,0 +1,95 @@
+package view
+
+import (
+	"bytes"
+	"errors"
+	"maps"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/filchsched/filch/exec/proc"
+)
+
+// A pauseState tracks whether a running command is paused: blocked on a file that the home node cannot supply for now.
+// View.mu guards it.
+type pauseState struct {
+	report         func(why string) // the command's proc.Command.Waits; may be nil
+	waitingThreads func() []uint32  // nil if the command's files are in an ordinary directory
+	blockedChecks  int              // how many checks in a row have found the command blocked
+	lastNeed       *Need            // what the command was last paused for; nil if it never was
+}
+
+// checksUntilPaused is how many checks in a row must find a command blocked, so that a brief wait does not count.
+const checksUntilPaused = 2
+
+// IsInUse reports whether a command is running in the view.
+func (v *View) IsInUse() bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return len(v.running) > 0
+}
+
+// ReportPaused is called periodically while a request to the home node cannot be answered for the reason in need, and
+// with nil afterwards. It passes the reason to proc.Command.Waits of each command that is blocked, and "" once the
+// command continues.
+func (v *View) ReportPaused(need *Need) {
+	v.mu.Lock()
+	all := slices.Collect(maps.Values(v.running))
+	v.mu.Unlock()
+	for _, one := range all {
+		blocked := need != nil && one.isBlocked()
+		v.mu.Lock()
+		if blocked && v.running[one.mountNamespace] == one {
+			one.pause.noteBlocked(need)
+		} else {
+			one.pause.resume()
+		}
+		v.mu.Unlock()
+	}
+}
+
+func (p *pauseState) noteBlocked(need *Need) {
+	if p.blockedChecks++; p.blockedChecks >= checksUntilPaused && p.report != nil {
+		p.lastNeed = need
+		p.report(need.Path + ": " + strings.TrimPrefix(need.Why.Error(), need.Path+": "))
+	}
+}
+
+func (p *pauseState) resume() {
+	if p.blockedChecks >= checksUntilPaused && p.report != nil {
+		p.report("")
+	}
+	p.blockedChecks = 0
+}
+
+// end is called when the command has ended with err. If the command has timed out after a pause, end returns the
+// reason for the pause, because the command is not to blame and has to run again.
+func (p *pauseState) end(err error) []Need {
+	if p.resume(); p.lastNeed != nil && errors.As(err, new(*proc.TimeoutError)) {
+		return []Need{*p.lastNeed}
+	}
+	return nil
+}
+
+// isBlocked reports whether a thread of the command waits for the home node. If several threads need the same name or
+// page, only the first one sends a request, and the kernel keeps the others in the state D.
+func (r *runningCommand) isBlocked() bool {
+	if r.pause.waitingThreads == nil {
+		return false
+	}
+	waiting := r.pause.waitingThreads()
+	for _, p := range processesInNamespace(r.mountNamespace) {
+		dir := "/proc/" + strconv.Itoa(p.pid) + "/task/"
+		threads, _ := os.ReadDir(dir)
+		for _, d := range threads {
+			id, _ := strconv.Atoi(d.Name())
+			stat, _ := os.ReadFile(dir + d.Name() + "/stat")
+			if slices.Contains(waiting, uint32(id)) || bytes.HasPrefix(stat[bytes.LastIndexByte(stat, ')')+1:], []byte(" D")) {
+				return true
+			}
+		}
+	}
+	return false
+}

@@ -1,0 +1,42 @@
+package control
+
+// SnapshotVariable is the variable in Submission.Env that chooses how much of the submitting machine a snapshot covers.
+// Its values are CoverageFull, CoveragePartial and CoverageAsk. Without it, the size of the files decides.
+const SnapshotVariable = "FILCH_SNAPSHOT"
+
+// These are the values of Upload.Coverage.
+const (
+	CoverageFull    = "full"    // everything that members may read
+	CoveragePartial = "partial" // the project, the common tools, and the packages of the job's programs
+	CoverageProject = "project" // only the project
+	CoverageAsk     = "ask"     // a full snapshot would exceed the bound, so nothing is submitted until the user chooses
+)
+
+// An Upload describes the programs, libraries and settings of a snapshot, which follow after its job was submitted.
+type Upload struct {
+	Coverage string   `json:"coverage"`
+	Why      string   `json:"why,omitempty"`      // why the coverage is not full
+	Programs []string `json:"programs,omitempty"` // the programs whose packages a partial snapshot has
+	// ShowsAll reports that the job may read files that no snapshot covers, because it has --show all.
+	ShowsAll bool `json:"shows_all,omitempty"`
+
+	// Plan is the estimated cost of the upload, and FullPlan that of a full snapshot. They are set only in a Sent.
+	Plan     *UploadCost `json:"plan,omitempty"`
+	FullPlan *UploadCost `json:"full_plan,omitempty"`
+
+	Missing  int64  `json:"missing"`           // bytes that the home node or the replicas still lack
+	Received int64  `json:"received"`          // bytes that the home node has received for these files
+	Example  string `json:"example,omitempty"` // after Problem, one of the missing files
+	Problem  string `json:"problem,omitempty"` // why the upload is not progressing
+	// Unreplicated is the reason why the job's replicas have not received the installed files.
+	Unreplicated string `json:"unreplicated,omitempty"`
+	// Over reports that the upload has ended. It is complete if there is no Problem.
+	Over bool `json:"over"`
+}
+
+// An UploadCost is an estimate for an Upload.
+type UploadCost struct {
+	Bytes   int64   `json:"bytes"` // the size of the files that the home node has not stored yet
+	Send    int64   `json:"send"`  // the part of Bytes for which it has no files of its own
+	Seconds float64 `json:"seconds"`
+}
