@@ -70,7 +70,17 @@ func startUp(t *testing.T, dir string, stdin string, args ...string) *upProcess 
 	return startUpWith(t, dir, stdin, nil, args...)
 }
 
-// startUpWith is startUp with more in the environment.
+// shrinkSystem hides most of this machine's installed files from a command, if the test may create a mount namespace.
+// Each job that a laptop leaves with another node would otherwise list all of them.
+func shrinkSystem(c *exec.Cmd) {
+	const script = `for d in /opt /snap /usr/share /usr/local /usr/include /usr/src /usr/lib/python3 /usr/lib/gcc /usr/lib/jvm /usr/lib/R /usr/lib/node_modules /var/lib/dpkg; do
+		test -d $d && mount -t tmpfs -o mode=755 none $d; done; exec "$@"`
+	if unshare, err := exec.LookPath("unshare"); err == nil && exec.Command(unshare, "-m", "true").Run() == nil {
+		c.Path, c.Args = unshare, append([]string{unshare, "-m", "sh", "-c", script, "sh", c.Path}, c.Args[1:]...)
+	}
+}
+
+// startUpWith is startUp with more in the environment. A node named laptop gets a small system.
 func startUpWith(t *testing.T, dir string, stdin string, env []string, args ...string) *upProcess {
 	t.Helper()
 	if i := slices.Index(args, "--listen") + 1; i > 0 && args[i] == "127.0.0.1:0" { // the test may restart the node on the same port
@@ -78,6 +88,9 @@ func startUpWith(t *testing.T, dir string, stdin string, env []string, args ...s
 		args[i] = steady.Address(t)
 	}
 	c := withoutNodeEnv(filch(t, append([]string{"up", "--data-dir", dir, "--no-mdns"}, args...)...), append([]string{"HOME=" + dir}, env...)...)
+	if slices.Contains(args, "laptop") {
+		shrinkSystem(c)
+	}
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // see freeze
 	p := &upProcess{Cmd: c, dir: dir, socket: filepath.Join(dir, control.SocketName), said: new(tail)}
 	c.Stderr = p.said
