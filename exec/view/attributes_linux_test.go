@@ -34,12 +34,13 @@ func TestWhatDoesNotTravelRunsAtHome(t *testing.T) {
 	const python = "/usr/bin/python3 -ISc "
 	for script, want := range map[string]error{
 		python + `"import os; os.setxattr('a', 'user.k', b'v')"`: ErrAttributes,
-		"chgrp 100 a":                         ErrAttributes,
-		"mkdir n; chgrp 100 n":                ErrAttributes,
-		"mv " + deep + " short":               ErrRename,
-		"mv " + deep + " other":               nil,
-		"echo >" + deep + "/x; mv short long": nil,
-		"echo >" + deep + "/x; " + python + `"import os; os.rename('` + deep + `', 'short/x')"`: ErrRename,
+		"chgrp 100 a":           ErrAttributes,
+		"mkdir n; chgrp 100 n":  ErrAttributes,
+		"mv " + deep + " short": ErrRename,
+		"mv " + deep + " other": nil,
+		"mv short long":         nil,
+		"echo >" + deep + "/x; " + python + `"import os; os.rename('` + deep + `', 'short/y')" || true`: ErrRename,
+		"echo >" + deep + "/x; " + python + `"import os; os.rename('` + deep + `', 'short/x')"`:         ErrRename,
 	} {
 		v, err := New(filepath.Join(t.TempDir(), "view"), h, files.Owner{UID: ann.UID, GID: ann.GID, Groups: []uint32{100}}, nil)
 		if err != nil {

@@ -287,8 +287,9 @@ func (l *changeCollector) scanEntry(ctx context.Context, path, at, shows string,
 		if alike && i.MTime != before.MTime && path != "/tmp" && path != "/var/tmp" {
 			l.mtimeChanges = append(l.mtimeChanges, Change{Entry: i.Entry, Op: Attributes, Was: l.homeEntry(path, before)})
 		}
-		if l.commandFailed && l.xattrPrefix == rootXattrPrefix && shows == path && len(path) > files.MaxRedirect {
-			// Once a directory has been copied up, a failed attempt to move it cannot be observed.
+		if l.xattrPrefix == rootXattrPrefix && shows == path && len(path) > files.MaxRedirect {
+			// Once a directory has been copied up, a failed attempt to move it cannot be observed, and the command may
+			// have ignored the error.
 			if _, isMovable := l.overlayXattr(at, "redirect"); !isMovable {
 				l.reasonsToRunAtHome = append(l.reasonsToRunAtHome, Need{path, errDeepRename})
 			}

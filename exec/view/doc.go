@@ -53,8 +53,8 @@
 //
 //   - If the node runs as an ordinary user, a command that renames one of the home node's directories has to run on the
 //     home node, because the kernel refuses that in an unprivileged overlay. If the node runs as root, a command
-//     that moves a directory with a path longer than 256 bytes has to restart (deepmoves_linux.go). If the
-//     command has written into that directory before, it gets EXDEV instead, and restarts only if it then fails.
+//     that moves a directory with a path longer than 256 bytes has to restart (deepmoves_linux.go). So does a
+//     command that writes into such a directory, because a later attempt to move it could not be observed.
 //   - A signal handler that does not restart system calls can make a copy-up fail with EINTR. So can any call that the
 //     seccomp filter reports.
 //   - A change to a file with several hard links would not show under its other names, so the command has to run on the

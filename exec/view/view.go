@@ -121,7 +121,7 @@ type deepRenameError struct{}
 
 func (deepRenameError) Is(target error) bool { return target == ErrRename }
 func (deepRenameError) Error() string {
-	return "the directory's path is too long for a command on another node to move it"
+	return "the directory's path is too long for a command on another node to change or move it"
 }
 
 // A Result describes how a command ended and what it changed. Changes lists the deletions first, with children before

@@ -42,7 +42,7 @@ func (s *Sandboxes) resultForUnavailableFile(ctx context.Context, c *machineView
 	}
 	switch {
 	case ran.MayRestart:
-		return replaceResultWithError(r, &Later{fmt.Errorf("%s has a long path, so the command is restarted before it can move that directory", n.Path)})
+		return replaceResultWithError(r, &Later{fmt.Errorf("%s has a long path, so the command is restarted before it can change or move that directory", n.Path)})
 	case isDiskFull(n.Why):
 		full := fmt.Errorf("%s is full", s.diskName())
 		if s.retireView(c) {
