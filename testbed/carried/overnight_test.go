@@ -309,7 +309,8 @@ func shellLine(words []string) (line string) {
 	return "exec" + line
 }
 
-// TestASecondSubmitWithManyFiles prints what a job costs once the home node has 300,000 unchanged system files.
+// TestASecondSubmitWithManyFiles prints what a job costs once the home node has 300,000 unchanged system files. The
+// second job still checks the files that were written just before the first one, because their times prove nothing.
 func TestASecondSubmitWithManyFiles(t *testing.T) {
 	overnight(t, func(n *night) {
 		for i := range 300_000 {
