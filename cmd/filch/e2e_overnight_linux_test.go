@@ -272,7 +272,8 @@ func TestAJobResumesWhenItsHomeHasRoomAgain(t *testing.T) {
 	restore := leaveFree(t, disk, 500<<10)
 	h.write(h.gate, "")
 	h.until(h.nodes[0], job, "the job is paused", func(j control.Job) bool {
-		return j.Results > 0 && j.Running == 0 && strings.Contains(j.Paused, "nearly full")
+		// The shrunken disk also lowers the limit for snapshots, which the job's installed files may then exceed.
+		return j.Results > 0 && j.Running == 0 && (strings.Contains(j.Paused, "nearly full") || strings.Contains(j.Paused, "stores at most"))
 	})
 	restore()
 	h.finishOvernight(job)
