@@ -28,6 +28,11 @@ func Redact(ctx context.Context, j *home.Job, v control.Job) control.Job {
 	visible := NameAndCounts(v)
 	// The machine that sent the job's files needs these fields to fetch the results.
 	visible.Sender, visible.Results, visible.ResultsDeleted, visible.FilesKept = v.Sender, v.Results, v.ResultsDeleted, v.FilesKept
+	if v.Upload != nil { // "filch submit" waits for the upload to end
+		upload := *v.Upload
+		upload.Programs, upload.Example = nil, ""
+		visible.Upload = &upload
+	}
 	return visible
 }
 
