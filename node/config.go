@@ -59,9 +59,9 @@ type Config struct {
 	// that number, and the others leave room for the cores that it is using. Without Workers, the node may use all
 	// usable cores, so raise GOMAXPROCS by one.
 	ShareCores bool
-	// OnBusy, if not nil, is told within about a second whether the node has work, which means running tasks or
-	// unfinished jobs of its own. It may be told the same repeatedly, and must not block. A standalone node does not
-	// call it.
+	// OnBusy, if not nil, is told within about a second whether the node has work, which means running tasks,
+	// unfinished jobs of its own, or files to serve. It may be told the same repeatedly, and must not block. A
+	// standalone node does not call it.
 	OnBusy func(busy bool)
 	// Has lists the node's resources for tasks, each as NAME=AMOUNT or NAME=INDICES, such as "licence=3" or "gpu=0,1".
 	// Each index is a device that serves one task at a time. A count of GPUs selects the first ones, and without an

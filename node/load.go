@@ -80,7 +80,7 @@ func (n *Node) loadNow(ctx context.Context) (gossipcore.Load, error) {
 	}
 	is.Working = n.work.unfinishedJobs() > 0 || slices.ContainsFunc(n.work.runs.All(), func(k runlist.Run) bool { return k.Ended == nil })
 	if n.config.OnBusy != nil {
-		n.config.OnBusy(is.Working || n.work.tally.BusyCores() > 0)
+		n.config.OnBusy(is.Working || n.work.tally.BusyCores() > 0 || n.work.files.InUse())
 	}
 	if n.work.cordoned.Load() {
 		is.FreeCores, is.Cordoned = 0, true

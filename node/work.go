@@ -120,7 +120,7 @@ func (n *Node) newWork() (*work, error) {
 	w.files = jobfiles.New(jobfiles.Config{
 		ID: string(self), Name: n.config.Name, Dir: n.self.dir, Limit: n.config.Snapshots, Log: n.log,
 		Table: w.table, Sandboxes: w.commands.Sandboxes, Network: streams, Homes: api{n},
-		Members: n.Members, NameOf: n.nameOf, Tell: w.tellDriver, Go: w.goTracked,
+		Members: n.Members, NameOf: n.nameOf, Tell: w.tellDriver, Go: w.goTracked, OnActivity: w.load.Stir,
 	})
 	w.table.Stage, w.table.RecodeHeader, w.commands.PassOn = w.files, command.RecodeHeader, w.files.Remote.ForwardToOrigin
 	if n.self.dir != "" {

@@ -38,8 +38,9 @@ type Files struct {
 	Remote    *RemoteJobs    // jobs that this machine has sent to other nodes
 	restored  []*home.Job    // unfinished jobs with files, which Restore passes to Run
 
-	mu      sync.Mutex // guards the fields below
-	folders map[carry.Key]*carry.Folder
+	mu        sync.Mutex // guards the fields below
+	folders   map[carry.Key]*carry.Folder
+	receiving int // the calls of Receive in progress
 	// unappliedResults lists, in order, the file changes of commands that could not be written to their job's directory yet.
 	// Only retryUnapplied removes entries.
 	unappliedResults []unappliedResult
@@ -70,6 +71,8 @@ type Config struct {
 	NameOf  func(id string) string    // returns the name of a member for messages
 	Tell    func(...core.Event) error // passes events to the scheduler
 	Go      func(func())              // starts a goroutine that the node waits for when it closes
+	// OnActivity, if not nil, is called when the result of Files.InUse may have changed. It must not block.
+	OnActivity func()
 }
 
 // Homes is the part of the control API that a node uses to query the home node of a job. Way returns a transport to
@@ -101,6 +104,23 @@ func New(c Config) *Files {
 	}
 	f.snapshots, f.Remote = newSnapshotStore(&c), newRemoteJobs(&c, f)
 	return f
+}
+
+// InUse reports whether the node serves or receives the files of any job, including jobs on other home nodes.
+func (f *Files) InUse() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return len(f.folders) > 0 || f.receiving > 0
+}
+
+// changeUse runs change with f.mu held, and then calls Config.OnActivity.
+func (f *Files) changeUse(change func()) {
+	f.mu.Lock()
+	change()
+	f.mu.Unlock()
+	if f.config.OnActivity != nil {
+		f.config.OnActivity()
+	}
 }
 
 // Restore loads the state that earlier processes stored in the data directory. jobs are the jobs that were read from

@@ -46,10 +46,10 @@ func (f *Files) reopen(c *command.Carry, at time.Time) error {
 	if err != nil {
 		return err
 	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.folders[c.Key] = folder
-	c.Root, c.Dir = folder.Root(), folder.Dir()
+	f.changeUse(func() {
+		f.folders[c.Key] = folder
+		c.Root, c.Dir = folder.Root(), folder.Dir()
+	})
 	return nil
 }
 
@@ -136,10 +136,11 @@ func (f *Files) Close(c *command.Carry) {
 	if c == nil {
 		return
 	}
-	f.mu.Lock()
-	folder := f.folders[c.Key]
-	delete(f.folders, c.Key)
-	f.mu.Unlock()
+	var folder *carry.Folder
+	f.changeUse(func() {
+		folder = f.folders[c.Key]
+		delete(f.folders, c.Key)
+	})
 	if folder != nil {
 		f.releaseFolder(c, folder)
 	}

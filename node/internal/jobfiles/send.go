@@ -124,6 +124,8 @@ func (f *Files) Expect(s *control.Submission) (*Received, error) {
 // Receive copies the project that Expect has described into a new snapshot, replicates it to files.Keepers, and then
 // calls submit. It passes its progress to report. If any step fails, the snapshot is deleted.
 func (f *Files) Receive(ctx context.Context, files *Received, all []control.Submission, report func(control.Sent), submit func() error) (err error) {
+	f.changeUse(func() { f.receiving++ })
+	defer f.changeUse(func() { f.receiving-- })
 	var progress control.Sent
 	for _, m := range files.Keepers {
 		progress.Keepers = append(progress.Keepers, f.config.NameOf(m))
