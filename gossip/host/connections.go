@@ -53,14 +53,27 @@ func excessConns(all []network.Conn) []network.Conn {
 	return inbound[:min(excess, len(inbound))]
 }
 
+// quicCloseDelay is how long QUIC connections with streams outlive the finding that UDP does not reach their peer. A
+// peer that is merely overloaded answers in that time, and its transfers continue. Together with the second that the
+// finding takes, the delay is shorter than the three seconds after which a holder of tasks reconnects.
+const quicCloseDelay = 1500 * time.Millisecond
+
 // closeQUICConnsTo closes the QUIC connections to a peer that UDP no longer reaches, because new streams on them would block
 // until they time out.
 func (h *Host) closeQUICConnsTo(id peer.ID) {
-	for _, c := range h.swarm.ConnsToPeer(id) {
-		var q *quic.Conn
-		if c.As(&q) {
-			c.Close()
+	conns := slices.DeleteFunc(h.swarm.ConnsToPeer(id), func(c network.Conn) bool { return !c.As(new(*quic.Conn)) })
+	if slices.ContainsFunc(conns, func(c network.Conn) bool { return c.Stat().NumStreams > 0 }) {
+		select {
+		case <-time.After(h.extendForLag(quicCloseDelay)):
+		case <-h.ctx.Done():
+			return
 		}
+		if h.packets.reachesByUDP(id) {
+			return
+		}
+	}
+	for _, c := range conns {
+		c.Close()
 	}
 }
 

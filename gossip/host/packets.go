@@ -407,6 +407,14 @@ func (p *packetMux) pathChanges(now time.Time, connected []peer.ID) map[peer.ID]
 	return changed
 }
 
+// reachesByUDP reports whether datagrams are known to reach a peer.
+func (p *packetMux) reachesByUDP(id peer.ID) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	entry := p.peers[id]
+	return entry != nil && entry.path.state == pathUDP
+}
+
 // maxPathsProbedAtOnce limits how many peers' UDP paths are tested at once, when UDP seems to be blocked at this node.
 const maxPathsProbedAtOnce = 64
 
