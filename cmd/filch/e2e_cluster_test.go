@@ -73,7 +73,8 @@ func startUp(t *testing.T, dir string, stdin string, args ...string) *upProcess 
 // shrinkSystem hides most of this machine's installed files from a command, if the test may create a mount namespace.
 // Each job that a laptop leaves with another node would otherwise list all of them.
 func shrinkSystem(c *exec.Cmd) {
-	const script = `for d in /opt /snap /usr/share /usr/local /usr/include /usr/src /usr/lib/python3 /usr/lib/gcc /usr/lib/jvm /usr/lib/R /usr/lib/node_modules /var/lib/dpkg; do
+	const script = `for d in /opt /snap /usr/share /usr/local /usr/include /usr/src /usr/lib/* /var/lib/dpkg; do
+		case $d in /usr/lib/*-linux-* | /usr/lib/locale) continue; esac
 		test -d $d && mount -t tmpfs -o mode=755 none $d; done; exec "$@"`
 	if unshare, err := exec.LookPath("unshare"); err == nil && exec.Command(unshare, "-m", "true").Run() == nil {
 		c.Path, c.Args = unshare, append([]string{unshare, "-m", "sh", "-c", script, "sh", c.Path}, c.Args[1:]...)
