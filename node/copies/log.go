@@ -43,7 +43,7 @@ const (
 	// maxRecentBytes is how many bytes of records are kept in memory for members that lag. Older records are read from
 	// disk.
 	maxRecentBytes = 4 << 20
-	// acceptTimeout is the timeout for replicating the records of a new job.
+	// acceptTimeout is how long a new job waits for members that are not receiving its records.
 	acceptTimeout = 15 * time.Second
 	// stopMargin is how long before its right to run a job expires a home node starts to stop the job's commands, since
 	// that takes a moment.
@@ -149,19 +149,42 @@ func (l *Log) Append(record []byte, apply func()) error {
 	l.wake()
 	kept := l.isReady()
 	l.mu.Unlock()
-	ctx := l.copies.ctx
+	await := l.await
 	if !kept {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, acceptTimeout)
-		defer cancel()
+		await = l.awaitWhileSending
 	}
-	if err := l.await(ctx, func() bool { return l.state.Told() >= number }); err != nil {
+	if err := await(l.copies.ctx, func() bool { return l.state.Told() >= number }); err != nil {
 		return err
 	}
 	if apply != nil {
 		apply()
 	}
 	return nil
+}
+
+// awaitWhileSending is like await, but gives up after each acceptTimeout unless a member is still receiving records.
+func (l *Log) awaitWhileSending(ctx context.Context, ready func() bool) error {
+	for {
+		period, cancel := context.WithTimeout(ctx, acceptTimeout)
+		err := l.await(period, ready)
+		cancel()
+		if err == nil || errors.Is(err, errLogClosed) || ctx.Err() != nil || !l.isSending() {
+			return err
+		}
+	}
+}
+
+// isSending reports whether records are on their way to a member whose last request did not fail. A request that makes
+// no progress fails by itself.
+func (l *Log) isSending() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for i, err := range l.memberErrs {
+		if err == nil && l.state.Behind(i) {
+			return true
+		}
+	}
+	return false
 }
 
 // await waits until ready, which is called with l.mu held, returns true. It returns an error if the log is closed or

@@ -212,7 +212,8 @@ func (t *Taking) gatherPromises(ctx context.Context) error {
 		case ok && t.Records != nil:
 			return nil
 		case ok:
-			records, err := t.copies.readAll(ctx, t.Head.Members[longest], t.Head.Job)
+			// The log may be long and the link slow, so ctx does not apply. A request that makes no progress fails by itself.
+			records, err := t.copies.readAll(t.copies.ctx, t.Head.Members[longest], t.Head.Job)
 			if err == nil && len(records) > 0 && (t.forced || matchesChecksum(records, &answers[longest].Copy)) {
 				t.Records = records
 				return nil
@@ -362,7 +363,8 @@ func (c *Copies) Successor(ctx context.Context, job string, members []string) (n
 }
 
 const (
-	// TakeTimeout limits how long a node works on taking over a job, however long its client waits.
+	// TakeTimeout limits the steps of a takeover before and after the transfers of the job's records and files, however
+	// long the client waits.
 	TakeTimeout = time.Minute
 	// MaxMoves is how many nodes may have taken over a job one after the other for the job still to be found by its first ID.
 	MaxMoves = 16

@@ -141,6 +141,7 @@ func (f *Replicas) takeoverError(head copies.Head, err error) error {
 // becomeSuccessor creates a job on this node from the records of a log that this node has ended, and proposes to the
 // replicas that the new job replace the old job.
 func (f *Replicas) becomeSuccessor(ctx context.Context, t *control.Taken, from *copies.Taking, of copies.Head) error {
+	ctx = context.WithoutCancel(ctx) // transfers of records and files may take arbitrarily long, and fail if they stall
 	source := f.journalForLog(new(*copies.Log), func(record func([]byte), _ func(error)) error {
 		for _, r := range from.Records {
 			record(r)
@@ -158,21 +159,19 @@ func (f *Replicas) becomeSuccessor(ctx context.Context, t *control.Taken, from *
 	}
 	head.Members, head.Of, head.OfMembers = f.chooseNewReplicaNodes(ctx, &terms, of, sender), of.Job, of.Members
 	if sender != "" {
-		done, err := f.Files.Inherit(context.WithoutCancel(ctx), oldJob, c, from, head.Members)
+		done, err := f.Files.Inherit(ctx, oldJob, c, from, head.Members)
 		if err != nil {
 			return apierr.Refused(fmt.Sprintf("cannot get the files of job %s: %v", of.Job, err), `try again when this node can fetch the job's files, or run "filch take" on another node`)
 		}
 		defer done()
-		var cancel context.CancelFunc
-		// Copying the files may have taken arbitrarily long, so the remaining steps get a new timeout.
-		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), copies.TakeTimeout)
-		defer cancel()
 	}
 	journal, log := f.newJournal(head)
 	j, err := f.Table.Succeed(ctx, source, journal)
 	if err != nil {
 		return apierr.Refused(fmt.Sprintf("cannot save job %s on this node and its replicas: %v", of.Job, err), "try again")
 	}
+	ctx, cancel := context.WithTimeout(ctx, copies.TakeTimeout)
+	defer cancel()
 	l := *log
 	l.Keep()
 	f.Files.SetReplicatedJob(head.Files, j.ID.String())
