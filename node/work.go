@@ -209,7 +209,9 @@ func (w *work) startGoroutines(n *Node, begin func(string, func(context.Context)
 		w.failover.Resume()
 	}
 	begin("cores", func(ctx context.Context) error { return n.autoResizeLoop(ctx, topology.WorkersNow) })
-	begin("memory", func(ctx context.Context) error { return w.reportMemoryPressure(ctx, n, new(proc.Pressure).Short) })
+	if n.config.inMemory == nil { // other programs on the machine must not change the outcome of a test
+		begin("memory", func(ctx context.Context) error { return w.reportMemoryPressure(ctx, n, new(proc.Pressure).Short) })
+	}
 	if w.engine != nil {
 		begin("children for peers", func(ctx context.Context) error { return n.exporter.run(ctx, n) })
 		begin("cores of children", w.reportSpawnWorkerUse)
