@@ -328,6 +328,9 @@ func (s *afterCall[A, R]) atStake() retained.WorkAtRisk {
 
 // fetchOrRecompute makes the result available on this node. If it cannot be fetched, the call runs again.
 func (s *afterCall[A, R]) fetchOrRecompute(ctx context.Context) error {
+	if s.node.work.table.Life().Err() != nil {
+		return ErrDraining
+	}
 	s.mu.Lock()
 	keeper := s.location.Node
 	s.mu.Unlock()

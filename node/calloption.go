@@ -29,6 +29,7 @@ type callOptions struct {
 	decision     *Decision // the decision that was passed to Follow, which chose target
 	offload      bool
 	onPlacement  func(Placement)
+	failedNodes  []string                     // the last entries of Where.Avoid, which a retriedCall has added
 	encodedArg   []byte                       // the argument, if it has been encoded already
 	beforeSettle func(node string, err error) // called just before a started call ends; must not block
 

@@ -139,6 +139,10 @@ func (c *offloadedCall[A, R]) decide() {
 		if c.decision = d.recordDecision(now, &ask, &race.Choice); race.First != nil {
 			c.race, c.options.encodedArg = race, encoded
 		}
+		if o := &c.options; race.First != nil && !race.Choice.Local && len(o.failedNodes) > 0 {
+			race.Readmit(o.failedNodes) // a node on which the call has failed is better than a peer that hangs
+			o.Where.Avoid = o.Where.Avoid[:len(o.Where.Avoid)-len(o.failedNodes)]
+		}
 	})
 }
 

@@ -60,7 +60,7 @@ func (d *definition[A, R]) retryDirected(ctx context.Context, n *Node, above *at
 // startAttempt starts an attempt on a node that has not failed yet, or on any node if there is none.
 func (c *retriedCall[A, R]) startAttempt() *Future[R] {
 	o := c.options
-	o.Where.Avoid = slices.Concat(o.Where.Avoid, c.failedNodes)
+	o.Where.Avoid, o.failedNodes = slices.Concat(o.Where.Avoid, c.failedNodes), c.failedNodes
 	f := c.start(&o)
 	if f.live == nil && len(c.failedNodes) > 0 {
 		c.failedNodes = nil
@@ -76,7 +76,13 @@ func (c *retriedCall[A, R]) retry(f *Future[R], retries int) {
 		c.value, c.err = f.Wait(context.Background())
 		c.live.ranOn = f.executingNode()
 		failure, ok := c.err.(*TaskError)
-		if !ok || failure.Node == "" || errors.Is(failure, ErrLost) {
+		ran := ok && failure.Node != ""
+		if !ran && len(c.failedNodes) > 0 && errors.Is(c.err, ErrNoCapableNode) { // the other nodes have been lost
+			c.failedNodes, tries = nil, tries-1
+			f = c.startAttempt()
+			continue
+		}
+		if !ran || errors.Is(failure, ErrLost) {
 			return
 		}
 		if failure.Tries = tries; tries > retries || errors.Is(failure, ErrPermanent) || ctx.Err() != nil {

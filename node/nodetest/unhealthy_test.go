@@ -198,3 +198,51 @@ func TestDecisionsFindARestartedNodeByName(t *testing.T) {
 		}
 	})
 }
+
+// TestARetryDoesNotDependOnAnUnhealthyPeer, although the call has just failed on the only other node.
+func TestARetryDoesNotDependOnAnUnhealthyPeer(t *testing.T) {
+	for name, test := range map[string]struct {
+		outage  outage
+		offload bool
+		within  time.Duration
+	}{
+		"Offload, hangs":  {outages[0], true, time.Second},
+		"Offload, killed": {outages[2], true, time.Second},
+		"Follow, killed":  {outages[2], false, time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withGateway(t, 2, func(t *testing.T, g *gateway) {
+				n, ctx := g.Node(0), t.Context()
+				g.setTime(detectFaces, 0, peerTime/4) // the first attempt is local
+				g.film(time.Second, g.offloading(detectFaces, 0))
+				g.frames.Wait()
+				direct := node.Offload()
+				if d, _ := detectFaces.Decide(ctx, n, frame{}); !test.offload {
+					direct = node.Follow(d)
+				}
+				test.outage.begin(g)
+				here := g.detector(detectFaces, 0)
+				here.fails.Store(true)
+				time.AfterFunc(time.Millisecond, func() { here.fails.Store(false) })
+				runs := here.runs.Load()
+				at, err := detectFaces.Call(ctx, n, frame{Effort: 1}, direct, node.Retries(1), node.Timeout(test.within))
+				if runs = here.runs.Load() - runs; at != "n0" || runs != 2 || err != nil {
+					t.Errorf("the call ran on %q, after %d local runs: %v", at, runs, err)
+				}
+			})
+		})
+	}
+}
+
+// TestAStoppedNodeDoesNotWaitForAStoredResult, which it can no longer fetch.
+func TestAStoppedNodeDoesNotWaitForAStoredResult(t *testing.T) {
+	inCluster(t, 2, func(t *testing.T, _ *nodetest.Cluster, n *node.Node) {
+		stored := draw.After(t.Context(), n, node.Ready(large), node.At("n1"))
+		<-stored.Done()
+		n.Drain(t.Context())
+		began := time.Now()
+		if _, err := stored.Wait(t.Context()); !errors.Is(err, node.ErrDraining) || time.Since(began) > 0 {
+			t.Errorf("Wait returned %v after %v", err, time.Since(began))
+		}
+	})
+}

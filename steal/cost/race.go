@@ -88,6 +88,11 @@ func (r *Race) beginFlight(now time.Duration, e *Estimate) *Flight {
 	return r.model.Begin(now, r.ask.Function, e)
 }
 
+// Readmit lets Backup choose the given nodes, although the call's Ask avoids them.
+func (r *Race) Readmit(nodes []string) {
+	r.ask.Avoid = slices.DeleteFunc(slices.Clone(r.ask.Avoid), func(id string) bool { return slices.Contains(nodes, id) })
+}
+
 // Wait returns the time from now after which Backup should be called. It returns false if no further attempt will
 // follow.
 func (r *Race) Wait(now time.Duration) (time.Duration, bool) {
