@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -108,6 +109,9 @@ func (l *changeCollector) classifyModified(ctx context.Context, i *upperEntry) e
 		l.reasonsToRunAtHome = append(l.reasonsToRunAtHome, Need{i.Path, ErrNames})
 	}
 	if !l.appends.isAppendOnly(i.Path) || i.linkedInode != 0 || i.original != nil && (!was || !i.isCopiedUp || i.sourcePath != i.Path || i.Size < i.original.Size) {
+		return nil
+	}
+	if HasExplicitTime(&i.Entry, time.Unix(0, l.startTime)) {
 		return nil
 	}
 	if i.original != nil {

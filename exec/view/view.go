@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io/fs"
 	"slices"
+	"time"
 
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/view/files"
@@ -153,4 +154,12 @@ func (r *Result) Close() {
 		r.removeFiles()
 		r.removeFiles = nil
 	}
+}
+
+// HasExplicitTime reports whether a command that began at start has evidently set the modification time of a file that
+// it has written. Such a change is no mere append, after which the file would have the current time.
+func HasExplicitTime(e *Entry, start time.Time) bool {
+	const tolerance = 2 * time.Second // for file systems with coarse timestamps
+	at := time.Unix(0, e.MTime)
+	return at.Before(start.Add(-tolerance)) || time.Until(at) > tolerance
 }

@@ -224,7 +224,7 @@ func (s *copiedSandbox) createEntry(e *view.Entry) error {
 // Run implements sandbox.
 func (s *copiedSandbox) Run(ctx context.Context, r *proc.Runner, c proc.Command) view.Result {
 	var res view.Result
-	appended := func(string) bool { return false }
+	start, appended := time.Now(), func(string) bool { return false }
 	if s.homePathMount != nil {
 		res, appended = s.homePathMount.runInPlainDir(ctx, r, c, s.initialFiles)
 	} else {
@@ -275,7 +275,7 @@ func (s *copiedSandbox) Run(ctx context.Context, r *proc.Runner, c proc.Command)
 	}
 	slices.SortFunc(res.Changes, func(a, b view.Change) int { return strings.Compare(a.Path, b.Path) })
 	markHardLinks(res.Changes)
-	s.markAppended(ctx, res.Changes, appended)
+	s.markAppended(ctx, res.Changes, start, appended)
 	for i := range res.Changes {
 		res.Changes[i].Source = s.initialFiles[res.Changes[i].From]
 	}
@@ -290,13 +290,14 @@ func (s *copiedSandbox) Run(ctx context.Context, r *proc.Runner, c proc.Command)
 	return res
 }
 
-// markAppended sets fs.ModeAppend on the changes of files to which a command has only appended. For a file with several
-// hard links, the text belongs to the path that the command opened, since at home the other paths may be different
-// files by now.
-func (s *copiedSandbox) markAppended(ctx context.Context, changes []view.Change, appended func(path string) bool) {
+// markAppended sets fs.ModeAppend on the changes of files to which a command that began at start has only appended.
+// For a file with several hard links, the text belongs to the path that the command opened, since at home the other
+// paths may be different files by now.
+func (s *copiedSandbox) markAppended(ctx context.Context, changes []view.Change, start time.Time, appended func(path string) bool) {
 	for i := range changes {
 		c := &changes[i]
-		if !c.Mode.IsRegular() || c.From != "" || c.Op != view.Created && c.Op != view.Changed || !appended(c.Path) || !s.startsWithOriginal(ctx, c) {
+		if !c.Mode.IsRegular() || c.From != "" || c.Op != view.Created && c.Op != view.Changed || !appended(c.Path) ||
+			view.HasExplicitTime(&c.Entry, start) || !s.startsWithOriginal(ctx, c) {
 			continue
 		}
 		names := []*view.Change{c}

@@ -185,3 +185,24 @@ func TestManySmallResultsComeHome(t *testing.T) {
 		h.prints("cat 99", "99\n")
 	})
 }
+
+// TestATemporaryFileUnderALockConflicts removes a journal that another process has created meanwhile, which is the
+// command's only effect at home.
+func TestATemporaryFileUnderALockConflicts(t *testing.T) {
+	inModes(t, map[string]string{"lock": ""}, mounted, func(h *checking) {
+		const script = "flock lock sh -c 'echo row >>wal; cat wal; rm wal'"
+		h.reruns(script+pause+"true", func() { write(h.t, h.dir, map[string]string{"wal": "other row"}) }, `"wal" was created`)
+	})
+}
+
+// TestATimeThatIsSetAfterAnAppendComesHome sets a time in the past and one in the future.
+func TestATimeThatIsSetAfterAnAppendComesHome(t *testing.T) {
+	inModes(t, map[string]string{"log": "1\n"}, allModes, func(h *checking) {
+		for _, seconds := range []int64{1e9, 2e9} {
+			h.prints(fmt.Sprintf("echo 2 >>log; touch -d @%d log", seconds), "")
+			if got := h.stat("log").ModTime().Unix(); got != seconds {
+				h.t.Errorf("the file's time is %d, want %d", got, seconds)
+			}
+		}
+	})
+}

@@ -106,7 +106,7 @@ func premisesOf(ran *view.Result, wholeMachine bool, edited string, ahead int64,
 	if wholeMachine { // otherwise the command sees only a part of each directory
 		p.addDirectories(ran.Changes, changed, deleted)
 	}
-	for i := 0; i < len(ran.Absent) && !p.ReadOnly; i++ {
+	for i := 0; i < len(ran.Absent) && (!p.ReadOnly || exclusive); i++ {
 		p.Absent = append(p.Absent, ran.Absent[i][1:])
 	}
 	for _, l := range ran.Locks {
@@ -247,6 +247,8 @@ func (v *Validated) check(p *premises) error {
 	}
 	if v.mayRerun { // an empty directory need not be a lock, so it justifies a rerun but not a failure
 		p.Absent = append(p.Absent, p.EmptyDirs...)
+	} else if p.ReadOnly { // nor does a command fail for a temporary file if it has changed nothing
+		p.Absent = nil
 	}
 	for _, name := range p.Absent {
 		if root, at, ok := f.homePathIfMayConflict(name, p.Machine); ok {
