@@ -48,8 +48,8 @@ const finalQueryTimeout = 2 * time.Second
 // several seconds.
 const viewIdleTimeout = 10 * time.Minute
 
-// canMount reports whether this machine can mount the files of a home, which machine mode requires.
-func (s *Sandboxes) canMount() bool {
+// CanMount reports whether this machine can mount the files of a home, which machine mode requires.
+func (s *Sandboxes) CanMount() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return !s.closed && s.ensureDir() == nil && !s.cannotMount

@@ -137,7 +137,7 @@ func (s *Sandboxes) run(ctx context.Context, r *proc.Runner, c proc.Command, at 
 		return res, changes
 	}
 	at.WebAssembly = false
-	if len(at.Env) > 0 && s.canMount() {
+	if len(at.Env) > 0 && s.CanMount() {
 		return s.runInView(ctx, r, c, at)
 	}
 	return s.runInDirMode(ctx, r, c, at)

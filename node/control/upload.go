@@ -19,6 +19,8 @@ type Upload struct {
 	Programs []string `json:"programs,omitempty"` // the programs whose packages a partial snapshot has
 	// ShowsAll reports that the job may read files that no snapshot covers, because it has --show all.
 	ShowsAll bool `json:"shows_all,omitempty"`
+	// NeedsSender reports that the job cannot run without the node that submitted it, because no other node fits.
+	NeedsSender bool `json:"needs_sender,omitempty"`
 
 	// Plan is the estimated cost of the upload, and FullPlan that of a full snapshot. They are set only in a Sent.
 	Plan     *UploadCost `json:"plan,omitempty"`

@@ -18,6 +18,7 @@ import (
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/fit"
 	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/node/internal/apiview"
 	"github.com/filchsched/filch/node/internal/installed"
@@ -82,6 +83,10 @@ type uploadRequest struct {
 // planUpload fetches and saves the index of a new snapshot, and chooses its coverage. If the user has to choose, it
 // saves nothing.
 func (s *snapshotStore) planUpload(ctx context.Context, q *uploadRequest) (*control.Upload, error) {
+	needsSender, err := checkRunners(q.jobs, s.config.Members(), q.from.Home, s.sandboxes.CanMount())
+	if err != nil {
+		return nil, fmt.Errorf("%s %w", s.nodeName, err)
+	}
 	job := &installed.Job{Dir: q.jobs[0].Dir, Env: q.jobs[0].Env, Trail: q.offer.Trail}
 	for _, c := range sampleCommands(q.jobs) {
 		line := strings.Join(c.Argv, " ") + "\n" + c.Line
@@ -104,12 +109,33 @@ func (s *snapshotStore) planUpload(ctx context.Context, q *uploadRequest) (*cont
 		set = nil
 	}
 	status := control.Upload{Coverage: string(plan.Coverage), Why: plan.Why, Programs: plan.Programs, ShowsAll: q.offer.ShowsAll, Missing: plan.Cost.Bytes}
+	status.NeedsSender = needsSender
 	s.update(q.id, func(k *storedSnapshot) { k.upload = &upload{status: status, set: set} })
 	s.trimInstalled(plan.Cost.Bytes)
 	if status.Plan = costOf(plan.Cost); plan.Coverage == installed.Ask {
 		status.FullPlan = costOf(plan.FullCost)
 	}
 	return &status, err
+}
+
+var errCannotMount = errors.New("cannot mount the job's files, and no other node may run the job: give that node access to /dev/fuse and namespaces (its log says what it lacks), or choose another node")
+
+// checkRunners reports whether one of the jobs can run only while the member sender is present. Unless canMount is true,
+// the member marked Self cannot run any of them, and the error is errCannotMount if a job has no other node. A job that
+// fits nowhere is skipped, because its submission gives the reasons.
+func checkRunners(jobs []control.Submission, members []control.Member, sender string, canMount bool) (needsSender bool, err error) {
+	runners := slices.DeleteFunc(slices.Clone(members), func(m control.Member) bool { return m.Self && !canMount })
+	others := slices.DeleteFunc(slices.Clone(runners), func(m control.Member) bool { return m.ID == sender })
+	for i := range jobs {
+		switch t, err := fit.TermsAmong(&jobs[i].Demands, members); {
+		case err != nil || fit.Admit(&t, members) != nil:
+		case fit.Admit(&t, runners) != nil:
+			return false, errCannotMount
+		case fit.Admit(&t, others) != nil:
+			needsSender = true
+		}
+	}
+	return needsSender, nil
 }
 
 // maxScannedLineLength is how many bytes of a command line are searched for programs.

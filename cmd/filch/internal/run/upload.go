@@ -262,6 +262,8 @@ func uploadVerdict(home string, u *control.Upload, err error) (text string) {
 			text += "\nfilch: the upload continues while this machine is connected, and \"filch jobs JOB\" shows its progress"
 		}
 		return text + "\nfilch: a task that needs a missing file waits for this machine\n"
+	case u.NeedsSender:
+		return keepConnected + "its tasks cannot run without this machine's node\n"
 	case u.Coverage == control.CoverageProject:
 		return fmt.Sprintf("%s%s has only the project, because %s\n", keepConnected, home, render.Sanitize(u.Why))
 	case u.Coverage == control.CoveragePartial:
