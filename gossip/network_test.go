@@ -54,6 +54,9 @@ func startHost(t testing.TB, i int, secret identity.Secret, cfg host.Config, log
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- c.Run(ctx) }()
+	if err := c.waitForSerf(ctx); err != nil { // until then, the host refuses the streams of joining nodes
+		t.Fatal(err)
+	}
 	return &hostNode{h, c, func() {
 		cancel()
 		if err := <-done; err != nil {
