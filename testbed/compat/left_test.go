@@ -302,7 +302,7 @@ func TestADowngradedHomeRefusesLeftJobs(t *testing.T) {
 		}
 		server.end(t)
 
-		server = current.up(t, "server", server.dir, laptop.join)
+		current.up(t, "server", server.dir, laptop.join)
 		if got := current.fetchAll(t, laptop, job); got.Results != 1 || got.Failed != 1 {
 			t.Errorf("filch fetch reports %+v after the upgrade, want 1 result and 1 failed task", got)
 		}

@@ -243,7 +243,6 @@ func (k *storedSnapshot) stopUpload() {
 func (s *snapshotStore) runUpload(ctx context.Context, u *upload, j *home.Job, isComplete bool) {
 	from := apiview.CarriedBy(j).Away
 	set, err := s.openInstalled(from)
-	defer set.Close()
 	report := func(change func(*control.Upload)) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -259,6 +258,7 @@ func (s *snapshotStore) runUpload(ctx context.Context, u *upload, j *home.Job, i
 		})
 		return
 	}
+	defer set.Close()
 	hasRoom := func(bytes int64) error {
 		if why := s.noSpaceReason(bytes); why != "" {
 			return errors.New(why)
