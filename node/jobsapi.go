@@ -150,7 +150,7 @@ func (a api) Jobs(ctx context.Context) ([]control.Job, error) {
 		a.node.addProgress(ctx, j, &v, members, cores)
 		all = append(all, apiview.Redact(ctx, j, v))
 	}
-	return slices.Concat(all, a.node.work.failover.MovedOrCutOffJobs(), a.lostJobs()), nil
+	return append(all, slices.Concat(a.node.work.failover.MovedOrCutOffJobs(), a.lostJobs())...), nil // never nil, which JSON prints as null
 }
 
 // findJob returns the job of this node with the given ID, in any form that parseJob accepts.

@@ -60,11 +60,14 @@ func newJobsCmd() *cobra.Command {
 		Args:              cli.Arguments(0, math.MaxInt, "a job"),
 		ValidArgsFunction: local.CompleteJobs(0),
 		RunE: func(c *cobra.Command, args []string) error {
-			client, err := local.Find(cli.ContextOf(c))
-			if err != nil {
+			if err := l.validate(args, c.Flags().Changed("task")); err != nil {
 				return err
 			}
-			if err := l.validate(args, c.Flags().Changed("task")); err != nil {
+			if l.printState {
+				return printStates(cli.ContextOf(c), &local, args, c.OutOrStdout())
+			}
+			client, err := local.Find(cli.ContextOf(c))
+			if err != nil {
 				return err
 			}
 			l.page = render.StdoutTerminal(wide)
@@ -87,6 +90,9 @@ func newJobsCmd() *cobra.Command {
 			"failures instead")
 	c.Flags().BoolVar(&l.showRuns, "runs", false,
 		"list recent invocations of \"filch run\" on this machine instead of jobs")
+	c.Flags().BoolVar(&l.printState, "print-state", false,
+		"print only the state of each given job, as one word; it is \"forgotten\" if the home node no longer has the job, "+
+			"and \"unreachable\" if no node answers")
 	c.Flags().BoolVar(&wide, "wide", false, render.WideHelp)
 	cli.CompleteWords(c, map[string][]string{"since": nil})
 	return c
@@ -104,11 +110,16 @@ type jobsOptions struct {
 	homeNode                   string
 	taskIndex                  int
 	allNodes, showRuns, resume bool
+	printState                 bool
 }
 
 // validate returns an error for flags and arguments that cannot be combined. oneTask reports whether --task is set.
 func (l *jobsOptions) validate(args []string, oneTask bool) error {
 	switch {
+	case l.printState && len(args) == 0:
+		return errors.New("--print-state requires a job: filch jobs --print-state JOB")
+	case l.printState && (oneTask || l.resume || len(l.states) > 0 || l.format == cli.OutputJSON):
+		return errors.New("--print-state prints one word for each job, so it cannot be used with --task, --continue, --state or --output")
 	case l.showRuns && (len(args) > 0 || oneTask):
 		return errors.New("--runs cannot be used with a job or --task: to inspect a task of a run, use \"filch explain RUN/NUMBER\"")
 	case (l.showRuns || l.resume) && len(l.states) > 0:

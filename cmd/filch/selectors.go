@@ -138,6 +138,8 @@ func (j *selectedJob) withHomeName(err error) error {
 	return err
 }
 
+var errNoSuchJob = errors.New("there is no such job: list the jobs with \"filch jobs\"")
+
 // resolveJobs returns the jobs that the selectors in words match, restricted to the given states. It requests lists of
 // jobs from the node only when necessary.
 func resolveJobs(ctx context.Context, client *control.Client, words []string, states stateFilter) (all []selectedJob, err error) {
@@ -162,7 +164,7 @@ func resolveJobs(ctx context.Context, client *control.Client, words []string, st
 			return nil, err
 		}
 		if len(some) == 0 {
-			return nil, fmt.Errorf("%s: there is no such job: list the jobs with \"filch jobs\"", word)
+			return nil, fmt.Errorf("%s: %w", word, errNoSuchJob)
 		}
 		for _, j := range some {
 			if states.matches(j.State) {
