@@ -29,6 +29,7 @@ install: ## copy bin/filch and its manual pages below $(PREFIX); builds only if 
 	test -x bin/filch && test -z "$$(find cmd exec gossip node steal topology go.mod -type f -newer bin/filch)" || $(MAKE) build
 	mkdir -p $(DESTDIR)$(PREFIX)/bin
 	cp bin/filch $(DESTDIR)$(PREFIX)/bin/filch
+	ln -sf filch $(DESTDIR)$(PREFIX)/bin/filch-carry
 	bin/filch help --man $(DESTDIR)$(PREFIX)/share/man/man1
 
 dist: ## static binaries for Linux on amd64, arm64 and armv7, and a Debian package of each, in bin/dist

@@ -72,7 +72,7 @@ func TestFilesFollowACommand(t *testing.T) {
 	if out, errs, code := run("exec", "--carry", "--on", "n1", "cat c | tr a-z A-Z; echo {}"); code != 0 || out != "C\n{}\n" {
 		t.Errorf("a line for the shell: exit %d, %q: %s", code, out, errs)
 	}
-	if _, errs, code := run("exec", "--on", "n1", "true"); code != 125 || !strings.Contains(errs, "--carry") {
+	if _, errs, code := run("exec", "--carry=false", "--on", "n1", "true"); code != 125 || !strings.Contains(errs, "--carry") {
 		t.Errorf("--on alone: exit %d: %s", code, errs)
 	}
 	if _, errs, code := run("run", "--on", "n1", "--trc", "{}.up", "tr a-z A-Z < {} > {}.up", ":::", "c"); code != 0 || read("c.up") != "C\n" {

@@ -24,6 +24,7 @@ import (
 	"slices"
 	"strings"
 
+	_ "github.com/filchsched/filch/cmd/filch/attendant" // expands the name filch-carry in os.Args first
 	"github.com/filchsched/filch/cmd/filch/single"
 	"github.com/filchsched/filch/exec/proc"
 )

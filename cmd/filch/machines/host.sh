@@ -208,6 +208,7 @@ replace() {
 	[ -n "$fresh" ] || return 0
 	[ ! -e "$filch" ] || try cp -pf "$filch" "$filch.before"
 	try mv -f "$filch.new" "$filch"
+	[ -e "$filch-carry" ] || ln -sf filch "$filch-carry" # the node does not need this name, so a failure is harmless
 }
 
 # begin: starts the node, again if it runs, and returns when it answers.
@@ -325,7 +326,7 @@ uninstall() {
 	else
 		quit
 	fi
-	[ -e "$had" ] || rm -f "$filch" || return 1
+	[ -e "$had" ] || rm -f "$filch" "$filch-carry" || return 1
 	rm -f "$filch.before" "$filch.new" "$had" "$added" "$run/filch-join" || return 1
 	[ -n "$(sed '/^name = /d' "$etc/filch.toml" 2>/dev/null)" ] || rm -f "$etc/filch.toml" # else it has the user's settings
 	rmdir "$etc" 2>/dev/null

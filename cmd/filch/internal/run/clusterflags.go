@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/node/control"
@@ -42,9 +43,7 @@ func (o *clusterOptions) register(c *cobra.Command) {
 	f.StringArrayVar(&o.env, "env", nil,
 		"set the environment variable `NAME=VALUE` for the commands; NAME alone copies the value from your "+
 			"environment, which commands do not inherit under --anywhere; may be repeated")
-	f.StringVar(&o.maxLevel, "max-level", levelRemote,
-		"limit how far from this machine commands may run; `LEVEL` is host (only this machine's own node), rack "+
-			"(the same rack), zone (the same zone) or remote (any node)")
+	o.registerMaxLevel(f)
 	f.StringVar(&o.cutOffAction, "cut-off", cutOffStop,
 		"choose what a node does with your commands if it loses contact with this machine: the `ACTION` \"stop\" "+
 			"terminates them, and \"keep\" lets them finish, at the risk that they run twice")
@@ -58,6 +57,12 @@ func (o *clusterOptions) register(c *cobra.Command) {
 		"if this machine has no node, join a cluster for this run only, using the join strings in `FILE`, one per "+
 			"line")
 	o.node.Register(c)
+}
+
+func (o *clusterOptions) registerMaxLevel(f *pflag.FlagSet) {
+	f.StringVar(&o.maxLevel, "max-level", levelRemote,
+		"limit how far from this machine commands may run; `LEVEL` is host (only this machine's own node), rack "+
+			"(the same rack), zone (the same zone) or remote (any node)")
 }
 
 // check returns an error for invalid or contradictory cluster flags. isSet reports whether a flag was set.

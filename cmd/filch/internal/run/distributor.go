@@ -16,6 +16,7 @@ import (
 
 	"github.com/filchsched/filch/cmd/filch/internal/background"
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/inherited"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/exec/proc"
@@ -325,6 +326,7 @@ func (d *distributor) encodeSharedSettings(runner *proc.Runner) (err error) {
 	if len(missing) > 0 && !d.run.options.quiet {
 		fmt.Fprintf(d.run.streams.err, "filch: --env %s: there is no such variable in the environment\n", strings.Join(missing, ", "))
 	}
+	environ := inherited.WithoutJobserver(os.Environ())
 	switch {
 	case d.run.options.job.files.carriesFiles():
 		if d.carry, err = newCarryServer(d.directory(), d.run.options.job.files.selection(d.run.options.literal)); err != nil {
@@ -339,12 +341,12 @@ func (d *distributor) encodeSharedSettings(runner *proc.Runner) (err error) {
 		var env []string
 		// A WebAssembly program needs only the carried files, and no view of this machine.
 		if !slices.Contains(d.terms.Where.Require, task.WebAssembly) {
-			env, err = d.carry.enableView(cmp.Or(d.run.options.job.files.callerPID, os.Getpid()), d.run.commandWords, d.run.options.job.files.showPaths, append(os.Environ(), declared...))
+			env, err = d.carry.enableView(cmp.Or(d.run.options.job.files.callerPID, os.Getpid()), d.run.commandWords, d.run.options.job.files.showPaths, slices.Concat(environ, declared))
 		}
 		if err != nil {
 			return fmt.Errorf("--carry: %w", err)
 		}
-		h.Dir, h.Env, h.Carry = command.NoDir, append(command.Travelling(os.Environ()), declared...), &command.Carry{
+		h.Dir, h.Env, h.Carry = command.NoDir, append(command.Travelling(environ), declared...), &command.Carry{
 			Folder: d.carry.folderID, Key: d.carry.runKey, Root: d.carry.folder.Root(), Dir: d.carry.folder.Dir(),
 			Env: env, Input: d.run.options.stdin != nil, Short: d.run.options.stdin.IsShort(), Checks: true,
 		}
@@ -356,7 +358,7 @@ func (d *distributor) encodeSharedSettings(runner *proc.Runner) (err error) {
 		h.Anywhere, h.Env = true, declared
 	default:
 		h.Dir = d.directory()
-		for _, kv := range os.Environ() {
+		for _, kv := range environ {
 			if name, _, _ := strings.Cut(kv, "="); name != "" && name != "PWD" {
 				h.Env = append(h.Env, kv)
 			}

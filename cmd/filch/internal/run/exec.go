@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/single"
 	"github.com/filchsched/filch/exec/input"
 	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/exec/task"
 )
 
 const execLong = `Run one command, on this machine or, with --carry, on any node. filch passes standard input,
@@ -24,6 +26,10 @@ Makefile.
   filch exec --timeout 10m ./simulate < input > output
   filch exec 'cd build && make'
   make -j12 CC='filch exec --carry gcc'    # compile across the cluster
+  filch exec --carry --cores 16 --mem 32G ./align sample.fq
+
+The flags that choose a node, such as --on and --require, imply --carry. For tools that accept only one word,
+filch-carry is another name for "filch exec --carry".
 
 Put filch's flags before the command. If you give the command as one argument that does not name a program, such as
 'make && make test', your shell runs it. When the command exits, filch terminates any processes that it left in the
@@ -39,11 +45,15 @@ filch exits with the command's exit code, or with one of these codes:
 
 // execOptions are the flags of "filch exec".
 type execOptions struct {
-	timeout string
-	workdir string
-	nice    int
-	carryOptions
-	allowedNodes []string
+	clusterOptions // only the flags that registerFlags adds are set
+}
+
+// nodeFlags are the flags of "filch exec" that make sense only in a cluster, and therefore imply --carry.
+var nodeFlags = []string{"on", "avoid", "require", "prefer", "max-level", "as", "yield"}
+
+// isCarried reports whether the flags let the command run on another node.
+func (o *execOptions) isCarried() bool {
+	return o.files.carriesFiles() || slices.ContainsFunc(nodeFlags, o.files.explicit.has)
 }
 
 // NewExecCmd returns the command "filch exec".
@@ -55,10 +65,10 @@ func NewExecCmd() *cobra.Command {
 		Long:              execLong,
 		ValidArgsFunction: completeCommand,
 		RunE: func(c *cobra.Command, args []string) error {
-			if len(o.allowedNodes) > 0 && !o.carriesFiles() {
-				return cli.SetupError{Err: errors.New("--on requires --carry, so that the other node can get the command's files")}
+			if o.isCarried() && o.files.explicit.has("carry") && !o.files.carriesFiles() {
+				return cli.SetupError{Err: errors.New("--carry=false cannot be used with flags that choose a node, because that node needs the command's files")}
 			}
-			if o.carriesFiles() && len(args) > 0 {
+			if o.isCarried() && len(args) > 0 {
 				return o.runCarried(c.Context(), args, streams{os.Stdin, os.Stdout, os.Stderr}, nil)
 			}
 			code, err := o.exec(args, c.Flags().Changed("nice"))
@@ -67,6 +77,7 @@ func NewExecCmd() *cobra.Command {
 		},
 	}
 	o.registerFlags(c)
+	o.registerCompletions(c)
 	c.SetFlagErrorFunc(func(c *cobra.Command, err error) error {
 		return cli.SetupError{Err: cli.ExplainFlagError(c, err)}
 	})
@@ -80,10 +91,12 @@ func (o *execOptions) registerFlags(c *cobra.Command) {
 	f.StringVar(&o.timeout, "timeout", "",
 		"terminate the command if it runs longer than `TIME`, such as 10 (seconds), 1m30s or 2h")
 	f.StringVar(&o.workdir, "workdir", "", "run the command in the directory `DIR`")
-	f.IntVar(&o.nice, "nice", 0, "run the command with the nice value `N`, from -20 (highest priority) to 19 (lowest)")
-	o.register(f)
-	f.StringArrayVar(&o.allowedNodes, "on", nil,
-		"with --carry, run the command on `NODE`; repeat the flag to allow several nodes")
+	f.IntVar(&o.demands.Nice, "nice", 0, "run the command with the nice value `N`, from -20 (highest priority) to 19 (lowest)")
+	o.files.register(f)
+	o.registerPlacement(f)
+	o.cores = "" // without --cores, the command declares no core count
+	o.registerPreferences(f)
+	o.registerMaxLevel(f)
 }
 
 // exec runs the command on this machine. It returns the exit code, and an error for the caller to print. hasNice
@@ -107,19 +120,22 @@ func (o *execOptions) exec(args []string, hasNice bool) (int, error) {
 	return single.Run(c)
 }
 
-// apply sets the working directory and the timeout of c from the flags. If hasNice is true, it also sets the nice value
-// of this process.
+// apply sets the working directory, the resources and the timeout of c from the flags. If hasNice is true, it also sets
+// the nice value of this process.
 func (o *execOptions) apply(c *proc.Command, hasNice bool) (err error) {
 	if o.workdir != "" {
 		if c.Dir, err = checkWorkdir(o.workdir); err != nil {
 			return fmt.Errorf("--workdir: %w", err)
 		}
 	}
+	if err := o.applyResources(c); err != nil {
+		return err
+	}
 	if hasNice {
-		if err := checkNice(o.nice); err != nil {
+		if err := checkNice(o.demands.Nice); err != nil {
 			return err
 		}
-		if err := setNice(o.nice); err != nil {
+		if err := setNice(o.demands.Nice); err != nil {
 			return fmt.Errorf("--nice: %w", err)
 		}
 	}
@@ -134,6 +150,29 @@ func (o *execOptions) apply(c *proc.Command, hasNice bool) (err error) {
 		return fmt.Errorf("--timeout: %w", err)
 	}
 	c.Timeout = t.Fixed
+	return nil
+}
+
+// applyResources gives c the limits and devices of --cores, --mem and --need, for a command that runs without a node.
+func (o *execOptions) applyResources(c *proc.Command) error {
+	if o.cores == "" && o.mem == "" && len(o.demands.Needs) == 0 {
+		return nil
+	}
+	if o.mem == autoMemory {
+		return errors.New("--mem auto requires --carry: add that flag, or give a size such as 2G")
+	}
+	_, terms, err := o.parseDemands()
+	if err != nil {
+		return err
+	}
+	var devices []task.Supply
+	if len(terms.Needs.Named) > 0 {
+		devices = proc.Devices()
+	}
+	if name := terms.Needs.Lacking(devices); name != "" {
+		return fmt.Errorf("--need: this machine does not have enough %s: add --carry to use the resources of a node", name)
+	}
+	c.Give(&terms.Needs, devices)
 	return nil
 }
 
@@ -159,7 +198,11 @@ func (o *execOptions) runCarried(ctx context.Context, args []string, std streams
 	if err != nil {
 		return cli.SetupError{Err: err}
 	}
-	return plan.start(ctx, args, []parallel.Source{{Values: []string{""}}}, std)
+	err = plan.start(ctx, args, []parallel.Source{{Values: []string{""}}}, std)
+	if err != nil && !errors.As(err, new(cli.ExitCode)) {
+		return cli.SetupError{Err: err} // the exit code of a failed run could be mistaken for the command's own
+	}
+	return err
 }
 
 // toRunOptions returns the options of the run that executes the command. That run passes no input to the command, and
@@ -168,9 +211,10 @@ func (o *execOptions) toRunOptions() *runOptions {
 	r := defaultRunOptions()
 	r.literal, r.jobName, r.halt = true, "exec", "now,fail=1"
 	r.input.pack.maxArgs = 0
-	r.job.timeout, r.job.workdir = o.timeout, o.workdir
-	r.job.demands.Nice, r.job.demands.On = o.nice, o.allowedNodes
-	r.job.files = carryOptions{carry: true, send: o.send, fetch: o.fetch, showPaths: o.showPaths, callerPID: o.callerPID}
-	r.explicit = func(name string) bool { return name == "nice" && o.nice != 0 }
+	r.job.jobOptions, r.job.maxLevel = o.jobOptions, o.maxLevel
+	r.job.retries, r.job.files.carry = 1, true
+	r.explicit = func(name string) bool {
+		return name == "nice" && o.demands.Nice != 0 || name == "max-level" && o.files.explicit.has(name)
+	}
 	return r
 }

@@ -51,17 +51,8 @@ func (o *jobOptions) registerPlacement(f *pflag.FlagSet) {
 		"do not use `NODE`, given by name or ID; KEY=VALUE excludes all nodes with that label; may be repeated")
 }
 
-// register adds all job flags to f. detached is a prefix for the help text of the flags that apply only to background
-// jobs.
-func (o *jobOptions) register(f *pflag.FlagSet, detached string) {
-	f.Var((*cli.NonEmptyString)(&o.home), "home",
-		"store the job on `NODE`, given by name or ID, so that it can continue in the background while this machine "+
-			"is off; auto picks a node that stays on; implies --carry if that node lacks your directory")
-	f.StringVar(&o.workdir, "workdir", "", "run the commands in the directory `DIR`")
-	f.IntVar(&o.demands.Nice, "nice", 0,
-		"run the commands with the nice value `N`, from -20 (highest priority) to 19 (lowest); a lower value also "+
-			"gives the job a larger share of the cores than other jobs of the same node")
-	o.registerPlacement(f)
+// registerPreferences adds the flags that determine how a command competes for nodes with other jobs.
+func (o *jobOptions) registerPreferences(f *pflag.FlagSet) {
 	f.Var((*cli.NonEmptyString)(&o.demands.As), "as",
 		"run the commands on behalf of `TENANT`, a person, group or project such as lab/vision, so that they "+
 			"count towards that tenant's fair share (see \"filch up --share\")")
@@ -73,6 +64,20 @@ func (o *jobOptions) register(f *pflag.FlagSet, detached string) {
 	f.StringArrayVar(&o.demands.Prefer, "prefer", nil,
 		"prefer nodes that have the label `KEY=VALUE`, and use other nodes if the preferred nodes are busy; may "+
 			"be repeated")
+}
+
+// register adds all job flags to f. detached is a prefix for the help text of the flags that apply only to background
+// jobs.
+func (o *jobOptions) register(f *pflag.FlagSet, detached string) {
+	f.Var((*cli.NonEmptyString)(&o.home), "home",
+		"store the job on `NODE`, given by name or ID, so that it can continue in the background while this machine "+
+			"is off; auto picks a node that stays on; implies --carry if that node lacks your directory")
+	f.StringVar(&o.workdir, "workdir", "", "run the commands in the directory `DIR`")
+	f.IntVar(&o.demands.Nice, "nice", 0,
+		"run the commands with the nice value `N`, from -20 (highest priority) to 19 (lowest); a lower value also "+
+			"gives the job a larger share of the cores than other jobs of the same node")
+	o.registerPlacement(f)
+	o.registerPreferences(f)
 	f.Var((*cli.NonEmptyString)(&o.demands.Spread), "spread",
 		"group the nodes by their label `KEY`, such as rack, and distribute the commands evenly over these "+
 			"groups, as far as free cores allow")
