@@ -3,7 +3,11 @@ package inherited
 import (
 	"slices"
 	"testing"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
+
+func TestMain(m *testing.M) { steady.Tests(m).Run() }
 
 func TestJobserverIsRemoved(t *testing.T) {
 	for _, row := range []struct {
