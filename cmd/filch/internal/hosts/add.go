@@ -59,7 +59,11 @@ secrets.`,
 				_, err := io.WriteString(c.OutOrStdout(), machines.Script())
 				return err
 			}
-			return addHosts(cli.ContextOf(c), &local, args, c.OutOrStdout(), c.ErrOrStderr())
+			targets, err := destinations(args)
+			if err != nil {
+				return err
+			}
+			return addHosts(cli.ContextOf(c), &local, targets, c.OutOrStdout(), c.ErrOrStderr())
 		},
 	}
 	local.Register(c)

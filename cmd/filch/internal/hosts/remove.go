@@ -41,11 +41,15 @@ earlier join strings become invalid.
 		Example: "  filch remove pc2\n  filch remove --expel lab3",
 		Args:    cli.Arguments(1, 1, "one machine's ssh destination"),
 		RunE: func(c *cobra.Command, args []string) error {
+			targets, err := destinations(args)
+			if err != nil {
+				return err
+			}
 			added, err := listAddedHosts()
 			if err != nil {
 				return err
 			}
-			host := findAddedHost(added, args[0])
+			host := findAddedHost(added, targets[0])
 			if !r.expel {
 				return r.remove(cli.ContextOf(c), host.target, c.OutOrStdout(), c.ErrOrStderr())
 			}

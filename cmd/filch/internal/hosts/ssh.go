@@ -166,3 +166,22 @@ func (l *lastLineWriter) String() string {
 	defer l.mu.Unlock()
 	return cmp.Or(strings.TrimSpace(l.partial), l.last)
 }
+
+// destinations returns the ssh destinations among a command's arguments. It removes what "$(cat hosts)" leaves of a file
+// from Windows: carriage returns, blank lines and a byte-order mark. It returns an error if that leaves nothing, because
+// "filch upgrade" takes no arguments to mean all machines.
+func destinations(args []string) (targets []string, _ error) {
+	for _, arg := range args {
+		// The shell drops the zero bytes of UTF-16, so only the mark remains of that encoding.
+		for _, mark := range []string{"\xef\xbb\xbf", "\xff\xfe", "\xfe\xff"} {
+			arg = strings.TrimPrefix(arg, mark)
+		}
+		if arg = strings.TrimSpace(arg); arg != "" {
+			targets = append(targets, arg)
+		}
+	}
+	if len(targets) == 0 && len(args) > 0 {
+		return nil, errors.New("the machine's name is blank: give an ssh destination, such as pi@kitchen")
+	}
+	return targets, nil
+}

@@ -5,6 +5,7 @@ package hosts
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -103,5 +104,17 @@ func TestASharedConnectionDoesNotHoldUp(t *testing.T) {
 	}
 	if _, err := h.sendCommand("probe"); err == nil {
 		t.Error("an order after the end is obeyed")
+	}
+}
+
+func TestDestinationsFromAWindowsFile(t *testing.T) {
+	for _, mark := range []string{"", "\xef\xbb\xbf", "\xff\xfe"} {
+		got, err := destinations([]string{mark + "pi@kitchen\r", "\r", "pc2\r"})
+		if err != nil || !slices.Equal(got, []string{"pi@kitchen", "pc2"}) {
+			t.Errorf("after the mark %q: got %q, %v", mark, got, err)
+		}
+	}
+	if got, err := destinations([]string{"\r"}); err == nil {
+		t.Errorf("a blank line alone gave %q, want an error", got)
 	}
 }

@@ -35,7 +35,11 @@ The upgrade stops at the first machine that fails.`,
 		Example: "  filch upgrade\n  filch upgrade pc2 --back",
 		Args:    cli.Arguments(0, 1<<10, "the machines' ssh destinations"),
 		RunE: func(c *cobra.Command, args []string) error {
-			return u.upgradeHosts(cli.ContextOf(c), args, c.OutOrStdout(), c.ErrOrStderr())
+			targets, err := destinations(args)
+			if err != nil {
+				return err
+			}
+			return u.upgradeHosts(cli.ContextOf(c), targets, c.OutOrStdout(), c.ErrOrStderr())
 		},
 	}
 	c.Flags().BoolVar(&u.force, "force", false, "install this release even on machines that have a newer release")
