@@ -49,6 +49,9 @@ type Flag struct {
 	Values []string // several if the value is a list
 }
 
+// SkipBlankKey is the flag that removes blank inputs. A group that inherits its inputs also inherits this flag.
+const SkipBlankKey = "no-run-if-empty"
+
 // A Group is one [[task]] table: a command that runs once for each input.
 type Group struct {
 	ID    string // may be empty
@@ -311,6 +314,11 @@ func (f *File) inheritInputs(p *parser) error {
 		from := &f.Groups[g.Along[0]]
 		if g.Each == nil && g.LinesOf == "" && g.Array == nil {
 			g.Each, g.LinesOf, g.Array = from.Each, from.LinesOf, from.Array
+			for _, flag := range slices.Backward(from.Flags) {
+				if flag.Name == SkipBlankKey {
+					g.Flags = slices.Insert(g.Flags, 0, flag)
+				}
+			}
 		}
 		for _, k := range g.Along {
 			if a, b := g.taskCount(), f.Groups[k].taskCount(); a != 0 && b != 0 && a != b {

@@ -18,6 +18,12 @@ type Columns struct {
 	Header    bool   // the first record of each source has the names of its columns
 	End       string // if not empty, a record with this text ends its source
 	Continued bool   // a record that ends in a blank continues in the next record
+
+	// DropsBlank makes a source ignore records that consist only of white space, before they are combined into rows.
+	DropsBlank bool
+	Empty      EmptyRows
+	// Hint, if not nil, is called with a message for the user when a file is probably not read as they intended.
+	Hint func(message string)
 }
 
 // Quotes selects how double quotes around a column are interpreted.
@@ -167,15 +173,18 @@ func (s *columnSplitter) unquote(record string) (column *string, after string, _
 type columnReader struct {
 	valueReader
 	Columns
-	splitter         *columnSplitter // splits records into columns; nil if each record is a single value
-	sourceName       string          // the name of the input source, for error messages
-	columnNames      []string        // the names of the columns, from the source's header
-	atEOF            bool            // next has returned io.EOF
-	skipsFirstRecord bool            // the first record is skipped
+	file              *recordReader   // the same as valueReader, or nil for values from the command line
+	splitter          *columnSplitter // splits records into columns; nil if each record is a single value
+	sourceName        string          // the name of the input source, for error messages
+	columnNames       []string        // the names of the columns, from the source's header
+	atEOF             bool            // next has returned io.EOF
+	skipsFirstRecord  bool            // the first record is skipped
+	checkedSeparators bool            // checkSeparators has examined a record
 }
 
 func newColumnReader(v valueReader, name string, c Columns) (*columnReader, error) {
 	t := &columnReader{valueReader: v, Columns: c, sourceName: name}
+	t.file, _ = v.(*recordReader)
 	if c.Separator != "" {
 		var err error
 		if t.splitter, err = newColumnSplitter(c); err != nil {
@@ -190,7 +199,7 @@ func (t *columnReader) readHeader() error {
 	if !t.Header {
 		return nil
 	}
-	names, err := t.next()
+	names, err := t.nextHeader()
 	if err != nil && err != io.EOF {
 		return err
 	}
@@ -204,6 +213,15 @@ func (t *columnReader) readHeader() error {
 	return nil
 }
 
+// nextHeader returns the columns of the header, which may come after empty records if these are omitted.
+func (t *columnReader) nextHeader() ([]string, error) {
+	for {
+		if names, err := t.next(); err != nil || !t.omitsEmpty() || !allBlank(names) {
+			return names, err
+		}
+	}
+}
+
 func isQuoted(s string) bool { return len(s) > 1 && s[0] == '"' && s[len(s)-1] == '"' }
 
 // next returns the columns of the next record, or io.EOF after the last record.
@@ -212,11 +230,15 @@ func (t *columnReader) next() ([]string, error) {
 		return nil, io.EOF
 	}
 	record, err := t.nextRecord()
+	for err == nil && t.DropsBlank && allBlank([]string{record}) {
+		record, err = t.nextRecord()
+	}
 	if err != nil {
 		t.atEOF = err == io.EOF
 		return nil, err
 	}
 	columns := []string{record}
+	t.checkSeparators(record)
 	if t.splitter != nil {
 		if columns, err = t.splitRecord(record); err != nil {
 			return nil, err
@@ -280,7 +302,7 @@ func (t *columnReader) restart() error {
 		_, err = t.next()
 	}
 	if t.Header && err == nil {
-		_, err = t.next()
+		_, err = t.nextHeader()
 	}
 	return err
 }

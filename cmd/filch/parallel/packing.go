@@ -52,6 +52,10 @@ func (k *Packer) Next() (Row, error) {
 		return Row{}, err
 	}
 	k.seq++
+	// Empty rows count towards the limits of a command, so that they do not shift the inputs of later commands.
+	if rows = slices.DeleteFunc(rows, func(r Row) bool { return r.Empty }); len(rows) == 0 {
+		return Row{Seq: k.seq, Empty: true}, nil
+	}
 	if k.limits.None {
 		row := Row{Seq: k.seq, Sources: rows[0].Sources}
 		if k.limits.Most > 1 {

@@ -22,10 +22,10 @@ const stringOverhead = 16
 type Rows struct {
 	firstGroup     *sourceGroup   // the first group of linked sources, which is read as rows are requested
 	otherGroups    []*sourceGroup // the remaining groups of linked sources, read completely into storedRows
-	storedRows     [][][]string   // the rows of each of otherGroups
+	storedRows     [][]groupRow   // the rows of each of otherGroups
 	maxStoredBytes int64          // the limit on the memory for storedRows
 
-	firstGroupRow        []string // the current row of firstGroup
+	firstGroupRow        groupRow // the current row of firstGroup
 	otherGroupRowIndexes []int    // the index of the current row of each of otherGroups; nil before the first row
 	seq                  uint64
 	readers              []*columnReader
@@ -141,55 +141,47 @@ func (r *Rows) Close() error {
 // Next returns the next row with its sequence number, or io.EOF after the last row. Any other error is final. Next
 // blocks while it waits for a source.
 func (r *Rows) Next() (Row, error) {
-	columns, err := r.nextUnskipped()
+	row, err := r.nextUnskipped()
 	if err != nil {
 		return Row{}, err
 	}
 	r.seq++
-	return Row{Seq: r.seq, Columns: columns, Sources: len(columns)}, nil
+	return Row{Seq: r.seq, Columns: row.columns, Sources: len(row.columns), Empty: row.isEmpty}, nil
 }
 
-// nextUnskipped returns the columns of the next row that SkipBlank does not skip.
-func (r *Rows) nextUnskipped() ([]string, error) {
+// nextUnskipped returns the next row that SkipBlank does not skip.
+func (r *Rows) nextUnskipped() (groupRow, error) {
 	for r.finalErr == nil {
-		var columns []string
-		columns, r.finalErr = r.next()
-		if r.finalErr == nil && !(r.skipsBlank && allBlank(columns)) {
-			return columns, nil
+		var row groupRow
+		row, r.finalErr = r.next()
+		if r.finalErr == nil && !(r.skipsBlank && allBlank(row.columns)) {
+			return row, nil
 		}
 	}
-	return nil, r.finalErr
+	return groupRow{}, r.finalErr
 }
 
-func allBlank(columns []string) bool {
-	for _, c := range columns {
-		if strings.Trim(c, whiteSpace) != "" {
-			return false
-		}
-	}
-	return true
-}
-
-func (r *Rows) next() ([]string, error) {
+func (r *Rows) next() (groupRow, error) {
 	if r.otherGroupRowIndexes == nil {
 		if err := r.start(); err != nil {
-			return nil, err
+			return groupRow{}, err
 		}
 	} else if !r.advanceOtherGroups() {
 		head, err := r.firstGroup.next()
 		if err != nil {
-			return nil, err
+			return groupRow{}, err
 		}
 		r.firstGroupRow = head
 	}
 	if len(r.otherGroups) == 0 {
 		return r.firstGroupRow, nil
 	}
-	columns := slices.Clone(r.firstGroupRow)
+	row := groupRow{slices.Clone(r.firstGroupRow.columns), r.firstGroupRow.isEmpty}
 	for i, rows := range r.storedRows {
-		columns = append(columns, rows[r.otherGroupRowIndexes[i]]...)
+		other := rows[r.otherGroupRowIndexes[i]]
+		row = groupRow{append(row.columns, other.columns...), row.isEmpty || other.isEmpty}
 	}
-	return columns, nil
+	return row, nil
 }
 
 // advanceOtherGroups moves to the next combination of storedRows. It returns false when all indexes have wrapped around to
@@ -217,7 +209,7 @@ func (r *Rows) start() error {
 	some := r.firstGroup.anySourceHadValue
 	var size int64
 	for _, g := range r.otherGroups {
-		var rows [][]string
+		var rows []groupRow
 		for {
 			row, err := g.next()
 			if err == io.EOF {
@@ -226,7 +218,7 @@ func (r *Rows) start() error {
 			if err != nil {
 				return err
 			}
-			for _, v := range row {
+			for _, v := range row.columns {
 				size += int64(len(v)) + stringOverhead
 			}
 			if size > r.maxStoredBytes {
@@ -253,10 +245,17 @@ type sourceGroup struct {
 	memoryBudgetLeft *int64 // how many more bytes of input values may be stored in memory
 }
 
+// A groupRow holds the columns of one record from each of several sources.
+type groupRow struct {
+	columns []string
+	isEmpty bool // one of the records makes the row Empty
+}
+
 // next returns the next columns of all sources, until one of them ends. A source that is empty from the start counts as
 // one empty value.
-func (g *sourceGroup) next() ([]string, error) {
-	var row []string
+func (g *sourceGroup) next() (groupRow, error) {
+	var row groupRow
+	var emptySource *columnReader
 	for i, s := range g.sources {
 		next := s.next
 		if len(g.sources) > 1 && g.loops != nil {
@@ -269,13 +268,23 @@ func (g *sourceGroup) next() ([]string, error) {
 		case err == io.EOF && !g.hasStarted:
 			columns = []string{""}
 		default:
-			return nil, err
+			return groupRow{}, err
+		}
+		switch {
+		case !allBlank(columns):
+		case s.omitsEmpty():
+			row.isEmpty, emptySource = true, s
+		case err == nil && s.file != nil && s.Empty.Kept != nil:
+			s.Empty.Kept(s.position())
 		}
 		if i == 0 {
-			row = slices.Clip(columns)
+			row.columns = slices.Clip(columns)
 		} else {
-			row = append(row, columns...)
+			row.columns = append(row.columns, columns...)
 		}
+	}
+	if s := emptySource; s != nil && s.Hint != nil && !s.Empty.Everywhere && !allBlank(row.columns) {
+		s.Hint(fmt.Sprintf("%s has an empty row: filch skips such rows, and also the inputs that are paired with them", s.sourceName))
 	}
 	g.hasStarted = true
 	return row, nil

@@ -22,6 +22,9 @@ type spool struct {
 	r        *bufio.Reader // reads file
 }
 
+// emptyRowOffset stands in rowOffsets for an Empty row, which is not stored.
+const emptyRowOffset = -1
+
 // Gather reads all rows of from, and returns a Feed of the same rows with Row.Total set. If shuffle is not nil, it
 // randomises their order. dir is the directory for the temporary file, or "" for the default. Closing the Feed closes
 // from.
@@ -51,6 +54,10 @@ func (s *spool) fill(dir string) (err error) {
 		if err != nil {
 			return err
 		}
+		if row.Empty {
+			s.rowOffsets = append(s.rowOffsets, emptyRowOffset)
+			continue
+		}
 		s.rowOffsets = append(s.rowOffsets, at)
 		record := binary.AppendUvarint(nil, uint64(row.Sources))
 		record = binary.AppendUvarint(record, uint64(len(row.Columns)))
@@ -69,6 +76,10 @@ func (s *spool) fill(dir string) (err error) {
 func (s *spool) Next() (Row, error) {
 	if s.nextIndex == len(s.rowOffsets) {
 		return Row{}, io.EOF
+	}
+	if s.rowOffsets[s.nextIndex] == emptyRowOffset {
+		s.nextIndex++
+		return Row{Seq: uint64(s.nextIndex), Empty: true}, nil
 	}
 	if s.r == nil || s.shuffled {
 		s.r = bufio.NewReader(io.NewSectionReader(s.file, s.rowOffsets[s.nextIndex], 1<<62))

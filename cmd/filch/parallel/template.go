@@ -16,6 +16,7 @@ type Row struct {
 	Total    uint64    // the number of rows in the run, or 0 if no template needs it
 	Computed [][]Value // for each Perl expression of the Language, its result for each value
 	Skipped  bool      // a Perl expression has asked to skip the row
+	Empty    bool      // the row has a number, but no command, because it comes from an empty record
 	Blank    bool      // the values are only counted, and are replaced by nothing, not even quotes
 	Void     bool      // the only value is empty and has no source, so results have no name or column for it
 	Stdin    Input     // the command's standard input; may be nil

@@ -17,6 +17,7 @@ type dialect struct {
 	// defaultMaxChars limits the length of a command line with several inputs if --max-chars is not given. 0 means
 	// parallel.DefaultChars.
 	defaultMaxChars         int
+	runsEmptyRows           bool // an empty row of a table gets a command, and -r removes blank lines before they are numbered
 	splitsArgsAtDelimiter   bool // a value after ::: is split at the input delimiter
 	emptySourceReadsStdin   bool // a lone ::: without values reads standard input
 	resumeByNumber          bool // --resume matches tasks by number and ignores their commands
@@ -41,7 +42,7 @@ type dialect struct {
 var (
 	filchDialect = &dialect{programName: "filch", normalizesInputEncoding: true, timeoutExitCode: cli.ExitTimedOut}
 	gnuDialect   = &dialect{
-		programName: "parallel", defaultMaxChars: 63664, splitsArgsAtDelimiter: true, emptySourceReadsStdin: true, resumeByNumber: true, joblogKeepsOrder: true, verbatimResultDirNames: true, makesWorkdir: true, setsParallelEnv: true, wrapsColumnIndex: true, ungroupOverridesOrder: true,
+		programName: "parallel", defaultMaxChars: 63664, runsEmptyRows: true, splitsArgsAtDelimiter: true, emptySourceReadsStdin: true, resumeByNumber: true, joblogKeepsOrder: true, verbatimResultDirNames: true, makesWorkdir: true, setsParallelEnv: true, wrapsColumnIndex: true, ungroupOverridesOrder: true,
 		tagsAfterCR: true, noHints: true, firstInterruptKills: true, timeoutExitCode: parallel.ExitError, haltDoneExitCode: parallel.MaxFailures + 1, progressWithoutTerminal: true, blocksGetEmptyInput: true, gnuQuirks: true,
 	}
 )

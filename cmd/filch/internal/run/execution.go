@@ -148,6 +148,9 @@ func (x *execution) execute(stdout, stderr io.Writer) error {
 	if x.options.quiet {
 		x.notices = io.Discard
 	}
+	if x.inputs.hints != nil {
+		x.inputs.hints.out = x.notices // this writer clears the status line first
+	}
 	var err error
 	if x.gates.throttle, err = x.options.throttle.NewThrottle(cli.UsableCPUs(), x.notice); err != nil {
 		return err

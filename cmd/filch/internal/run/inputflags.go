@@ -141,7 +141,7 @@ func (o *inputOptions) advancedFlags() (names []string) {
 	f := pflag.NewFlagSet("", pflag.ContinueOnError)
 	new(inputOptions).register(f)
 	f.VisitAll(func(f *pflag.Flag) {
-		if !slices.Contains([]string{"arg-file", "null", "max-args", "quote", "colsep", "header"}, f.Name) {
+		if !slices.Contains([]string{"arg-file", "null", "max-args", "quote", "colsep", "header", "no-run-if-empty"}, f.Name) {
 			names = append(names, f.Name)
 		}
 	})
@@ -209,6 +209,11 @@ func (o *inputOptions) sourceReaderOptions(stdin io.Reader, d *dialect) (paralle
 	r.SplitValues = d.splitsArgsAtDelimiter
 	r.Columns = parallel.Columns{
 		Separator: o.colsep, Trim: trim, End: o.eofMarker, Continued: o.pack.maxLines != "", Header: o.isSet("header") && o.header != "0",
+	}
+	if d.runsEmptyRows {
+		r.SkipBlank, r.DropsBlank = false, o.skipBlank
+	} else {
+		r.Empty = parallel.EmptyRows{InTables: true, Everywhere: o.skipBlank}
 	}
 	switch {
 	case o.csv:

@@ -22,6 +22,8 @@ type runInputs struct {
 
 	perl *perlProcess // evaluates Perl expressions; nil if there are none
 
+	hints *inputHints // nil if there are to be no hints
+
 	// The remaining fields are used by "filch run", but not by "filch submit".
 	tagsOutput      bool               // each line of output is prefixed with a tag
 	tagTemplate     *parallel.Template // the tag; nil means that the inputs are the tag
@@ -35,10 +37,40 @@ type runInputs struct {
 type inputSettings struct {
 	stdin   io.Reader
 	notices io.Writer
+	hints   *inputHints // nil if there are to be no hints
 	dialect *dialect
 	syntax  parallel.Syntax // the quoting syntax of the shell
 	maxJobs int             // how many commands run at a time
 	literal bool            // the command contains no replacement strings
+}
+
+// An inputHints prints hints about input files that are probably not read as the user intended. It prints each hint
+// only once, even if several groups of a job file read the same file. It is not safe for concurrent use.
+type inputHints struct {
+	out          io.Writer
+	isJobFile    bool
+	printed      []string
+	sawEmptyLine bool
+}
+
+func (h *inputHints) print(message string) {
+	if !slices.Contains(h.printed, message) {
+		h.printed = append(h.printed, message)
+		fmt.Fprintf(h.out, "filch: %s\n", message)
+	}
+}
+
+// emptyLine reports that the record at position is empty but still gets a command.
+func (h *inputHints) emptyLine(position string) {
+	if h.sawEmptyLine {
+		return
+	}
+	h.sawEmptyLine = true
+	remedy := "use -r"
+	if h.isJobFile {
+		remedy += ", or set no-run-if-empty = true in the job file"
+	}
+	h.print(position + " is blank, but still counts as an input: to skip blank inputs, " + remedy)
 }
 
 // open opens the input sources and parses the command template. The caller must then call addShuffleTotalAndPerl.
@@ -46,6 +78,12 @@ func (o *inputOptions) open(command []string, sources []parallel.Source, env inp
 	options, err := o.sourceReaderOptions(env.stdin, env.dialect)
 	if err != nil {
 		return nil, err
+	}
+	if env.hints != nil {
+		options.Hint = env.hints.print
+		if len(command) > 0 { // in a file of commands, a blank line does nothing
+			options.Empty.Kept = env.hints.emptyLine
+		}
 	}
 	if env.dialect.emptySourceReadsStdin && len(sources) == 1 && sources[0].Values != nil && len(sources[0].Values) == 0 {
 		sources = nil
@@ -57,7 +95,7 @@ func (o *inputOptions) open(command []string, sources []parallel.Source, env inp
 	if err != nil {
 		return nil, err
 	}
-	in := &runInputs{rows: rows}
+	in := &runInputs{rows: rows, hints: env.hints}
 	if err := in.parseCommand(o, rows, command, env); err != nil {
 		return nil, errors.Join(err, rows.Close())
 	}
@@ -93,8 +131,8 @@ func (in *runInputs) parseCommand(o *inputOptions, rows *parallel.Rows, command 
 	return err
 }
 
-// addShuffleTotalAndPerl wraps in.rows as the flags and templates require: it shuffles the rows, adds their total number, and
-// evaluates Perl expressions and filters. On an error it closes the feed.
+// addShuffleTotalAndPerl wraps in.rows as the flags and templates require: it shuffles the rows, adds their total number,
+// removes the empty ones, and evaluates Perl expressions and filters. On an error it closes the feed.
 func (in *runInputs) addShuffleTotalAndPerl(o *inputOptions) error {
 	total := o.totalJobs == 0 && (in.template.UsesTotal() || in.tagTemplate != nil && in.tagTemplate.UsesTotal())
 	if o.shuffle || total {
@@ -108,6 +146,7 @@ func (in *runInputs) addShuffleTotalAndPerl(o *inputOptions) error {
 		}
 		in.rows = feed
 	}
+	in.rows = parallel.WithoutEmpty(in.rows)
 	if o.totalJobs > 0 {
 		in.rows = &fixedTotalFeed{in.rows, o.totalJobs}
 	}
@@ -158,11 +197,13 @@ func (o *runOptions) openInputs(command []string, sources []parallel.Source, std
 	if o.joblog.retryFailed {
 		return o.openRetryInputs(syntax)
 	}
-	open := o.input.open
+	open, hints := o.input.open, (*inputHints)(nil)
 	if _, ok := o.pipe.activeFlag(); ok {
 		open = o.openPipe
+	} else if !o.quiet && !o.activeDialect().noHints {
+		hints = &inputHints{out: notices}
 	}
-	in, err := open(command, sources, inputSettings{stdin: stdin, notices: notices, dialect: o.activeDialect(), syntax: syntax, maxJobs: jobs, literal: o.literal})
+	in, err := open(command, sources, inputSettings{stdin: stdin, notices: notices, hints: hints, dialect: o.activeDialect(), syntax: syntax, maxJobs: jobs, literal: o.literal})
 	if err != nil {
 		return nil, err
 	}
@@ -259,7 +300,7 @@ func (c *client) feedAll() error {
 		if err != nil {
 			return err
 		}
-		for last++; last < row.Seq; last++ { // with --retry-failed, the row numbers have gaps
+		for last++; last < row.Seq; last++ { // empty rows and --retry-failed leave gaps in the row numbers
 			c.run.skipOutput(parallel.Row{Seq: last})
 		}
 		if c.isAlreadyDone(row) {

@@ -214,7 +214,7 @@ func (o *runOptions) openStdinBlocks(b parallel.Blocks, given []parallel.Source,
 		if err != nil {
 			return nil, err
 		}
-		values = in.rows
+		values = parallel.WithoutEmpty(in.rows)
 	}
 	if o.pipe.tee {
 		if values == nil {

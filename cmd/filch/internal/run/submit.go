@@ -58,6 +58,7 @@ type submitOptions struct {
 	isHomeImplied bool // a cluster-wide resource has chosen the home node, and the user has not
 	refusesCarry  bool // the user has given --carry=false
 
+	hints      *inputHints    // shared by the groups of a job file; nil for other jobs
 	flags      *pflag.FlagSet // the parsed flags; nil for "filch run --detach"
 	fileChoice carry.Choice   // the files to transfer; setCommands adds those of each command
 }
@@ -299,7 +300,8 @@ func (o *submitOptions) setCommands(s *control.Submission, words []string, sourc
 	if !o.input.quote {
 		shell.WarnOfSplitting(notices, words)
 	}
-	in, err := o.input.open(words, sources, inputSettings{stdin: stdin, dialect: filchDialect, syntax: sh.Syntax, maxJobs: 1})
+	hints := cmp.Or(o.hints, &inputHints{out: notices})
+	in, err := o.input.open(words, sources, inputSettings{stdin: stdin, hints: hints, dialect: filchDialect, syntax: sh.Syntax, maxJobs: 1})
 	if err != nil {
 		return err
 	}

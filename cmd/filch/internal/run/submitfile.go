@@ -39,11 +39,13 @@ func (o *submitOptions) submitFile(ctx context.Context, args []string, stdin io.
 			"combine groups with each, array or lines-of", o.jobFile, len(f.Groups), node.MaxJobs)
 	}
 	var all []control.Submission
+	hints := &inputHints{out: notices, isJobFile: true}
 	for i := range f.Groups {
 		of, err := o.groupOptions(f, i)
 		if err != nil {
 			return err
 		}
+		of.hints = hints
 		s, err := of.groupSubmission(ctx, &f.Groups[i], stdin, notices)
 		if err != nil {
 			return fmt.Errorf("%s: %w", f.Where(i, ""), err)
@@ -110,7 +112,7 @@ func (o *submitOptions) groupOptions(f *jobfile.File, i int) (*submitOptions, er
 	set := func(group int, flags []jobfile.Flag) error {
 		for _, one := range flags {
 			where := f.Where(group, one.Name)
-			known := c.Flags().Lookup(one.Name) != nil && input.Lookup(one.Name) == nil && !slices.Contains([]string{"file", "name", "socket", "data-dir", "copies"}, one.Name)
+			known := c.Flags().Lookup(one.Name) != nil && (input.Lookup(one.Name) == nil || one.Name == jobfile.SkipBlankKey) && !slices.Contains([]string{"file", "name", "socket", "data-dir", "copies"}, one.Name)
 			if group >= 0 && one.Name == "home" {
 				return fmt.Errorf("%s: home: all groups share one home node: put this key above the first [[task]]", where)
 			}
