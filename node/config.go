@@ -70,7 +70,7 @@ type Config struct {
 	Has []string
 	// PeersNice is the nice value, from -20 to 19, of all work for other nodes relative to this node's own work. Each
 	// step changes the weight by a factor of 1.25. At 0, each side gets half of the cores while both have tasks
-	// waiting.
+	// waiting. A positive value also lowers the CPU and disk priority that the kernel gives other nodes' commands.
 	PeersNice int
 	// Shares sets the tenants' shares of this node. Each entry is TENANT=WEIGHT, optionally followed by minimums and
 	// maximums for any resource, as in "lab=3,min=cpu:2,max=cpu:8". The tenant "own" is this node's own work and has

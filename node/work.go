@@ -108,7 +108,10 @@ func (n *Node) newWork() (*work, error) {
 	w.decider = newDecider(n)
 	w.transfers = w.newTransfers(n)
 	n.files.enableSharing(n, w.transfers, w.table)
-	w.commands = &crews.Executor{Log: n.log, Name: n.config.Name, Sandboxes: w.transfers.NewSandboxes(), Has: n.config.supplies, Users: n.config.users, Names: n.namesOf}
+	w.commands = &crews.Executor{Log: n.log, Name: n.config.Name, Sandboxes: w.transfers.NewSandboxes(), Has: n.config.supplies, Users: n.config.users, Names: n.namesOf, PeersNice: n.config.PeersNice}
+	if err := proc.CheckNice(n.config.PeersNice); err != nil {
+		n.log.Warn("peers-nice: " + err.Error() + "; docs/lending.md shows how to give that cgroup a low weight")
+	}
 	if n.config.isSandboxed() {
 		w.commands.Confinement = &command.Confinement{Memory: n.memory / int64(max(1, n.cores()))}
 		w.commands.Sandboxes.Plain = true

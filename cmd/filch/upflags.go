@@ -49,7 +49,8 @@ var nodeSettingFlags = [...]struct{ name, help string }{
 			"index; may be repeated (default: all memory and the detected GPUs)"},
 	{"peers-nice",
 		"give the work of other nodes the nice value `N`, from -20 to 19; when that work competes with this " +
-			"node's own jobs, it gets half of the cores if N is 0 (the default), and a quarter if N is 5"},
+			"node's own jobs, it gets half of the cores if N is 0 (the default), and a quarter if N is 5; " +
+			"a positive N also makes their commands yield the CPU and the disk to other programs on this machine"},
 	{"share",
 		"set the fair-share weight of a tenant (a person, group or project), given as `TENANT=WEIGHT`, such as " +
 			"lab=3 or peers=0.5; you can add a minimum and a maximum amount of a resource, as in " +

@@ -35,7 +35,7 @@ var helperProcesses struct {
 // newSupervisorConn starts a supervisor without waiting until it is ready; requests queue in the socket. The supervisor
 // creates threads in advance for as many commands as reserved specifies. If first is not nil, the supervisor is started
 // by that fork if possible, together with the fork's command.
-func newSupervisorConn(group *runnerCgroup, reserved int, first *forkedSupervisor) (*supervisorConn, error) {
+func newSupervisorConn(group *runnerCgroup, reserved int, priority lowPriority, first *forkedSupervisor) (*supervisorConn, error) {
 	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return nil, err
@@ -54,12 +54,13 @@ func newSupervisorConn(group *runnerCgroup, reserved int, first *forkedSuperviso
 	}
 	helperProcesses.Lock()
 	defer helperProcesses.Unlock()
-	pid, err := startSupervisor(theirs, file, group, reserved, first)
+	pid, err := startSupervisor(theirs, file, group, reserved, priority.nice, first)
 	if err != nil {
 		unix.Close(ends[0])
 		board.close()
 		return nil, err
 	}
+	priority.enterV1Cgroup(pid)
 	if helperProcesses.pids == nil {
 		helperProcesses.pids = make(map[int]bool)
 	}
@@ -71,7 +72,7 @@ func newSupervisorConn(group *runnerCgroup, reserved int, first *forkedSuperviso
 
 // startSupervisor starts the supervisor and returns its PID. It avoids package os, which spends an extra half
 // millisecond probing the kernel's features when it starts its first process.
-func startSupervisor(socket, board *os.File, group *runnerCgroup, reserved int, first *forkedSupervisor) (int, error) {
+func startSupervisor(socket, board *os.File, group *runnerCgroup, reserved, nice int, first *forkedSupervisor) (int, error) {
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err == unix.EINVAL {
 		return 0, errCannotSupervise // as under qemu-user
 	} else if err != nil {
@@ -94,11 +95,12 @@ func startSupervisor(socket, board *os.File, group *runnerCgroup, reserved int, 
 	}
 	unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(supervisorTimerSlack), 0, 0, 0)
 	defer unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(slack), 0, 0, 0)
-	// A separate process group keeps terminal signals away from the supervisor.
+	// A separate process group keeps terminal signals away from the supervisor. Commands with a low priority need a
+	// separate session; see priority_linux.go.
 	pid, err := group.startInside(&syscall.ProcAttr{
-		Env:   supervisorEnv(reserved),
+		Env:   append(supervisorEnv(reserved), niceVariable+"="+strconv.Itoa(nice)),
 		Files: []uintptr{uintptr(null), uintptr(null), uintptr(null), socket.Fd(), board.Fd()},
-		Sys:   &syscall.SysProcAttr{Setpgid: true},
+		Sys:   &syscall.SysProcAttr{Setpgid: nice <= 0, Setsid: nice > 0},
 	}, func(attr *syscall.ProcAttr) (int, error) {
 		return syscall.ForkExec("/proc/self/exe", []string{supervisorName, strconv.Itoa(timerSlackForCommands(slack))}, attr)
 	})

@@ -127,7 +127,8 @@
 // command cannot enter its cgroup, memory is polled ten times a second (enforcer_linux.go) and the number of cores is
 // only passed to the command. Runner.Limits describes which method applies. A command that exceeds its memory limit is
 // killed with its descendants, and no other command is affected. When the machine itself runs out of memory,
-// Command.MemoryRequest determines which command the kernel kills first (oomscore_linux.go).
+// Command.MemoryRequest determines which command the kernel kills first (oomscore_linux.go). Config.Nice makes all
+// commands of a Runner yield the CPU and the disk to other programs (priority_linux.go).
 //
 // A limit on processes bounds how many commands run at once (capacity.go, proclimit_linux.go). The Go runtime aborts
 // when it cannot create a thread, so under a low limit filch and the supervisor create their threads before the first

@@ -34,7 +34,7 @@ func eachFreezer(t *testing.T, f func(t *testing.T, r *Runner)) {
 				}
 			}
 			var err error
-			if s.conn, err = newSupervisorConn(s.group, 0, nil); err != nil {
+			if s.conn, err = newSupervisorConn(s.group, 0, lowPriority{}, nil); err != nil {
 				t.Fatal(err)
 			}
 			r.starter = s

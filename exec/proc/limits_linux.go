@@ -17,6 +17,10 @@ import (
 type cgroupManager struct {
 	root string // prefix of the paths in /proc and /sys; empty except in tests
 
+	// lowCPUCgroup is the v1 cgroup that gives the Runner's commands a low priority, or "". The cgroups that limit
+	// their cores are created inside it.
+	lowCPUCgroup string
+
 	once        sync.Once // initializes runnerID, the two controllers and their errors
 	runnerID    int32     // random; distinguishes this Runner's cgroups from other Runners' with an equal PID
 	memory, cpu cgroupController
@@ -40,6 +44,9 @@ func (l *cgroupManager) findControllers() {
 			err  *error
 		}{{"memory", &l.memory, &l.memoryErr}, {"cpu", &l.cpu, &l.cpuErr}} {
 			if *c.to, *c.err = controllerOf(l.root, c.name); *c.err == nil {
+				if c.name == "cpu" && l.lowCPUCgroup != "" {
+					c.to.dir = l.lowCPUCgroup
+				}
 				*c.err = l.useController(*c.to)
 			}
 			if *c.err == nil {
@@ -142,6 +149,9 @@ func (l *cgroupManager) describe(supervised bool) string {
 // createCgroups creates the cgroups for c's limits, as far as possible. around returns the cgroup that contains all
 // commands of the Runner, or nil.
 func (l *cgroupManager) createCgroups(c *Command, around func() *runnerCgroup) (groups []cgroup) {
+	if l.lowCPUCgroup != "" {
+		around() // starts the supervisor, and with it creates that cgroup
+	}
 	l.findControllers()
 	name := l.nextName()
 	if c.requestedMemory() > 0 && l.memoryErr == nil {

@@ -91,3 +91,6 @@ func setUmaskForFork(mask int) (end func()) {
 		umaskMu.Unlock()
 	}
 }
+
+// setGroupNice sets the nice value of a process group, if that is permitted.
+func setGroupNice(pgid, nice int) { _ = syscall.Setpriority(syscall.PRIO_PGRP, pgid, nice) }

@@ -95,3 +95,6 @@ func lockFile(name string) (*os.File, error) {
 
 // setUmaskForFork does nothing: this system has no umask.
 func setUmaskForFork(int) (end func()) { return func() {} }
+
+// setGroupNice does nothing, because Windows has no nice values.
+func setGroupNice(pgid, nice int) {}

@@ -33,6 +33,11 @@ type Config struct {
 	// terminated together with the whole program is Cancelled with ErrShutdown, regardless of its exit code. Otherwise
 	// its exit status counts as usual.
 	ForOthers bool
+
+	// Nice, if positive, is the least nice value of all commands. On Linux it also lowers their I/O priority, and holds
+	// against programs in other sessions and cgroups as far as possible (see CheckNice). Such commands have no
+	// controlling terminal, so they must not run in the foreground. Nice cannot be combined with StartEarly or ExpectOne.
+	Nice int
 }
 
 // A Runner executes commands. It is safe for concurrent use. The caller decides how many commands run at once, up to
@@ -54,6 +59,7 @@ type Runner struct {
 	residents                   residentPool
 	notice                      func(string)
 	forOthers                   bool
+	nice                        int // Config.Nice
 }
 
 // A Result holds a command's outcome and output. The caller must close both captures. A capture is nil if the command
@@ -115,6 +121,7 @@ func New(c Config) (*Runner, error) {
 	if limit.remaining < minProcessesForSupervisor {
 		r.starter = newChildStarter()
 	}
+	r.setNice(c.Nice)
 	r.shell, _ = findShell() // without a shell, only the commands that need one fail
 	return r, nil
 }
@@ -258,6 +265,7 @@ func (r *Runner) execute(ctx context.Context, by starter, l *launch, w *limitEnf
 		return err
 	}
 	defer p.closeReadEnds()
+	lowerUnsupervised(p, r.nice)
 	defer r.running.add(p, l)()
 	l.liveUsage.setProcess(p)
 	defer l.liveUsage.setProcess(nil)

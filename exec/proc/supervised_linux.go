@@ -25,6 +25,7 @@ type supervisedStarter struct {
 
 	commandsToReserveThreadsFor int         // number of commands for which the supervisor creates threads in advance
 	expectsOneCommand           bool        // the program will run a single command; see ExpectOne
+	priority                    lowPriority // set before the first command
 	mayHaveStrays               atomic.Bool // commands may have left processes behind
 }
 
@@ -201,9 +202,9 @@ func (s *supervisedStarter) ensureConn(first *forkedSupervisor) (*supervisorConn
 	}
 	var err error
 	if !keepBackgroundProcesses.Load() {
-		s.group = newRunnerCgroup()
+		s.group = s.priority.newRunnerCgroup()
 	}
-	if s.conn, err = newSupervisorConn(s.group, s.commandsToReserveThreadsFor, first); err != nil {
+	if s.conn, err = newSupervisorConn(s.group, s.commandsToReserveThreadsFor, s.priority, first); err != nil {
 		s.group.remove()
 		s.conn, s.group = nil, nil
 		if err == unix.EAGAIN || err == errCannotSupervise {
@@ -266,6 +267,7 @@ func (s *supervisedStarter) Close() error {
 	}
 	err := s.conn.close()
 	s.group.remove()
+	s.priority.removeV1Cgroup()
 	return err
 }
 

@@ -41,6 +41,7 @@ type supervisor struct {
 	pid            int
 	filchPID       int    // filch's PID, which may be reused after filch dies
 	timerSlack     uint64 // the original timer slack, which commands get, in nanoseconds
+	nice           int    // Config.Nice
 	board          *sharedBoard
 	commandCgroups commandCgroups
 	peakRSSCache   peakRSSCache
@@ -102,6 +103,9 @@ func runSupervisor() int {
 	}
 	s.runnerCgroup = adoptRunnerCgroup()
 	s.oomScores = newOOMScores()
+	if s.nice, _ = strconv.Atoi(os.Getenv(niceVariable)); s.nice > 0 {
+		lowerAutogroup(s.nice, maxAutogroupRetries)
+	}
 	if n, _ := strconv.Atoi(os.Getenv(filchPIDVariable)); n > 0 {
 		s.filchPID = n
 	}
@@ -170,6 +174,9 @@ func (s *supervisor) runSpawner() {
 	runtime.LockOSThread()
 	unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(s.timerSlack), 0, 0, 0) // commands inherit the timer slack
 	t := &spawner{hasOwnUmask: unix.Unshare(unix.CLONE_FS) == nil}
+	if s.nice > 0 {
+		t.leastNice = lowerThread(s.nice)
+	}
 	// The buffer is too large for the stack, which would have to be cleared and copied.
 	in := requestReader{socket: s.socket, buf: make([]byte, maxPacketBytes+1)}
 	for {
@@ -209,6 +216,7 @@ func (s *supervisor) runSpawner() {
 // A spawner holds the state of a thread that starts commands.
 type spawner struct {
 	hasOwnUmask bool // the thread has its own umask
+	leastNice   int  // if positive, the thread's nice value, below which no command may go
 	tainted     bool // the thread is stuck with a command's cgroup or nice value, and must start no other
 
 	watched *watchedFork // state of the current command's fork, if the command has a Watch
@@ -295,7 +303,7 @@ func (t *spawner) fork(q *startRequest, fds []int) (pid int, err error) {
 	} else if q.umask >= 0 {
 		defer unix.Umask(unix.Umask(q.umask))
 	}
-	if q.nice != 0 {
+	if q.nice != 0 && (t.leastNice == 0 || q.nice > t.leastNice) {
 		defer t.setNice(q.nice)()
 	}
 	doors := fds[numFixedFDs : numFixedFDs+q.numCgroupFDs]

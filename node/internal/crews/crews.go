@@ -35,6 +35,7 @@ type Executor struct {
 	Names       func([]core.PeerID) []string
 	PassOn      command.PassOn
 	Peaks       *peaks.Peaks // the measured peak memory of programs; nil without a data directory
+	PeersNice   int          // if positive, the kernel's nice value for the commands of other nodes
 
 	// retiring counts the surplus idle supervisors that were removed from crews and are still stopping.
 	retiring sync.WaitGroup
@@ -55,6 +56,7 @@ const maxIdleCrews = 4
 type supervisedRunner struct {
 	runner   *proc.Runner
 	executor *command.Executor
+	nice     int // the runner's proc.Config.Nice, which cannot be changed later
 
 	job              core.JobID
 	activePieces     int  // pieces that have started and not ended
@@ -88,18 +90,22 @@ func (c *Executor) acquireCrew(r steal.Run) (*supervisedRunner, error) {
 	if c.closed {
 		return nil, home.ErrEnded
 	}
+	nice := 0
+	if r.From != "" {
+		nice = max(0, c.PeersNice)
+	}
 	i := slices.IndexFunc(c.crews, func(w *supervisedRunner) bool {
-		return w.activePieces > 0 && !w.killingLeftovers && w.job == r.Piece.Job
+		return w.activePieces > 0 && !w.killingLeftovers && w.job == r.Piece.Job && w.nice == nice
 	})
 	if i < 0 {
-		i = slices.IndexFunc(c.crews, func(w *supervisedRunner) bool { return w.activePieces == 0 })
+		i = slices.IndexFunc(c.crews, func(w *supervisedRunner) bool { return w.activePieces == 0 && w.nice == nice })
 	}
 	if i < 0 {
-		runner, err := proc.New(proc.Config{ForOthers: true, Notice: func(why string) { c.Log.Warn(why) }})
+		runner, err := proc.New(proc.Config{ForOthers: true, Nice: nice, Notice: func(why string) { c.Log.Warn(why) }})
 		if err != nil {
 			return nil, err
 		}
-		w := &supervisedRunner{runner: runner, executor: command.NewExecutor(runner, c.Log)}
+		w := &supervisedRunner{runner: runner, nice: nice, executor: command.NewExecutor(runner, c.Log)}
 		w.executor.Host, w.executor.Boxes, w.executor.Has, w.executor.Users, w.executor.Peaks, w.executor.Names = c.Name, c.Sandboxes, c.Has, c.Users, c.Peaks, c.Names
 		w.executor.Confined, w.executor.PassOn = c.Confinement, c.PassOn
 		i = len(c.crews)

@@ -19,6 +19,12 @@ import (
 // startLine starts a shell line as a task of a job of home h.
 func startLine(t *testing.T, c *Executor, dir string, job, index uint64, line string) <-chan steal.End {
 	t.Helper()
+	return startLineFrom(t, c, "", dir, job, index, line)
+}
+
+// startLineFrom is like startLine for a task that the node from has granted.
+func startLineFrom(t *testing.T, c *Executor, from core.PeerID, dir string, job, index uint64, line string) <-chan steal.End {
+	t.Helper()
 	h := command.Header{Dir: dir, Env: os.Environ(), Umask: -1}
 	header, err := h.Append(nil)
 	if err != nil {
@@ -30,7 +36,7 @@ func startLine(t *testing.T, c *Executor, dir string, job, index uint64, line st
 		t.Fatal(err)
 	}
 	ended := make(chan steal.End, 1)
-	c.Start(steal.Run{Run: core.Run{Piece: core.Piece{
+	c.Start(steal.Run{Run: core.Run{From: from, Piece: core.Piece{
 		Job: core.JobID{Home: "h", Seq: job}, Span: core.Span{Lo: index, Hi: index + 1}, Attempt: core.Attempt{Incarnation: 1, N: 1},
 	}}, Header: header, Bodies: [][]byte{body}}, func(e steal.End) { ended <- e })
 	return ended
@@ -116,4 +122,23 @@ func childProcesses(t *testing.T) (n int) {
 		n += len(strings.Fields(string(text)))
 	}
 	return n
+}
+
+// An idle supervisor is reused only for commands with its own priority, because a process cannot raise its priority.
+func TestOnlyCommandsOfOtherNodesGetALowPriority(t *testing.T) {
+	inverted, _ := syscall.Getpriority(syscall.PRIO_PROCESS, 0)
+	own := 20 - inverted
+	low := min(max(own, 0)+3, 19)
+	c := &Executor{Log: slog.New(slog.DiscardHandler), PeersNice: low}
+	defer c.Close()
+	for job, from := range []core.PeerID{"", "peer", "", "peer"} {
+		dir, want := t.TempDir(), own
+		if from != "" {
+			want = low
+		}
+		<-startLineFrom(t, c, from, dir, uint64(job), 0, "nice >nice")
+		if got, _ := os.ReadFile(filepath.Join(dir, "nice")); string(got) != strconv.Itoa(want)+"\n" {
+			t.Errorf("job %d from %q has the nice value %q, want %d", job, from, got, want)
+		}
+	}
 }
