@@ -122,7 +122,7 @@ func TestSimARestartedRackSendsNoIntents(t *testing.T) {
 			s.start()
 		}
 		w.await(time.Minute, "complete views", (*simNode).complete)
-		time.Sleep(lastIntentCheck)
+		time.Sleep(2 * lastIntentCheck)
 		for _, s := range w.nodes {
 			if clock := s.cluster.serf.Stats()["member_time"]; clock != "1" {
 				t.Errorf("node %d has seen an intent: Serf's clock is at %s", s.i, clock)
@@ -152,7 +152,7 @@ func TestSimAReturningNodeOverridesItsLeave(t *testing.T) {
 		leaver.startWithBook(peer)
 		time.Sleep(3 * time.Second)
 		w.net.Heal()
-		time.Sleep(time.Minute)
+		time.Sleep(2 * lastIntentCheck)
 		w.await(time.Minute, "complete views", (*simNode).complete)
 		if clock() == before {
 			t.Errorf("no intent to join has arrived: Serf's clock is still at %s", before)

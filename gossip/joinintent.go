@@ -41,7 +41,7 @@ func (c *Cluster) joinThrough(id peer.ID) error {
 	c.hasJoined = true
 	c.mu.Unlock()
 	if returned && !c.sendIntentIfNeeded(id) {
-		c.spawn(c.sendIntentLater)
+		c.spawn(func() { c.sendIntentLater(id) })
 	}
 	return nil
 }
@@ -58,12 +58,19 @@ func (c *Cluster) sendIntentIfNeeded(through peer.ID) bool {
 }
 
 // sendIntentLater repeats sendIntentIfNeeded until it succeeds, lastIntentCheck is reached, or the node stops.
-func (c *Cluster) sendIntentLater() {
+//
+// The clock travels only in exchanges of member lists. A node that has learned of the older members by gossip takes part
+// in no such exchange, because its list is already complete. So it starts one before its last look at the clock, with
+// another member than the first peer, whose clock it has seen.
+func (c *Cluster) sendIntentLater(first peer.ID) {
 	for pause := firstIntentCheck; pause < lastIntentCheck; pause *= 2 {
 		select {
 		case <-time.After(pause):
 		case <-c.ctx.Done():
 			return
+		}
+		if id, ok := c.reachableMemberExcept(first); ok && 2*pause >= lastIntentCheck {
+			c.serf.Memberlist().Join([]string{transport.JoinAddress(id)}) // after a failure, the clock is merely unchanged
 		}
 		if id, ok := c.reachableMemberExcept(c.id); ok && c.sendIntentIfNeeded(id) {
 			return
