@@ -196,7 +196,7 @@ func (r *rig) commands(t *testing.T) (all []contest) {
 			return r.timed(t, to, fmt.Sprintf(`%ssh -c 'i=0; while [ $i -lt %d ]; do echo $i >$i; i=$((i+1)); done'`, run, results))
 		}
 	}
-	return append(all, contest{fmt.Sprint(results, " small results"), "at home", 4, make(carry), make("")})
+	return append(all, contest{fmt.Sprint(results, " small results"), "at home", 5, make(carry), make("")})
 }
 
 // transfers are files of the home that are read on the other machine, each time by a node that does not have them yet.
@@ -237,17 +237,8 @@ func (r *rig) transfers(t *testing.T, near *nodes.Process) (all []contest) {
 
 // builds are those of a C project, on two machines of one core each.
 func (r *rig) builds(t *testing.T, near *nodes.Process) []contest {
-	var set unix.CPUSet
-	var cores []int
-	if err := unix.SchedGetaffinity(0, &set); err != nil {
-		t.Fatal(err)
-	}
-	for i := 0; len(cores) < set.Count(); i++ {
-		if set.IsSet(i) {
-			cores = append(cores, i)
-		}
-	}
-	if len(cores) < 2 {
+	cores := twoCores(t)
+	if cores == nil {
 		t.Log("SKIPPED: two machines of one core need two cores")
 		return nil
 	}
@@ -275,6 +266,24 @@ func (r *rig) builds(t *testing.T, near *nodes.Process) []contest {
 		{"a C project, make -j4 CC='filch exec --carry gcc', two machines of one core", "one core", -1.7, build(cores[:1], "make -j4 CC='"+r.program+" exec --carry gcc'"), one},
 		{"the same without filch, make -j2 on two cores", "one core", 0, build(cores[:2], "make -j2"), one},
 	}
+}
+
+// twoCores returns two of the cores that this process may use, or nil if it has only one.
+func twoCores(t *testing.T) []int {
+	var set unix.CPUSet
+	var cores []int
+	if err := unix.SchedGetaffinity(0, &set); err != nil {
+		t.Fatal(err)
+	}
+	for i := 0; len(cores) < set.Count(); i++ {
+		if set.IsSet(i) {
+			cores = append(cores, i)
+		}
+	}
+	if len(cores) < 2 {
+		return nil
+	}
+	return cores[:2]
 }
 
 // onCores has what start starts run on these cores only.
