@@ -14,7 +14,7 @@ PERRACK ?= 3
 CROWD ?= 100
 
 .POSIX:
-.PHONY: help build demo install dist test race lint fuzz fuzz-short plant sim scale fair gossip-sim cover bench forks graphs peers rates startup real entitled uts netns carried carry-speed differential chaos hosts racks shares crowd many-jobs decide offload page answers compare compare-quick wan testbed testbed-down arm64 nightly ci clean
+.PHONY: help build demo install dist test race lint fuzz fuzz-short plant sim scale fair gossip-sim cover bench forks graphs peers rates startup real entitled uts netns carried carry-speed distcc differential chaos hosts racks shares crowd many-jobs decide offload page answers compare compare-quick wan testbed testbed-down arm64 nightly ci clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-13s %s\n", $$1, $$2 }' Makefile
@@ -119,6 +119,9 @@ carried: ## files follow commands to nodes that share nothing: daily work, speed
 carry-speed: ## what --carry costs, as a table: a build, single commands, many results, large and small files, each beside the same without it (root; some minutes)
 	FILCH_CARRIED=1 $(GO) test -count=1 -v -timeout 60m -run 'TestSpeed$$' ./testbed/carried
 
+distcc: ## a build of Lua's interpreter with filch and with distcc; LUA is the directory with its C files (root; two minutes)
+	FILCH_CARRIED=1 FILCH_LUA=$(LUA) $(GO) test -count=1 -v -timeout 30m -run TestBesideDistcc ./testbed/carried
+
 differential: ## SCENARIOS (2000) sets of file operations, from SEED on, must end with --carry as they could have locally (root; some minutes)
 	FILCH_DIFFERENTIAL=$(SCENARIOS) FILCH_DIFFERENTIAL_SEED=$(SEED) $(GO) test -count=1 -v -timeout 0 ./testbed/differential
 
@@ -162,7 +165,7 @@ testbed-down: ## end what testbed started
 arm64: ## a WebAssembly program on a node of this processor and one of arm64 (qemu-user; minutes)
 	FILCH_ARM64=build $(GO) test -count=1 -v -timeout 30m -run TwoProcessors ./testbed/compat
 
-nightly: arm64 plant sim gossip-sim uts fuzz-short chaos ## what takes too long for every change (hours; root, or that part is skipped)
+nightly: race arm64 plant sim gossip-sim uts fuzz-short chaos ## what takes too long for every change (hours; root, or that part is skipped)
 
 ci: ## what every change has to pass
 	.ci/run
