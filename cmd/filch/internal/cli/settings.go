@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"strconv"
+	"sync"
 	"syscall"
 
 	"github.com/filchsched/filch/node"
@@ -25,13 +26,16 @@ const LabelBattery = "battery"
 const JoinStringWarning = "--join: every user of this machine can see the join string, which contains the cluster's secret, in the process list; use --join-file or FILCH_JOIN instead"
 
 // UsableCPUs returns how many CPUs this process may keep busy, according to its affinity mask and the quota of its
-// cgroup. Unlike the Go runtime's figure, the result can be 1.
-func UsableCPUs() int {
+// cgroup. Unlike the Go runtime's figure, the result can be 1. It is determined once, because an attendant asks twice
+// for each command of a build.
+func UsableCPUs() int { return usableCPUs() }
+
+var usableCPUs = sync.OnceValue(func() int {
 	if n := topology.WorkersNow(); n > 0 {
 		return n
 	}
 	return runtime.GOMAXPROCS(0)
-}
+})
 
 // ExplainStartError adds a remedy to the error of a node that cannot listen on its address. Other errors are returned
 // unchanged.
