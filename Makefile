@@ -14,7 +14,7 @@ PERRACK ?= 3
 CROWD ?= 100
 
 .POSIX:
-.PHONY: help build demo install dist test race lint fuzz fuzz-short plant sim scale fair gossip-sim cover bench forks graphs peers rates startup real entitled uts netns carried carry-speed distcc differential chaos hosts racks shares crowd many-jobs decide offload page answers compare compare-quick wan testbed testbed-down arm64 nightly ci clean
+.PHONY: help build demo install dist test race lint fuzz fuzz-short plant sim scale fair gossip-sim cover bench forks graphs peers rates startup real entitled polite uts netns carried carry-speed distcc differential chaos hosts racks shares crowd many-jobs decide offload page answers compare compare-quick wan testbed testbed-down arm64 nightly ci clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-13s %s\n", $$1, $$2 }' Makefile
@@ -103,6 +103,9 @@ real: ## checksum and compress a real tree, beside a sequential run and xargs -P
 
 entitled: ## a job comes beside commands that hold all cores: its wait and its share of the CPU
 	$(GO) run ./testbed/entitled
+
+polite: build ## the speed of an owner's program beside other nodes' commands, and how soon --lend-while stops them (two minutes, on a quiet machine)
+	$(GO) run ./testbed/polite -filch bin/filch
 
 uts: ## UTS T1, T3 and T1L over 1, 2 and 4 nodes, exact, also when nodes are killed and added (minutes)
 	$(GO) test ./examples/uts -count=1 -timeout 0 -v -run TestTheCountIsExact -long

@@ -72,6 +72,10 @@ type Config struct {
 	// step changes the weight by a factor of 1.25. At 0, each side gets half of the cores while both have tasks
 	// waiting. A positive value also lowers the CPU and disk priority that the kernel gives other nodes' commands.
 	PeersNice int
+	// LendWhile, if set, is a shell command that the node runs every two seconds. While it fails or hangs, the node
+	// takes no work from other nodes and freezes their commands, which go back to their home nodes after 30 seconds.
+	// Other members see the first line of its output as the reason. The node's own jobs are not affected.
+	LendWhile string
 	// Shares sets the tenants' shares of this node. Each entry is TENANT=WEIGHT, optionally followed by minimums and
 	// maximums for any resource, as in "lab=3,min=cpu:2,max=cpu:8". The tenant "own" is this node's own work and has
 	// weight 1. The tenant "peers" is all work for other nodes, so an entry such as "peers=0.5" overrides PeersNice.

@@ -5,8 +5,10 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/again"
+	gossipcore "github.com/filchsched/filch/gossip/core"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/internal/datadir"
+	"github.com/filchsched/filch/node/internal/lending"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -21,6 +23,21 @@ func (w *work) setCordon(on bool) {
 	w.cordoned.Store(on)
 	_ = w.driver.Tell(core.Cordon{On: on}) // fails only if the node has stopped
 	w.load.Stir()
+}
+
+// setUpLending prepares Config.LendWhile. The node takes no work from other nodes until that command has succeeded.
+func (w *work) setUpLending(n *Node) {
+	if w.lender = lending.New(n.config.LendWhile); w.lender == nil {
+		return
+	}
+	w.lender.Log, w.lender.Tell = n.log, w.driver.Tell
+	w.lender.Announce = func(refusal string) {
+		if err := n.network.cluster.SetRecord(func(r *gossipcore.Record) { r.NotLending = refusal }); err != nil {
+			n.log.Warn("cannot tell other nodes whether this node is lending its cores", "err", err)
+		}
+		w.load.Stir()
+	}
+	_ = w.driver.Tell(core.Lending{Refusal: w.lender.Refusal()})
 }
 
 // Cordon implements control.Backend.

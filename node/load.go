@@ -69,8 +69,8 @@ func (n *Node) loadNow(ctx context.Context) (gossipcore.Load, error) {
 		return gossipcore.Load{}, err // the driver may still write to surplus and uses
 	}
 	is := gossipcore.Load{FreeCores: max(0, n.work.cores()-n.work.tally.BusyCores()), Queued: surplus}
-	if _, homes := n.work.driver.Waiting(); len(homes) > 0 {
-		is.FreeCores = 0 // a node with a backlog of output takes no tasks from other nodes
+	if _, homes := n.work.driver.Waiting(); len(homes) > 0 || n.work.lender.Refusal() != "" {
+		is.FreeCores = 0 // a node that has a backlog of output, or is not lending, takes no tasks from other nodes
 	}
 	for k, u := range uses {
 		is.Uses[k] = gossipcore.Use{Of: u.Ceiling, Held: uint64(u.Held), Next: uint64(u.Next), Idle: u.Idle}

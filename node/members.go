@@ -107,7 +107,7 @@ func (n *Node) viewMember(m gossip.Member) Member {
 	if r := m.Record; r != nil {
 		v.OS, v.Arch, v.Version = r.OS, r.Arch, r.Version
 		v.Cores, v.MemoryBytes, v.Kinds, v.Has = r.Cores, r.Memory, nonNilList(r.Kinds), r.Has
-		v.Conflict = follower.Conflict(r)
+		v.Conflict, v.NotLending = follower.Conflict(r), r.NotLending
 	}
 	if m.Heard {
 		free, age := m.News.FreeCores, m.News.Age.Seconds()

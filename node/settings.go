@@ -73,6 +73,7 @@ func settings() []setting {
 			}
 			return nil
 		}},
+		{name: "lend-while", set: text(func(c *Config) *string { return &c.LendWhile })},
 		{name: "share", repeatable: true, isSeparator: func(r rune) bool { return r == ';' || r == ' ' }, set: func(c *Config, v []string) error {
 			c.Shares = v
 			return c.parseTenantShares()

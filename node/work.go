@@ -30,6 +30,7 @@ import (
 	"github.com/filchsched/filch/node/internal/failover"
 	"github.com/filchsched/filch/node/internal/follower"
 	"github.com/filchsched/filch/node/internal/jobfiles"
+	"github.com/filchsched/filch/node/internal/lending"
 	"github.com/filchsched/filch/node/internal/liveoutput"
 	"github.com/filchsched/filch/node/internal/recorder"
 	"github.com/filchsched/filch/node/internal/runlist"
@@ -55,8 +56,9 @@ type work struct {
 	decider        *decider
 	files          *jobfiles.Files
 	cordoned       atomic.Bool
-	coreCount      func() int    // returns the current number of cores for tasks
-	membersChanged chan struct{} // signals to failStrandedCallsLoop that a member has changed
+	lender         *lending.Lender // nil without Config.LendWhile
+	coreCount      func() int      // returns the current number of cores for tasks
+	membersChanged chan struct{}   // signals to failStrandedCallsLoop that a member has changed
 
 	engine       *exec.Engine       // runs Go functions on this node's cores; nil if the node has no functions
 	callExecutor *function.Executor // the executor for calls of Go functions; nil if the node has no functions
@@ -172,6 +174,7 @@ func (n *Node) newWork() (*work, error) {
 	if datadir.IsCordoned(n.self.dir) {
 		w.setCordon(true)
 	}
+	w.setUpLending(n)
 	return w, nil
 }
 
@@ -226,6 +229,9 @@ func (w *work) startGoroutines(n *Node, begin func(string, func(context.Context)
 	}
 	if n.network != nil {
 		begin("members of stealing", follower.New(n.network.cluster, w.driver.Tell, w.memberChanged).Run)
+		if w.lender != nil {
+			begin("lending", w.lender.Run)
+		}
 		begin("former members", w.recorder.FollowMembers)
 		begin("explain", w.explainer.Serve)
 		begin("questions of members", n.serveMembers)

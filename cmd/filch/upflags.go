@@ -51,6 +51,9 @@ var nodeSettingFlags = [...]struct{ name, help string }{
 		"give the work of other nodes the nice value `N`, from -20 to 19; when that work competes with this " +
 			"node's own jobs, it gets half of the cores if N is 0 (the default), and a quarter if N is 5; " +
 			"a positive N also makes their commands yield the CPU and the disk to other programs on this machine"},
+	{"lend-while",
+		"run the shell command `COMMAND` every 2 seconds, and work for other nodes only while it succeeds; " +
+			"otherwise their commands are frozen, and go back to their home nodes after 30 seconds"},
 	{"share",
 		"set the fair-share weight of a tenant (a person, group or project), given as `TENANT=WEIGHT`, such as " +
 			"lab=3 or peers=0.5; you can add a minimum and a maximum amount of a resource, as in " +
@@ -117,7 +120,7 @@ func registerUpCompletions(c *cobra.Command) {
 		"accept": {"exec\tcommands", "wasm\tonly WebAssembly programs"}, "log": {"debug", "info", "warn", "error"},
 		"label":  {"rack=", "zone=", "host=\ttreat this container as a separate machine"},
 		"listen": {"127.0.0.1:0\tthis machine only", fmt.Sprintf("0.0.0.0:%d\tall addresses, public ones too", node.DefaultPort)},
-		"join":   nil, "name": nil, "workers": nil, "has": nil, "peers-nice": nil, "share": nil, "group": nil, "run-as": nil,
+		"join":   nil, "name": nil, "workers": nil, "has": nil, "peers-nice": nil, "lend-while": nil, "share": nil, "group": nil, "run-as": nil,
 		"control-listen": nil, "remember": nil, "snapshots": nil, "drain-timeout": nil,
 	})
 

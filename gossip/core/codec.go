@@ -172,8 +172,11 @@ func (r *Record) Encode() ([]byte, error) {
 	b = appendField(b, r.Coordinate)
 	b = appendUintField(b, uint64(r.Speed))
 	b = appendUintField(b, uint64(r.Stealing.Oldest)<<8|uint64(r.Stealing.Newest))
-	if len(r.Has) > 0 {
+	if len(r.Has) > 0 || r.NotLending != "" {
 		b = appendList(b, r.Has)
+	}
+	if r.NotLending != "" {
+		b = appendField(b, r.NotLending)
 	}
 	if err := checkLimit("the encoded record", len(b), MaxRecordLen); err != nil {
 		return nil, err
@@ -230,6 +233,9 @@ func decodeRecord(b []byte) (Record, error) {
 	}
 	if f.hasMore() {
 		r.Has = f.list("resources", MaxHas, MaxLabelValueLen)
+	}
+	if f.hasMore() {
+		r.NotLending = f.text("the reason for not lending", MaxReasonLen)
 	}
 	for extra := 0; f.hasMore(); extra++ {
 		if extra == maxExtraFields {

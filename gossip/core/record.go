@@ -31,6 +31,7 @@ type Record struct {
 	Speed      int          // the speed of one core, in thousandths of a reference core's; 0 if unknown
 	Stealing   VersionRange // supported versions of the stealing protocol; zero in the first release
 	Has        []string     // resources besides cores and memory, in the notation of exec/task
+	NotLending string       // why the node does no work for other members at present; empty if it does
 }
 
 // A VersionRange holds the oldest and the newest version of a protocol that a member supports.
@@ -61,6 +62,7 @@ const (
 	MaxWordLen        = 64 // the most bytes in a Record's Arch, OS, Version and each of its Kinds
 	MaxKinds          = 16
 	MaxHas            = 16
+	MaxReasonLen      = 200 // the most bytes in a Record's NotLending
 	MaxCertificateLen = 1 << 10
 	MaxCoordinateLen  = 128
 	MaxCores          = 1 << 16
@@ -105,6 +107,7 @@ func (r *Record) Check() error {
 		checkLimit("labels", len(r.Labels), MaxLabels),
 		checkLimit("kinds", len(r.Kinds), MaxKinds),
 		checkLimit("resources", len(r.Has), MaxHas),
+		checkLimit("the reason for not lending", len(r.NotLending), MaxReasonLen),
 		checkLimit("arch", len(r.Arch), MaxWordLen),
 		checkLimit("os", len(r.OS), MaxWordLen),
 		checkLimit("version", len(r.Version), MaxWordLen),

@@ -47,6 +47,8 @@ type Member struct {
 	// Conflict, if set, explains that the member and the queried node cannot exchange tasks because their releases are
 	// too far apart.
 	Conflict string `json:"conflict,omitempty"`
+	// NotLending, if set, is the reason why the member does no work for other nodes at present (--lend-while).
+	NotLending string `json:"not_lending,omitempty"`
 
 	Cordoned bool `json:"cordoned,omitempty"` // the member starts no tasks
 	Working  bool `json:"working,omitempty"`  // the member is the home node of unfinished jobs or runs

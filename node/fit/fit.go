@@ -89,16 +89,19 @@ func CheckKnowing(t *core.Terms, members []control.Member, knows func(*control.M
 	return jobMatcher{terms: t, hasFunction: knows}.checkAll(members)
 }
 
-// UsableCores returns the total cores of the members that could take a job and are not cordoned. lacks lists the
+// UsableCores returns the total cores of the members that could take a job now. lacks lists the
 // members that have reported that they lack the job's directory.
 func UsableCores(t *core.Terms, members []control.Member, lacks []core.Lack) (cores int) {
 	for k := range members {
-		if why, _ := (jobMatcher{terms: t, membersLackingDir: lacks}).checkMember(&members[k]); why == 0 && !members[k].Cordoned {
+		if why, _ := (jobMatcher{terms: t, membersLackingDir: lacks}).checkMember(&members[k]); why == 0 && !members[k].Cordoned && !refusesToLend(&members[k]) {
 			cores += members[k].Cores
 		}
 	}
 	return cores
 }
+
+// refusesToLend reports whether a member is not lending its cores to the node that has listed it.
+func refusesToLend(m *control.Member) bool { return m.NotLending != "" && !m.Self }
 
 func (j jobMatcher) checkAll(members []control.Member) (v Verdict) {
 	for k := range members {

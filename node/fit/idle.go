@@ -13,12 +13,14 @@ import (
 // This file explains why idle nodes do not run a waiting job's tasks, since users expect idle nodes to help. It omits
 // restrictions that the job itself imposes, such as --avoid.
 
-// Idle counts, by reason, the other members that have free cores but cannot run a job's tasks. Cordoned members are
-// reported only if no other member could run them. lacks lists the members that have reported lacking the directory.
+// Idle counts, by reason, the other members that have free cores but cannot run a job's tasks. Members that are
+// cordoned or not lending are reported only if no other member could run them. lacks lists the members that have
+// reported lacking the directory.
 func Idle(t *core.Terms, members []control.Member, lacks []core.Lack) []control.Unable {
 	var v Verdict
 	cordoned, others := control.Unable{Reason: "they are cordoned",
 		Hint: "run \"filch uncordon NODE\" to let a node start tasks again"}, false
+	notLending := control.Unable{Hint: "a node that was started with --lend-while takes tasks again once that command succeeds"}
 	for k := range members {
 		m := &members[k]
 		if m.State != control.StateAlive {
@@ -26,6 +28,11 @@ func Idle(t *core.Terms, members []control.Member, lacks []core.Lack) []control.
 		}
 		switch why, of := (jobMatcher{terms: t, membersLackingDir: lacks}).checkMember(m); why {
 		case 0:
+			if refusesToLend(m) && !m.Cordoned {
+				notLending.Nodes++
+				notLending.Name, notLending.Reason = cmp.Or(m.Name, m.ID), "it is not lending its cores: "+m.NotLending
+				continue
+			}
 			if cordoned.Nodes++; !m.Cordoned {
 				others = true
 			}
@@ -51,6 +58,12 @@ func Idle(t *core.Terms, members []control.Member, lacks []core.Lack) []control.
 	}
 	if cordoned.Nodes > 0 && !others {
 		all = append(all, cordoned)
+	}
+	if notLending.Nodes > 1 {
+		notLending.Reason = "they are not lending their cores; \"filch nodes\" shows why"
+	}
+	if notLending.Nodes > 0 && !others {
+		all = append(all, notLending)
 	}
 	return all
 }

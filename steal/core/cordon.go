@@ -28,6 +28,8 @@ func (c *machine) noWorkReason() string {
 		return reasonDraining
 	case c.cordoned:
 		return reasonCordoned
+	case c.lendingRefusal != "":
+		return c.notLendingReason()
 	case c.outputBacklog:
 		return reasonOutputBacklog
 	case c.isMemoryLow():

@@ -257,6 +257,11 @@ func (c *Core) Step(now time.Duration, ev Event) []Effect {
 		c.setCordon(ev.On)
 	case Evict:
 		c.evictCommands()
+	case Lending:
+		c.setLending(ev.Refusal)
+		c.thief.nextStealAt = c.now
+	case EvictPeers:
+		c.evictPeersCommands()
 	case Left:
 		c.handlePeerLeft(ev.Peer)
 	case Unkept:
@@ -279,6 +284,9 @@ func (c *Core) Step(now time.Duration, ev Event) []Effect {
 		c.handleIdle(ev)
 	case Supply:
 		c.handleSubmitterReachable(ev.Job)
+	}
+	if c.lendingRefusal != "" { // at every step, because a peer may return tasks that this node has granted on
+		c.returnUnstarted(c.notLendingReason())
 	}
 	c.reportAbortedGangRuns()
 	c.checkGangs()

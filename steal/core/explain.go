@@ -138,7 +138,11 @@ func (c *home) Tasks(id JobID) uint64 {
 func (c *Core) explainHeld(s *Story) {
 	for _, f := range c.Frozen() {
 		if f.Job == s.Job && f.Lo <= s.Index && s.Index < f.Hi {
-			s.Waits = append(s.Waits, reasonFrozen(f.For))
+			why := reasonFrozen(f.For)
+			if c.runOf(f.Piece).isFrozenForOwner() {
+				why = "frozen: " + c.notLendingReason()
+			}
+			s.Waits = append(s.Waits, why)
 		}
 	}
 	if p := c.remoteJobLogs.byJob[s.Job]; p != nil {

@@ -29,7 +29,7 @@ func (c *machine) thawBlockerOf(x *tenant) bool {
 	}
 	var frozen []Piece
 	for p, r := range c.runs {
-		if r.frozenAt > 0 && !r.preempted && c.isBlockedByRun(x, r) {
+		if r.frozenAt > 0 && r.frozenFor != nil && !r.preempted && c.isBlockedByRun(x, r) {
 			frozen = append(frozen, p)
 		}
 	}
@@ -39,7 +39,7 @@ func (c *machine) thawBlockerOf(x *tenant) bool {
 	p := slices.MinFunc(frozen, func(a, b Piece) int {
 		return cmp.Or(cmp.Compare(c.runs[a].frozenAt, c.runs[b].frozenAt), c.compareYoungestFirst(b, a))
 	})
-	return c.thawRun(p)
+	return c.thawRun(p, false)
 }
 
 // resourceBlockedTenants returns the tenants that are entitled to a core but lack another resource for their next task.

@@ -20,8 +20,9 @@ type machine struct {
 
 	functionHashes []uint32 // FunctionHash of each registered function; empty means any
 	draining       bool
-	outputBacklog  bool // too many outputs wait for delivery, so no work from peers is accepted
-	cordoned       bool // the node is cordoned, and starts no tasks
+	outputBacklog  bool   // too many outputs wait for delivery, so no work from peers is accepted
+	cordoned       bool   // the node is cordoned, and starts no tasks
+	lendingRefusal string // why the node does no work for peers; "" while it is lending (lending.go)
 
 	resources          []resource // capacity and usage of each resource
 	cores              int

@@ -97,27 +97,26 @@ func (c *machine) freezeCommandsFor(x *tenant) {
 	lacks := c.coresInUse() + c.coresOf(x.terms) - c.resources[resCores].capacity
 	for _, p := range c.selectRunsToPreempt(x, resCores, lacks) {
 		r := c.runs[p]
-		ran := c.now - r.startedAt - r.frozenTime
-		c.tenants.queue.Pause(r.advanceCharge, r.chargeSinceStartOrThaw(ran))
-		r.advanceCharge, r.chargedTime = fair.Turn{}, ran
-		c.lendRunCores(r, true)
-		r.frozenAt, r.frozenFor = c.now, x
+		c.freezeRun(p, r, x)
 		r.tenant.frozenRuns = append(r.tenant.frozenRuns, p)
 		r.tenant.leaf.SetWant(true)
-		c.emit(Freeze{p})
 	}
 }
 
-// thawOldest resumes the tenant's longest-frozen command if there are cores for it. Unless the cores would otherwise be
-// idle, the tenant must be below its share, or the command would be frozen again a second later.
-func (c *machine) thawOldest(x *tenant, idle bool) bool {
-	return (idle || x.leaf.Below(resCores)) && c.thawRun(x.frozenRuns[0])
+// freezeRun freezes a running command and frees its cores for the tenant x, or for the machine's owner if x is nil.
+func (c *machine) freezeRun(p Piece, r *activeRun, x *tenant) {
+	ran := c.now - r.startedAt - r.frozenTime
+	c.tenants.queue.Pause(r.advanceCharge, r.chargeSinceStartOrThaw(ran))
+	r.advanceCharge, r.chargedTime = fair.Turn{}, ran
+	c.lendRunCores(r, true)
+	r.frozenAt, r.frozenFor = c.now, x
+	c.emit(Freeze{p})
 }
 
-// thawRun resumes a frozen command if there are cores for it, and reports whether it did.
-func (c *machine) thawRun(p Piece) bool {
+// thawRun resumes a frozen command if there are cores for it or force is set, and reports whether it did.
+func (c *machine) thawRun(p Piece, force bool) bool {
 	r := c.runs[p]
-	if c.coresInUse() > 0 && c.coresInUse()+r.cores > c.coreLimit() {
+	if !force && c.coresInUse() > 0 && c.coresInUse()+r.cores > c.coreLimit() {
 		return false
 	}
 	x := r.tenant
@@ -142,7 +141,7 @@ func (c *machine) thawOnIdleCores() {
 		if len(x.frozenRuns) > 0 && x.pendingStartAsks() == 0 {
 			c.releaseReservations(x) // the tenant's frozen commands resume before its next task starts
 		}
-		for len(x.frozenRuns) > 0 && c.freeCores() > 0 && c.thawOldest(x, true) {
+		for len(x.frozenRuns) > 0 && c.freeCores() > 0 && c.thawRun(x.frozenRuns[0], false) {
 		}
 	}
 }

@@ -23,7 +23,7 @@ type activeRun struct {
 	chargedTime         time.Duration // the run time for which the tenant has already been charged
 	yieldPolicy         task.Yield
 	frozenAt            time.Duration // when the command was frozen; 0 if it is not frozen
-	frozenFor           *tenant       // the tenant that uses the cores while the command is frozen
+	frozenFor           *tenant       // the tenant that uses the cores while the command is frozen; nil for the machine's owner
 	frozenTime          time.Duration // the total duration of the command's earlier freezes
 	memClass            memoryClass   // how firmly memory was promised to the task
 	preempted           bool          // the command is being stopped, and its task will be requeued

@@ -215,7 +215,8 @@ func (c *machine) startOnFreeCores() {
 // startNextTask starts or thaws the next task of a tenant. waiting reports that it has a task which cannot start now.
 func (c *machine) startNextTask(x *tenant) (started, waiting bool) {
 	if len(x.frozenRuns) > 0 {
-		started = c.thawOldest(x, false)
+		// The tenant must be below its share, or the command would be frozen again a second later.
+		started = x.leaf.Below(resCores) && c.thawRun(x.frozenRuns[0], false)
 		return started, !started
 	}
 	if x.leaf.Capped() != nil {

@@ -92,7 +92,9 @@ type FrozenPiece struct {
 // Frozen returns the pieces that are frozen on this node, in no particular order.
 func (c *machine) Frozen() (all []FrozenPiece) {
 	for p, r := range c.runs {
-		if r.frozenAt > 0 {
+		if r.isFrozenForOwner() {
+			all = append(all, FrozenPiece{p, machineOwner})
+		} else if r.frozenAt > 0 {
 			all = append(all, FrozenPiece{p, cmp.Or(r.frozenFor.terms.As, r.frozenFor.jobID.String())})
 		}
 	}

@@ -131,7 +131,7 @@ var yieldFaults = []fault{
 	{
 		name: "a frozen command stays so while others wait for what it holds",
 		file: "steal/core/inheritance.go",
-		old:  `return c.thawRun(p)`,
+		old:  `return c.thawRun(p, false)`,
 		new:  `return p.Lo > p.Hi`,
 		test: coreTest("TestAFrozenCommandGoesOnForTheTenantThatWaitsForIt"),
 		says: "it stays frozen",

@@ -60,6 +60,8 @@ func obstacle(m control.Member, jobs []core.Terms) string {
 		return "was not started with --accept exec"
 	case m.Cordoned:
 		return "is cordoned"
+	case m.NotLending != "":
+		return "is not lending its cores"
 	case m.Conflict != "":
 		return "runs an incompatible release"
 	}

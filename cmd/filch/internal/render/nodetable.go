@@ -52,6 +52,9 @@ func (p Page) NodeTable(members []control.Member) string {
 		for _, d := range groupDevices(&g) {
 			devices = append(devices, []Cell{TextCell(d.Name), TextCell(m.Name), TextCell(deviceJobLabel(d)), TextCell(d.For)})
 		}
+		if m.NotLending != "" && m.State == control.StateAlive {
+			notes += fmt.Sprintf("%s is not lending its cores: %s\n", Sanitize(m.Name), Sanitize(m.NotLending))
+		}
 		if g.DiskFilling {
 			notes += fmt.Sprintf("the disk of %s is filling up: %s\n", Sanitize(m.Name), DescribeDiskSpace(&g))
 		}
@@ -171,11 +174,13 @@ func formatFreeCores(m control.Member) string {
 	return fmt.Sprint(*m.FreeCores)
 }
 
-// formatLoad formats the amount of work that is queued on a member, in core time, or returns "cordoned".
+// formatLoad formats the amount of work that is queued on a member, in core time, or says why it takes none.
 func formatLoad(m control.Member) string {
 	switch {
 	case m.Cordoned:
 		return "cordoned"
+	case m.NotLending != "" && m.State == control.StateAlive:
+		return "not lending"
 	case m.Load == nil:
 		return "-"
 	}

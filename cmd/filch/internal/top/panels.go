@@ -209,7 +209,7 @@ func (v *clusterState) coresCell(m *control.Member, maxLetters int) render.Cell 
 	case silent:
 		add('?', m.Cores)
 		colour = render.Yellow
-	case m.Cordoned:
+	case m.Cordoned || m.NotLending != "":
 		add('-', m.Cores)
 		colour = render.Yellow
 	}

@@ -63,7 +63,7 @@ In the CORES column, each character stands for one core:
   f  running a task from farther away
   *  busy
   .  idle
-  -  cordoned
+  -  cordoned, or not lending
   ?  unknown, because the node is not answering`,
 		Args: cli.NoArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -178,7 +178,7 @@ func readActivities(ctx context.Context, c *control.Client) (map[string]control.
 }
 
 func busyCores(m *control.Member) int {
-	if m.FreeCores == nil || m.Cordoned || m.State != control.StateAlive {
+	if m.FreeCores == nil || m.Cordoned || m.NotLending != "" || m.State != control.StateAlive {
 		return 0
 	}
 	return m.Cores - min(*m.FreeCores, m.Cores)

@@ -29,7 +29,7 @@ function picture(shown) {
     shown.map(m => h('div', { class: 'node', 'data-key': m.id },
       h('div', { class: 'what' }, h('a', { href: link(['node', m.id]) }, name(m.name)), h('span', { class: 'soft' }, m.busy === null ? many(m.cores, 'core') : `${m.busy} of ${many(m.cores, 'core')}`)),
       h('canvas', { class: 'strip', 'data-keep': '', 'data-node': m.id, 'data-cores': m.cores, 'aria-hidden': 'true', onclick: e => choose(barAt(e)), onmousemove: e => hover(barAt(e)), onmouseleave: () => hover(null) }),
-      h('div', { class: says(m) === 'cordoned' || !condition(m) && !cluster.activity.has(m.id) ? 'say soft' : 'say bad', title: cluster.silent.has(m.id) && plain(cluster.silent.get(m.id)) }, says(m), m.gone && m.goneSince && ` since ${when(m.goneSince)}`))))
+      h('div', { class: ['cordoned', 'not lending'].includes(says(m)) || !condition(m) && !cluster.activity.has(m.id) ? 'say soft' : 'say bad', title: cluster.silent.has(m.id) && plain(cluster.silent.get(m.id)) }, says(m), m.gone && m.goneSince && ` since ${when(m.goneSince)}`))))
 }
 
 // paintAll draws what the browser has laid out.

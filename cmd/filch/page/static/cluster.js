@@ -66,10 +66,10 @@ function uncut(announced) {
   return all.size === 1 ? [...all][0] : announced
 }
 
-// busyCores are those that tasks have; null: not known. A cordoned node announces that none is free, so what it runs counts.
+// busyCores are those that tasks have; null: not known. A node that is cordoned or not lending announces that none is free, so its running tasks count.
 function busyCores(m, activity) {
   if (!alive(m)) return null
-  if (!m.cordoned) return m.free_cores === null ? null : m.cores - Math.min(m.cores, m.free_cores)
+  if (!m.cordoned && !m.not_lending) return m.free_cores === null ? null : m.cores - Math.min(m.cores, m.free_cores)
   if (activity) return Math.min(m.cores, sum(activity.running, r => sum(r.cores || [], ([, rows]) => rows)))
   return m.gauges?.busy_percent?.length ? Math.round(m.gauges.busy_percent.at(-1) * m.cores / 100) : null
 }
@@ -77,7 +77,7 @@ function busyCores(m, activity) {
 // condition is what is to be said of a node beside its load; "" if nothing is.
 export function condition(m) {
   if (!alive(m)) return m.gone ? 'gone' : 'does not answer'
-  return [m.filling && 'disk is filling', m.slow && 'slow', m.conflict && 'other release', m.cordoned && 'cordoned'].filter(Boolean).join(', ')
+  return [m.filling && 'disk is filling', m.slow && 'slow', m.conflict && 'other release', m.cordoned && 'cordoned', m.not_lending && 'not lending'].filter(Boolean).join(', ')
 }
 
 // ---- what nodes run ----

@@ -36,8 +36,8 @@ function group(title, all) {
 }
 
 function strip(m) {
-  const flag = !alive(m) ? '' : m.filling ? 'disk' : m.slow ? 'slow' : m.conflict ? 'release' : m.cordoned ? 'cordoned' : ''
-  return h('a', { href: link(['node', m.id]), tabindex: '-1', 'data-key': m.id, 'aria-current': chosen === m.id && 'true', class: condition(m) && flag !== 'cordoned' && 'bad', 'aria-label': `${plain(m.name)}: ${condition(m) || cores(m)}` },
+  const flag = !alive(m) ? '' : m.filling ? 'disk' : m.slow ? 'slow' : m.conflict ? 'release' : m.cordoned ? 'cordoned' : m.not_lending ? 'not lending' : ''
+  return h('a', { href: link(['node', m.id]), tabindex: '-1', 'data-key': m.id, 'aria-current': chosen === m.id && 'true', class: condition(m) && flag !== 'cordoned' && flag !== 'not lending' && 'bad', 'aria-label': `${plain(m.name)}: ${condition(m) || cores(m)}` },
     name(m.name), alive(m) ? load(m) : h('span', { class: 'gone' }, h('span', null, m.gone ? 'gone' : 'no answer')), flag && h('span', null, flag))
 }
 

@@ -1,0 +1,14 @@
+package lending
+
+import (
+	"testing"
+
+	"go.uber.org/goleak"
+
+	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/testbed/steady"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(steady.Tests(m)) }
+
+func init() { proc.Supervise() }
