@@ -117,6 +117,9 @@ type Config struct {
 	// Snapshots limits the disk space, in bytes, for the files of jobs that other machines hand over to this node,
 	// including the files that their commands create. The default is a quarter of the disk that holds DataDir.
 	Snapshots int64
+	// Outputs limits the disk space, in bytes, for the output of the commands that are submitted to this node. The
+	// default is a tenth of the disk that holds DataDir, but at most 10 GiB. A value below 1 MiB counts as 1 MiB.
+	Outputs int64
 	// Logger receives the node's log messages, of which a healthy node writes few. If it is nil, they are discarded.
 	Logger *slog.Logger
 

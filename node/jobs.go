@@ -102,6 +102,7 @@ type CommandJob struct {
 
 	array         *control.Array        // if set, the only entry of Commands is repeated for each number
 	table         *control.CommandTable // a template that yields all commands; if set, Commands has only the first
+	results       [][]byte              // if set, the value of command.Body.Results for each of Commands
 	dependencies  []home.Link
 	deferStart    bool               // no task starts before home.Table.Start is called
 	extraPaths    []string           // with Carry, additional paths that commands may read and change
@@ -173,6 +174,9 @@ func (n *Node) SubmitCommands(ctx context.Context, c CommandJob) (*Job, error) {
 		Dir: c.Dir, Anywhere: c.Anywhere, Env: c.Env, Umask: c.Umask, Timeout: c.Timeout,
 		Cores: t.Needs.Cores.Ceil(), Memory: t.Needs.MostMemory(), Job: c.Title, Nice: c.Nice, By: command.Submitter(), Grow: grow,
 	}
+	if len(c.results) == 0 { // the files of --results have no limit
+		header.OutputLimit = n.work.table.Outputs.StreamLimit()
+	}
 	if c.submitter != nil {
 		header.By = *c.submitter
 	}
@@ -217,6 +221,9 @@ func (n *Node) SubmitCommands(ctx context.Context, c CommandJob) (*Job, error) {
 	}
 	for i, one := range c.Commands {
 		body := command.Body{Argv: one.Argv, Line: one.Line, Seq: uint64(i + 1)}
+		if len(c.results) > 0 {
+			body.Results = string(c.results[i])
+		}
 		b, err := body.Append(nil)
 		if err != nil {
 			return nil, fmt.Errorf("command %d: %w", i+1, err)
@@ -332,7 +339,7 @@ func shellLineOrProgram(c Command) string {
 // decodeCommandResult decodes a command's result.
 func decodeCommandResult(value []byte) (home.Printed, error) {
 	r, err := command.DecodeResult(value)
-	return home.Printed{Stdout: r.Stdout, Stderr: r.Stderr, Signal: r.Signal, Reason: r.Reason, Peak: r.Usage.MaxMemory}, err
+	return home.Printed{Stdout: r.Stdout, Stderr: r.Stderr, Signal: r.Signal, Reason: r.Reason, Peak: r.Usage.MaxMemory, Length: [2]int64{r.OutLen, r.ErrLen}, Omitted: r.Omitted}, err
 }
 
 // SubmitCalls submits a job of function calls, with this node as its home node. If the function is not registered on

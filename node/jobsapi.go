@@ -19,6 +19,7 @@ import (
 	"github.com/filchsched/filch/node/internal/apierr"
 	"github.com/filchsched/filch/node/internal/apiview"
 	"github.com/filchsched/filch/node/internal/jobfiles"
+	"github.com/filchsched/filch/node/internal/liveoutput"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -245,7 +246,7 @@ func (a api) Output(ctx context.Context, name string, index int) (control.Output
 	if err != nil {
 		return control.Output{}, &control.Error{Status: http.StatusNotFound, Message: err.Error(), Reason: control.ReasonNotFound}
 	}
-	v := a.node.viewOutput(j, o)
+	v := liveoutput.View(j, o, a.node.viewTask(j, o), nil)
 	if o.State == 0 {
 		for _, running := range a.node.work.liveOutput.Read(ctx, j, control.Tasks{{First: index, Last: index}}, new(control.Seen)) {
 			return running, nil
@@ -255,13 +256,6 @@ func (a api) Output(ctx context.Context, name string, index int) (control.Output
 	a.node.work.explainer.MarkRunning(ctx, j.ID, task)
 	v.Task = task[0]
 	return v, nil
-}
-
-func (n *Node) viewOutput(j *Job, o TaskOutcome) control.Output {
-	return control.Output{
-		Task: n.viewTask(j, o), Stdout: apiview.NonNilBytes(o.Stdout), Stderr: apiview.NonNilBytes(o.Stderr), StdoutBytes: o.StdoutLength, StderrBytes: o.StderrLength,
-		StdoutMissing: o.StdoutMissing, StderrMissing: o.StderrMissing, Result: o.Result, Dropped: o.OutputDropped || o.StdoutMissing+o.StderrMissing > 0,
-	}
 }
 
 // addProgress adds to the view of an unfinished job the number of running tasks, the estimated remaining time, and the
@@ -334,7 +328,7 @@ func (n *Node) viewJob(j *Job) control.Job {
 		ID: j.ID.String(), Name: j.Title, Runs: j.Name, Kind: string(j.Kind), State: control.JobRunning, Nice: j.Nice,
 		Tasks: j.N, Done: c.Done, Failed: c.Failed, Cancelled: c.Cancelled, Submitted: apiview.ToCurrentClock(j.Submitted), Durable: j.Durable(), MemoryBytes: j.Needs().Memory,
 	}
-	v.Tenant = j.Terms().As
+	v.Tenant, v.OutputsCut = j.Terms().As, j.OutputsCut()
 	if at := j.Ended(); !at.IsZero() {
 		at = apiview.ToCurrentClock(at)
 		v.Ended, v.State, v.NoOutput = &at, control.JobDone, !j.HasOutput()
@@ -382,7 +376,7 @@ func (n *Node) viewJob(j *Job) control.Job {
 func (n *Node) viewTask(j *Job, o TaskOutcome) control.Task {
 	v := control.Task{
 		ID: fmt.Sprintf("%v/%d", j.ID, o.Index), Index: o.Index, Runs: j.Show(o.Index), State: control.TaskWaiting,
-		Reason: core.Reword(o.Reason), HostID: o.Host, Attempt: o.Attempt, Tries: o.Tries, RanSeconds: o.Ran.Seconds(), PeakBytes: o.Peak,
+		Reason: core.Reword(o.Reason), HostID: o.Host, Attempt: o.Attempt, Tries: o.Tries, RanSeconds: o.Ran.Seconds(), PeakBytes: o.Peak, OutputLost: o.OutputLost,
 	}
 	if v.Runs == "" {
 		v.Runs = j.Name

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"io"
 	"slices"
 	"sync"
 	"time"
@@ -92,11 +93,9 @@ func (a api) endedOutputs(ctx context.Context, j *Job, after int, wanted control
 		if !wanted.Has(o.Index) {
 			continue
 		}
-		again := trimSeenOutput(j, &o, seen)
-		v := a.node.viewOutput(j, o)
-		v.Again = again
+		v := liveoutput.View(j, o, a.node.viewTask(j, o), seen)
 		all.Outputs = append(all.Outputs, v)
-		size += len(o.Stdout) + len(o.Stderr)
+		size += len(v.Stdout) + len(v.Stderr)
 		if len(all.Outputs) == maxOutputs || size >= liveoutput.MaxBytes {
 			break
 		}
@@ -116,22 +115,15 @@ func (a api) endedOutputs(ctx context.Context, j *Job, after int, wanted control
 	return all, nil
 }
 
-// trimSeenOutput removes from a finished task's output the part that the client saw while the task ran, and removes the task
-// from seen. It reports whether the client saw the output of a different attempt.
-func trimSeenOutput(j *Job, o *TaskOutcome, seen *control.Seen) (again bool) {
-	if seen == nil {
-		return false
+// OpenOutput implements control.OutputBackend.
+func (a api) OpenOutput(ctx context.Context, name string, index, stream int, from int64) (io.ReadCloser, int64, error) {
+	j, err := a.findVisibleJob(ctx, name)
+	if err != nil {
+		return nil, 0, err
 	}
-	t := seen.Of(o.Index)
-	if t == nil {
-		return false
+	text, n, err := j.OpenOutput(index, stream, from)
+	if err != nil {
+		return nil, 0, apierr.Refused(err.Error(), "")
 	}
-	if j.Counted(o.Index, t.Start, t.Attempt) {
-		o.Without(t.Stdout, t.Stderr)
-		o.OutputDropped = o.OutputDropped && (t.Stdout < o.StdoutLength || t.Stderr < o.StderrLength)
-	} else {
-		again = t.Stdout+t.Stderr > 0 && o.State != task.Cancelled
-	}
-	seen.Tasks = slices.DeleteFunc(seen.Tasks, func(t control.SeenTask) bool { return t.Index == o.Index })
-	return again
+	return text, n, nil
 }

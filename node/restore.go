@@ -16,6 +16,7 @@ import (
 	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/node/internal/apiview"
 	"github.com/filchsched/filch/node/internal/datadir"
+	"github.com/filchsched/filch/node/internal/outputfiles"
 	"github.com/filchsched/filch/node/journal"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
@@ -40,6 +41,7 @@ func (w *work) restore(n *Node, self core.PeerID) (restored []core.Restored, err
 	if n.self.afterOlderRelease { // an earlier release did not update the list of accepted jobs
 		_ = os.Remove(filepath.Join(n.self.dir, datadir.AcceptedFile))
 	}
+	w.table.Outputs = outputfiles.Open(filepath.Join(n.self.dir, datadir.OutputsDir), n.config.Outputs)
 	jobs, err := w.table.Restore(home.Journal{
 		Home: self,
 		Open: func(record func([]byte), lost func(error)) (home.Log, error) {
@@ -58,6 +60,7 @@ func (w *work) restore(n *Node, self core.PeerID) (restored []core.Restored, err
 	if err != nil {
 		return nil, err
 	}
+	w.table.PruneOutputs(self, func(job string) bool { return w.replicas != nil && w.replicas.Waits(job) })
 	n.files.restoreJobFiles(jobs)
 	w.files.Restore(jobs)
 	open := 0

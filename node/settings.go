@@ -14,6 +14,7 @@ import (
 	"github.com/filchsched/filch/exec/fair"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/node/internal/datadir"
+	"github.com/filchsched/filch/node/internal/outputfiles"
 )
 
 // Settings holds a node's settings by name, such as "listen" or "data-dir", as read from flags, the environment or a
@@ -93,6 +94,12 @@ func settings() []setting {
 		{name: "snapshots", set: func(c *Config, v []string) (err error) {
 			if c.Snapshots, err = task.ParseBytes(v[0]); err != nil || c.Snapshots <= 0 {
 				return fmt.Errorf("%q is not a size like 50G", clipForError(v[0]))
+			}
+			return nil
+		}},
+		{name: "outputs", set: func(c *Config, v []string) (err error) {
+			if c.Outputs, err = task.ParseBytes(v[0]); err != nil || c.Outputs < outputfiles.MinLimit {
+				return fmt.Errorf("%q is not a size of at least 1M, such as 50G", clipForError(v[0]))
 			}
 			return nil
 		}},

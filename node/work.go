@@ -128,6 +128,7 @@ func (n *Node) newWork() (*work, error) {
 		Members: n.Members, NameOf: n.nameOf, Tell: w.tellDriver, Go: w.goTracked, OnActivity: w.load.Stir,
 	})
 	w.table.Stage, w.table.RecodeHeader, w.commands.PassOn = w.files, command.RecodeHeader, w.files.Remote.ForwardToOrigin
+	w.table.ExporterOf = func(j *Job) home.Exporter { return n.config.users.Exporter(j.Header(), j.Body) }
 	if n.self.dir != "" {
 		w.commands.Peaks = peaks.At(filepath.Join(n.self.dir, peaks.FileName))
 	}

@@ -142,7 +142,8 @@ func TestOutputsOfAJobAreShown(t *testing.T) {
 		out, err, says string
 		code           int
 	}{
-		{args: "logs -k 1.1", out: "out 0\nout 1\nout 2\n", err: "err 0\nerr 1\nerr 2\n"},
+		{args: "logs -k 1.1", out: "out 0\nout 1\nout 2\n", says: "err 0\nerr 1\nfilch: task 1.1/1 ("},
+		{args: "logs -k --state failed 1.1", out: "out 1\nout 2\n", says: ") failed: exit code 1\nerr 2\nfilch: task 1.1/2 ("},
 		{args: "attach -k 1.1", out: "out 0\nout 1\nout 2\n", err: "err 0\nerr 1\nerr 2\n", code: 2},
 		{args: "logs -k --tag 1.1/2,0", out: "0\tout 0\n2\tout 2\n", err: "0\terr 0\n2\terr 2\n"},
 		{args: "logs -f 1.1/1-1", out: "out 1\n", err: "err 1\n"},
@@ -191,7 +192,7 @@ func TestFollowersGoOnAfterARestartOfTheNode(t *testing.T) {
 	}{"logs -f": {logged, saidLogs, logsEnded(), 0}, "attach": {attached, saidAttach, attachEnded(), 2}} {
 		again := strings.SplitAfter(strings.TrimPrefix(f.out.String(), "0\n1\n"), "\n")
 		slices.Sort(again) // a task that has lost its node may begin after the next one
-		if f.code != f.want || strings.Join(again, "") != "2\n3\n" || strings.Count(f.said.String(), "\n") != 1 {
+		if f.code != f.want || strings.Join(again, "") != "2\n3\n" || strings.Count(f.said.String(), "\n")-strings.Count(f.said.String(), ") failed: ") != 1 {
 			t.Errorf("%s: exit %d: %q; it said:\n%s", name, f.code, f.out, f.said)
 		}
 	}

@@ -108,7 +108,7 @@ func TestAnOutputThatBeginsAnewSaysSo(t *testing.T) {
 	}
 }
 
-// TestAFollowerThatStallsHoldsNothingUp: the command goes on, and the reader gets the end of a long output.
+// TestAFollowerThatStallsHoldsNothingUp: the command goes on, and the reader gets all of a long output.
 func TestAFollowerThatStallsHoldsNothingUp(t *testing.T) {
 	t.Parallel()
 	node := startUp(t, t.TempDir(), "", "--solo", "--workers", "1")
@@ -141,7 +141,7 @@ func TestAFollowerThatStallsHoldsNothingUp(t *testing.T) {
 			break
 		}
 	}
-	if err := c.Wait(); err != nil || !strings.HasPrefix(rest.String(), "1\n2\n3\n") || !strings.HasSuffix(rest.String(), "\n2999999\n3000000\nend\n") || strings.Count(rest.String(), "bytes are missing here]\n") == 0 || rest.Len() > 4<<20 {
+	if err := c.Wait(); err != nil || !strings.HasPrefix(rest.String(), "1\n2\n3\n") || !strings.HasSuffix(rest.String(), "\n2999999\n3000000\nend\n") || strings.Count(rest.String(), "\n") != 3_000_001 {
 		t.Errorf("%v: %d bytes, %.30q", err, rest.Len(), rest.String())
 	}
 }

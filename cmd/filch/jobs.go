@@ -267,6 +267,9 @@ func jobStatusNotes(jobs []control.Job, node string) (text string) {
 		} else if j.Waits != "" {
 			text += fmt.Sprintf("%s is waiting: %s\n", ref, render.Sanitize(j.Waits))
 		}
+		if j.OutputsCut > 0 {
+			text += fmt.Sprintf("%s: the stored output of %s is incomplete\n", ref, render.TaskCount(j.OutputsCut))
+		}
 		if text += render.UploadNotice(ref, j.Upload); j.Results > 0 && j.Home != "" {
 			text += fmt.Sprintf("%s: the results of %d tasks are ready to fetch\n", ref, j.Results)
 		} else if j.Results > 0 {

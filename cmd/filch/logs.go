@@ -35,10 +35,13 @@ first, in the order in which they finished, followed by running tasks.
 With --follow, filch prints each line while the commands run, and prints a notice if a command restarts. Add --tag
 to see which task wrote each line, or --keep-order to print each task's output only when the task has finished.
 
-For each task, the node keeps only 64 KiB of standard output and 64 KiB of standard error. If a task prints more,
-the node drops the middle of the output.
+If you select several tasks, the output of each failed task is followed by a line on standard error that names the
+task and its command.
 
-The exit code is 0 if the output was printed, even if tasks failed, and 255 otherwise.`,
+The job's home node stores the whole output on its disk, up to the total that you set with "filch up --outputs". If
+a part of the output is missing, filch prints a notice on standard error.
+
+The exit code is 0 if the whole output was printed, even if tasks failed, and 255 otherwise.`,
 		Example: `  filch logs 3.7
   filch logs -f 3.7
   filch logs -k --tag 3.7/10-20
@@ -52,11 +55,17 @@ The exit code is 0 if the output was printed, even if tasks failed, and 255 othe
 				return err
 			}
 			jobs, err := resolveJobs(cli.ContextOf(c), client, args, nil)
+			shown.hasSeveralJobs = len(jobs) > 1
+			var incomplete error
 			for _, j := range jobs {
 				if err == nil {
 					_, err = shown.print(c, client, "logs", j, follow)
 				}
+				if errors.Is(err, errIncompleteOutput) { // the other jobs can still be printed
+					incomplete, err = err, nil
+				}
 			}
+			err = cmp.Or(err, incomplete)
 			return explainRunIsNotJob("logs", args, err)
 		},
 	}
@@ -97,14 +106,13 @@ func newAttachCmd() *cobra.Command {
 		Use:   "attach [flags] job",
 		Short: "Follow a job's output and exit when the job finishes",
 		Long: `Print a job's output and exit when the job finishes, as if you had started it with "filch run". Each
-task's output appears when the task finishes, or while it runs if you pass --line-buffer or --ungroup. The node
-keeps only 64 KiB of standard output and 64 KiB of standard error for each task.
+task's output appears when the task finishes, or while it runs if you pass --line-buffer or --ungroup.
 
 Ctrl-C stops only this command, with exit code 130, and leaves the job running. If the node restarts, filch
 reconnects and continues.
 
 The exit code is the number of failed or cancelled tasks, 101 if there are more than 100, or 255 if filch itself
-fails.`,
+fails or if a part of the output is missing.`,
 		Example: `  job=$(filch run --detach gzip -9k {} ::: *.log)
   filch attach $job`,
 		Args:              cli.Arguments(1, 1, "one job"),
@@ -147,6 +155,7 @@ type outputOptions struct {
 	keepOrder, tag      bool
 	lineBuffer, ungroup bool // both print output while the commands run
 	states              stateFilter
+	hasSeveralJobs      bool
 }
 
 func (o *outputOptions) register(c *cobra.Command) {
@@ -189,6 +198,7 @@ func (o *outputOptions) print(c *cobra.Command, client *control.Client, verb str
 	out := parallel.NewSequencer(s.CancelableWriter(c.OutOrStdout(), os.Stdout), s.CancelableWriter(c.ErrOrStderr(), os.Stderr), arrange)
 	defer out.Close()
 	shown := outputPrinter{client: link, tasks: tasks, sequencer: out, states: o.states, liveByIndex: make(map[int]*liveOutput)}
+	shown.labelsFailures = verb == "logs" && !o.tag && (!one || o.hasSeveralJobs)
 	if follow {
 		failed, err = shown.follow(s.StartCtx, (o.lineBuffer || o.ungroup) && !arrange.KeepOrder && len(o.states) == 0)
 	} else {
@@ -197,7 +207,9 @@ func (o *outputOptions) print(c *cobra.Command, client *control.Client, verb str
 	if broken := out.Drain(); !errors.Is(err, broken) {
 		err = errors.Join(err, broken)
 	}
-	err = s.Outcome(err)
+	if err = s.Outcome(err); err == nil && shown.isIncomplete {
+		err = fmt.Errorf("%s: %s: %w", verb, job.name, errIncompleteOutput)
+	}
 	if errors.As(context.Cause(s.StartCtx), new(cli.SignalError)) && verb == "attach" {
 		fmt.Fprintf(c.ErrOrStderr(), "filch: the job is still running: follow it again with \"filch attach %s\", or stop it with \"filch cancel %[1]s\"\n", job.name)
 	}
@@ -205,3 +217,5 @@ func (o *outputOptions) print(c *cobra.Command, client *control.Client, verb str
 }
 
 var errEmptyTaskList = errors.New("give task numbers after the slash, or omit the slash")
+
+var errIncompleteOutput = errors.New("a part of the output is missing: to store more of it, restart the job's home node with a larger --outputs, or submit the job with --results")

@@ -1,9 +1,9 @@
 package main
 
 import (
+	"bytes"
 	"context"
-	"io"
-	"strings"
+	"fmt"
 	"time"
 
 	"github.com/filchsched/filch/cmd/filch/internal/render"
@@ -19,13 +19,20 @@ type outputPrinter struct {
 	states      stateFilter // only tasks in these states are printed
 	sequencer   *parallel.Sequencer
 	liveByIndex map[int]*liveOutput // tasks with output that was printed while they ran, by task index
+
+	labelsFailures bool // the output of each failed task is followed by a line that names the task
+	isIncomplete   bool // some of the output could not be printed
 }
 
 // fetchPage returns the next page of output. after and seen are the cursors from the previous page; see
-// control.Client.Outputs.
+// control.Client.Outputs. Unless it waits for pollTimeout, the page has only excerpts of long output of running tasks.
 func (o *outputPrinter) fetchPage(ctx context.Context, after int, seen string, pollTimeout time.Duration) (page control.Outputs, err error) {
+	fetch := o.client.node.Outputs
+	if pollTimeout > 0 {
+		fetch = o.client.node.WholeOutputs
+	}
 	err = o.client.callWithReconnect(ctx, func(ctx context.Context) (err error) {
-		page, err = o.client.node.Outputs(ctx, o.client.job.ID, o.tasks, after, seen, pollTimeout)
+		page, err = fetch(ctx, o.client.job.ID, o.tasks, after, seen, pollTimeout)
 		return err
 	})
 	return page, err
@@ -39,14 +46,14 @@ func (o *outputPrinter) printAvailable(ctx context.Context) (failed int64, err e
 		if err != nil {
 			return failed, err
 		}
-		more, err := o.printFinished(page.Outputs)
+		more, err := o.printFinished(ctx, page.Outputs)
 		failed += more
 		fresh = len(page.Outputs) > 0 && !page.Over
 		for i := range page.Running {
 			// Print each running task only once. Later pages contain just the output that it has written since.
 			if t := &page.Running[i]; err == nil && o.liveByIndex[t.Index] == nil && o.states.matches(control.TaskRunning) {
 				fresh, o.liveByIndex[t.Index] = true, new(liveOutput)
-				err = o.sequencer.Put(o.toSequencerOutput(t))
+				err = o.sequencer.Put(o.runningOutput(ctx, t))
 			}
 		}
 		if err != nil {
@@ -72,11 +79,12 @@ func (o *outputPrinter) follow(ctx context.Context, live bool) (failed int64, er
 		if err != nil {
 			return failed, err
 		}
-		more, err := o.printFinished(page.Outputs)
+		more, err := o.printFinished(ctx, page.Outputs)
 		failed += more
 		for i := range page.Running {
-			if err == nil {
-				err = o.liveOutputFor(&page.Running[i]).write(&page.Running[i])
+			if t := &page.Running[i]; err == nil {
+				err = o.liveOutputFor(t).write(t, render.TaskOutput(t, 0))
+				o.reportGap(t.Index, t.StdoutMissing+t.StderrMissing)
 			}
 		}
 		if err != nil {
@@ -102,22 +110,23 @@ func (o *outputPrinter) follow(ctx context.Context, live bool) (failed int64, er
 
 // printFinished prints the output of finished tasks, except for any part that was printed while they ran. It returns
 // the number of these tasks that failed or were cancelled.
-func (o *outputPrinter) printFinished(all []control.Output) (failed int64, err error) {
+func (o *outputPrinter) printFinished(ctx context.Context, all []control.Output) (failed int64, err error) {
 	for i := range all {
 		t := &all[i]
 		if t.State != control.TaskDone {
 			failed++
 		}
-		out, r := o.toSequencerOutput(t), o.liveByIndex[t.Index]
-		if !o.states.matches(t.State) {
-			// Send an empty output, because with --keep-order the sequencer waits for every task.
-			out = parallel.Output{Seq: out.Seq}
+		r := o.liveByIndex[t.Index]
+		if r != nil && r.flush == nil {
+			continue // printAvailable already printed this task's output so far
+		}
+		// A task in another state gets an empty output, because with --keep-order the sequencer waits for every task.
+		out := parallel.Output{Seq: uint64(o.tasks.Rank(t.Index) + 1)}
+		if o.states.matches(t.State) {
+			out = o.finishedOutput(ctx, t)
 		}
 		if r != nil {
-			if r.flush == nil {
-				continue // printAvailable already printed this task's output so far
-			}
-			if err := r.write(t); err != nil {
+			if err := r.write(t, out); err != nil {
 				return failed, err
 			}
 			if err := r.flush(); err != nil {
@@ -133,9 +142,44 @@ func (o *outputPrinter) printFinished(all []control.Output) (failed int64, err e
 	return failed, nil
 }
 
-// toSequencerOutput converts a task's output, and numbers it by the task's position among the selected tasks.
-func (o *outputPrinter) toSequencerOutput(t *control.Output) parallel.Output {
-	return render.TaskOutput(t, o.tasks.Rank(t.Index)+1)
+// finishedOutput converts a finished task's output, and numbers it by the task's position among the selected tasks.
+func (o *outputPrinter) finishedOutput(ctx context.Context, t *control.Output) parallel.Output {
+	labelled := *t
+	if t.State == control.TaskFailed && (o.labelsFailures || t.Reason != "" && o.client.job.Tasks > 1) {
+		labelled.Reason = render.FailureNotice(o.client.jobDisplayName, &t.Task)
+	}
+	out := render.TaskOutput(&labelled, o.tasks.Rank(t.Index)+1)
+	if out.Note != "" && len(t.Stderr) > 0 && t.Stderr[len(t.Stderr)-1] != '\n' && o.liveByIndex[t.Index] == nil {
+		out.Note = "\n" + out.Note
+	}
+	for i, stream := range []*parallel.Stream{&out.Stdout, &out.Stderr} {
+		if t.Stored[i] != nil {
+			*stream = o.client.storedStream(ctx, t.Index, i, t.Stored[i], t.Length(i))
+		}
+	}
+	o.isIncomplete = o.isIncomplete || render.LostOutput(t) > 0
+	return out
+}
+
+// runningOutput is like finishedOutput for the output that a running task has printed so far.
+func (o *outputPrinter) runningOutput(ctx context.Context, t *control.Output) parallel.Output {
+	out := render.TaskOutput(t, o.tasks.Rank(t.Index)+1)
+	onGap := func(missing int64) { o.reportGap(t.Index, missing) }
+	if t.StdoutMissing > 0 {
+		out.Stdout = o.client.runningStream(ctx, t.Index, 0, t.StdoutBytes, onGap)
+	}
+	if t.StderrMissing > 0 {
+		out.Stderr = o.client.runningStream(ctx, t.Index, 1, t.StderrBytes, onGap)
+	}
+	return out
+}
+
+// reportGap tells the user if bytes are missing from the output of a running task.
+func (o *outputPrinter) reportGap(index int, missing int64) {
+	if missing > 0 {
+		o.isIncomplete = true
+		o.client.printNotice("%s", render.IncompleteOutputNotice(fmt.Sprint(index), missing))
+	}
 }
 
 // liveOutputFor returns the liveOutput of a running task, and creates it on first use.
@@ -151,33 +195,29 @@ func (o *outputPrinter) liveOutputFor(t *control.Output) *liveOutput {
 
 // A liveOutput prints the standard output and standard error of one task while the task runs.
 type liveOutput struct {
-	streams [2]struct {
-		w          io.Writer
-		hasWritten bool
-		isMidLine  bool // the last write did not end with a newline
-	}
+	streams [2]trackingWriter
 	// flush prints a final line that lacks a newline. It is nil if the output was printed in one piece instead of live.
 	flush func() error
 }
 
-// write prints the next part of the task's output. Notices from filch about a restart or missing output start on a new
-// line.
-func (r *liveOutput) write(t *control.Output) error {
-	for i, text := range []string{string(t.Stdout), string(t.Stderr)} {
-		s := &r.streams[i]
-		if t.Again && s.hasWritten {
-			text = render.RestartNotice + text
+// write prints the next part of the task's output, which t describes and out contains. Notices from filch about a
+// restart or missing output start on a new line.
+func (r *liveOutput) write(t *control.Output, out parallel.Output) error {
+	for i, text := range []parallel.Stream{out.Stdout, out.Stderr} {
+		s, notice := &r.streams[i], ""
+		if t.Again && s.written > 0 {
+			notice = render.RestartNotice
 		}
-		if text == "" {
-			continue
+		excerpt, missing := [2][]byte{t.Stdout, t.Stderr}[i], t.StdoutMissing+t.StderrMissing > 0
+		if notice != "" || t.Stored[i] == nil && missing && bytes.HasPrefix(excerpt, []byte("[filch: ")) {
+			if err := s.writeNotice(notice); err != nil {
+				return err
+			}
 		}
-		missing := t.StdoutMissing+t.StderrMissing > 0
-		if s.isMidLine && (t.Again || missing) && strings.HasPrefix(text, "[filch: ") {
-			text = "\n" + text
-		}
-		s.hasWritten, s.isMidLine = true, !strings.HasSuffix(text, "\n")
-		if _, err := io.WriteString(s.w, text); err != nil {
-			return err
+		if text != nil && text.Len() > 0 {
+			if _, err := text.WriteTo(s); err != nil {
+				return err
+			}
 		}
 	}
 	return nil

@@ -75,6 +75,9 @@ var nodeSettingFlags = [...]struct{ name, help string }{
 	{"snapshots",
 		"use at most `SIZE` of disk space, such as 50G, for the files and results of jobs that were submitted to " +
 			"this node with both --carry and --home (default: a quarter of the disk)"},
+	{"outputs",
+		"use at most `SIZE` of disk space, such as 50G, for the output of submitted jobs (default: a tenth of the disk, " +
+			"but at most 10G)"},
 	{"remember",
 		"delete finished jobs and their output after `TIME`, such as 7d or 12h (default: keep the latest 1024 " +
 			"finished jobs)"},
@@ -121,7 +124,7 @@ func registerUpCompletions(c *cobra.Command) {
 		"label":  {"rack=", "zone=", "host=\ttreat this container as a separate machine"},
 		"listen": {"127.0.0.1:0\tthis machine only", fmt.Sprintf("0.0.0.0:%d\tall addresses, public ones too", node.DefaultPort)},
 		"join":   nil, "name": nil, "workers": nil, "has": nil, "peers-nice": nil, "lend-while": nil, "share": nil, "group": nil, "run-as": nil,
-		"control-listen": nil, "remember": nil, "snapshots": nil, "drain-timeout": nil,
+		"control-listen": nil, "remember": nil, "snapshots": nil, "outputs": nil, "drain-timeout": nil,
 	})
 
 	if err := errors.Join(c.MarkFlagDirname("data-dir"), c.MarkFlagFilename("config", "toml"), c.MarkFlagFilename("socket", "sock"), c.MarkFlagFilename("join-file")); err != nil {

@@ -20,6 +20,11 @@ type Capture struct {
 	size       int64
 	err        error // if not nil, the end of the output was lost
 	closed     bool
+
+	// If the stream exceeded Command.OutputLimit, tail has its end, which counts in size, and omitted is the number of
+	// bytes that are missing before it.
+	tail    []byte
+	omitted int64
 }
 
 // Len returns the number of bytes captured. It keeps its value after Close.
@@ -28,6 +33,15 @@ func (c *Capture) Len() int64 {
 		return 0
 	}
 	return c.size
+}
+
+// Omitted returns the number of bytes that were cut out before the last TailBytes bytes, because the stream exceeded
+// Command.OutputLimit.
+func (c *Capture) Omitted() int64 {
+	if c == nil {
+		return 0
+	}
+	return c.omitted
 }
 
 // Err returns a *Failure if the end of the stream was lost, and nil otherwise.
@@ -54,7 +68,7 @@ func (c *Capture) WriteTo(w io.Writer) (int64, error) {
 	switch {
 	case c == nil:
 		return 0, nil
-	case c.file != nil || c.closed:
+	case c.file != nil || c.closed || c.omitted > 0:
 		buf := copyBuffers.Get().(*[copyBufferSize]byte)
 		defer copyBuffers.Put(buf)
 		// The struct hides any ReadFrom of w, which would ignore our buffer.
@@ -118,10 +132,12 @@ func (r *captureReader) Read(p []byte) (int, error) {
 	}
 	var n int
 	var err error
-	if c.file == nil {
-		n = copy(p, c.mem[r.offset:])
+	if head := c.size - int64(len(c.tail)); r.offset >= head {
+		n = copy(p, c.tail[r.offset-head:])
+	} else if c.file == nil {
+		n = copy(p, c.mem[r.offset:head])
 	} else {
-		n, err = c.file.ReadAt(p[:min(int64(len(p)), c.size-r.offset)], c.fileOffset+r.offset)
+		n, err = c.file.ReadAt(p[:min(int64(len(p)), head-r.offset)], c.fileOffset+r.offset)
 		switch {
 		case n > 0:
 			err = nil // the next Read returns the error again

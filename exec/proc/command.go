@@ -34,6 +34,10 @@ type Command struct {
 	// the command's grace period. That is the only case in which a Write may outlast Run.
 	Stdout, Stderr io.Writer
 
+	// OutputLimit, if not 0, limits each captured stream, in bytes. Of a longer stream, the Result has only the first half
+	// of the limit and the last TailBytes bytes; see Capture.Omitted. The limit must be at least 4 * TailBytes.
+	OutputLimit int64
+
 	// Joined redirects standard error to standard output, which preserves the order of all output. Stderr then receives
 	// nothing.
 	Joined bool

@@ -40,6 +40,13 @@ func (r *Runner) newOutlet(w io.Writer, gone <-chan struct{}) (outlet, error) {
 	return outlet{to: &forwardSink{w: w, groupGone: gone}}, nil
 }
 
+// limitCapture applies Command.OutputLimit to a stream that is captured.
+func (o *outlet) limitCapture(limit int64) {
+	if k, ok := o.to.(spoolSink); ok {
+		k.limit = limit
+	}
+}
+
 // finishCapture closes the outlet and returns the captured output, if any.
 func (o *outlet) finishCapture() *Capture {
 	if o.file != nil {

@@ -227,6 +227,8 @@ func (r *Runner) runOnce(ctx context.Context, c Command) Result {
 		res.setNotStarted(err)
 		return res
 	}
+	l.out.limitCapture(c.OutputLimit)
+	l.err.limitCapture(c.OutputLimit)
 	if c.Printed != nil {
 		c.Printed.attach(&l.out, &l.err)
 	}

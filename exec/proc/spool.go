@@ -26,6 +26,26 @@ type Spool struct {
 	storedBytes int64
 	lost        int64 // bytes of output that were discarded after err occurred
 	err         error // the first error while storing data
+
+	limit  int64  // the most bytes to store, or 0 for no limit; see Command.OutputLimit
+	excess int64  // bytes that were written beyond the limit
+	tail   []byte // the latest bytes, at least TailBytes of them, once the output is close to the limit
+}
+
+// TailBytes is how much of the end of a stream is captured if the stream exceeds Command.OutputLimit.
+const TailBytes = 32 << 10
+
+// applyLimit returns the part of p that is within the limit, and remembers the end of the stream.
+func (s *Spool) applyLimit(p []byte) []byte {
+	room := s.limit - s.storedBytes
+	if s.limit == 0 || s.err != nil || int64(len(p)) < room-TailBytes {
+		return p
+	}
+	if s.tail = append(s.tail, p[max(0, len(p)-TailBytes):]...); len(s.tail) > 2*TailBytes {
+		s.tail = s.tail[:copy(s.tail, s.tail[len(s.tail)-TailBytes:])]
+	}
+	s.excess += max(0, int64(len(p))-room)
+	return p[:min(int64(len(p)), room)]
 }
 
 // NewSpool returns a Spool that keeps up to memory bytes in memory and spills longer output to a file in os.TempDir.
@@ -35,7 +55,9 @@ func NewSpool(memory int64) *Spool {
 
 // Write keeps a copy of p. Its error is always nil.
 func (s *Spool) Write(p []byte) (int, error) {
-	switch {
+	n := len(p)
+	switch p = s.applyLimit(p); {
+	case len(p) == 0:
 	case s.err != nil:
 		s.lost += int64(len(p))
 	case s.file == nil && s.storedBytes+int64(len(p)) <= s.memoryLimit:
@@ -46,7 +68,7 @@ func (s *Spool) Write(p []byte) (int, error) {
 	default:
 		s.lost += int64(len(p))
 	}
-	return len(p), nil
+	return n, nil
 }
 
 // spill moves the data from memory to a file and reports whether it succeeded. On failure, the data stays in memory.
@@ -76,7 +98,13 @@ func (s *Spool) writeFile(p []byte) {
 
 // Capture returns the stored output. The Spool must not be written to afterwards.
 func (s *Spool) Capture() *Capture {
-	return &Capture{mem: s.mem, file: s.file, fileOffset: s.fileOffset, shelf: s.shelf, size: s.storedBytes, err: s.Err()}
+	c := &Capture{mem: s.mem, file: s.file, fileOffset: s.fileOffset, shelf: s.shelf, size: s.storedBytes, err: s.Err()}
+	if s.excess > 0 && s.err == nil {
+		c.tail = s.tail[max(0, len(s.tail)-TailBytes):]
+		c.size = s.limit/2 + int64(len(c.tail))
+		c.omitted = s.storedBytes + s.excess - c.size
+	}
+	return c
 }
 
 // Len returns how many bytes were written, lost ones included.

@@ -23,10 +23,13 @@ const (
 	streamFields  = 5 // Carry.Input, Short, Joined and both Shows, which follow Carry.Show
 	awayFields    = 1 // Carry.Away, as a nested byte string that follows Carry.Shows
 	checksFields  = 1 // Carry.Checks, which is written only if it or a later field is set
-	projectFields = 1 // Carry.Project, which comes last and is written only if it is set
+	projectFields = 1 // Carry.Project, which is written only if it or a later field is set
+	limitFields   = 1 // Header.OutputLimit, which comes last and is written only if it is set
 	bodyFields    = 4
 	processFields = 3 // optional fields of a Body for a running command: Process and Devices
+	resultsFields = 1 // Body.Results, which follows Body.Devices
 	resultFields  = 16
+	omittedFields = 2 // optional fields of a Result: both Omitted
 )
 
 // Append appends the encoding of h to b.
@@ -67,10 +70,13 @@ func (h *Header) code(c *pack.Coder) {
 	if h.Carry != nil {
 		later += carryFields + viewFields + streamFields + awayFields
 	}
-	if h.Carry != nil && h.Carry.Project != nil {
+	if h.Carry != nil && (h.Carry.Project != nil || h.OutputLimit > 0) {
 		later += checksFields + projectFields
 	} else if h.Carry != nil && h.Carry.Checks {
 		later += checksFields
+	}
+	if h.OutputLimit > 0 {
+		later += limitFields
 	}
 	later = c.OpenLater(headerFields, later)
 	c.Text(&h.Dir, maxPath)
@@ -121,6 +127,10 @@ func (h *Header) code(c *pack.Coder) {
 	if later >= optionalHeaderFields+projectFields && h.Carry != nil {
 		c.Bytes(&h.Carry.Project, maxNameBytes)
 		later -= projectFields
+	}
+	if later >= optionalHeaderFields+limitFields {
+		pack.Between(c, &h.OutputLimit, 0, math.MaxInt64)
+		later -= limitFields
 	}
 	c.Close(later - optionalHeaderFields)
 }
@@ -179,7 +189,9 @@ func DecodeBody(b []byte) (Body, error) { return unmarshal[Body](b, MaxBody) }
 
 func (b *Body) code(c *pack.Coder) {
 	later := 0
-	if b.Process.Number > 0 || len(b.Devices) > 0 {
+	if b.Results != "" {
+		later = processFields + resultsFields
+	} else if b.Process.Number > 0 || len(b.Devices) > 0 {
 		later = processFields
 	}
 	later = c.OpenLater(bodyFields, later)
@@ -191,7 +203,10 @@ func (b *Body) code(c *pack.Coder) {
 		pack.Between(c, &b.Process.Number, 0, math.MaxInt32)
 		c.U64(&b.Process.Start)
 		pack.List(c, &b.Devices, maxDevices, 1, codeText)
-		later -= processFields
+		if later -= processFields; later >= resultsFields {
+			c.Text(&b.Results, maxPath)
+			later -= resultsFields
+		}
 	}
 	c.Close(later)
 }
@@ -205,7 +220,11 @@ func (r *Result) Append(b []byte) ([]byte, error) {
 func DecodeResult(b []byte) (Result, error) { return unmarshal[Result](b, MaxResult) }
 
 func (r *Result) code(c *pack.Coder) {
-	later := c.Open(resultFields)
+	later := 0
+	if r.Omitted != [2]int64{} {
+		later = omittedFields
+	}
+	later = c.OpenLater(resultFields, later)
 	c.U8((*uint8)(&r.State))
 	c.Text(&r.Detail, maxNameBytes)
 	pack.Between(c, &r.Exit, math.MinInt32, math.MaxInt32)
@@ -228,6 +247,11 @@ func (r *Result) code(c *pack.Coder) {
 			out = &[]byte{} // the first release cannot decode nil in this field
 		}
 		c.Bytes(out, MaxInline)
+	}
+	if later >= omittedFields {
+		pack.Between(c, &r.Omitted[0], 0, math.MaxInt64/4)
+		pack.Between(c, &r.Omitted[1], 0, math.MaxInt64/4)
+		later -= omittedFields
 	}
 	c.Close(later)
 }

@@ -49,6 +49,10 @@ var examples = []struct {
 	{"failed", &Result{State: task.Failed, Detail: Timeout, Exit: 124, Signal: 15, Reason: "late", Host: "n1", Start: start, Wall: 3 * time.Second,
 		Usage: task.Usage{User: 1, System: 2, MaxMemory: 3}, OutLen: 2, ErrLen: 1, Inline: true, Stdout: []byte("ab"), Stderr: []byte{0}}, decodeResult},
 	{"long", &Result{State: task.Done, Host: "n1", Start: start, OutLen: 1 << 40, ErrLen: 7}, decodeResult},
+	{"cut", &Result{State: task.Done, Host: "n1", Start: start, OutLen: 1 << 20, Omitted: [2]int64{1 << 40, 0}}, decodeResult},
+	{"saved", &Body{Line: "a", Seq: 1, Results: "/out/1/a/"}, decodeBody},
+	{"limited", &Header{Dir: "/", Umask: -1, OutputLimit: 1 << 30}, decodeHeader},
+	{"limited-carried", &Header{Dir: NoDir, Umask: -1, OutputLimit: 1 << 30, Carry: &Carry{Root: "/home/a"}}, decodeHeader},
 }
 
 func decodeHeader(b []byte) (any, error) { v, err := DecodeHeader(b); return &v, err }
@@ -115,8 +119,11 @@ func TestHeadersWithoutASubmitter(t *testing.T) {
 
 func TestFieldsThatANewerFilchAddsAreLeftOut(t *testing.T) {
 	for _, x := range examples {
-		if h, ok := x.value.(*Header); ok && h.Carry != nil && h.Carry.Project == nil {
+		if h, ok := x.value.(*Header); ok && h.OutputLimit == 0 {
 			continue // its last field is left out, which a newer filch writes before its own
+		}
+		if b, ok := x.value.(*Body); ok && b.Process.Number > 0 && b.Results == "" {
+			continue
 		}
 		b, _ := x.value.Append(nil)
 		if b[0]>>4 == 9 {

@@ -71,6 +71,9 @@ type Header struct {
 	By       string        // the submitter as NAME:UID, or "" if unknown
 	Grow     int           // how often a command may restart with twice the memory; see proc.Command
 	Carry    *Carry        // set for carried commands; Dir is then NoDir, and Env has only additions
+	// OutputLimit is the number of bytes from which the executing node cuts a stream, because the home node could not
+	// store it; see proc.Command. 0 means no limit. Nodes of earlier releases send everything, and the home node cuts it.
+	OutputLimit int64
 }
 
 // Carry tells a carried command where to find the files of its home machine. See package carry.
@@ -118,6 +121,9 @@ type Body struct {
 	// that it uses.
 	Process proc.Process
 	Devices []string
+
+	// Results is the absolute path at which the home node writes the command's output (see ResultFilesAt), or "".
+	Results string
 }
 
 // A Result describes how a command ended. If Inline is set, Stdout and Stderr hold its output. Otherwise the output is
@@ -136,6 +142,9 @@ type Result struct {
 	OutLen, ErrLen int64
 	Inline         bool
 	Stdout, Stderr []byte
+	// Omitted is, for standard output and standard error, the number of bytes that were cut out because of
+	// Header.OutputLimit. They do not count in OutLen and ErrLen.
+	Omitted [2]int64
 }
 
 // command returns the proc.Command that executes a task. try numbers the task's attempts from 1.
@@ -153,6 +162,9 @@ func (h *Header) command(b *Body, try int) proc.Command {
 	}
 	c.MilliCores, c.Memory = 1000*h.Cores, h.Memory
 	c.Grow = h.Grow
+	if h.OutputLimit > 0 {
+		c.OutputLimit = max(h.OutputLimit, 4*proc.TailBytes)
+	}
 	c.Task, c.Job = task.ID(b.Seq), h.Job
 	c.Attempt.N = uint32(try)
 	return c
@@ -199,6 +211,8 @@ func (b *Body) check() error {
 		return errors.New("the command is empty: it has neither arguments nor a shell line")
 	case len(b.Argv) > 0 && b.Argv[0] == "":
 		return errors.New("the program name is empty")
+	case b.Results != "" && !filepath.IsAbs(b.Results):
+		return fmt.Errorf("the path %.80q for the command's output is not absolute", b.Results)
 	case b.Timeout < 0:
 		return errors.New("the timeout must not be negative")
 	}

@@ -64,7 +64,7 @@ func endFromResults(p core.Piece, results []proc.Result, host string) steal.End 
 func encodeResult(r *proc.Result, host string, index uint64) ([]byte, []steal.Output) {
 	v := Result{
 		State: r.State, Exit: r.Exit, Signal: r.Signal, Reason: failureReason(r), Host: host, Start: r.Start, Wall: r.Wall, Usage: r.Usage,
-		OutLen: r.Stdout.Len(), ErrLen: r.Stderr.Len(),
+		OutLen: r.Stdout.Len(), ErrLen: r.Stderr.Len(), Omitted: [2]int64{r.Stdout.Omitted(), r.Stderr.Omitted()},
 	}
 	switch {
 	case errors.As(r.Err, new(*proc.TimeoutError)):

@@ -359,22 +359,6 @@ func (c *Client) Output(ctx context.Context, id string, index int) (Output, erro
 	return callJobEndpoint[Output](ctx, c, http.MethodGet, id, "output", url.Values{"task": {strconv.Itoa(index)}})
 }
 
-// Outputs returns finished tasks with their output, in order of completion. It skips the first after tasks; pass
-// Outputs.After from the previous call. If there are none, it waits for up to patience (at most 25 s).
-//
-// To follow running tasks too, pass SeenNothing as seen, and then Outputs.Seen from the previous call. Their output is
-// returned when no task has finished. Older nodes return only finished tasks and no Outputs.Seen.
-func (c *Client) Outputs(ctx context.Context, id string, tasks Tasks, after int, seen string, patience time.Duration) (Outputs, error) {
-	q := url.Values{"after": {strconv.Itoa(after)}, "timeout": {formatSeconds(patience)}}
-	if len(tasks) > 0 {
-		q.Set("tasks", tasks.String())
-	}
-	if seen != "" {
-		q.Set("seen", seen)
-	}
-	return callJobEndpoint[Outputs](ctx, c, http.MethodGet, id, "outputs", q)
-}
-
 func formatSeconds(d time.Duration) string { return strconv.FormatFloat(d.Seconds(), 'f', -1, 64) }
 
 // Explain returns the history of a task. The task's home may be any node.

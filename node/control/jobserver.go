@@ -212,6 +212,9 @@ func (s *Server) handleJob(w http.ResponseWriter, r *http.Request) error {
 		if err != nil {
 			return err
 		}
+		if q.Has("stream") {
+			return s.handleStream(w, r, id, index)
+		}
 		o, err := s.jobs.Output(r.Context(), id, index)
 		return writeJSON(w, o, err)
 	case "outputs":
@@ -245,6 +248,7 @@ func (s *Server) handleOutputs(w http.ResponseWriter, r *http.Request, id string
 		if seen, err = ParseSeen(text); err != nil {
 			return badRequest("seen: %v", err)
 		}
+		seen.Whole = q.Get("whole") == "true"
 	}
 	o, err := withRequestTimeout(w, r, q, func(ctx context.Context, id string) (Outputs, error) {
 		return s.jobs.Outputs(ctx, id, after, wanted, seen)

@@ -57,6 +57,9 @@ type Submission struct {
 	Array *Array `json:"array,omitempty"`
 	// Values, if not nil, turns Commands into templates and holds each task's values. See CommandTable.
 	Values []byte `json:"values_base64,omitempty"`
+	// Results, if not empty, has an absolute path for each task, to which the home node writes the task's output as
+	// "filch run --results" does. See command.ResultFilesAt.
+	Results [][]byte `json:"results_base64,omitempty"`
 	// Together lists jobs that are submitted atomically instead of this one. In each of them, After and Along hold
 	// indices of earlier jobs in the list. A task starts only when all tasks of the After jobs have succeeded, as well
 	// as the task with its own index in each Along job.
@@ -149,6 +152,8 @@ type Job struct {
 	ResultsDeleted int `json:"results_deleted,omitempty"`
 	// NoOutput reports that the job has ended, and that its home node keeps no output of its tasks.
 	NoOutput bool `json:"no_output,omitempty"`
+	// OutputsCut counts the finished tasks whose output the home node does not have completely.
+	OutputsCut int `json:"outputs_cut,omitempty"`
 	// MemoryBytes is the memory reserved for each command, or 0 if none was requested.
 	MemoryBytes int64 `json:"memory_bytes,omitempty"`
 	// User is the submitter's name, and Tenant is the value of --as. They are empty if unknown or hidden from the
@@ -215,6 +220,8 @@ type Task struct {
 	// Tries is the number of times the task was started, including failed and lost attempts. It is 0 if the task has
 	// not ended, was cancelled, or was recorded by an older release.
 	Tries int `json:"tries,omitempty"`
+	// OutputLost is the number of bytes that the finished command has printed and that its home node does not have.
+	OutputLost int64 `json:"output_lost_bytes,omitempty"`
 }
 
 // LeftJobs is the full response to POST /v1/leave.
@@ -230,36 +237,6 @@ type JobDetail struct {
 	Job
 	Page []Task `json:"page"`
 	Next int    `json:"next"`
-}
-
-// Output is the response to GET /v1/jobs/ID/output: the stored output of a task. JSON encodes the bytes as base64.
-type Output struct {
-	Task
-	Stdout      []byte `json:"stdout"`
-	Stderr      []byte `json:"stderr"`
-	StdoutBytes int64  `json:"stdout_bytes"` // bytes printed to standard output, whether stored or not
-	StderrBytes int64  `json:"stderr_bytes"`
-	// StdoutMissing is the number of bytes omitted from standard output. A long stream is cut to its beginning and end,
-	// with a line between them that gives this number.
-	StdoutMissing int64  `json:"stdout_missing_bytes"`
-	StderrMissing int64  `json:"stderr_missing_bytes"`
-	Result        []byte `json:"result,omitempty"` // a function's return value
-	Dropped       bool   `json:"dropped"`          // part of the output is no longer stored
-	// Again reports that the command has restarted since the reader's last request, so the output starts over.
-	Again bool `json:"again,omitempty"`
-}
-
-// Outputs is the response to GET /v1/jobs/ID/outputs: tasks with their output, in order of completion. After is the
-// cursor for the next request.
-type Outputs struct {
-	Outputs []Output `json:"outputs"`
-	After   int      `json:"after"`
-	Over    bool     `json:"over"` // the job has ended, and no more output follows
-	// Running holds the new output of unfinished tasks, and Seen is the cursor for the next request. Both are set only
-	// if the request had a cursor in its parameter "seen". In that case Outputs also omits output that was already
-	// seen.
-	Running []Output `json:"running,omitempty"`
-	Seen    string   `json:"seen,omitempty"`
 }
 
 // Cancelled is the response to POST /v1/jobs/ID/cancel.

@@ -21,6 +21,9 @@ const SeenNothing = "0"
 type Seen struct {
 	Tasks []SeenTask // tasks that have waited longest to be included in a response come first
 	More  bool       // output remained after the last response, so the next request need not wait
+	// Whole reports that the reader wants no output skipped, however far behind it is. It is not part of the cursor's
+	// text, but the request's parameter "whole".
+	Whole bool
 }
 
 // A SeenTask records how many bytes of a task's output the reader has received, and from which attempt. Attempt is the
@@ -101,7 +104,7 @@ func (s *Seen) Of(index int) *SeenTask {
 // AskHolder requests the output of the commands that a member is running for another node's job. way is the transport
 // to that member.
 func AskHolder(ctx context.Context, way http.RoundTripper, job string, seen *Seen) (o Outputs, err error) {
-	q := url.Values{"timeout": {"0"}, "seen": {seen.String()}}
+	q := url.Values{"timeout": {"0"}, "seen": {seen.String()}, "whole": {strconv.FormatBool(seen.Whole)}}
 	const most = 4 << 20 // response limit in bytes; twice the largest that a member sends
 	err = queryMember(ctx, way, "/"+Version+"/jobs/"+escapeID(job)+"/outputs?"+q.Encode(), most, &o)
 	return o, err

@@ -34,6 +34,9 @@ func (s Submission) toWire() wireSubmission {
 	if s.Array != nil {
 		must("array")
 	}
+	if len(s.Results) > 0 {
+		must("results_base64")
+	}
 	if s.Values != nil {
 		must(valuesField)
 	}

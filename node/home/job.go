@@ -20,6 +20,9 @@ type Printed struct {
 	Signal         int    // the signal that ended the command, or 0
 	Peak           int64  // peak memory use in bytes, or 0 if unknown
 	Reason         string // why the command failed, if the exit code does not explain it
+	// Length is, for standard output and standard error, the number of bytes that the command's node has sent. Omitted
+	// is the number of further bytes that it has cut out before the last proc.TailBytes bytes.
+	Length, Omitted [2]int64
 }
 
 // A Job is a set of tasks that was submitted to this node. Its methods may be called
@@ -50,6 +53,8 @@ type Job struct {
 	size          int64 // bytes of the encoded tasks and of the records of retained files
 	formatTask    func([]byte) string
 	parsePrinted  func([]byte) (Printed, error)
+	export        Exporter // set by the method exporter
+	exportOnce    sync.Once
 
 	mu                   sync.Mutex
 	outcomes             outcomeTable
@@ -57,6 +62,7 @@ type Job struct {
 	newOutcome           chan struct{}
 	executingNodes       []core.PeerID
 	outputs              map[uint32]*output
+	cut                  cutCount
 	counts               JobCounts
 	pace                 Pace
 	firstFailed          []int         // indices of the first failed tasks, at most FirstFailed
@@ -89,12 +95,17 @@ type Outcome struct {
 	Ended   time.Time
 	// Result is the return value of a function. Stdout and Stderr are the output of a command, and the Length fields
 	// give the full size of that output. Of a stream longer than MaxKept only the beginning and the end are retained. A
-	// line between them states how many bytes are missing, as do StdoutMissing and StderrMissing.
+	// line between them states how many bytes are missing, as do StdoutMissing and StderrMissing. Use
+	// Job.OpenOutput to read the whole stream.
 	Result, Stdout, Stderr       []byte
 	StdoutLength, StderrLength   int64
 	StdoutMissing, StderrMissing int64
 	OutputDropped, ResultDropped bool
 	Peak                         int64 // a command's peak memory in bytes, or 0 if unknown
+	// Stored describes the parts of standard output and standard error that Job.OpenOutput can read. A node without a
+	// data directory stores none. OutputLost is the number of bytes that are neither there nor in Stdout and Stderr.
+	Stored     [2]StoredStream
+	OutputLost int64
 }
 
 // JobCounts counts the tasks of a job by their outcome.
@@ -143,6 +154,10 @@ func (j *Job) handleCommit(c core.Commit, outputs []steal.Output) func() {
 }
 
 func (j *Job) recordCommit(c core.Commit, outputs []steal.Output) {
+	if n := c.Piece.Len(); n > 1 && uint64(len(c.Values)) == n && j.exporter() != nil {
+		j.recordEach(c, outputs)
+		return
+	}
 	ran := c.Ran / time.Duration(c.Piece.Len())
 	if j.terms.Durable {
 		ran = ran.Truncate(time.Microsecond) // the journal's precision
@@ -151,6 +166,7 @@ func (j *Job) recordCommit(c core.Commit, outputs []steal.Output) {
 	if place == nil {
 		return
 	}
+	j.exportOutput(&c, outputs)
 	e := &spanOutcome{
 		Span: core.Span{Lo: c.Piece.Lo, Hi: min(c.Piece.Hi, uint64(j.N))}, host: c.Host, outputs: j.retainOutputs(c, outputs),
 		outcome: outcome{
@@ -294,7 +310,7 @@ func (j *Job) ResultsAfter(ctx context.Context, n int) iter.Seq[Outcome] {
 			over = over && next == len(j.finishOrder)
 			j.mu.Unlock()
 			for _, o := range some {
-				if !yield(o) {
+				if j.reloadOutput(&o); !yield(o) {
 					return
 				}
 			}
@@ -315,12 +331,14 @@ func (j *Job) ResultsAfter(ctx context.Context, n int) iter.Seq[Outcome] {
 
 // Outcome returns the outcome of a task. If the task has not ended, only Index is set.
 func (j *Job) Outcome(index int) (Outcome, error) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
 	if index < 0 || index >= j.N {
 		return Outcome{}, fmt.Errorf("job %v has tasks 0 to %d, so there is no task %d", j.ID, j.N-1, index)
 	}
-	return j.outcome(index, true), nil
+	j.mu.Lock()
+	o := j.outcome(index, true)
+	j.mu.Unlock()
+	j.reloadOutput(&o)
+	return o, nil
 }
 
 // Outcomes returns the outcomes of up to most tasks, starting at index from, without their outputs.
@@ -352,6 +370,7 @@ func (j *Job) outcome(i int, whole bool) Outcome {
 	o.StdoutLength, o.StderrLength, o.Peak = k.fullLength[0], k.fullLength[1], k.peakMemory
 	o.StdoutMissing, o.StderrMissing = k.omittedBytes[0], k.omittedBytes[1]
 	o.OutputDropped, o.ResultDropped = k.dropped, k.dropped && j.Kind == task.KindFunc
+	o.Stored, o.OutputLost = j.storedStreams(k)
 	if whole {
 		o.Result, o.Stdout, o.Stderr = k.result, k.streams[0], k.streams[1]
 	}

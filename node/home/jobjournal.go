@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/filchsched/filch/node/internal/outputfiles"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -90,6 +91,9 @@ func (t *Table) Succeed(ctx context.Context, from Journal, apart func(core.JobID
 	_ = t.driver.Tell(core.Forget{Job: id})
 	s.jobs = map[uint64]*storedJob{id.Seq: s.jobs[j.ID.Seq]}
 	j.ID, j.granted = id, core.Granted{}
+	for _, k := range j.outputs {
+		k.extents = [2]outputfiles.Extent{} // they refer to a file of the former home node
+	}
 	var notes core.Spans[core.Note]
 	for _, n := range j.unfinishedNotes() {
 		n.Value.Failed = core.Attempt{} // attempt numbers of another home node mean nothing on this one
@@ -163,6 +167,7 @@ func (t *Table) Part(j *Job) {
 	t.bodyBytes -= j.size
 	t.outputBytes -= j.dropOutputs()
 	t.mu.Unlock()
+	t.Outputs.Delete(j.ID.Seq)
 	j.store.beginClose()
 	j.shutdown()
 	_ = t.driver.Tell(core.CancelJob{Job: j.ID}) // Table.Told forgets the job once its tasks have stopped

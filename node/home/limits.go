@@ -15,8 +15,8 @@ const (
 	MaxFinished  = 1024      // finished jobs that are remembered; the oldest are forgotten first
 	MaxBody      = 1 << 20   // bytes of one task's arguments
 	MaxAllBodies = 256 << 20 // bytes of arguments of all remembered jobs
-	MaxKept      = 64 << 10  // bytes retained per output stream; the middle of a longer one is dropped
-	MaxAllKept   = 256 << 20 // bytes of retained output in total; the oldest finished jobs lose theirs first
+	MaxKept      = 64 << 10  // bytes per output stream in memory and in the journal; see wholeoutput.go for the rest
+	MaxAllKept   = 256 << 20 // bytes of output in memory in total; the oldest finished jobs lose theirs first
 	MaxInFlight  = 1 << 16   // calls that have not returned; further calls wait
 	MaxResult    = 64 << 20  // bytes that a called function may return
 	MaxDurable   = 1 << 20   // bytes that a durable call may return, so that it fits a journal record

@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/internal/outputfiles"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -100,11 +101,12 @@ const exitFilchFailed = 125
 // output is the retained part of a task's result or printed output.
 type output struct {
 	result       []byte
-	streams      [2][]byte // standard output and error
-	fullLength   [2]int64  // the full length of each stream
-	omittedBytes [2]int64  // bytes omitted from the middle of each stream
-	dropped      bool      // the output did not fit within MaxAllKept, or was evicted later
-	signalExit   int       // 128 plus the signal that ended a command, or 0
+	streams      [2][]byte             // standard output and error
+	fullLength   [2]int64              // the full length of each stream
+	omittedBytes [2]int64              // bytes omitted from the middle of each stream
+	extents      [2]outputfiles.Extent // where each stream is in the job's file
+	dropped      bool                  // the output did not fit within MaxAllKept, or was evicted later
+	signalExit   int                   // 128 plus the signal that ended a command, or 0
 	reason       string
 	peakMemory   int64 // the command's peak memory use in bytes, or 0 if unknown
 }
@@ -127,7 +129,7 @@ func (j *Job) retainOutputs(c core.Commit, outputs []steal.Output) map[uint32]*o
 	}
 	for i, v := range c.Values {
 		if len(v) > 0 {
-			j.retainValue(of(c.Piece.Lo+uint64(i)), v)
+			j.retainValue(of(c.Piece.Lo+uint64(i)), c.Piece.Lo+uint64(i), v, outputs)
 		}
 	}
 	for _, o := range outputs {
@@ -137,8 +139,9 @@ func (j *Job) retainOutputs(c core.Commit, outputs []steal.Output) map[uint32]*o
 		k := of(o.Index)
 		switch o.Name {
 		case Stdout, Stderr:
-			err := j.retainText(k, int(o.Name-1), o.Data.Reader(), o.Data.Len())
-			k.dropped = k.dropped || err != nil
+			if stream := int(o.Name - Stdout); k.fullLength[stream] == 0 { // the outcome has no value that describes it
+				j.retainStream(k, o.Index, stream, printedStream{open: o.Data.Reader, size: o.Data.Len()})
+			}
 		case Result:
 			most := int64(MaxResult)
 			if j.terms.Durable {
@@ -155,9 +158,9 @@ func (j *Job) retainOutputs(c core.Commit, outputs []steal.Output) map[uint32]*o
 	return kept
 }
 
-// retainValue stores in k the value that arrived with an outcome: a function's result, or a command's short output and
-// how it ended.
-func (j *Job) retainValue(k *output, v []byte) {
+// retainValue stores in k the value that arrived with an outcome: a function's result, or how a command ended and what it
+// printed. Long output is among outputs.
+func (j *Job) retainValue(k *output, index uint64, v []byte, outputs []steal.Output) {
 	if j.parsePrinted == nil {
 		j.retainBytes(k, &k.result, v)
 		return
@@ -171,21 +174,13 @@ func (j *Job) retainValue(k *output, v []byte) {
 	if k.reason = p.Reason; p.Signal > 0 {
 		k.signalExit = 128 + p.Signal
 	}
-	for i, b := range [][]byte{p.Stdout, p.Stderr} {
-		_ = j.retainText(k, i, bytes.NewReader(b), int64(len(b))) // reading from memory cannot fail
+	for i, s := range printedStreams(&p, index, outputs) {
+		j.retainStream(k, index, i, s)
 	}
 }
 
 // Needs returns the resources that each task of the job uses while it runs.
 func (j *Job) Needs() task.Resources { return j.terms.Needs }
-
-// retainText stores a stream of size bytes in k. Of a long stream it stores only the beginning and the end.
-func (j *Job) retainText(k *output, stream int, r io.Reader, size int64) error {
-	b, missing, err := excerpt(r, size)
-	k.fullLength[stream], k.omittedBytes[stream] = size, missing
-	j.retainBytes(k, &k.streams[stream], b)
-	return err
-}
 
 // lineSearchLen is how many extra bytes excerpt may omit on each side in order to cut at a line boundary.
 const lineSearchLen = 4 << 10
@@ -193,9 +188,14 @@ const lineSearchLen = 4 << 10
 // excerpt reads a text of size bytes. If that is more than MaxKept, the result is its beginning, a line that says
 // how many bytes are missing, and its end, where errors usually are.
 func excerpt(r io.Reader, size int64) (text []byte, missing int64, err error) {
+	return excerptOfCut(r, size, 0)
+}
+
+// excerptOfCut is like excerpt for a text from whose middle omitted bytes have already been removed.
+func excerptOfCut(r io.Reader, size, omitted int64) (text []byte, missing int64, err error) {
 	if size <= MaxKept {
-		text, err = io.ReadAll(io.LimitReader(r, MaxKept))
-		return text, 0, err
+		text, err = io.ReadAll(io.LimitReader(r, MaxKept+1)) // reading to the end reveals whether the end was lost
+		return text, omitted, err
 	}
 	head := make([]byte, MaxKept/2)
 	n, err := io.ReadFull(r, head)
@@ -205,7 +205,7 @@ func excerpt(r io.Reader, size int64) (text []byte, missing int64, err error) {
 	if err = skipBytes(r, size-MaxKept); err != nil {
 		return head, 0, err
 	}
-	tail, err := io.ReadAll(io.LimitReader(r, MaxKept/2))
+	tail, err := io.ReadAll(io.LimitReader(r, MaxKept/2+1))
 	if at := bytes.LastIndexByte(head[len(head)-lineSearchLen:], '\n'); at >= 0 {
 		head = head[:len(head)-lineSearchLen+at+1]
 	}
@@ -213,7 +213,7 @@ func excerpt(r io.Reader, size int64) (text []byte, missing int64, err error) {
 		tail = tail[at+1:]
 	}
 	head, tail = trimPartialRunes(head, tail)
-	missing = size - int64(len(head)+len(tail))
+	missing = size + omitted - int64(len(head)+len(tail))
 	text = slices.Clip(head)
 	if text[len(text)-1] != '\n' {
 		text = append(text, '\n')
@@ -328,6 +328,7 @@ func (j *Job) retainBytes(k *output, to *[]byte, b []byte) {
 func (j *Job) dropOutputs() (size int64) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+	j.cut = cutCount{}
 	for _, k := range j.outputs {
 		size += k.size()
 		k.dropped = k.dropped || k.size() > 0
@@ -352,10 +353,11 @@ func readResult(outputs []steal.Output, index uint64) ([]byte, error) {
 
 // HasOutput reports whether the table retains any output or result of the job's tasks.
 func (j *Job) HasOutput() bool {
+	isStored := func(e outputfiles.Extent) bool { return j.table.Outputs.Has(j.ID.Seq, e) }
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for _, k := range j.outputs {
-		if len(k.result)+len(k.streams[0])+len(k.streams[1]) > 0 {
+		if len(k.result)+len(k.streams[0])+len(k.streams[1]) > 0 || slices.ContainsFunc(k.extents[:], isStored) {
 			return true
 		}
 	}

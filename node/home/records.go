@@ -13,6 +13,7 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/internal/outputfiles"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -216,6 +217,9 @@ type outputRecord struct {
 	Dropped   bool   `msgpack:"d,omitempty"`
 	Result    []byte `msgpack:"r,omitempty"`
 	Peak      int64  `msgpack:"k,omitempty"`
+	// OutExtent and ErrExtent locate the streams in the job's output file. Each has the fields of an outputfiles.Extent.
+	OutExtent []int64 `msgpack:"x,omitempty"`
+	ErrExtent []int64 `msgpack:"y,omitempty"`
 }
 
 // A noteRecord stores the counts of failed and lost attempts (core.Note) of N tasks, starting at index First.
@@ -247,6 +251,11 @@ type holderRecord struct {
 
 func newOutputRecord(k *output) *outputRecord {
 	r := &outputRecord{Stdout: k.streams[0], Stderr: k.streams[1], OutLength: k.fullLength[0], ErrLength: k.fullLength[1], OutMissed: k.omittedBytes[0], ErrMissed: k.omittedBytes[1], Dropped: k.dropped, Result: k.result, Peak: k.peakMemory}
+	for i, to := range []*[]int64{&r.OutExtent, &r.ErrExtent} {
+		if e := k.extents[i]; e.Head > 0 {
+			*to = []int64{e.Offset, e.Head, e.Tail}
+		}
+	}
 	if r.OutLength == int64(len(r.Stdout)) {
 		r.OutLength = 0
 	}
@@ -258,6 +267,11 @@ func newOutputRecord(k *output) *outputRecord {
 
 func (r *outputRecord) output() *output {
 	k := &output{result: r.Result, streams: [2][]byte{r.Stdout, r.Stderr}, fullLength: [2]int64{r.OutLength, r.ErrLength}, omittedBytes: [2]int64{r.OutMissed, r.ErrMissed}, dropped: r.Dropped, peakMemory: r.Peak}
+	for i, e := range [][]int64{r.OutExtent, r.ErrExtent} {
+		if len(e) >= 3 && slices.Min(e) >= 0 {
+			k.extents[i] = outputfiles.Extent{Offset: e[0], Head: e[1], Tail: e[2]}
+		}
+	}
 	for i, b := range k.streams {
 		if k.fullLength[i] == 0 {
 			k.fullLength[i] = int64(len(b))
@@ -411,6 +425,11 @@ func outcomeSize(o *outcome, k *output) int {
 	n := 24 + len(o.reason)
 	if k != nil {
 		n += 4 + int(k.size())
+		for _, e := range k.extents {
+			if e.Head > 0 {
+				n += 12
+			}
+		}
 	}
 	return n
 }

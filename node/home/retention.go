@@ -69,6 +69,7 @@ func (t *Table) forgetExcess(stay int) {
 func (t *Table) forgetJobs(which func(*Job) (due, enough bool)) {
 	t.mu.Lock()
 	var forgotten []core.Event
+	var files []uint64
 	for i := 0; i < len(t.jobs); {
 		j := t.jobs[i]
 		due, enough := which(j)
@@ -88,12 +89,15 @@ func (t *Table) forgetJobs(which func(*Job) (due, enough bool)) {
 		t.numTasks -= j.N
 		t.bodyBytes -= j.size
 		t.outputBytes -= j.dropOutputs()
-		forgotten = append(forgotten, core.Forget{Job: j.ID})
+		forgotten, files = append(forgotten, core.Forget{Job: j.ID}), append(files, j.ID.Seq)
 		if j.terms.Durable {
 			j.store.forget(j) // may trigger a compaction of the journal
 		}
 	}
 	t.mu.Unlock()
+	for _, job := range files {
+		t.Outputs.Delete(job)
+	}
 	if len(forgotten) > 0 {
 		_ = t.driver.Tell(forgotten...) // a stopped driver has no jobs to forget
 	}

@@ -206,6 +206,7 @@ func (s *jobStore) run() {
 		s.pending = nil
 		s.mu.Unlock()
 		if len(some) > 0 {
+			s.syncOutputs(some)
 			if !s.writeWithRetry(some) {
 				return
 			}

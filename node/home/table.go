@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/internal/outputfiles"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -63,6 +64,10 @@ type Table struct {
 
 	// Stage, if not nil, applies the file changes of carried commands. It must be set before Restore.
 	Stage Stage
+	// Outputs, if not nil, stores the whole output of commands. It must be set before Restore.
+	Outputs *outputfiles.Store
+	// ExporterOf, if not nil, returns the Exporter of a job of commands, or nil. It must be set before Begin.
+	ExporterOf func(*Job) Exporter
 	// RecodeHeader, if not nil, converts the header of a job of commands to the form in which journals store it or, if
 	// stored is false, back. It must be set before Restore.
 	RecodeHeader func(header []byte, stored bool) []byte

@@ -34,6 +34,9 @@ const (
 	AcceptedFile          = "accepted"      // lists the accepted jobs, to detect if the journal loses any
 )
 
+// OutputsDir is the subdirectory that holds the output of submitted commands; see package outputfiles.
+const OutputsDir = "outputs"
+
 // maxSmallFileBytes limits the size of the data directory's one-line files, such as the identity and the secret.
 const maxSmallFileBytes = 4 << 10
 

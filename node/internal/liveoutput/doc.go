@@ -7,7 +7,8 @@
 //     that the reader has already seen.
 //  2. The home node looks up where the tasks run and asks these nodes. If there is nothing new, it asks again after 0.2
 //     to 1 second.
-//  3. Each of these nodes reads the rest of its capture (proc.Printed), 64 KiB of a stream at a time.
+//  3. Each of these nodes reads the rest of its capture (proc.Printed), a chunk of each stream at a time. It skips
+//     to the end for a reader that is far behind, unless that reader has asked for the whole output.
 //  4. When a task ends, the home node returns the stored output without the part that the reader has seen
 //     (home.Outcome.Without).
 //

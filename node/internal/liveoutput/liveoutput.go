@@ -3,10 +3,12 @@ package liveoutput
 import (
 	"context"
 	"errors"
+	"io"
 	"log/slog"
 	"net/http"
 	"slices"
 
+	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/home"
@@ -99,7 +101,7 @@ func (l *Reader) planRequests(ctx context.Context, j *home.Job, wanted control.T
 		k := slices.IndexFunc(asks, func(a *holderRequest) bool { return a.node == p.NodeID })
 		if k < 0 {
 			k = len(asks)
-			asks = append(asks, &holderRequest{node: p.NodeID})
+			asks = append(asks, &holderRequest{node: p.NodeID, seen: control.Seen{Whole: seen.Whole}})
 		}
 		v := l.ViewTask(j, home.Outcome{Index: t.Index})
 		v.State, v.HostID, v.Host, v.RanSeconds, v.FrozenFor = control.TaskRunning, p.NodeID, apiview.MemberName(members, p.NodeID), p.RanSeconds, p.FrozenFor
@@ -156,7 +158,7 @@ func (l *Reader) ReadLocal(job core.JobID, seen *control.Seen) (all control.Outp
 			waiting, seen.More = append(waiting, t), true
 			continue
 		}
-		o, more := l.readUnseen(job, &t)
+		o, more := l.readUnseen(job, &t, seen.Whole)
 		if len(o.Stdout)+len(o.Stderr) > 0 || o.Again {
 			all.Running = append(all.Running, o)
 		}
@@ -169,8 +171,8 @@ func (l *Reader) ReadLocal(job core.JobID, seen *control.Seen) (all control.Outp
 }
 
 // readUnseen returns the next chunk of a task's output after the position t, and advances t. more reports whether
-// further output is already available.
-func (l *Reader) readUnseen(job core.JobID, t *control.SeenTask) (o control.Output, more bool) {
+// further output is already available. Unless whole is set, it skips output if the reader is far behind.
+func (l *Reader) readUnseen(job core.JobID, t *control.SeenTask, whole bool) (o control.Output, more bool) {
 	b := l.Begun(job, uint64(t.Index))
 	if b == nil {
 		return o, false
@@ -184,9 +186,13 @@ func (l *Reader) readUnseen(job core.JobID, t *control.SeenTask) (o control.Outp
 		o.Again = now.Stdout+now.Stderr > 0
 		now = control.SeenTask{Index: t.Index, Start: start, Attempt: b.Attempt.N}
 	}
+	next := home.Next
+	if whole {
+		next = nextChunk
+	}
 	var err1, err2 error
-	o.Stdout, now.Stdout, o.StdoutMissing, err1 = home.Next(stdout, now.Stdout, first)
-	o.Stderr, now.Stderr, o.StderrMissing, err2 = home.Next(stderr, now.Stderr, first)
+	o.Stdout, now.Stdout, o.StdoutMissing, err1 = next(stdout, now.Stdout, first)
+	o.Stderr, now.Stderr, o.StderrMissing, err2 = next(stderr, now.Stderr, first)
 	if err1 != nil || err2 != nil { // the command has ended in the meantime
 		return control.Output{}, false
 	}
@@ -194,4 +200,43 @@ func (l *Reader) readUnseen(job core.JobID, t *control.SeenTask) (o control.Outp
 	o.Stdout, o.Stderr, o.Dropped = apiview.NonNilBytes(o.Stdout), apiview.NonNilBytes(o.Stderr), o.StdoutMissing+o.StderrMissing > 0
 	*t = now
 	return o, now.Stdout < stdout.Size() || now.Stderr < stderr.Size()
+}
+
+// maxChunk is the most bytes of one stream in an answer to a reader that wants no output skipped.
+const maxChunk = 256 << 10
+
+// nextChunk is like home.Next, but never skips output.
+func nextChunk(stream *io.SectionReader, at int64, _ bool) (text []byte, to, missing int64, err error) {
+	if at >= stream.Size() {
+		return nil, at, 0, nil
+	}
+	text = make([]byte, min(stream.Size()-at, maxChunk))
+	_, err = io.ReadFull(io.NewSectionReader(stream, at, int64(len(text))), text)
+	return text, at + int64(len(text)), 0, err
+}
+
+// View converts the outcome of a finished task, which about describes, to the control API's type. If seen is not nil, it
+// leaves out the output that the reader received while the task ran, and removes the task from seen.
+func View(j *home.Job, o home.Outcome, about control.Task, seen *control.Seen) control.Output {
+	v := control.Output{Task: about, StdoutBytes: o.StdoutLength, StderrBytes: o.StderrLength, Result: o.Result}
+	isExcerpt, isAbsent := [2]bool{o.StdoutMissing > 0, o.StderrMissing > 0}, [2]bool{len(o.Stdout) == 0, len(o.Stderr) == 0}
+	var received [2]int64
+	if seen != nil && seen.Of(o.Index) != nil {
+		if t := seen.Of(o.Index); j.Counted(o.Index, t.Start, t.Attempt) {
+			received = [2]int64{t.Stdout, t.Stderr}
+			o.Without(t.Stdout, t.Stderr)
+			o.OutputDropped = o.OutputDropped && (t.Stdout < o.StdoutLength || t.Stderr < o.StderrLength)
+		} else {
+			v.Again = t.Stdout+t.Stderr > 0 && o.State != task.Cancelled
+		}
+		seen.Tasks = slices.DeleteFunc(seen.Tasks, func(t control.SeenTask) bool { return t.Index == o.Index })
+	}
+	v.Stdout, v.Stderr, v.StdoutMissing, v.StderrMissing = apiview.NonNilBytes(o.Stdout), apiview.NonNilBytes(o.Stderr), o.StdoutMissing, o.StderrMissing
+	v.Dropped = o.OutputDropped || o.StdoutMissing+o.StderrMissing > 0
+	for i, s := range o.Stored {
+		if (isExcerpt[i] && s.Head > 0 || isAbsent[i]) && received[i] < v.Length(i) {
+			v.Stored[i] = &control.StoredStream{Head: s.Head, Tail: s.Tail, Seen: received[i]}
+		}
+	}
+	return v
 }

@@ -120,6 +120,9 @@ func TaskCells(d *control.JobDetail, t *control.Task, job string) []Cell {
 	if t.FrozenFor != "" {
 		state, reason = "frozen", t.FrozenFor+" is using its core"
 	}
+	if t.OutputLost > 0 {
+		reason = strings.TrimPrefix(fmt.Sprintf("%s; %d bytes of output are not stored", reason, t.OutputLost), "; ")
+	}
 	if t.Tries > 1 {
 		reason = strings.TrimSuffix(fmt.Sprintf("%d tries; %s", t.Tries, reason), "; ")
 	}

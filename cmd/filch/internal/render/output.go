@@ -17,13 +17,43 @@ const RestartNotice = "[filch: the command was restarted; its output starts agai
 // TaskOutput converts the output of a task for a parallel.Sequencer. seq is its position in the order of printing.
 func TaskOutput(t *control.Output, seq int) parallel.Output {
 	o := parallel.Output{Seq: uint64(seq), Tag: fmt.Sprint(t.Index), Stdout: memoryStream(t.Stdout), Stderr: memoryStream(t.Stderr)}
+	var notes []string
 	if t.Reason != "" {
-		o.Note = "filch: " + strings.TrimPrefix(t.Reason, "filch: ")
-	} else if t.Dropped && t.StdoutMissing+t.StderrMissing == 0 {
-		// If the Missing counts are set, the streams already contain a notice, so this note is not needed.
-		o.Note = fmt.Sprintf("filch: the output of task %d is no longer stored: it had %d bytes on standard output and %d on standard error", t.Index, t.StdoutBytes, t.StderrBytes)
+		notes = append(notes, "filch: "+strings.TrimPrefix(t.Reason, "filch: "))
 	}
+	if lost := LostOutput(t); lost > 0 && t.State != control.TaskRunning {
+		notes = append(notes, "filch: "+IncompleteOutputNotice(fmt.Sprint(t.Index), lost))
+	}
+	o.Note = strings.Join(notes, "\n")
 	return o
+}
+
+// LostOutput returns the number of bytes of a task's output that t lacks, and that its home node cannot supply either.
+func LostOutput(t *control.Output) (lost int64) {
+	if t.Dropped && t.StdoutMissing+t.StderrMissing == 0 && t.Stored == [2]*control.StoredStream{} {
+		return t.StdoutBytes + t.StderrBytes - int64(len(t.Stdout)+len(t.Stderr)) // an earlier release has deleted the output
+	}
+	for i, missing := range []int64{t.StdoutMissing, t.StderrMissing} {
+		if s := t.Stored[i]; s != nil {
+			missing = max(0, t.Length(i)-s.Tail-max(s.Head, s.Seen))
+		}
+		lost += missing
+	}
+	return lost
+}
+
+// IncompleteOutputNotice returns the message for a task of whose output lost bytes cannot be printed.
+func IncompleteOutputNotice(task string, lost int64) string {
+	return fmt.Sprintf("the output of task %s is incomplete: %d bytes are not available", task, lost)
+}
+
+// FailureNotice returns the message that names a failed task, its command and the way in which it ended.
+func FailureNotice(job string, t *control.Task) string {
+	how := strings.TrimPrefix(t.Reason, "filch: ")
+	if how == "" && t.Exit != nil {
+		how = fmt.Sprintf("exit code %d", *t.Exit)
+	}
+	return fmt.Sprintf("task %s/%d (%s) failed: %s", job, t.Index, Sanitize(Clip(t.Runs)), how)
 }
 
 // A memoryStream is a parallel.Stream that is stored in memory.

@@ -115,6 +115,8 @@ func (o *submitOptions) submitToHome(ctx context.Context, client *control.Client
 		switch {
 		case o.isHomeImplied:
 			return nil, fmt.Errorf("%w; that node manages a cluster-wide resource of the job: share the directory with it, or submit the job on its machine", err)
+		case o.results != "":
+			return nil, errResultsUnreachable
 		case o.refusesCarry:
 			return nil, fmt.Errorf("%w: omit --carry=false to send the files, or share the directory", err)
 		case slices.ContainsFunc(all, func(s control.Submission) bool { return s.Anywhere }):

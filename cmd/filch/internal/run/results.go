@@ -1,17 +1,13 @@
 package run
 
 import (
-	"bufio"
-	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
-	"path/filepath"
-	"strconv"
 	"strings"
 
 	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/node/command"
 )
 
 // A resultStore saves the output of tasks for --results, either as files in a directory tree or as records in a table
@@ -119,61 +115,8 @@ func (r *resultStore) close() error {
 // writeFiles writes the stdout, stderr and seq files of a task.
 func (r *resultStore) writeFiles(row parallel.Row, stdout, stderr parallel.Stream) error {
 	out, errs, seq, err := r.Files(row)
-	if err == nil {
-		err = os.MkdirAll(filepath.Dir(out), 0o777)
-	}
-	if err == nil {
-		err = claimResultFiles(out, errs, seq)
-	}
-	if err == nil {
-		err = saveStream(out, stdout)
-	}
-	if err == nil {
-		err = saveStream(errs, stderr)
-	}
-	if err == nil { // written last, so that a number in seq proves that the other files are complete
-		err = os.WriteFile(seq, strconv.AppendUint(nil, row.Seq, 10), 0o666)
-	}
-	return err
-}
-
-// claimResultFiles checks that the result files of a task may be written, and creates an empty seq file if there is
-// none. The seq file marks the files beside it as results, which a later run may overwrite. Non-empty files without
-// that mark belong to the user, and cause an error.
-func claimResultFiles(stdout, stderr, seq string) error {
-	foreign := func(name string) error {
-		return fmt.Errorf("%s was not written by --results and would be overwritten: give another directory, or remove the file first", name)
-	}
-	text, err := os.ReadFile(seq)
-	if err == nil {
-		if len(text) > maxSeqFileSize || strings.Trim(string(text), "0123456789\n") != "" {
-			return foreign(seq)
-		}
-		return nil
-	}
-	if !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	for _, name := range []string{stdout, stderr} {
-		if info, err := os.Stat(name); err == nil && info.Size() > 0 {
-			return foreign(name)
-		}
-	}
-	return os.WriteFile(seq, nil, 0o666)
-}
-
-// maxSeqFileSize is the length of the largest task number, including a newline.
-const maxSeqFileSize = len("18446744073709551615\n")
-
-func saveStream(path string, s parallel.Stream) error {
-	f, err := os.Create(path)
 	if err != nil {
 		return err
 	}
-	w := bufio.NewWriter(f)
-	_, err = s.WriteTo(w)
-	if err == nil {
-		err = w.Flush()
-	}
-	return errors.Join(err, f.Close())
+	return command.ResultFiles{Stdout: out, Stderr: errs, Seq: seq}.Write(row.Seq, stdout, stderr)
 }

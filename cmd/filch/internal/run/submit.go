@@ -48,6 +48,7 @@ type submitOptions struct {
 	jobOptions
 	input        inputOptions
 	jobFile      string // the value of --file
+	results      cli.NonEmptyString
 	replicas     int
 	keepIfCutOff bool
 
@@ -93,6 +94,8 @@ func (o *submitOptions) register(c *cobra.Command) {
 	f.IntVar(&o.replicas, "copies", 0,
 		"keep replicas of the job on `N` other nodes, so that \"filch take\" can recover it; with 2, the job "+
 			"survives the loss of any one node")
+	f.Var(&o.results, "results",
+		"also write each task's output to the files stdout and stderr in its own directory below `DIR`, as \"filch run\" does")
 	f.IntVar(&o.retries, "retries", 1, "try each command up to `N` times in total until it succeeds, from 1 to 256")
 	f.StringVar(&o.timeout, "timeout", "",
 		"terminate a command that runs longer than `TIME`, such as 10 (seconds), 1m30s or 2h")
@@ -116,6 +119,9 @@ func (o *submitOptions) register(c *cobra.Command) {
 	if err := c.MarkFlagDirname("workdir"); err != nil {
 		panic(err) // a bug: there is no such flag
 	}
+	if err := c.MarkFlagDirname("results"); err != nil {
+		panic(err) // a bug: there is no such flag
+	}
 	c.MarkFlagsMutuallyExclusive("anywhere", "workdir")
 	cli.CompleteWords(c, map[string][]string{"name": nil, "max-args": nil, "timeout": nil, "copies": nil})
 	o.registerCompletions(c)
@@ -124,6 +130,9 @@ func (o *submitOptions) register(c *cobra.Command) {
 
 // submit builds a job from the command line, submits it to the node and prints its ID.
 func (o *submitOptions) submit(ctx context.Context, args []string, stdin io.Reader, out, notices io.Writer) error {
+	if o.jobFile != "" && o.results != "" {
+		return errors.New("--results cannot be used with --file, because the groups would write to the same files: redirect the output in their commands")
+	}
 	if o.jobFile != "" {
 		return o.submitFile(ctx, args, stdin, out, notices)
 	}
@@ -206,6 +215,9 @@ func (o *submitOptions) submitAll(ctx context.Context, all []control.Submission,
 	if err := o.resolveHome(ctx, client, members, all, notices); err != nil {
 		return err
 	}
+	if err := o.checkResultsReachable(&all[0]); err != nil {
+		return err
+	}
 	jobs, err := o.submitToHome(ctx, client, all, notices)
 	if err != nil {
 		return err
@@ -283,6 +295,12 @@ func (o *submitOptions) setCommands(s *control.Submission, words []string, sourc
 	if one && len(words) == 0 {
 		return errors.New("submit: give a command (see filch submit --help)")
 	}
+	if one {
+		results, err := o.parseResults(nil)
+		if err = errors.Join(err, addResults(s, results, parallel.Row{Seq: 1})); err != nil {
+			return err
+		}
+	}
 	if one && (o.input.quote || !shell.IsLine(o.workdir, words)) {
 		s.Commands = []control.Command{{Argv: words}} // runs without a shell
 		return nil
@@ -312,6 +330,10 @@ func (o *submitOptions) setCommands(s *control.Submission, words []string, sourc
 		return err
 	}
 	defer in.rows.Close()
+	results, err := o.parseResults(in.language)
+	if err != nil {
+		return err
+	}
 	var all control.CommandList
 	t, values := in.template, make([]string, 0, control.MaxValues)
 	for {
@@ -328,7 +350,7 @@ func (o *submitOptions) setCommands(s *control.Submission, words []string, sourc
 		case all.Len() == node.MaxTasks:
 			return fmt.Errorf("there are more than %d inputs: submit them as several jobs", node.MaxTasks)
 		}
-		if err := files.addRowPaths(row, &o.fileChoice); err != nil {
+		if err := errors.Join(files.addRowPaths(row, &o.fileChoice), addResults(s, results, row)); err != nil {
 			return err
 		}
 		line := t.Line(row)
@@ -349,7 +371,6 @@ var foregroundOnlyFlags = []struct{ flag, instead string }{
 	{"line-buffer", attachAdvice},
 	{"ungroup", attachAdvice},
 	{"output", jobsAdvice + ", also with -o json"},
-	{"results", "\"filch logs JOB/N\" prints the output of a command"},
 	{"joblog", jobsAdvice},
 	{"resume", "the node already records which tasks have finished"},
 	{"bar", "\"filch jobs\" shows the job's progress"},
@@ -375,7 +396,7 @@ func (o *runOptions) detach(ctx context.Context, args []string, std streams) err
 			return fmt.Errorf("--%s cannot be used with %s: %s", f.flag, cause, f.instead)
 		}
 	}
-	s := submitOptions{jobOptions: o.job.jobOptions, input: o.input, taskPerInput: true, keepIfCutOff: o.job.cutOffAction == cutOffKeep}
+	s := submitOptions{jobOptions: o.job.jobOptions, input: o.input, results: cli.NonEmptyString(o.print.results), taskPerInput: true, keepIfCutOff: o.job.cutOffAction == cutOffKeep}
 	if s.cores == "" {
 		s.cores = "1"
 	}

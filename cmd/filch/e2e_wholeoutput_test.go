@@ -1,0 +1,114 @@
+//go:build unix
+
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/filchsched/filch/testbed/steady"
+)
+
+// numbers returns the output of "seq n".
+func numbers(n int) string {
+	var b strings.Builder
+	for i := range n {
+		fmt.Fprintln(&b, i+1)
+	}
+	return b.String()
+}
+
+func TestTheOutputOfAJobIsComplete(t *testing.T) {
+	nodes := startCluster(t, 2, "--outputs", "8M")
+	home, dir, long := nodes[0], t.TempDir(), numbers(200_000)
+	check := func(p *upProcess, args, wantOut, wantErr string) {
+		t.Helper()
+		words := strings.Fields(args)
+		if out, errs, code := p.jobVerb(t, words[0], words[1:]...); out != wantOut || errs != wantErr || code != 0 {
+			t.Errorf("%s: exit %d with %d and %d bytes, want %d and %d: %.200s", args, code, len(out), len(errs), len(wantOut), len(wantErr), errs)
+		}
+	}
+	home.submitIn(t, dir, "--on", "n1", "--", "seq {}; seq {} >&2; "+waitsFor("end")+"true", ":::", "200000", "3")
+	steady.Until(t, "a task has printed", func() bool {
+		out, errs, _ := home.jobVerb(t, "logs", "1.1/0")
+		other, _, _ := home.jobVerb(t, "logs", "1.1/1")
+		return out == long && errs == long || other != ""
+	})
+	create(t, dir, "end")
+	check(home, "attach -k 1.1", long+numbers(3), long+numbers(3))
+	check(nodes[1], "logs -f n0/1.1/0", long, long)
+
+	// The node that runs this command cuts its output, and the earlier job keeps its own.
+	home.submitIn(t, dir, "--on", "n1", "--", "seq 2000000")
+	out, errs, code := home.jobVerb(t, "attach", "1.2")
+	head, rest, _ := strings.Cut(out, "\n[filch: ")
+	notice, tail, _ := strings.Cut(rest, " bytes are missing here]\n")
+	all := numbers(2_000_000)
+	if missing := len(all) - len(head) - len(tail); len(head) < 1<<20 || !strings.HasPrefix(all, head) || !strings.HasSuffix(all, tail) || notice != fmt.Sprint(missing) && notice != fmt.Sprint(missing-1) {
+		t.Errorf("the cut output has %d bytes, the notice %.20q and %d bytes", len(head), notice, len(tail))
+	}
+	if code != 255 || !strings.Contains(errs, "the output of task 0 is incomplete: "+notice+" bytes") {
+		t.Errorf("attach to the cut output: exit %d: %.300s", code, errs)
+	}
+
+	home.killed()
+	home = startUp(t, home.dir, "", "--solo", "--outputs", "8M")
+	check(home, "logs 1.1/0", long, long)
+	if out, _, _ := home.jobVerb(t, "jobs"); strings.Count(out, "incomplete") != 1 || !strings.Contains(out, "1.2: the stored output of 1 task is incomplete") {
+		t.Errorf("jobs:\n%s", out)
+	}
+
+	// A stream that fits takes the room of the oldest finished job.
+	home.submitIn(t, dir, "--", "seq 500000")
+	check(home, "attach last", numbers(500_000), "")
+	if _, errs, code := home.jobVerb(t, "logs", "1.1/0"); code != 255 || !strings.Contains(errs, "is incomplete") {
+		t.Errorf("logs of deleted output: exit %d: %.200s", code, errs)
+	}
+	check(home, "logs 1.1/1", numbers(3), numbers(3))
+
+	file := filepath.Join(home.dir, "outputs", "2.1")
+	text, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	text[1<<20]++
+	if err := os.WriteFile(file, text, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if out, errs, code := home.jobVerb(t, "logs", "last"); code != 255 || !strings.Contains(errs, "damaged") || !strings.HasPrefix(all, out) {
+		t.Errorf("logs of damaged output: exit %d: %.200s", code, errs)
+	}
+}
+
+func TestASubmittedJobWritesResultsAsARunDoes(t *testing.T) {
+	nodes := startCluster(t, 2, "--outputs", "1M")
+	home, dir := nodes[0], t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "mine"), []byte("precious"), 0o666); err != nil {
+		t.Fatal(err)
+	}
+	job := home.submitIn(t, dir, "--anywhere", "--on", "n1", "--results", "out", "--", "seq {}; echo {} >&2", ":::", "300000", "1", "2", "3")
+	named := home.submitIn(t, dir, "--results", "{}", "--", "echo", ":::", "mine", "free")
+	single := home.submitIn(t, dir, "--results", "one", "--", "echo", "alone")
+	if _, errs, code := home.jobVerb(t, "wait", job, single); code != 0 {
+		t.Fatalf("wait: exit %d: %s", code, errs)
+	}
+	if _, errs, code := home.jobVerb(t, "attach", named); code != 1 || !strings.Contains(errs, "mine was not written by --results") {
+		t.Errorf("a task whose file belongs to the user: exit %d: %s", code, errs)
+	}
+	for name, want := range map[string]string{
+		"out/1/300000/stdout": numbers(300_000), "out/1/300000/stderr": "300000\n", "out/1/3/stdout": numbers(3), "out/1/3/seq": "4",
+		"mine": "precious", "free": "free\n", "free.seq": "2", "one/1/stdout": "alone\n",
+	} {
+		if got, err := os.ReadFile(filepath.Join(dir, name)); string(got) != want {
+			t.Errorf("%s has %d bytes, want %d: %v", name, len(got), len(want), err)
+		}
+	}
+	for _, flags := range []string{"--results a.csv", "--results out --home n1 --carry", "--results out --home n1 --anywhere", "--results /out --home n1"} {
+		if _, errs, code := home.jobVerb(t, "submit", append(strings.Fields(flags), "true")...); code != 255 || !strings.Contains(errs, "--results: ") {
+			t.Errorf("%s: exit %d: %s", flags, code, errs)
+		}
+	}
+}

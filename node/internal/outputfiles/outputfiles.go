@@ -1,0 +1,290 @@
+// Package outputfiles stores the output of submitted commands on their home node's disk.
+//
+// Each job has one file, to which the streams of its finished tasks are appended. The job's journal records where each
+// stream is (an Extent), together with an excerpt of it. One file for each job, rather than for each task, lets many
+// outcomes share one sync, and lets a job of a million tasks be deleted at once.
+//
+// A stream is written in blocks that are each followed by a checksum. The checksum also covers the stream's identity and
+// the block's position in it, so a reader never returns damaged bytes or the bytes of another stream.
+//
+// The files together have a limit. If a stream does not fit, the oldest files that the caller gives up are deleted. If
+// it would not fit even then, nothing is deleted, and only its beginning and its end are stored. They take at most half
+// of the free room, so that a command that prints without end costs neither earlier nor later tasks their output.
+//
+// This package is internal and is not stable API.
+package outputfiles
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+
+	"github.com/filchsched/filch/exec/durable"
+	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/node/store"
+)
+
+const (
+	// MinLimit is the lowest limit of a Store, in bytes.
+	MinLimit = 1 << 20
+	// maxDefaultLimit caps the default limit, which is a tenth of the disk.
+	maxDefaultLimit = 10 << 30
+	// maxStream limits one stream, so that both streams of a task fit into the transfer buffers of package steal.
+	maxStream = 2 << 30
+	// maxDiskMargin caps the free disk space, a twentieth of the disk, that long streams leave for the journal.
+	maxDiskMargin = 256 << 20
+)
+
+// A Store holds the output files of a node's jobs, which it identifies by their core.JobID.Seq. Its methods may be
+// called concurrently. A nil *Store stores nothing.
+type Store struct {
+	dir   string
+	limit int64
+
+	saving sync.Mutex // held by Save, which is the only writer of files
+
+	mu        sync.Mutex
+	files     map[uint64]*file // guarded by mu, like the fields below and those of each file
+	used      int64            // the sum of the files' sizes
+	deletions uint64
+}
+
+type file struct {
+	size     int64
+	unsynced bool // the file has a stream that Sync must flush
+	isListed bool // the file's name has been flushed to the directory
+}
+
+// Open returns the store in dir, which it creates when the first stream is saved. limit is in bytes, and 0 selects the
+// default.
+func Open(dir string, limit int64) *Store {
+	if limit == 0 {
+		limit = maxDefaultLimit
+		if total, _, err := store.DiskOf(filepath.Dir(dir)); err == nil {
+			limit = min(limit, total/10)
+		}
+	}
+	s := &Store{dir: dir, limit: max(limit, MinLimit), files: make(map[uint64]*file)}
+	entries, _ := os.ReadDir(dir) // if the files cannot be listed, readers are told that their output is missing
+	for _, e := range entries {
+		job, ok := parseName(e.Name())
+		if info, err := e.Info(); ok && err == nil {
+			s.files[job] = &file{size: info.Size(), isListed: true}
+			s.used += info.Size()
+		}
+	}
+	return s
+}
+
+// path returns the file of a job. Its name is the job's short ID, START.NUMBER.
+func (s *Store) path(job uint64) string {
+	return filepath.Join(s.dir, fmt.Sprintf("%d.%d", job>>32, uint32(job)))
+}
+
+func parseName(name string) (job uint64, ok bool) {
+	before, after, _ := strings.Cut(name, ".")
+	start, err1 := strconv.ParseUint(before, 10, 32)
+	number, err2 := strconv.ParseUint(after, 10, 32)
+	return start<<32 | number, err1 == nil && err2 == nil
+}
+
+// StreamLimit returns the length in bytes beyond which a stream cannot be stored completely, or 0 for a nil Store.
+func (s *Store) StreamLimit() int64 {
+	if s == nil {
+		return 0
+	}
+	return min(s.limit, maxStream)
+}
+
+// A Source is a stream to save.
+type Source struct {
+	Key
+	Reader io.Reader
+	Size   int64 // the number of bytes in Reader
+	// IsCut reports that bytes are already missing before the last proc.TailBytes bytes of Reader.
+	IsCut bool
+	// NeedsSync reports that the stream exists nowhere else, so that the next Sync must flush it.
+	NeedsSync bool
+}
+
+// Save appends a stream to its job's file. To make room, it may delete the files of the jobs for which mayDelete
+// returns true. It returns the zero Extent if nothing was stored.
+func (s *Store) Save(src Source, mayDelete func(job uint64) bool) (Extent, error) {
+	if s == nil || src.Size == 0 {
+		return Extent{}, nil
+	}
+	s.saving.Lock()
+	defer s.saving.Unlock()
+	e := Extent{Head: src.Size}
+	if src.IsCut || !s.makeRoom(diskSize(src.Size), mayDelete) {
+		if e = cutExtent(src.Size, s.room()/2); e.Head == 0 {
+			return Extent{}, nil
+		}
+	}
+	s.mu.Lock()
+	f := s.files[src.Job]
+	if f == nil {
+		f = new(file)
+		s.files[src.Job] = f
+	}
+	e.Offset = f.size
+	s.mu.Unlock()
+	if err := s.write(&src, e); err != nil {
+		return Extent{}, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.files[src.Job] != f { // the job was deleted in the meantime
+		return Extent{}, os.Remove(s.path(src.Job))
+	}
+	s.used += e.end() - f.size
+	f.size, f.unsynced = e.end(), f.unsynced || src.NeedsSync
+	return e, nil
+}
+
+// cutExtent returns the lengths of the beginning and the end of a stream of size bytes that fit into room. It returns
+// the zero Extent if that would be less than the journal's excerpt has.
+func cutExtent(size, room int64) Extent {
+	head := min(size, room) - proc.TailBytes
+	if head <= proc.TailBytes {
+		return Extent{}
+	}
+	return Extent{Head: head, Tail: proc.TailBytes}
+}
+
+// room returns how many more bytes may be stored without deleting a file. It may be negative.
+func (s *Store) room() int64 {
+	s.mu.Lock()
+	room := s.limit - s.used
+	s.mu.Unlock()
+	if total, free, err := store.DiskOf(filepath.Dir(s.dir)); err == nil {
+		room = min(room, free-min(total/20, maxDiskMargin))
+	}
+	return room
+}
+
+// makeRoom deletes the oldest files that may be deleted until n bytes fit. If that is impossible, it deletes nothing and
+// returns false.
+func (s *Store) makeRoom(n int64, mayDelete func(job uint64) bool) bool {
+	lacking := n - s.room()
+	if lacking <= 0 {
+		return true
+	}
+	all := s.Jobs()
+	var victims []uint64
+	for ; lacking > 0 && len(all) > 0; all = all[1:] {
+		if mayDelete(all[0]) {
+			victims, lacking = append(victims, all[0]), lacking-s.size(all[0])
+		}
+	}
+	if lacking > 0 {
+		return false
+	}
+	for _, job := range victims {
+		s.Delete(job)
+	}
+	return true
+}
+
+// write writes the parts of src that e describes. After an error, the file has its former length.
+func (s *Store) write(src *Source, e Extent) error {
+	f, err := os.OpenFile(s.path(src.Job), os.O_WRONLY|os.O_CREATE, 0o600)
+	if errors.Is(err, fs.ErrNotExist) && os.Mkdir(s.dir, 0o700) == nil {
+		_ = durable.SyncFolder(filepath.Dir(s.dir)) // readers are told if the directory is lost
+		f, err = os.OpenFile(s.path(src.Job), os.O_WRONLY|os.O_CREATE, 0o600)
+	}
+	if err != nil {
+		return err
+	}
+	if err = writeBlocks(f, src, e); err != nil {
+		_ = f.Truncate(e.Offset) // otherwise the next stream overwrites the remains
+	}
+	return errors.Join(err, f.Close())
+}
+
+// Sync flushes the streams of a job that were saved with NeedsSync to disk.
+func (s *Store) Sync(job uint64) error {
+	if s == nil {
+		return nil
+	}
+	s.mu.Lock()
+	var was file
+	if f := s.files[job]; f != nil && f.unsynced {
+		was, f.unsynced, f.isListed = *f, false, true
+	}
+	s.mu.Unlock()
+	if !was.unsynced {
+		return nil
+	}
+	f, err := os.OpenFile(s.path(job), os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	if err = errors.Join(f.Sync(), f.Close()); err != nil || was.isListed {
+		return err
+	}
+	return durable.SyncFolder(s.dir)
+}
+
+// Jobs returns the jobs that have a file, oldest first.
+func (s *Store) Jobs() (all []uint64) {
+	if s == nil {
+		return nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for job := range s.files {
+		all = append(all, job)
+	}
+	slices.Sort(all)
+	return all
+}
+
+func (s *Store) size(job uint64) int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if f := s.files[job]; f != nil {
+		return f.size
+	}
+	return 0
+}
+
+// Has reports whether a job's file contains the extent e.
+func (s *Store) Has(job uint64, e Extent) bool {
+	return s != nil && e.Head > 0 && e.end() <= s.size(job)
+}
+
+// Delete deletes the file of a job, if it has one. Open readers can finish on systems other than Windows.
+func (s *Store) Delete(job uint64) {
+	if s == nil {
+		return
+	}
+	s.mu.Lock()
+	f := s.files[job]
+	if f != nil {
+		delete(s.files, job)
+		s.used -= f.size
+		s.deletions++
+	}
+	s.mu.Unlock()
+	if f != nil {
+		_ = os.Remove(s.path(job)) // a file that remains is deleted after the node's next start
+	}
+}
+
+// Deletions counts the files that have been deleted. The results of Has change only together with this number.
+func (s *Store) Deletions() uint64 {
+	if s == nil {
+		return 0
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.deletions
+}
