@@ -1,6 +1,7 @@
 package main
 
 import (
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -49,5 +50,62 @@ func TestExecStandsInFrontOfAnyCommand(t *testing.T) {
 		{`filch exec --need unicorn=1 true; echo $?`, "125\n", "unicorn"},
 		{`export MAKEFLAGS='k -j4 --jobserver-auth=3,4' CARGO_MAKEFLAGS='-j --jobserver-auth=3,4'
 		  filch-carry --on n1 printenv MAKEFLAGS CARGO_MAKEFLAGS`, "k\n\n", ""},
+
+		{`filch-carry cat <(echo a) <(echo b)`, "a\nb\n", ""},
+		{`filch-carry --nice 1 cat <(echo a); filch exec cat <(echo b); filch exec --cores 1 cat /dev/fd/3 3<<<c`, "a\nb\nc\n", ""},
+		{`echo 'echo to3 >&3' >script; filch-carry sh script 3>log; cat log`, "to3\n", ""},
+		{`filch-carry --on n1 cat <(echo a); echo $?`, "125\n", "exists only on this machine"},
+		{`filch-carry --on n1 true 3>log; echo $?`, "0\n", "does not get file descriptor 3"},
+		{`exec 3>log; filch-carry --on n1 true; echo $?`, "0\n", "does not get file descriptor 3"},
+		{`exec 3>log; sh -c 'filch-carry --on n1 true; echo $?'`, "0\n", ""}, // a descriptor that leaks through a script
+		{`export MAKEFLAGS='-j2 --jobserver-auth=3,4'; echo 'head -c1 <&3' >script; exec 3< <(echo +)
+		  filch-carry --on n0 sh script; filch-carry --on n1 true`, "+", ""},
+
+		{`ulimit -S -s 4000 -n 300 -t 500; filch-carry --on n1 sh -c 'ulimit -s; ulimit -n; ulimit -t'`, "4000\n300\n500\n", ""},
+		{`for n in 300 400; do ulimit -S -n $n; filch-carry --on n0 sh -c 'ulimit -n'; done`, "300\n400\n", ""},
+		{`ulimit -S -s 4000; for how in --carry --anywhere -k; do filch run $how --on n1 -n0 'ulimit -s' ::: 1; done`, "4000\n4000\n4000\n", ""},
 	})
+}
+
+// TestExecHoldsADialogue talks to commands over pipes. A command that held back its answer would hang.
+func TestExecHoldsADialogue(t *testing.T) {
+	var cases []prefixCase
+	for _, how := range []string{"filch-carry --on n0", "filch-carry --on n1", "FILCH_VIEW=folder filch-carry --on n1"} {
+		cases = append(cases, prefixCase{`mkfifo ../in$$ ../out$$
+			` + how + ` sh -c 'echo ready; while read x; do echo "[$x]"; done; echo bye; exit 127' <../in$$ >../out$$ &
+			exec 5>../in$$ 6<../out$$
+			for x in a b c; do read answer <&6; echo $answer; echo $x >&5; done
+			exec 5>&-; cat <&6; wait $!; echo $?`, "ready\n[a]\n[b]\n[c]\nbye\n127\n", ""})
+	}
+	checkPrefixCases(t, startCluster(t, 2)[0], cases)
+}
+
+// TestADialogueFailsWithItsNode kills the node of a command that has already answered.
+func TestADialogueFailsWithItsNode(t *testing.T) {
+	nodes := startCluster(t, 2)
+	c := withoutNodeEnv(filch(t, "exec", "--carry", "--on", "n1", "cat"), "FILCH_SOCKET="+nodes[0].socket)
+	said := new(tail)
+	c.Dir, c.Stderr = t.TempDir(), said
+	in, err := c.StdinPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	out, err := c.StdoutPipe()
+	if err == nil {
+		err = c.Start()
+	}
+	if err == nil {
+		_, err = io.WriteString(in, "a\n")
+	}
+	if err == nil {
+		_, err = io.ReadFull(out, make([]byte, 2))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	nodes[1].killed()
+	rest, _ := io.ReadAll(out)
+	if err := c.Wait(); c.ProcessState.ExitCode() != 125 || len(rest) > 0 || !strings.Contains(said.String(), "dialogue") {
+		t.Errorf("%v, and printed %q again\n%s", err, rest, said)
+	}
 }

@@ -1,41 +1,45 @@
 package input
 
 import (
+	"encoding/binary"
+	"errors"
 	"fmt"
+	"io/fs"
+	"math/bits"
 	"os"
 	"runtime"
 	"slices"
 	"strconv"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
 
-// The system calls in which a thread can wait for input. readSyscalls take the descriptor as their first argument, and
-// pollSyscalls wait on several descriptors.
+// The system calls in which a thread can wait for input. The first argument of readSyscalls is the descriptor, and that
+// of epollSyscalls is the epoll instance. The older variants exist only on some architectures.
 var (
-	readSyscalls = []int{unix.SYS_READ, unix.SYS_READV, unix.SYS_SPLICE, unix.SYS_TEE, unix.SYS_COPY_FILE_RANGE}
-	pollSyscalls = append([]int{unix.SYS_PPOLL, unix.SYS_PSELECT6, unix.SYS_EPOLL_PWAIT, unix.SYS_EPOLL_PWAIT2}, map[string][]int{"amd64": {7, 23, 232}}[runtime.GOARCH]...)
+	readSyscalls   = []int{unix.SYS_READ, unix.SYS_READV, unix.SYS_SPLICE, unix.SYS_TEE, unix.SYS_COPY_FILE_RANGE, unix.SYS_RECVFROM, unix.SYS_RECVMSG}
+	pollSyscalls   = append([]int{unix.SYS_PPOLL}, map[string][]int{"amd64": {7}, "arm": {168, 414}, "386": {168, 414}}[runtime.GOARCH]...)
+	selectSyscalls = append([]int{unix.SYS_PSELECT6}, map[string][]int{"amd64": {23}, "arm": {142, 413}, "386": {142, 413}}[runtime.GOARCH]...)
+	epollSyscalls  = append([]int{unix.SYS_EPOLL_PWAIT, unix.SYS_EPOLL_PWAIT2}, map[string][]int{"amd64": {232}, "arm": {252}, "386": {256}}[runtime.GOARCH]...)
 )
 
-// hasBlockedReader reports whether another process is blocked waiting to read from the pipe. A process that waits on
-// several descriptors and has the pipe open is assumed to be waiting for it.
+// maxWatchedFDs limits how many descriptors of a poll or select call are examined.
+const maxWatchedFDs = 4096
+
+// hasBlockedReader reports whether another process is blocked waiting to read from the pipe.
 func (p *Pipe) hasBlockedReader() (bool, error) {
-	var st unix.Stat_t
-	if err := unix.Fstat(int(p.File.Fd()), &st); err != nil {
+	pipe, err := nameOf(p.File)
+	if err != nil {
 		return false, err
 	}
-	pipe := fmt.Sprintf("pipe:[%d]", st.Ino)
 	processes, err := os.ReadDir("/proc")
 	if err != nil {
 		return false, err
 	}
 	for _, d := range processes {
-		if pid, err := strconv.Atoi(d.Name()); err != nil || pid == os.Getpid() {
-			continue
-		}
-		threads, _ := os.ReadDir("/proc/" + d.Name() + "/task") // the process may have exited
-		for _, t := range threads {
-			if threadWaitsFor(pipe, "/proc/"+d.Name()+"/task/"+t.Name()) {
+		if pid, err := strconv.Atoi(d.Name()); err == nil && pid != os.Getpid() {
+			if waits, _ := processWaitsFor(pipe, pid); waits {
 				return true, nil
 			}
 		}
@@ -43,23 +47,143 @@ func (p *Pipe) hasBlockedReader() (bool, error) {
 	return false, nil
 }
 
-// threadWaitsFor reports whether a thread, given by its directory in /proc, is waiting for pipe.
-func threadWaitsFor(pipe, thread string) bool {
-	text, err := os.ReadFile(thread + "/syscall")
-	var call, fd int
-	if n, _ := fmt.Sscanf(string(text), "%d 0x%x", &call, &fd); err != nil || n < 2 {
-		return false
-	}
-	if slices.Contains(readSyscalls, call) {
-		to, _ := os.Readlink(thread + "/fd/" + strconv.Itoa(fd))
-		return to == pipe
-	}
-	if !slices.Contains(pollSyscalls, call) {
-		return false
-	}
-	files, _ := os.ReadDir(thread + "/fd")
-	return slices.ContainsFunc(files, func(f os.DirEntry) bool {
-		to, _ := os.Readlink(thread + "/fd/" + f.Name())
-		return to == pipe
+// IsAwaited reports whether any of the processes is blocked waiting to read from the pipe, socket or terminal f. A
+// process that may not be inspected counts as waiting, because a caller that overlooks a wait would hang.
+func IsAwaited(f *os.File, pids []int) bool {
+	name, err := nameOf(f)
+	return err == nil && slices.ContainsFunc(pids, func(pid int) bool {
+		waits, hidden := processWaitsFor(name, pid)
+		return waits || hidden
 	})
+}
+
+// nameOf returns the name of f in /proc, such as pipe:[123]. f may be closed concurrently.
+func nameOf(f *os.File) (name string, err error) {
+	raw, err := f.SyscallConn()
+	if err != nil {
+		return "", err
+	}
+	if closed := raw.Control(func(fd uintptr) { name, err = os.Readlink("/proc/self/fd/" + strconv.Itoa(int(fd))) }); closed != nil {
+		return "", closed
+	}
+	return name, err
+}
+
+// processWaitsFor reports whether a thread of a process is waiting to read from the file with the given name. hidden
+// reports that the system does not reveal what a thread is waiting for.
+func processWaitsFor(name string, pid int) (waits, hidden bool) {
+	dir := "/proc/" + strconv.Itoa(pid) + "/task/"
+	threads, _ := os.ReadDir(dir) // the process may have exited
+	for _, t := range threads {
+		thread := dir + t.Name()
+		fds, err := awaitedFDs(thread)
+		if errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist) {
+			// The files of a thread that is exiting are inaccessible too, but its command line is empty.
+			line, _ := os.ReadFile(thread + "/cmdline")
+			hidden = hidden || len(line) > 0
+		}
+		for _, fd := range fds {
+			if to, _ := os.Readlink(thread + "/fd/" + strconv.Itoa(fd)); to == name {
+				return true, false
+			}
+		}
+	}
+	return false, hidden
+}
+
+// awaitedFDs returns the descriptors from which a thread, given by its directory in /proc, is waiting to read.
+func awaitedFDs(thread string) ([]int, error) {
+	text, err := os.ReadFile(thread + "/syscall")
+	if err != nil {
+		return nil, err
+	}
+	var call int
+	var first, second uint64
+	if n, _ := fmt.Sscanf(string(text), "%d 0x%x 0x%x", &call, &first, &second); n < 3 {
+		return nil, nil // the thread is running
+	}
+	switch {
+	case slices.Contains(readSyscalls, call):
+		return []int{int(int32(first))}, nil
+	case slices.Contains(pollSyscalls, call):
+		array, err := readMemory(thread, first, pollFDSize*min(second, maxWatchedFDs))
+		if err != nil {
+			return openFDs(thread), nil
+		}
+		return polledFDs(array), nil
+	case slices.Contains(selectSyscalls, call) && second != 0:
+		count := min(uint64(uint32(first)), maxWatchedFDs)
+		set, err := readMemory(thread, second, (count+bits.UintSize-1)/bits.UintSize*(bits.UintSize/8))
+		if err != nil {
+			return openFDs(thread), nil
+		}
+		return selectedFDs(set, int(count)), nil
+	case slices.Contains(epollSyscalls, call):
+		info, _ := os.ReadFile(thread + "/fdinfo/" + strconv.Itoa(int(int32(first))))
+		return epolledFDs(string(info)), nil
+	}
+	return nil, nil
+}
+
+func readMemory(thread string, address, size uint64) ([]byte, error) {
+	f, err := os.Open(thread + "/mem")
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	b := make([]byte, size)
+	_, err = f.ReadAt(b, int64(address))
+	return b, err
+}
+
+// openFDs returns all descriptors of a thread, for a call with arguments that cannot be read.
+func openFDs(thread string) (fds []int) {
+	files, _ := os.ReadDir(thread + "/fd")
+	for _, f := range files {
+		if fd, err := strconv.Atoi(f.Name()); err == nil {
+			fds = append(fds, fd)
+		}
+	}
+	return fds
+}
+
+// pollFDSize is the size of a struct pollfd in bytes.
+const pollFDSize = 8
+
+// polledFDs returns the descriptors that an array of struct pollfd watches for input.
+func polledFDs(array []byte) (fds []int) {
+	for ; len(array) >= pollFDSize; array = array[pollFDSize:] {
+		if binary.NativeEndian.Uint16(array[4:])&(unix.POLLIN|unix.EPOLLRDNORM) != 0 {
+			fds = append(fds, int(int32(binary.NativeEndian.Uint32(array))))
+		}
+	}
+	return fds
+}
+
+// selectedFDs returns the descriptors below count that are in an fd_set.
+func selectedFDs(set []byte, count int) (fds []int) {
+	const wordSize = bits.UintSize / 8
+	for fd := range min(count, len(set)/wordSize*bits.UintSize) {
+		at := set[fd/bits.UintSize*wordSize:]
+		word := uint64(binary.NativeEndian.Uint32(at))
+		if wordSize == 8 {
+			word = binary.NativeEndian.Uint64(at)
+		}
+		if word>>(fd%bits.UintSize)&1 != 0 {
+			fds = append(fds, fd)
+		}
+	}
+	return fds
+}
+
+// epolledFDs returns the descriptors that an epoll instance watches for input, given its file in /proc/PID/fdinfo.
+func epolledFDs(info string) (fds []int) {
+	for line := range strings.Lines(info) {
+		var fd int
+		var events uint32
+		if n, _ := fmt.Sscanf(line, "tfd: %d events: %x", &fd, &events); n == 2 && events&unix.EPOLLIN != 0 {
+			fds = append(fds, fd)
+		}
+	}
+	return fds
 }

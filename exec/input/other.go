@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"time"
 )
 
 // A Source is implemented only on Linux.
@@ -16,6 +17,15 @@ func New(*os.File) *Source { return nil }
 
 // IsTerminal returns false.
 func (*Source) IsTerminal() bool { return false }
+
+// IsStream returns false.
+func (*Source) IsStream() bool { return false }
+
+// StaysIdle returns false.
+func (*Source) StaysIdle(time.Duration) bool { return false }
+
+// IsAwaited returns false.
+func IsAwaited(*os.File, []int) bool { return false }
 
 // IsShort returns false.
 func (*Source) IsShort() bool { return false }

@@ -47,6 +47,9 @@ func Open(ask func(context.Context, Question) (Part, error), failed func(error))
 		unix.Close(fds[1])
 		return nil, err
 	}
+	// The command may run as another user, and has to be able to open /dev/stdin. Only its own processes have a path to
+	// the pipe.
+	_ = unix.Fchmod(fds[0], 0o666)
 	p := &Pipe{File: os.NewFile(uintptr(fds[0]), "input"), writeEnd: os.NewFile(uintptr(fds[1]), "input"), requestPart: ask, fillDone: make(chan struct{})}
 	ctx, cancel := context.WithCancel(context.Background())
 	p.cancel = cancel
@@ -82,7 +85,9 @@ func (p *Pipe) fill(ctx context.Context) error {
 			}
 			q = Question{From: p.sent, Most: min(4*q.Most, MaxPart)}
 		}
-		if len(part.Data) == 0 || p.reportedRead == 0 { // no input yet, or the command may never read at all
+		// After a short part no more input is ready, and asking ahead would only delay the next line of a dialogue. A
+		// command that has read nothing may never read at all.
+		if len(part.Data) < firstPartSize || p.reportedRead == 0 {
 			if err := p.waitUntilEmpty(ctx); err != nil {
 				return err
 			}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"sync"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -60,6 +61,23 @@ func (s *Source) IsTerminal() bool {
 	}
 	_, err := unix.IoctlGetTermios(int(s.file.Fd()), unix.TCGETS)
 	return err == nil
+}
+
+// IsStream reports whether the input comes from a program or a person, who may be waiting for the command's output. s may
+// be nil.
+func (s *Source) IsStream() bool { return s != nil && !s.isSeekable() }
+
+// StaysIdle reports whether a command has read all input so far, and neither more input nor its end arrives within d.
+func (s *Source) StaysIdle(d time.Duration) bool {
+	consumed := func() int64 {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return s.consumedBytes
+	}
+	before := consumed()
+	ctx, cancel := context.WithTimeout(context.Background(), d)
+	defer cancel()
+	return !s.waitReadable(ctx) && consumed() == before
 }
 
 // isSeekable reports whether the input is seekable: a regular file or a block device.

@@ -24,6 +24,14 @@ type Command struct {
 	Nice  int      // nice value; the caller's if 0 or not permitted; requires a supervisor
 	User  *User    // user to run as; nil means the caller's; requires MayChangeUser
 
+	// Descriptors are further descriptors that the command gets, at most MaxDescriptors. They are passed only on Linux,
+	// and not together with a Watch or Rlimits.
+	Descriptors []Descriptor
+
+	// Rlimits are the command's resource limits; nil means the caller's. They apply if the command has a Watch or any of
+	// them is Custom, and never to a confined command.
+	Rlimits []Rlimit
+
 	// Stdout and Stderr receive the output while the command runs. If one is nil, that stream is captured and returned
 	// in the Result. An *os.File is passed to the command, which writes to it directly. Any other Writer receives the
 	// output in order as it arrives, at most about 64 KiB at a time. While a Write blocks, the command can fill its
@@ -107,6 +115,15 @@ type Command struct {
 
 	heldLocks []string // lock files that reserve the command's devices and memory; see nested.go
 }
+
+// A Descriptor is an open file that a command gets in addition to its standard streams.
+type Descriptor struct {
+	Number int // the descriptor's number in the command, at least 3
+	FD     int // its number in this process, which keeps ownership; if it equals Number, it should not be close-on-exec
+}
+
+// MaxDescriptors limits Command.Descriptors, to stay below the kernel's limit on descriptors per message.
+const MaxDescriptors = 200
 
 // requestedMemory returns the memory promised to c, or 0 if none was.
 func (c *Command) requestedMemory() int64 { return cmp.Or(c.MemoryRequest, c.Memory) }

@@ -20,6 +20,8 @@ type launch struct {
 	user        *User  // user to run as; nil means this process's user
 	oomClass    int    // priority for the out-of-memory killer; see Command.oomClass
 	stdin       *os.File
+	descriptors []Descriptor
+	rlimits     []rlimitSetting // resource limits that the child sets
 
 	// cgroupFiles are the files through which the command enters its cgroups. If cgroupV2 is set, the only file is the
 	// cgroup's directory. Otherwise there is a pair per cgroup: its tasks file, and the tasks file of this process's

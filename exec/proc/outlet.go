@@ -9,8 +9,9 @@ import (
 // An outlet is the destination of one output stream of a command: either a file that the command writes to directly, or
 // a sink that this process copies the stream into.
 type outlet struct {
-	file *os.File // the file that the command writes to; if nil, this process copies the stream
-	to   sink
+	file    *os.File // the file that the command writes to; if nil, this process copies the stream
+	to      sink
+	printed *Printed // the readers of the captured stream, or nil
 }
 
 // A sink receives an output stream that this process copies. Only one goroutine may use it at a time.

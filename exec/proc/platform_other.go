@@ -127,6 +127,10 @@ func (*Pressure) Short(time.Duration) bool { return false }
 // processStartTicks returns 0 (unknown) on this system.
 func processStartTicks(int) uint64 { return 0 }
 
+func descendants(int, map[int]bool) []int { return nil }
+
+func inheritedRlimits() []rlimitSetting { return nil }
+
 // MemoryOf returns zeros, because the memory use of commands is unknown on this system.
 func MemoryOf(all []Process) []int64 { return make([]int64, len(all)) }
 

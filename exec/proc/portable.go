@@ -23,6 +23,9 @@ func (portableStarter) start(l *launch) (process, error) {
 	if l.watch != nil {
 		return nil, errNeedsSupervisor("on-demand file access")
 	}
+	if len(l.rlimits) > 0 {
+		return nil, errNeedsSupervisor("its own resource limits")
+	}
 	cmd := &exec.Cmd{Path: l.path, Args: l.argv, Env: l.env, Dir: l.dir, Stdin: l.stdin}
 	if !l.foreground {
 		cmd.SysProcAttr = newProcessGroupAttr()

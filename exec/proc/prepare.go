@@ -22,6 +22,11 @@ func (r *Runner) prepare(c *Command) (*launch, error) {
 	if c.Stdin != nil && c.Stdin.Fd() == closedFD {
 		return nil, &Failure{Op: "cannot pass standard input to a command", Err: os.ErrClosed}
 	}
+	var err error
+	l.descriptors = c.Descriptors
+	if l.rlimits, err = c.rlimitsToSet(); err != nil {
+		return nil, err
+	}
 	if c.Umask != nil {
 		if l.umask = *c.Umask; l.umask < 0 || l.umask > 0o777 {
 			return nil, &Failure{Op: fmt.Sprintf("the umask of a command is %#o; it must be between 0 and 0777", l.umask), Err: os.ErrInvalid}

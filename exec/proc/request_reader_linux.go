@@ -66,7 +66,7 @@ func readRequest(packet []byte, fds []int) (*startRequest, error) {
 		files = 1
 	}
 	q, err := parseRequest(packet)
-	if err != nil || len(fds) != numFixedFDs+q.numCgroupFDs+q.numWatchFDs+q.numLockFDs+files {
+	if err != nil || len(fds) != q.firstDescriptorIndex()+len(q.descriptorNumbers)+files {
 		return nil, errMalformedRequest
 	}
 	return q, nil

@@ -70,7 +70,7 @@ func (pidfdStarter) start(l *launch) (process, error) {
 // fork starts l and returns the child's PID.
 func (p *pidfdProcess) fork(l *launch) (pid int, err error) {
 	defer setUmaskForFork(l.umask)()
-	if l.watch != nil {
+	if l.watch != nil || len(l.rlimits) > 0 {
 		if p.watched, err = forkWatched(l, &p.commandStreams); err != nil {
 			return 0, err
 		}
@@ -80,6 +80,8 @@ func (p *pidfdProcess) fork(l *launch) (pid int, err error) {
 		return p.watched.pid, nil
 	}
 	files := []uintptr{l.stdin.Fd(), uintptr(p.out.childFD()), uintptr(p.childStderrFD())}
+	numbers, fds := splitDescriptors(l.descriptors)
+	files = withDescriptors(files, numbers, fds)
 	for _, f := range l.locks {
 		files = append(files, f.Fd())
 	}

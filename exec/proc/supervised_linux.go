@@ -87,6 +87,8 @@ func (s *supervisedStarter) sendRequest(l *launch, p *supervisedProcess) error {
 	for _, f := range l.locks {
 		fds = append(fds, int(f.Fd()))
 	}
+	_, descriptors := splitDescriptors(l.descriptors)
+	fds = append(fds, descriptors...)
 	var first *forkedSupervisor
 	if s.expectsOneCommand && canUseForkedSupervisor(l) {
 		first = newForkedSupervisor(l, fds)
@@ -150,6 +152,8 @@ func (l *supervisorConn) sendRequest(c *launch, slot int, fds []int) error {
 func packRequest(l *launch, slot int) (packet []byte, file int, err error) {
 	q := startRequest{path: l.path, dir: l.dir, argv: l.argv, env: l.env, slot: slot, umask: l.umask, nice: l.nice, user: l.user, oomClass: l.oomClass, numCgroupFDs: len(l.cgroupFiles), cgroupV2: l.cgroupV2, numLockFDs: len(l.locks), searchPaths: l.searchPaths}
 	l.watch.fillRequest(&q)
+	q.descriptorNumbers, _ = splitDescriptors(l.descriptors)
+	q.rlimits = l.rlimits
 	if l.foreground {
 		q.pgid = unix.Getpgrp()
 	}

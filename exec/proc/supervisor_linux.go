@@ -295,6 +295,7 @@ func (t *spawner) fork(q *startRequest, fds []int) (pid int, err error) {
 		Files: []uintptr{uintptr(fds[passedStdin]), uintptr(fds[passedStdout]), uintptr(fds[passedStderr])},
 		Sys:   &syscall.SysProcAttr{Setpgid: true, Pgid: q.pgid, Credential: q.user.credential()},
 	}
+	attr.Files = withDescriptors(attr.Files, q.descriptorNumbers, fds[q.firstDescriptorIndex():])
 	for _, fd := range fds[q.firstLockIndex():][:q.numLockFDs] {
 		attr.Files = append(attr.Files, uintptr(fd))
 	}
@@ -318,7 +319,7 @@ func (t *spawner) fork(q *startRequest, fds []int) (pid int, err error) {
 		}
 		defer t.leaveCgroup(doors[1])
 	}
-	if q.numWatchFDs == 0 {
+	if q.numWatchFDs == 0 && len(q.rlimits) == 0 {
 		return syscall.ForkExec(q.path, q.argv, attr)
 	}
 	w, err := newWatchedFork(q, fds, fds[numFixedFDs+q.numCgroupFDs:][:q.numWatchFDs])

@@ -2,6 +2,7 @@ package proc
 
 import (
 	"fmt"
+	"os"
 	"sync"
 )
 
@@ -9,6 +10,7 @@ import (
 type Used struct {
 	mu      sync.Mutex // guards the fields below
 	process process    // nil while the command is not running
+	stdin   *os.File   // the standard input of process
 	devices []string
 }
 
@@ -37,14 +39,29 @@ func (u *Used) Process() (p Process) {
 	return p
 }
 
-// setProcess records the command's process, or nil when it has exited. u may be nil.
-func (u *Used) setProcess(p process) {
+// Input returns the standard input of the running command, and the IDs of its first process and of that process's
+// descendants. The file is nil if the command is not running, and its owner may close it at any time.
+func (u *Used) Input() (stdin *os.File, pids []int) {
+	u.mu.Lock()
+	first := 0
+	if u.process != nil {
+		stdin, first = u.stdin, u.process.pid()
+	}
+	u.mu.Unlock()
+	if first <= 0 {
+		return nil, nil
+	}
+	return stdin, append(descendants(first, nil), first)
+}
+
+// setProcess records the command's process and its standard input, or nil when it has exited. u may be nil.
+func (u *Used) setProcess(p process, stdin *os.File) {
 	if u == nil {
 		return
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.process = p
+	u.process, u.stdin = p, stdin
 }
 
 // setDevices records the devices of the command. u may be nil.

@@ -124,7 +124,9 @@ func (s *commandStreams) copyUntilExit() error {
 		if fds[2].Revents != 0 {
 			most = max(most, s.err.copyOnce())
 		}
-		pause = nextReadPause(pause, most)
+		if pause = nextReadPause(pause, most); s.out.printed.IsHurried() {
+			pause = 0
+		}
 	}
 	s.out.copyRemaining()
 	s.err.copyRemaining()

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A watchedFork starts a command with a Watch. Go cannot run custom code between fork and exec, and executing a helper
+// A watchedFork starts a command with a Watch or with its own resource limits. Go cannot run custom code between fork and exec, and executing a helper
 // program first would take 20 ms. So, like a forkedSupervisor, the child is a single-threaded fork without a working Go
 // runtime, and makes raw system calls with the data prepared in this struct. It does not use vfork, because the exec
 // may wait for files from another machine.
@@ -21,10 +21,10 @@ type watchedFork struct {
 	pgid          uintptr
 	files         [watchedNumFDs]uintptr // descriptors to pass to the child, indexed by their number in the child
 	namespaceFDs  [maxNamespaces]uintptr
-	numNamespaces int // number of entries used in namespaceFDs
-	fileLimit     *unix.Rlimit
-	user          *User    // user to run as; nil means this process's user
-	groups        []uint32 // the user's groups, plus a dummy so that the slice is never empty
+	numNamespaces int           // number of entries used in namespaceFDs
+	rlimits       []childRlimit // set in this order
+	user          *User         // user to run as; nil means this process's user
+	groups        []uint32      // the user's groups, plus a dummy so that the slice is never empty
 	search        *programSearch
 
 	filter           unix.SockFprog
@@ -63,8 +63,13 @@ const (
 )
 
 // newWatchedFork prepares the start of q. fds are the descriptors that came with the request, and watched are the
-// descriptors of its Watch.
+// descriptors of its Watch, if it has one.
 func newWatchedFork(q *startRequest, fds, watched []int) (*watchedFork, error) {
+	paths, wasm := q.searchPaths, q.supportsWasm
+	if len(watched) == 0 {
+		// The program has already been found, and any descriptor can stand in for the unused socket.
+		paths, wasm, watched = []string{q.path}, Interprets(), fds[:1]
+	}
 	w := &watchedFork{
 		pgid:       uintptr(q.pgid),
 		files:      [watchedNumFDs]uintptr{uintptr(fds[passedStdin]), uintptr(fds[passedStdout]), uintptr(fds[passedStderr]), uintptr(watched[0])},
@@ -79,18 +84,22 @@ func newWatchedFork(q *startRequest, fds, watched []int) (*watchedFork, error) {
 	if w.execArgs, err = newExecArgs(q.path, q.dir, q.argv, q.env); err != nil {
 		return nil, err
 	}
-	if w.search, err = newProgramSearch(q.searchPaths, w.argv, q.supportsWasm); err != nil {
+	if w.search, err = newProgramSearch(paths, w.argv, wasm); err != nil {
 		return nil, err
 	}
 	if q.user != nil {
 		w.user, w.groups = q.user, append(slices.Clone(q.user.Groups), 0)
 	}
 	if q.openFileLimit > 0 {
-		w.fileLimit = new(unix.Rlimit)
-		if err := unix.Getrlimit(unix.RLIMIT_NOFILE, w.fileLimit); err != nil {
+		var limit unix.Rlimit
+		if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err != nil {
 			return nil, err
 		}
-		w.fileLimit.Cur = min(q.openFileLimit, w.fileLimit.Max)
+		w.rlimits = childRlimits([]rlimitSetting{{OpenFiles, min(q.openFileLimit, limit.Max), limit.Max}})
+	}
+	w.rlimits = append(w.rlimits, childRlimits(q.rlimits)...)
+	if q.seccompFilter == "" {
+		return w, nil
 	}
 	filter := []byte(q.seccompFilter)
 	w.filter = unix.SockFprog{Len: uint16(len(filter) / sockFilterSize), Filter: (*unix.SockFilter)(unsafe.Pointer(&filter[0]))}
@@ -145,7 +154,7 @@ func (w *watchedFork) collectReport() (f exitReport) {
 
 // forkWatched starts l as a child of this process.
 func forkWatched(l *launch, to *commandStreams) (*watchedFork, error) {
-	q := &startRequest{path: l.path, dir: l.dir, argv: l.argv, env: l.env, user: l.user, searchPaths: l.searchPaths}
+	q := &startRequest{path: l.path, dir: l.dir, argv: l.argv, env: l.env, user: l.user, searchPaths: l.searchPaths, rlimits: l.rlimits}
 	l.watch.fillRequest(q)
 	if l.foreground {
 		q.pgid = unix.Getpgrp()
@@ -222,6 +231,9 @@ func (w *watchedFork) runChild() {
 		}
 	}
 	if errno == 0 {
+		errno = w.setRlimits()
+	}
+	if errno == 0 && w.filter.Len > 0 {
 		if errno = w.installFilter(); errno != 0 {
 			what = stepInstallFilter
 		}
@@ -283,15 +295,26 @@ func (w *watchedFork) changeUser() syscall.Errno {
 	return errno
 }
 
-// installFilter sets the limit on open files, installs the seccomp filter and sends its listener.
+// setRlimits sets the resource limits.
+//
+//go:nosplit
+//go:norace
+//go:nocheckptr
+func (w *watchedFork) setRlimits() (errno syscall.Errno) {
+	for i := range w.rlimits {
+		if l := &w.rlimits[i]; errno == 0 {
+			_, _, errno = syscall.RawSyscall6(unix.SYS_PRLIMIT64, 0, l.resource, uintptr(unsafe.Pointer(&l.limit)), 0, 0, 0)
+		}
+	}
+	return errno
+}
+
+// installFilter installs the seccomp filter and sends its listener.
 //
 //go:nosplit
 //go:norace
 //go:nocheckptr
 func (w *watchedFork) installFilter() syscall.Errno {
-	if w.fileLimit != nil {
-		syscall.RawSyscall6(unix.SYS_PRLIMIT64, 0, unix.RLIMIT_NOFILE, uintptr(unsafe.Pointer(w.fileLimit)), 0, 0, 0)
-	}
 	if _, _, errno := syscall.RawSyscall6(unix.SYS_PRCTL, unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0, 0); errno != 0 {
 		return errno
 	}

@@ -29,11 +29,14 @@ type startRequest struct {
 
 	numLockFDs int // number of descriptors of device locks, which follow those of the Watch
 
+	descriptorNumbers []int           // the numbers in the child of the descriptors that follow the locks
+	rlimits           []rlimitSetting // resource limits that the child sets
+
 	user *User // user to run as; nil means the supervisor's user
 }
 
 // The descriptors that come with every request, in this order. They are followed by the descriptors of cgroups, of a
-// Watch and of locks, and last, for an oversize packet, by the file that holds the request.
+// Watch, of locks and of Command.Descriptors, and last, for an oversize packet, by the file that holds the request.
 const (
 	passedStdin = iota
 	passedStdout
@@ -59,7 +62,8 @@ const (
 	// per message.
 	maxLockFDs = 200
 
-	maxPassedFDs = numFixedFDs + maxCgroupFDs + 1 + maxNamespaces + maxLockFDs + 1
+	// maxPassedFDs is the kernel's limit on descriptors per message.
+	maxPassedFDs = 253
 )
 
 // oversizeMarker is the entire content of a packet when the request is in the last passed file.
@@ -69,6 +73,9 @@ var errMalformedRequest = errors.New("proc: malformed request to the supervisor 
 
 // firstLockIndex returns the index of the first lock among the request's descriptors.
 func (q *startRequest) firstLockIndex() int { return numFixedFDs + q.numCgroupFDs + q.numWatchFDs }
+
+// firstDescriptorIndex returns the index of the first of Command.Descriptors among the request's descriptors.
+func (q *startRequest) firstDescriptorIndex() int { return q.firstLockIndex() + q.numLockFDs }
 
 // append encodes q.
 func (q *startRequest) append(b []byte) []byte {
@@ -88,6 +95,14 @@ func (q *startRequest) append(b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(q.numWatchFDs))
 	b = binary.AppendUvarint(appendText(b, q.seccompFilter), q.openFileLimit)
 	b = binary.AppendUvarint(b, uint64(q.numLockFDs))
+	b = binary.AppendUvarint(b, uint64(len(q.descriptorNumbers)))
+	for _, n := range q.descriptorNumbers {
+		b = binary.AppendUvarint(b, uint64(n))
+	}
+	b = binary.AppendUvarint(b, uint64(len(q.rlimits)))
+	for _, l := range q.rlimits {
+		b = binary.AppendUvarint(binary.AppendUvarint(append(b, byte(l.resource)), l.soft), l.hard)
+	}
 	b = q.user.append(b)
 	if b = append(b, 0); q.supportsWasm {
 		b[len(b)-1] = 1
@@ -113,6 +128,12 @@ func parseRequest(b []byte) (*startRequest, error) {
 	}
 	q := &startRequest{path: d.text(), dir: d.text(), slot: int(d.uvarint(boardSlots - 1)), pgid: int(d.uvarint(math.MaxInt32)), umask: int(d.varint()), nice: int(d.varint()), oomClass: int(d.uvarint(numOOMClasses - 1)), numCgroupFDs: int(d.uvarint(maxCgroupFDs)), cgroupV2: d.uvarint(1) == 1,
 		numWatchFDs: int(d.uvarint(1 + maxNamespaces)), seccompFilter: d.text(), openFileLimit: d.uvarint(math.MaxUint64), numLockFDs: int(d.uvarint(maxLockFDs))}
+	for range d.uvarint(MaxDescriptors) {
+		q.descriptorNumbers = append(q.descriptorNumbers, int(d.uvarint(math.MaxInt32)))
+	}
+	for range d.uvarint(math.MaxUint8) {
+		q.rlimits = append(q.rlimits, rlimitSetting{Resource(d.uvarint(uint64(NumResources - 1))), d.uvarint(math.MaxUint64), d.uvarint(math.MaxUint64)})
+	}
 	q.user = d.user()
 	q.supportsWasm = d.uvarint(1) == 1
 	q.argv = d.list()

@@ -11,6 +11,7 @@ func someRequests() []startRequest {
 		{umask: -1, argv: []string{}, env: []string{}},
 		{path: "/bin/echo", dir: "/tmp", argv: []string{"echo", "a b", ""}, env: []string{"A=1", "B=\xff"}, umask: 0o27, numCgroupFDs: 2, slot: 7, pgid: 1 << 22},
 		{path: "/bin/id", argv: []string{"id"}, env: []string{}, supportsWasm: true, user: &User{UID: 1000, GID: 100, Groups: []uint32{4, 1 << 31}}},
+		{path: "y", argv: []string{"y"}, env: []string{}, descriptorNumbers: []int{3, 63}, rlimits: []rlimitSetting{{StackSize, 1 << 30, Unlimited}}},
 		{path: "x", argv: []string{strings.Repeat("y", 1<<17)}, env: []string{}, umask: 0},
 	}
 }

@@ -91,7 +91,7 @@
 // # Standard streams
 //
 // With filch exec, a command uses the standard streams of its home. Its input is forwarded only as far as the command
-// reads it (input.go), and its output is displayed while it runs (streams.go).
+// reads it (input.go), and its output is displayed while it runs (package live, streams.go).
 //
 // # Prefetching
 //

@@ -83,6 +83,7 @@ type Place struct {
 	// Shows holds, for standard output and standard error, from how many bytes on the home displays the output while
 	// the command runs. Zero means never.
 	Shows [2]int64
+	Live  bool // the caller passes on the output itself, through package live
 
 	// Checks is set if the home has the original files and validates commands against them (see validate.go). Homes of
 	// earlier releases and homes with a snapshot do not.

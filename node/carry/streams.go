@@ -5,23 +5,22 @@ import (
 	"context"
 	"encoding/binary"
 	"io"
-	"sync"
 
 	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/node/live"
 )
 
-// This file connects a command to the standard streams of its home, which displays the command's output while it runs.
-// For standard input, see input.go.
+// This file connects a command to the standard streams of its home. For standard input, see input.go.
 //
-// A request is requestOutput, 0 for standard output or 1 for standard error, the offset of the text in that stream, its
-// length, and the text. The reply is replyOK, or replyFailed if the home wants no more. The command's result also has
-// the complete output, and the home skips the part that it has already displayed.
+// The output of a running command normally travels through package live. With a home or a peer of an earlier release,
+// the peer sends requestOutput instead: 0 for standard output or 1 for standard error, the offset of the text in that
+// stream, its length, and the text. The reply is replyOK, or replyFailed if the home wants no more.
 const requestOutput = 'o'
 
 // maxOutputChunk limits the text in one requestOutput, in bytes.
 const maxOutputChunk = 1 << 20
 
-// Show sets a function that receives the output of commands on peers while they run (see proc.Printed.Follow). It must
+// Show sets a function that receives the output of commands on peers of earlier releases while they run. It must
 // be called before the Folder is used.
 func (f *Folder) Show(show func(stream int, at int64, text []byte) error) { f.onOutput = show }
 
@@ -46,12 +45,33 @@ func (f *Folder) receiveOutput(r *bufio.Reader, w *bufio.Writer) error {
 	return w.WriteByte(replyOK)
 }
 
-func (s *homeClient) sendOutput(ctx context.Context, stream int, at int64, text []byte) error {
+// An outputSender is the live.Receiver that sends requestOutput to a home of an earlier release.
+type outputSender struct {
+	ctx    context.Context
+	home   *homeClient
+	failed bool
+}
+
+// Begin implements live.Receiver.
+func (s *outputSender) Begin(live.Attempt, bool) ([2]int64, live.Verdict) {
+	if s.failed {
+		return [2]int64{}, live.Stop
+	}
+	return [2]int64{}, live.Send
+}
+
+// Alive implements live.Receiver.
+func (*outputSender) Alive(live.Attempt, bool) {}
+
+// Show implements live.Receiver.
+func (s *outputSender) Show(_ live.Attempt, stream int, at int64, text []byte) error {
 	b := []byte{requestOutput}
 	for _, n := range []uint64{uint64(stream), uint64(at), uint64(len(text))} {
 		b = binary.AppendUvarint(b, n)
 	}
-	return s.askOK(ctx, append(b, text...))
+	err := s.home.askOK(s.ctx, append(b, text...))
+	s.failed = err != nil
+	return err
 }
 
 // askOK sends a request to the home, and waits for its replyOK.
@@ -69,7 +89,7 @@ func (s *homeClient) askOK(ctx context.Context, b []byte) error {
 // homes that share a carried directory have different streams. It returns nil, unless forwarding the input has failed.
 // In that case it returns a result that replaces the command's own.
 func (s *Sandboxes) withStreams(ctx context.Context, at Place, c proc.Command, run func(context.Context, proc.Command) *proc.Result) *proc.Result {
-	shows := c.Printed != nil && at.Shows != [2]int64{}
+	shows := c.Printed != nil && at.Shows != [2]int64{} && !at.Live
 	if !at.Input && !shows {
 		run(ctx, c)
 		return nil
@@ -78,11 +98,7 @@ func (s *Sandboxes) withStreams(ctx context.Context, at Place, c proc.Command, r
 	defer home.close()
 	if shows {
 		ctx, cancel := context.WithCancel(ctx)
-		var showing sync.WaitGroup
-		showing.Go(func() {
-			c.Printed.Follow(ctx, at.Shows, func(stream int, at int64, text []byte) error { return home.sendOutput(ctx, stream, at, text) })
-		})
-		defer showing.Wait()
+		defer live.Follow(&c, at.Task, &live.Settings{From: at.Shows}, &outputSender{ctx: ctx, home: home})()
 		defer cancel()
 	}
 	if !at.Input {

@@ -24,7 +24,7 @@ const (
 	awayFields    = 1 // Carry.Away, as a nested byte string that follows Carry.Shows
 	checksFields  = 1 // Carry.Checks, which is written only if it or a later field is set
 	projectFields = 1 // Carry.Project, which is written only if it or a later field is set
-	limitFields   = 1 // Header.OutputLimit, which comes last and is written only if it is set
+	extrasFields  = 1 // the nested array of extras.go, which comes last in every Header that has it
 	bodyFields    = 4
 	processFields = 3 // optional fields of a Body for a running command: Process and Devices
 	resultsFields = 1 // Body.Results, which follows Body.Devices
@@ -70,17 +70,21 @@ func (h *Header) code(c *pack.Coder) {
 	if h.Carry != nil {
 		later += carryFields + viewFields + streamFields + awayFields
 	}
-	if h.Carry != nil && (h.Carry.Project != nil || h.OutputLimit > 0) {
+	if h.hasExtras() {
+		later += extrasFields
+	}
+	if h.Carry != nil && (h.Carry.Project != nil || h.hasExtras()) {
 		later += checksFields + projectFields
 	} else if h.Carry != nil && h.Carry.Checks {
 		later += checksFields
 	}
-	if h.OutputLimit > 0 {
-		later += limitFields
-	}
 	later = c.OpenLater(headerFields, later)
-	c.Text(&h.Dir, maxPath)
-	c.Bool(&h.Anywhere)
+	dir, anywhere := &h.Dir, &h.Anywhere
+	if h.Strict {
+		dir, anywhere = new(StrictDir), new(false)
+	}
+	c.Text(dir, maxPath)
+	c.Bool(anywhere)
 	pack.List(c, &h.Env, maxEnvVars, 1, codeText)
 	pack.Between(c, &h.Umask, -1, 0o777)
 	pack.Between(c, &h.Timeout, 0, math.MaxInt64)
@@ -128,9 +132,9 @@ func (h *Header) code(c *pack.Coder) {
 		c.Bytes(&h.Carry.Project, maxNameBytes)
 		later -= projectFields
 	}
-	if later >= optionalHeaderFields+limitFields {
-		pack.Between(c, &h.OutputLimit, 0, math.MaxInt64)
-		later -= limitFields
+	if later >= optionalHeaderFields+extrasFields {
+		h.codeExtras(c)
+		later -= extrasFields
 	}
 	c.Close(later - optionalHeaderFields)
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/node/carry"
+	"github.com/filchsched/filch/node/live"
 )
 
 var update = flag.Bool("update", false, "write the golden files")
@@ -43,6 +44,8 @@ var examples = []struct {
 	{"away", &Header{Dir: NoDir, Umask: -1, Carry: &Carry{Root: "/home/a", Env: []string{"HOME=/home/a"}, Away: &Away{Snapshot: "X1", Node: "12D3", Name: "laptop", Key: carry.Key{3}}}}, decodeHeader},
 	{"checks", &Header{Dir: NoDir, Umask: -1, Carry: &Carry{Root: "/home/a", Checks: true}}, decodeHeader},
 	{"project", &Header{Dir: NoDir, Umask: -1, Carry: &Carry{Root: "/home/a", Project: []byte{1, 2, 3}}}, decodeHeader},
+	{"live", &Header{Dir: NoDir, Umask: -1, Carry: &Carry{Root: "/home/a"}, Live: &live.Settings{Key: [16]byte{4}, From: [2]int64{1, 1 << 20}, Dialogue: true}}, decodeHeader},
+	{"strict", &Header{Anywhere: true, Umask: -1, Strict: true, Rlimits: []proc.Rlimit{{Resource: proc.StackSize, Soft: proc.Unlimited, Custom: true}}}, decodeHeader},
 	{"words", &Body{Argv: []string{"gzip", "-9", "", "\x80"}, Line: "gzip -9 '' \x80", Seq: 1 << 40, Timeout: time.Hour}, decodeBody},
 	{"line", &Body{Line: "a | b", Seq: 1}, decodeBody},
 	{"used", &Body{Line: "a | b", Seq: 1, Process: proc.Process{Number: 7, Start: 1 << 40}, Devices: []string{"gpu=1"}}, decodeBody},
@@ -119,7 +122,7 @@ func TestHeadersWithoutASubmitter(t *testing.T) {
 
 func TestFieldsThatANewerFilchAddsAreLeftOut(t *testing.T) {
 	for _, x := range examples {
-		if h, ok := x.value.(*Header); ok && h.OutputLimit == 0 {
+		if h, ok := x.value.(*Header); ok && !h.hasExtras() {
 			continue // its last field is left out, which a newer filch writes before its own
 		}
 		if b, ok := x.value.(*Body); ok && b.Process.Number > 0 && b.Results == "" {
@@ -135,6 +138,25 @@ func TestFieldsThatANewerFilchAddsAreLeftOut(t *testing.T) {
 		got, err := x.decode(append(b, more...))
 		if err != nil || !reflect.DeepEqual(got, x.value) {
 			t.Errorf("%s: %+v, %v", x.name, got, err)
+		}
+	}
+}
+
+// TestEarlierReleasesCannotStartAStrictCommand decodes a header without its last field, as such a release does.
+func TestEarlierReleasesCannotStartAStrictCommand(t *testing.T) {
+	for _, h := range []Header{{Anywhere: true}, {Dir: "/"}, {Dir: NoDir, Carry: &Carry{Root: "/"}}} {
+		h.Strict = true
+		b, err := h.Append(nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var fields []msgpack.RawMessage
+		if err := msgpack.Unmarshal(b, &fields); err != nil {
+			t.Fatal(err)
+		}
+		b, _ = msgpack.Marshal(fields[:len(fields)-1])
+		if seen, err := DecodeHeader(b); (seen.Dir != StrictDir || seen.Anywhere) && !strings.Contains(fmt.Sprint(err), StrictDir) {
+			t.Errorf("%+v is seen as %+v, %v", h, seen, err)
 		}
 	}
 }

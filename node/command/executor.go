@@ -37,6 +37,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
 	"slices"
@@ -48,6 +49,7 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/node/carry"
+	"github.com/filchsched/filch/node/live"
 	"github.com/filchsched/filch/node/peaks"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
@@ -103,7 +105,8 @@ type Begun struct {
 	Attempt core.Attempt
 	At      time.Time
 
-	waitReason atomic.Pointer[string]
+	waitReason  atomic.Pointer[string]
+	wasDialogue bool // the command has had a dialogue with its run (see package live); used only by its own goroutine
 }
 
 // Waits returns the reason why the command is still waiting to start or is paused, or "" if it is running.
@@ -194,6 +197,8 @@ func (x *Executor) run(ctx context.Context, r steal.Run, piece *runningPiece, l 
 		b.Printed.End() // the buffered output is about to be handed over
 	}
 	e := endFromResults(r.Piece, results, x.Host)
+	// The failure of a command in a dialogue is its outcome, because no other node may start it again.
+	e.Smell = e.Smell && !piece.startedTasks[0].wasDialogue
 	if e.State == task.Cancelled {
 		steal.CloseAll(made)
 	} else {
@@ -235,6 +240,15 @@ func (x *Executor) execute(
 		}
 	}
 	x.log.Debug("starting a command", "home", r.Piece.Job.Home, "task", b.Seq, "try", try)
+	if h.Live != nil && r.From != "" && x.Boxes != nil {
+		var fail context.CancelCauseFunc
+		ctx, fail = context.WithCancelCause(ctx)
+		defer fail(nil)
+		end := live.Push(&c, index, h.Live, func(ctx context.Context) (io.ReadWriteCloser, error) {
+			return x.Boxes.Dial(ctx, string(r.Piece.Job.Home), h.Live.Key)
+		}, fail)
+		defer func() { begun.wasDialogue = end(res.State != task.Cancelled) }()
+	}
 	if h.Carry == nil {
 		return h.Run(ctx, x.runner, c), nil
 	}
@@ -249,7 +263,7 @@ func (x *Executor) execute(
 		return notStartedResult(err), nil
 	}
 	defer leave()
-	res, files = x.Boxes.Run(ctx, x.runner, c, carry.Place{Home: string(r.Piece.Job.Home), Folder: h.Carry.Folder, Key: h.Carry.Key, Dir: h.Carry.Dir, Path: h.Carry.Root, Env: h.Carry.Env, Input: h.Carry.Input, Short: h.Carry.Short, Shows: h.Carry.Shows,
+	res, files = x.Boxes.Run(ctx, x.runner, c, carry.Place{Home: string(r.Piece.Job.Home), Folder: h.Carry.Folder, Key: h.Carry.Key, Dir: h.Carry.Dir, Path: h.Carry.Root, Env: h.Carry.Env, Input: h.Carry.Input, Short: h.Carry.Short, Shows: h.Carry.Shows, Live: h.Live != nil,
 		Task: index, Checks: h.Carry.Checks, WebAssembly: slices.Contains(r.Terms.Where.Require, task.WebAssembly)})
 	if h.Carry.Away != nil && r.From == "" && x.PassOn != nil && mustRunAtSnapshotOrigin(&res) {
 		return x.runAtSnapshotOrigin(ctx, &r.Terms, h.Carry.Away, Passed{Key: h.Carry.Away.Key, Body: r.Bodies[k], Try: try, Timeout: h.Timeout, Memory: h.Memory}, res)

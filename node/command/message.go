@@ -13,6 +13,7 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/node/carry"
+	"github.com/filchsched/filch/node/live"
 	"github.com/filchsched/filch/steal"
 )
 
@@ -74,6 +75,12 @@ type Header struct {
 	// OutputLimit is the number of bytes from which the executing node cuts a stream, because the home node could not
 	// store it; see proc.Command. 0 means no limit. Nodes of earlier releases send everything, and the home node cuts it.
 	OutputLimit int64
+
+	Rlimits []proc.Rlimit  // the resource limits of the submitter; if nil, the node's own apply
+	Live    *live.Settings // set if the run wants output while the commands run
+	// Strict is set if the commands must not run without Rlimits or Live. Nodes of earlier releases then fail to start them;
+	// see StrictDir.
+	Strict bool
 }
 
 // Carry tells a carried command where to find the files of its home machine. See package carry.
@@ -88,7 +95,7 @@ type Carry struct {
 	Short       bool         // the standard input is a short file
 	Joined      bool         // standard output and standard error are one stream
 	// Shows is, for standard output and standard error, the size in bytes from which the home node shows the stream
-	// while the command runs. 0 means never.
+	// while the command runs. 0 means never. Header.Live takes precedence.
 	Shows  [2]int64
 	Away   *Away // set if the home node has only a snapshot of the files
 	Checks bool  // the home node validates the command against the original files; see carry.Place
@@ -161,10 +168,10 @@ func (h *Header) command(b *Body, try int) proc.Command {
 		c.Timeout = b.Timeout
 	}
 	c.MilliCores, c.Memory = 1000*h.Cores, h.Memory
-	c.Grow = h.Grow
 	if h.OutputLimit > 0 {
 		c.OutputLimit = max(h.OutputLimit, 4*proc.TailBytes)
 	}
+	c.Grow, c.Rlimits = h.Grow, h.Rlimits
 	c.Task, c.Job = task.ID(b.Seq), h.Job
 	c.Attempt.N = uint32(try)
 	return c

@@ -115,6 +115,8 @@ func inheritedAttributes() []string {
 	if from > to {
 		from = to
 	}
+	// The Go runtime has raised the limit on open files. An exec, even a failed one, restores the inherited value.
+	_ = syscall.Exec("", nil, nil)
 	nice, _ := syscall.Getpriority(syscall.PRIO_PROCESS, 0)
 	groups, _ := syscall.Getgroups()
 	all := []string{status[from:to], readFilePrefix("/proc/self/limits"), readFilePrefix("/proc/self/cgroup"), itoa(nice), itoa(syscall.Getegid())}
@@ -183,10 +185,15 @@ func delegateCommand(args []string) {
 	}
 	defer syscall.Close(fd)
 	var text []byte
+	inherited := InheritedFDs()
+	for _, n := range inherited {
+		text = append(append(text, itoa(n)...), ' ')
+	}
+	text = append(text, 0)
 	for _, a := range args[2:] {
 		text = append(append(text, a...), 0)
 	}
-	if syscall.Sendmsg(fd, text, syscall.UnixRights(0, 1, 2), nil, syscall.MSG_NOSIGNAL) != nil {
+	if syscall.Sendmsg(fd, text, syscall.UnixRights(append([]int{0, 1, 2}, inherited...)...), nil, syscall.MSG_NOSIGNAL) != nil {
 		return
 	}
 	if b, ok := readByte(fd); !ok || b != Accepts {

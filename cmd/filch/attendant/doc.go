@@ -15,7 +15,8 @@
 // The attendant exits after PatienceSeconds without a command. It notices when a client is killed, and then stops the
 // command. The protocol is:
 //
-//	client      the arguments, each terminated by a NUL byte, and descriptors 0, 1 and 2
+//	client      the numbers of its descriptors above 2, then the arguments, each terminated by a NUL byte;
+//	            with them come descriptors 0, 1, 2 and those others
 //	attendant   the byte Accepts, then one byte with the exit code; without Accepts, the client runs the command
 //
 // Letting the node act as the attendant was rejected, because it may belong to another user and has another
@@ -36,4 +37,11 @@ const (
 
 	// MaxArguments limits the total length of a command's arguments, in bytes, so that they fit into one packet.
 	MaxArguments = 128 << 10
+
+	// MaxDescriptors limits how many descriptors beyond the standard streams a command inherits, so that they fit into one
+	// packet.
+	MaxDescriptors = 200
+
+	// MaxRequest is the maximum length of a client's packet, in bytes.
+	MaxRequest = MaxArguments + 12*MaxDescriptors
 )

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/filchsched/filch/cmd/filch/attendant"
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
 )
@@ -20,9 +21,17 @@ import (
 // Command returns a command with these arguments that uses the standard streams of filch.
 func Command(words []string) proc.Command {
 	return proc.Command{
-		Argv: words, Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Foreground: true,
+		Argv: words, Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Foreground: true, Descriptors: Descriptors(),
 		Task: 1, Job: "exec", Attempt: task.Attempt{N: 1},
 	}
+}
+
+// Descriptors returns the descriptors beyond the standard streams that filch has inherited, and passes on to its command.
+func Descriptors() (all []proc.Descriptor) {
+	for _, fd := range attendant.InheritedFDs() {
+		all = append(all, proc.Descriptor{Number: fd, FD: fd})
+	}
+	return all
 }
 
 // IsPlain reports whether the arguments of filch exec are certainly just a program and its arguments. That requires

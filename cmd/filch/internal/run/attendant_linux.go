@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"os"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -64,18 +65,25 @@ func serveAttendantClient(conn *net.UnixConn, runner *proc.Runner) {
 	if !ok {
 		return
 	}
-	text, rights := make([]byte, attendant.MaxArguments), make([]byte, unix.CmsgSpace(3*4))
+	text, rights := make([]byte, attendant.MaxRequest), make([]byte, unix.CmsgSpace((3+attendant.MaxDescriptors)*4))
 	n, rn, _, _, err := conn.ReadMsgUnix(text, rights)
 	if err != nil {
 		return
 	}
-	std, err := receivedStreams(rights[:rn])
+	numbers, line, _ := strings.Cut(string(text[:n]), "\x00")
+	std, descriptors, err := receivedFiles(rights[:rn], strings.Fields(numbers))
 	if err != nil {
 		return
 	}
-	defer std.close()
-	args := strings.Split(strings.TrimSuffix(string(text[:n]), "\x00"), "\x00")
-	var o execOptions
+	closeFiles := sync.OnceFunc(func() {
+		std.close()
+		for _, d := range descriptors {
+			unix.Close(d.FD)
+		}
+	})
+	defer closeFiles()
+	args := strings.Split(strings.TrimSuffix(line, "\x00"), "\x00")
+	o := execOptions{descriptors: descriptors}
 	var c cobra.Command
 	o.registerFlags(&c)
 	if c.ParseFlags(args) != nil || !o.files.carriesFiles() || c.Flags().NArg() == 0 || c.Flags().Changed("nice") || c.Flags().Changed("help") {
@@ -98,7 +106,7 @@ func serveAttendantClient(conn *net.UnixConn, runner *proc.Runner) {
 	}
 	code := cli.Report(err, std.err)
 	// Close the streams before replying, so that a reader sees the end of the output no later than the client exits.
-	std.close()
+	closeFiles()
 	_, _ = conn.Write([]byte{byte(code)})
 }
 
@@ -118,27 +126,34 @@ func peerPID(conn *net.UnixConn) (pid int, own bool) {
 	return pid, err == nil && own
 }
 
-// receivedStreams returns the standard input, output and error that a client passed as file descriptors in the socket
-// control message rights.
-func receivedStreams(rights []byte) (s streams, err error) {
+// receivedFiles returns the standard streams and the further descriptors that a client passed in the socket control
+// message rights. numbers has the client's numbers for the latter. The caller must close all of them.
+func receivedFiles(rights []byte, numbers []string) (s streams, descriptors []proc.Descriptor, err error) {
 	messages, err := unix.ParseSocketControlMessage(rights)
 	if err != nil {
-		return s, err
+		return s, nil, err
 	}
 	var fds []int
 	for i := range messages {
 		if fds, err = unix.ParseUnixRights(&messages[i]); err != nil {
-			return s, err
+			return s, nil, err
 		}
 	}
-	if len(fds) != 3 {
+	if len(fds) != 3+len(numbers) {
 		for _, fd := range fds {
 			unix.Close(fd)
 		}
-		return s, unix.EBADMSG
+		return s, nil, unix.EBADMSG
 	}
-	file := func(fd int) *os.File { unix.CloseOnExec(fd); return os.NewFile(uintptr(fd), "stream") }
-	return streams{file(fds[0]), file(fds[1]), file(fds[2])}, nil
+	for _, fd := range fds {
+		unix.CloseOnExec(fd)
+	}
+	for i, text := range numbers {
+		number, _ := strconv.Atoi(text) // the client is this same program
+		descriptors = append(descriptors, proc.Descriptor{Number: number, FD: fds[3+i]})
+	}
+	file := func(fd int) *os.File { return os.NewFile(uintptr(fd), "stream") }
+	return streams{file(fds[0]), file(fds[1]), file(fds[2])}, descriptors, nil
 }
 
 func (s streams) close() {

@@ -1,21 +1,16 @@
 package run
 
 import (
-	"bufio"
-	"context"
 	"crypto/hmac"
 	"crypto/rand"
 	"crypto/sha256"
 	"errors"
-	"io"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/node/carry"
@@ -25,11 +20,12 @@ import (
 // A carryServer serves the files of a run with --carry to peers, and receives the files that their commands write. A
 // run without --carry has a nil *carryServer.
 type carryServer struct {
-	folder           *carry.Folder
-	locator          *fileLocator
-	folderID, runKey carry.Key // identify the directory and this run to peers
-	selection        *fileSelection
-	printedNotices   map[string]bool // used by isNewNotice
+	*streamServer
+	folder         *carry.Folder
+	locator        *fileLocator
+	folderID       carry.Key // identifies the directory to peers
+	selection      *fileSelection
+	printedNotices map[string]bool // used by isNewNotice
 	// machineAccess decides which files of this machine remote commands may see. If it is nil, they see only the carried
 	// directory.
 	machineAccess   *machine.Machine
@@ -37,10 +33,6 @@ type carryServer struct {
 
 	sentBack         sentBackStats // counts the commands that other nodes sent back
 	pendingTransfers atomic.Int32  // interrupted commands with files still in transit
-
-	ctx     context.Context
-	cancel  context.CancelFunc
-	serving sync.WaitGroup
 }
 
 func newCarryServer(dir string, t *fileSelection) (*carryServer, error) {
@@ -48,11 +40,9 @@ func newCarryServer(dir string, t *fileSelection) (*carryServer, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &carryServer{folder: f, locator: newFileLocator(f), selection: t, printedNotices: make(map[string]bool), revokeArgAccess: func() {}}
+	c := &carryServer{streamServer: newStreamServer(f), folder: f, locator: newFileLocator(f), selection: t, printedNotices: make(map[string]bool), revokeArgAccess: func() {}}
 	f.WhenReturned(c.sentBack.add)
-	rand.Read(c.runKey[:]) // crypto/rand.Read never fails
 	c.folderID = folderIDOf(f.Root() + "/./" + f.Dir())
-	c.ctx, c.cancel = context.WithCancel(context.Background())
 	return c, nil
 }
 
@@ -150,60 +140,9 @@ func (x *execution) shareRowFiles(row parallel.Row) (drop func(), err error) {
 	return x.distributor.carry.shareRowFiles(row, x.inputs.template)
 }
 
-// A fileRelay is a node that forwards the file requests of peers to the run. *control.Client implements it.
-type fileRelay interface {
-	Files(context.Context) (net.Conn, error)
-}
-
-// serve answers the file requests of peers in the background until close is called. One connection to the node is
-// always waiting for the next peer.
-func (c *carryServer) serve(relay fileRelay) {
-	if c != nil {
-		c.serving.Go(func() { c.acceptLoop(relay) })
-	}
-}
-
-// acceptLoop connects to the node, retrying after failures, until it has served one peer or the server is closed.
-func (c *carryServer) acceptLoop(relay fileRelay) {
-	for {
-		if conn, err := relay.Files(c.ctx); err == nil && c.servePeer(relay, conn) {
-			return
-		}
-		select {
-		case <-time.After(relayReconnectDelay):
-		case <-c.ctx.Done():
-			return
-		}
-	}
-}
-
-// relayReconnectDelay is how long acceptLoop waits before it reconnects to the node, which may be restarting.
-const relayReconnectDelay = 200 * time.Millisecond
-
-// servePeer waits for a peer on conn, opens a new connection for the next peer, and serves the first peer's requests.
-// It returns false if conn failed before a peer arrived.
-func (c *carryServer) servePeer(relay fileRelay, conn net.Conn) bool {
-	defer conn.Close()
-	defer context.AfterFunc(c.ctx, func() { conn.Close() })()
-	if _, err := conn.Write(c.runKey[:]); err != nil {
-		return false
-	}
-	r := bufio.NewReader(conn)
-	if _, err := r.Peek(1); err != nil {
-		return false
-	}
-	c.serve(relay)
-	_ = c.folder.Serve(struct {
-		io.Reader
-		io.Writer
-	}{r, conn})
-	return true
-}
-
 func (c *carryServer) close() {
 	if c != nil {
-		c.cancel()
-		c.serving.Wait()
+		c.stop()
 		c.folder.Close()
 		c.revokeArgAccess()
 	}

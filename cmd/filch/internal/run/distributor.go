@@ -39,7 +39,8 @@ type distributor struct {
 	terms         core.Terms
 	encodedHeader []byte
 	dirProof      *steal.Proof
-	carry         *carryServer // serves the run's files to peers; nil without --carry
+	carry         *carryServer  // serves the run's files to peers; nil without --carry
+	peerStreams   *streamServer // nil if peers neither fetch files nor send the output of running commands
 
 	canRunLocally       bool                   // this machine is eligible to run the commands
 	unfitReason         atomic.Pointer[string] // why no node can run the commands; nil if a node can
@@ -119,6 +120,9 @@ func newDistributor(ctx context.Context, x *execution, runner *proc.Runner) (*di
 	if err == nil {
 		d.oversubscribedCores = d.countOversubscribedCores()
 		err = d.checkEligibleNodes()
+	}
+	if err == nil {
+		err = d.pinLocallyForDescriptors()
 	}
 	if err != nil {
 		d.close()
@@ -322,6 +326,8 @@ func (d *distributor) encodeSharedSettings(runner *proc.Runner) (err error) {
 		Umask: readUmask(), Cores: d.run.plan.needs.Cores.Ceil(), Memory: d.run.plan.needs.MostMemory(),
 		Job: d.run.options.jobName, Nice: currentNice(), By: command.Submitter(), Grow: d.run.plan.memoryRetries,
 	}
+	h.Rlimits = proc.CurrentRlimits()
+	h.Strict = proc.AnyCustom(h.Rlimits)
 	declared, missing := d.run.options.job.resolveEnv()
 	if len(missing) > 0 && !d.run.options.quiet {
 		fmt.Fprintf(d.run.streams.err, "filch: --env %s: there is no such variable in the environment\n", strings.Join(missing, ", "))
@@ -332,6 +338,7 @@ func (d *distributor) encodeSharedSettings(runner *proc.Runner) (err error) {
 		if d.carry, err = newCarryServer(d.directory(), d.run.options.job.files.selection(d.run.options.literal)); err != nil {
 			return fmt.Errorf("--carry: %w", err)
 		}
+		d.peerStreams = d.carry.streamServer
 		d.carry.folder.WhenInUse(func(c *carry.ConflictError) { d.noteConflict(c.Error(), 0) })
 		d.carry.folder.Give(d.carry.ctx, d.run.options.stdin)
 		if render.IsTerminal(d.run.streams.err) {
@@ -351,8 +358,7 @@ func (d *distributor) encodeSharedSettings(runner *proc.Runner) (err error) {
 			Env: env, Input: d.run.options.stdin != nil, Short: d.run.options.stdin.IsShort(), Checks: true,
 		}
 		if d.run.liveOutput != nil {
-			d.carry.folder.Show(d.run.liveOutput.show)
-			h.Carry.Shows, h.Carry.Joined = d.run.liveOutput.bytesBeforeStreaming, d.run.liveOutput.streamsShareFile
+			d.run.liveOutput.followRemote(d, h)
 		}
 	case d.run.options.job.anywhere:
 		h.Anywhere, h.Env = true, declared
@@ -379,6 +385,7 @@ func (d *distributor) close() {
 		return
 	}
 	d.dirProof.Remove()
+	d.peerStreams.stop()
 	d.carry.close()
 	d.cluster.tempNode.close()
 }
@@ -395,13 +402,14 @@ func (d *distributor) start(c *client) (end func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	d.committer.Go(func() { d.commitLoop(c) })
 	d.acceptFilesAfterSignal(c)
-	d.carry.serve(d.cluster.client)
+	d.peerStreams.serve(d.cluster.client)
+	d.watchers.Go(func() { d.watchDialogue(ctx) })
 	d.watchers.Go(func() { d.watchEligibility(ctx, c) })
 	return func() {
 		cancel()
 		d.watchers.Wait()
 		d.flushOutcomes()
-		if d.canRunLocally {
+		if d.canRunLocally && !d.run.liveOutput.wasRemoteDialogue() {
 			for _, line := range d.carry.sentBackNotices() {
 				d.run.notice("%s", line)
 			}

@@ -46,6 +46,8 @@ filch exits with the command's exit code, or with one of these codes:
 // execOptions are the flags of "filch exec".
 type execOptions struct {
 	clusterOptions // only the flags that registerFlags adds are set
+
+	descriptors []proc.Descriptor // the caller's descriptors beyond the standard streams
 }
 
 // nodeFlags are the flags of "filch exec" that make sense only in a cluster, and therefore imply --carry.
@@ -69,6 +71,7 @@ func NewExecCmd() *cobra.Command {
 				return cli.SetupError{Err: errors.New("--carry=false cannot be used with flags that choose a node, because that node needs the command's files")}
 			}
 			if o.isCarried() && len(args) > 0 {
+				o.descriptors = single.Descriptors()
 				return o.runCarried(c.Context(), args, streams{os.Stdin, os.Stdout, os.Stderr}, nil)
 			}
 			code, err := o.exec(args, c.Flags().Changed("nice"))
@@ -210,7 +213,7 @@ func (o *execOptions) runCarried(ctx context.Context, args []string, std streams
 func (o *execOptions) toRunOptions() *runOptions {
 	r := defaultRunOptions()
 	r.literal, r.jobName, r.halt = true, "exec", "now,fail=1"
-	r.input.pack.maxArgs = 0
+	r.input.pack.maxArgs, r.descriptors = 0, o.descriptors
 	r.job.jobOptions, r.job.maxLevel = o.jobOptions, o.maxLevel
 	r.job.retries, r.job.files.carry = 1, true
 	r.explicit = func(name string) bool {

@@ -28,14 +28,23 @@ func TestDefaultOptionsAreThoseOfTheFlags(t *testing.T) {
 }
 
 func TestExecWithCarryIsARunOfOneTask(t *testing.T) {
-	exec := execOptions{timeout: "5", workdir: "d", nice: 3, allowedNodes: []string{"a", "b"}}
-	exec.send, exec.fetch, exec.showPaths = []string{"s"}, []string{"f"}, []string{"p"}
-	got := exec.toRunOptions()
-	if !got.isSet("nice") || new(execOptions).toRunOptions().isSet("nice") {
+	optionsOf := func(flags string) *runOptions {
+		var exec execOptions
+		c := new(cobra.Command)
+		exec.registerFlags(c)
+		if err := c.ParseFlags(strings.Fields(flags)); err != nil {
+			t.Fatal(err)
+		}
+		return exec.toRunOptions()
+	}
+	const flags = "--timeout 5 --workdir d --nice 3 --on a --on b --send s --fetch f --show p --cores 2 --mem 1G --need gpu=1 " +
+		"--require k=v --avoid c --prefer k=w --max-level rack --as lab --yield freeze"
+	got := optionsOf(flags)
+	if !got.isSet("nice") || optionsOf("--nice 0").isSet("nice") {
 		t.Error("the run must change the nice value exactly if --nice is not 0")
 	}
-	got.explicit = nil
-	want := parsedRunOptions(t, "--carry --halt now,fail=1 --max-args 0 --job exec --timeout 5 --workdir d --nice 3 --on a --on b --send s --fetch f --show p")
+	got.explicit, got.job.files.explicit = nil, nil
+	want := parsedRunOptions(t, "--carry --halt now,fail=1 --max-args 0 --job exec "+flags)
 	want.literal = true
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got\n%+v, want\n%+v", got, want)

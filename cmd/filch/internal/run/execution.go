@@ -93,6 +93,7 @@ func setUpAndExecute(x *execution, std streams) error {
 	x.runCommand, x.streams = runner.Run, std
 	if x.options.literal {
 		x.liveOutput = newLiveOutput(std)
+		x.liveOutput.stdin, x.liveOutput.stopRun = x.options.stdin, x.stopper.Stop
 	}
 	if x.memoryPeaks = x.options.job.memoryPeaks(); x.memoryPeaks != nil {
 		x.plan.memoryRetries = x.memoryPeaks.Give(&x.plan.needs, x.programName())
@@ -161,7 +162,7 @@ func (x *execution) execute(stdout, stderr io.Writer) error {
 	defer x.output.Close()
 	defer x.inputs.results.close()
 	if x.liveOutput != nil {
-		x.liveOutput.writers, x.liveOutput.onWriteError = [2]io.Writer{x.statusLine.wrapWriter(stdout), x.stderr}, func(err error) { x.stopper.Stop(asWriteError(err)) }
+		x.liveOutput.writers = [2]io.Writer{x.statusLine.wrapWriter(stdout), x.stderr}
 	}
 
 	// Even an empty write fails if standard output is broken, so write only for parset.

@@ -152,6 +152,11 @@ var errRowGone = errors.New("the task is no longer part of the run")
 // arrives. Bodies therefore refuses to send a row that an earlier home has started and that is still running locally.
 func (h *homeSession) Bodies(s core.Span, maxBytes int) ([][]byte, error) {
 	forPeer := maxBytes > 0
+	if forPeer {
+		if err := h.client.run.liveOutput.forbidRestart(); err != nil {
+			return nil, err
+		}
+	}
 	return steal.Bodies(s, max(maxBytes, 1), func(index uint64) ([]byte, error) {
 		h.client.mu.Lock()
 		u := h.client.unfinished[index]

@@ -1,7 +1,6 @@
 package run
 
 import (
-	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -10,11 +9,12 @@ import (
 	"os"
 	"sync"
 
-	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/exec/input"
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/live"
 )
 
 // A liveOutput streams the output of "filch exec --carry" while the command runs, locally or on another node, and
@@ -26,14 +26,18 @@ type liveOutput struct {
 	// bytesBeforeStreaming is how many bytes the command must have printed before streaming begins. 0 means that the output is
 	// printed only when the command ends.
 	bytesBeforeStreaming [2]int64
-	streamsShareFile     bool         // both streams go to one file, pipe or terminal, so their order matters
-	writers              [2]io.Writer // set before the command starts, like onWriteError
-	onWriteError         func(error)  // stops the command when its output has no reader any more
+	streamsShareFile     bool          // both streams go to one file, pipe or terminal, so their order matters
+	writers              [2]io.Writer  // set before the command starts, like stopRun
+	stopRun              func(error)   // stops the command, for example when its output has no reader any more
+	stdin                *input.Source // the command's input; may be nil
 
 	mu          sync.Mutex
 	bytesShown  [2]int64
 	shownHashes [2]hash.Hash
 	finished    bool
+	attempt     live.Attempt // the attempt with the output that is being shown
+	runsLocally bool         // the latest attempt runs on this machine
+	dialogue    dialogue
 }
 
 // pipeStreamThreshold is how many bytes a command must print into a pipe before streaming begins. Shorter output is
@@ -58,11 +62,16 @@ func newLiveOutput(std streams) *liveOutput {
 // errStopStreaming tells a node to stop streaming a command's output. The rest is printed when the command ends.
 var errStopStreaming = errors.New("the rest of the output is shown when the command finishes")
 
-// show prints text, which begins at offset at of the given stream. It returns errStopStreaming unless text directly
-// follows the output that has been shown.
+// show prints the output that a peer of an earlier release has sent. See write.
 func (l *liveOutput) show(stream int, at int64, text []byte) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	return l.write(stream, at, text)
+}
+
+// write prints text, which begins at offset at of the given stream. It returns errStopStreaming unless text directly
+// follows the output that has been shown. The caller must hold mu.
+func (l *liveOutput) write(stream int, at int64, text []byte) error {
 	if l.finished || at != l.bytesShown[stream] { // the command has ended or restarted
 		return errStopStreaming
 	}
@@ -70,34 +79,49 @@ func (l *liveOutput) show(stream int, at int64, text []byte) error {
 	l.shownHashes[stream].Write(text[:n])
 	l.bytesShown[stream] += int64(n)
 	if err != nil {
-		l.onWriteError(err)
+		l.finished = true
+		l.stopRun(asWriteError(err))
 	}
 	return err
 }
 
-// wasSentToProgram reports whether a program has already received part of the output, in which case the command must not
-// restart. Output on a terminal does not count, because a notice can tell the user about the restart. It returns false
-// for a nil *liveOutput.
+// wasSentToProgram reports whether a dialogue has begun or a program has already received part of the output, in which
+// case the command must not restart. It returns false for a nil *liveOutput.
 func (l *liveOutput) wasSentToProgram() bool {
 	if l == nil {
 		return false
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.bytesShown[0] > 0 && l.bytesBeforeStreaming[0] > 1 || l.bytesShown[1] > 0 && l.bytesBeforeStreaming[1] > 1
+	return l.dialogue.begun || l.reachedProgram()
 }
 
-// follow streams the output of the local command c until end is called.
+// reachedProgram reports whether output was shown anywhere but on a terminal, where a notice can tell the user about a
+// restart. The caller must hold mu.
+func (l *liveOutput) reachedProgram() bool {
+	return l.bytesShown[0] > 0 && l.bytesBeforeStreaming[0] != 1 || l.bytesShown[1] > 0 && l.bytesBeforeStreaming[1] != 1
+}
+
+// follow streams the output of the local command c until end is called. If the command must not start again, it stops
+// the run instead.
 func (l *liveOutput) follow(c *proc.Command) (end func()) {
-	if l == nil {
+	if l == nil || l.forbidRestart() != nil {
 		return func() {}
 	}
 	c.Printed, c.Joined = new(proc.Printed), l.streamsShareFile
-	shown := cli.InBackground(context.Background(), func(ctx context.Context) { c.Printed.Follow(ctx, l.bytesBeforeStreaming, l.show) })
+	l.setRunsLocally(true)
+	shown := live.Follow(c, 0, &live.Settings{From: l.bytesBeforeStreaming, Dialogue: l.stdin.IsStream()}, l)
 	return func() {
 		shown()
 		c.Printed.End()
+		l.setRunsLocally(false)
 	}
+}
+
+func (l *liveOutput) setRunsLocally(local bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.runsLocally = local
 }
 
 // trimShown removes the part that has already been shown from the output of a finished command. If the command
@@ -110,6 +134,10 @@ func (l *liveOutput) trimShown(f *finishedTask) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.finished = true
+	filchFailed := f.result.Exit == proc.ExitFilchFailed && failureMessage(f.result.Err) != ""
+	if filchFailed && l.dialogue.isRemote {
+		f.result.Err = explainDialogueFailure(f.result.Err)
+	}
 	var all [2]parallel.Stream
 	all[0], all[1] = f.streams()
 	for i, stream := range all {
@@ -118,6 +146,7 @@ func (l *liveOutput) trimShown(f *finishedTask) {
 		case l.bytesShown[i] == 0:
 		case rest.prefixMatches(l.shownHashes[i]):
 			all[i] = rest
+		case filchFailed && stream.Len() == 0: // the node has discarded the output, and the error says why
 		case l.bytesBeforeStreaming[i] == 1:
 			all[i] = parallel.Headed{Head: render.RestartNotice, Stream: stream}
 		default:

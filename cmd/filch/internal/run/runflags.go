@@ -27,6 +27,8 @@ type runOptions struct {
 	// the run creates its own.
 	runner *proc.Runner
 	stdin  *input.Source // standard input of the single command, wherever it runs; nil means none
+	// descriptors are the further descriptors that the single command inherits if it runs on this machine.
+	descriptors []proc.Descriptor
 
 	input     inputOptions
 	pipe      pipeOptions

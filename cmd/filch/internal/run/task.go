@@ -333,7 +333,7 @@ func (x *execution) runProcess(ctx context.Context, c proc.Command, f *finishedT
 		c.Stdin, c.Foreground = in, render.IsTerminal(in)
 	}
 	defer x.options.terminal.giveTerminal(&c).Close()
-	c.Leash, c.Used = f.leash, f.processInfo
+	c.Leash, c.Used, c.Descriptors = f.leash, f.processInfo, x.options.descriptors
 	if x.gates.suspender != nil {
 		leash, end := x.gates.suspender.Begin()
 		defer end()

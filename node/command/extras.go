@@ -1,0 +1,67 @@
+package command
+
+import (
+	"math"
+
+	"github.com/filchsched/filch/exec/pack"
+	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/node/live"
+)
+
+// This file encodes the fields of a Header that were added after release 331f348. They form one nested array, the
+// header's last field, which is left out if none of them is set. Append new fields to that array.
+
+// StrictDir is the directory that releases without Header.Strict see in a strict header. It cannot exist, so they fail
+// to start the command, and name this directory in the reason.
+const StrictDir = "/dev/null/needs-a-newer-filch"
+
+const (
+	numExtras  = 6  // the fields of the nested array
+	maxRlimits = 64 // leaves room for resources that later releases may add
+)
+
+func (h *Header) hasExtras() bool {
+	return h.Strict || h.Live != nil || len(h.Rlimits) > 0 || h.OutputLimit > 0
+}
+
+// codeExtras encodes or decodes the nested array. It repeats Dir and Anywhere for a strict header, in which the
+// original fields only serve to stop earlier releases.
+func (h *Header) codeExtras(c *pack.Coder) {
+	later := c.Open(numExtras)
+	c.Bool(&h.Strict)
+	dir, anywhere := "", false
+	if h.Strict {
+		dir, anywhere = h.Dir, h.Anywhere
+	}
+	c.Text(&dir, maxPath)
+	if c.Bool(&anywhere); c.Reading && h.Strict {
+		h.Dir, h.Anywhere = dir, anywhere
+	}
+	pack.List(c, &h.Rlimits, maxRlimits, 1, codeRlimit)
+	var optional []live.Settings // a list of at most one element
+	if h.Live != nil {
+		optional = append(optional, *h.Live)
+	}
+	if pack.List(c, &optional, 1, 1, codeLive); c.Reading && len(optional) > 0 {
+		h.Live = &optional[0]
+	}
+	pack.Between(c, &h.OutputLimit, 0, math.MaxInt64)
+	c.Close(later)
+}
+
+func codeRlimit(c *pack.Coder, l *proc.Rlimit) {
+	later := c.Open(3)
+	c.U8((*uint8)(&l.Resource))
+	c.U64(&l.Soft)
+	c.Bool(&l.Custom)
+	c.Close(later)
+}
+
+func codeLive(c *pack.Coder, s *live.Settings) {
+	later := c.Open(4)
+	c.Fixed(s.Key[:])
+	pack.Between(c, &s.From[0], 0, math.MaxInt64)
+	pack.Between(c, &s.From[1], 0, math.MaxInt64)
+	c.Bool(&s.Dialogue)
+	c.Close(later)
+}
