@@ -21,7 +21,8 @@ import (
 // If that is the root cgroup and autogroups are enabled, the group is the process's session instead, so every terminal
 // has its own. The commands therefore get all of the following that the system allows:
 //
-//   - The nice value, and the matching I/O priority.
+//   - The nice value, and the matching I/O priority. At nice 19 they also get the policy SCHED_IDLE, so that the kernel
+//     counts their CPUs as idle when it places a thread of another program.
 //   - A session of their own, with the nice value on its autogroup. Every user may do that.
 //   - A cgroup with the weight of the nice value. Weights count only among siblings, so this cgroup is created at the
 //     top of the hierarchy if that is permitted and escapes no limit, and otherwise below this process's cgroup.
@@ -29,8 +30,8 @@ import (
 // The supervisor is in that session and cgroup too, because a process can join a session only by being born in it. Its
 // threads that enforce leashes keep their nice value, so they run before the commands.
 //
-// SCHED_IDLE and cpu.idle were rejected. They have a fifth of the weight of nice 19, which gains other programs about
-// one percent, but would make the supervisor five times as late on a busy machine.
+// cpu.idle was rejected. It gives a cgroup a fifth of the weight of nice 19, which gains other programs about one
+// percent, but would make the supervisor five times as late on a busy machine.
 
 // A lowPriority describes how a Runner's commands get a low priority. The zero value leaves the priority unchanged.
 type lowPriority struct {
@@ -191,6 +192,9 @@ func lowerAutogroup(nice, retries int) {
 	}
 }
 
+// idleNice is the nice value at which commands get the idle classes of the CPU and I/O schedulers.
+const idleNice = 19
+
 // These constants are from ioprio_set(2).
 const (
 	ioprioWhoProcess, ioprioWhoGroup = 1, 2
@@ -200,7 +204,7 @@ const (
 // ioPriority returns the I/O priority for a nice value. The highest nice value gets the idle class, because the I/O
 // scheduler mq-deadline ignores the levels within a class.
 func ioPriority(nice int) uintptr {
-	if nice >= 19 {
+	if nice >= idleNice {
 		return ioprioIdle
 	}
 	return ioprioBestEffort | uintptr(nice+20)/5
@@ -214,6 +218,9 @@ func lowerThread(nice int) int {
 	}
 	unix.Setpriority(unix.PRIO_PROCESS, 0, nice)
 	unix.Syscall(unix.SYS_IOPRIO_SET, ioprioWhoProcess, 0, ioPriority(nice))
+	if nice >= idleNice {
+		unix.SchedSetAttr(0, &unix.SchedAttr{Policy: unix.SCHED_IDLE, Nice: idleNice}, 0)
+	}
 	return nice
 }
 

@@ -4,7 +4,8 @@
 // loopback, "home" and "desk", and fills every core of desk with commands of home.
 //
 //	speed     the speed of a CPU-bound program in a session of its own, beside those commands, relative to its speed
-//	          while they are stopped; with --peers-nice 0 and 19, and for root also with nodes of the user nobody
+//	          while they are stopped; with --peers-nice 19, and for root also with nodes of the user nobody
+//	baseline  like speed, but with --peers-nice 0
 //	freeze    the time from a "no" of --lend-while, or from its hanging, until the commands use no CPU
 //	handback  whether the job then finishes on home, with each outcome once and no failure (35 seconds)
 //
@@ -36,9 +37,9 @@ const (
 
 var (
 	binary = flag.String("filch", "bin/filch", "the binary to measure")
-	only   = flag.String("only", "speed,freeze,handback", "the measurements to make")
+	only   = flag.String("only", "speed,baseline,freeze,handback", "the measurements to make")
 	rounds = flag.Int("rounds", 3, "how often each measurement is repeated")
-	window = flag.Duration("window", 700*time.Millisecond, "how long the owner's program runs each time")
+	window = flag.Duration("window", time.Second, "how long the owner's program runs each time")
 	owner  = flag.Int("owner", 0, "act as the owner's program, with this many threads")
 )
 
@@ -55,7 +56,7 @@ func main() {
 		}
 	}
 	self := os.Getuid()
-	measure("speed", self, []string{"--peers-nice", "0"}, func(p *pair) error { return p.measureSpeed(0, 0) })
+	measure("baseline", self, []string{"--peers-nice", "0"}, func(p *pair) error { return p.measureSpeed(0, 0) })
 	users := []int{self}
 	if self == 0 {
 		users = append(users, nobody)
