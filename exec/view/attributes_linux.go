@@ -1,8 +1,8 @@
+//go:build amd64 || arm64
+
 package view
 
 import (
-	"strings"
-
 	"golang.org/x/sys/unix"
 
 	"github.com/filchsched/filch/exec/view/tree"
@@ -10,12 +10,6 @@ import (
 
 // This file detects owners, groups, ACLs and extended attributes that a command has set. filch cannot copy them back,
 // so such a command has to run on the home node.
-
-// The extended attributes that hold POSIX ACLs.
-const (
-	accessACL  = "system.posix_acl_access"
-	defaultACL = "system.posix_acl_default"
-)
 
 // checkOwnerAndAttributes returns an error if the command gave a file an owner, a group or attributes that cannot be copied
 // back. at is the file's path in the overlay's upper layer. above describes the file's directory. before is the home
@@ -55,24 +49,4 @@ func (l *changeCollector) checkOwnerAndAttributes(st, above *unix.Stat_t, at str
 		return ErrAttributes
 	}
 	return nil
-}
-
-// HasAttributes reports whether a file has an ACL or extended attributes, other than labels that the system assigns.
-func HasAttributes(path string) bool { return hasAttributes(path, "\x00") }
-
-// hasAttributes is like HasAttributes, but skips attributes with names that begin with ignored.
-func hasAttributes(path, ignored string) bool {
-	var b [1024]byte
-	n, err := unix.Llistxattr(path, b[:])
-	if err != nil {
-		return err == unix.ERANGE
-	}
-	for name := range strings.SplitSeq(string(b[:n]), "\x00") {
-		switch {
-		case strings.HasPrefix(name, ignored):
-		case name == accessACL, name == defaultACL, name == "security.capability", strings.HasPrefix(name, "user."), strings.HasPrefix(name, "trusted."):
-			return true
-		}
-	}
-	return false
 }

@@ -1,3 +1,5 @@
+//go:build amd64 || arm64
+
 package view
 
 // A job is a shell script that has to do the same in a view as at home: exit code, output, and the files that it leaves.

@@ -1,4 +1,4 @@
-//go:build !linux
+//go:build !linux || !(amd64 || arm64)
 
 package view
 
@@ -15,10 +15,11 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// A View is available only on Linux. On other systems, this type is a stub.
+// A View is available only on Linux for amd64 and arm64. Elsewhere, this type is a stub: go-fuse does not compile for
+// 32-bit processors, and this package knows the system call numbers of no other 64-bit processor.
 type View struct{}
 
-var errPlatform = fmt.Errorf("mounting the files of another machine requires Linux, but this system is %s (%w)", runtime.GOOS, errors.ErrUnsupported)
+var errPlatform = fmt.Errorf("mounting the files of another machine requires Linux on amd64 or arm64, but this is %s on %s (%w)", runtime.GOOS, runtime.GOARCH, errors.ErrUnsupported)
 
 // Probe returns an error, because views are not supported on this system.
 func Probe(string) error { return errPlatform }
@@ -53,6 +54,3 @@ func (*View) Offer(string, *tree.Entry, []byte) {}
 
 // Close does nothing on this system.
 func (*View) Close() error { return nil }
-
-// HasAttributes returns false on this system.
-func HasAttributes(string) bool { return false }
