@@ -14,7 +14,7 @@ PERRACK ?= 3
 CROWD ?= 100
 
 .POSIX:
-.PHONY: help build demo install dist test race lint fuzz fuzz-short plant sim scale fair gossip-sim cover bench forks graphs peers rates startup real entitled polite uts netns carried carry-speed distcc differential chaos hosts racks shares crowd many-jobs decide offload page answers compare compare-quick wan testbed testbed-down arm64 nightly ci clean
+.PHONY: help build demo install dist test race lint fuzz fuzz-short plant sim scale fair gossip-sim cover bench forks graphs peers rates startup real entitled polite uts netns carried carry-speed distcc differential chaos hosts racks shares crowd many-jobs decide offload page answers compare compare-quick wan testbed testbed-down arm64 installs nightly ci clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-13s %s\n", $$1, $$2 }' Makefile
@@ -32,8 +32,8 @@ install: ## copy bin/filch and its manual pages below $(PREFIX); builds only if 
 	ln -sf filch $(DESTDIR)$(PREFIX)/bin/filch-carry
 	bin/filch help --man $(DESTDIR)$(PREFIX)/share/man/man1
 
-dist: ## static binaries for Linux on amd64, arm64 and armv7, and a Debian package of each, in bin/dist
-	BUILDFLAGS="$(BUILDFLAGS)" .ci/dist
+dist: ## binaries for Linux on amd64, arm64, armv6, armv7 and riscv64 and for macOS, and Debian packages, in bin/dist; TARGETS selects some
+	BUILDFLAGS="$(BUILDFLAGS)" TARGETS="$(TARGETS)" .ci/dist
 
 test: ## all tests, and every interleaving of deque, parking and presence
 	$(GO) test ./...
@@ -168,7 +168,10 @@ testbed-down: ## end what testbed started
 arm64: ## a WebAssembly program on a node of this processor and one of arm64 (qemu-user; minutes)
 	FILCH_ARM64=build $(GO) test -count=1 -v -timeout 30m -run TwoProcessors ./testbed/compat
 
-nightly: race arm64 plant sim gossip-sim uts fuzz-short chaos ## what takes too long for every change (hours; root, or that part is skipped)
+installs: ## an armv7 node under qemu-user beside one of this processor, and a job with the installed Debian package (root, qemu-user; minutes)
+	FILCH_ARMV7=build FILCH_PACKAGE=build $(GO) test -count=1 -v -timeout 60m -run 'Armv7|DebianPackage' ./testbed/compat
+
+nightly: race arm64 installs plant sim gossip-sim uts fuzz-short chaos ## what takes too long for every change (hours; root, or that part is skipped)
 
 ci: ## what every change has to pass
 	.ci/run

@@ -3,6 +3,7 @@
 package compat
 
 import (
+	"debug/elf"
 	"fmt"
 	"os"
 	"os/exec"
@@ -75,12 +76,6 @@ func TestReleasesGetNoWebAssembly(t *testing.T) {
 	})
 }
 
-// emulated is a script that executes its arguments where the kernel hands programs for arm64 to the emulator $0, as filch starts itself again. It runs in new namespaces
-// of users and mounts, which have a binfmt_misc of their own since Linux 6.7. There is no /dev/fuse either, as on a router.
-const emulated = `mount -t binfmt_misc none /proc/sys/fs/binfmt_misc &&
-	printf ':arm64:M:18:\\xb7\\x00::%s:PF' "$0" >/proc/sys/fs/binfmt_misc/register &&
-	{ [ ! -e /dev/fuse ] || mount --bind /dev/null /dev/fuse; } && exec "$@"`
-
 // TestOneProgramOnTwoProcessors: nodes on amd64 and arm64 print the same, and send the same files home. The build for arm64 takes minutes, so the test
 // runs only with FILCH_ARM64=build, or with the path of such a filch there. It needs qemu-user.
 func TestOneProgramOnTwoProcessors(t *testing.T) {
@@ -89,14 +84,7 @@ func TestOneProgramOnTwoProcessors(t *testing.T) {
 	if foreign == "" || runtime.GOARCH != "amd64" {
 		t.Skip("set FILCH_ARM64=build, on amd64")
 	}
-	emulator, err := exec.LookPath("qemu-aarch64")
-	if err != nil {
-		t.Skip(err)
-	}
-	inside := []string{"unshare", "--map-root-user", "--mount", "sh", "-c", emulated, emulator}
-	if out, err := exec.Command(inside[0], append(inside[1:], "true")...).CombinedOutput(); err != nil {
-		t.Skipf("no binfmt_misc in a namespace: %v: %s", err, out)
-	}
+	inside := emulating(t, "qemu-aarch64", elf.EM_AARCH64)
 	if foreign == "build" {
 		foreign = filepath.Join(t.TempDir(), "filch")
 		crossCompile(t, foreign, "./cmd/filch", "linux", "arm64")

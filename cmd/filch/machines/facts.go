@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode"
 )
 
 // Facts holds a machine's answers to the script's probe. Each key is the first word of a line, and its value is the
@@ -123,7 +124,12 @@ func (a Arch) Build(file string) string {
 	if a.GOARM != "" {
 		arm = " GOARM=" + a.GOARM
 	}
-	return fmt.Sprintf("CGO_ENABLED=0 GOOS=linux GOARCH=%s%s go build -o %s ./cmd/filch", a.GOARCH, arm, file)
+	if strings.ContainsFunc(file, func(r rune) bool {
+		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("/._-", r)
+	}) {
+		file = "'" + strings.ReplaceAll(file, "'", `'\''`) + "'"
+	}
+	return fmt.Sprintf("CGO_ENABLED=0 GOOS=linux GOARCH=%s%s go build -trimpath -o %s ./cmd/filch", a.GOARCH, arm, file)
 }
 
 // Arch returns the machine's architecture, or an error if filch is not built for it.

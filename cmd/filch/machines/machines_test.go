@@ -67,23 +67,32 @@ func TestAddition(t *testing.T) {
 	}
 }
 
-// TestProcessors: uname -m and the file that "make dist" makes for it.
+// TestProcessors checks for each output of uname -m that "make dist" makes the file which "filch add" looks for, and
+// that CI compiles it. It also gives the printed build command to a shell, in which go only shows how it was called.
+// "make installs" runs that command with the real go.
 func TestProcessors(t *testing.T) {
-	for machine, file := range map[string]string{
-		"x86_64": "filch-linux-amd64", "aarch64": "filch-linux-arm64", "armv7l": "filch-linux-armv7", "armv8l": "filch-linux-armv7",
+	dist, err1 := os.ReadFile("../../../.ci/dist")
+	lint, err2 := os.ReadFile("../../../.ci/lint")
+	if err := errors.Join(err1, err2); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct{ machine, target, settings string }{
+		{"x86_64", "amd64", "amd64 ''"}, {"aarch64", "arm64", "arm64 ''"}, {"riscv64", "riscv64", "riscv64 ''"},
+		{"armv6l", "armv6", "arm 6"}, {"armv7l", "armv7", "arm 7"}, {"armv8l", "armv7", "arm 7"},
 	} {
-		a, err := probed("machine " + machine).Arch()
-		if err != nil || a.File() != file {
-			t.Errorf("%s: %s, %v; want %s", machine, a.File(), err, file)
+		a, err := probed("machine " + c.machine).Arch()
+		if err != nil || a.File() != "filch-linux-"+c.target {
+			t.Errorf("%s: %s, %v; want the file for %s", c.machine, a.File(), err, c.target)
 		}
-	}
-	a, _ := probed("machine armv7l").Arch()
-	if got := a.Build("x"); got != "CGO_ENABLED=0 GOOS=linux GOARCH=arm GOARM=7 go build -o x ./cmd/filch" {
-		t.Error(got)
-	}
-	dist, err := os.ReadFile("../../../.ci/dist")
-	if err != nil || !strings.Contains(string(dist), "filch-linux-$2${3:+v$3}") {
-		t.Errorf(".ci/dist names its files otherwise: %v", err)
+		if !strings.Contains(string(dist), " linux "+c.settings) || c.target != "amd64" && !strings.Contains(string(lint), "build-linux-"+c.target) {
+			t.Errorf(".ci/dist or .ci/lint does not build for %s", c.target)
+		}
+		const file = "/home/Ann O'Neil/$bin/filch"
+		const fakeGo = `unset GOARM; go() { echo "$CGO_ENABLED $GOOS $GOARCH ${GOARM:-''}"; printf '%s\n' "$@"; }; `
+		out, err := exec.Command("sh", "-c", fakeGo+a.Build(file)).CombinedOutput()
+		if want := "0 linux " + c.settings + "\nbuild\n-trimpath\n-o\n" + file + "\n./cmd/filch\n"; err != nil || string(out) != want {
+			t.Errorf("%s calls go with\n%s(%v), want\n%s", a.Build(file), out, err, want)
+		}
 	}
 }
 

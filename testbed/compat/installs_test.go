@@ -1,0 +1,133 @@
+//go:build unix
+
+package compat
+
+import (
+	"cmp"
+	"debug/elf"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+
+	"github.com/filchsched/filch/cmd/filch/machines"
+)
+
+// emulating returns the words that execute a command where the kernel hands programs for another processor to an
+// emulator, because filch starts itself again. The command runs in new user and mount namespaces, which have their own
+// binfmt_misc since Linux 6.7. It has no /dev/fuse, as on a router.
+func emulating(t *testing.T, emulator string, processor elf.Machine) []string {
+	t.Helper()
+	const script = `mount -t binfmt_misc none /proc/sys/fs/binfmt_misc &&
+		printf ':foreign:M:18:\\x%02x\\x00::%%s:PF' "$0" >/proc/sys/fs/binfmt_misc/register &&
+		{ [ ! -e /dev/fuse ] || mount --bind /dev/null /dev/fuse; } && exec "$@"`
+	static, _ := exec.LookPath(emulator + "-static")
+	path, err := exec.LookPath(cmp.Or(static, emulator))
+	if err != nil {
+		t.Skip(err)
+	}
+	words := []string{"unshare", "--map-root-user", "--mount", "sh", "-c", fmt.Sprintf(script, int(processor)), path}
+	if out, err := exec.Command(words[0], append(words[1:], "true")...).CombinedOutput(); err != nil {
+		t.Skipf("no binfmt_misc in a namespace: %v: %s", err, out)
+	}
+	return words
+}
+
+// shell runs a script in the root of the repository, and returns its output.
+func shell(t *testing.T, script string, args ...string) string {
+	t.Helper()
+	c := exec.Command("sh", append([]string{"-ec", script, "sh"}, args...)...)
+	c.Dir = root
+	out, err := c.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%s: %v\n%s", script, err, out)
+	}
+	return string(out)
+}
+
+// TestAnArmv7NodeInAMixedCluster lets a node on armv7 and one on amd64 run each other's commands. The build takes
+// minutes, so the test runs only with FILCH_ARMV7=build, or with the path of such a filch in that variable. It builds
+// with the command that "filch add" prints, and needs qemu-user.
+func TestAnArmv7NodeInAMixedCluster(t *testing.T) {
+	binary := os.Getenv("FILCH_ARMV7")
+	if binary == "" || runtime.GOARCH != "amd64" {
+		t.Skip("set FILCH_ARMV7=build, on amd64")
+	}
+	foreign := built{filch: binary, around: emulating(t, "qemu-arm", elf.EM_ARM)}
+	if binary == "build" {
+		arch, err := machines.Facts{"system": "Linux", "machine": "armv7l"}.Arch()
+		if err != nil {
+			t.Fatal(err)
+		}
+		foreign.filch = filepath.Join(t.TempDir(), arch.File())
+		shell(t, arch.Build(foreign.filch))
+	}
+	current, dir := thisTree(t), wasmProject(t)
+	pc := current.up(t, "pc", dataDir(t), "")
+	pi := foreign.up(t, "pi", dataDir(t), pc.join)
+	assemble(t, pc, pi)
+	t.Log("\n" + current.must(t, pc, "nodes", "--wide"))
+
+	inputs := numbers(20)
+	if got := current.must(t, pc, append([]string{"run", "-k", "--anywhere", "--on", "pi", "echo {}", ":::"}, inputs...)...); got != strings.Join(inputs, "\n") {
+		t.Errorf("commands without files print %q", got)
+	}
+	writeFile(t, filepath.Join(dir, "in"), "text\n", 0o644)
+	current.must(t, pc, "run", "--wd", dir, "--carry", "--on", "pi", "tr a-z A-Z <{} >out; echo more >>{}", ":::", "in")
+	if got := string(readFile(t, filepath.Join(dir, "out"))) + string(readFile(t, filepath.Join(dir, "in"))); got != "TEXT\ntext\nmore\n" {
+		t.Errorf("the files of a carried command hold %q", got)
+	}
+
+	// The other direction: the armv7 node is the home node, and the run is an armv7 process, too.
+	words := append(foreign.around[1:], foreign.filch, "run", "--socket", pi.socket(), "--wd", dir, "--carry", "--on", "pc", "cp {} back", ":::", "out")
+	run := exec.Command(foreign.around[0], words...)
+	run.Env = foreign.environment(t)
+	if out, err := run.CombinedOutput(); err != nil || string(readFile(t, filepath.Join(dir, "back"))) != "TEXT\n" {
+		t.Errorf("a run on armv7: %v\n%s", err, out)
+	}
+}
+
+// inCopyOfMachine is a script that installs the package $2 in a copy of this machine, which it makes in the directory
+// $1. It starts the command of the service as the package's user, runs a job with that node, and purges the package.
+const inCopyOfMachine = `
+	cd "$1"
+	mount -t tmpfs none . && cd "$1" && mkdir upper work root
+	mount -t overlay -o lowerdir=/,upperdir=upper,workdir=work none root
+	mount -t proc none root/proc && mount --rbind /dev root/dev && mount --rbind /sys root/sys
+	mount -t tmpfs none root/run && mount -t tmpfs none root/tmp
+	ip link set lo up
+	cp "$2" root/tmp/filch.deb
+	exec env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin chroot root sh -ec '
+		dpkg -i /tmp/filch.deb >/dev/null
+		install -d -o filch -g filch -m 0700 /var/lib/filch
+		as="setpriv --reuid filch --regid filch --clear-groups env STATE_DIRECTORY=/var/lib/filch HOME=/var/lib/filch"
+		cd /tmp
+		$as $(sed -n s/^ExecStart=//p /usr/lib/systemd/system/filch.service) --no-mdns >log 2>&1 &
+		until $as filch nodes >/dev/null 2>&1; do kill -0 $! || { cat log; exit 1; }; sleep 0.1; done
+		$as filch submit --name squares "echo \$(({} * {})) >square{}" ::: 7 8 >/dev/null
+		$as filch wait squares >/dev/null
+		echo result $(cat square7 square8) $(stat -c %U square7)
+		kill $! && wait $!
+		dpkg --purge filch >/dev/null
+		test ! -e /usr/bin/filch && test ! -e /var/lib/filch'`
+
+// TestTheDebianPackageRunsAJob runs only with FILCH_PACKAGE=build, or with the path of a package in that variable.
+func TestTheDebianPackageRunsAJob(t *testing.T) {
+	file := os.Getenv("FILCH_PACKAGE")
+	if file == "" {
+		t.Skip("set FILCH_PACKAGE=build")
+	}
+	if _, err := exec.LookPath("dpkg"); err != nil || os.Geteuid() != 0 {
+		t.Skip("the test needs root and dpkg")
+	}
+	if file == "build" {
+		file = shell(t, `TARGETS=linux-$2 .ci/dist "$1" >"$1.log" 2>&1 || { cat "$1.log"; exit 1; }; printf %s "$1"/*.deb`, filepath.Join(t.TempDir(), "dist"), runtime.GOARCH)
+	}
+	out := shell(t, `exec timeout 300 unshare --mount --net --pid --kill-child sh -ec "$@"`, inCopyOfMachine, "sh", t.TempDir(), file)
+	if !strings.Contains(out, "result 49 64 filch\n") {
+		t.Errorf("the job of the installed node printed:\n%s", out)
+	}
+}
