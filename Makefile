@@ -168,8 +168,9 @@ testbed-down: ## end what testbed started
 arm64: ## a WebAssembly program on a node of this processor and one of arm64 (qemu-user; minutes)
 	FILCH_ARM64=build $(GO) test -count=1 -v -timeout 30m -run TwoProcessors ./testbed/compat
 
-installs: ## an armv7 node under qemu-user beside one of this processor, and a job with the installed Debian package (root, qemu-user; minutes)
+installs: ## an armv7 node under qemu-user beside one of this processor, a job with the installed Debian package, and 32-bit programs in a view (root, qemu-user; minutes)
 	FILCH_ARMV7=build FILCH_PACKAGE=build $(GO) test -count=1 -v -timeout 60m -run 'Armv7|DebianPackage' ./testbed/compat
+	FILCH_CALL32=build $(GO) test -count=1 -v -run 32Bits ./exec/view
 
 nightly: race arm64 installs plant sim gossip-sim uts fuzz-short chaos ## what takes too long for every change (hours; root, or that part is skipped)
 

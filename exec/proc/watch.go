@@ -4,7 +4,7 @@ import "os"
 
 // A Watch runs a command in other namespaces, under a seccomp filter that lets the caller intercept its system calls.
 // The caller may be unable to see Command.Dir and the program, so the child looks them up itself: both paths, and the
-// shell, are resolved inside the namespaces. A Watch requires Linux 5.19. The caller owns its files and must keep them
+// shell, are resolved inside the namespaces. A Watch requires Linux 5.11. The caller owns its files and must keep them
 // open until Run returns.
 type Watch struct {
 	// Filter is the seccomp program, in the kernel's binary format. The command cannot remove it.

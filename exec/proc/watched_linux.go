@@ -320,6 +320,11 @@ func (w *watchedFork) installFilter() syscall.Errno {
 	}
 	const flags = unix.SECCOMP_FILTER_FLAG_NEW_LISTENER | unix.SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV
 	listener, _, errno := syscall.RawSyscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, flags, uintptr(unsafe.Pointer(&w.filter)))
+	if errno == unix.EINVAL {
+		// Linux before 5.19 lacks the second flag. A signal can then interrupt a reported call for as long as it is
+		// being handled, and not only until the notification is received.
+		listener, _, errno = syscall.RawSyscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, unix.SECCOMP_FILTER_FLAG_NEW_LISTENER, uintptr(unsafe.Pointer(&w.filter)))
+	}
 	if errno != 0 {
 		return errno
 	}
@@ -348,7 +353,7 @@ func (f *exitReport) startError() error {
 func explainFilterError(errno syscall.Errno) string {
 	switch errno {
 	case unix.EINVAL, unix.ENOSYS:
-		return "this requires Linux 5.19 or newer, and does not work under gVisor"
+		return "this requires Linux 5.11 or newer, and does not work under gVisor"
 	case unix.EBUSY:
 		return "a container engine or another filch already intercepts this process's system calls"
 	case unix.EPERM, unix.EACCES:

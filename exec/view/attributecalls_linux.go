@@ -4,11 +4,12 @@ package view
 
 import (
 	"math"
-	"runtime"
 	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/exec/view/abi"
 )
 
 // This file detects system calls that would change a file's owner or attributes on the home node, but fail in a view
@@ -17,8 +18,7 @@ import (
 
 // An attributeSyscall describes a system call of the chown, setxattr or removexattr family.
 type attributeSyscall struct {
-	arch         uint32
-	number       int32
+	name         string
 	kind         attributeCallKind
 	fileSelector fileSelector
 }
@@ -41,29 +41,13 @@ const (
 	byDirFD                            // the call takes a directory's descriptor and a path, as fchownat(2) does
 )
 
-// attributeSyscalls lists, by architecture, the system calls that change owners or extended attributes. It omits
-// setxattrat(2), removexattrat(2) and the calls with 16-bit IDs.
-var attributeSyscalls = map[string][]attributeSyscall{
-	"amd64": slices.Concat(
-		attributeSyscallsOf(unix.AUDIT_ARCH_X86_64, [4]int32{92, 94, 93, 260}, 188, 197),
-		attributeSyscallsOf(unix.AUDIT_ARCH_I386, [4]int32{212, 198, 207, 298}, 226, 235)),
-	"arm64": attributeSyscallsOf(unix.AUDIT_ARCH_AARCH64, [4]int32{byFD: 55, byDirFD: 54}, 5, 14),
-}[runtime.GOARCH]
-
-// attributeSyscallsOf returns the calls of one architecture. chown has the numbers by fileSelector, with 0 for a missing
-// call. The three forms of setxattr and of removexattr have consecutive numbers.
-func attributeSyscallsOf(arch uint32, chown [4]int32, setxattr, removexattr int32) (all []attributeSyscall) {
-	for target, number := range chown {
-		if number != 0 {
-			all = append(all, attributeSyscall{arch, number, chownCall, fileSelector(target)})
-		}
-	}
-	for target := range byDirFD {
-		all = append(all,
-			attributeSyscall{arch, setxattr + int32(target), setxattrCall, target},
-			attributeSyscall{arch, removexattr + int32(target), removexattrCall, target})
-	}
-	return all
+// attributeSyscalls lists the system calls that change owners or extended attributes. It omits setxattrat(2),
+// removexattrat(2) and the calls with 16-bit IDs.
+var attributeSyscalls = []attributeSyscall{
+	{"chown", chownCall, byPath}, {"lchown", chownCall, byPathNoFollow}, {"fchown", chownCall, byFD}, {"fchownat", chownCall, byDirFD},
+	{"chown32", chownCall, byPath}, {"lchown32", chownCall, byPathNoFollow}, {"fchown32", chownCall, byFD},
+	{"setxattr", setxattrCall, byPath}, {"lsetxattr", setxattrCall, byPathNoFollow}, {"fsetxattr", setxattrCall, byFD},
+	{"removexattr", removexattrCall, byPath}, {"lremovexattr", removexattrCall, byPathNoFollow}, {"fremovexattr", removexattrCall, byFD},
 }
 
 // firstArgAfterFile returns the position of the first argument after those that select the file.
@@ -102,7 +86,7 @@ func (m *mappedIDs) allowedChownIDs(mapped uint32) []uint32 {
 
 // attributeFilter returns the part of a seccomp filter that reports attributeSyscalls. Other calls fall through it. ids
 // is nil if there is no user namespace, and then only removexattr is reported.
-func attributeFilter(ids *mappedIDs) (program []unix.SockFilter) {
+func attributeFilter(k abi.Kernel, ids *mappedIDs) (program []unix.SockFilter) {
 	for _, c := range attributeSyscalls {
 		var tests []unix.SockFilter
 		switch {
@@ -116,7 +100,7 @@ func attributeFilter(ids *mappedIDs) (program []unix.SockFilter) {
 		default:
 			tests = append(notifyUnless(c.firstArgAfterFile(), ids.allowedChownIDs(ids.uid)), notifyUnless(c.firstArgAfterFile()+1, ids.allowedChownIDs(ids.gid))...)
 		}
-		program = append(program, bpfIfSyscall(c.arch, c.number, tests)...)
+		program = append(program, bpfIfSyscall(k, c.name, tests...)...)
 	}
 	return program
 }
@@ -133,7 +117,8 @@ func notifyUnless(arg int, values []uint32) []unix.SockFilter {
 // attributeCallNeedsHome returns why a waiting thread's command has to run on the home node, whose files are mounted at the path
 // at. It returns false if the thread is not about to change the owner or the attributes of one of these files.
 func attributeCallNeedsHome(n *seccompNotification, ids *mappedIDs, at string) (need Need, ok bool) {
-	i := slices.IndexFunc(attributeSyscalls, func(c attributeSyscall) bool { return c.arch == n.arch && c.number == n.number })
+	called := n.syscallName()
+	i := slices.IndexFunc(attributeSyscalls, func(c attributeSyscall) bool { return c.name == called })
 	if i < 0 {
 		return need, false
 	}

@@ -41,6 +41,9 @@
 // permissions that the user has on the home node. Read-only system files retain their modes and belong to the overflow
 // user.
 //
+// Root in a container uses such a namespace, too, if it may not mount or if the container lacks one of the user's IDs
+// (rights_linux.go). In an unprivileged container, its overlays have the limits of an ordinary user's in either case.
+//
 // # Invariants
 //
 //   - Nothing is mounted in the machine's own namespace. Mounts and processes end with the View, and with this process,

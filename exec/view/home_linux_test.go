@@ -32,6 +32,7 @@ import (
 func TestMain(m *testing.M) {
 	proc.Supervise()
 	if dir := os.Getenv(otherHome); dir != "" {
+		imitate()
 		os.Exit(serve(&home{dir: dir, told: make(map[string]tree.Folder)}))
 	}
 	goleak.VerifyTestMain(steady.Tests(m))

@@ -42,7 +42,7 @@ func Probe(dir string) error {
 	if err != nil {
 		return err
 	}
-	err = (&proc.Watch{Filter: seccompFilterProgram(nil, false, true), Listener: socket, Namespaces: namespaces}).Try()
+	err = (&proc.Watch{Filter: seccompFilter{renames: true}.program(thisKernel), Listener: socket, Namespaces: namespaces}).Try()
 	socket.Close()
 	if err = errors.Join(err, s.shutdown(&leftoverReaper{ctx: context.Background()})); err != nil {
 		return fmt.Errorf("%w (%w)", err, errors.ErrUnsupported)
@@ -53,7 +53,8 @@ func Probe(dir string) error {
 // mountObstacles describes the system settings that may prevent this program from mounting file systems.
 type mountObstacles struct {
 	executable         string
-	inContainer        bool
+	inContainer        bool // in Docker or Podman
+	inLXC              bool
 	hasAppArmorProfile bool // AppArmor enforces a profile for this program
 	userNSRestricted   bool // AppArmor allows mounts in user namespaces only to programs with a profile
 	userNSDisabled     bool // ordinary users cannot create user namespaces
@@ -70,6 +71,7 @@ func findMountObstacles() (o mountObstacles) {
 		text, _ := os.ReadFile(path)
 		return strings.TrimSpace(string(text)) == value
 	}
+	o.inLXC = is("/run/systemd/container", "lxc") || os.Getenv("container") == "lxc"
 	profile, _ := os.ReadFile("/proc/self/attr/apparmor/current") // such as "docker-default (enforce)"
 	o.hasAppArmorProfile = strings.Contains(string(profile), "(enforce)")
 	if os.Geteuid() != 0 {
@@ -90,6 +92,8 @@ func (o *mountObstacles) remedy() string {
 		return ": start the container with --cap-add SYS_ADMIN --device /dev/fuse --security-opt apparmor=unconfined"
 	case o.inContainer:
 		return ": start the container with --cap-add SYS_ADMIN --device /dev/fuse"
+	case o.inLXC:
+		return ": allow FUSE and nesting for the container (in Proxmox, pct set ID --features fuse=1,nesting=1; in Incus, set security.nesting=true)"
 	case errors.Is(o.fuseErr, fs.ErrNotExist):
 		return ": load the FUSE kernel module (sudo modprobe fuse)"
 	case errors.Is(o.fuseErr, fs.ErrPermission):

@@ -50,7 +50,6 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m fi
 	}
 	var renames func(string)
 	if v.xattrPrefix == userXattrPrefix && m != nil {
-		c.Watch.Filter = seccompFilterProgram(v.mappedIDs, false, true)
 		renames = func(path string) {
 			if v.isDirFromHome(ctx, m, a.upperDir, path) {
 				one.abort(path, ErrRename)
@@ -71,7 +70,8 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m fi
 	if err != nil {
 		return err
 	}
-	c.Watch.Listener = socket
+	filter := seccompFilter{ids: v.mappedIDs, appends: m == nil, renames: renames != nil}
+	c.Watch.Filter, c.Watch.Listener = filter.program(thisKernel), socket
 	v.mu.Lock()
 	v.running[inode] = one
 	v.mu.Unlock()

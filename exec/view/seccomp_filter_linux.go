@@ -5,56 +5,62 @@ package view
 import (
 	"encoding/binary"
 	"runtime"
+	"slices"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/exec/view/abi"
 )
+
+// thisKernel lists the ABIs of the programs that this machine can run.
+var thisKernel = abi.For(runtime.GOARCH)
+
+// syscallName returns the name of the system call that a notification is about.
+func (n *seccompNotification) syscallName() string { return thisKernel.ByAudit(n.arch).Name(n.number) }
 
 // A pathSyscall describes a system call that opens or renames a file.
 type pathSyscall struct {
-	arch                        uint32
-	number                      int32
+	name                        string
 	dirfdArg, pathArg, flagsArg int // positions of these arguments, or noArg; a rename has no flagsArg
 }
 
 // noArg stands for an argument that a pathSyscall does not take.
 const noArg = -1
 
-// pathSyscalls lists the system calls that open or rename files on this architecture. A file that is opened in another
-// way (openat2, io_uring) counts as changed, even if the command only appends to it.
-var pathSyscalls = map[string][]pathSyscall{
-	"amd64": {
-		{unix.AUDIT_ARCH_X86_64, 257, 0, 1, 2}, {unix.AUDIT_ARCH_X86_64, 2, noArg, 0, 1},
-		{unix.AUDIT_ARCH_X86_64, 82, noArg, 0, noArg}, {unix.AUDIT_ARCH_X86_64, 264, 0, 1, noArg}, {unix.AUDIT_ARCH_X86_64, 316, 0, 1, noArg},
-		{unix.AUDIT_ARCH_I386, 295, 0, 1, 2}, {unix.AUDIT_ARCH_I386, 5, noArg, 0, 1},
-		{unix.AUDIT_ARCH_I386, 38, noArg, 0, noArg}, {unix.AUDIT_ARCH_I386, 302, 0, 1, noArg}, {unix.AUDIT_ARCH_I386, 353, 0, 1, noArg},
-	},
-	"arm64": {{unix.AUDIT_ARCH_AARCH64, 56, 0, 1, 2}, {unix.AUDIT_ARCH_AARCH64, 38, 0, 1, noArg}, {unix.AUDIT_ARCH_AARCH64, 276, 0, 1, noArg}},
-}[runtime.GOARCH]
+// pathSyscalls lists the system calls that open or rename files. A file that is opened in another way (openat2,
+// io_uring) counts as changed, even if the command only appends to it.
+var pathSyscalls = []pathSyscall{
+	{"openat", 0, 1, 2}, {"open", noArg, 0, 1},
+	{"rename", noArg, 0, noArg}, {"renameat", 0, 1, noArg}, {"renameat2", 0, 1, noArg},
+}
 
 // pathSyscallOf returns the system call that a notification is about, or nil if it neither opens nor renames a file.
 func pathSyscallOf(n *seccompNotification) *pathSyscall {
-	for i := range pathSyscalls {
-		if c := &pathSyscalls[i]; c.arch == n.arch && c.number == n.number {
-			return c
-		}
+	name := n.syscallName()
+	if i := slices.IndexFunc(pathSyscalls, func(c pathSyscall) bool { return c.name == name }); i >= 0 {
+		return &pathSyscalls[i]
 	}
 	return nil
 }
 
-// seccompFilterProgram returns a seccomp filter for a command, as a BPF program in the kernel's memory layout. It reports file
-// locks, the calls that attributeFilter selects for ids and, if asked, opens with O_APPEND and renames. A reported
-// system call can fail with EINTR if the command handles signals, so a filter should report as few calls as possible.
-func seccompFilterProgram(ids *mappedIDs, appends, renames bool) (b []byte) {
-	program := append(lockFilter(), attributeFilter(ids)...)
+// A seccompFilter selects the system calls of a command that are reported, in addition to file locks. A reported call
+// can fail with EINTR if the command handles signals, so a filter should report as few calls as possible.
+type seccompFilter struct {
+	ids     *mappedIDs // selects changes of owners and attributes; see attributeFilter
+	appends bool       // report opens with O_APPEND
+	renames bool
+}
+
+// program returns the filter for a kernel, as a BPF program in the kernel's memory layout.
+func (s seccompFilter) program(k abi.Kernel) (b []byte) {
+	program := append(lockFilter(k), attributeFilter(k, s.ids)...)
 	for _, c := range pathSyscalls {
-		if c.flagsArg == noArg && !renames || c.flagsArg != noArg && !appends {
-			continue
+		switch {
+		case c.flagsArg == noArg && s.renames:
+			program = append(program, bpfIfSyscall(k, c.name, bpfNotify)...)
+		case c.flagsArg != noArg && s.appends:
+			program = append(program, bpfIfSyscall(k, c.name, bpfLoadArg(c.flagsArg), unix.SockFilter{Code: bpfIfAnyBitSet, K: unix.O_APPEND, Jf: 1}, bpfNotify)...)
 		}
-		tests := []unix.SockFilter{bpfNotify}
-		if c.flagsArg != noArg {
-			tests = []unix.SockFilter{bpfLoadArg(c.flagsArg), {Code: bpfIfAnyBitSet, K: unix.O_APPEND, Jf: 1}, bpfNotify}
-		}
-		program = append(program, bpfIfSyscall(c.arch, c.number, tests)...)
 	}
 	for _, f := range append(program, unix.SockFilter{Code: bpfReturn, K: unix.SECCOMP_RET_ALLOW}) {
 		b = binary.NativeEndian.AppendUint16(b, f.Code)
@@ -80,13 +86,19 @@ func bpfLoadArg(arg int) unix.SockFilter {
 	return unix.SockFilter{Code: bpfLoad, K: atArgs + 8*uint32(arg)}
 }
 
-// bpfIfSyscall returns instructions that run body for one system call, and skip it for all others.
-func bpfIfSyscall(arch uint32, number int32, body []unix.SockFilter) []unix.SockFilter {
+// bpfIfSyscall returns instructions that run body for one system call in each of the kernel's ABIs, and skip it for all
+// other calls.
+func bpfIfSyscall(k abi.Kernel, name string, body ...unix.SockFilter) (program []unix.SockFilter) {
 	const atNumber, atArch = 0, 4 // offsets in struct seccomp_data
-	return append([]unix.SockFilter{
-		{Code: bpfLoad, K: atNumber},
-		{Code: bpfIfEqual, K: uint32(number), Jf: uint8(2 + len(body))},
-		{Code: bpfLoad, K: atArch},
-		{Code: bpfIfEqual, K: arch, Jf: uint8(len(body))},
-	}, body...)
+	for _, a := range k {
+		if number, ok := a.Number(name); ok {
+			program = append(program,
+				unix.SockFilter{Code: bpfLoad, K: atNumber},
+				unix.SockFilter{Code: bpfIfEqual, K: uint32(number), Jf: uint8(2 + len(body))},
+				unix.SockFilter{Code: bpfLoad, K: atArch},
+				unix.SockFilter{Code: bpfIfEqual, K: a.Audit, Jf: uint8(len(body))})
+			program = append(program, body...)
+		}
+	}
+	return program
 }

@@ -108,7 +108,7 @@ func (n *Need) AtHome() bool {
 var (
 	ErrNames             = errors.New("the file has several hard links, and a change made on another node would reach only one of the file's names")
 	errOwnerChange       = errors.New("the command changes the file's owner, which is not possible from another node")
-	ErrRename            = errors.New("the command renames a directory, which is possible from another node only if that node runs as root")
+	ErrRename            = errors.New("the command renames a directory, which is possible from another node only if that node runs as root, outside an unprivileged container")
 	errDeepRename        = error(deepRenameError{})
 	errBackgroundProcess = errors.New("the command has exited, but a background process that it started is still active")
 )

@@ -54,7 +54,7 @@ type View struct {
 	running map[uint64]*runningCommand // commands in progress, by the inode of their mount namespace
 }
 
-// The prefixes of an overlay's extended attributes, when it is mounted by root and in a user namespace.
+// The prefixes of an overlay's extended attributes, when it is mounted by the machine's root and in a user namespace.
 const (
 	rootXattrPrefix = "trusted.overlay."
 	userXattrPrefix = "user.overlay."
@@ -63,7 +63,7 @@ const (
 // New returns a view of the home node h. It creates the directory dir for the view's own files. o is the home node's
 // user, and u is the local user that runs the commands, or nil for this process's user.
 //
-// If this process runs as root and u is nil or has the user ID of o, commands run as the home node's user with all of
+// If this process may mount and run as o, and u is nil or has the user ID of o, commands run as the home node's user with all of
 // its groups. Otherwise, a user namespace maps the local user to the ID of o, and the files of other users appear to
 // belong to that user. If this machine does not support views, the error says why and wraps errors.ErrUnsupported.
 func New(dir string, h files.Home, o files.Owner, u *proc.User) (*View, error) {
@@ -94,7 +94,7 @@ func New(dir string, h files.Home, o files.Owner, u *proc.User) (*View, error) {
 // newHolderPlan decides which user commands run as, and whether they need a user namespace.
 func newHolderPlan(dir string, o *files.Owner, u *proc.User) *holder.Plan {
 	p := &holder.Plan{Dir: dir, UID: o.UID, GID: o.GID}
-	o.All = proc.MayChangeUser() && (u == nil || u.UID == o.UID)
+	o.All = (u == nil || u.UID == o.UID) && mayMountAndRunAs(o)
 	if p.Own = !o.All; p.Own {
 		p.Runs = proc.User{UID: uint32(os.Geteuid()), GID: uint32(os.Getegid())}
 		if u != nil {
@@ -113,7 +113,6 @@ func startView(p *holder.Plan, o *files.Owner) (*View, error) {
 	p.Dir = dir
 	v := &View{dir: dir, xattrPrefix: rootXattrPrefix, running: make(map[uint64]*runningCommand)}
 	if p.Own {
-		v.xattrPrefix = userXattrPrefix
 		// Root sees itself as the owner of all files.
 		v.mappedIDs = &mappedIDs{uid: o.UID, gid: o.GID, showsOverflowOwner: o.UID != 0}
 		if int(p.Runs.UID) != os.Geteuid() {
@@ -136,6 +135,9 @@ func startView(p *holder.Plan, o *files.Owner) (*View, error) {
 		return nil, err
 	}
 	_ = unix.Removexattr(dir, defaultACL) // the commands' files must not inherit an ACL of this machine
+	if p.UserXattr = p.Own || !maySetTrustedXattrs(dir); p.UserXattr {
+		v.xattrPrefix = userXattrPrefix
+	}
 	if v.holder, err = holder.Start(p); err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
@@ -248,7 +250,7 @@ func (v *View) lowerLayers(ctx context.Context, m filesAtStart) (all []string, e
 
 // prepareCommand sets c up to enter the namespaces and to run as the view's user.
 func (v *View) prepareCommand(c *proc.Command, namespaces []*os.File) {
-	c.Watch = &proc.Watch{Filter: seccompFilterProgram(v.mappedIDs, false, false), MaxFiles: v.holder.MaxFiles, Namespaces: namespaces, Owner: v.layerOwner}
+	c.Watch = &proc.Watch{MaxFiles: v.holder.MaxFiles, Namespaces: namespaces, Owner: v.layerOwner}
 	c.User = v.user
 	if c.Env != nil && !slices.ContainsFunc(c.Env, func(kv string) bool { return strings.HasPrefix(kv, "PWD=") }) {
 		c.Env = append(slices.Clone(c.Env), "PWD="+c.Dir)

@@ -4,8 +4,10 @@ package files
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"runtime"
 	"strconv"
@@ -16,6 +18,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
+	"github.com/filchsched/filch/exec/view/abi"
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
@@ -199,12 +202,13 @@ const threadBlockTimeout = 2 * time.Second
 // The thread usually needs a few microseconds, and the shortest sleep takes more than 50.
 const maxYields = 4
 
-// currentSyscall returns the system call that the thread is in. ok is false if that cannot be determined.
-func (c caller) currentSyscall() (number int, args [4]uint64, ok bool) {
+// currentSyscall returns the system call that the thread is in. name is "" for a call that package abi does not list.
+// ok is false if the call cannot be determined.
+func (c caller) currentSyscall() (name string, args [4]uint64, ok bool) {
 	var buf [256]byte
 	fd, err := unix.Open("/proc/"+strconv.Itoa(int(c.threadID))+"/syscall", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return 0, args, false
+		return "", args, false
 	}
 	defer unix.Close(fd)
 	n, err := unix.Pread(fd, buf[:], 0)
@@ -218,14 +222,27 @@ func (c caller) currentSyscall() (number int, args [4]uint64, ok bool) {
 		n, err = unix.Pread(fd, buf[:], 0)
 	}
 	fields := strings.Fields(string(buf[:max(n, 0)]))
-	if len(fields) <= len(args) {
-		return 0, args, false
+	const stackPointer = 7 // it follows the number and six arguments
+	if len(fields) <= stackPointer {
+		return "", args, false
 	}
-	number, err = strconv.Atoi(fields[0])
+	number, err := strconv.ParseInt(fields[0], 10, 32)
 	for i := 0; i < len(args) && err == nil; i++ {
 		args[i], err = strconv.ParseUint(fields[1+i], 0, 64)
 	}
-	return number, args, err == nil
+	kernel := abi.For(runtime.GOARCH)
+	if len(fields[stackPointer]) <= len("0xffffffff") && c.is32Bit() { // the first test spares most programs the second
+		return kernel[1].Name(int32(number)), args, err == nil
+	}
+	return kernel[0].Name(int32(number)), args, err == nil
+}
+
+// is32Bit reports whether the thread runs a 32-bit program. It looks at the auxiliary vector, which consists of pairs
+// of words: a small type and a value. Reading the program's file instead could wait for the request that is being
+// served.
+func (c caller) is32Bit() bool {
+	vector, err := os.ReadFile("/proc/" + strconv.Itoa(int(c.threadID)) + "/auxv")
+	return err == nil && len(vector) >= 8 && binary.NativeEndian.Uint64(vector) > math.MaxUint32
 }
 
 // readPath returns the path at an address in the thread's memory, or "" if it cannot be read.
@@ -244,35 +261,30 @@ func (c caller) readPath(at uint64) string {
 // isCopyingUp reports whether the thread is in a system call that makes the overlay read a file, although the same call
 // would not need read permission on the home node.
 func (c caller) isCopyingUp() bool {
-	number, args, ok := c.currentSyscall()
-	if !ok {
-		return false
-	}
-	switch number {
-	case unix.SYS_OPENAT:
+	switch name, args, _ := c.currentSyscall(); name {
+	case "open":
+		return args[1]&unix.O_ACCMODE == unix.O_WRONLY
+	case "openat":
 		return args[2]&unix.O_ACCMODE == unix.O_WRONLY
-	case unix.SYS_FCHMODAT, unix.SYS_FCHMODAT2, unix.SYS_FCHOWNAT, unix.SYS_UTIMENSAT, unix.SYS_TRUNCATE, unix.SYS_RENAMEAT, unix.SYS_RENAMEAT2, unix.SYS_LINKAT, unix.SYS_EXECVE, unix.SYS_EXECVEAT:
+	case "chmod", "fchmod", "fchmodat", "fchmodat2", "chown", "fchown", "lchown", "chown32", "fchown32", "lchown32", "fchownat",
+		"utimensat", "utimensat_time64", "truncate", "truncate64", "rename", "renameat", "renameat2", "link", "linkat", "execve", "execveat":
 		return true
 	}
-	const open, rename, link, chmod, lchown = 2, 82, 86, 90, 94 // system call numbers on amd64
-	return runtime.GOARCH == "amd64" && (number == open && args[1]&unix.O_ACCMODE == unix.O_WRONLY || number == rename || number == link || number >= chmod && number <= lchown)
+	return false
 }
 
 // isOpening reports whether the thread is opening a file or connecting to a socket. For special files, the kernel does
 // that right after the lookup, without another request. isOpening returns true if the thread's system call cannot be
 // determined.
 func (c caller) isOpening() bool {
-	number, args, ok := c.currentSyscall()
-	if !ok {
-		return true
-	}
-	switch number {
-	case 2: // open(2) on amd64
-		return runtime.GOARCH == "amd64" && args[1]&unix.O_PATH == 0
-	case unix.SYS_OPENAT:
+	name, args, ok := c.currentSyscall()
+	switch name {
+	case "open":
+		return args[1]&unix.O_PATH == 0
+	case "openat":
 		return args[2]&unix.O_PATH == 0
-	case unix.SYS_OPENAT2, unix.SYS_CONNECT, unix.SYS_SENDTO, unix.SYS_SENDMSG, unix.SYS_SENDMMSG:
+	case "openat2", "connect", "sendto", "sendmsg", "sendmmsg", "socketcall":
 		return true
 	}
-	return false
+	return !ok
 }

@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"os"
 	"path"
-	"runtime"
 	"strconv"
 	"strings"
 	"sync"
@@ -26,43 +25,30 @@ type pathSyscall struct {
 	pathAddr uint64      // the address of the path in the thread's memory
 }
 
-// fstatat is the number of a system call that package unix names differently on each architecture.
-var fstatat = map[string]int{"amd64": 262, "arm64": 79}[runtime.GOARCH]
-
 // currentPathSyscall returns the system call that the thread is in.
 func (c caller) currentPathSyscall() pathSyscall {
-	// System call numbers on amd64 and i386.
-	const open, creat, mkdir, link, symlink, open32, openat32 = 2, 85, 83, 86, 88, 5, 295
-	// System call numbers on amd64.
-	const unlink, rmdir, rename, stat, lstat, access = 87, 84, 82, 4, 6, 21
 	perm := func(arg uint64) fs.FileMode { return fs.FileMode(arg).Perm() }
-	switch number, args, ok := c.currentSyscall(); {
-	case !ok:
-	case number == unix.SYS_OPENAT, runtime.GOARCH == "amd64" && number == openat32:
-		return pathSyscall{flags: args[2], mode: perm(args[3]), dirfd: int32(args[0]), pathAddr: args[1]}
-	case number == unix.SYS_MKDIRAT:
-		return pathSyscall{flags: unix.O_CREAT, mode: fs.ModeDir | perm(args[2]), dirfd: int32(args[0]), pathAddr: args[1]}
-	case number == unix.SYS_SYMLINKAT:
-		return pathSyscall{flags: unix.O_CREAT, dirfd: int32(args[1]), pathAddr: args[2]}
-	case number == unix.SYS_LINKAT:
-		return pathSyscall{flags: unix.O_CREAT, dirfd: int32(args[2]), pathAddr: args[3]}
-	case number == unix.SYS_UNLINKAT, number == unix.SYS_RENAMEAT, number == unix.SYS_RENAMEAT2:
-		return pathSyscall{removes: true}
-	case number == unix.SYS_STATX, number == unix.SYS_FACCESSAT, number == unix.SYS_FACCESSAT2, number == fstatat:
-		return pathSyscall{testsExistence: true}
-	case runtime.GOARCH != "amd64":
-	case number == unlink, number == rmdir, number == rename:
-		return pathSyscall{removes: true}
-	case number == stat, number == lstat, number == access:
-		return pathSyscall{testsExistence: true}
-	case number == open, number == open32:
+	switch name, args, _ := c.currentSyscall(); name {
+	case "open":
 		return pathSyscall{flags: args[1], mode: perm(args[2]), dirfd: unix.AT_FDCWD, pathAddr: args[0]}
-	case number == creat:
+	case "openat":
+		return pathSyscall{flags: args[2], mode: perm(args[3]), dirfd: int32(args[0]), pathAddr: args[1]}
+	case "creat":
 		return pathSyscall{flags: unix.O_CREAT | unix.O_WRONLY | unix.O_TRUNC, mode: perm(args[1]), dirfd: unix.AT_FDCWD, pathAddr: args[0]}
-	case number == mkdir:
+	case "mkdir":
 		return pathSyscall{flags: unix.O_CREAT, mode: fs.ModeDir | perm(args[1]), dirfd: unix.AT_FDCWD, pathAddr: args[0]}
-	case number == link, number == symlink:
+	case "mkdirat":
+		return pathSyscall{flags: unix.O_CREAT, mode: fs.ModeDir | perm(args[2]), dirfd: int32(args[0]), pathAddr: args[1]}
+	case "link", "symlink":
 		return pathSyscall{flags: unix.O_CREAT, dirfd: unix.AT_FDCWD, pathAddr: args[1]}
+	case "symlinkat":
+		return pathSyscall{flags: unix.O_CREAT, dirfd: int32(args[1]), pathAddr: args[2]}
+	case "linkat":
+		return pathSyscall{flags: unix.O_CREAT, dirfd: int32(args[2]), pathAddr: args[3]}
+	case "unlink", "unlinkat", "rmdir", "rename", "renameat", "renameat2":
+		return pathSyscall{removes: true}
+	case "stat", "stat64", "lstat", "lstat64", "newfstatat", "fstatat64", "statx", "access", "faccessat", "faccessat2":
+		return pathSyscall{testsExistence: true}
 	}
 	return pathSyscall{}
 }

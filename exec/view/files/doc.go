@@ -32,8 +32,7 @@
 //     (writes_linux.go). A missing name that commands may be about to create is therefore not cached
 //     (creations_linux.go).
 //   - The kernel opens pipes, sockets and devices without a request. Their names are therefore not cached, and each
-//     lookup checks in /proc/PID/syscall whether the thread is opening them. 32-bit programs use other system call
-//     numbers, so their opens are not detected and block.
+//     lookup checks in /proc/PID/syscall whether the thread is opening them.
 //   - The kernel reports only the first signal of a waiting thread. From then on, the Server polls for SIGKILL. All
 //     other signals wait, as they do with a local disk. No signal is reported during readahead, so a transfer continues
 //     even if its reader has been killed.

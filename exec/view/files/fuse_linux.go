@@ -271,3 +271,9 @@ func (k *fuseHandler) OpenDir(<-chan struct{}, *fuse.OpenIn, *fuse.OpenOut) fuse
 
 // Flush returns ENOSYS, so that the kernel stops sending a request for every close.
 func (k *fuseHandler) Flush(<-chan struct{}, *fuse.FlushIn) fuse.Status { return fuse.ENOSYS }
+
+// Ioctl answers that files have no attribute flags. The overlay asks for them when it copies a file up, and Linux 5.15
+// to 5.18 abandon the copy if the answer is ENOSYS.
+func (k *fuseHandler) Ioctl(<-chan struct{}, *fuse.IoctlIn, []byte, *fuse.IoctlOut, []byte) fuse.Status {
+	return fuse.Status(syscall.ENOTTY)
+}

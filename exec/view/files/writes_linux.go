@@ -5,7 +5,6 @@ package files
 import (
 	"io/fs"
 	"path"
-	"runtime"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
@@ -104,12 +103,10 @@ func (k *fuseHandler) ListXAttr(cancel <-chan struct{}, in *fuse.InHeader, _ []b
 
 // isRenamingToOtherDir reports whether the thread is renaming an entry with this name into another directory.
 func (c caller) isRenamingToOtherDir(name string) bool {
-	const rename = 82 // the system call's number on amd64
-	number, args, ok := c.currentSyscall()
-	switch {
-	case ok && runtime.GOARCH == "amd64" && number == rename:
+	call, args, _ := c.currentSyscall()
+	if call == "rename" {
 		args = [4]uint64{0, args[0], 0, args[1]}
-	case !ok || number != unix.SYS_RENAMEAT && number != unix.SYS_RENAMEAT2:
+	} else if call != "renameat" && call != "renameat2" {
 		return false
 	}
 	from, to := path.Clean(c.readPath(args[1])), path.Clean(c.readPath(args[3]))

@@ -45,9 +45,13 @@ type Plan struct {
 	Own      bool
 	UID, GID uint32
 	Runs     proc.User
+
+	// UserXattr makes overlays keep their own records in attributes named user.overlay.*. Own implies it. So does a
+	// container with its own user namespace, because only the machine's real root may use trusted.overlay.*.
+	UserXattr bool
 }
 
-const planArgCount = 4
+const planArgCount = 5
 
 func (p *Plan) args() []string {
 	own, user := "", ""
@@ -57,7 +61,7 @@ func (p *Plan) args() []string {
 			user = fmt.Sprint(p.UID, " ", p.GID)
 		}
 	}
-	return []string{p.Dir, p.Lower, own, user}
+	return []string{p.Dir, p.Lower, own, user, strconv.FormatBool(p.Own || p.UserXattr)}
 }
 
 // A Holder is a helper process that has the mounts of a view in its own namespaces. It exits when this process ends,

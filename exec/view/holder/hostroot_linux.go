@@ -219,7 +219,8 @@ func addMountPointsViaTmpfs(dir string, parts []mountWithoutMountPoint) error {
 		}
 	}
 	// Make the tmpfs read-only, because files that a command created in it would be lost.
-	return unix.MountSetattr(memory, "", unix.AT_EMPTY_PATH, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY})
+	// mount_setattr(2) would need Linux 5.12.
+	return unix.Mount("", root, "", unix.MS_REMOUNT|unix.MS_BIND|unix.MS_RDONLY|unix.MS_NOSUID|unix.MS_NODEV, "")
 }
 
 // mountTmpfs mounts an empty tmpfs on dir and returns a descriptor of its root.

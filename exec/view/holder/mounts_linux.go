@@ -28,6 +28,7 @@ const Plain = "plain"
 // A mounter creates the mount namespaces for commands.
 type mounter struct {
 	inUserNamespace bool
+	userXattr       bool // see Plan.UserXattr
 
 	mu         sync.Mutex
 	hostMounts []hostMount
@@ -50,7 +51,7 @@ func runHolder(args []string) int {
 		os.Stderr.WriteString(holderName + ": this is an internal helper process of filch; do not run it directly\n")
 		return proc.ExitFilchFailed
 	}
-	m := &mounter{inUserNamespace: args[2] != "", hostMounts: defaultHostMounts}
+	m := &mounter{inUserNamespace: args[2] != "", userXattr: args[4] == "true", hostMounts: defaultHostMounts}
 	passed, err := m.mountLower(args[0], args[1], args[3])
 	text := "files " + strconv.FormatUint(openFileLimit(), 10)
 	if err != nil {
@@ -220,14 +221,14 @@ func (m *mounter) newMountNamespace(n string, layers []string, among string) (na
 	return namespace, err
 }
 
-// overlayOptions returns the mount options for an overlay with its upper layer in the directory n. own is set in a user
-// namespace.
-func overlayOptions(n string, layers []string, own bool) string {
+// overlayOptions returns the mount options for an overlay with its upper layer in the directory n. With userXattr, the
+// kernel does not allow redirect_dir, so directories of the lower layers cannot be renamed.
+func overlayOptions(n string, layers []string, userXattr bool) string {
 	// A kernel may enable these features by default. With metacopy, chmod or rename leaves a file without its contents
 	// in the upper layer. With index, that layer lacks changes that were made through another hard link.
 	const pinned = "metacopy=off,index=off,nfs_export=off,xino=off"
 	options := fmt.Sprintf("volatile,%s,lowerdir=%s,upperdir=%s/upper,workdir=%[3]s/work", pinned, strings.Join(layers, ":"), n)
-	if own {
+	if userXattr {
 		return options + ",userxattr"
 	}
 	return options + ",redirect_dir=on"
@@ -235,7 +236,7 @@ func overlayOptions(n string, layers []string, own bool) string {
 
 // mountOverlay mounts an overlay of layers below a new writable layer, and returns its mount point.
 func (m *mounter) mountOverlay(n string, layers []string) (root string, err error) {
-	options := overlayOptions(n, layers, m.inUserNamespace)
+	options := overlayOptions(n, layers, m.userXattr)
 	root = n + "/root"
 	return root, wrapError("mount an overlay ("+options+")", unix.Mount("overlay", root, "overlay", unix.MS_NOSUID|unix.MS_NODEV, options))
 }

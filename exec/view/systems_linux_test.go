@@ -1,0 +1,182 @@
+//go:build amd64 || arm64
+
+package view
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"runtime"
+	"strings"
+	"syscall"
+	"testing"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/exec/view/abi"
+)
+
+// imitatedSystem is the variable that makes a process of startOther imitate a system before it creates its view.
+const imitatedSystem = "VIEW_TEST_SYSTEM"
+
+// imitate replaces this process by one that runs on an imitation of the system that imitatedSystem names, if any.
+func imitate() {
+	system := os.Getenv(imitatedSystem)
+	os.Unsetenv(imitatedSystem)
+	var err error
+	switch system {
+	case "":
+		return
+	case "Linux 5.11":
+		runtime.LockOSThread()
+		fail := func(errno unix.Errno) unix.SockFilter {
+			return unix.SockFilter{Code: bpfReturn, K: unix.SECCOMP_RET_ERRNO | uint32(errno)}
+		}
+		filter := []unix.SockFilter{
+			{Code: bpfLoad}, {Code: bpfIfEqual, K: unix.SYS_MOUNT_SETATTR, Jf: 1}, fail(unix.ENOSYS),
+			{Code: bpfIfEqual, K: unix.SYS_SECCOMP, Jf: 3}, bpfLoadArg(1), {Code: bpfIfAnyBitSet, K: unix.SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV, Jf: 1}, fail(unix.EINVAL),
+			{Code: bpfReturn, K: unix.SECCOMP_RET_ALLOW},
+		}
+		program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
+		if _, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, 0, uintptr(unsafe.Pointer(&program))); errno != 0 {
+			panic(errno)
+		}
+		err = syscall.Exec("/proc/self/exe", os.Args, os.Environ())
+	case "large group":
+		ann.Groups = []uint32{70000}
+		return
+	default: // a container, and perhaps another imitation inside it
+		ids := []syscall.SysProcIDMap{{Size: 65536}}
+		c := exec.Command("/proc/self/exe")
+		_, inside, _ := strings.Cut(system, ", ")
+		c.Env = append(os.Environ(), imitatedSystem+"="+inside)
+		c.Stdin, c.Stdout, c.Stderr = os.Stdin, os.Stdout, os.Stderr
+		c.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWUSER | unix.CLONE_NEWNS, UidMappings: ids, GidMappings: ids, GidMappingsEnableSetgroups: true}
+		if err = c.Run(); err == nil {
+			os.Exit(0)
+		}
+	}
+	panic(err)
+}
+
+// TestViewsWorkOnCommonSystems runs commands on imitations of an old kernel and of root in unprivileged containers.
+func TestViewsWorkOnCommonSystems(t *testing.T) {
+	for _, c := range []struct {
+		system      string
+		before      []string
+		passwdOwner string // the owner that /etc/passwd appears to have
+		movesDirs   bool
+	}{
+		{"Linux 5.11", nil, "0", true},
+		{"container", nil, "0", false},
+		{"container, large group", nil, "65534", false},                           // the container lacks one of ann's groups
+		{"", []string{"setpriv", "--bounding-set", "-sys_admin"}, "65534", false}, // as in Podman by default
+	} {
+		t.Run(c.system+strings.Join(c.before, " "), func(t *testing.T) {
+			t.Parallel()
+			h := newHome(t)
+			if err := errors.Join(Probe(t.TempDir()), exec.Command("unshare", "-Urm", "setpriv", "true").Run()); err != nil {
+				t.Skip("this machine cannot imitate the system: ", err)
+			}
+			o := startOther(t, h, append([]string{"env", imitatedSystem + "=" + c.system}, c.before...)...)
+			h.begin(t, "mkdir d e; echo 1 >d/f; echo 2 >a; echo 3 >b")
+			if e := o.see(t, "id -u; stat -c %u /etc/passwd; rm -r d; mkdir d; echo 4 >d/g; mv b c; flock a echo 5 >>a"); e != (end{Out: "1234\n" + c.passwdOwner + "\n"}) {
+				t.Fatalf("%+v", e)
+			}
+			if e := h.run(t, project, "grep -r . | sort"); e.Out != "a:2\na:5\nc:3\nd/g:4\n" {
+				t.Errorf("the home node has %+v", e)
+			}
+			if e := o.see(t, "mv e moved"); c.movesDirs && e != (end{}) || !c.movesDirs && e.Needs != project+"/e" {
+				t.Errorf("moving a directory: %+v", e)
+			}
+		})
+	}
+}
+
+// TestProgramsOf32BitsAreObserved runs i386 programs on amd64, and 32-bit ARM programs on arm64. It has to compile Go's
+// runtime for them, so it runs only with FILCH_CALL32=build, or with the path of a build of testdata/call32 there.
+func TestProgramsOf32BitsAreObserved(t *testing.T) {
+	program := os.Getenv("FILCH_CALL32")
+	if program == "" {
+		t.Skip("set FILCH_CALL32=build")
+	}
+	h := newHome(t)
+	install := exec.Command("cp", program, h.path("/usr/bin/call32"))
+	if program == "build" {
+		install = exec.Command("go", "build", "-buildvcs=false", "-o", h.path("/usr/bin/call32"), "./testdata/call32")
+		install.Env = append(os.Environ(), "CGO_ENABLED=0", "GOARCH="+map[string]string{"amd64": "386", "arm64": "arm"}[runtime.GOARCH])
+	}
+	if out, err := install.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	const getpid = "20" // this and the following system calls have the same numbers on i386 and on ARM
+	if err := exec.Command(h.path("/usr/bin/call32"), getpid).Run(); err != nil {
+		t.Skip("this machine does not run 32-bit programs: ", err)
+	}
+	v, r := h.viewAs(t, &proc.User{Name: "guest", UID: 2345, GID: 2345}), newRunner(t)
+	h.begin(t, "echo 1 >a; mkdir d; mkfifo pipe")
+	for _, c := range []struct{ what, script, want string }{
+		{"append", fmt.Sprint("call32 5 a ", unix.O_WRONLY|unix.O_APPEND), "changed a \"1\\n9\\n\" appended\n"},
+		{"rename of a directory", "call32 38 d e", "needs " + project + "/d"},
+		{"pipe", fmt.Sprint("call32 5 pipe ", unix.O_RDWR), "needs " + project + "/pipe"},
+		{"lock", fmt.Sprint("call32 143 0 ", unix.LOCK_EX, " <a"), "locks " + project + "/a"},
+		{"lock directory", "call32 39 lock 511 && call32 40 lock", "absent " + project + "/lock"},
+	} {
+		res := v.Run(t.Context(), r, proc.Command{Shell: c.script, Dir: project, Env: environ})
+		got := summary(res.Changes)
+		if len(res.Needs) > 0 {
+			got += "needs " + res.Needs[0].Path
+		} else if len(res.Absent) > 0 {
+			got += "absent " + res.Absent[0]
+		} else if len(res.Locks) > 0 {
+			got += "locks " + res.Locks[0].Path
+		}
+		if out := text(res.Stdout) + text(res.Stderr); got != c.want {
+			t.Errorf("%s: got %q, want %q (%v) %s", c.what, got, c.want, res.Err, out)
+		}
+		res.Close()
+	}
+}
+
+// TestTheFilterForArm64ReportsBothKindsOfPrograms interprets the seccomp filter that a node on arm64 installs.
+func TestTheFilterForArm64ReportsBothKindsOfPrograms(t *testing.T) {
+	program := seccompFilter{ids: &mappedIDs{}, appends: true, renames: true}.program(abi.For("arm64"))
+	const arm, arm64 = unix.AUDIT_ARCH_ARM, unix.AUDIT_ARCH_AARCH64
+	for _, c := range []struct {
+		what                     string
+		arch, number, arg1, arg2 uint32
+		reported                 bool
+	}{
+		{"open to append", arm, 5, unix.O_APPEND, 0, true}, {"open to read", arm, 5, 0, 0, false},
+		{"openat to append", arm, 322, 0, unix.O_APPEND, true}, {"openat to append", arm64, 56, 0, unix.O_APPEND, true},
+		{"rename", arm, 38, 0, 0, true}, {"renameat", arm, 329, 0, 0, true}, {"renameat2", arm, 382, 0, 0, true}, {"renameat2", arm64, 276, 0, 0, true},
+		{"flock", arm, 143, unix.LOCK_EX, 0, true}, {"fcntl64", arm, 221, 13, 0, true}, {"chown32", arm, 212, 7, 0, true},
+		{"execve, which has the number of fcntl64 on arm", arm64, 221, 13, 0, false},
+	} {
+		data := map[uint32]uint32{0: c.number, 4: c.arch, bpfLoadArg(1).K: c.arg1, bpfLoadArg(2).K: c.arg2}
+		if got := interpret(program, data) == unix.SECCOMP_RET_USER_NOTIF; got != c.reported {
+			t.Errorf("%s on architecture %#x: reported is %v", c.what, c.arch, got)
+		}
+	}
+}
+
+// interpret returns the verdict of a seccomp filter. data holds the words of struct seccomp_data by their offsets.
+func interpret(program []byte, data map[uint32]uint32) uint32 {
+	for loaded := uint32(0); ; program = program[8:] {
+		code, k := binary.NativeEndian.Uint16(program), binary.NativeEndian.Uint32(program[4:])
+		switch {
+		case code == bpfReturn:
+			return k
+		case code == bpfLoad:
+			loaded = data[k]
+		case code == bpfIfEqual && loaded == k, code == bpfIfAnyBitSet && loaded&k != 0, code == unix.BPF_JMP|unix.BPF_JGE && loaded >= k:
+			program = program[8*int(program[2]):]
+		default:
+			program = program[8*int(program[3]):]
+		}
+	}
+}
