@@ -23,6 +23,8 @@ const (
 	targetFrameSize = 1 << 20
 )
 
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
 // A batch collects the entries that are appended to the log together.
 type batch struct {
 	frames, body []byte
@@ -53,15 +55,14 @@ func (b *batch) endFrame() {
 
 // code encodes or decodes e and its path.
 func (e *entry) code(c *pack.Coder, at *string) {
-	extra := c.Open(10)
+	extra := c.Open(9)
 	c.Text(at, math.MaxInt32)
 	c.Bool(&e.Exists)
 	c.U32((*uint32)(&e.Mode))
 	pack.Between(c, &e.Size, 0, math.MaxInt64)
 	c.I64(&e.MTime)
 	c.U64(&e.Inode)
-	c.Bool(&e.HasSum)
-	c.U32(&e.Sum)
+	c.Text((*string)(&e.Hash), maxTextBytes)
 	c.Text(&e.Data, math.MaxInt32)
 	c.Bool(&e.Lost)
 	c.Close(extra)

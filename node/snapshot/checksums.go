@@ -2,8 +2,6 @@ package snapshot
 
 import (
 	"errors"
-	"hash/crc32"
-	"io"
 	"io/fs"
 	"os"
 	"path"
@@ -18,8 +16,7 @@ import (
 // Checksums describes every path of a snapshot, and follows the changes that results and Makers make. Its methods may be
 // called concurrently. It holds no open file, so it need not be closed.
 //
-// Contents are covered by a CRC-32C, like the records of the journal. Unlike a cryptographic hash it can be extended, so
-// appending to a log does not require reading the whole log again.
+// The contents of files are covered by SHA-256 hashes (contenthash.go).
 type Checksums struct {
 	dir, logFile string
 	onDamage     func(path string, lost bool)
@@ -27,9 +24,10 @@ type Checksums struct {
 	// changeMu is held while a result is applied, while entries are recorded, and during a repair. A reader that finds
 	// a difference takes it and looks again, because the difference may be a change that is not recorded yet.
 	changeMu     sync.Mutex
-	beingWritten map[string]int // the paths that Makers are writing; guarded by changeMu, like the next two fields
+	beingWritten map[string]int // the paths that Makers are writing; guarded by changeMu, like the next three fields
 	unsaved      []byte         // the frames that could not be appended to logFile yet
 	logSize      int64          // the size of the intact part of logFile
+	growth       growthRecord   // what growthLogFile should contain
 
 	mu         sync.Mutex                  // guards the fields below, which change only while changeMu is held too
 	byDir      map[string]map[string]entry // the entries by directory and name
@@ -45,16 +43,13 @@ type entry struct {
 	Mode        fs.FileMode // the type, the permissions and Hollow
 	Size, MTime int64
 	Inode       uint64
-	HasSum      bool
-	Sum         uint32 // the CRC-32C of the contents
-	Data        string // the target of a symbolic link, or the contents of a file with metadata
-	Lost        bool   // the file is a placeholder because its contents were damaged
+	Hash        hashState // of the contents; "" for a placeholder or an unreadable file
+	Data        string    // the target of a symbolic link, or the contents of a file with metadata
+	Lost        bool      // the file is a placeholder because its contents were damaged
 }
 
 // aboutKey is the key of the entry for aboutFile. The keys of all other entries are absolute paths, so they differ.
 const aboutKey = "about/" + aboutFile
-
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // LoadChecksums returns the checksums of the snapshot in dir, which are stored in logFile. If that file is missing or
 // damaged, they are computed from the snapshot, which no Maker or result may be changing. onDamage is called for each
@@ -71,7 +66,7 @@ func LoadChecksums(dir, logFile string, onDamage func(path string, lost bool)) (
 	if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, errLogDamaged) {
 		return nil, err
 	}
-	c.byDir, c.numLost, c.logSize = make(map[string]map[string]entry), 0, 0
+	c.byDir, c.numLost, c.logSize, c.growth = make(map[string]map[string]entry), 0, 0, growthRecord{}
 	return c, c.describeAll()
 }
 
@@ -139,11 +134,10 @@ func describe(root *os.Root, name string, was entry) (e entry, err error) {
 		e.Mode, e.Lost = e.Mode|Hollow, was.Lost
 		err = root.Chmod(name, e.Mode)
 	default:
-		if !sameFile || !was.HasSum {
+		if !sameFile || was.Hash == "" {
 			was = entry{}
 		}
-		e.Sum, err = checksum(root, name, was.Sum, was.Size, e.Size)
-		if e.HasSum = err == nil; errors.Is(err, fs.ErrPermission) { // no command can read the file either
+		if e.Hash, err = was.Hash.extend(root, name, was.Size, e.Size); errors.Is(err, fs.ErrPermission) { // no command can read the file either
 			err = nil
 		}
 	}
@@ -151,26 +145,6 @@ func describe(root *os.Root, name string, was entry) (e entry, err error) {
 }
 
 const recordedModeBits = fs.ModeType | fs.ModePerm | Hollow
-
-// checksum extends sum by the bytes of a file between the offsets from and to.
-func checksum(root *os.Root, name string, sum uint32, from, to int64) (uint32, error) {
-	f, err := root.Open(name)
-	if err != nil {
-		return 0, err
-	}
-	defer f.Close()
-	for buf := make([]byte, min(to-from, 256<<10)); from < to; {
-		n, err := f.ReadAt(buf[:min(to-from, int64(len(buf)))], from)
-		if err == io.EOF {
-			err = io.ErrUnexpectedEOF
-		}
-		if err != nil {
-			return 0, err
-		}
-		sum, from = crc32.Update(sum, castagnoli, buf[:n]), from+int64(n)
-	}
-	return sum, nil
-}
 
 func (c *Checksums) get(at string) entry {
 	c.mu.Lock()
@@ -180,6 +154,10 @@ func (c *Checksums) get(at string) entry {
 
 // set changes an entry in memory. If the path is no longer a directory, the entries below it are dropped.
 func (c *Checksums) set(at string, e entry) {
+	if at == growthKey {
+		c.growth.writeAt(e.Size, e.Data)
+		return
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.setLocked(at, e)
@@ -281,6 +259,9 @@ func (c *Checksums) Losses() int {
 	return c.numLost
 }
 
+// IsLost reports whether a file of the snapshot has become a placeholder because it was damaged.
+func (c *Checksums) IsLost(at string) bool { return c.get(at).Lost }
+
 // Guard makes the Snapshot check its files against c before it serves them, and record its changes in c.
 func (s *Snapshot) Guard(c *Checksums) { s.checksums.Store(c) }
 
@@ -354,10 +335,10 @@ func (c *Checksums) hasContents(root *os.Root, at string, info fs.FileInfo, e en
 			return true, nil
 		}
 	}
-	sum, err := checksum(root, relPath(at), 0, 0, e.Size)
-	if err == nil && sum == e.Sum && e.Size >= minCachedSize {
+	ok, err := e.Hash.matches(root, relPath(at), e.Size)
+	if ok && e.Size >= minCachedSize {
 		valid := verificationTTL + verificationCostFactor*time.Since(began)
 		c.verified.Store(at, verification{e, ctime, time.Now().Add(valid)})
 	}
-	return sum == e.Sum, err
+	return ok, err
 }

@@ -113,13 +113,20 @@ func (g *guarded) expect(want map[string]string) {
 }
 
 // flip inverts a byte of a file, and keeps its modification time.
-func flip(file string, at int) error {
+func flip(file string, at int) error { return flipBits(file, at, "\xff") }
+
+// castagnoliPolynomial is a pattern of flipped bits that a CRC-32C does not notice.
+const castagnoliPolynomial = "\xf1\x76\xec\x05\x01"
+
+func flipBits(file string, at int, mask string) error {
 	info, err := os.Stat(file)
 	if err != nil {
 		return err
 	}
 	b, err := os.ReadFile(file)
-	b[at] ^= 0xff
+	for i := range len(mask) {
+		b[at+i] ^= mask[i]
+	}
 	return errors.Join(err, os.WriteFile(file, b, 0), os.Chtimes(file, time.Time{}, info.ModTime()))
 }
 
@@ -143,6 +150,7 @@ func TestDamageIsNeverServed(t *testing.T) {
 	}{
 		"a flipped byte":       {func(g *guarded) error { return flip(g.path("p/in"), 2) }, []string{"/p/in"}},
 		"in a large file":      {func(g *guarded) error { return flip(g.path("p/large"), minCachedSize) }, []string{"/p/large"}},
+		"an equal CRC-32C":     {func(g *guarded) error { return flipBits(g.path("p/in"), 0, castagnoliPolynomial) }, []string{"/p/in"}},
 		"a truncated file":     {func(g *guarded) error { return os.Truncate(g.path("p/in"), 0) }, []string{"/p/in"}},
 		"a longer file":        {func(g *guarded) error { return appendText(g.path("p/in"), "more") }, nil},
 		"a deleted file":       {func(g *guarded) error { return os.Remove(g.path("p/in")) }, []string{"/p/in"}},
@@ -224,8 +232,9 @@ func TestDamagedChecksumsAreComputedAgain(t *testing.T) {
 func FuzzDecodeFrames(f *testing.F) {
 	var b batch
 	b.add("/p", entry{Exists: true, Mode: fs.ModeDir})
-	b.add("/p/in", entry{Exists: true, Size: 3, HasSum: true, Sum: 7})
+	b.add("/p/in", entry{Exists: true, Size: 3, Hash: "state"})
 	b.add("/p", entry{})
+	b.add(growthKey, entry{Exists: true, Size: 7, Data: "files/p\x00"})
 	f.Add(b.body)
 	f.Fuzz(func(t *testing.T, body []byte) {
 		b := batch{body: slices.Clone(body)}
@@ -251,5 +260,42 @@ func TestDamageIsNotReplicated(t *testing.T) {
 	info, statErr := os.Stat(g.path("p/late"))
 	if must(t, err, statErr); info.Mode()&Hollow == 0 {
 		t.Error("the damaged contents would be packed")
+	}
+}
+
+// TestADamagedListOfAddedPathsIsRepaired checks that the replicas get every added path, whatever happens to the list.
+func TestADamagedListOfAddedPathsIsRepaired(t *testing.T) {
+	const start = 7
+	for name, damage := range map[string]func(file string) error{
+		"a flipped byte": func(file string) error { return flip(file, start+8) },
+		"truncated":      func(file string) error { return os.Truncate(file, start) },
+		"extended":       func(file string) error { return appendText(file, "junk") },
+		"deleted":        os.Remove,
+	} {
+		for _, restarts := range []bool{false, true} {
+			g := newGuarded(t)
+			must(t, Track(g.dir, start))
+			g.open()
+			add := func(at string) {
+				m := g.Maker()
+				defer m.Close()
+				must(t, putFile(m, at, "late"))
+			}
+			add("/p/first")
+			if must(t, damage(filepath.Join(g.dir, growthLogFile))); restarts {
+				g.open()
+			}
+			add("/p/second")
+			const want = "files/p/first\x00files/p/second\x00"
+			var got string
+			end, err := g.Grown(start, func(paths []string) error { got = strings.Join(paths, "\x00") + "\x00"; return nil })
+			if err != nil || got != want || end != int64(start+len(want)) {
+				t.Errorf("%s, restart %v: the replicas get %q, up to offset %d: %v", name, restarts, got, end, err)
+			}
+			g.open()
+			if b, err := os.ReadFile(filepath.Join(g.dir, growthLogFile)); string(b) != strings.Repeat("\x00", start)+want {
+				t.Errorf("%s, restart %v: the repaired list is %q: %v", name, restarts, b, err)
+			}
+		}
 	}
 }

@@ -53,7 +53,7 @@ func (c *Checksums) isIntact(root *os.Root, name, at string, e entry, contents b
 		ok = string(data) == e.Data
 	default:
 		ok = info.Mode()&recordedModeBits == e.Mode && info.Size() == e.Size && info.ModTime().UnixNano() == e.MTime
-		if ok && contents && e.HasSum {
+		if ok && contents && e.Hash != "" {
 			ok, err = c.hasContents(root, at, info, e)
 		}
 	}
@@ -153,7 +153,7 @@ func (c *Checksums) repair(s *Snapshot, at string, contents bool) error {
 		return err
 	}
 	if lost {
-		e.Mode, e.HasSum, e.Sum, e.Lost = e.Mode|Hollow|0o400, false, 0, true
+		e.Mode, e.Hash, e.Lost = e.Mode|Hollow|0o400, "", true
 	}
 	if info, err := s.files.Lstat(relPath(at)); err == nil && e.Mode.IsRegular() {
 		e.Inode = entryFromInfo(info).Ino
@@ -198,17 +198,17 @@ func restore(root *os.Root, name string, e entry) (lost bool, err error) {
 // writable. That is the case if only its attributes are wrong, or if the node crashed while a result appended to it.
 func beginsWithContents(root *os.Root, name string, e entry) (bool, error) {
 	info, err := root.Lstat(name)
-	if err != nil || !e.HasSum || !info.Mode().IsRegular() || info.Size() < e.Size {
+	if err != nil || e.Hash == "" || !info.Mode().IsRegular() || info.Size() < e.Size {
 		return false, nil
 	}
 	if err := root.Chmod(name, 0o600); err != nil {
 		return false, err
 	}
-	sum, err := checksum(root, name, 0, 0, e.Size)
+	ok, err := e.Hash.matches(root, name, e.Size)
 	if isDamage(err) {
 		return false, nil
 	}
-	return err == nil && sum == e.Sum, err
+	return ok, err
 }
 
 // Prepare restores whatever Open needs in order to open the snapshot, and the directory with the absolute path workDir.
@@ -230,6 +230,9 @@ func (c *Checksums) Prepare(workDir string) error {
 			return err
 		}
 		c.onDamage(about, false)
+	}
+	if err := c.repairGrowthLog(); err != nil {
+		return err
 	}
 	root, err := os.OpenRoot(files)
 	if err != nil {
