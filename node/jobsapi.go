@@ -331,7 +331,7 @@ func (n *Node) viewJob(j *Job) control.Job {
 	v.Tenant, v.OutputsCut = j.Terms().As, j.OutputsCut()
 	if at := j.Ended(); !at.IsZero() {
 		at = apiview.ToCurrentClock(at)
-		v.Ended, v.State, v.NoOutput = &at, control.JobDone, !j.HasOutput()
+		v.Ended, v.State, v.NoOutput, v.OutputRead = &at, control.JobDone, !j.HasOutput(), j.OutputRead.Load()
 	}
 	if h := apiview.HeaderOf(j); h != nil {
 		if v.User = command.NameOf(h.By); h.Carry != nil {

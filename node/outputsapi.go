@@ -112,6 +112,9 @@ func (a api) endedOutputs(ctx context.Context, j *Job, after int, wanted control
 		_, stuck := j.Links()
 		all.Over = stuck && all.After >= j.Counts().Ended()
 	}
+	if all.After == j.N && len(wanted) == 0 {
+		j.OutputRead.Store(true)
+	}
 	return all, nil
 }
 

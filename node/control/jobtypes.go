@@ -154,6 +154,8 @@ type Job struct {
 	NoOutput bool `json:"no_output,omitempty"`
 	// OutputsCut counts the finished tasks whose output the home node does not have completely.
 	OutputsCut int `json:"outputs_cut,omitempty"`
+	// OutputRead reports that the job has ended, and that a client has read all its output since its home node started.
+	OutputRead bool `json:"output_read,omitempty"`
 	// MemoryBytes is the memory reserved for each command, or 0 if none was requested.
 	MemoryBytes int64 `json:"memory_bytes,omitempty"`
 	// User is the submitter's name, and Tenant is the value of --as. They are empty if unknown or hidden from the

@@ -44,6 +44,9 @@ type Job struct {
 	retryOf   *Again                 // nil unless the job retries tasks of another job
 	depEntry  atomic.Pointer[depJob] // the job's entry in the graph of dependencies and retries, or nil
 
+	// OutputRead is set when a client has read the output of all tasks to its end. It does not survive a restart.
+	OutputRead atomic.Bool
+
 	countedFinished bool // the job counts in Table.numFinished; guarded by Table.mu
 
 	pauseMu       sync.Mutex // held while tellDriverPauseState tells the driver whether tasks may start

@@ -145,7 +145,7 @@ func (f Facts) Removal(jobs string, force bool) (r Removal, err error) {
 		return r, refuse("that machine holds the only copy of unfetched results of finished jobs (%d): run \"filch fetch %s/%s\" on the machine that submitted the job, or discard them with --force",
 			len(unfetched), n.Name, unfetched[0])
 	case len(ended) > 0:
-		return r, refuse("that machine holds the only copy of the output of finished jobs (%d): save it, for example with \"filch logs %s/%s\", then use --force",
+		return r, refuse("that machine holds the only copy of the unread output of finished jobs (%d): read it, for example with \"filch logs %s/%s\", or discard it with --force",
 			len(ended), n.Name, ended[0])
 	}
 	return Removal{Drain: true}, nil
@@ -153,7 +153,7 @@ func (f Facts) Removal(jobs string, force bool) (r Removal, err error) {
 
 // jobsAtRisk returns the short names of the jobs that would be lost with their node. open has the unfinished jobs, and
 // unfetched has the finished jobs with result files that wait for the submitting machine. ended has the finished jobs
-// without uploaded files that have output, which may be their only result. jobs is the output of "filch jobs -o json".
+// without uploaded files that have unread output, which may be their only result. jobs is the output of "filch jobs -o json".
 func jobsAtRisk(jobs string) (open, unfetched, ended []string, err error) {
 	var all []struct {
 		ID       string `json:"id"`
@@ -161,6 +161,7 @@ func jobsAtRisk(jobs string) (open, unfetched, ended []string, err error) {
 		Sender   string `json:"sender"`
 		Results  int    `json:"results"`
 		NoOutput bool   `json:"no_output"`
+		WasRead  bool   `json:"output_read"`
 	}
 	if err := json.Unmarshal([]byte(jobs), &all); err != nil {
 		return nil, nil, nil, err
@@ -172,7 +173,7 @@ func jobsAtRisk(jobs string) (open, unfetched, ended []string, err error) {
 		case "done", "failed", "cancelled":
 			if j.Results > 0 {
 				unfetched = append(unfetched, name)
-			} else if j.Sender == "" && !j.NoOutput {
+			} else if j.Sender == "" && !j.NoOutput && !j.WasRead {
 				ended = append(ended, name)
 			}
 		default:

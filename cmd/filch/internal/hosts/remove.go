@@ -30,9 +30,9 @@ func NewRemoveCmd() *cobra.Command {
 		Long: `Uninstall the node that "filch add" installed on HOST. filch waits for the node's running tasks,
 stops the node, and deletes the cluster's secret and the installed files from that machine.
 
-filch refuses to remove a node that has the only copy of an unfinished job or of unfetched results. With --force,
-filch removes the node anyway and deletes those jobs. If a deleted job is unfinished, filch stops the node without
-waiting for its running tasks.
+filch refuses to remove a node that has the only copy of an unfinished job, of unfetched result files or of unread
+output. With --force, filch removes the node anyway and deletes those jobs. If a deleted job is unfinished, filch
+stops the node without waiting for its running tasks.
 
 If the machine is lost or no longer trusted, add --expel. The other nodes then switch to a new secret, and all
 earlier join strings become invalid.
