@@ -136,8 +136,8 @@ func (n *Node) describeRunning(r *history.Running, now time.Duration, silent map
 
 // showUnwrappedCommand is like command.Show, but omits the shell that a run has wrapped around a command line.
 func showUnwrappedCommand(b *command.Body) string {
-	if len(b.Argv) == 3 && b.Argv[1] == "-c" {
-		return b.Argv[2]
+	if argv, _ := command.WithoutTaskID(b.Argv, b.Line); len(argv) == 3 && argv[1] == "-c" {
+		return argv[2]
 	}
 	return b.ShownLine()
 }

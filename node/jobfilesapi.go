@@ -143,7 +143,7 @@ func (a api) Taken(_ context.Context, name string, by control.Sender, r control.
 }
 
 // Fetch implements control.Backend.
-func (a api) Fetch(ctx context.Context, name string) (control.Fetched, error) {
+func (a api) Fetch(ctx context.Context, name string, quiet bool) (control.Fetched, error) {
 	if err := a.checkReady(); err != nil {
 		return control.Fetched{}, err
 	}
@@ -155,7 +155,7 @@ func (a api) Fetch(ctx context.Context, name string) (control.Fetched, error) {
 		}
 		name = job.String()
 	}
-	return a.node.work.files.Remote.Fetch(ctx, name)
+	return a.node.work.files.Remote.Fetch(ctx, name, quiet)
 }
 
 // Left implements control.Backend.

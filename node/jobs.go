@@ -318,8 +318,8 @@ func toJobfilesCommands(all []Command) []jobfiles.Command {
 func programName(c Command) string {
 	const most = 128
 	name := "sh"
-	setsTaskID := func(word string) bool { return strings.HasPrefix(word, "FILCH_TASK_ID=") } // added by a retry that sends files
-	if words := slices.DeleteFunc(strings.Fields(shellLineOrProgram(c)), setsTaskID); len(words) > 0 {
+	c.Argv, c.Line = command.WithoutTaskID(c.Argv, c.Line)
+	if words := strings.Fields(shellLineOrProgram(c)); len(words) > 0 {
 		name = filepath.Base(words[0])
 	}
 	return name[:min(len(name), most)]

@@ -59,9 +59,10 @@ func TestHomeImpliesCarryAndDetach(t *testing.T) {
 	h.expect("submit --home peer --carry=false cat in", 255, "peer does not share this directory .*omit --carry=false")
 	h.expect("run --home auto cp {} out ::: in", 0, `(?s)/1\.1\n.*home node is peer\n.*your files and your environment are sent to it`)
 	h.expect("wait last", 0, "^$")
-	if h.fetched("last"); h.read("out") != "text\n" {
-		t.Errorf("the result is %q", h.read("out"))
+	if h.read("out") != "text\n" {
+		t.Errorf("when wait returns, the result is %q", h.read("out"))
 	}
+	h.expect("fetch last", 0, ": 1 new files, 0 changed\n")
 	if proofs, _ := filepath.Glob(filepath.Join(h.project, ".*")); len(proofs) > 0 {
 		t.Errorf("the project has the new files %q", proofs)
 	}
@@ -91,6 +92,7 @@ func TestLastNightsJobsAreFoundInTheMorning(t *testing.T) {
 	h.expect("logs last/1", 0, "^result 2\n$")
 	h.expect("attach -k night", 0, "^result 1\nresult 2\n$")
 	h.expect("logs plain", 0, "^without files\n$")
+	h.expect("jobs -o json plain", 0, `"output_read": ?true`)
 	h.expect("logs all", 0, "^own\n$")
 	h.expect("wait last", 0, "^$")
 	h.expect("explain last/0", 0, "result 1")
@@ -103,7 +105,7 @@ func TestLastNightsJobsAreFoundInTheMorning(t *testing.T) {
 	h.laptop.switchOff()
 	h.laptop = startUp(t, h.laptop.dir, "", "--listen", h.port, "--name", "laptop", "--workers", "1")
 	h.expect("jobs", 0, `(?s)\nn0/1\.2 +night +done .*\nn0 does not answer, so its jobs are listed with their last known state\n$`)
-	h.expect("logs last", 255, "^filch: n0 does not answer")
+	h.expect("logs last", 255, "^filch: logs: the output of job n0/1.2 cannot be shown now, .*: n0 does not answer")
 	h.expect("fetch", 0, "no results have arrived")
 	var listed []control.Job
 	if out, _, _ := h.at("jobs", "-o", "json"); json.Unmarshal([]byte(out), &listed) != nil || len(listed) != 3 || listed[2].ID != jobs[0] || !listed[2].Stale {

@@ -102,7 +102,7 @@ func (h *household) fetchFails(job, says string) (errs string) {
 }
 
 // TestDamagedResultsAreRepairedOrReported damages the results of tasks 1 to 3, which the snapshot can recreate. Of task
-// 4 it damages both the result and the file in the snapshot.
+// 4 it damages both the result and the file in the snapshot, so that task runs again, unless the project has changed.
 func TestDamagedResultsAreRepairedOrReported(t *testing.T) {
 	t.Parallel()
 	for _, home := range []string{"running", "off"} {
@@ -121,11 +121,22 @@ func TestDamagedResultsAreRepairedOrReported(t *testing.T) {
 			} else {
 				damage()
 			}
+			if home == "running" {
+				h.openLaptop()
+				h.expect("wait "+job, 0, "")
+				h.expectFiles(map[string]string{"out1": "text", "out2": "text", "out3": "text", "out4": "text", "out5": "text", "log": "0\n1\n2\n3\n5\n4\n"})
+				h.expect("fetch "+job, 0, "the result files of 1 tasks were damaged or deleted on n0, so these tasks ran again as job n0/1.2")
+				h.expect("jobs last", 0, `  if test 4 = 0`)
+				h.emptied(h.nodes...)
+				return
+			}
+			h.write("new input", "")
 			h.openLaptop()
-			if said := h.fetchFails(job, "the result files of 1 tasks were damaged or deleted on n0"); !strings.Contains(said, job+`/4"`) {
+			if said := h.fetchFails(job, "because the project has changed"); !strings.Contains(said, job+`/4"`) {
 				t.Errorf("fetch does not name the task: %s", said)
 			}
 			h.expectFiles(map[string]string{"out1": "text", "out2": "text", "out3": "text", "out4": "", "out5": "text", "log": "0\n1\n2\n3\n5\n"})
+			h.expect("wait "+job, 1, "the result files of 1 tasks were damaged or deleted on n0")
 			h.emptied(h.nodes...)
 			out, errs, code := h.laptop.jobVerb(t, "retry", "--state", "done,failed", job+"/4") // the remedy that fetch prints
 			if code != 0 {
@@ -137,8 +148,8 @@ func TestDamagedResultsAreRepairedOrReported(t *testing.T) {
 	}
 }
 
-// TestDeletedResultsAreReportedOrRestored deletes all snapshots of the home node after a job has ended.
-func TestDeletedResultsAreReportedOrRestored(t *testing.T) {
+// TestDeletedResultsAreRestored deletes all snapshots of the home node after a job has ended.
+func TestDeletedResultsAreRestored(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		copies int
@@ -157,11 +168,10 @@ func TestDeletedResultsAreReportedOrRestored(t *testing.T) {
 				damage()
 			}
 			h.openLaptop()
-			if c.copies == 0 {
-				h.fetchFails(job, job+`/1,2"`)
-			} else {
-				h.fetched(job)
-				h.expectFiles(map[string]string{"out1": "text", "out2": "text", "log": "1\n2\n"})
+			said := h.fetched(job)
+			h.expectFiles(map[string]string{"out1": "text", "out2": "text", "log": "1\n2\n"})
+			if strings.Contains(said, "these tasks ran again") != (c.copies == 0) {
+				t.Errorf("fetch says: %s", said)
 			}
 			h.emptied(h.nodes...)
 		})
@@ -235,8 +245,8 @@ func TestResultsAreOlderThanAnEditAfterSubmit(t *testing.T) {
 	}
 }
 
-// TestAnUnwritableResultBlocksOnlyItsOwnFiles puts a file where task 1 needs a directory. Task 3 replaces a file of
-// task 1, so it has to wait too.
+// TestAnUnwritableResultBlocksOnlyItsOwnFiles puts a file where task 1 needs a directory, and then a symbolic link,
+// which results may not follow. Task 3 replaces a file of task 1, so it has to wait too.
 func TestAnUnwritableResultBlocksOnlyItsOwnFiles(t *testing.T) {
 	h := newHousehold(t, 1, map[string]string{"sub/in": "text"})
 	job := h.leaveOvernight("", "case {} in 1) echo 1 >sub/out; echo 1 >shared;; 3) echo 3 >shared;; esac; echo {} >out{}; echo {} >>log", "1", "2", "3", "4")
@@ -247,6 +257,8 @@ func TestAnUnwritableResultBlocksOnlyItsOwnFiles(t *testing.T) {
 	h.fetchFails(job, "the result files of 2 tasks could not be written")
 	h.expectFiles(map[string]string{"out1": "", "out2": "2\n", "out3": "", "out4": "4\n", "shared": ""})
 	h.until(h.nodes[0], job, "the home node keeps only these results", func(j control.Job) bool { return j.Results == 2 })
+	h.must(os.Symlink("sub.away", sub+".link"), os.Rename(sub+".link", sub))
+	h.fetchFails(job, "sub/out is protected")
 	h.must(os.Remove(sub), os.Rename(sub+".away", sub))
 	h.fetched(job)
 	h.expectFiles(map[string]string{"sub/out": "1\n", "out1": "1\n", "out3": "3\n", "shared": "3\n", "log": "2\n4\n1\n3\n"})

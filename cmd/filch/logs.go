@@ -184,6 +184,9 @@ func (o *outputOptions) print(c *cobra.Command, client *control.Client, verb str
 	}
 	ctx := cli.ContextOf(c)
 	link, err := newJobClient(ctx, client, verb, job, c.ErrOrStderr())
+	if refusal := new(control.Error); errors.As(err, &refusal) && refusal.Reason == control.ReasonUnreachable {
+		return 0, fmt.Errorf("%s: the output of job %s cannot be shown now, because it is stored on the job's home node: %w", verb, job.name, err)
+	}
 	if err != nil {
 		return 0, err
 	}
@@ -206,6 +209,9 @@ func (o *outputOptions) print(c *cobra.Command, client *control.Client, verb str
 	}
 	if broken := out.Drain(); !errors.Is(err, broken) {
 		err = errors.Join(err, broken)
+	}
+	if verb == "attach" && err == nil {
+		err = link.awaitResults(s.StartCtx, &link.job)
 	}
 	if err = s.Outcome(err); err == nil && shown.isIncomplete {
 		err = fmt.Errorf("%s: %s: %w", verb, job.name, errIncompleteOutput)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/cmd/filch/internal/run"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/node/control"
 )
@@ -26,11 +27,13 @@ func newWaitCmd() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "wait job…",
 		Short: "Wait for jobs to finish",
-		Long: `Wait for jobs to finish. If the node restarts in the meantime, filch keeps waiting.
+		Long: `Wait for jobs to finish. If the node restarts in the meantime, filch keeps waiting. If you sent a
+job's files to another node with --home, filch also waits until its result files are back on this machine.
 
 ` + selectorHelp + `
 
-The exit code is 0 if all tasks succeeded, 1 if a task failed or was cancelled, and 124 if the --timeout expired.`,
+The exit code is 0 if all tasks succeeded, 1 if a task failed or was cancelled or its result files cannot be fetched,
+and 124 if the --timeout expired.`,
 		Example: `  filch wait $(filch submit -- make -C /src/app)
   filch wait --timeout 1h 3.7 3.8`,
 		Args:              cli.Arguments(1, math.MaxInt, "a job"),
@@ -76,6 +79,13 @@ The exit code is 0 if all tasks succeeded, 1 if a task failed or was cancelled, 
 				if err != nil {
 					return err
 				}
+				if err := link.awaitResults(timeoutCtx, &j); err != nil && ctx.Err() == nil && timeoutCtx.Err() != nil {
+					link.printNotice("timed out after %v: the job has ended, but its result files have not arrived yet", waitTimeout)
+					return cli.ExitCode(cli.ExitTimedOut)
+				} else if err != nil {
+					anyFailed = true
+					link.printNotice("%v", err)
+				}
 				if j.State != control.JobDone || j.Waits != "" {
 					anyFailed = true
 					fmt.Fprintf(c.ErrOrStderr(), "filch: wait: %s %s: %s\n", one.name, j.State, cmp.Or(j.Waits, render.JobProgress(j)))
@@ -118,6 +128,11 @@ func (l *jobClient) wait(ctx, timeoutCtx context.Context) (j control.Job, timedO
 		return l.job, true, nil
 	}
 	return d.Job, d.Ended == nil, err
+}
+
+// awaitResults returns when the result files of the job j, which has ended, are on this machine.
+func (l *jobClient) awaitResults(ctx context.Context, j *control.Job) error {
+	return run.AwaitResults(ctx, l.node, j, l.restartTimeout, func(notice string) { l.printNotice("%s", notice) })
 }
 
 // explainIdleNodes starts a goroutine that tells the user why idle nodes do not take the job's tasks, and that calls

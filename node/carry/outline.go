@@ -64,6 +64,29 @@ func (f *Folder) Refill(outline io.Reader, to io.Writer) error {
 	})
 }
 
+// TouchedByOutline returns the paths that the results with the given outline change.
+func TouchedByOutline(outline io.Reader) (all []Touched, err error) {
+	r := bufio.NewReader(outline)
+	if err := copyMarker(r, io.Discard); err != nil {
+		return nil, err
+	}
+	for discard := bufio.NewWriter(io.Discard); ; {
+		c, err := readResult(r)
+		if err == io.EOF {
+			return all, nil
+		}
+		if err == nil && c.hasContents() {
+			if _, err = binary.ReadUvarint(r); err == nil {
+				err = copySegmentHeaders(&c, r, discard, func(_, _ int64) error { return nil })
+			}
+		}
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, c.touched())
+	}
+}
+
 // copyChanges copies results or an outline, and leaves the contents of each file to copyContents.
 func copyChanges(from io.Reader, to io.Writer, copyContents func(*fileChange, *bufio.Reader, *bufio.Writer) error) error {
 	r, w := bufio.NewReaderSize(from, 64<<10), bufio.NewWriterSize(to, 64<<10)

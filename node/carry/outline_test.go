@@ -38,6 +38,10 @@ func TestAnOutlineIsRefilledExactly(t *testing.T) {
 	if err := f.Outline(bytes.NewReader(results), &outline); err != nil || strings.Contains(outline.String(), "text") {
 		t.Fatalf("the outline is %q, %v", &outline, err)
 	}
+	want := []Touched{{Path: "plain"}, {Path: "sparse"}, {Path: "log", Commutes: true}}
+	if touched, err := TouchedByOutline(bytes.NewReader(outline.Bytes())); err != nil || !slices.Equal(touched, want) {
+		t.Errorf("the outline names %v, %v, want %v", touched, err, want)
+	}
 	if err := f.Refill(&outline, &refilled); err != nil || !bytes.Equal(refilled.Bytes(), results) {
 		t.Errorf("got %q, %v, want %q", &refilled, err, results)
 	}
@@ -51,5 +55,8 @@ func FuzzRefill(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Add(outline.Bytes())
-	f.Fuzz(func(_ *testing.T, outline []byte) { _ = folder.Refill(bytes.NewReader(outline), io.Discard) })
+	f.Fuzz(func(_ *testing.T, outline []byte) {
+		_ = folder.Refill(bytes.NewReader(outline), io.Discard)
+		_, _ = TouchedByOutline(bytes.NewReader(outline))
+	})
 }

@@ -3,6 +3,7 @@ package carry
 import (
 	"bufio"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -51,10 +52,13 @@ type Touched struct {
 	// Commutes is true if the change only appends to a file or creates a directory, so that two such changes can be
 	// applied in either order.
 	Commutes bool
+	// Destroys is true if the change replaces or deletes something that existed before the command.
+	Destroys bool
 }
 
 func (c *fileChange) touched() Touched {
-	return Touched{c.Path, c.isAppend() || c.Mode.IsDir() && c.Op != view.Deleted}
+	commutes := c.isAppend() || c.Mode.IsDir() && c.Op != view.Deleted
+	return Touched{c.Path, commutes, !commutes && (c.Op != view.Created || c.Was.Path != "")}
 }
 
 // A Screening holds the options of Folder.Screen.
@@ -131,6 +135,23 @@ func (f *Folder) FirstEdit(since time.Time, isResult func(path string) bool) (fi
 		}
 	}
 	return first
+}
+
+// Versions returns a hash of the type, size and time of each file or link that a snapshot of this machine includes
+// completely. The keys are the results of machine.HashName for the paths, in the form of Touched.Path.
+func (f *Folder) Versions() (map[uint64]uint64, error) {
+	m, ok := f.machine.(*machine.Machine)
+	if !ok {
+		return nil, errors.ErrUnsupported
+	}
+	files, err := scanSnapshotTrees(m, m.Kept())
+	versions := make(map[uint64]uint64, len(files))
+	for at, e := range files {
+		if !e.Mode.IsDir() {
+			versions[machine.HashName(at)] = machine.HashName(fmt.Sprint(e.Mode, e.Size, e.MTime, " ", e.Link))
+		}
+	}
+	return versions, err
 }
 
 // The times of results that are newer than an edit are divided by editTimeScale, so that they fit into the editWindow

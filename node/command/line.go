@@ -2,6 +2,8 @@ package command
 
 import (
 	"cmp"
+	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -43,8 +45,48 @@ func Show(body []byte) string {
 
 // ShownLine returns the command as its submitter wrote it.
 func (b *Body) ShownLine() string {
-	if b.Line != "" {
-		return cmp.Or(ShellLine(b.Argv, b.Line), b.Line)
+	argv, line := WithoutTaskID(b.Argv, b.Line)
+	if line != "" {
+		return cmp.Or(ShellLine(argv, line), line)
 	}
-	return strings.Join(b.Argv, " ")
+	return strings.Join(argv, " ")
+}
+
+const taskIDAssignment = "FILCH_TASK_ID="
+
+// WithTaskID returns a command that is changed so that it sees FILCH_TASK_ID=id. A task that is sent again has a new
+// index, but must keep that variable, from which it may derive its input or its seed. No release lets a submission
+// choose the value. A command that sets the variable already is returned unchanged.
+func WithTaskID(argv []string, line string, id int) ([]string, string) {
+	set := taskIDAssignment + strconv.Itoa(id)
+	plainArgv, plainLine := WithoutTaskID(argv, line)
+	switch script := ShellLine(argv, line); {
+	case len(plainArgv) != len(argv) || plainLine != line:
+		return argv, line
+	case line == "":
+		return slices.Concat([]string{"env", set}, argv), ""
+	case script != "" && slices.Contains([]string{"sh", "bash", "dash", "ksh", "zsh"}, filepath.Base(argv[0])):
+		return []string{argv[0], "-c", set + "; " + script}, set + "; " + line
+	}
+	return nil, set + "; " + line
+}
+
+// WithoutTaskID returns a command without the assignment that WithTaskID has added, for showing it to the user.
+func WithoutTaskID(argv []string, line string) ([]string, string) {
+	if line == "" && len(argv) > 2 && argv[0] == "env" && isTaskIDAssignment(argv[1]) {
+		return argv[2:], ""
+	}
+	set, rest, found := strings.Cut(line, "; ")
+	if !found || !isTaskIDAssignment(set) {
+		return argv, line
+	}
+	if script := ShellLine(argv, line); script != "" {
+		argv = []string{argv[0], "-c", strings.TrimPrefix(script, set+"; ")}
+	}
+	return argv, rest
+}
+
+func isTaskIDAssignment(word string) bool {
+	number, ok := strings.CutPrefix(word, taskIDAssignment)
+	return ok && number != "" && strings.Trim(number, "0123456789") == ""
 }

@@ -51,7 +51,7 @@ type Fetched struct {
 	New     int    `json:"new"`     // how many of Changed did not exist before
 	// Conflicts lists the files that were also changed locally. The job's versions of them got other names.
 	Conflicts []string `json:"conflicts"`
-	Refused   []string `json:"refused"`            // paths that remote commands may not change
+	Refused   []string `json:"refused"`            // protected paths, whose results an earlier release has dropped
 	RanHere   int      `json:"ran_here,omitempty"` // commands that had to run on this machine, directly in Dir
 	Lost      bool     `json:"lost,omitempty"`     // the home node forgot the job before all results arrived
 	Failed    int      `json:"failed,omitempty"`   // number of failed tasks
@@ -61,7 +61,23 @@ type Fetched struct {
 	Over      bool     `json:"over"`               // the job has ended, and nothing remains to be fetched
 	// Recent counts what has arrived since the previous request. It is nil if the node runs an earlier release.
 	Recent *Arrivals `json:"recent,omitempty"`
+	// Postponed reports that nothing was fetched now, because one of the job's commands is running on this machine.
+	Postponed bool  `json:"postponed,omitempty"`
+	Rerun     Rerun `json:"rerun,omitzero"`
 }
+
+// A Rerun describes the one attempt of the submitting node to run tasks with lost results again. These tasks stay in
+// Fetched.Missing until the attempt has succeeded.
+type Rerun struct {
+	Tasks []int  `json:"tasks,omitempty"` // their indices
+	Job   string `json:"job,omitempty"`   // the new job; "" until it is submitted
+	Done  bool   `json:"done,omitempty"`  // the results of all Tasks have arrived
+	// Failure says why the tasks are not run again, or why the new job has not delivered their results.
+	Failure string `json:"failure,omitempty"`
+}
+
+// InProgress reports whether the results of r.Tasks may still arrive.
+func (r *Rerun) InProgress() bool { return len(r.Tasks) > 0 && !r.Done && r.Failure == "" }
 
 // Arrivals counts results and their files. The fields have the meanings of those in Fetched.
 type Arrivals struct {
@@ -81,6 +97,9 @@ type Result struct {
 	Bytes int64  `json:"bytes"`
 	// Lost is the ID of the task if its result was damaged or deleted on the home node. No data follows.
 	Lost string `json:"lost,omitempty"`
+	// Wrote has the hashes of the paths that a lost result has written, except for appends and directories. It is nil
+	// only if they are unknown or too many.
+	Wrote []uint64 `json:"wrote,omitzero"`
 }
 
 // A Receipt names the results that a submitter has received: the results with the IDs in Only or, if that is empty,
@@ -117,8 +136,9 @@ type FilesBackend interface {
 	// of them.
 	Results(ctx context.Context, id string, to Sender, send func(Result, io.Reader) error) error
 	Taken(ctx context.Context, id string, by Sender, r Receipt) error
-	// Fetch copies the waiting results from a job's home into the job's local directory.
-	Fetch(ctx context.Context, id string) (Fetched, error)
+	// Fetch copies the waiting results from a job's home into the job's local directory. If quiet is set, the next
+	// response still counts them as recent.
+	Fetch(ctx context.Context, id string, quiet bool) (Fetched, error)
 	// Left returns the jobs that this machine has sent to other nodes with their files.
 	Left() []Job
 	// Room returns the number of bytes available for the files of other machines' jobs.
@@ -372,9 +392,16 @@ func parseReceipt(q url.Values) (r Receipt, err error) {
 }
 
 // Fetch makes the node copy the waiting results from a job's home into the job's local directory.
-func (c *Client) Fetch(ctx context.Context, id string) (Fetched, error) {
+func (c *Client) Fetch(ctx context.Context, id string) (Fetched, error) { return c.fetch(ctx, id, nil) }
+
+// FetchQuietly is like Fetch, but the next Fetch still reports the results as recent.
+func (c *Client) FetchQuietly(ctx context.Context, id string) (Fetched, error) {
+	return c.fetch(ctx, id, url.Values{"quiet": {"true"}})
+}
+
+func (c *Client) fetch(ctx context.Context, id string, q url.Values) (Fetched, error) {
 	const patience = 24 * time.Hour // results may be large, and the link slow
-	return callJobEndpoint[Fetched](ctx, newClient(c.socket, patience, c.dial), http.MethodPost, id, "fetch", nil)
+	return callJobEndpoint[Fetched](ctx, newClient(c.socket, patience, c.dial), http.MethodPost, id, "fetch", q)
 }
 
 // Left returns the jobs that the node has sent to other nodes with their files. Older releases return none.
@@ -406,7 +433,7 @@ func (s *Server) handleJobFiles(w http.ResponseWriter, r *http.Request, id, verb
 		return true, writeJSON(w, struct{}{}, s.jobs.Taken(r.Context(), id, by, receipt))
 	case "fetch":
 		defer liftWriteDeadline(w)()
-		l, err := s.jobs.Fetch(r.Context(), id)
+		l, err := s.jobs.Fetch(r.Context(), id, r.URL.Query().Get("quiet") == "true")
 		return true, writeJSON(w, l, err)
 	}
 	return false, nil

@@ -115,7 +115,7 @@ func (r *rig) leave(t *testing.T, seed uint64) {
 func (r *rig) awaitResults(t *testing.T, member int, job string) (missing map[int]bool) {
 	for late := time.Now().Add(perRound / 2); ; time.Sleep(100 * time.Millisecond) {
 		f, err := r.members[member].Client().Fetch(t.Context(), job)
-		if err == nil && f.Over {
+		if err == nil && f.Over && !f.Rerun.InProgress() {
 			missing = make(map[int]bool)
 			for _, id := range f.Missing {
 				index, _ := strconv.Atoi(path.Base(id))

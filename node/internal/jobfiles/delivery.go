@@ -112,6 +112,7 @@ func (d *delivery) take(r control.Result, body io.Reader) error {
 		d.jobs.config.Log.Warn("the result files of a task were damaged or deleted on the job's home node", "task", r.Lost)
 		d.jobs.updateRecord(d.job, func(of *remoteRecord) {
 			of.Fetched.Missing, of.Untold = mergePaths(of.Fetched.Missing, []string{r.Lost}), true
+			of.noteLoss(&r)
 		})
 	default:
 		if written, err := d.write(r, body); !written {
@@ -138,7 +139,10 @@ func (d *delivery) write(r control.Result, body io.Reader) (written bool, err er
 	t, writeErr := d.folder.TakeOnce(from, r.Done, fmt.Sprint(r.Task), d.jobs.sizesBeforeAppendSaver(d.job, r.ID))
 	from.Close()
 	screening.Wait()
-	if writeErr = cmp.Or(writeErr, unreachablePathError(t.Refused)); writeErr == nil {
+	if writeErr = cmp.Or(writeErr, refusalError(t.Refused)); writeErr == nil {
+		if why := d.job.rerunObstacle(&r, touched); why != "" {
+			d.jobs.updateRecord(d.job, func(of *remoteRecord) { of.Fetched.Rerun.Failure = why })
+		}
 		_, _ = d.log.Write(d.jobs.recordFetched(d.job, r.ID, &t)) // even on a full disk, the result is acknowledged
 		return true, nil
 	}
@@ -155,15 +159,18 @@ func (d *delivery) write(r control.Result, body io.Reader) (written bool, err er
 	return false, nil
 }
 
-// unreachablePathError returns an error if one of the refused paths of a result cannot even be looked up, for example
-// because a file has taken the place of its directory. Unlike a protected path, that is a fault which the user can fix.
-func unreachablePathError(refused []string) error {
+// refusalError returns the error for a result with refused paths, of which nothing was written. It returns nil if there
+// are none. A path is refused if it is protected, but also if a file or link has taken the place of its directory.
+func refusalError(refused []string) error {
 	for _, path := range refused {
 		if _, err := os.Lstat(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
-	return nil
+	if len(refused) == 0 {
+		return nil
+	}
+	return fmt.Errorf(`%s is protected, or lies behind a symbolic link that was not there at the submission: remove that link, or get the files with "filch fetch --into DIR JOB" on the home node and then cancel the job`, refused[0])
 }
 
 // isBlocked reports whether a change must wait, because an unwritten result changes the same path.

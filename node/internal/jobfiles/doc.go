@@ -10,7 +10,7 @@
 //     the parts of the snapshot (replicas.go). Damage is found and repaired in snapshotrepair.go and resultrepair.go.
 //   - This machine has sent a job to another node. [RemoteJobs] records the job, fetches its results, and runs the
 //     commands that need files which must not leave this machine (send.go, remote.go, remoterecord.go, delivery.go,
-//     origin.go).
+//     origin.go). It also runs tasks again (resend.go, rerun.go).
 //
 // A node calls [New], [Files.Restore] and [Files.Run]. For each new job it calls [Files.Open] before it submits the
 // job, and then [Files.Attach], or [Files.Close] if the submission has failed. Package carry moves the files

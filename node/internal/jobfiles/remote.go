@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"net/http"
 	"path/filepath"
 	"slices"
@@ -16,6 +17,7 @@ import (
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/copies"
+	"github.com/filchsched/filch/node/internal/projectdir"
 	"github.com/filchsched/filch/node/internal/sentjobs"
 	"github.com/filchsched/filch/node/machine"
 )
@@ -40,7 +42,9 @@ type RemoteJobs struct {
 type remoteJob struct {
 	id string // the ID at submission, which names the job's files in RemoteJobs.dir
 
-	resendMu sync.Mutex // held while tasks of the job are sent again, so that two requests do not retry the same task
+	// resendMu is held while tasks of the job are sent again, so that two requests do not retry the same task. It is
+	// locked before fetchMu.
+	resendMu sync.Mutex
 
 	// fetchMu is held while results are fetched, or while a command of the job runs on this machine. It guards the next
 	// five fields.
@@ -135,6 +139,11 @@ func (l *RemoteJobs) pollLoop(ctx context.Context) {
 					defer j.fetchMu.Unlock()
 					_ = l.poll(ctx, j, false) // the error is recorded in j.pollError
 				})
+			} else if j.isRerunDue() && j.resendMu.TryLock() {
+				asking.Go(func() {
+					defer j.resendMu.Unlock()
+					l.startRerun(ctx, j)
+				})
 			}
 			return false
 		})
@@ -219,6 +228,8 @@ func (l *RemoteJobs) poll(ctx context.Context, j *remoteJob, urgent bool) (err e
 	} else if err != nil || d.Ended == nil || d.Results > 0 || d.FilesKept {
 		return err
 	}
+	l.checkRerun(j)
+	l.endRerun(j)
 	l.finish(j)
 	return nil
 }
@@ -281,13 +292,13 @@ func (l *RemoteJobs) findSuccessor(ctx context.Context, j *remoteJob, members []
 	return true
 }
 
-// recordFetched counts the fetched file changes of one command, and records their conflicts and refused files. It
+// recordFetched counts the fetched file changes of one command, and records their conflicts. It
 // returns the entries to append to the job's log of fetched results.
 func (l *RemoteJobs) recordFetched(j *remoteJob, id uint64, t *carry.Taken) (entries []byte) {
-	if len(t.Conflict)+len(t.Refused) > 0 {
-		l.config.Log.Warn(`some of a job's result files were not written to this machine: "filch fetch" lists them`, "job", j.id, "changed here", t.Conflict, "refused", t.Refused)
+	if len(t.Conflict) > 0 {
+		l.config.Log.Warn(`some of a job's result files were not written to this machine: "filch fetch" lists them`, "job", j.id, "changed here", t.Conflict)
 		l.updateRecord(j, func(r *remoteRecord) {
-			r.Fetched.Conflicts, r.Fetched.Refused, r.Untold = mergePaths(r.Fetched.Conflicts, t.Conflict), mergePaths(r.Fetched.Refused, t.Refused), true
+			r.Fetched.Conflicts, r.Untold = mergePaths(r.Fetched.Conflicts, t.Conflict), true
 		})
 	}
 	l.mu.Lock()
@@ -311,8 +322,8 @@ func mergePaths(all, more []string) []string {
 }
 
 // Fetch fetches the waiting results of the job with the given ID. It returns a summary of all results fetched so far,
-// and of those that have arrived since the previous call.
-func (l *RemoteJobs) Fetch(ctx context.Context, id string) (f control.Fetched, err error) {
+// and of those that have arrived since the previous call that was not quiet.
+func (l *RemoteJobs) Fetch(ctx context.Context, id string, quiet bool) (f control.Fetched, err error) {
 	j := l.find(func(j *remoteJob) bool { return slices.Contains(j.Names, id) })
 	if j == nil { // id may come from a takeover that this node has not noticed yet
 		j = l.findBySuccessorID(ctx, id)
@@ -320,14 +331,19 @@ func (l *RemoteJobs) Fetch(ctx context.Context, id string) (f control.Fetched, e
 	if j == nil {
 		return f, &control.Error{Status: http.StatusNotFound, Message: "no results of job " + id + " are waiting for this machine", Reason: control.ReasonNotFound, Hint: "results can be fetched only on the machine that submitted the job with --carry and --home"}
 	}
-	// Skip the poll while a command of the job runs on this machine, because that command may hold fetchMu for hours.
-	if l.find(func(o *remoteJob) bool { return o == j && j.runningLocally }) == nil {
-		j.fetchMu.Lock()
-		defer j.fetchMu.Unlock()
-		if err := l.poll(ctx, j, true); err != nil {
-			return f, &control.Error{Status: http.StatusBadGateway, Message: l.unreachableReason(j), Reason: control.ReasonUnreachable, Hint: "this node will keep trying"}
+	postponed := l.isRunningLocally(j)
+	if !postponed {
+		if err = l.fetchNow(ctx, j); err == nil {
+			err = l.advanceRerun(ctx, j)
 		}
-		defer l.markReported(j)
+		if err != nil {
+			return f, err
+		}
+		if !quiet {
+			j.fetchMu.Lock()
+			defer j.fetchMu.Unlock()
+			defer l.markReported(j)
+		}
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -337,10 +353,32 @@ func (l *RemoteJobs) Fetch(ctx context.Context, id string) (f control.Fetched, e
 	for _, one := range j.statuses {
 		f.Waits = cmp.Or(f.Waits, one.Paused, one.Waits)
 	}
-	if j.runningLocally {
+	if f.Postponed = postponed; postponed {
 		f.Waits = "one of its commands is running on this machine, and the remaining results follow when it finishes"
 	}
 	return f, nil
+}
+
+// isRunningLocally reports whether a command of the job runs on this machine. Such a command may hold fetchMu for hours.
+func (l *RemoteJobs) isRunningLocally(j *remoteJob) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return j.runningLocally
+}
+
+// fetchNow polls a job at the user's request.
+func (l *RemoteJobs) fetchNow(ctx context.Context, j *remoteJob) error {
+	j.fetchMu.Lock()
+	defer j.fetchMu.Unlock()
+	err := l.poll(ctx, j, true)
+	if err == nil {
+		return nil
+	}
+	reason := control.ReasonUnreachable
+	if errors.As(err, new(*writeFailure)) || errors.As(err, new(*fs.PathError)) || errors.Is(err, projectdir.ErrReplaced) || errors.Is(err, errOlderHome) {
+		reason = control.ReasonRefused // waiting does not help
+	}
+	return &control.Error{Status: http.StatusBadGateway, Message: l.unreachableReason(j), Reason: reason, Hint: "this node will keep trying"}
 }
 
 // findBySuccessorID checks all replicated jobs for takeovers, and returns the job that now has the given ID, or nil.
@@ -383,6 +421,8 @@ func (l *RemoteJobs) List() (all []control.Job) {
 			v.Waits = l.unreachableReason(j)
 		case f.Lost:
 			v.State, v.Waits = control.JobLost, "its home node no longer knows the job"
+		case f.Rerun.InProgress():
+			v.Waits = fmt.Sprintf("the result files of %d tasks were lost on its home node, so filch runs %d tasks again as a new job", len(f.Missing), len(f.Rerun.Tasks))
 		case len(f.Missing) > 0:
 			v.Waits = fmt.Sprintf(`the result files of %d tasks were lost on its home node: "filch fetch" lists them`, len(f.Missing))
 		case f.Deleted > 0:

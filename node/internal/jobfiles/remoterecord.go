@@ -32,12 +32,14 @@ import (
 //	JOB+submitted  the jobs as they were submitted (see encodeSubmissions); retained afterwards for filch retry
 //	JOB+retried    the tasks that were sent again, in JSON (see loadRetried); retained too
 //	JOB+taken      the fetch log, which stores remoteJob.fetchedIDs, because a new home node offers all results again
+//	JOB+inputs     the versions of the project's files at the submission (see saveInputs)
 //	JOB+appends    a sizesBeforeAppend in JSON, for the latest result that appended to files
 const (
 	dirRemoteJobs = "left"
 
 	suffixRecord, suffixCommands, suffixFetched, suffixAppends = "+record", "+commands", "+taken", "+appends"
 	suffixSubmissions, suffixRetried                           = "+submitted", "+retried"
+	suffixInputs                                               = "+inputs"
 	remoteRecordFormat                                         = 1
 
 	// maxFinishedRecords is how many records of completely fetched jobs are retained. maxListedPaths limits each list
@@ -66,6 +68,10 @@ type remoteRecord struct {
 	Rewritten int              `json:"rewritten,omitempty"`
 	// EditedAt is when the project was first edited after the submission, in nanoseconds since 1970, or 0.
 	EditedAt int64 `json:"edited_at,omitempty"`
+	// LostPaths has the control.Result.Wrote of all tasks in Fetched.Rerun, sorted. RerunOf is set in the job that runs
+	// these tasks again, and is the first ID of the job that has lost their results.
+	LostPaths []uint64 `json:"lost_paths,omitempty"`
+	RerunOf   string   `json:"rerun_of,omitempty"`
 }
 
 // storedCommands holds the commands of one job as they were submitted.
@@ -79,9 +85,9 @@ type storedCommands struct {
 // basePath returns the path of a job's header file. The paths of its other files add a suffix to it.
 func (l *RemoteJobs) basePath(id string) string { return filepath.Join(l.dir, url.PathEscape(id)) }
 
-// add records jobs that were sent to another node together.
-func (l *RemoteJobs) add(h *command.Header, all []control.Submission, submitted control.Submitted) error {
-	j := &remoteJob{id: submitted.ID, header: h, statuses: []control.Job{submitted.Job}}
+// add records jobs that were sent to another node together. rerunOf is the value of remoteRecord.RerunOf.
+func (l *RemoteJobs) add(h *command.Header, all []control.Submission, submitted control.Submitted, rerunOf string) error {
+	j := &remoteJob{id: submitted.ID, header: h, statuses: []control.Job{submitted.Job}, remoteRecord: remoteRecord{RerunOf: rerunOf}}
 	if len(submitted.Together) > 0 {
 		j.statuses = submitted.Together
 	}
@@ -182,6 +188,9 @@ func (l *RemoteJobs) loadJob(id string) (*remoteJob, error) {
 		j.statuses = append(j.statuses, control.Job{ID: name, State: control.JobDone, Submitted: j.Submitted, Durable: true})
 	}
 	if errors.Is(statErr, fs.ErrNotExist) {
+		if j.isRerunDue() { // the project may have changed since checkRerun
+			j.Fetched.Rerun.Failure = "this machine's node was stopped before it had submitted them"
+		}
 		if j.statuses = j.statuses[len(j.statuses)-1:]; j.Fetched.Failed > 0 {
 			j.statuses[0].State = control.JobFailed
 		}
@@ -207,9 +216,9 @@ func (l *RemoteJobs) finish(j *remoteJob) {
 	l.updateRecord(j, func(r *remoteRecord) {
 		f := &r.Fetched
 		f.Over, r.Untold = true, r.Untold || f.Lost || f.Failed+f.Deleted > 0
-		r.Unreported = true
+		r.Unreported, r.LostPaths = true, nil
 	})
-	for _, end := range []string{"", suffixCommands, suffixFetched, suffixAppends} {
+	for _, end := range []string{"", suffixCommands, suffixFetched, suffixAppends, suffixInputs} {
 		_ = os.Remove(l.basePath(j.id) + end) // on failure, the next process polls the job and finishes it again
 	}
 	l.files.Close(j.header.Carry)

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/http"
 	"os"
-	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
@@ -107,7 +106,7 @@ func (l *RemoteJobs) Resend(ctx context.Context, which *control.Resend, env []st
 	if err != nil {
 		return j, err
 	}
-	if l.find(func(o *remoteJob) bool { return o == r.remoteJob && o.runningLocally }) == nil {
+	if !l.isRunningLocally(r.remoteJob) {
 		r.fetchMu.Lock()
 		err = l.poll(ctx, r.remoteJob, true)
 		if r.fetchMu.Unlock(); err != nil {
@@ -200,7 +199,7 @@ func withTasks(s control.Submission, tasks []int) control.Submission {
 			c = s.Commands[i]
 		}
 		if k != i {
-			c = withTaskID(c, i+1)
+			c.Argv, c.Line = command.WithTaskID(c.Argv, c.Line, i+1)
 		}
 		commands = append(commands, c)
 	}
@@ -209,17 +208,4 @@ func withTasks(s control.Submission, tasks []int) control.Submission {
 	})
 	s.Commands, s.Array, s.After, s.Along, s.At = commands, nil, nil, nil, nil
 	return s
-}
-
-// withTaskID returns c, changed so that it sees FILCH_TASK_ID=id. A retried task has a new index, but must keep that
-// variable, from which it may derive its input or its seed. No release lets a submission choose the value.
-func withTaskID(c control.Command, id int) control.Command {
-	set := fmt.Sprint("FILCH_TASK_ID=", id)
-	switch script := command.ShellLine(c.Argv, c.Line); {
-	case c.Line == "":
-		return control.Command{Argv: slices.Concat([]string{"env", set}, c.Argv)}
-	case script != "" && slices.Contains([]string{"sh", "bash", "dash", "ksh", "zsh"}, filepath.Base(c.Argv[0])):
-		return control.Command{Argv: []string{c.Argv[0], "-c", set + "; " + script}, Line: set + "; " + c.Line}
-	}
-	return control.Command{Line: set + "; " + c.Line}
 }

@@ -6,9 +6,11 @@ import (
 	"os"
 	"os/exec"
 	"reflect"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -38,6 +40,10 @@ func TestARetriedTaskKeepsItsInputAndItsNumber(t *testing.T) {
 		s := withTasks(control.Submission{Commands: []control.Command{c}, Array: &control.Array{First: 10, Last: 19}, After: []int{0}, At: new(time.Now())}, []int{4})
 		if s.Array != nil || s.After != nil || s.At != nil || len(s.Commands) != 1 {
 			t.Fatalf("the new job is %+v", s)
+		}
+		again := withTasks(control.Submission{Commands: []control.Command{c, s.Commands[0]}}, []int{1}).Commands[0]
+		if shown := (&command.Body{Argv: again.Argv, Line: again.Line}).ShownLine(); !reflect.DeepEqual(again, s.Commands[0]) || strings.Contains(shown, "FILCH_TASK_ID=") {
+			t.Errorf("after a second retry the command is %q, and is shown as %q", again, shown)
 		}
 		for _, argv := range [][]string{s.Commands[0].Argv, {"sh", "-c", s.Commands[0].Line}} {
 			if len(argv) == 0 || argv[2] == "" {

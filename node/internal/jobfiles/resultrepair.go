@@ -21,13 +21,15 @@ import (
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/node/journal"
+	"github.com/filchsched/filch/node/machine"
 	"github.com/filchsched/filch/node/parts"
 )
 
 // This file guards the results that wait to be fetched. The name of a result's file ends with its SHA-256 hash, which is
 // checked before the result is sent. A file of the same name in dirChecksums shows that the result exists, and holds
 // its outline (see carry.Folder.Outline). A damaged or missing result is recreated from the files that it has written
-// to the snapshot, or else from the job's replicas. If both fail, the submitting machine is told which result is lost.
+// to the snapshot, or else from the job's replicas. If both fail, the submitting machine is told which result is lost,
+// and may run its task again (rerun.go).
 
 // dirChecksums is a subdirectory of the data directory that describes what each snapshot should contain. It is outside
 // dirSnapshots, so that it survives if a user deletes that directory to make room.
@@ -180,6 +182,25 @@ func (s *snapshotStore) refillResult(j *home.Job, c *command.Carry, name string)
 		to.CloseWithError(err)
 	})
 	return durable.Replace(s.resultPath(id, name), from)
+}
+
+// writtenPaths returns the value of control.Result.Wrote for a lost result.
+func (s *snapshotStore) writtenPaths(id, name string) []uint64 {
+	outline, err := os.ReadFile(s.outlinePath(id, name))
+	if err != nil {
+		return nil
+	}
+	touched, err := carry.TouchedByOutline(bytes.NewReader(outline))
+	if err != nil || len(touched) > maxListedPaths {
+		return nil
+	}
+	hashes := []uint64{}
+	for _, t := range touched {
+		if !t.Commutes {
+			hashes = append(hashes, machine.HashName(t.Path))
+		}
+	}
+	return hashes
 }
 
 // OnDamage sets the function that makes this node take over one of its own replicated jobs. A takeover rebuilds the

@@ -254,7 +254,7 @@ func (s *snapshotStore) sendLoss(j *home.Job, id, name string, send func(control
 			}
 		}
 	})
-	r.Lost = fmt.Sprintf("%v/%d", j.ID, r.Task)
+	r.Lost, r.Wrote = fmt.Sprintf("%v/%d", j.ID, r.Task), s.writtenPaths(id, name)
 	return send(r, strings.NewReader(""))
 }
 

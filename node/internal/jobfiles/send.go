@@ -32,7 +32,12 @@ type Received struct {
 
 // Send submits jobs to the node home together with their files, and passes its progress to report. Nothing is submitted
 // if ctx is done before that node has the project. The installed files follow afterwards (upload.go).
-func (l *RemoteJobs) Send(ctx context.Context, home string, all []control.Submission, report func(control.Sent)) (j control.Submitted, err error) {
+func (l *RemoteJobs) Send(ctx context.Context, home string, all []control.Submission, report func(control.Sent)) (control.Submitted, error) {
+	return l.send(ctx, home, all, "", report)
+}
+
+// send implements Send. rerunOf is the value of remoteRecord.RerunOf.
+func (l *RemoteJobs) send(ctx context.Context, home string, all []control.Submission, rerunOf string, report func(control.Sent)) (j control.Submitted, err error) {
 	way, err := l.config.Homes.Way(home)
 	if err == nil && way == nil {
 		err = apierr.From(errors.New("--home names the node that you are submitting from, so there is no need to send the files: remove --home"))
@@ -47,6 +52,7 @@ func (l *RemoteJobs) Send(ctx context.Context, home string, all []control.Submis
 	if err != nil {
 		return j, apierr.From(err)
 	}
+	inputs, listErr := l.files.Folder(h.Carry.Key).Versions()
 	s := all[0]
 	if len(all) > 1 {
 		s = control.Submission{Together: all}
@@ -57,7 +63,10 @@ func (l *RemoteJobs) Send(ctx context.Context, home string, all []control.Submis
 		err = &control.Error{Status: http.StatusConflict, Message: home + " runs an older release of filch, which cannot store files for other nodes", Reason: control.ReasonRefused, Hint: "upgrade it, or choose another node"}
 	}
 	if err == nil {
-		err = l.add(h, all, j)
+		err = l.add(h, all, j, rerunOf)
+	}
+	if err == nil && listErr == nil {
+		l.saveInputs(j.ID, inputs)
 	}
 	if err != nil {
 		l.files.Close(h.Carry)

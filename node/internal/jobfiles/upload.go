@@ -398,7 +398,9 @@ func (s *snapshotStore) describeUpload(from *command.Away, v *control.Job) {
 	if k.folder == nil {
 		return
 	}
-	if at, show := k.folder.Wanted(); at != "" {
+	if at, show := k.folder.Wanted(); at != "" && k.checksums.Load().IsLost(at) {
+		v.Waits = fmt.Sprintf("a task is paused until %s is back, because the copy of %s on %s was damaged or deleted", from.Name, at, s.nodeName)
+	} else if at != "" {
 		v.Waits = fmt.Sprintf("a task is paused until %s is back, because it needs %s; --show %s avoids this next time", from.Name, at, carry.ShellWord(show))
 		if v.Upload != nil && v.Upload.Coverage == control.CoveragePartial {
 			v.Waits += ", and so does " + control.SnapshotVariable + "=full for installed files"

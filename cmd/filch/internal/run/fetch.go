@@ -78,12 +78,8 @@ name.`,
 				if slices.ContainsFunc(all, func(o control.Fetched) bool { return o.Job == f.Job && o.Results == f.Results && o.Over == f.Over }) {
 					continue // the groups of a job file are fetched together, and nothing has happened since the first
 				}
-				if f.Deleted > 0 {
-					failed = errors.Join(failed, fmt.Errorf("fetch: job %s was cancelled, so the results of %d tasks were deleted from %s", job, f.Deleted, render.Sanitize(f.Home)))
-				}
-				failed = errors.Join(failed, missingResultsError(&f))
-				if f.Lost {
-					failed = errors.Join(failed, fmt.Errorf("fetch: node %s no longer has job %s, so results may be missing: submit the job again", render.Sanitize(f.Home), job))
+				for _, err := range lossErrors(&f, job) {
+					failed = errors.Join(failed, fmt.Errorf("fetch: %w", err))
 				}
 				if all = append(all, f); output != cli.OutputJSON {
 					printFetched(c.OutOrStdout(), c.ErrOrStderr(), &f, len(args) > 1)
@@ -104,6 +100,28 @@ name.`,
 	return c
 }
 
+// lossErrors returns an error for each way in which results of a job are lost. job is its name for messages.
+func lossErrors(f *control.Fetched, job string) (all []error) {
+	if f.Deleted > 0 {
+		all = append(all, fmt.Errorf("job %s was cancelled, so the results of %d tasks were deleted from %s", job, f.Deleted, render.Sanitize(f.Home)))
+	}
+	if err := missingResultsError(f); err != nil {
+		all = append(all, err)
+	}
+	if len(f.Refused) > 0 {
+		all = append(all, fmt.Errorf("the result files of some tasks were dropped, because commands on other machines may not change %s: run these tasks on this machine", render.NameList(f.Refused)))
+	}
+	if f.Lost {
+		all = append(all, fmt.Errorf("node %s no longer has job %s, so results may be missing: submit the job again", render.Sanitize(f.Home), job))
+	}
+	return all
+}
+
+// jobRef returns the short form of the ID of a job on the home node of f.
+func jobRef(f *control.Fetched, id string) string {
+	return render.ListedJobRef(&control.Job{ID: id, Home: f.Home})
+}
+
 // formatArrivals returns the line that says how many files of a job have arrived since the user last asked. It names
 // the job if it is one of several.
 func formatArrivals(f *control.Fetched, several bool) string {
@@ -116,7 +134,7 @@ func formatArrivals(f *control.Fetched, several bool) string {
 		text = fmt.Sprintf("%s since you last asked (in total: %s)", count(f.Recent), text)
 	}
 	if several {
-		text += ", from " + render.ListedJobRef(&control.Job{ID: f.Job, Home: f.Home})
+		text += ", from " + jobRef(f, f.Job)
 	}
 	return render.Sanitize(f.Dir) + ": " + text
 }
@@ -127,8 +145,8 @@ func printFetched(out, notices io.Writer, f *control.Fetched, several bool) {
 	for _, path := range f.Conflicts {
 		fmt.Fprintf(notices, "filch: fetch: %s was changed both on this machine and by the job: the job's version is saved as %[1]s.filch-…\n", render.Sanitize(path))
 	}
-	for _, path := range f.Refused {
-		fmt.Fprintf(notices, "filch: fetch: %s was not updated, because commands on other machines are not allowed to change it\n", render.Sanitize(path))
+	if f.Rerun.Done {
+		fmt.Fprintf(notices, "filch: fetch: the result files of %d tasks were damaged or deleted on %s, so these tasks ran again as job %s, whose files have arrived\n", len(f.Rerun.Tasks), render.Sanitize(f.Home), jobRef(f, f.Rerun.Job))
 	}
 	if f.RanHere > 0 {
 		fmt.Fprintf(notices, "filch: fetch: %d commands could run only on this machine, so they used its current files instead of the copies sent with the job; any edits since you submitted the job may have affected their results\n", f.RanHere)

@@ -64,6 +64,15 @@ func missingResultsError(f *control.Fetched) error {
 	if len(f.Missing) == 0 {
 		return nil
 	}
+	lost := fmt.Sprintf("the result files of %d tasks were damaged or deleted on %s", len(f.Missing), render.Sanitize(f.Home))
+	switch r := &f.Rerun; {
+	case r.InProgress():
+		return fmt.Errorf(`%s, so filch runs %d tasks again: "filch wait %s" returns when their files have arrived`, lost, len(r.Tasks), jobRef(f, f.Job))
+	case r.Failure != "":
+		lost += ", and filch does not run these tasks again by itself, because " + render.Sanitize(r.Failure)
+	default:
+		lost += ", and could not be repaired"
+	}
 	var jobs []string
 	tasks := make(map[string][]string)
 	for _, id := range f.Missing {
@@ -76,6 +85,5 @@ func missingResultsError(f *control.Fetched) error {
 	for i, job := range jobs {
 		jobs[i] = job + "/" + strings.Join(tasks[job], ",")
 	}
-	return fmt.Errorf(`fetch: the result files of %d tasks were damaged or deleted on %s, and could not be repaired: run these tasks again with "filch retry --state done,failed %s"`,
-		len(f.Missing), render.Sanitize(f.Home), render.Sanitize(strings.Join(jobs, " ")))
+	return fmt.Errorf(`%s: run them with "filch retry --state done,failed %s"`, lost, render.Sanitize(strings.Join(jobs, " ")))
 }
