@@ -173,7 +173,7 @@ func TestRun(t *testing.T) {
 		{name: "stdin of commands is empty", args: []string{"cat; echo {}", ":::", "a"}, stdin: "x\n", out: "a\n"},
 
 		{name: "failures", args: []string{"exit {}", ":::", "0", "1", "2", "0"}, code: 2},
-		{name: "signal", args: []string{"kill -9 $$; echo", ":::", "1"}, code: 1},
+		{name: "signal", args: []string{"kill -9 $$; echo", ":::", "1"}, err: `^filch: task 1 ended by signal 9 \(killed\): kill -9`, code: 1},
 		{name: "many failures", args: append([]string{"false", ":::"}, make([]string, 120)...), code: 101},
 		{name: "a hundred failures", args: append([]string{"false", ":::"}, make([]string, 100)...), code: 100},
 		{name: "no such command", args: []string{"-k", "no-such-command", ":::", "a", "b"}, err: `(?s)^filch: .*no-such-command.*not found.*\nfilch: .*no-such-command.*not found.*\n$`, code: 2},

@@ -112,3 +112,24 @@ func TestASubmittedJobWritesResultsAsARunDoes(t *testing.T) {
 		}
 	}
 }
+
+func TestATaskThatASignalEndsIsNamed(t *testing.T) {
+	nodes := startCluster(t, 2)
+	dir := t.TempDir()
+	for _, node := range []string{"n0", "n1"} {
+		_, errs, code := finish(t, nodes[0].filchRun(t, dir, "--anywhere", "--on", node, "kill -{} $$; :", ":::", "15"))
+		if code != 1 || errs != "filch: task 1 ended by signal 15 (terminated): kill -15 $$; :\n" {
+			t.Errorf("on %s: exit %d: %s", node, code, errs)
+		}
+	}
+	steady.Until(t, "both runs are listed with the exit code of the signal", func() bool {
+		out, _, _ := nodes[0].jobVerb(t, "jobs", "--all", "--state", "failed", "-o", "json")
+		return strings.Count(out, `"exit": 143`) == 2
+	})
+	for flags, where := range map[string]string{"--nonall": "on this machine", "--onall --anywhere --on n1": "on one node"} {
+		out, errs, code := finish(t, nodes[0].filchRun(t, dir, append(strings.Fields(flags), "echo", ":::", "a")...))
+		if code != 0 || strings.Count(out, "\n") != 1 || strings.Count(errs, "\n") != 1 || !strings.Contains(errs, "only once, "+where) {
+			t.Errorf("%s: exit %d: %s%s", flags, code, out, errs)
+		}
+	}
+}

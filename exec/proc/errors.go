@@ -58,6 +58,18 @@ func (e *ExitError) Error() string {
 	return fmt.Sprintf("exit code %d", e.Code)
 }
 
+// FailureCode returns the exit code that a shell would report for a failed command, given the command's own exit code
+// and the text of its error. A command that a signal has ended has the exit code 0, and gets 128 plus the signal. If the
+// text names no signal, the command was killed for its use of memory. An empty text leaves the code unchanged.
+func FailureCode(exit int, reason string) int {
+	if exit != 0 || reason == "" {
+		return exit
+	}
+	signal := int(syscall.SIGKILL)
+	_, _ = fmt.Sscanf(reason, "ended by signal %d", &signal) // any other text leaves the default
+	return 128 + signal
+}
+
 // A TimeoutError reports that a command was stopped by its timeout. Its exit code is ExitTimeout, regardless of how the
 // command exited.
 type TimeoutError struct {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -62,7 +63,7 @@ func (s *Stream) recordStats(c *core.Commit) {
 	s.lastFailure = now
 	for i := c.Piece.Lo; i < c.Piece.Hi && len(s.firstFailed) < FirstFailed; i++ {
 		s.firstFailed = append(s.firstFailed, Outcome{
-			Index: int(i), State: c.State, Exit: int(c.Exit), Reason: clipReason(c.Reason), Host: string(c.Host), Attempt: c.Piece.Attempt.N, Tries: int(triesOf(c)), Ran: each, Ended: now,
+			Index: int(i), State: c.State, Exit: proc.FailureCode(int(c.Exit), c.Reason), Reason: clipReason(c.Reason), Host: string(c.Host), Attempt: c.Piece.Attempt.N, Tries: int(triesOf(c)), Ran: each, Ended: now,
 		})
 	}
 }

@@ -64,9 +64,9 @@ func (p *ledger) recordEnd(r *history.Running, e *steal.End, now, wall time.Dura
 	case e.State == task.Cancelled:
 		s.State = history.Cancelled
 	case e.State == task.Failed:
-		bad.Task, bad.Tasks, bad.Exit = s.Task, s.Tasks, exitByte(e.Exit)
+		bad.Task, bad.Tasks, bad.Exit = s.Task, s.Tasks, exitByte(failureCode(e.Exit, e.Reason))
 	case len(e.Exceptions) > 0:
-		bad.Task, bad.Tasks, bad.Exit = e.Exceptions[0].Index, min(uint64(len(e.Exceptions)), s.Tasks), exitByte(e.Exceptions[0].Exit)
+		bad.Task, bad.Tasks, bad.Exit = e.Exceptions[0].Index, min(uint64(len(e.Exceptions)), s.Tasks), exitByte(failureCode(e.Exceptions[0].Exit, e.Exceptions[0].Reason))
 	case r.Job.Runs != control.Private:
 		p.timer.Add(now, r.Job.ID, s.Tasks, e.Ran)
 	}

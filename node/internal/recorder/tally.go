@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
@@ -270,15 +271,26 @@ func (x *Tally) describeJob(r *steal.Run, runs string) history.Job {
 // recordEnd adds the end of a piece to the day's history, the usage by tenant and the recent attempts. The caller must
 // hold x.mu.
 func (x *Tally) recordEnd(running *history.Running, e *steal.End) {
-	state, exit := e.State, int(e.Exit)
+	state, exit := e.State, e.Exit
+	if state == task.Failed {
+		exit = failureCode(e.Exit, e.Reason)
+	}
 	for _, one := range e.Exceptions {
 		if one.State == task.Failed {
-			state, exit = one.State, int(one.Exit)
+			state, exit = one.State, failureCode(one.Exit, one.Reason)
 		}
 	}
 	at := time.Now()
 	x.ledger.recordEnd(running, e, at.Sub(x.epoch), sinceUnixEpoch(at))
-	x.recentAttempts.End(running, at.Sub(x.epoch), e.Piece.Span, state, exit)
+	x.recentAttempts.End(running, at.Sub(x.epoch), e.Piece.Span, state, int(exit))
+}
+
+// failureCode returns 128+N for a failed command that signal N has ended, and the exit code of any other failed task.
+func failureCode(exit int32, reason string) int32 {
+	if !strings.HasPrefix(reason, "ended by signal ") {
+		return exit // a Go function fails with the code 0, too
+	}
+	return int32(proc.FailureCode(int(exit), reason))
 }
 
 // Recent returns the running pieces, oldest first, and the recently ended attempts. now is the current time on the

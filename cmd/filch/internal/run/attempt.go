@@ -104,6 +104,9 @@ func (c *client) executeRow(u *unfinishedRow) (end core.Finished) {
 	}
 	again, elsewhere := c.runAttempt(ctx, &f)
 	end = core.Finished{State: f.result.State, Exit: int32(f.result.Exit), Ran: f.result.Wall, Again: again, Smell: elsewhere}
+	if f.result.State == task.Failed && f.result.Exit == 0 && f.result.Signal != 0 {
+		end.Exit, end.Reason = int32(128+f.result.Signal), command.Why(&f.result)
+	}
 	switch {
 	case errors.Is(f.result.Err, proc.ErrTakenBack):
 		// The command was preempted and will start again, so its partial output is useless.

@@ -64,6 +64,10 @@ func newDistributor(ctx context.Context, x *execution, runner *proc.Runner) (*di
 	if localFlag != "" && wantsPeers {
 		return nil, fmt.Errorf("%s works only for commands on this machine: omit it, or omit the flags that send commands to other nodes", localFlag)
 	}
+	everyNodeFlag := x.options.gnuCompat.everyNodeFlag()
+	if !wantsPeers && !o.files.carriesFiles() {
+		localFlag = cmp.Or(everyNodeFlag, localFlag)
+	}
 	d := &distributor{run: x}
 	var err error
 	d.cluster, err = d.findOrJoinCluster(ctx, localFlag, wantsPeers)
@@ -90,6 +94,7 @@ func newDistributor(ctx context.Context, x *execution, runner *proc.Runner) (*di
 		if err := d.checkClusterResources(); err != nil {
 			return nil, err
 		}
+		d.explainEveryNodeFlag(everyNodeFlag, localFlag != "")
 	}
 	switch {
 	case d.cluster == nil && wantsPeers && d.run.unusableNodesErr != nil:
@@ -102,7 +107,7 @@ func newDistributor(ctx context.Context, x *execution, runner *proc.Runner) (*di
 		}
 		return nil, nil
 	case localFlag != "":
-		if anyPeerAcceptsCommands(d.cluster.members) && !x.options.quiet {
+		if anyPeerAcceptsCommands(d.cluster.members) && !x.options.quiet && everyNodeFlag == "" {
 			fmt.Fprintf(x.streams.err, "filch: because of %s, commands run on this machine only\n", localFlag)
 		}
 		// A node with too little memory would never start a command, so it is not used as the home.

@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"runtime/debug"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -13,6 +14,7 @@ import (
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/topology"
 )
 
@@ -154,3 +156,28 @@ func filchVersion() string {
 // maxCommandLength is the longest argument that Linux passes to a command, 128 KiB, minus the margin that GNU parallel
 // reserves.
 const maxCommandLength = 130329
+
+// everyNodeFlag returns "--nonall" or "--onall" if that flag is set, and otherwise "". GNU parallel then repeats the
+// commands on every host.
+func (o *gnuCompatOptions) everyNodeFlag() string {
+	switch {
+	case o.nonall:
+		return "--nonall"
+	case o.onall:
+		return "--onall"
+	}
+	return ""
+}
+
+// explainEveryNodeFlag tells the user that flag, a result of everyNodeFlag, does not reach the cluster's other nodes.
+// isLocal reports that the run stays on this machine.
+func (d *distributor) explainEveryNodeFlag(flag string, isLocal bool) {
+	if flag == "" || !slices.ContainsFunc(d.cluster.members, func(m control.Member) bool { return !m.Self && m.State != control.StateLeft }) {
+		return
+	}
+	where := "on one node"
+	if isLocal {
+		where = "on this machine"
+	}
+	fmt.Fprintf(d.notices(), "filch: %s runs each command only once, %s: to run it on every node, repeat it with --anywhere --on NODE for each node that \"filch nodes\" lists\n", flag, where)
+}

@@ -106,7 +106,7 @@ func (x *execution) commit(f finishedTask) error {
 		f.nodeJob.Failed(f.row.Seq-1, f.commandLine)
 	}
 	x.memoryPeaks.Add(x.programName(), f.result.Usage.MaxMemory)
-	o := parallel.Output{Seq: f.row.Seq, Note: failureMessage(f.result.Err), Tag: x.inputs.tagOf(f.row), Color: x.options.print.colorOf(f.row.Seq, failed)}
+	o := parallel.Output{Seq: f.row.Seq, Note: cmp.Or(failureMessage(f.result.Err), x.signalMessage(&f)), Tag: x.inputs.tagOf(f.row), Color: x.options.print.colorOf(f.row.Seq, failed)}
 	o.Stdout, o.Stderr = f.streams()
 	entry := f.joblogEntry()
 	if f.skipped {
@@ -168,6 +168,17 @@ func (x *execution) commit(f finishedTask) error {
 		}
 	}
 	return nil
+}
+
+// signalMessage returns the message for a task that a signal has ended, or "". Such a command usually prints nothing
+// itself. There is no message if the exit code of "filch exec" tells the signal, if the run is being interrupted, or
+// for a local command when filch stands in for GNU parallel.
+func (x *execution) signalMessage(f *finishedTask) string {
+	isLocal := cmp.Or(f.host, joblogLocalHost) == joblogLocalHost
+	if f.result.State != task.Failed || f.result.Signal == 0 || x.options.literal || x.stopper.StartCtx.Err() != nil || isLocal && x.options.activeDialect().gnuQuirks {
+		return ""
+	}
+	return fmt.Sprintf("filch: task %d %v: %s", f.row.Seq, &proc.ExitError{Signal: syscall.Signal(f.result.Signal)}, abbreviate(f.commandLine))
 }
 
 // commitLocal commits a row that ran in this process. If the row halts the run, its end is reported to the home first,
