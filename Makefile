@@ -12,9 +12,10 @@ NODES ?= 1000
 RACKS ?= 3
 PERRACK ?= 3
 CROWD ?= 100
+RECIPES ?= all
 
 .POSIX:
-.PHONY: help build demo install dist test race lint fuzz fuzz-short plant sim scale fair gossip-sim cover bench forks graphs peers rates startup real entitled polite uts netns carried carry-speed distcc differential chaos hosts racks shares crowd many-jobs decide offload page answers compare compare-quick wan testbed testbed-down arm64 installs nightly ci clean
+.PHONY: help build demo install dist test race lint fuzz fuzz-short plant sim scale fair gossip-sim cover bench forks graphs peers rates startup real entitled polite uts netns carried carry-speed distcc recipes differential chaos hosts racks shares crowd many-jobs decide offload page answers compare compare-quick wan testbed testbed-down arm64 installs nightly ci clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-13s %s\n", $$1, $$2 }' Makefile
@@ -124,6 +125,9 @@ carry-speed: ## what --carry costs, as a table: a build, single commands, many r
 
 distcc: ## a build of Lua's interpreter with filch and with distcc; LUA is the directory with its C files (root; two minutes)
 	FILCH_CARRIED=1 FILCH_LUA=$(LUA) $(GO) test -count=1 -v -timeout 30m -run TestBesideDistcc ./testbed/carried
+
+recipes: ## the recipes of docs/tools.md with the real tools, on a node that lacks them; RECIPES (all) selects some (root; two minutes)
+	FILCH_RECIPES="$(RECIPES)" $(GO) test -count=1 -v -timeout 30m -run TestToolRecipes ./testbed/carried
 
 differential: ## SCENARIOS (2000) sets of file operations, from SEED on, must end with --carry as they could have locally (root; some minutes)
 	FILCH_DIFFERENTIAL=$(SCENARIOS) FILCH_DIFFERENTIAL_SEED=$(SEED) $(GO) test -count=1 -v -timeout 0 ./testbed/differential

@@ -16,6 +16,7 @@
 //     runs it alone. On a machine with other work the ratios mean little, so it only reports goals as met or missed.
 //   - [TestNothingIsLostOrHalf]: nodes are killed, disks are full, and an input changes while commands read it.
 //   - [TestAJobFinishesWithoutTheLaptop] and its neighbours give a laptop a small system, and print what its snapshots cost.
+//   - [TestToolRecipes] runs the recipes of docs/tools.md with the real tools. It has nodes of its own, and "make recipes" runs it.
 //   - [TestTwoUsersShareFourMachines] has nodes of its own, and prints a timeline of the cores that two users hold.
 package carried
 
@@ -76,6 +77,12 @@ func alone(t *testing.T, inside func(t *testing.T, r *rig)) {
 	if os.Getenv(wantedVariable) == "" {
 		t.Skipf("takes root and minutes: make carried, or %s=1", wantedVariable)
 	}
+	inNamespaces(t, inside)
+}
+
+// inNamespaces is like alone, but leaves it to the caller to decide whether the test is wanted.
+func inNamespaces(t *testing.T, inside func(t *testing.T, r *rig)) {
+	t.Helper()
 	if _, err := exec.LookPath("busybox"); err != nil {
 		t.Skip("the other machines have busybox: install busybox-static")
 	}
