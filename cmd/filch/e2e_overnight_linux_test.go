@@ -245,6 +245,22 @@ func TestResultsAreOlderThanAnEditAfterSubmit(t *testing.T) {
 	}
 }
 
+// TestResultsAreOlderThanAnEditOfAnEarlierResult edits a file that the job itself has written.
+func TestResultsAreOlderThanAnEditOfAnEarlierResult(t *testing.T) {
+	h := newHousehold(t, 1, map[string]string{"in": "text"})
+	script := fmt.Sprintf("sleep 0; until test {} = 1 -o -e %s; do sleep 0.1; done; cat in >out{}", h.gate)
+	jobs, _ := h.submit("--max-running", "1", "--", script, ":::", "1", "2")
+	h.until(h.nodes[0], jobs[0], "a result has been fetched", func(j control.Job) bool { return j.Done == 1 && j.Results == 0 && h.read("out1") != "" })
+	h.write("out1", "edited")
+	h.finishOvernight(jobs[0])
+	h.fetched(jobs[0])
+	edit, editErr := os.Stat(filepath.Join(h.project, "out1"))
+	result, err := os.Stat(filepath.Join(h.project, "out2"))
+	if h.must(editErr, err); !result.ModTime().Before(edit.ModTime()) {
+		t.Errorf("the result has the time %v, which is not before the edit at %v", result.ModTime(), edit.ModTime())
+	}
+}
+
 // TestAnUnwritableResultBlocksOnlyItsOwnFiles puts a file where task 1 needs a directory, and then a symbolic link,
 // which results may not follow. Task 3 replaces a file of task 1, so it has to wait too.
 func TestAnUnwritableResultBlocksOnlyItsOwnFiles(t *testing.T) {

@@ -117,9 +117,9 @@ func (o *optionalWriter) Write(b []byte) (int, error) {
 }
 
 // FirstEdit returns the earliest modification time after since among the files that a snapshot of this machine includes
-// completely, in nanoseconds since 1970. It returns 0 if there is none, and skips the paths for which isResult returns
+// completely, in nanoseconds since 1970. It returns 0 if there is none, and skips the files for which isResult returns
 // true. If the files cannot be listed, it assumes that one was edited at once.
-func (f *Folder) FirstEdit(since time.Time, isResult func(path string) bool) (first int64) {
+func (f *Folder) FirstEdit(since time.Time, isResult func(path string, mtime int64) bool) (first int64) {
 	m, ok := f.machine.(*machine.Machine)
 	if !ok {
 		return 0
@@ -130,7 +130,7 @@ func (f *Folder) FirstEdit(since time.Time, isResult func(path string) bool) (fi
 	}
 	now := time.Now().UnixNano()
 	for at, e := range files {
-		if e.Mode.IsRegular() && since.UnixNano() < e.MTime && e.MTime <= now && (first == 0 || e.MTime < first) && !isResult(at) {
+		if e.Mode.IsRegular() && since.UnixNano() < e.MTime && e.MTime <= now && (first == 0 || e.MTime < first) && !isResult(at, e.MTime) {
 			first = e.MTime
 		}
 	}

@@ -85,9 +85,15 @@ func (l *RemoteJobs) noteFirstEdit(j *remoteJob, folder *carry.Folder) {
 		return
 	}
 	since := cmp.Or(projectdir.Time(j.header.Carry.Project), j.Submitted)
-	if at := folder.FirstEdit(since, func(path string) bool { return j.fetchedIDs[machine.HashName(path)] }); at != 0 {
+	if at := folder.FirstEdit(since, func(path string, mtime int64) bool { return j.fetchedIDs[hashVersion(path, mtime)] }); at != 0 {
 		l.updateRecord(j, func(r *remoteRecord) { r.EditedAt = at })
 	}
+}
+
+// hashVersion returns the hash under which the fetch log records that a result has left a file with this modification
+// time. It tells the job's own changes to the file from later edits by the user.
+func hashVersion(path string, mtime int64) uint64 {
+	return machine.HashName(fmt.Sprint(path, "\x00", mtime))
 }
 
 // A delivery is one pass over the results that wait at a job's home node.

@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"net/http"
+	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -49,7 +50,7 @@ type remoteJob struct {
 	// fetchMu is held while results are fetched, or while a command of the job runs on this machine. It guards the next
 	// five fields.
 	fetchMu             sync.Mutex
-	fetchedIDs          map[uint64]bool  // IDs of fetched results and hashes of their paths; nil until loaded
+	fetchedIDs          map[uint64]bool  // IDs of fetched results and hashes of their paths and versions; nil until loaded
 	commands            []storedCommands // the submitted commands; nil until loaded
 	replicaNodes        []string         // the nodes that have replicas of the job; nil if unknown
 	lastSuccessorSearch time.Time        // when members were last asked whether another node has taken the job over
@@ -301,9 +302,19 @@ func (l *RemoteJobs) recordFetched(j *remoteJob, id uint64, t *carry.Taken) (ent
 			r.Fetched.Conflicts, r.Untold = mergePaths(r.Fetched.Conflicts, t.Conflict), true
 		})
 	}
+	written := slices.Concat(t.New, t.Old)
+	var versions []uint64
+	for _, path := range written {
+		if info, err := os.Lstat("/" + path); err == nil {
+			versions = append(versions, hashVersion(path, info.ModTime().UnixNano()))
+		}
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	j.countRewrites(slices.Concat(t.New, t.Old))
+	j.countRewrites(written)
+	for _, version := range versions {
+		entries = j.markFetched(entries, entryVersion, version)
+	}
 	for _, path := range t.New {
 		entries = j.markFetched(entries, entryNewFile, machine.HashName(path))
 	}

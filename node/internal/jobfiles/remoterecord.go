@@ -240,8 +240,8 @@ func (l *RemoteJobs) finish(j *remoteJob) {
 }
 
 // The fetch log is a file that lists the results that were applied on this machine, and their files. Each entry is one
-// of these kind bytes, followed by an eight-byte result ID or path hash.
-const entryResult, entryNewFile, entryChangedFile, fetchLogEntrySize = 'r', 'n', 'o', 9
+// of these kind bytes, followed by an eight-byte result ID, path hash or result of hashVersion.
+const entryResult, entryNewFile, entryChangedFile, entryVersion, fetchLogEntrySize = 'r', 'n', 'o', 'v', 9
 
 // openFetchLog opens the job's log of fetched results for appending, and first loads j.fetchedIDs from it if necessary.
 // The caller must hold j.fetchMu.
@@ -275,6 +275,7 @@ func (j *remoteJob) markFetched(b []byte, kind byte, id uint64) []byte {
 	switch f := &j.Fetched; kind {
 	case entryResult:
 		f.Results++
+	case entryVersion:
 	case entryNewFile:
 		f.New++
 		fallthrough

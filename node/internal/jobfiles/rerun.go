@@ -109,7 +109,7 @@ func (l *RemoteJobs) checkRerun(j *remoteJob) {
 		why = "the job was cancelled or lost"
 	case err != nil:
 		why = "filch cannot tell whether the project has changed"
-	case j.fetchedIDs == nil || !hasSameInputs(saved, now, j.fetchedIDs):
+	case j.EditedAt != 0 || j.fetchedIDs == nil || !hasSameInputs(saved, now, j.fetchedIDs):
 		why = "the project has changed since the job was submitted"
 	default:
 		return
