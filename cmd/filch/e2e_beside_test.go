@@ -68,7 +68,7 @@ var besideRows = []besideRow{
 	{line: `-k --pipe -N 2 --tag 'cat; echo {#}'`, stdin: "a\nb\nc\n", here: true},
 	{line: `-k --pipe --block 8 --header : --recstart a --regexp --recend 'x+\n' --remove-rec-sep cat`, stdin: "h\nabx\nacxx\nad", here: true},
 	{line: `--block 1M echo ::: a`, code: 255},
-	{line: `-k --latest-line --tag echo ::: a b`, here: true},
+	{line: `-k --latest-line --tag echo ::: a b`},
 	{line: `-k --pipe --block-timeout 1h --colsep , --group-by '2 s/x//' -N 1 'cat; echo {#}'`, stdin: "a,1\nb,1x\nc,2\n", here: true},
 	{line: `-k -j2 --pipe --colsep , --bin 2 cat`, stdin: "a,1\nb,2\nc,3\n", here: true},
 	{line: `-k -j2 --pipe --shard 1 'sort | uniq -c | grep -vw 2; :'`, stdin: "a\nb\na\nb\n", here: true},
@@ -124,8 +124,8 @@ var besideRows = []besideRow{
 
 	// Output.
 	{line: `-j3 -k --tag 'sleep 0.{}; echo {}; printf 2' ::: 2 1 0`},
-	{line: `-j1 --line-buffer --tag 'echo {}; printf 2' ::: a b`, here: true},
-	{line: `-j1 -u 'echo {}; printf 2' ::: a b`, here: true},
+	{line: `-j1 --line-buffer --tag 'echo {}; printf 2' ::: a b`},
+	{line: `-j1 -u 'echo {}; printf 2' ::: a b`},
 	{line: `-j1 --results out --joblog log 'echo {}; echo e >&2; exit {#}' ::: a b/c 'd e'`, code: 3},
 	{line: `-j1 -o json --retries 2 --timeout 2 {} ::: 'echo a >&2; exit 2' 'kill -9 $$; :' 'exec sleep 1000' 'printf "\377"' no-such-program`, code: 4, anyOrder: true},
 	{line: `-k --group --gnu --will-cite --silent --bar --eta --quiet sh -c 'exit 1' ::: a b`},

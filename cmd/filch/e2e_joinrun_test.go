@@ -145,7 +145,7 @@ func TestARunThatCannotJoinSaysWhyAndRunsNothing(t *testing.T) {
 		{"--local", []string{"--local", "--join", inv.Encode()}, "", `^filch: --local keeps commands on this machine`},
 		{"--socket", []string{"--socket", nodes[0].socket, "--join", inv.Encode()}, "", `^filch: --join cannot be used with --socket or --data-dir`},
 		{"a node of another cluster", nil, "FILCH_SOCKET=" + nodes[0].socket + " FILCH_JOIN=" + inv.Encode(), `^filch: FILCH_JOIN: this machine's node is in cluster .*, but the join string is for cluster`},
-		{"what has to run here", []string{"-u", "--join", nodes[0].join}, "", `^filch: --ungroup works only for commands on this machine`},
+		{"what has to run here", []string{"--delay", "1", "--join", nodes[0].join}, "", `^filch: --delay works only for commands on this machine`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			run := joiningRun(t, append(c.args, "echo", ":::", "1")...)

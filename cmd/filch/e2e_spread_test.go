@@ -174,7 +174,7 @@ func TestWhereARunGoesIsBounded(t *testing.T) {
 	}{
 		{[]string{"--on", "n7"}, `no node is called "n7": the nodes are n0, n1, n2`},
 		{[]string{"--max-level", "zone"}, `has no label "zone"`},
-		{[]string{"--on", "n1", "-u"}, "--ungroup works only for commands on this machine"},
+		{[]string{"--on", "n1", "--delay", "1"}, "--delay works only for commands on this machine"},
 		{[]string{"--local"}, "--local keeps commands on this machine"},
 	} {
 		if out, errs, code := finish(t, nodes[0].filchRun(t, dir, append(c.flags, six...)...)); code != 255 || out != "" || !strings.Contains(errs, c.want) {

@@ -4,11 +4,14 @@ package main
 
 import (
 	"fmt"
+	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/testbed/steady"
 )
 
@@ -130,6 +133,32 @@ func TestATaskThatASignalEndsIsNamed(t *testing.T) {
 		out, errs, code := finish(t, nodes[0].filchRun(t, dir, append(strings.Fields(flags), "echo", ":::", "a")...))
 		if code != 0 || strings.Count(out, "\n") != 1 || strings.Count(errs, "\n") != 1 || !strings.Contains(errs, "only once, "+where) {
 			t.Errorf("%s: exit %d: %s%s", flags, code, out, errs)
+		}
+	}
+}
+
+func TestARemoteTaskCanBeWatched(t *testing.T) {
+	if _, err := exec.LookPath("bash"); err != nil {
+		t.Skip("bash is not installed")
+	}
+	nodes := startCluster(t, 2)
+	for flags, want := range map[string][2]string{
+		"--anywhere --line-buffer --tag -k": {"a\tone\n", "a\tone\na\t" + render.RestartNotice + "a\tsecond\n"},
+		"--carry --ungroup":                 {"one\n", "one\n" + render.RestartNotice + "second\n"},
+	} {
+		// The command waits at a port, because it cannot see this machine's files change.
+		gate, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer gate.Close()
+		script := fmt.Sprintf("test $FILCH_ATTEMPT = 2 && echo second && exit; echo one; read x </dev/tcp/127.0.0.1/%d; exit 1 # {}", gate.Addr().(*net.TCPAddr).Port)
+		run := nodes[0].filchRun(t, t.TempDir(), append(strings.Fields(flags), "--on", "n1", "--retries", "2", "-q", "bash", "-c", script, ":::", "a")...)
+		out, said := begin(t, run)
+		steady.Until(t, "the output of the running command has arrived", func() bool { return out.String() == want[0] }, out, said)
+		gate.Close() // the command's read fails, whether or not it has connected
+		if err := run.Wait(); err != nil || out.String() != want[1] {
+			t.Errorf("%s: %v: %q, want %q; %s", flags, err, out, want[1], said)
 		}
 	}
 }

@@ -112,6 +112,7 @@ func (x *execution) runRows() error {
 		return fmt.Errorf("--need %s=%v: a cluster-wide resource requires a node, and this run is not using one: start a node with \"filch up\", or omit --local", all[0].Name, all[0].Amount)
 	}
 	c := newClient(x)
+	x.watched.connect(c)
 	if err := c.openFirstSession(); err != nil {
 		return err
 	}

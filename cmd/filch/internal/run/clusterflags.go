@@ -148,22 +148,21 @@ func (o *clusterOptions) resolveTerms(node control.Node, members []control.Membe
 
 // localOnlyFlag returns the first flag or replacement string of the command line that works only for commands on this
 // machine, or "" if there is none.
-func (p *runPlan) localOnlyFlag(t *parallel.Template) string {
+//
+// wantsPeers reports that other flags select nodes. Only then, or with --carry, do commands with live output leave this
+// machine, because the output of a local command is never repeated after a restart.
+func (p *runPlan) localOnlyFlag(t *parallel.Template, wantsPeers bool) string {
 	o := p.options
 	flag, pipes := o.pipe.activeFlag()
 	switch {
 	case pipes:
 		return flag
-	case o.print.lineBuffer:
-		return "--line-buffer"
 	case o.terminal.tty || o.terminal.openTTY:
 		return "--tty"
 	case o.terminal.interactive:
 		return "--interactive"
 	case len(o.print.templates) > 0:
 		return "--template"
-	case o.print.ungroup:
-		return "--ungroup"
 	case p.delay > 0:
 		return "--delay"
 	case p.termSequence != nil:
@@ -180,6 +179,16 @@ func (p *runPlan) localOnlyFlag(t *parallel.Template) string {
 		return "--retries 0"
 	case o.job.retries > math.MaxUint8:
 		return fmt.Sprintf("--retries above %d", math.MaxUint8)
+	case !o.print.lineBuffer && !o.print.ungroup || wantsPeers || o.job.files.carriesFiles() || o.job.files.carriesByDefault():
+		return ""
+	case o.print.lineBuffer:
+		return "--line-buffer"
 	}
-	return ""
+	return "--ungroup"
+}
+
+// localOnlyRemedies has the advice that follows the notice about a result of localOnlyFlag.
+var localOnlyRemedies = map[string]string{
+	"--line-buffer": ": add --carry or --anywhere to use other nodes",
+	"--ungroup":     ": add --carry or --anywhere to use other nodes",
 }

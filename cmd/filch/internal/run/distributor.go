@@ -60,7 +60,8 @@ func newDistributor(ctx context.Context, x *execution, runner *proc.Runner) (*di
 	if o.demands.Local {
 		return nil, nil
 	}
-	localFlag, wantsPeers := x.plan.localOnlyFlag(x.inputs.template), o.selectsNodes(x.options.isSet) || o.anywhere || o.hasJoinFlag()
+	wantsPeers := o.selectsNodes(x.options.isSet) || o.anywhere || o.hasJoinFlag()
+	localFlag := x.plan.localOnlyFlag(x.inputs.template, wantsPeers)
 	if localFlag != "" && wantsPeers {
 		return nil, fmt.Errorf("%s works only for commands on this machine: omit it, or omit the flags that send commands to other nodes", localFlag)
 	}
@@ -108,7 +109,7 @@ func newDistributor(ctx context.Context, x *execution, runner *proc.Runner) (*di
 		return nil, nil
 	case localFlag != "":
 		if anyPeerAcceptsCommands(d.cluster.members) && !x.options.quiet && everyNodeFlag == "" {
-			fmt.Fprintf(x.streams.err, "filch: because of %s, commands run on this machine only\n", localFlag)
+			fmt.Fprintf(x.streams.err, "filch: because of %s, commands run on this machine only%s\n", localFlag, localOnlyRemedies[localFlag])
 		}
 		// A node with too little memory would never start a command, so it is not used as the home.
 		if nodeMemory := d.cluster.node.MemoryBytes; nodeMemory == 0 || x.plan.needs.Memory <= nodeMemory {
@@ -376,6 +377,7 @@ func (d *distributor) encodeSharedSettings(runner *proc.Runner) (err error) {
 		}
 		h.Env = append(h.Env, "PWD="+h.Dir)
 	}
+	d.watchOutput(h)
 	if h.Anywhere {
 		d.run.runCommand = func(ctx context.Context, c proc.Command) proc.Result { return h.Run(ctx, runner, c) }
 	}

@@ -49,8 +49,10 @@ type execution struct {
 	joblog              *joblog
 	listCommandsSignals chan os.Signal // receives signalsToListCommands; nil if they are not handled
 	statusLine          *statusLine
-	latestLines         *parallel.Latest // draws --latest-line; nil if that display is off
-	liveOutput          *liveOutput      // streams the output of "filch exec"; nil in other runs
+	latestLines         *parallel.Latest    // draws --latest-line; nil if that display is off
+	liveOutput          *liveOutput         // streams the output of "filch exec"; nil in other runs
+	watched             *watchedTasks       // nil unless --line-buffer or --ungroup is set and peers may run commands
+	ungrouped           *parallel.Sequencer // prints the output of remote commands for --ungroup
 	gates               startGates
 	failedCount         atomic.Int64
 	runningCount        atomic.Int32 // commands that are running in this process
@@ -160,6 +162,9 @@ func (x *execution) execute(stdout, stderr io.Writer) error {
 	x.output = parallel.NewSequencer(x.statusLine.wrapWriter(x.inputs.results.outputWriter(stdout)), x.stderr,
 		parallel.Arrange{KeepOrder: x.options.print.keepOrder, Tag: x.inputs.tagsOutput && x.plan.parset == nil, TagReturns: x.options.activeDialect().tagsAfterCR})
 	defer x.output.Close()
+	if x.watched != nil && x.options.print.ungroup {
+		x.ungrouped = parallel.NewSequencer(x.statusLine.wrapWriter(stdout), x.stderr, parallel.Arrange{Pieces: true})
+	}
 	defer x.inputs.results.close()
 	if x.liveOutput != nil {
 		x.liveOutput.writers = [2]io.Writer{x.statusLine.wrapWriter(stdout), x.stderr}

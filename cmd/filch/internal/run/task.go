@@ -98,6 +98,9 @@ func (x *execution) runWithTimeout(ctx context.Context, f *finishedTask, perform
 // the run if the task meets the --halt condition.
 func (x *execution) commit(f finishedTask) error {
 	x.liveOutput.trimShown(&f)
+	if err := x.watched.finish(&f); err != nil {
+		return err
+	}
 	failed := f.result.State != task.Done
 	if failed {
 		x.failedCount.Add(1)
@@ -350,25 +353,24 @@ func (x *execution) runProcess(ctx context.Context, c proc.Command, f *finishedT
 		defer end()
 		c.Leash = leash
 	}
-	head := ""
-	if x.options.print.showCommand > 0 {
-		head = f.commandLine + "\n"
-	}
 	switch {
+	case x.watched != nil:
+		var end func()
+		c.Stdout, c.Stderr, end = x.watched.beginLocal(f.row)
+		defer end()
+		if x.options.print.ungroup {
+			c.Stdout, c.Stderr = x.streams.out, x.streams.err
+		}
 	case x.options.print.ungroup:
-		if head != "" { // even an empty write fails on some devices
-			if _, err := io.WriteString(x.streams.out, head); err != nil {
+		if x.options.print.showCommand > 0 {
+			if _, err := io.WriteString(x.streams.out, f.commandLine+"\n"); err != nil {
 				x.stopper.Stop(asWriteError(err))
 			}
 		}
 		c.Stdout, c.Stderr = x.streams.out, x.streams.err
 	case x.options.print.lineBuffer:
 		var finish func() error
-		c.Stdout, c.Stderr, finish = x.output.Live(f.row.Seq, x.inputs.tagOf(f.row))
-		if x.latestLines != nil {
-			finish = x.attachLatestLine(&c, f.row, finish)
-		}
-		io.WriteString(c.Stdout, head) // finish reports any error
+		c.Stdout, c.Stderr, finish = x.openLiveOutput(f.row, f.commandLine)
 		result := x.runCommand(ctx, c)
 		if err := finish(); err != nil {
 			x.stopper.Stop(err)
@@ -379,17 +381,34 @@ func (x *execution) runProcess(ctx context.Context, c proc.Command, f *finishedT
 	return x.runCommand(ctx, c)
 }
 
-// attachLatestLine directs the output of c to its own terminal line for --latest-line. Standard error is included only if the
-// run's standard error is a terminal. It returns a function to call when c has ended, which also calls finish.
-func (x *execution) attachLatestLine(c *proc.Command, row parallel.Row, finish func() error) func() error {
+// openLiveOutput returns the writers that print the output of row's command while it runs, and a function to call when
+// the command has ended. It prints the command line first if the flags ask for that.
+func (x *execution) openLiveOutput(row parallel.Row, commandLine string) (stdout, stderr io.Writer, finish func() error) {
+	if x.options.print.ungroup {
+		stdout, stderr, finish = x.ungrouped.Live(0, "")
+	} else {
+		stdout, stderr, finish = x.output.Live(row.Seq, x.inputs.tagOf(row))
+	}
+	if x.latestLines != nil {
+		stdout, stderr, finish = x.attachLatestLine(row, stderr, finish)
+	}
+	if x.options.print.showCommand > 0 {
+		io.WriteString(stdout, commandLine+"\n") // finish reports any error
+	}
+	return stdout, stderr, finish
+}
+
+// attachLatestLine returns writers that direct a command's output to its own terminal line for --latest-line. Standard
+// error goes to stderr instead, unless the run's standard error is a terminal. The third result is a function to call
+// when the command has ended, which also calls finish.
+func (x *execution) attachLatestLine(row parallel.Row, stderr io.Writer, finish func() error) (io.Writer, io.Writer, func() error) {
 	tag := ""
 	if x.inputs.tagsOutput {
 		tag = x.inputs.tagOf(row) + "\t"
 	}
 	line, end := x.latestLines.Command(x.options.print.colorOf(row.Seq, false), tag)
-	c.Stdout = line
 	if render.IsTerminal(x.streams.err) {
-		c.Stderr = line
+		stderr = line
 	}
-	return func() error { return errors.Join(end(), finish()) }
+	return line, stderr, func() error { return errors.Join(end(), finish()) }
 }
