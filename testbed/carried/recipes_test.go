@@ -27,7 +27,7 @@ const (
 	// recipesVariable selects the recipes to run: "all", or the names of samples, separated by spaces.
 	recipesVariable = "FILCH_RECIPES"
 	recipesPage     = "../../docs/tools.md"
-	// scriptTimeout ends a script that hangs, such as one whose command waits for the cordoned home node.
+	// scriptTimeout ends a script that hangs, for example because a command waits for the cordoned home node.
 	scriptTimeout = 3 * time.Minute
 )
 
