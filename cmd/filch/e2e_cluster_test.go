@@ -70,17 +70,6 @@ func startUp(t *testing.T, dir string, stdin string, args ...string) *upProcess 
 	return startUpWith(t, dir, stdin, nil, args...)
 }
 
-// shrinkSystem hides most of this machine's installed files from a command, if the test may create a mount namespace.
-// Each job that a laptop leaves with another node would otherwise list all of them.
-func shrinkSystem(c *exec.Cmd) {
-	const script = `for d in /opt /snap /usr/share /usr/local /usr/include /usr/src /usr/lib/* /var/lib/dpkg; do
-		case $d in /usr/lib/*-linux-* | /usr/lib/locale) continue; esac
-		test -d $d && mount -t tmpfs -o mode=755 none $d; done; exec "$@"`
-	if unshare, err := exec.LookPath("unshare"); err == nil && exec.Command(unshare, "-m", "true").Run() == nil {
-		c.Path, c.Args = unshare, append([]string{unshare, "-m", "sh", "-c", script, "sh", c.Path}, c.Args[1:]...)
-	}
-}
-
 // startUpWith is startUp with more in the environment. A node named laptop gets a small system.
 func startUpWith(t *testing.T, dir string, stdin string, env []string, args ...string) *upProcess {
 	t.Helper()
@@ -90,7 +79,8 @@ func startUpWith(t *testing.T, dir string, stdin string, env []string, args ...s
 	}
 	c := withoutNodeEnv(filch(t, append([]string{"up", "--data-dir", dir, "--no-mdns"}, args...)...), append([]string{"HOME=" + dir}, env...)...)
 	if slices.Contains(args, "laptop") {
-		shrinkSystem(c)
+		c.Args = steady.OnSmallSystem(t, c.Args...)
+		c.Path = c.Args[0]
 	}
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // see freeze
 	p := &upProcess{Cmd: c, dir: dir, socket: filepath.Join(dir, control.SocketName), said: new(tail)}

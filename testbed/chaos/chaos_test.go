@@ -109,6 +109,11 @@ func TestChaosSubmitted(t *testing.T) {
 
 // chaos does rounds with a cluster. The last of three packages is a program that the nodes are, instead of filch.
 func chaos(t *testing.T, round func(*rig, *testing.T, uint64), packages ...string) {
+	chaosWith(t, func(_ *testing.T, start ...string) []string { return start }, round, packages...)
+}
+
+// chaosWith is like chaos, but wrap can change the command line that starts the nodes.
+func chaosWith(t *testing.T, wrap func(*testing.T, ...string) []string, round func(*rig, *testing.T, uint64), packages ...string) {
 	rounds, _ := strconv.Atoi(os.Getenv(roundsVariable))
 	if rounds < 1 {
 		t.Skipf("takes root and minutes: make chaos, or %s=rounds", roundsVariable)
@@ -124,7 +129,7 @@ func chaos(t *testing.T, round func(*rig, *testing.T, uint64), packages ...strin
 			start = []string{programs[2], "--workers", "2"}
 		}
 		for i := range members {
-			m := nodes.Add(t, i, start...)
+			m := nodes.Add(t, i, wrap(t, start...)...)
 			r.members, r.joins = append(r.members, m), append(r.joins, "")
 			r.start(t, i)
 		}

@@ -17,12 +17,15 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/testbed/nodes"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestChaosLeft: a job that is left with another node together with its files brings whole results home, whichever of the two nodes is killed, frozen or cut off meanwhile.
 // Every other one has a copy at the third node, which gets blows as well, and takes the job in the end.
 // In half of the rounds, the home node's snapshots are damaged as well (damage_test.go).
-func TestChaosLeft(t *testing.T) { chaos(t, (*rig).leave, "../../cmd/filch", "./work") }
+func TestChaosLeft(t *testing.T) {
+	chaosWith(t, steady.OnSmallSystem, (*rig).leave, "../../cmd/filch", "./work")
+}
 
 // leave is a round with such a job.
 func (r *rig) leave(t *testing.T, seed uint64) {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // A project is a directory on a laptop. Its jobs are left with another node by "filch submit --carry --home".
@@ -62,9 +63,10 @@ func (p project) leave(t *testing.T, b built, laptop, home *process, script stri
 	return b.as(p.home, p.dir, "PATH=/usr/bin:/bin").must(t, laptop, args...)
 }
 
-// startLaptop starts the node of the project's machine, which accepts no commands.
+// startLaptop starts the node of the project's machine, which accepts no commands and has a small system.
 func (p project) startLaptop(t *testing.T, b built, dir, join string) *process {
 	t.Helper()
+	b.around = steady.OnSmallSystem(t)
 	return b.as(p.home, "").upWith(t, "laptop", dir, join, "--name", "laptop")
 }
 
@@ -231,6 +233,7 @@ func TestJobsAreLeftAcrossVersions(t *testing.T) {
 	t.Parallel()
 	forEachWith(t, leftJobs, func(t *testing.T, r release) {
 		released, current := r.build(t), thisTree(t)
+		current.around = steady.OnSmallSystem(t)
 		old := released.up(t, "old", dataDir(t), "")
 		new := current.up(t, "new", dataDir(t), old.join)
 		assemble(t, old, new)

@@ -1,0 +1,102 @@
+package steady
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+)
+
+// smallSystemTools are the programs that a small system has.
+const smallSystemTools = `sh bash dash zsh basename cat chmod cmp cp cut date dd dirname echo env false grep head id kill ln ls mkdir mv printf pwd rm rmdir sed seq sleep
+	sort stat tail tee test touch tr true uname wc`
+
+// enterSmallSystem is a script that replaces the system directories by those below $0, hides the other installed files,
+// and runs its arguments. /usr comes last, because it holds the program that mounts.
+const enterSmallSystem = `for d in /opt /snap /nix /gnu /var/lib /var/cache; do test ! -d $d || mount -t tmpfs -o mode=755 none $d || exit; done
+	mount --bind "$0/usr" /usr && exec "$@"`
+
+// OnSmallSystem returns a command line that runs args in a mount namespace whose only installed programs are a shell and
+// a few tools. A job that is submitted with --home gets a snapshot of all installed files, which takes many seconds on a
+// developer's machine. If the test may not create a namespace, or /bin is not a link into /usr, it returns args.
+func OnSmallSystem(t *testing.T, args ...string) []string {
+	t.Helper()
+	dir, err := smallSystem()
+	if err != nil {
+		t.Fatal("cannot build a small system: ", err)
+	}
+	if dir == "" {
+		return args
+	}
+	unshare, _ := exec.LookPath("unshare") // smallSystem has run it
+	return slices.Concat([]string{unshare, "-m", "sh", "-c", enterSmallSystem, dir}, args)
+}
+
+// smallSystem returns the directory that has the files of a small system, or "" if this machine cannot use one. Test
+// processes share the directory through the user's cache.
+var smallSystem = sync.OnceValues(func() (string, error) {
+	cache, err := os.UserCacheDir()
+	if bin, _ := filepath.EvalSymlinks("/bin"); err != nil || bin != "/usr/bin" || exec.Command("unshare", "-m", "true").Run() != nil {
+		return "", nil
+	}
+	files, versions := smallSystemFiles(), sha256.New()
+	for _, at := range files {
+		if info, err := os.Stat(at); err == nil {
+			fmt.Fprintln(versions, at, info.Size(), info.ModTime().UnixNano())
+		}
+	}
+	dir := filepath.Join(cache, "filch", fmt.Sprintf("small-system-%x", versions.Sum(nil)[:8]))
+	if _, err := os.Stat(dir); err == nil {
+		return dir, nil
+	}
+	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
+		return "", err
+	}
+	part, err := os.MkdirTemp(filepath.Dir(dir), "unfinished")
+	if err != nil {
+		return "", err
+	}
+	defer os.RemoveAll(part)
+	for _, at := range files {
+		contents, err := os.ReadFile(at)
+		to := filepath.Join(part, at)
+		if err = errors.Join(err, os.MkdirAll(filepath.Dir(to), 0o755), os.WriteFile(to, contents, 0o755)); err != nil {
+			return "", err
+		}
+	}
+	if err := exec.Command("chmod", "-R", "a+rx", part).Run(); err != nil { // whatever the umask is
+		return "", err
+	}
+	_ = os.Rename(part, dir) // another process may have been faster
+	_, err = os.Stat(dir)
+	return dir, err
+})
+
+// smallSystemFiles returns the paths below /usr of the tools and their libraries. These include the C library, which is
+// all that a Go program needs.
+func smallSystemFiles() (all []string) {
+	for _, name := range strings.Fields(smallSystemTools) {
+		if _, err := os.Stat("/usr/bin/" + name); err == nil {
+			all = append(all, "/usr/bin/"+name)
+		}
+	}
+	out, _ := exec.Command("ldd", all...).Output() // it fails if one of the tools is a script
+	for _, m := range regexp.MustCompile(`(/\S+) \(0x`).FindAllStringSubmatch(string(out), -1) {
+		all = append(all, "/usr"+strings.TrimPrefix(m[1], "/usr"))
+		if path := all[len(all)-1]; filepath.Base(path) == "libc.so.6" {
+			for _, part := range []string{"libresolv.so.2", "libpthread.so.0", "libdl.so.2"} {
+				found, _ := filepath.Glob(filepath.Join(filepath.Dir(path), part))
+				all = append(all, found...)
+			}
+		}
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
+}
