@@ -179,6 +179,14 @@ func (a api) RetryNeedsFiles(name string) bool {
 	return a.checkReady() == nil && a.node.work.files.Remote.CanResend(a.fullJobID(name))
 }
 
+// Allow implements control.SenderBackend.
+func (a api) Allow(name string, c control.Consent) error {
+	if err := a.checkReady(); err != nil {
+		return err
+	}
+	return a.node.work.files.Remote.Allow(a.fullJobID(name), c)
+}
+
 // fullJobID returns the full ID of a job, or name itself if parseJob does not accept it.
 func (a api) fullJobID(name string) string {
 	if id, _, err := a.node.parseJob(name, false); err == nil {

@@ -16,20 +16,21 @@ import (
 
 // A household is a laptop that accepts no commands, with a project, and some nodes that stay on: n0 and so on.
 type household struct {
-	t       *testing.T
-	nodes   []*upProcess
-	laptop  *upProcess
-	port    string // of the laptop
-	user    string // the home directory
-	project string
-	gate    string // a path that commands see on the node itself, and can wait for
+	t             *testing.T
+	nodes         []*upProcess
+	laptop        *upProcess
+	port          string // of the laptop
+	user          string // the home directory
+	project       string
+	restartWithin string // how long a task may have run and still restart on the laptop unasked
+	gate          string // a path that commands see on the node itself, and can wait for
 }
 
 func newHousehold(t *testing.T, n int, files map[string]string, args ...string) *household {
 	if err := view.Probe(t.TempDir()); err != nil {
 		t.Skip("this machine shows no other one: ", err)
 	}
-	h := &household{t: t, nodes: startNodes(t, n, args...), user: t.TempDir()}
+	h := &household{t: t, nodes: startNodes(t, n, args...), user: t.TempDir(), restartWithin: "1h"}
 	h.project = filepath.Join(h.user, "project")
 	gates, err := os.MkdirTemp("/dev/shm", "gate")
 	if err != nil {
@@ -76,7 +77,7 @@ func (h *household) read(name string) string {
 // try submits at the laptop, and submit requires that to succeed.
 func (h *household) try(args ...string) (out, errs string, code int) {
 	h.t.Helper()
-	c := withoutNodeEnv(filch(h.t, append([]string{"submit", "--socket", h.laptop.socket, "--carry", "--home", "n0"}, args...)...), "HOME="+h.user, "PATH=/usr/bin:/bin")
+	c := withoutNodeEnv(filch(h.t, append([]string{"submit", "--socket", h.laptop.socket, "--carry", "--home", "n0"}, args...)...), "HOME="+h.user, "PATH=/usr/bin:/bin", "FILCH_RESTART_WITHIN="+h.restartWithin)
 	c.Dir = h.project
 	return finish(h.t, c)
 }
@@ -260,6 +261,10 @@ after = ["sign"]
 	}
 	h.emptied(h.nodes...)
 	jobs, _ = h.submit("--avoid", "laptop", "--", "sh", "sign")
+	h.until(h.nodes[0], jobs[0], "a command that avoids the laptop pauses at once", func(j control.Job) bool {
+		return strings.Contains(j.Waits, "a task is paused") && !strings.Contains(j.Waits, "--run-here")
+	})
+	h.laptop.jobVerb(t, "fetch", "--run-here", jobs[0])
 	h.until(h.nodes[0], jobs[0], "a command that avoids the laptop fails", func(j control.Job) bool { return j.Failed == 1 })
 	if out, _, _ := h.nodes[0].jobVerb(t, "jobs", jobs[0], "-o", "json"); !strings.Contains(out, "cannot run on laptop") {
 		t.Errorf("jobs does not say why:\n%s", out)

@@ -2,11 +2,15 @@ package main
 
 import (
 	"fmt"
+	"io/fs"
 	"os"
+	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestACommandPausesUntilTheLaptopIsBack has a partial snapshot and a home node with one core. Two tasks read the same
@@ -32,5 +36,128 @@ func TestACommandPausesUntilTheLaptopIsBack(t *testing.T) {
 	h.fetched(job)
 	if starts, _ := os.ReadFile(h.gate + ".starts"); len(starts) != 6 || h.read("out1")+h.read("out2")+h.read("out3") != "installedinstalledproject" {
 		t.Errorf("after the starts %q, the results are %q, %q and %q", starts, h.read("out1"), h.read("out2"), h.read("out3"))
+	}
+}
+
+// stores reports whether a text is anywhere in the data directory of a node.
+func (p *upProcess) stores(text string) (found bool) {
+	_ = filepath.WalkDir(p.dir, func(at string, d fs.DirEntry, err error) error {
+		if err == nil && d.Type().IsRegular() {
+			b, _ := os.ReadFile(at)
+			found = found || strings.Contains(string(b), text)
+		}
+		return nil
+	})
+	return found
+}
+
+// protectKey makes ~/.ssh/key private. The nodes share this machine, and would cache a public file as their own.
+func (h *household) protectKey() {
+	h.t.Helper()
+	if err := os.Chmod(filepath.Join(h.user, ".ssh/key"), 0o600); err != nil {
+		h.t.Fatal(err)
+	}
+}
+
+// adviceFor waits until a task of a job is paused for a path, and returns the arguments of the advised "filch fetch".
+func (h *household) adviceFor(job, name string) (args []string) {
+	h.t.Helper()
+	advice := regexp.MustCompile(regexp.QuoteMeta(filepath.Join(h.user, name)) + `, .*"filch fetch (--show [^"]*)"`)
+	h.until(h.nodes[0], job, "a task is paused for "+name, func(j control.Job) bool {
+		m := advice.FindStringSubmatch(j.Waits)
+		if m != nil {
+			args = strings.Fields(m[1])
+		}
+		return m != nil
+	})
+	return args
+}
+
+// TestACommandPausesUntilTheUserSharesAFile has a home node with one core. The first task reads a key, lists data outside
+// the project and writes outside it. The second task must get the core, nothing may leave the laptop before the user
+// follows the advice, and no task may start twice.
+func TestACommandPausesUntilTheUserSharesAFile(t *testing.T) {
+	h := newHousehold(t, 1, map[string]string{
+		"../.ssh/key": "KEY-TEXT", "../.ssh/other": "OTHER-TEXT", "../data/a.csv": "A-TEXT", "../data/b.csv": "B-TEXT", "../models/old": "",
+		"1": "cat ~/.ssh/key ~/data/*.csv >out1; echo saved >~/models/new", "2": "echo two >out2",
+	})
+	h.protectKey()
+	h.restartWithin = "0"
+	script := fmt.Sprintf("echo {} >>%s.starts; until test -e %[1]s; do sleep 0.1; done; sh {}", h.gate)
+	jobs, _ := h.submit("--on", "n0", "--", script, ":::", "1", "2")
+	h.laptop.switchOff()
+	h.write(h.gate, "")
+	h.until(h.nodes[0], jobs[0], "the second task has had the core", func(j control.Job) bool { return j.Done == 1 })
+	h.openLaptop()
+	for _, step := range []struct{ name, text string }{{"data", "A-TEXT"}, {".ssh/key", "KEY-TEXT"}, {"models/new", "OTHER-TEXT"}} {
+		advice := h.adviceFor(jobs[0], step.name)
+		if h.nodes[0].stores(step.text) {
+			t.Errorf("%s has left the laptop without the user's consent", step.text)
+		}
+		if _, errs, code := h.laptop.jobVerb(t, "fetch", advice...); code != 0 {
+			t.Fatalf("fetch %q: exit %d: %s", advice, code, errs)
+		}
+		if step.name == ".ssh/key" { // the decisions survive a restart
+			h.laptop.switchOff()
+			h.openLaptop()
+		}
+	}
+	h.fetched(jobs[0])
+	if starts, _ := os.ReadFile(h.gate + ".starts"); len(starts) != 4 || h.read("out1")+h.read("../models/new") != "KEY-TEXTA-TEXTB-TEXTsaved\n" {
+		t.Errorf("after the starts %q, the results are %q and %q", starts, h.read("out1"), h.read("../models/new"))
+	}
+}
+
+// TestAPausedCommandRestartsOnTheLaptopWhenAsked pauses a task on a node other than its home node. The home node must
+// pass it on without running it, and the key must stay on the laptop. The user has been warned by submit.
+func TestAPausedCommandRestartsOnTheLaptopWhenAsked(t *testing.T) {
+	h := newHousehold(t, 2, map[string]string{"../.ssh/key": "KEY-TEXT"})
+	h.write("sign.sh", fmt.Sprintf("echo start >>%s.starts; cat ~/.ssh/key | wc -c >signed", h.gate))
+	h.protectKey()
+	h.restartWithin = "0"
+	h.nodes[0].jobVerb(t, "cordon")
+	jobs, said := h.submit("--", "sh", "sign.sh")
+	if strings.Contains(said, "you can close") || !strings.Contains(said, "again with --show "+filepath.Join(h.user, ".ssh/key")) {
+		t.Errorf("submit says %q", said)
+	}
+	h.adviceFor(jobs[0], ".ssh/key")
+	h.nodes[0].jobVerb(t, "uncordon")
+	if _, errs, code := h.nodes[1].jobVerb(t, "fetch", "--show", h.user, jobs[0]); code == 0 {
+		t.Errorf("another machine has decided: %s", errs)
+	}
+	if _, errs, code := h.laptop.jobVerb(t, "fetch", "--run-here", "last"); code != 0 {
+		t.Fatalf("fetch --run-here: exit %d: %s", code, errs)
+	}
+	h.fetched(jobs[0])
+	if starts, _ := os.ReadFile(h.gate + ".starts"); string(starts) != "start\nstart\n" || h.read("signed") != "8\n" || h.nodes[1].stores("KEY-TEXT") {
+		t.Errorf("after the starts %q, the result is %q", starts, h.read("signed"))
+	}
+}
+
+// TestPrivateSystemFilesStayOnTheLaptop has secrets with ordinary names below /opt, which root may read like any other
+// file. They must not enter the snapshot, even if a task asks for one.
+func TestPrivateSystemFilesStayOnTheLaptop(t *testing.T) {
+	if _, err := os.Stat("/opt"); err != nil || len(steady.OnSmallSystem(t)) == 0 {
+		t.Skip("the laptop needs a mount namespace with an /opt of its own")
+	}
+	h := newHousehold(t, 1, map[string]string{"read": "d=/opt/app; cat $d/public $d/db.conf >out"})
+	app := fmt.Sprintf("/proc/%d/root/opt/app", h.laptop.Process.Pid)
+	for name, text := range map[string]string{"public": "PUBLIC-TEXT", "db.conf": "SECRET-TEXT", "closed/plain": "SECRET-TEXT 2"} {
+		h.write(filepath.Join(app, name), text)
+	}
+	for name, mode := range map[string]fs.FileMode{".": 0o755, "public": 0o644, "db.conf": 0o600, "closed": 0o700, "closed/plain": 0o644} {
+		if err := os.Chmod(filepath.Join(app, name), mode); err != nil {
+			t.Fatal(err)
+		}
+	}
+	h.restartWithin = "0"
+	jobs, _ := h.submit("--", "sh", "read")
+	h.until(h.nodes[0], jobs[0], "the task is paused", func(j control.Job) bool { return strings.Contains(j.Waits, "--show /opt/app/db.conf ") })
+	if !h.nodes[0].stores("PUBLIC-TEXT") || h.nodes[0].stores("SECRET-TEXT") {
+		t.Error("the home node lacks the public file, or has a secret")
+	}
+	h.laptop.jobVerb(t, "fetch", "--show", "/opt/app/db.conf", jobs[0])
+	if h.fetched(jobs[0]); h.read("out") != "PUBLIC-TEXTSECRET-TEXT" {
+		t.Errorf("the result is %q", h.read("out"))
 	}
 }

@@ -46,6 +46,9 @@ func (v *View) RunPlain(ctx context.Context, r *proc.Runner, c proc.Command, _ m
 // IsInUse returns false.
 func (*View) IsInUse() bool { return false }
 
+// ContextOf returns nil.
+func (*View) ContextOf(uint32) context.Context { return nil }
+
 // ReportPaused does nothing.
 func (*View) ReportPaused(*Need) {}
 

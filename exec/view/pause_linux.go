@@ -4,6 +4,7 @@ package view
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"maps"
 	"os"
@@ -31,6 +32,15 @@ func (v *View) IsInUse() bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return len(v.running) > 0
+}
+
+// ContextOf returns a context that has the values of the call of Run to which a thread belongs, and that is done when
+// the command has ended. It returns nil if the thread's command is unknown.
+func (v *View) ContextOf(thread uint32) context.Context {
+	if one := v.uniqueCommandOf(thread); one != nil {
+		return one.ctx
+	}
+	return nil
 }
 
 // ReportPaused is called periodically while a request to the home node cannot be answered for the reason in need, and

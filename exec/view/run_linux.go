@@ -20,6 +20,7 @@ import (
 // A runningCommand is a command in progress. The mount namespace of its processes identifies it.
 type runningCommand struct {
 	mountNamespace uint64
+	ctx            context.Context // derived from the context of Run; done when the command has ended
 	cancel         context.CancelCauseFunc
 
 	appends   *appendTracker
@@ -44,7 +45,7 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m fi
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	one := &runningCommand{mountNamespace: inode, cancel: cancel, appends: a, creations: created}
+	one := &runningCommand{mountNamespace: inode, ctx: ctx, cancel: cancel, appends: a, creations: created}
 	if m != nil {
 		one.pause = pauseState{report: c.Waits, waitingThreads: m.Waiting}
 	}

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/filchsched/filch/exec/input"
@@ -70,6 +71,7 @@ type Folder struct {
 	onOutput      func(int, int64, []byte) error // receives the output of running commands; see Show; may be nil
 	seeders       seederTable
 	scan          sharedScan
+	consent       atomic.Pointer[Consent] // see SetConsent; may be nil
 
 	// onInterrupted is offered the files of interrupted commands; see WhenInterrupted.
 	onInterrupted func(uint64, func() (*proc.Capture, error))

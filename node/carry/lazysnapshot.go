@@ -29,6 +29,7 @@ type lazySnapshot struct {
 	closeMu   sync.RWMutex // read-locked while a path is added, so that Close can wait for that
 	entriesMu sync.RWMutex // locked while entries are half made, and read-locked while they are read
 	fileLocks sync.Map     // by path, a *sync.Mutex that is held while the file's contents are added
+	consent   consentState
 
 	mu       sync.Mutex // guards the fields below
 	retryAt  time.Time  // the origin is not contacted before this time
@@ -52,7 +53,12 @@ func (s *Sandboxes) newLazySnapshot(of *snapshot.Snapshot, from Place) *lazySnap
 }
 
 // UseInstalled gives the Folder of a snapshot its installed files, which Close closes. It must be called before Serve.
-func (f *Folder) UseInstalled(set *installed.Set) { f.machine.(*lazySnapshot).installed = set }
+func (f *Folder) UseInstalled(set *installed.Set) {
+	g := f.machine.(*lazySnapshot)
+	if g.installed = set; set != nil {
+		g.UserMayRead = set.UserMayRead
+	}
+}
 
 // Wanted returns a path that commands are waiting for because only the snapshot's origin has it, and the argument for
 // --show that would have put it into the snapshot. Both are "" if no command waits.
@@ -60,13 +66,18 @@ func (f *Folder) Wanted() (at, show string) {
 	g := f.machine.(*lazySnapshot)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	switch {
-	case g.wanted == "" || time.Since(g.wantedAt) > wantedTTL:
+	if g.wanted == "" || time.Since(g.wantedAt) > wantedTTL {
 		return "", ""
-	case g.IsInstalled(g.wanted):
-		return g.wanted, g.wanted
 	}
-	return g.wanted, g.Kept.PathToShow(g.wanted)
+	return g.wanted, g.pathToShow(g.wanted)
+}
+
+// pathToShow returns the argument for --show that puts a path into a snapshot.
+func (g *lazySnapshot) pathToShow(at string) string {
+	if g.IsInstalled(at) {
+		return at
+	}
+	return g.Kept.PathToShow(at)
 }
 
 // Close implements servedMachine.
@@ -112,9 +123,7 @@ func (g *lazySnapshot) addIfMissing(at string, contents bool, look func() error)
 	g.closeMu.RLock()
 	defer g.closeMu.RUnlock()
 	if contents {
-		lock, _ := g.fileLocks.LoadOrStore(at, new(sync.Mutex))
-		lock.(*sync.Mutex).Lock()
-		defer lock.(*sync.Mutex).Unlock()
+		defer g.lockFile(at)()
 	}
 	if why := g.addIndexed(at, !contents); why != nil {
 		return why
@@ -143,6 +152,13 @@ func (g *lazySnapshot) addIfMissing(at string, contents bool, look func() error)
 		g.wanted = ""
 	}
 	return err
+}
+
+// lockFile locks the mutex that is held while the contents of a file are added.
+func (g *lazySnapshot) lockFile(at string) (unlock func()) {
+	lock, _ := g.fileLocks.LoadOrStore(at, new(sync.Mutex))
+	lock.(*sync.Mutex).Lock()
+	return lock.(*sync.Mutex).Unlock
 }
 
 // addIndexed adds the listings of the ancestors of at from the index of the installed files, as far as it has them. If
@@ -273,6 +289,10 @@ func (g *lazySnapshot) fetch(at, file string) error {
 	if up := path.Dir(at); up != at {
 		folders = []string{up, at}
 	}
+	last := len(folders) - 1
+	if file != "" { // the listing of a private directory has only the names that were asked for
+		folders = append(folders, file)
+	}
 	a, err := source.askSnapshot(soon, &snapshotRequest{Folders: folders})
 	if err != nil {
 		return err
@@ -280,7 +300,7 @@ func (g *lazySnapshot) fetch(at, file string) error {
 	if len(a.Folders) != len(folders) {
 		return fmt.Errorf("%w: it listed %d directories instead of %d", errProtocol, len(a.Folders), len(folders))
 	}
-	for i := range a.Folders {
+	for i := range last + 1 {
 		if err := g.addDir(&a.Folders[i]); err != nil {
 			return err
 		}
@@ -288,14 +308,14 @@ func (g *lazySnapshot) fetch(at, file string) error {
 	if file == "" {
 		return nil
 	}
-	all := a.Folders[len(a.Folders)-1].Entries
+	all := a.Folders[last].Entries
 	i, ok := tree.Find(all, path.Base(file))
 	has, err := g.Snapshot.Look(file)
+	if err == nil && ok && all[i].Withheld {
+		return &remoteError{fmt.Sprintf("%s: %v", file, machine.ErrWithheld)}
+	}
 	if err != nil || !ok || all[i].Size != has.Size || all[i].MTime != has.MTime {
 		return errors.Join(err, &remoteError{fmt.Sprintf("%s: %v", file, installed.ErrChanged)})
-	}
-	if all[i].Withheld {
-		return &remoteError{fmt.Sprintf("%s: %v", file, machine.ErrWithheld)}
 	}
 	return g.fetchContents(source, &snapshotFile{file, all[i]})
 }

@@ -32,6 +32,9 @@ func (f *Folder) answerQuery(r *bufio.Reader, w *bufio.Writer) error {
 	if f.machine == nil {
 		return writeFailure(w, errors.New("this command can access only the files in its directory"))
 	}
+	if g, ok := f.machine.(*lazySnapshot); ok && l.Kind >= queryAwaitFile && l.Kind <= queryAwaitChange {
+		return g.answerAwait(&l, w)
+	}
 	var above []string
 	if l.Kind == queryChanged {
 		above = f.workDirChain()

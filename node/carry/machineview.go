@@ -198,8 +198,12 @@ func (s *Sandboxes) runInView(ctx context.Context, r *proc.Runner, c proc.Comman
 	defer ran.Close()
 	program := programOf(&inside)
 	var began homeStateAtStart
+	waiter := &consentWaiter{client: sc.remote, place: &at, started: time.Now(), report: c.Waits}
 	unread := s.withStreams(ctx, at, inside, func(ctx context.Context, c proc.Command) *proc.Result {
 		ctx = context.WithValue(context.WithValue(ctx, homeStateAtStartKey{}, &began), programKey{}, program)
+		if at.OriginMayRun != nil {
+			ctx = context.WithValue(ctx, consentWaiterKey{}, waiter)
+		}
 		ran = s.runWatchingDisk(func() view.Result { return sc.view.Run(ctx, r, c) })
 		return &ran.Result
 	})
@@ -231,7 +235,7 @@ func (s *Sandboxes) runInView(ctx context.Context, r *proc.Runner, c proc.Comman
 		release()
 		return s.runInDirMode(ctx, r, c, at)
 	}
-	return s.collectViewChanges(soon, sc, &ran, at, began)
+	return s.collectViewChanges(soon, sc, &ran, at, began, func(refused []string) []string { return waiter.awaitChanges(ctx, &ran, refused) })
 }
 
 // isProgramLocalOnly reports whether the program with which a command begins exists on this machine but not at home. It
@@ -259,13 +263,14 @@ func (o *machineClient) isProgramLocalOnly(ctx context.Context, c *proc.Command,
 }
 
 // collectViewChanges returns the result of a command in machine mode, and its encoded changes. If the home forbids any
-// of the changes, the result sends the command back home instead.
-func (s *Sandboxes) collectViewChanges(ctx context.Context, c *machineView, ran *view.Result, at Place, began homeStateAtStart) (res proc.Result, changes *proc.Capture) {
+// of the changes, it calls await, which returns those that stay forbidden. If there are any, the result sends the command
+// back home instead.
+func (s *Sandboxes) collectViewChanges(ctx context.Context, c *machineView, ran *view.Result, at Place, began homeStateAtStart, await func(refused []string) []string) (res proc.Result, changes *proc.Capture) {
 	if !hasResults(ran, at) {
 		return ran.Result, nil
 	}
 	refused, first, err := c.remote.askMayChange(ctx, ran.Changes, began)
-	if len(refused) > 0 {
+	if refused = await(refused); len(refused) > 0 {
 		return refusedResult(ran, refused), nil
 	}
 	ahead := c.remote.client.clockOffset

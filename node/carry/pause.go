@@ -3,6 +3,8 @@ package carry
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -10,11 +12,13 @@ import (
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/exec/view/files"
 	"github.com/filchsched/filch/exec/view/tree"
+	"github.com/filchsched/filch/node/machine"
 	"github.com/filchsched/filch/steal/core"
 )
 
 // This file pauses a command that needs a path which its snapshot lacks while the snapshot's origin is offline. The
-// command stays in its system call, so it keeps the work that it has done, and continues when the origin is back.
+// command stays in its system call, so it keeps the work that it has done, and continues when the origin is back. A
+// command that needs a path which the origin withholds pauses in the same way, until the user decides (consent.go).
 
 const (
 	// pauseRetryInterval is how often the request of a paused command is repeated.
@@ -100,6 +104,134 @@ func (h *pausingHome) reportPaused(ctx context.Context, need *view.Need) {
 				h.reportMu.Unlock()
 			}
 			return
+		}
+	}
+}
+
+// RestartVariable is the environment variable of a job that says for how long a command may have run, and still be
+// restarted on the origin of its snapshot without the user being asked. Its value is a duration such as 90s.
+const RestartVariable = "FILCH_RESTART_WITHIN"
+
+// defaultRestartWithin is the default for RestartVariable. It covers the start of a program, which is when most keys and
+// settings are read.
+const defaultRestartWithin = 5 * time.Second
+
+// RestartWithin returns the value of RestartVariable in an environment. If that is malformed, it returns the default and
+// an error.
+func RestartWithin(env []string) (time.Duration, error) {
+	for _, kv := range slices.Backward(env) {
+		if text, ok := strings.CutPrefix(kv, RestartVariable+"="); ok && text != "" {
+			d, err := time.ParseDuration(text)
+			if err != nil || d < 0 {
+				return defaultRestartWithin, fmt.Errorf("%s=%.40q: use a duration such as 0, 90s or 2h", RestartVariable, text)
+			}
+			return d, nil
+		}
+	}
+	return defaultRestartWithin, nil
+}
+
+// A consentWaiter waits on behalf of one command for paths that the origin of its snapshot withholds.
+type consentWaiter struct {
+	client  *machineClient
+	place   *Place
+	started time.Time
+	report  func(why string) // the command's proc.Command.Waits; may be nil
+}
+
+type consentWaiterKey struct{}
+
+// query returns the query with which the command waits for a path. The command may pause unless it is cheap to restart.
+func (w *consentWaiter) query(kind uint8, at string, mode uint32) machineQuery {
+	l := machineQuery{Kind: kind, Path: at, Knows: []pathValue{{Is: uint64(mode)}}}
+	if limit, _ := RestartWithin(w.place.Env); time.Since(w.started) >= limit || !w.place.OriginMayRun() {
+		l.Knows = append(l.Knows, taskAt(w.place))
+	}
+	return l
+}
+
+// ask sends a query once. The error always wraps machine.ErrWithheld, so that a command which times out while it waits
+// runs on the origin. It satisfies isOriginAway if the command should go on waiting.
+func (w *consentWaiter) ask(ctx context.Context, l *machineQuery) (s queryReply, err error) {
+	if s, err = askFramed(ctx, w.client.client, requestQuery, l.code, replyQuery, (*queryReply).code); err != nil {
+		err = fmt.Errorf("%w: %w", err, machine.ErrWithheld)
+	}
+	return s, err
+}
+
+// AwaitShared implements files.Pauser.
+func (h *pausingHome) AwaitShared(ctx context.Context, thread uint32, at string, why error) ([]tree.Entry, error) {
+	kind := uint8(queryAwaitFile)
+	if errors.Is(why, files.ErrUnlisted) {
+		kind = queryAwaitListing
+	} else if !errors.Is(why, machine.ErrWithheld) {
+		return nil, why
+	}
+	command := h.view.ContextOf(thread)
+	if command == nil || command.Value(consentWaiterKey{}) == nil {
+		return nil, why
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(command, cancel)()
+	w := command.Value(consentWaiterKey{}).(*consentWaiter)
+	l := w.query(kind, at, 0)
+	var s queryReply
+	err := h.untilAnswered(ctx, at, func() (err error) { s, err = w.ask(ctx, &l); return err })
+	switch {
+	case ctx.Err() != nil || command.Err() != nil:
+		return nil, context.Canceled
+	case err != nil || kind == queryAwaitListing && len(s.Folders) != 1:
+		return nil, why
+	case kind == queryAwaitListing:
+		return h.dirToLocalTime(s.Folders[0].Folder).Entries, nil
+	}
+	return nil, nil
+}
+
+// awaitChanges holds back the results of a command that has ended, until the user allows the changes that the home has
+// refused. It returns the paths that stay refused.
+func (w *consentWaiter) awaitChanges(ctx context.Context, ran *view.Result, refused []string) []string {
+	if w.place.OriginMayRun == nil || len(refused) == 0 {
+		return refused
+	}
+	modes := make(map[string]uint32)
+	for i := range ran.Changes {
+		c := &ran.Changes[i]
+		if modes[c.Path] = statMode(c.Mode, c.Op == view.Deleted); c.Op != view.Deleted && isSetID(c.Mode) {
+			return refused // no decision allows this change
+		}
+	}
+	for len(refused) > 0 {
+		if w.awaitChange(ctx, refused[0], modes[refused[0]]) != nil {
+			return refused
+		}
+		rest, _, err := w.client.askMayChange(ctx, ran.Changes, homeStateAtStart{})
+		if err != nil || slices.Contains(rest, refused[0]) {
+			return refused
+		}
+		refused = rest
+	}
+	return nil
+}
+
+// awaitChange returns nil once the command may change a path. The command gives up its core until then.
+func (w *consentWaiter) awaitChange(ctx context.Context, at string, mode uint32) error {
+	report := func(why string) {
+		if w.report != nil {
+			w.report(why)
+		}
+	}
+	defer report("")
+	for l := w.query(queryAwaitChange, at, mode); ; {
+		if _, err := w.ask(ctx, &l); !isOriginAway(err) {
+			return err
+		}
+		report("the right to change " + at + ": " + core.Away)
+		select {
+		case <-time.After(pauseRetryInterval):
+		case <-ctx.Done():
+			return ctx.Err()
 		}
 	}
 }

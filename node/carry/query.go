@@ -45,7 +45,7 @@ type machineQuery struct {
 	Locks []view.Lock // for queryLocks: the file locks that a command wants to take
 }
 
-// These are the values of machineQuery.Kind. There are more in edits.go and returns.go.
+// These are the values of machineQuery.Kind. There are more in edits.go, returns.go and consent.go.
 const (
 	queryOwner       = iota + 1 // asks for the user that runs commands at home
 	queryDir                    // asks for the listing of a directory

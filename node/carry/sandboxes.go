@@ -62,6 +62,7 @@ type Sandboxes struct {
 	canaries            []canary // files in dir that reveal, by vanishing, that another program has cleaned it
 	numExternalCleanups int      // how often another program has cleaned dir
 	restarts            restartCounter
+	sentToOrigin        map[jobTask]string // the tasks of this node's jobs that must run on their origin, with the reason
 }
 
 // A Key is a secret that identifies a carried directory. Only nodes that have a command of the job know it.
@@ -88,6 +89,9 @@ type Place struct {
 	// Checks is set if the home has the original files and validates commands against them (see validate.go). Homes of
 	// earlier releases and homes with a snapshot do not.
 	Checks bool
+	// OriginMayRun is nil unless the home serves a snapshot. It reports whether the job's terms allow the command to run
+	// on the machine from which the snapshot was taken.
+	OriginMayRun func() bool
 
 	WebAssembly bool // the command is a WebAssembly program; in a pooledSandbox, the sandbox is for runResident
 }
@@ -138,6 +142,9 @@ func (s *Sandboxes) run(ctx context.Context, r *proc.Runner, c proc.Command, at 
 		return res, changes
 	}
 	at.WebAssembly = false
+	if path := s.pathNeededAtOrigin(&at); path != "" {
+		return notStartedResult(&proc.Failure{Op: core.AtHome, Err: &withheldError{readPath: path}}), nil
+	}
 	if len(at.Env) > 0 && s.CanMount() {
 		return s.runInView(ctx, r, c, at)
 	}

@@ -102,6 +102,14 @@ func (f *Folder) answerInstalled(r *bufio.Reader, w *bufio.Writer) error {
 	return installed.Answer(m, r, w)
 }
 
+// LikelyNeeds returns the withheld paths of this machine that a job will probably open.
+func (f *Folder) LikelyNeeds(job *installed.Job) []installed.Need {
+	if m, ok := f.machine.(*machine.Machine); ok {
+		return installed.LikelyNeeds(m, job)
+	}
+	return nil
+}
+
 // DialInstalled returns the function with which package installed reaches the machine from which a snapshot is taken.
 func (s *Sandboxes) DialInstalled(from Place) installed.Dial {
 	return func(ctx context.Context) (io.ReadWriteCloser, error) {
@@ -146,6 +154,7 @@ type snapshotReply struct {
 	Folders []snapshotDir
 	// HasInstalled reports that the home answers requestInstalled. Earlier releases do not.
 	HasInstalled bool
+	Consent      Consent // set along with About
 }
 
 // A snapshotDir is a directory in a snapshotReply. If peers may not list it, Hashes holds the hashes of its names.
@@ -155,7 +164,7 @@ type snapshotDir struct {
 }
 
 func (a *snapshotReply) code(c *pack.Coder) {
-	extra := c.OpenLater(3, 1)
+	extra := c.OpenLater(3, 3)
 	a.About.Code(c)
 	c.I64(&a.Clock)
 	pack.List(c, &a.Folders, maxListLen, 6, func(c *pack.Coder, f *snapshotDir) {
@@ -168,6 +177,11 @@ func (a *snapshotReply) code(c *pack.Coder) {
 	if extra >= 1 {
 		c.Bool(&a.HasInstalled)
 		extra--
+	}
+	if extra >= 2 {
+		pack.List(c, &a.Consent.Show, maxListLen, 1, codePath)
+		c.Bool(&a.Consent.RunHere)
+		extra -= 2
 	}
 	c.Close(extra)
 }
@@ -199,6 +213,9 @@ func (f *Folder) buildSnapshotReply(q *snapshotRequest) (a snapshotReply, err er
 	if len(q.Folders) == 0 {
 		a.About = describeMachine(m)
 		a.About.Kept, a.HasInstalled = m.Kept(), true
+		if consent := f.consent.Load(); consent != nil {
+			a.Consent = *consent
+		}
 		for _, program := range q.Programs {
 			a.About.Trail = append(a.About.Trail, f.trailFor(program)...)
 		}

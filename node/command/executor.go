@@ -264,7 +264,7 @@ func (x *Executor) execute(
 	}
 	defer leave()
 	res, files = x.Boxes.Run(ctx, x.runner, c, carry.Place{Home: string(r.Piece.Job.Home), Folder: h.Carry.Folder, Key: h.Carry.Key, Dir: h.Carry.Dir, Path: h.Carry.Root, Env: h.Carry.Env, Input: h.Carry.Input, Short: h.Carry.Short, Shows: h.Carry.Shows, Live: h.Live != nil,
-		Task: index, Checks: h.Carry.Checks, WebAssembly: slices.Contains(r.Terms.Where.Require, task.WebAssembly)})
+		Task: index, OriginMayRun: x.originMayRun(ctx, &r.Terms, h.Carry.Away), Checks: h.Carry.Checks, WebAssembly: slices.Contains(r.Terms.Where.Require, task.WebAssembly)})
 	if h.Carry.Away != nil && r.From == "" && x.PassOn != nil && mustRunAtSnapshotOrigin(&res) {
 		return x.runAtSnapshotOrigin(ctx, &r.Terms, h.Carry.Away, Passed{Key: h.Carry.Away.Key, Body: r.Bodies[k], Try: try, Timeout: h.Timeout, Memory: h.Memory}, res)
 	}

@@ -37,7 +37,8 @@ type Passed struct {
 }
 
 // A PassOn opens a stream to the machine that a job's snapshot came from (the origin), and calls talk with it. The
-// error is a *KeptAway if the job's terms exclude the origin. Any other error means that the origin is unreachable.
+// error is a *KeptAway if the job's terms exclude the origin. Any other error means that the origin is unreachable. If
+// talk is nil, it only checks the terms.
 type PassOn func(ctx context.Context, t *core.Terms, to *Away, talk func(steal.Stream) error) error
 
 // A KeptAway is the error for a job with terms that forbid running its commands on the machine that its snapshot came
@@ -56,6 +57,14 @@ const (
 func mustRunAtSnapshotOrigin(r *proc.Result) bool {
 	why := failureReason(r)
 	return strings.HasPrefix(why, core.AtHome) && !strings.Contains(why, core.Away)
+}
+
+// originMayRun returns the value of carry.Place.OriginMayRun for a command. origin is nil unless its job has a snapshot.
+func (x *Executor) originMayRun(ctx context.Context, t *core.Terms, origin *Away) func() bool {
+	if origin == nil {
+		return nil
+	}
+	return func() bool { return x.PassOn != nil && x.PassOn(ctx, t, origin, nil) == nil }
 }
 
 // runAtSnapshotOrigin forwards a command to the machine that the job's snapshot came from (the origin). It returns the result

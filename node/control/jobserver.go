@@ -95,7 +95,7 @@ const docsHint = "see docs/api.md"
 // splitJobPath splits /v1/jobs/HOME/1.2/VERB into the job's ID and the verb. An ID may contain a slash, escaped or not.
 func splitJobPath(r *http.Request) (id, verb string) {
 	rest := strings.TrimPrefix(r.URL.Path, "/"+Version+"/jobs/")
-	for _, v := range []string{"wait", "cancel", "output", "outputs", "continue", "take", "retry", "results", "taken", "fetch"} {
+	for _, v := range []string{"wait", "cancel", "output", "outputs", "continue", "take", "retry", "results", "taken", "fetch", "allow"} {
 		if before, ok := strings.CutSuffix(rest, "/"+v); ok {
 			return before, v
 		}
@@ -159,6 +159,9 @@ func (s *Server) handleJob(w http.ResponseWriter, r *http.Request) error {
 		defer liftWriteDeadline(w)()
 		t, err := s.jobs.Take(r.Context(), id, q.Get("force") == "true")
 		return writeJSON(w, t, err)
+	}
+	if verb == "allow" {
+		return s.handleAllow(w, r, id)
 	}
 	if verb == "fetch" { // served locally, wherever the job's home is
 		if err := s.checkJobAccess(r, id, verb); err != nil {

@@ -24,6 +24,32 @@ type SenderBackend interface {
 	// RetryNeedsFiles reports whether the tasks of a job must be retried through Submission.Resend, because this
 	// machine has their files.
 	RetryNeedsFiles(id string) bool
+	// Allow records the user's decision about the paused tasks of a job that this machine has sent with its files.
+	Allow(id string, c Consent) error
+}
+
+// A Consent decides about the tasks of a job that are paused because they need a path which the submitting machine
+// withholds. It holds until the job ends.
+type Consent struct {
+	Show    []string // absolute paths that the job may read and change from now on
+	RunHere bool     // tasks that need any other withheld path restart on the submitting machine
+}
+
+// handleAllow serves POST /v1/jobs/ID/allow.
+func (s *Server) handleAllow(w http.ResponseWriter, r *http.Request, id string) error {
+	sender := s.senderFor(r)
+	if sender == nil {
+		return &Error{http.StatusForbidden, "only the user who submitted a job can share more files with it, on the machine that has them", ReasonRefused, ""}
+	}
+	q := r.URL.Query()
+	return writeJSON(w, struct{}{}, sender.Allow(id, Consent{Show: q["show"], RunHere: q.Get("run_here") == "true"}))
+}
+
+// Allow tells the node of the machine that submitted a job what the user has decided about its paused tasks.
+func (c *Client) Allow(ctx context.Context, id string, consent Consent) error {
+	q := url.Values{"show": consent.Show, "run_here": {strconv.FormatBool(consent.RunHere)}}
+	_, err := callJobEndpoint[struct{}](ctx, c, http.MethodPost, id, "allow", q)
+	return err
 }
 
 // A Resend selects the tasks of a job that was sent to another node with its files. They are submitted to that node as

@@ -21,6 +21,9 @@ type Upload struct {
 	ShowsAll bool `json:"shows_all,omitempty"`
 	// NeedsSender reports that the job cannot run without the node that submitted it, because no other node fits.
 	NeedsSender bool `json:"needs_sender,omitempty"`
+	// Withheld lists paths that the job needs and that may not leave the submitting machine. The response to a submission
+	// has those that the job will probably open. Later it has the last one that a task has asked for.
+	Withheld []Withheld `json:"withheld,omitempty"`
 
 	// Plan is the estimated cost of the upload, and FullPlan that of a full snapshot. They are set only in a Sent.
 	Plan     *UploadCost `json:"plan,omitempty"`
@@ -34,6 +37,13 @@ type Upload struct {
 	Unreplicated string `json:"unreplicated,omitempty"`
 	// Over reports that the upload has ended. It is complete if there is no Problem.
 	Over bool `json:"over"`
+}
+
+// A Withheld is a path that a job needs, and that may not leave the submitting machine.
+type Withheld struct {
+	Path string `json:"path"`
+	Why  string `json:"why"`            // why the job needs it, such as "R reads it when it starts"
+	Show string `json:"show,omitempty"` // the argument for --show that shares it, if there is one
 }
 
 // An UploadCost is an estimate for an Upload.

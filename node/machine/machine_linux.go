@@ -58,6 +58,14 @@ func (m *Machine) Name(args []string) (drop func()) {
 	all, venvs := m.scope.namedPaths(args)
 	m.scopeMu.RUnlock()
 	m.addVenvs(venvs)
+	return m.addNamed(all)
+}
+
+// Show adds absolute paths to Project.Show. They must be free of symbolic links.
+func (m *Machine) Show(paths []string) { m.addNamed(paths) }
+
+// addNamed gives members all rights to some paths, until drop is called.
+func (m *Machine) addNamed(all []string) (drop func()) {
 	if len(all) == 0 {
 		return func() {}
 	}

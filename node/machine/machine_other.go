@@ -59,6 +59,9 @@ func (*Machine) Names(string) ([]uint64, error) { return nil, errUnsupportedOS }
 // MadeLink does nothing.
 func (*Machine) MadeLink(string, fs.FileInfo, string) error { return nil }
 
+// Show does nothing.
+func (*Machine) Show([]string) {}
+
 // Name does nothing.
 func (*Machine) Name([]string) (drop func()) { return func() {} }
 

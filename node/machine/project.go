@@ -22,6 +22,10 @@ type Project struct {
 	Args  []string // the command line; other machines may read and change the paths in it
 	Show  []string // more paths that other machines may read and change; "all" means everything
 	Never []string // paths that are never shared, such as the node's data directory
+
+	// OnlyPublicSystem withholds the files in system directories that not every user of this machine may read, as is
+	// always done in /etc. It is for snapshots, which copy these directories even if no command opens them.
+	OnlyPublicSystem bool
 }
 
 // Named returns Show, plus the paths in Args that members could not otherwise read and change. Use the result as Show
@@ -106,8 +110,31 @@ func (p *Project) scope() (s projectRules, err error) {
 			s.namedPathCounts[realPath(s.absolute(show))]++
 		}
 	}
+	if p.OnlyPublicSystem {
+		s.restrictSystemToPublic()
+	}
 	return s, nil
 }
+
+// restrictSystemToPublic adds publicOnly to the areas in system directories, except for those of the project and of a
+// home directory such as /opt/ann.
+func (s *projectRules) restrictSystemToPublic() {
+	for at, rights := range s.areas {
+		if rights&mayWrite != 0 {
+			continue
+		}
+		for up := range ancestors(at) {
+			if systemAreas[up]&mayRead != 0 {
+				s.areas[at] |= publicOnly
+			} else if up == s.home {
+				break
+			}
+		}
+	}
+}
+
+// ResolveShown returns the form that Machine.Show needs of an absolute path.
+func ResolveShown(at string) string { return realPath(at) }
 
 // programDirVars are the environment variables that name directories with programs or packages.
 var programDirVars = []string{"VIRTUAL_ENV", "CONDA_PREFIX", "PYENV_ROOT", "PYTHONPATH", "PYTHONHOME", "LD_LIBRARY_PATH", "PERL5LIB", "R_LIBS", "R_LIBS_USER", "GOROOT", "GOMODCACHE", "CARGO_HOME",

@@ -128,6 +128,16 @@ func (s *projectRules) exportRules(linked []string) *Kept {
 	return k
 }
 
+// WithShown returns the rules that result from Machine.Show. It does not modify k.
+func (k *Kept) WithShown(paths []string) *Kept {
+	with, r := *k, *k.rules
+	with.rules, r.namedPathCounts = &r, maps.Clone(r.namedPathCounts)
+	for _, at := range paths {
+		r.namedPathCounts[at] = 1
+	}
+	return &with
+}
+
 // MayChange is like Machine.MayChange, but does not access the disk.
 func (k *Kept) MayChange(at string, mode uint32) bool {
 	return path.IsAbs(at) && path.Clean(at) == at && k.rules.mayChange(at, mode)

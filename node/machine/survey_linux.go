@@ -5,6 +5,7 @@ import (
 	"os"
 	"path"
 	"slices"
+	"sync"
 
 	"golang.org/x/sys/unix"
 
@@ -19,10 +20,25 @@ import (
 func (m *Machine) Survey() func(dir string) (tree.Folder, error) {
 	fixed := &Machine{scope: projectRules{rules: m.Kept().rules}}
 	fixed.scope.showAll = false
-	return fixed.survey
+	searchable := new(searchableDirs)
+	return func(dir string) (tree.Folder, error) { return fixed.survey(dir, searchable) }
 }
 
-func (m *Machine) survey(dir string) (f tree.Folder, err error) {
+// searchableDirs caches isWorldSearchable, so that a walk does not examine the ancestors of each directory again.
+type searchableDirs struct{ byPath sync.Map }
+
+// note records and returns the answer for a directory with the given mode.
+func (s *searchableDirs) note(dir string, mode uint32) bool {
+	above, known := s.byPath.Load(path.Dir(dir))
+	if !known {
+		above = isWorldSearchable(path.Dir(dir))
+	}
+	is := above.(bool) && mode&everyoneSearch != 0
+	s.byPath.Store(dir, is)
+	return is
+}
+
+func (m *Machine) survey(dir string, searchable *searchableDirs) (f tree.Folder, err error) {
 	rights := m.accessTo(dir, tree.TypeFolder|0o777)
 	if rights&perMachine != 0 {
 		return f, nil
@@ -37,7 +53,7 @@ func (m *Machine) survey(dir string) (f tree.Folder, err error) {
 	if err := unix.Fstat(fd, &st); err != nil {
 		return f, &fs.PathError{Op: "list", Path: dir, Err: err}
 	}
-	d := dirReader{machine: m, state: &dirState{path: dir}, fd: fd, unsearchableByOthers: rights&publicOnly != 0 && !isWorldSearchable(dir)}
+	d := dirReader{machine: m, state: &dirState{path: dir}, fd: fd, unsearchableByOthers: !searchable.note(dir, st.Mode) && rights&publicOnly != 0}
 	f.Own, f.Partial = entryFromStat(path.Base(dir), &st), m.accessTo(dir, st.Mode)&mayList == 0 || d.unsearchableByOthers
 	names, err := file.Readdirnames(-1)
 	slices.Sort(names)

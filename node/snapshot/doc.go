@@ -20,8 +20,9 @@
 // that the machine refuses to share (node/machine).
 //
 // A file that is not in the snapshot is never reported as nonexistent, and never replaced by a different file of another
-// machine. A command that needs it pauses until the submitter's machine is back (node/carry/pause.go). The tree
-// therefore has three kinds of directories:
+// machine. A command that needs it pauses until the submitter's machine is back (node/carry/pause.go) or, if that
+// machine withholds the file, until the user decides (node/carry/consent.go). The tree therefore has three kinds of
+// directories:
 //
 //	listed     All names are present. A file with the sticky bit is a placeholder without contents.
 //	private    The directory may not be listed. The file .filch-names has the hashes of its names, so a name
@@ -34,6 +35,7 @@
 //	           written last, so a directory without it is not a snapshot
 //	files/     the tree, with each file under the path that it has on its machine
 //	grown      for a replicated job, the paths that were added after the job started
+//	shown      the paths that the user has shared after the job started, if there are any
 //
 // File times are those of the original machine's clock, because that machine compares them when it applies the results.
 //

@@ -48,6 +48,12 @@ func (m *Maker) logGrowth(paths ...string) error {
 	for _, at := range paths {
 		b = append(append(b, path.Join(filesDir, at)...), 0)
 	}
+	return m.appendGrowth(b)
+}
+
+// appendGrowth appends to the log, which must exist. b has paths relative to the snapshot's directory, each terminated
+// by a NUL byte.
+func (m *Maker) appendGrowth(b []byte) error {
 	if c := m.checksums; c != nil {
 		c.changeMu.Lock()
 		defer c.changeMu.Unlock()

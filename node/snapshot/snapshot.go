@@ -23,12 +23,17 @@ import (
 // caller must close it.
 type Snapshot struct {
 	About
+	// UserMayRead reports whether the submitting user may read an installed file that is not readable for everybody. It
+	// may be nil, and must be set before the snapshot is served.
+	UserMayRead func(at string) bool
+
 	dir      string
 	files    *os.Root
 	firstSeq uint64 // the sequence number from which changes are counted
 
 	checksums atomic.Pointer[Checksums] // nil unless Guard was called
 	closed    atomic.Bool
+	shown     atomic.Pointer[shownPaths] // never nil; written under growMu
 
 	growthLog *os.File   // the log of added paths, for replicas; nil if there is none
 	growMu    sync.Mutex // serializes the calls of Grow and Grown
@@ -63,6 +68,7 @@ func Open(dir string) (*Snapshot, error) {
 	s := &Snapshot{About: about, dir: dir, files: files, growthLog: grown, changedDirs: make(map[string]uint64)}
 	s.firstSeq = rand.Uint64()>>2 | 1<<40 // random, so that sequence numbers from an earlier process are not valid
 	s.lastSeq = s.firstSeq
+	s.loadShown()
 	return s, nil
 }
 
@@ -177,7 +183,8 @@ func (s *Snapshot) originalEntry(at string, info fs.FileInfo) tree.Entry {
 	e := entryFromInfo(info)
 	e.Name, e.UID, e.GID, e.CTime = path.Base(at), s.UID, s.GID, e.MTime
 	// An installed file that only its owner may read is the user's own, as the packages that pip installs often are.
-	if s.IsInstalled(at) && (e.Mode&0o004 != 0 || !s.Kept.MayRead(at, e.Mode)) {
+	// If it is withheld, a command must not get a permission error that it would not get on the original machine.
+	if s.IsInstalled(at) && (e.Mode&0o004 != 0 || !s.Kept.MayRead(at, e.Mode) && (s.UserMayRead == nil || !s.UserMayRead(at))) {
 		e.UID, e.GID = 0, 0
 	}
 	switch info.Mode().Type() {
@@ -281,7 +288,7 @@ func (s *Snapshot) ForResult() func(at string, mode uint32) error { return s.May
 // MayChange returns an error if a command's results may not replace a path, because the original machine would later
 // refuse that change.
 func (s *Snapshot) MayChange(at string, mode uint32) error {
-	if s.Kept.MayChange(at, mode) {
+	if s.shown.Load().rules.MayChange(at, mode) {
 		return nil
 	}
 	return fmt.Errorf("%s: commands on other machines may not change this file: allow it with --show", at)

@@ -222,7 +222,7 @@ func TestATaskPausesForTheLaptop(t *testing.T) {
 		n.write("data/table", "outside")
 		n.write("project/task", "#!/bin/sh\necho $1 >>/dev/shm/starts\ncase $1 in\na|b) ./job 3; cat out3 >out$1; rm out3;;\nc) cat ~/data/table >outc;;\n*) ./job 1;;\nesac\n")
 		home := n.machine("bare", "10.99.0.31", busyboxSystem)
-		job, said := n.submit("FILCH_SNAPSHOT=partial filch submit --carry --home bare ./task ::: a b c d")
+		job, said := n.submit("FILCH_RESTART_WITHIN=1h FILCH_SNAPSHOT=partial filch submit --carry --home bare ./task ::: a b c d")
 		if n.laptop.Kill(); strings.Contains(said, "you can close") || !strings.Contains(said, "the whole packages of python3, Rscript") {
 			n.t.Errorf("submit says %q", said)
 		}
@@ -238,17 +238,43 @@ func TestATaskPausesForTheLaptop(t *testing.T) {
 		}
 
 		n.write("project/read", "#!/bin/sh\nuntil test -e "+n.gate+"; do sleep 0.1; done; cat ~/data/table >read.out")
-		job, _ = n.submit("filch submit --carry --home bare ./read")
+		job, said = n.submit("FILCH_RESTART_WITHIN=0 filch submit --carry --home bare ./read")
+		if strings.Contains(said, promise) {
+			n.t.Errorf("submit says %q", said)
+		}
 		n.laptop.Kill()
 		n.openGate()
 		until(n.t, home.Process, job, "jobs names the file and the --show", func(j control.Job) bool {
 			return strings.Contains(j.Waits, "/home/ann/data/table") && strings.Contains(j.Waits, "--show /home/ann/data ")
 		})
+		n.laptop.Start(n.t, "")
+		n.submit("filch fetch --show /home/ann/data " + job + " || true") // the home node may not be reachable yet
+		n.laptop.Kill()
 		n.morning(job, home)
 		job, _ = n.submit("filch submit --carry --home bare --show /home/ann/data ./read")
 		n.laptop.Kill()
 		if n.openGate(); n.ended(n.t, home.Process, job).Done != 1 {
 			n.t.Error("the advised --show does not help")
+		}
+	})
+}
+
+// TestAnRJobWithATokenIsNotPromised checks the advice of submit for a start-up file, and then follows it.
+func TestAnRJobWithATokenIsNotPromised(t *testing.T) {
+	overnight(t, func(n *night) {
+		n.write(".Renviron", "GITHUB_PAT=abc\n")
+		n.write("project/pat.R", "cat(Sys.getenv('GITHUB_PAT'), file = 'out')\n")
+		n.write("project/job", "#!/bin/sh\nuntil test -e "+n.gate+"; do sleep 0.1; done; Rscript pat.R")
+		home := n.machine("bare", "10.99.0.31", busyboxSystem)
+		job, said := n.submit("filch submit --home bare ./job")
+		if strings.Contains(said, promise) || !strings.HasSuffix(said, "again with --show /home/ann/.Renviron\n") {
+			n.t.Errorf("submit says %q", said)
+		}
+		n.submit("filch cancel " + job)
+		job, said = n.submit("filch submit --home bare --show /home/ann/.Renviron ./job")
+		n.laptop.Kill()
+		if n.openGate(); !strings.Contains(said, promise) || n.ended(n.t, home.Process, job).Done != 1 {
+			n.t.Errorf("the advised --show does not help: %s", said)
 		}
 	})
 }

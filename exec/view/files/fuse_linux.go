@@ -118,6 +118,7 @@ func (s *Server) forget(id, count uint64) {
 	s.mu.Unlock()
 	if !known {
 		s.trueOwnerEntries.forget(id)
+		s.lateListings.Delete(id)
 		s.openFiles.mu.Lock()
 		s.openFiles.remove(id)
 		s.openFiles.mu.Unlock()
@@ -190,7 +191,9 @@ func (k *fuseHandler) listDir(c caller, in *fuse.ReadIn, add func(*tree.Entry) b
 		if k.owner.permissions(n.Entry)&4 == 0 {
 			return fuse.EACCES
 		}
-		return k.reportFailure(c, n.Path, ErrUnlisted)
+		if all, err = k.awaitListing(c, &n, in.Offset); err != nil {
+			return k.reportFailure(c, n.Path, err)
+		}
 	}
 	for i := int(in.Offset); i < len(dotEntries)+len(all); i++ {
 		e := &dotEntries[min(i, 1)]
@@ -235,6 +238,11 @@ func (k *fuseHandler) openForRead(c caller, id uint64) (*openFile, tree.Node, fu
 		return nil, n, k.reportFailure(c, n.Path, ErrWithheld)
 	}
 	f, err := k.acquireContents(c, n)
+	if err != nil {
+		if _, err = k.awaitShared(c, n.Path, err); err == nil {
+			f, err = k.acquireContents(c, n)
+		}
+	}
 	if err != nil {
 		return nil, n, k.reportFailure(c, n.Path, err)
 	}

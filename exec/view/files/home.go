@@ -83,6 +83,15 @@ type Noticer interface {
 	Missed(path string) (wanted bool)
 }
 
+// A Pauser is a Home that may still get permission to share a file or a listing that it withholds.
+type Pauser interface {
+	// AwaitShared is called when a request of a thread for the path has failed with why, which is ErrUnlisted or an
+	// error of Open. It blocks for as long as the thread should wait, and returns nil if the path is shared now. For
+	// ErrUnlisted, it then returns the directory's entries. The error wraps context.Canceled if the thread's command has
+	// ended.
+	AwaitShared(ctx context.Context, thread uint32, path string, why error) ([]tree.Entry, error)
+}
+
 // ErrUnreadable is wrapped by the error of Home.Open for a file that the user may not read on the home node either. The
 // command gets a permission error and continues. A command that changes such a file without reading it has to run on
 // the home node.

@@ -42,6 +42,7 @@ type Server struct {
 	pendingRequests map[string]*homeRequest // requests to the home node that are in progress, by name
 	waitsByThread   map[uint32]int          // the number of answers that each thread is waiting for
 	openFiles       openFiles
+	lateListings    sync.Map // by node ID, the []tree.Entry that awaitListing has received
 
 	watcher          atomic.Pointer[Watcher]
 	missingNames     missingNameCounter

@@ -23,6 +23,10 @@ type directory struct {
 	entries []tree.Entry // only Name, Mode, Size, MTime, CTime, Ino, Link and Withheld are set
 }
 
+// modeUserMayRead is a bit beyond those of stat(2) in the mode of an entry. It marks a file that the submitting user may
+// read, although not every user may. The index has no owners.
+const modeUserMayRead = 1 << 20
+
 // An index holds the encoded directories of a machine. It is immutable.
 type index struct {
 	chunks  [][]byte          // sequences of directories, which are the unit of transfer

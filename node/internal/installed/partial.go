@@ -83,19 +83,28 @@ type selector struct {
 	env      map[string]string
 	libDirs  []string // the directories in which the dynamic linker searches
 	packages dpkg
+	// visitProgram is called for each program that a script starts. visitArgument, unless it is nil, is called for each
+	// other word, and visitShellScript for each shell script.
+	visitProgram, visitArgument, visitShellScript func(at string)
 
 	paths    map[string]bool // the selected paths, without symbolic links
 	programs map[string]bool // the paths of the programs and scripts that were examined
 	names    []string
 }
 
-// selectPartial returns the files of a partial snapshot for a job.
-func selectPartial(m *machine.Machine, job *Job) selection {
+func newSelector(m *machine.Machine, job *Job) *selector {
 	s := &selector{machine: m, rules: m.Kept(), job: job, env: make(map[string]string), paths: make(map[string]bool), programs: make(map[string]bool)}
 	for _, kv := range job.Env {
 		name, value, _ := strings.Cut(kv, "=")
 		s.env[name] = value
 	}
+	return s
+}
+
+// selectPartial returns the files of a partial snapshot for a job.
+func selectPartial(m *machine.Machine, job *Job) selection {
+	s := newSelector(m, job)
+	s.visitProgram = s.addProgram
 	s.libDirs = append(filepath.SplitList(s.env["LD_LIBRARY_PATH"]), s.glob("/lib/*-linux-* /usr/lib/*-linux-* /lib64 /usr/lib64 /lib /usr/lib /usr/local/lib")...)
 	for _, conf := range s.glob("/etc/ld.so.conf /etc/ld.so.conf.d/*.conf") {
 		s.libDirs = append(s.libDirs, slices.DeleteFunc(strings.Split(s.readText(conf), "\n"), func(line string) bool { return !path.IsAbs(line) })...)
@@ -300,13 +309,16 @@ func (s *selector) addScript(text string) {
 	commands, arguments := commandWords(text)
 	for _, word := range commands {
 		if at := s.lookPath(word); at != "" {
-			s.addProgram(at)
+			s.visitProgram(at)
 		}
 		if path.Base(word) == "make" {
 			arguments = append(arguments, "Makefile", "makefile", "GNUmakefile")
 		}
 	}
 	for _, word := range arguments {
+		if s.visitArgument != nil {
+			s.visitArgument(s.absolute(word))
+		}
 		if ext := path.Ext(word); ext == "" || strings.HasSuffix(ext, "sh") {
 			s.addInterpreted(s.absolute(word), ext != "" || strings.HasSuffix(word, "akefile") || slices.ContainsFunc(commands, isShell))
 		}
@@ -330,6 +342,9 @@ func (s *selector) addInterpreted(at string, isShellScript bool) {
 		isShellScript = slices.ContainsFunc(strings.Fields(first), isShell)
 	}
 	if isShellScript && !strings.Contains(text, "\x00") {
+		if s.visitShellScript != nil {
+			s.visitShellScript(at)
+		}
 		s.addScript(text)
 	}
 }
@@ -352,7 +367,7 @@ func (s *selector) addProgram(at string) {
 	}
 	s.addTree(s.installationOf(real))
 	for _, name := range []string{path.Base(at), path.Base(real)} {
-		stem := strings.TrimRight(strings.TrimSuffix(name, "script"), "0123456789.-+")
+		stem := stemOf(name)
 		for _, dir := range append(s.glob(libraryDirs[stem]), s.dirsNamedAfter(stem)...) {
 			s.addTree(dir)
 		}
@@ -360,6 +375,11 @@ func (s *selector) addProgram(at string) {
 	for _, file := range s.packages.filesWith(real) {
 		s.addFile(file)
 	}
+}
+
+// stemOf returns the name of a program without its version, such as "python" for python3.11 and "R" for Rscript.
+func stemOf(name string) string {
+	return strings.TrimRight(strings.TrimSuffix(name, "script"), "0123456789.-+")
 }
 
 // dirsNamedAfter returns the package directories that have the name stem and perhaps a version, as /usr/lib/python3.11

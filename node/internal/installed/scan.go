@@ -45,6 +45,8 @@ func (j *Job) scratchDirs() (all []string) {
 type scanner struct {
 	survey func(dir string) (tree.Folder, error)
 	rules  *machine.Kept
+	user   int
+	groups []int
 	// public holds the paths that members learn from the rules, with their ancestors. Their names are not masked.
 	public       map[string]bool
 	privateNames atomic.Int64 // how many names the scan has found in directories with a pendingDir.depth above 0
@@ -59,7 +61,9 @@ type pendingDir struct {
 // scan returns the chunks of the index of a machine. It proceeds level by level, so that the upper levels of private
 // directories are the ones that fit into maxPrivateNames.
 func scan(m *machine.Machine, job *Job) (chunks [][]byte) {
-	s := &scanner{survey: m.Survey(), rules: m.Kept(), public: map[string]bool{"/": true}}
+	s := &scanner{survey: m.Survey(), rules: m.Kept(), public: map[string]bool{"/": true}, user: os.Geteuid()}
+	groups, _ := os.Getgroups() // after an error, only the primary group counts
+	s.groups = append(groups, os.Getegid())
 	for _, at := range slices.Concat(s.rules.Areas(), s.rules.Whole, probedDirs, job.scratchDirs()) {
 		for at = path.Join("/", at); !s.public[at]; at = path.Dir(at) {
 			s.public[at] = true
@@ -132,6 +136,9 @@ func (s *scanner) read(p pendingDir) (d directory, below []pendingDir, ok bool) 
 			}
 			e.Size, e.MTime = 0, 0 // a snapshot does not keep them, and they would change the parent's chunk
 		}
+		if e.Mode&0o004 == 0 && s.userMayRead(e) {
+			e.Mode |= modeUserMayRead
+		}
 		if !hasContents(e) {
 			e.CTime, e.Ino = 0, 0
 		}
@@ -140,6 +147,11 @@ func (s *scanner) read(p pendingDir) (d directory, below []pendingDir, ok bool) 
 		slices.SortFunc(f.Entries, func(a, b tree.Entry) int { return strings.Compare(a.Name, b.Name) })
 	}
 	return directory{key: p.key, mode: f.Own.Mode, private: f.Partial, entries: f.Entries}, below, true
+}
+
+// userMayRead reports whether the permissions for the owner or the group of a file let this process read it.
+func (s *scanner) userMayRead(e *tree.Entry) bool {
+	return int(e.UID) == s.user || e.Mode&0o040 != 0 && slices.Contains(s.groups, int(e.GID))
 }
 
 // subdirectory decides whether the scan enters the directory with the real name name and the entry e. Its parent is p,

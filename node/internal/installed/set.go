@@ -184,6 +184,12 @@ func (s *Set) Look(at string) (tree.Entry, bool) {
 	return e, ok && found
 }
 
+// UserMayRead reports whether the submitting user may read a file that is not readable for everybody.
+func (s *Set) UserMayRead(at string) bool {
+	e, ok := s.Look(at)
+	return ok && e.Mode&modeUserMayRead != 0
+}
+
 // ErrChanged reports that the origin no longer has the version of a file that the index describes.
 var ErrChanged = errors.New("the file has changed on the submitting machine since the job was submitted")
 

@@ -40,7 +40,8 @@ type Files struct {
 
 	mu        sync.Mutex // guards the fields below
 	folders   map[carry.Key]*carry.Folder
-	receiving int // the calls of Receive in progress
+	consents  map[carry.Key]carry.Consent // for each job that this machine has sent away; see setConsent
+	receiving int                         // the calls of Receive in progress
 	// unappliedResults lists, in order, the file changes of commands that could not be written to their job's directory yet.
 	// Only retryUnapplied removes entries.
 	unappliedResults []unappliedResult
@@ -97,7 +98,7 @@ func New(c Config) *Files {
 	f := &Files{
 		config: &c, log: c.Log, onWaitReasonChange: c.Table.Steer, retryWake: make(chan struct{}, 1),
 		folders: make(map[carry.Key]*carry.Folder), diskFullReasons: make(map[*home.Job]string), pendingPaths: make(map[string]chan struct{}),
-		replacedDirReasons: make(map[*home.Job]string),
+		replacedDirReasons: make(map[*home.Job]string), consents: make(map[carry.Key]carry.Consent),
 	}
 	if c.Dir != "" {
 		f.dataDir, f.resultsDir = c.Dir, filepath.Join(c.Dir, dirResults)
@@ -186,7 +187,7 @@ func (f *Files) closeWhenDone(j *home.Job, c *command.Carry) {
 func (f *Files) Describe(j *home.Job, c *command.Carry, v *control.Job) {
 	if c.Away != nil {
 		v.Sender = c.Away.Name
-		f.snapshots.describeUpload(c.Away, v)
+		f.snapshots.describeUpload(j, c.Away, v)
 		v.Results, v.ResultsDeleted, v.FilesKept = f.snapshots.resultCounts(c.Away.Snapshot)
 	}
 	if v.Ended != nil {

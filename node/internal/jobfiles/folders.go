@@ -47,6 +47,9 @@ func (f *Files) reopen(c *command.Carry, at time.Time) error {
 		return err
 	}
 	f.changeUse(func() {
+		if consent, ok := f.consents[c.Key]; ok {
+			folder.SetConsent(consent)
+		}
 		f.folders[c.Key] = folder
 		c.Root, c.Dir = folder.Root(), folder.Dir()
 	})
@@ -69,7 +72,8 @@ func (f *Files) openFolder(c *command.Carry, at time.Time) (*carry.Folder, error
 	}
 	folder.Since(at)
 	if len(c.Env) > 0 {
-		m, err := machine.Open(machine.Project{Dir: dir, Env: c.Env, Show: c.Show, Never: []string{f.dataDir}})
+		_, isSentAway := f.consentOf(c.Key)
+		m, err := machine.Open(machine.Project{Dir: dir, Env: c.Env, Show: c.Show, Never: []string{f.dataDir}, OnlyPublicSystem: isSentAway})
 		if err != nil {
 			return nil, errors.Join(err, folder.Close())
 		}
@@ -140,6 +144,7 @@ func (f *Files) Close(c *command.Carry) {
 	f.changeUse(func() {
 		folder = f.folders[c.Key]
 		delete(f.folders, c.Key)
+		delete(f.consents, c.Key)
 	})
 	if folder != nil {
 		f.releaseFolder(c, folder)

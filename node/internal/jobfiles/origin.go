@@ -40,12 +40,12 @@ const (
 // ForwardToOrigin forwards a command to the machine that submitted its job. It implements command.PassOn.
 func (l *RemoteJobs) ForwardToOrigin(ctx context.Context, t *core.Terms, to *command.Away, talk func(steal.Stream) error) error {
 	members := l.config.Members()
+	if err := checkOriginMayRun(*t, to, members); err != nil || talk == nil {
+		return err
+	}
 	i := slices.IndexFunc(members, func(m control.Member) bool { return m.ID == to.Node && m.State == control.StateAlive })
 	if i < 0 {
 		return errors.New("the node that submitted the job is not in the cluster")
-	}
-	if why := fit.KeepsFromOrigin(t, &members[i]); why != "" {
-		return &command.KeptAway{Why: fmt.Sprintf("the command cannot run on %s: %s", to.Name, why)}
 	}
 	if members[i].Self { // the submitting machine has taken the job over
 		here, there := pipeStreams()
@@ -58,6 +58,21 @@ func (l *RemoteJobs) ForwardToOrigin(ctx context.Context, t *core.Terms, to *com
 		return err
 	}
 	return steal.Ask(ctx, l.config.Network, core.PeerID(to.Node), runOnSubmitterProtocol, talk)
+}
+
+// checkOriginMayRun returns a *command.KeptAway if a job's terms exclude the machine that submitted it. Labels count only
+// while that machine is alive, because they are not known otherwise.
+func checkOriginMayRun(t core.Terms, to *command.Away, members []control.Member) error {
+	origin := control.Member{ID: to.Node}
+	if i := slices.IndexFunc(members, func(m control.Member) bool { return m.ID == to.Node && m.State == control.StateAlive }); i >= 0 {
+		origin = members[i]
+	} else {
+		t.Where.Require = nil
+	}
+	if why := fit.KeepsFromOrigin(&t, &origin); why != "" {
+		return &command.KeptAway{Why: fmt.Sprintf("the command cannot run on %s: %s", to.Name, why)}
+	}
+	return nil
 }
 
 // A pipeStream is a steal.Stream within this process.

@@ -44,7 +44,7 @@ type remoteJob struct {
 	id string // the ID at submission, which names the job's files in RemoteJobs.dir
 
 	// resendMu is held while tasks of the job are sent again, so that two requests do not retry the same task. It is
-	// locked before fetchMu.
+	// also held during Allow, and is locked before fetchMu.
 	resendMu sync.Mutex
 
 	// fetchMu is held while results are fetched, or while a command of the job runs on this machine. It guards the next

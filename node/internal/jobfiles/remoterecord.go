@@ -31,6 +31,7 @@ import (
 //	JOB+commands   a list of storedCommands in MessagePack
 //	JOB+submitted  the jobs as they were submitted (see encodeSubmissions); retained afterwards for filch retry
 //	JOB+retried    the tasks that were sent again, in JSON (see loadRetried); retained too
+//	JOB+consent    the user's later decisions about withheld paths (consent.go)
 //	JOB+taken      the fetch log, which stores remoteJob.fetchedIDs, because a new home node offers all results again
 //	JOB+inputs     the versions of the project's files at the submission (see saveInputs)
 //	JOB+appends    a sizesBeforeAppend in JSON, for the latest result that appended to files
@@ -157,6 +158,7 @@ func (l *RemoteJobs) restore() {
 			continue
 		}
 		if j.header != nil {
+			l.files.setConsent(j.header.Carry.Key, l.loadConsent(j))
 			if err := l.files.reopen(j.header.Carry, j.Submitted); err != nil {
 				l.config.Log.Warn("cannot open the local directory of a job that was submitted with --home, so the job's result files stay on the node that --home named", "job", id, "err", err)
 			}
@@ -218,7 +220,7 @@ func (l *RemoteJobs) finish(j *remoteJob) {
 		f.Over, r.Untold = true, r.Untold || f.Lost || f.Failed+f.Deleted > 0
 		r.Unreported, r.LostPaths = true, nil
 	})
-	for _, end := range []string{"", suffixCommands, suffixFetched, suffixAppends, suffixInputs} {
+	for _, end := range []string{"", suffixCommands, suffixFetched, suffixAppends, suffixInputs, suffixConsent} {
 		_ = os.Remove(l.basePath(j.id) + end) // on failure, the next process polls the job and finishes it again
 	}
 	l.files.Close(j.header.Carry)

@@ -10,6 +10,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
@@ -58,7 +59,11 @@ func (l *RemoteJobs) send(ctx context.Context, home string, all []control.Submis
 		s = control.Submission{Together: all}
 	}
 	s.Files = &control.SentFiles{Key: h.Carry.Key[:]}
+	var predicting sync.WaitGroup
+	var needs []control.Withheld
+	predicting.Go(func() { needs = l.likelyNeeds(h.Carry.Key, all) })
 	j, err = control.SendOver(ctx, way, s, report)
+	predicting.Wait()
 	if refusal := new(control.Error); errors.As(err, &refusal) && strings.HasPrefix(refusal.Message, control.OtherPath) {
 		err = &control.Error{Status: http.StatusConflict, Message: home + " runs an older release of filch, which cannot store files for other nodes", Reason: control.ReasonRefused, Hint: "upgrade it, or choose another node"}
 	}
@@ -71,7 +76,7 @@ func (l *RemoteJobs) send(ctx context.Context, home string, all []control.Submis
 	if err != nil {
 		l.files.Close(h.Carry)
 	}
-	return j, err
+	return withNeeds(j, needs), err
 }
 
 // shareFiles makes the files of the jobs available to other members, and restricts the jobs to machines with this
@@ -86,6 +91,9 @@ func (l *RemoteJobs) shareFiles(all []control.Submission) (*command.Header, erro
 	var show []string
 	for i := range all {
 		s := &all[i]
+		if _, err := carry.RestartWithin(s.Env); err != nil {
+			return nil, err
+		}
 		if one := s.Commands[0]; len(one.Argv) > 0 && command.ShellLine(one.Argv, one.Line) == "" && slices.Contains(fit.Program(dir, one.Argv[0]), task.WebAssembly) {
 			return nil, errors.New("a WebAssembly program cannot be submitted with --carry to another home node: remove --home")
 		}
@@ -107,7 +115,9 @@ func (l *RemoteJobs) shareFiles(all []control.Submission) (*command.Header, erro
 	}
 	rand.Read(h.Carry.Key[:]) // never fails
 	h.Carry.Folder = h.Carry.Key
+	l.files.setConsent(h.Carry.Key, carry.Consent{})
 	if err := l.files.Open(h.Carry, time.Now()); err != nil {
+		l.files.Close(h.Carry)
 		return nil, fmt.Errorf("carry: %w", err)
 	}
 	return h, nil

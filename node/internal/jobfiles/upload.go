@@ -70,6 +70,16 @@ func sampleCommands(jobs []control.Submission) (all []control.Command) {
 	return all
 }
 
+// describeJobs returns the directory, the environment and a sample of the command lines of jobs that share a snapshot.
+func describeJobs(jobs []control.Submission) *installed.Job {
+	job := &installed.Job{Dir: jobs[0].Dir, Env: jobs[0].Env}
+	for _, c := range sampleCommands(jobs) {
+		line := strings.Join(c.Argv, " ") + "\n" + c.Line
+		job.Lines = append(job.Lines, line[:min(len(line), maxScannedLineLength)])
+	}
+	return job
+}
+
 // An uploadRequest is a snapshot for which planUpload chooses the installed files.
 type uploadRequest struct {
 	id       string
@@ -87,11 +97,8 @@ func (s *snapshotStore) planUpload(ctx context.Context, q *uploadRequest) (*cont
 	if err != nil {
 		return nil, fmt.Errorf("%s %w", s.nodeName, err)
 	}
-	job := &installed.Job{Dir: q.jobs[0].Dir, Env: q.jobs[0].Env, Trail: q.offer.Trail}
-	for _, c := range sampleCommands(q.jobs) {
-		line := strings.Join(c.Argv, " ") + "\n" + c.Line
-		job.Lines = append(job.Lines, line[:min(len(line), maxScannedLineLength)])
-	}
+	job := describeJobs(q.jobs)
+	job.Trail = q.offer.Trail
 	set, err := s.installed.Begin(ctx, q.from.Home, q.id, job, s.sandboxes.DialInstalled(q.from))
 	if err != nil {
 		return nil, fmt.Errorf("cannot list the installed programs: %w", err)
@@ -381,7 +388,13 @@ func (s *snapshotStore) importInstalled(from *command.Away) error {
 }
 
 // describeUpload adds to v the state of the upload of a job's snapshot, and the file that its commands are paused for.
-func (s *snapshotStore) describeUpload(from *command.Away, v *control.Job) {
+func (s *snapshotStore) describeUpload(j *home.Job, from *command.Away, v *control.Job) {
+	var withheld carry.Withheld
+	defer func() { // after s.mu is released
+		if withheld.IsPaused {
+			v.Waits = describeWithheld(withheld, v.ID, from.Name, checkOriginMayRun(j.Terms(), from, s.config.Members()) == nil)
+		}
+	}()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	k := s.byID[from.Snapshot]
@@ -397,6 +410,9 @@ func (s *snapshotStore) describeUpload(from *command.Away, v *control.Job) {
 	}
 	if k.folder == nil {
 		return
+	}
+	if withheld = k.folder.Withheld(); v.Upload != nil && withheld.Path != "" {
+		v.Upload.Withheld = []control.Withheld{{Path: withheld.Path, Why: "a task has asked for it", Show: withheld.Show}}
 	}
 	if at, show := k.folder.Wanted(); at != "" && k.checksums.Load().IsLost(at) {
 		v.Waits = fmt.Sprintf("a task is paused until %s is back, because the copy of %s on %s was damaged or deleted", from.Name, at, s.nodeName)

@@ -20,9 +20,10 @@ import (
 // NewFetchCmd returns the command "filch fetch". resolve turns an argument such as "last" into a job's ID.
 func NewFetchCmd(resolve func(context.Context, *control.Client, string) (string, error)) *cobra.Command {
 	var (
-		local  cli.LocalNode
-		output cli.OutputFormat
-		into   string
+		local   cli.LocalNode
+		output  cli.OutputFormat
+		into    string
+		consent consentFlags
 	)
 	c := &cobra.Command{
 		Use:   "fetch [job…]",
@@ -35,7 +36,10 @@ Results are also copied back automatically whenever this machine's node and the 
 Use this command to get them immediately.
 
 If you have changed a file in the meantime, filch keeps your version and saves the job's version under another
-name.`,
+name.
+
+A task that needs a key or data outside the project is paused until you decide: --show lets it have the file and
+continue, and --run-here restarts it on this machine.`,
 		Example: `  filch fetch
   filch fetch server/1.7`,
 		ValidArgsFunction: cobra.NoFileCompletions,
@@ -47,6 +51,9 @@ name.`,
 			}
 			if into != "" {
 				return rescueResults(ctx, client, args, into, c.OutOrStdout())
+			}
+			if err := consent.apply(ctx, client, args, resolve, c.ErrOrStderr()); err != nil {
+				return err
 			}
 			if len(args) == 0 {
 				listed, err := client.JobsAndSent(ctx)
@@ -97,6 +104,7 @@ name.`,
 		"on the job's home node, write the unfetched result files below the new directory `DIR`, for example if the "+
 			"machine that submitted the job is lost")
 	c.MarkFlagsMutuallyExclusive("into", "output")
+	consent.register(c)
 	return c
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -197,35 +198,45 @@ func awaitUpload(ctx context.Context, client *control.Client, home string, jobs 
 	defer cancel()
 	line := newProgressLine(notices)
 	line.printedAt = time.Now() // the plan has just been printed
-	u, err := watchUpload(ctx, client, jobs, func(missing int64, left time.Duration) {
+	u, unsuccessful, err := watchUpload(ctx, client, jobs, func(missing int64, left time.Duration) {
 		line.show(fmt.Sprintf("sending installed files to %s: %s, %v left", home, formatSize(missing), left))
 	})
 	line.end("")
-	if u != nil && u.Unreplicated != "" {
+	if u == nil {
+		fmt.Fprint(notices, endedVerdict(home, unsuccessful))
+		return nil
+	}
+	if last.Upload != nil && len(last.Upload.Withheld) > 0 {
+		u.Withheld = last.Upload.Withheld
+	}
+	if u.Unreplicated != "" {
 		fmt.Fprintf(notices, "filch: the replicas lack the installed files, so a node that takes the job over needs this machine: %s\n", render.Sanitize(u.Unreplicated))
 	}
-	if fmt.Fprint(notices, uploadVerdict(home, u, err)); u != nil && !u.Over {
+	if fmt.Fprint(notices, uploadVerdict(home, u, err)); !u.Over {
 		return cli.ExitCode(1)
 	}
 	return nil
 }
 
 // watchUpload polls the home node until an upload is over, and returns its last known state. That is nil if all jobs
-// have ended. The error is that of ctx, or of a home node that does not answer.
-func watchUpload(ctx context.Context, client *control.Client, jobs []control.Job, progress func(missing int64, left time.Duration)) (u *control.Upload, err error) {
+// have ended, and unsuccessful then has those with failed or cancelled tasks. The error is that of ctx, or of a home node
+// that does not answer.
+func watchUpload(ctx context.Context, client *control.Client, jobs []control.Job, progress func(missing int64, left time.Duration)) (u *control.Upload, unsuccessful []control.Job, err error) {
 	u = jobs[len(jobs)-1].Upload
 	began, healthyAt, atStart := time.Now(), time.Now(), int64(0)
 	for len(jobs) > 0 {
 		var d control.JobDetail
 		if d, err = client.Job(ctx, jobs[0].ID, 0, 0); err == nil && d.Ended != nil {
-			jobs = jobs[1:]
+			if jobs = jobs[1:]; d.Failed+d.Cancelled > 0 {
+				unsuccessful = append(unsuccessful, d.Job)
+			}
 			continue
 		}
 		if u = cmp.Or(d.Upload, u, new(control.Upload)); err == nil && u.Problem == "" {
 			healthyAt = time.Now()
 		}
 		if u.Over || time.Since(healthyAt) > stuckUploadTimeout {
-			return u, err
+			return u, nil, err
 		}
 		if u.Missing >= atStart { // the upload has not begun, or the replicas are next
 			began, atStart = time.Now(), u.Missing
@@ -235,19 +246,51 @@ func watchUpload(ctx context.Context, client *control.Client, jobs []control.Job
 		select {
 		case <-time.After(uploadPollInterval):
 		case <-ctx.Done():
-			return u, ctx.Err()
+			return u, nil, ctx.Err()
 		}
 	}
-	return nil, nil
+	return nil, unsuccessful, nil
+}
+
+// endedVerdict returns the line for jobs that have ended before their upload was over. unsuccessful has the jobs with
+// failed or cancelled tasks.
+func endedVerdict(home string, unsuccessful []control.Job) string {
+	if len(unsuccessful) == 0 {
+		return fmt.Sprintf("filch: the job has already ended, so you can close this machine: %s keeps the results until you return\n", home)
+	}
+	failed, cancelled := 0, 0
+	for _, j := range unsuccessful {
+		failed, cancelled = failed+j.Failed, cancelled+j.Cancelled
+	}
+	count := fmt.Sprintf("%d failed", failed)
+	if cancelled > 0 {
+		count += fmt.Sprintf(" and %d cancelled", cancelled)
+	}
+	ref := render.ListedJobRef(&control.Job{ID: unsuccessful[0].ID, Home: home})
+	return fmt.Sprintf("filch: the job has already ended, with %s tasks: run \"filch jobs %s\" to see why\n", count, ref)
+}
+
+// describeWithheld returns the lines about the paths that a job needs and that may not leave this machine.
+func describeWithheld(all []control.Withheld) (text string) {
+	show := ""
+	for _, w := range all {
+		text += fmt.Sprintf("filch: %s is not sent, because it may be private, but %s\n", render.Sanitize(w.Path), render.Sanitize(w.Why))
+		if w.Show != "" {
+			show += " --show " + render.Sanitize(carry.ShellWord(w.Show))
+		}
+	}
+	if show != "" {
+		text += "filch: to let the job finish without this machine, cancel it and submit it again with" + show + "\n"
+	}
+	return text
 }
 
 // uploadVerdict returns the lines that tell the user whether this machine may be closed. u and err are the results of
 // watchUpload.
 func uploadVerdict(home string, u *control.Upload, err error) (text string) {
 	const keepConnected = "filch: keep this machine connected until the job has finished: "
+	defer func() { text += describeWithheld(u.Withheld) }()
 	switch {
-	case u == nil:
-		return fmt.Sprintf("filch: the job has already ended, so you can close this machine: %s keeps the results until you return\n", home)
 	case !u.Over || u.Problem != "":
 		text = fmt.Sprintf("filch: the job is submitted, but %s of installed files are still missing", formatSize(u.Missing))
 		if u.Example != "" {
@@ -272,6 +315,8 @@ func uploadVerdict(home string, u *control.Upload, err error) (text string) {
 			home, render.Sanitize(u.Why), describePartial(u), control.SnapshotVariable)
 	case u.ShowsAll:
 		return fmt.Sprintf("%s%s has the project and all installed files, but not the other files that --show all allows\n", keepConnected, home)
+	case len(u.Withheld) > 0:
+		return fmt.Sprintf("%s%s has the project and all installed files, but the job probably needs more\n", keepConnected, home)
 	}
 	return fmt.Sprintf("filch: you can close this machine: %s has the project and all installed files, and keeps the results until you return\n", home)
 }

@@ -17,7 +17,7 @@ func TestThePromiseIsPrintedOnlyWhenItIsTrue(t *testing.T) {
 		says   string
 	}{
 		{&control.Upload{Coverage: "full", Over: true}, nil, promise},
-		{nil, nil, "already ended, so " + promise},
+		{&control.Upload{Coverage: "full", Over: true, Withheld: []control.Withheld{{Path: "/a b", Why: "R reads it", Show: "/a b"}}}, nil, "again with --show '/a b'"},
 		{&control.Upload{Coverage: "full", Missing: 5e6}, context.Canceled, "5 MB of installed files are still missing\nfilch: the upload continues"},
 		{&control.Upload{Coverage: "full", Over: true, Missing: 1, Example: "/usr/a", Problem: "1 files changed"}, nil, "such as /usr/a: 1 files changed"},
 		{&control.Upload{Coverage: "full", Over: true, ShowsAll: true}, nil, "keep this machine connected"},
@@ -30,6 +30,12 @@ func TestThePromiseIsPrintedOnlyWhenItIsTrue(t *testing.T) {
 		if !strings.Contains(text, c.says) || strings.Contains(text, promise) != strings.Contains(c.says, promise) {
 			t.Errorf("%+v: submit says %q", c.upload, text)
 		}
+	}
+	if text := endedVerdict("server", nil); !strings.Contains(text, promise) {
+		t.Errorf("after a success, submit says %q", text)
+	}
+	if text := endedVerdict("server", []control.Job{{ID: "x/1.2", Failed: 3}}); strings.Contains(text, promise) || !strings.Contains(text, `3 failed tasks: run "filch jobs server/1.2"`) {
+		t.Errorf("after failures, submit says %q", text)
 	}
 }
 
