@@ -203,6 +203,11 @@ func TestDamagedInputsAreNotComputedOn(t *testing.T) {
 			if h.write(h.gate, ""); c.copies > 0 {
 				h.finishOvernight(job)
 			}
+			if name == "some" {
+				h.until(h.nodes[0], job, "the job names the damaged file, and advises no --show", func(j control.Job) bool {
+					return strings.HasSuffix(j.Waits, "data/a on n0 was damaged or deleted")
+				})
+			}
 			h.openLaptop()
 			h.fetched(job)
 			h.expectFiles(map[string]string{"out1": "text a,text b,text c", "out2": "text a,text b,text c"})
