@@ -18,8 +18,10 @@ type prefixCase struct {
 // checkPrefixCases runs the scripts in one directory, with filch and filch-carry in PATH.
 func checkPrefixCases(t *testing.T, home *upProcess, cases []prefixCase) {
 	t.Helper()
-	if _, err := exec.LookPath("bash"); err != nil {
-		t.Skip("bash is not installed")
+	for _, program := range []string{"bash", "perl"} {
+		if _, err := exec.LookPath(program); err != nil {
+			t.Skip(program, " is not installed")
+		}
 	}
 	self, bin, dir := filch(t), t.TempDir(), t.TempDir()
 	for _, name := range []string{"filch", "filch-carry"} {
@@ -57,6 +59,7 @@ func TestExecStandsInFrontOfAnyCommand(t *testing.T) {
 		{`filch-carry --on n1 cat <(echo a); echo $?`, "125\n", "exists only on this machine"},
 		{`filch-carry --on n1 true 3>log; echo $?`, "0\n", "does not get file descriptor 3"},
 		{`exec 3>log; filch-carry --on n1 true; echo $?`, "0\n", "does not get file descriptor 3"},
+		{`perl -e '$^F = 9; open F, ">log"; system qw(filch-carry --on n1 echo leaked)'`, "leaked\n", ""},
 		{`exec 3>log; sh -c 'filch-carry --on n1 true; echo $?'`, "0\n", ""}, // a descriptor that leaks through a script
 		{`export MAKEFLAGS='-j2 --jobserver-auth=3,4'; echo 'head -c1 <&3' >script; exec 3< <(echo +)
 		  filch-carry --on n0 sh script; filch-carry --on n1 true`, "+", ""},

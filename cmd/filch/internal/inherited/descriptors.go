@@ -35,8 +35,9 @@ const (
 // environment of that process.
 //
 // Editors, terminals and CI systems leak descriptors into everything that they start, and those must not keep a whole
-// build on one machine. So a descriptor counts only if it was opened nearby: for this very command, or by the calling
-// script, as with "exec 3>log". A jobserver does not count, because commands can do without it.
+// build on one machine. So a descriptor counts only if the parent has passed it to this very command, or if the parent
+// is a shell script that has opened it, as with "exec 3>log". A jobserver does not count, because commands can do
+// without it.
 func Intended(fds []int, pid int, env []string) (fd int, ok bool) {
 	jobserver, parent := jobserverFDs(env), 0
 	for _, fd := range fds {
@@ -49,9 +50,9 @@ func Intended(fds []int, pid int, env []string) (fd int, ok bool) {
 		}
 		switch parents, err := fileOf(parent, fd); {
 		case parent == 0 || errors.Is(err, fs.ErrPermission):
-		case parents != file:
+		case parents != file || isCloseOnExec(parent, fd):
 			return fd, true
-		case fd <= maxScriptFD:
+		case fd <= maxScriptFD && isShell(parent):
 			if starters, _ := fileOf(starterOf(parent), fd); starters != file {
 				return fd, true
 			}
@@ -63,6 +64,23 @@ func Intended(fds []int, pid int, env []string) (fd int, ok bool) {
 // fileOf returns the name of the file that a process has open as descriptor fd.
 func fileOf(pid, fd int) (string, error) {
 	return os.Readlink("/proc/" + strconv.Itoa(pid) + "/fd/" + strconv.Itoa(fd))
+}
+
+// isCloseOnExec reports whether a descriptor of a process is close-on-exec, so that it cannot leak into children.
+func isCloseOnExec(pid, fd int) bool {
+	const closeOnExec = 0o2000000 // O_CLOEXEC on Linux
+	info, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/fdinfo/" + strconv.Itoa(fd))
+	_, rest, _ := strings.Cut(string(info), "flags:")
+	octal, _, _ := strings.Cut(rest, "\n")
+	flags, _ := strconv.ParseUint(strings.TrimSpace(octal), 8, 64)
+	return flags&closeOnExec != 0
+}
+
+// isShell reports whether a process runs a shell, judging by the name of its program.
+func isShell(pid int) bool {
+	program, _ := os.Readlink("/proc/" + strconv.Itoa(pid) + "/exe")
+	name := strings.TrimRight(program, "0123456789.-")
+	return strings.HasSuffix(name, "sh") || strings.HasSuffix(name, "/busybox")
 }
 
 // starterOf returns the nearest ancestor of a process that is not the same script, as the parent of a subshell is.
