@@ -3,16 +3,17 @@ package wasm
 import (
 	"cmp"
 	"context"
+	"fmt"
+	"hash/crc32"
+	"io"
 	"io/fs"
 	"os"
 	"os/user"
 	"path/filepath"
 	"slices"
 	"strconv"
-	"time"
 
 	"github.com/tetratelabs/wazero"
-	"github.com/tetratelabs/wazero/imports/wasi_snapshot_preview1"
 )
 
 // maxCacheBytes is the disk space for compiled programs, in bytes. Beyond it, the programs compiled earliest are
@@ -57,10 +58,14 @@ func compile(ctx context.Context, program []byte, cache string) (wazero.Runtime,
 	if cache == "" {
 		return compileWith(ctx, program, config)
 	}
-	began := time.Now()
-	if kept, err := wazero.NewCompilationCacheWithDir(cache); err == nil {
+	// Programs with the same checksum merely share a directory, because wazero names its files by their SHA-256.
+	dir := filepath.Join(cache, fmt.Sprintf("%08x", crc32.Checksum(program, castagnoli)))
+	intact := removeDamaged(dir)
+	if kept, err := wazero.NewCompilationCacheWithDir(dir); err == nil {
 		if r, compiled, err := compileWith(ctx, program, config.WithCompilationCache(kept)); err == nil {
-			trimCache(cache, began)
+			if sealNewFiles(dir, intact) {
+				evictOldest(cache, maxCacheBytes)
+			}
 			return r, compiled, nil
 		}
 	}
@@ -73,22 +78,67 @@ func compile(ctx context.Context, program []byte, cache string) (wazero.Runtime,
 
 func compileWith(ctx context.Context, program []byte, config wazero.RuntimeConfig) (wazero.Runtime, wazero.CompiledModule, error) {
 	r := wazero.NewRuntimeWithConfig(ctx, config)
-	if _, err := wasi_snapshot_preview1.Instantiate(ctx, r); err != nil {
+	if err := instantiateWASI(ctx, r); err != nil {
 		return nil, nil, err
 	}
 	compiled, err := r.CompileModule(ctx, program)
 	return r, compiled, err
 }
 
-// trimCache trims the cache to maxCacheBytes if anything has been added to it since the given time.
-func trimCache(cache string, since time.Time) {
-	folders, _ := os.ReadDir(cache) // one directory per release of the compiler
-	for _, f := range folders {
-		if is, err := f.Info(); err == nil && !is.ModTime().Before(since) {
-			evictOldest(cache, maxCacheBytes)
-			return
+// wazero checks the machine code in a cached file, but not the offsets of its functions. With a damaged offset, the
+// program crashes or runs the wrong code. Each file therefore has a seal, an empty file next to it whose name contains
+// the checksum of the whole file.
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// compiledFiles returns the files of compiled code in a program's directory. wazero creates a subdirectory for each of
+// its releases. Seals and files that are still being written have a dot in their names.
+func compiledFiles(dir string) (paths []string) {
+	names, _ := fs.Glob(os.DirFS(dir), "*/*")
+	for _, name := range names {
+		if filepath.Ext(name) == "" {
+			paths = append(paths, filepath.Join(dir, name))
 		}
 	}
+	return paths
+}
+
+// sealOf returns the path of the seal that matches the current contents of a file, or "" if it cannot be read.
+func sealOf(path string) string {
+	f, err := os.Open(path)
+	if err != nil {
+		return ""
+	}
+	defer f.Close()
+	sum := crc32.New(castagnoli)
+	if _, err := io.Copy(sum, f); err != nil {
+		return ""
+	}
+	return fmt.Sprintf("%s.%08x", path, sum.Sum32())
+}
+
+// removeDamaged removes the files without a matching seal from a program's directory, and returns the others. If
+// another process is about to seal a file, the program is merely compiled twice.
+func removeDamaged(dir string) (intact []string) {
+	for _, path := range compiledFiles(dir) {
+		if _, err := os.Lstat(sealOf(path)); err == nil {
+			intact = append(intact, path)
+		} else {
+			_ = os.Remove(path)
+		}
+	}
+	return intact
+}
+
+// sealNewFiles seals the files in a program's directory that are not listed in old, and reports whether there were any.
+func sealNewFiles(dir string, old []string) (added bool) {
+	for _, path := range compiledFiles(dir) {
+		if !slices.Contains(old, path) {
+			_ = os.WriteFile(sealOf(path), nil, 0o600) // without a seal, the next start compiles again
+			added = true
+		}
+	}
+	return added
 }
 
 // evictOldest removes the oldest files from the cache until the rest take at most most bytes. It ignores errors, since
@@ -112,7 +162,9 @@ func evictOldest(cache string, most int64) {
 	total := int64(0)
 	for _, f := range all {
 		if total += f.Size(); total > most {
-			_ = os.Remove(f.path)
+			// This also removes the directories that become empty.
+			for path := f.path; path != cache && os.Remove(path) == nil; path = filepath.Dir(path) {
+			}
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"testing"
 	"time"
 )
@@ -15,24 +16,42 @@ var Unsaid = &slowWarningPending
 // tiny is a program that does nothing.
 const tiny = "\x00asm\x01\x00\x00\x00" + "\x01\x04\x01\x60\x00\x00" + "\x03\x02\x01\x00" + "\x07\x0a\x01\x06_start\x00\x00" + "\x0a\x04\x01\x02\x00\x0b"
 
-// TestDamagedCacheIsReplaced: a torn file there must not end every later start.
+// TestDamagedCacheIsReplaced changes every fourth byte of a compiled program in turn, and then tears the file.
 func TestDamagedCacheIsReplaced(t *testing.T) {
 	t.Parallel()
+	if runtime.GOARCH != "amd64" && runtime.GOARCH != "arm64" {
+		t.Skip("programs are not compiled on this processor")
+	}
 	dir := t.TempDir()
-	for round := range 3 {
+	start := func() (file string, code []byte) {
 		r, m, err := compile(context.Background(), []byte(tiny), dir)
 		if err != nil || checkModule(m) != nil {
-			t.Fatalf("start %d: %v, %v", round, err, checkModule(m))
+			t.Fatal("the program does not start:", err)
 		}
 		r.Close(context.Background())
-		files, _ := filepath.Glob(filepath.Join(dir, "*", "*"))
-		if want := (round + 1) % 2; len(files) != want {
-			t.Fatalf("start %d: the cache has %d files, want %d", round, len(files), want)
+		files, _ := filepath.Glob(filepath.Join(dir, "*", "*", "*"))
+		if len(files) != 2 {
+			t.Fatalf("the cache has the files %v, want one and its seal", files)
 		}
-		for _, f := range files {
-			if err := os.Truncate(f, 20); err != nil {
-				t.Fatal(err)
-			}
+		code, _ = os.ReadFile(files[0])
+		return files[0], code
+	}
+	file, code := start()
+	before, _ := os.Stat(file)
+	start()
+	if after, _ := os.Stat(file); !os.SameFile(before, after) || !before.ModTime().Equal(after.ModTime()) {
+		t.Error("an intact program was compiled again")
+	}
+	for at := 0; at <= len(code); at += 4 {
+		damaged := slices.Clone(code)
+		if damaged[min(at, len(code)-1)] ^= 0x40; at+4 > len(code) {
+			damaged = damaged[:20]
+		}
+		if err := os.WriteFile(file, damaged, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if _, again := start(); !slices.Equal(again, code) {
+			t.Fatalf("the damage at byte %d stays in the cache", at)
 		}
 	}
 }

@@ -48,12 +48,25 @@ func unconfinedMounts(isGo bool) (all wazero.FSConfig, dir string) {
 }
 
 func mount(all wazero.FSConfig, dir, as string) wazero.FSConfig {
-	return all.(sysfs.FSConfig).WithSysFSMount(umaskFS{sysfs.DirFS(dir)}, as)
+	return all.(sysfs.FSConfig).WithSysFSMount(newUmaskFS(dir), as)
 }
 
 // A umaskFS creates files with the permissions that the umask allows, as C and Go programs do. WASI has no permissions,
 // and wazero's default would deny access to all other users.
-type umaskFS struct{ sys.FS }
+type umaskFS struct {
+	sys.FS
+	dir string // the mounted directory
+}
+
+func newUmaskFS(dir string) umaskFS { return umaskFS{sysfs.DirFS(dir), dir} }
+
+// Rename implements sys.FS.
+func (f umaskFS) Rename(from, to string) sys.Errno {
+	if interceptRename != nil {
+		return interceptRename(f.dir + "/" + to)
+	}
+	return f.FS.Rename(from, to)
+}
 
 // OpenFile implements sys.FS.
 func (f umaskFS) OpenFile(path string, flag sys.Oflag, _ fs.FileMode) (sys.File, sys.Errno) {

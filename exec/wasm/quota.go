@@ -1,15 +1,16 @@
 package wasm
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
+	"strings"
 	"syscall"
 
 	"github.com/tetratelabs/wazero/experimental/sys"
-	"github.com/tetratelabs/wazero/experimental/sysfs"
 	wasi "github.com/tetratelabs/wazero/sys"
 
 	"github.com/filchsched/filch/exec/proc"
@@ -76,7 +77,7 @@ func newConfinedDir(path string, left *quota) (*confinedDir, error) {
 		return nil, err
 	}
 	left.roots = append(left.roots, root)
-	return &confinedDir{umaskFS{sysfs.DirFS(path)}, root, left}, nil
+	return &confinedDir{newUmaskFS(path), root, left}, nil
 }
 
 // checkPath returns EPERM if path escapes from the directory, and 0 otherwise. If follow is true, a symbolic link in
@@ -86,16 +87,20 @@ func (b *confinedDir) checkPath(path string, follow bool) sys.Errno {
 	if follow {
 		look = b.root.Stat
 	}
-	if _, err := look(path); err != nil && !errors.As(err, new(syscall.Errno)) {
+	if _, err := look(relativeToMount(path)); err != nil && !errors.As(err, new(syscall.Errno)) {
 		return sys.EPERM // an error that is not an errno means that the path escapes
 	}
 	return 0
 }
 
+// relativeToMount removes the slash that wazero puts before a path if the program has opened the mount's top directory
+// itself, and names a file relative to that descriptor.
+func relativeToMount(path string) string { return cmp.Or(strings.TrimLeft(path, "/"), ".") }
+
 // chargeNewFile charges the quota for a new file unless path exists, and terminates the program if that exceeds the
 // limit. Like checkPath, it returns an error if path escapes.
 func (b *confinedDir) chargeNewFile(path string) sys.Errno {
-	if _, err := b.root.Lstat(path); err != nil {
+	if _, err := b.root.Lstat(relativeToMount(path)); err != nil {
 		if b.quota.files--; b.quota.files < 0 {
 			panic(limitError(fmt.Sprintf("%d new files", maxCreatedFiles)))
 		}
