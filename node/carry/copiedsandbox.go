@@ -147,6 +147,23 @@ func (s *copiedSandbox) Plant(all []view.Entry) error {
 	return nil
 }
 
+// emptyCopy removes all files from b if it is a full copy, to free their disk space. The next command fetches the
+// files that it needs again. No command may be running in b.
+func (b *pooledSandbox) emptyCopy() {
+	s, ok := b.sandbox.(*copiedSandbox)
+	if !ok {
+		return
+	}
+	entries, _ := os.ReadDir(s.dir)
+	for _, e := range entries {
+		_ = s.root.RemoveAll(e.Name()) // Plant reports a file that cannot be removed
+	}
+	s.initialFiles, s.stampsBeforeCommand, b.listing = make(map[string]view.Entry), nil, nil
+	b.inputs.space.mu.Lock()
+	defer b.inputs.space.mu.Unlock()
+	b.inputs.fetched = nil
+}
+
 // isChangedByCommand reports whether a command has done anything to a file in the sandbox other than read it.
 func (s *copiedSandbox) isChangedByCommand(path string) bool {
 	was, ok := s.stampsBeforeCommand[path]

@@ -167,6 +167,14 @@ func (r *diskSpace) isLowOnSpace() bool {
 	return err == nil && have < defaultResultSpace
 }
 
+// isFull reports whether the disk has no room for even the smallest results.
+func (r *diskSpace) isFull() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	_, free, err := r.statDisk(r.dir)
+	return err == nil && free < resultSpaceMargin
+}
+
 // available returns how many bytes are free and not reserved. The caller holds mu.
 func (r *diskSpace) available(dir string) (int64, error) {
 	_, free, err := r.statDisk(dir)
@@ -195,7 +203,7 @@ const (
 // After that, the error is a *Later, or a *proc.Failure if the input files do not fit although no other command is
 // running.
 func (s *Sandboxes) reserve(ctx context.Context, b *pooledSandbox, files map[string]view.Entry) (release func(), err error) {
-	begun, measured := time.Now(), false
+	begun, measured, emptied := time.Now(), false, false
 	for pause := minSpacePollInterval; ; pause = min(2*pause, maxSpacePollInterval) {
 		waited := time.Since(begun)
 		release, err = b.inputs.reserve(s.directory(), b.client.folder, files, waited >= idleNodeSpaceWaitTimeout)
@@ -211,6 +219,10 @@ func (s *Sandboxes) reserve(ctx context.Context, b *pooledSandbox, files map[str
 			measured = true
 			continue
 		case s.removeIdleSandboxOrView():
+			continue
+		case !short.othersRunning && waited >= idleNodeSpaceWaitTimeout && !emptied: // b may hold files of earlier commands
+			b.emptyCopy()
+			emptied = true
 			continue
 		case short.othersRunning && waited >= spaceWaitTimeout:
 			return nil, waitForSpaceError(err)

@@ -444,8 +444,12 @@ func (s *Sandboxes) openCache() {
 	}
 }
 
-// releaseSandbox returns a sandbox to the pool, from which it is removed after sandboxIdleTimeout.
+// releaseSandbox returns a sandbox to the pool, from which it is removed after sandboxIdleTimeout. It does
+// not leave the disk full meanwhile.
 func (s *Sandboxes) releaseSandbox(b *pooledSandbox) {
+	if s.space.isFull() {
+		b.emptyCopy()
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed || b.cleanupsAtCreation != s.numExternalCleanups {
