@@ -247,18 +247,41 @@ detach() {
 	child=$!
 }
 
-# quit: ends a node that no service manager has started, also if it does not answer.
+# quit: ends a node that no service manager has started, also if it does not answer, and waits until its process has released the data directory.
 quit() {
 	pid=$(cat "$data/lock" 2>/dev/null)
-	if [ -S "$data/control.sock" ] && "$filch" leave --socket "$data/control.sock" >/dev/null 2>&1; then return; fi
+	if asks_to_leave; then patience=150; else patience=0; fi
 	case $pid in '' | *[!0-9]*) return ;; esac
-	[ "$(cat "/proc/$pid/comm" 2>/dev/null)" = filch ] || return 0
+	while [ $patience -gt 0 ] && alive "$pid"; do
+		patience=$((patience - 1))
+		nap
+	done
+	alive "$pid" || return 0
 	if [ -n "$owner" ]; then su -s /bin/sh "$owner" -c "kill -9 $pid"; else kill -9 "$pid"; fi 2>/dev/null || return # never root: the owner writes that file
-	while [ -e "/proc/$pid/exe" ]; do nap; done
+	while alive "$pid"; do nap; done
 }
 
-# complaint: the last that the node said before it ended.
+asks_to_leave() { [ -S "$data/control.sock" ] && "$filch" leave --socket "$data/control.sock" >/dev/null 2>&1; }
+
+# alive PID: whether a filch process with that ID may still have files open. A zombie may, until its last thread has exited.
+alive() {
+	[ "$(cat "/proc/$1/comm" 2>/dev/null)" = filch ] && [ "$(grep -sc -e '^State:.Z' -e '^Threads:.1$' "/proc/$1/status")" != 2 ]
+}
+
+# complaint: the last error of a node that has failed to start. A user cannot read a volatile journal, so the node is then started once more
+# without systemd.
 complaint() {
+	said=$(last_error)
+	[ -n "$said" ] || [ "$how" = detached ] || said=$(
+		how=detached
+		begin
+		quit
+		last_error
+	)
+	printf %s "${said:-it left no message; run filch up on that machine to see why}"
+}
+
+last_error() {
 	if [ "$how" = detached ]; then cat "$data/log"; else $log -u filch -o cat -n 50; fi 2>&1 | grep '^filch: ' | tail -n 1
 }
 

@@ -1,0 +1,57 @@
+package machines
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// runInScript runs lines after the functions of host.sh, as for an ordinary user whose files are in a temporary
+// directory. The shell script program stands in for filch.
+func runInScript(t *testing.T, program, lines string) string {
+	t.Helper()
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "program"), []byte("#!/bin/sh\n"+program), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	// The shell copies the program, because a file that this process has open for writing may not be executable.
+	c := exec.CommandContext(t.Context(), "sh", "-c", hostScript+`
+		owner='' data=$PWD/data filch=$PWD/filch ctl=false log=false
+		mkdir "$data" && cp program filch && chmod +x filch
+	`+lines)
+	c.Dir = dir
+	out, err := c.CombinedOutput()
+	if err != nil {
+		t.Errorf("%v: %s", err, out)
+	}
+	return strings.TrimSpace(string(out))
+}
+
+// A node answers "filch leave" before its process has released the data directory. This stand-in exits only when quit
+// pauses, so the test fails if quit does not wait.
+func TestQuitWaitsForTheNodesProcess(t *testing.T) {
+	got := runInScript(t, `[ "$1" = leave ] || { echo $$ >data/lock; until [ -e go ]; do sleep 0.05; done; : >exited; }`, `
+		"$filch" up >/dev/null 2>&1 &
+		until [ -s data/lock ]; do sleep 0.05; done
+		asks_to_leave() { "$filch" leave; }
+		nap() { : >go; sleep 0.4; }
+		quit
+		ls exited; : >go; wait
+	`)
+	if got != "exited" {
+		t.Errorf("quit has returned before the node: %s", got)
+	}
+}
+
+func TestAFailedStartHasAReasonWithoutAJournal(t *testing.T) {
+	for program, want := range map[string]string{
+		`echo "filch: the port is in use" >&2; exit 1`: "filch: the port is in use",
+		`exit 1`: "it left no message; ",
+	} {
+		if got := runInScript(t, program, `how=systemd; complaint; echo; echo "$how"`); !strings.HasPrefix(got, want) || !strings.HasSuffix(got, "\nsystemd") {
+			t.Errorf("%s: got %q, want %q", program, got, want)
+		}
+	}
+}
