@@ -15,12 +15,9 @@ func (r Refusal) Error() string { return string(r) }
 func refuse(format string, args ...any) error { return Refusal(fmt.Sprintf(format, args...)) }
 
 // OtherCluster returns the Refusal for a machine that runs a node of another cluster, or of a cluster that cannot be
-// identified.
-func (f Facts) OtherCluster() error {
-	if f["added"] != "" {
-		return refuse("that machine already belongs to another cluster: run \"filch remove\" from that cluster first, so that the machine can join this cluster")
-	}
-	return refuse("that machine is running a node of another cluster: run \"filch leave\" on it and delete the node's data directory first")
+// identified. It does not advise removing that node, because other people are probably using it.
+func OtherCluster() error {
+	return refuse("that machine is running a node of another cluster; to share it, join that cluster: have one of its members run \"filch admit\", then run \"filch leave\" and \"filch up --ask\" on this machine")
 }
 
 // diskReserve is the disk space, in bytes, that must remain free after the binary is copied, for the node's first

@@ -204,7 +204,7 @@ func (a *hostAdder) planAddition(ctx context.Context, h *sshHost, members []cont
 	if err != nil || !plan.Ask {
 		return plan, err
 	}
-	if err := a.checkSameCluster(h); err != nil {
+	if err := checkSameCluster(h, a.clusterID); err != nil {
 		return plan, err
 	}
 	if n, _ := h.facts.Node(); h.facts["added"] != "" && !a.waitForMember(ctx, n, runningNodeJoinTimeout) {
@@ -213,15 +213,15 @@ func (a *hostAdder) planAddition(ctx context.Context, h *sshHost, members []cont
 	return h.facts.Addition(ownRelease(), func(string) bool { return true })
 }
 
-// checkSameCluster returns an error if the node on h belongs to another cluster.
-func (a *hostAdder) checkSameCluster(h *sshHost) error {
+// checkSameCluster returns an error if the node on h does not belong to the cluster with the given ID.
+func checkSameCluster(h *sshHost, clusterID string) error {
 	answer, err := h.sendCommand("cluster")
 	if err != nil {
 		return err
 	}
 	inv, err := identity.ParseInvitation(answer["join"])
-	if err != nil || inv.Secret.Cluster().ID() != a.clusterID {
-		return h.facts.OtherCluster()
+	if err != nil || inv.Secret.Cluster().ID() != clusterID {
+		return machines.OtherCluster()
 	}
 	return nil
 }

@@ -34,6 +34,8 @@ filch refuses to remove a node that has the only copy of an unfinished job, of u
 output. With --force, filch removes the node anyway and deletes those jobs. If a deleted job is unfinished, filch
 stops the node without waiting for its running tasks.
 
+If the node does not belong to your cluster, filch asks before it removes the node.
+
 If the machine is lost or no longer trusted, add --expel. The other nodes then switch to a new secret, and all
 earlier join strings become invalid.
 
@@ -51,7 +53,7 @@ earlier join strings become invalid.
 			}
 			host := findAddedHost(added, targets[0])
 			if !r.expel {
-				return r.remove(cli.ContextOf(c), host.target, c.OutOrStdout(), c.ErrOrStderr())
+				return r.remove(c, host)
 			}
 			return r.expelAndRemove(c, host)
 		},
@@ -61,17 +63,21 @@ earlier join strings become invalid.
 		"remove the node even if jobs or results exist only on that machine; those jobs and results are lost")
 	c.Flags().BoolVar(&r.expel, "expel", false,
 		"also change the cluster's secret, so that a lost or untrusted machine cannot rejoin")
-	c.Flags().BoolVar(&r.skipConfirmation, "yes", false, "with --expel, do not ask for confirmation")
+	c.Flags().BoolVar(&r.skipConfirmation, "yes", false, "do not ask for confirmation, with --expel or for a node of another cluster")
 	c.Flags().StringVar(&r.rotation.keyFile, "key", "",
 		"with --expel, read the operator key from `FILE`, or from standard input if FILE is -")
 	return c
 }
 
-func (r *removeOptions) remove(ctx context.Context, target string, out, errs io.Writer) error {
-	report := newProgressReport(out, errs, []string{target})
+func (r *removeOptions) remove(c *cobra.Command, host addedHost) error {
+	ctx, target := cli.ContextOf(c), host.target
+	report := newProgressReport(c.OutOrStdout(), c.ErrOrStderr(), []string{target})
 	h, err := logIn(ctx, target)
 	if err == nil {
 		defer h.close()
+		err = r.confirmIfForeign(c, h, host)
+	}
+	if err == nil {
 		err = r.drainAndUninstall(ctx, h, report)
 	}
 	if err == nil {
@@ -80,6 +86,42 @@ func (r *removeOptions) remove(ctx context.Context, target string, out, errs io.
 	}
 	report.printResult(h.name, "removed", err)
 	return report.close()
+}
+
+// confirmIfForeign asks the user before the node of another cluster is removed. It returns an error unless the removal
+// may proceed.
+func (r *removeOptions) confirmIfForeign(c *cobra.Command, h *sshHost, host addedHost) error {
+	if r.skipConfirmation || r.expel || h.facts["added"] == "" || r.isOwn(cli.ContextOf(c), h, host) {
+		return nil
+	}
+	if err := confirm(c, fmt.Sprintf("The node on %s is not known to belong to your cluster. Removing it takes the machine away from everyone who uses it.", h.name)); err != nil {
+		return fmt.Errorf("%w; to remove a node of another cluster without being asked, use --yes", err)
+	}
+	return nil
+}
+
+// isOwn reports whether this user has added the node on h, or it belongs to the cluster of this machine's node.
+func (r *removeOptions) isOwn(ctx context.Context, h *sshHost, host addedHost) bool {
+	n, answers := h.facts.Node()
+	if !answers || n.ID == host.nodeID {
+		return host.nodeID != ""
+	}
+	client, err := r.rotation.local.Find(ctx)
+	if err != nil {
+		return false
+	}
+	own, err := client.Node(ctx)
+	return err == nil && checkSameCluster(h, own.Cluster) == nil
+}
+
+// confirm prints a warning, asks whether to continue, and returns an error unless the answer is yes.
+func confirm(c *cobra.Command, warning string) error {
+	fmt.Fprint(c.ErrOrStderr(), warning+" Continue? [y/N] ")
+	answer, err := bufio.NewReader(c.InOrStdin()).ReadString('\n')
+	if !strings.HasPrefix(strings.ToLower(answer), "y") {
+		return errors.Join(errors.New("nothing was changed"), ignoreEOF(err))
+	}
+	return nil
 }
 
 func (r *removeOptions) drainAndUninstall(ctx context.Context, h *sshHost, report *progressReport) error {
@@ -121,10 +163,8 @@ func (r *removeOptions) expelAndRemove(c *cobra.Command, host addedHost) error {
 		}
 	}
 	if !r.skipConfirmation {
-		fmt.Fprintf(c.ErrOrStderr(), "This changes the cluster's secret to lock out %s. All existing join strings will stop working. Continue? [y/N] ", hostName(target))
-		answer, err := bufio.NewReader(c.InOrStdin()).ReadString('\n')
-		if !strings.HasPrefix(strings.ToLower(answer), "y") {
-			return errors.Join(errors.New("nothing was changed"), ignoreEOF(err))
+		if err := confirm(c, fmt.Sprintf("This changes the cluster's secret to lock out %s. All existing join strings will stop working.", hostName(target))); err != nil {
+			return err
 		}
 	}
 	if err := r.rotation.run(c); err != nil {
@@ -135,7 +175,7 @@ func (r *removeOptions) expelAndRemove(c *cobra.Command, host addedHost) error {
 		return err
 	}
 	r.force = true
-	return r.remove(cli.ContextOf(c), target, c.OutOrStdout(), c.ErrOrStderr())
+	return r.remove(c, host)
 }
 
 // ignoreEOF returns nil if err is io.EOF, and err otherwise.
