@@ -285,6 +285,8 @@ type Unable struct {
 	Name   string `json:"name"`   // name of the first node
 	Reason string `json:"reason"` // such as "they do not accept commands"
 	Hint   string `json:"hint"`   // the remedy
+	// Normal is set if the nodes were probably meant not to run the task, so that the user needs no notice.
+	Normal bool `json:"normal,omitempty"`
 }
 
 // String returns a sentence such as "2 idle nodes cannot run this: they do not accept commands (have one accept them …)".

@@ -44,6 +44,8 @@ func Idle(t *core.Terms, members []control.Member, lacks []core.Lack) []control.
 			}
 		}
 	}
+	// Once some member accepts commands, the cluster's users know the setting, and the other members are their laptops.
+	hasServer := slices.ContainsFunc(members, func(m control.Member) bool { return slices.Contains(m.Kinds, kindExec) })
 	all := []control.Unable{}
 	for _, c := range v.Counts {
 		who, they := fmt.Sprintf("%d nodes", c.N), "they"
@@ -51,7 +53,7 @@ func Idle(t *core.Terms, members []control.Member, lacks []core.Lack) []control.
 			who, they = c.Name, "it"
 		}
 		all = append(all, control.Unable{Nodes: c.N, Name: c.Name, Reason: they + strings.TrimPrefix(c.String(), who),
-			Hint: (&Refusal{[]Count{c}}).Hint()})
+			Hint: (&Refusal{[]Count{c}}).Hint(), Normal: c.Reason == Kind && hasServer})
 	}
 	if cordoned.Nodes == 1 {
 		cordoned.Reason = "it is cordoned"

@@ -89,3 +89,15 @@ func TestHopelessIsCertain(t *testing.T) {
 		}
 	}
 }
+
+func TestALaptopThatAcceptsNoCommandsIsNormal(t *testing.T) {
+	laptop := control.Member{Name: "laptop", ID: "laptop", State: control.StateAlive, Arch: "amd64", Cores: 2, FreeCores: new(2)}
+	home := laptop
+	home.ID, home.Self = "home", true
+	for want, kinds := range map[bool][]string{false: nil, true: {"exec"}} {
+		home.Kinds = kinds
+		if all := fit.Idle(&core.Terms{Kind: task.KindProc}, []control.Member{home, laptop}, nil); len(all) != 1 || all[0].Normal != want {
+			t.Errorf("beside a node that accepts %v: %#v", kinds, all)
+		}
+	}
+}

@@ -59,7 +59,7 @@ func (w *IdleNodeWatcher) Watch(ctx context.Context) error {
 			w.Say("nothing has started yet: " + render.Sanitize(e.NotBegun))
 		}
 		for _, u := range e.Unable {
-			if !reported[u.Hint] {
+			if !u.Normal && !reported[u.Hint] {
 				reported[u.Hint] = true
 				w.Say(u.String())
 			}

@@ -43,6 +43,7 @@ func TestReasonsOfIdleNodesAreToldOnce(t *testing.T) {
 		{1900 * time.Millisecond, []control.Explanation{{Unable: []control.Unable{closed}}}, nil, 0, "<nil>"},
 		{time.Minute, []control.Explanation{{}, {Unable: []control.Unable{closed}}, {Unable: []control.Unable{one, elsewhere}}}, []string{closed.String(), elsewhere.String()}, 4, "<nil>"},
 		{time.Minute, []control.Explanation{{NotBegun: "gpu: 2 of 2 on this node in use by lab"}, {NotBegun: "gpu: 2 of 2 on this node in use by b"}, {}}, []string{"nothing has started yet: gpu: 2 of 2 on this node in use by lab"}, 4, "<nil>"},
+		{time.Minute, []control.Explanation{{Unable: []control.Unable{{Nodes: 1, Name: "laptop", Hint: "accept them", Normal: true}}}}, nil, 4, "<nil>"},
 		{time.Hour, []control.Explanation{{Hopeless: "no node can"}}, nil, 1, "no node can"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
