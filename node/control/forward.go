@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httputil"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -126,3 +127,19 @@ func (g *Guard) checkMemberRequest(r *http.Request) error {
 
 // MemberDialTimeout is how long another member may take to accept a connection.
 const MemberDialTimeout = 10 * time.Second
+
+// ClockOffset returns how far a member's clock is ahead of this machine's, to about a second. It reads the Date header
+// of a forwarded response, which members of every release send, even when they refuse the request.
+func (c *Client) ClockOffset(ctx context.Context, member string) (time.Duration, error) {
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://filch/v1/jobs?home="+url.QueryEscape(member), nil)
+	if err != nil {
+		return 0, err
+	}
+	resp, err := c.http.Do(r)
+	if err != nil {
+		return 0, err
+	}
+	defer resp.Body.Close()
+	theirs, err := http.ParseTime(resp.Header.Get("Date"))
+	return time.Until(theirs), err
+}
