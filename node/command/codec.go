@@ -51,8 +51,17 @@ func RecodeHeader(b []byte, stored bool) []byte {
 	if h, err := DecodeHeader(b); err != nil || h.Carry == nil || h.Carry.Away == nil {
 		return b
 	}
+	return recodeDir(b, stored)
+}
+
+// RequireInput converts the encoded Header of a carried command so that release 5404487 refuses to decode it, in the way
+// that RecodeHeader describes. That release does not know Carry.Input, and would run the command with an empty input.
+func RequireInput(b []byte) []byte { return recodeDir(b, true) }
+
+// recodeDir converts the field Dir in the encoded Header of a carried command to MessagePack bytes, or back to a string.
+func recodeDir(b []byte, toBytes bool) []byte {
 	from, to := pack.AppendString(nil, NoDir), pack.AppendBytes(nil, []byte(NoDir))
-	if !stored {
+	if !toBytes {
 		from, to = to, from
 	}
 	const lengthSize = 3 // the header has more than 15 fields, so its length takes three bytes

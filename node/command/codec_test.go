@@ -161,6 +161,15 @@ func TestEarlierReleasesCannotStartAStrictCommand(t *testing.T) {
 	}
 }
 
+func TestAHeaderThatRequiresInputKeepsItsMeaning(t *testing.T) {
+	h := Header{Dir: NoDir, Carry: &Carry{Root: "/", Input: true}, Live: &live.Settings{Dialogue: true}}
+	b, _ := h.Append(nil)
+	recoded := RequireInput(b)
+	if got, err := DecodeHeader(recoded); err != nil || !reflect.DeepEqual(got, h) || reflect.DeepEqual(recoded, b) {
+		t.Errorf("%x is decoded as %+v, %v", recoded, got, err)
+	}
+}
+
 func TestWhatIsNoCommandIsRefused(t *testing.T) {
 	for name, v := range map[string]appender{
 		"a relative directory":  &Header{Dir: "a", Umask: -1},

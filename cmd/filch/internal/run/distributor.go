@@ -382,6 +382,10 @@ func (d *distributor) encodeSharedSettings(runner *proc.Runner) (err error) {
 		d.run.runCommand = func(ctx context.Context, c proc.Command) proc.Result { return h.Run(ctx, runner, c) }
 	}
 	d.encodedHeader, err = h.Append(nil)
+	// Most commands never read their terminal, so that is no reason to exclude a node.
+	if stdin := d.run.options.stdin; err == nil && stdin != nil && !stdin.IsTerminal() {
+		d.encodedHeader = command.RequireInput(d.encodedHeader)
+	}
 	return err
 }
 
