@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -30,7 +31,8 @@ func newHousehold(t *testing.T, n int, files map[string]string, args ...string) 
 	if err := view.Probe(t.TempDir()); err != nil {
 		t.Skip("this machine shows no other one: ", err)
 	}
-	h := &household{t: t, nodes: startNodes(t, n, args...), user: t.TempDir(), restartWithin: "1h"}
+	t.Parallel()
+	h := &household{t: t, nodes: startNodesIn(t, memoryDir(t), n, args...), user: t.TempDir(), restartWithin: "1h"}
 	h.project = filepath.Join(h.user, "project")
 	gates, err := os.MkdirTemp("/dev/shm", "gate")
 	if err != nil {
@@ -41,7 +43,7 @@ func newHousehold(t *testing.T, n int, files map[string]string, args ...string) 
 	for name, text := range files {
 		h.write(name, text)
 	}
-	h.laptop = startUp(t, t.TempDir(), h.nodes[0].join, "--listen", "127.0.0.1:0", "--name", "laptop", "--workers", "1", "--join-file", "-")
+	h.laptop = startUp(t, memoryDir(t), h.nodes[0].join, "--listen", "127.0.0.1:0", "--name", "laptop", "--workers", "1", "--join-file", "-")
 	h.port = h.laptop.port(t)
 	for _, p := range append(slices.Clone(h.nodes), h.laptop) {
 		p.until(t, "all have said what they are", func(all map[string]control.Member) bool {
@@ -53,6 +55,21 @@ func newHousehold(t *testing.T, n int, files map[string]string, args ...string) 
 		})
 	}
 	return h
+}
+
+// memoryDir returns a temporary directory in memory if there is room for small snapshots, and otherwise on disk. A node
+// flushes the whole file system of each snapshot, so on disk it waits for everything that other tests have written.
+func memoryDir(t *testing.T) string {
+	var fs syscall.Statfs_t
+	if syscall.Statfs("/dev/shm", &fs) != nil || fs.Bavail*uint64(fs.Bsize) < max(2<<30, fs.Blocks*uint64(fs.Bsize)/2) || len(steady.OnSmallSystem(t)) == 0 {
+		return t.TempDir()
+	}
+	dir, err := os.MkdirTemp("/dev/shm", "filch-nodes")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	return dir
 }
 
 // write makes a file by its path from the project.

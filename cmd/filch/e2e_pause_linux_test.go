@@ -161,3 +161,26 @@ func TestPrivateSystemFilesStayOnTheLaptop(t *testing.T) {
 		t.Errorf("the result is %q", h.read("out"))
 	}
 }
+
+// TestALaterShowReachesTheReplicas loses the home node after a task has written outside the project. The node that takes
+// the job over must give that file to the next task, although the laptop is off.
+func TestALaterShowReachesTheReplicas(t *testing.T) {
+	h := newHousehold(t, 3, map[string]string{"../models/old": "", "1": "echo saved >~/models/new"})
+	h.write("2", fmt.Sprintf("until test -e %s; do sleep 0.1; done; cat ~/models/new >out", h.gate))
+	h.restartWithin = "0"
+	jobs, _ := h.submit("--copies", "2", "--max-running", "1", "--", "sh {}", ":::", "1", "2")
+	h.laptop.jobVerb(t, "fetch", h.adviceFor(jobs[0], "models/new")...)
+	h.until(h.nodes[0], jobs[0], "the first task is done", func(j control.Job) bool { return j.Done == 1 })
+	h.laptop.switchOff()
+	h.nodes[0].switchOff()
+	h.write(h.gate, "")
+	out, errs, code := h.nodes[1].jobVerb(t, "take", jobs[0])
+	if code != 0 {
+		t.Fatalf("take: exit %d: %s", code, errs)
+	}
+	h.until(h.nodes[1], strings.TrimSpace(out), "the job is done", func(j control.Job) bool { return j.State == control.JobDone })
+	h.openLaptop()
+	if h.fetched(jobs[0]); h.read("out")+h.read("../models/new") != "saved\nsaved\n" {
+		t.Errorf("the results are %q and %q", h.read("out"), h.read("../models/new"))
+	}
+}

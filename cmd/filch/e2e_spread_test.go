@@ -34,7 +34,12 @@ func startCluster(t *testing.T, n int, args ...string) []*upProcess {
 func startNodes(t *testing.T, n int, args ...string) []*upProcess {
 	t.Helper()
 	t.Parallel()
-	base := t.TempDir()
+	return startNodesIn(t, t.TempDir(), n, args...)
+}
+
+// startNodesIn starts n nodes with their data directories below base.
+func startNodesIn(t *testing.T, base string, n int, args ...string) []*upProcess {
+	t.Helper()
 	var nodes []*upProcess
 	for i := range n {
 		up := append([]string{"--listen", "127.0.0.1:0", "--name", fmt.Sprint("n", i), "--workers", "1", "--accept", "exec"}, args...)

@@ -49,7 +49,7 @@ func (r *rig) leave(t *testing.T, seed uint64) {
 		args = append(args, name)
 	}
 	c := r.members[from].In(args...)
-	c.Dir, c.Env = dir, append(os.Environ(), "PATH=/usr/sbin:/usr/bin:/sbin:/bin", "FILCH_SOCKET="+r.members[from].Socket())
+	c.Dir, c.Env = dir, append(os.Environ(), "HOME="+filepath.Dir(dir), "PATH=/usr/sbin:/usr/bin:/sbin:/bin", "FILCH_SOCKET="+r.members[from].Socket())
 	var said bytes.Buffer
 	c.Stderr = &said
 	job, err := c.Output()

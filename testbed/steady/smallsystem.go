@@ -18,9 +18,14 @@ import (
 const smallSystemTools = `sh bash dash zsh basename cat chmod cmp cp cut date dd dirname echo env false grep head id kill ln ls mkdir mv printf pwd rm rmdir sed seq sleep
 	sort stat tail tee test touch tr true uname wc`
 
-// enterSmallSystem is a script that replaces the system directories by those below $0, hides the other installed files,
-// and runs its arguments. /usr comes last, because it holds the program that mounts.
-const enterSmallSystem = `for d in /opt /snap /nix /gnu /var/lib /var/cache; do test ! -d $d || mount -t tmpfs -o mode=755 none $d || exit; done
+// enterSmallSystem is a script that replaces the system directories by those below $0, hides the other installed files
+// including those that the environment names, and runs its arguments. /usr comes last, because it holds the program that
+// mounts.
+const enterSmallSystem = `for d in /opt /snap /nix /gnu /var/lib /var/cache "$PYENV_ROOT" "$CONDA_PREFIX" "$VIRTUAL_ENV" "$GOROOT" "$GOMODCACHE" \
+		"$CARGO_HOME" "$RUSTUP_HOME" "$NVM_DIR" "$JAVA_HOME" "$GEM_HOME"; do
+		case $d in /usr | /usr/*) continue; esac
+		test ! -d "$d" || mount -t tmpfs -o mode=755 none "$d" || exit
+	done
 	mount --bind "$0/usr" /usr && exec "$@"`
 
 // OnSmallSystem returns a command line that runs args in a mount namespace whose only installed programs are a shell and
