@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -195,7 +194,7 @@ func (d *decider) gatherClusterView(ctx context.Context) (g clusterView, err err
 	g.at, g.levels = proc.Clock(), make(map[string]string)
 	self := cost.Peer{
 		ID: n.self.identity.ID().String(), Self: true, Machine: cost.Machine{Score: float64(coreSpeed()) / 1000}, Cores: n.cores(), Memory: n.memory, Has: n.config.supplies,
-		Kinds: fit.Kinds(n.taskKinds()), Labels: fit.Labels(n.config.Labels, runtime.GOOS, runtime.GOARCH),
+		Kinds: fit.Kinds(n.taskKinds()), Labels: fit.OwnLabels(n.config.Labels),
 		Zone: n.config.Labels[labelZone], Knows: true,
 		Load: cost.Load{Heard: true, Queued: surplus, At: g.at},
 	}
@@ -231,7 +230,7 @@ func toCostPeer(id string, m *gossip.Member, digest uint64, l peerLink, now time
 		r := m.Record
 		p.Machine = cost.Machine{Score: float64(r.Speed) / 1000}
 		p.Cores, p.Memory, p.Has, p.Kinds = r.Cores, r.Memory, task.ParseSupplies(r.Has), fit.Kinds(r.Kinds)
-		p.Labels, p.Zone = fit.Labels(m.Labels, r.OS, r.Arch), m.Labels[labelZone]
+		p.Labels, p.Zone = fit.Labels(m.Labels, r.OS, r.Arch, r.CPUFeatures), m.Labels[labelZone]
 		p.Knows = digest != 0 && r.Functions == digest
 	}
 	if m.Heard {

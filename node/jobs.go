@@ -17,6 +17,7 @@ import (
 	"github.com/filchsched/filch/node/fit"
 	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/node/internal/jobfiles"
+	"github.com/filchsched/filch/node/internal/native"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -205,6 +206,9 @@ func (n *Node) SubmitCommands(ctx context.Context, c CommandJob) (*Job, error) {
 	}
 	if c.Carry || slices.Contains(runs, task.WebAssembly) {
 		t.Where.Require = append(t.Where.Require, runs...)
+	}
+	if c.Carry && c.receivedFiles == nil && slices.ContainsFunc(c.Commands, func(one Command) bool { return native.Flag(one.Line)+native.Flag(one.Argv...) != "" }) {
+		t.Where.Require = append(t.Where.Require, native.LabelPrefix+native.Features())
 	}
 	s := home.Submission{Title: c.Title, Terms: t, At: c.At, After: c.dependencies, Later: c.deferStart}
 	if c.array != nil {

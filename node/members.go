@@ -13,7 +13,9 @@ import (
 	"github.com/filchsched/filch/gossip/core"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/fit"
+	"github.com/filchsched/filch/node/internal/apiview"
 	"github.com/filchsched/filch/node/internal/follower"
+	"github.com/filchsched/filch/node/internal/native"
 )
 
 // A Member describes one member of the cluster, as a node sees it. The control API uses the same type.
@@ -81,7 +83,7 @@ func (n *Node) standaloneMember() Member {
 	return Member{
 		Name: n.config.Name, ID: n.self.identity.ID().String(), Self: true, State: control.StateAlive,
 		Addrs: []string{}, Labels: nonNilMap(n.config.Labels), Level: "self", LevelReason: core.BySelf.String(),
-		OS: runtime.GOOS, Arch: runtime.GOARCH, Version: version(),
+		OS: runtime.GOOS, Arch: runtime.GOARCH, Version: version(), CPUFeatures: native.Features(),
 		Cores: n.cores(), MemoryBytes: n.memory, Kinds: nonNilList(n.taskKinds()), Has: formatSupplies(n.config.supplies),
 		FreeCores: &free, Load: &control.Load{}, AgeSeconds: &age,
 	}
@@ -107,7 +109,8 @@ func (n *Node) viewMember(m gossip.Member) Member {
 	if r := m.Record; r != nil {
 		v.OS, v.Arch, v.Version = r.OS, r.Arch, r.Version
 		v.Cores, v.MemoryBytes, v.Kinds, v.Has = r.Cores, r.Memory, nonNilList(r.Kinds), r.Has
-		v.Conflict, v.NotLending = follower.Conflict(r), r.NotLending
+		v.Conflict, v.NotLending, v.CPUFeatures = follower.Conflict(r), r.NotLending, r.CPUFeatures
+		v.Files, v.FilesReason = apiview.Files(r)
 	}
 	if m.Heard {
 		free, age := m.News.FreeCores, m.News.Age.Seconds()

@@ -14,6 +14,7 @@ import (
 	"github.com/filchsched/filch/node/internal/datadir"
 	"github.com/filchsched/filch/node/internal/peerapi"
 	"github.com/filchsched/filch/node/internal/rotation"
+	"github.com/filchsched/filch/node/internal/transfer"
 )
 
 // membership is the part of *gossip.Cluster that a node uses.
@@ -54,6 +55,9 @@ func (n *Node) openNetwork(dir *datadir.Dir) (*network, error) {
 	}
 	record := newRecord(n.config, n.workers, n.memory)
 	record.Kinds, record.Functions = n.taskKinds(), n.functionDigest()
+	if slices.Contains(n.config.Accept, KindExec) && n.config.inMemory == nil {
+		record.MountStatus = transfer.MountStatus(n.self.dir)
+	}
 	record.Addrs = announcedAddrs(w.Addrs())
 	c := gossip.Config{
 		Network: w, Identity: n.self.identity, Secret: n.self.secret, Keyring: n.self.ring,

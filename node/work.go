@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"net"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -187,7 +186,7 @@ func (n *Node) coreConfig(self core.PeerID) core.Config {
 		Log:  func(at time.Duration, line string) { n.log.Debug("tasks: "+line, "at", at) },
 		Warn: func(line string) { n.log.Warn(line) },
 	}
-	c.Labels = fit.Labels(n.config.Labels, runtime.GOOS, runtime.GOARCH)
+	c.Labels = fit.OwnLabels(n.config.Labels)
 	return c
 }
 

@@ -263,7 +263,7 @@ func TestFiveNodes(t *testing.T) {
 		})
 	}
 	table, _, _ := nodes[1].ask(t, "nodes")
-	if !regexp.MustCompile(`(?m)^n3 +alive +host \(boot id\) .* rack=r1 +127\.0\.0\.1:\d+ +12D3\w+$`).MatchString(table) {
+	if !regexp.MustCompile(`(?m)^n3 +alive +host \(boot id\) .* rack=r1 +127\.0\.0\.1:\d+ +12D3\w+ +-$`).MatchString(table) {
 		t.Errorf("the table:\n%s", table)
 	}
 

@@ -46,6 +46,7 @@ resources.
   MEMORY  the memory use of the whole machine
   DISK    the free disk space
   GPUS    the number of GPUs in use; a second table shows who is using them
+  FILES   what --carry gives it: your whole machine, or only the directory
 
 A "-" marks an unknown value, and a "!" marks a slow node or a disk that is filling up. On a narrow terminal,
 filch omits some columns unless you pass --wide.

@@ -16,7 +16,7 @@
 // changes. From the local machine, a command sees /proc, /sys, /dev, the network, the files that configure host names,
 // and the driver of an NVIDIA GPU (gpudriver_linux.go). The command enters the namespaces between fork and exec, and
 // only then looks up its program (proc.Watch), because only inside them do symbolic links resolve as they do on the
-// home node.
+// home node. Lookups of users and groups with nscd or systemd are relayed to the home node (namerelay_linux.go).
 //
 // If a command needs a file that the home node does not provide, it is killed, and Result.Needs gives the reason. The
 // mount namespace of a thread tells which command it belongs to.

@@ -66,12 +66,14 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m fi
 	}, func(n *seccompNotification) {
 		if need, ok := attributeCallNeedsHome(n, v.mappedIDs, at); ok {
 			one.abort(need.Path, need.Why)
+		} else if need, ok := forbiddenArgument(n, v.checkArgument); ok {
+			one.abort(need.Path, need.Why)
 		}
 	})
 	if err != nil {
 		return err
 	}
-	filter := seccompFilter{ids: v.mappedIDs, appends: m == nil, renames: renames != nil}
+	filter := seccompFilter{ids: v.mappedIDs, appends: m == nil, renames: renames != nil, execs: v.checkArgument != nil}
 	c.Watch.Filter, c.Watch.Listener = filter.program(thisKernel), socket
 	v.mu.Lock()
 	v.running[inode] = one

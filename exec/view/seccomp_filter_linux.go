@@ -49,6 +49,7 @@ type seccompFilter struct {
 	ids     *mappedIDs // selects changes of owners and attributes; see attributeFilter
 	appends bool       // report opens with O_APPEND
 	renames bool
+	execs   bool
 }
 
 // program returns the filter for a kernel, as a BPF program in the kernel's memory layout.
@@ -61,6 +62,9 @@ func (s seccompFilter) program(k abi.Kernel) (b []byte) {
 		case c.flagsArg != noArg && s.appends:
 			program = append(program, bpfIfSyscall(k, c.name, bpfLoadArg(c.flagsArg), unix.SockFilter{Code: bpfIfAnyBitSet, K: unix.O_APPEND, Jf: 1}, bpfNotify)...)
 		}
+	}
+	if s.execs {
+		program = slices.Concat(program, bpfIfSyscall(k, "execve", bpfNotify), bpfIfSyscall(k, "execveat", bpfNotify))
 	}
 	for _, f := range append(program, unix.SockFilter{Code: bpfReturn, K: unix.SECCOMP_RET_ALLOW}) {
 		b = binary.NativeEndian.AppendUint16(b, f.Code)

@@ -90,6 +90,21 @@ type Locker interface {
 	MayLock(context.Context, Lock) error
 }
 
+// A NameServer is a files.Home that answers lookups of users and groups with the home node's name services.
+type NameServer interface {
+	// NameSockets returns the result of names.Sockets on the home node.
+	NameSockets() []string
+	// AskName returns the result of names.Ask on the home node.
+	AskName(ctx context.Context, socket string, request []byte) ([]byte, error)
+}
+
+// An ArgumentChecker is a files.Home that may forbid some arguments of the programs that a command starts.
+type ArgumentChecker interface {
+	// ArgumentCheck returns the function that is called for each argument, or nil if all are allowed. If that function
+	// returns an error, the command is aborted with that error as its Need.
+	ArgumentCheck() func(argument string) error
+}
+
 // A Need names a file that prevents a command from running in a view, and gives the reason.
 type Need struct {
 	Path string

@@ -45,7 +45,9 @@ type View struct {
 	mappedIDs   *mappedIDs // the IDs that the user namespace maps; nil if there is no such namespace
 	fileCreator *proc.User // the user that owns new files; nil if commands cannot change owners
 
-	deepMoves deepMoves
+	deepMoves     deepMoves
+	nameRelay     *nameRelay         // nil unless the Home is a NameServer
+	checkArgument func(string) error // see ArgumentChecker; nil if all arguments are allowed
 
 	driverMu sync.Mutex
 	cleanups sync.WaitGroup // goroutines that delete the scratch directories of finished commands
@@ -85,7 +87,14 @@ func New(dir string, h files.Home, o files.Owner, u *proc.User) (*View, error) {
 		v.notifyAppend = a.Appends
 	}
 	s.Watch(writeWatcher{v})
-	if err := v.holder.Ready(); err != nil {
+	if a, ok := h.(ArgumentChecker); ok {
+		v.checkArgument = a.ArgumentCheck()
+	}
+	err = v.holder.Ready()
+	if n, ok := h.(NameServer); ok && err == nil {
+		err = v.relayNames(n)
+	}
+	if err != nil {
 		return nil, errors.Join(err, v.Close())
 	}
 	return v, nil
@@ -268,6 +277,7 @@ func (v *View) Offer(path string, e *tree.Entry, contents []byte) {
 // Close ends the view and deletes its files. No command may be running, and all Results must have been closed.
 func (v *View) Close() error {
 	v.cleanups.Wait()
+	v.nameRelay.close()
 	v.holder.Close()
 	return errors.Join(v.lower.Close(), removeAll(v.dir))
 }

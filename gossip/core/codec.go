@@ -172,11 +172,15 @@ func (r *Record) Encode() ([]byte, error) {
 	b = appendField(b, r.Coordinate)
 	b = appendUintField(b, uint64(r.Speed))
 	b = appendUintField(b, uint64(r.Stealing.Oldest)<<8|uint64(r.Stealing.Newest))
-	if len(r.Has) > 0 || r.NotLending != "" {
+	describesSystem := r.CPUFeatures != "" || r.MountStatus != ""
+	if len(r.Has) > 0 || r.NotLending != "" || describesSystem {
 		b = appendList(b, r.Has)
 	}
-	if r.NotLending != "" {
+	if r.NotLending != "" || describesSystem {
 		b = appendField(b, r.NotLending)
+	}
+	if describesSystem {
+		b = appendField(appendField(b, r.CPUFeatures), r.MountStatus)
 	}
 	if err := checkLimit("the encoded record", len(b), MaxRecordLen); err != nil {
 		return nil, err
@@ -236,6 +240,12 @@ func decodeRecord(b []byte) (Record, error) {
 	}
 	if f.hasMore() {
 		r.NotLending = f.text("the reason for not lending", MaxReasonLen)
+	}
+	if f.hasMore() {
+		r.CPUFeatures = f.text("CPU features", MaxWordLen)
+	}
+	if f.hasMore() {
+		r.MountStatus = f.text("mount status", MaxMountStatusLen)
 	}
 	for extra := 0; f.hasMore(); extra++ {
 		if extra == maxExtraFields {

@@ -32,7 +32,16 @@ type Record struct {
 	Stealing   VersionRange // supported versions of the stealing protocol; zero in the first release
 	Has        []string     // resources besides cores and memory, in the notation of exec/task
 	NotLending string       // why the node does no work for other members at present; empty if it does
+
+	// CPUFeatures is a digest of the processor's instruction set extensions. It is empty in earlier releases.
+	CPUFeatures string
+	// MountStatus is MountsWork if the member can mount the files of other machines, and otherwise says why it cannot.
+	// It is empty if the member has not tried.
+	MountStatus string
 }
+
+// MountsWork is the Record.MountStatus of a member that can mount the files of other machines.
+const MountsWork = "ok"
 
 // A VersionRange holds the oldest and the newest version of a protocol that a member supports.
 type VersionRange struct{ Oldest, Newest uint8 }
@@ -59,12 +68,13 @@ const (
 	MaxLabels         = 32
 	MaxLabelKeyLen    = 64
 	MaxLabelValueLen  = 128
-	MaxWordLen        = 64 // the most bytes in a Record's Arch, OS, Version and each of its Kinds
+	MaxWordLen        = 64 // the most bytes in a Record's Arch, OS, Version, CPUFeatures and each of its Kinds
 	MaxKinds          = 16
 	MaxHas            = 16
 	MaxReasonLen      = 200 // the most bytes in a Record's NotLending
 	MaxCertificateLen = 1 << 10
 	MaxCoordinateLen  = 128
+	MaxMountStatusLen = 640
 	MaxCores          = 1 << 16
 	MaxSpeed          = 1 << 20
 )
@@ -113,6 +123,8 @@ func (r *Record) Check() error {
 		checkLimit("version", len(r.Version), MaxWordLen),
 		checkLimit("certificate", len(r.Certificate), MaxCertificateLen),
 		checkLimit("coordinate", len(r.Coordinate), MaxCoordinateLen),
+		checkLimit("CPU features", len(r.CPUFeatures), MaxWordLen),
+		checkLimit("mount status", len(r.MountStatus), MaxMountStatusLen),
 		checkLimit("cores", r.Cores, MaxCores),
 		checkLimit("speed", r.Speed, MaxSpeed),
 	}

@@ -19,6 +19,8 @@ import (
 // A homeClient is a peer's client for a Folder at a home. It sends requests over a pool of streams, retries them, and
 // caches the contents that it fetches. Its methods may be called concurrently.
 type homeClient struct {
+	cpuFeatures string // see Sandboxes.cpuFeatures
+
 	dial   func(context.Context, Key) (io.ReadWriteCloser, error)
 	self   string // this node's ID
 	hello  []byte // sent at the start of each new stream

@@ -29,6 +29,10 @@ type machineClient struct {
 	client   *homeClient
 	spillDir string // a local directory for fetched files that are not stored as one piece in the store
 
+	// askHomeUser sets these two fields before the first command.
+	nameSockets           []string
+	homeHasOtherProcessor bool
+
 	// statAtHome returns the current state of a file, with times by the home's clock.
 	statAtHome func(context.Context, string) (view.Entry, error)
 	// appendOnly is the set of paths that commands have opened only for appending.
@@ -256,6 +260,7 @@ func (o *machineClient) askHomeUser(ctx context.Context) (files.Owner, error) {
 		err = fmt.Errorf("programs for %s cannot run on this machine: %w", s.System, errors.ErrUnsupported)
 	}
 	o.client.setClockOffset(asked, s.Clock)
+	o.nameSockets, o.homeHasOtherProcessor = s.NameSockets, o.client.isOtherProcessor(s.CPUFeatures)
 	o.client.sendAppends, o.client.sendSparse, o.client.sendHardLinks = true, true, true
 	return files.Owner{UID: s.UID, GID: s.GID, Groups: s.Groups, All: os.Geteuid() == 0}, err
 }

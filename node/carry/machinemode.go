@@ -29,6 +29,9 @@ func (f *Folder) answerQuery(r *bufio.Reader, w *bufio.Writer) error {
 	if l.Kind == queryShowAdvice || l.Kind == queryCommandSentBack {
 		return f.answerSendBackReport(&l, w)
 	}
+	if l.Kind == queryProcessor {
+		return writeQueryReply(w, &queryReply{CPUFeatures: f.cpuFeatures()})
+	}
 	if f.machine == nil {
 		return writeFailure(w, errors.New("this command can access only the files in its directory"))
 	}
@@ -74,6 +77,9 @@ func answerMachineQuery(m servedMachine, l *machineQuery) (s queryReply, err err
 	case queryOwner:
 		a := describeMachine(m)
 		s.UID, s.GID, s.Groups, s.System, s.Clock = a.UID, a.GID, a.Groups, a.System, time.Now().Add(a.Ahead).UnixNano()
+		s.CPUFeatures, s.NameSockets = a.CPUFeatures, nameSocketsOf(m)
+	case queryName:
+		s.NameReply, err = answerNameQuery(m, l)
 	case queryDir:
 		s.Folders = []dirUpdate{{Path: l.Path}}
 		s.Folders[0].Folder, err = m.List(l.Path)

@@ -1,6 +1,7 @@
 package carry
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -49,10 +50,19 @@ const finalQueryTimeout = 2 * time.Second
 const viewIdleTimeout = 10 * time.Minute
 
 // CanMount reports whether this machine can mount the files of a home, which machine mode requires.
-func (s *Sandboxes) CanMount() bool {
+func (s *Sandboxes) CanMount() bool { return s.MountError() == nil }
+
+// MountError returns why this machine cannot mount the files of a home, or nil if it can.
+func (s *Sandboxes) MountError() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return !s.closed && s.ensureDir() == nil && !s.cannotMount
+	if s.closed {
+		return errors.New("this node is shutting down")
+	}
+	if err := s.ensureDir(); err != nil || !s.cannotMount {
+		return err
+	}
+	return cmp.Or(s.mountErr, errors.ErrUnsupported)
 }
 
 // acquireView returns the view for a command, and creates it if necessary. The caller calls releaseView.

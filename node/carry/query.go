@@ -12,6 +12,7 @@ import (
 
 	"github.com/filchsched/filch/exec/pack"
 	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/exec/view/names"
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
@@ -43,9 +44,11 @@ type machineQuery struct {
 	Reads []string    // for queryChanged and queryMayChange: files that the peer has newly cached
 	Began int64       // for queryMayChange and queryEdits: the command's start, in Unix nanoseconds at home
 	Locks []view.Lock // for queryLocks: the file locks that a command wants to take
+
+	Request []byte // for queryName: a request for the name service with the socket Path
 }
 
-// These are the values of machineQuery.Kind. There are more in edits.go, returns.go and consent.go.
+// These are the values of machineQuery.Kind. There are more in edits.go, returns.go, consent.go, names.go and processor.go.
 const (
 	queryOwner       = iota + 1 // asks for the user that runs commands at home
 	queryDir                    // asks for the listing of a directory
@@ -81,6 +84,10 @@ type queryReply struct {
 	// queryChanged.
 	Paths  []string
 	Edited string // for queryMayChange and queryEdits: the cached file that changed first
+
+	CPUFeatures string   // for queryOwner and queryProcessor: native.Features of the home's machine; "" if unknown
+	NameSockets []string // for queryOwner: the sockets of the home's name services
+	NameReply   []byte   // for queryName
 }
 
 // A dirUpdate is the listing of a directory at home. If Part is set, it has only the entries that have changed, and
@@ -104,7 +111,7 @@ const (
 )
 
 func (l *machineQuery) code(c *pack.Coder) {
-	extra := c.OpenLater(4, 3)
+	extra := c.OpenLater(4, 4)
 	c.U8(&l.Kind)
 	c.Text(&l.Path, maxPathLen)
 	pack.List(c, &l.Since, maxListLen, 3, func(c *pack.Coder, k *changeCursor) {
@@ -119,6 +126,10 @@ func (l *machineQuery) code(c *pack.Coder) {
 		c.I64(&l.Began)
 		pack.List(c, &l.Locks, maxListLen, 4, codeLock)
 		extra -= 3
+		if extra >= 1 {
+			c.Bytes(&l.Request, names.MaxRequestSize)
+			extra--
+		}
 	}
 	c.Close(extra)
 }
@@ -133,7 +144,7 @@ func codePathValue(c *pack.Coder, k *pathValue) {
 func codePath(c *pack.Coder, s *string) { c.Text(s, maxPathLen) }
 
 func (s *queryReply) code(c *pack.Coder) {
-	extra := c.OpenLater(12, 1)
+	extra := c.OpenLater(12, 4)
 	c.Bool(&s.Missing)
 	c.U32(&s.UID)
 	c.U32(&s.GID)
@@ -157,6 +168,12 @@ func (s *queryReply) code(c *pack.Coder) {
 	if extra >= 1 {
 		codePath(c, &s.Edited)
 		extra--
+	}
+	if extra >= 3 {
+		c.Text(&s.CPUFeatures, maxPathLen)
+		pack.List(c, &s.NameSockets, names.MaxSockets, 1, codePath)
+		c.Bytes(&s.NameReply, names.MaxReplySize)
+		extra -= 3
 	}
 	c.Close(extra)
 }

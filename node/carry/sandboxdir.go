@@ -75,7 +75,7 @@ func (s *Sandboxes) ensureDir() (err error) {
 	if s.Notice != nil {
 		s.Notice("cannot fetch files on demand, so commands from other nodes copy their whole directory before they start", err)
 	}
-	s.cannotMount = true
+	s.cannotMount, s.mountErr = true, err
 	s.dir, s.removeDir, err = s.Rooms[0]()
 	return err
 }

@@ -45,10 +45,13 @@ type Sandboxes struct {
 	// Notice, unless it is nil, is called when a feature is not available on this node, with the reason.
 	Notice func(what string, why error)
 
+	cpuFeatures string // replaces native.Features in tests
+
 	mu            sync.Mutex
 	dir           string
 	removeDir     func()     // removes the directory that holds the sandboxes
 	cannotMount   bool       // this machine cannot mount the files of a home
+	mountErr      error      // why it cannot, unless Plain is set
 	cache         *fileCache // the cache of the homes' files; nil before the first command
 	space         diskSpace
 	numCreated    int
@@ -168,6 +171,9 @@ func (s *Sandboxes) runInDirMode(ctx context.Context, r *proc.Runner, c proc.Com
 	defer s.releaseSandbox(b)
 	b.client.switchJob(at.Key)
 	b.client.homeValidates.Store(at.Checks)
+	if err := b.client.checkProcessor(ctx, &c); err != nil {
+		return notStartedResult(err), nil
+	}
 	var mounting sync.WaitGroup
 	mounting.Go(func() { err = s.mount(b) })
 	list, unlisted := b.client.list(withHomeUnreachableTimeout(ctx))
@@ -421,7 +427,7 @@ func (s *Sandboxes) mount(b *pooledSandbox) error {
 
 // newClient returns a client for the files of a home. The caller holds mu, and has called openCache.
 func (s *Sandboxes) newClient(at Place) *homeClient {
-	return &homeClient{self: s.Self, cache: s.cache, folder: folderID{at.Home, at.Folder}, dial: func(ctx context.Context, key Key) (io.ReadWriteCloser, error) {
+	return &homeClient{self: s.Self, cpuFeatures: s.cpuFeatures, cache: s.cache, folder: folderID{at.Home, at.Folder}, dial: func(ctx context.Context, key Key) (io.ReadWriteCloser, error) {
 		return s.Dial(ctx, at.Home, key)
 	}}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/filchsched/filch/exec/pack"
 	"github.com/filchsched/filch/exec/view/tree"
 	"github.com/filchsched/filch/node/internal/installed"
+	"github.com/filchsched/filch/node/internal/native"
 	"github.com/filchsched/filch/node/machine"
 	"github.com/filchsched/filch/node/snapshot"
 )
@@ -46,7 +47,7 @@ func describeMachine(m servedMachine) (a snapshot.About) {
 	if g, ok := m.(*lazySnapshot); ok {
 		return g.About
 	}
-	a = snapshot.About{UID: uint32(os.Geteuid()), GID: uint32(os.Getegid()), System: platform}
+	a = snapshot.About{UID: uint32(os.Geteuid()), GID: uint32(os.Getegid()), System: platform, CPUFeatures: native.Features()}
 	groups, _ := os.Getgroups()
 	for _, g := range groups {
 		a.Groups = append(a.Groups, uint32(g))

@@ -31,6 +31,7 @@ const volatileFileTTL = time.Minute
 //   - If the file has changed since the command began, the command restarts on any node. If that happens twice, it
 //     runs at home.
 //   - If the command moves a directory with a long path, it restarts, and the view is prepared for the move.
+//   - If the command needs a name service that is newer than the view, it restarts in a new view.
 //   - If this node's disk is full, the command restarts after the files of earlier commands are removed. If there
 //     are no such files, another node runs it.
 //   - If this node could not fetch the file, another node runs the command.
@@ -43,6 +44,9 @@ func (s *Sandboxes) resultForUnavailableFile(ctx context.Context, c *machineView
 	switch {
 	case ran.MayRestart:
 		return replaceResultWithError(r, &Later{fmt.Errorf("%s has a long path, so the command is restarted before it can change or move that directory", n.Path)})
+	case c.remote.hasNewNameService(ctx, n.Path):
+		s.retireView(c)
+		return replaceResultWithError(r, &Later{fmt.Errorf("the name service at %s is new, so the command is restarted", n.Path)})
 	case isDiskFull(n.Why):
 		full := fmt.Errorf("%s is full", s.diskName())
 		if s.retireView(c) {
@@ -73,7 +77,7 @@ func (o *machineClient) resultForUnavailableFile(r *proc.Result, n *view.Need) p
 		return replaceResultWithError(r, &Later{fmt.Errorf("%s changed after the command started, so the command is restarted", n.Path)})
 	case changed:
 		why = &proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%s: the file keeps changing while other nodes read it", n.Path)}
-	case n.AtHome(), errors.Is(n.Why, errAttributeTool), errors.As(n.Why, new(*remoteError)):
+	case n.AtHome(), errors.Is(n.Why, errAttributeTool), errors.Is(n.Why, errOtherProcessor), errors.As(n.Why, new(*remoteError)):
 		why.Op = core.AtHome
 	default:
 		why.Err = fetchError{why.Err}

@@ -49,6 +49,12 @@ type Member struct {
 	Conflict string `json:"conflict,omitempty"`
 	// NotLending, if set, is the reason why the member does no work for other nodes at present (--lend-while).
 	NotLending string `json:"not_lending,omitempty"`
+	// CPUFeatures is equal on members whose processors have the same instructions. It is empty for earlier releases.
+	CPUFeatures string `json:"cpu_features,omitempty"`
+	// Files says what a carried command of the queried node gets on the member: FilesMachine or FilesDirectory. It is
+	// empty if the member accepts no commands, or runs an earlier release. FilesReason explains FilesDirectory.
+	Files       string `json:"files,omitempty"`
+	FilesReason string `json:"files_reason,omitempty"`
 
 	Cordoned bool `json:"cordoned,omitempty"` // the member starts no tasks
 	Working  bool `json:"working,omitempty"`  // the member is the home node of unfinished jobs or runs
@@ -64,6 +70,12 @@ type Member struct {
 	// Gone is the time when the member failed or left, or nil while it is present.
 	Gone *time.Time `json:"gone,omitempty"`
 }
+
+// Values of Member.Files.
+const (
+	FilesMachine   = "machine"   // commands see the whole home machine, including its programs
+	FilesDirectory = "directory" // commands get only their directory, and use the member's programs
+)
 
 // Gauges holds the measurements that a member announces about its machine. The member announces them again when they
 // change significantly, so old values are still approximately right.

@@ -56,6 +56,7 @@ func Examine(ctx context.Context, p Patient) []Finding {
 		all = append(all, judgePeers(members)...)
 		all = append(all, checkMemberClocks(ctx, members, p.Client.ClockOffset)...)
 		all = append(all, judgeSpeedAndDiskTrends(members)...)
+		all = append(all, judgeCarriedFiles(members)...)
 		all = append(all, judgeJobs(fetchJobs(ctx, p))...)
 	} else {
 		all = append(all, checkPortsAvailable(p.Listen))

@@ -15,14 +15,14 @@ import (
 
 // MayKeepFiles returns an error if the local node, which is in members, may not be the home of a job with uploaded
 // files. The job's label constraints apply to its files as well as to its commands. Constraints on the operating
-// system, the architecture and individual nodes are ignored, because a home need not run the commands.
+// system, the processor and individual nodes are ignored, because a home need not run the commands.
 func MayKeepFiles(t *core.Terms, members []control.Member) error {
 	i := slices.IndexFunc(members, func(m control.Member) bool { return m.Self })
 	if i < 0 {
 		return nil
 	}
 	bounds := task.Bounds[core.PeerID]{
-		Require: slices.DeleteFunc(slices.Clone(t.Where.Require), func(l string) bool { return strings.HasPrefix(l, "arch=") || strings.HasPrefix(l, "os=") }),
+		Require: slices.DeleteFunc(slices.Clone(t.Where.Require), IsImplicit),
 		Avoid:   slices.DeleteFunc(slices.Clone(t.Where.Avoid), func(a core.PeerID) bool { return !strings.Contains(string(a), "=") }),
 	}
 	if why := exclusionReason(&bounds, &members[i]); why != "" {
@@ -45,7 +45,7 @@ func KeepsFromOrigin(t *core.Terms, origin *control.Member) string {
 
 // exclusionReason returns the reason why the node names and labels in b exclude m, or "" if they do not.
 func exclusionReason(b *task.Bounds[core.PeerID], m *control.Member) string {
-	switch bar, of := b.Bar(&task.Site[core.PeerID]{ID: core.PeerID(m.ID), Home: true, Labels: Labels(m.Labels, m.OS, m.Arch)}); bar {
+	switch bar, of := b.Bar(&task.Site[core.PeerID]{ID: core.PeerID(m.ID), Home: true, Labels: Labels(m.Labels, m.OS, m.Arch, m.CPUFeatures)}); bar {
 	case task.BarOn:
 		return "it is not listed in --on"
 	case task.BarAvoid:

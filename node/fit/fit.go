@@ -21,6 +21,7 @@ import (
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/internal/native"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -147,7 +148,7 @@ func (j jobMatcher) checkMember(m *control.Member) (why Reason, of string) {
 	bounds := task.Bounds[core.PeerID]{Kind: cmp.Or(t.Kind, task.KindProc), Needs: &t.Needs, Require: w.Require,
 		On: w.On, Avoid: w.Avoid, Local: w.Local, Shares: w.Dir != nil}
 	bar, of := bounds.Bar(&task.Site[core.PeerID]{
-		ID: core.PeerID(m.ID), Home: m.Self, Kinds: Kinds(m.Kinds), Labels: Labels(m.Labels, m.OS, m.Arch),
+		ID: core.PeerID(m.ID), Home: m.Self, Kinds: Kinds(m.Kinds), Labels: Labels(m.Labels, m.OS, m.Arch, m.CPUFeatures),
 		Cores: m.Cores, Memory: m.MemoryBytes, Has: task.ParseSupplies(m.Has),
 	})
 	switch why = reasonByBar[bar]; {
@@ -211,9 +212,12 @@ func Kinds(names []string) []task.Kind {
 	return kinds
 }
 
-// Labels returns a node's labels as sorted "key=value" strings, including the implicit os and arch labels.
-func Labels(own map[string]string, system, arch string) []string {
+// Labels returns a node's labels as sorted "key=value" strings, including the implicit ones.
+func Labels(own map[string]string, system, arch, cpuFeatures string) []string {
 	list := []string{labelOS + system, labelArch + arch}
+	if cpuFeatures != "" {
+		list = append(list, native.LabelPrefix+cpuFeatures)
+	}
 	for key, value := range own {
 		list = append(list, key+"="+value)
 	}
@@ -295,6 +299,9 @@ func (r *Refusal) Hint() string {
 	case Function:
 		return "run the same program on that machine, or one that defines this version of the function"
 	case Label:
+		if strings.HasPrefix(c.Of, native.LabelPrefix) {
+			return "name the processor instead of asking for the native one, as in -march=x86-64-v3, or allow this machine to run the commands"
+		}
 		if c.missingPlatform() != "" {
 			return "start a node on such a machine, or build the program for the machines that you have"
 		}
@@ -356,6 +363,9 @@ func (c Count) String() string {
 	case Function:
 		return is("does not know", "do not know") + " the function " + c.Of
 	case Label:
+		if strings.HasPrefix(c.Of, native.LabelPrefix) {
+			return is("is", "are") + " not known to have the same CPU features as the submitting machine, which -march=native requires"
+		}
 		if m := c.missingPlatform(); m != "" {
 			return is("does not run on", "do not run on") + " " + m
 		}

@@ -48,7 +48,7 @@ func Unpreferred(prefer []string, members []control.Member) string {
 func anyMayHaveLabel(members []control.Member, like func(label string) bool) bool {
 	return slices.ContainsFunc(members, func(m control.Member) bool {
 		silent := m.Cores == 0 && m.State != control.StateLeft
-		return silent || slices.ContainsFunc(Labels(m.Labels, m.OS, m.Arch), like)
+		return silent || slices.ContainsFunc(Labels(m.Labels, m.OS, m.Arch, m.CPUFeatures), like)
 	})
 }
 

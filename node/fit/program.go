@@ -5,10 +5,13 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/internal/native"
 )
 
 // Prefixes of the labels that every node has implicitly: its operating system and architecture, under Go's names.
@@ -25,6 +28,27 @@ func Program(dir, line string) []string {
 		return labels
 	}
 	return nil
+}
+
+// OwnLabels is like Labels for the node of this process.
+func OwnLabels(own map[string]string) []string {
+	return Labels(own, runtime.GOOS, runtime.GOARCH, native.Features())
+}
+
+// SameProcessor returns the labels that a carried command needs because one of its words is an option such as
+// -march=native. It returns none if the job's home node, given by its ID or name, runs an earlier release,
+// which knows no such labels.
+func SameProcessor(members []control.Member, home string, words ...string) []string {
+	knowsLabel := func(m control.Member) bool { return (m.ID == home || m.Name == home) && m.CPUFeatures != "" }
+	if native.Flag(words...) == "" || !slices.ContainsFunc(members, knowsLabel) {
+		return nil
+	}
+	return []string{native.LabelPrefix + native.Features()}
+}
+
+// IsImplicit reports whether a label is of a kind that every node has without declaring it.
+func IsImplicit(label string) bool {
+	return strings.HasPrefix(label, labelOS) || strings.HasPrefix(label, labelArch) || strings.HasPrefix(label, native.LabelPrefix)
 }
 
 // WebAssemblyOutside reports whether a command line starts with the path of a WebAssembly program that is outside dir,

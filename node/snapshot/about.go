@@ -23,6 +23,8 @@ type About struct {
 	Kept     *machine.Kept
 	Programs []string // the names of the programs that the job starts
 	Trail    []string // the files and directories (with a final slash) that programs have accessed
+
+	CPUFeatures string // a digest of the features of the original machine's processor; "" from earlier releases
 }
 
 const (
@@ -35,7 +37,7 @@ const (
 
 // Code encodes or decodes a.
 func (a *About) Code(c *pack.Coder) {
-	extra := c.Open(8)
+	extra := c.OpenLater(8, 1)
 	c.U32(&a.UID)
 	c.U32(&a.GID)
 	pack.List(c, &a.Groups, maxGroups, 1, func(c *pack.Coder, g *uint32) { c.U32(g) })
@@ -47,6 +49,10 @@ func (a *About) Code(c *pack.Coder) {
 	a.Kept.Code(c)
 	pack.List(c, &a.Trail, maxTrailPaths, 1, func(c *pack.Coder, at *string) { c.Text(at, maxTextBytes) })
 	pack.List(c, &a.Programs, maxTrailPaths, 1, func(c *pack.Coder, name *string) { c.Text(name, maxTextBytes) })
+	if extra >= 1 {
+		c.Text(&a.CPUFeatures, maxTextBytes)
+		extra--
+	}
 	c.Close(extra)
 }
 

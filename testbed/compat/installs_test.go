@@ -69,7 +69,9 @@ func TestAnArmv7NodeInAMixedCluster(t *testing.T) {
 	pc := current.up(t, "pc", dataDir(t), "")
 	pi := foreign.up(t, "pi", dataDir(t), pc.join)
 	assemble(t, pc, pi)
-	t.Log("\n" + current.must(t, pc, "nodes", "--wide"))
+	if nodes := current.must(t, pc, "nodes"); !strings.Contains(nodes, "pi gets only the directory: it is a linux/arm machine") {
+		t.Errorf("filch nodes does not explain the directory mode:\n%s", nodes)
+	}
 
 	inputs := numbers(20)
 	if got := current.must(t, pc, append([]string{"run", "-k", "--anywhere", "--on", "pi", "echo {}", ":::"}, inputs...)...); got != strings.Join(inputs, "\n") {

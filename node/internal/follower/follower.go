@@ -169,9 +169,9 @@ func (f *follower) reportMembers(all []gossip.Member) {
 		a, ok := f.known[m.ID]
 		if !ok || a.record != m.Record {
 			a = cachedMember{m.Record, core.Member{Peer: core.PeerID(m.ID.String()), Place: zoneRackHostPath(m),
-				Labels: fit.Labels(m.Labels, "", "")}}
+				Labels: fit.Labels(m.Labels, "", "", "")}}
 			if m.Record != nil {
-				a.Labels = fit.Labels(m.Labels, m.Record.OS, m.Record.Arch)
+				a.Labels = fit.Labels(m.Labels, m.Record.OS, m.Record.Arch, m.Record.CPUFeatures)
 				a.Kinds, a.Cores, a.Has = fit.Kinds(m.Record.Kinds), int32(m.Record.Cores), task.ParseSupplies(m.Record.Has)
 			}
 		}

@@ -19,6 +19,7 @@ import (
 	"github.com/filchsched/filch/node/copies"
 	"github.com/filchsched/filch/node/internal/apierr"
 	"github.com/filchsched/filch/node/internal/apiview"
+	"github.com/filchsched/filch/node/internal/native"
 )
 
 // This file retries the tasks of a job that this machine has sent to another node. The home node deletes the snapshot
@@ -204,7 +205,7 @@ func withTasks(s control.Submission, tasks []int) control.Submission {
 		commands = append(commands, c)
 	}
 	s.Require = slices.DeleteFunc(s.Require, func(label string) bool { // Send adds these again
-		return label == "arch="+runtime.GOARCH || label == "os="+runtime.GOOS
+		return label == "arch="+runtime.GOARCH || label == "os="+runtime.GOOS || strings.HasPrefix(label, native.LabelPrefix)
 	})
 	s.Commands, s.Array, s.After, s.Along, s.At = commands, nil, nil, nil, nil
 	return s

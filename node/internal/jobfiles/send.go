@@ -53,6 +53,14 @@ func (l *RemoteJobs) send(ctx context.Context, home string, all []control.Submis
 	if err != nil {
 		return j, apierr.From(err)
 	}
+	for i := range all {
+		for _, c := range all[i].Commands {
+			if labels := fit.SameProcessor(l.config.Members(), home, append([]string{c.Line}, c.Argv...)...); labels != nil {
+				all[i].Require = append(all[i].Require, labels...)
+				break
+			}
+		}
+	}
 	inputs, listErr := l.files.Folder(h.Carry.Key).Versions()
 	s := all[0]
 	if len(all) > 1 {

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -331,18 +332,37 @@ func isFarther(a, b gossip.Member) bool {
 // NewSandboxes returns the sandboxes in which this node runs carried commands. They are created in the temporary
 // directory, or in the data directory if the file system of the temporary directory is unsuitable.
 func (t *Transfers) NewSandboxes() *carry.Sandboxes {
-	s := &carry.Sandboxes{Self: t.node.ID, Name: t.node.Name, Dial: t.dialFiles, Store: t.node.OpenStore, Near: t.fetchFromNearby, Notice: func(what string, why error) {
+	return &carry.Sandboxes{Self: t.node.ID, Name: t.node.Name, Dial: t.dialFiles, Store: t.node.OpenStore, Near: t.fetchFromNearby, Notice: func(what string, why error) {
 		t.node.Log.Info(what, "why", why)
-	}, Rooms: []func() (string, func(), error){command.Scratch}}
-	if dir := t.node.Dir; dir != "" {
-		s.Rooms = append(s.Rooms, func() (string, func(), error) {
-			dir := filepath.Join(dir, dirCarried)
-			remove := func() { os.RemoveAll(dir) }
-			remove() // a killed process may have left the directory behind
-			return dir, remove, os.Mkdir(dir, 0o700)
-		})
+	}, Rooms: sandboxRooms(t.node.Dir)}
+}
+
+// sandboxRooms returns carry.Sandboxes.Rooms for a node. dataDir may be "".
+func sandboxRooms(dataDir string) []func() (string, func(), error) {
+	rooms := []func() (string, func(), error){command.Scratch}
+	if dataDir == "" {
+		return rooms
 	}
-	return s
+	return append(rooms, func() (string, func(), error) {
+		dir := filepath.Join(dataDir, dirCarried)
+		remove := func() { os.RemoveAll(dir) }
+		remove() // a killed process may have left the directory behind
+		return dir, remove, os.Mkdir(dir, 0o700)
+	})
+}
+
+// MountStatus tries whether this machine can mount the files of other machines, and returns the answer for the node's
+// record. It must be called before the node runs commands.
+func MountStatus(dataDir string) string {
+	s := carry.Sandboxes{Rooms: sandboxRooms(dataDir)}
+	defer s.Close()
+	if err := s.MountError(); err != nil {
+		// The last line is about the last directory that was tried.
+		why := err.Error()[strings.LastIndexByte(err.Error(), '\n')+1:]
+		why = strings.ReplaceAll(why, " ("+errors.ErrUnsupported.Error()+")", "")
+		return strings.ToValidUTF8(why[:min(len(why), gossipcore.MaxMountStatusLen)], "")
+	}
+	return gossipcore.MountsWork
 }
 
 // dirCarried is the subdirectory of the data directory that is the fallback location for sandboxes.

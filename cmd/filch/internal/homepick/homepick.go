@@ -66,7 +66,7 @@ func obstacle(m control.Member, jobs []core.Terms) string {
 		return "runs an incompatible release"
 	}
 	for _, t := range jobs {
-		for _, label := range fit.Labels(m.Labels, m.OS, m.Arch) {
+		for _, label := range fit.Labels(m.Labels, m.OS, m.Arch, m.CPUFeatures) {
 			if required, reserved := strings.CutPrefix(label, "!"); reserved && !slices.Contains(t.Where.Require, required) {
 				return "is reserved for jobs with --require " + render.Sanitize(required)
 			}

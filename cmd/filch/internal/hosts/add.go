@@ -191,7 +191,21 @@ func (a *hostAdder) add(ctx context.Context, h *sshHost, r *progressReport) (str
 	if n.Name != h.name {
 		joined += " as " + render.Sanitize(n.Name) // the name that "filch nodes" shows and --on accepts
 	}
-	return joined + describeAddedNode(n, how), nil
+	return joined + describeAddedNode(n, how) + a.describeFiles(ctx, n.ID), nil
+}
+
+// describeFiles returns the part of the result that says what carried commands get on a member, or "" if that is not
+// known.
+func (a *hostAdder) describeFiles(ctx context.Context, id string) string {
+	members, _ := a.localNode.Members(ctx) // this waits for the record of a member that has just joined
+	i := slices.IndexFunc(members, func(m control.Member) bool { return m.ID == id })
+	switch {
+	case i < 0 || members[i].Files == "":
+		return ""
+	case members[i].Files == control.FilesMachine:
+		return "; with --carry it gets your whole machine"
+	}
+	return "; with --carry it gets only the directory: " + render.Sanitize(members[i].FilesReason)
 }
 
 // planAddition decides which steps are needed to add h. The machine may already run a node of this cluster that the

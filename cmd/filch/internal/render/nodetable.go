@@ -9,6 +9,7 @@ import (
 
 	"github.com/filchsched/filch/node"
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/doctor"
 )
 
 var nodeColumns = []Column{
@@ -16,6 +17,7 @@ var nodeColumns = []Column{
 	{Head: "SPEED", DropOrder: 1}, {Head: "CPU", DropOrder: 1}, {Head: "MEMORY", DropOrder: 1}, {Head: "DISK", DropOrder: 1}, {Head: "GPUS", DropOrder: 1, OmitIfEmpty: true},
 	{Head: "HAS", Shorten: CutEnd, DropOrder: 7, OmitIfEmpty: true}, {Head: "ARCH", DropOrder: 9}, {Head: "KINDS", DropOrder: 8}, {Head: "AGE", DropOrder: 10},
 	{Head: "LABELS", Shorten: CutEnd, DropOrder: 4, OmitIfEmpty: true}, {Head: "ADDRESS", DropOrder: 7}, {Head: "ID", DropOrder: 11},
+	{Head: "FILES", DropOrder: 9, OmitIfEmpty: true},
 }
 
 // nodeCells returns a member's row, with one cell for each of nodeColumns.
@@ -36,12 +38,12 @@ func nodeCells(m *control.Member) []Cell {
 		TextCell(m.Name), state, TextCell(formatLevel(*m)), measured(formatRTT(*m), m.RTTSeconds), {dashIfZero(m.Cores), float64(m.Cores)}, free, {formatLoad(*m), LoadCell(m).Rank},
 		SpeedCell(&g), CPUCell(&g, 0), memoryCell(m, &g), DiskCell(&g), devicesInUseCell(&g),
 		TextCell(strings.Join(m.Has, " ")), TextCell(m.Arch), TextCell(strings.Join(m.Kinds, ",")), measured(formatReportAge(*m), m.AgeSeconds),
-		TextCell(formatLabels(*m)), TextCell(formatAddress(*m)), TextCell(m.ID),
+		TextCell(formatLabels(*m)), TextCell(formatAddress(*m)), TextCell(m.ID), TextCell(m.Files),
 	}
 }
 
 // NodeTable draws the output of "filch nodes": a row for each member, a table of devices and the jobs that use them,
-// warnings about disks that are filling up, and a line of totals.
+// notes about full disks and about nodes in directory mode, and a line of totals.
 func (p Page) NodeTable(members []control.Member) string {
 	var rows, devices [][]Cell
 	notes := ""
@@ -63,7 +65,16 @@ func (p Page) NodeTable(members []control.Member) string {
 	if len(devices) > 0 {
 		text += "\n" + p.Table([]Column{{Head: "DEVICES", Shorten: CutEnd}, {Head: "NODE", Shorten: CutMiddle}, {Head: "JOB", Shorten: CutMiddle}, {Head: "FOR", Shorten: CutMiddle}}, devices) + "\n"
 	}
-	return text + notes + formatNodeTotals(members)
+	return text + notes + formatDirectoryModeNotes(members) + formatNodeTotals(members)
+}
+
+// formatDirectoryModeNotes returns a line for each reason why present members get only the directory of a carried
+// command.
+func formatDirectoryModeNotes(members []control.Member) (text string) {
+	for _, g := range doctor.DirectoryModeGroups(members) {
+		text += Sanitize(g.String()) + "\n"
+	}
+	return text
 }
 
 // A NodeOrder is the value of the flag --sort, which is the heading of a column in lower case. The empty value sorts

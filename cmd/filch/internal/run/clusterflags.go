@@ -138,7 +138,9 @@ func (o *clusterOptions) resolveTerms(node control.Node, members []control.Membe
 	}
 	// Earlier releases cannot avoid a label, so also list the nodes that have an avoided label.
 	for _, m := range members {
-		has := func(l core.PeerID) bool { return slices.Contains(fit.Labels(m.Labels, m.OS, m.Arch), string(l)) }
+		has := func(l core.PeerID) bool {
+			return slices.Contains(fit.Labels(m.Labels, m.OS, m.Arch, m.CPUFeatures), string(l))
+		}
 		if len(t.Where.Avoid) < fit.MaxNamed && slices.ContainsFunc(t.Where.Avoid, has) {
 			t.Where.Avoid = append(t.Where.Avoid, core.PeerID(m.ID))
 		}

@@ -288,6 +288,9 @@ func (d *distributor) restrictToCapableNodes(t *core.Terms) {
 	case isWasm || t.Carries:
 		t.Where.Require = append(t.Where.Require, runs...)
 	}
+	if t.Carries {
+		t.Where.Require = append(t.Where.Require, fit.SameProcessor(d.cluster.members, d.cluster.node.ID, d.run.commandWords...)...)
+	}
 	if why != "" && !d.run.options.quiet {
 		fmt.Fprintf(d.run.streams.err, "filch: %s\n", why)
 	}

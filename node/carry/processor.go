@@ -1,0 +1,68 @@
+package carry
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/node/internal/native"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// This file sends a command back home if it uses -march=native on a peer with another processor. A job whose command
+// line has such a flag is not given to that peer at all (fit.SameProcessor), but the flag can also come from an input,
+// a makefile or a script.
+
+// queryProcessor is the value of machineQuery.Kind that asks for the features of the home's processor in directory mode.
+const queryProcessor = 65
+
+var errOtherProcessor = errors.New("compiles for the processor that it runs on, and the other node has a different one")
+
+// checkNativeFlag returns an error if one of the words asks for the local processor.
+func checkNativeFlag(words ...string) error {
+	if flag := native.Flag(words...); flag != "" {
+		return fmt.Errorf("%s %w", flag, errOtherProcessor)
+	}
+	return nil
+}
+
+// isOtherProcessor reports whether the home has other CPU features than this machine. Earlier releases report none.
+func (s *homeClient) isOtherProcessor(homeFeatures string) bool {
+	return homeFeatures != "" && homeFeatures != cmp.Or(s.cpuFeatures, native.Features())
+}
+
+// ArgumentCheck implements view.ArgumentChecker.
+func (o *machineClient) ArgumentCheck() func(string) error {
+	if !o.homeHasOtherProcessor {
+		return nil
+	}
+	return func(argument string) error { return checkNativeFlag(argument) }
+}
+
+// checkProcessor returns a *proc.Failure if a command in directory mode must not run on this machine's processor.
+func (s *homeClient) checkProcessor(ctx context.Context, c *proc.Command) error {
+	why := checkNativeFlag(append([]string{c.Shell}, c.Argv...)...)
+	if why == nil {
+		return nil
+	}
+	l := machineQuery{Kind: queryProcessor}
+	reply, err := askFramed(withHomeUnreachableTimeout(ctx), s, requestQuery, l.code, replyQuery, (*queryReply).code)
+	switch {
+	case errors.As(err, new(*remoteError)): // an earlier release does not know the query
+	case err != nil:
+		return &proc.Failure{Op: opCannotRun, Err: err}
+	case s.isOtherProcessor(reply.CPUFeatures):
+		return &proc.Failure{Op: core.AtHome, Err: why}
+	}
+	return nil
+}
+
+// cpuFeatures returns the features of the processor of the machine that the Folder's files come from.
+func (f *Folder) cpuFeatures() string {
+	if f.machine == nil {
+		return native.Features()
+	}
+	return describeMachine(f.machine).CPUFeatures
+}
