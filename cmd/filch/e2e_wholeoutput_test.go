@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/testbed/steady"
 )
 
@@ -84,6 +85,13 @@ func TestTheOutputOfAJobIsComplete(t *testing.T) {
 	if out, errs, code := home.jobVerb(t, "logs", "last"); code != 255 || !strings.Contains(errs, "damaged") || !strings.HasPrefix(all, out) {
 		t.Errorf("logs of damaged output: exit %d: %.200s", code, errs)
 	}
+
+	home.killed()
+	home = startUp(t, home.dir, "", "--solo", "--remember", "1s")
+	steady.Until(t, "the output of forgotten jobs is deleted", func() bool {
+		files, err := os.ReadDir(filepath.Dir(file))
+		return err == nil && len(files) == 0
+	})
 }
 
 func TestASubmittedJobWritesResultsAsARunDoes(t *testing.T) {
@@ -160,5 +168,25 @@ func TestARemoteTaskCanBeWatched(t *testing.T) {
 		if err := run.Wait(); err != nil || out.String() != want[1] {
 			t.Errorf("%s: %v: %q, want %q; %s", flags, err, out, want[1], said)
 		}
+	}
+}
+
+// TestOutputBeyondTheJournalIsComplete prints more than a node keeps in memory for one job.
+func TestOutputBeyondTheJournalIsComplete(t *testing.T) {
+	t.Parallel()
+	const tasks = 80
+	node := startUp(t, t.TempDir(), "", "--solo", "--workers", "1")
+	job := node.submitIn(t, t.TempDir(), append([]string{"--", "seq 20000; seq 12000 >&2 # {}", ":::"}, strings.Fields(numbers(tasks))...)...)
+	node.jobVerb(t, "wait", job)
+	node.killed()
+	node = startUp(t, node.dir, "", "--solo")
+	if out, errs, code := node.jobVerb(t, "logs", job); code != 0 || out != strings.Repeat(numbers(20000), tasks) || errs != strings.Repeat(numbers(12000), tasks) {
+		t.Errorf("exit %d with %d and %d bytes", code, len(out), len(errs))
+	}
+	client := control.NewClient(node.socket)
+	first, err1 := client.Output(t.Context(), job, 0)
+	last, err2 := client.Output(t.Context(), job, tasks-1)
+	if err1 != nil || err2 != nil || string(first.Stdout) != string(last.Stdout) || string(last.Stderr) != numbers(12000) || first.StdoutMissing != last.StdoutMissing {
+		t.Errorf("the excerpts have %d and %d bytes: %v, %v", len(first.Stdout), len(last.Stdout), err1, err2)
 	}
 }

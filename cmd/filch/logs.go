@@ -224,4 +224,5 @@ func (o *outputOptions) print(c *cobra.Command, client *control.Client, verb str
 
 var errEmptyTaskList = errors.New("give task numbers after the slash, or omit the slash")
 
-var errIncompleteOutput = errors.New("a part of the output is missing: to store more of it, restart the job's home node with a larger --outputs, or submit the job with --results")
+var errIncompleteOutput = errors.New("a part of the output is missing, because the job's home node had no room for it, runs an older release, " +
+	"or has taken the job over: give that node more room with \"filch up --outputs\", or submit the job with --results")

@@ -58,6 +58,7 @@ type Job struct {
 	parsePrinted  func([]byte) (Printed, error)
 	export        Exporter // set by the method exporter
 	exportOnce    sync.Once
+	excerptBytes  atomic.Int64 // the size of the excerpts that this process has made of the job's output
 
 	mu                   sync.Mutex
 	outcomes             outcomeTable

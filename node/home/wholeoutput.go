@@ -50,21 +50,35 @@ type failingReader struct{ err error }
 
 func (r failingReader) Read([]byte) (int, error) { return 0, r.err }
 
+// maxExcerptsPerJob is how many bytes of a job's output are also kept in memory and in the journal. Further output is only
+// in the job's file, so that a node's memory does not grow with the output. A job with replicas has no such limit,
+// because a node that takes it over has only the journal.
+const maxExcerptsPerJob = 8 << 20
+
 // retainStream stores an excerpt of a stream in k, and the whole stream in the job's file.
 func (j *Job) retainStream(k *output, index uint64, stream int, s printedStream) {
 	b, missing, err := excerptOfCut(s.open(), s.size, s.omitted)
 	k.fullLength[stream], k.omittedBytes[stream] = s.size+s.omitted, missing
-	j.retainBytes(k, &k.streams[stream], b)
+	isReplicated := j.store != nil && j.store != j.table.store
+	inFileOnly := j.excerptBytes.Add(int64(len(b))) > maxExcerptsPerJob && !isReplicated && err == nil
+	if !inFileOnly {
+		j.retainBytes(k, &k.streams[stream], b)
+	}
 	if err != nil { // the end of the stream is lost
 		k.dropped, k.omittedBytes[stream] = true, max(missing, k.fullLength[stream]-int64(len(b)))
 		return
 	}
 	k.extents[stream], err = j.table.Outputs.Save(outputfiles.Source{
-		Key: j.outputKey(int(index), stream), Reader: s.open(), Size: s.size, IsCut: s.omitted > 0, NeedsSync: missing > 0 || k.dropped,
+		Key: j.outputKey(int(index), stream), Reader: s.open(), Size: s.size, IsCut: s.omitted > 0, NeedsSync: missing > 0 || k.dropped || inFileOnly,
 	}, func(seq uint64) bool {
 		other := j.table.Job(core.JobID{Home: j.ID.Home, Seq: seq})
 		return other == nil || other.isFinished()
 	})
+	if inFileOnly && k.extents[stream].Head > 0 {
+		k.dropped = true
+	} else if inFileOnly {
+		j.retainBytes(k, &k.streams[stream], b)
+	}
 	if err != nil && missing > 0 && j.store != nil {
 		j.store.Warn(fmt.Sprintf("cannot store the whole output of task %v/%d", j.ID, index), err)
 	}
@@ -116,35 +130,40 @@ func (j *Job) storedStreams(k *output) (stored [2]StoredStream, lost int64) {
 	return stored, lost
 }
 
-// reloadOutput reads the short streams of o from the job's file if the table has dropped them from memory.
+// reloadOutput reads the excerpts of o from the job's file if they are not in memory.
 func (j *Job) reloadOutput(o *Outcome) {
-	if !o.OutputDropped || o.OutputLost > 0 || j.Kind != task.KindProc {
+	if !o.OutputDropped || j.Kind != task.KindProc {
 		return
 	}
 	complete := true
 	for i, text := range []*[]byte{&o.Stdout, &o.Stderr} {
-		if n := o.Stored[i].Head; len(*text) == 0 && n > 0 {
-			*text = j.readShortStream(o.Index, i, n)
+		if length := [2]int64{o.StdoutLength, o.StderrLength}[i]; len(*text) == 0 && length > 0 {
+			*text = j.readExcerpt(o.Index, i, length)
 			complete = complete && *text != nil
 		}
 	}
 	o.OutputDropped = !complete
 }
 
-// readShortStream returns a stream of n bytes from the job's file. It returns nil if the stream is long or unreadable.
-func (j *Job) readShortStream(index, stream int, n int64) []byte {
-	if n > MaxKept {
-		return nil
+// readExcerpt returns the excerpt of a stream of the given length from the job's file, or nil if it cannot be read.
+func (j *Job) readExcerpt(index, stream int, length int64) []byte {
+	parts := [][2]int64{{0, length}} // the offset and the length of each part to read
+	if length > MaxKept {
+		parts = [][2]int64{{0, MaxKept/2 + 1}, {length - MaxKept/2, MaxKept / 2}} // excerptOfCut leaves out at least one byte
 	}
-	r, _, err := j.OpenOutput(index, stream, 0)
-	if err != nil {
-		return nil
+	var ends bytes.Buffer
+	for _, p := range parts {
+		r, _, err := j.OpenOutput(index, stream, p[0])
+		if err != nil {
+			return nil
+		}
+		_, err = io.CopyN(&ends, r, p[1])
+		if errors.Join(err, r.Close()) != nil {
+			return nil
+		}
 	}
-	defer r.Close()
-	text := make([]byte, n)
-	if _, err := io.ReadFull(r, text); err != nil {
-		return nil
-	}
+	size := int64(ends.Len())
+	text, _, _ := excerptOfCut(&ends, size, length-size) // reading from memory cannot fail
 	return text
 }
 

@@ -231,9 +231,9 @@ var runFaults = []fault{
 	},
 	{
 		name: "--results takes standard output for standard error",
-		file: "cmd/filch/internal/run/results.go",
-		old:  `err = saveStream(errs, stderr)`,
-		new:  `err = saveStream(errs, stdout)`,
+		file: "node/command/resultfiles.go",
+		old:  `err = r.save(r.Stderr, stderr)`,
+		new:  `err = r.save(r.Stderr, stdout)`,
 		test: runTest("TestResults"),
 		says: "1/a/2/1/stderr",
 	},
