@@ -325,32 +325,32 @@ func (d fdReader) Read(p []byte) (int, error) { return unix.Read(int(d), p) }
 // isReadable reports whether a read would return at once.
 func (s *Source) isReadable() bool {
 	fds := []unix.PollFd{{Fd: int32(s.file.Fd()), Events: unix.POLLIN}}
-	n, _ := unix.Poll(fds, 0)
+	n, err := unix.Poll(fds, 0)
+	for err == unix.EINTR {
+		n, err = unix.Poll(fds, 0)
+	}
 	return n > 0
 }
 
 // waitReadable blocks until a read would return immediately. It returns false if ctx is done first or waiting fails.
+//
+// It waits in the Go runtime's poller. A blocking system call could occupy the thread that watches the network, and the
+// command's answer in a dialogue would then go unnoticed for 10 ms. The input is shared with other processes and must not
+// be made non-blocking, so the poller watches an epoll instance that contains it.
 func (s *Source) waitReadable(ctx context.Context) bool {
-	wake, err := unix.Eventfd(0, unix.EFD_CLOEXEC)
+	fd, err := unix.EpollCreate1(unix.EPOLL_CLOEXEC)
 	if err != nil {
 		return false
 	}
-	defer unix.Close(wake)
-	woken := make(chan struct{})
-	stop := context.AfterFunc(ctx, func() {
-		defer close(woken)
-		_, _ = unix.Write(wake, []byte{1, 0, 0, 0, 0, 0, 0, 0})
-	})
-	defer func() {
-		if !stop() {
-			<-woken
-		}
-	}()
-	fds := []unix.PollFd{{Fd: int32(s.file.Fd()), Events: unix.POLLIN}, {Fd: int32(wake), Events: unix.POLLIN}}
-	for err = unix.EINTR; err == unix.EINTR; {
-		_, err = unix.Poll(fds, -1)
+	err = errors.Join(unix.SetNonblock(fd, true), unix.EpollCtl(fd, unix.EPOLL_CTL_ADD, int(s.file.Fd()), &unix.EpollEvent{Events: unix.EPOLLIN}))
+	watcher := os.NewFile(uintptr(fd), "input")
+	defer watcher.Close()
+	if err != nil { // epoll rejects files that are always readable
+		return s.isReadable()
 	}
-	return err == nil && fds[0].Revents != 0
+	defer context.AfterFunc(ctx, func() { _ = watcher.SetReadDeadline(time.Unix(1, 0)) })()
+	raw, err := watcher.SyscallConn()
+	return err == nil && raw.Read(func(uintptr) bool { return s.isReadable() }) == nil
 }
 
 // Open returns the input, from its beginning, for a command that runs on this machine. If the input later cannot be
