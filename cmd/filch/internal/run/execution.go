@@ -49,14 +49,12 @@ type execution struct {
 	joblog              *joblog
 	listCommandsSignals chan os.Signal // receives signalsToListCommands; nil if they are not handled
 	statusLine          *statusLine
-	latestLines         *parallel.Latest    // draws --latest-line; nil if that display is off
-	liveOutput          *liveOutput         // streams the output of "filch exec"; nil in other runs
-	watched             *watchedTasks       // nil unless --line-buffer or --ungroup is set and peers may run commands
-	ungrouped           *parallel.Sequencer // prints the output of remote commands for --ungroup
+	latestLines         *parallel.Latest // draws --latest-line; nil if that display is off
+	liveOutput          *liveOutput      // streams the output of "filch exec"; nil in other runs
+	watched             *watchedTasks    // nil unless --line-buffer or --ungroup is set and peers may run commands
 	gates               startGates
 	failedCount         atomic.Int64
-	runningCount        atomic.Int32 // commands that are running in this process
-	raiseProcsOnce      sync.Once    // used by raiseMaxProcs
+	local               localCommands
 	distributor         *distributor // nil if commands run only on this machine
 
 	node             sessionDialer            // the node that schedules the commands; nil if there is none
@@ -64,6 +62,12 @@ type execution struct {
 
 	haltMu sync.Mutex // guards halter
 	halter *parallel.Halter
+}
+
+// localCommands counts the commands that are running in this process, which needs more threads once several of them do.
+type localCommands struct {
+	running        atomic.Int32
+	raiseProcsOnce sync.Once // used by raiseMaxProcs
 }
 
 // startGates are the conditions that can delay a command even after it has been given a core.
@@ -163,7 +167,7 @@ func (x *execution) execute(stdout, stderr io.Writer) error {
 		parallel.Arrange{KeepOrder: x.options.print.keepOrder, Tag: x.inputs.tagsOutput && x.plan.parset == nil, TagReturns: x.options.activeDialect().tagsAfterCR})
 	defer x.output.Close()
 	if x.watched != nil && x.options.print.ungroup {
-		x.ungrouped = parallel.NewSequencer(x.statusLine.wrapWriter(stdout), x.stderr, parallel.Arrange{Pieces: true})
+		x.watched.ungrouped = parallel.NewSequencer(x.statusLine.wrapWriter(stdout), x.stderr, parallel.Arrange{Pieces: true})
 	}
 	defer x.inputs.results.close()
 	if x.liveOutput != nil {
@@ -236,7 +240,7 @@ func maxProcsFor(jobs int) int {
 // raiseMaxProcs raises GOMAXPROCS the first time that two commands run at once. The value is never lowered again,
 // because every change stops the world.
 func (x *execution) raiseMaxProcs() {
-	x.raiseProcsOnce.Do(func() { runtime.GOMAXPROCS(maxProcsFor(x.maxJobs)) })
+	x.local.raiseProcsOnce.Do(func() { runtime.GOMAXPROCS(maxProcsFor(x.maxJobs)) })
 }
 
 // maxReadAheadForTotal replaces maxReadAhead when the run needs the total number of inputs early, as for --eta. That

@@ -333,10 +333,10 @@ func (x *execution) directoryOf(row parallel.Row) (string, error) {
 
 // runProcess runs c on this machine. The output is captured, or printed while c runs if the flags ask for that.
 func (x *execution) runProcess(ctx context.Context, c proc.Command, f *finishedTask) proc.Result {
-	if x.runningCount.Add(1) > 1 {
+	if x.local.running.Add(1) > 1 {
 		x.raiseMaxProcs()
 	}
-	defer x.runningCount.Add(-1)
+	defer x.local.running.Add(-1)
 	if f.row.Stdin != nil {
 		in, err := f.row.Stdin.Open()
 		if err != nil {
@@ -385,7 +385,7 @@ func (x *execution) runProcess(ctx context.Context, c proc.Command, f *finishedT
 // the command has ended. It prints the command line first if the flags ask for that.
 func (x *execution) openLiveOutput(row parallel.Row, commandLine string) (stdout, stderr io.Writer, finish func() error) {
 	if x.options.print.ungroup {
-		stdout, stderr, finish = x.ungrouped.Live(0, "")
+		stdout, stderr, finish = x.watched.ungrouped.Live(0, "")
 	} else {
 		stdout, stderr, finish = x.output.Live(row.Seq, x.inputs.tagOf(row))
 	}

@@ -26,6 +26,8 @@ type watchedTasks struct {
 	rowOf func(index uint64) (parallel.Row, bool)
 	open  func(parallel.Row) (stdout, stderr io.Writer, flush func() error)
 
+	ungrouped *parallel.Sequencer // prints the output of remote commands for --ungroup; nil without that flag
+
 	mu      sync.Mutex
 	byIndex map[uint64]*watchedTask // the unfinished tasks that have started to print
 }
