@@ -55,3 +55,18 @@ func TestAFailedStartHasAReasonWithoutAJournal(t *testing.T) {
 		}
 	}
 }
+
+func TestTheNameFilchCarryComesAndGoesWithTheBinary(t *testing.T) {
+	got := runInScript(t, `echo "${0##*/}"`, `
+		etc=$PWD/etc run=$PWD had=$PWD/had added=$PWD/added fresh=yes how=background
+		cp filch filch.new
+		replace
+		./filch-carry
+		quit() { :; }
+		uninstall
+		ls | grep filch || echo gone
+	`)
+	if got != "filch-carry\ngone" {
+		t.Errorf("got %q", got)
+	}
+}
