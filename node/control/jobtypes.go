@@ -152,7 +152,7 @@ type Job struct {
 	ResultsDeleted int `json:"results_deleted,omitempty"`
 	// NoOutput reports that the job has ended, and that its home node keeps no output of its tasks.
 	NoOutput bool `json:"no_output,omitempty"`
-	// OutputsCut counts the finished tasks whose output the home node does not have completely.
+	// OutputsCut counts the finished tasks of which the home node has only a part of the output, or none.
 	OutputsCut int `json:"outputs_cut,omitempty"`
 	// OutputRead reports that the job has ended, and that a client has read all its output since its home node started.
 	OutputRead bool `json:"output_read,omitempty"`
