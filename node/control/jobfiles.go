@@ -51,7 +51,7 @@ type Fetched struct {
 	New     int    `json:"new"`     // how many of Changed did not exist before
 	// Conflicts lists the files that were also changed locally. The job's versions of them got other names.
 	Conflicts []string `json:"conflicts"`
-	Refused   []string `json:"refused"`            // protected paths, whose results an earlier release has dropped
+	Refused   []string `json:"refused"`            // protected paths in results that an earlier release has dropped
 	RanHere   int      `json:"ran_here,omitempty"` // commands that had to run on this machine, directly in Dir
 	Lost      bool     `json:"lost,omitempty"`     // the home node forgot the job before all results arrived
 	Failed    int      `json:"failed,omitempty"`   // number of failed tasks
