@@ -98,11 +98,15 @@ func TestFairSharingThawsNothingWhileTheNodeIsNotLending(t *testing.T) {
 		t.Fatalf("%d commands are frozen for the other job, want 2", len(b.frozen))
 	}
 	b.step("node", Lending{Refusal: onBattery})
+	b.pass(time.Second)
+	since := len(b.did["node"])
+	b.submit("node", 1, Terms{Name: "device", Kind: task.KindProc, Needs: gpu, As: "other"})
+	b.pass(10 * time.Second)
 	b.end("node", "own", time.Second)
-	b.submit("node", 1, Terms{Name: "device", Kind: task.KindProc, Needs: gpu})
-	b.pass(20 * time.Second)
-	if len(b.frozen) != 4 {
-		t.Errorf("%d commands are frozen, want 4", len(b.frozen))
+	b.pass(10 * time.Second)
+	thawed := slices.ContainsFunc(b.did["node"][since:], func(e Effect) bool { _, ok := e.(Thaw); return ok })
+	if len(b.frozen) != 4 || thawed {
+		t.Errorf("%d commands are frozen, want 4; a command was thawed: %v", len(b.frozen), thawed)
 	}
 	b.step("node", Lending{})
 	b.pass(time.Second)
