@@ -95,7 +95,7 @@ type uploadRequest struct {
 func (s *snapshotStore) planUpload(ctx context.Context, q *uploadRequest) (*control.Upload, error) {
 	needsSender, err := checkRunners(q.jobs, s.config.Members(), q.from.Home, s.sandboxes.CanMount())
 	if err != nil {
-		return nil, fmt.Errorf("%s %w", s.nodeName, err)
+		return nil, err
 	}
 	job := describeJobs(q.jobs)
 	job.Trail = q.offer.Trail
@@ -125,13 +125,15 @@ func (s *snapshotStore) planUpload(ctx context.Context, q *uploadRequest) (*cont
 	return &status, err
 }
 
-var errCannotMount = errors.New("cannot mount the job's files, and no other node may run the job: give that node access to /dev/fuse and namespaces (its log says what it lacks), or choose another node")
+var errCannotMount = errors.New(`none of the nodes that may run the job can mount its files: give one of them access to /dev/fuse and namespaces ("filch doctor" says what they lack), or choose other nodes`)
 
-// checkRunners reports whether one of the jobs can run only while the member sender is present. Unless canMount is true,
-// the member marked Self cannot run any of them, and the error is errCannotMount if a job has no other node. A job that
-// fits nowhere is skipped, because its submission gives the reasons.
+// checkRunners reports whether one of the jobs can run only while the member sender is present. A member that cannot
+// mount files runs none of them, and the error is errCannotMount if a job has no other node. canMount is the answer for
+// the member marked Self. A job that fits nowhere is skipped, because its submission gives the reasons.
 func checkRunners(jobs []control.Submission, members []control.Member, sender string, canMount bool) (needsSender bool, err error) {
-	runners := slices.DeleteFunc(slices.Clone(members), func(m control.Member) bool { return m.Self && !canMount })
+	runners := slices.DeleteFunc(slices.Clone(members), func(m control.Member) bool {
+		return m.Self && !canMount || !m.Self && m.Files == control.FilesDirectory
+	})
 	others := slices.DeleteFunc(slices.Clone(runners), func(m control.Member) bool { return m.ID == sender })
 	for i := range jobs {
 		switch t, err := fit.TermsAmong(&jobs[i].Demands, members); {
