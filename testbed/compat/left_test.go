@@ -233,7 +233,7 @@ func TestJobsAreLeftAcrossVersions(t *testing.T) {
 	t.Parallel()
 	forEachWith(t, leftJobs, func(t *testing.T, r release) {
 		released, current := r.build(t), thisTree(t)
-		current.around = steady.OnSmallSystem(t)
+		released.around, current.around = steady.OnSmallSystem(t), steady.OnSmallSystem(t)
 		old := released.up(t, "old", dataDir(t), "")
 		new := current.up(t, "new", dataDir(t), old.join)
 		assemble(t, old, new)

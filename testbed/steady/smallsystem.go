@@ -20,12 +20,14 @@ const smallSystemTools = `sh bash dash zsh basename cat chmod cmp cp cut date dd
 
 // enterSmallSystem is a script that replaces the system directories by those below $0, hides the other installed files
 // including those that the environment names, and runs its arguments. /usr comes last, because it holds the program that
-// mounts.
+// mounts. The directory of nscd gets a file, because release 331f348 cannot tell a snapshot that a private directory is
+// empty, and every program would then wait for the socket.
 const enterSmallSystem = `for d in /opt /snap /nix /gnu /var/lib /var/cache "$PYENV_ROOT" "$CONDA_PREFIX" "$VIRTUAL_ENV" "$GOROOT" "$GOMODCACHE" \
 		"$CARGO_HOME" "$RUSTUP_HOME" "$NVM_DIR" "$JAVA_HOME" "$GEM_HOME"; do
 		case $d in /usr | /usr/*) continue; esac
 		test ! -d "$d" || mount -t tmpfs -o mode=755 none "$d" || exit
 	done
+	test ! -d /run/nscd || { mount -t tmpfs -o mode=755 none /run/nscd && : >/run/nscd/unused; } || exit
 	mount --bind "$0/usr" /usr && exec "$@"`
 
 // OnSmallSystem returns a command line that runs args in a mount namespace whose only installed programs are a shell and
