@@ -86,7 +86,7 @@ func TestAnArmv7NodeInAMixedCluster(t *testing.T) {
 	// The other direction: the armv7 node is the home node, and the run is an armv7 process, too.
 	words := append(foreign.around[1:], foreign.filch, "run", "--socket", pi.socket(), "--wd", dir, "--carry", "--on", "pc", "cp {} back", ":::", "out")
 	run := exec.Command(foreign.around[0], words...)
-	run.Env = foreign.environment(t)
+	run.Env = foreign.environment(t, "FILCH_VIEW=folder") // machine mode needs openat2(2), which qemu-user may lack
 	if out, err := run.CombinedOutput(); err != nil || string(readFile(t, filepath.Join(dir, "back"))) != "TEXT\n" {
 		t.Errorf("a run on armv7: %v\n%s", err, out)
 	}
