@@ -80,6 +80,12 @@ func TestExecHoldsADialogue(t *testing.T) {
 			for x in a b c; do read answer <&6; echo $answer; echo $x >&5; done
 			exec 5>&-; cat <&6; wait $!; echo $?`, "ready\n[a]\n[b]\n[c]\nbye\n127\n", ""})
 	}
+	// A node that fetches files on demand cannot supply one that has changed. It must not be reported as lost.
+	cases = append(cases, prefixCase{`mkfifo ../in$$ ../out$$; head -c 2000000 /dev/zero >edited
+		filch-carry --on n1 sh -c 'echo ready; read name; cat $name >/dev/null' <../in$$ >../out$$ 2>../said$$ &
+		exec 5>../in$$ 6<../out$$
+		read answer <&6; echo $answer; echo new >edited; echo edited >&5
+		wait $! || grep -q 'edited changed after the command started$' ../said$$ || cat ../said$$`, "ready\n", ""})
 	checkPrefixCases(t, startCluster(t, 2)[0], cases)
 }
 

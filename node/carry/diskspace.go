@@ -188,6 +188,12 @@ type Later struct{ why error }
 
 func (l *Later) Error() string { return l.why.Error() }
 
+// Cause returns the text of the error without its announcement of a restart, for a command that cannot be restarted.
+func (l *Later) Cause() string {
+	cause, _, _ := strings.Cut(l.Error(), ", so the command is restarted")
+	return cause
+}
+
 // waitForSpaceError returns the error for a command that has to wait until disk space is freed.
 func waitForSpaceError(why error) *Later { return &Later{fmt.Errorf("%s: %w", core.NoRoom, why)} }
 

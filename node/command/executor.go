@@ -247,7 +247,13 @@ func (x *Executor) execute(
 		end := live.Push(&c, index, h.Live, func(ctx context.Context) (io.ReadWriteCloser, error) {
 			return x.Boxes.Dial(ctx, string(r.Piece.Job.Home), h.Live.Key)
 		}, fail)
-		defer func() { begun.wasDialogue = end(res.State != task.Cancelled) }()
+		defer func() {
+			why := restartCause(ctx, &res)
+			if begun.wasDialogue = end(res.State != task.Cancelled || why != nil); begun.wasDialogue && why != nil {
+				res.State, res.Exit, res.Signal = task.Failed, proc.ExitFilchFailed, 0
+				res.Err = &proc.Failure{Op: "it would have to start again", Err: why}
+			}
+		}()
 	}
 	if h.Carry == nil {
 		return h.Run(ctx, x.runner, c), nil
@@ -269,6 +275,15 @@ func (x *Executor) execute(
 		return x.runAtSnapshotOrigin(ctx, &r.Terms, h.Carry.Away, Passed{Key: h.Carry.Away.Key, Body: r.Bodies[k], Try: try, Timeout: h.Timeout, Memory: h.Memory}, res)
 	}
 	return res, files
+}
+
+// restartCause returns why a command that has ended with res needs a restart although this node still holds its task. It
+// returns nil if the command has an outcome or was stopped from outside.
+func restartCause(ctx context.Context, res *proc.Result) error {
+	if later := new(carry.Later); res.State == task.Cancelled && ctx.Err() == nil && errors.As(res.Err, &later) {
+		return errors.New(later.Cause())
+	}
+	return nil
 }
 
 // notStartedResult returns the result for a command that filch could not start. It counts as a failure of filch, not of
