@@ -98,6 +98,9 @@ func rlimitChanges(wanted []Rlimit, inherited []rlimitSetting) (changes []rlimit
 	return changes, nil
 }
 
+// OpSetRlimits is the Op of the Failure for a command with limits that this node cannot grant.
+const OpSetRlimits = "cannot give a command the resource limits of its caller"
+
 // rlimitsToSet returns the limits that the child has to set before it executes c. Without a Watch that takes a slower
 // kind of fork, so it is done only for custom limits.
 func (c *Command) rlimitsToSet() ([]rlimitSetting, error) {
@@ -106,7 +109,7 @@ func (c *Command) rlimitsToSet() ([]rlimitSetting, error) {
 	}
 	changes, err := rlimitChanges(c.Rlimits, inheritedRlimits())
 	if err != nil {
-		return nil, &Failure{Op: "cannot give a command the resource limits of its caller", Err: err}
+		return nil, &Failure{Op: OpSetRlimits, Err: err}
 	}
 	if len(changes) > 0 && !slices.ContainsFunc(changes, func(s rlimitSetting) bool { return s.resource == OpenFiles }) {
 		changes = append(changes, inheritedRlimits()[OpenFiles]) // the Go runtime of the parent has raised this limit

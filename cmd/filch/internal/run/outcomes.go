@@ -167,6 +167,8 @@ func (d *distributor) commitOutcome(c *client, o *outcome) error {
 		} else if strings.Contains(r.Reason, command.StrictDir) {
 			f.result.Exit = proc.ExitFilchFailed
 			f.result.Err = fmt.Errorf("%s runs an earlier release of filch, which can neither apply your resource limits (ulimit) nor pass on output as it is printed: upgrade it, or exclude it with --avoid", f.host)
+		} else if strings.Contains(r.Reason, proc.OpSetRlimits) && f.host != joblogLocalHost {
+			f.result.Err = errors.New(strings.Replace(r.Reason, "this node", f.host, 1))
 		} else if d.run.options.stdin != nil && strings.Contains(r.Reason, "a job's header") { // as release 5404487 words it
 			f.result.Err = fmt.Errorf("%s runs an earlier release of filch, which cannot pass on standard input: upgrade it, or redirect the input from /dev/null", f.host)
 		} else if d.run.shell.IsMissing(r.Reason) {
