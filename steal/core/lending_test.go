@@ -114,3 +114,20 @@ func TestFairSharingThawsNothingWhileTheNodeIsNotLending(t *testing.T) {
 		t.Errorf("%d commands stay frozen", len(b.frozen))
 	}
 }
+
+// A node that shuts down waits for its running commands, but a frozen command would never end.
+func TestANodeThatShutsDownHandsFrozenCommandsBackAtOnce(t *testing.T) {
+	for refusal, want := range map[string]int{"": 0, onBattery: 2} {
+		b := newBench(t, Config{Cores: 3})
+		b.submit("node", 1, Terms{Name: "own", Kind: task.KindProc, Estimate: time.Second})
+		b.submit("peer", 2, Terms{Name: "theirs", Kind: task.KindProc, Estimate: time.Second})
+		b.pass(10 * time.Second)
+		b.step("node", Lending{Refusal: refusal})
+		b.step("node", Drain{})
+		b.pass(time.Second)
+		if held := b.nodes["node"].Held(); len(b.taken) != want || int(held) != 2-want || b.awake("own") != 1 {
+			t.Errorf("with the refusal %q, %d commands were stopped, %d are held and %d own commands run; want %d, %d and 1",
+				refusal, len(b.taken), held, b.awake("own"), want, 2-want)
+		}
+	}
+}

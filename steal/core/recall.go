@@ -83,9 +83,11 @@ func (c *Core) returnToGrantor(u *uplink, o *Offer, n uint64, since time.Duratio
 	return given
 }
 
-// drain stops accepting work and hands back all held tasks that have not started.
+// drain stops accepting work and hands back all held tasks that have not started. It also stops the commands that are
+// frozen for the machine's owner, because the node would wait for them in vain.
 func (c *Core) drain() {
 	c.draining = true
+	c.evictPeersCommands()
 	c.thief.withdrawLifelineOffers(c)
 	for _, u := range c.activeUplinks {
 		if u.offer.busyTaskLimit > 0 {
