@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"strings"
+	"syscall"
 
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/view/files"
@@ -90,7 +91,7 @@ func (o *mountObstacles) remedy() string {
 	switch {
 	case o.inContainer && o.hasAppArmorProfile:
 		return ": start the container with --cap-add SYS_ADMIN --device /dev/fuse --security-opt apparmor=unconfined"
-	case o.inContainer:
+	case o.inContainer && !errors.Is(o.fuseErr, syscall.EACCES): // with EACCES, the container has the device, but its mode is too strict
 		return ": start the container with --cap-add SYS_ADMIN --device /dev/fuse"
 	case o.inLXC:
 		return ": allow FUSE and nesting for the container (in Proxmox, pct set ID --features fuse=1,nesting=1; in Incus, set security.nesting=true)"

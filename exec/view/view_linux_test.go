@@ -40,6 +40,8 @@ func TestAnObstacleHasARemedy(t *testing.T) {
 		{mountObstacles{inContainer: true, fuseErr: fs.ErrNotExist}, "--device /dev/fuse"},
 		{mountObstacles{inContainer: true, hasAppArmorProfile: true}, "--security-opt apparmor=unconfined"},
 		{mountObstacles{fuseErr: fs.ErrNotExist, userNSRestricted: true}, "modprobe fuse"},
+		{mountObstacles{inContainer: true, fuseErr: syscall.EPERM}, "--device /dev/fuse"},
+		{mountObstacles{inContainer: true, fuseErr: syscall.EACCES}, "chmod 666 /dev/fuse"},
 		{mountObstacles{inLXC: true, fuseErr: fs.ErrNotExist}, "--features fuse=1"},
 		{mountObstacles{fuseErr: fs.ErrPermission}, "chmod 666 /dev/fuse"},
 		{mountObstacles{userNSDisabled: true, userNSRestricted: true}, "max_user_namespaces"},
