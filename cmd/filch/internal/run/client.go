@@ -132,7 +132,7 @@ func (c *client) openFirstSession() error {
 	c.feedMu.Lock()
 	defer c.feedMu.Unlock()
 	if c.run.node != nil {
-		h, err := c.openNodeSession(c.run.node, nil)
+		h, err := c.openNodeSession(c.run.node, nil, nil)
 		if err == nil {
 			c.currentSession = h
 			return nil

@@ -97,21 +97,22 @@ func (h *homeSession) tryReconnect() bool {
 			past.Out = append(past.Out, core.Span{Lo: i, Hi: i + 1})
 		}
 		// Resuming fails if the node is not back yet, or if it never restarted and has cancelled the job.
-		if resumed, err := h.client.openNodeSession(h.client.run.node, &past); err == nil {
+		// The rows move before the new session reads its first message, which may be the outcome of one of them.
+		_, _ = h.client.openNodeSession(h.client.run.node, &past, func(resumed *homeSession) {
 			resumed.nextIndex = h.nextIndex
 			h.client.mu.Lock()
+			defer h.client.mu.Unlock()
 			for _, i := range onPeers {
 				if u := h.client.unfinished[i]; u != nil && u.session == h {
 					u.session = resumed
 				}
 			}
-			h.client.mu.Unlock()
-		}
+		})
 	}
 	if h.client.currentSession != h && h.client.currentSession.nodeJob != nil {
 		return true // another session has already reconnected
 	}
-	next, err := h.client.openNodeSession(h.client.run.node, &session.Past{})
+	next, err := h.client.openNodeSession(h.client.run.node, &session.Past{}, nil)
 	if err != nil {
 		return false
 	}
@@ -142,7 +143,7 @@ func (h *homeSession) unclaimedRowIndexes(onPeers bool) (all []uint64) {
 // process. onPeers selects the rows as in unclaimedRowIndexes. The caller must hold feedMu.
 func (h *homeSession) failOver(onPeers bool) {
 	if h.client.currentSession != h && h.client.currentSession.nodeJob != nil {
-		if next, err := h.client.openNodeSession(h.client.run.node, nil); err == nil {
+		if next, err := h.client.openNodeSession(h.client.run.node, nil, nil); err == nil {
 			h.client.currentSession = next
 			h.moveRowsTo(next, onPeers)
 			return

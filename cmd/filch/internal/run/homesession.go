@@ -32,6 +32,8 @@ type homeSession struct {
 	peersDone           chan struct{} // closed when no peer has a row of this job or will get one
 	cancelReplies       chan core.Effect
 	recoveryGoroutines  sync.WaitGroup // goroutines that run reconnect or reclaimRows
+
+	onOpen func(*homeSession) // see openNodeSession; may be nil
 }
 
 // A homeJob is the run's handle on its job at a home. It is a *home.Stream or a *session.Job.
@@ -53,8 +55,9 @@ func (c *client) newSession() *homeSession {
 }
 
 // openNodeSession creates a job on node. If past is not nil, it describes the tasks to resume from a job that the run
-// had before the node restarted. The caller must hold feedMu.
-func (c *client) openNodeSession(node sessionDialer, past *session.Past) (*homeSession, error) {
+// had before the node restarted. If onOpen is not nil, it is called once the node has accepted the job, and before the
+// session receives any message. The caller must hold feedMu.
+func (c *client) openNodeSession(node sessionDialer, past *session.Past, onOpen func(*homeSession)) (*homeSession, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), nodeRequestTimeout)
 	defer cancel()
 	conn, err := node.Session(ctx)
@@ -76,6 +79,7 @@ func (c *client) openNodeSession(node sessionDialer, past *session.Past) (*homeS
 		about.Runs = control.Private
 	}
 	h := c.newSession()
+	h.onOpen = onOpen
 	if past == nil {
 		_, err = session.Open(conn, terms, header, about, h)
 	} else {
@@ -89,7 +93,12 @@ func (c *client) openNodeSession(node sessionDialer, past *session.Past) (*homeS
 }
 
 // Opened implements session.Owner.
-func (h *homeSession) Opened(j *session.Job) { h.nodeJob, h.job = j, j }
+func (h *homeSession) Opened(j *session.Job) {
+	h.nodeJob, h.job = j, j
+	if h.onOpen != nil {
+		h.onOpen(h)
+	}
+}
 
 // addRow adds the row with the given index to the session's job. The caller must hold feedMu.
 func (h *homeSession) addRow(index uint64) error {
