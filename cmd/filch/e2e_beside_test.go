@@ -282,6 +282,7 @@ func (row *besideRow) run(t *testing.T, at besidePlace) string {
 		c.Dir, c.Stdin = dir, strings.NewReader(row.stdin)
 		out, errs, code := finish(t, c)
 		errs = noClusterNotice.ReplaceAllString(errs, "")
+		errs = onAllNotice.ReplaceAllString(errs, "")
 		all.Reset()
 		fmt.Fprintf(&all, "exit %d\n%s\n", code, besideTimes.ReplaceAllString(row.ordered(out), "$1"))
 		if code != 255 { // the reason for which filch refuses a run may be another one where there are nodes
@@ -294,6 +295,9 @@ func (row *besideRow) run(t *testing.T, at besidePlace) string {
 
 // noClusterNotice matches the line with which a run with --carry reports that it has found no node.
 var noClusterNotice = regexp.MustCompile(`(?m)^filch: the cluster is not being used, because you have no node .*\n`)
+
+// onAllNotice matches the notice that --onall and --nonall print only if the cluster has other nodes.
+var onAllNotice = regexp.MustCompile(`(?m)^filch: --n?onall runs each command only once.*\n`)
 
 // besideTimes are the parts of outputs that depend on time and host.
 var besideTimes = regexp.MustCompile(`("(?:start|wall_seconds|user_seconds|system_seconds|max_memory_bytes|host)":|task \d+ timed out after )[^,]*`)

@@ -174,9 +174,9 @@ func TestASettingHasFilesTravel(t *testing.T) {
 // TestAProgramForAnotherProcessorStays: it is refused before its files travel.
 func TestAProgramForAnotherProcessorStays(t *testing.T) {
 	c := newCarrier(t, map[string]string{"other": "\x7fELF\x02\x01\x01" + strings.Repeat("\x00", 9) + "\x02\x00\x02\x01" + strings.Repeat("\x00", 50)})
-	for _, verb := range []string{"run", "exec", "submit"} {
+	for verb, want := range map[string]int{"run": 255, "exec": 125, "submit": 255} {
 		_, errs, code := c.filch(verb, "--carry", "--on", "n1", "./other", ":::", "1")
-		if code != 255 || !strings.Contains(errs, "not run on loong64") {
+		if code != want || !strings.Contains(errs, "not run on loong64") {
 			t.Errorf("%s: exit %d: %s", verb, code, errs)
 		}
 	}
