@@ -66,10 +66,7 @@ func (s *Set) Gap() Gap { return gapOf(s.missing(s.Coverage)) }
 // it stores a batch of files, it calls hasRoom, which may return an error. If Fill returns nil, the pool lacks only
 // files that have changed on the origin.
 func (s *Set) Fill(ctx context.Context, done *atomic.Int64, hasRoom func(bytes int64) error) error {
-	all := slices.DeleteFunc(s.missing(s.Coverage), func(f file) bool {
-		_, changed := s.changed.Load(s.versionOf(&f))
-		return changed
-	})
+	all := slices.DeleteFunc(s.missing(s.Coverage), func(f file) bool { return s.hasChanged(&f) })
 	var batches [][]file
 	for len(all) > 0 {
 		n, bytes := 1, all[0].size
@@ -93,6 +90,32 @@ func (s *Set) Fill(ctx context.Context, done *atomic.Int64, hasRoom func(bytes i
 		}
 	})
 	return context.Cause(ctx)
+}
+
+// maxSettingSize is the size in bytes of the largest file that fetchSettings fetches.
+const maxSettingSize = 1 << 20
+
+// fetchSettings fetches the small files directly in /etc, and reports whether one of them has changed since the index was
+// taken. The system rewrites some of them unasked, such as ld.so.cache and resolv.conf, and few programs run without them.
+func (s *Set) fetchSettings(ctx context.Context) (changed bool) {
+	d, _ := s.index.directory(s.store.settingsDir)
+	var batch []file
+	for i := range d.entries {
+		e := &d.entries[i]
+		if at := path.Join(s.store.settingsDir, e.Name); e.Size <= maxSettingSize && len(batch) < maxBatchFiles && !s.Has(at, e) {
+			batch = append(batch, fileAt(at, e))
+		}
+	}
+	if len(batch) > 0 {
+		_ = s.fetch(ctx, batch, new(atomic.Int64)) // Fill tries again, and reports the error
+	}
+	return slices.ContainsFunc(batch, func(f file) bool { return s.hasChanged(&f) })
+}
+
+// hasChanged reports whether the origin is known to no longer have a version of a file.
+func (s *Set) hasChanged(f *file) bool {
+	_, changed := s.changed.Load(s.versionOf(f))
+	return changed
 }
 
 func requestsFor(all []file) (q []fileRequest) {

@@ -76,8 +76,26 @@ func (b *Budget) whyNotFull(full Estimate) (why string, canAsk bool) {
 	return "", false
 }
 
-// Plan chooses the coverage of a new Set for a job.
-func (s *Set) Plan(ctx context.Context, job *Job, b Budget) (p Plan, err error) {
+// maxIndexAttempts is how many indexes Plan tries if the origin's settings keep changing.
+const maxIndexAttempts = 3
+
+// Plan chooses the coverage of a new Set for a job. Unless the coverage is Ask or ProjectOnly, it also fetches the system's
+// settings, and takes a new index if one of them has changed. Once the job has started, the index cannot be replaced.
+func (s *Set) Plan(ctx context.Context, job *Job, b Budget) (Plan, error) {
+	for attempt := 1; ; attempt++ {
+		p, err := s.chooseCoverage(ctx, job, b)
+		if err != nil || p.Coverage == Ask || p.Coverage == ProjectOnly || !s.fetchSettings(ctx) || attempt == maxIndexAttempts {
+			return p, err
+		}
+		if err := s.fetchIndex(ctx, job); err != nil {
+			return p, err
+		}
+		s.changed.Clear()
+	}
+}
+
+// chooseCoverage sets the coverage of s for its current index.
+func (s *Set) chooseCoverage(ctx context.Context, job *Job, b Budget) (p Plan, err error) {
 	e := &estimator{set: s, budget: b}
 	p.Coverage, p.Why = Partial, "you asked for it"
 	if b.Wish != Partial {

@@ -289,6 +289,28 @@ func TestAFileThatChangesDuringTheUploadIsMissing(t *testing.T) {
 }
 
 // TestAPartialSnapshotHasWholePackages finds a program through a script of the project.
+// TestASettingThatChangesAfterTheIndexIsSent rewrites a file, as ldconfig does, both before and after the plan.
+func TestASettingThatChangesAfterTheIndexIsSent(t *testing.T) {
+	const name = ".local/lib/etc/ld.so.cache"
+	l := newLaptop(t, map[string]string{name: "old"})
+	l.store.settingsDir = filepath.Dir(l.path(name))
+	job := &Job{Dir: l.path("project"), Env: l.env()}
+	s, err := l.store.Begin(t.Context(), "laptop", "a", job, l.dial)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	l.write(name, "newer")
+	if p, err := s.Plan(t.Context(), job, roomy); err != nil || p.Coverage != Full {
+		t.Fatalf("the plan is %+v (%v)", p, err)
+	}
+	l.write(name, "too late")
+	if gap := l.fill(s).Gap(); gap.Files > 0 {
+		t.Errorf("the snapshot lacks %+v", gap)
+	}
+	l.expect(s, map[string]string{name: "newer"})
+}
+
 func TestAPartialSnapshotHasWholePackages(t *testing.T) {
 	needed := map[string]string{".local/bin/tool3": "#!/bin/false\n", ".local/lib/tool3.1/never/opened": "late", ".local/bin/sort": "common", ".gitconfig": "[user]\n"}
 	l := newLaptop(t, needed)

@@ -14,7 +14,8 @@ const maxIdleTime = 30 * 24 * time.Hour
 
 // A Store holds the pools of all origins on a home node. Its methods may be called concurrently.
 type Store struct {
-	dir string
+	dir         string
+	settingsDir string // the directory of Set.fetchSettings on the origins; only tests change it
 
 	mu    sync.Mutex
 	pools map[string]*pool // by the origin's node ID
@@ -23,7 +24,7 @@ type Store struct {
 
 // NewStore returns the Store in dir, which is created when it is needed.
 func NewStore(dir string) *Store {
-	return &Store{dir: dir, pools: make(map[string]*pool), open: make(map[string]*Set)}
+	return &Store{dir: dir, settingsDir: "/etc", pools: make(map[string]*pool), open: make(map[string]*Set)}
 }
 
 // Restore finds the pools that earlier processes have written. It drops the indexes of snapshots for which exists

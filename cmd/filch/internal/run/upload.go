@@ -301,10 +301,11 @@ func uploadVerdict(home string, u *control.Upload, err error) (text string) {
 		} else if u.Problem != "" {
 			text += ": " + render.Sanitize(u.Problem)
 		}
-		if !u.Over {
-			text += "\nfilch: the upload continues while this machine is connected, and \"filch jobs JOB\" shows its progress"
+		if u.Over {
+			return text + "\nfilch: a task that needs a missing file waits for this machine, and restarts on it; to avoid that, cancel the job and submit it again\n"
 		}
-		return text + "\nfilch: a task that needs a missing file waits for this machine\n"
+		return text + "\nfilch: the upload continues while this machine is connected, and \"filch jobs JOB\" shows its progress" +
+			"\nfilch: a task that needs a missing file waits for this machine\n"
 	case u.NeedsSender:
 		return keepConnected + "its tasks cannot run without this machine's node\n"
 	case u.Coverage == control.CoverageProject:

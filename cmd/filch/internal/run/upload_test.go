@@ -20,6 +20,7 @@ func TestThePromiseIsPrintedOnlyWhenItIsTrue(t *testing.T) {
 		{&control.Upload{Coverage: "full", Over: true, Withheld: []control.Withheld{{Path: "/a b", Why: "R reads it", Show: "/a b"}}}, nil, "again with --show '/a b'"},
 		{&control.Upload{Coverage: "full", Missing: 5e6}, context.Canceled, "5 MB of installed files are still missing\nfilch: the upload continues"},
 		{&control.Upload{Coverage: "full", Over: true, Missing: 1, Example: "/usr/a", Problem: "1 files changed"}, nil, "such as /usr/a: 1 files changed"},
+		{&control.Upload{Coverage: "full", Over: true, Missing: 1, Problem: "1 files changed"}, nil, "cancel the job and submit it again"},
 		{&control.Upload{Coverage: "full", Over: true, ShowsAll: true}, nil, "keep this machine connected"},
 		{&control.Upload{Coverage: "full", Over: true, NeedsSender: true}, nil, "keep this machine connected"},
 		{&control.Upload{Coverage: "partial", Over: true, Programs: []string{"python3"}}, nil, "the whole packages of python3"},
