@@ -125,7 +125,7 @@ func TestAPausedCommandRestartsOnTheLaptopWhenAsked(t *testing.T) {
 	if _, errs, code := h.nodes[1].jobVerb(t, "fetch", "--show", h.user, jobs[0]); code == 0 {
 		t.Errorf("another machine has decided: %s", errs)
 	}
-	if _, errs, code := h.laptop.jobVerb(t, "fetch", "--run-here", "last"); code != 0 {
+	if _, errs, code := h.laptop.jobVerb(t, "fetch", "--run-here", "last"); code != 0 || strings.Contains(errs, "is paused") {
 		t.Fatalf("fetch --run-here: exit %d: %s", code, errs)
 	}
 	h.fetched(jobs[0])

@@ -28,9 +28,12 @@ func (f *consentFlags) register(c *cobra.Command) {
 	c.MarkFlagsMutuallyExclusive("into", "run-here")
 }
 
+// isSet reports whether the user has made a decision.
+func (f *consentFlags) isSet() bool { return len(f.Show) > 0 || f.RunHere }
+
 // apply passes the decision on to this machine's node, for each of the jobs. It does nothing if no flag is set.
 func (f *consentFlags) apply(ctx context.Context, client *control.Client, jobs []string, resolve func(context.Context, *control.Client, string) (string, error), notices io.Writer) error {
-	if len(f.Show) == 0 && !f.RunHere {
+	if !f.isSet() {
 		return nil
 	}
 	if len(jobs) == 0 {

@@ -88,6 +88,9 @@ continue, and --run-here restarts it on this machine.`,
 				for _, err := range lossErrors(&f, job) {
 					failed = errors.Join(failed, fmt.Errorf("fetch: %w", err))
 				}
+				if consent.isSet() {
+					f.Waits = "" // the home node has not learned of the decision yet, and would ask for it again
+				}
 				if all = append(all, f); output != cli.OutputJSON {
 					printFetched(c.OutOrStdout(), c.ErrOrStderr(), &f, len(args) > 1)
 				}
