@@ -126,7 +126,8 @@ func TestDamagedResultsAreRepairedOrReported(t *testing.T) {
 				h.expect("wait "+job, 0, "")
 				h.expectFiles(map[string]string{"out1": "text", "out2": "text", "out3": "text", "out4": "text", "out5": "text", "log": "0\n1\n2\n3\n5\n4\n"})
 				h.expect("fetch "+job, 0, "the result files of 1 tasks were damaged or deleted on n0, so these tasks ran again as job n0/1.2")
-				h.expect("jobs last", 0, `  if test 4 = 0`)
+				h.expect("jobs n0/1.2", 0, `  if test 4 = 0`)
+				h.expect("jobs last", 0, `^\S+/1\.1 `)
 				h.emptied(h.nodes...)
 				return
 			}

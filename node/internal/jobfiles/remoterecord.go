@@ -108,7 +108,7 @@ func (l *RemoteJobs) add(h *command.Header, all []control.Submission, submitted 
 	header, err := h.Append(nil)
 	packed, packErr := msgpack.Marshal(commands)
 	submissions, encodeErr := encodeSubmissions(all)
-	l.Sent.Add(j.statuses)
+	l.Sent.Update(j.statuses, l.listingTime(rerunOf))
 	if err = errors.Join(err, packErr, encodeErr, os.MkdirAll(l.dir, 0o700)); err == nil {
 		err = errors.Join(durable.Replace(l.basePath(j.id), bytes.NewReader(header)), l.writeRecord(j.id, &j.remoteRecord), durable.Replace(l.basePath(j.id)+suffixCommands, bytes.NewReader(packed)),
 			durable.Replace(l.basePath(j.id)+suffixSubmissions, bytes.NewReader(submissions)))

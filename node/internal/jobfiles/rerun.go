@@ -10,6 +10,7 @@ import (
 	"path"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/control"
@@ -154,6 +155,20 @@ func (l *RemoteJobs) startRerun(ctx context.Context, j *remoteJob) {
 		now := &r.Fetched.Rerun // a short job may have ended already
 		now.Job, now.Failure, r.Untold = rerun.Job, cmp.Or(now.Failure, rerun.Failure), true
 	})
+}
+
+// listingTime returns the time of submission for a new job in the list of sent jobs. rerunOf is the value of
+// remoteRecord.RerunOf. A rerun is dated just before the job that has lost the results, because "last" and that job's name
+// must go on selecting the job that the user has submitted.
+func (l *RemoteJobs) listingTime(rerunOf string) time.Time {
+	at := time.Now()
+	l.find(func(j *remoteJob) bool {
+		if j.id == rerunOf {
+			at = j.Submitted.Add(-time.Millisecond)
+		}
+		return j.id == rerunOf
+	})
+	return at
 }
 
 // advanceRerun starts the rerun of a job if that is due, and fetches its results. The caller must hold no lock.
