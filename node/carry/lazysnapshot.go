@@ -144,6 +144,10 @@ func (g *lazySnapshot) addIfMissing(at string, contents bool, look func() error)
 		return why
 	}
 	wanted := isMissing()
+	if wanted && why == nil && !contents && g.installed == nil {
+		// Release 331f348 cannot report that a private directory lacks a name, so waiting for it would never end.
+		return fmt.Errorf("%s: %w", at, machine.ErrWithheld)
+	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if wanted {
