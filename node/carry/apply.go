@@ -27,7 +27,7 @@ func (f *Folder) Apply(results func() io.Reader, succeeded bool, name string, ma
 // Validate.
 func (v *Validated) Apply(succeeded bool, name string) (t Taken, err error) {
 	conflict := v.conflict
-	commit := &delivery{succeeded: succeeded, atomic: true, mayGuessAttributes: !v.mayRerun, mustBeAbsent: v.mustBeAbsent}
+	commit := &delivery{succeeded: succeeded, atomic: true, mayGuessAttributes: !v.mayRerun, mustBeAbsent: v.mustBeAbsent, originals: v.originals}
 	if conflict == nil {
 		t, conflict = v.folder.deliver(v.Changes(), commit)
 		if v.mayRerun || !errors.As(conflict, new(*ConflictError)) {
@@ -46,7 +46,7 @@ func (v *Validated) Apply(succeeded bool, name string) (t Taken, err error) {
 
 // Check returns the *ConflictError that Apply would return at this moment, and changes nothing.
 func (v *Validated) Check(succeeded bool) error {
-	_, err := v.folder.deliver(v.Changes(), &delivery{succeeded: succeeded, atomic: true, dryRun: true, mayGuessAttributes: !v.mayRerun, mustBeAbsent: v.mustBeAbsent})
+	_, err := v.folder.deliver(v.Changes(), &delivery{succeeded: succeeded, atomic: true, dryRun: true, mayGuessAttributes: !v.mayRerun, mustBeAbsent: v.mustBeAbsent, originals: v.originals})
 	return err
 }
 
@@ -55,7 +55,7 @@ func cannotRerunError(conflict error) error {
 	remedy := "run it again"
 	if c := new(ConflictError); errors.As(conflict, &c) {
 		switch c.Reason {
-		case errForeignOwner.Error(), errAttributesMayDiffer.Error(), errPermissionsFromACL.Error(), errHasHardLinks.Error():
+		case errForeignOwner.Error(), errAttributesMayDiffer.Error(), errPermissionsFromACL.Error(), errHasHardLinks.Error(), errSecretInDir.Error():
 			remedy = "run it without --carry" // another remote attempt would end in the same way
 		}
 	}

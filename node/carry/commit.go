@@ -29,6 +29,8 @@ var (
 	errAttributesMayDiffer = errors.New("has a group, an ACL or extended attributes that the command could not see on another node")
 	errPermissionsFromACL  = errors.New("gets its permissions from a default ACL that the command could not see on another node")
 	errHasHardLinks        = errors.New("has other hard links, which the change would not reach")
+	errSecretInDir         = errors.New("is not sent to other nodes, but the command has moved or deleted its directory")
+	errSourceWithheld      = errors.New("was moved from a file that other nodes may not read")
 )
 
 // checkConflicts looks for conflicts between a command's results and the files at home before the first file changes,
@@ -57,6 +59,9 @@ func (f *Folder) checkConflicts(d *delivery) error {
 	}
 	if d.conflict == nil {
 		f.checkMoves(d)
+	}
+	if d.conflict == nil && !d.intoSnapshot && len(d.originals) > 0 {
+		f.checkCopies(d)
 	}
 	if d.conflict == nil && !d.mayGuessAttributes && !d.intoSnapshot {
 		f.checkInheritedACLs(d)
@@ -128,13 +133,18 @@ func (f *Folder) checkDeletion(d *delivery, c *fileChange) error {
 }
 
 // checkAllEntriesDeleted returns an error if a directory has an entry that the command would have found there, but has not
-// deleted.
+// deleted. That includes secrets, which a command in directory mode does not see: moving a Git repository must not leave
+// its .git/config behind.
 func (f *Folder) checkAllEntriesDeleted(d *delivery, dir string) error {
 	entries, _ := f.readDir(dir)
 	for _, e := range entries {
 		name := path.Join(dir, e.Name())
-		if !d.isDeleted[name] && !machine.IsInternalName(e.Name()) && !f.isInToolCache(name) && f.send.includes(name) && f.fetch.includes(name) {
+		switch {
+		case d.isDeleted[name] || machine.IsInternalName(e.Name()) || f.isInToolCache(name):
+		case f.send.includes(name) && f.fetch.includes(name):
 			return withPath(name, replace.ErrChanged)
+		case f.isOmittedByDefault(name) && f.fetch.isSecret(name) && !f.send.onlyNamed:
+			return withPath(name, errSecretInDir)
 		}
 	}
 	return nil
@@ -266,6 +276,8 @@ func (f *Folder) abort(d *delivery, err error) error {
 		why = errRemoved
 	case errors.Is(why, fs.ErrExist), isFileChangedError(why):
 		why = replace.ErrChanged
+	case errors.Is(why, machine.ErrWithheld):
+		why = errSourceWithheld
 	case errors.As(why, &errno):
 		why = fmt.Errorf("cannot be written for another node (%w)", errno)
 	}
@@ -276,14 +288,15 @@ func (f *Folder) abort(d *delivery, err error) error {
 // attributes cannot be preserved.
 func isConflict(err error) bool {
 	return errors.Is(err, replace.ErrChanged) || errors.Is(err, replace.ErrBusy) || errors.Is(err, errRemoved) || errors.Is(err, errForeignOwner) ||
-		errors.Is(err, errCreated) || errors.Is(err, errAttributesMayDiffer) || errors.Is(err, errPermissionsFromACL) || errors.Is(err, errHasHardLinks) || errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrExist)
+		errors.Is(err, errCreated) || errors.Is(err, errAttributesMayDiffer) || errors.Is(err, errPermissionsFromACL) || errors.Is(err, errHasHardLinks) ||
+		errors.Is(err, errSecretInDir) || errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrExist)
 }
 
 // isRefusal reports whether applying a change has failed for a reason that the command might not encounter if it ran at
 // home, or that it would have to handle itself.
 func isRefusal(err error) bool {
 	return isFileChangedError(err) || errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.ENOTDIR) || errors.Is(err, syscall.ELOOP) ||
-		errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.EBUSY) || errors.Is(err, syscall.EXDEV)
+		errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.EBUSY) || errors.Is(err, syscall.EXDEV) || errors.Is(err, machine.ErrWithheld)
 }
 
 // A fileError attaches the path of a result file to an error, without changing its message.

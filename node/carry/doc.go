@@ -73,7 +73,7 @@
 // recording that, the text is appended again.
 //
 // Peers see neither ACLs nor extended attributes. The home copies them to a rewritten file, and reports a conflict
-// where they might have made the command behave differently (attributes.go).
+// where they might have made the command behave differently (attributes.go, copies.go).
 //
 // The results of an attempt that is retried (--retries) are discarded. Otherwise its partial files would replace good
 // ones, and the next attempt, on any node, would read the output of the failed one.

@@ -188,8 +188,8 @@ func versionOrTime(version uint64, mtime int64) uint64 {
 	return version
 }
 
-// askFirstHomeEdit asks the home for the first edit to a file that a command in directory mode may have read.
-func (b *pooledSandbox) askFirstHomeEdit(ctx context.Context, ran *view.Result) homeEdit {
+// mayHaveRead returns the paths that commands in directory mode may have read.
+func (b *pooledSandbox) mayHaveRead() []string {
 	read := slices.Clone(b.openedFiles)
 	_, onDemand := b.sandbox.(*mountedSandbox)
 	for at, e := range b.filesByPath {
@@ -197,12 +197,17 @@ func (b *pooledSandbox) askFirstHomeEdit(ctx context.Context, ran *view.Result) 
 			read = append(read, at)
 		}
 	}
+	return read
+}
+
+// askFirstHomeEdit asks the home for the first edit to a file that a command in directory mode may have read.
+func (b *pooledSandbox) askFirstHomeEdit(ctx context.Context, ran *view.Result) homeEdit {
 	changed := make(map[string]bool, len(ran.Changes))
 	for i := range ran.Changes {
 		changed[rootRelative(ran.Changes[i].Entry).Path] = true
 	}
 	l := machineQuery{Kind: queryEdits, Began: ran.Start.UnixNano() + b.client.clockOffset}
-	for _, at := range read {
+	for _, at := range b.mayHaveRead() {
 		if e, ok := b.filesByPath[at]; ok && e.Mode.IsRegular() && !changed[at] {
 			l.Knows = append(l.Knows, pathValue{at, versionOrTime(e.Version, e.MTime+b.client.clockOffset)})
 		}

@@ -287,7 +287,9 @@ func (s *Sandboxes) collectViewChanges(ctx context.Context, c *machineView, ran 
 	first.backdateResults(ran, ahead)
 	return s.spoolChanges(ran, c.remote.client, func(w io.Writer, changes []view.Change) error {
 		if err == nil && at.Checks {
-			err = premisesOf(ran, true, first.path, ahead, func(was *view.Entry) uint64 { return was.Version + uint64(ahead) }).write(w)
+			p := premisesOf(ran, true, first.path, ahead, func(was *view.Entry) uint64 { return was.Version + uint64(ahead) })
+			p.Originals = c.remote.originalsOf(ran.Changes)
+			err = p.write(w)
 		}
 		if err != nil {
 			return err

@@ -229,3 +229,23 @@ func TestADirectoryWithALongPathCanBeMoved(t *testing.T) {
 		}
 	})
 }
+
+// TestADirectoryIsNotSeparatedFromItsSecrets moves and deletes directories with files that other nodes may not read.
+func TestADirectoryIsNotSeparatedFromItsSecrets(t *testing.T) {
+	inModes(t, map[string]string{"app/.env": "secret", "app/main": "1", "repo/.git/config": "2", "repo/.git/HEAD": "3"}, allModes, func(h *checking) {
+		before := describeTree(h.t, h.dir, false)
+		h.reruns("mv ap? moved", nil, `.env" `)
+		if h.at.Env == nil { // in machine mode, a command sees all names, and may read .git/config
+			h.reruns("mv repo moved", nil, `"repo/.git/config" is not sent`)
+			h.reruns("rm -r app", nil, `"app/.env" is not sent`)
+		}
+		if after := describeTree(h.t, h.dir, false); after != before {
+			h.t.Errorf("the discarded attempts leave\n%swant\n%s", after, before)
+		}
+		h.pinned = true
+		h.reruns("mv ap? moved", nil, ".env")
+		if textOf(h.dir, "app/.env")+textOf(h.dir, "app/main") != "secret1" || len(temporaries(h.dir)) > 0 {
+			h.t.Errorf("a command that cannot run at home leaves\n%s", describeTree(h.t, h.dir, false))
+		}
+	})
+}

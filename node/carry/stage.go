@@ -44,6 +44,7 @@ type delivery struct {
 	afterConflict      bool      // an earlier attempt to apply the results found a conflict, and that file must not change
 	keepExisting       bool      // a fact that the command relied on no longer holds, so no existing file is replaced
 	mustBeAbsent       []string  // paths that the command may have used as locks, and that must not exist at home
+	originals          []string  // files from which the command may have copied attributes; see checkCopies
 	conflictSuffix     string    // the text that is added to the names of conflicting files
 	appendRecorder     Appending // records file sizes before appends; nil if these results cannot have been applied before
 	replacesAnyFile    bool      // the changes were made on a snapshot's original machine, so they replace any existing file

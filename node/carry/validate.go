@@ -41,6 +41,7 @@ type premises struct {
 
 	Absent    []string // names that may have served as locks; see view.Result.Absent
 	EmptyDirs []string // new directories that the command has left empty, except for those of mkdir -p
+	Originals []string // files from which the command may have copied attributes; see copies.go
 }
 
 // A filePremise is the state of a regular file as a command saw it. Times are by the home's clock.
@@ -50,7 +51,7 @@ type filePremise struct {
 }
 
 func (p *premises) code(c *pack.Coder) {
-	extra := c.OpenLater(8, 2)
+	extra := c.OpenLater(8, 3)
 	c.Bool(&p.Machine)
 	pack.List(c, &p.Files, maxListLen, 6, func(c *pack.Coder, f *filePremise) {
 		extra := c.Open(5)
@@ -73,6 +74,10 @@ func (p *premises) code(c *pack.Coder) {
 	}
 	if extra > 0 {
 		pack.List(c, &p.EmptyDirs, maxListLen, 1, codePath)
+		extra--
+	}
+	if extra > 0 {
+		pack.List(c, &p.Originals, maxListLen, 1, codePath)
 		extra--
 	}
 	c.Close(extra)
@@ -162,6 +167,10 @@ func (b *pooledSandbox) changeWriter(ctx context.Context, ran *view.Result, at P
 	first := b.askFirstHomeEdit(ctx, ran)
 	first.backdateResults(ran, b.client.clockOffset)
 	p := premisesOf(ran, false, first.path, b.client.clockOffset, func(was *view.Entry) uint64 { return b.filesByPath[was.Path].Version })
+	p.Originals = findOriginals(ran.Changes, b.mayHaveRead(), func(at string) (int64, bool) {
+		e, ok := b.filesByPath[at]
+		return e.MTime, ok && e.Mode.IsRegular()
+	})
 	return func(w io.Writer, changes []view.Change) error {
 		if err := p.write(w); err != nil {
 			return err
@@ -196,6 +205,7 @@ type Validated struct {
 	usesLocks    bool
 	lockFiles    []*os.File
 	mustBeAbsent []string // the paths at home that the command may have used as locks, and that must not exist
+	originals    []string // the paths at home of premises.Originals
 	conflict     error    // the conflict that Validate has found, if the command cannot run again
 }
 
@@ -256,6 +266,13 @@ func (v *Validated) check(p *premises) error {
 				return f.conflictAt(name, p.Machine, errCreated.Error())
 			}
 			v.mustBeAbsent = append(v.mustBeAbsent, at)
+		}
+	}
+	for _, name := range p.Originals {
+		if p.Machine {
+			v.originals = append(v.originals, name)
+		} else if _, at, ok := f.homePathIfMayConflict(name, false); ok {
+			v.originals = append(v.originals, at)
 		}
 	}
 	// A peer cannot tell which of its commands has read a file, nor whether a command has read a file to which it has

@@ -103,6 +103,17 @@ func (a Attributes) Copyable(in Attributes) bool {
 	return a.uid == in.uid && slices.Contains(groups, a.gid)
 }
 
+// CopyChangesAccess reports whether a program that copies these attributes to a new file, as cp -p does, would give it
+// another owner, group or ACL than it inherits. in is the result of Inherited for the new file's directory.
+func (a Attributes) CopyChangesAccess(in Attributes) bool {
+	_, has := splitACL(a.xattrs[accessACL])
+	_, gets := splitACL(in.xattrs[defaultACL])
+	if has != "" && has != gets || in.uid == 0 && a.uid != 0 {
+		return true
+	}
+	return a.gid != in.gid && Attributes{uid: in.uid, gid: a.gid}.Copyable(in)
+}
+
 // Owned reports whether this process may change the mode and the times of a file with these attributes.
 func (a Attributes) Owned() bool { return os.Geteuid() == 0 || os.Geteuid() == a.uid }
 

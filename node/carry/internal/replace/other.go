@@ -34,6 +34,9 @@ func (*Tx) Inherited(string) Attributes { return Attributes{} }
 // Copyable returns true.
 func (Attributes) Copyable(Attributes) bool { return true }
 
+// CopyChangesAccess returns false.
+func (Attributes) CopyChangesAccess(Attributes) bool { return false }
+
 // Owned returns true.
 func (Attributes) Owned() bool { return true }
 
