@@ -124,6 +124,31 @@ func (p *dirProof) isEvictable(now time.Duration) bool {
 	return now >= p.deadline
 }
 
+// dropSpentProofs makes room for new challenges by dropping the oldest verified proofs of jobs that have no task left
+// to grant. A job of one task uses its proof only once. If such proofs stayed until they became idle, a peer would get
+// at most maxProofsPerPeer jobs in each proofTimeout.
+func (d *downlink) dropSpentProofs(c *Core) {
+	excess := len(d.dirProofs) + maxPendingChallenges - maxProofsPerPeer
+	d.dirProofs = slices.DeleteFunc(d.dirProofs, func(p dirProof) bool {
+		if excess <= 0 || p.state != proofVerified || p.hasWaitingTasks(c) {
+			return false
+		}
+		excess--
+		return true
+	})
+}
+
+// hasWaitingTasks reports whether this node has unstarted tasks of the proof's job, as its home node or as a holder.
+func (p *dirProof) hasWaitingTasks(c *Core) bool {
+	if j := c.jobs[p.job]; j != nil {
+		return j.queue.Len() > 0 || j.needsOtherNode.Len() > 0
+	}
+	return slices.ContainsFunc(c.activeUplinks, func(u *uplink) bool {
+		h := u.findJob(p.job)
+		return h != nil && h.unstartedCount > 0
+	})
+}
+
 func (p *dirProof) markRefused(c *stepContext, reason string) {
 	p.state, p.reason = proofRefused, reason[:min(len(reason), maxProofReasonLen)]
 	p.deadline = c.now + c.jitter(proofRetryDelay<<min(p.refusalCount, maxProofBackoffShift))

@@ -2,6 +2,7 @@ package core
 
 import (
 	"fmt"
+	"math"
 	"strings"
 	"testing"
 	"time"
@@ -233,5 +234,33 @@ func TestSilenceAboutADirectoryIsAnAnswerInTheEnd(t *testing.T) {
 	}
 	if !did[JobDone](w, "home") {
 		t.Errorf("the job waits for ever:\n%s", strings.Join(w.nodes["home"].Explain(w.nodes["home"].allJobs[0].id, 3), "\n"))
+	}
+}
+
+// TestSpentProofsDoNotHoldUpOtherJobs runs short one-task jobs on a peer, each of which needs its own proof. The clock
+// advances by less than proofTimeout in all, so no proof expires.
+func TestSpentProofsDoNotHoldUpOtherJobs(t *testing.T) {
+	for name, directories := range map[string]int{"one directory": 1, "a directory for each job": math.MaxInt} {
+		t.Run(name, func(t *testing.T) {
+			w := newConcert(t, map[PeerID]int{"home": 0, "a": 1})
+			w.members()
+			w.pass(5 * time.Second)
+			w.did = make(map[PeerID][]Effect)
+			const jobs, each = 2 * maxProofsPerPeer, 10 * time.Millisecond
+			for k := range jobs {
+				dir := &Dir{Path: fmt.Sprint("/work", k%directories), File: "proof", Nonce: nonce}
+				w.submit("home", 1, Terms{Estimate: each, Where: Where{Dir: dir}})
+			}
+			ran := 0
+			for range 3 * jobs {
+				w.settle()
+				w.explore("a", nonce[:])
+				w.pass(each)
+				ran += w.done("a", each)
+			}
+			if asked := len(messages[Challenge](w, "home", "a")); ran != jobs || asked != jobs {
+				t.Errorf("%d of %d jobs have run, after %d challenges", ran, jobs, asked)
+			}
+		})
 	}
 }

@@ -56,6 +56,7 @@ func (c *Core) grantForOffer(d *downlink, o *pendingOffer) (why string, rest tim
 	if back := c.returnSurplusToGrantor(d.peer, o); back != "" {
 		return back, 0, false
 	}
+	d.dropSpentProofs(c)
 	sources, surplus, stays := c.surplusInOrderFor(d.peer)
 	if o.Below == 0 && hasCompetingJobs(sources) && slices.ContainsFunc(sources, func(s taskSource) bool { return !s.job.competesForShare() }) {
 		// Every other job affects the position of a job that does not compete for a share.
