@@ -112,7 +112,7 @@ type Config struct {
 	// departure. The default is DefaultDrainTimeout.
 	DrainTimeout time.Duration
 	// Remember limits how long the node retains finished jobs and their output. By default there is no time limit. In
-	// either case, the oldest jobs are forgotten when there are more than 1,024.
+	// either case, the node retains only the 4,096 jobs that finished last.
 	Remember time.Duration
 	// Snapshots limits the disk space, in bytes, for the files of jobs that other machines hand over to this node,
 	// including the files that their commands create. The default is a quarter of the disk that holds DataDir.

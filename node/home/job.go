@@ -47,7 +47,7 @@ type Job struct {
 	// OutputRead is set when a client has read the output of all tasks to its end. It does not survive a restart.
 	OutputRead atomic.Bool
 
-	countedFinished bool // the job counts in Table.numFinished; guarded by Table.mu
+	isListed bool // the job has been added to Table.jobs, which may be after its end; guarded by Table.mu
 
 	pauseMu       sync.Mutex // held while tellDriverPauseState tells the driver whether tasks may start
 	terms         core.Terms

@@ -3,6 +3,7 @@ package home
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/filchsched/filch/node/internal/outputfiles"
 	"github.com/filchsched/filch/steal/core"
@@ -160,9 +161,7 @@ func (t *Table) Part(j *Job) {
 			break
 		}
 	}
-	if j.isFinished() {
-		t.numFinished--
-	}
+	t.finished = slices.DeleteFunc(t.finished, func(o *Job) bool { return o == j })
 	t.numTasks -= j.N
 	t.bodyBytes -= j.size
 	t.outputBytes -= j.dropOutputs()

@@ -12,7 +12,7 @@ const (
 	MaxTasks     = 1 << 20   // tasks of one job
 	MaxAllTasks  = 1 << 22   // tasks of all jobs that the table remembers, at about 80 bytes each
 	MaxJobs      = 4096      // unfinished jobs
-	MaxFinished  = 1024      // finished jobs that are remembered; the oldest are forgotten first
+	MaxFinished  = MaxJobs   // finished jobs that are remembered, so that a caller can wait for all unfinished jobs
 	MaxBody      = 1 << 20   // bytes of one task's arguments
 	MaxAllBodies = 256 << 20 // bytes of arguments of all remembered jobs
 	MaxKept      = 64 << 10  // bytes per output stream in memory and in the journal; see wholeoutput.go for the rest

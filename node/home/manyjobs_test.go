@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 
@@ -47,7 +48,9 @@ func TestJobsThatStartLaterCountAgainstTheLimit(t *testing.T) {
 func TestCancelAllAnswersForMoreJobsThanAreRemembered(t *testing.T) {
 	table := home.New(nil)
 	beginUnchecked(t, table, core.Config{Incarnation: 1}, nil)
-	jobs := submitUnrunnable(t, table, home.MaxFinished+20, false)
+	jobs := submitUnrunnable(t, table, 20, false)
+	cancelAll(t, table, jobs...)
+	jobs = append(jobs, submitUnrunnable(t, table, home.MaxFinished, false)...)
 	answers, err := table.CancelAll(t.Context(), jobs)
 	if err != nil {
 		t.Fatal(err)
@@ -59,6 +62,65 @@ func TestCancelAllAnswersForMoreJobsThanAreRemembered(t *testing.T) {
 	}
 	if n := len(table.Jobs()); n != home.MaxFinished {
 		t.Errorf("%d jobs are remembered, want %d", n, home.MaxFinished)
+	}
+}
+
+// cancelAll cancels jobs and waits until they have ended.
+func cancelAll(t *testing.T, table *home.Table, jobs ...*home.Job) {
+	t.Helper()
+	if _, err := table.CancelAll(t.Context(), jobs); err != nil {
+		t.Fatal(err)
+	}
+	for _, j := range jobs {
+		<-j.Done()
+	}
+}
+
+// TestJobsAreForgottenInTheOrderInWhichTheyEnded has a long job that outlasts more short jobs than the table remembers.
+// Its outcome must still be there when it ends, also if the node restarts before the next job is forgotten.
+func TestJobsAreForgottenInTheOrderInWhichTheyEnded(t *testing.T) {
+	l := newLog()
+	table, _ := restart(t, l)
+	end := beginUnchecked(t, table, core.Config{Incarnation: 1}, nil)
+	submitDurable := func() *home.Job {
+		s := durable("a")
+		s.Terms.Where.Require = []string{"gpu=yes"}
+		j, err := table.Submit(t.Context(), s)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return j
+	}
+	long, short := submitDurable(), submitDurable()
+	cancelAll(t, table, short)
+	cancelAll(t, table, submitUnrunnable(t, table, home.MaxFinished-2, false)...)
+	cancelAll(t, table, long)
+	saved := newLog()
+	if err := table.Snapshot(); err != nil {
+		t.Fatal(err)
+	}
+	saved.records = slices.Clone(l.records)
+	check := func(when string, moreJobs int) {
+		t.Helper()
+		cancelAll(t, table, submitUnrunnable(t, table, moreJobs, false)...)
+		if hasLong, hasShort := table.Job(long.ID) != nil, table.Job(short.ID) != nil; !hasLong || hasShort {
+			t.Errorf("%s: the long job is remembered: %v; the short one: %v", when, hasLong, hasShort)
+		}
+	}
+	check("before a restart", 1)
+	end()
+	table, _ = restart(t, saved)
+	beginUnchecked(t, table, core.Config{Incarnation: 2}, nil)
+	check("after a restart", home.MaxFinished-1)
+}
+
+// TestAllUnfinishedJobsAreRememberedWhenTheyEnd guards what "filch wait all" and job files of the largest size rely on.
+func TestAllUnfinishedJobsAreRememberedWhenTheyEnd(t *testing.T) {
+	table := home.New(nil)
+	beginUnchecked(t, table, core.Config{Incarnation: 1}, nil)
+	cancelAll(t, table, submitUnrunnable(t, table, home.MaxJobs, false)...)
+	if n := len(table.Jobs()); n != home.MaxJobs {
+		t.Errorf("%d of %d jobs are remembered", n, home.MaxJobs)
 	}
 }
 

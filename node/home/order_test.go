@@ -168,7 +168,8 @@ func TestAJobIsCancelledAtOnce(t *testing.T) {
 
 // TestAForgottenJobCanBeCancelled as any other that has ended: Cancel does not wait for an answer of the driver, which has forgotten it, too.
 func TestAForgottenJobCanBeCancelled(t *testing.T) {
-	table := newTable(t, func(core.JobID, []byte, []byte) ([]byte, error) { return nil, nil })
+	table := home.New(nil)
+	beginUnchecked(t, table, core.Config{Incarnation: 1}, func(core.JobID, []byte, []byte) ([]byte, error) { return nil, nil })
 	var first *home.Job
 	for range home.MaxFinished + 2 {
 		j, err := table.Submit(t.Context(), command("a"))

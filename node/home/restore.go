@@ -68,14 +68,13 @@ func (t *Table) addRestored(j *Job) {
 	for _, k := range j.outputs {
 		t.outputBytes += k.size()
 	}
-	t.jobs = append(t.jobs, j)
+	t.jobs, j.isListed = append(t.jobs, j), true
 	t.entries[j.ID] = j
 	t.numTasks += j.N
 	t.bodyBytes += j.size
 	if j.counts.Ended() == j.N {
 		j.endedAt = j.Submitted.Add(j.outcomes.at(int(j.finishOrder[j.N-1])).endedAfter)
-		t.numFinished++
-		j.countedFinished = true
+		t.addRestoredFinished(j)
 		close(j.done)
 	}
 }

@@ -3,18 +3,22 @@ package home
 import (
 	"math"
 	"slices"
+	"sort"
 	"time"
 
 	"github.com/filchsched/filch/steal/core"
 )
 
 // This file decides when the table forgets finished jobs: when a limit is reached, or when Table.Remember has passed.
+// Jobs are forgotten in the order in which they ended. In the order of submission, a long job that outlasts many short
+// ones would be forgotten at the moment when it ends, before anybody could read its outcome.
 
 // jobEnded counts a job as finished, and forgets older jobs if the table is over its limits.
 func (t *Table) jobEnded(j *Job) {
 	t.mu.Lock()
-	t.numFinished++
-	j.countedFinished = true
+	if t.entries[j.ID] == tableEntry(j) { // otherwise Part has removed the job
+		t.finished = append(t.finished, j)
+	}
 	postponed := t.activeCancels > 0
 	if t.expiryTimer == nil {
 		t.scheduleExpiry(t.Remember) // jobs that end later also expire later
@@ -23,6 +27,12 @@ func (t *Table) jobEnded(j *Job) {
 	if !postponed {
 		t.forgetExcess(1)
 	}
+}
+
+// addRestoredFinished counts a restored job as finished, at the position of the time when it ended. t.mu must be held.
+func (t *Table) addRestoredFinished(j *Job) {
+	at := sort.Search(len(t.finished), func(i int) bool { return t.finished[i].Ended().After(j.endedAt) })
+	t.finished = slices.Insert(t.finished, at, j)
 }
 
 // scheduleExpiry arranges for forgetExpired to run after d. t.mu must be held.
@@ -56,36 +66,37 @@ func (t *Table) forgetExpired() {
 	}
 }
 
-// forgetExcess forgets the oldest finished jobs until the table is within its limits. It retains stay finished jobs
+// forgetExcess forgets the jobs that ended first until the table is within its limits. It retains stay finished jobs
 // however large they are; these are dropped only when a new job needs the room.
 func (t *Table) forgetExcess(stay int) {
 	t.forgetJobs(func(*Job) (due, enough bool) {
-		return true, t.numFinished <= MaxFinished && (t.numFinished <= stay || t.numTasks <= MaxAllTasks/2 && t.bodyBytes <= MaxAllBodies/2)
+		n := len(t.finished)
+		return true, n <= MaxFinished && (n <= stay || t.numTasks <= MaxAllTasks/2 && t.bodyBytes <= MaxAllBodies/2)
 	})
 }
 
-// forgetJobs visits the jobs from the oldest on, and forgets each finished job that which reports as due. It stops when
-// which reports enough.
+// forgetJobs visits the finished jobs in the order in which they ended, and forgets each job that which reports as due.
+// It stops when which reports enough.
 func (t *Table) forgetJobs(which func(*Job) (due, enough bool)) {
 	t.mu.Lock()
 	var forgotten []core.Event
 	var files []uint64
-	for i := 0; i < len(t.jobs); {
-		j := t.jobs[i]
+	for i := 0; i < len(t.finished); {
+		j := t.finished[i]
 		due, enough := which(j)
 		if enough {
 			break
 		}
-		if !due || !j.countedFinished || !j.tryForget() {
+		if !due || !j.isListed || !j.tryForget() {
 			i++
 			continue
 		}
-		t.jobs = slices.Delete(t.jobs, i, i+1)
+		listedAt := slices.Index(t.jobs, j)
+		t.jobs, t.finished = slices.Delete(t.jobs, listedAt, listedAt+1), slices.Delete(t.finished, i, i+1)
 		delete(t.entries, j.ID)
 		if x := j.depEntry.Load(); x != nil {
 			x.job.Store(nil)
 		}
-		t.numFinished--
 		t.numTasks -= j.N
 		t.bodyBytes -= j.size
 		t.outputBytes -= j.dropOutputs()

@@ -112,7 +112,7 @@ func (t *Table) Start(j *Job) error {
 	// List the job only now that it has its tasks. Any caller that finds it may cancel it, and a cancelled job accepts
 	// no more tasks.
 	t.mu.Lock()
-	t.jobs = append(t.jobs, j)
+	t.jobs, j.isListed = append(t.jobs, j), true
 	t.numUnlisted--
 	t.mu.Unlock()
 	if j.Waits() != "" {
@@ -170,7 +170,7 @@ func (t *Table) CheckRoom(n int) error {
 
 // checkRoomLocked is CheckRoom with t.mu held.
 func (t *Table) checkRoomLocked(n int) error {
-	if n += len(t.jobs) + t.numUnlisted - t.numFinished; n > MaxJobs {
+	if n += len(t.jobs) + t.numUnlisted - len(t.finished); n > MaxJobs {
 		return limitError("unfinished jobs", n, MaxJobs)
 	}
 	return nil

@@ -41,7 +41,7 @@ type Table struct {
 	mu            sync.RWMutex
 	entries       map[core.JobID]tableEntry // guarded by mu, like the fields below
 	jobs          []*Job                    // the remembered jobs, oldest first
-	numFinished   int                       // number of finished jobs in the slice jobs
+	finished      []*Job                    // the finished jobs that are remembered, in the order in which they ended
 	numUnlisted   int                       // jobs that count against the limits but are not in the slice jobs yet
 	activeCancels int                       // calls of CancelAll in progress
 	numTasks      int                       // tasks of all remembered jobs
@@ -292,17 +292,15 @@ func (t *Table) Owns(id core.JobID) (name string, kind task.Kind, ok bool) {
 }
 
 // reserveOutput reserves n bytes of the limit on retained output (MaxAllKept) and reports whether it succeeded. If
-// necessary, it evicts the outputs of the oldest finished jobs.
+// necessary, it evicts the outputs of the jobs that ended first.
 func (t *Table) reserveOutput(n int64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, j := range t.jobs {
+	for _, j := range t.finished {
 		if t.outputBytes+n <= MaxAllKept {
 			break
 		}
-		if j.isFinished() {
-			t.outputBytes -= j.dropOutputs()
-		}
+		t.outputBytes -= j.dropOutputs()
 	}
 	if t.outputBytes+n > MaxAllKept {
 		return false
