@@ -1,7 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"math"
@@ -56,22 +58,12 @@ filch reports the progress of each job with these words:
 			if err != nil {
 				return err
 			}
-			jobs, err := resolveJobs(ctx, client, args, states)
+			links, missing, err := findJobsToCancel(ctx, client, args, states, c.ErrOrStderr())
 			if err != nil {
 				return err
 			}
-			var links []*jobClient
-			for _, j := range jobs {
-				if j.hasTaskSuffix {
-					return fmt.Errorf("cancel: %s/%s: only whole jobs can be cancelled: omit the task numbers", j.name, j.tasks)
-				}
-				link, err := newJobClient(ctx, client, "cancel", j, c.ErrOrStderr())
-				if err != nil {
-					return err
-				}
-				if !j.isOneOfSeveralMatches || link.job.Ended == nil {
-					links = append(links, link)
-				}
+			if len(links) == 0 && missing != nil {
+				return missing
 			}
 			if len(links) == 0 {
 				return reportNoMatchingJobs(c.ErrOrStderr(), "cancel", args)
@@ -95,7 +87,7 @@ filch reports the progress of each job with these words:
 					fmt.Fprintf(c.ErrOrStderr(), "filch: cancel: deleted the results of %d tasks, which had not been fetched\n", a.ResultsDeleted)
 				}
 			}
-			return nil
+			return missing
 		},
 	}
 	local.Register(c)
@@ -105,6 +97,49 @@ filch reports the progress of each job with these words:
 		"wait at most `TIME` for the nodes to confirm that the tasks have stopped (default 15s, maximum 25s)")
 	cli.CompleteWords(c, map[string][]string{"timeout": nil})
 	return c
+}
+
+// findJobsToCancel returns clients for the jobs that the selectors in words match. A job that its node does not have
+// must not keep the others running, because a caller's list of jobs may be older than the node's memory. Such jobs are
+// skipped, and missing describes them.
+func findJobsToCancel(ctx context.Context, client *control.Client, words []string, states stateFilter, notices io.Writer) (links []*jobClient, missing, err error) {
+	missingCount := 0
+	for _, word := range words {
+		some, err := findSelectedJobsToCancel(ctx, client, word, states, notices)
+		if refusal := new(control.Error); errors.Is(err, errNoSuchJob) || errors.As(err, &refusal) && refusal.Reason == control.ReasonNotFound {
+			missing = cmp.Or(missing, err)
+			missingCount++
+		} else if err != nil {
+			return nil, nil, err
+		}
+		links = append(links, some...)
+	}
+	if missingCount > 1 {
+		missing = fmt.Errorf("cancel: %d jobs were not found, and this is the first: %w", missingCount, missing)
+	}
+	return links, missing, nil
+}
+
+// findSelectedJobsToCancel returns clients for the jobs that one selector matches. If it matches several jobs, those that
+// have ended are left out.
+func findSelectedJobsToCancel(ctx context.Context, client *control.Client, word string, states stateFilter, notices io.Writer) (links []*jobClient, err error) {
+	jobs, err := resolveJobs(ctx, client, []string{word}, states)
+	if err != nil {
+		return nil, err
+	}
+	for _, j := range jobs {
+		if j.hasTaskSuffix {
+			return nil, fmt.Errorf("cancel: %s/%s: only whole jobs can be cancelled: omit the task numbers", j.name, j.tasks)
+		}
+		link, err := newJobClient(ctx, client, "cancel", j, notices)
+		if err != nil {
+			return links, err
+		}
+		if !j.isOneOfSeveralMatches || link.job.Ended == nil {
+			links = append(links, link)
+		}
+	}
+	return links, nil
 }
 
 // cancelBatch cancels several jobs in one call and returns the results by job ID. The caller must cancel the jobs that

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -195,7 +194,7 @@ func (l *jobsOptions) listJobs(ctx context.Context, c *control.Client, w io.Writ
 	if l.format == cli.OutputJSON {
 		return render.WriteJSON(w, jobs)
 	}
-	if _, err = io.WriteString(w, l.page.JobTable(jobs)+jobStatusNotes(jobs, l.homeNode)+sentJobNotes(jobs, unreported)); err != nil || l.homeNode != "" {
+	if _, err = io.WriteString(w, l.page.JobTable(jobs)+render.JobNotes(jobs, l.homeNode)+sentJobNotes(jobs, unreported)); err != nil || l.homeNode != "" {
 		return err
 	}
 	_, err = io.WriteString(w, summarizeRemoteWork(ctx, c, jobs))
@@ -248,37 +247,6 @@ func summarizeRemoteWork(ctx context.Context, c *control.Client, listed []contro
 	return fmt.Sprintf("%d more in progress elsewhere in the cluster: list all jobs with \"filch jobs --all\"\n", n)
 }
 
-// jobStatusNotes returns lines that explain why jobs are delayed, paused or waiting, and which jobs have results to
-// fetch. node is the name of the jobs' home node, or "" for the local node.
-func jobStatusNotes(jobs []control.Job, node string) (text string) {
-	at := jobSelector{node: node}
-	for _, j := range jobs {
-		ref := render.ListedJobRef(&j)
-		if j.Begins != nil {
-			text += fmt.Sprintf("%s starts at %s, and its node reserves resources for that time; to start it now: filch jobs %s --continue\n",
-				ref, j.Begins.Local().Format("2006-01-02 15:04:05"), at.withNodePrefix(ref))
-		} else if j.Resumes {
-			text += fmt.Sprintf("%s is not starting tasks: %s; it resumes when there is enough space\n", ref, render.Sanitize(j.Paused))
-		} else if j.Paused != "" {
-			text += fmt.Sprintf("%s is paused: %s; to resume it: filch jobs %s --continue\n", ref,
-				render.Sanitize(j.Paused), at.withNodePrefix(ref))
-		} else if j.Waits != "" && j.Home != "" && (j.Ended != nil || j.Stale || j.State == control.JobLost) {
-			text += fmt.Sprintf("%s: %s\n", ref, render.Sanitize(j.Waits))
-		} else if j.Waits != "" {
-			text += fmt.Sprintf("%s is waiting: %s\n", ref, render.Sanitize(j.Waits))
-		}
-		if j.OutputsCut > 0 {
-			text += fmt.Sprintf("%s: the stored output of %s is incomplete\n", ref, render.TaskCount(j.OutputsCut))
-		}
-		if text += render.UploadNotice(ref, j.Upload); j.Results > 0 && j.Home != "" {
-			text += fmt.Sprintf("%s: the results of %d tasks are ready to fetch\n", ref, j.Results)
-		} else if j.Results > 0 {
-			text += fmt.Sprintf("%s: the results of %d tasks are stored on %s until %s fetches them\n", ref, j.Results, cmp.Or(node, "this node"), render.Sanitize(j.Sender))
-		}
-	}
-	return text
-}
-
 // listTasks prints the tasks of the given jobs. The JSON format is an object for a single job and an array otherwise.
 func (l *jobsOptions) listTasks(ctx context.Context, c *control.Client, jobs []selectedJob, w io.Writer) error {
 	var all []control.JobDetail
@@ -295,7 +263,7 @@ func (l *jobsOptions) listTasks(ctx context.Context, c *control.Client, jobs []s
 			if word == d.ID { // the full ID is too long to repeat in every row
 				word = render.ShortJob(d.ID)
 			}
-			text := l.page.TaskTable(&d, word) + jobStatusNotes([]control.Job{d.Job}, home)
+			text := l.page.TaskTable(&d, word) + render.JobNotes([]control.Job{d.Job}, home)
 			if _, err := io.WriteString(w, text); err != nil {
 				return err
 			}

@@ -23,6 +23,8 @@ type jobClient struct {
 	job            control.Job
 	restartTimeout time.Duration // how long to wait for the node to come back
 	notices        io.Writer
+
+	hasListedOutcome bool // job comes from the node's list of jobs, and had already ended
 }
 
 const (
@@ -39,7 +41,7 @@ func newJobClient(ctx context.Context, node *control.Client, verb string, job se
 	l := &jobClient{node: node, verb: verb, jobDisplayName: job.name, restartTimeout: nodeRestartTimeout, notices: notices}
 	if j := job.listEntry; j != nil && j.State != control.JobMoved && j.State != control.JobLost && j.State != control.JobCutOff {
 		// Reuse the list entry, to avoid one request for each of possibly thousands of jobs.
-		l.job = *j
+		l.job, l.hasListedOutcome = *j, j.Ended != nil
 		return l, nil
 	}
 	l.job.ID = job.id

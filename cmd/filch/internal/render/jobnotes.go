@@ -1,0 +1,87 @@
+package render
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"github.com/filchsched/filch/node/control"
+)
+
+// This file writes the notes below the tables of "filch jobs". Workflow tools submit thousands of jobs that wait for the
+// same few reasons, so equal notes are combined.
+
+const (
+	maxEqualNotes     = 3  // if more jobs have the same note, only the first job's note is printed
+	maxWaitingReasons = 20 // the most different reasons that are printed for jobs that merely wait for their turn
+)
+
+// JobNotes returns lines that explain why jobs are delayed, paused or waiting, and which jobs have results to
+// fetch. node is the name of the jobs' home node, or "" for the local node.
+func JobNotes(jobs []control.Job, node string) string {
+	keys, counts := make([]string, len(jobs)), make(map[string]int) // a key is a note without the job's ID
+	for k := range jobs {
+		keys[k] = jobStateNote(&jobs[k], "", node)
+		counts[keys[k]]++
+	}
+	var text strings.Builder
+	printed, waitingReasons, omitted := make(map[string]bool), 0, 0
+	for k, key := range keys {
+		j := &jobs[k]
+		ref := ListedJobRef(j)
+		isNewReason := !printed[key] && j.State == control.JobRunning && j.Begins == nil
+		switch {
+		case key == "" || printed[key] && counts[key] > maxEqualNotes:
+		case isNewReason && waitingReasons == maxWaitingReasons:
+			omitted++
+		default:
+			if printed[key] = true; isNewReason {
+				waitingReasons++
+			}
+			text.WriteString(jobStateNote(j, ref, node))
+			if counts[key] > maxEqualNotes {
+				fmt.Fprintf(&text, "  the same applies to %d more jobs\n", counts[key]-1)
+			}
+		}
+		text.WriteString(jobFileNotes(j, ref, node))
+	}
+	if omitted > 0 {
+		fmt.Fprintf(&text, "%d of the waiting jobs have no note in this list: \"filch jobs JOB\" shows why a job is waiting\n", omitted)
+	}
+	return text.String()
+}
+
+// jobStateNote returns a line that explains why a job is delayed, paused or waiting, or "". ref names the job.
+func jobStateNote(j *control.Job, ref, node string) string {
+	selector := ref
+	if node != "" {
+		selector = node + "/" + ref
+	}
+	switch {
+	case j.Begins != nil:
+		return fmt.Sprintf("%s starts at %s, and its node reserves resources for that time; to start it now: filch jobs %s --continue\n",
+			ref, j.Begins.Local().Format("2006-01-02 15:04:05"), selector)
+	case j.Resumes:
+		return fmt.Sprintf("%s is not starting tasks: %s; it resumes when there is enough space\n", ref, Sanitize(j.Paused))
+	case j.Paused != "":
+		return fmt.Sprintf("%s is paused: %s; to resume it: filch jobs %s --continue\n", ref, Sanitize(j.Paused), selector)
+	case j.Waits == "":
+		return ""
+	case j.Home != "" && (j.Ended != nil || j.Stale || j.State == control.JobLost):
+		return fmt.Sprintf("%s: %s\n", ref, Sanitize(j.Waits))
+	}
+	return fmt.Sprintf("%s is waiting: %s\n", ref, Sanitize(j.Waits))
+}
+
+// jobFileNotes returns lines about a job's stored output, its upload and the results that have yet to be fetched.
+func jobFileNotes(j *control.Job, ref, node string) (text string) {
+	if j.OutputsCut > 0 {
+		text += fmt.Sprintf("%s: the stored output of %s is incomplete\n", ref, TaskCount(j.OutputsCut))
+	}
+	if text += UploadNotice(ref, j.Upload); j.Results > 0 && j.Home != "" {
+		text += fmt.Sprintf("%s: the results of %d tasks are ready to fetch\n", ref, j.Results)
+	} else if j.Results > 0 {
+		text += fmt.Sprintf("%s: the results of %d tasks are stored on %s until %s fetches them\n", ref, j.Results, cmp.Or(node, "this node"), Sanitize(j.Sender))
+	}
+	return text
+}

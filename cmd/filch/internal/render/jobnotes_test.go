@@ -1,0 +1,33 @@
+package render
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/filchsched/filch/node/control"
+)
+
+func TestNotesDoNotGrowWithTheWaitingJobs(t *testing.T) {
+	var jobs []control.Job
+	add := func(n int, state string, reason func(k int) string) {
+		for k := range n {
+			jobs = append(jobs, control.Job{ID: fmt.Sprint("n/1.", len(jobs)+1), State: state, Waits: reason(k)})
+		}
+	}
+	add(2, control.JobRunning, func(int) string { return "no GPU" })
+	add(1000, control.JobRunning, func(int) string { return "cordoned" })
+	const want = "1.1 is waiting: no GPU\n1.2 is waiting: no GPU\n1.3 is waiting: cordoned\n  the same applies to 999 more jobs\n"
+	if got := JobNotes(jobs, ""); got != want {
+		t.Errorf("equal reasons:\n%.500s", got)
+	}
+
+	// A chain of dependencies has another reason for each job. A stuck job needs its user, so its note must stay.
+	jobs = nil
+	add(1000, control.JobRunning, func(k int) string { return fmt.Sprint("it depends on 1.", k) })
+	add(1, control.JobStuck, func(int) string { return "a dependency failed" })
+	got := JobNotes(jobs, "")
+	if strings.Count(got, "\n") != maxWaitingReasons+2 || !strings.Contains(got, "1.1001 is waiting: a dependency failed\n980 of the waiting jobs") {
+		t.Errorf("different reasons:\n%.2000s", got)
+	}
+}
