@@ -26,6 +26,7 @@ import (
 type changeCollector struct {
 	filesAtStart    filesAtStart
 	upperDir        string // the overlay's writable layer, which holds the command's changes
+	workDir         string // the directory in which the command started; its entries matter even below /tmp
 	xattrPrefix     string // prefix of the overlay's extended attributes
 	startTime       int64  // when the command started, in nanoseconds since 1970
 	appends         *appendTracker
@@ -318,7 +319,7 @@ func (l *changeCollector) scanEntry(ctx context.Context, path, at, shows string,
 			err = os.Chmod(at, 0o600) // so that filch can read the contents
 		}
 	case unix.S_IFIFO:
-		if !isTempPath(path) {
+		if !isTempPath(path) || isTempPath(l.workDir) && strings.HasPrefix(path, l.workDir+"/") {
 			l.reasonsToRunAtHome = append(l.reasonsToRunAtHome, Need{path, files.ErrSpecial})
 		}
 		return true, nil

@@ -226,7 +226,7 @@ func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Res
 		res.Abandoned = l.listAbandonedWrites(ctx)
 	case !wanted || errors.As(res.Err, new(*proc.StartError)):
 	default:
-		l := changeCollector{filesAtStart: m, upperDir: a.upperDir, xattrPrefix: v.xattrPrefix, appends: a, fileCreator: v.fileCreator, commandFailed: res.State == task.Failed, copiedHardLinks: res.copiedHardLinks}
+		l := changeCollector{filesAtStart: m, upperDir: a.upperDir, workDir: c.Dir, xattrPrefix: v.xattrPrefix, appends: a, fileCreator: v.fileCreator, commandFailed: res.State == task.Failed, copiedHardLinks: res.copiedHardLinks}
 		if res.Changes, err = l.collect(ctx, filepath.Join(scratch, "root")); err != nil {
 			res.fail(fmt.Errorf("%w: %w", ErrCollect, err))
 		} else if res.Needs = l.reasonsToRunAtHome; len(l.reasonsToRunAtHome) > 0 {

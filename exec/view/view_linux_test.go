@@ -233,6 +233,20 @@ func TestACommandThatNeedsMoreRunsAtHome(t *testing.T) {
 	}
 }
 
+// A pipe that a program leaves in /tmp is dropped, unless the user's project is there.
+func TestAPipeInAProjectBelowTmpIsMadeAtHome(t *testing.T) {
+	h := newHome(t)
+	v, r := h.view(t), newRunner(t)
+	h.begin(t, "mkdir /tmp/project")
+	for script, want := range map[string]bool{"mkfifo p": true, "mkfifo /tmp/p": false} {
+		res := v.Run(t.Context(), r, proc.Command{Shell: script, Dir: "/tmp/project", Env: environ})
+		if got := len(res.Needs) > 0; got != want {
+			t.Errorf("%s: must run at home: %v, want %v (%v)", script, got, want, res.Err)
+		}
+		res.Close()
+	}
+}
+
 // TestFilesAreGivenAwayAtHome: root's results are root's.
 func TestFilesAreGivenAwayAtHome(t *testing.T) {
 	if os.Geteuid() != 0 {
