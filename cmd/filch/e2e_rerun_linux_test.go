@@ -32,7 +32,7 @@ func TestAConflictRestartsACommandAtHome(t *testing.T) {
 			t.Fatal(err)
 		}
 		notices := map[string]*tail{"run": said, "submit": home.said}[verb]
-		steady.Until(t, "a command is restarted", func() bool { return strings.Contains(notices.String(), "restarting a command on this machine") }, said.String)
+		steady.Until(t, "a command is restarted", func() bool { return strings.Contains(notices.String(), "restarting a command") }, said.String)
 		if err := os.WriteFile(filepath.Join(dir, "go"), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}

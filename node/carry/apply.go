@@ -46,6 +46,9 @@ func (v *Validated) Apply(succeeded bool, name string) (t Taken, err error) {
 
 // Check returns the *ConflictError that Apply would return at this moment, and changes nothing.
 func (v *Validated) Check(succeeded bool) error {
+	if v.conflict != nil {
+		return v.conflict
+	}
 	_, err := v.folder.deliver(v.Changes(), &delivery{succeeded: succeeded, atomic: true, dryRun: true, mayGuessAttributes: !v.mayRerun, mustBeAbsent: v.mustBeAbsent, originals: v.originals})
 	return err
 }

@@ -32,7 +32,8 @@ const (
 // A homeStateAtStart is the state of the home when a command began. The command's context holds it under homeStateAtStartKey.
 type homeStateAtStart struct {
 	changeCursor
-	homeUnixNanos int64 // the home's time, in nanoseconds since 1970
+	homeUnixNanos     int64 // the home's time, in nanoseconds since 1970
+	validatesSnapshot bool  // see queryReply.Validates
 }
 
 type homeStateAtStartKey struct{}
@@ -110,6 +111,11 @@ func (o *machineClient) askReportingCachedFiles(ctx context.Context, of uint64, 
 // registerCachedFiles tells the machine which files a peer has cached. For queryChanged, which precedes each command, it also
 // checks all of these files for changes.
 func registerCachedFiles(shown servedMachine, l *machineQuery) {
+	if g, ok := shown.(*lazySnapshot); ok {
+		for _, at := range l.Reads {
+			g.readFiles.Store(at, true)
+		}
+	}
 	m, ok := shown.(*machine.Machine)
 	if !ok {
 		return
@@ -147,7 +153,7 @@ func answerMayChange(shown servedMachine, l *machineQuery) (s queryReply, err er
 			s.Paths = append(s.Paths, k.Path)
 		}
 	}
-	m, ok := shown.(*machine.Machine) // a snapshot is never edited
+	m, ok := shown.(*machine.Machine) // for a snapshot, see checkSnapshotReads
 	if !ok || l.Began == 0 || len(l.Since) != 1 {
 		return s, nil
 	}

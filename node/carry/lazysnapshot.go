@@ -29,6 +29,7 @@ type lazySnapshot struct {
 	closeMu   sync.RWMutex // read-locked while a path is added, so that Close can wait for that
 	entriesMu sync.RWMutex // locked while entries are half made, and read-locked while they are read
 	fileLocks sync.Map     // by path, a *sync.Mutex that is held while the file's contents are added
+	readFiles sync.Map     // the set of files, other than installed ones, that peers have cached
 	consent   consentState
 
 	mu       sync.Mutex // guards the fields below

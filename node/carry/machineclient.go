@@ -241,7 +241,7 @@ func (o *machineClient) Changed(ctx context.Context) (map[string]tree.Folder, er
 		o.mu.Unlock()
 		if whole && complete && len(unseen) == 0 {
 			if began, ok := ctx.Value(homeStateAtStartKey{}).(*homeStateAtStart); ok {
-				*began = homeStateAtStart{s.changeCursor, s.Clock}
+				*began = homeStateAtStart{s.changeCursor, s.Clock, s.Validates}
 			}
 			o.prefetchTrail(expected)
 			all := o.pendingChanges

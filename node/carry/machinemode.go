@@ -45,7 +45,7 @@ func (f *Folder) answerQuery(r *bufio.Reader, w *bufio.Writer) error {
 	s, err := answerMachineQuery(f.machine, &l)
 	switch {
 	case l.Kind == queryChanged:
-		s.Wants = f.locator.wantsCachedFilesFlag() != 0
+		s.Wants, s.Validates = f.locator.wantsCachedFilesFlag() != 0, f.servedSnapshot() != nil
 		if l.Path != "" {
 			s.Paths = append(above, f.trailFor(l.Path)...)
 		}

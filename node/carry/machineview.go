@@ -238,8 +238,12 @@ func (s *Sandboxes) runInView(ctx context.Context, r *proc.Runner, c proc.Comman
 		return s.runInView(ctx, r, c, at)
 	}
 	if len(ran.Needs) > 0 {
-		return s.resultForUnavailableFile(ctx, sc, &inside, &ran, began), nil
+		if res = s.resultForUnavailableFile(ctx, sc, &inside, &ran, began); began.validatesSnapshot && errors.Is(res.Err, errKeepsChanging) {
+			return s.outdatedReadResult(sc, &ran)
+		}
+		return res, nil
 	}
+	at.Checks = at.Checks || began.validatesSnapshot
 	if ran.State == task.Failed && ran.Exit == proc.ExitNotFound && sc.remote.isProgramLocalOnly(ctx, &c, at.Env) {
 		closeOutput(&ran.Result)
 		release()
@@ -288,7 +292,7 @@ func (s *Sandboxes) collectViewChanges(ctx context.Context, c *machineView, ran 
 	return s.spoolChanges(ran, c.remote.client, func(w io.Writer, changes []view.Change) error {
 		if err == nil && at.Checks {
 			p := premisesOf(ran, true, first.path, ahead, func(was *view.Entry) uint64 { return was.Version + uint64(ahead) })
-			p.Originals = c.remote.originalsOf(ran.Changes)
+			p.Originals, p.Began = c.remote.originalsOf(ran.Changes), began.Now
 			err = p.write(w)
 		}
 		if err != nil {

@@ -88,6 +88,8 @@ type queryReply struct {
 	CPUFeatures string   // for queryOwner and queryProcessor: native.Features of the home's machine; "" if unknown
 	NameSockets []string // for queryOwner: the sockets of the home's name services
 	NameReply   []byte   // for queryName
+
+	Validates bool // for queryChanged: the home serves a snapshot, and wants premises with the results (siblings.go)
 }
 
 // A dirUpdate is the listing of a directory at home. If Part is set, it has only the entries that have changed, and
@@ -144,7 +146,7 @@ func codePathValue(c *pack.Coder, k *pathValue) {
 func codePath(c *pack.Coder, s *string) { c.Text(s, maxPathLen) }
 
 func (s *queryReply) code(c *pack.Coder) {
-	extra := c.OpenLater(12, 4)
+	extra := c.OpenLater(12, 5)
 	c.Bool(&s.Missing)
 	c.U32(&s.UID)
 	c.U32(&s.GID)
@@ -174,6 +176,10 @@ func (s *queryReply) code(c *pack.Coder) {
 		pack.List(c, &s.NameSockets, names.MaxSockets, 1, codePath)
 		c.Bytes(&s.NameReply, names.MaxReplySize)
 		extra -= 3
+		if extra >= 1 {
+			c.Bool(&s.Validates)
+			extra--
+		}
 	}
 	c.Close(extra)
 }

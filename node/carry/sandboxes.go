@@ -90,7 +90,7 @@ type Place struct {
 	Live  bool // the caller passes on the output itself, through package live
 
 	// Checks is set if the home has the original files and validates commands against them (see validate.go). Homes of
-	// earlier releases and homes with a snapshot do not.
+	// earlier releases do not. For homes with a snapshot, see siblings.go.
 	Checks bool
 	// OriginMayRun is nil unless the home serves a snapshot. It reports whether the job's terms allow the command to run
 	// on the machine from which the snapshot was taken.

@@ -76,7 +76,7 @@ func (o *machineClient) resultForUnavailableFile(r *proc.Result, n *view.Need) p
 	case changed && o.noteFirstRecentChange(n.Path):
 		return replaceResultWithError(r, &Later{fmt.Errorf("%s changed after the command started, so the command is restarted", n.Path)})
 	case changed:
-		why = &proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%s: the file keeps changing while other nodes read it", n.Path)}
+		why = &proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%s: %w", n.Path, errKeepsChanging)}
 	case n.AtHome(), errors.Is(n.Why, errAttributeTool), errors.Is(n.Why, errOtherProcessor), errors.As(n.Why, new(*remoteError)):
 		why.Op = core.AtHome
 	default:
@@ -84,6 +84,8 @@ func (o *machineClient) resultForUnavailableFile(r *proc.Result, n *view.Need) p
 	}
 	return replaceResultWithError(r, why)
 }
+
+var errKeepsChanging = errors.New("the file keeps changing while other nodes read it")
 
 // A fetchError means that a command was stopped because this node could not fetch one of its files.
 type fetchError struct{ error }

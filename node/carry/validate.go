@@ -42,6 +42,10 @@ type premises struct {
 	Absent    []string // names that may have served as locks; see view.Result.Absent
 	EmptyDirs []string // new directories that the command has left empty, except for those of mkdir -p
 	Originals []string // files from which the command may have copied attributes; see copies.go
+
+	// Only a home with a snapshot uses these two fields.
+	Began    uint64 // the position in the home's changes at which the command began
+	Outdated string // a file that changed before the command could read it, so that the command was stopped
 }
 
 // A filePremise is the state of a regular file as a command saw it. Times are by the home's clock.
@@ -51,7 +55,7 @@ type filePremise struct {
 }
 
 func (p *premises) code(c *pack.Coder) {
-	extra := c.OpenLater(8, 3)
+	extra := c.OpenLater(8, 5)
 	c.Bool(&p.Machine)
 	pack.List(c, &p.Files, maxListLen, 6, func(c *pack.Coder, f *filePremise) {
 		extra := c.Open(5)
@@ -79,6 +83,11 @@ func (p *premises) code(c *pack.Coder) {
 	if extra > 0 {
 		pack.List(c, &p.Originals, maxListLen, 1, codePath)
 		extra--
+	}
+	if extra >= 2 {
+		c.U64(&p.Began)
+		codePath(c, &p.Outdated)
+		extra -= 2
 	}
 	c.Close(extra)
 }
@@ -246,6 +255,9 @@ func strongestLocks(locks []view.Lock) (kept []view.Lock) {
 
 func (v *Validated) check(p *premises) error {
 	f, locks := v.folder, strongestLocks(p.Locks)
+	if p.Outdated != "" {
+		return f.conflictAt(p.Outdated, p.Machine, reasonOtherTask)
+	}
 	for i := 0; i < len(locks) && !p.ReadOnly; i++ {
 		file, conflict := f.tryLock(locks[i], p.Machine)
 		if conflict != nil {
@@ -278,8 +290,13 @@ func (v *Validated) check(p *premises) error {
 	// A peer cannot tell which of its commands has read a file, nor whether a command has read a file to which it has
 	// appended. The two checks below may thus raise false alarms, which justify a rerun but not a failure.
 	isLockFile := func(l view.Lock) bool { return f.isLockFile(l.Path, p.Machine) }
-	if p.Edited != "" && v.mayRerun && (p.Guarded || slices.ContainsFunc(p.Locks, isLockFile)) {
-		return f.conflictAt(p.Edited, p.Machine, "changed while the command held a lock")
+	g, inSnapshot := f.machine.(*lazySnapshot)
+	if (p.Edited != "" || inSnapshot) && v.mayRerun && (p.Guarded || slices.ContainsFunc(p.Locks, isLockFile)) {
+		if !inSnapshot {
+			return f.conflictAt(p.Edited, p.Machine, reasonEditedUnderLock)
+		} else if err := v.checkSnapshotReads(g, p); err != nil {
+			return err
+		}
 	}
 	for i := range p.Files {
 		seen := &p.Files[i]
@@ -289,12 +306,14 @@ func (v *Validated) check(p *premises) error {
 		}
 		// Differences in size or time are left to Apply, after which the command's version can be saved.
 		info, err := root.Lstat(at)
-		if err == nil && seen.Version != 0 && localVersion(info) != seen.Version && (seen.appendedUnderLock || matchesEntry(info, &seen.Entry)) {
+		if err == nil && seen.Version != 0 && f.currentVersion(info) != seen.Version && (seen.appendedUnderLock || matchesEntry(info, &seen.Entry)) {
 			return f.conflictAt(seen.Path, p.Machine, "was changed by another process")
 		}
 	}
 	return f.checkDirectories(p)
 }
+
+const reasonEditedUnderLock = "changed while the command held a lock"
 
 // isLockFile reports whether a locked path is a directory or an empty file, so that the lock can only be meant to
 // protect other files.

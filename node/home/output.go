@@ -46,12 +46,12 @@ func (j *Job) stageWaitReason() string {
 	return j.table.Stage.Waits(j)
 }
 
-// ErrNoRoom is returned by Stage if the changes have to wait for disk space. The outcome is neither recorded nor
-// acknowledged until a later call accepts them.
+// ErrNoRoom is returned by Stage if the changes have to wait for disk space or for earlier changes. The outcome is
+// neither recorded nor acknowledged until a later call accepts them.
 var ErrNoRoom = errors.New("there is no disk space for the command's result files")
 
 // Discarded is returned by Stage for changes that conflict with the files at home. The outcome is not recorded, and
-// the task runs again on this node.
+// the task runs again; see core.Rerun.
 type Discarded struct{ Reason string }
 
 func (d *Discarded) Error() string { return d.Reason }

@@ -5,8 +5,8 @@
 //  2. It stores them as a plain directory tree. Later edits on the submitter's machine do not affect that tree.
 //  3. Other nodes request files from the new home and send results to it, as for any job. They do not know that
 //     it serves a snapshot.
-//  4. The home applies each result to the snapshot, for later commands. It also stores the results unchanged and
-//     in order, until the submitter fetches them.
+//  4. The home checks each result for conflicts with earlier ones, and applies it to the snapshot, for later commands.
+//     It also stores the results unchanged and in order, until the submitter fetches them.
 //
 // Files therefore reach commands in one way, results return in one way, and there is one rule for conflicts: the
 // submitter's machine later applies the same packed changes that the snapshot received. A node that takes over a

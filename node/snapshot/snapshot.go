@@ -257,6 +257,14 @@ func (s *Snapshot) Changed(since uint64) (c machine.Changes, err error) {
 	return c, nil
 }
 
+// HasChanged reports whether a result may have changed a path after Changed returned since as its Next. It returns true
+// if since comes from an earlier process.
+func (s *Snapshot) HasChanged(at string, since uint64) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return since < s.firstSeq || since > s.lastSeq || s.changedDirs[at] > since
+}
+
 // markChanged records a change to a path. It marks the path itself, which may be a directory, its parent, and its
 // grandparent, which lists the parent's modification time.
 func (s *Snapshot) markChanged(name string) {

@@ -213,6 +213,8 @@ func (c *Core) jobLimitReason(j *job) string {
 		return c.ceilingWaitReason(j)
 	case j.terms.Gang > 0:
 		return c.gangWaitReason(j)
+	case c.allowedTasks(j) == 0 && j.contention.isSerial():
+		return reasonContention
 	case c.allowedTasks(j) == 0:
 		return reasonMaxRunning
 	}

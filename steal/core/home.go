@@ -71,6 +71,7 @@ type job struct {
 	gang        gangState
 	preferences preferenceCache
 	failures    startFailures
+	contention  contention
 	log         eventLog
 	usage       jobUsage
 	reclaim     reclaimState
@@ -176,7 +177,7 @@ func (c *home) countHold(j *job, s Span) {
 // requeue the tasks; see requeueOrCancelUnheld.
 func (c *home) uncountHold(j *job, s Span) {
 	j.holdCounts.update(s, func(n uint8) uint8 { return n - 1 })
-	if j.addOutstandingTasks(-int64(s.Len())); j.terms.Where.MaxRunning > 0 || len(j.terms.Needs.Named)+len(j.ceilings) > 0 || j.reclaim.grantedAt > 0 {
+	if j.addOutstandingTasks(-int64(s.Len())); j.maxRunning() > 0 || len(j.terms.Needs.Named)+len(j.ceilings) > 0 || j.reclaim.grantedAt > 0 {
 		c.serveOffersSoon()
 		c.recheckEntitlement()
 	}

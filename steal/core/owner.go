@@ -137,6 +137,7 @@ func (c *Core) handleOwnerReceipt(ev Kept) {
 			j.failures.endStayHome()
 		}
 		j.awaitingOwner.Clear(ev.Span)
+		j.contention.keep(ev.Span)
 		c.sendDeferredAcks(j)
 		if j.terms.Carries {
 			c.serveOffersSoon()

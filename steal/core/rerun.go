@@ -10,7 +10,8 @@ import (
 // the outcome is committed. If they conflict with changes at home, the owner answers with Rerun instead of Kept.
 
 // Rerun discards the outcome of one task, for which Commit.MayRerun was set, and queues the task for its home node
-// only. The task gets another Commit. The discarded attempt does not count against the task's retries.
+// only, or with Terms.Origin for any node (contention.go). The task gets another Commit. The discarded attempt does not
+// count against the task's retries.
 type Rerun struct {
 	Of     Commit // the discarded outcome; its Values are not needed
 	Reason string // why the outcome is discarded
@@ -31,10 +32,14 @@ const (
 	exitDiscarded = 125
 )
 
-// markIfRerunnable returns an outcome with MayRerun set if it comes from another node and can be discarded.
+// markIfRerunnable returns an outcome with MayRerun set if it can be discarded.
 func (c *machine) markIfRerunnable(j *job, o Commit) Commit {
 	t := &j.terms
-	o.MayRerun = t.Carries && t.Receipts && !t.Origin && t.Gang == 0 && !j.cancelled && o.State != task.Cancelled && c.isRemoteHost(o.Host) && c.canRunLocally(t)
+	mayHelp := t.Carries && c.isRemoteHost(o.Host) && c.canRunLocally(t)
+	if t.Origin {
+		mayHelp = o.Piece.Len() == 1 && len(j.contention.discarded[o.Piece.Lo]) < maxDiscards
+	}
+	o.MayRerun = mayHelp && t.Receipts && t.Gang == 0 && !j.cancelled && o.State != task.Cancelled
 	return o
 }
 
@@ -53,7 +58,11 @@ func (c *Core) handleRerun(ev Rerun) {
 	j.committedCount--
 	j.reopen()
 	j.setState(one, taskHeld)
-	j.logEvent(logEntry{Kind: logRefused, Span: one, Attempt: ev.Of.Piece.Attempt, Peer: ev.Of.Host, Why: "its results were discarded, and it runs again on its home node: " + ev.Reason})
+	where := " on its home node"
+	if j.terms.Origin {
+		where = ""
+	}
+	j.logEvent(logEntry{Kind: logRefused, Span: one, Attempt: ev.Of.Piece.Attempt, Peer: ev.Of.Host, Why: "its results were discarded, and it runs again" + where + ": " + ev.Reason})
 	if j.cancelled {
 		c.commit(j, Commit{Piece: Piece{Job: j.id, Span: one}, State: task.Cancelled, Reason: "cancelled"})
 		return
@@ -61,7 +70,18 @@ func (c *Core) handleRerun(ev Rerun) {
 	if ev.Of.State == task.Failed {
 		j.updateNote(one.Lo, func(n *Note) bool { n.Fails = max(n.Fails, 1) - 1; return false })
 	}
-	why := AtHome + ": " + ev.Reason
+	if j.terms.Origin {
+		j.contention.discard(ev.Of.Piece)
+	} else {
+		j.restrictToHome(ev)
+	}
+	c.requeueOrCancelUnheld(j, one)
+	c.serveOffersSoon()
+}
+
+// restrictToHome lets a task with a discarded outcome start only on its home node.
+func (j *job) restrictToHome(ev Rerun) {
+	one, why := ev.Of.Piece.Span, AtHome+": "+ev.Reason
 	if j.failures.triedTasks == nil {
 		j.failures.triedTasks = make(map[uint64]*triedTask)
 	}
@@ -70,9 +90,7 @@ func (c *Core) handleRerun(ev Rerun) {
 		lastFailure: Commit{Piece: ev.Of.Piece, State: task.Failed, Exit: exitDiscarded, Reason: why, Host: ev.Of.Host, Ran: ev.Of.Ran},
 	}
 	j.recordStartFailure(ev.Of.Host, AtHome, one.Lo) // so that recheckStartFailures fails the task if the home stops running commands
-	c.serveOffersAt(j.extendStayHome(ev.Of.Ran))
-	c.requeueOrCancelUnheld(j, one)
-	c.serveOffersSoon()
+	j.serveOffersAt(j.extendStayHome(ev.Of.Ran))
 }
 
 // extendStayHome keeps the rest of a job on its home node for a while, because a task has to be rerun there after it
@@ -101,6 +119,9 @@ func (m *startFailures) endStayHome() { m.consecutiveHomeReruns, m.stayHomeUntil
 // discardedSpans returns the tasks of an outcome from another node for which an outcome was discarded before. A holder
 // sends an outcome again until it is acknowledged.
 func (j *job) discardedSpans(o *Outcome) (all []Span) {
+	if j.contention.wasDiscarded(o.Piece) {
+		return []Span{{o.Lo, o.Lo + 1}}
+	}
 	if len(j.failures.triedTasks) == 0 || !j.isRemoteHost(o.Host) {
 		return nil
 	}

@@ -107,3 +107,53 @@ func TestTasksThatAlwaysConflictStayAtHome(t *testing.T) {
 		}
 	}
 }
+
+// TestConflictingTasksOfASnapshotRunAlone keeps only the first of the outcomes that arrive together, as a counter would.
+func TestConflictingTasksOfASnapshotRunAlone(t *testing.T) {
+	w := newConcert(t, map[PeerID]int{"home": 2, "peer": 2})
+	w.members()
+	terms := carriedTerms
+	terms.Origin = true
+	w.submit("home", 100, terms)
+	kept, discarded := 0, 0
+	for round := 0; kept < 100 && round < 200; round++ {
+		w.pass(time.Minute)
+		w.done("peer", time.Minute)
+		w.done("home", time.Minute)
+		w.pass(50 * time.Millisecond)
+		for i, o := range w.takeCommits() {
+			if i == 0 {
+				kept++
+				w.step("home", Kept{Job: o.Piece.Job, Span: o.Piece.Span})
+			} else if discarded++; o.MayRerun {
+				w.step("home", Rerun{Of: o, Reason: "a conflict"})
+			} else {
+				t.Fatalf("this outcome cannot be discarded: %+v", o)
+			}
+		}
+	}
+	if kept != 100 || discarded == 0 || discarded > 75 {
+		t.Errorf("%d outcomes were kept, and %d discarded", kept, discarded)
+	}
+}
+
+// TestTheRerunsOfASnapshotsTaskAreBounded also checks that a repeated report of a discarded outcome does not count.
+func TestTheRerunsOfASnapshotsTaskAreBounded(t *testing.T) {
+	w := newConcert(t, map[PeerID]int{"home": 0, "peer": 1})
+	w.members()
+	terms := carriedTerms
+	terms.Origin = true
+	w.submit("home", 1, terms)
+	for n := 0; n <= maxDiscards; n++ {
+		w.pass(5 * time.Second)
+		w.done("peer", time.Second)
+		w.pass(100 * time.Millisecond)
+		all := w.takeCommits()
+		if len(all) != 1 || all[0].MayRerun != (n < maxDiscards) {
+			t.Fatalf("after %d conflicts: %+v", n, all)
+		}
+		p, home := all[0].Piece, w.nodes["home"]
+		w.step("home", Rerun{Of: all[0], Reason: "a conflict"})
+		home.handleOutcomeAtHome(home.downlinks["peer"], &Outcome{Piece: p, Host: "peer", Warrant: home.issueWarrant(p.Job, p.Span, p.Attempt, "peer")})
+	}
+}

@@ -146,7 +146,7 @@ func (c *home) allowedTasks(j *job) uint64 {
 		return 0
 	}
 	n := min(j.allowedByRate(), c.allowedByClusterLimits(j), c.allowedByGang(j))
-	if most := uint64(j.terms.Where.MaxRunning); most > 0 {
+	if most := j.maxRunning(); most > 0 {
 		n = min(n, most-min(most, j.concurrentTasks()))
 	}
 	return j.wholeGangOrZero(n)

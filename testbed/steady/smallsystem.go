@@ -15,7 +15,7 @@ import (
 )
 
 // smallSystemTools are the programs that a small system has.
-const smallSystemTools = `sh bash dash zsh basename cat chmod cmp cp cut date dd dirname echo env false grep head id kill ln ls mkdir mv printf pwd rm rmdir sed seq sleep
+const smallSystemTools = `sh bash dash zsh basename cat chmod cmp cp cut date dd dirname echo env false flock grep head id kill ln ls mkdir mv printf pwd rm rmdir sed seq sleep
 	sort stat tail tee test touch tr true uname wc`
 
 // enterSmallSystem is a script that replaces the system directories by those below $0, hides the other installed files

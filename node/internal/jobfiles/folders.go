@@ -159,7 +159,7 @@ func (f *Files) Stage(j *home.Job, o home.Outcome, changes steal.Blob, mayRerun 
 	}
 	place, err = f.stageCarried(j, c, o, changes, mayRerun)
 	if conflict := new(carry.ConflictError); mayRerun && errors.As(err, &conflict) {
-		f.log.Info("restarting a command on this machine, because its results conflict with changes here", "job", j.ID, "task", o.Index, "reason", conflict)
+		f.log.Info("restarting a command, because its results conflict with other changes to its files", "job", j.ID, "task", o.Index, "reason", conflict)
 		return nil, &home.Discarded{Reason: conflict.Error()}
 	}
 	if c.Away == nil {
@@ -194,14 +194,25 @@ func (f *Files) stageCarried(j *home.Job, c *command.Carry, o home.Outcome, chan
 	if folder == nil {
 		return none, fmt.Errorf("cannot save the command's result files: %s no longer exists", c.Root)
 	}
-	replicated := len(j.Files()) > 0
-	if replicated {
+	if len(j.Files()) > 0 {
 		if err := f.snapshots.replicateAddedFiles(j, c.Away.Snapshot, folder); err != nil {
 			return none, fmt.Errorf("cannot replicate the files that the command read: %w", err)
 		}
 	}
 	if changes == nil {
 		return none, nil
+	}
+	if c.Away != nil { // the result is always stored, because the submitting machine has yet to fetch it
+		v, failure := f.snapshots.validateForSnapshot(c.Away.Snapshot, folder, o, changes, mayRerun)
+		if v == nil {
+			return none, failure
+		}
+		apply, err := f.storeChanges(j, c, o, folder, v)
+		if err != nil {
+			return none, err
+		}
+		applied := f.snapshots.markPending(c.Away.Snapshot)
+		return func() { apply(); applied() }, failure
 	}
 	v, err := folder.Validate(changes.Reader, mayRerun)
 	if err != nil {
@@ -211,8 +222,7 @@ func (f *Files) stageCarried(j *home.Job, c *command.Carry, o home.Outcome, chan
 	// is not durable does not survive a restart, so storing them would gain nothing. A command that uses locks expects
 	// other writers, so there must be no gap between the check of its files and their replacement. If the node crashes
 	// before the outcome is recorded, such a command runs again, like a command that was running on this node.
-	// A result for a snapshot is always stored, because the submitting machine has yet to fetch it.
-	if c.Away == nil && (f.resultsDir == "" || !j.Durable() || v.CannotWait()) {
+	if f.resultsDir == "" || !j.Durable() || v.CannotWait() {
 		defer v.Release()
 		t, err := v.Apply(o.State == task.Done, fmt.Sprint(o.Index))
 		f.logWithheldSecrets(&t)
@@ -220,34 +230,39 @@ func (f *Files) stageCarried(j *home.Job, c *command.Carry, o home.Outcome, chan
 	}
 	v.Release()
 	conflicts, paths, err := folder.Conflicts(v.Changes())
-	repaired := len(conflicts) > 0 && c.Away != nil && repairChangedPaths(folder, v.Changes()) == nil
-	if err == nil && (f.awaitPendingPaths(paths) || repaired) {
+	if err == nil && f.awaitPendingPaths(paths) {
 		conflicts, _, err = folder.Conflicts(v.Changes())
 	}
 	if err != nil {
 		return none, wrapSaveError(err)
 	}
 	failure := (&carry.Taken{Conflict: conflicts}).Err()
-	if c.Away == nil && (mayRerun || failure == nil) {
+	if mayRerun || failure == nil {
 		if failure = wrapSaveError(v.Check(o.State == task.Done)); mayRerun && failure != nil {
 			return none, failure
 		}
 	}
+	apply, err := f.storeChanges(j, c, o, folder, v)
+	if err != nil {
+		return none, err
+	}
+	placed := f.markPendingPaths(paths)
+	return func() { apply(); placed() }, failure
+}
+
+// storeChanges stores a command's file changes in the data directory, and returns the function that writes them to
+// folder.
+func (f *Files) storeChanges(j *home.Job, c *command.Carry, o home.Outcome, folder *carry.Folder, v *carry.Validated) (apply func(), err error) {
 	file := filepath.Join(f.resultsDir, fmt.Sprintf("%d-%d-%d-%d", j.ID.Seq, o.Index, o.Attempt, o.State))
 	err = os.MkdirAll(f.resultsDir, 0o700)
-	if err == nil && replicated {
-		err = f.snapshots.replicateResult(j, c.Away.Snapshot, o, changes, file)
+	if err == nil && len(j.Files()) > 0 {
+		err = f.snapshots.replicateResult(j, c.Away.Snapshot, o, v.Changes(), file)
 	} else if err == nil {
 		err = durable.Replace(file, v.Changes())
 	}
-	if err != nil {
-		return none, wrapSaveError(err)
-	}
-	placed := f.markPendingPaths(paths)
 	return func() {
 		f.applyChanges(folder, unappliedResult{file: file, carry: c, job: j, succeeded: o.State == task.Done, taskName: fmt.Sprint(o.Index)})
-		placed()
-	}, failure
+	}, wrapSaveError(err)
 }
 
 // wrapSaveError turns an error from applying result files into the task's failure. It returns nil and conflict errors

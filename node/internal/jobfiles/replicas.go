@@ -24,7 +24,6 @@ import (
 	"github.com/filchsched/filch/node/internal/apiview"
 	"github.com/filchsched/filch/node/parts"
 	"github.com/filchsched/filch/node/snapshot"
-	"github.com/filchsched/filch/steal"
 )
 
 // This file replicates the snapshots of jobs that have replicas. Members store a snapshot as immutable parts (see
@@ -202,9 +201,9 @@ func (s *snapshotStore) replicateAddedFiles(j *home.Job, id string, folder *carr
 
 // replicateResult sends a task's file changes to the replicas, as a new part of the snapshot. It also hard-links that
 // part to file, from which the changes are applied later.
-func (s *snapshotStore) replicateResult(j *home.Job, id string, o home.Outcome, changes steal.Blob, file string) error {
+func (s *snapshotStore) replicateResult(j *home.Job, id string, o home.Outcome, changes io.Reader, file string) error {
 	p, err := s.parts.Add(id, func(w io.Writer) error {
-		_, err := io.Copy(w, changes.Reader())
+		_, err := io.Copy(w, changes)
 		return err
 	})
 	if err == nil {

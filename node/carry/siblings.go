@@ -1,0 +1,67 @@
+package carry
+
+import (
+	"errors"
+	"io"
+	"io/fs"
+	"slices"
+	"strings"
+
+	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/exec/view/tree"
+)
+
+// This file adapts validation (validate.go) to a snapshot, where the only other writers are the job's other tasks.
+//
+// The job's header does not set Place.Checks, because a node of an earlier release may take the job over and could not
+// read the premises. Instead, the home tells each command at its start that it validates results (queryReply.Validates).
+
+// reasonOtherTask is the reason of a ConflictError for a file of a snapshot.
+const reasonOtherTask = "was changed by another task"
+
+// currentVersion returns the view.Entry.Version that peers see for one of the Folder's files.
+func (f *Folder) currentVersion(info fs.FileInfo) uint64 {
+	if f.servedSnapshot() == nil {
+		return localVersion(info)
+	}
+	inode, _ := inodeAndCtime(info)
+	return tree.Version(inode, info.ModTime().UnixNano()) // a snapshot shows the mtime as the ctime
+}
+
+// checkSnapshotReads returns a conflict if a command that has held a lock may have read a file that another task has
+// changed since the command began. A peer cannot ask for that in advance, as it does with an ordinary home, because tasks
+// that contend for a lock tend to end together.
+func (v *Validated) checkSnapshotReads(g *lazySnapshot, p *premises) error {
+	own, err := ChangedPaths(v.Changes())
+	if err != nil {
+		return err
+	}
+	slices.Sort(own)
+	g.readFiles.Range(func(key, _ any) bool {
+		at := key.(string)
+		if _, isOwn := slices.BinarySearch(own, at); !isOwn && !g.IsCache(at) && g.HasChanged(at, p.Began) {
+			err = v.folder.conflictAt(strings.TrimPrefix(at, "/"), true, reasonEditedUnderLock)
+		}
+		return err == nil
+	})
+	return err
+}
+
+// outdatedReadResult returns the result of a command that could not read a file of a snapshot, because other tasks keep
+// changing it. The home treats the results as a conflict, so the command eventually runs alone. Sending it to the
+// machine with the original files would not help, and that machine may be off.
+func (s *Sandboxes) outdatedReadResult(c *machineView, ran *view.Result) (proc.Result, *proc.Capture) {
+	at := ran.Needs[0].Path
+	failed := view.Result{Result: proc.Result{Start: ran.Start, Outcome: task.Outcome{
+		State: task.Failed, Exit: proc.ExitFilchFailed, Wall: ran.Wall, Err: errors.New(at + " " + reasonOtherTask + " before the command could read it"),
+	}}}
+	return s.spoolChanges(&failed, c.remote.client, func(w io.Writer, none []view.Change) error {
+		p := premises{Machine: true, ReadOnly: true, Outdated: strings.TrimPrefix(at, "/")}
+		if err := p.write(w); err != nil {
+			return err
+		}
+		return c.remote.writeChanges(w, none)
+	})
+}
