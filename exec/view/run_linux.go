@@ -15,6 +15,7 @@ import (
 
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/exec/view/files"
 )
 
 // A runningCommand is a command in progress. The mount namespace of its processes identifies it.
@@ -23,6 +24,7 @@ type runningCommand struct {
 	ctx            context.Context // derived from the context of Run; done when the command has ended
 	cancel         context.CancelCauseFunc
 
+	moment    *files.Moment // nil if the files are in an ordinary directory
 	appends   *appendTracker
 	creations *creationTracker
 	pause     pauseState
@@ -45,7 +47,7 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m fi
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	one := &runningCommand{mountNamespace: inode, ctx: ctx, cancel: cancel, appends: a, creations: created}
+	one := &runningCommand{mountNamespace: inode, ctx: ctx, cancel: cancel, appends: a, creations: created, moment: momentOf(m)}
 	if m != nil {
 		one.pause = pauseState{report: c.Waits, waitingThreads: m.Waiting}
 	}

@@ -174,11 +174,11 @@ func (v *View) makeDirs(dir string, names ...string) error {
 //
 // Processes that the command leaves behind are ended, because their later output could not be copied back.
 func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Result) {
-	m, err := v.lower.Begin(ctx)
+	m, end, err := v.begin(ctx)
 	if err != nil {
 		return failedResult(err)
 	}
-	defer m.End()
+	defer end()
 	n := strconv.FormatInt(v.lastCommandID.Add(1), 10)
 	scratch := filepath.Join(v.dir, n)
 	res.removeFiles = func() {

@@ -123,7 +123,7 @@ func registerCachedFiles(shown servedMachine, l *machineQuery) {
 	for _, at := range l.Reads {
 		m.WasRead(at)
 	}
-	if l.Kind == queryChanged {
+	if l.Kind == queryChanged && !l.SkipReadCheck {
 		m.CheckReads()
 	}
 }

@@ -7,10 +7,13 @@ import (
 	"errors"
 	"io"
 	"os"
+	"path"
 	"time"
 
 	"github.com/filchsched/filch/exec/input"
 	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/node/machine"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -121,10 +124,24 @@ func (s *homeClient) askInput(ctx context.Context, q input.Question) (part input
 
 // withInput calls run to execute c with the home's standard input. It returns nil, unless forwarding the input has
 // failed. In that case it returns a result that replaces the command's own.
-func (s *homeClient) withInput(ctx context.Context, c proc.Command, run func(context.Context, proc.Command) *proc.Result) *proc.Result {
+//
+// The input may refer to a file that was written just before it. So in machine mode, the command's view learns of the
+// home's changes before the command gets each part. In directory mode, the home would have to walk the whole directory.
+func (s *homeClient) withInput(ctx context.Context, c proc.Command, inMachineMode bool, run func(context.Context, proc.Command) *proc.Result) *proc.Result {
 	running, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	p, err := input.Open(s.askInput, fail)
+	ask := s.askInput
+	if inMachineMode {
+		files := &view.Rechecker{Ignore: mayStayOutdated}
+		running, ask = files.Attach(running), func(ctx context.Context, q input.Question) (input.Part, error) {
+			part, err := s.askInput(ctx, q)
+			if err == nil && (len(part.Data) > 0 || part.End) {
+				err = files.Recheck(context.WithValue(ctx, skipReadCheckKey{}, true))
+			}
+			return part, err
+		}
+	}
+	p, err := input.Open(ask, fail)
 	if err != nil {
 		res := cannotRunResult(err)
 		return &res
@@ -142,6 +159,14 @@ func (s *homeClient) withInput(ctx context.Context, c proc.Command, run func(con
 	res := notStartedResult(&proc.Failure{Op: core.AtHome, Err: err}) // at home, the command sees the input's error itself
 	return &res
 }
+
+// mayStayOutdated reports whether a command may keep its version of a path after the home's has changed.
+func mayStayOutdated(at string) bool {
+	return machine.HasCacheName(at) || machine.IsInternalName(path.Base(at))
+}
+
+// skipReadCheckKey marks the context of a call of machineClient.Changed that sets machineQuery.SkipReadCheck.
+type skipReadCheckKey struct{}
 
 func (f *Folder) answerInputFile(w *bufio.Writer) error {
 	text, at, ok := f.input.Short()

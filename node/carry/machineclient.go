@@ -222,7 +222,7 @@ func (o *machineClient) Changed(ctx context.Context) (map[string]tree.Folder, er
 		for _, dir := range unseen {
 			l.Knows = append(l.Knows, pathValue{Path: dir})
 		}
-		l.Path = o.programNeedingTrail(ctx)
+		l.Path, l.SkipReadCheck = o.programNeedingTrail(ctx), ctx.Value(skipReadCheckKey{}) != nil
 		s, news, complete, err := o.askReportingCachedFiles(ctx, by, l)
 		if err != nil {
 			return nil, err

@@ -209,7 +209,7 @@ func (s *Sandboxes) runInView(ctx context.Context, r *proc.Runner, c proc.Comman
 	program := programOf(&inside)
 	var began homeStateAtStart
 	waiter := &consentWaiter{client: sc.remote, place: &at, started: time.Now(), report: c.Waits}
-	unread := s.withStreams(ctx, at, inside, func(ctx context.Context, c proc.Command) *proc.Result {
+	unread := s.withStreams(ctx, at, inside, true, func(ctx context.Context, c proc.Command) *proc.Result {
 		ctx = context.WithValue(context.WithValue(ctx, homeStateAtStartKey{}, &began), programKey{}, program)
 		if at.OriginMayRun != nil {
 			ctx = context.WithValue(ctx, consentWaiterKey{}, waiter)

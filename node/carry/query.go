@@ -46,6 +46,8 @@ type machineQuery struct {
 	Locks []view.Lock // for queryLocks: the file locks that a command wants to take
 
 	Request []byte // for queryName: a request for the name service with the socket Path
+
+	SkipReadCheck bool // for queryChanged: the home does not stat every cached file, which is too slow for a dialogue
 }
 
 // These are the values of machineQuery.Kind. There are more in edits.go, returns.go, consent.go, names.go and processor.go.
@@ -113,7 +115,7 @@ const (
 )
 
 func (l *machineQuery) code(c *pack.Coder) {
-	extra := c.OpenLater(4, 4)
+	extra := c.OpenLater(4, 5)
 	c.U8(&l.Kind)
 	c.Text(&l.Path, maxPathLen)
 	pack.List(c, &l.Since, maxListLen, 3, func(c *pack.Coder, k *changeCursor) {
@@ -130,6 +132,10 @@ func (l *machineQuery) code(c *pack.Coder) {
 		extra -= 3
 		if extra >= 1 {
 			c.Bytes(&l.Request, names.MaxRequestSize)
+			extra--
+		}
+		if extra >= 1 {
+			c.Bool(&l.SkipReadCheck)
 			extra--
 		}
 	}

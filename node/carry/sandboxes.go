@@ -207,7 +207,7 @@ func (s *Sandboxes) runInSandbox(ctx context.Context, b *pooledSandbox, l *listi
 		return ran, nil, err
 	}
 	end := b.startPrefetch(ctx, slices.Concat(known, b.openedFiles))
-	unread := s.withStreams(ctx, at, c, func(ctx context.Context, c proc.Command) *proc.Result {
+	unread := s.withStreams(ctx, at, c, false, func(ctx context.Context, c proc.Command) *proc.Result {
 		ran = s.runWatchingDisk(func() view.Result { return b.sandbox.Run(ctx, r, c) })
 		return &ran.Result
 	})

@@ -88,7 +88,7 @@ func (s *homeClient) askOK(ctx context.Context, b []byte) error {
 // withStreams calls run to execute c, connected to the standard streams of its home. It uses a separate client, because
 // homes that share a carried directory have different streams. It returns nil, unless forwarding the input has failed.
 // In that case it returns a result that replaces the command's own.
-func (s *Sandboxes) withStreams(ctx context.Context, at Place, c proc.Command, run func(context.Context, proc.Command) *proc.Result) *proc.Result {
+func (s *Sandboxes) withStreams(ctx context.Context, at Place, c proc.Command, inMachineMode bool, run func(context.Context, proc.Command) *proc.Result) *proc.Result {
 	shows := c.Printed != nil && at.Shows != [2]int64{} && !at.Live
 	if !at.Input && !shows {
 		run(ctx, c)
@@ -108,5 +108,5 @@ func (s *Sandboxes) withStreams(ctx context.Context, at Place, c proc.Command, r
 	if at.Short && home.withInputFile(ctx, c, run) {
 		return nil
 	}
-	return home.withInput(ctx, c, run)
+	return home.withInput(ctx, c, inMachineMode, run)
 }

@@ -117,7 +117,7 @@ func attributeToolOf(c *proc.Command) string {
 
 // isFileChangedError reports whether err means that a file is no longer the version that the command has seen.
 func isFileChangedError(err error) bool {
-	return errors.Is(err, errChanged) || errors.Is(err, machine.ErrChanged) || errors.Is(err, store.ErrChanged)
+	return errors.Is(err, errChanged) || errors.Is(err, machine.ErrChanged) || errors.Is(err, store.ErrChanged) || errors.Is(err, files.ErrOutdated)
 }
 
 // noteFirstRecentChange records that a file has changed before a command could read it. It returns false if that has also

@@ -5,6 +5,7 @@
 //	Begin    asks the home node what has changed, and returns a Moment (a snapshot) for one command
 //	Layers   names the directories in the mount that the caller stacks into an overlay, below a writable layer
 //	Offer    gives the kernel contents that a command will read, so that it does not have to ask for them
+//	Recheck  asks again what has changed, and stops the command if it uses any of that
 //	Find     returns the original entry at a path, for comparison with the writable layer
 //	End      releases the Moment after the command has ended and its overlay is unmounted
 //

@@ -43,8 +43,17 @@ func (k *fuseHandler) Lookup(cancel <-chan struct{}, in *fuse.InHeader, name str
 		return k.reportFailure(c, "", err)
 	}
 	dir, _ := k.node(in.NodeId)
+	at := path.Join(dir.Path, name)
+	if status := k.checkOutdated(c, at, accessName); status != fuse.OK {
+		if n != nil {
+			k.forget(n.ID, 1)
+		}
+		return status
+	}
 	if n == nil { // a reply with node ID 0 lets the kernel cache that the name does not exist
-		if watched := k.reportCreation(c, &dir, name); !k.reportMissing(&dir, name) && !watched {
+		watched := k.reportCreation(c, &dir, name)
+		cached := !k.reportMissing(&dir, name) && !watched && !k.outdated.has(nil, at, accessName)
+		if k.recordMiss(c, &dir, name, cached); cached {
 			out.SetEntryTimeout(cacheTTL)
 		}
 		return fuse.OK
@@ -56,6 +65,7 @@ func (k *fuseHandler) Lookup(cancel <-chan struct{}, in *fuse.InHeader, name str
 	k.fillEntry(&dir, n, out)
 	if isWhiteout(n) {
 		k.reportCreation(c, &dir, name)
+		k.recordMiss(c, &dir, name, false)
 	}
 	return fuse.OK
 }
@@ -83,10 +93,12 @@ func (k *fuseHandler) fillEntry(dir, n *tree.Node, out *fuse.EntryOut) {
 	k.decideShownOwner(dir, n)
 	out.NodeId = n.ID
 	// The kernel opens special files without a request, so it must not cache their names, nor those of whiteouts.
-	if !isSpecial(n) && !isWhiteout(n) {
+	if !isSpecial(n) && !isWhiteout(n) && !k.outdated.has(nil, n.Path, accessName) {
 		out.SetEntryTimeout(cacheTTL)
 	}
-	out.SetAttrTimeout(cacheTTL)
+	if !k.outdated.has(nil, n.Path, accessContents) {
+		out.SetAttrTimeout(cacheTTL)
+	}
 	k.fillAttributes(n, &out.Attr)
 }
 
@@ -131,12 +143,15 @@ func (k *fuseHandler) node(id uint64) (tree.Node, bool) {
 	return k.tree.Node(id)
 }
 
-func (k *fuseHandler) GetAttr(_ <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
+func (k *fuseHandler) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
 	n, ok := k.node(in.NodeId)
 	if !ok {
 		return fuse.Status(syscall.ESTALE)
 	}
 	k.fillAttributes(&n, &out.Attr)
+	if k.outdated.has(nil, n.Path, accessContents) { // the kernel asks before it reads beyond the end of the file
+		return k.checkOutdated(callerOf(cancel, &in.InHeader), n.Path, accessContents)
+	}
 	out.SetTimeout(cacheTTL)
 	return fuse.OK
 }
@@ -187,7 +202,11 @@ func (k *fuseHandler) listDir(c caller, in *fuse.ReadIn, add func(*tree.Entry) b
 	if err != nil {
 		return k.reportFailure(c, "", err)
 	}
-	if n, _ := k.node(in.NodeId); partial {
+	n, _ := k.node(in.NodeId)
+	if status := k.checkOutdated(c, n.Path, accessListing); status != fuse.OK {
+		return status
+	}
+	if partial {
 		if k.owner.permissions(n.Entry)&4 == 0 {
 			return fuse.EACCES
 		}
@@ -236,6 +255,9 @@ func (k *fuseHandler) openForRead(c caller, id uint64) (*openFile, tree.Node, fu
 	}
 	if n.Entry.Withheld {
 		return nil, n, k.reportFailure(c, n.Path, ErrWithheld)
+	}
+	if status := k.checkOutdated(c, n.Path, accessContents); status != fuse.OK {
+		return nil, n, status
 	}
 	f, err := k.acquireContents(c, n)
 	if err != nil {

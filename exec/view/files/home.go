@@ -116,5 +116,6 @@ type Needs func(pid uint32, path string, why error)
 var (
 	ErrWithheld = errors.New("the job's home node does not allow other nodes to read this file")
 	ErrUnlisted = errors.New("the job's home node does not allow other nodes to list this directory")
+	ErrOutdated = errors.New("the file has changed on the job's home node since the command started")
 	ErrSpecial  = errors.New("a command cannot use a pipe, socket or device of the job's home node while it runs on another node")
 )

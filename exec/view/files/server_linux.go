@@ -47,6 +47,7 @@ type Server struct {
 	watcher          atomic.Pointer[Watcher]
 	missingNames     missingNameCounter
 	trueOwnerEntries trueOwnerEntries
+	outdated         outdatedPaths
 }
 
 // Serve answers the requests on fd, a mounted /dev/fuse descriptor, until Close. The process that mounted it must share
@@ -72,6 +73,7 @@ func Serve(fd *os.File, h Home, o Owner, n Needs) (*Server, error) {
 	}
 	s := &Server{home: h, owner: o, onMustRunAtHome: n, fuseFD: copies[1], serveDone: make(chan struct{}), tree: tree.New(), pendingRequests: make(map[string]*homeRequest), waitsByThread: make(map[uint32]int)}
 	s.openFiles.byNode = make(map[uint64]*openFile)
+	s.outdated.byMoment, s.outdated.cachedMisses = make(map[*Moment]map[string]access), make(map[tree.Stale]bool)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	var err error
 	s.fuseServer, err = fuse.NewServer(&fuseHandler{fuse.NewDefaultRawFileSystem(), s}, fmt.Sprint("/dev/fd/", copies[0]), &fuse.MountOptions{
@@ -132,6 +134,10 @@ func (s *Server) stopReading() {
 type Moment struct {
 	server     *Server
 	treeMoment *tree.Moment
+	generation int // the tree.Tree.Generation at Begin, or at the latest Recheck
+
+	misses   map[tree.Stale]bool // see outdatedPaths.cachedMisses; outdatedPaths.mu guards this and hasEnded
+	hasEnded bool
 }
 
 // Begin asks the home node for changes, and returns the Moment for a command that starts after this call.
@@ -144,9 +150,11 @@ func (s *Server) Begin(ctx context.Context) (*Moment, error) {
 	}
 	s.mu.Lock()
 	m, stale := s.tree.Begin(changed)
+	generation := s.tree.Generation()
 	s.mu.Unlock()
+	s.outdated.forgetMisses(stale)
 	s.invalidate(stale)
-	return &Moment{s, m}, nil
+	return &Moment{server: s, treeMoment: m, generation: generation, misses: make(map[tree.Stale]bool)}, nil
 }
 
 // invalidate removes stale names and files from the kernel's cache. That takes kernel locks which pending requests may
@@ -196,6 +204,7 @@ func (m *Moment) Owner(e *tree.Entry) (mode, uid, gid uint32) {
 // End releases the overlay layers that make up the snapshot. The caller must first end the processes that use them and
 // unmount the overlay. Call End only once.
 func (m *Moment) End() {
+	m.server.outdated.forget(m)
 	m.server.mu.Lock()
 	stale := m.server.tree.End(m.treeMoment)
 	m.server.mu.Unlock()

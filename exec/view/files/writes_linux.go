@@ -39,6 +39,10 @@ type Watcher interface {
 	CopiesLinked(thread uint32, path string)
 	// MovesDeep reports that a thread moves a directory with a path longer than MaxRedirect to another directory.
 	MovesDeep(thread uint32, path string)
+	// MomentOf returns the Moment of a thread's command, or nil if that is not known.
+	MomentOf(thread uint32) *Moment
+	// HasOwnFile reports whether a thread's command has written or deleted the file at a path.
+	HasOwnFile(thread uint32, path string) bool
 }
 
 // MaxRedirect is the length of the longest path from which overlayfs can move a directory, by default. It returns EXDEV
