@@ -126,7 +126,11 @@ func TestTheThreeAnswersOfCancel(t *testing.T) {
 			t.Errorf("cancel within %s: exit %d: %s%s, want %s", within, code, out, errs, want)
 		}
 	}
-	cancel(submit("one"), "25s", "stopped")
+	one := submit("one")
+	cancel(one, "25s", "stopped")
+	if _, errs, code := nodes[0].jobVerb(t, "logs", one); code != 0 || !strings.Contains(errs, "no output is stored for cancelled tasks (1)") {
+		t.Errorf("logs of a cancelled task: exit %d: %s", code, errs)
+	}
 	two := submit("two")
 	nodes[1].Process.Kill()
 	nodes[1].waited()

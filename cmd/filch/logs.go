@@ -39,9 +39,10 @@ If you select several tasks, the output of each failed task is followed by a lin
 task and its command.
 
 The job's home node stores the whole output on its disk, up to the total that you set with "filch up --outputs". If
-a part of the output is missing, filch prints a notice on standard error.
+a part of the output is missing, filch prints a notice on standard error. The output of cancelled tasks is not
+stored, which a notice also says.
 
-The exit code is 0 if the whole output was printed, even if tasks failed, and 255 otherwise.`,
+The exit code is 0 if the whole output was printed, even if tasks failed or were cancelled, and 255 otherwise.`,
 		Example: `  filch logs 3.7
   filch logs -f 3.7
   filch logs -k --tag 3.7/10-20
@@ -209,6 +210,9 @@ func (o *outputOptions) print(c *cobra.Command, client *control.Client, verb str
 	}
 	if broken := out.Drain(); !errors.Is(err, broken) {
 		err = errors.Join(err, broken)
+	}
+	if verb == "logs" && shown.cancelledTasks > 0 {
+		link.printNotice("no output is stored for cancelled tasks (%d), even if they had started", shown.cancelledTasks)
 	}
 	if verb == "attach" && err == nil {
 		err = link.awaitResults(s.StartCtx, &link.job)

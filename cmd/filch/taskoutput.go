@@ -22,6 +22,7 @@ type outputPrinter struct {
 
 	labelsFailures bool // the output of each failed task is followed by a line that names the task
 	isIncomplete   bool // some of the output could not be printed
+	cancelledTasks int  // how many of the printed tasks were cancelled, and so have no output
 }
 
 // fetchPage returns the next page of output. after and seen are the cursors from the previous page; see
@@ -156,6 +157,9 @@ func (o *outputPrinter) finishedOutput(ctx context.Context, t *control.Output) p
 		if t.Stored[i] != nil {
 			*stream = o.client.storedStream(ctx, t.Index, i, t.Stored[i], t.Length(i))
 		}
+	}
+	if t.State == control.TaskCancelled {
+		o.cancelledTasks++
 	}
 	o.isIncomplete = o.isIncomplete || render.LostOutput(t) > 0
 	return out
