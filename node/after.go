@@ -129,6 +129,7 @@ func (s *afterCall[A, R]) awaitInputAndRun(ctx context.Context, before *Future[A
 	}
 	if s.offload { // a result that stayed on a peer would be lost with that peer
 		ctx, claim = retained.Urgent(ctx), nil
+		s.options = append(s.options, timeoutSince(start))
 	}
 	stays, v, err := s.run(ctx, input, claim, "")
 	if stays == nil {
@@ -171,8 +172,11 @@ func (s *afterCall[A, R]) run(ctx context.Context, input valueSource[A], claim f
 	x := retainedExchange(s.node)
 	byValue := silent != ""       // the input must be sent with the call, instead of its location
 	var gone map[retainedRef]bool // inputs that their nodes no longer have
+	slow := map[string]bool{}     // keepers that a call with Offload has given up
 	plain := anyMemberOnFirstRelease(s.node)
-	how := remoteParts{mayStayRemote: func(at retainedRef) bool { return !plain && !byValue && !gone[at] && x.Reachable(at.Node) }}
+	how := remoteParts{mayStayRemote: func(at retainedRef) bool {
+		return !plain && !byValue && !gone[at] && !slow[at.Node] && x.Reachable(at.Node)
+	}}
 	lending, endLending := context.WithCancel(context.Background())
 	defer endLending()
 	for {
@@ -183,12 +187,13 @@ func (s *afterCall[A, R]) run(ctx context.Context, input valueSource[A], claim f
 		if plain = plain || how.lendUntil != nil && len(holes) == 0; plain {
 			claim = nil
 		}
-		v, err = s.call(ctx, input, a, holes, claim, silent)
+		v, err = s.call(ctx, input, a, holes, claim, silent, slow)
 		if stays, ok := err.(*remoteResult); ok || err == nil {
 			s.currentCall.Store(nil)
 			return stays, v, nil
 		}
 		switch {
+		case err == retained.ErrKeeperSilent:
 		case !plain && how.lendUntil == nil && errors.Is(err, ErrArgument): // the inputs may be too large for one message
 			how.lendUntil = lending
 		case !plain && errors.Is(err, ErrArgument): // an earlier release, or a node that cannot decode an input
@@ -206,8 +211,12 @@ func (s *afterCall[A, R]) run(ctx context.Context, input valueSource[A], claim f
 }
 
 // call makes one call with the argument a. holes lists the parts that a lacks, which the executing node fetches from
-// the nodes that retain them.
-func (s *afterCall[A, R]) call(ctx context.Context, input valueSource[A], a A, holes []retained.Hole, claim func(retained.Receipt), silent string) (R, error) {
+// the nodes that retain them. If the error is retained.ErrKeeperSilent, call has added the silent keepers to slow.
+func (s *afterCall[A, R]) call(ctx context.Context, input valueSource[A], a A, holes []retained.Hole, claim func(retained.Receipt), silent string, slow map[string]bool) (R, error) {
+	var watch *retained.Watch
+	if s.offload && len(holes) > 0 {
+		watch = retained.NewWatch()
+	}
 	var lost atomic.Pointer[error] // why this node could not get the input for a local attempt
 	var from retainedRef
 	var inputs string
@@ -231,18 +240,21 @@ func (s *afterCall[A, R]) call(ctx context.Context, input valueSource[A], a A, h
 		}
 		o.step.storedBytes = retained.BytesByNode(holes)
 		o.fetchArg = func(ctx context.Context) (any, error) {
-			if s.offload {
-				ctx = retained.Urgent(ctx)
-			}
 			a, err := valueOf(ctx, input)
 			if err != nil && ctx.Err() == nil {
 				lost.Store(&err)
 			}
 			return a, err
 		}
+		if watch != nil {
+			o.reportTo(watch)
+		}
 	}
 	future := s.f.Go(ctx, s.node, a, append(slices.Clip(s.options), placed)...)
 	s.currentCall.Store(future)
+	if watch != nil && s.cancelIfKeeperSilent(ctx, watch, future, input, holes, slow) {
+		return *new(R), retained.ErrKeeperSilent
+	}
 	v, err := future.Wait(ctx)
 	if why := lost.Load(); why != nil && errors.As(err, new(*TaskError)) {
 		return v, *why
@@ -260,6 +272,8 @@ type afterCallOptions struct {
 	// claim records that this node wants a result that has stayed on another node. It is called on the driver's
 	// goroutine and must not block.
 	claim func(retained.Receipt)
+	// onOverdue is called whenever a call with Offload is overdue. It may be nil, and must not block.
+	onOverdue func()
 }
 
 // anyMemberOnFirstRelease reports whether a member runs the first release of filch, which refuses calls with the envelope

@@ -248,6 +248,7 @@ func TaskID(ctx context.Context) string {
 // Attempt identifies the current execution of the task that ctx belongs to. Attempts are ordered, and none is issued
 // twice. A child that stayed on its parent's node shares the parent's attempt. Outside a task, the result is zero.
 //
+// Only attempts at the same task can be compared. With Offload or Follow, each duplicate and each retry is a separate task.
 // The field N counts the attempts of all tasks in the job, so it does not tell how often this task has been tried.
 func Attempt(ctx context.Context) task.Attempt {
 	if a := attemptOf(ctx); a != nil {

@@ -105,7 +105,11 @@ func mayBlameNode(err error) bool {
 }
 
 // isTimeout reports whether err means that a deadline has passed, be it that of a context or of a network connection.
+// A deadline that the function has set itself is an ordinary failure.
 func isTimeout(err error) bool {
+	if errors.As(err, new(*TaskError)) {
+		return errors.Is(err, ErrTimedOut)
+	}
 	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
 }
 

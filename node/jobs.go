@@ -349,6 +349,9 @@ func decodeCommandResult(value []byte) (home.Printed, error) {
 // SubmitCalls submits a job of function calls, with this node as its home node. If the function is not registered on
 // this node, other nodes run the calls.
 func (n *Node) SubmitCalls(ctx context.Context, c CallJob) (*Job, error) {
+	if err := resolveNamesakes(ctx, n, &c.Common); err != nil {
+		return nil, err
+	}
 	t, err := n.terms(&c.Common)
 	if err != nil {
 		return nil, err
@@ -394,6 +397,9 @@ type Calls = home.Calls
 // Calls returns a handle for calling a registered [Function], on this node or on any peer that steals the call. Reuse
 // the handle, because creating it costs more than a call.
 func (n *Node) Calls(ctx context.Context, o CallOptions) (*Calls, error) {
+	if err := resolveNamesakes(ctx, n, &o.Common); err != nil {
+		return nil, err
+	}
 	t, err := n.terms(&o.Common)
 	if err != nil {
 		return nil, err

@@ -191,6 +191,9 @@ func (c *offloadedCall[A, R]) await() *offloadAttempt[R] {
 	for {
 		r := c.awaitNextAttempt()
 		if r == nil {
+			if notify := c.options.step.onOverdue; notify != nil {
+				notify()
+			}
 			open += c.startDuplicate(reasonOverdue)
 			continue
 		}

@@ -3,6 +3,7 @@ package nodetest_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"sync"
 	"testing"
@@ -92,13 +93,22 @@ var capture = node.Define("capture", func(_ context.Context, size int) (frame, e
 
 var passFrame = node.Define("pass-frame", func(_ context.Context, f frame) (frame, error) { return f, nil })
 
+// withLargeFrames makes a caller send frames of the size at which results are retained, so that the cost model learns
+// their run time.
+func withLargeFrames(call caller) caller {
+	return func(f frame, s *shot) {
+		f.Pixels = make([]byte, large)
+		call(f, s)
+	}
+}
+
 // TestOffloadProtectsACallWithARemoteInput, also if the node that fails is the one that has the input.
 func TestOffloadProtectsACallWithARemoteInput(t *testing.T) {
 	for _, o := range outages[:4] {
 		t.Run(o.name, func(t *testing.T) {
 			withGateway(t, 2, func(t *testing.T, g *gateway) {
 				n, ctx := g.Node(0), t.Context()
-				g.film(2*time.Second, g.offloading(detectFaces, 0))
+				g.film(2*time.Second, withLargeFrames(g.offloading(detectFaces, 0)))
 				g.frames.Wait()
 				for range 3 { // occupies the local cores, so that the input is computed on the peer
 					obeys.Go(ctx, n, time.Second, node.Local())
@@ -243,6 +253,98 @@ func TestAStoppedNodeDoesNotWaitForAStoredResult(t *testing.T) {
 		began := time.Now()
 		if _, err := stored.Wait(t.Context()); !errors.Is(err, node.ErrDraining) || time.Since(began) > 0 {
 			t.Errorf("Wait returned %v after %v", err, time.Since(began))
+		}
+	})
+}
+
+// TestOffloadProtectsAPinnedCallFromTheKeeperOfItsInput, although the call may not run on the caller's node.
+func TestOffloadProtectsAPinnedCallFromTheKeeperOfItsInput(t *testing.T) {
+	for _, o := range outages[2:4] {
+		for _, copied := range []bool{false, true} {
+			t.Run(fmt.Sprint(o.name, ", copied=", copied), func(t *testing.T) {
+				withGateway(t, 3, func(t *testing.T, g *gateway) {
+					n, ctx := g.Node(0), t.Context()
+					g.film(time.Second, withLargeFrames(g.offloading(detectFaces, 0, node.At("n2"))))
+					g.frames.Wait()
+					obeys.Go(ctx, n, time.Second, node.At("n2"), node.Cores(2)) // so that the input is computed on n1
+					time.Sleep(500 * time.Millisecond)
+					input := capture.After(ctx, n, node.Ready(large), node.Avoid("n0"))
+					if time.Sleep(2 * time.Second); copied {
+						wait(t, input)
+					}
+					o.begin(g)
+					placements, began := 0, time.Now()
+					count := node.OnPlacement(func(node.Placement) { placements++ })
+					at, err := detectFaces.After(ctx, n, input, node.Offload(), node.At("n2"), node.MaxInFlight(1), count).Wait(ctx)
+					if took := time.Since(began); at != "n2" || err != nil || took > time.Second || placements != 1 {
+						t.Errorf("the call ran on %q, took %v and reported %d placements: %v", at, took, placements, err)
+					}
+				})
+			})
+		}
+	}
+}
+
+// TestABurstOutlastsAHungPeer, because its calls all fall back on the local cores.
+func TestABurstOutlastsAHungPeer(t *testing.T) {
+	withGateway(t, 2, func(t *testing.T, g *gateway) {
+		call := g.offloading(detectFaces, 0, node.Timeout(time.Minute))
+		g.film(2*time.Second, call)
+		g.frames.Wait()
+		outages[0].begin(g)
+		const frames = 300
+		if shots := g.burst(frames, 1, call); shots.failed() > 0 || shots.quantile(1) > 3*frames*localTime/3 {
+			t.Errorf("frames failed or took three times as long as on the three local cores alone: %v", shots)
+		}
+	})
+}
+
+// TestAFunctionsOwnDeadlineCountsAgainstItsNode like any other quick failure.
+func TestAFunctionsOwnDeadlineCountsAgainstItsNode(t *testing.T) {
+	withGateway(t, 2, func(t *testing.T, g *gateway) {
+		n, failed := g.Node(0), 0
+		for range 100 {
+			time.Sleep(frameEvery)
+			began := time.Now()
+			d, _ := timesOutOnN0.Decide(t.Context(), n, 0)
+			_, err := timesOutOnN0.Call(t.Context(), n, 0, node.Follow(d))
+			if n.Report(d, time.Since(began), err); err != nil {
+				failed++
+			}
+		}
+		if failed > 20 {
+			t.Errorf("%d of 100 calls failed", failed)
+		}
+	})
+}
+
+var timesOutOnN0 = node.Define("times-out-on-n0", func(ctx context.Context, _ int) (int, error) {
+	if time.Sleep(time.Millisecond); node.Here(ctx).Name() == "n0" {
+		return 0, fmt.Errorf("the database does not answer: %w", context.DeadlineExceeded)
+	}
+	return 0, nil
+})
+
+func TestUntypedCallsFindARestartedNodeByName(t *testing.T) {
+	inCluster(t, 3, func(t *testing.T, c *nodetest.Cluster, _ *node.Node) {
+		c.Kill(2)
+		c.Add()
+		var at node.Common
+		at.Where.On = []string{"camera"}
+		var callers sync.WaitGroup
+		defer callers.Wait()
+		callers.Go(func() {
+			if _, err := c.Node(0).SubmitCalls(t.Context(), node.CallJob{Common: at, Function: "same", Args: [][]byte{nil}}); err != nil {
+				t.Error("SubmitCalls:", err)
+			}
+		})
+		if _, err := c.Node(1).Calls(t.Context(), node.CallOptions{Common: at, Function: "same"}); err != nil {
+			t.Error("Calls:", err)
+		}
+	}, func(i int, c *node.Config) {
+		c.Functions = map[string]node.Function{"same": func(_ context.Context, b []byte) ([]byte, error) { return b, nil }}
+		if i > 1 {
+			c.Name = "camera"
 		}
 	})
 }

@@ -55,7 +55,8 @@ type peerStats struct {
 	callsInFlight         int           // the calls of all functions that were sent to the peer and have not ended
 }
 
-// update replaces the peer's description. It keeps the previous load unless from has a newer one.
+// update replaces the peer's description. It keeps the previous load unless from has a newer one. This node's free cores
+// are always replaced, because they can change without a tick of the clock, as they do in testing/synctest.
 func (p *peerStats) update(from Peer) {
 	if from.Load.Heard && from.Load.At > p.Load.At {
 		p.queueWaits.learnFromLoad(from.Load, from.Cores)
@@ -63,7 +64,10 @@ func (p *peerStats) update(from Peer) {
 			p.coreTimeSentSinceLoad = 0 // the new announcement includes the placed tasks
 		}
 	} else if p.Load.Heard {
-		from.Load = p.Load
+		free := from.Load.Free
+		if from.Load = p.Load; from.Self {
+			from.Load.Free = free
+		}
 	}
 	p.Peer = from
 	speed, by := from.Machine.speed()

@@ -33,6 +33,8 @@ func (x Exchange) TooSlow(ctx context.Context, node string) bool {
 	if _, known := silent.Load(node); !known && x.Host.Present(node) && x.answers(ctx, node, promptRoundTrips*x.Host.RTT(node)+promptSlack) {
 		return false
 	}
-	silent.Store(node, nil)
+	if ctx.Err() == nil { // otherwise the probe was cut short
+		silent.Store(node, nil)
+	}
 	return true
 }
