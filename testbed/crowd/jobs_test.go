@@ -108,8 +108,9 @@ func (c *cluster) run(t *testing.T, command string, tasks int) *jobFigures {
 	const executedMetric, offersMetric = "executed_tasks_total", "steal_offers_sent_total"
 	home := c.nodes[0].Pid()
 	executed, offers, failures := c.metrics(t, executedMetric), sum(c.metrics(t, offersMetric)), c.failures()
+	jobs := fmt.Sprint("-j", workers) // by default, a run uses only as many of the home node's workers as there are CPUs
 	homeCPU := cpuTime(t, home)
-	result := c.startClient(t, numbers(tasks), "run", "--anywhere", "-N0", command).wait(t)
+	result := c.startClient(t, numbers(tasks), "run", "--anywhere", jobs, "-N0", command).wait(t)
 	f := &jobFigures{tasks: tasks, wall: result.wall, homeCPU: cpuTime(t, home) - homeCPU, clientCPU: result.cpu}
 	f.offers, f.failures = sum(c.metrics(t, offersMetric))-offers, c.failures()-failures
 	for i, total := range c.metrics(t, executedMetric) {
@@ -144,8 +145,10 @@ func measureEfficiency(t *testing.T, c *cluster) {
 	c.checkTiming(t, efficiency >= minEfficiency, "want an efficiency of at least %v", minEfficiency)
 }
 
-// measureOffers counts the frames that nodes send to look for work during the sleep job. Their number grows when answers
-// are late.
+// measureOffers counts the frames that nodes send to look for work during the sleep job. Their number tends to grow with
+// the cluster, because more near peers announce a few prefetched tasks that are gone when a thief asks. After three such
+// refusals, the thief places a standing offer at every lifeline and soon withdraws it again. Thieves therefore ignore
+// these peers after the first refusal (knowsLargeSurplus in steal/core).
 func measureOffers(t *testing.T, c *cluster) {
 	f := c.runSleepJob(t)
 	perTask := f.offers / float64(f.tasks)
