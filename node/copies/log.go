@@ -84,6 +84,14 @@ func (c *Copies) Create(head Head) (*Log, error) {
 func (c *Copies) startLog(f *logFile) *Log {
 	l := &Log{copies: c, file: f, numRecordsAtOpen: f.replica.Records, state: quorum.NewHome(len(f.head.Members), f.cumulativeChecksums, f.replica.Damaged), memberErrs: make([]error, len(f.head.Members)), changed: make(chan struct{})}
 	f.cumulativeChecksums = nil
+	isVoteUnresolved := false
+	switch {
+	case f.head.Of == "":
+	case f.electedAsSuccessor: // the takeover may have been recent, so wait again
+		l.runNotBefore = c.Clock() + quorum.Wait
+	default:
+		l.runNotBefore, isVoteUnresolved = notBeforeUntilElected, l.numRecordsAtOpen > 0
+	}
 	c.mu.Lock()
 	c.logs[f.head.Job] = l
 	if len(f.head.Members) > 0 {
@@ -94,15 +102,8 @@ func (c *Copies) startLog(f *logFile) *Log {
 	for i := range f.head.Members {
 		c.goroutines.Go(func() { l.replicateTo(c.ctx, i) })
 	}
-	switch {
-	case f.head.Of == "":
-	case f.electedAsSuccessor: // the takeover may have been recent, so wait again
-		l.runNotBefore = c.Clock() + quorum.Wait
-	default:
-		l.runNotBefore = notBeforeUntilElected
-		if l.numRecordsAtOpen > 0 {
-			c.goroutines.Go(l.resolveTakeoverVote)
-		}
+	if isVoteUnresolved {
+		c.goroutines.Go(l.resolveTakeoverVote)
 	}
 	return l
 }

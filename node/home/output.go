@@ -34,7 +34,8 @@ type Stage interface {
 	// job with Files, Stage is also called if nothing has changed, with nil changes.
 	Stage(j *Job, o Outcome, changes steal.Blob, mayRerun bool) (place func(), err error)
 	// Waits returns why no task of a job may start, which is the case while the changes of earlier tasks cannot be
-	// applied. It returns "" if tasks may start. Call Table.Steer when the answer changes.
+	// applied. It returns "" if tasks may start. Call Table.Steer when the answer changes. The table holds
+	// no lock of a job during the call.
 	Waits(j *Job) string
 }
 

@@ -81,11 +81,12 @@ func (t *Table) addRestored(j *Job) {
 
 // Restored returns the state that the driver needs to resume a job that Restore returned.
 func (j *Job) Restored() core.Restored {
+	waits := j.Waits() // this asks the Stage, so j.mu must not be held
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	r := core.Restored{Job: j.ID, Terms: j.terms, N: uint64(j.N), Cancelled: j.counts.Cancelled > 0, Granted: j.granted, Notes: j.unfinishedNotes(), Held: j.pauseReason, Withheld: j.blockedTasks()}
 	if j.store != nil && r.Held == "" && j.endedAt.IsZero() {
-		r.Held = cmp.Or(j.store.Full(), j.notBeforeReason(), j.stageWaitReason())
+		r.Held = cmp.Or(j.store.Full(), waits)
 	}
 	for i := range j.N {
 		at := uint64(i)
