@@ -135,7 +135,7 @@ differential: ## SCENARIOS (2000) sets of file operations, from SEED on, must en
 chaos: ## ROUNDS (50) rounds of lost, sleeping and cut off machines against real nodes at work, from SEED on: with commands, with functions, and with submitted jobs (root)
 	FILCH_CHAOS=$(ROUNDS) FILCH_CHAOS_SEED=$(SEED) $(GO) test -count=1 -v -timeout 0 ./testbed/chaos
 
-hosts: ## "filch add", "upgrade" and "remove" with sshd and systemd on bare machines, in namespaces (root, openssh-server; some minutes)
+hosts: ## "filch add", "upgrade" and "remove" with sshd and systemd on bare machines, in namespaces (root, openssh-server, busybox-static; some minutes)
 	FILCH_HOSTS=1 $(GO) test -count=1 -v -timeout 30m ./testbed/hosts
 
 racks: ## real nodes in three racks: what crosses racks, and who waits for whom (root; some minutes)

@@ -3,8 +3,8 @@
 // Package hosts adds real machines to a cluster with "filch add". A machine is a set of namespaces with its own network, processes and
 // disk: an overlay of this machine's system, with sshd and, if the test wants it, systemd. They share nothing and have no filch installed.
 //
-// The tests need Linux, root, ip, iptables and Debian's openssh-server; a skipped test names what is missing. When a test ends, the kernel
-// removes all of it.
+// The tests need Linux, root, ip, iptables and Debian's openssh-server and busybox-static; a skipped test names what is missing. When a
+// test ends, the kernel removes all of it.
 package hosts
 
 import (
@@ -63,9 +63,9 @@ func inLab(t *testing.T, test func(l *lab)) {
 	if os.Getenv(wanted) == "" && os.Getenv("FILCH_INSIDE") == "" {
 		t.Skipf("takes root and minutes: make hosts, or %s=1", wanted)
 	}
-	for _, tool := range []string{"/usr/sbin/sshd", "ssh", "ssh-keygen", "unshare", "nsenter"} {
+	for _, tool := range []string{"/usr/sbin/sshd", "ssh", "ssh-keygen", "unshare", "nsenter", "/bin/busybox"} {
 		if _, err := exec.LookPath(tool); err != nil {
-			t.Skipf("there is no %s here: apt-get install openssh-server", tool)
+			t.Skipf("there is no %s here: apt-get install openssh-server busybox-static", tool)
 		}
 	}
 	spaces.Isolated(t, whole, func(t *testing.T, programs []string) {
