@@ -32,7 +32,11 @@ func TestAConflictRestartsACommandAtHome(t *testing.T) {
 			t.Fatal(err)
 		}
 		notices := map[string]*tail{"run": said, "submit": home.said}[verb]
-		steady.Until(t, "a command is restarted", func() bool { return strings.Contains(notices.String(), "restarting a command") }, said.String)
+		notice := map[string]string{
+			"run":    "restarting a command on this machine, because ",
+			"submit": "restarting a command, because its results conflict with other changes to its files",
+		}[verb]
+		steady.Until(t, "a command is restarted", func() bool { return strings.Contains(notices.String(), notice) }, notices.String)
 		if err := os.WriteFile(filepath.Join(dir, "go"), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
