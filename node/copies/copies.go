@@ -142,7 +142,7 @@ func (c *Copies) Own() (all []*Log) {
 		case f.head.Of != "" && !f.complete && !f.replica.Damaged:
 			c.deleteLog(job)
 		default:
-			all = append(all, c.startLog(f))
+			all = append(all, c.startLog(f, f.replica.Records))
 		}
 	}
 	return all

@@ -25,18 +25,18 @@ type Log struct {
 	deadlineKey uint64     // identifies the job's deadline in calls to Config.Until
 	appendMu    sync.Mutex // held by Append
 
-	mu               sync.Mutex
-	state            *quorum.Home // the progress of replication; mu guards this and the fields below
-	recentRecords    [][]byte     // the latest records, cached for members that lag
-	memberErrs       []error      // for each member, the error of its last request
-	changed          chan struct{}
-	numRecordsAtOpen uint64        // number of records that an earlier process wrote
-	wasReady         bool          // a majority has stored the records of earlier processes; see isReady
-	runNotBefore     time.Duration // the job must not run before this time
-	commandDeadline  time.Duration // when the job's commands must stop, as last passed to Config.Until
-	jobFinished      bool          // the job has ended, so it no longer depends on the members
-	damageLogged     bool          // a warning about lost records has been logged
-	closed           bool          // the log is closed, because the job was forgotten or has moved
+	mu              sync.Mutex
+	state           *quorum.Home // the progress of replication; mu guards this and the fields below
+	recentRecords   [][]byte     // the latest records, cached for members that lag
+	memberErrs      []error      // for each member, the error of its last request
+	changed         chan struct{}
+	recordsNeeded   uint64        // records that a majority must store before the job may run
+	wasReady        bool          // a majority has stored the records of earlier processes; see isReady
+	runNotBefore    time.Duration // the job must not run before this time
+	commandDeadline time.Duration // when the job's commands must stop, as last passed to Config.Until
+	jobFinished     bool          // the job has ended, so it no longer depends on the members
+	damageLogged    bool          // a warning about lost records has been logged
+	closed          bool          // the log is closed, because the job was forgotten or has moved
 }
 
 const (
@@ -73,16 +73,13 @@ func (c *Copies) Create(head Head) (*Log, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := c.startLog(f)
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.numRecordsAtOpen = math.MaxUint64 // the job may not run until Log.Keep is called
-	return l, nil
+	return c.startLog(f, math.MaxUint64), nil // the job may not run until Log.Keep is called
 }
 
-// startLog returns the Log for f and starts replicating it to its members.
-func (c *Copies) startLog(f *logFile) *Log {
-	l := &Log{copies: c, file: f, numRecordsAtOpen: f.replica.Records, state: quorum.NewHome(len(f.head.Members), f.cumulativeChecksums, f.replica.Damaged), memberErrs: make([]error, len(f.head.Members)), changed: make(chan struct{})}
+// startLog returns the Log for f and starts replicating it to its members. The job may run once a majority has stored
+// the given number of records.
+func (c *Copies) startLog(f *logFile, recordsNeeded uint64) *Log {
+	l := &Log{copies: c, file: f, recordsNeeded: recordsNeeded, state: quorum.NewHome(len(f.head.Members), f.cumulativeChecksums, f.replica.Damaged), memberErrs: make([]error, len(f.head.Members)), changed: make(chan struct{})}
 	f.cumulativeChecksums = nil
 	isVoteUnresolved := false
 	switch {
@@ -90,7 +87,7 @@ func (c *Copies) startLog(f *logFile) *Log {
 	case f.electedAsSuccessor: // the takeover may have been recent, so wait again
 		l.runNotBefore = c.Clock() + quorum.Wait
 	default:
-		l.runNotBefore, isVoteUnresolved = notBeforeUntilElected, l.numRecordsAtOpen > 0
+		l.runNotBefore, isVoteUnresolved = notBeforeUntilElected, f.replica.Records > 0
 	}
 	c.mu.Lock()
 	c.logs[f.head.Job] = l
@@ -265,7 +262,7 @@ const maxWaitingListed = 5
 func (l *Log) Keep() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.numRecordsAtOpen = 0
+	l.recordsNeeded = 0
 	l.wake()
 }
 
@@ -415,7 +412,7 @@ func (l *Log) mayRun() bool {
 // isReady reports whether a majority has stored all records from earlier processes and, if the job was created in a
 // takeover, whether the members have voted for it. l.mu must be held.
 func (l *Log) isReady() bool {
-	if !l.wasReady && !l.state.Damaged() && l.state.Heard() && l.state.Told() >= l.numRecordsAtOpen && l.runNotBefore != notBeforeUntilElected {
+	if !l.wasReady && !l.state.Damaged() && l.state.Heard() && l.state.Told() >= l.recordsNeeded && l.runNotBefore != notBeforeUntilElected {
 		l.wasReady = true
 	}
 	return l.wasReady && !l.closed
