@@ -27,7 +27,7 @@ func (f *Folder) Apply(results func() io.Reader, succeeded bool, name string, ma
 // Validate.
 func (v *Validated) Apply(succeeded bool, name string) (t Taken, err error) {
 	conflict := v.conflict
-	commit := &delivery{succeeded: succeeded, atomic: true, mayGuessAttributes: !v.mayRerun, mustBeAbsent: v.mustBeAbsent, originals: v.originals}
+	commit := v.atomicDelivery(succeeded)
 	if conflict == nil {
 		t, conflict = v.folder.deliver(v.Changes(), commit)
 		if v.mayRerun || !errors.As(conflict, new(*ConflictError)) {
@@ -49,8 +49,15 @@ func (v *Validated) Check(succeeded bool) error {
 	if v.conflict != nil {
 		return v.conflict
 	}
-	_, err := v.folder.deliver(v.Changes(), &delivery{succeeded: succeeded, atomic: true, dryRun: true, mayGuessAttributes: !v.mayRerun, mustBeAbsent: v.mustBeAbsent, originals: v.originals})
+	trial := v.atomicDelivery(succeeded)
+	trial.dryRun = true
+	_, err := v.folder.deliver(v.Changes(), trial)
 	return err
+}
+
+// atomicDelivery returns a delivery that commits all or none of the validated changes.
+func (v *Validated) atomicDelivery(succeeded bool) *delivery {
+	return &delivery{succeeded: succeeded, atomic: true, mayGuessAttributes: !v.mayRerun, mustBeAbsent: v.mustBeAbsent, originals: v.originals}
 }
 
 // cannotRerunError returns the error for a command that has conflicting results and cannot be restarted at home.

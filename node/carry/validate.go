@@ -290,11 +290,8 @@ func (v *Validated) check(p *premises) error {
 	// A peer cannot tell which of its commands has read a file, nor whether a command has read a file to which it has
 	// appended. The two checks below may thus raise false alarms, which justify a rerun but not a failure.
 	isLockFile := func(l view.Lock) bool { return f.isLockFile(l.Path, p.Machine) }
-	g, inSnapshot := f.machine.(*lazySnapshot)
-	if (p.Edited != "" || inSnapshot) && v.mayRerun && (p.Guarded || slices.ContainsFunc(p.Locks, isLockFile)) {
-		if !inSnapshot {
-			return f.conflictAt(p.Edited, p.Machine, reasonEditedUnderLock)
-		} else if err := v.checkSnapshotReads(g, p); err != nil {
+	if v.mayRerun && (p.Guarded || slices.ContainsFunc(p.Locks, isLockFile)) {
+		if err := v.checkReadsUnderLock(p); err != nil {
 			return err
 		}
 	}
@@ -311,6 +308,17 @@ func (v *Validated) check(p *premises) error {
 		}
 	}
 	return f.checkDirectories(p)
+}
+
+// checkReadsUnderLock returns a conflict if a command that has held a lock may have read a file that has changed since.
+func (v *Validated) checkReadsUnderLock(p *premises) error {
+	if g, ok := v.folder.machine.(*lazySnapshot); ok {
+		return v.checkSnapshotReads(g, p)
+	}
+	if p.Edited != "" {
+		return v.folder.conflictAt(p.Edited, p.Machine, reasonEditedUnderLock)
+	}
+	return nil
 }
 
 const reasonEditedUnderLock = "changed while the command held a lock"
