@@ -7,12 +7,14 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/cmd/filch/internal/selector"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/node/control"
 )
@@ -26,7 +28,7 @@ func newCancelCmd() *cobra.Command {
 		local   cli.LocalNode
 		output  cli.OutputFormat
 		timeout string
-		states  stateFilter
+		states  selector.States
 	)
 	c := &cobra.Command{
 		Use:   "cancel job…",
@@ -34,7 +36,7 @@ func newCancelCmd() *cobra.Command {
 		Long: `Cancel jobs and stop their running tasks. Finished tasks keep their outcomes. If a job was
 submitted with --carry and --home, cancelling it deletes the results that you have not fetched.
 
-` + selectorHelp + ` A range or "all" cancels only unfinished jobs.
+` + selector.Help + ` A range or "all" cancels only unfinished jobs.
 
 filch reports the progress of each job with these words:
 
@@ -92,7 +94,7 @@ filch reports the progress of each job with these words:
 	}
 	local.Register(c)
 	output.Register(c)
-	states.register(c, "cancel only jobs in these comma-separated `STATES`, such as paused")
+	states.Register(c, "cancel only jobs in these comma-separated `STATES`, such as paused")
 	c.Flags().StringVar(&timeout, "timeout", "",
 		"wait at most `TIME` for the nodes to confirm that the tasks have stopped (default 15s, maximum 25s)")
 	cli.CompleteWords(c, map[string][]string{"timeout": nil})
@@ -102,11 +104,11 @@ filch reports the progress of each job with these words:
 // findJobsToCancel returns clients for the jobs that the selectors in words match. A job that its node does not have
 // must not keep the others running, because a caller's list of jobs may be older than the node's memory. Such jobs are
 // skipped, and missing describes them.
-func findJobsToCancel(ctx context.Context, client *control.Client, words []string, states stateFilter, notices io.Writer) (links []*jobClient, missing, err error) {
-	missingCount := 0
+func findJobsToCancel(ctx context.Context, client *control.Client, words []string, states selector.States, notices io.Writer) (links []*jobClient, missing, err error) {
+	resolver, missingCount := selector.NewResolver(client), 0
 	for _, word := range words {
-		some, err := findSelectedJobsToCancel(ctx, client, word, states, notices)
-		if refusal := new(control.Error); errors.Is(err, errNoSuchJob) || errors.As(err, &refusal) && refusal.Reason == control.ReasonNotFound {
+		some, err := findSelectedJobsToCancel(ctx, client, resolver, word, states, notices)
+		if refusal := new(control.Error); errors.Is(err, selector.ErrNoSuchJob) || errors.As(err, &refusal) && refusal.Reason == control.ReasonNotFound {
 			missing = cmp.Or(missing, err)
 			missingCount++
 		} else if err != nil {
@@ -122,20 +124,20 @@ func findJobsToCancel(ctx context.Context, client *control.Client, words []strin
 
 // findSelectedJobsToCancel returns clients for the jobs that one selector matches. If it matches several jobs, those that
 // have ended are left out.
-func findSelectedJobsToCancel(ctx context.Context, client *control.Client, word string, states stateFilter, notices io.Writer) (links []*jobClient, err error) {
-	jobs, err := resolveJobs(ctx, client, []string{word}, states)
+func findSelectedJobsToCancel(ctx context.Context, client *control.Client, resolver *selector.Resolver, word string, states selector.States, notices io.Writer) (links []*jobClient, err error) {
+	jobs, err := resolver.Resolve(ctx, word, states)
 	if err != nil {
 		return nil, err
 	}
 	for _, j := range jobs {
-		if j.hasTaskSuffix {
-			return nil, fmt.Errorf("cancel: %s/%s: only whole jobs can be cancelled: omit the task numbers", j.name, j.tasks)
+		if j.HasTaskSuffix {
+			return nil, fmt.Errorf("cancel: %s/%s: only whole jobs can be cancelled: omit the task numbers", j.Name, j.Tasks)
 		}
 		link, err := newJobClient(ctx, client, "cancel", j, notices)
 		if err != nil {
 			return links, err
 		}
-		if !j.isOneOfSeveralMatches || link.job.Ended == nil {
+		if !j.IsOneOfSeveralMatches || link.job.Ended == nil {
 			links = append(links, link)
 		}
 	}
@@ -182,5 +184,12 @@ func writeCancelResult(w io.Writer, id string, a control.Cancelled, format cli.O
 	default:
 		_, err = fmt.Fprintf(w, "%saccepted\n", name)
 	}
+	return err
+}
+
+// reportNoMatchingJobs tells the user that the selectors in words match no unfinished job. This is not a failure, so it
+// returns an error only if the write fails.
+func reportNoMatchingJobs(w io.Writer, verb string, words []string) error {
+	_, err := fmt.Fprintf(w, "filch: %s: %s: no matching job is in progress\n", verb, strings.Join(words, " "))
 	return err
 }

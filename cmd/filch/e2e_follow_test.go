@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/filchsched/filch/cmd/filch/internal/selector"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/testbed/steady"
 )
@@ -51,7 +52,7 @@ func TestWaitGoesOnAfterARestartOfTheNode(t *testing.T) {
 			dir := t.TempDir()
 			job := node.submitIn(t, dir, "--", "until test -e go; do sleep 0.1; done; exit {}", ":::", "0", "3")
 			said := new(tail)
-			link, err := newJobClient(t.Context(), control.NewClient(node.socket), "wait", selectedJob{id: "1.1", name: "1.1"}, said)
+			link, err := newJobClient(t.Context(), control.NewClient(node.socket), "wait", selector.Job{ID: "1.1", Name: "1.1"}, said)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -87,7 +88,7 @@ func TestAJobThatIsLostIsNotWaitedFor(t *testing.T) {
 	t.Parallel()
 	node := startUp(t, t.TempDir(), "", "--solo", "--workers", "1")
 	job := node.submitIn(t, t.TempDir(), "--", "sleep", "600")
-	link, err := newJobClient(t.Context(), control.NewClient(node.socket), "wait", selectedJob{id: job, name: job}, io.Discard)
+	link, err := newJobClient(t.Context(), control.NewClient(node.socket), "wait", selector.Job{ID: job, Name: job}, io.Discard)
 	if err != nil {
 		t.Fatal(err)
 	}

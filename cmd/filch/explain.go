@@ -9,6 +9,7 @@ import (
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/cmd/filch/internal/selector"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -52,15 +53,15 @@ If several jobs or runs have the same name, filch uses the newest.`,
 			e, err := client.Explain(ctx, args[0])
 			if err != nil {
 				// No run has that name, so try it as a job selector, as "filch logs" would.
-				job, resolveErr := resolveOneJob(ctx, client, args[0])
+				job, resolveErr := selector.ResolveOne(ctx, client, args[0])
 				refusal := new(control.Error) // a node may refuse to show its jobs to other users
-				switch s := parseSelector(args[0]); {
-				case resolveErr != nil && (cli.IsNodeUnavailable(resolveErr) || errors.As(resolveErr, &refusal) && refusal.Reason == control.ReasonForbidden || s.hasTaskSuffix && s.singleJobRef() == ""):
+				switch s := selector.Parse(args[0]); {
+				case resolveErr != nil && (cli.IsNodeUnavailable(resolveErr) || errors.As(resolveErr, &refusal) && refusal.Reason == control.ReasonForbidden || s.HasTaskSuffix && s.SingleJobRef() == ""):
 					return resolveErr
-				case resolveErr == nil && !job.hasTaskSuffix:
+				case resolveErr == nil && !job.HasTaskSuffix:
 					e, err = explainSingleTask(ctx, client, job)
-				case resolveErr == nil && job.tasks != "":
-					e, err = client.Explain(ctx, job.id+"/"+job.tasks)
+				case resolveErr == nil && job.Tasks != "":
+					e, err = client.Explain(ctx, job.ID+"/"+job.Tasks)
 				}
 			}
 			if err != nil {
@@ -79,13 +80,13 @@ If several jobs or runs have the same name, filch uses the newest.`,
 }
 
 // explainSingleTask returns the explanation of a job's only task. It fails unless the job has exactly one task.
-func explainSingleTask(ctx context.Context, client *control.Client, job selectedJob) (e control.Explanation, err error) {
-	d, err := client.Job(ctx, job.id, 0, 0)
+func explainSingleTask(ctx context.Context, client *control.Client, job selector.Job) (e control.Explanation, err error) {
+	d, err := client.Job(ctx, job.ID, 0, 0)
 	if err != nil {
 		return e, err
 	}
 	if d.Tasks != 1 {
-		return e, fmt.Errorf("explain: %s has %d tasks: name one, as in %[1]s/0", job.name, d.Tasks)
+		return e, fmt.Errorf("explain: %s has %d tasks: name one, as in %[1]s/0", job.Name, d.Tasks)
 	}
 	return client.Explain(ctx, d.ID+"/0")
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/cmd/filch/internal/selector"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -108,17 +109,17 @@ func resolveHistoryJob(ctx context.Context, client *control.Client, word string)
 			return failures.Jobs[i].ID, nil
 		}
 	}
-	s := parseSelector(word)
-	if s.hasTaskSuffix || !isJobIDOrKeyword(s.jobSpec) {
+	s := selector.Parse(word)
+	if s.HasTaskSuffix || s.IsName() {
 		return word, nil
 	}
-	if s.singleJobRef() == "" {
-		one, err := resolveOneJob(ctx, client, word)
-		return one.id, err
+	if s.SingleJobRef() == "" {
+		one, err := selector.ResolveOne(ctx, client, word)
+		return one.ID, err
 	}
 	members, err := client.Members(ctx)
 	for _, m := range members {
-		if id := m.ID + "/" + s.jobSpec; m.Self && s.node == "" || m.Name == s.node && render.QualifiedJobRef(members, id) == word {
+		if id := m.ID + "/" + s.JobSpec; m.Self && s.Node == "" || m.Name == s.Node && render.QualifiedJobRef(members, id) == word {
 			return id, nil
 		}
 	}

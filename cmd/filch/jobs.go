@@ -13,13 +13,14 @@ import (
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/cmd/filch/internal/selector"
 	"github.com/filchsched/filch/node/control"
 )
 
 const jobsHelp = `List the jobs of this machine's node, and the jobs that you submitted from this machine to other nodes
 with --home, oldest first. With JOB, list that job's tasks with their state, exit code and node.
 
-` + selectorHelp + ` A job without a name is listed under the name of its program.
+` + selector.Help + ` A job without a name is listed under the name of its program.
 
 A job is usually running, done, failed or cancelled. It has failed if all its tasks have finished and at least one
 of them failed. A task is waiting, running, done, failed or cancelled; "filch explain" shows why a task is
@@ -78,7 +79,7 @@ func newJobsCmd() *cobra.Command {
 	l.submitter.register(c)
 	c.Flags().IntVar(&l.taskIndex, "task", 0, "print the output of the job's task number `INDEX`, counted from 0")
 	c.Flags().StringVar(&l.homeNode, "home", "", "list the jobs that are stored on `NODE`, given by name or ID")
-	l.states.register(c, "list only jobs or tasks in these comma-separated `STATES`, such as failed,running")
+	l.states.Register(c, "list only jobs or tasks in these comma-separated `STATES`, such as failed,running")
 	c.Flags().Var(&l.since, "since",
 		"omit jobs that finished before `TIME`, such as 24h (ago), 03:15 or 2026-12-24; with --all, also list the "+
 			"failures since that time")
@@ -102,7 +103,7 @@ func newJobsCmd() *cobra.Command {
 type jobsOptions struct {
 	format    cli.OutputFormat
 	page      render.Page
-	states    stateFilter
+	states    selector.States
 	since     pastTime
 	submitter submitterFilter
 
@@ -150,14 +151,14 @@ func (l *jobsOptions) run(c *cobra.Command, client *control.Client, args []strin
 	case len(args) == 0:
 		return l.listJobs(ctx, client, w)
 	}
-	jobs, err := resolveJobs(ctx, client, args, nil)
+	jobs, err := selector.Resolve(ctx, client, args, nil)
 	if err != nil {
 		return err
 	}
 	switch {
 	case l.resume:
 		for _, j := range jobs {
-			if _, err := client.Continue(ctx, j.id); err != nil {
+			if _, err := client.Continue(ctx, j.ID); err != nil {
 				return err
 			}
 		}
@@ -172,7 +173,7 @@ func (l *jobsOptions) run(c *cobra.Command, client *control.Client, args []strin
 
 // excludesJob reports whether the filter flags exclude a job from the list.
 func (l *jobsOptions) excludesJob(j control.Job) bool {
-	return !l.states.matches(j.State) || !l.submitter.matches(j.User, j.Tenant) || j.Ended != nil && j.Ended.Before(l.since.Time)
+	return !l.states.Matches(j.State) || !l.submitter.matches(j.User, j.Tenant) || j.Ended != nil && j.Ended.Before(l.since.Time)
 }
 
 func (l *jobsOptions) excludesRun(r control.Run) bool { return l.excludesJob(render.RunAsJob(&r)) }
@@ -248,7 +249,7 @@ func summarizeRemoteWork(ctx context.Context, c *control.Client, listed []contro
 }
 
 // listTasks prints the tasks of the given jobs. The JSON format is an object for a single job and an array otherwise.
-func (l *jobsOptions) listTasks(ctx context.Context, c *control.Client, jobs []selectedJob, w io.Writer) error {
+func (l *jobsOptions) listTasks(ctx context.Context, c *control.Client, jobs []selector.Job, w io.Writer) error {
 	var all []control.JobDetail
 	// If this request fails, jobs are shown with their full IDs.
 	members, _ := c.Members(ctx)
@@ -259,7 +260,7 @@ func (l *jobsOptions) listTasks(ctx context.Context, c *control.Client, jobs []s
 		}
 		if all = append(all, d); l.format != cli.OutputJSON {
 			word := render.JobRef(members, d.ID)
-			home := parseSelector(word).node
+			home := selector.Parse(word).Node
 			if word == d.ID { // the full ID is too long to repeat in every row
 				word = render.ShortJob(d.ID)
 			}
@@ -279,8 +280,8 @@ func (l *jobsOptions) listTasks(ctx context.Context, c *control.Client, jobs []s
 }
 
 // readTasks returns a job with those of its selected tasks that match states. It fetches the tasks page by page.
-func readTasks(ctx context.Context, c *control.Client, job selectedJob, states stateFilter) (all control.JobDetail, err error) {
-	wanted, err := job.parseTasks("jobs")
+func readTasks(ctx context.Context, c *control.Client, job selector.Job, states selector.States) (all control.JobDetail, err error) {
+	wanted, err := parseTasks(job, "jobs")
 	if err != nil {
 		return all, err
 	}
@@ -289,11 +290,11 @@ func readTasks(ctx context.Context, c *control.Client, job selectedJob, states s
 		from, last = wanted[0].First, wanted[len(wanted)-1].Last
 	}
 	for ; ; from = all.Next {
-		page, err := c.Job(ctx, job.id, from, min(cli.TasksPerPage, max(1, last-from+1)))
+		page, err := c.Job(ctx, job.ID, from, min(cli.TasksPerPage, max(1, last-from+1)))
 		if err != nil {
-			return all, job.withHomeName(err)
+			return all, job.WithHomeName(err)
 		}
-		page.Page = append(all.Page, slices.DeleteFunc(page.Page, func(t control.Task) bool { return !wanted.Has(t.Index) || !states.matches(t.State) })...)
+		page.Page = append(all.Page, slices.DeleteFunc(page.Page, func(t control.Task) bool { return !wanted.Has(t.Index) || !states.Matches(t.State) })...)
 		if all = page; all.Next == 0 || all.Next > last {
 			return all, nil
 		}
@@ -301,13 +302,13 @@ func readTasks(ctx context.Context, c *control.Client, job selectedJob, states s
 }
 
 // printTaskOutput prints the output of one task, for "filch jobs --task".
-func printTaskOutput(c *cobra.Command, client *control.Client, job selectedJob, task int, format cli.OutputFormat) error {
+func printTaskOutput(c *cobra.Command, client *control.Client, job selector.Job, task int, format cli.OutputFormat) error {
 	if format != cli.OutputJSON {
-		job.tasks, job.hasTaskSuffix = fmt.Sprint(task), true
+		job.Tasks, job.HasTaskSuffix = fmt.Sprint(task), true
 		_, err := new(outputOptions).print(c, client, "jobs", job, false)
 		return err
 	}
-	o, err := client.Output(cli.ContextOf(c), job.id, task)
+	o, err := client.Output(cli.ContextOf(c), job.ID, task)
 	if err != nil {
 		return err
 	}

@@ -42,7 +42,7 @@ func (l *jobsOptions) listClusterJobs(ctx context.Context, c *control.Client, w,
 	}
 	var all clusterJobs
 	text := ""
-	if slices.ContainsFunc(unfinishedStates, l.states.matches) {
+	if slices.ContainsFunc(unfinishedStates, l.states.Matches) {
 		work, err := c.AllWork(ctx)
 		if err != nil {
 			return err

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/selector"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -39,20 +40,20 @@ func printStates(ctx context.Context, local *cli.LocalNode, words []string, w io
 
 // lookUpStates returns the states of the jobs that one selector matches. The result is empty only with an error.
 func lookUpStates(ctx context.Context, client *control.Client, word string) (states []string, err error) {
-	jobs, err := resolveJobs(ctx, client, []string{word}, nil)
+	jobs, err := selector.Resolve(ctx, client, []string{word}, nil)
 	if err != nil {
 		state, err := stateFromError(err)
 		return []string{state}, err
 	}
 	for _, j := range jobs {
-		if j.hasTaskSuffix {
-			return nil, fmt.Errorf("--print-state: %s selects tasks: give a whole job, such as %s", word, j.name)
+		if j.HasTaskSuffix {
+			return nil, fmt.Errorf("--print-state: %s selects tasks: give a whole job, such as %s", word, j.Name)
 		}
-		d, err := client.Job(ctx, j.id, 0, 0)
+		d, err := client.Job(ctx, j.ID, 0, 0)
 		state := strings.ReplaceAll(d.State, " ", "-")
 		if err != nil {
 			if state, err = stateFromError(err); err != nil {
-				return nil, j.withHomeName(err)
+				return nil, j.WithHomeName(err)
 			}
 		}
 		states = append(states, state)
@@ -65,7 +66,7 @@ func lookUpStates(ctx context.Context, client *control.Client, word string) (sta
 func stateFromError(err error) (string, error) {
 	refusal := new(control.Error)
 	switch {
-	case errors.Is(err, errNoSuchJob):
+	case errors.Is(err, selector.ErrNoSuchJob):
 		return stateForgotten, nil
 	case cli.IsNodeUnavailable(err):
 		return stateUnreachable, nil

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/selector"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/node/control"
 )
@@ -30,7 +31,7 @@ func newLogsCmd() *cobra.Command {
 		Long: `Print the output that a job's tasks have written so far, one task at a time. Finished tasks come
 first, in the order in which they finished, followed by running tasks.
 
-` + selectorHelp + ` To select tasks, add their numbers, counted from 0, as in 3.7/12 or last/0,4-7.
+` + selector.Help + ` To select tasks, add their numbers, counted from 0, as in 3.7/12 or last/0,4-7.
 
 With --follow, filch prints each line while the commands run, and prints a notice if a command restarts. Add --tag
 to see which task wrote each line, or --keep-order to print each task's output only when the task has finished.
@@ -55,7 +56,7 @@ The exit code is 0 if the whole output was printed, even if tasks failed or were
 			if err != nil {
 				return err
 			}
-			jobs, err := resolveJobs(cli.ContextOf(c), client, args, nil)
+			jobs, err := selector.Resolve(cli.ContextOf(c), client, args, nil)
 			shown.hasSeveralJobs = len(jobs) > 1
 			var incomplete error
 			for _, j := range jobs {
@@ -70,7 +71,7 @@ The exit code is 0 if the whole output was printed, even if tasks failed or were
 			return explainRunIsNotJob("logs", args, err)
 		},
 	}
-	shown.states.register(c,
+	shown.states.Register(c,
 		"print only the output of tasks in these comma-separated `STATES`, such as failed; with --follow, print it "+
 			"when each task finishes")
 	c.Flags().BoolVarP(&follow, "follow", "f", false,
@@ -129,12 +130,12 @@ fails or if a part of the output is missing.`,
 			if err != nil {
 				return err
 			}
-			job, err := resolveOneJob(cli.ContextOf(c), client, args[0])
+			job, err := selector.ResolveOne(cli.ContextOf(c), client, args[0])
 			if err != nil {
 				return explainRunIsNotJob("attach", args, err)
 			}
-			if job.hasTaskSuffix {
-				return fmt.Errorf("attach: %q selects tasks, but attach needs a whole job: give %s, or use \"filch logs -f\"", args[0], job.name)
+			if job.HasTaskSuffix {
+				return fmt.Errorf("attach: %q selects tasks, but attach needs a whole job: give %s, or use \"filch logs -f\"", args[0], job.Name)
 			}
 			failed, err := shown.print(c, client, "attach", job, true)
 			if err == nil && failed > 0 {
@@ -155,7 +156,7 @@ fails or if a part of the output is missing.`,
 type outputOptions struct {
 	keepOrder, tag      bool
 	lineBuffer, ungroup bool // both print output while the commands run
-	states              stateFilter
+	states              selector.States
 	hasSeveralJobs      bool
 }
 
@@ -166,33 +167,33 @@ func (o *outputOptions) register(c *cobra.Command) {
 
 // parseTasks parses the task numbers that follow the job. An empty result selects all tasks. verb is the prefix for
 // error messages.
-func (p *selectedJob) parseTasks(verb string) (tasks control.Tasks, err error) {
-	if tasks, err = control.ParseTasks(p.tasks); err == nil && p.hasTaskSuffix && p.tasks == "" {
+func parseTasks(p selector.Job, verb string) (tasks control.Tasks, err error) {
+	if tasks, err = control.ParseTasks(p.Tasks); err == nil && p.HasTaskSuffix && p.Tasks == "" {
 		err = errEmptyTaskList
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: %s/%s: %w", verb, p.name, p.tasks, err)
+		return nil, fmt.Errorf("%s: %s/%s: %w", verb, p.Name, p.Tasks, err)
 	}
 	return tasks, nil
 }
 
 // print prints the output that a job's tasks have written so far. If follow is set, it continues until the tasks have
 // finished. It returns the number of tasks that did not succeed.
-func (o *outputOptions) print(c *cobra.Command, client *control.Client, verb string, job selectedJob, follow bool) (failed int64, err error) {
-	tasks, err := job.parseTasks(verb)
+func (o *outputOptions) print(c *cobra.Command, client *control.Client, verb string, job selector.Job, follow bool) (failed int64, err error) {
+	tasks, err := parseTasks(job, verb)
 	if err != nil {
 		return 0, err
 	}
 	ctx := cli.ContextOf(c)
 	link, err := newJobClient(ctx, client, verb, job, c.ErrOrStderr())
 	if refusal := new(control.Error); errors.As(err, &refusal) && refusal.Reason == control.ReasonUnreachable {
-		return 0, fmt.Errorf("%s: the output of job %s cannot be shown now, because it is stored on the job's home node: %w", verb, job.name, err)
+		return 0, fmt.Errorf("%s: the output of job %s cannot be shown now, because it is stored on the job's home node: %w", verb, job.Name, err)
 	}
 	if err != nil {
 		return 0, err
 	}
 	if last := link.job.Tasks - 1; len(tasks) > 0 && tasks[len(tasks)-1].Last > last {
-		return 0, fmt.Errorf("%s: job %s has only tasks 0 to %d, but you asked for %s", verb, job.name, last, job.tasks)
+		return 0, fmt.Errorf("%s: job %s has only tasks 0 to %d, but you asked for %s", verb, job.Name, last, job.Tasks)
 	}
 	s := cli.NewStopper(ctx)
 	s.HandleSignals(false, false, io.Discard)
@@ -218,10 +219,10 @@ func (o *outputOptions) print(c *cobra.Command, client *control.Client, verb str
 		err = link.awaitResults(s.StartCtx, &link.job)
 	}
 	if err = s.Outcome(err); err == nil && shown.isIncomplete {
-		err = fmt.Errorf("%s: %s: %w", verb, job.name, errIncompleteOutput)
+		err = fmt.Errorf("%s: %s: %w", verb, job.Name, errIncompleteOutput)
 	}
 	if errors.As(context.Cause(s.StartCtx), new(cli.SignalError)) && verb == "attach" {
-		fmt.Fprintf(c.ErrOrStderr(), "filch: the job is still running: follow it again with \"filch attach %s\", or stop it with \"filch cancel %[1]s\"\n", job.name)
+		fmt.Fprintf(c.ErrOrStderr(), "filch: the job is still running: follow it again with \"filch attach %s\", or stop it with \"filch cancel %[1]s\"\n", job.Name)
 	}
 	return failed, err
 }

@@ -4,13 +4,16 @@ package main
 
 import (
 	"encoding/json"
+	"fmt"
 	"io"
 	"net/http"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/filchsched/filch/cmd/filch/internal/selector"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -26,7 +29,7 @@ func TestWaitUsesTheOutcomeFromTheList(t *testing.T) {
 			{ID: "n/1.1", State: control.JobFailed, Ended: &ended}, {ID: "n/1.2", State: control.JobRunning},
 		}})
 	})
-	jobs, err := resolveJobs(t.Context(), node, []string{"all"}, nil)
+	jobs, err := selector.Resolve(t.Context(), node, []string{"all"}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,6 +39,36 @@ func TestWaitUsesTheOutcomeFromTheList(t *testing.T) {
 	}
 	if j, _, err := link.wait(t.Context(), t.Context()); err != nil || j.State != control.JobFailed {
 		t.Errorf("the job is %q: %v", j.State, err)
+	}
+}
+
+// TestManySelectorsShareOneListOfJobs covers command lines such as "filch cancel $(seq 4000)".
+func TestManySelectorsShareOneListOfJobs(t *testing.T) {
+	const jobCount = 50
+	var jobs []control.Job
+	var numbers, names []string
+	for n := 1; n <= jobCount; n++ {
+		jobs = append(jobs, control.Job{ID: fmt.Sprint("n/1.", n), Name: fmt.Sprint("rule-", n), State: control.JobRunning})
+		numbers, names = append(numbers, fmt.Sprint(n)), append(names, jobs[n-1].Name)
+	}
+	var listRequests atomic.Int32
+	node := answers(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/v1/jobs" {
+			listRequests.Add(1)
+			json.NewEncoder(w).Encode(map[string][]control.Job{"jobs": jobs})
+			return
+		}
+		json.NewEncoder(w).Encode(control.JobDetail{Job: jobs[0]})
+	})
+	for _, words := range [][]string{numbers, names} {
+		found, err := selector.Resolve(t.Context(), node, words, nil)
+		if requests := listRequests.Swap(0); err != nil || len(found) != jobCount || found[jobCount-1].ID != jobs[jobCount-1].ID || requests != 1 {
+			t.Errorf("%s and so on: found %d jobs with %d requests for the list: %v", words[0], len(found), requests, err)
+		}
+		links, missing, err := findJobsToCancel(t.Context(), node, words, nil, io.Discard)
+		if requests := listRequests.Swap(0); err != nil || missing != nil || len(links) != jobCount || requests != 1 {
+			t.Errorf("cancel %s and so on: found %d jobs with %d requests for the list: %v, %v", words[0], len(links), requests, missing, err)
+		}
 	}
 }
 

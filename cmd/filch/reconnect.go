@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/selector"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -37,20 +38,20 @@ const (
 
 // newJobClient looks up a job and returns a client for it. If the node has just restarted and cannot serve the job yet,
 // newJobClient waits.
-func newJobClient(ctx context.Context, node *control.Client, verb string, job selectedJob, notices io.Writer) (*jobClient, error) {
-	l := &jobClient{node: node, verb: verb, jobDisplayName: job.name, restartTimeout: nodeRestartTimeout, notices: notices}
-	if j := job.listEntry; j != nil && j.State != control.JobMoved && j.State != control.JobLost && j.State != control.JobCutOff {
+func newJobClient(ctx context.Context, node *control.Client, verb string, job selector.Job, notices io.Writer) (*jobClient, error) {
+	l := &jobClient{node: node, verb: verb, jobDisplayName: job.Name, restartTimeout: nodeRestartTimeout, notices: notices}
+	if j := job.ListEntry; j != nil && j.State != control.JobMoved && j.State != control.JobLost && j.State != control.JobCutOff {
 		// Reuse the list entry, to avoid one request for each of possibly thousands of jobs.
 		l.job, l.hasListedOutcome = *j, j.Ended != nil
 		return l, nil
 	}
-	l.job.ID = job.id
+	l.job.ID = job.ID
 	for notified := false; ; notified = true {
-		d, err := node.Job(ctx, job.id, 0, 0)
+		d, err := node.Job(ctx, job.ID, 0, 0)
 		refusal := new(control.Error)
 		if !errors.As(err, &refusal) || refusal.Status != http.StatusServiceUnavailable {
 			l.job = d.Job
-			return l, job.withHomeName(err)
+			return l, job.WithHomeName(err)
 		}
 		if !notified {
 			l.printNotice("%s: waiting up to %v", refusal.Message, l.restartTimeout)

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/selector"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -47,7 +48,7 @@ func TestAVerbWaitsForAJobThatItsNodeLooksFor(t *testing.T) {
 		}
 	})
 	said := new(tail)
-	link, err := newJobClient(t.Context(), node, "cancel", selectedJob{id: "n/1.1", name: "1.1"}, said)
+	link, err := newJobClient(t.Context(), node, "cancel", selector.Job{ID: "n/1.1", Name: "1.1"}, said)
 	if err != nil || link.job.Tasks != 3 {
 		t.Fatalf("%+v, %v", link.job, err)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/cmd/filch/internal/run"
+	"github.com/filchsched/filch/cmd/filch/internal/selector"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -19,7 +20,7 @@ func newRetryCmd() *cobra.Command {
 	var (
 		local  cli.LocalNode
 		output cli.OutputFormat
-		states stateFilter
+		states selector.States
 	)
 	c := &cobra.Command{
 		Use:   "retry [flags] job[/tasks]…",
@@ -31,7 +32,7 @@ again. The old job keeps its outcomes and output.
 If you submitted the job from this machine with --home and its files, filch first fetches its results, and then sends
 your current files along with the new job.
 
-` + selectorHelp + ` A range or "all" skips jobs that have no tasks to retry.`,
+` + selector.Help + ` A range or "all" skips jobs that have no tasks to retry.`,
 		Example: `  filch retry last
   filch wait $(filch retry 3.7/10-20 --state failed)`,
 		Args:              cli.Arguments(1, math.MaxInt, "a job"),
@@ -42,23 +43,23 @@ your current files along with the new job.
 			if err != nil {
 				return err
 			}
-			jobs, err := resolveJobs(ctx, client, args, nil)
+			jobs, err := selector.Resolve(ctx, client, args, nil)
 			if err != nil {
 				return err
 			}
 			var noTasksErr error // set if one of several selected jobs has no tasks to retry
 			retried := false
 			for _, old := range jobs {
-				tasks, err := old.parseTasks("retry")
+				tasks, err := parseTasks(old, "retry")
 				if err != nil {
 					return err
 				}
-				j, err := client.Retry(ctx, old.id, control.Retrying{Tasks: tasks, States: states})
+				j, err := client.Retry(ctx, old.ID, control.Retrying{Tasks: tasks, States: states})
 				if refusal := new(control.Error); errors.As(err, &refusal) && refusal.Reason == control.ReasonNeedsFiles {
-					j, err = run.Resend(ctx, client, control.Resend{Job: old.id, Tasks: tasks.String(), States: states}, c.ErrOrStderr())
+					j, err = run.Resend(ctx, client, control.Resend{Job: old.ID, Tasks: tasks.String(), States: states}, c.ErrOrStderr())
 				}
-				if refusal := new(control.Error); old.isOneOfSeveralMatches && errors.As(err, &refusal) && refusal.Status == http.StatusConflict && refusal.Reason == control.ReasonRefused {
-					noTasksErr = fmt.Errorf("retry: %s: %w", old.name, err)
+				if refusal := new(control.Error); old.IsOneOfSeveralMatches && errors.As(err, &refusal) && refusal.Status == http.StatusConflict && refusal.Reason == control.ReasonRefused {
+					noTasksErr = fmt.Errorf("retry: %s: %w", old.Name, err)
 					continue
 				}
 				retried = retried || err == nil
@@ -68,7 +69,7 @@ your current files along with the new job.
 					_, err = fmt.Fprintln(c.OutOrStdout(), j.ID)
 				}
 				if err != nil {
-					return fmt.Errorf("retry: %s: %w", old.name, old.withHomeName(err))
+					return fmt.Errorf("retry: %s: %w", old.Name, old.WithHomeName(err))
 				}
 			}
 			if retried {
@@ -79,6 +80,6 @@ your current files along with the new job.
 	}
 	local.Register(c)
 	output.Register(c)
-	states.register(c, "retry the tasks in these comma-separated `STATES` (default: failed,cancelled)")
+	states.Register(c, "retry the tasks in these comma-separated `STATES` (default: failed,cancelled)")
 	return c
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/hosts"
 	"github.com/filchsched/filch/cmd/filch/internal/run"
+	"github.com/filchsched/filch/cmd/filch/internal/selector"
 	"github.com/filchsched/filch/cmd/filch/internal/top"
 )
 
@@ -107,7 +108,7 @@ func newRootCmd(args ...string) *cobra.Command {
 	// This flag exists only for the help and for completion. commandForProgram rewrites it to the verb "version".
 	root.Flags().Bool("version", false, "print filch's version")
 	root.AddCommand(run.NewRunCmd(), run.NewExecCmd(), newTopologyCmd(), newVersionCmd())
-	root.AddCommand(run.NewSubmitCmd(), newJobsCmd(), newLogsCmd(), newAttachCmd(), newWaitCmd(), newCancelCmd(), newRetryCmd(), newTakeCmd(), run.NewFetchCmd(resolveSentJob), top.NewTopCmd(), newWebCmd(), newExplainCmd(), newStealsCmd(), run.NewDecideCmd(), newTraceCmd(), newHistoryCmd(), newUsageCmd())
+	root.AddCommand(run.NewSubmitCmd(), newJobsCmd(), newLogsCmd(), newAttachCmd(), newWaitCmd(), newCancelCmd(), newRetryCmd(), newTakeCmd(), run.NewFetchCmd(selector.ResolveSent), top.NewTopCmd(), newWebCmd(), newExplainCmd(), newStealsCmd(), run.NewDecideCmd(), newTraceCmd(), newHistoryCmd(), newUsageCmd())
 	root.AddCommand(newUpCmd(), hosts.NewAddCmd(), hosts.NewAdmitCmd(), hosts.NewUpgradeCmd(), hosts.NewRemoveCmd(), newNodesCmd(), newLeaveCmd(), newCordonCmd(), newDrainCmd(), newUncordonCmd(), newJoinStringCmd(), newDoctorCmd(), hosts.NewSecretCmd(), hosts.NewExpelCmd())
 	root.AddCommand(newTestbedCmd())
 	return root

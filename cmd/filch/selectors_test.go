@@ -3,57 +3,11 @@ package main
 import (
 	"encoding/json"
 	"net/http"
-	"strings"
 	"testing"
-	"time"
 
-	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/cmd/filch/internal/selector"
 	"github.com/filchsched/filch/node/control"
 )
-
-// TestSelectorsNameJobs as "filch jobs" shows them, by number, by range, or by place.
-func TestSelectorsNameJobs(t *testing.T) {
-	at := time.Unix(0, 0)
-	var all []control.Job
-	for i, name := range []string{"1.1", "1.2", "2.1", "2.3"} {
-		all = append(all, control.Job{ID: "HOME/" + name, Submitted: at.Add(time.Duration(i))})
-	}
-	for _, c := range []struct{ word, node, tasks, jobs string }{
-		{"last", "", "", "2.3"},
-		{"last/3-5", "", "3-5", "2.3"},
-		{"all", "", "", "1.1 1.2 2.1 2.3"},
-		{"one/all", "one", "", "1.1 1.2 2.1 2.3"},
-		{"2", "", "", "1.2"},
-		{"2-3", "", "", "1.2 2.3"},
-		{"2-3/7", "", "7", "1.2 2.3"},
-		{"one/3/0,4", "one", "0,4", "2.3"},
-		{"2.1-9", "", "", "2.1 2.3"},
-		{"1", "", "", "1: both 1.1 and 2.1 have the number 1: give the full job ID"},
-		{"7", "", "", ""},
-		{"x", "", "", `x: "x" does not select any job: give an ID or name from "filch jobs", a number, a range such as 3-5, "last" or "all"`},
-	} {
-		s := parseSelector(c.word)
-		found, err := s.filterJobs(all)
-		var names []string
-		for _, j := range found {
-			names = append(names, render.ShortJob(j.ID))
-		}
-		if err != nil {
-			names = []string{err.Error()}
-		}
-		if got := strings.Join(names, " "); got != c.jobs || s.node != c.node || s.tasks != c.tasks {
-			t.Errorf("%s: %q at %q, tasks %q", c.word, got, s.node, s.tasks)
-		}
-	}
-	for word, want := range map[string]string{
-		"3.7": "3.7", "3.7/2": "3.7", "one/3.7": "one/3.7", "one/3.7/0-4": "one/3.7", "3.7/": "3.7", "12D3x/1.1": "12D3x/1.1", "x": "x",
-		"last": "", "3": "", "3.7-8": "", "one/last/2": "",
-	} {
-		if s := parseSelector(word); s.singleJobRef() != want {
-			t.Errorf("%s is the one job %q", word, s.singleJobRef())
-		}
-	}
-}
 
 // TestAJobAtANodeThatIsGoneIsNoTask: the error says that the node does not answer, and of other names that there is no such job.
 func TestAJobAtANodeThatIsGoneIsNoTask(t *testing.T) {
@@ -82,8 +36,8 @@ func TestAJobAtANodeThatIsGoneIsNoTask(t *testing.T) {
 		"live/gone": `live/gone: live has no job of that name: list its jobs with "filch jobs --home live"`,
 		"none/gone": "no node is called none",
 	} {
-		one, err := resolveOneJob(t.Context(), node, word)
-		got := one.id + " " + one.tasks
+		one, err := selector.ResolveOne(t.Context(), node, word)
+		got := one.ID + " " + one.Tasks
 		if err != nil {
 			got = err.Error()
 		}

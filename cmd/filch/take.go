@@ -9,6 +9,7 @@ import (
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/cmd/filch/internal/selector"
 )
 
 // newTakeCmd returns the command "filch take".
@@ -46,7 +47,7 @@ that some tasks had already finished.`,
 			if err != nil {
 				return err
 			}
-			job, err := resolveSentJob(ctx, client, args[0])
+			job, err := selector.ResolveSent(ctx, client, args[0])
 			if err != nil {
 				return err
 			}

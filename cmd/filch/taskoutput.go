@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/cmd/filch/internal/selector"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/node/control"
 )
@@ -16,7 +17,7 @@ import (
 type outputPrinter struct {
 	client      *jobClient
 	tasks       control.Tasks
-	states      stateFilter // only tasks in these states are printed
+	states      selector.States // only tasks in these states are printed
 	sequencer   *parallel.Sequencer
 	liveByIndex map[int]*liveOutput // tasks with output that was printed while they ran, by task index
 
@@ -52,7 +53,7 @@ func (o *outputPrinter) printAvailable(ctx context.Context) (failed int64, err e
 		fresh = len(page.Outputs) > 0 && !page.Over
 		for i := range page.Running {
 			// Print each running task only once. Later pages contain just the output that it has written since.
-			if t := &page.Running[i]; err == nil && o.liveByIndex[t.Index] == nil && o.states.matches(control.TaskRunning) {
+			if t := &page.Running[i]; err == nil && o.liveByIndex[t.Index] == nil && o.states.Matches(control.TaskRunning) {
 				fresh, o.liveByIndex[t.Index] = true, new(liveOutput)
 				err = o.sequencer.Put(o.runningOutput(ctx, t))
 			}
@@ -123,7 +124,7 @@ func (o *outputPrinter) printFinished(ctx context.Context, all []control.Output)
 		}
 		// A task in another state gets an empty output, because with --keep-order the sequencer waits for every task.
 		out := parallel.Output{Seq: uint64(o.tasks.Rank(t.Index) + 1)}
-		if o.states.matches(t.State) {
+		if o.states.Matches(t.State) {
 			out = o.finishedOutput(ctx, t)
 		}
 		if r != nil {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/cmd/filch/internal/selector"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -78,11 +79,11 @@ consecutive short tasks into one bar, and begins when the first task started.`,
 
 // traceJob prints the trace of the job that word selects.
 func traceJob(c *cobra.Command, client *control.Client, word string, newest int) error {
-	one, err := resolveOneJob(cli.ContextOf(c), client, word)
+	one, err := selector.ResolveOne(cli.ContextOf(c), client, word)
 	if err != nil {
 		return err
 	}
-	job, spans, err := readTraceSpans(cli.ContextOf(c), client, one.id, newest)
+	job, spans, err := readTraceSpans(cli.ContextOf(c), client, one.ID, newest)
 	if err != nil {
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/cmd/filch/internal/run"
+	"github.com/filchsched/filch/cmd/filch/internal/selector"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/node/control"
 )
@@ -22,7 +23,7 @@ func newWaitCmd() *cobra.Command {
 	var (
 		local   cli.LocalNode
 		timeout string
-		states  stateFilter
+		states  selector.States
 	)
 	c := &cobra.Command{
 		Use:   "wait job…",
@@ -30,7 +31,7 @@ func newWaitCmd() *cobra.Command {
 		Long: `Wait for jobs to finish. If the node restarts in the meantime, filch keeps waiting. If you sent a
 job's files to another node with --home, filch also waits until its result files are back on this machine.
 
-` + selectorHelp + `
+` + selector.Help + `
 
 The exit code is 0 if all tasks succeeded, 1 if a task failed or was cancelled or its result files cannot be fetched,
 and 124 if the --timeout expired.`,
@@ -55,7 +56,7 @@ and 124 if the --timeout expired.`,
 			if err != nil {
 				return err
 			}
-			jobs, err := resolveJobs(ctx, client, args, states)
+			jobs, err := selector.Resolve(ctx, client, args, states)
 			if err != nil {
 				return err
 			}
@@ -64,8 +65,8 @@ and 124 if the --timeout expired.`,
 			}
 			anyFailed := false
 			for _, one := range jobs {
-				if one.hasTaskSuffix {
-					return fmt.Errorf("wait: %s/%s: you can wait only for a whole job: omit the task numbers, or use \"filch logs -f\"", one.name, one.tasks)
+				if one.HasTaskSuffix {
+					return fmt.Errorf("wait: %s/%s: you can wait only for a whole job: omit the task numbers, or use \"filch logs -f\"", one.Name, one.Tasks)
 				}
 				link, err := newJobClient(ctx, client, "wait", one, c.ErrOrStderr())
 				if err != nil {
@@ -73,7 +74,7 @@ and 124 if the --timeout expired.`,
 				}
 				j, timedOut, err := link.wait(ctx, timeoutCtx)
 				if err == nil && timedOut {
-					fmt.Fprintf(c.ErrOrStderr(), "filch: wait: %s: timed out after %v: %s\n", one.name, waitTimeout, render.JobProgress(j))
+					fmt.Fprintf(c.ErrOrStderr(), "filch: wait: %s: timed out after %v: %s\n", one.Name, waitTimeout, render.JobProgress(j))
 					return cli.ExitCode(cli.ExitTimedOut)
 				}
 				if err != nil {
@@ -88,7 +89,7 @@ and 124 if the --timeout expired.`,
 				}
 				if j.State != control.JobDone || j.Waits != "" {
 					anyFailed = true
-					fmt.Fprintf(c.ErrOrStderr(), "filch: wait: %s %s: %s\n", one.name, j.State, cmp.Or(j.Waits, render.JobProgress(j)))
+					fmt.Fprintf(c.ErrOrStderr(), "filch: wait: %s %s: %s\n", one.Name, j.State, cmp.Or(j.Waits, render.JobProgress(j)))
 				}
 			}
 			if anyFailed {
@@ -98,7 +99,7 @@ and 124 if the --timeout expired.`,
 		},
 	}
 	local.Register(c)
-	states.register(c, "wait only for jobs that are currently in these comma-separated `STATES`, such as running")
+	states.Register(c, "wait only for jobs that are currently in these comma-separated `STATES`, such as running")
 	c.Flags().StringVar(&timeout, "timeout", "", "give up waiting after `TIME`, such as 10 (seconds), 1m30s or 2h")
 	cli.CompleteWords(c, map[string][]string{"timeout": nil})
 	return c

@@ -51,12 +51,17 @@ func JobNotes(jobs []control.Job, node string) string {
 	return text.String()
 }
 
+// WithNodePrefix returns the selector for a job on the named node. An empty name means the local node.
+func WithNodePrefix(node, job string) string {
+	if node == "" {
+		return job
+	}
+	return node + "/" + job
+}
+
 // jobStateNote returns a line that explains why a job is delayed, paused or waiting, or "". ref names the job.
 func jobStateNote(j *control.Job, ref, node string) string {
-	selector := ref
-	if node != "" {
-		selector = node + "/" + ref
-	}
+	selector := WithNodePrefix(node, ref)
 	switch {
 	case j.Begins != nil:
 		return fmt.Sprintf("%s starts at %s, and its node reserves resources for that time; to start it now: filch jobs %s --continue\n",

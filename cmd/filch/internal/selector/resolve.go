@@ -1,0 +1,216 @@
+package selector
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/node/control"
+)
+
+// A Job is a job that a command-line argument has selected.
+type Job struct {
+	ID                    string // in a form that the control API accepts
+	Name                  string // the form to show in messages
+	homeName              string // the name of the home node, if the job was found among those sent to other nodes
+	Tasks                 string // the selected task numbers; "" means all tasks
+	HasTaskSuffix         bool
+	IsOneOfSeveralMatches bool // the selector matched several jobs
+
+	ListEntry *control.Job // the job's entry in the node's list; nil unless IsOneOfSeveralMatches is set
+}
+
+// WithHomeName returns err with the ID of the job's home node replaced by its name, which the user knows.
+func (j *Job) WithHomeName(err error) error {
+	if refusal := new(control.Error); j.homeName != "" && errors.As(err, &refusal) {
+		home, _, _ := strings.Cut(j.ID, "/")
+		refusal.Message = strings.ReplaceAll(refusal.Message, home, render.Sanitize(j.homeName))
+	}
+	return err
+}
+
+// ErrNoSuchJob is the error for a selector that matches no job.
+var ErrNoSuchJob = errors.New("there is no such job: list the jobs with \"filch jobs\"")
+
+// A Resolver finds the jobs that selectors match. It requests a list of jobs only when necessary, and each list only
+// once, because a command line may have thousands of selectors.
+type Resolver struct {
+	client   *control.Client
+	fromHere []control.Job            // the result of cli.JobsFromHere, or nil before the first request
+	atNode   map[string][]control.Job // the jobs of each node that has been asked
+}
+
+// NewResolver returns a Resolver that asks the given node. It is meant for the selectors of one command line.
+func NewResolver(client *control.Client) *Resolver {
+	return &Resolver{client: client, atNode: make(map[string][]control.Job)}
+}
+
+// jobsFromHere returns the local node's jobs, together with those that were submitted from this machine to other nodes.
+func (r *Resolver) jobsFromHere(ctx context.Context) (jobs []control.Job, err error) {
+	if r.fromHere == nil {
+		r.fromHere, _, err = cli.JobsFromHere(ctx, r.client)
+	}
+	return r.fromHere, err
+}
+
+// jobsAt returns the jobs of the named node, or of the local node if the name is empty.
+func (r *Resolver) jobsAt(ctx context.Context, node string) (jobs []control.Job, err error) {
+	jobs, ok := r.atNode[node]
+	if !ok {
+		if jobs, err = r.client.JobsAt(ctx, node); err == nil {
+			r.atNode[node] = jobs
+		}
+	}
+	return jobs, err
+}
+
+// Resolve returns the jobs that the selectors in words match, restricted to the given states.
+func Resolve(ctx context.Context, client *control.Client, words []string, states States) (all []Job, err error) {
+	r := NewResolver(client)
+	for _, word := range words {
+		some, err := r.Resolve(ctx, word, states)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, some...)
+	}
+	return all, nil
+}
+
+// Resolve returns the jobs that one selector matches, restricted to the given states.
+func (r *Resolver) Resolve(ctx context.Context, word string, states States) (all []Job, err error) {
+	s := Parse(word)
+	j, name, err := r.findByName(ctx, &s)
+	if err != nil {
+		return nil, err
+	}
+	if name != "" {
+		if states.Matches(j.State) {
+			all = append(all, Job{ID: j.ID, Name: name, homeName: j.Home, Tasks: strings.TrimPrefix(word[len(name):], "/"), HasTaskSuffix: name != word})
+		}
+		return all, nil
+	}
+	if job := s.SingleJobRef(); job != "" && len(states) == 0 {
+		return []Job{{ID: job, Name: job, Tasks: s.tasks, HasTaskSuffix: s.HasTaskSuffix}}, nil
+	}
+	some, err := r.fetchJobs(ctx, &s)
+	if err != nil {
+		return nil, err
+	}
+	if len(some) == 0 {
+		return nil, fmt.Errorf("%s: %w", word, ErrNoSuchJob)
+	}
+	for _, j := range some {
+		if states.Matches(j.State) {
+			one := Job{ID: j.ID, Name: render.WithNodePrefix(s.Node, render.ListedJobRef(&j)), homeName: j.Home, Tasks: s.tasks, HasTaskSuffix: s.HasTaskSuffix, IsOneOfSeveralMatches: len(some) > 1}
+			if one.IsOneOfSeveralMatches {
+				one.ListEntry = &j
+			}
+			all = append(all, one)
+		}
+	}
+	return all, nil
+}
+
+// findByName interprets the selector as a job's name, optionally followed by tasks. It returns the newest job with that
+// name and the part of the selector that names it, or an empty name if there is none. NAME/7 means task 7 only if no
+// node is called NAME. If the selector can only be a name and the lookup fails, findByName returns an error.
+func (r *Resolver) findByName(ctx context.Context, s *Selector) (j control.Job, name string, err error) {
+	if isJobIDOrKeyword(s.JobSpec) && (s.Node == "" || s.HasTaskSuffix || !looksLikeTaskRange(s.JobSpec)) {
+		return j, "", nil
+	}
+	own, err := r.jobsFromHere(ctx)
+	if err != nil {
+		return j, "", err
+	}
+	var others []control.Job
+	node, _, slash := strings.Cut(s.text, "/")
+	if slash && node != "" {
+		others, err = r.jobsAt(ctx, node)
+	}
+	if isJobIDOrKeyword(s.JobSpec) && node == s.Node && err == nil {
+		return j, "", nil
+	}
+	for _, name := range []string{s.text, s.text[:max(0, strings.LastIndexByte(s.text, '/'))]} {
+		if j, ok := newestJobNamed(own, name); ok {
+			return j, name, nil
+		}
+		if j, ok := newestJobNamed(others, strings.TrimPrefix(name, node+"/")); ok && name != node {
+			return j, name, nil
+		}
+	}
+	_, noTasks := control.ParseTasks(s.tasks)
+	refusal := new(control.Error)
+	switch {
+	case noTasks == nil && errors.As(err, &refusal) && refusal.Reason == control.ReasonNotFound:
+		return j, "", nil // no such node, so the selector may still be JOB/TASKS
+	case noTasks != nil && err == nil:
+		err = fmt.Errorf("%s: %s has no job of that name: list its jobs with \"filch jobs --home %[2]s\"", s.text, node)
+	}
+	return j, "", err
+}
+
+// newestJobNamed returns the most recently submitted job with the given name. If no job has that name, it matches
+// unnamed jobs by their program, as tables show them.
+func newestJobNamed(jobs []control.Job, name string) (newest control.Job, ok bool) {
+	given := slices.ContainsFunc(jobs, func(j control.Job) bool { return j.Name == name })
+	for _, j := range jobs {
+		if name != "" && (j.Name == name || !given && control.NameOrProgram(j.Name, j.Runs) == name) && (!ok || j.Submitted.After(newest.Submitted)) {
+			newest, ok = j, true
+		}
+	}
+	return newest, ok
+}
+
+// fetchJobs asks the node for the jobs that the selector matches.
+func (r *Resolver) fetchJobs(ctx context.Context, s *Selector) ([]control.Job, error) {
+	if job := s.SingleJobRef(); job != "" {
+		d, err := r.client.Job(ctx, job, 0, 0)
+		return []control.Job{d.Job}, err
+	}
+	var jobs []control.Job
+	var err error
+	if s.Node == "" && s.JobSpec == "last" {
+		jobs, err = r.jobsFromHere(ctx)
+	} else {
+		jobs, err = r.jobsAt(ctx, s.Node)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return s.filterJobs(jobs)
+}
+
+// ResolveOne is like Resolve, but returns an error if the selector matches more than one job.
+func ResolveOne(ctx context.Context, client *control.Client, word string) (Job, error) {
+	all, err := Resolve(ctx, client, []string{word}, nil)
+	if err != nil {
+		return Job{}, err
+	}
+	if len(all) > 1 {
+		return Job{}, fmt.Errorf("%s matches %d jobs: give exactly one", word, len(all))
+	}
+	return all[0], nil
+}
+
+// ResolveSent returns the ID of the job that word selects, if word is "last" or the name of a job that was submitted
+// from this machine to another node. Otherwise it returns word, for the node to interpret. Unlike ResolveOne, it
+// works while the job's home node is down.
+func ResolveSent(ctx context.Context, client *control.Client, word string) (string, error) {
+	if word == "last" {
+		j, err := ResolveOne(ctx, client, word)
+		return j.ID, err
+	}
+	if s := Parse(word); !s.IsName() {
+		return word, nil
+	}
+	jobs, _, err := cli.JobsFromHere(ctx, client)
+	if j, ok := newestJobNamed(slices.DeleteFunc(jobs, func(j control.Job) bool { return j.Home == "" }), word); ok {
+		word = j.ID
+	}
+	return word, err
+}
