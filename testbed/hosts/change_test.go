@@ -119,3 +119,16 @@ func (h *machine) takesBack() {
 		return h.run("/usr/local/bin/filch nodes | grep '^"+h.name+" *alive' | grep -v cordoned") == nil
 	})
 }
+
+// TestRemoveWaitsUntilTheNodeHasGone removes a node that ends without telling its peers. If the local node still counted it
+// as present afterwards, its name would be ambiguous as soon as the machine was added again.
+func TestRemoveWaitsUntilTheNodeHasGone(t *testing.T) {
+	inLab(t, func(l *lab) {
+		laptop, pc1 := l.hosts[0], l.boot("pc1", "plain", "1g")
+		laptop.expect("filch add pc1", "pc1  joined")
+		laptop.expect("filch nodes", "2 alive")
+		pc1.expect("rm /var/lib/filch/control.sock") // the node cannot be asked to leave, so it is killed
+		laptop.expect("filch remove --force pc1", "pc1  removed")
+		laptop.expect("filch nodes", "1 alive, 1 failed")
+	})
+}

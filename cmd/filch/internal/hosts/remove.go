@@ -7,12 +7,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/machines"
+	"github.com/filchsched/filch/node/control"
 )
 
 // removeOptions holds the flags of "filch remove".
@@ -83,9 +86,40 @@ func (r *removeOptions) remove(c *cobra.Command, host addedHost) error {
 	if err == nil {
 		n, _ := h.facts.Node()
 		err = forgetHost(target, n.ID)
+		if client, findErr := r.rotation.local.FindRunning(ctx); findErr == nil {
+			waitForDeparture(ctx, client, cmp.Or(n.ID, host.nodeID))
+		}
 	}
 	report.printResult(h.name, "removed", err)
 	return report.close()
+}
+
+const (
+	// departureTimeout limits how long the local node may take to learn that a removed node has gone. It allows for the
+	// failure detector, in case the node's last message was lost.
+	departureTimeout      = 15 * time.Second
+	departurePollInterval = 100 * time.Millisecond
+)
+
+// waitForDeparture waits until the local node no longer counts the node with the given ID as present. Until then, the
+// name of the removed node would be ambiguous if its machine were added again. The removal has already succeeded, so
+// errors and the timeout only end the wait.
+func waitForDeparture(ctx context.Context, localNode *control.Client, id string) {
+	ctx, cancel := context.WithTimeout(ctx, departureTimeout)
+	defer cancel()
+	isPresent := func(m control.Member) bool {
+		return m.ID == id && (m.State == control.StateAlive || m.State == control.StateSuspect)
+	}
+	for {
+		if members, err := localNode.Members(ctx); err != nil || !slices.ContainsFunc(members, isPresent) {
+			return
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(departurePollInterval):
+		}
+	}
 }
 
 // confirmIfForeign asks the user before the node of another cluster is removed. It returns an error unless the removal
