@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
 	"sync"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/copies"
 	"github.com/filchsched/filch/node/internal/projectdir"
 	"github.com/filchsched/filch/node/machine"
 )
@@ -195,6 +197,25 @@ func (d *delivery) acknowledge(ctx context.Context, home homeClient) (err error)
 		_ = home.acknowledge(ctx, control.Receipt{Only: d.laterIDs})
 	}
 	return err
+}
+
+// acknowledgeAfterTakeover lets the new home node of a completely fetched job delete its results. A replica that was off
+// during the last fetch does not know about that fetch, and rebuilds all results if it takes the job over. Errors are
+// ignored, because the results are already on this machine, and the next call tries again. The caller must hold j.fetchMu.
+func (l *RemoteJobs) acknowledgeAfterTakeover(ctx context.Context, j *remoteJob) {
+	if j.Copies == 0 || j.Fetched.Lost || len(j.Fetched.Missing) > 0 { // the replica may have results that never arrived
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, control.MemberDialTimeout)
+	defer cancel()
+	for i := 0; i < copies.MaxMoves && l.findSuccessor(ctx, j, l.config.Members()); i++ {
+	}
+	if len(j.Names) == 1 {
+		return
+	}
+	if home, err := l.homeClientFor(j.currentID()); err == nil {
+		_ = home.acknowledge(ctx, control.Receipt{UpTo: math.MaxUint64})
+	}
 }
 
 // errOlderHome is the error for a job with a home node that was taken back to a release without snapshots. Such a node

@@ -381,6 +381,10 @@ func (l *RemoteJobs) isRunningLocally(j *remoteJob) bool {
 func (l *RemoteJobs) fetchNow(ctx context.Context, j *remoteJob) error {
 	j.fetchMu.Lock()
 	defer j.fetchMu.Unlock()
+	if j.header == nil {
+		l.acknowledgeAfterTakeover(ctx, j)
+		return nil
+	}
 	err := l.poll(ctx, j, true)
 	if err == nil {
 		return nil
