@@ -91,7 +91,8 @@ func (f Func[A, R]) After(ctx context.Context, n *Node, a *Future[A], o ...CallO
 
 var errNilFuture = errors.New("cannot wait for a Future that is nil")
 
-// A step is one call that was started with After. Once the call has ended, the step provides its result as a source.
+// An afterCall is one call that was started with After. Once the call has ended, the afterCall provides its result as a
+// valueSource.
 type afterCall[A, R any] struct {
 	f            Func[A, R]
 	node         *Node

@@ -40,7 +40,7 @@ import (
 // times the combined cost, on both nodes, of sending a child and returning its result.
 const minChildAgeToExport = 500 * time.Microsecond
 
-// An exporter holds the state of the goroutine that takes child calls out of the engine's deques for peers. Any
+// A childExporter holds the state of the goroutine that takes child calls out of the engine's deques for peers. Any
 // goroutine may use wanted and idle.
 type childExporter struct {
 	peersWantWork    atomic.Bool // peers are asking for more work than the job table has queued

@@ -317,8 +317,8 @@ func (d *decider) decisionCounts() map[string]uint64 {
 	return all
 }
 
-// A learner wraps the job table and passes the run time and node of each recorded outcome to the cost model. Decide
-// thereby also learns from tasks that were placed by stealing.
+// A costLearningTable wraps the job table and passes the run time and node of each recorded outcome to the cost model.
+// Decide thereby also learns from tasks that were placed by stealing.
 type costLearningTable struct {
 	*home.Table
 	d *decider

@@ -234,7 +234,7 @@ func (k *fileTable) readFile(ctx context.Context, r *fileRef) (*FileReader, erro
 // storeDir is the subdirectory of the data directory that holds the store.
 const storeDir = "store"
 
-// A storage opens a node's store on first use, in the data directory or else in a temporary directory.
+// A lazyStore opens a node's store on first use, in the data directory or else in a temporary directory.
 type lazyStore struct {
 	dataDir string // "" if the node has none
 

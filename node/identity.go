@@ -82,7 +82,7 @@ func ChangeOver(path string) (end func(joins bool) error, err error) {
 	return datadir.LockForHandover(path)
 }
 
-// An invitation is the combined contents of all join strings.
+// A joinInfo holds the combined contents of all join strings.
 type joinInfo struct {
 	secret *identity.Secret // nil without a join string
 	peers  []peer.AddrInfo

@@ -65,7 +65,7 @@ func (f Func[A, R]) Map(ctx context.Context, n *Node, in iter.Seq[A], o ...CallO
 	}
 }
 
-// A window holds the calls of a Map that are in flight or waiting to be yielded.
+// A mapWindow holds the calls of a Map that are in flight or waiting to be yielded.
 type mapWindow[R any] interface {
 	len() int
 	add(i int, f *Future[R])

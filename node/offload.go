@@ -82,7 +82,7 @@ type offloadedCall[A, R any] struct {
 	attemptsStarted int                     // the number of calls on single nodes that have started
 }
 
-// A run is the part of a call with Offload that is directed to one node.
+// An offloadAttempt is the part of a call with Offload that is directed to one node.
 type offloadAttempt[R any] struct {
 	future *Future[R]
 	flight *cost.Flight // the cost model's record of this call; nil if no node was chosen

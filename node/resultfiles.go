@@ -72,7 +72,7 @@ func refsIn[T any](find *call.Finder, v T) (refs []*fileRef) {
 	return refs
 }
 
-// A refusal is the home node's reason for not storing the files of a result.
+// A resultFilesRefusal is the home node's reason for not storing the files of a result.
 type resultFilesRefusal struct{ why string }
 
 func (r *resultFilesRefusal) Error() string { return r.why }

@@ -6,7 +6,7 @@ import (
 	"github.com/filchsched/filch/node/internal/retained"
 )
 
-// A source yields the value of a future that has ended. Parts of the value may be on other nodes.
+// A valueSource yields the value of a future that has ended. Parts of the value may be on other nodes.
 type valueSource[R any] interface {
 	// locate returns the value, with zero values in place of the parts that are on other nodes. It adds those parts to
 	// l. path has the indices that lead from the outermost value to this value. locate does not wait for other nodes.
@@ -15,8 +15,8 @@ type valueSource[R any] interface {
 	atStake() retained.WorkAtRisk
 }
 
-// A layout collects the parts of a future's value that are on other nodes, and so are left out of the value that
-// source.locate returns.
+// remoteParts collects the parts of a future's value that are on other nodes, and so are left out of the value that
+// valueSource.locate returns.
 type remoteParts struct {
 	mayStayRemote func(retainedRef) bool // reports whether a part may stay on the node that retains it
 	// lendUntil, if not nil, turns the results of After that are on this node into holes too. Other nodes can fetch them

@@ -23,7 +23,8 @@ import (
 	stealing "github.com/filchsched/filch/steal/wire"
 )
 
-// A wire is the network transport that a node uses: a gossip.Network with the additional methods that the node needs.
+// A netTransport is the network transport that a node uses: a gossip.Network with the additional methods that the node
+// needs.
 type netTransport interface {
 	gossip.Network
 	// Found returns a channel of the members that are discovered on the local network, or nil without mDNS.

@@ -132,7 +132,7 @@ func traceSpansFromHistory(all control.Histories) (zero time.Time, spans []trace
 	return zero, spans
 }
 
-// A span is one bar of the trace: the period during which a task ran.
+// A traceSpan is one bar of the trace: the period during which a task ran.
 type traceSpan struct {
 	start, end    time.Duration // measured from the beginning of the trace
 	task          control.Task

@@ -13,7 +13,7 @@ type lowerSource interface {
 	Close() error
 }
 
-// A moment is a snapshot of the home node's files, taken when a command started.
+// filesAtStart is a snapshot of the home node's files, taken when a command started.
 type filesAtStart interface {
 	// Layers returns the lower layers for the overlay, the uppermost first.
 	Layers() []string

@@ -43,8 +43,8 @@ func parseInvocation(args, env []string) (j invocation, ok bool) {
 	return j, true
 }
 
-// A host is the process that runs a program. A resident host runs many invocations in sequence, all with one set of
-// directories.
+// A programRunner is the process that runs a program. A resident programRunner runs many invocations in sequence, all
+// with one set of directories.
 type programRunner struct {
 	program  []byte // the contents of the loaded WebAssembly file; nil before the first invocation
 	runtime  wazero.Runtime

@@ -27,7 +27,7 @@ const maxSecretSearchEntries = 20_000
 // sharedToolDirs are the directories below HOME in which unrelated programs keep their files.
 var sharedToolDirs = []string{".config", ".cache", ".local", ".local/share", ".local/state"}
 
-// An adviser holds the state for choosing the paths that the user is advised to pass to --show.
+// A showAdviser holds the state for choosing the paths that the user is advised to pass to --show.
 type showAdviser struct {
 	*projectRules
 	isSafeCache map[string]bool // for each path, whether it may be advised; caches isSafe

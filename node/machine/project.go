@@ -50,7 +50,7 @@ const (
 	maxCommandWordsExamined = 100_000   // how many words of a command line are examined as paths
 )
 
-// A scope combines the access rules for a project with its location.
+// projectRules combines the access rules for a project with its location.
 type projectRules struct {
 	*rules
 	home        string // the user's home directory, or ""

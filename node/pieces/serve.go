@@ -43,7 +43,7 @@ func New(open func() (*store.Store, error), dial func(ctx context.Context, membe
 	return &Exchange{openStore: open, dial: dial, shares: make(map[Key]*sharedPieceSet), activeFetches: make(map[store.Hash]*activeFetch)}
 }
 
-// A share is the set of file pieces that members may read with one key.
+// A sharedPieceSet is the set of file pieces that members may read with one key.
 type sharedPieceSet struct {
 	pieces  map[store.Hash]sharedPiece
 	lruElem *list.Element // the key's element in Exchange.fetchedKeys; nil if Share was called for the key

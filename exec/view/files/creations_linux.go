@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A nameCall is a system call that opens a file, or creates, removes or tests a name. The zero nameCall stands for any
-// other call.
+// A pathSyscall is a system call that opens a file, or creates, removes or tests a name. The zero pathSyscall stands
+// for any other call.
 type pathSyscall struct {
 	removes        bool // the call is unlink, rmdir or rename
 	testsExistence bool // the call is stat or access

@@ -51,8 +51,8 @@ type Executor struct {
 // maxIdleCrews is how many idle supervisor processes are retained for later jobs.
 const maxIdleCrews = 4
 
-// A crew is a runner with its supervisor process, and runs the commands of one job at a time. Executor.mu guards job,
-// activePieces and cleaning.
+// A supervisedRunner is a runner with its supervisor process, and runs the commands of one job at a time. Executor.mu
+// guards job, activePieces and cleaning.
 type supervisedRunner struct {
 	runner   *proc.Runner
 	executor *command.Executor

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A lease is an open file that no other process was using when it was opened. It holds a Linux file lease (see
+// A fileLease is an open file that no other process was using when it was opened. It holds a Linux file lease (see
 // fcntl(2)) if possible, which is unrelated to leases on tasks. Its methods accept nil, which stands for a file about
 // which nothing can be known.
 type fileLease struct {

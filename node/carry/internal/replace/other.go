@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// A lease stands in for a Linux file lease. It is empty, because this system does not tell which processes use a file.
+// A fileLease stands in for a Linux file lease. It is empty, because this system does not tell which processes use a
+// file.
 type fileLease struct{}
 
 func (*Tx) openWithFileLease(string, Use) (*fileLease, error) { return nil, nil }
