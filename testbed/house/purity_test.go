@@ -1,4 +1,4 @@
-package filch_test
+package house
 
 import (
 	"fmt"

@@ -1,4 +1,4 @@
-package filch_test
+package house
 
 import (
 	"maps"
@@ -102,10 +102,51 @@ var plantedHouses = []planted{
 		"topology/a_test.go": `package topology; func Exported() {}`,
 	}, ""},
 
-	{"long file", "file length", one("exec/a.go", "package exec"+strings.Repeat("\n", maxLines+1)), "501 lines"},
-	{"longest file, and a longer test", "file length", map[string]string{
-		"exec/a.go":      "package exec" + strings.Repeat("\n", maxLines),
-		"exec/a_test.go": "package exec" + strings.Repeat("\n", 2*maxLines),
+	{"a package without the sentence", "unstable packages say so", one("steal/doc.go", "// Package steal steals.\npackage steal"), "steal: the package comment"},
+	{"the sentence in another comment", "unstable packages say so", one("steal/a.go", "package steal // It is not stable API."), "steal: the package comment"},
+	{"the sentence on two lines, in one of two files", "unstable packages say so", map[string]string{
+		"steal/a.go":   "package steal",
+		"steal/doc.go": "// Package steal is not stable\n// API.\npackage steal",
+	}, ""},
+	{"packages that need no sentence", "unstable packages say so", map[string]string{
+		"doc.go":                 "package filch",
+		"node/a.go":              "package node",
+		"node/internal/a/a.go":   "package a",
+		"cmd/filch/a.go":         "package main",
+		"testbed/sim/a.go":       "package sim",
+		"examples/setup/a.go":    "package setup",
+		"steal/trials/a_test.go": "package trials",
+	}, ""},
+
+	{"a renamed function", "doc comments name their declaration", inFair("\n// pick chooses a job.\nfunc nextJob() {}"), "the comment of nextJob begins with pick"},
+	{"a renamed method", "doc comments name their declaration", inFair("\n// AddJob adds a job.\nfunc (q *Queue) Add() {}"), "the comment of Add begins with AddJob"},
+	{"a renamed function whose name was a plain word", "doc comments name their declaration", inFair("\n// Pick returns a job.\nfunc Next() {}"), "the comment of Next begins with Pick"},
+	{"a renamed constant", "doc comments name their declaration", inFair("\n// patience limits a dial.\nconst dialTimeout = 1"), "the comment of dialTimeout begins with patience"},
+	{"a renamed type", "doc comments name their declaration", inFair("\n// jobList holds jobs.\ntype queue int"), "the comment of queue begins with jobList"},
+	{"a renamed type after its article", "doc comments name their declaration", inFair("\n// A span is one bar.\ntype traceSpan int"), "the comment of traceSpan begins with span"},
+	{"comments that begin with the declared name", "doc comments name their declaration", inFair(`
+		// next returns a job.
+		func next() {}
+		// A Queue holds jobs.
+		type Queue int
+		// low and high bound the lag.
+		var low, high int
+		func bare() {}`), ""},
+	{"ordinary sentences", "doc comments name their declaration", inFair(`
+		// A job may wait, so this function never blocks.
+		func a() {}
+		// The order of the jobs is fixed.
+		type b int
+		// A waiting job has no worker.
+		type c int
+		// Linux limits the length of a name.
+		const d = 1
+		// filch starts no goroutine for it.
+		var e int`), ""},
+	{"groups, tests and the testbed", "doc comments name their declaration", map[string]string{
+		"exec/a.go":        "package exec\n// maxJobs and its like are limits.\nconst (\n// high is above low.\nlow = 1\nhigh = 2\n)",
+		"exec/a_test.go":   "package exec\n// old is gone.\nfunc f() {}",
+		"testbed/sim/a.go": "package sim\n// old is gone.\nfunc f() {}",
 	}, ""},
 
 	{"vague folder", "names", one("exec/util/a.go", `package util`), `"util" says nothing`},
@@ -172,12 +213,6 @@ var plantedHouses = []planted{
 
 	{"a promise without a test", "promises have tests", one(promises, "| promise | held by |\n|---|---|\n| it works | us |\n"), `no test holds "it works"`},
 	{"promises with tests", "promises have tests", one(promises, "| promise | held by |\n|---|---|\n| a | `TestA` |\n| b | `make sim` |\n| c | `exec/c_test.go` |\n"), ""},
-
-	{"a long first page", "documents are short", one("README.md", strings.Repeat("word ", 976)), "README.md: 976 words, 975 at most"},
-	{"a long page of details", "documents are short", map[string]string{"README.md": strings.Repeat("word ", 975), "docs/api.md": strings.Repeat("word ", 9999)}, ""},
-
-	{"comments without an actor", "comments name the actor", one("exec/a.go", "package exec\n\n// Whoever runs dry steals,\n// from whom it likes.\nvar a int // nobody's\n"), "exec: 3 of 3 comment lines"},
-	{"one in a hundred, a word inside a word, code", "comments name the actor", one("exec/a.go", "package exec\n\n"+strings.Repeat("// Who.\n", 3)+strings.Repeat("// The whole.\n", 297)+"var who int\n"), ""},
 }
 
 func one(name, text string) map[string]string { return map[string]string{name: text} }

@@ -1,11 +1,6 @@
-// Package filch_test checks that the repository keeps its own rules: which
-// folder may import which, which packages may not touch the world, what must be
-// documented. The rules are in house_rules_test.go and the reasons for them in
-// ARCHITECTURE.md. The root package holds no product code.
-package filch_test
+package house
 
 import (
-	"bytes"
 	"go/ast"
 	"go/parser"
 	"go/token"
@@ -16,20 +11,24 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // modulePath is the module that the rules speak about; the benchmarks' nested
 // module lies under it and follows the same rules.
 const modulePath = "github.com/filchsched/filch"
 
+// repositoryRoot is the root of the repository, seen from the directory in which these tests run.
+const repositoryRoot = "../.."
+
 // A source is one parsed Go file.
 type source struct {
-	path  string // from the repository's root, with slashes
-	dir   string // the folder part of path; "." at the root
-	test  bool   // whether its name ends in _test.go
-	lines int
-	file  *ast.File
-	fset  *token.FileSet
+	path string // from the repository's root, with slashes
+	dir  string // the folder part of path; "." at the root
+	test bool   // whether its name ends in _test.go
+	file *ast.File
+	fset *token.FileSet
 }
 
 // at names a place in the file the way compilers do.
@@ -79,12 +78,11 @@ func (h *house) add(name string, text []byte) error {
 		return err
 	}
 	h.sources = append(h.sources, &source{
-		path:  name,
-		dir:   path.Dir(name),
-		test:  strings.HasSuffix(name, "_test.go"),
-		lines: bytes.Count(text, []byte("\n")),
-		file:  file,
-		fset:  fset,
+		path: name,
+		dir:  path.Dir(name),
+		test: strings.HasSuffix(name, "_test.go"),
+		file: file,
+		fset: fset,
 	})
 	return nil
 }
@@ -126,8 +124,10 @@ func leftOut(name string) bool {
 	return name == "testdata" || name == "vendor" || strings.HasPrefix(name, ".") || strings.HasPrefix(name, "_")
 }
 
+func TestMain(m *testing.M) { steady.Tests(m).Run() }
+
 func TestHouse(t *testing.T) {
-	h, err := readHouse(".")
+	h, err := readHouse(repositoryRoot)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,0 +1,29 @@
+package house
+
+// A rule looks at the whole house and returns what it objects to, one line per
+// complaint, each beginning with the file and saying what to do instead.
+type rule struct {
+	name  string
+	check func(*house) []string
+}
+
+var rules = []rule{
+	{"import direction", checkImports},
+	{"light packages", checkLight},
+	{"purity", checkPurity},
+	{"package comments", checkPackageComments},
+	{"stable API is documented", checkStableAPI},
+	{"unstable packages say so", checkStabilityNotes},
+	{"doc comments name their declaration", checkDocNames},
+	{"names", checkNames},
+	{"tests are steady", checkSteady},
+	{"waits are bounded", checkWaits},
+	{"no cgo", checkCgo},
+	{"go.mod has no replace", checkReplace},
+	{"the root holds no product code", checkRoot},
+	{"documents name tests that exist", checkNamedTests},
+	{"links lead somewhere", checkLinks},
+	{"documents name files and targets that exist", checkMentions},
+	{"comments name files that exist", checkSourceNames},
+	{"promises have tests", checkPromises},
+}
