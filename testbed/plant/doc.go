@@ -6,13 +6,17 @@
 // change to the product makes a fault's text no longer match, the tests of this package fail, and the author of the
 // change must restate the fault.
 //
+// The faults cover only the code in which a mistake loses work or data and rarely shows: the deques, the parking of
+// workers, leases, the journal and its replicas, and the commit of files. Each fault must be restated whenever the code
+// that it quotes changes, so elsewhere it is enough to break the code once by hand and see the new test fail.
+//
 // To add a fault, append it to the table in faults_AREA_test.go:
 //
 //	{
-//		name: "Pop without its compare-and-swap",
+//		name: "the owner takes a child that was stolen",
 //		file: "exec/deque/deque.go",
-//		old:  `if t > b || !d.top.CompareAndSwap(t, t+1) {`,
-//		new:  `if t > b {`,
+//		old:  `case at < d.head.Load():`,
+//		new:  `case false:`,
 //		test: dequeGames,
 //		says: "once:",
 //	},

@@ -10,6 +10,7 @@ var (
 	dequeSpawns  = check{folder: "exec/deque", run: "TestNoSpawnIsMissed", tags: "stepper"}
 )
 
+// dequeFaults break the protocol between the owner of a deque and its thieves.
 var dequeFaults = []fault{
 	{
 		name: "a thief does not have the owner execute a fence",
@@ -92,14 +93,6 @@ var dequeFaults = []fault{
 		says: "lost:",
 	},
 	{
-		name: "a child without room waits",
-		file: dequeFile,
-		old:  `if d.Next > lastPosition && !d.evictStolen() {`,
-		new:  `if false {`,
-		test: dequeGames,
-		says: "index out of range",
-	},
-	{
 		name: "a thief that finds nothing has the owner execute no fence",
 		file: dequeFile,
 		old:  "\t\td.raiseAlarm()\n\t\td.barrier()\n",
@@ -121,6 +114,7 @@ const spanFile = "exec/deque/span.go"
 
 var spanShifts = check{folder: "exec/deque", run: "TestEachIndexIsTakenOnce", tags: "stepper"}
 
+// spanFaults break the atomic operations on a span of loop indices.
 var spanFaults = []fault{
 	{
 		name: "Open does not begin a generation",
@@ -161,21 +155,5 @@ var spanFaults = []fault{
 		new:  "\tbody, base = s.body.Load(), s.base.Load()\n\treturn body, base + int64(end-n), base + int64(end), false\n",
 		test: spanShifts,
 		says: "once:",
-	},
-	{
-		name: "Steal takes the low half",
-		file: spanFile,
-		old:  "packSpan(generation, end-n, begin)) {",
-		new:  "packSpan(generation, end, begin+n)) {",
-		test: spanShifts,
-		says: "once:",
-	},
-	{
-		name: "Steal takes all",
-		file: spanFile,
-		old:  "n := min((end-begin+1)/2, MaxSpanSteal)",
-		new:  "n := min(end-begin, MaxSpanSteal)",
-		test: spanShifts,
-		says: "linearizable:",
 	},
 }

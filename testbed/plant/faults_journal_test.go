@@ -5,12 +5,10 @@ const journalFile = "node/journal/log.go"
 var (
 	journalCrash  = check{folder: "node/journal", run: "TestAcknowledgedRecordsSurviveACrashAnywhere"}
 	journalAnswer = check{folder: "node/home", run: "TestAnAnswerIsGivenWhenItIsOnDisk"}
-	journalFull   = check{folder: "node/journal", run: "TestAFullDiskTakesWhatHasRoom"}
-	journalHeld   = check{folder: "node/home", run: "TestAFullDiskHoldsJobsBack"}
 	journalDamage = check{folder: "node/journal", run: "TestDamageCostsOneBatchAndIsReported"}
 )
 
-// journalFaults are of records that have to be there after a crash.
+// journalFaults lose records that must be on disk after a crash, or hide their loss.
 var journalFaults = []fault{
 	{
 		name: "a job has its name before it is on disk",
@@ -45,14 +43,6 @@ var journalFaults = []fault{
 		says: "it is started at",
 	},
 	{
-		name: "a restarted home starts at once what peers may have",
-		file: "steal/core/adopt.go",
-		old:  `c.beginJobGrace(j, r.Granted.Below)`,
-		new:  `c.beginJobGrace(j, 0)`,
-		test: coreTest("TestARestartedHomeWaitsOnlyForWhatPeersMayHave"),
-		says: "start at once, and the mark is",
-	},
-	{
 		name: "a peer forgets the outcomes of a home that is away",
 		file: "steal/core/abandon.go",
 		old:  `case h.terms.Durable && h.id.Home == u.peer && !over &&`,
@@ -77,34 +67,12 @@ var journalFaults = []fault{
 		says: "synced:",
 	},
 	{
-		name: "a task is granted above the mark of a journal that loses writes",
-		file: "steal/core/grantmark.go",
-		old:  `min(s.Hi, j.grantMark.Below)`,
-		new:  `s.Hi`,
-		test: leaseTheme("journals"),
-		says: "mark:",
-	},
-	{
 		name: "a restarted home forgets a cancel that was cut off",
 		file: "steal/core/adopt.go",
 		old:  `j.cancelInterrupted = r.Cancelled && !j.cancelled`,
 		new:  `j.cancelled = r.Cancelled`,
 		test: leaseTheme("journals"),
 		says: "cancel:",
-	},
-	{
-		name: "a restarted home forgets outcomes",
-		file: "steal/core/adopt.go",
-		old: `j.setState(s, taskCommitted)
-		}
-		for _, n := range r.Notes {`,
-		new: `if s.Len() > 1 {
-				j.setState(s, taskCommitted)
-			}
-		}
-		for _, n := range r.Notes {`,
-		test: leaseTheme("journals"),
-		says: "once:",
 	},
 	{
 		name: "records that are lost at the end are not missed",
@@ -170,38 +138,55 @@ var journalFaults = []fault{
 		test: journalDamage,
 		says: "byte 0 changed",
 	},
-	{
-		name: "tasks start while the disk is full",
-		file: "node/home/diskfull.go",
-		old:  `p.On = p.Halt || p.Why != ""`,
-		new:  `p.On = p.Halt`,
-		test: journalHeld,
-		says: "the disk is full, and tasks start",
-	},
-	{
-		name: "outputs take the room of cancels",
-		file: "node/home/diskfull.go",
-		old:  `s.reserveUsed < maxReservedOutput`,
-		new:  `true`,
-		test: journalHeld,
-		says: "bytes of the reserve, want about half",
-	},
-	{
-		name: "what is refused on a full disk is written to the reserve",
-		file: "node/journal/reserve.go",
-		old:  `if g.reserved[i] {`,
-		new:  `if true {`,
-		test: journalFull,
-		says: "beside 3 files of the reserve",
-	},
-	{
-		name: "the reserve of an earlier process is not used",
-		file: journalFile,
-		old:  `nextRecord: r.nextRecord, spareFiles: spare}`,
-		new:  `nextRecord: r.nextRecord, spareFiles: spare[:0]}`,
-		test: journalFull,
-		says: "life 1, record 0",
-	},
 }
 
-func init() { faults["journal"] = journalFaults }
+const (
+	quorumFile     = "node/copies/quorum/quorum.go"
+	quorumHomeFile = "node/copies/quorum/home.go"
+)
+
+var takenJobs = check{folder: "node/copies/quorum", run: "TestTakenJobs"}
+
+// replicaFaults give a job two home nodes, or lose its records in a takeover.
+var replicaFaults = []fault{
+	{
+		name: "the node that takes a job waits for one lease only",
+		file: quorumFile,
+		old:  `Wait = 20 * time.Second`,
+		new:  `Wait = 10 * time.Second`,
+		test: takenJobs,
+		says: "two homes:",
+	},
+	{
+		name: "a member takes records although it has promised not to",
+		file: quorumFile,
+		old:  `if c.Damaged && c.Needs == 0 || !c.Open() || first`,
+		new:  `if c.Damaged && c.Needs == 0 || first`,
+		test: takenJobs,
+		says: "lost:",
+	},
+	{
+		name: "a record is told when the home has it",
+		file: quorumHomeFile,
+		old:  `return all[len(all)-majority(len(all))]`,
+		new:  `return all[len(all)-1]`,
+		test: takenJobs,
+		says: "lost:",
+	},
+	{
+		name: "a job goes on with the shortest copy",
+		file: quorumFile,
+		old:  `c.Records > t.promises[longest].Records`,
+		new:  `c.Records < t.promises[longest].Records`,
+		test: takenJobs,
+		says: "lost:",
+	},
+	{
+		name: "two nodes that take a job do not look for votes",
+		file: quorumFile,
+		old:  `accepted, next = c.Accepted, c.Next`,
+		new:  `accepted = c.Accepted`,
+		test: takenJobs,
+		says: "two successors",
+	},
+}

@@ -14,6 +14,7 @@ var (
 	parkJoins = check{folder: "exec/park", run: "TestAJoinGetsItsResultAndAWorker", tags: "stepper"}
 )
 
+// parkFaults lose the wake-up of a sleeping worker, or end a job or a join too early.
 var parkFaults = []fault{
 	{
 		name: "Vacate does not look again",
@@ -64,42 +65,10 @@ var parkFaults = []fault{
 		says: "searching:",
 	},
 	{
-		name: "an owner that finds its deque empty again forgets the alarm",
-		file: stackFile,
-		old:  "\tdefault:\n\t\tc.dq.ring()\n",
-		new:  "",
-		test: parkWakes,
-		says: "stranded:",
-	},
-	{
-		name: "a stack that clears its own mark forgets the alarm",
-		file: stackFile,
-		old:  "\t\tj.present.Clear(c.place)\n\t\tc.dq.ring()\n",
-		new:  "\t\tj.present.Clear(c.place)\n",
-		test: parkWakes,
-		says: "stranded:",
-	},
-	{
 		name: "a job is announced before its place is marked",
 		file: stackFile,
 		old:  "\tif j.present.Mark(c.place) {\n\t\tc.e.announce(j)\n\t}\n",
 		new:  "\tc.e.announce(j)\n\tj.present.Mark(c.place)\n",
-		test: parkWakes,
-		says: "stranded:",
-	},
-	{
-		name: "a submission is announced before it is marked",
-		file: stackFile,
-		old:  "\tannounce := !j.present.Marked(inboxPlace) && j.present.Mark(inboxPlace)\n\tj.in.mu.Unlock()\n\tif announce {\n\t\tj.e.announce(j)\n\t}\n",
-		new:  "\tj.in.mu.Unlock()\n\tj.e.announce(j)\n\tj.present.Mark(inboxPlace)\n",
-		test: parkWakes,
-		says: "listing:",
-	},
-	{
-		name: "the inbox is cleared outside its lock",
-		file: stackFile,
-		old:  "\tj.in.mu.Lock()\n\tdefer j.in.mu.Unlock()\n\tif len(j.in.tasks) == 0 {\n\t\treturn nil\n\t}\n",
-		new:  "\tj.in.mu.Lock()\n\tdefer func() {\n\t\tif last := len(j.in.tasks) == 0; last {\n\t\t\tj.in.mu.Unlock()\n\t\t\tj.present.Clear(inboxPlace)\n\t\t} else {\n\t\t\tj.in.mu.Unlock()\n\t\t}\n\t}()\n\tif len(j.in.tasks) == 0 {\n\t\treturn nil\n\t}\n",
 		test: parkWakes,
 		says: "stranded:",
 	},
@@ -128,22 +97,6 @@ var parkFaults = []fault{
 		says: "stranded:",
 	},
 	{
-		name: "who finds work forgets the other jobs",
-		file: crewFile,
-		old:  `if others > 0 || w.job.present.Any() {`,
-		new:  `if w.job.present.Any() {`,
-		test: parkWakes,
-		says: "stranded:",
-	},
-	{
-		name: "who takes a turn does not count as a searcher",
-		file: crewFile,
-		old:  "\tif e.lot.Idle() > 0 {\n\t\te.beginSearch(w)\n\t}\n",
-		new:  "\te.endSearch(w)\n",
-		test: parkWakes,
-		says: "stranded:",
-	},
-	{
 		name: "a job leaves the line without a look at its presence",
 		file: crewFile,
 		old:  `if !found && !j.present.Any() {`,
@@ -160,44 +113,12 @@ var parkFaults = []fault{
 		says: "mixed up:",
 	},
 	{
-		name: "thieves do not say that they visit",
-		file: stackFile,
-		old:  `if len(c.e.jobs) > 1 {`,
-		new:  `if len(c.e.jobs) > 2 {`,
-		test: parkMoves,
-		says: "mixed up:",
-	},
-	{
-		name: "a place without a stack is cleared without a second look",
-		file: stackFile,
-		old:  "\tif v == nil {\n\t\tc.vacatePlace(j, place)\n",
-		new:  "\tif v == nil {\n\t\tj.present.Clear(place)\n",
-		test: parkMoves,
-		says: "stranded:",
-	},
-	{
 		name: "a thief becomes a unit after it has stolen",
 		file: unitsFile,
 		old:  "\ta.units.Add(1)\n\tif k := d.take(false); k != nil {\n\t\ta.run(k)\n\t}\n\ta.unitDone()\n",
 		new:  "\tif k := d.take(false); k != nil {\n\t\ta.units.Add(1)\n\t\ta.run(k)\n\t\ta.unitDone()\n\t}\n",
 		test: parkEnds,
 		says: "over:",
-	},
-	{
-		name: "a task leaves the inbox before it is a unit",
-		file: unitsFile,
-		old:  "\tdefer a.mu.Unlock()\n\tif a.queued == 0 {\n\t\treturn false\n\t}\n\ta.queued--\n",
-		new:  "\tif a.queued == 0 {\n\t\ta.mu.Unlock()\n\t\treturn false\n\t}\n\ta.queued--\n\ta.mu.Unlock()\n",
-		test: parkEnds,
-		says: "over:",
-	},
-	{
-		name: "a waiting stack lets go of its worker too late",
-		file: joinFile,
-		old:  "\t\tr.worker.Write(0) // the finishing thread may resume the stack from here on\n\t\tif r.state.CompareAndSwap(pending, awaited) {\n",
-		new:  "\t\tif r.state.CompareAndSwap(pending, awaited) {\n\t\t\tr.worker.Write(0)\n",
-		test: parkJoins,
-		says: "data race",
 	},
 	{
 		name: "a child is done before its result is there",

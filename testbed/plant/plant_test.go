@@ -53,27 +53,17 @@ const root = "../.."
 
 // faults are all of them, by area.
 var faults = map[string][]fault{
-	"deque":      dequeFaults,
-	"service":    serviceFaults,
-	"values":     valueFaults,
-	"span":       spanFaults,
-	"park":       parkFaults,
-	"stepper":    stepperFaults,
-	"exec":       execFaults,
-	"gossip":     gossipFaults,
-	"gossipcore": gossipcoreFaults,
-	"host":       hostFaults,
-	"rotation":   rotationFaults,
-	"proc":       procFaults,
-	"run":        runFaults,
-	"chaos":      chaosFaults,
-	"follow":     followFaults,
-	"sandbox":    sandboxFaults,
-	"wasm":       wasmFaults,
+	"deque":   dequeFaults,
+	"span":    spanFaults,
+	"park":    parkFaults,
+	"lease":   leaseFaults,
+	"journal": journalFaults,
+	"replica": replicaFaults,
+	"commit":  commitFaults,
 }
 
 // sampled returns how many faults stand for one that is planted: 48 in CI, or the number in FILCH_PLANT, and 1 if -run names faults.
-// Otherwise none is planted: each builds a test binary, which takes some seconds of a core, and all of them together half an hour.
+// Otherwise none is planted: each builds a test binary, which takes some seconds of a core, and all of them together several minutes.
 func sampled(t *testing.T) int {
 	if strings.Contains(flag.Lookup("test.run").Value.String(), "/") {
 		return 1

@@ -1,0 +1,113 @@
+package plant
+
+// carryTest is one test of package node/carry.
+func carryTest(name string) check { return check{folder: "node/carry", run: "^" + name + "$"} }
+
+// differentialTest plays scenarios of one theme until the first one fails. That usually takes a few dozen; the rest is a
+// margin, because a seed does not determine where its commands run.
+func differentialTest(theme string) check {
+	return check{folder: "testbed/differential", run: "TestCarriedCommandsActAsAtHome", root: true,
+		env: []string{"FILCH_DIFFERENTIAL=400", "FILCH_DIFFERENTIAL_THEME=" + theme}}
+}
+
+const noLocalOrder = "no local order explains the history"
+
+// commitFaults let the results of a carried command damage or lose files on the home machine.
+var commitFaults = []fault{
+	{
+		name: "a file that has changed meanwhile is overwritten",
+		file: "node/carry/take.go",
+		old:  `case d.keepExisting, !f.mayReplace(&s.fileChange):`,
+		new:  `case d.keepExisting, false:`,
+		test: carryTest("TestNothingOfOthersIsOverwritten"),
+		says: `Conflict:[]`,
+	},
+	{
+		name: "what a command has appended takes the place of the whole file",
+		file: "node/carry/append.go",
+		old:  `if !c.isAppend() {`,
+		new:  `if c.isAppend() {`,
+		test: carryTest("TestCommandsAppendToOneLog"),
+		says: `conflicts ["log"`,
+	},
+	{
+		name: "the end of results is not looked for",
+		file: "node/carry/results.go",
+		old:  `if err == nil && op == endOfResults {`,
+		new:  `if err != nil || op == endOfResults {`,
+		test: carryTest("TestHalfAResultChangesNothing"),
+		says: "after 0 of",
+	},
+	{
+		name: "a command that has failed deletes files",
+		file: "node/carry/moves.go",
+		old:  `return d.succeeded || !d.afterConflict`,
+		new:  `return true || !d.afterConflict`,
+		test: carryTest("TestHalfAResultChangesNothing"),
+		says: "a command that has failed deletes a file",
+	},
+	{
+		name: "what one command has made is replaced by another, if it has not travelled",
+		file: "node/carry/choice.go",
+		old:  `!info.IsDir() && !placed && info`,
+		new:  `!info.IsDir() && placed == placed && info`,
+		test: carryTest("TestACommandNamesItsFiles"),
+		says: "a second command overwrites",
+	},
+	{
+		name: "results come home by way of links",
+		file: "node/carry/choice.go",
+		old:  `c.Path = f.resolveDirLinks(f.fetch.homePath(c.Path))`,
+		new:  `c.Path = f.fetch.homePath(c.Path)`,
+		test: carryTest("TestNoLinkLeadsASecretHome"),
+		says: "link/new",
+	},
+	{
+		name: "half a result on a full disk is one",
+		file: "node/carry/diskwatch.go",
+		old:  `free <= fullDiskBytes`,
+		new:  `free < 0`,
+		test: carryTest("TestHalfAResultOnAFullDiskIsNotKept"),
+		says: "diskspace_test.go",
+	},
+	{
+		name: "a task with a lost result runs again over the result of a later task",
+		file: "node/internal/jobfiles/rerun.go",
+		old:  `wasLost || t.Destroys {`,
+		new:  `wasLost && t.Destroys {`,
+		test: check{folder: "node/internal/jobfiles", run: "TestATaskRunsAgainOnlyIfNoLaterResultIsInTheWay"},
+		says: "a line in the lost file: the task runs again: true",
+	},
+	{
+		name: "a task with a lost result runs again on edited inputs",
+		file: "node/internal/jobfiles/rerun.go",
+		old:  `return maps.Equal(before, now)`,
+		new:  `return maps.EqualFunc(before, now, func(_, _ uint64) bool { return true })`,
+		test: check{folder: "node/internal/jobfiles", run: "TestATaskRunsAgainOnlyOnTheSameInputs"},
+		says: "an edited input",
+	},
+	{
+		name: "a result with a protected path counts as written",
+		file: "node/internal/jobfiles/delivery.go",
+		old:  `if len(refused) == 0 {`,
+		new:  `if len(refused) >= 0 {`,
+		test: check{folder: "node/internal/jobfiles", run: "TestAResultWithAProtectedPathIsNotDropped"},
+		says: "counts as written",
+	},
+	{
+		name: "an update under a lock is lost",
+		file: "node/machine/inuse_linux.go",
+		old:  `func TryLock(f *os.File, record, exclusive bool) bool {`,
+		new:  `func TryLock(f *os.File, record, exclusive bool) bool { return true;`,
+		test: differentialTest("lockfile"),
+		says: noLocalOrder,
+	},
+	{
+		name: "a file that is open at home is replaced",
+		file: "node/carry/internal/replace/lease_linux.go",
+		old:  `func (l *fileLease) acquire() bool {`,
+		new:  `func (l *fileLease) acquire() bool { return true;`,
+		test: differentialTest("write"),
+		says: noLocalOrder,
+	},
+}
