@@ -79,7 +79,7 @@ var nodeSettingFlags = [...]struct{ name, help string }{
 		"use at most `SIZE` of disk space, such as 50G, for the output of submitted jobs (default: a tenth of the disk, " +
 			"but at most 10G)"},
 	{"remember",
-		"delete finished jobs and their output after `TIME`, such as 7d or 12h (default: keep the latest 1024 " +
+		"delete finished jobs and their output after `TIME`, such as 7d or 12h (default: keep the latest 4096 " +
 			"finished jobs)"},
 	{"drain-timeout", "allow `TIME` for a graceful shutdown, during which running tasks can finish (default 10s)"},
 }
