@@ -1,14 +1,16 @@
 // Package compat holds what works with a release against the tree: programs that compile against its API, command lines
 // and scripts, data directories, and clusters in which some nodes have been upgraded and others have not.
 //
-// releases.txt names the releases by commit. The tests build them from the clone's own history, once: what comes of it is
-// kept in the user's cache directory by commit. "go test" looks at the newest release; with FILCH_COMPAT=all, as .ci/run
-// has it, at each.
+// releases.txt names the releases by commit. The tests build them from the clone's own history, and so need the build
+// tag "system". The tests with qemu or the Debian package also need the tag "nightly". Two variables control them:
 //
-// No stored data is checked in. A release's own binary writes it during the test: jobs, the files and results of jobs
-// that were left with another node, history, and machines added through a stand-in for ssh. This tree then takes over
-// the same directories and must continue the work. A test skips the releases that lack its feature, so a new release
-// needs only a line in releases.txt, and a test for each kind of data that it introduces.
+//	FILCH_COMPAT      the releases to check: "all", or a comma-separated list of commits and "newest" (the default)
+//	FILCH_TEST_CACHE  a directory that keeps the built releases for later runs; by default they are deleted
+//
+// No stored data is checked in. A release's own binary writes it during the test: jobs and their output, the files
+// and results of jobs that were left with another node, history, and machines added through a stand-in for ssh. This
+// tree then takes over the same directories and must continue the work. A test skips the releases that lack its feature,
+// so a new release needs only a line in releases.txt, and a test for each kind of data that it introduces.
 //
 // A shallow clone lacks the releases. There the tests skip themselves, and with CI=true they fail.
 package compat

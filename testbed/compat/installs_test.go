@@ -1,4 +1,4 @@
-//go:build unix
+//go:build system && nightly && unix
 
 package compat
 
@@ -89,6 +89,39 @@ func TestAnArmv7NodeInAMixedCluster(t *testing.T) {
 	run.Env = foreign.environment(t, "FILCH_VIEW=folder") // machine mode needs openat2(2), which qemu-user may lack
 	if out, err := run.CombinedOutput(); err != nil || string(readFile(t, filepath.Join(dir, "back"))) != "TEXT\n" {
 		t.Errorf("a run on armv7: %v\n%s", err, out)
+	}
+}
+
+// TestOneProgramOnTwoProcessors: nodes on amd64 and arm64 print the same, and send the same files home. The build for arm64 takes minutes, so the test
+// runs only with FILCH_ARM64=build, or with the path of such a filch there. It needs qemu-user.
+func TestOneProgramOnTwoProcessors(t *testing.T) {
+	t.Parallel()
+	foreign := os.Getenv("FILCH_ARM64")
+	if foreign == "" || runtime.GOARCH != "amd64" {
+		t.Skip("set FILCH_ARM64=build, on amd64")
+	}
+	inside := emulating(t, "qemu-aarch64", elf.EM_AARCH64)
+	if foreign == "build" {
+		foreign = filepath.Join(t.TempDir(), "filch")
+		crossCompile(t, foreign, "./cmd/filch", "linux", "arm64")
+	}
+	current, dir := thisTree(t), wasmProject(t)
+	home := current.up(t, "home", dataDir(t), "")
+	assemble(t, home, current.up(t, "amd64", dataDir(t), home.join), built{filch: foreign, around: inside}.up(t, "arm64", dataDir(t), home.join))
+	nodes := current.command(t, home, "nodes").out
+	if t.Log("\n" + nodes); strings.Count(nodes, "arm64") != 2 { // its name and its processor
+		t.Fatal("no node is on arm64")
+	}
+	os.WriteFile(filepath.Join(dir, "a"), []byte("text é"), 0o666)
+	for _, node := range []string{"amd64", "arm64"} {
+		run := []string{"run", "-k", "--wd", dir, "--carry", "--on", node}
+		got := current.command(t, home, append(run, fmt.Sprintf("./p.wasm upper {} {}.%s", node), ":::", "a")...) // one command compiles it
+		if text, err := os.ReadFile(filepath.Join(dir, "a."+node)); string(text) != "TEXT É" || got.code != 0 {
+			t.Errorf("on %s: %q, %v, %+v", node, text, err, got)
+		}
+		if got := current.command(t, home, append(run, "./p.wasm sum", ":::", "10", "1000", "100000", "1000000")...); got != (finished{out: "4\n168\n9592\n78498\n"}) {
+			t.Errorf("on %s: %+v", node, got)
+		}
 	}
 }
 

@@ -1,4 +1,4 @@
-//go:build unix
+//go:build system && unix
 
 package compat
 
@@ -130,6 +130,11 @@ func TestLeftJobsSurviveAnUpgrade(t *testing.T) {
 		assemble(t, server, laptop)
 		script := copyAndLog + "; test {} != 4 || sh sign"
 		job := p.leave(t, released, laptop, server, script, nil, "1", "2", "3", "4")
+		if r.has(t, consent) { // earlier releases did not ask, and ran such a task on the laptop
+			if err := laptop.client().Allow(t.Context(), job, control.Consent{RunHere: true}); err != nil {
+				t.Fatal(err)
+			}
+		}
 		cancelled := other.leave(t, released, laptop, server, copyAndLog, nil, "1", "2")
 		p.write(t, "out1", "mine\n")
 		p.write(t, "in", "edited\n")

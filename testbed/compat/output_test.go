@@ -1,10 +1,11 @@
-//go:build unix
+//go:build system && unix
 
 package compat
 
 import (
 	"encoding/json"
 	"fmt"
+	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -79,11 +80,49 @@ func TestLongOutputAcrossReleases(t *testing.T) {
 		if got := released.must(t, new, "logs", ofNew); !strings.HasPrefix(got, "1\n2\n") || !strings.HasSuffix(got, "\n100000") {
 			t.Errorf("the released client prints %d bytes: %.40q", len(got), got)
 		}
+		if r.has(t, wholeOutput) {
+			if got := current.must(t, new, "logs", ofOld); got+"\n" != whole.String() {
+				t.Errorf("the released home node returns %d of %d bytes", len(got), whole.Len())
+			}
+			return
+		}
 		if got := current.command(t, new, "logs", ofOld); got.code != 255 || !strings.Contains(got.errs, "is incomplete") {
 			t.Errorf("the output that the released node has cut: exit %d: %s", got.code, got.errs)
 		}
 		if got := current.command(t, old, "submit", "--results", "out", "--", "true"); got.code != 255 || !strings.Contains(got.errs, "results") {
 			t.Errorf("--results on the released node: exit %d: %s", got.code, got.errs)
+		}
+	})
+}
+
+// TestWholeOutputSurvivesAnUpgradeAndARollback has each version store streams that are too long for the journal, and
+// accept a job with --results. The other version must return the streams, and write the files of that job.
+func TestWholeOutputSurvivesAnUpgradeAndARollback(t *testing.T) {
+	t.Parallel()
+	forEachWith(t, wholeOutput, func(t *testing.T, r release) {
+		released, current := r.build(t), thisTree(t)
+		whole := strings.Join(numbers(100_000), "\n") + "\n"
+		for _, pair := range [][2]built{{released, current}, {current, released}} {
+			dir := t.TempDir()
+			writer, reader := pair[0].as("", dir), pair[1].as("", dir)
+			n := writer.up(t, "home", dataDir(t), "")
+			ended := writer.must(t, n, "submit", "--", "seq 0 99999; seq 0 99999 >&2; : {}", ":::", "a", "b")
+			writer.must(t, n, "wait", ended)
+			writer.must(t, n, "cordon")
+			queued := writer.must(t, n, "submit", "--results", "out", "--", "echo", ":::", "c")
+			n.kill()
+
+			n = reader.up(t, "home", n.dir, "")
+			if got := reader.command(t, n, "logs", "-k", ended); got != (finished{out: whole + whole, errs: whole + whole}) {
+				t.Errorf("filch logs exits with %d and prints %d and %d bytes, want %d on each stream: %.200s",
+					got.code, len(got.out), len(got.errs), 2*len(whole), got.errs)
+			}
+			reader.must(t, n, "uncordon")
+			reader.must(t, n, "wait", queued)
+			if got := readFile(t, filepath.Join(dir, "out/1/c/stdout")); string(got) != "c\n" {
+				t.Errorf("the file of --results has %q, want the output c", got)
+			}
+			n.end(t)
 		}
 	})
 }

@@ -1,4 +1,4 @@
-//go:build unix
+//go:build system && unix
 
 package compat
 
@@ -295,4 +295,15 @@ func (b built) begin(t *testing.T, beside *process, args ...string) (wait func()
 		stop()
 		return finished{out.String(), errs.String(), c.ProcessState.ExitCode()}
 	}
+}
+
+// awaitExit waits until a node that is not a child of the test has closed its control socket.
+func (p *process) awaitExit(t *testing.T) {
+	t.Helper()
+	eventually(t, p.name+" has ended", func(ctx context.Context) error {
+		if _, err := p.client().Members(ctx); err == nil {
+			return errors.New("it still answers")
+		}
+		return nil
+	})
 }

@@ -1,10 +1,11 @@
-//go:build unix
+//go:build system && unix
 
 package compat
 
 import (
 	"archive/tar"
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	_ "embed"
 	"encoding/json"
@@ -33,15 +34,18 @@ func TestMain(m *testing.M) {
 		standInForSSH(os.Args[1:])
 	}
 	os.Setenv("FILCH_SOCKET", os.DevNull) // not the tester's own node
-	code := steady.WaitingTests(m).Run()
-	if current.filch != "" {
-		os.RemoveAll(filepath.Dir(current.filch))
+	var err error
+	if scratchDir, err = os.MkdirTemp("", "filch-compat-"); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
 	}
+	code := steady.WaitingTests(m).Run()
+	os.RemoveAll(scratchDir)
 	os.Exit(code)
 }
 
-//go:embed releases.txt
-var list string
+// scratchDir holds the files that all tests share. TestMain creates and removes it.
+var scratchDir string
 
 //go:embed member/member.go
 var memberSource []byte
@@ -52,27 +56,17 @@ var apiSource []byte
 // root is this module.
 const root = "../.."
 
-// A release is a commit that users have.
-type release struct{ commit, name string }
-
 // isFirst reports whether this is the release that took no value as it is, and no run of another version.
 func (r release) isFirst() bool { return r.name == "first" }
 
-// releases are those to compare with: the newest, or all.
-func releases(t *testing.T) (all []release) {
+// releases returns the releases that FILCH_COMPAT selects.
+func releases(t *testing.T) []release {
 	t.Helper()
-	for line := range strings.Lines(list) {
-		if f := strings.Fields(line); len(f) == 2 && f[0] != "#" {
-			all = append(all, release{f[0], f[1]})
-		}
+	selected, err := selectReleases(allReleases(), os.Getenv("FILCH_COMPAT"))
+	if err != nil {
+		t.Fatal(err)
 	}
-	if len(all) == 0 {
-		t.Fatal("releases.txt names no release")
-	}
-	if os.Getenv("FILCH_COMPAT") != "all" {
-		all = all[len(all)-1:]
-	}
-	return all
+	return selected
 }
 
 // forEach runs f in a parallel subtest for each release that is to be checked.
@@ -96,6 +90,14 @@ const (
 	addedHosts  feature = "cmd/filch/machines"
 	storedNames feature = "cmd/filch/ownname.go"
 	webAssembly feature = "exec/wasm"
+
+	wholeOutput    feature = "node/internal/outputfiles"
+	sentJobs       feature = "node/internal/sentjobs"
+	installedFiles feature = "node/internal/installed"
+	checksums      feature = "node/snapshot/checksums.go"
+	consent        feature = "node/internal/jobfiles/consent.go"
+	resentJobs     feature = "node/internal/jobfiles/resend.go"
+	restartRecords feature = "cmd/filch/internal/background"
 )
 
 // has reports whether the release has a feature. Features are never removed, so the test fails if the newest release
@@ -103,7 +105,7 @@ const (
 func (r release) has(t *testing.T, f feature) bool {
 	t.Helper()
 	_, err := os.Stat(filepath.Join(r.tree(t), string(f)))
-	if all := releases(t); err != nil && r == all[len(all)-1] {
+	if all := allReleases(); err != nil && r == all[len(all)-1] {
 		t.Fatalf("the newest release lacks %s: name a path that identifies this feature in every release", f)
 	}
 	return err == nil
@@ -131,16 +133,17 @@ type built struct {
 
 var building sync.Mutex // one test makes what is kept, and the others find it
 
-// file returns a file of the release's folder in the cache. write makes it first if it is not there.
+// file returns the path of a file in the release's directory, and calls write to create it if it does not exist. That
+// directory is below $FILCH_TEST_CACHE if the variable is set, and otherwise lasts only as long as the tests.
 func (r release) file(t *testing.T, name string, write func(to string)) string {
 	t.Helper()
 	building.Lock()
 	defer building.Unlock()
-	cache, err := os.UserCacheDir()
+	cache, err := filepath.Abs(cmp.Or(os.Getenv("FILCH_TEST_CACHE"), scratchDir))
 	if err != nil {
-		cache = os.TempDir()
+		t.Fatal(err)
 	}
-	dir := filepath.Join(cache, "filch", "compat", r.commit[:12])
+	dir := filepath.Join(cache, "compat", r.commit[:12])
 	path := filepath.Join(dir, name)
 	if _, err := os.Stat(path); err == nil {
 		return path
@@ -153,7 +156,7 @@ func (r release) file(t *testing.T, name string, write func(to string)) string {
 		t.Fatal(err)
 	}
 	defer os.RemoveAll(scratch)
-	t.Logf("making %s of release %s: once, for all runs to come", name, r.name)
+	t.Logf("making %s of release %s", name, r.name)
 	write(filepath.Join(scratch, name))
 	if err := os.Rename(filepath.Join(scratch, name), path); err != nil {
 		if _, there := os.Stat(path); there != nil { // else another run was faster
@@ -271,11 +274,7 @@ func thisTree(t *testing.T) built {
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir, err := os.MkdirTemp("", "filch-compat-") // of all tests: TestMain removes it
-	if err != nil {
-		t.Fatal(err)
-	}
-	current = built{filch: filepath.Join(dir, "filch"), member: []string{self}}
+	current = built{filch: filepath.Join(scratchDir, "filch"), member: []string{self}}
 	compile(t, root, current.filch, "./cmd/filch")
 	return current
 }
