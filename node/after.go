@@ -15,7 +15,7 @@ import (
 
 	"github.com/filchsched/filch/exec/call"
 	"github.com/filchsched/filch/gossip"
-	gossipcore "github.com/filchsched/filch/gossip/core"
+	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/node/internal/retained"
 	"github.com/filchsched/filch/steal/core"
@@ -174,7 +174,7 @@ func (s *afterCall[A, R]) run(ctx context.Context, input valueSource[A], claim f
 	byValue := silent != ""       // the input must be sent with the call, instead of its location
 	var gone map[retainedRef]bool // inputs that their nodes no longer have
 	slow := map[string]bool{}     // keepers that a call with Offload has given up
-	plain := anyMemberOnFirstRelease(s.node)
+	plain := anyMemberLacksCallOptions(s.node)
 	how := remoteParts{mayStayRemote: func(at retainedRef) bool {
 		return !plain && !byValue && !gone[at] && !slow[at.Node] && x.Reachable(at.Node)
 	}}
@@ -277,30 +277,29 @@ type afterCallOptions struct {
 	onOverdue func()
 }
 
-// anyMemberOnFirstRelease reports whether a member runs the first release of filch, which refuses calls with the envelope
-// fields that After adds. Later releases without After skip most of those fields. The answer may be up to
-// firstReleaseCheckTTL old, which at worst costs a refused call.
-func anyMemberOnFirstRelease(n *Node) bool {
+// anyMemberLacksCallOptions reports whether a member would refuse calls with the envelope fields that After adds. The
+// answer may be up to callOptionsCheckTTL old, which at worst costs a refused call.
+func anyMemberLacksCallOptions(n *Node) bool {
 	if n.network == nil {
 		return false
 	}
-	if c := n.retained.firstReleaseCheck.Load(); c != nil && time.Since(c.at) < firstReleaseCheckTTL {
+	if c := n.retained.callOptionsCheck.Load(); c != nil && time.Since(c.at) < callOptionsCheckTTL {
 		return c.found
 	}
-	first := slices.ContainsFunc(n.network.cluster.Members(), func(m gossip.Member) bool {
-		return m.State.Present() && m.Record != nil && m.Record.Stealing == gossipcore.VersionRange{}
+	found := slices.ContainsFunc(n.network.cluster.Members(), func(m gossip.Member) bool {
+		return m.State.Present() && m.Lacks(feature.CallOptions)
 	})
-	n.retained.firstReleaseCheck.Store(&firstReleaseCheck{time.Now(), first})
-	return first
+	n.retained.callOptionsCheck.Store(&callOptionsCheck{time.Now(), found})
+	return found
 }
 
-// A firstReleaseCheck caches the result of anyMemberOnFirstRelease, because listing the members costs more than a short call.
-type firstReleaseCheck struct {
+// A callOptionsCheck caches the result of anyMemberLacksCallOptions, because listing the members costs more than a short call.
+type callOptionsCheck struct {
 	at    time.Time
 	found bool
 }
 
-const firstReleaseCheckTTL = 100 * time.Millisecond
+const callOptionsCheckTTL = 100 * time.Millisecond
 
 // lastFailure returns the error of the last attempt of the current call that was followed by a retry, or nil.
 func (s *afterCall[A, R]) lastFailure(seen visitedFutures) error {

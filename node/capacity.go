@@ -19,6 +19,7 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/gossip/core"
+	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/internal/native"
 	stealing "github.com/filchsched/filch/steal/wire"
 	"github.com/filchsched/filch/topology"
@@ -57,6 +58,7 @@ func newRecord(c Config, workers int, memory int64) core.Record {
 
 		CPUFeatures: native.Features(),
 		Stealing:    core.VersionRange(stealing.Spoken),
+		Features:    feature.Own(),
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/filchsched/filch/gossip"
 	"github.com/filchsched/filch/gossip/core"
+	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/fit"
 	"github.com/filchsched/filch/node/internal/apiview"
@@ -83,7 +84,7 @@ func (n *Node) standaloneMember() Member {
 	return Member{
 		Name: n.config.Name, ID: n.self.identity.ID().String(), Self: true, State: control.StateAlive,
 		Addrs: []string{}, Labels: nonNilMap(n.config.Labels), Level: "self", LevelReason: core.BySelf.String(),
-		OS: runtime.GOOS, Arch: runtime.GOARCH, Version: version(), CPUFeatures: native.Features(),
+		OS: runtime.GOOS, Arch: runtime.GOARCH, Version: version(), CPUFeatures: native.Features(), Features: feature.Own(),
 		Cores: n.cores(), MemoryBytes: n.memory, Kinds: nonNilList(n.taskKinds()), Has: formatSupplies(n.config.supplies),
 		FreeCores: &free, Load: &control.Load{}, AgeSeconds: &age,
 	}
@@ -111,6 +112,7 @@ func (n *Node) viewMember(m gossip.Member) Member {
 		v.Cores, v.MemoryBytes, v.Kinds, v.Has = r.Cores, r.Memory, nonNilList(r.Kinds), r.Has
 		v.Conflict, v.NotLending, v.CPUFeatures = follower.Conflict(r), r.NotLending, r.CPUFeatures
 		v.Files, v.FilesReason = apiview.Files(r)
+		v.Features = slices.Clone(m.Evidence().Names())
 	}
 	if m.Heard {
 		free, age := m.News.FreeCores, m.News.Age.Seconds()

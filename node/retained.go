@@ -37,7 +37,7 @@ type retainedResults struct {
 	retained.State
 	totalRunTime atomic.Int64 // total duration of this node's calls whose results stayed on other nodes; see retained.WorkAtRisk
 
-	firstReleaseCheck atomic.Pointer[firstReleaseCheck]
+	callOptionsCheck atomic.Pointer[callOptionsCheck]
 }
 
 func retainedExchange(n *Node) retained.Exchange {

@@ -14,9 +14,8 @@ import (
 // entries, of which the first describes the sender. Fixed sizes make the cost of news easy to compute, and only the
 // total length needs a check before decoding.
 //
-// Later versions append sections after the last entry, and readers skip sections that they do not know. The first filch
-// release rejects such datagrams, so they go only to members that announce versions of the stealing protocol
-// (Record.Stealing).
+// Later versions append sections after the last entry, and readers skip sections that they do not know. Such datagrams
+// go only to members with feature.NewsSections, because others would reject them.
 const (
 	newsVersion   = 1
 	newsHeaderLen = 1 + 1 + 8
@@ -172,7 +171,7 @@ func (r *Record) Encode() ([]byte, error) {
 	b = appendField(b, r.Coordinate)
 	b = appendUintField(b, uint64(r.Speed))
 	b = appendUintField(b, uint64(r.Stealing.Oldest)<<8|uint64(r.Stealing.Newest))
-	describesSystem := r.CPUFeatures != "" || r.MountStatus != ""
+	describesSystem := r.CPUFeatures != "" || r.MountStatus != "" || len(r.Features) > 0
 	if len(r.Has) > 0 || r.NotLending != "" || describesSystem {
 		b = appendList(b, r.Has)
 	}
@@ -181,6 +180,9 @@ func (r *Record) Encode() ([]byte, error) {
 	}
 	if describesSystem {
 		b = appendField(appendField(b, r.CPUFeatures), r.MountStatus)
+	}
+	if len(r.Features) > 0 {
+		b = appendList(b, r.Features)
 	}
 	if err := checkLimit("the encoded record", len(b), MaxRecordLen); err != nil {
 		return nil, err
@@ -246,6 +248,9 @@ func decodeRecord(b []byte) (Record, error) {
 	}
 	if f.hasMore() {
 		r.MountStatus = f.text("mount status", MaxMountStatusLen)
+	}
+	if f.hasMore() {
+		r.Features = f.list("features", MaxFeatures, MaxWordLen)
 	}
 	for extra := 0; f.hasMore(); extra++ {
 		if extra == maxExtraFields {

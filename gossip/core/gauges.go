@@ -146,10 +146,10 @@ func (m *Machine) packGauges(due []pendingGauge, room int) (lines []gaugeEntry) 
 }
 
 // addGauges adds the members' published data (gauges) to a datagram that has size bytes so far. If the pending gauges
-// do not all fit, it returns them for a separate datagram. It adds nothing for members that run the first filch
-// release, which would reject the datagram.
+// do not all fit, it returns them for a separate datagram. It adds nothing for members that would reject
+// the datagram.
 func (m *Machine) addGauges(d *datagram, size int, to *peer) (left []pendingGauge) {
-	if to.record == nil || to.record.Stealing == (VersionRange{}) {
+	if !to.readsSections() {
 		return nil
 	}
 	due, room := m.gaugesFor(to, false), MaxDatagramLen-size-gaugeSectionOverhead

@@ -78,10 +78,10 @@ func (m *Machine) receiveStatusMark(k statusMarkEntry, slack time.Duration) {
 }
 
 // statusMarksFor returns the members' Cordoned and Working bits (marks) to send to a peer in a datagram that has room bytes
-// left. It returns none for members that run the first filch release, which would reject the datagram.
+// left. It returns none for members that would reject the datagram.
 func (m *Machine) statusMarksFor(to *peer, room int) (marks []statusMarkEntry) {
 	most := min(maxStatusMarksPerDatagram, (room-2)/statusMarkLen)
-	if to.record == nil || to.record.Stealing == (VersionRange{}) || most <= 0 {
+	if !to.readsSections() || most <= 0 {
 		return nil
 	}
 	all := m.roster.present

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+
+	"github.com/filchsched/filch/internal/feature"
 )
 
 // A Record is a member's description of itself: its addresses, its machine and the tasks that it can run. It changes
@@ -29,15 +31,23 @@ type Record struct {
 	// to this package, and may be empty.
 	Coordinate []byte
 	Speed      int          // the speed of one core, in thousandths of a reference core's; 0 if unknown
-	Stealing   VersionRange // supported versions of the stealing protocol; zero in the first release
+	Stealing   VersionRange // supported versions of the stealing protocol
 	Has        []string     // resources besides cores and memory, in the notation of exec/task
 	NotLending string       // why the node does no work for other members at present; empty if it does
 
-	// CPUFeatures is a digest of the processor's instruction set extensions. It is empty in earlier releases.
+	// CPUFeatures is a digest of the processor's instruction set extensions, or empty if unknown.
 	CPUFeatures string
 	// MountStatus is MountsWork if the member can mount the files of other machines, and otherwise says why it cannot.
 	// It is empty if the member has not tried.
 	MountStatus string
+	// Features names what the member can do; see package feature. Use Evidence to ask for a feature, because some
+	// releases have features that they do not announce.
+	Features []string
+}
+
+// Evidence returns the parts of r that show the member's features.
+func (r *Record) Evidence() feature.Evidence {
+	return feature.Evidence{Announced: r.Features, StealingVersion: r.Stealing.Newest, Kinds: r.Kinds, CPUFeatures: r.CPUFeatures}
 }
 
 // MountsWork is the Record.MountStatus of a member that can mount the files of other machines.
@@ -68,9 +78,10 @@ const (
 	MaxLabels         = 32
 	MaxLabelKeyLen    = 64
 	MaxLabelValueLen  = 128
-	MaxWordLen        = 64 // the most bytes in a Record's Arch, OS, Version, CPUFeatures and each of its Kinds
+	MaxWordLen        = 64 // the most bytes in a Record's Arch, OS, Version, CPUFeatures and each of its Kinds and Features
 	MaxKinds          = 16
 	MaxHas            = 16
+	MaxFeatures       = 256
 	MaxReasonLen      = 200 // the most bytes in a Record's NotLending
 	MaxCertificateLen = 1 << 10
 	MaxCoordinateLen  = 128
@@ -85,6 +96,7 @@ func (r Record) Clone() Record {
 	r.Labels = maps.Clone(r.Labels)
 	r.Kinds = slices.Clone(r.Kinds)
 	r.Has = slices.Clone(r.Has)
+	r.Features = slices.Clone(r.Features)
 	r.Certificate = slices.Clone(r.Certificate)
 	r.Coordinate = slices.Clone(r.Coordinate)
 	return r
@@ -116,6 +128,7 @@ func (r *Record) Check() error {
 		checkLimit("addresses", len(r.Addrs), MaxAddrs),
 		checkLimit("labels", len(r.Labels), MaxLabels),
 		checkLimit("kinds", len(r.Kinds), MaxKinds),
+		checkLimit("features", len(r.Features), MaxFeatures),
 		checkLimit("resources", len(r.Has), MaxHas),
 		checkLimit("the reason for not lending", len(r.NotLending), MaxReasonLen),
 		checkLimit("arch", len(r.Arch), MaxWordLen),
@@ -133,6 +146,9 @@ func (r *Record) Check() error {
 	}
 	for _, k := range r.Kinds {
 		bounds = append(bounds, checkLimit("a kind", len(k), MaxWordLen))
+	}
+	for _, f := range r.Features {
+		bounds = append(bounds, checkLimit("a feature", len(f), MaxWordLen))
 	}
 	for _, h := range r.Has {
 		bounds = append(bounds, checkLimit("a resource", len(h), MaxLabelValueLen))
@@ -152,4 +168,9 @@ func (r *Record) Check() error {
 		return fmt.Errorf("core: the node record has a negative value (%d cores, speed %d, %d bytes of memory)", r.Cores, r.Speed, r.Memory)
 	}
 	return nil
+}
+
+// readsSections reports whether a member is known to accept datagrams with sections after the load reports.
+func (p *peer) readsSections() bool {
+	return p.record != nil && p.record.Evidence().Has(feature.NewsSections)
 }

@@ -78,9 +78,9 @@ func (m *Machine) setOwnQuotaUses(now [MaxUses]Use) {
 }
 
 // quotaUseEntriesFor returns the reports of quota use to send to a peer: some of this node's own, and then the freshest of
-// other members. It returns none for members that run the first filch release, which would reject the datagram.
+// other members. It returns none for members that would reject the datagram.
 func (m *Machine) quotaUseEntriesFor(to *peer) (lines []quotaUseEntry) {
-	if to.record == nil || to.record.Stealing == (VersionRange{}) {
+	if !to.readsSections() {
 		return nil
 	}
 	m.news.quotaUses = slices.DeleteFunc(m.news.quotaUses, func(t storedQuotaUse) bool { return t.Held+t.Next == 0 && m.now-t.sentAt >= quotaUseTTL })

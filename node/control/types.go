@@ -55,6 +55,8 @@ type Member struct {
 	// empty if the member accepts no commands, or runs an earlier release. FilesReason explains FilesDirectory.
 	Files       string `json:"files,omitempty"`
 	FilesReason string `json:"files_reason,omitempty"`
+	// Features names what the member's release can do, such as "carry". It is nil until the announcement arrives.
+	Features []string `json:"features,omitzero"`
 
 	Cordoned bool `json:"cordoned,omitempty"` // the member starts no tasks
 	Working  bool `json:"working,omitempty"`  // the member is the home node of unfinished jobs or runs

@@ -10,7 +10,7 @@ import (
 
 // rank orders the top folders: a folder imports only folders of a lower rank.
 // Folders of one rank (steal and gossip) do not know each other.
-var rank = map[string]int{"topology": 1, "exec": 2, "gossip": 3, "steal": 3, "node": 4, "cmd": 5, "examples": 5}
+var rank = map[string]int{"internal": 1, "topology": 1, "exec": 2, "gossip": 3, "steal": 3, "node": 4, "cmd": 5, "examples": 5}
 
 // alone lists the packages that import nothing of ours outside their own folder:
 // topology because it is stable API that others use by itself, parallel because

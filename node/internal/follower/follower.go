@@ -11,6 +11,7 @@ import (
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/gossip"
 	gossipcore "github.com/filchsched/filch/gossip/core"
+	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/fit"
 	"github.com/filchsched/filch/steal/core"
 	stealing "github.com/filchsched/filch/steal/wire"
@@ -239,19 +240,14 @@ func zoneRackHostPath(m gossip.Member) string {
 	return m.Labels["zone"] + "/" + m.Labels["rack"] + "/" + host
 }
 
-// firstReleaseVersions are the protocol versions of the first release, which does not announce any.
-var firstReleaseVersions = stealing.Versions{Oldest: 2, Newest: 2}
-
 // VersionsOf returns the versions of the stealing protocol that a member has announced. It returns the zero value if r
 // is nil, which means that the member has announced nothing yet.
 func VersionsOf(r *gossipcore.Record) (unknown stealing.Versions) {
-	switch {
-	case r == nil:
+	if r == nil {
 		return unknown
-	case r.Stealing == gossipcore.VersionRange{}:
-		return firstReleaseVersions
 	}
-	return stealing.Versions(r.Stealing)
+	oldest, newest := feature.StealingVersions(r.Stealing.Oldest, r.Stealing.Newest)
+	return stealing.Versions{Oldest: oldest, Newest: newest}
 }
 
 // Conflict explains why this node cannot exchange tasks with a member that shares no protocol version with it. It

@@ -1,0 +1,118 @@
+package feature
+
+import (
+	"slices"
+	"strings"
+)
+
+// This file covers the releases that announce no features. The window of docs/upgrading.md is the last two of them. An
+// older release counts as lacking every feature of jobs, even if it has an early form of one, so it gets only plain
+// commands and Go functions. The file can go when no such release has to join a cluster any more.
+
+// A release orders the releases of filch.
+type release uint8
+
+const (
+	first     release = iota // f7fa2dc
+	second                   // 5404487
+	third                    // 331f348
+	fourth                   // b055a832
+	announced                // every later release
+)
+
+// Evidence is what a member has published that shows its features. Callers copy these fields from a record, an offer or
+// the control API without interpreting them, and leave out those that their source lacks.
+type Evidence struct {
+	Announced       []string // the names of the features in the member's record
+	StealingVersion uint8    // the newest version of the stealing protocol in that record
+	Kinds           []string // the kinds of tasks that the member accepts
+	HasGauges       bool     // the member has published measurements of its machine
+	CPUFeatures     string   // the digest of the member's processor
+}
+
+// release infers the member's release from the fields that each release was the first to fill in. The records of the
+// second and third releases have the same fields, but the third publishes gauges, and accepts WebAssembly along with
+// commands. Its gauges arrive a moment after its record, so a node that accepts no commands may briefly seem older.
+func (e Evidence) release() release {
+	switch {
+	case len(e.Announced) > 0:
+		return announced
+	case e.CPUFeatures != "":
+		return fourth
+	case e.HasGauges || slices.Contains(e.Kinds, "wasm"):
+		return third
+	case e.StealingVersion > 0:
+		return second
+	}
+	return first
+}
+
+// Has reports whether the member has a feature.
+func (e Evidence) Has(f Feature) bool {
+	if len(e.Announced) > 0 {
+		return slices.Contains(e.Announced, f.Name)
+	}
+	return e.release() >= f.since
+}
+
+// Names returns the names of the member's features. The result is never nil, and must not be changed.
+func (e Evidence) Names() []string {
+	if len(e.Announced) > 0 {
+		return e.Announced
+	}
+	return namesAt(e.release())
+}
+
+// NamesAsReported is like Names for a member that another node, the reporter, describes in its control API without
+// listing any features. That description does not tell the first release from the second, and a reporter older than the
+// fourth release omits the processors of its members. The member gets the benefit of both doubts. If it then takes a
+// command that it cannot run correctly, the command's header makes it refuse (command.StrictDir).
+func (e Evidence) NamesAsReported(reporter Evidence) []string {
+	if e.release() == third && reporter.release() < fourth {
+		return namesAt(fourth)
+	}
+	return namesAt(max(second, e.release()))
+}
+
+// StealingVersions returns the versions of the stealing protocol that a member speaks, given those in its record.
+func StealingVersions(oldest, newest uint8) (uint8, uint8) {
+	if newest == 0 { // the first release announces none
+		return 2, 2
+	}
+	return oldest, newest
+}
+
+func namesAt(r release) []string {
+	names := []string{}
+	for _, f := range all {
+		if f.since <= r {
+			names = append(names, f.Name)
+		}
+	}
+	return names
+}
+
+// IsInferred reports whether some releases have f without announcing it. Their nodes lack its label.
+func (f Feature) IsInferred() bool { return f.since < announced }
+
+// WithoutInferred returns a copy of a job's required labels without those of the features that are inferred. A node
+// that lacks Requirements would otherwise refuse the job even if it has these features.
+func WithoutInferred(require []string) []string {
+	return slices.DeleteFunc(slices.Clone(require), func(label string) bool {
+		return slices.ContainsFunc(all, func(f Feature) bool { return f.IsInferred() && f.Label() == label })
+	})
+}
+
+// ForOlderGrantor rewrites a job's required labels for a node that lacks Requirements, and that may pass tasks on. The
+// caller keeps the known members that lack a feature away by their IDs. That does not stop a member that joins later,
+// which must still not see a private command. The first release, which alone would show it, is also the only one
+// without a label for its operating system, so a private job then requires the grantor's system, unless that is "".
+func ForOlderGrantor(require []string, system string) []string {
+	const prefix = "os="
+	rewritten := WithoutInferred(require)
+	hasSystem := slices.ContainsFunc(require, func(label string) bool { return strings.HasPrefix(label, prefix) })
+	if slices.Contains(require, Private.Label()) && !hasSystem && system != "" {
+		rewritten = append(rewritten, prefix+system)
+	}
+	return rewritten
+}
