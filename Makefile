@@ -13,12 +13,14 @@ RACKS ?= 3
 PERRACK ?= 3
 CROWD ?= 100
 RECIPES ?= all
+PASSES ?= 30
+BUBBLES ?= 300
 
 .POSIX:
-.PHONY: help build demo install dist test race lint fuzz fuzz-short plant sim scale fair gossip-sim cover bench forks graphs peers rates startup real entitled polite uts netns carried carry-speed distcc recipes differential chaos hosts racks shares crowd many-jobs decide offload page answers compare compare-quick wan testbed testbed-down arm64 installs nightly ci clean
+.PHONY: help build demo install dist test test-system test-users test-nightly repeat bubbles clusters race lint fuzz fuzz-short plant sim scale fair gossip-sim cover bench forks graphs peers rates startup real entitled polite uts netns carried carry-speed distcc recipes differential chaos hosts racks shares crowd many-jobs decide offload page answers compare compare-quick wan testbed testbed-down arm64 installs nightly ci clean
 
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-13s %s\n", $$1, $$2 }' Makefile
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-13s %s\n", $$1, $$2 }' Makefile
 
 build: ## bin/filch, static
 	CGO_ENABLED=0 $(GO) build -v $(BUILDFLAGS) -o bin/filch ./cmd/filch
@@ -36,12 +38,36 @@ install: ## copy bin/filch and its manual pages below $(PREFIX); builds only if 
 dist: ## binaries for Linux on amd64, arm64, armv6, armv7 and riscv64 and for macOS, and Debian packages, in bin/dist; TARGETS selects some
 	BUILDFLAGS="$(BUILDFLAGS)" TARGETS="$(TARGETS)" .ci/dist
 
-test: ## all tests, and every interleaving of deque, parking and presence
+test: ## tier 1: the tests that run inside one process, on any machine and for any user (two minutes)
 	$(GO) test ./...
+
+test-system: ## tier 2: tests with processes, sockets, compilers or privileges, and every interleaving of the deques (ten minutes)
+	.ci/test system -timeout 30m
 	$(GO) test -tags stepper ./exec/deque/... ./exec/park/... ./exec/stepper/...
 
-race: ## all tests under the race detector (needs a C compiler)
-	GORACE=atexit_sleep_ms=10 $(GO) test -race ./...
+nightly: repeat bubbles test-nightly test-users race clusters chaos recipes page arm64 installs plant sim gossip-sim uts fuzz-short ## tier 3: hours in all, but each part takes less than one (root)
+
+repeat: ## tier 1, PASSES (30) times in shuffled order
+	$(GO) test -count=$(PASSES) -shuffle=on -timeout 0 ./...
+
+bubbles: ## the tests of tier 1 that run in virtual time, BUBBLES (300) times in shuffled order
+	.ci/test bubbles $(BUBBLES)
+
+test-nightly: ## tier 2 with all releases, and the tests with the tag nightly, such as shares and latencies in virtual time
+	FILCH_COMPAT=all .ci/test system -tags system,nightly -count=1 -timeout 50m
+
+test-users: ## tier 2 as an ordinary user, with and without FUSE and user namespaces (root)
+	export FILCH_USER_GOCACHE=$$(mktemp -d) && trap 'rm -rf "$$FILCH_USER_GOCACHE"' EXIT && \
+		.ci/test system -timeout 30m -exec "$$PWD/.ci/as-user" && \
+		.ci/test system -timeout 30m -exec "$$PWD/.ci/as-user restricted"
+
+clusters: ## 40 real nodes, two sites over a high-latency link, and a testbed of containers (root, Docker)
+	FILCH_CROWD=small $(GO) test -tags system -count=1 -v -timeout 15m -run TestCrowd ./testbed/crowd
+	FILCH_WAN=short $(GO) test -tags system -count=1 -v -timeout 10m ./testbed/wan
+	FILCH_COMPOSE=1 $(GO) test -tags system -count=1 -v -timeout 10m ./testbed/compose
+
+race: ## tiers 1 and 2 under the race detector (needs a C compiler)
+	.ci/race -tags system -timeout 50m
 
 lint: ## gofmt, vet and staticcheck, for every build tag and system
 	.ci/lint
@@ -61,15 +87,15 @@ scale: ## NODES (1000) nodes in virtual time, a million tasks on one of them at 
 fair: ## fair shares in virtual time at full size: shares, short jobs, traffic, starvation (a minute); FROM is the seed
 	$(GO) test ./testbed/sim -count=1 -timeout 0 -v -run "TestJobsShare|TestShortJobs|TestSmallHome|TestNoJobStarves" -full -from $(FROM)
 
-plant: ## each planted fault must be found by its test (ci plants a few)
-	FILCH_PLANT=1 $(GO) test -count=1 -v -timeout 30m ./testbed/plant/
+plant: ## each planted fault must be found by its test
+	FILCH_PLANT=1 $(GO) test -tags system -count=1 -v -timeout 30m ./testbed/plant/
 
 gossip-sim: ## the cluster's simulations at full size, 20 seeds (half an hour of two cores)
-	GOSSIP_SIM=1 GOGC=300 $(GO) test -count=1 -v -timeout 2h -run TestSim ./gossip
+	GOSSIP_SIM=1 GOGC=300 $(GO) test -tags system,nightly -count=1 -v -timeout 2h -run TestSim ./gossip
 
 cover: ## coverage of the tests, in bin/cover.html
 	mkdir -p bin
-	$(GO) test -coverprofile=bin/cover.out ./...
+	$(GO) test -tags system -coverprofile=bin/cover.out ./...
 	$(GO) tool cover -html=bin/cover.out -o bin/cover.html
 	$(GO) tool cover -func=bin/cover.out | tail -n 1
 
@@ -109,59 +135,59 @@ polite: build ## the speed of an owner's program beside other nodes' commands, a
 	$(GO) run ./testbed/polite -filch bin/filch
 
 uts: ## UTS T1, T3 and T1L over 1, 2 and 4 nodes, exact, also when nodes are killed and added (minutes)
-	$(GO) test ./examples/uts -count=1 -timeout 0 -v -run TestTheCountIsExact -long
+	$(GO) test -tags system ./examples/uts -count=1 -timeout 0 -v -run TestTheCountIsExact -long
 
 netns: ## 20 nodes in network namespaces, with what can happen to them (root; some minutes)
-	FILCH_NETNS=20 $(GO) test -count=1 -v -timeout 12m ./testbed/netns
+	FILCH_NETNS=20 $(GO) test -tags system -count=1 -v -timeout 12m ./testbed/netns
 
 wan: ## two sites of real nodes over a long line: delay, loss, a rate, address translation, no UDP (root; some minutes)
-	FILCH_WAN=full $(GO) test -count=1 -v -timeout 30m ./testbed/wan/...
+	FILCH_WAN=full $(GO) test -tags system -count=1 -v -timeout 30m ./testbed/wan/...
 
 carried: ## files follow commands to nodes that share nothing: daily work, speed, and nodes killed, disks full (root; some minutes)
-	FILCH_CARRIED=1 $(GO) test -count=1 -v -timeout 60m ./testbed/carried
+	FILCH_CARRIED=1 $(GO) test -tags system -count=1 -v -timeout 60m ./testbed/carried
 
 carry-speed: ## what --carry costs, as a table: a build, single commands, many results, large and small files, each beside the same without it (root; some minutes)
-	FILCH_CARRIED=1 $(GO) test -count=1 -v -timeout 60m -run 'TestSpeed$$' ./testbed/carried
+	FILCH_CARRIED=1 $(GO) test -tags system -count=1 -v -timeout 60m -run 'TestSpeed$$' ./testbed/carried
 
 distcc: ## a build of Lua's interpreter with filch and with distcc; LUA is the directory with its C files (root; two minutes)
-	FILCH_CARRIED=1 FILCH_LUA=$(LUA) $(GO) test -count=1 -v -timeout 30m -run TestBesideDistcc ./testbed/carried
+	FILCH_CARRIED=1 FILCH_LUA=$(LUA) $(GO) test -tags system -count=1 -v -timeout 30m -run TestBesideDistcc ./testbed/carried
 
 recipes: ## the recipes of docs/tools.md with the real tools, on a node that lacks them; RECIPES (all) selects some (root; two minutes)
-	FILCH_RECIPES="$(RECIPES)" $(GO) test -count=1 -v -timeout 30m -run TestToolRecipes ./testbed/carried
+	FILCH_RECIPES="$(RECIPES)" $(GO) test -tags system -count=1 -v -timeout 30m -run TestToolRecipes ./testbed/carried
 
 differential: ## SCENARIOS (2000) sets of file operations, from SEED on, must end with --carry as they could have locally (root; some minutes)
-	FILCH_DIFFERENTIAL=$(SCENARIOS) FILCH_DIFFERENTIAL_SEED=$(SEED) $(GO) test -count=1 -v -timeout 0 ./testbed/differential
+	FILCH_DIFFERENTIAL=$(SCENARIOS) FILCH_DIFFERENTIAL_SEED=$(SEED) $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/differential
 
 chaos: ## ROUNDS (50) rounds of lost, sleeping and cut off machines against real nodes at work, from SEED on: with commands, with functions, and with submitted jobs (root)
-	FILCH_CHAOS=$(ROUNDS) FILCH_CHAOS_SEED=$(SEED) $(GO) test -count=1 -v -timeout 0 ./testbed/chaos
+	FILCH_CHAOS=$(ROUNDS) FILCH_CHAOS_SEED=$(SEED) $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/chaos
 
 hosts: ## "filch add", "upgrade" and "remove" with sshd and systemd on bare machines, in namespaces (root, openssh-server, busybox-static; some minutes)
-	FILCH_HOSTS=1 $(GO) test -count=1 -v -timeout 30m ./testbed/hosts
+	FILCH_HOSTS=1 $(GO) test -tags system -count=1 -v -timeout 30m ./testbed/hosts
 
 racks: ## real nodes in three racks: what crosses racks, and who waits for whom (root; some minutes)
-	FILCH_RACKS=3 $(GO) test -count=1 -v -timeout 0 ./testbed/racks
+	FILCH_RACKS=3 $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/racks
 
 shares: ## how two jobs divide 16 workers of real nodes, also beside long commands, after faults and with older releases (root; some minutes)
-	FILCH_SHARES=1 $(GO) test -count=1 -v -timeout 0 ./testbed/shares
+	FILCH_SHARES=1 $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/shares
 
 crowd: ## CROWD (100) real nodes beside as many Serf agents: forming, idling, a job, failures; ROWS selects measurements, BINARY another filch (root; some minutes)
-	FILCH_CROWD=$(CROWD) FILCH_CROWD_ROWS="$(ROWS)" FILCH_CROWD_BINARY="$(BINARY)" $(GO) test -count=1 -v -timeout 0 -run TestCrowd ./testbed/crowd
+	FILCH_CROWD=$(CROWD) FILCH_CROWD_ROWS="$(ROWS)" FILCH_CROWD_BINARY="$(BINARY)" $(GO) test -tags system -count=1 -v -timeout 0 -run TestCrowd ./testbed/crowd
 
 many-jobs: ## CPU and memory of real nodes for 400 and 4,000 waiting jobs and for a million tasks; ROWS and BINARY as for crowd (root; two minutes)
-	FILCH_MANY_JOBS=1 FILCH_CROWD_ROWS="$(ROWS)" FILCH_CROWD_BINARY="$(BINARY)" $(GO) test -count=1 -v -timeout 0 -run TestManyJobs ./testbed/crowd
+	FILCH_MANY_JOBS=1 FILCH_CROWD_ROWS="$(ROWS)" FILCH_CROWD_BINARY="$(BINARY)" $(GO) test -tags system -count=1 -v -timeout 0 -run TestManyJobs ./testbed/crowd
 
 decide: ## Decide in worlds that drift: how often right, regret, beside simple rules; where it breaks
 	$(GO) test ./testbed/decide -count=1 -v
 
 offload: ## a gateway whose peer hangs, dies and recovers: in virtual time, then with real processes (a quiet machine)
-	$(GO) test ./node/nodetest -count=1 -v -run 'Outages|HealthyPeer' -gateway-seeds 10
-	FILCH_OFFLOAD=1 $(GO) test ./examples/offload -count=1 -v -run RealProcesses
+	$(GO) test -tags system,nightly ./node/nodetest -count=1 -v -run 'Outages|HealthyPeer' -gateway-seeds 10
+	FILCH_OFFLOAD=1 $(GO) test -tags system ./examples/offload -count=1 -v -run RealProcesses
 
 page: ## the page of "filch web" in a browser: every view, keys, contrast, with real nodes and with 1,000 (Chromium)
-	$(GO) test ./cmd/filch ./cmd/filch/page -count=1 -v -run 'ThePage|OtherSites'
+	$(GO) test -tags system ./cmd/filch ./cmd/filch/page -count=1 -v -run 'ThePage|OtherSites'
 
 answers: ## GNU parallel is asked whether the answers that tests expect are its own (needs parallel)
-	FILCH_ASK_PARALLEL=1 $(GO) test ./cmd/filch ./cmd/filch/parallel -count=1 -v -run 'Oracle|LikeParallel'
+	FILCH_ASK_PARALLEL=1 $(GO) test -tags system ./cmd/filch ./cmd/filch/parallel -count=1 -v -run 'Oracle|LikeParallel'
 
 testbed: build ## RACKS (3) racks of PERRACK (3) nodes in containers, and leave them running; testbed-down removes them (Docker)
 	bin/filch testbed up --racks $(RACKS) --nodes $(PERRACK) --dir bin/testbed
@@ -170,13 +196,11 @@ testbed-down: ## end what testbed started
 	bin/filch testbed down --dir bin/testbed
 
 arm64: ## a WebAssembly program on a node of this processor and one of arm64 (qemu-user; minutes)
-	FILCH_ARM64=build $(GO) test -count=1 -v -timeout 30m -run TwoProcessors ./testbed/compat
+	FILCH_ARM64=build $(GO) test -tags system,nightly -count=1 -v -timeout 30m -run TwoProcessors ./testbed/compat
 
 installs: ## an armv7 node under qemu-user beside one of this processor, a job with the installed Debian package, and 32-bit programs in a view (root, qemu-user; minutes)
-	FILCH_ARMV7=build FILCH_PACKAGE=build $(GO) test -count=1 -v -timeout 60m -run 'Armv7|DebianPackage' ./testbed/compat
-	FILCH_CALL32=build $(GO) test -count=1 -v -run 32Bits ./exec/view
-
-nightly: race arm64 installs plant sim gossip-sim uts fuzz-short chaos ## what takes too long for every change (hours; root, or that part is skipped)
+	FILCH_ARMV7=build FILCH_PACKAGE=build $(GO) test -tags system,nightly -count=1 -v -timeout 60m -run 'Armv7|DebianPackage' ./testbed/compat
+	FILCH_CALL32=build $(GO) test -tags system,nightly -count=1 -v -run 32Bits ./exec/view
 
 ci: ## what every change has to pass
 	.ci/run

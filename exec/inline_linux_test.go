@@ -1,4 +1,4 @@
-//go:build amd64 && !race
+//go:build system && amd64 && !race
 
 package exec
 

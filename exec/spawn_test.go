@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/fair"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 var fib *Fn[int, int]
@@ -173,9 +174,7 @@ func TestTooDeepIsAnError(t *testing.T) {
 		"plain calls that spawn": bottomlessPlain,
 	} {
 		t.Run(name, func(t *testing.T) {
-			if f != bottomless && os.Getenv("CI") != "true" {
-				t.Skip("each case fills a stack of hundreds of megabytes; CI=true runs them all")
-			}
+			steady.OnRequest(t, f == bottomless || os.Getenv("CI") == "true", "set CI=true; each case fills a stack of hundreds of megabytes")
 			e := newEngine(t, Config{Workers: 1})
 			j := open(t, e, JobConfig{})
 			if _, err := f.Call(t.Context(), j, 0); !errors.Is(err, ErrTooDeep) {

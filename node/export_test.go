@@ -1,3 +1,5 @@
+//go:build system && nightly
+
 package node
 
 import (

@@ -1,3 +1,5 @@
+//go:build system
+
 package node
 
 import (
@@ -5,6 +7,8 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestTheBuildIDIsTheLinkers, so that two builds of a program never mix.
@@ -14,9 +18,7 @@ func TestTheBuildIDIsTheLinkers(t *testing.T) {
 		t.Fatal(err)
 	}
 	want, err := exec.CommandContext(t.Context(), "go", "tool", "buildid", path).Output()
-	if err != nil {
-		t.Skip("no Go here: ", err)
-	}
+	steady.Needs(t, steady.Facility("go tool buildid", err))
 	program, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)

@@ -1,3 +1,5 @@
+//go:build system
+
 package node
 
 import (
@@ -22,11 +24,6 @@ func TestAQuestionThatIsGivenUp(t *testing.T) {
 		}
 	}
 }
-
-var sleepy = Define("test/sleepy", func(ctx context.Context, _ int) (int, error) {
-	<-ctx.Done()
-	return 0, ctx.Err()
-})
 
 // TestACancelledRangeIsForgotten by the state machine, too, once what runs of it has ended.
 func TestACancelledRangeIsForgotten(t *testing.T) {

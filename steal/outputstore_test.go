@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"slices"
 	"testing"
 	"time"
@@ -183,12 +184,9 @@ func TestTooManyOutputsAreABacklog(t *testing.T) {
 
 // TestAnOutputThatIsLostSaysWhy: at home its readers get the beginning and the reason; on the way there it is refused, and the peer is told to take it there.
 func TestAnOutputThatIsLostSaysWhy(t *testing.T) {
-	t.Setenv("TMPDIR", "/proc/nonexistent/for/outputs")
-	if f, err := os.CreateTemp("", ""); err == nil {
-		f.Close()
-		os.Remove(f.Name())
-		t.Skip("temporary files are elsewhere on this system")
-	}
+	missing := filepath.Join(t.TempDir(), "nonexistent/for/outputs")
+	t.Setenv("TMPDIR", missing)
+	t.Setenv("TMP", missing) // for Windows
 	d := &Driver{config: Config{Core: core.Config{ID: "home"}, Logger: slog.New(slog.DiscardHandler)}, outputs: newOutputStore(), mailbox: newMailbox()}
 	for _, home := range []core.PeerID{"home", "other"} {
 		v := &dataServer{driver: d, partialOutputs: make(map[partialOutputKey]*proc.Spool)}

@@ -1,3 +1,5 @@
+//go:build system && nightly
+
 package steal_test
 
 import (

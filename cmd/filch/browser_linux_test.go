@@ -1,3 +1,5 @@
+//go:build system
+
 package main
 
 import (
@@ -33,9 +35,7 @@ func startBrowser(t *testing.T) *browser {
 			program = path
 		}
 	}
-	if program == "" {
-		t.Skip("there is no Chromium here: apt-get install chromium")
-	}
+	steady.Needs(t, steady.Feature("chromium", program != ""))
 	profile, err := os.MkdirTemp("", "browser")
 	if err != nil {
 		t.Fatal(err)

@@ -1,4 +1,4 @@
-//go:build unix
+//go:build system && unix
 
 package main
 
@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // bashCompletion is where distributions keep what generated scripts rely on.
@@ -18,9 +20,8 @@ const bashCompletion = "/usr/share/bash-completion/bash_completion"
 func TestCompletionInBash(t *testing.T) {
 	t.Parallel()
 	bash, err := exec.LookPath("bash")
-	if _, missing := os.Stat(bashCompletion); err != nil || missing != nil {
-		t.Skip("bash or its package bash-completion is not installed")
-	}
+	_, missing := os.Stat(bashCompletion)
+	steady.Needs(t, steady.Facility("bash", err), steady.Facility("bash-completion", missing))
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)

@@ -1,4 +1,4 @@
-//go:build unix
+//go:build system && unix
 
 package main
 
@@ -18,9 +18,7 @@ import (
 // TestAPIDocument runs the commands of docs/api.md against a node.
 func TestAPIDocument(t *testing.T) {
 	t.Parallel()
-	if _, err := exec.LookPath("curl"); err != nil {
-		t.Skip("there is no curl here")
-	}
+	steady.Needs(t, steady.Program("curl"))
 	text, err := os.ReadFile("../../docs/api.md")
 	if err != nil {
 		t.Fatal(err)

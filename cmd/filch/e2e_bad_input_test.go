@@ -1,4 +1,4 @@
-//go:build unix
+//go:build system && unix
 
 package main
 
@@ -9,10 +9,11 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"runtime"
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestBadInput: whatever filch is given, there is a clear error or the right result.
@@ -129,14 +130,10 @@ func TestUnreadable(t *testing.T) {
 func TestFullDiskUnderResults(t *testing.T) {
 	t.Parallel()
 	unshare, err := exec.LookPath("unshare")
-	if err != nil || runtime.GOOS != "linux" {
-		t.Skip("needs unshare and tmpfs")
-	}
+	steady.Needs(t, steady.Facility("unshare", err))
 	dir := t.TempDir()
 	mount := unshare + ` -m sh -c 'mount -t tmpfs -o size=64k tmpfs "$0" && exec "$@"' `
-	if out, err := exec.Command("sh", "-c", mount+dir+" true").CombinedOutput(); err != nil {
-		t.Skipf("no mount namespace of our own: %s", out)
-	}
+	steady.Needs(t, steady.Facility("a mount namespace", exec.Command("sh", "-c", mount+dir+" true").Run()))
 	for _, args := range [][]string{{"--results", dir + "/out"}, {"--joblog", dir + "/log"}} {
 		path, pid := pidFile(t)
 		args = append(append([]string{"run", "-j2"}, args...), "{}", ":::", "echo $$ > "+path+"; exec sleep 1000")
@@ -206,9 +203,7 @@ func TestOutputIsNotLost(t *testing.T) {
 	}
 	defer null.Close()
 	full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
-	if err != nil {
-		t.Skip(err)
-	}
+	steady.Needs(t, steady.Facility("/dev/full", err))
 	defer full.Close()
 	for _, flags := range [][]string{{}, {"-k"}, {"--line-buffer"}, {"-o", "json"}, {"--dry-run"}, {"--tag"}} {
 		for _, to := range []*os.File{null, full} {
@@ -246,27 +241,9 @@ func TestOutputIsNotLost(t *testing.T) {
 func TestFullDiskUnderATable(t *testing.T) {
 	t.Parallel()
 	table := filepath.Join(t.TempDir(), "t.csv")
-	if _, err := os.Stat("/dev/full"); err != nil || os.Symlink("/dev/full", table) != nil {
-		t.Skip("there is no /dev/full here")
-	}
+	_, err := os.Stat("/dev/full")
+	steady.Needs(t, steady.Facility("/dev/full", err), steady.Facility("symbolic links", os.Symlink("/dev/full", table)))
 	if _, errs, code := finish(t, filch(t, "run", "--results", table, "echo", ":::", "a")); code != 255 || !strings.Contains(errs, "cannot write to the table of --results: write "+table) {
 		t.Errorf("exit code %d, %q", code, errs)
-	}
-}
-
-// TestArgumentsThatAreMissingOrTooMany are told in the verb's own words, before any node is asked.
-func TestArgumentsThatAreMissingOrTooMany(t *testing.T) {
-	t.Parallel()
-	for line, want := range map[string]string{
-		"explain":     "filch: explain: missing argument: give one task, as JOB/INDEX or RUN/NUMBER (see filch explain --help)",
-		"explain ":    "filch: explain: missing argument: give one task",
-		"explain a b": `filch: explain: unexpected argument "b": give only one task`,
-		"wait":        "filch: wait: missing argument: give a job",
-		"cancel ":     "filch: cancel: missing argument: give a job",
-		"steals now":  `filch: steals: unexpected argument "now": this command takes only flags`,
-	} {
-		if _, errs, code := finish(t, filch(t, strings.Split(line, " ")...)); code != 255 || !strings.HasPrefix(errs, want) {
-			t.Errorf("%q: exit %d: %s", line, code, errs)
-		}
 	}
 }

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build system && linux
 
 package main
 
@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"github.com/filchsched/filch/node/carry"
 	"os"
 	"path/filepath"
 	"slices"
@@ -14,6 +13,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/filchsched/filch/node/carry"
 
 	"github.com/filchsched/filch/testbed/steady"
 )

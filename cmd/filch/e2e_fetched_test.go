@@ -1,4 +1,4 @@
-//go:build linux
+//go:build system && linux
 
 package main
 
@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"github.com/filchsched/filch/node/carry"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // filesBytes is how much a node has received, or sent, for the inputs of commands.
@@ -110,9 +111,7 @@ func TestNodesGiveEachOtherLargeFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	shared, err := os.MkdirTemp("/dev/shm", "") // each node has its own /dev, which here is one
-	if err != nil {
-		t.Skip("no directory that commands on several nodes share: ", err)
-	}
+	steady.Needs(t, steady.Facility("/dev/shm", err))
 	t.Cleanup(func() { os.RemoveAll(shared) })
 	both := filepath.Join(shared, "both") // each command waits for the other one, so that they run on two nodes
 	c := withoutNodeEnv(filch(t, "run", "--carry", "--avoid", "n0", ": {}; echo >> "+both+"; until [ $(wc -l < "+both+") = 2 ]; do sleep 0.1; done; sha256sum < large", ":::", "1", "2"), "FILCH_SOCKET="+home.socket)

@@ -1,4 +1,4 @@
-//go:build unix
+//go:build system && unix
 
 package main
 
@@ -51,7 +51,7 @@ func TestWaitGoesOnAfterARestartOfTheNode(t *testing.T) {
 			node := startUp(t, t.TempDir(), "", "--solo", "--workers", "1")
 			dir := t.TempDir()
 			job := node.submitIn(t, dir, "--", "until test -e go; do sleep 0.1; done; exit {}", ":::", "0", "3")
-			said := new(tail)
+			said := new(lockedBuffer)
 			link, err := newJobClient(t.Context(), control.NewClient(node.socket), "wait", selector.Job{ID: "1.1", Name: "1.1"}, said)
 			if err != nil {
 				t.Fatal(err)
@@ -117,9 +117,9 @@ func TestAJobThatIsLostIsNotWaitedFor(t *testing.T) {
 }
 
 // follow starts a verb in the background. ended returns its exit code.
-func (p *upProcess) follow(t *testing.T, verb string, args ...string) (c *exec.Cmd, out, said *tail, ended func() int) {
+func (p *upProcess) follow(t *testing.T, verb string, args ...string) (c *exec.Cmd, out, said *lockedBuffer, ended func() int) {
 	t.Helper()
-	c, out, said = withoutNodeEnv(filch(t, append([]string{verb, "--socket", p.socket}, args...)...)), new(tail), new(tail)
+	c, out, said = withoutNodeEnv(filch(t, append([]string{verb, "--socket", p.socket}, args...)...)), new(lockedBuffer), new(lockedBuffer)
 	c.Stdout, c.Stderr = out, said
 	if err := c.Start(); err != nil {
 		t.Fatal(err)
@@ -187,7 +187,7 @@ func TestFollowersGoOnAfterARestartOfTheNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, f := range map[string]struct {
-		out, said *tail
+		out, said *lockedBuffer
 		code      int
 		want      int
 	}{"logs -f": {logged, saidLogs, logsEnded(), 0}, "attach": {attached, saidAttach, attachEnded(), 2}} {

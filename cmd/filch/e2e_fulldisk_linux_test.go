@@ -1,3 +1,5 @@
+//go:build system
+
 package main
 
 import (
@@ -21,12 +23,8 @@ import (
 func smallDisk(t *testing.T, size int) string {
 	t.Helper()
 	dir := t.TempDir()
-	if os.Geteuid() != 0 {
-		t.Skip("only root mounts a disk that is small enough to fill")
-	}
-	if err := unix.Mount("none", dir, "tmpfs", 0, fmt.Sprintf("size=%dm", size)); err != nil {
-		t.Skip("no small disk can be mounted here: ", err)
-	}
+	steady.Needs(t, steady.Root())
+	steady.Needs(t, steady.Facility("the right to mount", unix.Mount("none", dir, "tmpfs", 0, fmt.Sprintf("size=%dm", size))))
 	t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) })
 	return dir
 }

@@ -1,4 +1,4 @@
-//go:build unix
+//go:build system && unix
 
 package main
 
@@ -15,6 +15,8 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 var gnuCases = flag.String("gnu-cases", "testdata/gnu/*.txt", "files of command lines, separated by %%, for TestCalledAsParallel")
@@ -27,9 +29,8 @@ const gnuAnswers = "testdata/gnu/answers.json"
 func TestCalledAsParallel(t *testing.T) {
 	t.Parallel()
 	bash, err := exec.LookPath("bash")
-	if err != nil || testing.Short() {
-		t.Skip("needs bash, and starts filch for each command line")
-	}
+	steady.Needs(t, steady.Facility("bash", err))
+	aboutProcesses(t)
 	answers := make(map[string]string)
 	text, err := os.ReadFile(gnuAnswers)
 	if err == nil {
@@ -65,9 +66,7 @@ func TestCalledAsParallel(t *testing.T) {
 					want, known := answers[script]
 					mu.Unlock()
 					if !known || *update {
-						if _, err := exec.LookPath("parallel"); err != nil {
-							t.Skip("GNU parallel is not installed, and there is no record of its answer")
-						}
+						steady.Needs(t, steady.Program("parallel"))
 						want = answerOfScript(t, bash, script, "")
 						mu.Lock()
 						answers[script] = want
@@ -112,4 +111,14 @@ func answerOfScript(t *testing.T, bash, script, path string) string {
 		t.Logf("standard error: %s", errs)
 	}
 	return out
+}
+
+// TestVersionAsParallel checks that scripts which ask for the version of GNU parallel get an answer that they accept.
+func TestVersionAsParallel(t *testing.T) {
+	t.Parallel()
+	gnu := filch(t, "--version")
+	gnu.Args[0] = "parallel"
+	if got, errs, code := finish(t, gnu); !strings.HasPrefix(got, "GNU parallel 20221122\nThis is filch ") || code != 0 {
+		t.Errorf("parallel --version: got %q, %q and exit code %d", got, errs, code)
+	}
 }

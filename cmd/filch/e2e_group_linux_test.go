@@ -1,3 +1,5 @@
+//go:build system
+
 package main
 
 import (
@@ -9,14 +11,13 @@ import (
 	"testing"
 
 	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestAGroupUsesTheNodeOfRoot: each job runs as the user that leaves it, whatever its environment says; the node writes nothing where that user may not; and each has
 // its own jobs only.
 func TestAGroupUsesTheNodeOfRoot(t *testing.T) {
-	if !proc.MayChangeUser() {
-		t.Skip("only root may run commands as other users")
-	}
+	steady.Needs(t, steady.Feature("the right to change users", proc.MayChangeUser()))
 	t.Parallel()
 	base, err := os.MkdirTemp("", "filch-group-") // t.TempDir is closed to others
 	if err != nil {

@@ -1,4 +1,4 @@
-//go:build unix
+//go:build system && unix
 
 package main
 
@@ -17,7 +17,7 @@ import (
 // jobVerb runs a verb against the node; its flags come before the words of a command.
 func (p *upProcess) jobVerb(t *testing.T, verb string, args ...string) (stdout, stderr string, code int) {
 	t.Helper()
-	return finish(t, withoutNodeEnv(filch(t, append([]string{verb, "--socket", p.socket}, args...)...)))
+	return runVerb(t, append([]string{verb, "--socket", p.socket}, args...)...)
 }
 
 // TestJobsOnANode: a job is left, waited for, listed, explained from another node, and

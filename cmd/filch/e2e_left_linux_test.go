@@ -1,3 +1,5 @@
+//go:build system
+
 package main
 
 import (
@@ -28,16 +30,12 @@ type household struct {
 }
 
 func newHousehold(t *testing.T, n int, files map[string]string, args ...string) *household {
-	if err := view.Probe(t.TempDir()); err != nil {
-		t.Skip("this machine shows no other one: ", err)
-	}
+	steady.Needs(t, steady.Facility("views", view.Probe(t.TempDir())))
 	t.Parallel()
 	h := &household{t: t, nodes: startNodesIn(t, memoryDir(t), n, args...), user: t.TempDir(), restartWithin: "1h"}
 	h.project = filepath.Join(h.user, "project")
 	gates, err := os.MkdirTemp("/dev/shm", "gate")
-	if err != nil {
-		t.Skip(err)
-	}
+	steady.Needs(t, steady.Facility("/dev/shm", err))
 	t.Cleanup(func() { os.RemoveAll(gates) })
 	h.gate = filepath.Join(gates, "open")
 	for name, text := range files {

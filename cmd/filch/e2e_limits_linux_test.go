@@ -1,3 +1,5 @@
+//go:build system
+
 package main
 
 import (
@@ -9,6 +11,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // tooLarge takes 300 MB and keeps it.
@@ -16,9 +20,7 @@ const tooLarge = `(head -c 300000000 /dev/zero; sleep 1000) | tail >/dev/null`
 
 // becomeNobody makes cmd run as a user without the right to make cgroups.
 func becomeNobody(t *testing.T, cmd *exec.Cmd) {
-	if os.Getuid() != 0 {
-		t.Skip("only root can become somebody without rights")
-	}
+	steady.Needs(t, steady.Root())
 	cmd.Dir = "/"
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
 	// That user may lack the right to reach the program by its path, but this process has it.
@@ -103,16 +105,12 @@ func TestLimitNoticesAreAskedFor(t *testing.T) {
 // Without /proc filch cannot start its supervisor, and says so: nothing runs without one.
 func TestWithoutProc(t *testing.T) {
 	t.Parallel()
-	if os.Getuid() != 0 {
-		t.Skip("only root can hide /proc")
-	}
+	steady.Needs(t, steady.Root())
 	self := filch(t)
 	cmd := exec.CommandContext(t.Context(), "unshare", "-m", "sh", "-c", `mount -t tmpfs none /proc && exec "$0" exec echo ran`, self.Path)
 	cmd.Env = self.Env
 	out, errs, code := finish(t, cmd)
-	if strings.Contains(errs, "unshare failed") || strings.Contains(errs, "mount:") {
-		t.Skip(errs)
-	}
+	steady.Needs(t, steady.Feature("the right to hide /proc", !strings.Contains(errs, "unshare failed") && !strings.Contains(errs, "mount:")))
 	if out != "" || code != 125 || !strings.Contains(errs, "is /proc mounted?") {
 		t.Errorf("got %q, %q, exit code %d", out, errs, code)
 	}

@@ -1,3 +1,5 @@
+//go:build system
+
 package main
 
 import (
@@ -25,9 +27,7 @@ type manualReader struct {
 func newManualReader(t *testing.T) *manualReader {
 	t.Helper()
 	for _, program := range []string{"bash", "make", "gzip"} {
-		if _, err := exec.LookPath(program); err != nil {
-			t.Skipf("%s is not installed", program)
-		}
+		steady.Needs(t, steady.Program(program))
 	}
 	clone, err := os.MkdirTemp("", "clone") // t.TempDir can be too long for the path of a socket
 	if err != nil {
@@ -216,5 +216,59 @@ func TestDemoCleansUpWhenItIsStopped(t *testing.T) {
 	r.write(t, "released", "")
 	if _, err := wait(); err == nil {
 		t.Error("the demo reported success although it was stopped")
+	}
+}
+
+// TestRecipes runs the recipes of docs/recipes.md that need no node, as they stand there. Other programs than filch are stand-ins.
+func TestRecipes(t *testing.T) {
+	t.Parallel()
+	bash := steady.ProgramPath(t, "bash")
+	text, err := os.ReadFile("../../docs/recipes.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	for name, content := range map[string]string{
+		"a.log": "", "a b.txt": "2\n1\n", "a.h": "x\n", "a.png": "", "a.csv": "", "a.fastq": "", "good.cfg": "", "bad.cfg": "", "src/x": "",
+		"commands.txt": "true\necho done\n", "urls": "http://one\nhttp://two\n",
+	} {
+		if err := os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(content), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	bin := t.TempDir()
+	if err := os.Symlink(filch(t).Path, filepath.Join(bin, "filch")); err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{bin + "/make", bin + "/curl", bin + "/convert", bin + "/jq", dir + "/simulate", dir + "/check", dir + "/batch", dir + "/assemble"} {
+		script := "#!/bin/sh\necho \"${0##*/} $*\"\ncase $* in *bad*) exit 1;; esac\n"
+		if err := os.WriteFile(name, []byte(script), 0o755); err != nil {
+			t.Fatal(err)
+		}
+	}
+	outputs := map[string]string{
+		"Process files": "1\n", "Sweep parameters": "simulate --seed 3 --rate 0.5\na=1\nb=2\n", "Run a file of commands": "done\n",
+		"Handle failures": "simulate 4\n", "Limit the load": "batch a.csv\n", "Use filch in scripts": "1 failed\n",
+	}
+	for section := range strings.SplitSeq(string(text), "\n## ") {
+		name, body, _ := strings.Cut(section, "\n")
+		want, ok := outputs[name]
+		if !ok {
+			continue
+		}
+		delete(outputs, name)
+		_, body, _ = strings.Cut(body, "```sh\n")
+		body, _, _ = strings.Cut(body, "```")
+		c := exec.CommandContext(t.Context(), bash, "-e", "-c", body)
+		c.Dir, c.Env = dir, append(filch(t).Env, "PATH="+bin+":"+os.Getenv("PATH"), "PARALLEL_SHELL="+bash)
+		if stdout, stderr, code := finish(t, c); code != 0 || !strings.Contains(stdout, want) {
+			t.Errorf("%s: exit code %d, no %q in %q; %s", name, code, want, stdout, stderr)
+		}
+	}
+	for name := range outputs {
+		t.Errorf("docs/recipes.md has no section %q", name)
 	}
 }

@@ -1,3 +1,5 @@
+//go:build system
+
 package main
 
 import (
@@ -8,6 +10,7 @@ import (
 
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/node/peaks"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestMemoryIsRequestedByMeasurement: with --mem auto a command may use twice what its program has used before, and starts again with more when it needs that. What
@@ -20,9 +23,7 @@ func TestMemoryIsRequestedByMeasurement(t *testing.T) {
 	}
 	why, _ := r.NoCgroup(proc.Command{Memory: 1})
 	r.Close()
-	if why != nil {
-		t.Skip("the kernel does not hold commands to their memory: ", why)
-	}
+	steady.Needs(t, steady.Facility("memory cgroups", why))
 	dir := t.TempDir()
 	file, starts := filepath.Join(dir, peaks.FileName), filepath.Join(dir, "starts")
 	if err := os.WriteFile(file, []byte("sh\t12582912\n"), 0o600); err != nil { // 12 MiB

@@ -1,9 +1,10 @@
+//go:build system
+
 package main
 
 import (
 	"encoding/json"
 	"fmt"
-	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -44,12 +45,8 @@ func (h *household) eventually(line, pattern string) {
 // TestHomeImpliesCarryAndDetach gives only --home auto to a run whose directory no other node has.
 func TestHomeImpliesCarryAndDetach(t *testing.T) {
 	t.Parallel()
-	if os.Geteuid() != 0 {
-		t.Skip("only root can hide files from a node")
-	}
-	if err := view.Probe(t.TempDir()); err != nil {
-		t.Skip("this machine cannot run commands with --carry: ", err)
-	}
+	steady.Needs(t, steady.Root())
+	steady.Needs(t, steady.Facility("views", view.Probe(t.TempDir())))
 	h := &household{t: t, user: t.TempDir(), laptop: startUp(t, t.TempDir(), "", "--listen", "127.0.0.1:0", "--name", "laptop", "--workers", "1")}
 	h.project = filepath.Join(h.user, "project")
 	h.write("in", "text\n")

@@ -1,17 +1,18 @@
+//go:build system
+
 package main
 
 import (
 	"testing"
 
 	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestADialogueNeverUsesOutdatedFiles sends a shell one request, changes files, and sends a second request. The shell
 // must either give the answer that it would give on this machine, or fail and name the file.
 func TestADialogueNeverUsesOutdatedFiles(t *testing.T) {
-	if err := view.Probe(t.TempDir()); err != nil {
-		t.Skip("this machine cannot mount a view: ", err)
-	}
+	steady.Needs(t, steady.Facility("views", view.Probe(t.TempDir())))
 	var cases []prefixCase
 	for _, c := range []struct{ first, change, second, out, named string }{
 		{"cat f", "echo new >f", "cat f", "125\n", "/f"},

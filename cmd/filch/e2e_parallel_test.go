@@ -1,4 +1,4 @@
-//go:build unix
+//go:build system && unix
 
 package main
 
@@ -15,6 +15,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // asParallel are command lines of which output, exit code and the files that they leave
@@ -72,9 +74,8 @@ func TestHaltAndLogLikeParallel(t *testing.T) {
 // A log of parallel's is resumed by filch, and the other way round.
 func TestResumeLikeParallel(t *testing.T) {
 	parallel, err := exec.LookPath("parallel")
-	if err != nil || testing.Short() {
-		t.Skip("GNU parallel is not installed, or -short")
-	}
+	steady.Needs(t, steady.Facility("GNU parallel", err))
+	aboutProcesses(t)
 	t.Setenv("PARALLEL_HOME", t.TempDir())
 	programs := map[string]func(...string) *exec.Cmd{
 		"parallel": func(args ...string) *exec.Cmd {

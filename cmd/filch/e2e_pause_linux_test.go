@@ -1,3 +1,5 @@
+//go:build system
+
 package main
 
 import (
@@ -137,9 +139,8 @@ func TestAPausedCommandRestartsOnTheLaptopWhenAsked(t *testing.T) {
 // TestPrivateSystemFilesStayOnTheLaptop has secrets with ordinary names below /opt, which root may read like any other
 // file. They must not enter the snapshot, even if a task asks for one.
 func TestPrivateSystemFilesStayOnTheLaptop(t *testing.T) {
-	if _, err := os.Stat("/opt"); err != nil || len(steady.OnSmallSystem(t)) == 0 {
-		t.Skip("the laptop needs a mount namespace with an /opt of its own")
-	}
+	_, err := os.Stat("/opt")
+	steady.Needs(t, steady.Facility("/opt", err), steady.Feature("a small system in a mount namespace", len(steady.OnSmallSystem(t)) > 0))
 	h := newHousehold(t, 1, map[string]string{"read": "d=/opt/app; cat $d/public $d/db.conf >out"})
 	app := fmt.Sprintf("/proc/%d/root/opt/app", h.laptop.Process.Pid)
 	for name, text := range map[string]string{"public": "PUBLIC-TEXT", "db.conf": "SECRET-TEXT", "closed/plain": "SECRET-TEXT 2"} {

@@ -1,3 +1,5 @@
+//go:build system
+
 package main
 
 import (
@@ -7,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // A prefixCase is a bash script that calls filch or filch-carry, with what it must print.
@@ -19,9 +23,7 @@ type prefixCase struct {
 func checkPrefixCases(t *testing.T, home *upProcess, cases []prefixCase) {
 	t.Helper()
 	for _, program := range []string{"bash", "perl"} {
-		if _, err := exec.LookPath(program); err != nil {
-			t.Skip(program, " is not installed")
-		}
+		steady.Needs(t, steady.Program(program))
 	}
 	self, bin, dir := filch(t), t.TempDir(), t.TempDir()
 	for _, name := range []string{"filch", "filch-carry"} {
@@ -93,7 +95,7 @@ func TestExecHoldsADialogue(t *testing.T) {
 func TestADialogueFailsWithItsNode(t *testing.T) {
 	nodes := startCluster(t, 2)
 	c := withoutNodeEnv(filch(t, "exec", "--carry", "--on", "n1", "cat"), "FILCH_SOCKET="+nodes[0].socket)
-	said := new(tail)
+	said := new(lockedBuffer)
 	c.Dir, c.Stderr = t.TempDir(), said
 	in, err := c.StdinPipe()
 	if err != nil {

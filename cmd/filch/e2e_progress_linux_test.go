@@ -1,3 +1,5 @@
+//go:build system
+
 package main
 
 import (
@@ -16,28 +18,21 @@ import (
 
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // pseudoTerminal makes a terminal of so many columns: what filch writes to screen is read from far.
 func pseudoTerminal(t *testing.T, columns uint16) (far, screen *os.File) {
 	t.Helper()
 	far, err := os.OpenFile("/dev/ptmx", os.O_RDWR, 0)
-	if err != nil {
-		t.Skip(err)
-	}
+	steady.Needs(t, steady.Facility("pseudo-terminals", err))
 	t.Cleanup(func() { far.Close() })
 	fd := int(far.Fd())
-	if err := unix.IoctlSetPointerInt(fd, unix.TIOCSPTLCK, 0); err != nil {
-		t.Skip(err)
-	}
+	steady.Needs(t, steady.Facility("pseudo-terminals", unix.IoctlSetPointerInt(fd, unix.TIOCSPTLCK, 0)))
 	n, err := unix.IoctlGetInt(fd, unix.TIOCGPTN)
-	if err != nil {
-		t.Skip(err)
-	}
+	steady.Needs(t, steady.Facility("pseudo-terminals", err))
 	screen, err = os.OpenFile("/dev/pts/"+strconv.Itoa(n), os.O_RDWR|unix.O_NOCTTY, 0)
-	if err != nil {
-		t.Skip(err)
-	}
+	steady.Needs(t, steady.Facility("pseudo-terminals", err))
 	if err := unix.IoctlSetWinsize(int(screen.Fd()), unix.TIOCSWINSZ, &unix.Winsize{Row: 24, Col: columns}); err != nil {
 		t.Fatal(err)
 	}

@@ -1,3 +1,5 @@
+//go:build system
+
 package main
 
 import (
@@ -26,12 +28,12 @@ func TestAConflictRestartsACommandAtHome(t *testing.T) {
 		}
 		defer out.Close()
 		c := withoutNodeEnv(filch(t, verb, "--socket", home.socket, "--carry", "--", script, ":::", "1", "2"))
-		printed, said := new(tail), new(tail)
+		printed, said := new(lockedBuffer), new(lockedBuffer)
 		c.Dir, c.Stdout, c.Stderr = dir, printed, said
 		if err := c.Start(); err != nil {
 			t.Fatal(err)
 		}
-		notices := map[string]*tail{"run": said, "submit": home.said}[verb]
+		notices := map[string]*lockedBuffer{"run": said, "submit": home.said}[verb]
 		notice := map[string]string{
 			"run":    "restarting a command on this machine, because ",
 			"submit": "restarting a command, because its results conflict with other changes to its files",

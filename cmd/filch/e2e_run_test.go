@@ -1,4 +1,4 @@
-//go:build unix
+//go:build system && unix
 
 package main
 
@@ -471,10 +471,7 @@ func TestHaltNowPrintsWhatKeepOrderHeldBack(t *testing.T) {
 // What only bash understands runs in bash when bash calls, however many processes lie between.
 func TestABashScriptGetsBash(t *testing.T) {
 	t.Parallel()
-	bash, err := exec.LookPath("bash")
-	if err != nil {
-		t.Skip("bash is not installed")
-	}
+	bash := steady.ProgramPath(t, "bash")
 	dir := t.TempDir()
 	for name, text := range map[string]string{"big": "x", "bare": "[[ $1 -ge 30 ]] && echo bare\n"} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o755); err != nil {
@@ -508,4 +505,15 @@ func TestExecOfALine(t *testing.T) {
 			t.Errorf("%s: exit code %d, want %d: %s", args, code, want, errs)
 		}
 	}
+}
+
+// TestRunWithSleepsAndPerl has the cases of TestRun that take real time or need Perl.
+func TestRunWithSleepsAndPerl(t *testing.T) {
+	steady.Needs(t, steady.Program("perl"))
+	checkRuns(t, t.TempDir(), []runCase{
+		{name: "order", args: []string{"-k", "-j4", "sleep {}; echo {}", ":::", "0.3", "0.2", "0.1", "0"}, out: "0.3\n0.2\n0.1\n0\n"},
+		{name: "no order", args: []string{"-j2", "{}", ":::", "until test -e third; do sleep 0.01; done; echo 1", "echo 2", "touch third"}, out: "2\n1\n"},
+		{name: "group", args: []string{"-j2", "-k", "echo {}; sleep 0.1; printf {}", ":::", "a", "b"}, out: "a\nab\nb"},
+		{name: "Perl", args: []string{"echo", "{= s/a/b/ =}", ":::", "a"}, out: "b\n"},
+	})
 }

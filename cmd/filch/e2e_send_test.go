@@ -1,4 +1,4 @@
-//go:build linux
+//go:build system && linux
 
 package main
 
@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // A carrier runs commands of a folder on another node.
@@ -132,9 +133,7 @@ func TestAFileThatWasMissedIsNamed(t *testing.T) {
 
 // TestASettingHasFilesTravel: unless a flag says otherwise, and where that is possible.
 func TestASettingHasFilesTravel(t *testing.T) {
-	if err := view.Probe(t.TempDir()); err != nil {
-		t.Skip("this machine shows no other one: ", err)
-	}
+	steady.Needs(t, steady.Facility("views", view.Probe(t.TempDir())))
 	c := newCarrier(t, nil)
 	where := func(env string, args ...string) string {
 		t.Helper()

@@ -1,9 +1,8 @@
-//go:build linux
+//go:build system && linux
 
 package main
 
 import (
-	"fmt"
 	"net"
 	"os"
 	"os/exec"
@@ -14,7 +13,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/testbed/steady"
 )
@@ -215,20 +213,6 @@ func TestAnIdleNodeHasOneProcessor(t *testing.T) {
 	p.jobVerb(t, "cancel", "all")
 }
 
-// TestCompletionOfUp offers what the flags take.
-func TestCompletionOfUp(t *testing.T) {
-	t.Parallel()
-	for words, want := range map[string]string{
-		"up --accept ": "exec\tcommands", "up --log ": "warn\n", "up --label ": "rack=\n", "up --listen ": fmt.Sprintf("0.0.0.0:%s\t", cli.DefaultPort),
-		"up --data-dir ": ":16\n", "up --config ": "toml\n:8\n", "up --join-f": "--join-file", "nodes --data-dir ": ":16\n",
-	} {
-		out, errs, code := finish(t, filch(t, append([]string{"__complete"}, strings.Split(words, " ")...)...))
-		if code != 0 || !strings.Contains(out, want) {
-			t.Errorf("%s: exit %d: %q, want %q; %s", words, code, out, want, errs)
-		}
-	}
-}
-
 // TestUnitFile: systemd understands it, and finds no fault.
 func TestUnitFile(t *testing.T) {
 	t.Parallel()
@@ -241,10 +225,7 @@ func TestUnitFile(t *testing.T) {
 			t.Errorf("it does not say %s", line)
 		}
 	}
-	analyze, err := exec.LookPath("systemd-analyze")
-	if err != nil {
-		t.Skip("systemd-analyze is not installed")
-	}
+	analyze := steady.ProgramPath(t, "systemd-analyze")
 	unit := filepath.Join(t.TempDir(), "filch.service")
 	here := strings.ReplaceAll(string(text), "/usr/local/bin/filch", "/bin/true") // filch need not be installed
 	if err := os.WriteFile(unit, []byte(here), 0o600); err != nil {

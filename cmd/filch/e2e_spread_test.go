@@ -1,4 +1,4 @@
-//go:build unix
+//go:build system && unix
 
 package main
 
@@ -37,24 +37,6 @@ func startNodes(t *testing.T, n int, args ...string) []*upProcess {
 	return startNodesIn(t, t.TempDir(), n, args...)
 }
 
-// startNodesIn starts n nodes with their data directories below base.
-func startNodesIn(t *testing.T, base string, n int, args ...string) []*upProcess {
-	t.Helper()
-	var nodes []*upProcess
-	for i := range n {
-		up := append([]string{"--listen", "127.0.0.1:0", "--name", fmt.Sprint("n", i), "--workers", "1", "--accept", "exec"}, args...)
-		stdin := ""
-		if i > 0 {
-			up, stdin = append(up, "--join-file", "-"), nodes[0].join
-		}
-		nodes = append(nodes, startUp(t, filepath.Join(base, fmt.Sprint(i)), stdin, up...))
-	}
-	for _, p := range nodes {
-		p.until(t, "all know all", func(m map[string]control.Member) bool { return count(m, control.StateAlive) == n })
-	}
-	return nodes
-}
-
 // startPair is startCluster for two nodes with two cores each. Each has a name, and flags of its own.
 func startPair(t *testing.T, first, second []string) (a, b *upProcess) {
 	t.Helper()
@@ -72,14 +54,6 @@ func startPair(t *testing.T, first, second []string) (a, b *upProcess) {
 		p.until(t, "all know all", func(m map[string]control.Member) bool { return count(m, control.StateAlive) == 2 })
 	}
 	return a, b
-}
-
-// filchRun is "filch run" as a guest of a node, in a directory.
-func (p *upProcess) filchRun(t *testing.T, dir string, args ...string) *exec.Cmd {
-	t.Helper()
-	c := withoutNodeEnv(filch(t, append([]string{"run", "--socket", p.socket}, args...)...))
-	c.Dir = dir
-	return c
 }
 
 // joblogOf reads a job log.
@@ -240,9 +214,9 @@ func TestAnywhereIsAnEmptyDirectoryOnEveryMachine(t *testing.T) {
 }
 
 // begin starts a run.
-func begin(t *testing.T, run *exec.Cmd) (out, said *tail) {
+func begin(t *testing.T, run *exec.Cmd) (out, said *lockedBuffer) {
 	t.Helper()
-	out, said = new(tail), new(tail)
+	out, said = new(lockedBuffer), new(lockedBuffer)
 	run.Stdout, run.Stderr = out, said
 	if err := run.Start(); err != nil {
 		t.Fatal(err)
@@ -290,7 +264,7 @@ func TestNothingOfARunOutlivesIt(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			dir := t.TempDir()
 			run := nodes[0].filchRun(t, dir, "-j1", "echo $$ > pid.{}; exec sleep 1000", ":::", "1", "2", "3", "4", "5")
-			said := new(tail)
+			said := new(lockedBuffer)
 			run.Stderr = said
 			if err := run.Start(); err != nil {
 				t.Fatal(err)
@@ -362,9 +336,7 @@ func TestARunWhoseNodeIsKilledGoesOnAloneAndRunsNothingTwice(t *testing.T) {
 
 // A peer that has lost its connection to the run's home cannot deliver; its commands end before home starts them again.
 func TestCommandsOnPeersOfANodeThatIsKilledComeBackAndNeverRunTwiceAtATime(t *testing.T) {
-	if _, err := exec.LookPath("flock"); err != nil {
-		t.Skip(err)
-	}
+	steady.Needs(t, steady.Program("flock"))
 	nodes := startCluster(t, 3)
 	dir := t.TempDir()
 	run := nodes[0].filchRun(t, dir, "-j1", "-k", "flock -n -E 99 lock.{} sh -c 'echo $$ > pid.{}; while test ! -e go; do sleep 0.1; done; echo {}'", ":::", "1", "2", "3", "4")

@@ -1,18 +1,20 @@
+//go:build system
+
 package main
 
 import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestANodesCommandsKeepPreciseTimers checks that commands do not inherit the timer slack that a node gives itself.
 func TestANodesCommandsKeepPreciseTimers(t *testing.T) {
 	t.Parallel()
 	want, err := os.ReadFile("/proc/self/timerslack_ns")
-	if err != nil {
-		t.Skip(err)
-	}
+	steady.Needs(t, steady.Facility("timer slack in /proc", err))
 	home := startUp(t, t.TempDir(), "", "--listen", "127.0.0.1:0", "--workers", "1")
 	job, errs, code := home.jobVerb(t, "submit", "--", "cat", ":::", "/proc/self/timerslack_ns")
 	if code != 0 {

@@ -1,3 +1,5 @@
+//go:build system
+
 package main
 
 import (
@@ -30,7 +32,7 @@ func hiddenPeer(t *testing.T, home *upProcess, folder string) {
 	c.Args = append([]string{"sh", "-c", hide, folder, c.Path}, c.Args[1:]...)
 	c.Path, _ = exec.LookPath("sh")
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Cloneflags: syscall.CLONE_NEWNS}
-	said := new(tail)
+	said := new(lockedBuffer)
 	c.Stdin, c.Stderr = strings.NewReader(home.join), said
 	if err := c.Start(); err != nil {
 		t.Fatal(err)
@@ -48,12 +50,8 @@ func hiddenPeer(t *testing.T, home *upProcess, folder string) {
 // TestACommandSeesItsHome: with --carry a command on a node that has none of its files finds all of them, at their paths, and its results
 // come to where they belong. What no other machine may read has it run at home.
 func TestACommandSeesItsHome(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root can hide files from a node")
-	}
-	if err := view.Probe(t.TempDir()); err != nil {
-		t.Skip("this machine shows no other one: ", err)
-	}
+	steady.Needs(t, steady.Root())
+	steady.Needs(t, steady.Facility("views", view.Probe(t.TempDir())))
 	top := t.TempDir()
 	user, project := filepath.Join(top, "ann"), filepath.Join(top, "ann/project")
 	for name, text := range map[string]string{

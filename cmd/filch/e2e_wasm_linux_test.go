@@ -1,3 +1,5 @@
+//go:build system
+
 package main
 
 import (
@@ -11,6 +13,7 @@ import (
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/exec/wasm"
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestWebAssemblyRunsEverywhere: here, on a node that shows commands the folder of their home, on one that fetches all of it, and on one that takes nothing else.
@@ -61,9 +64,7 @@ func TestWebAssemblyRunsEverywhere(t *testing.T) {
 		t.Errorf("a program above the directory: %s", errs)
 	}
 
-	if err := wasm.Confines(); err != nil {
-		t.Skip(err)
-	}
+	steady.Needs(t, steady.Facility("confinement of programs", wasm.Confines()))
 	staysLoadedInSmallFolders(t, dir, func(line string, inputs ...string) (string, string, int) {
 		return run("A=1", append([]string{"run", "--carry", "--on", "n1", line, ":::"}, inputs...)...)
 	})

@@ -1,4 +1,4 @@
-//go:build unix
+//go:build system && unix
 
 package main
 
@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -146,9 +145,7 @@ func TestATaskThatASignalEndsIsNamed(t *testing.T) {
 }
 
 func TestARemoteTaskCanBeWatched(t *testing.T) {
-	if _, err := exec.LookPath("bash"); err != nil {
-		t.Skip("bash is not installed")
-	}
+	steady.Needs(t, steady.Program("bash"))
 	nodes := startCluster(t, 2)
 	for flags, want := range map[string][2]string{
 		"--anywhere --line-buffer --tag -k": {"a\tone\n", "a\tone\na\t" + render.RestartNotice + "a\tsecond\n"},

@@ -1,3 +1,5 @@
+//go:build system
+
 package main
 
 import (
@@ -29,20 +31,14 @@ type terminal struct {
 func onTerminal(t *testing.T, cmd *exec.Cmd) *terminal {
 	t.Helper()
 	keys, err := os.OpenFile("/dev/ptmx", os.O_RDWR|syscall.O_NOCTTY, 0)
-	if err != nil {
-		t.Skip("there are no pseudo-terminals here: ", err)
-	}
+	steady.Needs(t, steady.Facility("pseudo-terminals", err))
 	number, err := unix.IoctlGetInt(int(keys.Fd()), unix.TIOCGPTN)
 	if err == nil {
 		err = unix.IoctlSetPointerInt(int(keys.Fd()), unix.TIOCSPTLCK, 0)
 	}
-	if err != nil {
-		t.Skip("there are no pseudo-terminals here: ", err)
-	}
+	steady.Needs(t, steady.Facility("pseudo-terminals", err))
 	tty, err := os.OpenFile(fmt.Sprintf("/dev/pts/%d", number), os.O_RDWR|syscall.O_NOCTTY, 0)
-	if err != nil {
-		t.Skip(err)
-	}
+	steady.Needs(t, steady.Facility("pseudo-terminals", err))
 	defer tty.Close()
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = tty, tty, tty
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
@@ -139,10 +135,7 @@ func TestExecOnTerminal(t *testing.T) {
 // go on, in the background a reader of the terminal is stopped, and so is filch.
 func TestExecIsOneJob(t *testing.T) {
 	t.Parallel()
-	bash, err := exec.LookPath("bash")
-	if err != nil {
-		t.Skip(err)
-	}
+	bash := steady.ProgramPath(t, "bash")
 	self := filch(t)
 	cmd := exec.Command(bash, "--norc", "--noprofile", "-i")
 	cmd.Env = append(self.Env, "PS1=ready>", "SELF="+self.Path, "HISTFILE=", "TERM=dumb")
@@ -180,9 +173,7 @@ func TestExecIsOneJob(t *testing.T) {
 // A shell in filch exec has job control itself, and what it leaves in the background ends with it.
 func TestExecOfInteractiveShell(t *testing.T) {
 	t.Parallel()
-	if _, err := exec.LookPath("bash"); err != nil {
-		t.Skip(err)
-	}
+	steady.Needs(t, steady.Program("bash"))
 	cmd := filch(t, "exec", "bash", "--norc", "--noprofile", "-i")
 	cmd.Env = append(cmd.Env, "PS1=ready>", "HISTFILE=", "TERM=dumb")
 	term := onTerminal(t, cmd)
@@ -210,10 +201,7 @@ func TestExecOfInteractiveShell(t *testing.T) {
 // A program that stops itself, as a pager does that was told to by a key, is a stopped job.
 func TestExecStopsWithItsCommand(t *testing.T) {
 	t.Parallel()
-	bash, err := exec.LookPath("bash")
-	if err != nil {
-		t.Skip(err)
-	}
+	bash := steady.ProgramPath(t, "bash")
 	self := filch(t)
 	cmd := exec.Command(bash, "--norc", "--noprofile", "-i")
 	cmd.Env = append(self.Env, "PS1=ready>", "SELF="+self.Path, "HISTFILE=", "TERM=dumb")

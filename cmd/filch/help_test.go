@@ -2,7 +2,6 @@ package main
 
 import (
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -106,20 +105,15 @@ func checkHelpLayout(t *testing.T, c *cobra.Command, help string, width int) {
 	}
 }
 
-// TestVersionFlag checks that --version is the verb version, except where filch stands in for GNU parallel.
+// TestVersionFlag checks that --version is the verb version.
 func TestVersionFlag(t *testing.T) {
 	t.Parallel()
 	for _, format := range [][]string{nil, {"-o", "json"}} {
-		want, _, _ := finish(t, filch(t, append([]string{"version"}, format...)...))
-		got, errs, code := finish(t, filch(t, append([]string{"--version"}, format...)...))
+		want, _, _ := inProcess(t, append([]string{"version"}, format...)...)
+		got, errs, code := inProcess(t, append([]string{"--version"}, format...)...)
 		if got != want || got == "" || errs != "" || code != 0 {
 			t.Errorf("filch --version %q: got %q, %q and exit code %d, want %q", format, got, errs, code, want)
 		}
-	}
-	gnu := filch(t, "--version")
-	gnu.Args[0] = "parallel"
-	if got, errs, code := finish(t, gnu); !strings.HasPrefix(got, "GNU parallel 20221122\nThis is filch ") || code != 0 {
-		t.Errorf("parallel --version: got %q, %q and exit code %d", got, errs, code)
 	}
 }
 
@@ -164,61 +158,4 @@ func TestManualPages(t *testing.T) {
 func executeArgs(c *cobra.Command, args ...string) error {
 	c.SetArgs(args)
 	return c.Execute()
-}
-
-// TestRecipes runs the recipes of docs/recipes.md that need no node, as they stand there. Other programs than filch are stand-ins.
-func TestRecipes(t *testing.T) {
-	t.Parallel()
-	bash, err := exec.LookPath("bash")
-	if err != nil {
-		t.Skip("bash is not installed")
-	}
-	text, err := os.ReadFile("../../docs/recipes.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	dir := t.TempDir()
-	for name, content := range map[string]string{
-		"a.log": "", "a b.txt": "2\n1\n", "a.h": "x\n", "a.png": "", "a.csv": "", "a.fastq": "", "good.cfg": "", "bad.cfg": "", "src/x": "",
-		"commands.txt": "true\necho done\n", "urls": "http://one\nhttp://two\n",
-	} {
-		if err := os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(content), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	bin := t.TempDir()
-	if err := os.Symlink(filch(t).Path, filepath.Join(bin, "filch")); err != nil {
-		t.Fatal(err)
-	}
-	for _, name := range []string{bin + "/make", bin + "/curl", bin + "/convert", bin + "/jq", dir + "/simulate", dir + "/check", dir + "/batch", dir + "/assemble"} {
-		script := "#!/bin/sh\necho \"${0##*/} $*\"\ncase $* in *bad*) exit 1;; esac\n"
-		if err := os.WriteFile(name, []byte(script), 0o755); err != nil {
-			t.Fatal(err)
-		}
-	}
-	outputs := map[string]string{
-		"Process files": "1\n", "Sweep parameters": "simulate --seed 3 --rate 0.5\na=1\nb=2\n", "Run a file of commands": "done\n",
-		"Handle failures": "simulate 4\n", "Limit the load": "batch a.csv\n", "Use filch in scripts": "1 failed\n",
-	}
-	for section := range strings.SplitSeq(string(text), "\n## ") {
-		name, body, _ := strings.Cut(section, "\n")
-		want, ok := outputs[name]
-		if !ok {
-			continue
-		}
-		delete(outputs, name)
-		_, body, _ = strings.Cut(body, "```sh\n")
-		body, _, _ = strings.Cut(body, "```")
-		c := exec.CommandContext(t.Context(), bash, "-e", "-c", body)
-		c.Dir, c.Env = dir, append(filch(t).Env, "PATH="+bin+":"+os.Getenv("PATH"), "PARALLEL_SHELL="+bash)
-		if stdout, stderr, code := finish(t, c); code != 0 || !strings.Contains(stdout, want) {
-			t.Errorf("%s: exit code %d, no %q in %q; %s", name, code, want, stdout, stderr)
-		}
-	}
-	for name := range outputs {
-		t.Errorf("docs/recipes.md has no section %q", name)
-	}
 }

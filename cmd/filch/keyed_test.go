@@ -1,20 +1,20 @@
-//go:build unix
+//go:build system && unix
 
 package main
 
 import (
 	"os"
-	"os/exec"
 	"strings"
 	"testing"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestAWrongKeyEndsTheRun although its input goes on.
 func TestAWrongKeyEndsTheRun(t *testing.T) {
 	t.Parallel()
-	if _, err := exec.LookPath("perl"); err != nil || testing.Short() {
-		t.Skip("keys are computed by Perl")
-	}
+	steady.Needs(t, steady.Program("perl"))
+	aboutProcesses(t)
 	for _, flag := range []string{"--group-by", "--shard"} {
 		in, open, err := os.Pipe()
 		if err != nil {

@@ -1,3 +1,5 @@
+//go:build system
+
 package main
 
 import (
@@ -6,15 +8,14 @@ import (
 	"testing"
 
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestNodesOfOneNameGetNumbers: and keep them after a restart.
 func TestNodesOfOneNameGetNumbers(t *testing.T) {
 	t.Parallel()
 	host, err := os.Hostname()
-	if err != nil {
-		t.Skip(err)
-	}
+	steady.Needs(t, steady.Facility("a host name", err))
 	first := startUp(t, t.TempDir(), "", "--listen", "127.0.0.1:0")
 	dir := t.TempDir()
 	names := func(what string) {

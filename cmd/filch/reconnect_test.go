@@ -1,4 +1,4 @@
-//go:build unix
+//go:build system && unix
 
 package main
 
@@ -47,7 +47,7 @@ func TestAVerbWaitsForAJobThatItsNodeLooksFor(t *testing.T) {
 			json.NewEncoder(w).Encode(control.JobDetail{Job: control.Job{ID: "n/1.1", Tasks: 3}})
 		}
 	})
-	said := new(tail)
+	said := new(lockedBuffer)
 	link, err := newJobClient(t.Context(), node, "cancel", selector.Job{ID: "n/1.1", Name: "1.1"}, said)
 	if err != nil || link.job.Tasks != 3 {
 		t.Fatalf("%+v, %v", link.job, err)

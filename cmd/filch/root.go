@@ -16,7 +16,7 @@ import (
 )
 
 // runCommandLine runs filch with the given arguments and returns the exit code.
-func runCommandLine(args []string, stdin *os.File, stdout, stderr *os.File) (code int) {
+func runCommandLine(args []string, stdin *os.File, stdout, stderr io.Writer) (code int) {
 	if len(args) == 1 && args[0] == attendant.Name {
 		return run.ServeAttendant(stdin)
 	}

@@ -22,14 +22,6 @@ func runTopology(t *testing.T, args ...string) (string, error) {
 	return out.String(), err
 }
 
-func TestTopologyOfThisMachine(t *testing.T) {
-	t.Parallel()
-	out, err := runTopology(t)
-	if err != nil || !strings.HasPrefix(out, "machine ") || !strings.Contains(out, "\nworkers ") || !strings.Contains(out, "levels between ") {
-		t.Fatalf("%v\n%s", err, out)
-	}
-}
-
 // makeRoot is a machine of two cores with two threads each.
 func makeRoot(t *testing.T) string {
 	t.Helper()

@@ -2,11 +2,7 @@ package main
 
 import (
 	"bytes"
-	"image/png"
-	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 
 	"go.uber.org/goleak"
@@ -66,27 +62,6 @@ func TestThePictureDoesNotDependOnTheNodes(t *testing.T) {
 		}
 		if !bytes.Equal(first, picture.Pix) {
 			t.Errorf("on %d nodes the picture is another", nodes)
-		}
-	}
-}
-
-func TestTheCommandWritesAPicture(t *testing.T) {
-	name := filepath.Join(t.TempDir(), "m.png")
-	var out, log strings.Builder
-	if err := run(t.Context(), []string{"-nodes", "2", "-size", "100", "-steps", "100", "-o", name}, &out, &log); err != nil {
-		t.Fatalf("%v\n%s", err, log.String())
-	}
-	b, err := os.ReadFile(name)
-	if err != nil {
-		t.Fatal(err)
-	}
-	p, err := png.Decode(bytes.NewReader(b))
-	if err != nil || p.Bounds().Dx() != 100 || !strings.Contains(out.String(), "tiles") {
-		t.Errorf("%v, %q", err, out.String())
-	}
-	for _, args := range []string{"-size 0", "-steps -1", "x", "-nodes 0"} {
-		if err := run(t.Context(), strings.Fields(args), &out, &log); err == nil {
-			t.Errorf("%s was accepted", args)
 		}
 	}
 }

@@ -1,4 +1,4 @@
-//go:build unix
+//go:build system && unix
 
 package main
 
@@ -12,14 +12,13 @@ import (
 
 	"github.com/filchsched/filch/examples/cluster"
 	"github.com/filchsched/filch/node"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestGatewayWithRealProcesses hangs, stops and kills a peer in another process. It measures real time, so it needs a
 // quiet machine and runs only on request (make offload).
 func TestGatewayWithRealProcesses(t *testing.T) {
-	if os.Getenv("FILCH_OFFLOAD") == "" {
-		t.Skip("measures real time for about two minutes; set FILCH_OFFLOAD=1 to run it")
-	}
+	steady.OnRequest(t, os.Getenv("FILCH_OFFLOAD") != "", "make offload")
 	t.Run("Offload", func(t *testing.T) {
 		t.Parallel()
 		outages(t, func(n *node.Node, f Frame) result { return process(t.Context(), n, f) }, func(s summary) bool {

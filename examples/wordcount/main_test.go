@@ -67,16 +67,6 @@ func TestTheCountIsTheSequentialOne(t *testing.T) {
 	}
 }
 
-func TestTheCommand(t *testing.T) {
-	var out, log strings.Builder
-	if err := run(t.Context(), append([]string{"-nodes", "2", "-check", "-top", "2"}, text(t, 3)...), &out, &log); err != nil {
-		t.Fatalf("%v\n%s", err, log.String())
-	}
-	if !strings.Contains(out.String(), "9000 words, 10 different ones\na sequential count gives the same result\n") {
-		t.Errorf("%s", out.String())
-	}
-}
-
 func TestWhatIsWrongIsSaid(t *testing.T) {
 	long := filepath.Join(t.TempDir(), "long")
 	if err := os.WriteFile(long, []byte(strings.Repeat("x", 1<<20)), 0o600); err != nil {

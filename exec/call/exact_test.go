@@ -20,6 +20,7 @@ import (
 	"testing"
 	"testing/quick"
 	"time"
+	_ "time/tzdata" // for machines without time zones
 
 	"github.com/filchsched/filch/exec/call"
 	"github.com/filchsched/filch/testbed/steady"
@@ -101,7 +102,7 @@ type optional struct {
 func TestEveryValueIsTheSameAfterTheTrip(t *testing.T) {
 	berlin, err := time.LoadLocation("Europe/Berlin")
 	if err != nil {
-		t.Skip("no time zones here: ", err)
+		t.Fatal(err)
 	}
 	utc := time.Date(2026, 7, 3, 4, 5, 6, 789, time.UTC)
 	exactly(t, stamped{utc, "label", 7})
@@ -135,7 +136,7 @@ func TestEveryValueIsTheSameAfterTheTrip(t *testing.T) {
 func TestATimeKeepsItsZone(t *testing.T) {
 	berlin, err := time.LoadLocation("Europe/Berlin")
 	if err != nil {
-		t.Skip("no time zones here: ", err)
+		t.Fatal(err)
 	}
 	for _, v := range []time.Time{{}, time.Now(), time.Now().UTC(), time.Now().In(berlin), time.Unix(-1, 5).In(time.FixedZone("far", 5*3600+7)), time.Unix(1<<55, 0).UTC(), time.Unix(0, 0).In(time.FixedZone("", 0))} {
 		back, err := exactTrip(v)

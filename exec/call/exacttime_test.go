@@ -1,3 +1,5 @@
+//go:build system
+
 package call
 
 import (
@@ -5,14 +7,14 @@ import (
 	"reflect"
 	"testing"
 	"time"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestLocalTimeKeepsItsRules on a machine in another zone: half a year later is another offset, as at home.
 func TestLocalTimeKeepsItsRules(t *testing.T) {
 	rules, err := os.ReadFile("/usr/share/zoneinfo/Europe/Berlin")
-	if err != nil {
-		t.Skip("no time zones here: ", err)
-	}
+	steady.Needs(t, steady.Facility("the system's time zones", err))
 	here, zone := time.Local, localZoneName
 	defer func() { time.Local, localZoneName = here, zone }()
 	if time.Local, err = time.LoadLocationFromTZData("Local", rules); err != nil {

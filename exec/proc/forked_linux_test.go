@@ -1,3 +1,5 @@
+//go:build system
+
 package proc
 
 import (
@@ -25,9 +27,7 @@ func TestAShortCommandStartsNoSecondProgram(t *testing.T) {
 		if res, out, _ := run(t, r, Command{Argv: []string{"echo", "first"}}); res.Err != nil || out != "first\n" {
 			t.Fatalf("%q, %v", out, res.Err)
 		} else if res.Wall > supervisorExecDelay/4 {
-			if time.Now().After(late) {
-				t.Skip("the machine is too busy for a short command")
-			}
+			steady.Needs(t, steady.Feature("a machine that is not too busy for a short command", time.Now().Before(late)))
 			continue
 		}
 		if line := commandLine(s.conn.pid); strings.HasPrefix(line, supervisorName) {
@@ -49,9 +49,7 @@ func TestAForkIsNoMust(t *testing.T) {
 	defer func() { runnerCgroupHierarchies = before }()
 	runnerCgroupHierarchies = []string{"freezer"}
 	g := newRunnerCgroup()
-	if g == nil {
-		t.Skip("no right to make cgroups of version 1, or none here")
-	}
+	steady.Needs(t, steady.Feature("freezer cgroups of version 1", g != nil))
 	g.remove()
 	r := newRunner(t, Config{})
 	s := &supervisedStarter{expectsOneCommand: true}

@@ -1,3 +1,5 @@
+//go:build system
+
 package proc
 
 import (
@@ -26,12 +28,9 @@ func eachFreezer(t *testing.T, f func(t *testing.T, r *Runner)) {
 			s := &supervisedStarter{}
 			if kind != "signals" {
 				c, err := findController(kind, string(mounts), string(membership))
-				if err != nil || c.unified != (kind == "unified") {
-					t.Skip("there is no such hierarchy")
-				}
-				if s.group, err = makeRunnerCgroup(c.dir, c.unified); err != nil {
-					t.Skip(err)
-				}
+				steady.Needs(t, steady.Feature(kind+" cgroups", err == nil && c.unified == (kind == "unified")))
+				s.group, err = makeRunnerCgroup(c.dir, c.unified)
+				steady.Needs(t, steady.Facility("the right to create cgroups", err))
 			}
 			var err error
 			if s.conn, err = newSupervisorConn(s.group, 0, lowPriority{}, nil); err != nil {

@@ -1,3 +1,5 @@
+//go:build system
+
 package proc
 
 import (
@@ -19,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // hog takes 100 MB and keeps it: tail waits for the end of a line that does not come.
@@ -28,9 +31,8 @@ const hog = `(head -c 100000000 /dev/zero; sleep 1000) | tail >/dev/null`
 func limitWays(t *testing.T, f func(t *testing.T, r *Runner)) {
 	t.Run("cgroups", func(t *testing.T) {
 		r := newRunner(t, Config{})
-		if r.cgroupManager.findControllers(); r.cgroupManager.memoryErr != nil {
-			t.Skip(r.Limits())
-		}
+		r.cgroupManager.findControllers()
+		steady.Needs(t, steady.Facility("memory cgroups", r.cgroupManager.memoryErr))
 		f(t, r)
 	})
 	t.Run("looking", func(t *testing.T) {
@@ -118,9 +120,9 @@ func TestPeakMemoryIsTheCommands(t *testing.T) {
 
 func TestCoresAreLimited(t *testing.T) {
 	r := newRunner(t, Config{})
-	if r.cgroupManager.findControllers(); r.cgroupManager.cpuErr != nil || r.cgroupManager.cpu.unified {
-		t.Skip(r.Limits())
-	}
+	r.cgroupManager.findControllers()
+	steady.Needs(t, steady.Facility("CPU cgroups", r.cgroupManager.cpuErr))
+	steady.Needs(t, steady.Feature("CPU cgroups of version 1", !r.cgroupManager.cpu.unified))
 	// The last part of the path is the command's own group.
 	script := `cat $0/$(sed -n 's|^[0-9]*:\([^:]*,\)*cpu\(,[^:]*\)*:.*/||p' /proc/self/cgroup)/cpu.cfs_quota_us`
 	res, out, errs := run(t, r, Command{Argv: []string{"sh", "-c", script, r.cgroupManager.cpu.dir}, MilliCores: 250})
@@ -132,9 +134,8 @@ func TestCoresAreLimited(t *testing.T) {
 // Nothing is left of cgroups: not while the run goes on, not after it, not after it was killed.
 func TestGroupsAreRemoved(t *testing.T) {
 	r := newRunner(t, Config{})
-	if r.cgroupManager.findControllers(); r.cgroupManager.memoryErr != nil {
-		t.Skip(r.Limits())
-	}
+	r.cgroupManager.findControllers()
+	steady.Needs(t, steady.Facility("memory cgroups", r.cgroupManager.memoryErr))
 	groups := func(pid int) (found []string) {
 		for _, c := range []cgroupController{r.cgroupManager.memory, r.cgroupManager.cpu} {
 			some, _ := filepath.Glob(filepath.Join(c.dir, "filch-"+strconv.Itoa(pid)+"-*"))
@@ -179,9 +180,8 @@ func TestGroupsAreRemoved(t *testing.T) {
 func TestRunnersKeepTheirGroupsApart(t *testing.T) {
 	t.Parallel()
 	r := newRunner(t, Config{})
-	if r.cgroupManager.findControllers(); r.cgroupManager.memoryErr != nil {
-		t.Skip(r.Limits())
-	}
+	r.cgroupManager.findControllers()
+	steady.Needs(t, steady.Facility("memory cgroups", r.cgroupManager.memoryErr))
 	c := Command{Shell: fmt.Sprintf("grep -c /filch-%d- /proc/self/cgroup", os.Getpid()), Memory: 64 << 20}
 	groups := r.cgroupManager.createCgroups(&c, r.starter.(*supervisedStarter).runnerCgroup)
 	defer r.cgroupManager.removeCgroups(groups)
@@ -219,9 +219,7 @@ func TestGroupsOfAnotherPIDNamespaceAreNotStale(t *testing.T) {
 
 // Without the right to make cgroups memory is looked at, and Limits says so.
 func TestLimitsWithoutRights(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("only root can become somebody without rights")
-	}
+	steady.Needs(t, steady.Root())
 	cmd := exec.CommandContext(t.Context(), "/proc/self/exe", hog, "")
 	cmd.Dir = "/"
 	cmd.Env = []string{"PATH=/usr/bin:/bin", asVictim + "=1", victimMemory + "=67108864"}
@@ -325,13 +323,9 @@ func TestBornInUnifiedGroup(t *testing.T) {
 	mountinfo, _ := os.ReadFile("/proc/self/mountinfo")
 	membership, _ := os.ReadFile("/proc/self/cgroup")
 	c, err := findController("no controller", string(mountinfo), string(membership))
-	if err != nil {
-		t.Skip(err)
-	}
+	steady.Needs(t, steady.Facility("cgroups of version 2", err))
 	g := cgroup{c, filepath.Join(c.dir, fmt.Sprintf(cgroupNameFormat, os.Getpid(), 77, 1))}
-	if err := os.Mkdir(g.dir, 0o755); err != nil {
-		t.Skip(err)
-	}
+	steady.Needs(t, steady.Facility("the right to create cgroups", os.Mkdir(g.dir, 0o755)))
 	defer g.remove()
 	r := newRunner(t, Config{})
 	cmd := Command{Shell: "sed -n s/^0:://p /proc/self/cgroup"}

@@ -1,3 +1,5 @@
+//go:build system
+
 package proc
 
 import (
@@ -9,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestMemoryIsNotCountedTwiceOnOneMachine: a command waits for the memory that another filch's command keeps, and starts when that has ended. What a command
@@ -44,9 +47,7 @@ func TestMemoryIsNotCountedTwiceOnOneMachine(t *testing.T) {
 	if err == nil {
 		err = holder.Start()
 	}
-	if err != nil {
-		t.Skip(err)
-	}
+	steady.Needs(t, steady.Facility("a process that holds memory", err))
 	defer holder.Wait()
 	defer in.Close()
 	if _, err := out.Read(make([]byte, 10)); err != nil {

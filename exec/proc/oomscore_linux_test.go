@@ -1,3 +1,5 @@
+//go:build system
+
 package proc
 
 import (
@@ -11,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestClassesOfCommands: a command is born with the points of its class, and the supervisor keeps its own.
@@ -50,12 +53,10 @@ func TestClassesOfCommands(t *testing.T) {
 // TestTheKernelKillsTheLowestClassFirst, whatever the sizes are: here in a group with a limit, which it treats like a machine.
 func TestTheKernelKillsTheLowestClassFirst(t *testing.T) {
 	r := newRunner(t, Config{})
-	if r.cgroupManager.findControllers(); r.cgroupManager.memoryErr != nil || r.cgroupManager.memory.unified {
-		t.Skip(r.Limits())
-	}
-	if own := newOOMScores().originalScore; own > maxOOMScoreAdj/10 {
-		t.Skipf("this process has an oom_score_adj of %d, which leaves too little between the classes", own)
-	}
+	r.cgroupManager.findControllers()
+	steady.Needs(t, steady.Facility("memory cgroups", r.cgroupManager.memoryErr))
+	steady.Needs(t, steady.Feature("memory cgroups of version 1", !r.cgroupManager.memory.unified))
+	steady.Needs(t, steady.Feature("an oom_score_adj that leaves room between the classes", newOOMScores().originalScore <= maxOOMScoreAdj/10))
 	machine := cgroup{r.cgroupManager.memory, filepath.Join(r.cgroupManager.memory.dir, "filch-test-"+strconv.Itoa(os.Getpid()))}
 	if err := os.Mkdir(machine.dir, 0o755); err != nil {
 		t.Fatal(err)

@@ -1,3 +1,5 @@
+//go:build system
+
 package proc
 
 import (
@@ -356,9 +358,7 @@ func TestSignalWakesSupervisor(t *testing.T) {
 // The supervisor rounds its own timers up, but not those of commands.
 func TestCommandsHaveOurTimerSlack(t *testing.T) {
 	want, err := os.ReadFile("/proc/self/timerslack_ns")
-	if err != nil {
-		t.Skip(err)
-	}
+	steady.Needs(t, steady.Facility("timer slack in /proc", err))
 	r := newRunner(t, Config{})
 	if _, out, _ := run(t, r, Command{Argv: []string{"cat", "/proc/self/timerslack_ns"}}); out != string(want) {
 		t.Errorf("the timer slack of a command is %q, ours %q", out, want)

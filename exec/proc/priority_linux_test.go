@@ -1,3 +1,5 @@
+//go:build system
+
 package proc
 
 import (
@@ -41,9 +43,7 @@ func niceOf(pid int) int {
 }
 
 func TestCommandsGetTheRunnersLowPriority(t *testing.T) {
-	if niceOf(0) > lowNice {
-		t.Skip("this test runs at a lower priority than the one that it sets")
-	}
+	steady.Needs(t, steady.Feature("a higher priority than the one that it sets", niceOf(0) <= lowNice))
 	r := newRunner(t, Config{Nice: lowNice})
 	for _, test := range []struct {
 		name    string

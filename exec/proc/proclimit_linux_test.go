@@ -1,3 +1,5 @@
+//go:build system
+
 package proc
 
 import (
@@ -12,6 +14,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // The limit of processes that leaves the least room counts, of our group or of one around it.
@@ -109,8 +113,8 @@ func withProcesses(t *testing.T, allowed, count int, env ...string) string {
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uid, Gid: uid}}
 	}
 	out, err := cmd.CombinedOutput()
-	if os.Getuid() == 0 && err != nil && len(out) == 0 {
-		t.Skip("cannot run a program as another user: ", err)
+	if os.Getuid() == 0 && len(out) == 0 {
+		steady.Needs(t, steady.Facility("the right to run a program as another user", err))
 	}
 	return string(out)
 }

@@ -1,3 +1,5 @@
+//go:build system
+
 package proc
 
 import (
@@ -31,9 +33,7 @@ func runGroupOf(t *testing.T, kind string, pid int) string {
 	mounts, _ := os.ReadFile("/proc/self/mountinfo")
 	membership, _ := os.ReadFile("/proc/self/cgroup")
 	c, err := findController(kind, string(mounts), string(membership))
-	if err != nil || c.unified != (kind == "unified") {
-		t.Skipf("no cgroups of kind %q here: %v", kind, err)
-	}
+	steady.Needs(t, steady.Feature(kind+" cgroups", err == nil && c.unified == (kind == "unified")))
 	found, _ := filepath.Glob(filepath.Join(c.dir, fmt.Sprintf("filch-run-%d-*", pid)))
 	if len(found) == 0 {
 		return ""
@@ -61,11 +61,9 @@ func eachRunGroupKind(t *testing.T, f func(t *testing.T, kind string)) {
 			before := runnerCgroupHierarchies
 			defer func() { runnerCgroupHierarchies = before }()
 			runnerCgroupHierarchies = []string{kind}
-			if g := newRunnerCgroup(); g == nil {
-				t.Skip("no right to make cgroups, or none of this kind")
-			} else {
-				g.remove()
-			}
+			g := newRunnerCgroup()
+			steady.Needs(t, steady.Feature("the right to create "+kind+" cgroups", g != nil))
+			g.remove()
 			t.Setenv(victimRunGroup, kind)
 			f(t, kind)
 		})
@@ -202,13 +200,9 @@ func TestLimitedGroupsAreInTheRuns(t *testing.T) {
 	membership, _ := os.ReadFile("/proc/self/cgroup")
 	mounts, _ := os.ReadFile("/proc/self/mountinfo")
 	c, err := findController("unified", string(mounts), string(membership))
-	if err != nil || !c.unified {
-		t.Skip("no cgroups of version 2 here: ", err)
-	}
+	steady.Needs(t, steady.Feature("cgroups of version 2", err == nil && c.unified))
 	g, err := makeRunnerCgroup(c.dir, true)
-	if err != nil {
-		t.Skip(err)
-	}
+	steady.Needs(t, steady.Facility("the right to create cgroups", err))
 	defer g.remove()
 	limited := filepath.Join(g.dir, fmt.Sprintf(cgroupNameFormat, os.Getpid(), 77, 1))
 	if err := os.Mkdir(limited, 0o755); err != nil {
@@ -233,13 +227,9 @@ func TestLimitedGroupsAreInTheRuns(t *testing.T) {
 
 // cgroup.kill on a cgroup2 that is mounted for this alone.
 func TestKillInMountedCgroup2(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("only root can mount")
-	}
+	steady.Needs(t, steady.Root())
 	dir := t.TempDir()
-	if err := unix.Mount("none", dir, "cgroup2", 0, ""); err != nil {
-		t.Skip("cgroup2 cannot be mounted here: ", err)
-	}
+	steady.Needs(t, steady.Facility("the right to mount cgroup2", unix.Mount("none", dir, "cgroup2", 0, "")))
 	defer unix.Unmount(dir, 0)
 	controllers, _ := os.ReadFile(filepath.Join(dir, "cgroup.controllers"))
 	t.Logf("controllers of version 2 here: %q", strings.TrimSpace(string(controllers)))
@@ -248,9 +238,8 @@ func TestKillInMountedCgroup2(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer g.remove()
-	if _, err := os.Stat(filepath.Join(g.dir, "cgroup.kill")); err != nil {
-		t.Skip("no cgroup.kill before Linux 5.14: ", err)
-	}
+	_, err = os.Stat(filepath.Join(g.dir, "cgroup.kill"))
+	steady.Needs(t, steady.Facility("cgroup.kill of Linux 5.14", err))
 	v := startVictim(t, map[string]string{"plain": escapes["plain"], "ignores TERM": escapes["ignores TERM"], "stopped": escapes["stopped"]})
 	for _, pid := range descendants(v.supervisor, nil) {
 		home := cgroup{dir: g.supervisorDir()}

@@ -1,3 +1,5 @@
+//go:build system
+
 package proc
 
 import (
@@ -9,6 +11,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // mover leaves the group dir, in which it was started, comes back, and prints where it was.
@@ -39,13 +43,9 @@ func TestAProcessLeavesItsGroupAndComesBack(t *testing.T) {
 	mounts, _ := os.ReadFile("/proc/self/mountinfo")
 	membership, _ := os.ReadFile("/proc/self/cgroup")
 	c, err := findController("unified", string(mounts), string(membership))
-	if err != nil || !c.unified {
-		t.Skip("no cgroups of version 2 here: ", err)
-	}
+	steady.Needs(t, steady.Feature("cgroups of version 2", err == nil && c.unified))
 	dir := filepath.Join(c.dir, "filch-test-"+strconv.Itoa(os.Getpid()))
-	if err := os.Mkdir(dir, 0o755); err != nil {
-		t.Skip(err)
-	}
+	steady.Needs(t, steady.Facility("the right to create cgroups", os.Mkdir(dir, 0o755)))
 	defer cgroup{dir: dir}.remove()
 	in, err := os.Open(dir)
 	if err != nil {

@@ -1,8 +1,8 @@
+//go:build system
+
 package proc
 
-import (
-	"testing"
-)
+import "testing"
 
 // TestTheRunnerTakesTheEarlySupervisor: the next Runner has the supervisor that StartEarly started, and the one after it
 // has its own.

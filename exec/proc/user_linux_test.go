@@ -1,3 +1,5 @@
+//go:build system
+
 package proc
 
 import (
@@ -6,15 +8,15 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // nobody is a user that needs no entry anywhere: what counts are the numbers.
 var nobody = &User{Name: "nobody", UID: 65534, GID: 65533, Groups: []uint32{65531, 65532}}
 
 func needRoot(t *testing.T) {
-	if !MayChangeUser() {
-		t.Skip("only root may run commands as other users")
-	}
+	steady.Needs(t, steady.Feature("the right to change users", MayChangeUser()))
 }
 
 // TestCommandRunsAsItsUser holds for the supervisor, and for the starter that does without.

@@ -1,3 +1,5 @@
+//go:build system
+
 package proc
 
 import (
@@ -24,9 +26,7 @@ func TestACommandFindsItsProgramItself(t *testing.T) {
 	defer listeners.Close()
 	defer to.Close()
 	w := &Watch{Filter: binary.NativeEndian.AppendUint32([]byte{unix.BPF_RET, 0, 0, 0}, unix.SECCOMP_RET_ALLOW), Listener: to}
-	if err := w.Try(); err != nil {
-		t.Skip(err)
-	}
+	steady.Needs(t, steady.Facility("seccomp notifications", w.Try()))
 	dir := t.TempDir()
 	for name, text := range map[string]string{"first/tool": "", "first/locked": "", "second/tool": "echo $1\n", "second/-x": "echo $0 $1\n", "second/lost": "#!/no/such\n", "second/alien": "\x7fELF\x00"} {
 		mode := os.FileMode(0o755)

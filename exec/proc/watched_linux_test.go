@@ -1,3 +1,5 @@
+//go:build system
+
 package proc
 
 import (
@@ -8,6 +10,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestAWatchedCommandIsLikeAnyOther, whether a supervisor starts it or this process: it has its streams, directory and limit, its program
@@ -22,9 +26,7 @@ func TestAWatchedCommandIsLikeAnyOther(t *testing.T) {
 	defer to.Close()
 	allow := binary.NativeEndian.AppendUint32([]byte{unix.BPF_RET, 0, 0, 0}, unix.SECCOMP_RET_ALLOW)
 	w := &Watch{Filter: allow, Listener: to, MaxFiles: 77}
-	if err := w.Try(); err != nil {
-		t.Skip(err)
-	}
+	steady.Needs(t, steady.Facility("seccomp notifications", w.Try()))
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "script"), []byte("echo script $1\n"), 0o755); err != nil {
 		t.Fatal(err)

@@ -1,4 +1,4 @@
-//go:build amd64 || arm64
+//go:build system && (amd64 || arm64)
 
 package view
 
@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // plant makes files below a folder. A text that begins with "-> " makes a link.
@@ -32,9 +33,7 @@ func plant(t *testing.T, root string, files map[string]string) {
 // TestTheDriverIsTheNodes: commands find the libraries of the node's GPU driver where their home has others, and where it has none. All else stays the home's.
 func TestTheDriverIsTheNodes(t *testing.T) {
 	library, err := filepath.Glob("/lib/*-linux-gnu/libm.so.6")
-	if err != nil || len(library) == 0 {
-		t.Skip("the test needs a system whose libraries are where Debian has them")
-	}
+	steady.Needs(t, steady.Feature("libraries in the places where Debian has them", err == nil && len(library) > 0))
 	code, err := os.ReadFile(library[0])
 	if err != nil {
 		t.Fatal(err)

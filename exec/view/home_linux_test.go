@@ -1,4 +1,4 @@
-//go:build amd64 || arm64
+//go:build system && (amd64 || arm64)
 
 package view
 
@@ -55,9 +55,7 @@ type home struct {
 
 func newHome(t testing.TB) *home {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("only root can make a copy of this machine")
-	}
+	steady.Needs(t, steady.Root())
 	at := t.TempDir()
 	h := &home{dir: filepath.Join(at, "root"), told: make(map[string]tree.Folder), withheld: make(map[string]bool), closed: make(map[string]bool)}
 	for _, d := range []string{"upper/home/ann", "upper/tmp", "work", "root"} {
@@ -66,14 +64,11 @@ func newHome(t testing.TB) *home {
 		}
 	}
 	for _, d := range []string{"tmp", "home"} {
-		if err := unix.Lsetxattr(filepath.Join(at, "upper", d), "trusted.overlay.opaque", []byte("y"), 0); err != nil {
-			t.Skip("the file system has no attributes for overlays: ", err)
-		}
+		err := unix.Lsetxattr(filepath.Join(at, "upper", d), "trusted.overlay.opaque", []byte("y"), 0)
+		steady.Needs(t, steady.Facility("extended attributes for overlays", err))
 	}
 	options := fmt.Sprintf("volatile,redirect_dir=off,lowerdir=/,upperdir=%s/upper,workdir=%[1]s/work", at)
-	if err := unix.Mount("overlay", h.dir, "overlay", 0, options); err != nil {
-		t.Skip("cannot mount an overlay: ", err)
-	}
+	steady.Needs(t, steady.Facility("the right to mount overlays", unix.Mount("overlay", h.dir, "overlay", 0, options)))
 	t.Cleanup(func() {
 		if err := unix.Unmount(h.dir, unix.MNT_DETACH); err != nil {
 			t.Error("unmount the home: ", err)

@@ -1,4 +1,4 @@
-//go:build amd64 || arm64
+//go:build system && (amd64 || arm64)
 
 package view
 
@@ -13,6 +13,7 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/view/files"
 	"github.com/filchsched/filch/exec/view/tree"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // folderAt returns a view of a folder with these files at a path, and the folder.
@@ -31,7 +32,7 @@ func folderAt(t *testing.T, at string, u *proc.User, texts map[string]string) (*
 	}
 	v, err := New(filepath.Join(t.TempDir(), "view"), h, owner, u)
 	if errors.Is(err, errors.ErrUnsupported) {
-		t.Skip(err)
+		steady.Needs(t, steady.Facility("views", err))
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -147,9 +148,7 @@ func TestNothingThatProgramsNeedIsHidden(t *testing.T) {
 
 // TestAFolderBelongsToTheUser that the command runs as: it reads, changes and deletes the files.
 func TestAFolderBelongsToTheUser(t *testing.T) {
-	if !proc.MayChangeUser() {
-		t.Skip("only root may run commands as other users")
-	}
+	steady.Needs(t, steady.Feature("the right to change users", proc.MayChangeUser()))
 	const at = "/no-such-folder/of/alice"
 	alice := &proc.User{Name: "alice", UID: 54321, GID: 54321}
 	v, h := folderAt(t, at, alice, map[string]string{"a": "one\n", "b": "two\n", "d/c": "three\n"})

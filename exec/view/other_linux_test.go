@@ -1,4 +1,4 @@
-//go:build amd64 || arm64
+//go:build system && (amd64 || arm64)
 
 package view
 
@@ -98,15 +98,15 @@ func TestAnOrdinaryUserHasViews(t *testing.T) {
 	local, far := newHome(t), newHome(t)
 	const asAnn = `mknod fuse c 10 229 && chmod 666 fuse && mount --bind fuse /dev/fuse &&
 		exec setpriv --reuid 1234 --regid 1234 --clear-groups "$@"`
-	if err := exec.Command("unshare", "-m", "setpriv", "true").Run(); err != nil {
-		t.Skip("no way to have another user here: ", err)
-	}
+	steady.Needs(t, steady.MountNamespace(), steady.Program("setpriv"))
 	o := startOther(t, far, "unshare", "-m", "sh", "-c", asAnn, "sh")
 	local.begin(t, "")
 	far.begin(t, "")
-	if e := o.see(t, "id -u; cat /proc/self/uid_map"); e.Needs != "" {
-		t.Skip("this machine shows nothing to ordinary users: ", e.Needs)
-	} else if e.Errors != "" || strings.Join(strings.Fields(e.Out), " ") != "1234 1234 1234 1" {
+	e := o.see(t, "id -u; cat /proc/self/uid_map")
+	if e.Needs != "" {
+		steady.Needs(t, steady.Facility("views for ordinary users", errors.New(e.Needs)))
+	}
+	if e.Errors != "" || strings.Join(strings.Fields(e.Out), " ") != "1234 1234 1234 1" {
 		t.Fatalf("%+v", e)
 	}
 	for script, needs := range map[string]string{

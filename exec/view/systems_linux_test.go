@@ -1,11 +1,9 @@
-//go:build amd64 || arm64
+//go:build system && (amd64 || arm64)
 
 package view
 
 import (
 	"encoding/binary"
-	"errors"
-	"fmt"
 	"os"
 	"os/exec"
 	"runtime"
@@ -16,8 +14,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/view/abi"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // imitatedSystem is the variable that makes a process of startOther imitate a system before it creates its view.
@@ -79,9 +77,8 @@ func TestViewsWorkOnCommonSystems(t *testing.T) {
 		t.Run(c.system+strings.Join(c.before, " "), func(t *testing.T) {
 			t.Parallel()
 			h := newHome(t)
-			if err := errors.Join(Probe(t.TempDir()), exec.Command("unshare", "-Urm", "setpriv", "true").Run()); err != nil {
-				t.Skip("this machine cannot imitate the system: ", err)
-			}
+			steady.Needs(t, steady.Facility("views", Probe(t.TempDir())))
+			steady.Needs(t, steady.Facility("user namespaces", exec.Command("unshare", "-Urm", "setpriv", "true").Run()))
 			o := startOther(t, h, append([]string{"env", imitatedSystem + "=" + c.system}, c.before...)...)
 			h.begin(t, "mkdir d e; echo 1 >d/f; echo 2 >a; echo 3 >b")
 			if e := o.see(t, "id -u; stat -c %u /etc/passwd; rm -r d; mkdir d; echo 4 >d/g; mv b c; flock a echo 5 >>a"); e != (end{Out: "1234\n" + c.passwdOwner + "\n"}) {
@@ -94,51 +91,6 @@ func TestViewsWorkOnCommonSystems(t *testing.T) {
 				t.Errorf("moving a directory: %+v", e)
 			}
 		})
-	}
-}
-
-// TestProgramsOf32BitsAreObserved runs i386 programs on amd64, and 32-bit ARM programs on arm64. It has to compile Go's
-// runtime for them, so it runs only with FILCH_CALL32=build, or with the path of a build of testdata/call32 there.
-func TestProgramsOf32BitsAreObserved(t *testing.T) {
-	program := os.Getenv("FILCH_CALL32")
-	if program == "" {
-		t.Skip("set FILCH_CALL32=build")
-	}
-	h := newHome(t)
-	install := exec.Command("cp", program, h.path("/usr/bin/call32"))
-	if program == "build" {
-		install = exec.Command("go", "build", "-buildvcs=false", "-o", h.path("/usr/bin/call32"), "./testdata/call32")
-		install.Env = append(os.Environ(), "CGO_ENABLED=0", "GOARCH="+map[string]string{"amd64": "386", "arm64": "arm"}[runtime.GOARCH])
-	}
-	if out, err := install.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
-	const getpid = "20" // this and the following system calls have the same numbers on i386 and on ARM
-	if err := exec.Command(h.path("/usr/bin/call32"), getpid).Run(); err != nil {
-		t.Skip("this machine does not run 32-bit programs: ", err)
-	}
-	v, r := h.viewAs(t, &proc.User{Name: "guest", UID: 2345, GID: 2345}), newRunner(t)
-	h.begin(t, "echo 1 >a; mkdir d; mkfifo pipe")
-	for _, c := range []struct{ what, script, want string }{
-		{"append", fmt.Sprint("call32 5 a ", unix.O_WRONLY|unix.O_APPEND), "changed a \"1\\n9\\n\" appended\n"},
-		{"rename of a directory", "call32 38 d e", "needs " + project + "/d"},
-		{"pipe", fmt.Sprint("call32 5 pipe ", unix.O_RDWR), "needs " + project + "/pipe"},
-		{"lock", fmt.Sprint("call32 143 0 ", unix.LOCK_EX, " <a"), "locks " + project + "/a"},
-		{"lock directory", "call32 39 lock 511 && call32 40 lock", "absent " + project + "/lock"},
-	} {
-		res := v.Run(t.Context(), r, proc.Command{Shell: c.script, Dir: project, Env: environ})
-		got := summary(res.Changes)
-		if len(res.Needs) > 0 {
-			got += "needs " + res.Needs[0].Path
-		} else if len(res.Absent) > 0 {
-			got += "absent " + res.Absent[0]
-		} else if len(res.Locks) > 0 {
-			got += "locks " + res.Locks[0].Path
-		}
-		if out := text(res.Stdout) + text(res.Stderr); got != c.want {
-			t.Errorf("%s: got %q, want %q (%v) %s", c.what, got, c.want, res.Err, out)
-		}
-		res.Close()
 	}
 }
 

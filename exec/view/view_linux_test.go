@@ -1,4 +1,4 @@
-//go:build amd64 || arm64
+//go:build system && (amd64 || arm64)
 
 package view
 
@@ -249,15 +249,11 @@ func TestAPipeInAProjectBelowTmpIsMadeAtHome(t *testing.T) {
 
 // TestFilesAreGivenAwayAtHome: root's results are root's.
 func TestFilesAreGivenAwayAtHome(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root gives files away")
-	}
+	steady.Needs(t, steady.Root())
 	h := newHome(t)
 	h.begin(t, "echo 1 >a; echo 1 >b")
 	v, err := New(filepath.Join(t.TempDir(), "view"), h, files.Owner{All: true}, nil)
-	if err != nil {
-		t.Skip(err)
-	}
+	steady.Needs(t, steady.Facility("views", err))
 	defer v.Close()
 	r := newRunner(t)
 	for script, needs := range map[string]bool{
@@ -436,9 +432,7 @@ func TestACancelledCommandHasNoChanges(t *testing.T) {
 
 // TestADirectoryWithAHardLinkCanBeMoved moves a file that is not in the upper layer, although it loses one of its names.
 func TestADirectoryWithAHardLinkCanBeMoved(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only a node that runs as root can move directories")
-	}
+	steady.Needs(t, steady.Root())
 	h := newHome(t)
 	h.begin(t, "mkdir d; echo 1 >d/a; ln d/a b")
 	res := h.view(t).Run(t.Context(), newRunner(t), proc.Command{Argv: []string{"mv", "d", "e"}, Dir: project, Env: environ})

@@ -1,3 +1,5 @@
+//go:build system
+
 package wasm_test
 
 import (
@@ -9,13 +11,12 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // needConfining skips a test where the kernel, or a build with cgo, cannot do it.
 func needConfining(t *testing.T) {
-	if err := proc.Confines(); err != nil {
-		t.Skip(err)
-	}
+	steady.Needs(t, steady.Facility("confinement of programs", proc.Confines()))
 }
 
 // confined returns a command that may use dir alone, which it finds as /home/project.

@@ -1,3 +1,5 @@
+//go:build system
+
 package wasm
 
 import (
@@ -8,6 +10,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // Unsaid lets the tests outside of this package act as on a processor without a compiler.
@@ -19,9 +23,7 @@ const tiny = "\x00asm\x01\x00\x00\x00" + "\x01\x04\x01\x60\x00\x00" + "\x03\x02\
 // TestDamagedCacheIsReplaced changes every fourth byte of a compiled program in turn, and then tears the file.
 func TestDamagedCacheIsReplaced(t *testing.T) {
 	t.Parallel()
-	if runtime.GOARCH != "amd64" && runtime.GOARCH != "arm64" {
-		t.Skip("programs are not compiled on this processor")
-	}
+	steady.Needs(t, steady.Feature("a processor for which programs are compiled", runtime.GOARCH == "amd64" || runtime.GOARCH == "arm64"))
 	dir := t.TempDir()
 	start := func() (file string, code []byte) {
 		r, m, err := compile(context.Background(), []byte(tiny), dir)
@@ -75,9 +77,7 @@ func TestCacheKeepsWhatCameLast(t *testing.T) {
 // TestCacheIsNoFolderThatOthersCanChange, and a user without a home directory has one all the same.
 func TestCacheIsNoFolderThatOthersCanChange(t *testing.T) {
 	t.Parallel()
-	if runtime.GOOS == "windows" {
-		t.Skip("rights are not looked at")
-	}
+	steady.Needs(t, steady.Feature("Unix permissions", runtime.GOOS != "windows"))
 	dir := t.TempDir()
 	open, link, own := filepath.Join(dir, "open"), filepath.Join(dir, "link"), filepath.Join(dir, "own")
 	os.Mkdir(open, 0o700)

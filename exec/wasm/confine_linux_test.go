@@ -1,3 +1,5 @@
+//go:build system
+
 package wasm
 
 import (
@@ -16,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // asConfined in the environment has this program confine itself to that folder, and print what it can do all the same.
@@ -66,9 +69,7 @@ func init() {
 
 // needConfining skips a test where the kernel, or a build with cgo, cannot do it.
 func needConfining(t *testing.T) {
-	if err := Confines(); err != nil {
-		t.Skip(err)
-	}
+	steady.Needs(t, steady.Facility("confinement of programs", Confines()))
 }
 
 // TestTheKernelConfinesTheProcess, in case that the compiler has a fault: whatever code runs there, it has its folder and nothing else.

@@ -1,4 +1,4 @@
-//go:build unix
+//go:build system && unix
 
 package wasm_test
 
@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // eachMounting calls f for a program that is treated as one of the C library, with and without confinement. f gets the
@@ -24,9 +25,7 @@ func eachMounting(t *testing.T, f func(t *testing.T, dir string, runProgram func
 			dir := t.TempDir()
 			c := proc.Command{Dir: dir}
 			if mode == "confined" {
-				if err := proc.Confines(); err != nil {
-					t.Skip(err)
-				}
+				steady.Needs(t, steady.Facility("confinement of programs", proc.Confines()))
 				c.Within = []proc.Folder{{Path: dir, As: dir}}
 			}
 			if err := os.WriteFile(filepath.Join(dir, "c.wasm"), []byte(strings.Replace(string(code), "go:buildid", "cc:buildid", 1)), 0o777); err != nil {

@@ -9,7 +9,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 
 	"github.com/filchsched/filch/gossip/internal/lag"
-	"github.com/filchsched/filch/testbed/steady"
 )
 
 func TestDialsInFlightAreLimited(t *testing.T) {
@@ -60,20 +59,6 @@ func TestDialsThatTimeOutBackOff(t *testing.T) {
 		if got, want := fmt.Sprint(pauses), "[0s 250ms 500ms 1s 2s 2s 250ms]"; got != want {
 			t.Errorf("the pauses were %s, want %s", got, want)
 		}
-	})
-}
-
-// TestAConnectionOverTCPDoesNotMakeAPathNarrow covers the busy machine on which TCP wins although QUIC would get through.
-func TestAConnectionOverTCPDoesNotMakeAPathNarrow(t *testing.T) {
-	a, b := start(t), start(t)
-	connect(t, a, only("tcp", info(b)))
-	sink := listenPackets(b, 1)
-	steady.Until(t, "a long packet arrives as a datagram", func() bool {
-		text := fmt.Sprintf("%01000d", time.Now().UnixNano())
-		if err := a.SendPacket(b.ID(), 1, []byte(text)); err != nil {
-			t.Fatal(err)
-		}
-		return sink.wait(t, text).ID == ""
 	})
 }
 

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build system && linux
 
 package host
 
@@ -16,6 +16,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/filchsched/filch/gossip/identity"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // inside names the test that a child process runs.
@@ -41,13 +42,9 @@ func namespaced(t *testing.T, test func(t *testing.T)) {
 		test(t)
 		return
 	}
-	if os.Geteuid() != 0 {
-		t.Skip("a network namespace needs root")
-	}
+	steady.Needs(t, steady.Root())
 	for _, tool := range []string{"ip", "iptables"} {
-		if _, err := exec.LookPath(tool); err != nil {
-			t.Skipf("there is no %s here", tool)
-		}
+		steady.Needs(t, steady.Program(tool))
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
@@ -55,9 +52,7 @@ func namespaced(t *testing.T, test func(t *testing.T)) {
 	cmd.Env = append(os.Environ(), inside+"="+t.Name())
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}
 	out, err := cmd.CombinedOutput()
-	if errors.Is(err, syscall.EPERM) {
-		t.Skip("network namespaces are not permitted here")
-	}
+	steady.Needs(t, steady.Feature("the right to create network namespaces", !errors.Is(err, syscall.EPERM)))
 	if err != nil {
 		t.Fatalf("%v; in the namespace:\n%s", err, out)
 	}

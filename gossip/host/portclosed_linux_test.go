@@ -1,12 +1,17 @@
+//go:build system
+
 package host
 
 import (
+	"errors"
 	"fmt"
 	"os/exec"
 	"runtime"
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestAFirewallIsNoMachine: what it refuses in the machine's place does not say that the peer has ended.
@@ -33,6 +38,6 @@ func TestAFirewallIsNoMachine(t *testing.T) {
 		}
 	}()
 	if why := <-missing; why != "" {
-		t.Skip(why)
+		steady.Needs(t, steady.Facility("a network namespace with a firewall", errors.New(why)))
 	}
 }

@@ -1,3 +1,5 @@
+//go:build system
+
 package carry
 
 import (
@@ -10,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestNothingIsAppendedByHalves: results that could not be placed are tried again. Until they are, a log is as it was.
@@ -25,9 +28,7 @@ func TestNothingIsAppendedByHalves(t *testing.T) {
 		t.Run(c.what, func(t *testing.T) {
 			dir := t.TempDir()
 			if c.small {
-				if err := unix.Mount("none", dir, "tmpfs", 0, "size=1m"); err != nil {
-					t.Skip("no small disk can be mounted here: ", err)
-				}
+				steady.Needs(t, steady.Facility("the right to mount", unix.Mount("none", dir, "tmpfs", 0, "size=1m")))
 				defer unix.Unmount(dir, unix.MNT_DETACH)
 			}
 			write(t, dir, map[string]string{"first": "begin\n", "log": "begin\n"})

@@ -1,3 +1,5 @@
+//go:build system
+
 package carry
 
 import (
@@ -7,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestACopyDoesNotLoseItsGroupOrACL copies files with attributes that the node does not show. The group permissions of
@@ -18,9 +22,7 @@ func TestACopyDoesNotLoseItsGroupOrACL(t *testing.T) {
 		contents[name] = name
 	}
 	inModes(t, contents, allModes, func(h *checking) {
-		if err := unix.Setxattr(h.dir+"/acl", "system.posix_acl_access", sharedACL(6), 0); err != nil || os.Geteuid() != 0 {
-			h.t.Skip("this test needs root and ACLs: ", err)
-		}
+		steady.Needs(h.t, steady.Root(), steady.Facility("ACLs", unix.Setxattr(h.dir+"/acl", "system.posix_acl_access", sharedACL(6), 0)))
 		h.must(os.Chown(h.dir+"/group", -1, 100), os.Chown(h.dir+"/team/a", -1, 100), os.Chown(h.dir+"/team", -1, 100), os.Chmod(h.dir+"/team", fs.ModeSetgid|0o775))
 		for i, name := range names {
 			h.must(os.Chtimes(h.dir+"/"+name, time.Time{}, time.Unix(1_600_000_000, int64(i))))

@@ -1,3 +1,5 @@
+//go:build system
+
 package carry
 
 import (
@@ -17,6 +19,7 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/view/names"
 	"github.com/filchsched/filch/node/internal/native"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // runsAlone reports whether this process runs only the calling test, in its own mount namespace. Otherwise it runs the
@@ -27,15 +30,13 @@ func runsAlone(t *testing.T) bool {
 		return true
 	}
 	t.Parallel()
-	if err := exec.Command("unshare", "--mount", "true").Run(); err != nil {
-		t.Skip("cannot create a mount namespace: ", err)
-	}
+	steady.Needs(t, steady.MountNamespace())
 	c := exec.Command("unshare", "--mount", os.Args[0], "-test.v", "-test.run=^"+t.Name()+"$")
 	c.Env = append(os.Environ(), variable+"=1")
 	if out, err := c.CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)
 	} else if strings.Contains(string(out), "--- SKIP") {
-		t.Skipf("%s", out)
+		steady.Needs(t, steady.Facility("a facility inside the namespace", errors.New(string(out))))
 	}
 	return false
 }
@@ -72,9 +73,7 @@ func TestUsersHaveTheirNamesFromHome(t *testing.T) {
 	if !runsAlone(t) {
 		return
 	}
-	if err := unix.Mount("none", "/run", "tmpfs", 0, "mode=755"); err != nil {
-		t.Skip("cannot cover /run: ", err)
-	}
+	steady.Needs(t, steady.Facility("the right to mount", unix.Mount("none", "/run", "tmpfs", 0, "mode=755")))
 	inModes(t, nil, []string{machineMode}, func(h *checking) {
 		h.prints("whoami", "root\n")
 		serveNames(t, names.NscdSocket, answerAsNscd)
@@ -91,9 +90,8 @@ func TestUsersHaveTheirNamesFromHome(t *testing.T) {
 	})
 	const varlink = `use Socket; socket S, AF_UNIX, SOCK_STREAM, 0; connect(S, pack_sockaddr_un((glob "$ARGV[1]/*")[0])) or die $!;
 		syswrite S, qq({"method":"io.systemd.UserDatabase.$ARGV[0]"}\0); $/ = "\0"; chomp($_ = <S>); print`
-	if out, err := exec.Command("sh", "-c", `perl -MSocket -e 1 && getent passwd 54321`).Output(); err != nil {
-		t.Skipf("the test needs Perl and a C library that asks nscd: %v, %s", err, out)
-	}
+	lookUp := exec.Command("sh", "-c", `perl -MSocket -e 1 && getent passwd 54321`)
+	steady.Needs(t, steady.Facility("Perl and a C library that asks nscd", lookUp.Run()))
 	inModes(t, map[string]string{"f": "", "varlink.pl": varlink}, []string{machineMode}, func(h *checking) {
 		h.must(os.Chown(h.dir+"/f", 54321, 0))
 		for script, want := range map[string]string{

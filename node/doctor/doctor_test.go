@@ -114,19 +114,6 @@ func TestCgroupsAreRead(t *testing.T) {
 	}
 }
 
-// The tested command finds its limits, where this machine allows any.
-func TestLimitsAreTried(t *testing.T) {
-	c := readCgroups("/")
-	if c.version == 0 {
-		t.Skip("no cgroups")
-	}
-	c.Limits = TryLimits(t.Context())
-	if c.Failed != "" || !strings.Contains(c.Printed, "memory ") {
-		t.Errorf("%+v", c)
-	}
-	t.Logf("%+v", judgeCgroups(c))
-}
-
 func TestMain(m *testing.M) {
 	proc.Supervise()
 	os.Exit(steady.Tests(m).Run())

@@ -7,7 +7,6 @@ import (
 	"iter"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"runtime"
 	"slices"
@@ -345,30 +344,6 @@ func TestBatchesAreBounded(t *testing.T) {
 			t.Error("a record beyond MaxRecord is accepted")
 		}
 	})
-}
-
-// TestAClosedJournalOpensAgainAtOnce: also while a process is being forked, which has all files open until it executes a program.
-func TestAClosedJournalOpensAgainAtOnce(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "journal")
-	l, err := Open(dir, nil, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	child := exec.Command("sleep", "100")
-	child.ExtraFiles = []*os.File{l.lock.(lockFile).File}
-	if err := child.Start(); err != nil {
-		t.Skip("a child cannot have the file here: ", err)
-	}
-	defer func() { _ = child.Process.Kill(); _ = child.Wait() }()
-	if err := l.Close(); err != nil {
-		t.Fatal(err)
-	}
-	if l, err = Open(dir, nil, nil); err != nil {
-		t.Fatal(err)
-	}
-	if err := l.Close(); err != nil {
-		t.Fatal(err)
-	}
 }
 
 // TestOneProcessAtATime: the second one is refused, with the first one's number. Other users may not read the files.

@@ -1,3 +1,5 @@
+//go:build system
+
 package machine
 
 import (
@@ -6,6 +8,8 @@ import (
 	"slices"
 	"syscall"
 	"testing"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestChangedByMount has a file system mounted over a folder that a member knows, in a process with mounts of its own.
@@ -16,8 +20,8 @@ func TestChangedByMount(t *testing.T) {
 		c.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWUSER | syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL,
 			UidMappings: []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Getuid(), Size: 1}}, GidMappings: []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Getgid(), Size: 1}}}
 		out, err := c.CombinedOutput()
-		if err != nil && len(out) == 0 {
-			t.Skip("this machine gives no namespaces: ", err)
+		if len(out) == 0 {
+			steady.Needs(t, steady.Facility("user namespaces", err))
 		}
 		if err != nil {
 			t.Errorf("%v\n%s", err, out)

@@ -1,3 +1,5 @@
+//go:build system && nightly
+
 package nodetest
 
 import (
@@ -10,6 +12,7 @@ import (
 	"github.com/filchsched/filch/gossip/memnet"
 	"github.com/filchsched/filch/node"
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 var lookNodes = flag.Int("look-nodes", 0, "how many nodes TestOneLookAtManyNodes starts: 70 take a minute")
@@ -17,9 +20,7 @@ var lookNodes = flag.Int("look-nodes", 0, "how many nodes TestOneLookAtManyNodes
 // TestOneLookAtManyNodes: every node has a job, and together they have a million tasks. One look at all of them asks 64 nodes at most, says how many it did not
 // ask, and many viewers cost what one does.
 func TestOneLookAtManyNodes(t *testing.T) {
-	if *lookNodes == 0 {
-		t.Skip("starts many nodes: give -look-nodes")
-	}
+	steady.OnRequest(t, *lookNodes != 0, "give the number of nodes with -look-nodes")
 	const tasks = 1_000_000
 	socket := filepath.Join(t.TempDir(), "s")
 	c := &Cluster{t: t, network: memnet.New(1), setup: []func(int, *node.Config){func(i int, c *node.Config) {

@@ -1,3 +1,5 @@
+//go:build system
+
 package core
 
 import (
@@ -24,18 +26,11 @@ var owners = []struct{ by, fields string }{
 	{"job", "preemptions nextStartAt"},
 }
 
-// These keep the parts of Core apart: what it has beside them, and what has to be read to see why a task does not start on this machine.
-const (
-	mostMethods = 250 // of Core itself
-	mostReached = 70  // functions of this package that dispatch can reach, other than by an interface
-)
-
 // TestPartsStayApart holds the boundaries that the compiler does not see, since the parts of Core share a package.
 func TestPartsStayApart(t *testing.T) {
 	p := readPackage(t)
 	t.Run("owners", func(t *testing.T) { stateHasOwners(t, p) })
 	t.Run("walks", func(t *testing.T) { fewFunctionsVisitAllJobs(t, p) })
-	t.Run("sizes", func(t *testing.T) { partsStaySmall(t, p) })
 }
 
 func stateHasOwners(t *testing.T, p readPkg) {
@@ -69,31 +64,6 @@ func fewFunctionsVisitAllJobs(t *testing.T, p readPkg) {
 				t.Errorf("%s uses %s, which may hold thousands of jobs: see joblists.go", fn.FullName(), o.Name())
 			}
 		}
-	}
-}
-
-// partsStaySmall counts the methods of Core, and the functions that dispatch can reach.
-func partsStaySmall(t *testing.T, p readPkg) {
-	methods := 0
-	var reached []*types.Func
-	for fn := range p.uses {
-		if receiver(fn) == "Core" {
-			methods++
-		}
-		if fn.Name() == "dispatch" {
-			reached = append(reached, fn)
-		}
-	}
-	for k := 0; k < len(reached); k++ {
-		for _, o := range p.uses[reached[k]] {
-			if fn, ok := o.(*types.Func); ok && p.uses[fn.Origin()] != nil && !slices.Contains(reached, fn.Origin()) {
-				reached = append(reached, fn.Origin())
-			}
-		}
-	}
-	t.Logf("Core has %d methods, and dispatch can reach %d functions", methods, len(reached))
-	if methods > mostMethods || len(reached) > mostReached || len(reached) < 2 {
-		t.Errorf("Core has %d methods, and may have %d; dispatch can reach %d functions, and may reach %d: give a part what only it needs", methods, mostMethods, len(reached), mostReached)
 	}
 }
 

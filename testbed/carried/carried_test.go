@@ -1,4 +1,4 @@
-//go:build linux
+//go:build system && linux
 
 // Package carried tests files that follow commands, on three real nodes that share nothing: the home, one behind address translation, and one 20 ms away. "make
 // carried" runs it; it needs Linux, root, ip, iptables and a static busybox, and /dev/net/tun for the far node. A skipped line names what is missing.
@@ -74,18 +74,14 @@ func isolated(t *testing.T, inside func(t *testing.T, r *rig)) {
 // alone is isolated without any node. The home has its namespace.
 func alone(t *testing.T, inside func(t *testing.T, r *rig)) {
 	t.Helper()
-	if os.Getenv(wantedVariable) == "" {
-		t.Skipf("takes root and minutes: make carried, or %s=1", wantedVariable)
-	}
+	steady.OnRequest(t, os.Getenv(wantedVariable) != "", "make carried")
 	inNamespaces(t, inside)
 }
 
 // inNamespaces is like alone, but leaves it to the caller to decide whether the test is wanted.
 func inNamespaces(t *testing.T, inside func(t *testing.T, r *rig)) {
 	t.Helper()
-	if _, err := exec.LookPath("busybox"); err != nil {
-		t.Skip("the other machines have busybox: install busybox-static")
-	}
+	steady.Needs(t, steady.Program("busybox"))
 	spaces.Isolated(t, whole, func(t *testing.T, programs []string) {
 		cover(t, os.Getenv("HOME"))
 		spaces.Run(t, "mount -t tmpfs none /dev/shm")

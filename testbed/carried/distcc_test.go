@@ -1,4 +1,4 @@
-//go:build linux
+//go:build system && linux
 
 package carried
 
@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -37,14 +36,11 @@ type builder struct {
 // prints each speed-up over one core, and how many commands ran on the other machine.
 func TestBesideDistcc(t *testing.T) {
 	sources, _ := filepath.Glob(filepath.Join(os.Getenv(luaVariable), "l*.[ch]"))
-	if _, err := exec.LookPath("distccd"); err != nil || len(sources) == 0 {
-		t.Skipf("install distcc, and set %s to the directory with Lua's C files", luaVariable)
-	}
+	steady.OnRequest(t, len(sources) > 0, "make distcc, with the directory of Lua's C files in LUA")
+	steady.Needs(t, steady.Program("distccd"))
 	alone(t, func(t *testing.T, r *rig) {
 		cores := twoCores(t)
-		if cores == nil {
-			t.Skip("two machines of one core need two cores")
-		}
+		steady.Needs(t, steady.Feature("two cores", cores != nil))
 		near := r.pair(t, func(core int, start func()) { onCores(t, cores[core:core+1], start) })
 		compiledByDistcc := startDistccd(t, near, cores[1])
 		ranOnNear := func() int {

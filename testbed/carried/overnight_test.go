@@ -1,4 +1,4 @@
-//go:build linux
+//go:build system && linux
 
 package carried
 
@@ -51,9 +51,7 @@ type machine struct {
 
 func overnight(t *testing.T, inside func(n *night)) {
 	for _, program := range []string{"/usr/bin/python3", "/usr/bin/Rscript", "/usr/bin/openssl", "/usr/bin/bzip2"} {
-		if _, err := os.Stat(program); err != nil {
-			t.Skip("install python3, r-base-core and openssl: ", err)
-		}
+		steady.Needs(t, steady.Program(program))
 	}
 	alone(t, func(t *testing.T, r *rig) {
 		// Most distributions let every user open /dev/fuse. This mount ends with the test's namespace.
@@ -285,12 +283,9 @@ func TestAnImpatientUserKeepsTheJob(t *testing.T) {
 		n.writeLateJob()
 		home := n.machine("bare", "10.99.0.31", busyboxSystem)
 		const shape = "for d in $(ls /sys/class/net | grep -vx lo); do tc qdisc %s dev $d root %s || exit; done"
-		if out, err := n.laptop.In("sh", "-c", fmt.Sprintf(shape, "add", "tbf rate 2mbit burst 32kb latency 200ms")).CombinedOutput(); err != nil {
-			n.t.Skipf("cannot slow the link down: %v: %s", err, out)
-		}
-		if _, err := exec.LookPath("script"); err != nil {
-			n.t.Skip("script provides the terminal: ", err)
-		}
+		slowDown := n.laptop.In("sh", "-c", fmt.Sprintf(shape, "add", "tbf rate 2mbit burst 32kb latency 200ms"))
+		steady.Needs(n.t, steady.Facility("traffic shaping with tbf", slowDown.Run()))
+		steady.Needs(n.t, steady.Program("script"))
 		c := exec.Command("script", "-qec", shellLine(n.command("exec filch submit --carry --home bare ./job ::: 1 3").Args), "/dev/null")
 		keys, _ := c.StdinPipe()
 		out, _ := c.StdoutPipe()

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build system && linux
 
 package carried
 
@@ -147,9 +147,7 @@ func TestToolRecipes(t *testing.T) {
 func wantedSamples(t *testing.T) (wanted []sample) {
 	t.Helper()
 	names, all := strings.Fields(os.Getenv(recipesVariable)), readSamples(t)
-	if len(names) == 0 {
-		t.Skipf("needs root and the tools: make recipes, or %s=all", recipesVariable)
-	}
+	steady.OnRequest(t, len(names) > 0, "make recipes")
 	for _, name := range names {
 		if name != "all" && !slices.ContainsFunc(all, func(s sample) bool { return s.name == name }) {
 			t.Fatalf("%s: there is no file testdata/recipes/%s.txt", recipesVariable, name)
@@ -167,9 +165,7 @@ func wantedSamples(t *testing.T) (wanted []sample) {
 		}
 		wanted = append(wanted, s)
 	}
-	if len(wanted) == 0 {
-		t.Skip("no recipe has its tools")
-	}
+	steady.Needs(t, steady.Feature("the tools of a recipe", len(wanted) > 0))
 	return wanted
 }
 

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build system && linux
 
 package carried
 
@@ -17,6 +17,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/testbed/nodes"
 	"github.com/filchsched/filch/testbed/spaces"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // pieceSize is the size of the files that the users compress.
@@ -150,9 +151,7 @@ func TestTwoUsersShareFourMachines(t *testing.T) {
 	alone(t, func(t *testing.T, r *rig) {
 		users := []*user{first, second}
 		for _, u := range users {
-			if _, err := exec.LookPath(u.compressor); err != nil {
-				t.Skip(err)
-			}
+			steady.Needs(t, steady.Program(u.compressor))
 			u.makeFiles(t, r)
 		}
 		var all []*nodes.Process

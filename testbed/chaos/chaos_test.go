@@ -1,4 +1,4 @@
-//go:build linux
+//go:build system && linux
 
 // Package chaos breaks a cluster of real processes while it works, and checks that every task still had exactly
 // one outcome, the right one. "make chaos" does ROUNDS rounds from SEED on; FILCH_CHAOS=n does n. It needs
@@ -115,9 +115,7 @@ func chaos(t *testing.T, round func(*rig, *testing.T, uint64), packages ...strin
 // chaosWith is like chaos, but wrap can change the command line that starts the nodes.
 func chaosWith(t *testing.T, wrap func(*testing.T, ...string) []string, round func(*rig, *testing.T, uint64), packages ...string) {
 	rounds, _ := strconv.Atoi(os.Getenv(roundsVariable))
-	if rounds < 1 {
-		t.Skipf("takes root and minutes: make chaos, or %s=rounds", roundsVariable)
-	}
+	steady.OnRequest(t, rounds > 0, "make chaos")
 	seed, err := strconv.ParseUint(os.Getenv(seedVariable), 10, 64)
 	if err != nil {
 		seed = uint64(time.Now().UnixNano()) % 1e6

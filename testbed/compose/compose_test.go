@@ -1,3 +1,5 @@
+//go:build system
+
 // Package compose tests "filch testbed" with a Docker engine. It is skipped where none answers.
 package compose
 
@@ -21,15 +23,13 @@ const variable = "FILCH_COMPOSE"
 
 // TestATestbedWorks: its nodes find each other, share the work of a run, and leave nothing behind.
 func TestATestbedWorks(t *testing.T) {
-	if os.Getenv(variable) == "" {
-		t.Skipf("takes a Docker engine and a minute: %s=1", variable)
-	}
+	steady.OnRequest(t, os.Getenv(variable) != "", "make clusters")
 	engine, err := compose.Find(t.Context())
 	if err == nil {
 		_, err = compose.FindShell(engine.Arch)
 	}
 	if errors.As(err, new(*compose.MissingError)) {
-		t.Skip(err)
+		steady.Needs(t, steady.Facility("Docker and busybox", err))
 	} else if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build system && linux
 
 // Package crowd measures a large cluster of real filch processes on one machine. "make crowd" runs it. It needs Linux,
 // root, ip and iptables, because the nodes talk over the loopback interface of a private network namespace.
@@ -71,9 +71,9 @@ type settings struct {
 func readSettings(t *testing.T) settings {
 	t.Helper()
 	var s settings
-	switch size := os.Getenv(sizeVariable); size {
-	case "":
-		t.Skipf("takes root and minutes: make crowd, or %s=small", sizeVariable)
+	size := os.Getenv(sizeVariable)
+	steady.OnRequest(t, size != "", "make crowd")
+	switch size {
 	case "small":
 		s = settings{size: 40, small: true, rows: []string{"form", "idle"}}
 	default:

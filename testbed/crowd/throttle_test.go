@@ -1,4 +1,4 @@
-//go:build linux
+//go:build system && linux
 
 package crowd
 
@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // cgroupVariable passes the directory of the cgroup into the namespaces. It is empty if no cgroup could be created.
@@ -26,9 +28,7 @@ const (
 // measureThrottling limits all nodes, their commands and the client together to a tenth of a core while a job runs.
 func measureThrottling(t *testing.T, c *cluster) {
 	group := cgroup(os.Getenv(cgroupVariable))
-	if group == "" {
-		t.Skip("there is no writable cgroup hierarchy with the cpu controller")
-	}
+	steady.Needs(t, steady.Feature("a writable cgroup hierarchy with the cpu controller", group != ""))
 	const tasksPerWorker = 5
 	tasks, failures := tasksPerWorker*workers*c.size, c.failures()
 	group.adoptAll(t) // before the job starts, because each move takes some milliseconds

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build system && linux
 
 package crowd
 
@@ -28,9 +28,7 @@ const (
 )
 
 func TestManyJobs(t *testing.T) {
-	if os.Getenv("FILCH_MANY_JOBS") == "" {
-		t.Skip("takes root and minutes: make many-jobs")
-	}
+	steady.OnRequest(t, os.Getenv("FILCH_MANY_JOBS") != "", "make many-jobs")
 	program := os.Getenv(binaryVariable)
 	var packages []string
 	if program == "" {

@@ -59,9 +59,7 @@ func TestEstimatesAreHonest(t *testing.T) {
 // TestWhereItBreaks logs the drift at which one decision a second is not enough any more, for people to read
 // (make decide).
 func TestWhereItBreaks(t *testing.T) {
-	if !testing.Verbose() {
-		t.Skip("prints a table and checks nothing; run it with -v")
-	}
+	steady.OnRequest(t, testing.Verbose(), "make decide; it only prints a table")
 	for _, set := range []Setting{{Drift: 0}, {Drift: 0.3}, {Drift: 1}, {Drift: 3}, {Drift: 10}, {Drift: 30}, {Drift: 1, News: 10}, {Drift: 1, News: 30}} {
 		t.Log("\n" + Table(set, Try(*seed, *worlds, set)))
 	}

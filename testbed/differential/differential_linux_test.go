@@ -1,3 +1,5 @@
+//go:build system
+
 package differential
 
 import (
@@ -15,6 +17,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/testbed/spaces"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // The variables of the environment that control TestCarriedCommandsActAsAtHome.
@@ -45,9 +48,7 @@ const maxPrinted = 20
 
 // TestCarriedCommandsActAsAtHome plays scenarios on real nodes and has the oracle judge each of them.
 func TestCarriedCommandsActAsAtHome(t *testing.T) {
-	if os.Getenv(seedsVariable) == "" {
-		t.Skipf("needs root and real nodes: run make differential, or set %s to a number of seeds", seedsVariable)
-	}
+	steady.OnRequest(t, os.Getenv(seedsVariable) != "", "make differential")
 	count, nextSeeds := number(t, seedsVariable), seedSource(t)
 	t.Setenv(failFastVariable, cmp.Or(os.Getenv(failFastVariable), flag.Lookup("test.failfast").Value.String()))
 	packages := []string{"./actor", "../../cmd/filch"}

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build system && linux
 
 // Package hosts adds real machines to a cluster with "filch add". A machine is a set of namespaces with its own network, processes and
 // disk: an overlay of this machine's system, with sshd and, if the test wants it, systemd. They share nothing and have no filch installed.
@@ -60,13 +60,9 @@ type machine struct {
 // inLab runs a test with a network of its own, in which the machine "laptop" has the program.
 func inLab(t *testing.T, test func(l *lab)) {
 	t.Helper()
-	if os.Getenv(wanted) == "" && os.Getenv("FILCH_INSIDE") == "" {
-		t.Skipf("takes root and minutes: make hosts, or %s=1", wanted)
-	}
+	steady.OnRequest(t, os.Getenv(wanted) != "" || os.Getenv("FILCH_INSIDE") != "", "make hosts")
 	for _, tool := range []string{"/usr/sbin/sshd", "ssh", "ssh-keygen", "unshare", "nsenter", "/bin/busybox"} {
-		if _, err := exec.LookPath(tool); err != nil {
-			t.Skipf("there is no %s here: apt-get install openssh-server busybox-static", tool)
-		}
+		steady.Needs(t, steady.Program(tool))
 	}
 	spaces.Isolated(t, whole, func(t *testing.T, programs []string) {
 		l := &lab{t: t, program: programs[0]}
@@ -155,9 +151,7 @@ func (l *lab) start(name, kind, size string) *machine {
 	spaces.Add(l.t, name, address)
 	inGroup := ""
 	if kind == "systemd" {
-		if _, err := os.Stat("/lib/systemd/systemd"); err != nil || l.group == "" {
-			l.t.Skip("there is no systemd here, or no control group for it")
-		}
+		steady.Needs(l.t, steady.Program("/lib/systemd/systemd"), steady.Feature("a cgroup for systemd", l.group != ""))
 		group := filepath.Join(l.group, name)
 		must(l.t, os.Mkdir(group, 0o755))
 		inGroup = "echo $$ >" + group + "/cgroup.procs && "

@@ -98,7 +98,7 @@ var (
 	// ownPath is a file or folder below a top folder, as documents name it.
 	ownPath = regexp.MustCompile(`^(?:cmd|docs|examples|exec|gossip|node|steal|testbed|topology)/[\w./-]+$`)
 	// makeTarget is the target of a make command.
-	makeTarget = regexp.MustCompile(`^make ([a-z][a-z-]*)`)
+	makeTarget = regexp.MustCompile(`^make ([a-z][a-z0-9-]*)`)
 )
 
 // checkMentions looks for the files, folders and make targets that documents name between backticks.

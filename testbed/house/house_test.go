@@ -139,3 +139,13 @@ func TestHouse(t *testing.T) {
 		})
 	}
 }
+
+// inMainModule reports whether a file belongs to the module at the root, and not to a nested module.
+func (h *house) inMainModule(s *source) bool {
+	for dir := s.dir; dir != "."; dir = path.Dir(dir) {
+		if h.paths[dir+"/go.mod"] {
+			return false
+		}
+	}
+	return true
+}

@@ -102,6 +102,20 @@ var plantedHouses = []planted{
 		"topology/a_test.go": `package topology; func Exported() {}`,
 	}, ""},
 
+	{"a process", "the first tier stays in its process", inTest(`import "os/exec"; var c = exec.Command("sh")`), "imports os/exec"},
+	{"a socket", "the first tier stays in its process", inTest(`import n "net"; var l, _ = n.Listen("tcp", ":0")`), "uses net.Listen"},
+	{"a look at the user", "the first tier stays in its process", inTest(`import "os"; var root = os.Geteuid() == 0`), "uses os.Geteuid"},
+	{"another build tag", "the first tier stays in its process", one("exec/a_test.go", "//go:build linux\n\npackage exec; import _ \"os/user\""), "imports os/user"},
+	{"system tests, smoke tests and the product", "the first tier stays in its process", map[string]string{
+		"exec/a_test.go":          "//go:build system && linux\n\npackage exec; import _ \"os/exec\"",
+		"exec/b_test.go":          `package exec; import "net"; var a, b = net.Pipe()`,
+		"exec/a.go":               `package exec; import _ "os/exec"`,
+		"cmd/filch/smoke_test.go": `package main; import _ "os/exec"`,
+	}, ""},
+
+	{"a silent skip", "tests ask for what they need", inTest(`func f() { if err != nil { t.Skip(err) } }`), "steady.Needs"},
+	{"a skip with -short", "tests ask for what they need", inTest(`func f() { if testing.Short() { t.Skip("slow") } }`), ""},
+
 	{"a package without the sentence", "unstable packages say so", one("steal/doc.go", "// Package steal steals.\npackage steal"), "steal: the package comment"},
 	{"the sentence in another comment", "unstable packages say so", one("steal/a.go", "package steal // It is not stable API."), "steal: the package comment"},
 	{"the sentence on two lines, in one of two files", "unstable packages say so", map[string]string{
@@ -216,6 +230,8 @@ var plantedHouses = []planted{
 }
 
 func one(name, text string) map[string]string { return map[string]string{name: text} }
+
+func inTest(text string) map[string]string { return one("exec/a_test.go", "package exec; "+text) }
 
 func inFair(text string) map[string]string {
 	return one("exec/fair/a.go", "package fair; "+text)

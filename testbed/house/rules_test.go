@@ -17,6 +17,8 @@ var rules = []rule{
 	{"doc comments name their declaration", checkDocNames},
 	{"names", checkNames},
 	{"tests are steady", checkSteady},
+	{"the first tier stays in its process", checkFirstTier},
+	{"tests ask for what they need", checkSkips},
 	{"waits are bounded", checkWaits},
 	{"no cgo", checkCgo},
 	{"go.mod has no replace", checkReplace},

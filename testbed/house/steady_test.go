@@ -3,7 +3,6 @@ package house
 import (
 	"go/ast"
 	"go/types"
-	"path"
 	"slices"
 )
 
@@ -18,11 +17,7 @@ func checkSteady(h *house) (complaints []string) {
 		}
 	}
 	for _, s := range h.sources {
-		module := s.dir
-		for module != "." && !h.paths[module+"/go.mod"] {
-			module = path.Dir(module)
-		}
-		if s.test && module == "." && !steady[s.dir] {
+		if s.test && h.inMainModule(s) && !steady[s.dir] {
 			complaints = append(complaints, s.path+": one of these tests could hide the results of the others: add func TestMain(m *testing.M) { steady.Tests(m).Run() }")
 			steady[s.dir] = true // once for each folder
 		}

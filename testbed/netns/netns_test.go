@@ -1,4 +1,4 @@
-//go:build linux
+//go:build system && linux
 
 // Package netns runs real "filch up" processes in network namespaces of one machine. It covers what loopback
 // and virtual time cannot. "make netns" runs TestNamespaces with 20 nodes; FILCH_NETNS=6 runs six, without the
@@ -68,9 +68,7 @@ var plans = map[string]plan{
 // find each other, keep each other, and detect failed members.
 func TestNamespaces(t *testing.T) {
 	p, ok := plans[os.Getenv(sizeVariable)]
-	if !ok {
-		t.Skipf("takes root and minutes: make netns, or %s=6 or 20", sizeVariable)
-	}
+	steady.OnRequest(t, ok, "make netns")
 	spaces.Isolated(t, whole, func(t *testing.T, programs []string) {
 		r := &rig{program: programs[0], watchers: newWatchers(), short: p.idle == 0}
 		r.build(t, p)
@@ -297,9 +295,7 @@ func (r *rig) seesAll(t *testing.T, n *process, at string) bool {
 // TestRenumberedNetwork: all machines get other addresses, while the nodes run and while they are stopped,
 // without mDNS. The nodes find each other again.
 func TestRenumberedNetwork(t *testing.T) {
-	if os.Getenv(sizeVariable) == "" {
-		t.Skipf("takes root: make netns, or %s=6", sizeVariable)
-	}
+	steady.OnRequest(t, os.Getenv(sizeVariable) != "", "make netns")
 	spaces.Isolated(t, whole, func(t *testing.T, programs []string) {
 		r := startUnconfigured(t, programs[0], "one", "two")
 		r.assemble(t)
@@ -325,9 +321,7 @@ func TestRenumberedNetwork(t *testing.T) {
 // TestPairThatOnlyAThirdReaches: two nodes that cannot reach each other stay members for all nodes, and doctor
 // on each names the other.
 func TestPairThatOnlyAThirdReaches(t *testing.T) {
-	if os.Getenv(sizeVariable) == "" {
-		t.Skipf("takes root: make netns, or %s=6", sizeVariable)
-	}
+	steady.OnRequest(t, os.Getenv(sizeVariable) != "", "make netns")
 	spaces.Isolated(t, whole, func(t *testing.T, programs []string) {
 		r := startUnconfigured(t, programs[0], "third", "one", "two")
 		spaces.In(t, "one", "iptables -A INPUT -s 10.99.0.32 -j DROP")

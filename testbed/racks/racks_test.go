@@ -1,4 +1,4 @@
-//go:build linux
+//go:build system && linux
 
 // Package racks measures the promises about topology and fairness on real nodes in network namespaces. "make
 // racks" runs it; it needs Linux, root, ip and iptables; a skipped test names what is missing.
@@ -51,9 +51,7 @@ const perRound = 3 * time.Minute
 
 func roundsOf(t *testing.T) int {
 	rounds, _ := strconv.Atoi(os.Getenv(roundsVariable))
-	if rounds < 1 {
-		t.Skipf("takes root and minutes: make racks, or %s=rounds", roundsVariable)
-	}
+	steady.OnRequest(t, rounds > 0, "make racks")
 	return rounds
 }
 

@@ -1,8 +1,9 @@
-//go:build linux
+//go:build system && linux
 
 package shares
 
 import (
+	"cmp"
 	"errors"
 	"os"
 	"os/exec"
@@ -50,19 +51,16 @@ func output(t *testing.T, dir string, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// buildRelease returns the filch binary of a commit. It shares its cache with testbed/compat.
+// buildRelease returns the filch binary of a commit. It shares the directory $FILCH_TEST_CACHE with testbed/compat.
 func buildRelease(t *testing.T, commit string) string {
 	t.Helper()
-	cache, err := os.UserCacheDir()
-	if err != nil {
-		cache = os.TempDir()
-	}
-	dir := filepath.Join(cache, "filch", "compat", output(t, ".", "git", "rev-parse", commit+"^{commit}")[:12])
+	cache := cmp.Or(os.Getenv("FILCH_TEST_CACHE"), t.TempDir())
+	dir := filepath.Join(cache, "compat", output(t, ".", "git", "rev-parse", commit+"^{commit}")[:12])
 	program := filepath.Join(dir, "filch")
 	if _, err := os.Stat(program); err == nil {
 		return program
 	}
-	err = os.MkdirAll(dir, 0o755)
+	err := os.MkdirAll(dir, 0o755)
 	tree, treeErr := os.MkdirTemp(dir, "new-")
 	if err := errors.Join(err, treeErr); err != nil {
 		t.Fatal(err)

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build system && linux
 
 // Package shares measures how two jobs divide a cluster of real nodes. "make shares" runs it. It needs Linux, root, ip
 // and iptables, because each cluster lives in a network namespace of its own.
@@ -37,9 +37,7 @@ const (
 // isolated skips the test unless it was asked for. Otherwise it builds this tree and calls inside in new namespaces.
 func isolated(t *testing.T, inside func(t *testing.T, program string)) {
 	t.Helper()
-	if os.Getenv(casesVariable) == "" {
-		t.Skipf("takes root and minutes: make shares, or %s=1", casesVariable)
-	}
+	steady.OnRequest(t, os.Getenv(casesVariable) != "", "make shares")
 	spaces.Isolated(t, 30*time.Minute, func(t *testing.T, programs []string) { inside(t, programs[0]) }, "../../cmd/filch")
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 var (
@@ -122,9 +123,7 @@ func contests() []contest {
 func TestJobsShareTheCluster(t *testing.T) {
 	for _, c := range contests() {
 		t.Run(c.name, func(t *testing.T) {
-			if c.fullOnly && !*flagFull {
-				t.Skip("runs with -full")
-			}
+			steady.OnRequest(t, !c.fullOnly || *flagFull, "make fair")
 			c.play(t)
 		})
 	}

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // hugeJobs is the number of huge jobs in the workload of planShortBesideHuge.
@@ -98,9 +100,7 @@ func TestSmallHomeNodesStayInTheirRacks(t *testing.T) {
 		{"beside-huge", 54.3, true, func(p *scaleWorld) []*workload { return p.planShortBesideHuge(40*time.Second, homes) }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if c.fullOnly && !*flagFull {
-				t.Skip("runs with -full")
-			}
+			steady.OnRequest(t, !c.fullOnly || *flagFull, "make fair")
 			s := fairShape(200)
 			s.nodesPerRack, s.racksPerZone = 20, 5
 			p := newScaleWorld(s)

@@ -20,6 +20,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // insideVariable is the environment variable that marks the process inside the namespaces. It holds the paths of the
@@ -36,14 +38,7 @@ func Isolated(t *testing.T, whole time.Duration, inside func(t *testing.T, progr
 		inside(t, filepath.SplitList(programs))
 		return
 	}
-	if os.Geteuid() != 0 {
-		t.Skip("network namespaces need root")
-	}
-	for _, tool := range []string{"ip", "iptables"} {
-		if _, err := exec.LookPath(tool); err != nil {
-			t.Skipf("there is no %s here", tool)
-		}
-	}
+	steady.Needs(t, steady.Root(), steady.Program("ip"), steady.Program("iptables"))
 	ctx, cancel := context.WithTimeout(t.Context(), whole)
 	defer cancel()
 	var programs []string
@@ -65,7 +60,7 @@ func Isolated(t *testing.T, whole time.Duration, inside func(t *testing.T, progr
 	}
 	switch err := cmd.Run(); {
 	case err != nil && cmd.Process == nil:
-		t.Skipf("namespaces are not permitted here: %v", err)
+		steady.Needs(t, steady.Facility("the right to create namespaces", err))
 	case err != nil:
 		t.Errorf("in the namespaces: %v", err)
 	}

@@ -5,8 +5,10 @@ import (
 	"crypto/rand"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"syscall"
@@ -30,12 +32,14 @@ func init() {
 	if token := os.Getenv(reaperVariable); token != "" {
 		io.Copy(io.Discard, os.Stdin)
 		reap(token)
+		removeHome(os.Getenv(homeVariable))
 		os.Exit(0)
 	}
 }
 
-// startReaper starts the reaper, unless this process was started by a test and is therefore covered already.
-func startReaper() error {
+// startReaper starts the reaper, unless this process was started by a test and is therefore covered already. The
+// reaper also removes the directory home, unless that is "".
+func startReaper(home string) error {
 	if lifeline != nil || os.Getenv(tokenVariable) != "" {
 		return nil
 	}
@@ -52,7 +56,7 @@ func startReaper() error {
 	// session of its own it also survives a Ctrl-C.
 	token := rand.Text()
 	c := exec.Command("/bin/sh", "-c", `"$0" <&3 &`, self)
-	c.Env = []string{reaperVariable + "=" + token}
+	c.Env = []string{reaperVariable + "=" + token, homeVariable + "=" + home}
 	c.ExtraFiles = []*os.File{r}
 	c.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := c.Run(); err != nil {
@@ -79,6 +83,20 @@ func reap(token string) {
 		}
 		time.Sleep(time.Second)
 	}
+}
+
+// removeHome removes the private home directory of the tests, which may contain read-only directories.
+func removeHome(home string) {
+	if home == "" {
+		return
+	}
+	filepath.WalkDir(home, func(path string, entry fs.DirEntry, err error) error {
+		if err == nil && entry.IsDir() {
+			os.Chmod(path, 0o700)
+		}
+		return nil
+	})
+	os.RemoveAll(home)
 }
 
 // processesWith maps the ID of each process that has the entry in its environment to the ID of its parent.

@@ -1,3 +1,5 @@
+//go:build system
+
 package steady
 
 import (
@@ -17,9 +19,7 @@ const failureMode = "FILCH_TEST_FAILURE_MODE"
 // TestWithDaemon starts a daemon that no cleanup function knows of, and then fails.
 func TestWithDaemon(t *testing.T) {
 	mode := os.Getenv(failureMode)
-	if mode == "" {
-		t.Skip("TestAHangingTestReportsItsStateAndLeavesNoProcess runs this test")
-	}
+	OnRequest(t, mode != "", "TestAHangingTestReportsItsStateAndLeavesNoProcess runs it")
 	c := exec.Command("sh", "-c", `sleep 1000 >/dev/null 2>&1 & echo $!`)
 	c.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	pid, err := c.Output()

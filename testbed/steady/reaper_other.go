@@ -3,4 +3,4 @@
 package steady
 
 // startReaper does nothing, because the reaper needs Linux's /proc to find the processes of the tests.
-func startReaper() error { return nil }
+func startReaper(string) error { return nil }

@@ -1,9 +1,7 @@
 package steady
 
 import (
-	"crypto/sha256"
 	"errors"
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -46,20 +44,14 @@ func OnSmallSystem(t *testing.T, args ...string) []string {
 	return slices.Concat([]string{unshare, "-m", "sh", "-c", enterSmallSystem, dir}, args)
 }
 
-// smallSystem returns the directory that has the files of a small system, or "" if this machine cannot use one. Test
-// processes share the directory through the user's cache.
+// smallSystem returns the directory that has the files of a small system, or "" if this machine cannot use one. The
+// directory is in the private home directory, so the processes of one test binary share it.
 var smallSystem = sync.OnceValues(func() (string, error) {
 	cache, err := os.UserCacheDir()
 	if bin, _ := filepath.EvalSymlinks("/bin"); err != nil || bin != "/usr/bin" || exec.Command("unshare", "-m", "true").Run() != nil {
 		return "", nil
 	}
-	files, versions := smallSystemFiles(), sha256.New()
-	for _, at := range files {
-		if info, err := os.Stat(at); err == nil {
-			fmt.Fprintln(versions, at, info.Size(), info.ModTime().UnixNano())
-		}
-	}
-	dir := filepath.Join(cache, "filch", fmt.Sprintf("small-system-%x", versions.Sum(nil)[:8]))
+	dir := filepath.Join(cache, "small-system")
 	if _, err := os.Stat(dir); err == nil {
 		return dir, nil
 	}
@@ -71,7 +63,7 @@ var smallSystem = sync.OnceValues(func() (string, error) {
 		return "", err
 	}
 	defer os.RemoveAll(part)
-	for _, at := range files {
+	for _, at := range smallSystemFiles() {
 		contents, err := os.ReadFile(at)
 		to := filepath.Join(part, at)
 		if err = errors.Join(err, os.MkdirAll(filepath.Dir(to), 0o755), os.WriteFile(to, contents, 0o755)); err != nil {

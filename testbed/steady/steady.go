@@ -13,6 +13,10 @@
 // that use WaitingTests, a watchdog also ends waits of other kinds long before -timeout does. On Linux, the processes
 // that the tests have started are killed when the test binary ends, even if it panics or is killed.
 //
+// The tests get an empty, temporary home directory. On Linux it is removed when the test binary ends.
+//
+// A test that needs something from the machine asks Needs for it. CONTRIBUTING.md describes the tiers of tests.
+//
 // A shell makes its background jobs ignore some signals. The programs that tests start do not inherit that setting.
 package steady
 
@@ -38,7 +42,12 @@ func Tests(m *testing.M) *testing.M { return wrapTests(m, false) }
 
 // wrapTests implements Tests, optionally with a watchdog.
 func wrapTests(m *testing.M, withWatchdog bool) *testing.M {
-	if err := startReaper(); err != nil {
+	home, err := usePrivateHome()
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "steady: cannot give the tests a home directory of their own:", err)
+		os.Exit(1)
+	}
+	if err := startReaper(home); err != nil {
 		fmt.Fprintln(os.Stderr, "steady: processes may outlive these tests, because the reaper did not start:", err)
 	}
 	for _, s := range []os.Signal{syscall.SIGINT, syscall.SIGHUP} {

@@ -1,3 +1,5 @@
+//go:build system
+
 package stealnet
 
 import (
@@ -9,15 +11,16 @@ import (
 	"testing"
 	"time"
 
-	"github.com/filchsched/filch/exec/task"
-	"github.com/filchsched/filch/gossip/host"
-	"github.com/filchsched/filch/steal"
-	"github.com/filchsched/filch/steal/core"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 	"github.com/marcopolo/simnet"
 	ma "github.com/multiformats/go-multiaddr"
+
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/gossip/host"
+	"github.com/filchsched/filch/steal"
+	"github.com/filchsched/filch/steal/core"
 )
 
 // outlives is how long the commands of a killed node live on, until their supervisor has ended them.

@@ -1,3 +1,5 @@
+//go:build system
+
 // Package stealnet tests the real driver of stealing on real libp2p hosts with QUIC, on a simulated network in
 // virtual time.
 package stealnet

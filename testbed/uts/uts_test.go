@@ -61,9 +61,7 @@ func TestPublishedTreesHaveExactCounts(t *testing.T) {
 			if testing.Short() {
 				t.Skip("takes half a second")
 			}
-			if strings.HasSuffix(tree.Name, "L") && !*long {
-				t.Skip("about 100 M nodes; run with -long")
-			}
+			steady.OnRequest(t, !strings.HasSuffix(tree.Name, "L") || *long, "give -long for this tree of about 100 million nodes")
 			if got := mustParse(t, tree.Name).Search(); got != tree.Count {
 				t.Errorf("%s found %+v, want %+v", tree.Flags, got, tree.Count)
 			}

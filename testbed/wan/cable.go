@@ -4,7 +4,7 @@
 // them. "make wan" runs it; it needs Linux, root, /dev/net/tun, ip and iptables, and a skipped test names what
 // is missing. tc's netem would have the same effect on packets, but not every kernel has it.
 //
-// The tests use round trips of up to 80 ms and take a few minutes. FILCH_WAN=short go test -v ./testbed/wan
+// The tests use round trips of up to 80 ms and take a few minutes. FILCH_WAN=short go test -tags system -v ./testbed/wan
 // takes half a minute.
 //
 // # The line
@@ -49,8 +49,9 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/filchsched/filch/testbed/wan/line"
 	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/testbed/wan/line"
 )
 
 // An End is the end of a cable in a network namespace.

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build system && linux
 
 package wan
 
@@ -10,6 +10,7 @@ import (
 
 	"github.com/filchsched/filch/testbed/nodes"
 	"github.com/filchsched/filch/testbed/spaces"
+	"github.com/filchsched/filch/testbed/steady"
 	"github.com/filchsched/filch/testbed/wan/line"
 )
 
@@ -22,13 +23,9 @@ const whole = 10 * time.Minute
 func fullSize(t *testing.T) (full bool) {
 	t.Helper()
 	s := os.Getenv(sizeVariable)
-	if s != "short" && s != "full" {
-		t.Skipf("takes root and minutes: make wan, or %s=short or full", sizeVariable)
-	}
+	steady.OnRequest(t, s == "short" || s == "full", "make wan")
 	f, err := os.OpenFile("/dev/net/tun", os.O_RDWR, 0)
-	if err != nil {
-		t.Skipf("SKIPPED: long lines need TUN devices: %v", err)
-	}
+	steady.Needs(t, steady.Facility("TUN devices", err))
 	f.Close()
 	return s == "full"
 }

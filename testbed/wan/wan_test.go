@@ -1,4 +1,4 @@
-//go:build linux
+//go:build system && linux
 
 package wan
 
@@ -41,9 +41,7 @@ func TestFarSites(t *testing.T) {
 
 // TestWithoutUDP: the same where a router between the sites drops all UDP.
 func TestWithoutUDP(t *testing.T) {
-	if !fullSize(t) {
-		t.Skip("only with make wan; TestOutgoingOnly does without UDP, too")
-	}
+	steady.OnRequest(t, fullSize(t), "make wan")
 	farSites(t, dsl(40*ms), true)
 }
 
@@ -93,9 +91,7 @@ func TestFarSitesAreWorthIt(t *testing.T) {
 	if err != nil {
 		rounds = 5
 	}
-	if !full {
-		t.Skip("only with make wan")
-	}
+	steady.OnRequest(t, full, "make wan")
 	spaces.Isolated(t, whole, func(t *testing.T, programs []string) {
 		r := build(t, programs[0], line.Shape{Delay: 20 * ms}, false)
 		var of []float64

@@ -2,7 +2,6 @@ package machine
 
 import (
 	"math/rand/v2"
-	"runtime"
 	"slices"
 	"testing"
 
@@ -112,20 +111,6 @@ func TestTopologyMadeByHand(t *testing.T) {
 	}
 	if _, ok := top.CPU(5); ok {
 		t.Error("found a CPU that is not there")
-	}
-}
-
-func TestReadThisMachine(t *testing.T) {
-	top, err := Read()
-	if top == nil {
-		t.Fatal("Read returned nothing")
-	}
-	if err != nil {
-		t.Logf("read only in part: %v", err)
-	}
-	checkInvariants(t, top)
-	if len(top.CPUs) != runtime.NumCPU() {
-		t.Errorf("%d usable CPUs, the runtime counts %d", len(top.CPUs), runtime.NumCPU())
 	}
 }
 

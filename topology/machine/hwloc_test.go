@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/filchsched/filch/testbed/steady"
 	"github.com/filchsched/filch/topology"
 	"github.com/filchsched/filch/topology/machine"
 )
@@ -27,9 +28,8 @@ func hwlocDumps(t *testing.T) string {
 		dir = filepath.Join("..", "..", "..", "shared", "fixtures")
 	}
 	dir = filepath.Join(dir, "hwloc")
-	if _, err := os.Stat(dir); err != nil {
-		t.Skipf("no dumps here: %v", err)
-	}
+	_, err := os.Stat(dir)
+	steady.OnRequest(t, err == nil, "put hwloc's recorded machines into "+dir)
 	return dir
 }
 
@@ -124,20 +124,18 @@ func (a *hwlocAnswer) count(typ, number string) {
 func TestAgreesWithHwloc(t *testing.T) {
 	dir := hwlocDumps(t)
 	tests, _ := filepath.Glob(filepath.Join(dir, "*.test"))
-	if len(tests) == 0 {
-		t.Skip("no dumps here")
-	}
+	steady.OnRequest(t, len(tests) > 0, "put hwloc's tests beside its recorded machines")
 	for _, test := range tests {
 		name := strings.TrimSuffix(filepath.Base(test), ".test")
+		spec := readSpec(t, test)
+		if spec["options"] != "" || strings.Contains(spec["env"], "NODE") {
+			continue // hwloc gave its answer under options that filch does not have
+		}
+		answer, err := os.ReadFile(filepath.Join(dir, spec["target"]))
+		if err != nil || !strings.HasSuffix(spec["target"], ".console") {
+			continue // there is no answer in the format that this test reads
+		}
 		t.Run(name, func(t *testing.T) {
-			spec := readSpec(t, test)
-			if spec["options"] != "" || strings.Contains(spec["env"], "NODE") {
-				t.Skip("the answer was given under options")
-			}
-			answer, err := os.ReadFile(filepath.Join(dir, spec["target"]))
-			if err != nil || !strings.HasSuffix(spec["target"], ".console") {
-				t.Skipf("no answer that can be read here: %v", err)
-			}
 			top, err := topology.ReadRoot(filepath.Join(dir, spec["source"]))
 			if err != nil {
 				t.Fatal(err)

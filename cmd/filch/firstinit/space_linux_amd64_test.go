@@ -1,4 +1,4 @@
-//go:build !cgo
+//go:build system && !cgo
 
 package firstinit_test
 

@@ -1,3 +1,5 @@
+//go:build system
+
 package abi
 
 import (
@@ -17,9 +19,7 @@ func TestMain(m *testing.M) { os.Exit(steady.Tests(m).Run()) }
 // kernel's headers.
 func TestNumbersAreTheKernels(t *testing.T) {
 	dir, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "golang.org/x/sys").Output()
-	if err != nil {
-		t.Skip("cannot find the sources of golang.org/x/sys: ", err)
-	}
+	steady.Needs(t, steady.Facility("the sources of golang.org/x/sys", err))
 	constants := func(file string) map[string]string {
 		text, err := os.ReadFile(strings.TrimSpace(string(dir)) + "/unix/" + file)
 		if err != nil {

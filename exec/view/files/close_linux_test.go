@@ -1,4 +1,4 @@
-//go:build amd64 || arm64
+//go:build system && (amd64 || arm64)
 
 package files
 
@@ -7,6 +7,8 @@ import (
 	"os/exec"
 	"syscall"
 	"testing"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestCloseEndsThoughTheMountIsCopied has another mount namespace keep the file system.
@@ -17,9 +19,7 @@ func TestCloseEndsThoughTheMountIsCopied(t *testing.T) {
 	other.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL}
 	in, _ := other.StdinPipe()
 	out, _ := other.StdoutPipe()
-	if err := other.Start(); err != nil {
-		t.Skip("there are no mount namespaces: ", err)
-	}
+	steady.Needs(t, steady.Facility("a mount namespace", other.Start()))
 	if _, err := bufio.NewReader(out).ReadString('\n'); err != nil {
 		t.Fatal(err)
 	}

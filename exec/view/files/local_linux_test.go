@@ -1,4 +1,4 @@
-//go:build amd64 || arm64
+//go:build system && (amd64 || arm64)
 
 package files
 
@@ -213,18 +213,13 @@ type view struct {
 
 func mount(t testing.TB) *view {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("only root can mount a file system here")
-	}
+	steady.Needs(t, steady.Root())
 	v := &view{localHome: &localHome{dir: t.TempDir(), told: make(map[string]tree.Folder), holding: make(chan string, 1)}, t: t, at: t.TempDir(), needs: make(chan string, 100)}
 	fd, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0)
-	if err != nil {
-		t.Skip("there is no FUSE: ", err)
-	}
+	steady.Needs(t, steady.Facility("FUSE", err))
 	defer fd.Close()
-	if err := unix.Mount("filch", v.at, "fuse", unix.MS_RDONLY|unix.MS_NOSUID|unix.MS_NODEV, fmt.Sprintf("fd=%d,rootmode=40000,user_id=0,group_id=0,allow_other", fd.Fd())); err != nil {
-		t.Skip("FUSE cannot be mounted: ", err)
-	}
+	options := fmt.Sprintf("fd=%d,rootmode=40000,user_id=0,group_id=0,allow_other", fd.Fd())
+	steady.Needs(t, steady.Facility("the right to mount FUSE", unix.Mount("filch", v.at, "fuse", unix.MS_RDONLY|unix.MS_NOSUID|unix.MS_NODEV, options)))
 	t.Cleanup(v.close)
 	v.Server, err = Serve(fd, v.localHome, Owner{All: true}, func(_ uint32, path string, why error) { v.needs <- fmt.Sprint(path, ": ", why) })
 	if err != nil {

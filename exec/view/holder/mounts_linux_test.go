@@ -1,3 +1,5 @@
+//go:build system
+
 package holder
 
 import (
@@ -23,9 +25,8 @@ func TestTheUpperLayerHasContents(t *testing.T) {
 	if err := os.WriteFile(dir+"/lower/a", []byte("text"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if err := unix.Mount("overlay", dir+"/root", "overlay", 0, "metacopy=on,"+overlayOptions(dir, []string{dir + "/lower"}, false)); err != nil {
-		t.Skip("cannot mount an overlay: ", err)
-	}
+	options := "metacopy=on," + overlayOptions(dir, []string{dir + "/lower"}, false)
+	steady.Needs(t, steady.Facility("the right to mount overlays", unix.Mount("overlay", dir+"/root", "overlay", 0, options)))
 	if err := errors.Join(os.Chmod(dir+"/root/a", 0o600), unix.Unmount(dir+"/root", unix.MNT_DETACH)); err != nil {
 		t.Fatal(err)
 	}

@@ -1,3 +1,5 @@
+//go:build system
+
 package crews
 
 import (
@@ -14,6 +16,7 @@ import (
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // startLine starts a shell line as a task of a job of home h.
@@ -114,9 +117,7 @@ func TestFewIdleSupervisorsStay(t *testing.T) {
 func childProcesses(t *testing.T) (n int) {
 	t.Helper()
 	lists, err := filepath.Glob("/proc/self/task/*/children")
-	if err != nil || len(lists) == 0 {
-		t.Skip("this kernel does not list the children of a process")
-	}
+	steady.Needs(t, steady.Feature("a kernel that lists the children of a process", err == nil && len(lists) > 0))
 	for _, list := range lists {
 		text, _ := os.ReadFile(list) // a thread may have ended
 		n += len(strings.Fields(string(text)))

@@ -1,3 +1,5 @@
+//go:build system
+
 package installed
 
 import (
@@ -44,9 +46,7 @@ func newLaptop(t *testing.T, files map[string]string) *laptop {
 	system := strings.Fields("/usr /opt /etc /var /run /lib /lib32 /lib64 /bin /sbin /snap /nix /gnu")
 	var err error
 	l.machine, err = machine.Open(machine.Project{Dir: l.path("project"), Env: l.env(), Never: system})
-	if err != nil {
-		t.Skip(err)
-	}
+	steady.Needs(t, steady.Facility("a kernel that can serve a machine's files", err))
 	t.Cleanup(func() { l.serving.Wait(); l.machine.Close() })
 	return l
 }
@@ -246,9 +246,8 @@ func TestASecondSnapshotSendsOnlyChanges(t *testing.T) {
 // TestTheHomeNodeUsesItsOwnEqualFiles makes the laptop's files public, so that they are this machine's own files too.
 func TestTheHomeNodeUsesItsOwnEqualFiles(t *testing.T) {
 	l := newLaptop(t, packages)
-	if err := errors.Join(os.Chmod(l.home, 0o755), os.Chmod(filepath.Dir(l.home), 0o755)); err != nil || !new(ownFiles).isPublic(l.home) {
-		t.Skip("the temporary directory is private: ", err)
-	}
+	steady.Needs(t, steady.Facility("the right to change modes", errors.Join(os.Chmod(l.home, 0o755), os.Chmod(filepath.Dir(l.home), 0o755))))
+	steady.Needs(t, steady.Feature("a temporary directory that all users may read", new(ownFiles).isPublic(l.home)))
 	s := l.full("a")
 	if s.Received() > maxBatchBytes {
 		t.Errorf("%d bytes were sent", s.Received())

@@ -6,9 +6,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
-	"path/filepath"
-	"reflect"
 	"strings"
 	"testing"
 
@@ -16,47 +13,6 @@ import (
 	"github.com/filchsched/filch/node"
 	"github.com/filchsched/filch/node/control"
 )
-
-// TestSubmitTakesCommandsAsRunDoes checks that "filch submit" builds the same command, and chooses the same shell, as
-// "filch run" does for the same words.
-func TestSubmitTakesCommandsAsRunDoes(t *testing.T) {
-	bash, err := exec.LookPath("bash")
-	if err != nil {
-		t.Skip("bash is not installed")
-	}
-	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "my tool"), nil, 0o755); err != nil {
-		t.Fatal(err)
-	}
-	for _, c := range []struct {
-		shell, args string // args separates the arguments with |
-		quote       bool
-		want        []control.Command
-		hint        bool
-	}{
-		{"/bin/sh", "gzip|a b", false, []control.Command{{Argv: []string{"gzip", "a b"}}}, false},
-		{"/bin/sh", "a; b", false, []control.Command{{Line: "a; b"}}, false},
-		{bash, "a &> b", false, []control.Command{{Argv: []string{"bash", "-c", "a &> b"}, Line: "bash -c 'a &> b'"}}, false},
-		{bash, "no-such-program-here", false, []control.Command{{Argv: []string{"no-such-program-here"}}}, false},
-		{bash, "./my tool", false, []control.Command{{Argv: []string{"./my tool"}}}, false},
-		{bash, "a; b", true, []control.Command{{Argv: []string{"a; b"}}}, false},
-		{"/bin/sh", "gzip {} > x|:::|a b", false, []control.Command{{Line: "gzip 'a b' > x"}}, false},
-		{bash, "gzip|:::|a b", false, []control.Command{{Argv: []string{"gzip", "a b"}, Line: "gzip 'a b'"}}, false},
-		{bash, "a {} &> x|:::|$b", false, []control.Command{{Argv: []string{"bash", "-c", "a '$b' &> x"}, Line: `bash -c 'a '"'"'$b'"'"' &> x'`}}, false},
-		{"/bin/sh", "sh|-c|exit 1|:::|1", false, []control.Command{{Argv: []string{"sh", "-c", "exit", "1", "1"}, Line: "sh -c exit 1 1"}}, true},
-		{"/proc/not/there", "true", false, []control.Command{{Argv: []string{"true"}}}, false},
-		{"/proc/not/there", "a; b", true, []control.Command{{Argv: []string{"a; b"}}}, false},
-		{"/bin/sh", "sh|-c|exit 1|:::|1", true, []control.Command{{Argv: []string{"sh", "-c", "exit 1", "1"}, Line: "sh -c 'exit 1' 1"}}, false},
-	} {
-		t.Setenv("PARALLEL_SHELL", c.shell)
-		o := submitOptions{input: inputOptions{quote: c.quote, pack: packOptions{maxArgs: 1}}, jobOptions: jobOptions{workdir: dir}}
-		var said strings.Builder
-		got, err := submittedCommands(&o, strings.Split(c.args, "|"), &said)
-		if err != nil || !reflect.DeepEqual(got, c.want) || (said.Len() > 0) != c.hint {
-			t.Errorf("%s, %s, -q %t: got %q, %v, %q, want %q", c.shell, c.args, c.quote, got, err, said.String(), c.want)
-		}
-	}
-}
 
 // submittedCommands returns the commands that submit would send for the arguments.
 func submittedCommands(o *submitOptions, args []string, said io.Writer) ([]control.Command, error) {
@@ -157,16 +113,5 @@ func TestDetachRefusesFlagsThatNeedTheRun(t *testing.T) {
 		if code := cli.Report(c.Execute(), &errs); code != 255 || !strings.Contains(errs.String(), " cannot be used with --detach: ") {
 			t.Errorf("%s: exit %d: %s", given, code, &errs)
 		}
-	}
-}
-
-func TestSkippedInputsAreNotSubmitted(t *testing.T) {
-	if _, err := exec.LookPath("perl"); err != nil {
-		t.Skip("--filter needs perl")
-	}
-	o := submitOptions{input: inputOptions{filter: []string{"{} > 1"}, pack: packOptions{maxArgs: 1}}}
-	got, err := submittedCommands(&o, []string{"rm", ":::", "1", "2"}, io.Discard)
-	if err != nil || len(got) != 1 || !strings.HasSuffix(strings.Join(got[0].Argv, " "), "rm 2") {
-		t.Errorf("got %+v, %v, want only the command for the input 2", got, err)
 	}
 }

@@ -1,3 +1,5 @@
+//go:build system
+
 package replace
 
 import (
@@ -36,9 +38,7 @@ func begin(t *testing.T) (tx *Tx, dir string, seen fs.FileInfo) {
 	}
 	l, _ := tx.awaitFileLease("a", Writers)
 	defer l.release()
-	if l == nil || l.kind == unix.F_UNLCK {
-		t.Skip("the file system has no leases")
-	}
+	steady.Needs(t, steady.Feature("file leases", l != nil && l.kind != unix.F_UNLCK))
 	return tx, dir, seen
 }
 

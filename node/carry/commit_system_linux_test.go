@@ -1,0 +1,158 @@
+//go:build system
+
+package carry
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/node/machine"
+	"github.com/filchsched/filch/testbed/steady"
+)
+
+// sharedACL gives the owner and the user 4321 these rights, and the group the right to read.
+func sharedACL(rights uint16) []byte {
+	b := binary.LittleEndian.AppendUint32(nil, 2)
+	for _, e := range [][2]uint16{{0x01, rights}, {0x02, rights}, {0x04, 4}, {0x10, rights}, {0x20, 0}} {
+		b = binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint16(binary.LittleEndian.AppendUint16(b, e[0]), e[1]), 4321)
+	}
+	return b
+}
+
+// TestAFileIsMoreThanItsBytes compares commands on another node with local ones, in both modes.
+func TestAFileIsMoreThanItsBytes(t *testing.T) {
+	steady.Needs(t, steady.Root(), steady.Facility("views", view.Probe(t.TempDir())))
+	r, err := proc.New(proc.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { r.Close() })
+	prepare := func(dir string) {
+		write(t, dir, map[string]string{"a": "1\n", "b": "", "team/x": "", "stamp/x": "", "built/x": ""})
+		old := time.Unix(1_600_000_000, 0)
+		err := errors.Join(os.Chown(dir+"/a", -1, 100), unix.Setxattr(dir+"/a", "user.k", []byte("v"), 0), unix.Setxattr(dir+"/a", "system.posix_acl_access", sharedACL(6), 0),
+			os.Chown(dir+"/team", -1, 100), os.Chmod(dir+"/team", fs.ModeSetgid|0o770), unix.Setxattr(dir+"/team", "system.posix_acl_default", sharedACL(7), 0),
+			os.Symlink("a", dir+"/link"), os.Chtimes(dir+"/stamp", old, old), os.Chtimes(dir+"/built", old, old))
+		steady.Needs(t, steady.Facility("ACLs", err))
+	}
+	const inherits = "umask 007; echo 3 >team/new; mkdir -p team/d/e; echo 4 >team/d/e/f" // another umask would send it home
+	const faithful = "echo 2 >a; (umask 77; echo 5 >own); " +
+		"touch stamp; mkdir made; echo >made/x; echo >built/y; ln -s a new; touch -h -d @1500000000 link new; touch done"
+	local := t.TempDir()
+	prepare(local)
+	if res := r.Run(t.Context(), proc.Command{Argv: []string{"sh", "-c", "(" + inherits + "); " + faithful}, Dir: local}); res.Err != nil {
+		t.Fatal(res.Err)
+	}
+	for _, wholeMachine := range []bool{false, true} {
+		f, dir := folder(t, nil)
+		prepare(dir)
+		at := Place{Home: "home"}
+		if wholeMachine {
+			m, err := machine.Open(machine.Project{Dir: dir, Env: []string{"HOME=/nowhere"}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			f.See(m, false)
+			at.Path, at.Env = dir, os.Environ()
+		}
+		boxes := boxesOf(t, f, false)
+		commit := func(script string) error {
+			res, changes := boxes.Run(t.Context(), r, proc.Command{Argv: []string{"sh", "-c", script}}, at)
+			if changes == nil {
+				return fmt.Errorf("no changes: %w", res.Err)
+			}
+			defer changes.Close()
+			_, err := f.Apply(func() io.Reader { return changes.Reader() }, true, "", true)
+			return err
+		}
+		for _, script := range []string{"sed -i s/1/2/ a", "mv a c; echo 2 >>c", "mv team other", "install -m 604 b team/new"} {
+			if err := commit(script); err == nil || !errors.As(err, new(*ConflictError)) && !errors.Is(err, view.ErrAttributes) {
+				t.Errorf("whole machine %v: %s does not run at home: %v", wholeMachine, script, err)
+			}
+		}
+		if err := errors.Join(commit(inherits), commit(faithful)); err != nil {
+			t.Fatal(err)
+		}
+		if got, want := describeTree(t, dir, false), describeTree(t, local, false); got != want {
+			t.Errorf("whole machine %v:\n%swant\n%s", wholeMachine, got, want)
+		}
+		mtime := func(name string) int64 {
+			info, err := os.Lstat(filepath.Join(dir, name))
+			if err != nil {
+				t.Fatal(err)
+			}
+			return info.ModTime().UnixNano()
+		}
+		for _, name := range []string{"stamp", "made", "built"} {
+			if mtime(name) < mtime("a") || mtime(name) > mtime("done") {
+				t.Errorf("whole machine %v: the time of %s is not between those of the first and the last file", wholeMachine, name)
+			}
+		}
+		if mtime("link") != 1_500_000_000e9 || mtime("new") != 1_500_000_000e9 {
+			t.Errorf("whole machine %v: the links have the times %d and %d", wholeMachine, mtime("link"), mtime("new"))
+		}
+	}
+}
+
+// TestWithoutARerunAReplacedFileKeepsItsAttributes applies the result of sed -i, and a write to a file that has a reader.
+func TestWithoutARerunAReplacedFileKeepsItsAttributes(t *testing.T) {
+	f, dir := folder(t, map[string]string{"a": "1", "read": "1"})
+	steady.Needs(t, steady.Facility("extended attributes", unix.Setxattr(dir+"/a", "user.k", []byte("v"), 0)))
+	was, err := f.Entries()
+	reader, bad := os.Open(dir + "/read")
+	if err = errors.Join(err, bad); err != nil {
+		t.Fatal(err)
+	}
+	defer reader.Close()
+	apply := func(name string, fresh bool) error {
+		c := fileChange{Change: view.Change{Entry: view.Entry{Path: name, Mode: 0o644, Size: 1}, Op: view.Changed, Was: find(t, was, name), Fresh: fresh}}
+		c.Was.Version = 0
+		got, err := f.Apply(func() io.Reader { return bytes.NewReader(append(c.appendTo(nil), '2', endOfResults)) }, true, "1", false)
+		return errors.Join(err, got.Err())
+	}
+	if err := apply("a", true); err != nil || !strings.Contains(describeTree(t, dir, false), `"2" user.k=76`) {
+		t.Errorf("%v\n%s", err, describeTree(t, dir, false))
+	}
+	if err := apply("read", false); err == nil || textOf(dir, "read")+textOf(dir, "read.filch-1") != "12" {
+		t.Errorf("%v\n%s", err, describeTree(t, dir, false))
+	}
+}
+
+// TestTheNextRunRemovesTemporaryFiles leaves files of an ended process and of a live one in a directory that the next run
+// does not write to.
+func TestTheNextRunRemovesTemporaryFiles(t *testing.T) {
+	t.Setenv("XDG_CACHE_HOME", t.TempDir())
+	ended := exec.Command("true")
+	if err := ended.Run(); err != nil {
+		t.Fatal(err)
+	}
+	killed, dir := folder(t, map[string]string{"sub/x": ""})
+	d := new(delivery)
+	d.begin(killed.root)
+	defer d.tx.Close()
+	live := killed.newTempPath(d, "sub")
+	died := strings.NewReplacer(fmt.Sprintf("-%d-", os.Getpid()), fmt.Sprintf("-%d-", ended.Process.Pid))
+	write(t, dir, map[string]string{live: "", died.Replace(live): ""})
+	if err := os.Rename(filepath.Join(stagingRecordDir(), killed.tempNameTag()), filepath.Join(stagingRecordDir(), died.Replace(killed.tempNameTag()))); err != nil {
+		t.Fatal(err)
+	}
+	folder(t, nil)
+	records, _ := os.ReadDir(stagingRecordDir())
+	if left := temporaries(dir); len(left) != 1 || left[0] != filepath.Join(dir, live) || len(records) > 0 {
+		t.Errorf("there are %q and the records %v; want only %s", left, records, live)
+	}
+}

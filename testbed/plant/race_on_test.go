@@ -1,5 +1,0 @@
-//go:build race
-
-package plant
-
-const underRace = true
