@@ -12,6 +12,7 @@ import (
 	"github.com/filchsched/filch/exec/fair"
 )
 
+// TestBagRunsEveryTaskOnce checks that each task of a bag runs exactly once.
 func TestBagRunsEveryTaskOnce(t *testing.T) {
 	e := newEngine(t, Config{Workers: 3})
 	j, _ := e.NewJob(JobConfig{})
@@ -100,6 +101,8 @@ func TestAChunkIsPutBackOnce(t *testing.T) {
 	}
 }
 
+// TestFullInboxHoldsSubmittersFromOutsideOnly checks that a full inbox blocks goroutines that submit from outside the
+// engine, but never a task.
 func TestFullInboxHoldsSubmittersFromOutsideOnly(t *testing.T) {
 	noSubstitutes := func() (time.Duration, int, bool) { return 0, 0, false }
 	e := newEngine(t, Config{Workers: 1, load: noSubstitutes})

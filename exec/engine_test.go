@@ -96,6 +96,8 @@ func TestPanicOfAChildReachesTheCaller(t *testing.T) {
 	}
 }
 
+// TestCancelDropsWhatHasNotStarted checks that each submitted task has one outcome, even if its job is cancelled before
+// the task starts.
 func TestCancelDropsWhatHasNotStarted(t *testing.T) {
 	e := newEngine(t, Config{Workers: 2})
 	j := open(t, e, JobConfig{})
@@ -155,6 +157,7 @@ func TestCancelDropsWhatWaitsBehindBlockedTasks(t *testing.T) {
 	}
 }
 
+// TestCloseEndsEverything checks that closing the engine ends all its goroutines.
 func TestCloseEndsEverything(t *testing.T) {
 	for range 20 {
 		e, err := New(Config{Workers: 3})

@@ -10,6 +10,9 @@ import (
 	"github.com/filchsched/filch/testbed/steady"
 )
 
+// TestFourSaturatedJobsShareByWeight checks that four saturated jobs of weights 8:4:2:1 on 16 workers share by weight
+// in every second, with a Jain's index of at least 0.999. No job is ever further than (workers + 2) slices from its
+// share.
 func TestFourSaturatedJobsShareByWeight(t *testing.T) {
 	for _, length := range []time.Duration{50 * time.Microsecond, 300 * time.Microsecond, 1900 * time.Microsecond} {
 		virtual(t, Config{}, func(t *testing.T, e *Engine) {
@@ -26,6 +29,8 @@ func TestFourSaturatedJobsShareByWeight(t *testing.T) {
 	}
 }
 
+// TestJobThatComesAndGoesNeitherGainsNorStarves checks that a job which is absent from time to time gets its share
+// while it is present, and no more.
 func TestJobThatComesAndGoesNeitherGainsNorStarves(t *testing.T) {
 	times := []time.Duration{3 * time.Millisecond, 40 * time.Millisecond, 700 * time.Millisecond}
 	if testing.Short() {
@@ -74,6 +79,8 @@ func synctestDrain(t *testing.T, j *Job) {
 	}
 }
 
+// TestNarrowJobTakesNothingBeyondItsShare checks that a job which can use 2 of 16 cores gets those 2, and takes nothing
+// else from the other jobs.
 func TestNarrowJobTakesNothingBeyondItsShare(t *testing.T) {
 	virtual(t, Config{}, func(t *testing.T, e *Engine) {
 		narrow := openWeight(t, e, JobConfig{Name: "narrow", MaxWorkers: 2}, 102400)
@@ -92,6 +99,7 @@ func TestNarrowJobTakesNothingBeyondItsShare(t *testing.T) {
 	})
 }
 
+// TestTenantsShareBeforeTheirJobs checks that a tenant with 100 jobs gets no more than a tenant with one.
 func TestTenantsShareBeforeTheirJobs(t *testing.T) {
 	virtual(t, Config{}, func(t *testing.T, e *Engine) {
 		one := open(t, e, JobConfig{Tenant: "one"})
@@ -121,6 +129,7 @@ func TestTenantsShareBeforeTheirJobs(t *testing.T) {
 	})
 }
 
+// TestNice19StillMoves checks that a job with nice 19 still advances beside jobs of higher priority.
 func TestNice19StillMoves(t *testing.T) {
 	virtual(t, Config{}, func(t *testing.T, e *Engine) {
 		for range 3 {
@@ -140,6 +149,8 @@ func TestNice19StillMoves(t *testing.T) {
 	})
 }
 
+// TestEndlessForkJoinAndBagShareByWeight checks that an endless fork-join and a bag of independent tasks share the
+// workers by weight.
 func TestEndlessForkJoinAndBagShareByWeight(t *testing.T) {
 	for _, weights := range [][]float64{{1, 1}, {3, 1}, {1, 4}} {
 		virtual(t, Config{}, func(t *testing.T, e *Engine) {

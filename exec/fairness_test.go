@@ -114,6 +114,8 @@ func shares(t *testing.T, jobs []*Job, weights []float64, seconds int, least flo
 	}
 }
 
+// TestLongTasksPayForTheirLength checks that a job is charged for the length of its tasks, so that long tasks gain it
+// no larger share.
 func TestLongTasksPayForTheirLength(t *testing.T) {
 	virtual(t, Config{}, func(t *testing.T, e *Engine) {
 		jobs := []*Job{open(t, e, JobConfig{Name: "long"}), open(t, e, JobConfig{Name: "short"})}

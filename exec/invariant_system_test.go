@@ -10,6 +10,7 @@ import (
 	"github.com/filchsched/filch/testbed/steady"
 )
 
+// TestUnmarkedBlockingDoesNotHoldTheCores checks that other tasks still run while tasks block without calling Block.
 func TestUnmarkedBlockingDoesNotHoldTheCores(t *testing.T) {
 	e := newEngine(t, Config{Workers: 2})
 	j := open(t, e, JobConfig{})
@@ -27,6 +28,8 @@ func TestUnmarkedBlockingDoesNotHoldTheCores(t *testing.T) {
 	}
 }
 
+// TestSubstitutesLeaveAgain checks that the workers which stand in for blocked tasks go away when they are no longer
+// needed.
 func TestSubstitutesLeaveAgain(t *testing.T) {
 	e := newEngine(t, Config{Workers: 2})
 	j := open(t, e, JobConfig{})

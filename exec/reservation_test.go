@@ -83,7 +83,7 @@ func TestStalledJobStillForksAndJoins(t *testing.T) {
 }
 
 // TestWideTasksSpawnJoinBlockAndDoNotDeadlock: the stack of a wide task gets a worker despite the task's own
-// reservation, and those of others.
+// reservation, and those of others. Two wide tasks therefore cannot deadlock.
 func TestWideTasksSpawnJoinBlockAndDoNotDeadlock(t *testing.T) {
 	e := unaided(t, Config{Workers: 4, Slice: 50 * time.Microsecond})
 	for _, n := range []int{3, 4, 2, 1} {

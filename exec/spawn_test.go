@@ -107,6 +107,7 @@ func tangleCount(seed uint64, depth int) int64 {
 	return n
 }
 
+// TestTangledTreesRunEveryTaskOnce checks that each task of an irregular fork-join tree runs exactly once.
 func TestTangledTreesRunEveryTaskOnce(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)

@@ -11,7 +11,8 @@ import (
 	"github.com/filchsched/filch/node/home"
 )
 
-// TestAChildCostsOneAllocation, whatever else it does.
+// TestAChildCostsOneAllocation, whatever else it does. A child that stays on its node is entered in no table and is
+// never encoded.
 func TestAChildCostsOneAllocation(t *testing.T) {
 	n, err := Start(t.Context(), Config{Workers: 1})
 	if err != nil {

@@ -107,7 +107,8 @@ func TestAThiefWithALongRunAsksAhead(t *testing.T) {
 	})
 }
 
-// TestAcknowledgementsLeaveSoon: the acknowledgement of an outcome waits for other frames, but not until the next heartbeat.
+// TestAcknowledgementsLeaveSoon: the acknowledgement of an outcome waits for other frames, but not until the next
+// heartbeat. In general, a frame for which no peer waits leaves with the next urgent frame, and soon in any case.
 func TestAcknowledgementsLeaveSoon(t *testing.T) {
 	oneByOne(t, prompt{time.Microsecond}, 40, func(ctx context.Context, thief *steal.Driver, call func()) {
 		held := func() (n uint64) {

@@ -104,7 +104,7 @@ func TestATaskOfARunIsExplainedFromAnyNode(t *testing.T) {
 	}
 }
 
-// TestARunThatIsKilledLeavesItsStory with its node.
+// TestARunThatIsKilledLeavesWhatItsNodeKnows checks that a node can still explain the tasks of a run that was killed.
 func TestARunThatIsKilledLeavesWhatItsNodeKnows(t *testing.T) {
 	nodes := startCluster(t, 2)
 	dir := t.TempDir()

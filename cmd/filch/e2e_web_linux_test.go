@@ -78,7 +78,9 @@ func (b *browser) checkLooks(t *testing.T, view string) {
 // oddName would run a script if it became markup, turns text around, and is too long for any column.
 var oddName = "<img src=x onerror=window.broken=1> \u202eevil " + strings.Repeat("long", 30)
 
-// TestThePageInABrowser goes over every view with three real nodes at work, by mouse and by keys, and acts.
+// TestThePageInABrowser goes over every view with three real nodes at work, by mouse and by keys, and acts. Each view
+// must be readable in the light and the dark theme, and in a narrow window. Text from users must stay text. An action
+// must show its command and need a second click.
 func TestThePageInABrowser(t *testing.T) {
 	nodes := startCluster(t, 3) // first: it waits for the test's turn, and the browser's time would run meanwhile
 	b := startBrowser(t)
@@ -220,7 +222,8 @@ const pinClock = `import('/cluster.js').then(({ cluster }) => {
   window.unpin = () => { Date.now = now; AbortSignal.timeout = timeout; timers.forEach(start => start()) }
 })`
 
-// TestThePageSaysWhenItIsOld: when its node or its server is frozen or gone, it says which, and recovers by itself.
+// TestThePageSaysWhenItIsOld: when its node or its server is frozen or gone, it says which, and recovers by itself. The
+// notice must appear within 5 s.
 func TestThePageSaysWhenItIsOld(t *testing.T) {
 	node := startCluster(t, 1)[0]
 	b := startBrowser(t)

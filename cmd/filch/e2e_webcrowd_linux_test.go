@@ -62,7 +62,9 @@ func TestThePageWithAThousandNodes(t *testing.T) {
 	}
 }
 
-// TestThePageShowsTroubleFirst with a quarter of 400 nodes gone and more trouble of each kind than has room, and answers what an operator asks next.
+// TestThePageShowsTroubleFirst with a quarter of 400 nodes gone and more trouble of each kind than has room, and
+// answers what an operator asks next. The last day's trouble must be visible without scrolling, and a failure's output
+// must be one click away. A value that a node does not report must appear as unknown, and not as zero.
 func TestThePageShowsTroubleFirst(t *testing.T) {
 	t.Parallel()
 	b := startBrowser(t)

@@ -123,6 +123,8 @@ func TestASubmittedJobWritesResultsAsARunDoes(t *testing.T) {
 	}
 }
 
+// TestATaskThatASignalEndsIsNamed checks that filch names a task that a signal has ended, and that no listing gives it
+// the exit code 0.
 func TestATaskThatASignalEndsIsNamed(t *testing.T) {
 	nodes := startCluster(t, 2)
 	dir := t.TempDir()

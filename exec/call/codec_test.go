@@ -103,6 +103,8 @@ func check[T any](t *testing.T) {
 	})
 }
 
+// TestAnyValueComesBackAsItWasSent checks that a value of any type that can be sent is unchanged after encoding and
+// decoding.
 func TestAnyValueComesBackAsItWasSent(t *testing.T) {
 	check[int](t)
 	check[int8](t)
@@ -229,6 +231,8 @@ func pack(t *testing.T, v any) []byte {
 	return b
 }
 
+// TestAWrongValueIsAnErrorThatSaysWhere checks that the error for a value which does not fit its type names the place
+// of the mismatch.
 func TestAWrongValueIsAnErrorThatSaysWhere(t *testing.T) {
 	type m = map[string]any
 	refused[order](t, pack(t, m{"Items": []any{m{}, m{"Price": "x"}}}), call.ErrType, `argument.Items[1].Price: a string where a float64 is needed`)
@@ -249,6 +253,7 @@ func TestAWrongValueIsAnErrorThatSaysWhere(t *testing.T) {
 
 var errTwo = errors.New("two numbers are needed")
 
+// TestAnIntegerIsNeverCutOff checks that a number which does not fit its type is an error, and is never truncated.
 func TestAnIntegerIsNeverCutOff(t *testing.T) {
 	refused[int8](t, pack(t, int16(128)), call.ErrType, "the number 128 does not fit into int8")
 	refused[int8](t, pack(t, int16(-129)), call.ErrType, "-129 does not fit into int8")
@@ -268,6 +273,7 @@ func TestAnIntegerIsNeverCutOff(t *testing.T) {
 	}
 }
 
+// TestDecodingTakesBoundedMemory checks that a peer's value is decoded in bounded memory.
 func TestDecodingTakesBoundedMemory(t *testing.T) {
 	type large struct{ A [64]int64 }
 	nils := append(binary.BigEndian.AppendUint32([]byte{0xdd}, 100<<10), bytes.Repeat([]byte{0xc0}, 100<<10)...)

@@ -48,6 +48,8 @@ func again[T any](t *testing.T, b []byte) {
 	}
 }
 
+// FuzzDecodeValue checks that decoding any bytes stays within a memory budget, and that it returns the value that was
+// encoded.
 func FuzzDecodeValue(f *testing.F) {
 	seed := func(which int, b []byte, err error) {
 		if err != nil {

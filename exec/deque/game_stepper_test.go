@@ -276,6 +276,8 @@ func (size games) play(t *testing.T) {
 	t.Logf("%+v: %d games, %v", size, n, sum)
 }
 
+// TestEachChildRunsOnce checks that each child in a deque runs exactly once, in every interleaving of the owner and its
+// thieves.
 func TestEachChildRunsOnce(t *testing.T) {
 	for _, size := range []games{
 		{"+-o", 3, []string{"", "+++"}, "s s", false},

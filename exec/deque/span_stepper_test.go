@@ -174,6 +174,7 @@ func plays(n int) (all []string) {
 	return all
 }
 
+// TestEachIndexIsTakenOnce checks that each index of a span is taken exactly once, in every interleaving.
 func TestEachIndexIsTakenOnce(t *testing.T) {
 	for _, size := range []struct {
 		calls   int

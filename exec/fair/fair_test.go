@@ -98,6 +98,8 @@ func TestPayingUpFrontSpreadsWorkers(t *testing.T) {
 	}
 }
 
+// TestRefundAndTopUpAreExact checks that the total which is charged in advance equals the sum that the open turns have
+// paid, to the nanosecond.
 func TestRefundAndTopUpAreExact(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	rng := rand.New(rand.NewPCG(seed, 3))
@@ -231,6 +233,8 @@ func TestNewbornsDoNotStarveTheOld(t *testing.T) {
 	}
 }
 
+// TestAbsenceEarnsNoCreditAndPaysDebt checks that a job earns no credit while it is absent, and cannot escape a debt by
+// leaving and returning at once.
 func TestAbsenceEarnsNoCreditAndPaysDebt(t *testing.T) {
 	q := NewQueue(slice)
 	others := []*Job{wanting(q.Root(), defaultWeight, 0), wanting(q.Root(), defaultWeight, 0)}

@@ -140,7 +140,8 @@ func TestCancelKillsWhatIgnoresTERM(t *testing.T) {
 	})
 }
 
-// The command obeys TERM, but a process of its group does not.
+// The command obeys TERM, but a process of its group does not. A cancelled command counts as ended only when its whole
+// process group is gone.
 func TestCancelKillsTheRestOfTheGroup(t *testing.T) {
 	t.Parallel()
 	eachStarter(t, func(t *testing.T, r *Runner) {

@@ -430,7 +430,8 @@ func TestACancelledCommandHasNoChanges(t *testing.T) {
 	}
 }
 
-// TestADirectoryWithAHardLinkCanBeMoved moves a file that is not in the upper layer, although it loses one of its names.
+// TestADirectoryWithAHardLinkCanBeMoved moves a file that is not in the upper layer, although it loses one of its
+// names. The hard link must survive the move.
 func TestADirectoryWithAHardLinkCanBeMoved(t *testing.T) {
 	steady.Needs(t, steady.Root())
 	h := newHome(t)

@@ -106,6 +106,8 @@ func play(t testing.TB, seed uint64, steps int) (all []Effect) {
 	return all
 }
 
+// TestInvariantsHoldWhateverHappens checks that the state of the membership keeps its invariants, whichever events
+// arrive.
 func TestInvariantsHoldWhateverHappens(t *testing.T) {
 	for seed := range uint64(40) {
 		play(t, seed, 400)

@@ -152,6 +152,7 @@ func TestForgedEntriesDoNotGrowAnything(t *testing.T) {
 	invariants(t, m)
 }
 
+// TestNewsIsForgottenWithItsAge checks that a node forgets news of a peer's surplus once it is too old.
 func TestNewsIsForgottenWithItsAge(t *testing.T) {
 	m := acquainted(t, 2)
 	old := about(2, 1, Surplus)

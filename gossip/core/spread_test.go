@@ -113,6 +113,8 @@ func within(t *testing.T, what string, got, model, share float64) {
 	}
 }
 
+// TestIdleCostIsTheModels checks that the traffic of an idle member is what the cost model predicts, whatever the size
+// of the cluster.
 func TestIdleCostIsTheModels(t *testing.T) {
 	for _, n := range sizes {
 		if testing.Short() && n > 50 {

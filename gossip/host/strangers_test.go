@@ -48,6 +48,7 @@ func dialFrom(t testing.TB, from, to string) net.Conn {
 	return c
 }
 
+// TestAnotherProtocolOnTheTCPPort checks that a stranger which speaks another protocol on the TCP port is refused.
 func TestAnotherProtocolOnTheTCPPort(t *testing.T) {
 	random := make([]byte, 1<<16)
 	rand.NewChaCha8(seed(1)).Read(random)
@@ -108,6 +109,8 @@ func talk(to string, text []byte) error {
 	return err
 }
 
+// TestAnotherProtocolOnTheUDPPort checks that a stranger which speaks another protocol on the UDP port is refused
+// during the handshake.
 func TestAnotherProtocolOnTheUDPPort(t *testing.T) {
 	log := newLogbook()
 	member := start(t, logging(log))

@@ -53,6 +53,7 @@ func describeTree(t *testing.T, dir string, times bool) string {
 }
 
 // TestAConflictLeavesNothingBehind commits one result with every kind of change, after another process has interfered.
+// The conflict must leave all files at home unchanged.
 func TestAConflictLeavesNothingBehind(t *testing.T) {
 	hold := func(name string, flag int) func(string) error {
 		return func(dir string) error {

@@ -33,7 +33,8 @@ func sharedACL(rights uint16) []byte {
 	return b
 }
 
-// TestAFileIsMoreThanItsBytes compares commands on another node with local ones, in both modes.
+// TestAFileIsMoreThanItsBytes compares commands on another node with local ones, in both modes. Their files must have
+// the same contents, modes, groups, ACLs and times.
 func TestAFileIsMoreThanItsBytes(t *testing.T) {
 	steady.Needs(t, steady.Root(), steady.Facility("views", view.Probe(t.TempDir())))
 	r, err := proc.New(proc.Config{})

@@ -36,7 +36,7 @@ func TestANameThatServesAsALockIsRespected(t *testing.T) {
 }
 
 // TestTemporaryNamesDoNotMakeSiblingsConflict creates, at home, the files that another command in the same directory
-// would leave.
+// would leave. Those temporary files must not count as a conflict.
 func TestTemporaryNamesDoNotMakeSiblingsConflict(t *testing.T) {
 	inModes(t, map[string]string{"old/a": ""}, mounted, func(h *checking) {
 		const script = "mkdir -p out old; : >>old/a; echo >tmp; mv tmp out/mine; echo line >>log" + pause + "true"

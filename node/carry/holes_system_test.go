@@ -40,7 +40,8 @@ func TestHolesNeedNoRoom(t *testing.T) {
 	}
 }
 
-// The disk is imitated: it has a fixed size, and holds only the files of the sandboxes.
+// The disk is imitated: it has a fixed size, and holds only the files of the sandboxes. The files of an earlier command
+// must not keep the node's disk full.
 func TestACopyDoesNotKeepTheDiskFull(t *testing.T) {
 	r, err := proc.New(proc.Config{})
 	if err != nil {

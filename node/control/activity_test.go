@@ -57,8 +57,8 @@ type roundTrip func(*http.Request) (*http.Response, error)
 
 func (f roundTrip) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-// TestViewersShareOneQuestion: many look at the same nodes, and each node is asked once. A machine that is busy does not
-// make the answers old.
+// TestViewersShareOneQuestion: many look at the same nodes, and each node is asked once. A machine that is busy does
+// not make the answers old. A node is asked at most once in two seconds.
 func TestViewersShareOneQuestion(t *testing.T) { synctest.Test(t, viewersShareOneQuestion) }
 
 func viewersShareOneQuestion(t *testing.T) {

@@ -123,7 +123,8 @@ func TestFastTasksLeaveTheWindowWhole(t *testing.T) {
 	}
 }
 
-// TestALogIsSmall also with as many jobs as it takes, each with a long name.
+// TestALogIsSmall also with as many jobs as it takes, each with a long name. A node's record of the last two minutes
+// must stay within a fixed size.
 func TestALogIsSmall(t *testing.T) {
 	var l Log
 	for k := range 2 * Capacity {

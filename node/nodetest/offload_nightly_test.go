@@ -37,6 +37,9 @@ func throughOutage(t *testing.T, g *gateway, o outage, call caller) film {
 	return bad
 }
 
+// TestOffloadSurvivesOutagesOfThePeer checks that a peer which hangs, dies, is cut off or flaps fails no call while the
+// caller has spare cores, and that no call takes more than three times the local time. At 20 calls a second, the peer
+// is in use again within 30 s of its recovery.
 func TestOffloadSurvivesOutagesOfThePeer(t *testing.T) {
 	for _, o := range outages {
 		t.Run(o.name, func(t *testing.T) {
@@ -53,6 +56,8 @@ func TestOffloadSurvivesOutagesOfThePeer(t *testing.T) {
 	}
 }
 
+// TestDecideAvoidsAPeerDuringOutages checks that a program which uses Decide with a timeout loses at most 20 of 1,000
+// calls during an outage of a peer.
 func TestDecideAvoidsAPeerDuringOutages(t *testing.T) {
 	for _, o := range outages {
 		t.Run(o.name, func(t *testing.T) {
@@ -81,6 +86,7 @@ func TestReportAloneTeachesTimeouts(t *testing.T) {
 	})
 }
 
+// TestOffloadCostsNothingWithAHealthyPeer checks that Offload adds no delay while the peer is healthy.
 func TestOffloadCostsNothingWithAHealthyPeer(t *testing.T) {
 	withGateway(t, 2, func(t *testing.T, g *gateway) {
 		g.noise = 0

@@ -71,6 +71,7 @@ func TestOffloadHasABudgetForDuplicates(t *testing.T) {
 	}, manyCores)
 }
 
+// TestOffloadCancelsEveryRun checks that cancelling a call also cancels its duplicates.
 func TestOffloadCancelsEveryRun(t *testing.T) {
 	withGateway(t, 2, func(t *testing.T, g *gateway) {
 		n, stopped := g.Node(0), errors.New("stopped")

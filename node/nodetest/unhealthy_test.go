@@ -26,6 +26,7 @@ var failsAfterReading = node.Define("fails-after-reading", func(ctx context.Cont
 	return 0, errSoldOut
 })
 
+// TestAFailedConsumerLeavesItsInput checks that a result of After is not lost when a call that uses it fails.
 func TestAFailedConsumerLeavesItsInput(t *testing.T) {
 	inCluster(t, 2, func(t *testing.T, _ *nodetest.Cluster, n *node.Node) {
 		ctx, there := t.Context(), node.At("n1")

@@ -116,7 +116,8 @@ func (c *cluster) add(s *Store, texts ...string) (all []Part) {
 	return all
 }
 
-// TestAwaitWaitsForMoreThanHalf: it returns with one of two members, not before, and the feed names those that hold it up.
+// TestAwaitWaitsForMoreThanHalf: it returns with one of two members, not before, and the feed names those that hold it
+// up. An outcome is therefore shown only when more than half of the job's nodes have its files.
 func TestAwaitWaitsForMoreThanHalf(t *testing.T) {
 	inCluster(t, func(c *cluster) {
 		home, stop := c.start("home")

@@ -27,6 +27,8 @@ const (
 	maxSubmitMemory   = 150 // MiB at each end, for a million tasks
 )
 
+// TestManyJobs checks on real nodes that submitting, listing, cancelling or running ten times as many waiting one-task
+// jobs takes at most 12 times the CPU time.
 func TestManyJobs(t *testing.T) {
 	steady.OnRequest(t, os.Getenv("FILCH_MANY_JOBS") != "", "make many-jobs")
 	program := os.Getenv(binaryVariable)

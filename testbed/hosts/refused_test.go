@@ -12,7 +12,9 @@ import (
 	"github.com/filchsched/filch/cmd/filch/machines"
 )
 
-// TestAddRefuses and mends: no room, a copy that is cut off, closed ports, a node of another cluster, sudo, and what "filch add" finds when it is typed again.
+// TestAddRefuses and mends: no room, a copy that is cut off, closed ports, a node of another cluster, sudo, and what
+// "filch add" finds when it is typed again. An addition that is interrupted or refused must leave no partial
+// installation, and must say what to do.
 func TestAddRefuses(t *testing.T) {
 	inLab(t, func(l *lab) {
 		laptop := l.hosts[0]

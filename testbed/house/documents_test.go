@@ -123,7 +123,7 @@ const promises = "docs/promises.md"
 func checkPromises(h *house) (complaints []string) {
 	for line := range strings.Lines(h.documents[promises]) {
 		cells := strings.Split(strings.TrimSpace(line), " | ")
-		if !strings.HasPrefix(line, "| ") || cells[0] == "| promise" {
+		if !strings.HasPrefix(line, "| ") || cells[0] == "| Guarantee" {
 			continue
 		}
 		holder := cells[len(cells)-1]

@@ -225,8 +225,8 @@ var plantedHouses = []planted{
 		"Makefile":  "build: ## it\n",
 	}, ""},
 
-	{"a promise without a test", "promises have tests", one(promises, "| promise | held by |\n|---|---|\n| it works | us |\n"), `no test holds "it works"`},
-	{"promises with tests", "promises have tests", one(promises, "| promise | held by |\n|---|---|\n| a | `TestA` |\n| b | `make sim` |\n| c | `exec/c_test.go` |\n"), ""},
+	{"a promise without a test", "promises have tests", one(promises, "| Guarantee | Test |\n|---|---|\n| it works | us |\n"), `no test holds "it works"`},
+	{"promises with tests", "promises have tests", one(promises, "| Guarantee | Test |\n|---|---|\n| a | `TestA` |\n| b | `make sim` |\n| c | `exec/c_test.go` |\n"), ""},
 }
 
 func one(name, text string) map[string]string { return map[string]string{name: text} }

@@ -184,7 +184,9 @@ func (c contest) play(t *testing.T) {
 	t.Logf("%s: cores %.1f; Jain's index %.3f; four fifths of the share after %s; %.1f frames a task", c.name, held, jain, since(caughtUp, loads[last]), p.framesPerTask())
 }
 
-// TestNoJobStarves runs random mixes of jobs on random clusters. The world checks for starvation as it runs.
+// TestNoJobStarves runs random mixes of jobs on random clusters. The world checks for starvation as it runs. No job may
+// stay below half of its share for more than 10 s plus two run times of the slowest job, while another job is well
+// above its share.
 func TestNoJobStarves(t *testing.T) {
 	longest := time.Duration(0)
 	seeds := []uint64{8500014} // a job is confined to busy home nodes, and another job of its home node runs elsewhere

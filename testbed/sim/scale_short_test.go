@@ -56,7 +56,8 @@ func (p *scaleWorld) againstCentral(t *testing.T, loads []*workload) (median, p9
 	return median / idealMedian, p90 / idealP90
 }
 
-// TestShortJobsBesideHugeOnes checks that short jobs finish almost as soon as under a central fair scheduler.
+// TestShortJobsBesideHugeOnes checks that short jobs finish almost as soon as under a central fair scheduler. On 32
+// simulated nodes at 90 % load, they may take at most 1.15 times as long.
 func TestShortJobsBesideHugeOnes(t *testing.T) {
 	s := fairShape(32)
 	p := newScaleWorld(s)
@@ -68,8 +69,9 @@ func TestShortJobsBesideHugeOnes(t *testing.T) {
 	t.Logf("%.1f frames a task; the longest starvation lasted %v", p.framesPerTask(), p.longestStarved)
 }
 
-// TestSmallHomeNodesStayInTheirRacks measures the traffic across racks when a hundred of 200 nodes are the home nodes of
-// small jobs. Arguments are small, so the traffic is mostly the cost of the protocol itself.
+// TestSmallHomeNodesStayInTheirRacks measures the traffic across racks when a hundred of 200 nodes are the home nodes
+// of small jobs. Arguments are small, so the traffic is mostly the cost of the protocol itself. Fair sharing must less
+// than double that traffic.
 func TestSmallHomeNodesStayInTheirRacks(t *testing.T) {
 	homes := everyNth(2, 200)
 	for _, c := range []struct {

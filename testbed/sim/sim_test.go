@@ -27,7 +27,9 @@ var (
 	flagSeed  = flag.Uint64("seed", 0, "run this one only, and print everything that happens")
 )
 
-// TestSimulation breaks clusters by seed and checks the promises.
+// TestSimulation breaks clusters by seed and checks the promises. Each task has one outcome, no acknowledged outcome is
+// lost, and every task that can run ends. Two copies of a command run at once only if it is idempotent or may outlive
+// its lease. After every step, the intervals of each job partition its tasks.
 func TestSimulation(t *testing.T) {
 	if *flagSeed != 0 {
 		w := newWorld(*flagSeed, true, themes[*flagTheme]...)

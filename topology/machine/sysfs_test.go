@@ -13,7 +13,8 @@ import (
 
 func TestMain(m *testing.M) { steady.Tests(m).Run() }
 
-// Damage found in real trees. fourCPUs is one package of four cores.
+// Damage found in real trees. fourCPUs is one package of four cores. No contents of a file under /sys or /proc, and no
+// missing file, may cause a panic.
 func TestDamagedTrees(t *testing.T) {
 	const pairs = `
 sys/devices/system/cpu/cpu{0-3}/cache/index2/level = 2

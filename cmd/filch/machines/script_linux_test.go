@@ -47,6 +47,8 @@ func TestQuitWaitsForTheNodesProcess(t *testing.T) {
 	}
 }
 
+// TestAFailedStartHasAReasonWithoutAJournal checks that filch can say why a node has failed to start, even if systemd's
+// journal has no entry for it.
 func TestAFailedStartHasAReasonWithoutAJournal(t *testing.T) {
 	for program, want := range map[string]string{
 		`echo "filch: the port is in use" >&2; exit 1`: "filch: the port is in use",

@@ -287,7 +287,6 @@ func TestAFileThatChangesDuringTheUploadIsMissing(t *testing.T) {
 	}
 }
 
-// TestAPartialSnapshotHasWholePackages finds a program through a script of the project.
 // TestASettingThatChangesAfterTheIndexIsSent rewrites a file, as ldconfig does, both before and after the plan.
 func TestASettingThatChangesAfterTheIndexIsSent(t *testing.T) {
 	const name = ".local/lib/etc/ld.so.cache"
@@ -310,6 +309,7 @@ func TestASettingThatChangesAfterTheIndexIsSent(t *testing.T) {
 	l.expect(s, map[string]string{name: "newer"})
 }
 
+// TestAPartialSnapshotHasWholePackages finds a program through a script of the project.
 func TestAPartialSnapshotHasWholePackages(t *testing.T) {
 	needed := map[string]string{".local/bin/tool3": "#!/bin/false\n", ".local/lib/tool3.1/never/opened": "late", ".local/bin/sort": "common", ".gitconfig": "[user]\n"}
 	l := newLaptop(t, needed)

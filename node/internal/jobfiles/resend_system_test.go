@@ -14,6 +14,8 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
+// TestARetriedTaskKeepsItsInputAndItsNumber checks that a task which "filch retry" sends again has its original input
+// and FILCH_TASK_ID.
 func TestARetriedTaskKeepsItsInputAndItsNumber(t *testing.T) {
 	const script = "printenv FILCH_TASK_ID; echo \x00"
 	for _, c := range []control.Command{

@@ -23,7 +23,8 @@ import (
 const manyLinesEnv = "FILCH_TEST_LINES"
 
 // TestStalledFirstTask checks that the output that --keep-order buffers does not exhaust memory. The first task blocks
-// until the last one runs, and each task prints a line. The commands are stubs, so they cost nothing.
+// until the last one runs, and each task prints a line. The commands are stubs, so they cost nothing. Even ten million
+// lines must stay within 200 MB.
 func TestStalledFirstTask(t *testing.T) {
 	lines := 200_000
 	if s := os.Getenv(manyLinesEnv); s != "" {

@@ -9,6 +9,8 @@ import (
 	"github.com/filchsched/filch/node/machine"
 )
 
+// TestEveryReturnedCommandIsInANotice checks that a notice covers each command that a peer has sent back, and gives the
+// true reason.
 func TestEveryReturnedCommandIsInANotice(t *testing.T) {
 	var r sentBackStats
 	for _, path := range []string{"/my data/a", "/my data/b", "/keys/id"} {
