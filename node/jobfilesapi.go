@@ -62,7 +62,7 @@ func (a api) receiveSubmission(ctx context.Context, s *control.Submission, all [
 	n := a.node
 	files, err := n.work.files.Expect(s)
 	if err == nil {
-		files.Keepers, err = a.chooseFileReplicas(ctx, all, s.From)
+		files.Keepers, err = a.chooseFileReplicas(all, s.From)
 	}
 	if err != nil {
 		return j, apierr.From(err)
@@ -84,15 +84,16 @@ func (a api) receiveSubmission(ctx context.Context, s *control.Submission, all [
 
 // chooseFileReplicas checks that this node may store the files of jobs from sender. It returns the members that get
 // replicas of the files, or nil if the jobs ask for none.
-func (a api) chooseFileReplicas(ctx context.Context, all []control.Submission, sender string) (keepers []string, err error) {
+func (a api) chooseFileReplicas(all []control.Submission, sender string) (keepers []string, err error) {
 	n := a.node
 	for i := range all {
 		t, err := n.terms(&all[i].Demands)
 		if err == nil {
-			err = cmp.Or(fit.MayKeepFiles(&t, n.Members()), n.work.failover.CheckRunnable(ctx, &t))
+			t.Carries = true
+			err = cmp.Or(fit.MayKeepFiles(&t, n.Members()), fit.CheckFeatures(&t, n.Members()))
 		}
 		if err == nil && all[i].Copies != 0 {
-			keepers, err = n.work.failover.ChooseKeepers(ctx, &t, all[i].Copies, sender)
+			keepers, err = n.work.failover.ChooseKeepers(&t, all[i].Copies, sender)
 		}
 		if err != nil {
 			return nil, err

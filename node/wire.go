@@ -14,6 +14,7 @@ import (
 	gossipcore "github.com/filchsched/filch/gossip/core"
 	"github.com/filchsched/filch/gossip/host"
 	"github.com/filchsched/filch/gossip/identity"
+	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/internal/apierr"
 	"github.com/filchsched/filch/node/internal/datadir"
 	"github.com/filchsched/filch/node/internal/follower"
@@ -93,11 +94,6 @@ func (w hostWire) Unreached(id peer.ID) bool { return w.host.Unreached(id) }
 
 // Down implements exitDetector.
 func (w hostWire) Down(ctx context.Context, id peer.ID) bool { return w.host.Down(ctx, id) }
-
-// Speaks reports whether a peer supports a protocol. Package rotation calls it.
-func (w hostWire) Speaks(ctx context.Context, id peer.ID, p protocol.ID) (bool, error) {
-	return w.host.Speaks(ctx, id, p)
-}
 
 // Rekey makes the host admit connections with new keys. Package rotation calls it.
 func (w hostWire) Rekey(k identity.Keys) { w.host.Rekey(k) }
@@ -248,4 +244,14 @@ func (n *Node) protocolVersions(p core.PeerID) (unknown stealing.Versions) {
 	}
 	m, _ := n.network.cluster.Member(id)
 	return follower.VersionsOf(m.Record)
+}
+
+// featureEvidence returns what a member has published that shows its features.
+func (n *Node) featureEvidence(p core.PeerID) (unknown feature.Evidence) {
+	id, err := peer.Decode(string(p))
+	if err != nil || !n.isReady() || n.network == nil {
+		return unknown
+	}
+	m, _ := n.network.cluster.Member(id)
+	return m.Evidence()
 }

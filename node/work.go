@@ -126,7 +126,7 @@ func (n *Node) newWork() (*work, error) {
 		Table: w.table, Sandboxes: w.commands.Sandboxes, Network: streams, Homes: api{n},
 		Members: n.Members, NameOf: n.nameOf, Tell: w.tellDriver, Go: w.goTracked, OnActivity: w.load.Stir,
 	})
-	w.table.Stage, w.table.RecodeHeader, w.commands.PassOn = w.files, command.RecodeHeader, w.files.Remote.ForwardToOrigin
+	w.table.Stage, w.commands.PassOn = w.files, w.files.Remote.ForwardToOrigin
 	w.table.ExporterOf = func(j *Job) home.Exporter { return n.config.users.Exporter(j.Header(), j.Body) }
 	if n.self.dir != "" {
 		w.commands.Peaks = peaks.At(filepath.Join(n.self.dir, peaks.FileName))
@@ -158,10 +158,14 @@ func (n *Node) newWork() (*work, error) {
 		return nil, fmt.Errorf("jobs: %w", err)
 	}
 	config := n.coreConfig(self)
+	for k := range restored {
+		restored[k].Terms.Where.Require = fit.Requirements(&restored[k].Terms)
+	}
 	config.Restored = restored
 	w.driver, err = steal.New(steal.Config{
 		Core: config, Network: streams, Executor: w.tally, Home: costLearningTable{w.table, w.decider}, Clock: proc.Clock, Logger: n.log, Speaks: n.protocolVersions,
-		Spare: freeTempBytes, Backlog: func(on bool) { w.reportBacklog(n, on) },
+		Translator: &follower.Translator{Evidence: n.featureEvidence, Members: n.Members},
+		Spare:      freeTempBytes, Backlog: func(on bool) { w.reportBacklog(n, on) },
 	})
 	if err != nil {
 		w.close()
@@ -335,11 +339,12 @@ func (n *Node) Session(ctx context.Context, conn net.Conn) error {
 	return desk.Serve(ctx, conn)
 }
 
-// prepareRunTerms validates the terms of a run's job, and records in them whether it carries files. It implements
-// session.Desk.Check.
+// prepareRunTerms validates the terms of a run's job, and records in them whether it carries files and which
+// features its header needs. It implements session.Desk.Check.
 func (n *Node) prepareRunTerms(t *core.Terms, header []byte) error {
 	h, err := command.DecodeHeader(header)
 	t.Carries = err == nil && h.Carry != nil
+	t.Where.Require = append(t.Where.Require, h.Features()...)
 	return n.checkClusterResources(t, 0)
 }
 

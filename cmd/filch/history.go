@@ -95,7 +95,7 @@ func readHistory(ctx context.Context, client *control.Client, nodes []string, jo
 	if all, err = client.History(ctx, q); err == nil && len(all.Nodes) == 0 && len(all.Silent) > 0 {
 		err = fmt.Errorf("%s: %s", render.NodeCell(all.Silent[0].Node).Text, render.Sanitize(all.Silent[0].Why))
 	}
-	return all, cli.ExplainOldNode(err, "keep a history")
+	return all, err
 }
 
 // resolveHistoryJob converts the value of --job to a full job ID. Job names are returned unchanged. The form

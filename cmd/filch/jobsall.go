@@ -54,7 +54,7 @@ func (l *jobsOptions) listClusterJobs(ctx context.Context, c *control.Client, w,
 		all.AllWork, text = &work, l.page.ClusterJobTable(work)+describeUnresponsiveNodes(members, work)
 	}
 	if slices.Contains(l.states, control.JobFailed) || len(l.states) == 0 && !l.since.IsZero() {
-		failures, err := cli.ReadFailures(ctx, c, l.since.Time)
+		failures, err := c.Failures(ctx, l.since.Time)
 		if err != nil {
 			return err
 		}

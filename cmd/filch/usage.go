@@ -53,7 +53,7 @@ prints the node's name.`,
 			}
 			all, err := client.Usage(cli.ContextOf(c), from, to)
 			if err != nil {
-				return cli.ExplainOldNode(err, "record usage by tenant")
+				return err
 			}
 			all.Rows = aggregateUsage(slices.DeleteFunc(all.Rows, func(u control.Used) bool { return !owner.matches(u.User, u.Tenant) }), by)
 			return output.Write(c.OutOrStdout(), all, func() string { return render.StdoutTerminal(false).UsageTable(all, by) })

@@ -1,13 +1,10 @@
 package host
 
 import (
-	"context"
 	"errors"
 	"fmt"
 
 	"github.com/libp2p/go-libp2p/core/peer"
-	"github.com/libp2p/go-libp2p/core/protocol"
-	"github.com/multiformats/go-multistream"
 
 	"github.com/filchsched/filch/gossip/identity"
 )
@@ -83,22 +80,6 @@ func (a *admission) explainRefusal(id peer.ID, err error) error {
 		return &RotatedError{Peer: id, Cause: err}
 	}
 	return err
-}
-
-// Speaks reports whether a peer supports a stream protocol, which a peer of an earlier release may not. It connects
-// first if necessary.
-func (h *Host) Speaks(ctx context.Context, id peer.ID, p protocol.ID) (bool, error) {
-	if err := h.Connect(ctx, peer.AddrInfo{ID: id}); err != nil {
-		return false, err
-	}
-	s, err := h.blankHost.NewStream(ctx, id, p)
-	if errors.As(err, new(multistream.ErrNotSupported[protocol.ID])) {
-		return false, nil
-	}
-	if err != nil {
-		return false, err
-	}
-	return true, s.Reset()
 }
 
 // expelledPeers returns the peers in the address book that a rotation of the cluster's secret has expelled.

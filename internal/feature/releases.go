@@ -74,6 +74,15 @@ func (e Evidence) NamesAsReported(reporter Evidence) []string {
 	return namesAt(max(second, e.release()))
 }
 
+// LabelsOfOffer returns the labels of the features of a member whose offer has none. system is the operating system in
+// the offer's labels. Only the first release names none, whatever other evidence remains of the member's earlier process.
+func (e Evidence) LabelsOfOffer(system string) []string {
+	if system == "" {
+		return nil
+	}
+	return Labels(e.Names())
+}
+
 // StealingVersions returns the versions of the stealing protocol that a member speaks, given those in its record.
 func StealingVersions(oldest, newest uint8) (uint8, uint8) {
 	if newest == 0 { // the first release announces none

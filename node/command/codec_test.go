@@ -13,6 +13,7 @@ import (
 
 	"github.com/vmihailenco/msgpack/v5"
 
+	"github.com/filchsched/filch/exec/pack"
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/node/carry"
@@ -161,11 +162,13 @@ func TestEarlierReleasesCannotStartAStrictCommand(t *testing.T) {
 	}
 }
 
-func TestAHeaderThatRequiresInputKeepsItsMeaning(t *testing.T) {
+// TestAHeaderWithItsDirectoryAsBytesIsRead covers the form that 331f348 and b055a832 use in the journals of jobs with
+// snapshots, and for commands with standard input.
+func TestAHeaderWithItsDirectoryAsBytesIsRead(t *testing.T) {
 	h := Header{Dir: NoDir, Carry: &Carry{Root: "/", Input: true}, Live: &live.Settings{Dialogue: true}}
 	b, _ := h.Append(nil)
-	recoded := RequireInput(b)
-	if got, err := DecodeHeader(recoded); err != nil || !reflect.DeepEqual(got, h) || reflect.DeepEqual(recoded, b) {
+	recoded := bytes.Replace(b, pack.AppendString(nil, NoDir), pack.AppendBytes(nil, []byte(NoDir)), 1)
+	if got, err := DecodeHeader(recoded); err != nil || !reflect.DeepEqual(got, h) || bytes.Equal(recoded, b) {
 		t.Errorf("%x is decoded as %+v, %v", recoded, got, err)
 	}
 }
@@ -249,18 +252,6 @@ func TestDecodersAllocateNoMoreThanTheyGot(t *testing.T) {
 			if _, err := x.decode(b); err == nil {
 				t.Errorf("%s: % x was accepted", x.name, b)
 			}
-		}
-	}
-}
-
-// TestOnlyHeadersWithSnapshotsAreStoredDifferently checks that both forms of a header have the same meaning.
-func TestOnlyHeadersWithSnapshotsAreStoredDifferently(t *testing.T) {
-	for _, x := range examples {
-		b, _ := x.value.Append(nil)
-		stored := RecodeHeader(b, true)
-		got, err := x.decode(stored)
-		if err != nil || !reflect.DeepEqual(got, x.value) || !reflect.DeepEqual(RecodeHeader(stored, false), b) || reflect.DeepEqual(stored, b) == (x.name == "away") {
-			t.Errorf("%s: %x is stored as %x, %v", x.name, b, stored, err)
 		}
 	}
 }

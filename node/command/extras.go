@@ -5,6 +5,7 @@ import (
 
 	"github.com/filchsched/filch/exec/pack"
 	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/live"
 )
 
@@ -12,13 +13,25 @@ import (
 // header's last field, which is left out if none of them is set. Append new fields to that array.
 
 // StrictDir is the directory that releases without Header.Strict see in a strict header. It cannot exist, so they fail
-// to start the command, and name this directory in the reason.
+// to start the command. Such a node normally gets no such command (see Features), but a grantor that cannot tell the
+// releases apart may still give it one.
 const StrictDir = "/dev/null/needs-a-newer-filch"
 
 const (
 	numExtras  = 6  // the fields of the nested array
 	maxRlimits = 64 // leaves room for resources that later releases may add
 )
+
+// Features returns the labels of the features that a node needs in order to run commands with this header.
+func (h *Header) Features() []string {
+	switch {
+	case !h.Strict:
+		return nil
+	case proc.AnyCustom(h.Rlimits):
+		return []string{feature.Limits.Label()}
+	}
+	return []string{feature.LiveOutput.Label()}
+}
 
 func (h *Header) hasExtras() bool {
 	return h.Strict || h.Live != nil || len(h.Rlimits) > 0 || h.OutputLimit > 0

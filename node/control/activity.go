@@ -230,7 +230,7 @@ func (s *Server) activityOf(ctx context.Context, member, path string, here func(
 		if m.err = queryMember(ctx, way, path, maxActivityBytes, &all); m.err == nil && len(all.Nodes) == 1 {
 			m.activity = all.Nodes[0]
 		}
-		m.err, m.fetchedAt = rewordUnsupported(m.err), time.Now()
+		m.fetchedAt = time.Now()
 	}
 	return m.activity, m.err
 }

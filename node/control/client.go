@@ -73,6 +73,7 @@ func (c *Client) Node(ctx context.Context) (Node, error) { return get[Node](ctx,
 // Members returns the members that the node knows.
 func (c *Client) Members(ctx context.Context) ([]Member, error) {
 	m, err := get[Members](ctx, c, "/v1/nodes")
+	inferFeatures(m.Nodes)
 	return m.Nodes, err
 }
 
@@ -212,7 +213,7 @@ func (c *Client) openWithBody(ctx context.Context, method, path string, content 
 	if err := json.NewDecoder(io.LimitReader(resp.Body, maxEventBytes)).Decode(refusal); err != nil || refusal.Message == "" {
 		return nil, fmt.Errorf("the node at %s answered the request for %s with HTTP status %s", c.socket, path, resp.Status)
 	}
-	return nil, refusal.rewordUnknownField(c.socket)
+	return nil, refusal
 }
 
 // A noResponseError reports that a request got no response.
@@ -260,14 +261,14 @@ func (c *Client) Submit(ctx context.Context, s Submission) (Job, error) {
 
 // SubmitAt submits a job to the member home, given by name or ID. "" means the client's own node.
 func (c *Client) SubmitAt(ctx context.Context, home string, s Submission) (Job, error) {
-	all, err := submitWithFallback(s, func(s Submission) (Submitted, error) { return c.submit(ctx, home, s) })
+	all, err := c.submitWithFallback(ctx, home, s, func(s Submission) (Submitted, error) { return c.submit(ctx, home, s) })
 	return all.Job, err
 }
 
 // SubmitTogether is like SubmitAt, but submits several jobs atomically. Each job's After and Along refer to earlier
 // jobs in the list.
 func (c *Client) SubmitTogether(ctx context.Context, home string, all []Submission) ([]Job, error) {
-	s, err := submitWithFallback(Submission{Together: all}, func(s Submission) (Submitted, error) { return c.submit(ctx, home, s) })
+	s, err := c.submitWithFallback(ctx, home, Submission{Together: all}, func(s Submission) (Submitted, error) { return c.submit(ctx, home, s) })
 	return s.Together, err
 }
 
@@ -335,11 +336,7 @@ func (c *Client) Retry(ctx context.Context, id string, which Retrying) (Job, err
 	if len(which.States) > 0 {
 		q.Set("state", strings.Join(which.States, ","))
 	}
-	j, err := callJobEndpoint[Job](ctx, c, http.MethodPost, id, "retry", q)
-	if refusal := new(Error); errors.As(err, &refusal) && refusal.Reason == ReasonMethod {
-		err = fmt.Errorf("the job's home node runs an older release of filch, which cannot retry tasks: %w", err)
-	}
-	return j, err
+	return callJobEndpoint[Job](ctx, c, http.MethodPost, id, "retry", q)
 }
 
 // Cancel cancels a job, and returns its state when it has stopped, or after patience.

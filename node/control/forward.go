@@ -108,10 +108,6 @@ func homeOf(job string) string {
 // make these requests locally anyway.
 func NewMemberGuard(closed func() error) *Guard { return &Guard{memberAccess: closed} }
 
-// OtherPath is the prefix of the error message that a member gets if it requests an API path that is closed to other
-// members. A later release may allow more paths.
-const OtherPath = "members ask each other"
-
 // pathsAllowedToMembers are the paths that members may request, in addition to the paths of individual jobs.
 var pathsAllowedToMembers = []string{"/jobs", "/cancel", "/cordon", "/work", "/activity", "/sent", "/failures", "/history", "/usage"}
 
@@ -120,7 +116,8 @@ func (g *Guard) checkMemberRequest(r *http.Request) error {
 	path, version := strings.CutPrefix(r.URL.Path, "/"+Version)
 	allowed := version && (slices.Contains(pathsAllowedToMembers, path) || strings.HasPrefix(path, "/jobs/"))
 	if r.Header.Get(memberHeader) == "" || !allowed {
-		return &Error{http.StatusForbidden, OtherPath + " only about jobs and draining, so this request is not allowed from another node", ReasonForbidden, "run the command on the node's machine"}
+		// Supported releases recognise this refusal by its first four words.
+		return &Error{http.StatusForbidden, "members ask each other only about jobs and draining, so this request is not allowed from another node", ReasonForbidden, "run the command on the node's machine"}
 	}
 	return g.memberAccess()
 }

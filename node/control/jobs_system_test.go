@@ -6,12 +6,8 @@ import (
 	"bufio"
 	"context"
 	"errors"
-	"fmt"
-	"io"
-	"net"
 	"net/http"
 	"net/http/httptest"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -94,9 +90,6 @@ func TestRunsConnection(t *testing.T) {
 		t.Errorf("%q, %v", line, err)
 	}
 	t.Cleanup(func() { conn.Close() })
-	if err := ofTheFirstRelease(c.socket); err == nil || !strings.Contains(err.Error(), "older release") {
-		t.Errorf("a run of the first release gets %v", err)
-	}
 	const token = "0123456789abcdef"
 	h := NewServer(fake{}, nil).Handler(NewGuard(token))
 	for path, status := range map[string]int{"/v1/guest": http.StatusNotFound, "/v1/jobs": http.StatusForbidden} {
@@ -109,57 +102,5 @@ func TestRunsConnection(t *testing.T) {
 		if w.Code != status {
 			t.Errorf("%s on TCP: %d %s", path, w.Code, w.Body)
 		}
-	}
-}
-
-// ofTheFirstRelease asks as a run of that release does.
-func ofTheFirstRelease(socket string) error {
-	conn, err := net.Dial("unix", socket)
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-	r, err := http.NewRequest(http.MethodPost, "http://filch/v1/guest", nil)
-	if err != nil {
-		return err
-	}
-	r.Header.Set("Connection", "Upgrade")
-	r.Header.Set("Upgrade", legacyRunProtocol)
-	if err := r.Write(conn); err != nil {
-		return err
-	}
-	in := bufio.NewReader(conn)
-	if resp, err := http.ReadResponse(in, r); err != nil || resp.StatusCode != http.StatusSwitchingProtocols {
-		return fmt.Errorf("%+v, %w", resp, err)
-	}
-	if _, err := io.WriteString(conn, "filch-guest\n\x02\x00\x04\x00\x00\x00\x01"); err != nil {
-		return err
-	}
-	answer, err := io.ReadAll(in)
-	if head := "filch-guest\n\x02\x00"; err != nil || len(answer) < 16 || string(answer[:14]) != head || int(answer[14]) != len(answer)-15 || answer[15] != 1 {
-		return fmt.Errorf("%q, %w", answer, err)
-	}
-	return errors.New(string(answer[16:]))
-}
-
-// TestAnOlderNodeIsNamed: the first release refuses unknown fields with its decoder's error.
-func TestAnOlderNodeIsNamed(t *testing.T) {
-	socket := filepath.Join(t.TempDir(), "s")
-	l, err := net.Listen("unix", socket)
-	if err != nil {
-		t.Fatal(err)
-	}
-	older := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		w.WriteHeader(http.StatusBadRequest)
-		w.Write([]byte(`{"error": "the body is no job: json: unknown field \"colour\"", "reason": "bad_request", "hint": "see docs/api.md"}`))
-	}))
-	older.Listener.Close()
-	older.Listener = l
-	older.Start()
-	defer older.Close()
-	_, err = NewClient(socket).Submit(t.Context(), Submission{})
-	const want = `runs an older release of filch, which does not support "colour": restart the node with this release, or remove the option that needs it`
-	if err == nil || !strings.HasSuffix(err.Error(), want) || !errors.As(err, new(*Error)) {
-		t.Errorf("it says %v", err)
 	}
 }

@@ -80,9 +80,8 @@ const (
 
 // Protocols that a connection can be upgraded to.
 const (
-	RunProtocol       = "filch-run/1"   // for a run that has the node as its home
-	filesProtocol     = "filch-files/1" // for a run that offers files to peers; see package carry
-	legacyRunProtocol = "filch-guest/1" // for a run of the first release, which was its own home
+	RunProtocol   = "filch-run/1"   // for a run that has the node as its home
+	filesProtocol = "filch-files/1" // for a run that offers files to peers; see package carry
 )
 
 func badRequest(format string, args ...any) error {
@@ -325,8 +324,6 @@ func (s *Server) handleUpgrade(w http.ResponseWriter, r *http.Request) error {
 	switch asked := r.Header.Get("Upgrade"); {
 	case strings.EqualFold(asked, filesProtocol):
 		protocol, serve = filesProtocol, s.jobs.Files
-	case strings.EqualFold(asked, legacyRunProtocol):
-		protocol, serve = legacyRunProtocol, refuseLegacyRun
 	case !strings.EqualFold(asked, RunProtocol):
 		w.Header().Set("Upgrade", RunProtocol)
 		return &Error{http.StatusUpgradeRequired, `this path is only for connections from "filch run"`, ReasonBadRequest, "send Connection: Upgrade and Upgrade: " + RunProtocol}
@@ -357,20 +354,6 @@ func (s *Server) handleUpgrade(w http.ResponseWriter, r *http.Request) error {
 		s.log.Info("the connection to a \"filch run\" process failed", "err", err)
 	}
 	return nil
-}
-
-// refuseLegacyRun refuses a run of the first release in that release's protocol, giving the reason why the run must
-// execute its commands itself.
-func refuseLegacyRun(_ context.Context, conn net.Conn) error {
-	const why = "this filch is an older release than the node on this machine"
-	if err := conn.SetDeadline(time.Now().Add(responseTimeout)); err != nil {
-		return err
-	}
-	if _, err := conn.Read(make([]byte, 1<<10)); err != nil { // the run's greeting
-		return err
-	}
-	_, err := io.WriteString(conn, "filch-guest\n\x02\x00"+string(rune(1+len(why)))+"\x01"+why)
-	return err
 }
 
 // Requests from clients of other releases may contain fields that this node does not know.
@@ -462,6 +445,7 @@ func hasField(t reflect.Type, path string) bool {
 }
 
 // unknownField returns the field name from the JSON decoder's "unknown field" error, or "" for any other error.
+// It has to search the text, because encoding/json has no type for that error.
 func unknownField(err error) string {
 	if err == nil {
 		return ""
@@ -470,13 +454,4 @@ func unknownField(err error) string {
 	quoted, _ := strconv.QuotedPrefix(after)
 	name, _ := strconv.Unquote(quoted)
 	return name
-}
-
-// rewordUnknownField rewrites an older node's error about an unknown field, so that it gives the cause and the remedy.
-func (e *Error) rewordUnknownField(socket string) *Error {
-	if field := unknownField(errors.New(e.Message)); field != "" && e.Status == http.StatusBadRequest {
-		e.Message = fmt.Sprintf("the node at %s runs an older release of filch, which does not support %q", socket, field)
-		e.Hint = "restart the node with this release, or remove the option that needs it"
-	}
-	return e
 }

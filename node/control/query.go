@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/filchsched/filch/internal/feature"
 )
 
 // This file queries many members for their records, in order to build responses about the whole cluster.
@@ -58,6 +60,10 @@ const (
 // bytes. For the local node it calls own instead.
 func queryEach[T any](ctx context.Context, s *Server, members []string, path string, most int64, own func() (T, error)) ([]T, []error) {
 	found, errs := make([]T, len(members)), make([]error, len(members))
+	all := sync.OnceValue(func() []Member {
+		all, _ := s.backend.Members(ctx) // without members, no feature is known to be missing
+		return all
+	})
 	AtOnce(len(members), maxConcurrentQueries, func(i int) {
 		ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 		defer cancel()
@@ -67,20 +73,15 @@ func queryEach[T any](ctx context.Context, s *Server, members []string, path str
 		case way == nil:
 			found[i], errs[i] = own()
 		default:
-			if errs[i] = rewordUnsupported(queryMember(ctx, way, path, most, &found[i])); errs[i] != nil && ctx.Err() != nil {
+			errs[i] = queryMember(ctx, way, path, most, &found[i])
+			if errs[i] != nil && ctx.Err() != nil {
 				errs[i] = errors.New("the node did not answer in time")
+			} else if errs[i] != nil && feature.Monitoring.MissingFrom(MemberNamed(all(), members[i]).Features) {
+				errs[i] = feature.Monitoring.Refusal("the node")
 			}
 		}
 	})
 	return found, errs
-}
-
-// rewordUnsupported rewords the error of a member with a release too old to know the requested path.
-func rewordUnsupported(err error) error {
-	if refusal := new(Error); errors.As(err, &refusal) && (refusal.Reason == ReasonNotFound || strings.HasPrefix(refusal.Message, OtherPath)) {
-		return errors.New("the node runs an older release of filch, which does not support this request")
-	}
-	return err
 }
 
 // unresponsiveMemberEntry returns the entry for a member that did not respond. It strips the member's name and the hint about jobs

@@ -59,7 +59,7 @@ func (c crowd) Way(member string) (http.RoundTripper, error) {
 	case "old":
 		return roundTrip(func(*http.Request) (*http.Response, error) {
 			w := httptest.NewRecorder()
-			Refuse(w, &Error{http.StatusForbidden, OtherPath + " for jobs only", ReasonForbidden, ""})
+			Refuse(w, &Error{http.StatusForbidden, "members ask each other for jobs only", ReasonForbidden, ""})
 			return w.Result(), nil
 		}), nil
 	}
@@ -79,13 +79,13 @@ func asks[T any](t *testing.T, h http.Handler, path string) (v T) {
 
 const (
 	frozenIsSilent = "{frozen the node did not answer in time}"
-	oldIsSilent    = "{old the node runs an older release of filch, which does not support this request}"
+	oldIsSilent    = `{old the node runs an older release of filch, which cannot report its failures, history and usage: upgrade it with "filch upgrade"}`
 )
 
 // TestSumsNameTheMembersThatTheyLack: those that do not answer, and those that were members at that time.
 func TestSumsNameTheMembersThatTheyLack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCrowd(2, Member{ID: "frozen"}, Member{ID: "old"})
+		c := newCrowd(2, Member{ID: "frozen"}, Member{ID: "old", Features: []string{}})
 		h := NewServer(c, nil).Handler(nil)
 		for range 5 {
 			u := asks[Usage](t, h, usagePath)
@@ -107,7 +107,7 @@ func TestSumsNameTheMembersThatTheyLack(t *testing.T) {
 // TestViewersOfFailuresCostLittle: they share the answers, and of 400 members only those are asked that may have failures.
 func TestViewersOfFailuresCostLittle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCrowd(400, Member{ID: "frozen", Working: true}, Member{ID: "old"}, Member{ID: "failing", Gauges: &Gauges{FailedJobs: 1}})
+		c := newCrowd(400, Member{ID: "frozen", Working: true}, Member{ID: "old", Features: []string{}}, Member{ID: "failing", Gauges: &Gauges{FailedJobs: 1}})
 		h := NewServer(c, nil).Handler(nil)
 		begun := time.Now()
 		for since, want := range map[time.Duration]string{48 * time.Hour: "4 2 1", 150 * time.Minute: "4 0 1", time.Hour: "2 0 0"} {

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -252,17 +251,4 @@ func (s *Submission) Expand() error {
 		s.Commands[i] = table.At(i)
 	}
 	return nil
-}
-
-// submitWithFallback calls submit, and calls it again with plain commands if the node runs a release that refuses
-// templates. Nothing was submitted in that case.
-func submitWithFallback(s Submission, submit func(Submission) (Submitted, error)) (Submitted, error) {
-	j, err := submit(s)
-	if refusal := new(Error); !errors.As(err, &refusal) || refusal.Status != http.StatusBadRequest || !strings.Contains(refusal.Message, valuesField+`"`) {
-		return j, err
-	}
-	if err := s.Expand(); err != nil {
-		return j, err
-	}
-	return submit(s)
 }

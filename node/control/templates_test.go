@@ -2,7 +2,6 @@ package control
 
 import (
 	"fmt"
-	"net/http"
 	"reflect"
 	"strings"
 	"testing"
@@ -74,23 +73,5 @@ func TestALargeJobIsOneTemplateAndItsValues(t *testing.T) {
 	}
 	if want := "0\x00photo0.png\x00photo0\x000\x00photo1.png\x00"; !strings.HasPrefix(string(s.Values), want) {
 		t.Errorf("the values begin with %.40q", s.Values)
-	}
-}
-
-func TestANodeWithoutTemplatesGetsPlainCommands(t *testing.T) {
-	for _, refusal := range []string{
-		`unknown field "together.values_base64", which the request requires`,
-		`the body is no job: json: unknown field "values_base64"`,
-	} {
-		all := []Submission{largeSubmission(t)}
-		j, err := submitWithFallback(Submission{Together: all}, func(s Submission) (Submitted, error) {
-			if s.Together[0].Values != nil {
-				return Submitted{}, (&Error{Status: http.StatusBadRequest, Message: refusal}).rewordUnknownField("socket")
-			}
-			return Submitted{Job: Job{Tasks: len(s.Together[0].Commands)}}, nil
-		})
-		if err != nil || j.Tasks != 2*maxTasksWithoutTemplates || all[0].Values == nil {
-			t.Errorf("%s: %d tasks were submitted, %v", refusal, j.Tasks, err)
-		}
 	}
 }

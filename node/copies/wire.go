@@ -122,12 +122,6 @@ func (c *Copies) send(ctx context.Context, member string, q request) (a response
 	return a, err
 }
 
-// Answers reports whether a member answers a request of this protocol.
-func (c *Copies) Answers(ctx context.Context, member string) bool {
-	a, err := c.send(ctx, member, request{Kind: requestState})
-	return err == nil || a.Refused != ""
-}
-
 // serve handles requests from members until ctx is done.
 func (c *Copies) serve(ctx context.Context) {
 	steal.Serve(ctx, c.Network, Protocol, maxConcurrentRequests, maxServeTime, func(_ context.Context, from core.PeerID, raw steal.Stream) error {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/fit"
 )
 
 // requestTimeout is the timeout for one request to the node, which normally responds in milliseconds.
@@ -105,6 +106,14 @@ func judgePeers(members []control.Member) []Finding {
 		return []Finding{{"members", OK, "the cluster has no other nodes", ""}}
 	}
 	return []Finding{{"members", OK, fmt.Sprintf("%d besides this node, all alive", there), ""}}
+}
+
+// judgeFeatures reports the members that some jobs pass over because they lack a feature.
+func judgeFeatures(members []control.Member) (all []Finding) {
+	for _, c := range fit.Outdated(members) {
+		all = append(all, Finding{"releases", Warning, c.String(), c.Hint()})
+	}
+	return all
 }
 
 // checkBoundPorts checks that the node holds the ports it lists, by trying to bind them. It does not connect to them,

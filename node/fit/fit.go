@@ -19,6 +19,7 @@ import (
 	"strings"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/internal/native"
@@ -46,6 +47,7 @@ const (
 	Label             // the member lacks a label that the job requires
 	Kept              // the member is reserved for jobs that require one of its labels
 	Version           // the member's release is too far from this node's
+	Feature           // the member's release lacks a feature that the job needs
 	Memory            // the member has too little memory
 	Cores             // the member has too few cores
 	Resource          // the member has too little of a resource other than cores and memory
@@ -61,7 +63,8 @@ type Count struct {
 	Reason Reason
 	Of     string // the reason's detail, such as the label or the version
 	N      int
-	Name   string // name of the first member with this reason
+	Name   string   // name of the first member with this reason
+	Names  []string // names of all these members; set only if the reason is Feature
 }
 
 // A Verdict counts the members that could take a job, and groups the remaining members by reason.
@@ -145,7 +148,7 @@ var reasonByBar = map[task.Bar]Reason{
 // checkMember returns the reason why m cannot take the job, with its detail, or 0 if m may be able to.
 func (j jobMatcher) checkMember(m *control.Member) (why Reason, of string) {
 	t, w := j.terms, &j.terms.Where
-	bounds := task.Bounds[core.PeerID]{Kind: cmp.Or(t.Kind, task.KindProc), Needs: &t.Needs, Require: w.Require,
+	bounds := task.Bounds[core.PeerID]{Kind: cmp.Or(t.Kind, task.KindProc), Needs: &t.Needs, Require: withoutFeatures(w.Require),
 		On: w.On, Avoid: w.Avoid, Local: w.Local, Shares: w.Dir != nil}
 	bar, of := bounds.Bar(&task.Site[core.PeerID]{
 		ID: core.PeerID(m.ID), Home: m.Self, Kinds: Kinds(m.Kinds), Labels: Labels(m.Labels, m.OS, m.Arch, m.CPUFeatures),
@@ -178,6 +181,9 @@ func (j jobMatcher) checkMember(m *control.Member) (why Reason, of string) {
 		return why, fmt.Sprintf("%s=%v", of, t.Needs.Of(of))
 	case why != 0:
 		return why, of
+	}
+	if missing := missingAbilities(featuresNeededOn(m, t), m); missing != "" {
+		return Feature, missing
 	}
 	if j.hasFunction != nil {
 		if yes, known := j.hasFunction(m); !known {
@@ -232,6 +238,9 @@ func (v *Verdict) addReason(why Reason, of string, m *control.Member) {
 		i = len(v.Counts) - 1
 	}
 	v.Counts[i].N++
+	if why == Feature {
+		v.Counts[i].Names = append(v.Counts[i].Names, cmp.Or(m.Name, m.ID))
+	}
 }
 
 // Err returns a *Refusal if no member could take the job.
@@ -291,7 +300,7 @@ func (r *Refusal) Hint() string {
 		if c.Of == string(task.KindFunc) {
 			return "start a program that defines the function on that machine"
 		} else if c.Of == detailNoWasm {
-			return "upgrade filch on that machine"
+			return feature.Remedy("that machine")
 		} else if c.Of == detailNeedsCarry {
 			return "use --carry to send the files to other nodes"
 		}
@@ -310,6 +319,8 @@ func (r *Refusal) Hint() string {
 		return "add --require " + c.Of + " if the job is meant to run there"
 	case Version:
 		return "upgrade filch on all machines"
+	case Feature:
+		return feature.Remedy(joinNames(c.Names))
 	case Memory, Cores:
 		return "request less, or add a larger machine"
 	case Resource:
@@ -378,6 +389,8 @@ func (c Count) String() string {
 			of = " (" + c.Of + ")"
 		}
 		return is("has", "have") + " a version of filch" + of + " that is incompatible with this node's"
+	case Feature:
+		return is("runs", "run") + " an older release of filch, which cannot " + c.Of
 	case Memory:
 		return is("has", "have") + " less memory than " + c.Of
 	case Cores:
@@ -424,21 +437,30 @@ func Returning(t *core.Terms, members []control.Member) (names []string) {
 // nodes named in On, nodes on other machines, nodes without a battery, and nearby nodes. On is only a preference, so
 // that a job restricted to one node can have replicas too.
 func Keepers(t *core.Terms, members []control.Member, k int) (ids []string, err error) {
-	may := jobMatcher{terms: &core.Terms{Where: core.Where{Require: t.Where.Require, Avoid: t.Where.Avoid}}}
+	require := append(withoutFeatures(t.Where.Require), feature.Replicas.Label())
+	may := jobMatcher{terms: &core.Terms{Where: core.Where{Require: require, Avoid: t.Where.Avoid}}}
+	var outdated Verdict
 	others, left := 0, []control.Member{}
 	for _, m := range members {
 		if m.Self || m.State != control.StateAlive || !slices.Contains(m.Kinds, kindExec) {
 			continue
 		}
 		others++
-		if why, _ := may.checkMember(&m); why == 0 {
+		switch why, of := may.checkMember(&m); why {
+		case 0:
 			left = append(left, m)
+		case Feature:
+			others--
+			outdated.addReason(why, of, &m)
 		}
 	}
 	if len(left) < k {
 		err = fmt.Errorf("copies: %d replicas need as many other nodes that accept commands (filch up --accept exec), but the cluster has %d", k, others)
 		if len(left) < others {
 			err = fmt.Errorf("%w, and --require and --avoid leave only %d of those nodes", err, len(left))
+		}
+		for _, c := range outdated.Counts {
+			err = fmt.Errorf("%v (%s); %w", c, c.Hint(), err)
 		}
 		return nil, err
 	}

@@ -53,7 +53,7 @@ func TestAJobThatFitsNobodyIsRefusedWithCounts(t *testing.T) {
 		{"WebAssembly without its files", core.Where{Avoid: []core.PeerID{"id-a"}, Require: []string{task.WebAssembly}, Dir: new(core.Dir)}, task.Resources{}, []control.Member{member("a", self), member("b", wasm)},
 			"b takes WebAssembly only with --carry, a is excluded by --avoid: use --carry to send the files to other nodes"},
 		{"WebAssembly on an earlier release", core.Where{Avoid: []core.PeerID{"id-a"}, Require: []string{task.WebAssembly}}, task.Resources{}, []control.Member{member("a", self), member("b")},
-			"b does not support WebAssembly, a is excluded by --avoid: upgrade filch on that machine"},
+			"b does not support WebAssembly, a is excluded by --avoid: upgrade that machine with \"filch upgrade\""},
 		{"WebAssembly", core.Where{Avoid: []core.PeerID{"id-a"}, Require: []string{task.WebAssembly}}, task.Resources{}, []control.Member{member("a", self), member("b", wasm)}, ""},
 		{"another release", core.Where{On: []core.PeerID{"id-b"}}, task.Resources{}, []control.Member{member("b", strange)},
 			"b has a version of filch that is incompatible with this node's: upgrade filch on all machines"},

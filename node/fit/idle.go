@@ -53,7 +53,7 @@ func Idle(t *core.Terms, members []control.Member, lacks []core.Lack) []control.
 			who, they = c.Name, "it"
 		}
 		all = append(all, control.Unable{Nodes: c.N, Name: c.Name, Reason: they + strings.TrimPrefix(c.String(), who),
-			Hint: (&Refusal{[]Count{c}}).Hint(), Normal: c.Reason == Kind && hasServer})
+			Hint: c.Hint(), Normal: c.Reason == Kind && hasServer})
 	}
 	if cordoned.Nodes == 1 {
 		cordoned.Reason = "it is cordoned"

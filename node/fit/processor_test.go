@@ -14,6 +14,7 @@ func TestNativeFlagsSelectNodesWithTheSameProcessor(t *testing.T) {
 		return control.Member{ID: id, Name: id, Self: id == "home", State: control.StateAlive, Cores: 1, Kinds: []string{kindExec}, CPUFeatures: features}
 	}
 	members := []control.Member{member("home", native.Features()), member("twin", native.Features()), member("other", "0"), member("old", "")}
+	members[3].Features = []string{}
 	for _, c := range []struct {
 		home, line string
 		able       int

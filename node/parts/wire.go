@@ -112,7 +112,7 @@ func (t *timedStream) readResponse() (a response, err error) {
 
 // exchange sends a request to a member, and calls then with the first response to continue the exchange.
 func (s *Store) exchange(ctx context.Context, member string, q request, then func(*timedStream, response) error) error {
-	err := steal.Ask(ctx, s.Network, core.PeerID(member), Protocol, func(stream steal.Stream) error {
+	return steal.Ask(ctx, s.Network, core.PeerID(member), Protocol, func(stream steal.Stream) error {
 		t := newTimedStream(stream)
 		defer t.idleTimer.Stop()
 		if err := t.send(&q); err != nil {
@@ -124,16 +124,6 @@ func (s *Store) exchange(ctx context.Context, member string, q request, then fun
 		}
 		return then(t, a)
 	})
-	if err != nil && strings.Contains(err.Error(), "protocols not supported") {
-		return errors.New("the node runs an older release of filch, which cannot store job files: upgrade it, or exclude it with --avoid")
-	}
-	return err
-}
-
-// Answers reports whether a member answers a request of this protocol.
-func (s *Store) Answers(ctx context.Context, member string) bool {
-	_, err := s.query(ctx, member, request{Kind: requestIsSetNeeded, Set: "0"})
-	return err == nil
 }
 
 // query is like exchange, with a short timeout, for a request that transfers no content.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/feature"
 )
 
 // This file sums the service of jobs by tenant. A tenant that Config.Shares declares has its weight once in the whole
@@ -251,8 +252,10 @@ func (j *job) serviceDiscount() float64 {
 	return counted / a.cachedCores
 }
 
-// isConfined reports whether the job's placement or its need for devices may keep it from some machines.
+// isConfined reports whether the job's placement or its need for devices may keep it from some machines. Features
+// do not count, because all machines have them except during an upgrade.
 func (j *job) isConfined() bool {
 	w := &j.terms.Where
-	return len(w.On)+len(w.Require)+len(w.Avoid)+len(j.terms.Needs.Named) > 0
+	needsLabel := slices.ContainsFunc(w.Require, func(label string) bool { return !feature.IsLabel(label) })
+	return needsLabel || len(w.On)+len(w.Avoid)+len(j.terms.Needs.Named) > 0
 }

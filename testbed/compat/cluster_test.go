@@ -38,12 +38,13 @@ func TestReleasedAndNewNodesShareWork(t *testing.T) {
 				args := []string{"run", "-k", "--anywhere", "--on", c.on.name, `printf '%s %s\n' {} "$(cat; pwd | wc -l)"`, ":::", "1", "a  b", "$x"}
 				want := finished{out: "1 1\na  b 1\n$x 1\n"}
 				if r.isFirst() && filch.name == "released" != (c.beside == old) {
+					isCurrent := filch.name == "new" // the first release does not know why it is refused
 					got := filch.command(t, c.beside, args...)
-					if got.code != 255 || !blamesRelease(got.errs) {
+					if got.code != 255 || isCurrent && !blamesRelease(got.errs) {
 						t.Errorf("the %s filch beside %s, on %s: %+v, want the reason why not", filch.name, c.beside.name, c.on.name, got)
 					}
 					got = filch.command(t, c.beside, "run", "-k", "echo", ":::", "1", "a  b")
-					if got.code != 0 || got.out != "1\na  b\n" || !strings.Contains(got.errs, "on this machine only") || !blamesRelease(got.errs) {
+					if got.code != 0 || got.out != "1\na  b\n" || !strings.Contains(got.errs, "on this machine only") || isCurrent && !blamesRelease(got.errs) {
 						t.Errorf("the %s filch beside %s: %+v, want its commands to run here, and a line about that", filch.name, c.beside.name, got)
 					}
 				} else if got := filch.command(t, c.beside, args...); got != want {
@@ -55,10 +56,6 @@ func TestReleasedAndNewNodesShareWork(t *testing.T) {
 					t.Fatalf("submitted by the %s filch beside %s, on %s: %+v, %+v, want one success and one failure", filch.name, c.beside.name, c.on.name, job, got)
 				}
 			}
-		}
-		got := current.command(t, new, "run", "--carry", "--on", old.name, "echo {}", ":::", "1")
-		if r.isFirst() && (got.code != 1 || !blamesRelease(got.errs)) || !r.isFirst() && got != (finished{out: "1\n"}) {
-			t.Errorf("files that are to go to the released node: %+v, want the output, or why the first release has none", got)
 		}
 		checkAnswers(t, r, released, current, old, new, jobs[old], jobs[new])
 	})

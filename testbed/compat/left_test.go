@@ -279,9 +279,9 @@ func forEachWithout(t *testing.T, needed, lacked feature, f func(t *testing.T, r
 	})
 }
 
-// TestADowngradedHomeRefusesLeftJobs takes the home node back to a release without snapshots, in the middle of a job.
-// Both nodes see the project at its path, so a task that ran on the home node's own files would write there.
-func TestADowngradedHomeRefusesLeftJobs(t *testing.T) {
+// TestResultsOutlastARollbackOfTheirHome takes the home node back to a release without snapshots while a result waits
+// there. The laptop must not conclude that there are no results.
+func TestResultsOutlastARollbackOfTheirHome(t *testing.T) {
 	t.Parallel()
 	forEachWithout(t, journals, leftJobs, func(t *testing.T, r release) {
 		p := newProject(t)
@@ -290,19 +290,14 @@ func TestADowngradedHomeRefusesLeftJobs(t *testing.T) {
 		laptop := p.startLaptop(t, current, dataDir(t), server.join)
 		assemble(t, server, laptop)
 		p.openGates(t, "1")
-		job := p.leave(t, current, laptop, server, "test {} = 1 && exec cat in; cat in >out{}", nil, "1", "2", "3")
+		job := p.leave(t, current, laptop, server, "test {} = 1 && exec cat in; cat in >out{}", nil, "1", "2")
 		server.awaitJob(t, job, "task 1 is done", func(j control.Job) bool { return j.Done == 1 })
 		laptop.end(t)
 		p.openGates(t, "2")
 		server.awaitJob(t, job, "a result waits", func(j control.Job) bool { return j.Done == 2 && j.Results == 1 })
-		server.kill()
+		server.end(t)
 
-		p.openGates(t, "3")
 		server = released.up(t, "server", server.dir, "")
-		server.awaitJob(t, job, "the job has ended", func(j control.Job) bool { return j.Ended != nil })
-		if _, err := os.Stat(filepath.Join(p.dir, "out3")); err == nil {
-			t.Error("the release has run a task on its own files")
-		}
 		laptop = p.startLaptop(t, current, laptop.dir, server.join)
 		assemble(t, server, laptop)
 		if got := current.command(t, laptop, "fetch", job); got.code == 0 || !strings.Contains(got.errs, "older release") {
@@ -311,8 +306,8 @@ func TestADowngradedHomeRefusesLeftJobs(t *testing.T) {
 		server.end(t)
 
 		current.up(t, "server", server.dir, laptop.join)
-		if got := current.fetchAll(t, laptop, job); got.Results != 1 || got.Failed != 1 {
-			t.Errorf("filch fetch reports %+v after the upgrade, want 1 result and 1 failed task", got)
+		if got := current.fetchAll(t, laptop, job); got.Results != 1 {
+			t.Errorf("filch fetch reports %+v after the upgrade, want 1 result", got)
 		}
 		p.checkFiles(t, map[string]string{"out2": "as submitted\n"})
 	})
@@ -328,10 +323,11 @@ func TestLeftJobsAvoidOldNodes(t *testing.T) {
 		old := r.build(t).up(t, "old", dataDir(t), server.join)
 		laptop := p.startLaptop(t, current, dataDir(t), server.join)
 		assemble(t, server, spare, old, laptop)
-		for flags, says := range map[string]string{"--on old": "upgrade old", "--copies 2": "too old to store the replicas: old"} {
+		for flags, says := range map[string]string{"--on old": "--carry", "--copies 2": "--copies", "--home old": "--carry"} {
 			args := slices.Concat([]string{"submit", "--carry", "--home", "server"}, strings.Fields(flags), []string{"true"})
 			got := current.as(p.home, p.dir).command(t, laptop, args...)
-			if got.code == 0 || !strings.Contains(got.errs, says) || strings.Contains(got.errs, "sending") {
+			if got.code == 0 || !strings.Contains(got.errs, "old runs an older release") || !strings.Contains(got.errs, says) ||
+				strings.Contains(got.errs, "sending") {
 				t.Errorf("%s: %+v", flags, got)
 			}
 		}

@@ -280,7 +280,7 @@ func (b built) must(t *testing.T, beside *process, args ...string) string {
 // begin starts filch beside a node; wait waits for its end.
 func (b built) begin(t *testing.T, beside *process, args ...string) (wait func() finished) {
 	t.Helper()
-	c := exec.CommandContext(t.Context(), b.filch, args...)
+	c := exec.CommandContext(t.Context(), b.filch, slices.Concat(b.before, args)...)
 	c.Env = b.environment(t, "FILCH_SOCKET="+beside.socket())
 	c.Dir = cmp.Or(b.workDir, t.TempDir())
 	c.WaitDelay = 20 * time.Second // its children may keep the output open

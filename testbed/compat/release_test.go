@@ -124,6 +124,7 @@ func forEachWith(t *testing.T, needed feature, f func(t *testing.T, r release)) 
 // A built is the programs that come of a tree.
 type built struct {
 	filch  string   // the program
+	before []string // arguments of the program that precede those of a command
 	around []string // what starts its nodes; nil: nothing
 	member []string // how to start package member
 

@@ -13,6 +13,7 @@ import (
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/copies"
+	"github.com/filchsched/filch/node/fit"
 	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/node/internal/apiview"
 	"github.com/filchsched/filch/node/internal/jobfiles"
@@ -72,7 +73,7 @@ func (f *Replicas) Submit(ctx context.Context, s home.Submission, dir string, re
 	if files != nil {
 		head.Members, head.Files, s.Files = files.Keepers, files.Snapshot, files.Parts
 		head.Dir = command.NoDir // keeps nodes of earlier releases from taking the job over
-	} else if head.Members, err = f.ChooseKeepers(ctx, &s.Terms, replicas, ""); err != nil {
+	} else if head.Members, err = f.ChooseKeepers(&s.Terms, replicas, ""); err != nil {
 		return nil, err
 	}
 	journal, log := f.newJournal(head)
@@ -89,19 +90,16 @@ func (f *Replicas) Submit(ctx context.Context, s home.Submission, dir string, re
 
 // ChooseKeepers chooses the k members that store the replicas of a job. sender is the node that sent the job's files,
 // or "". It is never chosen, because it is expected to be switched off.
-func (f *Replicas) ChooseKeepers(ctx context.Context, t *core.Terms, k int, sender string) ([]string, error) {
+func (f *Replicas) ChooseKeepers(t *core.Terms, k int, sender string) ([]string, error) {
 	switch {
 	case k < 0 || k > maxReplicas:
 		return nil, fmt.Errorf("copies: %d is not between 0 and %d", k, maxReplicas)
 	case f.Logs == nil:
 		return nil, errors.New("copies: replicas require a node that has a data directory and belongs to a cluster")
 	}
-	group, old, err := f.chooseRecentKeepers(ctx, t, slices.DeleteFunc(slices.Clone(f.Members()), func(m control.Member) bool { return m.ID == sender }), k, sender != "")
+	group, err := fit.Keepers(t, slices.DeleteFunc(slices.Clone(f.Members()), func(m control.Member) bool { return m.ID == sender }), k)
 	if err != nil && sender != "" {
 		err = fmt.Errorf("%w, not counting %s and the machine that has the files", err, f.Name)
-	}
-	if err != nil && len(old) > 0 {
-		err = fmt.Errorf("%w; these nodes run a release of filch that is too old to store the replicas: %s", err, f.listNames(old))
 	}
 	return group, err
 }

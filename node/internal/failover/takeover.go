@@ -157,7 +157,7 @@ func (f *Replicas) becomeSuccessor(ctx context.Context, t *control.Taken, from *
 	if c != nil && c.Away != nil {
 		sender = c.Away.Node
 	}
-	head.Members, head.Of, head.OfMembers = f.chooseNewReplicaNodes(ctx, &terms, of, sender), of.Job, of.Members
+	head.Members, head.Of, head.OfMembers = f.chooseNewReplicaNodes(&terms, of, sender), of.Job, of.Members
 	if sender != "" {
 		done, err := f.Files.Inherit(ctx, oldJob, c, from, head.Members)
 		if err != nil {
@@ -195,9 +195,9 @@ func (f *Replicas) becomeSuccessor(ctx context.Context, t *control.Taken, from *
 // chooseNewReplicaNodes chooses the members that store the replicas of a job that this node takes over. It aims for as
 // many as before. If too few are available, it adds the nodes that stored the job before, even if they are unreachable,
 // as long as a majority of the new group remains reachable.
-func (f *Replicas) chooseNewReplicaNodes(ctx context.Context, t *core.Terms, of copies.Head, sender string) (group []string) {
+func (f *Replicas) chooseNewReplicaNodes(t *core.Terms, of copies.Head, sender string) (group []string) {
 	for k := len(of.Members); k > 0 && group == nil; k-- {
-		group, _ = f.ChooseKeepers(ctx, t, k, sender)
+		group, _ = f.ChooseKeepers(t, k, sender)
 	}
 	size := min(len(of.Members), 2*len(group))
 	for _, m := range append(slices.Clone(of.Members), copies.HomeOf(of.Job)) {

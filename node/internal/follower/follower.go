@@ -173,6 +173,7 @@ func (f *follower) reportMembers(all []gossip.Member) {
 				Labels: fit.Labels(m.Labels, "", "", "")}}
 			if m.Record != nil {
 				a.Labels = fit.Labels(m.Labels, m.Record.OS, m.Record.Arch, m.Record.CPUFeatures)
+				a.Labels = append(a.Labels, feature.Labels(m.Evidence().Names())...)
 				a.Kinds, a.Cores, a.Has = fit.Kinds(m.Record.Kinds), int32(m.Record.Cores), task.ParseSupplies(m.Record.Has)
 			}
 		}

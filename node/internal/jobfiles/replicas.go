@@ -149,11 +149,6 @@ func (s *snapshotStore) feedOf(id string) *parts.Feed {
 	return nil
 }
 
-// AnswersAboutParts reports whether a member answers requests about the parts of snapshots.
-func (f *Files) AnswersAboutParts(ctx context.Context, member string) bool {
-	return f.snapshots.parts.Answers(ctx, member)
-}
-
 // SetReplicatedJob records the ID of the replicated job that uses a snapshot.
 func (f *Files) SetReplicatedJob(snapshot, job string) {
 	f.snapshots.update(snapshot, func(k *storedSnapshot) { k.replicatedJob = job })

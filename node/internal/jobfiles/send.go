@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"net/http"
 	"path/filepath"
 	"runtime"
 	"slices"
@@ -14,6 +13,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
@@ -46,6 +46,9 @@ func (l *RemoteJobs) send(ctx context.Context, home string, all []control.Submis
 	if err == nil && l.dir == "" {
 		err = apierr.From(errors.New("this node has no data directory in which to record the job: restart it with one"))
 	}
+	if m := control.MemberNamed(l.config.Members(), home); err == nil && feature.Carry.MissingFrom(m.Features) {
+		err = apierr.Refused(feature.Carry.Refusal(m.Name).Error(), "you can also choose another node with --home")
+	}
 	if err != nil {
 		return j, err
 	}
@@ -72,9 +75,6 @@ func (l *RemoteJobs) send(ctx context.Context, home string, all []control.Submis
 	predicting.Go(func() { needs = l.likelyNeeds(h.Carry.Key, all) })
 	j, err = control.SendOver(ctx, way, s, report)
 	predicting.Wait()
-	if refusal := new(control.Error); errors.As(err, &refusal) && strings.HasPrefix(refusal.Message, control.OtherPath) {
-		err = &control.Error{Status: http.StatusConflict, Message: home + " runs an older release of filch, which cannot store files for other nodes", Reason: control.ReasonRefused, Hint: "upgrade it, or choose another node"}
-	}
 	if err == nil {
 		err = l.add(h, all, j, rerunOf)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	gossipcore "github.com/filchsched/filch/gossip/core"
+	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
@@ -105,6 +106,13 @@ type memberTransport struct {
 
 // RoundTrip implements http.RoundTripper.
 func (w memberTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	if w.peers.lacks(w.to, feature.Requests) {
+		if r.Body != nil {
+			r.Body.Close()
+		}
+		why := feature.Requests.Refusal(w.peers.NameOf(string(w.to)))
+		return nil, &control.Error{Status: http.StatusBadGateway, Message: why.Error(), Reason: control.ReasonUnreachable}
+	}
 	asked, end := w.peers.requestContext(r.Context(), w.to)
 	resp, err := w.Transport.RoundTrip(r.WithContext(asked))
 	if err != nil {
@@ -112,21 +120,17 @@ func (w memberTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		if r.Context().Err() != nil {
 			return nil, err
 		}
-		// The first release rejects the protocol only after the request has been sent, so the dial succeeds.
-		if context.Cause(asked) == nil && !errors.As(err, new(*control.Error)) && w.peers.isFirstRelease(w.to) {
-			return nil, w.peers.NoAnswer(w.to, "it runs an older release of filch, which cannot answer requests from other nodes")
-		}
 		return nil, w.peers.requestError(asked, w.to, err)
 	}
 	resp.Body = cancelOnCloseBody{resp.Body, end}
 	return resp, nil
 }
 
-// isFirstRelease reports whether a member runs the first release, which announces no protocol versions.
-func (p *Peers) isFirstRelease(id core.PeerID) bool {
+// lacks reports whether a member is known to lack a feature.
+func (p *Peers) lacks(id core.PeerID, f feature.Feature) bool {
 	member, _ := peer.Decode(string(id)) // on error the ID is empty, and matches no member
-	m, known := p.Cluster.Member(member)
-	return known && m.Record != nil && m.Record.Stealing == (gossipcore.VersionRange{})
+	m, _ := p.Cluster.Member(member)
+	return m.Lacks(f)
 }
 
 // A cancelOnCloseBody is a response body that cancels the request's context when it is closed.

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"strings"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
@@ -42,16 +41,11 @@ type Cluster interface {
 
 // Way returns a transport for requests to the control API of another member.
 func (p *Peers) Way(id core.PeerID) http.RoundTripper {
-	name := p.NameOf(string(id))
 	return userHeaderTransport{memberTransport{peers: p, to: id, Transport: &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			ctx, cancel := context.WithTimeout(ctx, control.MemberDialTimeout)
 			defer cancel()
-			s, err := p.dialAPI(ctx, string(id))
-			if err != nil && strings.Contains(err.Error(), "protocols not supported") {
-				return nil, &control.Error{Status: http.StatusConflict, Message: name + " runs an older release of filch, which cannot answer requests from other nodes", Reason: control.ReasonUnreachable, Hint: "run the command on that machine, or upgrade filch there"}
-			}
-			return s, err
+			return p.dialAPI(ctx, string(id))
 		},
 		DisableKeepAlives: true, DisableCompression: true,
 	}}}

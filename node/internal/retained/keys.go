@@ -5,8 +5,10 @@ import (
 	"errors"
 	"io"
 	"slices"
-	"strings"
 	"time"
+
+	"github.com/libp2p/go-libp2p/core/protocol"
+	"github.com/multiformats/go-multistream"
 
 	"github.com/filchsched/filch/node/internal/stall"
 	"github.com/filchsched/filch/steal"
@@ -55,8 +57,8 @@ func (x Exchange) stillHas(ctx context.Context, at Ref, timeout time.Duration) (
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	answers, err := x.askAboutKeys(ctx, at.Node, askHas, []Key{at.Key})
-	// An earlier release lacks this protocol, but its refusal shows that it is alive.
-	return err == nil && answers[0], err == nil || strings.Contains(err.Error(), "protocols not supported")
+	// A node that declines the protocol has shown that it is alive.
+	return err == nil && answers[0], err == nil || errors.As(err, new(multistream.ErrNotSupported[protocol.ID]))
 }
 
 // askAboutKeys asks a node one question of keysProtocol about each key. If it fails, it returns the answers that it has

@@ -9,6 +9,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/filchsched/filch/gossip/identity"
+	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/internal/apierr"
 )
@@ -59,10 +60,8 @@ func (r *Rotator) Survey(ctx context.Context) control.Secret {
 		}
 		if _, err := r.exchange(ctx, m.ID); err == nil {
 			has[i] = control.HasSecret
-		} else if w, ok := r.node.Network.(protocolProber); ok {
-			if knows, err := w.Speaks(ctx, m.ID, secretProtocol); err == nil && !knows {
-				has[i] = control.CannotRotate
-			}
+		} else if m.Lacks(feature.Rotation) {
+			has[i] = control.CannotRotate
 		}
 	})
 	ring := r.Keyring()

@@ -36,11 +36,6 @@ const (
 // A rekeyer is a network that authenticates connections with the cluster's secrets, and so needs the new keys.
 type rekeyer interface{ Rekey(identity.Keys) }
 
-// A protocolProber is a network that can check whether a peer supports a protocol. Earlier releases may not.
-type protocolProber interface {
-	Speaks(context.Context, peer.ID, protocol.ID) (bool, error)
-}
-
 // Config lists what a Rotator needs from its node.
 type Config struct {
 	Self    peer.ID

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -26,6 +27,8 @@ type IdleNodeWatcher struct {
 	// Task returns the name of the waiting task that would start last. ok is false if no task is waiting.
 	Task func() (name string, ok bool)
 	Say  func(text string)
+	// GivenHints are the remedies that the user already knows, so that their reasons are not reported.
+	GivenHints []string
 }
 
 // A NoEligibleNodeError reports that no node of the cluster can run the waiting tasks.
@@ -59,7 +62,7 @@ func (w *IdleNodeWatcher) Watch(ctx context.Context) error {
 			w.Say("nothing has started yet: " + render.Sanitize(e.NotBegun))
 		}
 		for _, u := range e.Unable {
-			if !u.Normal && !reported[u.Hint] {
+			if !u.Normal && !reported[u.Hint] && !slices.Contains(w.GivenHints, u.Hint) {
 				reported[u.Hint] = true
 				w.Say(u.String())
 			}

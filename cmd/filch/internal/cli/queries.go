@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -15,12 +14,6 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/node/control"
 )
-
-// ReadFailures returns the cluster's failures since the given time. The zero time stands for the last day.
-func ReadFailures(ctx context.Context, c *control.Client, since time.Time) (control.Failures, error) {
-	all, err := c.Failures(ctx, since)
-	return all, ExplainOldNode(err, "record failures")
-}
 
 // JobsFromHere returns the jobs of the client's node together with the jobs that were submitted through it to other
 // nodes, oldest first. Only the latter have Home set. unreported is control.Jobs.Unreported.
@@ -51,15 +44,6 @@ func JobsFromHere(ctx context.Context, c *control.Client) (jobs []control.Job, u
 	}
 	slices.SortStableFunc(jobs, func(a, b control.Job) int { return a.Submitted.Compare(b.Submitted) })
 	return jobs, unreported, nil
-}
-
-// ExplainOldNode turns the error from a node that lacks an API route into advice to upgrade. The parameter lacks
-// describes what the node cannot do, such as "record failures". Other errors are returned unchanged.
-func ExplainOldNode(err error, lacks string) error {
-	if refusal := new(control.Error); errors.As(err, &refusal) && refusal.Reason == control.ReasonNotFound && strings.Contains(refusal.Message, "/"+control.Version+"/") {
-		return fmt.Errorf("the node runs an earlier release of filch, which does not %s: upgrade it, or run this command on another machine", lacks)
-	}
-	return err
 }
 
 // These constants limit FetchLastOutputLines. It fetches few outputs because each can have 128 KiB, and it gives up quickly

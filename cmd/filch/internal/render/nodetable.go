@@ -10,6 +10,7 @@ import (
 	"github.com/filchsched/filch/node"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/doctor"
+	"github.com/filchsched/filch/node/fit"
 )
 
 var nodeColumns = []Column{
@@ -60,6 +61,9 @@ func (p Page) NodeTable(members []control.Member) string {
 		if g.DiskFilling {
 			notes += fmt.Sprintf("the disk of %s is filling up: %s\n", Sanitize(m.Name), DescribeDiskSpace(&g))
 		}
+	}
+	for _, c := range fit.Outdated(members) {
+		notes += Sanitize(c.String()+": "+c.Hint()) + "\n"
 	}
 	text := p.Table(nodeColumns, rows)
 	if len(devices) > 0 {

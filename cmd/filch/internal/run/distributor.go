@@ -21,6 +21,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/command"
@@ -44,6 +45,7 @@ type distributor struct {
 
 	canRunLocally       bool                   // this machine is eligible to run the commands
 	unfitReason         atomic.Pointer[string] // why no node can run the commands; nil if a node can
+	givenHints          []string               // the remedies for unused nodes that the user has been told
 	oversubscribedCores int                    // cores that --jobs asks for beyond those of the node
 	outcomes            outcomeQueue
 	committer           sync.WaitGroup // the goroutine that runs commitLoop
@@ -84,12 +86,6 @@ func newDistributor(ctx context.Context, x *execution, runner *proc.Runner) (*di
 	}
 	if err != nil {
 		return nil, err
-	}
-	if d.cluster != nil && d.cluster.node.Has == nil && x.plan.terms.Every > 0 {
-		return nil, errors.New("this machine's node runs an earlier release, which does not support --rate: restart the node with this release, or omit --rate")
-	}
-	if d.cluster != nil && d.cluster.node.Has == nil && !x.plan.needs.Whole() {
-		return nil, errors.New("this machine's node runs an earlier release, which supports only whole cores and memory as resources: restart the node with this release, or omit --need")
 	}
 	if d.cluster != nil {
 		if err := d.checkClusterResources(); err != nil {
@@ -135,6 +131,7 @@ func newDistributor(ctx context.Context, x *execution, runner *proc.Runner) (*di
 		return nil, err
 	}
 	d.pinLocallyAfterConflicts()
+	d.namePassedOverNodes()
 	x.node = d.cluster.client
 	d.nodeNames.init(d.cluster)
 	d.outcomes.init()
@@ -280,9 +277,9 @@ func (d *distributor) restrictToCapableNodes(t *core.Terms) {
 	case isWasm && (d.run.inputs.template.Program() == "" || strings.Contains(d.run.inputs.template.Program(), "=")):
 		// The command needs a shell, for example because it begins with a variable assignment.
 		why = "a shell cannot start a WebAssembly program directly: put \"filch exec\" before the program in the command"
-	case isWasm && !d.cluster.node.WebAssembly:
+	case isWasm && feature.WebAssembly.MissingFrom(control.MemberNamed(d.cluster.members, "").Features):
 		t.Where.Local = true
-		why = "commands run on this machine only: its node runs an earlier release, which does not support WebAssembly: restart the node with this release"
+		why = "commands run on this machine only: its node runs an older release, which does not support WebAssembly: restart the node with this release"
 	case t.Carries && fit.WebAssemblyOutside(d.directory(), strings.Join(d.run.commandWords, " ")):
 		why = "the WebAssembly program is outside this directory, so it is treated like a native program of this machine: to run it on all nodes, start filch in a directory that contains it"
 	case isWasm || t.Carries:
@@ -384,11 +381,8 @@ func (d *distributor) encodeSharedSettings(runner *proc.Runner) (err error) {
 	if h.Anywhere {
 		d.run.runCommand = func(ctx context.Context, c proc.Command) proc.Result { return h.Run(ctx, runner, c) }
 	}
+	d.terms.Where.Require = append(d.terms.Where.Require, h.Features()...)
 	d.encodedHeader, err = h.Append(nil)
-	// Most commands never read their terminal, so that is no reason to exclude a node.
-	if stdin := d.run.options.stdin; err == nil && stdin != nil && !stdin.IsTerminal() {
-		d.encodedHeader = command.RequireInput(d.encodedHeader)
-	}
 	return err
 }
 

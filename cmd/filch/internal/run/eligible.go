@@ -5,12 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/exec/again"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/node/control"
@@ -66,6 +68,50 @@ func (d *distributor) awaitEligibleNodes() error {
 		}
 	})
 	return context.Cause(d.run.stopper.StartCtx)
+}
+
+// namePassedOverNodes tells the user which nodes get no commands because they lack a feature. A build runs "filch exec"
+// for every file, so that command leaves this to explainIdleNodes.
+func (d *distributor) namePassedOverNodes() {
+	if d.run.options.literal {
+		return
+	}
+	for _, c := range fit.PassedOver(&d.terms, d.cluster.members) {
+		printPassedOver(d.notices(), c)
+		d.givenHints = append(d.givenHints, c.Hint())
+	}
+}
+
+func printPassedOver(w io.Writer, c fit.Count) {
+	fmt.Fprintf(w, "filch: not all nodes are used: %s\n", render.Sanitize(c.String()+": "+c.Hint()))
+}
+
+// passOverOlderNodes names the nodes that get no commands of the jobs because they lack a feature. If the node home
+// cannot pass them over by itself, it adds them to the jobs' constraints.
+func passOverOlderNodes(all []control.Submission, home string, members []control.Member, notices io.Writer) {
+	named := make(map[string]bool)
+	for i := range all {
+		s := &all[i]
+		t, err := fit.TermsAmong(&s.Demands, members)
+		if err != nil {
+			continue // the node will reject the job
+		}
+		t.Carries, t.Gang = s.Carry, uint32(max(s.Gang, 0))
+		if s.Private {
+			t.Name = control.Private
+		}
+		for _, c := range fit.PassedOver(&t, members) {
+			if !named[c.Hint()] && fit.Check(&t, members).Err() == nil { // otherwise the refusal names them
+				named[c.Hint()] = true
+				printPassedOver(notices, c)
+			}
+		}
+		w := fit.ForHome(&t, home, members)
+		s.Require = w.Require
+		for _, id := range w.Avoid[len(t.Where.Avoid):] {
+			s.Avoid = append(slices.Clip(s.Avoid), string(id))
+		}
+	}
 }
 
 // clusterResources returns the cluster-wide resources that the run's commands need. This machine's node manages these
@@ -203,7 +249,7 @@ func (d *distributor) explainIdleNodes(ctx context.Context, c *client) {
 		index, ok := c.highestUnfinishedRow()
 		return fmt.Sprintf("%s/%d", c.runPeerID, index+1), ok
 	}
-	w := cli.IdleNodeWatcher{Node: node, Task: newest, Say: func(text string) { d.run.notice("%s", text) }}
+	w := cli.IdleNodeWatcher{Node: node, Task: newest, GivenHints: d.givenHints, Say: func(text string) { d.run.notice("%s", text) }}
 	why := w.Watch(ctx)
 	if why == nil {
 		return

@@ -162,15 +162,8 @@ func (d *distributor) commitOutcome(c *client, o *outcome) error {
 	}
 	if r.Reason = d.carry.failureReasonToShow(r.Reason); r.Reason != "" {
 		f.result.Err = errors.New(core.Reword(r.Reason))
-		if strings.Contains(r.Reason, command.NoDir) {
-			f.result.Err = fmt.Errorf("%s runs an earlier release of filch, which does not support --carry: upgrade it, or exclude it with --avoid", f.host)
-		} else if strings.Contains(r.Reason, command.StrictDir) {
-			f.result.Exit = proc.ExitFilchFailed
-			f.result.Err = fmt.Errorf("%s runs an earlier release of filch, which can neither apply your resource limits (ulimit) nor pass on output as it is printed: upgrade it, or exclude it with --avoid", f.host)
-		} else if strings.Contains(r.Reason, proc.OpSetRlimits) && f.host != joblogLocalHost {
+		if strings.Contains(r.Reason, proc.OpSetRlimits) && f.host != joblogLocalHost {
 			f.result.Err = errors.New(strings.Replace(r.Reason, "this node", f.host, 1))
-		} else if d.run.options.stdin != nil && strings.Contains(r.Reason, "a job's header") { // as release 5404487 words it
-			f.result.Err = fmt.Errorf("%s runs an earlier release of filch, which cannot pass on standard input: upgrade it, or redirect the input from /dev/null", f.host)
 		} else if d.run.shell.IsMissing(r.Reason) {
 			f.result.Err = fmt.Errorf("%s does not have %s, the shell of this run: install it on that machine, choose another shell with PARALLEL_SHELL, or exclude that node with --avoid", f.host, d.run.shell.Name)
 		} else if missing {

@@ -135,7 +135,7 @@ func clusterPollers(c *control.Client) []pollFunc {
 			return readActivities(ctx, c)
 		}),
 		newPoller(func(v *clusterState) *pollResult[render.ExplainedFailures] { return &v.failures }, func(ctx context.Context) (render.ExplainedFailures, error) {
-			all, err := cli.ReadFailures(ctx, c, time.Time{})
+			all, err := c.Failures(ctx, time.Time{})
 			if err == nil {
 				last = cli.FetchLastOutputLines(ctx, c, all, last.LastOutputLines)
 			}
