@@ -313,7 +313,8 @@ func TestResultsOutlastARollbackOfTheirHome(t *testing.T) {
 	})
 }
 
-// TestLeftJobsAvoidOldNodes submits jobs with snapshots to a cluster with a node of a release without snapshots.
+// TestLeftJobsAvoidOldNodes submits jobs with snapshots to a cluster with a node of a release without snapshots. That
+// node must get neither their tasks nor their replicas.
 func TestLeftJobsAvoidOldNodes(t *testing.T) {
 	t.Parallel()
 	forEachWithout(t, journals, leftJobs, func(t *testing.T, r release) {

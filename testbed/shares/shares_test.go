@@ -94,9 +94,9 @@ func compete(t *testing.T, m mix, second load, fault func(*testing.T, *cluster))
 func killServer(_ *testing.T, c *cluster) { c.servers[0].Kill() }
 func stopServer(t *testing.T, c *cluster) { c.servers[0].Signal(t, syscall.SIGSTOP) }
 
-// TestRealNodesShareTheClusterFairly checks that each of two jobs holds its ideal share of the workers, give or take 5
-// % of all workers. The same must hold after a node is killed or stopped. A job of 10 s tasks beside a job of 1 s tasks
-// is at that limit, and exceeds it in some runs.
+// TestRealNodesShareTheClusterFairly checks that each of two jobs holds its ideal share of the workers, give or take
+// 5 % of all workers. The same must hold after a node is killed or stopped. A job of 10 s tasks beside a job of 1 s
+// tasks is at that limit, and exceeds it in some runs.
 func TestRealNodesShareTheClusterFairly(t *testing.T) {
 	isolated(t, func(t *testing.T, program string) {
 		for _, c := range []struct {

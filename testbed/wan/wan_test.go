@@ -28,8 +28,8 @@ func waiting(n int, takes time.Duration) nodes.Request {
 	return nodes.Request{Takes: slices.Repeat([]time.Duration{takes}, n), Payload: 4 << 10, Result: 1 << 10}
 }
 
-// TestFarSites: both sites run calls that were submitted on one of them, each once. The link has a latency of 20 or 80
-// ms and carries 10 Mbit/s, and in one case it loses packets.
+// TestFarSites: both sites run calls that were submitted on one of them, each once. The link has a latency of 20 or
+// 80 ms and carries 10 Mbit/s, and in one case it loses packets.
 func TestFarSites(t *testing.T) {
 	shapes := map[string]line.Shape{"20 ms": dsl(20 * ms), "80 ms": dsl(80 * ms), "80 ms, 1 % lost": {Delay: 40 * ms, Rate: 10_000_000, Loss: 0.01}}
 	if !fullSize(t) {
