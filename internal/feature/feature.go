@@ -39,7 +39,6 @@ var (
 	Requests     = ofNodes("requests", "answer requests from other nodes", second)
 	Rotation     = ofNodes("rotation", "receive a new cluster secret", second)
 	Monitoring   = ofNodes("monitoring", "report its failures, history and usage", third)
-	WebAssembly  = ofNodes("webassembly", "be the home node of WebAssembly commands", third)
 	Processor    = ofNodes("processor", "restrict a job to nodes with one kind of processor", fourth)
 	Templates    = ofNodes("templates", "accept a job as a template with values", fourth)
 	ResultFiles  = ofNodes("result-files", "write the files of --results", fourth)

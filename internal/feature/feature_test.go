@@ -14,9 +14,9 @@ func TestMain(m *testing.M) { steady.Tests(m).Run() }
 func TestFeaturesOfReleases(t *testing.T) {
 	const (
 		ofSecond = "call-options news-sections requests rotation"
-		ofThird  = "call-options carry gang monitoring news-sections private replicas requests rotation webassembly"
+		ofThird  = "call-options carry gang monitoring news-sections private replicas requests rotation"
 		ofFourth = "call-options carry gang limits live-output monitoring news-sections private processor replicas " +
-			"requests result-files rotation templates webassembly"
+			"requests result-files rotation templates"
 	)
 	for _, c := range []struct {
 		member   string

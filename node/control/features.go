@@ -29,11 +29,13 @@ func inferFeatures(members []Member) {
 		return feature.Evidence{Kinds: m.Kinds, HasGauges: m.Gauges != nil, CPUFeatures: m.CPUFeatures}
 	}
 	reporter := MemberNamed(members, "")
-	if reporter.Features != nil || !slices.ContainsFunc(members, func(m Member) bool { return m.Self }) {
+	if !reporter.Self || reporter.Features != nil {
 		return
 	}
 	for k, m := range members {
-		if m.Cores > 0 { // otherwise its announcement has not arrived
+		if m.Self {
+			members[k].Features = evidence(m).Names()
+		} else if m.Cores > 0 { // otherwise its announcement has not arrived
 			members[k].Features = evidence(m).NamesAsReported(evidence(reporter))
 		}
 	}

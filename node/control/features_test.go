@@ -56,6 +56,10 @@ func TestARejectedSubmissionFallsBackByFeatures(t *testing.T) {
 	if _, err := c.submitWithFallback(t.Context(), "", large, submit); err != rejection {
 		t.Errorf("the rejection by a node with templates has become %v", err)
 	}
+	older := clientOfOlderNode(Member{ID: "own", Self: true, Cores: 1, Gauges: new(Gauges)})
+	if _, err := older.submitWithFallback(t.Context(), "", large, submit); err != nil {
+		t.Errorf("the client's own node lacks templates, and the job is rejected: %v", err)
+	}
 	withResults := Submission{Together: []Submission{{Results: [][]byte{[]byte("/out")}}}}
 	const want = `old runs an older release of filch, which cannot write the files of --results: upgrade it with "filch upgrade"`
 	if _, err := c.submitWithFallback(t.Context(), "old", withResults, submit); fmt.Sprint(err) != want {

@@ -21,7 +21,6 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
-	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/command"
@@ -277,7 +276,7 @@ func (d *distributor) restrictToCapableNodes(t *core.Terms) {
 	case isWasm && (d.run.inputs.template.Program() == "" || strings.Contains(d.run.inputs.template.Program(), "=")):
 		// The command needs a shell, for example because it begins with a variable assignment.
 		why = "a shell cannot start a WebAssembly program directly: put \"filch exec\" before the program in the command"
-	case isWasm && feature.WebAssembly.MissingFrom(control.MemberNamed(d.cluster.members, "").Features):
+	case isWasm && !d.cluster.node.WebAssembly:
 		t.Where.Local = true
 		why = "commands run on this machine only: its node runs an older release, which does not support WebAssembly: restart the node with this release"
 	case t.Carries && fit.WebAssemblyOutside(d.directory(), strings.Join(d.run.commandWords, " ")):
