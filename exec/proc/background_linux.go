@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/internal/procstat"
 )
 
 // keepBackgroundProcesses is true if the background processes of finished commands may keep running. LeaveBehind sets it.
@@ -55,9 +57,9 @@ func (s *supervisor) terminateOnlyCommands() {
 func (r *Result) EndRest() {
 	rest := func() (pids []int) {
 		ours := descendants(os.Getpid(), nil) // the process group may be gone, and its ID reused
-		eachProcess(func(p processStat) bool {
-			if p.pgid == r.pgid && !p.zombie && slices.Contains(ours, p.pid) {
-				pids = append(pids, p.pid)
+		eachProcess(func(p procstat.Stat) bool {
+			if p.Group == r.pgid && !p.IsZombie() && slices.Contains(ours, p.PID) {
+				pids = append(pids, p.PID)
 			}
 			return true
 		})

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/internal/procstat"
 )
 
 // A supervisorConn is filch's connection to one supervisor process, for that process's lifetime.
@@ -166,9 +168,9 @@ func killOrphans() {
 	for quiet := 0; quiet < 2; { // the process list is not atomic, so require two empty scans
 		killAll(find)
 		left := 0
-		eachProcess(func(p processStat) bool {
-			if p.ppid == self && !spare[p.pid] {
-				if _, err := syscall.Wait4(p.pid, nil, syscall.WNOHANG, nil); err == nil {
+		eachProcess(func(p procstat.Stat) bool {
+			if p.Parent == self && !spare[p.PID] {
+				if _, err := syscall.Wait4(p.PID, nil, syscall.WNOHANG, nil); err == nil {
 					left++
 				}
 			}

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/internal/procstat"
 )
 
 var errNoSupervisor = errors.New("cgroup limits need filch's supervisor process (the helper that starts and stops commands), and this program runs without it")
@@ -182,9 +184,9 @@ func processTree(pid int) []int {
 	for _, p := range tree {
 		in[p] = true
 	}
-	eachProcess(func(p processStat) bool {
-		if p.pgid == pid && !p.zombie && !in[p.pid] {
-			tree = append(tree, p.pid)
+	eachProcess(func(p procstat.Stat) bool {
+		if p.Group == pid && !p.IsZombie() && !in[p.PID] {
+			tree = append(tree, p.PID)
 		}
 		return true
 	})

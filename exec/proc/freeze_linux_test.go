@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/procstat"
 	"github.com/filchsched/filch/testbed/steady"
 )
 
@@ -64,8 +65,8 @@ func frozen(t *testing.T, ctx context.Context, r *Runner, c Command) (leash *Lea
 
 // sawSignal reports whether a process that has dir in its command line was stopped by a signal.
 func sawSignal(dir string) (any bool) {
-	eachProcess(func(p processStat) bool {
-		any = strings.Contains(commandLine(p.pid), dir) && isStopped(p.pid)
+	eachProcess(func(p procstat.Stat) bool {
+		any = strings.Contains(commandLine(p.PID), dir) && isStopped(p.PID)
 		return !any
 	})
 	return any
@@ -81,9 +82,9 @@ func TestAFrozenCommandDiesWithItsSupervisor(t *testing.T) {
 		if !errors.Is(res.Err, ErrSupervisorLost) {
 			t.Errorf("%+v", res.Outcome)
 		}
-		eachProcess(func(p processStat) bool {
-			if strings.Contains(commandLine(p.pid), dir) && !p.zombie {
-				t.Errorf("process %d lives", p.pid)
+		eachProcess(func(p procstat.Stat) bool {
+			if strings.Contains(commandLine(p.PID), dir) && !p.IsZombie() {
+				t.Errorf("process %d lives", p.PID)
 			}
 			return true
 		})

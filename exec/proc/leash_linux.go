@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/internal/procstat"
 )
 
 // An encodedLeash is a leash as the supervisor sees it: the deadline in Clock nanoseconds, with flags in the lowest bits.
@@ -135,9 +137,9 @@ func (s *supervisor) setSuspended(pid int, r *runningCommand, sleep bool) {
 // left its group cannot be attributed to a command. The caller must hold s.mu.
 func (s *supervisor) otherCommandPIDs(pid int) map[int]bool {
 	all := make(map[int]bool)
-	eachProcess(func(p processStat) bool {
-		if p.ppid == s.pid && (s.running[p.pid] != nil && p.pid != pid || s.running[p.pgid] != nil && p.pgid != pid) {
-			all[p.pid] = true
+	eachProcess(func(p procstat.Stat) bool {
+		if p.Parent == s.pid && (s.running[p.PID] != nil && p.PID != pid || s.running[p.Group] != nil && p.Group != pid) {
+			all[p.PID] = true
 		}
 		return true
 	})

@@ -22,6 +22,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/procstat"
 	"github.com/filchsched/filch/testbed/steady"
 )
 
@@ -123,9 +124,9 @@ func openPidfd(t *testing.T, pid int) int {
 func supervisorOf(t *testing.T, pid int) (found int) {
 	t.Helper()
 	own := commandLine(pid)
-	eachProcess(func(p processStat) bool {
-		if line := commandLine(p.pid); p.ppid == pid && (strings.HasPrefix(line, supervisorName) || line == own) {
-			found = p.pid
+	eachProcess(func(p procstat.Stat) bool {
+		if line := commandLine(p.PID); p.Parent == pid && (strings.HasPrefix(line, supervisorName) || line == own) {
+			found = p.PID
 		}
 		return found == 0
 	})
@@ -374,8 +375,8 @@ func TestOrphansAreBuried(t *testing.T) {
 	var zombies int
 	steady.Until(t, "the supervisor has no zombies", func() bool {
 		zombies = 0
-		eachProcess(func(p processStat) bool {
-			if p.ppid == v.supervisor && p.zombie {
+		eachProcess(func(p procstat.Stat) bool {
+			if p.Parent == v.supervisor && p.IsZombie() {
 				zombies++
 			}
 			return true

@@ -11,6 +11,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/internal/procstat"
 )
 
 // orphanReapInterval is the interval at which exited orphans are reaped while commands are running.
@@ -127,10 +129,10 @@ func (s *supervisor) terminateStrays(atOnce func()) {
 func AwaitCommands(ctx context.Context, filch int) error {
 	mark := []byte(filchPIDVariable + "=" + strconv.Itoa(filch) + "\x00")
 	left := func() (any bool) {
-		eachProcess(func(p processStat) bool {
-			dir := "/proc/" + strconv.Itoa(p.pid)
+		eachProcess(func(p procstat.Stat) bool {
+			dir := "/proc/" + strconv.Itoa(p.PID)
 			// If the supervisor's parent is filch, then a new process has reused that PID.
-			if line, _ := os.ReadFile(dir + "/cmdline"); p.ppid != filch && bytes.HasPrefix(line, []byte(supervisorName)) {
+			if line, _ := os.ReadFile(dir + "/cmdline"); p.Parent != filch && bytes.HasPrefix(line, []byte(supervisorName)) {
 				env, _ := os.ReadFile(dir + "/environ")
 				any = bytes.Contains(env, mark)
 			}

@@ -13,6 +13,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/internal/procstat"
 )
 
 // A processLimit is a limit on the number of processes and threads.
@@ -83,12 +85,8 @@ func countUserThreads(uid int, proc string, limit int64) (threads int64) {
 			continue
 		}
 		stat, _ := os.ReadFile(dir + "/stat")
-		f := strings.Fields(string(stat[max(0, strings.LastIndexByte(string(stat), ')')):]))
-		const field = 20 - 2 // field 20 of proc(5); f begins at field 2, the name
-		if len(f) > field {
-			n, _ := strconv.ParseInt(f[field], 10, 64)
-			threads += n
-		}
+		p, _ := procstat.Parse(stat)
+		threads += p.Threads
 	}
 	return threads
 }

@@ -1,12 +1,13 @@
 package proc
 
 import (
-	"bytes"
 	"os"
 	"slices"
 	"strconv"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/internal/procstat"
 )
 
 // groupIsAlive reports whether a process group that can still be signalled has a live process. Signalling alone cannot
@@ -16,8 +17,8 @@ import (
 // The scan can miss a process that is forked while it runs, so the caller sends SIGKILL to the group in any case.
 func groupIsAlive(group int) bool {
 	found := false
-	told := eachProcess(func(p processStat) bool {
-		found = p.pgid == group && !p.zombie
+	told := eachProcess(func(p procstat.Stat) bool {
+		found = p.Group == group && !p.IsZombie()
 		return !found
 	})
 	return found || !told
@@ -26,21 +27,13 @@ func groupIsAlive(group int) bool {
 // isStopped reports whether a process has been stopped by a signal.
 func isStopped(pid int) bool {
 	stat, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
-	i := bytes.LastIndexByte(stat, ')')
-	return i >= 0 && bytes.HasPrefix(stat[i+1:], []byte(" T"))
-}
-
-// A processStat holds the relevant fields of /proc/PID/stat.
-type processStat struct {
-	pid, ppid, pgid int
-	zombie          bool
-	startTicks      uint64 // when the process started, in clock ticks after boot
-	rss             int64  // resident set size in bytes
+	p, _ := procstat.Parse(stat)
+	return p.State == 'T'
 }
 
 // eachProcess calls f for every process until f returns false. It returns false
 // if the list cannot be read.
-func eachProcess(f func(processStat) bool) bool {
+func eachProcess(f func(procstat.Stat) bool) bool {
 	proc, err := os.Open("/proc")
 	if err != nil {
 		return false
@@ -56,7 +49,7 @@ func eachProcess(f func(processStat) bool) bool {
 			continue
 		}
 		// !ok means that the process has exited.
-		if p, ok := parseStat(readProcFile(dir, name+"/stat", buf)); ok && !f(p) {
+		if p, ok := procstat.Parse(readProcFile(dir, name+"/stat", buf)); ok && !f(p) {
 			break
 		}
 	}
@@ -82,44 +75,15 @@ func readProcFile(dir int, name string, buf []byte) []byte {
 	}
 }
 
-// parseStat parses /proc/PID/stat. The line is "PID (NAME) STATE PPID PGRP …", where NAME may contain any character.
-func parseStat(stat []byte) (p processStat, ok bool) {
-	i, j := bytes.IndexByte(stat, ' '), bytes.LastIndexByte(stat, ')')
-	if i < 0 || j < 0 {
-		return p, false
-	}
-	f := bytes.Fields(stat[j+1:])
-	if len(f) < 3 {
-		return p, false
-	}
-	p.zombie = f[0][0] == 'Z' || f[0][0] == 'X'
-	for _, n := range []struct {
-		text []byte
-		to   *int
-	}{{stat[:i], &p.pid}, {f[1], &p.ppid}, {f[2], &p.pgid}} {
-		var err error
-		if *n.to, err = strconv.Atoi(string(n.text)); err != nil {
-			return processStat{}, false
-		}
-	}
-	const start, resident = 22 - 3, 24 - 3 // fields 22 and 24 of proc(5); f begins at field 3
-	if len(f) > resident {
-		p.startTicks, _ = strconv.ParseUint(string(f[start]), 10, 64)
-		pages, _ := strconv.ParseInt(string(f[resident]), 10, 64)
-		p.rss = pages * int64(os.Getpagesize())
-	}
-	return p, true
-}
-
 // descendants returns the live descendants of root, parents before children. It omits the processes in spare and their
 // descendants.
 //
 // The process list is not an atomic snapshot, so a caller that needs all descendants must repeat the call until it
 // finds no more.
 func descendants(root int, spare map[int]bool) []int {
-	children := make(map[int][]processStat)
-	eachProcess(func(p processStat) bool {
-		children[p.ppid] = append(children[p.ppid], p)
+	children := make(map[int][]procstat.Stat)
+	eachProcess(func(p procstat.Stat) bool {
+		children[p.Parent] = append(children[p.Parent], p)
 		return true
 	})
 	var found []int
@@ -128,12 +92,12 @@ func descendants(root int, spare map[int]bool) []int {
 		parent := todo[len(todo)-1]
 		todo = todo[:len(todo)-1]
 		for _, p := range children[parent] {
-			if spare[p.pid] {
+			if spare[p.PID] {
 				continue
 			}
-			todo = append(todo, p.pid)
-			if !p.zombie {
-				found = append(found, p.pid)
+			todo = append(todo, p.PID)
+			if !p.IsZombie() {
+				found = append(found, p.PID)
 			}
 		}
 		delete(children, parent) // a non-atomic snapshot may contain a cycle

@@ -11,6 +11,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/internal/procstat"
 )
 
 // A runnerCgroup is a cgroup that contains all commands of a Runner and their descendants. The supervisor is placed in it
@@ -224,8 +226,8 @@ func (g *runnerCgroup) remove() {
 // Together with the PID, it identifies a process uniquely.
 func processStartTicks(pid int) uint64 {
 	stat, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
-	p, _ := parseStat(stat)
-	return p.startTicks
+	p, _ := procstat.Parse(stat)
+	return p.StartTicks
 }
 
 // lockIfStale reports whether path is a cgroup of commands (runnerCgroup) that has outlived both its filch and its

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/procstat"
 	"github.com/filchsched/filch/testbed/steady"
 )
 
@@ -72,10 +73,10 @@ func awaitSleep(t *testing.T, file string) {
 	running := ""
 	steady.Until(t, "all processes of the command are stopped", func() bool {
 		running = ""
-		eachProcess(func(p processStat) bool {
-			line, _ := os.ReadFile("/proc/" + strconv.Itoa(p.pid) + "/cmdline")
-			status, _ := os.ReadFile("/proc/" + strconv.Itoa(p.pid) + "/status")
-			asleep := inFreezer(p.pid) || isStopped(p.pid) || willStop(p.pid)
+		eachProcess(func(p procstat.Stat) bool {
+			line, _ := os.ReadFile("/proc/" + strconv.Itoa(p.PID) + "/cmdline")
+			status, _ := os.ReadFile("/proc/" + strconv.Itoa(p.PID) + "/status")
+			asleep := inFreezer(p.PID) || isStopped(p.PID) || willStop(p.PID)
 			if strings.Contains(string(line), file) && !asleep {
 				running += string(status)
 			}

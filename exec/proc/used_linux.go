@@ -10,6 +10,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/filchsched/filch/internal/procstat"
 )
 
 // MemoryOf returns the memory use, in bytes, of the commands that have the given first processes. It sums the resident
@@ -21,28 +23,28 @@ func MemoryOf(all []Process) []int64 {
 	if !slices.ContainsFunc(all, func(p Process) bool { return p.Number > 0 }) {
 		return used
 	}
-	parents := make(map[int]processStat)
-	eachProcess(func(p processStat) bool {
-		parents[p.pid] = p
+	parents := make(map[int]procstat.Stat)
+	eachProcess(func(p procstat.Stat) bool {
+		parents[p.PID] = p
 		return true
 	})
 	of := make(map[int]int) // maps a PID to its command's index in all
 	for k, p := range all {
-		if is, ok := parents[p.Number]; ok && is.startTicks == p.Start {
+		if is, ok := parents[p.Number]; ok && is.StartTicks == p.Start {
 			of[p.Number] = k
 		}
 	}
 	for _, p := range parents {
 		for at, depth := p, 0; depth < len(parents); depth++ { // a non-atomic snapshot may contain a cycle
-			k, ok := of[at.pid]
+			k, ok := of[at.PID]
 			if !ok {
-				k, ok = of[at.pgid]
+				k, ok = of[at.Group]
 			}
 			if ok {
-				used[k] += p.rss
+				used[k] += p.ResidentPages * int64(os.Getpagesize())
 				break
 			}
-			if at, ok = parents[at.ppid]; !ok {
+			if at, ok = parents[at.Parent]; !ok {
 				break
 			}
 		}

@@ -3,15 +3,15 @@
 package view
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"os"
 	"strconv"
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/internal/procstat"
 )
 
 // A leftoverReaper ends the processes that a command has left behind. Their output is copied back only if they write it
@@ -112,19 +112,9 @@ type process struct {
 
 // readProcess reads /proc/PID/stat for a process or a thread.
 func readProcess(pid int) (p process, ok bool) {
-	text, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
-	end := bytes.LastIndexByte(text, ')') // the end of the process name
-	fields := strings.Fields(string(text[end+1:]))
-	if err != nil || len(fields) < 13 {
-		return p, false
-	}
-	p.name = string(text[bytes.IndexByte(text, '(')+1 : end])
-	p.pid, p.isBusy = pid, fields[0] == "R" || fields[0] == "D"
-	p.parent, _ = strconv.Atoi(fields[1])
-	user, _ := strconv.ParseUint(fields[11], 10, 64)
-	system, _ := strconv.ParseUint(fields[12], 10, 64)
-	p.cpuTicks = user + system
-	return p, true
+	line, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
+	s, ok := procstat.Parse(line)
+	return process{name: s.Name, pid: s.PID, parent: s.Parent, isBusy: s.State == 'R' || s.State == 'D', cpuTicks: s.CPUTicks}, ok
 }
 
 // processesInNamespace returns the processes in a mount namespace. It includes their descendants in other namespaces,

@@ -3,7 +3,6 @@
 package view
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"maps"
@@ -13,12 +12,13 @@ import (
 	"strings"
 
 	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/internal/procstat"
 )
 
 // A pauseState tracks whether a running command is paused: blocked on a file that the home node cannot supply for now.
 // View.mu guards it.
 type pauseState struct {
-	report         func(why string) // the command's proc.Command.Waits; may be nil
+	report         func(why string) // the command's proc.Command.Paused; may be nil
 	waitingThreads func() []uint32  // nil if the command's files are in an ordinary directory
 	blockedChecks  int              // how many checks in a row have found the command blocked
 	lastNeed       *Need            // what the command was last paused for; nil if it never was
@@ -44,7 +44,7 @@ func (v *View) ContextOf(thread uint32) context.Context {
 }
 
 // ReportPaused is called periodically while a request to the home node cannot be answered for the reason in need, and
-// with nil afterwards. It passes the reason to proc.Command.Waits of each command that is blocked, and "" once the
+// with nil afterwards. It passes the reason to proc.Command.Paused of each command that is blocked, and "" once the
 // command continues.
 func (v *View) ReportPaused(need *Need) {
 	v.mu.Lock()
@@ -98,7 +98,7 @@ func (r *runningCommand) isBlocked() bool {
 		for _, d := range threads {
 			id, _ := strconv.Atoi(d.Name())
 			stat, _ := os.ReadFile(dir + d.Name() + "/stat")
-			if slices.Contains(waiting, uint32(id)) || bytes.HasPrefix(stat[bytes.LastIndexByte(stat, ')')+1:], []byte(" D")) {
+			if thread, _ := procstat.Parse(stat); slices.Contains(waiting, uint32(id)) || thread.State == 'D' {
 				return true
 			}
 		}

@@ -5,6 +5,8 @@ import (
 	"os/signal"
 	"syscall"
 	"unsafe"
+
+	"github.com/filchsched/filch/internal/procstat"
 )
 
 func init() {
@@ -63,24 +65,11 @@ func isUnderBuildTool() bool {
 	}
 	pid := syscall.Getppid()
 	for range 2 {
-		stat := readFilePrefix("/proc/" + itoa(pid) + "/stat") // such as "77 (ninja) S 70 77 …"
-		open, end := 0, len(stat)
-		for open < end && stat[open] != '(' {
-			open++
+		parent, ok := procstat.Parse([]byte(readFilePrefix("/proc/" + itoa(pid) + "/stat")))
+		if !ok || parent.Name == "ninja" {
+			return ok
 		}
-		for end > open && stat[end-1] != ')' {
-			end--
-		}
-		if end-open < 2 {
-			return false
-		}
-		if stat[open+1:end-1] == "ninja" {
-			return true
-		}
-		pid = 0
-		for i := end + 3; i < len(stat) && stat[i] != ' '; i++ {
-			pid = 10*pid + int(stat[i]-'0')
-		}
+		pid = parent.Parent
 	}
 	return false
 }

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/filchsched/filch/internal/procstat"
 )
 
 // Named returns the first of the descriptors fds that a command line mentions, as in /dev/fd/63 or >&3.
@@ -100,12 +102,7 @@ func starterOf(pid int) int {
 
 // parentOf returns the parent of a process, or 0 if it is unknown.
 func parentOf(pid int) int {
-	// The file reads like "77 (make) S 70 77 …": process ID, name, state, parent ID and further fields.
-	stat, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
-	fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
-	if len(fields) < 2 {
-		return 0
-	}
-	parent, _ := strconv.Atoi(fields[1])
-	return parent
+	line, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
+	process, _ := procstat.Parse(line)
+	return process.Parent
 }

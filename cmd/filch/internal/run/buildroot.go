@@ -5,7 +5,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
+
+	"github.com/filchsched/filch/internal/procstat"
 )
 
 // buildTools lists the programs that start a project's build commands, possibly through shells or through each other.
@@ -18,22 +19,14 @@ const maxAncestors = 64
 // "" if there is no such tool, or if the system has no /proc.
 func outermostBuildDir(pid int) (dir string) {
 	for range maxAncestors {
-		// The file reads like "77 (make) S 70 77 …": process ID, name, state, parent ID and further fields.
-		stat, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "stat"))
-		open, end := strings.IndexByte(string(stat), '('), strings.LastIndexByte(string(stat), ')')
-		if err != nil || open < 0 || end < open {
-			return dir
-		}
-		if slices.Contains(buildTools, string(stat[open+1:end])) {
+		line, _ := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "stat"))
+		process, _ := procstat.Parse(line)
+		if slices.Contains(buildTools, process.Name) {
 			if at, err := os.Readlink(filepath.Join("/proc", strconv.Itoa(pid), "cwd")); err == nil {
 				dir = at
 			}
 		}
-		fields := strings.Fields(string(stat[end+1:]))
-		if len(fields) < 2 {
-			return dir
-		}
-		if pid, err = strconv.Atoi(fields[1]); err != nil || pid <= 1 {
+		if pid = process.Parent; pid <= 1 {
 			return dir
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/internal/procstat"
 )
 
 // An ancestor is the parent of this process, or a process further up the tree.
@@ -76,8 +77,9 @@ func ancestors() iter.Seq[ancestor] {
 		for range maxAncestors {
 			dir := "/proc/" + strconv.Itoa(pid)
 			line, err := os.ReadFile(dir + "/cmdline")
-			stat, err2 := os.ReadFile(dir + "/stat")
-			if err != nil || err2 != nil {
+			stat, _ := os.ReadFile(dir + "/stat")
+			process, ok := procstat.Parse(stat)
+			if err != nil || !ok {
 				return // the top of the tree, or a process that this user may not inspect
 			}
 			args := strings.SplitN(string(line), "\x00", 3)
@@ -85,14 +87,7 @@ func ancestors() iter.Seq[ancestor] {
 			if !yield(ancestor{args: args[:min(2, len(args))], program: program}) {
 				return
 			}
-			_, rest, _ := strings.Cut(string(stat[strings.LastIndexByte(string(stat), ')')+1:]), " ")
-			f := strings.Fields(rest) // the state, the parent's ID and further fields
-			if len(f) < 2 {
-				return
-			}
-			if pid, err = strconv.Atoi(f[1]); err != nil {
-				return
-			}
+			pid = process.Parent
 		}
 	}
 }
