@@ -1,6 +1,10 @@
 package core
 
-import "time"
+import (
+	"time"
+
+	"github.com/filchsched/filch/internal/decay"
+)
 
 // When the machines of a large cluster are short of CPU time, answers come late. A thief that reacts by asking other
 // peers needs a handshake with each of them, which makes the answers later still. So a node measures how late its own
@@ -21,23 +25,8 @@ const (
 	stepDelaysPerAnswer = 8
 )
 
-// A stepDelayMeter remembers the longest recent delay of a step. The zero value is a healthy node.
-type stepDelayMeter struct{ peak, peakAt time.Duration }
-
-// observe records a step that came late by the given time.
-func (m *stepDelayMeter) observe(now, late time.Duration) {
-	if late = min(late, maxStepDelaySample); late >= maxHarmlessStepDelay && late > m.recentPeakDelay(now) {
-		m.peak, m.peakAt = late, now
-	}
-}
-
-// recentPeakDelay returns the longest recent delay of a step, reduced for its age, or zero if that is below maxHarmlessStepDelay.
-func (m *stepDelayMeter) recentPeakDelay(now time.Duration) time.Duration {
-	if lag := m.peak >> min(max(now-m.peakAt, 0)/stepDelayHalfLife, 63); lag >= maxHarmlessStepDelay {
-		return lag
-	}
-	return 0
-}
+// stepDelayRule halves in whole steps, which are exact, so that a simulation replays alike on every processor.
+var stepDelayRule = decay.Rule{Harmless: maxHarmlessStepDelay, HalfLife: stepDelayHalfLife, Step: stepDelayHalfLife}
 
 // extraAnswerTimeout returns how much longer than usual a peer's answer may take, judging by how late this node's own steps
 // come. It is zero on a healthy node and in a small cluster.
@@ -45,7 +34,7 @@ func (c *peerSelector) extraAnswerTimeout() time.Duration {
 	if len(c.cluster.members) <= maxMembersIgnoringStepDelay {
 		return 0
 	}
-	return stepDelaysPerAnswer * c.stepDelay.recentPeakDelay(c.now)
+	return stepDelaysPerAnswer * c.stepDelay.At(stepDelayRule, c.now)
 }
 
 // advanceClock advances the clock and notices if the step comes late, because the process was frozen, suspended or
@@ -56,7 +45,7 @@ func (c *Core) advanceClock(now time.Duration) {
 	if c.nextTickAt != never {
 		late = now - c.nextTickAt
 	}
-	c.stepDelay.observe(now, late)
+	c.stepDelay.Observe(stepDelayRule, now, min(late, maxStepDelaySample))
 	if late > processStallThreshold/5 { // a few short gaps within one lease would use up the holders' margin like one long gap
 		c.postponeDeadlines(late)
 	}

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"time"
+
+	"github.com/filchsched/filch/internal/decay"
 )
 
 // A stepContext is the state that all parts of a Core share: the configuration, the time and effects of the current
@@ -16,7 +18,7 @@ type stepContext struct {
 	effects    []Effect
 	stats      Stats
 	estimator  runTimeEstimator // run time estimates
-	stepDelay  stepDelayMeter
+	stepDelay  decay.Peak
 
 	offerRecheck        recheck // when to answer the pending offers; see serveOffers
 	startFailureRecheck recheck // when to recheck tasks that wait for another node; see recheckStartFailures

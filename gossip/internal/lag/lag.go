@@ -10,9 +10,10 @@
 package lag
 
 import (
-	"math"
 	"sync"
 	"time"
+
+	"github.com/filchsched/filch/internal/decay"
 )
 
 const (
@@ -35,10 +36,12 @@ const (
 // A Meter remembers the longest recent delay of a timer or answer, as a measure of how overloaded the node is. The zero
 // value is a healthy node. A Meter is safe for concurrent use.
 type Meter struct {
-	mu        sync.Mutex
-	peakDelay time.Duration
-	peakAt    time.Time // when peakDelay was observed
+	mu    sync.Mutex
+	peak  decay.Peak
+	epoch time.Time // the time of the first observation, from which the times of peak count
 }
+
+var rule = decay.Rule{Harmless: healthyDelayThreshold, HalfLife: halfLife}
 
 // TimerFired records that a timer which was set for the time due has fired at the time now.
 func (m *Meter) TimerFired(now, due time.Time) { m.observe(now, min(now.Sub(due), maxTimerDelay)) }
@@ -52,29 +55,14 @@ func (m *Meter) AnswerWasLate(now time.Time, rtt time.Duration) {
 func (m *Meter) Patience(now time.Time) time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return cpuWaitsPerRoundTrip * m.delayLocked(now)
+	return cpuWaitsPerRoundTrip * m.peak.At(rule, now.Sub(m.epoch))
 }
 
 func (m *Meter) observe(now time.Time, delay time.Duration) {
-	if delay < healthyDelayThreshold {
-		return
-	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if delay > m.delayLocked(now) {
-		m.peakDelay, m.peakAt = delay, now
+	if m.epoch.IsZero() {
+		m.epoch = now
 	}
-}
-
-// delayLocked returns the longest recent delay of a timer or answer after exponential decay, or zero once that is below
-// healthyDelayThreshold. m.mu must be held.
-func (m *Meter) delayLocked(now time.Time) time.Duration {
-	if m.peakDelay == 0 {
-		return 0
-	}
-	delay := time.Duration(float64(m.peakDelay) * math.Exp2(-max(now.Sub(m.peakAt), 0).Seconds()/halfLife.Seconds()))
-	if delay < healthyDelayThreshold {
-		return 0
-	}
-	return delay
+	m.peak.Observe(rule, now.Sub(m.epoch), delay)
 }
