@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/filchsched/filch/internal/filelock"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/testbed/steady"
 )
@@ -77,7 +78,7 @@ func (a *account) awaitExit() {
 			return false
 		}
 		defer f.Close()
-		return control.TryLock(f) == nil && control.Unlock(f) == nil
+		return filelock.TryLock(f) == nil && filelock.Unlock(f) == nil
 	})
 }
 

@@ -9,8 +9,8 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
-	"strconv"
-	"strings"
+
+	"github.com/filchsched/filch/internal/filelock"
 )
 
 // MaxSocketPath is the maximum length of a Unix socket's path in bytes. The kernel stores the path, with a terminating
@@ -54,14 +54,14 @@ func lockSocket(path string) (*os.File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("control socket: %w", err)
 	}
-	if err := TryLock(f); err != nil {
+	if err := filelock.TryLock(f); err != nil {
 		defer f.Close()
-		if !errors.Is(err, ErrLocked) {
+		if !errors.Is(err, filelock.ErrLocked) {
 			return nil, fmt.Errorf("control socket: cannot lock %s: %w", f.Name(), err)
 		}
-		return nil, fmt.Errorf("control socket %s: %w%s; choose another with --socket, or stop that node with: filch leave --socket %[1]s", path, ErrInUse, LockedBy(f))
+		return nil, fmt.Errorf("control socket %s: %w%s; choose another with --socket, or stop that node with: filch leave --socket %[1]s", path, ErrInUse, filelock.LockedBy(f))
 	}
-	if err := WriteOwner(f); err != nil {
+	if err := filelock.WriteOwner(f); err != nil {
 		f.Close()
 		return nil, fmt.Errorf("control socket: %w", err)
 	}
@@ -103,30 +103,4 @@ func listenLocked(path string) (net.Listener, error) {
 // socket. The lock file is kept, because removing it would let two nodes lock different files with one name.
 func (s *Socket) Close() error {
 	return errors.Join(s.Listener.Close(), s.lock.Close())
-}
-
-// maxLockFileBytes is the number of bytes that LockedBy reads from a lock file.
-const maxLockFileBytes = 64
-
-// WriteOwner writes this process's ID into a lock file that it has locked.
-func WriteOwner(f *os.File) error {
-	text := strconv.Itoa(os.Getpid()) + "\n"
-	_, err := f.WriteAt([]byte(text), 0) // overwrite in place, because the disk may be full
-	if err == nil {
-		err = f.Truncate(int64(len(text)))
-	}
-	if err != nil {
-		return fmt.Errorf("write %s: %w", f.Name(), err)
-	}
-	return nil
-}
-
-// LockedBy returns the owner of a lock file as " (process 12)", or "" if the file does not contain it.
-func LockedBy(f *os.File) string {
-	b := make([]byte, maxLockFileBytes)
-	n, _ := f.ReadAt(b, 0)
-	if pid, err := strconv.Atoi(strings.TrimSpace(string(b[:n]))); err == nil && pid > 0 {
-		return fmt.Sprintf(" (process %d)", pid)
-	}
-	return ""
 }

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/internal/filelock"
 )
 
 var (
@@ -73,14 +73,14 @@ func Open(dir string, record func([]byte), lost func(error)) (*Log, error) {
 	if err != nil {
 		return nil, fmt.Errorf("journal: %w", err)
 	}
-	if err := control.TryLock(lock); errors.Is(err, control.ErrLocked) {
+	if err := filelock.TryLock(lock); errors.Is(err, filelock.ErrLocked) {
 		defer lock.Close()
-		return nil, fmt.Errorf("journal: %s: %w%s: stop that process first", dir, ErrLocked, control.LockedBy(lock))
+		return nil, fmt.Errorf("journal: %s: %w%s: stop that process first", dir, ErrLocked, filelock.LockedBy(lock))
 	} else if err != nil {
 		lock.Close()
 		return nil, fmt.Errorf("journal: cannot lock %s: %w", lock.Name(), err)
 	}
-	_ = control.WriteOwner(lock) // only for the message above, so it may fail on a full disk
+	_ = filelock.WriteOwner(lock) // only for the message above, so it may fail on a full disk
 	l, err := open(osDir(dir), record, lost)
 	if err != nil {
 		lock.Close()
@@ -343,4 +343,4 @@ func (l *Log) Close() error {
 // A lockFile is locked until it is closed.
 type lockFile struct{ *os.File }
 
-func (f lockFile) Close() error { return errors.Join(control.Unlock(f.File), f.File.Close()) }
+func (f lockFile) Close() error { return errors.Join(filelock.Unlock(f.File), f.File.Close()) }

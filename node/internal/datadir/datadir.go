@@ -14,7 +14,7 @@ import (
 
 	"github.com/filchsched/filch/exec/durable"
 	"github.com/filchsched/filch/exec/task"
-	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/internal/filelock"
 	"github.com/filchsched/filch/node/journal"
 	"github.com/filchsched/filch/node/usertext"
 )
@@ -77,8 +77,8 @@ func (d *Dir) acquireLock() (err error) {
 	if d.dirHandle, err = os.Open(d.Path); err != nil {
 		return err
 	}
-	inUse := control.TryLock(d.dirHandle)
-	if inUse != nil && !errors.Is(inUse, control.ErrLocked) { // Windows and NFS cannot lock directories
+	inUse := filelock.TryLock(d.dirHandle)
+	if inUse != nil && !errors.Is(inUse, filelock.ErrLocked) { // Windows and NFS cannot lock directories
 		d.dirHandle.Close()
 		d.dirHandle, inUse = nil, nil
 	}
@@ -87,18 +87,18 @@ func (d *Dir) acquireLock() (err error) {
 		flags = os.O_RDONLY // do not recreate the lock file if it was deleted under the running node
 	}
 	if d.lockFile, err = os.OpenFile(d.File(fileLock), flags, 0o600); err == nil && inUse == nil {
-		inUse = control.TryLock(d.lockFile)
+		inUse = filelock.TryLock(d.lockFile)
 	}
 	switch {
-	case errors.Is(inUse, control.ErrLocked):
+	case errors.Is(inUse, filelock.ErrLocked):
 		return fmt.Errorf(`%w%s: stop that node with "filch leave", or choose another directory with --data-dir`,
-			ErrInUse, control.LockedBy(d.lockFile))
+			ErrInUse, filelock.LockedBy(d.lockFile))
 	case err != nil:
 		return err
 	case inUse != nil:
 		return fmt.Errorf("lock %s: %w", d.lockFile.Name(), inUse)
 	}
-	return retryOnFullDisk(d.Path, func() error { return control.WriteOwner(d.lockFile) })
+	return retryOnFullDisk(d.Path, func() error { return filelock.WriteOwner(d.lockFile) })
 }
 
 // removeTempFiles removes the temporary files of a node that was killed while writing. Some may contain part of a
@@ -164,7 +164,7 @@ func checkDirOwnership(path string) error {
 func (d *Dir) Close() (err error) {
 	for _, f := range []*os.File{d.dirHandle, d.lockFile} {
 		if f != nil {
-			_ = control.Unlock(f) // nothing is locked after a failed start
+			_ = filelock.Unlock(f) // nothing is locked after a failed start
 			err = errors.Join(err, f.Close())
 		}
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/exec/again"
+	"github.com/filchsched/filch/internal/filelock"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -179,15 +180,15 @@ func lock(ctx context.Context, dir string) (unlock func(), err error) {
 		if err != nil {
 			return false, err
 		}
-		if err = control.TryLock(f); err == nil && isAt(f, path) {
+		if err = filelock.TryLock(f); err == nil && isAt(f, path) {
 			unlock = func() {
 				_ = os.Remove(path) // a leftover file is not locked, so it delays no command
-				_ = control.Unlock(f)
+				_ = filelock.Unlock(f)
 				f.Close()
 			}
 			return true, nil
 		}
-		if f.Close(); errors.Is(err, control.ErrLocked) {
+		if f.Close(); errors.Is(err, filelock.ErrLocked) {
 			err = nil
 		}
 		return false, err

@@ -20,7 +20,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/shell"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/exec/again"
-	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/internal/filelock"
 )
 
 // semaphoreOptions are the flags of "filch run" that make a single command wait for a slot in a named counting
@@ -213,7 +213,7 @@ func (s *semaphore) acquire(ctx context.Context, limit int) (held *semaphoreSlot
 			}
 			f, err := os.OpenFile(free, os.O_RDWR|os.O_CREATE, 0o600)
 			if err == nil {
-				err = control.TryLock(f)
+				err = filelock.TryLock(f)
 			}
 			held = &semaphoreSlot{s, f}
 			return err
@@ -242,7 +242,7 @@ func (s *semaphore) withDirLock(ctx context.Context, f func(taken int, free stri
 		return err
 	}
 	defer lock.Close()
-	defer control.Unlock(lock)
+	defer filelock.Unlock(lock)
 	files, err := os.ReadDir(s.dir)
 	if err != nil {
 		return err
@@ -284,7 +284,7 @@ func (s *semaphore) lockDir(ctx context.Context) (lock *os.File, err error) {
 		if err != nil {
 			return false, err
 		}
-		if err = control.TryLock(f); err == nil {
+		if err = filelock.TryLock(f); err == nil {
 			own, _ := f.Stat()
 			if there, e := os.Stat(f.Name()); e == nil && os.SameFile(own, there) {
 				lock = f
@@ -292,7 +292,7 @@ func (s *semaphore) lockDir(ctx context.Context) (lock *os.File, err error) {
 			}
 		}
 		f.Close()
-		if errors.Is(err, control.ErrLocked) {
+		if errors.Is(err, filelock.ErrLocked) {
 			err = nil
 		}
 		return false, err
@@ -308,7 +308,7 @@ func (s *semaphore) removeIfUnlocked(path string) (free bool) {
 		return errors.Is(err, os.ErrNotExist)
 	}
 	defer f.Close()
-	if control.TryLock(f) != nil {
+	if filelock.TryLock(f) != nil {
 		return false
 	}
 	return os.Remove(path) == nil
@@ -316,7 +316,7 @@ func (s *semaphore) removeIfUnlocked(path string) (free bool) {
 
 // release frees the slot.
 func (s *semaphoreSlot) release() {
-	_ = control.Unlock(s.file) // closing is not enough, because a child that is being forked shares the file
+	_ = filelock.Unlock(s.file) // closing is not enough, because a child that is being forked shares the file
 	s.file.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()

@@ -1,15 +1,11 @@
-package control
+package filelock
 
 import (
 	"errors"
 	"os"
-	"syscall"
 
 	"golang.org/x/sys/windows"
 )
-
-// ErrLocked is returned when another process holds the lock.
-var ErrLocked = errors.New("the file is locked by another process")
 
 // TryLock takes an exclusive lock on an open file, or returns ErrLocked without waiting. The lock is released when the
 // file is closed or the process exits.
@@ -27,9 +23,3 @@ func TryLock(f *os.File) error {
 func Unlock(f *os.File) error {
 	return windows.UnlockFileEx(windows.Handle(f.Fd()), 0, 1, 0, &windows.Overlapped{Offset: 1 << 30})
 }
-
-// restrictToOwner does nothing: the directory's access list protects the socket.
-func restrictToOwner(_, _ string, _ syscall.RawConn) error { return nil }
-
-// ownerOf reports no owner, because Windows has no numeric user IDs.
-func ownerOf(os.FileInfo) (uid int, ok bool) { return 0, false }
