@@ -23,11 +23,12 @@ const (
 // printStates prints one word for each job that the selectors in words match.
 func printStates(ctx context.Context, local *cli.LocalNode, words []string, w io.Writer) error {
 	client, absent := local.Find(ctx)
+	resolver := selector.NewResolver(client)
 	for _, word := range words {
 		states := []string{stateUnreachable}
 		if absent == nil {
 			var err error
-			if states, err = lookUpStates(ctx, client, word); err != nil {
+			if states, err = lookUpStates(ctx, client, resolver, word); err != nil {
 				return err
 			}
 		}
@@ -39,8 +40,8 @@ func printStates(ctx context.Context, local *cli.LocalNode, words []string, w io
 }
 
 // lookUpStates returns the states of the jobs that one selector matches. The result is empty only with an error.
-func lookUpStates(ctx context.Context, client *control.Client, word string) (states []string, err error) {
-	jobs, err := selector.Resolve(ctx, client, []string{word}, nil)
+func lookUpStates(ctx context.Context, client *control.Client, resolver *selector.Resolver, word string) (states []string, err error) {
+	jobs, err := resolver.Resolve(ctx, word, nil)
 	if err != nil {
 		state, err := stateFromError(err)
 		return []string{state}, err

@@ -15,6 +15,7 @@ import (
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/machines"
+	"github.com/filchsched/filch/exec/again"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -110,16 +111,11 @@ func waitForDeparture(ctx context.Context, localNode *control.Client, id string)
 	isPresent := func(m control.Member) bool {
 		return m.ID == id && (m.State == control.StateAlive || m.State == control.StateSuspect)
 	}
-	for {
-		if members, err := localNode.Members(ctx); err != nil || !slices.ContainsFunc(members, isPresent) {
-			return
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(departurePollInterval):
-		}
-	}
+	// The node has been removed in any case, so an error only ends the wait.
+	_ = again.Until(ctx, departurePollInterval, departurePollInterval, func() (bool, error) {
+		members, err := localNode.Members(ctx)
+		return !slices.ContainsFunc(members, isPresent), err
+	})
 }
 
 // confirmIfForeign asks the user before the node of another cluster is removed. It returns an error unless the removal
