@@ -2,9 +2,6 @@ package steal
 
 import (
 	"context"
-	"encoding/binary"
-	"fmt"
-	"io"
 	"time"
 
 	"github.com/filchsched/filch/steal/core"
@@ -53,28 +50,4 @@ func Serve(ctx context.Context, n Network, protocol string, maxConcurrent int, t
 	for range maxConcurrent {
 		room <- struct{}{}
 	}
-}
-
-// WriteFrame writes b, preceded by its length as a four-byte big-endian integer.
-func WriteFrame(w io.Writer, b []byte) error {
-	_, err := w.Write(append(binary.BigEndian.AppendUint32(make([]byte, 0, 4+len(b)), uint32(len(b))), b...))
-	return err
-}
-
-// ReadFrame reads a frame written by WriteFrame, and fails if it is longer than maxBytes. It allocates memory as the
-// data arrives, instead of trusting the announced length.
-func ReadFrame(r io.Reader, maxBytes uint32) ([]byte, error) {
-	var size [4]byte
-	if _, err := io.ReadFull(r, size[:]); err != nil {
-		return nil, err
-	}
-	n := binary.BigEndian.Uint32(size[:])
-	if n > maxBytes {
-		return nil, fmt.Errorf("a message from another node is %d bytes long, and the limit is %d", n, maxBytes)
-	}
-	b, err := io.ReadAll(io.LimitReader(r, int64(n)))
-	if err == nil && len(b) < int(n) {
-		err = io.ErrUnexpectedEOF
-	}
-	return b, err
 }

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/filchsched/filch/internal/framing"
 )
 
 // MaxFrame is the maximum size of an encrypted frame on a stream, in bytes. The state of MaxMembers members takes about
@@ -74,7 +76,7 @@ func (c *conn) Read(b []byte) (int, error) {
 // receiveFrame reads and decrypts the peer's frame, and counts and logs it if it is refused. For a refused inbound
 // stream, memberlist gets only io.EOF, because it would log the refusal again and send the reason to the peer.
 func (c *conn) receiveFrame() ([]byte, error) {
-	plain, reason, err := c.readFrame()
+	plain, reason, err := c.openMessage()
 	if reason == "" {
 		return plain, err
 	}
@@ -86,26 +88,16 @@ func (c *conn) receiveFrame() ([]byte, error) {
 	return nil, fmt.Errorf("%s: %w", reason, err)
 }
 
-// readFrame reads, decrypts and checks a frame. If the frame must be refused, it returns a reason with the error. If
-// the stream itself failed, the reason is empty.
-func (c *conn) readFrame() (plain []byte, reason string, err error) {
-	var head [frameHeaderLen]byte
-	if _, err := io.ReadFull(c.Stream, head[:]); err != nil {
+// openMessage reads, decrypts and checks the peer's message. If it must be refused, it returns a reason with the error.
+// If the stream itself failed, the reason is empty.
+func (c *conn) openMessage() (plain []byte, reason string, err error) {
+	sealed, err := framing.Read(c.Stream, MaxFrame)
+	if errors.Is(err, framing.ErrTooLong) {
+		return nil, "oversized frame", err
+	} else if err != nil {
 		return nil, "", err
 	}
-	size := binary.BigEndian.Uint32(head[:])
-	if size > MaxFrame {
-		return nil, "oversized frame", fmt.Errorf("the peer announced a message of %d bytes, and the limit is %d", size, MaxFrame)
-	}
-	// The buffer grows as bytes arrive, so a large declared length alone costs no memory.
-	var sealed bytes.Buffer
-	if _, err := io.CopyN(&sealed, c.Stream, int64(size)); err != nil {
-		if errors.Is(err, io.EOF) {
-			err = io.ErrUnexpectedEOF
-		}
-		return nil, "", err
-	}
-	plain, err = c.t.streamSeal.Open(c.t.net.ID(), sealed.Bytes())
+	plain, err = c.t.streamSeal.Open(c.t.net.ID(), sealed)
 	if err != nil {
 		c.t.onDecryptFailure(c.Peer())
 		return nil, "frame without this cluster's key", err

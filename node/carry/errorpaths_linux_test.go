@@ -43,7 +43,7 @@ func TestAnOriginThatSendsNoListingIsRefused(t *testing.T) {
 			_, _ = r.ReadByte() // requestPeerName
 			_, _ = readText(r, maxPeerNameLen)
 			_, _ = r.ReadByte() // requestSnapshot
-			_ = readFrame(r, maxQuerySize, new(snapshotRequest).code)
+			_ = decodeFrame(r, maxQuerySize, new(snapshotRequest).code)
 			var empty snapshotReply
 			empty.About.Kept = new(machine.Kept)
 			reply, _ := encodeFrame(replySnapshot, empty.code)

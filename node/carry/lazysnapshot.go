@@ -12,6 +12,7 @@ import (
 
 	"github.com/filchsched/filch/exec/view/tree"
 	"github.com/filchsched/filch/node/internal/installed"
+	"github.com/filchsched/filch/node/internal/stall"
 	"github.com/filchsched/filch/node/machine"
 	"github.com/filchsched/filch/node/snapshot"
 )
@@ -328,37 +329,24 @@ func (g *lazySnapshot) fetch(at, file string) error {
 // fetchContents fills the placeholder of a file from the origin. It gives up if the transfer stalls, however long it
 // takes otherwise.
 func (g *lazySnapshot) fetchContents(source *homeClient, f *snapshotFile) error {
-	ctx, cancel := context.WithCancel(g.ctx)
-	defer cancel()
-	stall := time.AfterFunc(installed.StallTimeout, cancel)
-	defer stall.Stop()
 	source.closeIdleStreams() // no other goroutine uses source yet
 	dial := source.dial
 	source.dial = func(ctx context.Context, key Key) (io.ReadWriteCloser, error) {
+		ctx, cancel := context.WithTimeout(ctx, installed.StallTimeout)
+		defer cancel()
 		stream, err := dial(ctx, key)
-		return progressStream{stream, func() { stall.Reset(installed.StallTimeout) }}, err
+		if err != nil {
+			return nil, err
+		}
+		return stall.WatchCloser(stream, installed.StallTimeout), nil
 	}
 	to := g.Maker()
 	defer to.Close()
 	c := &snapshotCopier{client: source}
-	if err := c.copyFile(ctx, to, f, versionedEntry(f.path, &f.entry)); err != nil {
+	if err := c.copyFile(g.ctx, to, f, versionedEntry(f.path, &f.entry)); err != nil {
 		return errors.Join(err, to.Entry(f.path, &f.entry)) // the writes have changed the placeholder's time
 	}
 	return nil
-}
-
-// A progressStream calls a function whenever data has arrived.
-type progressStream struct {
-	io.ReadWriteCloser
-	arrived func()
-}
-
-func (s progressStream) Read(b []byte) (int, error) {
-	n, err := s.ReadWriteCloser.Read(b)
-	if n > 0 {
-		s.arrived()
-	}
-	return n, err
 }
 
 // addDir creates the entries of a directory that the snapshot does not have yet.

@@ -20,7 +20,7 @@ import (
 // answerQuery reads a machineQuery and writes the reply.
 func (f *Folder) answerQuery(r *bufio.Reader, w *bufio.Writer) error {
 	var l machineQuery
-	if err := readFrame(r, maxQuerySize, l.code); err != nil {
+	if err := decodeFrame(r, maxQuerySize, l.code); err != nil {
 		return err
 	}
 	if s, ok := f.answerLockOrEditQuery(&l); ok {

@@ -5,8 +5,8 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
+	"errors"
 	"fmt"
-	"io"
 	"runtime"
 	"slices"
 
@@ -14,6 +14,7 @@ import (
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/exec/view/names"
 	"github.com/filchsched/filch/exec/view/tree"
+	"github.com/filchsched/filch/internal/framing"
 )
 
 // This file defines the queries that a peer sends about the home's machine, and their replies. On the stream, a query
@@ -226,20 +227,12 @@ func encodeFrame(b byte, code func(*pack.Coder)) ([]byte, error) {
 	return append(binary.AppendUvarint([]byte{b}, uint64(len(c.B))), c.B...), c.Err
 }
 
-// readFrame decodes a frame after its first byte. most limits its length.
-func readFrame(r *bufio.Reader, most uint64, code func(*pack.Coder)) error {
-	n, err := binary.ReadUvarint(r)
-	if err == nil && n > most {
-		err = fmt.Errorf("%w: %d bytes", errProtocol, n)
-	}
-	if err != nil {
-		return err
-	}
-	b, err := io.ReadAll(io.LimitReader(r, int64(n))) // allocates for the bytes that arrive, not for the announced length
-	if err == nil && uint64(len(b)) < n {
-		err = io.ErrUnexpectedEOF
-	}
-	if err != nil {
+// decodeFrame decodes a frame after its first byte. most limits its length.
+func decodeFrame(r *bufio.Reader, most uint64, code func(*pack.Coder)) error {
+	b, err := framing.ReadVarying(r, most)
+	if errors.Is(err, framing.ErrTooLong) {
+		return fmt.Errorf("%w: %w", errProtocol, err)
+	} else if err != nil {
 		return err
 	}
 	rest, ok := pack.Skip(b, pack.MaxDepth)
@@ -269,7 +262,7 @@ func askFramed[A any](ctx context.Context, s *homeClient, ask byte, question fun
 		}
 		if err == nil {
 			answer = *new(A) // an attempt on a broken stream may have filled part of it
-			err = readFrame(t.r, maxReplySize, func(c *pack.Coder) { code(&answer, c) })
+			err = decodeFrame(t.r, maxReplySize, func(c *pack.Coder) { code(&answer, c) })
 		}
 		return err
 	})

@@ -190,7 +190,7 @@ func (a *snapshotReply) code(c *pack.Coder) {
 // answerSnapshot reads a snapshotRequest and writes the reply.
 func (f *Folder) answerSnapshot(r *bufio.Reader, w *bufio.Writer) error {
 	var q snapshotRequest
-	if err := readFrame(r, maxQuerySize, q.code); err != nil {
+	if err := decodeFrame(r, maxQuerySize, q.code); err != nil {
 		return err
 	}
 	a, err := f.buildSnapshotReply(&q)

@@ -202,7 +202,7 @@ func readPremises(r *bufio.Reader) (p premises, err error) {
 		return p, nil
 	}
 	_, _ = r.Discard(1)
-	return p, readFrame(r, maxReplySize, p.code)
+	return p, decodeFrame(r, maxReplySize, p.code)
 }
 
 // A Validated holds results that have passed Folder.Validate. The locks of their command are held at home until

@@ -14,6 +14,7 @@ import (
 
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/framing"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
@@ -74,7 +75,7 @@ func (x *Executor) runAtSnapshotOrigin(ctx context.Context, t *core.Terms, to *A
 	err := x.PassOn(ctx, t, to, func(s steal.Stream) error {
 		b, err := msgpack.Marshal(&p)
 		if err == nil {
-			err = steal.WriteFrame(s, b)
+			err = framing.Write(s, b)
 		}
 		if err == nil {
 			res, files, err = readOriginResult(s)
@@ -100,7 +101,7 @@ func (x *Executor) runAtSnapshotOrigin(ctx context.Context, t *core.Terms, to *A
 // readOriginResult reads the response to a command that runAtSnapshotOrigin forwarded. files is nil if the command changed no
 // files.
 func readOriginResult(from io.Reader) (res proc.Result, files *proc.Capture, err error) {
-	b, err := steal.ReadFrame(from, MaxResult)
+	b, err := framing.Read(from, MaxResult)
 	if err != nil {
 		return res, nil, err
 	}
@@ -144,7 +145,7 @@ func readOriginResult(from io.Reader) (res proc.Result, files *proc.Capture, err
 // context of run is cancelled when the stream ends.
 func AnswerPassed(ctx context.Context, s steal.Stream, run func(ctx context.Context, p *Passed, changes io.Writer) (proc.Result, error)) error {
 	var p Passed
-	b, err := steal.ReadFrame(s, maxPassedSize)
+	b, err := framing.Read(s, maxPassedSize)
 	if err == nil {
 		err = msgpack.Unmarshal(b, &p)
 	}
@@ -172,7 +173,7 @@ func AnswerPassed(ctx context.Context, s steal.Stream, run func(ctx context.Cont
 	}
 	v := Result{State: res.State, Exit: res.Exit, Signal: res.Signal, Reason: failureReason(&res), Start: res.Start, Wall: res.Wall, Usage: res.Usage}
 	if b, err = v.Append(nil); err == nil {
-		err = steal.WriteFrame(s, b)
+		err = framing.Write(s, b)
 	}
 	for _, c := range sent {
 		if err == nil {

@@ -13,6 +13,8 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/filchsched/filch/exec/pack"
+	"github.com/filchsched/filch/internal/framing"
+	"github.com/filchsched/filch/node/internal/stall"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -58,36 +60,21 @@ type response struct {
 }
 
 // A timedStream is a stream that is reset when no byte has moved for idleTimeout.
-type timedStream struct {
-	steal.Stream
-	idleTimer *time.Timer
-}
+type timedStream struct{ *stall.Stream }
 
-// newTimedStream starts the idle timer for a stream. The caller must stop idleTimer.
-func newTimedStream(s steal.Stream) *timedStream {
-	return &timedStream{s, time.AfterFunc(idleTimeout, func() { s.Reset() })}
-}
-
-func (t *timedStream) Read(b []byte) (int, error) {
-	t.idleTimer.Reset(idleTimeout)
-	return t.Stream.Read(b)
-}
-
-func (t *timedStream) Write(b []byte) (int, error) {
-	t.idleTimer.Reset(idleTimeout)
-	return t.Stream.Write(b)
-}
+// newTimedStream starts the idle timer for a stream. The caller must call Stop.
+func newTimedStream(s steal.Stream) *timedStream { return &timedStream{stall.Watch(s, idleTimeout)} }
 
 func (t *timedStream) send(v any) error {
 	b, err := msgpack.Marshal(v)
 	if err != nil {
 		return err
 	}
-	return steal.WriteFrame(t, b)
+	return framing.Write(t, b)
 }
 
 func (t *timedStream) receive(v any) error {
-	b, err := steal.ReadFrame(t, maxFrame)
+	b, err := framing.Read(t, maxFrame)
 	if err != nil {
 		return err
 	}
@@ -114,7 +101,7 @@ func (t *timedStream) readResponse() (a response, err error) {
 func (s *Store) exchange(ctx context.Context, member string, q request, then func(*timedStream, response) error) error {
 	return steal.Ask(ctx, s.Network, core.PeerID(member), Protocol, func(stream steal.Stream) error {
 		t := newTimedStream(stream)
-		defer t.idleTimer.Stop()
+		defer t.Stop()
 		if err := t.send(&q); err != nil {
 			return err
 		}
@@ -138,7 +125,7 @@ func (s *Store) query(ctx context.Context, member string, q request) (a response
 func (s *Store) serve(ctx context.Context) {
 	steal.Serve(ctx, s.Network, Protocol, maxConcurrentRequests, serveTimeout, func(_ context.Context, from core.PeerID, stream steal.Stream) error {
 		t := newTimedStream(stream)
-		defer t.idleTimer.Stop()
+		defer t.Stop()
 		var q request
 		if err := t.receive(&q); err != nil {
 			return err

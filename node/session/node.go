@@ -57,7 +57,7 @@ func (d *Desk) Serve(ctx context.Context, conn net.Conn) error {
 	if err := conn.SetReadDeadline(time.Now().Add(openTimeout)); err != nil {
 		return err
 	}
-	f, err := readFrame(r)
+	f, err := decodeFrame(r)
 	if err != nil || f.kind != frameOpen {
 		return fmt.Errorf("a \"filch run\" process connected but did not start a job: %w", errors.Join(err, errProtocol))
 	}
@@ -159,7 +159,7 @@ type remoteOutcome struct {
 // readLoop handles the run's frames until the connection ends.
 func (v *runSession) readLoop(ctx context.Context, r *bufio.Reader, s *home.Stream, parts *sync.WaitGroup) error {
 	for n := uint64(0); ; {
-		f, err := readFrame(r)
+		f, err := decodeFrame(r)
 		if err != nil {
 			if errors.Is(err, errProtocol) && !errors.Is(err, io.ErrUnexpectedEOF) && !errors.Is(err, net.ErrClosed) {
 				return err

@@ -95,7 +95,7 @@ func open(conn net.Conn, t core.Terms, header []byte, a About, p *Past, o Owner)
 			err = conn.SetReadDeadline(time.Now().Add(nodeTimeout))
 		}
 		if err == nil {
-			f, err = readFrame(j.reader)
+			f, err = decodeFrame(j.reader)
 		}
 		if err == nil && f.kind != frameOpened {
 			err = errProtocol
@@ -235,7 +235,7 @@ func (j *Job) readLoop() {
 		}
 	}()
 	for j.awaitFrame(r) {
-		f, err := readFrame(r)
+		f, err := decodeFrame(r)
 		if err != nil {
 			break
 		}

@@ -38,7 +38,7 @@ func testBatchedAnswers(t *testing.T) {
 	}()
 	expect := func(want frameKind, number uint64) {
 		t.Helper()
-		if f, err := readFrame(fromRun); err != nil || f.kind != want || f.nums[0] != number {
+		if f, err := decodeFrame(fromRun); err != nil || f.kind != want || f.nums[0] != number {
 			t.Fatalf("got frame %d with number %d (error: %v), want frame %d with %d", f.kind, f.nums[0], err, want, number)
 		}
 	}

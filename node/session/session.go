@@ -67,12 +67,12 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"io"
 	"strings"
 	"time"
 	"unicode/utf8"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/framing"
 	"github.com/filchsched/filch/steal/core"
 	"github.com/filchsched/filch/steal/wire"
 )
@@ -176,8 +176,8 @@ func (f *frame) append(b []byte) []byte {
 
 var errProtocol = errors.New("protocol error between \"filch run\" and the node")
 
-// readFrame reads a frame. It returns io.EOF if the connection ends between frames.
-func readFrame(r *bufio.Reader) (f frame, err error) {
+// decodeFrame reads a frame. It returns io.EOF if the connection ends between frames.
+func decodeFrame(r *bufio.Reader) (f frame, err error) {
 	k, err := r.ReadByte()
 	if err != nil {
 		return f, err
@@ -200,18 +200,14 @@ func readFrame(r *bufio.Reader) (f frame, err error) {
 }
 
 func readText(r *bufio.Reader, most int) (string, error) {
-	n, err := binary.ReadUvarint(r)
-	if err != nil || n > uint64(most) {
-		return "", fmt.Errorf("%w: a string of %d bytes is too long or cannot be read: %w", errProtocol, n, err)
-	}
-	var text strings.Builder
-	if _, err := io.CopyN(&text, r, int64(n)); err != nil { // allocates for the bytes that arrive, not for n
+	text, err := framing.ReadVarying(r, uint64(most))
+	if err != nil {
 		return "", fmt.Errorf("%w: %w", errProtocol, err)
 	}
-	if most == maxFrameTextLen && !utf8.ValidString(text.String()) {
+	if most == maxFrameTextLen && !utf8.Valid(text) {
 		return "", fmt.Errorf("%w: a string is not valid UTF-8", errProtocol)
 	}
-	return text.String(), nil
+	return string(text), nil
 }
 
 // joinPeers encodes a list of peer IDs, which contain no spaces. splitPeers is its inverse.

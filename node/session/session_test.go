@@ -240,7 +240,7 @@ func TestARunThatSaysNothingIsLeftInPeace(t *testing.T) {
 			write(must(newOpenFrame(&terms, nil, About{})))
 			go func() {
 				for r := bufio.NewReader(conn); ; {
-					f, err := readFrame(r)
+					f, err := decodeFrame(r)
 					if err != nil {
 						return
 					}
@@ -393,11 +393,11 @@ func FuzzReadFrame(f *testing.F) {
 	f.Add((&frame{kind: frameEnded, nums: [5]uint64{1, 2, 3, 4, 1 << 63}, text: [6]string{"why"}}).append(nil))
 	f.Add((&frame{kind: frameAnswer, text: [6]string{joinBodies([][]byte{[]byte("a"), nil})}}).append(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		got, err := readFrame(bufio.NewReader(bytes.NewReader(b)))
+		got, err := decodeFrame(bufio.NewReader(bytes.NewReader(b)))
 		if err != nil {
 			return
 		}
-		again, err := readFrame(bufio.NewReader(bytes.NewReader(got.append(nil))))
+		again, err := decodeFrame(bufio.NewReader(bytes.NewReader(got.append(nil))))
 		if err != nil || again != got {
 			t.Errorf("%+v became %+v, %v", got, again, err)
 		}
@@ -430,7 +430,7 @@ func TestARunHearsOfAllOutcomesBeforeItsJobIsIdle(t *testing.T) {
 	writing.Go(v.writeLoop)
 	r, outcomes := bufio.NewReader(here), 0
 	for {
-		f, err := readFrame(r)
+		f, err := decodeFrame(r)
 		if err != nil {
 			t.Fatal(err)
 		}

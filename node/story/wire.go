@@ -6,8 +6,8 @@ import (
 	"io"
 	"time"
 
+	"github.com/filchsched/filch/internal/framing"
 	"github.com/filchsched/filch/node/control"
-	"github.com/filchsched/filch/steal"
 )
 
 // Protocol identifies the streams on which nodes request the history of a task, for "filch explain".
@@ -46,11 +46,11 @@ func writeMessage(w io.Writer, v any, most int) error {
 	if err != nil {
 		return err
 	}
-	return steal.WriteFrame(w, b)
+	return framing.Write(w, b)
 }
 
 func readMessage(r io.Reader, v any, most uint32) error {
-	b, err := steal.ReadFrame(r, most)
+	b, err := framing.Read(r, most)
 	if err != nil {
 		return err
 	}

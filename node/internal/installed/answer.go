@@ -20,7 +20,7 @@ import (
 // enforces the rules on what members may read. The caller flushes w.
 func Answer(m *machine.Machine, r *bufio.Reader, w *bufio.Writer) error {
 	var q request
-	if err := readFrame(r, &q); err != nil {
+	if err := receive(r, &q); err != nil {
 		return err
 	}
 	switch {

@@ -58,7 +58,7 @@ func (st *Store) Import(origin, snapshot string, archive io.Reader) error {
 	defer s.Close()
 	var m manifest
 	r := bufio.NewReaderSize(archive, copyBufferSize)
-	if err = readFrame(r, &m); err == nil {
+	if err = receive(r, &m); err == nil {
 		err = s.adopt(m)
 	}
 	for s.pool.load(); err == nil; {

@@ -39,7 +39,7 @@ func FuzzTexts(f *testing.F) {
 	f.Add("\x05\x81\xa1h\xdd\xff")
 	f.Add("A=1 env -i 'x' && $(y) | \"\"")
 	f.Fuzz(func(t *testing.T, text string) {
-		_ = readFrame(bufio.NewReader(bytes.NewBufferString(text)), new(request))
+		_ = receive(bufio.NewReader(bytes.NewBufferString(text)), new(request))
 		(&dpkg{depends: make(map[string][]string), recommends: make(map[string][]string)}).parseStatus(text)
 		if commands, _ := commandWords(text); slices.Contains(commands, "") {
 			t.Errorf("%q has an empty command", text)

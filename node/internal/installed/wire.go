@@ -12,6 +12,8 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/filchsched/filch/exec/pack"
+	"github.com/filchsched/filch/internal/framing"
+	"github.com/filchsched/filch/node/internal/stall"
 	"github.com/filchsched/filch/node/store"
 )
 
@@ -85,20 +87,13 @@ func writeFrame(w io.Writer, v any) error {
 	return err
 }
 
-// readFrame decodes the next frame that is not empty into v.
-func readFrame(r *bufio.Reader, v any) (err error) {
-	var size uint64
-	for size == 0 {
-		if size, err = binary.ReadUvarint(r); err != nil {
+// receive decodes the next frame that is not empty into v.
+func receive(r *bufio.Reader, v any) (err error) {
+	var b []byte
+	for len(b) == 0 {
+		if b, err = framing.ReadVarying(r, maxFrameSize); err != nil {
 			return err
 		}
-	}
-	if size > maxFrameSize {
-		return fmt.Errorf("a message about installed files has %d bytes, which is too long", size)
-	}
-	b, err := io.ReadAll(io.LimitReader(r, int64(size))) // allocates for the bytes that arrive, not for the announced size
-	if err != nil {
-		return err
 	}
 	if _, ok := pack.Skip(b, pack.MaxDepth); !ok { // a list must not claim more elements than the frame has
 		return errors.New("a message about installed files is incomplete")
@@ -114,16 +109,15 @@ var ErrUnreachable = errors.New("the submitting machine does not answer")
 
 // A watchedStream closes its stream when no data has arrived for StallTimeout.
 type watchedStream struct {
-	io.Reader
-	stall    *time.Timer
+	stream   *stall.Stream
 	received func(bytes int)
 	failed   bool // the stream has returned an error
 }
 
 func (s *watchedStream) Read(b []byte) (int, error) {
-	s.stall.Reset(StallTimeout)
-	n, err := s.Reader.Read(b)
-	s.stall.Stop() // the caller's own work, such as a sync, is not a stall
+	s.stream.Restart()
+	n, err := s.stream.Read(b)
+	s.stream.Stop() // the caller's own work, such as a sync, is not a stall
 	s.failed = s.failed || err != nil
 	s.received(n)
 	return n, err
@@ -139,8 +133,8 @@ func (s *Set) ask(ctx context.Context, q request, read func(*bufio.Reader) error
 	}
 	defer stream.Close()
 	defer context.AfterFunc(ctx, func() { stream.Close() })()
-	watched := &watchedStream{Reader: stream, stall: time.AfterFunc(StallTimeout, func() { stream.Close() }), received: func(n int) { s.received.Add(int64(n)) }}
-	defer watched.stall.Stop()
+	watched := &watchedStream{stream: stall.WatchCloser(stream, StallTimeout), received: func(n int) { s.received.Add(int64(n)) }}
+	defer watched.stream.Stop()
 	if err := writeFrame(stream, &q); err != nil {
 		return fmt.Errorf("%w: %w", ErrUnreachable, err)
 	}
@@ -152,5 +146,5 @@ func (s *Set) ask(ctx context.Context, q request, read func(*bufio.Reader) error
 
 // askFor sends a request to the origin, and decodes the frame that answers it into reply.
 func (s *Set) askFor(ctx context.Context, q request, reply any) error {
-	return s.ask(ctx, q, func(r *bufio.Reader) error { return readFrame(r, reply) })
+	return s.ask(ctx, q, func(r *bufio.Reader) error { return receive(r, reply) })
 }

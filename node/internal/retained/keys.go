@@ -10,6 +10,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 	"github.com/multiformats/go-multistream"
 
+	"github.com/filchsched/filch/internal/framing"
 	"github.com/filchsched/filch/node/internal/stall"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
@@ -17,7 +18,7 @@ import (
 
 // keysProtocol asks a node one question about each of a list of retained results, which are named by their keys:
 //
-//	request  a frame (steal.WriteFrame) with the question's byte, followed by the keys
+//	request  a frame (framing.Write) with the question's byte, followed by the keys
 //	answer   one byte for each key: 1 for yes and 0 for no
 const keysProtocol = "/filch/held-keys/1"
 
@@ -89,7 +90,7 @@ func (x Exchange) askAboutBatch(ctx context.Context, node string, question byte,
 	for _, key := range keys {
 		request = append(request, key[:]...)
 	}
-	if err := steal.WriteFrame(s, request); err != nil {
+	if err := framing.Write(s, request); err != nil {
 		return nil, err
 	}
 	if question == askTakeOver {
@@ -114,7 +115,7 @@ func parseQuestion(b []byte) (question byte, keys []Key, err error) {
 func (x Exchange) serveKeys(ctx context.Context, _ core.PeerID, raw steal.Stream) error {
 	s := stall.Watch(raw, idleTimeout)
 	defer s.Stop()
-	request, err := steal.ReadFrame(s, uint32(1+maxKeysPerRequest*len(Key{})))
+	request, err := framing.Read(s, uint32(1+maxKeysPerRequest*len(Key{})))
 	if err != nil {
 		return err
 	}

@@ -14,7 +14,7 @@ import (
 
 	"github.com/filchsched/filch/gossip"
 	"github.com/filchsched/filch/gossip/identity"
-	"github.com/filchsched/filch/steal"
+	"github.com/filchsched/filch/internal/framing"
 )
 
 // secretProtocol carries one exchange of secrets per stream. The nodes send three messages of type identity.Letter,
@@ -317,10 +317,10 @@ func (r *Rotator) mergeReceivedSecrets(from peer.ID, got identity.Letter) (bool,
 	return r.updateKeyring(got.Settled, func(k *identity.Keyring) (*identity.Keyring, error) { return k.Receive(from, got, time.Now()) })
 }
 
-func writeLetter(w io.Writer, l identity.Letter) error { return steal.WriteFrame(w, l.Marshal()) }
+func writeLetter(w io.Writer, l identity.Letter) error { return framing.Write(w, l.Marshal()) }
 
 func readLetter(r io.Reader) (l identity.Letter, err error) {
-	b, err := steal.ReadFrame(r, maxSecretMessageBytes)
+	b, err := framing.Read(r, maxSecretMessageBytes)
 	if err != nil {
 		return l, err
 	}

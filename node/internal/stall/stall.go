@@ -27,18 +27,32 @@ type Resetter interface {
 
 // A Stream is reset when it has made no progress for its timeout. Only one goroutine may use it at a time.
 type Stream struct {
-	raw        Resetter
+	raw        io.ReadWriter
+	end        func() error // ends raw
 	timeout    time.Duration
 	timer      *time.Timer
 	unanswered int // bytes that were written since the last Read
 }
 
 // Watch starts to watch a stream. The caller must call Stop.
-func Watch(raw Resetter, timeout time.Duration) *Stream {
-	return &Stream{raw: raw, timeout: timeout, timer: time.AfterFunc(timeout, func() { raw.Reset() })}
+func Watch(raw Resetter, timeout time.Duration) *Stream { return watch(raw, raw.Reset, timeout) }
+
+// WatchCloser is like Watch for a stream that is ended by closing it. The caller must call Stop or Close.
+func WatchCloser(raw io.ReadWriteCloser, timeout time.Duration) *Stream {
+	return watch(raw, raw.Close, timeout)
 }
 
-// Stop stops the timeout until a Write begins or a Read returns.
+func watch(raw io.ReadWriter, end func() error, timeout time.Duration) *Stream {
+	return &Stream{raw: raw, end: end, timeout: timeout, timer: time.AfterFunc(timeout, func() { end() })}
+}
+
+// Close stops the timeout and ends the stream. Any goroutine may call it.
+func (s *Stream) Close() error {
+	s.Stop()
+	return s.end()
+}
+
+// Stop stops the timeout until Restart is called, a Write begins or a Read returns.
 func (s *Stream) Stop() { s.timer.Stop() }
 
 // Read implements io.Reader.
@@ -61,14 +75,15 @@ func (s *Stream) ReadByte() (byte, error) {
 func (s *Stream) Write(b []byte) (written int, err error) {
 	for written < len(b) && err == nil {
 		var n int
-		s.extend()
+		s.Restart()
 		n, err = s.raw.Write(b[written:min(len(b), written+chunkBytes)])
 		written, s.unanswered = written+n, min(s.unanswered+n, maxBufferedBytes)
 	}
-	s.extend()
+	s.Restart()
 	return written, err
 }
 
-func (s *Stream) extend() {
+// Restart starts the timeout anew.
+func (s *Stream) Restart() {
 	s.timer.Reset(s.timeout + time.Duration(s.unanswered)*time.Second/bufferBytesPerSecond)
 }
