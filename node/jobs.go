@@ -343,7 +343,7 @@ func shellLineOrProgram(c Command) string {
 // decodeCommandResult decodes a command's result.
 func decodeCommandResult(value []byte) (home.Printed, error) {
 	r, err := command.DecodeResult(value)
-	return home.Printed{Stdout: r.Stdout, Stderr: r.Stderr, Signal: r.Signal, Reason: r.Reason, Peak: r.Usage.MaxMemory, Length: [2]int64{r.OutLen, r.ErrLen}, Omitted: r.Omitted}, err
+	return home.Printed{Stdout: r.Stdout, Stderr: r.Stderr, Signal: r.Signal, Reason: r.Reason.String(), Peak: r.Usage.MaxMemory, Length: [2]int64{r.OutLen, r.ErrLen}, Omitted: r.Omitted}, err
 }
 
 // SubmitCalls submits a job of function calls, with this node as its home node. If the function is not registered on

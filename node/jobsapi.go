@@ -12,6 +12,7 @@ import (
 
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/fit"
@@ -132,7 +133,7 @@ func (a api) checkDir(s *control.Submission) error {
 	if err := steal.CheckDir(&d); err != nil {
 		return &control.Error{
 			Status: http.StatusConflict, Message: fmt.Sprintf("%s does not have the job's directory %s: %v", a.node.config.Name, clipForError(s.Dir), err),
-			Reason: control.ReasonNobodyFits, Hint: "use --carry to send the files, or share the directory",
+			Reason: control.ReasonNobodyFits, Code: control.CodeUnsharedDir, Hint: "use --carry to send the files, or share the directory",
 		}
 	}
 	return nil
@@ -145,7 +146,7 @@ func (a api) Jobs(ctx context.Context) ([]control.Job, error) {
 		return all, err
 	}
 	cores, shares := memberCoresFunc(members), a.node.jobShares(ctx, members)
-	for _, j := range a.node.Jobs() {
+	for _, j := range a.node.work.table.Jobs() {
 		v := a.node.viewJob(j)
 		v.Share = shares[j.ID]
 		a.node.addProgress(ctx, j, &v, members, cores)
@@ -171,9 +172,10 @@ func (a api) findJob(name string) (*Job, error) {
 			Status: http.StatusServiceUnavailable, Message: "job " + id.String() + " is unavailable until a majority of its replicas can be reached", Reason: control.ReasonBusy, Hint: "try again in a moment",
 		}
 	}
-	e := &control.Error{Status: http.StatusNotFound, Message: "there is no job " + id.String() + " on this node", Reason: control.ReasonNotFound, Hint: "\"filch jobs\" lists the known jobs"}
+	e := &control.Error{Status: http.StatusNotFound, Message: "there is no job " + id.String() + " on this node", Reason: control.ReasonNotFound, Code: control.CodeUnknownJob, Hint: "\"filch jobs\" lists the known jobs"}
 	if slices.ContainsFunc(a.lostJobs(), func(j control.Job) bool { return j.ID == id.String() }) {
 		e.Message, e.Hint = "the records of job "+id.String()+" have disappeared from its home node's disk", "submit it again"
+		e.Code = control.CodeLostJob
 	}
 	if id.Home != core.PeerID(a.node.self.identity.ID().String()) {
 		e.Message, e.Hint = "job "+id.String()+" belongs to another node", "run the command on "+a.node.nameOf(string(id.Home))+", its home node; \"filch explain\" works from any node"
@@ -305,7 +307,7 @@ func lastTaskWaitReasons(c *core.Core, id core.JobID) []string {
 // formatReasons joins reasons into one text. In job IDs, it replaces this node's peer ID with its name, so that the IDs
 // are readable and still work on any node.
 func (n *Node) formatReasons(why ...string) string {
-	text, self := core.Reword(strings.Join(why, "; ")), n.self.identity.ID().String()
+	text, self := strings.Join(why, "; "), n.self.identity.ID().String()
 	if !strings.Contains(text, self) {
 		return text
 	}
@@ -376,7 +378,7 @@ func (n *Node) viewJob(j *Job) control.Job {
 func (n *Node) viewTask(j *Job, o TaskOutcome) control.Task {
 	v := control.Task{
 		ID: fmt.Sprintf("%v/%d", j.ID, o.Index), Index: o.Index, Runs: j.Show(o.Index), State: control.TaskWaiting,
-		Reason: core.Reword(o.Reason), HostID: o.Host, Attempt: o.Attempt, Tries: o.Tries, RanSeconds: o.Ran.Seconds(), PeakBytes: o.Peak, OutputLost: o.OutputLost,
+		Reason: cause.Reword(o.Reason), HostID: o.Host, Attempt: o.Attempt, Tries: o.Tries, RanSeconds: o.Ran.Seconds(), PeakBytes: o.Peak, OutputLost: o.OutputLost,
 	}
 	if v.Runs == "" {
 		v.Runs = j.Name

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -27,7 +28,7 @@ func (k ByKind) Start(r Run, end func(End)) {
 		return
 	}
 	end(End{Finished: core.Finished{
-		Piece: r.Piece, State: task.Failed, Smell: true, Reason: "this node does not run tasks of kind " + task.Clip(string(r.Terms.Kind), 60),
+		Piece: r.Piece, State: task.Failed, Smell: true, Reason: cause.Text("this node does not run tasks of kind " + task.Clip(string(r.Terms.Kind), 60)),
 	}})
 }
 

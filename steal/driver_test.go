@@ -178,7 +178,7 @@ func (p *process) Committed(c core.Commit, outputs []steal.Output) {
 			of[i] = string(c.Values[i-c.Piece.Lo])
 		}
 		if c.State != task.Done {
-			p.failed[i] = c.Reason
+			p.failed[i] = c.Reason.String()
 		}
 		p.hosts[c.Host]++
 	}

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal/core"
 	"github.com/filchsched/filch/steal/wire"
 )
@@ -112,7 +113,7 @@ func (l *loop) handleFailedFetch(f *pendingFetch, why string) {
 		}
 		if w.failedFetches++; w.failedFetches >= maxFetchAttempts {
 			if w.from == w.Piece.Job.Home {
-				l.failUndescribed(w.Piece, core.Undescribed+": "+why)
+				l.failUndescribed(w.Piece, cause.Undescribed.With(why))
 				return true
 			}
 			w.from, w.failedFetches = w.Piece.Job.Home, 0

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -135,9 +136,12 @@ func CheckDir(d *core.Dir) error {
 func (l *loop) proveSharedDir(e core.Prove) {
 	l.goUnlessStopped(func() {
 		ev := core.Proved{Peer: e.Peer, Job: e.Job}
-		if content, err := readProof(e.Path, e.File); err != nil {
-			ev.Refused = err.Error()
-		} else {
+		switch content, err := readProof(e.Path, e.File); {
+		case errors.Is(err, os.ErrPermission):
+			ev.Refused = cause.UnreadableDir.With(err.Error())
+		case err != nil:
+			ev.Refused = cause.Of(err)
+		default:
 			ev.MAC = core.ProveDir(content, e.Job, l.config.Core.ID)
 		}
 		l.mailbox.put(mail{event: ev})

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal/core"
 	"github.com/filchsched/filch/steal/wire"
 )
@@ -22,7 +23,7 @@ type waitingRun struct {
 // startRun passes a piece to the executor as soon as the descriptions of its tasks are available.
 func (l *loop) startRun(e core.Run) {
 	if l.config.Executor == nil {
-		l.failUndescribed(e.Piece, "this process does not run tasks")
+		l.failUndescribed(e.Piece, cause.Text("this process does not run tasks"))
 		return
 	}
 	if !l.config.Executor.Wants(e.Piece.Job) {
@@ -50,7 +51,7 @@ func (l *loop) startLocalJobPiece(e core.Run) {
 		}
 	}
 	if err != nil {
-		l.failUndescribed(e.Piece, err.Error())
+		l.failUndescribed(e.Piece, cause.Of(err))
 		return
 	}
 	l.passToExecutor(r)
@@ -101,7 +102,7 @@ func (l *loop) applyOrderToPiece(p core.Piece, o Order) {
 // failUndescribed fails a piece that could not start because its description is unavailable. The failure is passed to
 // the core after the effects of the current step. If this process is the task's home, the task fails; otherwise the
 // failure is marked so that another node can try it.
-func (l *loop) failUndescribed(p core.Piece, why string) {
+func (l *loop) failUndescribed(p core.Piece, why cause.Cause) {
 	l.counters.undescribedRuns.Add(1)
 	l.deferredEvents = append(l.deferredEvents, core.Finished{Piece: p, State: task.Failed, Exit: 127, Smell: p.Job.Home != l.config.Core.ID, Reason: why})
 }
@@ -175,7 +176,7 @@ func (l *loop) passOutcomeToHome(e core.Commit) {
 		o.Data.Close()
 		if err != nil {
 			l.config.Logger.Error("cannot read a task's result", "job", e.Piece.Job, "task", o.Index, "err", err)
-			e.State, e.Reason = task.Failed, fmt.Sprint("cannot read the task's result: ", err)
+			e.State, e.Reason = task.Failed, cause.Text(fmt.Sprint("cannot read the task's result: ", err))
 			return true
 		}
 		for len(e.Values) < int(e.Piece.Len()) {

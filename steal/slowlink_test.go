@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
 	"github.com/filchsched/filch/steal/wire"
@@ -104,7 +105,7 @@ func TestAStalledTransferTimesOut(t *testing.T) {
 		home.body = largeBody
 		meet(home, a)
 		job := home.submit(core.Terms{}, 1)
-		if n, failed := home.outcomesAfter(time.Minute, job); n != 1 || !strings.Contains(failed[0], core.Undescribed) {
+		if n, failed := home.outcomesAfter(time.Minute, job); n != 1 || !strings.Contains(failed[0], cause.Undescribed.String()) {
 			t.Errorf("%d outcomes, with the failures %v; want a task that could not be fetched", n, failed)
 		}
 	})

@@ -63,7 +63,7 @@ func lookUpStates(ctx context.Context, client *control.Client, resolver *selecto
 }
 
 // stateFromError returns the word for a job whose lookup failed with err. It returns err itself if the request was
-// wrong or not allowed. The messages tell the cases apart, because all releases give the same reason for them.
+// wrong or not allowed.
 func stateFromError(err error) (string, error) {
 	refusal := new(control.Error)
 	switch {
@@ -73,9 +73,9 @@ func stateFromError(err error) (string, error) {
 		return stateUnreachable, nil
 	case !errors.As(err, &refusal) || refusal.Reason != control.ReasonNotFound && refusal.Reason != control.ReasonSolo:
 		return "", err
-	case strings.HasPrefix(refusal.Message, "there is no job "):
+	case control.CodeOf(err) == control.CodeUnknownJob:
 		return stateForgotten, nil
-	case strings.HasPrefix(refusal.Message, "the records of job "):
+	case control.CodeOf(err) == control.CodeLostJob:
 		return control.JobLost, nil
 	}
 	return stateUnreachable, nil // the home node is not a member at present

@@ -111,6 +111,31 @@ func (c *Coder) OpenLater(n, later int) int {
 	return later
 }
 
+// Tagged writes or reads a map from the tags 1 to last to values. It calls field to write or read the value of a tag. A
+// reader skips higher tags, so a later release can add fields.
+func (c *Coder) Tagged(last uint32, field func(tag uint32)) {
+	if !c.Reading {
+		c.B = AppendHead(c.B, Map, int(last))
+		for tag := uint32(1); tag <= last; tag++ {
+			c.U32(&tag)
+			field(tag)
+		}
+		return
+	}
+	h := HeadOf(c.B)
+	if c.B = c.B[h.N:]; h.N == 0 || h.Kind != Map {
+		c.Failf("no map where one was expected")
+	}
+	for n := 0; n < h.Elements/2 && c.Err == nil; n++ {
+		var tag uint32
+		if c.U32(&tag); tag >= 1 && tag <= last {
+			field(tag)
+		} else {
+			c.Close(1)
+		}
+	}
+}
+
 // Close ends a struct. When reading, it skips extra fields.
 func (c *Coder) Close(extra int) {
 	for ; c.Reading && extra > 0 && c.Err == nil; extra-- {

@@ -59,6 +59,8 @@ type Command struct {
 	// Waits is called with the reason when the command has to wait for devices or memory held by other programs on this
 	// machine, and with "" when the wait is over. If it is nil, the first such reason goes to Config.Notice.
 	Waits func(why string)
+	// Paused is like Waits for a running command in a view, which needs a file that its home cannot provide yet.
+	Paused func(why string)
 
 	// Foreground keeps the command in the caller's process group, so that it can use the caller's terminal. Terminal
 	// signals such as SIGINT and SIGTSTP then reach both, and a shell stops and resumes both as one job. Stopping the

@@ -38,11 +38,17 @@ func (e *StartError) Unwrap() error { return e.Err }
 // A Failure reports that filch failed rather than the command, for example because it ran out of file descriptors,
 // processes or space for output. Its exit code is ExitFilchFailed.
 type Failure struct {
-	Op  string // the failed operation and a remedy
+	Op  string // the failed operation and a remedy; "" if Err says it all
 	Err error
 }
 
-func (e *Failure) Error() string { return "filch: " + e.Op + ": " + e.Err.Error() }
+func (e *Failure) Error() string {
+	if e.Op == "" {
+		return "filch: " + e.Err.Error()
+	}
+	return "filch: " + e.Op + ": " + e.Err.Error()
+}
+
 func (e *Failure) Unwrap() error { return e.Err }
 
 // An ExitError reports that a command ran and failed.
@@ -56,18 +62,6 @@ func (e *ExitError) Error() string {
 		return fmt.Sprintf("ended by signal %d (%v)", int(e.Signal), e.Signal)
 	}
 	return fmt.Sprintf("exit code %d", e.Code)
-}
-
-// FailureCode returns the exit code that a shell would report for a failed command, given the command's own exit code
-// and the text of its error. A command that a signal has ended has the exit code 0, and gets 128 plus the signal. If the
-// text names no signal, the command was killed for its use of memory. An empty text leaves the code unchanged.
-func FailureCode(exit int, reason string) int {
-	if exit != 0 || reason == "" {
-		return exit
-	}
-	signal := int(syscall.SIGKILL)
-	_, _ = fmt.Sscanf(reason, "ended by signal %d", &signal) // any other text leaves the default
-	return 128 + signal
 }
 
 // A TimeoutError reports that a command was stopped by its timeout. Its exit code is ExitTimeout, regardless of how the

@@ -49,7 +49,7 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m fi
 	defer cancel(nil)
 	one := &runningCommand{mountNamespace: inode, ctx: ctx, cancel: cancel, appends: a, creations: created, moment: momentOf(m)}
 	if m != nil {
-		one.pause = pauseState{report: c.Waits, waitingThreads: m.Waiting}
+		one.pause = pauseState{report: c.Paused, waitingThreads: m.Waiting}
 	}
 	var renames func(string)
 	if v.xattrPrefix == userXattrPrefix && m != nil {

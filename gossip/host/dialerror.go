@@ -79,6 +79,7 @@ func describeDialFailure(err error) string {
 	case err == nil:
 		return "failed"
 	}
+	// No type will do, because the errors of the libraries are arbitrary. They are only shortened for display.
 	text, _, _ := strings.Cut(err.Error(), "\n")
 	return text
 }

@@ -148,7 +148,7 @@ func (c *consentState) note(l *machineQuery, why error, pauses bool) {
 	switch {
 	case why != nil && (pauses || time.Since(c.pausedAt) > wantedTTL):
 		c.last = Withheld{Path: l.Path, IsChange: l.Kind == queryAwaitChange}
-		if !errors.Is(why, snapshot.ErrAway) && !strings.HasSuffix(why.Error(), machine.ErrWithheld.Error()) && !errors.Is(why, machine.ErrWithheld) {
+		if !errors.Is(why, snapshot.ErrAway) && !errors.Is(why, machine.ErrWithheld) {
 			c.last.Problem = strings.TrimPrefix(why.Error(), l.Path+": ")
 		}
 		if pauses {

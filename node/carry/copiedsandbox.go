@@ -17,7 +17,6 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/node/store"
-	"github.com/filchsched/filch/steal/core"
 )
 
 // A sandbox is where a command runs in directory mode. It is a mountedSandbox or a copiedSandbox.
@@ -274,7 +273,7 @@ func (s *copiedSandbox) Run(ctx context.Context, r *proc.Runner, c proc.Command)
 	for _, e := range resolveHardLinks(after) {
 		if !inherits && view.HasAttributes(filepath.Join(s.dir, e.Path)) {
 			_ = s.root.RemoveAll(e.Path) // so that the next command gets the file without attributes
-			return view.Result{Result: replaceResultWithError(&res.Result, &proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%s: %w", e.Path, view.ErrAttributes)})}
+			return view.Result{Result: replaceResultWithError(&res.Result, sendHome(fmt.Errorf("%s: %w", e.Path, view.ErrAttributes)))}
 		}
 		gone[e.Path] = false
 		was, ok := s.initialFiles[e.Path]

@@ -13,8 +13,8 @@ import (
 
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/node/store"
-	"github.com/filchsched/filch/steal/core"
 )
 
 // A diskSpace tracks the free space on the disk that holds the sandboxes. Before a command starts, space is reserved
@@ -184,18 +184,26 @@ func (r *diskSpace) available(dir string) (int64, error) {
 // A Later is the error of a command that has no outcome yet and should be started again, for example because other
 // commands take the disk space that it needs, or because a file has changed at home. The command may start on another
 // node at once, or on this node later.
-type Later struct{ why error }
+type Later struct {
+	why    error
+	notice string // the announcement of the restart that follows why in the error's text; may be ""
+}
 
-func (l *Later) Error() string { return l.why.Error() }
+const restartNotice = ", so the command is restarted"
+
+func (l *Later) Error() string { return l.why.Error() + l.notice }
 
 // Cause returns the text of the error without its announcement of a restart, for a command that cannot be restarted.
-func (l *Later) Cause() string {
-	cause, _, _ := strings.Cut(l.Error(), ", so the command is restarted")
-	return cause
+func (l *Later) Cause() string { return l.why.Error() }
+
+// Reason returns the error in the form in which the home node is told.
+func (l *Later) Reason() cause.Cause {
+	why := cause.Of(l.why)
+	return why.With(why.Detail + l.notice)
 }
 
 // waitForSpaceError returns the error for a command that has to wait until disk space is freed.
-func waitForSpaceError(why error) *Later { return &Later{fmt.Errorf("%s: %w", core.NoRoom, why)} }
+func waitForSpaceError(why error) *Later { return &Later{why: cause.NoRoom.Wrap(why)} }
 
 const (
 	// spaceWaitTimeout is how long a command waits for disk space before it is given to another node. idleNodeSpaceWaitTimeout
@@ -233,7 +241,7 @@ func (s *Sandboxes) reserve(ctx context.Context, b *pooledSandbox, files map[str
 		case short.othersRunning && waited >= spaceWaitTimeout:
 			return nil, waitForSpaceError(err)
 		case !short.othersRunning && waited >= idleNodeSpaceWaitTimeout:
-			return nil, &proc.Failure{Op: core.NoRoom, Err: err}
+			return nil, &proc.Failure{Err: cause.NoRoom.Wrap(err)}
 		}
 		select {
 		case <-time.After(pause):

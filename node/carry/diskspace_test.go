@@ -15,7 +15,7 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/exec/view"
-	"github.com/filchsched/filch/steal/core"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // TestRoomIsReservedForAllInputs: of two commands for which there is not enough one starts, and the other is refused before it has fetched anything.
@@ -144,7 +144,7 @@ func TestCommandsTakeTurnsOnASmallDisk(t *testing.T) {
 		}
 		end()
 		free--
-		if _, err := s.reserve(t.Context(), two, nil); err == nil || !strings.HasPrefix(err.Error(), "filch: "+core.NoRoom) {
+		if _, err := s.reserve(t.Context(), two, nil); err == nil || !strings.HasPrefix(err.Error(), "filch: "+cause.NoRoom.String()) {
 			t.Errorf("when nothing runs here: %v", err)
 		}
 		warm := &pooledSandbox{client: new(homeClient), idleTimer: time.NewTimer(time.Hour), sandbox: &copiedSandbox{Folder: &Folder{root: root(t)}}}

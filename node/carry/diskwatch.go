@@ -9,7 +9,7 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/exec/view"
-	"github.com/filchsched/filch/steal/core"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // This file finds out whether a command may have run into a full disk. Many programs ignore a failed write, and a
@@ -106,7 +106,7 @@ func (s *Sandboxes) failIfDiskFull(ran *view.Result, free int64, filled bool) bo
 	var exit *proc.ExitError
 	switch own := errors.As(ran.Err, &exit) && !errors.As(ran.Err, new(*proc.Failure)); {
 	case isDiskFull(ran.Err):
-		ran.Err = &proc.Failure{Op: core.NoRoom, Err: fmt.Errorf("%s is full", s.diskName())}
+		ran.Err = &proc.Failure{Err: cause.NoRoom.Wrap(fmt.Errorf("%s is full", s.diskName()))}
 		return true
 	case filled && ran.State == task.Done:
 		ran.State, ran.Exit = task.Failed, proc.ExitFilchFailed

@@ -13,7 +13,9 @@ import (
 
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/exec/view/files"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/node/machine"
+	"github.com/filchsched/filch/node/snapshot"
 	"github.com/filchsched/filch/node/store"
 )
 
@@ -89,32 +91,37 @@ func readEntry(r *bufio.Reader) (e view.Entry, err error) {
 }
 
 // A remoteError is an error that the home has sent instead of an answer.
-type remoteError struct{ text string }
+type remoteError struct {
+	text string
+	kind error // a key of protocolErrorTexts, or nil
+}
 
 func (f *remoteError) Error() string { return f.text }
 
-// Is recognizes by their text the errors for a file that is unreadable, changed, in use, or not shared with peers.
+// Is recognizes the errors for a file that is unreadable, changed, in use, not shared with peers, or not in a snapshot.
+// A file that the home may not read must not pass for one that this node may not read.
 func (f *remoteError) Is(target error) bool {
-	switch target {
-	case files.ErrUnreadable:
-		target = fs.ErrPermission
-	case errInUse, errChanged, machine.ErrChanged, machine.ErrWithheld, store.ErrChanged:
-	default:
-		return false
+	if f.kind == fs.ErrPermission {
+		return target == files.ErrUnreadable
 	}
-	return strings.HasSuffix(f.text, target.Error())
+	return target == f.kind
 }
 
-// protocolErrorTexts holds the texts that stand for errors between nodes. Released nodes recognize these errors by the end
-// of a remoteError's text, so the texts must not change.
+// protocolErrorTexts holds the texts that stand for errors between nodes. A replyFailed has no room for a code, so these
+// texts serve as codes, and must not change. They are never shown, and the errors themselves may be reworded.
 var protocolErrorTexts = map[error]string{
 	errChanged:          "it has changed since the command began",
+	errInUse:            "the file is locked or open for writing in another process",
+	fs.ErrPermission:    "permission denied",
 	machine.ErrChanged:  "it has changed since it was listed",
 	machine.ErrWithheld: "it does not travel: name it with --show, or run the command at home",
+	snapshot.ErrAway:    cause.ReleasedOnlyAtOrigin,
+	store.ErrChanged:    "the file has changed meanwhile: start the task again",
 }
 
 // toProtocolText returns the text that is sent to another node for an error message.
 func toProtocolText(message string) string {
+	message = strings.ReplaceAll(message, cause.OnlyAtOrigin, cause.ReleasedOnlyAtOrigin) // it need not come last
 	for err, text := range protocolErrorTexts {
 		if before, ok := strings.CutSuffix(message, err.Error()); ok {
 			return before + text
@@ -123,12 +130,15 @@ func toProtocolText(message string) string {
 	return message
 }
 
-// fromProtocolText is the inverse of toProtocolText.
-func fromProtocolText(received string) string {
+// parseRemoteError is the inverse of toProtocolText.
+func parseRemoteError(received string) *remoteError {
+	if strings.Contains(received, cause.ReleasedOnlyAtOrigin) {
+		return &remoteError{cause.Reword(received), snapshot.ErrAway}
+	}
 	for err, text := range protocolErrorTexts {
 		if before, ok := strings.CutSuffix(received, text); ok {
-			return before + err.Error()
+			return &remoteError{before + err.Error(), err}
 		}
 	}
-	return received
+	return &remoteError{text: received}
 }

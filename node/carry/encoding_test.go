@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/filchsched/filch/node/machine"
+	"github.com/filchsched/filch/node/snapshot"
+	"github.com/filchsched/filch/node/store"
 )
 
 // TestFailuresKeepTheTextsOfReleases checks both directions for the errors that nodes recognize by their text.
@@ -16,6 +18,9 @@ func TestFailuresKeepTheTextsOfReleases(t *testing.T) {
 		errChanged:          "a.txt: it has changed since the command began",
 		machine.ErrChanged:  "a.txt: it has changed since it was listed",
 		machine.ErrWithheld: "a.txt: it does not travel: name it with --show, or run the command at home",
+		errInUse:            "a.txt: the file is locked or open for writing in another process",
+		snapshot.ErrAway:    "a.txt: only the machine that has submitted the job has it",
+		store.ErrChanged:    "a.txt: the file has changed meanwhile: start the task again",
 	} {
 		failed := fmt.Errorf("a.txt: %w", cause)
 		want := appendText([]byte{replyFailed}, released)

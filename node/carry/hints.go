@@ -30,11 +30,11 @@ func (b *pooledSandbox) noteOmitted(e *view.Entry) {
 	} else if !path.IsAbs(name) { // make the path relative to the working directory
 		name = path.Join(strings.Repeat("../", len(splitPath(b.Place.Dir))), name)
 	}
-	b.omissionReasons[e.Path] = fmt.Sprintf("%s: %s%s", why, Named, name)
+	b.omissionReasons[e.Path] = fmt.Sprintf("%s: %s%s", why, sendAdvicePrefix, name)
 }
 
-// Named begins the advice for a file that a command needed and that was not sent. The file's name follows it.
-const Named = "add --send "
+// sendAdvicePrefix begins the advice for a file that a command needed and that was not sent. The file's name follows it.
+const sendAdvicePrefix = "add --send "
 
 // explainOmitted extends the error of a failed command if the command has looked for a file that exists at home but was
 // not sent. missed holds the paths that it looked for.

@@ -227,7 +227,7 @@ func (t *homeStream) readReplyKind() (byte, error) {
 		if err != nil {
 			return b, err
 		}
-		return b, &remoteError{fromProtocolText(text)}
+		return b, parseRemoteError(text)
 	}
 	return b, err
 }

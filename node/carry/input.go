@@ -14,7 +14,6 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/node/machine"
-	"github.com/filchsched/filch/steal/core"
 )
 
 // This file forwards the home's standard input to a command on a peer (see package input). A request is requestInput
@@ -156,7 +155,7 @@ func (s *homeClient) withInput(ctx context.Context, c proc.Command, inMachineMod
 	}
 	ran.Stdout.Close()
 	ran.Stderr.Close()
-	res := notStartedResult(&proc.Failure{Op: core.AtHome, Err: err}) // at home, the command sees the input's error itself
+	res := notStartedResult(sendHome(err)) // at home, the command sees the input's error itself
 	return &res
 }
 

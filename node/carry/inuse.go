@@ -16,7 +16,6 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 	"github.com/filchsched/filch/node/machine"
 	"github.com/filchsched/filch/node/store"
-	"github.com/filchsched/filch/steal/core"
 )
 
 // This file keeps commands on other nodes away from files that processes at home are using. A command that reads such a
@@ -29,7 +28,7 @@ const (
 )
 
 var (
-	errInUse  = errors.New("the file " + reasonBeingWritten) // its text is part of the protocol
+	errInUse  = errors.New("the file " + reasonBeingWritten)
 	errLocked = errors.New("the file " + reasonLocked)
 )
 
@@ -128,7 +127,7 @@ func resultIfInUse(r *proc.Result, n *view.Need) (proc.Result, bool) {
 	} else if !errors.Is(n.Why, errLocked) {
 		return proc.Result{}, false
 	}
-	return replaceResultWithError(r, &proc.Failure{Op: core.AtHome, Err: &inUseError{n.Path, reason}}), true
+	return replaceResultWithError(r, sendHome(&inUseError{n.Path, reason})), true
 }
 
 // MayLock implements view.Locker.

@@ -318,10 +318,10 @@ func (g *lazySnapshot) fetch(at, file string) error {
 	i, ok := tree.Find(all, path.Base(file))
 	has, err := g.Snapshot.Look(file)
 	if err == nil && ok && all[i].Withheld {
-		return &remoteError{fmt.Sprintf("%s: %v", file, machine.ErrWithheld)}
+		return &remoteError{fmt.Sprintf("%s: %v", file, machine.ErrWithheld), machine.ErrWithheld}
 	}
 	if err != nil || !ok || all[i].Size != has.Size || all[i].MTime != has.MTime {
-		return errors.Join(err, &remoteError{fmt.Sprintf("%s: %v", file, installed.ErrChanged)})
+		return errors.Join(err, &remoteError{text: fmt.Sprintf("%s: %v", file, installed.ErrChanged)})
 	}
 	return g.fetchContents(source, &snapshotFile{file, all[i]})
 }

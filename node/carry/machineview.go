@@ -169,7 +169,7 @@ func (c *machineView) open(ctx context.Context) error {
 		if owner, c.openErr = c.remote.askHomeUser(withHomeUnreachableTimeout(ctx)); c.openErr == nil {
 			c.openErr = os.MkdirAll(c.remote.spillDir, 0o700)
 		} else if ctx.Err() != nil { // other commands that wait for this view must not fail too
-			c.openErr = &Later{c.openErr}
+			c.openErr = &Later{why: c.openErr}
 		}
 		if c.openErr == nil {
 			home := &pausingHome{machineClient: c.remote}
@@ -208,7 +208,7 @@ func (s *Sandboxes) runInView(ctx context.Context, r *proc.Runner, c proc.Comman
 	defer ran.Close()
 	program := programOf(&inside)
 	var began homeStateAtStart
-	waiter := &consentWaiter{client: sc.remote, place: &at, started: time.Now(), report: c.Waits}
+	waiter := &consentWaiter{client: sc.remote, place: &at, started: time.Now(), report: c.Paused}
 	unread := s.withStreams(ctx, at, inside, true, func(ctx context.Context, c proc.Command) *proc.Result {
 		ctx = context.WithValue(context.WithValue(ctx, homeStateAtStartKey{}, &began), programKey{}, program)
 		if at.OriginMayRun != nil {

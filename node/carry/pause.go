@@ -12,8 +12,9 @@ import (
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/exec/view/files"
 	"github.com/filchsched/filch/exec/view/tree"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/node/machine"
-	"github.com/filchsched/filch/steal/core"
+	"github.com/filchsched/filch/node/snapshot"
 )
 
 // This file pauses a command that needs a path which its snapshot lacks while the snapshot's origin is offline. The
@@ -63,7 +64,7 @@ func (h *pausingHome) Open(ctx context.Context, at string, e *tree.Entry) (c fil
 
 // isOriginAway reports whether err is a home's answer that only the origin of its snapshot has a path.
 func isOriginAway(err error) bool {
-	return errors.As(err, new(*remoteError)) && strings.Contains(err.Error(), core.Away)
+	return errors.As(err, new(*remoteError)) && errors.Is(err, snapshot.ErrAway)
 }
 
 // untilAnswered calls ask until it no longer fails because the origin is offline, or no command is left to wait.
@@ -136,7 +137,7 @@ type consentWaiter struct {
 	client  *machineClient
 	place   *Place
 	started time.Time
-	report  func(why string) // the command's proc.Command.Waits; may be nil
+	report  func(why string) // the command's proc.Command.Paused; may be nil
 }
 
 type consentWaiterKey struct{}
@@ -227,7 +228,7 @@ func (w *consentWaiter) awaitChange(ctx context.Context, at string, mode uint32)
 		if _, err := w.ask(ctx, &l); !isOriginAway(err) {
 			return err
 		}
-		report("the right to change " + at + ": " + core.Away)
+		report("the right to change " + at + ": " + cause.OnlyAtOrigin)
 		select {
 		case <-time.After(pauseRetryInterval):
 		case <-ctx.Done():

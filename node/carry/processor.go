@@ -8,7 +8,6 @@ import (
 
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/node/internal/native"
-	"github.com/filchsched/filch/steal/core"
 )
 
 // This file sends a command back home if it uses -march=native on a peer with another processor. A job whose command
@@ -54,7 +53,7 @@ func (s *homeClient) checkProcessor(ctx context.Context, c *proc.Command) error 
 	case err != nil:
 		return &proc.Failure{Op: opCannotRun, Err: err}
 	case s.isOtherProcessor(reply.CPUFeatures):
-		return &proc.Failure{Op: core.AtHome, Err: why}
+		return sendHome(why)
 	}
 	return nil
 }

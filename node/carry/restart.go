@@ -100,7 +100,7 @@ func (s *Sandboxes) runOrRequestRestart(ctx context.Context, job Key, run func()
 	changes.Close()
 	switch {
 	case ctx.Err() != nil || s.restarts.allow(job, began):
-		return replaceResultWithError(&res, &Later{fault}), nil
+		return replaceResultWithError(&res, &Later{why: fault}), nil
 	case fault == errHomeSilent:
 		return res, nil
 	}

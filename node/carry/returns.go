@@ -15,8 +15,8 @@ import (
 
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/node/machine"
-	"github.com/filchsched/filch/steal/core"
 )
 
 // This file tells the home why a peer has sent a command back to run there, so that the user can be informed. The peer
@@ -59,19 +59,29 @@ func (f *Folder) WhenReturned(returned func(Return)) { f.onReturned = returned }
 // Nodes of all releases recognize the advice by these texts.
 const advicePrefix, adviceReadSuffix, adviceChangeSuffix = "; --show ", " lets others read it", " gives it to others"
 
-// CutAdvice splits a reason into its text and its advice about --show, which begins with a semicolon or is "".
-func CutAdvice(reason string) (why, advice string) {
-	why, _, _ = strings.Cut(reason, advicePrefix)
-	return why, reason[len(why):]
+// SplitAdvice returns the reason why a command has to run at home, divided into its text and its advice about --show.
+// The advice begins with a semicolon or is "".
+func SplitAdvice(err error) (why, advice string) {
+	if withheld, ok := errors.AsType[*withheldError](err); ok {
+		return withheld.split()
+	}
+	return cause.Of(err).Detail, ""
 }
 
-// WithoutAdvice removes the advice about --show from a reason if the advice names a private path, because the user
-// should not be encouraged to share it.
-func WithoutAdvice(reason string, isPrivate func(path string) bool) string {
-	why, rest, _ := strings.Cut(reason, advicePrefix)
-	for _, end := range []string{adviceReadSuffix, adviceChangeSuffix} {
-		if path, _, ok := strings.Cut(rest, end); ok && isPrivate(path) {
-			return why
+// WithoutAdvice removes the advice about --show or --send from the reason that a peer has given for a failure. It
+// removes advice to share a private path, because the user should not be encouraged to do so. It removes the whole
+// reason if that advises to send a file for which isNew is false.
+func WithoutAdvice(reason string, isPrivate, isNew func(path string) bool) string {
+	for _, prefix := range []string{advicePrefix, sendAdvicePrefix} {
+		// No type will do, because the advice reaches a run as a part of the reason's text, from nodes of every release.
+		why, rest, found := strings.Cut(reason, prefix)
+		if found && prefix == sendAdvicePrefix && !isNew(rest) {
+			return ""
+		}
+		for _, end := range []string{adviceReadSuffix, adviceChangeSuffix} {
+			if path, _, ok := strings.Cut(rest, end); ok && isPrivate(path) {
+				return why
+			}
 		}
 	}
 	return reason
@@ -86,14 +96,19 @@ type withheldError struct {
 }
 
 func (e *withheldError) Error() string {
+	why, advice := e.split()
+	return why + advice
+}
+
+func (e *withheldError) split() (why, advice string) {
 	why, effect := e.readPath, adviceReadSuffix
 	if len(e.changes) > 0 {
 		why, effect = cmp.Or(e.readPath, "the right to change "+e.changes[0]), adviceChangeSuffix
 	}
 	if len(e.advisedShowArgs) == 0 {
-		return why
+		return why, ""
 	}
-	return why + advicePrefix + strings.Join(e.advisedShowArgs, " --show ") + effect
+	return why, advicePrefix + strings.Join(e.advisedShowArgs, " --show ") + effect
 }
 
 // withheldResult returns the result of a command that must run at home because it needs paths that the home does not
@@ -107,7 +122,15 @@ func withheldResult(r *proc.Result, e *withheldError, changes []string) proc.Res
 		}
 		dirs[at] = true
 	}
-	return replaceResultWithError(r, &proc.Failure{Op: core.AtHome, Err: e})
+	return replaceResultWithError(r, sendHome(e))
+}
+
+// sendHome returns the failure of a command that must run at home because of err.
+func sendHome(err error) *proc.Failure {
+	if isOriginAway(err) {
+		return &proc.Failure{Err: cause.OriginAway.Wrap(err)}
+	}
+	return &proc.Failure{Err: cause.AtHome.Wrap(err)}
 }
 
 // errSetID is the reason for sending a command back that no --show can remove.
@@ -121,7 +144,7 @@ func isSetID(mode fs.FileMode) bool {
 func refusedResult(ran *view.Result, refused []string) proc.Result {
 	for i := range ran.Changes {
 		if c := &ran.Changes[i]; c.Op != view.Deleted && isSetID(c.Mode) && slices.Contains(refused, c.Path) {
-			return replaceResultWithError(&ran.Result, &proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%s: %w", c.Path, errSetID)})
+			return replaceResultWithError(&ran.Result, sendHome(fmt.Errorf("%s: %w", c.Path, errSetID)))
 		}
 	}
 	return withheldResult(&ran.Result, new(withheldError), refused)
@@ -132,10 +155,14 @@ func refusedResult(ran *view.Result, refused []string) proc.Result {
 func (s *Sandboxes) reportSendBack(ctx context.Context, at Place, err error) {
 	var back *proc.Failure
 	isNodeFailure := errors.Is(err, view.ErrCollect) || errors.As(err, new(fetchError))
-	if !errors.As(err, &back) || back.Op != core.AtHome && !isNodeFailure {
+	if !errors.As(err, &back) {
 		return
 	}
-	reason := back.Err.Error()
+	why := cause.Of(back.Err)
+	if !why.Is(cause.AtHome) && !why.Is(cause.OriginAway) && !isNodeFailure {
+		return
+	}
+	reason := why.Detail
 	l := machineQuery{Kind: queryCommandSentBack, Path: reason[:min(len(reason), maxPathLen)]}
 	if isNodeFailure {
 		l.Knows = []pathValue{{Path: s.Name}}

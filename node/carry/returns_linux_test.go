@@ -13,7 +13,6 @@ import (
 
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/view"
-	"github.com/filchsched/filch/steal/core"
 )
 
 // slowPeer returns a peer that needs ten seconds to reach the home f.
@@ -41,7 +40,7 @@ func TestASlowHomeLearnsOfEveryReturn(t *testing.T) {
 		f.WhenReturned(func(back Return) { got = append(got, back.Reason) })
 		f.WhenInUse(func(c *ConflictError) { got = append(got, c.Path) })
 		s := slowPeer(f)
-		s.reportSendBack(t.Context(), Place{}, &proc.Failure{Op: core.AtHome, Err: errors.New("a: a reason")})
+		s.reportSendBack(t.Context(), Place{}, sendHome(errors.New("a: a reason")))
 		res, _ := resultIfInUse(&proc.Result{}, &view.Need{Path: "db", Why: errInUse})
 		s.reportSendBack(t.Context(), Place{}, res.Err)
 		if want := []string{"a: a reason", "db"}; !slices.Equal(got, want) {

@@ -18,8 +18,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/node/machine"
-	"github.com/filchsched/filch/steal/core"
 	"github.com/filchsched/filch/testbed/steady"
 )
 
@@ -84,7 +84,7 @@ func TestSetIDFilesAreNotCalledPrivate(t *testing.T) {
 
 // TestDirectoryModeNamesRelativePaths checks that a reason does not show the directory as the root of the file system.
 func TestDirectoryModeNamesRelativePaths(t *testing.T) {
-	inModes(t, nil, []string{onDemand}, func(h *checking) { h.reruns("mkfifo p", nil, core.AtHome+": p: ") })
+	inModes(t, nil, []string{onDemand}, func(h *checking) { h.reruns("mkfifo p", nil, cause.AtHome.String()+": p: ") })
 }
 
 // TestAReaderIsNotCalledAWriter checks the error of a command that cannot be restarted at home.

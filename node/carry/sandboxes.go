@@ -21,7 +21,6 @@ import (
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/node/store"
-	"github.com/filchsched/filch/steal/core"
 )
 
 // Sandboxes is a peer's side of this package: it runs commands with the files of other nodes. Its methods may be called
@@ -146,7 +145,7 @@ func (s *Sandboxes) run(ctx context.Context, r *proc.Runner, c proc.Command, at 
 	}
 	at.WebAssembly = false
 	if path := s.pathNeededAtOrigin(&at); path != "" {
-		return notStartedResult(&proc.Failure{Op: core.AtHome, Err: &withheldError{readPath: path}}), nil
+		return notStartedResult(sendHome(&withheldError{readPath: path})), nil
 	}
 	if len(at.Env) > 0 && s.CanMount() {
 		return s.runInView(ctx, r, c, at)
@@ -157,7 +156,7 @@ func (s *Sandboxes) run(ctx context.Context, r *proc.Runner, c proc.Command, at 
 // runInDirMode executes c in a sandbox that has only the files of the carried directory.
 func (s *Sandboxes) runInDirMode(ctx context.Context, r *proc.Runner, c proc.Command, at Place) (res proc.Result, changes *proc.Capture) {
 	if tool := attributeToolOf(&c); tool != "" {
-		return notStartedResult(&proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%s: %w", tool, errAttributeTool)}), nil
+		return notStartedResult(sendHome(fmt.Errorf("%s: %w", tool, errAttributeTool))), nil
 	}
 	// In machine mode all carried directories share one cache key, but in directory mode each needs its own.
 	if len(at.Env) > 0 {

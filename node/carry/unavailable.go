@@ -13,9 +13,10 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/exec/view/files"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/node/machine"
+	"github.com/filchsched/filch/node/snapshot"
 	"github.com/filchsched/filch/node/store"
-	"github.com/filchsched/filch/steal/core"
 )
 
 // This file decides what happens to a command that was stopped because it could not get a file from its home. Such a
@@ -43,16 +44,16 @@ func (s *Sandboxes) resultForUnavailableFile(ctx context.Context, c *machineView
 	}
 	switch {
 	case ran.MayRestart:
-		return replaceResultWithError(r, &Later{fmt.Errorf("%s has a long path, so the command is restarted before it can change or move that directory", n.Path)})
+		return replaceResultWithError(r, &Later{fmt.Errorf("%s has a long path", n.Path), restartNotice + " before it can change or move that directory"})
 	case c.remote.hasNewNameService(ctx, n.Path):
 		s.retireView(c)
-		return replaceResultWithError(r, &Later{fmt.Errorf("the name service at %s is new, so the command is restarted", n.Path)})
+		return replaceResultWithError(r, &Later{fmt.Errorf("the name service at %s is new", n.Path), restartNotice})
 	case isDiskFull(n.Why):
 		full := fmt.Errorf("%s is full", s.diskName())
 		if s.retireView(c) {
 			return replaceResultWithError(r, waitForSpaceError(full))
 		}
-		return replaceResultWithError(r, &proc.Failure{Op: core.NoRoom, Err: full})
+		return replaceResultWithError(r, &proc.Failure{Err: cause.NoRoom.Wrap(full)})
 	case errors.Is(n.Why, files.ErrWithheld), errors.Is(n.Why, files.ErrUnlisted), errors.Is(n.Why, machine.ErrWithheld):
 		// The user should not need a second run to learn about unshared files that the command has already begun to
 		// write.
@@ -74,11 +75,13 @@ func (o *machineClient) resultForUnavailableFile(r *proc.Result, n *view.Need) p
 	why := &proc.Failure{Op: opCannotRun, Err: fmt.Errorf("%s: %w", n.Path, n.Why)}
 	switch changed := isFileChangedError(n.Why); {
 	case changed && o.noteFirstRecentChange(n.Path):
-		return replaceResultWithError(r, &Later{fmt.Errorf("%s changed after the command started, so the command is restarted", n.Path)})
+		return replaceResultWithError(r, &Later{fmt.Errorf("%s changed after the command started", n.Path), restartNotice})
 	case changed:
-		why = &proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%s: %w", n.Path, errKeepsChanging)}
+		why = sendHome(fmt.Errorf("%s: %w", n.Path, errKeepsChanging))
+	case isOriginAway(n.Why): // the home's own error may or may not name the path
+		why = sendHome(&remoteError{n.Path + ": " + strings.TrimPrefix(n.Why.Error(), n.Path+": "), snapshot.ErrAway})
 	case n.AtHome(), errors.Is(n.Why, errAttributeTool), errors.Is(n.Why, errOtherProcessor), errors.As(n.Why, new(*remoteError)):
-		why.Op = core.AtHome
+		why = sendHome(why.Err)
 	default:
 		why.Err = fetchError{why.Err}
 	}

@@ -11,7 +11,7 @@ func TestNoUserIsAdvisedToShowASecret(t *testing.T) {
 		"it needs /home/ann/data; --show /home/ann/data lets others read it":                        "it needs /home/ann/data; --show /home/ann/data lets others read it",
 		"exit status 1": "exit status 1",
 	} {
-		if got := WithoutAdvice(reason, isPrivate); got != want {
+		if got := WithoutAdvice(reason, isPrivate, nil); got != want {
 			t.Errorf("%q became %q", reason, got)
 		}
 	}

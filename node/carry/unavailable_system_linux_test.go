@@ -21,8 +21,8 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/node/machine"
-	"github.com/filchsched/filch/steal/core"
 	"github.com/filchsched/filch/testbed/steady"
 )
 
@@ -159,7 +159,7 @@ func TestACommandSeesOneStateOfItsHome(t *testing.T) {
 	res.Stdout.Close()
 	for try := range 2 {
 		res := n.run(t, "ls >/dev/null; echo >&2; read x; cat log", func() error { return os.WriteFile(n.dir+"/log", fmt.Append(nil, "12", try), 0o644) })
-		if again := errors.As(res.Err, new(*Later)); again != (try == 0) || !again && !strings.Contains(fmt.Sprint(res.Err), core.AtHome) {
+		if again := errors.As(res.Err, new(*Later)); again != (try == 0) || !again && !strings.Contains(fmt.Sprint(res.Err), cause.AtHome.String()) {
 			t.Errorf("a log, try %d: %+v", try, res.Outcome)
 		}
 	}
@@ -181,7 +181,7 @@ func TestACommandSeesOneStateOfItsFolder(t *testing.T) {
 func TestWhatStaysAtHomeIsNamedThere(t *testing.T) {
 	n := newSeeing(t, t.TempDir(), map[string]string{".env": "TOKEN=1"})
 	res := n.run(t, "cat .env", nil)
-	if !strings.Contains(fmt.Sprint(res.Err), core.AtHome) || !slices.Equal(n.needs, []string{filepath.Join(n.dir, ".env")}) {
+	if !strings.Contains(fmt.Sprint(res.Err), cause.AtHome.String()) || !slices.Equal(n.needs, []string{filepath.Join(n.dir, ".env")}) {
 		t.Errorf("%+v, needs %q", res.Outcome, n.needs)
 	}
 }

@@ -17,7 +17,7 @@ import (
 
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
-	"github.com/filchsched/filch/steal/core"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/testbed/steady"
 )
 
@@ -76,7 +76,7 @@ func (h *checking) try(script string, meanwhile func()) (out, rerun string) {
 	<-over
 	h.must(asked.Close(), answer.Close())
 	defer func() { closeOutput(&res); changes.Close() }()
-	if why := fmt.Sprint(res.Err); strings.Contains(why, core.AtHome) {
+	if why := fmt.Sprint(res.Err); strings.Contains(why, cause.AtHome.String()) {
 		return "", why
 	}
 	if res.State != task.Done {

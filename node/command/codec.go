@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/pack"
+	"github.com/filchsched/filch/steal/wire"
 )
 
 // Each encoding is a MessagePack array. headerFields, bodyFields and resultFields are the numbers of fields that the
@@ -205,12 +206,15 @@ func (r *Result) code(c *pack.Coder) {
 	if r.Omitted != [2]int64{} {
 		later = omittedFields
 	}
+	if n := wire.CauseFields(&r.Reason); n > 0 {
+		later = omittedFields + n
+	}
 	later = c.OpenLater(resultFields, later)
 	c.U8((*uint8)(&r.State))
 	c.Text(&r.Detail, maxNameBytes)
 	pack.Between(c, &r.Exit, math.MinInt32, math.MaxInt32)
 	pack.Between(c, &r.Signal, 0, math.MaxInt32)
-	c.Text(&r.Reason, maxReasonBytes)
+	wire.CauseText(c, &r.Reason, maxReasonBytes)
 	c.Text(&r.Host, maxNameBytes)
 	start := r.Start.UnixNano()
 	if c.I64(&start); c.Reading {
@@ -233,8 +237,11 @@ func (r *Result) code(c *pack.Coder) {
 		pack.Between(c, &r.Omitted[0], 0, math.MaxInt64/4)
 		pack.Between(c, &r.Omitted[1], 0, math.MaxInt64/4)
 		later -= omittedFields
+	} else {
+		c.Close(later)
+		later = 0
 	}
-	c.Close(later)
+	c.Close(wire.CauseCode(c, &r.Reason, later))
 }
 
 // codeText encodes or decodes an argument, an environment variable or a file name. These need not be valid UTF-8.

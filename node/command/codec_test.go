@@ -16,6 +16,7 @@ import (
 	"github.com/filchsched/filch/exec/pack"
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/live"
 )
@@ -50,7 +51,7 @@ var examples = []struct {
 	{"words", &Body{Argv: []string{"gzip", "-9", "", "\x80"}, Line: "gzip -9 '' \x80", Seq: 1 << 40, Timeout: time.Hour}, decodeBody},
 	{"line", &Body{Line: "a | b", Seq: 1}, decodeBody},
 	{"used", &Body{Line: "a | b", Seq: 1, Process: proc.Process{Number: 7, Start: 1 << 40}, Devices: []string{"gpu=1"}}, decodeBody},
-	{"failed", &Result{State: task.Failed, Detail: Timeout, Exit: 124, Signal: 15, Reason: "late", Host: "n1", Start: start, Wall: 3 * time.Second,
+	{"failed", &Result{State: task.Failed, Detail: Timeout, Exit: 124, Signal: 15, Reason: cause.Text("late"), Host: "n1", Start: start, Wall: 3 * time.Second,
 		Usage: task.Usage{User: 1, System: 2, MaxMemory: 3}, OutLen: 2, ErrLen: 1, Inline: true, Stdout: []byte("ab"), Stderr: []byte{0}}, decodeResult},
 	{"long", &Result{State: task.Done, Host: "n1", Start: start, OutLen: 1 << 40, ErrLen: 7}, decodeResult},
 	{"cut", &Result{State: task.Done, Host: "n1", Start: start, OutLen: 1 << 20, Omitted: [2]int64{1 << 40, 0}}, decodeResult},
@@ -210,7 +211,7 @@ func TestTooManyNamesOfFiles(t *testing.T) {
 }
 
 func TestALongReasonIsCut(t *testing.T) {
-	r := Result{State: task.Failed, Reason: strings.Repeat("x", 1<<20)}
+	r := Result{State: task.Failed, Reason: cause.Text(strings.Repeat("x", 1<<20))}
 	b, err := r.Append(nil)
 	if err != nil || len(b) > MaxResult {
 		t.Errorf("%d bytes, %v", len(b), err)

@@ -106,6 +106,7 @@ type Begun struct {
 	At      time.Time
 
 	waitReason  atomic.Pointer[string]
+	isPaused    atomic.Bool
 	wasDialogue bool // the command has had a dialogue with its run (see package live); used only by its own goroutine
 }
 
@@ -117,11 +118,15 @@ func (b *Begun) Waits() string {
 	return ""
 }
 
-// setWaits records why the command waits. A command that is paused for the machine that its snapshot came from gives up
-// its cores with setIdle, which may be nil.
-func (b *Begun) setWaits(why string, setIdle func(bool)) {
-	was, is := strings.Contains(b.Waits(), core.Away), strings.Contains(why, core.Away)
-	if b.waitReason.Store(&why); (was || is) && setIdle != nil {
+// setWaits records why the command waits.
+func (b *Begun) setWaits(why string) { b.waitReason.Store(&why) }
+
+// setPaused records why the command is paused for the machine that its snapshot came from, or "" if it continues. A
+// paused command gives up its cores with setIdle, which may be nil.
+func (b *Begun) setPaused(why string, setIdle func(bool)) {
+	b.setWaits(why)
+	is := why != ""
+	if was := b.isPaused.Swap(is); (was || is) && setIdle != nil {
 		setIdle(is)
 	}
 }
@@ -229,7 +234,8 @@ func (x *Executor) execute(
 		return notStartedResult(err), nil
 	}
 	c.Give(&r.Terms.Needs, x.Has)
-	c.Leash, c.Printed, c.Used, c.Waits = l, begun.Printed, begun.Used, func(why string) { begun.setWaits(why, r.SetIdle) }
+	c.Leash, c.Printed, c.Used, c.Waits = l, begun.Printed, begun.Used, begun.setWaits
+	c.Paused = func(why string) { begun.setPaused(why, r.SetIdle) }
 	if size := len(r.Hosts); size > 0 {
 		c.Also = append(c.Also, fmt.Sprintf("FILCH_GANG_RANK=%d", index%uint64(size)), fmt.Sprintf("FILCH_GANG_SIZE=%d", size), "FILCH_GANG_HOSTS="+strings.Join(x.Names(r.Hosts), ","))
 	}

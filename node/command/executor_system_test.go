@@ -50,7 +50,7 @@ func TestTheStoryTellsWhichSignalEndedACommand(t *testing.T) {
 	x := newTestExecutor(t)
 	for line, want := range map[string]string{"kill -TERM $$": "ended by signal 15 (terminated)", "exit 3": ""} {
 		e, all := execute(t, x, here(t), Body{Line: line, Seq: 1})
-		if e.State != task.Failed || e.Reason != want || len(all) != 1 || all[0].Reason != "" {
+		if e.State != task.Failed || e.Reason.String() != want || len(all) != 1 || all[0].Reason.String() != "" {
 			t.Errorf("%s: %+v\n%+v", line, e, all)
 		}
 	}
@@ -145,7 +145,7 @@ func TestOnlyFailuresOfTheMachineSmellOfIt(t *testing.T) {
 			if int(e.Exit) != c.exit && c.name != "no directory" {
 				t.Errorf("exit %d, want %d", e.Exit, c.exit)
 			}
-			if c.smell && c.b.Argv != nil && e.Reason == "" {
+			if c.smell && c.b.Argv != nil && e.Reason.String() == "" {
 				t.Error("the result has no reason")
 			}
 			if late := c.name == "too late"; late != (all[0].Detail == Timeout) {
@@ -288,8 +288,8 @@ func TestAShellThatFindsNoProgramSaysSo(t *testing.T) {
 		"no-such-program; echo but that is fine; true": "",
 	} {
 		e, _ := execute(t, x, here(t), Body{Line: line, Seq: 1})
-		if want == "" && e.Reason != "" || !strings.Contains(e.Reason, want) || strings.Contains(e.Reason, "\n") {
-			t.Errorf("%s: %q, want something with %q", line, e.Reason, want)
+		if want == "" && e.Reason.String() != "" || !strings.Contains(e.Reason.String(), want) || strings.Contains(e.Reason.String(), "\n") {
+			t.Errorf("%s: %q, want something with %q", line, e.Reason.String(), want)
 		}
 	}
 }
@@ -312,7 +312,7 @@ func TestACommandRunsAsItsSubmitter(t *testing.T) {
 	line := Body{Line: "id -u; id -G; touch made && stat -c %u .", Seq: 1}
 	end, all := execute(t, x, Header{Anywhere: true, Umask: -1, By: "alice:54321"}, line)
 	if end.State != task.Done || string(all[0].Stdout) != "54321\n54322 54323\n54321\n" {
-		t.Errorf("%v %s, %q", end.State, end.Reason, all[0].Stdout)
+		t.Errorf("%v %s, %q", end.State, end.Reason.String(), all[0].Stdout)
 	}
 	for _, by := range []string{"", Submitter()} { // an earlier release does not name the submitter
 		if _, all := execute(t, x, Header{Dir: "/", Umask: -1, By: by}, Body{Line: "id -u"}); string(all[0].Stdout) != "0\n" {
@@ -328,8 +328,8 @@ func TestACommandOfAUserWhoIsNotHereIsRefusedWithTheRemedy(t *testing.T) {
 		"bob:1001":   "UID is 1001 on the submitting machine but 54321 on this one",
 	} {
 		end, _ := execute(t, x, Header{Dir: "/", Umask: -1, By: by}, Body{Line: "id -u"})
-		if end.State != task.Failed || !end.Smell || !strings.Contains(end.Reason, says) || !strings.Contains(end.Reason, "--run-as") {
-			t.Errorf("%s: %v, %q", by, end.State, end.Reason)
+		if end.State != task.Failed || !end.Smell || !strings.Contains(end.Reason.String(), says) || !strings.Contains(end.Reason.String(), "--run-as") {
+			t.Errorf("%s: %v, %q", by, end.State, end.Reason.String())
 		}
 	}
 }
@@ -339,7 +339,7 @@ func TestOneUserRunsTheCommandsOfAllOthers(t *testing.T) {
 	x.Users.userForOthers = &proc.User{Name: "worker", UID: 777, GID: 777}
 	for _, by := range []string{"", "carol:1000"} {
 		if end, all := execute(t, x, Header{Dir: "/", Umask: -1, By: by}, Body{Line: "id -u"}); end.State != task.Done || string(all[0].Stdout) != "777\n" {
-			t.Errorf("submitted by %q: %v %s", by, end.State, end.Reason)
+			t.Errorf("submitted by %q: %v %s", by, end.State, end.Reason.String())
 		}
 	}
 	if _, all := execute(t, x, Header{Dir: "/", Umask: -1, By: Submitter()}, Body{Line: "id -u"}); string(all[0].Stdout) != "0\n" {

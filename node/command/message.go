@@ -12,6 +12,7 @@ import (
 
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/live"
 	"github.com/filchsched/filch/steal"
@@ -139,8 +140,8 @@ type Result struct {
 	Detail string     // Timeout, OutOfMemory, or ""
 	Exit   int
 	Signal int
-	Reason string // why the command failed, if its exit code does not show it
-	Host   string // name of the node that ran the command
+	Reason cause.Cause // why the command failed, if its exit code does not show it
+	Host   string      // name of the node that ran the command
 	Start  time.Time
 	Wall   time.Duration
 	Usage  task.Usage

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 	"syscall"
 	"time"
 
@@ -14,6 +13,7 @@ import (
 
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/internal/framing"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/steal"
@@ -56,8 +56,7 @@ const (
 // mustRunAtSnapshotOrigin reports whether a command was stopped because it needs a file that may not leave the machine that the
 // job's snapshot came from.
 func mustRunAtSnapshotOrigin(r *proc.Result) bool {
-	why := failureReason(r)
-	return strings.HasPrefix(why, core.AtHome) && !strings.Contains(why, core.Away)
+	return failureReason(r).Is(cause.AtHome)
 }
 
 // originMayRun returns the value of carry.Place.OriginMayRun for a command. origin is nil unless its job has a snapshot.
@@ -82,18 +81,17 @@ func (x *Executor) runAtSnapshotOrigin(ctx context.Context, t *core.Terms, to *A
 		}
 		return err
 	})
-	needs := strings.TrimPrefix(failureReason(&here), core.AtHome+": ")
+	file, advice := carry.SplitAdvice(here.Err)
 	switch {
 	case err == nil:
 		return res, files
 	case ctx.Err() != nil:
 		here.State, here.Err = task.Cancelled, context.Cause(ctx)
 	case errors.As(err, new(*KeptAway)):
-		here.Err = &proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%w: %s", err, needs)}
+		here.Err = &proc.Failure{Err: cause.AtHome.Wrap(fmt.Errorf("%w: %s%s", err, file, advice))}
 	default:
 		x.log.Debug("a command is waiting for the machine that has its files", "node", to.Name, "err", err)
-		file, advice := carry.CutAdvice(needs)
-		here.Err = &proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%s: %s%s", file, core.Away, advice)}
+		here.Err = &proc.Failure{Err: cause.OriginAway.Wrap(fmt.Errorf("%s: %s%s", file, cause.OnlyAtOrigin, advice))}
 	}
 	return here, nil
 }
@@ -110,8 +108,8 @@ func readOriginResult(from io.Reader) (res proc.Result, files *proc.Capture, err
 		return res, nil, err
 	}
 	res = proc.Result{Start: v.Start, Outcome: task.Outcome{State: v.State, Exit: v.Exit, Signal: v.Signal, Wall: v.Wall, Usage: v.Usage}}
-	if v.Reason != "" {
-		res.Err = errors.New(v.Reason)
+	if v.Reason != cause.None {
+		res.Err = errors.New(v.Reason.String())
 	} else if v.State == task.Failed {
 		res.Err = &proc.ExitError{Code: v.Exit, Signal: syscall.Signal(v.Signal)}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
@@ -20,13 +21,13 @@ import (
 // If any command was stopped, or has to start later or on another node, the whole piece is reported as cancelled.
 func endFromResults(p core.Piece, results []proc.Result, host string) steal.End {
 	end := steal.End{Finished: core.Finished{Piece: p, State: task.Done}}
-	back := ""
+	back := cause.None
 	for k := range results {
 		r := &results[k]
 		if r.State == task.Cancelled || end.State == task.Cancelled {
 			end.State = task.Cancelled
 			if later := new(carry.Later); errors.As(r.Err, &later) {
-				back = later.Error()
+				back = later.Reason()
 			}
 			continue
 		}
@@ -85,7 +86,7 @@ func encodeResult(r *proc.Result, host string, index uint64) ([]byte, []steal.Ou
 	}
 	value, err := v.Append(nil)
 	if err != nil { // not expected, because this package enforces the limits
-		v = Result{State: task.Failed, Exit: proc.ExitFilchFailed, Reason: err.Error(), Host: host, Start: r.Start, Inline: true}
+		v = Result{State: task.Failed, Exit: proc.ExitFilchFailed, Reason: cause.Of(err), Host: host, Start: r.Start, Inline: true}
 		value, _ = v.Append(nil)
 	}
 	if v.Inline {
@@ -116,17 +117,17 @@ func MayStartElsewhere(r *proc.Result, own bool) bool {
 
 // Why returns the reason why a command failed, for the task's history. It includes the signal, for which the history
 // has no separate field.
-func Why(r *proc.Result) string {
+func Why(r *proc.Result) cause.Cause {
 	var ran *proc.ExitError
 	switch why := failureReason(r); {
-	case why != "" || !errors.As(r.Err, &ran):
+	case why != cause.None || !errors.As(r.Err, &ran):
 		return why
 	case ran.Signal != 0:
-		return ran.Error()
+		return cause.Signalled.About(fmt.Sprintf("%d (%v)", int(ran.Signal), ran.Signal))
 	case ran.Code == proc.ExitNotExecutable || ran.Code == proc.ExitNotFound:
-		return shellStartError(r.Stderr)
+		return cause.Text(shellStartError(r.Stderr))
 	}
-	return ""
+	return cause.None
 }
 
 // shellStartErrors are phrases that shells print when they cannot start a program.
@@ -156,14 +157,22 @@ func shellStartError(errs *proc.Capture) string {
 	return strings.ToValidUTF8(last, "?")
 }
 
-// failureReason returns the text of a command's error. It returns "" if the command ran and merely exited with a
-// failure, because its own output explains that.
-func failureReason(r *proc.Result) string {
-	var ran *proc.ExitError
-	if r.Err == nil || errors.As(r.Err, &ran) && !errors.As(r.Err, new(*proc.Failure)) {
-		return ""
+// failureReason returns the cause of a command's error. It returns cause.None if the command ran and merely exited with
+// a failure, because its own output explains that.
+func failureReason(r *proc.Result) cause.Cause {
+	failure, isFailure := errors.AsType[*proc.Failure](r.Err)
+	notStarted, isNotStarted := r.Err.(*proc.StartError) // the text of an error that wraps it would be lost
+	switch {
+	case r.Err == nil, errors.As(r.Err, new(*proc.ExitError)) && !isFailure:
+		return cause.None
+	case isFailure && failure.Op == proc.OpSetRlimits:
+		return cause.NoRlimits.With(failure.Err.Error())
+	case isNotStarted:
+		return cause.CannotStart.About(notStarted.Name).With(notStarted.What)
+	case errors.As(r.Err, new(*cause.Error)):
+		return cause.Of(r.Err)
 	}
-	return strings.TrimPrefix(r.Err.Error(), "filch: ")
+	return cause.Text(strings.TrimPrefix(r.Err.Error(), "filch: "))
 }
 
 // NotStartedAt explains why another node could not start a command, given the reason that the node reported. If the

@@ -37,7 +37,7 @@ func (b *Browser) Check(r *http.Request) *Error {
 		return err
 	}
 	if !b.guard.hasToken(r.Header.Get("Authorization")) {
-		return &Error{http.StatusUnauthorized, "the bearer token is missing or wrong", ReasonUnauthorized, `open the full URL that "filch web" printed`}
+		return &Error{Status: http.StatusUnauthorized, Message: "the bearer token is missing or wrong", Reason: ReasonUnauthorized, Hint: `open the full URL that "filch web" printed`}
 	}
 	path := strings.TrimPrefix(r.URL.Path, "/"+Version)
 	job, verb := "", ""
@@ -55,9 +55,9 @@ func (b *Browser) Check(r *http.Request) *Error {
 		} else if b.canModify {
 			return nil
 		}
-		return &Error{http.StatusForbidden, "this page is read-only, because it is reachable from other machines", ReasonForbidden, "use the filch command on a machine that runs a node"}
+		return &Error{Status: http.StatusForbidden, Message: "this page is read-only, because it is reachable from other machines", Reason: ReasonForbidden, Hint: "use the filch command on a machine that runs a node"}
 	}
-	return &Error{http.StatusForbidden, "the web page does not allow " + truncateForQuoting(r.Method) + " " + truncateForQuoting(r.URL.Path), ReasonForbidden, "use the Unix socket"}
+	return &Error{Status: http.StatusForbidden, Message: "the web page does not allow " + truncateForQuoting(r.Method) + " " + truncateForQuoting(r.URL.Path), Reason: ReasonForbidden, Hint: "use the Unix socket"}
 }
 
 // CheckPage returns an error if a request for one of the page's static files must be refused. These files contain no
@@ -67,7 +67,7 @@ func (b *Browser) CheckPage(r *http.Request) *Error {
 		return err
 	}
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
-		return &Error{http.StatusMethodNotAllowed, truncateForQuoting(r.Method) + " is not allowed for web pages", ReasonMethod, "use GET"}
+		return &Error{Status: http.StatusMethodNotAllowed, Message: truncateForQuoting(r.Method) + " is not allowed for web pages", Reason: ReasonMethod, Hint: "use GET"}
 	}
 	return nil
 }
@@ -76,9 +76,9 @@ func (b *Browser) CheckPage(r *http.Request) *Error {
 func (b *Browser) checkOrigin(r *http.Request) *Error {
 	switch {
 	case !b.guard.allowsHost(r.Host):
-		return &Error{http.StatusForbidden, "this page is not served under the host name " + truncateForQuoting(r.Host), ReasonForbidden, "open it by its IP address"}
+		return &Error{Status: http.StatusForbidden, Message: "this page is not served under the host name " + truncateForQuoting(r.Host), Reason: ReasonForbidden, Hint: "open it by its IP address"}
 	case isCrossSite(r):
-		return &Error{http.StatusForbidden, "the request comes from a web page of another site", ReasonForbidden, `open the URL that "filch web" printed in a new tab`}
+		return &Error{Status: http.StatusForbidden, Message: "the request comes from a web page of another site", Reason: ReasonForbidden, Hint: `open the URL that "filch web" printed in a new tab`}
 	}
 	return nil
 }

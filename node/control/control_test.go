@@ -43,7 +43,7 @@ func (f fake) Leave(_ context.Context, within time.Duration) error {
 	return nil
 }
 func (fake) JoinString(context.Context) (JoinString, error) {
-	return JoinString{}, &Error{http.StatusConflict, "on its own", ReasonSolo, "start it otherwise"}
+	return JoinString{}, &Error{Status: http.StatusConflict, Message: "on its own", Reason: ReasonSolo, Hint: "start it otherwise"}
 }
 func (fake) Watch(ctx context.Context) iter.Seq[Event] {
 	return func(yield func(Event) bool) {

@@ -58,7 +58,7 @@ func (s *Server) forward(w http.ResponseWriter, r *http.Request, member string) 
 		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) {
 			var e *Error
 			if !errors.As(err, &e) {
-				e = &Error{http.StatusBadGateway, truncateForQuoting(member) + " does not answer: " + err.Error(), ReasonUnreachable, "check its state with \"filch nodes\"; if the job has replicas, \"filch take\" resumes it on this node"}
+				e = &Error{Status: http.StatusBadGateway, Message: truncateForQuoting(member) + " does not answer: " + err.Error(), Cause: err.Error(), Reason: ReasonUnreachable, Hint: "check its state with \"filch nodes\"; if the job has replicas, \"filch take\" resumes it on this node"}
 			}
 			s.writeError(w, r, e)
 		},
@@ -117,7 +117,7 @@ func (g *Guard) checkMemberRequest(r *http.Request) error {
 	allowed := version && (slices.Contains(pathsAllowedToMembers, path) || strings.HasPrefix(path, "/jobs/"))
 	if r.Header.Get(memberHeader) == "" || !allowed {
 		// Supported releases recognise this refusal by its first four words.
-		return &Error{http.StatusForbidden, "members ask each other only about jobs and draining, so this request is not allowed from another node", ReasonForbidden, "run the command on the node's machine"}
+		return &Error{Status: http.StatusForbidden, Message: "members ask each other only about jobs and draining, so this request is not allowed from another node", Reason: ReasonForbidden, Hint: "run the command on the node's machine"}
 	}
 	return g.memberAccess()
 }

@@ -183,9 +183,9 @@ func (g *Guard) checkUser(r *http.Request) error {
 	}
 	switch {
 	case needs == 0:
-		return &Error{http.StatusForbidden, "this request is not allowed on a group's socket", ReasonForbidden, "use the node's own socket, as the user who runs the node"}
+		return &Error{Status: http.StatusForbidden, Message: "this request is not allowed on a group's socket", Reason: ReasonForbidden, Hint: "use the node's own socket, as the user who runs the node"}
 	case needs > g.right:
-		return &Error{http.StatusForbidden, fmt.Sprintf(`your group has the "%s" right on this node, but this request needs the "%s" right`, rightNames[g.right-1], rightNames[needs-1]), ReasonForbidden, "the user who runs the node can grant it with filch up --group NAME=" + rightNames[needs-1]}
+		return &Error{Status: http.StatusForbidden, Message: fmt.Sprintf(`your group has the "%s" right on this node, but this request needs the "%s" right`, rightNames[g.right-1], rightNames[needs-1]), Reason: ReasonForbidden, Hint: "the user who runs the node can grant it with filch up --group NAME=" + rightNames[needs-1]}
 	}
 	return nil
 }
@@ -200,7 +200,7 @@ func (s *Server) checkJobAccess(r *http.Request, id, verb string) error {
 	owner, err := s.jobs.Owner(id)
 	if err == nil && owner != u.name {
 		name, _, _ := strings.Cut(owner, ":")
-		err = &Error{http.StatusForbidden, fmt.Sprintf("job %s belongs to %s, not to you", truncateForQuoting(id), name), ReasonForbidden, `your group needs the "steer" right to do this with other users' jobs`}
+		err = &Error{Status: http.StatusForbidden, Message: fmt.Sprintf("job %s belongs to %s, not to you", truncateForQuoting(id), name), Reason: ReasonForbidden, Hint: `your group needs the "steer" right to do this with other users' jobs`}
 	}
 	return err
 }
@@ -212,5 +212,5 @@ func checkForwardable(r *http.Request) error {
 	if _, verb := splitJobPath(r); u == nil || r.Method != http.MethodPost || verb == "wait" || u.right == RightSteer && r.URL.Path != "/"+Version+"/jobs" {
 		return nil
 	}
-	return &Error{http.StatusForbidden, "requests on a group's socket are not forwarded to other nodes", ReasonForbidden, "remove --home, or run the command on that machine"}
+	return &Error{Status: http.StatusForbidden, Message: "requests on a group's socket are not forwarded to other nodes", Reason: ReasonForbidden, Hint: "remove --home, or run the command on that machine"}
 }

@@ -43,15 +43,15 @@ func (g *Guard) check(r *http.Request) error {
 	case g.right > 0:
 		return g.checkUser(r)
 	case !g.allowsHost(r.Host):
-		return &Error{http.StatusForbidden, "this node is not served under the host name " + truncateForQuoting(r.Host), ReasonForbidden, "use its IP address"}
+		return &Error{Status: http.StatusForbidden, Message: "this node is not served under the host name " + truncateForQuoting(r.Host), Reason: ReasonForbidden, Hint: "use its IP address"}
 	case isCrossSite(r):
-		return &Error{http.StatusForbidden, "the request comes from a web page of another site", ReasonForbidden, ""}
+		return &Error{Status: http.StatusForbidden, Message: "the request comes from a web page of another site", Reason: ReasonForbidden}
 	case !g.hasToken(r.Header.Get("Authorization")):
-		return &Error{http.StatusUnauthorized, "the bearer token is missing or wrong", ReasonUnauthorized, `send "Authorization: Bearer TOKEN" with the token from the node's control token file`}
+		return &Error{Status: http.StatusUnauthorized, Message: "the bearer token is missing or wrong", Reason: ReasonUnauthorized, Hint: `send "Authorization: Bearer TOKEN" with the token from the node's control token file`}
 	case r.Method == http.MethodPost && (r.URL.Path == "/"+Version+"/jobs" || r.URL.Path == sendJobPath):
-		return &Error{http.StatusForbidden, "jobs cannot be submitted over TCP, where the token could be intercepted", ReasonForbidden, `use the Unix socket: run "filch submit" on the node's machine`}
+		return &Error{Status: http.StatusForbidden, Message: "jobs cannot be submitted over TCP, where the token could be intercepted", Reason: ReasonForbidden, Hint: `use the Unix socket: run "filch submit" on the node's machine`}
 	case slices.Contains(clusterSecretPaths, r.URL.Path):
-		return &Error{http.StatusForbidden, "the cluster's secret is not available over TCP", ReasonForbidden, `use the Unix socket, as the filch command does on the node's machine`}
+		return &Error{Status: http.StatusForbidden, Message: "the cluster's secret is not available over TCP", Reason: ReasonForbidden, Hint: `use the Unix socket, as the filch command does on the node's machine`}
 	}
 	return nil
 }

@@ -150,7 +150,7 @@ const sendJobPath = "/" + Version + "/sent"
 // senderOf returns the member that a request comes from.
 func senderOf(r *http.Request) (s Sender, err error) {
 	if r.Header.Get(memberHeader) == "" {
-		return s, &Error{http.StatusForbidden, "only the machine that submitted the job can fetch its results", ReasonForbidden, "run \"filch fetch\" on that machine"}
+		return s, &Error{Status: http.StatusForbidden, Message: "only the machine that submitted the job can fetch its results", Reason: ReasonForbidden, Hint: "run \"filch fetch\" on that machine"}
 	}
 	return Sender{Node: r.RemoteAddr, User: r.Header.Get(ForSubmitter)}, nil
 }

@@ -11,7 +11,7 @@ import (
 
 // Send implements Backend: the folder /gone is not there, and /half goes while it is sent.
 func (fake) Send(_ context.Context, home string, s Submission, tell func(Sent)) (Submitted, error) {
-	gone := &Error{http.StatusConflict, "it is not there", ReasonRefused, "go elsewhere"}
+	gone := &Error{Status: http.StatusConflict, Message: "it is not there", Reason: ReasonRefused, Hint: "go elsewhere"}
 	if s.Dir == "/gone" {
 		return Submitted{}, gone
 	}

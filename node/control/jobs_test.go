@@ -27,7 +27,7 @@ func (fake) Submit(_ context.Context, s Submission) (Job, error) {
 func (fake) Jobs(context.Context) ([]Job, error) { return []Job{{ID: "n/1.1"}}, nil }
 func (fake) Job(_ context.Context, id string, from, most int) (JobDetail, error) {
 	if id != "n/1.1" {
-		return JobDetail{}, &Error{http.StatusNotFound, "there is no job " + id, ReasonNotFound, ""}
+		return JobDetail{}, &Error{Status: http.StatusNotFound, Message: "there is no job " + id, Reason: ReasonNotFound}
 	}
 	d := JobDetail{Job: Job{ID: id, Tasks: 3}}
 	for i := from; i < min(3, from+most); i++ {
@@ -92,7 +92,7 @@ func (fake) Steals(context.Context) (Steals, error) { return Steals{Steals: []St
 
 func (fake) Decide(_ context.Context, q Deciding) (Decision, error) {
 	if q.Command == nil {
-		return Decision{}, &Error{http.StatusBadRequest, "no command", ReasonBadRequest, ""}
+		return Decision{}, &Error{Status: http.StatusBadRequest, Message: "no command", Reason: ReasonBadRequest}
 	}
 	return Decision{Placeable: true, Node: "n1", Runs: strings.Join(q.Command.Argv, " "), Candidates: []Candidate{}}, nil
 }

@@ -85,7 +85,7 @@ const (
 )
 
 func badRequest(format string, args ...any) error {
-	return &Error{http.StatusBadRequest, fmt.Sprintf(format, args...), ReasonBadRequest, docsHint}
+	return &Error{Status: http.StatusBadRequest, Message: fmt.Sprintf(format, args...), Reason: ReasonBadRequest, Hint: docsHint}
 }
 
 // docsHint is the hint for a malformed request.
@@ -135,7 +135,7 @@ func (s *Server) handleSubmit(w http.ResponseWriter, r *http.Request) error {
 }
 
 func bodyTooLargeError() error {
-	return &Error{http.StatusRequestEntityTooLarge, "the request body is too large or incomplete", ReasonTooLarge, ""}
+	return &Error{Status: http.StatusRequestEntityTooLarge, Message: "the request body is too large or incomplete", Reason: ReasonTooLarge}
 }
 
 func (s *Server) handleListJobs(w http.ResponseWriter, r *http.Request) error {
@@ -326,7 +326,7 @@ func (s *Server) handleUpgrade(w http.ResponseWriter, r *http.Request) error {
 		protocol, serve = filesProtocol, s.jobs.Files
 	case !strings.EqualFold(asked, RunProtocol):
 		w.Header().Set("Upgrade", RunProtocol)
-		return &Error{http.StatusUpgradeRequired, `this path is only for connections from "filch run"`, ReasonBadRequest, "send Connection: Upgrade and Upgrade: " + RunProtocol}
+		return &Error{Status: http.StatusUpgradeRequired, Message: `this path is only for connections from "filch run"`, Reason: ReasonBadRequest, Hint: "send Connection: Upgrade and Upgrade: " + RunProtocol}
 	}
 	c := http.NewResponseController(w)
 	s.hijacked.Add(1)
@@ -335,7 +335,7 @@ func (s *Server) handleUpgrade(w http.ResponseWriter, r *http.Request) error {
 	case s.runSlots <- struct{}{}:
 		defer func() { <-s.runSlots }()
 	default:
-		return &Error{http.StatusTooManyRequests, "too many runs are connected to this node", ReasonBusy, "wait for some to finish, or stop them"}
+		return &Error{Status: http.StatusTooManyRequests, Message: "too many runs are connected to this node", Reason: ReasonBusy, Hint: "wait for some to finish, or stop them"}
 	}
 	conn, buffered, err := c.Hijack()
 	if err != nil {
@@ -401,8 +401,8 @@ func reportUnknownFields[T any](w http.ResponseWriter, b []byte) error {
 	}
 	for _, field := range wish.Must {
 		if !hasField(reflect.TypeFor[T](), field) {
-			return &Error{http.StatusBadRequest, fmt.Sprintf("unknown field %q, which the request marks as required", truncateForQuoting(field)), ReasonBadRequest,
-				"use a node with a newer release, or remove the field"}
+			return &Error{Status: http.StatusBadRequest, Message: fmt.Sprintf("unknown field %q, which the request marks as required", truncateForQuoting(field)), Reason: ReasonBadRequest, Hint: "use a node with a newer release, or remove the field"}
+
 		}
 	}
 	var all map[string]ignoredValue

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"net/url"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -89,8 +88,7 @@ func queryEach[T any](ctx context.Context, s *Server, members []string, path str
 func unresponsiveMemberEntry(m *Member, err error) Silent {
 	why := err.Error()
 	if refusal := new(Error); errors.As(err, &refusal) && refusal.Reason == ReasonUnreachable {
-		_, cause, _ := strings.Cut(refusal.Message, " does not answer: ")
-		why = cmp.Or(cause, why)
+		why = cmp.Or(refusal.Cause, why)
 	}
 	return Silent{cmp.Or(m.Name, m.ID), why}
 }

@@ -59,7 +59,7 @@ func (c crowd) Way(member string) (http.RoundTripper, error) {
 	case "old":
 		return roundTrip(func(*http.Request) (*http.Response, error) {
 			w := httptest.NewRecorder()
-			Refuse(w, &Error{http.StatusForbidden, "members ask each other for jobs only", ReasonForbidden, ""})
+			Refuse(w, &Error{Status: http.StatusForbidden, Message: "members ask each other for jobs only", Reason: ReasonForbidden})
 			return w.Result(), nil
 		}), nil
 	}

@@ -39,7 +39,7 @@ type Consent struct {
 func (s *Server) handleAllow(w http.ResponseWriter, r *http.Request, id string) error {
 	sender := s.senderFor(r)
 	if sender == nil {
-		return &Error{http.StatusForbidden, "only the user who submitted a job can share more files with it, on the machine that has them", ReasonRefused, ""}
+		return &Error{Status: http.StatusForbidden, Message: "only the user who submitted a job can share more files with it, on the machine that has them", Reason: ReasonRefused}
 	}
 	q := r.URL.Query()
 	return writeJSON(w, struct{}{}, sender.Allow(id, Consent{Show: q["show"], RunHere: q.Get("run_here") == "true"}))
@@ -78,7 +78,7 @@ func (s *Server) checkRetry(r *http.Request, id, verb string) error {
 	if sender := s.senderFor(r); verb != "retry" || sender == nil || !sender.RetryNeedsFiles(id) {
 		return nil
 	}
-	return &Error{http.StatusConflict, "the files of job " + truncateForQuoting(id) + " must be sent again to retry it", ReasonNeedsFiles, `use "filch retry" of the same release as this node`}
+	return &Error{Status: http.StatusConflict, Message: "the files of job " + truncateForQuoting(id) + " must be sent again to retry it", Reason: ReasonNeedsFiles, Hint: `use "filch retry" of the same release as this node`}
 }
 
 // recordForwarded returns a function for httputil.ReverseProxy.ModifyResponse, which records the jobs that the

@@ -179,10 +179,10 @@ func (s *Server) Handler(g *Guard) http.Handler {
 		r.Body = http.MaxBytesReader(w, r.Body, maxBodyBytes)
 		switch {
 		case !ok:
-			s.writeError(w, r, &Error{http.StatusNotFound, "there is no " + truncateForQuoting(r.URL.Path), ReasonNotFound, "GET / lists the available paths; a newer version of filch may have more"})
+			s.writeError(w, r, &Error{Status: http.StatusNotFound, Message: "there is no " + truncateForQuoting(r.URL.Path), Reason: ReasonNotFound, Hint: "GET / lists the available paths; a newer version of filch may have more"})
 		case r.Method != to.method && !(to.method == http.MethodGet && r.Method == http.MethodHead):
 			w.Header().Set("Allow", to.method)
-			s.writeError(w, r, &Error{http.StatusMethodNotAllowed, truncateForQuoting(r.Method) + " is not allowed for " + r.URL.Path, ReasonMethod, "use " + to.method})
+			s.writeError(w, r, &Error{Status: http.StatusMethodNotAllowed, Message: truncateForQuoting(r.Method) + " is not allowed for " + r.URL.Path, Reason: ReasonMethod, Hint: "use " + to.method})
 		default:
 			if _, err := io.Copy(io.Discard, r.Body); err != nil {
 				s.writeError(w, r, bodyTooLargeError())
@@ -241,7 +241,7 @@ func truncateForQuoting(s string) string { return task.Clip(s, 100) }
 func (s *Server) writeError(w http.ResponseWriter, r *http.Request, err error) {
 	var e *Error
 	if !errors.As(err, &e) {
-		e = &Error{http.StatusInternalServerError, err.Error(), ReasonInternal, ""}
+		e = &Error{Status: http.StatusInternalServerError, Message: err.Error(), Reason: ReasonInternal}
 		s.log.Warn("control request failed", "path", truncateForQuoting(r.URL.Path), "err", err)
 	}
 	if skipped := w.Header().Get(skippedFieldsHeader); skipped != "" && (e.Hint == "" || e.Hint == docsHint) {
@@ -335,7 +335,7 @@ func (s *Server) handleWatch(w http.ResponseWriter, r *http.Request) error {
 	case s.watcherSlots <- struct{}{}:
 		defer func() { <-s.watcherSlots }()
 	default:
-		return &Error{http.StatusTooManyRequests, "too many clients are watching this node", ReasonBusy, "close some of them, or poll /v1/nodes instead"}
+		return &Error{Status: http.StatusTooManyRequests, Message: "too many clients are watching this node", Reason: ReasonBusy, Hint: "close some of them, or poll /v1/nodes instead"}
 	}
 	c := http.NewResponseController(w)
 	_ = c.SetReadDeadline(time.Time{})

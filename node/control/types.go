@@ -231,6 +231,8 @@ type Error struct {
 	Message string `json:"error"`
 	Reason  string `json:"reason"`
 	Hint    string `json:"hint,omitempty"`
+	Code    string `json:"code,omitempty"`  // tells some errors with the same reason apart; see CodeOf
+	Cause   string `json:"cause,omitempty"` // for ReasonUnreachable, the part of the message that says why
 }
 
 // Error returns the message and the hint.

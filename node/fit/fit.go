@@ -19,6 +19,7 @@ import (
 	"strings"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/control"
@@ -196,7 +197,7 @@ func (j jobMatcher) checkMember(m *control.Member) (why Reason, of string) {
 	switch {
 	case k < 0 || w.Dir == nil || m.State != control.StateAlive: // m may have the directory when it returns
 		return 0, ""
-	case strings.Contains(j.membersLackingDir[k].Reason, "permission denied"):
+	case j.membersLackingDir[k].Reason.Is(cause.UnreadableDir):
 		return Unreadable, w.Dir.Path
 	}
 	return Directory, w.Dir.Path

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/fit"
 	"github.com/filchsched/filch/steal/core"
@@ -33,11 +34,11 @@ func TestIdleNodesThatCannotHelp(t *testing.T) {
 		want    string
 	}{
 		{"all can", core.Terms{}, []control.Member{home, member("a", free(1))}, nil, "[]"},
-		{"no directory", core.Terms{Where: shared}, []control.Member{home, member("a", free(1)), member("b", free(4))}, []core.Lack{{Peer: "id-a", Reason: missing}, {Peer: "id-b", Reason: missing}},
+		{"no directory", core.Terms{Where: shared}, []control.Member{home, member("a", free(1)), member("b", free(4))}, []core.Lack{{Peer: "id-a", Reason: cause.Text(missing)}, {Peer: "id-b", Reason: cause.Text(missing)}},
 			"[2 idle nodes cannot run this: they do not have the directory /home/a/work " + share + "]"},
-		{"a home directory", core.Terms{Where: core.Where{Dir: &core.Dir{Path: "/home/a"}}}, []control.Member{home, member("a", free(1))}, []core.Lack{{Peer: "id-a", Reason: missing}},
+		{"a home directory", core.Terms{Where: core.Where{Dir: &core.Dir{Path: "/home/a"}}}, []control.Member{home, member("a", free(1))}, []core.Lack{{Peer: "id-a", Reason: cause.Text(missing)}},
 			"[1 idle node (a) cannot run this: it does not have the directory /home/a (run it from your project's directory with --carry, which sends the files to other nodes)]"},
-		{"another user", core.Terms{Where: shared}, []control.Member{home, member("a", free(1))}, []core.Lack{{Peer: "id-a", Reason: forbidden}},
+		{"another user", core.Terms{Where: shared}, []control.Member{home, member("a", free(1))}, []core.Lack{{Peer: "id-a", Reason: cause.UnreadableDir.With(forbidden)}},
 			"[1 idle node (a) cannot run this: it may not read /home/a/work, because it runs as another user (run that node as the user who submits the job, or use --carry to send the files to other nodes)]"},
 		{"no commands", core.Terms{}, []control.Member{home, member("a", idle, free(1)), member("b", idle, free(1)), member("c", idle, free(0)), member("d", idle)}, nil,
 			"[2 idle nodes cannot run this: they do not accept commands (start a node with filch up --accept exec)]"},
@@ -65,7 +66,7 @@ func TestIdleNodesThatCannotHelp(t *testing.T) {
 func TestHopelessIsCertain(t *testing.T) {
 	on := core.Where{Dir: &core.Dir{Path: "/w"}, On: []core.PeerID{"id-a", "id-b"}}
 	home, a, b := member("home", self), member("a"), member("b")
-	lackA, lackB := core.Lack{Peer: "id-a", Reason: "no such directory"}, core.Lack{Peer: "id-b", Reason: "no such directory"}
+	lackA, lackB := core.Lack{Peer: "id-a", Reason: cause.Text("no such directory")}, core.Lack{Peer: "id-b", Reason: cause.Text("no such directory")}
 	const hint = ": use --carry to send the files to other nodes, or work in a directory that all nodes share"
 	for _, c := range []struct {
 		name    string

@@ -29,6 +29,7 @@ import (
 	"github.com/filchsched/filch/exec/call"
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -256,7 +257,7 @@ func (u *pieceRun) runEncodedCall(ctx context.Context, next int, e *steal.End) {
 }
 
 func (u *pieceRun) exception(i int, kind call.Failure, why string) core.Exception {
-	return core.Exception{Index: u.Piece.Lo + uint64(i), State: task.Failed, Exit: int32(kind), Reason: task.Clip(why, maxReasonBytes)}
+	return core.Exception{Index: u.Piece.Lo + uint64(i), State: task.Failed, Exit: int32(kind), Reason: cause.Text(task.Clip(why, maxReasonBytes))}
 }
 
 // panicStack returns the current stack trace, starting at the panic.
@@ -271,7 +272,7 @@ func panicStack() string {
 // endForRefusedPiece returns the End for a piece that this node cannot run. The failure is attributed to the node, so the home
 // tries another node.
 func endForRefusedPiece(p core.Piece, why string) steal.End {
-	return steal.End{Finished: core.Finished{Piece: p, State: task.Failed, Smell: true, Reason: task.Clip(why, maxReasonBytes)}}
+	return steal.End{Finished: core.Finished{Piece: p, State: task.Failed, Smell: true, Reason: cause.Text(task.Clip(why, maxReasonBytes))}}
 }
 
 // Order implements steal.Executor. It obeys only Halt, and functions keep running on any other order.

@@ -68,10 +68,10 @@ func TestEndsOfCalls(t *testing.T) {
 	if e.State != task.Done || len(e.Values) != 6 || string(e.Values[0]) != "A" || string(e.Values[2]) != "B" || string(e.Values[5]) != "C" || e.Ran <= 0 {
 		t.Errorf("%+v", e)
 	}
-	if len(e.Exceptions) != 2 || e.Exceptions[0].Index != 11 || e.Exceptions[1].Index != 13 || e.Exceptions[1].Reason != "no" || e.Exceptions[0].Smell {
+	if len(e.Exceptions) != 2 || e.Exceptions[0].Index != 11 || e.Exceptions[1].Index != 13 || e.Exceptions[1].Reason.String() != "no" || e.Exceptions[0].Smell {
 		t.Errorf("%+v", e.Exceptions)
 	}
-	if why := e.Exceptions[0].Reason; !strings.HasPrefix(why, "panic: oh\n") || !strings.Contains(why, "executor_test.go") {
+	if why := e.Exceptions[0].Reason.String(); !strings.HasPrefix(why, "panic: oh\n") || !strings.Contains(why, "executor_test.go") {
 		t.Errorf("a panic's reason: %s", why)
 	}
 	if len(e.Values[4]) != 1<<20 {
@@ -83,7 +83,7 @@ func TestEndsOfCalls(t *testing.T) {
 func TestUnknownFunctionSmells(t *testing.T) {
 	x := newExecutor(t, nil)
 	e := start(x, piece("you", 0, "unregistered", "a"))
-	if e.State != task.Failed || !e.Smell || !strings.Contains(e.Reason, `unknown function "unregistered"`) {
+	if e.State != task.Failed || !e.Smell || !strings.Contains(e.Reason.String(), `unknown function "unregistered"`) {
 		t.Errorf("%+v", e)
 	}
 	r := piece("you", 0, "unregistered", "a")

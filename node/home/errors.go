@@ -9,14 +9,12 @@ import (
 
 	"github.com/filchsched/filch/exec/call"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal/core"
 )
 
 // ErrCancelled is the error of a task that was cancelled before it had an outcome.
 var ErrCancelled = errors.New("the job was cancelled")
-
-// reasonCrashLimit is the failure reason of a task that was lost together with its holder too many times.
-const reasonCrashLimit = "crash-limit"
 
 // A TaskError describes how a task failed after all its retries. errors.Is matches its kind, such as ErrPanic.
 // errors.Is and errors.As also match the errors that the function returned or wrapped, if these are well-known
@@ -154,10 +152,10 @@ func commitError(function string, c *core.Commit) error {
 		return ErrCancelled
 	}
 	kind := call.Failure(c.Exit)
-	if c.Exit == 0 && c.Reason == reasonCrashLimit {
+	if c.Reason == cause.CrashLimit {
 		kind = call.Lost
 	}
-	e := Failed(function, c.Host, c.Piece.Attempt.N, kind, c.Reason)
+	e := Failed(function, c.Host, c.Piece.Attempt.N, kind, c.Reason.String())
 	e.Tries = int(c.Fails)
 	return e
 }
@@ -166,6 +164,7 @@ func commitError(function string, c *core.Commit) error {
 func Failed(function string, node core.PeerID, attempt uint32, kind call.Failure, reason string) *TaskError {
 	e := &TaskError{Node: string(node), Function: strings.TrimSuffix(function, call.ExactMark), Attempt: attempt, Exit: int(kind), Reason: clipReason(reason)}
 	if kind == call.Panicked {
+		// No type will do, because every release sends and stores a panic's value and its stack as one text.
 		e.Reason, e.Stack, _ = strings.Cut(e.Reason, call.StackMark)
 	}
 	return e

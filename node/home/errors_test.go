@@ -7,6 +7,7 @@ import (
 
 	"github.com/filchsched/filch/exec/call"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -16,13 +17,13 @@ func TestAFailureTellsItsKind(t *testing.T) {
 		call.Panicked: ErrPanic, call.BadArgument: ErrArgument, call.BadResult: ErrResult, call.TooDeep: ErrTooDeep,
 		call.TimedOut: ErrTimedOut, call.Unknown: ErrUnknownFunction, call.Lost: ErrLost,
 	} {
-		err := commitError("f@v1", &core.Commit{State: task.Failed, Exit: int32(kind), Reason: "why", Host: "peer"})
+		err := commitError("f@v1", &core.Commit{State: task.Failed, Exit: int32(kind), Reason: cause.Text("why"), Host: "peer"})
 		var e *TaskError
 		if !errors.Is(err, want) || !errors.As(err, &e) || e.Node != "peer" || e.Function != "f@v1" || errors.Is(err, ErrCancelled) {
 			t.Errorf("%v: %#v", want, err)
 		}
 	}
-	lost := commitError("f@v1", &core.Commit{State: task.Failed, Reason: reasonCrashLimit, Host: "last"})
+	lost := commitError("f@v1", &core.Commit{State: task.Failed, Reason: cause.CrashLimit, Host: "last"})
 	if !errors.Is(lost, ErrLost) {
 		t.Errorf("%v", lost)
 	}

@@ -1,12 +1,14 @@
 package home
 
 import (
+	"cmp"
 	"math"
 	"slices"
+	"syscall"
 	"time"
 
-	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -63,7 +65,7 @@ func (s *Stream) recordStats(c *core.Commit) {
 	s.lastFailure = now
 	for i := c.Piece.Lo; i < c.Piece.Hi && len(s.firstFailed) < FirstFailed; i++ {
 		s.firstFailed = append(s.firstFailed, Outcome{
-			Index: int(i), State: c.State, Exit: proc.FailureCode(int(c.Exit), c.Reason), Reason: clipReason(c.Reason), Host: string(c.Host), Attempt: c.Piece.Attempt.N, Tries: int(triesOf(c)), Ran: each, Ended: now,
+			Index: int(i), State: c.State, Exit: shellExitCode(c.Exit, c.Reason), Reason: clipReason(c.Reason.String()), Host: string(c.Host), Attempt: c.Piece.Attempt.N, Tries: int(triesOf(c)), Ran: each, Ended: now,
 		})
 	}
 }
@@ -73,4 +75,13 @@ func (s *Stream) Failures() (first []Outcome, latest time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Clone(s.firstFailed), s.lastFailure
+}
+
+// shellExitCode returns the exit code that a shell would report for a failed command. A command that a signal has ended
+// has the exit code 0, and gets 128 plus the signal. If its reason names no signal, it was killed for its use of memory.
+func shellExitCode(exit int32, why cause.Cause) int {
+	if exit != 0 || why == cause.None {
+		return int(exit)
+	}
+	return 128 + cmp.Or(why.Signal(), int(syscall.SIGKILL))
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
@@ -70,7 +71,7 @@ func (l *local) execute(r core.Run) {
 		}
 		v, err := l.run(r.Piece.Job, header, body)
 		if err != nil {
-			e.Exceptions = append(e.Exceptions, core.Exception{Index: i, State: task.Failed, Exit: 1, Reason: err.Error()})
+			e.Exceptions = append(e.Exceptions, core.Exception{Index: i, State: task.Failed, Exit: 1, Reason: cause.Of(err)})
 		}
 		e.Values = append(e.Values, v)
 	}

@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/node/internal/outputfiles"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
@@ -79,9 +80,9 @@ func (j *Job) stageChanges(c *core.Commit, ran time.Duration, outputs []steal.Ou
 		j.retryRecordingOutcome(*c, outputs)
 		return nil
 	case waits:
-		c.State, c.Reason = task.Cancelled, "cancelled"
+		c.State, c.Reason = task.Cancelled, cause.Cancelled
 	case err != nil:
-		c.State, c.Exit, c.Reason = task.Failed, exitFilchFailed, err.Error()
+		c.State, c.Exit, c.Reason = task.Failed, exitFilchFailed, cause.Of(err)
 	}
 	return place
 }

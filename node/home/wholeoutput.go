@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/node/internal/outputfiles"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
@@ -251,6 +252,6 @@ func (j *Job) exportOutput(c *core.Commit, outputs []steal.Output) {
 		err = j.export(int(c.Piece.Lo), s[0].open(), s[1].open())
 	}
 	if err != nil {
-		c.State, c.Exit, c.Reason = task.Failed, exitFilchFailed, "--results: "+err.Error()
+		c.State, c.Exit, c.Reason = task.Failed, exitFilchFailed, cause.Text("--results: "+err.Error())
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
@@ -245,7 +246,7 @@ func (v *runSession) handleEnded(f *frame) {
 	if ok {
 		x.end(steal.End{Finished: core.Finished{
 			Piece: x.piece, State: task.State(min(max(f.nums[1], uint64(task.Done)), uint64(task.Cancelled))), Exit: int32(f.nums[2]),
-			Ran: time.Duration(min(f.nums[3], 1<<62)), Reason: f.text[0], Owner: true, Again: f.nums[4] == endRetry, Smell: f.nums[4] == endNotStarted,
+			Ran: time.Duration(min(f.nums[3], 1<<62)), Reason: cause.Parse(f.text[0]), Owner: true, Again: f.nums[4] == endRetry, Smell: f.nums[4] == endNotStarted,
 		}})
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
@@ -293,7 +294,7 @@ func (j *Job) handleFrame(f *frame, arriving map[outputKey]*proc.Spool) {
 	case frameOutcome:
 		c := core.Commit{
 			Piece: core.Piece{Span: core.Span{Lo: i, Hi: i + 1}}, State: task.State(f.nums[1]), Exit: int32(f.nums[2]), Ran: time.Duration(f.nums[3]), Fails: uint8(f.nums[4]),
-			Host: core.PeerID(f.text[0]), Reason: f.text[1], MayRerun: f.nums[4]&mayRerunBit != 0,
+			Host: core.PeerID(f.text[0]), Reason: cause.Parse(f.text[1]), MayRerun: f.nums[4]&mayRerunBit != 0,
 		}
 		if f.text[2] != "" {
 			c.Values = [][]byte{[]byte(f.text[2])}
@@ -350,7 +351,8 @@ func (j *Job) awaitFrame(r *bufio.Reader) bool {
 // reportEnd tells the node that a task has ended. It ignores write errors, which mean that the node is gone.
 func (j *Job) reportEnd(i uint64, e *steal.End) {
 	j.numExecuting.Add(-1)
-	f := frame{kind: frameEnded, nums: [5]uint64{i, uint64(e.State), uint64(uint32(e.Exit)), uint64(max(e.Ran, time.Duration(0)))}, text: [6]string{e.Reason}}
+	reason, _ := e.Reason.Sent()
+	f := frame{kind: frameEnded, nums: [5]uint64{i, uint64(e.State), uint64(uint32(e.Exit)), uint64(max(e.Ran, time.Duration(0)))}, text: [6]string{reason}}
 	switch {
 	case e.State != task.Failed:
 	case e.Smell:

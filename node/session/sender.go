@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal"
 )
 
@@ -37,7 +38,7 @@ func (s *outcomeSender) appendNextFrames(b []byte) []byte {
 		f := frame{kind: frameOutput, nums: [5]uint64{o.Index, uint64(o.Name)}, text: [6]string{string(s.buf[:n])}}
 		if err != nil { // the run detects truncation from the length in the outcome's value
 			if !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
-				s.Reason = err.Error()
+				s.Reason = cause.Of(err)
 			}
 			o.Data.Close()
 			s.outputs, s.data = s.outputs[1:], nil
@@ -46,7 +47,8 @@ func (s *outcomeSender) appendNextFrames(b []byte) []byte {
 	}
 	for i := s.Piece.Lo; i < s.Piece.Hi; i++ {
 		f := frame{kind: frameOutcome, nums: [5]uint64{i, uint64(s.State), uint64(uint32(s.Exit)), uint64(max(s.Ran, 0)), uint64(s.Fails)}}
-		f.text[0], f.text[1] = string(s.Host), s.Reason
+		f.text[0] = string(s.Host)
+		f.text[1], _ = s.Reason.Sent()
 		if s.MayRerun {
 			f.nums[4] |= mayRerunBit
 		}

@@ -15,8 +15,8 @@ import (
 	"sync/atomic"
 
 	"github.com/filchsched/filch/exec/view/tree"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/node/machine"
-	"github.com/filchsched/filch/steal/core"
 )
 
 // A Snapshot serves stored files through the same methods as a *machine.Machine. They may be called concurrently. The
@@ -45,7 +45,7 @@ type Snapshot struct {
 }
 
 // ErrAway reports that a path or its contents are not in the snapshot, so only the original machine can answer.
-var ErrAway = errors.New(core.Away)
+var ErrAway = errors.New(cause.OnlyAtOrigin)
 
 // nameHashesFile holds the hashes of the names in a directory that may not be listed. If it is empty, the directory's
 // contents are unknown.

@@ -68,7 +68,7 @@ func TestTermsOfTheSchedulerAreTranslated(t *testing.T) {
 			event("ended at", "returned: cordoned"),
 			event("ended at", "lost"),
 			event("ended at", "its gang starts again"),
-			event("refused by", core.AtHome+": .env"),
+			event("refused by", "it needs what only its home has: .env"),
 			event("teleported to", "a later release"),
 		},
 		Holders: []control.Holder{{Node: "n1", State: "hovering"}},

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	gossipcore "github.com/filchsched/filch/gossip/core"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/node/control"
-	"github.com/filchsched/filch/steal/core"
 )
 
 // The nodes' records of a task (accounts) name events and states in the scheduler's terms, which are part of the API
@@ -105,11 +105,11 @@ func formatAccount(a *control.Account) (lines []string) {
 		lines = append(lines, text)
 	}
 	for _, w := range a.Waits {
-		say("waiting: %s", core.Reword(w))
+		say("waiting: %s", cause.Reword(w))
 	}
 	for _, r := range a.Refusals {
 		n := cmp.Or(r.Times, r.Tasks) // the home of an older release counts only tasks
-		say("%s did not take tasks of this job (%s): %s", cmp.Or(r.Node, "other nodes"), pluralize(n, "time"), core.Reword(r.Reason))
+		say("%s did not take tasks of this job (%s): %s", cmp.Or(r.Node, "other nodes"), pluralize(n, "time"), cause.Reword(r.Reason))
 	}
 	return lines
 }
@@ -127,6 +127,7 @@ func formatEvent(e *control.Incident) string {
 	if decision, ok := decisionPhrases[e.What]; ok {
 		what, link = decision, " because "
 	} else if first, rest, _ := strings.Cut(why, ": "); e.What == "ended at" && endReasonPhrases[first] != "" {
+		// No type will do, because the API of every release has the kind of an end only as the first word of this field.
 		what, why = endReasonPhrases[first], rest
 	}
 	text := e.Time.Format("15:04:05.000 ") + what
@@ -137,7 +138,7 @@ func formatEvent(e *control.Incident) string {
 		text += " (tasks " + e.Tasks + ")"
 	}
 	if why != "" {
-		text += link + core.Reword(why)
+		text += link + cause.Reword(why)
 	}
 	if x := e.Estimates; x != nil {
 		text += "; " + formatEstimates(x)

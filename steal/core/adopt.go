@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // This file takes over jobs from earlier incarnations of this home node. Durable jobs come from the journal
@@ -167,12 +168,10 @@ func (c *Core) endJobGrace(j *job) {
 func (c *Core) cancelUnheldTasks(j *job, s Span) {
 	for _, r := range j.state.In(s) {
 		if r.Value == taskQueued || r.Value == taskNeedsOtherNode {
-			c.commit(j, Commit{Piece: Piece{Job: j.id, Span: r.Span}, State: task.Cancelled, Reason: reasonNoHolder})
+			c.commit(j, Commit{Piece: Piece{Job: j.id, Span: r.Span}, State: task.Cancelled, Reason: cause.NoHolder})
 		}
 	}
 }
-
-const reasonNoHolder = "the home node restarted, and no node has the task"
 
 // mustAwaitOwner reports whether the list of held pieces in a holder's Hello names an unknown job from before a
 // restart, and the job's owner may still reconnect. Until then the list is neither processed nor acknowledged, because

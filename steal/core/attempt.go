@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // handleOutcome records an outcome that a holder reports.
@@ -123,10 +124,10 @@ func (c *Core) handleTaskFailure(j *job, d *downlink, o *Outcome, x *Exception, 
 		c.stats.DuplicateOutcomes++
 	case !live || others > 0: // another attempt may still succeed
 		j.logEvent(logEntry{Kind: logFailed, Span: one, Attempt: o.Attempt, Peer: o.Host, Why: "this failure is ignored, because another attempt replaces it: " + x.resultText()})
-	case j.terms.Gang > 0 && isFetchFailure(x.Reason): // count no failure, because the task's whole gang restarts
+	case j.terms.Gang > 0 && x.Reason.Is(cause.Undescribed): // count no failure, because the task's whole gang restarts
 	case x.Smell && j.terms.Gang == 0 && c.retryOnOtherNode(j, o, x):
 		j.updateNote(x.Index, func(n *Note) bool { n.Smells++; return false })
-		j.logEvent(logEntry{Kind: logRefused, Span: one, Attempt: o.Attempt, Peer: o.Host, Why: reasonStartFailed + ": " + x.resultText()})
+		j.logEvent(logEntry{Kind: logRefused, Span: one, Attempt: o.Attempt, Peer: o.Host, Why: "it could not start there: " + x.resultText()})
 	default:
 		c.countFailure(j, o.failureCommit(j.id, x))
 	}
@@ -162,7 +163,7 @@ func (c *Core) countFailure(j *job, end Commit) {
 
 // handleEndAtHome handles a granted piece of a local job that has ended without an outcome. refused is the holder's
 // reason for handing the piece back, if it gave one.
-func (c *Core) handleEndAtHome(d *downlink, p Piece, h hold, how EndKind, refused string) {
+func (c *Core) handleEndAtHome(d *downlink, p Piece, h hold, how EndKind, refused cause.Cause) {
 	j := c.jobs[p.Job]
 	if j == nil {
 		return
@@ -172,20 +173,20 @@ func (c *Core) handleEndAtHome(d *downlink, p Piece, h hold, how EndKind, refuse
 	if how == EndLost {
 		c.handleLostAttempt(j, d, p, h)
 		why += ": the node stopped answering or was restarted"
-	} else if refused != "" {
-		why += ": " + refused
+	} else if refused != cause.None {
+		why += ": " + refused.String()
 	}
-	if refused != "" {
+	if refused != cause.None {
 		j.log.refusals.record(d.peer, refused, p.Len(), c.now)
 	}
 	switch refused {
-	case reasonPreempted, reasonLowMemory:
+	case cause.Preempted, cause.LowMemory:
 		j.recordPreemption(p, d.peer, c.now-h.grantedAt, refused)
-	case reasonOtherAttempt:
+	case cause.OtherAttempt:
 		c.recordSubHolder(p, d.peer)
-	case reasonCannotStartJob: // the peer may have reported the actual failure before this home node restarted
+	case cause.CannotStartJob: // the peer may have reported the actual failure before this home node restarted
 		j.failures.forceStart = j.failures.forceStart || j.failures.capableNodes[d.peer]
-		j.recordStartFailure(d.peer, reasonCannotStartJob, p.Lo)
+		j.recordStartFailure(d.peer, cause.CannotStartJob, p.Lo)
 	}
 	c.requeueOrCancelUnheld(j, p.Span)
 	j.logEvent(logEntry{Kind: logEnded, Span: p.Span, Attempt: p.Attempt, Peer: d.peer, Why: why})

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // cancelJob commits every task that has no outcome as cancelled. Effects are carried out in order, so the journal has
@@ -17,7 +18,7 @@ func (c *Core) cancelJob(id JobID) {
 		ended := j.committedCount == j.taskCount
 		for _, r := range j.state.In(Span{0, j.taskCount}) {
 			if r.Value != taskCommitted {
-				c.recordOutcome(j, Commit{Piece: Piece{Job: id, Span: r.Span}, State: task.Cancelled, Reason: "cancelled"})
+				c.recordOutcome(j, Commit{Piece: Piece{Job: id, Span: r.Span}, State: task.Cancelled, Reason: cause.Cancelled})
 			}
 		}
 		if j.outstanding > 0 { // drop the whole job at once, so that partly committed pieces are stopped too
@@ -160,7 +161,7 @@ func (c *Core) cancelTasks(ev CancelTasks) {
 	for _, r := range j.state.In(s) {
 		if r.Value != taskCommitted {
 			j.logEvent(logEntry{Kind: logCancelled, Span: r.Span, Why: "its caller stopped waiting for it"})
-			c.commit(j, Commit{Piece: Piece{Job: j.id, Span: r.Span}, State: task.Cancelled, Reason: "cancelled"})
+			c.commit(j, Commit{Piece: Piece{Job: j.id, Span: r.Span}, State: task.Cancelled, Reason: cause.Cancelled})
 		}
 	}
 }

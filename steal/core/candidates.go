@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"time"
+
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // A victimInfo is the thief's latest information about a peer that may have surplus work.
@@ -19,7 +21,7 @@ type peerBackoff struct {
 	peer         PeerID
 	retryAt      time.Duration
 	failureCount uint
-	reason       string
+	reason       cause.Cause
 }
 
 // updateVictims records news of the peers' surplus. Beyond maxKnownVictims, it forgets the least recently updated
@@ -54,7 +56,7 @@ func (t *thief) refreshVictimInfo(now time.Duration, u *uplink) {
 // recordInvitation makes a peer that has invited this node the preferred next victim.
 func (t *thief) recordInvitation(now time.Duration, c Candidate) {
 	// End a backoff that was due to a lack of work, because the peer has work now.
-	t.backoffs = slices.DeleteFunc(t.backoffs, func(s peerBackoff) bool { return s.peer == c.Peer && s.reason != reasonNoAnswer })
+	t.backoffs = slices.DeleteFunc(t.backoffs, func(s peerBackoff) bool { return s.peer == c.Peer && s.reason != cause.NoAnswer })
 	t.updateVictims(now, []Candidate{c})
 	b := &t.victims[len(t.victims)-1]
 	b.hasInvited, b.isBelowShare = true, false
@@ -117,7 +119,7 @@ func (t *thief) isBackingOff(now time.Duration, p PeerID) bool {
 }
 
 // backOff keeps the thief from asking a peer for a while. The delay doubles with each consecutive failure.
-func (t *thief) backOff(c *Core, p PeerID, reason string) {
+func (t *thief) backOff(c *Core, p PeerID, reason cause.Cause) {
 	k := slices.IndexFunc(t.backoffs, func(s peerBackoff) bool { return s.peer == p })
 	if k < 0 {
 		k = len(t.backoffs)

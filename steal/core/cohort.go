@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sort"
 	"time"
+
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // This file keeps the cost of a step independent of the number of waiting jobs. Workflow tools submit thousands of
@@ -87,7 +89,7 @@ func (c *Core) canJoinCohort(j *job) bool {
 	case t.hasPreferences() && c.now < j.arrivalTime(0)+preferenceTimeout:
 		return false
 	}
-	return !c.hasReservation(j.tenant) && (j.tenant.leaf.Want() || c.jobExclusionReason(j) != "")
+	return !c.hasReservation(j.tenant) && (j.tenant.leaf.Want() || c.jobExclusionReason(j) != cause.None)
 }
 
 // precedesInCohort reports whether job a may stand before job b in a group of interchangeable jobs (a cohort). That
@@ -177,7 +179,7 @@ func (g *cohort) searchFrom(k int, condition func(*job) bool) int {
 
 // recordRefusal records that a peer was denied a job of the cohort, and therefore also the jobs that walkCohorts skips
 // after that job.
-func (g *cohort) recordRefusal(p PeerID, reason string, now time.Duration) {
+func (g *cohort) recordRefusal(p PeerID, reason cause.Cause, now time.Duration) {
 	if g.lastRefusedAt == nil || len(g.lastRefusedAt) >= maxRefusalKeys {
 		g.lastRefusedAt = make(map[refusalKey]time.Duration)
 	}

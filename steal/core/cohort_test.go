@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/testbed/steady"
 )
 
@@ -143,7 +144,7 @@ func (f *flood) answer(node PeerID, effects []Effect) {
 		case Prove:
 			answer := Proved{Peer: e.Peer, Job: e.Job, MAC: ProveDir(make([]byte, 32), e.Job, node)}
 			if e.Path == "/private" {
-				answer.Refused = "no such directory"
+				answer.Refused = cause.Text("no such directory")
 			}
 			f.step(node, answer)
 		}

@@ -4,6 +4,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // This file stops a node from accepting work. Running tasks continue, and unstarted tasks are handed back.
@@ -15,31 +17,25 @@ import (
 // Peers can still steal its queued tasks. Children are the exception, because the functions waiting for them would
 // otherwise never finish.
 
-const (
-	reasonOutputBacklog = "the node has too much output waiting to be delivered to home nodes"
-	reasonCordoned      = "cordoned"
-	reasonEvicted       = "the task was stopped because its node was drained by force"
-)
-
-// noWorkReason returns the reason why this node accepts no work from peers, or "" if it accepts work.
-func (c *machine) noWorkReason() string {
+// noWorkReason returns the reason why this node accepts no work from peers, or cause.None if it accepts work.
+func (c *machine) noWorkReason() cause.Cause {
 	switch {
 	case c.draining:
-		return reasonDraining
+		return cause.Draining
 	case c.cordoned:
-		return reasonCordoned
+		return cause.Cordoned
 	case c.lendingRefusal != "":
 		return c.notLendingReason()
 	case c.outputBacklog:
-		return reasonOutputBacklog
+		return cause.OutputBacklog
 	case c.isMemoryLow():
-		return reasonLowMemory
+		return cause.LowMemory
 	}
-	return ""
+	return cause.None
 }
 
 // returnUnstarted withdraws this node's offers and hands back all held tasks that have not started.
-func (c *Core) returnUnstarted(why string) {
+func (c *Core) returnUnstarted(why cause.Cause) {
 	c.thief.withdrawLifelineOffers(c)
 	for _, u := range c.activeUplinks {
 		if u.offer.busyTaskLimit > 0 {
@@ -64,7 +60,7 @@ func (c *Core) setOutputBacklog(on bool) {
 		c.thief.nextStealAt = c.now
 		return
 	}
-	c.returnUnstarted(reasonOutputBacklog)
+	c.returnUnstarted(cause.OutputBacklog)
 }
 
 func (c *Core) setCordon(on bool) {
@@ -72,7 +68,7 @@ func (c *Core) setCordon(on bool) {
 		return
 	}
 	if c.cordoned = on; on {
-		c.returnUnstarted(reasonCordoned)
+		c.returnUnstarted(cause.Cordoned)
 		return
 	}
 	c.thief.nextStealAt = c.now
@@ -89,7 +85,7 @@ func (c *machine) isCordonedFor(t *Terms) bool { return c.cordoned && !t.Child }
 func (c *machine) evictCommands() {
 	for _, p := range c.runningPieces() {
 		if r := c.runs[p]; !r.isFunction && !r.halted && !r.preempted {
-			c.preemptRun(p, reasonEvicted)
+			c.preemptRun(p, cause.Evicted)
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // A logKind is a kind of event in a task's life.
@@ -213,14 +214,14 @@ type refusalSum struct {
 
 type refusalKey struct {
 	peer   PeerID
-	reason string
+	reason cause.Cause
 }
 
 // maxRefusalKeys limits the refusal counters of a job. Beyond it, peers are no longer distinguished, and beyond twice
 // as many, neither are reasons.
 const maxRefusalKeys = 256
 
-func (r *refusalCounter) record(p PeerID, reason string, tasks uint64, now time.Duration) {
+func (r *refusalCounter) record(p PeerID, reason cause.Cause, tasks uint64, now time.Duration) {
 	if r.byKey == nil {
 		r.byKey = make(map[refusalKey]refusalSum)
 	}
@@ -228,7 +229,7 @@ func (r *refusalCounter) record(p PeerID, reason string, tasks uint64, now time.
 	if _, old := r.byKey[k]; !old && len(r.byKey) >= maxRefusalKeys {
 		k.peer = ""
 		if _, old := r.byKey[k]; !old && len(r.byKey) >= 2*maxRefusalKeys {
-			k.reason = "other reasons"
+			k.reason = cause.Text("other reasons")
 		}
 	}
 	sum := r.byKey[k]
@@ -242,7 +243,7 @@ func (r *refusalCounter) record(p PeerID, reason string, tasks uint64, now time.
 // sorted returns the counts, most frequent first.
 func (r *refusalCounter) sorted() (all []RefusalCount) {
 	for k, n := range r.byKey {
-		all = append(all, RefusalCount{k.peer, k.reason, n.taskCount, n.refusalCount})
+		all = append(all, RefusalCount{k.peer, k.reason.String(), n.taskCount, n.refusalCount})
 	}
 	slices.SortFunc(all, func(a, b RefusalCount) int {
 		return cmp.Or(cmp.Compare(b.Times, a.Times), cmp.Compare(a.Peer, b.Peer), cmp.Compare(a.Reason, b.Reason))
@@ -250,39 +251,18 @@ func (r *refusalCounter) sorted() (all []RefusalCount) {
 	return all
 }
 
-// displayReasons pairs each reason that nodes recognise by its text with the words for users. Released nodes send and
-// compare these texts, so the texts themselves cannot change.
-var displayReasons = [...][2]string{
-	{Undescribed, "cannot fetch the task from its home node"},
-	{AtHome, "the command needs something that only the submitting machine has"},
-	{Away, "available only on the machine that submitted the job"},
-	{reasonOtherAttempt, "the node already has another attempt of the task"},
-	{reasonOfferStale, "the node had already received other work"},
-	{reasonPreempted, "its resources were reclaimed for a tenant that is below its fair share"},
-	{reasonLowMemory, "the machine is low on memory"},
-	{reasonCannotStartJob, "earlier tasks of this job could not start on the node"},
-}
-
-// Reword returns a reason for display, with the fixed texts of the protocol replaced by plainer ones.
-func Reword(reason string) string {
-	for _, r := range displayReasons {
-		reason = strings.ReplaceAll(reason, r[0], r[1])
-	}
-	return reason
-}
-
 // resultText formats the result of a task for display.
 func (o *Commit) resultText() string { return formatResult(o.State, o.Exit, o.Reason) }
 
 func (x *Exception) resultText() string { return formatResult(x.State, x.Exit, x.Reason) }
 
-func formatResult(s task.State, exit int32, reason string) string {
+func formatResult(s task.State, exit int32, reason cause.Cause) string {
 	text := s.String()
 	if exit != 0 {
 		text += fmt.Sprintf(", exit %d", exit)
 	}
-	if reason != "" && reason != text {
-		text += ": " + reason
+	if reason != cause.None && reason != cause.Cancelled {
+		text += ": " + reason.String()
 	}
 	return text
 }

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // An Event is an input to Core.Step. It is one of the structs below.
@@ -94,7 +95,7 @@ type (
 		State      task.State
 		Exit       int32
 		Smell      bool
-		Reason     string
+		Reason     cause.Cause
 		Values     [][]byte
 		Exceptions []Exception // for a batch, the tasks with a result other than State
 		Ran        time.Duration
@@ -181,12 +182,12 @@ type (
 		Bytes int64
 		Took  time.Duration
 	}
-	// Proved answers Prove. Refused is the reason why there is no proof, or empty on success.
+	// Proved answers Prove. Refused is the reason why there is no proof, or cause.None on success.
 	Proved struct {
 		Peer    PeerID
 		Job     JobID
 		MAC     [16]byte
-		Refused string
+		Refused cause.Cause
 	}
 )
 
@@ -321,7 +322,7 @@ type (
 		Piece  Piece
 		State  task.State
 		Exit   int32
-		Reason string
+		Reason cause.Cause
 		Values [][]byte
 		Host   PeerID
 		Ran    time.Duration

@@ -3,6 +3,8 @@ package core
 import (
 	"slices"
 	"time"
+
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // This file handles silent peers. It decides when a grantor expires a holder's lease, when the grantor suspects its own
@@ -83,7 +85,7 @@ func (c *Core) expireHolder(d *downlink) {
 	for _, id := range slices.Clone(d.jobIDs) {
 		for _, h := range slices.Clone(d.holdsByJob[id]) {
 			for _, part := range d.removeHolds(id, h.Span, func(o *hold) bool { return o.attempt == h.attempt && o.limboUntil == 0 }) {
-				c.handleHoldEnded(d, Piece{id, part.Span, part.attempt}, part, EndLost, "")
+				c.handleHoldEnded(d, Piece{id, part.Span, part.attempt}, part, EndLost, cause.None)
 			}
 		}
 	}
@@ -113,7 +115,7 @@ func (c *Core) expireLimboHolds() {
 					c.scheduleLimboCheck(h.limboUntil)
 				default:
 					for _, part := range d.removeHolds(id, h.Span, func(o *hold) bool { return o.attempt == h.attempt && o.limboUntil != 0 }) {
-						c.handleHoldEnded(d, Piece{id, part.Span, part.attempt}, part, EndLost, "")
+						c.handleHoldEnded(d, Piece{id, part.Span, part.attempt}, part, EndLost, cause.None)
 					}
 				}
 			}

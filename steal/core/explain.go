@@ -10,6 +10,7 @@ import (
 
 	"github.com/filchsched/filch/exec/fair"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // This file explains where a task is, where it has been, why it was placed on a node, and why it is waiting.
@@ -115,7 +116,7 @@ func (c *Core) ExplainTask(id JobID, index uint64) Story {
 	s.Refusals = append(s.Refusals, j.refusalCounts()...)
 	switch st {
 	case taskQueued:
-		s.Waits = c.jobWaitReasons(j)
+		s.Waits, _ = c.jobWaitReasons(j)
 	case taskWithheld:
 		if why := j.failures.submitterWaitReasons[index]; why != "" {
 			s.Waits = []string{why}
@@ -140,7 +141,7 @@ func (c *Core) explainHeld(s *Story) {
 		if f.Job == s.Job && f.Lo <= s.Index && s.Index < f.Hi {
 			why := reasonFrozen(f.For)
 			if c.runOf(f.Piece).isFrozenForOwner() {
-				why = "frozen: " + c.notLendingReason()
+				why = "frozen: " + c.notLendingReason().String()
 			}
 			s.Waits = append(s.Waits, why)
 		}
@@ -175,17 +176,18 @@ func (c *Core) heldWaitReasons(h *heldJob, q *slot) (why []string) {
 	case q.suspect && q.flags&slotStartAllowed == 0:
 		why = append(why, "a node was lost while it had this task, so the home node must first record the new start")
 	default:
-		why = append(why, c.localWaitReasons(&h.terms, h.tenant)...)
+		why, _ = c.localWaitReasons(&h.terms, h.tenant)
 	}
 	return append(why, c.notStolenReason(h.id))
 }
 
-// jobWaitReasons returns the reasons why a queued task of a local job has not started.
-func (c *Core) jobWaitReasons(j *job) (why []string) {
+// jobWaitReasons returns the reasons why a queued task of a local job has not started. beginsWithExclusion is set
+// if the first reason only says that this node cannot run the task.
+func (c *Core) jobWaitReasons(j *job) (why []string, beginsWithExclusion bool) {
 	if reason := c.jobLimitReason(j); reason != "" {
-		return []string{reason}
+		return []string{reason}, false
 	}
-	if t := c.effectiveTerms(j); t != &j.terms && c.exclusionReason(t) != "" {
+	if t := c.effectiveTerms(j); t != &j.terms && c.exclusionReason(t) != cause.None {
 		wish := "a node with " + strings.Join(t.Where.preferredLabels, ", ")
 		if len(t.Where.preferredLabels) == 0 {
 			wish = "the node that has its argument"
@@ -193,10 +195,16 @@ func (c *Core) jobWaitReasons(j *job) (why []string) {
 		why = append(why, fmt.Sprintf("the job waits up to %v for a preferred node: %s", preferenceTimeout, wish))
 	}
 	if j.failures.avoidsLocalNode {
-		return []string{"this node cannot run it: " + reasonCannotStartJob, c.notStolenReason(j.id)}
+		return []string{describeExclusion(cause.CannotStartJob), c.notStolenReason(j.id)}, true
 	}
-	return append(append(why, c.localWaitReasons(&j.terms, j.tenant)...), c.notStolenReason(j.id))
+	local, isExcluded := c.localWaitReasons(&j.terms, j.tenant)
+	return append(append(why, local...), c.notStolenReason(j.id)), isExcluded && len(why) == 0
 }
+
+const (
+	reasonPaused     = "the job is paused"
+	reasonMaxRunning = "the job is already running as many tasks as it allows"
+)
 
 // jobLimitReason returns why a job's next task could not start even on a free core, or "" if it could.
 func (c *Core) jobLimitReason(j *job) string {
@@ -227,16 +235,20 @@ func (c *Core) WaitsForCores(id JobID) bool {
 	return j != nil && j.hasQueuedTasks() && c.jobLimitReason(j) == ""
 }
 
-// localWaitReasons returns the reasons why a task does not start on this node. x is nil if the job has no tenant yet.
-func (c *Core) localWaitReasons(t *Terms, x *tenant) []string {
-	switch bar := c.exclusionReason(t); {
-	case c.isCordonedFor(t):
-		return []string{"this node cannot run it: " + reasonCordoned}
-	case bar != "":
-		return []string{"this node cannot run it: " + bar}
+// localWaitReasons returns the reasons why a task does not start on this node, and whether this node is excluded from
+// running it. x is nil if the job has no tenant yet.
+func (c *Core) localWaitReasons(t *Terms, x *tenant) (why []string, isExcluded bool) {
+	bar := c.exclusionReason(t)
+	if c.isCordonedFor(t) {
+		bar = cause.Cordoned
 	}
-	return c.noRoomReasons(t, x)
+	if bar != cause.None {
+		return []string{describeExclusion(bar)}, true
+	}
+	return c.noRoomReasons(t, x), false
 }
+
+func describeExclusion(why cause.Cause) string { return "this node cannot run it: " + why.String() }
 
 // noRoomReasons returns the reasons why this machine has no room for a task, or nil if it has room. x may be nil.
 func (c *machine) noRoomReasons(t *Terms, x *tenant) []string {
@@ -246,7 +258,7 @@ func (c *machine) noRoomReasons(t *Terms, x *tenant) []string {
 	case c.tooManyBlockedRuns() && !t.Child:
 		return []string{fmt.Sprintf("tasks on this node are blocked on other tasks, and %v extra cores are already in use in their place", -c.unallocatedCores())}
 	case c.waitsForMemory(t):
-		return []string{reasonLowMemory}
+		return []string{cause.LowMemory.String()}
 	case c.blockingScheduledTenant(t) != nil:
 		x := c.blockingScheduledTenant(t)
 		return []string{fmt.Sprintf("this node is reserving room for job %v, which starts in %v, and this task may take up to %v", x.jobID, max(0, x.startsAt-c.now).Round(time.Second), c.pessimisticRunTime(t).Round(time.Second))}
@@ -337,12 +349,17 @@ func (c *machine) tenantPathOf(id JobID) string {
 // WaitsFor returns the reasons why no task of a local job is running. It returns nil if a task is running, or if the
 // job is finished or unknown.
 func (c *Core) WaitsFor(id JobID) []string {
-	j := c.jobs[id]
+	why, _ := c.idleJobReasons(c.jobs[id])
+	return why
+}
+
+// idleJobReasons implements WaitsFor, with the results of jobWaitReasons. j may be nil.
+func (c *Core) idleJobReasons(j *job) (why []string, beginsWithExclusion bool) {
 	if why := cmp.Or(c.frozenWaitReason(j), j.submitterWaitReason()); why != "" {
-		return []string{why}
+		return []string{why}, false
 	}
 	if j == nil || j.outstanding > 0 && !(j.gang.isGathering && len(j.gang.runningGangs) == 0) || !j.hasQueuedTasks() && !j.gang.isGathering {
-		return nil
+		return nil, false
 	}
 	return c.jobWaitReasons(j)
 }
@@ -352,9 +369,9 @@ func (c *Core) WaitsToBegin(id JobID) string {
 	if j := c.jobs[id]; j == nil || j.committedCount > 0 {
 		return ""
 	}
-	why := c.WaitsFor(id)
-	if i := slices.IndexFunc(why, func(text string) bool { return !strings.HasPrefix(text, "this node cannot run it: ") }); i >= 0 {
-		why = why[:i+1] // "cannot run it" alone does not explain why no other node takes the task
+	why, beginsWithExclusion := c.idleJobReasons(c.jobs[id])
+	if !beginsWithExclusion { // an exclusion alone does not explain why no other node takes the task
+		why = why[:min(len(why), 1)]
 	}
 	return strings.Join(why, "; ")
 }
@@ -449,11 +466,8 @@ func (c *home) Failures(id JobID, index uint64) int {
 // A Lack is a peer that has reported that it cannot use a job's directory.
 type Lack struct {
 	Peer   PeerID
-	Reason string // why the peer cannot use the directory, such as "permission denied"
+	Reason cause.Cause // why the peer cannot use the directory
 }
-
-// reasonTooManyProofs is the prefix of a peer's refusal when it is already checking too many directories.
-const reasonTooManyProofs = "too many directories"
 
 // Lacking returns the terms of a local or held job, and the peers that lack its directory. Peers that did not answer or
 // were too busy to check are omitted, because they may have the directory.
@@ -476,7 +490,7 @@ func (c *Core) Lacking(id JobID) (t Terms, lacks []Lack, ok bool) {
 		if k < 0 {
 			continue
 		}
-		if why := d.dirProofs[k].reason; why != reasonNoAnswer && !strings.HasPrefix(why, reasonTooManyProofs) {
+		if why := d.dirProofs[k].reason; why != cause.NoAnswer && why != cause.TooManyProofs {
 			lacks = append(lacks, Lack{d.peer, why})
 		}
 	}

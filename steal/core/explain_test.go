@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // TestExplainTaskNamesPeersAndReasons: it lists every refusal by peer, the estimates behind a grant, and
@@ -122,7 +123,7 @@ func TestStealsAreCountedByVictim(t *testing.T) {
 	w.know("thief", "home", 2, time.Second)
 	w.pass(3 * time.Second)
 	s := w.nodes["thief"].Steals()
-	if len(s) != 1 || s[0].From != "home" || s[0].To != "thief" || s[0].Tasks != 2 || s[0].Grants < 1 || s[0].Failed[reasonNoSurplus] != 1 {
+	if len(s) != 1 || s[0].From != "home" || s[0].To != "thief" || s[0].Tasks != 2 || s[0].Grants < 1 || s[0].Failed[cause.NoSurplus.String()] != 1 {
 		t.Errorf("%+v", s)
 	}
 }
@@ -133,7 +134,7 @@ func TestCountsAreBounded(t *testing.T) {
 	var s stealCounts
 	for k := range 5000 {
 		p, reason := PeerID(fmt.Sprint("p", k)), fmt.Sprint("reason ", k)
-		r.record(p, reason, 1, time.Duration(k/2)) // two at a time
+		r.record(p, cause.Text(reason), 1, time.Duration(k/2)) // two at a time
 		s.recordFailure(p, 0, reason)
 		s.recordFailure("p0", 0, reason)
 	}

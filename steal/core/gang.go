@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // This file implements gang scheduling. The tasks of a job with Terms.Gang form gangs of that many consecutive tasks,
@@ -395,16 +396,10 @@ func (c *Core) disbandGang(j *job, s Span) {
 	}
 	for _, r := range j.state.In(s) {
 		if r.Value != taskCommitted {
-			c.commit(j, Commit{Piece: Piece{Job: j.id, Span: r.Span}, State: task.Failed, Reason: reasonGangBroken})
+			c.commit(j, Commit{Piece: Piece{Job: j.id, Span: r.Span}, State: task.Failed, Reason: cause.GangBroken})
 		}
 	}
 }
-
-const (
-	reasonGangBroken   = "a task of its gang was lost after another had finished, so the gang cannot be restarted"
-	reasonGangHomeOnly = "only the home node can assign the tasks of a gang"
-	reasonGangNoRoom   = "the node has no room for a task of the gang"
-)
 
 // isWaitingForGang reports whether a task that has left the queue belongs to a gang that has not started.
 func (j *job) isWaitingForGang(i uint64) bool {
@@ -452,7 +447,7 @@ func (c *Core) handBackLateGangMembers() {
 					c.gangCheckAt = min(c.gangCheckAt, q.receivedAt+gangTaskRoomTimeout)
 				}
 			}
-			u.handBack(h, back, reasonGangNoRoom)
+			u.handBack(h, back, cause.GangNoRoom)
 		}
 		u.pruneEmptyJobs()
 	}

@@ -3,6 +3,8 @@ package core
 import (
 	"slices"
 	"time"
+
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // This file journals the grants of durable jobs. After a restart of the home node, peers may still hold tasks from the
@@ -33,8 +35,6 @@ const (
 	// journalWriteTimeout is how long an offer waits for a journal write before it is refused.
 	journalWriteTimeout = 2 * time.Second
 )
-
-const reasonJournalStalled = "the home node cannot write its journal"
 
 func (d *downlink) holder() Holder {
 	return Holder{d.peer, d.helloStamp.incarnation, d.helloStamp.session}
@@ -101,12 +101,12 @@ func (c *Core) handleGrantMarkWritten(id JobID) {
 }
 
 // journalWaitReason returns the reason for denying a peer tasks while a journal write is pending.
-func (j *job) journalWaitReason() string {
+func (j *job) journalWaitReason() cause.Cause {
 	if end := j.markWriteAt + journalWriteTimeout; j.now < end {
 		j.serveOffersAt(end)
-		return reasonProofPending
+		return cause.ProofPending
 	}
-	return reasonJournalStalled
+	return cause.JournalStalled
 }
 
 // mayStillHold reports whether h may still hold tasks that this home node granted.

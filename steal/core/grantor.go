@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal/cost"
 )
 
@@ -75,7 +76,7 @@ type downlink struct {
 type pieceRefusal struct {
 	Piece
 	expiresAt time.Duration
-	reason    string
+	reason    cause.Cause
 }
 
 // maxClaimsPerHolder limits the pieces that a holder may list. It has a second's work per home node, in up to 4096 pieces.
@@ -362,7 +363,7 @@ func (c *Core) reconcileHold(d *downlink, id JobID, h hold, claims []Claim, hell
 				c.scheduleLimboCheck(part.limboUntil)
 				continue
 			}
-			c.handleHoldEnded(d, Piece{id, part.Span, part.attempt}, part, EndLost, "")
+			c.handleHoldEnded(d, Piece{id, part.Span, part.attempt}, part, EndLost, cause.None)
 		}
 		return
 	}
@@ -398,14 +399,14 @@ func (c *Core) reconcileHold(d *downlink, id JobID, h hold, claims []Claim, hell
 			if part.redirectedToHome {
 				how = EndLost
 			}
-			c.handleHoldEnded(d, p, part, how, "")
+			c.handleHoldEnded(d, p, part, how, cause.None)
 		}
 	}
 }
 
 // handleHoldEnded reports the end of a granted piece to its origin: the local job, or this node's own lease on it. The
 // caller has already removed the piece from d.
-func (c *Core) handleHoldEnded(d *downlink, p Piece, h hold, how EndKind, refused string) {
+func (c *Core) handleHoldEnded(d *downlink, p Piece, h hold, how EndKind, refused cause.Cause) {
 	if p.Job.Home == c.cfg.ID {
 		c.handleEndAtHome(d, p, h, how, refused)
 	} else {
@@ -420,8 +421,8 @@ func (c *Core) handleEnd(d *downlink, e *End) {
 		return
 	}
 	d.queuePiece(&d.pendingRecorded, e.Piece)
-	if e.Refused != "" {
-		if e.Refused != reasonOfferStale { // the peer asks again when it has room
+	if e.Refused != cause.None {
+		if e.Refused != cause.OfferStale { // the peer asks again when it has room
 			d.recordRefusal(e.Piece, e.Refused)
 		}
 		if e.Job.Home != c.cfg.ID && d.holdsPiece(e.Piece) {
@@ -453,7 +454,7 @@ func (c *Core) markStarted(d *downlink, p Piece) {
 }
 
 // recordRefusal records that the peer refused a piece.
-func (d *downlink) recordRefusal(p Piece, reason string) {
+func (d *downlink) recordRefusal(p Piece, reason cause.Cause) {
 	if len(d.refusals) == maxRefusalsPerPeer {
 		d.refusals = slices.Delete(d.refusals, 0, 1)
 	}

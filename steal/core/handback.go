@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // This file is the holder's side of handling nodes that lack a job's program or directory (startfailure.go). A holder
@@ -27,14 +28,14 @@ func (c *Core) handBackUnstolenTasks() {
 					back = append(back, h.pieceOf(q))
 				}
 			}
-			u.handBack(h, back, reasonNoTaker)
+			u.handBack(h, back, cause.NoTaker)
 		}
 		u.pruneEmptyJobs()
 	}
 }
 
 // handBack returns unstarted pieces to the grantor.
-func (u *uplink) handBack(h *heldJob, pieces []Piece, why string) {
+func (u *uplink) handBack(h *heldJob, pieces []Piece, why cause.Cause) {
 	for _, p := range pieces {
 		h.updateSlots(p.Span, p.Attempt, func(q *slot) bool {
 			u.queueEnd(End{Piece: h.pieceOf(q), Kind: EndReturned, Refused: why, Warrant: q.warrant})
@@ -77,7 +78,7 @@ func (c *Core) recordStartResult(u *uplink, h *heldJob, of *grantInfo, o *Outcom
 			back = append(back, h.pieceOf(q))
 		}
 	}
-	u.handBack(h, back, reasonCannotStartJob)
+	u.handBack(h, back, cause.CannotStartJob)
 }
 
 // jobFailsToStartLocally reports whether commands of another home node's job have failed to start on this node, and none has run.

@@ -3,6 +3,8 @@ package core
 import (
 	"slices"
 	"time"
+
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // This file hedges stragglers at the end of a job. A task that takes much longer than is usual for its function may be
@@ -112,7 +114,7 @@ func (c *Core) mayHedgeAt(j *job, i uint64, d *downlink) bool {
 	if slices.ContainsFunc(d.holdsOf(j.id), func(h hold) bool { _, ok := h.intersect(one); return ok }) {
 		return false
 	}
-	return d.lastOffer.cannotRunReason(d.peer, &j.terms) == "" && d.checkDirProof(j.id, &j.terms) == ""
+	return d.lastOffer.cannotRunReason(d.peer, &j.terms) == cause.None && d.checkDirProof(j.id, &j.terms) == cause.None
 }
 
 func (c *Core) grantHedge(j *job, i uint64, d *downlink, offer uint64) {

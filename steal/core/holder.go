@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // slotState is the state of a held piece.
@@ -270,13 +271,13 @@ func (c *Core) handleGrant(u *uplink, m *Grant) {
 	for k := range m.Parts {
 		p := &m.Parts[k]
 		why := c.refusalReason(u, p)
-		if why == "" && stale && !reclaimed && c.roomForTasks() <= 0 {
-			why = reasonOfferStale
+		if why == cause.None && stale && !reclaimed && c.roomForTasks() <= 0 {
+			why = cause.OfferStale
 		}
-		if why == "" && c.exceedsUnsolicitedLimit(u, p, m.Offer == 0) {
-			why = reasonUnsolicited
+		if why == cause.None && c.exceedsUnsolicitedLimit(u, p, m.Offer == 0) {
+			why = cause.Unsolicited
 		}
-		if why != "" {
+		if why != cause.None {
 			c.stats.HandedBack += p.Len()
 			u.queueEnd(End{Piece: p.Piece, Kind: EndReturned, Refused: why})
 			continue
@@ -313,35 +314,18 @@ func (c *Core) handleGrant(u *uplink, m *Grant) {
 	c.wakeAt(u.nextHeartbeatAt)
 }
 
-// Reasons for refusing or returning tasks. They are counted and shown to users.
-const (
-	reasonOtherAttempt    = "another attempt is here"
-	reasonDraining        = "draining"
-	reasonTooLittleMemory = string(task.BarMemory)
-	reasonPeerIsUpstream  = "the node is the job's home node"
-	reasonOfferStale      = "the offer was answered elsewhere"
-	reasonMaxDepth        = "the tasks have already been passed on four times"
-	reasonLeaseExpiring   = "the lease on the tasks is about to expire"
-	reasonSuspect         = "the task may have crashed a node, so only its home node can assign it"
-	reasonRecentlyRefused = "the node handed these tasks back a moment ago"
-	reasonStartFailed     = "it could not start there"
-	reasonNoSurplus       = "no tasks to spare"
-	reasonNoAnswer        = "no answer"
-	reasonPreempted       = "taken back for a tenant that lacks its share"
-)
-
-// refusalReason returns the reason why this node refuses a granted part, or "" if it accepts the part.
-func (c *Core) refusalReason(u *uplink, p *Part) string {
+// refusalReason returns the reason why this node refuses a granted part, or cause.None if it accepts the part.
+func (c *Core) refusalReason(u *uplink, p *Part) cause.Cause {
 	why := c.noWorkReason()
 	switch {
 	case p.Job.Home == c.cfg.ID:
-		return reasonPeerIsUpstream
-	case why != "":
+		return cause.PeerIsUpstream
+	case why != cause.None:
 		return why
 	case c.alreadyHolds(p):
-		return reasonOtherAttempt
+		return cause.OtherAttempt
 	case slices.Contains(p.Not, c.cfg.ID), !p.Anyway && c.jobFailsToStartLocally(p.Job):
-		return reasonCannotStartJob
+		return cause.CannotStartJob
 	}
 	return c.cannotRunReason(&p.Terms)
 }
@@ -448,7 +432,7 @@ func (c *Core) finishHeldRun(ev Finished, o Outcome, r *activeRun) {
 				return true
 			}
 			end := End{Piece: ev.Piece, Kind: EndKilled, Refused: ev.Reason, Warrant: q.warrant}
-			if why := r.preemptionReason(); why != "" {
+			if why := r.preemptionReason(); why != cause.None {
 				end.Refused = why
 			}
 			u.queueEnd(end)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // A taskState is the state of a task at its home node. Every task of a job is in exactly one state.
@@ -271,7 +272,7 @@ func (c *Core) dropHolds(id JobID, s Span) {
 // startLocalTask starts the next task or batch of a local job on this node's cores, and reports whether it did.
 func (c *Core) startLocalTask(j *job) bool {
 	spare := c.allowedLocally(j)
-	if j.committedCount == j.taskCount || spare == 0 || !c.fits(&j.terms) || c.jobExclusionReason(j) != "" {
+	if j.committedCount == j.taskCount || spare == 0 || !c.fits(&j.terms) || c.jobExclusionReason(j) != cause.None {
 		return false
 	}
 	for r := range j.queuedSpansFor("") {
@@ -299,7 +300,7 @@ func (c *Core) finishLocalRun(ev Finished, o Outcome, r *activeRun) {
 		return
 	}
 	if ev.State == task.Cancelled {
-		if r.preemptionReason() != "" {
+		if r.preemptionReason() != cause.None {
 			j.recordPreemption(ev.Piece, c.cfg.ID, ev.Ran, r.preemptionReason())
 		}
 		c.requeueLocalPiece(j, ev.Piece)

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // This file invites members to steal work that this node cannot run itself, because it has no cores or the job excludes
@@ -185,11 +186,11 @@ func (c *Core) inviteForSource(r *inviteRound, s *taskSource, first bool) {
 func (c *Core) hasMatchingOffer(s *taskSource) bool {
 	id := s.jobID()
 	return slices.ContainsFunc(c.offeringPeers, func(d *downlink) bool {
-		if !d.isWaitingForWork() || s.excludesPeer(d.peer) || d.offers[0].cannotRunReason(d.peer, s.terms) != "" {
+		if !d.isWaitingForWork() || s.excludesPeer(d.peer) || d.offers[0].cannotRunReason(d.peer, s.terms) != cause.None {
 			return false
 		}
 		why := d.checkDirProof(id, s.terms)
-		return why == "" || why == reasonProofPending
+		return why == cause.None || why == cause.ProofPending
 	})
 }
 
@@ -259,7 +260,7 @@ func (m *Member) mayRun(t *Terms) bool {
 	if m.Kinds == nil {
 		s.Kinds = []task.Kind{t.Kind}
 	}
-	return t.exclusionReason(&s, needs) == ""
+	return t.exclusionReason(&s, needs) == cause.None
 }
 
 // handleInvite makes the inviting peer the thief's next victim. Invitations from unknown peers are ignored.
@@ -298,7 +299,7 @@ func (c *Core) Appetite() int {
 func (c *Core) unmetPeerDemand() (n int) {
 	for _, d := range c.offeringPeers {
 		if d.isWaitingForWork() {
-			if o := &d.offers[0]; o.cannotRunReason(d.peer, &Terms{Kind: task.KindFunc}) != string(task.BarKind) {
+			if o := &d.offers[0]; slices.Contains(o.Kinds, task.KindFunc) {
 				n += int(min(int64(o.Tasks), max(0, int64(o.Cores))))
 			}
 		}

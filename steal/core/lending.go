@@ -1,6 +1,10 @@
 package core
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/filchsched/filch/internal/cause"
+)
 
 // This file lets the owner of a machine take it back from peers (filch up --lend-while). While the node is not lending,
 // it treats peers' tasks as a cordoned node does, and freezes their running commands, whatever their jobs allow
@@ -19,18 +23,15 @@ type EvictPeers struct{}
 func (Lending) event()    {}
 func (EvictPeers) event() {}
 
-const (
-	reasonNotLending = "the node is not lending its cores"
-	// machineOwner is the value of FrozenPiece.For while the node is not lending.
-	machineOwner = "the machine's owner"
-)
+// machineOwner is the value of FrozenPiece.For while the node is not lending.
+const machineOwner = "the machine's owner"
 
-// notLendingReason returns why this node is not lending its cores, or "" if it is.
-func (c *machine) notLendingReason() string {
+// notLendingReason returns why this node is not lending its cores, or cause.None if it is.
+func (c *machine) notLendingReason() cause.Cause {
 	if c.lendingRefusal == "" {
-		return ""
+		return cause.None
 	}
-	return reasonNotLending + ": " + c.lendingRefusal
+	return cause.NotLending.With(c.lendingRefusal)
 }
 
 // setLending freezes the commands of peers if refusal is set, and otherwise thaws them. They resume at once, even if
@@ -60,7 +61,7 @@ func (r *activeRun) isFrozenForOwner() bool { return r.frozenAt > 0 && r.frozenF
 
 // evictPeersCommands stops the commands of peers, unless the node is lending again.
 func (c *machine) evictPeersCommands() {
-	if why := c.notLendingReason(); why != "" {
+	if why := c.notLendingReason(); why != cause.None {
 		for _, p := range c.peersCommands() {
 			c.preemptRun(p, why)
 		}

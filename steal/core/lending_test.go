@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 const onBattery = "on battery"
@@ -24,7 +25,7 @@ func TestPeersCommandsFreezeWhileTheNodeIsNotLending(t *testing.T) {
 		t.Fatalf("%d commands of the peer run and %d are frozen, and %d own commands run; want 0, 2 and 2", theirs, len(b.frozen), own)
 	}
 	p := b.frozen[0]
-	if why := b.nodes["node"].ExplainTask(p.Job, p.Lo).Waits; !slices.Contains(why, "frozen: "+reasonNotLending+": "+onBattery) {
+	if why := b.nodes["node"].ExplainTask(p.Job, p.Lo).Waits; !slices.Contains(why, "frozen: "+cause.NotLending.With(onBattery).String()) {
 		t.Errorf("the frozen task is explained by %q", why)
 	}
 	b.end("node", "own", time.Second)

@@ -5,6 +5,7 @@ import (
 
 	"github.com/filchsched/filch/exec/fair"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // A machine is the local scheduler. It tracks this node's resources and started tasks, decides which tenant is next,
@@ -117,9 +118,9 @@ func (c *machine) shrinkRun(p, part Piece) (since time.Duration) {
 	return r.startedAt
 }
 
-// preemptionReason returns the reason why the running piece was stopped in order to requeue its task, or "" if it was
-// not.
-func (r *activeRun) preemptionReason() string { return r.preemptReason }
+// preemptionReason returns the reason why the running piece was stopped in order to requeue its task, or cause.None if
+// it was not.
+func (r *activeRun) preemptionReason() cause.Cause { return r.preemptReason }
 
 // jobsWaitingForGang returns the jobs of the gang members that hold resources on this machine while they wait, perhaps
 // for a long time, for the rest of their gang.

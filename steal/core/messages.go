@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // A Frame is one message between a holder and a grantor. For a given peer, session, connection (epoch), direction and
@@ -102,7 +103,7 @@ func (k EndKind) String() string {
 type End struct {
 	Piece
 	Kind    EndKind
-	Refused string // why the holder refused the piece; the grantor then waits before granting it to that holder again
+	Refused cause.Cause // why the holder refused the piece; the grantor then waits before granting it to that holder again
 	Warrant Warrant
 }
 
@@ -112,7 +113,7 @@ type Exception struct {
 	State  task.State
 	Exit   int32
 	Smell  bool // the task could not start on the node: exit code 126 or 127, no directory, or a failed spawn
-	Reason string
+	Reason cause.Cause
 }
 
 // An Outcome is the result of the tasks of a piece. Values holds small results; large outputs are fetched separately
@@ -186,7 +187,7 @@ type (
 		// MAC is the signature of the job and the sender, keyed with the content of the directory's secret file; see
 		// ProveDir.
 		MAC     [16]byte
-		Refused string
+		Refused cause.Cause
 	}
 )
 
@@ -231,7 +232,7 @@ type (
 	// NoWork declines an offer. Standing offers are never declined.
 	NoWork struct {
 		Offer   uint64
-		Reason  string
+		Reason  cause.Cause
 		Ask     []PeerID // other peers that the sender believes to have work
 		Service Service  // the lowest service among the sender's jobs that were not below Offer.Below
 		Weight  Weight   // the total weight of the sender's own jobs

@@ -6,13 +6,11 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // This file is a busy member's part in reclaiming cores (reclaim.go). It tells a home node that has invited it which
 // jobs occupy its cores, starts the tasks that it gets without a second wait, and returns any that cannot start.
-
-// reasonNotEntitled is why a task that came for occupied cores is handed back.
-const reasonNotEntitled = "the job already has its fair share of that machine"
 
 // An Occupant is a job that has tasks, its own or spawned ones, on the machine that makes an offer.
 type Occupant struct {
@@ -127,7 +125,7 @@ func (r *reclaimer) listOccupants(to *JobService) (all []Occupant) {
 // silent unless the job may take some of its cores.
 func (r *reclaimer) handleInvite(from PeerID, job *JobService) {
 	c := r.core
-	if _, member := c.cluster.find(from); !member || c.cores == 0 || !c.hasNoFreeCore() || c.noWorkReason() != "" {
+	if _, member := c.cluster.find(from); !member || c.cores == 0 || !c.hasNoFreeCore() || c.noWorkReason() != cause.None {
 		return
 	}
 	if job.Calls && !job.Spawns && !slices.Contains(c.oversubscribableKinds(), task.KindFunc) {
@@ -275,7 +273,7 @@ func (u *uplink) handBackLateReclaimTasks() {
 		}
 		u.withdrawReclaimOffer()
 		u.reclaim.nextCheckAt = u.reclaim.expiresAt
-		u.handBack(h, back, reasonNotEntitled)
+		u.handBack(h, back, cause.NotEntitled)
 	}
 	u.pruneEmptyJobs()
 }

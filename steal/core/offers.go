@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // A pendingOffer is a peer's offer that this node has not answered yet.
@@ -171,7 +173,7 @@ func (c *Core) answerOffer(d *downlink) {
 			c.originatedNewsCount++
 			d.send(News{Source: c.cfg.ID, Event: c.originatedNewsCount, Hops: hops, Rest: rest})
 		}
-	case o.Standing || why == reasonProofPending || why == reasonFilesUnreported:
+	case o.Standing || why == cause.ProofPending || why == cause.FilesUnreported:
 		d.offerExamined = true
 	case o.Below == 0 && c.shouldDeferOffer(d, &o):
 		d.offerExamined, d.offers[0].deferred = true, true

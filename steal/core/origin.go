@@ -3,15 +3,13 @@ package core
 import (
 	"maps"
 	"slices"
-	"strings"
+
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // This file handles jobs that run from a snapshot of their files on the home node, because the submitting machine may
 // be offline (Terms.Origin). A task that needs something outside the snapshot waits for a Supply event, while the rest
 // of the job continues.
-
-// Away appears in the failure reason of a task that needs something available only on the submitting machine.
-const Away = "only the machine that has submitted the job has it"
 
 // Supply reports that the submitting machine of a job is reachable. It requeues the tasks that were waiting for it.
 type Supply struct{ Job JobID }
@@ -45,17 +43,13 @@ func (c *machine) handleIdle(ev Idle) {
 
 // withholdForSubmitter withholds a task that failed because it needs the submitting machine, and reports whether it did.
 func (j *job) withholdForSubmitter(x *Exception) bool {
-	if !strings.Contains(x.Reason, Away) {
+	if !x.Reason.Is(cause.OriginAway) {
 		return false
 	}
 	if j.failures.submitterWaitReasons == nil {
 		j.failures.submitterWaitReasons = make(map[uint64]string)
 	}
-	why := strings.TrimPrefix(strings.TrimPrefix(x.Reason, AtHome), ": ")
-	if path, rest, _ := strings.Cut(why, ": "); strings.HasPrefix(rest, path+": ") {
-		why = rest
-	}
-	j.failures.submitterWaitReasons[x.Index] = why
+	j.failures.submitterWaitReasons[x.Index] = x.Reason.Detail
 	j.setState(Span{x.Index, x.Index + 1}, taskWithheld)
 	return true
 }

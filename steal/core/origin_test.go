@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // TestWhatIsNotInASnapshotWaitsForItsMachine: such tasks run nowhere until a Supply, and others of their job do not wait.
@@ -30,7 +31,7 @@ func TestWhatIsNotInASnapshotWaitsForItsMachine(t *testing.T) {
 					f := Finished{Piece: r.Piece, State: task.Done, Ran: 10 * time.Millisecond}
 					if r.Piece.Lo%4 == 0 && !on {
 						tried[r.Piece.Lo]++
-						f.State, f.Exit, f.Smell, f.Reason = task.Failed, 125, true, AtHome+": ~/data/model.bin: "+Away
+						f.State, f.Exit, f.Smell, f.Reason = task.Failed, 125, true, cause.OriginAway.With("~/data/model.bin: "+cause.OnlyAtOrigin)
 					}
 					w.step(id, f)
 				}

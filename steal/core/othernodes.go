@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // mayStartSomewhere reports whether a task that has failed to start may be able to start on any node that it does not
@@ -33,7 +34,7 @@ func (c *Core) mayStartExcluding(j *job, not []PeerID) bool {
 
 // canRunLocally reports whether this node could run a task with these terms if it had room.
 func (c *machine) canRunLocally(t *Terms) bool {
-	return c.cores > 0 && c.exclusionReason(t) == "" && hasFunction(c.functionHashes, t)
+	return c.cores > 0 && c.exclusionReason(t) == cause.None && hasFunction(c.functionHashes, t)
 }
 
 // hasCapablePeer reports whether a peer outside the list not may be able to run the job's tasks. A peer that has run
@@ -67,7 +68,7 @@ func (c *Core) hasCapablePeer(j *job, not []PeerID, lacksDir func(*downlink, Job
 		}
 	}
 	for _, d := range c.activeDownlinks { // gossip may not have announced every connected peer yet
-		if (d.epochOpen && !d.disconnected && d.lastOffer.N > 0 && d.lastOffer.cannotRunReason(d.peer, t) == "" || d.isOnlyWaitingForDevices(t)) && may(d.peer) {
+		if (d.epochOpen && !d.disconnected && d.lastOffer.N > 0 && d.lastOffer.cannotRunReason(d.peer, t) == cause.None || d.isOnlyWaitingForDevices(t)) && may(d.peer) {
 			return true, 0
 		}
 	}
@@ -97,7 +98,7 @@ func (d *downlink) isOnlyWaitingForDevices(t *Terms) bool {
 	}
 	_, short := d.lastOffer.capacityFor(t)
 	has := slices.ContainsFunc(d.lastOffer.Free, func(f task.Need) bool { return f.Name == short })
-	return has && d.lastOffer.cannotRunReason(d.peer, t) == reasonNotEnough(short)+" free"
+	return has && d.lastOffer.cannotRunReason(d.peer, t) == cause.NotFree.About(short)
 }
 
 // recheckStartFailures rechecks the jobs with failed starts, if such a check has been requested or is due.
@@ -122,7 +123,7 @@ func (c *Core) recheckJobStartFailures(j *job) {
 	} else {
 		m.nextCheckAt = c.now + triedRecheckInterval
 		for _, i := range slices.Sorted(maps.Keys(m.triedTasks)) {
-			if t := m.triedTasks[i]; c.liveAttempts(j, i) == 0 && (m.commandsExit126Or127 && t.lastReason == "" || !c.mayStartSomewhere(j, t)) {
+			if t := m.triedTasks[i]; c.liveAttempts(j, i) == 0 && (m.commandsExit126Or127 && t.lastReason == cause.None || !c.mayStartSomewhere(j, t)) {
 				c.failUnstartableTask(j, i, t)
 			}
 		}

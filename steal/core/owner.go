@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // This file handles jobs that have an owner, a `filch run` that executes the tasks which start on the home node. The
@@ -37,7 +38,7 @@ func (c *Core) finishOwnerExecutedTask(ev Finished) {
 	end := Commit{Piece: ev.Piece, State: ev.State, Exit: ev.Exit, Host: c.cfg.ID, Ran: ev.Ran, Owner: true}
 	switch at, _ := j.state.Get(ev.Piece.Lo); {
 	case at == taskCommitted: // the job was cancelled in the meantime
-	case r.preemptionReason() != "" && ev.State == task.Cancelled:
+	case r.preemptionReason() != cause.None && ev.State == task.Cancelled:
 		j.recordPreemption(ev.Piece, c.cfg.ID, ev.Ran, r.preemptionReason())
 	case ev.Again:
 		j.updateNote(ev.Piece.Lo, func(n *Note) bool { return n.countFailure(math.MaxUint8) })

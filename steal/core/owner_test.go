@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // TestAJobMayUseMoreCoresThanThereAre if its terms say so: as many as it may have running, those in use by others among them.
@@ -165,7 +166,7 @@ func TestATaskThatItsOwnerCannotStartGoesElsewhere(t *testing.T) {
 		w.members()
 		w.submit("home", 1, Terms{Name: "run", Kind: task.KindProc, Here: 1, Receipts: true, Where: Where{Local: !elsewhere}})
 		r := w.runs["home"][0]
-		w.step("home", Finished{Piece: r.Piece, State: task.Failed, Exit: 127, Smell: true, Reason: "x: not found", Owner: true})
+		w.step("home", Finished{Piece: r.Piece, State: task.Failed, Exit: 127, Smell: true, Reason: cause.Text("x: not found"), Owner: true})
 		w.settle()
 		if commits := commitsOf(w, "home", r.Piece.Lo); !elsewhere && (len(commits) != 1 || commits[0].State != task.Failed || commits[0].Exit != 127) || elsewhere && len(commits) > 0 {
 			t.Errorf("elsewhere %v: %+v", elsewhere, commits)

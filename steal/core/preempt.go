@@ -7,6 +7,7 @@ import (
 
 	"github.com/filchsched/filch/exec/fair"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // This file preempts the commands of tenants that hold more than their share, in favour of a tenant that has been below
@@ -203,7 +204,7 @@ func (c *machine) preemptForResources() {
 		}
 		c.reserve(x) // the freed resources go to this tenant
 		for _, p := range back {
-			c.preemptRun(p, reasonPreempted)
+			c.preemptRun(p, cause.Preempted)
 		}
 	}
 }
@@ -221,7 +222,7 @@ func (c *machine) amountBeingFreed(k int) (n task.Amount) {
 }
 
 // preemptRun stops a running command so that its task can be requeued.
-func (c *machine) preemptRun(p Piece, why string) {
+func (c *machine) preemptRun(p Piece, why cause.Cause) {
 	r := c.runs[p]
 	c.forgetFrozenRun(p, r)
 	r.preempted, r.preemptReason = true, why
@@ -235,12 +236,12 @@ func (c *machine) preemptRun(p Piece, why string) {
 }
 
 // recordPreemption records that a task of a local job was stopped and requeued after running for ran.
-func (j *job) recordPreemption(p Piece, at PeerID, ran time.Duration, why string) {
+func (j *job) recordPreemption(p Piece, at PeerID, ran time.Duration, why cause.Cause) {
 	j.preemptions.update(p.Span, func(l preemptionLoss) preemptionLoss {
 		return preemptionLoss{min(l.count+1, maxUnprotectedPreemptions), l.lostRunTime + max(0, ran)}
 	})
 	if at == j.cfg.ID {
-		j.logEvent(logEntry{Kind: logEnded, Span: p.Span, Attempt: p.Attempt, Peer: at, Why: why})
+		j.logEvent(logEntry{Kind: logEnded, Span: p.Span, Attempt: p.Attempt, Peer: at, Why: why.String()})
 	}
 }
 

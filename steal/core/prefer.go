@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // This file implements placement preferences among the nodes that may run a task. A job may prefer nodes with certain
@@ -112,7 +114,7 @@ func (c *Core) updatePreferences(j *job) {
 
 // capableNodeLabels returns the labels of each node that is believed able to run a task, including this node.
 func (c *Core) capableNodeLabels(t *Terms) (all [][]string) {
-	if c.cores > 0 && c.exclusionReason(t) == "" {
+	if c.cores > 0 && c.exclusionReason(t) == cause.None {
 		all = append(all, c.cfg.Labels)
 	}
 	for k := range c.cluster.members {

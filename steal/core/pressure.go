@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // This file frees memory when the driver reports a shortage (Scarce), before the kernel's OOM killer acts. It stops one
@@ -22,8 +23,6 @@ const (
 	// memoryPressureTTL is how long after the last report of a memory shortage the commands that can be stopped and
 	// requeued may start again.
 	memoryPressureTTL = 10 * time.Second
-
-	reasonLowMemory = "memory is short on that machine"
 )
 
 // isMemoryLow reports whether memory has been short within the last memoryPressureTTL.
@@ -32,7 +31,7 @@ func (c *machine) isMemoryLow() bool { return c.now < c.preemption.lowMemoryUnti
 // handleLowMemory handles the driver's report that memory is short (Scarce).
 func (c *Core) handleLowMemory() {
 	if c.beginMemoryPressure() {
-		c.returnUnstarted(reasonLowMemory)
+		c.returnUnstarted(cause.LowMemory)
 	}
 	c.relieveMemoryPressure()
 }
@@ -62,7 +61,7 @@ func (c *machine) relieveMemoryPressure() {
 		}
 	}
 	if found {
-		c.preemptRun(first, reasonLowMemory)
+		c.preemptRun(first, cause.LowMemory)
 	}
 }
 

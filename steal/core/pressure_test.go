@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // names of jobs by what a bench has taken back.
@@ -52,7 +53,7 @@ func TestShortMemoryEndsOneCommandAtATime(t *testing.T) {
 	if b.pass(memoryPressureTTL - 2*time.Second); len(b.runs["node"]) != 1 {
 		t.Errorf("%d commands run before memory has been enough for a while, want the one that may not be requeued", len(b.runs["node"]))
 	}
-	if got := b.nodes["node"].ExplainTask(b.nodes["node"].allJobs[1].id, 0); !slices.Contains(got.Waits, reasonLowMemory) {
+	if got := b.nodes["node"].ExplainTask(b.nodes["node"].allJobs[1].id, 0); !slices.Contains(got.Waits, cause.LowMemory.String()) {
 		t.Errorf("it waits since %q", got.Waits)
 	}
 	if b.pass(3 * time.Second); len(b.runs["node"]) != 6 {

@@ -6,6 +6,8 @@ import (
 	"encoding/binary"
 	"slices"
 	"time"
+
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // This file verifies shared directories. A job that runs in its home node's working directory is granted only to peers
@@ -21,7 +23,7 @@ type dirProof struct {
 	deadline     time.Duration // when the challenge times out, or the refusal expires
 	lastUsedAt   time.Duration // when a grant last relied on the verified proof
 	refusalCount uint          // how many times in a row the peer has failed to prove that it sees the directory
-	reason       string        // why the peer's last proof failed
+	reason       cause.Cause   // why the peer's last proof failed
 }
 
 type proofState uint8
@@ -44,39 +46,39 @@ const (
 	maxProofReasonLen    = 200 // the bytes that are retained of a peer's reason for a failed proof
 )
 
-// checkDirProof returns the reason why the job's directory prevents a grant to the peer, or "" if it does not. It sends
-// a challenge if one is due.
-func (d *downlink) checkDirProof(id JobID, t *Terms) string {
+// checkDirProof returns the reason why the job's directory prevents a grant to the peer, or cause.None if it does not.
+// It sends a challenge if one is due.
+func (d *downlink) checkDirProof(id JobID, t *Terms) cause.Cause {
 	dir := t.Where.Dir
 	if dir == nil {
-		return ""
+		return cause.None
 	}
 	p, asked := d.ensureProof(d.now, id, dir)
 	if p == nil {
 		d.serveOffersAt(d.now + proofRetryDelay)
-		return reasonProofPending
+		return cause.ProofPending
 	}
 	switch {
 	case p.state == proofVerified:
 		p.lastUsedAt = d.now
-		return ""
+		return cause.None
 	case p.state == proofRefused && d.now < p.deadline:
 		d.serveOffersAt(p.deadline)
-		return reasonNoDir + ": " + p.reason
+		return cause.NoDir.With(p.reason.String())
 	case p.state == proofPending && d.now < p.deadline:
 		d.serveOffersAt(p.deadline)
-		return reasonProofPending
+		return cause.ProofPending
 	case p.state == proofPending:
-		p.markRefused(d.stepContext, reasonNoAnswer)
-		return reasonNoDir + ": " + p.reason
+		p.markRefused(d.stepContext, cause.NoAnswer)
+		return cause.NoDir.With(p.reason.String())
 	case asked >= maxPendingChallenges:
 		d.serveOffersAt(d.now + proofRetryDelay) // check again later, or as soon as a challenge is answered
-		return reasonProofPending
+		return cause.ProofPending
 	}
 	p.state, p.deadline = proofPending, d.now+proofTimeout
 	d.send(Challenge{Job: id, Path: dir.Path, File: dir.File})
 	d.serveOffersAt(p.deadline)
-	return reasonProofPending
+	return cause.ProofPending
 }
 
 // ensureProof returns the peer's dirProof for a job, adding one if necessary, and the number of outstanding challenges.
@@ -149,8 +151,8 @@ func (p *dirProof) hasWaitingTasks(c *Core) bool {
 	})
 }
 
-func (p *dirProof) markRefused(c *stepContext, reason string) {
-	p.state, p.reason = proofRefused, reason[:min(len(reason), maxProofReasonLen)]
+func (p *dirProof) markRefused(c *stepContext, reason cause.Cause) {
+	p.state, p.reason = proofRefused, reason.With(reason.Detail[:min(len(reason.Detail), maxProofReasonLen)])
 	p.deadline = c.now + c.jitter(proofRetryDelay<<min(p.refusalCount, maxProofBackoffShift))
 	p.refusalCount++
 	c.serveOffersAt(p.deadline)
@@ -168,10 +170,10 @@ func (d *downlink) handleProof(m *Proof) {
 	d.serveOffersSoon()
 	want := ProveDir(p.dir.Nonce[:], m.Job, d.peer)
 	switch {
-	case m.Refused != "":
+	case m.Refused != cause.None:
 		p.markRefused(d.stepContext, m.Refused)
 	case !hmac.Equal(want[:], m.MAC[:]):
-		p.markRefused(d.stepContext, "the node has a different directory at the same path as the job's directory, so it does not share the job's files")
+		p.markRefused(d.stepContext, cause.Text("the node has a different directory at the same path as the job's directory, so it does not share the job's files"))
 	default:
 		p.state, p.refusalCount, p.lastUsedAt = proofVerified, 0, d.now
 	}
@@ -180,7 +182,7 @@ func (d *downlink) handleProof(m *Proof) {
 // handleChallenge asks the driver to read the file that a grantor's challenge names.
 func (u *uplink) handleChallenge(m *Challenge) {
 	if len(u.pendingProofs) >= maxPendingChallenges {
-		u.send(Proof{Job: m.Job, Refused: "too many directories are being checked at once"})
+		u.send(Proof{Job: m.Job, Refused: cause.TooManyProofs})
 		return
 	}
 	if !slices.Contains(u.pendingProofs, m.Job) {
@@ -222,7 +224,7 @@ const maxProofTimeouts = 3
 // lacksDir reports whether the peer has answered that it lacks a job's directory. If the channel is open, it also sends
 // a challenge when one is due.
 func (d *downlink) lacksDir(id JobID, t *Terms) bool {
-	proving := d.epochOpen && !d.disconnected && d.checkDirProof(id, t) == reasonProofPending
+	proving := d.epochOpen && !d.disconnected && d.checkDirProof(id, t) == cause.ProofPending
 	for _, p := range d.dirProofs {
 		if p.state == proofPending && p.job != id && p.appliesTo(id, t) && d.now < p.deadline {
 			d.recheckStartFailuresAt(p.deadline) // another job's unanswered challenge then stops counting for this job
@@ -254,7 +256,7 @@ func (d *downlink) reportedNoDir(id JobID, t *Terms) (refused bool) {
 		case !p.appliesTo(id, t):
 		case p.state == proofPending && (p.job == id || d.now < p.deadline):
 			return false
-		case p.state == proofRefused && (p.reason != reasonNoAnswer || p.refusalCount >= maxProofTimeouts):
+		case p.state == proofRefused && (p.reason != cause.NoAnswer || p.refusalCount >= maxProofTimeouts):
 			refused = true
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 var nonce = [32]byte{1, 2, 3}
@@ -22,7 +23,7 @@ func (w *concert) explore(id PeerID, content []byte) (n int) {
 		n++
 		ev := Proved{Peer: p.Peer, Job: p.Job}
 		if content == nil {
-			ev.Refused = "no such directory"
+			ev.Refused = cause.Text("no such directory")
 		} else {
 			ev.MAC = ProveDir(content, p.Job, id)
 		}
@@ -55,7 +56,7 @@ func TestADirectoryIsProvenBeforeAnyGrant(t *testing.T) {
 		t.Fatalf("runs %+v", w.runs)
 	}
 	home := w.nodes["home"]
-	if s := strings.Join(home.Explain(home.allJobs[0].id, 19), "\n"); !strings.Contains(s, reasonNoDir+": no such directory") {
+	if s := strings.Join(home.Explain(home.allJobs[0].id, 19), "\n"); !strings.Contains(s, cause.NoDir.With("no such directory").String()) {
 		t.Errorf("not told:\n%s", s)
 	}
 	for range 5 {
@@ -195,7 +196,7 @@ func TestARefusalIsOfTheDirectory(t *testing.T) {
 		for _, e := range w.did["a"] {
 			if p, ok := e.(Prove); ok && p.Path == "/missing" {
 				missing++
-				w.step("a", Proved{Peer: p.Peer, Job: p.Job, Refused: "no such directory"})
+				w.step("a", Proved{Peer: p.Peer, Job: p.Job, Refused: cause.Text("no such directory")})
 			} else if ok {
 				w.step("a", Proved{Peer: p.Peer, Job: p.Job, MAC: ProveDir(nonce[:], p.Job, "a")})
 			}
@@ -229,7 +230,7 @@ func TestSilenceAboutADirectoryIsAnAnswerInTheEnd(t *testing.T) {
 		runs := w.runs["home"]
 		w.runs["home"] = nil
 		for _, r := range runs {
-			w.step("home", Finished{Piece: r.Piece, State: task.Failed, Exit: 127, Smell: true, Reason: "x: not found"})
+			w.step("home", Finished{Piece: r.Piece, State: task.Failed, Exit: 127, Smell: true, Reason: cause.Text("x: not found")})
 		}
 	}
 	if !did[JobDone](w, "home") {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // This file rebalances tasks that wait at one peer while other nodes are idle. Stealing relies on estimates, which may
@@ -97,7 +98,7 @@ func (c *Core) idleCapacityFor(d *downlink, id JobID) (n uint64) {
 		if t = &j.terms; j.cancelled || j.paused || j.hasQueuedTasks() {
 			return 0
 		}
-		if c.jobExclusionReason(j) == "" && c.fits(t) {
+		if c.jobExclusionReason(j) == cause.None && c.fits(t) {
 			n = uint64(c.freeCores())
 		}
 	}
@@ -115,7 +116,7 @@ func (c *Core) idleCapacityFor(d *downlink, id JobID) (n uint64) {
 		return 0
 	}
 	for _, o := range c.offeringPeers {
-		if o != d && o.isWaitingForWork() && o.offers[0].Cores > 0 && o.offers[0].cannotRunReason(o.peer, t) == "" && o.checkDirProof(id, t) == "" {
+		if o != d && o.isWaitingForWork() && o.offers[0].Cores > 0 && o.offers[0].cannotRunReason(o.peer, t) == cause.None && o.checkDirProof(id, t) == cause.None {
 			n += uint64(min(o.offers[0].Cores, maxReportedDemand))
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // TestWhatWaitsElsewhereIsAskedFor: one peer has taken all tasks, since they were expected to be short. Another has an idle core, and its
@@ -101,9 +102,9 @@ func (w *concert) proves(d time.Duration, dir *Dir, has PeerID) {
 			w.did[id] = nil
 			for _, e := range did {
 				if p, ok := e.(Prove); ok {
-					a := Proved{Peer: p.Peer, Job: p.Job, Refused: "not there"}
+					a := Proved{Peer: p.Peer, Job: p.Job, Refused: cause.Text("not there")}
 					if id == has {
-						a.Refused, a.MAC = "", ProveDir(dir.Nonce[:], p.Job, id)
+						a.Refused, a.MAC = cause.None, ProveDir(dir.Nonce[:], p.Job, id)
 					}
 					w.step(id, a)
 				}

@@ -3,6 +3,8 @@ package core
 import (
 	"slices"
 	"time"
+
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // recallSpan asks all holders of a span to hand back the tasks that have not started. Middles forward the request.
@@ -62,7 +64,7 @@ func (c *grantor) forwardRecall(p Piece, q *slot) {
 func (c *Core) returnToGrantor(u *uplink, o *Offer, n uint64, since time.Duration) (given uint64) {
 	settled := c.now - 2*c.rttTo(u.peer) - toleratedLocalWait
 	for _, h := range slices.Clone(u.jobList) {
-		if h.terms.Where.exclusionReason(u.peer, o.Labels) != "" {
+		if h.terms.Where.exclusionReason(u.peer, o.Labels) != cause.None {
 			continue // the grantor cannot run the job's tasks, and would only give them away again
 		}
 		for k := len(h.slots) - 1; k >= 0 && given < n; k-- {

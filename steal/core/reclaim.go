@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // This file is the home node's part in reclaiming cores for a job that is far below its share of the cluster, when they
@@ -132,7 +133,7 @@ func (r *reclaimer) inviteForJob(j *job) {
 	if waiting == 0 {
 		return
 	}
-	if j.outstanding == 0 && (c.cores == 0 || c.jobExclusionReason(j) != "") {
+	if j.outstanding == 0 && (c.cores == 0 || c.jobExclusionReason(j) != cause.None) {
 		return // ordinary invitations find the first machine for a job that cannot run locally (invite.go)
 	}
 	if s, ok := c.jobService(j.terms.rootJob(j.id)); ok {

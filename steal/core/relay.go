@@ -5,6 +5,8 @@ import (
 	"math/bits"
 	"slices"
 	"time"
+
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // This file routes steal requests through relays when many thieves want work from the same source. If a whole large
@@ -174,7 +176,7 @@ func (c *peerSelector) relayParent(s uint64, g distanceGroup) (p PeerID, first b
 // request is answered.
 func (c *Core) shouldDeferOffer(d *downlink, o *pendingOffer) bool {
 	t, until := &c.thief, o.receivedAt+offerDeferTimeout+c.extraAnswerTimeout()/2
-	if !c.isLargeCluster() || c.noWorkReason() != "" || t.failedTries > 0 || c.now >= until || c.now < t.nextStealAt && t.currentVictim == "" {
+	if !c.isLargeCluster() || c.noWorkReason() != cause.None || t.failedTries > 0 || c.now >= until || c.now < t.nextStealAt && t.currentVictim == "" {
 		return false
 	}
 	source, ask := t.workSource, t.currentVictim

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // This file brings the tasks of a job with Terms.Carries back to their home. The files of an outcome are applied after
@@ -64,7 +65,7 @@ func (c *Core) handleRerun(ev Rerun) {
 	}
 	j.logEvent(logEntry{Kind: logRefused, Span: one, Attempt: ev.Of.Piece.Attempt, Peer: ev.Of.Host, Why: "its results were discarded, and it runs again" + where + ": " + ev.Reason})
 	if j.cancelled {
-		c.commit(j, Commit{Piece: Piece{Job: j.id, Span: one}, State: task.Cancelled, Reason: "cancelled"})
+		c.commit(j, Commit{Piece: Piece{Job: j.id, Span: one}, State: task.Cancelled, Reason: cause.Cancelled})
 		return
 	}
 	if ev.Of.State == task.Failed {
@@ -81,7 +82,7 @@ func (c *Core) handleRerun(ev Rerun) {
 
 // restrictToHome lets a task with a discarded outcome start only on its home node.
 func (j *job) restrictToHome(ev Rerun) {
-	one, why := ev.Of.Piece.Span, AtHome+": "+ev.Reason
+	one, why := ev.Of.Piece.Span, cause.AtHome.With(ev.Reason)
 	if j.failures.triedTasks == nil {
 		j.failures.triedTasks = make(map[uint64]*triedTask)
 	}
@@ -89,7 +90,7 @@ func (j *job) restrictToHome(ev Rerun) {
 		failedNodes: []PeerID{ev.Of.Host}, lastReason: why, outcomeDiscarded: true,
 		lastFailure: Commit{Piece: ev.Of.Piece, State: task.Failed, Exit: exitDiscarded, Reason: why, Host: ev.Of.Host, Ran: ev.Of.Ran},
 	}
-	j.recordStartFailure(ev.Of.Host, AtHome, one.Lo) // so that recheckStartFailures fails the task if the home stops running commands
+	j.recordStartFailure(ev.Of.Host, cause.AtHome, one.Lo) // so that recheckStartFailures fails the task if the home stops running commands
 	j.serveOffersAt(j.extendStayHome(ev.Of.Ran))
 }
 

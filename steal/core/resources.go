@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // This file accounts for the resources that runs hold on this node: cores, memory and named resources (Config.Has). All
@@ -146,21 +147,16 @@ func (c *machine) needsOnlyCores(t *Terms) bool {
 	return !c.waitsForMemory(t) && c.blockingScheduledTenant(t) == nil && (len(t.Needs.Named) == 0 || c.lackingResource(t, 1, resFirstNamed) == noShortage)
 }
 
-// capacityShortfall returns the reason why a task needs more than this machine has in total, or "" if it does not. The
-// number of cores is never an obstacle.
-func (c *machine) capacityShortfall(t *Terms) string {
+// capacityShortfall returns the reason why a task needs more than this machine has in total, or cause.None if it does
+// not. The number of cores is never an obstacle.
+func (c *machine) capacityShortfall(t *Terms) cause.Cause {
 	if c.resourceNeed(t, resMemory) > c.resources[resMemory].capacity {
-		return reasonTooLittleMemory
+		return tooLittleMemory
 	}
-	return reasonNotEnough(t.Needs.Lacking(c.cfg.Has))
-}
-
-// reasonNotEnough returns the refusal reason for lacking a named resource, or "" if name is empty.
-func reasonNotEnough(name string) string {
-	if name == "" {
-		return ""
+	if name := t.Needs.Lacking(c.cfg.Has); name != "" {
+		return cause.NotEnough.About(name)
 	}
-	return "not enough " + name
+	return cause.None
 }
 
 // allocateResources allocates a starting task's resources other than cores.

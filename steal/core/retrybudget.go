@@ -4,6 +4,7 @@ import (
 	"math"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // A Note records a task's failures so far. A task has two budgets: one for failures that the task itself reports, and
@@ -120,12 +121,10 @@ func (c *Core) chargeLoss(j *job, from PeerID, a Attempt, s Span, h hold) {
 	}
 	for i := s.Lo; i < s.Hi; i++ { // runs once, because a task that was lost before is granted alone
 		if j.updateNote(i, func(n *Note) bool { n.Losses++; return n.Losses >= j.terms.crashLimit() }) {
-			c.commit(j, Commit{Piece: Piece{j.id, Span{i, i + 1}, a}, State: task.Failed, Reason: reasonCrashLimit, Host: from})
+			c.commit(j, Commit{Piece: Piece{j.id, Span{i, i + 1}, a}, State: task.Failed, Reason: cause.CrashLimit, Host: from})
 		}
 	}
 }
-
-const reasonCrashLimit = "crash-limit"
 
 // maxLostPieces limits the lost pieces that a job remembers in order to answer a cancellation. Beyond the limit, the
 // answer is Unconfirmed and does not name the additional peers.

@@ -5,6 +5,8 @@ import (
 	"math"
 	"slices"
 	"time"
+
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // This file lets a thief choose between home nodes that compete for its cores. Before the thief asks the home node
@@ -151,9 +153,9 @@ func (t *thief) handleServiceLimitDecline(c *peerSelector, p PeerID, s Service) 
 // handleServiceLimitMiss records that an offer with a service limit (Offer.Below) has failed for another reason than service.
 // Usually the home node has granted its last task since the thief heard of it, so the thief tries the next home node
 // that seems behind. After silence the core has been idle for too long already.
-func (t *thief) handleServiceLimitMiss(c *peerSelector, p PeerID, reason string) {
+func (t *thief) handleServiceLimitMiss(c *peerSelector, p PeerID, reason cause.Cause) {
 	t.handleServiceLimitDecline(c, p, 0)
-	if t.serviceLimitMisses++; t.serviceLimitMisses <= maxServiceLimitMisses && reason != reasonNoAnswer {
+	if t.serviceLimitMisses++; t.serviceLimitMisses <= maxServiceLimitMisses && reason != cause.NoAnswer {
 		t.serviceLimit = 0
 	}
 }
@@ -276,7 +278,7 @@ func (c *Core) offerToUnderserved() {
 	}
 	t.nextUnderservedOfferAt = c.now + oversubscribeInterval
 	holdsUnstarted := slices.ContainsFunc(c.activeUplinks, func(u *uplink) bool { return u.unstartedTasks() > 0 })
-	if holdsUnstarted || c.noWorkReason() != "" || c.tooManyBlockedRuns() || c.coresAllowedForPeers() <= 0 {
+	if holdsUnstarted || c.noWorkReason() != cause.None || c.tooManyBlockedRuns() || c.coresAllowedForPeers() <= 0 {
 		return
 	}
 	own := Service(math.MaxUint32)
@@ -284,7 +286,7 @@ func (c *Core) offerToUnderserved() {
 		if !j.competesForShare() {
 			return
 		}
-		if c.allowedTasks(j) > 0 && c.jobExclusionReason(j) == "" {
+		if c.allowedTasks(j) > 0 && c.jobExclusionReason(j) == cause.None {
 			own = min(own, c.tenantService(j))
 		}
 	}

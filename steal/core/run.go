@@ -6,6 +6,7 @@ import (
 
 	"github.com/filchsched/filch/exec/fair"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // An activeRun is a piece that has started on this machine and not yet ended.
@@ -27,7 +28,7 @@ type activeRun struct {
 	frozenTime          time.Duration // the total duration of the command's earlier freezes
 	memClass            memoryClass   // how firmly memory was promised to the task
 	preempted           bool          // the command is being stopped, and its task will be requeued
-	preemptReason       string        // why the command was preempted
+	preemptReason       cause.Cause   // why the command was preempted
 	minRunBeforePreempt time.Duration // how long the command may run before it can be stopped and requeued
 	runAwaitingGang     *Run          // the Run to emit once the task's whole gang is ready; nil if the engine has it
 	isGangMember        bool

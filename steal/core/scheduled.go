@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // This file reserves capacity for local jobs that start at a known time (PauseJob.In). At that time, as many of the
@@ -23,8 +24,6 @@ import (
 const (
 	// assumedRunTimeIfUnknown is the assumed run time of a task if no similar task has finished yet.
 	assumedRunTimeIfUnknown = 10 * time.Minute
-
-	reasonScheduledStart = "resources are reserved for a job that starts soon"
 )
 
 // scheduledStart holds the state of a tenant with a job that is paused until a known time.
@@ -175,7 +174,7 @@ func (c *Core) returnBlockedBySchedule() {
 			for _, q := range h.unstartedSlots() {
 				back = append(back, h.pieceOf(q))
 			}
-			u.handBack(h, back, reasonScheduledStart)
+			u.handBack(h, back, cause.ScheduledStart)
 		}
 		u.pruneEmptyJobs()
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // later submits a job that starts after a time, and returns a function that has it go on.
@@ -99,7 +100,7 @@ func TestTasksOfPeersDoNotWaitForKeptRoom(t *testing.T) {
 		w.submit("home", 1, Terms{Name: "unknown", Kind: task.KindProc})
 		w.pass(10 * time.Second)
 		text := strings.Join(w.nodes["home"].Explain(w.nodes["home"].allJobs[0].id, 0), "\n")
-		if w.runningOf("other", "unknown") != cores["other"] || cores["other"] == 0 && !strings.Contains(text, "ended at node (0) returned: "+reasonScheduledStart) {
+		if w.runningOf("other", "unknown") != cores["other"] || cores["other"] == 0 && !strings.Contains(text, "ended at node (0) returned: "+cause.ScheduledStart.String()) {
 			t.Errorf("of %v the node keeps its room, and the task goes this way:\n%s", cores, text)
 		}
 	}

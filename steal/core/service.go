@@ -17,10 +17,6 @@ import (
 // usageDecayTime is the time in which past use of cores, and reports of service, decay to 1/e of their value.
 const usageDecayTime = 4 * time.Second
 
-// reasonServiceAboveLimit is a home node's answer to an offer if its service is not below the offer's limit
-// (Offer.Below).
-const reasonServiceAboveLimit = "another home node is further below its share"
-
 // Service is the number of cores that jobs hold, divided by their weight. A job of nice 0 has weight 1. The value is
 // in thousandths of a core, plus one, so that zero can mean that the sender reports no service.
 type Service uint32

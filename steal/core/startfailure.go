@@ -3,8 +3,9 @@ package core
 import (
 	"cmp"
 	"slices"
-	"strings"
 	"time"
+
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // This file is the home node's side of handling nodes that lack a job's program or directory. A task that appears not
@@ -21,9 +22,9 @@ import (
 // startFailures records the nodes on which tasks of a job failed to start, and the resulting restrictions.
 type startFailures struct {
 	capableNodes map[PeerID]bool // nodes that have run tasks of the job
-	// byReason groups the failed starts by the node's reason. An empty reason means that the command exited with 126 or
+	// byReason groups the failed starts by the node's reason. cause.None means that the command exited with 126 or
 	// 127, and nothing indicates that it was not found.
-	byReason       map[string][]nodeStartFailure
+	byReason       map[cause.Cause][]nodeStartFailure
 	firstFailureAt time.Duration // when the job's first failed start was recorded
 	triedTasks     map[uint64]*triedTask
 	nextCheckAt    time.Duration // the earliest time of the next recheck, if many tasks have failed to start
@@ -57,10 +58,10 @@ type nodeStartFailure struct {
 
 // A triedTask is a task that failed to start on some node and has no outcome yet.
 type triedTask struct {
-	failedNodes []PeerID // the nodes on which the task failed to start
-	lastReason  string   // the reason that the last node gave for the failed start
-	repeatCount int      // the number of repeated failures on failedNodes, caused by middles that lack the list
-	lastFailure Commit   // the failure that becomes the outcome if no other node can start the task
+	failedNodes []PeerID    // the nodes on which the task failed to start
+	lastReason  cause.Cause // the reason that the last node gave for the failed start
+	repeatCount int         // the number of repeated failures on failedNodes, caused by middles that lack the list
+	lastFailure Commit      // the failure that becomes the outcome if no other node can start the task
 
 	outcomeDiscarded bool // the owner has discarded an outcome of the task (rerun.go)
 }
@@ -101,26 +102,14 @@ func (j *job) recordSuccessfulStart(o *Outcome) {
 	}
 }
 
-// Undescribed is the prefix of the failure reason if a task did not start because its description could not be fetched.
-// That says nothing about the node's programs, so only this task avoids the node afterwards.
-const Undescribed = "what the task is cannot be had"
-
-// NoRoom is the prefix of the failure reason if a task did not start because the node has no room for its files. The
-// node may still have room for the files of other tasks.
-const NoRoom = "no room for the files of the task"
-
-// AtHome is the prefix of the failure reason if a task must run on its home node's machine, because it needs something
-// that cannot be moved. The failed attempt has had no effects.
-const AtHome = "it needs what only its home has"
-
-// isFetchFailure reports whether a failure reason says that the task's description could not be fetched.
-func isFetchFailure(why string) bool { return strings.HasPrefix(why, Undescribed) }
-
 // isTaskSpecific reports whether a reason for a failed start concerns only that task, so that the job's other tasks
 // need not avoid the node.
-func isTaskSpecific(why string) bool {
-	return isFetchFailure(why) || strings.HasPrefix(why, NoRoom) || strings.HasPrefix(why, AtHome)
+func isTaskSpecific(why cause.Cause) bool {
+	return why.Is(cause.Undescribed) || why.Is(cause.NoRoom) || isHomeOnly(why)
 }
+
+// isHomeOnly reports whether a reason for a failed start says that the task needs the machine that submitted it.
+func isHomeOnly(why cause.Cause) bool { return why.Is(cause.AtHome) || why.Is(cause.OriginAway) }
 
 // failedForTaskReasons reports whether all tasks of the outcome failed to start for task-specific reasons.
 func (o *Outcome) failedForTaskReasons() bool {
@@ -138,18 +127,18 @@ func (c *Core) retryOnOtherNode(j *job, o *Outcome, x *Exception) bool {
 	m, at := &j.failures, c.hostOf(o)
 	// The task needs the submitting machine. The home node runs it through that machine, or withholds it until that
 	// machine is reachable.
-	if j.terms.Origin && strings.HasPrefix(x.Reason, AtHome) {
+	if j.terms.Origin && isHomeOnly(x.Reason) {
 		if waits := j.withholdForSubmitter(x); waits || at == c.cfg.ID {
 			return waits
 		}
 	}
-	if isFetchFailure(x.Reason) && (j.paused || c.now < j.fetchGraceUntil) {
+	if x.Reason.Is(cause.Undescribed) && (j.paused || c.now < j.fetchGraceUntil) {
 		return true
 	}
-	if x.Reason == "" && (m.commandsExit126Or127 || m.capableNodes[at]) {
+	if x.Reason == cause.None && (m.commandsExit126Or127 || m.capableNodes[at]) {
 		// 126 or 127 is the command's own exit code, and would be the same on other nodes.
 		m.commandsExit126Or127 = true
-		delete(m.byReason, "")
+		delete(m.byReason, cause.None)
 		if t := m.triedTasks[x.Index]; t != nil {
 			c.releaseRetainedOutput(t)
 			delete(m.triedTasks, x.Index)
@@ -199,10 +188,10 @@ const (
 )
 
 // recordStartFailure records that the node at failed to start task i, for the given reason.
-func (j *job) recordStartFailure(at PeerID, why string, i uint64) {
+func (j *job) recordStartFailure(at PeerID, why cause.Cause, i uint64) {
 	m := &j.failures
 	if len(m.byReason) == 0 {
-		m.firstFailureAt, m.byReason = j.now, make(map[string][]nodeStartFailure)
+		m.firstFailureAt, m.byReason = j.now, make(map[cause.Cause][]nodeStartFailure)
 	}
 	alike := m.byReason[why]
 	k := slices.IndexFunc(alike, func(l nodeStartFailure) bool { return l.node == at })
@@ -235,7 +224,7 @@ func (m *startFailures) incapableNodes() (nodes []PeerID) {
 func (m *startFailures) excludedForTried(t *triedTask) []PeerID {
 	nodes := slices.Clone(t.failedNodes)
 	for _, l := range m.byReason[t.lastReason] {
-		if (t.lastReason != "" || l.hasSeveralFailedTasks) && !isTaskSpecific(t.lastReason) && !slices.Contains(nodes, l.node) {
+		if (t.lastReason != cause.None || l.hasSeveralFailedTasks) && !isTaskSpecific(t.lastReason) && !slices.Contains(nodes, l.node) {
 			nodes = append(nodes, l.node)
 		}
 	}
@@ -253,7 +242,7 @@ func (m *startFailures) excludedForTask(i uint64) (nodes []PeerID, anyway bool) 
 }
 
 // needsHome reports whether the task can run only on its home node's machine.
-func (t *triedTask) needsHome() bool { return strings.HasPrefix(t.lastReason, AtHome) }
+func (t *triedTask) needsHome() bool { return isHomeOnly(t.lastReason) }
 
 // excludesPeer reports whether a task with a failed start must not be granted to p.
 func (m *startFailures) excludesPeer(t *triedTask, p PeerID) bool {

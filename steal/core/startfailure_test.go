@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // A stage is a concert with different programs at its nodes.
@@ -33,7 +34,7 @@ func (s *stage) end(id PeerID, r Run) Finished {
 	case p == "127":
 		f.State, f.Exit, f.Smell = task.Failed, 127, true
 	case !slices.Contains(s.has[p], id):
-		f.State, f.Exit, f.Smell, f.Reason, f.Values = task.Failed, 127, true, p+": not found", [][]byte{[]byte(p)}
+		f.State, f.Exit, f.Smell, f.Reason, f.Values = task.Failed, 127, true, cause.Text(p+": not found"), [][]byte{[]byte(p)}
 	}
 	return f
 }
@@ -60,7 +61,7 @@ func (s *stage) play(home PeerID, d time.Duration) (done, failed int) {
 			done += int(c.Piece.Len())
 		} else if ok {
 			failed += int(c.Piece.Len())
-			if c.Exit != 127 || c.Reason != "" && len(c.Values) != 1 {
+			if c.Exit != 127 || c.Reason != cause.None && len(c.Values) != 1 {
 				s.t.Errorf("%v failed without its own outcome: %+v", c.Piece, c)
 			}
 		}
@@ -159,7 +160,7 @@ func TestAPeerThatCouldNotFetchATaskGetsOthers(t *testing.T) {
 				f := Finished{Piece: r.Piece, State: task.Done, Ran: time.Second * time.Duration(r.Piece.Len())}
 				if missed == 0 {
 					missed++
-					f.State, f.Exit, f.Smell, f.Reason = task.Failed, 127, true, Undescribed+": no answer"
+					f.State, f.Exit, f.Smell, f.Reason = task.Failed, 127, true, cause.Undescribed.With("no answer")
 				} else {
 					after += int(r.Piece.Len())
 				}
@@ -191,7 +192,7 @@ func TestNoRoomForATaskIsRoomForOthers(t *testing.T) {
 					large = r.Piece.Lo
 				}
 				if at == "a" && r.Piece.Lo == large {
-					f.State, f.Exit, f.Smell, f.Reason = task.Failed, 125, true, fmt.Sprintf("%s: %d MB", NoRoom, len(ran))
+					f.State, f.Exit, f.Smell, f.Reason = task.Failed, 125, true, cause.NoRoom.With(fmt.Sprint(len(ran), " MB"))
 				} else {
 					ran[at] += int(r.Piece.Len())
 				}
@@ -214,9 +215,9 @@ func TestATaskWithoutRoomForNowGoesBack(t *testing.T) {
 		t.Fatal("it does not run")
 	}
 	p := w.runs["a"][0].Piece
-	w.step("a", Finished{Piece: p, State: task.Cancelled, Reason: NoRoom})
+	w.step("a", Finished{Piece: p, State: task.Cancelled, Reason: cause.NoRoom})
 	w.pass(refusalTTL / 2)
-	if s := w.nodes["home"].ExplainTask(p.Job, 0); s.State != "queued" || s.Losses+s.Failures+s.Blamed > 0 || len(s.Refusals) != 1 || s.Refusals[0].Reason != NoRoom {
+	if s := w.nodes["home"].ExplainTask(p.Job, 0); s.State != "queued" || s.Losses+s.Failures+s.Blamed > 0 || len(s.Refusals) != 1 || s.Refusals[0].Reason != cause.NoRoom.String() {
 		t.Errorf("%+v", s)
 	}
 	w.know("b", "home", 0, time.Minute)
@@ -246,7 +247,7 @@ func TestABacklogOfOutputsStopsNewWork(t *testing.T) {
 	if queued, held, _ := w.nodes["home"].Counts(job); queued != 9 || held != 0 {
 		t.Errorf("%d tasks wait at home, and %d are held", queued, held)
 	}
-	if s := w.nodes["home"].ExplainTask(job, 5); len(s.Refusals) != 1 || s.Refusals[0].Reason != reasonOutputBacklog {
+	if s := w.nodes["home"].ExplainTask(job, 5); len(s.Refusals) != 1 || s.Refusals[0].Reason != cause.OutputBacklog.String() {
 		t.Errorf("the home explains it by %+v", s.Refusals)
 	}
 	w.step("a", Backlog{})
@@ -273,7 +274,7 @@ func TestNothingStartsOnACordonedNode(t *testing.T) {
 		t.Fatalf("another node runs %v", w.runs["a"])
 	}
 	job := w.runs["a"][0].Piece.Job
-	if s := w.nodes["home"].ExplainTask(job, 2); !slices.Contains(s.Waits, "this node cannot run it: "+reasonCordoned) {
+	if s := w.nodes["home"].ExplainTask(job, 2); !slices.Contains(s.Waits, "this node cannot run it: "+cause.Cordoned.String()) {
 		t.Errorf("it is explained by %q", s.Waits)
 	}
 	w.step("a", Cordon{On: true})
@@ -325,7 +326,7 @@ func TestAPauseIsNoReasonToAvoidANode(t *testing.T) {
 		}
 		first := w.runs["a"][0].Piece
 		w.runs["a"] = nil
-		w.step("a", Finished{Piece: first, State: task.Failed, Exit: 127, Smell: true, Reason: Undescribed})
+		w.step("a", Finished{Piece: first, State: task.Failed, Exit: 127, Smell: true, Reason: cause.Undescribed})
 		w.settle()
 		w.step("home", PauseJob{Job: job.id})
 		w.pass(5 * time.Second)
@@ -417,7 +418,7 @@ func TestAJobThatNeedsItsHomeStaysThere(t *testing.T) {
 				f := Finished{Piece: r.Piece, State: task.Done, Ran: 50 * time.Millisecond}
 				if id != "node" {
 					away++
-					f.State, f.Exit, f.Smell, f.Reason = task.Failed, 125, true, AtHome+": ~/data/model.bin"
+					f.State, f.Exit, f.Smell, f.Reason = task.Failed, 125, true, cause.AtHome.With("~/data/model.bin")
 				}
 				w.step(id, f)
 			}
@@ -447,7 +448,7 @@ func TestWhatNeedsItsHomeRunsThere(t *testing.T) {
 				f := Finished{Piece: r.Piece, State: task.Done, Ran: 10 * time.Millisecond}
 				if id != "node" {
 					if away[r.Piece.Lo]++; r.Piece.Lo%2 == 0 {
-						f.State, f.Exit, f.Smell, f.Reason = task.Failed, 125, true, AtHome+": ~/data/model.bin"
+						f.State, f.Exit, f.Smell, f.Reason = task.Failed, 125, true, cause.AtHome.With("~/data/model.bin")
 					}
 				}
 				w.step(id, f)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // TestVictimKeepsHalf: at most half of the surplus in estimated time, rounded up.
@@ -191,7 +192,7 @@ func TestBrokenPeerIsShunned(t *testing.T) {
 	c := New(Config{ID: "me", Incarnation: 1, Cores: 1}, 0)
 	var last time.Duration
 	for range 12 {
-		c.thief.backOff(c, "p", reasonNoAnswer)
+		c.thief.backOff(c, "p", cause.NoAnswer)
 		last = c.thief.backoffs[0].retryAt - c.now
 		if !c.thief.isBackingOff(c.now, "p") {
 			t.Fatal("not shunned")

@@ -1,6 +1,9 @@
 package core
 
-import "github.com/filchsched/filch/exec/task"
+import (
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
+)
 
 // This file presents waiting work, both local jobs and tasks held for other home nodes, to the machine. See tenantWork
 // and workProvider.
@@ -14,14 +17,14 @@ type localWork struct {
 
 func (w *localWork) hasPendingTasks() bool { return w.job.hasQueuedTasks() && !w.job.paused }
 func (w *localWork) isReadyToStart() bool {
-	return w.job.hasQueuedTasks() && w.core.allowedLocally(w.job) > 0 && w.core.jobExclusionReason(w.job) == ""
+	return w.job.hasQueuedTasks() && w.core.allowedLocally(w.job) > 0 && w.core.jobExclusionReason(w.job) == cause.None
 }
 func (w *localWork) startNext() bool {
 	w.job.leaveCohort() // if no task starts, the job may come to differ from the rest of its cohort
 	return w.core.startLocalTask(w.job)
 }
 func (w *localWork) isBlockedOnRoom() bool {
-	return w.hasPendingTasks() && !w.job.failures.avoidsLocalNode && !w.core.isCordonedFor(&w.job.terms) && w.core.localExclusionReason(&w.job.terms) == ""
+	return w.hasPendingTasks() && !w.job.failures.avoidsLocalNode && !w.core.isCordonedFor(&w.job.terms) && w.core.localExclusionReason(&w.job.terms) == cause.None
 }
 
 // maxConcurrent returns the number of queued tasks, limited by the job's terms, its tenant's limits and the resources
@@ -29,7 +32,7 @@ func (w *localWork) isBlockedOnRoom() bool {
 func (w *localWork) maxConcurrent() uint64 {
 	c, j, t := w.core, w.job, &w.job.terms
 	n := j.queue.Len()
-	if n == 0 || c.isCordonedFor(t) || j.failures.avoidsLocalNode || c.localExclusionReason(t) != "" {
+	if n == 0 || c.isCordonedFor(t) || j.failures.avoidsLocalNode || c.localExclusionReason(t) != cause.None {
 		return 0
 	}
 	for _, x := range j.ceilings {

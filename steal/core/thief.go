@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // A thief holds the state of this node's search for work on other nodes.
@@ -77,7 +78,7 @@ func (t *thief) init() { t.hasRoomSince = never }
 // roomForTasks returns how many more tasks this node could use: one for each free core, plus some to prefetch if tasks
 // are short compared with a round trip.
 func (c *Core) roomForTasks() int {
-	if c.noWorkReason() != "" || c.tooManyBlockedRuns() {
+	if c.noWorkReason() != cause.None || c.tooManyBlockedRuns() {
 		return 0
 	}
 	room, ahead, followers := c.idleCores().Ceil(), 0, uint64(0)
@@ -86,7 +87,7 @@ func (c *Core) roomForTasks() int {
 	}
 	for j := range c.representativeJobs() {
 		spare := c.allowedTasks(j)
-		if spare == 0 || c.jobExclusionReason(j) != "" || !c.needsOnlyCores(&j.terms) {
+		if spare == 0 || c.jobExclusionReason(j) != cause.None || !c.needsOnlyCores(&j.terms) {
 			continue // the job will not use a local core now
 		}
 		tasks := min(j.queue.Len(), spare, 1<<30)
@@ -140,7 +141,7 @@ func (c *Core) prefetchCount(u *uplink, each time.Duration) int {
 // seekWork sends a steal request to the next victim while this node has room for tasks. After several failed tries it
 // leaves standing offers at the lifelines instead.
 func (c *Core) seekWork() {
-	if c.noWorkReason() == "" {
+	if c.noWorkReason() == cause.None {
 		for _, u := range c.activeUplinks {
 			c.updateBusyOffer(u)
 		}
@@ -260,7 +261,7 @@ func (t *thief) handleLinkOpened(c *Core, u *uplink) {
 // handleLinkClosed handles the end of a channel. An offer lasts for one connection, so the pending offer ends with it.
 func (t *thief) handleLinkClosed(c *Core, u *uplink) {
 	if t.currentVictim == u.peer {
-		t.recordFailedSteal(c, u.peer, reasonNoAnswer)
+		t.recordFailedSteal(c, u.peer, cause.NoAnswer)
 	}
 	if t.lifelineOffer != 0 && slices.Contains(t.lifelines, u.peer) {
 		// The standing offer is sent again on the next connection.
@@ -269,12 +270,12 @@ func (t *thief) handleLinkClosed(c *Core, u *uplink) {
 }
 
 func (t *thief) handleSilentPeer(c *Core, u *uplink) {
-	t.backOff(c, u.peer, reasonNoAnswer)
+	t.backOff(c, u.peer, cause.NoAnswer)
 }
 
 // recordFailedSteal records that a request to p brought no tasks, backs off from p, and schedules the next request.
-func (t *thief) recordFailedSteal(c *Core, p PeerID, reason string) {
-	c.steals.recordFailure(p, c.cluster.levelOf(p), reason)
+func (t *thief) recordFailedSteal(c *Core, p PeerID, reason cause.Cause) {
+	c.steals.recordFailure(p, c.cluster.levelOf(p), reason.String())
 	t.backOff(c, p, reason)
 	if t.serviceLimit > 0 {
 		t.handleServiceLimitMiss(&c.peerSelector, p, reason)
@@ -323,7 +324,7 @@ func (t *thief) handleNoWork(c *Core, u *uplink, m *NoWork) {
 	}
 	u.offer = ownOffer{}
 	t.restoreLifelineOffer(c, u)
-	if m.Reason == reasonServiceAboveLimit && t.currentVictim == u.peer {
+	if m.Reason == cause.ServiceAboveLimit && t.currentVictim == u.peer {
 		t.recordWeight(u.peer, m.Weight)
 		t.handleServiceLimitDecline(&c.peerSelector, u.peer, m.Service)
 		return
@@ -369,5 +370,5 @@ func (c *Core) checkStealTimeout() {
 		}
 		t.restoreLifelineOffer(c, u)
 	}
-	t.recordFailedSteal(c, t.currentVictim, reasonNoAnswer)
+	t.recordFailedSteal(c, t.currentVictim, cause.NoAnswer)
 }

@@ -8,8 +8,6 @@ const (
 	maxUnsolicitedTasks = 64
 )
 
-const reasonUnsolicited = "the node was sent more tasks than it asked for"
-
 // exceedsUnsolicitedLimit reports whether p was granted without an offer and would exceed maxUnsolicitedTasks.
 func (c *Core) exceedsUnsolicitedLimit(u *uplink, p *Part, unasked bool) bool {
 	return unasked && u.unsolicitedTasks()+p.Len() > maxUnsolicitedTasks

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // TestUnaskedGrantsAreBounded: a grantor that answers no offer has us hold so much and no more; the rest goes back.
@@ -32,7 +33,7 @@ func TestUnaskedGrantsAreBounded(t *testing.T) {
 	back := 0
 	for _, m := range messages[Report](w, "thief", "home") {
 		for _, e := range m.Ends {
-			if e.Kind == EndReturned && e.Refused == reasonUnsolicited {
+			if e.Kind == EndReturned && e.Refused == cause.Unsolicited {
 				back++
 			}
 		}

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"time"
+
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // A taskSource is a span of tasks that this node could grant to a thief: queued tasks of a local job, or unstarted
@@ -52,8 +54,8 @@ func (s *taskSource) excludesPeer(p PeerID) bool {
 // grantForOffer grants part of this node's surplus to a peer that has made an offer. It grants at most half of the
 // estimated run time, rounded up to a whole task, and no more than the offer asks for. The least-served job goes first
 // (service.go), and otherwise the oldest. It returns the reason if it grants nothing, and the remaining surplus.
-func (c *Core) grantForOffer(d *downlink, o *pendingOffer) (why string, rest time.Duration, ok bool) {
-	if back := c.returnSurplusToGrantor(d.peer, o); back != "" {
+func (c *Core) grantForOffer(d *downlink, o *pendingOffer) (why cause.Cause, rest time.Duration, ok bool) {
+	if back := c.returnSurplusToGrantor(d.peer, o); back != cause.None {
 		return back, 0, false
 	}
 	d.dropSpentProofs(c)
@@ -64,7 +66,7 @@ func (c *Core) grantForOffer(d *downlink, o *pendingOffer) (why string, rest tim
 	}
 	slices.SortStableFunc(sources, func(a, b taskSource) int { return cmp.Compare(a.waitingSince, b.waitingSince) })
 	if sources, o.lowestRefusedService = c.orderSources(sources, o.Below); len(sources) == 0 && o.lowestRefusedService > 0 {
-		return reasonServiceAboveLimit, surplus, false
+		return cause.ServiceAboveLimit, surplus, false
 	}
 	half := surplus - stays/2 // all of the work that cannot run locally, and half of the rest
 	if c.cores == 0 {
@@ -72,17 +74,17 @@ func (c *Core) grantForOffer(d *downlink, o *pendingOffer) (why string, rest tim
 	}
 	offer := o.Offer
 	offer.Free = slices.Clone(o.Free)
-	s := grantBuilder{core: c, link: d, offer: &offer, offeredAt: o.receivedAt, localQueueDelay: surplus / time.Duration(max(1, c.cores)), ungrantedLocalWork: stays, workBudget: max(0, min(half, o.Time)), remainingTasks: uint64(o.Tasks), refusalReason: reasonNoSurplus}
+	s := grantBuilder{core: c, link: d, offer: &offer, offeredAt: o.receivedAt, localQueueDelay: surplus / time.Duration(max(1, c.cores)), ungrantedLocalWork: stays, workBudget: max(0, min(half, o.Time)), remainingTasks: uint64(o.Tasks), refusalReason: cause.NoSurplus}
 	walkCohorts(sources, sourceWalker{&s})
-	if len(s.parts) == 0 && o.lowestRefusedService > 0 && s.refusalReason != reasonProofPending && s.refusalReason != reasonFilesUnreported {
+	if len(s.parts) == 0 && o.lowestRefusedService > 0 && s.refusalReason != cause.ProofPending && s.refusalReason != cause.FilesUnreported {
 		// The peer cannot run the jobs below its service limit, and may run the remaining jobs later.
-		return reasonServiceAboveLimit, surplus, false
+		return cause.ServiceAboveLimit, surplus, false
 	} else if len(s.parts) == 0 {
 		return s.refusalReason, surplus, false
 	}
 	rest = surplus - s.grantedWork
 	c.sendGrant(d, o.N, s.parts, s.holds, rest)
-	return "", rest, true
+	return cause.None, rest, true
 }
 
 // surplus returns the waiting tasks that peers may steal, their estimated total run time, and the part of that time
@@ -125,7 +127,7 @@ func (c *Core) surplusInOrderFor(p PeerID) (list []taskSource, sum, stays time.D
 		if t == &j.preferences.terms {
 			spare = min(spare, j.preferences.maxGrantTasks)
 		}
-		s := taskSource{waitingSince: j.submittedAt, terms: t, job: j, queuePos: j.queuePos, cohort: j.sharedCohort(), canRunLocally: t.Gang == 0 && c.jobExclusionReason(j) == "" && c.needsOnlyCores(&j.terms)}
+		s := taskSource{waitingSince: j.submittedAt, terms: t, job: j, queuePos: j.queuePos, cohort: j.sharedCohort(), canRunLocally: t.Gang == 0 && c.jobExclusionReason(j) == cause.None && c.needsOnlyCores(&j.terms)}
 		count(&s, min(j.queue.Len(), spare))
 		most := len(list) + maxPartsPerGrant
 		for r := range j.queuedSpansFor(p) {
@@ -156,20 +158,20 @@ func (c *Core) surplusInOrderFor(p PeerID) (list []taskSource, sum, stays time.D
 // half of the unstarted tasks that the free local cores cannot take, and then returns the reason for refusing the
 // offer. The peer may have no free core either, so a few tasks that have just arrived stay on this node. Otherwise they
 // would bounce between the two nodes.
-func (c *Core) returnSurplusToGrantor(p PeerID, o *pendingOffer) (why string) {
+func (c *Core) returnSurplusToGrantor(p PeerID, o *pendingOffer) (why cause.Cause) {
 	u := c.uplinks[p]
 	if u == nil || u.state != linkOpen {
-		return ""
+		return cause.None
 	}
 	n := uint64(0)
 	for _, h := range u.jobList {
-		if h.terms.Where.exclusionReason(p, o.Labels) == "" {
+		if h.terms.Where.exclusionReason(p, o.Labels) == cause.None {
 			n += h.unstartedCount
 		}
 	}
 	free := uint64(c.freeCores())
 	if n <= free {
-		return ""
+		return cause.None
 	}
 	n -= free
 	since := o.receivedAt // keep tasks that arrived after the offer, since the peer chose to give them away
@@ -177,9 +179,9 @@ func (c *Core) returnSurplusToGrantor(p PeerID, o *pendingOffer) (why string) {
 		since = 0
 	}
 	if c.returnToGrantor(u, &o.Offer, min((n+1)/2, uint64(o.Tasks)), since) > 0 {
-		return reasonPeerIsUpstream
+		return cause.PeerIsUpstream
 	}
-	return ""
+	return cause.None
 }
 
 // A grantBuilder collects the parts of the grant that answers one offer.
@@ -198,7 +200,7 @@ type grantBuilder struct {
 	hasSuspect          bool // the grant has a task that may have crashed a node, which must be granted alone
 	parts               []Part
 	holds               []hold
-	refusalReason       string
+	refusalReason       cause.Cause
 
 	lastStage grantCheckStage // how far the last call of addFromSource got
 }
@@ -208,37 +210,37 @@ func (s *grantBuilder) isFull() bool {
 	return s.hasSuspect || s.remainingTasks == 0 || len(s.parts) == maxPartsPerGrant || len(s.parts) > 0 && s.grantedWork >= s.workBudget
 }
 
-// ineligibleReason returns the reason why the waiting tasks in src cannot go to this thief, or "" if they can.
-func (s *grantBuilder) ineligibleReason(src *taskSource) string {
+// ineligibleReason returns the reason why the waiting tasks in src cannot go to this thief, or cause.None if they can.
+func (s *grantBuilder) ineligibleReason(src *taskSource) cause.Cause {
 	t := src.terms
 	if src.job != nil {
 		if src.excludesPeer(s.link.peer) {
-			return reasonCannotStartJob
+			return cause.CannotStartJob
 		}
 		if t.Every > 0 && s.offer.Cores <= 0 {
-			return reasonRateNoFreeCore
+			return cause.RateNoFreeCore
 		}
-		if why := s.offer.cannotRunReason(s.link.peer, t); why != "" {
+		if why := s.offer.cannotRunReason(s.link.peer, t); why != cause.None {
 			return why
 		}
 		return s.link.checkDirProof(src.job.id, t)
 	}
-	if why := s.offer.cannotRunReason(s.link.peer, t); why != "" {
+	if why := s.offer.cannotRunReason(s.link.peer, t); why != cause.None {
 		return why
 	}
 	switch {
 	case src.excludesPeer(s.link.peer):
-		return reasonCannotStartJob
+		return cause.CannotStartJob
 	case src.uplink.isUpstreamPeer(src.held.id, s.link.peer) || src.grant.warrant.Holder == s.link.peer:
-		return reasonPeerIsUpstream
+		return cause.PeerIsUpstream
 	case src.grant.leaseDepth >= maxLeaseDepth:
-		return reasonMaxDepth
+		return cause.MaxDepth
 	case src.grant.suspect:
-		return reasonSuspect
+		return cause.Suspect
 	case t.Gang > 0:
-		return reasonGangHomeOnly
+		return cause.GangHomeOnly
 	case src.grant.lane.expiresAt-s.core.now < minLeaseToSubGrant:
-		return reasonLeaseExpiring
+		return cause.LeaseExpiring
 	}
 	return s.link.checkDirProof(src.held.id, t)
 }
@@ -247,7 +249,7 @@ func (s *grantBuilder) ineligibleReason(src *taskSource) string {
 func (s *grantBuilder) addFromSource(src *taskSource) {
 	id := src.jobID()
 	why := s.ineligibleReason(src)
-	if why != "" {
+	if why != cause.None {
 		s.recordRefusal(src, why)
 		return
 	}
@@ -258,10 +260,10 @@ func (s *grantBuilder) addFromSource(src *taskSource) {
 	switch {
 	case unknown && s.offer.Cores <= 0 && s.core.now < s.offeredAt+offerDeferTimeout:
 		s.core.serveOffersAt(s.offeredAt + offerDeferTimeout)
-		s.recordRefusal(src, reasonFilesUnreported)
+		s.recordRefusal(src, cause.FilesUnreported)
 		return
 	case near && (s.offer.Cores <= 0 || len(s.parts) > 0): // the thief asks again when it has no other work
-		s.recordRefusal(src, reasonSoonerLocally)
+		s.recordRefusal(src, cause.SoonerLocally)
 		return
 	}
 	blind := unknown || near || src.job != nil && (s.forbidsPrefetch(src.job, e) || src.terms.Every > 0 || src.terms.Gang > 0 && !s.gangOversubscribes(src.terms))
@@ -289,7 +291,7 @@ func (s *grantBuilder) addFromSource(src *taskSource) {
 			}
 		} else if src.canRunLocally {
 			if n = min(n, s.tasksSoonerAtThief(src, e)); n == 0 {
-				s.recordRefusal(src, reasonSoonerLocally)
+				s.recordRefusal(src, cause.SoonerLocally)
 				return
 			}
 		}
@@ -309,11 +311,11 @@ func (s *grantBuilder) addFromSource(src *taskSource) {
 			}
 		}
 		if src.job != nil && src.job.failures.taskExcludesPeer(part.Lo, s.link.peer) {
-			s.recordRefusal(src, reasonCannotStartJob)
+			s.recordRefusal(src, cause.CannotStartJob)
 			continue
 		}
 		if s.link.recentlyRefused(s.core.now, id, part) {
-			s.recordRefusal(src, reasonRecentlyRefused)
+			s.recordRefusal(src, cause.RecentlyRefused)
 			s.core.serveOffersAt(s.core.now + refusalTTL)
 			part.Hi = part.Lo + 1 // check the tasks one at a time
 			if at = part.Hi; s.link.recentlyRefused(s.core.now, id, part) {
@@ -345,9 +347,9 @@ func (s *grantBuilder) addFromSource(src *taskSource) {
 func (s *grantBuilder) gangOversubscribes(t *Terms) bool { return t.Gang > 0 && s.offer.Cores <= 0 }
 
 // recordRefusal records why the thief does not get the waiting tasks in src, for the answer and for explanations.
-func (s *grantBuilder) recordRefusal(src *taskSource, why string) {
+func (s *grantBuilder) recordRefusal(src *taskSource, why cause.Cause) {
 	s.refusalReason = why
-	if why == reasonProofPending || why == reasonFilesUnreported {
+	if why == cause.ProofPending || why == cause.FilesUnreported {
 		return // the peer has yet to answer, so this is not a refusal
 	}
 	if src.cohort != nil {

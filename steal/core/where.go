@@ -3,105 +3,103 @@ package core
 import (
 	"iter"
 	"slices"
-	"strings"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // This file decides where tasks may run, based on the job's constraints (Where) and each node's capabilities.
 
-// Reasons why a task cannot run on a node. They are counted and shown like the reasons from task.Bounds.
-const (
-	reasonUnknownFunction  = "the node does not have this function"
-	reasonPaused           = "the job is paused"
-	reasonMaxRunning       = "the job is already running as many tasks as it allows"
-	reasonProofPending     = "the node has not confirmed yet that it has the job's directory"
-	reasonFilesUnreported  = "the node has not reported yet which files it has"
-	reasonSoonerLocally    = "the tasks would start sooner without moving"
-	reasonNoDir            = "the node does not have the job's directory"
-	reasonNoTaker          = "the node has no cores, and found no other node to take the tasks"
-	reasonRateNoFreeCore   = "the job has a --rate, and the node could not start a task immediately"
-	reasonGangsUnsupported = "the node runs an older release of filch, which does not support gangs"
-	reasonCannotStartJob   = "tasks of this job could not start there"
-)
-
-// exclusionReason returns the reason why a node with these labels may not run the job's tasks, or "" if it may.
-func (w *Where) exclusionReason(p PeerID, labels []string) string {
+// exclusionReason returns the reason why a node with these labels may not run the job's tasks, or cause.None if it may.
+func (w *Where) exclusionReason(p PeerID, labels []string) cause.Cause {
 	b := w.toBounds(nil)
-	return b.Why(&task.Site[PeerID]{ID: p, Home: true, Labels: labels})
+	return placementCause(b.Why(&task.Site[PeerID]{ID: p, Home: true, Labels: labels}))
 }
+
+// placementCause returns the cause for a result of task.Bounds.Why.
+func placementCause(why string) cause.Cause {
+	if why == "" {
+		return cause.None
+	}
+	return cause.Placement.With(why)
+}
+
+var tooLittleMemory = placementCause(string(task.BarMemory))
 
 func (w *Where) toBounds(needs *task.Resources) task.Bounds[PeerID] {
 	return task.Bounds[PeerID]{Needs: needs, Require: w.Require, Prefer: w.preferredLabels, On: w.On, Avoid: w.Avoid, Shares: w.Dir != nil, Local: w.Local}
 }
 
-// exclusionReason returns the reason why a node other than the home node cannot run the tasks, or "" if it can. If
-// needs is nil, resources are not checked.
-func (t *Terms) exclusionReason(s *task.Site[PeerID], needs *task.Resources) string {
+// exclusionReason returns the reason why a node other than the home node cannot run the tasks, or cause.None if it can.
+// If needs is nil, resources are not checked.
+func (t *Terms) exclusionReason(s *task.Site[PeerID], needs *task.Resources) cause.Cause {
 	b := t.Where.toBounds(needs)
 	b.Kind = t.Kind
-	return b.Why(s)
+	return placementCause(b.Why(s))
 }
 
-// exclusionReason returns the reason why the job's placement or resource needs exclude this node, or "". It does not
-// check the kind of task.
-func (c *machine) exclusionReason(t *Terms) string {
-	if why := t.Where.exclusionReason(c.cfg.ID, c.cfg.Labels); why != "" {
+// exclusionReason returns the reason why the job's placement or resource needs exclude this node, or cause.None. It
+// does not check the kind of task.
+func (c *machine) exclusionReason(t *Terms) cause.Cause {
+	if why := t.Where.exclusionReason(c.cfg.ID, c.cfg.Labels); why != cause.None {
 		return why
 	}
 	return c.capacityShortfall(t)
 }
 
-// jobExclusionReason returns the reason why a local job cannot run on this node, or "". Unlike localExclusionReason, it
-// also considers the cordon and the job's preferences. If its tasks failed to start on this node, the job waits for
-// other nodes.
-func (c *Core) jobExclusionReason(j *job) string {
+// jobExclusionReason returns the reason why a local job cannot run on this node, or cause.None. Unlike
+// localExclusionReason, it also considers the cordon and the job's preferences. If its tasks failed to start on this
+// node, the job waits for other nodes.
+func (c *Core) jobExclusionReason(j *job) cause.Cause {
 	switch {
 	case c.isCordonedFor(&j.terms):
-		return reasonCordoned
+		return cause.Cordoned
 	case j.failures.avoidsLocalNode:
-		return reasonCannotStartJob
+		return cause.CannotStartJob
 	}
 	return c.localExclusionReason(c.effectiveTerms(j))
 }
 
 // localExclusionReason is like exclusionReason for the terms of a local job.
-func (c *machine) localExclusionReason(t *Terms) string {
+func (c *machine) localExclusionReason(t *Terms) cause.Cause {
 	why := c.exclusionReason(t)
-	if t.Kind == task.KindFunc && strings.HasPrefix(why, string(task.BarKept)) {
-		return c.capacityShortfall(t) // a program may call its own functions regardless of its labels
+	if t.Kind == task.KindFunc && why.Is(cause.Placement) {
+		b := t.Where.toBounds(nil)
+		if bar, _ := b.Bar(&task.Site[PeerID]{ID: c.cfg.ID, Home: true, Labels: c.cfg.Labels}); bar == task.BarKept {
+			return c.capacityShortfall(t) // a program may call its own functions regardless of its labels
+		}
 	}
 	return why
 }
 
-// cannotRunReason returns the reason why this node cannot run another home node's tasks, or "" if it can.
-func (c *machine) cannotRunReason(t *Terms) string {
-	if why := t.exclusionReason(&task.Site[PeerID]{ID: c.cfg.ID, Kinds: c.cfg.Kinds, Labels: c.cfg.Labels}, nil); why != "" {
+// cannotRunReason returns the reason why this node cannot run another home node's tasks, or cause.None if it can.
+func (c *machine) cannotRunReason(t *Terms) cause.Cause {
+	if why := t.exclusionReason(&task.Site[PeerID]{ID: c.cfg.ID, Kinds: c.cfg.Kinds, Labels: c.cfg.Labels}, nil); why != cause.None {
 		return why
 	}
 	if !hasFunction(c.functionHashes, t) {
-		return reasonUnknownFunction
+		return cause.UnknownFunction
 	}
 	return c.capacityShortfall(t)
 }
 
-// cannotRunReason returns the reason why peer p, which made the offer, cannot run the tasks, or "" if it can.
-func (o *Offer) cannotRunReason(p PeerID, t *Terms) string {
+// cannotRunReason returns the reason why peer p, which made the offer, cannot run the tasks, or cause.None if it can.
+func (o *Offer) cannotRunReason(p PeerID, t *Terms) cause.Cause {
 	why := t.exclusionReason(&task.Site[PeerID]{ID: p, Kinds: o.Kinds, Labels: o.Labels}, nil)
 	switch {
-	case why != "":
+	case why != cause.None:
 		return why
 	case !hasFunction(o.Functions, t):
-		return reasonUnknownFunction
+		return cause.UnknownFunction
 	case t.Gang > 0 && !slices.ContainsFunc(o.Free, func(f task.Need) bool { return f.Name == gangCoresResource }):
-		return reasonGangsUnsupported
+		return cause.GangsUnsupported
 	case o.Memory > 0 && t.Needs.Memory > o.Memory:
-		return reasonTooLittleMemory
+		return tooLittleMemory
 	}
 	if _, short := o.capacityFor(t); short != "" {
-		return reasonNotEnough(short) + " free"
+		return cause.NotFree.About(short)
 	}
-	return ""
+	return cause.None
 }
 
 // capacityFor returns how many tasks with these terms fit into the offer's free named resources and gang cores. If none

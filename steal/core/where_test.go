@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // bounded submits ten tasks at a home with one core, beside two peers, and returns how many each node
@@ -148,7 +149,7 @@ func TestFunctionsMustBeKnown(t *testing.T) {
 		t.Errorf("runs %+v", w.runs)
 	}
 	home := w.nodes["home"]
-	if s := strings.Join(home.Explain(home.allJobs[0].id, 4), "\n"); !strings.Contains(s, reasonUnknownFunction) {
+	if s := strings.Join(home.Explain(home.allJobs[0].id, 4), "\n"); !strings.Contains(s, cause.UnknownFunction.String()) {
 		t.Errorf("not told:\n%s", s)
 	}
 	w.step("b", Functions{[]uint32{FunctionHash("f")}})
@@ -162,10 +163,10 @@ func TestFunctionsMustBeKnown(t *testing.T) {
 func TestFunctionsAreLookedAtByTheThief(t *testing.T) {
 	c := New(Config{ID: "me", Incarnation: 1, Cores: 1, Kinds: []task.Kind{task.KindFunc}}, 0)
 	c.Step(0, Functions{[]uint32{FunctionHash("g")}})
-	if why := c.refusalReason(&uplink{}, &Part{Terms: Terms{Name: "f", Kind: task.KindFunc}}); why != reasonUnknownFunction {
+	if why := c.refusalReason(&uplink{}, &Part{Terms: Terms{Name: "f", Kind: task.KindFunc}}); why != cause.UnknownFunction {
 		t.Errorf("declines: %q", why)
 	}
-	if why := c.refusalReason(&uplink{}, &Part{Terms: Terms{Name: "g", Kind: task.KindFunc}}); why != "" {
+	if why := c.refusalReason(&uplink{}, &Part{Terms: Terms{Name: "g", Kind: task.KindFunc}}); why != cause.None {
 		t.Errorf("declines: %q", why)
 	}
 }

@@ -21,6 +21,9 @@
 // A struct is encoded as an array of its fields in order. A reader skips unknown fields at the end of any struct, so
 // new fields may be appended. Any other change requires a new protocol version; see preface.go.
 //
+// The reason for a failure or a refusal is a text, followed by a code in a tagged field (cause.go). Decisions depend only
+// on the code, which a reader infers from the text if the sender is a release without codes.
+//
 // # One function for both directions
 //
 // For each struct, coder has one method that lists the fields. The method writes or reads them depending on the coder's

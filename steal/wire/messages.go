@@ -4,6 +4,7 @@ import (
 	"reflect"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -84,6 +85,7 @@ func newRecordCodec[T any](tag uint64, fields int, code func(*coder, *T), more .
 		}
 		c.Close(later - len(more))
 		if c.Reading {
+			inferCause(&m)
 			return m
 		}
 		return nil
@@ -109,7 +111,7 @@ func init() {
 			func(c *coder, m *core.Offer) { codeList(c, &m.Free, task.MaxNamed+1, 3, (*coder).codeNeed) },
 		}, serviceField(func(m *core.Offer) *core.Service { return &m.Below }), offerOccupantsField),
 		newRecordCodec(tagWithdraw, 1, func(c *coder, m *core.Withdraw) { c.U64(&m.N) }),
-		newRecordCodec(tagProof, 4, (*coder).codeProof),
+		newRecordCodec(tagProof, 4, (*coder).codeProof, causeField(func(m *core.Proof) *cause.Cause { return &m.Refused })),
 		newRecordCodec(tagAck, 3, (*coder).codeAck, serviceField(func(m *core.Ack) *core.Service { return &m.Service }), ackJobsField),
 		newRecordCodec(tagGrant, 6, (*coder).codeGrant, serviceField(func(m *core.Grant) *core.Service { return &m.Service }),
 			weightField(func(m *core.Grant) *core.Weight { return &m.Weight })),
@@ -123,7 +125,7 @@ func init() {
 		newRecordCodec(tagRecall, 1, func(c *coder, m *core.Recall) { c.codePieces(&m.Pieces) }),
 		newRecordCodec(tagRefused, 0, func(*coder, *core.Refused) {}),
 		newRecordCodec(tagNoWork, 3, (*coder).codeNoWork, serviceField(func(m *core.NoWork) *core.Service { return &m.Service }),
-			weightField(func(m *core.NoWork) *core.Weight { return &m.Weight })),
+			weightField(func(m *core.NoWork) *core.Weight { return &m.Weight }), causeField(func(m *core.NoWork) *cause.Cause { return &m.Reason })),
 		newRecordCodec(tagNews, 4, (*coder).codeNews),
 		newRecordCodec(tagChallenge, 4, (*coder).codeChallenge),
 		newRecordCodec(tagInvite, 1, func(c *coder, m *core.Invite) { c.Duration(&m.Surplus) }, serviceField(func(m *core.Invite) *core.Service { return &m.Service }), inviteReclaimField),
@@ -178,7 +180,7 @@ func (c *coder) codeNeed(n *task.Need) {
 func (c *coder) codeProof(m *core.Proof) {
 	c.codeJobID(&m.Job)
 	c.Fixed(m.MAC[:])
-	c.Text(&m.Refused, maxReasonLen)
+	CauseText(&c.Coder, &m.Refused, maxReasonLen)
 }
 
 func (c *coder) codeAck(m *core.Ack) {
@@ -197,7 +199,7 @@ func (c *coder) codeGrant(m *core.Grant) {
 
 func (c *coder) codeNoWork(m *core.NoWork) {
 	c.U64(&m.Offer)
-	c.Text(&m.Reason, maxReasonLen)
+	CauseText(&c.Coder, &m.Reason, maxReasonLen)
 	codeList(c, &m.Ask, maxPeersPerList, 1, (*coder).codePeerID)
 }
 

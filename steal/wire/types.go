@@ -325,24 +325,24 @@ func (c *coder) codeParts(parts *[]core.Part) {
 }
 
 func (c *coder) codeAttemptEnd(e *core.End) {
-	x := c.Open(4)
+	x := c.OpenLater(4, CauseFields(&e.Refused))
 	c.codePiece(&e.Piece)
 	if c.U8((*uint8)(&e.Kind)); c.Reading && (e.Kind < core.EndReturned || e.Kind > core.EndStarted) {
 		c.Failf("a task report has the unknown kind %d", e.Kind)
 	}
-	c.Text(&e.Refused, maxReasonLen)
+	CauseText(&c.Coder, &e.Refused, maxReasonLen)
 	c.codeWarrant(&e.Warrant)
-	c.Close(x)
+	c.Close(CauseCode(&c.Coder, &e.Refused, x))
 }
 
 func (c *coder) codeException(e *core.Exception) {
-	x := c.Open(5)
+	x := c.OpenLater(5, CauseFields(&e.Reason))
 	c.U64(&e.Index)
 	c.U8((*uint8)(&e.State))
 	c.I32(&e.Exit)
 	c.Bool(&e.Smell)
-	c.Text(&e.Reason, maxReasonLen)
-	c.Close(x)
+	CauseText(&c.Coder, &e.Reason, maxReasonLen)
+	c.Close(CauseCode(&c.Coder, &e.Reason, x))
 }
 
 func (c *coder) codeOutcome(o *core.Outcome) {

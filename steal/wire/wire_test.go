@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal/core"
 	"github.com/filchsched/filch/testbed/steady"
 )
@@ -37,6 +38,9 @@ func fill(v reflect.Value, n *uint64) {
 		return
 	case *core.EndKind:
 		*x = core.EndKind(1 + *n%5)
+		return
+	case *cause.Cause: // what the first release knew; cause_test.go has the codes
+		*x = cause.Text(fmt.Sprint("s", *n))
 		return
 	case *task.State:
 		*x = task.State(1 + *n%3)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -230,7 +231,7 @@ func (c *checker) checkEffect(n *node, e core.Effect) {
 		f := c.job(e.Piece.Job)
 		for i := e.Piece.Lo; i < e.Piece.Hi; i++ {
 			c.checkCommit(f, i, &e)
-			if e.State == task.Failed && e.Reason != "crash-limit" && !f.failedWithGang(&e) && n.core.Out(f.id, i) > 0 {
+			if e.State == task.Failed && e.Reason != cause.CrashLimit && !f.failedWithGang(&e) && n.core.Out(f.id, i) > 0 {
 				c.failTask(f, i, "live: task %d of %v has failed while another attempt is live", i, f.id)
 			}
 		}
@@ -279,9 +280,9 @@ func (c *checker) checkCommit(f *jobState, i uint64, e *core.Commit) {
 	case f.runJob != nil: // run.recordOutcome checks the other rules
 	case e.State == task.Done && t.successes == 0:
 		c.failTask(f, i, "forged: task %d of %v is committed, and never ran to its end", i, f.id)
-	case e.State == task.Failed && e.Reason == "crash-limit" && t.suspectStarts < 5:
+	case e.State == task.Failed && e.Reason == cause.CrashLimit && t.suspectStarts < 5:
 		c.failTask(f, i, "charge: task %d of %v has failed by crash-limit after %d recorded starts", i, f.id, t.suspectStarts)
-	case e.State == task.Failed && e.Reason != "crash-limit" && !f.failedWithGang(e) && t.failures+t.startFailures <= int(f.terms.Retries):
+	case e.State == task.Failed && e.Reason != cause.CrashLimit && !f.failedWithGang(e) && t.failures+t.startFailures <= int(f.terms.Retries):
 		c.failTask(f, i, "retries: task %d of %v has failed after %d failures, with %d retries", i, f.id, t.failures+t.startFailures, f.terms.Retries)
 	}
 	t.committedAttempt = e.Piece.Attempt
@@ -325,7 +326,7 @@ func (c *checker) checkFrame(from, to *node, e core.Send) {
 			}
 		}
 	case core.Proof:
-		if m.Refused == "" {
+		if m.Refused == cause.None {
 			c.proofs[proofKey{from, to, e.Frame.Epoch, m.Job}] = true
 		}
 	case core.Report:

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -148,7 +149,7 @@ func (n *node) proveDirectory(e core.Prove) {
 		case n.liar:
 			ev.MAC = core.ProveDir([]byte("made up"), e.Job, n.id)
 		default:
-			ev.Refused = "no such directory"
+			ev.Refused = cause.Text("no such directory")
 		}
 		n.step(ev)
 	})

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -130,11 +131,11 @@ func (e *engine) finish(x *execution, b *jobSpec) {
 				why = fmt.Sprint("no such directory: ", i)
 			}
 			n.w.check.recordStartFailure(x.Piece.Job, i)
-			ev.Exceptions = append(ev.Exceptions, core.Exception{Index: i, State: task.Failed, Exit: 127, Smell: true, Reason: why})
+			ev.Exceptions = append(ev.Exceptions, core.Exception{Index: i, State: task.Failed, Exit: 127, Smell: true, Reason: cause.Text(why)})
 		case nat.failuresLeft != 0:
 			nat.failuresLeft--
 			n.w.check.recordFailure(x.Piece.Job, i)
-			ev.Exceptions = append(ev.Exceptions, core.Exception{Index: i, State: task.Failed, Exit: 1, Reason: "exit 1"})
+			ev.Exceptions = append(ev.Exceptions, core.Exception{Index: i, State: task.Failed, Exit: 1, Reason: cause.Text("exit 1")})
 		default:
 			n.w.check.recordSuccess(n, x.Piece.Job, i)
 		}

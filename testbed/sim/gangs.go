@@ -2,10 +2,10 @@ package sim
 
 import (
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -65,5 +65,5 @@ func (c *checker) checkGang(f *jobState, x *execution) {
 
 // failedWithGang reports whether a task failed because its gang could not be restarted as a whole.
 func (f *jobState) failedWithGang(e *core.Commit) bool {
-	return f.terms.Gang > 0 && e.State == task.Failed && strings.Contains(e.Reason, "the gang cannot be restarted")
+	return f.terms.Gang > 0 && e.State == task.Failed && e.Reason == cause.GangBroken
 }

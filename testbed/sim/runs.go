@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -187,7 +188,7 @@ func (r *run) finishRow(x *row, e *execution) {
 	switch {
 	case slices.Contains(r.lackingNodes, r.node):
 		x.startFailures++
-		ev.State, ev.Exit, ev.Smell, ev.Reason = task.Failed, 127, true, reasonNotFound
+		ev.State, ev.Exit, ev.Smell, ev.Reason = task.Failed, 127, true, cause.Text(reasonNotFound)
 	case nat.failuresLeft != 0:
 		nat.failuresLeft--
 		x.failures++

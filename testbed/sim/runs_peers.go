@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -77,7 +78,7 @@ func (e *engine) describeAndStart(r core.Run, p *runJob, tries int) {
 		e.awaitingDescription = slices.Delete(e.awaitingDescription, k, k+1)
 		switch {
 		case !known:
-			n.step(core.Finished{Piece: r.Piece, State: task.Failed, Exit: 127, Smell: true, Reason: core.Undescribed})
+			n.step(core.Finished{Piece: r.Piece, State: task.Failed, Exit: 127, Smell: true, Reason: cause.Undescribed})
 		case r.Leash != 0 && n.clock() >= e.leaseDeadlines[r.Leash]:
 			n.step(core.Finished{Piece: r.Piece, State: task.Cancelled})
 		default:

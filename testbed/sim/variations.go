@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -275,7 +276,7 @@ func (n *node) lacksProgram(b *jobSpec) bool {
 // its job could run it.
 func (c *checker) checkMissingProgram(f *jobState, i uint64, e *core.Commit) {
 	b := c.w.specs[f.id]
-	if e.Reason != reasonNotFound || c.w.faults > 0 || b.behaviors[i].unstartableOn != "" || c.w.longOutages { // with long outages, the home stops waiting before a first task succeeds
+	if e.Reason != cause.Text(reasonNotFound) || c.w.faults > 0 || b.behaviors[i].unstartableOn != "" || c.w.longOutages { // with long outages, the home stops waiting before a first task succeeds
 		return
 	}
 	for _, n := range c.w.nodes {

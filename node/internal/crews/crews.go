@@ -10,6 +10,7 @@ import (
 
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/home"
@@ -72,7 +73,7 @@ func (c *Executor) Wants(core.JobID) bool { return true }
 func (c *Executor) Start(r steal.Run, end func(steal.End)) {
 	w, err := c.acquireCrew(r)
 	if err != nil {
-		end(steal.End{Finished: core.Finished{Piece: r.Piece, State: task.Failed, Smell: true, Reason: err.Error()}})
+		end(steal.End{Finished: core.Finished{Piece: r.Piece, State: task.Failed, Smell: true, Reason: cause.Of(err)}})
 		return
 	}
 	w.executor.Start(r, func(e steal.End) {

@@ -84,12 +84,9 @@ func (x *Explainer) Explain(ctx context.Context, which string) (control.Explanat
 	return x.searchRun(ctx, t)
 }
 
-// unknownRunErrorPrefix begins the error message for an unknown run. searchRun recognizes the error by this prefix.
-const unknownRunErrorPrefix = "no run is called"
-
 func noRunError(name, where string) error {
 	return &control.Error{
-		Status: http.StatusNotFound, Message: fmt.Sprintf(unknownRunErrorPrefix+" %q %s", apierr.Clip(name), where), Reason: control.ReasonNotFound,
+		Status: http.StatusNotFound, Message: fmt.Sprintf("no run is called %q %s", apierr.Clip(name), where), Reason: control.ReasonNotFound, Code: control.CodeUnknownRun,
 		Hint: "\"filch jobs --runs\" lists a node's runs; a job ID has the form NODE/START.NUMBER",
 	}
 }
@@ -99,7 +96,7 @@ func (x *Explainer) explainLocalJob(ctx context.Context, id core.JobID, index ui
 	e := control.Explanation{Task: fmt.Sprintf("%v/%d", id, index), Home: x.Name, State: control.TaskWaiting}
 	name, kind, ok := x.Table.Owns(id)
 	if !ok {
-		return e, &control.Error{Status: http.StatusNotFound, Message: "there is no job " + id.String() + " on its home node " + x.Name, Reason: control.ReasonNotFound, Hint: "a node forgets its oldest finished jobs, and may forget finished jobs when it restarts"}
+		return e, &control.Error{Status: http.StatusNotFound, Message: "there is no job " + id.String() + " on its home node " + x.Name, Reason: control.ReasonNotFound, Code: control.CodeUnknownJob, Hint: "a node forgets its oldest finished jobs, and may forget finished jobs when it restarts"}
 	}
 	e.Runs, e.Kind = name, string(kind)
 	if j := x.Table.Job(id); j != nil {

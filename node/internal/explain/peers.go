@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/filchsched/filch/node/control"
@@ -113,7 +112,7 @@ func (x *Explainer) searchRun(ctx context.Context, t taskName) (control.Explanat
 		case err != nil:
 		case a.Explanation != nil:
 			found = append(found, *a.Explanation)
-		case a.Error != nil && !strings.HasPrefix(a.Error.Message, unknownRunErrorPrefix):
+		case a.Error != nil && control.CodeOf(a.Error) != control.CodeUnknownRun:
 			a.Error.Status = http.StatusNotFound
 			taskErr = a.Error
 		}

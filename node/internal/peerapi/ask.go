@@ -80,7 +80,7 @@ func (p *Peers) checkPresent(id core.PeerID) error {
 // NoAnswer returns the error for a request that a member did not answer, with the reason why.
 func (p *Peers) NoAnswer(id core.PeerID, why string) error {
 	return &control.Error{
-		Status: http.StatusBadGateway, Message: p.NameOf(string(id)) + " does not answer: " + why, Reason: control.ReasonUnreachable,
+		Status: http.StatusBadGateway, Message: p.NameOf(string(id)) + " does not answer: " + why, Cause: why, Reason: control.ReasonUnreachable,
 		Hint: "its submitted jobs resume when it restarts; if a job has replicas, \"filch take JOB\" resumes it on this node",
 	}
 }

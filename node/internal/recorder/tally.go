@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/history"
@@ -286,11 +286,11 @@ func (x *Tally) recordEnd(running *history.Running, e *steal.End) {
 }
 
 // failureCode returns 128+N for a failed command that signal N has ended, and the exit code of any other failed task.
-func failureCode(exit int32, reason string) int32 {
-	if !strings.HasPrefix(reason, "ended by signal ") {
-		return exit // a Go function fails with the code 0, too
+func failureCode(exit int32, why cause.Cause) int32 {
+	if exit == 0 && why.Is(cause.Signalled) { // a Go function fails with the code 0, too
+		return int32(128 + why.Signal())
 	}
-	return int32(proc.FailureCode(int(exit), reason))
+	return exit
 }
 
 // Recent returns the running pieces, oldest first, and the recently ended attempts. now is the current time on the

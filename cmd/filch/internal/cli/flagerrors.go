@@ -72,6 +72,7 @@ func ExplainFlagValue(value string, cause error) error {
 	var number *strconv.NumError
 	switch {
 	case !errors.As(cause, &number):
+		// No type will do, because any flag's parser may or may not name the value. Only the message depends on this.
 		if strings.HasPrefix(cause.Error(), strconv.Quote(value)) {
 			return cause
 		}

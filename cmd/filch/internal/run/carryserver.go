@@ -159,14 +159,11 @@ func (c *carryServer) isNewNotice(notice string) bool {
 // failureReasonToShow prepares for display the reason that a peer gave for a failed command. It removes advice to share a
 // private path, and returns "" if the reason suggests the same flag as that of an earlier command.
 func (c *carryServer) failureReasonToShow(reason string) string {
-	if c != nil && c.machineAccess != nil {
-		reason = carry.WithoutAdvice(reason, func(path string) bool { return filepath.IsAbs(path) && c.machineAccess.IsPrivate(path) })
+	if c == nil {
+		return reason
 	}
-	if c != nil {
-		reason = carry.Printable(reason) // nodes of earlier releases do not escape file names
+	isPrivate := func(path string) bool {
+		return c.machineAccess != nil && filepath.IsAbs(path) && c.machineAccess.IsPrivate(path)
 	}
-	if _, flag, ok := strings.Cut(reason, carry.Named); c != nil && ok && !c.isNewNotice(flag) {
-		return ""
-	}
-	return reason
+	return carry.Printable(carry.WithoutAdvice(reason, isPrivate, c.isNewNotice)) // earlier releases do not escape file names
 }

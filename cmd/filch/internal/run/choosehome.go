@@ -155,9 +155,7 @@ func submitWithProofs(ctx context.Context, client *control.Client, home string, 
 		s.Proof = &control.DirProof{File: proof.File, Content: proof.Nonce[:]}
 	}
 	jobs, err := submitAt(ctx, client, home, all)
-	// Releases word this refusal differently, and none gives it a reason of its own.
-	if refusal := new(control.Error); errors.As(err, &refusal) && refusal.Reason == control.ReasonNobodyFits &&
-		(strings.Contains(refusal.Message, " does not have the job's directory ") || strings.Contains(refusal.Message, " does not have the directory ")) {
+	if refusal := new(control.Error); errors.As(err, &refusal) && control.CodeOf(err) == control.CodeUnsharedDir {
 		return nil, &unsharedDirError{home + " does not share this directory", refusal.Message}
 	}
 	return jobs, err

@@ -12,6 +12,7 @@ import (
 
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/steal"
@@ -144,7 +145,7 @@ func (d *distributor) commitOutcome(c *client, o *outcome) error {
 	index := u.Seq - 1
 	r, err := o.decodeResult(index)
 	if err != nil {
-		r = command.Result{State: task.Failed, Exit: proc.ExitFilchFailed, Reason: fmt.Sprintf("task %d: %v", u.Seq, err), Start: time.Now()}
+		r = command.Result{State: task.Failed, Exit: proc.ExitFilchFailed, Reason: cause.Text(fmt.Sprintf("task %d: %v", u.Seq, err)), Start: time.Now()}
 	}
 	discarded, applyErr := d.applyChanges(c, o, index, r.State)
 	if discarded {
@@ -160,15 +161,16 @@ func (d *distributor) commitOutcome(c *client, o *outcome) error {
 	if missing {
 		r.Reason = cmp.Or(r.Reason, o.Reason)
 	}
-	if r.Reason = d.carry.failureReasonToShow(r.Reason); r.Reason != "" {
-		f.result.Err = errors.New(core.Reword(r.Reason))
-		if strings.Contains(r.Reason, proc.OpSetRlimits) && f.host != joblogLocalHost {
-			f.result.Err = errors.New(strings.Replace(r.Reason, "this node", f.host, 1))
-		} else if d.run.shell.IsMissing(r.Reason) {
-			f.result.Err = fmt.Errorf("%s does not have %s, the shell of this run: install it on that machine, choose another shell with PARALLEL_SHELL, or exclude that node with --avoid", f.host, d.run.shell.Name)
-		} else if missing {
-			f.result.Err = errors.New(command.NotStartedAt(f.host, r.Reason, "here"))
-		}
+	switch reason := d.carry.failureReasonToShow(r.Reason.String()); {
+	case reason == "":
+	case r.Reason.Is(cause.NoRlimits) && f.host != joblogLocalHost:
+		f.result.Err = errors.New(strings.Replace(reason, "this node", f.host, 1))
+	case d.run.shell.IsMissing(r.Reason):
+		f.result.Err = fmt.Errorf("%s does not have %s, the shell of this run: install it on that machine, choose another shell with PARALLEL_SHELL, or exclude that node with --avoid", f.host, d.run.shell.Name)
+	case missing:
+		f.result.Err = errors.New(command.NotStartedAt(f.host, reason, "here"))
+	default:
+		f.result.Err = errors.New(reason)
 	}
 	f.stdout, f.stderr = o.takeStream(index, command.Stdout, r.Stdout), o.takeStream(index, command.Stderr, r.Stderr)
 	if applyErr != nil {
@@ -192,10 +194,7 @@ func (d *distributor) commitOutcome(c *client, o *outcome) error {
 func (o *outcome) decodeResult(index uint64) (r command.Result, err error) {
 	k := index - o.Piece.Lo
 	if k >= uint64(len(o.Values)) {
-		if o.Reason == "" {
-			o.Reason = "the node that ran the task did not report how it ended"
-		}
-		return r, errors.New(o.Reason)
+		return r, errors.New(cmp.Or(o.Reason.String(), "the node that ran the task did not report how it ended"))
 	}
 	if r, err = command.DecodeResult(o.Values[k]); err != nil || r.Inline {
 		return r, err
@@ -211,8 +210,8 @@ func (o *outcome) decodeResult(index uint64) (r command.Result, err error) {
 				return r, c.Err()
 			}
 		}
-		if found != want && o.Reason != "" {
-			return r, errors.New(o.Reason)
+		if found != want && o.Reason != cause.None {
+			return r, errors.New(o.Reason.String())
 		}
 		if found != want {
 			return r, fmt.Errorf("the task's output is incomplete: only %d of %d bytes arrived", found, want)

@@ -10,7 +10,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -18,6 +17,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -162,8 +162,8 @@ func (s *Shell) RemoteCommand(variables, words []string, line string) (argv []st
 
 // IsMissing reports whether reason, which another machine gave for not running a command, means that the machine lacks
 // this shell.
-func (s *Shell) IsMissing(reason string) bool {
-	return s.Argv != nil && strings.HasPrefix(strings.TrimPrefix(reason, "filch: "), strconv.Quote(s.Name)+": ")
+func (s *Shell) IsMissing(reason cause.Cause) bool {
+	return s.Argv != nil && reason.Is(cause.CannotStart) && reason.Subject == s.Name
 }
 
 // WithDefinitions returns a command line that runs definitions and then line. It takes care of zsh, where an alias has

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // TestTheShellIsTheOneThatParallelTakes checks the order of preference: $PARALLEL_SHELL, the nearest shell among the
@@ -58,11 +59,11 @@ func TestTheShellIsTheOneThatParallelTakes(t *testing.T) {
 func TestAMachineWithoutTheShellIsTold(t *testing.T) {
 	sh := New([]string{"/opt/x/zsh"}, os.Getenv)
 	for reason, want := range map[string]bool{`"/opt/x/zsh": no such file: check the path`: true, `"gzip": command not found`: false, "": false} {
-		if got := sh.IsMissing(reason); got != want {
+		if got := sh.IsMissing(cause.Parse(reason)); got != want {
 			t.Errorf("%q: got %t", reason, got)
 		}
 	}
-	if New([]string{"sh"}, os.Getenv).IsMissing(`"sh": command not found`) {
+	if New([]string{"sh"}, os.Getenv).IsMissing(cause.CannotStart.About("sh")) {
 		t.Error("each machine has sh")
 	}
 }
