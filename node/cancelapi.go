@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/node/internal/apierr"
 )
 
@@ -38,7 +39,7 @@ func (a api) Cancel(ctx context.Context, name string) (control.Cancelled, error)
 
 // CancelJobs implements control.Backend.
 func (a api) CancelJobs(ctx context.Context, names []string) (map[string]control.Cancelled, error) {
-	var jobs []*Job
+	var jobs []*home.Job
 	var found []string
 	for _, name := range names {
 		if j, err := a.findJob(name); err == nil {
@@ -65,7 +66,7 @@ func (a api) CancelJobs(ctx context.Context, names []string) (map[string]control
 }
 
 // finishCancel deletes the results of a cancelled job that were not fetched, and returns the answer for the API.
-func (n *Node) finishCancel(j *Job, c Cancelled) control.Cancelled {
+func (n *Node) finishCancel(j *home.Job, c Cancelled) control.Cancelled {
 	n.work.files.FinishCancel(j)
 	v := control.Cancelled{Accepted: c.Accepted, Stopped: c.Stopped, Unknown: c.Unknown, Unconfirmed: []string{}, ResultsDeleted: n.viewJob(j).ResultsDeleted}
 	for _, p := range c.Unconfirmed {

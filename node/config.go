@@ -257,6 +257,8 @@ func (c *Config) check() error {
 
 // CheckListen returns an error if s is not a valid HOST:PORT address for Config.Listen. HOST must be an IP address,
 // "localhost", "private", or empty for all addresses.
+//
+// Deprecated: Only the filch command needs it.
 func CheckListen(s string) error {
 	host, port, err := net.SplitHostPort(s)
 	if err != nil {

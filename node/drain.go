@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/again"
+	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -87,7 +88,7 @@ func (n *Node) drain(ctx context.Context) {
 
 // awaitJobs waits until no task of this node's jobs is running on any node, or until ctx is done. It returns the jobs
 // that still have tasks without an outcome. Unless they are durable, those jobs are lost when this node stops.
-func (n *Node) awaitJobs(ctx context.Context) (open []*Job) {
+func (n *Node) awaitJobs(ctx context.Context) (open []*home.Job) {
 	for _, j := range n.work.table.Jobs() {
 		if !n.awaitJob(ctx, j) {
 			open = append(open, j)
@@ -97,7 +98,7 @@ func (n *Node) awaitJobs(ctx context.Context) (open []*Job) {
 }
 
 // awaitJob waits for as long as any task of the job is running, and reports whether the job has finished.
-func (n *Node) awaitJob(ctx context.Context, j *Job) bool {
+func (n *Node) awaitJob(ctx context.Context, j *home.Job) bool {
 	for pause := time.Millisecond; j.Ended().IsZero(); pause = min(2*pause, 50*time.Millisecond) {
 		var queued, held uint64
 		if n.work.driver.Ask(ctx, func(c *core.Core) { queued, held, _ = c.Counts(j.ID) }) != nil {

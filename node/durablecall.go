@@ -27,7 +27,7 @@ import (
 func Durable(name string) CallOption { return func(o *callOptions) { o.durableName = name } }
 
 // durableJob returns the existing job for these durable calls, or submits a new one.
-func (d *definition[A, R]) durableJob(ctx context.Context, n *Node, in []A, o *callOptions) (*Job, *codecs[A, R], error) {
+func (d *definition[A, R]) durableJob(ctx context.Context, n *Node, in []A, o *callOptions) (*home.Job, *codecs[A, R], error) {
 	switch {
 	case o.timeout > 0:
 		return nil, nil, errors.New("Timeout cannot be combined with Durable: cancel the context to stop waiting, or cancel the job to stop the calls")
@@ -64,7 +64,7 @@ func (d *definition[A, R]) durableJob(ctx context.Context, n *Node, in []A, o *c
 }
 
 // findDurableJob returns the durable job with the title of s, or nil. It fails if that job has different calls.
-func (d *definition[A, R]) findDurableJob(n *Node, by *codecs[A, R], s *home.Submission) (*Job, error) {
+func (d *definition[A, R]) findDurableJob(n *Node, by *codecs[A, R], s *home.Submission) (*home.Job, error) {
 	for _, j := range n.work.table.Jobs() {
 		if j.Title != s.Title || j.Kind != task.KindFunc || !j.Durable() {
 			continue
@@ -94,7 +94,7 @@ func (d *definition[A, R]) durableCall(ctx context.Context, n *Node, a A, o *cal
 }
 
 // waitForJob waits for a job to finish. Failed tasks do not count as an error.
-func waitForJob(ctx context.Context, j *Job) error {
+func waitForJob(ctx context.Context, j *home.Job) error {
 	err := j.Wait(ctx)
 	switch {
 	case errors.As(err, new(*JobError)):
@@ -106,7 +106,7 @@ func waitForJob(ctx context.Context, j *Job) error {
 }
 
 // outcomeOf returns the result or the error of the job's call with index i.
-func (d *definition[A, R]) outcomeOf(n *Node, j *Job, by *codecs[A, R], i int) (v R, err error) {
+func (d *definition[A, R]) outcomeOf(n *Node, j *home.Job, by *codecs[A, R], i int) (v R, err error) {
 	o, err := j.Outcome(i)
 	switch {
 	case err != nil:

@@ -65,7 +65,7 @@ func parseFileRecord(record []byte) (r *fileRef, path string, err error) {
 }
 
 // restoreJobFiles retains the files of jobs that were restored from the journal.
-func (k *fileTable) restoreJobFiles(jobs []*Job) {
+func (k *fileTable) restoreJobFiles(jobs []*home.Job) {
 	for _, j := range jobs {
 		files := j.Files()
 		for i := range files {

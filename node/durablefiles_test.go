@@ -199,7 +199,7 @@ func TestAForgottenJobKeepsNoFile(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return j
+		return (*Job)(j)
 	}()
 	if err := j.Wait(t.Context()); err != nil {
 		t.Fatal(err)

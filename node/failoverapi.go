@@ -35,7 +35,7 @@ func (w *work) openReplicas(n *Node, self core.PeerID) (err error) {
 }
 
 // submitReplicated submits a job, with replicas if it asks for any.
-func (w *work) submitReplicated(ctx context.Context, c *CommandJob, s home.Submission) (*Job, error) {
+func (w *work) submitReplicated(ctx context.Context, c *CommandJob, s home.Submission) (*home.Job, error) {
 	if c.Copies == 0 {
 		return w.table.Submit(ctx, s)
 	}

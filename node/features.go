@@ -3,6 +3,7 @@ package node
 import (
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/history"
+	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/node/internal/explain"
 	"github.com/filchsched/filch/node/internal/failover"
 	"github.com/filchsched/filch/node/internal/liveoutput"
@@ -54,7 +55,7 @@ func (w *work) newFailover(n *Node) *failover.Replicas {
 			id, _, err := n.parseJob(name, false)
 			return id, err
 		},
-		RenewDirProof: func(j *Job, at *core.Where) *steal.Proof { return recreateDirProof(n, j, at) },
+		RenewDirProof: func(j *home.Job, at *core.Where) *steal.Proof { return recreateDirProof(n, j, at) },
 	}
 }
 

@@ -78,6 +78,8 @@ var ErrDataDirInUse = datadir.ErrInUse
 // Call end to unlock the directory. If joins is true and the node has never met another member, end discards the node's
 // own cluster, so that it can join a new one. Otherwise the stored cluster remains, and the node refuses to start with
 // a join string for a different cluster.
+//
+// Deprecated: Only the filch command needs it.
 func ChangeOver(path string) (end func(joins bool) error, err error) {
 	return datadir.LockForHandover(path)
 }
@@ -122,6 +124,8 @@ func parseJoinStrings(texts []string) (joinInfo, error) {
 
 // InvitedTo returns the public ID of the cluster that the join strings are for, as [Node.About] reports it. It returns
 // an error if a string is invalid, or if they are for different clusters.
+//
+// Deprecated: Only the filch command needs it.
 func InvitedTo(joinStrings []string) (cluster string, err error) {
 	i, err := parseJoinStrings(joinStrings)
 	if err != nil || i.secret == nil {

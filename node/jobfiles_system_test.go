@@ -103,7 +103,7 @@ func TestCommandsWaitForResultsOfOthers(t *testing.T) {
 		t.Fatal(err)
 	}
 	first := submit("sleep", "60") // its folder stays open
-	place, err := n.work.files.Stage(first, TaskOutcome{State: task.Done}, steal.Memory(newFile("sub/out", "text\n")), false)
+	place, err := n.work.files.Stage(first.inner(), TaskOutcome{State: task.Done}, steal.Memory(newFile("sub/out", "text\n")), false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -136,7 +136,7 @@ func TestResultsAtTheSameMomentConflict(t *testing.T) {
 		t.Fatal(err)
 	}
 	stage := func(index uint64, text string) (func(), error) {
-		return n.work.files.Stage(j, TaskOutcome{Index: int(index), State: task.Done}, steal.Memory(newFile("out", text)), false)
+		return n.work.files.Stage(j.inner(), TaskOutcome{Index: int(index), State: task.Done}, steal.Memory(newFile("out", text)), false)
 	}
 	synctest.Test(t, func(t *testing.T) {
 		place, err := stage(0, "mine")
@@ -175,7 +175,7 @@ func TestAResultThatDoesNotFitFailsItsCommand(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	place, err := n.work.files.Stage(j, TaskOutcome{State: task.Done}, steal.Memory(newFile("file/out", "text")), false)
+	place, err := n.work.files.Stage(j.inner(), TaskOutcome{State: task.Done}, steal.Memory(newFile("file/out", "text")), false)
 	if place(); err == nil {
 		t.Error("the command is done, and what it has made is lost")
 	}

@@ -22,10 +22,6 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A Job is a set of tasks that were submitted to a node together. Its methods wait for the job, cancel it, and return
-// the outcomes of its tasks.
-type Job = home.Job
-
 // A TaskOutcome describes how one task of a job ended.
 type TaskOutcome = home.Outcome
 
@@ -44,13 +40,17 @@ type TaskError = home.TaskError
 // ErrCancelled is the error of a task that had no outcome when its job was cancelled.
 var ErrCancelled = home.ErrCancelled
 
-// ErrTooMany is wrapped by the errors for requests that exceed a limit, such as [MaxTasks] or [MaxJobs].
+// ErrTooMany is wrapped by the errors for requests that exceed a limit, such as that on the tasks of a job.
 var ErrTooMany = home.ErrTooMany
 
 // MaxTasks is the maximum number of tasks in a job.
+//
+// Deprecated: Only the filch command needs it.
 const MaxTasks = home.MaxTasks
 
 // MaxJobs is the maximum number of unfinished jobs on a node.
+//
+// Deprecated: Only the filch command needs it.
 const MaxJobs = home.MaxJobs
 
 // Where restricts the nodes on which tasks may run. The zero value allows all nodes.
@@ -234,7 +234,8 @@ func (n *Node) SubmitCommands(ctx context.Context, c CommandJob) (*Job, error) {
 		}
 		s.Bodies = append(s.Bodies, b)
 	}
-	return n.prepareAndSubmit(ctx, &c, &header, s)
+	j, err := n.prepareAndSubmit(ctx, &c, &header, s)
+	return (*Job)(j), err
 }
 
 // checkClusterResources validates a job of commands that needs cluster-wide resources. It also makes the commands stop
@@ -264,7 +265,7 @@ var errClusterResourceForCall = errors.New("Go functions cannot use cluster-wide
 
 // prepareAndSubmit submits a job of commands, after preparing what other nodes need to run them: either the job's files, or a
 // secret file (a proof) that they read to show that they share the job's directory.
-func (n *Node) prepareAndSubmit(ctx context.Context, c *CommandJob, header *command.Header, s home.Submission) (j *Job, err error) {
+func (n *Node) prepareAndSubmit(ctx context.Context, c *CommandJob, header *command.Header, s home.Submission) (j *home.Job, err error) {
 	t := &s.Terms
 	if header.Carry != nil {
 		rand.Read(header.Carry.Key[:]) // never fails
@@ -360,7 +361,8 @@ func (n *Node) SubmitCalls(ctx context.Context, c CallJob) (*Job, error) {
 		return nil, err
 	}
 	t.Kind, t.Name, t.Durable = task.KindFunc, c.Function, c.Durable
-	return n.work.table.Submit(ctx, home.Submission{Title: c.Title, Terms: t, Header: []byte(c.Function), Bodies: c.Args})
+	j, err := n.work.table.Submit(ctx, home.Submission{Title: c.Title, Terms: t, Header: []byte(c.Function), Bodies: c.Args})
+	return (*Job)(j), err
 }
 
 // checkCallTerms validates the terms of calls. If this node does not have the function, it also excludes this node,
@@ -432,7 +434,11 @@ func (n *Node) Jobs() []*Job {
 	if !n.isReady() {
 		return nil
 	}
-	return n.work.table.Jobs()
+	var all []*Job
+	for _, j := range n.work.table.Jobs() {
+		all = append(all, (*Job)(j))
+	}
+	return all
 }
 
 // CheckPlaces validates the labels that a job prefers, and the label key over which it spreads its tasks.

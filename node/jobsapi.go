@@ -47,7 +47,7 @@ func (a api) submitAll(ctx context.Context, all []control.Submission, away *jobf
 	if err := a.node.work.table.CheckRoom(len(all)); err != nil {
 		return nil, apierr.From(err)
 	}
-	var jobs []*Job
+	var jobs []*home.Job
 	for i, s := range all {
 		links := func(to []int, along bool) (links []home.Link) {
 			for _, k := range to {
@@ -60,7 +60,7 @@ func (a api) submitAll(ctx context.Context, all []control.Submission, away *jobf
 			return links
 		}
 		after := append(links(s.After, false), links(s.Along, true)...)
-		var j *Job
+		var j *home.Job
 		if err == nil {
 			j, err = a.submit(ctx, s, after, true, away)
 		}
@@ -83,7 +83,7 @@ func (a api) submitAll(ctx context.Context, all []control.Submission, away *jobf
 
 // submit submits a job that depends on the jobs in after. If later is true, no task starts before home.Table.Start is
 // called. away holds the job's files if those came from another machine.
-func (a api) submit(ctx context.Context, s control.Submission, after []home.Link, later bool, away *jobfiles.Received) (*Job, error) {
+func (a api) submit(ctx context.Context, s control.Submission, after []home.Link, later bool, away *jobfiles.Received) (*home.Job, error) {
 	if err := a.checkReady(); err != nil {
 		return nil, err
 	}
@@ -120,7 +120,7 @@ func (a api) submit(ctx context.Context, s control.Submission, after []home.Link
 	if err != nil {
 		return nil, apierr.From(err)
 	}
-	return j, nil
+	return j.inner(), nil
 }
 
 // checkDir refuses a job from another machine if this node lacks the job's directory.
@@ -156,7 +156,7 @@ func (a api) Jobs(ctx context.Context) ([]control.Job, error) {
 }
 
 // findJob returns the job of this node with the given ID, in any form that parseJob accepts.
-func (a api) findJob(name string) (*Job, error) {
+func (a api) findJob(name string) (*home.Job, error) {
 	if err := a.checkReady(); err != nil {
 		return nil, err
 	}
@@ -262,7 +262,7 @@ func (a api) Output(ctx context.Context, name string, index int) (control.Output
 
 // addProgress adds to the view of an unfinished job the number of running tasks, the estimated remaining time, and the
 // reasons why tasks are waiting.
-func (n *Node) addProgress(ctx context.Context, j *Job, v *control.Job, members []Member, cores func(core.PeerID) int) {
+func (n *Node) addProgress(ctx context.Context, j *home.Job, v *control.Job, members []Member, cores func(core.PeerID) int) {
 	if v.Ended != nil {
 		return
 	}
@@ -324,7 +324,7 @@ func memberCoresFunc(members []Member) func(core.PeerID) int {
 }
 
 // viewJob converts a job to the control API's type.
-func (n *Node) viewJob(j *Job) control.Job {
+func (n *Node) viewJob(j *home.Job) control.Job {
 	c := j.Counts()
 	v := control.Job{
 		ID: j.ID.String(), Name: j.Title, Runs: j.Name, Kind: string(j.Kind), State: control.JobRunning, Nice: j.Nice,
@@ -375,7 +375,7 @@ func (n *Node) viewJob(j *Job) control.Job {
 	return v
 }
 
-func (n *Node) viewTask(j *Job, o TaskOutcome) control.Task {
+func (n *Node) viewTask(j *home.Job, o TaskOutcome) control.Task {
 	v := control.Task{
 		ID: fmt.Sprintf("%v/%d", j.ID, o.Index), Index: o.Index, Runs: j.Show(o.Index), State: control.TaskWaiting,
 		Reason: cause.Reword(o.Reason), HostID: o.Host, Attempt: o.Attempt, Tries: o.Tries, RanSeconds: o.Ran.Seconds(), PeakBytes: o.Peak, OutputLost: o.OutputLost,
@@ -417,7 +417,7 @@ func (n *Node) nameAmongMembers(all []Member, id string) string {
 }
 
 // findVisibleJob is like findJob, but fails if the client may see only the job's name and counts.
-func (a api) findVisibleJob(ctx context.Context, name string) (*Job, error) {
+func (a api) findVisibleJob(ctx context.Context, name string) (*home.Job, error) {
 	j, err := a.findJob(name)
 	if err == nil && apiview.HidesJob(ctx, j) {
 		return nil, apierr.Private("job "+j.ID.String(), a.node.config.Name)

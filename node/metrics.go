@@ -100,7 +100,7 @@ func (n *Node) collectJobs(m metricWriter) {
 		if !j.Ended().IsZero() {
 			continue
 		}
-		v := n.viewJob(j)
+		v := n.viewJob(j.inner())
 		if v.Begins != nil {
 			v.State = scheduled
 		}

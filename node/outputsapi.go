@@ -74,7 +74,7 @@ var cancelledContext = func() context.Context {
 
 // endedOutputs returns the finished tasks, with the output that the client has not seen yet. It stops at the first task
 // that also appears in running.
-func (a api) endedOutputs(ctx context.Context, j *Job, after int, wanted control.Tasks, seen *control.Seen, running []control.Output) (control.Outputs, error) {
+func (a api) endedOutputs(ctx context.Context, j *home.Job, after int, wanted control.Tasks, seen *control.Seen, running []control.Output) (control.Outputs, error) {
 	all := control.Outputs{Outputs: []control.Output{}, After: after}
 	size := 0
 	// Wait only for the first outcome, and then return all that are available.

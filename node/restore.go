@@ -27,7 +27,7 @@ import (
 // A jobDirProof is a restored job and the secret file in its directory, which peers read to show that they share the
 // directory. The file is removed when the job ends.
 type jobDirProof struct {
-	job   *Job
+	job   *home.Job
 	proof *steal.Proof
 }
 
@@ -145,7 +145,7 @@ func setCommandHooks(s *home.Submission) {
 
 // recreateDirProof creates a new proof file, with which peers show that they share a job's directory, if the job needs one.
 // The old file may have been removed when its process exited.
-func recreateDirProof(n *Node, j *Job, at *core.Where) *steal.Proof {
+func recreateDirProof(n *Node, j *home.Job, at *core.Where) *steal.Proof {
 	if at.Dir == nil {
 		return nil
 	}

@@ -46,7 +46,7 @@ func (a api) Retry(ctx context.Context, name string, which control.Retrying) (co
 }
 
 // retry submits some tasks of a job again as a new job. The original job keeps its outcomes and output.
-func (n *Node) retry(ctx context.Context, of *Job, some []int) (*Job, error) {
+func (n *Node) retry(ctx context.Context, of *home.Job, some []int) (*home.Job, error) {
 	s := home.Submission{Title: of.Title, Terms: of.Terms(), Header: of.Header(), Again: &home.Again{Job: of.ID}}
 	var commands []Command
 	for _, i := range some {

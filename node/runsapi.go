@@ -26,6 +26,8 @@ func (n *Node) registerRun(job *home.Stream, about session.About) (left func()) 
 }
 
 // Runs returns the current and recent "filch run" invocations that have this node as their home node, oldest first.
+//
+// Deprecated: Only the filch command needs it.
 func (n *Node) Runs() []control.Run {
 	all := []control.Run{}
 	if !n.isReady() {

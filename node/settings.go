@@ -20,6 +20,8 @@ import (
 // Settings holds a node's settings by name, such as "listen" or "data-dir", as read from flags, the environment or a
 // file. Each setting records its source, so that an error can point to it. The zero value is empty and ready to use.
 // Settings is not safe for concurrent use.
+//
+// Deprecated: Only the filch command needs it.
 type Settings struct{ values map[string]settingValue }
 
 // A settingValue holds the values that one source gives for a setting.
@@ -222,6 +224,8 @@ func (s Settings) Over(under Settings) Settings {
 
 // EnvironmentSettings reads settings from the environment variables that begin with FILCH_. For example, FILCH_DATA_DIR
 // sets data-dir. Empty variables are ignored. lookup is usually os.LookupEnv.
+//
+// Deprecated: Only the filch command needs it.
 func EnvironmentSettings(lookup func(string) (string, bool)) Settings {
 	var s Settings
 	for _, to := range settings() {
@@ -248,6 +252,8 @@ const settingsFormat = 1
 
 // FileSettings reads settings from a TOML file with the names of the settings as keys. Labels may be given either in
 // the list "label" or in the table "labels". An unknown key is an error.
+//
+// Deprecated: Only the filch command needs it.
 func FileSettings(path string) (Settings, error) {
 	text, err := datadir.ReadFile(path, maxSettingsFile)
 	if err != nil {

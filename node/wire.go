@@ -52,6 +52,8 @@ const DefaultPort = host.DefaultPort
 // PrivateListen returns a HOST:PORT address for each of this machine's current addresses that is not routed on the
 // Internet, or for the loopback address if there are none. In Config.Listen, "private:PORT" stands for the same
 // addresses, and also for those that the machine gets later.
+//
+// Deprecated: Only the filch command needs it.
 func PrivateListen(port int) ([]string, error) { return host.PrivateListen(port) }
 
 // openWire opens the node's port. dir is nil if there is no data directory.

@@ -127,7 +127,7 @@ func (n *Node) newWork() (*work, error) {
 		Members: n.Members, NameOf: n.nameOf, Tell: w.tellDriver, Go: w.goTracked, OnActivity: w.load.Stir,
 	})
 	w.table.Stage, w.commands.PassOn = w.files, w.files.Remote.ForwardToOrigin
-	w.table.ExporterOf = func(j *Job) home.Exporter { return n.config.users.Exporter(j.Header(), j.Body) }
+	w.table.ExporterOf = func(j *home.Job) home.Exporter { return n.config.users.Exporter(j.Header(), j.Body) }
 	if n.self.dir != "" {
 		w.commands.Peaks = peaks.At(filepath.Join(n.self.dir, peaks.FileName))
 	}
@@ -323,6 +323,8 @@ func (a api) Files(ctx context.Context, conn net.Conn) error { return a.node.Fil
 
 // Files serves a connection from a "filch run" process that offers files to peers. It waits for one peer and relays the
 // data between the two. Files closes conn before it returns.
+//
+// Deprecated: Only the filch command needs it.
 func (n *Node) Files(ctx context.Context, conn net.Conn) error {
 	defer conn.Close()
 	return n.whenReady(ctx, func() error { return n.work.transfers.HandOver(ctx, conn) })
@@ -330,6 +332,8 @@ func (n *Node) Files(ctx context.Context, conn net.Conn) error {
 
 // Session serves a connection from a "filch run" process that uses this node as its job's home node, until the run ends
 // or ctx is done. Session closes conn before it returns.
+//
+// Deprecated: Only the filch command needs it.
 func (n *Node) Session(ctx context.Context, conn net.Conn) error {
 	if !n.isReady() {
 		conn.Close()
@@ -362,7 +366,7 @@ func (w *work) countTasksOnPeers(ctx context.Context, id core.JobID) (tasks uint
 
 // Guest refuses a connection from a "filch run" of the first release, which then runs its commands by itself.
 //
-// Deprecated: Use [Node.Session].
+// Deprecated: Only the filch command needs it.
 func (n *Node) Guest(_ context.Context, conn net.Conn) error {
 	conn.Close()
 	return errors.New(`this node does not support "filch run" from the first release of filch: upgrade the filch program that you ran`)

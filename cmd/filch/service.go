@@ -7,6 +7,7 @@ import (
 
 	"github.com/coreos/go-systemd/v22/daemon"
 
+	"github.com/filchsched/filch/cmd/filch/internal/wiring"
 	"github.com/filchsched/filch/node"
 )
 
@@ -55,7 +56,7 @@ func (s serviceManager) watchdogLoop(ctx context.Context, n *node.Node) {
 	extendTicker := time.NewTicker(stopTimeoutExtension / 3)
 	defer extendTicker.Stop()
 	extend := func() { s.sendState(fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d", stopTimeoutExtension.Microseconds())) }
-	shutdownStarted, isStopping := n.Ending(), false
+	shutdownStarted, isStopping := wiring.Ending(n), false
 	for {
 		select {
 		case <-n.Done():

@@ -20,6 +20,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/hosts"
 	"github.com/filchsched/filch/cmd/filch/internal/processors"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/cmd/filch/internal/wiring"
 	"github.com/filchsched/filch/exec/wasm"
 	"github.com/filchsched/filch/node"
 )
@@ -83,7 +84,7 @@ func runNode(ctx context.Context, o *upOptions, cmd *cobra.Command) error {
 	if o.admitMemberAddress != "" {
 		// Lock the data directory first, so that the users do not exchange the three words for a node that cannot
 		// start.
-		end, err := node.ChangeOver(config.DataDir)
+		end, err := wiring.ChangeOver(config.DataDir)
 		if err != nil {
 			return err
 		}
@@ -134,7 +135,7 @@ func runNode(ctx context.Context, o *upOptions, cmd *cobra.Command) error {
 		return err
 	}
 	service.notifyReady(ctx, n)
-	<-n.Ending()
+	<-wiring.Ending(n)
 	service.notifyStopping()
 	<-n.Done()
 	if ctx.Err() == nil && n.Err() == nil { // neither a signal nor a failure has ended the node
@@ -156,7 +157,7 @@ const exitDuplicateIdentity = 78 // EX_CONFIG of sysexits.h; systemctl status sh
 // nodeExitError returns the error to report for a node that stopped with err. If the node has a duplicate identity, it
 // prints err and returns exitDuplicateIdentity.
 func nodeExitError(err error, errs io.Writer) error {
-	if !errors.Is(err, node.ErrCopied) {
+	if !errors.Is(err, wiring.ErrCopied) {
 		return err
 	}
 	fmt.Fprintf(errs, "filch: %v\n", err)

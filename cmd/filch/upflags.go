@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/wiring"
 	"github.com/filchsched/filch/node"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/doctor"
@@ -133,7 +134,7 @@ func registerUpCompletions(c *cobra.Command) {
 }
 
 // flagSettings returns the node settings that were given on the command line.
-func (o *upOptions) flagSettings() (s node.Settings) {
+func (o *upOptions) flagSettings() (s wiring.Settings) {
 	o.flags.Visit(func(f *pflag.Flag) {
 		if f.Name != "config" && f.Name != "log" && f.Name != "ask" && f.Name != "detach" {
 			s.Say(f.Name, "--"+f.Name, flagValues(f)...)
@@ -158,11 +159,11 @@ func (o *upOptions) buildConfig(lookup func(string) (string, bool), stdin io.Rea
 	if err != nil {
 		return c, nil, err
 	}
-	flags, environment := o.flagSettings(), node.EnvironmentSettings(lookup)
+	flags, environment := o.flagSettings(), wiring.EnvironmentSettings(lookup)
 	if join, _, ok := flags.Said("join"); ok && (len(join) != 1 || join[0] != "-") {
 		notices = append(notices, cli.JoinStringWarning)
 	}
-	for _, source := range []*node.Settings{&file, &environment, &flags} {
+	for _, source := range []*wiring.Settings{&file, &environment, &flags} {
 		if err := cli.ReadJoinFile(source, stdin); err != nil {
 			return c, nil, err
 		}
@@ -177,7 +178,7 @@ func (o *upOptions) buildConfig(lookup func(string) (string, bool), stdin io.Rea
 
 // applyDefaults fills in the default data directory, control socket and listen addresses. It appends any warnings to
 // notices.
-func (o *upOptions) applyDefaults(c node.Config, s node.Settings, getenv func(string) string, notices []string) (node.Config, []string, error) {
+func (o *upOptions) applyDefaults(c node.Config, s wiring.Settings, getenv func(string) string, notices []string) (node.Config, []string, error) {
 	var err error
 	if c.DataDir == "" {
 		if c.DataDir, err = control.DefaultDataDir(getenv); err != nil {
@@ -197,7 +198,7 @@ func (o *upOptions) applyDefaults(c node.Config, s node.Settings, getenv func(st
 	if solo, _, _ := s.Said("solo"); listens || len(solo) == 1 && solo[0] == "true" {
 		return c, notices, nil
 	}
-	now, err := node.PrivateListen(node.DefaultPort)
+	now, err := wiring.PrivateListen(node.DefaultPort)
 	if err != nil {
 		return c, nil, err
 	}

@@ -116,11 +116,13 @@ func TestSettingsAreStillRead(t *testing.T) {
 			if err := os.WriteFile(file, fmt.Appendf(nil, "%s = %q\n", m[1], value), 0o600); err != nil {
 				t.Fatal(err)
 			}
+			//lint:ignore SA1019 The filch command reads its settings with this function.
 			settings, err := node.FileSettings(file)
 			if _, _, said := settings.Said(m[1]); err != nil || !said {
 				t.Errorf("%s in a file: %v", m[1], err)
 			}
 			variable := "FILCH_" + strings.ToUpper(strings.ReplaceAll(m[1], "-", "_"))
+			//lint:ignore SA1019 The filch command reads its settings with this function.
 			settings = node.EnvironmentSettings(func(name string) (string, bool) { return value, name == variable })
 			if _, _, said := settings.Said(m[1]); !said {
 				t.Errorf("%s is not read", variable)

@@ -15,8 +15,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/filchsched/filch/cmd/filch/internal/wiring"
 	"github.com/filchsched/filch/exec/durable"
-	"github.com/filchsched/filch/node"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -201,7 +201,7 @@ func Environment() (env []string) {
 // it runs. Other variables are not recorded, because they may hold the user's secrets.
 func affectsNode(kv string) (yes bool) {
 	name, _, _ := strings.Cut(kv, "=")
-	node.EnvironmentSettings(func(setting string) (string, bool) { yes = yes || setting == name; return "", false })
+	wiring.EnvironmentSettings(func(setting string) (string, bool) { yes = yes || setting == name; return "", false })
 	return yes || slices.Contains([]string{
 		"FILCH_CONFIG", "HOME", "XDG_CONFIG_HOME", "XDG_CACHE_HOME", "PATH", "TMPDIR", "GOMAXPROCS", "CUDA_VISIBLE_DEVICES", "NOTIFY_SOCKET", "JOURNAL_STREAM",
 	}, name)

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"syscall"
 
+	"github.com/filchsched/filch/cmd/filch/internal/wiring"
 	"github.com/filchsched/filch/node"
 	"github.com/filchsched/filch/node/usertext"
 	"github.com/filchsched/filch/topology"
@@ -54,25 +55,25 @@ var DefaultPort = strconv.Itoa(node.DefaultPort)
 
 // ReadConfigFile returns the settings in the named file. If the name is empty, it reads $FILCH_CONFIG, or else the
 // first file of defaultConfigPaths that exists.
-func ReadConfigFile(named string, getenv func(string) string) (node.Settings, error) {
+func ReadConfigFile(named string, getenv func(string) string) (wiring.Settings, error) {
 	path, where := named, "--config"
 	if path == "" {
 		path, where = getenv("FILCH_CONFIG"), "FILCH_CONFIG"
 	}
 	if path != "" {
-		s, err := node.FileSettings(path)
+		s, err := wiring.FileSettings(path)
 		if err != nil {
 			return s, fmt.Errorf("%s: %w", where, err)
 		}
 		return s, nil
 	}
 	for _, path := range defaultConfigPaths(getenv) {
-		s, err := node.FileSettings(path)
+		s, err := wiring.FileSettings(path)
 		if !errors.Is(err, os.ErrNotExist) {
 			return s, err
 		}
 	}
-	return node.Settings{}, nil
+	return wiring.Settings{}, nil
 }
 
 // defaultConfigPaths returns the paths that are searched for a configuration file if the user names none.
@@ -90,7 +91,7 @@ const maxJoinFileSize = 1 << 20
 
 // ReadJoinFile expands the setting "join" of s. It replaces the value "-" with the join strings on stdin, and appends
 // the join strings from the file that the setting "join-file" names.
-func ReadJoinFile(s *node.Settings, stdin io.Reader) error {
+func ReadJoinFile(s *wiring.Settings, stdin io.Reader) error {
 	join, where, _ := s.Said("join")
 	var texts []string
 	for _, j := range join {

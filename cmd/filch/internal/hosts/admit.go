@@ -20,6 +20,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/admission"
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/cmd/filch/internal/wiring"
 	"github.com/filchsched/filch/node"
 	"github.com/filchsched/filch/node/control"
 )
@@ -116,7 +117,7 @@ func admit(ctx context.Context, client *control.Client, listen string, mdns bool
 	d := &admitServer{out: out, joinString: join.JoinString, self: me, joinedNames: make(chan string, maxPendingRequests), tooManyRequests: make(chan struct{})}
 	at := []string{listen}
 	if listen == "" {
-		if at, err = node.PrivateListen(admitPort); err != nil {
+		if at, err = wiring.PrivateListen(admitPort); err != nil {
 			return err
 		}
 	}

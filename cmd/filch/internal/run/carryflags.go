@@ -13,8 +13,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/wiring"
 	"github.com/filchsched/filch/cmd/filch/parallel"
-	"github.com/filchsched/filch/node"
 	"github.com/filchsched/filch/node/carry"
 )
 
@@ -102,7 +102,7 @@ func (o *carryOptions) carriesByDefault() bool {
 // readCarryDefault returns the setting "carry" from the environment or the configuration file.
 func readCarryDefault() (on bool, err error) {
 	settings, err := cli.ReadConfigFile("", os.Getenv)
-	settings = node.EnvironmentSettings(os.LookupEnv).Over(settings)
+	settings = wiring.EnvironmentSettings(os.LookupEnv).Over(settings)
 	if values, where, _ := settings.Said("carry"); len(values) == 1 && err == nil {
 		if on, err = strconv.ParseBool(values[0]); err != nil {
 			err = fmt.Errorf("%s: %q is not true or false", where, values[0])

@@ -18,6 +18,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/inherited"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/cmd/filch/internal/wiring"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
@@ -142,7 +143,7 @@ func newDistributor(ctx context.Context, x *execution, runner *proc.Runner) (*di
 // not empty, the run joins no cluster. wantsPeers reports that the flags make no sense without a cluster.
 func (d *distributor) findOrJoinCluster(ctx context.Context, localFlag string, wantsPeers bool) (*clusterAccess, error) {
 	o := &d.run.options.job
-	environment := node.EnvironmentSettings(os.LookupEnv)
+	environment := wiring.EnvironmentSettings(os.LookupEnv)
 	var request joinRequest
 	if localFlag == "" && o.node.SocketPath() == "" {
 		var err error

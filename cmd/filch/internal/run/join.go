@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/wiring"
 	"github.com/filchsched/filch/node"
 	"github.com/filchsched/filch/node/control"
 )
@@ -42,8 +43,8 @@ type joinRequest struct {
 
 // parseJoinRequest reads the join strings from the flags or, without such flags, from the environment. It refuses to
 // read them from standard input, which supplies the run's inputs.
-func (o *clusterOptions) parseJoinRequest(environment *node.Settings) (i joinRequest, err error) {
-	var flags, env node.Settings
+func (o *clusterOptions) parseJoinRequest(environment *wiring.Settings) (i joinRequest, err error) {
+	var flags, env wiring.Settings
 	if len(o.join) > 0 {
 		flags.Say("join", "--join", o.join...)
 	}
@@ -56,7 +57,7 @@ func (o *clusterOptions) parseJoinRequest(environment *node.Settings) (i joinReq
 			env.Say(name, where, v...)
 		}
 	}
-	for _, s := range []*node.Settings{&flags, &env} {
+	for _, s := range []*wiring.Settings{&flags, &env} {
 		for _, name := range []string{"join", "join-file"} {
 			if v, where, _ := s.Said(name); slices.Contains(v, "-") {
 				return i, fmt.Errorf("%s: cannot read the join string from standard input, which supplies the commands' inputs: put the join string in a file", where)
@@ -71,7 +72,7 @@ func (o *clusterOptions) parseJoinRequest(environment *node.Settings) (i joinReq
 	if len(i.joinStrings) == 0 {
 		return i, nil
 	}
-	if i.clusterName, err = node.InvitedTo(i.joinStrings); err != nil {
+	if i.clusterName, err = wiring.InvitedTo(i.joinStrings); err != nil {
 		return i, fmt.Errorf("%s: %w", i.source, err)
 	}
 	return i, nil
@@ -108,8 +109,8 @@ type tempNode struct {
 }
 
 // startTempNode starts a temporary node, and returns it once it has joined and learned the members' resources.
-func (i *joinRequest) startTempNode(ctx context.Context, workers int, environment *node.Settings) (*tempNode, error) {
-	var settings node.Settings
+func (i *joinRequest) startTempNode(ctx context.Context, workers int, environment *wiring.Settings) (*tempNode, error) {
+	var settings wiring.Settings
 	for _, name := range []string{"listen", "label"} {
 		if v, where, ok := environment.Said(name); ok {
 			settings.Say(name, where, v...)
@@ -118,7 +119,7 @@ func (i *joinRequest) startTempNode(ctx context.Context, workers int, environmen
 	c := node.Config{Name: tempNodeName(), Join: i.joinStrings, Workers: workers, DrainTimeout: leaveTimeout}
 	err := settings.Apply(&c)
 	if err == nil && len(c.Listen) == 0 {
-		c.Listen, err = node.PrivateListen(0)
+		c.Listen, err = wiring.PrivateListen(0)
 	}
 	if err != nil {
 		return nil, err

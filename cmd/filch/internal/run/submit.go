@@ -16,8 +16,8 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/cmd/filch/internal/shell"
+	"github.com/filchsched/filch/cmd/filch/internal/wiring"
 	"github.com/filchsched/filch/cmd/filch/parallel"
-	"github.com/filchsched/filch/node"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/fit"
@@ -348,8 +348,8 @@ func (o *submitOptions) setCommands(s *control.Submission, words []string, sourc
 			return err
 		case t.Skips(row):
 			continue
-		case all.Len() == node.MaxTasks:
-			return fmt.Errorf("there are more than %d inputs: submit them as several jobs", node.MaxTasks)
+		case all.Len() == wiring.MaxTasks:
+			return fmt.Errorf("there are more than %d inputs: submit them as several jobs", wiring.MaxTasks)
 		}
 		if err := errors.Join(files.addRowPaths(row, &o.fileChoice), addResults(s, results, row)); err != nil {
 			return err

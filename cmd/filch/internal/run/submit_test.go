@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/wiring"
 	"github.com/filchsched/filch/node"
 	"github.com/filchsched/filch/node/control"
 )
@@ -44,7 +45,7 @@ func TestManyInputsShareAFewTemplates(t *testing.T) {
 
 func TestAJobFileWithTooManyGroupsIsRefusedWithoutANode(t *testing.T) {
 	var file strings.Builder
-	for i := range node.MaxJobs + 1 {
+	for i := range wiring.MaxJobs + 1 {
 		fmt.Fprintf(&file, "[[task]]\nid = \"t%d\"\nrun = \"true\"\n", i)
 	}
 	o := submitOptions{jobFile: "-"}

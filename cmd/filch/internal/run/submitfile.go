@@ -15,9 +15,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/wiring"
 	"github.com/filchsched/filch/cmd/filch/jobfile"
 	"github.com/filchsched/filch/cmd/filch/parallel"
-	"github.com/filchsched/filch/node"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/usertext"
 )
@@ -34,9 +34,9 @@ func (o *submitOptions) submitFile(ctx context.Context, args []string, stdin io.
 	if err != nil {
 		return err
 	}
-	if len(f.Groups) > node.MaxJobs {
+	if len(f.Groups) > wiring.MaxJobs {
 		return fmt.Errorf("--file %s: there are %d groups, but each group is a job and a node takes at most %d unfinished jobs: "+
-			"combine groups with each, array or lines-of", o.jobFile, len(f.Groups), node.MaxJobs)
+			"combine groups with each, array or lines-of", o.jobFile, len(f.Groups), wiring.MaxJobs)
 	}
 	var all []control.Submission
 	hints := &inputHints{out: notices, isJobFile: true}
