@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/testbed/steady"
 )
@@ -36,7 +37,7 @@ type upProcess struct {
 func withoutNodeEnv(c *exec.Cmd, extra ...string) *exec.Cmd {
 	c.Env = slices.DeleteFunc(c.Env, func(kv string) bool {
 		name, _, _ := strings.Cut(kv, "=")
-		return strings.HasPrefix(name, "FILCH_") && name != asFilch || strings.HasPrefix(name, "XDG_") ||
+		return strings.HasPrefix(name, "FILCH_") && name != asFilch && name != proc.WebAssemblyCacheVariable || strings.HasPrefix(name, "XDG_") ||
 			name == "NOTIFY_SOCKET" || name == "JOURNAL_STREAM" || name == "STATE_DIRECTORY"
 	})
 	c.Env = append(c.Env, extra...)
@@ -44,13 +45,13 @@ func withoutNodeEnv(c *exec.Cmd, extra ...string) *exec.Cmd {
 }
 
 // startUp starts "filch up" and waits until it has said where it is.
-func startUp(t *testing.T, dir string, stdin string, args ...string) *upProcess {
+func startUp(t testing.TB, dir string, stdin string, args ...string) *upProcess {
 	t.Helper()
 	return startUpWith(t, dir, stdin, nil, args...)
 }
 
 // startUpWith is startUp with more in the environment. A node named laptop gets a small system.
-func startUpWith(t *testing.T, dir string, stdin string, env []string, args ...string) *upProcess {
+func startUpWith(t testing.TB, dir string, stdin string, env []string, args ...string) *upProcess {
 	t.Helper()
 	if i := slices.Index(args, "--listen") + 1; i > 0 && args[i] == "127.0.0.1:0" { // the test may restart the node on the same port
 		args = slices.Clone(args)
@@ -129,7 +130,7 @@ func (p *upProcess) describe() string {
 }
 
 // until follows the node's events until wanted accepts its member list, for at most steady.Patience.
-func (p *upProcess) until(t *testing.T, what string, wanted func(map[string]control.Member) bool) {
+func (p *upProcess) until(t testing.TB, what string, wanted func(map[string]control.Member) bool) {
 	t.Helper()
 	now := make(map[string]control.Member)
 	synced := false
@@ -165,7 +166,7 @@ func count(all map[string]control.Member, state string) (n int) {
 }
 
 // startNodesIn starts n nodes with their data directories below base.
-func startNodesIn(t *testing.T, base string, n int, args ...string) []*upProcess {
+func startNodesIn(t testing.TB, base string, n int, args ...string) []*upProcess {
 	t.Helper()
 	var nodes []*upProcess
 	for i := range n {

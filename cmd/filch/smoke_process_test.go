@@ -61,7 +61,7 @@ func TestMain(m *testing.M) {
 const deadline = 4 * time.Minute
 
 // filch is a command that runs filch in a directory of its own.
-func filch(t *testing.T, args ...string) *exec.Cmd {
+func filch(t testing.TB, args ...string) *exec.Cmd {
 	t.Helper()
 	self, err := os.Executable()
 	if err != nil {

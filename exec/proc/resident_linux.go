@@ -134,7 +134,7 @@ func (r *Runner) startResident(c *Command, like *launch, key, program string) *r
 	defer in.Close()
 	nowhere := outlet{file: r.devNull} // the resident's output is discarded until its first command
 	l := &launch{path: selfExecutable(), argv: []string{WebAssemblyName, residentArg, program}, dir: like.dir, umask: like.umask, nice: like.nice, user: like.user, oomClass: like.oomClass,
-		stdin: in, out: nowhere, err: nowhere}
+		env: interpreterEnvironment(), stdin: in, out: nowhere, err: nowhere}
 	if like.leash != nil {
 		// A leash that never expires, so that the supervisor polls for the leashes of later commands.
 		l.leash = NewLeash(Forever)

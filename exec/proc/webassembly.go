@@ -18,6 +18,9 @@ const WebAssemblyName = "filch-wasm"
 // affecting the host process, which is not yet confined when it starts.
 const ConfinedVariable = "CONFINED_"
 
+// WebAssemblyCacheVariable is the environment variable that names the directory for compiled programs.
+const WebAssemblyCacheVariable = "FILCH_WASM_CACHE"
+
 // webAssemblyMagic is how a WebAssembly program begins.
 const webAssemblyMagic = "\x00asm"
 
@@ -103,7 +106,17 @@ func (l *launch) confine(c *Command) error {
 	for i := range l.env {
 		l.env[i] = ConfinedVariable + l.env[i]
 	}
+	l.env = append(l.env, interpreterEnvironment()...)
 	l.runAsWebAssembly(c.Within)
+	return nil
+}
+
+// interpreterEnvironment returns the settings of this process that an interpreter needs. A confined command must not
+// choose them, and a resident starts without the environment of any command.
+func interpreterEnvironment() []string {
+	if dir := os.Getenv(WebAssemblyCacheVariable); dir != "" {
+		return []string{WebAssemblyCacheVariable + "=" + dir}
+	}
 	return nil
 }
 

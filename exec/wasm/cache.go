@@ -14,6 +14,8 @@ import (
 	"strconv"
 
 	"github.com/tetratelabs/wazero"
+
+	"github.com/filchsched/filch/exec/proc"
 )
 
 // maxCacheBytes is the disk space for compiled programs, in bytes. Beyond it, the programs compiled earliest are
@@ -23,11 +25,14 @@ const maxCacheBytes = 512 << 20
 // cacheDirName is the name of the directory of compiled programs.
 const cacheDirName = "filch-wasm"
 
-// cacheDir returns the directory for compiled programs, or "" if there is none, in which case every start compiles. It
-// prefers the home directory from the user database, because HOME is overridden for commands from other nodes. Service
-// accounts often have no home directory, and get a directory under /var/tmp or /tmp.
+// cacheDir returns the directory for compiled programs, or "" if there is none, in which case every start compiles. Unless
+// the user has named one, it prefers the home directory from the user database, because HOME is overridden for commands
+// from other nodes. Service accounts often have no home directory, and get a directory under /var/tmp or /tmp.
 func cacheDir() string {
 	var places []string
+	if dir := os.Getenv(proc.WebAssemblyCacheVariable); filepath.IsAbs(dir) {
+		places = append(places, dir)
+	}
 	if is, err := user.Current(); err == nil && filepath.IsAbs(is.HomeDir) {
 		places = append(places, filepath.Join(is.HomeDir, ".cache", cacheDirName))
 	}

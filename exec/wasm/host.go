@@ -149,7 +149,10 @@ func (j *invocation) moduleConfig(isGo bool) (c wazero.ModuleConfig, done func()
 		WithSysWalltime().WithSysNanotime().WithSysNanosleep().WithOsyield(runtime.Gosched).WithRandSource(rand.Reader)
 	for _, kv := range j.env {
 		if j.allowedDirs != nil {
-			kv = strings.TrimPrefix(kv, proc.ConfinedVariable)
+			var isForProgram bool
+			if kv, isForProgram = strings.CutPrefix(kv, proc.ConfinedVariable); !isForProgram {
+				continue
+			}
 		}
 		if name, value, _ := strings.Cut(kv, "="); name != "" && name != "PWD" {
 			c = c.WithEnv(name, value)

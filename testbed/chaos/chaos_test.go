@@ -109,11 +109,11 @@ func TestChaosSubmitted(t *testing.T) {
 
 // chaos does rounds with a cluster. The last of three packages is a program that the nodes are, instead of filch.
 func chaos(t *testing.T, round func(*rig, *testing.T, uint64), packages ...string) {
-	chaosWith(t, func(_ *testing.T, start ...string) []string { return start }, round, packages...)
+	chaosWith(t, func(_ testing.TB, start ...string) []string { return start }, round, packages...)
 }
 
 // chaosWith is like chaos, but wrap can change the command line that starts the nodes.
-func chaosWith(t *testing.T, wrap func(*testing.T, ...string) []string, round func(*rig, *testing.T, uint64), packages ...string) {
+func chaosWith(t *testing.T, wrap func(testing.TB, ...string) []string, round func(*rig, *testing.T, uint64), packages ...string) {
 	rounds, _ := strconv.Atoi(os.Getenv(roundsVariable))
 	steady.OnRequest(t, rounds > 0, "make chaos")
 	seed, err := strconv.ParseUint(os.Getenv(seedVariable), 10, 64)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -32,7 +33,8 @@ func usePrivateHome() (string, error) {
 	for _, name := range []string{"XDG_CACHE_HOME", "XDG_CONFIG_HOME", "XDG_DATA_HOME", "XDG_STATE_HOME"} {
 		os.Unsetenv(name)
 	}
-	return home, errors.Join(os.Setenv("HOME", home), os.Setenv(homeVariable, home))
+	wasmCache := filepath.Join(home, ".cache", "filch-wasm") // by default, this cache ignores HOME
+	return home, errors.Join(os.Setenv("HOME", home), os.Setenv(homeVariable, home), os.Setenv("FILCH_WASM_CACHE", wasmCache))
 }
 
 // keepGoDirectories lets the tests that compile programs use the user's Go settings and caches, which the go command

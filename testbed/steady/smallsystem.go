@@ -31,7 +31,7 @@ const enterSmallSystem = `for d in /opt /snap /nix /gnu /var/lib /var/cache "$PY
 // OnSmallSystem returns a command line that runs args in a mount namespace whose only installed programs are a shell and
 // a few tools. A job that is submitted with --home gets a snapshot of all installed files, which takes many seconds on a
 // developer's machine. If the test may not create a namespace, or /bin is not a link into /usr, it returns args.
-func OnSmallSystem(t *testing.T, args ...string) []string {
+func OnSmallSystem(t testing.TB, args ...string) []string {
 	t.Helper()
 	dir, err := smallSystem()
 	if err != nil {
