@@ -145,7 +145,7 @@ func (s *afterCall[A, R]) awaitInputAndRun(ctx context.Context, before *Future[A
 	s.mu.Lock()
 	s.input, s.location, s.digest, s.atRisk = input, stays.location, stays.digest, stake
 	s.mu.Unlock()
-	if stays.digest == (retained.Digest{}) { // an earlier release sends no digest, and may drop the result
+	if !hasRetention(stays.digest) { // the node may drop the result at any time
 		_ = s.fetch(ctx)
 	} else if needsCopy {
 		s.node.work.goTracked(func() { _ = s.fetch(s.node.work.table.Life()) })
@@ -316,7 +316,7 @@ func (s *afterCall[A, R]) lastFailure(seen visitedFutures) error {
 func (s *afterCall[A, R]) locate(l *remoteParts, path []int) (v R, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	byValue := s.isLocal && len(path) > 0 && s.digest == retained.Digest{} // an earlier release serves only whole arguments
+	byValue := s.isLocal && len(path) > 0 && !hasRetention(s.digest) // the node serves only whole arguments
 	switch {
 	case s.location != retainedRef{} && !byValue && l.mayStayRemote(s.location):
 		s.used = true
@@ -388,7 +388,7 @@ func (s *afterCall[A, R]) recordRecomputed(v R) error {
 	digest := retained.DigestOf(b)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.isLocal && s.used && s.digest != (retained.Digest{}) && (err != nil || digest != s.digest) {
+	if !s.isLocal && s.used && hasRetention(s.digest) && (err != nil || digest != s.digest) {
 		s.recomputeMismatchErr = fmt.Errorf("%s: %w: make the function and its codec deterministic, or call it with Go instead of After", s.f.d.fullName(), ErrResultChanged)
 		return s.recomputeMismatchErr
 	}
@@ -424,7 +424,12 @@ func (s *afterCall[A, R]) fetch(ctx context.Context) error {
 // A remoteResult is the outcome of a call whose result has stayed on the node that ran it.
 type remoteResult struct {
 	location retainedRef
-	digest   retained.Digest // the result's size and checksum; zero if its node runs an earlier release
+	digest   retained.Digest // the result's size and checksum; see hasRetention
+}
+
+// hasRetention reports whether the node that has sent this digest for a result has feature.Retention.
+func hasRetention(digest retained.Digest) bool {
+	return feature.Evidence{HasResultDigest: digest != retained.Digest{}}.Has(feature.Retention)
 }
 
 func (s *remoteResult) Error() string { return "the result is stored on node " + s.location.Node }

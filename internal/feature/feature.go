@@ -42,6 +42,8 @@ var (
 	Processor    = ofNodes("processor", "restrict a job to nodes with one kind of processor", fourth)
 	Templates    = ofNodes("templates", "accept a job as a template with values", fourth)
 	ResultFiles  = ofNodes("result-files", "write the files of --results", fourth)
+	Uploads      = ofNodes("uploads", "copy a job's programs before a command needs them", fourth)
+	Retention    = ofNodes("retention", "keep the result of a call while it is wanted, and serve its parts", fourth)
 	Requirements = ofNodes("requirements", "read the labels of features", announced)
 )
 

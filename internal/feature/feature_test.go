@@ -16,7 +16,7 @@ func TestFeaturesOfReleases(t *testing.T) {
 		ofSecond = "call-options news-sections requests rotation"
 		ofThird  = "call-options carry gang monitoring news-sections private replicas requests rotation"
 		ofFourth = "call-options carry gang limits live-output monitoring news-sections private processor replicas " +
-			"requests result-files rotation templates"
+			"requests result-files retention rotation templates uploads"
 	)
 	for _, c := range []struct {
 		member   string
@@ -28,6 +28,9 @@ func TestFeaturesOfReleases(t *testing.T) {
 		{"331f348 that accepts commands", Evidence{StealingVersion: 2, Kinds: []string{"exec", "wasm"}}, ofThird},
 		{"331f348 in a Go program", Evidence{StealingVersion: 2, Kinds: []string{"exec"}, HasGauges: true}, ofThird},
 		{"b055a832", Evidence{StealingVersion: 2, CPUFeatures: "0123"}, ofFourth},
+		{"331f348 in its report on a job", Evidence{HasSender: true}, ofThird},
+		{"b055a832 in its report on a job", Evidence{HasSender: true, HasUpload: true}, ofFourth},
+		{"b055a832 in its reply to a call", Evidence{HasResultDigest: true}, ofFourth},
 		{"a later release", Evidence{Announced: []string{"carry", "teleport"}, CPUFeatures: "0123"}, "carry teleport"},
 	} {
 		names := c.evidence.Names()

@@ -20,14 +20,19 @@ const (
 	announced                // every later release
 )
 
-// Evidence is what a member has published that shows its features. Callers copy these fields from a record, an offer or
-// the control API without interpreting them, and leave out those that their source lacks.
+// Evidence is what a member has published that shows its features. Callers copy these fields from a record, an offer, a
+// reply or the control API without interpreting them, and leave out those that their source lacks. A decision about a
+// reply uses the evidence in that reply, because the member's record may still describe its previous process.
 type Evidence struct {
 	Announced       []string // the names of the features in the member's record
 	StealingVersion uint8    // the newest version of the stealing protocol in that record
 	Kinds           []string // the kinds of tasks that the member accepts
 	HasGauges       bool     // the member has published measurements of its machine
 	CPUFeatures     string   // the digest of the member's processor
+
+	HasSender       bool // its report on a job with files names the sender, or is that of a private job, which may hide it
+	HasUpload       bool // its report on a job with files describes the upload
+	HasResultDigest bool // its reply to a call has the digest of the result that it keeps
 }
 
 // release infers the member's release from the fields that each release was the first to fill in. The records of the
@@ -37,9 +42,9 @@ func (e Evidence) release() release {
 	switch {
 	case len(e.Announced) > 0:
 		return announced
-	case e.CPUFeatures != "":
+	case e.CPUFeatures != "" || e.HasUpload || e.HasResultDigest:
 		return fourth
-	case e.HasGauges || slices.Contains(e.Kinds, "wasm"):
+	case e.HasGauges || e.HasSender || slices.Contains(e.Kinds, "wasm"):
 		return third
 	case e.StealingVersion > 0:
 		return second

@@ -48,11 +48,10 @@ func (s *homeClient) checkProcessor(ctx context.Context, c *proc.Command) error 
 	}
 	l := machineQuery{Kind: queryProcessor}
 	reply, err := askFramed(withHomeUnreachableTimeout(ctx), s, requestQuery, l.code, replyQuery, (*queryReply).code)
-	switch {
-	case errors.As(err, new(*remoteError)): // an earlier release does not know the query
-	case err != nil:
+	if err != nil && !errors.As(err, new(*remoteError)) { // a home may refuse the query, and then names no processor
 		return &proc.Failure{Op: opCannotRun, Err: err}
-	case s.isOtherProcessor(reply.CPUFeatures):
+	}
+	if s.isOtherProcessor(reply.CPUFeatures) {
 		return sendHome(why)
 	}
 	return nil

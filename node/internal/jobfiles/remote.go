@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
@@ -190,7 +191,8 @@ func (l *RemoteJobs) poll(ctx context.Context, j *remoteJob, urgent bool) (err e
 		return nil
 	}
 	home, d, err := l.queryHome(ctx, j, urgent)
-	if err == nil && d.Sender == "" && d.Runs != control.Private { // release 331f348 hides the sender of a private job
+	evidence := feature.Evidence{HasSender: d.Sender != "" || d.Runs == control.Private}
+	if err == nil && !evidence.Has(feature.Carry) {
 		err = errOlderHome
 	}
 	if err == nil && d.Results > 0 {
