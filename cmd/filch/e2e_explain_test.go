@@ -119,10 +119,11 @@ func TestARunThatIsKilledLeavesWhatItsNodeKnows(t *testing.T) {
 		out, _, _ := nodes[0].jobVerb(t, "jobs", "--runs")
 		return strings.Contains(out, "ended")
 	})
-	out, errs, code := nodes[1].jobVerb(t, "explain", "run/1")
-	if code != 0 || !regexp.MustCompile(`state  cancelled(?s:.*)sent to n1`).MatchString(out) {
-		t.Errorf("exit %d: %s%s", code, out, errs)
-	}
+	// The task counts as cancelled only when the peer has stopped it, which may be after the run has ended.
+	steady.Until(t, "the task is explained as cancelled", func() bool {
+		out, _, code := nodes[1].jobVerb(t, "explain", "run/1")
+		return code == 0 && regexp.MustCompile(`state  cancelled(?s:.*)sent to n1`).MatchString(out)
+	})
 }
 
 // TestATaskOfARunIsCalledAsInItsJobLog: by the number of its input, also when the log had others of them already.

@@ -323,6 +323,12 @@ func TestAJobIsTakenByNameAfterAllNodesRestart(t *testing.T) {
 		t.Fatalf("submit: exit %d: %s", code, errs)
 	}
 	job := strings.TrimSpace(out)
+	// Once all nodes have been killed, only their address books bring them together again.
+	n2 := h.nodes[2].id(t)
+	steady.Until(t, "n1 has saved the address of n2", func() bool {
+		book, _ := os.ReadFile(filepath.Join(h.nodes[1].dir, "peers"))
+		return strings.Contains(string(book), n2)
+	})
 	h.laptop.switchOff()
 	h.nodes[0].switchOff()
 	h.whileOff(1, func() { h.whileOff(2, func() {}) })
