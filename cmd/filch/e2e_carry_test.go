@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/node/carry"
 
 	"github.com/filchsched/filch/testbed/steady"
@@ -22,7 +23,8 @@ import (
 // TestFilesFollowACommand: a command on another node opens files of this folder that the user has not named, and what it makes there comes back.
 func TestFilesFollowACommand(t *testing.T) {
 	dir := t.TempDir()
-	node := startCluster(t, 2)[0]
+	steady.Needs(t, steady.Facility("views", view.Probe(t.TempDir())))
+	node := borrowCluster(t)[0]
 	write := func(name, text string) {
 		t.Helper()
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil {

@@ -14,7 +14,7 @@ import (
 // TestExecCarriesItsInput: a command of filch exec --carry has its standard input wherever it runs, whatever it sees there of its home, and takes no more of it
 // than it reads.
 func TestExecCarriesItsInput(t *testing.T) {
-	nodes := startCluster(t, 2)
+	nodes := borrowCluster(t)
 	dir := t.TempDir()
 	large := make([]byte, 5_000_001)
 	rand.Read(large)
@@ -59,7 +59,7 @@ func TestExecCarriesItsInput(t *testing.T) {
 
 // TestExecReadsATerminalElsewhere, line by line, until its user ends the input.
 func TestExecReadsATerminalElsewhere(t *testing.T) {
-	nodes := startCluster(t, 2)
+	nodes := borrowCluster(t)
 	for _, on := range []string{"n0", "n1"} {
 		c := withoutNodeEnv(filch(t, "exec", "--carry", "--on", on, "sh", "-c", "read x; read y; cat; echo $x+$y"), "FILCH_SOCKET="+nodes[0].socket)
 		c.Dir = t.TempDir()
@@ -75,7 +75,7 @@ func TestExecReadsATerminalElsewhere(t *testing.T) {
 
 // TestExecShowsWhatItsCommandPrints while that runs: the command waits for an answer.
 func TestExecShowsWhatItsCommandPrints(t *testing.T) {
-	nodes := startCluster(t, 2)
+	nodes := borrowCluster(t)
 	for _, on := range []string{"n0", "n1"} {
 		c := withoutNodeEnv(filch(t, "exec", "--carry", "--on", on, "sh", "-c", "printf 'your name? '; read x; echo hello $x >&2; read x; echo bye"), "FILCH_SOCKET="+nodes[0].socket)
 		c.Dir = t.TempDir()

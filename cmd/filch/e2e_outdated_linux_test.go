@@ -40,5 +40,5 @@ func TestADialogueNeverUsesOutdatedFiles(t *testing.T) {
 			cases[len(cases)-1].errs = c.named + " changed after the command started"
 		}
 	}
-	checkPrefixCases(t, startCluster(t, 2)[0], cases)
+	checkPrefixCases(t, borrowCluster(t)[0], cases)
 }

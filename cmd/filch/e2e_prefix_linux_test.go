@@ -44,7 +44,7 @@ func checkPrefixCases(t *testing.T, home *upProcess, cases []prefixCase) {
 // TestExecStandsInFrontOfAnyCommand checks the flags and the name with which tools call filch exec, and what the
 // command inherits from them.
 func TestExecStandsInFrontOfAnyCommand(t *testing.T) {
-	checkPrefixCases(t, startCluster(t, 2)[0], []prefixCase{
+	checkPrefixCases(t, borrowCluster(t)[0], []prefixCase{
 		{`filch-carry sh -c 'echo $0; exit 3' word; echo $?`, "word\n3\n", ""},
 		{`filch exec --on n1 touch made; ls`, "made\n", ""},
 		{`filch-carry --avoid n0 --cores 1 printenv OMP_NUM_THREADS`, "1\n", ""},
@@ -88,7 +88,7 @@ func TestExecHoldsADialogue(t *testing.T) {
 		exec 5>../in$$ 6<../out$$
 		read answer <&6; echo $answer; echo new >edited; echo edited >&5
 		wait $! || grep -q 'edited changed after the command started$' ../said$$ || cat ../said$$`, "ready\n", ""})
-	checkPrefixCases(t, startCluster(t, 2)[0], cases)
+	checkPrefixCases(t, borrowCluster(t)[0], cases)
 }
 
 // TestADialogueFailsWithItsNode kills the node of a command that has already answered.

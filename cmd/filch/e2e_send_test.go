@@ -21,7 +21,7 @@ type carrier struct {
 
 // newCarrier has these files in the folder proj, and beside it.
 func newCarrier(t *testing.T, files map[string]string) *carrier {
-	c := &carrier{t, filepath.Join(t.TempDir(), "proj"), startCluster(t, 2)[0].socket, ""}
+	c := &carrier{t, filepath.Join(t.TempDir(), "proj"), borrowCluster(t)[0].socket, ""}
 	for name, text := range files {
 		c.write(name, text)
 	}
