@@ -77,11 +77,11 @@ func TestControllersStayOutOfPopulatedGroups(t *testing.T) {
 		{"the root", "x", "", "1\n2\n" + self + "\n", "cpu memory", "", "", true},
 		{"others inside", "x", "domain", self + "\n1\n", "cpu memory", "", "contains other processes", false},
 		{"processes of another namespace inside", "x", "domain", self + "\n0\n", "cpu", "", "contains other processes", false},
-		{"a unit that is not delegated", "x.service", "domain", self + "\n", "cpu", "", "Delegate=yes", false},
+		{"a unit that is not delegated", "user@1000.service/x.service", "domain", self + "\n", "cpu", "", "Delegate=yes", false},
 		{"not passed on", "x", "domain", "", "memory", "", "no cpu controller", false},
 	} {
 		dir := filepath.Join(t.TempDir(), c.group)
-		os.Mkdir(dir, 0o700)
+		os.MkdirAll(dir, 0o700)
 		for file, text := range map[string]string{"type": c.kind, "procs": c.procs, "controllers": c.controllers, "subtree_control": c.enabled} {
 			if text != "" || file != "type" {
 				os.WriteFile(filepath.Join(dir, "cgroup."+file), []byte(text), 0o600)

@@ -74,7 +74,8 @@ func TestViewsWorkOnCommonSystems(t *testing.T) {
 		{"container, large group", nil, "65534", false},                           // the container lacks one of ann's groups
 		{"", []string{"setpriv", "--bounding-set", "-sys_admin"}, "65534", false}, // as in Podman by default
 	} {
-		t.Run(c.system+strings.Join(c.before, " "), func(t *testing.T) {
+		// The name becomes part of the temporary directory's path, and a comma would split the options of a mount.
+		t.Run(strings.ReplaceAll(c.system, ",", "")+strings.Join(c.before, " "), func(t *testing.T) {
 			t.Parallel()
 			h := newHome(t)
 			steady.Needs(t, steady.Facility("views", Probe(t.TempDir())))

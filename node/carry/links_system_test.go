@@ -194,6 +194,9 @@ func TestWhereThereAreNoLinks(t *testing.T) {
 
 // boxesOf is a node on which commands run with the files of a folder.
 func boxesOf(t *testing.T, f *Folder, whole bool) *Sandboxes {
+	if !whole {
+		steady.Needs(t, steady.Facility("views", view.Probe(t.TempDir())))
+	}
 	home := sourceOf(t, f)
 	s := &Sandboxes{cannotMount: whole, dir: t.TempDir(), Dial: func(ctx context.Context, _ string, key Key) (io.ReadWriteCloser, error) { return home.dial(ctx, key) }}
 	t.Cleanup(s.Close)

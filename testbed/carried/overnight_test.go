@@ -50,6 +50,7 @@ type machine struct {
 }
 
 func overnight(t *testing.T, inside func(n *night)) {
+	steady.OnRequest(t, os.Getenv(wantedVariable) != "", "make carried")
 	for _, program := range []string{"/usr/bin/python3", "/usr/bin/Rscript", "/usr/bin/openssl", "/usr/bin/bzip2"} {
 		steady.Needs(t, steady.Program(program))
 	}

@@ -18,6 +18,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 const (
@@ -58,9 +60,7 @@ type host struct {
 
 func newHost(t *testing.T) host {
 	t.Helper()
-	if runtime.GOOS != "linux" {
-		t.Skip("filch adds only Linux machines")
-	}
+	steady.Needs(t, steady.Feature("Linux", runtime.GOOS == "linux"))
 	home, err := os.MkdirTemp("", "filch-host-") // other users cannot enter t.TempDir
 	self, err2 := os.Executable()
 	bin := t.TempDir()
@@ -73,15 +73,11 @@ func newHost(t *testing.T) host {
 		os.RemoveAll(home)
 	})
 	if os.Geteuid() == 0 {
-		if err := os.Chown(home, unprivilegedID, unprivilegedID); err != nil {
-			t.Skip("root cannot log in to the host as another user: ", err)
-		}
+		steady.Needs(t, steady.Facility("a second user", os.Chown(home, unprivilegedID, unprivilegedID)))
 	}
 	const stubs = `mkdir stubs && for name in sudo doas systemctl loginctl; do
 		printf '#!/bin/sh\nexit 1\n' >stubs/$name && chmod +x stubs/$name || exit; done`
-	if err := h.run(t, stubs, nil); err != nil {
-		t.Skip("the temporary directory cannot be the home directory of a host: ", err)
-	}
+	steady.Needs(t, steady.Facility("a temporary directory that can be the home directory of a host", h.run(t, stubs, nil)))
 	return h
 }
 

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/filchsched/filch/cmd/filch/machines"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // emulating returns the words that execute a command where the kernel hands programs for another processor to an
@@ -25,13 +26,10 @@ func emulating(t *testing.T, emulator string, processor elf.Machine) []string {
 		printf ':foreign:M:18:\\x%02x\\x00::%%s:PF' "$0" >/proc/sys/fs/binfmt_misc/register &&
 		{ [ ! -e /dev/fuse ] || mount --bind /dev/null /dev/fuse; } && exec "$@"`
 	static, _ := exec.LookPath(emulator + "-static")
-	path, err := exec.LookPath(cmp.Or(static, emulator))
-	if err != nil {
-		t.Skip(err)
-	}
+	path := steady.ProgramPath(t, cmp.Or(static, emulator))
 	words := []string{"unshare", "--map-root-user", "--mount", "sh", "-c", fmt.Sprintf(script, int(processor)), path}
 	if out, err := exec.Command(words[0], append(words[1:], "true")...).CombinedOutput(); err != nil {
-		t.Skipf("no binfmt_misc in a namespace: %v: %s", err, out)
+		steady.Needs(t, steady.Facility("binfmt_misc in a namespace", fmt.Errorf("%w: %s", err, out)))
 	}
 	return words
 }
@@ -53,9 +51,7 @@ func shell(t *testing.T, script string, args ...string) string {
 // with the command that "filch add" prints, and needs qemu-user.
 func TestAnArmv7NodeInAMixedCluster(t *testing.T) {
 	binary := os.Getenv("FILCH_ARMV7")
-	if binary == "" || runtime.GOARCH != "amd64" {
-		t.Skip("set FILCH_ARMV7=build, on amd64")
-	}
+	steady.OnRequest(t, binary != "" && runtime.GOARCH == "amd64", "make installs, on amd64")
 	foreign := built{filch: binary, around: emulating(t, "qemu-arm", elf.EM_ARM)}
 	if binary == "build" {
 		arch, err := machines.Facts{"system": "Linux", "machine": "armv7l"}.Arch()
@@ -97,9 +93,7 @@ func TestAnArmv7NodeInAMixedCluster(t *testing.T) {
 func TestOneProgramOnTwoProcessors(t *testing.T) {
 	t.Parallel()
 	foreign := os.Getenv("FILCH_ARM64")
-	if foreign == "" || runtime.GOARCH != "amd64" {
-		t.Skip("set FILCH_ARM64=build, on amd64")
-	}
+	steady.OnRequest(t, foreign != "" && runtime.GOARCH == "amd64", "make arm64, on amd64")
 	inside := emulating(t, "qemu-aarch64", elf.EM_AARCH64)
 	if foreign == "build" {
 		foreign = filepath.Join(t.TempDir(), "filch")
@@ -152,12 +146,8 @@ const inCopyOfMachine = `
 // TestTheDebianPackageRunsAJob runs only with FILCH_PACKAGE=build, or with the path of a package in that variable.
 func TestTheDebianPackageRunsAJob(t *testing.T) {
 	file := os.Getenv("FILCH_PACKAGE")
-	if file == "" {
-		t.Skip("set FILCH_PACKAGE=build")
-	}
-	if _, err := exec.LookPath("dpkg"); err != nil || os.Geteuid() != 0 {
-		t.Skip("the test needs root and dpkg")
-	}
+	steady.OnRequest(t, file != "", "make installs")
+	steady.Needs(t, steady.Root(), steady.Program("dpkg"))
 	if file == "build" {
 		file = shell(t, `TARGETS=linux-$2 .ci/dist "$1" >"$1.log" 2>&1 || { cat "$1.log"; exit 1; }; printf %s "$1"/*.deb`, filepath.Join(t.TempDir(), "dist"), runtime.GOARCH)
 	}

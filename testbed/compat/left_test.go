@@ -26,13 +26,9 @@ type project struct {
 // newProject returns a project with the file "in". It skips the test if this machine cannot run carried commands.
 func newProject(t *testing.T) project {
 	t.Helper()
-	if err := view.Probe(t.TempDir()); err != nil {
-		t.Skip("this machine cannot run commands with --carry: ", err)
-	}
+	steady.Needs(t, steady.Facility("views", view.Probe(t.TempDir())))
 	gates, err := os.MkdirTemp("/dev/shm", "filch-gates-")
-	if err != nil {
-		t.Skip(err)
-	}
+	steady.Needs(t, steady.Facility("/dev/shm", err))
 	t.Cleanup(func() { os.RemoveAll(gates) })
 	home := t.TempDir()
 	p := project{home: home, dir: filepath.Join(home, "project"), gates: gates}
@@ -272,16 +268,16 @@ func awaitFetched(t *testing.T, laptop *process, job string, n int) {
 // forEachWithout is like forEach, but only for the releases that have one feature and lack another.
 func forEachWithout(t *testing.T, needed, lacked feature, f func(t *testing.T, r release)) {
 	forEachWith(t, needed, func(t *testing.T, r release) {
-		if r.has(t, lacked) {
-			t.Skipf("this release has %s", lacked)
+		if !r.has(t, lacked) {
+			f(t, r)
 		}
-		f(t, r)
 	})
 }
 
-// TestResultsOutlastARollbackOfTheirHome takes the home node back to a release without snapshots while a result waits
-// there. The laptop must not conclude that there are no results.
-func TestResultsOutlastARollbackOfTheirHome(t *testing.T) {
+// TestADowngradedHomeRefusesLeftJobs takes the home node back to a release without snapshots, in the middle of a job.
+// Both nodes see the project at its path, so a task that ran on the home node's own files would write there. A result
+// waits on the home node, so the laptop must not conclude that there are none.
+func TestADowngradedHomeRefusesLeftJobs(t *testing.T) {
 	t.Parallel()
 	forEachWithout(t, journals, leftJobs, func(t *testing.T, r release) {
 		p := newProject(t)
@@ -290,14 +286,20 @@ func TestResultsOutlastARollbackOfTheirHome(t *testing.T) {
 		laptop := p.startLaptop(t, current, dataDir(t), server.join)
 		assemble(t, server, laptop)
 		p.openGates(t, "1")
-		job := p.leave(t, current, laptop, server, "test {} = 1 && exec cat in; cat in >out{}", nil, "1", "2")
+		job := p.leave(t, current, laptop, server, "test {} = 1 && exec cat in; cat in >out{}", nil, "1", "2", "3")
 		server.awaitJob(t, job, "task 1 is done", func(j control.Job) bool { return j.Done == 1 })
 		laptop.end(t)
 		p.openGates(t, "2")
 		server.awaitJob(t, job, "a result waits", func(j control.Job) bool { return j.Done == 2 && j.Results == 1 })
-		server.end(t)
+		server.kill()
 
+		p.openGates(t, "3")
 		server = released.up(t, "server", server.dir, "")
+		server.awaitJob(t, job, "the job is restored", func(j control.Job) bool { return j.Done == 2 })
+		released.must(t, server, "submit", "--wait", "true") // the node has had the chance to start task 3
+		if _, err := os.Stat(filepath.Join(p.dir, "out3")); err == nil {
+			t.Error("the release has run a task on its own files")
+		}
 		laptop = p.startLaptop(t, current, laptop.dir, server.join)
 		assemble(t, server, laptop)
 		if got := current.command(t, laptop, "fetch", job); got.code == 0 || !strings.Contains(got.errs, "older release") {

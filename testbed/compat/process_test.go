@@ -88,7 +88,8 @@ func (b built) environment(t *testing.T, more ...string) []string {
 		}
 		return strings.HasPrefix(kv, "FILCH_") || strings.HasPrefix(kv, "XDG_")
 	})
-	return slices.Concat(env, []string{"HOME=" + cmp.Or(b.home, t.TempDir())}, b.env, more)
+	private := []string{"HOME=" + cmp.Or(b.home, t.TempDir()), "FILCH_WASM_CACHE=" + os.Getenv("FILCH_WASM_CACHE")}
+	return slices.Concat(env, private, b.env, more)
 }
 
 // as returns b for a user with the given home directory, working directory and additional environment variables.

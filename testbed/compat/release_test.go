@@ -12,8 +12,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"os/exec"
+	"os/user"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -39,9 +41,25 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
+	cache := newCacheOfReleases()
 	code := steady.WaitingTests(m).Run()
 	os.RemoveAll(scratchDir)
+	os.RemoveAll(cache)
 	os.Exit(code)
+}
+
+// newCacheOfReleases returns the directory in which released nodes will store compiled WebAssembly programs, or "" if
+// the user already has that directory. They look for it in the user database, whatever the environment says.
+func newCacheOfReleases() string {
+	account, err := user.Current()
+	if err != nil {
+		return ""
+	}
+	dir := filepath.Join(account.HomeDir, ".cache", "filch-wasm")
+	if _, err := os.Lstat(dir); !errors.Is(err, fs.ErrNotExist) {
+		return ""
+	}
+	return dir
 }
 
 // scratchDir holds the files that all tests share. TestMain creates and removes it.
@@ -111,13 +129,12 @@ func (r release) has(t *testing.T, f feature) bool {
 	return err == nil
 }
 
-// forEachWith is like forEach, but skips the releases that lack a feature.
+// forEachWith is like forEach, but leaves out the releases that lack a feature.
 func forEachWith(t *testing.T, needed feature, f func(t *testing.T, r release)) {
 	forEach(t, func(t *testing.T, r release) {
-		if !r.has(t, needed) {
-			t.Skipf("this release does not have %s", needed)
+		if r.has(t, needed) {
+			f(t, r)
 		}
-		f(t, r)
 	})
 }
 
@@ -170,13 +187,8 @@ func (r release) file(t *testing.T, name string, write func(to string)) string {
 // tree returns the release's source.
 func (r release) tree(t *testing.T) string {
 	t.Helper()
-	if err := exec.Command("git", "-C", root, "cat-file", "-e", r.commit+"^{commit}").Run(); err != nil {
-		missing := fmt.Sprintf("this clone lacks release %s (%s): git fetch --unshallow", r.name, r.commit)
-		if os.Getenv("CI") == "true" {
-			t.Fatal(missing)
-		}
-		t.Skip(missing)
-	}
+	err := exec.Command("git", "-C", root, "cat-file", "-e", r.commit+"^{commit}").Run()
+	steady.Needs(t, steady.Facility(fmt.Sprintf("commit %s, which git fetch --unshallow provides", r.commit), err))
 	return r.file(t, "tree", func(to string) { unpack(t, r.commit, to) })
 }
 

@@ -53,7 +53,7 @@ func TestReleasesGetNoWebAssembly(t *testing.T) {
 	t.Parallel()
 	forEach(t, func(t *testing.T, r release) {
 		if r.has(t, webAssembly) {
-			t.Skip("this release runs WebAssembly")
+			return
 		}
 		released, current, dir := r.build(t), thisTree(t), wasmProject(t)
 		home := current.up(t, "new", dataDir(t), "")

@@ -88,7 +88,7 @@ func TestAPrivateJobNeverReachesANodeOutsideTheWindow(t *testing.T) {
 	t.Parallel()
 	forEach(t, func(t *testing.T, r release) {
 		if r.isInWindow() {
-			t.Skip("this release hides private commands")
+			return // this release hides private commands
 		}
 		all, current := allReleases(), thisTree(t)
 		for name, b := range map[string]built{"this tree": current, "a release": all[len(all)-1].build(t)} {

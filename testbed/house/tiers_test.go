@@ -69,7 +69,7 @@ func hasSystemTag(s *source) bool {
 // steady, so that CI can turn a missing facility into a failure.
 func checkSkips(h *house) (complaints []string) {
 	for _, s := range h.sources {
-		if !s.test || !h.inMainModule(s) || s.dir == "testbed/compat" {
+		if !s.test || !h.inMainModule(s) {
 			continue
 		}
 		ast.Inspect(s.file, func(n ast.Node) bool {

@@ -5,6 +5,7 @@ package compose
 import (
 	"debug/elf"
 	"encoding/binary"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -21,17 +22,21 @@ func TestWriteKeepsWhatIsNotItsOwn(t *testing.T) {
 		t.Fatal(err)
 	}
 	steady.Needs(t, steady.Facility("a static test binary", checkStatic(self, "")))
+	plan := smallPlan()
+	if os.Geteuid() != 0 { // only root can give files to another user
+		plan.User = fmt.Sprintf("%d:%d", os.Geteuid(), os.Getegid())
+	}
 	dir, parts := t.TempDir(), Parts{Filch: self}
 	if err := os.WriteFile(filepath.Join(dir, "precious"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := smallPlan().Write(dir, parts, ""); err == nil || !strings.Contains(err.Error(), "not empty") {
+	if err := plan.Write(dir, parts, ""); err == nil || !strings.Contains(err.Error(), "not empty") {
 		t.Errorf("a directory with something in it: %v", err)
 	}
 	dir = filepath.Join(t.TempDir(), "new")
 	var joins []string
 	for range 2 {
-		if err := smallPlan().Write(dir, parts, ""); err != nil {
+		if err := plan.Write(dir, parts, ""); err != nil {
 			t.Fatal(err)
 		}
 		join, err := os.ReadFile(filepath.Join(dir, "join"))
