@@ -274,3 +274,32 @@ func TestIncarnationsOfStartsDoNotMeet(t *testing.T) {
 		}
 	}
 }
+
+// TestSimAReturningNodeOverridesItsLeave restarts a node that has left, together with the only peer that it knows. That
+// peer remembers no intent, so the node has to send its own later, when it has met the other members.
+func TestSimAReturningNodeOverridesItsLeave(t *testing.T) {
+	inBubble(t, 15, 4, func(w *world) {
+		w.burst()
+		w.await(time.Minute, "complete views", (*simNode).complete)
+		leaver, peer := w.nodes[3], w.nodes[2]
+		if err := leaver.cluster.Leave(context.Background()); err != nil {
+			w.t.Fatal(err)
+		}
+		leaver.stop()
+		peer.crash()
+		time.Sleep(time.Minute)
+		clock := func() string { return w.nodes[0].cluster.serf.Stats()["member_time"] }
+		before := clock()
+
+		w.net.Partition(w.ids(0, 2), w.ids(2, 4))
+		peer.startWithBook()
+		leaver.startWithBook(peer)
+		time.Sleep(3 * time.Second)
+		w.net.Heal()
+		time.Sleep(2 * lastIntentCheck)
+		w.await(time.Minute, "complete views", (*simNode).complete)
+		if clock() == before {
+			t.Errorf("no intent to join has arrived: Serf's clock is still at %s", before)
+		}
+	})
+}
