@@ -126,7 +126,7 @@ func (n *Node) newWork() (*work, error) {
 		Table: w.table, Sandboxes: w.commands.Sandboxes, Network: streams, Homes: api{n},
 		Members: n.Members, NameOf: n.nameOf, Tell: w.tellDriver, Go: w.goTracked, OnActivity: w.load.Stir,
 	})
-	w.table.Stage, w.commands.PassOn = w.files, w.files.Remote.ForwardToOrigin
+	w.table.Stage, w.table.RecodeHeader, w.commands.PassOn = w.files, command.RecodeHeader, w.files.Remote.ForwardToOrigin
 	w.table.ExporterOf = func(j *home.Job) home.Exporter { return n.config.users.Exporter(j.Header(), j.Body) }
 	if n.self.dir != "" {
 		w.commands.Peaks = peaks.At(filepath.Join(n.self.dir, peaks.FileName))

@@ -1,8 +1,10 @@
 package command
 
 import (
+	"bytes"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/filchsched/filch/exec/pack"
@@ -38,6 +40,36 @@ func (h *Header) Append(b []byte) ([]byte, error) {
 		what += ", including its list of files (use a pattern such as '*.png' instead of listing each input),"
 	}
 	return marshal(b, h, MaxHeader, what)
+}
+
+// RecodeHeader converts an encoded Header to the form in which a journal stores it or, if stored is false, back to the
+// form that is sent to peers.
+//
+// The forms differ only for a job with a snapshot. Release 5404487 does not know Carry.Away, and would run such a job
+// on its own files at the same path. So the stored header has its first field, Dir, as MessagePack bytes instead of a
+// string. That release refuses to decode it, whereas later releases accept both types.
+func RecodeHeader(b []byte, stored bool) []byte {
+	if h, err := DecodeHeader(b); err != nil || h.Carry == nil || h.Carry.Away == nil {
+		return b
+	}
+	return recodeDir(b, stored)
+}
+
+// RequireInput converts the encoded Header of a carried command so that release 5404487 refuses to decode it, in the way
+// that RecodeHeader describes. That release does not know Carry.Input, and would run the command with an empty input.
+func RequireInput(b []byte) []byte { return recodeDir(b, true) }
+
+// recodeDir converts the field Dir in the encoded Header of a carried command to MessagePack bytes, or back to a string.
+func recodeDir(b []byte, toBytes bool) []byte {
+	from, to := pack.AppendString(nil, NoDir), pack.AppendBytes(nil, []byte(NoDir))
+	if !toBytes {
+		from, to = to, from
+	}
+	const lengthSize = 3 // the header has more than 15 fields, so its length takes three bytes
+	if !bytes.HasPrefix(b[lengthSize:], from) {
+		return b
+	}
+	return slices.Concat(b[:lengthSize], to, b[lengthSize+len(from):])
 }
 
 // DecodeHeader reads a Header.

@@ -169,6 +169,9 @@ func TestAHeaderWithItsDirectoryAsBytesIsRead(t *testing.T) {
 	h := Header{Dir: NoDir, Carry: &Carry{Root: "/", Input: true}, Live: &live.Settings{Dialogue: true}}
 	b, _ := h.Append(nil)
 	recoded := bytes.Replace(b, pack.AppendString(nil, NoDir), pack.AppendBytes(nil, []byte(NoDir)), 1)
+	if sent := RequireInput(b); !bytes.Equal(sent, recoded) {
+		t.Errorf("a header that requires input is %x, want %x", sent, recoded)
+	}
 	if got, err := DecodeHeader(recoded); err != nil || !reflect.DeepEqual(got, h) || bytes.Equal(recoded, b) {
 		t.Errorf("%x is decoded as %+v, %v", recoded, got, err)
 	}
@@ -253,6 +256,18 @@ func TestDecodersAllocateNoMoreThanTheyGot(t *testing.T) {
 			if _, err := x.decode(b); err == nil {
 				t.Errorf("%s: % x was accepted", x.name, b)
 			}
+		}
+	}
+}
+
+// TestOnlyHeadersWithSnapshotsAreStoredDifferently checks that both forms of a header have the same meaning.
+func TestOnlyHeadersWithSnapshotsAreStoredDifferently(t *testing.T) {
+	for _, x := range examples {
+		b, _ := x.value.Append(nil)
+		stored := RecodeHeader(b, true)
+		got, err := x.decode(stored)
+		if err != nil || !reflect.DeepEqual(got, x.value) || !reflect.DeepEqual(RecodeHeader(stored, false), b) || reflect.DeepEqual(stored, b) == (x.name == "away") {
+			t.Errorf("%s: %x is stored as %x, %v", x.name, b, stored, err)
 		}
 	}
 }

@@ -343,7 +343,7 @@ func (j *Job) journalRecords(n int) iter.Seq2[[]byte, int] {
 			first = j.tasks.pack(0, n)
 		}
 		begin := jobRecord{
-			Home: string(j.ID.Home), Job: j.ID.Seq, Title: j.Title, Submitted: j.Submitted.UnixNano(), Terms: newTermsRecord(&j.terms), Header: j.encodedHeader, N: j.N, Tasks: first, At: j.notBefore.Load(), linkRecords: links,
+			Home: string(j.ID.Home), Job: j.ID.Seq, Title: j.Title, Submitted: j.Submitted.UnixNano(), Terms: newTermsRecord(&j.terms), Header: j.table.recodeHeader(j.Kind, j.encodedHeader, true), N: j.N, Tasks: first, At: j.notBefore.Load(), linkRecords: links,
 		}
 		if links.Series != nil {
 			first.N = n

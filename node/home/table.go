@@ -68,6 +68,9 @@ type Table struct {
 	Outputs *outputfiles.Store
 	// ExporterOf, if not nil, returns the Exporter of a job of commands, or nil. It must be set before Begin.
 	ExporterOf func(*Job) Exporter
+	// RecodeHeader, if not nil, converts the header of a job of commands to the form in which journals store it or, if
+	// stored is false, back. It must be set before Restore.
+	RecodeHeader func(header []byte, stored bool) []byte
 	// Remember is the longest time for which finished jobs are remembered. If it is 0, they stay until a limit is
 	// reached. It must be set before Begin.
 	Remember    time.Duration

@@ -295,8 +295,7 @@ func TestADowngradedHomeRefusesLeftJobs(t *testing.T) {
 
 		p.openGates(t, "3")
 		server = released.up(t, "server", server.dir, "")
-		server.awaitJob(t, job, "the job is restored", func(j control.Job) bool { return j.Done == 2 })
-		released.must(t, server, "submit", "--wait", "true") // the node has had the chance to start task 3
+		server.awaitJob(t, job, "the job has ended", func(j control.Job) bool { return j.Ended != nil })
 		if _, err := os.Stat(filepath.Join(p.dir, "out3")); err == nil {
 			t.Error("the release has run a task on its own files")
 		}
@@ -308,8 +307,8 @@ func TestADowngradedHomeRefusesLeftJobs(t *testing.T) {
 		server.end(t)
 
 		current.up(t, "server", server.dir, laptop.join)
-		if got := current.fetchAll(t, laptop, job); got.Results != 1 {
-			t.Errorf("filch fetch reports %+v after the upgrade, want 1 result", got)
+		if got := current.fetchAll(t, laptop, job); got.Results != 1 || got.Failed != 1 {
+			t.Errorf("filch fetch reports %+v after the upgrade, want 1 result and 1 failed task", got)
 		}
 		p.checkFiles(t, map[string]string{"out2": "as submitted\n"})
 	})

@@ -383,6 +383,10 @@ func (d *distributor) encodeSharedSettings(runner *proc.Runner) (err error) {
 	}
 	d.terms.Where.Require = append(d.terms.Where.Require, h.Features()...)
 	d.encodedHeader, err = h.Append(nil)
+	// An older grantor does not know the label of --carry, and may give the command to a node that has joined since.
+	if stdin := d.run.options.stdin; err == nil && stdin != nil && !stdin.IsTerminal() {
+		d.encodedHeader = command.RequireInput(d.encodedHeader)
+	}
 	return err
 }
 
