@@ -191,10 +191,14 @@ func (o *tempNode) Node(ctx context.Context) (control.Node, error) { return o.no
 func (o *tempNode) Members(context.Context) ([]control.Member, error) { return o.node.Members(), nil }
 
 // Session implements clusterNode with an in-memory connection.
-func (o *tempNode) Session(context.Context) (net.Conn, error) { return o.connect(o.node.Session), nil }
+func (o *tempNode) Session(context.Context) (net.Conn, error) {
+	return o.connect(wiring.Session(o.node)), nil
+}
 
 // Files implements clusterNode.
-func (o *tempNode) Files(context.Context) (net.Conn, error) { return o.connect(o.node.Files), nil }
+func (o *tempNode) Files(context.Context) (net.Conn, error) {
+	return o.connect(wiring.Files(o.node)), nil
+}
 
 // connect returns one end of an in-memory connection, and runs serve on the other end in a new goroutine.
 func (o *tempNode) connect(serve func(context.Context, net.Conn) error) net.Conn {

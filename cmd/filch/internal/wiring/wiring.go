@@ -6,7 +6,12 @@
 // This package is internal and is not stable API.
 package wiring
 
-import "github.com/filchsched/filch/node"
+import (
+	"context"
+	"net"
+
+	"github.com/filchsched/filch/node"
+)
 
 // Settings holds a node's settings by name.
 type Settings = node.Settings
@@ -24,3 +29,9 @@ var (
 	FileSettings        = node.FileSettings
 	InvitedTo           = node.InvitedTo
 )
+
+// Session returns the function with which n serves the session of a run.
+func Session(n *node.Node) func(context.Context, net.Conn) error { return n.Session }
+
+// Files returns the function with which n connects a run to the peers that ask for its files.
+func Files(n *node.Node) func(context.Context, net.Conn) error { return n.Files }
