@@ -147,6 +147,26 @@ func TestANodeEndsWhileItLeaves(t *testing.T) {
 	}
 }
 
+// TestLeavingKeepsTheShortestLimit guards against a timeout that rounds to zero. memberlist would then wait for its
+// broadcast without a limit, and for ever if the node stops gossiping first.
+func TestLeavingKeepsTheShortestLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 2, 2)
+		defer w.stop()
+		w.nodes[0].start()
+		n := w.nodes[1]
+		n.net = w.net.Node(n.identity.ID())
+		config := n.config()
+		config.LeaveWithin = time.Nanosecond
+		n.startWith(config)
+		w.await(time.Minute, "all", (*simNode).complete)
+		start := time.Now()
+		if err := n.cluster.Leave(context.Background()); err != nil || time.Since(start) > time.Microsecond {
+			t.Errorf("Leave returns %v after %v", err, time.Since(start))
+		}
+	})
+}
+
 // TestTwoNodesWithOneIdentity: of two nodes with one identity the younger one ends, with the reason; one or two higher numbers that
 // others remember do not end it. The older one stays, however often copies return.
 func TestTwoNodesWithOneIdentity(t *testing.T) {

@@ -327,7 +327,7 @@ func (c *Cluster) serfConfig(t *transport.Transport, events chan<- serf.Event) *
 	broadcast, propagate := broadcastTimeout, leavePropagationDelay
 	if within := c.cfg.LeaveWithin; within > 0 && within < 2*broadcastTimeout+leavePropagationDelay {
 		// Leaving sends two messages in turn, Serf's and memberlist's, and each takes four rounds of gossip.
-		broadcast, propagate = within*2/5, within/5
+		broadcast, propagate = max(within*2/5, time.Nanosecond), within/5 // to memberlist, zero means no timeout
 		c.roundInterval = max(minGossipInterval, min(gossipInterval, broadcast/8))
 	}
 	if c.cfg.InMemory {

@@ -6,6 +6,7 @@ package stall
 
 import (
 	"io"
+	"sync"
 	"time"
 )
 
@@ -25,13 +26,16 @@ type Resetter interface {
 	Reset() error
 }
 
-// A Stream is reset when it has made no progress for its timeout. Only one goroutine may use it at a time.
+// A Stream is reset when it has made no progress for its timeout. One goroutine may read from it while
+// another writes.
 type Stream struct {
-	raw        io.ReadWriter
-	end        func() error // ends raw
-	timeout    time.Duration
-	timer      *time.Timer
-	unanswered int // bytes that were written since the last Read
+	raw     io.ReadWriter
+	end     func() error // ends raw
+	timeout time.Duration
+	timer   *time.Timer
+
+	mu         sync.Mutex // guards unanswered, and keeps the timer consistent with it
+	unanswered int        // bytes that were written since the last Read
 }
 
 // Watch starts to watch a stream. The caller must call Stop.
@@ -58,6 +62,8 @@ func (s *Stream) Stop() { s.timer.Stop() }
 // Read implements io.Reader.
 func (s *Stream) Read(b []byte) (int, error) {
 	n, err := s.raw.Read(b)
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	s.unanswered = 0
 	s.timer.Reset(s.timeout)
 	return n, err
@@ -77,7 +83,10 @@ func (s *Stream) Write(b []byte) (written int, err error) {
 		var n int
 		s.Restart()
 		n, err = s.raw.Write(b[written:min(len(b), written+chunkBytes)])
-		written, s.unanswered = written+n, min(s.unanswered+n, maxBufferedBytes)
+		written += n
+		s.mu.Lock()
+		s.unanswered = min(s.unanswered+n, maxBufferedBytes)
+		s.mu.Unlock()
 	}
 	s.Restart()
 	return written, err
@@ -85,5 +94,7 @@ func (s *Stream) Write(b []byte) (written int, err error) {
 
 // Restart starts the timeout anew.
 func (s *Stream) Restart() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	s.timer.Reset(s.timeout + time.Duration(s.unanswered)*time.Second/bufferBytesPerSecond)
 }
