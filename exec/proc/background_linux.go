@@ -22,34 +22,25 @@ var keepBackgroundProcesses atomic.Bool
 
 // LeaveBehind lets the background processes of finished commands keep running after the Runner is closed and after this
 // program exits, as a shell does. It must be called before a supervisor is started. Commands that are still running are
-// terminated with the program regardless, each with its process group.
+// terminated with the program regardless, each with all processes that it started.
 func LeaveBehind() { keepBackgroundProcesses.Store(true) }
 
 // keepBackgroundVariable is the environment variable that is set for a supervisor if LeaveBehind was called.
 const keepBackgroundVariable = "FILCH_LEAVES"
 
-// terminateOnlyCommands terminates the running commands and their process groups, and spares all other processes.
+// terminateOnlyCommands terminates the running commands with their families, and spares all other processes.
 func (s *supervisor) terminateOnlyCommands() {
-	signal := func(sig syscall.Signal) (any bool) {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		for pid, r := range s.running {
-			if !r.foreground {
-				pid = -pid
-			}
-			unix.Kill(pid, sig)
-		}
-		return len(s.running) > 0
+	var terminations sync.WaitGroup
+	s.mu.Lock()
+	for pid, r := range s.running {
+		f := newFamily(pid, s.pid, r.family.mark) // r.family belongs to the thread that waits for the command
+		terminations.Go(func() {
+			f.askToExit()
+			f.awaitOrKill(Clock() + gracePeriod)
+		})
 	}
-	signal(unix.SIGTERM)
-	signal(unix.SIGCONT)
-	late := time.Now().Add(gracePeriod)
-	for look := minGroupPollInterval; signal(0) && time.Now().Before(late); look = min(2*look, maxGroupPollInterval) {
-		time.Sleep(look)
-	}
-	for look := minGroupPollInterval; signal(unix.SIGKILL); look = min(2*look, maxGroupPollInterval) {
-		time.Sleep(look)
-	}
+	s.mu.Unlock()
+	terminations.Wait()
 }
 
 // EndRest terminates the processes that remain in the command's process group, with SIGTERM and then SIGKILL. Without a

@@ -21,6 +21,7 @@ type sharedBoard struct {
 	leashes               []atomic.Int64 // for each slot, the command's leash deadline as a encodedLeash
 	supervisorSignalledAt *atomic.Int64  // when the supervisor last got a termination signal, in Clock nanoseconds
 	slots                 []atomic.Int32
+	marks                 []atomic.Uint32 // for each slot, the command's familyMark
 
 	mu             sync.Mutex // guards the fields below; only filch uses them
 	freeSlots      []int      // numbers of the slots that are available for reuse
@@ -43,7 +44,8 @@ const (
 	// supervisorSignalledOffset is the byte offset of sharedBoard.supervisorSignalledAt in the shared memory, after the leashes.
 	supervisorSignalledOffset = boardSlots * int(unsafe.Sizeof(atomic.Int64{}))
 	slotsOffset               = supervisorSignalledOffset + int(unsafe.Sizeof(atomic.Int64{}))
-	boardSize                 = slotsOffset + boardSlots*int(unsafe.Sizeof(atomic.Int32{}))
+	marksOffset               = slotsOffset + boardSlots*int(unsafe.Sizeof(atomic.Int32{}))
+	boardSize                 = marksOffset + boardSlots*int(unsafe.Sizeof(atomic.Uint32{}))
 )
 
 // newBoard creates the memory that filch shares with a supervisor, and the file through which the supervisor maps it.
@@ -75,6 +77,7 @@ func openBoard(fd int) (*sharedBoard, error) {
 		leashes:               unsafe.Slice((*atomic.Int64)(unsafe.Pointer(&m[0])), boardSlots),
 		supervisorSignalledAt: (*atomic.Int64)(unsafe.Pointer(&m[supervisorSignalledOffset])),
 		slots:                 unsafe.Slice((*atomic.Int32)(unsafe.Pointer(&m[slotsOffset])), boardSlots),
+		marks:                 unsafe.Slice((*atomic.Uint32)(unsafe.Pointer(&m[marksOffset])), boardSlots),
 	}, nil
 }
 
@@ -113,8 +116,14 @@ func (b *sharedBoard) beginFork(slot int) bool {
 // leash returns the encoded leash deadline (a encodedLeash) of the command in a slot.
 func (b *sharedBoard) leash(slot int) encodedLeash { return encodedLeash(b.leashes[slot].Load()) }
 
-// publishPID publishes the PID of a started command. The supervisor calls it.
-func (b *sharedBoard) publishPID(slot, pid int) { b.slots[slot].Store(int32(pid)) }
+// publishStart publishes the PID and the mark of a started command. The supervisor calls it.
+func (b *sharedBoard) publishStart(slot, pid int, mark familyMark) {
+	b.marks[slot].Store(uint32(mark))
+	b.slots[slot].Store(int32(pid))
+}
+
+// mark returns the mark of the command in a slot. It is valid once the slot holds a PID.
+func (b *sharedBoard) mark(slot int) familyMark { return familyMark(b.marks[slot].Load()) }
 
 // slotState returns the PID in a slot, or one of the slot constants.
 func (b *sharedBoard) slotState(slot int) int { return int(b.slots[slot].Load()) }

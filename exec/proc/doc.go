@@ -24,11 +24,11 @@
 //     slow, but does not delay the command's timeout or cancellation (outlet.go).
 //   - Output is either complete, or a *Failure is reported in the Result and again at the end of the Capture.
 //   - Memory per stream is bounded. Longer output goes to an unlinked file.
-//   - After a cancellation or timeout, Run returns when no process of the command's group is running, or one second
+//   - After a cancellation or timeout, Run returns when no process that the command started is running, or one second
 //     after SIGKILL. If the command is in uninterruptible sleep (state D), Run blocks until it dies, because its core
 //     and memory are not free either.
 //   - Under a supervisor, no descendant of a command outlives the Runner, whether the Runner is closed or filch dies.
-//     After LeaveBehind, this applies only to running commands and their process groups (background_linux.go).
+//     After LeaveBehind, this applies only to running commands and their descendants (background_linux.go).
 //   - A command on a leash (leash.go) and its descendants are dead two seconds plus one polling interval after the
 //     leash expires. Under a supervisor, this holds even if filch itself is not scheduled.
 //   - A command can be frozen together with its descendants, and preempted (leash.go, freezer_linux.go). Its supervisor
@@ -80,8 +80,14 @@
 // rejected, because filch would have to act as a shell and take the terminal back however it dies.
 //
 // When a command exits by itself, its background processes keep running until the Runner is closed, as under a shell or
-// GNU parallel. So do processes that left the group of a stopped command. The leftovers of a command with devices are
-// terminated with it, because the next command needs the devices (grant.go).
+// GNU parallel. The leftovers of a command with devices are terminated with it, because the next command needs the
+// devices (grant.go).
+//
+// A command that is stopped takes all its processes with it (family_linux.go). The supervisor adopts the orphans of all
+// commands, and tells them apart by a resource limit that Linux no longer enforces and that differs for each command
+// (familymark_linux.go). That costs two system calls per start, whereas a cgroup per command is slow and often not
+// allowed, and daemons clear or overwrite their environment. An orphan that has changed this limit and left the group
+// survives until the Runner is closed. Without a supervisor, orphans outside the group are not found.
 //
 // These alternatives were rejected:
 //

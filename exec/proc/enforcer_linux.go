@@ -104,13 +104,12 @@ func (w *limitEnforcer) memoryCgroup() (cgroup, bool) {
 	return cgroup{}, false
 }
 
-// kill kills the command's process group and all its descendants.
+// kill kills the command and all processes that it started, and waits for them to exit.
 func (w *limitEnforcer) kill() {
-	tree := processTree(w.p.pid())
-	w.p.signal(unix.SIGKILL)
-	for _, pid := range tree {
-		unix.Kill(pid, unix.SIGKILL)
+	if w.p.pid() > 0 {
+		familyOf(w.p).awaitOrKill(Clock())
 	}
+	w.p.signal(unix.SIGKILL)
 }
 
 // stopPolling stops polling. It is called after the command has exited.

@@ -188,7 +188,7 @@ func TestACommandThatEndedFirstIsNotTakenBack(t *testing.T) {
 		slot := b.allocSlot()
 		leash.mirrorToBoard(b, slot)
 		leash.TakeBack()
-		r := &runningCommand{slot: slot}
+		r := &runningCommand{slot: slot, family: newFamily(cmd.Process.Pid, 0, noMark)}
 		s := &supervisor{pid: os.Getpid(), board: b, running: map[int]*runningCommand{cmd.Process.Pid: r}}
 		s.leashCheckScheduled.Store(true) // this is the look
 		s.checkLeashes()

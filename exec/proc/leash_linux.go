@@ -8,8 +8,6 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/filchsched/filch/internal/procstat"
 )
 
 // An encodedLeash is a leash as the supervisor sees it: the deadline in Clock nanoseconds, with flags in the lowest bits.
@@ -81,19 +79,16 @@ func (s *supervisor) terminateExpired(pid int, r *runningCommand, now time.Durat
 		if m&leashFlagFrozen == 0 {
 			s.setSuspended(pid, r, false)
 		}
-		r.terminationBeganAt, r.leftoverPIDs = now, append(r.suspendedPIDs, pid)
+		r.terminationBeganAt = now
 	}
 	switch {
 	// After a suspend of the machine, the grace period can be over at the first check: the command may be running
 	// elsewhere by now.
 	case now-m.deadline() >= gracePeriod || r.suspendedPIDs != nil:
-		r.leftoverPIDs = append(r.leftoverPIDs, descendants(pid, nil)...)
-		signalCommand(pid, r, unix.SIGKILL)
-		r.freezer.setFrozen(false)
+		r.family.signal(unix.SIGKILL)
+		s.setSuspended(pid, r, false) // frozen processes may not die, and some belong to finished commands
 	case first:
-		r.leftoverPIDs = append(r.leftoverPIDs, descendants(pid, nil)...)
-		signalCommand(pid, r, unix.SIGTERM)
-		signalCommand(pid, r, unix.SIGCONT)
+		r.family.askToExit()
 	}
 }
 
@@ -122,7 +117,7 @@ func (s *supervisor) setSuspended(pid int, r *runningCommand, sleep bool) {
 		if !r.freezer.setFrozen(true) {
 			r.freezer = s.runnerCgroup.newFreezer(pid)
 		}
-		r.suspendedPIDs = suspendAll(nil, func() []int { return append([]int{pid}, descendants(pid, nil)...) }, r.freezer.suspend)
+		r.suspendedPIDs = suspendAll(nil, r.family.pids, r.freezer.suspend)
 	}
 	// A command that is being forked is not yet in s.running, so it looks like an orphan. Stopping it before its exec
 	// would block all other starts.
@@ -133,57 +128,38 @@ func (s *supervisor) setSuspended(pid int, r *runningCommand, sleep bool) {
 	}
 }
 
-// otherCommandPIDs returns the commands other than pid, and the orphans in their process groups. An orphan that has
-// left its group cannot be attributed to a command. The caller must hold s.mu.
+// otherCommandPIDs returns the running commands other than pid, and their orphans. The caller must hold s.mu.
 func (s *supervisor) otherCommandPIDs(pid int) map[int]bool {
+	marks := make(map[familyMark]bool)
+	for other, r := range s.running {
+		marks[r.family.mark] = other != pid && r.family.mark != noMark
+	}
+	isOther := func(p int) bool { return p != pid && s.running[p] != nil }
 	all := make(map[int]bool)
-	eachProcess(func(p procstat.Stat) bool {
-		if p.Parent == s.pid && (s.running[p.PID] != nil && p.PID != pid || s.running[p.Group] != nil && p.Group != pid) {
-			all[p.PID] = true
+	for _, p := range listProcesses() {
+		if p.Parent == s.pid {
+			all[p.PID] = isOther(p.PID) || isOther(p.Group) || marks[markOf(p.PID)]
 		}
-		return true
-	})
+	}
 	return all
 }
 
-// signalCommand sends sig to a command's process group and to the processes in r.leftoverPIDs.
-func signalCommand(pid int, r *runningCommand, sig unix.Signal) {
-	if !r.foreground {
-		unix.Kill(-pid, sig)
-	}
-	for _, p := range r.leftoverPIDs {
-		unix.Kill(p, sig)
-	}
-}
-
-// awaitLeftovers waits for the processes that outlive a terminated command. They share the command's grace period, are
-// then killed, and get killTimeout to disappear.
-func (s *supervisor) awaitLeftovers(pid int, r *runningCommand) {
-	for look := minGroupPollInterval; Clock()-r.terminationBeganAt < gracePeriod+killTimeout; look = min(2*look, maxGroupPollInterval) {
-		rest := slices.DeleteFunc(descendants(s.pid, nil), func(p int) bool {
-			group, err := unix.Getpgid(p)
-			return !slices.Contains(r.leftoverPIDs, p) && (r.foreground || err != nil || group != pid)
-		})
-		if len(rest) == 0 {
-			return
-		}
-		if Clock()-r.terminationBeganAt >= gracePeriod {
-			killAll(func() []int { return rest })
-		}
-		time.Sleep(look)
-	}
-}
-
-// releaseLocks releases the device locks of a command that has exited. It first terminates the leftover processes that
-// still hold the locks or are in the command's group.
-func (s *supervisor) releaseLocks(pid int, r *runningCommand, locks []int) {
+// releaseLocks releases the device locks of a command that has exited. It first terminates the command's leftover
+// processes, and any others that still hold the locks.
+func (s *supervisor) releaseLocks(r *runningCommand, locks []int) {
 	if len(locks) == 0 {
 		return
 	}
-	r.terminationBeganAt, r.leftoverPIDs = Clock(), slices.DeleteFunc(descendants(s.pid, nil), func(p int) bool { return !hasAnyOpen(p, locks) })
-	signalCommand(pid, r, unix.SIGTERM)
-	signalCommand(pid, r, unix.SIGCONT)
-	s.awaitLeftovers(pid, r)
+	supervised := descendants(s.pid, nil)
+	for _, p := range listProcesses() {
+		if slices.Contains(supervised, p.PID) && hasAnyOpen(p.PID, locks) {
+			r.family.add(p)
+		}
+	}
+	if len(r.family.members()) > 0 {
+		r.family.askToExit()
+		r.family.awaitOrKill(Clock() + gracePeriod)
+	}
 	for _, fd := range locks {
 		unix.Close(fd)
 	}

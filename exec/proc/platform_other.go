@@ -196,3 +196,6 @@ func ExpectOne() {}
 
 // EndEarly does nothing, because this system has no supervisor to shut down.
 func EndEarly() {}
+
+// withFamily returns p, because only a command's process group can be found on this system.
+func withFamily(p process) process { return p }

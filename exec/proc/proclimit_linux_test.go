@@ -94,9 +94,10 @@ func limitProcesses(n int) {
 }
 
 // withProcesses returns what a program prints that runs count commands at once where so many more processes are allowed. The limit
-// does not bind root, so the program then runs as a user without any other process.
+// counts all processes of a user, so the program runs as a user without any other process.
 func withProcesses(t *testing.T, allowed, count int, env ...string) string {
 	t.Helper()
+	steady.Needs(t, steady.Root())
 	self, err := os.Open("/proc/self/exe")
 	if err != nil {
 		t.Fatal(err)
@@ -108,12 +109,10 @@ func withProcesses(t *testing.T, allowed, count int, env ...string) string {
 	}
 	cmd.ExtraFiles = []*os.File{self}
 	cmd.Env = append(env, "PATH="+os.Getenv("PATH"), "TMPDIR=/tmp", asVictim+"=1", victimProcesses+"="+strconv.Itoa(allowed))
-	if os.Getuid() == 0 {
-		uid := uint32(1<<20 + os.Getpid())
-		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uid, Gid: uid}}
-	}
+	uid := uint32(1<<20 + os.Getpid())
+	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uid, Gid: uid}}
 	out, err := cmd.CombinedOutput()
-	if os.Getuid() == 0 && len(out) == 0 {
+	if len(out) == 0 {
 		steady.Needs(t, steady.Facility("the right to run a program as another user", err))
 	}
 	return string(out)

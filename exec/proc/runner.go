@@ -156,8 +156,8 @@ func (r *Runner) Close() error {
 
 // Run executes c, waits for it to exit, and returns the result.
 //
-// If ctx is cancelled, the command's process group gets SIGTERM, and SIGKILL after a grace period; Run returns when the
-// group is gone. If the command exits by itself, Run does not wait for processes that it left behind.
+// If ctx is cancelled, the command and the processes that it started get SIGTERM, and SIGKILL after a grace period; Run
+// returns when they are gone. If the command exits by itself, Run does not wait for processes that it left behind.
 func (r *Runner) Run(ctx context.Context, c Command) Result {
 	for {
 		res := r.runOnce(ctx, c)
@@ -271,7 +271,7 @@ func (r *Runner) execute(ctx context.Context, by starter, l *launch, w *limitEnf
 	defer r.running.add(p, l)()
 	l.liveUsage.setProcess(p, l.stdin)
 	defer l.liveUsage.setProcess(nil, nil)
-	s := stopOnCancel(ctx, p, l.leash, r.stopSignals(), l.groupGone)
+	s := stopOnCancel(ctx, withFamily(p), l.leash, r.stopSignals(), l.groupGone)
 	w.startPolling(p)
 	rest := forwardSignals(l.signals, p)
 	e, err := p.wait()

@@ -144,7 +144,7 @@ func TestOtherCommandsRunWhileOneSleeps(t *testing.T) {
 		}
 		slot := b.allocSlot()
 		b.leashes[slot].Store(int64(NewSleep(Clock()).encodeForSupervisor()))
-		s := &supervisor{pid: os.Getpid(), board: b, running: map[int]*runningCommand{sleeper.Process.Pid: {slot: slot}}}
+		s := &supervisor{pid: os.Getpid(), board: b, running: map[int]*runningCommand{sleeper.Process.Pid: {slot: slot, family: newFamily(sleeper.Process.Pid, 0, noMark)}}}
 		s.leashCheckScheduled.Store(true) // this is the look
 		s.forking.RLock()
 		s.checkLeashes()

@@ -40,6 +40,7 @@ func (r *Runner) stopSignals() []Ask {
 
 // A stopper terminates a command when its context is cancelled. It sends SIGTERM or the signals of Config.Ending to the
 // process group, and SIGKILL to any members left after the grace period, even if the command itself has already exited.
+// For a process from withFamily, the group includes every process that the command started.
 // Its stop method runs on a goroutine of context.AfterFunc.
 type stopper struct {
 	p        process

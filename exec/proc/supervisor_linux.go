@@ -46,6 +46,7 @@ type supervisor struct {
 	commandCgroups commandCgroups
 	peakRSSCache   peakRSSCache
 	oomScores      *oomScores
+	marker         familyMarker
 	runnerCgroup   *runnerCgroup // the cgroup that contains the supervisor, or nil
 
 	maxIdle             int32          // maximum number of threads that wait for a request
@@ -68,6 +69,7 @@ type supervisor struct {
 type runningCommand struct {
 	slot       int // the command's slot in the memory shared with filch (sharedBoard)
 	foreground bool
+	family     *family
 	watched    *watchedFork // state of the fork if the command has a Watch, and otherwise nil
 
 	suspendedPIDs    []int    // the command's suspended processes, parents first; nil while it runs
@@ -75,7 +77,6 @@ type runningCommand struct {
 	freezer          *freezer // the cgroup that suspends the command; nil if signals are used
 
 	terminationBeganAt time.Duration // Clock time at which the command's termination began, or 0
-	leftoverPIDs       []int         // the command's descendants when its termination began
 }
 
 // runSupervisor is the main function of a supervisor. It returns the exit code.
@@ -133,7 +134,7 @@ func runSupervisor() int {
 func (s *supervisor) adoptCommand(group string) {
 	unix.CloseOnExec(supervisorReportFD)
 	pid, foreground := s.board.slotState(firstSlot), group != "0"
-	s.running[pid] = &runningCommand{foreground: foreground}
+	s.running[pid] = &runningCommand{foreground: foreground, family: newFamily(pid, s.pid, inheritedMark())}
 	s.oomScores.applyToTree(pid, oomBestEffort)
 	s.spawners.Go(func() {
 		s.awaitAndReport(pid, foreground, supervisorReportFD, nil)
@@ -236,11 +237,14 @@ func (s *supervisor) startCommand(t *spawner, q *startRequest, fds []int) int {
 	if s.filchIsGone() {
 		return 0
 	}
-	pid, err := 0, error(syscall.ECANCELED)
+	pid, mark, err := 0, noMark, error(syscall.ECANCELED)
 	if s.board.beginFork(q.slot) {
-		end := s.oomScores.setForFork(q.oomClass)
+		restoreScore := s.oomScores.setForFork(q.oomClass)
+		var restoreMark func()
+		mark, restoreMark = s.marker.setForFork()
 		pid, err = t.fork(q, fds)
-		end()
+		restoreMark()
+		restoreScore()
 	}
 	if err != nil {
 		errno, ok := err.(syscall.Errno)
@@ -251,14 +255,14 @@ func (s *supervisor) startCommand(t *spawner, q *startRequest, fds []int) int {
 		return 0
 	}
 	s.mu.Lock()
-	s.running[pid] = &runningCommand{slot: q.slot, foreground: q.pgid != 0, watched: t.watched}
+	s.running[pid] = &runningCommand{slot: q.slot, foreground: q.pgid != 0, family: newFamily(pid, s.pid, mark), watched: t.watched}
 	t.watched = nil
 	several := len(s.running) > 1
 	s.mu.Unlock()
 	if several {
 		s.raiseProcsOnce.Do(s.raiseMaxProcs)
 	}
-	s.board.publishPID(q.slot, pid)
+	s.board.publishStart(q.slot, pid, mark)
 	if s.board.leash(q.slot) != 0 {
 		s.scheduleLeashCheck()
 	}
@@ -385,9 +389,9 @@ func (s *supervisor) awaitAndReport(pid int, foreground bool, report int, locks 
 	leashed := int64(0)
 	if r.terminationBeganAt != 0 {
 		leashed = 1
-		s.awaitLeftovers(pid, r)
+		r.family.awaitOrKill(r.terminationBeganAt + gracePeriod)
 	}
-	s.releaseLocks(pid, r, locks)
+	s.releaseLocks(r, locks)
 	alone := int64(0)
 	if !others {
 		if _, none := peekZombie(unix.WNOHANG); none == unix.ECHILD {

@@ -113,7 +113,7 @@ func TestAMachineThatSleptKillsAtOnce(t *testing.T) {
 		}
 		slot := b.allocSlot()
 		b.leashes[slot].Store(int64(NewLeash(Clock() - test.over).encodeForSupervisor()))
-		s := &supervisor{board: b, running: map[int]*runningCommand{cmd.Process.Pid: {slot: slot}}}
+		s := &supervisor{board: b, running: map[int]*runningCommand{cmd.Process.Pid: {slot: slot, family: newFamily(cmd.Process.Pid, 0, noMark)}}}
 		s.leashCheckScheduled.Store(true) // this is the look
 		s.checkLeashes()
 		s.mu.Lock()
