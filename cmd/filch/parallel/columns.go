@@ -19,6 +19,8 @@ type Columns struct {
 	End       string // if not empty, a record with this text ends its source
 	Continued bool   // a record that ends in a blank continues in the next record
 
+	// SeparatorIsDefault reports that the user has not chosen Separator, so Rows.FindColumns may replace it.
+	SeparatorIsDefault bool
 	// DropsBlank makes a source ignore records that consist only of white space, before they are combined into rows.
 	DropsBlank bool
 	Empty      EmptyRows
@@ -180,6 +182,11 @@ type columnReader struct {
 	atEOF             bool            // next has returned io.EOF
 	skipsFirstRecord  bool            // the first record is skipped
 	checkedSeparators bool            // checkSeparators has examined a record
+	gaveHint          bool            // hintOnce has given a hint
+	lastRecord        string          // the most recent record, before it was split
+	headerRecord      string          // the record that columnNames come from
+	hasSepLine        bool            // a "sep=" line precedes the header
+	foundNames        []string        // the names in columnNames that only Rows.FindColumns has found
 }
 
 func newColumnReader(v valueReader, name string, c Columns) (*columnReader, error) {
@@ -209,7 +216,7 @@ func (t *columnReader) readHeader() error {
 			names[i] = name[1 : len(name)-1]
 		}
 	}
-	t.columnNames, t.atEOF = names, false
+	t.columnNames, t.headerRecord, t.atEOF = names, t.lastRecord, false
 	return nil
 }
 
@@ -238,18 +245,26 @@ func (t *columnReader) next() ([]string, error) {
 		return nil, err
 	}
 	columns := []string{record}
-	t.checkSeparators(record)
+	t.lastRecord = record
+	if !t.Header { // a header is checked after Rows.FindColumns, which may change the separator
+		t.checkSeparators(record)
+	}
 	if t.splitter != nil {
 		if columns, err = t.splitRecord(record); err != nil {
 			return nil, err
 		}
 	}
+	return t.trim(columns), nil
+}
+
+// trim trims columns in place, and returns them.
+func (t *columnReader) trim(columns []string) []string {
 	if t.Trim != 0 {
 		for i, c := range columns {
 			columns[i] = t.Trim.apply(c)
 		}
 	}
-	return columns, nil
+	return columns
 }
 
 // nextRecord returns the next record before it is split into columns. It joins continued lines and stops at the End
@@ -283,6 +298,7 @@ func (t *columnReader) splitRecord(record string) ([]string, error) {
 			break
 		}
 		record += "\n" + more
+		t.lastRecord = record
 		columns, err = t.splitter.split(record)
 	}
 	if err != nil {
@@ -300,6 +316,9 @@ func (t *columnReader) restart() error {
 	var err error
 	if t.skipsFirstRecord {
 		_, err = t.next()
+	}
+	if t.hasSepLine && err == nil {
+		_, err = t.nextHeader()
 	}
 	if t.Header && err == nil {
 		_, err = t.nextHeader()

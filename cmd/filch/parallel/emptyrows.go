@@ -30,7 +30,7 @@ func (t *columnReader) omitsEmpty() bool {
 // position describes the most recently read record of a file, for messages.
 func (t *columnReader) position() string {
 	unit := "record"
-	if t.file.delimiter == "\n" {
+	if t.file.delimiter == "\n" || t.file.textMode == textCR {
 		unit = "line"
 	}
 	return fmt.Sprintf("%s %d of %s", unit, t.file.recordNumber, t.sourceName)

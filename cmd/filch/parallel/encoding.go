@@ -21,6 +21,7 @@ const (
 	textUndetected                 // text that is cleaned; its first line will show whether lines end in CRLF
 	textLF                         // lines end in LF
 	textCRLF                       // lines end in CRLF
+	textCR                         // lines end in CR, as in Excel's format "CSV (Macintosh)"
 )
 
 // trimCR removes the carriage return of a CRLF line ending from a record. If the file's first line does not end in
@@ -36,6 +37,43 @@ func (t *textMode) trimCR(s string, terminated bool, number int) string {
 		return strings.TrimSuffix(s, "\r")
 	}
 	return s
+}
+
+// detectCR makes carriage returns the delimiter if they alone end the lines of the source. This suits only a source
+// with a header, which would otherwise be all header and no rows. It waits for no more input than the first record.
+func (s *recordReader) detectCR() {
+	for size := 1; ; size = min(max(size+1, s.r.Buffered()), readBufferSize) {
+		b, err := s.r.Peek(size)
+		hasCR, hasLF := lineEndsIn(b)
+		if hasLF {
+			return
+		}
+		if err != nil || size == readBufferSize { // the next read will report any error
+			if hasCR {
+				s.delimiter, s.textMode = "\r", textCR
+			}
+			return
+		}
+	}
+}
+
+// lineEndsIn reports whether a line of b ends in LF or CRLF and, if none does, whether one ends in CR. After the first
+// CR, an LF inside quotes is a part of a value.
+func lineEndsIn(b []byte) (hasCR, hasLF bool) {
+	quoted := false
+	for i, c := range b {
+		switch c {
+		case '"':
+			quoted = !quoted
+		case '\r':
+			hasCR = hasCR || !quoted
+		case '\n':
+			if !quoted || !hasCR || b[i-1] == '\r' {
+				return false, true
+			}
+		}
+	}
+	return hasCR, false
 }
 
 const (

@@ -111,6 +111,7 @@ type recordReader struct {
 	file         *os.File // the underlying file, or nil if the reader must not close or rewind its input
 	delimiter    string
 	textMode     textMode // what is removed from the text in addition to the delimiter
+	hasHeader    bool     // the first record names the columns
 	recordNumber int      // the number of the current record, from 1, for error messages
 	maxSize      int      // the maximum length of a record, in bytes
 }
@@ -132,6 +133,9 @@ func (s *recordReader) readRaw() (record string, terminated bool, err error) {
 	if s.recordNumber == 0 && s.textMode != rawText {
 		if err := s.handleBOM(); err != nil {
 			return "", false, err
+		}
+		if s.hasHeader && s.textMode == textUndetected {
+			s.detectCR()
 		}
 	}
 	s.recordNumber++

@@ -374,6 +374,39 @@ var columnNamePattern = regexp.MustCompile(`(?:^|[^$%@#\\{])\{([\pL_][\pL\pN_-]*
 // awkKeywords lists words that may begin an awk block, which must not be mistaken for a column name.
 var awkKeywords = strings.Fields("print printf next nextfile exit return break continue getline delete if for while do")
 
+func isAwkBlock(text string) bool {
+	first, _, _ := strings.Cut(text, " ")
+	return slices.Contains(awkKeywords, first)
+}
+
+// lacksColumn reports whether parsing one of the templates would fail because of an unknown column name.
+func (l *Language) lacksColumn(templates []string) bool {
+	scratch := *l
+	scratch.expressions = nil
+	return slices.ContainsFunc(templates, func(text string) bool {
+		parts, _, _ := scratch.splitParts(text) // parsing the template reports any error
+		return l.checkColumnNames(parts) != nil
+	})
+}
+
+// columnReferences returns the column names that the templates refer to, whether or not l knows them.
+func (l *Language) columnReferences(templates []string) (names []string) {
+	nameless := *l
+	nameless.columnNames, nameless.expressions = nil, nil
+	for _, text := range templates {
+		parts, _, _ := nameless.splitParts(text) // parsing the template reports any error
+		for _, p := range parts {
+			// The pattern includes the character before a name, so adjacent names need one between them.
+			for _, match := range columnNamePattern.FindAllStringSubmatch(strings.ReplaceAll(p.text, "}{", "} {"), -1) {
+				if name := match[1]; !isAwkBlock(name) && !slices.Contains(names, name) {
+					names = append(names, name)
+				}
+			}
+		}
+	}
+	return names
+}
+
 // checkColumnNames returns an error if the text refers to a column name that no input has. Otherwise the command would
 // silently get the name in place of a value.
 func (l *Language) checkColumnNames(parts []templatePart) error {
@@ -382,7 +415,7 @@ func (l *Language) checkColumnNames(parts []templatePart) error {
 	}
 	for _, p := range parts {
 		for _, name := range columnNamePattern.FindAllStringSubmatch(p.text, -1) {
-			if first, _, _ := strings.Cut(name[1], " "); !slices.Contains(awkKeywords, first) {
+			if !isAwkBlock(name[1]) {
 				return fmt.Errorf("{%s}: no input column has this name; the columns are %q. If you mean literal text, put a space after the opening brace", name[1], l.columnNames)
 			}
 		}

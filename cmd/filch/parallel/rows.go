@@ -104,12 +104,12 @@ func (o *Options) open(s Source, stdin **recordReader) (valueReader, string, err
 		if err != nil {
 			return nil, "", err
 		}
-		f.textMode = o.textModeFor(delimiter)
+		f.textMode, f.hasHeader = o.textModeFor(delimiter), o.Header
 		return f, name, nil
 	}
 	if *stdin == nil {
 		*stdin = newRecordReader("standard input", o.Stdin, nil, delimiter)
-		(*stdin).textMode = o.textModeFor(delimiter)
+		(*stdin).textMode, (*stdin).hasHeader = o.textModeFor(delimiter), o.Header
 	}
 	return *stdin, "standard input", nil
 }
@@ -201,6 +201,9 @@ func (r *Rows) advanceOtherGroups() bool {
 // because standard input may be in both. If no source has a value there are no rows.
 func (r *Rows) start() error {
 	r.otherGroupRowIndexes = make([]int, len(r.otherGroups))
+	for _, t := range r.readers {
+		t.checkSeparators(t.headerRecord)
+	}
 	head, err := r.firstGroup.next()
 	if err != nil {
 		return err
@@ -265,6 +268,9 @@ func (g *sourceGroup) next() (groupRow, error) {
 		switch {
 		case err == nil:
 			g.anySourceHadValue = true
+			if err := s.checkRow(columns); err != nil {
+				return groupRow{}, err
+			}
 		case err == io.EOF && !g.hasStarted:
 			columns = []string{""}
 		default:

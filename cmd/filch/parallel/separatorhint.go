@@ -17,7 +17,9 @@ func (t *columnReader) checkSeparators(record string) {
 		return
 	}
 	t.checkedSeparators = true
-	if t.file.textMode == textLF && strings.Count(record, "\r") > 1 { // as in Excel's format "CSV (Macintosh)"
+	if t.isTable() && sepLinePattern.MatchString(record) {
+		t.Hint(fmt.Sprintf("%s begins with %q, which counts as a line of the table: use --skip-first-line, or --header : with the name of a column in the command", t.sourceName, record))
+	} else if t.file.textMode == textLF && strings.Count(record, "\r") > 1 { // as in Excel's format "CSV (Macintosh)"
 		t.Hint(fmt.Sprintf(`%s seems to end its lines with carriage returns alone: to split at these, use --delimiter '\r'`, t.sourceName))
 	} else if t.splitter != nil && (t.isTable() || t.splitter.separator == ",") {
 		if hint := separatorHint(t.sourceName, record, t.splitter.separator); hint != "" {
@@ -26,9 +28,17 @@ func (t *columnReader) checkSeparators(record string) {
 	}
 }
 
+// hintOnce gives a hint about a row, unless an earlier row of the source has had one.
+func (t *columnReader) hintOnce(format string, args ...any) {
+	if t.Hint != nil && !t.gaveHint {
+		t.gaveHint = true
+		t.Hint(fmt.Sprintf(format, args...))
+	}
+}
+
 // separatorHint returns a hint for the user if a file's first record seems to separate its columns with something other
-// than separator, and "" otherwise. filch does not switch to that separator by itself, because a file with a single
-// column looks the same.
+// than separator, and "" otherwise. The record alone is no reason to switch to that separator, because a file with a
+// single column looks the same.
 func separatorHint(sourceName, record, separator string) string {
 	found, expected := separatorsIn(record), ""
 	for _, s := range columnSeparators {

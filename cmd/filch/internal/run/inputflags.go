@@ -209,6 +209,7 @@ func (o *inputOptions) sourceReaderOptions(stdin io.Reader, d *dialect) (paralle
 	r.SplitValues = d.splitsArgsAtDelimiter
 	r.Columns = parallel.Columns{
 		Separator: o.colsep, Trim: trim, End: o.eofMarker, Continued: o.pack.maxLines != "", Header: o.isSet("header") && o.header != "0",
+		SeparatorIsDefault: o.colsep == "",
 	}
 	if d.runsEmptyRows {
 		r.SkipBlank, r.DropsBlank = false, o.skipBlank

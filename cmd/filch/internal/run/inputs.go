@@ -42,6 +42,8 @@ type inputSettings struct {
 	syntax  parallel.Syntax // the quoting syntax of the shell
 	maxJobs int             // how many commands run at a time
 	literal bool            // the command contains no replacement strings
+
+	flagTemplates []string // the values of flags that may contain replacement strings, other than the input flags
 }
 
 // An inputHints prints hints about input files that are probably not read as the user intended. It prints each hint
@@ -104,11 +106,11 @@ func (o *inputOptions) open(command []string, sources []parallel.Source, env inp
 
 // parseCommand parses the command template, and sets in.rows to pack the inputs into one row per command.
 func (in *runInputs) parseCommand(o *inputOptions, rows *parallel.Rows, command []string, env inputSettings) (err error) {
-	names := rows.Names()
-	if o.header == "0" {
-		names = o.sourceFileNames
+	templates := slices.Concat(o.filter, env.flagTemplates)
+	if !env.literal {
+		templates = append(templates, strings.Join(command, " "))
 	}
-	if in.language, err = o.buildLanguage(names, env.dialect); err != nil {
+	if in.language, err = o.languageFor(rows, templates, env.dialect); err != nil {
 		return err
 	}
 	packing, err := o.packing(env.maxJobs)
@@ -129,6 +131,21 @@ func (in *runInputs) parseCommand(o *inputOptions, rows *parallel.Rows, command 
 	}
 	in.rows = parallel.Pack(rows, in.template, packing)
 	return err
+}
+
+// languageFor returns the replacement strings for rows, after finding the columns that the templates name.
+func (o *inputOptions) languageFor(rows *parallel.Rows, templates []string, d *dialect) (*parallel.Language, error) {
+	if o.header == "0" {
+		return o.buildLanguage(o.sourceFileNames, d)
+	}
+	language, err := o.buildLanguage(rows.Names(), d)
+	if err != nil || len(rows.Names()) == 0 {
+		return language, err
+	}
+	if err := rows.FindColumns(language, templates); err != nil {
+		return nil, err
+	}
+	return o.buildLanguage(rows.Names(), d)
 }
 
 // addShuffleTotalAndPerl wraps in.rows as the flags and templates require: it shuffles the rows, adds their total number,
@@ -203,7 +220,10 @@ func (o *runOptions) openInputs(command []string, sources []parallel.Source, std
 	} else if !o.quiet && !o.activeDialect().noHints {
 		hints = &inputHints{out: notices}
 	}
-	in, err := open(command, sources, inputSettings{stdin: stdin, notices: notices, hints: hints, dialect: o.activeDialect(), syntax: syntax, maxJobs: jobs, literal: o.literal})
+	in, err := open(command, sources, inputSettings{
+		stdin: stdin, notices: notices, hints: hints, dialect: o.activeDialect(), syntax: syntax, maxJobs: jobs, literal: o.literal,
+		flagTemplates: []string{unescape(cmp.Or(o.print.tagString, o.print.colorTagString)), o.job.workdir, o.print.results},
+	})
 	if err != nil {
 		return nil, err
 	}
