@@ -32,6 +32,21 @@ func (j *Job) Oldest(yield func(place int, number uint64) bool) {
 	})
 }
 
+// QueuedChildren returns about how many child tasks of j are queued on all stacks. It may be called from any goroutine.
+func (j *Job) QueuedChildren() (n int) {
+	j.presence.Each(func(place int) bool {
+		if place == inboxPlace {
+			return true
+		}
+		if v := j.visitStack(place); v != nil {
+			n += v.dq.Queued()
+			v.visitingThieves.Add(-1)
+		}
+		return true
+	})
+	return n
+}
+
 // visitStack returns the stack with the index place if it is working for j, and nil otherwise. The stack cannot switch
 // to another job until the caller decrements its visitingThieves.
 func (j *Job) visitStack(place int) *Ctx {

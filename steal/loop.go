@@ -262,7 +262,7 @@ func (l *loop) applyEffect(e core.Effect) {
 	case core.JobDone:
 		delete(l.localJobHeaders, e.Job)
 		l.config.Home.Told(e)
-	case core.Noted, core.Mark, core.CancelAccepted, core.Stopped, core.Unconfirmed, core.Wanted, core.Retried:
+	case core.Noted, core.Mark, core.CancelAccepted, core.Stopped, core.Unconfirmed, core.Wanted, core.Retried, core.SpeedsChanged:
 		l.config.Home.Told(e)
 	case core.Prove:
 		l.proveSharedDir(e)

@@ -5,10 +5,11 @@ import (
 	"encoding/hex"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/internal/fstype"
 )
 
 // A killed process leaves its proof behind, and a later process that creates a proof in that directory removes it. The
@@ -69,7 +70,5 @@ func removeProofIfOrphaned(path string) {
 // isLocalFileSystem reports whether d is on a type of file system that only this machine can use.
 func isLocalFileSystem(d *os.File) bool {
 	var st unix.Statfs_t
-	return unix.Fstatfs(int(d.Fd()), &st) == nil && slices.Contains([]int64{
-		unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC, unix.TMPFS_MAGIC, unix.OVERLAYFS_SUPER_MAGIC, unix.F2FS_SUPER_MAGIC,
-	}, int64(st.Type))
+	return unix.Fstatfs(int(d.Fd()), &st) == nil && fstype.IsLocal(st.Type)
 }

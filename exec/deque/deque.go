@@ -113,7 +113,7 @@ func (f *Frame) Init() { f.pos = posFree }
 
 // A Deque holds the children that a stack has spawned and not joined. One goroutine, the owner, uses Next, Alarm, Fuel
 // and Open without a lock, in the way that the package comment describes, and calls Init, Bound, Place, Attend, Bar,
-// Ring, Claim, Release, Pop, Len and Reset. Any goroutine may call Steal, Oldest, StealAt, Alert and Idle.
+// Ring, Claim, Release, Pop, Len and Reset. Any goroutine may call Steal, Oldest, Queued, StealAt, Alert and Idle.
 type Deque struct {
 	Next  uint64               // the position of the next child
 	Alarm uint32               // if nonzero, the owning goroutine must call Attend after its next spawn
@@ -413,6 +413,13 @@ func (d *Deque) Oldest() (number uint64, ok bool) {
 		f.number = d.lastNumber
 	}
 	return f.number, true
+}
+
+// Queued returns about how many children are queued. Without membarrier it may miss the newest ones.
+func (d *Deque) Queued() int {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return int(max(0, d.visibleEnd()-d.head.Load()))
 }
 
 // StealAt takes the child with that number if it is the oldest, and returns nil otherwise.

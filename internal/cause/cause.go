@@ -63,15 +63,14 @@ const OnlyAtOrigin = "available only on the machine that submitted the job"
 
 // These are the reasons why a node may not run a job's tasks.
 var (
-	Placement        = define("placement", "") // the Detail describes a task.Bar
-	UnknownFunction  = define("unknown_function", "the node does not have this function")
-	NotEnough        = define("not_enough", "not enough %s")
-	NotFree          = define("not_free", "not enough %s free")
-	GangsUnsupported = define("gangs_unsupported", "the node runs an older release of filch, which does not support gangs")
-	CannotStartJob   = define("cannot_start_job", "earlier tasks of this job could not start on the node")
-	NoDir            = define("no_dir", "the node does not have the job's directory")
-	UnreadableDir    = define("unreadable_dir", "") // the Detail is the system's error
-	TooManyProofs    = define("too_many_proofs", "too many directories are being checked at once")
+	Placement       = define("placement", "") // the Detail describes a task.Bar
+	UnknownFunction = define("unknown_function", "the node does not have this function")
+	NotEnough       = define("not_enough", "not enough %s")
+	NotFree         = define("not_free", "not enough %s free")
+	CannotStartJob  = define("cannot_start_job", "earlier tasks of this job could not start on the node")
+	NoDir           = define("no_dir", "the node does not have the job's directory")
+	UnreadableDir   = define("unreadable_dir", "") // the Detail is the system's error
+	TooManyProofs   = define("too_many_proofs", "too many directories are being checked at once")
 )
 
 // These are the reasons why a holder hands tasks back.
@@ -98,6 +97,7 @@ var (
 	NoSurplus       = define("no_surplus", "no tasks to spare")
 	NoAnswer        = define("no_answer", "no answer")
 	SoonerLocally   = define("sooner_locally", "the tasks would start sooner without moving")
+	FinishesLater   = define("finishes_later", "faster nodes would finish the tasks sooner")
 	ProofPending    = define("proof_pending", "the node has not confirmed yet that it has the job's directory")
 	FilesUnreported = define("files_unreported", "the node has not reported yet which files it has")
 	JournalStalled  = define("journal_stalled", "the home node cannot write its journal")

@@ -19,6 +19,8 @@ func (c *Core) handleOutcome(d *downlink, o *Outcome) {
 	}
 	if d.holdsPiece(o.Piece) { // do not count late or duplicate outcomes
 		c.outcomes.record(c.cluster.levelOf(d.peer), d.peer, o)
+		d.recordEnd()
+		delete(c.speeds.invitedAt, d.peer) // it may have ignored an invitation only because it was busy
 	}
 	if o.Job.Home == c.cfg.ID {
 		c.learnFromOutcome(d, o)
@@ -63,6 +65,9 @@ func (c *Core) handleOutcomeAtHome(d *downlink, o *Outcome) {
 	}
 	slices.SortFunc(failed, func(a, b Span) int { return cmp.Compare(a.Lo, b.Lo) })
 	j.recordUsage(o.Ran, o.Len())
+	if onEdge && len(failed) == 0 {
+		c.learnSpeed(j, o.Host, o.Span, o.Ran)
+	}
 	for _, ok := range o.Span.subtract(failed) {
 		c.commitSuccess(j, o, ok)
 	}

@@ -53,6 +53,27 @@ func (t *thief) refreshVictimInfo(now time.Duration, u *uplink) {
 	}
 }
 
+// earlyRetryAt returns when to ask a peer again that has not answered for the first time, or never. A request gets no
+// answer if the peer has just closed an idle channel, and a whole pause would then lose the start of a short job.
+func (t *thief) earlyRetryAt(now time.Duration) time.Duration {
+	at := never
+	for _, s := range t.backoffs {
+		if s.reason == cause.NoAnswer && s.failureCount == 1 && s.retryAt > now {
+			at = min(at, s.retryAt)
+		}
+	}
+	return at
+}
+
+// retryPassedOver lets the thief ask p again at once if p has refused tasks that other cores would finish sooner. It is
+// called when a core becomes free, which changes that forecast.
+func (t *thief) retryPassedOver(now time.Duration, p PeerID) {
+	if k := slices.IndexFunc(t.backoffs, func(s peerBackoff) bool { return s.peer == p && s.reason == cause.FinishesLater }); k >= 0 {
+		t.backoffs = slices.Delete(t.backoffs, k, k+1)
+		t.failedTries, t.nextStealAt = 0, now
+	}
+}
+
 // recordInvitation makes a peer that has invited this node the preferred next victim.
 func (t *thief) recordInvitation(now time.Duration, c Candidate) {
 	// End a backoff that was due to a lack of work, because the peer has work now.
@@ -64,6 +85,17 @@ func (t *thief) recordInvitation(now time.Duration, c Candidate) {
 
 // knowsVictims reports whether any peer is believed to have work, or recently was.
 func (t *thief) knowsVictims() bool { return len(t.victims) > 0 }
+
+// knowsOtherHomesWork reports whether another node has recently announced waiting tasks of its own jobs.
+func (t *thief) knowsOtherHomesWork(now time.Duration) bool {
+	return slices.ContainsFunc(t.victims, func(b victimInfo) bool { return b.isHome && b.Surplus > 0 && now-b.updatedAt < victimInfoTTL })
+}
+
+// isSearching reports whether the thief is asking a peer for work, or is about to, and has not given up yet.
+func (t *thief) isSearching() bool {
+	hasGivenUp := t.lifelineOffer != 0 || len(t.lifelines) == 0
+	return t.currentVictim != "" || t.hasRoomSince != never && !hasGivenUp
+}
 
 func (t *thief) forgetPeer(p PeerID) {
 	t.victims = slices.DeleteFunc(t.victims, func(b victimInfo) bool { return b.Peer == p })

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/steal/speed"
 )
 
 // Config holds the settings of a Core. They are fixed when the Core is created.
@@ -28,8 +29,10 @@ type Config struct {
 	Has       []task.Supply // named resources available to tasks; names must be unique
 	// Crowd is the cluster size from which thieves ask nearby members to steal for them (relay.go); 0 means 64.
 	Crowd    int
-	GiveUp   time.Duration // how long tasks keep running for a silent home node; 0 means 10 min
-	Restored []Restored    // durable jobs recovered from the journal
+	GiveUp   time.Duration  // how long tasks keep running for a silent home node; 0 means 10 min
+	Restored []Restored     // durable jobs recovered from the journal
+	Speeds   []speed.Record // the speeds that an earlier process has learnt; see SpeedsChanged
+	Cordoned bool           // the node begins with a Cordon, so it starts no task of the restored jobs
 	// Story is the number of log events to retain per local job; values below 1024 mean 1024.
 	Story int
 	Loose bool                                // send outcomes on the data stream instead of the control stream
@@ -65,8 +68,10 @@ type Core struct {
 
 	reclaimer   reclaimer         // gets cores for jobs that are far below their share
 	descendants descendantTracker // tracks the cores that tasks spawned by a job's calls hold
+	speeds      speedTracker      // how fast programs run on the members
 
-	hedgeCheckAt time.Duration // when to check for slow tasks that deserve a second attempt, or never
+	earliestHedgeCheckAt time.Duration // slow tasks are not looked for again before this time
+	hedgeCheckAt         time.Duration // when to check for slow tasks that deserve a second attempt, or never
 	// deferredAckDeadline is when the next outcome is acknowledged even if the job's owner lacks it, or never.
 	deferredAckDeadline time.Duration
 	wantedEmitted       bool          // Wanted was emitted, so the driver knows that peers wait for work
@@ -176,8 +181,10 @@ func New(cfg Config, now time.Duration) *Core {
 	c.machine = newMachine(m, c)
 	c.reclaimer.core, c.descendants.core = c, c
 	c.thief.init()
+	c.speeds.init(&cfg)
 	c.initCeilings()
 	c.openConfiguredAccounts()
+	c.cordoned = cfg.Cordoned
 	c.restoreJobs(cfg.Restored)
 	return c
 }
@@ -299,6 +306,8 @@ func (c *Core) Step(now time.Duration, ev Event) []Effect {
 	}
 	c.reclaimer.runRoundIfDue()
 	c.signalPeerDemand()
+	c.sendFasterInvitations()
+	c.reportSpeeds()
 	c.seekWork()
 	c.flushLinks()
 	if c.cfg.Check {

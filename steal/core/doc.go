@@ -172,8 +172,11 @@
 // trips plus 50 ms moves to a free core in any case. Offers are answered nearest first, and a victim without work
 // suggests other candidates. A home node that cannot run its own tasks invites members to steal them (invite.go). An
 // invited member asks that node next, even if other peers have more work, and even if commands hold all its cores
-// (oversubscribe.go). A job with no queued tasks grants second attempts at its slowest tasks, if they may run twice
-// (hedge.go).
+// (oversubscribe.go).
+//
+// Nodes may differ in speed (speeds.go). Near the end of a job, a node gets a task only if faster cores would not finish
+// it first (finishtime.go). A job with no queued tasks starts second attempts at the tasks on slow nodes (stragglers.go)
+// and at its slowest tasks (hedge.go), if they may run twice.
 //
 // A node on which too many outputs are waiting for delivery accepts no more work of any kind, because these outputs are
 // never deleted and every task may add another (cordon.go). A cordoned node does not start its own tasks either.

@@ -204,11 +204,13 @@ type Candidate struct {
 // A Member describes a node of the cluster: its location and its capabilities.
 type Member struct {
 	Peer   PeerID
+	Name   string        // the member's name, for explanations
 	Place  string        // the member's "zone/rack/host", which determines the choice of lifelines
 	Level  uint8         // the member's distance from this node; smaller is nearer
 	RTT    time.Duration // the round-trip time to the member; 0 if unknown
 	Kinds  []task.Kind   // the kinds of tasks that the member runs for peers; nil if unknown
 	Cores  int32         // total number of cores; 0 if unknown
+	Speed  int32         // the announced speed of a core, in thousandths of a reference core's; 0 if unknown
 	Labels []string      // the member's labels as "key=value"; see Config.Labels
 	Has    []task.Supply // named resources, as in Config.Has
 }
@@ -284,6 +286,7 @@ type (
 		Leash   uint64
 		Sleeps  bool // suspend the command when its leash expires, until a Leash extends it; Halt still kills it
 		Suspect bool
+		Repeats bool          // the home node starts a second attempt while a peer is running the first
 		Fails   uint8         // how many times each of the tasks has failed before
 		Safe    time.Duration // how long the task may run before it can be preempted; it is set after two preemptions
 		From    PeerID        // the grantor of the piece; empty for a local job

@@ -198,7 +198,7 @@ func (c *Core) jobWaitReasons(j *job) (why []string, beginsWithExclusion bool) {
 		return []string{describeExclusion(cause.CannotStartJob), c.notStolenReason(j.id)}, true
 	}
 	local, isExcluded := c.localWaitReasons(&j.terms, j.tenant)
-	return append(append(why, local...), c.notStolenReason(j.id)), isExcluded && len(why) == 0
+	return append(append(why, local...), cmp.Or(c.PassedOver(j.id), c.notStolenReason(j.id))), isExcluded && len(why) == 0
 }
 
 const (

@@ -43,10 +43,9 @@ const (
 	gangTaskRoomTimeout = 2 * oversubscribeDelay
 )
 
-// gangCoresResource is a pseudo-resource in Offer.Free that marks a node which runs commands and supports gangs. Its
-// amount is the node's own free cores plus one thousandth. Offer.Cores cannot serve for this, because it may include
-// other thieves' cores and members are never sub-granted. An amount of 0 comes from an earlier release and means
-// unknown.
+// gangCoresResource is the pseudo-resource in Offer.Free under which a node that runs commands offers cores to gangs.
+// Its amount is the node's own free cores plus one thousandth, or 0 if the node sets no limit. Offer.Cores cannot serve
+// for this, because it may include other thieves' cores and members are never sub-granted.
 const gangCoresResource = "+gang"
 
 // offeredResources returns freeNamedResources plus the cores available to gang members from the given home node. These
@@ -75,10 +74,12 @@ func (c *machine) offeredResources(home PeerID) []task.Need {
 
 // gangCapacity returns how many gang members fit on the offering node. For other tasks there is no limit.
 func (o *Offer) gangCapacity(t *Terms) uint64 {
-	for _, f := range o.Free {
-		if f.Name == gangCoresResource && f.Amount > 0 && t.Gang > 0 {
-			return uint64((f.Amount - 1) / t.Needs.CoresOrOne())
-		}
+	k := slices.IndexFunc(o.Free, func(f task.Need) bool { return f.Name == gangCoresResource })
+	switch {
+	case t.Gang > 0 && k < 0:
+		return 0
+	case t.Gang > 0 && o.Free[k].Amount > 0:
+		return uint64((o.Free[k].Amount - 1) / t.Needs.CoresOrOne())
 	}
 	return 1<<64 - 1
 }

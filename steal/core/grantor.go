@@ -21,6 +21,8 @@ type hold struct {
 	knownStarted     bool          // the piece is known to have started
 	redirectedToHome bool          // the outcome may go directly to the job's home node
 	grantedAt        time.Duration // when the piece was granted
+	prefetchedFrom   uint64        // the tasks from this index on were granted for cores that were not free yet
+	recalled         bool          // the unstarted tasks were recalled for faster cores
 	subHolders       []PeerID      // peers to which the holder has passed the piece on; shared slice
 	limboUntil       time.Duration // if not 0, the holder has restarted, and its old commands are dead by this time
 }
@@ -63,6 +65,13 @@ type downlink struct {
 	inOfferingList bool      // the downlink is in core.offeringPeers
 	distanceLevel  uint8     // distance of the peer
 	transferRate   cost.Pace // measured rate of transfers with the peer
+
+	recentEnds  []time.Duration // when the peer's latest outcomes arrived, oldest first
+	lastGrantAt time.Duration
+	sentSpeeds  struct { // the last Grant.Speeds
+		program string
+		version uint64
+	}
 
 	// The pieces to send at the end of this step, by message type.
 	pendingDrops, pendingGones, pendingRecorded, pendingRecalls []Piece
@@ -230,6 +239,7 @@ func (c *Core) handleHello(d *downlink, at epochStamp, seq uint64, m *Hello) {
 	d.lastSentSeq, d.lastGrantNumber, d.lastAppliedGrant = 0, 0, 0
 	d.lastReceivedSeq = [2]uint64{seq, 0}
 	d.offers, d.refusals, d.dirProofs = nil, nil, nil
+	d.sentSpeeds.version = 0
 	d.distanceLevel = c.cluster.levelOf(d.peer)
 	d.pendingDrops, d.pendingGones, d.pendingRecorded, d.pendingRecalls = nil, nil, nil, nil
 	d.receivedClaims, d.claimsFirstMessage, d.awaitsOwner = m.Claims, *m, false
@@ -473,6 +483,7 @@ func (d *downlink) recentlyRefused(now time.Duration, id JobID, s Span) bool {
 // sendGrant records the parts as held by the peer, and then sends them as one numbered Grant.
 func (c *Core) sendGrant(d *downlink, offer uint64, parts []Part, holds []hold, rest time.Duration) {
 	d.lastGrantNumber++
+	d.lastGrantAt = c.now
 	if d.holdsNothing() { // an idle channel has infrequent heartbeats, so start a full lease now
 		d.lastHeardAt, d.expiresAt = c.now, max(d.expiresAt, c.now+LeaseTTL)
 	}
@@ -491,5 +502,5 @@ func (c *Core) sendGrant(d *downlink, offer uint64, parts []Part, holds []hold, 
 	}
 	c.scheduleProcessStallCheck()
 	d.flush()
-	d.send(Grant{N: d.lastGrantNumber, Offer: offer, Parts: parts, Lanes: lefts, Rest: rest, Service: c.lowestServiceHeldBy(d), Weight: c.totalWeight()})
+	d.send(Grant{N: d.lastGrantNumber, Offer: offer, Parts: parts, Lanes: lefts, Rest: rest, Service: c.lowestServiceHeldBy(d), Weight: c.totalWeight(), Speeds: c.speedsForHolder(d, parts)})
 }

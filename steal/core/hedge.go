@@ -7,10 +7,10 @@ import (
 	"github.com/filchsched/filch/internal/cause"
 )
 
-// This file hedges stragglers at the end of a job. A task that takes much longer than is usual for its function may be
-// on a machine that is slow or about to fail. When the job has no queued tasks and a peer offers room, the peer gets a
-// second attempt, and the first outcome wins. (The tail at scale: Dean and Barroso, CACM 2013.) Only tasks that may run
-// twice are hedged: functions, and commands that are declared idempotent.
+// This file gives tasks a second attempt, and the first outcome wins. Only tasks that may run twice are hedged:
+// functions, and commands that are declared idempotent. stragglers.go does so for tasks on slow nodes. This file also
+// does so at the end of a job for a task that takes much longer than is usual for its function, because its machine may
+// be about to fail. (The tail at scale: Dean and Barroso, CACM 2013.)
 
 const (
 	hedgeInterval   = 500 * time.Millisecond // the interval between checks for slow tasks while a peer waits for work
@@ -22,9 +22,7 @@ const (
 
 // scheduleHedgeCheck schedules a check for slow tasks. It is called while peers wait for work.
 func (c *Core) scheduleHedgeCheck() {
-	if c.hedgeCheckAt == never {
-		c.hedgeCheckAt = c.now + hedgeInterval
-	}
+	c.hedgeCheckAt = min(c.hedgeCheckAt, c.now+hedgeInterval)
 	c.wakeAt(c.hedgeCheckAt)
 }
 
@@ -32,24 +30,32 @@ func (c *Core) checkStragglers() {
 	if !c.consumeDeadline(&c.hedgeCheckAt) {
 		return
 	}
-	may := false
-	for _, j := range c.allJobs {
+	// A check compares each job with the other jobs of its program, so it is repeated less often for many jobs.
+	ids, again := c.heldJobIDs(), never
+	c.earliestHedgeCheckAt = c.now + min(minPassOverRecheck+time.Duration(len(ids)*len(ids))*time.Microsecond, hedgeInterval)
+	for _, id := range ids {
+		j := c.jobs[id]
+		if j == nil {
+			continue
+		}
+		again = min(again, c.relieveSlowNodes(j))
 		if j.mayHedge() {
-			may = true
+			again = min(again, hedgeInterval)
 			c.hedgeJob(j)
 		}
 	}
-	if may {
-		c.scheduleHedgeCheck()
+	if again != never {
+		c.hedgeCheckAt = max(c.now+again, c.earliestHedgeCheckAt)
+		c.wakeAt(c.hedgeCheckAt)
 	}
 }
 
 // mayHedge reports whether all unfinished tasks of a job are started or granted, and may get a second attempt.
 func (j *job) mayHedge() bool {
-	return !j.done && !j.paused && j.committedCount < j.taskCount && !j.hasQueuedTasks() && !j.terms.forbidsDuplicates() && !j.terms.Where.Local && j.estimator.sampleCount(j.terms.Name) >= minHedgeSamples
+	return !j.done && !j.paused && j.committedCount < j.taskCount && !j.hasQueuedTasks() && j.terms.mayRunTwice() && !j.terms.Where.Local && j.estimator.sampleCount(j.terms.Name) >= minHedgeSamples
 }
 
-// hedgeJob grants second attempts at a job's slow tasks to waiting peers.
+// hedgeJob grants second attempts at a job's slow tasks to idle nodes.
 func (c *Core) hedgeJob(j *job) {
 	slow := max(hedgeP90Factor*c.estimator.p90(j.terms.Name), minHedgeDelay)
 	left := int(max(1, j.taskCount/tasksPerHedge)) - j.hedgedTaskCount()
@@ -59,7 +65,7 @@ func (c *Core) hedgeJob(j *job) {
 				continue
 			}
 			for i := h.Lo; i < h.Hi && left > 0; i++ {
-				if st, _ := j.state.Get(i); st == taskHeld && c.hedgeTask(j, i, holder, h.subHolders) {
+				if st, _ := j.state.Get(i); st == taskHeld && c.hedgeTask(j, i, holder, &h) {
 					left--
 				}
 			}
@@ -67,23 +73,56 @@ func (c *Core) hedgeJob(j *job) {
 	}
 }
 
-// hedgeTask grants a second attempt at task i to the nearest suitable waiting peer, and reports whether it found one.
-// holder and the peers in below already have the first attempt.
-func (c *Core) hedgeTask(j *job, i uint64, holder *downlink, below []PeerID) bool {
+// hedgeTask starts a second attempt at task i on this node or on the nearest suitable waiting peer, and reports whether
+// it did. h is the first attempt, which holder has.
+func (c *Core) hedgeTask(j *job, i uint64, holder *downlink, h *hold) bool {
+	// A task gets only one more attempt, so a slow node must not use it up unless the first attempt is hopeless.
+	size := c.sizeOf(j, endsLateFactor)
+	isHopelessFor := func(p PeerID) bool {
+		return (c.now - h.grantedAt).Seconds() > hedgeP90Factor*size.seconds/c.speedOf(j, j.terms.Name, p).Factor()
+	}
+	suits := func(p PeerID) bool {
+		return !slices.Contains(h.subHolders, p) && (!c.fastestSpeed(j).FasterThan(c.speedOf(j, j.terms.Name, p)) || isHopelessFor(p))
+	}
+	if !j.usesFiles() && !j.terms.Child && !j.usage.spawnsChildren && isHopelessFor(c.cfg.ID) && c.hedgeAtHome(j, i) {
+		return true
+	}
 	var best *downlink
 	for _, d := range c.offeringPeers { // offeringPeers includes every peer that waits for work
-		if d != holder && d.isWaitingForWork() && !slices.Contains(below, d.peer) && (best == nil || d.distanceLevel < best.distanceLevel) && c.mayHedgeAt(j, i, d) {
+		if d != holder && d.isWaitingForWork() && suits(d.peer) && (best == nil || d.distanceLevel < best.distanceLevel) && c.mayHedgeAt(j, i, d) {
 			best = d
 		}
 	}
-	if best == nil || c.journaledPrefix(j, best, Span{i, i + 1}).Len() == 0 {
+	return best != nil && c.hedgeAtPeer(j, i, best)
+}
+
+// hedgeAtPeer answers a peer's offer with a second attempt at task i, and reports whether it did.
+func (c *Core) hedgeAtPeer(j *job, i uint64, d *downlink) bool {
+	if !c.mayHedgeAt(j, i, d) || c.journaledPrefix(j, d, Span{i, i + 1}).Len() == 0 {
 		return false
 	}
-	offer := best.offers[0].N
-	best.offers = nil
-	c.grantHedge(j, i, best, offer)
+	offer := d.offers[0].N
+	d.offers = nil
+	c.grantHedge(j, i, d, offer)
 	return true
 }
+
+// hedgeAtHome starts a second attempt at task i on a free core of this node, and reports whether it did.
+func (c *Core) hedgeAtHome(j *job, i uint64) bool {
+	hasRoom := c.freeCores() > 0 && c.fits(&j.terms) && c.allowedLocally(j) > 0 && c.jobExclusionReason(j) == cause.None
+	if !hasRoom || !c.mayHedgeTask(j, i) || j.tenant == nil || j.tenant.cappingGroup() != nil || j.failures.taskExcludesPeer(i, c.cfg.ID) {
+		return false
+	}
+	one, a := Span{i, i + 1}, j.issueAttempt(1)
+	c.addHold(j, c.localHolds, hold{Span: one, attempt: a, knownStarted: true})
+	j.logEvent(logEntry{Kind: logStarted, Span: one, Attempt: a, Peer: c.cfg.ID, Why: reasonSecondAttempt})
+	c.chargeTo(j.tenant, func() {
+		c.startRun(Run{Piece: Piece{j.id, one, a}, Terms: j.terms, Repeats: true, Fails: j.noteAt(i).Fails}, c.now)
+	})
+	return true
+}
+
+const reasonSecondAttempt = "the first attempt was slow, so a second one runs in parallel"
 
 // hedgedTaskCount returns the number of tasks that have more than one attempt in progress.
 func (j *job) hedgedTaskCount() (n int) {
@@ -102,13 +141,18 @@ func (c *Core) handleHedgeTask(ev HedgeTask) {
 	}
 }
 
-// mayHedgeAt reports whether task i has exactly one attempt in progress and a second attempt may be granted to the
-// peer.
-func (c *Core) mayHedgeAt(j *job, i uint64, d *downlink) bool {
-	one := Span{i, i + 1}
+// mayHedgeTask reports whether task i has exactly one attempt in progress and may get a second.
+func (c *Core) mayHedgeTask(j *job, i uint64) bool {
 	st, _ := j.state.Get(i)
 	out, _ := j.holdCounts.Get(i)
-	if st != taskHeld || out != 1 || j.terms.forbidsDuplicates() || j.paused || j.inherited || c.allowedTasks(j) == 0 || j.noteAt(i).Suspect || len(c.graceHolds.holdsOf(j.id)) > 0 || d.recentlyRefused(c.now, j.id, one) || slices.Contains(j.failures.avoidedNodes, d.peer) {
+	isRunning := st == taskHeld && out == 1 && !j.paused && !j.inherited && len(c.graceHolds.holdsOf(j.id)) == 0
+	return isRunning && j.terms.mayRunTwice() && c.allowedTasks(j) > 0 && !j.noteAt(i).Suspect
+}
+
+// mayHedgeAt reports whether a second attempt at task i may be granted to the peer.
+func (c *Core) mayHedgeAt(j *job, i uint64, d *downlink) bool {
+	one := Span{i, i + 1}
+	if !c.mayHedgeTask(j, i) || d.recentlyRefused(c.now, j.id, one) || slices.Contains(j.failures.avoidedNodes, d.peer) {
 		return false
 	}
 	if slices.ContainsFunc(d.holdsOf(j.id), func(h hold) bool { _, ok := h.intersect(one); return ok }) {
@@ -122,8 +166,8 @@ func (c *Core) grantHedge(j *job, i uint64, d *downlink, offer uint64) {
 	a := j.issueAttempt(1)
 	p := Part{Piece: Piece{j.id, one, a}, Terms: j.terms.withoutHomeFields(), Warrant: c.issueWarrant(j.id, one, a, d.peer), Depth: 1, Fails: j.noteAt(i).Fails}
 	c.countHold(j, one)
-	j.logEvent(logEntry{Kind: logGranted, Span: one, Attempt: a, Peer: d.peer, Why: "the first attempt was slow, so a second one runs in parallel"})
-	c.sendGrant(d, offer, []Part{p}, []hold{{Span: one, attempt: a, fenced: j.terms.needsFencing()}}, 0)
+	j.logEvent(logEntry{Kind: logGranted, Span: one, Attempt: a, Peer: d.peer, Why: reasonSecondAttempt})
+	c.sendGrant(d, offer, []Part{p}, []hold{{Span: one, attempt: a, fenced: j.terms.needsFencing(), prefetchedFrom: one.Hi}}, 0)
 }
 
 // recordSubHolder records that a peer already has a piece through another holder's sub-grant. While that attempt is

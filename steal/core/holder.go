@@ -252,6 +252,10 @@ func (c *Core) handleGrant(u *uplink, m *Grant) {
 		return
 	}
 	u.lastAppliedGrant = m.N
+	if len(m.Parts) > 0 {
+		u.grantorTasks, u.grantorTasksAt = uint64(max(0, m.Rest)/max(1, m.Parts[0].Terms.Estimate)), c.now
+	}
+	c.adoptSpeeds(m.Speeds)
 	for _, l := range m.Lanes {
 		u.ensureLane(l.Lane)
 	}
@@ -450,6 +454,7 @@ func (c *Core) finishHeldRun(ev Finished, o Outcome, r *activeRun) {
 		if found {
 			u.growStealWindow(ev.Piece.Len())
 			c.thief.refreshVictimInfo(c.now, u)
+			c.thief.retryPassedOver(c.now, u.peer)
 			return
 		}
 	}

@@ -69,6 +69,11 @@ type job struct {
 	deferredAcks  []deferredAck
 
 	preemptions Spans[preemptionLoss] // run time lost by tasks that were stopped and requeued
+	speeds      *jobSpeeds            // the speeds that the tasks have shown; nil before the first has finished
+	restarted   Spans[bool]           // the tasks that were stopped once to move them to a faster node
+	// homePassedOverUntil is the time until which the queued tasks count as waiting for faster cores than this node's.
+	homePassedOverUntil time.Duration
+
 	gang        gangState
 	preferences preferenceCache
 	failures    startFailures
@@ -121,6 +126,7 @@ func (c *Core) extendJob(ev Extend) {
 
 // appendTasks adds n queued tasks to the end of a job.
 func (c *Core) appendTasks(j *job, n uint64) {
+	c.endPassOvers(j)
 	oldest := j.taskCount
 	for r := range j.queue.Runs() {
 		oldest = r.Lo
@@ -221,8 +227,15 @@ func (c *Core) requeue(j *job, s Span) {
 func (c *Core) commit(j *job, o Commit) {
 	c.recordOutcome(j, o)
 	if len(j.holdCounts.In(o.Piece.Span)) > 0 {
+		if o.State == task.Done {
+			c.learnFromLosers(j, o.Piece.Span)
+		}
 		c.dropHolds(j.id, o.Piece.Span)
 	}
+	if j.done {
+		c.finishLearning(j)
+	}
+	c.watchStragglers(j)
 }
 
 // recordOutcome marks the tasks of o as committed and emits the Commit. It panics if a task already has an outcome.
@@ -281,6 +294,10 @@ func (c *Core) startLocalTask(j *job) bool {
 		susp := n.Suspect
 		if !susp {
 			s.Hi = r.Lo + c.batchSizeUpTo(&j.terms, min(spare, j.singlePiecePrefix(r.Span).Len()), maxLocalBatchSize)
+		}
+		s.Hi = s.Lo + c.tasksToStartAtHome(j, s.Len())
+		if s.Len() == 0 {
+			return false
 		}
 		c.beginGathering(j, s.Lo)
 		a := j.issueAttempt(s.Len())

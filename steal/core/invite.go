@@ -296,9 +296,27 @@ func (c *Core) Appetite() int {
 	return n
 }
 
-func (c *Core) unmetPeerDemand() (n int) {
+// AppetiteFor is like Appetite, given the number of spawned tasks in the engine's deques. It does not count slow peers
+// that would finish one of these tasks later than this node finishes them all. withheld reports that there are such
+// peers, so the result may change without another Wanted.
+func (c *Core) AppetiteFor(spawned int) (n int, withheld bool) {
+	c.speeds.hiddenChildren = spawned
+	suits := func(p PeerID) bool {
+		enough := c.hasChildrenFor(p, 0)
+		withheld = withheld || !enough
+		return enough
+	}
+	n = c.unmetDemandOf(suits) + c.descendants.totalChildrenWanted()
+	c.wantedEmitted = n > 0 || withheld
+	return n, withheld
+}
+
+func (c *Core) unmetPeerDemand() int { return c.unmetDemandOf(func(PeerID) bool { return true }) }
+
+// unmetDemandOf returns how many more tasks the waiting peers could take for which include returns true.
+func (c *Core) unmetDemandOf(include func(PeerID) bool) (n int) {
 	for _, d := range c.offeringPeers {
-		if d.isWaitingForWork() {
+		if d.isWaitingForWork() && include(d.peer) {
 			if o := &d.offers[0]; slices.Contains(o.Kinds, task.KindFunc) {
 				n += int(min(int64(o.Tasks), max(0, int64(o.Cores))))
 			}

@@ -212,6 +212,8 @@ type (
 		Rest    time.Duration // estimated work left at the victim, which guides the thief's next choice
 		Service Service       // the lowest service among the sender's own jobs of which the peer holds tasks
 		Weight  Weight        // total weight of the sender's own jobs
+		// Speeds has what the sender has learnt about the first part's program, or is nil if that has not changed.
+		Speeds *ProgramSpeeds
 	}
 	// Drop tells the holder to stop and forget pieces.
 	Drop struct{ Pieces []Piece }

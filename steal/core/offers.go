@@ -36,6 +36,7 @@ const (
 // hypercube of Saraswat et al., PPoPP 2011).
 func (c *Core) setMembers(list []Member) {
 	c.cluster.setMembers(c.cfg.ID, list)
+	c.speeds.setMembers(list)
 	byPlace := func(a, b Member) int {
 		if d := strings.Compare(a.Place, b.Place); d != 0 {
 			return d
@@ -62,6 +63,7 @@ func (c *Core) setMembers(list []Member) {
 // longer members.
 func (c *Core) setMembersKeepLifelines(list []Member) {
 	c.cluster.setMembers(c.cfg.ID, list)
+	c.speeds.setMembers(list)
 	c.thief.setLifelines(c, slices.DeleteFunc(slices.Clone(c.thief.lifelines), func(p PeerID) bool {
 		_, member := c.cluster.find(p)
 		return !member
@@ -165,7 +167,12 @@ func (d *downlink) isWaitingForWork() bool {
 func (c *Core) answerOffer(d *downlink) {
 	o := d.offers[0]
 	why, rest, ok := c.grantForOffer(d, &o)
+	repeated := !ok && c.repeatStragglerAt(d)
+	if why != cause.ProofPending && why != cause.FilesUnreported {
+		delete(c.speeds.invitedAt, d.peer)
+	}
 	switch {
+	case repeated:
 	case ok:
 		d.offers = slices.Delete(d.offers, 0, 1)
 		c.inviter.forgetPeer(d.peer)

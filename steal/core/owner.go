@@ -31,6 +31,9 @@ func (c *Core) finishOwnerExecutedTask(ev Finished) {
 	}
 	if ev.State != task.Cancelled {
 		c.estimator.recordRunTime(j.terms.Name, ev.Ran, ev.Piece.Len())
+		if ev.State == task.Done {
+			c.learnSpeed(j, c.cfg.ID, ev.Piece.Span, ev.Ran)
+		}
 		j.recordUsage(ev.Ran, ev.Piece.Len())
 		j.recordSuccessfulStart(&Outcome{Piece: ev.Piece, Host: c.cfg.ID})
 	}
@@ -176,9 +179,7 @@ func (c *Core) checkDeferredAcks() {
 // Away returns how many tasks of a local job are held by peers. A task that two peers hold counts twice.
 func (c *grantor) Away(id JobID) (n uint64) {
 	for _, d := range c.activeDownlinks {
-		for _, h := range d.holdsOf(id) {
-			n += h.Len()
-		}
+		n += d.heldTasks(id)
 	}
 	return n
 }

@@ -162,5 +162,6 @@ func (c *Core) countSpreadOutcome(j *job, host PeerID, n uint64) {
 func (t *Terms) withoutHomeFields() Terms {
 	less := *t
 	less.Prefer, less.Near, less.Spread, less.Every, less.Rest, less.LongestRest = nil, "", "", 0, 0, 0
+	less.ImmutableArg = false
 	return less
 }

@@ -173,6 +173,21 @@ func (w *concert) reboot(jobs ...Restored) {
 	}
 }
 
+func TestACordonedHomeStartsNoRestoredTask(t *testing.T) {
+	w := newConcert(t, map[PeerID]int{"home": 1})
+	w.nodes["home"].cfg.Cordoned = true
+	w.reboot(Restored{Job: JobID{Home: "home", Seq: 1}, Terms: Terms{Name: "f", Kind: task.KindFunc, Durable: true}, N: 1})
+	w.pass(time.Minute)
+	if len(w.runs["home"]) != 0 {
+		t.Fatalf("the cordoned node has started %v", w.runs["home"])
+	}
+	w.step("home", Cordon{On: false})
+	w.pass(time.Second)
+	if len(w.runs["home"]) != 1 {
+		t.Errorf("the node runs %v after the cordon has ended, want one task", w.runs["home"])
+	}
+}
+
 // oldinc: a restarted durable home takes claims and outcomes of what its earlier incarnation granted.
 func TestARestartedHomeTakesWhatItGrantedBefore(t *testing.T) {
 	for _, ended := range []bool{false, true} {

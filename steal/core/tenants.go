@@ -222,10 +222,15 @@ func (c *machine) startNextTask(x *tenant) (started, waiting bool) {
 	if x.leaf.Capped() != nil {
 		return false, false
 	}
-	c.chargedTenant = x
-	started = x.startNext()
-	c.chargedTenant = nil
+	c.chargeTo(x, func() { started = x.startNext() })
 	return started, !started && x.isBlockedOnRoom()
+}
+
+// chargeTo calls start, and charges the tasks that it starts to a tenant.
+func (c *machine) chargeTo(x *tenant, start func()) {
+	c.chargedTenant = x
+	start()
+	c.chargedTenant = nil
 }
 
 // chargeRun charges a starting piece's estimated cost to the tenant that dispatch is starting. Each second costs the

@@ -17,7 +17,7 @@ type localWork struct {
 
 func (w *localWork) hasPendingTasks() bool { return w.job.hasQueuedTasks() && !w.job.paused }
 func (w *localWork) isReadyToStart() bool {
-	return w.job.hasQueuedTasks() && w.core.allowedLocally(w.job) > 0 && w.core.jobExclusionReason(w.job) == cause.None
+	return w.job.hasQueuedTasks() && w.core.allowedLocally(w.job) > 0 && w.core.jobExclusionReason(w.job) == cause.None && !w.job.isHomePassedOver()
 }
 func (w *localWork) startNext() bool {
 	w.job.leaveCohort() // if no task starts, the job may come to differ from the rest of its cohort

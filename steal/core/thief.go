@@ -87,7 +87,7 @@ func (c *Core) roomForTasks() int {
 	}
 	for j := range c.representativeJobs() {
 		spare := c.allowedTasks(j)
-		if spare == 0 || c.jobExclusionReason(j) != cause.None || !c.needsOnlyCores(&j.terms) {
+		if spare == 0 || c.jobExclusionReason(j) != cause.None || !c.needsOnlyCores(&j.terms) || j.isHomePassedOver() {
 			continue // the job will not use a local core now
 		}
 		tasks := min(j.queue.Len(), spare, 1<<30)
@@ -184,6 +184,9 @@ func (c *Core) seekWork() {
 	}
 	t.failedTries, t.serviceLimit, t.serviceLimitMisses = 0, 0, 0
 	t.nextStealAt = c.now + c.jitter(time.Second)
+	if !c.isLargeCluster() { // in a large cluster, a peer that does not answer is usually overloaded
+		t.nextStealAt = min(t.nextStealAt, t.earlyRetryAt(c.now))
+	}
 	if t.knowsVictims() || c.extraAnswerTimeout() > 0 {
 		c.wakeAt(t.nextStealAt)
 	}
@@ -331,7 +334,7 @@ func (t *thief) handleNoWork(c *Core, u *uplink, m *NoWork) {
 	}
 	t.addSuggestedVictims(c, m.Ask)
 	for k := range t.victims {
-		if t.victims[k].Peer == u.peer {
+		if t.victims[k].Peer == u.peer && m.Reason != cause.FinishesLater { // such a refusal may be reversed at any time
 			t.victims[k].Surplus = 0
 		}
 	}

@@ -101,6 +101,9 @@ type Terms struct {
 	Rest   time.Duration // delay before the first retry, doubled for each further one; 0 means none (retry.go)
 
 	LongestRest time.Duration
+	// ImmutableArg means that a call on the home node shares no memory with its caller. Only such a call may lose a race
+	// with a second attempt, because the caller may change the argument while the loser is still reading it.
+	ImmutableArg bool
 }
 
 // Where restricts the nodes on which a job's tasks may run. The zero value allows all nodes. The slices are shared and
@@ -137,6 +140,9 @@ func (t *Terms) needsFencing() bool {
 
 // forbidsDuplicates reports whether two copies of a task must never run at the same time.
 func (t *Terms) forbidsDuplicates() bool { return t.needsFencing() && !t.Idempotent }
+
+// mayRunTwice reports whether a task may get a second attempt only to finish sooner.
+func (t *Terms) mayRunTwice() bool { return t.Kind == task.KindFunc || t.Idempotent }
 
 // defaultCrashLimit is how often a started task may be lost with its node before it fails. HyperQueue has the same
 // default.

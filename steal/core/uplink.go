@@ -21,6 +21,9 @@ const (
 // of the current connection (its epoch), its leases and the tasks held over it. The holder opens the connections, so it
 // also numbers them.
 type uplink struct {
+	grantorTasks   uint64        // roughly how many tasks the grantor had left at its last grant
+	grantorTasksAt time.Duration // when that grant arrived
+
 	*stepContext
 	peer            PeerID
 	peerIncarnation uint64 // the peer's start count (incarnation), or 0 if unknown

@@ -198,6 +198,7 @@ type grantBuilder struct {
 	// noPrefetchTaskCount is the number of granted tasks of jobs for which the thief gets only one task per free core.
 	noPrefetchTaskCount uint64
 	hasSuspect          bool // the grant has a task that may have crashed a node, which must be granted alone
+	grantedTasks        uint64
 	parts               []Part
 	holds               []hold
 	refusalReason       cause.Cause
@@ -289,11 +290,17 @@ func (s *grantBuilder) addFromSource(src *taskSource) {
 			if n = min(n, s.tasksForBusyPeer(src)); n == 0 {
 				return // not counted as a refusal, because the peer has no free core
 			}
-		} else if src.canRunLocally {
+		} else if src.canRunLocally && !s.isAwaited(src) {
 			if n = min(n, s.tasksSoonerAtThief(src, e)); n == 0 {
 				s.recordRefusal(src, cause.SoonerLocally)
 				return
 			}
+		}
+		if n = s.tasksFinishedInTime(src, min(n, src.span.Hi-at)); n == 0 {
+			if len(s.parts) == 0 {
+				s.recordRefusal(src, cause.FinishesLater)
+			}
+			return
 		}
 		s.lastStage = checkedTasks
 		part := Span{at, min(src.span.Hi, at+n)}
@@ -331,6 +338,7 @@ func (s *grantBuilder) addFromSource(src *taskSource) {
 		}
 		s.hasSuspect = suspect
 		s.addPart(src, part, suspect)
+		s.grantedTasks += part.Len()
 		s.grantedWork += e * time.Duration(part.Len())
 		if src.canRunLocally {
 			s.ungrantedLocalWork -= e * time.Duration(part.Len())
@@ -341,6 +349,16 @@ func (s *grantBuilder) addFromSource(src *taskSource) {
 			s.noPrefetchTaskCount += part.Len()
 		}
 	}
+}
+
+// isAwaited reports whether slower cores were denied the tasks in the hope that a thief like this one would come.
+func (s *grantBuilder) isAwaited(src *taskSource) bool {
+	return src.job != nil && (src.job.isHomePassedOver() || s.offer.Cores > 0 && s.core.speeds.awaitsOffer(s.link.peer))
+}
+
+// tasksFinishedInTime returns how many of n more tasks the thief would finish before faster cores could (finishtime.go).
+func (s *grantBuilder) tasksFinishedInTime(src *taskSource, n uint64) uint64 {
+	return s.core.tasksFinishedInTime(src, s.link, s.offer, s.grantedTasks, n)
 }
 
 // gangOversubscribes reports whether the tasks are gang members that would start although the thief has no free core.
@@ -365,7 +383,8 @@ func (s *grantBuilder) recordRefusal(src *taskSource, why cause.Cause) {
 // addPart adds a span of the waiting tasks in src to the grant, records them as held by the thief, and logs the event.
 func (s *grantBuilder) addPart(src *taskSource, span Span, suspect bool) {
 	c, t := s.core, src.terms
-	h := hold{Span: span, fenced: t.needsFencing(), suspect: suspect}
+	freeCores := uint64(c.freeCoresOf(s.link, s.offer))
+	h := hold{Span: span, fenced: t.needsFencing(), suspect: suspect, prefetchedFrom: span.Lo + freeCores - min(freeCores, s.grantedTasks)}
 	p := Part{Terms: *t, Suspect: suspect}
 	if j := src.job; j != nil {
 		c.beginGathering(j, span.Lo)

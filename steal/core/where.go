@@ -91,8 +91,6 @@ func (o *Offer) cannotRunReason(p PeerID, t *Terms) cause.Cause {
 		return why
 	case !hasFunction(o.Functions, t):
 		return cause.UnknownFunction
-	case t.Gang > 0 && !slices.ContainsFunc(o.Free, func(f task.Need) bool { return f.Name == gangCoresResource }):
-		return cause.GangsUnsupported
 	case o.Memory > 0 && t.Needs.Memory > o.Memory:
 		return tooLittleMemory
 	}

@@ -48,6 +48,7 @@
 //
 // Stealing keeps its own averages (steal/core), because it needs the duration of a local queue many times per step,
 // independent of any peer. Decide needs a distribution for one task on each peer. Both learn from the same outcomes.
+// Package speed compares the nodes for stealing.
 //
 // # Rejected alternatives
 //
@@ -60,9 +61,8 @@
 //     announced speed is only the initial estimate.
 //   - Treating a timeout as an ordinary sample. It is only a lower bound, it arrives too late for the calls that were
 //     sent meanwhile, and it would distort the estimate long after the node has recovered.
-//   - Using the hedging of steal/core for a Race. That gives a second attempt only to a peer that is asking for work,
-//     never to the home node, and only after seconds. A Race consists of ordinary calls, so it needs no change to the
-//     lease protocol.
+//   - Using the hedging of steal/core for a Race. That waits until the job has no queued tasks, and knows nothing
+//     about deadlines. A Race consists of ordinary calls, so it needs no change to the lease protocol.
 //   - Thompson sampling and UCB. Both explore forever, at a rate that no user chose. A time budget is easier to
 //     understand.
 //

@@ -114,7 +114,7 @@ func init() {
 		newRecordCodec(tagProof, 4, (*coder).codeProof, causeField(func(m *core.Proof) *cause.Cause { return &m.Refused })),
 		newRecordCodec(tagAck, 3, (*coder).codeAck, serviceField(func(m *core.Ack) *core.Service { return &m.Service }), ackJobsField),
 		newRecordCodec(tagGrant, 6, (*coder).codeGrant, serviceField(func(m *core.Grant) *core.Service { return &m.Service }),
-			weightField(func(m *core.Grant) *core.Weight { return &m.Weight })),
+			weightField(func(m *core.Grant) *core.Weight { return &m.Weight }), grantSpeedsField),
 		newRecordCodec(tagDrop, 1, func(c *coder, m *core.Drop) { c.codePieces(&m.Pieces) }),
 		newRecordCodec(tagGone, 1, func(c *coder, m *core.Gone) { c.codePieces(&m.Pieces) }),
 		newRecordCodec(tagRecorded, 1, func(c *coder, m *core.Recorded) { c.codePieces(&m.Pieces) }),

@@ -7,6 +7,7 @@ import (
 
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/steal/core"
+	"github.com/filchsched/filch/steal/speed"
 )
 
 func TestReportsOnJobsTravel(t *testing.T) {
@@ -21,6 +22,7 @@ func TestReportsOnJobsTravel(t *testing.T) {
 		core.Beat{Descendants: []core.JobCores{{Job: root, Cores: -1500}}},
 		core.Offer{Occupants: []core.Occupant{{JobService: s, Yields: 2000, Uses: 4000}}},
 		core.Invite{Reclaim: &s},
+		core.Grant{Speeds: &core.ProgramSpeeds{Program: "xz", Nodes: []core.NodeSpeed{{Node: "board", Estimate: speed.Estimate{Log: -1.6, Variance: 0.01, Measured: true}, Work: 6, Age: 5}}}},
 		core.Grant{Parts: []core.Part{child(0, 3), child(1, 4)}},
 	} {
 		r := Frame{Frame: core.Frame{Msg: m}}

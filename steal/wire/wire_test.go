@@ -58,14 +58,14 @@ func fill(v reflect.Value, n *uint64) {
 	switch v.Kind() {
 	case reflect.Struct:
 		for k := range v.NumField() {
-			if v.Type() == reflect.TypeFor[core.Terms]() && slices.Contains([]string{"Here", "Over", "Receipts", "Carries", "Origin", "Rest", "LongestRest", "Near"}, v.Type().Field(k).Name) {
+			if v.Type() == reflect.TypeFor[core.Terms]() && slices.Contains([]string{"Here", "Over", "Receipts", "Carries", "Origin", "Rest", "LongestRest", "Near", "ImmutableArg"}, v.Type().Field(k).Name) {
 				continue // that is for home alone
 			}
 			if v.Type() == reflect.TypeFor[core.Terms]() && v.Type().Field(k).Name == "Hops" {
 				continue // TestReportsOnJobsTravel covers it
 			}
 			if slices.Contains([]string{"As", "Yield", "Safe", "Prefer", "Spread", "Every", "Gang", "Hosts", "preferredLabels", "Service", "Below",
-				"Weight", "Root", "Descendants", "Occupants", "Jobs", "Reclaim"}, v.Type().Field(k).Name) {
+				"Weight", "Root", "Descendants", "Occupants", "Jobs", "Reclaim", "Speeds"}, v.Type().Field(k).Name) {
 				continue // TestTenantsTravelBehindWhatOlderReleasesRead has these
 			}
 			fill(v.Field(k), n)

@@ -117,6 +117,10 @@ func (c *checker) checkStart(x *execution, b *jobSpec) {
 		if t.startedAttempts[x.Piece.Attempt] {
 			c.failTask(f, i, "attempt: %v runs twice, now at %s", x.Piece, x.n.name)
 		}
+		if x.Repeats && f.terms.Kind == task.KindProc && (!f.terms.Idempotent || f.terms.Where.Dir != nil) {
+			c.failTask(f, i, "hedge: %v is a second attempt at a command, beside the files of its job", x.Piece)
+		}
+		t.hedged = t.hedged || x.Repeats
 		if len(t.startedAttempts) > 0 && c.w.faults == 0 && t.failures == 0 && !b.hedged && !b.mayRerun && !t.hedged && !t.preempted && b.behaviors[i].unstartableOn == "" && !lacked {
 			c.failTask(f, i, "calm: task %d of %v runs again at %s, and nothing had happened", i, f.id, x.n.name)
 		}

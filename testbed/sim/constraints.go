@@ -111,7 +111,7 @@ func (c *checker) checkHedge(f *jobState, from *node, p *core.Part) {
 		return
 	}
 	f.tasks[p.Lo].hedged = true
-	if f.terms.Kind == task.KindProc && !f.terms.Idempotent && !f.terms.Keep {
+	if f.terms.Kind == task.KindProc && !f.terms.Idempotent {
 		c.failTask(f, p.Lo, "hedge: %v is a second attempt at a command", p.Piece)
 	}
 	if c.w.specs[f.id].hedged || c.w.faults > 0 {

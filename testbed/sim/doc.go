@@ -36,6 +36,7 @@
 //   - scale_stats.go: the counters.
 //   - scale_starvation.go: the check that no job stays far below its share of the cluster.
 //   - scale_fair_test.go, scale_short_test.go: fair shares, compared with a central scheduler (make fair).
+//   - unequal_test.go: small clusters of machines with different speeds (make unequal).
 //
 // # Results of the large simulation
 //

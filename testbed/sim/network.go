@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/filchsched/filch/steal/core"
@@ -129,7 +130,7 @@ func (w *world) send(n *node, e core.Send) {
 		return
 	}
 	if w.tracing {
-		w.logf("%s -> %s epoch %d #%d %T%+v", n.name, to.name, e.Frame.Epoch, e.Frame.Seq, e.Frame.Msg, e.Frame.Msg)
+		w.logf("%s -> %s epoch %d #%d %s", n.name, to.name, e.Frame.Epoch, e.Frame.Seq, describeMessage(e.Frame.Msg))
 	}
 	k := streamIndex(e.Up, e.Frame.Data)
 	e.Frame.Seq += c.forgedFrames[k]
@@ -205,4 +206,14 @@ func (w *world) removeClosedConns() {
 	}
 	clear(w.conns[len(live):])
 	w.conns = live
+}
+
+// describeMessage formats a message for the trace. It avoids addresses, which would differ between two runs of a seed.
+func describeMessage(m core.Message) string {
+	if g, ok := m.(core.Grant); ok && g.Speeds != nil {
+		speeds := *g.Speeds
+		g.Speeds = nil
+		return fmt.Sprintf("%T%+v with %+v", g, g, speeds)
+	}
+	return fmt.Sprintf("%T%+v", m, m)
 }

@@ -15,7 +15,7 @@ import (
 )
 
 var (
-	flagFull      = flag.Bool("full", false, "run the tests of fair shares at their full sizes")
+	flagFull      = flag.Bool("full", false, "run the tests of fair shares and unequal machines at their full sizes")
 	flagMayStarve = flag.Bool("may-starve", false, "measure fair shares without checking for starvation")
 )
 

@@ -21,6 +21,8 @@ type workload struct {
 	nice         int8
 	tenant       string
 	where        core.Where
+	isCommand    bool     // the tasks are commands that may not run twice, and not calls
+	salt         uint64   // selects the run times of a bag's tasks
 	seeds        []uint64 // each task's seed in a tree; a bag derives seeds from indices
 	depth        []uint8
 	tree         *taskTree
@@ -71,7 +73,7 @@ func (l *workload) seed(i uint64) uint64 {
 	if l.tree != nil {
 		return l.seeds[i]
 	}
-	return splitMix64(uint64(len(l.name))<<40 ^ i ^ uint64(l.home)<<48)
+	return splitMix64(uint64(len(l.name))<<40 ^ i ^ uint64(l.home)<<48 ^ l.salt<<20)
 }
 
 // lognormal returns a log-normally distributed duration with the given mean. The result is a function of the seed.
@@ -147,10 +149,14 @@ func (p *scaleWorld) submit(m *scaleNode, n int32, l *workload) {
 	if l.tree != nil && m.childJob == nil {
 		m.childJob = l
 	}
+	kind := task.KindFunc
+	if l.isCommand {
+		kind = task.KindProc
+	}
 	// Bypass the inbox. A busy loop would delay the submission, and children might be added to the job before it
 	// exists.
 	p.handle(m, n, inboxItem{frame: -1, ev: core.Submit{Ref: uint64(len(p.loads) - 1), N: l.n, Terms: core.Terms{
-		Name: l.name, Nice: l.nice, As: l.tenant, Where: l.where, Child: l.tree != nil && l.depth[0] > 0, Kind: task.KindFunc, InBytes: uint32(p.argBytes), OutBytes: uint32(p.resultBytes)}, Files: l.files.describeAll(l.n)}})
+		Name: l.name, Nice: l.nice, As: l.tenant, Where: l.where, Child: l.tree != nil && l.depth[0] > 0, Kind: kind, ImmutableArg: true, InBytes: uint32(p.argBytes), OutBytes: uint32(p.resultBytes)}, Files: l.files.describeAll(l.n)}})
 	p.scheduleTick(m, n)
 	p.noticeSurplus(m, n)
 }

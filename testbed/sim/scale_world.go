@@ -43,6 +43,34 @@ type scaleConfig struct {
 	mayStarve                                bool // starvation is measured, but does not fail the run
 	checkInvariants                          bool
 	seed                                     uint64
+	machines                                 []scaleMachine // the nodes of an unequal cluster; nil if all have the same cores
+	extraLatency                             time.Duration  // added to each frame's way
+}
+
+// A scaleMachine describes the cores of one node of an unequal cluster.
+type scaleMachine struct {
+	cores    int
+	slowdown float64 // how many times longer a task takes than on a fast core
+	// From throttledAt on, unless it is 0, the slowdown is throttledTo.
+	throttledAt time.Duration
+	throttledTo float64
+}
+
+// runTime returns how long a task that begins at the given time takes on the machine. work is its time on a fast core.
+func (m *scaleMachine) runTime(at, work time.Duration) time.Duration {
+	usual := time.Duration(float64(work) * m.slowdown)
+	if m.throttledAt == 0 || at+usual <= m.throttledAt {
+		return usual
+	}
+	before := max(0, m.throttledAt-at)
+	return before + time.Duration(float64(usual-before)/m.slowdown*m.throttledTo)
+}
+
+func (s *scaleConfig) coresOf(node int) int {
+	if s.machines != nil {
+		return s.machines[node].cores
+	}
+	return s.cores
 }
 
 // A scaleNode is one node of a scaleWorld.
@@ -85,8 +113,11 @@ type inFlightFrame struct {
 // A runningPiece is a piece that is running on a node of a scaleWorld.
 type runningPiece struct {
 	core.Run
-	duration time.Duration // the run time, without delays caused by the event loop
-	cpuMark  time.Duration // the node's cpuTime when the end was last scheduled
+	duration  time.Duration // the run time, without delays caused by the event loop
+	node      int32
+	startedAt time.Duration
+	halted    bool          // the core already knows that the piece has ended
+	cpuMark   time.Duration // the node's cpuTime when the end was last scheduled
 }
 
 // A submission is a workload that is scheduled to be submitted on a node.
@@ -105,7 +136,7 @@ func newScaleWorld(s scaleConfig) *scaleWorld {
 		m.zone = m.rack / int32(s.racksPerZone)
 		m.nextTick = -1
 		m.core = core.New(core.Config{ID: m.id, Incarnation: 1, Key: [32]byte{byte(k), byte(k >> 8)}, Seed: s.seed<<20 + uint64(k),
-			Cores: s.cores, Shares: s.shares, Kinds: []task.Kind{task.KindFunc}, Loose: true, Check: s.checkInvariants}, 0)
+			Cores: s.coresOf(k), Shares: s.shares, Kinds: []task.Kind{task.KindFunc, task.KindProc}, Loose: true, Check: s.checkInvariants}, 0)
 	}
 	p.sendMemberLists()
 	p.queue.add(scaleEvent{kind: onCheck})
@@ -130,7 +161,7 @@ func (p *scaleWorld) sendMemberLists() {
 				if o == k {
 					level = levelRack
 				}
-				list[o] = core.Member{Peer: n.id, Place: fmt.Sprintf("z%03d/r%04d", n.zone, n.rack), Level: uint8(level), RTT: 2 * latency[level], Cores: int32(p.cores)}
+				list[o] = core.Member{Peer: n.id, Place: fmt.Sprintf("z%03d/r%04d", n.zone, n.rack), Level: uint8(level), RTT: 2 * (latency[level] + p.extraLatency), Cores: int32(p.coresOf(o))}
 				if p.hideLevels {
 					list[o].Place, list[o].Level, list[o].RTT = fmt.Sprintf("%05d", places[o]), levelRack, 0
 				}
@@ -298,6 +329,10 @@ func (p *scaleWorld) applyEffect(m *scaleNode, n int32, e core.Effect, at time.D
 	case core.Run:
 		l := p.loadByJob[e.Piece.Job]
 		w := runningPiece{Run: e, duration: l.runTime(e.Piece.Span) + p.fetchInputs(l, n, e.Piece.Span, at), cpuMark: m.cpuTime}
+		if p.machines != nil {
+			w.duration = p.machines[n].runTime(at, w.duration)
+		}
+		w.node, w.startedAt = n, at
 		m.busyCores++
 		p.recordStart(n, l, &w, at)
 		p.queue.add(scaleEvent{at: at + costRun + w.duration, kind: onPieceEnd, node: n, payload: p.pieces.put(w)})
@@ -310,7 +345,10 @@ func (p *scaleWorld) applyEffect(m *scaleNode, n int32, e core.Effect, at time.D
 		p.checkCommit(m, n, e)
 		return at + costPiece
 	case core.Halt:
-		// This is the slower attempt of a hedged task. Functions may ignore a halt, so it continues to run.
+		// This is the slower attempt of a hedged task. Functions may ignore a halt, so it continues in a large cluster.
+		if p.machines != nil {
+			p.haltPiece(m, n, e.Piece, at)
+		}
 	case core.Took:
 		p.fail("taken: %v from %s, and no node is lost", e.Piece, e.Peer)
 	}
@@ -365,7 +403,7 @@ func (p *scaleWorld) send(m *scaleNode, n int32, e core.Send, at time.Duration) 
 	}
 	*free = gone
 	p.countFrame(e.Frame.Msg, n, to, level, size)
-	p.queue.add(scaleEvent{at: gone + latency[level], kind: onArrival, node: to,
+	p.queue.add(scaleEvent{at: gone + latency[level] + p.extraLatency, kind: onArrival, node: to,
 		payload: p.inFlight.put(inFlightFrame{from: n, to: to, up: e.Up, size: int32(size), records: int32(records), frame: e.Frame})})
 	return at
 }
@@ -374,7 +412,11 @@ func (p *scaleWorld) send(m *scaleNode, n int32, e core.Send, at time.Duration) 
 // the end by the piece's share of that time instead.
 func (p *scaleWorld) finishPiece(m *scaleNode, o scaleEvent) {
 	w := &p.pieces.all[o.payload]
-	if late := (m.cpuTime - w.cpuMark) / time.Duration(p.cores); late > time.Microsecond {
+	if w.halted {
+		p.pieces.take(o.payload)
+		return
+	}
+	if late := (m.cpuTime - w.cpuMark) / time.Duration(p.coresOf(int(o.node))); late > time.Microsecond {
 		w.cpuMark = m.cpuTime
 		p.queue.add(scaleEvent{at: p.now + late, kind: onPieceEnd, node: o.node, payload: o.payload})
 		return
@@ -383,4 +425,20 @@ func (p *scaleWorld) finishPiece(m *scaleNode, o scaleEvent) {
 	m.busyCores--
 	p.recordEnd(m, o.node, &done)
 	p.enqueue(m, o.node, inboxItem{frame: -1, ev: core.Finished{Piece: done.Piece, State: task.Done, Ran: done.duration}})
+}
+
+// haltPiece ends a running piece without an outcome.
+func (p *scaleWorld) haltPiece(m *scaleNode, n int32, piece core.Piece, at time.Duration) {
+	for k := range p.pieces.all {
+		if w := &p.pieces.all[k]; w.node == n && w.Piece == piece && !w.halted {
+			w.halted = true
+			m.busyCores--
+			p.recordEnd(m, n, w)
+			m.inbox = append(m.inbox, inboxItem{frame: -1, ev: core.Finished{Piece: piece, State: task.Cancelled, Ran: at - w.startedAt}})
+			if !m.wakeScheduled {
+				m.wakeScheduled = true
+				p.queue.add(scaleEvent{at: at, kind: onWake, node: n})
+			}
+		}
+	}
 }

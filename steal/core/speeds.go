@@ -1,0 +1,391 @@
+package core
+
+import (
+	"math"
+	"slices"
+	"time"
+
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/steal/speed"
+)
+
+// This file feeds package speed with the run times of tasks, and answers how fast a program runs on a node. A home node
+// learns from the outcomes of its jobs. It tells its holders what it has learnt, because they may pass tasks on, and may
+// be the home node of the next job.
+
+// A speedTracker holds what this node knows about the speeds of the members.
+type speedTracker struct {
+	table                 speed.Table
+	reportedVersion       uint64 // the table's version at the last SpeedsChanged
+	nextReportAt          time.Duration
+	lowestLog, highestLog float64 // the extremes of the speeds that members have announced, as in speed.Estimate.Log
+	totalCores            int     // the cores of all members
+
+	warmSince    map[programAt]time.Duration // when a node first finished a carried command of a program
+	passedOver   map[programAt]*passOver     // the nodes that were recently denied a task (finishtime.go)
+	trialAt      map[PeerID]time.Duration    // when a node last got a task in order to measure it again
+	firstStopped map[PeerID]JobID            // the first job of which a command was stopped on a node (stragglers.go)
+	invitedAt    map[PeerID]time.Duration    // when a faster node was invited, if it has made no offer since
+	toInvite     []PeerID                    // the faster nodes to invite at the end of the step
+	// hiddenChildren is the number of spawned tasks in the engine's deques, as of the last call of AppetiteFor.
+	hiddenChildren int
+}
+
+// A programAt is a program on a node.
+type programAt struct {
+	program string
+	node    PeerID
+}
+
+// jobSpeeds holds the speeds that the tasks of one job have shown.
+type jobSpeeds struct {
+	speed.Job
+	nextUpdateAt time.Duration
+}
+
+// A NodeSpeed is the speed that a program has shown on a node. See speed.Record.
+type NodeSpeed struct {
+	Node PeerID
+	speed.Estimate
+	Work float64
+	Age  time.Duration
+}
+
+// ProgramSpeeds lists the speeds that a program has shown.
+type ProgramSpeeds struct {
+	Program string
+	Nodes   []NodeSpeed
+}
+
+// SpeedsChanged is an Effect that reports all remembered speeds after a notable change, for Config.Speeds after a restart.
+type SpeedsChanged struct{ Records []speed.Record }
+
+func (SpeedsChanged) effect() {}
+
+const (
+	// speedUpdateInterval, times the number of nodes that have run a job's tasks, is the shortest interval between two
+	// computations of the job's speeds. A computation takes a few microseconds for each node.
+	speedUpdateInterval = 2 * time.Millisecond
+	// longTaskFactor is the multiple of that interval from which a task is worth a computation of its own.
+	longTaskFactor = 50
+	// speedReportInterval is the shortest interval between two SpeedsChanged.
+	speedReportInterval = 100 * time.Millisecond
+	// maxTrackedEntries limits each of the maps of a speedTracker. A map that is full is cleared.
+	maxTrackedEntries = 4096
+)
+
+func (t *speedTracker) init(cfg *Config) {
+	for _, r := range cfg.Speeds {
+		t.table.Put(r)
+	}
+	t.reportedVersion = t.table.Version()
+	t.warmSince, t.passedOver = make(map[programAt]time.Duration), make(map[programAt]*passOver)
+	t.firstStopped = make(map[PeerID]JobID)
+	t.trialAt, t.invitedAt = make(map[PeerID]time.Duration), make(map[PeerID]time.Duration)
+}
+
+// setMembers records the totals of a new member list.
+func (t *speedTracker) setMembers(list []Member) {
+	lowest, highest := int32(math.MaxInt32), int32(0)
+	t.totalCores = 0
+	for k := range list {
+		lowest, highest = min(lowest, list[k].speedOrUsual()), max(highest, list[k].speedOrUsual())
+		t.totalCores += max(1, int(list[k].Cores))
+	}
+	t.lowestLog, t.highestLog = speed.Announced(int(lowest)).Log, speed.Announced(int(highest)).Log
+}
+
+func (m *Member) speedOrUsual() int32 {
+	if m.Speed <= 0 {
+		return 1000
+	}
+	return m.Speed
+}
+
+// awaitsOffer reports whether a faster peer was invited and its offer has not been answered yet.
+func (t *speedTracker) awaitsOffer(p PeerID) bool {
+	_, ok := t.invitedAt[p]
+	return ok
+}
+
+// putBounded stores a value in one of the maps of a speedTracker.
+func putBounded[K comparable, V any](m map[K]V, key K, value V) {
+	if len(m) >= maxTrackedEntries {
+		clear(m)
+	}
+	m[key] = value
+}
+
+// Speeds returns the speeds that this node has learnt.
+func (c *Core) Speeds() []speed.Record { return c.speeds.table.Records(c.now) }
+
+// priorSpeed returns the speed to expect of a program on a node, before the tasks of a job have shown it.
+func (c *Core) priorSpeed(program string, p PeerID) speed.Estimate {
+	if e, ok := c.speeds.table.Estimate(program, string(p), c.now); ok {
+		return e
+	}
+	m, _ := c.cluster.find(p)
+	return speed.Announced(int(m.speedOrUsual()))
+}
+
+// speedOf returns the speed of a job's tasks on a node. j is nil for the tasks of another home node.
+func (c *Core) speedOf(j *job, program string, p PeerID) speed.Estimate {
+	if j != nil && j.speeds != nil {
+		if e, ok := j.speeds.Estimate(string(p)); ok {
+			return e
+		}
+	}
+	return c.priorSpeed(program, p)
+}
+
+// fastestSpeed returns an upper bound on the speed of a job's tasks on any node. j may be nil.
+func (c *Core) fastestSpeed(j *job) speed.Estimate {
+	highest := max(c.speeds.highestLog, c.speeds.table.Highest())
+	if j != nil && j.speeds != nil {
+		highest = max(highest, j.speeds.Highest())
+	}
+	return speed.Estimate{Log: highest}
+}
+
+// mayBeUnequal reports whether some nodes of a small cluster may be faster than others at a job's tasks. That includes
+// the first tasks of a new program if they may run twice, because a second attempt needs to know where the first runs.
+func (c *Core) mayBeUnequal(j *job) bool {
+	isNew := j.terms.mayRunTwice() && c.estimator.sampleCount(j.terms.Name) == 0 && j.terms.Estimate == 0
+	return !c.isLargeCluster() && (isNew || c.hasUnequalSpeeds(j))
+}
+
+// hasUnequalSpeeds reports whether any announced or measured speeds differ.
+func (c *Core) hasUnequalSpeeds(j *job) bool {
+	return c.fastestSpeed(j).FasterThan(speed.Estimate{Log: min(c.speeds.lowestLog, c.speeds.table.Lowest())})
+}
+
+// hasComparableTasks reports whether the run times of a job's tasks say anything about the nodes. A call that spawns
+// tasks is as large as its part of the recursion, and other nodes do some of its work. In a large cluster, most
+// nodes run too few tasks of a job, and some would seem slow by chance.
+func (c *Core) hasComparableTasks(j *job) bool {
+	t := &j.terms
+	return len(c.cluster.members) > 1 && !c.isLargeCluster() && j.taskCount > 1 && !t.Where.Local && !t.Child && !j.usage.spawnsChildren && t.Gang == 0
+}
+
+// isColdStart reports whether a task that began at the given time had to fetch its program's files first. Its run time
+// then says nothing about the node's speed.
+func (c *Core) isColdStart(t *Terms, p PeerID, began time.Duration) bool {
+	if !t.Carries || p == c.cfg.ID {
+		return false
+	}
+	if since, ok := c.speeds.warmSince[programAt{t.Name, p}]; ok {
+		return began < since
+	}
+	_, hasRunBefore := c.speeds.table.Find(t.Name, string(p), c.now)
+	return !hasRunBefore
+}
+
+// learnSpeed records that the tasks of a span have succeeded on a node after a total run time of ran.
+func (c *Core) learnSpeed(j *job, host PeerID, s Span, ran time.Duration) {
+	cold := c.isColdStart(&j.terms, host, c.now-ran)
+	if key := (programAt{j.terms.Name, host}); cold {
+		if _, ok := c.speeds.warmSince[key]; !ok {
+			putBounded(c.speeds.warmSince, key, c.now)
+		}
+	} else if ran > 0 && c.hasComparableTasks(j) && c.trackSpeed(j, host) {
+		j.speeds.Add(speed.Sample{Node: string(host), Index: s.Lo, Ran: min(ran/time.Duration(min(s.Len(), 1<<32)), maxRunTimeSample)})
+		if ran > longTaskFactor*speedUpdateInterval*time.Duration(j.speeds.Nodes()) {
+			j.speeds.nextUpdateAt = c.now // the node is about to ask for its next task
+		}
+		c.updateSpeeds(j)
+	}
+}
+
+// trackSpeed makes a job estimate the speed of a node, and reports whether it does.
+func (c *Core) trackSpeed(j *job, p PeerID) bool {
+	if j.speeds == nil {
+		j.speeds = new(jobSpeeds)
+	}
+	return j.speeds.Track(string(p), func() speed.Estimate { return c.priorSpeed(j.terms.Name, p) })
+}
+
+// updateSpeeds recomputes the speeds of a job and remembers them, unless that was done a moment ago.
+func (c *Core) updateSpeeds(j *job) {
+	if j.speeds == nil || c.now < j.speeds.nextUpdateAt {
+		return
+	}
+	var running []speed.Sample
+	for _, d := range c.holdersOf(j.id) {
+		for _, r := range c.runningTasks(j, d) {
+			if !c.isColdStart(&j.terms, d.peer, r.startedAt) && c.trackSpeed(j, d.peer) {
+				running = append(running, speed.Sample{Node: string(d.peer), Index: r.index, Ran: c.now - r.startedAt})
+			}
+		}
+	}
+	hasNews := j.speeds.Changed()
+	j.speeds.Update(running, c.speeds.highestLog)
+	work, _, _ := j.speeds.Work()
+	interval := speedUpdateInterval * time.Duration(j.speeds.Nodes())
+	if work < interval.Seconds() {
+		interval *= 10 // such short tasks matter little, and would pay for the computation
+	}
+	j.speeds.nextUpdateAt = c.now + interval
+	if hasNews && !j.terms.Over { // commands that oversubscribe the home node's cores make it seem slow
+		for _, r := range j.speeds.Records(j.terms.Name, c.now) {
+			c.speeds.table.Put(r)
+		}
+	}
+}
+
+// finishLearning remembers what the last tasks of a job have shown.
+func (c *Core) finishLearning(j *job) {
+	if j.speeds == nil || c.estimator.meanRunTime(&j.terms) < minWatchedRunTime {
+		return
+	}
+	if j.speeds.Changed() {
+		j.speeds.nextUpdateAt = c.now
+		c.updateSpeeds(j)
+	}
+	c.speeds.table.ForgetExplained(j.terms.Name, &j.speeds.Job)
+}
+
+// reportSpeeds tells the driver about notable changes in the remembered speeds.
+func (c *Core) reportSpeeds() {
+	t := &c.speeds
+	switch {
+	case t.table.Version() == t.reportedVersion:
+	case c.now < t.nextReportAt:
+		c.wakeAt(t.nextReportAt)
+	default:
+		t.reportedVersion, t.nextReportAt = t.table.Version(), c.now+speedReportInterval
+		c.emit(SpeedsChanged{c.Speeds()})
+	}
+}
+
+// speedsForHolder returns the speeds to send with a grant, or nil if the peer already has them.
+func (c *Core) speedsForHolder(d *downlink, parts []Part) *ProgramSpeeds {
+	version, program := c.speeds.table.Version(), parts[0].Terms.Name
+	if version == 0 || c.isLargeCluster() || parts[0].Job.Home != c.cfg.ID || d.sentSpeeds.version == version && d.sentSpeeds.program == program {
+		return nil
+	}
+	d.sentSpeeds.version, d.sentSpeeds.program = version, program
+	var nodes []NodeSpeed
+	for _, m := range c.cluster.members {
+		if r, ok := c.speeds.table.Find(program, string(m.Peer), c.now); ok && len(nodes) < speed.MaxNodes {
+			nodes = append(nodes, NodeSpeed{Node: m.Peer, Estimate: r.Estimate, Work: r.Work, Age: c.now - r.At})
+		}
+	}
+	if nodes == nil {
+		return nil
+	}
+	return &ProgramSpeeds{Program: program, Nodes: nodes}
+}
+
+// adoptSpeeds remembers the speeds that a home node has sent with a grant. s may be nil.
+func (c *Core) adoptSpeeds(s *ProgramSpeeds) {
+	if s == nil {
+		return
+	}
+	for _, n := range s.Nodes {
+		if _, isMember := c.cluster.find(n.Node); isMember {
+			at := c.now - min(max(n.Age, 0), speed.RecordTTL)
+			c.speeds.table.Put(speed.Record{Program: s.Program, Node: string(n.Node), Estimate: n.Estimate, Work: n.Work, At: at})
+		}
+	}
+}
+
+// A runningTask is a task that is believed to be running on a node.
+type runningTask struct {
+	index     uint64
+	attempt   Attempt
+	startedAt time.Duration
+}
+
+// holdersOf returns the nodes that hold tasks of a job from this node, beginning with this node's own cores.
+func (c *Core) holdersOf(id JobID) (all []*downlink) {
+	if len(c.localHolds.holdsOf(id)) > 0 {
+		all = append(all, c.localHolds)
+	}
+	for _, d := range c.activeDownlinks {
+		if len(d.holdsOf(id)) > 0 {
+			all = append(all, d)
+		}
+	}
+	return all
+}
+
+// slotsAt returns how many tasks with these terms a node can run at once.
+func (c *Core) slotsAt(p PeerID, t *Terms) int {
+	cores := c.cores
+	if p != c.cfg.ID {
+		m, _ := c.cluster.find(p)
+		cores = max(1, int(m.Cores))
+	} else if t.Here > 0 && cores > 0 {
+		return min(int(t.Here), max(1, int(task.Count(cores)/t.taskCores())))
+	}
+	return min(cores, max(1, int(task.Count(cores)/t.taskCores())))
+}
+
+// runningTasks returns the tasks of a local job that a holder is running. A peer does not report starts, so it is assumed
+// to start its tasks in order, when they arrive or when an earlier task ends. A batch of calls counts as one task.
+func (c *Core) runningTasks(j *job, d *downlink) (all []runningTask) {
+	holds := d.holdsOf(j.id)
+	if d == c.localHolds {
+		for _, h := range holds {
+			if r := c.runOf(Piece{j.id, h.Span, h.attempt}); r != nil {
+				all = append(all, runningTask{h.Lo, h.attempt, c.now - (c.now-r.startedAt-r.totalFrozenTime(c.now))/time.Duration(h.Len())})
+			}
+		}
+		return all
+	}
+	var prefetched []int // the positions in all of the tasks that had to wait for a core
+	slots := c.slotsAt(d.peer, &j.terms)
+	for k := 0; k < len(holds) && len(all) < slots; k++ {
+		h := &holds[k]
+		for i := h.Lo; i < h.Hi && len(all) < slots && h.limboUntil == 0; i++ {
+			if i >= h.prefetchedFrom {
+				prefetched = append(prefetched, len(all))
+			}
+			all = append(all, runningTask{i, h.attempt, h.grantedAt})
+		}
+	}
+	// Each prefetched task took the core of a task that ended, and the last one took that of the latest.
+	for k := 1; k <= min(len(prefetched), len(d.recentEnds)); k++ {
+		r := &all[prefetched[len(prefetched)-k]]
+		r.startedAt = max(r.startedAt, d.recentEnds[len(d.recentEnds)-k])
+	}
+	return all
+}
+
+// maxRecentEnds is the number of a holder's latest outcomes for which the time is kept.
+const maxRecentEnds = 64
+
+// recordEnd records that the peer has reported an outcome.
+func (d *downlink) recordEnd() {
+	if len(d.recentEnds) == 2*maxRecentEnds {
+		d.recentEnds = slices.Delete(d.recentEnds, 0, maxRecentEnds)
+	}
+	d.recentEnds = append(d.recentEnds, d.now)
+}
+
+// longAgo is a time before any event, to which durations can be added.
+const longAgo = -never / 2
+
+// lastEndAt returns when the peer last reported an outcome, or longAgo.
+func (d *downlink) lastEndAt() time.Duration {
+	if len(d.recentEnds) == 0 {
+		return longAgo
+	}
+	return d.recentEnds[len(d.recentEnds)-1]
+}
+
+// lastActiveAt returns when the peer last got tasks or reported an outcome, or longAgo.
+func (d *downlink) lastActiveAt() time.Duration {
+	if d.lastGrantNumber == 0 {
+		return d.lastEndAt()
+	}
+	return max(d.lastEndAt(), d.lastGrantAt)
+}
+
+// heldTasks returns the number of a job's tasks that the peer holds.
+func (d *downlink) heldTasks(id JobID) (n uint64) {
+	for _, h := range d.holdsOf(id) {
+		n += h.Len()
+	}
+	return n
+}

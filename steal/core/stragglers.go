@@ -1,0 +1,353 @@
+package core
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
+	"github.com/filchsched/filch/steal/speed"
+)
+
+// This file moves the last tasks of a job from slow nodes to faster cores that have become idle, including this node's
+// own. Tasks that have not started are recalled. A running task gets a second attempt (hedge.go) if it may run twice and
+// one of these holds:
+//
+//   - Its node is slower, and the idle core would finish first.
+//   - It is late, and its node has finished no task of the job, so the node may be much slower than it seems.
+//
+// A command that works on the job's files is stopped instead, and starts again once its end is confirmed. Two attempts
+// would write to the same files, and the one that loses is killed at an arbitrary point.
+
+const (
+	// minStragglerGain is the least time that a second attempt must be expected to save.
+	minStragglerGain = 100 * time.Millisecond
+	// minWatchedRunTime is the shortest mean run time at which the end of a job is watched closely.
+	minWatchedRunTime = 10 * time.Millisecond
+	// minStragglerAge is how long a task must have run before it can count as late, in addition to four round trips.
+	minStragglerAge = 100 * time.Millisecond
+	// lateFactor is how many times the expected run time a task must have run to count as late, if all tasks are alike.
+	lateFactor = 1.1
+	// stoppedLateFactor is the same for a task that is stopped, whose run time then counts as a sample.
+	stoppedLateFactor = 1.5
+	// minIdleBeforeRepeatingChildren is how long a core must have found no work before it repeats a call that spawns
+	// tasks. It usually does better by stealing some of these tasks.
+	minIdleBeforeRepeatingChildren = 250 * time.Millisecond
+	// stragglerChecksPerTask is how often stragglers are looked for during the run time of a task.
+	stragglerChecksPerTask = 16
+)
+
+// An idleNode is a node with a free core that could repeat a task.
+type idleNode struct {
+	link     *downlink // home.localHolds for this node
+	estimate speed.Estimate
+	idleFor  time.Duration
+}
+
+// watchStragglers schedules a check for stragglers if a job has no more tasks for cores that become idle.
+func (c *Core) watchStragglers(j *job) {
+	if c.mayHaveStragglers(j) && c.estimator.meanRunTime(&j.terms) >= minWatchedRunTime {
+		c.hedgeCheckAt = min(c.hedgeCheckAt, max(c.now, c.earliestHedgeCheckAt))
+		c.wakeAt(c.hedgeCheckAt)
+	}
+}
+
+// mayHaveStragglers reports whether all unfinished tasks of a job have left its queue, and some of them could move.
+func (c *Core) mayHaveStragglers(j *job) bool {
+	t := &j.terms
+	if j.outstanding == 0 || j.hasQueuedTasks() || j.paused || j.cancelled || len(c.cluster.members) < 2 || t.Where.Local || len(t.Where.On) == 1 || t.Gang > 0 {
+		return false
+	}
+	if c.isLargeCluster() && !c.hasUnequalSpeeds(j) {
+		return false
+	}
+	return t.mayRunTwice() || j.outstanding > 1 && j.speeds != nil // a command can only be recalled
+}
+
+// relieveSlowNodes moves a job's tasks from slow nodes to idle cores. It returns when to check the job again.
+func (c *Core) relieveSlowNodes(j *job) (again time.Duration) {
+	if !c.mayHaveStragglers(j) {
+		return never
+	}
+	c.updateSpeeds(j)
+	f := forecast{core: c, job: j, id: j.id, terms: &j.terms, size: c.sizeOf(j, endsLateFactor)}
+	idle, absent := f.idleNodes()
+	for _, to := range idle {
+		started := f.relieve(to)
+		for started && to.link == c.localHolds { // a peer makes a new offer for each of its cores
+			started = f.relieve(to)
+		}
+	}
+	for _, to := range absent {
+		if from, _ := f.worstStraggler(to); from != nil {
+			c.inviteFaster(to.link.peer)
+			break
+		}
+	}
+	if len(idle)+len(absent) == 0 && c.freeCores() == 0 || !j.terms.mayRunTwice() {
+		return hedgeInterval
+	}
+	each := toDuration(f.size.seconds / c.fastestSpeed(j).Factor())
+	return min(max(each/stragglerChecksPerTask, minWatchedRunTime), hedgeInterval)
+}
+
+// idleNodes returns the nodes that have a free core for the job, fastest first. absent lists members that may have one,
+// but have no offer at this node.
+func (f *forecast) idleNodes() (idle, absent []idleNode) {
+	c, j := f.core, f.job
+	hasRoom := c.freeCores() > 0 && c.fits(&j.terms) && c.allowedLocally(j) > 0 && f.mayRunAt(c.localHolds)
+	if hasRoom && !c.thief.isSearching() {
+		idle = append(idle, idleNode{c.localHolds, c.speedOf(j, j.terms.Name, c.cfg.ID), c.now - c.lastFreeCoreStartAt()})
+	}
+	for _, d := range c.offeringPeers {
+		if to, ok := f.offeringNode(d); ok {
+			idle = append(idle, to)
+		}
+	}
+	slices.SortStableFunc(idle, func(a, b idleNode) int { return cmp.Compare(b.estimate.Log, a.estimate.Log) })
+	if c.isLargeCluster() || c.thief.knowsOtherHomesWork(c.now) {
+		return idle, nil
+	}
+	for k := range c.cluster.members {
+		p := c.cluster.members[k].Peer
+		d := cmp.Or(c.downlinks[p], &downlink{peer: p})
+		if p != c.cfg.ID && len(d.offers) == 0 && d.heldTasks(j.id) < uint64(c.slotsAt(p, &j.terms)) && f.mayRunAt(d) {
+			absent = append(absent, idleNode{d, c.speedOf(j, j.terms.Name, p), c.now - d.lastActiveAt()})
+		}
+	}
+	return idle, absent
+}
+
+// offeringNode describes a peer that has offered a free core on which the job's tasks can run.
+func (f *forecast) offeringNode(d *downlink) (to idleNode, ok bool) {
+	if !d.isWaitingForWork() {
+		return to, false
+	}
+	o := &d.offers[0]
+	ok = o.Cores > 0 && o.Below == 0 && o.cannotRunReason(d.peer, f.terms) == cause.None && f.mayRunAt(d)
+	return idleNode{d, f.core.speedOf(f.job, f.terms.Name, d.peer), o.Waiting + f.core.now - o.receivedAt}, ok
+}
+
+// repeatStragglerAt answers an offer for which no task is queued with a second attempt, and reports whether it did.
+func (c *Core) repeatStragglerAt(d *downlink) bool {
+	if c.isLargeCluster() || !c.speeds.awaitsOffer(d.peer) {
+		return false
+	}
+	for _, id := range c.heldJobIDs() {
+		j := c.jobs[id]
+		if j == nil || !c.mayHaveStragglers(j) {
+			continue
+		}
+		f := forecast{core: c, job: j, id: j.id, terms: &j.terms, size: c.sizeOf(j, endsLateFactor)}
+		if to, ok := f.offeringNode(d); ok && f.relieve(to) && len(d.offers) == 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// heldJobIDs returns the jobs of which this node runs tasks as their home node, or has granted tasks to peers.
+func (c *Core) heldJobIDs() []JobID {
+	all := slices.Clone(c.localHolds.jobIDs)
+	seen := make(map[JobID]bool)
+	for _, d := range c.activeDownlinks {
+		all = append(all, d.jobIDs...)
+	}
+	return slices.DeleteFunc(all, func(id JobID) bool {
+		was := seen[id]
+		seen[id] = true
+		return was
+	})
+}
+
+// relieve gives an idle node the task that gains most by moving there. It reports whether it has started an attempt.
+func (f *forecast) relieve(to idleNode) bool {
+	c, j := f.core, f.job
+	f.recallBacklog(to)
+	from, straggler := f.worstStraggler(to)
+	switch {
+	case from == nil || f.fasterCoresRepeatSooner(to):
+		return false
+	case j.usesFiles():
+		one := Piece{j.id, Span{straggler.index, straggler.index + 1}, straggler.attempt}
+		j.restarted.Set(one.Span, true)
+		if _, ok := c.speeds.firstStopped[from.peer]; !ok {
+			putBounded(c.speeds.firstStopped, from.peer, j.id)
+		}
+		c.learnFromStopped(j, from, straggler)
+		from.recordRefusal(one, cause.FinishesLater)
+		from.queuePiece(&from.pendingDrops, one)
+		j.logEvent(logEntry{Kind: logEnded, Span: one.Span, Attempt: one.Attempt, Peer: from.peer, Why: "it is being stopped, so that it can start again on a faster node"})
+		return false
+	case to.link == c.localHolds:
+		return c.hedgeAtHome(j, straggler.index)
+	}
+	return c.hedgeAtPeer(j, straggler.index, to.link)
+}
+
+// fasterCoresRepeatSooner reports whether busy cores that are faster than an idle node's would finish all other tasks of
+// the job first. A task gets only one more attempt, so it should wait for them.
+func (f *forecast) fasterCoresRepeatSooner(to idleNode) bool {
+	soon := *f
+	soon.size = f.core.sizeOf(f.job, endsSoonFactor)
+	faster, _, _ := soon.rivalPools(to.link.peer, to.estimate)
+	finish, covered := f.startDelay(to.link.peer)+soon.size.seconds/to.estimate.Factor(), uint64(0)
+	for k := range faster {
+		covered += faster[k].tasksFinishedBy(finish) + faster[k].running
+	}
+	return len(faster) > 0 && covered >= f.job.outstanding
+}
+
+// recallBacklog recalls the tasks that wait at slower peers.
+func (f *forecast) recallBacklog(to idleNode) {
+	c, j := f.core, f.job
+	for _, d := range c.holdersOf(j.id) {
+		skip := uint64(c.slotsAt(d.peer, f.terms))
+		if d == c.localHolds || d.heldTasks(j.id) <= skip || c.isLargeCluster() || !f.maySeemSlower(d, to) {
+			continue
+		}
+		for k := range d.holdsOf(j.id) {
+			h := &d.holdsOf(j.id)[k]
+			if skip < h.Len() && !h.knownStarted && !h.recalled && h.limboUntil == 0 {
+				h.recalled = true
+				d.queuePiece(&d.pendingRecalls, Piece{j.id, Span{h.Lo + skip, h.Hi}, h.attempt})
+			}
+			skip -= min(skip, h.Len())
+		}
+	}
+}
+
+// maySeemSlower reports whether a holder is slower than an idle node, or may be because it has finished no task.
+func (f *forecast) maySeemSlower(holder *downlink, to idleNode) bool {
+	e := f.core.speedOf(f.job, f.terms.Name, holder.peer)
+	return to.estimate.FasterThan(e) || f.isUnproven(holder) && !e.FasterThan(to.estimate) && !f.isUnproven(to.link)
+}
+
+// isUnproven reports whether a node has finished no task of the job, or has passed tasks on to nodes that may not have.
+func (f *forecast) isUnproven(d *downlink) bool {
+	hasPassedOn := slices.ContainsFunc(d.holdsOf(f.id), func(h hold) bool { return len(h.subHolders) > 0 })
+	return hasPassedOn || f.job.speeds == nil || !f.job.speeds.HasFinished(string(d.peer))
+}
+
+// worstStraggler returns the running task that an idle node should repeat, and its holder. The holder is nil if no task
+// is worth repeating.
+func (f *forecast) worstStraggler(to idleNode) (from *downlink, worst runningTask) {
+	c, j := f.core, f.job
+	spawns := j.terms.Child || j.usage.spawnsChildren
+	if spawns && to.idleFor < minIdleBeforeRepeatingChildren {
+		return nil, worst
+	}
+	mostLeft := 0.0
+	for _, d := range c.holdersOf(j.id) {
+		if d.peer == to.link.peer || !j.mayRepeatTasksOf(d == c.localHolds) || !f.maySeemSlower(d, to) {
+			continue
+		}
+		for _, r := range c.runningTasks(j, d) {
+			if left := f.secondsLeftIfStraggling(d, r, to); left > mostLeft && f.mayRepeat(r.index, d, to) {
+				from, worst, mostLeft = d, r, left
+			}
+		}
+	}
+	return from, worst
+}
+
+// secondsLeftIfStraggling returns the expected remaining time of a running task if an idle node should repeat it, and 0
+// otherwise.
+func (f *forecast) secondsLeftIfStraggling(holder *downlink, r runningTask, to idleNode) float64 {
+	c := f.core
+	e := c.speedOf(f.job, f.terms.Name, holder.peer)
+	each, elapsed := f.size.seconds/e.Factor(), (c.now - r.startedAt).Seconds()
+	left := f.size.secondsLeft(each, elapsed)
+	repeated := (elapsed+left)*e.Factor()/to.estimate.Factor() + f.startDelay(to.link.peer)
+	if to.estimate.FasterThan(e) && finishMargin*repeated+minStragglerGain.Seconds() < left {
+		return left
+	}
+	promised := f.promisedRunTime(holder)
+	lateAfter := max(lateFactor*promised*math.Exp(2*f.size.scatter), minStragglerAge.Seconds()) + 4*c.rttTo(holder.peer).Seconds() + f.startDelay(holder.peer)
+	if f.isUnproven(holder) && !f.isUnproven(to.link) && elapsed > f.stopCaution(holder)*lateAfter {
+		return elapsed
+	}
+	return 0
+}
+
+// stopCaution returns how many times later than a copy would start a late command is stopped. Stopping loses the work
+// that is done, and the command may just be larger than the others. It is therefore prompt only in one job, for a node that was
+// never measured, and only if several tasks have agreed.
+func (f *forecast) stopCaution(holder *downlink) float64 {
+	c, j := f.core, f.job
+	first, wasStopped := c.speeds.firstStopped[holder.peer]
+	switch {
+	case !j.usesFiles():
+		return 1
+	case c.priorSpeed(j.terms.Name, holder.peer).Measured:
+		return math.Inf(1)
+	case wasStopped && first != j.id || j.committedCount < 2:
+		return hedgeP90Factor
+	}
+	return 1
+}
+
+// promisedRunTime returns how many seconds a task should take on a node by what was known before the job.
+func (f *forecast) promisedRunTime(d *downlink) float64 {
+	if f.job.speeds != nil {
+		if e, ok := f.job.speeds.Prior(string(d.peer)); ok {
+			return f.size.seconds / e.Factor()
+		}
+	}
+	return f.size.seconds / f.core.priorSpeed(f.terms.Name, d.peer).Factor()
+}
+
+// mayRepeat reports whether task i, which holder is running, may get another attempt on an idle node.
+func (f *forecast) mayRepeat(i uint64, holder *downlink, to idleNode) bool {
+	j := f.job
+	if wasRestarted, _ := j.restarted.Get(i); wasRestarted || !f.core.mayHedgeTask(j, i) {
+		return false
+	}
+	passedOn := slices.ContainsFunc(holder.holdsOf(j.id), func(h hold) bool {
+		return h.Lo <= i && i < h.Hi && slices.Contains(h.subHolders, to.link.peer)
+	})
+	return !passedOn && (to.link == f.core.localHolds || !to.link.recentlyRefused(f.core.now, j.id, Span{i, i + 1}))
+}
+
+// usesFiles reports whether the job's commands work on the files of its directory.
+func (j *job) usesFiles() bool {
+	return j.terms.Kind == task.KindProc && (j.terms.Carries || j.terms.Where.Dir != nil)
+}
+
+// mayRepeatTasksOf reports whether the job's running tasks may get a second attempt, either those on this node or those
+// on peers. An attempt on this node works directly on the job's files, or on the argument of its caller.
+func (j *job) mayRepeatTasksOf(home bool) bool {
+	t := &j.terms
+	if !t.mayRunTwice() || !home {
+		return t.mayRunTwice()
+	}
+	if t.Kind == task.KindFunc {
+		return t.ImmutableArg && !t.Child
+	}
+	return !j.usesFiles()
+}
+
+// learnFromStopped records the time for which a task has run before it is stopped, if that shows that its node is slower
+// than it seemed.
+func (c *Core) learnFromStopped(j *job, holder *downlink, r runningTask) {
+	if j.speeds == nil || c.isColdStart(&j.terms, holder.peer, r.startedAt) || !c.trackSpeed(j, holder.peer) {
+		return
+	}
+	f := forecast{core: c, job: j, terms: &j.terms, size: c.sizeOf(j, endsLateFactor)}
+	if ran := c.now - r.startedAt; ran.Seconds() > stoppedLateFactor*f.promisedRunTime(holder) {
+		j.speeds.Add(speed.Sample{Node: string(holder.peer), Index: r.index, Ran: ran, Stopped: true})
+	}
+}
+
+// learnFromLosers calls learnFromStopped for the attempts at a span that another attempt has beaten.
+func (c *Core) learnFromLosers(j *job, s Span) {
+	for _, d := range c.holdersOf(j.id) {
+		for _, r := range c.runningTasks(j, d) {
+			if s.Lo <= r.index && r.index < s.Hi {
+				c.learnFromStopped(j, d, r)
+			}
+		}
+	}
+}

@@ -1,0 +1,32 @@
+// Package speed estimates how fast a program runs on each node, relative to the other nodes. The scheduler (steal/core)
+// uses it to decide which node should get the last tasks of a job, and node/gauge uses it for the speeds that users see.
+// The package is pure; the current time is passed as an argument.
+//
+// # Evidence
+//
+// Only tasks of one job are known to be comparable, and even they differ in size. A Job therefore compares each task
+// with the tasks of neighbouring indices that ran on a reference node, which is the node that finishes most tasks. Inputs
+// that are sorted by size then do no harm. The scatter among neighbouring tasks shows how much of a difference chance
+// can explain.
+//
+// An Estimate moves only a little for evidence that chance can explain, and adopts any other evidence at once. It thus
+// follows a machine that is throttled within two tasks. A single odd task never overturns a measured speed, because the
+// task may just be large. It does decide about a node that was never measured, but only for a quarter of an hour, for one
+// program, and until a job shows that tasks of that size exist.
+//
+// # Memory
+//
+// A job starts from the Table, which has the speeds that earlier jobs of the same program showed. For a new program it
+// has the node's average over other programs, and for a new node the speed that the node has announced. Records expire
+// after a week, so that a node which seemed slow is eventually tried again.
+//
+// # Rejected alternatives
+//
+//   - Comparing the mean run time of each node. A slow node's tasks are older than a fast node's latest tasks, so any
+//     trend in the sizes of tasks looks like a difference in speed.
+//   - The model of steal/cost. It predicts the run time of a call from the size of its argument, and treats all calls of
+//     a function as comparable. Commands have no such size, and the program of most commands is a shell.
+//   - CPU time instead of run time. It hides CPU quotas and slow disks, which delay a job just as much.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
+package speed
