@@ -7,6 +7,7 @@ SEEDS ?= 10000
 ROUNDS ?= 50
 SEED ?= 1
 SCENARIOS ?= 2000
+MODES ?= run,submit
 FROM ?= 1
 NODES ?= 1000
 RACKS ?= 3
@@ -17,7 +18,7 @@ PASSES ?= 30
 BUBBLES ?= 300
 
 .POSIX:
-.PHONY: help build demo install dist test test-system test-users test-nightly repeat bubbles clusters race lint fuzz fuzz-short plant sim scale fair gossip-sim cover bench forks graphs peers rates startup real entitled polite uts netns carried carry-speed distcc recipes differential chaos hosts racks shares crowd many-jobs decide offload page answers compare compare-quick wan testbed testbed-down arm64 installs nightly ci clean
+.PHONY: help build demo install dist test test-system test-users test-nightly repeat bubbles clusters race lint fuzz fuzz-short plant sim scale fair gossip-sim cover bench forks graphs peers rates startup real entitled polite uts netns carried carry-speed distcc recipes differential differential-home differential-copies chaos hosts racks shares unequal crowd many-jobs decide offload page answers compare compare-quick wan testbed testbed-down arm64 installs nightly ci clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-13s %s\n", $$1, $$2 }' Makefile
@@ -45,7 +46,7 @@ test-system: ## tier 2: tests with processes, sockets, compilers or privileges, 
 	.ci/test system -timeout 30m
 	$(GO) test -tags stepper ./exec/deque/... ./exec/park/... ./exec/stepper/...
 
-nightly: repeat bubbles test-nightly test-users race clusters chaos recipes page arm64 installs plant sim gossip-sim uts fuzz-short ## tier 3: hours in all, but each part takes less than one (root)
+nightly: repeat bubbles test-nightly test-users race clusters racks shares unequal many-jobs chaos carried differential differential-home differential-copies recipes offload page arm64 installs plant sim fair gossip-sim uts fuzz-short ## tier 3: hours in all, but each part takes less than one (root)
 
 repeat: ## tier 1, PASSES (30) times in shuffled order
 	$(GO) test -count=$(PASSES) -shuffle=on -timeout 0 ./...
@@ -155,8 +156,14 @@ distcc: ## a build of Lua's interpreter with filch and with distcc; LUA is the d
 recipes: ## the recipes of docs/tools.md with the real tools, on a node that lacks them; RECIPES (all) selects some (root; two minutes)
 	FILCH_RECIPES="$(RECIPES)" $(GO) test -tags system -count=1 -v -timeout 30m -run TestToolRecipes ./testbed/carried
 
-differential: ## SCENARIOS (2000) sets of file operations, from SEED on, must end with --carry as they could have locally (root; some minutes)
-	FILCH_DIFFERENTIAL=$(SCENARIOS) FILCH_DIFFERENTIAL_SEED=$(SEED) $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/differential
+differential: ## SCENARIOS (2000) sets of file operations, from SEED on, must end with --carry as they could have locally, in each of MODES (run,submit) (root; 20 minutes)
+	FILCH_DIFFERENTIAL=$(SCENARIOS) FILCH_DIFFERENTIAL_SEED=$(SEED) FILCH_DIFFERENTIAL_MODE=$(MODES) $(GO) test -tags system -count=1 -v -timeout 0 -run TestCarried ./testbed/differential
+
+differential-home: ## the differential test with filch submit --home (root; half an hour)
+	$(MAKE) differential MODES=home
+
+differential-copies: ## the differential test with filch submit --home --copies (root; under an hour)
+	$(MAKE) differential MODES=copies
 
 chaos: ## ROUNDS (50) rounds of lost, sleeping and cut off machines against real nodes at work, from SEED on: with commands, with functions, and with submitted jobs (root)
 	FILCH_CHAOS=$(ROUNDS) FILCH_CHAOS_SEED=$(SEED) $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/chaos
@@ -169,6 +176,10 @@ racks: ## real nodes in three racks: what crosses racks, and who waits for whom 
 
 shares: ## how two jobs divide 16 workers of real nodes, also beside long commands, after faults and with older releases (root; some minutes)
 	FILCH_SHARES=1 $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/shares
+
+unequal: ## jobs on machines of different speeds: simulated, then on three real nodes beside Dask and GNU parallel; BINARY selects another filch (root; 20 minutes)
+	$(GO) test ./testbed/sim -count=1 -timeout 0 -v -run 'TestASlowMachine|TestALongJob|TestTasksThatMayRunTwice|TestHeavyTails' -full
+	FILCH_UNEQUAL=1 FILCH_UNEQUAL_BINARY="$(BINARY)" $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/unequal
 
 crowd: ## CROWD (100) real nodes beside as many Serf agents: forming, idling, a job, failures; ROWS selects measurements, BINARY another filch (root; some minutes)
 	FILCH_CROWD=$(CROWD) FILCH_CROWD_ROWS="$(ROWS)" FILCH_CROWD_BINARY="$(BINARY)" $(GO) test -tags system -count=1 -v -timeout 0 -run TestCrowd ./testbed/crowd

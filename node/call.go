@@ -336,6 +336,7 @@ func (d *definition[A, R]) terms(ctx context.Context, n *Node, o *callOptions) (
 		return core.Terms{}, nil, contextError(ctx)
 	}
 	t, err := o.terms(n, d.wireName)
+	t.ImmutableArg = d.hasImmutableArg || o.Retries > 0 // with retries, every attempt decodes its own copy
 	if d.firstReleaseCodecs == nil || !errors.Is(err, ErrNoCapableNode) {
 		return t, &d.codecs, err
 	}
@@ -376,12 +377,16 @@ func (u *liveCall[A, R]) Encode(b []byte) ([]byte, error) {
 
 // Run implements function.Local.
 func (u *liveCall[A, R]) Run(ctx context.Context, t *function.Task) error {
-	a := u.arg
-	if u.encoded != nil {
-		var err error
-		if a, err = u.codecs.args.Decode(u.encoded); err != nil {
-			return call.Errorf(call.BadArgument, "%w", err)
-		}
+	a, encoded := u.arg, u.encoded
+	var err error
+	if encoded == nil && t.Repeats && !u.def.hasImmutableArg && u.fetchArg == nil {
+		encoded, err = u.encodeUnlessDone()
+	}
+	if encoded != nil && err == nil {
+		a, err = u.codecs.args.Decode(encoded)
+	}
+	if err != nil {
+		return call.Errorf(call.BadArgument, "%w", err)
 	}
 	if !u.deadline.IsZero() {
 		var cancel context.CancelFunc
@@ -412,6 +417,20 @@ func (u *liveCall[A, R]) Run(ctx context.Context, t *function.Task) error {
 	u.knownErrors = wraps
 	u.futureState.mu.Unlock()
 	return classifyError(ctx, err)
+}
+
+// errFinishedElsewhere ends a second attempt that is no longer needed. The caller never sees it.
+var errFinishedElsewhere = errors.New("another attempt has finished first")
+
+// encodeUnlessDone encodes the argument for a second attempt on this node. That attempt needs its own copy, because the
+// caller may use the argument again as soon as the first attempt has returned.
+func (u *liveCall[A, R]) encodeUnlessDone() ([]byte, error) {
+	u.futureState.mu.Lock()
+	defer u.futureState.mu.Unlock()
+	if u.isDone() {
+		return nil, errFinishedElsewhere
+	}
+	return u.codecs.args.Append([]byte{}, u.arg)
 }
 
 // Retried implements home.RetryWatcher.

@@ -17,7 +17,8 @@ import (
 // The exporter takes the oldest child of a deque, which represents the most work in a recursion, and only after it has
 // been the oldest for a while. Its parent has been busy with a sibling for all that time, so the child probably takes
 // as long and is worth sending. The exporter therefore needs no estimate of run times, and a recursion that is nearly
-// finished keeps its last small children.
+// finished keeps its last small children. A slower peer gets a child only while so many are queued that this node would
+// not finish them all first.
 //
 // A typed call takes one of two paths. Outside a function, Go puts a live call into the home table (node/home), and the
 // argument remains a Go value. If a core of this node becomes free, the function runs without any encoding. If the call
@@ -157,9 +158,16 @@ func (x *childExporter) exportWantedChildren(ctx context.Context, n *Node) bool 
 		return true
 	}
 	x.peersWantWork.Store(false) // a peer that asks from now on sets it again
-	most := 0
+	most, queued, withheld := 0, 0, false
+	for _, j := range n.work.callExecutor.Jobs() {
+		queued += j.QueuedChildren()
+	}
 	var ofRoot map[core.JobID]int
-	if n.work.driver.Ask(ctx, func(c *core.Core) { most, ofRoot = c.Appetite(), c.ChildrenWanted() }) != nil || most <= 0 {
+	err := n.work.driver.Ask(ctx, func(c *core.Core) {
+		most, withheld = c.AppetiteFor(queued)
+		ofRoot = c.ChildrenWanted()
+	})
+	if err != nil || most <= 0 && !withheld {
 		return false
 	}
 	x.peersWantWork.Store(true)

@@ -100,7 +100,8 @@ func damagedNode(t *testing.T) string {
 	return copied(t, config.DataDir)
 }
 
-// copied returns a copy of a data directory, without the room that its journal has set aside.
+// copied returns a copy of a data directory, without the room that its journal has set aside. All its files are writable,
+// so that a user other than root can damage them.
 func copied(t *testing.T, from string) string {
 	t.Helper()
 	to := t.TempDir()
@@ -117,7 +118,7 @@ func copied(t *testing.T, from string) string {
 			return os.MkdirAll(filepath.Join(to, name), info.Mode())
 		}
 		b, err := os.ReadFile(path)
-		return errors.Join(err, os.WriteFile(filepath.Join(to, name), b, info.Mode()))
+		return errors.Join(err, os.WriteFile(filepath.Join(to, name), b, info.Mode()|0o200))
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -34,6 +34,7 @@ type definition[A, R any] struct {
 	fn       func(context.Context, A) (R, error)
 	codecs[A, R]
 	canonicalResultCodec call.Codec[R] // encodes results so that equal values have equal bytes, for their digests
+	hasImmutableArg      bool          // the function shares no memory with its caller's argument
 	hasCustomResultCodec bool          // the program has supplied the result's codec
 
 	argFiles       *call.Finder       // finds the Files in an argument; nil if the type cannot contain any
@@ -247,7 +248,7 @@ func newDefinition[A, R any](name string, fn func(context.Context, A) (R, error)
 	if o.version == "" {
 		o.version = buildID()
 	}
-	d := &definition[A, R]{name: name, wireName: name + "@" + o.version, fn: fn}
+	d := &definition[A, R]{name: name, wireName: name + "@" + o.version, fn: fn, hasImmutableArg: isImmutable(reflect.TypeFor[A]())}
 	switch {
 	case fn == nil:
 		return nil, errors.New("the function is nil")
@@ -431,4 +432,21 @@ func (d *definition[A, R]) callWithCodecRoundTrip(ctx context.Context, n *Node, 
 	}
 	runtime.KeepAlive(made)
 	return v, nil
+}
+
+// isImmutable reports whether a copy of a value of type t shares no memory with the original that either could change.
+func isImmutable(t reflect.Type) bool {
+	switch t.Kind() {
+	case reflect.Array:
+		return isImmutable(t.Elem())
+	case reflect.Struct:
+		for field := range t.Fields() {
+			if !isImmutable(field.Type) {
+				return false
+			}
+		}
+	case reflect.Chan, reflect.Func, reflect.Interface, reflect.Map, reflect.Pointer, reflect.Slice, reflect.UnsafePointer:
+		return false
+	}
+	return true
 }

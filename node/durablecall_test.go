@@ -10,7 +10,7 @@ import (
 
 var (
 	durableRuns atomic.Int64
-	durableGo   = make(chan struct{})
+	durableGo   chan struct{}
 )
 
 // durableSquare holds odd numbers until the process is told to go on, and refuses 13.
@@ -31,6 +31,7 @@ var durableSquare = Define("durable-square", func(ctx context.Context, x int) (i
 
 // TestDurableCallsSurviveTheirNode: the next process has the results that there were, runs the rest, and nothing twice.
 func TestDurableCallsSurviveTheirNode(t *testing.T) {
+	durableGo = make(chan struct{})
 	config := Config{DataDir: t.TempDir(), Workers: 2, DrainTimeout: 1}
 	start := func() *Node {
 		n, err := Start(t.Context(), config)

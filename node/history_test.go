@@ -191,13 +191,22 @@ func TestAnyNodeShowsTheTroubleOfAll(t *testing.T) {
 			t.Errorf("a node that answers no member announces %q", m.Gauge)
 		}
 		time.Sleep(30 * time.Second)
-		for _, m := range get[control.Members](t, viewer, "nodes").Nodes {
-			want := map[string]string{"n0": "1 false 0 0 0", "n1": "1 false 0 0 1", "n2": "0.33 true 0 0 0", "n3": "1 false 100 1 0"}[m.Name]
-			if g := m.Gauges; g == nil || g.Speed == nil || fmt.Sprint(*g.Speed, g.Slow, g.Busy[len(g.Busy)-1], g.OpenJobs, g.FailedJobs) != want || !slices.Contains(g.Busy, 100) || g.CPUPercent != nil {
-				t.Errorf("%s: %+v, want %s", m.Name, g, want)
+		wrongGauges := func() (wrong []string) {
+			for _, m := range get[control.Members](t, viewer, "nodes").Nodes {
+				want := map[string]string{"n0": "1 false 0 0 0", "n1": "1 false 0 0 1", "n2": "0.33 true 0 0 0", "n3": "1 false 100 1 0"}[m.Name]
+				if g := m.Gauges; g == nil || g.Speed == nil || fmt.Sprint(*g.Speed, g.Slow, g.Busy[len(g.Busy)-1], g.OpenJobs, g.FailedJobs) != want || !slices.Contains(g.Busy, 100) || g.CPUPercent != nil {
+					wrong = append(wrong, fmt.Sprintf("%s: %+v, want %s", m.Name, g, want))
+				}
+			}
+			return wrong
+		}
+		for start := time.Now(); wrongGauges() != nil; time.Sleep(10 * time.Second) { // gossip picks its receivers at random
+			if time.Since(start) > 4*time.Minute {
+				t.Fatal(strings.Join(wrongGauges(), "\n"))
 			}
 		}
-		if u := get[control.Usage](t, viewer, "usage"); u.Nodes != 4 || u.Rows[0].Tenant != "lab" || u.Rows[0].Tasks != 201 {
+		// The last task of the slow node may get a second attempt, and both may finish.
+		if u := get[control.Usage](t, viewer, "usage"); u.Nodes != 4 || u.Rows[0].Tenant != "lab" || u.Rows[0].Tasks != 201 && u.Rows[0].Tasks != 202 {
 			t.Errorf("%+v", u)
 		}
 

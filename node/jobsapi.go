@@ -268,9 +268,10 @@ func (n *Node) addProgress(ctx context.Context, j *home.Job, v *control.Job, mem
 	}
 	var why, next []string
 	var running uint64
+	var passedOver string
 	var terms core.Terms
 	if n.work.driver.Ask(ctx, func(c *core.Core) {
-		running, why = c.Running(j.ID, cores), c.WaitsFor(j.ID)
+		running, why, passedOver = c.Running(j.ID, cores), c.WaitsFor(j.ID), c.PassedOver(j.ID)
 		if terms, _ = c.Terms(j.ID); len(why) == 0 {
 			next = lastTaskWaitReasons(c, j.ID)
 		}
@@ -282,7 +283,7 @@ func (n *Node) addProgress(ctx context.Context, j *home.Job, v *control.Job, mem
 	if v.Running = max(0, int(running)-waiting); v.Running == 0 && busy != "" {
 		why = append(why, busy)
 	}
-	v.NextWaits = n.formatReasons(next...)
+	v.NextWaits, v.PassedOver = n.formatReasons(next...), passedOver
 	if len(why) > 0 && j.Kind == task.KindProc {
 		if err := fit.Check(&terms, members).Err(); err != nil {
 			why = []string{err.Error()} // no member can run the job, so the other reasons do not matter
@@ -325,14 +326,15 @@ func memberCoresFunc(members []Member) func(core.PeerID) int {
 
 // viewJob converts a job to the control API's type.
 func (n *Node) viewJob(j *home.Job) control.Job {
+	ended := j.Ended() // before the counts, so that an ended job has its final counts
 	c := j.Counts()
 	v := control.Job{
 		ID: j.ID.String(), Name: j.Title, Runs: j.Name, Kind: string(j.Kind), State: control.JobRunning, Nice: j.Nice,
 		Tasks: j.N, Done: c.Done, Failed: c.Failed, Cancelled: c.Cancelled, Submitted: apiview.ToCurrentClock(j.Submitted), Durable: j.Durable(), MemoryBytes: j.Needs().Memory,
 	}
 	v.Tenant, v.OutputsCut = j.Terms().As, j.OutputsCut()
-	if at := j.Ended(); !at.IsZero() {
-		at = apiview.ToCurrentClock(at)
+	if !ended.IsZero() {
+		at := apiview.ToCurrentClock(ended)
 		v.Ended, v.State, v.NoOutput, v.OutputRead = &at, control.JobDone, !j.HasOutput(), j.OutputRead.Load()
 	}
 	if h := apiview.HeaderOf(j); h != nil {

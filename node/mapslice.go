@@ -224,14 +224,32 @@ func (s *sliceCalls[A, R]) Encode(b []byte, i uint64) ([]byte, error) {
 	return s.codecs.args.Append(b, s.in[i])
 }
 
+// argument returns the argument for an attempt on this node. A second attempt gets its own copy, because the caller may
+// use the arguments again as soon as the first attempt has returned.
+func (s *sliceCalls[A, R]) argument(t *function.Task) (a A, err error) {
+	if s.encoded != nil && s.encoded[t.Index] != nil {
+		return s.codecs.args.Decode(s.encoded[t.Index])
+	}
+	if !t.Repeats {
+		return s.in[t.Index], nil
+	}
+	s.mu.Lock() // MapSlice cannot return meanwhile
+	defer s.mu.Unlock()
+	if s.state[t.Index].Load() != resultNone {
+		return a, errFinishedElsewhere
+	}
+	b, err := s.codecs.args.Append(nil, s.in[t.Index])
+	if err != nil {
+		return a, err
+	}
+	return s.codecs.args.Decode(b)
+}
+
 // Run implements function.Local.
 func (s *sliceCalls[A, R]) Run(ctx context.Context, t *function.Task) error {
-	a := s.in[t.Index]
-	if s.encoded != nil && s.encoded[t.Index] != nil {
-		var err error
-		if a, err = s.codecs.args.Decode(s.encoded[t.Index]); err != nil {
-			return call.Errorf(call.BadArgument, "%w", err)
-		}
+	a, err := s.argument(t)
+	if err != nil {
+		return call.Errorf(call.BadArgument, "%w", err)
 	}
 	if !s.deadline.IsZero() {
 		var cancel context.CancelFunc

@@ -54,7 +54,7 @@ func (a api) Runs(ctx context.Context) ([]control.Run, error) {
 			}
 			if known[i].Stream != nil {
 				known[i].AddProgress(&all[i], c, cores)
-				all[i].Share = shares[known[i].JobID]
+				all[i].Share, all[i].PassedOver = shares[known[i].JobID], c.PassedOver(known[i].JobID)
 				all[i].NextWaits = a.node.formatReasons(apiview.WithCompetitor(all[i].Share, lastTaskWaitReasons(c, known[i].JobID))...)
 			}
 		}

@@ -33,6 +33,7 @@ import (
 	"github.com/filchsched/filch/node/internal/liveoutput"
 	"github.com/filchsched/filch/node/internal/recorder"
 	"github.com/filchsched/filch/node/internal/runlist"
+	"github.com/filchsched/filch/node/internal/speedfile"
 	"github.com/filchsched/filch/node/internal/transfer"
 	"github.com/filchsched/filch/node/journal"
 	"github.com/filchsched/filch/node/peaks"
@@ -45,6 +46,7 @@ import (
 // work holds the parts of a node that schedule and run tasks: the table of its jobs, the driver of the stealing
 // protocol, and the executors.
 type work struct {
+	speeds         *speedfile.File // nil without a data directory
 	driver         *steal.Driver
 	table          *home.Table
 	tally          *recorder.Tally
@@ -126,6 +128,7 @@ func (n *Node) newWork() (*work, error) {
 		Table: w.table, Sandboxes: w.commands.Sandboxes, Network: streams, Homes: api{n},
 		Members: n.Members, NameOf: n.nameOf, Tell: w.tellDriver, Go: w.goTracked, OnActivity: w.load.Stir,
 	})
+	w.table.GuardLabel = func(t *core.Terms) string { return fit.GuardLabel(t, n.Members()) }
 	w.table.Stage, w.table.RecodeHeader, w.commands.PassOn = w.files, command.RecodeHeader, w.files.Remote.ForwardToOrigin
 	w.table.ExporterOf = func(j *home.Job) home.Exporter { return n.config.users.Exporter(j.Header(), j.Body) }
 	if n.self.dir != "" {
@@ -161,7 +164,12 @@ func (n *Node) newWork() (*work, error) {
 	for k := range restored {
 		restored[k].Terms.Where.Require = fit.Requirements(&restored[k].Terms)
 	}
-	config.Restored = restored
+	config.Restored, config.Cordoned = restored, datadir.IsCordoned(n.self.dir)
+	w.cordoned.Store(config.Cordoned)
+	if n.self.dir != "" {
+		w.speeds = speedfile.In(n.self.dir, proc.Clock)
+		config.Speeds, w.table.SpeedsChanged = w.speeds.Load(), w.speeds.Changed
+	}
 	w.driver, err = steal.New(steal.Config{
 		Core: config, Network: streams, Executor: w.tally, Home: costLearningTable{w.table, w.decider}, Clock: proc.Clock, Logger: n.log, Speaks: n.protocolVersions,
 		Translator: &follower.Translator{Evidence: n.featureEvidence, Members: n.Members},
@@ -175,9 +183,6 @@ func (n *Node) newWork() (*work, error) {
 	w.liveOutput = w.newLiveOutput(n)
 	w.table.Begin(w.driver)
 	w.recorder.Restore()
-	if datadir.IsCordoned(n.self.dir) {
-		w.setCordon(true)
-	}
 	w.setUpLending(n)
 	return w, nil
 }
@@ -214,6 +219,12 @@ func (w *work) startGoroutines(n *Node, begin func(string, func(context.Context)
 		w.goTracked(command.SweepScratch)
 	}
 	begin("files of jobs", w.files.Run)
+	if w.speeds != nil {
+		begin("speeds", func(ctx context.Context) error {
+			w.speeds.Run(ctx, func(err error) { n.log.Warn(err.Error()) })
+			return nil
+		})
+	}
 	if w.replicas != nil {
 		begin("copies of jobs", w.replicas.Run)
 		w.failover.Resume()

@@ -201,7 +201,8 @@ func TestPeersTakeWork(t *testing.T) {
 				there += x.Tasks
 			}
 		}
-		if i == 0 && (here != 0 || there != tasks-uint64(hosts[n.ID()])) || i > 0 && here < uint64(hosts[n.ID()]) {
+		lostRaces := there - (tasks - uint64(hosts[n.ID()])) // the last task of each peer may have been repeated
+		if i == 0 && (here != 0 || lostRaces > 2) || i > 0 && here < uint64(hosts[n.ID()]) {
 			t.Errorf("%s counts %+v, but ran %d of %d", n.config.Name, s.Steals, hosts[n.ID()], tasks)
 		}
 	}

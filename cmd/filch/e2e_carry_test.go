@@ -140,6 +140,7 @@ func TestCarriedResultsComeHomeOnce(t *testing.T) {
 
 // TestCommandsGoWhereTheirFilesAre: two nodes have the files of half of the commands each.
 func TestCommandsGoWhereTheirFilesAre(t *testing.T) {
+	steady.Needs(t, steady.Facility("views", view.Probe(t.TempDir())))
 	dir := t.TempDir()
 	node := startCluster(t, 3)[0]
 	const n = 80                      // on a busy machine, a dozen are misplaced before it is known where the files are
@@ -226,6 +227,7 @@ run = "expr 7 + $(cat *.used | wc -l) + $(ls *.made | wc -l) > n"
 
 // TestCommandsAppendToALogOfOthers: no line is missing or cut, and no command fails, though the log grows at home while it travels.
 func TestCommandsAppendToALogOfOthers(t *testing.T) {
+	steady.Needs(t, steady.Facility("views", view.Probe(t.TempDir())))
 	for _, view := range []string{"folder", "machine"} {
 		t.Run(view, func(t *testing.T) {
 			c := newCarrier(t, map[string]string{"log": strings.Repeat("old\n", 50_000)})
@@ -249,6 +251,7 @@ func TestCommandsAppendToALogOfOthers(t *testing.T) {
 
 // TestANodeEndsThatHadFilesOfOthers: commands ran where the files of their job had been left, and may still have streams to them.
 func TestANodeEndsThatHadFilesOfOthers(t *testing.T) {
+	steady.Needs(t, steady.Facility("views", view.Probe(t.TempDir())))
 	nodes := startCluster(t, 2)
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "in"), []byte("text"), 0o644); err != nil {

@@ -38,6 +38,9 @@ func TestEmptyRowsAndHints(t *testing.T) {
 		{"--csv echo {1}", "a;b\nc;d\n", "a;b c;d", "^filch: standard input seems .* --colsep ';'\n$"},
 		{"true", "a\rb\r", "", `^filch: standard input seems .* --delimiter '\\r'\n$`},
 		{`--csv --delimiter \r echo {2}`, "a,b\r,\rc,d\r", "b d", "^$"},
+		{"--csv --header : echo {b}", "sep=;\rA;B\r1;2\r", "2", "^$"},
+		{"--csv --header : --tagstring {b} echo {1}", "a;b\n1;2\n", "2 1", "^$"},
+		{"--header : echo {b}", "a,b\n1,\"2,3\"\n", "2,3", "^$"},
 		{"--csv --colsep ; echo {2}", "a;b\n;\nc;d\n", "b d", "^$"},
 	} {
 		cmd := filch(t, append([]string{"run", "-k"}, strings.Fields(c.args)...)...)

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/testbed/steady"
 )
@@ -42,6 +43,7 @@ func (p *upProcess) filesBytes(t *testing.T, way string) (n float64) {
 // TestASecondBuildFetchesNothing: neither in another run, nor after a restart of the node that works. What has changed is fetched, alone. It is the same
 // whether commands see their folder or all of their home's machine.
 func TestASecondBuildFetchesNothing(t *testing.T) {
+	steady.Needs(t, steady.Facility("views", view.Probe(t.TempDir())))
 	for _, view := range []string{"folder", "machine"} {
 		t.Run(view, func(t *testing.T) { buildTwice(t, carry.ViewVariable+"="+view) })
 	}

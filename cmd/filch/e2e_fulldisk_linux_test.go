@@ -162,3 +162,52 @@ func TestAFullDiskLosesNothing(t *testing.T) {
 	}
 	home.submitIn(t, dir, "true")
 }
+
+// TestADiskWithoutInodesIsNamed: the task that was running loses output, and "filch logs" and "filch doctor" name the
+// cause. The node refuses new jobs and starts no tasks until there are inodes again.
+func TestADiskWithoutInodesIsNamed(t *testing.T) {
+	t.Parallel()
+	const cause = "has no free inodes"
+	disk, dir := smallDisk(t, 400), t.TempDir()
+	limitInodes := func(n int) {
+		if err := unix.Mount("none", disk, "tmpfs", unix.MS_REMOUNT, fmt.Sprint("nr_inodes=", n)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	useUpInodes := func() {
+		for f, err := os.CreateTemp(disk, ""); err == nil; f, err = os.CreateTemp(disk, "") {
+			f.Close()
+		}
+	}
+	limitInodes(200)
+	home := startUp(t, filepath.Join(disk, "data"), "", "--listen", "127.0.0.1:0", "--workers", "1")
+	job := home.submitIn(t, dir, "--", "touch began; until test -e go; do sleep 0.1; done; seq 50000 # {}", ":::", "a", "b", "c", "d")
+	steady.Until(t, "the first task runs", func() bool {
+		_, err := os.Stat(filepath.Join(dir, "began"))
+		return err == nil
+	})
+	useUpInodes()
+	if err := os.WriteFile(filepath.Join(dir, "go"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	var detail control.JobDetail
+	steady.Until(t, "the job waits or has ended", func() bool {
+		useUpInodes() // the node may have deleted a temporary file
+		out, _, _ := home.jobVerb(t, "jobs", "-o", "json", job)
+		_ = json.Unmarshal([]byte(out), &detail)
+		return detail.State == control.JobPaused || detail.Done == 4
+	})
+	if _, errs, code := home.jobVerb(t, "submit", "true"); code != 255 || !strings.Contains(errs, cause) {
+		t.Errorf("submit: exit %d: %s", code, errs)
+	}
+	if out, errs, code := runVerb(t, "doctor", "--data-dir", home.dir); code == 0 || !strings.Contains(out, cause) {
+		t.Errorf("doctor: exit %d: %s%s", code, out, errs)
+	}
+	limitInodes(1000)
+	if _, errs, code := home.jobVerb(t, "wait", job); code != 0 {
+		t.Errorf("wait: exit %d: %s", code, errs)
+	}
+	if _, errs, code := home.jobVerb(t, "logs", job+"/0"); code == 0 || !strings.Contains(errs, cause) || strings.Contains(errs, "--outputs") {
+		t.Errorf("logs: exit %d: %s", code, errs)
+	}
+}

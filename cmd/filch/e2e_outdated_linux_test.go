@@ -3,6 +3,7 @@
 package main
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/filchsched/filch/exec/view"
@@ -25,9 +26,12 @@ func TestADialogueNeverUsesOutdatedFiles(t *testing.T) {
 		{"cat g", "echo new >g", "cat g", "125\n", "/g"},
 		{"ls sub", "touch sub/g", "ls sub", "125\n", "/sub"},
 
+		// An append that follows a look at the file may depend on what the command saw.
+		{"cat f", "echo new >>f", "echo more >>f", "125\n", "f: another command wrote the same file"},
+
 		// Changes that the command does not depend on do not disturb it.
 		{"cat f empty", "echo new >empty; touch g sub/g", "cat f", "old\n0\n", ""},
-		{"cat f", "echo new >>f", "echo more >>f", "0\n", ""},
+		{"cat empty; echo first >>f", "echo new >>f", "echo more >>f", "0\n", ""},
 		{"ls", "mkdir __pycache__", "ls f*", "f\n0\n", ""},
 	} {
 		cases = append(cases, prefixCase{`mkdir -p $$/sub; cd $$; echo old >f; touch empty; mkfifo ../in$$ ../out$$
@@ -36,9 +40,11 @@ func TestADialogueNeverUsesOutdatedFiles(t *testing.T) {
 			echo '{ ` + c.first + `; } >/dev/null 2>&1; echo ready' >&5; read answer <&6
 			` + c.change + `; echo '` + c.second + `' >&5
 			exec 5>&-; cat <&6; wait $!; echo $?`, c.out, ""})
-		if c.named != "" {
-			cases[len(cases)-1].errs = c.named + " changed after the command started"
+		complaint := c.named
+		if strings.HasPrefix(complaint, "/") {
+			complaint += " changed after the command started"
 		}
+		cases[len(cases)-1].errs = complaint
 	}
 	checkPrefixCases(t, borrowCluster(t)[0], cases)
 }

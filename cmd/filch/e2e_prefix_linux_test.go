@@ -35,7 +35,9 @@ func checkPrefixCases(t *testing.T, home *upProcess, cases []prefixCase) {
 		c := exec.CommandContext(t.Context(), "bash", "-c", row.script+"\n:")
 		c.Env, c.Dir = self.Env, dir
 		withoutNodeEnv(c, "PATH="+bin+":"+os.Getenv("PATH"), "FILCH_SOCKET="+home.socket, "MAKEFLAGS=", "MAKELEVEL=")
-		if out, errs, _ := finish(t, c); out != row.out || !strings.Contains(errs, row.errs) || row.errs == "" && errs != "" {
+		out, errs, _ := finish(t, c)
+		errs = withoutCgroupNotices(errs)
+		if out != row.out || !strings.Contains(errs, row.errs) || row.errs == "" && errs != "" {
 			t.Errorf("%s: printed %q, want %q; standard error should have %q:\n%s", row.script, out, row.out, row.errs, errs)
 		}
 	}

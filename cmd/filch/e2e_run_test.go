@@ -87,11 +87,22 @@ func TestRunFlags(t *testing.T) {
 			cmd.Dir = t.TempDir()
 			cmd.Stdin = strings.NewReader(c.stdin)
 			out, errs, code := finish(t, cmd)
+			errs = withoutCgroupNotices(errs)
 			if !regexp.MustCompile(c.out).MatchString(out) || !regexp.MustCompile(c.err).MatchString(errs) || code != c.code {
 				t.Errorf("got %q, %q, exit code %d, want %q, %q, %d", short(out), short(errs), code, c.out, c.err, c.code)
 			}
 		})
 	}
+}
+
+var cgroupNotice = regexp.MustCompile(`(?m)^filch: --(mem|cores) is .*: no cgroup: .*\n`)
+
+// withoutCgroupNotices removes the notices that an ordinary user gets on a machine that delegates no cgroups.
+func withoutCgroupNotices(stderr string) string {
+	if os.Geteuid() == 0 {
+		return stderr
+	}
+	return cgroupNotice.ReplaceAllString(stderr, "")
 }
 
 // Lines come out while their commands run: the command waits until its line was read.

@@ -103,6 +103,7 @@ func TestNamedFilesTravel(t *testing.T) {
 
 // TestAFileThatWasMissedIsNamed: once, and only if the command has failed and the file is there.
 func TestAFileThatWasMissedIsNamed(t *testing.T) {
+	steady.Needs(t, steady.Facility("views", view.Probe(t.TempDir())))
 	c := newCarrier(t, map[string]string{"conf/.env": "a", "../data/x": "x"})
 	c.env = "FILCH_VIEW=folder"
 	for link, to := range map[string]string{"data": "../data", "abs": "/no-such-folder"} {

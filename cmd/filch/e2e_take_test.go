@@ -122,9 +122,10 @@ func TestAJobWithCopiesStopsWhenItsHomeIsCutOff(t *testing.T) {
 		freeze(t, frozen.Process)
 		if frozen == member {
 			steady.Until(t, "the job is cut off", func() bool { return state(job) == control.JobCutOff })
-			if out, _, _ := home.jobVerb(t, "jobs"); !strings.Contains(out, "1.1 is waiting: too few of its replicas can be written: n1: ") {
-				t.Errorf("no reason: %s", out)
-			}
+			steady.Until(t, "filch jobs names the silent member", func() bool { // once a request to it has timed out
+				out, _, _ := home.jobVerb(t, "jobs")
+				return strings.Contains(out, "1.1 is waiting: too few of its replicas can be written: n1: ")
+			})
 		}
 		steady.Until(t, "with its "+what+" frozen the command ends", func() bool { return !runs() })
 		if frozen == member {

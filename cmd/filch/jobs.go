@@ -224,7 +224,7 @@ func sentJobNotes(jobs []control.Job, unreported []string) (text string) {
 const remoteWorkQueryTimeout = time.Second
 
 // summarizeRemoteWork returns a line that counts the unfinished jobs and runs of other nodes that are not among
-// listed, or "" if there are none.
+// listed, if there are any. It is preceded by notes on the local runs that pass over an idle node.
 func summarizeRemoteWork(ctx context.Context, c *control.Client, listed []control.Job) string {
 	ctx, cancel := context.WithTimeout(ctx, remoteWorkQueryTimeout)
 	defer cancel()
@@ -232,9 +232,12 @@ func summarizeRemoteWork(ctx context.Context, c *control.Client, listed []contro
 	if ctx.Err() != nil {
 		return "a node is slow to respond, so the cluster may have more jobs: list them with \"filch jobs --all\"\n"
 	}
-	if err != nil || len(all.Nodes) == 0 { // nodes of earlier releases cannot list the cluster's work
+	if err != nil || len(all.Nodes) == 0 { // the summary is optional, and "filch jobs --all" reports the error
 		return ""
 	}
+	runs := control.AllWork{Nodes: slices.Clone(all.Nodes[:1])}
+	runs.Nodes[0].Jobs = nil // they have their own notes
+	notes := render.PassedOverNotes(render.OpenJobs(runs))
 	n := 0
 	for _, w := range all.Nodes[1:] {
 		w.Jobs = slices.DeleteFunc(w.Jobs, func(j control.Job) bool {
@@ -243,9 +246,9 @@ func summarizeRemoteWork(ctx context.Context, c *control.Client, listed []contro
 		n += len(w.Jobs) + len(w.Runs) + w.More
 	}
 	if n == 0 {
-		return ""
+		return notes
 	}
-	return fmt.Sprintf("%d more in progress elsewhere in the cluster: list all jobs with \"filch jobs --all\"\n", n)
+	return notes + fmt.Sprintf("%d more in progress elsewhere in the cluster: list all jobs with \"filch jobs --all\"\n", n)
 }
 
 // listTasks prints the tasks of the given jobs. The JSON format is an object for a single job and an array otherwise.

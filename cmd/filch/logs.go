@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/cmd/filch/internal/selector"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/node/control"
@@ -219,7 +220,7 @@ func (o *outputOptions) print(c *cobra.Command, client *control.Client, verb str
 		err = link.awaitResults(s.StartCtx, &link.job)
 	}
 	if err = s.Outcome(err); err == nil && shown.isIncomplete {
-		err = fmt.Errorf("%s: %s: %w", verb, job.Name, errIncompleteOutput)
+		err = fmt.Errorf("%s: %s: %w", verb, job.Name, incompleteOutputError(shown.storeError))
 	}
 	if errors.As(context.Cause(s.StartCtx), new(cli.SignalError)) && verb == "attach" {
 		fmt.Fprintf(c.ErrOrStderr(), "filch: the job is still running: follow it again with \"filch attach %s\", or stop it with \"filch cancel %[1]s\"\n", job.Name)
@@ -229,5 +230,13 @@ func (o *outputOptions) print(c *cobra.Command, client *control.Client, verb str
 
 var errEmptyTaskList = errors.New("give task numbers after the slash, or omit the slash")
 
-var errIncompleteOutput = errors.New("a part of the output is missing, because the job's home node had no room for it, runs an older release, " +
-	"or has taken the job over: give that node more room with \"filch up --outputs\", or submit the job with --results")
+var errIncompleteOutput = errors.New("a part of the output is missing")
+
+// incompleteOutputError returns errIncompleteOutput with its cause. storeError is a task's control.Output.StoreError.
+func incompleteOutputError(storeError string) error {
+	if storeError != "" {
+		return fmt.Errorf("%w, because the job's home node could not store it: %s: run \"filch doctor\" on that node", errIncompleteOutput, render.Sanitize(storeError))
+	}
+	return fmt.Errorf("%w, because the job's home node had no room for it, runs an older release, "+
+		"or has taken the job over: give that node more room with \"filch up --outputs\", or submit the job with --results", errIncompleteOutput)
+}

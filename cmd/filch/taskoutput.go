@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -21,9 +22,10 @@ type outputPrinter struct {
 	sequencer   *parallel.Sequencer
 	liveByIndex map[int]*liveOutput // tasks with output that was printed while they ran, by task index
 
-	labelsFailures bool // the output of each failed task is followed by a line that names the task
-	isIncomplete   bool // some of the output could not be printed
-	cancelledTasks int  // how many of the printed tasks were cancelled, and so have no output
+	labelsFailures bool   // the output of each failed task is followed by a line that names the task
+	isIncomplete   bool   // some of the output could not be printed
+	storeError     string // why the home node could not write some of that output to its disk, or ""
+	cancelledTasks int    // how many of the printed tasks were cancelled, and so have no output
 }
 
 // fetchPage returns the next page of output. after and seen are the cursors from the previous page; see
@@ -162,7 +164,9 @@ func (o *outputPrinter) finishedOutput(ctx context.Context, t *control.Output) p
 	if t.State == control.TaskCancelled {
 		o.cancelledTasks++
 	}
-	o.isIncomplete = o.isIncomplete || render.LostOutput(t) > 0
+	if render.LostOutput(t) > 0 {
+		o.isIncomplete, o.storeError = true, cmp.Or(o.storeError, t.StoreError)
+	}
 	return out
 }
 

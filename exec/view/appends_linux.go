@@ -22,15 +22,25 @@ type appendTracker struct {
 	sizeByPath   map[string]int64
 }
 
-// notAppendOnly is the value in appendTracker.sizeByPath for a file that the command has changed in another way than by
-// appending. Other values are the size of the file when the command last opened it to append.
+// notAppendOnly is the value in appendTracker.sizeByPath for a file that the command has looked at, or has changed in
+// another way than by appending. Other values are the size of the file when the command last opened it to append.
 const notAppendOnly = -1
 
 // recordAppend records that a command's first write to a path is an append.
 func (a *appendTracker) recordAppend(path string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.sizeByPath[path] = 0
+	if a.sizeByPath[path] != notAppendOnly {
+		a.sizeByPath[path] = 0
+	}
+}
+
+// recordLook records that a command may know the size or the contents of a file. Any text that it appends may then
+// depend on them, so it cannot be merged with the text of other commands.
+func (a *appendTracker) recordLook(path string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.sizeByPath[path] = notAppendOnly
 }
 
 // recordOpen records that a thread is about to open a path in a directory without an overlay. The flags include
@@ -120,15 +130,20 @@ func openRootOf(n *seccompNotification) (int, error) {
 }
 
 // resolveInRoot resolves the symbolic links in a path as a process would that has the descriptor root as its root
-// directory. It returns "" on any error.
+// directory. It returns "" if that process could not open the path either, and the path itself if the lookup fails only
+// for this process, as it does if the user namespace of a view lacks this process's user.
 func resolveInRoot(root int, path string, flags int) string {
 	how := unix.OpenHow{Flags: unix.O_PATH | unix.O_CLOEXEC | uint64(flags), Resolve: unix.RESOLVE_IN_ROOT}
 	fd, err := unix.Openat2(root, path, &how)
 	for err == unix.EAGAIN || err == unix.EINTR { // a concurrent rename disturbed the lookup
 		fd, err = unix.Openat2(root, path, &how)
 	}
-	if err != nil {
+	switch err {
+	case nil:
+	case unix.ENOENT, unix.ENOTDIR, unix.ELOOP, unix.ENAMETOOLONG:
 		return ""
+	default:
+		return filepath.Clean(path)
 	}
 	defer unix.Close(fd)
 	at, _ := os.Readlink("/proc/self/fd/" + strconv.Itoa(fd))

@@ -24,7 +24,7 @@
 // When the command has ended, its upper layer is scanned once (changes_linux.go). Contents that the home node already
 // has are not sent back: every file that the overlay has copied up is compared with the original (sources_linux.go). A
 // file counts as appended to if the command first opened it with O_APPEND, which package files can tell from the
-// overlay's requests. In an ordinary directory, a seccomp filter reports that flag (appends_linux.go).
+// overlay's requests, and has not looked at it. In an ordinary directory, a seccomp filter reports that flag (appends_linux.go).
 // The same requests reveal names that the command creates and removes again (creations_linux.go).
 //
 // After View.At, commands see the local machine instead, with one directory of the home node mounted into it. If the

@@ -139,7 +139,7 @@ func TestNothingThatProgramsNeedIsHidden(t *testing.T) {
 	for _, at := range []string{"/", "/usr", "/tmp", "/var", filepath.Dir(os.TempDir())} {
 		v, _ := folderAt(t, at, nil, map[string]string{"a": "one\n"})
 		res := v.Run(t.Context(), r, proc.Command{Shell: "cat a $PWD/a; test -r /etc/passwd && test -d /var/tmp && echo 2 >>a", Dir: at})
-		if prints := text(res.Stdout) + text(res.Stderr); res.Err != nil || res.Aside == nil || prints != "one\none\n" || summary(res.Changes) != "changed /a \"one\\n2\\n\" appended\n" {
+		if prints := text(res.Stdout) + text(res.Stderr); res.Err != nil || res.Aside == nil || prints != "one\none\n" || summary(res.Changes) != "changed /a \"one\\n2\\n\"\n" {
 			t.Errorf("at %s: %q, %v, %v, changes %q", at, prints, res.Err, res.Aside, summary(res.Changes))
 		}
 		res.Close()
@@ -163,7 +163,7 @@ func TestAFolderBelongsToTheUser(t *testing.T) {
 		if prints := text(res.Stdout) + text(res.Stderr); res.Err != nil || prints != "54321\nthree\n" {
 			t.Errorf("%v, prints %q", res.Err, prints)
 		}
-		if got := strings.ReplaceAll(summary(res.Changes), "\n", ", "); got != `deleted /b, changed /a "one\nmore\n" appended, created /d/new "", created /new "", ` {
+		if got := strings.ReplaceAll(summary(res.Changes), "\n", ", "); got != `deleted /b, changed /a "one\nmore\n", created /d/new "", created /new "", ` {
 			t.Errorf("changes: %s", got)
 		}
 		res.Close()

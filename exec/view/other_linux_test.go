@@ -139,7 +139,7 @@ func TestANodeOfRootChoosesTheUser(t *testing.T) {
 	const script = "id -u; id -G; stat -c %u a; echo 2 >>a; echo 3 >/dev/stderr; grep ^Uid /proc/self/status"
 	res := v.Run(t.Context(), newRunner(t), proc.Command{Shell: script, Dir: project, Env: environ})
 	defer res.Close()
-	if got := summary(res.Changes); res.Err != nil || got != "changed a \"1\\n2\\n\" appended\n" {
+	if got := summary(res.Changes); res.Err != nil || got != "changed a \"1\\n2\\n\"\n" {
 		t.Errorf("%v, changes %s", res.Err, got)
 	}
 	if out, errs := text(res.Stdout), text(res.Stderr); out != "1234\n1234\n1234\nUid:\t1234\t1234\t1234\t1234\n" || errs != "3\n" {

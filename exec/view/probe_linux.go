@@ -39,7 +39,7 @@ func Probe(dir string) error {
 		return fmt.Errorf(what, dir, err, errors.ErrUnsupported)
 	}
 	defer namespaces[len(namespaces)-1].Close()
-	s, socket, err := newSeccompServer(nil, "", nil, func(Lock) {}, func(*seccompNotification) {})
+	s, socket, err := newSeccompServer(seccompHandlers{onLock: func(Lock) {}, onOtherSyscall: func(*seccompNotification) {}, onHiddenThread: func() {}})
 	if err != nil {
 		return err
 	}

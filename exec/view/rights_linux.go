@@ -16,12 +16,17 @@ import (
 
 // This file finds out which of root's rights this process has. Root in a container lacks some of them.
 
-// mayMountAndRunAs reports whether this process can mount file systems and run commands with all IDs of o, without
-// creating a user namespace.
+// mayMountAndRunAs reports whether this process can mount file systems, run commands with all IDs of o and inspect them,
+// without creating a user namespace.
 func mayMountAndRunAs(o *files.Owner) bool {
 	head := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
 	var have [2]unix.CapUserData
 	if !proc.MayChangeUser() || unix.Capget(&head, &have[0]) != nil || have[0].Effective&(1<<unix.CAP_SYS_ADMIN) == 0 {
+		return false
+	}
+	// Without CAP_SYS_PTRACE, which Docker withholds, even root may inspect only processes with its own IDs.
+	hasOwnIDs := int(o.UID) == os.Geteuid() && int(o.GID) == os.Getegid()
+	if !hasOwnIDs && have[0].Effective&(1<<unix.CAP_SYS_PTRACE) == 0 {
 		return false
 	}
 	return mapsAllIDs("/proc/self/uid_map", o.UID) && mapsAllIDs("/proc/self/gid_map", append(slices.Clone(o.Groups), o.GID)...)

@@ -51,31 +51,34 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m fi
 	if m != nil {
 		one.pause = pauseState{report: c.Paused, waitingThreads: m.Waiting}
 	}
-	var renames func(string)
+	handlers := seccompHandlers{mountPoint: at, appends: a}
 	if v.xattrPrefix == userXattrPrefix && m != nil {
-		renames = func(path string) {
+		handlers.onRename = func(path string) {
 			if v.isDirFromHome(ctx, m, a.upperDir, path) {
 				one.abort(path, ErrRename)
 			}
 		}
 	}
 	locks := make(map[Lock]bool) // only the seccomp server uses this map until it has shut down
-	s, socket, err := newSeccompServer(a, at, renames, func(l Lock) {
+	handlers.onLock = func(l Lock) {
 		if !locks[l] {
 			locks[l] = true
 			v.checkLock(ctx, m, one, l)
 		}
-	}, func(n *seccompNotification) {
+	}
+	handlers.onOtherSyscall = func(n *seccompNotification) {
 		if need, ok := attributeCallNeedsHome(n, v.mappedIDs, at); ok {
 			one.abort(need.Path, need.Why)
 		} else if need, ok := forbiddenArgument(n, v.checkArgument); ok {
 			one.abort(need.Path, need.Why)
 		}
-	})
+	}
+	handlers.onHiddenThread = func() { one.abort("/", files.ErrUnobservable) }
+	s, socket, err := newSeccompServer(handlers)
 	if err != nil {
 		return err
 	}
-	filter := seccompFilter{ids: v.mappedIDs, appends: m == nil, renames: renames != nil, execs: v.checkArgument != nil}
+	filter := seccompFilter{ids: v.mappedIDs, appends: m == nil, renames: handlers.onRename != nil, execs: v.checkArgument != nil}
 	c.Watch.Filter, c.Watch.Listener = filter.program(thisKernel), socket
 	v.mu.Lock()
 	v.running[inode] = one
@@ -124,6 +127,15 @@ func (w writeWatcher) Appends(thread uint32, path string, writeOnly bool) {
 		if writeOnly && w.notifyAppend != nil {
 			w.notifyAppend(path)
 		}
+	}
+}
+
+// Looks implements files.Watcher. If the thread's command is unknown, any running command may have looked.
+func (w writeWatcher) Looks(thread uint32, path string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, one := range w.commandsOf(int(thread)) {
+		one.appends.recordLook(path)
 	}
 }
 

@@ -5,7 +5,9 @@ package view
 import (
 	"encoding/binary"
 	"errors"
+	"io/fs"
 	"os"
+	"strconv"
 	"strings"
 	"time"
 	"unsafe"
@@ -13,27 +15,33 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A seccompServer answers the seccomp notifications of one command. It receives the filter's listener descriptors over
-// a socket. A listener hangs up when the last process under its filter has exited.
-type seccompServer struct {
+// seccompHandlers say what a seccompServer does with the system calls of a command.
+type seccompHandlers struct {
 	mountPoint string // where the home node's files are mounted; "" if they are the root
 	// appends records the files that the command only appends to. Read it after shutdown.
 	appends        *appendTracker
 	onRename       func(string)               // called before a file is renamed; nil if the filter does not report renames
 	onLock         func(Lock)                 // called before a lock is taken
 	onOtherSyscall func(*seccompNotification) // called before any other intercepted system call
-	listenerSocket int                        // socket on which the command sends its seccomp listener descriptors
-	stopFD         int                        // an eventfd that becomes readable when the server has to stop
-	done           chan struct{}              // closed when serve returns
+	onHiddenThread func()                     // called instead of the others if this process may not inspect the thread
+}
+
+// A seccompServer answers the seccomp notifications of one command. It receives the filter's listener descriptors over
+// a socket. A listener hangs up when the last process under its filter has exited.
+type seccompServer struct {
+	seccompHandlers
+	listenerSocket int           // socket on which the command sends its seccomp listener descriptors
+	stopFD         int           // an eventfd that becomes readable when the server has to stop
+	done           chan struct{} // closed when serve returns
 }
 
 // newSeccompServer starts a server and returns it, with the socket to which the command sends its listeners.
-func newSeccompServer(a *appendTracker, at string, renames func(path string), locks func(Lock), other func(*seccompNotification)) (*seccompServer, *os.File, error) {
+func newSeccompServer(handlers seccompHandlers) (*seccompServer, *os.File, error) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return nil, nil, err
 	}
-	s := &seccompServer{mountPoint: at, appends: a, onRename: renames, onLock: locks, onOtherSyscall: other, listenerSocket: pair[0], done: make(chan struct{})}
+	s := &seccompServer{seccompHandlers: handlers, listenerSocket: pair[0], done: make(chan struct{})}
 	if s.stopFD, err = unix.Eventfd(0, unix.EFD_CLOEXEC); err != nil {
 		unix.Close(pair[0])
 		unix.Close(pair[1])
@@ -149,6 +157,10 @@ func (s *seccompServer) answerNext(listener int) bool {
 
 // handleSyscall reports the system call that a thread is about to make. The thread waits until handleSyscall returns.
 func (s *seccompServer) handleSyscall(n *seccompNotification) {
+	if _, err := os.Readlink("/proc/" + strconv.Itoa(int(n.thread)) + "/root"); errors.Is(err, fs.ErrPermission) {
+		s.onHiddenThread()
+		return
+	}
 	if l, ok := requestedLockOf(n, s.mountPoint); ok {
 		s.onLock(l)
 		return

@@ -71,8 +71,9 @@ func TestViewsWorkOnCommonSystems(t *testing.T) {
 	}{
 		{"Linux 5.11", nil, "0", true},
 		{"container", nil, "0", false},
-		{"container, large group", nil, "65534", false},                           // the container lacks one of ann's groups
-		{"", []string{"setpriv", "--bounding-set", "-sys_admin"}, "65534", false}, // as in Podman by default
+		{"container, large group", nil, "65534", false},                            // the container lacks one of ann's groups
+		{"", []string{"setpriv", "--bounding-set", "-sys_admin"}, "65534", false},  // as in Podman by default
+		{"", []string{"setpriv", "--bounding-set", "-sys_ptrace"}, "65534", false}, // as in Docker with SYS_ADMIN
 	} {
 		// The name becomes part of the temporary directory's path, and a comma would split the options of a mount.
 		t.Run(strings.ReplaceAll(c.system, ",", "")+strings.Join(c.before, " "), func(t *testing.T) {

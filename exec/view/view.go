@@ -114,7 +114,7 @@ type Need struct {
 // AtHome reports whether only the home node can run the command. If it is false, the caller's files.Home returned an
 // error.
 func (n *Need) AtHome() bool {
-	return slices.ContainsFunc([]error{files.ErrWithheld, files.ErrUnlisted, files.ErrSpecial, files.ErrUnreadable, ErrNames, ErrRename, errOwnerChange, ErrAttributes, errBackgroundProcess}, func(why error) bool {
+	return slices.ContainsFunc([]error{files.ErrWithheld, files.ErrUnlisted, files.ErrSpecial, files.ErrUnreadable, files.ErrUnobservable, ErrNames, ErrRename, errOwnerChange, ErrAttributes, errBackgroundProcess}, func(why error) bool {
 		return errors.Is(n.Why, why)
 	})
 }

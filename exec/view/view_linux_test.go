@@ -156,7 +156,12 @@ func TestWhatACommandHasChanged(t *testing.T) {
 		{"(echo 1; echo 2) >a; echo 1 >c; echo 2 >>c", "changed a \"1\\n2\\n\"\ncreated c \"1\\n2\\n\"\n"}, // it only looks like that
 		{"echo 2 >>a; echo 3 >a; echo 4 >>a", "changed a \"3\\n4\\n\"\n"},
 		{`/usr/bin/python3 -c "import os; os.write(os.open('a', os.O_WRONLY|os.O_APPEND|os.O_TRUNC), b'1\n2\n')"`, "changed a \"1\\n2\\n\"\n"},
-		{`/usr/bin/python3 -c "f = open('a', 'a+'); f.write('2\n')"`, "changed a \"1\\n2\\n\" appended\n"},
+		{`/usr/bin/python3 -c "import os; os.listdir('.'); open('a', 'a').write('2\n')"`, "changed a \"1\\n2\\n\" appended\n"},
+		{"echo * >/dev/null; echo 2 | tee -a a", "changed a \"1\\n2\\n\" appended\n"},
+		// Text that may depend on the file is no mere append.
+		{`/usr/bin/python3 -c "f = open('a', 'a+'); f.write('2\n')"`, "changed a \"1\\n2\\n\"\n"},
+		{"test -s a; echo 2 >>a", "changed a \"1\\n2\\n\"\n"},
+		{"grep -q 2 l || echo 2 >>a", "changed a \"1\\n2\\n\"\n"},
 		{"echo 2 >>a; mv b a", "deleted b\nchanged a from b\n"},
 		{"exec 3<>a; cat <&3 >/dev/null; echo 2 >&3", "changed a \"1\\n2\\n\"\n"},
 	} {
@@ -301,7 +306,7 @@ func TestCommandsRunBesideEachOther(t *testing.T) {
 		all.Go(func() {
 			res := v.Run(t.Context(), r, proc.Command{Shell: fmt.Sprintf("echo x >>a; wc -l <a; echo 1 >f%d", i), Dir: project, Env: environ})
 			defer res.Close()
-			out, got, want := text(res.Stdout)+text(res.Stderr), summary(res.Changes), fmt.Sprintf("changed a appended\ncreated f%d \"1\\n\"\n", i)
+			out, got, want := text(res.Stdout)+text(res.Stderr), summary(res.Changes), fmt.Sprintf("changed a\ncreated f%d \"1\\n\"\n", i)
 			if out != "1001\n" || res.Err != nil || got != want {
 				t.Errorf("%v, prints %s, changes %s", res.Err, out, got)
 			}

@@ -40,11 +40,22 @@ func unconfinedMounts(isGo bool) (all wazero.FSConfig, dir string) {
 		if _, err := os.Lstat(e.Name()); err == nil || at == dir {
 			continue
 		}
-		if is, err := os.Stat(at); err == nil && is.IsDir() {
+		if isOpenableDir(at) {
 			all = mount(all, at, at)
 		}
 	}
 	return all, dir
+}
+
+// isOpenableDir reports whether path is a directory that this user may open. A program opens all its mounts when it
+// starts, and a single one that it may not open, such as /root, would abort it.
+func isOpenableDir(path string) bool {
+	dir, err := os.Open(path + "/.") // fails at once for anything but a directory, even for a named pipe
+	if err != nil {
+		return false
+	}
+	dir.Close()
+	return true
 }
 
 func mount(all wazero.FSConfig, dir, as string) wazero.FSConfig {

@@ -24,7 +24,7 @@ import (
 // These are the features that a job can need. The second argument completes the sentence "The node cannot ...". The
 // third is the oldest release that counts as having the feature; it is announced for every new feature.
 var (
-	Private    = ofJobs("private", "hide --private commands", third)
+	Private    = ofJobs("private", "run commands with --private", third)
 	Carry      = ofJobs("carry", "run commands with --carry", third)
 	Gang       = ofJobs("gang", "run commands with --gang", third)
 	Replicas   = ofJobs("replicas", "store the replicas of --copies", third)
@@ -43,6 +43,7 @@ var (
 	Templates    = ofNodes("templates", "accept a job as a template with values", fourth)
 	ResultFiles  = ofNodes("result-files", "write the files of --results", fourth)
 	Uploads      = ofNodes("uploads", "copy a job's programs before a command needs them", fourth)
+	Consent      = ofNodes("consent", "tell a missing file from a withheld one, and let its user share that file", fourth)
 	Retention    = ofNodes("retention", "keep the result of a call while it is wanted, and serve its parts", fourth)
 	Requirements = ofNodes("requirements", "read the labels of features", announced)
 )

@@ -15,7 +15,7 @@ func TestFeaturesOfReleases(t *testing.T) {
 	const (
 		ofSecond = "call-options news-sections requests rotation"
 		ofThird  = "call-options carry gang monitoring news-sections private replicas requests rotation"
-		ofFourth = "call-options carry gang limits live-output monitoring news-sections private processor replicas " +
+		ofFourth = "call-options carry consent gang limits live-output monitoring news-sections private processor replicas " +
 			"requests result-files retention rotation templates uploads"
 	)
 	for _, c := range []struct {
@@ -31,6 +31,7 @@ func TestFeaturesOfReleases(t *testing.T) {
 		{"331f348 in its report on a job", Evidence{HasSender: true}, ofThird},
 		{"b055a832 in its report on a job", Evidence{HasSender: true, HasUpload: true}, ofFourth},
 		{"b055a832 in its reply to a call", Evidence{HasResultDigest: true}, ofFourth},
+		{"b055a832 as the sender of a snapshot", Evidence{HasFileIndex: true}, ofFourth},
 		{"a later release", Evidence{Announced: []string{"carry", "teleport"}, CPUFeatures: "0123"}, "carry teleport"},
 	} {
 		names := c.evidence.Names()

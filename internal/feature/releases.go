@@ -1,6 +1,7 @@
 package feature
 
 import (
+	"bytes"
 	"slices"
 	"strings"
 )
@@ -32,6 +33,7 @@ type Evidence struct {
 
 	HasSender       bool // its report on a job with files names the sender, or is that of a private job, which may hide it
 	HasUpload       bool // its report on a job with files describes the upload
+	HasFileIndex    bool // it has sent the index of its installed files along with a snapshot
 	HasResultDigest bool // its reply to a call has the digest of the result that it keeps
 }
 
@@ -42,7 +44,7 @@ func (e Evidence) release() release {
 	switch {
 	case len(e.Announced) > 0:
 		return announced
-	case e.CPUFeatures != "" || e.HasUpload || e.HasResultDigest:
+	case e.CPUFeatures != "" || e.HasUpload || e.HasFileIndex || e.HasResultDigest:
 		return fourth
 	case e.HasGauges || e.HasSender || slices.Contains(e.Kinds, "wasm"):
 		return third
@@ -71,7 +73,7 @@ func (e Evidence) Names() []string {
 // NamesAsReported is like Names for a member that another node, the reporter, describes in its control API without
 // listing any features. That description does not tell the first release from the second, and a reporter older than the
 // fourth release omits the processors of its members. The member gets the benefit of both doubts. If it then takes a
-// command that it cannot run correctly, the command's header makes it refuse (command.StrictDir).
+// command that it cannot run correctly, the command's header makes it refuse (StrictDir).
 func (e Evidence) NamesAsReported(reporter Evidence) []string {
 	if e.release() == third && reporter.release() < fourth {
 		return namesAt(fourth)
@@ -79,13 +81,25 @@ func (e Evidence) NamesAsReported(reporter Evidence) []string {
 	return namesAt(max(second, e.release()))
 }
 
-// LabelsOfOffer returns the labels of the features of a member whose offer has none. system is the operating system in
-// the offer's labels. Only the first release names none, whatever other evidence remains of the member's earlier process.
-func (e Evidence) LabelsOfOffer(system string) []string {
+// These begin the labels for a node's operating system and processor, as the releases write them.
+const (
+	systemPrefix    = "os="
+	processorPrefix = "cpu-features="
+)
+
+// OfOffer returns the labels of the features of a member whose offer has none, and the operating system that the offer
+// names. The offer counts as evidence, because it may arrive before the member's record does, and because that record
+// may be from before a rollback. Only the first release names no system.
+func (e Evidence) OfOffer(labels []string, acceptsWebAssembly bool) (featureLabels []string, system string) {
+	system = labelValue(labels, systemPrefix)
 	if system == "" {
-		return nil
+		return nil, ""
 	}
-	return Labels(e.Names())
+	e.Announced, e.CPUFeatures = nil, labelValue(labels, processorPrefix)
+	if acceptsWebAssembly {
+		e.Kinds = []string{"wasm"}
+	}
+	return Labels(e.Names()), system
 }
 
 // StealingVersions returns the versions of the stealing protocol that a member speaks, given those in its record.
@@ -118,15 +132,56 @@ func WithoutInferred(require []string) []string {
 }
 
 // ForOlderGrantor rewrites a job's required labels for a node that lacks Requirements, and that may pass tasks on. The
-// caller keeps the known members that lack a feature away by their IDs. That does not stop a member that joins later,
-// which must still not see a private command. The first release, which alone would show it, is also the only one
-// without a label for its operating system, so a private job then requires the grantor's system, unless that is "".
+// caller keeps the known members that lack a feature away by their IDs. For system, see GuardLabel.
 func ForOlderGrantor(require []string, system string) []string {
-	const prefix = "os="
 	rewritten := WithoutInferred(require)
-	hasSystem := slices.ContainsFunc(require, func(label string) bool { return strings.HasPrefix(label, prefix) })
-	if slices.Contains(require, Private.Label()) && !hasSystem && system != "" {
-		rewritten = append(rewritten, prefix+system)
+	if guard := GuardLabel(require, system); guard != "" {
+		rewritten = append(rewritten, guard)
 	}
 	return rewritten
+}
+
+// GuardLabel returns the label that makes a node that lacks Requirements keep a private job away from the first release,
+// which alone would show its commands. That release is also the only one without a label for its operating system, so
+// the job has to require one, namely system. The result is "" if the job needs no such label.
+func GuardLabel(require []string, system string) string {
+	if !slices.Contains(require, Private.Label()) || labelValue(require, systemPrefix) != "" || system == "" {
+		return ""
+	}
+	return systemPrefix + system
+}
+
+// labelValue returns the value of the first label with the given prefix, or "".
+func labelValue(labels []string, prefix string) string {
+	for _, label := range labels {
+		if value, ok := strings.CutPrefix(label, prefix); ok {
+			return value
+		}
+	}
+	return ""
+}
+
+// StrictDir is the directory that the second and third releases see in the header of a command that needs Limits or
+// LiveOutput. It cannot exist, so they fail to start the command. They get such a command only from a grantor that cannot
+// tell the releases apart.
+const StrictDir = "/dev/null/needs-a-newer-filch"
+
+// IsStrictRefusal reports whether a command has failed because of StrictDir.
+func IsStrictRefusal(reason string) bool {
+	return strings.Contains(reason, StrictDir) // no type will do, because these releases send only the text
+}
+
+// MarkHeader changes the MessagePack type of the first field of a command's header, if that field is the short string
+// dir. The marked form has bytes instead, which the second release refuses to decode. Later releases accept both forms.
+func MarkHeader(header []byte, dir string, marked bool) []byte {
+	const fixstr, bin8 = 0xa0, 0xc4
+	from, to := []byte{fixstr | byte(len(dir))}, []byte{bin8, byte(len(dir))}
+	if !marked {
+		from, to = to, from
+	}
+	const lengthSize = 3 // the header has more than 15 fields, so its length takes three bytes
+	if !bytes.HasPrefix(header[lengthSize:], append(from, dir...)) {
+		return header
+	}
+	return slices.Concat(header[:lengthSize], to, header[lengthSize+len(from):])
 }

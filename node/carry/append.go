@@ -5,6 +5,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"time"
 )
 
 // isAppend reports whether a command has only appended to a file.
@@ -24,14 +25,14 @@ func (f *Folder) canAppend(c *fileChange) bool {
 // isAlreadyAppended reports whether an earlier, interrupted attempt to apply the same results has already appended the
 // text in the temporary file s to its destination.
 func (f *Folder) isAlreadyAppended(d *delivery, s *stagedFile) bool {
-	if !s.appends || d.appendRecorder == nil {
+	if !s.appends || d.policy.RecordAppend == nil {
 		return false
 	}
 	size := int64(0)
 	if info, err := f.root.Lstat(s.Path); err == nil {
 		size = info.Size()
 	}
-	first := d.appendRecorder(s.Path, size)
+	first := d.policy.RecordAppend(s.Path, size)
 	if size == first {
 		return false
 	}
@@ -45,7 +46,7 @@ func (f *Folder) isAlreadyAppended(d *delivery, s *stagedFile) bool {
 
 // appendStaged appends the text that a command has added, which is in the temporary file s, to the file at home. That
 // file is not replaced, because other processes may have it open for appending.
-func (f *Folder) appendStaged(s *stagedFile) error {
+func (f *Folder) appendStaged(d *delivery, s *stagedFile) error {
 	from, err := f.root.Open(s.tempPath)
 	if err != nil {
 		return err
@@ -64,6 +65,11 @@ func (f *Folder) appendStaged(s *stagedFile) error {
 		var n int64
 		n, err = io.CopyBuffer(struct{ io.Writer }{to}, struct{ io.Reader }{from}, buf)
 		s.sizeBefore, s.sizeAfter = info.Size(), info.Size()+n
+	}
+	if err == nil && d.mode == writeStored {
+		// Stored results are applied to a snapshot and, much later, to the original. The file must get the same time in
+		// both, or a later result that replaces it would take this append for an edit by the user.
+		_ = f.root.Chtimes(s.Path, time.Time{}, time.Unix(0, max(s.MTime, info.ModTime().UnixNano()))) // only the owner may
 	}
 	return errors.Join(err, to.Sync(), to.Close())
 }

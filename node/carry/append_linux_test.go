@@ -50,7 +50,7 @@ func TestNothingIsAppendedByHalves(t *testing.T) {
 				}
 			}
 			for range 2 {
-				if _, err := f.Take(results(t, was, changes...), true, "1"); err == nil {
+				if _, err := f.Take(results(t, was, changes...), Policy{Succeeded: true, Name: "1"}); err == nil {
 					t.Error("the results are placed")
 				}
 				if first, log, made := textOf(dir, "first"), textOf(dir, "log"), textOf(dir, "new"); first != "begin\n" || log != "begin\n" || made != "" {
@@ -66,7 +66,7 @@ func TestNothingIsAppendedByHalves(t *testing.T) {
 			if err := os.Remove(filepath.Join(dir, "sub")); err != nil {
 				t.Fatal(err)
 			}
-			if _, err := f.Take(results(t, was, changes...), true, "1"); err != nil || textOf(dir, "first")+textOf(dir, "log")+textOf(dir, "new") != "begin\nend\nbegin\nend\nend\n" {
+			if _, err := f.Take(results(t, was, changes...), Policy{Succeeded: true, Name: "1"}); err != nil || textOf(dir, "first")+textOf(dir, "log")+textOf(dir, "new") != "begin\nend\nbegin\nend\nend\n" {
 				t.Errorf("%v; there are %q, %q and %q", err, textOf(dir, "first"), textOf(dir, "log"), textOf(dir, "new"))
 			}
 		})

@@ -60,21 +60,26 @@ func (s *stagedFile) writtenInPlace() bool {
 // a conflict if they might differ from the ones that the command would have produced at home.
 func (f *Folder) planPermissions(d *delivery, s *stagedFile, dir string) {
 	s.perm = s.Mode.Perm()
-	if d.intoSnapshot || s.onlyForLinks || !s.hasContents() || s.appends && s.existingFile != nil {
+	if d.target != toDirectory || s.onlyForLinks || !s.hasContents() || s.appends && s.existingFile != nil {
 		return
 	}
 	doubt := func(why error) {
 		if !f.isInToolCache(s.Path) {
+			d.noteDoubt(s.Path, why)
+		}
+	}
+	conflict := func(why error) {
+		if !f.isInToolCache(s.Path) {
 			d.noteConflict(s.Path, why)
 		}
-		if d.afterConflict && s.existingFile != nil {
+		if d.isRescue() && s.existingFile != nil {
 			s.cannotReplace = why
 		}
 	}
 	inherited := d.tx.Inherited(dir)
 	if !s.writtenInPlace() {
 		sure := false
-		if s.perm, sure = inherited.NewPerm(s.Mode, s.Requested, s.Retouched); !sure && !d.mayGuessAttributes {
+		if s.perm, sure = inherited.NewPerm(s.Mode, s.Requested, s.Retouched); !sure {
 			doubt(errPermissionsFromACL)
 		}
 	}
@@ -85,13 +90,11 @@ func (f *Folder) planPermissions(d *delivery, s *stagedFile, dir string) {
 	if !s.writtenInPlace() {
 		// Tools such as sed -i copy the attributes to their new file, and others do not. The better guess is to keep
 		// them, because the mask of a lost ACL would become the rights of the group.
-		if !attributes.AreInherited(inherited, false) {
+		if !f.newFileWouldHave(d, attributes, s.existingFile.Mode(), dir) {
 			if attributes.Copyable(inherited) {
 				s.attributes = &attributes
 			}
-			if !d.mayGuessAttributes {
-				doubt(errAttributesMayDiffer)
-			}
+			doubt(errAttributesMayDiffer)
 		}
 		return
 	}
@@ -102,17 +105,25 @@ func (f *Folder) planPermissions(d *delivery, s *stagedFile, dir string) {
 	case s.Was.Path == "" && !s.Retouched, s.Was.Path != "" && !s.changesMode():
 		s.perm = s.existingFile.Mode().Perm()
 	case s.Was.Path != "" && s.existingFile.Mode().Perm() != s.Was.Mode.Perm():
-		doubt(replace.ErrChanged)
+		conflict(replace.ErrChanged)
 	}
 	if replace.Links(s.existingFile) > 1 && s.Link == "" && f.isMachineRoot || f.hasUnsentLinks(d, s.existingFile) {
-		doubt(errHasHardLinks)
+		conflict(errHasHardLinks)
+		if d.mode == writeStored && !f.isInToolCache(s.Path) { // the snapshot did not have the other links
+			s.cannotReplace = errHasHardLinks
+		}
 	}
+}
+
+// newFileWouldHave reports whether a new file or directory with the given mode would get these attributes in dir.
+func (f *Folder) newFileWouldHave(d *delivery, attributes replace.Attributes, mode fs.FileMode, dir string) bool {
+	return d.tx.NewFileWouldHave(attributes, mode, dir, func() string { return f.newTempPath(d, dir) })
 }
 
 // setPermissions gives a result file, which still has a temporary name, its attributes and permissions. Until then,
 // only its owner may read it.
 func (f *Folder) setPermissions(d *delivery, s *stagedFile, file *os.File) error {
-	if s.From != "" && !d.intoSnapshot { // the contents come from an existing file that the command has renamed
+	if s.From != "" && d.target == toDirectory { // the contents come from an existing file that the command has renamed
 		if info, err := d.tx.Lstat(s.Source.Path); err == nil {
 			s.attributes = new(d.tx.Attributes(s.Source.Path, info))
 		}
@@ -145,7 +156,7 @@ func (f *Folder) setDirModeAndTime(d *delivery, c *fileChange) error {
 		}
 	}
 	switch {
-	case d.intoSnapshot:
+	case d.target != toDirectory:
 	case made && !c.Retouched: // the peer may not know that the parent passes on its setgid bit
 		mode |= has & fs.ModeSetgid
 	case !made && c.Was.Mode.IsDir(): // the peer may not have seen all mode bits, so set only the changed bits
@@ -166,7 +177,7 @@ func (f *Folder) applyAttributes(d *delivery, c *fileChange) error {
 	info, err := d.tx.Lstat(c.Path)
 	if err != nil || !f.isUnchanged(&c.Was) && !matchesEntry(info, &c.Entry) {
 		// The modification time may already be set through another hard link.
-		if d.atomic && c.Was.Path != "" && !f.isInToolCache(c.Path) {
+		if d.isAtomic() && c.Was.Path != "" && !f.isInToolCache(c.Path) {
 			return withPath(c.Path, replace.ErrChanged)
 		}
 		return nil

@@ -29,7 +29,7 @@ func (l listed) Read(b []byte) (int, error) {
 func TestOldFilesComeHome(t *testing.T) {
 	f, dir := folder(t, map[string]string{tempPrefix + "1700000000-X-0": "left"})
 	changes := results(t, nil, change{op: view.Created, path: "a", text: "old"}, change{op: view.Created, path: "b", text: strings.Repeat("x", 200_000)})
-	if got, err := f.Take(listed{changes, f}, true, "1"); err != nil || got.Changed != 2 || textOf(dir, "a") != "old" {
+	if got, err := f.Take(listed{changes, f}, Policy{Succeeded: true, Name: "1"}); err != nil || got.Changed != 2 || textOf(dir, "a") != "old" {
 		t.Errorf("%+v, %v", got, err)
 	}
 	if left := temporaries(dir); len(left) > 0 {
@@ -49,7 +49,7 @@ func TestReadOnlyFoldersGetTheirFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = f.Take(results(t, was, change{op: view.Deleted, path: "old/gone"}, change{op: view.Created, path: "old/x", text: "2"}, change{op: view.Changed, path: "old/log", text: "12", mode: fs.ModeAppend},
-		change{op: view.Created, path: "new", mode: fs.ModeDir | mode}, change{op: view.Created, path: "new/x", text: "3"}), true, "1")
+		change{op: view.Created, path: "new", mode: fs.ModeDir | mode}, change{op: view.Created, path: "new/x", text: "3"}), Policy{Succeeded: true, Name: "1"})
 	for _, path := range []string{"old", "new"} {
 		if info, err := os.Stat(filepath.Join(dir, path)); err != nil || runtime.GOOS != "windows" && info.Mode() != fs.ModeDir|mode {
 			t.Errorf("%s: %v, %v", path, info, err)

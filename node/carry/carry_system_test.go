@@ -43,7 +43,7 @@ func TestAMachineThatCannotFollowGetsTheWholeFolder(t *testing.T) {
 		if !strings.HasPrefix(string(out), "all\nin\nsame\nsub\n") {
 			t.Errorf("%q", out)
 		}
-		if taken, err := f.Take(changes.Reader(), true, "1"); err != nil || taken.Err() != nil {
+		if taken, err := f.Take(changes.Reader(), Policy{Succeeded: true, Name: "1"}); err != nil || taken.Err() != nil {
 			t.Fatalf("%+v, %v", taken, err)
 		}
 		changes.Close()

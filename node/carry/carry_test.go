@@ -176,6 +176,27 @@ func TestTooMuchIsNotCarried(t *testing.T) {
 	}
 }
 
+// A testQueue is a Queue that discards the changes. It calls onStore, unless that is nil, once they have passed all checks.
+type testQueue struct{ onStore func() }
+
+func (testQueue) AwaitEarlier([]string) error { return nil }
+
+func (q testQueue) Store(io.Reader) error {
+	if q.onStore != nil {
+		q.onStore()
+	}
+	return nil
+}
+
+// checkOnlyResults returns the error with which Commit would refuse results, and writes nothing.
+func checkOnlyResults(f *Folder, results io.Reader) error {
+	data, err := io.ReadAll(results)
+	if err == nil {
+		_, err = f.Commit(func() io.Reader { return bytes.NewReader(data) }, Policy{Succeeded: true, MayRerun: true, Queue: testQueue{}})
+	}
+	return err
+}
+
 // A change is what a test says of one.
 type change struct {
 	op         view.Op
@@ -242,7 +263,7 @@ func TestResultsComeHome(t *testing.T) {
 		change{op: view.Changed, path: "changed", text: "two"}, change{op: view.Created, path: "new", mode: fs.ModeDir | 0o755},
 		change{op: view.Created, path: "new/file", text: "six"}, change{op: view.Created, path: "new/name", from: "moved"},
 		change{op: view.Created, path: ".env", text: "no"}, change{op: view.Created, path: ".ssh", mode: fs.ModeDir | 0o755}, change{op: view.Created, path: ".ssh/id", text: "no"},
-	), true, "1")
+	), Policy{Succeeded: true, Name: "1"})
 	if err != nil || got.Err() != nil || !slices.Equal(got.Secret, []string{".env", ".ssh"}) {
 		t.Fatalf("%+v, %v", got, err)
 	}
@@ -283,10 +304,10 @@ func TestCommandsAppendToOneLog(t *testing.T) {
 		if line == "3\n" {
 			changes = append(changes, change{op: view.Changed, path: "own", text: "begin\nend\n", mode: fs.ModeAppend})
 		}
-		if paths, _, err := f.Conflicts(results(t, was, changes...)); err != nil || len(paths) > 0 {
-			t.Errorf("conflicts %q, %v", paths, err)
+		if err := checkOnlyResults(f, results(t, was, changes...)); err != nil {
+			t.Errorf("the appends conflict: %v", err)
 		}
-		if got, err := f.Take(results(t, was, changes...), true, line); err != nil || got.Err() != nil {
+		if got, err := f.Take(results(t, was, changes...), Policy{Succeeded: true, Name: line}); err != nil || got.Err() != nil {
 			t.Errorf("%+v, %v", got, err)
 		}
 		if _, err := here.WriteString("home\n"); err != nil {
@@ -312,7 +333,7 @@ func TestNothingOfOthersIsOverwritten(t *testing.T) {
 	}
 	mine := results(t, was, change{op: view.Deleted, path: "old"}, change{op: view.Changed, path: "log", text: "1 mine"}, change{op: view.Created, path: "new", text: "mine"}, change{op: view.Created, path: "alike", text: "both"})
 	write(t, dir, map[string]string{"log": "1 theirs", "old": "theirs", "new": "theirs", "alike": "both"})
-	got, err := f.Take(mine, true, "7")
+	got, err := f.Take(mine, Policy{Succeeded: true, Name: "7"})
 	if err != nil || !slices.Equal(got.Conflict, []string{"log", "new"}) || got.Err() == nil {
 		t.Fatalf("%+v, %v", got, err)
 	}
@@ -332,7 +353,7 @@ func TestNoLinkLeadsASecretHome(t *testing.T) {
 		}
 	}
 	for _, path := range []string{"link/new", "link/old", "real/up/hooks/new", "other/up/hooks/new", "real/up/config"} {
-		got, err := f.Take(results(t, nil, change{op: view.Created, path: path, text: "new"}), true, "1")
+		got, err := f.Take(results(t, nil, change{op: view.Created, path: path, text: "new"}), Policy{Succeeded: true, Name: "1"})
 		if err != nil || len(got.Secret) != 1 || got.Changed > 0 {
 			t.Errorf("%s: %+v, %v", path, got, err)
 		}
@@ -341,11 +362,11 @@ func TestNoLinkLeadsASecretHome(t *testing.T) {
 		t.Errorf("%q, %v", all, err)
 	}
 	for _, path := range []string{"round/x", "out/x"} {
-		if got, err := f.Take(results(t, nil, change{op: view.Created, path: path, text: "new"}), true, "1"); err == nil {
+		if got, err := f.Take(results(t, nil, change{op: view.Created, path: path, text: "new"}), Policy{Succeeded: true, Name: "1"}); err == nil {
 			t.Errorf("%s: %+v", path, got)
 		}
 	}
-	if _, err := f.Take(results(t, nil, change{op: view.Created, path: "other/new", text: "new"}), true, "1"); err != nil || textOf(dir, "real/new") != "new" {
+	if _, err := f.Take(results(t, nil, change{op: view.Created, path: "other/new", text: "new"}), Policy{Succeeded: true, Name: "1"}); err != nil || textOf(dir, "real/new") != "new" {
 		t.Errorf("a link to another folder: %v", err)
 	}
 }
@@ -358,7 +379,7 @@ func TestEachVersionIsKept(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, text := range []string{"one", "two", "three", "two"} {
-		if _, err := f.Take(results(t, was, change{op: view.Changed, path: "log", text: text}), true, "1"); err != nil {
+		if _, err := f.Take(results(t, was, change{op: view.Changed, path: "log", text: text}), Policy{Succeeded: true, Name: "1"}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -384,15 +405,15 @@ func TestHalfAResultChangesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	for n := range whole {
-		_, err := f.Take(bytes.NewReader(whole[:n]), true, "1")
+		_, err := f.Take(bytes.NewReader(whole[:n]), Policy{Succeeded: true, Name: "1"})
 		if now, _ := f.Entries(); err == nil || !slices.Equal(now, was) {
 			t.Fatalf("after %d of %d bytes: %v, %q", n, len(whole), err, pathsOf(now))
 		}
 	}
-	if _, err := f.Take(results(t, was, change{op: view.Deleted, path: "b"}, change{op: view.Created, path: "d"}), false, "1"); err != nil || textOf(dir, "b") != "2" {
+	if _, err := f.Take(results(t, was, change{op: view.Deleted, path: "b"}, change{op: view.Created, path: "d"}), Policy{Name: "1"}); err != nil || textOf(dir, "b") != "2" {
 		t.Errorf("a command that has failed deletes a file: %v", err)
 	}
-	if _, err := f.Take(bytes.NewReader(whole), false, "1"); err != nil || textOf(dir, "a") != "one" {
+	if _, err := f.Take(bytes.NewReader(whole), Policy{Name: "1"}); err != nil || textOf(dir, "a") != "one" {
 		t.Errorf("all of it: %v", err)
 	}
 	if left := temporaries(dir); len(left) > 0 {
@@ -404,7 +425,7 @@ func TestHalfAResultChangesNothing(t *testing.T) {
 func TestSecretsHaveOneName(t *testing.T) {
 	f, dir := folder(t, map[string]string{"a": "1", ".git/hooks/old": "mine", ".git/x/y": ""})
 	for _, path := range []string{".git/./hooks/new", ".git/x/../hooks/new", ".git//hooks/new"} {
-		got, err := f.Take(results(t, nil, change{op: view.Created, path: path, text: "no"}), true, "1")
+		got, err := f.Take(results(t, nil, change{op: view.Created, path: path, text: "no"}), Policy{Succeeded: true, Name: "1"})
 		if _, there := os.Stat(filepath.Join(dir, path)); err == nil || there == nil {
 			t.Errorf("%s has come: %+v", path, got)
 		}
@@ -428,7 +449,7 @@ func FuzzTake(f *testing.F) {
 	outside := filepath.Dir(dir)
 	before, _ := os.ReadDir(outside)
 	f.Fuzz(func(t *testing.T, b []byte) {
-		_, _ = root.Take(bytes.NewReader(b), true, "1")
+		_, _ = root.Take(bytes.NewReader(b), Policy{Succeeded: true, Name: "1"})
 		if after, _ := os.ReadDir(outside); len(after) != len(before) {
 			t.Fatal("something has changed outside of the folder")
 		}

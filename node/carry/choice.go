@@ -8,6 +8,7 @@ import (
 	"unicode"
 
 	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/node/internal/settle"
 	"github.com/filchsched/filch/node/machine"
 )
 
@@ -158,5 +159,5 @@ func (f *Folder) mayReplace(c *fileChange) bool {
 	}
 	_, placed := f.unsentResultPaths.Load(c.Path)
 	info, err := f.root.Lstat(c.Path)
-	return err == nil && !info.IsDir() && !placed && info.ModTime().Before(f.commandsStartedAt)
+	return err == nil && !info.IsDir() && !placed && settle.IsBefore(info.ModTime(), f.commandsStartedAt)
 }

@@ -131,7 +131,7 @@ func TestACommandNamesItsFiles(t *testing.T) {
 	in := func(name string) string { return filepath.ToSlash(filepath.Join(f.Dir(), name)) }
 	made := func(text string) Taken {
 		t.Helper()
-		got, err := f.Take(results(t, nil, change{op: view.Created, path: in("1.up"), text: text}, change{op: view.Created, path: in("other"), text: "x"}), true, "1")
+		got, err := f.Take(results(t, nil, change{op: view.Created, path: in("1.up"), text: text}, change{op: view.Created, path: in("other"), text: "x"}), Policy{Succeeded: true, Name: "1"})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -161,7 +161,7 @@ func TestWhatHasNotTravelledIsReplaced(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	got, err := f.Take(results(t, nil, change{op: view.Created, path: "a.jpg", text: "new"}, change{op: view.Created, path: ".env", text: "x"}), true, "1")
+	got, err := f.Take(results(t, nil, change{op: view.Created, path: "a.jpg", text: "new"}, change{op: view.Created, path: ".env", text: "x"}), Policy{Succeeded: true, Name: "1"})
 	if err != nil || got.Err() != nil || textOf(dir, "a.jpg") != "new" || strings.Join(got.Secret, " ") != ".env" {
 		t.Errorf("%+v, %v, %q", got, err, textOf(dir, "a.jpg"))
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/filchsched/filch/node/machine"
 )
 
-// A ConflictError reports that Apply has changed nothing, because a result conflicts with a change at home or cannot
-// be applied faithfully. The caller runs the command at home, or calls Take with the same results.
+// A ConflictError reports that a result conflicts with a change at home, or that Commit cannot be sure to apply it
+// faithfully.
 type ConflictError struct {
 	Path   string // relative to the directory in which the command runs
 	Reason string // completes a sentence about the file, such as "was changed by another process"
@@ -30,6 +30,7 @@ var (
 	errPermissionsFromACL  = errors.New("gets its permissions from a default ACL that the command could not see on another node")
 	errHasHardLinks        = errors.New("has other hard links, which the change would not reach")
 	errSecretInDir         = errors.New("is not sent to other nodes, but the command has moved or deleted its directory")
+	errCannotExamine       = errors.New("cannot be checked for conflicts")
 	errSourceWithheld      = errors.New("was moved from a file that other nodes may not read")
 )
 
@@ -60,18 +61,17 @@ func (f *Folder) checkConflicts(d *delivery) error {
 	if d.conflict == nil {
 		f.checkMoves(d)
 	}
-	if d.conflict == nil && !d.intoSnapshot && len(d.originals) > 0 {
+	if d.conflict == nil && d.target == toDirectory && len(d.originals) > 0 {
 		f.checkCopies(d)
 	}
-	if d.conflict == nil && !d.mayGuessAttributes && !d.intoSnapshot {
+	if d.conflict == nil && d.target == toDirectory {
 		f.checkInheritedACLs(d)
 	}
-	// Validate has checked that these paths do not exist, but it cannot reserve them, and receiving the result files
+	// validate has checked that these paths do not exist, but it cannot reserve them, and receiving the result files
 	// may have taken long.
 	for _, name := range d.mustBeAbsent {
-		if _, err := f.root.Lstat(name); err == nil {
-			d.noteConflict(name, errCreated)
-			d.keepExisting = true
+		if err := checkAbsent(f.root, name); err != nil {
+			d.conflict = withPath(name, err) // this reason takes precedence, because it affects all files
 		}
 	}
 	return d.conflict
@@ -85,10 +85,47 @@ func (d *delivery) noteConflict(path string, why error) {
 	}
 }
 
+// noteDoubt records that the results of a command might differ from those that it would have produced at home. That is
+// a conflict if the command can run again. Otherwise the results are applied with a warning.
+func (d *delivery) noteDoubt(path string, why error) {
+	if d.policy.MayRerun {
+		d.noteConflict(path, why)
+	} else if d.doubt == nil {
+		d.doubt = withPath(path, why)
+	}
+}
+
+// describeDoubt returns Taken.Doubt. makeRelative converts paths in place to the form in which the user sees them.
+func (d *delivery) describeDoubt(makeRelative func([]string)) string {
+	if d.doubt == nil || !d.isAtomic() {
+		return ""
+	}
+	doubt := d.doubt
+	if file := new(fileError); errors.As(doubt, &file) {
+		paths := []string{file.path}
+		makeRelative(paths)
+		doubt = &ConflictError{paths[0], file.Error()}
+	}
+	return fmt.Sprintf("the results of a command may be wrong, because %v, and the command could not be restarted on the machine that has the file", doubt)
+}
+
+// cannotExamine returns the reason for a conflict about a file whose state is unknown because of err.
+func cannotExamine(err error) error {
+	if hidden := new(fs.PathError); errors.As(err, &hidden) {
+		err = hidden.Err
+	}
+	return fmt.Errorf("%w (%v)", errCannotExamine, err)
+}
+
+// isMissing reports whether an error from opening a path proves that there is no regular file or directory at it.
+func isMissing(err error) bool {
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) || errors.Is(err, fs.ErrInvalid)
+}
+
 func (f *Folder) checkFile(d *delivery, s *stagedFile) error {
 	switch {
 	case s.appends:
-		return nil
+		return f.checkHeader(d, s)
 	case s.From != "" && !f.isUnchanged(&s.Source):
 		return withPath(s.Source.Path, replace.ErrChanged)
 	case s.existingFile == nil && s.Was.Path != "":
@@ -112,9 +149,9 @@ func (f *Folder) checkFile(d *delivery, s *stagedFile) error {
 // removed it, so readers count for every file if the command can be rerun at home.
 func (d *delivery) blockingUse(inPlace bool) replace.Use {
 	switch {
-	case d.intoSnapshot:
+	case d.target != toDirectory:
 		return replace.Ignored
-	case d.atomic && !d.mayGuessAttributes, inPlace && (d.atomic || d.afterConflict):
+	case d.policy.MayRerun, inPlace && d.mode != writeStored:
 		return replace.Readers
 	}
 	return replace.Writers
@@ -129,6 +166,10 @@ func (f *Folder) checkDeletion(d *delivery, c *fileChange) error {
 	case c.Mode.IsDir():
 		return f.checkAllEntriesDeleted(d, c.Path)
 	}
+	// The command may have changed the file before it removed or renamed it, which the other links would show.
+	if info, err := d.tx.Lstat(c.Path); err == nil && d.tempPathByOldPath[c.Path] == "" && f.hasUnsentLinks(d, info) {
+		d.noteDoubt(c.Path, errHasHardLinks)
+	}
 	return d.tx.Probe(c.Path, d.blockingUse(false))
 }
 
@@ -136,7 +177,10 @@ func (f *Folder) checkDeletion(d *delivery, c *fileChange) error {
 // deleted. That includes secrets, which a command in directory mode does not see: moving a Git repository must not leave
 // its .git/config behind.
 func (f *Folder) checkAllEntriesDeleted(d *delivery, dir string) error {
-	entries, _ := f.readDir(dir)
+	entries, err := f.readDir(dir)
+	if err != nil && !isMissing(err) {
+		return withPath(dir, cannotExamine(err))
+	}
 	for _, e := range entries {
 		name := path.Join(dir, e.Name())
 		switch {
@@ -165,7 +209,7 @@ func (f *Folder) checkAttributes(d *delivery, c *fileChange) error {
 
 // checkMoves records a conflict if the command may have renamed a file or directory that has special attributes.
 // Renamed directories, and files that were both renamed and changed, arrive as a deletion and a new entry, which would
-// lose the attributes, and any hard links that the command has not seen.
+// lose the attributes.
 func (f *Folder) checkMoves(d *delivery) {
 	// For each kind of new entry that may be the target of a rename (true for directories, false for files), moved
 	// holds the directories that receive such entries.
@@ -195,13 +239,9 @@ func (f *Folder) checkMoves(d *delivery) {
 		if err != nil {
 			continue
 		}
-		if !d.mayGuessAttributes && !d.intoSnapshot && f.hasUnsentLinks(d, info) {
-			d.noteConflict(c.Path, errHasHardLinks)
-			return
-		}
 		attributes := d.tx.Attributes(c.Path, info)
 		for dir := range moved[c.Mode.IsDir()] {
-			if !attributes.AreInherited(d.tx.Inherited(dir), info.IsDir()) {
+			if !f.newFileWouldHave(d, attributes, info.Mode(), dir) {
 				d.noteConflict(c.Path, errAttributesMayDiffer)
 				return
 			}
@@ -240,7 +280,7 @@ func (f *Folder) checkInheritedACLs(d *delivery) {
 	acl := d.tx.Inherited(d.stagingDir(mayBeMoved)).DefaultACL()
 	for dir := range dirs {
 		if d.tx.Inherited(dir).DefaultACL() != acl {
-			d.noteConflict(mayBeMoved, errPermissionsFromACL)
+			d.noteDoubt(mayBeMoved, errPermissionsFromACL)
 		}
 	}
 }
@@ -254,7 +294,7 @@ func (f *Folder) isInToolCache(at string) bool {
 }
 
 // abort undoes an attempt to apply a command's results that has ended with err, which may be nil, and returns the error
-// for Apply to return.
+// for Commit to return.
 func (f *Folder) abort(d *delivery, err error) error {
 	if d.committed {
 		return err
@@ -263,7 +303,7 @@ func (f *Folder) abort(d *delivery, err error) error {
 		return fmt.Errorf("%v, and the changes made before that cannot be undone: %w", err, bad)
 	}
 	d.tx.Settle()
-	if !d.dryRun {
+	if d.mode != checkOnly {
 		f.restoreDirTimes(d)
 	}
 	file := new(fileError)
@@ -289,7 +329,7 @@ func (f *Folder) abort(d *delivery, err error) error {
 func isConflict(err error) bool {
 	return errors.Is(err, replace.ErrChanged) || errors.Is(err, replace.ErrBusy) || errors.Is(err, errRemoved) || errors.Is(err, errForeignOwner) ||
 		errors.Is(err, errCreated) || errors.Is(err, errAttributesMayDiffer) || errors.Is(err, errPermissionsFromACL) || errors.Is(err, errHasHardLinks) ||
-		errors.Is(err, errSecretInDir) || errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrExist)
+		errors.Is(err, errSecretInDir) || errors.Is(err, errCannotExamine) || errors.Is(err, errRepeatsHeader) || errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrExist)
 }
 
 // isRefusal reports whether applying a change has failed for a reason that the command might not encounter if it ran at

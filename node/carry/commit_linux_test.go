@@ -102,8 +102,8 @@ func TestAConflictLeavesNothingBehind(t *testing.T) {
 		}
 		data, _ := io.ReadAll(results(t, was, changes...))
 		before := describeTree(t, dir, c.other != nil)
-		dry := (&Validated{folder: f, results: func() io.Reader { return bytes.NewReader(data) }, mayRerun: true}).Check(true)
-		_, err = f.Apply(func() io.Reader { return bytes.NewReader(data) }, true, "", true)
+		dry := checkOnlyResults(f, bytes.NewReader(data))
+		_, err = f.Commit(func() io.Reader { return bytes.NewReader(data) }, Policy{Succeeded: true, MayRerun: true})
 		conflict := new(ConflictError)
 		switch after := describeTree(t, dir, c.other != nil); {
 		case c.path == "":
@@ -111,7 +111,7 @@ func TestAConflictLeavesNothingBehind(t *testing.T) {
 				t.Errorf("no conflict: %v, %v\n%s", err, dry, after)
 			}
 		case err == nil || c.other != nil && (!errors.As(err, &conflict) || conflict.Path != c.path || fmt.Sprint(dry) != err.Error()):
-			t.Errorf("%s: Apply returns %v, and Check %v", c.path, err, dry)
+			t.Errorf("%s: Commit returns %v, and with a queue %v", c.path, err, dry)
 		case after != before:
 			t.Errorf("%s: the conflict leaves\n%swant\n%s", c.path, after, before)
 		}

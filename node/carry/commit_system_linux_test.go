@@ -77,7 +77,7 @@ func TestAFileIsMoreThanItsBytes(t *testing.T) {
 				return fmt.Errorf("no changes: %w", res.Err)
 			}
 			defer changes.Close()
-			_, err := f.Apply(func() io.Reader { return changes.Reader() }, true, "", true)
+			_, err := f.Commit(func() io.Reader { return changes.Reader() }, Policy{Succeeded: true, MayRerun: true})
 			return err
 		}
 		for _, script := range []string{"sed -i s/1/2/ a", "mv a c; echo 2 >>c", "mv team other", "install -m 604 b team/new"} {
@@ -122,7 +122,7 @@ func TestWithoutARerunAReplacedFileKeepsItsAttributes(t *testing.T) {
 	apply := func(name string, fresh bool) error {
 		c := fileChange{Change: view.Change{Entry: view.Entry{Path: name, Mode: 0o644, Size: 1}, Op: view.Changed, Was: find(t, was, name), Fresh: fresh}}
 		c.Was.Version = 0
-		got, err := f.Apply(func() io.Reader { return bytes.NewReader(append(c.appendTo(nil), '2', endOfResults)) }, true, "1", false)
+		got, err := f.Commit(func() io.Reader { return bytes.NewReader(append(c.appendTo(nil), '2', endOfResults)) }, Policy{Succeeded: true, Name: "1"})
 		return errors.Join(err, got.Err())
 	}
 	if err := apply("a", true); err != nil || !strings.Contains(describeTree(t, dir, false), `"2" user.k=76`) {

@@ -4,8 +4,6 @@ import (
 	"bufio"
 	"fmt"
 	"io"
-
-	"github.com/filchsched/filch/exec/view"
 )
 
 // This file prepares results that are stored until the machine with the original files is online again. Files that a
@@ -71,7 +69,7 @@ func (f *Folder) completeResult(c *fileChange, r *bufio.Reader, to io.Writer) er
 			return err
 		}
 		defer file.Close()
-		c.From, c.Source, contents = "", view.Entry{}, io.LimitReader(file, c.Size)
+		c.From, contents = "", io.LimitReader(file, c.Size) // Source stays, for restoreSource
 	}
 	if _, err := to.Write(c.appendTo(nil)); err != nil || !c.hasContents() {
 		return err
@@ -88,4 +86,16 @@ func (f *Folder) completeResult(c *fileChange, r *bufio.Reader, to io.Writer) er
 		return err
 	}
 	return parts.flush()
+}
+
+// restoreSource undoes Complete for one change if its source is unchanged, so that the file is linked or renamed instead
+// of copied. A copy would not share later changes with the other links, and would lack the attributes.
+func (f *Folder) restoreSource(c *fileChange) {
+	if c.From != "" || c.Source.Path == "" || !c.hasContents() || !f.isUnchanged(&c.Source) {
+		return
+	}
+	if file, err := f.openIfUnchanged(&c.Source); err == nil {
+		file.Close()
+		c.From = c.Source.Path
+	}
 }

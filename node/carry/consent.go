@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/view/tree"
+	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/machine"
 	"github.com/filchsched/filch/node/snapshot"
 )
@@ -119,7 +120,7 @@ func (g *lazySnapshot) await(l *machineQuery) error {
 		return errProtocol
 	case g.ctx.Err() != nil && mayPause: // the snapshot is being reopened
 		return snapshot.ErrAway
-	case g.installed == nil: // the origin runs an earlier release, whose user could not decide
+	case !g.originHas(feature.Consent):
 		return machine.ErrWithheld
 	}
 	runHere := g.pollConsent()

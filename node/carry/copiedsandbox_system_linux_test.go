@@ -42,7 +42,7 @@ func TestAWholeFolderReportsAChangeThatKeepsSizeAndTime(t *testing.T) {
 		t.Fatal("there are no results")
 	}
 	defer changes.Close()
-	if taken, err := f.Take(changes.Reader(), true, "1"); err != nil || taken.Err() != nil || textOf(dir, "b") != "aaa" {
+	if taken, err := f.Take(changes.Reader(), Policy{Succeeded: true, Name: "1"}); err != nil || taken.Err() != nil || textOf(dir, "b") != "aaa" {
 		t.Errorf("%+v, %v, %q", taken, err, textOf(dir, "b"))
 	}
 }

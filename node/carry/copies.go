@@ -60,7 +60,7 @@ func (o *machineClient) originalsOf(changes []view.Change) []string {
 }
 
 // checkCopies records a conflict if a new file has the modification time of one of d.originals, and would not get that
-// file's owner, group and ACL.
+// file's owner, group, ACL and extended attributes.
 func (f *Folder) checkCopies(d *delivery) {
 	dirsByTime := make(map[int64]map[string]bool) // the directories that receive new files, by the times of these files
 	for i := range d.files {
@@ -81,6 +81,9 @@ func (f *Folder) checkCopies(d *delivery) {
 			if attributes.CopyChangesAccess(d.tx.Inherited(dir)) {
 				d.noteConflict(name, errAttributesMayDiffer)
 				return
+			}
+			if attributes.HasUserXattrs() { // cp -a copies them, but cp -p and gzip do not
+				d.noteDoubt(name, errAttributesMayDiffer)
 			}
 		}
 	}

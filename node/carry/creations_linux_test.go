@@ -1,12 +1,18 @@
 package carry
 
 import (
+	"bytes"
 	"io"
 	"strings"
 	"testing"
 
 	"github.com/filchsched/filch/exec/view"
 )
+
+// A readerFunc is an io.Reader that calls a function.
+type readerFunc func([]byte) (int, error)
+
+func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
 
 // TestALockTakenAfterValidationIsRespected takes the lock while the results would be staged.
 func TestALockTakenAfterValidationIsRespected(t *testing.T) {
@@ -17,13 +23,17 @@ func TestALockTakenAfterValidationIsRespected(t *testing.T) {
 		if err := (&premises{Absent: []string{"lk"}}).write(&head); err != nil {
 			t.Fatal(err)
 		}
-		v, err := f.Validate(func() io.Reader { return io.MultiReader(strings.NewReader(head.String()), changes()) }, mayRerun)
-		if err != nil {
-			t.Fatal(err)
+		takeLock := readerFunc(func([]byte) (int, error) {
+			write(t, dir, map[string]string{"lk": ""})
+			return 0, io.EOF
+		})
+		results := func() io.Reader {
+			all, _ := io.ReadAll(changes())
+			last := len(all) - 1 // only staging reads as far as the end of the changes
+			return io.MultiReader(strings.NewReader(head.String()), bytes.NewReader(all[:last]), takeLock, bytes.NewReader(all[last:]))
 		}
-		write(t, dir, map[string]string{"lk": ""})
-		got, err := v.Apply(true, "1")
-		if v.Release(); err == nil && got.Err() == nil || textOf(dir, "n") != "0" {
+		got, err := f.Commit(results, Policy{Succeeded: true, MayRerun: mayRerun, Name: "1"})
+		if err == nil && got.Err() == nil || textOf(dir, "n") != "0" {
 			t.Errorf("may rerun %v: n has %q, error %v", mayRerun, textOf(dir, "n"), err)
 		}
 	}

@@ -29,9 +29,9 @@ func TestAFailedCommandDeletesOnlyAlongWithARewrite(t *testing.T) {
 			data := resultsOf(t, f, change{op: view.Deleted, path: "db-wal"}, c.other)
 			var err error
 			if atomic {
-				_, err = f.Apply(data, false, "1", true)
+				_, err = f.Commit(data, Policy{Name: "1", MayRerun: true})
 			} else {
-				_, err = f.Take(data(), false, "1")
+				_, err = f.Take(data(), Policy{Name: "1"})
 			}
 			if deleted := textOf(dir, "db-wal") != "rows"; err != nil || deleted != c.deletes {
 				t.Errorf("%+v, atomic %v: deleted is %v, error %v", c.other, atomic, deleted, err)
@@ -47,7 +47,7 @@ func TestAJournalFollowsItsDatabaseAfterAConflict(t *testing.T) {
 	data := resultsOf(t, f, change{op: view.Deleted, path: "in"}, change{op: view.Deleted, path: "b-wal"}, change{op: view.Deleted, path: "a-wal"},
 		change{op: view.Changed, path: "a", text: "new"}, change{op: view.Changed, path: "b", text: "new"})
 	write(t, dir, map[string]string{"b": "theirs"})
-	if got, err := f.Apply(data, true, "1", false); err != nil || len(got.Conflict) != 1 || textOf(dir, "a") != "new" {
+	if got, err := f.Commit(data, Policy{Succeeded: true, Name: "1"}); err != nil || len(got.Conflict) != 1 || textOf(dir, "a") != "new" {
 		t.Fatalf("%+v, %v", got, err)
 	}
 	for name, want := range map[string]bool{"a-wal": false, "b-wal": true, "in": true} {

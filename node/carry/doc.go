@@ -60,13 +60,16 @@
 //
 // # Applying results
 //
-// Folder.Apply first stages the contents of all changed files next to their destinations, and syncs them. So a file is
-// never half written under its final name, and a full disk changes nothing. Apply then checks that each file is as the
+// Folder.Commit is the one sequence for runs and for all kinds of jobs, which differ only in their Policy (apply.go).
+// It first stages the contents of all changed files next to their destinations, and syncs them. So a file is
+// never half written under its final name, and a full disk changes nothing. Commit then checks that each file is as the
 // command saw it and is not in use (commit.go), and replaces the files in steps that can be undone (package replace).
 // Deletions come afterwards, so that a moved file always exists under one of its names (moves.go). They are applied
 // only if the command succeeded or has rewritten a file. After a conflict nothing has changed, and the command can run
-// at home. Folder.Take is for commands that cannot: it applies what it can, and saves a conflicting file under another
-// name.
+// at home. If it cannot, Commit applies what it can, and saves a conflicting file under another name.
+//
+// A durable job must record an outcome before its files change. Commit then only checks the changes and hands them to
+// a Queue, and Folder.Take writes them later with the same code.
 //
 // If a command has only appended to a file, such as a log, only the new text is sent. It is appended in place, because
 // other processes may have the file open (append.go). If the home is killed after appending the text and before

@@ -2,7 +2,6 @@ package carry
 
 import (
 	"context"
-	"errors"
 	"io/fs"
 	"path"
 	"slices"
@@ -42,6 +41,8 @@ type homeStateAtStartKey struct{}
 type homeEdit struct {
 	path string // "" if there was no edit
 	at   int64  // the time of the edit, or else of the check, in Unix nanoseconds by the home's clock
+
+	isUnknown bool // the home did not answer, so any file may have been edited
 }
 
 // keepEarliest replaces e by the edit of a file with the given times, if that edit is earlier. began is the time at
@@ -230,10 +231,10 @@ func (b *pooledSandbox) askFirstHomeEdit(ctx context.Context, ran *view.Result) 
 // editFromReply returns the edit that the home has reported. If the home did not answer, it assumes that a file was
 // edited as soon as the command began.
 func editFromReply(s *queryReply, err error, began int64) homeEdit {
-	if err != nil && !errors.As(err, new(*remoteError)) {
-		return homeEdit{at: began}
+	if err != nil {
+		return homeEdit{at: began, isUnknown: true}
 	}
-	return homeEdit{s.Edited, s.Clock}
+	return homeEdit{path: s.Edited, at: s.Clock}
 }
 
 // dateBefore moves the modification times between before and end to just before that interval, and keeps their order.

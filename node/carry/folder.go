@@ -1,6 +1,7 @@
 package carry
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -18,6 +19,7 @@ import (
 	"github.com/filchsched/filch/exec/input"
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/node/internal/settle"
 	"github.com/filchsched/filch/node/machine"
 	"github.com/filchsched/filch/node/store"
 )
@@ -351,11 +353,20 @@ func (f *Folder) openIfUnchanged(e *view.Entry) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
+	if info, err := file.Stat(); err == nil {
+		awaitSettled(filepath.Join(f.dir, at), info)
+	}
 	if err := f.checkUnchanged(file, e); err != nil {
 		file.Close()
 		return nil, err
 	}
 	return file, nil
+}
+
+// awaitSettled waits until any further write would give the file at a path another version than it has in info.
+func awaitSettled(path string, info fs.FileInfo) {
+	_, ctime := inodeAndCtime(info)
+	settle.Wait(path, deviceOf(info), cmp.Or(ctime, info.ModTime().UnixNano()))
 }
 
 // checkUnchanged returns an error if an open file no longer matches e.
@@ -373,7 +384,8 @@ func (f *Folder) checkUnchanged(file *os.File, e *view.Entry) error {
 	return err
 }
 
-// matchesEntry reports whether info describes a regular file with the size and modification time of e.
+// matchesEntry reports whether info describes a regular file with the size and modification time of e. That time may
+// come from a snapshot on a file system with finer timestamps.
 func matchesEntry(info fs.FileInfo, e *view.Entry) bool {
-	return info.Mode().IsRegular() && info.Size() == e.Size && info.ModTime().UnixNano() == e.MTime
+	return info.Mode().IsRegular() && info.Size() == e.Size && settle.Matches(info.ModTime().UnixNano(), e.MTime)
 }

@@ -64,15 +64,15 @@ func TestHolesOfResultsStay(t *testing.T) {
 			t.Errorf("parts %v: %d bytes travel", parts, b.Len())
 		}
 		data := b.Bytes()
-		if got, err := f.Take(bytes.NewReader(data), true, "1"); err != nil || got.Err() != nil {
+		if got, err := f.Take(bytes.NewReader(data), Policy{Succeeded: true, Name: "1"}); err != nil || got.Err() != nil {
 			t.Fatalf("%+v, %v", got, err)
 		}
 		if parts {
 			mustTake(t, filepath.Join(dir, "disk"), text, 100_000)
-			if conflicts, _, err := f.Conflicts(bytes.NewReader(data)); err != nil || len(conflicts) > 0 {
-				t.Errorf("the same again: %q, %v", conflicts, err)
+			if got, err := f.Take(bytes.NewReader(data), Policy{Succeeded: true, Name: "1"}); err != nil || got.Err() != nil {
+				t.Errorf("the same again: %+v, %v", got, err)
 			}
-			if _, err := f.Take(bytes.NewReader(data[:len(data)-4]), true, "1"); err == nil {
+			if _, err := f.Take(bytes.NewReader(data[:len(data)-4]), Policy{Succeeded: true, Name: "1"}); err == nil {
 				t.Error("half a result is taken")
 			}
 		}
@@ -86,7 +86,7 @@ func TestHolesOfResultsStay(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := f.Take(results(t, was, change{op: view.Created, path: "new", from: "old"}), true, "1"); err != nil {
+	if _, err := f.Take(results(t, was, change{op: view.Created, path: "new", from: "old"}), Policy{Succeeded: true, Name: "1"}); err != nil {
 		t.Fatal(err)
 	}
 	mustTake(t, filepath.Join(dir, "new"), text, 100_000)
@@ -101,7 +101,7 @@ func TestACopyIsWhole(t *testing.T) {
 	}
 	for _, size := range []int64{3, 4, 5} {
 		c := fileChange{Change: view.Change{Op: view.Created, From: "old", Entry: view.Entry{Path: "new", Mode: 0o644, Size: size}, Source: find(t, was, "old")}}
-		if _, err := f.Take(bytes.NewReader(append(c.appendTo(nil), endOfResults)), true, "1"); (err == nil) != (size == 4) {
+		if _, err := f.Take(bytes.NewReader(append(c.appendTo(nil), endOfResults)), Policy{Succeeded: true, Name: "1"}); (err == nil) != (size == 4) {
 			t.Errorf("%d of 4 bytes: %q, %v", size, textOf(dir, "new"), err)
 		}
 	}

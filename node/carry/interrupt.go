@@ -29,7 +29,7 @@ const interruptedUploadTimeout = 4 * time.Second
 
 // WhenInterrupted sets a function that is called for each command that is being stopped on a peer. To accept the
 // command's files, offered calls receive, which waits for the command to end. The caller passes the result of receive
-// to Apply, and closes it. WhenInterrupted must be called before Serve.
+// to Commit, and closes it. WhenInterrupted must be called before Serve.
 func (f *Folder) WhenInterrupted(offered func(index uint64, receive func() (*proc.Capture, error))) {
 	f.onInterrupted = offered
 }

@@ -155,7 +155,7 @@ func (f *Folder) locksHeldAtHome(locks []view.Lock) (refused []string) {
 		if l.Path, wholeMachine = strings.CutPrefix(at, "/"); wholeMachine && f.machineRoot == nil {
 			continue
 		}
-		if file, conflict := f.tryLock(l, wholeMachine); conflict != nil {
+		if file, conflict := f.tryLock(l, wholeMachine); conflict != nil && conflict.Reason == reasonLocked { // Commit reports other reasons
 			refused = append(refused, at)
 		} else if file != nil {
 			file.Close()
@@ -165,21 +165,27 @@ func (f *Folder) locksHeldAtHome(locks []view.Lock) (refused []string) {
 }
 
 // tryLock takes a command's lock at home. The lock is held until the returned file is closed. The file is nil if there
-// is nothing to lock.
+// is nothing to lock. A lock that cannot be tested counts as held.
 func (f *Folder) tryLock(l view.Lock, wholeMachine bool) (*os.File, *ConflictError) {
 	root, at, ok := f.homePathIfMayConflict(l.Path, wholeMachine)
 	if !ok || l.Path == skippedLockPlaceholder {
 		return nil, nil
 	}
 	file, err := openFileOrDir(root, at)
-	if err != nil {
+	if isMissing(err) {
 		return nil, nil
 	}
-	if !machine.TryLock(file, l.Record, l.Exclusive) {
-		file.Close()
+	if err != nil {
+		return nil, f.conflictAt(l.Path, wholeMachine, cannotExamine(err).Error())
+	}
+	if err = machine.TryLock(file, l.Record, l.Exclusive); err == nil {
+		return file, nil
+	}
+	file.Close()
+	if errors.Is(err, machine.ErrLocked) {
 		return nil, f.conflictAt(l.Path, wholeMachine, reasonLocked)
 	}
-	return file, nil
+	return nil, f.conflictAt(l.Path, wholeMachine, cannotExamine(err).Error())
 }
 
 // openFileOrDir opens a regular file or a directory for reading. It refuses pipes and devices, since opening them has

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/view/tree"
+	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/internal/installed"
 	"github.com/filchsched/filch/node/internal/stall"
 	"github.com/filchsched/filch/node/machine"
@@ -21,7 +22,7 @@ import (
 // snapshot's installed files or else from its origin, the machine from which it was taken, if that machine is online.
 type lazySnapshot struct {
 	*snapshot.Snapshot
-	installed *installed.Set // nil if the origin runs an earlier release
+	installed *installed.Set // nil if the origin has sent no index
 	sandboxes *Sandboxes
 	origin    Place
 	ctx       context.Context // cancelled by Close
@@ -146,8 +147,8 @@ func (g *lazySnapshot) addIfMissing(at string, contents bool, look func() error)
 		return why
 	}
 	wanted := isMissing()
-	if wanted && why == nil && !contents && g.installed == nil {
-		// Release 331f348 cannot report that a private directory lacks a name, so waiting for it would never end.
+	if wanted && why == nil && !contents && !g.originHas(feature.Consent) {
+		// The origin cannot report that a private directory lacks a name, so waiting for it would never end.
 		return fmt.Errorf("%s: %w", at, machine.ErrWithheld)
 	}
 	g.mu.Lock()
@@ -158,6 +159,11 @@ func (g *lazySnapshot) addIfMissing(at string, contents bool, look func() error)
 		g.wanted = ""
 	}
 	return err
+}
+
+// originHas reports whether the machine that has sent the snapshot has a feature.
+func (g *lazySnapshot) originHas(f feature.Feature) bool {
+	return feature.Evidence{HasFileIndex: g.installed != nil}.Has(f)
 }
 
 // lockFile locks the mutex that is held while the contents of a file are added.

@@ -133,7 +133,7 @@ func (f *Folder) linkTarget(d *delivery, s *stagedFile) string {
 	} else {
 		file.Close()
 	}
-	if d.isDeleted[at] && (!d.succeeded || info.Mode().Perm() != s.Mode.Perm() || info.ModTime().UnixNano() != s.MTime) {
+	if d.isDeleted[at] && (!d.policy.Succeeded || info.Mode().Perm() != s.Mode.Perm() || info.ModTime().UnixNano() != s.MTime) {
 		return "" // the old name may not be deleted after all, or the file would change before the commit
 	}
 	return at

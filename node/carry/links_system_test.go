@@ -87,7 +87,7 @@ func TestLinksStayLinks(t *testing.T) {
 			if changes == nil {
 				t.Fatalf("%s: %s: nothing has changed: %v", script, kind, res.Err)
 			}
-			if got, err := f.Take(changes.Reader(), res.Err == nil, "1"); err != nil || got.Err() != nil {
+			if got, err := f.Take(changes.Reader(), Policy{Succeeded: res.Err == nil, Name: "1"}); err != nil || got.Err() != nil {
 				t.Errorf("%s: %s: %+v, %v", script, kind, got, err)
 			}
 			changes.Close()
@@ -117,10 +117,7 @@ func TestNamesThatAreHereAreNoConflict(t *testing.T) {
 		results = append(results, changes)
 	}
 	for i, want := range [][]string{nil, nil, {"b", "m", "n"}} {
-		if paths, _, err := f.Conflicts(results[i].Reader()); err != nil || !slices.Equal(paths, want) {
-			t.Errorf("%d: conflicts %q, %v; want %q", i, paths, err, want)
-		}
-		if got, err := f.Take(results[i].Reader(), true, "1"); err != nil || !slices.Equal(got.Conflict, want) {
+		if got, err := f.Take(results[i].Reader(), Policy{Succeeded: true, Name: "1"}); err != nil || !slices.Equal(got.Conflict, want) {
 			t.Errorf("%d: %+v, %v; want %q", i, got, err, want)
 		}
 	}
@@ -137,7 +134,7 @@ func TestNamesThatAreHereAreNoConflict(t *testing.T) {
 	if err := (&homeClient{cache: new(fileCache)}).writeChanges(&b, all); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := old.Take(&b, true, "1"); err != nil || namesIn(t, made) != "m:x n:x" {
+	if _, err := old.Take(&b, Policy{Succeeded: true, Name: "1"}); err != nil || namesIn(t, made) != "m:x n:x" {
 		t.Errorf("%s, %v", namesIn(t, made), err)
 	}
 }
@@ -160,7 +157,7 @@ func TestAppendedTextGoesToTheNameThatWasOpened(t *testing.T) {
 		if err := os.Remove(filepath.Join(dir, other)); err != nil {
 			t.Fatal(err)
 		}
-		if got, err := f.Take(changes.Reader(), true, "1"); errors.Join(err, got.Err()) != nil || namesIn(t, dir) != own+":12" {
+		if got, err := f.Take(changes.Reader(), Policy{Succeeded: true, Name: "1"}); errors.Join(err, got.Err()) != nil || namesIn(t, dir) != own+":12" {
 			t.Errorf("%s: %s, %+v, %v", own, namesIn(t, dir), got, err)
 		}
 	}

@@ -84,7 +84,7 @@ func TestResultsAreNotFetchedAgain(t *testing.T) {
 	if err := o.writeChanges(&results, changes); err != nil {
 		t.Fatal(err)
 	}
-	if taken, err := f.Take(&results, true, "1"); err != nil || taken.Err() != nil {
+	if taken, err := f.Take(&results, Policy{Succeeded: true, Name: "1"}); err != nil || taken.Err() != nil {
 		t.Fatalf("%+v, %v", taken, err)
 	}
 	all, err := o.List(t.Context(), dir)

@@ -291,7 +291,7 @@ func (s *Sandboxes) collectViewChanges(ctx context.Context, c *machineView, ran 
 	first.backdateResults(ran, ahead)
 	return s.spoolChanges(ran, c.remote.client, func(w io.Writer, changes []view.Change) error {
 		if err == nil && at.Checks {
-			p := premisesOf(ran, true, first.path, ahead, func(was *view.Entry) uint64 { return was.Version + uint64(ahead) })
+			p := premisesOf(ran, true, first, ahead, func(was *view.Entry) uint64 { return was.Version + uint64(ahead) })
 			p.Originals, p.Began = c.remote.originalsOf(ran.Changes), began.Now
 			err = p.write(w)
 		}

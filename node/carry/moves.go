@@ -33,16 +33,16 @@ func (f *Folder) planDir(d *delivery, c *fileChange) error {
 	case err != nil:
 		return err
 	case info.IsDir() || !f.isMachineRoot && !f.isUnchanged(&c.Was) && d.isDir(c.Path):
-		if !c.Was.Mode.IsDir() && !d.replacesAnyFile || !info.IsDir() { // another command has created this directory too
+		if !c.Was.Mode.IsDir() && d.target != toSnapshotFromOrigin || !info.IsDir() { // another command has created this directory too
 			c.Op = 0
-		} else if !d.intoSnapshot && !d.tx.Attributes(c.Path, info).Owned() {
+		} else if d.target == toDirectory && !d.tx.Attributes(c.Path, info).Owned() {
 			d.noteConflict(c.Path, errForeignOwner)
 		}
 		return nil
 	case !f.isUnchanged(&c.Was):
 		d.noteConflict(c.Path, replace.ErrChanged)
 		return nil
-	case info.Mode().IsRegular() || d.dryRun:
+	case info.Mode().IsRegular() || d.mode == checkOnly:
 		// The command may have moved this file into the new directory of the same name, so the file stays for now.
 		d.isDeleted[c.Path], d.filesReplacedByDirs[c.Path] = true, info
 	default: // later paths must not be resolved through the symbolic link
@@ -51,10 +51,10 @@ func (f *Folder) planDir(d *delivery, c *fileChange) error {
 		}
 	}
 	d.newDirs[c.Path] = true
-	if !d.intoSnapshot {
+	if d.target == toDirectory {
 		perm, sure := d.tx.Inherited(d.stagingDir(c.Path)).NewPerm(c.Mode, c.Requested, c.Retouched)
-		if c.Mode = c.Mode&^fs.ModePerm | perm; !sure && !d.mayGuessAttributes && !f.isInToolCache(c.Path) {
-			d.noteConflict(c.Path, errPermissionsFromACL)
+		if c.Mode = c.Mode&^fs.ModePerm | perm; !sure && !f.isInToolCache(c.Path) {
+			d.noteDoubt(c.Path, errPermissionsFromACL)
 		}
 	}
 	return nil
@@ -104,7 +104,7 @@ func (f *Folder) prepareDirs(d *delivery, t *Taken) error {
 // so that it can be repeated. But if it has rewritten a file, its deletions may be part of that change: a database is
 // corrupt if it gets its new contents and keeps its old journal.
 func (f *Folder) appliesDeletions(d *delivery) bool {
-	return d.succeeded || !d.afterConflict && slices.ContainsFunc(d.files, func(s stagedFile) bool {
+	return d.policy.Succeeded || !d.isRescue() && slices.ContainsFunc(d.files, func(s stagedFile) bool {
 		return s.Was.Path != "" && s.Was.Mode.IsRegular() && s.Mode&fs.ModeAppend == 0 && !s.onlyForLinks && !f.isInToolCache(s.Path)
 	})
 }
@@ -115,7 +115,7 @@ func (d *delivery) isDeletedInPass(at string, inTheWay bool) bool {
 	if d.deletionsEnabled {
 		return d.isInTheWay(at) == inTheWay
 	}
-	return d.afterConflict && slices.ContainsFunc(view.JournalSuffixes, func(suffix string) bool {
+	return d.isRescue() && slices.ContainsFunc(view.JournalSuffixes, func(suffix string) bool {
 		database, ok := strings.CutSuffix(at, suffix)
 		return ok && d.replaced[database]
 	})
@@ -147,7 +147,7 @@ func (f *Folder) applyDeletions(d *delivery, t *Taken, inTheWay bool) error {
 		}
 		if err == nil {
 			t.Changed++
-		} else if d.atomic && c.Was.Path != "" && !f.isInToolCache(c.Path) {
+		} else if d.isAtomic() && c.Was.Path != "" && !f.isInToolCache(c.Path) {
 			return withPath(c.Path, err)
 		}
 	}
@@ -158,7 +158,7 @@ func (f *Folder) applyDeletions(d *delivery, t *Taken, inTheWay bool) error {
 // results are applied, in a directory that is not itself removed.
 func (f *Folder) removeFile(d *delivery, name string, seen fs.FileInfo) error {
 	up := path.Dir(name)
-	for d.atomic && up != "." && (d.isDeleted[up] || d.lowercaseResultPaths[strings.ToLower(up)]) {
+	for d.isAtomic() && up != "." && (d.isDeleted[up] || d.lowercaseResultPaths[strings.ToLower(up)]) {
 		up = path.Dir(up)
 	}
 	f.makeParentWritable(d, path.Join(up, "x"))

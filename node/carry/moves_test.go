@@ -37,6 +37,9 @@ func TestMovedFilesAreNotLost(t *testing.T) {
 	}
 	for i := range 2 * len(all) {
 		c := all[i/2]
+		if i%2 == 1 && c.script == "mv d e" && os.Geteuid() != 0 {
+			continue // only a node that runs as root can rename a directory of the home's machine
+		}
 		f, dir := folder(t, map[string]string{"a": "1", "d/x": "2"})
 		at := Place{Home: "home"}
 		if i%2 == 1 { // the command sees the home's machine
@@ -72,7 +75,7 @@ func TestMovedFilesAreNotLost(t *testing.T) {
 		if err := os.Symlink("nowhere", late); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := f.Take(changes.Reader(), true, "1"); err == nil {
+		if _, err := f.Take(changes.Reader(), Policy{Succeeded: true, Name: "1"}); err == nil {
 			t.Errorf("%s: a folder is where a link is", c.script)
 		}
 		if got := texts(); strings.Contains(c.want, ":1") && !strings.Contains(got, ":1") || strings.Contains(c.want, ":2") && !strings.Contains(got, ":2") {
@@ -82,7 +85,7 @@ func TestMovedFilesAreNotLost(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range 2 { // the home was killed before it had noted that all is there
-			if got, err := f.Take(changes.Reader(), true, "1"); errors.Join(err, got.Err()) != nil || texts() != c.want {
+			if got, err := f.Take(changes.Reader(), Policy{Succeeded: true, Name: "1"}); errors.Join(err, got.Err()) != nil || texts() != c.want {
 				t.Errorf("%s: %s, %+v, %v; want %s", c.script, texts(), got, err, c.want)
 			}
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/exec/view/tree"
+	"github.com/filchsched/filch/node/internal/settle"
 	"github.com/filchsched/filch/node/machine"
 )
 
@@ -55,10 +56,11 @@ func (f *Folder) Observe(to io.Writer, run func()) error {
 	if len(changes) == 0 {
 		return nil
 	}
+	linkObservedChanges(changes)
 	w := bufio.NewWriterSize(to, 64<<10)
 	_ = w.WriteByte(observedResultsMarker) // Flush returns its error
 	for _, c := range changes {
-		if err := writeObservedChange(m, &fileChange{Change: c}, w); err != nil {
+		if err := writeObservedChange(m, &fileChange{Change: c, sandboxPath: c.Path}, w); err != nil {
 			return err
 		}
 	}
@@ -81,7 +83,8 @@ func scanSnapshotTrees(m *machine.Machine, kept *machine.Kept) (map[string]view.
 		}
 		switch e.Type() {
 		case tree.TypeFile:
-			is.Size, is.MTime = e.Size, e.MTime
+			is.Size, is.MTime, is.Version = e.Size, e.MTime, tree.Version(e.Ino, e.CTime)
+			settle.Wait(at, e.Dev, e.CTime) // so that a later scan finds any later write
 		case tree.TypeLink:
 			is.Mode, is.Link = is.Mode|fs.ModeSymlink, e.Link
 		case tree.TypeFolder:
@@ -129,8 +132,26 @@ func diffTrees(before, after map[string]view.Entry) (changes []view.Change) {
 	return changes
 }
 
+// linkObservedChanges sets the Link of changed files that are hard links to each other. Such files have the same
+// version, and any change shows under all their names.
+func linkObservedChanges(changes []view.Change) {
+	firstByVersion := make(map[uint64]*view.Change)
+	for i := range changes {
+		c := &changes[i]
+		if c.Op == view.Deleted || !c.Mode.IsRegular() {
+			continue
+		}
+		if first := firstByVersion[c.Version]; first != nil {
+			c.Link, first.Link = first.Path, first.Path
+		} else {
+			firstByVersion[c.Version] = c
+		}
+	}
+}
+
 func writeObservedChange(m *machine.Machine, c *fileChange, w io.Writer) error {
 	c.isSparse = c.hasContents()
+	c.Version, c.Was.Version = 0, 0 // the versions of this machine mean nothing in the snapshot
 	if _, err := w.Write(c.appendTo(nil)); err != nil || !c.isSparse {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/internal/native"
 )
 
@@ -27,9 +28,10 @@ func checkNativeFlag(words ...string) error {
 	return nil
 }
 
-// isOtherProcessor reports whether the home has other CPU features than this machine. Earlier releases report none.
+// isOtherProcessor reports whether the home is known to have other CPU features than this machine.
 func (s *homeClient) isOtherProcessor(homeFeatures string) bool {
-	return homeFeatures != "" && homeFeatures != cmp.Or(s.cpuFeatures, native.Features())
+	isKnown := feature.Evidence{CPUFeatures: homeFeatures}.Has(feature.Processor)
+	return isKnown && homeFeatures != cmp.Or(s.cpuFeatures, native.Features())
 }
 
 // ArgumentCheck implements view.ArgumentChecker.

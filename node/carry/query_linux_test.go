@@ -77,7 +77,7 @@ func TestAMemberCannotTakeMoreThanTheRulesAllow(t *testing.T) {
 					b = append(b, "result"...)
 				}
 			}
-			taken, err := f.Take(bytes.NewReader(append(b, endOfResults)), true, "1")
+			taken, err := f.Take(bytes.NewReader(append(b, endOfResults)), Policy{Succeeded: true, Name: "1"})
 			if err == nil {
 				err = taken.Err()
 			}
@@ -175,7 +175,7 @@ func TestALinkOfAResultDoesNotWidenTheNextRun(t *testing.T) {
 	}
 	f, _ := open()
 	link := fileChange{Change: view.Change{Entry: view.Entry{Path: strings.TrimPrefix(project, "/") + "/made", Mode: fs.ModeSymlink | 0o777, Link: "../notes"}, Op: view.Created}}
-	_, err := f.Take(bytes.NewReader(append(link.appendTo([]byte{machineResultsMarker}), endOfResults)), true, "1")
+	_, err := f.Take(bytes.NewReader(append(link.appendTo([]byte{machineResultsMarker}), endOfResults)), Policy{Succeeded: true, Name: "1"})
 	f.Close()
 	if to, bad := os.Readlink(filepath.Join(project, "made")); err != nil || to != "../notes" {
 		t.Fatalf("%q, %v, %v", to, err, bad)

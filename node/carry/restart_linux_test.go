@@ -37,6 +37,13 @@ func inEachMode(t *testing.T, files map[string]string, test func(t *testing.T, n
 func TestANodeRecoversFromACleanup(t *testing.T) {
 	inEachMode(t, map[string]string{"in": "1"}, func(t *testing.T, n *seeing, at Place) {
 		clean := func() error { // the node may add a file meanwhile
+			// Overlayfs creates its work directory without permissions. If this does not help, RemoveAll says so.
+			_ = filepath.WalkDir(n.directory(), func(path string, d os.DirEntry, _ error) error {
+				if d != nil && d.IsDir() {
+					_ = os.Chmod(path, 0o700)
+				}
+				return nil
+			})
 			err := os.RemoveAll(n.directory())
 			for errors.Is(err, syscall.ENOTEMPTY) {
 				err = os.RemoveAll(n.directory())
@@ -71,7 +78,7 @@ func TestAnInterruptedCommandOffersItsFiles(t *testing.T) {
 			changes, err := receive()
 			if changes != nil {
 				defer changes.Close()
-				_, err = n.home.Apply(changes.Reader, false, "8", false)
+				_, err = n.home.Commit(changes.Reader, Policy{Name: "8"})
 			}
 			if err != nil {
 				t.Log(err)

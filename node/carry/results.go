@@ -20,6 +20,7 @@ type fileChange struct {
 	replacesAnyFile bool   // the change was made on a snapshot's original machine, so it replaces any existing file
 
 	keepsMode bool // the command has appended to the file and has not changed its permissions
+	sawEmpty  bool // the command has appended to a file that was empty or missing; see header.go
 }
 
 // These bits of the encoded mode carry boolean fields of a fileChange. Earlier releases ignore them.
@@ -28,13 +29,16 @@ const (
 	modeRetouched
 	modeKeepsMode
 
-	resultFlags = modeFresh | modeRetouched | modeKeepsMode
+	_ // modeHasVersion
+	modeSawEmpty
+	resultFlags = modeFresh | modeRetouched | modeKeepsMode | modeSawEmpty
 )
 
 // flags yields each field that is encoded as a bit of the mode, together with that bit.
 func (c *fileChange) flags() iter.Seq2[fs.FileMode, *bool] {
 	return func(yield func(fs.FileMode, *bool) bool) {
-		_ = yield(modeSparse, &c.isSparse) && yield(modeFresh, &c.Fresh) && yield(modeRetouched, &c.Retouched) && yield(modeKeepsMode, &c.keepsMode)
+		_ = yield(modeSparse, &c.isSparse) && yield(modeFresh, &c.Fresh) && yield(modeRetouched, &c.Retouched) &&
+			yield(modeKeepsMode, &c.keepsMode) && yield(modeSawEmpty, &c.sawEmpty)
 	}
 }
 
@@ -146,7 +150,7 @@ func (s *homeClient) writeChange(w io.Writer, c *fileChange, file string, cache 
 	}
 	from := int64(0)
 	if c.Mode&fs.ModeAppend != 0 && s.sendAppends {
-		from = c.Was.Size
+		from, c.sawEmpty = c.Was.Size, c.Was.Size == 0
 		c.keepsMode = c.Was.Path != "" && c.Was.Mode.Perm() == c.Mode.Perm() || c.Was.Path == "" && c.Fresh && !c.Retouched
 		c.Op, c.Size, c.Was = view.Created, c.Size-from, view.Entry{}
 	}

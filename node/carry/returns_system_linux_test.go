@@ -185,6 +185,9 @@ func TestADirectoryWithALongPathCanBeMoved(t *testing.T) {
 // TestADirectoryIsNotSeparatedFromItsSecrets moves and deletes directories with files that other nodes may not read.
 func TestADirectoryIsNotSeparatedFromItsSecrets(t *testing.T) {
 	inModes(t, map[string]string{"app/.env": "secret", "app/main": "1", "repo/.git/config": "2", "repo/.git/HEAD": "3"}, allModes, func(h *checking) {
+		if h.at.Env != nil {
+			steady.Needs(h.t, steady.Root()) // other users cannot rename any directory in machine mode
+		}
 		before := describeTree(h.t, h.dir, false)
 		h.reruns("mv ap? moved", nil, `.env" `)
 		if h.at.Env == nil { // in machine mode, a command sees all names, and may read .git/config

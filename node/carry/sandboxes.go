@@ -127,7 +127,7 @@ const (
 	maxResultMemory = 64 << 10
 )
 
-// Run executes c with the files of another node. changes holds the command's results for Folder.Take or Folder.Apply at
+// Run executes c with the files of another node. changes holds the command's results for Folder.Commit at
 // the home, or is nil if there are none. The caller closes it.
 func (s *Sandboxes) Run(ctx context.Context, r *proc.Runner, c proc.Command, at Place) (res proc.Result, changes *proc.Capture) {
 	res, changes = s.runInterruptible(ctx, at, func(ctx context.Context) (proc.Result, *proc.Capture) {

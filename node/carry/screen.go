@@ -180,6 +180,9 @@ func (f *Folder) dateBeforeEdit(c *fileChange, edit int64) {
 	if c.Was.Path != "" && !f.isUnchanged(&c.Was) { // an earlier result may have written the file
 		c.Was.MTime = timeBeforeEdit(c.Was.MTime, edit)
 	}
+	if c.Source.Path != "" && !f.isUnchanged(&c.Source) {
+		c.Source.MTime = timeBeforeEdit(c.Source.MTime, edit)
+	}
 	if c.MTime = timeBeforeEdit(c.MTime, edit); keepsTime {
 		c.MTime = c.Was.MTime
 	}

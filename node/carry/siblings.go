@@ -33,8 +33,8 @@ func (f *Folder) currentVersion(info fs.FileInfo) uint64 {
 // checkSnapshotReads returns a conflict if a command that has held a lock may have read a file that another task has
 // changed since the command began. A peer cannot ask for that in advance, as it does with an ordinary home, because tasks
 // that contend for a lock tend to end together.
-func (v *Validated) checkSnapshotReads(g *lazySnapshot, p *premises) error {
-	own, err := ChangedPaths(v.Changes())
+func (c *commit) checkSnapshotReads(g *lazySnapshot, p *premises) error {
+	own, err := ChangedPaths(c.changes())
 	if err != nil {
 		return err
 	}
@@ -42,7 +42,7 @@ func (v *Validated) checkSnapshotReads(g *lazySnapshot, p *premises) error {
 	g.readFiles.Range(func(key, _ any) bool {
 		at := key.(string)
 		if _, isOwn := slices.BinarySearch(own, at); !isOwn && !g.IsCache(at) && g.HasChanged(at, p.Began) {
-			err = v.folder.conflictAt(strings.TrimPrefix(at, "/"), true, reasonEditedUnderLock)
+			err = c.folder.conflictAt(strings.TrimPrefix(at, "/"), true, reasonEditedUnderLock)
 		}
 		return err == nil
 	})

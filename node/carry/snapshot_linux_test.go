@@ -184,7 +184,7 @@ func TestResultsAreTakenTwice(t *testing.T) {
 		return append(c.appendTo(nil), text...)
 	}
 	results := slices.Concat([]byte{machineResultsMarker}, result(view.Created, "new", "result"), result(view.Changed, "both", "theirs"), result(view.Deleted, "gone", ""), []byte{endOfResults})
-	if got, err := f.Take(bytes.NewReader(results), true, "7"); err != nil || got.Err() != nil || len(got.New) != 1 || got.Changed != 3 {
+	if got, err := f.Take(bytes.NewReader(results), Policy{Succeeded: true, Name: "7"}); err != nil || got.Err() != nil || len(got.New) != 1 || got.Changed != 3 {
 		t.Fatalf("%+v, %v", got, err)
 	}
 	news, err := o.Changed(t.Context())
@@ -194,7 +194,7 @@ func TestResultsAreTakenTwice(t *testing.T) {
 		t.Errorf("the next command reads %q", text)
 	}
 	write(t, l.dir, map[string]string{"both": "edited here"})
-	got, err := l.folder.Take(bytes.NewReader(results), true, "7")
+	got, err := l.folder.Take(bytes.NewReader(results), Policy{Succeeded: true, Name: "7"})
 	if err != nil || len(got.Conflict) != 1 || len(got.New) != 1 {
 		t.Errorf("%+v, %v", got, err)
 	}
@@ -231,10 +231,10 @@ func TestWhatWasCopiedNeedsNoSource(t *testing.T) {
 		t.Errorf("it still needs a file: %v, %v", needs, err)
 	}
 	write(t, l.dir, map[string]string{"in": "edited"})
-	if _, err := l.folder.Take(bytes.NewReader(borrowed), true, "1"); err == nil {
+	if _, err := l.folder.Take(bytes.NewReader(borrowed), Policy{Succeeded: true, Name: "1"}); err == nil {
 		t.Error("without its contents it comes all the same: this test shows nothing")
 	}
-	if got, err := l.folder.Take(bytes.NewReader(whole.Bytes()), true, "1"); err != nil || len(got.New) != 1 {
+	if got, err := l.folder.Take(bytes.NewReader(whole.Bytes()), Policy{Succeeded: true, Name: "1"}); err != nil || len(got.New) != 1 {
 		t.Errorf("%+v, %v", got, err)
 	}
 	if text, err := os.ReadFile(filepath.Join(l.dir, "copy")); string(text) != "input" {
@@ -375,12 +375,12 @@ func TestAResultIsAppendedOnce(t *testing.T) {
 	}
 	sizes := make(map[string]int64)
 	for try := range 2 {
-		_, err := l.folder.TakeOnce(bytes.NewReader(append(packed, endOfResults)), true, "1", func(path string, size int64) int64 {
+		_, err := l.folder.Take(bytes.NewReader(append(packed, endOfResults)), Policy{Succeeded: true, Name: "1", RecordAppend: func(path string, size int64) int64 {
 			if _, known := sizes[path]; !known {
 				sizes[path] = size
 			}
 			return sizes[path]
-		})
+		}})
 		if try == 0 {
 			err = errors.Join(err, os.Truncate(filepath.Join(l.dir, "later"), 5))
 		}

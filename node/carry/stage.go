@@ -26,6 +26,7 @@ type stagedFile struct {
 	appends      bool   // the file holds only the text to append to the destination
 	onlyForLinks bool   // the file gets no final name itself, but other hard links to it may
 	firstLink    string // for an extra hard link, the temporary name of the file's first link
+	firstLine    []byte // for an append to a file that the command saw empty, the line that may be a header
 
 	existingFile  fs.FileInfo         // the file at the destination when the result file arrived, or nil
 	perm          fs.FileMode         // the permissions that the result file gets
@@ -35,22 +36,47 @@ type stagedFile struct {
 	sizeBefore, sizeAfter int64 // the size of the destination before and after appending
 }
 
+// A deliveryMode says what a delivery does with the changes of a command.
+type deliveryMode int
+
+const (
+	// writeStored writes changes that have been checked before, as far as possible, and saves the files that conflict by
+	// now under other names.
+	writeStored deliveryMode = iota
+	// checkOnly looks for conflicts, and writes nothing.
+	checkOnly
+	// writeAll writes all changes or, after a conflict, none.
+	writeAll
+	// rescueChanges is like writeStored for a command that has failed because of a conflict. It leaves alone the files
+	// for which the conflict was found.
+	rescueChanges
+	// rescueNewFiles is like rescueChanges, but replaces no existing file, because a premise of the command was false.
+	rescueNewFiles
+)
+
+// A deliveryTarget is the kind of place to which a delivery writes.
+type deliveryTarget int
+
+const (
+	// toDirectory is the user's own files, which other processes may be using.
+	toDirectory deliveryTarget = iota
+	// toSnapshot is a snapshot, which no process uses and which has no attributes.
+	toSnapshot
+	// toSnapshotFromOrigin is like toSnapshot for changes that were made to the original files, and that therefore
+	// replace any existing file.
+	toSnapshotFromOrigin
+)
+
 // A delivery holds the options and the state for applying the results of one command to a carried directory.
 type delivery struct {
-	succeeded          bool      // the command has succeeded
-	atomic             bool      // all changes are applied or none; see Apply
-	dryRun             bool      // nothing is written; see Check
-	mayGuessAttributes bool      // the command cannot run at home, so guessed file attributes are better than a conflict
-	afterConflict      bool      // an earlier attempt to apply the results found a conflict, and that file must not change
-	keepExisting       bool      // a fact that the command relied on no longer holds, so no existing file is replaced
-	mustBeAbsent       []string  // paths that the command may have used as locks, and that must not exist at home
-	originals          []string  // files from which the command may have copied attributes; see checkCopies
-	conflictSuffix     string    // the text that is added to the names of conflicting files
-	appendRecorder     Appending // records file sizes before appends; nil if these results cannot have been applied before
-	replacesAnyFile    bool      // the changes were made on a snapshot's original machine, so they replace any existing file
-	intoSnapshot       bool      // the files go into a snapshot, which no process uses and which has no attributes
-	workDir            string    // the directory in which the command ran
+	policy       Policy
+	mode         deliveryMode
+	target       deliveryTarget
+	mustBeAbsent []string // paths that the command may have used as locks, and that must not exist at home
+	originals    []string // files from which the command may have copied attributes; see checkCopies
+	workDir      string   // the directory in which the command ran
 
+	doubt            error // the first reason why the results may be wrong, if the command cannot run again
 	tx               *replace.Tx
 	conflict         error // the first reason why the results cannot be committed
 	committed        bool  // the changes can no longer be undone
@@ -91,10 +117,16 @@ func (d *delivery) begin(root fileRoot) {
 	d.filesReplacedByDirs, d.savedDirTimes, d.savedDirModes = make(map[string]fs.FileInfo), make(map[string]time.Time), make(map[string]fs.FileMode)
 }
 
+// isAtomic reports whether the delivery fails as a whole at the first conflict.
+func (d *delivery) isAtomic() bool { return d.mode == checkOnly || d.mode == writeAll }
+
+// isRescue reports whether an earlier delivery of the same changes has found a conflict.
+func (d *delivery) isRescue() bool { return d.mode == rescueChanges || d.mode == rescueNewFiles }
+
 // commitUnlessAtomic makes the last file change final at once, unless the results are applied atomically and it may have to be
 // undone.
 func (d *delivery) commitUnlessAtomic() {
-	if !d.atomic {
+	if !d.isAtomic() {
 		d.tx.Keep()
 	}
 }
@@ -192,7 +224,7 @@ func (f *Folder) stage(d *delivery, next stagedFile, contents io.Reader) error {
 	if s.Mode.IsRegular() {
 		f.planPermissions(d, s, up)
 	}
-	if d.dryRun || d.atomic && d.conflict != nil {
+	if d.mode == checkOnly || d.isAtomic() && d.conflict != nil {
 		d.tempPathByOldPath[s.From] = s.From
 		return nil
 	}
@@ -201,7 +233,7 @@ func (f *Folder) stage(d *delivery, next stagedFile, contents io.Reader) error {
 	if s.isFirstLink() {
 		d.tempPathByFirstLink[s.sandboxPath] = s.tempPath
 	}
-	if s.From != "" && !d.atomic && !f.isUnchanged(&s.Source) && f.isUnchanged(&s.Entry) {
+	if s.From != "" && !d.isAtomic() && !f.isUnchanged(&s.Source) && f.isUnchanged(&s.Entry) {
 		s.Source = s.Entry // an earlier attempt to apply these results has already moved the file
 	}
 	dir, err := d.tx.Dir(up)

@@ -27,6 +27,9 @@ type Taken struct {
 	Secret   []string
 	Refused  []string // paths that peers may not change; if there are any, nothing was applied
 	Conflict []string // files that another process wrote meanwhile; the new versions have other names
+	// Doubt, unless it is "", says why the results may differ from those of a command at home. It is set only if the
+	// command could not run again, and the caller must show it to the user.
+	Doubt string
 
 	cause *ConflictError // the reason for Conflict if it is not a write by another process; may be nil
 }
@@ -53,22 +56,15 @@ func (t *Taken) Err() error {
 // may be inside another.
 var deliveryMu sync.Mutex
 
-// Take applies the changes of a command to the carried directory. Deletions are applied only if succeeded is true or
-// the command has rewritten a file. A file that conflicts is saved under its own name followed by ".filch-" and name.
-// If Take fails before all files have arrived, at most new directories remain. After any failure, the caller may retry
-// with the same changes.
-func (f *Folder) Take(data io.Reader, succeeded bool, name string) (Taken, error) {
-	return f.TakeOnce(data, succeeded, name, nil)
-}
-
 // An Appending is called before text is appended to the file at path, with the file's current size in bytes. It records
 // that size, and returns the first size that was ever recorded for this path and these results.
 type Appending func(path string, size int64) (first int64)
 
-// TakeOnce is like Take, for changes that a process may have been applying when it was killed. Text that was already
-// appended is not appended again. appending may be nil.
-func (f *Folder) TakeOnce(data io.Reader, succeeded bool, name string, appending Appending) (Taken, error) {
-	return f.deliver(data, &delivery{succeeded: succeeded, conflictSuffix: name, appendRecorder: appending})
+// Take writes changes that Commit has handed to a Queue, on this machine or on the home node of a snapshot. Their
+// command cannot run again, so a file that conflicts by now is saved under another name. If Take fails before all files
+// have arrived, at most new directories remain. After any failure, the caller may retry with the same changes.
+func (f *Folder) Take(changes io.Reader, policy Policy) (Taken, error) {
+	return f.deliver(changes, &delivery{policy: policy, mode: writeStored})
 }
 
 // deliver applies the changes in data according to the options in d.
@@ -76,18 +72,25 @@ func (f *Folder) deliver(data io.Reader, d *delivery) (t Taken, err error) {
 	deliveryMu.Lock()
 	defer deliveryMu.Unlock()
 	r := bufio.NewReaderSize(data, 64<<10)
-	d.replacesAnyFile, d.workDir = hasObservedMarker(r), f.Dir()
-	d.intoSnapshot = d.replacesAnyFile || f.servedSnapshot() != nil
+	d.workDir = f.Dir()
+	if hasObservedMarker(r) {
+		d.target, d.policy.Succeeded = toSnapshotFromOrigin, true
+	} else if f.servedSnapshot() != nil {
+		d.target = toSnapshot
+	}
 	if !f.readMachineMarker(r) {
-		return f.deliverToRoot(r, d)
+		t, err = f.deliverToRoot(r, d)
+		t.Doubt = d.describeDoubt(func([]string) {})
+		return t, err
 	}
 	if _, err := os.Stat(f.dir); err != nil && f.servedSnapshot() == nil {
 		// The carried directory was moved, and would be recreated with only these changes.
 		return t, err
 	}
-	d.succeeded, d.workDir = d.succeeded || d.replacesAnyFile, strings.TrimPrefix(filepath.Join(f.dir, f.Dir()), "/")
+	d.workDir = strings.TrimPrefix(filepath.Join(f.dir, f.Dir()), "/")
 	t, err = f.machineRoot.deliverToRoot(r, d)
 	f.makeRelative(t.Conflict)
+	t.Doubt = d.describeDoubt(f.makeRelative)
 	if conflict := new(ConflictError); errors.As(err, &conflict) {
 		near := []string{conflict.Path}
 		f.makeRelative(near)
@@ -103,10 +106,10 @@ func (f *Folder) deliverToRoot(r *bufio.Reader, d *delivery) (t Taken, err error
 	defer f.restoreDirModes(d)
 	err = f.receive(r, d, &t)
 	d.deletionsEnabled = f.appliesDeletions(d)
-	if err = errors.Join(err, d.waitSynced()); err == nil && len(t.Refused) == 0 && d.atomic {
+	if err = errors.Join(err, d.waitSynced()); err == nil && len(t.Refused) == 0 && d.isAtomic() {
 		err = f.checkConflicts(d)
 	}
-	if err == nil && len(t.Refused) == 0 && !d.dryRun {
+	if err == nil && len(t.Refused) == 0 && d.mode != checkOnly {
 		if err = f.apply(d, &t); err == nil {
 			f.applyDirAndSymlinkTimes(r, d)
 			return t, nil
@@ -115,7 +118,7 @@ func (f *Folder) deliverToRoot(r *bufio.Reader, d *delivery) (t Taken, err error
 	for i := range d.files {
 		f.undoAppend(&d.files[i])
 	}
-	if d.atomic {
+	if d.isAtomic() {
 		return Taken{Refused: t.Refused}, f.abort(d, err)
 	}
 	return t, err
@@ -172,10 +175,11 @@ func (f *Folder) receive(r *bufio.Reader, d *delivery, t *Taken) error {
 			return nil
 		}
 		if err != nil {
-			return fmt.Errorf("the command's result files arrived incomplete: %w", err)
+			return incompleteResultsError(err)
 		}
 		contents := c.contents(r)
-		switch c.replacesAnyFile = d.replacesAnyFile; {
+		c.replacesAnyFile = d.target == toSnapshotFromOrigin
+		switch {
 		case !atHome(&c):
 			if f.isForbidden(&c) {
 				t.Refused = append(t.Refused, "/"+c.Path)
@@ -199,7 +203,13 @@ func (f *Folder) receive(r *bufio.Reader, d *delivery, t *Taken) error {
 			d.attributeChanges = append(d.attributeChanges, c)
 			t.Changed, t.Old = t.Changed+1, append(t.Old, c.Path)
 		default:
-			err = f.stage(d, stagedFile{fileChange: c, appends: f.canAppend(&c) || d.isInNewDir(c.Path) && c.isAppend(), firstLink: d.tempPathByFirstLink[c.Link]}, contents)
+			f.restoreSource(&c)
+			next := stagedFile{fileChange: c, firstLink: d.tempPathByFirstLink[c.Link]}
+			next.appends = f.canAppend(&c) || d.isInNewDir(c.Path) && c.isAppend()
+			if next.appends && c.sawEmpty {
+				next.firstLine, contents = peekFirstLine(contents)
+			}
+			err = f.stage(d, next, contents)
 		}
 		if err != nil {
 			return withPath(c.Path, err)
@@ -234,21 +244,21 @@ func (f *Folder) place(d *delivery, s *stagedFile, t *Taken) error {
 	}
 	switch {
 	case err == nil:
-		if t.New = append(t.New, s.Path); s.appends && !d.atomic {
+		if t.New = append(t.New, s.Path); s.appends && !d.isAtomic() {
 			s.sizeAfter = s.Size
 		}
 	case !errors.Is(err, fs.ErrExist):
 		return err
 	case s.appends:
 		t.Changed, t.Old = t.Changed+1, append(t.Old, s.Path)
-		return f.appendStaged(s)
+		return f.appendStaged(d, s)
 	default:
 		switch err = f.overwrite(d, s); {
 		case err == nil:
 			t.Old, d.replaced[s.Path] = append(t.Old, s.Path), true
 		case isConflict(err) && f.isInToolCache(s.Path):
 			return nil
-		case isConflict(err) && !d.atomic:
+		case isConflict(err) && !d.isAtomic():
 			return f.saveConflictCopy(d, s, t)
 		default:
 			return err
@@ -269,11 +279,11 @@ func (f *Folder) noteResultWritten(at string) {
 func (f *Folder) overwrite(d *delivery, s *stagedFile) error {
 	info, err := d.tx.Lstat(s.Path)
 	switch {
-	case errors.Is(err, fs.ErrNotExist) && (!d.atomic || d.isDeleted[s.Path]):
+	case errors.Is(err, fs.ErrNotExist) && (!d.isAtomic() || d.isDeleted[s.Path]):
 		return d.tx.Create(s.tempPath, s.Path)
 	case err != nil:
 		return err
-	case d.keepExisting, !f.mayReplace(&s.fileChange):
+	case d.mode == rescueNewFiles, !f.mayReplace(&s.fileChange):
 		return replace.ErrChanged
 	case s.cannotReplace != nil:
 		return s.cannotReplace
@@ -283,7 +293,7 @@ func (f *Folder) overwrite(d *delivery, s *stagedFile) error {
 		}
 		delete(d.savedDirModes, s.Path)
 		return d.tx.Create(s.tempPath, s.Path)
-	case d.intoSnapshot:
+	case d.target != toDirectory:
 		return d.tx.Replace(s.tempPath, s.Path, info, replace.Ignored)
 	}
 	return d.tx.Replace(s.tempPath, s.Path, cmp.Or(s.existingFile, info), d.blockingUse(s.writtenInPlace()))
@@ -291,18 +301,29 @@ func (f *Folder) overwrite(d *delivery, s *stagedFile) error {
 
 // saveConflictCopy saves a conflicting file under another name, unless the same contents are already there.
 func (f *Folder) saveConflictCopy(d *delivery, s *stagedFile, t *Taken) error {
-	if f.matchesStaged(s) {
+	if f.matchesStaged(s) && !f.mayHaveLostUpdate(d, s) {
 		return nil
 	}
 	t.Conflict = append(t.Conflict, s.Path)
 	// Tasks of other runs can have the same suffix, so extend the name until it is free.
-	for s.Path += ".filch-" + d.conflictSuffix; !f.matchesStaged(s); s.Path += "+" {
+	for s.Path += ".filch-" + d.policy.Name; !f.matchesStaged(s); s.Path += "+" {
 		if err := d.tx.Create(s.tempPath, s.Path); !errors.Is(err, fs.ErrExist) {
 			t.Changed++
 			return err
 		}
 	}
 	return nil
+}
+
+// mayHaveLostUpdate reports whether another process has rewritten the file that a command has rewritten too. Even if both
+// wrote the same bytes, as they do when they increment a counter, one of the updates is missing. A file with the time of
+// the result was written by an earlier attempt to apply it.
+func (f *Folder) mayHaveLostUpdate(d *delivery, s *stagedFile) bool {
+	if d.mode != writeStored || !s.Was.Mode.IsRegular() || s.Was.Path == "" {
+		return false
+	}
+	info, err := f.root.Lstat(s.Path)
+	return err == nil && !matchesEntry(info, &s.Entry)
 }
 
 // resolveDirLinks resolves the symbolic links among the parent directories of a path, so that a result cannot reach an

@@ -71,7 +71,7 @@ func (f *Folder) newTempPath(d *delivery, dir string) string {
 		if root, err := d.tx.Dir(dir); err == nil {
 			removeStaleTempFiles(root)
 		}
-		if !d.intoSnapshot {
+		if d.target == toDirectory {
 			f.recordStagingDir(filepath.Join(f.dir, dir))
 		}
 	}

@@ -2,12 +2,11 @@ package carry
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
-	"os"
 	"path"
 	"slices"
 	"strings"
@@ -16,11 +15,12 @@ import (
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/exec/view/tree"
+	"github.com/filchsched/filch/node/carry/internal/replace"
 	"github.com/filchsched/filch/node/machine"
 )
 
 // This file checks that the facts on which a command has relied, its premises, still hold before its changes are
-// committed. Apply compares the files that it replaces by size and time. The premises add the facts that the changes
+// committed. checkConflicts compares the files that it replaces by size and time. The premises add the facts that the changes
 // alone do not show.
 
 // premisesMarker is the first byte of the results for a home with Place.Checks. It is followed by the length of the
@@ -95,10 +95,10 @@ func (p *premises) code(c *pack.Coder) {
 // localVersion returns the view.Entry.Version of a file of this machine.
 func localVersion(info fs.FileInfo) uint64 { return tree.Version(inodeAndCtime(info)) }
 
-// premisesOf returns the facts about the home that a finished command has relied on. edited is a file that changed at
-// home while the command ran, or "". ahead is the offset of the home's clock in nanoseconds. version returns the
+// premisesOf returns the facts about the home that a finished command has relied on. edited is the first change at
+// home while the command ran. ahead is the offset of the home's clock in nanoseconds. version returns the
 // version that a file had at home.
-func premisesOf(ran *view.Result, wholeMachine bool, edited string, ahead int64, version func(was *view.Entry) uint64) *premises {
+func premisesOf(ran *view.Result, wholeMachine bool, edited homeEdit, ahead int64, version func(was *view.Entry) uint64) *premises {
 	p := &premises{Machine: wholeMachine, ReadOnly: len(ran.Changes) == 0, EmptyDirs: emptyNewDirs(ran.Changes)}
 	exclusive := slices.ContainsFunc(ran.Locks, func(l view.Lock) bool { return l.Exclusive })
 	changed := make(map[string]*view.Change, len(ran.Changes))
@@ -125,10 +125,13 @@ func premisesOf(ran *view.Result, wholeMachine bool, edited string, ahead int64,
 	}
 	for _, l := range ran.Locks {
 		c := changed[l.Path]
-		l.Path, p.Edited = l.Path[1:], strings.TrimPrefix(edited, "/")
+		l.Path, p.Edited = l.Path[1:], strings.TrimPrefix(edited.path, "/")
+		if edited.isUnknown {
+			p.Edited = cmp.Or(l.Path, ".") // the lock stands for the files that it protects
+		}
 		p.Guarded = p.Guarded || l.Exclusive && (c == nil && !l.Record || c != nil && c.Size == 0)
 		if c != nil && !c.Mode.IsDir() {
-			l.Path = skippedLockPlaceholder // Apply checks this file for locks, and must not find the command's own
+			l.Path = skippedLockPlaceholder // checkConflicts checks this file for locks, and must not find the command's own
 		}
 		p.Locks = append(p.Locks, l)
 	}
@@ -175,7 +178,7 @@ func (b *pooledSandbox) changeWriter(ctx context.Context, ran *view.Result, at P
 	}
 	first := b.askFirstHomeEdit(ctx, ran)
 	first.backdateResults(ran, b.client.clockOffset)
-	p := premisesOf(ran, false, first.path, b.client.clockOffset, func(was *view.Entry) uint64 { return b.filesByPath[was.Path].Version })
+	p := premisesOf(ran, false, first, b.client.clockOffset, func(was *view.Entry) uint64 { return b.filesByPath[was.Path].Version })
 	p.Originals = findOriginals(ran.Changes, b.mayHaveRead(), func(at string) (int64, bool) {
 		e, ok := b.filesByPath[at]
 		return e.MTime, ok && e.Mode.IsRegular()
@@ -205,39 +208,6 @@ func readPremises(r *bufio.Reader) (p premises, err error) {
 	return p, decodeFrame(r, maxReplySize, p.code)
 }
 
-// A Validated holds results that have passed Folder.Validate. The locks of their command are held at home until
-// Release.
-type Validated struct {
-	folder       *Folder
-	results      func() io.Reader
-	mayRerun     bool
-	usesLocks    bool
-	lockFiles    []*os.File
-	mustBeAbsent []string // the paths at home that the command may have used as locks, and that must not exist
-	originals    []string // the paths at home of premises.Originals
-	conflict     error    // the conflict that Validate has found, if the command cannot run again
-}
-
-// Validate checks that what a command has relied on still holds. Each call of results returns the command's results
-// from their beginning. mayRerun says whether the command can run again at home. If it can, a conflict is reported as
-// an error that wraps a *ConflictError. If it cannot, its results must not be lost, so Apply saves them and reports the
-// conflict. Without an error, the caller calls Release.
-func (f *Folder) Validate(results func() io.Reader, mayRerun bool) (*Validated, error) {
-	p, err := readPremises(bufio.NewReader(results()))
-	if err != nil {
-		return nil, fmt.Errorf("the command's result files arrived incomplete: %w", err)
-	}
-	if p.Machine && f.machineRoot == nil {
-		return nil, errProtocol
-	}
-	v := &Validated{folder: f, results: results, mayRerun: mayRerun, usesLocks: len(p.Locks) > 0}
-	if v.conflict = v.check(&p); v.conflict != nil && mayRerun {
-		v.Release()
-		return nil, v.conflict
-	}
-	return v, nil
-}
-
 // strongestLocks returns one lock of each kind per file: the exclusive one if there is any. Two locks on separate
 // descriptors could exclude each other.
 func strongestLocks(locks []view.Lock) (kept []view.Lock) {
@@ -253,8 +223,10 @@ func strongestLocks(locks []view.Lock) (kept []view.Lock) {
 	return kept
 }
 
-func (v *Validated) check(p *premises) error {
-	f, locks := v.folder, strongestLocks(p.Locks)
+// validate takes the command's locks at home, and returns a *ConflictError if one of its premises no longer holds.
+func (c *commit) validate() error {
+	f, p := c.folder, &c.premises
+	locks, absent := strongestLocks(p.Locks), p.Absent
 	if p.Outdated != "" {
 		return f.conflictAt(p.Outdated, p.Machine, reasonOtherTask)
 	}
@@ -264,59 +236,64 @@ func (v *Validated) check(p *premises) error {
 			return conflict
 		}
 		if file != nil {
-			v.lockFiles = append(v.lockFiles, file)
+			c.lockFiles = append(c.lockFiles, file)
 		}
 	}
-	if v.mayRerun { // an empty directory need not be a lock, so it justifies a rerun but not a failure
-		p.Absent = append(p.Absent, p.EmptyDirs...)
+	if c.policy.MayRerun { // an empty directory need not be a lock, so it justifies a rerun but not a failure
+		absent = slices.Concat(absent, p.EmptyDirs)
 	} else if p.ReadOnly { // nor does a command fail for a temporary file if it has changed nothing
-		p.Absent = nil
+		absent = nil
 	}
-	for _, name := range p.Absent {
+	for _, name := range absent {
 		if root, at, ok := f.homePathIfMayConflict(name, p.Machine); ok {
-			if _, err := root.Lstat(at); err == nil {
-				return f.conflictAt(name, p.Machine, errCreated.Error())
+			if err := checkAbsent(root, at); err != nil {
+				return f.conflictAt(name, p.Machine, err.Error())
 			}
-			v.mustBeAbsent = append(v.mustBeAbsent, at)
+			c.mustBeAbsent = append(c.mustBeAbsent, at)
 		}
 	}
 	for _, name := range p.Originals {
 		if p.Machine {
-			v.originals = append(v.originals, name)
+			c.originals = append(c.originals, name)
 		} else if _, at, ok := f.homePathIfMayConflict(name, false); ok {
-			v.originals = append(v.originals, at)
+			c.originals = append(c.originals, at)
 		}
 	}
 	// A peer cannot tell which of its commands has read a file, nor whether a command has read a file to which it has
-	// appended. The two checks below may thus raise false alarms, which justify a rerun but not a failure.
+	// appended. The two checks below may thus raise false alarms, which justify a rerun or a warning, but not a failure.
 	isLockFile := func(l view.Lock) bool { return f.isLockFile(l.Path, p.Machine) }
-	if v.mayRerun && (p.Guarded || slices.ContainsFunc(p.Locks, isLockFile)) {
-		if err := v.checkReadsUnderLock(p); err != nil {
-			return err
-		}
+	if p.Guarded || slices.ContainsFunc(p.Locks, isLockFile) {
+		c.doubt = c.checkReadsUnderLock(p)
 	}
 	for i := range p.Files {
 		seen := &p.Files[i]
 		root, at, ok := f.homePathIfMayConflict(seen.Path, p.Machine)
-		if !ok || seen.appendedUnderLock && !v.mayRerun {
+		if !ok {
 			continue
 		}
-		// Differences in size or time are left to Apply, after which the command's version can be saved.
+		// Differences in size or time are left to checkConflicts, after which the command's version can be saved.
 		info, err := root.Lstat(at)
-		if err == nil && seen.Version != 0 && f.currentVersion(info) != seen.Version && (seen.appendedUnderLock || matchesEntry(info, &seen.Entry)) {
-			return f.conflictAt(seen.Path, p.Machine, "was changed by another process")
+		switch {
+		case err != nil || seen.Version == 0 || f.currentVersion(info) == seen.Version && info.Size() == seen.Size:
+		case seen.appendedUnderLock:
+			c.doubt = cmp.Or(c.doubt, error(f.conflictAt(seen.Path, p.Machine, replace.ErrChanged.Error())))
+		case matchesEntry(info, &seen.Entry):
+			return f.conflictAt(seen.Path, p.Machine, replace.ErrChanged.Error())
 		}
+	}
+	if c.doubt != nil && c.policy.MayRerun {
+		return c.doubt
 	}
 	return f.checkDirectories(p)
 }
 
 // checkReadsUnderLock returns a conflict if a command that has held a lock may have read a file that has changed since.
-func (v *Validated) checkReadsUnderLock(p *premises) error {
-	if g, ok := v.folder.machine.(*lazySnapshot); ok {
-		return v.checkSnapshotReads(g, p)
+func (c *commit) checkReadsUnderLock(p *premises) error {
+	if g, ok := c.folder.machine.(*lazySnapshot); ok {
+		return c.checkSnapshotReads(g, p)
 	}
 	if p.Edited != "" {
-		return v.folder.conflictAt(p.Edited, p.Machine, reasonEditedUnderLock)
+		return c.folder.conflictAt(p.Edited, p.Machine, reasonEditedUnderLock)
 	}
 	return nil
 }
@@ -348,22 +325,42 @@ func (f *Folder) checkDirectories(p *premises) error {
 		}
 	}
 	for _, dir := range p.Emptied {
-		if root, at, ok := f.homePathIfMayConflict(dir.Path, p.Machine); ok && countDirEntries(root, at) > dir.Is {
+		root, at, ok := f.homePathIfMayConflict(dir.Path, p.Machine)
+		if !ok {
+			continue
+		}
+		n, err := countDirEntries(root, at)
+		if err != nil && !isMissing(err) {
+			return f.conflictAt(dir.Path, p.Machine, cannotExamine(err).Error())
+		}
+		if n > dir.Is {
 			return f.conflictAt(dir.Path, p.Machine, "received new files from another process")
 		}
 	}
 	return nil
 }
 
-// countDirEntries returns how many names commands see in a directory, or 0 if it cannot be read.
-func countDirEntries(root fileRoot, at string) uint64 {
+// countDirEntries returns how many names commands see in a directory.
+func countDirEntries(root fileRoot, at string) (uint64, error) {
 	dir, err := openFileOrDir(root, at)
 	if err != nil {
-		return 0
+		return 0, err
 	}
 	defer dir.Close()
-	names, _ := dir.Readdirnames(-1)
-	return uint64(len(slices.DeleteFunc(names, machine.IsInternalName)))
+	names, err := dir.Readdirnames(-1)
+	return uint64(len(slices.DeleteFunc(names, machine.IsInternalName))), err
+}
+
+// checkAbsent returns the reason for a conflict unless a path certainly does not exist.
+func checkAbsent(root fileRoot, at string) error {
+	_, err := root.Lstat(at)
+	switch {
+	case err == nil:
+		return errCreated
+	case isMissing(err):
+		return nil
+	}
+	return cannotExamine(err)
 }
 
 // homePathIfMayConflict returns the root and the path at home for a path in a command's results. It returns false if the path
@@ -385,23 +382,4 @@ func (f *Folder) conflictAt(box string, wholeMachine bool, reason string) *Confl
 		paths[0] = path.Clean(f.send.homePath(box))
 	}
 	return &ConflictError{Path: paths[0], Reason: reason}
-}
-
-// Changes returns the changes from their beginning, for Apply, Conflicts and Take.
-func (v *Validated) Changes() io.Reader {
-	r := bufio.NewReaderSize(v.results(), 64<<10)
-	_, _ = readPremises(r) // Validate has already read the premises without an error
-	return r
-}
-
-// CannotWait reports whether the results must be applied before Release, because the command has locked a file or
-// because only Apply knows of their conflict.
-func (v *Validated) CannotWait() bool { return v.usesLocks || v.conflict != nil }
-
-// Release releases the command's locks at home. Call it after the changes were applied or discarded.
-func (v *Validated) Release() {
-	for _, file := range v.lockFiles {
-		file.Close()
-	}
-	v.lockFiles = nil
 }

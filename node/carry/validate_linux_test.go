@@ -21,8 +21,13 @@ func TestALockIsHeldWhileResultsAreCommitted(t *testing.T) {
 		if err := (&premises{Locks: []view.Lock{{Path: "lock", Record: record, Exclusive: true}}}).write(&results); err != nil {
 			t.Fatal(err)
 		}
-		validate := func() (*Validated, error) {
-			return f.Validate(func() io.Reader { return strings.NewReader(results.String()) }, true)
+		commit := func(whileReading func()) error {
+			end := readerFunc(func(b []byte) (int, error) {
+				whileReading()
+				return copy(b, []byte{endOfResults}), io.EOF
+			})
+			_, err := f.Commit(func() io.Reader { return io.MultiReader(strings.NewReader(results.String()), end) }, Policy{MayRerun: true})
+			return err
 		}
 		file, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_RDWR, 0)
 		if err != nil {
@@ -34,15 +39,14 @@ func TestALockIsHeldWhileResultsAreCommitted(t *testing.T) {
 			}
 			return unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 		}
-		v, err := validate()
-		if err != nil || tryLock() == nil {
+		wasHeld := false
+		if err := commit(func() { wasHeld = tryLock() != nil }); err != nil || !wasHeld {
 			t.Fatalf("record %v: the lock is not held: %v", record, err)
 		}
-		v.Release()
 		if err := tryLock(); err != nil {
 			t.Errorf("record %v: the lock is still held: %v", record, err)
 		}
-		if _, err := validate(); !errors.As(err, new(*ConflictError)) {
+		if err := commit(func() {}); !errors.As(err, new(*ConflictError)) {
 			t.Errorf("record %v: the holder at home is not noticed: %v", record, err)
 		}
 		file.Close()

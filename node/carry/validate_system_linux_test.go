@@ -83,7 +83,7 @@ func (h *checking) try(script string, meanwhile func()) (out, rerun string) {
 		h.t.Fatalf("%s: %+v", script, res.Outcome)
 	}
 	if changes != nil {
-		taken, err := h.folder.Apply(changes.Reader, true, "1", !h.pinned)
+		taken, err := h.folder.Commit(changes.Reader, Policy{Succeeded: true, Name: "1", MayRerun: !h.pinned})
 		if err == nil {
 			err = taken.Err()
 		}

@@ -12,3 +12,11 @@ func inodeAndCtime(info fs.FileInfo) (inode uint64, ctime int64) {
 	}
 	return 0, 0
 }
+
+// deviceOf returns the number of the device that holds a file.
+func deviceOf(info fs.FileInfo) uint64 {
+	if st, ok := info.Sys().(*syscall.Stat_t); ok {
+		return uint64(st.Dev)
+	}
+	return 0
+}

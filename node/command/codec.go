@@ -1,13 +1,12 @@
 package command
 
 import (
-	"bytes"
 	"fmt"
 	"math"
-	"slices"
 	"time"
 
 	"github.com/filchsched/filch/exec/pack"
+	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/steal/wire"
 )
 
@@ -43,34 +42,18 @@ func (h *Header) Append(b []byte) ([]byte, error) {
 }
 
 // RecodeHeader converts an encoded Header to the form in which a journal stores it or, if stored is false, back to the
-// form that is sent to peers.
-//
-// The forms differ only for a job with a snapshot. Release 5404487 does not know Carry.Away, and would run such a job
-// on its own files at the same path. So the stored header has its first field, Dir, as MessagePack bytes instead of a
-// string. That release refuses to decode it, whereas later releases accept both types.
+// form that is sent to peers. The stored header of a job with a snapshot is marked (feature.MarkHeader), because a
+// release without Carry.Away would run that job on its own files at the same path.
 func RecodeHeader(b []byte, stored bool) []byte {
 	if h, err := DecodeHeader(b); err != nil || h.Carry == nil || h.Carry.Away == nil {
 		return b
 	}
-	return recodeDir(b, stored)
+	return feature.MarkHeader(b, NoDir, stored)
 }
 
-// RequireInput converts the encoded Header of a carried command so that release 5404487 refuses to decode it, in the way
-// that RecodeHeader describes. That release does not know Carry.Input, and would run the command with an empty input.
-func RequireInput(b []byte) []byte { return recodeDir(b, true) }
-
-// recodeDir converts the field Dir in the encoded Header of a carried command to MessagePack bytes, or back to a string.
-func recodeDir(b []byte, toBytes bool) []byte {
-	from, to := pack.AppendString(nil, NoDir), pack.AppendBytes(nil, []byte(NoDir))
-	if !toBytes {
-		from, to = to, from
-	}
-	const lengthSize = 3 // the header has more than 15 fields, so its length takes three bytes
-	if !bytes.HasPrefix(b[lengthSize:], from) {
-		return b
-	}
-	return slices.Concat(b[:lengthSize], to, b[lengthSize+len(from):])
-}
+// RequireInput marks the encoded Header of a carried command (feature.MarkHeader), because a release without
+// Carry.Input would run the command with an empty input.
+func RequireInput(b []byte) []byte { return feature.MarkHeader(b, NoDir, true) }
 
 // DecodeHeader reads a Header.
 func DecodeHeader(b []byte) (Header, error) { return unmarshal[Header](b, MaxHeader) }
@@ -91,7 +74,7 @@ func (h *Header) code(c *pack.Coder) {
 	later = c.OpenLater(headerFields, later)
 	dir, anywhere := &h.Dir, &h.Anywhere
 	if h.Strict {
-		dir, anywhere = new(StrictDir), new(false)
+		dir, anywhere = new(feature.StrictDir), new(false)
 	}
 	c.Text(dir, maxPath)
 	c.Bool(anywhere)

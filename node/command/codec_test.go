@@ -17,6 +17,7 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/cause"
+	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/live"
 )
@@ -157,7 +158,7 @@ func TestEarlierReleasesCannotStartAStrictCommand(t *testing.T) {
 			t.Fatal(err)
 		}
 		b, _ = msgpack.Marshal(fields[:len(fields)-1])
-		if seen, err := DecodeHeader(b); (seen.Dir != StrictDir || seen.Anywhere) && !strings.Contains(fmt.Sprint(err), StrictDir) {
+		if seen, err := DecodeHeader(b); (seen.Dir != feature.StrictDir || seen.Anywhere) && !strings.Contains(fmt.Sprint(err), feature.StrictDir) {
 			t.Errorf("%+v is seen as %+v, %v", h, seen, err)
 		}
 	}

@@ -12,11 +12,6 @@ import (
 // This file encodes the fields of a Header that were added after release 331f348. They form one nested array, the
 // header's last field, which is left out if none of them is set. Append new fields to that array.
 
-// StrictDir is the directory that releases without Header.Strict see in a strict header. It cannot exist, so they fail
-// to start the command. Such a node normally gets no such command (see Features), but a grantor that cannot tell the
-// releases apart may still give it one.
-const StrictDir = "/dev/null/needs-a-newer-filch"
-
 const (
 	numExtras  = 6  // the fields of the nested array
 	maxRlimits = 64 // leaves room for resources that later releases may add

@@ -79,7 +79,7 @@ type Header struct {
 
 	Rlimits []proc.Rlimit  // the resource limits of the submitter; if nil, the node's own apply
 	Live    *live.Settings // set if the run wants output while the commands run
-	// Strict is set if the commands must not run without Rlimits or Live. See Features and StrictDir.
+	// Strict is set if the commands must not run without Rlimits or Live. See Features and feature.StrictDir.
 	Strict bool
 }
 

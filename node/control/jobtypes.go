@@ -139,6 +139,8 @@ type Job struct {
 	Waits string `json:"waits,omitempty"`
 	// NextWaits explains why no further task starts while some are running. It is empty if all have started.
 	NextWaits string `json:"next_waits,omitempty"`
+	// PassedOver names the idle nodes that get none of the waiting tasks because faster nodes will finish them sooner.
+	PassedOver string `json:"passed_over,omitempty"`
 	// Sender is the node that sent the job's files, if any. Results counts the tasks whose results are waiting for that
 	// node to fetch them.
 	Sender  string `json:"sender,omitempty"`
@@ -384,20 +386,11 @@ type Run struct {
 	LeftSeconds *float64    `json:"left_seconds,omitempty"`
 	LeftRange   *[2]float64 `json:"left_range_seconds,omitempty"`
 	NextWaits   string      `json:"next_waits,omitempty"`
-	User        string      `json:"user,omitempty"` // the submitter's name; empty if unknown or hidden, like Tenant
+	PassedOver  string      `json:"passed_over,omitempty"` // as in Job
+	User        string      `json:"user,omitempty"`        // the submitter's name; empty if unknown or hidden, like Tenant
 	Tenant      string      `json:"tenant,omitempty"`
 	// Share compares the run's cores with its fair share. It is nil unless the run holds cores or waits for some.
 	Share *Share `json:"share,omitempty"`
-}
-
-// TimeLeft extrapolates the seconds that the remaining tasks will take, given that ended tasks took the time since. It
-// returns nil if there is no basis for an estimate.
-func TimeLeft(since time.Duration, ended, tasks int) *float64 {
-	if ended <= 0 || ended >= tasks || since <= 0 {
-		return nil
-	}
-	left := since.Seconds() * float64(tasks-ended) / float64(ended)
-	return &left
 }
 
 // Runs is the response to GET /v1/runs. It lists the oldest run first.

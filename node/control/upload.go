@@ -7,7 +7,7 @@ const SnapshotVariable = "FILCH_SNAPSHOT"
 // These are the values of Upload.Coverage.
 const (
 	CoverageFull    = "full"    // everything that members may read
-	CoveragePartial = "partial" // the project, the common tools, and the packages of the job's programs
+	CoveragePartial = "partial" // the project, the common tools, and the job's programs
 	CoverageProject = "project" // only the project
 	CoverageAsk     = "ask"     // a full snapshot would exceed the bound, so nothing is submitted until the user chooses
 )
@@ -16,7 +16,11 @@ const (
 type Upload struct {
 	Coverage string   `json:"coverage"`
 	Why      string   `json:"why,omitempty"`      // why the coverage is not full
-	Programs []string `json:"programs,omitempty"` // the programs whose packages a partial snapshot has
+	Programs []string `json:"programs,omitempty"` // the job's programs that a partial snapshot has
+	// Packaged lists the Programs whose whole packages the snapshot is known to have.
+	Packaged []string `json:"packaged,omitempty"`
+	// Unresolved lists the programs and common tools for which a shared library was not found.
+	Unresolved []string `json:"unresolved,omitempty"`
 	// ShowsAll reports that the job may read files that no snapshot covers, because it has --show all.
 	ShowsAll bool `json:"shows_all,omitempty"`
 	// NeedsSender reports that the job cannot run without the node that submitted it, because no other node fits.

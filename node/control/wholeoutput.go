@@ -27,6 +27,8 @@ type Output struct {
 	StderrMissing int64  `json:"stderr_missing_bytes"`
 	Result        []byte `json:"result,omitempty"` // a function's return value
 	Dropped       bool   `json:"dropped"`          // part of the output is no longer stored
+	// StoreError tells why the home node could not write the output to its disk. It is empty if no write failed.
+	StoreError string `json:"store_error,omitempty"`
 	// Again reports that the command has restarted since the reader's last request, so the output starts over.
 	Again bool `json:"again,omitempty"`
 	// Stored has an entry for standard output and for standard error, in this order. An entry is nil if this

@@ -3,13 +3,21 @@
 package doctor
 
 import (
+	"errors"
+
 	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/node/internal/diskprobe"
 )
 
-// checkDisk checks the free space on the disk that holds, or will hold, the data directory.
+// checkDisk checks that the disk that holds, or will hold, the data directory accepts files and has free space.
 func checkDisk(dir string) Finding {
 	var s unix.Statfs_t
 	at := nearestExistingDir(dir)
+	var refusal *diskprobe.Error
+	if errors.As(diskprobe.Check(at), &refusal) {
+		return Finding{"disk", Wrong, refusal.Problem + ": a node cannot store jobs or their output", refusal.Remedy}
+	}
 	if err := unix.Statfs(at, &s); err != nil {
 		return Finding{"disk", Skipped, err.Error(), ""}
 	}

@@ -1,6 +1,7 @@
 package fit
 
 import (
+	"runtime"
 	"slices"
 	"strings"
 
@@ -108,9 +109,37 @@ func ForHome(t *core.Terms, home string, members []control.Member) core.Where {
 		w.Require = feature.WithoutInferred(w.Require) // the home node derives them
 		return w
 	}
-	system := m.OS
-	if slices.ContainsFunc(members, func(other control.Member) bool { return other.OS != "" && other.OS != m.OS }) {
-		system = "" // the job must still be able to run on the members with another system
+	return ForOlderGrantor(t, m.ID, commonSystem(t, members), members)
+}
+
+// GuardLabel returns the label that a stored job must require under a home node that lacks feature.Requirements, or "".
+func GuardLabel(t *core.Terms, members []control.Member) string {
+	return feature.GuardLabel(Requirements(t), commonSystem(t, members))
+}
+
+// commonSystem returns the operating system that has the most cores among the members that could take a job.
+func commonSystem(t *core.Terms, members []control.Member) string {
+	best, cores := runtime.GOOS, make(map[string]int)
+	for k, m := range members {
+		if m.OS == "" || Check(t, members[k:k+1]).Able == 0 {
+			continue
+		}
+		cores[m.OS] += m.Cores
+		if cores[m.OS] > cores[best] {
+			best = m.OS
+		}
 	}
-	return ForOlderGrantor(t, m.ID, system, members)
+	return best
+}
+
+// CheckHome returns an error if a job's home node, which is given by its ID or name, lacks one of the job's features.
+// No constraint keeps a job away from its own home node.
+func CheckHome(t *core.Terms, home string, members []control.Member) error {
+	m := control.MemberNamed(members, home)
+	for _, f := range feature.Required(Requirements(t)) {
+		if f.MissingFrom(m.Features) && slices.Contains(m.Kinds, kindExec) {
+			return f.Refusal(m.Name)
+		}
+	}
+	return nil
 }

@@ -45,9 +45,9 @@ func TestNodesThatAJobPassesOverAreNamed(t *testing.T) {
 		want  string
 	}{
 		{"a plain command", core.Terms{Name: "exec make"}, ""},
-		{"a private run", core.Terms{Name: "exec " + control.Private}, "a runs" + older + `hide --private commands: upgrade a with "filch upgrade"`},
+		{"a private run", core.Terms{Name: "exec " + control.Private}, "a runs" + older + `run commands with --private: upgrade a with "filch upgrade"`},
 		{"a private, carried job", core.Terms{Name: control.Private, Carries: true},
-			"a runs" + older + `hide --private commands, or run commands with --carry: upgrade a with "filch upgrade"`},
+			"a runs" + older + `run commands with --private, or run commands with --carry: upgrade a with "filch upgrade"`},
 		{"a gang", core.Terms{Gang: 2}, "a runs" + older + `run commands with --gang: upgrade a with "filch upgrade"`},
 		{"resource limits", core.Terms{Where: core.Where{Require: []string{feature.Limits.Label()}}},
 			"2 nodes run" + older + `apply your resource limits (ulimit): upgrade a, b with "filch upgrade"`},
@@ -103,13 +103,34 @@ func TestReplicasPassOverOldNodes(t *testing.T) {
 	}
 }
 
+func TestAPrivateJobIsGuardedWithTheSystemThatCanRunMostOfIt(t *testing.T) {
+	system := func(name string, cores int) func(*control.Member) {
+		return func(m *control.Member) { m.OS, m.Cores = name, cores }
+	}
+	members := []control.Member{member("mac", self, system("darwin", 8)), member("a", system("freebsd", 6)), member("b", system("freebsd", 6))}
+	for _, c := range []struct {
+		name  string
+		where core.Where
+		want  string
+	}{
+		{"true", core.Where{}, ""},
+		{control.Private, core.Where{}, "os=freebsd"},
+		{control.Private, core.Where{Avoid: []core.PeerID{"id-a"}}, "os=darwin"},
+		{control.Private, core.Where{Require: []string{"os=darwin"}}, ""},
+	} {
+		if got := fit.GuardLabel(&core.Terms{Kind: task.KindProc, Name: c.name, Where: c.where}, members); got != c.want {
+			t.Errorf("the job %s with %+v gets %q, want %q", c.name, c.where, got, c.want)
+		}
+	}
+}
+
 func TestAnOlderHomeNodeGetsConstraintsThatItUnderstands(t *testing.T) {
 	terms := core.Terms{Kind: task.KindProc, Name: control.Private, Where: core.Where{Require: []string{"rack=r1", feature.Limits.Label()}}}
 	members := []control.Member{
 		member("new", self, without()), member("recent", without(feature.Requirements)),
 		member("old", without(feature.Requirements, feature.Private)),
 	}
-	mac := member("mac", without(), func(m *control.Member) { m.OS = "darwin" })
+	mac := member("mac", without(feature.Requirements), func(m *control.Member) { m.OS = "darwin" })
 	for _, c := range []struct {
 		home    string
 		members []control.Member
@@ -118,7 +139,7 @@ func TestAnOlderHomeNodeGetsConstraintsThatItUnderstands(t *testing.T) {
 		{"", members, "[rack=r1] []"},
 		{"recent", members, "[rack=r1 os=linux] [id-old]"},
 		{"old", members, "[rack=r1 os=linux] []"},
-		{"recent", append(members, mac), "[rack=r1] [id-old]"},
+		{"mac", append(members, mac), "[rack=r1 os=linux] [id-old]"},
 	} {
 		w := fit.ForHome(&terms, c.home, c.members)
 		if got := fmt.Sprint(w.Require, w.Avoid); got != c.want {

@@ -152,7 +152,7 @@ func (x *Executor) removeRun(u *pieceRun) {
 // executePiece is the engine task that runs the calls of a piece in order.
 func (x *Executor) executePiece(c *exec.Ctx, u *pieceRun) {
 	start := time.Now()
-	t := &Task{Stack: c, Piece: u.Piece, Name: u.funcName, From: u.From, Nice: u.Terms.Nice, Root: cmp.Or(u.Terms.Root, u.Piece.Job), Owner: x.Owner}
+	t := &Task{Stack: c, Piece: u.Piece, Name: u.funcName, From: u.From, Nice: u.Terms.Nice, Root: cmp.Or(u.Terms.Root, u.Piece.Job), Owner: x.Owner, Repeats: u.Repeats}
 	ctx, cancel := context.WithCancel(context.WithValue(c.Context(), taskKey{}, t))
 	defer cancel()
 	x.mu.Lock()
@@ -370,6 +370,8 @@ type Task struct {
 	Nice  int8        // the job's nice value at its home
 	Root  core.JobID  // the job that is charged for the call and its descendants
 	Owner any         // the value of Executor.Owner, which is the node
+	// Repeats is set for a second attempt on the call's home node, while a peer is running the first.
+	Repeats bool
 
 	Devices *Devices // the devices that the call holds, or nil
 	Kept    any      // state that the code invoking the functions keeps between the calls of a piece

@@ -11,11 +11,12 @@
 // # Speed
 //
 // Only tasks of one job are known to be comparable. A node announces how long the tasks of its latest jobs took, and a
-// reader compares the members that have a job in common (Speeds).
+// reader compares the members that have a job in common (Speeds). Package steal/speed weighs these comparisons, as it
+// does for the scheduler, which gets its evidence from the outcomes of tasks instead of from gossip.
 //
 // # Rejected alternatives
 //
-//   - Using the speeds in steal/cost: only a job's home has them, and they start from a guess based on the clock rate.
+//   - Showing the scheduler's speeds: only nodes that took part in a job have them, and they start from a guess.
 //   - Keeping the load history on each reader: a new member would have none.
 //
 // This package is not stable API. It may change in any release, except for the types that a stable package exposes.

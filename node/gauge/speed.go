@@ -3,11 +3,13 @@ package gauge
 import (
 	"cmp"
 	"hash/crc32"
+	"maps"
 	"math"
 	"slices"
 	"time"
 
 	"github.com/filchsched/filch/steal/core"
+	"github.com/filchsched/filch/steal/speed"
 )
 
 const (
@@ -138,8 +140,9 @@ func Speeds(members [][]Times) []Speed {
 			byJob[t.Job] = append(byJob[t.Job], entry{t, m})
 		}
 	}
-	sums, weights := make([]float64, len(members)), make([]float64, len(members))
-	for _, all := range byJob {
+	estimates := slices.Repeat([]speed.Estimate{speed.Unknown}, len(members))
+	for _, job := range slices.Sorted(maps.Keys(byJob)) {
+		all := byJob[job]
 		// A member may have run only the long tasks, which agree with each other. Use the median error of all members
 		// as a lower bound, since it shows how much the tasks really differ.
 		slices.SortFunc(all, func(a, b entry) int { return cmp.Compare(a.Doubt, b.Doubt) })
@@ -153,16 +156,16 @@ func Speeds(members [][]Times) []Speed {
 				return all[i]
 			}
 			e, low, high := all[k], other((len(all)-2)/2), other((len(all)-1)/2)
-			weight := 1 / max(varianceOf(max(e.Doubt, usual))+varianceOf(max(low.Doubt, high.Doubt)), 1e-4)
-			sums[e.member] += weight * ((float64(low.Mean)+float64(high.Mean))/2 - float64(e.Mean)) / logScale
-			weights[e.member] += weight
+			estimates[e.member] = estimates[e.member].Refine(speed.Estimate{}, speed.Timing{
+				Log:      (float64(e.Mean) - (float64(low.Mean)+float64(high.Mean))/2) / logScale,
+				Variance: max(varianceOf(max(e.Doubt, usual))+varianceOf(max(low.Doubt, high.Doubt)), 1e-4),
+			})
 		}
 	}
 	speeds := make([]Speed, len(members))
-	for m, weight := range weights {
-		if doubt := 1 / math.Sqrt(weight); doubt <= maxStdError {
-			log := sums[m] / weight
-			speeds[m] = Speed{math.Exp(log), -log >= max(math.Log(slowFactor), 3*doubt)}
+	for m, e := range estimates {
+		if doubt := math.Sqrt(e.Variance); doubt <= maxStdError {
+			speeds[m] = Speed{e.Factor(), -e.Log >= max(math.Log(slowFactor), 3*doubt)}
 		}
 	}
 	return speeds

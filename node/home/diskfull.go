@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/internal/diskprobe"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -35,6 +36,10 @@ const (
 
 // journalWriteError returns the error for a job that was refused because it could not be written to the journal.
 func journalWriteError(err error) error {
+	var refusal *diskprobe.Error
+	if errors.As(err, &refusal) {
+		return fmt.Errorf("cannot save the job: on its home node, %w: %s", err, refusal.Remedy)
+	}
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
 		return fmt.Errorf("cannot save the job: %w: free up space on its home node's disk", err)
 	}
@@ -54,10 +59,15 @@ func (s *jobStore) appendUsingDiskReserve(record []byte, apply func()) error {
 }
 
 // checkSpace pauses the jobs while the journal is using the disk space that it reserved for a full disk, and resumes
-// them once that space is reserved again. Call it only if the last write succeeded.
+// them once that space is reserved again. It also pauses them while the disk refuses their output. Call it only if the
+// last write to the journal succeeded.
 func (s *jobStore) checkSpace() {
 	if err := s.log.Reserve(0); err != nil {
-		s.pauseJobs(err)
+		s.pauseJobs(journalName, err)
+		return
+	}
+	if err := s.table.Outputs.Recheck(); err != nil {
+		s.pauseJobs("the output of commands", err)
 		return
 	}
 	if s.Full() == "" {
@@ -67,19 +77,22 @@ func (s *jobStore) checkSpace() {
 	s.fullReason = ""
 	s.pending, s.awaitingDiskSpace = append(s.awaitingDiskSpace, s.pending...), nil
 	s.mu.Unlock()
-	s.Warn("the journal of jobs can be written again, so jobs resume", nil)
+	s.Warn("the disk can be written again, so jobs resume", nil)
 	s.table.Steer()
 }
 
-// pauseJobs prevents tasks from starting until checkSpace finds free space.
-func (s *jobStore) pauseJobs(why error) {
+// journalName is what messages call the journal.
+const journalName = "the journal of jobs"
+
+// pauseJobs prevents tasks from starting until checkSpace finds free space. what names the data that cannot be written.
+func (s *jobStore) pauseJobs(what string, why error) {
 	if s.Full() != "" {
 		return
 	}
 	s.mu.Lock()
-	s.fullReason, s.reserveUsed = "the journal of jobs cannot be written: "+why.Error(), 0
+	s.fullReason, s.reserveUsed = what+" cannot be written: "+why.Error(), 0
 	s.mu.Unlock()
-	s.Warn("the journal of jobs cannot be written: until disk space is freed, this node refuses new jobs and starts no more tasks of the jobs submitted to it", why)
+	s.Warn(what+" cannot be written: until disk space is freed, this node refuses new jobs and starts no more tasks of the jobs submitted to it", why)
 	s.table.Steer()
 }
 

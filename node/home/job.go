@@ -52,6 +52,7 @@ type Job struct {
 	pauseMu       sync.Mutex // held while tellDriverPauseState tells the driver whether tasks may start
 	terms         core.Terms
 	encodedHeader []byte
+	guardLabel    string // see Table.GuardLabel
 	tasks         taskBodies
 	size          int64 // bytes of the encoded tasks and of the records of retained files
 	formatTask    func([]byte) string

@@ -110,7 +110,8 @@ type output struct {
 	dropped      bool                  // the output did not fit within MaxAllKept, or was evicted later
 	signalExit   int                   // 128 plus the signal that ended a command, or 0
 	reason       string
-	peakMemory   int64 // the command's peak memory use in bytes, or 0 if unknown
+	storeError   string // why a stream could not be written to the job's file, or ""
+	peakMemory   int64  // the command's peak memory use in bytes, or 0 if unknown
 }
 
 func (o *output) size() int64 {

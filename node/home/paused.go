@@ -61,7 +61,7 @@ func (t *Table) countCrashAndMaybePause() {
 		}
 	}
 	if err := t.store.log.Reserve(0); err != nil {
-		t.store.pauseJobs(err)
+		t.store.pauseJobs(journalName, err)
 	}
 }
 

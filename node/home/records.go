@@ -55,6 +55,8 @@ type jobRecord struct {
 	N         int          `msgpack:"n"`
 	Tasks     packedBodies `msgpack:"b"` // the job's first tasks; further records hold the rest
 	At        int64        `msgpack:"a,omitempty"`
+	// GuardLabel, if not empty, is an element of Terms.Require that only readers without this field must obey.
+	GuardLabel string `msgpack:"guard,omitempty"`
 	linkRecords
 }
 
@@ -220,6 +222,8 @@ type outputRecord struct {
 	// OutExtent and ErrExtent locate the streams in the job's output file. Each has the fields of an outputfiles.Extent.
 	OutExtent []int64 `msgpack:"x,omitempty"`
 	ErrExtent []int64 `msgpack:"y,omitempty"`
+	// StoreError tells why a stream could not be written to that file.
+	StoreError string `msgpack:"w,omitempty"`
 }
 
 // A noteRecord stores the counts of failed and lost attempts (core.Note) of N tasks, starting at index First.
@@ -250,7 +254,7 @@ type holderRecord struct {
 }
 
 func newOutputRecord(k *output) *outputRecord {
-	r := &outputRecord{Stdout: k.streams[0], Stderr: k.streams[1], OutLength: k.fullLength[0], ErrLength: k.fullLength[1], OutMissed: k.omittedBytes[0], ErrMissed: k.omittedBytes[1], Dropped: k.dropped, Result: k.result, Peak: k.peakMemory}
+	r := &outputRecord{Stdout: k.streams[0], Stderr: k.streams[1], OutLength: k.fullLength[0], ErrLength: k.fullLength[1], OutMissed: k.omittedBytes[0], ErrMissed: k.omittedBytes[1], Dropped: k.dropped, Result: k.result, Peak: k.peakMemory, StoreError: k.storeError}
 	for i, to := range []*[]int64{&r.OutExtent, &r.ErrExtent} {
 		if e := k.extents[i]; e.Head > 0 {
 			*to = []int64{e.Offset, e.Head, e.Tail}
@@ -266,7 +270,7 @@ func newOutputRecord(k *output) *outputRecord {
 }
 
 func (r *outputRecord) output() *output {
-	k := &output{result: r.Result, streams: [2][]byte{r.Stdout, r.Stderr}, fullLength: [2]int64{r.OutLength, r.ErrLength}, omittedBytes: [2]int64{r.OutMissed, r.ErrMissed}, dropped: r.Dropped, peakMemory: r.Peak}
+	k := &output{result: r.Result, streams: [2][]byte{r.Stdout, r.Stderr}, fullLength: [2]int64{r.OutLength, r.ErrLength}, omittedBytes: [2]int64{r.OutMissed, r.ErrMissed}, dropped: r.Dropped, peakMemory: r.Peak, storeError: r.StoreError}
 	for i, e := range [][]int64{r.OutExtent, r.ErrExtent} {
 		if len(e) >= 3 && slices.Min(e) >= 0 {
 			k.extents[i] = outputfiles.Extent{Offset: e[0], Head: e[1], Tail: e[2]}
@@ -344,6 +348,10 @@ func (j *Job) journalRecords(n int) iter.Seq2[[]byte, int] {
 		}
 		begin := jobRecord{
 			Home: string(j.ID.Home), Job: j.ID.Seq, Title: j.Title, Submitted: j.Submitted.UnixNano(), Terms: newTermsRecord(&j.terms), Header: j.table.recodeHeader(j.Kind, j.encodedHeader, true), N: j.N, Tasks: first, At: j.notBefore.Load(), linkRecords: links,
+		}
+		if j.guardLabel != "" {
+			begin.GuardLabel = j.guardLabel
+			begin.Terms.Require = append(slices.Clip(begin.Terms.Require), j.guardLabel)
 		}
 		if links.Series != nil {
 			first.N = n

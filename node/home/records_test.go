@@ -138,7 +138,7 @@ func TestTermsSurviveInTheJournal(t *testing.T) {
 	terms.Prefer, terms.Spread, terms.Every, terms.Gang = []string{"gpu=yes"}, "rack", time.Second, 4
 	terms.Rest, terms.LongestRest = time.Second, time.Minute
 	// These are of runs and functions, or are known by the job's header or the home's own experience.
-	others := []string{"InBytes", "OutBytes", "Here", "Over", "Child", "Carries", "Origin", "Near", "Root", "Hops"}
+	others := []string{"InBytes", "OutBytes", "Here", "Over", "Child", "Carries", "Origin", "Near", "Root", "Hops", "ImmutableArg"}
 	v := reflect.ValueOf(terms)
 	for i := range v.NumField() {
 		if name := v.Type().Field(i).Name; v.Field(i).IsZero() == !slices.Contains(others, name) {

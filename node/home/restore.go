@@ -188,6 +188,7 @@ func (r *replayer) applyRecord(b []byte) error {
 
 // jobFromRecord creates the job that a record describes, without its tasks.
 func (t *Table) jobFromRecord(s *jobStore, r *jobRecord) *Job {
+	r.Terms.Require = slices.DeleteFunc(r.Terms.Require, func(label string) bool { return label == r.GuardLabel })
 	of := Submission{Title: r.Title, Terms: r.Terms.terms(), Header: t.recodeHeader(task.Kind(r.Terms.Kind), r.Header, false), At: fromUnixNano(r.At)}
 	r.applyTo(&of, r.Home, r.N)
 	if of.Series == nil {
@@ -196,6 +197,7 @@ func (t *Table) jobFromRecord(s *jobStore, r *jobRecord) *Job {
 	s.Describe(&of)
 	j := t.newJob(&of, time.Unix(0, r.Submitted))
 	j.ID, j.store = core.JobID{Home: core.PeerID(r.Home), Seq: r.Job}, s
+	j.guardLabel = r.GuardLabel
 	return j
 }
 

@@ -108,6 +108,11 @@ type jobChange struct {
 
 // saveJob writes a new job to the journal and returns when it is on disk.
 func (s *jobStore) saveJob(j *Job) error {
+	if j.Kind == task.KindProc {
+		if err := s.table.Outputs.Check(); err != nil {
+			return journalWriteError(err)
+		}
+	}
 	there := &storedJob{job: j}
 	for record, n := range j.journalRecords(j.N) {
 		var err error
@@ -238,7 +243,7 @@ func (s *jobStore) writeWithRetry(some []jobChange) bool {
 			s.checkSpace()
 			return true
 		}
-		s.pauseJobs(err)
+		s.pauseJobs(journalName, err)
 		if s.log.Reserve(0) != nil {
 			s.reserveUsed = maxReservedOutput // defer outcomes with output, so that small changes get through
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/filchsched/filch/node/internal/outputfiles"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
+	"github.com/filchsched/filch/steal/speed"
 )
 
 // A Driver has the methods of steal.Driver that a Table uses.
@@ -71,6 +72,9 @@ type Table struct {
 	// RecodeHeader, if not nil, converts the header of a job of commands to the form in which journals store it or, if
 	// stored is false, back. It must be set before Restore.
 	RecodeHeader func(header []byte, stored bool) []byte
+	// GuardLabel, if not nil, returns a label that a durable job must require if an earlier release becomes its home
+	// node, by a takeover or a rollback. It returns "" if the job needs none.
+	GuardLabel func(*core.Terms) string
 	// Remember is the longest time for which finished jobs are remembered. If it is 0, they stay until a limit is
 	// reached. It must be set before Begin.
 	Remember    time.Duration
@@ -79,6 +83,8 @@ type Table struct {
 	// Wanted, if not nil, is called when offers of peers are waiting for work. It must be set before Begin and must not
 	// block.
 	Wanted func()
+	// SpeedsChanged, if not nil, receives the speeds that the scheduler has learnt. The rules for Wanted apply.
+	SpeedsChanged func([]speed.Record)
 	// NameOf, if not nil, returns a node's name for error messages, or "". It is set before Begin and must not block.
 	NameOf         func(core.PeerID) string
 	localOnlyHooks atomic.Pointer[Keeper] // hooks for calls that cannot be sent to a peer; set by KeepBy
@@ -230,6 +236,11 @@ func (t *Table) Told(e core.Effect) {
 		id = e.Job
 	case core.Retried:
 		t.notifyRetryWatcher(&e.Failure)
+		return
+	case core.SpeedsChanged:
+		if t.SpeedsChanged != nil {
+			t.SpeedsChanged(e.Records)
+		}
 		return
 	case core.Wanted:
 		if t.Wanted != nil {

@@ -80,7 +80,9 @@ func (j *Job) retainStream(k *output, index uint64, stream int, s printedStream)
 	} else if inFileOnly {
 		j.retainBytes(k, &k.streams[stream], b)
 	}
-	if err != nil && missing > 0 && j.store != nil {
+	isLost := missing > 0 || k.dropped
+	if err != nil && isLost && j.store != nil {
+		k.storeError = err.Error()
 		j.store.Warn(fmt.Sprintf("cannot store the whole output of task %v/%d", j.ID, index), err)
 	}
 }
@@ -129,6 +131,16 @@ func (j *Job) storedStreams(k *output) (stored [2]StoredStream, lost int64) {
 		}
 	}
 	return stored, lost
+}
+
+// StoreError returns why the output of a finished task could not be written to the disk, or "" if no write failed.
+func (j *Job) StoreError(index int) string {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if k := j.outputs[uint32(index)]; k != nil {
+		return k.storeError
+	}
+	return ""
 }
 
 // reloadOutput reads the excerpts of o from the job's file if they are not in memory.

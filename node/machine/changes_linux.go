@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/filchsched/filch/exec/view/tree"
+	"github.com/filchsched/filch/internal/fstype"
 )
 
 // A watcher uses inotify to find out which directories have changed. It is guarded by Machine.mu.
@@ -123,14 +124,10 @@ func (w *watcher) unwatch(f *dirState, name string) {
 	}
 }
 
-// localFSTypes has the types of the file systems that report every change, because only this machine writes to them.
-var localFSTypes = map[int64]bool{unix.EXT4_SUPER_MAGIC: true, unix.XFS_SUPER_MAGIC: true, unix.BTRFS_SUPER_MAGIC: true, unix.TMPFS_MAGIC: true, unix.RAMFS_MAGIC: true, unix.F2FS_SUPER_MAGIC: true,
-	unix.OVERLAYFS_SUPER_MAGIC: true, unix.SQUASHFS_MAGIC: true, unix.EROFS_SUPER_MAGIC_V1: true, unix.ISOFS_SUPER_MAGIC: true, unix.MSDOS_SUPER_MAGIC: true, unix.EXFAT_SUPER_MAGIC: true,
-	unix.ECRYPTFS_SUPER_MAGIC: true, unix.NILFS_SUPER_MAGIC: true, unix.REISERFS_SUPER_MAGIC: true, 0x2fc12fc1: true /* ZFS */, 0xca451a4e: true /* bcachefs */, 0x7366746e: true /* NTFS3 */}
-
+// isLocalFS reports whether a path is on a file system that reports every change, because only this machine writes to it.
 func isLocalFS(at string) bool {
 	var st unix.Statfs_t
-	return unix.Statfs(at, &st) == nil && localFSTypes[int64(st.Type)]
+	return unix.Statfs(at, &st) == nil && fstype.IsLocal(st.Type)
 }
 
 // markStale records that a name in a directory may have changed. The name "" stands for all names.

@@ -4,6 +4,8 @@ import (
 	"os"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/internal/fstype"
 )
 
 // InUse reports whether any process has a regular file open or mapped for writing, or holds an exclusive lock on it. f
@@ -11,13 +13,14 @@ import (
 func InUse(f *os.File) bool { return isInUse(int(f.Fd())) }
 
 func isInUse(fd int) bool {
-	if isLocked(fd, unix.F_RDLCK) || unix.Flock(fd, unix.LOCK_SH|unix.LOCK_NB) == unix.EWOULDBLOCK {
+	// Other errors mean that the file system has no locks, so no process can hold one.
+	if testLock(fd, unix.F_RDLCK) == ErrLocked || unix.Flock(fd, unix.LOCK_SH|unix.LOCK_NB) == unix.EWOULDBLOCK {
 		return true
 	}
 	_ = unix.Flock(fd, unix.LOCK_UN)
 	var fs unix.Statfs_t
 	// NFS refuses file leases for other reasons than a writer.
-	if unix.Fstatfs(fd, &fs) != nil || !localFSTypes[int64(fs.Type)] {
+	if unix.Fstatfs(fd, &fs) != nil || !fstype.IsLocal(fs.Type) {
 		return false
 	}
 	// The kernel refuses a read lease (see fcntl(2)) while the file has a writer. A writer that arrives during the
@@ -40,28 +43,51 @@ func isInUseAt(dir int, name string) bool {
 	return isInUse(fd)
 }
 
-// isLocked reports whether a record lock on any part of a file conflicts with a lock of the given kind.
-func isLocked(fd int, kind int16) bool {
+// testLock returns ErrLocked if a record lock on any part of a file conflicts with a lock of the given kind.
+func testLock(fd int, kind int16) error {
 	lock := unix.Flock_t{Type: kind}
-	return unix.FcntlFlock(uintptr(fd), unix.F_OFD_GETLK, &lock) == nil && lock.Type != unix.F_UNLCK
+	err := unix.FcntlFlock(uintptr(fd), unix.F_OFD_GETLK, &lock)
+	if err == nil && lock.Type != unix.F_UNLCK {
+		return ErrLocked
+	}
+	return err
 }
 
-// TryLock takes a lock without waiting, on behalf of a command on another node. It returns false if another process
-// holds a conflicting lock. f must be open for reading, and closing it releases the lock.
+// TryLock takes a lock without waiting, on behalf of a command on another node. It returns ErrLocked if another process
+// holds a conflicting lock, and another error if it cannot tell. f must be open for reading, and closing it releases
+// the lock.
 //
 // A record lock (fcntl) covers the whole file. An exclusive record lock requires that there is no other lock, but then
-// blocks only other exclusive locks, because the file is not open for writing.
-func TryLock(f *os.File, record, exclusive bool) bool {
+// blocks only other exclusive locks, because the file is not open for writing. The same holds for flock(2) on NFS, which
+// implements it with record locks.
+func TryLock(f *os.File, record, exclusive bool) error {
 	fd := int(f.Fd())
-	if !record {
-		how := unix.LOCK_SH
-		if exclusive {
-			how = unix.LOCK_EX
+	if record {
+		err := asLockError(unix.FcntlFlock(uintptr(fd), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_RDLCK}))
+		if err != nil || !exclusive {
+			return err
 		}
-		return unix.Flock(fd, how|unix.LOCK_NB) != unix.EWOULDBLOCK
+		return testLock(fd, unix.F_WRLCK)
 	}
-	if err := unix.FcntlFlock(uintptr(fd), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_RDLCK}); err == unix.EAGAIN || err == unix.EACCES {
-		return false
+	if exclusive {
+		if err := flock(fd, unix.LOCK_EX|unix.LOCK_NB); err != unix.EBADF {
+			return asLockError(err)
+		}
+		// This test comes first, because it would find the shared lock below, which has another owner.
+		if err := testLock(fd, unix.F_WRLCK); err != nil {
+			return err
+		}
 	}
-	return !exclusive || !isLocked(fd, unix.F_WRLCK)
+	return asLockError(flock(fd, unix.LOCK_SH|unix.LOCK_NB))
+}
+
+// flock is unix.Flock. Tests replace it to behave as NFS does.
+var flock = unix.Flock
+
+// asLockError returns ErrLocked for the errors with which the kernel refuses a lock that is held, and otherwise err.
+func asLockError(err error) error {
+	if err == unix.EAGAIN || err == unix.EACCES {
+		return ErrLocked
+	}
+	return err
 }

@@ -21,3 +21,6 @@ type Changes struct {
 	// empty.
 	Lost bool
 }
+
+// ErrLocked is the error of TryLock for a lock that another process holds.
+var ErrLocked = errors.New("the file is locked by another process")

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/filchsched/filch/exec/view/tree"
+	"github.com/filchsched/filch/node/internal/settle"
 )
 
 // A Machine is the view of this machine's files that members get. Its methods may be called concurrently. The caller
@@ -311,7 +312,8 @@ func isGone(err error) bool {
 }
 
 // Open opens a file for reading if it still matches e. If e is nil, it opens the current version, which is for results
-// that copy the file. After reading, the caller must call IsStill and close the file. The error wraps ErrWithheld,
+// that copy the file. If the file has just changed, Open waits until e identifies its contents (see package settle).
+// After reading, the caller must call IsStill and close the file. The error wraps ErrWithheld,
 // ErrChanged or a system error.
 func (m *Machine) Open(at string, e *tree.Entry) (*os.File, error) {
 	if err := validatePath(at); err != nil {
@@ -350,6 +352,9 @@ func (m *Machine) open(at string, e *tree.Entry) (*os.File, error) {
 	}
 	if e != nil && !matchesEntry(&st, e) {
 		return nil, ErrChanged
+	}
+	if e != nil {
+		settle.Wait(procFDPath(place), st.Dev, st.Ctim.Nano())
 	}
 	fd, err := unix.Open(procFDPath(place), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {

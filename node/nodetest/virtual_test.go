@@ -11,7 +11,8 @@ import (
 	"github.com/filchsched/filch/node/nodetest"
 )
 
-var starts = make(chan string, 10)
+// starts receives the node of each attempt of startsFirst.
+var starts chan string
 
 var startsFirst = node.Define("starts-first", func(ctx context.Context, _ int) (string, error) {
 	at := node.Here(ctx).ID()
@@ -25,6 +26,7 @@ var startsFirst = node.Define("starts-first", func(ctx context.Context, _ int) (
 
 // TestLeasesEndInVirtualTime: a call whose node is lost starts again after seconds of testing/synctest's time.
 func TestLeasesEndInVirtualTime(t *testing.T) {
+	starts = make(chan string, 10) // an earlier pass has left its second attempt in the channel
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.Start(t, 3)
 		if _, err := startsFirst.Decide(t.Context(), c.Node(0), 0); err != nil { // the first look at the cluster

@@ -62,7 +62,7 @@ func (r *Root) MkdirAll(name string, perm fs.FileMode) error {
 // OpenFile is os.Root.OpenFile. Data that is written to the file afterwards is reported with the next change in its
 // directory.
 func (r *Root) OpenFile(name string, flag int, perm fs.FileMode) (*os.File, error) {
-	if flag != os.O_RDONLY {
+	if flag&(os.O_WRONLY|os.O_RDWR|os.O_CREATE) != 0 {
 		defer r.snapshot.markChanged(name)
 	}
 	return r.Root.OpenFile(name, flag, perm)

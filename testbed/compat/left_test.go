@@ -162,6 +162,7 @@ func TestLeftJobsSurviveAnUpgrade(t *testing.T) {
 		got := current.fetchAll(t, laptop, job)
 		if got.Results != 3 || got.RanHere != 1 || got.Failed != 0 || got.Lost {
 			t.Errorf("filch fetch reports %+v, want 3 results and 1 command that ran on the laptop", got)
+			t.Logf("filch logs: %+v", current.command(t, server, "logs", job))
 		}
 		if len(got.Conflicts) != 1 || filepath.Base(got.Conflicts[0]) != "out1" {
 			t.Errorf("filch fetch names the conflicts %q, want out1, which the release recorded", got.Conflicts)

@@ -122,6 +122,80 @@ func TestAPrivateJobNeverReachesANodeOutsideTheWindow(t *testing.T) {
 	})
 }
 
+// TestAPrivateJobStaysHiddenWhenAReleaseBecomesItsHomeNode hands a waiting private job to a node of the newest release,
+// which knows nothing of features. The node of the first release then runs a job that was submitted later.
+func TestAPrivateJobStaysHiddenWhenAReleaseBecomesItsHomeNode(t *testing.T) {
+	t.Parallel()
+	forEach(t, func(t *testing.T, r release) {
+		if !r.isFirst() {
+			return // every other release hides private commands
+		}
+		all, current := allReleases(), thisTree(t)
+		released := all[len(all)-1].build(t)
+		for _, way := range []string{"rollback", "takeover"} {
+			t.Run(way, func(t *testing.T) {
+				home := current.up(t, "home", dataDir(t), "")
+				current.must(t, home, "cordon")
+				// The start time holds the job back, because the release starts restored tasks before it reads its cordon.
+				submit, successor := []string{"submit", "--anywhere", "--private", "--at", "+1h"}, home
+				if way == "takeover" {
+					submit = append(submit, "--copies", "1")
+					successor = released.up(t, "successor", dataDir(t), home.join)
+					assemble(t, home, successor)
+					released.must(t, successor, "cordon")
+				}
+				job := current.must(t, home, append(submit, "--", "true")...)
+				home.kill()
+				if way == "takeover" {
+					job = released.must(t, successor, "take", "--force", job)
+				} else {
+					successor = released.up(t, "home", home.dir, "")
+				}
+				if _, err := successor.client().Continue(t.Context(), job); err != nil {
+					t.Fatal(err)
+				}
+				assemble(t, successor, r.build(t).up(t, "old", dataDir(t), successor.join))
+
+				released.must(t, successor, "wait", released.must(t, successor, "submit", "--anywhere", "--", "true"))
+				if d, err := successor.client().Job(t.Context(), job, 0, 1); err != nil || d.Done+d.Failed+d.Running > 0 {
+					t.Errorf("the private job has started: %+v, %v", d, err)
+				}
+				released.must(t, successor, "uncordon")
+				released.must(t, successor, "wait", job)
+			})
+		}
+	})
+}
+
+// TestAHomeNodeOutsideTheWindowRefusesAPrivateJob checks that the refusal names the node and the remedy.
+func TestAHomeNodeOutsideTheWindowRefusesAPrivateJob(t *testing.T) {
+	t.Parallel()
+	forEach(t, func(t *testing.T, r release) {
+		got := thisTree(t).command(t, r.build(t).up(t, "old", dataDir(t), ""), "submit", "--anywhere", "--private", "--", "true")
+		isRefused := got.code != 0 && strings.Contains(got.errs, "old runs an older release of filch, which cannot run commands with --private") &&
+			strings.Contains(got.errs, "filch upgrade")
+		if isRefused == r.isInWindow() {
+			t.Errorf("the submission ends with %+v", got)
+		}
+	})
+}
+
+// TestARunBesideAReleaseNamesTheNodeThatLacksItsLimits has a home node that cannot tell the releases of its members.
+func TestARunBesideAReleaseNamesTheNodeThatLacksItsLimits(t *testing.T) {
+	t.Parallel()
+	forEach(t, func(t *testing.T, r release) {
+		if !r.isInWindow() || r.has(t, wholeOutput) {
+			return
+		}
+		home := r.build(t).up(t, "home", dataDir(t), "")
+		assemble(t, home, r.build(t).up(t, "old", dataDir(t), home.join))
+		got := thisTree(t).withFewOpenFiles(t).command(t, home, "run", "--anywhere", "--on", "old", "--", "echo", ":::", "a")
+		if got.code == 0 || !strings.Contains(got.errs, "old runs an older release of filch, which cannot apply your resource limits") {
+			t.Errorf("the run ends with %+v", got)
+		}
+	})
+}
+
 // TestAJobWithFeaturesSurvivesARollback checks that the labels of features stay out of the journal, because a release
 // would find no node with them.
 func TestAJobWithFeaturesSurvivesARollback(t *testing.T) {

@@ -116,7 +116,7 @@ func TestCrowd(t *testing.T) {
 		t.Setenv(serfVariable, buildSerf(t))
 	}
 	if _, done := os.LookupEnv(cgroupVariable); s.selects("throttle") && !done {
-		t.Setenv(cgroupVariable, string(createCgroup(t)))
+		t.Setenv(cgroupVariable, string(spaces.NewCPUGroup(t)))
 	}
 	program := os.Getenv(binaryVariable)
 	var packages []string

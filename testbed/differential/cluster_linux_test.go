@@ -5,20 +5,16 @@ package differential
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
-	"io"
 	"net"
-	"os"
-	"os/exec"
 	"path/filepath"
 	"strconv"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/filchsched/filch/testbed/nodes"
 	"github.com/filchsched/filch/testbed/spaces"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // A cluster is four nodes: the home, a node of root, a node of an ordinary user and a node with a small disk. Only the home
@@ -39,7 +35,7 @@ type part struct {
 
 // workers is the number of commands that each node and each job may run at once. Commands mostly wait for their schedule,
 // and must not keep others from starting meanwhile.
-const workers = batchesAtOnce * seedsAtOnce * maxAtOnce
+const workers = batchesAtOnce * seedsAtOnce * maxCommands
 
 // startCluster starts the nodes and accepts the connections of actors. It runs inside [spaces.Isolated].
 func startCluster(t *testing.T, filch, actor string) *cluster {
@@ -68,7 +64,7 @@ func startCluster(t *testing.T, filch, actor string) *cluster {
 		t.Cleanup(func() { node.Kill() })
 		all = append(all, node)
 	}
-	start("home")
+	start("home", steady.OnSmallSystem(t)...)
 	start("root")
 	start("user", "setpriv", "--reuid=65534", "--regid=65534", "--clear-groups", "env", "HOME=/run/filch/user")
 	spaces.Run(t, "mkdir /run/small")
@@ -110,73 +106,4 @@ func (c *cluster) find(role string) (*Play, int) {
 	value, _ := c.roles.Load(role)
 	p, _ := value.(part)
 	return p.play, p.program
-}
-
-// A job is a "filch run --carry" that reads roles from its standard input.
-type job struct {
-	cmd     *exec.Cmd
-	input   io.WriteCloser
-	notices spaces.Log
-	reading sync.WaitGroup
-}
-
-// startJob starts a job that prefers one peer. Without a preference, filch would keep such short commands at home.
-func (c *cluster) startJob(project, peer string, directoryMode bool) (*job, error) {
-	args := []string{c.filch, "run", "--carry", "-j", strconv.Itoa(workers), "--prefer", "peer=" + peer, "-o", "json"}
-	if peer != "small" {
-		args = append(args, "--avoid", "peer=small")
-	}
-	j := &job{cmd: c.home.In(append(args, c.actor, c.address)...)}
-	j.cmd.Dir, j.cmd.Stderr = project, &j.notices
-	j.cmd.Env = append(os.Environ(), "FILCH_SOCKET="+c.home.Socket())
-	if directoryMode {
-		j.cmd.Env = append(j.cmd.Env, "FILCH_VIEW=folder")
-	}
-	output, err := j.cmd.StdoutPipe()
-	if err == nil {
-		j.input, err = j.cmd.StdinPipe()
-	}
-	if err == nil {
-		err = j.cmd.Start()
-	}
-	if err != nil {
-		return nil, err
-	}
-	j.reading.Go(func() { c.report(output) })
-	return j, nil
-}
-
-// report passes the records of "filch run -o json" on to the plays.
-func (c *cluster) report(output io.Reader) {
-	for records := json.NewDecoder(output); ; {
-		var r struct {
-			Inputs                              []string
-			Exit                                int
-			State, Reason, Host, Stdout, Stderr string
-		}
-		if records.Decode(&r) != nil {
-			return
-		}
-		attempt, err := strconv.Atoi(r.Stdout)
-		outcome := Outcome{Attempt: attempt, Node: r.Host}
-		if r.Host == ":" {
-			outcome.Node = "home"
-		}
-		if r.State != "done" || r.Exit != 0 || err != nil {
-			outcome.Failure = fmt.Sprintf("%+v", r)
-		}
-		play, program := c.find(r.Inputs[0])
-		play.Report(program, outcome)
-	}
-}
-
-// end closes the job's input and waits until it has exited. It kills a job that hangs.
-func (j *job) end() error {
-	defer time.AfterFunc(endPatience, func() { j.cmd.Process.Kill() }).Stop()
-	j.input.Close()
-	j.reading.Wait()
-	if err := j.cmd.Wait(); err != nil {
-		return fmt.Errorf("filch run: %w\n%s", err, &j.notices)
-	}
-	return nil
 }

@@ -4,13 +4,13 @@ package differential
 
 import (
 	"cmp"
-	"errors"
 	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -24,6 +24,7 @@ import (
 const (
 	seedsVariable  = "FILCH_DIFFERENTIAL"        // the number of seeds
 	firstVariable  = "FILCH_DIFFERENTIAL_SEED"   // the first seed; the default is 1
+	modeVariable   = "FILCH_DIFFERENTIAL_MODE"   // the modes in which each seed is played, separated by commas; the default is run
 	themeVariable  = "FILCH_DIFFERENTIAL_THEME"  // if set, only seeds with this main theme are played
 	binaryVariable = "FILCH_DIFFERENTIAL_BINARY" // the absolute path of a filch to test instead of this tree's
 )
@@ -31,8 +32,8 @@ const (
 // failFastVariable passes the flag -failfast on to the process inside the namespaces.
 const failFastVariable = "FILCH_DIFFERENTIAL_FAILFAST"
 
-// Seeds run in batches, which share a project directory and three jobs. Batches are small because filch keeps a job at
-// home for a while after each conflict.
+// Seeds run in batches, which share a project directory and the jobs of "filch run". Batches are small because filch keeps
+// a job at home for a while after each conflict.
 const (
 	batchSize     = 10
 	batchesAtOnce = 3
@@ -43,32 +44,32 @@ const (
 // before it fails for that reason.
 const extraBatches = 10
 
-// maxPrinted is the number of failures that are printed with their history.
-const maxPrinted = 20
-
 // TestCarriedCommandsActAsAtHome plays scenarios on real nodes and has the oracle judge each of them.
 func TestCarriedCommandsActAsAtHome(t *testing.T) {
 	steady.OnRequest(t, os.Getenv(seedsVariable) != "", "make differential")
-	count, nextSeeds := number(t, seedsVariable), seedSource(t)
+	count, modes := number(t, seedsVariable), selectedModes(t)
 	t.Setenv(failFastVariable, cmp.Or(os.Getenv(failFastVariable), flag.Lookup("test.failfast").Value.String()))
 	packages := []string{"./actor", "../../cmd/filch"}
 	if os.Getenv(binaryVariable) != "" {
 		packages = packages[:1]
 	}
-	spaces.Isolated(t, 15*time.Minute+time.Duration(count)*3*time.Second, func(t *testing.T, programs []string) {
+	spaces.Isolated(t, 15*time.Minute+time.Duration(count*len(modes))*5*time.Second, func(t *testing.T, programs []string) {
 		syscall.Umask(0o022)
 		c := startCluster(t, cmp.Or(os.Getenv(binaryVariable), programs[len(programs)-1]), programs[0])
-		total := tally{commits: make(map[string]int)}
-		c.playSeeds(t, nextSeeds(count), &total)
-		// A run that filch has kept at home proves nothing. Each peer usually commits for every second seed.
-		enough := func() bool { return min(total.commits["root"], total.commits["user"]) >= count/5 }
-		for extra := 0; extra < extraBatches && !enough() && !t.Failed(); extra++ {
-			c.playSeeds(t, nextSeeds(batchSize), &total)
-		}
-		if t.Log(&total); !enough() && !t.Failed() {
-			t.Error("too few commands have committed changes from other nodes")
+		for _, m := range modes {
+			t.Run(string(m), func(t *testing.T) { newSeries(t, c, m).play(count) })
 		}
 	}, packages...)
+}
+
+func selectedModes(t *testing.T) (selected []mode) {
+	for name := range strings.SplitSeq(cmp.Or(os.Getenv(modeVariable), string(runMode)), ",") {
+		if !slices.Contains(allModes, mode(name)) {
+			t.Fatalf("%s has the mode %q, but the modes are %v", modeVariable, name, allModes)
+		}
+		selected = append(selected, mode(name))
+	}
+	return selected
 }
 
 func number(t *testing.T, variable string) int {
@@ -95,61 +96,118 @@ func seedSource(t *testing.T) func(count int) []uint64 {
 	}
 }
 
-// inDirectoryMode reports whether a seed is among the quarter that runs in directory mode.
-func inDirectoryMode(seed uint64) bool { return (seed-1)/10%4 == 1 }
+// A series plays seeds in one mode.
+type series struct {
+	t       *testing.T
+	cluster *cluster
+	mode    mode
+	dir     string // holds the project of each batch
+	total   tally
+}
 
-// playSeeds divides seeds into batches of one mode, and plays them.
-func (c *cluster) playSeeds(t *testing.T, seeds []uint64, total *tally) {
-	batches := slices.Collect(slices.Chunk(slices.DeleteFunc(slices.Clone(seeds), inDirectoryMode), batchSize))
-	seeds = slices.DeleteFunc(seeds, func(seed uint64) bool { return !inDirectoryMode(seed) })
-	batches = slices.AppendSeq(batches, slices.Chunk(seeds, batchSize))
+func newSeries(t *testing.T, c *cluster, m mode) *series {
+	s := &series{t: t, cluster: c, mode: m, dir: filepath.Join(c.work, string(m))}
+	s.total.commits = make(map[string]int)
+	if err := os.Mkdir(s.dir, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+// play plays at least count seeds. A series that filch has kept at home proves nothing, and therefore fails.
+func (s *series) play(count int) {
+	nextSeeds, start := seedSource(s.t), time.Now()
+	s.playSeeds(nextSeeds(count))
+	// Each peer usually commits for every second seed.
+	enough := func() bool { return min(s.total.commits["root"], s.total.commits["user"]) >= count/5 }
+	for extra := 0; extra < extraBatches && !enough() && !s.t.Failed(); extra++ {
+		s.playSeeds(nextSeeds(batchSize))
+	}
+	s.t.Logf("%v A seed took %.2f s.", &s.total, time.Since(start).Seconds()/float64(s.total.seeds))
+	if !enough() && !s.t.Failed() {
+		s.t.Error("too few commands have committed changes from other nodes")
+	}
+	if s.total.share.isTooSmall() {
+		s.t.Errorf("fewer than nine in ten commands without a conflict have finished remotely: %v", &s.total.share)
+	}
+}
+
+// inDirectoryMode reports whether a seed is among the quarter that runs in directory mode, which --home does not have.
+func (s *series) inDirectoryMode(seed uint64) bool {
+	return !s.mode.hasSnapshot() && (seed-1)/10%4 == 1
+}
+
+// playSeeds divides seeds into batches that agree in inDirectoryMode, and plays them.
+func (s *series) playSeeds(seeds []uint64) {
+	size, atOnce := batchSize, batchesAtOnce
+	if s.mode.hasSnapshot() { // a snapshot has the whole project, and would have to follow the edits of other seeds
+		size, atOnce = 1, batchesAtOnce*seedsAtOnce
+	}
+	batches := slices.Collect(slices.Chunk(slices.DeleteFunc(slices.Clone(seeds), s.inDirectoryMode), size))
+	seeds = slices.DeleteFunc(seeds, func(seed uint64) bool { return !s.inDirectoryMode(seed) })
+	batches = slices.AppendSeq(batches, slices.Chunk(seeds, size))
 	slices.SortFunc(batches, slices.Compare)
-	inParallel(batchesAtOnce, batches, func(seeds []uint64) {
-		if t.Failed() && os.Getenv(failFastVariable) == "true" {
+	inParallel(atOnce, batches, func(seeds []uint64) {
+		if s.t.Failed() && os.Getenv(failFastVariable) == "true" {
 			return
 		}
-		if err := c.playBatch(t, seeds, total); err != nil {
-			t.Errorf("the batch of seed %d: %v", seeds[0], err)
+		if err := s.playBatch(seeds); err != nil {
+			s.t.Errorf("the batch of seed %d: %v", seeds[0], err)
 		}
 	})
 }
 
-func (c *cluster) playBatch(t *testing.T, seeds []uint64, total *tally) (err error) {
-	directoryMode := inDirectoryMode(seeds[0])
-	project := filepath.Join(c.work, fmt.Sprint("batch", seeds[0]))
-	if err := os.Mkdir(project, 0o755); err != nil {
+func (s *series) playBatch(seeds []uint64) error {
+	p := project{s.cluster, filepath.Join(s.dir, fmt.Sprint("batch", seeds[0])), s.inDirectoryMode(seeds[0])}
+	if err := os.Mkdir(p.dir, 0o755); err != nil {
 		return err
 	}
 	var plays []*Play
 	for _, seed := range seeds {
-		play, err := NewPlay(Generate(seed), filepath.Join(project, fmt.Sprint("seed", seed)))
+		play, err := NewPlay(s.mode.scenario(seed), filepath.Join(p.dir, fmt.Sprint("seed", seed)))
 		if err != nil {
 			return err
 		}
 		plays = append(plays, play)
 	}
-	var jobs []*job
-	defer func() {
-		for _, j := range jobs {
-			err = errors.Join(err, j.end())
-		}
-	}()
-	for _, peer := range []string{"root", "user", smallDiskJob: "small"} {
-		j, err := c.startJob(project, peer, directoryMode)
-		if err != nil {
-			return err
-		}
-		jobs = append(jobs, j)
-	}
+	jobs := s.mode.submitter(p)
+	passed := make(chan *History, len(plays))
 	inParallel(seedsAtOnce, plays, func(play *Play) {
-		h, err := play.Run(func(program int) {
-			role := Role(filepath.Base(play.dir), program)
-			c.roles.Store(role, part{play, program})
-			fmt.Fprintln(jobs[play.history.Scenario.Jobs[program]].input, role)
-		})
-		total.add(t, h, err)
+		h, err := play.Run(func(programs []int) { jobs.submit(play, programs) })
+		if s.judge(h, err) {
+			passed <- h
+		}
 	})
-	return nil
+	close(passed)
+	var histories []*History
+	for h := range passed {
+		histories = append(histories, h)
+	}
+	s.total.addPassed(histories)
+	return jobs.end()
+}
+
+// maxPrinted is the number of failures that are printed with their history.
+const maxPrinted = 20
+
+// judge reports whether a history is correct, and fails the test if it is not. err is the error of its play.
+func (s *series) judge(h *History, err error) (passed bool) {
+	var verdict Verdict
+	if err == nil {
+		verdict, err = Judge(h)
+	}
+	seed := h.Scenario.Seed
+	failures := s.total.addVerdict(verdict, err)
+	switch {
+	case err != nil:
+		s.t.Errorf("seed %d (theme %s, directory mode %t): %v", seed, mainTheme(seed).name, s.inDirectoryMode(seed), err)
+		if failures <= maxPrinted {
+			s.t.Logf("to repeat it: make differential MODES=%s SEED=%d SCENARIOS=1\n%v", s.mode, seed, h)
+		}
+	case verdict == Reordered:
+		s.t.Logf("seed %d passed only with reordering", seed)
+	}
+	return err == nil
 }
 
 // inParallel calls do for each item, for at most limit of them at once.
@@ -164,63 +222,4 @@ func inParallel[T any](limit int, items []T, do func(T)) {
 		})
 	}
 	running.Wait()
-}
-
-// A tally counts what the scenarios have exercised.
-type tally struct {
-	mu                       sync.Mutex
-	seeds, reordered, failed int
-	commands                 int
-	remote                   int            // commands that ended on another node
-	commits                  map[string]int // by node, those of them that changed a file
-	reruns                   int            // commands that ran at home after a remote attempt
-	fullDisks                int            // attempts in which a write has found the disk full
-}
-
-// add judges a history and counts it. err is the error of its play.
-func (y *tally) add(t *testing.T, h *History, err error) {
-	var verdict Verdict
-	if err == nil {
-		verdict, err = Judge(h)
-	}
-	y.mu.Lock()
-	defer y.mu.Unlock()
-	y.seeds++
-	if err != nil {
-		seed := h.Scenario.Seed
-		y.failed++
-		t.Errorf("seed %d (theme %s, directory mode %t): %v", seed, mainTheme(seed).name, inDirectoryMode(seed), err)
-		if y.failed <= maxPrinted {
-			t.Logf("to repeat it: make differential SEED=%d SCENARIOS=1\n%v", seed, h)
-		}
-		return
-	}
-	if verdict == Reordered {
-		t.Logf("seed %d passed only with reordering", h.Scenario.Seed)
-		y.reordered++
-	}
-	for _, run := range h.Runs[editor+1:] {
-		y.commands++
-		for _, attempt := range run.Attempts {
-			if slices.ContainsFunc(attempt.Events, func(e Event) bool { return e.Result.Err == "ENOSPC" }) {
-				y.fullDisks++
-			}
-		}
-		switch final := run.final(); {
-		case final.Remote:
-			y.remote++
-			if changesFiles(final.Events) {
-				y.commits[run.Node]++
-			}
-		case len(run.Attempts) > 1:
-			y.reruns++
-		}
-	}
-}
-
-func (y *tally) String() string {
-	return fmt.Sprintf("%d seeds: %d failed, %d passed only with reordering. Of %d commands in the passed seeds, %d ended remotely "+
-		"(%d committed changes from root's node and %d from the user's), %d were rerun at home, and %d started at home. "+
-		"%d attempts ran out of disk space.",
-		y.seeds, y.failed, y.reordered, y.commands, y.remote, y.commits["root"], y.commits["user"], y.reruns, y.commands-y.remote-y.reruns, y.fullDisks)
 }

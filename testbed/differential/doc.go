@@ -8,10 +8,16 @@
 // change their modes and times. Every write has its own contents, except that increments of one value are equal. One
 // node has a small disk, which some programs fill while they write. The model has no such limit, like the disk at home.
 //
-// Each command is a process of package actor, which "filch run --carry" starts on any node. It connects to a [Play] in
+// Each command is a process of package actor, which filch starts with --carry on any node. It connects to a [Play] in
 // the test and performs the operations that it is sent. The Play therefore sees every attempt, including those that
 // filch discards, and can place an edit at home between any two system calls of a remote command without sleeping. A
 // seed does not determine the node of a command or the moment of its commit, so a failure may need several runs to recur.
+//
+// # Modes
+//
+// "filch run" gets each command when the schedule submits it. "filch submit" gets each command as a separate job, or, for
+// every third seed, all commands as one job. With --home, the commands of a seed are always one job, so that they share a
+// snapshot. The editor then ends before the job is submitted, and the files are compared after "filch fetch".
 //
 // # The oracle
 //
@@ -30,8 +36,15 @@
 // their locks. Such histories are counted separately as [Reordered]. In return, Judge requires that a result which was
 // built from an outdated source is older than that source, so that make builds it again.
 //
+// # The share of remote commands
+//
+// The test also counts how many commands without a conflict finish remotely at their first attempt. A command is without
+// a conflict if no program that ran at the same time used one of its files, unless both only read the file or both only
+// appended to it. Scenarios with hard links or full disks do not count. Neither does a command that starts at home after
+// another command of its job had a conflict, because filch then keeps the job at home on purpose.
+//
 // # Limits
 //
 // The programs use no directories, symbolic links, ACLs or extended attributes. No node is killed or cut off; package
-// carried tests those cases.
+// carried tests those cases, and edits that are made while a job with --home runs.
 package differential

@@ -34,9 +34,10 @@ type Action int
 
 // The actions, in the order in which a command meets them.
 const (
-	Submit  Action = iota // hands the command to filch
-	Advance               // lets it perform one more operation, or exit after its last one
-	Await                 // waits until filch reports its end
+	Submit    Action = iota // hands the command to filch
+	SubmitAll               // hands all commands to filch as one job; it replaces their Submit steps
+	Advance                 // lets it perform one more operation, or exit after its last one
+	Await                   // waits until filch reports its end
 )
 
 // Files with a special role. The others are called a, b and c.
@@ -51,10 +52,11 @@ const newMode = 0o644
 
 func outputOf(program int) string { return fmt.Sprint("output", program) }
 
-// Limits of a schedule. The search of the oracle grows exponentially with maxAtOnce.
+// Limits of a scenario. The search of the oracle grows exponentially with maxAtOnce.
 const (
-	maxAtOnce = 3
-	maxPause  = 15 * time.Millisecond
+	maxCommands = 4
+	maxAtOnce   = 3
+	maxPause    = 15 * time.Millisecond
 )
 
 // A generator makes the programs of one scenario.
@@ -102,7 +104,7 @@ func Generate(seed uint64) Scenario {
 	if g.IntN(2) == 0 {
 		idioms = slices.Concat(idioms, pick(g, themes...).idioms)
 	}
-	s := Scenario{Seed: seed, Files: make(map[string]File), Programs: make([][]Op, 3+g.IntN(3))}
+	s := Scenario{Seed: seed, Files: make(map[string]File), Programs: make([][]Op, 3+g.IntN(maxCommands-1))}
 	for _, name := range append([]string{sourceFile, lockFile}, g.names...) {
 		if name == sourceFile || g.IntN(6) > 0 {
 			s.Files[name] = File{Data: g.line(), Mode: newMode, Time: 1}
@@ -124,6 +126,38 @@ func Generate(seed uint64) Scenario {
 	}
 	s.Schedule = g.schedule(s.Programs)
 	return s
+}
+
+// InOneJob returns the scenario with a schedule that submits all commands at once. "filch submit" cannot add a command
+// to a job later.
+func (s Scenario) InOneJob() Scenario {
+	isSubmit := func(step Step) bool { return step.Action == Submit }
+	s.Schedule = slices.Clone(s.Schedule)
+	s.Schedule[slices.IndexFunc(s.Schedule, isSubmit)].Action = SubmitAll
+	s.Schedule = slices.DeleteFunc(s.Schedule, isSubmit)
+	return s
+}
+
+// WithEditorFirst returns the scenario with a schedule in which the editor ends before the first command is submitted.
+func (s Scenario) WithEditorFirst() Scenario {
+	var edits, others []Step
+	for _, step := range s.Schedule {
+		if step.Program == editor {
+			edits = append(edits, step)
+		} else {
+			others = append(others, step)
+		}
+	}
+	s.Schedule = append(edits, others...)
+	return s
+}
+
+// commands returns the indices of all programs but the editor's.
+func (s Scenario) commands() (programs []int) {
+	for program := editor + 1; program < len(s.Programs); program++ {
+		programs = append(programs, program)
+	}
+	return programs
 }
 
 func pick[T any](g *generator, from ...T) T { return from[g.IntN(len(from))] }

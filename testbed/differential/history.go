@@ -26,6 +26,7 @@ type Run struct {
 
 // An Outcome is filch's report of a command.
 type Outcome struct {
+	Job     string // tells the command's job from the other jobs of the same project
 	Attempt int    // the index of the attempt that counts, which the command prints
 	Node    string // where that attempt ran
 	Failure string // empty if the exit code is 0

@@ -23,7 +23,8 @@ func playLocally(t *testing.T, seed uint64) *History {
 	}
 	var commands sync.WaitGroup
 	defer commands.Wait()
-	h, err := play.Run(func(program int) {
+	h, err := play.Run(func(programs []int) {
+		program := programs[0]
 		commands.Go(func() {
 			process := Process{Dir: play.dir}
 			attempt := play.Perform(program, false, func(op Op) (Result, error) { return process.Do(op), nil })

@@ -46,18 +46,27 @@ func NewPlay(s Scenario, dir string) (*Play, error) {
 	return p, populate(dir, s.Files)
 }
 
-// Run runs the editor and follows the schedule. It calls submit for each command, which must then lead to calls of
+// Run runs the editor and follows the schedule. It passes each command to submit, which must then lead to calls of
 // Perform and to one call of Report. Run returns the history even if it also returns an error.
-func (p *Play) Run(submit func(program int)) (*History, error) {
+func (p *Play) Run(submit func(programs []int)) (*History, error) {
 	var editing sync.WaitGroup
 	editing.Go(func() {
 		process := Process{Dir: p.dir}
 		p.Report(editor, Outcome{Attempt: p.Perform(editor, false, func(op Op) (Result, error) { return process.Do(op), nil })})
 	})
 	for _, step := range p.history.Scenario.Schedule {
-		if step.Action == Submit {
-			p.mark(&p.history.Runs[step.Program].Submitted)
-			submit(step.Program)
+		var programs []int
+		switch step.Action {
+		case Submit:
+			programs = []int{step.Program}
+		case SubmitAll:
+			programs = p.history.Scenario.commands()
+		}
+		for _, program := range programs {
+			p.mark(&p.history.Runs[program].Submitted)
+		}
+		if len(programs) > 0 {
+			submit(programs)
 		}
 		p.follow(step)
 		time.Sleep(step.Pause)

@@ -18,7 +18,7 @@ var rank = map[string]int{"internal": 1, "topology": 1, "exec": 2, "gossip": 3, 
 var alone = []string{"topology", "cmd/filch/parallel"}
 
 // light lists the packages that work before those of a node are initialised (see cmd/filch/firstinit).
-var light = []string{"cmd/filch/attendant", "cmd/filch/firstinit", "cmd/filch/single", "exec/proc", "exec/task", "internal/procstat"}
+var light = []string{"cmd/filch/attendant", "cmd/filch/firstinit", "cmd/filch/single", "exec/proc", "exec/proc/internal/nofile", "exec/task", "internal/procstat"}
 
 // stable is the API that programs outside this module may rely on; the examples,
 // which show how to do that, use nothing else.

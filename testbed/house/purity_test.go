@@ -13,7 +13,7 @@ import (
 // virtual time and under a fault injector. Names that do not exist yet are
 // reserved, not wrong.
 var pure = []string{
-	"cmd/filch/admission", "cmd/filch/machines", "exec/task", "exec/fair", "exec/pack", "exec/view/tree", "steal/core", "steal/cost", "gossip/core",
+	"cmd/filch/admission", "cmd/filch/machines", "exec/task", "exec/fair", "exec/pack", "exec/view/tree", "steal/core", "steal/cost", "steal/speed", "gossip/core",
 	"internal/cause", "internal/decay", "internal/feature", "node/copies/quorum", "node/gauge", "node/history", "node/internal/lending/policy", "testbed/decide", "testbed/sim", "testbed/uts", "testbed/wan/line",
 }
 

@@ -267,8 +267,8 @@ var leaseFaults = []fault{
 	{
 		name: "hedges may be of what must not run twice",
 		file: "steal/core/hedge.go",
-		old:  `out != 1 || j.terms.forbidsDuplicates() || j.paused`,
-		new:  `out != 1 || j.paused`,
+		old:  `isRunning && j.terms.mayRunTwice() &&`,
+		new:  `isRunning &&`,
 		test: leaseWorlds,
 		says: "hedge:",
 	},

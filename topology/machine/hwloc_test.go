@@ -1,3 +1,5 @@
+//go:build system
+
 package machine_test
 
 import (
@@ -17,20 +19,14 @@ import (
 	"github.com/filchsched/filch/topology/machine"
 )
 
-// Dumps of real machines with hwloc's answers, where they lie beside the
-// repository (or where FILCH_FIXTURES points). hwloc is the reference: packages,
-// NUMA nodes, last-level caches, cores and usable CPUs must be the same, and
-// so must the CPUs that share them.
+// These tests read dumps of real machines, with hwloc's answers, from the directory that FILCH_FIXTURES names. hwloc is
+// the reference: packages, NUMA nodes, last-level caches, cores and usable CPUs must be the same, and so must the CPUs
+// that share them.
 
 func hwlocDumps(t *testing.T) string {
 	dir := os.Getenv("FILCH_FIXTURES")
-	if dir == "" {
-		dir = filepath.Join("..", "..", "..", "shared", "fixtures")
-	}
-	dir = filepath.Join(dir, "hwloc")
-	_, err := os.Stat(dir)
-	steady.OnRequest(t, err == nil, "put hwloc's recorded machines into "+dir)
-	return dir
+	steady.OnRequest(t, dir != "", "set FILCH_FIXTURES to a directory whose subdirectory hwloc has hwloc's recorded machines")
+	return filepath.Join(dir, "hwloc")
 }
 
 // A hwlocAnswer is the content of lstopo's console output.

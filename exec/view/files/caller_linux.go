@@ -3,6 +3,7 @@
 package files
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -198,17 +199,19 @@ func (s *Server) reportFailure(c caller, path string, why error) fuse.Status {
 // long only if the kernel is reading ahead for a thread that is not waiting for the data.
 const threadBlockTimeout = 2 * time.Second
 
+var errNotInSyscall = errors.New("the thread is not waiting in a system call")
+
 // maxYields is how often currentSyscall yields its core to a thread that is still running, before it starts to sleep.
 // The thread usually needs a few microseconds, and the shortest sleep takes more than 50.
 const maxYields = 4
 
 // currentSyscall returns the system call that the thread is in. name is "" for a call that package abi does not list.
-// ok is false if the call cannot be determined.
-func (c caller) currentSyscall() (name string, args [4]uint64, ok bool) {
+// The error wraps fs.ErrPermission if this process may not inspect the thread.
+func (c caller) currentSyscall() (name string, args [4]uint64, err error) {
 	var buf [256]byte
 	fd, err := unix.Open("/proc/"+strconv.Itoa(int(c.threadID))+"/syscall", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return "", args, false
+		return "", args, err
 	}
 	defer unix.Close(fd)
 	n, err := unix.Pread(fd, buf[:], 0)
@@ -224,7 +227,7 @@ func (c caller) currentSyscall() (name string, args [4]uint64, ok bool) {
 	fields := strings.Fields(string(buf[:max(n, 0)]))
 	const stackPointer = 7 // it follows the number and six arguments
 	if len(fields) <= stackPointer {
-		return "", args, false
+		return "", args, cmp.Or(err, errNotInSyscall)
 	}
 	number, err := strconv.ParseInt(fields[0], 10, 32)
 	for i := 0; i < len(args) && err == nil; i++ {
@@ -232,9 +235,9 @@ func (c caller) currentSyscall() (name string, args [4]uint64, ok bool) {
 	}
 	kernel := abi.For(runtime.GOARCH)
 	if len(fields[stackPointer]) <= len("0xffffffff") && c.is32Bit() { // the first test spares most programs the second
-		return kernel[1].Name(int32(number)), args, err == nil
+		return kernel[1].Name(int32(number)), args, err
 	}
-	return kernel[0].Name(int32(number)), args, err == nil
+	return kernel[0].Name(int32(number)), args, err
 }
 
 // is32Bit reports whether the thread runs a 32-bit program. It looks at the auxiliary vector, which consists of pairs
@@ -277,7 +280,7 @@ func (c caller) isCopyingUp() bool {
 // that right after the lookup, without another request. isOpening returns true if the thread's system call cannot be
 // determined.
 func (c caller) isOpening() bool {
-	name, args, ok := c.currentSyscall()
+	name, args, err := c.currentSyscall()
 	switch name {
 	case "open":
 		return args[1]&unix.O_PATH == 0
@@ -286,5 +289,5 @@ func (c caller) isOpening() bool {
 	case "openat2", "connect", "sendto", "sendmsg", "sendmmsg", "socketcall":
 		return true
 	}
-	return !ok
+	return err != nil
 }

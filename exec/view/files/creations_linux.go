@@ -3,6 +3,7 @@
 package files
 
 import (
+	"errors"
 	"io/fs"
 	"os"
 	"path"
@@ -18,6 +19,8 @@ import (
 type pathSyscall struct {
 	removes        bool // the call is unlink, rmdir or rename
 	testsExistence bool // the call is stat or access
+	looks          bool // the call may reveal the size or the contents of a file, or it cannot be determined
+	isHidden       bool // this process is not allowed to inspect the thread
 
 	flags    uint64      // as for open(2); O_CREAT is set for every call that may create a name
 	mode     fs.FileMode // the requested type and permissions; a link has no permissions
@@ -28,11 +31,18 @@ type pathSyscall struct {
 // currentPathSyscall returns the system call that the thread is in.
 func (c caller) currentPathSyscall() pathSyscall {
 	perm := func(arg uint64) fs.FileMode { return fs.FileMode(arg).Perm() }
-	switch name, args, _ := c.currentSyscall(); name {
+	mayRead := func(flags uint64) bool { return flags&unix.O_ACCMODE != unix.O_WRONLY }
+	name, args, err := c.currentSyscall()
+	if err != nil {
+		return pathSyscall{looks: true, isHidden: errors.Is(err, fs.ErrPermission)}
+	}
+	switch name {
 	case "open":
-		return pathSyscall{flags: args[1], mode: perm(args[2]), dirfd: unix.AT_FDCWD, pathAddr: args[0]}
+		return pathSyscall{looks: mayRead(args[1]), flags: args[1], mode: perm(args[2]), dirfd: unix.AT_FDCWD, pathAddr: args[0]}
 	case "openat":
-		return pathSyscall{flags: args[2], mode: perm(args[3]), dirfd: int32(args[0]), pathAddr: args[1]}
+		return pathSyscall{looks: mayRead(args[2]), flags: args[2], mode: perm(args[3]), dirfd: int32(args[0]), pathAddr: args[1]}
+	case "openat2", "execve", "execveat":
+		return pathSyscall{looks: true}
 	case "creat":
 		return pathSyscall{flags: unix.O_CREAT | unix.O_WRONLY | unix.O_TRUNC, mode: perm(args[1]), dirfd: unix.AT_FDCWD, pathAddr: args[0]}
 	case "mkdir":
@@ -48,12 +58,17 @@ func (c caller) currentPathSyscall() pathSyscall {
 	case "unlink", "unlinkat", "rmdir", "rename", "renameat", "renameat2":
 		return pathSyscall{removes: true}
 	case "stat", "stat64", "lstat", "lstat64", "newfstatat", "fstatat64", "statx", "access", "faccessat", "faccessat2":
-		return pathSyscall{testsExistence: true}
+		return pathSyscall{testsExistence: true, looks: true}
 	}
 	return pathSyscall{}
 }
 
 func (n pathSyscall) creates() bool { return n.flags&unix.O_CREAT != 0 }
+
+// appends reports whether the call opens a file so that all writes go to its end.
+func (n pathSyscall) appends() bool {
+	return n.flags&unix.O_APPEND != 0 && n.flags&unix.O_TRUNC == 0 && n.flags&unix.O_ACCMODE != unix.O_RDONLY
+}
 
 // createdName returns the name that a call creates directly in the home node's directory dir, or "" if there is none.
 // It compares only the end of the path, because the files may be mounted below the root. It does not resolve symbolic

@@ -32,6 +32,8 @@
 //   - The overlay sends a request before it creates or copies up a file, which reveals how a command opens that file
 //     (writes_linux.go). A missing name that commands may be about to create is therefore not cached
 //     (creations_linux.go).
+//   - A look at a file that a command might append to has to be noticed, so such names are not cached at first
+//     (looks_linux.go).
 //   - The kernel opens pipes, sockets and devices without a request. Their names are therefore not cached, and each
 //     lookup checks in /proc/PID/syscall whether the thread is opening them.
 //   - The kernel reports only the first signal of a waiting thread. From then on, the Server polls for SIGKILL. All

@@ -62,6 +62,7 @@ func (k *fuseHandler) Lookup(cancel <-chan struct{}, in *fuse.InHeader, name str
 		k.forget(n.ID, 1)
 		return k.reportFailure(c, n.Path, ErrSpecial)
 	}
+	k.reportLook(c, n)
 	k.fillEntry(&dir, n, out)
 	if isWhiteout(n) {
 		k.reportCreation(c, &dir, name)
@@ -93,7 +94,8 @@ func (k *fuseHandler) fillEntry(dir, n *tree.Node, out *fuse.EntryOut) {
 	k.decideShownOwner(dir, n)
 	out.NodeId = n.ID
 	// The kernel opens special files without a request, so it must not cache their names, nor those of whiteouts.
-	if !isSpecial(n) && !isWhiteout(n) && !k.outdated.has(nil, n.Path, accessName) {
+	isObserved := isSpecial(n) || isWhiteout(n) || k.observesLooks(n)
+	if !isObserved && !k.outdated.has(nil, n.Path, accessName) {
 		out.SetEntryTimeout(cacheTTL)
 	}
 	if !k.outdated.has(nil, n.Path, accessContents) {
@@ -130,6 +132,7 @@ func (s *Server) forget(id, count uint64) {
 	s.mu.Unlock()
 	if !known {
 		s.trueOwnerEntries.forget(id)
+		s.looks.reset(id)
 		s.lateListings.Delete(id)
 		s.openFiles.mu.Lock()
 		s.openFiles.remove(id)

@@ -46,6 +46,7 @@ type Server struct {
 
 	watcher          atomic.Pointer[Watcher]
 	missingNames     missingNameCounter
+	looks            lookCounter
 	trueOwnerEntries trueOwnerEntries
 	outdated         outdatedPaths
 }

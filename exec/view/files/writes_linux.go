@@ -27,6 +27,8 @@ type Watcher interface {
 	// Appends reports that a thread opens a file with O_APPEND, and that its command has not written the file before.
 	// writeOnly is false if the thread can read the file, too.
 	Appends(thread uint32, path string, writeOnly bool)
+	// Looks reports that a thread may learn the size or the contents of a file.
+	Looks(thread uint32, path string)
 	// Creates reports that a thread creates a file, a directory or a link, unless the path exists. requested holds the
 	// type and the permissions before the umask is applied, and is 0 for a link. untested is set if the command has not
 	// looked for the name before.
@@ -58,9 +60,19 @@ func (s *Server) reportAppendOpen(c caller, path string) pathSyscall {
 	if w == nil {
 		return pathSyscall{}
 	}
+	call := s.observeCall(c, path)
+	if call.appends() {
+		(*w).Appends(c.threadID, path, call.flags&unix.O_ACCMODE == unix.O_WRONLY)
+	}
+	return call
+}
+
+// observeCall returns the system call with which a thread uses a path. If this process may not inspect the thread, it
+// reports that to Needs, because the command's lock files would go unnoticed.
+func (s *Server) observeCall(c caller, path string) pathSyscall {
 	call := c.currentPathSyscall()
-	if flags := call.flags; flags&unix.O_APPEND != 0 && flags&unix.O_TRUNC == 0 && flags&unix.O_ACCMODE != unix.O_RDONLY {
-		(*w).Appends(c.threadID, path, flags&unix.O_ACCMODE == unix.O_WRONLY)
+	if call.isHidden {
+		s.reportFailure(c, path, ErrUnobservable)
 	}
 	return call
 }
@@ -92,7 +104,7 @@ func (k *fuseHandler) ListXAttr(cancel <-chan struct{}, in *fuse.InHeader, _ []b
 			(*w).CopiesLinked(c.threadID, n.Path)
 		}
 		if k.owner.mayWrite(n.Entry) {
-			k.reportAppendOpen(c, n.Path)
+			k.reportAppendTo(c, &n)
 		}
 	case n.Entry.Type() == tree.TypeFolder && len(n.Path) > MaxRedirect && c.isRenamingToOtherDir(path.Base(n.Path)):
 		(*w).MovesDeep(c.threadID, n.Path)

@@ -31,8 +31,9 @@ const (
 // Type returns the type of the file: Mode without permissions.
 func (e *Entry) Type() uint32 { return e.Mode & TypeMask }
 
-// Version returns a number that differs after any change to a file, even one that preserves its size and mtime. It is
-// linear in the ctime, so the difference between two clocks can be added to it. It is 0 if both inode and ctime are 0.
+// Version returns a number that differs after any change to a file, even one that preserves its size and mtime. That
+// holds for changes after its contents were read, because the home node waits for the file system's clock before it
+// reads them. The number is linear in the ctime, so the difference between two clocks can be added to it. It is 0 if both inode and ctime are 0.
 func Version(inode uint64, ctime int64) uint64 { return inode*0x9e3779b97f4a7c15 + uint64(ctime) }
 
 // Find searches entries that are sorted by name. It returns the index at which name is or would be inserted, and

@@ -162,6 +162,10 @@ func (f *follower) reportDeparture(c gossip.Change) {
 // reportMembers sends the list of members, including this node, to the scheduler.
 func (f *follower) reportMembers(all []gossip.Member) {
 	list, known := make([]core.Member, 0, len(all)), make(map[peer.ID]cachedMember, len(all))
+	var own *gossipcore.Record
+	if k := slices.IndexFunc(all, func(m gossip.Member) bool { return m.Self }); k >= 0 {
+		own = all[k].Record
+	}
 	changed := false // whether a member has joined or changed its location
 	for _, m := range all {
 		if !m.State.Present() && !m.Self || Conflict(m.Record) != "" {
@@ -174,6 +178,7 @@ func (f *follower) reportMembers(all []gossip.Member) {
 			if m.Record != nil {
 				a.Labels = fit.Labels(m.Labels, m.Record.OS, m.Record.Arch, m.Record.CPUFeatures)
 				a.Labels = append(a.Labels, feature.Labels(m.Evidence().Names())...)
+				a.Name, a.Speed = m.Record.Name, announcedSpeed(m.Record, own)
 				a.Kinds, a.Cores, a.Has = fit.Kinds(m.Record.Kinds), int32(m.Record.Cores), task.ParseSupplies(m.Record.Has)
 			}
 		}
@@ -191,6 +196,24 @@ func (f *follower) reportMembers(all []gossip.Member) {
 		return
 	}
 	_ = f.send(core.Members{List: list})
+}
+
+// benchmarkNoise is the factor by which other work on a machine can lower the speed that its node measures at startup.
+const benchmarkNoise = 2
+
+// announcedSpeed returns the speed that a member has announced, or this node's own speed if the two probably have the
+// same processor. own is this node's record, and may be nil.
+func announcedSpeed(member, own *gossipcore.Record) int32 {
+	if own == nil {
+		return int32(member.Speed)
+	}
+	isSameMachine := member.Host == own.Host && own.Host != gossipcore.HostID{}
+	isSameKind := member.Arch == own.Arch && member.CPUFeatures == own.CPUFeatures
+	isClose := member.Speed < benchmarkNoise*own.Speed && own.Speed < benchmarkNoise*member.Speed
+	if member.Speed == 0 || isSameMachine || isSameKind && isClose {
+		return int32(own.Speed)
+	}
+	return int32(member.Speed)
 }
 
 // reportCandidates sends the members that have surplus work to the scheduler, freshest announcement first. It reports

@@ -2,13 +2,11 @@ package follower
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/fit"
-	"github.com/filchsched/filch/node/internal/native"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -53,27 +51,14 @@ func (t *Translator) Incoming(ev core.Event) core.Event {
 	return ev
 }
 
-// withInferredLabels returns the offer of a peer that announces no features, with the labels of those that it has. The
-// offer itself counts as evidence, because it may arrive before the peer's record does.
+// withInferredLabels returns the offer of a peer that announces no features, with the labels of those that it has.
 func (t *Translator) withInferredLabels(from core.PeerID, o core.Offer) core.Offer {
-	e, system := t.Evidence(from), ""
-	e.Announced, e.CPUFeatures = nil, "" // the record may be from before the peer was rolled back
-	if slices.Contains(o.Kinds, task.KindWasm) {
-		e.Kinds = []string{string(task.KindWasm)}
-	}
-	for _, label := range o.Labels {
-		if value, ok := strings.CutPrefix(label, native.LabelPrefix); ok {
-			e.CPUFeatures = value
-		}
-		if value, ok := strings.CutPrefix(label, "os="); ok {
-			system = value
-		}
-	}
+	labels, system := t.Evidence(from).OfOffer(o.Labels, slices.Contains(o.Kinds, task.KindWasm))
 	if t.olderPeers == nil {
 		t.olderPeers = make(map[core.PeerID]string)
 	}
 	t.olderPeers[from] = system
-	o.Labels = slices.Concat(o.Labels, e.LabelsOfOffer(system))
+	o.Labels = slices.Concat(o.Labels, labels)
 	return o
 }
 

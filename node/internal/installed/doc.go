@@ -24,9 +24,10 @@
 // # Coverage
 //
 // A full snapshot has the contents of every file that members may read. If that would exceed a bound (plan.go), a
-// partial snapshot has the common tools and the whole packages of the job's programs (partial.go). Any other file is
-// fetched when a command opens it, provided that the origin is reachable. No coverage includes the files that the origin
-// withholds, so it warns the user if a job is likely to open one (withheld.go).
+// partial snapshot has the common tools and the job's programs (partial.go), with their shared libraries (libraries.go)
+// and, where dpkg knows them, their whole packages. Any other file is fetched when a command opens it, provided that
+// the origin is reachable. No coverage includes the files that the origin withholds, so it warns the user if a job is
+// likely to open one (withheld.go).
 //
 // # On disk
 //

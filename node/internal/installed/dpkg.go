@@ -65,8 +65,9 @@ func packageNames(relation string) (names []string) {
 }
 
 // filesWith returns the paths of the package that has a program, of the packages that it recommends, and of all that
-// these depend on. It leaves out documentation, and packages that an earlier call has returned.
-func (d *dpkg) filesWith(program string) (all []string) {
+// these depend on. It leaves out documentation, and packages that an earlier call has returned. ok is false if no
+// package has the program, or if the relations between packages are unknown.
+func (d *dpkg) filesWith(program string) (all []string, ok bool) {
 	if d.files == nil {
 		d.load()
 	}
@@ -76,6 +77,7 @@ func (d *dpkg) filesWith(program string) (all []string) {
 			queue = append(append(queue, name), d.recommends[name]...)
 		}
 	}
+	ok = len(queue) > 0 && len(d.depends) > 0
 	for ; len(queue) > 0; queue = queue[1:] {
 		if name := queue[0]; !d.returned[name] {
 			d.returned[name], queue = true, append(queue, d.depends[name]...)
@@ -84,5 +86,5 @@ func (d *dpkg) filesWith(program string) (all []string) {
 	}
 	return slices.DeleteFunc(all, func(at string) bool {
 		return at == "" || slices.ContainsFunc(documentationDirs, func(dir string) bool { return strings.HasPrefix(at, dir) })
-	})
+	}), ok
 }

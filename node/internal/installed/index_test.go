@@ -66,7 +66,7 @@ func TestADebianPackageComesWithItsDependencies(t *testing.T) {
 		"tool": "\n/bin/tool\n/usr/share/doc/tool/README\n", "lib": "\n/lib/a\n", "impl": "\n/lib/b\n", "extra": "\n/lib/c\n", "other": "\n/usr/bin/tool2\n",
 	}}
 	d.parseStatus("Package: tool\nDepends: lib:any (>= 1)\nRecommends: extra\n\nPackage: lib\nPre-Depends: gone | virtual\nRecommends: other\n\nPackage: impl\nProvides: virtual\n")
-	if got := d.filesWith("/usr/bin/tool"); !slices.Equal(slices.Sorted(slices.Values(got)), []string{"/bin/tool", "/lib/a", "/lib/b", "/lib/c"}) {
+	if got, ok := d.filesWith("/usr/bin/tool"); !ok || !slices.Equal(slices.Sorted(slices.Values(got)), []string{"/bin/tool", "/lib/a", "/lib/b", "/lib/c"}) {
 		t.Errorf("the package of tool needs %q", got)
 	}
 }

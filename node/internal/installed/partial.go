@@ -1,7 +1,6 @@
 package installed
 
 import (
-	"debug/elf"
 	"io"
 	"io/fs"
 	"maps"
@@ -28,8 +27,10 @@ type Job struct {
 
 // A selection is the files of a partial snapshot.
 type selection struct {
-	Paths    []string `msgpack:"p"` // files, and directories with everything below them
-	Programs []string `msgpack:"n"` // the names of the job's programs, other than the common tools
+	Paths      []string `msgpack:"p"` // files, and directories with everything below them
+	Programs   []string `msgpack:"n"` // the names of the job's programs, other than the common tools
+	Packaged   []string `msgpack:"w"` // the Programs whose whole packages Paths is known to include
+	Unresolved []string `msgpack:"u"` // the programs and common tools for which a library was not found
 }
 
 // matcher returns a function that reports whether the selection includes a file.
@@ -59,9 +60,6 @@ const commonTools = `sh bash dash busybox [ arch awk b2sum base32 base64 basenam
 const commonData = `/etc /usr/lib/locale /usr/share/locale/locale.alias /usr/share/zoneinfo /usr/share/ca-certificates /lib/terminfo /usr/lib/os-release /usr/lib*/gconv /usr/lib/*/gconv
 	/usr/lib*/coreutils /usr/libexec/coreutils`
 
-// lateLibraries are patterns for the libraries that the C library loads while a program runs.
-var lateLibraries = []string{"libnss_*.so.*", "libgcc_s.so.*"}
-
 // packageVariables are the environment variables that name directories with packages for the job's programs.
 var packageVariables = strings.Fields("VIRTUAL_ENV CONDA_PREFIX PYTHONPATH PYTHONHOME LD_LIBRARY_PATH PERL5LIB R_LIBS R_LIBS_USER NODE_PATH JAVA_HOME GEM_HOME GEM_PATH JULIA_DEPOT_PATH")
 
@@ -81,15 +79,18 @@ type selector struct {
 	rules    *machine.Kept
 	job      *Job
 	env      map[string]string
-	libDirs  []string // the directories in which the dynamic linker searches
+	system   systemLibraries
+	elfFiles map[string]*elfFile // the results of readELF
 	packages dpkg
 	// visitProgram is called for each program that a script starts. visitArgument, unless it is nil, is called for each
 	// other word, and visitShellScript for each shell script.
 	visitProgram, visitArgument, visitShellScript func(at string)
 
-	paths    map[string]bool // the selected paths, without symbolic links
-	programs map[string]bool // the paths of the programs and scripts that were examined
-	names    []string
+	paths      map[string]bool // the selected paths, without symbolic links
+	programs   map[string]bool // the paths of the programs and scripts that were examined
+	names      []string        // selection.Programs
+	unpackaged []string        // the names for which dpkg knows no package
+	unresolved []string        // selection.Unresolved
 }
 
 func newSelector(m *machine.Machine, job *Job) *selector {
@@ -105,10 +106,7 @@ func newSelector(m *machine.Machine, job *Job) *selector {
 func selectPartial(m *machine.Machine, job *Job) selection {
 	s := newSelector(m, job)
 	s.visitProgram = s.addProgram
-	s.libDirs = append(filepath.SplitList(s.env["LD_LIBRARY_PATH"]), s.glob("/lib/*-linux-* /usr/lib/*-linux-* /lib64 /usr/lib64 /lib /usr/lib /usr/local/lib")...)
-	for _, conf := range s.glob("/etc/ld.so.conf /etc/ld.so.conf.d/*.conf") {
-		s.libDirs = append(s.libDirs, slices.DeleteFunc(strings.Split(s.readText(conf), "\n"), func(line string) bool { return !path.IsAbs(line) })...)
-	}
+	s.system, s.elfFiles = readLoaderCache(), make(map[string]*elfFile)
 	s.addCommon()
 	for _, line := range job.Lines {
 		s.addScript(line)
@@ -118,14 +116,15 @@ func selectPartial(m *machine.Machine, job *Job) selection {
 			s.addFile(at)
 		}
 	}
-	return selection{slices.Sorted(maps.Keys(s.paths)), s.names}
+	packaged := slices.DeleteFunc(slices.Clone(s.names), func(name string) bool { return slices.Contains(s.unpackaged, name) })
+	return selection{Paths: slices.Sorted(maps.Keys(s.paths)), Programs: s.names, Packaged: packaged, Unresolved: s.unresolved}
 }
 
 // addCommon adds the files that every partial snapshot has.
 func (s *selector) addCommon() {
 	for _, name := range append(strings.Fields(commonTools), path.Base(s.env["SHELL"])) {
 		for _, at := range []string{s.lookPath(name), "/bin/" + name} {
-			s.addFile(at)
+			s.addExecutable(at)
 		}
 	}
 	data := commonData
@@ -141,13 +140,7 @@ func (s *selector) addCommon() {
 			s.paths[real] = true // links are not followed, because those in /etc lead to most programs
 		}
 	}
-	for _, dir := range s.libDirs {
-		for _, pattern := range lateLibraries {
-			for _, at := range s.glob(path.Join(dir, pattern)) {
-				s.addFile(at)
-			}
-		}
-	}
+	s.addImplicitLibraries()
 	for _, at := range s.rules.Areas() { // the user's settings, and a git directory outside the project
 		if real, _, ok := s.resolve(at); ok && !s.rules.IsInstalled(at) {
 			s.paths[real] = true
@@ -237,38 +230,19 @@ func (s *selector) addFile(at string) {
 	}
 	s.paths[real] = true
 	if info.Mode()&0o111 != 0 || strings.Contains(info.Name(), ".so") {
-		s.addLibraries(real)
+		s.addLibraries(at) // a plugin may lack libraries that its program has loaded already
 	}
 }
 
-// addLibraries adds the dynamic linker and the shared libraries of an ELF file. It ignores any other file.
-func (s *selector) addLibraries(at string) {
-	file, err := s.machine.Open(at, nil)
-	if err != nil {
+// addExecutable adds a program and its libraries, and records its name if one of them is not found.
+func (s *selector) addExecutable(at string) {
+	real, info, ok := s.resolve(at)
+	if !ok || info.IsDir() {
 		return
 	}
-	defer file.Close()
-	f, err := elf.NewFile(file)
-	if err != nil {
-		return
-	}
-	for _, p := range f.Progs {
-		if p.Type == elf.PT_INTERP {
-			linker, _ := io.ReadAll(io.LimitReader(p.Open(), 4096))
-			s.addFile(strings.TrimRight(string(linker), "\x00"))
-		}
-	}
-	runpath, _ := f.DynString(elf.DT_RUNPATH)
-	rpath, _ := f.DynString(elf.DT_RPATH)
-	own := strings.NewReplacer("$ORIGIN", path.Dir(at), "${ORIGIN}", path.Dir(at)).Replace(strings.Join(append(runpath, rpath...), ":"))
-	needed, _ := f.ImportedLibraries()
-	for _, name := range needed {
-		for _, dir := range append(filepath.SplitList(own), s.libDirs...) {
-			if _, err := os.Stat(path.Join(dir, name)); err == nil {
-				s.addFile(path.Join(dir, name))
-				break
-			}
-		}
+	s.paths[real] = true
+	if !s.addLibraries(real) {
+		s.unresolved = appendNew(s.unresolved, []string{path.Base(at)})
 	}
 }
 
@@ -349,14 +323,14 @@ func (s *selector) addInterpreted(at string, isShellScript bool) {
 	}
 }
 
-// addProgram adds a program with its whole package.
+// addProgram adds a program with its whole package if dpkg knows it, and with the directories that seem to belong to it.
 func (s *selector) addProgram(at string) {
 	real, _, ok := s.resolve(at)
 	if !ok || s.programs[at] || slices.Contains(strings.Fields(commonTools), path.Base(at)) && s.paths[real] {
 		return
 	}
 	s.programs[at] = true
-	s.addFile(real)
+	s.addExecutable(at)
 	s.addInterpreted(real, false)
 	s.addTree(s.installationOf(at))
 	if !s.rules.IsInstalled(real) {
@@ -372,7 +346,11 @@ func (s *selector) addProgram(at string) {
 			s.addTree(dir)
 		}
 	}
-	for _, file := range s.packages.filesWith(real) {
+	files, isPackaged := s.packages.filesWith(real)
+	if !isPackaged {
+		s.unpackaged = append(s.unpackaged, path.Base(at))
+	}
+	for _, file := range files {
 		s.addFile(file)
 	}
 }
@@ -385,7 +363,7 @@ func stemOf(name string) string {
 // dirsNamedAfter returns the package directories that have the name stem and perhaps a version, as /usr/lib/python3.11
 // has.
 func (s *selector) dirsNamedAfter(stem string) (all []string) {
-	for _, parent := range append(slices.Clone(packageParents), s.libDirs...) {
+	for _, parent := range slices.Concat(packageParents, s.glob("/lib /lib64 /lib/*-linux-* /usr/lib/*-linux-*")) {
 		found, _ := os.ReadDir(s.expandHome(parent))
 		for _, d := range found {
 			if stem != "" && strings.TrimRight(d.Name(), "0123456789.-") == stem {

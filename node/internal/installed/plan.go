@@ -15,7 +15,7 @@ type Coverage string
 // These are the coverages. Their texts are stored, and appear in the control API.
 const (
 	Full        Coverage = "full"    // every file that members may read
-	Partial     Coverage = "partial" // the common tools, and the packages of the job's programs
+	Partial     Coverage = "partial" // the common tools, and the job's programs
 	ProjectOnly Coverage = "project" // none
 )
 
@@ -51,7 +51,9 @@ type Plan struct {
 	Why      string   // why the coverage is not Full
 	Cost     Estimate // the cost of Coverage; for Ask, of a partial snapshot
 	FullCost Estimate // for Ask, the cost of a full snapshot
-	Programs []string // the job's programs, whose packages a partial snapshot has
+	Programs []string // the job's programs, which a partial snapshot has
+	// Packaged lists the Programs whose whole packages it has, and Unresolved the programs that may lack a library.
+	Packaged, Unresolved []string
 }
 
 // A Budget limits a snapshot.
@@ -116,7 +118,7 @@ func (s *Set) chooseCoverage(ctx context.Context, job *Job, b Budget) (p Plan, e
 		}
 	}
 	if p.Coverage != Full {
-		p.Programs = s.Partial.Programs
+		p.Programs, p.Packaged, p.Unresolved = s.Partial.Programs, s.Partial.Packaged, s.Partial.Unresolved
 		if p.Cost, err = e.estimate(ctx, Partial); p.Cost.Bytes > b.Room {
 			p.Why = fmt.Sprintf("the home node has room for %d MB of installed files, and the job's programs take %d MB", max(0, b.Room)/1e6, p.Cost.Bytes/1e6)
 			p.Coverage, p.Cost = ProjectOnly, Estimate{}

@@ -317,7 +317,7 @@ func TestAPartialSnapshotHasWholePackages(t *testing.T) {
 	l.write(".local/bin/other", "other")
 	l.write(".local/lib/other/data", strings.Repeat("x", 1000))
 	s, p := l.plan("a", "sh job.sh", Budget{Room: 999})
-	if l.expect(l.fill(s), needed); p.Coverage != Partial || !slices.Equal(p.Programs, []string{"tool3"}) {
+	if l.expect(l.fill(s), needed); p.Coverage != Partial || !slices.Equal(p.Programs, []string{"tool3"}) || len(p.Packaged) > 0 {
 		t.Errorf("the plan is %+v", p)
 	}
 	const name = ".local/lib/other/data"

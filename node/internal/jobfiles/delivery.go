@@ -144,7 +144,7 @@ func (d *delivery) write(r control.Result, body io.Reader) (written bool, err er
 		touched, err = d.folder.Screen(body, to, carry.Screening{MustWait: d.isBlocked, EditedAt: d.job.EditedAt})
 		to.CloseWithError(err)
 	})
-	t, writeErr := d.folder.TakeOnce(from, r.Done, fmt.Sprint(r.Task), d.jobs.sizesBeforeAppendSaver(d.job, r.ID))
+	t, writeErr := d.folder.Take(from, carry.Policy{Succeeded: r.Done, Name: fmt.Sprint(r.Task), RecordAppend: d.jobs.sizesBeforeAppendSaver(d.job, r.ID)})
 	from.Close()
 	screening.Wait()
 	if writeErr = cmp.Or(writeErr, refusalError(t.Refused)); writeErr == nil {

@@ -4,7 +4,7 @@
 // directory, which this package accesses through a carry.Folder. The package covers three cases:
 //
 //   - The job's home node has the directory. [Files] shares the directory with other nodes, stores each result until
-//     the command's outcome is recorded, and then places it (folders.go, unplaced.go).
+//     the command's outcome is recorded, and then places it (folders.go, queue.go, unplaced.go).
 //   - Another machine has sent the job to this node with --home. This node stores a snapshot of the directory, and the
 //     results, until that machine fetches them (snapshots.go, results.go). If the job has replicas, other members store
 //     the parts of the snapshot (replicas.go). Damage is found and repaired in snapshotrepair.go and resultrepair.go.

@@ -51,9 +51,10 @@ type Files struct {
 	pausedForSpace bool
 	// replacedDirReasons explains, for each restored job, why the directory at its path is not the job's own.
 	replacedDirReasons map[*home.Job]string
-	// pendingPaths has a channel for each path that a command's stored file changes are about to overwrite. The channel
-	// is closed once they have been written.
-	pendingPaths map[string]chan struct{}
+	// pendingResults holds the stored results that are about to be written, by each absolute path that they change, or
+	// by the ID of their snapshot.
+	pendingResults map[string]*pendingResult
+	lateFailures   map[core.JobID]string // see noteLateFailure
 }
 
 // Config lists what this package needs from its node.
@@ -97,7 +98,8 @@ type Command struct {
 func New(c Config) *Files {
 	f := &Files{
 		config: &c, log: c.Log, onWaitReasonChange: c.Table.Steer, retryWake: make(chan struct{}, 1),
-		folders: make(map[carry.Key]*carry.Folder), diskFullReasons: make(map[*home.Job]string), pendingPaths: make(map[string]chan struct{}),
+		folders: make(map[carry.Key]*carry.Folder), diskFullReasons: make(map[*home.Job]string), pendingResults: make(map[string]*pendingResult),
+		lateFailures:       make(map[core.JobID]string),
 		replacedDirReasons: make(map[*home.Job]string), consents: make(map[carry.Key]carry.Consent),
 	}
 	if c.Dir != "" {

@@ -22,10 +22,6 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// earlierChangesTimeout is how long a command's file changes wait for earlier changes to the same files to be written to the
-// job's directory. Writing them normally takes a few milliseconds.
-const earlierChangesTimeout = 2 * time.Second
-
 // dirResults is the subdirectory of the data directory that stores the file changes of commands until they are written
 // to their job's directory.
 const dirResults = "results"
@@ -202,123 +198,35 @@ func (f *Files) stageCarried(j *home.Job, c *command.Carry, o home.Outcome, chan
 	if changes == nil {
 		return none, nil
 	}
-	if c.Away != nil { // the result is always stored, because the submitting machine has yet to fetch it
-		v, failure := f.snapshots.validateForSnapshot(c.Away.Snapshot, folder, o, changes, mayRerun)
-		if v == nil {
-			return none, failure
-		}
-		apply, err := f.storeChanges(j, c, o, folder, v)
-		if err != nil {
-			return none, err
-		}
-		applied := f.snapshots.markPending(c.Away.Snapshot)
-		return func() { apply(); applied() }, failure
+	policy := carry.Policy{Succeeded: o.State == task.Done, MayRerun: mayRerun, Name: fmt.Sprint(o.Index)}
+	queue := &resultQueue{files: f, job: j, carry: c, outcome: o, folder: folder}
+	// A job that is not durable does not survive a restart, so storing its results first would gain nothing. The results
+	// of a snapshot are always stored, because the submitting machine has yet to fetch them.
+	if c.Away != nil || f.resultsDir != "" && j.Durable() {
+		policy.Queue = queue
 	}
-	v, err := folder.Validate(changes.Reader, mayRerun)
-	if err != nil {
-		return none, wrapSaveError(err)
-	}
-	// In two cases the file changes are applied at once, without being stored in the data directory first. A job that
-	// is not durable does not survive a restart, so storing them would gain nothing. A command that uses locks expects
-	// other writers, so there must be no gap between the check of its files and their replacement. If the node crashes
-	// before the outcome is recorded, such a command runs again, like a command that was running on this node.
-	if f.resultsDir == "" || !j.Durable() || v.CannotWait() {
-		defer v.Release()
-		t, err := v.Apply(o.State == task.Done, fmt.Sprint(o.Index))
-		f.logWithheldSecrets(&t)
-		return none, cmp.Or(wrapSaveError(err), t.Err())
-	}
-	v.Release()
-	conflicts, paths, err := folder.Conflicts(v.Changes())
-	if err == nil && f.awaitPendingPaths(paths) {
-		conflicts, _, err = folder.Conflicts(v.Changes())
-	}
-	if err != nil {
-		return none, wrapSaveError(err)
-	}
-	failure := (&carry.Taken{Conflict: conflicts}).Err()
-	if mayRerun || failure == nil {
-		if failure = wrapSaveError(v.Check(o.State == task.Done)); mayRerun && failure != nil {
-			return none, failure
-		}
-	}
-	apply, err := f.storeChanges(j, c, o, folder, v)
-	if err != nil {
-		return none, err
-	}
-	placed := f.markPendingPaths(paths)
-	return func() { apply(); placed() }, failure
+	taken, err := folder.Commit(changes.Reader, policy)
+	f.logWarnings(j, &taken)
+	return queue.markPending(), cmp.Or(wrapSaveError(err), taken.Err())
 }
 
-// storeChanges stores a command's file changes in the data directory, and returns the function that writes them to
-// folder.
-func (f *Files) storeChanges(j *home.Job, c *command.Carry, o home.Outcome, folder *carry.Folder, v *carry.Validated) (apply func(), err error) {
-	file := filepath.Join(f.resultsDir, fmt.Sprintf("%d-%d-%d-%d", j.ID.Seq, o.Index, o.Attempt, o.State))
-	err = os.MkdirAll(f.resultsDir, 0o700)
-	if err == nil && len(j.Files()) > 0 {
-		err = f.snapshots.replicateResult(j, c.Away.Snapshot, o, v.Changes(), file)
-	} else if err == nil {
-		err = durable.Replace(file, v.Changes())
-	}
-	return func() {
-		f.applyChanges(folder, unappliedResult{file: file, carry: c, job: j, succeeded: o.State == task.Done, taskName: fmt.Sprint(o.Index)})
-	}, wrapSaveError(err)
-}
-
-// wrapSaveError turns an error from applying result files into the task's failure. It returns nil and conflict errors
-// unchanged.
+// wrapSaveError turns an error from applying result files into the task's failure. It returns nil, conflict errors
+// and home.ErrNoRoom unchanged.
 func wrapSaveError(err error) error {
-	if err == nil || errors.As(err, new(*carry.ConflictError)) {
+	if err == nil || errors.As(err, new(*carry.ConflictError)) || errors.Is(err, home.ErrNoRoom) {
 		return err
 	}
 	return fmt.Errorf("cannot save the command's result files: %w", carry.PrintableError(err))
 }
 
-// awaitPendingPaths waits until no earlier command's changes are about to be written to any of the given files, or for
-// at most earlierChangesTimeout. It reports whether it had to wait.
-func (f *Files) awaitPendingPaths(files []string) (waited bool) {
-	late := time.After(earlierChangesTimeout)
-	for _, path := range files {
-		f.mu.Lock()
-		placed := f.pendingPaths[path]
-		f.mu.Unlock()
-		if placed == nil {
-			continue
-		}
-		waited = true
-		select {
-		case <-placed:
-		case <-late:
-			return true
-		}
-	}
-	return waited
-}
-
-// markPendingPaths makes awaitPendingPaths wait for the given files until placed is called.
-func (f *Files) markPendingPaths(files []string) (placed func()) {
-	over := make(chan struct{})
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	for _, path := range files {
-		f.pendingPaths[path] = over
-	}
-	return func() {
-		f.mu.Lock()
-		defer f.mu.Unlock()
-		for _, path := range files {
-			if f.pendingPaths[path] == over {
-				delete(f.pendingPaths, path)
-			}
-		}
-		close(over)
-	}
-}
-
-// logWithheldSecrets warns about result files that were not copied back because they may contain secrets.
-func (f *Files) logWithheldSecrets(t *carry.Taken) {
+// logWarnings logs what the user must know about results that were applied: files that were not copied back because
+// they may contain secrets, and doubts about the results.
+func (f *Files) logWarnings(j *home.Job, t *carry.Taken) {
 	if len(t.Secret) > 0 {
 		f.log.Warn("some files that may contain secrets were not copied back from other nodes: to get them, list them with --fetch when you submit the job", "files", t.Secret)
+	}
+	if t.Doubt != "" {
+		f.log.Warn(t.Doubt, "job", j.ID)
 	}
 }
 

@@ -43,7 +43,7 @@ func (l *RemoteJobs) ForwardToOrigin(ctx context.Context, t *core.Terms, to *com
 	if err := checkOriginMayRun(*t, to, members); err != nil || talk == nil {
 		return err
 	}
-	i := slices.IndexFunc(members, func(m control.Member) bool { return m.ID == to.Node && m.State == control.StateAlive })
+	i := indexOfOrigin(members, to)
 	if i < 0 {
 		return errors.New("the node that submitted the job is not in the cluster")
 	}
@@ -64,7 +64,7 @@ func (l *RemoteJobs) ForwardToOrigin(ctx context.Context, t *core.Terms, to *com
 // while that machine is alive, because they are not known otherwise.
 func checkOriginMayRun(t core.Terms, to *command.Away, members []control.Member) error {
 	origin := control.Member{ID: to.Node}
-	if i := slices.IndexFunc(members, func(m control.Member) bool { return m.ID == to.Node && m.State == control.StateAlive }); i >= 0 {
+	if i := indexOfOrigin(members, to); i >= 0 {
 		origin = members[i]
 	} else {
 		t.Where.Require = nil
@@ -73,6 +73,14 @@ func checkOriginMayRun(t core.Terms, to *command.Away, members []control.Member)
 		return &command.KeptAway{Why: fmt.Sprintf("the command cannot run on %s: %s", to.Name, why)}
 	}
 	return nil
+}
+
+// indexOfOrigin returns the index of the machine that submitted a job, or -1 if it is not alive. A member that has just
+// joined does not count until its announcement has arrived, because it would seem to lack every label.
+func indexOfOrigin(members []control.Member, to *command.Away) int {
+	return slices.IndexFunc(members, func(m control.Member) bool {
+		return m.ID == to.Node && m.State == control.StateAlive && m.Arch != ""
+	})
 }
 
 // A pipeStream is a steal.Stream within this process.

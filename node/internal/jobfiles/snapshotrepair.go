@@ -58,20 +58,10 @@ func takeIntoSnapshot(folder *carry.Folder, result *os.File, u *unappliedResult)
 	if err != nil {
 		return t, err
 	}
-	if repairErr := folder.Snapshot().Change(paths, func() { t, err = folder.Take(result, u.succeeded, u.taskName) }); repairErr != nil {
+	if repairErr := folder.Snapshot().Change(paths, func() { t, err = folder.Take(result, u.policy()) }); repairErr != nil {
 		return t, repairErr
 	}
 	return t, err
-}
-
-// repairChangedPaths repairs the paths of a snapshot that a result changes, because a damaged file would look like a
-// conflict.
-func repairChangedPaths(folder *carry.Folder, result io.Reader) error {
-	paths, err := carry.ChangedPaths(result)
-	if err != nil {
-		return err
-	}
-	return folder.Snapshot().Verify(paths)
 }
 
 // reopenIfDeleted replaces the Folder of a job's snapshot if the snapshot's tree was deleted while it was open.

@@ -68,7 +68,6 @@ type storedSnapshot struct {
 	folder         *carry.Folder
 	refs           int                // references to the snapshot; release closes folder at 0
 	unappliedCount int                // commands with file changes that could not be applied to the snapshot yet
-	pending        *pendingResult     // the result that is about to be applied, or nil
 	size           int64              // bytes on disk, including the results
 	resultFiles    []string           // the names of the result files that await fetching, oldest first
 	nextResult     uint64             // the sequence number for the next entry of resultFiles

@@ -30,6 +30,10 @@ type unappliedResult struct {
 	lastErr   error  // why the last attempt to write the changes failed
 }
 
+func (u *unappliedResult) policy() carry.Policy {
+	return carry.Policy{Succeeded: u.succeeded, Name: u.taskName}
+}
+
 // These delays bound the backoff between attempts to write a command's file changes to the job's directory. An attempt
 // can fail because the disk is full or the directory is missing.
 const (
@@ -82,9 +86,13 @@ func (f *Files) tryApplyChanges(folder *carry.Folder, u unappliedResult) error {
 	if u.carry.Away != nil {
 		t, err = takeIntoSnapshot(folder, r, &u)
 	} else {
-		t, err = folder.Take(r, u.succeeded, u.taskName)
+		t, err = folder.Take(r, u.policy())
 	}
-	switch f.logWithheldSecrets(&t); {
+	f.logWarnings(u.job, &t)
+	if err == nil && u.carry.Away == nil {
+		f.noteLateFailure(&u, t.Err())
+	}
+	switch {
 	case err != nil:
 	// The submitting machine has yet to fetch this result, unless it ran the command itself.
 	case u.carry.Away != nil && !carry.IsObserved(io.NewSectionReader(r, 0, 1)):
@@ -94,6 +102,18 @@ func (f *Files) tryApplyChanges(folder *carry.Folder, u unappliedResult) error {
 		os.Remove(u.file)
 	}
 	return err
+}
+
+// noteLateFailure records that a result has met a conflict after its task's outcome was recorded, because another process
+// wrote the file between the check and the write. failure may be nil.
+func (f *Files) noteLateFailure(u *unappliedResult, failure error) {
+	if failure == nil {
+		return
+	}
+	f.log.Warn("a task's result files were not all written, although the task had passed its checks", "job", u.job.ID, "task", u.taskName, "err", failure)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.lateFailures[u.job.ID] = fmt.Sprintf("the result files of task %s were not all written: %v", u.taskName, failure)
 }
 
 // retryLoop retries writing the queued file changes of commands, with exponential backoff, until ctx is done.
@@ -182,13 +202,13 @@ func (f *Files) Waits(j *home.Job) string {
 	return fmt.Sprintf("the result files of earlier commands could not be written to %s yet: %v", c.Root, f.unappliedResults[k].lastErr)
 }
 
-// unappliedReason explains why some results of a finished job are not in its directory yet. It returns "" if all are.
+// unappliedReason explains why some results of a finished job are not in its directory. It returns "" if all are.
 func (f *Files) unappliedReason(j *home.Job) string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	k := slices.IndexFunc(f.unappliedResults, func(u unappliedResult) bool { return u.job.ID == j.ID })
 	if k < 0 {
-		return ""
+		return f.lateFailures[j.ID]
 	}
 	return fmt.Sprintf("the job's result files could not be written to %s yet, and this node will keep trying: %v", f.unappliedResults[k].carry.Root, f.unappliedResults[k].lastErr)
 }

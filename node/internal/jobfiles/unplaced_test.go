@@ -3,6 +3,7 @@ package jobfiles
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/home"
 )
@@ -52,6 +54,24 @@ func TestResultsArePlacedWhenThereIsRoom(t *testing.T) {
 		end()
 		<-over
 	})
+}
+
+// TestALateConflictIsReported writes a stored result after another process has created the same file.
+func TestALateConflictIsReported(t *testing.T) {
+	dir, stored := t.TempDir(), filepath.Join(t.TempDir(), "result")
+	if err := errors.Join(os.WriteFile(stored, newResult("out", "mine"), 0o600), os.WriteFile(filepath.Join(dir, "out"), []byte("other"), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	folder, err := carry.Open(dir, carry.Choice{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer folder.Close()
+	f, job := New(Config{Log: slog.New(slog.DiscardHandler), Table: home.New(nil)}), new(home.Job)
+	f.applyChanges(folder, unappliedResult{file: stored, job: job, carry: &command.Carry{Root: dir}, succeeded: true, taskName: "1"})
+	if got := f.unappliedReason(job); !strings.Contains(got, "task 1 were not all written: out") {
+		t.Errorf("the job's description has %q", got)
+	}
 }
 
 // newResult returns the encoded result of a command that has created a file.

@@ -115,7 +115,8 @@ func (s *snapshotStore) planUpload(ctx context.Context, q *uploadRequest) (*cont
 		set.Close()
 		set = nil
 	}
-	status := control.Upload{Coverage: string(plan.Coverage), Why: plan.Why, Programs: plan.Programs, ShowsAll: q.offer.ShowsAll, Missing: plan.Cost.Bytes}
+	status := control.Upload{Coverage: string(plan.Coverage), Why: plan.Why, ShowsAll: q.offer.ShowsAll, Missing: plan.Cost.Bytes}
+	status.Programs, status.Packaged, status.Unresolved = plan.Programs, plan.Packaged, plan.Unresolved
 	status.NeedsSender = needsSender
 	s.update(q.id, func(k *storedSnapshot) { k.upload = &upload{status: status, set: set} })
 	s.trimInstalled(plan.Cost.Bytes)

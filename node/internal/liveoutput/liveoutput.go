@@ -218,7 +218,7 @@ func nextChunk(stream *io.SectionReader, at int64, _ bool) (text []byte, to, mis
 // View converts the outcome of a finished task, which about describes, to the control API's type. If seen is not nil, it
 // leaves out the output that the reader received while the task ran, and removes the task from seen.
 func View(j *home.Job, o home.Outcome, about control.Task, seen *control.Seen) control.Output {
-	v := control.Output{Task: about, StdoutBytes: o.StdoutLength, StderrBytes: o.StderrLength, Result: o.Result}
+	v := control.Output{Task: about, StdoutBytes: o.StdoutLength, StderrBytes: o.StderrLength, Result: o.Result, StoreError: j.StoreError(o.Index)}
 	isExcerpt, isAbsent := [2]bool{o.StdoutMissing > 0, o.StderrMissing > 0}, [2]bool{len(o.Stdout) == 0, len(o.Stderr) == 0}
 	var received [2]int64
 	if seen != nil && seen.Of(o.Index) != nil {

@@ -25,9 +25,11 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/filchsched/filch/exec/durable"
 	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/node/internal/diskprobe"
 	"github.com/filchsched/filch/node/store"
 )
 
@@ -49,6 +51,8 @@ type Store struct {
 	limit int64
 
 	saving sync.Mutex // held by Save, which is the only writer of files
+
+	mayBeUnwritable atomic.Bool // a write has failed, and Recheck has not found the disk working since
 
 	mu        sync.Mutex
 	files     map[uint64]*file // guarded by mu, like the fields below and those of each file
@@ -137,7 +141,8 @@ func (s *Store) Save(src Source, mayDelete func(job uint64) bool) (Extent, error
 	e.Offset = f.size
 	s.mu.Unlock()
 	if err := s.write(&src, e); err != nil {
-		return Extent{}, err
+		s.mayBeUnwritable.Store(true)
+		return Extent{}, diskprobe.Explain(filepath.Dir(s.dir), err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -147,6 +152,29 @@ func (s *Store) Save(src Source, mayDelete func(job uint64) bool) (Extent, error
 	s.used += e.end() - f.size
 	f.size, f.unsynced = e.end(), f.unsynced || src.NeedsSync
 	return e, nil
+}
+
+// Check returns a *diskprobe.Error if the disk refuses new files, so that output would be lost, and otherwise nil.
+func (s *Store) Check() error {
+	if s == nil {
+		return nil
+	}
+	if err := diskprobe.Check(filepath.Dir(s.dir)); errors.As(err, new(*diskprobe.Error)) {
+		return err
+	}
+	return nil
+}
+
+// Recheck is like Check, but returns nil at no cost unless a call of Save has failed since the disk last worked.
+func (s *Store) Recheck() error {
+	if s == nil || !s.mayBeUnwritable.Load() {
+		return nil
+	}
+	s.saving.Lock()
+	defer s.saving.Unlock()
+	err := s.Check()
+	s.mayBeUnwritable.Store(err != nil)
+	return err
 }
 
 // cutExtent returns the lengths of the beginning and the end of a stream of size bytes that fit into room. It returns
@@ -196,7 +224,10 @@ func (s *Store) makeRoom(n int64, mayDelete func(job uint64) bool) bool {
 // write writes the parts of src that e describes. After an error, the file has its former length.
 func (s *Store) write(src *Source, e Extent) error {
 	f, err := os.OpenFile(s.path(src.Job), os.O_WRONLY|os.O_CREATE, 0o600)
-	if errors.Is(err, fs.ErrNotExist) && os.Mkdir(s.dir, 0o700) == nil {
+	if errors.Is(err, fs.ErrNotExist) {
+		if err := os.Mkdir(s.dir, 0o700); err != nil {
+			return err
+		}
 		_ = durable.SyncFolder(filepath.Dir(s.dir)) // readers are told if the directory is lost
 		f, err = os.OpenFile(s.path(src.Job), os.O_WRONLY|os.O_CREATE, 0o600)
 	}

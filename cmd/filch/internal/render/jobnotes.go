@@ -51,6 +51,18 @@ func JobNotes(jobs []control.Job, node string) string {
 	return text.String()
 }
 
+// PassedOverNotes returns a line for each of the first few jobs and runs that pass over an idle node.
+func PassedOverNotes(jobs []OpenJob) (text string) {
+	lines := 0
+	for k := range jobs {
+		if j := &jobs[k]; j.PassedOver != "" && lines < maxWaitingReasons {
+			text += fmt.Sprintf("%s: %s\n", Sanitize(cmp.Or(j.Run[:min(len(j.Run), shortRunIDLength)], WithNodePrefix(j.Home, ShortJob(j.ID)))), Sanitize(j.PassedOver))
+			lines++
+		}
+	}
+	return text
+}
+
 // WithNodePrefix returns the selector for a job on the named node. An empty name means the local node.
 func WithNodePrefix(node, job string) string {
 	if node == "" {
@@ -70,6 +82,8 @@ func jobStateNote(j *control.Job, ref, node string) string {
 		return fmt.Sprintf("%s is not starting tasks: %s; it resumes when there is enough space\n", ref, Sanitize(j.Paused))
 	case j.Paused != "":
 		return fmt.Sprintf("%s is paused: %s; to resume it: filch jobs %s --continue\n", ref, Sanitize(j.Paused), selector)
+	case j.Waits == "" && j.PassedOver != "":
+		return fmt.Sprintf("%s: %s\n", ref, Sanitize(j.PassedOver))
 	case j.Waits == "":
 		return ""
 	case j.Home != "" && (j.Ended != nil || j.Stale || j.State == control.JobLost):

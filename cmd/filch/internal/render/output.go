@@ -22,7 +22,11 @@ func TaskOutput(t *control.Output, seq int) parallel.Output {
 		notes = append(notes, "filch: "+strings.TrimPrefix(t.Reason, "filch: "))
 	}
 	if lost := LostOutput(t); lost > 0 && t.State != control.TaskRunning {
-		notes = append(notes, "filch: "+IncompleteOutputNotice(fmt.Sprint(t.Index), lost))
+		notice := IncompleteOutputNotice(fmt.Sprint(t.Index), lost)
+		if t.StoreError != "" {
+			notice += ": " + Sanitize(t.StoreError)
+		}
+		notes = append(notes, "filch: "+notice)
 	}
 	o.Note = strings.Join(notes, "\n")
 	return o

@@ -13,6 +13,9 @@ import (
 // This file applies the file changes that a command made on another node. If they conflict with changes on this
 // machine, the attempt is discarded and the command runs again locally.
 
+// doubtNoticeKey identifies the warning about doubtful results, which is printed once per run. No file has this name.
+const doubtNoticeKey = "\x00doubt"
+
 // applyChanges applies the file changes of a remote outcome to this machine. If they conflict and the command may run
 // again, it queues the row again and returns discarded = true. The caller must treat an error as a failure of the task.
 func (d *distributor) applyChanges(c *client, o *outcome, index uint64, state task.State) (discarded bool, err error) {
@@ -25,7 +28,10 @@ func (d *distributor) applyChanges(c *client, o *outcome, index uint64, state ta
 		return false, nil
 	}
 	mayRerun := o.MayRerun && d.run.stopper.StartCtx.Err() == nil && !d.run.liveOutput.wasSentToProgram()
-	t, err := d.carry.folder.Apply(changes.Reader, state == task.Done, fmt.Sprint(index+1), mayRerun)
+	t, err := d.carry.folder.Commit(changes.Reader, carry.Policy{Succeeded: state == task.Done, MayRerun: mayRerun, Name: fmt.Sprint(index + 1)})
+	if t.Doubt != "" && d.carry.isNewNotice(doubtNoticeKey) {
+		d.run.notice("%s", t.Doubt)
+	}
 	for _, name := range t.Secret {
 		if d.carry.isNewNotice(name) {
 			d.run.notice("%s may contain secrets, so it is not copied back from other nodes by default: add --fetch %s to copy it", name, name)

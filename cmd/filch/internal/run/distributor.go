@@ -22,6 +22,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/command"
@@ -35,13 +36,14 @@ import (
 // that all commands share, and the proof with which a peer shows that it shares the run's directory. It also writes the
 // outcomes that come back. The run's node handles the communication with the peers (see client.go).
 type distributor struct {
-	run           *execution
-	cluster       *clusterAccess
-	terms         core.Terms
-	encodedHeader []byte
-	dirProof      *steal.Proof
-	carry         *carryServer  // serves the run's files to peers; nil without --carry
-	peerStreams   *streamServer // nil if peers neither fetch files nor send the output of running commands
+	run            *execution
+	cluster        *clusterAccess
+	terms          core.Terms
+	encodedHeader  []byte
+	headerFeatures []feature.Feature // the features without which a node refuses the header
+	dirProof       *steal.Proof
+	carry          *carryServer  // serves the run's files to peers; nil without --carry
+	peerStreams    *streamServer // nil if peers neither fetch files nor send the output of running commands
 
 	canRunLocally       bool                   // this machine is eligible to run the commands
 	unfitReason         atomic.Pointer[string] // why no node can run the commands; nil if a node can
@@ -248,6 +250,9 @@ func (d *distributor) makeTerms() (core.Terms, error) {
 	t.Name, t.Kind, t.Needs, t.Yield = "exec "+d.run.publicProgramName(), task.KindProc, d.run.plan.needs, d.run.yieldPolicy()
 	t.Keep, t.Retries, t.CrashLimit = o.cutOffAction == cutOffKeep, uint8(d.run.options.job.retries-1), uint8(o.crashLimit)
 	t.Carries = o.files.carriesFiles()
+	if print := &d.run.options.print; d.run.liveOutput != nil || d.run.options.stdin != nil || print.ungroup || print.lineBuffer {
+		t.Idempotent = false // two attempts would both print their output, or share the standard input
+	}
 	if !o.anywhere {
 		d.restrictToCapableNodes(&t)
 	}
@@ -382,6 +387,7 @@ func (d *distributor) encodeSharedSettings(runner *proc.Runner) (err error) {
 		d.run.runCommand = func(ctx context.Context, c proc.Command) proc.Result { return h.Run(ctx, runner, c) }
 	}
 	d.terms.Where.Require = append(d.terms.Where.Require, h.Features()...)
+	d.headerFeatures = feature.Required(h.Features())
 	d.encodedHeader, err = h.Append(nil)
 	// An older grantor does not know the label of --carry, and may give the command to a node that has joined since.
 	if stdin := d.run.options.stdin; err == nil && stdin != nil && !stdin.IsTerminal() {

@@ -87,8 +87,8 @@ func printPassedOver(w io.Writer, c fit.Count) {
 }
 
 // passOverOlderNodes names the nodes that get no commands of the jobs because they lack a feature. If the node home
-// cannot pass them over by itself, it adds them to the jobs' constraints.
-func passOverOlderNodes(all []control.Submission, home string, members []control.Member, notices io.Writer) {
+// cannot pass them over by itself, it adds them to the jobs' constraints. It fails if home itself lacks a feature.
+func passOverOlderNodes(all []control.Submission, home string, members []control.Member, notices io.Writer) error {
 	named := make(map[string]bool)
 	for i := range all {
 		s := &all[i]
@@ -99,6 +99,9 @@ func passOverOlderNodes(all []control.Submission, home string, members []control
 		t.Carries, t.Gang = s.Carry, uint32(max(s.Gang, 0))
 		if s.Private {
 			t.Name = control.Private
+		}
+		if err := fit.CheckHome(&t, home, members); err != nil {
+			return err
 		}
 		for _, c := range fit.PassedOver(&t, members) {
 			if !named[c.Hint()] && fit.Check(&t, members).Err() == nil { // otherwise the refusal names them
@@ -112,6 +115,7 @@ func passOverOlderNodes(all []control.Submission, home string, members []control
 			s.Avoid = append(slices.Clip(s.Avoid), string(id))
 		}
 	}
+	return nil
 }
 
 // clusterResources returns the cluster-wide resources that the run's commands need. This machine's node manages these

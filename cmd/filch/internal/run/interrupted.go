@@ -52,7 +52,7 @@ func (c *carryServer) applyInterruptedFiles(index uint64, receive func() (*proc.
 		return err
 	}
 	defer changes.Close()
-	t, err := c.folder.Apply(changes.Reader, false, fmt.Sprint(index+1), false)
+	t, err := c.folder.Commit(changes.Reader, carry.Policy{Name: fmt.Sprint(index + 1)})
 	if err != nil {
 		return err
 	}

@@ -94,8 +94,8 @@ func (o *jobOptions) register(f *pflag.FlagSet, detached string) {
 	o.files.register(f)
 	f.IntVar(&o.demands.MaxRunning, "max-running", 0, "run at most `N` commands at a time in the whole cluster")
 	f.BoolVar(&o.demands.Idempotent, "idempotent", false,
-		"declare that a command is safe to run twice at the same time, so that filch can restart it on another "+
-			"node without waiting until the first copy is known to have stopped")
+		"declare that a command is safe to run twice at the same time, and to stop halfway, so that filch can repeat it on a faster "+
+			"node, or restart it without waiting until the first copy is known to have stopped")
 	f.BoolVar(&o.private, "private", false,
 		"hide the job's commands and output from other users and from listings on other nodes, leaving only its "+
 			"name and task counts visible; nodes that run a command still see it")

@@ -218,7 +218,9 @@ func (o *submitOptions) submitAll(ctx context.Context, all []control.Submission,
 	if err := o.checkResultsReachable(&all[0]); err != nil {
 		return err
 	}
-	passOverOlderNodes(all, o.home, members, notices)
+	if err := passOverOlderNodes(all, o.home, members, notices); err != nil {
+		return err
+	}
 	jobs, err := o.submitToHome(ctx, client, all, notices)
 	if err != nil {
 		return err

@@ -86,7 +86,7 @@ func withCoverage(all []control.Submission, coverage string) []control.Submissio
 // askCoverage asks the user whether to send a full snapshot although it exceeds the bound.
 func askCoverage(in io.Reader, out io.Writer, home string, plan *control.Upload) (coverage string) {
 	fmt.Fprintf(out, "filch: to run any installed program without this machine, %s needs %s\n", home, formatCost(home, plan.FullPlan))
-	fmt.Fprintf(out, "filch: with only %s, it needs %s\n", describePartial(plan), formatCost(home, plan.Plan))
+	fmt.Fprintf(out, "filch: with only %s, it needs %s\n%s", describePartial(plan), formatCost(home, plan.Plan), describePartialGaps(plan))
 	fmt.Fprint(out, "Send everything? Later jobs then send only what has changed. [y/N] ")
 	answer, _ := bufio.NewReader(in).ReadString('\n') // end of input counts as "no"
 	if strings.HasPrefix(strings.ToLower(strings.TrimSpace(answer)), "y") {
@@ -151,12 +151,24 @@ func formatCost(home string, c *control.UploadCost) string {
 	return fmt.Sprintf("%s, about %v", text, max(time.Second, time.Duration(c.Seconds*float64(time.Second)).Round(time.Second)))
 }
 
-// describePartial lists what a partial snapshot covers besides the project.
+// describePartial lists what a partial snapshot is known to cover besides the project.
 func describePartial(u *control.Upload) string {
-	if len(u.Programs) == 0 {
+	if len(u.Packaged) == 0 {
 		return "the shell and the common system tools"
 	}
-	return "the shell, the common system tools, and the whole packages of " + render.Sanitize(strings.Join(u.Programs, ", "))
+	return "the shell, the common system tools, and the whole packages of " + render.Sanitize(strings.Join(u.Packaged, ", "))
+}
+
+// describePartialGaps returns lines about the programs for which a partial snapshot may lack files.
+func describePartialGaps(u *control.Upload) (lines string) {
+	others := slices.DeleteFunc(slices.Clone(u.Programs), func(name string) bool { return slices.Contains(u.Packaged, name) })
+	if len(others) > 0 {
+		lines += "filch: the partial snapshot also has " + render.Sanitize(strings.Join(others, ", ")) + ", but perhaps not the whole packages: filch knows only those of dpkg\n"
+	}
+	if len(u.Unresolved) > 0 {
+		lines += "filch: the partial snapshot may lack shared libraries of " + render.Sanitize(strings.Join(u.Unresolved, ", ")) + "\n"
+	}
+	return lines
 }
 
 // timeLeft estimates the time for the bytes that are left from the time that the bytes which are done have taken.
@@ -314,9 +326,9 @@ func uploadVerdict(home string, u *control.Upload, err error) (text string) {
 	case u.Coverage == control.CoverageProject:
 		return fmt.Sprintf("%s%s has only the project, because %s\n", keepConnected, home, render.Sanitize(u.Why))
 	case u.Coverage == control.CoveragePartial:
-		return fmt.Sprintf("filch: %s has a partial snapshot, because %s\nfilch: it covers the project, %s\n"+
+		return fmt.Sprintf("filch: %s has a partial snapshot, because %s\nfilch: it covers the project, %s\n%s"+
 			"filch: a task that needs any other file pauses while this machine is off; %s=full sends everything that fits\n",
-			home, render.Sanitize(u.Why), describePartial(u), control.SnapshotVariable)
+			home, render.Sanitize(u.Why), describePartial(u), describePartialGaps(u), control.SnapshotVariable)
 	case u.ShowsAll:
 		return fmt.Sprintf("%s%s has the project and all installed files, but not the other files that --show all allows\n", keepConnected, home)
 	case len(u.Withheld) > 0:

@@ -23,7 +23,9 @@ func TestThePromiseIsPrintedOnlyWhenItIsTrue(t *testing.T) {
 		{&control.Upload{Coverage: "full", Over: true, Missing: 1, Problem: "1 files changed"}, nil, "cancel the job and submit it again"},
 		{&control.Upload{Coverage: "full", Over: true, ShowsAll: true}, nil, "keep this machine connected"},
 		{&control.Upload{Coverage: "full", Over: true, NeedsSender: true}, nil, "keep this machine connected"},
-		{&control.Upload{Coverage: "partial", Over: true, Programs: []string{"python3"}}, nil, "the whole packages of python3"},
+		{&control.Upload{Coverage: "partial", Over: true, Programs: []string{"python3", "tool"}, Packaged: []string{"python3"}}, nil, "the whole packages of python3\nfilch: the partial snapshot also has tool, but"},
+		{&control.Upload{Coverage: "partial", Over: true, Programs: []string{"gcc"}}, nil, "system tools\nfilch: the partial snapshot also has gcc, but perhaps not"},
+		{&control.Upload{Coverage: "partial", Over: true, Unresolved: []string{"xz"}}, nil, "may lack shared libraries of xz"},
 		{&control.Upload{Coverage: "project", Over: true, Why: "no room"}, nil, "only the project, because no room"},
 		{&control.Upload{}, context.Canceled, "still missing"},
 	} {

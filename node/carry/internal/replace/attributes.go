@@ -67,6 +67,33 @@ func (a Attributes) AreInherited(from Attributes, isDir bool) bool {
 	return has == gets
 }
 
+// equal reports whether two files certainly have the same attributes, except for security labels.
+func (a Attributes) equal(b Attributes) bool {
+	if a.incomplete || b.incomplete || a.uid != b.uid || a.gid != b.gid || a.setgid != b.setgid {
+		return false
+	}
+	for _, xattrs := range []map[string]string{a.xattrs, b.xattrs} {
+		for name := range xattrs {
+			valueA, inA := a.xattrs[name]
+			valueB, inB := b.xattrs[name]
+			if (inA != inB || valueA != valueB) && !strings.HasPrefix(name, "security.") {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// HasUserXattrs reports whether a user or a program has given the file an extended attribute.
+func (a Attributes) HasUserXattrs() bool {
+	for name := range a.xattrs {
+		if strings.HasPrefix(name, "user.") {
+			return true
+		}
+	}
+	return false
+}
+
 // DefaultACL returns the default ACL in the kernel's encoding, or "" if there is none.
 func (a Attributes) DefaultACL() string { return a.xattrs[defaultACL] }
 

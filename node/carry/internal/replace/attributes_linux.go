@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -19,10 +20,67 @@ func (tx *Tx) Attributes(name string, info fs.FileInfo) (a Attributes) {
 	if st, ok := info.Sys().(*syscall.Stat_t); ok {
 		a = Attributes{uid: int(st.Uid), gid: int(st.Gid), setgid: info.IsDir() && info.Mode()&fs.ModeSetgid != 0}
 	}
-	if d, err := tx.dir(path.Dir(name)); err == nil { // opening the file would break the file leases of other processes
-		a.xattrs, a.incomplete = readXattrs(procPath(d.file) + "/" + path.Base(name))
+	d, err := tx.dir(path.Dir(name))
+	if err != nil {
+		a.incomplete = true
+		return a
 	}
+	// Opening the file would break the file leases of other processes.
+	a.xattrs, a.incomplete = readXattrs(procPath(d.file) + "/" + path.Base(name))
 	return a
+}
+
+// NewFileWouldHave reports whether a new file or directory with the given mode would get the attributes a in the
+// directory dir. If the rules of POSIX do not explain them, it creates one under the temporary name probe and compares
+// the two, because file systems have their own rules: btrfs passes on its compression, NFSv4 gives every file an ACL,
+// and FAT has one owner for all files.
+func (tx *Tx) NewFileWouldHave(a Attributes, mode fs.FileMode, dir string, probe func() string) bool {
+	if a.AreInherited(tx.Inherited(dir), mode.IsDir()) {
+		return true
+	}
+	d, err := tx.dir(dir)
+	if err != nil || a.incomplete {
+		return false
+	}
+	given, known := d.givenAttributes[mode]
+	if !known {
+		given = tx.probeAttributes(d, probe(), mode)
+		if d.givenAttributes == nil {
+			d.givenAttributes = make(map[fs.FileMode]Attributes)
+		}
+		d.givenAttributes[mode] = given
+	}
+	return a.equal(given)
+}
+
+// probeAttributes returns the attributes that a new file or directory gets. It creates one with the given name in d,
+// removes it, and restores the directory's modification time.
+func (tx *Tx) probeAttributes(d *openDir, name string, mode fs.FileMode) Attributes {
+	unknown, base := Attributes{incomplete: true}, path.Base(name)
+	before, err := d.file.Stat()
+	if err != nil {
+		return unknown
+	}
+	if mode.IsDir() {
+		err = d.root.Mkdir(base, 0o700)
+	} else {
+		err = unix.Mknodat(int(d.file.Fd()), base, unix.S_IFREG|0o600, 0)
+	}
+	if err != nil {
+		return unknown
+	}
+	defer func() {
+		_ = d.root.Remove(base) // a leftover has a temporary name, and is swept later
+		_ = d.root.Chtimes(".", time.Time{}, before.ModTime())
+	}()
+	info, err := d.root.Lstat(base)
+	if err == nil && info.Mode().Perm() != mode.Perm() { // the ACLs reflect the mode
+		err = d.root.Chmod(base, mode.Perm()|info.Mode()&fs.ModeSetgid)
+	}
+	if err != nil {
+		return unknown
+	}
+	return tx.Attributes(name, info)
 }
 
 // Inherited returns the attributes that a directory passes on to the files which this process creates in it.
@@ -59,7 +117,14 @@ func procPath(file *os.File) string { return "/proc/self/fd/" + strconv.Itoa(int
 
 // readXattrs returns the extended attributes of a file that survive a write to it.
 func readXattrs(file string) (all map[string]string, partial bool) {
-	names, _ := readWithSizeProbe(func(b []byte) (int, error) { return unix.Listxattr(file, b) })
+	names, ok := readWithSizeProbe(func(b []byte) (int, error) {
+		n, err := unix.Listxattr(file, b)
+		if err == unix.EOPNOTSUPP { // the file system has no extended attributes
+			return 0, nil
+		}
+		return n, err
+	})
+	partial = !ok
 	for name := range strings.SplitSeq(names, "\x00") {
 		if name == "" || name == "security.capability" || name == "security.ima" || name == "security.evm" {
 			continue
@@ -108,7 +173,7 @@ func (a Attributes) Copyable(in Attributes) bool {
 func (a Attributes) CopyChangesAccess(in Attributes) bool {
 	_, has := splitACL(a.xattrs[accessACL])
 	_, gets := splitACL(in.xattrs[defaultACL])
-	if has != "" && has != gets || in.uid == 0 && a.uid != 0 {
+	if a.incomplete || has != "" && has != gets || in.uid == 0 && a.uid != 0 {
 		return true
 	}
 	return a.gid != in.gid && Attributes{uid: in.uid, gid: a.gid}.Copyable(in)

@@ -10,8 +10,9 @@ import (
 // An openDir is a cached open directory. Resolving its path for each step would take most of the time for a small file.
 type openDir struct {
 	root                *os.Root
-	file                *os.File    // the same directory, for system calls that os.Root lacks
-	inheritedAttributes *Attributes // the attributes that new files in the directory get; nil until Inherited is called
+	file                *os.File                   // the same directory, for system calls that os.Root lacks
+	inheritedAttributes *Attributes                // the attributes that new files in the directory get; nil until Inherited is called
+	givenAttributes     map[fs.FileMode]Attributes // the results of probeAttributes
 }
 
 // maxOpenDirs limits the directories that a Tx keeps open.

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/internal/fstype"
 )
 
 // A fileLease is an open file that no other process was using when it was opened. It holds a Linux file lease (see
@@ -70,6 +72,11 @@ func (l *fileLease) acquire() bool {
 		return false
 	}
 	err = unix.Flock(l.fd, unix.LOCK_EX|unix.LOCK_NB)
+	if err == unix.EBADF {
+		// NFS grants an exclusive lock only on a descriptor that is open for writing. It implements flock(2) with record
+		// locks, so the test above has ruled out all holders, and a shared lock keeps out later writers.
+		err = unix.Flock(l.fd, unix.LOCK_SH|unix.LOCK_NB)
+	}
 	l.locked = err == nil
 	return err != unix.EWOULDBLOCK
 }
@@ -90,8 +97,7 @@ func isOnNetworkFS(fd int) bool {
 	if unix.Fstatfs(fd, &st) != nil {
 		return true
 	}
-	kind := uint32(st.Type)
-	return kind == unix.NFS_SUPER_MAGIC || kind == unix.CIFS_SUPER_MAGIC || kind == unix.SMB2_SUPER_MAGIC
+	return fstype.IsNetwork(st.Type)
 }
 
 // isBroken reports whether another process is waiting to use the file.

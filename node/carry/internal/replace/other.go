@@ -32,6 +32,9 @@ func (*Tx) Attributes(string, fs.FileInfo) Attributes { return Attributes{} }
 // Inherited returns the zero Attributes.
 func (*Tx) Inherited(string) Attributes { return Attributes{} }
 
+// NewFileWouldHave returns true.
+func (*Tx) NewFileWouldHave(Attributes, fs.FileMode, string, func() string) bool { return true }
+
 // Copyable returns true.
 func (Attributes) Copyable(Attributes) bool { return true }
 

@@ -1,0 +1,94 @@
+//go:build amd64 || arm64
+
+package files
+
+import (
+	"path"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/filchsched/filch/exec/view/tree"
+)
+
+// This file finds out whether a command has looked at a file to which it appends. Text that depends on the size or the
+// contents of the file, such as a header for an empty table, must not be merged with the text of other commands.
+//
+// The kernel answers stat(2) and open(2) from its cache, so the name of a file that commands might append to is not
+// cached at first. Each use of the name then arrives as a lookup, and the thread's system call shows whether it is a
+// look. That costs a request, so a file that commands keep looking at is cached after all, as are programs and their
+// sources. Any command may have looked at a cached file, so an append to it counts as an ordinary change.
+
+// maxUncachedLooks is how often commands may look at one version of a file, without appending to it, before the kernel
+// caches its name.
+const maxUncachedLooks = 8
+
+// Files with these prefixes or extensions are read by most commands and hardly ever appended to.
+var (
+	systemPrefixes = []string{"/usr/", "/etc/", "/lib", "/bin/", "/sbin/", "/nix/"}
+	codeExtensions = []string{".a", ".c", ".cc", ".class", ".cpp", ".go", ".h", ".hpp", ".jar", ".js", ".o", ".pm", ".py", ".pyc", ".rb", ".rlib", ".rs", ".sh", ".so"}
+)
+
+// A lookCounter counts the looks at each version of a file since the last append to it.
+type lookCounter struct {
+	mu     sync.Mutex
+	byNode map[uint64]int
+}
+
+// isCached reports whether the kernel may have cached the name of a file.
+func (l *lookCounter) isCached(id uint64) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.byNode[id] > maxUncachedLooks
+}
+
+func (l *lookCounter) recordLook(id uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.byNode == nil {
+		l.byNode = make(map[uint64]int)
+	}
+	l.byNode[id]++
+}
+
+// reset forgets the looks at a file, unless its name may be cached already.
+func (l *lookCounter) reset(id uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.byNode[id] <= maxUncachedLooks {
+		delete(l.byNode, id)
+	}
+}
+
+// observesLooks reports whether the kernel has always had to ask for the name of a file, and must go on doing so.
+func (s *Server) observesLooks(n *tree.Node) bool {
+	if n.Entry.Type() != tree.TypeFile || !s.owner.mayWrite(n.Entry) || slices.Contains(codeExtensions, path.Ext(n.Path)) {
+		return false
+	}
+	isSystemFile := slices.ContainsFunc(systemPrefixes, func(prefix string) bool { return strings.HasPrefix(n.Path, prefix) })
+	return !isSystemFile && !s.looks.isCached(n.ID)
+}
+
+// reportLook notifies the Watcher if a thread that looks up a file is about to learn its size or its contents.
+func (s *Server) reportLook(c caller, n *tree.Node) {
+	w := s.watcher.Load()
+	if w == nil || !s.observesLooks(n) {
+		return
+	}
+	if s.observeCall(c, n.Path).looks {
+		s.looks.recordLook(n.ID)
+		(*w).Looks(c.threadID, n.Path)
+	}
+}
+
+// reportAppendTo is like reportAppendOpen for a file that exists.
+func (s *Server) reportAppendTo(c caller, n *tree.Node) {
+	if !s.reportAppendOpen(c, n.Path).appends() {
+		return
+	}
+	if s.observesLooks(n) {
+		s.looks.reset(n.ID)
+	} else {
+		(*s.watcher.Load()).Looks(c.threadID, n.Path)
+	}
+}

@@ -1,0 +1,118 @@
+package carry
+
+import (
+	"bytes"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/filchsched/filch/exec/view"
+)
+
+// TestADoubtIsReportedIfTheCommandCannotRunAgain appends text that may begin with a header. Only the header of a table
+// is certain enough to fail the command.
+func TestADoubtIsReportedIfTheCommandCannotRunAgain(t *testing.T) {
+	for header, wantFailure := range map[string]bool{"starting\n": false, "run,score\n": true} {
+		f, dir := folder(t, map[string]string{"log": ""})
+		results := resultsOf(t, f, change{op: view.Changed, path: "log", text: header + "2\n", mode: fs.ModeAppend})
+		write(t, dir, map[string]string{"log": header + "1\n"})
+		taken, err := f.Commit(results, Policy{Succeeded: true, Name: "1"})
+		if (err != nil) != wantFailure || !wantFailure && !strings.Contains(taken.Doubt, `"log" was begun by another process`) {
+			t.Errorf("after %q, the error is %v and the doubt is %q", header, err, taken.Doubt)
+		}
+		if got := textOf(dir, "log"); got != header+"1\n"+header+"2\n" {
+			t.Errorf("the text of the command is lost: the log has %q", got)
+		}
+	}
+}
+
+// TestAQueueGetsOnlyResultsThatHavePassed checks that nothing is written before the outcome is recorded, and that a
+// conflict is handled as it is without a queue.
+func TestAQueueGetsOnlyResultsThatHavePassed(t *testing.T) {
+	f, dir := folder(t, map[string]string{"a": "old"})
+	results := resultsOf(t, f, change{op: view.Changed, path: "a", text: "mine"})
+	stored := 0
+	policy := Policy{Succeeded: true, Name: "1", Queue: testQueue{func() { stored++ }}}
+	if _, err := f.Commit(results, policy); err != nil || stored != 1 || textOf(dir, "a") != "old" {
+		t.Errorf("%v; stored %d times, and the file has %q", err, stored, textOf(dir, "a"))
+	}
+	write(t, dir, map[string]string{"a": "another"})
+	taken, err := f.Commit(results, policy)
+	if err != nil || taken.Err() == nil || stored != 1 || textOf(dir, "a")+textOf(dir, "a.filch-1") != "anothermine" {
+		t.Errorf("after a conflict: %+v, %v; stored %d times", taken, err, stored)
+	}
+}
+
+// TestAStoredResultNoticesAnEqualWrite increments a counter twice from the same value. Applying the same result a second
+// time, as after a crash, is no conflict.
+func TestAStoredResultNoticesAnEqualWrite(t *testing.T) {
+	for _, isOwnWrite := range []bool{true, false} {
+		f, dir := folder(t, map[string]string{"n": "9"})
+		results := resultsOf(t, f, change{op: view.Changed, path: "n", text: "10"})
+		policy := Policy{Succeeded: true, Name: "1"}
+		if !isOwnWrite {
+			write(t, dir, map[string]string{"n": "10"})
+		} else if _, err := f.Take(results(), policy); err != nil {
+			t.Fatal(err)
+		}
+		if taken, err := f.Take(results(), policy); err != nil || (taken.Err() == nil) != isOwnWrite {
+			t.Errorf("own write %v: %+v, %v", isOwnWrite, taken, err)
+		}
+	}
+}
+
+// TestAStoredAppendIsNotMistakenForAnEdit applies two results to the original, of which the second has replaced the file
+// as the first had left it in a snapshot.
+func TestAStoredAppendIsNotMistakenForAnEdit(t *testing.T) {
+	snapshot, snapshotDir := folder(t, map[string]string{"log": "0\n"})
+	original, dir := folder(t, map[string]string{"log": "0\n"})
+	longAgo := time.Unix(1_600_000_000, 1)
+	for _, d := range []string{snapshotDir, dir} {
+		if err := os.Chtimes(filepath.Join(d, "log"), longAgo, longAgo); err != nil {
+			t.Fatal(err)
+		}
+	}
+	policy := Policy{Succeeded: true, Name: "1"}
+	var all [][]byte
+	for _, c := range []change{{op: view.Changed, path: "log", text: "0\n1\n", mode: fs.ModeAppend}, {op: view.Changed, path: "log", text: "sorted"}} {
+		data, _ := io.ReadAll(resultsOf(t, snapshot, c)())
+		if _, err := snapshot.Take(bytes.NewReader(data), policy); err != nil {
+			t.Fatal(err)
+		}
+		all = append(all, data)
+	}
+	for _, data := range all {
+		if taken, err := original.Take(bytes.NewReader(data), policy); err != nil || taken.Err() != nil {
+			t.Errorf("%+v, %v", taken, err)
+		}
+	}
+	if got := textOf(dir, "log"); got != "sorted" {
+		t.Errorf("the original has %q", got)
+	}
+}
+
+// TestACompletedLinkStaysALink stores a result that links a file, and applies it with and without that file.
+func TestACompletedLinkStaysALink(t *testing.T) {
+	for _, isEdited := range []bool{false, true} {
+		f, dir := folder(t, map[string]string{"a": "text"})
+		var completed bytes.Buffer
+		if err := f.Complete(resultsOf(t, f, change{op: view.Created, path: "b", from: "a"})(), &completed); err != nil {
+			t.Fatal(err)
+		}
+		if isEdited {
+			write(t, dir, map[string]string{"a": "edited"})
+		}
+		if _, err := f.Take(&completed, Policy{Succeeded: true}); err != nil || textOf(dir, "b") != "text" {
+			t.Fatalf("%v; b has %q", err, textOf(dir, "b"))
+		}
+		a, _ := os.Stat(filepath.Join(dir, "a"))
+		b, _ := os.Stat(filepath.Join(dir, "b"))
+		if os.SameFile(a, b) == isEdited {
+			t.Errorf("with an edit %v, the files are linked: %v", isEdited, os.SameFile(a, b))
+		}
+	}
+}
