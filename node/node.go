@@ -316,6 +316,6 @@ func (n *Node) addCopiedIdentityHint(err error) error {
 	if !errors.Is(err, ErrCopied) || n.self.dir == "" {
 		return err
 	}
-	return fmt.Errorf("%w: %s is probably a copy of that node's data directory; to start this node with a new identity, first run: %s",
+	return fmt.Errorf("%w: %s is probably a copy of that node's data directory; to give the copy a new identity and delete its copies of the jobs, first run: %s",
 		err, n.self.dir, datadir.ResetIdentityCommand(n.self.dir))
 }

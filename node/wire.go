@@ -72,11 +72,25 @@ func openWire(n *Node, dir *datadir.Dir) (netTransport, error) {
 	if dir != nil {
 		c.BookFile = dir.File(datadir.PeersFile)
 	}
+	if at := host.FindCopy(context.Background(), c, n.ownAddrsInJoinStrings()); at != "" {
+		return nil, n.addCopiedIdentityHint(fmt.Errorf("%w at %s", ErrCopied, at))
+	}
 	h, err := host.New(c)
 	if err != nil {
 		return nil, err
 	}
 	return hostWire{gossip.NewHostNetwork(h), h}, nil
+}
+
+// ownAddrsInJoinStrings returns the addresses that the join strings give for this node's identity. They are this node's
+// own if all machines are started with one join string, and those of the original if this machine is a clone.
+func (n *Node) ownAddrsInJoinStrings() (addrs []multiaddr.Multiaddr) {
+	for _, p := range n.joinInfo.peers {
+		if p.ID == n.self.identity.ID() {
+			addrs = append(addrs, p.Addrs...)
+		}
+	}
+	return addrs
 }
 
 // hostWire adapts filch's own libp2p host to the wire interface.

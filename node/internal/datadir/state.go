@@ -184,10 +184,11 @@ func (l *clockCounter) next(now time.Time) uint64 {
 // IncarnationFromClock returns an incarnation for a node that has no count of its earlier starts.
 func IncarnationFromClock() uint64 { return clockIncarnations.next(time.Now()) }
 
-// ResetIdentityCommand returns the shell command that gives the node in dir a new identity at its next start.
+// ResetIdentityCommand returns the shell command that gives the node in dir a new identity at its next start. The
+// command also deletes the node's jobs, because they belong to the original of a copied directory.
 func ResetIdentityCommand(dir string) string {
-	remove := []string{"rm"}
-	for _, file := range []string{fileIdentity, fileIncarnation, fileTaskKey} {
+	remove := []string{"rm", "-rf"}
+	for _, file := range []string{fileIdentity, fileTaskKey, JournalDir, AcceptedFile} {
 		remove = append(remove, shellQuote(filepath.Join(dir, file)))
 	}
 	return strings.Join(remove, " ")
