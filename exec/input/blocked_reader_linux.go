@@ -13,16 +13,26 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/exec/view/abi"
 )
 
-// The system calls in which a thread can wait for input. The first argument of readSyscalls is the descriptor, and that
-// of epollSyscalls is the epoll instance. The older variants exist only on some architectures.
-var (
-	readSyscalls   = []int{unix.SYS_READ, unix.SYS_READV, unix.SYS_SPLICE, unix.SYS_TEE, unix.SYS_COPY_FILE_RANGE, unix.SYS_RECVFROM, unix.SYS_RECVMSG}
-	pollSyscalls   = append([]int{unix.SYS_PPOLL}, map[string][]int{"amd64": {7}, "arm": {168, 414}, "386": {168, 414}}[runtime.GOARCH]...)
-	selectSyscalls = append([]int{unix.SYS_PSELECT6}, map[string][]int{"amd64": {23}, "arm": {142, 413}, "386": {142, 413}}[runtime.GOARCH]...)
-	epollSyscalls  = append([]int{unix.SYS_EPOLL_PWAIT, unix.SYS_EPOLL_PWAIT2}, map[string][]int{"amd64": {232}, "arm": {252}, "386": {256}}[runtime.GOARCH]...)
-)
+// portableWaits lists the system calls that wait for input on the processors that package abi does not know.
+var portableWaits = map[int32]abi.Wait{
+	unix.SYS_READ: abi.Read, unix.SYS_READV: abi.Read, unix.SYS_SPLICE: abi.Read, unix.SYS_TEE: abi.Read,
+	unix.SYS_COPY_FILE_RANGE: abi.Read, unix.SYS_RECVFROM: abi.Read, unix.SYS_RECVMSG: abi.Read,
+	unix.SYS_PPOLL: abi.Poll, unix.SYS_PSELECT6: abi.Select, unix.SYS_EPOLL_PWAIT: abi.Epoll, unix.SYS_EPOLL_PWAIT2: abi.Epoll,
+}
+
+// waitOf returns how a thread's current system call waits for input. The meaning of the call's number depends on whether
+// the thread runs a 32-bit or a 64-bit program, and not on how filch was built.
+func waitOf(thread string, number int32, stackPointer uint64) abi.Wait {
+	switch runtime.GOARCH {
+	case "amd64", "386", "arm64", "arm":
+		return abi.For(runtime.GOARCH).OfThread(thread, stackPointer).WaitOf(number)
+	}
+	return portableWaits[number]
+}
 
 // maxWatchedFDs limits how many descriptors of a poll or select call are examined.
 const maxWatchedFDs = 4096
@@ -97,28 +107,30 @@ func awaitedFDs(thread string) ([]int, error) {
 	if err != nil {
 		return nil, err
 	}
-	var call int
-	var first, second uint64
-	if n, _ := fmt.Sscanf(string(text), "%d 0x%x 0x%x", &call, &first, &second); n < 3 {
-		return nil, nil // the thread is running
+	var call int32
+	var first, second, unused, stackPointer uint64
+	_, err = fmt.Sscanf(string(text), "%d 0x%x 0x%x 0x%x 0x%x 0x%x 0x%x 0x%x",
+		&call, &first, &second, &unused, &unused, &unused, &unused, &stackPointer)
+	if err != nil {
+		return nil, nil // the thread is not in a system call
 	}
-	switch {
-	case slices.Contains(readSyscalls, call):
+	switch wait := waitOf(thread, call, stackPointer); {
+	case wait == abi.Read:
 		return []int{int(int32(first))}, nil
-	case slices.Contains(pollSyscalls, call):
+	case wait == abi.Poll:
 		array, err := readMemory(thread, first, pollFDSize*min(second, maxWatchedFDs))
 		if err != nil {
 			return openFDs(thread), nil
 		}
 		return polledFDs(array), nil
-	case slices.Contains(selectSyscalls, call) && second != 0:
+	case wait == abi.Select && second != 0:
 		count := min(uint64(uint32(first)), maxWatchedFDs)
 		set, err := readMemory(thread, second, (count+bits.UintSize-1)/bits.UintSize*(bits.UintSize/8))
 		if err != nil {
 			return openFDs(thread), nil
 		}
 		return selectedFDs(set, int(count)), nil
-	case slices.Contains(epollSyscalls, call):
+	case wait == abi.Epoll:
 		info, _ := os.ReadFile(thread + "/fdinfo/" + strconv.Itoa(int(int32(first))))
 		return epolledFDs(string(info)), nil
 	}

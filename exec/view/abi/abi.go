@@ -1,4 +1,4 @@
-// Package abi translates between the names and the numbers of the Linux system calls that a view observes.
+// Package abi translates between the names and the numbers of the Linux system calls that filch observes.
 //
 // The numbers depend on the program, not on the kernel. An amd64 kernel also runs i386 programs, and an arm64 kernel
 // runs 32-bit ARM programs, which is how the 32-bit Raspberry Pi OS works on recent boards. A seccomp filter is told
@@ -23,9 +23,9 @@ type ABI struct {
 // A Kernel lists the ABIs that a kernel supports: first the 64-bit one, then the 32-bit one.
 type Kernel [2]ABI
 
-// For returns the kernel for a GOARCH, which must be amd64 or arm64.
+// For returns the kernel for a GOARCH, which must be amd64, 386, arm64 or arm.
 func For(goarch string) Kernel {
-	if goarch == "arm64" {
+	if goarch == "arm64" || goarch == "arm" {
 		return Kernel{{0xc00000b7, 8, 2}, {0x40000028, 4, 3}}
 	}
 	return Kernel{{0xc000003e, 8, 0}, {0x40000003, 4, 1}}

@@ -40,6 +40,18 @@ func TestNumbersAreTheKernels(t *testing.T) {
 			t.Errorf("seccomp calls %s %s, not %s", c.goarch, want, got)
 		}
 		numbers := constants("zsysnum_linux_" + c.goarch + ".go")
+		for wait, calls := range waitingCalls {
+			for _, one := range calls {
+				n := one.numbers[c.abi.column]
+				want, exists := numbers["SYS_"+strings.ToUpper(one.name)]
+				if c.goarch == "386" && one.name == "select" {
+					exists = false // this old form takes its arguments in a struct
+				}
+				if exists != (n != none) || exists && (fmt.Sprint(n) != want || c.abi.WaitOf(n) != wait) {
+					t.Errorf("%s on %s has the number %d, want %q", one.name, c.goarch, n, want)
+				}
+			}
+		}
 		for _, one := range calls {
 			n, ok := c.abi.Number(one.name)
 			want, exists := numbers["SYS_"+strings.ToUpper(one.name)]

@@ -5,10 +5,8 @@ package files
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"math"
 	"os"
 	"runtime"
 	"strconv"
@@ -233,19 +231,9 @@ func (c caller) currentSyscall() (name string, args [4]uint64, err error) {
 	for i := 0; i < len(args) && err == nil; i++ {
 		args[i], err = strconv.ParseUint(fields[1+i], 0, 64)
 	}
-	kernel := abi.For(runtime.GOARCH)
-	if len(fields[stackPointer]) <= len("0xffffffff") && c.is32Bit() { // the first test spares most programs the second
-		return kernel[1].Name(int32(number)), args, err
-	}
-	return kernel[0].Name(int32(number)), args, err
-}
-
-// is32Bit reports whether the thread runs a 32-bit program. It looks at the auxiliary vector, which consists of pairs
-// of words: a small type and a value. Reading the program's file instead could wait for the request that is being
-// served.
-func (c caller) is32Bit() bool {
-	vector, err := os.ReadFile("/proc/" + strconv.Itoa(int(c.threadID)) + "/auxv")
-	return err == nil && len(vector) >= 8 && binary.NativeEndian.Uint64(vector) > math.MaxUint32
+	stack, _ := strconv.ParseUint(fields[stackPointer], 0, 64)
+	program := abi.For(runtime.GOARCH).OfThread("/proc/"+strconv.Itoa(int(c.threadID)), stack)
+	return program.Name(int32(number)), args, err
 }
 
 // readPath returns the path at an address in the thread's memory, or "" if it cannot be read.
