@@ -18,7 +18,7 @@ PASSES ?= 30
 BUBBLES ?= 300
 
 .POSIX:
-.PHONY: help build demo install dist test test-system test-users test-nightly repeat bubbles clusters race lint fuzz fuzz-short plant sim scale fair gossip-sim cover bench forks graphs peers rates startup real entitled polite uts netns carried carry-speed distcc recipes differential differential-home differential-copies chaos hosts racks shares unequal crowd many-jobs decide offload page answers compare compare-quick wan testbed testbed-down arm64 installs nightly ci clean
+.PHONY: help build demo install dist test test-system test-users test-nightly repeat bubbles clusters race lint fuzz fuzz-short plant sim scale fair gossip-sim cover bench forks graphs peers rates startup real entitled polite uts netns carried carry-speed distcc recipes differential differential-home differential-copies differential-fs differential-nfs chaos hosts racks shares unequal crowd many-jobs decide offload page answers compare compare-quick wan testbed testbed-down arm64 installs nightly ci clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-13s %s\n", $$1, $$2 }' Makefile
@@ -46,7 +46,7 @@ test-system: ## tier 2: tests with processes, sockets, compilers or privileges, 
 	.ci/test system -timeout 30m
 	$(GO) test -tags stepper ./exec/deque/... ./exec/park/... ./exec/stepper/...
 
-nightly: repeat bubbles test-nightly test-users race clusters racks shares unequal many-jobs chaos carried differential differential-home differential-copies recipes offload page arm64 installs plant sim fair gossip-sim uts fuzz-short ## tier 3: hours in all, but each part takes less than one (root)
+nightly: repeat bubbles test-nightly test-users race clusters racks shares unequal many-jobs chaos carried differential differential-home differential-copies differential-fs differential-nfs recipes offload page arm64 installs plant sim fair gossip-sim uts fuzz-short ## tier 3: hours in all, but each part takes less than one (root)
 
 repeat: ## tier 1, PASSES (30) times in shuffled order
 	$(GO) test -count=$(PASSES) -shuffle=on -timeout 0 ./...
@@ -165,6 +165,12 @@ differential-home: ## the differential test with filch submit --home (root; half
 differential-copies: ## the differential test with filch submit --home --copies (root; under an hour)
 	$(MAKE) differential MODES=copies
 
+differential-fs: ## 200 seeds of the differential test on each of ext4 with coarse timestamps, btrfs, XFS and tmpfs (root, btrfs-progs, xfsprogs)
+	for fs in coarse btrfs xfs tmpfs; do FILCH_DIFFERENTIAL_FS=$$fs $(MAKE) differential SCENARIOS=200 || exit; done
+
+differential-nfs: ## 200 seeds of the differential test on NFSv4, in a virtual machine (root, Debian, QEMU)
+	FILCH_DIFFERENTIAL=200 FILCH_DIFFERENTIAL_SEED=$(SEED) testbed/differential/nfs-guest
+
 chaos: ## ROUNDS (50) rounds of lost, sleeping and cut off machines against real nodes at work, from SEED on: with commands, with functions, and with submitted jobs (root)
 	FILCH_CHAOS=$(ROUNDS) FILCH_CHAOS_SEED=$(SEED) $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/chaos
 
@@ -211,7 +217,7 @@ arm64: ## a WebAssembly program on a node of this processor and one of arm64 (qe
 
 installs: ## an armv7 node under qemu-user beside one of this processor, a job with the installed Debian package, and 32-bit programs in a view (root, qemu-user; minutes)
 	FILCH_ARMV7=build FILCH_PACKAGE=build $(GO) test -tags system,nightly -count=1 -v -timeout 60m -run 'Armv7|DebianPackage' ./testbed/compat
-	FILCH_CALL32=build $(GO) test -tags system,nightly -count=1 -v -run 32Bits ./exec/view
+	FILCH_CALL32=build $(GO) test -tags system,nightly -count=1 -v -run 32Bits ./exec/view ./exec/input
 
 ci: ## what every change has to pass
 	.ci/run

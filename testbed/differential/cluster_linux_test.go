@@ -45,6 +45,7 @@ func startCluster(t *testing.T, filch, actor string) *cluster {
 	spaces.Run(t, "cp "+filch+" "+c.filch)
 	spaces.Run(t, "cp "+actor+" "+c.actor)
 	spaces.Run(t, "mkdir -p /run/filch/user "+c.work)
+	mountProjects(t, c.work)
 	spaces.Run(t, "chmod 755 "+filepath.Dir(top))
 	spaces.Run(t, "chown 65534:65534 /run/filch/user")
 	spaces.Run(t, "mknod -m 666 /run/fuse c 10 229") // ordinary users may not open /dev/fuse on all machines

@@ -27,6 +27,10 @@ const (
 	modeVariable   = "FILCH_DIFFERENTIAL_MODE"   // the modes in which each seed is played, separated by commas; the default is run
 	themeVariable  = "FILCH_DIFFERENTIAL_THEME"  // if set, only seeds with this main theme are played
 	binaryVariable = "FILCH_DIFFERENTIAL_BINARY" // the absolute path of a filch to test instead of this tree's
+
+	// fileSystemVariable names the file system of the projects: coarse, btrfs, xfs, tmpfs, or the absolute path of a
+	// directory. The default is the file system of the temporary directory.
+	fileSystemVariable = "FILCH_DIFFERENTIAL_FS"
 )
 
 // failFastVariable passes the flag -failfast on to the process inside the namespaces.

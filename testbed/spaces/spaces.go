@@ -28,6 +28,9 @@ import (
 // programs under test.
 const insideVariable = "FILCH_INSIDE"
 
+// prebuiltVariable may name a directory that has the programs for Isolated, where building them would be too slow.
+const prebuiltVariable = "FILCH_PREBUILT"
+
 // Isolated calls inside in a copy of the test that runs as process 1 of new namespaces. It first builds the given main
 // packages, which are named as for go build in the test's directory, and passes the paths of the programs to inside.
 // The copy dies with the calling process. whole is the timeout for the build and the test together.
@@ -43,6 +46,10 @@ func Isolated(t *testing.T, whole time.Duration, inside func(t *testing.T, progr
 	defer cancel()
 	var programs []string
 	for _, p := range packages {
+		if dir := os.Getenv(prebuiltVariable); dir != "" {
+			programs = append(programs, filepath.Join(dir, filepath.Base(p)))
+			continue
+		}
 		program := filepath.Join(t.TempDir(), filepath.Base(p))
 		build := exec.CommandContext(ctx, "go", "build", "-o", program, p)
 		build.Env = append(os.Environ(), "CGO_ENABLED=0")
