@@ -6,11 +6,15 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/filchsched/filch/internal/fstype"
+	"github.com/filchsched/filch/internal/openfiles"
 )
 
 // InUse reports whether any process has a regular file open or mapped for writing, or holds an exclusive lock on it. f
-// must be open for reading. For another user's file, and on a network file system, only locks are detected.
+// must be open for reading. For another user's file, and for writers on other machines, only locks are detected.
 func InUse(f *os.File) bool { return isInUse(int(f.Fd())) }
+
+// openFiles holds the files that other processes are using, for file systems without leases.
+var openFiles openfiles.Table
 
 func isInUse(fd int) bool {
 	// Other errors mean that the file system has no locks, so no process can hold one.
@@ -21,7 +25,7 @@ func isInUse(fd int) bool {
 	var fs unix.Statfs_t
 	// NFS refuses file leases for other reasons than a writer.
 	if unix.Fstatfs(fd, &fs) != nil || !fstype.IsLocal(fs.Type) {
-		return false
+		return openFiles.AccessTo(fd) == openfiles.Writing
 	}
 	// The kernel refuses a read lease (see fcntl(2)) while the file has a writer. A writer that arrives during the
 	// lease causes a signal to this process, so choose the harmless SIGURG.

@@ -168,7 +168,11 @@ func (s *series) playBatch(seeds []uint64) error {
 	}
 	var plays []*Play
 	for _, seed := range seeds {
-		play, err := NewPlay(s.mode.scenario(seed), filepath.Join(p.dir, fmt.Sprint("seed", seed)))
+		scenario := s.mode.scenario(seed)
+		if isOnNetwork(p.dir) {
+			scenario = scenario.WithReadWriteLocks()
+		}
+		play, err := NewPlay(scenario, filepath.Join(p.dir, fmt.Sprint("seed", seed)))
 		if err != nil {
 			return err
 		}

@@ -5,8 +5,10 @@ package differential
 import (
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 
+	"github.com/filchsched/filch/internal/fstype"
 	"github.com/filchsched/filch/testbed/spaces"
 	"github.com/filchsched/filch/testbed/steady"
 )
@@ -53,4 +55,9 @@ func mountProjects(t *testing.T, dir string) {
 		t.Fatalf("%s is %q, but must be coarse, btrfs, xfs, tmpfs or an absolute path", fileSystemVariable, name)
 	}
 	t.Cleanup(func() { spaces.Run(t, "umount -l "+dir) })
+}
+
+func isOnNetwork(dir string) bool {
+	var fs syscall.Statfs_t
+	return syscall.Statfs(dir, &fs) == nil && fstype.IsNetwork(fs.Type)
 }

@@ -16,6 +16,21 @@ type Scenario struct {
 	Schedule []Step
 }
 
+// WithReadWriteLocks returns s with the lock file always opened for reading and writing. NFS refuses other locks, as the
+// manual of flock(2) explains, and the model does not.
+func (s Scenario) WithReadWriteLocks() Scenario {
+	s.Programs = slices.Clone(s.Programs)
+	for i := range s.Programs {
+		s.Programs[i] = slices.Clone(s.Programs[i])
+		for k := range s.Programs[i] {
+			if op := &s.Programs[i][k]; op.Kind == Open && op.Name == lockFile {
+				op.Flags = op.Flags&^WriteOnly | ReadWrite
+			}
+		}
+	}
+	return s
+}
+
 // editor is the index of the program that always runs at home, outside of filch.
 const editor = 0
 

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/filchsched/filch/internal/fstype"
+	"github.com/filchsched/filch/internal/openfiles"
 )
 
 // A fileLease is an open file that no other process was using when it was opened. It holds a Linux file lease (see
@@ -21,6 +22,8 @@ type fileLease struct {
 	breakingUse Use  // which accesses by other processes break the file lease
 	locked      bool // the file is locked with flock(2)
 }
+
+type openFileTable = openfiles.Table
 
 // open opens a file without waiting for another process to give up its file lease (see fcntl(2)).
 func (tx *Tx) open(name string) (fd int, err error) {
@@ -50,21 +53,26 @@ func (tx *Tx) openWithFileLease(name string, use Use) (*fileLease, error) {
 		return nil, nil
 	}
 	l := &fileLease{fd: fd, kind: unix.F_UNLCK, breakingUse: use}
-	if !l.acquire() {
+	if !l.acquire(&tx.openFiles) {
 		l.release()
 		return nil, ErrBusy
 	}
 	return l, nil
 }
 
-// acquire takes the strongest file lease or lock that is available, and reports whether the file is idle.
-func (l *fileLease) acquire() bool {
+// acquire takes the strongest file lease or lock that is available, and reports whether the file is idle. On a file
+// system without leases, it looks the file up in others.
+func (l *fileLease) acquire(others *openFileTable) bool {
 	// The kernel grants a write lease only if no other process has the file open, so none can hold a lock on it.
 	err := l.set(unix.F_WRLCK)
 	if err == nil {
 		return true
 	}
-	if err == unix.EAGAIN && !isOnNetworkFS(l.fd) && (l.breakingUse == Readers || l.set(unix.F_RDLCK) == unix.EAGAIN) {
+	if err == unix.EINVAL || isOnNetworkFS(l.fd) {
+		if access := others.AccessTo(l.fd); access == openfiles.Writing || access == openfiles.Reading && l.breakingUse == Readers {
+			return false
+		}
+	} else if err == unix.EAGAIN && (l.breakingUse == Readers || l.set(unix.F_RDLCK) == unix.EAGAIN) {
 		return false
 	}
 	lock := unix.Flock_t{Type: unix.F_WRLCK}

@@ -46,3 +46,5 @@ func (Attributes) Owned() bool { return true }
 
 // CopyTo does nothing on this system.
 func (Attributes) CopyTo(*os.File) error { return nil }
+
+type openFileTable struct{}

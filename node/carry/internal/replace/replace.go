@@ -50,6 +50,8 @@ type Root interface {
 // A Tx is a sequence of changes below a Root. Its paths are relative to the Root and separated by slashes. It must not
 // be used concurrently.
 type Tx struct {
+	openFiles openFileTable // the files that other processes use; filled only for file systems without leases
+
 	root      Root
 	dirs      map[string]*openDir // open directories by path
 	lastDir   *openDir            // the directory that was used last
