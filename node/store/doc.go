@@ -14,16 +14,16 @@
 //	err = s.Sync(f)                 // makes a file durable, however it arrived
 //
 // The user's input files stay where they are. Places reads each of them once to compute its hashes, and reads its
-// pieces again on demand.
+// pieces again on demand. An Index remembers the hashes of other machines' files across restarts.
 //
 // # Invariants
 //
 //   - Data that is read has the requested hash. Each process verifies a piece once, and again whenever its file has
 //     changed (verify.go).
-//   - A piece that has its final name is complete, even after kill -9 or a power failure, because it is written under a
-//     temporary name and then renamed. Put syncs a piece before renaming it. Add does not, because the piece can be
-//     fetched again, and a sync takes longer than fetching a small file. A piece's permissions record whether it was
-//     synced, and after a reboot Open deletes the unsynced pieces.
+//   - A piece that has its final name is complete, even after kill -9, because it is written under a temporary name and
+//     then renamed. Put syncs a piece before renaming it, so that it also survives a power failure. Add does not,
+//     because the piece can be fetched again, and a sync takes longer than fetching a small file. A piece's permissions
+//     record whether it was synced. Unsynced pieces are kept across a reboot, and Pin verifies them first.
 //   - A pinned piece is never evicted. Other pieces are evicted when room is needed, least recently used first.
 //   - The store uses up to a tenth of its disk, and leaves a twentieth of the disk free. Reserved room counts as used,
 //     so two tasks never deadlock with half of their inputs each.

@@ -305,7 +305,8 @@ type Pin struct {
 }
 
 // Pin protects files from eviction, whether or not their pieces are present, and reserves room for the missing pieces.
-// If there is not enough room, it returns a *FullError and pins nothing.
+// If there is not enough room, it returns a *FullError and pins nothing. Pieces that a power failure has damaged count
+// as missing from then on.
 func (s *Store) Pin(files ...File) (*Pin, error) {
 	pin := &Pin{store: s}
 	var sizes []int64
@@ -320,6 +321,7 @@ func (s *Store) Pin(files ...File) (*Pin, error) {
 	if err := s.pinPieces(pin.pieces, sizes); err != nil {
 		return nil, err
 	}
+	s.Inspect(File{Pieces: s.possiblyTornPieces(pin.pieces)})
 	return pin, nil
 }
 

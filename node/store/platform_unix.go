@@ -104,9 +104,3 @@ func StampOf(path string) Stamp {
 	}
 	return Stamp{uint64(s.Ino), s.Ctim.Nano()}
 }
-
-// bootID returns the machine's current boot ID, or "" if the system has none.
-func bootID() string {
-	id, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	return string(id)
-}

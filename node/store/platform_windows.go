@@ -64,6 +64,3 @@ type Stamp struct{}
 
 // StampOf returns the zero value.
 func StampOf(string) Stamp { return Stamp{} }
-
-// bootID returns "", because no boot ID is available on Windows.
-func bootID() string { return "" }

@@ -15,7 +15,7 @@ import (
 
 // TestReaderReadsAnyPart: across pieces, concurrently, and until the end.
 func TestReaderReadsAnyPart(t *testing.T) {
-	s := (&disk{total: 1 << 40}).reopen(t, t.TempDir(), "1")
+	s := (&disk{total: 1 << 40}).reopen(t, t.TempDir())
 	data := make([]byte, 2*PieceSize+100)
 	rand.NewChaCha8([32]byte{}).Read(data)
 	pin, err := s.PutLoose(bytes.NewReader(data))
@@ -53,7 +53,7 @@ func TestReaderReadsAnyPart(t *testing.T) {
 
 // TestRelieveMakesRoom: before anything is refused.
 func TestRelieveMakesRoom(t *testing.T) {
-	s := roomFor(2).reopen(t, t.TempDir(), "1")
+	s := roomFor(2).reopen(t, t.TempDir())
 	old, called := put(t, s, "old"), 0
 	s.Relieve = func() { called++; old.Release() }
 	put(t, s, "a")
@@ -93,7 +93,7 @@ func TestOpenPlaceChecksThePiece(t *testing.T) {
 
 // TestOnlyWhatIsNeededRelieves: to look for garbage takes the whole process some milliseconds, so a full disk must not ask for it with each file that commands read.
 func TestOnlyWhatIsNeededRelieves(t *testing.T) {
-	s := roomFor(0).reopen(t, t.TempDir(), "1")
+	s := roomFor(0).reopen(t, t.TempDir())
 	called := 0
 	s.Relieve = func() { called++ }
 	if _, err := s.Keep([]byte("again elsewhere")); !errors.As(err, new(*FullError)) || called != 0 {

@@ -28,10 +28,10 @@ const (
 )
 
 // These are names in a store's directory. The pieces of files are in subdirectories named after the first byte of their
-// hash.
+// hash. Earlier releases also have a file named boot, which they create again if it is missing.
 const (
-	tempDirName = "tmp"
-	bootIDFile  = "boot" // a file with the ID of the system boot during which the unsynced data was written
+	tempDirName   = "tmp"
+	indexFileName = "index" // see Index
 )
 
 // A Store holds the contents of files, as pieces of up to PieceSize bytes, in a directory. It is safe for concurrent
@@ -86,10 +86,10 @@ func (e *FullError) Error() string {
 
 // Open opens the store in dir, creating it if necessary.
 func Open(dir string) (*Store, error) {
-	return open(dir, bootID(), func() (int64, int64, error) { return DiskOf(dir) })
+	return open(dir, func() (int64, int64, error) { return DiskOf(dir) })
 }
 
-func open(dir, boot string, disk func() (total, free int64, err error)) (*Store, error) {
+func open(dir string, disk func() (total, free int64, err error)) (*Store, error) {
 	s := &Store{dir: dir, Disk: disk, pieces: make(map[Hash]*piece), idle: list.New(), bySize: make(sizeIndex)}
 	if err := os.RemoveAll(s.path(tempDirName)); err != nil {
 		return nil, err
@@ -97,20 +97,14 @@ func open(dir, boot string, disk func() (total, free int64, err error)) (*Store,
 	if err := os.MkdirAll(s.path(tempDirName), 0o700); err != nil {
 		return nil, err
 	}
-	last, err := os.ReadFile(s.path(bootIDFile))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := s.loadPiecesFromDisk(); err != nil {
 		return nil, err
 	}
-	if err := s.loadPiecesFromDisk(boot != "" && string(last) == boot); err != nil {
-		return nil, err
-	}
-	_, err = s.writeFile(s.path(bootIDFile), []byte(boot), false)
-	return s, err
+	return s, nil
 }
 
-// loadPiecesFromDisk scans the directory for stored file pieces. It deletes unsynced pieces unless ranOn reports that the machine has
-// not rebooted since they were written.
-func (s *Store) loadPiecesFromDisk(ranOn bool) error {
+// loadPiecesFromDisk scans the directory for stored file pieces.
+func (s *Store) loadPiecesFromDisk() error {
 	type one struct {
 		hash Hash
 		used time.Time
@@ -138,12 +132,6 @@ func (s *Store) loadPiecesFromDisk(ranOn bool) error {
 				continue
 			}
 			synced := st.Mode().Perm()&0o200 == 0
-			if !synced && !ranOn {
-				if err := os.Remove(filepath.Join(folder, f.Name())); err != nil {
-					return err
-				}
-				continue
-			}
 			s.pieces[h] = &piece{diskSize: sizeOnDisk(st.Size()), length: st.Size(), present: true, synced: synced}
 			all = append(all, one{h, lastUsed(filepath.Join(folder, f.Name()))})
 		}

@@ -25,7 +25,7 @@ type disk struct{ total, others int64 }
 func sizeOf(t testing.TB, dir string) (size int64) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(p string, d fs.DirEntry, err error) error {
-		if err != nil || !d.Type().IsRegular() || d.Name() == bootIDFile {
+		if err != nil || !d.Type().IsRegular() {
 			return err
 		}
 		st, err := d.Info()
@@ -40,10 +40,10 @@ func sizeOf(t testing.TB, dir string) (size int64) {
 	return size
 }
 
-// reopen opens a store on this disk, after a start of the machine of that name.
-func (d *disk) reopen(t testing.TB, dir, boot string) *Store {
+// reopen opens a store on this disk.
+func (d *disk) reopen(t testing.TB, dir string) *Store {
 	t.Helper()
-	s, err := open(dir, boot, func() (int64, int64, error) { return d.total, d.total - d.others - sizeOf(t, dir), nil })
+	s, err := open(dir, func() (int64, int64, error) { return d.total, d.total - d.others - sizeOf(t, dir), nil })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -73,7 +73,7 @@ func contents(t testing.TB, s *Store, f File) string {
 
 func TestWhatIsStoredComesBack(t *testing.T) {
 	d := &disk{total: 1 << 40}
-	a, b := d.reopen(t, t.TempDir(), "1"), d.reopen(t, t.TempDir(), "1")
+	a, b := d.reopen(t, t.TempDir()), d.reopen(t, t.TempDir())
 	random := rand.NewChaCha8([32]byte{})
 	for _, size := range []int{0, 1, PieceSize - 1, PieceSize, PieceSize + 1, 2*PieceSize + 5} {
 		data := make([]byte, size)
@@ -120,7 +120,7 @@ func TestWhatIsStoredComesBack(t *testing.T) {
 // TestTheOldestGoesFirst has room for four pieces.
 func TestTheOldestGoesFirst(t *testing.T) {
 	d, dir := roomFor(4), t.TempDir()
-	s := d.reopen(t, dir, "1")
+	s := d.reopen(t, dir)
 	files := make(map[string]File)
 	for _, text := range []string{"a", "b", "c", "d"} {
 		pin := put(t, s, text)
@@ -164,7 +164,7 @@ func TestTheOldestGoesFirst(t *testing.T) {
 
 // TestReservedRoomIsTaken has two tasks that need three of four pieces each.
 func TestReservedRoomIsTaken(t *testing.T) {
-	s := roomFor(4).reopen(t, t.TempDir(), "1")
+	s := roomFor(4).reopen(t, t.TempDir())
 	one, _ := Describe(strings.NewReader(strings.Repeat("1", 3*blockSize)))
 	two, _ := Describe(strings.NewReader(strings.Repeat("2", 3*blockSize)))
 	pin, err := s.Pin(one)
@@ -191,10 +191,10 @@ func TestReservedRoomIsTaken(t *testing.T) {
 	s.mustAddUp(t)
 }
 
-// TestAfterARestart the order of use is the same. After one of the machine, what could not be trusted is gone.
+// TestAfterARestart finds all pieces again, except one that a power failure has filled with zeros.
 func TestAfterARestart(t *testing.T) {
 	d, dir := roomFor(9), t.TempDir()
-	s := d.reopen(t, dir, "1")
+	s := d.reopen(t, dir)
 	made := put(t, s, "made here").File
 	fetched, _ := Describe(strings.NewReader("fetched"))
 	if err := s.Add(fetched.Pieces[0], []byte("fetched")); err != nil {
@@ -203,11 +203,19 @@ func TestAfterARestart(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, tempDirName, "half"), []byte("x"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	s = d.reopen(t, dir, "1")
+	s = d.reopen(t, dir)
 	if len(s.Missing(made)) != 0 || len(s.Missing(fetched)) != 0 || sizeOf(t, dir) != 2*blockSize {
 		t.Errorf("after kill -9 %d bytes are left, and what was fetched lacks %v", sizeOf(t, dir), s.Missing(fetched))
 	}
-	s = d.reopen(t, dir, "2")
+	if err := os.WriteFile(s.piecePath(fetched.Pieces[0]), make([]byte, fetched.Size), unsyncedMode); err != nil {
+		t.Fatal(err)
+	}
+	s = d.reopen(t, dir)
+	pin, err := s.Pin(made, fetched)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer pin.Release()
 	if len(s.Missing(made)) != 0 || len(s.Missing(fetched)) != 1 {
 		t.Errorf("after a power failure missing: of what was made %v, of what was fetched %v", s.Missing(made), s.Missing(fetched))
 	}
@@ -219,14 +227,14 @@ func TestAfterARestart(t *testing.T) {
 	if err := s.Sync(loose.File, made); err != nil {
 		t.Fatal(err)
 	}
-	if s = d.reopen(t, dir, "3"); len(s.Missing(fetched)) != 0 || len(s.Missing(loose.File)) != 0 {
+	if s = d.reopen(t, dir); len(s.Missing(fetched)) != 0 || len(s.Missing(loose.File)) != 0 {
 		t.Error("what Put has stored, or Sync, went with a power failure")
 	}
 }
 
 // TestDeletedByHand fetches again what is not on the disk any more.
 func TestDeletedByHand(t *testing.T) {
-	s := roomFor(9).reopen(t, t.TempDir(), "1")
+	s := roomFor(9).reopen(t, t.TempDir())
 	for _, pinned := range []bool{true, false} {
 		pin := put(t, s, "text")
 		if !pinned {
@@ -271,7 +279,7 @@ func (s *Store) mustAddUp(t testing.TB) {
 func TestManyAtOnce(t *testing.T) {
 	dir := t.TempDir()
 	d := roomFor(10)
-	s, err := open(dir, "1", func() (int64, int64, error) { return d.total, d.total, nil })
+	s, err := open(dir, func() (int64, int64, error) { return d.total, d.total, nil })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -310,7 +318,7 @@ func TestManyAtOnce(t *testing.T) {
 	if size := sizeOf(t, dir); size != s.usedBytes || size > 10*blockSize {
 		t.Errorf("%d bytes on the disk, %d counted", size, s.usedBytes)
 	}
-	again := d.reopen(t, dir, "1")
+	again := d.reopen(t, dir)
 	again.mustAddUp(t)
 	if got, want := order(again), order(s); len(got) != len(want) {
 		t.Errorf("%d pieces after a restart, want %d", len(got), len(want))

@@ -102,6 +102,19 @@ func (s *Store) setVerified(p *piece, is stamp) {
 	p.stampAtLastVerify = is
 }
 
+// possiblyTornPieces returns the pieces among all that an earlier process has written without syncing them, and that this
+// process has not verified yet.
+func (s *Store) possiblyTornPieces(all []Hash) (torn []Hash) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, h := range all {
+		if p := s.pieces[h]; p != nil && p.present && !p.synced && p.stampAtLastVerify == (stamp{}) {
+			torn = append(torn, h)
+		}
+	}
+	return torn
+}
+
 // Inspect deletes any pieces of f that are damaged on disk, so that Missing reports them.
 func (s *Store) Inspect(f File) {
 	doubtful := make(map[Hash]bool)

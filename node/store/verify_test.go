@@ -54,7 +54,7 @@ func rewrite(path string, change func([]byte) []byte) error {
 func TestDamageIsNeverRead(t *testing.T) {
 	for _, restarted := range []bool{false, true} {
 		dir := t.TempDir()
-		s := roomFor(99).reopen(t, dir, "1")
+		s := roomFor(99).reopen(t, dir)
 		files := make(map[string]File)
 		for what, harm := range harms {
 			pin, err := s.put(strings.NewReader(what), len(what)%2 == 0)
@@ -67,7 +67,7 @@ func TestDamageIsNeverRead(t *testing.T) {
 			files[what] = pin.File
 		}
 		if restarted {
-			s = roomFor(99).reopen(t, dir, "1")
+			s = roomFor(99).reopen(t, dir)
 		}
 		for what, f := range files {
 			mustMiss(t, s, f, fmt.Sprintf("%s (restarted: %v)", what, restarted))
@@ -101,7 +101,7 @@ func mustMiss(t *testing.T, s *Store, f File, what string) {
 
 // TestInspectFindsDamage: before anything has been read.
 func TestInspectFindsDamage(t *testing.T) {
-	s := roomFor(9).reopen(t, t.TempDir(), "1")
+	s := roomFor(9).reopen(t, t.TempDir())
 	f := put(t, s, "text").File
 	if s.Inspect(f); len(s.Missing(f)) != 0 {
 		t.Error("a whole piece is missing")
@@ -116,7 +116,7 @@ func TestInspectFindsDamage(t *testing.T) {
 
 // TestStoredAgainOverDamage: what the store takes for a piece that is here already is not damaged.
 func TestStoredAgainOverDamage(t *testing.T) {
-	s := roomFor(9).reopen(t, t.TempDir(), "1")
+	s := roomFor(9).reopen(t, t.TempDir())
 	for _, synced := range []bool{false, true} {
 		first := put(t, s, "text")
 		if err := harms["a bit"](s.piecePath(first.File.Pieces[0]), ""); err != nil {
@@ -134,7 +134,7 @@ func TestStoredAgainOverDamage(t *testing.T) {
 
 // TestDamageWhileAFileIsRead: neither what was read before nor an open file hides it.
 func TestDamageWhileAFileIsRead(t *testing.T) {
-	s := roomFor(9).reopen(t, t.TempDir(), "1")
+	s := roomFor(9).reopen(t, t.TempDir())
 	pin := put(t, s, "text")
 	r := s.Open(pin.File)
 	defer r.Close()
@@ -153,7 +153,7 @@ func TestDamageWhileAFileIsRead(t *testing.T) {
 // TestAPieceIsCheckedOnce: not for each use, whatever the store itself does to the file.
 func TestAPieceIsCheckedOnce(t *testing.T) {
 	dir := t.TempDir()
-	s := roomFor(9).reopen(t, dir, "1")
+	s := roomFor(9).reopen(t, dir)
 	pin := put(t, s, "text")
 	h := pin.File.Pieces[0]
 	checked := func(when string) {
@@ -165,7 +165,7 @@ func TestAPieceIsCheckedOnce(t *testing.T) {
 	checked("stored")
 	pin.Release()
 	checked("released")
-	s = roomFor(9).reopen(t, dir, "1")
+	s = roomFor(9).reopen(t, dir)
 	contents(t, s, pin.File)
 	checked("read after a restart")
 	loose, err := s.PutLoose(bytes.NewReader([]byte("loose")))
