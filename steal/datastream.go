@@ -35,7 +35,7 @@ type dataStream struct {
 
 	mu              sync.Mutex
 	queue           []dataRequest
-	reportsInFlight map[core.Piece]struct{} // reports with outputs that are queued or not yet acknowledged
+	reportsInFlight map[core.Piece]uint64 // the dataRequest.acceptedEpoch of each report that is queued or not yet acknowledged
 	closed          bool
 	wakeWriter      chan struct{}
 
@@ -51,6 +51,8 @@ type dataRequest struct {
 	piece   core.Piece // the piece that the report is about
 	report  core.Frame
 	outputs []borrowedOutput
+	// acceptedEpoch is the connection of the report if the peer is known to act on its frames, and otherwise 0.
+	acceptedEpoch uint64
 }
 
 // A borrowedOutput is an output borrowed from the output store while it is being sent.
@@ -65,7 +67,7 @@ func (l *loop) sendOnDataStream(k dataStreamKey, p dataRequest) {
 	if f != nil && f.enqueue(p) {
 		return
 	}
-	f = &dataStream{driver: l.Driver, key: k, reportsInFlight: make(map[core.Piece]struct{}), wakeWriter: make(chan struct{}, 1)}
+	f = &dataStream{driver: l.Driver, key: k, reportsInFlight: make(map[core.Piece]uint64), wakeWriter: make(chan struct{}, 1)}
 	f.enqueue(p)
 	l.dataStreams[k] = f
 	if !l.goUnlessStopped(f.run) {
@@ -82,7 +84,7 @@ func (f *dataStream) enqueue(p dataRequest) bool {
 	}
 	f.queue = append(f.queue, p)
 	if p.fetch == nil {
-		f.reportsInFlight[p.piece] = struct{}{}
+		f.reportsInFlight[p.piece] = p.acceptedEpoch
 	}
 	select {
 	case f.wakeWriter <- struct{}{}:
@@ -117,7 +119,11 @@ func (f *dataStream) noteReceived(last bool) {
 	defer f.mu.Unlock()
 	f.lastReceivedAt = f.driver.config.Clock()
 	if last && len(f.unansweredPieces) > 0 {
-		delete(f.reportsInFlight, f.unansweredPieces[0])
+		piece := f.unansweredPieces[0]
+		if epoch := f.reportsInFlight[piece]; epoch != 0 {
+			f.driver.deliveries.record(piece, delivery{f.key.peer, epoch, f.lastReceivedAt})
+		}
+		delete(f.reportsInFlight, piece)
 		f.unansweredPieces = f.unansweredPieces[1:]
 	}
 	if f.silenceTimer.Stop(); len(f.unansweredPieces) > 0 {
@@ -375,7 +381,7 @@ func (l *loop) sendOutcomesWithOutputs(e core.Send, outcomes []core.Outcome) []c
 	push := l.dataStreams[dataStreamKey{e.To, outputStream}]
 	for k := 0; k < len(outcomes); k++ {
 		o := &outcomes[k]
-		if push != nil && push.isSendingOutputs(o.Piece) {
+		if push != nil && push.isSendingOutputs(o.Piece) || l.deliveries.isRecent(o.Piece, delivery{e.To, e.Frame.Epoch, l.now}) {
 			outcomes = slices.Delete(outcomes, k, k+1)
 			k--
 			continue
@@ -393,7 +399,11 @@ func (l *loop) sendOutcomesWithOutputs(e core.Send, outcomes []core.Outcome) []c
 		f := e.Frame
 		f.Data, f.Seq = true, 1 // the receiver assigns the real sequence number
 		f.Msg = core.Report{Outcomes: []core.Outcome{*o}}
-		l.sendOnDataStream(dataStreamKey{e.To, outputStream}, dataRequest{piece: o.Piece, report: f, outputs: all})
+		request := dataRequest{piece: o.Piece, report: f, outputs: all}
+		if e.Accepted {
+			request.acceptedEpoch = f.Epoch
+		}
+		l.sendOnDataStream(dataStreamKey{e.To, outputStream}, request)
 		outcomes = slices.Delete(outcomes, k, k+1)
 		k--
 	}

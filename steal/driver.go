@@ -60,8 +60,9 @@ type Driver struct {
 	loop     *loop // the event loop; set by Run before anything reads it
 	counters counters
 
-	bodies  *bodyCache
-	outputs *outputStore
+	bodies     *bodyCache
+	outputs    *outputStore
+	deliveries deliveryLog
 
 	// Open streams and running goroutines, tracked so that Run can shut them down.
 	mu         sync.Mutex

@@ -38,6 +38,8 @@ const (
 	// TakeBack preempts a piece because other tasks need its memory or devices. Its End is Cancelled, in which case it
 	// must start again later, unless it had already finished. A piece that cannot be preempted keeps running.
 	TakeBack
+	// Yield stops a command that is stalled (see core.Yield). Its End is then Cancelled. Other pieces keep running.
+	Yield
 )
 
 // A Run is a piece to execute, together with the description of its tasks.
@@ -48,6 +50,8 @@ type Run struct {
 	Reach  *Reach   // lets the driver take back tasks that have not begun; may be nil
 	// SetIdle reports whether the piece is waiting and uses no cores (see core.Idle). It may be nil.
 	SetIdle func(bool)
+	// ReportWait reports that the command is waiting for files (see core.WaitingForFiles). It may be nil.
+	ReportWait func(stalled bool)
 }
 
 // An End is the result of a Run.

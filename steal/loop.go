@@ -244,6 +244,8 @@ func (l *loop) applyEffect(e core.Effect) {
 		l.applyOrderToPiece(e.Piece, Thaw)
 	case core.TakeBack:
 		l.applyOrderToPiece(e.Piece, TakeBack)
+	case core.Yield:
+		l.applyOrderToPiece(e.Piece, Yield)
 	case core.Curtail:
 		l.mailbox.put(mail{callback: func(l *loop) { l.takeBackUnstartedTasks(e.Piece) }})
 	case core.Leash:

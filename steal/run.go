@@ -79,6 +79,9 @@ func (l *loop) passToExecutor(r Run) {
 	if piece := r.Piece; r.Terms.Carries {
 		r.SetIdle = func(on bool) { l.mailbox.put(mail{event: core.Idle{Piece: piece, On: on}}) }
 	}
+	if piece := r.Piece; r.From != "" && r.Terms.Kind == task.KindProc {
+		r.ReportWait = func(stalled bool) { l.mailbox.put(mail{event: core.WaitingForFiles{Piece: piece, Stalled: stalled}}) }
+	}
 	l.config.Executor.Start(r, func(x End) {
 		if !l.mailbox.put(mail{runResult: &x}) {
 			CloseAll(x.Outputs)
@@ -197,6 +200,7 @@ func (l *loop) releaseAckedPieces(pieces []core.Piece) {
 	for _, p := range pieces {
 		if any {
 			l.dropUnheldOutputs(p)
+			l.deliveries.forget(p)
 		}
 		l.forgetPiece(p)
 	}

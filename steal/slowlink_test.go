@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
@@ -144,6 +145,24 @@ func TestASlowTransferIsRelayed(t *testing.T) {
 				}
 				return
 			}
+		}
+	})
+}
+
+// TestOutputsCrossOnce lets a home node take its time to confirm an outcome. The holder repeats its report meanwhile.
+func TestOutputsCrossOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := newMemNet()
+		home, worker := start(t, net, "home", 0), start(t, net, "worker", 1)
+		worker.x.work = func(p core.Piece, h, b []byte) ([]byte, []steal.Output) {
+			time.Sleep(time.Second)
+			v, _ := echo(p, h, b)
+			return v, []steal.Output{{Index: p.Lo, Name: 1, Data: make(steal.Memory, 300_000)}}
+		}
+		meet(home, worker)
+		job := home.submit(core.Terms{Kind: task.KindFunc, Name: "f", Receipts: true}, 1)
+		if n, _ := home.outcomesAfter(30*time.Second, job); n != 1 || worker.d.Stats().OutputsOut != 1 {
+			t.Errorf("there are %d outcomes, and the output was sent %d times", n, worker.d.Stats().OutputsOut)
 		}
 	})
 }

@@ -90,6 +90,15 @@ var (
 	GangNoRoom     = define("gang_no_room", "the node has no room for a task of the gang")
 	NotEntitled    = define("not_entitled", "the job already has its fair share of that machine")
 	ScheduledStart = define("scheduled_start", "resources are reserved for a job that starts soon")
+	NotWarm        = define("not_warm", "the node is still fetching the program's files")
+	WaitedForFiles = define("waited_for_files", "the command was stopped, because it was waiting for files while another node was idle")
+)
+
+// These are the states that a holder reports about a running command. A command that is Stalled has done little else
+// than wait for files, and may be restarted.
+var (
+	WaitsForFiles = define("waits_for_files", "the command is waiting for files")
+	Stalled       = define("stalled", "the command has been waiting for files since it started")
 )
 
 // These are the reasons why an offer brings no tasks.
@@ -153,6 +162,9 @@ type Error struct {
 
 // Wrap returns an *Error for which Of returns c, with the text of err as its Detail.
 func (c Cause) Wrap(err error) error { return &Error{c, err} }
+
+// Err returns an *Error for which Of returns c.
+func (c Cause) Err() error { return c.Wrap(errors.New(c.Detail)) }
 
 func (e *Error) Error() string { return Of(e).String() }
 func (e *Error) Unwrap() error { return e.Err }

@@ -67,6 +67,7 @@ func (c *Core) handleOutcomeAtHome(d *downlink, o *Outcome) {
 	j.recordUsage(o.Ran, o.Len())
 	if onEdge && len(failed) == 0 {
 		c.learnSpeed(j, o.Host, o.Span, o.Ran)
+		j.recordWarmPeer(o.Host)
 	}
 	for _, ok := range o.Span.subtract(failed) {
 		c.commitSuccess(j, o, ok)

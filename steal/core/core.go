@@ -287,6 +287,8 @@ func (c *Core) Step(now time.Duration, ev Event) []Effect {
 		c.handleProved(ev)
 	case Moved:
 		c.recordTransfer(ev)
+	case WaitingForFiles:
+		c.handleWaitingForFiles(ev)
 	case Idle:
 		c.handleIdle(ev)
 	case Supply:

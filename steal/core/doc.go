@@ -58,7 +58,7 @@
 //	      Grant               leases pieces; numbered within the epoch
 //	      Drop                stop and forget these pieces
 //	      Gone                turn to the root home for these pieces
-//	      Recall              hand back the tasks that have not started
+//	      Recall              hand back the tasks that have not started, or that are stalled
 //	      Recorded, StartOK   answer Report and StartAsk
 //	      NoWork, News        answer Offer
 //	      Refused             closes the epoch
@@ -176,7 +176,8 @@
 //
 // Nodes may differ in speed (speeds.go). Near the end of a job, a node gets a task only if faster cores would not finish
 // it first (finishtime.go). A job with no queued tasks starts second attempts at the tasks on slow nodes (stragglers.go)
-// and at its slowest tasks (hedge.go), if they may run twice.
+// and at its slowest tasks (hedge.go), if they may run twice. A peer that lacks the files of a carried command hands it
+// back, or stops it when a core elsewhere becomes idle (coldpeers.go).
 //
 // A node on which too many outputs are waiting for delivery accepts no more work of any kind, because these outputs are
 // never deleted and every task may add another (cordon.go). A cordoned node does not start its own tasks either.

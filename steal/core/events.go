@@ -277,6 +277,8 @@ type (
 		// Holder is the holder's start count (incarnation); 0 if Up is set, or if the frame belongs to no connection.
 		Holder uint64
 		Frame  Frame
+		// Accepted is set with Up if the grantor has acknowledged the connection, and therefore acts on all its frames.
+		Accepted bool
 	}
 	// Run starts the tasks of a piece, in index order. Leash is the key of the lease deadline that stops them, or 0 if
 	// no deadline applies.

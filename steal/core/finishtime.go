@@ -486,6 +486,9 @@ func (f *forecast) mayRunAt(d *downlink) bool {
 	if j == nil {
 		return false // a middle compares the thief only with its own cores
 	}
+	if c.isColdPeer(d.peer, f.terms) {
+		return false
+	}
 	m, isMember := c.cluster.find(d.peer)
 	source, lacksDir := taskSource{job: j}, f.terms.Where.Dir != nil && d.reportedNoDir(j.id, f.terms)
 	return isMember && j.mayRunAt(&m, f.terms) && !source.excludesPeer(d.peer) && hasFunction(d.lastOffer.Functions, f.terms) && !lacksDir

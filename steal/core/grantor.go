@@ -61,6 +61,7 @@ type downlink struct {
 	lastOffer      Offer          // the last offer, which shows the peer's capabilities
 	refusals       []pieceRefusal
 	dirProofs      []dirProof
+	waitReports    []waitReport
 	offerExamined  bool      // serveOffers left the peer's offer pending in this step
 	inOfferingList bool      // the downlink is in core.offeringPeers
 	distanceLevel  uint8     // distance of the peer
@@ -74,7 +75,7 @@ type downlink struct {
 	}
 
 	// The pieces to send at the end of this step, by message type.
-	pendingDrops, pendingGones, pendingRecorded, pendingRecalls []Piece
+	pendingDrops, pendingGones, pendingRecorded, pendingRecalls, pendingYields []Piece
 
 	core         *Core // nil for home.localHolds and home.graceHolds, which are not peers and get no frames
 	dirty        bool  // pieces wait to be sent; see core.dirtyDownlinks
@@ -137,7 +138,7 @@ func (d *downlink) send(m Message) {
 // flush sends the pieces that queuePiece has collected. It must be called before an Ack is sent.
 func (d *downlink) flush() {
 	if !d.epochOpen || d.disconnected {
-		d.pendingDrops, d.pendingGones, d.pendingRecorded, d.pendingRecalls = nil, nil, nil, nil
+		d.pendingDrops, d.pendingGones, d.pendingRecorded, d.pendingRecalls, d.pendingYields = nil, nil, nil, nil, nil
 		return
 	}
 	batch := func(p *[]Piece, m func([]Piece) Message) {
@@ -151,7 +152,8 @@ func (d *downlink) flush() {
 	batch(&d.pendingRecorded, func(p []Piece) Message { return Recorded{p} })
 	batch(&d.pendingDrops, func(p []Piece) Message { return Drop{p} })
 	batch(&d.pendingGones, func(p []Piece) Message { return Gone{p} })
-	batch(&d.pendingRecalls, func(p []Piece) Message { return Recall{p} })
+	batch(&d.pendingRecalls, func(p []Piece) Message { return Recall{Pieces: p} })
+	batch(&d.pendingYields, func(p []Piece) Message { return Recall{Pieces: p, Stalled: true} })
 }
 
 // handleHolderFrame handles a frame from a holder.
@@ -241,7 +243,7 @@ func (c *Core) handleHello(d *downlink, at epochStamp, seq uint64, m *Hello) {
 	d.offers, d.refusals, d.dirProofs = nil, nil, nil
 	d.sentSpeeds.version = 0
 	d.distanceLevel = c.cluster.levelOf(d.peer)
-	d.pendingDrops, d.pendingGones, d.pendingRecorded, d.pendingRecalls = nil, nil, nil, nil
+	d.pendingDrops, d.pendingGones, d.pendingRecorded, d.pendingRecalls, d.pendingYields = nil, nil, nil, nil, nil
 	d.receivedClaims, d.claimsFirstMessage, d.awaitsOwner = m.Claims, *m, false
 	if !m.More {
 		c.reconcileClaims(d)
@@ -428,8 +430,12 @@ func (c *Core) handleHoldEnded(d *downlink, p Piece, h hold, how EndKind, refuse
 func (c *Core) handleEnd(d *downlink, e *End) {
 	if e.Kind == EndStarted { // send no Recorded, which the holder would take for an outcome's receipt
 		c.markStarted(d, e.Piece)
+		if e.Refused != cause.None {
+			c.handleWaitReport(d, e)
+		}
 		return
 	}
+	c.recordColdPeer(d, e)
 	d.queuePiece(&d.pendingRecorded, e.Piece)
 	if e.Refused != cause.None {
 		if e.Refused != cause.OfferStale { // the peer asks again when it has room

@@ -92,7 +92,7 @@ const (
 	EndDropped                     // the piece was dropped at the grantor's request without having started
 	EndKilled                      // the piece was started and then stopped
 	EndLost                        // the piece was granted on to a peer that was then lost
-	EndStarted                     // not a real end: a Recall came after the tasks had started
+	EndStarted                     // not a real end: the tasks are running, which answers a Recall or reports a wait for files
 )
 
 func (k EndKind) String() string {
@@ -227,8 +227,12 @@ type (
 		Piece Piece
 		Hosts []PeerID
 	}
-	// Recall asks the holder to hand back the tasks of these pieces that have not started.
-	Recall struct{ Pieces []Piece }
+	// Recall asks the holder to hand back the tasks of these pieces that have not started. With Stalled, it asks
+	// instead to stop the commands that are stalled (coldpeers.go).
+	Recall struct {
+		Pieces  []Piece
+		Stalled bool
+	}
 	// Refused tells the holder that its connection (epoch) is no longer valid, so that it opens a new one.
 	Refused struct{}
 	// NoWork declines an offer. Standing offers are never declined.

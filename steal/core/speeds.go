@@ -22,6 +22,7 @@ type speedTracker struct {
 	totalCores            int     // the cores of all members
 
 	warmSince    map[programAt]time.Duration // when a node first finished a carried command of a program
+	coldUntil    map[programAt]time.Duration // until when a node gets no commands of a program (coldpeers.go)
 	passedOver   map[programAt]*passOver     // the nodes that were recently denied a task (finishtime.go)
 	trialAt      map[PeerID]time.Duration    // when a node last got a task in order to measure it again
 	firstStopped map[PeerID]JobID            // the first job of which a command was stopped on a node (stragglers.go)
@@ -80,7 +81,7 @@ func (t *speedTracker) init(cfg *Config) {
 	}
 	t.reportedVersion = t.table.Version()
 	t.warmSince, t.passedOver = make(map[programAt]time.Duration), make(map[programAt]*passOver)
-	t.firstStopped = make(map[PeerID]JobID)
+	t.firstStopped, t.coldUntil = make(map[PeerID]JobID), make(map[programAt]time.Duration)
 	t.trialAt, t.invitedAt = make(map[PeerID]time.Duration), make(map[PeerID]time.Duration)
 }
 

@@ -92,6 +92,9 @@ type Terms struct {
 	Root JobID
 	Hops uint32
 
+	// MayYield is set in a grant if the holder may hand the commands back because it lacks their files (coldpeers.go).
+	MayYield bool
+
 	// Only the home node acts on the remaining fields; see withoutHomeFields.
 	Prefer []string      // "key=value" labels of the nodes that get tasks first (prefer.go)
 	Spread string        // a label key; tasks are spread evenly over its values

@@ -373,7 +373,7 @@ func (u *uplink) send(m Message) {
 		u.controlSeq++
 		f.Seq = u.controlSeq
 	}
-	u.emit(Send{To: u.peer, Up: true, Frame: f})
+	u.emit(Send{To: u.peer, Up: true, Frame: f, Accepted: u.ackedInEpoch})
 }
 
 func (u *uplink) queueOutcome(o Outcome) {
@@ -452,7 +452,11 @@ func (c *Core) handleGrantorFrame(from PeerID, f *Frame) {
 		u.allowStart(m.Piece)
 	case Recall:
 		for _, p := range m.Pieces {
-			c.handleRecall(u, p)
+			if m.Stalled {
+				c.handleYield(u, p)
+			} else {
+				c.handleRecall(u, p)
+			}
 		}
 		u.pruneEmptyJobs()
 	case Refused:

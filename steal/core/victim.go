@@ -214,6 +214,10 @@ func (s *grantBuilder) isFull() bool {
 // ineligibleReason returns the reason why the waiting tasks in src cannot go to this thief, or cause.None if they can.
 func (s *grantBuilder) ineligibleReason(src *taskSource) cause.Cause {
 	t := src.terms
+	if s.core.isColdPeer(s.link.peer, t) {
+		s.core.serveOffersAt(s.core.speeds.coldUntil[programAt{t.Name, s.link.peer}])
+		return cause.NotWarm
+	}
 	if src.job != nil {
 		if src.excludesPeer(s.link.peer) {
 			return cause.CannotStartJob
@@ -321,6 +325,10 @@ func (s *grantBuilder) addFromSource(src *taskSource) {
 			s.recordRefusal(src, cause.CannotStartJob)
 			continue
 		}
+		if src.job != nil && s.core.needsWarmPeer(src.job, part, s.link.peer) {
+			s.recordRefusal(src, cause.NotWarm)
+			continue
+		}
 		if s.link.recentlyRefused(s.core.now, id, part) {
 			s.recordRefusal(src, cause.RecentlyRefused)
 			s.core.serveOffersAt(s.core.now + refusalTTL)
@@ -389,6 +397,7 @@ func (s *grantBuilder) addPart(src *taskSource, span Span, suspect bool) {
 	if j := src.job; j != nil {
 		c.beginGathering(j, span.Lo)
 		p.Terms, p.Fails = j.terms.withoutHomeFields(), j.noteAt(span.Lo).Fails
+		p.Terms.MayYield = c.mayYield(j)
 		h.attempt = j.issueAttempt(span.Len())
 		p.Warrant = c.issueWarrant(j.id, span, h.attempt, s.link.peer)
 		p.Depth = 1

@@ -122,7 +122,10 @@ func init() {
 			func(m *core.StartOK) bool { return len(m.Hosts) > 0 }, // the nodes of a gang
 			func(c *coder, m *core.StartOK) { codeList(c, &m.Hosts, maxGangHosts, 1, (*coder).codePeerID) },
 		}),
-		newRecordCodec(tagRecall, 1, func(c *coder, m *core.Recall) { c.codePieces(&m.Pieces) }),
+		newRecordCodec(tagRecall, 1, func(c *coder, m *core.Recall) { c.codePieces(&m.Pieces) }, optionalField[core.Recall]{
+			func(m *core.Recall) bool { return m.Stalled },
+			func(c *coder, m *core.Recall) { c.Bool(&m.Stalled) },
+		}),
 		newRecordCodec(tagRefused, 0, func(*coder, *core.Refused) {}),
 		newRecordCodec(tagNoWork, 3, (*coder).codeNoWork, serviceField(func(m *core.NoWork) *core.Service { return &m.Service }),
 			weightField(func(m *core.NoWork) *core.Weight { return &m.Weight }), causeField(func(m *core.NoWork) *cause.Cause { return &m.Reason })),

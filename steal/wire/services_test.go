@@ -22,6 +22,7 @@ func TestReportsOnJobsTravel(t *testing.T) {
 		core.Beat{Descendants: []core.JobCores{{Job: root, Cores: -1500}}},
 		core.Offer{Occupants: []core.Occupant{{JobService: s, Yields: 2000, Uses: 4000}}},
 		core.Invite{Reclaim: &s},
+		core.Recall{Pieces: []core.Piece{{Span: core.Span{Hi: 1}}}, Stalled: true},
 		core.Grant{Speeds: &core.ProgramSpeeds{Program: "xz", Nodes: []core.NodeSpeed{{Node: "board", Estimate: speed.Estimate{Log: -1.6, Variance: 0.01, Measured: true}, Work: 6, Age: 5}}}},
 		core.Grant{Parts: []core.Part{child(0, 3), child(1, 4)}},
 	} {
@@ -55,5 +56,13 @@ func TestTheRootJobDoesNotNumberAPeer(t *testing.T) {
 	c.codeTerms(&core.Terms{Name: "f", Child: true, Root: core.JobID{Home: "root", Seq: 7}})
 	if c.Err != nil || len(c.seenPeers) != 0 {
 		t.Errorf("the terms number the peers %q; error: %v", c.seenPeers, c.Err)
+	}
+}
+
+func TestMayYieldCrossesTheWire(t *testing.T) {
+	terms := core.Terms{Name: "f", MayYield: true, Needs: task.Resources{Cores: task.One}}
+	sent := Frame{Frame: core.Frame{Msg: core.Grant{Parts: []core.Part{{Piece: core.Piece{Span: core.Span{Hi: 1}}, Terms: terms}}}}}
+	if got, err := NewDecoder().Decode(encoded(t, sent)); err != nil || !reflect.DeepEqual(got, sent) {
+		t.Errorf("got %+v, %v; want %+v", got, err, sent)
 	}
 }

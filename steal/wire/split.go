@@ -106,7 +106,7 @@ func halveMessage(m core.Message) (first, second core.Message) {
 		}
 	case core.Recall:
 		if n := len(m.Pieces) / 2; n > 0 {
-			return core.Recall{Pieces: m.Pieces[:n]}, core.Recall{Pieces: m.Pieces[n:]}
+			return core.Recall{Pieces: m.Pieces[:n], Stalled: m.Stalled}, core.Recall{Pieces: m.Pieces[n:], Stalled: m.Stalled}
 		}
 	}
 	return nil, nil

@@ -137,7 +137,10 @@ func (c *coder) codeTerms(t *core.Terms) {
 		c.U64(&t.Root.Seq)
 		c.U32(&t.Hops)
 	}
-	for _, known := range []int{fieldsThroughRoot, fieldsThroughGang, fieldsThroughPlacement, fieldsThroughTenant, fieldsThroughNeeds} {
+	if x >= fieldsThroughMayYield {
+		c.Bool(&t.MayYield)
+	}
+	for _, known := range []int{fieldsThroughMayYield, fieldsThroughRoot, fieldsThroughGang, fieldsThroughPlacement, fieldsThroughTenant, fieldsThroughNeeds} {
 		if x >= known {
 			c.Close(x - known)
 			return
@@ -147,19 +150,22 @@ func (c *coder) codeTerms(t *core.Terms) {
 
 // The number of optional fields of Terms, up to and including each group. They follow Child and Sleep, which every
 // release since the second writes. The groups are the exact needs, the tenant, the placement options that only the home
-// node uses, the gang size and the job that is charged for spawned tasks (Root).
+// node uses, the gang size, the job that is charged for spawned tasks (Root), and MayYield.
 const (
 	fieldsThroughNeeds     = 1
 	fieldsThroughTenant    = fieldsThroughNeeds + 2
 	fieldsThroughPlacement = fieldsThroughTenant + 3
 	fieldsThroughGang      = fieldsThroughPlacement + 1
 	fieldsThroughRoot      = fieldsThroughGang + 3
+	fieldsThroughMayYield  = fieldsThroughRoot + 1
 )
 
 // optionalTermsFields returns the number of optional fields needed to encode t. Trailing groups that are not set are
 // omitted.
 func optionalTermsFields(t *core.Terms) int {
 	switch {
+	case t.MayYield:
+		return fieldsThroughMayYield
 	case t.Root != core.JobID{}:
 		return fieldsThroughRoot
 	case t.Gang > 0:

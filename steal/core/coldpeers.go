@@ -1,0 +1,214 @@
+package core
+
+import (
+	"slices"
+	"time"
+
+	"github.com/filchsched/filch/internal/cause"
+)
+
+// This file keeps a job from waiting for a cold peer: one that has to fetch the files of a carried command over a slow
+// link. Only the peer knows which files it lacks, so it takes the first step in both of these rules:
+//
+//   - A peer that is still fetching a program's files hands its commands back with cause.NotWarm. It gets no commands of
+//     that program for a moment, and forecasts do not count on its cores.
+//   - A peer reports the running commands that wait for files. If a core has nothing else to do, the home node asks for
+//     one that is stalled. The peer stops it if that is still safe, and the task is queued when its end is reported, as
+//     after any other stop. That happens at most once for each task.
+//
+// Both rules apply only if the home node could run the commands itself (Terms.MayYield).
+
+const (
+	// coldPeerPause is how long a peer gets no commands of a program after it has reported cause.NotWarm.
+	coldPeerPause = time.Second
+	// WaitReportInterval is how often the driver repeats WaitingForFiles, and waitReportTTL is how long one report counts.
+	WaitReportInterval, waitReportTTL = 250 * time.Millisecond, 1500 * time.Millisecond
+)
+
+// WaitingForFiles is an Event that reports that the command of a running piece is waiting for files from its home node.
+// Stalled means that a Yield would stop it now.
+type WaitingForFiles struct {
+	Piece   Piece
+	Stalled bool
+}
+
+// Yield is an Effect that stops a running command if it has spent nearly all its life waiting for files and can be
+// restarted without harm. The driver then answers with Finished. Otherwise the command continues.
+type Yield struct{ Piece Piece }
+
+func (WaitingForFiles) event() {}
+func (Yield) effect()          {}
+
+// A waitReport records that a peer's command is waiting for files.
+type waitReport struct {
+	piece                 Piece
+	expiresAt             time.Duration
+	wasAsked              bool          // the peer has been asked to stop the command
+	reservesIdleCoreUntil time.Duration // the time by which the peer should have stopped it
+}
+
+// handleWaitingForFiles passes the driver's report on to the grantor of the piece.
+func (c *Core) handleWaitingForFiles(ev WaitingForFiles) {
+	why := cause.WaitsForFiles
+	if ev.Stalled {
+		why = cause.Stalled
+	}
+	for _, u := range c.activeUplinks {
+		h := u.findJob(ev.Piece.Job)
+		if h == nil || u.state != linkOpen {
+			continue
+		}
+		if k := h.searchSlot(ev.Piece.Lo); k < len(h.slots) && h.pieceOf(&h.slots[k]) == ev.Piece && h.slots[k].state == ClaimRunning {
+			u.queueEnd(End{Piece: ev.Piece, Kind: EndStarted, Refused: why, Warrant: h.slots[k].warrant})
+		}
+	}
+}
+
+// handleWaitReport handles a holder's report that a command is waiting for files. A middle passes it on.
+func (c *Core) handleWaitReport(d *downlink, e *End) {
+	j := c.jobs[e.Job]
+	if j == nil {
+		c.forEachSubGrant(e.Piece, d.peer, func(u *uplink, h *heldJob, q *slot) bool {
+			u.queueEnd(End{Piece: h.pieceOf(q), Kind: EndStarted, Refused: e.Refused, Warrant: q.warrant})
+			return true
+		})
+		return
+	}
+	if e.Len() != 1 || !d.holdsPiece(e.Piece) {
+		return
+	}
+	d.waitReports = slices.DeleteFunc(d.waitReports, func(r waitReport) bool { return !d.holdsPiece(r.piece) })
+	k := slices.IndexFunc(d.waitReports, func(r waitReport) bool { return r.piece == e.Piece })
+	if k < 0 {
+		k, d.waitReports = len(d.waitReports), append(d.waitReports, waitReport{piece: e.Piece})
+	}
+	report := &d.waitReports[k]
+	report.expiresAt = c.now + waitReportTTL
+	if !e.Refused.Is(cause.Stalled) || c.now < report.reservesIdleCoreUntil || !c.mayRestartStalled(j, e.Lo) {
+		return
+	}
+	if c.idleWarmSlots(j, d) > c.pendingYields() {
+		report.wasAsked, report.reservesIdleCoreUntil = true, c.now+waitReportTTL
+		d.queuePiece(&d.pendingYields, e.Piece)
+	}
+}
+
+// mayYield reports whether peers may hand back a job's commands because they lack files.
+func (c *Core) mayYield(j *job) bool {
+	t := &j.terms
+	return t.Carries && t.Gang == 0 && c.cores > 0 && c.jobExclusionReason(j) == cause.None
+}
+
+// mayRestartStalled reports whether task i may be stopped, so that an idle core can start it again.
+func (c *Core) mayRestartStalled(j *job, i uint64) bool {
+	wasRestarted, _ := j.restarted.Get(i)
+	return !wasRestarted && c.mayYield(j) && !j.hasQueuedTasks() && !j.paused && !j.cancelled && !j.inherited
+}
+
+// idleWarmSlots returns how many more of a job's tasks could start at once on this node, and on warm peers other than cold.
+func (c *Core) idleWarmSlots(j *job, cold *downlink) (n int) {
+	f := forecast{core: c, job: j, id: j.id, terms: &j.terms}
+	if free := c.freeCores(); free > 0 && c.fits(&j.terms) {
+		n = int(min(uint64(f.slotsOn(free)), c.localRoomAfterStop(j)))
+	}
+	for _, d := range c.offeringPeers {
+		if _, isIdle := f.offeringNode(d); isIdle && d != cold && j.warmPeers[d.peer] {
+			n += f.slotsOn(int(d.offers[0].Cores))
+		}
+	}
+	return n
+}
+
+// localRoomAfterStop returns how many more tasks of a job its limit for this node allows. The limit for the whole cluster
+// does not matter, because a stopped task frees its own place.
+func (c *Core) localRoomAfterStop(j *job) uint64 {
+	if j.terms.Here == 0 {
+		return maxPoolCores
+	}
+	most := uint64(j.terms.Here)
+	return most - min(most, c.localHolds.heldTasks(j.id))
+}
+
+// pendingYields returns how many commands are about to be stopped for idle cores.
+func (c *Core) pendingYields() (n int) {
+	for _, d := range c.activeDownlinks {
+		for _, r := range d.waitReports {
+			if c.now < r.reservesIdleCoreUntil && d.holdsPiece(r.piece) {
+				n++
+			}
+		}
+	}
+	return n
+}
+
+// handleYield asks the node that runs a held piece to stop it, if it is stalled.
+func (c *Core) handleYield(u *uplink, p Piece) {
+	h := u.findJob(p.Job)
+	if h == nil {
+		return
+	}
+	h.updateSlots(p.Span, p.Attempt, func(q *slot) bool {
+		if q.state == ClaimRunning {
+			c.emit(Yield{h.pieceOf(q)})
+		} else if d := c.downlinks[q.subHolder]; d != nil && q.state == ClaimSub {
+			d.queuePiece(&d.pendingYields, h.pieceOf(q))
+		}
+		return true
+	})
+}
+
+// recordColdPeer records what the end of a granted piece says about the peer's files. The peer still holds the piece.
+func (c *Core) recordColdPeer(d *downlink, e *End) {
+	j, program := c.jobs[e.Job], ""
+	wasAsked := slices.ContainsFunc(d.waitReports, func(r waitReport) bool { return r.wasAsked && r.piece == e.Piece })
+	if !wasAsked && !e.Refused.Is(cause.NotWarm) && !e.Refused.Is(cause.WaitedForFiles) {
+		return
+	}
+	if j == nil {
+		c.forEachSubGrant(e.Piece, d.peer, func(_ *uplink, h *heldJob, _ *slot) bool {
+			program = h.terms.Name
+			return true
+		})
+	} else {
+		program = j.terms.Name
+		if wasAsked { // a middle does not pass on the cause
+			j.restarted.Set(e.Span, true)
+			j.stoppedForFiles.Set(e.Span, true)
+		}
+	}
+	putBounded(c.speeds.coldUntil, programAt{program, d.peer}, c.now+coldPeerPause)
+}
+
+// isColdPeer reports whether a peer has just said that it is still fetching the files of a program.
+func (c *Core) isColdPeer(p PeerID, t *Terms) bool {
+	return len(c.speeds.coldUntil) > 0 && c.now < c.speeds.coldUntil[programAt{t.Name, p}]
+}
+
+// needsWarmPeer reports whether some tasks of a span were stopped because they waited for files, and the peer may lack
+// these files too. The tasks cannot be stopped again.
+func (c *Core) needsWarmPeer(j *job, s Span, p PeerID) bool {
+	return j.stoppedForFiles.Len() > 0 && len(j.stoppedForFiles.In(s)) > 0 && !j.warmPeers[p] && c.mayYield(j)
+}
+
+// recordWarmPeer records that a node has finished a task of the job.
+func (j *job) recordWarmPeer(p PeerID) {
+	if !j.terms.Carries {
+		return
+	}
+	if j.warmPeers == nil {
+		j.warmPeers = make(map[PeerID]bool)
+	}
+	j.warmPeers[p] = true
+}
+
+// WaitingForFiles returns how many commands of a local job are waiting for files on peers.
+func (c *Core) WaitingForFiles(id JobID) (n int) {
+	for _, d := range c.activeDownlinks {
+		for _, r := range d.waitReports {
+			if r.piece.Job == id && c.now < r.expiresAt && d.holdsPiece(r.piece) {
+				n++
+			}
+		}
+	}
+	return n
+}
