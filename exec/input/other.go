@@ -58,3 +58,6 @@ func Open(func(context.Context, Question) (Part, error), func(error)) (*Pipe, er
 
 // Close does nothing.
 func (*Pipe) Close(context.Context) error { return nil }
+
+// StopSaving does nothing on this system.
+func (*Source) StopSaving() {}

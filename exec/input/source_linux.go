@@ -28,6 +28,8 @@ type Source struct {
 	savedInput    []byte   // the consumed bytes, while they fit in maxSavedInMemory
 	spillFile     *os.File // the consumed bytes, once they exceed maxSavedInMemory; nil until then
 	saveErr       error    // why the consumed bytes could not be saved
+	savedFrom     int64    // the offset of savedInput in the input; see StopSaving
+	keepsLatest   bool     // StopSaving was called
 	teePipe       [2]int   // scratch pipe for peeking at a pipe with tee
 	localPipe     *Pipe    // feeds a command on this machine; nil if that command reads the input directly
 }
@@ -189,7 +191,12 @@ func (s *Source) consume(at int64) error {
 
 // save saves consumed bytes, so that the command can be restarted. If they cannot be saved, a restart will fail.
 func (s *Source) save(b []byte) {
-	if s.spillFile == nil && s.saveErr == nil {
+	if s.keepsLatest {
+		s.savedInput = append(s.savedInput, b...)
+		if old := len(s.savedInput) - maxSavedInMemory; old > maxSavedInMemory {
+			s.savedInput, s.savedFrom = append(s.savedInput[:0], s.savedInput[old:]...), s.savedFrom+int64(old)
+		}
+	} else if s.spillFile == nil && s.saveErr == nil {
 		if s.consumedBytes+int64(len(b)) <= maxSavedInMemory {
 			s.savedInput = append(s.savedInput, b...)
 		} else if s.spillFile, s.saveErr = createSpill(); s.saveErr == nil {
@@ -201,6 +208,21 @@ func (s *Source) save(b []byte) {
 		_, s.saveErr = s.spillFile.WriteAt(b, s.consumedBytes)
 	}
 	s.consumedBytes += int64(len(b))
+}
+
+// StopSaving makes s keep only the latest input, which a peer may ask for again if an answer is lost. Call it once the
+// command can no longer be restarted. s may be nil.
+func (s *Source) StopSaving() {
+	if s == nil {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.spillFile != nil || s.saveErr != nil {
+		s.spillFile.Close()
+		s.spillFile, s.saveErr, s.savedInput, s.savedFrom = nil, nil, nil, s.consumedBytes
+	}
+	s.keepsLatest = true
 }
 
 // createSpill creates an unlinked temporary file, which disappears with this process.
@@ -266,8 +288,10 @@ func (s *Source) readSaved(buf []byte, at int64) (int, error) {
 	switch {
 	case s.saveErr != nil:
 		return 0, fmt.Errorf("cannot restart the command, because its standard input could not be saved: %w: free up space, or set TMPDIR to a larger disk", s.saveErr)
+	case at < s.savedFrom:
+		return 0, errBadOffset
 	case s.spillFile == nil:
-		return copy(buf, s.savedInput[at:]), nil
+		return copy(buf, s.savedInput[at-s.savedFrom:]), nil
 	}
 	return s.spillFile.ReadAt(buf, at)
 }

@@ -36,7 +36,7 @@ func (c *Capture) Len() int64 {
 }
 
 // Omitted returns the number of bytes that were cut out before the last TailBytes bytes, because the stream exceeded
-// Command.OutputLimit.
+// Command.OutputLimit. After Printed.Discard or Skip, it returns the number of bytes that are missing at the beginning.
 func (c *Capture) Omitted() int64 {
 	if c == nil {
 		return 0

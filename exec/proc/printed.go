@@ -96,6 +96,7 @@ func (w sharedSpoolSink) Write(b []byte) (int, error) {
 	w.printed.mu.Lock()
 	defer w.printed.mu.Unlock()
 	w.printed.signalChange()
+	w.discardPrefix()
 	return w.spoolSink.Write(b)
 }
 
@@ -111,6 +112,8 @@ func (r spoolReader) ReadAt(b []byte, at int64) (n int, err error) {
 	switch {
 	case r.p.ended:
 		return 0, errCaptureClosed
+	case at < r.s.discarded:
+		return 0, errDiscarded
 	case r.s.file != nil:
 		return r.s.file.ReadAt(b, r.s.fileOffset+at)
 	}

@@ -27,6 +27,8 @@ type Spool struct {
 	lost        int64 // bytes of output that were discarded after err occurred
 	err         error // the first error while storing data
 
+	discardable, discarded int64 // how many of the first bytes may be discarded, and how many are no longer in file
+
 	limit  int64  // the most bytes to store, or 0 for no limit; see Command.OutputLimit
 	excess int64  // bytes that were written beyond the limit
 	tail   []byte // the latest bytes, at least TailBytes of them, once the output is close to the limit
@@ -104,6 +106,7 @@ func (s *Spool) Capture() *Capture {
 		c.size = s.limit/2 + int64(len(c.tail))
 		c.omitted = s.storedBytes + s.excess - c.size
 	}
+	c.Skip(s.discarded)
 	return c
 }
 

@@ -51,7 +51,10 @@ func (v *View) ReportPaused(need *Need) {
 	all := slices.Collect(maps.Values(v.running))
 	v.mu.Unlock()
 	for _, one := range all {
-		blocked := need != nil && one.isBlocked()
+		blocked := false
+		if need != nil {
+			blocked, _ = one.threadStates()
+		}
 		v.mu.Lock()
 		if blocked && v.running[one.mountNamespace] == one {
 			one.pause.noteBlocked(need)
@@ -85,11 +88,24 @@ func (p *pauseState) end(err error) []Need {
 	return nil
 }
 
-// isBlocked reports whether a thread of the command waits for the home node. If several threads need the same name or
-// page, only the first one sends a request, and the kernel keeps the others in the state D.
-func (r *runningCommand) isBlocked() bool {
-	if r.pause.waitingThreads == nil {
+// waitsForFiles reports whether a command is waiting for a transfer from the home node, and is not computing
+// meanwhile. A command that was ever paused waits for something else.
+func (v *View) waitsForFiles(r *runningCommand) bool {
+	v.mu.Lock()
+	wasPaused := r.pause.blockedChecks > 0 || r.pause.lastNeed != nil
+	v.mu.Unlock()
+	if wasPaused || r.pause.waitingThreads == nil || len(r.pause.waitingThreads()) == 0 {
 		return false
+	}
+	blocked, computing := r.threadStates()
+	return blocked && !computing
+}
+
+// threadStates reports whether a thread of the command waits for the home node, and whether one is computing. If several
+// threads need the same name or page, only the first one sends a request, and the kernel keeps the others in the state D.
+func (r *runningCommand) threadStates() (blocked, computing bool) {
+	if r.pause.waitingThreads == nil {
+		return false, false
 	}
 	waiting := r.pause.waitingThreads()
 	for _, p := range processesInNamespace(r.mountNamespace) {
@@ -98,10 +114,13 @@ func (r *runningCommand) isBlocked() bool {
 		for _, d := range threads {
 			id, _ := strconv.Atoi(d.Name())
 			stat, _ := os.ReadFile(dir + d.Name() + "/stat")
-			if thread, _ := procstat.Parse(stat); slices.Contains(waiting, uint32(id)) || thread.State == 'D' {
-				return true
+			thread, _ := procstat.Parse(stat)
+			if slices.Contains(waiting, uint32(id)) || thread.State == 'D' {
+				blocked = true
+			} else if thread.State == 'R' {
+				computing = true
 			}
 		}
 	}
-	return false
+	return blocked, computing
 }

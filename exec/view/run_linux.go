@@ -66,8 +66,13 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m fi
 			v.checkLock(ctx, m, one, l)
 		}
 	}
+	activity := ActivityOf(ctx)
 	handlers.onOtherSyscall = func(n *seccompNotification) {
-		if need, ok := attributeCallNeedsHome(n, v.mappedIDs, at); ok {
+		if slices.Contains(socketSyscalls, n.syscallName()) {
+			if !activity.recordSocket() {
+				killAll(processesInNamespace(inode))
+			}
+		} else if need, ok := attributeCallNeedsHome(n, v.mappedIDs, at); ok {
 			one.abort(need.Path, need.Why)
 		} else if need, ok := forbiddenArgument(n, v.checkArgument); ok {
 			one.abort(need.Path, need.Why)
@@ -78,12 +83,16 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m fi
 	if err != nil {
 		return err
 	}
-	filter := seccompFilter{ids: v.mappedIDs, appends: m == nil, renames: handlers.onRename != nil, execs: v.checkArgument != nil}
+	filter := seccompFilter{ids: v.mappedIDs, appends: m == nil, renames: handlers.onRename != nil, execs: v.checkArgument != nil, sockets: activity.WatchesNetwork}
 	c.Watch.Filter, c.Watch.Listener = filter.program(thisKernel), socket
 	v.mu.Lock()
 	v.running[inode] = one
 	v.mu.Unlock()
+	if !activity.Begin(func() bool { return v.waitsForFiles(one) }) {
+		<-ctx.Done() // the command must not start, and its owner is about to cancel it
+	}
 	res.Result = r.Run(ctx, c)
+	activity.End()
 	socket.Close()
 	if res.State == task.Cancelled {
 		cancel(nil)

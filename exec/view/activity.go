@@ -1,0 +1,85 @@
+package view
+
+import (
+	"context"
+	"sync"
+)
+
+// An Activity observes a command in order to decide whether it is stalled, and whether it can be stopped and started
+// again without any effect outside its view. It is safe for concurrent use.
+type Activity struct {
+	// WatchesNetwork makes the view report the command's sockets, so that Stop can refuse. Set it before Attach.
+	WatchesNetwork bool
+
+	mu          sync.Mutex
+	isBlocked   func() bool // nil unless the command is running
+	hasStarted  bool
+	usedNetwork bool
+	stopped     bool
+}
+
+type activityKey struct{}
+
+// Attach returns a context that connects the command of View.Run to a.
+func (a *Activity) Attach(ctx context.Context) context.Context {
+	return context.WithValue(ctx, activityKey{}, a)
+}
+
+// ActivityOf returns the Activity that is attached to ctx, or a new one that nobody observes.
+func ActivityOf(ctx context.Context) *Activity {
+	if a, ok := ctx.Value(activityKey{}).(*Activity); ok {
+		return a
+	}
+	return new(Activity)
+}
+
+// Begin records that the command is about to start, and returns false if Stop has forbidden that. isBlocked reports
+// whether the command waits for the home node. It is nil for a command that is not observed, and so cannot be stopped.
+// View.Run calls Begin and End itself.
+func (a *Activity) Begin(isBlocked func() bool) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.hasStarted, a.isBlocked = true, isBlocked
+	return !a.stopped
+}
+
+// End records that the command has ended.
+func (a *Activity) End() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.isBlocked = nil
+}
+
+// recordSocket records that the command is about to create a network socket, and returns false if Stop has forbidden that.
+func (a *Activity) recordSocket() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.usedNetwork = true
+	return !a.stopped
+}
+
+// IsWaiting reports whether the command is still being prepared, or is waiting for the home node.
+func (a *Activity) IsWaiting() bool {
+	a.mu.Lock()
+	isBlocked, hasStarted := a.isBlocked, a.hasStarted
+	a.mu.Unlock()
+	return !hasStarted || isBlocked != nil && isBlocked()
+}
+
+// MayStop reports whether Stop would succeed now.
+func (a *Activity) MayStop() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.mayStop()
+}
+
+func (a *Activity) mayStop() bool { return !a.hasStarted || a.isBlocked != nil && !a.usedNetwork }
+
+// Stop returns false if the command has used the network or has ended, or if confirm returns false. Otherwise the command
+// can no longer start or use the network, and the caller must cancel it.
+func (a *Activity) Stop(confirm func() bool) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.stopped = a.stopped || a.mayStop() && confirm()
+	return a.stopped
+}
