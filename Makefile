@@ -18,7 +18,7 @@ PASSES ?= 30
 BUBBLES ?= 300
 
 .POSIX:
-.PHONY: help build demo install dist test test-system test-users test-nightly repeat bubbles clusters race lint fuzz fuzz-short plant sim scale fair gossip-sim cover bench forks graphs peers rates startup real entitled polite uts netns carried carry-speed distcc recipes differential differential-home differential-copies differential-fs differential-nfs chaos hosts racks shares unequal crowd many-jobs decide offload page answers compare compare-quick wan testbed testbed-down arm64 installs nightly ci clean
+.PHONY: help build demo install dist test test-system test-users test-nightly repeat bubbles clusters race lint fuzz fuzz-short plant sim scale fair gossip-sim cover bench forks graphs peers rates startup real entitled polite uts netns carried carry-speed lines distcc recipes differential differential-home differential-copies differential-fs differential-nfs chaos hosts racks shares unequal crowd many-jobs decide offload page answers compare compare-quick wan testbed testbed-down arm64 installs nightly ci clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-13s %s\n", $$1, $$2 }' Makefile
@@ -149,6 +149,13 @@ carried: ## files follow commands to nodes that share nothing: daily work, speed
 
 carry-speed: ## what --carry costs, as a table: a build, single commands, many results, large and small files, each beside the same without it (root; some minutes)
 	FILCH_CARRIED=1 $(GO) test -tags system -count=1 -v -timeout 60m -run 'TestSpeed$$' ./testbed/carried
+
+lines: build ## what --carry costs over slow links, as tables: cold starts, jobs beside --local, and five workers (root, SciPy, pandas, R; 40 minutes)
+	export FILCH=$$PWD/bin/filch CORES=2 && \
+		testbed/lines/measure wan limit python r gcc long short five && \
+		testbed/lines/measure wifi python long short && \
+		testbed/lines/measure 100:5:20 long short && \
+		LOSS=1 testbed/lines/measure wan gcc long
 
 distcc: ## a build of Lua's interpreter with filch and with distcc; LUA is the directory with its C files (root; two minutes)
 	FILCH_CARRIED=1 FILCH_LUA=$(LUA) $(GO) test -tags system -count=1 -v -timeout 30m -run TestBesideDistcc ./testbed/carried

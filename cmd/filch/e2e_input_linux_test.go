@@ -90,3 +90,17 @@ func TestExecShowsWhatItsCommandPrints(t *testing.T) {
 		}
 	}
 }
+
+// TestALongDialogueArrivesWhole sends more through a dialogue than its node keeps, and ends with output that nobody waits for.
+func TestALongDialogueArrivesWhole(t *testing.T) {
+	var cases []prefixCase
+	for _, node := range []string{"n0", "n1"} {
+		cases = append(cases, prefixCase{`mkfifo in$$ out$$
+			filch-carry --on ` + node + ` sh -c 'cat; seq 100000' <in$$ >out$$ &
+			exec 5>in$$ 6<out$$
+			echo hello >&5; read answer <&6
+			seq 6000000 >&5 & exec 5>&-
+			cmp - <(seq 6000000; seq 100000) <&6; echo $?; wait %1; echo $?`, "0\n0\n", ""})
+	}
+	checkPrefixCases(t, borrowCluster(t)[0], cases)
+}

@@ -45,6 +45,7 @@ var (
 	Uploads      = ofNodes("uploads", "copy a job's programs before a command needs them", fourth)
 	Consent      = ofNodes("consent", "tell a missing file from a withheld one, and let its user share that file", fourth)
 	Retention    = ofNodes("retention", "keep the result of a call while it is wanted, and serve its parts", fourth)
+	SlowLinks    = ofNodes("slow-links", "compress files, or refer a node to another one that has them", announced)
 	Requirements = ofNodes("requirements", "read the labels of features", announced)
 )
 

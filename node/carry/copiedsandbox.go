@@ -253,6 +253,9 @@ func (s *copiedSandbox) Run(ctx context.Context, r *proc.Runner, c proc.Command)
 			}
 			defer leave()
 		}
+		if !view.ActivityOf(ctx).Begin(nil) {
+			<-ctx.Done() // the command must not start, and is about to be cancelled
+		}
 		res.Result = r.Run(ctx, c)
 	}
 	ctx, wanted := view.Collection(ctx, res.State)

@@ -42,8 +42,8 @@
 // ctime. With a home of an earlier release, it uses the path, size and time.
 //
 // When a peer requests a file that it does not recognize, it offers the hashes of cached files of the same size, and
-// the home replies with the hash if one of them matches. So a second checkout, another home or a restart costs only a
-// few bytes for each file. It also means that homes need not store hashes, which matters because with filch exec each
+// the home replies with the hash if one of them matches. So a second checkout or another home costs only a few
+// bytes for each file. It also means that homes need not store hashes, which matters because with filch exec each
 // command has its own home.
 //
 // For a large file, the home sends the hash of each piece while it reads the file, along with the other peers that have
@@ -102,6 +102,16 @@
 // names, the files that earlier commands opened, and the next files when a command reads through a directory
 // (prefetch.go). The home also records each program's trail, the directories and files that the program accesses. A
 // peer that starts the program requests all of them at once (trail.go).
+//
+// # Slow links
+//
+// A peer measures its link to each home (package link). If the link is far, the peer reads ahead in installed directories
+// (neighbours.go). If it is narrow, the home compresses its replies (compression.go), large installed files arrive in
+// blocks (blocks.go), and the home refers a peer to another that has received the same contents (referral.go, relay.go).
+// A cold peer hands commands back (warming.go), and stops one that only waits if another node is idle (stalled.go).
+//
+// The home does not predict how long a cold start takes. That would need the contents of every peer's cache, and a
+// guess at the files of an unknown program. A peer that says "not yet" costs the job a round trip instead.
 //
 // # Disk space
 //

@@ -19,7 +19,7 @@ import (
 // A download fetches a large file into the store, while commands already read it. It takes the file's pieces (blocks of
 // 4 MiB) from other peers that have them, and the rest from the home. As long as no other peer wants the file, the
 // pieces are fetched in order. Otherwise they are fetched in random order, so that peers that start together have
-// different pieces to exchange.
+// different pieces to exchange. That is unnecessary if the home refers peers to each other (referral.go).
 //
 // It implements files.Arriving. Its methods may be called concurrently.
 type download struct {
@@ -40,7 +40,7 @@ type download struct {
 	states            []pieceState
 	numPiecesFromHome int   // how many pieces of the file were fetched from the home
 	nextPiece         int   // the index of the file piece at which claimPiece starts its search
-	isOnlyDownloader  bool  // no other peer has requested the file
+	isOnlyDownloader  bool  // no other peer has requested the file, or the home uses referrals
 	homePieceQuota    int   // how many more file pieces may be requested from the home, unless isOnlyDownloader
 	err               error // the error that has ended the download
 }
@@ -175,7 +175,7 @@ func (g *download) run(ctx context.Context) error {
 		}
 		if err == nil && left > 0 {
 			more := 1
-			if len(others) == 0 {
+			if len(others) == 0 || g.usesReferrals() {
 				more = together
 				together *= 2
 			}
@@ -200,7 +200,7 @@ func (g *download) setPieceHash(others []string, i int, h store.Hash) {
 	}
 	here := !g.lacksPiece(&p)
 	g.update(func() {
-		g.isOnlyDownloader = len(others) == 0
+		g.isOnlyDownloader = len(others) == 0 || g.usesReferrals()
 		switch {
 		case i < g.numHashes && g.file.Pieces[i] != h:
 			g.err = errChanged

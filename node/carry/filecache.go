@@ -23,7 +23,8 @@ import (
 type fileCache struct {
 	store       *store.Store // nil if the node has no store
 	peerFetcher Near         // fetches parts of files from other peers; nil if that is not possible
-	hashes      store.Places // the hashes of the pieces of each cached file, by cacheKey
+	hashes      *store.Index // the hashes of the pieces of each cached file, by cacheKey; nil without a store
+	relays      relayTable
 
 	mu       sync.Mutex
 	listings map[folderID]*listing // the latest list of the files in each carried directory
@@ -77,7 +78,16 @@ func cacheKey(id folderID, e *view.Entry) string {
 
 // knownHashes returns the piece hashes of a file, if they are known. The times of e are by the home's clock.
 func (s *fileCache) knownHashes(id folderID, e *view.Entry) (store.File, bool) {
+	if s.store == nil {
+		return store.File{}, false
+	}
 	return s.hashes.Recall(cacheKey(id, e), e.Size, e.MTime)
+}
+
+// likelyHashes returns the hashes that a large file or a block had when any project of any home had one with the same
+// absolute path, size and time. The home has to confirm them.
+func (s *fileCache) likelyHashes(e *view.Entry) (store.File, bool) {
+	return s.hashes.Recall(e.Path, e.Size, e.MTime)
 }
 
 // largeCachedFiles returns the large files of a carried directory that this node has cached.
@@ -100,8 +110,12 @@ func (s *fileCache) largeCachedFiles(id folderID) (all []view.Entry) {
 
 // rememberHashes records the piece hashes of a file. The times of e are by the home's clock.
 func (s *fileCache) rememberHashes(id folderID, e *view.Entry, is store.File) {
-	if s.store != nil {
-		s.hashes.Remember(cacheKey(id, e), e.MTime, is)
+	if s.store == nil {
+		return
+	}
+	s.hashes.Remember(cacheKey(id, e), e.MTime, is)
+	if path.IsAbs(e.Path) && (e.Size >= largeFileSize || isBlockPath(e.Path)) {
+		s.hashes.Remember(e.Path, e.MTime, is)
 	}
 }
 
@@ -111,6 +125,10 @@ func (s *fileCache) candidateHashes(id folderID, e *view.Entry) []store.Hash {
 	most := int(min(maxHashPrefixes, e.Size/(2*hashPrefixLen)))
 	if s.store == nil || most == 0 {
 		return nil
+	}
+	if isBlockPath(e.Path) { // nearly all blocks have the same size
+		likely, _ := s.likelyHashes(e)
+		return likely.Pieces
 	}
 	all := s.store.OfSize(e.Size, most)
 	result := view.Entry{Path: strings.TrimPrefix(e.Path, "/"), Size: e.Size, MTime: e.MTime}

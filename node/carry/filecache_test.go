@@ -60,7 +60,9 @@ func newStock(t testing.TB, dir string) *fileCache {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &fileCache{store: s}
+	index := s.OpenIndex()
+	t.Cleanup(index.Close)
+	return &fileCache{store: s, hashes: index}
 }
 
 // TestAFileComesOnce: not again for another sandbox, for another checkout of the same files, and after a restart. What has changed comes, and no more than that.
@@ -100,7 +102,7 @@ func TestAFileComesOnce(t *testing.T) {
 	get("for another sandbox", one, 1, 0, 0)
 	get("for another checkout", two, 2, 1, 200)
 	stock = newStock(t, kept)
-	get("after a restart", one, 1, 1, 200)
+	get("after a restart", one, 1, 0, 0)
 	files["small"], files["large"] = strings.Repeat("other ", 1000), large[:len(large)-1]+"x"
 	write(t, dir, files)
 	changed := len(small) + len(large) - store.PieceSize

@@ -61,7 +61,7 @@ type Folder struct {
 	locator           *Locator
 	machine           servedMachine // what peers may see of the machine; nil in directory mode
 	machineIsBorrowed bool          // other Folders use machine too, so Close leaves it open
-	// onSent is told about installed programs that are sent to peers; see WhenSent.
+	// onSent is told about the files that are sent to peers; see WhenSent.
 	onSent     func(string, int, time.Time)
 	onReturned func(Return) // is told why a command is sent back; see WhenReturned
 	// onInUse, unless it is nil, is told that a command needs a file that is in use; see WhenInUse.
@@ -72,6 +72,7 @@ type Folder struct {
 	inputCtx      context.Context                // ends when input is no longer needed
 	onOutput      func(int, int64, []byte) error // receives the output of running commands; see Show; may be nil
 	seeders       seederTable
+	recipients    recipientTable
 	scan          sharedScan
 	consent       atomic.Pointer[Consent] // see SetConsent; may be nil
 

@@ -1,7 +1,6 @@
 package carry
 
 import (
-	"bufio"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -13,6 +12,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/node/carry/internal/link"
 	"github.com/filchsched/filch/node/store"
 )
 
@@ -26,6 +26,8 @@ type homeClient struct {
 	hello  []byte // sent at the start of each new stream
 	cache  *fileCache
 	folder folderID
+	link   *link.Meter // nil if the link cannot be slow
+	relays relayClients
 	// cacheLater, unless it is nil, is called with each small file that has arrived in a batch. It takes over the job
 	// of putting the file into the store.
 	cacheLater func(path string)
@@ -43,6 +45,9 @@ type homeClient struct {
 	sendHardLinks         bool         // the home accepts hard-linked result files with their contents sent once
 	closed                bool
 
+	homeHandlesSlowLinks atomic.Bool  // the home has feature.SlowLinks
+	receivedBytes        atomic.Int64 // the bytes that have come from the home and from relays
+
 	homeValidates atomic.Bool  // the home validates the latest command's results (Place.Checks)
 	downloads     sync.Map     // the set of each *download that is not closed
 	recentHashes  store.Places // the hashes of files so new that they may change without a new mtime
@@ -51,15 +56,9 @@ type homeClient struct {
 	clockOffset int64 // how far the home's clock is ahead of this node's, in nanoseconds
 }
 
-// A homeStream is a stream on which a peer sends requests to a home.
-type homeStream struct {
-	io.ReadWriteCloser
-	r *bufio.Reader
-}
-
 const (
-	// maxIdleStreams is how many streams stay open for later requests.
-	maxIdleStreams = 4
+	// maxIdleStreams is how many streams stay open for later requests. A new stream costs a round trip.
+	maxIdleStreams = 8
 	// maxClockSkew is the difference between the clocks that is ignored. A small skew is harmless, because a file's
 	// time is only compared with times from the same machine.
 	maxClockSkew = time.Second
@@ -135,6 +134,7 @@ func (s *homeClient) closeIdleStreams() {
 		t.Close()
 	}
 	s.idle = nil
+	s.relays.closeStreams()
 }
 
 // ask sends the request that question returns, and calls f to read the reply. It retries with backoff until f
@@ -179,14 +179,24 @@ func (s *homeClient) askOnce(ctx context.Context, question []byte, f func(*homeS
 		t, s.idle = s.idle[n-1], s.idle[:n-1]
 	}
 	s.mu.Unlock()
+	compresses := s.linkVerdict().Narrow
+	if t != nil && t.isCompressed && !compresses {
+		t.Close()
+		t = nil
+	}
 	if t == nil {
 		c, err := s.dial(ctx, key)
 		if err != nil {
 			return false, fmt.Errorf("cannot reach the node that has the files: %w", err)
 		}
-		t = &homeStream{c, bufio.NewReaderSize(c, 64<<10)}
+		t = newHomeStream(c, s.link, &s.receivedBytes)
 		question = slices.Concat(s.hello, question)
 	}
+	if compresses && !t.isCompressed {
+		t.decompress()
+		question = slices.Concat([]byte{requestCompression}, question)
+	}
+	t.wire.beginReply()
 	stop := context.AfterFunc(ctx, func() { t.Close() })
 	sent := make(chan struct{})
 	go func() { // write concurrently, since the home answers the first request of a batch before it reads the last
@@ -199,6 +209,7 @@ func (s *homeClient) askOnce(ctx context.Context, question []byte, f func(*homeS
 	if answered = err == nil; answered {
 		err = f(t)
 	}
+	t.wire.endReply()
 	if stop() && err == nil {
 		<-sent
 		s.releaseStream(t)
@@ -217,19 +228,6 @@ func (s *homeClient) releaseStream(t *homeStream) {
 		return
 	}
 	s.idle = append(s.idle, t)
-}
-
-// readReplyKind reads the first byte of a reply. For replyFailed, it returns the home's error as a *remoteError.
-func (t *homeStream) readReplyKind() (byte, error) {
-	b, err := t.r.ReadByte()
-	if err == nil && b == replyFailed {
-		text, err := readText(t.r, maxErrorLen)
-		if err != nil {
-			return b, err
-		}
-		return b, parseRemoteError(text)
-	}
-	return b, err
 }
 
 // maxFullListRetries is how often a peer requests the home's full list of files after an incremental update has produced a
@@ -267,6 +265,7 @@ func (s *homeClient) list(ctx context.Context) (l *listing, err error) {
 			s.mu.Lock()
 			s.homeWantsCacheReport, s.sendAppends, s.sendSparse, s.sendHardLinks = b&wantsCachedFiles != 0, b&wantsAppends != 0, b&wantsSparse != 0, b&wantsHardLinks != 0
 			s.mu.Unlock()
+			s.homeHandlesSlowLinks.Store(b&handlesSlowLinks != 0)
 			s.setClockOffset(asked, at)
 			if l, err = has.readDifference(t.r); errors.Is(err, errListMismatch) {
 				l, err = nil, nil
@@ -378,73 +377,25 @@ func (s *homeClient) hasSettledMtime(e *view.Entry) bool {
 	return time.Now().UnixNano()+s.clockOffset-e.MTime > int64(store.Settled)
 }
 
-// appendReadRequest appends a requestRead for a byte range of a file. has holds the hashes of cached contents that may
-// equal the file.
-func appendReadRequest(b []byte, e *view.Entry, from, size int64, has []store.Hash) []byte {
-	b = appendEntry(append(b, requestRead), e)
-	b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(from)), uint64(size))
-	b = append(b, byte(len(has)))
-	for _, h := range has {
-		b = append(b, h[:hashPrefixLen]...)
-	}
-	return b
-}
-
-// readPart reads the reply to a requestRead into buf, and returns how many bytes have arrived. offered says whether the
-// request had hash prefixes. If here is true, the home has sent no data, because the file is the cached piece h.
-func (t *homeStream) readPart(buf []byte, offered bool) (n int, here bool, h store.Hash, err error) {
-	b, err := t.readReplyKind()
-	switch {
-	case err != nil:
-		return 0, false, h, err
-	case b == replyCached && offered:
-		_, err = io.ReadFull(t.r, h[:])
-		return 0, err == nil, h, err
-	case b != replyBytes:
-		return 0, false, h, errProtocol
-	}
-	if n, err = io.ReadFull(t.r, buf); err == nil {
-		b, err = t.readReplyKind()
-	}
-	if err == nil && b != replyOK {
-		err = errProtocol
-	}
-	return n, false, h, err
-}
-
 // fetchPiece fetches a byte range of a file into buf, writes it to w, and caches it. For a small file, it offers the
-// hashes of cached pieces of the same size, so that the home need not send a file that is cached. If the stream breaks,
-// it resumes where it stopped.
-func (s *homeClient) fetchPiece(ctx context.Context, e *view.Entry, from int64, buf []byte, w io.Writer) (h store.Hash, err error) {
-	var has []store.Hash
+// hashes of cached pieces of the same size, so that the home need not send a file that is cached.
+func (s *homeClient) fetchPiece(ctx context.Context, e *view.Entry, from int64, buf []byte, w io.Writer) (store.Hash, error) {
+	read := &rangeRead{entry: *e, from: from, buf: buf}
 	if e.Size < largeFileSize {
-		has = s.cache.candidateHashes(s.folder, e)
+		read.offered = s.cache.candidateHashes(s.folder, e)
 	}
-	had, here := 0, false
-	question := func() []byte {
-		if had > 0 {
-			has = nil
+	err := s.readOneRange(ctx, read)
+	if err == nil && read.state == rangeCached {
+		if here, err := s.cache.copyPiece(w, read.hash, int64(len(buf))); here || err != nil {
+			return read.hash, err
 		}
-		return appendReadRequest(nil, e, from+int64(had), int64(len(buf)-had), has)
+		err = s.readOneRange(ctx, &rangeRead{entry: *e, from: from, buf: buf}) // the contents were just evicted
 	}
-	answer := func(t *homeStream) (err error) {
-		n := 0
-		n, here, h, err = t.readPart(buf[had:], len(has) > 0)
-		had += n
-		return err
-	}
-	if err = s.ask(ctx, question, answer); err == nil && here {
-		if here, err = s.cache.copyPiece(w, h, int64(len(buf))); here || err != nil {
-			return h, err
-		}
-		has = nil // the matching contents were just evicted from the store
-		err = s.ask(ctx, question, answer)
+	if err == nil {
+		_, err = w.Write(buf)
 	}
 	if err != nil {
-		return h, err
-	}
-	if _, err := w.Write(buf); err != nil {
-		return h, err
+		return store.Hash{}, err
 	}
 	return s.cache.storePiece(buf), nil
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/exec/view/files"
 	"github.com/filchsched/filch/exec/view/tree"
+	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/store"
 )
 
@@ -49,13 +50,13 @@ type machineClient struct {
 	cachedFiles []string        // the files with contents on this node, except system and program files; it only grows
 	isCached    map[string]bool // the elements of cached, as a set
 
-	changeNoticedAt map[string]time.Time // when a command last found that a file had changed; see noteFirstRecentChange
-	// programsWithTrail holds the programs for which the home has sent the paths that they usually access (the trail).
-	programsWithTrail    map[string]bool
-	trailPaths           map[string]bool // the paths that programs are known to access, from all their trails
-	unreportedTrailPaths []pathValue     // the newly accessed paths in trailPaths, which the home does not know yet
-	numCommands          int             // how many commands are running
-	prefetcher           *prefetcher     // fetches files before commands open them; nil while no command runs
+	changeNoticedAt      map[string]time.Time // when a command last found that a file had changed; see noteFirstRecentChange
+	trails               map[string]trail     // the files of the trails that the home has sent, by program
+	queuedNeighbours     map[string]bool      // the patterns for which neighboursOf has returned files
+	trailPaths           map[string]bool      // the paths that programs are known to access, from all their trails
+	unreportedTrailPaths []pathValue          // the newly accessed paths in trailPaths, which the home does not know yet
+	numCommands          int                  // how many commands are running
+	prefetcher           *prefetcher          // fetches files before commands open them; nil while no command runs
 	stopPrefetch         func()
 
 	// offerToKernel passes prefetched contents to the kernel (see view.View.Offer). It is set before the first command.
@@ -79,7 +80,8 @@ type pendingFetch struct {
 
 func newMachineClient(s *homeClient, kept string) *machineClient {
 	o := &machineClient{
-		client: s, spillDir: kept, listings: make(map[string]cachedListing), pendingChanges: make(map[string]tree.Folder), pendingFetches: make(map[string]*pendingFetch), programsWithTrail: make(map[string]bool), trailPaths: make(map[string]bool),
+		client: s, spillDir: kept, listings: make(map[string]cachedListing), pendingChanges: make(map[string]tree.Folder), pendingFetches: make(map[string]*pendingFetch),
+		trails: make(map[string]trail), trailPaths: make(map[string]bool), queuedNeighbours: make(map[string]bool),
 	}
 	o.statAtHome, o.isCached = o.currentEntry, make(map[string]bool)
 	return o
@@ -97,6 +99,10 @@ func (o *machineClient) ask(ctx context.Context, l machineQuery) (s queryReply, 
 		o.client.mu.Unlock()
 	}
 	s.Entry = o.toLocalTime(s.Entry)
+	if l.Kind == queryDir && len(s.Folders) > 1 {
+		o.storeSubdirListings(s.Of, s.Folders[1:])
+		s.Folders = s.Folders[:1]
+	}
 	return s, o.storeListings(s.Of, s.Folders), nil
 }
 
@@ -148,7 +154,7 @@ func (o *machineClient) List(ctx context.Context, dir string) (tree.Folder, erro
 	if has { // the home reports changes to the listings that it has sent
 		return o.dirToLocalTime(known.Folder), nil
 	}
-	s, _, err := o.ask(ctx, machineQuery{Kind: queryDir, Path: dir})
+	s, _, err := o.ask(ctx, machineQuery{Kind: queryDir, Path: dir, WithSubdirs: o.client.linkVerdict().Far})
 	if err == nil && (len(s.Folders) != 1 || s.Folders[0].Part) {
 		err = errProtocol
 	}
@@ -199,6 +205,20 @@ func (o *machineClient) storeListings(of uint64, folders []dirUpdate) map[string
 	return news
 }
 
+// storeSubdirListings caches listings that nobody has asked for. It skips those that are cached, because the view has to learn
+// of their changes through Changed.
+func (o *machineClient) storeSubdirListings(of uint64, folders []dirUpdate) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	by := o.homeProcessLocked(of)
+	for i := range folders {
+		f := &folders[i]
+		if _, known := o.listings[f.Path]; !known && f.Installed && !f.Part && !f.Missing {
+			o.listings[f.Path], by.watchedDirs[f.Path] = cachedListing{f.Folder, dirChecksum(&f.Folder), true}, true
+		}
+	}
+}
+
 // Look implements files.Home.
 func (o *machineClient) Look(ctx context.Context, path string) (tree.Entry, error) {
 	s, _, err := o.ask(ctx, machineQuery{Kind: queryEntry, Path: path})
@@ -216,19 +236,34 @@ func (o *machineClient) Look(ctx context.Context, path string) (tree.Entry, erro
 func (o *machineClient) Changed(ctx context.Context) (map[string]tree.Folder, error) {
 	o.changedMu.Lock()
 	defer o.changedMu.Unlock()
-	var unseen, expected []string // directories and files that earlier runs of the program have accessed
+	if err := o.collectChanges(ctx); err != nil {
+		return nil, err
+	}
+	all := o.pendingChanges
+	o.pendingChanges = make(map[string]tree.Folder)
+	return all, nil
+}
+
+// collectChanges adds the home's changes to pendingChanges. If the trail of the program in ctx is unknown, it also fetches the
+// trail and its listings, and prefetches its files. The caller holds changedMu.
+func (o *machineClient) collectChanges(ctx context.Context) error {
+	var unseen []string // directories that earlier runs of the program have accessed
+	var expected trail
+	program := o.programNeedingTrail(ctx)
+	trailToFetch := program
 	for of := uint64(0); ; {
 		l, by := o.changedDirsQuery(of)
 		for _, dir := range unseen {
 			l.Knows = append(l.Knows, pathValue{Path: dir})
 		}
-		l.Path, l.SkipReadCheck = o.programNeedingTrail(ctx), ctx.Value(skipReadCheckKey{}) != nil
+		l.Path, l.SkipReadCheck = trailToFetch, ctx.Value(skipReadCheckKey{}) != nil
 		s, news, complete, err := o.askReportingCachedFiles(ctx, by, l)
 		if err != nil {
-			return nil, err
+			return err
 		}
-		if unseen = nil; l.Path != "" {
-			unseen, expected = o.acceptTrail(l.Path, s.Paths)
+		unseen, trailToFetch = nil, ""
+		if l.Path != "" {
+			unseen, expected = o.splitTrail(trail{s.Paths, s.IsProjectTrail})
 		}
 		maps.Copy(o.pendingChanges, news)
 		o.mu.Lock()
@@ -243,10 +278,13 @@ func (o *machineClient) Changed(ctx context.Context) (map[string]tree.Folder, er
 			if began, ok := ctx.Value(homeStateAtStartKey{}).(*homeStateAtStart); ok {
 				*began = homeStateAtStart{s.changeCursor, s.Clock, s.Validates}
 			}
-			o.prefetchTrail(expected)
-			all := o.pendingChanges
-			o.pendingChanges = make(map[string]tree.Folder)
-			return all, nil
+			if program != "" {
+				o.mu.Lock()
+				o.trails[program] = expected
+				o.mu.Unlock()
+				o.prefetchTrail(expected)
+			}
+			return nil
 		}
 		of = s.Of
 	}
@@ -260,6 +298,7 @@ func (o *machineClient) askHomeUser(ctx context.Context) (files.Owner, error) {
 		err = fmt.Errorf("programs for %s cannot run on this machine: %w", s.System, errors.ErrUnsupported)
 	}
 	o.client.setClockOffset(asked, s.Clock)
+	o.client.homeHandlesSlowLinks.Store(s.Features != nil && !feature.SlowLinks.MissingFrom(s.Features))
 	o.nameSockets, o.homeHasOtherProcessor = s.NameSockets, o.client.isOtherProcessor(s.CPUFeatures)
 	o.client.sendAppends, o.client.sendSparse, o.client.sendHardLinks = true, true, true
 	return files.Owner{UID: s.UID, GID: s.GID, Groups: s.Groups, All: os.Geteuid() == 0}, err
@@ -321,14 +360,17 @@ func (o *machineClient) Open(ctx context.Context, path string, e *tree.Entry) (f
 	f := o.homeEntry(path, e)
 	o.addToTrail(path)
 	o.noteRead(path)
-	stock := o.client.cache.store
+	stock, isSparse := o.client.cache.store, e.Blocks*512 < e.Size
+	if o.readsInBlocks(&f) {
+		return &blockFile{machineClient: o, entry: f}, nil
+	}
 	if _, appends := o.appendOnly.Load(path); appends || f.Size <= store.PieceSize || stock == nil || !stock.HasRoom(f.Size) {
 		return o.open(ctx, &f)
 	}
 	o.cacheMatchingLocalFile(&f)
 	g := o.client.newDownload(&f)
 	g.start()
-	if e.Blocks*512 < e.Size { // the file is sparse, and Seek needs all hashes to find its holes
+	if isSparse { // Seek needs all hashes to find its holes
 		if err := g.wait(ctx, func() bool { return g.numHashes == len(g.states) }); err != nil {
 			g.Close()
 			return nil, err
@@ -347,22 +389,27 @@ func (o *machineClient) homeEntry(path string, e *tree.Entry) view.Entry {
 // open returns a local file with the contents of f, which it fetches if necessary. The times of f are by the home's
 // clock.
 func (o *machineClient) open(ctx context.Context, f *view.Entry) (*os.File, error) {
-	name := o.spillPath(f)
 	for first := true; ; first = false {
-		file := o.openIfSinglePiece(f)
-		if file == nil {
-			file, _ = os.Open(name) // nil if the file has not been fetched
-		}
+		file := o.openIfCached(f)
 		if first {
 			o.noteOpen(f.Path, file != nil)
 		}
 		if file != nil {
 			return file, nil
 		}
-		if err := o.fetchOnce(ctx, f, name, io.Discard); err != nil {
+		if err := o.fetchOnce(ctx, f, o.spillPath(f), io.Discard); err != nil {
 			return nil, err
 		}
 	}
+}
+
+// openIfCached returns a local file with the contents of f, or nil if they have not been fetched.
+func (o *machineClient) openIfCached(f *view.Entry) *os.File {
+	file := o.openIfSinglePiece(f)
+	if file == nil {
+		file, _ = os.Open(o.spillPath(f))
+	}
+	return file
 }
 
 // spillPath returns the local path for the contents of f, if they are not a single piece in the store.
@@ -443,14 +490,20 @@ func (o *machineClient) fetch(ctx context.Context, f *view.Entry, name string, s
 	return nil
 }
 
-// cacheMatchingLocalFile puts this machine's own file at the path of f into the store if it has the same size and time, as
-// programs from the same release of a distribution do. The home then only has to confirm the hashes.
-func (o *machineClient) cacheMatchingLocalFile(f *view.Entry) {
-	if o.client.cache.store == nil || f.Size == 0 || !path.IsAbs(f.Path) {
-		return
+// hasMatchingLocalFile reports whether this machine has a public file with the path, size and time of f, as programs from the
+// same release of a distribution do.
+func hasMatchingLocalFile(f *view.Entry) bool {
+	if f.Size == 0 || !path.IsAbs(f.Path) {
+		return false
 	}
 	info, err := os.Stat(f.Path)
-	if err != nil || !info.Mode().IsRegular() || info.Mode()&0o004 == 0 || info.Size() != f.Size || info.ModTime().UnixNano() != f.MTime {
+	return err == nil && info.Mode().IsRegular() && info.Mode()&0o004 != 0 && info.Size() == f.Size && info.ModTime().UnixNano() == f.MTime
+}
+
+// cacheMatchingLocalFile puts this machine's own copy of f into the store, if it has one. The home then only has to confirm
+// the hashes.
+func (o *machineClient) cacheMatchingLocalFile(f *view.Entry) {
+	if o.client.cache.store == nil || !hasMatchingLocalFile(f) {
 		return
 	}
 	file, err := os.Open(f.Path)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/exec/view/tree"
+	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/machine"
 )
 
@@ -47,8 +48,11 @@ func (f *Folder) answerQuery(r *bufio.Reader, w *bufio.Writer) error {
 	case l.Kind == queryChanged:
 		s.Wants, s.Validates = f.locator.wantsCachedFilesFlag() != 0, f.servedSnapshot() != nil
 		if l.Path != "" {
-			s.Paths = append(above, f.trailFor(l.Path)...)
+			known := f.trailFor(l.Path)
+			s.Paths, s.IsProjectTrail = append(above, known.paths...), known.isOfProject
 		}
+	case l.Kind == queryDir && l.WithSubdirs && err == nil:
+		s.Folders = f.withSubdirs(s.Folders[0])
 	case l.Kind == queryExtendTrail:
 		f.extendTrail(l.Path, l.Knows)
 	}
@@ -78,6 +82,7 @@ func answerMachineQuery(m servedMachine, l *machineQuery) (s queryReply, err err
 		a := describeMachine(m)
 		s.UID, s.GID, s.Groups, s.System, s.Clock = a.UID, a.GID, a.Groups, a.System, time.Now().Add(a.Ahead).UnixNano()
 		s.CPUFeatures, s.NameSockets = a.CPUFeatures, nameSocketsOf(m)
+		s.Features = feature.Own()
 	case queryName:
 		s.NameReply, err = answerNameQuery(m, l)
 	case queryDir:

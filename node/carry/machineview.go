@@ -29,6 +29,7 @@ type machineView struct {
 	user   *proc.User
 	dir    string
 	remote *machineClient
+	warmth warmthTable
 
 	openOnce sync.Once // sets view and openErr
 	view     *view.View
@@ -84,7 +85,6 @@ func (s *Sandboxes) acquireView(at Place, u *proc.User) (*machineView, error) {
 		s.numCreated++
 		c := &machineView{place: at, user: u, dir: filepath.Join(s.dir, strconv.Itoa(s.numCreated)), commandsByJob: make(map[Key]int)}
 		c.remote = newMachineClient(s.newClient(at), filepath.Join(c.dir, "kept"))
-		c.remote.client.hello = appendText([]byte{requestPeerName}, s.Name)
 		s.liveSandboxes.Add(1)
 		i, s.views = len(s.views), append(s.views, c)
 	}
@@ -134,7 +134,13 @@ func (s *Sandboxes) releaseView(c *machineView, at Place) {
 			break
 		}
 	}
-	if c.numCommands--; c.numCommands > 0 {
+	s.releaseViewLocked(c)
+}
+
+// releaseViewLocked is like releaseView for a user that is not a command of a job. The caller holds mu.
+func (s *Sandboxes) releaseViewLocked(c *machineView) {
+	c.numCommands--
+	if c.numCommands > 0 {
 		return
 	}
 	patience := viewIdleTimeout
@@ -207,6 +213,10 @@ func (s *Sandboxes) runInView(ctx context.Context, r *proc.Runner, c proc.Comman
 	var ran view.Result
 	defer ran.Close()
 	program := programOf(&inside)
+	ended, err := s.admit(ctx, sc, program)
+	if err != nil {
+		return notStartedResult(err), nil
+	}
 	var began homeStateAtStart
 	waiter := &consentWaiter{client: sc.remote, place: &at, started: time.Now(), report: c.Paused}
 	unread := s.withStreams(ctx, at, inside, true, func(ctx context.Context, c proc.Command) *proc.Result {
@@ -217,9 +227,13 @@ func (s *Sandboxes) runInView(ctx context.Context, r *proc.Runner, c proc.Comman
 		ran = s.runWatchingDisk(func() view.Result { return sc.view.Run(ctx, r, c) })
 		return &ran.Result
 	})
+	ended(ran.State != task.Cancelled)
 	collection, wanted := view.Collection(ctx, ran.State)
 	if !wanted {
 		collection = ctx
+	}
+	if w := stallWatcherOf(ctx); w != nil && w.wasStopped.Load() {
+		collection = context.WithoutCancel(ctx) // the home should still learn which files the command has needed
 	}
 	soon, cancel := context.WithTimeout(collection, finalQueryTimeout)
 	defer cancel()

@@ -2,14 +2,12 @@ package carry
 
 import (
 	"context"
-	"errors"
 	"path"
 	"slices"
 	"strings"
 	"sync"
 
 	"github.com/filchsched/filch/exec/view"
-	"github.com/filchsched/filch/node/store"
 )
 
 // A prefetcher fetches files before a command opens them, because otherwise each open costs a round trip to the home.
@@ -24,6 +22,7 @@ type prefetcher struct {
 	queueChanged       sync.Cond    // signalled when the queue grows or stopped is set
 	queue              []string     // paths that are waiting to be fetched
 	stopped            bool
+	numIdle            int             // how many of the goroutines are waiting for the queue
 	nextIndex          int             // the index in files at which readahead continues, or -1
 	readaheadDoublings int             // how often the number of files to read ahead has doubled
 	missesByDir        map[string]int  // how many files the command had to wait for in each directory
@@ -132,7 +131,9 @@ func (a *prefetcher) nextBatch() (batch []view.Entry, came func()) {
 			if len(batch) > 0 {
 				break
 			}
+			a.numIdle++
 			a.queueChanged.Wait()
+			a.numIdle--
 			continue
 		}
 		e, ok := a.target.missingFile(a.queue[0])
@@ -149,6 +150,38 @@ func (a *prefetcher) nextBatch() (batch []view.Entry, came func()) {
 		return batch, func() {}
 	}
 	return batch, a.client.markInFlight(batch)
+}
+
+// isIdle reports whether all queued files have been fetched, or have failed.
+func (a *prefetcher) isIdle() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return len(a.queue) == 0 && a.numIdle == maxConcurrentPrefetches
+}
+
+// enqueue appends files to the queue. a may be nil.
+func (a *prefetcher) enqueue(files []string) {
+	if a == nil || len(files) == 0 {
+		return
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.queue = append(a.queue, files...)
+	a.queueChanged.Broadcast()
+}
+
+// enqueueFirst records that a command is waiting for the file missed, and puts files at the front of the queue. a may be nil.
+func (a *prefetcher) enqueueFirst(missed string, files []string) {
+	if a == nil {
+		return
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.started[missed] = true
+	if len(files) > 0 {
+		a.queue = append(files, a.queue...)
+		a.queueChanged.Broadcast()
+	}
 }
 
 // noteMiss records that the command is waiting for a file, and queues the files that it will probably open next.
@@ -275,43 +308,23 @@ func (s *homeClient) markInFlight(files []view.Entry) (came func()) {
 	}
 }
 
-// fetchBatch requests several small files in one round trip, and stores them in s.batched, where fetch finds them. If a
+// fetchBatch requests several small files in one round trip, and stores them in s.batchResults, where fetch finds them. If a
 // file does not arrive, fetch requests it again.
 func (s *homeClient) fetchBatch(ctx context.Context, files []view.Entry) {
-	type missing struct {
-		view.Entry
-		like []store.Hash // cached pieces that have the size of the file
-	}
-	var all []missing
+	var all []*rangeRead
 	for _, e := range files {
 		e.MTime += s.clockOffset
 		if _, known := s.knownHashes(&e); !known && e.Size > 0 {
-			all = append(all, missing{e, s.cache.candidateHashes(s.folder, &e)})
+			all = append(all, &rangeRead{entry: e, buf: make([]byte, e.Size), offered: s.cache.candidateHashes(s.folder, &e)})
 		}
 	}
-	if len(all) == 0 {
-		return
-	}
-	question := func() (b []byte) {
-		for i := range all {
-			b = appendReadRequest(b, &all[i].Entry, 0, all[i].Size, all[i].like)
+	_ = s.readRanges(ctx, all) // the command learns of any error if it opens the file
+	for _, r := range all {
+		switch r.state {
+		case rangeCached:
+			s.batchResults.Store(r.entry, r.hash)
+		case rangeArrived:
+			s.batchResults.Store(r.entry, r.buf)
 		}
-		return b
 	}
-	_ = s.ask(ctx, question, func(t *homeStream) error {
-		for ; len(all) > 0; all = all[1:] {
-			buf := make([]byte, all[0].Size)
-			_, here, h, err := t.readPart(buf, len(all[0].like) > 0)
-			switch {
-			case errors.As(err, new(*remoteError)): // the file has changed, which the command learns if it opens it
-			case err != nil:
-				return err
-			case here:
-				s.batchResults.Store(all[0].Entry, h)
-			default:
-				s.batchResults.Store(all[0].Entry, buf)
-			}
-		}
-		return nil
-	})
 }

@@ -49,6 +49,7 @@ type machineQuery struct {
 	Request []byte // for queryName: a request for the name service with the socket Path
 
 	SkipReadCheck bool // for queryChanged: the home does not stat every cached file, which is too slow for a dialogue
+	WithSubdirs   bool // for queryDir: the home may add the listings of subdirectories (neighbours.go)
 }
 
 // These are the values of machineQuery.Kind. There are more in edits.go, returns.go, consent.go, names.go and processor.go.
@@ -93,6 +94,10 @@ type queryReply struct {
 	NameReply   []byte   // for queryName
 
 	Validates bool // for queryChanged: the home serves a snapshot, and wants premises with the results (siblings.go)
+
+	// Features lists, for queryOwner, the features of the answering process, which need not be those of its node.
+	Features       []string
+	IsProjectTrail bool // for queryChanged: Paths were recorded for this project, and not only for the program
 }
 
 // A dirUpdate is the listing of a directory at home. If Part is set, it has only the entries that have changed, and
@@ -116,7 +121,7 @@ const (
 )
 
 func (l *machineQuery) code(c *pack.Coder) {
-	extra := c.OpenLater(4, 5)
+	extra := c.OpenLater(4, 6)
 	c.U8(&l.Kind)
 	c.Text(&l.Path, maxPathLen)
 	pack.List(c, &l.Since, maxListLen, 3, func(c *pack.Coder, k *changeCursor) {
@@ -139,6 +144,10 @@ func (l *machineQuery) code(c *pack.Coder) {
 			c.Bool(&l.SkipReadCheck)
 			extra--
 		}
+		if extra >= 1 {
+			c.Bool(&l.WithSubdirs)
+			extra--
+		}
 	}
 	c.Close(extra)
 }
@@ -153,7 +162,7 @@ func codePathValue(c *pack.Coder, k *pathValue) {
 func codePath(c *pack.Coder, s *string) { c.Text(s, maxPathLen) }
 
 func (s *queryReply) code(c *pack.Coder) {
-	extra := c.OpenLater(12, 5)
+	extra := c.OpenLater(12, 7)
 	c.Bool(&s.Missing)
 	c.U32(&s.UID)
 	c.U32(&s.GID)
@@ -186,6 +195,11 @@ func (s *queryReply) code(c *pack.Coder) {
 		if extra >= 1 {
 			c.Bool(&s.Validates)
 			extra--
+		}
+		if extra >= 2 {
+			pack.List(c, &s.Features, maxListLen, 1, codePath)
+			c.Bool(&s.IsProjectTrail)
+			extra -= 2
 		}
 	}
 	c.Close(extra)

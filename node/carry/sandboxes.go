@@ -38,6 +38,12 @@ type Sandboxes struct {
 	Store func() (*store.Store, error)
 	// Near fetches pieces of large files from other peers. If it is nil, all pieces come from the home.
 	Near Near
+	// Distance returns the round-trip time to a home node, or 0 if it is unknown, and whether that node is on another
+	// machine. If Distance is nil, all links count as fast.
+	Distance func(home string) (roundTrip time.Duration, isOtherMachine bool)
+	// DialRelay opens a stream that the node relay passes to its Relay. It fails if home is a better source. If DialRelay
+	// is nil, this node takes no part in referrals.
+	DialRelay func(ctx context.Context, home, relay string, key Key) (io.ReadWriteCloser, error)
 	// Plain makes commands run in ordinary directories with a full copy of their carried directory, even if this
 	// machine could mount the files.
 	Plain bool
@@ -58,6 +64,7 @@ type Sandboxes struct {
 	liveSandboxes sync.WaitGroup
 	closed        bool
 
+	links     map[string]homeLink // by home node
 	views     []*machineView
 	lostViews int // how many views have lost their mounts
 
@@ -94,6 +101,8 @@ type Place struct {
 	// OriginMayRun is nil unless the home serves a snapshot. It reports whether the job's terms allow the command to run
 	// on the machine from which the snapshot was taken.
 	OriginMayRun func() bool
+
+	Cold *ColdStart // nil if the command's home is this node
 
 	WebAssembly bool // the command is a WebAssembly program; in a pooledSandbox, the sandbox is for runResident
 }
@@ -147,10 +156,12 @@ func (s *Sandboxes) run(ctx context.Context, r *proc.Runner, c proc.Command, at 
 	if path := s.pathNeededAtOrigin(&at); path != "" {
 		return notStartedResult(sendHome(&withheldError{readPath: path})), nil
 	}
-	if len(at.Env) > 0 && s.CanMount() {
-		return s.runInView(ctx, r, c, at)
-	}
-	return s.runInDirMode(ctx, r, c, at)
+	return s.runUnlessStalled(ctx, &at, c.Env, func(ctx context.Context) (proc.Result, *proc.Capture) {
+		if len(at.Env) > 0 && s.CanMount() {
+			return s.runInView(ctx, r, c, at)
+		}
+		return s.runInDirMode(ctx, r, c, at)
+	})
 }
 
 // runInDirMode executes c in a sandbox that has only the files of the carried directory.
@@ -426,9 +437,15 @@ func (s *Sandboxes) mount(b *pooledSandbox) error {
 
 // newClient returns a client for the files of a home. The caller holds mu, and has called openCache.
 func (s *Sandboxes) newClient(at Place) *homeClient {
-	return &homeClient{self: s.Self, cpuFeatures: s.cpuFeatures, cache: s.cache, folder: folderID{at.Home, at.Folder}, dial: func(ctx context.Context, key Key) (io.ReadWriteCloser, error) {
-		return s.Dial(ctx, at.Home, key)
-	}}
+	c := &homeClient{self: s.Self, cpuFeatures: s.cpuFeatures, cache: s.cache, folder: folderID{at.Home, at.Folder}, link: s.linkTo(at.Home)}
+	c.hello = appendText([]byte{requestPeerName}, s.Name)
+	c.dial = func(ctx context.Context, key Key) (io.ReadWriteCloser, error) { return s.Dial(ctx, at.Home, key) }
+	if s.DialRelay != nil {
+		c.relays.dial = func(ctx context.Context, relay string, key Key) (io.ReadWriteCloser, error) {
+			return s.DialRelay(ctx, at.Home, relay, key)
+		}
+	}
+	return c
 }
 
 // openCache creates the file cache and opens the node's store, once. Commands can also run without a store. The caller
@@ -443,7 +460,7 @@ func (s *Sandboxes) openCache() {
 	}
 	kept, err := s.Store()
 	if err == nil {
-		s.cache.store = kept
+		s.cache.store, s.cache.hashes = kept, kept.OpenIndex()
 	} else if s.Notice != nil {
 		s.Notice("cannot cache files from other nodes for later commands", err)
 	}
@@ -492,6 +509,9 @@ func (s *Sandboxes) Close() {
 		}
 	}
 	s.liveSandboxes.Wait()
+	if s.cache != nil && s.cache.store != nil {
+		s.cache.hashes.Close()
+	}
 	if s.removeDir != nil {
 		s.removeDir()
 	}

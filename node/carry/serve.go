@@ -2,14 +2,11 @@ package carry
 
 import (
 	"bufio"
-	"bytes"
 	"cmp"
-	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"io"
 	"os"
-	"path"
 	"slices"
 	"time"
 
@@ -30,10 +27,11 @@ import (
 //     requested the file, and the hashes.
 //   - requestRead has an entry, a byte range, and prefixes of hashes that the peer has cached. The answer is
 //     replyBytes, the data and replyOK. If the file has one of those hashes, it is replyCached and the full hash.
-//   - requestPeerName has the peer's name for messages to the user, and gets no answer. In machine mode, a peer
-//     begins each stream with it.
+//   - requestPeerName has the peer's name for messages to the user, and gets no answer. A peer begins each
+//     stream for files with it.
 //
-// The other requests are described in query.go, snapshot.go, input.go, streams.go and interrupt.go.
+// The other requests are described in query.go, snapshot.go, input.go, streams.go, interrupt.go, compression.go and
+// referral.go.
 const (
 	requestList          = 'l'
 	requestVersionedList = 'v'
@@ -55,6 +53,7 @@ const (
 	wantsAppends                 // if a command has only appended to a file, send only the new text
 	wantsSparse                  // send result files without their holes
 	wantsHardLinks               // send the contents of hard-linked result files only once
+	handlesSlowLinks             // the home has feature.SlowLinks
 )
 
 const (
@@ -72,7 +71,8 @@ const (
 
 // Serve answers the requests of a peer until the stream ends. The caller closes the stream.
 func (f *Folder) Serve(s io.ReadWriter) error {
-	sent, peer := &countingWriter{Writer: s}, ""
+	sent := &reportingWriter{Writer: s, report: f.onSent}
+	var referrals referralPermit
 	r, w := bufio.NewReader(s), bufio.NewWriterSize(sent, 64<<10)
 	for {
 		ask, err := r.ReadByte()
@@ -94,12 +94,15 @@ func (f *Folder) Serve(s io.ReadWriter) error {
 		case requestRead:
 			var e view.Entry
 			if e, err = readEntry(r); err == nil {
-				from, before := time.Now(), sent.n+w.Buffered()
-				err = f.answerRead(&e, r, w)
-				f.notifySent(peer, e.Path, sent.n+w.Buffered()-before, from)
+				err = f.answerRead(&e, r, w, referrals.take())
 			}
+		case requestReferrals:
+			referrals, err = readReferralRequest(r)
+		case requestCompression:
+			err = w.Flush()
+			w = bufio.NewWriterSize(compressor{sent}, maxChunkSize)
 		case requestPeerName:
-			peer, err = readText(r, maxPeerNameLen)
+			sent.peer, err = readText(r, maxPeerNameLen)
 		case requestQuery:
 			err = f.answerQuery(r, w)
 		case requestSnapshot:
@@ -128,27 +131,26 @@ func (f *Folder) Serve(s io.ReadWriter) error {
 	}
 }
 
-// A countingWriter counts the bytes that are written through it.
-type countingWriter struct {
+// A reportingWriter writes the replies on a stream, and tells the function of WhenSent about them.
+type reportingWriter struct {
 	io.Writer
-	n int
+	report func(peer string, bytes int, from time.Time) // may be nil
+	peer   string                                       // "" unless the peer has given its name
 }
 
-func (c *countingWriter) Write(b []byte) (int, error) {
-	n, err := c.Writer.Write(b)
-	c.n += n
+func (w *reportingWriter) Write(b []byte) (int, error) {
+	if w.report == nil || w.peer == "" {
+		return w.Writer.Write(b)
+	}
+	from := time.Now()
+	n, err := w.Writer.Write(b)
+	w.report(w.peer, n, from)
 	return n, err
 }
 
-// WhenSent sets a function that is called after part of an installed program was sent to a peer. It gets the peer's
-// name, the number of bytes, and the time at which sending began. WhenSent must be called before Serve.
+// WhenSent sets a function that is called after contents or listings were sent to a peer. It gets the peer's name, the
+// number of bytes after compression, and the time at which sending began. WhenSent must be called before Serve.
 func (f *Folder) WhenSent(call func(peer string, bytes int, from time.Time)) { f.onSent = call }
-
-func (f *Folder) notifySent(peer, at string, bytes int, from time.Time) {
-	if f.onSent != nil && f.machine != nil && bytes > 0 && peer != "" && path.IsAbs(at) && f.machine.IsInstalled(at) {
-		f.onSent(peer, bytes, from)
-	}
-}
 
 func writeFailure(w *bufio.Writer, err error) error {
 	text := toProtocolText(err.Error())
@@ -174,7 +176,7 @@ func (f *Folder) answerList(r *bufio.Reader, w *bufio.Writer, versions bool) err
 			all[i].Version = 0
 		}
 	}
-	_, err = w.Write(appendDifference(append(binary.AppendVarint([]byte{replyList}, time.Now().UnixNano()), f.locator.wantsCachedFilesFlag()|wantsAppends|wantsSparse|wantsHardLinks), all, has))
+	_, err = w.Write(appendDifference(append(binary.AppendVarint([]byte{replyList}, time.Now().UnixNano()), f.locator.wantsCachedFilesFlag()|wantsAppends|wantsSparse|wantsHardLinks|handlesSlowLinks), all, has))
 	return err
 }
 
@@ -247,7 +249,8 @@ func (f *Folder) hashPieces(e *view.Entry, found func(store.Hash) error) error {
 	return err
 }
 
-func (f *Folder) answerRead(e *view.Entry, r *bufio.Reader, w *bufio.Writer) error {
+// answerRead answers the rest of a requestRead for the file e. permit is nil unless the peer accepts a referral.
+func (f *Folder) answerRead(e *view.Entry, r *bufio.Reader, w *bufio.Writer, permit *referralPermit) error {
 	var part [2]uint64 // the offset and the length
 	for i := range part {
 		n, err := binary.ReadUvarint(r)
@@ -272,13 +275,14 @@ func (f *Folder) answerRead(e *view.Entry, r *bufio.Reader, w *bufio.Writer) err
 		return writeFailure(w, err)
 	}
 	defer file.Close()
-	if part[1] == uint64(e.Size) && e.Size <= largeFileSize {
-		return f.answerSmallRead(w, file, e, has)
-	}
 	if part[0] > 0 {
 		if _, err := file.Seek(int64(part[0]), io.SeekStart); err != nil {
 			return writeFailure(w, err)
 		}
+	}
+	isSmallFile := part[1] == uint64(e.Size) && e.Size <= largeFileSize
+	if isSmallFile || permit != nil && part[1] <= store.PieceSize {
+		return f.answerFromMemory(w, file, e, part[1], has, permit)
 	}
 	if err := w.WriteByte(replyBytes); err != nil {
 		return err
@@ -288,34 +292,6 @@ func (f *Folder) answerRead(e *view.Entry, r *bufio.Reader, w *bufio.Writer) err
 	}
 	if err := f.checkUnchanged(file, e); err != nil {
 		return writeFailure(w, err)
-	}
-	return w.WriteByte(replyOK)
-}
-
-// answerSmallRead sends a whole small file, or only its hash if that matches one of the peer's hash prefixes in has.
-func (f *Folder) answerSmallRead(w *bufio.Writer, file *os.File, e *view.Entry, has []byte) error {
-	data := make([]byte, e.Size)
-	_, err := io.ReadFull(file, data)
-	if err == nil {
-		err = f.checkUnchanged(file, e)
-	}
-	if err != nil {
-		return writeFailure(w, err)
-	}
-	if len(has) > 0 {
-		h := sha256.Sum256(data)
-		for b := range slices.Chunk(has, hashPrefixLen) {
-			if bytes.Equal(b, h[:hashPrefixLen]) {
-				_, err := w.Write(append([]byte{replyCached}, h[:]...))
-				return err
-			}
-		}
-	}
-	if err = w.WriteByte(replyBytes); err == nil {
-		_, err = w.Write(data)
-	}
-	if err != nil {
-		return err
 	}
 	return w.WriteByte(replyOK)
 }

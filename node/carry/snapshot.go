@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"slices"
 	"strings"
 	"time"
 
@@ -218,7 +219,7 @@ func (f *Folder) buildSnapshotReply(q *snapshotRequest) (a snapshotReply, err er
 			a.Consent = *consent
 		}
 		for _, program := range q.Programs {
-			a.About.Trail = append(a.About.Trail, f.trailFor(program)...)
+			a.About.Trail = append(a.About.Trail, slices.DeleteFunc(f.trailFor(program).paths, isBlockPath)...)
 		}
 		return a, nil
 	}

@@ -3,9 +3,8 @@ package carry
 import (
 	"bytes"
 	"context"
-	"errors"
+	"io"
 	"io/fs"
-	"os"
 	"path"
 	"path/filepath"
 	"regexp"
@@ -20,30 +19,27 @@ import (
 
 // This file handles trails. The trail of a program lists the installed directories and files that its commands have
 // accessed on peers, in the order of their first use. Directories end in a slash. Peers report the paths, and the home
-// stores them in the user's cache directory. A peer that starts a program gets its trail, and requests everything that
-// it lacks at once. Without a trail, the first start of python3 takes a hundred round trips.
+// stores them (trailfiles.go). A peer that starts a program gets its trail, and requests everything that it lacks at
+// once. Without a trail, the first start of python3 takes a hundred round trips.
 
-const (
-	// maxTrailPaths limits the paths in a trail, the record of the files and directories that a program accesses.
-	maxTrailPaths = 2000
-	// maxTrailBytes limits the bytes that are prefetched because a program has used them before, since some of these
-	// files may not be needed.
-	maxTrailBytes = 16 << 20
-	// trailDir is the directory with the records of the paths that each program accesses (trails), relative to the
-	// user's cache directory.
-	trailDir = "filch/programs"
-)
+// A trail is the list of paths that a program has accessed. It may include blocks of files (blocks.go).
+type trail struct {
+	paths       []string
+	isOfProject bool // the paths were recorded in the current project, so nearly all of them will be needed
+}
+
+// These constants limit the bytes that are prefetched for a trail of the current project, and for one of other projects.
+const maxProjectTrailBytes, maxSharedTrailBytes = 512 << 20, 16 << 20
 
 // programOf returns the program name under which the paths that a command accesses (its trail) are stored. For a shell
-// command line, that is its first word. It returns "" for a program with a relative path, since a program of the
-// project is rarely started on many nodes.
+// command line, that is its first word. The name of a program with a relative path begins with "./".
 func programOf(c *proc.Command) string {
 	word := firstWord(c)
 	if len(c.Argv) > 2 && strings.HasSuffix(c.Argv[0], "sh") && c.Argv[1] == "-c" {
 		word = firstWord(&proc.Command{Shell: c.Argv[2]})
 	}
 	if strings.Contains(word, "/") && !path.IsAbs(word) {
-		return ""
+		return "./" + path.Base(word)
 	}
 	return path.Base(word)
 }
@@ -77,18 +73,6 @@ func firstWord(c *proc.Command) string {
 // recorded paths (a trail).
 var programNameRegexp = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9][\w.+-]{0,63}$`) })
 
-// loadTrail returns the paths that a program has accessed before (its trail), and the file that stores them. The path
-// is "" if no trail can be stored.
-func loadTrail(program string) (trail []string, file string) {
-	cache, err := os.UserCacheDir()
-	if err != nil || !programNameRegexp().MatchString(program) {
-		return nil, ""
-	}
-	file = filepath.Join(cache, trailDir, program)
-	text, _ := os.ReadFile(file) // an error means that no paths are recorded for the program yet
-	return strings.FieldsFunc(string(text), func(c rune) bool { return c == '\n' }), file
-}
-
 // workDirChain returns the working directory of the commands and all its ancestors, each with a trailing slash. It
 // looks them up, so that each appears in its parent's listing even if that listing hides other names.
 func (f *Folder) workDirChain() (all []string) {
@@ -101,52 +85,6 @@ func (f *Folder) workDirChain() (all []string) {
 	}
 }
 
-// trailFor returns the paths that a command of a program will probably access. A snapshot has one such list for all
-// programs.
-func (f *Folder) trailFor(program string) []string {
-	if s := f.servedSnapshot(); s != nil {
-		return s.Trail
-	}
-	trail, _ := loadTrail(program)
-	return trail
-}
-
-// trailMu serializes the updates of the files that record which paths each program accesses.
-var trailMu sync.Mutex
-
-// extendTrail adds to the stored record of the paths that a program accesses (its trail). Of the paths in news, it
-// takes only system and program files.
-func (f *Folder) extendTrail(program string, news []pathValue) {
-	if f.servedSnapshot() != nil {
-		return // the record belongs to the machine that the snapshot was taken from
-	}
-	trailMu.Lock()
-	defer trailMu.Unlock()
-	trail, at := loadTrail(program)
-	has := make(map[string]bool)
-	for _, path := range trail {
-		has[path] = true
-	}
-	before := len(trail)
-	for _, k := range news {
-		if !has[k.Path] && len(trail) < maxTrailPaths && !strings.Contains(k.Path, "\n") && path.IsAbs(k.Path) && f.machine.IsInstalled(path.Clean(k.Path)) {
-			has[k.Path] = true
-			trail = append(trail, k.Path)
-		}
-	}
-	if at == "" || len(trail) == before || os.MkdirAll(filepath.Dir(at), 0o700) != nil {
-		return
-	}
-	file, err := os.CreateTemp(filepath.Dir(at), ".new-")
-	if err != nil {
-		return // without the recorded paths, peers just request one file after another
-	}
-	_, err = file.WriteString(strings.Join(trail, "\n") + "\n")
-	if errors.Join(err, file.Close()) != nil || os.Rename(file.Name(), at) != nil {
-		os.Remove(file.Name())
-	}
-}
-
 // programKey is the context key for the program name of a starting command; see programOf.
 type programKey struct{}
 
@@ -156,51 +94,71 @@ func (o *machineClient) programNeedingTrail(ctx context.Context) string {
 	program, _ := ctx.Value(programKey{}).(string)
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.programsWithTrail[program] {
+	if _, known := o.trails[program]; known {
 		return ""
 	}
 	return program
 }
 
-// acceptTrail records the paths that a program usually accesses (its trail), as the home has sent them. It returns the
-// trail's directories that have no cached listing, and all its files.
-func (o *machineClient) acceptTrail(program string, trail []string) (folders, files []string) {
+// fetchTrail returns the files in the trail of a program, and asks the home for them if necessary.
+func (o *machineClient) fetchTrail(ctx context.Context, program string) (t trail, err error) {
+	ctx = context.WithValue(ctx, programKey{}, program)
+	if o.programNeedingTrail(ctx) != "" {
+		o.changedMu.Lock()
+		err = o.collectChanges(ctx)
+		o.changedMu.Unlock()
+	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.programsWithTrail[program] = true
-	for _, at := range trail {
-		o.trailPaths[at] = true
-		dir, isFolder := strings.CutSuffix(at, "/")
-		if dir = path.Join("/", dir); !isFolder {
-			files = append(files, at)
-		} else if _, has := o.listings[dir]; !has {
-			folders = append(folders, dir)
-		}
-	}
-	return folders, files
+	return o.trails[program], err
 }
 
-// prefetchTrail queues for prefetching the small files among those that a program usually opens. Large files are left
-// out, because their transfer keeps the network busy anyway.
-func (o *machineClient) prefetchTrail(files []string) {
-	left := int64(maxTrailBytes)
-	files = slices.DeleteFunc(files, func(at string) bool {
-		e, ok := o.missingFile(at)
-		if !ok || e.Size > min(maxBatchBytes, left) {
-			return true
-		}
-		left -= e.Size
-		return false
-	})
+// splitTrail returns the directories of a trail that have no cached listing, and the trail's files.
+func (o *machineClient) splitTrail(whole trail) (dirs []string, files trail) {
 	o.mu.Lock()
-	a := o.prefetcher
-	o.mu.Unlock()
-	if a != nil && len(files) > 0 {
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		a.queue = append(a.queue, files...)
-		a.queueChanged.Broadcast()
+	defer o.mu.Unlock()
+	files.isOfProject = whole.isOfProject
+	for _, at := range whole.paths {
+		o.trailPaths[at] = true
+		dir, isDir := strings.CutSuffix(at, "/")
+		if dir = path.Join("/", dir); !isDir {
+			files.paths = append(files.paths, at)
+		} else if _, has := o.listings[dir]; !has {
+			dirs = append(dirs, dir)
+		}
 	}
+	return dirs, files
+}
+
+// prefetchTrail queues the small files and blocks of a trail that are missing, and returns their size in bytes. Large files
+// are left out, because their transfer keeps the network busy anyway.
+func (o *machineClient) prefetchTrail(files trail) (bytes int64) {
+	most := int64(maxSharedTrailBytes)
+	if files.isOfProject {
+		most = maxProjectTrailBytes
+	}
+	var missing []string
+	for _, at := range files.paths {
+		if e, ok := o.missingFile(at); ok && e.Size <= min(maxBatchBytes, most-bytes) {
+			missing, bytes = append(missing, at), bytes+e.Size
+		}
+	}
+	o.currentPrefetcher().enqueue(missing)
+	return bytes
+}
+
+// currentPrefetcher returns the prefetcher, or nil while no command runs.
+func (o *machineClient) currentPrefetcher() *prefetcher {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.prefetcher
+}
+
+// isInstalledDir reports whether a listed directory belongs to the system or to a program.
+func (o *machineClient) isInstalledDir(dir string) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.listings[dir].inSystemOrProgramDir
 }
 
 // addToTrail records that a command accesses a directory or file, so that reportTrail can report it.
@@ -220,7 +178,8 @@ func (o *machineClient) reportTrail(ctx context.Context, program string) {
 	news := slices.DeleteFunc(o.unreportedTrailPaths, func(k pathValue) bool {
 		dir, isFolder := strings.CutSuffix(k.Path, "/")
 		if !isFolder {
-			dir = path.Dir(k.Path)
+			file, _, _, _ := parseBlockPath(k.Path)
+			dir = path.Dir(file)
 		}
 		return !o.listings[path.Join("/", dir)].inSystemOrProgramDir
 	})
@@ -234,15 +193,16 @@ func (o *machineClient) reportTrail(ctx context.Context, program string) {
 
 // noteOpen tells the prefetcher that a command opens a file. here says whether the file was already cached.
 func (o *machineClient) noteOpen(at string, here bool) {
-	o.mu.Lock()
-	a := o.prefetcher
-	o.mu.Unlock()
-	switch {
-	case a == nil:
+	switch a := o.currentPrefetcher(); {
+	case a == nil || isBlockPath(at):
 	case here:
 		a.noteHit(at)
-	default:
+	case !o.isInstalledDir(path.Dir(at)):
 		a.noteMiss(at)
+	case o.client.linkVerdict().Far:
+		a.enqueueFirst(at, o.neighboursOf(at))
+	default:
+		a.enqueueFirst(at, nil)
 	}
 }
 
@@ -299,6 +259,7 @@ func (o *machineClient) knownFiles() (all []view.Entry) {
 
 // missingFile implements prefetchTarget.
 func (o *machineClient) missingFile(at string) (e view.Entry, ok bool) {
+	at, block, fileSize, isBlock := parseBlockPath(at)
 	o.mu.Lock()
 	entries := o.listings[path.Dir(at)].Entries
 	o.mu.Unlock()
@@ -307,6 +268,12 @@ func (o *machineClient) missingFile(at string) (e view.Entry, ok bool) {
 		return e, false
 	}
 	e = o.entryForRequest(at, &entries[i])
+	if isBlock {
+		if e.Size != fileSize || !o.readsInBlocks(&e) {
+			return e, false
+		}
+		e = blockOf(e, block)
+	}
 	_, here := o.client.knownHashes(&e)
 	e.MTime -= o.client.clockOffset
 	return e, !here
@@ -320,15 +287,28 @@ func (o *machineClient) prefetchFile(ctx context.Context, e *view.Entry) {
 	}
 	there := *e
 	there.MTime += o.client.clockOffset
+	if isBlockPath(e.Path) {
+		_ = o.fetchOnce(ctx, &there, o.spillPath(&there), io.Discard)
+		return
+	}
 	o.noteRead(e.Path)
 	var text bytes.Buffer
-	if err := o.fetchOnce(ctx, &there, o.spillPath(&there), &text); err != nil || o.offerToKernel == nil || int64(text.Len()) != e.Size || o.numKernelOfferCandidates.Add(1)%kernelOfferSkipPeriod == 0 {
+	if err := o.fetchOnce(ctx, &there, o.spillPath(&there), &text); err != nil || int64(text.Len()) != e.Size || !o.mayOfferToKernel(e.Path) {
 		return
 	}
 	if is, err := parseVersion(&there); err == nil {
 		is = o.toLocalTime(is)
 		o.offerToKernel(e.Path, &is, text.Bytes())
 	}
+}
+
+// mayOfferToKernel reports whether a prefetched file is passed to the kernel. This process would not notice that a command
+// reads it, so an installed file must already be in a trail.
+func (o *machineClient) mayOfferToKernel(at string) bool {
+	o.mu.Lock()
+	isUnrecorded := o.listings[path.Dir(at)].inSystemOrProgramDir && !o.trailPaths[at]
+	o.mu.Unlock()
+	return o.offerToKernel != nil && !isUnrecorded && o.numKernelOfferCandidates.Add(1)%kernelOfferSkipPeriod != 0
 }
 
 // kernelOfferSkipPeriod makes every 16th prefetched file bypass offerToKernel. The command's requests for these files tell the

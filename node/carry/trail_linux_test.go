@@ -146,7 +146,7 @@ func TestATrailHasTheNameOfItsProgram(t *testing.T) {
 		if c.want != "" {
 			want = "/cache/" + trailDir + "/" + c.want
 		}
-		if _, file := loadTrail(programOf(&c.command)); file != want {
+		if file := trailFile(programOf(&c.command), ""); file != want {
 			t.Errorf("%+v: %q, want %q", c.command, file, want)
 		}
 	}

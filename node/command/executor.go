@@ -105,6 +105,7 @@ type Begun struct {
 	Attempt core.Attempt
 	At      time.Time
 
+	yield       chan struct{} // receives a value for steal.Yield
 	waitReason  atomic.Pointer[string]
 	isPaused    atomic.Bool
 	wasDialogue bool // the command has had a dialogue with its run (see package live); used only by its own goroutine
@@ -182,7 +183,7 @@ func (x *Executor) run(ctx context.Context, r steal.Run, piece *runningPiece, l 
 		if x.clock() >= l.Until() {
 			break
 		}
-		b := &Begun{Printed: new(proc.Printed), Used: new(proc.Used), Attempt: r.Piece.Attempt, At: time.Now()}
+		b := &Begun{Printed: new(proc.Printed), Used: new(proc.Used), Attempt: r.Piece.Attempt, At: time.Now(), yield: make(chan struct{}, 1)}
 		x.mu.Lock()
 		piece.startedTasks = append(piece.startedTasks, b)
 		x.mu.Unlock()
@@ -246,16 +247,21 @@ func (x *Executor) execute(
 		}
 	}
 	x.log.Debug("starting a command", "home", r.Piece.Job.Home, "task", b.Seq, "try", try)
+	var pusher *live.Pusher
 	if h.Live != nil && r.From != "" && x.Boxes != nil {
 		var fail context.CancelCauseFunc
 		ctx, fail = context.WithCancelCause(ctx)
 		defer fail(nil)
-		end := live.Push(&c, index, h.Live, func(ctx context.Context) (io.ReadWriteCloser, error) {
+		pusher = live.Push(&c, index, h.Live, func(ctx context.Context) (io.ReadWriteCloser, error) {
 			return x.Boxes.Dial(ctx, string(r.Piece.Job.Home), h.Live.Key)
 		}, fail)
 		defer func() {
-			why := restartCause(ctx, &res)
-			if begun.wasDialogue = end(res.State != task.Cancelled || why != nil); begun.wasDialogue && why != nil {
+			why, outcome := restartCause(ctx, &res), &res
+			if res.State == task.Cancelled && why == nil {
+				outcome = nil
+			}
+			begun.wasDialogue = pusher.End(outcome)
+			if begun.wasDialogue && why != nil {
 				res.State, res.Exit, res.Signal = task.Failed, proc.ExitFilchFailed, 0
 				res.Err = &proc.Failure{Op: "it would have to start again", Err: why}
 			}
@@ -275,7 +281,11 @@ func (x *Executor) execute(
 		return notStartedResult(err), nil
 	}
 	defer leave()
-	res, files = x.Boxes.Run(ctx, x.runner, c, carry.Place{Home: string(r.Piece.Job.Home), Folder: h.Carry.Folder, Key: h.Carry.Key, Dir: h.Carry.Dir, Path: h.Carry.Root, Env: h.Carry.Env, Input: h.Carry.Input, Short: h.Carry.Short, Shows: h.Carry.Shows, Live: h.Live != nil,
+	var cold *carry.ColdStart
+	if r.ReportWait != nil {
+		cold = &carry.ColdStart{MayYield: r.Terms.MayYield, Idempotent: r.Terms.Idempotent, Output: pusher, Report: r.ReportWait, Yield: begun.yield}
+	}
+	res, files = x.Boxes.Run(ctx, x.runner, c, carry.Place{Cold: cold, Home: string(r.Piece.Job.Home), Folder: h.Carry.Folder, Key: h.Carry.Key, Dir: h.Carry.Dir, Path: h.Carry.Root, Env: h.Carry.Env, Input: h.Carry.Input, Short: h.Carry.Short, Shows: h.Carry.Shows, Live: h.Live != nil,
 		Task: index, OriginMayRun: x.originMayRun(ctx, &r.Terms, h.Carry.Away), Checks: h.Carry.Checks, WebAssembly: slices.Contains(r.Terms.Where.Require, task.WebAssembly)})
 	if h.Carry.Away != nil && r.From == "" && x.PassOn != nil && mustRunAtSnapshotOrigin(&res) {
 		return x.runAtSnapshotOrigin(ctx, &r.Terms, h.Carry.Away, Passed{Key: h.Carry.Away.Key, Body: r.Bodies[k], Try: try, Timeout: h.Timeout, Memory: h.Memory}, res)
@@ -318,6 +328,13 @@ func (x *Executor) Order(p core.Piece, o steal.Order) {
 		r.leash.Thaw()
 	case steal.TakeBack:
 		r.leash.TakeBack()
+	case steal.Yield:
+		for _, b := range r.startedTasks {
+			select {
+			case b.yield <- struct{}{}:
+			default:
+			}
+		}
 	}
 }
 

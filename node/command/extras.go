@@ -66,10 +66,18 @@ func codeRlimit(c *pack.Coder, l *proc.Rlimit) {
 }
 
 func codeLive(c *pack.Coder, s *live.Settings) {
-	later := c.Open(4)
+	later := 0
+	if s.Trims {
+		later = 1
+	}
+	later = c.OpenLater(4, later)
 	c.Fixed(s.Key[:])
 	pack.Between(c, &s.From[0], 0, math.MaxInt64)
 	pack.Between(c, &s.From[1], 0, math.MaxInt64)
 	c.Bool(&s.Dialogue)
+	if later > 0 {
+		c.Bool(&s.Trims)
+		later--
+	}
 	c.Close(later)
 }

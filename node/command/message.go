@@ -150,7 +150,7 @@ type Result struct {
 	Inline         bool
 	Stdout, Stderr []byte
 	// Omitted is, for standard output and standard error, the number of bytes that were cut out because of
-	// Header.OutputLimit. They do not count in OutLen and ErrLen.
+	// Header.OutputLimit, or at the beginning because of live.Settings.Trims. They do not count in OutLen and ErrLen.
 	Omitted [2]int64
 }
 

@@ -381,6 +381,10 @@ type Run struct {
 	Failed    int `json:"failed,omitempty"`
 	Cancelled int `json:"cancelled,omitempty"`
 	Running   int `json:"running,omitempty"`
+	// RunningOnPeers counts those of the Running tasks that other nodes have, and WaitingForFiles those of them that
+	// are waiting for a transfer.
+	RunningOnPeers  int `json:"running_on_peers,omitempty"`
+	WaitingForFiles int `json:"waiting_for_files,omitempty"`
 	// LeftSeconds and LeftRange are as in Job, for the inputs read so far. NextWaits explains why the last of these has
 	// not started, or is empty if it has.
 	LeftSeconds *float64    `json:"left_seconds,omitempty"`

@@ -10,7 +10,8 @@
 // the command has printed something, Follow checks from time to time whether one of its processes is blocked reading
 // standard input. It then asks the Receiver, which knows whether input is merely in transit. If the Receiver agrees, a
 // dialogue has begun: from then on all output is passed on at once, and the Receiver gets heartbeats, because such a
-// command cannot be restarted and the run has to notice that it is lost.
+// command cannot be restarted and the run has to notice that it is lost. With Settings.Trims, the node keeps only the
+// latest output of a dialogue, and the outcome has only what the run has not confirmed.
 //
 // # Protocol
 //

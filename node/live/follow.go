@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"math/rand/v2"
+	"sync/atomic"
 	"time"
 
 	"github.com/filchsched/filch/exec/input"
@@ -18,6 +19,9 @@ type Settings struct {
 	// beginning. 0 means never.
 	From     [2]int64
 	Dialogue bool // also pass on all output once the command waits for input
+	// Trims lets the node omit the output that it has passed on in a dialogue from the command's outcome. The outcome
+	// then says how many bytes are missing at the beginning of each stream.
+	Trims bool
 }
 
 // An Attempt identifies one execution of a task. Each restart has a new ID, and its output begins at offset 0.
@@ -80,6 +84,10 @@ const (
 	minCheckPause, maxCheckPause = 5 * time.Millisecond, 500 * time.Millisecond
 	checkCostFactor              = 10
 
+	// resendWindow is how much of a dialogue's output is kept after it has been sent, in case the stream breaks. The
+	// buffers between the node and the run hold less.
+	resendWindow = 20 << 20
+
 	// retryPause is the pause after a broken stream.
 	retryPause = 100 * time.Millisecond
 )
@@ -94,6 +102,7 @@ type follower struct {
 	waitsOnInput func() bool
 	to           sink
 	buffer       []byte
+	state        atomic.Int32 // one of the constants below; only this field is used by other goroutines
 
 	start      int // the number of the command's start that attempt refers to; see proc.Printed.Snapshot
 	attempt    Attempt
@@ -105,6 +114,13 @@ type follower struct {
 	checkPause time.Duration
 	nextTick   time.Time // when to check for a wait or, in a dialogue, to send a heartbeat
 }
+
+// These are the values of follower.state.
+const (
+	nothingPassed = iota
+	passing       // the sink may have output, or may have agreed to a dialogue
+	withheld      // the sink gets nothing, because the command is about to be restarted
+)
 
 func newFollower(c *proc.Command, task uint64, s *Settings, to sink) *follower {
 	used := c.Used
@@ -194,6 +210,9 @@ func (f *follower) step(streams [2]*io.SectionReader) (more bool, err error) {
 			return false, err
 		}
 		f.passed[i] += int64(n)
+		if f.inDialogue && f.settings.Trims {
+			f.printed.Discard(i, f.passed[i]-resendWindow)
+		}
 		more = true
 	}
 	if !f.settings.Dialogue || streams[0].Size()+streams[1].Size() == 0 {
@@ -231,6 +250,11 @@ func (f *follower) tick(now time.Time) error {
 }
 
 func (f *follower) begin(waiting bool) error {
+	f.state.CompareAndSwap(nothingPassed, passing)
+	if f.state.Load() == withheld {
+		f.stopped = true
+		return nil
+	}
 	at, verdict, err := f.to.begin(f.attempt, waiting)
 	switch {
 	case err != nil:

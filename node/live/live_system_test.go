@@ -39,7 +39,7 @@ func pushed(t *testing.T, script string, s Settings, r *recorder, stdout, stderr
 	defer to.Close()
 	var running, receiving sync.WaitGroup
 	c := proc.Command{Shell: script, Stdin: from, Printed: new(proc.Printed), Used: new(proc.Used)}
-	end := Push(&c, 7, &s, func(context.Context) (io.ReadWriteCloser, error) {
+	pusher := Push(&c, 7, &s, func(context.Context) (io.ReadWriteCloser, error) {
 		here, there := net.Pipe()
 		receiving.Go(func() {
 			_ = Receive(bufio.NewReader(there), there, r)
@@ -52,7 +52,7 @@ func pushed(t *testing.T, script string, s Settings, r *recorder, stdout, stderr
 	steady.Until(t, "the output arrives while the command runs", func() bool { return r.has(stdout, stderr) })
 	to.Close()
 	running.Wait()
-	wasDialogue = end(true)
+	wasDialogue = pusher.End(&result)
 	receiving.Wait()
 	result.Stdout.Close()
 	result.Stderr.Close()

@@ -31,28 +31,48 @@ var errProtocol = errors.New("live: malformed stream of output")
 // A Dial opens a stream to the run. ctx limits only the time for connecting.
 type Dial func(ctx context.Context) (io.ReadWriteCloser, error)
 
+// A Pusher passes the output of a command to a run on another machine.
+type Pusher struct {
+	follower   *follower
+	sink       *remoteSink
+	stop       func()
+	disconnect func()
+}
+
 // Push is like Follow for a run on another machine, which passes the streams that dial opens to Receive. It calls failed
-// with ErrRestarted if the command has to be stopped.
-//
-// The argument of end tells whether the command has an outcome. Its result reports whether a dialogue has begun, in which
-// case the command must not be tried again.
-func Push(c *proc.Command, task uint64, s *Settings, dial Dial, failed func(error)) (end func(hasOutcome bool) (wasDialogue bool)) {
+// with ErrRestarted if the command has to be stopped. The caller must call End.
+func Push(c *proc.Command, task uint64, s *Settings, dial Dial, failed func(error)) *Pusher {
 	ctx, disconnect := context.WithCancel(context.Background())
 	to := &remoteSink{ctx: ctx, dial: dial}
 	f := newFollower(c, task, s, to)
-	stop := f.inBackground(failed)
-	return func(hasOutcome bool) bool {
-		defer disconnect()
-		if !f.printed.IsHurried() { // there is no dialogue, so the outcome must not wait for the stream
-			disconnect()
-		}
-		defer time.AfterFunc(farewellTimeout, disconnect).Stop()
-		stop()
-		if f.inDialogue && hasOutcome {
-			to.sayEnded()
-		}
-		return f.inDialogue
+	return &Pusher{follower: f, sink: to, stop: f.inBackground(failed), disconnect: disconnect}
+}
+
+// HasPassedOutput reports whether the run may have any of the command's output. p may be nil.
+func (p *Pusher) HasPassedOutput() bool { return p != nil && p.follower.state.Load() == passing }
+
+// Withhold makes sure that the run gets none of the command's output. It returns false if it is too late for that. p may
+// be nil.
+func (p *Pusher) Withhold() bool {
+	return p == nil || p.follower.state.CompareAndSwap(nothingPassed, withheld)
+}
+
+// End stops passing on output. res is the command's outcome, or nil if it has none. With Settings.Trims, End removes the
+// output that the run has confirmed from res. It reports whether a dialogue has begun, in which case the command must not
+// be tried again.
+func (p *Pusher) End(res *proc.Result) (wasDialogue bool) {
+	defer p.disconnect()
+	f := p.follower
+	if !f.printed.IsHurried() { // there is no dialogue, so the outcome must not wait for the stream
+		p.disconnect()
 	}
+	defer time.AfterFunc(farewellTimeout, p.disconnect).Stop()
+	p.stop()
+	if f.inDialogue && res != nil && p.sink.sayEnded() && f.begun && f.settings.Trims {
+		res.Stdout.Skip(f.passed[0])
+		res.Stderr.Skip(f.passed[1])
+	}
+	return f.inDialogue
 }
 
 // A remoteSink sends output to a run. Its stream is closed when ctx is done.
@@ -101,11 +121,14 @@ func (s *remoteSink) Show(_ Attempt, stream int, at int64, text []byte) error {
 
 func (s *remoteSink) heartbeat() error { return s.send([]byte{frameAlive}) }
 
-// sayEnded sends frameEnded. It waits for the confirmation, because closing a stream discards the data in transit.
-func (s *remoteSink) sayEnded() {
-	if s.send([]byte{frameEnded}) == nil {
-		_, _ = s.replies.ReadByte()
+// sayEnded sends frameEnded. It waits for the confirmation, because closing a stream discards the data in transit, and
+// reports whether that has arrived.
+func (s *remoteSink) sayEnded() bool {
+	if s.send([]byte{frameEnded}) != nil {
+		return false
 	}
+	_, err := s.replies.ReadByte()
+	return err == nil
 }
 
 func (s *remoteSink) send(frame []byte) error {

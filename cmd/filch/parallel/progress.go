@@ -11,8 +11,10 @@ type Progress struct {
 	Total   int64 // the number of tasks in the run, or 0 while the inputs are still being read
 	Done    int64 // how many tasks have ended, whether they failed or not
 	Failed  int64
-	Running int64
-	Elapsed time.Duration
+	Running int64 // the commands that are running on this machine
+	// Remote counts the commands that are running on other machines, and WaitingForFiles those of them that wait for a transfer.
+	Remote, WaitingForFiles int64
+	Elapsed                 time.Duration
 	// Least and Most are the bounds of the estimated remaining time that Line shows. Most is 0 if there is no estimate.
 	Least, Most time.Duration
 }
@@ -62,7 +64,11 @@ func (p Progress) text() string {
 	if p.Failed > 0 {
 		fmt.Fprintf(&b, ", %d failed", p.Failed)
 	}
-	fmt.Fprintf(&b, ", %d running, %s", p.Running, formatDuration(p.Elapsed))
+	fmt.Fprintf(&b, ", %d running", p.Running+p.Remote)
+	if p.WaitingForFiles > 0 {
+		fmt.Fprintf(&b, " (%d waiting for files)", p.WaitingForFiles)
+	}
+	fmt.Fprintf(&b, ", %s", formatDuration(p.Elapsed))
 	if p.Most > 0 {
 		unit := time.Second
 		if p.Most > roughETAThreshold {

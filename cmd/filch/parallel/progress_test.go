@@ -1,6 +1,7 @@
 package parallel
 
 import (
+	"strings"
 	"testing"
 	"time"
 )
@@ -30,5 +31,12 @@ func TestProgressLine(t *testing.T) {
 	}
 	if got, want := (Progress{Total: 10, Done: 5, Elapsed: 10 * time.Second}).Local(true), "\rETA: 10s Left: 5 AVG: 2.00s  local:0/5/100%/2.0s "; got != want {
 		t.Errorf("in a file: got %q, want %q", got, want)
+	}
+}
+
+func TestProgressCountsRemoteCommands(t *testing.T) {
+	p := Progress{Total: 20, Done: 4, Running: 2, Remote: 8, WaitingForFiles: 3}
+	if got, want := p.Line(80, false), " 20% 4/20, 10 running (3 waiting for files), "; !strings.HasPrefix(got, want) {
+		t.Errorf("got %q, want it to begin with %q", got, want)
 	}
 }

@@ -29,6 +29,8 @@ func (k *Run) AddProgress(v *control.Run, c *core.Core, cores func(core.PeerID) 
 	v.Done = max(0, int(ended)-bad.Failed-bad.Cancelled) // includes tasks that ended before the node restarted
 	if k.Ended == nil {
 		v.Running = int(c.Running(k.JobID, cores))
+		v.RunningOnPeers = v.Running - int(c.Running(k.JobID, func(core.PeerID) int { return 0 }))
+		v.WaitingForFiles = c.WaitingForFiles(k.JobID)
 		v.LeftSeconds, v.LeftRange = apiview.TimeLeft(k.Stream.Left(v.Tasks-int(ended), v.Running))
 	}
 }

@@ -145,8 +145,8 @@ func (t *Transfers) Serve(ctx context.Context) error {
 		}
 		_ = s.SetReadDeadline(time.Time{})
 		files := t.meteredStream(s)
-		if folder := t.node.Folder(key); folder != nil {
-			_ = folder.Serve(files) // returns when the peer is done or the job has ended
+		if serve := t.serverFor(key); serve != nil {
+			_ = serve(files) // returns when the peer is done or the job has ended
 			files.Close()
 			return
 		}
@@ -164,6 +164,18 @@ func (t *Transfers) Serve(ctx context.Context) error {
 	})
 	<-ctx.Done()
 	t.node.Network.HandleStreams(filesProtocol, nil)
+	return nil
+}
+
+// serverFor returns the function that answers requests for the files with the given key, as the job's home node or as a
+// relay. It returns nil if only a run can.
+func (t *Transfers) serverFor(key carry.Key) func(io.ReadWriter) error {
+	if folder := t.node.Folder(key); folder != nil {
+		return folder.Serve
+	}
+	if sandboxes := t.sandboxes.Load(); sandboxes != nil {
+		return sandboxes.Relay(key)
+	}
 	return nil
 }
 
@@ -251,10 +263,7 @@ func (t *Transfers) fetchFromNearby(ctx context.Context, home string, key carry.
 	if t.node.Network == nil {
 		return
 	}
-	at := make(map[string]gossip.Member)
-	for _, m := range t.node.Distances() {
-		at[m.ID.String()] = m
-	}
+	at := t.distancesByID()
 	near := slices.DeleteFunc(slices.Clone(others), func(id string) bool {
 		m, ok := at[id]
 		return !ok || m.State != gossipcore.Alive || isFarther(m, at[home]) || !t.reachability.Can(ctx, id, func() error {
@@ -271,6 +280,32 @@ func (t *Transfers) fetchFromNearby(ctx context.Context, home string, key carry.
 	if pin, err := t.fetchFile(ctx, pieces.Key(key), f, near); err == nil {
 		pin.Release()
 	}
+}
+
+// distancesByID returns the members with their distances, by peer ID.
+func (t *Transfers) distancesByID() map[string]gossip.Member {
+	all := make(map[string]gossip.Member)
+	if t.node.Network != nil {
+		for _, m := range t.node.Distances() {
+			all[m.ID.String()] = m
+		}
+	}
+	return all
+}
+
+// distanceTo implements carry.Sandboxes.Distance.
+func (t *Transfers) distanceTo(home string) (roundTrip time.Duration, isOtherMachine bool) {
+	m, ok := t.distancesByID()[home]
+	return m.RTT, ok && !m.Self && m.Level > gossipcore.LevelHost
+}
+
+// dialRelay implements carry.Sandboxes.DialRelay.
+func (t *Transfers) dialRelay(ctx context.Context, home, relay string, key carry.Key) (io.ReadWriteCloser, error) {
+	at := t.distancesByID()
+	if m, ok := at[relay]; !ok || m.State != gossipcore.Alive || isFarther(m, at[home]) || t.reachability.Failed(relay) {
+		return nil, errors.New("the node that has the files is unreachable, or farther away than the home node")
+	}
+	return t.dialFiles(ctx, relay, key)
 }
 
 // A Reachability remembers the members to which this node has recently failed to open a stream, for example because
@@ -332,9 +367,13 @@ func isFarther(a, b gossip.Member) bool {
 // NewSandboxes returns the sandboxes in which this node runs carried commands. They are created in the temporary
 // directory, or in the data directory if the file system of the temporary directory is unsuitable.
 func (t *Transfers) NewSandboxes() *carry.Sandboxes {
-	return &carry.Sandboxes{Self: t.node.ID, Name: t.node.Name, Dial: t.dialFiles, Store: t.node.OpenStore, Near: t.fetchFromNearby, Notice: func(what string, why error) {
-		t.node.Log.Info(what, "why", why)
-	}, Rooms: sandboxRooms(t.node.Dir)}
+	s := &carry.Sandboxes{
+		Self: t.node.ID, Name: t.node.Name, Store: t.node.OpenStore, Rooms: sandboxRooms(t.node.Dir),
+		Dial: t.dialFiles, DialRelay: t.dialRelay, Near: t.fetchFromNearby, Distance: t.distanceTo,
+		Notice: func(what string, why error) { t.node.Log.Info(what, "why", why) },
+	}
+	t.sandboxes.Store(s)
+	return s
 }
 
 // sandboxRooms returns carry.Sandboxes.Rooms for a node. dataDir may be "".

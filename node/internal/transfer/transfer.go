@@ -3,6 +3,7 @@ package transfer
 import (
 	"log/slog"
 	"sync"
+	"sync/atomic"
 
 	"github.com/filchsched/filch/gossip"
 	"github.com/filchsched/filch/node/carry"
@@ -34,8 +35,9 @@ type Transfers struct {
 
 	node         Config
 	rendezvous   rendezvousTable
-	reachability Reachability   // which members accept streams of piecesProtocol
-	localServers sync.WaitGroup // the goroutines that dialLocalFiles starts
+	sandboxes    atomic.Pointer[carry.Sandboxes] // the result of NewSandboxes, or nil
+	reachability Reachability                    // which members accept streams of piecesProtocol
+	localServers sync.WaitGroup                  // the goroutines that dialLocalFiles starts
 }
 
 // New returns the Transfers of a node. A node with a network also calls Serve.

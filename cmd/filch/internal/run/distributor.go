@@ -42,8 +42,9 @@ type distributor struct {
 	encodedHeader  []byte
 	headerFeatures []feature.Feature // the features without which a node refuses the header
 	dirProof       *steal.Proof
-	carry          *carryServer  // serves the run's files to peers; nil without --carry
-	peerStreams    *streamServer // nil if peers neither fetch files nor send the output of running commands
+	carry          *carryServer     // serves the run's files to peers; nil without --carry
+	peerStreams    *streamServer    // nil if peers neither fetch files nor send the output of running commands
+	downloads      *downloadTracker // nil unless files are carried and standard error is a terminal
 
 	canRunLocally       bool                   // this machine is eligible to run the commands
 	unfitReason         atomic.Pointer[string] // why no node can run the commands; nil if a node can
@@ -353,8 +354,8 @@ func (d *distributor) encodeSharedSettings(runner *proc.Runner) (err error) {
 		d.carry.folder.WhenInUse(func(c *carry.ConflictError) { d.noteConflict(c.Error(), 0) })
 		d.carry.folder.Give(d.carry.ctx, d.run.options.stdin)
 		if render.IsTerminal(d.run.streams.err) {
-			p := downloadTracker{notify: func(line string) { d.run.notice("%s", line) }}
-			d.carry.folder.WhenSent(func(node string, bytes int, from time.Time) { p.recordChunk(node, bytes, from, time.Now()) })
+			d.downloads = new(downloadTracker)
+			d.carry.folder.WhenSent(func(node string, bytes int, from time.Time) { d.downloads.recordChunk(node, bytes, from, time.Now()) })
 		}
 		var env []string
 		// A WebAssembly program needs only the carried files, and no view of this machine.
@@ -422,6 +423,7 @@ func (d *distributor) start(c *client) (end func()) {
 	d.acceptFilesAfterSignal(c)
 	d.peerStreams.serve(d.cluster.client)
 	d.watchers.Go(func() { d.watchDialogue(ctx) })
+	d.watchers.Go(func() { d.showRemoteWork(ctx, c) })
 	d.watchers.Go(func() { d.watchEligibility(ctx, c) })
 	return func() {
 		cancel()

@@ -110,7 +110,7 @@ func (l *liveOutput) follow(c *proc.Command) (end func()) {
 	}
 	c.Printed, c.Joined = new(proc.Printed), l.streamsShareFile
 	l.setRunsLocally(true)
-	shown := live.Follow(c, 0, &live.Settings{From: l.bytesBeforeStreaming, Dialogue: l.stdin.IsStream()}, l)
+	shown := live.Follow(c, 0, &live.Settings{From: l.bytesBeforeStreaming, Dialogue: l.stdin.IsStream(), Trims: true}, l)
 	return func() {
 		shown()
 		c.Printed.End()
@@ -140,9 +140,17 @@ func (l *liveOutput) trimShown(f *finishedTask) {
 	}
 	var all [2]parallel.Stream
 	all[0], all[1] = f.streams()
+	if f.stdout == nil {
+		f.omitted = [2]int64{f.result.Stdout.Omitted(), f.result.Stderr.Omitted()}
+	}
 	for i, stream := range all {
 		rest := &streamSuffix{stream, l.bytesShown[i]}
 		switch {
+		case f.omitted[i] > l.bytesShown[i]:
+			f.result.State, f.result.Exit, f.result.Signal = task.Failed, proc.ExitFilchFailed, 0
+			f.result.Err = fmt.Errorf("%d bytes of the command's output were lost on their way to this machine", f.omitted[i]-l.bytesShown[i])
+		case f.omitted[i] > 0: // only the attempt that was shown omits output
+			all[i] = &streamSuffix{stream, l.bytesShown[i] - f.omitted[i]}
 		case l.bytesShown[i] == 0:
 		case rest.prefixMatches(l.shownHashes[i]):
 			all[i] = rest

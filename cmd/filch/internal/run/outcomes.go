@@ -175,6 +175,7 @@ func (d *distributor) commitOutcome(c *client, o *outcome) error {
 	default:
 		f.result.Err = errors.New(reason)
 	}
+	f.omitted = r.Omitted
 	f.stdout, f.stderr = o.takeStream(index, command.Stdout, r.Stdout), o.takeStream(index, command.Stderr, r.Stderr)
 	if applyErr != nil {
 		f.result.State, f.result.Exit, f.result.Err = task.Failed, proc.ExitFilchFailed, carry.PrintableError(applyErr)

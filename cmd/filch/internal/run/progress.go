@@ -5,14 +5,18 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/charmbracelet/x/ansi"
+
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/home"
 )
 
@@ -20,8 +24,8 @@ import (
 // nil *statusLine does nothing. It is safe for concurrent use.
 type statusLine struct {
 	terminal   *os.File
-	format     func(parallel.Progress) string
-	appendOnly bool // the line goes to a file, so it is never erased
+	format     func(parallel.Progress) string // nil if the line appears only during transfers
+	appendOnly bool                           // the line goes to a file, so it is never erased
 	startedAt  time.Time
 	stop       chan struct{}
 	stopped    chan struct{}
@@ -29,7 +33,9 @@ type statusLine struct {
 	mu           sync.Mutex
 	progress     parallel.Progress
 	etaEstimator home.Pace
-	onScreen     bool // the line is currently visible
+	transfers    string // describes the files that are being sent; see downloadTracker
+	onScreen     bool   // the line is currently visible
+	isMidLine    bool   // the last output has not ended its line, which a notice must not erase
 }
 
 // statusRedrawInterval is how often the status line is redrawn, which is often enough to look alive.
@@ -40,12 +46,17 @@ const statusRedrawInterval = 200 * time.Millisecond
 func (x *execution) startStatusLine(stderr *os.File) *statusLine {
 	p := x.plan
 	switch {
-	case !p.options.print.progressBar && !p.options.print.eta && !p.options.print.progress || p.options.quiet:
+	case p.options.quiet:
+		return nil
+	case !p.options.print.progressBar && !p.options.print.eta && !p.options.print.progress:
+		if x.mayShowTransfersInPlace() {
+			return newStatusLine(stderr, nil, false)
+		}
 		return nil
 	case render.IsTerminal(stderr):
 		return newStatusLine(stderr, func(now parallel.Progress) string {
 			width, _ := render.TerminalSize(stderr)
-			return render.ClearLine + now.Line(width-1, p.options.print.progressBar)
+			return now.Line(width-1, p.options.print.progressBar)
 		}, false)
 	case !p.options.activeDialect().progressWithoutTerminal:
 		return nil
@@ -54,6 +65,16 @@ func (x *execution) startStatusLine(stderr *os.File) *statusLine {
 	}
 	fmt.Fprintf(stderr, "\nComputers / CPU cores / Max jobs to run\n1:local / %d / %d\n", cli.UsableCPUs(), x.maxJobs)
 	return newStatusLine(stderr, func(now parallel.Progress) string { return now.Local(p.options.print.eta) }, true)
+}
+
+// mayShowTransfersInPlace reports whether the run sends files, and is the only writer to its terminal. A build runs several
+// "filch exec" at once, and a pager or a command with --ungroup writes to the terminal itself.
+func (x *execution) mayShowTransfersInPlace() bool {
+	if x.distributor == nil || x.distributor.downloads == nil || x.options.literal || x.options.print.ungroup || x.options.print.latestLine {
+		return false
+	}
+	info, err := x.streams.out.Stat()
+	return render.IsTerminal(x.streams.out) || err == nil && info.Mode().IsRegular()
 }
 
 // newStatusLine starts to draw progress on terminal, formatted by line. If toFile is true, terminal is a file and lines
@@ -73,9 +94,11 @@ func (s *statusLine) drawLoop() {
 		select {
 		case <-tick.C:
 		case <-s.stop:
-			s.update(func(*parallel.Progress) {}, true)
+			s.update(func(p *parallel.Progress) { p.Remote, p.WaitingForFiles, s.transfers = 0, 0, "" }, true)
 			s.mu.Lock()
-			io.WriteString(s.terminal, "\n") // the last state stays on the screen
+			if !s.showsOnlyTransfers() {
+				io.WriteString(s.terminal, "\n") // the last state stays on the screen
+			}
 			s.onScreen = false
 			s.mu.Unlock()
 			return
@@ -95,11 +118,44 @@ func (s *statusLine) update(change func(*parallel.Progress), show bool) {
 		return
 	}
 	s.progress.Elapsed = time.Since(s.startedAt)
-	left, _ := s.etaEstimator.Left(time.Now(), int(s.progress.Total-s.progress.Done), int(s.progress.Running))
+	left, _ := s.etaEstimator.Left(time.Now(), int(s.progress.Total-s.progress.Done), int(s.progress.Running+s.progress.Remote))
 	const longest = 1e9 // seconds; a Duration overflows at about nine times this value
 	s.progress.Least, s.progress.Most = time.Duration(min(left.Least, longest)*float64(time.Second)), time.Duration(min(left.Most, longest)*float64(time.Second))
-	io.WriteString(s.terminal, s.format(s.progress))
-	s.onScreen = !s.appendOnly
+	if s.appendOnly {
+		io.WriteString(s.terminal, s.format(s.progress))
+		return
+	}
+	text := s.text()
+	if text != "" || s.onScreen {
+		io.WriteString(s.terminal, render.ClearLine+text)
+	}
+	s.onScreen = text != ""
+}
+
+// text returns the line for a terminal, which may be empty. The caller must hold mu.
+func (s *statusLine) text() string {
+	var text string
+	switch {
+	case s.showsOnlyTransfers() && (s.transfers == "" || s.isMidLine):
+		return ""
+	case s.showsOnlyTransfers():
+		text = "filch: " + s.transfers
+	case s.transfers == "":
+		return s.format(s.progress)
+	default:
+		text = s.progress.Line(math.MaxInt, false) + "; " + s.transfers
+	}
+	width, _ := render.TerminalSize(s.terminal)
+	return ansi.Truncate(text, max(0, width-1), "")
+}
+
+func (s *statusLine) showsOnlyTransfers() bool { return s.format == nil }
+
+// setRemoteWork records the transfers, and the node's counts of the commands on other nodes.
+func (s *statusLine) setRemoteWork(transfers string, run control.Run) {
+	s.update(func(p *parallel.Progress) {
+		s.transfers, p.Remote, p.WaitingForFiles = transfers, int64(run.RunningOnPeers), int64(run.WaitingForFiles)
+	}, false)
 }
 
 func (s *statusLine) taskStarted() { s.update(func(p *parallel.Progress) { p.Running++ }, false) }
@@ -155,6 +211,9 @@ func (b statusClearingWriter) Write(p []byte) (int, error) {
 	if b.s.onScreen {
 		io.WriteString(b.s.terminal, render.ClearLine)
 		b.s.onScreen = false
+	}
+	if len(p) > 0 {
+		b.s.isMidLine = p[len(p)-1] != '\n'
 	}
 	return b.w.Write(p)
 }

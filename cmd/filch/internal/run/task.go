@@ -47,6 +47,7 @@ type finishedTask struct {
 	host           string          // the node's name; "" means this machine
 	bytesSent      int64           // bytes sent to the node, or piped to a local command
 	failureDetail  string          // the kind of failure, such as command.Timeout
+	omitted        [2]int64        // bytes of a dialogue that are missing at the beginning of each stream
 	stdout, stderr parallel.Stream // if not nil, these replace the streams of result
 }
 
