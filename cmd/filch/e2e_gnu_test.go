@@ -24,6 +24,17 @@ var gnuCases = flag.String("gnu-cases", "testdata/gnu/*.txt", "files of command 
 // gnuAnswers has what GNU parallel 20221122 prints for each of them.
 const gnuAnswers = "testdata/gnu/answers.json"
 
+// withoutDaemonsOfStoppedCommands applies a deliberate difference to GNU parallel's answer for a script. When filch stops a
+// command, it also stops the processes that have left the command's process group.
+func withoutDaemonsOfStoppedCommands(script, answer string) string {
+	for reason, daemon := range map[string]string{"--halt now,fail=1": "out-c", "--timeout 3": "out-b", "kill -INT": "out-b"} {
+		if strings.Contains(script, "setsid sh -c") && strings.Contains(script, reason) {
+			return strings.Replace(answer, daemon+" runs", daemon+" ended", 1)
+		}
+	}
+	return answer
+}
+
 // TestCalledAsParallel runs command lines in bash, each in an empty directory, in which PAR stands for this binary called as parallel. Standard output is that of GNU
 // parallel, as recorded. With -update, and for files elsewhere, the program itself is asked.
 func TestCalledAsParallel(t *testing.T) {
@@ -72,6 +83,7 @@ func TestCalledAsParallel(t *testing.T) {
 						answers[script] = want
 						mu.Unlock()
 					}
+					want = withoutDaemonsOfStoppedCommands(script, want)
 					if got := answerOfScript(t, bash, script, ours+":"); got != want {
 						t.Errorf("%s\ngot\n%s\nGNU parallel\n%s", script, got, want)
 					}

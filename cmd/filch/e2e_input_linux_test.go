@@ -96,11 +96,11 @@ func TestALongDialogueArrivesWhole(t *testing.T) {
 	var cases []prefixCase
 	for _, node := range []string{"n0", "n1"} {
 		cases = append(cases, prefixCase{`mkfifo in$$ out$$
-			filch-carry --on ` + node + ` sh -c 'cat; seq 100000' <in$$ >out$$ &
+			filch-carry --on ` + node + ` sh -c 'cat; seq 100000' <in$$ >out$$ & run=$!
 			exec 5>in$$ 6<out$$
 			echo hello >&5; read answer <&6
 			seq 6000000 >&5 & exec 5>&-
-			cmp - <(seq 6000000; seq 100000) <&6; echo $?; wait %1; echo $?`, "0\n0\n", ""})
+			cmp - <(seq 6000000; seq 100000) <&6; echo $?; wait $run; echo $?`, "0\n0\n", ""})
 	}
 	checkPrefixCases(t, borrowCluster(t)[0], cases)
 }

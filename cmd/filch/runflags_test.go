@@ -83,7 +83,7 @@ var besideRows = []besideRow{
 	{line: `-P 3 'mkdir slot{%} && sleep 0.05 && rmdir slot{%}' ::: 1 2 3 4 5 6 7`, here: true},
 	{line: `--dry-run -j2 --joblog log echo {} {%} ::: 'a b' c d`},
 	{line: `-j1 --delay 0.01 echo ::: a b c`, here: true},
-	{line: `-k --job nightly --nice 7 --cores 1 --mem 10M --workdir sub 'cat here; nice; env | grep -Ev "^(FILCH_SOCKET|FILCH_KEPT|PWD|OLDPWD)=" | sort; test "$PWD" = "$(pwd)"; umask; ulimit -a; id; tty; true #' ::: a`},
+	{line: `-k --job nightly --nice 7 --cores 1 --mem 10M --workdir sub 'cat here; nice; env | grep -Ev "^(FILCH_SOCKET|FILCH_KEPT|PWD|OLDPWD)=" | sort; test "$PWD" = "$(pwd)"; umask; ulimit -a | grep -v locks; id; tty; true #' ::: a`},
 	{line: `--cores 100000 true ::: a`, code: 255},
 	{line: `-k --need cores=0.5 --need mem=10M:20M 'echo {} $OMP_NUM_THREADS #' ::: a b c`},
 	{line: `--mem 1000T true ::: a`, code: 255},
