@@ -54,7 +54,8 @@ func (p Progress) Local(eta bool) string {
 // roughETAThreshold is the remaining time above which the estimate is shown in whole minutes.
 const roughETAThreshold = 10 * time.Minute
 
-func (p Progress) text() string {
+// Counts renders p without times.
+func (p Progress) Counts() string {
 	var b strings.Builder
 	if p.Total > 0 {
 		fmt.Fprintf(&b, "%3d%% %d/%d", p.Done*100/p.Total, p.Done, p.Total)
@@ -68,7 +69,12 @@ func (p Progress) text() string {
 	if p.WaitingForFiles > 0 {
 		fmt.Fprintf(&b, " (%d waiting for files)", p.WaitingForFiles)
 	}
-	fmt.Fprintf(&b, ", %s", formatDuration(p.Elapsed))
+	return b.String()
+}
+
+func (p Progress) text() string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "%s, %s", p.Counts(), formatDuration(p.Elapsed))
 	if p.Most > 0 {
 		unit := time.Second
 		if p.Most > roughETAThreshold {

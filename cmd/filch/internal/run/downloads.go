@@ -72,6 +72,8 @@ func (t *downloadTracker) recordChunk(node string, bytes int, from, now time.Tim
 	}
 }
 
+const downloadNoticePrefix = "sending files to "
+
 // describe returns the bytes and the rate of each node that is in a long download, or "" if there is none.
 func (t *downloadTracker) describe(now time.Time) string {
 	t.mu.Lock()
@@ -89,7 +91,7 @@ func (t *downloadTracker) describe(now time.Time) string {
 	if len(parts) == 0 {
 		return ""
 	}
-	return "sending files to " + strings.Join(parts, ", ")
+	return downloadNoticePrefix + strings.Join(parts, ", ")
 }
 
 // showRemoteWork keeps the user informed of transfers and of the commands on other nodes, until ctx ends.

@@ -8,6 +8,7 @@ import (
 	"math"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -135,6 +136,7 @@ func (s *statusLine) update(change func(*parallel.Progress), show bool) {
 // text returns the line for a terminal, which may be empty. The caller must hold mu.
 func (s *statusLine) text() string {
 	var text string
+	width, _ := render.TerminalSize(s.terminal)
 	switch {
 	case s.showsOnlyTransfers() && (s.transfers == "" || s.isMidLine):
 		return ""
@@ -143,10 +145,17 @@ func (s *statusLine) text() string {
 	case s.transfers == "":
 		return s.format(s.progress)
 	default:
-		text = s.progress.Line(math.MaxInt, false) + "; " + s.transfers
+		text = progressWithTransfers(s.progress, s.transfers, width-1)
 	}
-	width, _ := render.TerminalSize(s.terminal)
 	return ansi.Truncate(text, max(0, width-1), "")
+}
+
+// progressWithTransfers joins the progress and the transfers. If they are wider than width, it omits the less important parts.
+func progressWithTransfers(p parallel.Progress, transfers string, width int) string {
+	if text := p.Line(math.MaxInt, false) + "; " + transfers; len(text) <= width {
+		return text
+	}
+	return p.Counts() + "; " + strings.TrimPrefix(transfers, downloadNoticePrefix)
 }
 
 func (s *statusLine) showsOnlyTransfers() bool { return s.format == nil }

@@ -42,3 +42,15 @@ func TestARunEstimatesARangeOrNothing(t *testing.T) {
 		}
 	})
 }
+
+func TestANarrowTerminalStillShowsTheTransfer(t *testing.T) {
+	p := parallel.Progress{Total: 8, Done: 6, Remote: 2, WaitingForFiles: 2, Elapsed: 4 * time.Second}
+	for width, want := range map[int]string{
+		79:  " 75% 6/8, 2 running (2 waiting for files); w2 (7 MB, 0.6 MB/s)",
+		120: " 75% 6/8, 2 running (2 waiting for files), 4s; sending files to w2 (7 MB, 0.6 MB/s)",
+	} {
+		if got := progressWithTransfers(p, "sending files to w2 (7 MB, 0.6 MB/s)", width); got != want {
+			t.Errorf("width %d: got %q, want %q", width, got, want)
+		}
+	}
+}
