@@ -21,6 +21,8 @@ import (
 const (
 	// coldPeerPause is how long a peer gets no commands of a program after it has reported cause.NotWarm.
 	coldPeerPause = time.Second
+	// maxWaitForWarmCore is how long a stopped task avoids cold peers. Another job may have taken the core that was idle.
+	maxWaitForWarmCore = 10 * time.Second
 	// WaitReportInterval is how often the driver repeats WaitingForFiles, and waitReportTTL is how long one report counts.
 	WaitReportInterval, waitReportTTL = 250 * time.Millisecond, 1500 * time.Millisecond
 )
@@ -173,7 +175,7 @@ func (c *Core) recordColdPeer(d *downlink, e *End) {
 		program = j.terms.Name
 		if wasAsked { // a middle does not pass on the cause
 			j.restarted.Set(e.Span, true)
-			j.stoppedForFiles.Set(e.Span, true)
+			j.stoppedForFiles.Set(e.Span, c.now+maxWaitForWarmCore)
 		}
 	}
 	putBounded(c.speeds.coldUntil, programAt{program, d.peer}, c.now+coldPeerPause)
@@ -185,9 +187,18 @@ func (c *Core) isColdPeer(p PeerID, t *Terms) bool {
 }
 
 // needsWarmPeer reports whether some tasks of a span were stopped because they waited for files, and the peer may lack
-// these files too. The tasks cannot be stopped again.
+// these files too. The tasks cannot be stopped again. It schedules another look at the offers for the time when that ends.
 func (c *Core) needsWarmPeer(j *job, s Span, p PeerID) bool {
-	return j.stoppedForFiles.Len() > 0 && len(j.stoppedForFiles.In(s)) > 0 && !j.warmPeers[p] && c.mayYield(j)
+	if j.stoppedForFiles.Len() == 0 || j.warmPeers[p] || !c.mayYield(j) {
+		return false
+	}
+	for _, stopped := range j.stoppedForFiles.In(s) {
+		if until, _ := j.stoppedForFiles.Get(stopped.Lo); c.now < until {
+			c.serveOffersAt(until)
+			return true
+		}
+	}
+	return false
 }
 
 // recordWarmPeer records that a node has finished a task of the job.

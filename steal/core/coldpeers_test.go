@@ -28,7 +28,8 @@ func newColdConcert(t *testing.T, cores map[PeerID]int, coldFor time.Duration) *
 	w := &coldConcert{concert: newConcert(t, cores), warmAt: map[PeerID]time.Duration{}, endsAt: map[PeerID]map[Piece]time.Duration{}, starts: map[uint64]int{}}
 	var members []Member
 	for _, id := range w.order {
-		members = append(members, Member{Peer: id, Cores: int32(cores[id])})
+		w.equip(id, 0, "gpu=1")
+		members = append(members, Member{Peer: id, Cores: int32(cores[id]), Has: w.nodes[id].cfg.Has})
 	}
 	for _, id := range w.order {
 		w.step(id, Members{members})
@@ -123,6 +124,28 @@ func TestOnlyIdleCoresStopCommands(t *testing.T) {
 	w := newColdConcert(t, map[PeerID]int{"home": 1, "a": 16}, 9*time.Second)
 	if took := w.run(17, carriedCommands); took > 16*time.Second || w.stops != 1 {
 		t.Errorf("the job takes %v, and %d commands were stopped", took, w.stops)
+	}
+}
+
+// TestAStoppedTaskDoesNotWaitForATakenCore gives the idle core and GPU to another job while the peer stops the command.
+func TestAStoppedTaskDoesNotWaitForATakenCore(t *testing.T) {
+	w := newColdConcert(t, map[PeerID]int{"home": 1, "a": 1}, 20*time.Second)
+	terms := carriedCommands
+	terms.Needs = needs("gpu=1")
+	w.submit("home", 2, terms)
+	j := w.nodes["home"].allJobs[0]
+	for ; w.nodes["home"].pendingYields() == 0; w.settle() {
+		if w.advance(); w.now > w.warmAt["a"] {
+			t.Fatal("no command was stopped")
+		}
+	}
+	w.warmAt["home"] = w.now + time.Hour // the other job's task is long
+	w.submit("home", 1, Terms{Kind: task.KindProc, Name: "other", Needs: terms.Needs, Where: Where{Local: true}})
+	for range 40 * time.Second / WaitReportInterval {
+		w.advance()
+	}
+	if !j.done || w.stops != 1 {
+		t.Errorf("%d tasks are done, and %d were stopped", j.committedCount, w.stops)
 	}
 }
 

@@ -72,8 +72,8 @@ type job struct {
 	speeds      *jobSpeeds            // the speeds that the tasks have shown; nil before the first has finished
 	restarted   Spans[bool]           // the tasks that were stopped once to move them to a faster node
 
-	stoppedForFiles Spans[bool]     // the restarted tasks that were waiting for files (coldpeers.go)
-	warmPeers       map[PeerID]bool // the nodes that have finished a carried command of the job
+	stoppedForFiles Spans[time.Duration] // until when tasks that were stopped for lack of files avoid cold peers (coldpeers.go)
+	warmPeers       map[PeerID]bool      // the nodes that have finished a carried command of the job
 
 	// homePassedOverUntil is the time until which the queued tasks count as waiting for faster cores than this node's.
 	homePassedOverUntil time.Duration
