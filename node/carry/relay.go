@@ -28,13 +28,16 @@ const (
 
 const (
 	relayWaitInterval = time.Second
-	// maxRelayWait is how long a relay lets a request wait for contents. Its own link may be much slower than the other peer's.
-	maxRelayWait = 30 * time.Second
+	// maxRelayWait is how long a peer waits for a relay that does not have the contents of a request yet. The relay's own
+	// link may be much slower than the peer's.
+	maxRelayWait = 8 * time.Second
 	// relaySilenceTimeout is how long a relay may send nothing, and relayRetryDelay is how long it is avoided after that.
 	relaySilenceTimeout, relayRetryDelay = 3 * time.Second, time.Minute
 	// maxRelayedJobs limits the jobs for which a node is a relay, and maxRelayedHashes the hashes in a request.
 	maxRelayedJobs, maxRelayedHashes = 256, 1024
 )
+
+var errSlowRelay = errors.New("the relay receives the contents too slowly")
 
 // usesReferrals reports whether the home may refer this peer to others, and others to this one.
 func (s *homeClient) usesReferrals() bool {
@@ -119,11 +122,11 @@ func (s *relaySource) await(h store.Hash, keepAlive func() error) (bool, error) 
 	lastRequest := s.numRequests
 	s.mu.Unlock()
 	tick := time.After(0)
-	for began := time.Now(); ; {
+	for {
 		s.mu.Lock()
 		has, mayArrive, changed := s.hashes[h], len(s.unanswered) > 0 && s.unanswered[0] <= lastRequest, s.changed
 		s.mu.Unlock()
-		if has || !mayArrive || time.Since(began) > maxRelayWait {
+		if has || !mayArrive {
 			return has, nil
 		}
 		select {
@@ -213,7 +216,7 @@ type relayClients struct {
 
 	mu       sync.Mutex
 	clients  map[string]*homeClient
-	failedAt map[string]time.Time // when a relay was last unreachable, silent or wrong
+	failedAt map[string]time.Time // when a relay was last unreachable, silent, slow or wrong
 }
 
 func (c *relayClients) clientFor(relay string, key Key) *homeClient {
@@ -283,13 +286,14 @@ func (s *homeClient) fetchFromRelay(ctx context.Context, relay string, ranges []
 	defer cancel()
 	silence := time.AfterFunc(relaySilenceTimeout, cancel)
 	defer silence.Stop()
+	waitUntil := time.Now().Add(maxRelayWait)
 	question := binary.AppendUvarint([]byte{requestRelay}, uint64(len(ranges)))
 	for _, r := range ranges {
 		question = append(question, r.hash[:]...)
 	}
 	_, err := s.relays.clientFor(relay, s.jobKey()).askOnce(ctx, question, func(t *homeStream) error {
 		for _, r := range ranges {
-			err := r.readRelayed(t, func(bytes int) {
+			err := r.readRelayed(t, waitUntil, func(bytes int) {
 				silence.Reset(relaySilenceTimeout)
 				s.receivedBytes.Add(int64(bytes))
 			})
@@ -302,10 +306,14 @@ func (s *homeClient) fetchFromRelay(ctx context.Context, relay string, ranges []
 	return err
 }
 
-// readRelayed reads a relay's reply for the range. It calls progress whenever some bytes have arrived.
-func (r *rangeRead) readRelayed(t *homeStream, progress func(bytes int)) error {
+// readRelayed reads a relay's reply for the range. It calls progress whenever some bytes have arrived. It gives up if
+// the relay is still waiting for the contents at the time waitUntil.
+func (r *rangeRead) readRelayed(t *homeStream, waitUntil time.Time, progress func(bytes int)) error {
 	kind, err := t.readReplyKind()
 	for ; err == nil && kind == replyWait; kind, err = t.readReplyKind() {
+		if time.Now().After(waitUntil) {
+			return errSlowRelay
+		}
 		progress(1)
 	}
 	if err == nil && kind != replyBytes {

@@ -3,11 +3,13 @@
 package carry
 
 import (
+	"bufio"
 	"errors"
 	"fmt"
 	"io"
 	"sync"
 	"testing"
+	"time"
 )
 
 // These tests are not in tier 1, because a relay that is late in real time counts as failed.
@@ -49,6 +51,19 @@ func TestTheHomeStandsInForABadRelay(t *testing.T) {
 		"restarted":   func(server) (io.ReadWriteCloser, error) { return serveOnPipe(func(io.ReadWriter) error { return nil }) },
 		"silent": func(server) (io.ReadWriteCloser, error) {
 			return serveOnPipe(func(s io.ReadWriter) error { _, err := io.Copy(io.Discard, s); return err })
+		},
+		"forever waiting": func(server) (io.ReadWriteCloser, error) {
+			return serveOnPipe(func(s io.ReadWriter) error {
+				if _, err := readRelayRequest(bufio.NewReader(s)); err != nil {
+					return err
+				}
+				for range time.Tick(relayWaitInterval / 10) {
+					if _, err := s.Write([]byte{replyWait}); err != nil {
+						return err
+					}
+				}
+				return nil
+			})
 		},
 		"corrupt": func(serve server) (io.ReadWriteCloser, error) {
 			s, err := serveOnPipe(serve)

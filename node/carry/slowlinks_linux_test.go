@@ -236,7 +236,7 @@ func TestARelayPassesOnOnlyTheFilesOfTheJob(t *testing.T) {
 		secret, late := cache.storePiece([]byte("secret")), store.HashOf([]byte("late"))
 		source := cache.relays.sourceFor(Key{})
 		arrived := source.expect()
-		time.AfterFunc(4*relaySilenceTimeout, func() {
+		time.AfterFunc(2*relaySilenceTimeout, func() {
 			source.add(cache.storePiece([]byte("late")))
 			arrived()
 		})
