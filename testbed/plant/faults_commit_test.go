@@ -105,8 +105,8 @@ var commitFaults = []fault{
 	{
 		name: "a file that is open at home is replaced",
 		file: "node/carry/internal/replace/lease_linux.go",
-		old:  `func (l *fileLease) acquire() bool {`,
-		new:  `func (l *fileLease) acquire() bool { return true;`,
+		old:  `func (l *fileLease) acquire(others *openFileTable) bool {`,
+		new:  `func (l *fileLease) acquire(others *openFileTable) bool { return true;`,
 		test: differentialTest("write"),
 		says: noLocalOrder,
 	},
