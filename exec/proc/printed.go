@@ -17,6 +17,28 @@ type Printed struct {
 	newOutput chan struct{} // signals new output or a new start; nil unless Changed was called
 	starts    int           // how often the command has been started
 	hurried   atomic.Bool   // Hurry was called
+	exposure  atomic.Int32  // one of the constants below
+}
+
+// These are the values of Printed.exposure.
+const (
+	notPassedOn = iota
+	passedOn    // a user may have seen some of the output
+	withheld    // the command is about to be restarted
+)
+
+// PassOn must be called before any output of the running command is shown to a user. It returns false if the output has
+// been withheld.
+func (p *Printed) PassOn() bool {
+	return p.exposure.CompareAndSwap(notPassedOn, passedOn) || p.WasPassedOn()
+}
+
+// WasPassedOn reports whether PassOn has succeeded. p may be nil.
+func (p *Printed) WasPassedOn() bool { return p != nil && p.exposure.Load() == passedOn }
+
+// Withhold makes all further calls of PassOn fail. It returns false if it is too late for that. p may be nil.
+func (p *Printed) Withhold() bool {
+	return p == nil || p.exposure.CompareAndSwap(notPassedOn, withheld)
 }
 
 // End makes all further reads fail. Call it before closing or handing over the captures of the Result. Until then, the

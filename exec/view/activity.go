@@ -8,8 +8,10 @@ import (
 // An Activity observes a command in order to decide whether it is stalled, and whether it can be stopped and started
 // again without any effect outside its view. It is safe for concurrent use.
 type Activity struct {
-	// WatchesNetwork makes the view report the command's sockets, so that Stop can refuse. Set it before Attach.
-	WatchesNetwork bool
+	// WatchesNetwork makes the view report the command's sockets. A signal can then make socket(2) fail with EINTR, so
+	// it should be set only if the command is likely to stall. MayRepeatNetworkUse says that sockets do not matter.
+	// Without either, a command cannot be stopped once it has started. Set both before Attach.
+	WatchesNetwork, MayRepeatNetworkUse bool
 
 	mu          sync.Mutex
 	isBlocked   func() bool // nil unless the command is running
@@ -73,10 +75,13 @@ func (a *Activity) MayStop() bool {
 	return a.mayStop()
 }
 
-func (a *Activity) mayStop() bool { return !a.hasStarted || a.isBlocked != nil && !a.usedNetwork }
+func (a *Activity) mayStop() bool {
+	isHarmless := a.MayRepeatNetworkUse || a.WatchesNetwork && !a.usedNetwork
+	return !a.hasStarted || a.isBlocked != nil && isHarmless
+}
 
-// Stop returns false if the command has used the network or has ended, or if confirm returns false. Otherwise the command
-// can no longer start or use the network, and the caller must cancel it.
+// Stop returns false if the command may have used the network or has ended, or if confirm returns false. Otherwise the
+// command can no longer start or use the network, and the caller must cancel it.
 func (a *Activity) Stop(confirm func() bool) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -94,6 +94,7 @@ func (s *homeClient) linkVerdict() link.Verdict {
 type homeLink struct {
 	meter     *link.Meter // nil if the home node is on this machine
 	checkedAt time.Time   // when Sandboxes.Distance was last asked
+	wasUsed   bool        // a command has finished, so the meter has had a chance to find the link slow
 }
 
 const (
@@ -117,6 +118,17 @@ func (s *Sandboxes) linkTo(home string) *link.Meter {
 		l.meter = new(link.Meter)
 	}
 	l.meter.RecordRoundTrip(roundTrip, now)
-	s.links[home] = homeLink{l.meter, now}
+	l.checkedAt = now
+	s.links[home] = l
 	return l.meter
+}
+
+// recordLinkUse records that a command of a home node has finished.
+func (s *Sandboxes) recordLinkUse(home string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if l, ok := s.links[home]; ok {
+		l.wasUsed = true
+		s.links[home] = l
+	}
 }

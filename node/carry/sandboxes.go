@@ -156,7 +156,7 @@ func (s *Sandboxes) run(ctx context.Context, r *proc.Runner, c proc.Command, at 
 	if path := s.pathNeededAtOrigin(&at); path != "" {
 		return notStartedResult(sendHome(&withheldError{readPath: path})), nil
 	}
-	return s.runUnlessStalled(ctx, &at, c.Env, func(ctx context.Context) (proc.Result, *proc.Capture) {
+	return s.runUnlessStalled(ctx, &at, &c, func(ctx context.Context) (proc.Result, *proc.Capture) {
 		if len(at.Env) > 0 && s.CanMount() {
 			return s.runInView(ctx, r, c, at)
 		}

@@ -12,7 +12,6 @@ import (
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/node/carry/internal/link"
-	"github.com/filchsched/filch/node/live"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -24,9 +23,8 @@ const coldRestartVariable = "FILCH_COLD_RESTART"
 
 // A ColdStart connects a command on a peer to the scheduler, so that its job does not wait for this node's files.
 type ColdStart struct {
-	MayYield   bool         // the home node can run the command, so this node may hand it back
-	Idempotent bool         // the command may be restarted even after it has used the network
-	Output     *live.Pusher // passes the command's output on; may be nil
+	MayYield   bool // the home node can run the command, so this node may hand it back
+	Idempotent bool // the command may be restarted even after it has used the network
 	// Report is called every core.WaitReportInterval while the command is waiting for files.
 	Report func(stalled bool)
 	// Yield receives a value when the command should be stopped, provided that it is stalled.
@@ -72,6 +70,7 @@ type stallWatcher struct {
 	*ColdStart
 	activity view.Activity
 	link     *link.Meter
+	output   *proc.Printed // may be nil
 	mayStop  bool
 
 	hasItsFiles atomic.Bool // the command has run for a while without waiting
@@ -80,17 +79,18 @@ type stallWatcher struct {
 
 type stallWatcherKey struct{}
 
-// runUnlessStalled calls run, which executes a command with the environment env. If the command is stopped because it is
-// stalled, the result hands it back.
-func (s *Sandboxes) runUnlessStalled(ctx context.Context, at *Place, env []string, run func(context.Context) (proc.Result, *proc.Capture)) (proc.Result, *proc.Capture) {
+// runUnlessStalled calls run, which executes c. If the command is stopped because it is stalled, the result hands it back.
+func (s *Sandboxes) runUnlessStalled(ctx context.Context, at *Place, c *proc.Command, run func(context.Context) (proc.Result, *proc.Capture)) (proc.Result, *proc.Capture) {
 	if at.Cold == nil {
 		return run(ctx)
 	}
 	s.mu.Lock()
-	w := &stallWatcher{ColdStart: at.Cold, link: s.linkTo(at.Home)}
+	w := &stallWatcher{ColdStart: at.Cold, link: s.linkTo(at.Home), output: c.Printed}
+	mayBeSlow := w.link.Verdict(time.Now()).IsSlow() || w.link != nil && !s.links[at.Home].wasUsed
 	s.mu.Unlock()
-	w.mayStop = w.MayYield && !slices.Contains(env, coldRestartVariable+"=0")
-	w.activity.WatchesNetwork = w.mayStop && !w.Idempotent
+	w.mayStop = w.MayYield && !slices.Contains(c.Env, coldRestartVariable+"=0")
+	w.activity.MayRepeatNetworkUse = w.Idempotent
+	w.activity.WatchesNetwork = w.mayStop && !w.Idempotent && mayBeSlow
 
 	collection, _ := view.Collection(ctx, task.Done)
 	collection, discardChanges := context.WithCancel(collection)
@@ -108,6 +108,9 @@ func (s *Sandboxes) runUnlessStalled(ctx context.Context, at *Place, env []strin
 	stop()
 	watching.Wait()
 	if !w.wasStopped.Load() {
+		if res.State == task.Done {
+			s.recordLinkUse(at.Home)
+		}
 		return res, changes
 	}
 	changes.Close()
@@ -132,8 +135,8 @@ func (w *stallWatcher) watch(ctx context.Context) (mustStop bool) {
 		now := time.Now()
 		record.addSample(now.Sub(began), w.activity.IsWaiting())
 		isSlowLink := w.link.Verdict(now).IsSlow()
-		stalled := w.mayStop && record.isStalled(isSlowLink) && w.activity.MayStop() && !w.Output.HasPassedOutput()
-		if wasAsked && stalled && w.activity.Stop(w.Output.Withhold) {
+		stalled := w.mayStop && record.isStalled(isSlowLink) && w.activity.MayStop() && !w.output.WasPassedOn()
+		if wasAsked && stalled && w.activity.Stop(w.output.Withhold) {
 			return true
 		}
 		if record.isNotable(isSlowLink) && record.age-reportedAt >= core.WaitReportInterval {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/node/carry/internal/link"
 	"github.com/filchsched/filch/node/store"
@@ -29,6 +30,7 @@ type coldPeer struct {
 	released chan struct{}
 	release  func()
 	isHeld   chan struct{} // receives a value when heldName is requested
+	printed  *proc.Printed // the output of the next command; may be nil
 }
 
 const heldName = "held-back"
@@ -84,7 +86,7 @@ func (p *coldPeer) start(script string, cold ColdStart, env ...string) (wait fun
 	}
 	result := make(chan string, 1)
 	go func() {
-		c := proc.Command{Argv: []string{"sh", "-c", script}, Env: env}
+		c := proc.Command{Argv: []string{"sh", "-c", script}, Env: env, Printed: p.printed}
 		res, changes := p.Run(p.t.Context(), p.r, c, Place{Home: "home", Path: p.dir, Env: os.Environ(), Cold: &cold})
 		defer closeOutput(&res)
 		defer changes.Close()
@@ -109,10 +111,14 @@ func TestAStalledCommandStopsOnlyIfThatIsSafe(t *testing.T) {
 		{"idempotent", connects, "", stopped, ColdStart{MayYield: true, Idempotent: true}},
 		{"switched off", "", coldRestartVariable + "=0", "arrived", ColdStart{MayYield: true}},
 		{"pinned", "", "", "arrived", ColdStart{}},
+		{"output shown", "", "", "arrived", ColdStart{MayYield: true}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			p, yield, reports := newColdPeer(t), make(chan struct{}), make(chan bool, 1000)
 			c.cold.Yield, c.cold.Report = yield, func(stalled bool) { reports <- stalled }
+			if p.printed = new(proc.Printed); c.name == "output shown" {
+				p.printed.PassOn()
+			}
 			wait := p.start(c.script+"cat "+heldName, c.cold, c.env)
 			<-p.isHeld
 			for len(reports) > 0 {
@@ -177,4 +183,20 @@ func TestAKnownProgramIsFetchedWithoutATask(t *testing.T) {
 	<-p.isHeld
 	p.release()
 	steady.Until(t, "the peer is warm", func() bool { return p.start("echo ran", mayYield)() == "ran\n" })
+}
+
+// TestSocketsAreWatchedOnlyWhereCommandsMayStall checks that a signal cannot interrupt socket(2) on a link that is known to be fast.
+func TestSocketsAreWatchedOnlyWhereCommandsMayStall(t *testing.T) {
+	for verdict, want := range map[link.Verdict][]bool{{}: {true, false}, slowLink: {true, true}} {
+		s := &Sandboxes{links: map[string]homeLink{"home": {meter: link.Fixed(verdict)}}}
+		at := &Place{Home: "home", Cold: &ColdStart{MayYield: true, Report: func(bool) {}}}
+		for i := range want {
+			s.runUnlessStalled(t.Context(), at, new(proc.Command), func(ctx context.Context) (proc.Result, *proc.Capture) {
+				if got := view.ActivityOf(ctx).WatchesNetwork; got != want[i] {
+					t.Errorf("%+v, command %d: watching sockets is %t", verdict, i, got)
+				}
+				return proc.Result{Outcome: task.Outcome{State: task.Done}}, nil
+			})
+		}
+	}
 }

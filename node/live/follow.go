@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"math/rand/v2"
-	"sync/atomic"
 	"time"
 
 	"github.com/filchsched/filch/exec/input"
@@ -102,7 +101,6 @@ type follower struct {
 	waitsOnInput func() bool
 	to           sink
 	buffer       []byte
-	state        atomic.Int32 // one of the constants below; only this field is used by other goroutines
 
 	start      int // the number of the command's start that attempt refers to; see proc.Printed.Snapshot
 	attempt    Attempt
@@ -114,13 +112,6 @@ type follower struct {
 	checkPause time.Duration
 	nextTick   time.Time // when to check for a wait or, in a dialogue, to send a heartbeat
 }
-
-// These are the values of follower.state.
-const (
-	nothingPassed = iota
-	passing       // the sink may have output, or may have agreed to a dialogue
-	withheld      // the sink gets nothing, because the command is about to be restarted
-)
 
 func newFollower(c *proc.Command, task uint64, s *Settings, to sink) *follower {
 	used := c.Used
@@ -250,8 +241,7 @@ func (f *follower) tick(now time.Time) error {
 }
 
 func (f *follower) begin(waiting bool) error {
-	f.state.CompareAndSwap(nothingPassed, passing)
-	if f.state.Load() == withheld {
+	if !f.printed.PassOn() {
 		f.stopped = true
 		return nil
 	}

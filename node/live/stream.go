@@ -48,15 +48,6 @@ func Push(c *proc.Command, task uint64, s *Settings, dial Dial, failed func(erro
 	return &Pusher{follower: f, sink: to, stop: f.inBackground(failed), disconnect: disconnect}
 }
 
-// HasPassedOutput reports whether the run may have any of the command's output. p may be nil.
-func (p *Pusher) HasPassedOutput() bool { return p != nil && p.follower.state.Load() == passing }
-
-// Withhold makes sure that the run gets none of the command's output. It returns false if it is too late for that. p may
-// be nil.
-func (p *Pusher) Withhold() bool {
-	return p == nil || p.follower.state.CompareAndSwap(nothingPassed, withheld)
-}
-
 // End stops passing on output. res is the command's outcome, or nil if it has none. With Settings.Trims, End removes the
 // output that the run has confirmed from res. It reports whether a dialogue has begun, in which case the command must not
 // be tried again.

@@ -178,7 +178,7 @@ func (l *Reader) readUnseen(job core.JobID, t *control.SeenTask, whole bool) (o 
 		return o, false
 	}
 	stdout, stderr, ok := b.Printed.Streams()
-	if !ok {
+	if !ok || stdout.Size()+stderr.Size() > 0 && !b.Printed.PassOn() {
 		return o, false
 	}
 	now, first := *t, t.Attempt == 0
