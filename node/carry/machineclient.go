@@ -283,6 +283,7 @@ func (o *machineClient) collectChanges(ctx context.Context) error {
 				o.trails[program] = expected
 				o.mu.Unlock()
 				o.prefetchTrail(expected)
+				o.currentPrefetcher().inBackground(func(ctx context.Context) { o.verifyTrail(ctx, expected) })
 			}
 			return nil
 		}

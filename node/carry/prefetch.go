@@ -17,6 +17,9 @@ type prefetcher struct {
 	target prefetchTarget
 	client *homeClient
 
+	ctx        context.Context // ends when the prefetcher stops; set by run
+	goroutines sync.WaitGroup
+
 	mu                 sync.Mutex   // guards the fields below
 	files              []view.Entry // the home's files, sorted by path
 	queueChanged       sync.Cond    // signalled when the queue grows or stopped is set
@@ -86,9 +89,9 @@ func (b *pooledSandbox) startPrefetch(ctx context.Context, first []string) (end 
 // run starts the goroutines that fetch the queued files. end stops them and waits for them.
 func (a *prefetcher) run(ctx context.Context) (end func()) {
 	ctx, cancel := context.WithCancel(context.WithValue(ctx, prefetchKey{}, true))
-	var all sync.WaitGroup
+	a.ctx = ctx
 	for range maxConcurrentPrefetches {
-		all.Go(func() {
+		a.goroutines.Go(func() {
 			for batch, came := a.nextBatch(); len(batch) > 0; batch, came = a.nextBatch() {
 				if len(batch) > 1 {
 					a.client.fetchBatch(ctx, batch)
@@ -106,8 +109,20 @@ func (a *prefetcher) run(ctx context.Context) (end func()) {
 		a.stopped = true
 		a.queueChanged.Broadcast()
 		a.mu.Unlock()
-		all.Wait()
+		a.goroutines.Wait()
 		a.client.batchResults.Clear()
+	}
+}
+
+// inBackground calls f in a goroutine that ends with the running prefetcher. If a is nil or has stopped, it does nothing.
+func (a *prefetcher) inBackground(f func(context.Context)) {
+	if a == nil {
+		return
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if !a.stopped {
+		a.goroutines.Go(func() { f(a.ctx) })
 	}
 }
 

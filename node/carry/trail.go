@@ -147,6 +147,22 @@ func (o *machineClient) prefetchTrail(files trail) (bytes int64) {
 	return bytes
 }
 
+// verifyTrail opens the small files and blocks of a trail that are already in the store. After a restart, the store hashes
+// each piece when it is first opened, and the command should not have to wait for that.
+func (o *machineClient) verifyTrail(ctx context.Context, files trail) {
+	for _, at := range files.paths {
+		if ctx.Err() != nil {
+			return
+		}
+		if e, isMissing := o.missingFile(at); !isMissing && e.Path != "" {
+			e.MTime += o.client.clockOffset
+			if piece := o.openIfSinglePiece(&e); piece != nil {
+				piece.Close()
+			}
+		}
+	}
+}
+
 // currentPrefetcher returns the prefetcher, or nil while no command runs.
 func (o *machineClient) currentPrefetcher() *prefetcher {
 	o.mu.Lock()
