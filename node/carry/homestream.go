@@ -94,7 +94,12 @@ func (s *homeClient) linkVerdict() link.Verdict {
 type homeLink struct {
 	meter     *link.Meter // nil if the home node is on this machine
 	checkedAt time.Time   // when Sandboxes.Distance was last asked
-	wasUsed   bool        // a command has finished, so the meter has had a chance to find the link slow
+	lastUser  Key         // the key of the job whose command has finished last
+}
+
+// mayBeSlow reports whether the link is slow, or has not shown its speed to a job yet.
+func (l homeLink) mayBeSlow(job Key, now time.Time) bool {
+	return l.meter.Verdict(now).IsSlow() || l.meter != nil && !l.meter.KnowsRate(now) && l.lastUser != job
 }
 
 const (
@@ -123,12 +128,12 @@ func (s *Sandboxes) linkTo(home string) *link.Meter {
 	return l.meter
 }
 
-// recordLinkUse records that a command of a home node has finished.
-func (s *Sandboxes) recordLinkUse(home string) {
+// recordLinkUse records that a command of a job has finished.
+func (s *Sandboxes) recordLinkUse(home string, job Key) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if l, ok := s.links[home]; ok {
-		l.wasUsed = true
+		l.lastUser = job
 		s.links[home] = l
 	}
 }

@@ -86,7 +86,7 @@ func (s *Sandboxes) runUnlessStalled(ctx context.Context, at *Place, c *proc.Com
 	}
 	s.mu.Lock()
 	w := &stallWatcher{ColdStart: at.Cold, link: s.linkTo(at.Home), output: c.Printed}
-	mayBeSlow := w.link.Verdict(time.Now()).IsSlow() || w.link != nil && !s.links[at.Home].wasUsed
+	mayBeSlow := s.links[at.Home].mayBeSlow(at.Key, time.Now())
 	s.mu.Unlock()
 	w.mayStop = w.MayYield && !slices.Contains(c.Env, coldRestartVariable+"=0")
 	w.activity.MayRepeatNetworkUse = w.Idempotent
@@ -109,7 +109,7 @@ func (s *Sandboxes) runUnlessStalled(ctx context.Context, at *Place, c *proc.Com
 	watching.Wait()
 	if !w.wasStopped.Load() {
 		if res.State == task.Done {
-			s.recordLinkUse(at.Home)
+			s.recordLinkUse(at.Home, at.Key)
 		}
 		return res, changes
 	}

@@ -187,10 +187,11 @@ func TestAKnownProgramIsFetchedWithoutATask(t *testing.T) {
 
 // TestSocketsAreWatchedOnlyWhereCommandsMayStall checks that a signal cannot interrupt socket(2) on a link that is known to be fast.
 func TestSocketsAreWatchedOnlyWhereCommandsMayStall(t *testing.T) {
-	for verdict, want := range map[link.Verdict][]bool{{}: {true, false}, slowLink: {true, true}} {
+	for verdict, want := range map[link.Verdict][]bool{{}: {true, false, true}, slowLink: {true, true, true}} {
 		s := &Sandboxes{links: map[string]homeLink{"home": {meter: link.Fixed(verdict)}}}
 		at := &Place{Home: "home", Cold: &ColdStart{MayYield: true, Report: func(bool) {}}}
-		for i := range want {
+		for i, job := range []Key{{1}, {1}, {2}} {
+			at.Key = job
 			s.runUnlessStalled(t.Context(), at, new(proc.Command), func(ctx context.Context) (proc.Result, *proc.Capture) {
 				if got := view.ActivityOf(ctx).WatchesNetwork; got != want[i] {
 					t.Errorf("%+v, command %d: watching sockets is %t", verdict, i, got)

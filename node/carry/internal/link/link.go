@@ -113,3 +113,11 @@ func (m *Meter) Verdict(now time.Time) Verdict {
 	far, rate := shortest(m.current.roundTrip, m.previous.roundTrip) >= farRoundTrip, max(m.current.rate, m.previous.rate)
 	return Verdict{Far: far, Narrow: rate > 0 && rate < narrowRate || far && rate < wideRate}
 }
+
+// KnowsRate reports whether the link has recently carried enough bytes for its rate to be measured.
+func (m *Meter) KnowsRate(now time.Time) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.advance(now)
+	return max(m.current.rate, m.previous.rate) > 0
+}
