@@ -153,7 +153,7 @@ carry-speed: ## what --carry costs, as a table: a build, single commands, many r
 lines: build ## what --carry costs over slow links, as tables: cold starts, jobs beside --local, and five workers (root, SciPy, pandas, R; 40 minutes)
 	export FILCH=$$PWD/bin/filch CORES=2 && \
 		testbed/lines/measure wan limit python r gcc long short && \
-		CORES=1 testbed/lines/measure wan five && \
+		CORES=1 INPUT_MB=50 testbed/lines/measure wan five && \
 		testbed/lines/measure wifi python long short && \
 		testbed/lines/measure 100:5:20 long short && \
 		LOSS=1 testbed/lines/measure wan gcc long
