@@ -40,6 +40,7 @@ type machineView struct {
 	numCommands     int
 	numCommandsEver int         // how many commands have ever used the view
 	idleTimer       *time.Timer // closes the view after viewIdleTimeout; nil while commands use it
+	idleSince       time.Time
 }
 
 // finalQueryTimeout is how long a command that has ended waits for an unreachable home to answer its final queries. After
@@ -49,6 +50,9 @@ const finalQueryTimeout = 2 * time.Second
 // viewIdleTimeout is how long an idle view is retained. It is long, because listing the home's directories again takes
 // several seconds.
 const viewIdleTimeout = 10 * time.Minute
+
+// maxIdleViews is how many idle views are retained. Each has a process and several megabytes of listings.
+const maxIdleViews = 16
 
 // CanMount reports whether this machine can mount the files of a home, which machine mode requires.
 func (s *Sandboxes) CanMount() bool { return s.MountError() == nil }
@@ -147,7 +151,13 @@ func (s *Sandboxes) releaseViewLocked(c *machineView) {
 	if s.closed || c.retired || c.openErr != nil && !errors.Is(c.openErr, errors.ErrUnsupported) {
 		c.retired, patience = true, 0
 	}
-	c.idleTimer = time.AfterFunc(patience, func() { s.closeView(c) })
+	c.idleTimer, c.idleSince = time.AfterFunc(patience, func() { s.closeView(c) }), time.Now()
+	idle := slices.DeleteFunc(slices.Clone(s.views), func(c *machineView) bool { return c.numCommands > 0 || c.retired })
+	if len(idle) > maxIdleViews {
+		oldest := slices.MinFunc(idle, func(a, b *machineView) int { return a.idleSince.Compare(b.idleSince) })
+		oldest.retired = true
+		oldest.idleTimer.Reset(0)
+	}
 }
 
 // closeView unmounts and removes a view, unless a command is using it or it is already closed.
