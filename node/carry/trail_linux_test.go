@@ -46,11 +46,32 @@ func TestAProgramBeginsWithFewQuestions(t *testing.T) {
 	f.See(m, false)
 	sent := make(map[string]int)
 	var sending sync.Mutex
+	reported := make(chan struct{}, 1)
 	f.WhenSent(func(peer string, bytes int, _ time.Time) {
 		sending.Lock()
 		defer sending.Unlock()
 		sent[peer] += bytes
+		select {
+		case reported <- struct{}{}:
+		default:
+		}
 	})
+	// The home reports bytes after it has written them, so the last report may follow the peer's last read.
+	awaitSent := func(peer string, least int) int {
+		for timeout := time.After(time.Minute); ; {
+			sending.Lock()
+			n := sent[peer]
+			sending.Unlock()
+			if n >= least {
+				return n
+			}
+			select {
+			case <-reported:
+			case <-timeout:
+				return n
+			}
+		}
+	}
 	run := func(what string, least, most int64) {
 		t.Helper()
 		o, _, asked := seenBy(t, f)
@@ -89,7 +110,7 @@ func TestAProgramBeginsWithFewQuestions(t *testing.T) {
 		}
 	}
 	for _, peer := range []string{"the first peer", "the second peer"} {
-		if n := sent[peer]; n < size || n > size+size/10 {
+		if n := awaitSent(peer, size); n < size || n > size+size/10 {
 			t.Errorf("%s was sent %d bytes of programs, and has got %d", peer, n, size)
 		}
 	}
