@@ -134,6 +134,7 @@ func losesResults(t *testing.T) {
 		last = pourAlike.After(t.Context(), n, last, node.Avoid(c.Node(1).ID()))
 	}
 	poured(t, last, size, 16)
+	poured(t, f, size, 11) // node 2 may have the only copy, and is the last node that may make this value
 	c.Kill(2)
 	poured(t, f, size, 11)
 	poured(t, last, size, 16)
