@@ -37,13 +37,14 @@ const root = "../.."
 
 // faults are all of them, by area.
 var faults = map[string][]fault{
-	"deque":   dequeFaults,
-	"span":    spanFaults,
-	"park":    parkFaults,
-	"lease":   leaseFaults,
-	"journal": journalFaults,
-	"replica": replicaFaults,
-	"commit":  commitFaults,
+	"deque":    dequeFaults,
+	"span":     spanFaults,
+	"park":     parkFaults,
+	"lease":    leaseFaults,
+	"journal":  journalFaults,
+	"replica":  replicaFaults,
+	"takeover": takeoverFaults,
+	"commit":   commitFaults,
 }
 
 // TestFaultsStillMatch looks whether each fault's text is in the product, also of those that
