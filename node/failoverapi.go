@@ -10,6 +10,7 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/copies"
+	"github.com/filchsched/filch/node/copies/succession"
 	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -27,6 +28,7 @@ func (w *work) openReplicas(n *Node, self core.PeerID) (err error) {
 	w.replicas, err = copies.Open(copies.Config{
 		Self: string(self), Dir: filepath.Join(n.self.dir, replicasDir), Network: peerStreams{n.network.wire}, Clock: proc.Clock, Log: n.log,
 		Accepts: slices.Contains(n.config.Accept, KindExec), Name: n.nameOf, Until: w.commands.Leash,
+		Answer: func(query []byte) []byte { return w.failover.Answer(query) },
 	})
 	if err == nil {
 		w.files.UseReplicas(w.replicas)
@@ -36,6 +38,9 @@ func (w *work) openReplicas(n *Node, self core.PeerID) (err error) {
 
 // submitReplicated submits a job, with replicas if it asks for any.
 func (w *work) submitReplicated(ctx context.Context, c *CommandJob, s home.Submission) (*home.Job, error) {
+	if err := succession.CheckDelay(c.TakeoverAfter, c.Copies); err != nil {
+		return nil, err
+	}
 	if c.Copies == 0 {
 		return w.table.Submit(ctx, s)
 	}
@@ -46,7 +51,7 @@ func (w *work) submitReplicated(ctx context.Context, c *CommandJob, s home.Submi
 	if c.Anywhere {
 		dir = ""
 	}
-	return w.failover.Submit(ctx, s, dir, c.Copies, c.receivedFiles)
+	return w.failover.Submit(ctx, s, dir, c.Copies, c.TakeoverAfter, c.receivedFiles)
 }
 
 // Take implements control.Backend.
@@ -59,12 +64,61 @@ func (a api) Take(ctx context.Context, name string, force bool) (t control.Taken
 
 // Follow implements control.Backend.
 func (a api) Follow(name string) string {
-	if a.checkReady() != nil || a.node.work.replicas == nil {
+	if a.checkReady() != nil {
 		return ""
 	}
-	id, _, err := a.node.parseJob(name, false)
-	if err != nil {
-		return ""
+	return a.node.work.failover.Follow(name)
+}
+
+// ExplainOutage implements control.TakeoverBackend.
+func (a api) ExplainOutage(ctx context.Context, name string, e *control.Error) {
+	a.node.work.failover.Want(ctx, name)
+	outlook, isMoving := a.node.work.failover.Outlook(name)
+	e.Hint = cmp.Or(outlook, e.Hint)
+	if isMoving {
+		e.Code = control.CodeMoving
 	}
-	return cmp.Or(a.node.work.files.Remote.Successor(id.String()), a.node.work.replicas.Next(id.String()))
+}
+
+// outputsAnywhere implements failover.Replicas.Outputs.
+func (a api) outputsAnywhere(ctx context.Context, job string, after int) (control.Outputs, error) {
+	way, err := a.Way(copies.HomeOf(job))
+	switch {
+	case err != nil:
+		return control.Outputs{}, err
+	case way == nil:
+		return a.Outputs(ctx, job, after, nil, nil)
+	}
+	return control.OutputsOver(ctx, way, job, after)
+}
+
+// cancelAnywhere implements failover.Replicas.Cancel.
+func (a api) cancelAnywhere(ctx context.Context, job string) (control.Cancelled, error) {
+	way, err := a.Way(copies.HomeOf(job))
+	switch {
+	case err != nil:
+		return control.Cancelled{}, err
+	case way == nil:
+		return a.Cancel(ctx, job)
+	}
+	return control.CancelOver(ctx, way, job)
+}
+
+// checkAvailable implements failover.Replicas.CheckAvailable.
+func (n *Node) checkAvailable() error {
+	if !n.isReady() {
+		return errNotReady
+	}
+	select {
+	case <-n.stopping:
+		return errors.New("it is shutting down")
+	default:
+	}
+	switch {
+	case !n.answersMembers():
+		return errors.New("it does not accept commands")
+	case n.work.cordoned.Load():
+		return errors.New("it is cordoned")
+	}
+	return nil
 }

@@ -150,11 +150,11 @@ func (a api) Fetch(ctx context.Context, name string, quiet bool) (control.Fetche
 	}
 	// A full job ID is used as it is, because its home node may no longer be a member.
 	if copies.HomeOf(name) == "" || len(name) < len(a.node.ID()) {
-		job, _, err := a.node.parseJob(name, false)
-		if err != nil {
+		if job, _, err := a.node.parseJob(name, false); err == nil {
+			name = job.String()
+		} else if name = a.Follow(name); name == "" { // the job may have outlived the memory of its first home's name
 			return control.Fetched{}, apierr.From(err)
 		}
-		name = job.String()
 	}
 	return a.node.work.files.Remote.Fetch(ctx, name, quiet)
 }
@@ -172,7 +172,7 @@ func (a api) RecordSent(jobs []control.Job) { a.node.work.files.Remote.Sent.Add(
 
 // SentJobs implements control.SenderBackend.
 func (a api) SentJobs(ctx context.Context) (jobs []control.Job, unreported []string) {
-	return a.node.work.files.Remote.Sent.Jobs(ctx), a.node.work.files.Remote.Unreported()
+	return a.node.work.failover.WithOrphans(a.node.work.files.Remote.Sent.Jobs(ctx)), a.node.work.files.Remote.Unreported()
 }
 
 // RetryNeedsFiles implements control.SenderBackend.

@@ -89,9 +89,13 @@ type CommandJob struct {
 	// were running on the node when it stopped do.
 	Durable bool
 	// Copies is the number of other members that store a replica of the job, so that another node can take the job over
-	// if this one does not come back; see "filch take". It implies Durable, and requires that many members that accept
+	// if this one does not come back; see TakeoverAfter. It implies Durable, and requires that many members that accept
 	// commands. The job runs only while a majority of these nodes, including this one, can reach each other.
 	Copies int
+	// TakeoverAfter is how long this node must be unreachable before another node takes over a job with two or more
+	// Copies. Zero means a minute, a negative value means never, and the minimum is ten seconds. If this node is still
+	// running, the Job goes on reporting outcomes and can be cancelled, unless it is Private.
+	TakeoverAfter time.Duration
 	// Gang divides the commands into groups of this many consecutive commands. All commands of a group start together.
 	// If Gang is 0, commands start independently. Each command gets the environment variables FILCH_GANG_RANK (counted
 	// from 0), FILCH_GANG_SIZE and FILCH_GANG_HOSTS (the comma-separated node names, in order of rank).
@@ -143,6 +147,14 @@ const newMemberGracePeriod = 500 * time.Millisecond
 // longer if it is durable. ctx applies only to the submission; use Job.Cancel to cancel the job. If no known member
 // could run the job, SubmitCommands returns an error that counts the reasons.
 func (n *Node) SubmitCommands(ctx context.Context, c CommandJob) (*Job, error) {
+	j, err := n.submitCommands(ctx, c)
+	if err == nil {
+		j.NoteHandle()
+	}
+	return (*Job)(j), err
+}
+
+func (n *Node) submitCommands(ctx context.Context, c CommandJob) (*home.Job, error) {
 	t, err := n.terms(&c.Common)
 	if err != nil {
 		return nil, err
@@ -234,8 +246,7 @@ func (n *Node) SubmitCommands(ctx context.Context, c CommandJob) (*Job, error) {
 		}
 		s.Bodies = append(s.Bodies, b)
 	}
-	j, err := n.prepareAndSubmit(ctx, &c, &header, s)
-	return (*Job)(j), err
+	return n.prepareAndSubmit(ctx, &c, &header, s)
 }
 
 // checkClusterResources validates a job of commands that needs cluster-wide resources. It also makes the commands stop
@@ -436,6 +447,7 @@ func (n *Node) Jobs() []*Job {
 	}
 	var all []*Job
 	for _, j := range n.work.table.Jobs() {
+		j.NoteHandle()
 		all = append(all, (*Job)(j))
 	}
 	return all

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net/http"
 	"slices"
 	"strings"
@@ -113,14 +114,15 @@ func (a api) submit(ctx context.Context, s control.Submission, after []home.Link
 		return nil, apierr.From(fmt.Errorf("timeout: %v is not between 0 (no timeout) and %v seconds", s.TimeoutSeconds, most))
 	}
 	c.Timeout = time.Duration(s.TimeoutSeconds * float64(time.Second))
+	c.TakeoverAfter = time.Duration(min(max(s.TakeoverSeconds, -1), math.MaxInt32) * float64(time.Second))
 	if err := c.setCommands(&s); err != nil {
 		return nil, apierr.From(err)
 	}
-	j, err := a.node.SubmitCommands(ctx, c)
+	j, err := a.node.submitCommands(ctx, c)
 	if err != nil {
 		return nil, apierr.From(err)
 	}
-	return j.inner(), nil
+	return j, nil
 }
 
 // checkDir refuses a job from another machine if this node lacks the job's directory.
@@ -146,7 +148,9 @@ func (a api) Jobs(ctx context.Context) ([]control.Job, error) {
 		return all, err
 	}
 	cores, shares := memberCoresFunc(members), a.node.jobShares(ctx, members)
-	for _, j := range a.node.work.table.Jobs() {
+	jobs := a.node.work.table.Jobs()
+	a.node.work.failover.FindFormerOutput(ctx, jobs...)
+	for _, j := range jobs {
 		v := a.node.viewJob(j)
 		v.Share = shares[j.ID]
 		a.node.addProgress(ctx, j, &v, members, cores)
@@ -189,6 +193,7 @@ func (a api) Job(ctx context.Context, name string, from, most int) (control.JobD
 	if err != nil {
 		return control.JobDetail{}, err
 	}
+	a.node.work.failover.FindFormerOutput(ctx, j)
 	d := control.JobDetail{Job: a.node.viewJob(j), Page: []control.Task{}}
 	members := a.node.Members()
 	if d.Ended == nil {
@@ -266,6 +271,7 @@ func (n *Node) addProgress(ctx context.Context, j *home.Job, v *control.Job, mem
 	if v.Ended != nil {
 		return
 	}
+	n.work.failover.DescribeReplicas(v, members)
 	var why, next []string
 	var running uint64
 	var passedOver string
@@ -421,10 +427,14 @@ func (n *Node) nameAmongMembers(all []Member, id string) string {
 // findVisibleJob is like findJob, but fails if the client may see only the job's name and counts.
 func (a api) findVisibleJob(ctx context.Context, name string) (*home.Job, error) {
 	j, err := a.findJob(name)
-	if err == nil && apiview.HidesJob(ctx, j) {
+	if err != nil {
+		return nil, err
+	}
+	if apiview.HidesJob(ctx, j) {
 		return nil, apierr.Private("job "+j.ID.String(), a.node.config.Name)
 	}
-	return j, err
+	a.node.work.failover.FindFormerOutput(ctx, j)
+	return j, nil
 }
 
 // Explain implements control.Backend.
@@ -437,6 +447,11 @@ func (a api) Explain(ctx context.Context, which string) (control.Explanation, er
 func (n *Node) Explain(ctx context.Context, which string) (control.Explanation, error) {
 	if err := (api{n}).checkReady(); err != nil {
 		return control.Explanation{}, err
+	}
+	if id, index, err := n.parseJob(which, true); err == nil {
+		if next := n.work.failover.Follow(id.String()); next != "" {
+			which = fmt.Sprint(next, "/", index)
+		}
 	}
 	return n.work.explainer.Explain(ctx, which)
 }

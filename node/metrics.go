@@ -96,11 +96,11 @@ func (s nodeCollector) Collect(out chan<- prometheus.Metric) {
 func (n *Node) collectJobs(m metricWriter) {
 	const scheduled = "scheduled" // paused until its start time, so no user has to act
 	states := map[string]int{control.JobRunning: 0, scheduled: 0, control.JobPaused: 0, control.JobStuck: 0, control.JobCutOff: 0}
-	for _, j := range n.Jobs() {
+	for _, j := range n.work.table.Jobs() {
 		if !j.Ended().IsZero() {
 			continue
 		}
-		v := n.viewJob(j.inner())
+		v := n.viewJob(j)
 		if v.Begins != nil {
 			v.State = scheduled
 		}

@@ -62,13 +62,18 @@ func (a api) Owner(name string) (string, error) {
 // directory. It uses the permissions of the user that runs the job's commands. Removing the proof deletes whatever file
 // is at its path by then, which is safe because only proofs have such names.
 func (n *Node) createDirProof(by, dir string) (proof *steal.Proof, err error) {
-	as, err := n.config.users.Of(by)
-	if err != nil {
-		return nil, err
-	}
-	err = proc.As(as, func() (err error) {
+	err = n.asSubmitter(by, func() (err error) {
 		proof, err = steal.NewProof(dir)
 		return err
 	})
 	return proof, err
+}
+
+// asSubmitter calls do with the permissions of the user that runs the commands of the submitter by.
+func (n *Node) asSubmitter(by string, do func() error) error {
+	as, err := n.config.users.Of(by)
+	if err != nil {
+		return err
+	}
+	return proc.As(as, do)
 }

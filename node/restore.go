@@ -60,7 +60,9 @@ func (w *work) restore(n *Node, self core.PeerID) (restored []core.Restored, err
 	if err != nil {
 		return nil, err
 	}
-	w.table.PruneOutputs(self, func(job string) bool { return w.replicas != nil && w.replicas.Waits(job) })
+	w.table.PruneOutputs(self, func(job string) bool {
+		return w.replicas != nil && (w.replicas.Waits(job) || w.replicas.Next(job) != "")
+	})
 	n.files.restoreJobFiles(jobs)
 	w.files.Restore(jobs)
 	open := 0

@@ -155,6 +155,7 @@ func (n *Node) newWork() (*work, error) {
 		return nil, fmt.Errorf("job replicas: %w", err)
 	}
 	w.failover = w.newFailover(n)
+	w.table.ReadFormerOutput = w.failover.ReadFormerOutput
 	restored, err := w.restore(n, self)
 	if err != nil {
 		w.close()
@@ -228,6 +229,7 @@ func (w *work) startGoroutines(n *Node, begin func(string, func(context.Context)
 	if w.replicas != nil {
 		begin("copies of jobs", w.replicas.Run)
 		w.failover.Resume()
+		begin("takeovers", w.failover.Run)
 	}
 	begin("cores", func(ctx context.Context) error { return n.autoResizeLoop(ctx, topology.WorkersNow) })
 	if n.config.inMemory == nil { // other programs on the machine must not change the outcome of a test

@@ -167,7 +167,7 @@ func printDrainDryRun(ctx context.Context, out io.Writer, client *control.Client
 		}
 		what := fmt.Sprintf("job %s (%s), with %s left", render.JobRef(members, j.ID), render.Sanitize(cmp.Or(j.Name, j.Runs)), render.TaskCount(remaining))
 		if j.Durable {
-			lines = append(lines, "delays         "+what+": it resumes when "+name+" is back, or on another node after \"filch take\"")
+			lines = append(lines, "delays         "+what+": it resumes when "+name+" is back, or on another node if it has replicas")
 		} else {
 			lines = append(lines, "loses          "+what+": "+name+" stores it only in memory")
 		}

@@ -387,9 +387,9 @@ func TestResultsOfALostLaptopCanBeRescued(t *testing.T) {
 	h.emptied(h.nodes[0])
 }
 
-// TestFetchFreesTheResultsOfALateTakeover takes over a job from a replica that was off while the results were fetched.
+// TestALateTakeoverFreesFetchedResults takes over a job from a replica that was off while the results were fetched.
 // The new home node rebuilds results that the laptop already has, and no longer asks for.
-func TestFetchFreesTheResultsOfALateTakeover(t *testing.T) {
+func TestALateTakeoverFreesFetchedResults(t *testing.T) {
 	h := newHousehold(t, 2, map[string]string{"in": "text"})
 	job := h.leaveOvernight("--copies 1", "cat in >out{}; echo {} >>log", "1", "2")
 	h.finishOvernight(job)
@@ -397,6 +397,7 @@ func TestFetchFreesTheResultsOfALateTakeover(t *testing.T) {
 		h.openLaptop()
 		h.fetched(job)
 		h.nodes[0].switchOff()
+		h.laptop.switchOff()
 	})
 	var errs string
 	steady.Until(t, "the replica takes over the job", func() bool {
@@ -407,18 +408,10 @@ func TestFetchFreesTheResultsOfALateTakeover(t *testing.T) {
 	if rebuilt, _ := filepath.Glob(filepath.Join(h.nodes[1].dir, "snapshots/*/results/*")); len(rebuilt) == 0 {
 		t.Fatal("the new home node has no results")
 	}
-	h.laptop.until(t, "the laptop sees the new home node", func(all map[string]control.Member) bool {
-		for _, m := range all {
-			if m.Name == "n1" {
-				return m.State == control.StateAlive
-			}
-		}
-		return false
-	})
-	h.fetched(job)
-	h.expectFiles(map[string]string{"out1": "text", "out2": "text", "log": "1\n2\n"})
+	h.openLaptop()
 	steady.Until(t, "the new home node has deleted the results", func() bool {
 		left, _ := filepath.Glob(filepath.Join(h.nodes[1].dir, "snapshots/*"))
 		return len(left) == 0
 	}, h.nodes[1].said.String)
+	h.expectFiles(map[string]string{"out1": "text", "out2": "text", "log": "1\n2\n"})
 }

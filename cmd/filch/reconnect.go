@@ -37,7 +37,7 @@ const (
 )
 
 // newJobClient looks up a job and returns a client for it. If the node has just restarted and cannot serve the job yet,
-// newJobClient waits.
+// or if the job is about to move to another node, newJobClient waits.
 func newJobClient(ctx context.Context, node *control.Client, verb string, job selector.Job, notices io.Writer) (*jobClient, error) {
 	l := &jobClient{node: node, verb: verb, jobDisplayName: job.Name, restartTimeout: nodeRestartTimeout, notices: notices}
 	if j := job.ListEntry; j != nil && j.State != control.JobMoved && j.State != control.JobLost && j.State != control.JobCutOff {
@@ -49,11 +49,14 @@ func newJobClient(ctx context.Context, node *control.Client, verb string, job se
 	for notified := false; ; notified = true {
 		d, err := node.Job(ctx, job.ID, 0, 0)
 		refusal := new(control.Error)
-		if !errors.As(err, &refusal) || refusal.Status != http.StatusServiceUnavailable {
+		isMoving := control.CodeOf(err) == control.CodeMoving
+		if !errors.As(err, &refusal) || refusal.Status != http.StatusServiceUnavailable && !isMoving {
 			l.job = d.Job
 			return l, job.WithHomeName(err)
 		}
-		if !notified {
+		if !notified && isMoving {
+			l.printNotice("%s: %s", refusal.Message, refusal.Hint)
+		} else if !notified {
 			l.printNotice("%s: waiting up to %v", refusal.Message, l.restartTimeout)
 		}
 		if err := l.waitForNode(ctx); err != nil {
@@ -81,17 +84,24 @@ func (l *jobClient) callWithReconnect(ctx context.Context, request func(context.
 		case !l.job.Durable:
 			return fmt.Errorf("the job was lost when its node stopped, because it was stored only in memory: %w", err)
 		}
-		l.printNotice("the node does not respond: waiting up to %v for it to come back (the job survives a restart)", l.restartTimeout)
+		if refusal := new(control.Error); errors.As(err, &refusal) && refusal.Code == control.CodeMoving {
+			l.printNotice("%s: %s", refusal.Message, refusal.Hint)
+		} else {
+			l.printNotice("the node does not respond: waiting up to %v for it to come back (the job survives a restart)", l.restartTimeout)
+		}
 		if err := l.waitForNode(ctx); err != nil {
 			return err
 		}
 	}
 }
 
-// waitForNode polls until the job's node answers and is not shutting down. It gives up after l.restartTimeout.
+// waitForNode polls until the job's node answers and is not shutting down. It gives up after l.restartTimeout, not
+// counting the time in which another node is expected to take the job over.
 func (l *jobClient) waitForNode(ctx context.Context) error {
-	waiting, cancel := context.WithTimeout(ctx, l.restartTimeout)
+	waiting, cancel := context.WithCancel(ctx)
 	defer cancel()
+	timeout := time.AfterFunc(l.restartTimeout, cancel)
+	defer timeout.Stop()
 	for last := error(nil); ; {
 		select {
 		case <-waiting.Done():
@@ -106,9 +116,13 @@ func (l *jobClient) waitForNode(ctx context.Context) error {
 		case <-time.After(reconnectInterval):
 		}
 		const pastLastTask = math.MaxInt32 // a cursor that matches no output, so the probe returns no data
-		if _, err := l.node.Outputs(waiting, l.job.ID, nil, pastLastTask, "", 0); !cli.IsNodeUnavailable(err) {
+		switch _, err := l.node.Outputs(waiting, l.job.ID, nil, pastLastTask, "", 0); {
+		case waiting.Err() != nil:
+		case !cli.IsNodeUnavailable(err):
 			return nil
-		} else if waiting.Err() == nil {
+		case control.CodeOf(err) == control.CodeMoving:
+			timeout.Reset(l.restartTimeout)
+		default:
 			last = err
 		}
 	}

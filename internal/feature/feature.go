@@ -47,6 +47,7 @@ var (
 	Retention    = ofNodes("retention", "keep the result of a call while it is wanted, and serve its parts", fourth)
 	SlowLinks    = ofNodes("slow-links", "compress files, or refer a node to another one that has them", announced)
 	Requirements = ofNodes("requirements", "read the labels of features", announced)
+	Takeover     = ofNodes("takeover", "take part in an automatic takeover", announced)
 )
 
 // A Feature is something that not every release can do.

@@ -11,6 +11,7 @@ const (
 	CodeLostJob     = "lost_job"     // the job's records have disappeared from its home node's disk
 	CodeUnknownRun  = "unknown_run"  // the node knows no run of that name
 	CodeUnsharedDir = "unshared_dir" // the node does not have the job's directory
+	CodeMoving      = "moving"       // the job's home node does not answer, and another node is expected to take the job over
 )
 
 // releasedMessages lists the words by which releases up to b055a832, which send no codes, can be understood. Their

@@ -16,8 +16,8 @@ import (
 // This file forwards requests about a job to the job's home node. Members serve the paths under /v1/jobs to each other
 // over cluster streams, so a client can address any job through any node.
 
-// memberHeader is the header that marks a request from another member. Such a request is never forwarded again, which
-// prevents loops.
+// memberHeader is the header that marks a request from another member. Such a request is not forwarded again, which
+// prevents loops; see followHeader for the exception.
 const memberHeader = "Filch-Member"
 
 // ForSubmitter is the header in which a member names the user that it forwards a request for.
@@ -26,7 +26,15 @@ const ForSubmitter = "Filch-Submitter"
 // forward proxies the request to the named member and reports whether it has handled the request. It returns false with
 // a nil error if the local node should serve the request itself.
 func (s *Server) forward(w http.ResponseWriter, r *http.Request, member string) (bool, error) {
-	if member == "" || r.Header.Get(memberHeader) != "" {
+	if r.Header.Get(memberHeader) != "" {
+		return false, nil
+	}
+	return s.proxy(w, r, member, "")
+}
+
+// proxy is like forward, but also passes on requests from members. job is the job that r is about, or "".
+func (s *Server) proxy(w http.ResponseWriter, r *http.Request, member, job string) (bool, error) {
+	if member == "" {
 		return false, nil
 	}
 	way, err := s.backend.Way(member)
@@ -48,6 +56,7 @@ func (s *Server) forward(w http.ResponseWriter, r *http.Request, member string) 
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.Out.URL.Scheme, p.Out.URL.Host = "http", "filch"
 			p.Out.Header.Set(memberHeader, "1")
+			p.Out.Header.Set(followHeader, "1")
 			if s.handlerForBodyRequest(r) == nil { // the body has already been consumed
 				p.Out.Body, p.Out.ContentLength = http.NoBody, 0
 			}
@@ -59,6 +68,9 @@ func (s *Server) forward(w http.ResponseWriter, r *http.Request, member string) 
 			var e *Error
 			if !errors.As(err, &e) {
 				e = &Error{Status: http.StatusBadGateway, Message: truncateForQuoting(member) + " does not answer: " + err.Error(), Cause: err.Error(), Reason: ReasonUnreachable, Hint: "check its state with \"filch nodes\"; if the job has replicas, \"filch take\" resumes it on this node"}
+			}
+			if backend, ok := s.backend.(TakeoverBackend); ok && job != "" && r.Context().Err() == nil {
+				backend.ExplainOutage(r.Context(), job, e)
 			}
 			s.writeError(w, r, e)
 		},

@@ -169,7 +169,10 @@ func (s *Server) handleJob(w http.ResponseWriter, r *http.Request) error {
 		_, err := s.handleJobFiles(w, r, id, verb)
 		return err
 	}
+	mayForward := r.Header.Get(memberHeader) == ""
 	if next := s.jobs.Follow(id); next != "" {
+		needsSender := verb == "results" || verb == "taken" // a second step would hide which member is asking
+		mayForward = mayForward || r.Header.Get(followHeader) != "" && !needsSender
 		id, r = next, r.Clone(r.Context())
 		r.URL.Path, r.URL.RawPath = strings.TrimSuffix("/"+Version+"/jobs/"+id+"/"+verb, "/"), ""
 	}
@@ -179,9 +182,10 @@ func (s *Server) handleJob(w http.ResponseWriter, r *http.Request) error {
 	if err := s.checkRetry(r, id, verb); err != nil {
 		return err
 	}
-	away, err := s.forward(w, r, homeOf(id))
-	if away || err != nil {
-		return err
+	if mayForward {
+		if away, err := s.proxy(w, r, homeOf(id), id); away || err != nil {
+			return err
+		}
 	}
 	if known, err := s.handleJobFiles(w, r, id, verb); known {
 		return err
@@ -200,10 +204,11 @@ func (s *Server) handleJob(w http.ResponseWriter, r *http.Request) error {
 		j, err := s.jobs.Continue(r.Context(), id)
 		return writeJSON(w, j, err)
 	case "retry":
-		which := Retrying{}
-		if which.Tasks, err = ParseTasks(q.Get("tasks")); err != nil {
+		tasks, err := ParseTasks(q.Get("tasks"))
+		if err != nil {
 			return badRequest("tasks: %v", err)
 		}
+		which := Retrying{Tasks: tasks}
 		if text := q.Get("state"); text != "" {
 			which.States = strings.Split(text, ",")
 		}

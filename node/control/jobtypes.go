@@ -48,6 +48,9 @@ type Submission struct {
 	Carry   bool     `json:"carry,omitempty"`  // send the files in Dir that commands open; copy changes back
 	Send    []string `json:"send,omitempty"`   // patterns of the files that Carry sends; nil means all
 	Fetch   []string `json:"fetch,omitempty"`  // patterns of the files that Carry copies back; nil means all
+	// TakeoverSeconds is how long the home node of a job with two or more Copies must be unreachable before another node
+	// takes the job over. 0 means a minute, and a negative value means never.
+	TakeoverSeconds float64 `json:"takeover_after_seconds,omitempty"`
 	// Show lists further paths that carried commands may read and write, or is "all".
 	Show []string `json:"show,omitempty"`
 	// Proof is a file in Dir that the home must find if the job is submitted to another node. "filch submit" creates
@@ -170,6 +173,11 @@ type Job struct {
 	// answered, so that the other fields hold the last known state.
 	Home  string `json:"home,omitempty"`
 	Stale bool   `json:"stale,omitempty"`
+	// Replicas names the nodes that store replicas of an unfinished job.
+	Replicas []string `json:"replicas,omitempty"`
+	// Takeover tells when a job with an unreachable home node will move, or why it cannot. If the home node is working, it
+	// is set only to warn that too few replicas are left for a takeover.
+	Takeover string `json:"takeover,omitempty"`
 }
 
 // Taken is the response to POST /v1/jobs/ID/take.
@@ -194,7 +202,8 @@ type Jobs struct {
 	Jobs []Job `json:"jobs"`
 	// Left lists the jobs that this machine has sent to other nodes with their files. Their results return to it.
 	Left []Job `json:"left,omitempty"`
-	// Sent lists all jobs that were submitted through this node to other nodes, if the request has sent=true.
+	// Sent lists all jobs that were submitted through this node to other nodes, if the request has sent=true. It ends
+	// with the jobs of which this node has a replica, and for which it cannot find a new home node.
 	Sent []Job `json:"sent,omitempty"`
 	// Unreported, also set only for sent=true, has the IDs of the jobs that have been fetched completely since the last
 	// request to fetch them.

@@ -33,6 +33,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/node/copies/quorum"
+	"github.com/filchsched/filch/node/copies/succession"
 	"github.com/filchsched/filch/steal"
 )
 
@@ -48,6 +49,8 @@ type Config struct {
 	// Until is called with the time by which a job's commands must have stopped, unless a later call extends that time.
 	// key is the job's Log.Key. Its highest bit is set, unlike that of keys from other sources. Until must not block.
 	Until func(key uint64, until time.Duration)
+	// Answer returns the response to the message in a call of Query. It may be called concurrently, and may be nil.
+	Answer func(query []byte) []byte
 }
 
 const (
@@ -76,6 +79,9 @@ type Copies struct {
 	lastTouched     map[string]time.Time
 	lastBallot      uint64
 	lastDeadlineKey uint64
+
+	contactsMu sync.Mutex
+	contacts   succession.Contacts // guarded by contactsMu
 }
 
 // Open loads the logs that earlier processes left in c.Dir.
@@ -192,6 +198,9 @@ func (c *Copies) deleteLog(job string) {
 
 // handleRequest handles a request from another member or from this node.
 func (c *Copies) handleRequest(from string, q *request) (a response) {
+	if q.Query != nil && c.Answer != nil {
+		return response{Answer: c.Answer(q.Query)}
+	}
 	if q.Title != "" {
 		return response{Head: c.findByTitle(q)}
 	}
@@ -237,6 +246,12 @@ func (c *Copies) handleRequest(from string, q *request) (a response) {
 func (c *Copies) applyRequest(f *logFile, from string, q *request, a *response) (err error) {
 	switch q.Kind {
 	case requestAppend:
+		if q.Elected && !f.electedAsSuccessor {
+			if err := f.write(recordElected, struct{}{}); err != nil {
+				return err
+			}
+			f.electedAsSuccessor = true
+		}
 		next, skip, ok := f.replica.Append(q.First, uint64(len(q.Records)), q.All)
 		if !ok {
 			return nil
@@ -280,7 +295,7 @@ func (c *Copies) isBlockedWithoutSuccessor(job string) bool {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	next, ended := l.state.Ended()
+	next, ended := l.ended()
 	return ended && next == ""
 }
 

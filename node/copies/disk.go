@@ -95,7 +95,7 @@ func (f *logFile) reset(head *Head, state quorum.Copy) error {
 		return slices.Values([][]byte{encodeRecord(recordHead, head), encodeRecord(recordState, state)})
 	})
 	if err == nil {
-		f.head, f.replica = *head, state
+		f.head, f.replica, f.electedAsSuccessor = *head, state, false
 	}
 	return err
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/node/copies/quorum"
+	"github.com/filchsched/filch/node/copies/succession"
 	"github.com/filchsched/filch/node/journal"
 )
 
@@ -29,6 +30,8 @@ type Log struct {
 	state           *quorum.Home // the progress of replication; mu guards this and the fields below
 	recentRecords   [][]byte     // the latest records, cached for members that lag
 	memberErrs      []error      // for each member, the error of its last request
+	knowsElection   []bool       // for each member, whether it has heard that the job has won the vote of a takeover
+	isSealed        []bool       // for each member, whether its replica refused further records in its last response
 	changed         chan struct{}
 	recordsNeeded   uint64        // records that a majority must store before the job may run
 	wasReady        bool          // a majority has stored the records of earlier processes; see isReady
@@ -81,6 +84,7 @@ func (c *Copies) Create(head Head) (*Log, error) {
 func (c *Copies) startLog(f *logFile, recordsNeeded uint64) *Log {
 	l := &Log{copies: c, file: f, recordsNeeded: recordsNeeded, state: quorum.NewHome(len(f.head.Members), f.cumulativeChecksums, f.replica.Damaged), memberErrs: make([]error, len(f.head.Members)), changed: make(chan struct{})}
 	f.cumulativeChecksums = nil
+	l.knowsElection, l.isSealed = make([]bool, len(f.head.Members)), make([]bool, len(f.head.Members))
 	isVoteUnresolved := false
 	switch {
 	case f.head.Of == "":
@@ -340,11 +344,12 @@ func (l *Log) replicateTo(ctx context.Context, i int) {
 		l.mu.Lock()
 		behind, pause := l.state.Behind(i), quorum.Beat
 		var first, end uint64
-		ask, asks := false, behind || !l.jobFinished
+		hasNews := l.hasWonVote() && !l.knowsElection[i]
+		ask, asks := false, behind || hasNews || !l.jobFinished
 		if asks {
 			first, end, ask = l.state.Ask(i, l.copies.Clock())
 		}
-		if l.jobFinished {
+		if l.jobFinished && (!hasNews || l.memberErrs[i] != nil) {
 			pause = finishedRetryInterval
 		}
 		changed, over := l.changed, l.closed
@@ -367,13 +372,21 @@ func (l *Log) replicateTo(ctx context.Context, i int) {
 	}
 }
 
+// hasWonVote reports whether the job was created in a takeover, and the members have voted for it. l.mu must be held.
+func (l *Log) hasWonVote() bool {
+	return l.file.head.Of != "" && l.runNotBefore != notBeforeUntilElected
+}
+
 // sendAppend sends one append request to member i, and reports whether the member still lacks records.
 func (l *Log) sendAppend(ctx context.Context, i int, first, end uint64) (more bool) {
 	some, err := l.records(l.file.head.Members[i], first, end)
+	l.mu.Lock()
+	elected := l.hasWonVote()
+	l.mu.Unlock()
 	var a response
 	if err == nil {
 		head := l.file.head
-		q := request{Kind: requestAppend, Job: head.Job, Head: &head, First: first, Records: some, All: end}
+		q := request{Kind: requestAppend, Job: head.Job, Head: &head, First: first, Records: some, All: end, Elected: elected}
 		a, err = l.copies.send(ctx, head.Members[i], q)
 	}
 	l.mu.Lock()
@@ -384,6 +397,7 @@ func (l *Log) sendAppend(ctx context.Context, i int, first, end uint64) (more bo
 			"node", l.copies.Name(l.file.head.Members[i]), "job", l.file.head.Job, "err", err)
 	}
 	l.memberErrs[i] = err
+	l.knowsElection[i], l.isSealed[i] = elected && err == nil, !a.Copy.Open()
 	if err != nil && a.Head == nil {
 		l.state.Silent(i)
 	} else {
@@ -397,10 +411,25 @@ func (l *Log) sendAppend(ctx context.Context, i int, first, end uint64) (more bo
 		l.commandDeadline = until
 		l.copies.Until(l.deadlineKey, until)
 	}
-	if _, ended := l.state.Ended(); ended || l.state.Told() != told || l.mayRun() != may {
+	if _, ended := l.ended(); ended || l.state.Told() != told || l.mayRun() != may {
 		l.wake()
 	}
 	return err == nil && l.state.Behind(i)
+}
+
+// ended is like quorum.Home.Ended, but does not count on unreachable members if the others suffice for a takeover. l.mu
+// must be held.
+func (l *Log) ended() (next string, ended bool) {
+	open, sealed := 0, 0
+	for i, err := range l.memberErrs {
+		if l.isSealed[i] {
+			sealed++
+		} else if err == nil {
+			open++
+		}
+	}
+	next, ended = l.state.Ended()
+	return next, ended || succession.IsHomeStuck(len(l.memberErrs), open, sealed)
 }
 
 // mayRun reports whether the home may run the job now. l.mu must be held.

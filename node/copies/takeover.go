@@ -101,11 +101,15 @@ func (c *Copies) Renounce(job string) (done func()) {
 	return func() { c.renounced.Delete(job) }
 }
 
-// broadcast sends q to all members concurrently. The result is nil for a member that does not respond or refuses.
-func (c *Copies) broadcast(ctx context.Context, members []string, q request) []*response {
+// broadcast sends q to all members concurrently, except for those in skipped. The result is nil for a member that is
+// skipped, does not respond or refuses.
+func (c *Copies) broadcast(ctx context.Context, members []string, q request, skipped ...string) []*response {
 	all := make([]*response, len(members))
 	var wait sync.WaitGroup
 	for i, m := range members {
+		if slices.Contains(skipped, m) {
+			continue
+		}
 		wait.Go(func() {
 			if a, err := c.send(ctx, m, q); err == nil {
 				all[i] = &a
@@ -196,8 +200,12 @@ func (c *Copies) mayHaveLostVote(job string) bool {
 func (t *Taking) gatherPromises(ctx context.Context) error {
 	above := uint64(0)
 	for range maxBallots {
+		var skipped []string
+		if t.attempt == nil && !t.forced { // enough others have just answered, so do not wait for these again
+			skipped = t.Silent
+		}
 		t.attempt = quorum.NewTake(len(t.Head.Members), t.copies.nextBallot(above), t.forced)
-		answers := t.copies.broadcast(ctx, t.Head.Members, request{Kind: requestPromise, Job: t.Head.Job, Head: &t.Head, Ballot: t.attempt.Ballot})
+		answers := t.copies.broadcast(ctx, t.Head.Members, request{Kind: requestPromise, Job: t.Head.Job, Head: &t.Head, Ballot: t.attempt.Ballot}, skipped...)
 		for i, a := range answers {
 			if a != nil {
 				t.attempt.Promised(i, a.Copy)
@@ -366,6 +374,6 @@ const (
 	// TakeTimeout limits the steps of a takeover before and after the transfers of the job's records and files, however
 	// long the client waits.
 	TakeTimeout = time.Minute
-	// MaxMoves is how many nodes may have taken over a job one after the other for the job still to be found by its first ID.
+	// MaxMoves limits the steps in which a node follows a job from one ID to a later one.
 	MaxMoves = 16
 )

@@ -34,7 +34,7 @@ func (l *Log) Watch(h Hooks) {
 	there, running, retry, said := false, h.Running, time.Duration(0), ""
 	for {
 		l.mu.Lock()
-		next, ended := l.state.Ended()
+		next, ended := l.ended()
 		ready, may, changed, over := l.isReady(), l.mayRun(), l.changed, l.closed
 		again := l.runNotBefore // when the state can change merely because time passes
 		if may {

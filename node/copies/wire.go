@@ -7,12 +7,14 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/filchsched/filch/node/copies/quorum"
+	"github.com/filchsched/filch/node/copies/succession"
 	"github.com/filchsched/filch/node/internal/stall"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
@@ -56,6 +58,10 @@ type request struct {
 	Title string `msgpack:"t,omitempty"`
 	// HomeName, if set with Title, also selects the jobs of any home that had this name.
 	HomeName string `msgpack:"o,omitempty"`
+	// Elected, in an append request, reports that the job has won the vote of a takeover.
+	Elected bool `msgpack:"e,omitempty"`
+	// Query, if set, is for Config.Answer. Earlier releases refuse such a request, because it names no job.
+	Query []byte `msgpack:"q,omitempty"`
 }
 
 type response struct {
@@ -65,6 +71,7 @@ type response struct {
 	Copy    quorum.Copy `msgpack:"c"`
 	Records [][]byte    `msgpack:"r,omitempty"`
 	Refused string      `msgpack:"e,omitempty"`
+	Answer  []byte      `msgpack:"q,omitempty"`
 }
 
 // A Head holds the metadata that every replica of a log stores from the start.
@@ -84,6 +91,40 @@ type Head struct {
 	// HomeName is the name that the home had when it created the log. Members forget the name of a lost node when they
 	// restart. It is empty if the home or the member ran an earlier release at the time.
 	HomeName string `msgpack:"h,omitempty"`
+
+	// Earlier releases neither set nor retain the remaining fields.
+
+	// TakeoverAfter is how long the home must be unreachable before the replicas start a takeover. 0 means never.
+	TakeoverAfter time.Duration        `msgpack:"a,omitempty"`
+	Copies        int                  `msgpack:"c,omitempty"` // the number of replicas that the user has asked for
+	Marker        string               `msgpack:"k,omitempty"` // the name of a file that is in Dir while the job is unfinished, or ""
+	Moves         int                  `msgpack:"v,omitempty"` // how often the job has been taken over
+	Former        []Alias              `msgpack:"l,omitempty"` // the job's earlier IDs, oldest first; see maxFormer
+	MovedByItself bool                 `msgpack:"u,omitempty"` // the replicas have started the last takeover
+	Suspicion     succession.Suspicion `msgpack:"x"`
+}
+
+// An Alias is an ID that a job has or had, with the name of its home node at that time.
+type Alias struct {
+	Job      string `msgpack:"j"`
+	HomeName string `msgpack:"h"`
+}
+
+// maxFormer limits Head.Former, which is part of every heartbeat. The job's first ID is always retained.
+const maxFormer = 32
+
+// Aliases returns the job's earlier IDs, followed by its present one.
+func (h *Head) Aliases() []Alias { return append(slices.Clone(h.Former), Alias{h.Job, h.HomeName}) }
+
+// ForSuccessor returns the metadata that a successor inherits. The caller must replace Job, HomeName and Members.
+func (h *Head) ForSuccessor() Head {
+	next := *h
+	next.Of, next.OfMembers, next.Former, next.Moves = h.Job, h.Members, h.Aliases(), h.Moves+1
+	next.Copies = max(h.Copies, len(h.Members))
+	if len(next.Former) > maxFormer {
+		next.Former = slices.Delete(next.Former, 1, 2)
+	}
+	return next
 }
 
 var jobIDPattern = sync.OnceValue(func() *regexp.Regexp {
@@ -116,6 +157,9 @@ func (c *Copies) send(ctx context.Context, member string, q request) (a response
 		}
 		return readMessage(s, &a)
 	})
+	if err == nil {
+		c.noteContact(member)
+	}
 	if err == nil && a.Refused != "" {
 		err = fmt.Errorf("it refused: %s", a.Refused)
 	}
@@ -131,6 +175,7 @@ func (c *Copies) serve(ctx context.Context) {
 		if err := readMessage(s, &q); err != nil {
 			return err
 		}
+		c.noteContact(string(from))
 		return writeMessage(s, c.handleRequest(string(from), &q))
 	})
 }

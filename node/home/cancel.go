@@ -64,6 +64,9 @@ func (c *cancelState) shutdown() {
 //
 // Cancelling twice, or cancelling a finished job, is harmless: recorded outcomes do not change.
 func (j *Job) Cancel(ctx context.Context) (Cancelled, error) {
+	if cancel := j.cancelSuccessor.Load(); cancel != nil {
+		return (*cancel)(ctx)
+	}
 	if err := j.table.driver.Tell(core.CancelJob{Job: j.ID}); err != nil {
 		return Cancelled{}, mapDriverError(err)
 	}

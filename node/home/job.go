@@ -47,6 +47,9 @@ type Job struct {
 	// OutputRead is set when a client has read the output of all tasks to its end. It does not survive a restart.
 	OutputRead atomic.Bool
 
+	hasHandle       atomic.Bool                // see NoteHandle
+	cancelSuccessor atomic.Pointer[CancelFunc] // set by StartMirroring
+
 	isListed bool // the job has been added to Table.jobs, which may be after its end; guarded by Table.mu
 
 	pauseMu       sync.Mutex // held while tellDriverPauseState tells the driver whether tasks may start
@@ -67,6 +70,7 @@ type Job struct {
 	newOutcome           chan struct{}
 	executingNodes       []core.PeerID
 	outputs              map[uint32]*output
+	formerOutputSizes    map[string]int64 // see SetFormerOutputSize
 	cut                  cutCount
 	counts               JobCounts
 	pace                 Pace

@@ -1,11 +1,11 @@
 package home
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
 
-	"github.com/filchsched/filch/node/internal/outputfiles"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -61,6 +61,12 @@ func (t *Table) readJobJournal(s *jobStore) (*Job, error) {
 	for id, j := range r.jobs {
 		if len(r.jobs) == 1 && j.tasksRead == j.N {
 			s.jobs[id] = &storedJob{j.Job, j.N, j.recordBytes}
+			j.formerOutputSizes = make(map[string]int64)
+			for _, k := range j.outputs {
+				if k.former != nil {
+					j.formerOutputSizes[k.former.Job] = 0
+				}
+			}
 			return j.Job, nil
 		}
 	}
@@ -78,8 +84,9 @@ var errDamaged = errors.New("the job's journal is damaged")
 func (t *Table) RestoreApart(from Journal) (*Job, error) { return t.readJobJournal(newStore(t, from)) }
 
 // Succeed takes over a job from another home node. It reads the job from the journal from, gives it a new ID, and
-// returns when the whole job is in the new journal that apart returns. Call Enlist or Abandon next.
-func (t *Table) Succeed(ctx context.Context, from Journal, apart func(core.JobID) Journal) (*Job, error) {
+// returns when the whole job is in the new journal that apart returns. If pause is not empty, the job is paused for
+// that reason. Call Enlist or Abandon next.
+func (t *Table) Succeed(ctx context.Context, from Journal, apart func(core.JobID) Journal, pause string) (*Job, error) {
 	s := newStore(t, from)
 	j, err := t.readJobJournal(s)
 	if err != nil {
@@ -91,9 +98,10 @@ func (t *Table) Succeed(ctx context.Context, from Journal, apart func(core.JobID
 	}
 	_ = t.driver.Tell(core.Forget{Job: id})
 	s.jobs = map[uint64]*storedJob{id.Seq: s.jobs[j.ID.Seq]}
-	j.ID, j.granted = id, core.Granted{}
+	formerID := j.ID.String()
+	j.ID, j.granted, j.pauseReason = id, core.Granted{}, cmp.Or(j.pauseReason, pause)
 	for _, k := range j.outputs {
-		k.extents = [2]outputfiles.Extent{} // they refer to a file of the former home node
+		k.leaveBehind(formerID)
 	}
 	var notes core.Spans[core.Note]
 	for _, n := range j.unfinishedNotes() {
@@ -147,7 +155,8 @@ func (j *Job) Halt(on bool) {
 // replicas.
 func (j *Job) Halted() bool { return j.halted.Load() }
 
-// Part removes a job from this table because it continues on another node. Callers of Wait get ErrEnded.
+// Part removes a job from this table because it continues on another node. Its output file stays. Callers of Wait get
+// ErrEnded, unless StartMirroring has returned true.
 func (t *Table) Part(j *Job) {
 	t.mu.Lock()
 	if t.entries[j.ID] != tableEntry(j) {
@@ -164,12 +173,28 @@ func (t *Table) Part(j *Job) {
 	t.finished = slices.DeleteFunc(t.finished, func(o *Job) bool { return o == j })
 	t.numTasks -= j.N
 	t.bodyBytes -= j.size
-	t.outputBytes -= j.dropOutputs()
+	j.mu.Lock()
+	for _, k := range j.outputs {
+		t.outputBytes -= k.size()
+	}
+	j.mu.Unlock()
 	t.mu.Unlock()
-	t.Outputs.Delete(j.ID.Seq)
 	j.store.beginClose()
-	j.shutdown()
+	if !j.isMirror() {
+		j.dropOutputs()
+		j.shutdown()
+	}
 	_ = t.driver.Tell(core.CancelJob{Job: j.ID}) // Table.Told forgets the job once its tasks have stopped
+}
+
+// FirstUnfinished returns the lowest index of a task without an outcome, or j.N if there is none.
+func (j *Job) FirstUnfinished() (index int) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for index < j.N && j.outcomes.at(index).state != 0 {
+		index++
+	}
+	return index
 }
 
 // Terms returns the terms under which the job's tasks are scheduled and leased.

@@ -93,7 +93,9 @@ func (j *Job) publishOutcome(e *spanOutcome) {
 	j.table.deps.tasksEnded(j, e.Span, e.state == task.Done)
 	j.table.counts.add(j.Kind, e.state, e.Len())
 	if last {
-		j.table.jobEnded(j)
+		if !j.isMirror() {
+			j.table.jobEnded(j)
+		}
 		close(j.done)
 	}
 }

@@ -107,6 +107,7 @@ type output struct {
 	fullLength   [2]int64              // the full length of each stream
 	omittedBytes [2]int64              // bytes omitted from the middle of each stream
 	extents      [2]outputfiles.Extent // where each stream is in the job's file
+	former       *formerOutput         // replaces extents if the streams are on a former home node
 	dropped      bool                  // the output did not fit within MaxAllKept, or was evicted later
 	signalExit   int                   // 128 plus the signal that ended a command, or 0
 	reason       string

@@ -223,7 +223,8 @@ type outputRecord struct {
 	OutExtent []int64 `msgpack:"x,omitempty"`
 	ErrExtent []int64 `msgpack:"y,omitempty"`
 	// StoreError tells why a stream could not be written to that file.
-	StoreError string `msgpack:"w,omitempty"`
+	StoreError string        `msgpack:"w,omitempty"`
+	Former     *formerOutput `msgpack:"f,omitempty"`
 }
 
 // A noteRecord stores the counts of failed and lost attempts (core.Note) of N tasks, starting at index First.
@@ -254,7 +255,7 @@ type holderRecord struct {
 }
 
 func newOutputRecord(k *output) *outputRecord {
-	r := &outputRecord{Stdout: k.streams[0], Stderr: k.streams[1], OutLength: k.fullLength[0], ErrLength: k.fullLength[1], OutMissed: k.omittedBytes[0], ErrMissed: k.omittedBytes[1], Dropped: k.dropped, Result: k.result, Peak: k.peakMemory, StoreError: k.storeError}
+	r := &outputRecord{Stdout: k.streams[0], Stderr: k.streams[1], OutLength: k.fullLength[0], ErrLength: k.fullLength[1], OutMissed: k.omittedBytes[0], ErrMissed: k.omittedBytes[1], Dropped: k.dropped, Result: k.result, Peak: k.peakMemory, StoreError: k.storeError, Former: k.former}
 	for i, to := range []*[]int64{&r.OutExtent, &r.ErrExtent} {
 		if e := k.extents[i]; e.Head > 0 {
 			*to = []int64{e.Offset, e.Head, e.Tail}
@@ -270,7 +271,7 @@ func newOutputRecord(k *output) *outputRecord {
 }
 
 func (r *outputRecord) output() *output {
-	k := &output{result: r.Result, streams: [2][]byte{r.Stdout, r.Stderr}, fullLength: [2]int64{r.OutLength, r.ErrLength}, omittedBytes: [2]int64{r.OutMissed, r.ErrMissed}, dropped: r.Dropped, peakMemory: r.Peak, storeError: r.StoreError}
+	k := &output{result: r.Result, streams: [2][]byte{r.Stdout, r.Stderr}, fullLength: [2]int64{r.OutLength, r.ErrLength}, omittedBytes: [2]int64{r.OutMissed, r.ErrMissed}, dropped: r.Dropped, peakMemory: r.Peak, storeError: r.StoreError, former: r.Former}
 	for i, e := range [][]int64{r.OutExtent, r.ErrExtent} {
 		if len(e) >= 3 && slices.Min(e) >= 0 {
 			k.extents[i] = outputfiles.Extent{Offset: e[0], Head: e[1], Tail: e[2]}
@@ -433,6 +434,9 @@ func outcomeSize(o *outcome, k *output) int {
 	n := 24 + len(o.reason)
 	if k != nil {
 		n += 4 + int(k.size())
+		if k.former != nil {
+			n += 80 + len(k.former.Job)
+		}
 		for _, e := range k.extents {
 			if e.Head > 0 {
 				n += 12

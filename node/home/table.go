@@ -39,6 +39,10 @@ type Table struct {
 	notifyLoad func()    // called when work is submitted or committed
 	store      *jobStore // the journal of durable jobs, or nil
 
+	// ReadFormerOutput returns the result of ReadOutputPart on the home node of a job that this node has taken over. It
+	// returns at least one byte, or an error.
+	ReadFormerOutput func(job string, part OutputPart) ([]byte, error)
+
 	mu            sync.RWMutex
 	entries       map[core.JobID]tableEntry // guarded by mu, like the fields below
 	jobs          []*Job                    // the remembered jobs, oldest first

@@ -103,7 +103,7 @@ func (s *jobStore) syncOutputs(some []jobChange) {
 }
 
 // PruneOutputs deletes the output files of the jobs that the table does not have, unless isExpected reports that the job
-// may still be added. home is the ID of this node.
+// may still be added, or has moved to another node. home is the ID of this node.
 func (t *Table) PruneOutputs(home core.PeerID, isExpected func(job string) bool) {
 	for _, seq := range t.Outputs.Jobs() {
 		if id := (core.JobID{Home: home, Seq: seq}); t.Job(id) == nil && !isExpected(id.String()) {
@@ -119,9 +119,9 @@ type StoredStream struct{ Head, Tail int64 }
 // storedStreams returns the parts of a task's streams that are in the job's file, and the number of bytes that are
 // neither there nor in memory. j.mu must be held.
 func (j *Job) storedStreams(k *output) (stored [2]StoredStream, lost int64) {
-	for i, e := range k.extents {
-		switch {
-		case j.table.Outputs.Has(j.ID.Seq, e):
+	for i := range k.streams {
+		switch e, isStored := j.storedExtent(k, i); {
+		case isStored:
 			stored[i] = StoredStream{e.Head, e.Tail}
 			lost += k.fullLength[i] - e.Head - e.Tail
 		case len(k.streams[i]) == 0:
@@ -189,17 +189,24 @@ var ErrNotStored = errors.New("the output is not stored")
 func (j *Job) OpenOutput(index, stream int, from int64) (r io.ReadCloser, n int64, err error) {
 	var e outputfiles.Extent
 	var length int64
+	var former *formerOutput
+	isStored := false
 	j.mu.Lock()
 	if k := j.outputs[uint32(index)]; k != nil && index >= 0 && index < j.N && (stream == 0 || stream == 1) {
-		e, length = k.extents[stream], k.fullLength[stream]
+		e, isStored = j.storedExtent(k, stream)
+		length, former = k.fullLength[stream], k.former
 	}
 	j.mu.Unlock()
 	at, end := from, e.Head
 	if from >= length-e.Tail {
 		at, end = e.Head+from-(length-e.Tail), e.Head+e.Tail
 	}
-	if !j.table.Outputs.Has(j.ID.Seq, e) || from < 0 || from >= length || at >= end {
+	if !isStored || from < 0 || from >= length || at >= end {
 		return nil, 0, fmt.Errorf("task %d, from byte %d on: %w", index, from, ErrNotStored)
+	}
+	if former != nil {
+		remote := &formerReader{table: j.table, job: former.Job, rest: OutputPart{index, stream, e, at, end}}
+		return io.NopCloser(remote), end - at, remote.fill()
 	}
 	r, err = j.table.Outputs.Read(j.outputKey(index, stream), e, at, end)
 	return r, end - at, err

@@ -5,5 +5,12 @@
 // it ends the old log, creates a new job from the log's records, and proposes that job as the successor (takeover.go).
 // Package quorum decides which proposal wins.
 //
+// The keepers start a takeover by themselves (watch.go) when package succession says so. It cannot be undone, so they
+// first find a node that is able to run the job (suitability.go). A finished job moves only if it has unfetched results
+// or a user asks for it, because otherwise a laptop would lose a thousand old jobs whenever it sleeps.
+//
+// A successor has a new ID. Its log lists the earlier IDs, so it can be found even when every node that knew the job
+// under one of them is gone (locate.go). Long output stays on the home node that stored it (former.go).
+//
 // This package is internal and is not stable API.
 package failover

@@ -1,18 +1,23 @@
 package failover
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/copies"
+	"github.com/filchsched/filch/node/copies/succession"
 	"github.com/filchsched/filch/node/fit"
 	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/node/internal/apiview"
@@ -46,15 +51,34 @@ type Replicas struct {
 	// Go starts a goroutine that the node waits for when it closes.
 	Go func(func())
 
-	takeovers sync.Map // a channel for each takeover in progress, which is closed when it ends
+	// CheckAvailable returns an error if the node takes no new work, for example because it is cordoned.
+	CheckAvailable func() error
+	// AsUser calls do with the permissions with which this node would run the commands of a submitter.
+	AsUser func(submitter string, do func() error) error
+	// Outputs and Cancel are like the methods of control.Client, for a job of any node.
+	Outputs func(ctx context.Context, job string, after int) (control.Outputs, error)
+	Cancel  func(ctx context.Context, job string) (control.Cancelled, error)
+
+	ctx         context.Context // set by Resume, and done when Run has returned
+	stop        context.CancelFunc
+	takeovers   sync.Map // a channel for each takeover in progress, which is closed when it ends
+	nominations sync.Map // by job, a channel for the result of an automatic takeover that a replica has yet to collect
+
+	mu       sync.Mutex
+	watches  map[string]*watch  // by job; mu guards this and the fields below
+	attempts int                // the calls of attempt in progress
+	searches map[string]*search // by the ID or name of a home node
 }
 
 // maxReplicas limits the replicas of a job. More replicas tolerate more simultaneous failures, but each costs the home
 // node one message per second.
 const maxReplicas = 6
 
-// Resume resumes the replicated jobs that earlier processes of this node stored.
+// Resume resumes the replicated jobs that earlier processes of this node stored. If f.Logs is not nil, the node must
+// call Resume and then Run.
 func (f *Replicas) Resume() {
+	f.ctx, f.stop = context.WithCancel(context.Background())
+	f.searches = make(map[string]*search)
 	f.Files.OnDamage(func(ctx context.Context, job string) error {
 		defer f.Logs.Renounce(job)()
 		_, err := f.Take(ctx, job, false)
@@ -67,9 +91,15 @@ func (f *Replicas) Resume() {
 
 // Submit submits a job with the given number of replicas on other members. dir is the directory that a node needs in
 // order to take the job over, or "" if the job runs anywhere. files is nil unless another machine has sent the job's
-// files.
-func (f *Replicas) Submit(ctx context.Context, s home.Submission, dir string, replicas int, files *jobfiles.Received) (j *home.Job, err error) {
-	head := copies.Head{Title: s.Title, Runs: s.Terms.Name, Tasks: s.Len(), Submitted: time.Now(), Dir: dir}
+// files. delay is the value of node.CommandJob.TakeoverAfter.
+func (f *Replicas) Submit(ctx context.Context, s home.Submission, dir string, replicas int, delay time.Duration, files *jobfiles.Received) (j *home.Job, err error) {
+	head := copies.Head{Title: s.Title, Runs: s.Terms.Name, Tasks: s.Len(), Submitted: time.Now(), Dir: dir, Copies: replicas}
+	if delay >= 0 && succession.CanTakeOver(replicas, replicas) {
+		head.TakeoverAfter = cmp.Or(delay, succession.DefaultDelay)
+		if s.Terms.Where.Dir != nil {
+			head.Marker = markerPrefix + rand.Text()
+		}
+	}
 	if files != nil {
 		head.Members, head.Files, s.Files = files.Keepers, files.Snapshot, files.Parts
 		head.Dir = command.NoDir // keeps nodes of earlier releases from taking the job over
@@ -83,6 +113,7 @@ func (f *Replicas) Submit(ctx context.Context, s home.Submission, dir string, re
 		return nil, err
 	}
 	(*log).Keep()
+	f.updateMarker(j, head)
 	f.Files.SetReplicatedJob(head.Files, j.ID.String())
 	f.superviseJob(*log, j)
 	return j, nil
@@ -97,7 +128,12 @@ func (f *Replicas) ChooseKeepers(t *core.Terms, k int, sender string) ([]string,
 	case f.Logs == nil:
 		return nil, errors.New("copies: replicas require a node that has a data directory and belongs to a cluster")
 	}
-	group, err := fit.Keepers(t, slices.DeleteFunc(slices.Clone(f.Members()), func(m control.Member) bool { return m.ID == sender }), k)
+	members := slices.DeleteFunc(slices.Clone(f.Members()), func(m control.Member) bool { return m.ID == sender })
+	current := slices.DeleteFunc(slices.Clone(members), func(m control.Member) bool { return feature.Takeover.MissingFrom(m.Features) })
+	group, err := fit.Keepers(t, current, k)
+	if err != nil { // replicas on earlier releases serve only "filch take"
+		group, err = fit.Keepers(t, members, k)
+	}
 	if err != nil && sender != "" {
 		err = fmt.Errorf("%w, not counting %s and the machine that has the files", err, f.Name)
 	}
@@ -155,7 +191,14 @@ func (f *Replicas) superviseJob(l *copies.Log, j *home.Job) (ready chan struct{}
 					j = f.restoreJob(l)
 				}
 				if j != nil {
-					f.Go(func() { <-j.Done(); l.Rest() })
+					f.updateMarker(j, l.Head())
+					f.Go(func() {
+						<-j.Done()
+						if !j.Ended().IsZero() {
+							f.updateMarker(j, l.Head())
+						}
+						l.Rest()
+					})
 				}
 				close(ready)
 			},
@@ -171,7 +214,7 @@ func (f *Replicas) superviseJob(l *copies.Log, j *home.Job) (ready chan struct{}
 			Moved: func(next string) {
 				f.Log.Info("another node has taken over a job", "job", l.Head().Job, "as", next)
 				if j != nil {
-					f.Table.Part(j)
+					f.part(j, l.Head())
 				}
 			},
 			Lost: func(ctx context.Context) error {
@@ -226,7 +269,7 @@ func (f *Replicas) MovedOrCutOffJobs() (all []control.Job) {
 		if err != nil || f.Table.Job(id) != nil {
 			continue
 		}
-		v := control.Job{ID: h.Job, Name: h.Title, Runs: h.Runs, Kind: string(task.KindProc), State: control.JobCutOff, Tasks: h.Tasks, Submitted: h.Submitted, Durable: true}
+		v := viewHead(h)
 		if next[i] != "" {
 			v.State, v.Next = control.JobMoved, next[i]
 		}
@@ -235,15 +278,43 @@ func (f *Replicas) MovedOrCutOffJobs() (all []control.Job) {
 	return all
 }
 
-// Count returns how many other nodes store replicas of a job.
-func (f *Replicas) Count(j *home.Job) int {
+// viewHead describes a job that is cut off, and of which only the log's metadata is at hand.
+func viewHead(h copies.Head) control.Job {
+	return control.Job{ID: h.Job, Name: h.Title, Runs: h.Runs, Kind: string(task.KindProc), State: control.JobCutOff, Tasks: h.Tasks, Submitted: h.Submitted, Durable: true}
+}
+
+// Settings returns the arguments of Submit for a job that is replicated like j.
+func (f *Replicas) Settings(j *home.Job) (replicas int, delay time.Duration) {
 	if f.Logs == nil {
-		return 0
+		return 0, 0
 	}
-	for _, h := range f.Logs.HeadsOf(f.ID) {
-		if h.Job == j.ID.String() {
-			return len(h.Members)
+	s, _ := f.Logs.Status(j.ID.String())
+	if s.Head.TakeoverAfter == 0 {
+		return len(s.Head.Members), -1
+	}
+	return len(s.Head.Members), s.Head.TakeoverAfter
+}
+
+// DescribeReplicas adds the replicas of one of this node's jobs to its view.
+func (f *Replicas) DescribeReplicas(v *control.Job, members []control.Member) {
+	if f.Logs == nil {
+		return
+	}
+	s, _ := f.Logs.Status(v.ID)
+	var unusable []string
+	for _, id := range s.Head.Members {
+		v.Replicas = append(v.Replicas, f.NameOf(id))
+		if m := control.MemberNamed(members, id); m.State != control.StateAlive {
+			unusable = append(unusable, f.NameOf(id)+" does not answer")
+		} else if feature.Takeover.MissingFrom(m.Features) {
+			unusable = append(unusable, m.Name+" runs an older release")
 		}
 	}
-	return 0
+	if s.Head.TakeoverAfter > 0 && !succession.CanTakeOver(len(v.Replicas), len(v.Replicas)-len(unusable)) {
+		v.Takeover = "the job would not move by itself if its home node were lost now, because " + tooFewReplicasError(unusable).Error()
+	}
+}
+
+func tooFewReplicasError(reasons []string) error {
+	return fmt.Errorf("too few of its replicas are available (%s)", cmp.Or(strings.Join(reasons, "; "), "the cluster had too few nodes"))
 }

@@ -9,13 +9,15 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/copies"
 	"github.com/filchsched/filch/node/copies/quorum"
+	"github.com/filchsched/filch/node/copies/succession"
+	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/node/internal/apierr"
 	"github.com/filchsched/filch/node/internal/apiview"
-	"github.com/filchsched/filch/steal/core"
 )
 
 // Take makes this node the home of a job whose home node is gone. With force it also does so if the home node still
@@ -32,11 +34,20 @@ func (f *Replicas) Take(ctx context.Context, name string, force bool) (t control
 			members = append(members, m.ID)
 		}
 	}
-	head, err := f.findLogMetadata(ctx, name, members)
-	if err != nil {
-		return t, err
-	}
+	t.Job = f.Follow(name)
+	head, err := f.findLogMetadata(ctx, cmp.Or(t.Job, name), members)
 	t.Was = head.Job
+	if t.Job != "" {
+		t.Was = f.resolve(name)
+	}
+	switch {
+	case err != nil && t.Job != "": // no member has the successor's log, so report just its ID
+		return t, nil
+	case err != nil:
+		return t, err
+	case head.MovedByItself && !force: // names such as "last" have followed the job
+		t.Job = head.Job
+	}
 	done, err := f.awaitOtherTakeover(ctx, cmp.Or(head.Files, head.Job))
 	if err != nil {
 		return t, err
@@ -44,6 +55,9 @@ func (f *Replicas) Take(ctx context.Context, name string, force bool) (t control
 	defer done()
 	for range copies.MaxMoves {
 		if _, err := os.Stat(head.Dir); head.Dir != "" && head.Files == "" && err != nil {
+			if t.Job != "" && f.isAlive(copies.HomeOf(head.Job)) {
+				return t, nil
+			}
 			return t, apierr.Refused(fmt.Sprintf("the directory of job %s is not on this machine: %v", head.Job, err), `run "filch take" on a machine that has the directory`)
 		}
 		from, err := f.Logs.Take(ctx, head, force && t.Job == "")
@@ -60,7 +74,7 @@ func (f *Replicas) Take(ctx context.Context, name string, force bool) (t control
 			t.Silent = append(t.Silent, f.NameOf(m))
 		}
 		if from.Next == "" {
-			return t, f.becomeSuccessor(ctx, &t, from, head)
+			return t, f.becomeSuccessor(context.WithoutCancel(ctx), &t, from, false)
 		}
 		if t.Job, err = from.Propose(ctx, nil); err != nil {
 			return t, apierr.Refused(err.Error(), "try again")
@@ -72,6 +86,30 @@ func (f *Replicas) Take(ctx context.Context, name string, force bool) (t control
 		}
 	}
 	return t, nil
+}
+
+// takeAutomatically takes a job over at the request of one of its replicas. Unlike Take, it never uses force, and leaves
+// a successor to that successor's own replicas.
+func (f *Replicas) takeAutomatically(head copies.Head) error {
+	ctx, cancel := context.WithTimeout(f.ctx, copies.TakeTimeout)
+	defer cancel()
+	done, err := f.awaitOtherTakeover(ctx, cmp.Or(head.Files, head.Job))
+	if err != nil {
+		return err
+	}
+	defer done()
+	from, err := f.Logs.Take(ctx, head, false)
+	switch {
+	case errors.Is(err, copies.ErrHomeAnswers):
+		return errors.New("it can still reach the home node")
+	case err != nil:
+		return f.takeoverError(head, err)
+	case from.Next != "":
+		_, err = from.Propose(ctx, nil)
+		return err
+	}
+	f.Log.Info("taking over a job whose home node is unreachable", "job", head.Job, "home", head.HomeName)
+	return f.becomeSuccessor(f.ctx, new(control.Taken), from, true)
 }
 
 // awaitOtherTakeover waits until this node makes no other attempt to take over the job with the given key, and keeps
@@ -103,6 +141,11 @@ func (f *Replicas) findLogMetadata(ctx context.Context, name string, members []s
 	if !slash && parseErr == nil {
 		return head, noReplicaError(id.String())
 	} else if !slash {
+		for _, own := range slices.Backward(f.Logs.HeadsOf(f.ID)) {
+			if own.MovedByItself && cmp.Or(own.Title, own.Runs) == name {
+				return own, nil
+			}
+		}
 		return head, apierr.From(fmt.Errorf("%q does not name the job's home node: use NODE/NAME or NODE/START.NUMBER", apierr.Clip(name)))
 	}
 	// The lost node may no longer be a member, or a new node may have its name. The replicas still know the name.
@@ -138,35 +181,57 @@ func (f *Replicas) takeoverError(head copies.Head, err error) error {
 	return apierr.Refused(err.Error(), "try again")
 }
 
-// becomeSuccessor creates a job on this node from the records of a log that this node has ended, and proposes to the
-// replicas that the new job replace the old job.
-func (f *Replicas) becomeSuccessor(ctx context.Context, t *control.Taken, from *copies.Taking, of copies.Head) error {
-	ctx = context.WithoutCancel(ctx) // transfers of records and files may take arbitrarily long, and fail if they stall
-	source := f.journalForLog(new(*copies.Log), func(record func([]byte), _ func(error)) error {
-		for _, r := range from.Records {
+// journalOfRecords returns a journal from which the given records can be read.
+func (f *Replicas) journalOfRecords(records [][]byte) home.Journal {
+	return f.journalForLog(new(*copies.Log), func(record func([]byte), _ func(error)) error {
+		for _, r := range records {
 			record(r)
 		}
 		return nil
 	})
+}
+
+// noteLoss records in the metadata of a successor that j has lost its home node. It returns the reason why the successor
+// must be paused, or "".
+func noteLoss(head *copies.Head, j *home.Job) (pause string) {
+	progress := succession.Progress{Outcomes: j.Counts().Ended(), FirstUnfinished: j.FirstUnfinished()}
+	if progress.Outcomes == j.N || j.Paused() != "" || !j.Begins().IsZero() { // none of its tasks was running
+		return ""
+	}
+	head.Suspicion = head.Suspicion.AfterLoss(progress, time.Now(), head.TakeoverAfter)
+	if !head.Suspicion.MustPause() {
+		return ""
+	}
+	return fmt.Sprintf("it has lost one home node after another while task %d was unfinished, so it may be crashing them", progress.FirstUnfinished)
+}
+
+// becomeSuccessor creates a job on this node from the records of a log that this node has ended, and proposes to the
+// replicas that the new job replace the old job. ctx should have no deadline, because transfers of records and files may
+// take arbitrarily long. They fail if they stall.
+func (f *Replicas) becomeSuccessor(ctx context.Context, t *control.Taken, from *copies.Taking, isAutomatic bool) error {
+	of, source := from.Head, f.journalOfRecords(from.Records)
 	oldJob, err := f.Table.RestoreApart(source) // its terms determine which nodes may store replicas
 	if err != nil {
 		return apierr.Refused(fmt.Sprintf("cannot read the replica of job %s: %v", of.Job, err), "try again")
 	}
-	terms, head, sender := oldJob.Terms(), of, ""
-	c := apiview.CarriedBy(oldJob)
-	if c != nil && c.Away != nil {
-		sender = c.Away.Node
+	job, head, pause := f.summarise(oldJob, of, from.Records), of.ForSuccessor(), ""
+	head.Members = f.chooseNewReplicaNodes(f.rankCandidates(ctx, of, job, from.Silent), of, head.Copies)
+	head.MovedByItself = isAutomatic
+	if isAutomatic {
+		if len(head.Members) == 0 {
+			return errors.New("it reaches no node that could store a replica")
+		}
+		pause = noteLoss(&head, oldJob)
 	}
-	head.Members, head.Of, head.OfMembers = f.chooseNewReplicaNodes(&terms, of, sender), of.Job, of.Members
-	if sender != "" {
-		done, err := f.Files.Inherit(ctx, oldJob, c, from, head.Members)
+	if job.sender != "" {
+		done, err := f.Files.Inherit(ctx, oldJob, apiview.CarriedBy(oldJob), from, head.Members)
 		if err != nil {
 			return apierr.Refused(fmt.Sprintf("cannot get the files of job %s: %v", of.Job, err), `try again when this node can fetch the job's files, or run "filch take" on another node`)
 		}
 		defer done()
 	}
 	journal, log := f.newJournal(head)
-	j, err := f.Table.Succeed(ctx, source, journal)
+	j, err := f.Table.Succeed(ctx, source, journal, pause)
 	if err != nil {
 		return apierr.Refused(fmt.Sprintf("cannot save job %s on this node and its replicas: %v", of.Job, err), "try again")
 	}
@@ -192,14 +257,14 @@ func (f *Replicas) becomeSuccessor(ctx context.Context, t *control.Taken, from *
 	return nil
 }
 
-// chooseNewReplicaNodes chooses the members that store the replicas of a job that this node takes over. It aims for as
-// many as before. If too few are available, it adds the nodes that stored the job before, even if they are unreachable,
-// as long as a majority of the new group remains reachable.
-func (f *Replicas) chooseNewReplicaNodes(t *core.Terms, of copies.Head, sender string) (group []string) {
-	for k := len(of.Members); k > 0 && group == nil; k-- {
-		group, _ = f.ChooseKeepers(t, k, sender)
+// chooseNewReplicaNodes chooses the members that store the replicas of a job that this node takes over. If there are
+// fewer candidates than wanted, it adds the nodes that stored the job before, even if they are unreachable, as long as a
+// majority of the new group remains reachable.
+func (f *Replicas) chooseNewReplicaNodes(candidates []candidate, of copies.Head, wanted int) (group []string) {
+	for _, c := range candidates[:min(len(candidates), wanted)] {
+		group = append(group, c.id)
 	}
-	size := min(len(of.Members), 2*len(group))
+	size := min(wanted, 2*len(group))
 	for _, m := range append(slices.Clone(of.Members), copies.HomeOf(of.Job)) {
 		if len(group) < size && !slices.Contains(group, m) && m != f.ID {
 			group = append(group, m)

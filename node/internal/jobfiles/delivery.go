@@ -7,15 +7,14 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"math"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/control"
-	"github.com/filchsched/filch/node/copies"
 	"github.com/filchsched/filch/node/internal/projectdir"
 	"github.com/filchsched/filch/node/machine"
 )
@@ -199,23 +198,13 @@ func (d *delivery) acknowledge(ctx context.Context, home homeClient) (err error)
 	return err
 }
 
-// acknowledgeAfterTakeover lets the new home node of a completely fetched job delete its results. A replica that was off
-// during the last fetch does not know about that fetch, and rebuilds all results if it takes the job over. Errors are
-// ignored, because the results are already on this machine, and the next call tries again. The caller must hold j.fetchMu.
-func (l *RemoteJobs) acknowledgeAfterTakeover(ctx context.Context, j *remoteJob) {
-	if j.Copies == 0 || j.Fetched.Lost || len(j.Fetched.Missing) > 0 { // the replica may have results that never arrived
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, control.MemberDialTimeout)
-	defer cancel()
-	for i := 0; i < copies.MaxMoves && l.findSuccessor(ctx, j, l.config.Members()); i++ {
-	}
-	if len(j.Names) == 1 {
-		return
-	}
-	if home, err := l.homeClientFor(j.currentID()); err == nil {
-		_ = home.acknowledge(ctx, control.Receipt{UpTo: math.MaxUint64})
-	}
+// HasAllResults reports whether every result of a job has arrived on this machine. If some were lost on the job's home
+// node, a replica may still have them.
+func (l *RemoteJobs) HasAllResults(id string) bool {
+	return l.find(func(j *remoteJob) bool {
+		isComplete := j.header == nil && !j.Fetched.Lost && len(j.Fetched.Missing) == 0
+		return isComplete && slices.Contains(j.Names, id)
+	}) != nil
 }
 
 // errOlderHome is the error for a job with a home node that was taken back to a release without snapshots. Such a node

@@ -287,7 +287,11 @@ func (l *RemoteJobs) findSuccessor(ctx context.Context, j *remoteJob, members []
 		}
 	}
 	next, group := logs.Successor(ctx, j.currentID(), asked)
-	if j.lastSuccessorSearch, j.replicaNodes = time.Now(), group; copies.HomeOf(next) == "" {
+	if next == "" { // all nodes that knew the job under this ID may be gone
+		next = l.config.Homes.Follow(j.currentID())
+	}
+	j.lastSuccessorSearch, j.replicaNodes = time.Now(), group
+	if copies.HomeOf(next) == "" {
 		return false
 	}
 	j.replicaNodes = nil
@@ -383,10 +387,6 @@ func (l *RemoteJobs) isRunningLocally(j *remoteJob) bool {
 func (l *RemoteJobs) fetchNow(ctx context.Context, j *remoteJob) error {
 	j.fetchMu.Lock()
 	defer j.fetchMu.Unlock()
-	if j.header == nil {
-		l.acknowledgeAfterTakeover(ctx, j)
-		return nil
-	}
 	err := l.poll(ctx, j, true)
 	if err == nil {
 		return nil
@@ -403,11 +403,12 @@ func (l *RemoteJobs) findBySuccessorID(ctx context.Context, id string) *remoteJo
 	l.mu.Lock()
 	all := slices.DeleteFunc(slices.Clone(l.jobs), func(j *remoteJob) bool { return j.header == nil || j.Copies == 0 || j.runningLocally })
 	l.mu.Unlock()
+	latest := l.config.Homes.Follow(id) // the record may skip id if the job has moved again
 	for _, j := range all {
 		j.fetchMu.Lock()
 		for i := 0; i < copies.MaxMoves && l.findSuccessor(ctx, j, l.config.Members()); i++ {
 		}
-		found := slices.Contains(j.Names, id)
+		found := slices.Contains(j.Names, id) || slices.Contains(j.Names, latest)
 		if j.fetchMu.Unlock(); found {
 			return j
 		}
@@ -419,7 +420,7 @@ func (l *RemoteJobs) findBySuccessorID(ctx context.Context, id string) *remoteJo
 func (l *RemoteJobs) unreachableReason(j *remoteJob) string {
 	why := l.config.NameOf(copies.HomeOf(j.currentID())) + " holds the job and its results: " + j.pollError
 	if j.Copies > 0 {
-		why += `; if that node will not come back, resume the job with "filch take"`
+		why += `; if that node will not come back and no other node takes over, resume the job with "filch take"`
 	}
 	return why
 }

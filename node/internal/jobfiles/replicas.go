@@ -83,6 +83,41 @@ func validParts(j *home.Job) (named []partRecord, all []parts.Part, grown int64,
 	return named, all, grown, nil
 }
 
+// ReplicaSize returns the size of a job's replicated snapshot and results, in bytes.
+func ReplicaSize(j *home.Job) (size int64) {
+	_, all, _, _ := validParts(j) // Inherit reports the error
+	for _, p := range all {
+		size += p.Size
+	}
+	return size
+}
+
+// HasReplica reports whether this node stores a replica of a job's snapshot, as it does until the results are fetched.
+func (f *Files) HasReplica(j *home.Job, snapshot string) bool {
+	_, all, _, _ := validParts(j) // Inherit reports the error
+	return slices.ContainsFunc(all, func(p parts.Part) bool {
+		_, err := os.Stat(f.snapshots.parts.Path(snapshot, p))
+		return err == nil
+	})
+}
+
+// HasResults reports whether results are waiting in a snapshot on this node.
+func (f *Files) HasResults(snapshot string) bool {
+	waiting, _, _ := f.snapshots.resultCounts(snapshot)
+	return waiting > 0
+}
+
+// CheckSpace returns an error if this node cannot store a further snapshot of the given size.
+func (f *Files) CheckSpace(size int64) error {
+	if size == 0 {
+		return nil
+	}
+	if why := f.snapshots.noSpaceReason(size); why != "" {
+		return errors.New(why)
+	}
+	return nil
+}
+
 // dirParts is the subdirectory of the data directory that stores the parts of replicated snapshots.
 const dirParts = "parts"
 
@@ -387,12 +422,9 @@ func (f *Files) Inherit(ctx context.Context, oldJob *home.Job, c *command.Carry,
 // rebuildSnapshot creates a snapshot from the parts of its replica, which must already be on this node.
 func (f *Files) rebuildSnapshot(oldJob *home.Job, c *command.Carry, named []partRecord, grown int64) error {
 	s, id := f.snapshots, c.Away.Snapshot
-	dir, size := filepath.Join(s.dir, id), int64(0)
-	for _, p := range named {
-		size += p.Part.Size
-	}
-	if why := s.noSpaceReason(size); why != "" {
-		return errors.New(why)
+	dir := filepath.Join(s.dir, id)
+	if err := f.CheckSpace(ReplicaSize(oldJob)); err != nil {
+		return err
 	}
 	if err := errors.Join(os.RemoveAll(s.checksumsDir(id)), os.RemoveAll(dir), os.MkdirAll(dir, 0o700), os.WriteFile(filepath.Join(dir, fileTakeoverMarker), nil, 0o600)); err != nil {
 		return err

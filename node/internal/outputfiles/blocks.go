@@ -31,6 +31,9 @@ type Extent struct{ Offset, Head, Tail int64 }
 // end returns the offset in the file after the extent.
 func (e Extent) end() int64 { return e.Offset + diskSize(e.Head+e.Tail) }
 
+// IsWithin reports whether e is not empty, and a file of the given size contains it.
+func (e Extent) IsWithin(size int64) bool { return e.Head > 0 && e.end() <= size }
+
 // diskSize returns the space that n bytes of text take in a file.
 func diskSize(n int64) int64 { return n + (n+blockSize-1)/blockSize*checksumSize }
 

@@ -209,7 +209,7 @@ func (s *Store) makeRoom(n int64, mayDelete func(job uint64) bool) bool {
 	var victims []uint64
 	for ; lacking > 0 && len(all) > 0; all = all[1:] {
 		if mayDelete(all[0]) {
-			victims, lacking = append(victims, all[0]), lacking-s.size(all[0])
+			victims, lacking = append(victims, all[0]), lacking-s.Size(all[0])
 		}
 	}
 	if lacking > 0 {
@@ -278,7 +278,8 @@ func (s *Store) Jobs() (all []uint64) {
 	return all
 }
 
-func (s *Store) size(job uint64) int64 {
+// Size returns the size of a job's file in bytes, or 0 if it has none. s must not be nil.
+func (s *Store) Size(job uint64) int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if f := s.files[job]; f != nil {
@@ -289,7 +290,7 @@ func (s *Store) size(job uint64) int64 {
 
 // Has reports whether a job's file contains the extent e.
 func (s *Store) Has(job uint64, e Extent) bool {
-	return s != nil && e.Head > 0 && e.end() <= s.size(job)
+	return s != nil && e.IsWithin(s.Size(job))
 }
 
 // Delete deletes the file of a job, if it has one. Open readers can finish on systems other than Windows.

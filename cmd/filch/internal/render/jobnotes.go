@@ -44,6 +44,9 @@ func JobNotes(jobs []control.Job, node string) string {
 			}
 		}
 		text.WriteString(jobFileNotes(j, ref, node))
+		if j.Takeover != "" {
+			fmt.Fprintf(&text, "%s: %s\n", ref, Sanitize(j.Takeover))
+		}
 	}
 	if omitted > 0 {
 		fmt.Fprintf(&text, "%d of the waiting jobs have no note in this list: \"filch jobs JOB\" shows why a job is waiting\n", omitted)

@@ -18,8 +18,10 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/shell"
 	"github.com/filchsched/filch/cmd/filch/internal/wiring"
 	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/copies/succession"
 	"github.com/filchsched/filch/node/fit"
 )
 
@@ -38,7 +40,7 @@ use --carry to send your files and copy the changes back, or use --anywhere if t
 The node that stores the job is called its home node. Once the ID is printed, the job is on disk and survives a
 restart of that node. To let the job continue while this machine is off, choose another home node with --home NODE,
 or let filch choose with --home auto. If that node lacks your directory, --home implies --carry. To let the job
-survive the permanent loss of its home node, use --copies 2 and see "filch help take".
+survive the permanent loss of its home node, use --copies 2: another node then takes the job over after a minute.
 
 With --file, filch reads groups of tasks and their dependencies from a job file, and submits each group as a
 separate job. Other flags on the command line apply to all groups.`
@@ -46,11 +48,12 @@ separate job. Other flags on the command line apply to all groups.`
 // submitOptions are the flags of "filch submit".
 type submitOptions struct {
 	jobOptions
-	input        inputOptions
-	jobFile      string // the value of --file
-	results      cli.NonEmptyString
-	replicas     int
-	keepIfCutOff bool
+	input         inputOptions
+	jobFile       string // the value of --file
+	results       cli.NonEmptyString
+	replicas      int
+	takeoverAfter string
+	keepIfCutOff  bool
 
 	// taskPerInput is set by "filch run --detach". The job then always has one task per input, and reads the inputs
 	// from standard input if no other source is given.
@@ -92,8 +95,11 @@ func (o *submitOptions) register(c *cobra.Command) {
 	f.StringVar(&o.jobFile, "file", "",
 		"submit the groups of tasks in the TOML job file `FILE`, or in standard input if FILE is -")
 	f.IntVar(&o.replicas, "copies", 0,
-		"keep replicas of the job on `N` other nodes, so that \"filch take\" can recover it; with 2, the job "+
+		"keep replicas of the job on `N` other nodes, so that another node can take it over; with 2, the job "+
 			"survives the loss of any one node")
+	f.StringVar(&o.takeoverAfter, "takeover-after", "",
+		"with --copies 2 or more, move the job when its home node has been unreachable for `TIME` instead of a minute; "+
+			"with \"never\", the job waits for \"filch take\"")
 	f.Var(&o.results, "results",
 		"also write each task's output to the files stdout and stderr in its own directory below `DIR`, as \"filch run\" does")
 	f.IntVar(&o.retries, "retries", 1, "try each command up to `N` times in total until it succeeds, from 1 to 256")
@@ -123,7 +129,7 @@ func (o *submitOptions) register(c *cobra.Command) {
 		panic(err) // a bug: there is no such flag
 	}
 	c.MarkFlagsMutuallyExclusive("anywhere", "workdir")
-	cli.CompleteWords(c, map[string][]string{"name": nil, "max-args": nil, "timeout": nil, "copies": nil})
+	cli.CompleteWords(c, map[string][]string{"name": nil, "max-args": nil, "timeout": nil, "copies": nil, "takeover-after": {"never"}})
 	o.registerCompletions(c)
 	c.SetFlagErrorFunc(cli.ExplainFlagError)
 }
@@ -218,6 +224,9 @@ func (o *submitOptions) submitAll(ctx context.Context, all []control.Submission,
 	if err := o.checkResultsReachable(&all[0]); err != nil {
 		return err
 	}
+	if err := o.checkTakeoverSupport(&all[0], members); err != nil {
+		return err
+	}
 	if err := passOverOlderNodes(all, o.home, members, notices); err != nil {
 		return err
 	}
@@ -261,6 +270,9 @@ func (o *submitOptions) baseSubmission() (s control.Submission, err error) {
 		return s, err
 	}
 	s.Retries = o.retries - 1
+	if s.TakeoverSeconds, err = o.parseTakeoverAfter(); err != nil {
+		return s, err
+	}
 	if err := o.applyGangAndStartTime(&s, time.Now()); err != nil {
 		return s, err
 	}
@@ -287,6 +299,34 @@ func (o *submitOptions) baseSubmission() (s control.Submission, err error) {
 	}
 	s.Dir, err = filepath.Abs(dir)
 	return s, err
+}
+
+// parseTakeoverAfter returns the value of control.Submission.TakeoverSeconds.
+func (o *submitOptions) parseTakeoverAfter() (seconds float64, err error) {
+	switch o.takeoverAfter {
+	case "":
+		return 0, nil
+	case "never":
+		return -1, nil
+	}
+	delay, err := parallel.ParseDuration(o.takeoverAfter)
+	if err != nil || delay <= 0 {
+		return 0, fmt.Errorf("--takeover-after: %q is not a delay: use a time such as 30s or 10m, or \"never\"", o.takeoverAfter)
+	}
+	return delay.Seconds(), succession.CheckDelay(delay, o.replicas)
+}
+
+// checkTakeoverSupport returns an error if a node that handles the submission would ignore --takeover-after.
+func (o *submitOptions) checkTakeoverSupport(s *control.Submission, members []control.Member) error {
+	local, home := control.MemberNamed(members, ""), control.MemberNamed(members, o.home)
+	isHomeOlder := feature.Takeover.MissingFrom(home.Features)
+	switch {
+	case isHomeOlder && s.TakeoverSeconds > 0:
+		return feature.Takeover.Refusal(home.Name)
+	case !isHomeOlder && s.TakeoverSeconds != 0 && feature.Takeover.MissingFrom(local.Features):
+		return feature.Takeover.Refusal(local.Name)
+	}
+	return nil
 }
 
 // setCommands sets the tasks of s: either the command as it stands, or one command for each input. It writes hints for

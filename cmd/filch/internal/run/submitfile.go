@@ -112,7 +112,7 @@ func (o *submitOptions) groupOptions(f *jobfile.File, i int) (*submitOptions, er
 	set := func(group int, flags []jobfile.Flag) error {
 		for _, one := range flags {
 			where := f.Where(group, one.Name)
-			known := c.Flags().Lookup(one.Name) != nil && (input.Lookup(one.Name) == nil || one.Name == jobfile.SkipBlankKey) && !slices.Contains([]string{"file", "name", "socket", "data-dir", "copies"}, one.Name)
+			known := c.Flags().Lookup(one.Name) != nil && (input.Lookup(one.Name) == nil || one.Name == jobfile.SkipBlankKey) && !slices.Contains([]string{"file", "name", "socket", "data-dir", "copies", "takeover-after"}, one.Name)
 			if group >= 0 && one.Name == "home" {
 				return fmt.Errorf("%s: home: all groups share one home node: put this key above the first [[task]]", where)
 			}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
@@ -135,11 +136,17 @@ func (r *Resolver) findByName(ctx context.Context, s *Selector) (j control.Job, 
 	if isJobIDOrKeyword(s.JobSpec) && node == s.Node && err == nil {
 		return j, "", nil
 	}
-	for _, name := range []string{s.text, s.text[:max(0, strings.LastIndexByte(s.text, '/'))]} {
+	names := []string{s.text, s.text[:max(0, strings.LastIndexByte(s.text, '/'))]}
+	for _, name := range names {
 		if j, ok := newestJobNamed(own, name); ok {
 			return j, name, nil
 		}
 		if j, ok := newestJobNamed(others, strings.TrimPrefix(name, node+"/")); ok && name != node {
+			return j, name, nil
+		}
+	}
+	for _, name := range names {
+		if j, ok := r.findMoved(ctx, name); ok {
 			return j, name, nil
 		}
 	}
@@ -152,6 +159,18 @@ func (r *Resolver) findByName(ctx context.Context, s *Selector) (j control.Job, 
 		err = fmt.Errorf("%s: %s has no job of that name: list its jobs with \"filch jobs --home %[2]s\"", s.text, node)
 	}
 	return j, "", err
+}
+
+// findMoved looks up a name of the form NODE/NAME, if another node has taken that job over from NODE.
+func (r *Resolver) findMoved(ctx context.Context, name string) (j control.Job, ok bool) {
+	if _, title, _ := strings.Cut(name, "/"); title == "" || isJobIDOrKeyword(title) {
+		return j, false
+	}
+	const timeout = 5 * time.Second // if the job has not moved, the request goes to a node that may be silent
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	d, err := r.client.Job(ctx, name, 0, 0)
+	return d.Job, err == nil && d.ID != ""
 }
 
 // newestJobNamed returns the most recently submitted job with the given name. If no job has that name, it matches

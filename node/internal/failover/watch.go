@@ -1,0 +1,290 @@
+package failover
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/filchsched/filch/internal/feature"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/copies"
+	"github.com/filchsched/filch/node/copies/succession"
+)
+
+// This file drives package succession: it watches the home nodes of this node's replicas, and arranges takeovers.
+
+const (
+	// maxAttempts limits the takeovers that a node arranges at once. Each holds a job's records in memory.
+	maxAttempts = 32
+	// pingsPerDelay is how often within a job's delay a silent home node is asked for a sign of life. A node sends no
+	// heartbeats for finished jobs.
+	pingsPerDelay = 4
+	// choreInterval is the pause between two pings of a node, or two inquiries about one of this node's own jobs.
+	choreInterval = 3 * time.Second
+	// nomineePollInterval is how often a replica asks the node that is taking its job over for the result.
+	nomineePollInterval = 250 * time.Millisecond
+	// maxRefusalsListed limits the nodes in the explanation of why a job has no new home.
+	maxRefusalsListed = 4
+)
+
+// A watch is the state of a replica whose home node has been silent for the job's delay. Replicas.mu guards it.
+type watch struct {
+	schedule succession.Watch
+	job      *jobSummary // nil until the replica has been read
+	obstacle string      // why the last attempt has failed, or ""
+	isTaking bool        // see succession.Report
+	isWanted bool        // a user has asked for the job
+}
+
+// isDormant reports whether the job has no use for a new home.
+func (w *watch) isDormant() bool { return w.job != nil && w.job.isSettled && !w.isWanted }
+
+// updateWatch calls change with the watch of a job, if there is one.
+func (f *Replicas) updateWatch(job string, change func(*watch)) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if w := f.watches[job]; w != nil {
+		change(w)
+	}
+}
+
+// watchOf returns a copy of the watch of a job, or the zero value.
+func (f *Replicas) watchOf(job string) (copied watch) {
+	f.updateWatch(job, func(w *watch) { copied = *w })
+	return copied
+}
+
+// Run watches the logs on this node until ctx is done.
+func (f *Replicas) Run(ctx context.Context) error {
+	defer f.stop()
+	var running sync.WaitGroup
+	defer running.Wait()
+	var chores sync.Map // the nodes and jobs for which a chore is running or pausing
+	startChore := func(key string, do func()) {
+		if _, isBusy := chores.LoadOrStore(key, true); !isBusy {
+			running.Go(func() {
+				defer chores.Delete(key)
+				do()
+				sleep(ctx, choreInterval)
+			})
+		}
+	}
+	for sleep(ctx, succession.Tick) {
+		if f.Ready() != nil {
+			continue
+		}
+		var orphans []copies.Status
+		for _, s := range f.Logs.Statuses() {
+			home, delay := copies.HomeOf(s.Head.Job), s.Head.TakeoverAfter
+			switch silence := f.Logs.Silence(home).For; {
+			case s.Copy.Decided:
+			case home == f.ID && f.Logs.Lacks(s.Head.Job) != "":
+				startChore(s.Head.Job, func() { f.learnSuccessor(s.Head.Job) })
+			case home == f.ID && f.Files.HasResults(s.Head.Files):
+				startChore(s.Head.Job, func() { f.freeObsoleteResults(ctx, s.Head) })
+			case home != f.ID && delay > 0 && silence >= delay/pingsPerDelay:
+				startChore(home, func() { f.pingIfAlive(ctx, home) })
+				if silence >= delay {
+					orphans = append(orphans, s)
+				}
+			}
+		}
+		f.startAttempts(ctx, orphans, &running)
+	}
+	return nil
+}
+
+func (f *Replicas) pingIfAlive(ctx context.Context, node string) {
+	if f.isAlive(node) {
+		f.ask(ctx, node, query{Kind: queryPing})
+	}
+}
+
+// startAttempts starts the attempts that are due for the given replicas, and forgets the watches of all others.
+func (f *Replicas) startAttempts(ctx context.Context, orphans []copies.Status, running *sync.WaitGroup) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	previous := f.watches
+	f.watches = make(map[string]*watch, len(orphans))
+	for _, s := range orphans {
+		head, w := s.Head, previous[s.Head.Job]
+		if w == nil {
+			w = &watch{schedule: succession.Watch{Delay: head.TakeoverAfter, Rank: slices.Index(head.Members, f.ID)}}
+		}
+		f.watches[head.Job] = w
+		if f.attempts == maxAttempts || w.isDormant() || !w.schedule.Begin(f.Logs.Clock(), f.Logs.Silence(copies.HomeOf(head.Job))) {
+			continue
+		}
+		f.attempts++
+		running.Go(func() {
+			obstacle := errorText(f.attempt(ctx, head))
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			if obstacle != "" && obstacle != w.obstacle && ctx.Err() == nil {
+				f.Log.Warn("a job has lost its home node, and cannot be taken over yet", "job", head.Job, "why", obstacle)
+			}
+			f.attempts--
+			w.obstacle, w.isTaking = obstacle, false
+			w.schedule.End(f.Logs.Clock())
+		})
+	}
+}
+
+// attempt tries once to find a new home for a job. The error tells the user why the job has to wait.
+func (f *Replicas) attempt(ctx context.Context, head copies.Head) (err error) {
+	job := f.watchOf(head.Job).job
+	if job == nil {
+		if job, err = f.readReplica(head); err != nil {
+			f.learnSuccessor(head.Job)
+			return fmt.Errorf("%s cannot read its replica: %w", f.Name, err)
+		}
+		f.updateWatch(head.Job, func(w *watch) { w.job = job })
+	}
+	if w := f.watchOf(head.Job); w.isDormant() {
+		return nil
+	}
+	// This comes before the poll, so that the other replicas do not wait for a node that hangs in a file system.
+	refusal := f.checkSuitable(&job.needs)
+	if proceed, err := f.poll(ctx, head); !proceed {
+		return err
+	}
+	if job.terms.Where.Local && !job.isSettled {
+		return errors.New("its commands may run only on that node")
+	}
+	f.updateWatch(head.Job, func(w *watch) { w.isTaking = true })
+	if refusal == nil {
+		if refusal = f.nominate(ctx, f.ID, head); refusal == nil {
+			return nil
+		}
+	}
+	refusals := []string{f.Name + ": " + refusal.Error()}
+	for _, c := range f.rankCandidates(ctx, head, job, []string{copies.HomeOf(head.Job)}) {
+		if c.refusal == nil {
+			if c.refusal = f.nominate(ctx, c.id, head); c.refusal == nil {
+				return nil
+			}
+		}
+		refusals = append(refusals, f.NameOf(c.id)+": "+c.refusal.Error())
+	}
+	return fmt.Errorf("no node is suitable (%s)", strings.Join(refusals[:min(len(refusals), maxRefusalsListed)], "; "))
+}
+
+// report returns this node's answer to a poll.
+func (f *Replicas) report(job string) *succession.Report {
+	s, ok := f.Logs.Status(job)
+	return &succession.Report{HasLog: ok, Copy: s.Copy, IsElected: s.IsElected, Home: f.Logs.Silence(copies.HomeOf(job)), IsTaking: f.watchOf(job).isTaking}
+}
+
+// poll asks a job's replicas whether it should be taken over now. The error is nil if there is no need.
+func (f *Replicas) poll(ctx context.Context, head copies.Head) (proceed bool, err error) {
+	var reports []succession.Report
+	var asked, unusable []string
+	for _, m := range head.Members {
+		if f.isAlive(m) {
+			asked = append(asked, m)
+		} else {
+			unusable = append(unusable, f.NameOf(m)+" does not answer")
+		}
+	}
+	for i, a := range f.askAll(ctx, asked, query{Kind: queryReport, Job: head.Job}) {
+		switch name := f.NameOf(asked[i]); {
+		case errors.Is(a.err, copies.ErrNoQueries):
+			unusable = append(unusable, feature.Takeover.Refusal(name).Error())
+		case a.Report == nil:
+			unusable = append(unusable, name+" does not answer")
+		case !a.Report.HasLog || a.Report.Copy.Damaged:
+			unusable = append(unusable, name+" has no intact replica")
+		}
+		if a.Report != nil {
+			reports = append(reports, *a.Report)
+		}
+	}
+	verdict, next := succession.Judge(head.TakeoverAfter, len(head.Members), reports)
+	switch verdict {
+	case succession.Moved:
+		f.Logs.NoteSuccessor(head.Job, next)
+	case succession.NoMajority:
+		f.learnSuccessor(head.Job)
+		err = tooFewReplicasError(unusable)
+	case succession.Unconfirmed:
+		winner, _ := f.Logs.Successor(ctx, head.Of, head.OfMembers)
+		return winner == head.Job, nil
+	}
+	return verdict == succession.Proceed, err
+}
+
+// nominate asks a node, which may be this one, to take a job over, and waits for the result.
+func (f *Replicas) nominate(ctx context.Context, node string, head copies.Head) error {
+	for {
+		switch a := f.ask(ctx, node, query{Kind: queryTake, Head: &head}); {
+		case a.err != nil || a.Done:
+			return a.err
+		case a.Refusal != "":
+			return errors.New(a.Refusal)
+		case !sleep(ctx, nomineePollInterval):
+			return ctx.Err()
+		}
+	}
+}
+
+// acceptNomination starts to take a job over, or reports on the takeover that an earlier query has started. A takeover
+// may have to copy files for much longer than a query may take.
+func (f *Replicas) acceptNomination(head copies.Head) answer {
+	if err := f.CheckAvailable(); err != nil {
+		return answer{Refusal: err.Error()}
+	}
+	stored, isKnown := f.nominations.LoadOrStore(head.Job, make(chan error, 1))
+	result := stored.(chan error)
+	if !isKnown {
+		f.Go(func() { result <- f.takeAutomatically(head) })
+	}
+	select {
+	case err := <-result:
+		f.nominations.Delete(head.Job)
+		if refusal := new(control.Error); errors.As(err, &refusal) {
+			return answer{Refusal: refusal.Message} // the hint is meant for users of "filch take"
+		}
+		return answer{Done: err == nil, Refusal: errorText(err)}
+	default:
+		return answer{}
+	}
+}
+
+// WithOrphans completes a list of other nodes' jobs. It explains what those without a home node are waiting for, and
+// appends the jobs of which this node has a replica, and for which it has failed to find a new home.
+func (f *Replicas) WithOrphans(all []control.Job) []control.Job {
+	if f.Logs == nil {
+		return all
+	}
+	isListed := make(map[string]bool)
+	for i, j := range all {
+		isListed[j.ID] = true
+		if j.Stale && (j.Ended == nil || j.Results > 0) {
+			all[i].Takeover, _ = f.Outlook(j.ID)
+		}
+	}
+	for _, s := range f.Logs.Statuses() {
+		isOrphan := s.IsElected && !s.Copy.Decided && !isListed[s.Head.Job]
+		if w := f.watchOf(s.Head.Job); isOrphan && w.obstacle != "" {
+			v := viewHead(s.Head)
+			v.Home, v.Stale, v.Takeover = s.Head.HomeName, true, describeWait(s.Head.TakeoverAfter, w.obstacle)
+			if w.job != nil {
+				v.Done, v.Failed, v.Cancelled = w.job.counts.Done, w.job.counts.Failed, w.job.counts.Cancelled
+			}
+			all = append(all, v)
+		}
+	}
+	return all
+}
+
+// describeWait tells the user what a job without a home node is waiting for.
+func describeWait(delay time.Duration, obstacle string) string {
+	if obstacle != "" {
+		return "the job cannot leave its unreachable home node, because " + obstacle
+	}
+	return fmt.Sprintf("another node takes the job over when its home node has been unreachable for %v", delay)
+}
