@@ -18,7 +18,7 @@ PASSES ?= 30
 BUBBLES ?= 300
 
 .POSIX:
-.PHONY: help build demo install dist test test-system test-users test-nightly repeat bubbles clusters race lint fuzz fuzz-short plant sim scale fair gossip-sim cover bench forks graphs peers rates startup real entitled polite uts netns carried carry-speed lines distcc recipes differential differential-home differential-copies differential-fs differential-nfs chaos hosts racks shares unequal crowd many-jobs decide offload page answers compare compare-quick wan testbed testbed-down arm64 installs nightly ci clean
+.PHONY: help build demo install dist test test-system test-users test-nightly repeat bubbles clusters race lint fuzz fuzz-short plant sim scale fair gossip-sim cover bench forks graphs peers rates startup real entitled polite uts netns carried carry-speed lines distcc recipes differential differential-home differential-copies differential-fs differential-nfs chaos churn hosts racks shares unequal crowd many-jobs decide offload page answers compare compare-quick wan testbed testbed-down arm64 installs nightly ci clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-13s %s\n", $$1, $$2 }' Makefile
@@ -46,7 +46,7 @@ test-system: ## tier 2: tests with processes, sockets, compilers or privileges, 
 	.ci/test system -timeout 30m
 	$(GO) test -tags stepper ./exec/deque/... ./exec/park/... ./exec/stepper/...
 
-nightly: repeat bubbles test-nightly test-users race clusters racks shares unequal many-jobs chaos carried differential differential-home differential-copies differential-fs differential-nfs recipes offload page arm64 installs plant sim fair gossip-sim uts fuzz-short ## tier 3: hours in all, but each part takes less than one (root)
+nightly: repeat bubbles test-nightly test-users race clusters racks shares unequal many-jobs chaos churn carried differential differential-home differential-copies differential-fs differential-nfs recipes offload page arm64 installs plant sim fair gossip-sim uts fuzz-short ## tier 3: hours in all, but each part takes less than one (root)
 
 repeat: ## tier 1, PASSES (30) times in shuffled order
 	$(GO) test -count=$(PASSES) -shuffle=on -timeout 0 ./...
@@ -81,6 +81,7 @@ fuzz-short: ## every fuzz target for ten seconds
 
 sim: ## SEEDS (10000) clusters in virtual time, broken by seed; go on at FROM
 	$(GO) test ./testbed/sim -count=1 -timeout 0 -v -run "TestSimulation|TestThemes|TestNobody|TestRuns" -seeds $(SEEDS) -from $(FROM)
+	$(GO) test ./node/copies/succession -count=1 -timeout 0 -v -run TestTakeovers -seeds $(SEEDS) -from $(FROM)
 
 scale: ## NODES (1000) nodes in virtual time, a million tasks on one of them at first (minutes); CASE: bag-1s, bag-50ms, tree-1s, tree-50ms
 	GOGC=300 $(GO) test ./testbed/sim -count=1 -timeout 0 -v -run "TestScale|TestNearStealsFirst|TestShares" -nodes $(NODES) -case "$(CASE)"
@@ -179,8 +180,11 @@ differential-fs: ## 200 seeds of the differential test on each of ext4 with coar
 differential-nfs: ## 200 seeds of the differential test on NFSv4, in a virtual machine (root, Debian, QEMU)
 	FILCH_DIFFERENTIAL=200 FILCH_DIFFERENTIAL_SEED=$(SEED) testbed/differential/nfs-guest
 
-chaos: ## ROUNDS (50) rounds of lost, sleeping and cut off machines against real nodes at work, from SEED on: with commands, with functions, and with submitted jobs (root)
+chaos: ## ROUNDS (50) rounds of lost, sleeping and cut off machines against real nodes at work, from SEED on: with commands, with functions, with submitted jobs, and with automatic takeovers (root)
 	FILCH_CHAOS=$(ROUNDS) FILCH_CHAOS_SEED=$(SEED) $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/chaos
+
+churn: ## a job with replicas loses its home node for good every two minutes, LOSSES (10) times, while workers come and go (root)
+	FILCH_CHURN=$(or $(LOSSES),10) $(GO) test -tags system -count=1 -v -timeout 0 -run TestChurn ./testbed/chaos
 
 hosts: ## "filch add", "upgrade" and "remove" with sshd and systemd on bare machines, in namespaces (root, openssh-server, busybox-static; some minutes)
 	FILCH_HOSTS=1 $(GO) test -tags system -count=1 -v -timeout 30m ./testbed/hosts

@@ -34,7 +34,7 @@
 // time as soon as the job has its name. Now and then the home is frozen or cut off instead, or another node is killed. "filch wait", "attach" and "logs -f"
 // follow the job all the time, and jobs of one command are submitted beside it. In a quarter of the rounds the job is cancelled.
 // In one of eight no task can end between the blows, so that the job comes back paused, and in another one all members have the job (--copies), and one of them takes
-// it in the end while the home is down or cut off.
+// it in the end while the home is down or cut off. In TestChaosTakeovers that happens in every round, without "filch take".
 // Beside the above it is checked that
 //
 //   - each outcome that the home has shown is the same after each restart and at the next home, and its command does not run again;
@@ -104,8 +104,19 @@ func TestChaosLeases(t *testing.T) {
 
 // TestChaosSubmitted: submitted jobs outlive their home.
 func TestChaosSubmitted(t *testing.T) {
-	chaos(t, (*rig).besiege, "../../cmd/filch", "./work")
+	chaos(t, func(r *rig, t *testing.T, seed uint64) { r.besiege(t, newSiege(seed)) }, "../../cmd/filch", "./work")
 }
+
+// TestChaosTakeovers: a job with replicas moves by itself, and its old home node follows it there.
+func TestChaosTakeovers(t *testing.T) {
+	if rounds, _ := strconv.Atoi(os.Getenv(roundsVariable)); rounds > maxTakeoverRounds {
+		t.Setenv(roundsVariable, strconv.Itoa(maxTakeoverRounds))
+	}
+	chaos(t, func(r *rig, t *testing.T, seed uint64) { r.besiege(t, newUnattendedSiege(seed)) }, "../../cmd/filch", "./work")
+}
+
+// maxTakeoverRounds limits TestChaosTakeovers, because each of its rounds takes a minute. It covers each fault twice.
+const maxTakeoverRounds = 12
 
 // chaos does rounds with a cluster. The last of three packages is a program that the nodes are, instead of filch.
 func chaos(t *testing.T, round func(*rig, *testing.T, uint64), packages ...string) {

@@ -120,13 +120,14 @@ func (p *plan) String() string {
 
 // A siege is the plan of a round with a submitted job. Its home is killed again and again.
 type siege struct {
-	seed    uint64
-	home    int
-	tasks   []time.Duration
-	blows   []fault       // each some time after the one before; apart and oneWay are from all others
-	hasty   bool          // the home is killed as soon as the job has its name
-	cancels time.Duration // when the job is cancelled; 0: never
-	copies  bool          // all members have the job, and another one takes it during the last blow
+	seed       uint64
+	home       int
+	tasks      []time.Duration
+	blows      []fault       // each some time after the one before; apart and oneWay are from all others
+	hasty      bool          // the home is killed as soon as the job has its name
+	cancels    time.Duration // when the job is cancelled; 0: never
+	copies     bool          // all members have the job, and another one takes it during the last blow
+	unattended bool          // with copies: nobody runs "filch take"
 }
 
 func newSiege(seed uint64) *siege {
@@ -172,6 +173,23 @@ func newSiege(seed uint64) *siege {
 	case 3:
 		s.copies = true
 		s.blows = append(s.blows[:2], fault{at: between(500*time.Millisecond, 3*time.Second), lasts: between(0, 25*time.Second), kind: []kind{killed, apart}[rng.IntN(2)], a: s.home, b: others})
+	}
+	return s
+}
+
+// newUnattendedSiege makes a plan in which a node of a job with replicas fails briefly, and then the home node stays
+// away until the job has moved by itself.
+func newUnattendedSiege(seed uint64) *siege {
+	rng := rand.New(rand.NewPCG(seed, 3))
+	upTo := func(most time.Duration) time.Duration { return time.Duration(rng.Int64N(int64(most))) }
+	s := &siege{seed: seed, home: rng.IntN(members), copies: true, unattended: true}
+	for range 80 {
+		s.tasks = append(s.tasks, upTo(2*time.Second))
+	}
+	kinds := []kind{killed, restarted, frozen, unplugged, apart, oneWay}
+	s.blows = []fault{
+		{at: upTo(2 * time.Second), lasts: upTo(2 * time.Second), kind: kinds[rng.IntN(len(kinds))], a: rng.IntN(members), b: others},
+		{at: 2*time.Second + upTo(2*time.Second), lasts: upTo(25 * time.Second), kind: kinds[seed%uint64(len(kinds))], a: s.home, b: others},
 	}
 	return s
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/testbed/nodes"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // A submitted is the job of a siege, as its users see it.
@@ -34,8 +35,7 @@ type submitted struct {
 }
 
 // besiege is a round with a submitted job.
-func (r *rig) besiege(t *testing.T, seed uint64) {
-	p := newSiege(seed)
+func (r *rig) besiege(t *testing.T, p *siege) {
 	t.Log(p)
 	dir := filepath.Join(t.TempDir(), fmt.Sprint("round", p.seed))
 	if err := os.Mkdir(dir, 0o700); err != nil {
@@ -89,6 +89,9 @@ func (s *submitted) submit(t *testing.T) {
 	args := []string{"submit"}
 	if s.plan.copies {
 		args = append(args, "--copies", fmt.Sprint(members-1))
+	}
+	if s.plan.unattended {
+		args = append(args, "--takeover-after", "10s")
 	}
 	args = append(args, "--", s.r.work+" "+s.dir+" {}", ":::")
 	for i, d := range s.plan.tasks {
@@ -198,11 +201,13 @@ func (s *submitted) hit(t *testing.T, b fault, taken bool) {
 	s.look(t)
 	end := s.r.begin(t, b)
 	was := s.id
-	if taken {
+	if taken && s.plan.unattended {
+		s.awaitMove(t, s.r.members[(b.a+1)%members])
+	} else if taken {
 		s.take(t, s.r.members[(b.a+1)%members])
 	}
 	time.Sleep(b.lasts) // the plan says when it is back
-	if taken && !b.kind.ends() {
+	if taken && !b.kind.ends() && b.kind != frozen {
 		now := s.id
 		s.id = was
 		s.look(t) // the home has the job as it was, and does not know better
@@ -210,6 +215,17 @@ func (s *submitted) hit(t *testing.T, b fault, taken bool) {
 	}
 	end()
 	s.look(t)
+}
+
+// awaitMove waits until a member finds the job under a new ID. The round goes on using the old one.
+func (s *submitted) awaitMove(t *testing.T, at *nodes.Process) {
+	var last string
+	steady.Until(t, "the job has moved by itself", func() bool {
+		d, err := at.Client().Job(t.Context(), s.id, 0, 0)
+		last = fmt.Sprint(d.ID, err)
+		return err == nil && d.ID != s.id
+	}, &last)
+	s.r.count("jobs that moved by themselves", 1)
 }
 
 // take has another member go on with the job, as soon as that member knows that the home is gone.
@@ -237,10 +253,10 @@ func (s *submitted) look(t *testing.T) control.JobDetail {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
-	d, err := s.home.Client().Job(ctx, s.id, 0, len(s.plan.tasks))
+	d, err := s.allTasks(ctx)
 	for refusal := new(control.Error); errors.As(err, &refusal) && refusal.Status >= http.StatusInternalServerError && ctx.Err() == nil; {
 		time.Sleep(100 * time.Millisecond) // the home looks for the nodes that have a copy, or that have taken the job
-		d, err = s.home.Client().Job(ctx, s.id, 0, len(s.plan.tasks))
+		d, err = s.allTasks(ctx)
 	}
 	if err != nil {
 		t.Fatalf("the home of %s does not have it: %v", s.id, err)
@@ -277,6 +293,19 @@ func (s *submitted) look(t *testing.T) control.JobDetail {
 		}
 	}
 	return d
+}
+
+// allTasks returns the job with all pages of its tasks.
+func (s *submitted) allTasks(ctx context.Context) (d control.JobDetail, err error) {
+	const pageSize = 1000
+	for {
+		earlier := d.Page
+		d, err = s.home.Client().Job(ctx, s.id, d.Next, pageSize)
+		d.Page = append(earlier, d.Page...)
+		if err != nil || d.Next == 0 {
+			return d, err
+		}
+	}
 }
 
 // same reports whether two answers say the same outcome.
