@@ -53,16 +53,20 @@ func (s *stream) Write(b []byte) (int, error) {
 		if err := s.out.waitForRoom(len(part), s.writeDeadline.done()); err != nil {
 			return sent, err
 		}
-		s.node.streamBytesSent.Add(int64(len(part)))
-		s.send(part, false)
-		sent += len(part)
+		n, delay := s.node.world.reserve(path{s.node.id, s.remote.id}, len(part))
+		s.node.streamBytesSent.Add(int64(n))
+		s.send(part[:n], false, delay)
+		sent += n
+		if sent < len(b) {
+			time.Sleep(delay)
+		}
 	}
 	return sent, nil
 }
 
-// send sends a segment of data, or the end of the stream if end is set. If the path is cut, this direction of the
-// stream delivers nothing from then on.
-func (s *stream) send(b []byte, end bool) {
+// send sends a segment of data, or the end of the stream if end is set, after a delay. If the path is cut, this
+// direction of the stream delivers nothing from then on.
+func (s *stream) send(b []byte, end bool, delay time.Duration) {
 	latency, open := s.node.world.latencyIfOpen(s.node.id, s.remote.id)
 	if !open || !s.node.hasState(running) {
 		s.out.cut()
@@ -71,12 +75,12 @@ func (s *stream) send(b []byte, end bool) {
 	for s.node.world.shouldDrop() {
 		latency += retransmitDelay
 	}
-	s.out.enqueue(b, end, time.Now().Add(latency))
+	s.out.enqueue(b, end, time.Now().Add(delay+latency))
 }
 
 // CloseWrite signals the end of the data to the other end.
 func (s *stream) CloseWrite() error {
-	s.send(nil, true)
+	s.send(nil, true, 0)
 	return nil
 }
 

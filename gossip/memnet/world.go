@@ -14,7 +14,7 @@
 // 1 s while the stream is being opened. Data that is sent over a cut path is lost, and the stream then stays dead
 // without an error, so reads block until their deadline. Opening a stream takes a round trip. If the peer has crashed
 // or is cut off, it blocks until the context is done, and if the peer has closed, it fails after a round trip.
-// Bandwidth is unlimited.
+// Bandwidth is unlimited, unless SetRate limits it for streams.
 //
 // The first stream between two nodes needs a handshake, which may cost both of them CPU time and so delay their
 // packets: see SetHandshakeCost.
@@ -46,6 +46,9 @@ type World struct {
 
 	handshakeCost time.Duration
 
+	bitsPerSecond int64              // the rate of each path; 0 means no limit
+	busyUntil     map[path]time.Time // when each path will have sent the data that it has accepted
+
 	lossRandMu sync.Mutex // a leaf lock, which may be taken while mu is held
 	lossRand   *rand.Rand
 }
@@ -55,10 +58,11 @@ type path struct{ from, to peer.ID }
 // New makes a World without latency, loss or nodes. The seed determines which packets are lost.
 func New(seed uint64) *World {
 	return &World{
-		nodes:    make(map[peer.ID]*Node),
-		cutPaths: make(map[path]bool),
-		latency:  func(peer.ID, peer.ID) time.Duration { return 0 },
-		lossRand: rand.New(rand.NewPCG(seed, 0x6d656d6e6574)),
+		nodes:     make(map[peer.ID]*Node),
+		cutPaths:  make(map[path]bool),
+		busyUntil: make(map[path]time.Time),
+		latency:   func(peer.ID, peer.ID) time.Duration { return 0 },
+		lossRand:  rand.New(rand.NewPCG(seed, 0x6d656d6e6574)),
 	}
 }
 
@@ -67,6 +71,28 @@ func (w *World) SetLatency(f func(from, to peer.ID) time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.latency = f
+}
+
+// SetRate limits the stream data from each node to each other node, in bits per second; 0 removes the limit. The streams
+// of a path take turns packet by packet, as those of QUIC do.
+func (w *World) SetRate(bitsPerSecond int64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.bitsPerSecond = bitsPerSecond
+}
+
+// reserve queues the first bytes of a write on a path. It returns their number, and the time until they have been sent.
+func (w *World) reserve(p path, bytes int) (int, time.Duration) {
+	const packetBytes = 1400
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.bitsPerSecond == 0 {
+		return bytes, 0
+	}
+	bytes = min(bytes, packetBytes)
+	delay := max(0, time.Until(w.busyUntil[p])) + time.Duration(8*bytes)*time.Second/time.Duration(w.bitsPerSecond)
+	w.busyUntil[p] = time.Now().Add(delay)
+	return bytes, delay
 }
 
 // SetLoss sets the fraction of packets that are lost, from 0 to 1.

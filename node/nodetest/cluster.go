@@ -206,6 +206,9 @@ func (c *Cluster) Latency(d time.Duration) {
 	c.network.SetLatency(func(peer.ID, peer.ID) time.Duration { return d })
 }
 
+// Rate limits the network's rate from each node to each other node, in bits per second. Zero removes the limit.
+func (c *Cluster) Rate(bitsPerSecond int64) { c.network.SetRate(bitsPerSecond) }
+
 func (c *Cluster) close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

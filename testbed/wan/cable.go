@@ -127,6 +127,15 @@ func (c *Cable) Close() error {
 	return err
 }
 
+// SetShape changes the shape of both directions. It must pass Check.
+func (c *Cable) SetShape(shape line.Shape) {
+	for _, w := range c.ways {
+		w.mu.Lock()
+		w.line.SetShape(shape)
+		w.mu.Unlock()
+	}
+}
+
 // Counts returns the fate of the packets from the first end to the second, and of those in the other direction.
 func (c *Cable) Counts() (there, back line.Counts) {
 	return c.ways[0].counts(), c.ways[1].counts()

@@ -64,10 +64,17 @@ type Counts struct{ Passed, Bytes, Lost, Full int64 }
 
 // New makes a line. The shape must pass Check; rng decides which packets are lost and may be nil if Loss is 0.
 func New(s Shape, rng *rand.Rand) *Line {
+	l := &Line{rng: rng}
+	l.SetShape(s)
+	return l
+}
+
+// SetShape changes the shape for the packets that follow. It must pass Check.
+func (l *Line) SetShape(s Shape) {
 	if s.Queue == 0 {
 		s.Queue = DefaultQueue
 	}
-	return &Line{shape: s, rng: rng}
+	l.shape = s
 }
 
 // Put passes a packet to the line, which owns it from then on. It returns false if the packet is dropped.
