@@ -48,9 +48,14 @@ func (f File) Check() error {
 	return nil
 }
 
+// pieceBuffers holds the buffers of splitPieces. Clearing a new one would cost far more than storing a small file.
+var pieceBuffers = sync.Pool{New: func() any { return new([PieceSize]byte) }}
+
 // Describe reads r to its end and returns the File for its content. It stores nothing.
 func Describe(r io.Reader) (File, error) {
-	return splitPieces(r, make([]byte, PieceSize), func(Hash, []byte) error { return nil })
+	buf := pieceBuffers.Get().(*[PieceSize]byte)
+	defer pieceBuffers.Put(buf)
+	return splitPieces(r, buf[:], func(Hash, []byte) error { return nil })
 }
 
 // splitPieces reads r to its end and calls take for each piece of up to PieceSize bytes. The data is valid only until
@@ -109,7 +114,9 @@ func (s *Store) PutLoose(r io.Reader) (*Pin, error) { return s.put(r, false) }
 func (s *Store) put(r io.Reader, synced bool) (*Pin, error) {
 	pin := &Pin{store: s}
 	folders := make(map[byte]bool)
-	f, err := splitPieces(r, make([]byte, PieceSize), func(h Hash, data []byte) error {
+	buf := pieceBuffers.Get().(*[PieceSize]byte)
+	defer pieceBuffers.Put(buf)
+	f, err := splitPieces(r, buf[:], func(h Hash, data []byte) error {
 		if err := s.pinPieces([]Hash{h}, []int64{int64(len(data))}); err != nil {
 			return err
 		}
