@@ -41,15 +41,18 @@ const workers = batchesAtOnce * seedsAtOnce * maxCommands
 func startCluster(t *testing.T, filch, actor string) *cluster {
 	t.Setenv("GOMAXPROCS", "2") // a node would otherwise have a thread for each worker
 	top := t.TempDir()
-	c := &cluster{filch: top + "/filch", actor: top + "/actor", work: top + "/work"}
+	c := &cluster{filch: top + "/filch", actor: "/etc/actor", work: top + "/work"}
 	spaces.Run(t, "cp "+filch+" "+c.filch)
-	spaces.Run(t, "cp "+actor+" "+c.actor)
 	spaces.Run(t, "mkdir -p /run/filch/user "+c.work)
 	mountProjects(t, c.work)
 	spaces.Run(t, "chmod 755 "+filepath.Dir(top))
 	spaces.Run(t, "chown 65534:65534 /run/filch/user")
 	spaces.Run(t, "mknod -m 666 /run/fuse c 10 229") // ordinary users may not open /dev/fuse on all machines
 	spaces.Run(t, "mount --bind /run/fuse /dev/fuse")
+	spaces.Run(t, "mkdir /run/etc") // each job with --home takes a snapshot of /etc
+	spaces.Run(t, "cp /etc/passwd /etc/group /run/etc")
+	spaces.Run(t, "mount --bind /run/etc /etc")
+	spaces.Run(t, "cp "+actor+" "+c.actor) // snapshots share an installed program, whereas each would copy any other
 
 	var all []*nodes.Process
 	var join string

@@ -44,6 +44,9 @@ const (
 	seedsAtOnce   = 5 // in each batch
 )
 
+// firstUploads is the number of consecutive seeds that give a job to each of the home nodes.
+const firstUploads = 3
+
 // On an overloaded machine, few commands may reach other nodes. The test then plays up to extraBatches more batches
 // before it fails for that reason.
 const extraBatches = 10
@@ -121,7 +124,12 @@ func newSeries(t *testing.T, c *cluster, m mode) *series {
 // play plays at least count seeds. A series that filch has kept at home proves nothing, and therefore fails.
 func (s *series) play(count int) {
 	nextSeeds, start := seedSource(s.t), time.Now()
-	s.playSeeds(nextSeeds(count))
+	seeds := nextSeeds(count)
+	if s.mode.hasSnapshot() && count > batchSize { // otherwise many jobs would upload the same installed files at once
+		s.playSeeds(seeds[:firstUploads])
+		seeds = seeds[firstUploads:]
+	}
+	s.playSeeds(seeds)
 	// Each peer usually commits for every second seed.
 	enough := func() bool { return min(s.total.commits["root"], s.total.commits["user"]) >= count/5 }
 	for extra := 0; extra < extraBatches && !enough() && !s.t.Failed(); extra++ {
@@ -130,6 +138,9 @@ func (s *series) play(count int) {
 	s.t.Logf("%v A seed took %.2f s.", &s.total, time.Since(start).Seconds()/float64(s.total.seeds))
 	if !enough() && !s.t.Failed() {
 		s.t.Error("too few commands have committed changes from other nodes")
+	}
+	if s.total.lateConflicts > 1+s.total.seeds/200 {
+		s.t.Errorf("%d seeds ended with a late conflict, which should be rare", s.total.lateConflicts)
 	}
 	if s.total.share.isTooSmall() {
 		s.t.Errorf("fewer than nine in ten commands without a conflict have finished remotely: %v", &s.total.share)
@@ -182,7 +193,10 @@ func (s *series) playBatch(seeds []uint64) error {
 	passed := make(chan *History, len(plays))
 	inParallel(seedsAtOnce, plays, func(play *Play) {
 		h, err := play.Run(func(programs []int) { jobs.submit(play, programs) })
-		if s.judge(h, err) {
+		if err == nil && s.mode == submitMode && p.reportsLateConflict(h) {
+			s.t.Logf("seed %d ended with a conflict that filch wait reports", h.Scenario.Seed)
+			s.total.addLateConflict()
+		} else if s.judge(h, err) {
 			passed <- h
 		}
 	})

@@ -100,6 +100,24 @@ func (p project) cast(play *Play, program int) string {
 	return role
 }
 
+// reportsLateConflict reports whether a command's file was saved under another name, and "filch wait" fails because of
+// that. A submitted job writes its results after it has recorded their outcome, so an edit in between is an error
+// instead of a reason to run the command again.
+func (p project) reportsLateConflict(h *History) bool {
+	for name := range h.Files {
+		original, _, isSaved := strings.Cut(name, ".filch-")
+		if !isSaved || original == "" {
+			continue
+		}
+		for _, run := range h.Runs[editor+1:] {
+			if out, err := p.command("wait", run.Job).CombinedOutput(); err != nil && strings.Contains(string(out), "/"+original) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // A taskRecord is filch's description of a command that has ended.
 type taskRecord struct {
 	Inputs                              []string

@@ -8,10 +8,12 @@ import (
 	"sync"
 )
 
-// A tally counts what the scenarios have exercised. Its methods addVerdict and addPassed may be called concurrently.
+// A tally counts what the scenarios have exercised. Its methods addVerdict, addLateConflict and addPassed may
+// be called concurrently.
 type tally struct {
 	mu                       sync.Mutex
 	seeds, reordered, failed int
+	lateConflicts            int // seeds in which filch has reported an error; see reportsLateConflict
 	commands                 int
 	remote                   int            // commands that ended on another node
 	commits                  map[string]int // by node, those of them that changed a file
@@ -32,6 +34,13 @@ func (y *tally) addVerdict(verdict Verdict, err error) (failed int) {
 		y.reordered++
 	}
 	return y.failed
+}
+
+func (y *tally) addLateConflict() {
+	y.mu.Lock()
+	defer y.mu.Unlock()
+	y.seeds++
+	y.lateConflicts++
 }
 
 // addPassed counts the commands of the correct histories of one batch.
@@ -65,9 +74,9 @@ func (y *tally) addCommand(run Run) {
 }
 
 func (y *tally) String() string {
-	return fmt.Sprintf("%d seeds: %d failed, %d passed only with reordering. Of %d commands in the passed seeds, %d ended remotely "+
+	return fmt.Sprintf("%d seeds: %d failed, %d ended with a reported conflict, %d passed only with reordering. Of %d commands in the passed seeds, %d ended remotely "+
 		"(%d committed changes from root's node and %d from the user's), %d were rerun at home, and %d started at home. "+
 		"%d attempts ran out of disk space. %v",
-		y.seeds, y.failed, y.reordered, y.commands, y.remote, y.commits["root"], y.commits["user"], y.reruns, y.commands-y.remote-y.reruns,
+		y.seeds, y.failed, y.lateConflicts, y.reordered, y.commands, y.remote, y.commits["root"], y.commits["user"], y.reruns, y.commands-y.remote-y.reruns,
 		y.fullDisks, &y.share)
 }
