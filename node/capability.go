@@ -24,7 +24,7 @@ func (n *Node) checkCapable(t *core.Terms) error {
 	t.Kind = task.KindFunc
 	members := n.Members()
 	knows := n.hasFunctionPredicate(t.Name)
-	err := fit.CheckKnowing(t, members, knows).Err()
+	err := fit.CheckKnowing(t, members, knows).CallErr()
 	if err == nil {
 		return nil
 	}
@@ -78,19 +78,23 @@ func (n *Node) hasFunctionPredicate(wire string) func(*control.Member) (yes, kno
 	}
 }
 
-// failStrandedCallsLoop fails calls that only departed nodes could run. It returns when ctx is done.
+// failStrandedCallsLoop fails calls that only departed nodes could run, and logs the peers that lack functions.
+// It returns when ctx is done.
 func (n *Node) failStrandedCallsLoop(ctx context.Context) error {
 	// Changes of members are not enough. The ticker also catches calls that are still waiting for a lost node to be
 	// replaced, and calls that started just as their node was found to be gone.
 	again := time.NewTicker(home.StrandedAfter / 10)
 	defer again.Stop()
+	builds := buildReporter{node: n, isDue: true}
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-again.C:
 		case <-n.work.membersChanged:
+			builds.isDue = true
 		}
+		builds.report(ctx)
 		n.work.table.FailStranded(time.Now(), func(t core.Terms) error { return n.checkCapable(&t) })
 	}
 }

@@ -132,7 +132,7 @@ func (d *definition[A, R]) loadArgument(ctx context.Context, n *Node, by *codecs
 		Blocking(ctx, func() { args, err = fetchInput(ctx, x, e.ArgRef, d.wireName) })
 	}
 	if err == nil {
-		a, err = by.args.Decode(args)
+		a, err = decodeFromPeer(n, d.fullName(), by.args, args)
 	}
 	if err == nil && e.Holes != "" {
 		shared, err = fillHoles(ctx, n, reflect.ValueOf(&a).Elem(), e.Holes)

@@ -111,9 +111,14 @@ func (c *valueCodec[T]) Append(b []byte, v T) (out []byte, err error) {
 	return e.buf, nil
 }
 
-func (c *valueCodec[T]) Decode(b []byte) (v T, err error) {
+func (c *valueCodec[T]) Decode(b []byte) (T, error) {
+	v, _, err := c.decode(b)
+	return v, err
+}
+
+func (c *valueCodec[T]) decode(b []byte) (v T, renamed *RenamedField, err error) {
 	if len(b) > MaxValue {
-		return v, tooLargeError("%d bytes, more than %d", len(b), MaxValue)
+		return v, nil, tooLargeError("%d bytes, more than %d", len(b), MaxValue)
 	}
 	d := decoder{input: b, memoryBudget: maxMemoryPerEncodedByte*len(b) + memoryHeadroom, extraDepthAllowed: c.form.maxDepth - MaxDepth, types: c.types}
 	defer func() {
@@ -123,12 +128,24 @@ func (c *valueCodec[T]) Decode(b []byte) (v T, err error) {
 	}()
 	to := new(T)
 	if err := c.plan.decode(&d, reflect.ValueOf(to).Elem()); err != nil {
-		return v, err
+		return v, nil, err
 	}
 	if err := d.checkEOF(); err != nil {
-		return v, err
+		return v, nil, err
 	}
-	return *to, nil
+	return *to, d.renamed, nil
+}
+
+// A RenamedField describes an encoded struct that has a field which its type lacks, and lacks a field which its type has.
+type RenamedField struct{ Unknown, Missing string }
+
+// DecodeAndCompare is like c.Decode, but also returns the first field that seems to have been renamed, or nil.
+func DecodeAndCompare[T any](c Codec[T], b []byte) (T, *RenamedField, error) {
+	if plain, ok := c.(*valueCodec[T]); ok {
+		return plain.decode(b)
+	}
+	v, err := c.Decode(b)
+	return v, nil, err
 }
 
 // Canonical returns a codec that is compatible with c and writes the entries of maps in a fixed order, so that equal

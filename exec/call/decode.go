@@ -20,6 +20,8 @@ type decoder struct {
 	extraDepthAllowed int    // levels of nesting allowed beyond MaxDepth
 	memoryBudget      int    // bytes of memory that may still be allocated
 	types             *Types // types allowed in interfaces; used only by the Exact codec
+
+	renamed *RenamedField // the first field that seems to have been renamed
 }
 
 // peekHeader returns the header of the next value without consuming it. It checks that the remaining input is long

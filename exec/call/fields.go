@@ -2,6 +2,7 @@ package call
 
 import (
 	"reflect"
+	"slices"
 	"strconv"
 	"sync"
 	"unsafe"
@@ -301,6 +302,7 @@ func (s *structPlan) decode(d *decoder, v reflect.Value) error {
 	if n := len(s.fields); n > 128 {
 		came = make([]uint64, (n+63)/64)
 	}
+	var unknown []byte
 	for range many / 2 {
 		name, err := d.readStringOrBytes("the name of a field")
 		if err != nil {
@@ -308,6 +310,7 @@ func (s *structPlan) decode(d *decoder, v reflect.Value) error {
 		}
 		f := s.byName[string(name)]
 		if f == nil { // a field from a later version of the type
+			unknown = name
 			if err := d.skipValue(); err != nil {
 				return prependPath("."+task.Clip(string(name), 32), err)
 			}
@@ -320,6 +323,12 @@ func (s *structPlan) decode(d *decoder, v reflect.Value) error {
 		came[f.position/64] |= bit
 		if err := f.decode(d, v); err != nil {
 			return prependPath("."+f.name, err)
+		}
+	}
+	if unknown != nil && d.renamed == nil {
+		isMissing := func(f *structField) bool { return came[f.position/64]&(1<<(f.position%64)) == 0 }
+		if k := slices.IndexFunc(s.fields, isMissing); k >= 0 {
+			d.renamed = &RenamedField{Unknown: task.Clip(string(unknown), 32), Missing: v.Type().String() + "." + s.fields[k].name}
 		}
 	}
 	d.depth--

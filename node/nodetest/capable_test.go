@@ -18,10 +18,10 @@ func TestWhatNobodyCanRunIsRefusedWithWhy(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 2)
 	for says, o := range map[string][]node.CallOption{
-		"lack the label gpu=yes": {node.Require("gpu=yes")},
-		"less memory":            {node.Memory(1 << 60)},
-		"fewer cores":            {node.Cores(1000)},
-		"not listed in --on":     {node.At(c.Node(1).ID()), node.Local()},
+		"lack the label gpu=yes":             {node.Require("gpu=yes")},
+		"less memory":                        {node.Memory(1 << 60)},
+		"fewer cores":                        {node.Cores(1000)},
+		"excluded by the At or Zones option": {node.At(c.Node(1).ID()), node.Local()},
 	} {
 		if _, err := square.Call(t.Context(), c.Node(0), 1, o...); !errors.Is(err, node.ErrNoCapableNode) || !strings.Contains(err.Error(), says) {
 			t.Errorf("%q: %v", says, err)

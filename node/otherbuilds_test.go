@@ -1,0 +1,33 @@
+package node
+
+import (
+	"log/slog"
+	"strings"
+	"testing"
+
+	"github.com/filchsched/filch/exec/call"
+)
+
+func TestARenamedFieldIsLoggedOnce(t *testing.T) {
+	type size struct{ W, Height int }
+	var log strings.Builder
+	n := &Node{log: slog.New(slog.NewTextHandler(&log, nil))}
+	for _, step := range []struct {
+		sent  map[string]int
+		lines int
+	}{
+		{map[string]int{"W": 1, "Height": 2, "Added": 3}, 0},
+		{map[string]int{"Height": 2}, 0},
+		{map[string]int{"Width": 1, "Height": 2}, 1},
+		{map[string]int{"Width": 1, "Height": 2}, 1},
+	} {
+		b, _ := call.MsgPack[map[string]int]().Append(nil, step.sent)
+		got, err := decodeFromPeer(n, "resize@v1", call.MsgPack[size](), b)
+		if err != nil || got.Height != 2 || strings.Count(log.String(), "\n") != step.lines {
+			t.Errorf("%v arrives as %+v, %v, and the log is %q", step.sent, got, err, &log)
+		}
+	}
+	if !strings.Contains(log.String(), "unknown=Width missing=node.size.W") {
+		t.Errorf("the log is %q", &log)
+	}
+}
