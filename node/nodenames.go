@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -16,8 +15,13 @@ import (
 // a new peer ID at each start. After a crash and a restart, its name belongs to two members until the cluster notices
 // that the old process is gone.
 
-// namesakeProbeTimeout is how long a member may take to answer before another member with its name is chosen.
-const namesakeProbeTimeout = 2 * time.Second
+const (
+	// namesakeProbeTimeout is how long a member may take to answer before later calls ignore it.
+	namesakeProbeTimeout = 2 * time.Second
+	// Once a member has answered, a call waits for its namesakes for this time and a few round trips.
+	namesakeGrace           = 200 * time.Millisecond
+	namesakeGraceRoundTrips = 4
+)
 
 // resolveNamesakes applies withoutDeadNamesakes to the nodes that c names. It fails only if ctx is done.
 func resolveNamesakes(ctx context.Context, n *Node, c *Common) error {
@@ -30,6 +34,7 @@ func withoutDeadNamesakes(ctx context.Context, n *Node, names []string) []string
 	if len(names) == 0 || !n.isReady() || n.network == nil {
 		return names
 	}
+	n.awaitNames(ctx, nameWaitForListing) // a member without a name may be the restarted node
 	members := n.network.cluster.Members()
 	names = slices.Clone(names)
 	for i, name := range names {
@@ -57,14 +62,32 @@ func reachableMembers(ctx context.Context, n *Node, members []gossip.Member) []g
 	if members = slices.DeleteFunc(members, silent); len(members) < 2 {
 		return members
 	}
-	var all sync.WaitGroup
+	probed := make(chan gossip.Member, len(members))
+	var longestRTT time.Duration
 	for _, m := range members {
-		if !m.Self {
-			all.Go(func() { x.Probe(ctx, m.ID.String(), namesakeProbeTimeout) })
+		longestRTT = max(longestRTT, m.RTT)
+		n.work.goTracked(func() { // the probe outlasts a call with a short deadline, so that later calls need none
+			if !m.Self {
+				x.Probe(n.work.table.Life(), m.ID.String(), namesakeProbeTimeout)
+			}
+			probed <- m
+		})
+	}
+	var live []gossip.Member
+	var graceOver <-chan time.Time
+	for range members {
+		select {
+		case m := <-probed:
+			if !silent(m) {
+				live, graceOver = append(live, m), time.After(namesakeGrace+namesakeGraceRoundTrips*longestRTT)
+			}
+		case <-graceOver:
+			return live
+		case <-ctx.Done():
+			return members
 		}
 	}
-	all.Wait()
-	return slices.DeleteFunc(members, silent)
+	return live
 }
 
 // memberName returns the name of a node, or "" if it is not known. It does not block.
