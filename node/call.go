@@ -97,6 +97,7 @@ type liveCall[A, R any] struct {
 	node          *Node
 	arg           A
 	encoded       []byte // arg as it was before the first attempt, which might modify it; nil to encode on demand
+	inputBytes    int64  // the size of arg, if the cost model has chosen the node; otherwise 0
 	deadline      time.Time
 	tablePosition atomic.Pointer[home.Place] // the call's position in the job table; nil until it is known
 	depth         int32
@@ -141,7 +142,7 @@ func (d *definition[A, R]) submit(ctx context.Context, n *Node, above *attempt, 
 		return failedFuture[R](contextError(ctx))
 	}
 	u := newLiveCall(d, n, a)
-	u.beforeSettle = o.beforeSettle
+	u.beforeSettle, u.inputBytes = o.beforeSettle, o.inputBytes
 	if above != nil {
 		u.depth, u.id = above.depth+1, above.id()
 		if !o.hasWeight {
@@ -352,7 +353,7 @@ func (d *definition[A, R]) terms(ctx context.Context, n *Node, o *callOptions) (
 
 // decodeResult decodes a result, and retains the contents of its Files for as long as they are reachable.
 func (d *definition[A, R]) decodeResult(n *Node, by *codecs[A, R], b []byte) (R, error) {
-	v, err := by.result.Decode(b)
+	v, err := decodeFromPeer(n, d.fullName(), by.result, b)
 	for _, r := range refsIn(d.resultFiles, v) {
 		n.files.addRef(r)
 	}
@@ -373,6 +374,14 @@ func (u *liveCall[A, R]) Encode(b []byte) ([]byte, error) {
 		return append(b, u.encoded...), nil
 	}
 	return u.codecs.args.Append(b, u.arg)
+}
+
+// encodedSize returns the size of the call's whole input for the cost model, or -1 if it is not known.
+func (u *liveCall[A, R]) encodedSize() int64 {
+	if u.inputBytes == 0 || len(u.step.storedBytes) > 0 {
+		return -1
+	}
+	return u.inputBytes
 }
 
 // Run implements function.Local.

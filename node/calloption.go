@@ -23,6 +23,7 @@ type callOptions struct {
 	asTheyEnd     bool
 	hasWeight     bool   // the Weight option has set Nice
 	targetNode    string // the peer ID of the node that Follow or Offload has chosen, if any
+	inputBytes    int64  // the size of the argument for which targetNode was chosen
 	durableName   string
 	failIfFull    bool // fail instead of waiting when too many calls are in flight, as TryGo does
 

@@ -123,7 +123,7 @@ func (d *decider) recordDecision(now time.Duration, a *cost.Ask, c *cost.Choice)
 		why += "; the run time is a guess, because no input of a similar size has been measured"
 	}
 	return Decision{
-		ID: d.lastID, Target: c.Peer, Local: c.Local, Confidence: c.Confidence, Margin: c.Margin, Reason: why,
+		ID: d.lastID, Target: c.Peer, Local: c.Local, Confidence: c.Confidence, Margin: c.Margin, Reason: why, TooLate: c.Why == cost.TooLate,
 		Expires: time.Now().Add(decisionTTL), decider: d, at: now, ask: *a, chosen: c.Chosen,
 	}
 }
@@ -355,6 +355,8 @@ func (d *decider) learn(t *home.Table, c *core.Commit) {
 	s := cost.Sample{In: -1, Out: 0, Ran: each}
 	if kind == task.KindProc {
 		s.In = 0 // the input size of a command is unknown
+	} else if call, ok := t.WaitingCall(c.Piece.Job, c.Piece.Lo).(interface{ encodedSize() int64 }); ok {
+		s.In = call.encodedSize()
 	}
 	for _, v := range c.Values {
 		s.Out += int64(len(v))
@@ -363,6 +365,13 @@ func (d *decider) learn(t *home.Table, c *core.Commit) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.model.Learn(proc.Clock(), name, string(c.Host), s)
+}
+
+// learnUpload passes a peer's measurement of the link from this node to the model.
+func (d *decider) learnUpload(to core.PeerID, bytes int64, took time.Duration) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.model.LearnUpload(string(to), bytes, took)
 }
 
 // translateDriverError converts an error of the driver to the error that Decide returns.

@@ -28,6 +28,9 @@ type Decision struct {
 	// Margin is the amount by which the target's 90th percentile beats that of the best other node. It is negative if
 	// the decision favoured staying on this node, or trying out a node.
 	Margin time.Duration
+	// TooLate reports that all nodes are too busy or too slow to meet the task's deadline, so that Offload would fail
+	// with ErrTooLate. Target is then the fastest node, and the decision is still Placeable.
+	TooLate bool
 	// Reason is a short explanation of the choice.
 	Reason string
 	// Expires is the time after which the decision is stale and should no longer be followed.
@@ -89,7 +92,7 @@ func (d *Decision) toControl() control.Decision {
 	}
 	v := control.Decision{
 		ID: d.ID.String(), NodeID: d.Target, Local: d.Local, Placeable: d.Placeable(), Runs: strings.TrimSuffix(d.ask.Function, call.ExactMark), Kind: string(d.ask.Kind), InBytes: d.ask.In,
-		Confidence: d.Confidence, MarginSeconds: d.Margin.Seconds(), Reason: d.Reason, Expires: d.Expires, Candidates: []control.Candidate{},
+		TooLate: d.TooLate, Confidence: d.Confidence, MarginSeconds: d.Margin.Seconds(), Reason: d.Reason, Expires: d.Expires, Candidates: []control.Candidate{},
 	}
 	for k := range d.Candidates {
 		e := &d.Candidates[k]

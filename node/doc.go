@@ -52,6 +52,16 @@
 // Start returns as soon as the node is ready, and joining continues in the background. Use [Node.WaitJoined] or
 // [Node.WaitMembers] to wait for other nodes. [Node.Drain] hands back waiting work and shuts the node down.
 //
+// # Offloading
+//
+// A device that needs each answer quickly, such as a camera gateway, adds [Offload] and a deadline to its calls:
+//
+//	objects, err := detect.Call(ctx, n, frame, node.Offload(), node.Timeout(300*time.Millisecond))
+//
+// The call runs on the node that is expected to finish it first, given the measured run times, links and queues. It
+// fails at once with [ErrTooLate] if no node can meet the deadline. [Energy] trades time for battery life. The guide is
+// docs/offloading.md in the repository.
+//
 // # Where to go next
 //
 //   - [Func.Go] starts a call without waiting for it. A function can use it to fork and join recursively.

@@ -53,7 +53,7 @@ const maxEncodeBuffer = 1 << 20 // larger buffers are not returned to the pool
 func Follow(d Decision) CallOption {
 	return func(o *callOptions) {
 		if d.Placeable() && !d.Expired() {
-			o.targetNode, o.decision = d.Target, &d
+			o.targetNode, o.inputBytes, o.decision = d.Target, d.ask.In, &d
 		}
 	}
 }
@@ -126,7 +126,9 @@ func (o *callOptions) applyDecision(n *Node, t core.Terms) (core.Terms, *core.Te
 	if to == n.peerID() {
 		t.Where.Local = true
 	} else {
-		t.Where.On = []core.PeerID{to}
+		// Each size class forms a job of its own, so that the peer can fetch small arguments beside large ones.
+		_, smallest := cost.SizeClass(o.inputBytes)
+		t.Where.On, t.InBytes = []core.PeerID{to}, uint32(smallest)
 	}
 	return t, &otherwise
 }
@@ -137,8 +139,9 @@ func Zones(zones ...string) CallOption {
 	return func(o *callOptions) { o.zones = append(o.zones, zones...) }
 }
 
-// Energy tells Decide how many seconds of delay are acceptable to save one core-second on this machine, for example
-// because it runs on a battery.
+// Energy tells [Offload] and Decide how many seconds of delay are acceptable to save one core-second on this machine,
+// for example because it runs on a battery. A second of sending or receiving counts as 0.3 core-seconds. The weight must
+// be between 0 and 1,000. A call's deadline comes first: filch spends the energy if a peer might be late.
 func Energy(weight float64) CallOption { return func(o *callOptions) { o.energyWeight = weight } }
 
 // restrictToZones restricts the terms to the known members in the given zones.

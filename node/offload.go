@@ -20,7 +20,10 @@ import (
 // The function may therefore run on several nodes at the same time, and a cancelled run may still be in progress when
 // the call returns. Each run gets its own copy of the argument, except for large results of [Func.After].
 //
-// A duplicate on an idle core of the caller's node is always allowed. Other duplicates are limited to 5 % of the
+// If the call has a deadline that no node can meet, it fails at once with [ErrTooLate]. An overloaded cluster thus
+// loses only the calls that exceed its capacity. A call without a deadline is never refused.
+//
+// A duplicate on an idle core of the caller's node is always allowed, although [Energy] delays it. Other duplicates are limited to 5 % of the
 // function's calls, plus a reserve of ten. They include probes: a node that was given up gets a duplicate of a call
 // every few seconds, until it has recovered.
 //
@@ -49,9 +52,10 @@ type Placement struct {
 
 // Reasons for a Placement, in addition to those for a Decision.
 const (
-	reasonOverdue  = "the call was overdue on the node that was chosen first"
-	reasonFailover = "the node that was chosen first could not run the call"
-	reasonNoChoice = "no node could be chosen, so the call was scheduled like any other"
+	reasonOverdue    = "the call was overdue on the node that was chosen first"
+	reasonFailover   = "the node that was chosen first could not run the call"
+	reasonNoChoice   = "no node could be chosen, so the call was scheduled like any other"
+	reasonUnsendable = "the argument cannot be sent to other nodes: "
 )
 
 // errOutrun is the cause with which Offload cancels the remaining duplicates of a call that has its result.
@@ -99,10 +103,15 @@ func (d *definition[A, R]) offload(ctx context.Context, n *Node, above *attempt,
 	}
 	c.live, c.options.targetNode = &futureExtraState[R]{cancel: c.cancel}, ""
 	var first *offloadAttempt[R]
-	if c.decide(); c.race == nil {
-		first = c.start(nil, reasonNoChoice)
-	} else {
-		first = c.start(c.race.First, c.decision.Reason)
+	switch reason := c.decide(); {
+	case c.decision.TooLate:
+		err := n.startError(c.ctx, ErrTooLate)
+		c.release()
+		return failedFuture[R](err)
+	case c.race == nil:
+		first = c.start(nil, reason)
+	default:
+		first = c.start(c.race.First, reason)
 	}
 	c.options.failIfFull = true // a duplicate must not wait for a free slot, which could delay the result
 	if c.race != nil && c.race.Probe != nil {
@@ -116,22 +125,27 @@ func (d *definition[A, R]) offload(ctx context.Context, n *Node, above *attempt,
 	return &c.Future
 }
 
-// decide encodes the argument and chooses a node. If either is impossible, it leaves race nil. The call is then
+// decide encodes the argument, chooses a node, and returns the reason. If it cannot, it leaves race nil. The call is then
 // submitted without a target, which keeps it on this node or yields the usual error.
-func (c *offloadedCall[A, R]) decide() {
+func (c *offloadedCall[A, R]) decide() (reason string) {
 	encoded := c.options.encodedArg
 	var err error
 	if encoded == nil && !c.options.isArgRetained() {
 		encoded, err = c.def.args.Append([]byte{}, c.arg)
 	}
-	if err != nil || len(encoded) > home.MaxArgument-maxEnvelopeBytes {
-		return
+	if err == nil && len(encoded) > home.MaxArgument-maxEnvelopeBytes {
+		err = fmt.Errorf("it has %d bytes when encoded, and the limit is %d MiB", len(encoded), home.MaxArgument>>20)
+	}
+	if err != nil {
+		c.home.warnLocalOnly(c.def.wireName, err)
+		return fmt.Sprint(reasonUnsendable, err)
 	}
 	s := Spec{Function: c.def.wireName, InBytes: int64(len(encoded)), OutBytes: -1}.constrained(&c.options)
+	s.Energy = min(max(s.Energy, 0), maxEnergyWeight)
 	ask, err := c.home.specToCostAsk(c.ctx, &s)
 	d := c.home.work.decider
 	if err != nil || d.refreshView(c.ctx) != nil {
-		return
+		return reasonNoChoice
 	}
 	ask.Stored = c.options.step.storedBytes
 	d.withFreshModel(func(now time.Duration) {
@@ -144,6 +158,10 @@ func (c *offloadedCall[A, R]) decide() {
 			o.Where.Avoid = o.Where.Avoid[:len(o.Where.Avoid)-len(o.failedNodes)]
 		}
 	})
+	if c.race == nil {
+		return reasonNoChoice
+	}
+	return c.decision.Reason
 }
 
 // start sends the call to the node of flight, or submits it without a target if flight is nil. The returned run is sent
@@ -157,7 +175,7 @@ func (c *offloadedCall[A, R]) start(flight *cost.Flight, reason string) *offload
 		c.ended <- r
 	}
 	if flight != nil {
-		o.targetNode = flight.Expected.Peer
+		o.targetNode, o.inputBytes = flight.Expected.Peer, c.decision.ask.In
 	}
 	r.future = c.def.submit(c.ctx, c.home, c.caller, c.arg, &o)
 	if err := r.submitError(); err != nil {
@@ -178,7 +196,7 @@ func (r *offloadAttempt[R]) submitError() error {
 
 // isNodeFault reports whether a call failed because of its node, so that another node may succeed.
 func isNodeFault(err error) bool {
-	return errors.Is(err, ErrLost) || errors.Is(err, ErrUnknownFunction) || errors.Is(err, ErrNoCapableNode)
+	return errors.Is(err, ErrLost) || errors.Is(err, ErrUnknownFunction) || errors.Is(err, ErrNoCapableNode) || home.IsUndelivered(err)
 }
 
 // await starts duplicates on other nodes while the call is overdue, and returns the run that provides the call's

@@ -174,7 +174,7 @@ func (n *Node) newWork() (*work, error) {
 	w.driver, err = steal.New(steal.Config{
 		Core: config, Network: streams, Executor: w.tally, Home: costLearningTable{w.table, w.decider}, Clock: proc.Clock, Logger: n.log, Speaks: n.protocolVersions,
 		Translator: &follower.Translator{Evidence: n.featureEvidence, Members: n.Members},
-		Spare:      freeTempBytes, Backlog: func(on bool) { w.reportBacklog(n, on) },
+		Spare:      freeTempBytes, Backlog: func(on bool) { w.reportBacklog(n, on) }, Uploaded: w.decider.learnUpload,
 	})
 	if err != nil {
 		w.close()

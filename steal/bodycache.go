@@ -28,6 +28,7 @@ type jobBodies struct {
 	header    []byte
 	hasHeader bool
 	byIndex   map[uint64][]byte // the description (body) of each task, by task index
+	awaited   map[uint64]bool   // the tasks that have a core, and lack only their descriptions
 }
 
 // bodyOverheadBytes is the memory overhead of a cached task description, in bytes.
@@ -64,7 +65,8 @@ func (b *bodyCache) makeRoomForJob(k bodyKey) bool {
 	return len(b.byKey) < maxCachedHeaders
 }
 
-// put stores the descriptions (bodies) of consecutive tasks, starting at index lo, until the cache is full.
+// put stores the descriptions (bodies) of consecutive tasks, starting at index lo. A full cache accepts only the
+// descriptions that are awaited.
 func (b *bodyCache) put(k bodyKey, lo uint64, data [][]byte) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -73,12 +75,50 @@ func (b *bodyCache) put(k bodyKey, lo uint64, data [][]byte) {
 	}
 	j := b.ensureEntry(k)
 	for i, d := range data {
-		if b.totalBytes+len(d)+bodyOverheadBytes > maxBodyCacheBytes {
+		if b.totalBytes+len(d)+bodyOverheadBytes > maxBodyCacheBytes && !j.awaited[lo+uint64(i)] {
 			return
 		}
+		delete(j.awaited, lo+uint64(i))
 		if _, ok := j.byIndex[lo+uint64(i)]; !ok {
 			b.totalBytes += len(d) + bodyOverheadBytes
 			j.byIndex[lo+uint64(i)] = d
+		}
+	}
+}
+
+// await makes the cache accept the descriptions of the tasks in s even if it is full. The number of cores limits these
+// tasks, and they must not fail because others have filled the cache.
+func (b *bodyCache) await(k bodyKey, s core.Span) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !b.makeRoomForJob(k) {
+		return
+	}
+	j := b.ensureEntry(k)
+	if j.awaited == nil {
+		j.awaited = make(map[uint64]bool)
+	}
+	for i := s.Lo; i < s.Hi; i++ {
+		j.awaited[i] = true
+	}
+}
+
+// dropUnless forgets the tasks for which wanted returns false, if the cache is filling up.
+func (b *bodyCache) dropUnless(k bodyKey, wanted func(index uint64) bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	j := b.byKey[k]
+	if j == nil {
+		return
+	}
+	maps.DeleteFunc(j.awaited, func(i uint64, _ bool) bool { return !wanted(i) })
+	if b.totalBytes < maxBodyCacheBytes/4 {
+		return
+	}
+	for i, d := range j.byIndex {
+		if !wanted(i) {
+			b.totalBytes -= len(d) + bodyOverheadBytes
+			delete(j.byIndex, i)
 		}
 	}
 }

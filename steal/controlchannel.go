@@ -388,15 +388,18 @@ func (c *controlChannel) readLoop(s Stream, r *bufio.Reader, preface bool) {
 func (c *controlChannel) readFrames(r *bufio.Reader) error {
 	var (
 		dec   = wire.NewDecoder()
-		buf   []byte
+		in    = recordReader{r: r, clock: c.driver.config.Clock}
 		whole core.Grant // the parts of a split grant received so far
 		batch []mail
 		bytes int
 		used  = newMailboxQuota()
 	)
+	if c.toGrantor {
+		in.onArrival = c.driver.arrivals.recorder(c.peer)
+	}
 	for {
-		var err error
-		if buf, err = wire.ReadRecord(r, buf, wire.MaxControl); err != nil {
+		buf, err := in.next(wire.MaxControl)
+		if err != nil {
 			return err
 		}
 		c.driver.counters.controlIn.Add(uint64(len(buf)))
@@ -410,6 +413,9 @@ func (c *controlChannel) readFrames(r *bufio.Reader) error {
 			f, complete, err := c.validateFrame(rec, &whole)
 			if err != nil {
 				return err
+			}
+			if uploaded := c.driver.config.Uploaded; uploaded != nil && rec.Arrived.Bytes > 0 {
+				uploaded(c.peer, rec.Arrived.Bytes, rec.Arrived.Took)
 			}
 			if complete {
 				batch = append(batch, mail{event: core.Received{From: c.peer, Up: !c.toGrantor && f.Epoch != 0, Frame: f}, streamQuota: used, quotaBytes: bytes})

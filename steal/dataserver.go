@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"errors"
 	"fmt"
-	"io"
 	"time"
 
 	"github.com/filchsched/filch/exec/proc"
@@ -50,14 +49,12 @@ type dataServer struct {
 	enc             *wire.Encoder
 	mailboxQuota    *mailboxQuota
 
-	// lastKeepalive is when the current record began to arrive or the last keepalive for it was sent; 0 before it
-	// begins.
-	lastKeepalive time.Duration
+	// silentFor is how long the current record has been arriving without a keepalive being sent for it.
+	silentFor time.Duration
 
 	partialOutputs  map[partialOutputKey]*proc.Spool // the outputs that are still arriving
 	completeOutputs []completeOutput                 // complete outputs that are waiting for their report
 	reservedBytes   int64                            // bytes reserved for partialOutputs and completeOutputs
-	throughput      throughputMeter                  // measures how fast the outputs arrive
 }
 
 type partialOutputKey struct {
@@ -72,12 +69,11 @@ type completeOutput struct {
 
 func (v *dataServer) serve(r *bufio.Reader) error {
 	dec := wire.NewDecoder()
-	var buf []byte
-	var in io.Reader = progressReader{r, v.keepAliveWhileReceiving}
+	in := recordReader{r: r, clock: v.driver.config.Clock, onArrival: v.keepAliveWhileReceiving}
 	for {
-		var err error
-		v.lastKeepalive = 0
-		if buf, err = wire.ReadRecord(in, buf, wire.MaxData); err != nil {
+		v.silentFor = 0
+		buf, err := in.next(wire.MaxData)
+		if err != nil {
 			return err
 		}
 		v.driver.counters.dataIn.Add(uint64(len(buf)))
@@ -89,12 +85,11 @@ func (v *dataServer) serve(r *bufio.Reader) error {
 		case wire.Fetch:
 			err = v.handleFetch(&rec)
 		case wire.Chunk:
-			v.throughput.addBytes(v.driver, len(rec.Data))
 			if err = v.handleChunk(&rec); err == nil {
 				err = v.acknowledgeOutputs(wire.Missing{N: wire.Alive, Job: rec.Job})
 			}
 		case wire.Frame:
-			v.throughput.finish(v.driver, v.from)
+			in.finishTransfer(v.driver, v.from)
 			if err = v.handleReport(&rec, len(buf)); err == nil {
 				err = v.acknowledgeOutputs(wire.Missing{N: 1})
 			}
@@ -109,12 +104,10 @@ func (v *dataServer) serve(r *bufio.Reader) error {
 
 // keepAliveWhileReceiving sends a keepalive every keepaliveInterval while a single record is arriving. On a slow link,
 // the sender would otherwise time out before the record is complete and can be acknowledged.
-func (v *dataServer) keepAliveWhileReceiving() {
-	switch now := v.driver.config.Clock(); {
-	case v.lastKeepalive == 0:
-		v.lastKeepalive = now
-	case now-v.lastKeepalive >= keepaliveInterval:
-		v.lastKeepalive = now
+func (v *dataServer) keepAliveWhileReceiving(arrival wire.Arrival) {
+	v.silentFor += arrival.Took
+	if v.silentFor >= keepaliveInterval {
+		v.silentFor = 0
 		v.sendKeepalive()
 	}
 }

@@ -25,6 +25,8 @@ const (
 type dataStreamKey struct {
 	peer core.PeerID
 	kind dataStreamKind
+	// sizeClass is the cost.SizeClass of the fetched descriptions, so that short ones do not wait behind long ones.
+	sizeClass int
 }
 
 // A dataStream is an outgoing data stream to a peer, with its send queue. It closes when it is idle or broken, and the
@@ -38,6 +40,7 @@ type dataStream struct {
 	reportsInFlight map[core.Piece]uint64 // the dataRequest.acceptedEpoch of each report that is queued or not yet acknowledged
 	closed          bool
 	wakeWriter      chan struct{}
+	abandoned       chan struct{} // closed by the loop to reset the stream
 
 	unansweredPieces []core.Piece  // the piece of each request that the peer has not answered yet, oldest first
 	silenceTimer     *time.Timer   // resets the stream if an answer is overdue; nil until the stream is open
@@ -67,7 +70,7 @@ func (l *loop) sendOnDataStream(k dataStreamKey, p dataRequest) {
 	if f != nil && f.enqueue(p) {
 		return
 	}
-	f = &dataStream{driver: l.Driver, key: k, reportsInFlight: make(map[core.Piece]uint64), wakeWriter: make(chan struct{}, 1)}
+	f = &dataStream{driver: l.Driver, key: k, reportsInFlight: make(map[core.Piece]uint64), wakeWriter: make(chan struct{}, 1), abandoned: make(chan struct{})}
 	f.enqueue(p)
 	l.dataStreams[k] = f
 	if !l.goUnlessStopped(f.run) {
@@ -206,6 +209,8 @@ func (f *dataStream) openAndWrite() error {
 		case <-f.wakeWriter:
 		case <-idle.C:
 			ends = true
+		case <-f.abandoned:
+			return nil
 		case <-readerEnded:
 			return errors.New("the data stream to the other node was closed")
 		case <-f.driver.ctx.Done():
@@ -284,25 +289,21 @@ func (f *dataStream) readAnswers(s Stream, version uint8) {
 	if _, err := f.driver.readPrefaceReply(f.key.peer, s, r, version); err != nil {
 		return
 	}
-	var err error
 	dec := wire.NewDecoder()
-	var buf []byte
+	in := recordReader{r: r, clock: f.driver.config.Clock, onArrival: f.driver.arrivals.recorder(f.key.peer)}
 	var long partialBody
-	var g throughputMeter
 	for {
-		if buf, err = wire.ReadRecord(r, buf, wire.MaxData); err != nil {
+		buf, err := in.next(wire.MaxData)
+		if err != nil {
 			f.driver.countProtocolError(f.key.peer, err)
 			return
 		}
 		f.driver.counters.dataIn.Add(uint64(len(buf)))
 		rec, err := dec.Decode(buf)
 		if err == nil {
-			end, ok := rec.(wire.Missing)
-			if !ok {
-				g.addBytes(f.driver, len(buf))
-			} else if end.N != wire.Alive {
+			if end, ok := rec.(wire.Missing); ok && end.N != wire.Alive {
 				f.noteReceived(true)
-				g.finish(f.driver, f.key.peer)
+				in.finishTransfer(f.driver, f.key.peer)
 			}
 			err = f.handleAnswer(rec, &long)
 		}
@@ -378,7 +379,7 @@ func (l *loop) sendOutcomesWithOutputs(e core.Send, outcomes []core.Outcome) []c
 	if !e.Up || !l.outputs.hasAny() {
 		return outcomes
 	}
-	push := l.dataStreams[dataStreamKey{e.To, outputStream}]
+	push := l.dataStreams[dataStreamKey{peer: e.To, kind: outputStream}]
 	for k := 0; k < len(outcomes); k++ {
 		o := &outcomes[k]
 		if push != nil && push.isSendingOutputs(o.Piece) || l.deliveries.isRecent(o.Piece, delivery{e.To, e.Frame.Epoch, l.now}) {
@@ -403,7 +404,7 @@ func (l *loop) sendOutcomesWithOutputs(e core.Send, outcomes []core.Outcome) []c
 		if e.Accepted {
 			request.acceptedEpoch = f.Epoch
 		}
-		l.sendOnDataStream(dataStreamKey{e.To, outputStream}, request)
+		l.sendOnDataStream(dataStreamKey{peer: e.To, kind: outputStream}, request)
 		outcomes = slices.Delete(outcomes, k, k+1)
 		k--
 	}

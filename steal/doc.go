@@ -38,6 +38,9 @@
 // Only a task's grantor is trusted to describe it (origins.go). If the home node has to ask another process for the
 // bodies, it delays the grant briefly (loop.delayFramesForBodies).
 //
+// If a job states the size of its descriptions (Terms.InBytes), each size class is fetched on a stream of its own, and a
+// cancelled task stops its transfer. The holder tells the grantor how fast descriptions arrive (arrival.go).
+//
 // # Task results
 //
 // Short values are sent inside reports. Longer outputs are sent ahead of their report on the data stream, so the home

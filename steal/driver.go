@@ -34,6 +34,8 @@ type Config struct {
 	// Backlog, if not nil, is called when this process stops (true) or resumes (false) accepting work because of the
 	// volume of outputs waiting for other home nodes. It must not block.
 	Backlog func(on bool)
+	// Uploaded, if not nil, is called when a peer reports how fast task descriptions have reached it. It must not block.
+	Uploaded func(to core.PeerID, bytes int64, took time.Duration)
 	// Versions are the protocol versions that this process supports. The zero value means wire.Spoken.
 	Versions wire.Versions
 	// Speaks returns the protocol versions that a peer has announced, or the zero value if it has announced none. If
@@ -63,6 +65,7 @@ type Driver struct {
 	bodies     *bodyCache
 	outputs    *outputStore
 	deliveries deliveryLog
+	arrivals   arrivalLog
 
 	// Open streams and running goroutines, tracked so that Run can shut them down.
 	mu         sync.Mutex

@@ -6,6 +6,7 @@ import (
 
 	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal/core"
+	"github.com/filchsched/filch/steal/cost"
 	"github.com/filchsched/filch/steal/wire"
 )
 
@@ -15,26 +16,29 @@ type pendingFetch struct {
 	from       core.PeerID
 	job        core.JobID
 	span       core.Span
-	isPrefetch bool // the fetch is ahead of need, and is followed by one for the descriptions that the answer omits
+	header     bool   // the job's shared description is requested too
+	bodyBytes  uint32 // the approximate size of each description (Terms.InBytes), or 0 if they are short or unknown
+	isPrefetch bool   // the fetch is ahead of need, and is followed by one for the descriptions that the answer omits
 }
 
-// fetchForRun requests task descriptions from a peer, unless a request for them is already pending.
-func (l *loop) fetchForRun(from core.PeerID, job core.JobID, s core.Span, header bool) {
-	l.startFetch(from, job, s, header, false)
+func (f *pendingFetch) streamKey() dataStreamKey {
+	class, _ := cost.SizeClass(int64(f.bodyBytes))
+	return dataStreamKey{f.from, fetchStream, class}
 }
 
-func (l *loop) startFetch(from core.PeerID, job core.JobID, s core.Span, header, more bool) {
-	for _, f := range l.pendingFetches {
-		if f.from == from && f.job == job && f.span.Lo <= s.Lo && s.Lo < f.span.Hi {
+// startFetch requests task descriptions from a peer, unless a request for them is already pending.
+func (l *loop) startFetch(f pendingFetch) {
+	for _, other := range l.pendingFetches {
+		if other.from == f.from && other.job == f.job && other.span.Lo <= f.span.Lo && f.span.Lo < other.span.Hi {
 			return
 		}
 	}
 	l.lastFetchID++
-	f := &pendingFetch{l.lastFetchID, from, job, s, more}
-	l.pendingFetches = append(l.pendingFetches, f)
+	f.id = l.lastFetchID
+	l.pendingFetches = append(l.pendingFetches, &f)
 	l.counters.fetches.Add(1)
-	l.sendOnDataStream(dataStreamKey{from, fetchStream}, dataRequest{fetch: &wire.Fetch{N: f.id, Job: job, Span: s, Header: header}})
-	l.failFetchIfStalled(f.id, l.dataStreams[dataStreamKey{from, fetchStream}], fetchStallTimeout)
+	l.sendOnDataStream(f.streamKey(), dataRequest{fetch: &wire.Fetch{N: f.id, Job: f.job, Span: f.span, Header: f.header}})
+	l.failFetchIfStalled(f.id, l.dataStreams[f.streamKey()], fetchStallTimeout)
 }
 
 // failFetchIfStalled fails fetch number n once its data stream has received nothing for fetchStallTimeout, and first checks
@@ -61,8 +65,68 @@ func (l *loop) prefetchDescriptions(from core.PeerID, m *core.Grant) {
 		if p.Job.Home == l.config.Core.ID || !l.config.Executor.Wants(p.Job) {
 			continue
 		}
-		if missing, noHeader := l.bodies.missingSpan(bodyKey{from, p.Job}, p.Span); missing.Len() > 0 && l.bodies.canPrefetch() {
-			l.startFetch(from, p.Job, missing, noHeader, true)
+		missing, noHeader := l.bodies.missingSpan(bodyKey{from, p.Job}, p.Span)
+		if missing.Len() > 0 && l.bodies.canPrefetch() {
+			l.prefetch(pendingFetch{from: from, job: p.Job, span: missing, header: noHeader, bodyBytes: p.Terms.InBytes})
+		}
+	}
+}
+
+// maxPrefetchBytes limits the long descriptions of one grant that are requested before their tasks have a core.
+const maxPrefetchBytes = 4 << 20
+
+// prefetch starts a fetch ahead of need. Long descriptions are requested one by one, so that each task can start as
+// soon as its own description has arrived.
+func (l *loop) prefetch(f pendingFetch) {
+	if f.bodyBytes <= maxInlineBodyBytes {
+		f.isPrefetch = true
+		l.startFetch(f)
+		return
+	}
+	all := f.span
+	for k := range min(all.Len(), uint64(1+maxPrefetchBytes/f.bodyBytes)) {
+		f.span = core.Span{Lo: all.Lo + k, Hi: all.Lo + k + 1}
+		l.startFetch(f)
+	}
+}
+
+// isWanted reports whether this process still holds any of the tasks in a span.
+func (l *loop) isWanted(job core.JobID, s core.Span) bool {
+	overlaps := func(t core.Span) bool { return t.Lo < s.Hi && s.Lo < t.Hi }
+	return slices.ContainsFunc(l.origins[job], func(o pieceOrigin) bool { return overlaps(o.Span) }) ||
+		slices.ContainsFunc(l.waitingRuns, func(w *waitingRun) bool { return w.Piece.Job == job && overlaps(w.Piece.Span) })
+}
+
+// abandonUnwantedFetches stops the transfer of long descriptions whose tasks were cancelled, because they could occupy a
+// slow link for many seconds. It resets their streams, and repeats the fetches that were queued behind them.
+func (l *loop) abandonUnwantedFetches() {
+	var seen, reset []dataStreamKey
+	var repeated []*pendingFetch
+	l.pendingFetches = slices.DeleteFunc(l.pendingFetches, func(f *pendingFetch) bool {
+		key := f.streamKey()
+		if key.sizeClass > 0 && !slices.Contains(seen, key) { // the peer is answering this fetch now
+			seen = append(seen, key)
+			if !l.isWanted(f.job, f.span) {
+				reset = append(reset, key)
+			}
+		}
+		if !slices.Contains(reset, key) {
+			return false
+		}
+		repeated = append(repeated, f)
+		return true
+	})
+	for _, key := range reset {
+		if stream := l.dataStreams[key]; stream != nil {
+			close(stream.abandoned)
+			delete(l.dataStreams, key)
+		}
+	}
+	for _, f := range repeated {
+		if l.isWanted(f.job, f.span) {
+			l.startFetch(*f)
+		} else {
+			l.finishRelayedFetches(f)
 		}
 	}
 }
@@ -77,6 +141,7 @@ func (l *loop) finishFetch(n uint64, why string) {
 	f := l.pendingFetches[k]
 	l.pendingFetches = slices.Delete(l.pendingFetches, k, k+1)
 	defer l.finishRelayedFetches(f)
+	defer l.dropUnwantedBodies(f)
 	missing, noHeader := l.bodies.missingSpan(bodyKey{f.from, f.job}, f.span)
 	progress := missing.Lo > f.span.Lo
 	if why != "" || !progress && missing.Len() > 0 {
@@ -89,8 +154,14 @@ func (l *loop) finishFetch(n uint64, why string) {
 	}
 	l.startWaitingRuns(f.from, f.job)
 	if f.isPrefetch && missing.Len() > 0 && l.bodies.canPrefetch() {
-		l.startFetch(f.from, f.job, missing, noHeader, true)
+		l.prefetch(pendingFetch{from: f.from, job: f.job, span: missing, header: noHeader})
 	}
+}
+
+// dropUnwantedBodies drops the descriptions that have arrived after their tasks were cancelled. A job of calls never
+// ends, so they would fill the cache.
+func (l *loop) dropUnwantedBodies(f *pendingFetch) {
+	l.bodies.dropUnless(bodyKey{f.from, f.job}, func(i uint64) bool { return l.isWanted(f.job, core.Span{Lo: i, Hi: i + 1}) })
 }
 
 // startWaitingRuns starts the pieces that were waiting for task descriptions and now have them.
@@ -98,20 +169,28 @@ func (l *loop) startWaitingRuns(from core.PeerID, job core.JobID) {
 	l.waitingRuns = slices.DeleteFunc(l.waitingRuns, func(w *waitingRun) bool {
 		return w.from == from && w.Piece.Job == job && l.tryStartRun(w)
 	})
+	l.stepDeferredEvents()
 }
 
 // handleFailedFetch handles the pieces that were waiting for a failed fetch of task descriptions. The driver asks a
-// piece's grantor maxFetchAttempts times, then its home node, and then fails the piece.
+// piece's grantor maxFetchAttempts times, then its home node, and then fails the piece. A peer answers up to the first
+// task that it cannot describe, so a failure counts only against the piece with the first task of the fetch.
 func (l *loop) handleFailedFetch(f *pendingFetch, why string) {
 	wait := false
 	l.waitingRuns = slices.DeleteFunc(l.waitingRuns, func(w *waitingRun) bool {
 		if w.from != f.from || w.Piece.Job != f.job {
 			return false
 		}
-		if missing, noHeader := l.bodies.missingSpan(bodyKey{w.from, w.Piece.Job}, w.Piece.Span); missing.Len() == 0 && !noHeader {
-			return l.tryStartRun(w) // an earlier fetch was answered late
+		missing, noHeader := l.bodies.missingSpan(bodyKey{w.from, w.Piece.Job}, w.Piece.Span)
+		wasAnswered := missing.Len() == 0 && !noHeader // an earlier fetch was answered late
+		if wasAnswered || f.span.Lo < w.Piece.Lo && w.Piece.Lo < f.span.Hi {
+			return l.tryStartRun(w)
 		}
-		if w.failedFetches++; w.failedFetches >= maxFetchAttempts {
+		if f.span.Lo < w.Piece.Lo || f.span.Lo >= w.Piece.Hi {
+			return false
+		}
+		w.failedFetches++
+		if w.failedFetches >= maxFetchAttempts {
 			if w.from == w.Piece.Job.Home {
 				l.failUndescribed(w.Piece, cause.Undescribed.With(why))
 				return true

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/steal/core"
+	"github.com/filchsched/filch/steal/cost"
 )
 
 // A Network opens streams to peers and accepts streams from them. A node implements it with its libp2p host, and tests
@@ -41,13 +42,13 @@ const (
 	// stopped reading, and its channel is closed and reopened.
 	maxWriteQueueBytes = 8 << 20
 	// maxInlineBodyBytes limits the bytes of task descriptions that are sent with one grant.
-	maxInlineBodyBytes = 32 << 10
+	maxInlineBodyBytes = cost.SmallInputBytes
 	// maxBodyBytes is the maximum size of one task's description.
 	maxBodyBytes = 16 << 20
 	// maxFetchAnswerBytes is the approximate number of bytes of task descriptions in the answer to one fetch.
 	maxFetchAnswerBytes = 512 << 10
 	// maxBodyCacheBytes is the size of the cache of task descriptions, in bytes. Descriptions that do not fit are
-	// fetched again when they are needed.
+	// fetched again when their tasks have a core, and are then stored beyond this limit.
 	maxBodyCacheBytes = 64 << 20
 	// maxCachedHeaders is the maximum number of jobs in the cache of task descriptions.
 	maxCachedHeaders = 4096

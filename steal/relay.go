@@ -55,7 +55,7 @@ func (l *loop) beginRelayedFetch(r *relayedFetch) {
 		missing = r.span
 	}
 	l.relayedFetches = append(l.relayedFetches, r)
-	l.startFetch(o.peer, r.job, missing, noHeader, false)
+	l.startFetch(pendingFetch{from: o.peer, job: r.job, span: missing, header: noHeader})
 }
 
 // finishRelayedFetches wakes the peers' requests for task descriptions that were waiting for this node's own fetch.

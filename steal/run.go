@@ -18,6 +18,7 @@ type waitingRun struct {
 	core.Run
 	from          core.PeerID // the peer that is asked for the descriptions: the grantor, or else the home node
 	failedFetches int
+	lendsCores    bool // other tasks may use the piece's cores while it waits
 }
 
 // startRun passes a piece to the executor as soon as the descriptions of its tasks are available.
@@ -35,8 +36,13 @@ func (l *loop) startRun(e core.Run) {
 		return
 	}
 	w := &waitingRun{Run: e, from: l.grantorOf(e.Piece)}
-	if !l.tryStartRun(w) {
-		l.waitingRuns = append(l.waitingRuns, w)
+	if l.tryStartRun(w) {
+		return
+	}
+	l.waitingRuns = append(l.waitingRuns, w)
+	if e.Terms.Kind == task.KindFunc && e.Terms.InBytes > maxInlineBodyBytes {
+		w.lendsCores = true
+		l.deferredEvents = append(l.deferredEvents, core.Idle{Piece: e.Piece, On: true})
 	}
 }
 
@@ -65,8 +71,12 @@ func (l *loop) tryStartRun(w *waitingRun) bool {
 		if missing.Len() == 0 {
 			missing = core.Span{Lo: w.Piece.Lo, Hi: w.Piece.Lo + 1}
 		}
-		l.fetchForRun(w.from, w.Piece.Job, missing, noHeader)
+		l.bodies.await(k, missing)
+		l.startFetch(pendingFetch{from: w.from, job: w.Piece.Job, span: missing, header: noHeader, bodyBytes: w.Terms.InBytes})
 		return false
+	}
+	if w.lendsCores {
+		l.deferredEvents = append(l.deferredEvents, core.Idle{Piece: w.Piece})
 	}
 	l.passToExecutor(Run{Run: w.Run, Header: header, Bodies: data})
 	return true
@@ -204,6 +214,7 @@ func (l *loop) releaseAckedPieces(pieces []core.Piece) {
 		}
 		l.forgetPiece(p)
 	}
+	l.abandonUnwantedFetches()
 	if any {
 		l.checkOutputBacklog()
 	}

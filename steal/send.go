@@ -63,8 +63,12 @@ func (l *loop) appendFrame(c *controlChannel, f core.Frame) {
 // encodeFrame encodes a frame into the channel's buffer, splitting it if necessary. It assigns new sequence numbers,
 // because some of the core's frames use the data stream or are never sent.
 func (l *loop) encodeFrame(c *controlChannel, f core.Frame) {
+	record := wire.Frame{Frame: f}
+	if c.toGrantor {
+		record.Arrived = l.arrivals.take(c.peer)
+	}
 	var err error
-	c.unflushedFrames, err = l.enc.AppendSplit(c.unflushedFrames, f, func() uint64 { c.lastSeq++; return c.lastSeq })
+	c.unflushedFrames, err = l.enc.AppendSplit(c.unflushedFrames, record, func() uint64 { c.lastSeq++; return c.lastSeq })
 	if err != nil {
 		l.config.Logger.Error("cannot send a message to a peer; reconnecting", "peer", c.peer, "err", err)
 		c.closeWithError(err)

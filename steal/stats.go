@@ -1,11 +1,6 @@
 package steal
 
-import (
-	"sync/atomic"
-	"time"
-
-	"github.com/filchsched/filch/steal/core"
-)
+import "sync/atomic"
 
 // Stats holds a driver's counters, for metrics.
 type Stats struct {
@@ -40,32 +35,4 @@ func (d *Driver) Stats() Stats {
 		Fetches: c.fetches.Load(), FetchFailed: c.fetchFailed.Load(), Unbodied: c.undescribedRuns.Load(),
 		OutputsIn: c.outputsIn.Load(), OutputsOut: c.outputsOut.Load(),
 	}
-}
-
-// A throughputMeter measures the throughput of one transfer. Timing starts when the first part arrives, to exclude any
-// wait before the transfer began.
-type throughputMeter struct {
-	started   bool
-	startTime time.Duration
-	bytes     int64
-}
-
-// minThroughputSampleBytes is the smallest transfer that is measured. A smaller transfer may have come entirely from buffers.
-const minThroughputSampleBytes = 128 << 10
-
-// addBytes records the arrival of n bytes.
-func (g *throughputMeter) addBytes(d *Driver, n int) {
-	if !g.started {
-		*g = throughputMeter{started: true, startTime: d.config.Clock()}
-		return
-	}
-	g.bytes += int64(n)
-}
-
-// finish ends a measurement and reports it to the core.
-func (g *throughputMeter) finish(d *Driver, from core.PeerID) {
-	if g.bytes >= minThroughputSampleBytes {
-		d.mailbox.put(mail{event: core.Moved{Peer: from, Bytes: g.bytes, Took: d.config.Clock() - g.startTime}})
-	}
-	*g = throughputMeter{}
 }

@@ -40,6 +40,7 @@ type Decision struct {
 	Reason        string      `json:"reason"`
 	Expires       time.Time   `json:"expires"`
 	Candidates    []Candidate `json:"candidates"` // best first, rejected nodes last
+	TooLate       bool        `json:"too_late"`   // no node can meet the deadline
 }
 
 // A Candidate holds the estimated times for running a task on one node.

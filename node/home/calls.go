@@ -315,6 +315,11 @@ func (c *Calls) body(b []byte, i uint64) ([]byte, error) {
 	defer c.mu.Unlock()
 	p := c.lookup(i)
 	if p == nil || !p.inUse {
+		if c.variant.live {
+			// A peer cannot start a batch without the bodies of all its calls. An empty body fails only this call,
+			// without running the function, and nobody waits for that outcome.
+			return b, nil
+		}
 		return b, fmt.Errorf("call %d of %s has already returned", i, c.name)
 	}
 	if p.live != nil {

@@ -33,6 +33,14 @@ type TaskError struct {
 	Tries    int    // how many attempts at this call have failed or were lost, including the last; 0 if that is not known
 
 	wrapped error // the standard or registered errors that the function's error wraps, or nil
+
+	undelivered bool // Node could not fetch the argument
+}
+
+// IsUndelivered reports whether a call has failed because its argument did not reach the node that was to run it.
+func IsUndelivered(err error) bool {
+	e, ok := err.(*TaskError)
+	return ok && e.undelivered
 }
 
 // These errors are the kinds of function failure. Test for them with errors.Is.
@@ -156,7 +164,7 @@ func commitError(function string, c *core.Commit) error {
 		kind = call.Lost
 	}
 	e := Failed(function, c.Host, c.Piece.Attempt.N, kind, c.Reason.String())
-	e.Tries = int(c.Fails)
+	e.Tries, e.undelivered = int(c.Fails), c.Reason.Is(cause.Undescribed)
 	return e
 }
 

@@ -126,6 +126,12 @@ func (k *rangeFallback) cancelReason(err error) error {
 	return cmp.Or(k.strandedErr, err)
 }
 
+func (k *rangeFallback) isUnencodable(i uint64) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.encodeErrs[i] != nil
+}
+
 func (k *rangeFallback) cancel() {
 	k.mu.Lock()
 	k.cancelled = true

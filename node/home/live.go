@@ -264,6 +264,9 @@ func (r *Range) body(b []byte, i uint64) ([]byte, error) {
 	if r.closed {
 		return b, errCallerGone
 	}
+	if r.fallback.isUnencodable(i) {
+		return b, nil // as in Calls.body, the other calls of a peer's batch must still run
+	}
 	all, err := safeEncode(b, func(b []byte) ([]byte, error) { return r.calls.Encode(b, i) })
 	if err != nil {
 		r.table.backgroundQueue.push(func() { r.fallBackToLocal(i, err) })

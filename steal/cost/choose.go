@@ -21,6 +21,8 @@ const (
 	Explores             // the chosen node has few samples and may be the best
 	Hurries              // every node would probably miss the deadline, and the chosen node is the fastest
 	Probes               // the chosen node was slow or did not answer, and may have recovered
+	Saves                // another node is faster, but the chosen node saves enough energy
+	TooLate              // no node can meet the deadline; the chosen node is the fastest
 )
 
 // String returns the reason as a clause, such as "it is the best".
@@ -30,7 +32,8 @@ func (w Why) String() string {
 		"another node is faster, but not by enough to justify moving", "another node may be faster, but the estimate is too uncertain",
 		"the work moved here recently, and no other node is much faster", "it has few measurements and may be the fastest",
 		"no node is likely to meet the deadline, and this one is the fastest",
-		"it was slow or did not answer, and may have recovered",
+		"it was slow or did not answer, and may have recovered", "it saves enough energy to be worth the delay",
+		"no node can meet the deadline, and this one is the fastest",
 	}[w]
 }
 
@@ -52,6 +55,7 @@ type Choice struct {
 // of that node as busy and prefer to keep the function on that node for a few runs.
 func (m *Model) Choose(now time.Duration, a *Ask) Choice {
 	s := m.newSearch(now, a)
+	s.search()
 	return s.choose()
 }
 
@@ -60,14 +64,26 @@ func (m *Model) newSearch(now time.Duration, a *Ask) peerSearch {
 	return peerSearch{model: m, fn: f, ask: a, now: now, profile: m.newTaskProfile(now, f, a)}
 }
 
-// choose picks the node for the task and records the choice in the model.
-func (s *peerSearch) choose() Choice {
-	m, f, a, now := s.model, s.fn, s.ask, s.now
-	s.compareAll(true)
-	if s.best.slot < 0 && a.Deadline > 0 {
-		s.compareAll(false)
-		s.ignoreDeadline = true
+// A deadlineRule says which nodes a search excludes because of the task's deadline.
+type deadlineRule uint8
+
+const (
+	safelyInTime   deadlineRule = iota // a candidate very probably meets the deadline
+	possiblyInTime                     // a candidate has a fair chance to meet the deadline; see admission.go
+	anyTime                            // the deadline excludes no node
+)
+
+// search finds the candidates under the strictest rule that leaves any.
+func (s *peerSearch) search() {
+	s.compareAll(safelyInTime)
+	for s.best.slot < 0 && s.ask.Deadline > 0 && s.rule < anyTime {
+		s.compareAll(s.rule + 1)
 	}
+}
+
+// choose picks one of the candidates that search has found, and records the choice in the model.
+func (s *peerSearch) choose() Choice {
+	m, f, now := s.model, s.fn, s.now
 	f.lastLogInputSize = s.profile.logInputSize
 	f.choiceCount++
 	c := s.choiceFromResult()
@@ -80,12 +96,12 @@ func (s *peerSearch) choose() Choice {
 
 // A peerSearch compares all peers for one choice.
 type peerSearch struct {
-	model          *Model
-	fn             *functionStats
-	ask            *Ask
-	now            time.Duration
-	profile        taskProfile
-	ignoreDeadline bool // no peer meets the deadline, or the search is for a second attempt at an overdue call
+	model   *Model
+	fn      *functionStats
+	ask     *Ask
+	now     time.Duration
+	profile taskProfile
+	rule    deadlineRule
 
 	// callerSendsProbes is set if the caller tests failed nodes with duplicate calls, so the choice itself is never
 	// such a test.
@@ -95,14 +111,14 @@ type peerSearch struct {
 	best, runnerUp                  Estimate // the two best candidates so far; slot is −1 if there is none
 	localEstimate, lastNodeEstimate Estimate // the estimates for this node and the function's last node, if they are candidates
 	trialCandidate                  Estimate // the most promising of the peers with few samples, which may get a trial run
-	trialOptimisticTime             float64  // optimistic total time of trialCandidate
+	trialOptimisticTime             float64  // optimistic cost of trialCandidate
 }
 
-// compareAll compares all peers. If onTime is set, it skips peers that would miss the deadline. Most peers cannot win,
+// compareAll compares all peers that the rule allows. Most peers cannot win,
 // so the cheap checks come first: a lower bound of the 90th percentile (p90LowerBound), then the percentile itself, and
 // labels and zones last.
-func (s *peerSearch) compareAll(onTime bool) {
-	s.candidateCount = 0
+func (s *peerSearch) compareAll(rule deadlineRule) {
+	s.rule, s.candidateCount = rule, 0
 	s.best.slot, s.runnerUp.slot, s.localEstimate.slot, s.lastNodeEstimate.slot, s.trialCandidate.slot = -1, -1, -1, -1, -1
 	tracks, staying := s.fn.runTimesByPeer, s.fn.lastPlacement.currentSlot(s.model)
 	from, to := s.nextTrialPeerRange()
@@ -135,13 +151,35 @@ func (s *peerSearch) compareAll(onTime bool) {
 		if s.ask.rejectionReason(p, t) != "" {
 			continue
 		}
-		if onTime && s.ask.Deadline > 0 && p90 > float64(s.ask.Deadline) {
+		if !s.meetsDeadline(p, t, &parts) {
 			continue
 		}
 		s.candidateCount++
-		e := s.profile.estimate(s.now, s.ask, p, t)
-		e.score = p90 + s.ask.energyCost(p, &e)
+		e := s.profile.toEstimate(s.now, s.ask, p, t, &parts)
+		if rule != safelyInTime && s.ask.Deadline > 0 {
+			s.scoreByUrgency(&e)
+		}
 		s.considerCandidate(p, &e, trial)
+	}
+}
+
+// meetsDeadline reports whether the search's rule allows a node.
+func (s *peerSearch) meetsDeadline(p *peerStats, t *runTimeStats, parts *costParts) bool {
+	switch {
+	case s.ask.Deadline <= 0 || s.rule == anyTime:
+		return true
+	case s.rule == safelyInTime && s.ask.safeTime(p, parts.total()) > float64(s.ask.Deadline):
+		return false
+	}
+	return s.profile.judge(s.now, s.ask, p, t, parts) == inTime
+}
+
+// scoreByUrgency ranks a candidate for a task whose deadline is in danger. Energy no longer counts. Neither does a run
+// time that is a mere guess, because it would hide a transfer that is known to be slow.
+func (s *peerSearch) scoreByUrgency(e *Estimate) {
+	e.energy, e.score = Dist{}, e.Total.p90()
+	if s.rule == possiblyInTime && s.profile.isSizeOutsideSamples {
+		e.score = e.forecast.coreWait + e.Transfer.Add(e.Back).Add(e.Overdue).p90()
 	}
 }
 
@@ -160,7 +198,7 @@ func (s *peerSearch) considerCandidate(p *peerStats, e *Estimate, trial bool) {
 		s.runnerUp = *e
 	}
 	if trial {
-		if hope := e.Total.optimisticMean(); s.trialCandidate.slot < 0 || hope < s.trialOptimisticTime {
+		if hope := e.cost().optimisticMean(); s.trialCandidate.slot < 0 || hope < s.trialOptimisticTime {
 			s.trialCandidate, s.trialOptimisticTime = *e, hope
 		}
 	}
@@ -199,9 +237,6 @@ func (a *Ask) inputBytes() int64 {
 	return sum
 }
 
-// RadioShare is the power of sending and receiving, as a share of the power of a busy core.
-const RadioShare = 0.3
-
 // Reasons why a peer is not a candidate.
 const (
 	RejectedLocal    = "is remote, and the task must run locally"
@@ -210,6 +245,7 @@ const (
 	RejectedZone     = "is outside the allowed zones"
 	RejectedLabel    = "lacks a required label"
 	RejectedKind     = "does not accept such tasks from other nodes"
+	RejectedDaemon   = "runs no Go functions"
 	RejectedMemory   = "has too little memory"
 	RejectedCores    = "has too few cores"
 	RejectedFunction = "is not known to have this function"
@@ -237,6 +273,8 @@ func (a *Ask) rejectionReason(p *peerStats, t *runTimeStats) string {
 	switch {
 	case p.Away != "":
 		return p.Away
+	case bar == task.BarKind && a.Kind == task.KindFunc:
+		return RejectedDaemon
 	case bar != "":
 		for _, r := range rejectionByBar {
 			if r.bar == bar && (bar == task.BarNamed || bar == task.BarKept) {

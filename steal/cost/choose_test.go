@@ -243,7 +243,7 @@ func TestConstraints(t *testing.T) {
 		{nil, func(a *Ask) { a.Require = []string{"gpu=yes"} }, ""},
 		{nil, func(a *Ask) { a.Needs.Memory = 2 << 30 }, RejectedMemory},
 		{nil, func(a *Ask) { a.Needs.Cores = task.Count(5) }, RejectedCores},
-		{func(p *Peer) { p.Kinds = nil }, nil, RejectedKind},
+		{func(p *Peer) { p.Kinds = nil }, nil, RejectedDaemon},
 		{func(p *Peer) { p.Knows = false }, func(a *Ask) { a.Function = "g" }, RejectedFunction},
 		{func(p *Peer) { p.Knows = false }, nil, ""}, // it has run it
 		{nil, func(a *Ask) { a.Deadline = 20 * ms }, RejectedDeadline},
@@ -265,7 +265,7 @@ func TestConstraints(t *testing.T) {
 		if there := c.Peer == "there"; there != (test.want == "") && test.want != RejectedDeadline {
 			t.Errorf("%+v: it goes %q, since %v", a, c.Peer, c.Why)
 		}
-		if test.want == RejectedDeadline && c.Why != Hurries {
+		if test.want == RejectedDeadline && c.Why != TooLate {
 			t.Errorf("no node meets the deadline: %q, since %v", c.Peer, c.Why)
 		}
 	}
@@ -331,7 +331,7 @@ func TestChoiceIsTheBestOfTheEstimates(t *testing.T) {
 		best := m.Estimates(now, a, nil)[0]
 		f := m.ensureFunction("f")
 		s := peerSearch{model: m, fn: f, ask: a, now: now, profile: f.newTaskProfile(now, a)}
-		if s.compareAll(true); s.best.Peer != best.Peer {
+		if s.compareAll(safelyInTime); s.best.Peer != best.Peer {
 			t.Fatalf("seed %d: %s is the best, found was %s", seed, best.Peer, s.best.Peer)
 		}
 	}

@@ -38,6 +38,11 @@ func (d Dist) Add(e Dist) Dist {
 	return Dist{d.Mean + e.Mean, d.Var + e.Var, d.Doubt + e.Doubt}
 }
 
+// times returns the distribution of a multiple of d.
+func (d Dist) times(factor float64) Dist {
+	return Dist{factor * d.Mean, factor * factor * d.Var, factor * factor * d.Doubt}
+}
+
 // z90 is the normal distribution's 90th percentile.
 const z90 = 1.2815515655446004
 

@@ -18,7 +18,7 @@
 //     since. As the announcement ages, the estimate moves towards the peer's usual queue and its variance grows
 //     (peer.go). A stale announcement never excludes a peer.
 //   - to and back are each half a round trip plus the time to transfer the input or the result, as measured by earlier
-//     transfers (Way and Pace in transfer.go).
+//     transfers (Way and Pace in transfer.go). A call also waits for the inputs that are queued on the link (upload.go).
 //   - cold is the extra time that the first run on a peer takes.
 //
 // # The decision
@@ -26,7 +26,8 @@
 // Candidates are compared by the 90th percentile of the total rather than by the mean, which penalizes uncertain
 // estimates (COSMOS, MobiHoc 2014). A task stays on the node where its function last ran, initially the local node. It
 // moves only if the gain is large enough and the other node is probably faster; see move.go for the thresholds. Peers
-// with few samples are tried within a budget (explore.go).
+// with few samples are tried within a budget (explore.go). A device on a battery adds the price of energy to every
+// comparison (energy.go). A call that no node can answer before its deadline is refused (admission.go).
 //
 // # Adapting to change
 //
@@ -63,6 +64,9 @@
 //     sent meanwhile, and it would distort the estimate long after the node has recovered.
 //   - Using the hedging of steal/core for a Race. That waits until the job has no queued tasks, and knows nothing
 //     about deadlines. A Race consists of ordinary calls, so it needs no change to the lease protocol.
+//   - Serving the newest call first under overload. Old calls would fail only at their deadlines, and every peer would
+//     have to know the deadlines. Refusing calls at their caller needs nothing from peers of earlier releases.
+//   - Inferring a link's rate from the total times of calls. A slow link then cannot be told from a busy peer.
 //   - Thompson sampling and UCB. Both explore forever, at a rate that no user chose. A time budget is easier to
 //     understand.
 //

@@ -21,12 +21,18 @@ type Estimate struct {
 	slot    int32
 	isProbe bool    // the estimate assumes that a slow or silent peer has recovered
 	score   float64 // ranks the candidates: the 90th percentile of Total plus the price of energy
+	energy  Dist    // the price of energy
+
+	inputBytes   int64
+	forecast     forecast
+	testsRefusal bool // the call is expected to be late, and is sent to test that
 }
 
 // costParts holds the components of a task's estimated total time on one node.
 type costParts struct {
 	queue, transfer, coldStart, run, transferBack Dist
 	unexplainedDelay                              Dist // the part of the transfer time that no known cost explains
+	upload                                        Dist // the part of the transfer time in which this node sends the input
 	// overdue is the time that is added because the node has left calls unanswered or failed them.
 	overdue Dist
 }
@@ -35,7 +41,10 @@ type costParts struct {
 func (v *taskProfile) estimateParts(now time.Duration, a *Ask, p *peerStats, t *runTimeStats) costParts {
 	e := v.partsIgnoringUnanswered(now, a, p, t)
 	if h := v.fn.findHealth(p); h != nil {
-		h.addUnansweredPenalty(now, p, &e)
+		if a.Deadline > 0 && h.isForecastAccurate(now) {
+			e.queue = uncertainDist(v.forecast(now, a, p, &e).coreWait, announcedQueueError)
+		}
+		h.addUnansweredPenalty(now, a, p, &e)
 		h.failures.addPenalty(&e)
 	}
 	return e
@@ -47,7 +56,8 @@ func (v *taskProfile) partsIgnoringUnanswered(now time.Duration, a *Ask, p *peer
 	if (t == nil || t.samples < 0.75) && v.coldStartExtraFraction > 0 {
 		e.coldStart = uncertainDist(e.run.Mean*v.coldStartExtraFraction, 0.5)
 	}
-	e.queue, e.transfer, e.transferBack = p.queueWait(now, e.run.Mean), p.transferTime(float64(a.In)), p.transferTime(v.resultBytes)
+	e.queue, e.upload, e.transferBack = p.queueWait(now, e.run.Mean), p.uploadTime(a.In), p.transferTime(v.resultBytes)
+	e.transfer = e.upload.Add(uncertainDist(p.uploadWait(now, a.In), measuredUploadStdDev))
 	if len(a.Stored) > 0 {
 		e.transfer = e.transfer.Add(v.fetchTime(a, p))
 	}
@@ -88,18 +98,20 @@ func (e *costParts) total() Dist {
 	return e.queue.Add(e.transfer).Add(e.coldStart).Add(e.run).Add(e.transferBack).Add(e.overdue)
 }
 
-// estimate returns a candidate's Estimate with all fields but score.
+// estimate returns a candidate's Estimate.
 func (v *taskProfile) estimate(now time.Duration, a *Ask, p *peerStats, t *runTimeStats) Estimate {
 	parts := v.estimateParts(now, a, p, t)
-	return parts.toEstimate(now, p, t)
+	return v.toEstimate(now, a, p, t, &parts)
 }
 
-// toEstimate returns the Estimate that consists of these parts.
-func (e *costParts) toEstimate(now time.Duration, p *peerStats, t *runTimeStats) Estimate {
+// toEstimate returns the Estimate that consists of the parts in e.
+func (v *taskProfile) toEstimate(now time.Duration, a *Ask, p *peerStats, t *runTimeStats, e *costParts) Estimate {
 	all := Estimate{
 		Peer: p.ID, Total: e.total(), Queue: e.queue, Transfer: e.transfer, Cold: e.coldStart, Run: e.run, Back: e.transferBack, Toll: e.unexplainedDelay,
 		Overdue: e.overdue, RTT: p.RTT, Age: -1, slot: p.slot,
+		energy: a.energyCost(p, e), inputBytes: a.In, forecast: v.forecast(now, a, p, e),
 	}
+	all.score = all.Total.p90() + all.energy.Mean
 	if p.Load.Heard {
 		all.Age = max(0, now-p.Load.At)
 	}
@@ -107,17 +119,6 @@ func (e *costParts) toEstimate(now time.Duration, p *peerStats, t *runTimeStats)
 		all.Samples = int(t.samples + 0.5)
 	}
 	return all
-}
-
-// energyCost returns the energy cost that is added to a candidate's score, in nanoseconds.
-func (a *Ask) energyCost(p *peerStats, e *Estimate) float64 {
-	switch {
-	case a.Energy <= 0:
-		return 0
-	case p.Self:
-		return a.Energy * (e.Run.Mean + e.Cold.Mean)
-	}
-	return a.Energy * RadioShare * (e.Transfer.Mean + e.Back.Mean)
 }
 
 // Estimates returns the expected cost of every known member. Candidates come first, followed by the rejected members
@@ -139,7 +140,7 @@ func (m *Model) Estimates(now time.Duration, a *Ask, decided *Estimate) []Estima
 			e = *decided
 		}
 		p90 := e.Total.p90()
-		e.score = p90 + a.energyCost(p, &e)
+		e.score = p90 + e.energy.Mean
 		if e.Rejected = a.rejectionReason(p, t); e.Rejected == "" && a.Deadline > 0 && p90 > float64(a.Deadline) {
 			e.Rejected = RejectedDeadline
 		}

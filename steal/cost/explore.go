@@ -26,7 +26,7 @@ const (
 // if there is no credit for a trial run. The window advances with each choice, so the cost of the search does not grow
 // with the number of peers.
 func (s *peerSearch) nextTrialPeerRange() (from, to int32) {
-	if s.fn.trialCredit < minTrialPrice || s.ignoreDeadline {
+	if s.fn.trialCredit < minTrialPrice || s.rule != safelyInTime {
 		return 0, 0
 	}
 	if from = s.fn.trialCursor; from >= int32(len(s.model.peers)) {
@@ -61,7 +61,7 @@ func (s *peerSearch) tryStartTrial(chosen *Estimate) bool {
 	if s.trialCandidate.slot < 0 || s.trialCandidate.slot == chosen.slot {
 		return false
 	}
-	best, worst := chosen.Total.Mean, s.trialCandidate.Total.Mean
+	best, worst := chosen.cost().Mean, s.trialCandidate.cost().Mean
 	if s.trialOptimisticTime >= best || worst > maxTrialPeerSlowdown*best {
 		return false
 	}
@@ -70,7 +70,7 @@ func (s *peerSearch) tryStartTrial(chosen *Estimate) bool {
 		return false
 	}
 	s.fn.trialCredit -= price
-	s.fn.trial = trial{s.trialCandidate.slot, s.model.peers[s.trialCandidate.slot].generation, chosen.Run.Mean, price}
+	s.fn.trial = trial{s.trialCandidate.slot, s.model.peers[s.trialCandidate.slot].generation, chosen.Run.Mean + chosen.energy.Mean, price}
 	return true
 }
 
@@ -78,7 +78,7 @@ func (s *peerSearch) tryStartTrial(chosen *Estimate) bool {
 type trial struct {
 	slot             int32 // the peer's index in Model.peers, or −1 if there is no trial
 	generation       uint32
-	displacedRunTime float64 // the expected run time on the node that would otherwise have been chosen, in nanoseconds
+	displacedRunTime float64 // the run time and the price of energy on the node that would have been chosen, in nanoseconds
 	price            float64
 }
 

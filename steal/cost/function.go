@@ -202,7 +202,7 @@ func (v *taskProfile) p90LowerBound(a *Ask, p *peerStats, t *runTimeStats) float
 	if p.Self {
 		return run
 	}
-	return run + float64(p.RTT) + (float64(a.In)+v.resultBytes)*p.nanosPerByte
+	return run + float64(p.RTT) + float64(a.In)*p.uploadPace() + v.resultBytes*p.nanosPerByte
 }
 
 // runTime returns the function's estimated run time on p. t is its statistics on p, or nil.

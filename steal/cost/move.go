@@ -57,7 +57,7 @@ func (s *peerSearch) choiceFromResult() Choice {
 		return c
 	}
 	chosen, why := s.decideStayOrMove()
-	if !s.ignoreDeadline && s.tryStartTrial(chosen) {
+	if s.tryStartTrial(chosen) {
 		chosen, why = &s.trialCandidate, Explores
 	}
 	var probe Estimate
@@ -71,8 +71,14 @@ func (s *peerSearch) choiceFromResult() Choice {
 	if why != Explores && why != Probes {
 		s.fn.lastPlacement.recordChoice(&s.model.peers[chosen.slot])
 	}
-	if s.ignoreDeadline && why != Probes {
+	switch {
+	case why == Probes:
+	case s.rule == anyTime:
+		why = TooLate
+	case s.rule == possiblyInTime:
 		why = Hurries
+	case why == Best && s.ask.Energy > 0 && s.runnerUp.Total.p90() < chosen.Total.p90():
+		why = Saves
 	}
 	c.Why, c.Chosen, c.Peer, c.Local = why, *chosen, chosen.Peer, chosen.slot == s.model.selfSlot
 	c.compareWithBestOther(s)
@@ -90,7 +96,7 @@ func (c *Choice) compareWithBestOther(s *peerSearch) {
 		return
 	}
 	c.Other = *other
-	c.Confidence = c.Chosen.Total.Sooner(other.Total)
+	c.Confidence = c.Chosen.cost().Sooner(other.cost())
 	c.Margin = time.Duration(min(max(other.score-c.Chosen.score, -1e18), 1e18))
 }
 
@@ -104,7 +110,7 @@ func (s *peerSearch) decideStayOrMove() (*Estimate, Why) {
 	switch {
 	case s.runnerUp.slot < 0:
 		return &s.best, Only
-	case from.slot < 0 || from.slot == s.best.slot:
+	case from.slot < 0 || from.slot == s.best.slot || s.rule == possiblyInTime:
 		return &s.best, Best
 	}
 	gain, need, sure := from.score-s.best.score, minGainToMove*from.score, minConfidenceToMove
@@ -125,7 +131,7 @@ func (s *peerSearch) decideStayOrMove() (*Estimate, Why) {
 		return from, Stays
 	case gain <= need:
 		return from, TooLittle
-	case s.best.Total.Sooner(from.Total) < sure:
+	case s.best.cost().Sooner(from.cost()) < sure:
 		return from, TooUnsure
 	}
 	return &s.best, Best

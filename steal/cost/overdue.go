@@ -14,6 +14,9 @@ import (
 //
 // One slow call says little about a node if a later call to the same node has been answered. Such an overtaken call
 // counts only when more than a tenth of the calls go unanswered, because that affects the 90th percentile.
+//
+// A call with a large input may be late because of a slow link. It therefore counts against calls with smaller inputs
+// only in proportion to their size.
 
 const (
 	overdueP90Factor = 1.5 // a call is overdue after at least this multiple of its 90th percentile
@@ -50,6 +53,7 @@ type Flight struct {
 	Began    time.Duration
 
 	overdueTimeout time.Duration
+	dueAt          time.Duration // when the answer is expected, if the call has a core
 	ended          bool
 	generation     uint32 // tells the node from others that have had its index in Model.peers
 	fn             *functionStats
@@ -79,6 +83,10 @@ type peerHealth struct {
 	lastEndAt           time.Duration // when the last call ended
 	longestUnanswered   time.Duration // longest time for which a call went unanswered; 0 once the node answers again
 	unansweredRate      float64       // discounted share of the calls that went unanswered
+	unansweredBytes     int64         // the smallest input among the calls behind longestUnanswered
+	unansweredStreak    int           // the number of calls since the last answer that had no queue, and still went unanswered
+	nextRefusalTestAt   time.Duration // when the node gets a call although it seems too slow; 0 if none was refused
+	delays              delayStats
 	failures            failureStats
 	probes              probeSchedule
 }
@@ -92,7 +100,7 @@ func (m *Model) Begin(now time.Duration, name string, e *Estimate) *Flight {
 		return fl
 	}
 	h := fl.fn.ensureHealth(p)
-	p.callsInFlight++
+	p.addFlight(fl)
 	h.callsInFlight++
 	h.probes.postpone(now, fl.fn)
 	fl.generation, fl.health, fl.element = p.generation, h, h.pendingFlights.PushBack(fl)
@@ -109,7 +117,8 @@ func (m *Model) End(now time.Duration, fl *Flight, how Ending) {
 	h.pendingFlights.Remove(fl.element)
 	h.lastEndAt = now
 	if p := &m.peers[h.slot]; p.generation == fl.generation {
-		p.callsInFlight--
+		p.removeFlight(now, fl)
+		h.delays.observeEnd(now, fl, how)
 		h.observeEnd(now, p, fl, how)
 	}
 }
@@ -126,8 +135,14 @@ func (h *peerHealth) observeEnd(now time.Duration, p *peerStats, fl *Flight, how
 		h.observeAnswer(now, p, fl)
 		h.failures.observeResult(fl.Expected.isProbe)
 	case took > fl.overdueTimeout, how == TimedOut && took > fl.Expected.totalWithoutOverdue().P50():
+		if fl.Expected.forecast.wait() == 0 {
+			h.unansweredStreak++
+		}
 		h.unansweredRate += (1 - h.unansweredRate) / unansweredRateWindow
 		if overtaken := fl.Began < h.newestAnsweredStart; !overtaken || h.unansweredRate > maxUnansweredRate {
+			if h.longestUnanswered == 0 || fl.Expected.inputBytes < h.unansweredBytes {
+				h.unansweredBytes = fl.Expected.inputBytes
+			}
 			h.longestUnanswered = max(h.longestUnanswered, took)
 		}
 	}
@@ -140,6 +155,13 @@ func (h *peerHealth) observeAnswer(now time.Duration, p *peerStats, fl *Flight) 
 		h.pendingFlights.Remove(e)
 	}
 	took := now - fl.Began
+	h.unansweredStreak = 0
+	if fl.Expected.testsRefusal {
+		h.nextRefusalTestAt = now // the estimate was wrong, and may need further samples
+	}
+	if t := fl.fn.findRunTimeStats(p); t != nil && t.lastOutcomeAt > fl.Began {
+		p.upload.limitPace(fl.Expected.inputBytes, float64(took-p.RTT/2)-t.lastRunTime)
+	}
 	h.probes.shouldRepeat = fl.Expected.isProbe && took < h.probes.chosenNodeP90 && !h.probes.wasRepeated
 	if took > fl.overdueTimeout {
 		// The node is slow, but the answer shows how slow.
@@ -156,26 +178,35 @@ func (h *peerHealth) observeAnswer(now time.Duration, p *peerStats, fl *Flight) 
 }
 
 // overdueCalls returns the number of overdue calls among the oldest unanswered calls, and the longest time for which a
-// call is known to have gone unanswered.
-func (h *peerHealth) overdueCalls(now time.Duration) (calls int, bound time.Duration) {
-	bound = h.longestUnanswered
+// call with an input of the given size is known to go unanswered.
+func (h *peerHealth) overdueCalls(now time.Duration, bytes int64) (calls int, bound time.Duration) {
+	bound = scaleToInput(h.longestUnanswered, h.unansweredBytes, bytes)
 	for e, k := h.pendingFlights.Front(), 0; e != nil && k < maxFlightsExamined; e, k = e.Next(), k+1 {
 		if fl := e.Value.(*Flight); now-fl.Began > fl.overdueTimeout {
-			calls, bound = calls+1, max(bound, now-fl.Began)
+			calls, bound = calls+1, max(bound, scaleToInput(now-fl.Began, fl.Expected.inputBytes, bytes))
 		}
 	}
 	return calls, bound
 }
 
+// scaleToInput returns the delay that a call with an input of the given size must expect, if a call with lateBytes of
+// input has gone unanswered for that long.
+func scaleToInput(delay time.Duration, lateBytes, bytes int64) time.Duration {
+	if lateBytes <= SmallInputBytes || bytes >= lateBytes {
+		return delay
+	}
+	return toDuration(float64(delay) * float64(bytes) / float64(lateBytes))
+}
+
 // addUnansweredPenalty raises an estimate for p to the time that its unanswered calls imply.
-func (h *peerHealth) addUnansweredPenalty(now time.Duration, p *peerStats, e *costParts) {
+func (h *peerHealth) addUnansweredPenalty(now time.Duration, a *Ask, p *peerStats, e *costParts) {
 	// If this node's unfinished calls explain most of the queue, the queue is known better than any announcement shows
 	// it.
 	cores := float64(max(1, p.Cores))
 	if wait := (float64(h.callsInFlight) - cores + 0.5) * e.run.Mean / cores; wait > (1-announcedQueueError)*e.queue.Mean {
 		e.queue = uncertainDist(max(wait, e.queue.Mean), announcedQueueError)
 	}
-	if _, bound := h.overdueCalls(now); bound > 0 {
+	if _, bound := h.overdueCalls(now, a.In); bound > 0 {
 		e.overdue = uncertainDist(max(0, unansweredTimeFactor*float64(bound)-e.total().Mean), unansweredStdDev)
 	}
 }

@@ -52,7 +52,10 @@ type peerStats struct {
 	queueWaits            queueWaitStats
 	coreTimeSentSinceLoad float64       // nanoseconds of core time placed on the peer since its last announcement
 	sentCoreTimeUpdatedAt time.Duration // when coreTimeSentSinceLoad was last updated
-	callsInFlight         int           // the calls of all functions that were sent to the peer and have not ended
+
+	flights         []*Flight // the calls of all functions that were sent to the peer and have not ended, oldest first
+	runTimeInFlight float64   // the expected run time of flights, in nanoseconds
+	upload          uploadStats
 }
 
 // update replaces the peer's description. It keeps the previous load unless from has a newer one. This node's free cores
@@ -106,6 +109,8 @@ const (
 	guessedRTTStdDev   = 1.0
 	measuredPaceStdDev = 0.3
 	guessedPaceStdDev  = 0.8
+
+	measuredUploadStdDev = 0.15
 )
 
 // A Machine describes a member's cores, as the member announces them. Zero fields are unknown.

@@ -133,18 +133,20 @@ func (s *peerSearch) tryStartProbe(chosen *Estimate, duplicate bool) (Estimate, 
 // isProbeDue reports whether a node has become slow or silent, and has had no call for long enough to be tested again.
 // t is its run time statistics, or nil.
 func (s *peerSearch) isProbeDue(h *peerHealth, t *runTimeStats, duplicate bool) bool {
-	overdue, bound := h.overdueCalls(s.now)
+	overdue, bound := h.overdueCalls(s.now, s.ask.In)
 	level := h.probes.backoffLevel
 	if h.probes.shouldRepeat {
 		level = 0
 	}
 	since, choices, need := h.probes.lastActivityAt, h.probes.choicesAtLastActivity, uint64(choicesBeforeProbe)<<level
 	if bound == 0 && !h.failures.blamesNode() {
-		if !t.hasSlowedDown() {
+		if !t.hasSlowedDown() && !s.model.peers[h.slot].hasSlowUpload() {
 			return false
 		}
-		// Tasks that the node steals measure it as well as a test call does.
-		since, choices, need = max(since, t.lastSampleAt), max(choices, t.choicesAtLastSample), max(need, choicesBeforeSlowNodeProbe)
+		need = max(need, choicesBeforeSlowNodeProbe)
+		if t != nil { // tasks that the node steals measure it as well as a test call does
+			since, choices = max(since, t.lastSampleAt), max(choices, t.choicesAtLastSample)
+		}
 	}
 	longest := maxProbeInterval
 	if t == nil {
@@ -169,11 +171,16 @@ func (s *peerSearch) recoveredEstimate(h *peerHealth, p *peerStats, chosen *Esti
 		t = &former
 	}
 	parts := s.profile.partsIgnoringUnanswered(s.now, s.ask, p, t)
-	e := parts.toEstimate(s.now, p, t)
-	e.isProbe, e.score = true, e.Total.p90()+s.ask.energyCost(p, &e)
-	hope := e.Total.optimisticMean()
-	if _, bound := h.overdueCalls(s.now); bound == 0 && !h.failures.blamesNode() {
-		hope = e.Total.Mean / (1 - minGainToLeave)
+	e := s.profile.toEstimate(s.now, s.ask, p, t, &parts)
+	e.isProbe = true
+	if p.hasSlowUpload() {
+		parts.upload = p.transferTime(float64(s.ask.In))
+		parts.transfer = parts.upload
 	}
-	return e, hope+s.ask.energyCost(p, &e) < chosen.Total.Mean+s.ask.energyCost(&s.model.peers[chosen.slot], chosen)
+	recovered := parts.total().Add(s.ask.energyCost(p, &parts))
+	hope := recovered.optimisticMean()
+	if _, bound := h.overdueCalls(s.now, s.ask.In); bound == 0 && !h.failures.blamesNode() {
+		hope = recovered.Mean / (1 - minGainToLeave)
+	}
+	return e, hope < chosen.cost().Mean
 }

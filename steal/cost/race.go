@@ -7,7 +7,7 @@ import (
 
 // This file decides where and when a call runs more than once, so that its caller does not have to wait for a node that
 // has failed. (Hedged requests: Dean and Barroso, The tail at scale, CACM 2013.) A duplicate on an idle core of this
-// node is free. All other duplicates have a budget per function, because calls also become overdue when the cluster is
+// node is free, apart from its energy. All other duplicates have a budget per function, because calls also become overdue when the cluster is
 // overloaded, and duplicates would then make things worse.
 
 const (
@@ -48,7 +48,7 @@ func (b *duplicateBudget) earnWhileOverdue(now, overdueSince, period time.Durati
 // A Race is one call that may run on several nodes at once. Its methods use the Model that created it.
 type Race struct {
 	Choice Choice
-	First  *Flight // the attempt on the chosen node; nil if no node may run the call
+	First  *Flight // the attempt on the chosen node; nil if no node may run the call, or if Choice.Why is TooLate
 	Probe  *Flight // a duplicate to send at once, to test whether a slow or silent node has recovered; usually nil
 
 	model   *Model
@@ -63,6 +63,11 @@ func (m *Model) Race(now time.Duration, a *Ask) *Race {
 	r := &Race{model: m, ask: *a}
 	s := m.newSearch(now, a)
 	s.callerSendsProbes = true
+	s.search()
+	if s.best.slot >= 0 && s.rule == anyTime {
+		r.refuse(&s)
+		return r
+	}
 	if r.Choice = s.choose(); r.Choice.Why == Nowhere {
 		return r
 	}
@@ -71,6 +76,9 @@ func (m *Model) Race(now time.Duration, a *Ask) *Race {
 	r.flights = append(r.flights, r.First)
 	if c.Why == Explores && c.Other.Peer != "" {
 		r.First.overdueTimeout = min(r.First.overdueTimeout, toDuration(trialOverdueFactor*c.Other.Total.Mean)+overdueSlack)
+	}
+	if delay := r.localBackupDelay(); delay >= c.Chosen.Total.P90() && a.Deadline > 0 {
+		r.First.overdueTimeout = min(r.First.overdueTimeout, delay)
 	}
 	b := &s.fn.duplicateBudget
 	if b.earn(1); !b.canAfford(duplicatesKeptForOverdue) {
@@ -81,6 +89,17 @@ func (m *Model) Race(now time.Duration, a *Ask) *Race {
 		r.Probe = r.beginFlight(now, &e)
 	}
 	return r
+}
+
+// refuse ends the race of a call that no node can answer in time, unless the call is needed to test that estimate.
+func (r *Race) refuse(s *peerSearch) {
+	chosen, why := s.best, TooLate
+	if test, ok := s.refuse(); ok {
+		chosen, why = test, Probes
+		r.First = r.beginFlight(s.now, &test)
+		r.flights = append(r.flights, r.First)
+	}
+	r.Choice = Choice{Peer: chosen.Peer, Local: chosen.slot == r.model.selfSlot, Chosen: chosen, Why: why, Candidates: s.candidateCount}
 }
 
 func (r *Race) beginFlight(now time.Duration, e *Estimate) *Flight {
@@ -104,7 +123,11 @@ func (r *Race) Wait(now time.Duration) (time.Duration, bool) {
 	if age < last.overdueTimeout {
 		return last.overdueTimeout - age, true
 	}
-	return max(last.overdueTimeout, age) / 4, true // Backup has declined, but a core or the budget may become available
+	wait := max(last.overdueTimeout, age) / 4 // Backup has declined, but a core or the budget may become available
+	if left := r.localBackupDelay() - (now - r.First.Began); left > 0 {
+		wait = min(wait, left)
+	}
+	return wait, true
 }
 
 // Running reports whether any attempt at the call, other than Probe, has not ended yet.
@@ -118,9 +141,14 @@ func (r *Race) Backup(now time.Duration) *Flight {
 	if len(r.flights) == 0 || len(r.flights) > maxBackupAttempts {
 		return nil
 	}
-	s := r.model.newSearch(now, &r.ask)
-	s.ignoreDeadline = true // a further attempt is never a trial run, and missing the deadline excludes no node
-	if s.compareAll(false); s.best.slot < 0 {
+	ask, age, rule := r.ask, now-r.First.Began, anyTime
+	if ask.Deadline > 0 && r.Running() { // a duplicate that would be late too is a waste
+		ask.Deadline, rule = max(ask.Deadline-age, 1), possiblyInTime
+	}
+	ask.NotHere = ask.NotHere || r.Running() && age < r.localBackupDelay()
+	s := r.model.newSearch(now, &ask)
+	s.compareAll(rule)
+	if s.best.slot < 0 {
 		return nil
 	}
 	e := &s.best
@@ -149,7 +177,7 @@ func (r *Race) chooseBackupNode(s *peerSearch) *Estimate {
 	usable := b.canAfford(0) && (e.Overdue.Mean == 0 || e.Total.Mean < float64(s.now-r.First.Began))
 	last := len(r.flights) == maxBackupAttempts
 	switch {
-	case idle && (!usable || last || s.localEstimate.Total.Mean <= maxTrialPeerSlowdown*e.Total.Mean):
+	case idle && (!usable || last || s.localEstimate.cost().Mean <= maxTrialPeerSlowdown*e.cost().Mean):
 		return &s.localEstimate
 	case !usable:
 		return nil
@@ -163,5 +191,5 @@ func (r *Race) chooseBackupNode(s *peerSearch) *Estimate {
 // hasFreeCores reports whether p has enough free cores for the task. Calls that were sent to p and have not started yet
 // count as busy cores.
 func (p *peerStats) hasFreeCores(a *Ask) bool {
-	return min(p.Load.Free, p.Cores-p.callsInFlight) >= a.Needs.CoresOrOne().Ceil()
+	return min(p.Load.Free, p.Cores-len(p.flights)) >= a.Needs.CoresOrOne().Ceil()
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"reflect"
+	"time"
 
 	"github.com/filchsched/filch/exec/pack"
 	"github.com/filchsched/filch/steal/core"
@@ -16,11 +17,12 @@ type Record interface{ record() }
 type (
 	// Frame carries a message of package core. More indicates that the next frame continues this grant; the core
 	// receives the parts as one grant. For a report, Outputs is the number of its outputs that preceded it on the
-	// stream.
+	// stream. Arrived, if not zero, is a holder's latest measurement of the link from its grantor.
 	Frame struct {
 		core.Frame
 		More    bool
 		Outputs uint32
+		Arrived Arrival
 	}
 	// Header is the description that all tasks of a job share.
 	Header struct {
@@ -116,8 +118,26 @@ func (c *coder) codeChunk(r *Chunk) {
 	c.Bytes(&r.Data, MaxChunk)
 }
 
-// frameFieldCount is the length of a frame's array: [tag, Inc, Session, Epoch, Seq, Data, More, Outputs, Msg].
-const frameFieldCount = 9
+// An Arrival is a measurement of a link: the time that a receiver has waited for a number of bytes.
+type Arrival struct {
+	Bytes int64
+	Took  time.Duration
+}
+
+// Plus returns the sum of two measurements.
+func (a Arrival) Plus(b Arrival) Arrival { return Arrival{a.Bytes + b.Bytes, a.Took + b.Took} }
+
+func (c *coder) codeArrival(a *Arrival) {
+	c.I64(&a.Bytes)
+	c.I64((*int64)(&a.Took))
+}
+
+const (
+	// frameFieldCount is the length of a frame's array: [tag, Inc, Session, Epoch, Seq, Data, More, Outputs, Msg].
+	frameFieldCount = 9
+	// arrivalFieldCount is the number of fields that follow Msg in a frame with an Arrival.
+	arrivalFieldCount = 2
+)
 
 func (c *coder) codeFrame(f *Frame) {
 	c.U64(&f.Inc)
@@ -186,12 +206,19 @@ func (c *coder) writeRecord(r Record) {
 		c.Failf("no encoding for %T", v)
 		return
 	}
+	extra := 0
+	if f.Arrived != (Arrival{}) {
+		extra = arrivalFieldCount
+	}
 	if framed {
-		c.Open(frameFieldCount)
+		c.Open(frameFieldCount + extra)
 		c.U64(&k.tag)
 		c.codeFrame(&f)
 	}
 	k.code(c, v)
+	if extra > 0 {
+		c.codeArrival(&f.Arrived)
+	}
 }
 
 // TooLong is the error for a record that is longer than its stream allows.
@@ -253,6 +280,10 @@ func (c *coder) readRecord() Record {
 	var f Frame
 	c.codeFrame(&f)
 	f.Msg, _ = k.code(c, nil).(core.Message)
+	if extra >= arrivalFieldCount {
+		c.codeArrival(&f.Arrived)
+		extra -= arrivalFieldCount
+	}
 	c.Close(extra)
 	return f
 }

@@ -11,15 +11,15 @@ import (
 // unchanged and an error.
 //
 // A split grant remains one grant: all of its frames except the last have More set.
-func (e *Encoder) AppendSplit(b []byte, f core.Frame, next func() uint64) ([]byte, error) {
+func (e *Encoder) AppendSplit(b []byte, f Frame, next func() uint64) ([]byte, error) {
 	at := len(b)
 	f.Seq = next()
-	b, err := e.Append(b, Frame{Frame: f}, MaxControl)
+	b, err := e.Append(b, f, MaxControl)
 	if long := (*TooLong)(nil); !errors.As(err, &long) {
 		return b, err
 	}
 	var records []Frame
-	if err := e.splitFrame(Frame{Frame: f}, &records); err != nil {
+	if err := e.splitFrame(Frame{Frame: f.Frame}, &records); err != nil {
 		return b, err
 	}
 	for k, r := range records {

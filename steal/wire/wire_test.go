@@ -241,6 +241,10 @@ func TestTenantsTravelBehindWhatOlderReleasesRead(t *testing.T) {
 // outermost two levels, as a newer peer would.
 func TestFieldsOfNewerPeersAreSkipped(t *testing.T) {
 	for _, r := range samples() {
+		if f, ok := r.(Frame); ok { // a newer peer's fields follow the optional ones
+			f.Arrived = Arrival{Bytes: 5000, Took: time.Millisecond}
+			r = f
+		}
 		b := encoded(t, r)
 		if b[0]>>4 != 9 {
 			t.Fatalf("%s: does not begin with a short array", nameOf(r))
@@ -306,7 +310,7 @@ func TestWhatIsTooLongIsSplit(t *testing.T) {
 	}
 	huge := core.Report{Outcomes: []core.Outcome{{Piece: report.Outcomes[0].Piece, Values: [][]byte{make([]byte, MaxControl)}}}}
 	var tooLong *TooLong
-	if b, err := NewEncoder().AppendSplit([]byte("before"), core.Frame{Msg: huge}, func() uint64 { return 1 }); !errors.As(err, &tooLong) || string(b) != "before" {
+	if b, err := NewEncoder().AppendSplit([]byte("before"), Frame{Frame: core.Frame{Msg: huge}}, func() uint64 { return 1 }); !errors.As(err, &tooLong) || string(b) != "before" {
 		t.Errorf("%q, %v", b, err)
 	}
 }
@@ -314,7 +318,7 @@ func TestWhatIsTooLongIsSplit(t *testing.T) {
 // split returns the frames that a message is split into. Their numbers rise by one, except within a grant.
 func split(t *testing.T, m core.Message) (list []Frame) {
 	seq := uint64(41)
-	b, err := NewEncoder().AppendSplit(nil, core.Frame{Inc: 1, Epoch: 2, Msg: m}, func() uint64 { seq++; return seq })
+	b, err := NewEncoder().AppendSplit(nil, Frame{Frame: core.Frame{Inc: 1, Epoch: 2, Msg: m}}, func() uint64 { seq++; return seq })
 	if err != nil {
 		t.Fatal(err)
 	}

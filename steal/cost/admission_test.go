@@ -1,0 +1,146 @@
+package cost
+
+import (
+	"testing"
+	"time"
+)
+
+// race begins a call with a deadline.
+func (g *gateway) race(deadline time.Duration, change ...func(*Ask)) *Race {
+	a := askF(0)
+	a.Deadline = deadline
+	for _, f := range change {
+		f(a)
+	}
+	return g.Race(g.now, a)
+}
+
+func onlyThere(a *Ask) { a.On = []string{"there"} }
+func onBattery(a *Ask) { a.Energy = 1000 }
+
+// fill sends calls to the peer until one is refused.
+func (g *gateway) fill(deadline time.Duration) (flights []*Flight) {
+	for range 10_000 {
+		r := g.race(deadline, onlyThere)
+		if r.First == nil {
+			break
+		}
+		flights = append(flights, r.First)
+	}
+	return flights
+}
+
+func TestABurstIsAdmittedUpToItsDeadline(t *testing.T) {
+	g := newGateway()
+	possible := g.findPeer("there").Cores * 1000 / 40
+	if got := len(g.fill(time.Second)); got < possible*8/10 || got > possible {
+		t.Errorf("%d calls were admitted, and %d can be answered in time", got, possible)
+	}
+	if g.race(0, onlyThere).First == nil || g.race(3*time.Second, onlyThere).First == nil {
+		t.Error("a patient call was refused because of urgent calls")
+	}
+	a := askF(0)
+	a.Deadline, a.On = time.Second, []string{"there"}
+	if c := g.Choose(g.now, a); c.Why != TooLate || c.Peer != "there" {
+		t.Errorf("Choose names %q, because %v", c.Peer, c.Why)
+	}
+}
+
+func TestAStandingQueueIsShort(t *testing.T) {
+	g := newGateway()
+	cores := g.findPeer("there").Cores
+	var queue []*Flight
+	var took time.Duration
+	for range 200 {
+		queue = append(queue, g.fill(time.Second)...)
+		if len(queue) < cores {
+			t.Fatalf("only %d calls are in flight for %d cores", len(queue), cores)
+		}
+		g.pass(40 * ms)
+		for _, fl := range queue[:cores] {
+			took = g.now - fl.Began
+			g.End(g.now, fl, Answered)
+		}
+		queue = queue[cores:]
+	}
+	if took > 500*ms {
+		t.Errorf("the last call took %v of its second", took)
+	}
+}
+
+func TestAWrongEstimateDoesNotStarveAFunction(t *testing.T) {
+	g := newGateway()
+	if r := g.race(10 * ms); r.First != nil || r.Choice.Why != TooLate {
+		t.Fatalf("a hopeless call goes to %q, because %v", r.Choice.Peer, r.Choice.Why)
+	}
+	refused := 0
+	for range 100 { // the function now needs 2 ms
+		g.pass(100 * ms)
+		fl := g.race(10 * ms).First
+		if fl == nil {
+			refused++
+			continue
+		}
+		g.pass(3 * ms)
+		g.ran(g.now, fl.Expected.Peer, 0, 2*ms, 1)
+		g.End(g.now, fl, Answered)
+	}
+	if refused > 12 {
+		t.Errorf("%d of 100 calls were refused", refused)
+	}
+}
+
+func TestOneTimeoutRefusesNoOtherCall(t *testing.T) {
+	g := newGateway()
+	g.call(500*ms, TimedOut)
+	if g.race(500*ms, onlyThere).First == nil {
+		t.Error("the next call was refused")
+	}
+}
+
+func TestUploadsFollowTheLink(t *testing.T) {
+	g := newGateway()
+	check := func(when string, bytes int64, least, most time.Duration) {
+		t.Helper()
+		if got := g.estimateOf(g.now, "there", askF(bytes)).Transfer.P50(); got < least || got > most {
+			t.Errorf("%s, %d bytes are expected to take %v; want %v to %v", when, bytes, got, least, most)
+		}
+	}
+	g.LearnUpload("there", 200_000, 160*ms)
+	check("after a part of one transfer", 1e6, 700*ms, 900*ms)
+	large := g.estimateOf(g.now, "there", askF(1e6))
+	fl := g.Begin(g.now, "f", &large)
+	check("behind a large call", 1e6, 1400*ms, 1800*ms)
+	check("beside a large call", 10_000, 5*ms, 20*ms)
+	g.pass(time.Minute)
+	if got := g.choice(); got != "there" {
+		t.Errorf("a small call goes %s, because a large call is overdue", got)
+	}
+	g.End(g.now, fl, Abandoned)
+	g.LearnUpload("there", 1e6, 80*ms)
+	check("after the link has recovered", 1e6, 70*ms, 100*ms)
+}
+
+func TestEnergyYieldsOnlyToADeadline(t *testing.T) {
+	newBattery := func() *gateway {
+		g := &gateway{pair(time.Second, "there"), time.Second}
+		g.ran(g.now, "here", 0, 50*ms, 20)
+		g.ran(g.now, "there", 0, 80*ms, 20)
+		return g
+	}
+	if c := newBattery().race(75*ms, onBattery).Choice; !c.Local {
+		t.Errorf("an urgent call goes to the slower peer, because %v", c.Why)
+	}
+	g := newBattery()
+	r := g.race(time.Second, onBattery)
+	if r.Choice.Local || r.Choice.Why != Saves {
+		t.Fatalf("the call goes %s, because %v", r.Choice.Peer, r.Choice.Why)
+	}
+	for backup := (*Flight)(nil); backup == nil && g.now < time.Minute; backup = r.Backup(g.now) {
+		wait, _ := r.Wait(g.now)
+		g.pass(wait)
+	}
+	if age := g.now - r.First.Began; age < 800*ms || age > 930*ms {
+		t.Errorf("the peer hangs, and the local duplicate starts after %v of the call's second", age)
+	}
+}
