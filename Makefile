@@ -208,9 +208,10 @@ many-jobs: ## CPU and memory of real nodes for 400 and 4,000 waiting jobs and fo
 decide: ## Decide in worlds that drift: how often right, regret, beside simple rules; where it breaks
 	$(GO) test ./testbed/decide -count=1 -v
 
-offload: ## a gateway whose peer hangs, dies and recovers: in virtual time, then with real processes (a quiet machine)
+offload: ## a gateway with failing peers, overload, slow links and a battery: in virtual time, then with real processes (root, a quiet machine)
 	$(GO) test -tags system,nightly ./node/nodetest -count=1 -v -run 'Outages|HealthyPeer' -gateway-seeds 10
 	FILCH_OFFLOAD=1 $(GO) test -tags system ./examples/offload -count=1 -v -run RealProcesses
+	FILCH_OFFLOAD=rivals $(GO) test -tags system,nightly ./testbed/gateway -count=1 -v -timeout 30m -seeds 10 -rivals
 
 page: ## the page of "filch web" in a browser: every view, keys, contrast, with real nodes and with 1,000 (Chromium)
 	$(GO) test -tags system ./cmd/filch ./cmd/filch/page -count=1 -v -run 'ThePage|OtherSites'
