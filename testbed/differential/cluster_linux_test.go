@@ -68,7 +68,7 @@ func startCluster(t *testing.T, filch, actor string) *cluster {
 		t.Cleanup(func() { node.Kill() })
 		all = append(all, node)
 	}
-	start("home", steady.OnSmallSystem(t)...)
+	start("home", steady.OnEmptySystem(t)...)
 	start("root")
 	start("user", "setpriv", "--reuid=65534", "--regid=65534", "--clear-groups", "env", "HOME=/run/filch/user")
 	spaces.Run(t, "mkdir /run/small")

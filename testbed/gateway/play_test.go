@@ -96,7 +96,7 @@ func (s *scenario) play(t *testing.T, c cluster, calls []call, policy func(gatew
 			scaled := func(m machine) time.Duration { return time.Duration(call.effort * float64(m.takes)) }
 			f := frame{n.ID(), scaled(s.gateways), scaled(s.peers), make([]byte, call.bytes)}
 			o.isRemote, o.err = detect.Call(t.Context(), n, f, append(policy(n.ID()), node.Timeout(call.deadline))...)
-			o.took = time.Since(began)
+			o.at, o.took = began.Sub(start), time.Since(began)
 			all[k] = o
 		})
 	}

@@ -32,6 +32,7 @@ type scenario struct {
 	bytes           int
 	deadline        time.Duration
 	energy          float64
+	maxSlowdown     float64              // the goal of judgeSmallFrames
 	vary            func(k int, c *call) // changes a gateway's k-th call; may be nil
 	// judge returns the scenario's figure for Offload's outcomes, and whether it meets the goal.
 	judge func(s *scenario, offload, oracle outcomes) (figure string, ok bool)
@@ -87,7 +88,7 @@ func scenarios() (all []scenario) {
 	}, scenario{
 		name: "below-capacity", gateways: machine{1, 1, 200 * ms}, peers: machine{2, 2, 50 * ms}, delay: ms,
 		length: 10 * time.Second, perSecond: 78, bytes: 100, deadline: 500 * ms, judge: judgeAgainstOracle,
-	}, mixedSizes("sizes", 4, 10_000, 450*ms, 900*ms), mixedSizes("sizes-all-remote", 1, 40_000, 3*time.Second, 4*time.Second), scenario{
+	}, mixedSizes(), mixedSizesAllRemote(), scenario{
 		name: "battery", gateways: machine{1, 2, 50 * ms}, peers: machine{1, 4, 80 * ms}, delay: ms,
 		length: 10 * time.Second, perSecond: 30, bytes: 100, deadline: time.Second, energy: 1000, judge: judgeBattery,
 	}, scenario{
@@ -117,16 +118,25 @@ func scenarios() (all []scenario) {
 const smallFramesAlone = 8 * time.Second
 
 // mixedSizes returns a scenario in which every fifth frame has 1 MB, and needs 800 ms to cross the link.
-func mixedSizes(name string, peerCores, bytes int, localTime, deadline time.Duration) scenario {
+func mixedSizes() scenario {
 	return scenario{
-		name: name, gateways: machine{1, 4, localTime}, peers: machine{1, peerCores, 20 * ms}, delay: 15 * ms, rates: []int64{10e6},
-		length: 30 * time.Second, perSecond: 4, bytes: bytes, deadline: deadline, judge: judgeSmallFrames,
+		name: "sizes", gateways: machine{1, 4, 450 * ms}, peers: machine{1, 4, 20 * ms}, delay: 15 * ms, rates: []int64{10e6},
+		length: 30 * time.Second, perSecond: 4, bytes: 10_000, deadline: 900 * ms, maxSlowdown: 1.5, judge: judgeSmallFrames,
 		vary: func(k int, c *call) {
 			if k%5 == 4 && c.at > smallFramesAlone {
 				c.bytes = 1_000_000
 			}
 		},
 	}
+}
+
+// mixedSizesAllRemote is like mixedSizes, but the large frames are offloaded too, to a peer with one core. They fill the
+// router's queue of a real line, which delays each packet of a small frame by up to 110 ms.
+func mixedSizesAllRemote() scenario {
+	s := mixedSizes()
+	s.name, s.bytes, s.deadline, s.maxSlowdown = "sizes-all-remote", 40_000, 4*time.Second, 3.5
+	s.gateways.takes, s.peers.cores = 3*time.Second, 1
+	return s
 }
 
 // judgeOverload leaves out the first two seconds, in which the gateway knows no run times yet.
@@ -141,7 +151,7 @@ func judgeSmallFrames(s *scenario, offload, _ outcomes) (string, bool) {
 	alone := offload.where(func(o outcome) bool { return o.at < smallFramesAlone }).remote()
 	among := offload.where(func(o outcome) bool { return o.at > smallFramesAlone && o.bytes == s.bytes })
 	share, slowdown := ratio(among.remote(), among), float64(among.median())/float64(alone.median())
-	return fmt.Sprintf("%.2f of small frames offloaded, median %.2f of that alone", share, slowdown), share >= 0.9 && slowdown <= 1.5
+	return fmt.Sprintf("%.2f of small frames offloaded, median %.2f of that alone", share, slowdown), share >= 0.9 && slowdown <= s.maxSlowdown
 }
 
 func judgeBattery(_ *scenario, offload, oracle outcomes) (string, bool) {

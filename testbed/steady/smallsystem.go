@@ -44,6 +44,16 @@ func OnSmallSystem(t testing.TB, args ...string) []string {
 	return slices.Concat([]string{unshare, "-m", "sh", "-c", enterSmallSystem, dir}, args)
 }
 
+// OnEmptySystem is like OnSmallSystem, but has no installed programs at all. It needs root.
+func OnEmptySystem(t testing.TB, args ...string) []string {
+	t.Helper()
+	dir := t.TempDir()
+	if err := os.Mkdir(filepath.Join(dir, "usr"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	return slices.Concat([]string{"unshare", "-m", "sh", "-c", enterSmallSystem, dir}, args)
+}
+
 // smallSystem returns the directory that has the files of a small system, or "" if this machine cannot use one. The
 // directory is in the private home directory, so the processes of one test binary share it.
 var smallSystem = sync.OnceValues(func() (string, error) {
