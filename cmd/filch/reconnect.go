@@ -39,6 +39,12 @@ const (
 // newJobClient looks up a job and returns a client for it. If the node has just restarted and cannot serve the job yet,
 // or if the job is about to move to another node, newJobClient waits.
 func newJobClient(ctx context.Context, node *control.Client, verb string, job selector.Job, notices io.Writer) (*jobClient, error) {
+	return newJobClientUntil(ctx, ctx, node, verb, job, notices)
+}
+
+// newJobClientUntil is like newJobClient, but waits only until timeoutCtx, which must be derived from ctx, is done. It
+// asks for the job at least once.
+func newJobClientUntil(ctx, timeoutCtx context.Context, node *control.Client, verb string, job selector.Job, notices io.Writer) (*jobClient, error) {
 	l := &jobClient{node: node, verb: verb, jobDisplayName: job.Name, restartTimeout: nodeRestartTimeout, notices: notices}
 	if j := job.ListEntry; j != nil && j.State != control.JobMoved && j.State != control.JobLost && j.State != control.JobCutOff {
 		// Reuse the list entry, to avoid one request for each of possibly thousands of jobs.
@@ -59,7 +65,7 @@ func newJobClient(ctx context.Context, node *control.Client, verb string, job se
 		} else if !notified {
 			l.printNotice("%s: waiting up to %v", refusal.Message, l.restartTimeout)
 		}
-		if err := l.waitForNode(ctx); err != nil {
+		if err := l.waitForNode(timeoutCtx); err != nil {
 			return l, err
 		}
 	}

@@ -5,6 +5,7 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -12,6 +13,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/spf13/cobra"
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/selector"
@@ -75,5 +79,33 @@ func TestAnAnswerThatDoesNotComeIsExplained(t *testing.T) {
 	defer cancel()
 	if _, err = node.Members(ctx); err == nil || !strings.Contains(err.Error(), "control.sock does not answer in time: ") {
 		t.Errorf("it is slow: %v", err)
+	}
+}
+
+// executeVerb runs a verb against a node, and returns its standard error and its result.
+func executeVerb(t *testing.T, verb *cobra.Command, node *control.Client, args ...string) (string, error) {
+	stderr := new(lockedBuffer)
+	verb.SilenceErrors, verb.SilenceUsage = true, true
+	verb.SetOut(io.Discard)
+	verb.SetErr(stderr)
+	verb.SetArgs(append([]string{"--socket", node.Socket()}, args...))
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second) // guards against hanging
+	defer cancel()
+	err := verb.ExecuteContext(ctx)
+	return stderr.String(), err
+}
+
+// TestWaitTimesOutWhileAJobHasNoHome: --timeout also applies if the home node was lost before "filch wait" started.
+func TestWaitTimesOutWhileAJobHasNoHome(t *testing.T) {
+	node := answers(t, func(w http.ResponseWriter, r *http.Request) {
+		if !strings.HasPrefix(r.URL.Path, "/v1/jobs/") {
+			io.WriteString(w, "{}")
+			return
+		}
+		control.Refuse(w, &control.Error{Status: http.StatusBadGateway, Message: "n does not answer", Reason: control.ReasonUnreachable, Code: control.CodeMoving})
+	})
+	stderr, err := executeVerb(t, newWaitCmd(), node, "--timeout", "0.01", "n/1.1")
+	if !errors.Is(err, cli.ExitCode(cli.ExitTimedOut)) || !strings.Contains(stderr, "timed out after 10ms") {
+		t.Errorf("wait returned %v, and printed:\n%s", err, stderr)
 	}
 }

@@ -68,7 +68,11 @@ and 124 if the --timeout expired.`,
 				if one.HasTaskSuffix {
 					return fmt.Errorf("wait: %s/%s: you can wait only for a whole job: omit the task numbers, or use \"filch logs -f\"", one.Name, one.Tasks)
 				}
-				link, err := newJobClient(ctx, client, "wait", one, c.ErrOrStderr())
+				link, err := newJobClientUntil(ctx, timeoutCtx, client, "wait", one, c.ErrOrStderr())
+				if errors.Is(err, context.DeadlineExceeded) && timeoutCtx.Err() != nil {
+					link.printNotice("timed out after %v: the job is still unavailable", waitTimeout)
+					return cli.ExitCode(cli.ExitTimedOut)
+				}
 				if err != nil {
 					return err
 				}
