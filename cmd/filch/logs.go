@@ -115,7 +115,7 @@ Ctrl-C stops only this command, with exit code 130, and leaves the job running. 
 reconnects and continues.
 
 The exit code is the number of failed or cancelled tasks, 101 if there are more than 100, or 255 if filch itself
-fails or if a part of the output is missing.`,
+fails, if a part of the output is missing, or if result files could not be written.`,
 		Example: `  job=$(filch run --detach gzip -9k {} ::: *.log)
   filch attach $job`,
 		Args:              cli.Arguments(1, 1, "one job"),
@@ -217,7 +217,7 @@ func (o *outputOptions) print(c *cobra.Command, client *control.Client, verb str
 		link.printNotice("no output is stored for cancelled tasks (%d), even if they had started", shown.cancelledTasks)
 	}
 	if verb == "attach" && err == nil {
-		err = link.awaitResults(s.StartCtx, &link.job)
+		err = link.checkResultFiles(s.StartCtx)
 	}
 	if err = s.Outcome(err); err == nil && shown.isIncomplete {
 		err = fmt.Errorf("%s: %s: %w", verb, job.Name, incompleteOutputError(shown.storeError))
@@ -226,6 +226,23 @@ func (o *outputOptions) print(c *cobra.Command, client *control.Client, verb str
 		fmt.Fprintf(c.ErrOrStderr(), "filch: the job is still running: follow it again with \"filch attach %s\", or stop it with \"filch cancel %[1]s\"\n", job.Name)
 	}
 	return failed, err
+}
+
+// checkResultFiles waits for the result files of a job whose tasks have finished, and returns an error unless all of
+// them were written.
+func (l *jobClient) checkResultFiles(ctx context.Context) error {
+	var j control.Job
+	err := l.callWithReconnect(ctx, func(ctx context.Context) (err error) { j, err = l.node.Wait(ctx, l.job.ID); return err })
+	if err != nil && control.CodeOf(err) != control.CodeUnknownJob { // a busy node may already have forgotten the job
+		return err
+	}
+	if err := l.awaitResults(ctx, &l.job); err != nil {
+		return err
+	}
+	if j.Ended != nil && j.Waits != "" {
+		return fmt.Errorf("%s: %s: %s", l.verb, l.jobDisplayName, render.Sanitize(j.Waits))
+	}
+	return nil
 }
 
 var errEmptyTaskList = errors.New("give task numbers after the slash, or omit the slash")
