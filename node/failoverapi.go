@@ -72,7 +72,7 @@ func (a api) Follow(name string) string {
 
 // ExplainOutage implements control.TakeoverBackend.
 func (a api) ExplainOutage(ctx context.Context, name string, e *control.Error) {
-	a.node.work.failover.Want(ctx, name)
+	e.Job = a.node.work.failover.Want(ctx, name)
 	outlook, isMoving := a.node.work.failover.Outlook(name)
 	e.Hint = cmp.Or(outlook, e.Hint)
 	if isMoving {

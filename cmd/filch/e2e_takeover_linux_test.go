@@ -64,7 +64,7 @@ func TestAJobMovesByItself(t *testing.T) {
 			t.Errorf("a finished job has moved, although nobody has asked for it:\n%s", out)
 		}
 	}
-	if out, errs, code := nodes[3].jobVerb(t, "logs", finished); code != 0 || out != "early\n" {
+	if out, errs, code := nodes[3].jobVerb(t, "logs", "n0/echo/0"); code != 0 || out != "early\n" {
 		t.Errorf("logs of the finished job: exit %d: %q %s", code, out, errs)
 	}
 	if _, errs, code := nodes[1].jobVerb(t, "logs", job); code == 0 || !strings.Contains(errs, "a part of the output is missing") {
@@ -95,7 +95,7 @@ func TestAJobMovesByItself(t *testing.T) {
 func TestAJobMovesOnlyToASuitableNode(t *testing.T) {
 	nodes, dir := startCluster(t, 3), t.TempDir()
 	job := nodes[0].submitMovable(t, dir, "sleep", "1000")
-	local := nodes[0].submitMovable(t, t.TempDir(), "--local", "sleep", "1000")
+	local := nodes[0].submitMovable(t, t.TempDir(), "--name", "pinned", "--local", "sleep", "1000")
 	nodes[2].jobVerb(t, "cordon")
 	if err := errors.Join(os.Rename(dir, dir+".away"), os.Mkdir(dir, 0o700)); err != nil {
 		t.Fatal(err)
@@ -103,6 +103,9 @@ func TestAJobMovesOnlyToASuitableNode(t *testing.T) {
 	nodes[0].killed()
 	nodes[1].untilPrints(t, fmt.Sprintf("no node is suitable (n1: it does not share the directory %s; n2: it is cordoned)", dir), "jobs")
 	nodes[1].untilPrints(t, "its commands may run only on that node", "jobs", local)
+	if _, errs, _ := nodes[1].jobVerb(t, "jobs", "n0/pinned"); !strings.Contains(errs, "the job cannot leave its unreachable home node") {
+		t.Fatalf("the job's name gives no reason: %s", errs)
+	}
 	nodes[1].jobVerb(t, "cordon")
 	spare := startUp(t, t.TempDir(), nodes[1].join, "--listen", "127.0.0.1:0", "--name", "spare", "--accept", "exec", "--join-file", "-")
 	if err := errors.Join(os.Remove(dir), os.Rename(dir+".away", dir)); err != nil {

@@ -233,6 +233,7 @@ type Error struct {
 	Hint    string `json:"hint,omitempty"`
 	Code    string `json:"code,omitempty"`  // tells some errors with the same reason apart; see CodeOf
 	Cause   string `json:"cause,omitempty"` // for ReasonUnreachable, the part of the message that says why
+	Job     string `json:"job,omitempty"`   // for ReasonUnreachable, the full ID of the job, if it moves by itself
 }
 
 // Error returns the message and the hint.

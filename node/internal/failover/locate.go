@@ -185,12 +185,16 @@ func (f *Replicas) Outlook(name string) (text string, isMoving bool) {
 }
 
 // Want tells the replicas of a job that a user cannot reach it, so that they take it over even if it has finished.
-func (f *Replicas) Want(ctx context.Context, name string) {
-	if s := f.sightingOf(name); s.Delay > 0 {
-		ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
-		defer cancel()
-		f.askAll(ctx, s.Keepers, query{Kind: queryWant, Job: s.Job})
+// It returns the job's full ID, or "" if the job does not move by itself.
+func (f *Replicas) Want(ctx context.Context, name string) (job string) {
+	s := f.sightingOf(name)
+	if s.Delay == 0 {
+		return s.Latest
 	}
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	f.askAll(ctx, s.Keepers, query{Kind: queryWant, Job: s.Job})
+	return s.Job
 }
 
 func (f *Replicas) sightingOf(name string) sighting {

@@ -90,6 +90,9 @@ func (r *Resolver) Resolve(ctx context.Context, word string, states States) (all
 		return nil, err
 	}
 	if name != "" {
+		if j.State == "" && len(states) > 0 {
+			return nil, fmt.Errorf("%s: the job's state is unknown, because its home node does not answer: omit --state", name)
+		}
 		if states.Matches(j.State) {
 			all = append(all, Job{ID: j.ID, Name: name, homeName: j.Home, Tasks: strings.TrimPrefix(word[len(name):], "/"), HasTaskSuffix: name != word})
 		}
@@ -161,15 +164,20 @@ func (r *Resolver) findByName(ctx context.Context, s *Selector) (j control.Job, 
 	return j, "", err
 }
 
-// findMoved looks up a name of the form NODE/NAME, if another node has taken that job over from NODE.
+// findMoved looks up a name of the form NODE/NAME, if another node has taken that job over from NODE. If the
+// takeover is still to come, only the job's ID and home node are known.
 func (r *Resolver) findMoved(ctx context.Context, name string) (j control.Job, ok bool) {
-	if _, title, _ := strings.Cut(name, "/"); title == "" || isJobIDOrKeyword(title) {
+	node, title, _ := strings.Cut(name, "/")
+	if title == "" || isJobIDOrKeyword(title) {
 		return j, false
 	}
 	const timeout = 5 * time.Second // if the job has not moved, the request goes to a node that may be silent
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	d, err := r.client.Job(ctx, name, 0, 0)
+	if refusal := new(control.Error); errors.As(err, &refusal) && refusal.Job != "" {
+		return control.Job{ID: refusal.Job, Home: node}, true
+	}
 	return d.Job, err == nil && d.ID != ""
 }
 
