@@ -365,9 +365,7 @@ func (n *Node) viewJob(j *home.Job) control.Job {
 		v.Waits, stuck = j.Links()
 		v.Waits = n.formatReasons(cmp.Or(v.Waits, pausedFor))
 		if v.Waits == "" && n.work.replicas != nil {
-			if why := n.work.replicas.Lacks(v.ID); why != "" {
-				v.Waits = "too few of its replicas can be written: " + why
-			}
+			v.Waits = n.work.replicas.WaitReason(v.ID)
 		}
 	}
 	switch {

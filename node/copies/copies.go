@@ -287,9 +287,7 @@ func (c *Copies) applyRequest(f *logFile, from string, q *request, a *response) 
 // isBlockedWithoutSuccessor reports whether this node, as the job's home, can commit no more records and knows of no job that continues
 // it after a takeover.
 func (c *Copies) isBlockedWithoutSuccessor(job string) bool {
-	c.mu.Lock()
-	l := c.logs[job]
-	c.mu.Unlock()
+	l := c.logOf(job)
 	if l == nil {
 		return false
 	}
@@ -302,9 +300,7 @@ func (c *Copies) isBlockedWithoutSuccessor(job string) bool {
 // notifyTakenOver wakes the goroutines of a job's Log, if this node is its home, so that they notice that the job has been
 // taken over.
 func (c *Copies) notifyTakenOver(job string) {
-	c.mu.Lock()
-	l := c.logs[job]
-	c.mu.Unlock()
+	l := c.logOf(job)
 	if l != nil {
 		l.mu.Lock()
 		defer l.mu.Unlock()

@@ -353,3 +353,57 @@ func TestRecordsCrossASlowLink(t *testing.T) {
 		}
 	})
 }
+
+// TestAHomeExplainsASealedReplica: C has failed while it took the job over. The home node reaches B, but has to wait.
+func TestAHomeExplainsASealedReplica(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newCluster(t)
+		_, stopOne := w.boot("B")
+		defer stopOne()
+		taker, stopTaker := w.boot("C")
+		defer stopTaker()
+		if _, err := taker.Take(t.Context(), w.orphan(), false); err != nil {
+			t.Fatal(err)
+		}
+		w.cut("C", true)
+		home, stop := w.boot("A")
+		defer stop()
+		home.Own()
+		time.Sleep(time.Minute)
+		if why := home.Lacks("A/1.1"); !strings.HasPrefix(why, "B: an unfinished takeover has locked its replica; C: ") {
+			t.Errorf("the reason is %q", why)
+		}
+	})
+}
+
+// TestASuccessorExplainsWhyItWaits: it needs the result of the vote first, and then the old commands must stop.
+func TestASuccessorExplainsWhyItWaits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newCluster(t)
+		_, stopOne := w.boot("B")
+		defer stopOne()
+		taker, stopTaker := w.boot("C")
+		defer stopTaker()
+		taking, err := taker.Take(t.Context(), w.orphan(), false)
+		if err != nil {
+			t.Fatal(err)
+		}
+		next, err := taker.Create(Head{Job: "C/1.1", Members: []string{"B"}, Of: "A/1.1", OfMembers: []string{"B", "C"}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if why := taker.WaitReason("C/1.1"); !strings.Contains(why, "former replicas (B, C)") {
+			t.Errorf("before the vote, the reason is %q", why)
+		}
+		if _, err := taking.Propose(t.Context(), next); err != nil {
+			t.Fatal(err)
+		}
+		if why := taker.WaitReason("C/1.1"); !strings.Contains(why, "20s to stop") {
+			t.Errorf("after the vote, the reason is %q", why)
+		}
+		time.Sleep(quorum.Wait)
+		if why := taker.WaitReason("C/1.1"); why != "" {
+			t.Errorf("after the wait, the reason is %q", why)
+		}
+	})
+}

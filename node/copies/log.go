@@ -210,36 +210,72 @@ func (l *Log) await(ctx context.Context, ready func() bool) error {
 	}
 }
 
-// Missing describes the members that failed their last request, with the reasons.
+// Missing describes the members that store no further records, with the reasons.
 func (l *Log) Missing() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	var all []string
+	return strings.Join(l.missing(), "; ")
+}
+
+// missing returns an entry for each member that failed its last request, or whose replica is sealed. l.mu must be held.
+func (l *Log) missing() (all []string) {
 	for i, err := range l.memberErrs {
+		if err == nil && l.isSealed[i] {
+			err = errors.New("an unfinished takeover has locked its replica")
+		}
 		if err != nil {
 			all = append(all, fmt.Sprintf("%s: %v", l.copies.Name(l.file.head.Members[i]), err))
 		}
 	}
-	return strings.Join(all, "; ")
+	return all
 }
 
-// Lacks names the unreachable members if one of this node's jobs is blocked because it cannot write to a majority of
-// the nodes that store it. It returns "" if the job is not blocked.
-func (c *Copies) Lacks(job string) string {
+func (c *Copies) logOf(job string) *Log {
 	c.mu.Lock()
-	l := c.logs[job]
-	c.mu.Unlock()
+	defer c.mu.Unlock()
+	return c.logs[job]
+}
+
+// Lacks names the missing members if one of this node's jobs is blocked because it cannot write to a majority of the
+// nodes that store it. It returns "" if the job is not blocked.
+func (c *Copies) Lacks(job string) string {
+	l := c.logOf(job)
 	if l == nil {
 		return ""
 	}
 	l.mu.Lock()
-	lost := len(l.memberErrs) - len(slices.DeleteFunc(slices.Clone(l.memberErrs), func(err error) bool { return err != nil }))
-	waits := !l.closed && !l.jobFinished && 2*lost > len(l.memberErrs)
-	l.mu.Unlock()
-	if !waits {
+	defer l.mu.Unlock()
+	if l.closed || l.jobFinished {
 		return ""
 	}
-	return l.Missing()
+	if missing := l.missing(); 2*len(missing) > len(l.memberErrs) {
+		return strings.Join(missing, "; ")
+	}
+	return ""
+}
+
+// WaitReason tells a user why replication keeps one of this node's jobs from running. It returns "" if it does not.
+func (c *Copies) WaitReason(job string) string {
+	if why := c.Lacks(job); why != "" {
+		return "too few of its replicas can be written: " + why
+	}
+	l := c.logOf(job)
+	if l == nil {
+		return ""
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch {
+	case l.runNotBefore == notBeforeUntilElected:
+		var voters []string
+		for _, m := range l.file.head.OfMembers {
+			voters = append(voters, c.Name(m))
+		}
+		return fmt.Sprintf("too few of its former replicas (%s) have confirmed the takeover", strings.Join(voters, ", "))
+	case c.Clock() < l.runNotBefore:
+		return fmt.Sprintf("it has been taken over, and the commands of its former home node get %v to stop", quorum.Wait)
+	}
+	return ""
 }
 
 // Waiting describes which of this node's jobs are blocked by unreachable members, and why. It returns "" if there are

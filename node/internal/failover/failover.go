@@ -272,6 +272,8 @@ func (f *Replicas) MovedOrCutOffJobs() (all []control.Job) {
 		v := viewHead(h)
 		if next[i] != "" {
 			v.State, v.Next = control.JobMoved, next[i]
+		} else {
+			v.Waits = f.Logs.WaitReason(h.Job)
 		}
 		all = append(all, v)
 	}
