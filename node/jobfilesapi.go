@@ -55,7 +55,7 @@ func (a api) Send(ctx context.Context, home string, s control.Submission, tell f
 	return a.node.work.files.Remote.Send(ctx, home, all, tell)
 }
 
-var errDependentReplicas = errors.New("copies: jobs with dependencies cannot have replicas, because a node that takes over a job would not have the jobs that it depends on")
+var errDependentReplicas = errors.New("copies: jobs that are submitted together cannot have replicas, because a takeover would separate a job from the jobs that it may depend on: submit each job by itself, or omit --copies")
 
 // receiveSubmission accepts the jobs of a submission, and their files, from another member.
 func (a api) receiveSubmission(ctx context.Context, s *control.Submission, all []control.Submission, tell func(control.Sent)) (j control.Submitted, err error) {

@@ -112,9 +112,12 @@ func (o *submitOptions) groupOptions(f *jobfile.File, i int) (*submitOptions, er
 	set := func(group int, flags []jobfile.Flag) error {
 		for _, one := range flags {
 			where := f.Where(group, one.Name)
-			known := c.Flags().Lookup(one.Name) != nil && (input.Lookup(one.Name) == nil || one.Name == jobfile.SkipBlankKey) && !slices.Contains([]string{"file", "name", "socket", "data-dir", "copies", "takeover-after"}, one.Name)
+			known := c.Flags().Lookup(one.Name) != nil && (input.Lookup(one.Name) == nil || one.Name == jobfile.SkipBlankKey) && !slices.Contains([]string{"file", "name", "socket", "data-dir"}, one.Name)
 			if group >= 0 && one.Name == "home" {
 				return fmt.Errorf("%s: home: all groups share one home node: put this key above the first [[task]]", where)
+			}
+			if one.Name == "copies" || one.Name == "takeover-after" {
+				return fmt.Errorf("%s: %s: a job file cannot set this flag: give --%[2]s on the command line, for a file with a single group", where, one.Name)
 			}
 			if !known {
 				return fmt.Errorf("%s: %s: unknown key: the keys of a group are id, run, each, array, lines-of, after, along, and the flags of \"filch submit\"", where, one.Name)
