@@ -305,6 +305,9 @@ func (n *Node) prepareAndSubmit(ctx context.Context, c *CommandJob, header *comm
 		err = fit.Admit(t, n.Members())
 	}
 	if err == nil {
+		err = n.checkCeilings(ctx, t)
+	}
+	if err == nil {
 		j, err = n.work.submitReplicated(ctx, c, s)
 	}
 	if err != nil {
@@ -374,6 +377,18 @@ func (n *Node) SubmitCalls(ctx context.Context, c CallJob) (*Job, error) {
 	t.Kind, t.Name, t.Durable = task.KindFunc, c.Function, c.Durable
 	j, err := n.work.table.Submit(ctx, home.Submission{Title: c.Title, Terms: t, Header: []byte(c.Function), Bodies: c.Args})
 	return (*Job)(j), err
+}
+
+// checkCeilings returns an error if the tasks of a job need more than the ceiling of their tenant allows.
+func (n *Node) checkCeilings(ctx context.Context, t *core.Terms) error {
+	if len(n.config.shares) == 0 {
+		return nil
+	}
+	var refusal string
+	if err := n.work.driver.Ask(ctx, func(c *core.Core) { refusal = c.Refusal(t).String() }); err != nil || refusal == "" {
+		return err
+	}
+	return errors.New(refusal)
 }
 
 // checkCallTerms validates the terms of calls. If this node does not have the function, it also excludes this node,

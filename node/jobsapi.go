@@ -274,10 +274,11 @@ func (n *Node) addProgress(ctx context.Context, j *home.Job, v *control.Job, mem
 	n.work.failover.DescribeReplicas(v, members)
 	var why, next []string
 	var running uint64
-	var passedOver string
+	var passedOver, notice string
 	var terms core.Terms
 	if n.work.driver.Ask(ctx, func(c *core.Core) {
 		running, why, passedOver = c.Running(j.ID, cores), c.WaitsFor(j.ID), c.PassedOver(j.ID)
+		notice = c.Notice(j.ID)
 		if terms, _ = c.Terms(j.ID); len(why) == 0 {
 			next = lastTaskWaitReasons(c, j.ID)
 		}
@@ -289,7 +290,7 @@ func (n *Node) addProgress(ctx context.Context, j *home.Job, v *control.Job, mem
 	if v.Running = max(0, int(running)-waiting); v.Running == 0 && busy != "" {
 		why = append(why, busy)
 	}
-	v.NextWaits, v.PassedOver = n.formatReasons(next...), passedOver
+	v.NextWaits, v.PassedOver, v.Notice = n.formatReasons(next...), passedOver, notice
 	if len(why) > 0 && j.Kind == task.KindProc {
 		if err := fit.Check(&terms, members).Err(); err != nil {
 			why = []string{err.Error()} // no member can run the job, so the other reasons do not matter

@@ -15,21 +15,23 @@ type entity struct {
 	q                *Queue
 	parent           *Group // the enclosing group; nil for the root
 	weight           int64
-	vruntime         int64 // virtual runtime: nanoseconds × defaultWeight ÷ weight, compared by difference
-	heapIndex        int   // index in the parent's heap; -1 if not queued
-	turnsOut         int   // turns taken and not yet settled by the job, or by all jobs below the group
-	inactive         bool  // inactive: not queued and without unsettled turns; vruntime keeps its last value
-	wantsTurn        bool  // the job has work for another turn; unused for groups
-	blockedByCeiling bool  // the job is blocked by a ceiling and listed in a Group.cappedJobs; unused for groups
-	pausedTurns      int32 // number of the job's paused turns (see Pause); unused for groups
-	savedLag         int64 // how far vruntime was below the parent's minVruntime on becoming inactive; ≤ 0
+	vruntime         int64  // virtual runtime: nanoseconds × defaultWeight ÷ weight, compared by difference
+	heapIndex        int32  // index in the parent's heap; -1 if not queued
+	serial           uint32 // the order of creation, which breaks ties; compared by difference
+	turnsOut         int    // turns taken and not yet settled by the job, or by all jobs below the group
+	inactive         bool   // inactive: not queued and without unsettled turns; vruntime keeps its last value
+	wantsTurn        bool   // the job has work for another turn; unused for groups
+	blockedByCeiling bool   // the job is blocked by a ceiling and listed in a Group.cappedJobs; unused for groups
+	pausedTurns      int32  // number of the job's paused turns (see Pause); unused for groups
+	savedLag         int64  // how far vruntime was below the parent's minVruntime on becoming inactive; ≤ 0
 	group            *Group
 	job              *Job
 }
 
 func (e *entity) setup(q *Queue, parent *Group, weight int64) {
 	e.q, e.parent, e.weight = q, parent, max(1, weight)
-	e.heapIndex = -1
+	q.lastSerial++
+	e.heapIndex, e.serial = -1, q.lastSerial
 	e.inactive = true
 	if parent != nil {
 		// A new job or group starts one slice in debt. Otherwise a stream of one-task jobs, each starting at the
@@ -53,7 +55,7 @@ func (e *entity) settle(paid, used int64) {
 	for ; e.parent != nil; e = &e.parent.entity {
 		e.vruntime += e.toVruntime(used) - e.toVruntime(paid)
 		if e.heapIndex >= 0 {
-			e.parent.fix(e.heapIndex)
+			e.parent.fix(int(e.heapIndex))
 		}
 	}
 }
@@ -94,7 +96,7 @@ func (e *entity) dequeue() {
 	if p == nil || e.heapIndex < 0 {
 		return
 	}
-	p.remove(e.heapIndex)
+	p.remove(int(e.heapIndex))
 	if e.job != nil {
 		e.q.queuedJobs--
 	}
@@ -133,6 +135,7 @@ type Group struct {
 	share         Share             // guaranteed minimum and ceiling of each resource; see SetShare
 	scaledMin     []int64           // share.Min, scaled down to fit the capacity
 	resourcesHeld []int64           // amount of each resource held by turns below the group
+	reservedFor   map[int]*Job      // the job for which room under the ceiling is reserved, by resource
 	cappedJobs    []*Job            // jobs dequeued because another turn would exceed this group's ceiling
 }
 
@@ -254,9 +257,9 @@ func (j *Job) updateQueued() {
 // turn uses the heap while the caller holds its lock.
 
 func (g *Group) push(e *entity) {
-	e.heapIndex = len(g.heap)
+	e.heapIndex = int32(len(g.heap))
 	g.heap = append(g.heap, e)
-	g.up(e.heapIndex)
+	g.up(int(e.heapIndex))
 }
 
 func (g *Group) remove(i int) {
@@ -278,12 +281,20 @@ func (g *Group) fix(i int) {
 	}
 }
 
-func (g *Group) less(i, j int) bool { return g.heap[i].vruntime-g.heap[j].vruntime < 0 }
+func (g *Group) less(i, j int) bool { return g.heap[i].precedes(g.heap[j]) }
+
+// precedes reports whether e is served before its sibling: it has received less, or as much and is older.
+func (e *entity) precedes(sibling *entity) bool {
+	if ahead := e.vruntime - sibling.vruntime; ahead != 0 {
+		return ahead < 0
+	}
+	return int32(e.serial-sibling.serial) < 0
+}
 
 func (g *Group) swap(i, j int) {
 	h := g.heap
 	h[i], h[j] = h[j], h[i]
-	h[i].heapIndex, h[j].heapIndex = i, j
+	h[i].heapIndex, h[j].heapIndex = int32(i), int32(j)
 }
 
 func (g *Group) up(i int) {

@@ -179,7 +179,7 @@ func shareOf(j *Job) float64 {
 func checkHeap(t *testing.T, g *Group, seed uint64) {
 	t.Helper()
 	for i, e := range g.heap {
-		if e.heapIndex != i || e.inactive {
+		if int(e.heapIndex) != i || e.inactive {
 			t.Fatalf("seed %d: a queued entity at %d says %d, away %v", seed, i, e.heapIndex, e.inactive)
 		}
 		if i > 0 && g.less(i, (i-1)/2) {

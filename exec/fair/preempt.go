@@ -64,13 +64,6 @@ func (j *Job) Below(r int) bool {
 	return true
 }
 
-// Precedes reports whether another turn of j fits within its share of resource r while another turn of x does not. It
-// compares the two at the level where they, or their groups, are siblings.
-func (j *Job) Precedes(r int, x *Job) bool {
-	a, b := siblingAncestors(&j.entity, &x.entity)
-	return a != b && float64(a.amountHeld(r)+j.need(r)) <= a.entitlement(r) && float64(b.amountHeld(r)+x.need(r)) > b.entitlement(r)
-}
-
 // Excess returns the factor by which the job exceeds its share of resource r. It is the product of held ÷ share over
 // the job and its enclosing groups, or 0 if any of them is within its share.
 func (j *Job) Excess(r int) float64 {

@@ -11,7 +11,8 @@
 // # Rules
 //
 // Each level of the tree is ordered by virtual runtime, which is service × 1024 ÷ weight, as in the Linux kernel's CFS
-// (kernel/sched/fair.c). Take descends from the root, choosing the child with the least virtual runtime at each level.
+// (kernel/sched/fair.c). Take descends from the root, choosing the child with the least virtual runtime at each level,
+// and the older child in a tie.
 // A turn is charged at every level as soon as it is taken, for one slice or the job's usual task duration, whichever is
 // longer. The charge is corrected when the turn is settled. Charging only afterwards would give one job all the workers
 // that ask at the same time (scx_flatcg). Renew settles a turn and extends it if no other job is further behind.
@@ -31,7 +32,8 @@
 // priority regardless of weights, starting with the group that holds the smallest fraction of its minimum, as in
 // Hadoop's Fair Scheduler. A job is not queued if its next turn would exceed a ceiling. If the caller charges time ×
 // Part(needs), the queue provides dominant resource fairness over time (Ghodsi et al., NSDI 2011). Running turns may be
-// preempted in favour of a job that is below its share (preempt.go).
+// preempted in favour of a job that is below its share (preempt.go). A Line orders the jobs that wait for a resource
+// which turns cannot share over time (line.go).
 //
 // # Invariants
 //
@@ -59,9 +61,10 @@ import (
 type Queue struct {
 	root         Group
 	slice        time.Duration
-	queuedJobs   int   // number of queued jobs
-	turnsOut     int   // number of turns that have been taken and not yet settled
-	prepaidNanos int64 // nanoseconds charged in advance for the unsettled turns
+	queuedJobs   int    // number of queued jobs
+	turnsOut     int    // number of turns that have been taken and not yet settled
+	lastSerial   uint32 // the serial of the newest entity
+	prepaidNanos int64  // nanoseconds charged in advance for the unsettled turns
 
 	groupsWithMinOrCeiling []*Group // groups that have a minimum or a ceiling
 	capacity               []int64  // capacity of each resource; unknown if missing or less than 1

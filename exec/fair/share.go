@@ -171,12 +171,38 @@ func (j *Job) need(r int) int64 {
 func (j *Job) Capped() *Group {
 	for g := j.parent; g != nil && j.resourcesPerTurn != nil; g = g.parent {
 		for r, most := range g.share.Max {
-			if need := j.need(r); need > 0 && (r == 0 || j.pausedTurns == 0) && most >= 0 && g.Held(r)+need > most {
+			if need := j.need(r); need > 0 && (r == 0 || j.pausedTurns == 0) && most >= 0 && g.Held(r)+g.reservedAgainst(j, r)+need > most {
 				return g
 			}
 		}
 	}
 	return nil
+}
+
+// Reserve keeps room for one turn of j under the group's ceiling for resource r. A nil j ends the reservation.
+func (g *Group) Reserve(r int, j *Job) {
+	if g.reservedFor[r] == j {
+		return
+	}
+	if g.reservedFor == nil {
+		g.reservedFor = make(map[int]*Job)
+	}
+	g.reservedFor[r] = j
+	g.requeueCapped()
+}
+
+// reservedAgainst returns how much of resource r a job must leave unused under the group's ceiling. A paused turn may
+// always resume, because it may hold something that the reserving job needs.
+func (g *Group) reservedAgainst(j *Job, r int) int64 {
+	if other := g.reservedFor[r]; other != nil && other != j && j.pausedTurns == 0 {
+		return other.need(r)
+	}
+	return 0
+}
+
+// IsIn reports whether the job or group is g or lies below it.
+func (e *entity) IsIn(g *Group) bool {
+	return e.group == g || e.parent != nil && e.parent.IsIn(g)
 }
 
 // Lacks returns an enclosing group that holds less than its minimum of a resource that the job needs, or nil.
@@ -284,10 +310,9 @@ func (q *Queue) nextBelowMin() (next *Job) {
 // nextJobNeeding returns the least served queued job below the group that needs resource r and is not blocked by a
 // ceiling, or nil.
 func (g *Group) nextJobNeeding(r int) (next *Job) {
-	least := int64(math.MaxInt64)
+	var least *entity
 	for _, e := range g.heap {
-		behind := e.vruntime - g.minVruntime // compared by difference, as virtual times may wrap around
-		if next != nil && behind >= least {
+		if next != nil && least.precedes(e) {
 			continue
 		}
 		j := e.job
@@ -295,7 +320,7 @@ func (g *Group) nextJobNeeding(r int) (next *Job) {
 			j = e.group.nextJobNeeding(r)
 		}
 		if j != nil && j.need(r) > 0 && j.Capped() == nil {
-			next, least = j, behind
+			next, least = j, e
 		}
 	}
 	return next

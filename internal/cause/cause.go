@@ -66,6 +66,8 @@ var (
 	Placement       = define("placement", "") // the Detail describes a task.Bar
 	UnknownFunction = define("unknown_function", "the node does not have this function")
 	NotEnough       = define("not_enough", "not enough %s")
+	AboveCeiling    = define("above_ceiling", "") // the Detail names the tenant and the amounts
+	AtCeiling       = define("at_ceiling", "")    // the Detail names the tenant and the amounts
 	NotFree         = define("not_free", "not enough %s free")
 	CannotStartJob  = define("cannot_start_job", "earlier tasks of this job could not start on the node")
 	NoDir           = define("no_dir", "the node does not have the job's directory")

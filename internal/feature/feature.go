@@ -46,6 +46,7 @@ var (
 	Consent      = ofNodes("consent", "tell a missing file from a withheld one, and let its user share that file", fourth)
 	Retention    = ofNodes("retention", "keep the result of a call while it is wanted, and serve its parts", fourth)
 	SlowLinks    = ofNodes("slow-links", "compress files, or refer a node to another one that has them", announced)
+	Bids         = ofNodes("bids", "let tasks that wait on other nodes compete for its resources", announced)
 	Requirements = ofNodes("requirements", "read the labels of features", announced)
 	Takeover     = ofNodes("takeover", "take part in an automatic takeover", announced)
 )

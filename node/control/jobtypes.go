@@ -144,6 +144,8 @@ type Job struct {
 	NextWaits string `json:"next_waits,omitempty"`
 	// PassedOver names the idle nodes that get none of the waiting tasks because faster nodes will finish them sooner.
 	PassedOver string `json:"passed_over,omitempty"`
+	// Notice is set if tasks of the job have run with fewer cores than they asked for.
+	Notice string `json:"notice,omitempty"`
 	// Sender is the node that sent the job's files, if any. Results counts the tasks whose results are waiting for that
 	// node to fetch them.
 	Sender  string `json:"sender,omitempty"`
@@ -281,6 +283,7 @@ type Explanation struct {
 	Peers    []Peer    `json:"peers"` // the nodes that Story mentions, as the home node sees them now
 	// NotBegun explains why no task of the job has started yet. It is empty if some have or the reason is unknown.
 	NotBegun string `json:"not_begun,omitempty"`
+	Notice   string `json:"notice,omitempty"` // as in Job
 	// Unable lists the idle nodes that cannot run the task, grouped by reason. It is set only while the task waits.
 	Unable []Unable `json:"unable"`
 	// Hopeless explains why no node can currently run the task. It is empty if some node can.

@@ -43,6 +43,17 @@ func Unpreferred(prefer []string, members []control.Member) string {
 	return fmt.Sprintf("--prefer: no node has the label %s, so commands start on any node: add it to nodes with filch up --label %s", joinNames(lacked), lacked[0])
 }
 
+// Reduced returns a notice if every member that is large enough for a job's tasks is cordoned or not lending, so that
+// smaller members will run them. Otherwise it returns "".
+func Reduced(t *core.Terms, members []control.Member) string {
+	narrow := *t
+	narrow.Needs.Cores = 0
+	if Check(t, members).Able == 0 || UsableCores(t, members, nil) > 0 || UsableCores(&narrow, members, nil) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("--cores %v: every node with that many cores is cordoned or not lending, so commands get fewer cores until one is available", t.Needs.Cores)
+}
+
 // anyMayHaveLabel reports whether any member has a label that satisfies like, or might have one because it has not
 // announced itself yet.
 func anyMayHaveLabel(members []control.Member, like func(label string) bool) bool {

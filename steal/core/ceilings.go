@@ -5,10 +5,10 @@ import (
 	"hash/fnv"
 	"slices"
 	"sort"
-	"strings"
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 )
 
 // This file enforces tenant ceilings (Config.Shares) across the cluster. Every node enforces them for the tasks that it
@@ -56,6 +56,7 @@ type HomeUse struct {
 
 // A ceiling is the cluster-wide limit on one resource for one tenant.
 type ceiling struct {
+	limitLine
 	share         *task.Share
 	limit         task.Need // the resource and its limit
 	gossipKey     uint32
@@ -77,13 +78,16 @@ type remoteCeilingUse struct {
 func (c *home) initCeilings() {
 	for k := range c.cfg.Shares {
 		s := &c.cfg.Shares[k]
-		if top, _, _ := strings.Cut(s.Tenant, "/"); top == task.OwnTenant || top == task.PeersTenant {
+		if isBuiltInTenant(s.Tenant) {
 			continue
 		}
 		for _, most := range s.Max {
 			h := fnv.New32a()
 			h.Write([]byte(s.Tenant + "\x00" + most.Name))
-			c.ceilings = append(c.ceilings, &ceiling{share: s, limit: most, gossipKey: h.Sum32(), lastStartAt: c.now, lastBlockedAt: c.now - ceilingWaiterTTL})
+			x := &ceiling{share: s, limit: most, gossipKey: h.Sum32(), lastStartAt: c.now, lastBlockedAt: c.now - ceilingWaiterTTL}
+			x.need = x.taskNeed
+			x.hasRoom = func(n task.Amount) bool { return c.roomUnderCeiling(x, n, 0) > 0 }
+			c.ceilings, c.limitLines = append(c.ceilings, x), append(c.limitLines, &x.limitLine)
 		}
 	}
 }
@@ -92,7 +96,7 @@ func (c *home) initCeilings() {
 // which may use the resources of their waiting parents; these are counted already.
 func (c *home) ceilingsFor(t *Terms) (all []*ceiling) {
 	for _, x := range c.ceilings {
-		if !t.Child && (t.As == x.share.Tenant || strings.HasPrefix(t.As, x.share.Tenant+"/")) && x.taskNeed(t) > 0 {
+		if !t.Child && isWithinTenant(t.As, x.share.Tenant) && x.taskNeed(t) > 0 {
 			all = append(all, x)
 		}
 	}
@@ -110,13 +114,6 @@ func (x *ceiling) taskNeed(t *Terms) task.Amount {
 	return t.Needs.Of(x.limit.Name)
 }
 
-// taskOrGangNeed returns how much of the limited resource is acquired at once: the need of one task, or of a whole
-// gang.
-func (x *ceiling) taskOrGangNeed(t *Terms) task.Amount {
-	n := task.Amount(max(1, t.Gang))
-	return min(x.taskNeed(t), MaxUse/n) * n
-}
-
 // localCeilingUse returns how much the local jobs hold under a tenant's resource limit. It includes the queued tasks of
 // a gang that has begun to collect its members.
 func (c *home) localCeilingUse(x *ceiling) task.Amount {
@@ -131,6 +128,7 @@ func (c *home) localCeilingUse(x *ceiling) task.Amount {
 func (j *job) addOutstandingTasks(n int64) {
 	j.outstanding += uint64(n)
 	j.noteLeasesChanged()
+	j.chargeLimitLines(n)
 	for _, x := range j.ceilings {
 		x.heldAmount += x.taskNeed(&j.terms) * task.Amount(n)
 		if n > 0 {
@@ -146,15 +144,15 @@ func (c *home) allowedByCeilings(j *job) uint64 {
 		return n // the whole gang is counted already
 	}
 	for _, x := range j.ceilings {
-		n = min(n, c.roomUnderCeiling(x, x.taskOrGangNeed(&j.terms))*uint64(max(1, j.terms.Gang)))
+		n = min(n, c.roomUnderCeiling(x, x.needAtOnce(&j.terms), x.reservedAgainst(j))*uint64(max(1, j.terms.Gang)))
 	}
 	return n
 }
 
 // roomUnderCeiling returns how many more tasks or gangs, each of which requires need, this home node may start under a
-// tenant's resource limit.
-func (c *home) roomUnderCeiling(x *ceiling, need task.Amount) uint64 {
-	self, held := c.cfg.ID, c.localCeilingUse(x)
+// tenant's resource limit, beside an amount that is reserved for another of its jobs.
+func (c *home) roomUnderCeiling(x *ceiling, need, reserved task.Amount) uint64 {
+	self, held := c.cfg.ID, c.localCeilingUse(x)+reserved
 	left := x.limit.Amount - held
 	for _, o := range x.remoteUses {
 		left -= o.heldAmount
@@ -201,11 +199,11 @@ func (c *home) Uses() (all []Use) {
 	next := make(map[*ceiling]task.Amount)
 	for j := range c.representativeJobs() {
 		for _, x := range j.ceilings {
-			need := x.taskOrGangNeed(&j.terms)
-			if j.paused || j.gang.isGathering || next[x] > 0 || need > x.limit.Amount {
+			need := x.needAtOnce(&j.terms)
+			if j.paused || j.gang.isGathering || next[x] > 0 || x.reservedAgainst(j) > 0 || need > x.limit.Amount {
 				continue
 			}
-			if c.roomUnderCeiling(x, need) == 0 {
+			if c.roomUnderCeiling(x, need, 0) == 0 {
 				x.lastBlockedAt = c.now
 			}
 			if c.now-x.lastBlockedAt < ceilingWaiterTTL {
@@ -236,31 +234,29 @@ func (c *home) setRemoteCeilingUses(list []HomeUse) {
 	}
 	c.serveOffersSoon()
 	c.recheckEntitlement()
+	c.bidSoonIfWaiting()
 }
 
 // ceilingWaitReason describes the tenant's resource limit that blocks the next task of a local job, or returns "" if
 // none does.
-func (c *home) ceilingWaitReason(j *job) string {
+func (c *Core) ceilingWaitReason(j *job) string {
+	if why := j.ceilingExcess(); why != cause.None {
+		return why.String()
+	}
 	for _, x := range j.ceilings {
-		need := x.taskOrGangNeed(&j.terms)
-		if j.gang.isGathering || c.roomUnderCeiling(x, need) > 0 {
+		need := x.needAtOnce(&j.terms)
+		if j.gang.isGathering || c.roomUnderCeiling(x, need, x.reservedAgainst(j)) > 0 {
 			continue
 		}
 		name, most := x.limit.Name, formatAmount(x.limit.Name, x.limit.Amount)
-		if need > x.limit.Amount && j.terms.Gang > 1 {
-			return fmt.Sprintf("%s: a gang of %d tasks needs %s, but the ceiling of tenant %s is %s, so it can never start (see filch up --share)", name, j.terms.Gang, formatAmount(name, need), x.share.Tenant, most)
-		}
-		if need > x.limit.Amount {
-			return fmt.Sprintf("%s: the task needs %s, but the ceiling of tenant %s is %s, so it can never start (see filch up --share)", name, formatAmount(name, need), x.share.Tenant, most)
-		}
 		held := c.localCeilingUse(x)
 		for _, o := range x.remoteUses {
 			held += o.heldAmount
 		}
-		if held+need <= x.limit.Amount {
+		if held+need+x.reservedAgainst(j) <= x.limit.Amount {
 			return fmt.Sprintf("%s: tenant %s is using %s of %s in the cluster, and the rest goes to its jobs on another node first", name, x.share.Tenant, formatAmount(name, held), most)
 		}
-		return fmt.Sprintf("%s: tenant %s is using %s in the cluster, and its ceiling is %s", name, x.share.Tenant, formatAmount(name, held), most)
+		return fmt.Sprintf("%s: tenant %s is using %s in the cluster, and its ceiling is %s", name, x.share.Tenant, formatAmount(name, held), most) + c.describeLimitLine(&x.limitLine, j)
 	}
 	return ""
 }

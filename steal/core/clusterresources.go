@@ -18,10 +18,25 @@ import (
 // Letting other home nodes lease licences for their own jobs was rejected. A licence would depend on two nested leases,
 // of which the outer must outlast the inner, and idle licences would have to be recalled.
 
-// allowedByClusterResources returns how many more tasks with these terms the cluster-wide resources allow.
-func (c *home) allowedByClusterResources(t *Terms) uint64 {
+// initClusterResources creates a line for each cluster-wide resource.
+func (c *home) initClusterResources() {
+	c.clusterResourceLines = make(map[string]*limitLine)
+	for _, s := range c.cfg.Has {
+		if task.IsClusterWide(s.Name) {
+			l := &limitLine{need: func(t *Terms) task.Amount { return t.Needs.Of(s.Name) }}
+			l.hasRoom = func(n task.Amount) bool {
+				has, used := c.clusterResourceUse(s.Name)
+				return used+n <= has && c.now >= c.startTime+LeaseTTL
+			}
+			c.clusterResourceLines[s.Name], c.limitLines = l, append(c.limitLines, l)
+		}
+	}
+}
+
+// allowedByClusterResources returns how many more tasks of a job the cluster-wide resources allow.
+func (c *home) allowedByClusterResources(j *job) uint64 {
 	n := uint64(1<<64 - 1)
-	for _, need := range t.Needs.Named {
+	for _, need := range j.terms.Needs.Named {
 		if !task.IsClusterWide(need.Name) {
 			continue
 		}
@@ -30,6 +45,7 @@ func (c *home) allowedByClusterResources(t *Terms) uint64 {
 			return 0
 		}
 		has, used := c.clusterResourceUse(need.Name)
+		used += c.clusterResourceLines[need.Name].reservedAgainst(j)
 		n = min(n, uint64(max(0, has-used)/max(1, need.Amount)))
 	}
 	return n
@@ -38,7 +54,7 @@ func (c *home) allowedByClusterResources(t *Terms) uint64 {
 // allowedByClusterLimits returns how many more tasks of a local job the cluster-wide resources and its tenant's
 // resource limits allow.
 func (c *home) allowedByClusterLimits(j *job) uint64 {
-	return min(c.allowedByClusterResources(&j.terms), c.allowedByCeilings(j))
+	return min(c.allowedByClusterResources(j), c.allowedByCeilings(j))
 }
 
 // clusterResourceUse returns the supply of a cluster-wide resource, and how much of it tasks on any node may be using.
@@ -58,16 +74,17 @@ func (c *home) clusterResourceUse(name string) (has, used task.Amount) {
 
 // clusterResourceWaitReason describes the cluster-wide resource that a job is waiting for, or returns "" if there is
 // none.
-func (c *home) clusterResourceWaitReason(t *Terms) string {
-	if c.allowedByClusterResources(t) > 0 {
+func (c *Core) clusterResourceWaitReason(j *job) string {
+	if c.allowedByClusterResources(j) > 0 {
 		return ""
 	}
 	if c.now < c.startTime+LeaseTTL {
 		return fmt.Sprintf("this node has just started, and resources that it assigned earlier may stay in use for %v", LeaseTTL)
 	}
-	for _, need := range t.Needs.ClusterWide() {
-		if has, used := c.clusterResourceUse(need.Name); has-used < need.Amount {
-			return fmt.Sprintf("%s: %v of %v in use", need.Name, used, has)
+	for _, need := range j.terms.Needs.ClusterWide() {
+		l := c.clusterResourceLines[need.Name]
+		if has, used := c.clusterResourceUse(need.Name); has-used-l.reservedAgainst(j) < need.Amount {
+			return fmt.Sprintf("%s: %v of %v in use", need.Name, used, has) + c.describeLimitLine(l, j)
 		}
 	}
 	return ""

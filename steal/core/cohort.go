@@ -7,6 +7,7 @@ import (
 	"sort"
 	"time"
 
+	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/cause"
 )
 
@@ -40,6 +41,7 @@ type cohort struct {
 type cohortKey struct {
 	termsText string
 	taskCount uint64
+	minCores  task.Amount
 	hasInputs bool // the tasks read files, which some peers may have already
 }
 
@@ -53,7 +55,7 @@ func (j *job) cohortKey() cohortKey {
 		}
 		j.termsKey = fmt.Sprintf("%#v %s", terms, dir)
 	}
-	return cohortKey{j.termsKey, j.taskCount, j.inputs != nil}
+	return cohortKey{j.termsKey, j.taskCount, j.minCores, j.inputs != nil}
 }
 
 // representedJobCount returns how many jobs a job from representativeJobs stands for, including itself.
@@ -85,6 +87,8 @@ func (c *Core) canJoinCohort(j *job) bool {
 	case j.usage.endedTasks > 0 || j.usage.descendantCores != 0 || j.usage.spawnsChildren || j.awaitingOwner.Len() > 0:
 		return false
 	case len(m.byReason) > 0 || len(m.triedTasks) > 0 || m.stayHomeUntil > 0:
+		return false
+	case j.isFirstUnderLimit():
 		return false
 	case t.hasPreferences() && c.now < j.arrivalTime(0)+preferenceTimeout:
 		return false

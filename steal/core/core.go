@@ -101,6 +101,11 @@ type home struct {
 	nextGatherAt time.Duration // the earliest time at which another gang may begin to collect its members
 	ceilings     []*ceiling    // the cluster-wide resource limits of tenants
 	retryDelays  retryHeap     // failed tasks that are waiting to be retried
+
+	limitLines           []*limitLine // the lines of the ceilings, and then those of the cluster-wide resources
+	clusterResourceLines map[string]*limitLine
+	bidder               bidder
+	hasPendingTurns      bool // some downlink has unanswered offers for particular jobs
 }
 
 // A holder holds the state of the tasks that peers have granted to this node, with one uplink per grantor.
@@ -182,7 +187,9 @@ func New(cfg Config, now time.Duration) *Core {
 	c.reclaimer.core, c.descendants.core = c, c
 	c.thief.init()
 	c.speeds.init(&cfg)
+	c.bidder = bidder{nextRoundAt: never, invitedAt: make(map[PeerID]time.Duration)}
 	c.initCeilings()
+	c.initClusterResources()
 	c.openConfiguredAccounts()
 	c.cordoned = cfg.Cordoned
 	c.restoreJobs(cfg.Restored)
@@ -248,9 +255,11 @@ func (c *Core) Step(now time.Duration, ev Event) []Effect {
 	case Members:
 		c.setMembers(ev.List)
 		c.recheckStartFailuresSoon()
+		c.bidSoonIfWaiting()
 	case SettlingMembers:
 		c.setMembersKeepLifelines(ev.List)
 		c.recheckStartFailuresSoon()
+		c.bidSoonIfWaiting()
 	case Resize:
 		c.resize(ev.Cores)
 		c.recheckStartFailuresSoon()
@@ -300,9 +309,19 @@ func (c *Core) Step(now time.Duration, ev Event) []Effect {
 	c.reportAbortedGangRuns()
 	c.checkGangs()
 	c.recheckStartFailures()
+	c.updateLimitLines()
 	c.dispatch()
+	c.answerTurns()
 	c.formCohorts()
 	c.serveOffers()
+	c.sendBidsIfDue()
+	for _, u := range c.activeUplinks {
+		c.handBackTasksWithoutRoom(u)
+		c.reportStandings(u)
+	}
+	if c.updateLimitLines() {
+		c.wakeAt(c.now) // the next job may have room already
+	}
 	for c.releaseStaleReservations() { // the reserving task was stolen, or can no longer start
 		c.dispatch()
 	}
@@ -336,6 +355,7 @@ func (c *Core) tick(beats bool) {
 		c.maintainLink(u, beats)
 		u.probeHomeIfDue()
 		u.handBackLateReclaimTasks()
+		c.expireTurns(u)
 	}
 	c.activeUplinks = slices.DeleteFunc(c.activeUplinks, func(u *uplink) bool { u.inActiveList = !u.isIdle(); return !u.inActiveList })
 	c.checkStealTimeout()
@@ -361,6 +381,9 @@ func (c *Core) tick(beats bool) {
 func (c *Core) handleFrame(ev Received) {
 	if m, ok := ev.Frame.Msg.(Invite); ok && m.Reclaim != nil {
 		c.reclaimer.handleInvite(ev.From, m.Reclaim)
+		return
+	} else if ok && m.HasBids {
+		c.awaitBids(ev.From)
 		return
 	} else if ok && m.Service > 0 {
 		c.handleCatchUpInvite(ev.From, m)

@@ -32,6 +32,8 @@
 //	lifeline     one of a few fixed peers at which an idle thief leaves a standing offer
 //	relay        a member that asks for work on behalf of nearby thieves in a large cluster
 //	service      the cores that a job holds in the whole cluster, divided by its weight
+//	bid          a queued job's request to compete on another machine, which involves no lease
+//	line         the order in which jobs get a resource that is short
 //	tried task   a task that failed to start on some node and has no outcome yet
 //
 // # Guarantees
@@ -54,6 +56,7 @@
 //	      Report              outcomes, and ends without an outcome
 //	      StartAsk            asks whether a suspect or gang member may start
 //	      Offer, Withdraw     announce and retract room for tasks
+//	      Standings           report what the grantor's bids wait for
 //	down: Ack                 renews the lease of each lane
 //	      Grant               leases pieces; numbered within the epoch
 //	      Drop                stop and forget these pieces
@@ -61,6 +64,7 @@
 //	      Recall              hand back the tasks that have not started, or that are stalled
 //	      Recorded, StartOK   answer Report and StartAsk
 //	      NoWork, News        answer Offer
+//	      Bids                let queued tasks compete for the holder's resources
 //	      Refused             closes the epoch
 //
 // At a holder, a piece is unstarted, running or sub-granted. It then becomes ended (it has an outcome), killed, lost or
@@ -200,6 +204,10 @@
 // or memory than are free, resources are reserved for it as they become free (reserve.go). If a job has an owner, a
 // `filch run`, the owner executes the tasks that start on the home node (owner.go).
 //
+// A waiting task competes for a machine in the same way wherever it was submitted. If a free core is not enough for it,
+// its home node bids on the machines that fit (bids.go, turns.go). A line decides who gets memory, a device or room under
+// a limit next (lines.go, limitlines.go). Requests that no machine can meet are reduced or refused (feasible.go).
+//
 // A job can prefer some of the nodes that may run it (prefer.go), and can limit the rate at which its tasks start
 // (ratelimit.go). A cluster-wide resource is counted by the home node that has it (clusterresources.go). Home nodes
 // jointly enforce the ceilings of tenants (ceilings.go). Tasks can be required to start together (gang.go), and
@@ -221,7 +229,7 @@
 //
 // A home node weighs as much as its heaviest job, but never more than a job of nice 0. A tenant that the nodes declare
 // has its weight once, however many home nodes have its jobs (accounts.go). Only the top level of tenants and only
-// cores are shared in this way; nested weights, minima and memory apply on each machine. No grant depends on the
+// cores are shared in this way; each machine divides its other resources by the same weights. No grant depends on the
 // estimate of a fair share that users see (fairshare.go).
 //
 // # Explaining

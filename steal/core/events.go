@@ -213,6 +213,10 @@ type Member struct {
 	Speed  int32         // the announced speed of a core, in thousandths of a reference core's; 0 if unknown
 	Labels []string      // the member's labels as "key=value"; see Config.Labels
 	Has    []task.Supply // named resources, as in Config.Has
+	Memory int64         // bytes available to tasks; 0 if unknown
+
+	IsClosed  bool // the member is cordoned, or is not lending its cores
+	TakesBids bool // the member has feature.Bids
 }
 
 func (Tick) event()          {}

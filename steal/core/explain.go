@@ -198,7 +198,10 @@ func (c *Core) jobWaitReasons(j *job) (why []string, beginsWithExclusion bool) {
 		return []string{describeExclusion(cause.CannotStartJob), c.notStolenReason(j.id)}, true
 	}
 	local, isExcluded := c.localWaitReasons(&j.terms, j.tenant)
-	return append(append(why, local...), cmp.Or(c.PassedOver(j.id), c.notStolenReason(j.id))), isExcluded && len(why) == 0
+	if !isExcluded && c.waitsForLargerMachine(j) {
+		local, isExcluded = []string{describeExclusion(tooFewCores)}, true
+	}
+	return append(append(why, local...), cmp.Or(c.remoteWaitReason(j), c.PassedOver(j.id), c.notStolenReason(j.id))), isExcluded && len(why) == 0
 }
 
 const (
@@ -215,8 +218,8 @@ func (c *Core) jobLimitReason(j *job) string {
 		return reasonPaused
 	case j.allowedByRate() == 0:
 		return fmt.Sprintf("the job's --rate allows one task start every %v", j.terms.Every)
-	case c.clusterResourceWaitReason(&j.terms) != "":
-		return c.clusterResourceWaitReason(&j.terms)
+	case c.clusterResourceWaitReason(j) != "":
+		return c.clusterResourceWaitReason(j)
 	case c.ceilingWaitReason(j) != "":
 		return c.ceilingWaitReason(j)
 	case j.terms.Gang > 0:
@@ -239,42 +242,48 @@ func (c *Core) WaitsForCores(id JobID) bool {
 // running it. x is nil if the job has no tenant yet.
 func (c *Core) localWaitReasons(t *Terms, x *tenant) (why []string, isExcluded bool) {
 	bar := c.exclusionReason(t)
+	if x != nil {
+		bar = cmp.Or(bar, c.ceilingShortfall(x.jobID.Home, t))
+	}
 	if c.isCordonedFor(t) {
 		bar = cause.Cordoned
 	}
 	if bar != cause.None {
 		return []string{describeExclusion(bar)}, true
 	}
-	return c.noRoomReasons(t, x), false
+	return c.noRoomReasons(t, x, "this node"), false
 }
 
 func describeExclusion(why cause.Cause) string { return "this node cannot run it: " + why.String() }
 
 // noRoomReasons returns the reasons why this machine has no room for a task, or nil if it has room. x may be nil.
-func (c *machine) noRoomReasons(t *Terms, x *tenant) []string {
+// node is what the reasons call this node.
+func (c *machine) noRoomReasons(t *Terms, x *tenant, node string) []string {
 	switch {
 	case c.cores == 0:
 		return []string{"this process has no cores for tasks"}
 	case c.tooManyBlockedRuns() && !t.Child:
-		return []string{fmt.Sprintf("tasks on this node are blocked on other tasks, and %v extra cores are already in use in their place", -c.unallocatedCores())}
+		return []string{fmt.Sprintf("tasks on %s are blocked on other tasks, and %v extra cores are already in use in their place", node, -c.unallocatedCores())}
 	case c.waitsForMemory(t):
 		return []string{cause.LowMemory.String()}
 	case c.blockingScheduledTenant(t) != nil:
 		x := c.blockingScheduledTenant(t)
-		return []string{fmt.Sprintf("this node is reserving room for job %v, which starts in %v, and this task may take up to %v", x.jobID, max(0, x.startsAt-c.now).Round(time.Second), c.pessimisticRunTime(t).Round(time.Second))}
+		return []string{fmt.Sprintf("%s is reserving room for job %v, which starts in %v, and this task may take up to %v", node, c.jobName(x.jobID), max(0, x.startsAt-c.now).Round(time.Second), c.pessimisticRunTime(t).Round(time.Second))}
 	case x != nil && x.cappingGroup() != nil:
-		return []string{c.describeBlockingCeiling(x.cappingGroup(), x)}
+		return []string{c.describeBlockingCeiling(x.cappingGroup(), x, node)}
 	case c.blockingReserver(t) != nil:
 		r := c.blockingReserver(t)
-		return []string{fmt.Sprintf("this node is reserving freed resources for a task of job %v, which needs %v", r.jobID, r.terms.Needs)}
+		return []string{fmt.Sprintf("%s is reserving freed resources for a task of job %v, which needs %v", node, c.jobName(r.jobID), r.terms.Needs)}
 	case !c.fits(t):
-		return []string{c.describeResourceUse(c.lackingResource(t, 1, resCores))}
+		return []string{c.describeResourceUse(c.lackingResource(t, 1, resCores), node)}
+	case x != nil && x.isBehindWideTask:
+		return []string{node + " is reserving freed resources for a larger task that is ahead in line"}
 	}
 	return nil
 }
 
 // describeBlockingCeiling describes the resource limit of tenant group g that blocks the next task of tenant x.
-func (c *machine) describeBlockingCeiling(g *fair.Group, x *tenant) string {
+func (c *machine) describeBlockingCeiling(g *fair.Group, x *tenant, node string) string {
 	for k, need := range x.needs {
 		most := g.Ceiling(k)
 		if need == 0 || most < 0 || g.Held(k)+need <= most {
@@ -282,12 +291,15 @@ func (c *machine) describeBlockingCeiling(g *fair.Group, x *tenant) string {
 		}
 		name := c.resources[k].name
 		has := formatAmount(name, task.Amount(most))
-		if need > most {
-			return fmt.Sprintf("%s: the task needs %s, but the ceiling of tenant %s on this node is %s, so it can never start there (see filch up --share)", name, formatAmount(name, task.Amount(need)), g.Name(), has)
+		by := make(map[JobID]task.Amount)
+		for _, r := range slices.AppendSeq(slices.Clone(c.keptRooms), maps.Values(c.runs)) {
+			if r.tenant != nil && r.tenant.leaf.IsIn(g) {
+				by[r.tenant.jobID] += c.resourceNeed(r.tenant.terms, k)
+			}
 		}
-		return fmt.Sprintf("%s: tenant %s is using %s, and its ceiling on this node is %s", name, g.Name(), formatAmount(name, task.Amount(g.Held(k))), has)
+		return fmt.Sprintf("%s: tenant %s is using %s, and its ceiling on %s is %s, held by %s", name, g.Name(), formatAmount(name, task.Amount(g.Held(k))), node, has, c.describeHolders(by))
 	}
-	return fmt.Sprintf("tenant %s has reached its ceiling on this node", g.Name())
+	return fmt.Sprintf("the room under the ceiling of tenant %s on %s is reserved for another job", g.Name(), node)
 }
 
 // formatAmount formats an amount of a resource.
@@ -299,7 +311,7 @@ func formatAmount(name string, n task.Amount) string {
 }
 
 // describeResourceUse describes how much of resource k is in use on this node, and which job holds most of it.
-func (c *machine) describeResourceUse(k int) string {
+func (c *machine) describeResourceUse(k int, node string) string {
 	r := &c.resources[k]
 	used, has := r.used.String(), r.capacity.String()
 	switch k {
@@ -319,21 +331,91 @@ func (c *machine) describeResourceUse(k int) string {
 			}
 		}
 	}
-	most := slices.SortedFunc(maps.Keys(by), func(a, b JobID) int {
-		return cmp.Or(cmp.Compare(by[b], by[a]), cmp.Compare(a.Home, b.Home), cmp.Compare(a.Seq, b.Seq))
-	})
-	text := fmt.Sprintf("%s: %s of %s on this node in use", r.name, used, has)
-	if len(most) > 0 && by[most[0]] > 0 {
-		text += " by "
-		if as := c.tenantPathOf(most[0]); as != "" {
-			text += as + ", "
-		}
-		text += most[0].String()
+	for _, room := range c.keptRooms {
+		by[room.tenant.jobID] += c.resourceNeed(room.tenant.terms, k)
 	}
-	if len(most) > 1 {
-		text += fmt.Sprintf(" and %d more", len(most)-1)
+	text := fmt.Sprintf("%s: %s of %s on %s in use", r.name, used, has, node)
+	if holders := c.describeHolders(by); holders != "" {
+		text += " by " + holders
 	}
 	return text
+}
+
+// describeHolders names the job that holds the largest amount, and counts the others. It returns "" if none holds any.
+func (c *machine) describeHolders(by map[JobID]task.Amount) string {
+	maps.DeleteFunc(by, func(_ JobID, n task.Amount) bool { return n == 0 })
+	if len(by) == 0 {
+		return ""
+	}
+	most := slices.MinFunc(slices.Collect(maps.Keys(by)), func(a, b JobID) int {
+		return cmp.Or(cmp.Compare(by[b], by[a]), cmp.Compare(a.Home, b.Home), cmp.Compare(a.Seq, b.Seq))
+	})
+	text := c.jobName(most)
+	if as := c.tenantPathOf(most); as != "" {
+		text = as + ", " + text
+	}
+	if len(by) > 1 {
+		text += fmt.Sprintf(" and %d more", len(by)-1)
+	}
+	return text
+}
+
+// describeLimitLine returns the end of a sentence that names the jobs which stand in the way of j under a limit. l may
+// be nil.
+func (c *Core) describeLimitLine(l *limitLine, j *job) (text string) {
+	by := make(map[JobID]task.Amount)
+	for _, d := range append([]*downlink{c.localHolds}, c.activeDownlinks...) {
+		for _, id := range d.jobIDs {
+			if o := c.jobs[id]; o != nil && slices.ContainsFunc(o.limitPlaces, func(p limitPlace) bool { return p.line == l }) {
+				by[id] = l.need(&o.terms) * task.Amount(o.outstanding)
+			}
+		}
+	}
+	if holders := c.describeHolders(by); holders != "" {
+		text = ", held by " + holders
+	}
+	if l.reservedAgainst(j) > 0 {
+		text += ", and job " + c.jobName(l.first.id) + " is next"
+	}
+	return text
+}
+
+// nameOf returns the name of a node, or its ID if the name is unknown.
+func (c *peerSelector) nameOf(p PeerID) string {
+	m, _ := c.cluster.find(p)
+	return cmp.Or(m.Name, string(p))
+}
+
+// jobName returns the ID of a job as users write it, with the name of its home node.
+func (c *machine) jobName(id JobID) string {
+	return JobID{PeerID(c.provider.nameOf(id.Home)), id.Seq}.String()
+}
+
+// maxExplainedMachines limits the other machines that the explanation of a wait describes.
+const maxExplainedMachines = 3
+
+// remoteWaitReason returns what a job waits for on the machines that have its bid, or "" if none has reported that. A
+// job deep in a queue has no bid, and waits for the same as the first job of its cohort.
+func (c *Core) remoteWaitReason(j *job) string {
+	var all []string
+	for _, d := range c.activeDownlinks {
+		s := d.bids.standingOf(j.id)
+		if s == nil && j.cohort != nil {
+			s = d.bids.standingOf(j.cohort.members[0].id)
+		}
+		switch {
+		case s == nil || s.Why == cause.None || !d.isConnected() || !d.bids.hasBid(s.Job):
+		case s.Wait < 0:
+			all = append(all, c.nameOf(d.peer)+" cannot run it: "+s.Why.String())
+		default:
+			all = append(all, s.Why.String())
+		}
+	}
+	slices.Sort(all)
+	if more := len(all) - maxExplainedMachines; more > 0 {
+		all = append(all[:maxExplainedMachines], fmt.Sprintf("other nodes (%d) have no room either", more))
+	}
+	return strings.Join(all, "; ")
 }
 
 // tenantPathOf returns Terms.As of a job that has running tasks, or "".
@@ -484,15 +566,20 @@ func (c *Core) Lacking(id JobID) (t Terms, lacks []Lack, ok bool) {
 		return t, nil, ok
 	}
 	for _, d := range c.activeDownlinks {
-		k := slices.IndexFunc(d.dirProofs, func(p dirProof) bool {
-			return p.refusalCount > 0 && p.state != proofVerified && (p.job == id || p.job.Home == id.Home && p.dir.Path == t.Where.Dir.Path)
-		})
-		if k < 0 {
-			continue
-		}
-		if why := d.dirProofs[k].reason; why != cause.NoAnswer && why != cause.TooManyProofs {
+		if why := d.missingDirReason(id, &t); why != cause.None {
 			lacks = append(lacks, Lack{d.peer, why})
 		}
 	}
 	return t, lacks, ok
+}
+
+// missingDirReason returns the reason that the peer has given for lacking a job's directory, or cause.None.
+func (d *downlink) missingDirReason(id JobID, t *Terms) cause.Cause {
+	k := slices.IndexFunc(d.dirProofs, func(p dirProof) bool {
+		return t.Where.Dir != nil && p.refusalCount > 0 && p.state != proofVerified && p.appliesTo(id, t)
+	})
+	if k < 0 || d.dirProofs[k].reason == cause.NoAnswer || d.dirProofs[k].reason == cause.TooManyProofs {
+		return cause.None
+	}
+	return d.dirProofs[k].reason
 }

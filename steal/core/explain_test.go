@@ -238,8 +238,8 @@ func TestAJobSaysWhatItWaitsFor(t *testing.T) {
 	node := b.nodes["node"]
 	for _, j := range node.allJobs {
 		want := map[string]string{
-			"another":   "gpu: tenant lab is using 2 in the cluster, and its ceiling is 2",
-			"too many":  "gpu: the task needs 3, but the ceiling of tenant lab is 2, so it can never start (see filch up --share)",
+			"another":   "gpu: tenant lab is using 2 in the cluster, and its ceiling is 2, held by lab/vision, node/1.1",
+			"too many":  "", // it was refused
 			"own":       "gpu: 3 of 3 on this node in use by lab/vision, " + node.allJobs[0].id.String() + " and 1 more",
 			"elsewhere": "this node cannot run it: the node is not listed in --on; no other node is asking for work",
 		}[j.terms.Name]

@@ -231,8 +231,12 @@ func (c *Core) overridesFinishTime(src *taskSource, d *downlink, offer *Offer) b
 		return true
 	case src.job != nil && t != &src.job.terms: // the job's preferences apply
 		return true
+	case src.job != nil && t.needsBids() && src.job.outstanding == 0 && c.now-src.job.unservedSince() >= oversubscribeDelay:
+		return true // the forecast counts single cores, and no faster machine has found room for such a task
+	case offer != nil && offer.isTurn():
+		return true // faster machines have had the same bid
 	case offer == nil:
-		return c.isOversubscribing()
+		return c.isOversubscribing() || c.isInShortLine(src.job.tenant)
 	}
 	m, _ := c.cluster.find(d.peer)
 	asksForOthers := m.Cores > 0 && offer.Cores > m.Cores

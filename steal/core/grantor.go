@@ -59,6 +59,7 @@ type downlink struct {
 
 	offers         []pendingOffer // the peer's unanswered offers
 	lastOffer      Offer          // the last offer, which shows the peer's capabilities
+	bids           bidLink
 	refusals       []pieceRefusal
 	dirProofs      []dirProof
 	waitReports    []waitReport
@@ -214,6 +215,10 @@ func (c *Core) handleHolderFrame(from PeerID, f *Frame) {
 		c.handleStartAsk(d, m.Piece)
 	case Proof:
 		d.handleProof(&m)
+		c.bidSoonIfWaiting()
+	case Standings:
+		d.bids.standings = m.List
+		c.bidSoon()
 	case Offer:
 		c.handleOffer(d, &m)
 	case Withdraw:
@@ -242,6 +247,8 @@ func (c *Core) handleHello(d *downlink, at epochStamp, seq uint64, m *Hello) {
 	d.lastReceivedSeq = [2]uint64{seq, 0}
 	d.offers, d.refusals, d.dirProofs = nil, nil, nil
 	d.sentSpeeds.version = 0
+	d.bids = bidLink{}
+	c.bidSoonIfWaiting()
 	d.distanceLevel = c.cluster.levelOf(d.peer)
 	d.pendingDrops, d.pendingGones, d.pendingRecorded, d.pendingRecalls, d.pendingYields = nil, nil, nil, nil, nil
 	d.receivedClaims, d.claimsFirstMessage, d.awaitsOwner = m.Claims, *m, false

@@ -155,6 +155,9 @@ func (c *Core) mayHedgeAt(j *job, i uint64, d *downlink) bool {
 	if !c.mayHedgeTask(j, i) || d.recentlyRefused(c.now, j.id, one) || slices.Contains(j.failures.avoidedNodes, d.peer) {
 		return false
 	}
+	if c.hasFewerCores(d.peer, j.minCores) {
+		return false
+	}
 	if slices.ContainsFunc(d.holdsOf(j.id), func(h hold) bool { _, ok := h.intersect(one); return ok }) {
 		return false
 	}

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"iter"
 	"slices"
 	"sort"
@@ -267,7 +268,7 @@ func (c *Core) handleGrant(u *uplink, m *Grant) {
 	}
 	conditional := c.thief.currentVictim == u.peer && c.thief.serviceLimit > 0
 	reclaimed := u.isReclaimOffer(m.Offer)
-	stale := c.thief.handleOfferGranted(c, u, m.Offer, m.Parts, m.Rest)
+	stale := u.turnIndex(m.Offer) < 0 && c.thief.handleOfferGranted(c, u, m.Offer, m.Parts, m.Rest)
 	c.thief.recordGrantService(c.now, u.peer, m.Service, conditional)
 	c.thief.recordWeight(u.peer, m.Weight)
 	c.thief.recordGrantWithoutService(u.peer, m)
@@ -331,7 +332,7 @@ func (c *Core) refusalReason(u *uplink, p *Part) cause.Cause {
 	case slices.Contains(p.Not, c.cfg.ID), !p.Anyway && c.jobFailsToStartLocally(p.Job):
 		return cause.CannotStartJob
 	}
-	return c.cannotRunReason(&p.Terms)
+	return cmp.Or(c.cannotRunReason(&p.Terms), c.ceilingShortfall(p.Job.Home, &p.Terms))
 }
 
 // startHeld starts the next piece of a job held from u, if its lease allows, and reports whether it did.

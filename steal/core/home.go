@@ -87,6 +87,12 @@ type job struct {
 	reclaim     reclaimState
 	tenant      *tenant    // the job's place in the fair-share tree; nil until it first has a task to start
 	ceilings    []*ceiling // the tenant's cluster-wide resource limits that apply to the job
+	limitPlaces []limitPlace
+
+	noBidsUntil map[PeerID]time.Duration // the peers whose last turn the job could not use
+	minCores    task.Amount              // machines with fewer cores get no tasks of the job (feasible.go)
+	notice      string                   // tells the submitter that tasks have got fewer cores than they asked for
+	refusal     cause.Cause              // why the job's tasks can never start
 }
 
 // A lostPiece is a piece that was lost together with its holder, which may still be running it.
@@ -102,6 +108,7 @@ func (c *home) addJob(id JobID, t Terms) *job {
 	c.jobs[id] = j
 	c.registerJob(j)
 	c.attachToAccount(j)
+	c.joinLimitLines(j)
 	c.trackChildJob(j)
 	if j.gang.waitingSince = c.now; t.Gang > 0 {
 		c.gangJobs = append(c.gangJobs, j)
@@ -177,6 +184,9 @@ func (c *home) addHold(j *job, d *downlink, h hold) {
 func (c *home) countHold(j *job, s Span) {
 	j.holdCounts.update(s, func(n uint8) uint8 { return n + 1 })
 	j.addOutstandingTasks(int64(s.Len()))
+	if j.terms.needsBids() {
+		c.bidSoon()
+	}
 	for _, r := range j.state.In(s) {
 		if r.Value == taskQueued || r.Value == taskNeedsOtherNode {
 			j.setState(r.Span, taskHeld)
@@ -191,6 +201,7 @@ func (c *home) uncountHold(j *job, s Span) {
 	if j.addOutstandingTasks(-int64(s.Len())); j.maxRunning() > 0 || len(j.terms.Needs.Named)+len(j.ceilings) > 0 || j.reclaim.grantedAt > 0 {
 		c.serveOffersSoon()
 		c.recheckEntitlement()
+		c.bidSoonIfWaiting()
 	}
 	for _, r := range j.holdCounts.In(s) {
 		if r.Value == 0 {
@@ -306,6 +317,7 @@ func (c *Core) startLocalTask(j *job) bool {
 		c.beginGathering(j, s.Lo)
 		a := j.issueAttempt(s.Len())
 		c.addHold(j, c.localHolds, hold{Span: s, attempt: a, suspect: susp, startRecorded: susp, knownStarted: true})
+		c.noteReduction(j, c.cfg.ID)
 		p := Piece{j.id, s, a}
 		j.logEvent(logEntry{Kind: logStarted, Span: s, Attempt: a, Peer: c.cfg.ID, Why: "the home node had a free core", Choice: Choice{Task: c.estimator.meanRunTime(&j.terms)}})
 		c.startRun(Run{Piece: p, Terms: j.terms, Suspect: susp, Fails: n.Fails, Safe: j.minRunBeforePreempt(r.Lo)}, j.arrivalTime(r.Lo))

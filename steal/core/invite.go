@@ -186,7 +186,7 @@ func (c *Core) inviteForSource(r *inviteRound, s *taskSource, first bool) {
 func (c *Core) hasMatchingOffer(s *taskSource) bool {
 	id := s.jobID()
 	return slices.ContainsFunc(c.offeringPeers, func(d *downlink) bool {
-		if !d.isWaitingForWork() || s.excludesPeer(d.peer) || d.offers[0].cannotRunReason(d.peer, s.terms) != cause.None {
+		if !d.isWaitingForWork() || s.excludesPeer(d.peer) || c.isTooSmallFor(d.peer, s) || d.offers[0].cannotRunReason(d.peer, s.terms) != cause.None {
 			return false
 		}
 		why := d.checkDirProof(id, s.terms)
@@ -252,7 +252,7 @@ func (v *inviter) forgetPeer(p PeerID) {
 
 // mayRun reports whether a member can run a task, as far as its announcements show.
 func (m *Member) mayRun(t *Terms) bool {
-	s := task.Site[PeerID]{ID: m.Peer, Kinds: m.Kinds, Labels: m.Labels, Cores: int(m.Cores), Has: m.Has}
+	s := task.Site[PeerID]{ID: m.Peer, Kinds: m.Kinds, Labels: m.Labels, Cores: int(m.Cores), Memory: m.Memory, Has: m.Has}
 	needs := &t.Needs
 	if m.Cores == 0 {
 		needs = nil // the member has not announced its resources

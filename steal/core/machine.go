@@ -27,10 +27,16 @@ type machine struct {
 
 	resources          []resource // capacity and usage of each resource
 	cores              int
-	namedResourceFreed bool          // a task has released a named resource since the last call of takeNamedResourceFreed
+	namedResourceFreed bool          // a task has released memory or a named resource since the last call of takeNamedResourceFreed
 	batchCheckAt       time.Duration // when to check for batches of calls that take longer than expected, or never
 	blockedCores       task.Amount   // cores that functions hold but leave idle
 	functionCores      task.Amount   // cores that functions hold
+
+	lines        []machineLine
+	usesLines    bool          // some tenant has had an account in a line
+	linesChanged bool          // a task that passes a line has started or ended since updateLines
+	owedCheckAt  time.Duration // reserveForOwedTask does nothing before this time
+	keptRooms    []*activeRun  // the resources that are kept for tasks which have yet to arrive (turns.go)
 
 	tenants          tenantTree
 	chargedTenant    *tenant // the tenant to charge for the task that is being started
@@ -49,12 +55,15 @@ type tenantWork interface {
 	isBlockedOnRoom() bool   // reports, after startNext has failed, whether the task is waiting for room
 	pendingStartAsks() int   // returns how many tasks that may have crashed a node have asked to start
 	hasAllowedSuspect() bool // reports whether a task that may have crashed a node is allowed to start
+	mayReserve() bool        // reports whether resources may be kept idle, or be reclaimed, for the tenant
 	beforeReserve()          // is called just before resources are reserved for the tenant
 }
 
 // A workProvider gives the machine access to the waiting work in the rest of the Core.
 type workProvider interface {
 	waitingTenants() []*tenant // returns the tenants that wait for room, least served first
+	tenantsInLines() []*tenant // returns the waiting tenants that have accounts in lines
+	nameOf(PeerID) string      // returns the name of a node, for messages
 	startChild() bool          // starts a task that a function on this node has spawned
 	startHeldChild() bool      // starts a spawned task that is held for a peer
 	startOwedCall() bool       // starts a held call that has waited for its share of the cores
@@ -95,6 +104,7 @@ func newMachine(m *stepContext, b workProvider) machine {
 	c := machine{stepContext: m, provider: b, runs: make(map[Piece]*activeRun), timesByKind: make(map[task.Kind]*KindTimes), batchCheckAt: never}
 	c.initResources()
 	c.initTenants()
+	c.initLines()
 	return c
 }
 
@@ -181,7 +191,7 @@ func (c *machine) wakeAtMemoryPressureEnd() {
 func (x *tenant) markWantsCore()            { x.leaf.SetWant(true) }
 func (x *tenant) cappingGroup() *fair.Group { return x.leaf.Capped() }
 
-// takeNamedResourceFreed reports whether a task has released a named resource since the previous call.
+// takeNamedResourceFreed reports whether a task has released memory or a named resource since the previous call.
 func (c *machine) takeNamedResourceFreed() (yes bool) {
 	yes, c.namedResourceFreed = c.namedResourceFreed, false
 	return yes

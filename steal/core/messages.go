@@ -127,6 +127,25 @@ type Outcome struct {
 	Host       PeerID        // the node that ran the tasks
 }
 
+// A Bid lets a job's queued tasks compete for the resources of another machine (bids.go).
+type Bid struct {
+	Job      JobID
+	Terms    Terms         // only the terms that decide the job's turn
+	Age      time.Duration // the time since the job was submitted
+	Tasks    uint32        // how many tasks could start now
+	Reserves bool          // the machine may keep resources idle for the job, and preempt commands for it
+	IsIdle   bool          // no task of the job is running anywhere
+}
+
+// A Standing is a machine's report on a Bid.
+type Standing struct {
+	Job JobID
+	// Wait estimates how long a task would wait with a reservation. It is 0 if the machine can make room at once, and
+	// negative if the machine refuses the job.
+	Wait time.Duration
+	Why  cause.Cause // what the task waits for, or why it is refused
+}
+
 // Messages from holder to grantor.
 type (
 	// Hello opens a connection (an epoch), and begins the list of all pieces that the holder has (the full set).
@@ -173,11 +192,15 @@ type (
 		// Functions holds the FunctionHash of each function that the thief can run. Empty means any function.
 		Functions []uint32
 		Waiting   time.Duration // how long the thief has had room
-		Free      []task.Need   // free amount of each of the thief's named resources, even if it is zero
+		Free      []task.Need   // free amount of each named resource, even if it is zero; see resourcesForOffer
 		// If not 0, the thief wants only the receiver's own jobs, and only those with less service (rivals.go).
 		Below     Service
 		Occupants []Occupant // the jobs on the thief's cores, if the receiver is reclaiming cores (reclaim.go)
+		// If For is set, the sender keeps room for one task of that job's Bid. Such an offer replaces no other.
+		For JobID
 	}
+	// Standings reports on all bids of the receiver.
+	Standings struct{ List []Standing }
 	// Withdraw cancels a standing offer.
 	Withdraw struct{ N uint64 }
 	// Proof answers a Challenge to show that the holder sees a job's directory. If the holder has no proof, Refused
@@ -261,7 +284,10 @@ type (
 		Surplus time.Duration
 		Service Service     // if not 0, the sender can run the work but is far below its share (catchup.go)
 		Reclaim *JobService // if set, this job wants cores that better served jobs occupy; Surplus is 0 (reclaim.go)
+		HasBids bool        // the sender only asks for a channel on which it can send Bids
 	}
+	// Bids replaces the sender's earlier bids on this connection.
+	Bids struct{ List []Bid }
 )
 
 func (Hello) message()     {}
@@ -283,4 +309,6 @@ func (Refused) message()   {}
 func (NoWork) message()    {}
 func (News) message()      {}
 func (Challenge) message() {}
+func (Bids) message()      {}
+func (Standings) message() {}
 func (Invite) message()    {}

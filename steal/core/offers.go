@@ -108,8 +108,17 @@ func (t *thief) withdrawLifelineOffers(c *Core) {
 	t.lifelineOffer = 0
 }
 
+// isTurn reports whether the offer is for the job of a bid.
+func (o *Offer) isTurn() bool { return o.For != JobID{} }
+
 // handleOffer records a peer's offer. serveOffers answers it at the end of the step.
 func (c *Core) handleOffer(d *downlink, m *Offer) {
+	if m.isTurn() {
+		if len(d.bids.turns) < MaxBids*maxBidTasks {
+			d.bids.turns, c.hasPendingTurns = append(d.bids.turns, pendingOffer{Offer: *m, receivedAt: c.now}), true
+		}
+		return
+	}
 	d.offers = append(d.offers[:0], pendingOffer{Offer: *m, receivedAt: c.now}) // a thief has one offer per peer
 	if !d.inOfferingList {
 		d.inOfferingList = true

@@ -160,7 +160,9 @@ func (c *machine) visitWaiting(visit func(*tenant) (tried bool)) {
 }
 
 // waitsForRoom reports whether a tenant has a task that could start if there were room.
-func (c *machine) waitsForRoom(x *tenant) bool { return c.hasWorkerFor(x) && c.hasStartableTask(x) }
+func (c *machine) waitsForRoom(x *tenant) bool {
+	return x.mayReserve() && c.hasWorkerFor(x) && c.hasStartableTask(x)
+}
 
 // hasWorkerFor reports whether the engine has a worker for a task of the tenant. Commands need no worker.
 func (c *machine) hasWorkerFor(x *tenant) bool {
@@ -200,6 +202,12 @@ func (c *machine) isOwedRun(x *tenant) bool {
 	if float64(same+1)*wide > float64(c.cores) {
 		return false
 	}
+	if x.terms.isFiller() && c.hasRun(func(r *activeRun) bool { return x.givesWayTo(r.tenant) }) {
+		return false
+	}
+	if c.preemption.preemptibleRuns > 0 && c.hasRun(func(r *activeRun) bool { return r.tenant.givesWayTo(x) && r.isPreemptible(c.now, resCores) }) {
+		return true
+	}
 	gang := x.terms.Gang > 0
 	if x.leaf.Lacks() != nil || gang && !c.otherGangOversubscribes(x.jobID) {
 		return true
@@ -231,6 +239,16 @@ func (c *machine) isOwedRun(x *tenant) bool {
 	return false
 }
 
+// hasRun reports whether any tenant has a running piece that satisfies a condition.
+func (c *machine) hasRun(condition func(*activeRun) bool) bool {
+	for _, r := range c.runs {
+		if r.tenant != nil && condition(r) {
+			return true
+		}
+	}
+	return false
+}
+
 // otherGangOversubscribes reports whether gang members of a job other than id are oversubscribing the cores.
 func (c *machine) otherGangOversubscribes(id JobID) bool {
 	for p, r := range c.runs {
@@ -245,6 +263,11 @@ func (c *machine) otherGangOversubscribes(id JobID) bool {
 func (c *machine) runCountOfJob(id JobID) (n int) {
 	for p := range c.runs {
 		if p.Job == id {
+			n++
+		}
+	}
+	for _, r := range c.keptRooms {
+		if r.tenant.jobID == id {
 			n++
 		}
 	}
@@ -307,7 +330,7 @@ func (c *Core) buildBusyOffer(u *uplink) Offer {
 		kinds = c.cfg.Kinds // a spawned task may also wait for a brief call to end
 	}
 	return Offer{N: u.offer.number, Standing: true, Cores: allCoresBusy, Tasks: u.offer.busyTaskLimit, Time: unlimitedOfferTime, Occupants: u.reclaim.occupants,
-		Memory: c.cfg.Memory, Kinds: kinds, Labels: c.cfg.Labels, Functions: c.functionHashes, Free: c.offeredResources(u.peer)}
+		Memory: c.cfg.Memory, Kinds: kinds, Labels: c.cfg.Labels, Functions: c.functionHashes, Free: c.resourcesForOffer(u)}
 }
 
 // unlimitedOfferTime is an Offer.Time that means no limit, but is small enough not to overflow in sums.

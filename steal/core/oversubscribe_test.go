@@ -181,8 +181,8 @@ func TestMemoryBoundsWhatStartsBeside(t *testing.T) {
 	w := newConcert(t, map[PeerID]int{"node": 2})
 	w.nodes["node"].resources[resMemory].capacity = 100
 	w.hold("node", Terms{Needs: task.Resources{Memory: 40}})
-	w.submit("node", 100, Terms{Name: "large", Kind: task.KindProc, Needs: task.Resources{Memory: 30}})
 	w.submit("node", 100, Terms{Name: "small", Kind: task.KindProc, Needs: task.Resources{Memory: 10}})
+	w.submit("node", 100, Terms{Name: "large", Kind: task.KindProc, Needs: task.Resources{Memory: 30}})
 	w.pass(3 * time.Second)
 	if large, small := w.runsOf("node", "large"), w.runsOf("node", "small"); large != 0 || small == 0 {
 		t.Errorf("of 20 bytes that are left %d tasks of 30 have some, and %d of 10", large, small)

@@ -3,6 +3,7 @@ package core
 import (
 	"cmp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/filchsched/filch/exec/fair"
@@ -19,6 +20,8 @@ import (
 // of that tenant. If no command may be frozen, the waiting task oversubscribes the cores (oversubscribe.go). To free
 // memory or devices, a command is stopped. Its task is requeued without being charged, and any later result of that run
 // is discarded.
+//
+// A filler (Terms.isFiller) has no share to protect it. It gives way to every job with a lower nice value.
 //
 // A task that has been stopped twice is protected until it has run for as long as it has lost. Otherwise a long task
 // might never finish.
@@ -56,6 +59,34 @@ func (r *activeRun) isPreemptible(now time.Duration, k int) bool {
 	return r.yieldPolicy == task.YieldRequeue && now-r.startedAt >= r.minRunBeforePreempt
 }
 
+// givesWayTo reports whether x is a filler and the other tenant is more urgent. Shares then do not protect x.
+func (x *tenant) givesWayTo(other *tenant) bool {
+	return x.terms.isFiller() && other.terms.Nice < x.terms.Nice
+}
+
+// mayPreemptFor reports whether a running task is a candidate for freeing resource k for a tenant.
+func (c *machine) mayPreemptFor(x *tenant, r *activeRun, k int) bool {
+	switch {
+	case r.tenant == nil || x.givesWayTo(r.tenant):
+		return false
+	case r.tenant.givesWayTo(x):
+		return r.isPreemptible(never, k) // earlier losses do not protect a filler
+	case !r.isPreemptible(c.now, k), slices.ContainsFunc(c.keptRooms, r.hasSameTopTenant):
+		// Kept room counts for its tenant, but the task may never come.
+		return false
+	case k == resCores || r.startedAt <= x.submittedAt || x.accounts == nil || r.tenant.accounts == nil:
+		return true
+	}
+	// The line has put this task before x. Stopping it must not merely reverse that decision.
+	mine, theirs := x.accounts[c.lineIndex(k)], r.tenant.accounts[c.lineIndex(k)]
+	return x.terms.As != "" || r.tenant.terms.As != "" || theirs != nil && mine.StaysBelow(theirs, x.dominantShare)
+}
+
+func (r *activeRun) hasSameTopTenant(other *activeRun) bool {
+	top, _, _ := strings.Cut(r.tenant.terms.As, "/")
+	return isWithinTenant(other.tenant.terms.As, top)
+}
+
 // selectRunsToPreempt selects the running commands to preempt so that a tenant's next task gets the lacking amount of
 // resource k. It returns none if they could not free enough.
 func (c *machine) selectRunsToPreempt(x *tenant, k int, lacks task.Amount) []Piece {
@@ -67,18 +98,32 @@ func (c *machine) selectRunsToPreempt(x *tenant, k int, lacks task.Amount) []Pie
 	for p, r := range c.runs {
 		waits := func(o *tenant) bool { return c.isBlockedByRun(o, r) }
 		// Compare jobs, not tenants: a job that came from several grantors has several tenants.
-		if p.Job != x.jobID && r.isPreemptible(c.now, k) && !slices.ContainsFunc(others, waits) {
+		if p.Job != x.jobID && c.mayPreemptFor(x, r, k) && !slices.ContainsFunc(others, waits) {
 			pieces = append(pieces, p)
 		}
 	}
 	slices.SortFunc(pieces, c.compareYoungestFirst)
+	var taken []Piece
+	pieces = slices.DeleteFunc(pieces, func(p Piece) bool {
+		victim := c.runs[p].tenant
+		if need := c.resourceNeed(victim.terms, k); victim.givesWayTo(x) && need > 0 && lacks > 0 {
+			taken, lacks = append(taken, p), lacks-need
+		}
+		return victim.givesWayTo(x)
+	})
+	if lacks <= 0 {
+		return taken
+	}
 	turns := make([]*fair.Job, len(pieces))
 	for i, p := range pieces {
 		turns[i] = c.runs[p].tenant.leaf
 	}
-	var taken []Piece
 	first := func(o *fair.Job) bool { return x.isLocal && !o.Owner.(*tenant).isLocal } // at equal shares, local work wins
-	for _, i := range x.leaf.TakeBack(k, int64(lacks), turns, first) {
+	chosen := x.leaf.TakeBack(k, int64(lacks), turns, first)
+	if len(chosen) == 0 && k != resCores {
+		return nil
+	}
+	for _, i := range chosen {
 		taken = append(taken, pieces[i])
 	}
 	return taken
@@ -164,10 +209,10 @@ func (c *machine) forgetFrozenRun(p Piece, r *activeRun) {
 }
 
 // preemptForResources reclaims memory and devices for tenants that are entitled to them and have lacked them for
-// preemptDelay. It stops commands, and cancels the reservations of tenants that would exceed their share.
+// preemptDelay.
 func (c *machine) preemptForResources() {
 	y := &c.preemption
-	if y.preemptibleRuns == 0 && !slices.ContainsFunc(c.resources[resMemory:], func(r resource) bool { return r.reservedFor != nil }) {
+	if y.preemptibleRuns == 0 {
 		return
 	}
 	if c.now < y.nextCheckAt {
@@ -187,11 +232,11 @@ func (c *machine) preemptForResources() {
 		}
 		keeper := c.resources[k].reservedFor
 		lacks := c.resourceNeed(x.terms, k) - (c.resources[k].capacity - c.resources[k].used) - c.amountBeingFreed(k)
-		if lacks <= 0 && (keeper == nil || keeper == x) {
-			continue // enough of the resource is already being freed
+		if lacks <= 0 || keeper != nil && keeper != x && keeper.hasPreempted {
+			continue // enough of the resource is being freed, or it is being freed for another task
 		}
 		back := c.selectRunsToPreempt(x, k, lacks)
-		if lacks > 0 && len(back) == 0 || keeper != nil && keeper != x && !x.leaf.Precedes(k, keeper.leaf) {
+		if len(back) == 0 {
 			x.lackingSince = 0
 			continue
 		}
@@ -202,6 +247,7 @@ func (c *machine) preemptForResources() {
 		if keeper != nil {
 			c.releaseReservations(keeper)
 		}
+		x.hasPreempted, x.isBehindWideTask = true, false
 		c.reserve(x) // the freed resources go to this tenant
 		for _, p := range back {
 			c.preemptRun(p, cause.Preempted)

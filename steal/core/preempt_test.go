@@ -108,10 +108,6 @@ func TestAReservationYieldsToATenantBelowItsShare(t *testing.T) {
 	b.submit("node", 1, Terms{Name: "wide", Kind: task.KindProc, Needs: gpus(2), As: "a"})
 	b.pass(time.Second)
 	b.submit("node", 2, Terms{Name: "other", Kind: task.KindProc, Needs: gpus(1), As: "b"})
-	b.pass(preemptDelay - preemptInterval)
-	if b.awake("other") > 0 {
-		t.Error("it does not wait for a second")
-	}
 	if b.pass(3 * preemptInterval); b.awake("other") != 1 {
 		t.Errorf("%d of the other tenant run, want one: its share is one of two devices", b.awake("other"))
 	}

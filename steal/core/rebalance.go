@@ -116,7 +116,10 @@ func (c *Core) idleCapacityFor(d *downlink, id JobID) (n uint64) {
 		return 0
 	}
 	for _, o := range c.offeringPeers {
-		if o != d && o.isWaitingForWork() && o.offers[0].Cores > 0 && o.offers[0].cannotRunReason(o.peer, t) == cause.None && o.checkDirProof(id, t) == cause.None {
+		if !o.isWaitingForWork() || c.noRoomReason(o, &o.offers[0].Offer, &taskSource{terms: t, job: c.jobs[id]}) != cause.None {
+			continue
+		}
+		if o != d && o.offers[0].Cores > 0 && o.offers[0].cannotRunReason(o.peer, t) == cause.None && o.checkDirProof(id, t) == cause.None {
 			n += uint64(min(o.offers[0].Cores, maxReportedDemand))
 		}
 	}

@@ -64,7 +64,7 @@ func (c *grantor) forwardRecall(p Piece, q *slot) {
 func (c *Core) returnToGrantor(u *uplink, o *Offer, n uint64, since time.Duration) (given uint64) {
 	settled := c.now - 2*c.rttTo(u.peer) - toleratedLocalWait
 	for _, h := range slices.Clone(u.jobList) {
-		if h.terms.Where.exclusionReason(u.peer, o.Labels) != cause.None {
+		if !o.canTakeBack(u.peer, &h.terms) {
 			continue // the grantor cannot run the job's tasks, and would only give them away again
 		}
 		for k := len(h.slots) - 1; k >= 0 && given < n; k-- {
@@ -83,6 +83,14 @@ func (c *Core) returnToGrantor(u *uplink, o *Offer, n uint64, since time.Duratio
 	u.pruneEmptyJobs()
 	c.stats.HandedBack += given
 	return given
+}
+
+// canTakeBack reports whether the offer of a peer shows that it has room for tasks that it has granted itself.
+func (o *Offer) canTakeBack(p PeerID, t *Terms) bool {
+	if _, short := o.capacityFor(t); short != "" && t.needsScarce() {
+		return false
+	}
+	return t.Where.exclusionReason(p, o.Labels) == cause.None && !o.lacksCoresFor(t)
 }
 
 // drain stops accepting work and hands back all held tasks that have not started. It also stops the commands that are

@@ -10,6 +10,7 @@ import (
 // tasks would starve a two-core task.
 //
 // Each resource has at most one reservation, held by the tenant that found too little of the resource free on its turn.
+// While memory or a named resource is short, its line decides which tenant that is (lines.go).
 // A tenant acquires reservations in a fixed order, from the last resource in the list to the first (resources.go):
 // named resources, memory, cores. It reserves the free amount of each, and moves on to the next only when it has
 // enough. Two tasks therefore cannot deadlock, and a task that waits for a device or memory, perhaps for hours, keeps
@@ -32,6 +33,10 @@ func (c *machine) reserve(x *tenant, first ...*tenant) {
 	if !c.hasStartableTask(x) {
 		return
 	}
+	x.hasCoreTurn = true
+	if !x.mayReserve() || x.isBehindWideTask {
+		return
+	}
 	c.releaseReservations(x)
 	x.beforeReserve()
 	t := x.terms
@@ -47,6 +52,31 @@ func (c *machine) reserve(x *tenant, first ...*tenant) {
 			return
 		}
 	}
+}
+
+// reserveForOwedTask moves the reservation of cores from a job that is running to a wide task that is owed its first
+// run. A stream of tasks that always leaves a core over would otherwise keep the reservation for as long as the tree
+// favours it, and nothing oversubscribes a machine with a free core.
+func (c *machine) reserveForOwedTask() {
+	keeper := c.resources[resCores].reservedFor
+	if keeper == nil || c.now < c.owedCheckAt || keeper.isStartPromised() || keeper.terms.Gang > 0 || c.runCountOfJob(keeper.jobID) == 0 {
+		return
+	}
+	c.owedCheckAt = c.now + oversubscribeInterval
+	c.provider.visitWaitingTenants(func(x *tenant) (tried bool) {
+		isCandidate := c.hasReservedCores(keeper) && c.coresOf(x.terms) > task.One && c.runCountOfJob(x.jobID) == 0
+		if !isCandidate || x.isBehindWideTask || c.lackingResource(x.terms, 1, resMemory) != noShortage || !c.isOwedRun(x) {
+			return false
+		}
+		c.releaseReservations(keeper)
+		c.reserve(x)
+		return true
+	})
+}
+
+// isStartPromised reports whether the tenant's reservations must not go to a tenant that is further below its share.
+func (x *tenant) isStartPromised() bool {
+	return x.hasPreempted || x.pendingStartAsks() > 0 || x.terms.Child || x.priorityTaskCount > 0
 }
 
 // tryReserveAll gives a tenant either all the reservations that its task needs or none, and reports whether it has
@@ -93,6 +123,9 @@ func (c *machine) reservingTenants() (all []*tenant) {
 // startReserved starts the tasks that have reservations, if enough resources are free now.
 func (c *machine) startReserved() {
 	for _, x := range c.reservingTenants() {
+		if !x.hasCoreTurn && x.pendingStartAsks() == 0 || !c.hasReservation(x) {
+			continue // being first in a line does not put a task ahead of those that only need cores
+		}
 		for c.coresInUse() < c.resources[resCores].capacity && c.startChildFirst(x) {
 		}
 		x.leaf.SetWant(true)
@@ -105,6 +138,9 @@ func (c *machine) startReserved() {
 		} else if x.pendingStartAsks() == 0 {
 			c.releaseReservations(x)
 		}
+		if c.linesChanged {
+			return
+		}
 	}
 }
 
@@ -112,8 +148,9 @@ func (c *machine) startReserved() {
 // are reserved for a task which lacks another resource again. It reports whether it released anything.
 func (c *machine) releaseStaleReservations() (ended bool) {
 	for _, x := range c.reservingTenants() {
-		if !c.hasStartableTask(x) {
+		if !c.hasStartableTask(x) || !x.mayReserve() && c.hasReservedCores(x) {
 			c.releaseReservations(x)
+			x.hasPreempted = false
 			ended = true
 		}
 	}

@@ -161,6 +161,7 @@ func (c *machine) capacityShortfall(t *Terms) cause.Cause {
 
 // allocateResources allocates a starting task's resources other than cores.
 func (c *machine) allocateResources(r *activeRun, t *Terms) {
+	c.chargeLines(r.tenant, 1)
 	for k := c.lastResourceIndex(t); k > resCores; k-- {
 		if need := c.resourceNeed(t, k); need > 0 {
 			c.resources[k].used += need
@@ -177,17 +178,22 @@ type resourceUse struct {
 
 // releaseResources releases the resources that allocateResources has allocated.
 func (c *machine) releaseResources(r *activeRun) {
+	c.chargeLines(r.tenant, -1)
 	for _, h := range r.resources {
 		c.resources[h.resourceIndex].used -= h.amount
-		c.namedResourceFreed = c.namedResourceFreed || h.resourceIndex >= resFirstNamed
+		c.namedResourceFreed = c.namedResourceFreed || h.resourceIndex >= resFirstNamed || c.cfg.Memory > 0
 	}
 }
 
 // freeNamedResources returns the free amount of each named resource, for Offer.Free.
 func (c *machine) freeNamedResources() (free []task.Need) {
 	for k := resFirstNamed; k < len(c.resources); k++ {
-		r := &c.resources[k]
-		free = append(free, task.Need{Name: r.name, Amount: max(0, r.capacity-r.used-c.reservedAmount(k))})
+		free = append(free, task.Need{Name: c.resources[k].name, Amount: c.offeredAmount(k)})
 	}
 	return free
+}
+
+// offeredAmount returns how much of resource k is neither in use, nor reserved, nor above the ceilings for peers.
+func (c *machine) offeredAmount(k int) task.Amount {
+	return max(0, min(c.allowedForPeers(k), c.resources[k].capacity-c.resources[k].used-c.reservedAmount(k)))
 }

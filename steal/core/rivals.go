@@ -270,15 +270,18 @@ func (t *thief) highestService(now time.Duration) (highest Service) {
 }
 
 // offerToUnderserved makes an offer with a service limit to a home node that is far below its share, although this
-// node's own jobs could use all of its cores. The tree of tenants then divides the cores between them (tenants.go).
+// node's own jobs, or bids, could use all of its cores. The tree of tenants then divides the cores (tenants.go).
 func (c *Core) offerToUnderserved() {
 	t := &c.thief
-	if len(c.waitingJobs) == 0 || t.currentVictim != "" || c.now < t.nextUnderservedOfferAt || !t.knowsVictims() {
+	if t.currentVictim != "" || c.now < t.nextUnderservedOfferAt || !t.knowsVictims() {
+		return
+	}
+	if len(c.waitingJobs) == 0 && !slices.ContainsFunc(c.activeUplinks, (*uplink).hasBids) {
 		return
 	}
 	t.nextUnderservedOfferAt = c.now + oversubscribeInterval
 	holdsUnstarted := slices.ContainsFunc(c.activeUplinks, func(u *uplink) bool { return u.unstartedTasks() > 0 })
-	if holdsUnstarted || c.noWorkReason() != cause.None || c.tooManyBlockedRuns() || c.coresAllowedForPeers() <= 0 {
+	if holdsUnstarted || c.noWorkReason() != cause.None || c.tooManyBlockedRuns() || c.allowedForPeers(resCores) <= 0 {
 		return
 	}
 	own := Service(math.MaxUint32)
@@ -288,6 +291,11 @@ func (c *Core) offerToUnderserved() {
 		}
 		if c.allowedTasks(j) > 0 && c.jobExclusionReason(j) == cause.None {
 			own = min(own, c.tenantService(j))
+		}
+	}
+	for _, u := range c.activeUplinks {
+		if b := t.findVictim(u.peer); b != nil && b.service > 0 && slices.ContainsFunc(u.bids.list, (*bidWork).competes) {
+			own = min(own, b.service)
 		}
 	}
 	if own == math.MaxUint32 {

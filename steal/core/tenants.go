@@ -28,6 +28,13 @@ type tenant struct {
 	isLocal bool    // this node is the job's home node
 	needs   []int64 // the needs of one task, by resource
 
+	submittedAt      time.Duration   // when the job was submitted, as far as this node knows
+	accounts         []*fair.Account // the job's account in each of machine.lines that it must pass; nil if there is none
+	dominantShare    int64           // the charge to these accounts for one task
+	hasCoreTurn      bool            // the tree has chosen the tenant for a core since its last start
+	isBehindWideTask bool            // a task that is ahead in a line is still collecting its room
+	hasPreempted     bool            // commands were stopped for the tenant's next task
+
 	// inJobGroup is set if the tenant's leaf in the fair-share tree stands in a group for its job. Commands of another
 	// home node's job may come from several grantors, and each part has a tenant. The group keeps the job from getting
 	// a share for each of them.
@@ -111,7 +118,7 @@ func (c *machine) updateTreeCapacity() {
 // newTenant initializes x as the tenant of a job and returns it. x is a field of its tenantWork, so that both take one
 // allocation.
 func (c *machine) newTenant(x *tenant, by tenantWork, id JobID, t *Terms) *tenant {
-	*x = tenant{tenantWork: by, jobID: id, terms: t, isLocal: id.Home == c.cfg.ID}
+	*x = tenant{tenantWork: by, jobID: id, terms: t, isLocal: id.Home == c.cfg.ID, submittedAt: c.now}
 	group, w := c.tenantGroup(id.Home, t), weightOfNice(int(t.Nice))
 	if x.inJobGroup = !x.isLocal && t.Kind == task.KindProc && t.Gang == 0; x.inJobGroup {
 		group = group.Child(id.String())
@@ -124,6 +131,7 @@ func (c *machine) newTenant(x *tenant, by tenantWork, id JobID, t *Terms) *tenan
 	}
 	if !t.Child { // a spawned task may use its waiting parent's resources, which are counted already
 		x.leaf.SetNeeds(x.needs)
+		c.joinLines(x)
 	}
 	return x
 }
@@ -158,14 +166,22 @@ func weightOfNice(nice int) int64 {
 // dispatch starts every task that may start: on free cores in the order of the tenant tree, and by oversubscription or
 // preemption if long tasks hold the resources.
 func (c *machine) dispatch() {
-	c.startOnFreeCores()
+	c.reserveForOwedTask()
+	for again := true; again; again = c.linesChanged {
+		c.updateLines()
+		c.startOnFreeCores()
+	}
 	c.thawOnIdleCores()
 	c.provider.startBeyondCores()
 	c.oversubscribeForEntitled()
+	if c.linesChanged {
+		c.updateLines()
+		c.wakeAt(c.now)
+	}
 	c.preemptForResources()
 }
 
-// startOnFreeCores starts tasks on free cores.
+// startOnFreeCores starts tasks on free cores. It returns early after a start that may have changed the order of a line.
 func (c *machine) startOnFreeCores() {
 	t := &c.tenants
 	for c.tooManyBlockedRuns() && c.coresInUse() < c.resources[resCores].capacity {
@@ -179,7 +195,7 @@ func (c *machine) startOnFreeCores() {
 	}
 	c.startScheduled()
 	c.startReserved()
-	if c.allFreeCoresReserved() {
+	if c.allFreeCoresReserved() || c.linesChanged {
 		return
 	}
 	for _, x := range t.setAside {
@@ -188,7 +204,7 @@ func (c *machine) startOnFreeCores() {
 	t.setAside = t.setAside[:0]
 	for owedCalls := true; c.coresInUse() < c.resources[resCores].capacity && !c.allFreeCoresReserved(); {
 		leaf := t.queue.Least()
-		if leaf == nil {
+		if leaf == nil || c.linesChanged {
 			return
 		}
 		x := leaf.Owner.(*tenant)
@@ -222,6 +238,10 @@ func (c *machine) startNextTask(x *tenant) (started, waiting bool) {
 	if x.leaf.Capped() != nil {
 		return false, false
 	}
+	if x.isBehindWideTask {
+		x.beforeReserve()
+		return false, x.isBlockedOnRoom()
+	}
 	c.chargeTo(x, func() { started = x.startNext() })
 	return started, !started && x.isBlockedOnRoom()
 }
@@ -251,6 +271,7 @@ func (c *machine) chargeRun(r *activeRun, p Piece, t *Terms) {
 	c.chargedTenant.resetWaitTimes(c)
 	c.chargedTenant.priorityTaskCount -= min(c.chargedTenant.priorityTaskCount, p.Len())
 	r.tenant = c.chargedTenant
+	r.tenant.hasCoreTurn, r.tenant.hasPreempted = false, false
 	// Usually the least served tenant, but a spawned task may go early.
 	r.advanceCharge = c.tenants.queue.TakeFor(c.chargedTenant.leaf)
 }

@@ -24,6 +24,9 @@ func (w *localWork) startNext() bool {
 	return w.core.startLocalTask(w.job)
 }
 func (w *localWork) isBlockedOnRoom() bool {
+	if w.core.waitsForLargerMachine(w.job) {
+		return false
+	}
 	return w.hasPendingTasks() && !w.job.failures.avoidsLocalNode && !w.core.isCordonedFor(&w.job.terms) && w.core.localExclusionReason(&w.job.terms) == cause.None
 }
 
@@ -32,7 +35,7 @@ func (w *localWork) isBlockedOnRoom() bool {
 func (w *localWork) maxConcurrent() uint64 {
 	c, j, t := w.core, w.job, &w.job.terms
 	n := j.queue.Len()
-	if n == 0 || c.isCordonedFor(t) || j.failures.avoidsLocalNode || c.localExclusionReason(t) != cause.None {
+	if n == 0 || c.waitsForLargerMachine(j) || c.isCordonedFor(t) || j.failures.avoidsLocalNode || c.localExclusionReason(t) != cause.None {
 		return 0
 	}
 	for _, x := range j.ceilings {
@@ -51,6 +54,7 @@ func (w *localWork) maxConcurrent() uint64 {
 	return n
 }
 
+func (w *localWork) mayReserve() bool        { return true }
 func (w *localWork) pendingStartAsks() int   { return 0 }
 func (w *localWork) hasAllowedSuspect() bool { return false }
 func (w *localWork) beforeReserve()          { w.job.leaveCohort() }
@@ -68,6 +72,7 @@ func (w *heldWork) maxConcurrent() uint64   { return 0 }
 func (w *heldWork) startNext() bool         { return w.core.startHeld(w.uplink, w.held) }
 func (w *heldWork) isBlockedOnRoom() bool   { return w.held.hasUnstarted() }
 func (w *heldWork) beforeReserve()          {}
+func (w *heldWork) mayReserve() bool        { return true }
 func (w *heldWork) pendingStartAsks() int   { return w.held.pendingStartAsks }
 func (w *heldWork) hasAllowedSuspect() bool { return w.held.hasAllowedSuspect() }
 
@@ -83,7 +88,7 @@ func (w *heldWork) isReadyToStart() bool {
 	return false
 }
 
-// waitingHeldTenants returns the tenants of other home nodes' jobs that have tasks waiting on this node.
+// waitingHeldTenants returns the tenants of other home nodes' jobs that have tasks or bids waiting on this node.
 func (c *holder) waitingHeldTenants() (all []*tenant) {
 	for _, u := range c.activeUplinks {
 		for _, h := range u.jobList {
@@ -92,6 +97,9 @@ func (c *holder) waitingHeldTenants() (all []*tenant) {
 			} else if h.tenant != nil {
 				all = append(all, h.tenant)
 			}
+		}
+		for _, w := range u.bids.list {
+			all = append(all, &w.tenant)
 		}
 	}
 	return all
@@ -128,9 +136,13 @@ func (c *Core) wakeJob(j *job) {
 	if !j.inQueueList {
 		j.reclaim.beginWait(c.now)
 		c.enqueue(j)
+		j.minCores = c.minCoresFor(j)
 		j.needsInviteRound, c.inviter.hasNewJobs, c.inviter.lastExtendedJob = true, true, j
 	}
 	c.inviter.noteSingleTargetJob(c, j)
+	if j.terms.needsBids() || j.ceilingExcess() != cause.None {
+		c.bidSoon()
+	}
 	j.markActive()
 	c.tenantForJob(j).markWantsCore()
 	c.recheckEntitlement()

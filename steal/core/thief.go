@@ -97,7 +97,7 @@ func (c *Core) roomForTasks() int {
 		followers += tasks * (j.representedJobCount() - 1)
 	}
 	room -= int(min(followers, 1<<30))
-	room = min(room, c.coresAllowedForPeers().Ceil())
+	room = min(room, c.allowedForPeers(resCores).Ceil())
 	for _, u := range c.activeUplinks {
 		for _, h := range u.jobList {
 			ahead = max(ahead, c.prefetchCount(u, c.estimator.meanRunTime(&h.terms)))
@@ -109,20 +109,20 @@ func (c *Core) roomForTasks() int {
 	return max(0, room+ahead)
 }
 
-// coresAllowedForPeers returns how many more cores the tenants' resource limits allow other home nodes' tasks to use.
+// allowedForPeers returns how much more of resource k the tenants' ceilings allow other home nodes' tasks to use.
 // It sums the allowance of peers' work in general and of each top-level tenant that this node declares.
-func (c *machine) coresAllowedForPeers() task.Amount {
+func (c *machine) allowedForPeers(k int) task.Amount {
 	if len(c.cfg.Shares) == 0 {
-		return c.resources[resCores].capacity
+		return c.resources[k].capacity
 	}
-	all := int64(c.resources[resCores].capacity)
-	left := min(all, c.tenants.peersGroup.Spare(resCores))
+	all := int64(c.resources[k].capacity)
+	left := min(all, c.tenants.peersGroup.Spare(k))
 	for _, s := range c.cfg.Shares {
 		if s.Tenant != task.OwnTenant && s.Tenant != task.PeersTenant && !strings.Contains(s.Tenant, "/") {
-			left += min(all, c.tenants.queue.Root().At(s.Tenant).Spare(resCores))
+			left += min(all-left, c.tenants.queue.Root().At(s.Tenant).Spare(k))
 		}
 	}
-	return task.Amount(min(left, all))
+	return task.Amount(left)
 }
 
 // prefetchCount returns how many tasks with a run time of each to request beyond the free cores. That is as many as the
@@ -243,8 +243,8 @@ func (c *Core) sendOffer(u *uplink) {
 	if room <= 0 {
 		w = 0 // the offer is only on behalf of other thieves
 	}
-	o := Offer{N: u.offer.number, Standing: u.offer.standing, Cores: int32(min(c.freeCores(), c.coresAllowedForPeers().Ceil())) + more.cores, Tasks: min(w, uint32(room+c.cores*maxPrefetchPerCore)) + more.tasks,
-		Time: time.Duration(c.cores)*prefetchHorizon + more.work, Memory: c.cfg.Memory, Kinds: c.cfg.Kinds, Labels: c.cfg.Labels, Functions: c.functionHashes, Free: c.offeredResources(u.peer), Below: below}
+	o := Offer{N: u.offer.number, Standing: u.offer.standing, Cores: int32(min(c.freeCores(), c.allowedForPeers(resCores).Ceil())) + more.cores, Tasks: min(w, uint32(room+c.cores*maxPrefetchPerCore)) + more.tasks,
+		Time: time.Duration(c.cores)*prefetchHorizon + more.work, Memory: c.cfg.Memory, Kinds: c.cfg.Kinds, Labels: c.cfg.Labels, Functions: c.functionHashes, Free: c.resourcesForOffer(u), Below: below}
 	if c.thief.hasRoomSince != never {
 		o.Waiting = c.now - c.thief.hasRoomSince
 	}

@@ -66,6 +66,7 @@ type uplink struct {
 
 	jobServices []JobService // the service of each job that is charged for held tasks, from the last Ack
 	reclaim     reclaimOfferState
+	bids        receivedBids
 
 	core         *Core
 	dirty        bool // a report waits to be sent; see core.dirtyUplinks
@@ -148,6 +149,7 @@ func (c *Core) closeLink(u *uplink) {
 		return // an offer that waits for the next epoch still does
 	}
 	u.state, u.offer = linkClosed, ownOffer{}
+	c.dropBids(u)
 	c.emit(Close{u.peer, u.epoch})
 	u.redialAt = c.now + c.jitter(u.redialBackoff)
 	u.redialBackoff = min(2*u.redialBackoff, maxRedialDelay)
@@ -157,14 +159,14 @@ func (c *Core) closeLink(u *uplink) {
 
 // closeUnused closes a channel that is no longer needed.
 func (u *uplink) closeUnused() {
-	u.state = linkClosed
+	u.state, u.bids = linkClosed, receivedBids{}
 	u.emit(Close{u.peer, u.epoch})
 }
 
 // isIdle reports whether nothing is held from the peer or wanted of it. Such an uplink remembers its connection number,
 // but steps skip it until it is needed again.
 func (u *uplink) isIdle() bool {
-	return u.state == linkClosed && u.holdsNothing() && u.offer.number == 0 && !u.dirty && u.invitedAt == 0 && u.reclaim.expiresAt == 0
+	return u.state == linkClosed && u.holdsNothing() && u.offer.number == 0 && !u.dirty && u.invitedAt == 0 && u.reclaim.expiresAt == 0 && !u.hasBids()
 }
 
 // handleBrokenLink records that a connection has ended. This alone does not end any lease.
@@ -209,7 +211,7 @@ func (c *Core) isHeartbeatDue() bool {
 // maintainLink dials, sends heartbeats and detects silence on a channel. If beats is set, an idle channel sends its
 // heartbeat early.
 func (c *Core) maintainLink(u *uplink, beats bool) {
-	wanted := !u.holdsNothing() || c.thief.needsLink(u)
+	wanted := !u.holdsNothing() || c.thief.needsLink(u) || u.hasBids()
 	if u.state == linkClosed {
 		if wanted && c.now >= u.redialAt {
 			u.dial()
@@ -438,6 +440,9 @@ func (c *Core) handleGrantorFrame(from PeerID, f *Frame) {
 		c.handleAck(u, &m)
 	case Grant:
 		c.handleGrant(u, &m)
+		c.finishTurn(u, m.Offer)
+	case Bids:
+		c.setBids(u, m.List)
 	case Drop:
 		for _, p := range m.Pieces {
 			c.dropHeld(u, p)
@@ -468,6 +473,7 @@ func (c *Core) handleGrantorFrame(from PeerID, f *Frame) {
 		c.closeLink(u)
 	case NoWork:
 		c.thief.handleNoWork(c, u, &m)
+		c.finishTurn(u, m.Offer)
 	case News:
 		c.handleNews(u, &m)
 	case Challenge:

@@ -160,12 +160,12 @@ func (c *Core) surplusInOrderFor(p PeerID) (list []taskSource, sum, stays time.D
 // would bounce between the two nodes.
 func (c *Core) returnSurplusToGrantor(p PeerID, o *pendingOffer) (why cause.Cause) {
 	u := c.uplinks[p]
-	if u == nil || u.state != linkOpen {
+	if u == nil || u.state != linkOpen || len(o.Occupants) > 0 { // such a peer is making room, and does not lack work
 		return cause.None
 	}
 	n := uint64(0)
 	for _, h := range u.jobList {
-		if h.terms.Where.exclusionReason(p, o.Labels) == cause.None {
+		if o.canTakeBack(p, &h.terms) {
 			n += h.unstartedCount
 		}
 	}
@@ -214,6 +214,9 @@ func (s *grantBuilder) isFull() bool {
 // ineligibleReason returns the reason why the waiting tasks in src cannot go to this thief, or cause.None if they can.
 func (s *grantBuilder) ineligibleReason(src *taskSource) cause.Cause {
 	t := src.terms
+	if why := s.core.noRoomReason(s.link, s.offer, src); why != cause.None {
+		return why
+	}
 	if s.core.isColdPeer(s.link.peer, t) {
 		s.core.serveOffersAt(s.core.speeds.coldUntil[programAt{t.Name, s.link.peer}])
 		return cause.NotWarm
@@ -294,7 +297,7 @@ func (s *grantBuilder) addFromSource(src *taskSource) {
 			if n = min(n, s.tasksForBusyPeer(src)); n == 0 {
 				return // not counted as a refusal, because the peer has no free core
 			}
-		} else if src.canRunLocally && !s.isAwaited(src) {
+		} else if src.canRunLocally && !s.isAwaited(src) && !s.offer.isTurn() {
 			if n = min(n, s.tasksSoonerAtThief(src, e)); n == 0 {
 				s.recordRefusal(src, cause.SoonerLocally)
 				return
@@ -406,6 +409,7 @@ func (s *grantBuilder) addPart(src *taskSource, span Span, suspect bool) {
 		p.Here = j.inputs.peerHasFiles(s.link.peer, span.Lo)
 		p.Safe = j.minRunBeforePreempt(span.Lo)
 		c.countHold(j, span)
+		c.noteReduction(j, s.link.peer)
 		j.logEvent(logEntry{Kind: logGranted, Span: span, Attempt: h.attempt, Peer: s.link.peer, Why: reasonSpareCapacity, Choice: s.placementEstimates(src)})
 	} else {
 		h.attempt, h.lane = src.grant.attempt, src.grant.lane

@@ -56,6 +56,8 @@ func (c *Core) jobExclusionReason(j *job) cause.Cause {
 		return cause.Cordoned
 	case j.failures.avoidsLocalNode:
 		return cause.CannotStartJob
+	case c.waitsForLargerMachine(j):
+		return tooFewCores
 	}
 	return c.localExclusionReason(c.effectiveTerms(j))
 }
@@ -66,10 +68,13 @@ func (c *machine) localExclusionReason(t *Terms) cause.Cause {
 	if t.Kind == task.KindFunc && why.Is(cause.Placement) {
 		b := t.Where.toBounds(nil)
 		if bar, _ := b.Bar(&task.Site[PeerID]{ID: c.cfg.ID, Home: true, Labels: c.cfg.Labels}); bar == task.BarKept {
-			return c.capacityShortfall(t) // a program may call its own functions regardless of its labels
+			why = c.capacityShortfall(t) // a program may call its own functions regardless of its labels
 		}
 	}
-	return why
+	if why != cause.None {
+		return why
+	}
+	return c.ceilingShortfall(c.cfg.ID, t)
 }
 
 // cannotRunReason returns the reason why this node cannot run another home node's tasks, or cause.None if it can.
@@ -106,6 +111,11 @@ func (o *Offer) capacityFor(t *Terms) (n uint64, short string) {
 	if n = o.gangCapacity(t); n == 0 {
 		return 0, task.Cores
 	}
+	if free := o.freeMemoryFor(t); free != nil {
+		if n = min(n, uint64(max(0, int64(free.Amount))/t.Needs.Memory)); n == 0 {
+			return 0, task.Memory
+		}
+	}
 	for _, need := range t.Needs.Named {
 		if task.IsClusterWide(need.Name) {
 			continue
@@ -121,10 +131,21 @@ func (o *Offer) capacityFor(t *Terms) (n uint64, short string) {
 	return n, ""
 }
 
+// freeMemoryFor returns the offer's entry for memory, or nil if it has none or the task needs none.
+func (o *Offer) freeMemoryFor(t *Terms) *task.Need {
+	if k := slices.IndexFunc(o.Free, func(f task.Need) bool { return f.Name == task.Memory }); k >= 0 && t.Needs.Memory > 0 {
+		return &o.Free[k]
+	}
+	return nil
+}
+
 // subtractResources subtracts the resources of n tasks from o.Free.
 func (o *Offer) subtractResources(t *Terms, n uint64) {
 	if t.Gang > 0 {
 		o.subtractGangCores(t, n)
+	}
+	if free := o.freeMemoryFor(t); free != nil {
+		free.Amount -= task.Amount(t.Needs.Memory) * task.Amount(n)
 	}
 	for _, need := range t.Needs.Named {
 		for k := range o.Free {
@@ -138,7 +159,7 @@ func (o *Offer) subtractResources(t *Terms, n uint64) {
 // allowedTasks returns how many of a job's queued tasks may leave the queue now.
 func (c *home) allowedTasks(j *job) uint64 {
 	c.examinedCount++
-	if j.paused {
+	if j.paused || j.refusal != cause.None {
 		return 0
 	}
 	n := min(j.allowedByRate(), c.allowedByClusterLimits(j), c.allowedByGang(j))

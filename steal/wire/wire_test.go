@@ -65,7 +65,7 @@ func fill(v reflect.Value, n *uint64) {
 				continue // TestReportsOnJobsTravel covers it
 			}
 			if slices.Contains([]string{"As", "Yield", "Safe", "Prefer", "Spread", "Every", "Gang", "Hosts", "preferredLabels", "Service", "Below",
-				"Weight", "Root", "Descendants", "Occupants", "Jobs", "Reclaim", "Speeds", "MayYield", "Stalled"}, v.Type().Field(k).Name) {
+				"Weight", "Root", "Descendants", "Occupants", "Jobs", "Reclaim", "Speeds", "MayYield", "Stalled", "For", "HasBids"}, v.Type().Field(k).Name) {
 				continue // TestTenantsTravelBehindWhatOlderReleasesRead has these
 			}
 			fill(v.Field(k), n)
@@ -102,7 +102,7 @@ func fill(v reflect.Value, n *uint64) {
 var messages = []core.Message{core.Hello{}, core.Beat{}, core.Page{}, core.Report{}, core.StartAsk{}, core.Offer{}, core.Withdraw{}, core.Proof{},
 
 	core.Ack{}, core.Grant{}, core.Drop{}, core.Gone{}, core.Recorded{}, core.StartOK{}, core.Recall{}, core.Refused{}, core.NoWork{}, core.News{},
-	core.Challenge{}, core.Invite{}}
+	core.Challenge{}, core.Invite{}, core.Bids{}, core.Standings{}}
 
 // samples are records of every kind, full and empty.
 func samples() (list []Record) {
@@ -189,6 +189,9 @@ func TestNeedsBeyondTheFirstRelease(t *testing.T) {
 	for _, m := range []core.Message{
 		core.Grant{Parts: []core.Part{{Piece: core.Piece{Span: core.Span{Hi: 1}}, Terms: core.Terms{Name: "a", Needs: needs}}}},
 		core.Offer{N: 1, Free: []task.Need{{Name: "gpu"}, {Name: "licence", Amount: 1500}}},
+		core.Offer{N: 2, For: core.JobID{Home: "a", Seq: 7}},
+		core.Invite{HasBids: true},
+		core.Standings{List: []core.Standing{{Wait: -1, Why: cause.AboveCeiling.With("gpu")}}},
 		core.StartOK{Piece: core.Piece{Span: core.Span{Hi: 1}}, Hosts: []core.PeerID{"a", "b", "a"}},
 	} {
 		r := Frame{Frame: core.Frame{Msg: m}}

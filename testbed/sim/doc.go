@@ -38,6 +38,8 @@
 //   - scale_fair_test.go, scale_short_test.go: fair shares, compared with a central scheduler (make fair).
 //   - unequal_test.go: small clusters of machines with different speeds (make unequal).
 //
+// A third simulation (turns.go) is a small lab in which jobs compete for devices, memory and room under ceilings.
+//
 // # Results of the large simulation
 //
 // All work starts on one node, and run times are log-normal with σ = 0.5. The bag has a million independent tasks. The

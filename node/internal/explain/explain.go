@@ -187,9 +187,12 @@ func (x *Explainer) addTaskEvents(ctx context.Context, e *control.Explanation, i
 	if e.State == control.TaskWaiting {
 		e.State = state
 	}
-	if e.State == control.TaskWaiting {
-		_ = x.Ask(ctx, func(c *core.Core) { e.NotBegun = c.WaitsToBegin(id) }) // this detail is optional
-	}
+	_ = x.Ask(ctx, func(c *core.Core) { // these details are optional
+		e.Notice = c.Notice(id)
+		if e.State == control.TaskWaiting {
+			e.NotBegun = c.WaitsToBegin(id)
+		}
+	})
 	all := x.Members()
 	x.addIdleNodeReasons(ctx, e, id, all)
 	story.Name(e.Accounts, func(peer string) string {

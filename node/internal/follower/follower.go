@@ -64,6 +64,10 @@ func (f *follower) Run(ctx context.Context) error {
 				f.onChange()
 				sooner(min(batchDelay+time.Duration(max(len(f.known)-maxSmallCluster, 0))*batchDelayPerMember, maxBatchDelay))
 			}
+			if c.What&gossipcore.ChangedStanding != 0 && f.hasOpenedOrClosed(c.ID) {
+				members = true
+				sooner(batchDelay)
+			}
 			if f.mayChangeSurplus(c) {
 				sooner(0)
 			}
@@ -144,6 +148,17 @@ func (f *follower) mayChangeSurplus(c gossip.Change) bool {
 	return f.sawSurplus || m.News.Standing&gossipcore.Surplus != 0
 }
 
+// isClosed reports whether a member starts no tasks for other nodes at present.
+func isClosed(m gossip.Member) bool {
+	return m.Marks&gossipcore.Cordoned != 0 || m.Record != nil && m.Record.NotLending != ""
+}
+
+// hasOpenedOrClosed reports whether isClosed has changed for a member since the last report.
+func (f *follower) hasOpenedOrClosed(id peer.ID) bool {
+	m, ok := f.cluster.Member(id)
+	return ok && isClosed(m) != f.known[id].IsClosed
+}
+
 // reportDeparture notifies the scheduler once when a member has left the cluster. It does not report a failed member,
 // which may come back with all of its tasks.
 func (f *follower) reportDeparture(c gossip.Change) {
@@ -180,10 +195,11 @@ func (f *follower) reportMembers(all []gossip.Member) {
 				a.Labels = append(a.Labels, feature.Labels(m.Evidence().Names())...)
 				a.Name, a.Speed = m.Record.Name, announcedSpeed(m.Record, own)
 				a.Kinds, a.Cores, a.Has = fit.Kinds(m.Record.Kinds), int32(m.Record.Cores), task.ParseSupplies(m.Record.Has)
+				a.Memory, a.TakesBids = m.Record.Memory, m.Evidence().Has(feature.Bids)
 			}
 		}
 		changed = changed || !ok || a.Place != f.known[m.ID].Place
-		a.Level, a.RTT = uint8(m.Level), m.RTT
+		a.Level, a.RTT, a.IsClosed = uint8(m.Level), m.RTT, isClosed(m)
 		list, known[m.ID] = append(list, a.Member), a
 	}
 	now := time.Now()

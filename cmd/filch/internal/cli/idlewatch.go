@@ -54,6 +54,10 @@ func (w *IdleNodeWatcher) Watch(ctx context.Context) error {
 		if err != nil || ctx.Err() != nil {
 			continue // the notices are optional, so just try again later
 		}
+		if e.Notice != "" && !reported[e.Notice] {
+			reported[e.Notice] = true
+			w.Say(render.Sanitize(e.Notice))
+		}
 		if e.Hopeless != "" {
 			return &NoEligibleNodeError{e.Hopeless}
 		}

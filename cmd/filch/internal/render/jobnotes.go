@@ -43,6 +43,9 @@ func JobNotes(jobs []control.Job, node string) string {
 				fmt.Fprintf(&text, "  the same applies to %d more jobs\n", counts[key]-1)
 			}
 		}
+		if j.Notice != "" {
+			fmt.Fprintf(&text, "%s: %s\n", ref, Sanitize(j.Notice))
+		}
 		text.WriteString(jobFileNotes(j, ref, node))
 		if j.Takeover != "" {
 			fmt.Fprintf(&text, "%s: %s\n", ref, Sanitize(j.Takeover))

@@ -34,6 +34,9 @@ func (d *distributor) checkEligibleNodes() error {
 		if lacked := fit.Unpreferred(d.terms.Prefer, d.cluster.members); lacked != "" && !d.run.options.quiet {
 			fmt.Fprintf(d.run.streams.err, "filch: %s\n", lacked)
 		}
+		if notice := fit.Reduced(&d.terms, d.cluster.members); notice != "" {
+			fmt.Fprintf(d.notices(), "filch: %s\n", notice)
+		}
 		return fit.Admit(&d.terms, d.withOversubscribedCores(d.cluster.members))
 	}
 	err := d.checkFit(d.cluster.members).Err()
@@ -87,7 +90,8 @@ func printPassedOver(w io.Writer, c fit.Count) {
 }
 
 // passOverOlderNodes names the nodes that get no commands of the jobs because they lack a feature. If the node home
-// cannot pass them over by itself, it adds them to the jobs' constraints. It fails if home itself lacks a feature.
+// cannot pass them over by itself, it adds them to the jobs' constraints. It fails if home itself lacks a feature. It
+// also warns of requests that will be reduced.
 func passOverOlderNodes(all []control.Submission, home string, members []control.Member, notices io.Writer) error {
 	named := make(map[string]bool)
 	for i := range all {
@@ -108,6 +112,10 @@ func passOverOlderNodes(all []control.Submission, home string, members []control
 				named[c.Hint()] = true
 				printPassedOver(notices, c)
 			}
+		}
+		if notice := fit.Reduced(&t, members); notice != "" && !named[notice] {
+			named[notice] = true
+			fmt.Fprintf(notices, "filch: %s\n", notice)
 		}
 		w := fit.ForHome(&t, home, members)
 		s.Require = w.Require

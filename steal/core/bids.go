@@ -1,0 +1,308 @@
+package core
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
+)
+
+// This file is the home node's part in letting a queued task compete on other machines. Thieves ask for work only when
+// they have room, and a contested device, or room for a wide task, is never free for long enough. So the home node sends
+// a bid to the machines that could run the task. The bid waits there like a local job (turns.go). When its turn comes,
+// the machine sets the room aside and makes an offer for that job, which the home node answers with an ordinary grant.
+// (Late binding: Ousterhout et al., SOSP 2013.)
+//
+// A job bids on many machines, but each of its tasks may keep resources idle, or preempt commands, on only one of them.
+//
+// Leasing the waiting task to one machine was rejected. It would count against ceilings and licences while it waits,
+// would become a suspect if that machine failed, and would miss its turn on all other machines.
+
+const (
+	// A round of bids follows a change after minBidInterval, and otherwise comes every maxBidInterval.
+	minBidInterval = 50 * time.Millisecond
+	maxBidInterval = 500 * time.Millisecond
+	// MaxBids limits the bids of one home node on one machine, so that they fit into a frame.
+	MaxBids = 32
+	// maxEqualBids limits those of them that are for equal tasks, so that a long queue hides no other kind of job.
+	maxEqualBids = 8
+	// maxBidMachines limits the machines on which one job bids, since each needs a channel.
+	maxBidMachines = 32
+	// maxBidTasks limits Bid.Tasks, so that the bid of a large job does not change with every start.
+	maxBidTasks = 16
+)
+
+// A bidder holds the state of the rounds in which a home node sends its bids.
+type bidder struct {
+	lastRoundAt, nextRoundAt time.Duration
+	invitedAt                map[PeerID]time.Duration // the members that were asked to open a channel
+}
+
+// A bidLink is the home node's record of its bids at one peer. It is valid for one connection.
+type bidLink struct {
+	sent, next []Bid
+	isStale    bool           // the peer has used a bid, so it needs the list again even if that is unchanged
+	standings  []Standing     // the peer's last report
+	turns      []pendingOffer // unanswered offers for particular jobs
+}
+
+// needsScarce reports whether a task needs any resource of a machine other than cores.
+func (t *Terms) needsScarce() bool {
+	return t.Needs.Memory > 0 || slices.ContainsFunc(t.Needs.Named, func(n task.Need) bool { return !task.IsClusterWide(n.Name) })
+}
+
+// needsBids reports whether a free core is not enough for a task.
+func (t *Terms) needsBids() bool { return t.needsScarce() || t.taskCores() > task.One }
+
+// bidSoon brings the next round of bids forward.
+func (c *home) bidSoon() {
+	c.bidder.nextRoundAt = min(c.bidder.nextRoundAt, c.bidder.lastRoundAt+minBidInterval)
+	c.wakeAt(c.bidder.nextRoundAt)
+}
+
+// bidSoonIfWaiting is like bidSoon, but does nothing unless a job that needs bids is waiting.
+func (c *home) bidSoonIfWaiting() {
+	if slices.ContainsFunc(c.representativeQueue, func(j *job) bool { return j.terms.needsBids() }) {
+		c.bidSoon()
+	}
+}
+
+// sendBidsIfDue runs a round: it recomputes all bids, and sends the lists that have changed.
+func (c *Core) sendBidsIfDue() {
+	b := &c.bidder
+	if !c.consumeDeadline(&b.nextRoundAt) {
+		return
+	}
+	b.lastRoundAt = c.now
+	maps.DeleteFunc(b.invitedAt, func(_ PeerID, at time.Duration) bool { return c.now-at >= stealTimeout })
+	for _, j := range c.biddingJobs() {
+		c.refuseIfHopeless(j)
+		c.updateMinCores(j)
+		c.placeBids(j)
+		if len(c.cluster.members) > 1 || j.minCores > 0 {
+			b.nextRoundAt = min(b.nextRoundAt, c.now+maxBidInterval)
+		}
+	}
+	c.wakeAt(b.nextRoundAt)
+	same := func(a, b Bid) bool {
+		return a.Job == b.Job && a.Tasks == b.Tasks && a.Reserves == b.Reserves && a.IsIdle == b.IsIdle
+	}
+	for _, d := range c.activeDownlinks {
+		l := &d.bids
+		if d.isConnected() && (l.isStale || !slices.EqualFunc(l.sent, l.next, same)) {
+			d.send(Bids{l.next})
+		}
+		if len(l.next)+len(l.sent) > 0 {
+			d.dropSpentProofs(c)
+		}
+		l.sent, l.next, l.isStale = l.next, nil, false
+	}
+}
+
+// isConnected reports whether frames can be sent to the peer. d may be nil.
+func (d *downlink) isConnected() bool { return d != nil && d.epochOpen && !d.disconnected }
+
+// biddingJobs returns the waiting jobs that need bids, beginning with those that have gone longest without a start.
+func (c *home) biddingJobs() (all []*job) {
+	for j := range c.representativeJobs() {
+		switch {
+		case !j.terms.needsBids() && j.ceilingExcess() == cause.None:
+		case j.cohort != nil:
+			all = append(all, j.cohort.members[:min(len(j.cohort.members), maxEqualBids)]...)
+		default:
+			all = append(all, j)
+		}
+	}
+	for _, j := range c.jobsNeedingOtherNodes {
+		if j.terms.needsBids() && j.needsOtherNode.Len() > 0 && !j.hasQueuedTasks() {
+			all = append(all, j)
+		}
+	}
+	slices.SortFunc(all, func(a, b *job) int {
+		return cmp.Or(cmp.Compare(a.terms.waitingClass(), b.terms.waitingClass()), cmp.Compare(a.unservedSince(), b.unservedSince()), cmp.Compare(a.creationOrder, b.creationOrder))
+	})
+	return all
+}
+
+func (j *job) unservedSince() time.Duration { return max(j.submittedAt, j.usage.lastEndAt) }
+
+// startableTasks returns how many of a job's waiting tasks its limits allow to start now.
+func (c *home) startableTasks(j *job) uint64 {
+	return min(j.queue.Len()+j.needsOtherNode.Len(), c.allowedTasks(j))
+}
+
+// placeBids adds a job's bid to the next lists of the machines that could run it. If only cores stand in its way, a job
+// bids just for its first task, because the cluster divides its cores by service.
+func (c *Core) placeBids(j *job) {
+	t, tasks := &j.terms, c.startableTasks(j)
+	if tasks == 0 || !t.needsScarce() && (j.outstanding > 0 || t.Gang > 0 || t.Child) {
+		return
+	}
+	bid := Bid{Job: j.id, Terms: Terms{Name: t.Name, Kind: t.Kind, Needs: t.Needs, Nice: t.Nice, As: t.As, Yield: t.Yield},
+		Age: c.now - j.submittedAt, Tasks: uint32(min(tasks, maxBidTasks)), IsIdle: j.outstanding == 0}
+	links := c.linksForBid(j)
+	slices.SortStableFunc(links, func(a, b *downlink) int { return cmp.Compare(a.bids.rank(j.id), b.bids.rank(j.id)) })
+	if c.cores > 0 && j.tenant.isReadyToStart() {
+		// One task has its reservation on this machine, unless only another machine can make room at once.
+		if len(links) == 0 || links[0].bids.rank(j.id) > rankHasRoom || c.expectedWait(j.tenant) == 0 {
+			tasks--
+		}
+	}
+	for k, d := range links {
+		bid.Reserves = uint64(k) < tasks && d.bids.rank(j.id) != never
+		d.bids.next = append(d.bids.next, bid)
+	}
+}
+
+// These ranks come before all expected waits. A reservation moves only to a machine that can make room at once, because
+// what it has collected would be lost.
+const (
+	rankReservedAndHasRoom = iota - 3
+	rankHasRoom
+	rankReserved
+)
+
+// rank orders the machines on which a job could have a reservation. It returns never if the peer has not reported that
+// the job can wait there.
+func (l *bidLink) rank(id JobID) time.Duration {
+	s := l.standingOf(id)
+	isReserved := slices.ContainsFunc(l.sent, func(b Bid) bool { return b.Job == id && b.Reserves })
+	switch {
+	case s == nil || s.Wait < 0:
+		return never
+	case s.Wait == 0 && isReserved:
+		return rankReservedAndHasRoom
+	case s.Wait == 0:
+		return rankHasRoom
+	case isReserved:
+		return rankReserved
+	}
+	return s.Wait
+}
+
+// standingOf returns the peer's last report on the bid of a job, or nil.
+func (l *bidLink) standingOf(id JobID) *Standing {
+	if k := slices.IndexFunc(l.standings, func(s Standing) bool { return s.Job == id }); k >= 0 {
+		return &l.standings[k]
+	}
+	return nil
+}
+
+// hasPlaceFor reports whether the next list can take another bid with these terms.
+func (l *bidLink) hasPlaceFor(t *Terms) bool {
+	equal := 0
+	for k := range l.next {
+		if o := &l.next[k].Terms; o.Nice == t.Nice && o.As == t.As && o.Needs.Equal(&t.Needs) {
+			equal++
+		}
+	}
+	return equal < maxEqualBids && len(l.next) < MaxBids
+}
+
+// linksForBid returns the channels on which a job bids, and invites the members that have none to open one.
+func (c *Core) linksForBid(j *job) (links []*downlink) {
+	members, terms := c.cluster.members, c.effectiveTerms(j)
+	source := taskSource{terms: terms, job: j}
+	for k, left := 0, maxBidMachines; k < len(members) && left > 0; k++ {
+		m := &members[(hashPeerID(c.cfg.ID)+uint64(k))%uint64(len(members))]
+		if m.Peer == c.cfg.ID || !m.TakesBids || !j.mayRunAt(m, terms) || source.excludesPeer(m.Peer) {
+			continue
+		}
+		left--
+		switch d := c.downlinks[m.Peer]; {
+		case !d.isConnected():
+			c.inviteForBids(m.Peer)
+		case c.now < j.noBidsUntil[m.Peer] || !d.bids.hasPlaceFor(terms):
+		case d.checkDirProof(j.id, terms) == cause.None:
+			links = append(links, d)
+		}
+	}
+	return links
+}
+
+func (c *home) inviteForBids(p PeerID) {
+	if _, isInvited := c.bidder.invitedAt[p]; !isInvited {
+		c.bidder.invitedAt[p] = c.now
+		c.emit(Send{To: p, Frame: Frame{Inc: c.cfg.Incarnation, Seq: 1, Msg: Invite{HasBids: true}}})
+	}
+}
+
+// noRoomReason returns the reason why waiting tasks should not go to a thief that has too little room for them, or
+// cause.None. They would only wait there, and lose the reservation that they have elsewhere.
+func (c *Core) noRoomReason(d *downlink, o *Offer, src *taskSource) cause.Cause {
+	if c.isTooSmallFor(d.peer, src) {
+		return tooFewCores
+	}
+	if o.isTurn() || !src.terms.needsBids() || !c.takesBids(d.peer) {
+		return cause.None
+	}
+	j := src.job
+	if j != nil {
+		if s := d.bids.standingOf(j.id); s != nil && (s.Why.Is(cause.AboveCeiling) || s.Why.Is(cause.AtCeiling) && d.bids.hasBid(j.id)) {
+			return s.Why
+		}
+	}
+	// A job that runs elsewhere has no bid for cores, so its queued tasks must wait at the thief to get their share.
+	if (j == nil || j.outstanding == 0 || !j.hasQueuedTasks()) && o.lacksCoresFor(src.terms) && !c.hasFewerCores(d.peer, src.terms.taskCores()) {
+		return cause.NotFree.About(task.Cores)
+	}
+	return cause.None
+}
+
+// lacksCoresFor reports whether a task needs several cores, and more than are free at the thief.
+func (o *Offer) lacksCoresFor(t *Terms) bool {
+	return t.Gang == 0 && !t.Child && t.taskCores() > task.Count(int(max(1, o.Cores)))
+}
+
+func (l *bidLink) hasBid(id JobID) bool {
+	return slices.ContainsFunc(l.sent, func(b Bid) bool { return b.Job == id })
+}
+
+// answerTurns answers the offers that peers have made for particular jobs.
+func (c *Core) answerTurns() {
+	if !c.hasPendingTurns {
+		return
+	}
+	c.hasPendingTurns = false
+	for _, d := range c.activeDownlinks {
+		d.bids.turns = slices.DeleteFunc(d.bids.turns, func(o pendingOffer) bool { return !d.isConnected() || c.answerTurn(d, &o) })
+		c.hasPendingTurns = c.hasPendingTurns || len(d.bids.turns) > 0
+	}
+}
+
+// answerTurn grants one task for an offer, or declines it. It returns false if the answer must wait for the journal.
+func (c *Core) answerTurn(d *downlink, o *pendingOffer) bool {
+	d.bids.isStale = true
+	c.bidSoon()
+	j := c.jobs[o.For]
+	if j == nil || c.startableTasks(j) == 0 {
+		d.send(NoWork{Offer: o.N, Reason: cause.NoSurplus})
+		return true
+	}
+	j.leaveCohort()
+	offer := o.Offer
+	offer.Free = slices.Clone(o.Free)
+	s := grantBuilder{core: c, link: d, offer: &offer, offeredAt: o.receivedAt, remainingTasks: 1, refusalReason: cause.NoSurplus}
+	sources, surplus, _ := c.surplusInOrderFor(d.peer)
+	for k := range sources {
+		if sources[k].job == j && !s.isFull() {
+			s.addFromSource(&sources[k])
+		}
+	}
+	switch {
+	case len(s.parts) > 0:
+		c.sendGrant(d, o.N, s.parts, s.holds, surplus-s.grantedWork)
+	case j.pendingGrantMark != nil:
+		return false
+	default:
+		if j.noBidsUntil == nil {
+			j.noBidsUntil = make(map[PeerID]time.Duration)
+		}
+		j.noBidsUntil[d.peer] = c.now + refusalTTL
+		d.send(NoWork{Offer: o.N, Reason: s.refusalReason})
+	}
+	return true
+}

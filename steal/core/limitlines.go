@@ -1,0 +1,173 @@
+package core
+
+import (
+	"slices"
+	"time"
+
+	"github.com/filchsched/filch/exec/fair"
+	"github.com/filchsched/filch/exec/task"
+)
+
+// This file applies the rule of lines.go to the limits that a home node counts for the whole cluster: the ceilings of
+// tenants, and cluster-wide resources. Room for one task is reserved for the job that is first in line.
+//
+// That job still has to find a machine, which may take hours. If it leaves its room unused, it therefore steps aside for
+// a while. It may wait twice as long the next time, so that it eventually has the room and a machine together.
+
+const (
+	// maxPatienceShift is how often the time doubles for which a job may leave its reserved room unused.
+	maxPatienceShift = 10
+	// stepAsideFactor is how many times longer a job steps aside than it has left its room unused.
+	stepAsideFactor = 4
+)
+
+// A limitLine is the line for a limit that the home node counts.
+type limitLine struct {
+	line
+	need    func(*Terms) task.Amount // returns how much one task holds
+	hasRoom func(task.Amount) bool   // reports whether an amount is free
+
+	first       *job          // the job for which room is reserved, or nil
+	unusedSince time.Duration // since when first has had its room; never while it has not
+	pausedUntil time.Duration // nothing is reserved before this time
+}
+
+// A limitPlace is a job's place in a limitLine.
+type limitPlace struct {
+	line       *limitLine
+	account    *fair.Account
+	lapses     uint8 // how many times in a row the job has left its reserved room unused
+	asideUntil time.Duration
+}
+
+// needAtOnce returns how much a task, or its whole gang, needs in order to start.
+func (l *limitLine) needAtOnce(t *Terms) task.Amount {
+	n := task.Amount(max(1, t.Gang))
+	return min(l.need(t), MaxUse/n) * n
+}
+
+// reservedAgainst returns the amount that a job must leave for the job that is first in line. l may be nil.
+func (l *limitLine) reservedAgainst(j *job) task.Amount {
+	if l == nil || l.first == nil || l.first == j || j.gang.isGathering {
+		return 0
+	}
+	return l.needAtOnce(&l.first.terms)
+}
+
+// joinLimitLines gives a new job its places in the lines of the limits that apply to it.
+func (c *home) joinLimitLines(j *job) {
+	join := func(l *limitLine) {
+		j.limitPlaces = append(j.limitPlaces, limitPlace{line: l, account: c.openAccount(&l.line, j.id, &j.terms)})
+	}
+	for _, x := range j.ceilings {
+		join(&x.limitLine)
+	}
+	for _, need := range j.terms.Needs.Named {
+		if l := c.clusterResourceLines[need.Name]; l != nil {
+			join(l)
+		}
+	}
+}
+
+// chargeLimitLines records that n more tasks of the job are out. n may be negative.
+func (j *job) chargeLimitLines(n int64) {
+	for k := range j.limitPlaces {
+		p := &j.limitPlaces[k]
+		p.account.Hold(j.now, n*int64(p.line.need(&j.terms)))
+		if n > 0 {
+			p.lapses, p.asideUntil = 0, 0
+		}
+		if n > 0 && p.line.first == j {
+			p.line.unusedSince = never
+		}
+	}
+}
+
+// placeIn returns the job's place in a line if it is waiting there, and otherwise nil. A job passes its lines in order,
+// so that two jobs cannot each reserve what the other lacks.
+func (j *job) placeIn(l *limitLine) *limitPlace {
+	isAtOwnLimit := j.maxRunning() > 0 && j.concurrentTasks() >= j.maxRunning()
+	if len(j.limitPlaces) == 0 || isAtOwnLimit || j.gang.isGathering || j.allowedByRate() == 0 {
+		return nil
+	}
+	for k := range j.limitPlaces {
+		p := &j.limitPlaces[k]
+		if p.line == l {
+			return p
+		}
+		if !p.line.hasRoom(p.line.needAtOnce(&j.terms) + p.line.reservedAgainst(j)) {
+			break
+		}
+	}
+	return nil
+}
+
+// isFirstUnderLimit reports whether room is reserved for the job under any limit.
+func (j *job) isFirstUnderLimit() bool {
+	return slices.ContainsFunc(j.limitPlaces, func(p limitPlace) bool { return p.line.first == j })
+}
+
+// updateLimitLines finds the first job of each line, and reports whether any has changed.
+func (c *Core) updateLimitLines() (changed bool) {
+	for _, l := range c.limitLines {
+		c.checkUnusedRoom(l)
+		first := c.firstUnderLimit(l)
+		if first == l.first {
+			continue
+		}
+		l.first, l.unusedSince, changed = first, never, true
+		if first != nil {
+			first.leaveCohort()
+			c.checkUnusedRoom(l)
+		}
+		c.serveOffersSoon()
+		c.recheckEntitlement()
+	}
+	return changed
+}
+
+// firstUnderLimit returns the job that is first in a line, or nil if the limit is not short.
+func (c *Core) firstUnderLimit(l *limitLine) *job {
+	var jobs []*job
+	var waiters []fair.Waiter
+	narrowest, widest, horizon := task.Amount(unlimitedAmount), task.Amount(0), minTurnCharge
+	for j := range c.representativeJobs() {
+		if p := j.placeIn(l); p != nil && c.now >= max(p.asideUntil, l.pausedUntil) && c.hasMachineFor(j) {
+			jobs = append(jobs, j)
+			waiters = append(waiters, fair.Waiter{Account: p.account, Class: j.terms.waitingClass(), Since: j.submittedAt})
+			each, _ := j.recentRunTime()
+			need := l.needAtOnce(&j.terms)
+			narrowest, widest, horizon = min(narrowest, need), max(widest, need), max(horizon, each)
+		}
+	}
+	if !l.noteShortage(c.now, widest > 0 && !l.hasRoom(widest)) {
+		waiters = nil
+	}
+	if narrowest < widest {
+		horizon = 0 // as in firstInLine
+	}
+	if k := l.First(c.now, horizonRuns*horizon, waiters); k >= 0 {
+		return jobs[k]
+	}
+	return nil
+}
+
+// checkUnusedRoom makes the first job of a line step aside if it has left its room unused for too long.
+func (c *home) checkUnusedRoom(l *limitLine) {
+	if l.first == nil {
+		return
+	}
+	p := l.first.placeIn(l)
+	if p == nil || !l.hasRoom(l.needAtOnce(&l.first.terms)) {
+		l.unusedSince = never
+		return
+	}
+	l.unusedSince = min(l.unusedSince, c.now)
+	patience := ceilingWaiterTTL << p.lapses
+	if at := l.unusedSince + patience; c.now < at {
+		c.wakeAt(at)
+		return
+	}
+	p.lapses = min(p.lapses+1, maxPatienceShift)
+	p.asideUntil, l.pausedUntil = c.now+stepAsideFactor*patience, c.now+patience
+}
