@@ -80,7 +80,7 @@ fuzz-short: ## every fuzz target for ten seconds
 	.ci/fuzz 10s
 
 sim: ## SEEDS (10000) clusters in virtual time, broken by seed; go on at FROM
-	$(GO) test ./testbed/sim -count=1 -timeout 0 -v -run "TestSimulation|TestThemes|TestNobody|TestRuns" -seeds $(SEEDS) -from $(FROM)
+	$(GO) test ./testbed/sim -count=1 -timeout 0 -v -run "TestSimulation|TestThemes|TestNobody|TestRuns|TestEveryWaitingTask|TestATreeOfCalls" -seeds $(SEEDS) -from $(FROM)
 	$(GO) test ./node/copies/succession -count=1 -timeout 0 -v -run TestTakeovers -seeds $(SEEDS) -from $(FROM)
 
 scale: ## NODES (1000) nodes in virtual time, a million tasks on one of them at first (minutes); CASE: bag-1s, bag-50ms, tree-1s, tree-50ms
@@ -192,7 +192,7 @@ hosts: ## "filch add", "upgrade" and "remove" with sshd and systemd on bare mach
 racks: ## real nodes in three racks: what crosses racks, and who waits for whom (root; some minutes)
 	FILCH_RACKS=3 $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/racks
 
-shares: ## how two jobs divide 16 workers of real nodes, also beside long commands, after faults and with older releases (root; some minutes)
+shares: ## how jobs divide 16 workers or four GPUs of real nodes, also beside long commands, after faults and with older releases (root; some minutes)
 	FILCH_SHARES=1 $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/shares
 
 unequal: ## jobs on machines of different speeds: simulated, then on three real nodes beside Dask and GNU parallel; BINARY selects another filch (root; 20 minutes)

@@ -78,12 +78,17 @@ func (j *job) recordUsage(ran time.Duration, n uint64) {
 // short tasks ahead of time, so most leased ones are waiting; they count by their recent run time instead.
 func (j *job) coresHeld() float64 {
 	u, n := &j.usage, float64(j.outstanding)
+	beyondLeases := u.descendantCores
+	if !u.spawnsChildren {
+		// The reports then only subtract calls that wait for a worker, which the run times have never included.
+		n, beyondLeases = n+beyondLeases/j.taskCores(), 0
+	}
 	if u.endedTasks > 0 {
 		u.decayTo(j.now)
 		each := max(u.runSeconds/max(u.endedTasks, 1e-300), (j.now - u.lastEndAt).Seconds())
 		n = (n*each + u.runSeconds) / (each + u.elapsedSeconds)
 	}
-	return max(0, n*j.taskCores()+u.descendantCores)
+	return max(0, n*j.taskCores()+beyondLeases)
 }
 
 // taskCores returns the cores that one task of the job needs.
@@ -91,7 +96,7 @@ func (j *job) taskCores() float64 { return float64(j.terms.taskCores()) / float6
 
 // weight returns the job's weight relative to nice 0.
 func (j *job) weight() float64 {
-	return float64(weightOfNice(int(j.terms.Nice))) / float64(weightOfNice(0))
+	return relativeWeight(int(j.terms.Nice))
 }
 
 // service returns the figure by which the jobs of one tenant are ordered. A new job starts with half a core that
