@@ -44,17 +44,18 @@ type cluster struct {
 // clusters counts the clusters that were started, so that clusters that run side by side have different names.
 var clusters atomic.Int32
 
-// startCluster starts the nodes and waits until they see each other. They are killed when the test ends.
-func startCluster(t *testing.T, m mix) *cluster {
+// startCluster starts the nodes and waits until they see each other. They are killed when the test ends. If gpus
+// is not empty, the cluster has one server for each entry, which declares that many GPUs.
+func startCluster(t *testing.T, m mix, gpus ...int) *cluster {
 	t.Helper()
 	number := clusters.Add(1)
 	space, addr := fmt.Sprint("c", number), fmt.Sprint("10.99.0.", 10+number)
 	spaces.Add(t, space, addr)
 	var all []*nodes.Process
 	var join string
-	start := func(name, program string, workers int) *nodes.Process {
+	start := func(name, program string, workers int, flags ...string) *nodes.Process {
 		args := nodes.OwnMachine(t, program, "up", "--accept", "exec", "--no-mdns", "--workers", strconv.Itoa(workers))
-		p := nodes.At(t, space+"-"+name, space, addr, args...)
+		p := nodes.At(t, space+"-"+name, space, addr, append(args, flags...)...)
 		p.Listen = fmt.Sprint(addr, ":", 7447+len(all))
 		join = cmp.Or(join, p.Start(t, join))
 		t.Cleanup(func() { p.Kill() })
@@ -65,8 +66,13 @@ func startCluster(t *testing.T, m mix) *cluster {
 	for i, program := range m.laptops {
 		c.laptops[i] = start(fmt.Sprint("laptop", i+1), program, laptopWorkers)
 	}
-	for i := range servers {
-		c.servers = append(c.servers, start(fmt.Sprint("server", i+1), m.servers, serverWorkers))
+	for i := range cmp.Or(len(gpus), servers) {
+		var flags []string
+		if len(gpus) > 0 {
+			first := 100*int(number) + 10*i // the locks on device indices cover this whole machine
+			flags = []string{"--has", fmt.Sprintf("gpu=%d-%d", first, first+gpus[i]-1)}
+		}
+		c.servers = append(c.servers, start(fmt.Sprint("server", i+1), m.servers, serverWorkers, flags...))
 	}
 	nodes.Assemble(t, all, nil)
 	return c
@@ -74,7 +80,8 @@ func startCluster(t *testing.T, m mix) *cluster {
 
 // A load describes a "filch run" whose tasks sleep.
 type load struct {
-	laptop int // the index of its home node
+	home   int // the index of its home node, counting the laptops first
+	gpus   int // that each task needs
 	nice   int
 	yield  string        // the value of --yield; empty means the default
 	length time.Duration // of one task
@@ -100,8 +107,15 @@ func (c *cluster) start(t *testing.T, l load) *run {
 	// The shell reads the clock without starting a process, which keeps the load on this machine low.
 	script := fmt.Sprintf(`read a _ </proc/uptime; echo $a >>log; sleep %g; read b _ </proc/uptime; echo $a $b >>log; :`,
 		l.length.Seconds())
-	home := c.laptops[l.laptop]
-	args := []string{c.mix.laptops[l.laptop], "run", "--socket", home.Socket(), "--nice", strconv.Itoa(l.nice)}
+	home := append(c.laptops[:], c.servers...)[l.home]
+	program := c.mix.servers
+	if l.home < len(c.laptops) {
+		program = c.mix.laptops[l.home]
+	}
+	args := []string{program, "run", "--socket", home.Socket(), "--nice", strconv.Itoa(l.nice)}
+	if l.gpus > 0 {
+		args = append(args, "--need", fmt.Sprint("gpu=", l.gpus))
+	}
 	if l.yield != "" {
 		args = append(args, "--yield", l.yield)
 	}

@@ -37,7 +37,7 @@ func TestASmallJobGetsItsShareBesideLongCommands(t *testing.T) {
 				{name: " with nice 10", small: load{nice: 10}, most: 2 * laptopWorkers},
 			} {
 				c.name = fmt.Sprint("long commands at ", homes, c.name)
-				c.small.laptop, c.small.length, c.small.tasks = laptop, time.Second, 20
+				c.small.home, c.small.length, c.small.tasks = laptop, time.Second, 20
 				sideBySide(t, c.name, func(t *testing.T) { c.run(t, program) })
 			}
 		}

@@ -112,7 +112,7 @@ func compareMixes(t *testing.T, name, current, old string) {
 		for i := range results {
 			t.Run(results[i].name, func(t *testing.T) {
 				t.Parallel()
-				results[i].workers = compete(t, results[i].mix, load{laptop: 1, length: time.Second}, nil)
+				results[i].workers = compete(t, results[i].mix, load{home: 1, length: time.Second}, nil)
 			})
 		}
 	})

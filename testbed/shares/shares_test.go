@@ -7,6 +7,8 @@
 // to itself for five seconds, and then the second job arrives. Tasks sleep and record when they start and end, so the
 // figures do not depend on filch's own accounting, and several clusters can run side by side on a small machine.
 //
+// The cases in gpus_test.go have two servers with GPUs instead.
+//
 // Set FILCH_SHARES to 1 for all cases, or to a regular expression that selects cases by name.
 package shares
 
@@ -106,13 +108,13 @@ func TestRealNodesShareTheClusterFairly(t *testing.T) {
 			ideal  [2]float64
 		}{
 			{"one home node", load{length: time.Second}, nil, [2]float64{8, 8}},
-			{"two home nodes", load{laptop: 1, length: time.Second}, nil, [2]float64{8, 8}},
+			{"two home nodes", load{home: 1, length: time.Second}, nil, [2]float64{8, 8}},
 			{"nice 0 and 5 at one home node", load{nice: 5, length: time.Second}, nil, [2]float64{12, 4}},
-			{"nice 0 and 5 at two home nodes", load{laptop: 1, nice: 5, length: time.Second}, nil, [2]float64{12, 4}},
+			{"nice 0 and 5 at two home nodes", load{home: 1, nice: 5, length: time.Second}, nil, [2]float64{12, 4}},
 			{"1 s and 10 s at one home node", load{length: 10 * time.Second}, nil, [2]float64{8, 8}},
-			{"1 s and 10 s at two home nodes", load{laptop: 1, length: 10 * time.Second}, nil, [2]float64{8, 8}},
-			{"a server is killed", load{laptop: 1, length: time.Second}, killServer, [2]float64{6, 6}},
-			{"a server is stopped", load{laptop: 1, length: time.Second}, stopServer, [2]float64{6, 6}},
+			{"1 s and 10 s at two home nodes", load{home: 1, length: 10 * time.Second}, nil, [2]float64{8, 8}},
+			{"a server is killed", load{home: 1, length: time.Second}, killServer, [2]float64{6, 6}},
+			{"a server is stopped", load{home: 1, length: time.Second}, stopServer, [2]float64{6, 6}},
 		} {
 			sideBySide(t, c.name, func(t *testing.T) {
 				got := compete(t, uniform(program), c.second, c.fault)
