@@ -229,17 +229,19 @@ func (c *machine) firstInLine(i int, all []*tenant) *tenant {
 	if k < 0 {
 		return nil
 	}
-	wide := -1 // the foremost task for which room has to be collected
+	wide, mustCollect := -1, false // the foremost of the wider tasks, and whether any of them lacks room
 	for n, x := range tenants {
 		room := c.roomInLine(l)
 		if n != k {
 			room -= c.resourceNeed(tenants[k].terms, l.resource)
 		}
-		if c.resourceNeed(x.terms, l.resource) > max(narrowest, room) && (wide < 0 || waiters[n].Precedes(waiters[wide])) {
+		need := c.resourceNeed(x.terms, l.resource)
+		mustCollect = mustCollect || need > max(narrowest, room)
+		if need > narrowest && (wide < 0 || waiters[n].Precedes(waiters[wide])) {
 			wide = n
 		}
 	}
-	if wide >= 0 {
+	if mustCollect {
 		k = l.First(c.now, 0, waiters) // room stays idle only for a task that will still be first when the others end
 		for n, x := range tenants {
 			if n != k && waiters[wide].Precedes(waiters[n]) && !c.keepsReservation(x) {

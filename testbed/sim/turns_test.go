@@ -146,13 +146,17 @@ func TestBidsLeaveCoresToOtherJobs(t *testing.T) {
 // and places of submission. Behind one job, a task starts within the run time of that job's tasks plus five seconds.
 func TestEveryWaitingTaskGetsItsTurn(t *testing.T) {
 	failures := 0
-	for seed := *flagFrom; seed < *flagFrom+uint64(*flagSeeds); seed++ {
+	seeds := []uint64{43, 615, 9535, 18131, 1037511, 3006185, 3066375, 3075655, 3099287} // rare ways to starve
+	for k := range uint64(*flagSeeds) {
+		seeds = append(seeds, *flagFrom+k)
+	}
+	for _, seed := range seeds {
 		if why := playTurns(seed); why != "" {
 			failures++
 			t.Errorf("seed %d (repeat it with -from %[1]d -seeds 1): %s", seed, why)
 		}
 	}
-	t.Logf("%d of %d seeds failed", failures, *flagSeeds)
+	t.Logf("%d of %d seeds failed", failures, len(seeds))
 }
 
 // limitKinds lists the limits under which tasks wait. Each has room for four units on the first server.
