@@ -41,6 +41,8 @@ type machineView struct {
 	numCommandsEver int         // how many commands have ever used the view
 	idleTimer       *time.Timer // closes the view after viewIdleTimeout; nil while commands use it
 	idleSince       time.Time
+
+	shownPaths []string // the Place.Show of the latest command; guarded by Sandboxes.mu
 }
 
 // finalQueryTimeout is how long a command that has ended waits for an unreachable home to answer its final queries. After
@@ -70,6 +72,22 @@ func (s *Sandboxes) MountError() error {
 	return cmp.Or(s.mountErr, errors.ErrUnsupported)
 }
 
+// findView returns the index of a view that a command can use, or -1. A view asks only one of its jobs for files, so jobs
+// that run at the same time share a view only if they show the same paths. The caller holds mu.
+func (s *Sandboxes) findView(at *Place, u *proc.User) int {
+	idle := -1
+	for i, c := range s.views {
+		switch {
+		case c.retired || c.place.Home != at.Home || c.place.Folder != at.Folder || !sameUser(c.user, u):
+		case slices.Equal(c.shownPaths, at.Show):
+			return i
+		case c.numCommands == 0 && idle < 0:
+			idle = i
+		}
+	}
+	return idle
+}
+
 // acquireView returns the view for a command, and creates it if necessary. The caller calls releaseView.
 func (s *Sandboxes) acquireView(at Place, u *proc.User) (*machineView, error) {
 	s.mu.Lock()
@@ -80,9 +98,7 @@ func (s *Sandboxes) acquireView(at Place, u *proc.User) (*machineView, error) {
 	if err := s.ensureDir(); err != nil {
 		return nil, err
 	}
-	i := slices.IndexFunc(s.views, func(c *machineView) bool {
-		return !c.retired && c.place.Home == at.Home && c.place.Folder == at.Folder && sameUser(c.user, u)
-	})
+	i := s.findView(&at, u)
 	if i < 0 {
 		s.openCache()
 		s.initDiskSpace()
@@ -99,6 +115,7 @@ func (s *Sandboxes) acquireView(at Place, u *proc.User) (*machineView, error) {
 	}
 	c.numCommands++
 	c.numCommandsEver++
+	c.shownPaths = at.Show
 	c.commandsByJob[at.Key]++
 	c.remote.client.switchJob(at.Key)
 	c.remote.client.homeValidates.Store(at.Checks)

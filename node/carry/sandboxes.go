@@ -87,6 +87,7 @@ type Place struct {
 	// Path is the carried directory's absolute path at home, which commands also see if possible; "" for any path.
 	Path  string
 	Env   []string // the complete environment at home; set only if the home offers machine mode
+	Show  []string // the paths outside the project that the job shares
 	Task  uint64   // the index of the command in its job
 	Input bool     // the home has a standard input for the command
 	Short bool     // the standard input is a short file, which the peer fetches whole

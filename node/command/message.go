@@ -90,7 +90,7 @@ type Carry struct {
 	Dir         string       // the working directory relative to Root; "" means Root
 	Choice      carry.Choice // the files to send and fetch, for the home node of a submitted job
 	Env         []string     // the whole environment, for commands with a view; nil if not shared
-	Show        []string     // paths outside Root that a submitted job has named, and that its commands may see
+	Show        []string     // paths outside Root that the job has named, and that its commands may see
 	Input       bool         // the home node supplies standard input
 	Short       bool         // the standard input is a short file
 	Joined      bool         // standard output and standard error are one stream

@@ -368,6 +368,7 @@ func (d *distributor) encodeSharedSettings(runner *proc.Runner) (err error) {
 		h.Dir, h.Env, h.Carry = command.NoDir, append(command.Travelling(environ), declared...), &command.Carry{
 			Folder: d.carry.folderID, Key: d.carry.runKey, Root: d.carry.folder.Root(), Dir: d.carry.folder.Dir(),
 			Env: env, Input: d.run.options.stdin != nil, Short: d.run.options.stdin.IsShort(), Checks: true,
+			Show: d.run.options.job.files.showPaths,
 		}
 		if d.run.liveOutput != nil {
 			d.run.liveOutput.followRemote(d, h)
