@@ -166,6 +166,8 @@ var besideRows = []besideRow{
 func TestEachFlagOfRunIsInTheTable(t *testing.T) {
 	t.Parallel()
 	seen := map[string]bool{"detach": true, "home": true, "gang": true, "at": true} // a detached run is none here: TestADetachedRun
+	// This one is private: TestThePythonLibrary.
+	seen["python-channel"] = true
 	// These are for peers: TestNamedFilesTravel.
 	for _, name := range []string{"transferfile", "transfer", "return", "basefile", "trc", "cleanup"} {
 		seen[name] = true

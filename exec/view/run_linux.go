@@ -47,6 +47,9 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m fi
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+	if rechecker, ok := ctx.Value(recheckerKey{}).(*Rechecker); ok {
+		rechecker.layer.Store(&writableLayer{a.upperDir, ctx})
+	}
 	one := &runningCommand{mountNamespace: inode, ctx: ctx, cancel: cancel, appends: a, creations: created, moment: momentOf(m)}
 	if m != nil {
 		one.pause = pauseState{report: c.Paused, waitingThreads: m.Waiting}

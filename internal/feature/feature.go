@@ -30,6 +30,7 @@ var (
 	Replicas   = ofJobs("replicas", "store the replicas of --copies", third)
 	Limits     = ofJobs("limits", "apply your resource limits (ulimit)", fourth)
 	LiveOutput = ofJobs("live-output", "pass on output for --line-buffer and --ungroup", fourth)
+	Channels   = ofJobs("channels", "run the workers of Python programs", announced)
 )
 
 // These are the features that decide how other nodes talk to a node.

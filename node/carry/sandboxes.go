@@ -103,6 +103,8 @@ type Place struct {
 	// on the machine from which the snapshot was taken.
 	OriginMayRun func() bool
 
+	Channel bool // the command's standard input is a channel to its run; see package channel
+
 	Cold *ColdStart // nil if the command's home is this node
 
 	WebAssembly bool // the command is a WebAssembly program; in a pooledSandbox, the sandbox is for runResident
@@ -167,6 +169,9 @@ func (s *Sandboxes) run(ctx context.Context, r *proc.Runner, c proc.Command, at 
 
 // runInDirMode executes c in a sandbox that has only the files of the carried directory.
 func (s *Sandboxes) runInDirMode(ctx context.Context, r *proc.Runner, c proc.Command, at Place) (res proc.Result, changes *proc.Capture) {
+	if at.Channel {
+		return cannotRunResult(errChannelNeedsView), nil
+	}
 	if tool := attributeToolOf(&c); tool != "" {
 		return notStartedResult(sendHome(fmt.Errorf("%s: %w", tool, errAttributeTool))), nil
 	}

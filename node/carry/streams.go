@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"encoding/binary"
+	"errors"
 	"io"
 
 	"github.com/filchsched/filch/exec/proc"
@@ -85,10 +86,15 @@ func (s *homeClient) askOK(ctx context.Context, b []byte) error {
 	})
 }
 
+var errChannelNeedsView = errors.New(`this node cannot run the Python of another machine: "filch nodes" says why`)
+
 // withStreams calls run to execute c, connected to the standard streams of its home. It uses a separate client, because
 // homes that share a carried directory have different streams. It returns nil, unless forwarding the input has failed.
 // In that case it returns a result that replaces the command's own.
 func (s *Sandboxes) withStreams(ctx context.Context, at Place, c proc.Command, inMachineMode bool, run func(context.Context, proc.Command) *proc.Result) *proc.Result {
+	if at.Channel {
+		return s.withChannel(ctx, at, c, run)
+	}
 	shows := c.Printed != nil && at.Shows != [2]int64{} && !at.Live
 	if !at.Input && !shows {
 		run(ctx, c)

@@ -351,6 +351,10 @@ func (d *distributor) encodeSharedSettings(runner *proc.Runner) (err error) {
 			return fmt.Errorf("--carry: %w", err)
 		}
 		d.peerStreams = d.carry.streamServer
+		if channels := d.run.options.channels; channels != "" {
+			d.peerStreams.channels = channels
+			d.terms.Where.Require = append(d.terms.Where.Require, feature.Channels.Label())
+		}
 		d.carry.folder.WhenInUse(func(c *carry.ConflictError) { d.noteConflict(c.Error(), 0) })
 		d.carry.folder.Give(d.carry.ctx, d.run.options.stdin)
 		if render.IsTerminal(d.run.streams.err) {

@@ -167,8 +167,13 @@ func (p *runPlan) start(ctx context.Context, command []string, sources []paralle
 		notices = io.Discard
 	}
 	if o.runner == nil {
-		s.HandleSignals(o.activeDialect().firstInterruptKills, o.literal, notices)
+		s.HandleSignals(o.activeDialect().firstInterruptKills, o.literal || o.channels != "", notices)
 	}
+	endWatch, err := o.channels.watchProgram(func() { s.Stop(cli.ExitCode(0)) })
+	if err != nil {
+		return err
+	}
+	defer endWatch()
 	if o.dryRun || o.gnuCompat.shellQuote > 0 {
 		err = dryRun(s.StartCtx, in, o, p.parset, jobs, s.CancelableWriter(std.out, std.out))
 	} else {

@@ -49,6 +49,7 @@ type runOptions struct {
 	dryRun       bool
 	detached     bool
 	quiet        bool
+	channels     channelDir
 
 	alwaysOnFlagValues map[string]*bool // the values of alwaysOnFlags, by name
 	explicit           explicitFlags
@@ -174,6 +175,8 @@ func (o *runOptions) registerOutput(c *cobra.Command, f *pflag.FlagSet) {
 	f.BoolVar(&o.print.progressBar, "bar", false, "show a progress bar, if standard error is a terminal")
 	f.BoolVar(&o.print.eta, "eta", false, "show progress and the estimated remaining time, if standard error is a terminal")
 	f.BoolVar(&o.quiet, "quiet", false, "suppress filch's progress display and notices, but not its errors")
+	f.StringVar((*string)(&o.channels), "python-channel", "", "")
+	f.Lookup("python-channel").Hidden = true
 }
 
 // alwaysOnFlags lists GNU parallel flags that ask for behaviour that filch always has. They are accepted and have no

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/node/carry"
+	"github.com/filchsched/filch/node/carry/channel"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/live"
 )
@@ -17,9 +18,10 @@ import (
 // A streamServer accepts the streams that peers open to a run, to fetch files or to send the output of running commands.
 // The run's node relays them.
 type streamServer struct {
-	runKey carry.Key     // identifies this run to peers
-	files  *carry.Folder // nil without --carry
-	output live.Receiver // nil if output is printed only when a command ends
+	runKey   carry.Key     // identifies this run to peers
+	files    *carry.Folder // nil without --carry
+	output   live.Receiver // nil if output is printed only when a command ends
+	channels channelDir    // empty unless the commands have channels
 
 	ctx     context.Context
 	cancel  context.CancelFunc
@@ -91,6 +93,8 @@ func (s *streamServer) servePeer(relay fileRelay, conn net.Conn) bool {
 	switch {
 	case first[0] == live.Marker && s.output != nil:
 		_ = live.Receive(r, conn, s.output)
+	case first[0] == channel.Marker && s.channels != "":
+		_ = channel.Serve(r, conn, s.channels.socket())
 	case s.files != nil:
 		_ = s.files.Serve(struct {
 			io.Reader

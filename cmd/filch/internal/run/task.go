@@ -347,6 +347,14 @@ func (x *execution) runProcess(ctx context.Context, c proc.Command, f *finishedT
 		// A background process that reads from the terminal would be stopped.
 		c.Stdin, c.Foreground = in, render.IsTerminal(in)
 	}
+	if x.options.channels != "" {
+		in, err := x.options.channels.dial()
+		if err != nil {
+			return notStartedResult(err)
+		}
+		defer in.Close()
+		c.Stdin = in
+	}
 	defer x.options.terminal.giveTerminal(&c).Close()
 	c.Leash, c.Used, c.Descriptors = f.leash, f.processInfo, x.options.descriptors
 	if x.gates.suspender != nil {

@@ -1,0 +1,126 @@
+// Package channel connects the standard input of each command of a run to a program on the run's machine, in both
+// directions. The Python library uses it to talk to its workers.
+//
+// The program listens on a Unix socket. A local command gets a connection to that socket, and a remote command gets one
+// that its node and the run relay. A command must write frames: one byte for the kind, a little-endian length of eight
+// bytes, and the contents. Its node inserts the two empty frames Remote and Written.
+//
+// This package is not stable API.
+package channel
+
+import (
+	"bufio"
+	"encoding/binary"
+	"io"
+	"net"
+	"sync"
+)
+
+// Marker is the first byte of a channel's stream to a run.
+const Marker = 2
+
+// These are the kinds of the frames that a node inserts.
+const (
+	Remote  = 'N' // the first frame of a command on another node
+	Written = 'W' // precedes the first frame that a command has sent after it changed a file
+)
+
+const (
+	headerSize = 9
+	bufferSize = 256 << 10
+)
+
+// Serve connects a peer's stream, which r reads from its Marker on, to the program's socket until either of them ends.
+func Serve(r *bufio.Reader, peer io.WriteCloser, socket string) error {
+	program, err := net.Dial("unix", socket)
+	if err != nil {
+		return err
+	}
+	var copying sync.WaitGroup
+	defer copying.Wait()
+	defer program.Close()
+	copying.Go(func() {
+		// If the command has ended, writing fails, but its last frames must still be read.
+		if _, err := io.Copy(peer, program); err == nil {
+			peer.Close()
+		}
+	})
+	_, _ = r.Discard(1)
+	_, err = io.Copy(program, r)
+	peer.Close()
+	return err
+}
+
+// CopyToCommand passes on the program's data until reading fails. The data may refer to a file that was written just
+// before, so it calls recheck before the command gets each part.
+func CopyToCommand(command io.Writer, stream io.Reader, recheck func() error) error {
+	b := make([]byte, bufferSize)
+	for {
+		n, err := stream.Read(b)
+		if n > 0 {
+			if err := recheck(); err != nil {
+				return err
+			}
+			_, _ = command.Write(b[:n]) // this fails only if the command has ended
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// CopyFromCommand passes on a command's frames until reading fails, and inserts Remote and Written. hasWritten reports
+// whether the command has changed a file so far.
+func CopyFromCommand(stream io.Writer, command io.Reader, hasWritten func() bool) error {
+	w := bufio.NewWriterSize(stream, bufferSize)
+	_, _ = w.Write(append([]byte{Marker}, emptyFrame(Remote)...)) // Flush returns the errors of all writes
+	var frames frameScanner
+	b, isAnnounced := make([]byte, bufferSize), false
+	for {
+		if err := w.Flush(); err != nil {
+			return err
+		}
+		n, err := command.Read(b)
+		if n == 0 && err != nil {
+			return err
+		}
+		data := b[:n]
+		if !isAnnounced {
+			if start := frames.firstStart(data); start >= 0 && hasWritten() {
+				_, _ = w.Write(data[:start])
+				_, _ = w.Write(emptyFrame(Written))
+				data, isAnnounced = data[start:], true
+			}
+		}
+		_, _ = w.Write(data)
+	}
+}
+
+func emptyFrame(kind byte) []byte { return (&[headerSize]byte{kind})[:] }
+
+// A frameScanner finds the boundaries of frames in the consecutive parts of a stream.
+type frameScanner struct {
+	header   []byte // the bytes of the current frame's header, while it is incomplete
+	bodyLeft uint64
+}
+
+// firstStart consumes data, and returns the offset of the first frame that begins in it, or -1.
+func (s *frameScanner) firstStart(data []byte) int {
+	first := -1
+	for at := 0; at < len(data); {
+		if s.bodyLeft > 0 {
+			n := min(s.bodyLeft, uint64(len(data)-at))
+			at, s.bodyLeft = at+int(n), s.bodyLeft-n
+			continue
+		}
+		if first < 0 && len(s.header) == 0 {
+			first = at
+		}
+		s.header = append(s.header, data[at])
+		at++
+		if len(s.header) == headerSize {
+			s.header, s.bodyLeft = s.header[:0], binary.LittleEndian.Uint64(s.header[1:])
+		}
+	}
+	return first
+}
