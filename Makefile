@@ -18,7 +18,7 @@ PASSES ?= 30
 BUBBLES ?= 300
 
 .POSIX:
-.PHONY: help build demo install dist test test-system test-users test-nightly repeat bubbles clusters race lint fuzz fuzz-short plant sim scale fair gossip-sim cover bench forks graphs peers rates startup real entitled polite uts netns carried carry-speed lines distcc recipes differential differential-home differential-copies differential-fs differential-nfs chaos churn hosts racks shares unequal crowd many-jobs decide offload page answers compare compare-quick wan testbed testbed-down arm64 installs nightly ci clean
+.PHONY: help build demo install dist test test-system test-users test-nightly repeat bubbles clusters race lint fuzz fuzz-short plant sim scale fair gossip-sim cover bench forks graphs peers rates startup real entitled polite uts netns carried carry-speed lines distcc recipes differential differential-home differential-copies differential-fs differential-nfs chaos churn hosts racks shares unequal crowd many-jobs decide offload python page answers compare compare-quick wan testbed testbed-down arm64 installs nightly ci clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-13s %s\n", $$1, $$2 }' Makefile
@@ -212,6 +212,11 @@ offload: ## a gateway with failing peers, overload, slow links and a battery: in
 	$(GO) test -tags system,nightly ./node/nodetest -count=1 -v -run 'Outages|HealthyPeer' -gateway-seeds 10
 	FILCH_OFFLOAD=1 $(GO) test -tags system ./examples/offload -count=1 -v -run RealProcesses
 	FILCH_OFFLOAD=rivals $(GO) test -tags system,nightly ./testbed/gateway -count=1 -v -timeout 30m -seeds 10 -rivals
+
+python: build ## the Python library: CPython's and joblib's tests, then its speed beside Dask and loky (root, a quiet machine, 20 minutes; python3-distributed, python3-sklearn, python3-pytest, libpython3.11-testsuite)
+	FILCH_PYTHON=/usr/bin/python3 bin/filch python cmd/filch/python/tests/conformance.py
+	FILCH_PYTHON=/usr/bin/python3 bin/filch python cmd/filch/python/tests/measure.py
+	FILCH=$$PWD/bin/filch CORES=2 testbed/lines/measure wifi executor
 
 page: ## the page of "filch web" in a browser: every view, keys, contrast, with real nodes and with 1,000 (Chromium)
 	$(GO) test -tags system ./cmd/filch ./cmd/filch/page -count=1 -v -run 'ThePage|OtherSites'

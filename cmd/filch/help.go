@@ -17,7 +17,7 @@ type helpSection struct {
 
 // rootVerbSections groups the verbs for "filch help".
 var rootVerbSections = []helpSection{
-	{"Run commands", []string{"run", "exec", "submit", "jobs", "logs"}},
+	{"Run commands", []string{"run", "exec", "python", "submit", "jobs", "logs"}},
 	{"Set up a cluster", []string{"add", "nodes", "up", "admit", "join-string", "upgrade", "remove", "doctor"}},
 	{"Manage background jobs", []string{"attach", "wait", "cancel", "retry", "take", "fetch"}},
 	{"Monitor the cluster", []string{"top", "web", "explain", "history", "usage", "steals"}},

@@ -13,6 +13,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/run"
 	"github.com/filchsched/filch/cmd/filch/internal/selector"
 	"github.com/filchsched/filch/cmd/filch/internal/top"
+	"github.com/filchsched/filch/cmd/filch/python"
 )
 
 // runCommandLine runs filch with the given arguments and returns the exit code.
@@ -110,6 +111,6 @@ func newRootCmd(args ...string) *cobra.Command {
 	root.AddCommand(run.NewRunCmd(), run.NewExecCmd(), newTopologyCmd(), newVersionCmd())
 	root.AddCommand(run.NewSubmitCmd(), newJobsCmd(), newLogsCmd(), newAttachCmd(), newWaitCmd(), newCancelCmd(), newRetryCmd(), newTakeCmd(), run.NewFetchCmd(selector.ResolveSent), top.NewTopCmd(), newWebCmd(), newExplainCmd(), newStealsCmd(), run.NewDecideCmd(), newTraceCmd(), newHistoryCmd(), newUsageCmd())
 	root.AddCommand(newUpCmd(), hosts.NewAddCmd(), hosts.NewAdmitCmd(), hosts.NewUpgradeCmd(), hosts.NewRemoveCmd(), newNodesCmd(), newLeaveCmd(), newCordonCmd(), newDrainCmd(), newUncordonCmd(), newJoinStringCmd(), newDoctorCmd(), hosts.NewSecretCmd(), hosts.NewExpelCmd())
-	root.AddCommand(newTestbedCmd())
+	root.AddCommand(newTestbedCmd(), python.NewCmd())
 	return root
 }

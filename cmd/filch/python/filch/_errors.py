@@ -1,0 +1,58 @@
+"""The exceptions and warnings of this package."""
+
+from __future__ import annotations
+
+import linecache
+import pickle
+import re
+from concurrent.futures.process import BrokenProcessPool
+
+
+class WorkerDied(BrokenProcessPool):
+    """A call has ended its worker, or filch could not complete it. The executor still works."""
+
+
+class FilchWarning(RuntimeWarning):
+    """filch cannot use a node, or has another problem that fails no call."""
+
+
+class RemoteTraceback(Exception):
+    """The traceback of a call in its worker. It is the cause of the call's exception."""
+
+
+def rebuild_exception(description: bytes) -> BaseException:
+    """Return the most faithful form of a call's exception that this process can load."""
+    traceback, message, forms = pickle.loads(description)
+    error: BaseException = RuntimeError(traceback.splitlines()[-1])
+    for form in forms:
+        try:
+            value = pickle.loads(form)
+            if isinstance(value, tuple):  # its constructor does not accept its own args
+                kind, args, attributes = value
+                value = kind.__new__(kind)
+                value.args = args
+                vars(value).update(attributes)
+            if isinstance(value, BaseException):
+                error = value
+            if _without_addresses(str(error)) == _without_addresses(message):
+                break
+        except Exception:
+            continue
+    error.__cause__ = RemoteTraceback("\n" + re.sub(r'  File "(.*)", line (\d+), in .*', _with_source, traceback))
+    return error
+
+
+def _with_source(frame: re.Match[str]) -> str:
+    return f"{frame[0]}\n    {linecache.getline(frame[1], int(frame[2])).strip()}".rstrip()
+
+
+def _without_addresses(message: str) -> str:
+    return re.sub(r"0x[0-9a-f]+", "", message)
+
+
+def in_python_terms(message: str) -> str:
+    """Add to a message of filch how the flags that it names are spelt in Python."""
+    flag = re.search(r"--(show|cores|mem|need|on|avoid|require|nice)\b", message)
+    if flag is None:
+        return message
+    return f"{message} (in Python, {flag[0]} is filch.Executor({flag[1]}=...))"

@@ -1,0 +1,213 @@
+"""The public Executor."""
+
+from __future__ import annotations
+
+import atexit
+import concurrent.futures
+import math
+import os
+import sys
+import threading
+import time
+import warnings
+import weakref
+from types import TracebackType
+from typing import Any, Callable, Iterable, Iterator, Sequence, TypeVar, Union
+
+from ._calls import Call, Function, Map
+from ._errors import FilchWarning
+from ._packing import Packed, pack, pack_arguments
+from ._pool import Pool, Settings
+from ._program import Program
+from ._protocol import IMPORTING_VARIABLE
+from ._run import Cluster, survey_cluster
+
+T = TypeVar("T")
+Names = Union[str, Sequence[str]]
+Path = Union[str, "os.PathLike[str]"]
+
+MAP_BATCH = 512  # the most calls that map queues at a time
+MAP_BATCH_SECONDS = 0.01  # calls whose arguments arrive slowly are queued sooner
+MAX_MAP_CALLS_IN_MEMORY = 2048
+
+_pools: weakref.WeakSet[Pool] = weakref.WeakSet()
+os.register_at_fork(after_in_child=_pools.clear)
+
+
+class Executor(concurrent.futures.Executor):
+    """Runs calls on the nodes of this machine's cluster, or in local processes if this machine has no node.
+
+    A call sees this machine's Python and files, and the files that it writes are in place when its future completes. If
+    a node is lost, a call may run more than once.
+
+    max_workers limits the calls that run at once; the default uses all cores of the cluster. Each worker first calls
+    initializer(*initargs). Workers exit when they are idle or have used their time slice, unless keep_workers is true.
+    The other options are the flags of "filch run" with the same names, and apply to each worker.
+    """
+
+    def __init__(
+        self,
+        max_workers: int | None = None,
+        initializer: Callable[..., object] | None = None,
+        initargs: Iterable[object] = (),
+        *,
+        keep_workers: bool = False,
+        cores: float = 1,
+        mem: str | int | None = None,
+        need: Names = (),
+        on: Names = (),
+        avoid: Names = (),
+        require: Names = (),
+        show: Path | Sequence[Path] = (),
+        nice: int | None = None,
+        name: str | None = None,
+    ) -> None:
+        _check_arguments(max_workers, initializer, cores)
+        cluster = survey_cluster()
+        if cluster.unusable:
+            names = ", ".join(sorted(cluster.unusable.values()))
+            message = f"these nodes cannot run this machine's Python, and are not used: {names} (see \"filch nodes\")"
+            warnings.warn(message, FilchWarning, stacklevel=2)
+        self._max_workers = max_workers or count_workers(cluster, cores)
+        flags = _flags(cores=None if cores == 1 else cores, mem=mem, need=need, nice=nice, name=name or _script_name())
+        if cluster.cores or on or require:
+            flags += _flags(on=on, avoid=avoid, require=require, show=show) + _flags(avoid=list(cluster.unusable))
+        else:
+            flags += ["--local", f"--jobs={self._max_workers}"]
+        setup = (initializer, tuple(initargs)) if initializer else None
+        self._settings = Settings(flags, math.ceil(cores), self._max_workers, keep_workers, setup)
+        self._lock = threading.RLock()
+        self._program = Program()
+        self._last_function: Function | None = None
+        self._is_shut_down = False
+        self._pool = self._start_pool()
+
+    def _start_pool(self) -> Pool:
+        pool = Pool(self._settings)
+        _pools.add(pool)
+        weakref.finalize(self, pool.stop).atexit = False
+        return pool
+
+    def _usable_pool(self) -> Pool:
+        with self._lock:
+            if self._is_shut_down or self._pool.is_stopping:
+                raise RuntimeError("cannot schedule new futures after shutdown")
+            # A notebook goes on after Ctrl-C, and a forked process cannot use the thread of its parent.
+            if self._pool.was_interrupted or self._pool not in _pools:
+                self._pool, self._last_function = self._start_pool(), None
+            if self._pool.error is not None:
+                raise self._pool.error
+            return self._pool
+
+    def _function(self, pool: Pool, fn: object) -> Function:
+        """Return the current state of fn. Equal states are one object, so that their calls share its run times."""
+        packed = pack(pool.blobs, fn)
+        with self._lock:
+            version, last = self._program.version(), self._last_function
+            if last is None or last.packed.body != packed.body or last.version is not version:
+                last = self._last_function = Function(packed, version)
+            return last
+
+    def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> concurrent.futures.Future[T]:
+        """Schedule fn(*args, **kwargs) with copies of the arguments. It blocks while 20,000 calls are waiting."""
+        pool = self._usable_pool()
+        pool.wait_for_room()
+        future: concurrent.futures.Future[T] = concurrent.futures.Future()
+        try:
+            call = Call(self._function(pool, fn), pack_arguments(pool.blobs, args, kwargs), future)
+        except Exception as error:
+            future.set_exception(pool.error or error)
+        else:
+            pool.add([call])
+        return future
+
+    def map(
+        self, fn: Callable[..., T], *iterables: Iterable[Any], timeout: float | None = None, chunksize: int = 1
+    ) -> Iterator[T]:
+        """Return an iterator like map(fn, *iterables). Short calls are batched whatever chunksize is."""
+        if chunksize < 1:
+            raise ValueError("chunksize must be >= 1.")
+        deadline = None if timeout is None else time.monotonic() + timeout
+        pool = self._usable_pool()
+        calls = Map(self._function(pool, fn))
+        batch: list[Packed] = []
+        queued_at = 0.0
+        for args in zip(*iterables):
+            batch.append(pack_arguments(pool.blobs, args, {}))
+            if len(batch) == MAP_BATCH or time.monotonic() - queued_at > MAP_BATCH_SECONDS:
+                pool.add(calls.add(batch, on_disk=calls.count > MAX_MAP_CALLS_IN_MEMORY))
+                batch, queued_at = [], time.monotonic()
+        pool.add(calls.add(batch, on_disk=False))
+        return calls.results(deadline)
+
+    def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
+        self._is_shut_down = True
+        self._pool.stop(cancel_futures)
+        if wait:
+            _join(self._pool)
+
+    def terminate_workers(self) -> None:
+        """Stop all running calls and shut down. Unfinished futures fail with BrokenProcessPool."""
+        self._is_shut_down = True
+        self._pool.kill()
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        if isinstance(error, KeyboardInterrupt):
+            self.terminate_workers()
+        else:
+            self.shutdown()
+
+
+def _check_arguments(max_workers: int | None, initializer: object, cores: float) -> None:
+    if IMPORTING_VARIABLE in os.environ:
+        raise RuntimeError(
+            "workers import your script, because cloudpickle is not installed: put its main code under "
+            '\'if __name__ == "__main__":\', or run "pip install cloudpickle"'
+        )
+    if max_workers is not None and max_workers <= 0:
+        raise ValueError("max_workers must be greater than 0")
+    if cores <= 0:
+        raise ValueError("cores must be greater than 0")
+    if initializer is not None and not callable(initializer):
+        raise TypeError("initializer must be a callable")
+
+
+def _flags(**options: object) -> list[str]:
+    flags = []
+    for name, given in options.items():
+        values = given if isinstance(given, (list, tuple, set)) else [given]
+        for value in values:
+            if value is not None:
+                flags.append(f"--{name}={os.path.expanduser(str(value)) if name == 'show' else value}")
+    return flags
+
+
+def count_workers(cluster: Cluster, cores: float) -> int:
+    """Return how many workers with the given number of cores fit on a cluster, or else on this machine."""
+    local = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+    return max(1, sum(int(available / cores) for available in cluster.cores or [local]))
+
+
+def _script_name() -> str:
+    script: str = getattr(sys.modules["__main__"], "__file__", "")
+    return os.path.basename(script) if script.endswith(".py") else "python"
+
+
+def _join(pool: Pool) -> None:
+    try:
+        pool.join()
+    except KeyboardInterrupt:
+        pool.kill()
+        raise
+
+
+@atexit.register
+def _finish_pools() -> None:
+    """Wait for the calls of executors that were not shut down, as the standard executors do."""
+    for pool in list(_pools):
+        if isinstance(getattr(sys, "last_value", None), KeyboardInterrupt):
+            pool.kill()
+        pool.stop()
+        _join(pool)

@@ -1,0 +1,95 @@
+"""The executor's record of one worker."""
+
+from __future__ import annotations
+
+import collections
+import enum
+import weakref
+from typing import NamedTuple
+
+from . import _protocol as protocol
+from ._calls import Call, Function
+from ._packing import Blob, Packed
+from ._program import Version
+
+# A blob that a worker cannot see goes through its channel if it is used once and is smaller than this. Otherwise a new
+# worker is cheaper, because its node then caches the blob for all workers.
+MAX_INLINE_BYTES = 16 << 20
+
+CLEAN_EXIT = "exited with code 0"  # the Outcome.problem of a worker that had none
+
+
+class State(enum.Enum):
+    CONNECTED = enum.auto()  # it has not said which task it is
+    NEW = enum.auto()  # it waits for the program's state
+    PREPARING = enum.auto()  # it runs the initializer and imports modules, which can be slow on a new node
+    SERVING = enum.auto()
+    RETIRING = enum.auto()  # it finishes its calls and exits
+    CLOSED = enum.auto()  # its channel has ended
+    GONE = enum.auto()  # all its calls have been dealt with
+
+
+class Outcome(NamedTuple):
+    """The end of a worker's task. Its files are in place by now."""
+
+    task: int
+    token: str  # the token of the attempt that has counted; empty if filch has stopped it
+    problem: str  # how the worker has ended, as a clause
+
+
+class Link:
+    def __init__(self, now: float) -> None:
+        self.state = State.CONNECTED
+        self.task = 0
+        self.token = ""
+        self.is_remote = False
+        self.version: Version | None = None
+        self.outbox: collections.deque[bytes | memoryview] = collections.deque()
+        self.calls: collections.deque[Call] = collections.deque()  # the first is running
+        self.held: list[tuple[Call, bytes, bytes]] = []  # answers that wait for the worker's files
+        self.outcome: Outcome | None = None
+
+        self.connected_at = now
+        self.active_at = now  # when it last got a call while idle, sent a frame, or ended
+        self.ready_at: float | None = None
+        self.wrote_at: float | None = None
+        self.latency = 0.0  # the time of a call beyond its run time
+
+        self.newest_visible_blob = 0  # a worker on another node cannot see files that are younger than itself
+        self._sent_blobs: dict[int, weakref.ref[Blob]] = {}
+        self._function_body = b""
+
+    def startup_time(self) -> float:
+        return 0 if self.ready_at is None else self.ready_at - self.connected_at
+
+    def send(self, kind: bytes, body: bytes = b"") -> None:
+        self.outbox.append(protocol.HEADER.pack(kind, len(body)) + body)
+
+    def send_function(self, function: Function) -> None:
+        if function.packed.body != self._function_body:
+            self._function_body = function.packed.body
+            self.send_packed(protocol.FUNCTION, function.packed)
+
+    def send_packed(self, kind: bytes, packed: Packed) -> None:
+        for blob in packed.blobs:
+            if self._lacks(blob):
+                self._send_blob(blob)
+        self.send(kind, packed.body)
+
+    def is_too_old_for(self, call: Call) -> bool:
+        """Report whether a call has a blob that is better read from its file by a new worker."""
+        for blob in call.function.packed.blobs + call.arguments.blobs:
+            if self._lacks(blob) and (blob.uses > 1 or blob.size > MAX_INLINE_BYTES):
+                return True
+        return False
+
+    def _lacks(self, blob: Blob) -> bool:
+        return self.is_remote and blob.number > self.newest_visible_blob and blob.number not in self._sent_blobs
+
+    def _send_blob(self, blob: Blob) -> None:
+        for number in [number for number, sent in self._sent_blobs.items() if sent() is None]:
+            del self._sent_blobs[number]
+            self.send(protocol.FORGET, protocol.NUMBER.pack(number))
+        self._sent_blobs[blob.number] = weakref.ref(blob)
+        with open(blob.path, "rb") as file:
+            self.send(protocol.BLOB, protocol.NUMBER.pack(blob.number) + file.read())

@@ -1,0 +1,127 @@
+"""The "filch run" whose tasks are the workers of an executor."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+from typing import Any, NamedTuple
+
+from . import _worker  # importing it here stores its bytecode, which every worker would otherwise compile
+from ._errors import in_python_terms
+from ._link import Outcome
+from ._program import LIBRARY_DIRECTORY
+from ._protocol import WORKER_VARIABLE
+
+THREAD_VARIABLES = [name + "_NUM_THREADS" for name in ("OMP", "OPENBLAS", "MKL", "BLIS", "NUMBA", "NUMEXPR")]
+MAX_TEMPDIR_LENGTH = 70  # the path of a socket is limited to about a hundred bytes
+
+
+def filch_program() -> str:
+    return os.environ.get("FILCH_PROGRAM", "filch")
+
+
+class Cluster(NamedTuple):
+    cores: list[int]  # the cores of each usable node; empty if this machine has no node
+    unusable: dict[str, str]  # the names of the nodes that cannot run this machine's Python, by their IDs
+
+
+def survey_cluster() -> Cluster:
+    cluster = Cluster([], {})
+    if WORKER_VARIABLE in os.environ:  # a call that waited for other tasks could hold the last core that they need
+        return cluster
+    listing = subprocess.run([filch_program(), "nodes", "-o", "json"], stdin=subprocess.DEVNULL, capture_output=True)
+    nodes = json.loads(listing.stdout) if listing.returncode == 0 else []
+    platform = [(node["os"], node["arch"]) for node in nodes if node["self"]]
+    for node in nodes:
+        if node["self"]:
+            cluster.cores.append(node["cores"])
+        elif node["state"] != "alive" or "exec" not in node["kinds"]:
+            continue
+        elif [(node["os"], node["arch"])] != platform or node.get("files") == "directory":
+            cluster.unusable[node["id"]] = node["name"]
+        else:
+            cluster.cores.append(node["cores"])
+    return cluster
+
+
+class Run:
+    """A filch process, and the temporary directory that it shares with this process.
+
+    filch keeps one connection to the socket open. When that ends, even because this process was killed, filch stops the
+    workers and removes the directory.
+    """
+
+    def __init__(self, flags: list[str], threads: int) -> None:
+        parent = None if len(tempfile.gettempdir()) <= MAX_TEMPDIR_LENGTH else "/tmp"
+        self.directory = os.path.realpath(tempfile.mkdtemp(prefix="filch-python-", dir=parent))
+        shared = os.path.join(self.directory, "shared")
+        self.blob_directory = os.path.join(shared, "blobs")
+        self.listener = socket.socket(socket.AF_UNIX)
+        try:
+            # Other nodes may change the files that they are shown, so they get a copy of the library.
+            shutil.copytree(os.path.dirname(_worker.__file__), os.path.join(shared, "filch"))
+            worker = shutil.copy(os.path.join(LIBRARY_DIRECTORY, "filch_worker.py"), shared)
+            os.mkdir(self.blob_directory)
+            self.listener.bind(os.path.join(self.directory, "channel"))
+            self.listener.listen(socket.SOMAXCONN)
+            if "--local" not in flags:
+                flags = [*flags, "--show", shared]
+            command = shlex.join([sys.executable, *["-O"] * sys.flags.optimize, worker])
+            self.process = subprocess.Popen(
+                [filch_program(), "run", *flags, "--python-channel", self.directory, "-o", "json", "-N0", command],
+                stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, bufsize=0,
+                env=_worker_environment(threads),
+            )
+        except BaseException:
+            self.remove()
+            raise
+        assert self.process.stdin and self.process.stdout and self.process.stderr
+        self.rows, self.records, self.notices = self.process.stdin, self.process.stdout, self.process.stderr
+
+    def start_tasks(self, count: int) -> None:
+        try:
+            self.rows.write(b"worker\n" * count)
+        except BrokenPipeError:
+            pass  # the end of the process's output reports this
+
+    def remove(self) -> None:
+        self.listener.close()
+        shutil.rmtree(self.directory, ignore_errors=True)
+
+
+def without_library(path: list[str]) -> list[str]:
+    """Return a search path for workers, which have their own copy of this library."""
+    return [entry for entry in path if entry != LIBRARY_DIRECTORY]
+
+
+def _worker_environment(threads: int) -> dict[str, str]:
+    environment = {**dict.fromkeys(THREAD_VARIABLES, str(threads)), **os.environ}
+    environment[WORKER_VARIABLE] = [*without_library(sys.path), ""][0]
+    environment["PYTHONPATH"] = os.pathsep.join(without_library(environment.get("PYTHONPATH", "").split(os.pathsep)))
+    return environment
+
+
+def parse_record(line: bytes) -> tuple[Outcome, str, str]:
+    """Return the outcome of a task, and the standard output and error that its worker has not forwarded."""
+    record: dict[str, Any] = json.loads(line)
+    output, errors = record.get("stdout", ""), record.get("stderr", "")
+    token, status = "", -record.get("signal", 0) or record["exit"]
+    if trailer := re.search(r"\n([0-9a-f]{24}) (-?\d+)", output):
+        output = output.replace(trailer[0], "")
+        if record["state"] == "done":
+            token, status = trailer[1], int(trailer[2])
+    if record.get("reason"):
+        problem = "was stopped: " + in_python_terms(record["reason"])
+    elif status < 0:
+        problem = f"was killed by signal {-status} ({signal.strsignal(-status)})"
+    else:
+        problem = f"exited with code {status}"
+    return Outcome(record["seq"], token, problem), output, errors

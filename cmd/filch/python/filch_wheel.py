@@ -1,0 +1,42 @@
+"""The build backend (PEP 517) of the package for pip. It needs nothing but Python, so it works offline."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import pathlib
+import zipfile
+
+SOURCE = pathlib.Path(__file__).parent
+VERSION = "1.0"  # the version of the loader, which works with every later filch program
+METADATA = f"""Metadata-Version: 2.1
+Name: filch
+Version: {VERSION}
+Summary: An Executor and a joblib backend for filch clusters
+License: Apache-2.0
+Requires-Python: >=3.9
+Requires-Dist: cloudpickle
+"""
+WHEEL = "Wheel-Version: 1.0\nGenerator: filch\nRoot-Is-Purelib: true\nTag: py3-none-any\n"
+
+
+def build_wheel(wheel_directory: str, config_settings: object = None, metadata_directory: object = None) -> str:
+    """Write the wheel and return its name. The library's sources serve as the stubs for editors and type checkers."""
+    info = f"filch-{VERSION}.dist-info"
+    files = {f"filch/{path.stem}.pyi": path.read_bytes() for path in sorted(SOURCE.glob("filch/*.py"))}
+    files["filch/__init__.py"] = (SOURCE / "filch_loader.py").read_bytes()
+    files["filch/py.typed"] = b""
+    files[f"{info}/METADATA"] = METADATA.encode()
+    files[f"{info}/WHEEL"] = WHEEL.encode()
+    name, record = f"filch-{VERSION}-py3-none-any.whl", ""
+    with zipfile.ZipFile(pathlib.Path(wheel_directory, name), "w", zipfile.ZIP_DEFLATED) as wheel:
+        for path, contents in files.items():
+            wheel.writestr(path, contents)
+            digest = base64.urlsafe_b64encode(hashlib.sha256(contents).digest()).rstrip(b"=").decode()
+            record += f"{path},sha256={digest},{len(contents)}\n"
+        wheel.writestr(f"{info}/RECORD", record + f"{info}/RECORD,,\n")
+    return name
+
+
+if __name__ == "__main__":
+    print(SOURCE / build_wheel(str(SOURCE)))

@@ -1,0 +1,93 @@
+// Package python holds filch's library for Python, and implements "filch python".
+//
+// # Design
+//
+// An Executor starts one "filch run --carry", and writes a row for each worker that it wants. Workers are thus ordinary
+// tasks, which are stolen, shared fairly and restarted like any others, and the scheduler knows nothing about calls.
+// Each worker talks to the Executor over its standard input (node/carry/channel). filch/_dispatcher.py makes the
+// decisions, and filch/_pool.py carries them out.
+//
+// A remote command's files come home only when it ends. Once a worker has written a file, the Executor therefore holds
+// its results back, soon lets it exit, and releases the results when the task's outcome arrives. If filch discards the
+// attempt, the calls run again.
+//
+// The library is part of the binary, and the package that pip installs only loads it (filch_loader.py). The two sides of a
+// channel therefore always match, and their protocol can change in any release.
+//
+// # Rejected alternatives
+//
+//   - One "filch exec" for each worker. Its files would come back only at shutdown, and would be lost with its node
+//     after their calls had succeeded.
+//   - One task for each call, with resident interpreters. The layers of an overlay cannot change while it is mounted, so
+//     each call that writes a file would pay for a new interpreter.
+//
+// This package is not stable API.
+package python
+
+import (
+	"crypto/sha256"
+	"embed"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+)
+
+//go:embed *.py filch/*.py
+var sources embed.FS
+
+// unpack writes the sources to the user's cache, unless they are there already, and returns their directory.
+func unpack() (string, error) {
+	cache, err := os.UserCacheDir()
+	if err != nil {
+		return "", err
+	}
+	dir := filepath.Join(cache, "filch", "python", digest())
+	if isComplete(dir) {
+		return dir, nil
+	}
+	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
+		return "", err
+	}
+	unfinished, err := os.MkdirTemp(filepath.Dir(dir), "unfinished")
+	if err != nil {
+		return "", err
+	}
+	defer os.RemoveAll(unfinished)
+	if err := os.CopyFS(unfinished, sources); err != nil {
+		return "", err
+	}
+	// Each file is renamed by itself, because another process may be unpacking or using the same directory.
+	err = os.MkdirAll(filepath.Join(dir, "filch"), 0o700)
+	for _, name := range sourceNames() {
+		if err == nil {
+			err = os.Rename(filepath.Join(unfinished, name), filepath.Join(dir, name))
+		}
+	}
+	return dir, err
+}
+
+func sourceNames() []string {
+	scripts, _ := fs.Glob(sources, "*.py") // only a malformed pattern is an error
+	modules, _ := fs.Glob(sources, "filch/*.py")
+	return append(scripts, modules...)
+}
+
+// isComplete reports whether a directory has all sources. A program that cleans caches may have removed some.
+func isComplete(dir string) bool {
+	for _, name := range sourceNames() {
+		if info, err := os.Stat(filepath.Join(dir, name)); err != nil || info.Size() == 0 {
+			return false
+		}
+	}
+	return true
+}
+
+func digest() string {
+	sum := sha256.New()
+	for _, name := range sourceNames() {
+		text, _ := sources.ReadFile(name)
+		fmt.Fprintf(sum, "%s %d %s", name, len(text), text)
+	}
+	return fmt.Sprintf("%.8x", sum.Sum(nil))
+}

@@ -1,0 +1,156 @@
+"""Measures the library beside Dask, loky and ProcessPoolExecutor. The arguments select rows; "make python" runs all."""
+
+from __future__ import annotations
+
+import importlib
+import operator
+import os
+import pathlib
+import random
+import resource
+import statistics
+import subprocess
+import sys
+import time
+from concurrent.futures import Executor, ProcessPoolExecutor
+from typing import Callable
+
+import filch
+
+if __name__ == "__main__":  # Dask's workers import this script
+    from cluster import PROGRAM, Cluster
+
+DASK_OPTIONS = dict(n_workers=1, threads_per_worker=1, host="127.0.0.1", dashboard_address=None)
+
+
+def seconds(action: Callable[[], object]) -> float:
+    began = time.perf_counter()
+    action()
+    return time.perf_counter() - began
+
+
+def calls(_: Cluster) -> None:
+    import distributed
+
+    def measure(pool: Executor, count: int) -> tuple[float, float]:
+        pool.submit(int, 0).result()
+        trip = statistics.median(seconds(lambda: pool.submit(int, k).result()) for k in range(count // 50))
+        return trip, count / seconds(lambda: [f.result() for f in [pool.submit(int, k) for k in range(count)]])
+
+    with ProcessPoolExecutor(1) as processes:
+        _trip, process_rate = measure(processes, 10_000)
+    with filch.Executor(1, on="n2") as pool:
+        trip, rate = measure(pool, 20_000)
+        map_rate = 50_000 / seconds(lambda: list(pool.map(abs, range(50_000))))
+    with distributed.Client(**DASK_OPTIONS) as client:
+        dask_trip, dask_rate = measure(client.get_executor(pure=False), 1500)
+    print(f"round trip: {trip * 1e3:.2f} ms, {trip / dask_trip:.2f} of Dask's")
+    for name, value in ("submit", rate), ("map", map_rate):
+        print(f"tiny calls by {name}: {value:.0f}/s, {value / dask_rate:.0f} x Dask, {value / process_rate:.1f} x pool")
+
+
+def first(_: Cluster) -> None:
+    def time_to_result(module: str, pool: str) -> float:
+        program = f"import {module}\nwith {pool} as p: print(p.submit(lambda: __import__('numpy').pi).result())"
+        with subprocess.Popen([sys.executable, "-uc", program], stdout=subprocess.PIPE) as child:
+            assert child.stdout
+            return seconds(child.stdout.readline)
+
+    ours = statistics.median([time_to_result("filch", "filch.Executor(on='n2')") for _ in range(4)][1:])
+    theirs = statistics.median(time_to_result("distributed", f"distributed.Client(**{DASK_OPTIONS})") for _ in range(3))
+    print(f"first result with NumPy: {ours:.2f} s, {ours / theirs:.2f} of Dask's")
+
+
+def grid(_: Cluster) -> None:
+    import joblib
+    from sklearn import datasets, model_selection, svm
+
+    importlib.import_module("filch.joblib")
+    data = datasets.load_digits(return_X_y=True)
+    times, scores = {}, {}
+    for backend in "loky", "filch":
+        search = model_selection.GridSearchCV(svm.SVC(), {"C": range(1, 14), "gamma": [0.004, 0.008, 0.016]})
+        with joblib.parallel_backend(backend, n_jobs=2):
+            times[backend] = seconds(lambda: search.fit(*data))
+        scores[backend] = list(search.cv_results_["mean_test_score"])
+    assert scores["filch"] == scores["loky"]
+    print(f"GridSearchCV: {times['filch']:.1f} s, {times['filch'] / times['loky']:.2f} of loky's, with the same scores")
+
+
+def write_file(name: str) -> str:
+    time.sleep(0.1)
+    pathlib.Path(name).write_text(name)
+    return name
+
+
+def check_files(pool: Executor, names: list[str], meanwhile: Callable[[], object] = int) -> None:
+    results = pool.map(write_file, names)
+    meanwhile()
+    assert [pathlib.Path(result).read_text() for result in results] == names
+
+
+def files(_: Cluster) -> None:
+    with filch.Executor() as pool:
+        took = seconds(lambda: check_files(pool, [f"file{k}" for k in range(1000)]))
+    print(f"1,000 calls that write a file: {50 / took:.2f} of the ideal speed")
+
+
+def loopback_bytes() -> int:
+    return int(pathlib.Path("/proc/net/dev").read_text().split("lo:")[1].split()[0])
+
+
+def argument(_: Cluster) -> None:
+    data = os.urandom(100_000_000)
+    with filch.Executor(on="n2") as pool:
+        pool.submit(int, 0).result()
+        before = loopback_bytes()
+        found: list[object] = list(pool.map(operator.getitem, [data] * 100, range(100)))
+    assert found == list(data[:100])
+    print(f"an argument of 100 MB for 100 calls: {(loopback_bytes() - before) / 1e6:.0f} MB on loopback")
+
+
+def memory(_: Cluster) -> None:
+    before = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+    with filch.Executor(on="n2") as pool:
+        assert sum(pool.map(abs, range(1_000_000))) == sum(range(1_000_000))
+    print(f"a million calls: {(resource.getrusage(resource.RUSAGE_SELF).ru_maxrss - before) >> 10} MiB more memory")
+
+
+def kills(cluster: Cluster) -> None:
+    def kill_and_restart() -> None:
+        time.sleep(random.uniform(0, 1.2))
+        cluster.kill("n2")
+        cluster.start("n2")
+
+    for trial in range(100):
+        with filch.Executor(2) as pool:
+            check_files(pool, [f"kill{trial}-{k}" for k in range(20)], kill_and_restart)
+    print("100 kills of the node: no result and no file is missing")
+
+
+def sharing(_: Cluster) -> None:
+    with filch.Executor() as pool:
+        pool.map(time.sleep, [0.1] * 1000)
+        time.sleep(2)
+        began = time.time()
+        other = [PROGRAM, "run", "--anywhere", "-N0", "sleep 0.5; date +%s.%N", ":::", *"x" * 50]
+        ends = [float(end) - began for end in subprocess.check_output(other).split()]
+        pool.terminate_workers()
+    share = sum(10 <= end < 15 for end in ends) * 0.5 / 5 / 2
+    print(f"a second job: first result after {min(ends):.1f} s, {share:.0%} of the cores from second 10 to 15")
+
+
+def main() -> None:
+    cluster = Cluster()
+    sys.path[0] = cluster.project
+    try:
+        cluster.start("n2")
+        for row in memory, calls, first, grid, files, argument, sharing, kills:
+            if len(sys.argv) == 1 or row.__name__ in sys.argv:
+                row(cluster)
+    finally:
+        cluster.close()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,237 @@
+"""The promises of docs/python.md, on a node that lacks Python, and without a node. Run this as a script."""
+
+from __future__ import annotations
+
+import contextlib
+import importlib
+import io
+import os
+import pathlib
+import signal
+import sqlite3
+import subprocess
+import sys
+import tempfile
+import time
+import unittest
+from concurrent.futures import BrokenExecutor
+from typing import Any
+from unittest import mock
+
+import filch
+from filch._pickler import PlainPickler, pickler_class
+
+if __name__ == "__main__":  # without cloudpickle, workers import this script
+    from cluster import Cluster, query, until
+
+model = None
+needs_cloudpickle = unittest.skipIf(pickler_class() is PlainPickler, "cloudpickle is not installed")
+
+
+class OddError(Exception):
+    def __init__(self, code: int) -> None:
+        super().__init__(f"code {code}")
+        self.code = code
+
+
+def fail(code: int) -> None:
+    raise OddError(code)
+
+
+def load_model(name: str) -> None:
+    global model
+    model = name
+
+
+def use_model() -> object:
+    return model
+
+
+def write_database(name: str) -> None:
+    with contextlib.closing(sqlite3.connect(name)) as database:
+        database.execute("create table results (x)")
+
+
+def move_or_crash(k: int) -> int:
+    if k == 3:
+        os.kill(os.getpid(), signal.SIGKILL)
+    os.rename(f"in{k}", f"out{k}")
+    return k
+
+
+def increment_first(data: bytearray) -> int:
+    data[0] += 1
+    return data[0]
+
+
+def write_slowly(k: int) -> int:
+    pathlib.Path(f"slow{k}").write_text(str(k))
+    print("written")
+    time.sleep(0.1)
+    return k
+
+
+def lazy_version() -> object:
+    pathlib.Path(f"retire{os.getpid()}").touch()  # a remote worker then exits
+    return importlib.import_module("lazy").VERSION
+
+
+class Local(unittest.TestCase):
+    options: dict[str, Any] = {}
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        project = tempfile.TemporaryDirectory()
+        cls.addClassCleanup(project.cleanup)
+        os.chdir(project.name)
+
+    def setUp(self) -> None:
+        sys.path[0] = os.getcwd()
+
+    def executor(self, workers: int = 1, **options: Any) -> filch.Executor:
+        pool = filch.Executor(workers, show=os.path.dirname(__file__), **{**self.options, **options})
+        self.addCleanup(pool.shutdown)
+        return pool
+
+    def test_results_errors_and_output(self) -> None:
+        pool = self.executor(2)
+        self.assertEqual(list(pool.map(abs, range(0, -5000, -1))), list(range(5000)))
+        self.assertEqual(pool.submit(int, "ff", base=16).result(), 255)
+        with self.assertRaisesRegex(OddError, "^code 7$") as caught:
+            pool.submit(fail, 7).result()
+        self.assertIn("in fail\n    raise OddError(code)", str(caught.exception.__cause__))
+        self.assertIsInstance(pool.submit(id, (k for k in [1])).exception(), TypeError)
+        with contextlib.redirect_stdout(io.StringIO()) as output:
+            pool.submit(print, "grüß", end="").result()
+        self.assertEqual(output.getvalue(), "grüß")
+        future = pool.submit(lambda: 5)
+        if pickler_class() is PlainPickler:
+            self.assertIn("pip install cloudpickle", str(future.exception()))
+        else:
+            self.assertEqual(future.result(), 5)
+
+    def test_files_go_both_ways(self) -> None:
+        pool, path = self.executor(), pathlib.Path("input")
+        for text in "first", "second":
+            path.write_text(text)
+            self.assertEqual(pool.submit(path.read_text).result(), text)
+        pool.submit(write_database, "results.db").result()
+        self.assertGreater(os.path.getsize("results.db"), 0)
+        pool.submit(os.system, "rm input").result()
+        self.assertFalse(path.exists())
+
+    def test_a_crash_fails_one_call(self) -> None:
+        for k in range(6):
+            pathlib.Path(f"in{k}").touch()
+        pool = self.executor()
+        for k, future in enumerate([pool.submit(move_or_crash, k) for k in range(6)]):
+            if k == 3:
+                self.assertRaisesRegex(filch.WorkerDied, "signal 9", future.result)
+            else:
+                self.assertEqual(future.result(), k)
+                self.assertEqual((os.path.exists(f"in{k}"), os.path.exists(f"out{k}")), (False, True))
+
+    def test_only_a_reload_changes_a_module(self) -> None:
+        source, pool = pathlib.Path("lazy.py"), self.executor()
+        self.addCleanup(sys.modules.pop, "lazy")
+        source.write_text("VERSION = 1")
+        self.assertEqual(pool.submit(lazy_version).result(), 1)
+        source.write_text("VERSION = 22")
+        self.assertEqual(pool.submit(lazy_version).result(), 1)
+        importlib.invalidate_caches()
+        module = importlib.import_module("lazy")
+        self.assertEqual(pool.submit(lazy_version).result(), 22)
+        source.write_text("VERSION = 333")
+        importlib.reload(module)
+        self.assertEqual(pool.submit(lazy_version).result(), 333)
+
+    def test_each_call_has_its_own_copy_of_a_large_argument(self) -> None:
+        pool, data = self.executor(), bytearray(2 << 20)
+        for first in 0, 5:
+            data[0] = first
+            self.assertEqual(pool.submit(increment_first, data).result(), first + 1)
+            self.assertEqual(list(pool.map(increment_first, [data] * 3)), [first + 1] * 3)
+
+    def test_the_initializer_sets_globals(self) -> None:
+        pool = self.executor(initializer=load_model, initargs=["net"], keep_workers=True)
+        self.assertEqual(pool.submit(use_model).result(), "net")
+        pool.shutdown()
+        with self.assertRaisesRegex(BrokenExecutor, "code 1"):
+            self.executor(initializer=fail, initargs=[1]).submit(use_model).result()
+
+    def test_a_wrong_option_is_an_exception(self) -> None:
+        with self.assertRaisesRegex(BrokenExecutor, r"plenty.*Executor\(mem="):
+            self.executor(mem="plenty").submit(abs, 1).result()
+
+    def test_nothing_outlives_the_program(self) -> None:
+        call = "import os, time; print(os.getpid()); time.sleep(600)"
+        program = f"import filch; filch.Executor(1, **{self.options}).submit(exec, {call!r}).result()"
+        for number in signal.SIGINT, signal.SIGKILL:
+            with tempfile.TemporaryDirectory(dir="/tmp") as temporary, subprocess.Popen(
+                [sys.executable, "-c", "import signal; signal.signal(2, signal.default_int_handler);" + program],
+                stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, env={**os.environ, "TMPDIR": temporary},
+            ) as child:
+                assert child.stdout
+                worker = int(child.stdout.readline())
+                child.send_signal(number)
+                until("the worker has ended", lambda: not os.path.exists(f"/proc/{worker}/cwd"))
+                until("the temporary files are gone", lambda: not os.listdir(temporary))
+
+    @needs_cloudpickle
+    def test_joblib(self) -> None:
+        import joblib
+
+        importlib.import_module("filch.joblib")
+        with joblib.parallel_backend("filch", n_jobs=2, **self.options):
+            self.assertRaises(OddError, joblib.Parallel(), [joblib.delayed(fail)(1)])
+            processes = joblib.Parallel()(joblib.delayed(os.getpid)() for _ in range(50))
+        self.assertEqual(len(processes), 50)
+        self.assertNotIn(os.getpid(), processes)
+
+
+class Remote(Local):
+    options = {"on": "n2"}
+    cluster: Cluster
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        cls.cluster = Cluster()
+        cls.addClassCleanup(cls.cluster.close)
+        cls.cluster.start("n2", workers=2)
+
+    def test_a_lost_node_loses_no_result_and_no_file(self) -> None:
+        self.cluster.start("n3")
+        with contextlib.redirect_stdout(io.StringIO()) as output:
+            results = self.executor(on="n3").map(write_slowly, range(20))
+            until("a call has written its file", lambda: output.getvalue().count("written") > 1)
+            self.cluster.kill("n3")
+            self.cluster.start("n3")
+            for k, result in enumerate(results):
+                self.assertEqual((result, pathlib.Path(f"slow{k}").read_text()), (k, str(k)))
+
+    def test_two_executors_share_a_node(self) -> None:
+        pools = [self.executor(keep_workers=True) for _ in range(2)]
+        futures = [pool.submit(len, bytes(1 << 20)) for pool in pools]
+        self.assertEqual([future.result() for future in futures], [1 << 20] * 2)
+
+    def test_a_file_that_is_not_shared_is_named(self) -> None:
+        with tempfile.NamedTemporaryFile() as private:
+            pool, path = self.executor(), pathlib.Path(private.name)
+            path.write_text("secret")
+            self.assertRaisesRegex(filch.WorkerDied, private.name, pool.submit(path.read_text).result)
+            self.assertEqual(pool.submit(abs, -1).result(), 1)
+
+    def test_the_home_directory_is_refused(self) -> None:
+        with mock.patch.dict(os.environ, HOME=os.getcwd()), self.assertRaisesRegex(BrokenExecutor, "too broad"):
+            self.executor().submit(abs, 1).result()
+
+    def test_the_job_is_named_and_gives_its_cores_back(self) -> None:
+        self.executor().submit(abs, 1).result()
+        until("the job holds no core", lambda: any(
+            run["name"] == "test_executor.py" and not run["ended"] and run.get("done") == run["tasks"] == 1
+            for node in query("jobs", "--all")["nodes"] for run in node["runs"]
+        ))
+
+
+if __name__ == "__main__":
+    unittest.main()
