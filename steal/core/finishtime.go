@@ -10,6 +10,7 @@ import (
 
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/cause"
+	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/steal/speed"
 )
 
@@ -222,12 +223,18 @@ func (c *Core) tasksFinishedInTime(src *taskSource, d *downlink, offer *Offer, p
 	return f.allow(d, offer, own, n)
 }
 
+// startsWorkers reports whether the tasks receive their work while they run. Such a task has no size, so its run time
+// says nothing about its node, and a slow node helps as long as the job lasts.
+func (t *Terms) startsWorkers() bool { return slices.Contains(t.Where.Require, channelsLabel) }
+
+var channelsLabel = feature.Channels.Label()
+
 // overridesFinishTime reports whether something other than speed decides that a node gets the tasks: the job's fair
 // share, its placement, or a limit that makes the forecast meaningless.
 func (c *Core) overridesFinishTime(src *taskSource, d *downlink, offer *Offer) bool {
 	t := src.terms
 	switch {
-	case t.Where.Local || len(t.Where.On) == 1 || t.Gang > 0 || t.Every > 0 || src.tried != nil:
+	case t.Where.Local || len(t.Where.On) == 1 || t.Gang > 0 || t.Every > 0 || src.tried != nil || t.startsWorkers():
 		return true
 	case src.job != nil && t != &src.job.terms: // the job's preferences apply
 		return true

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/feature"
 )
 
 // An unequalConcert is a laptop with two cores and a board with one core that is five times slower. Tasks end by
@@ -112,6 +113,25 @@ func TestTheFirstJobTeachesBothNodes(t *testing.T) {
 	}
 	if took := w.run("board", 2, commands); took != 6 {
 		t.Errorf("the board's own job takes %d s, and starts %v", took, w.started)
+	}
+}
+
+func TestWorkersStartOnSlowNodesAndTeachNoSpeeds(t *testing.T) {
+	w := newUnequalConcert(t, true)
+	labels := []string{feature.Channels.Label()}
+	for _, id := range w.order {
+		cfg := w.nodes[id].cfg
+		cfg.Labels = labels
+		w.nodes[id] = New(cfg, w.now)
+		w.step(id, Members{[]Member{{Peer: "board", Cores: 1, Speed: 200, Labels: labels}, {Peer: "laptop", Cores: 2, Labels: labels}}})
+	}
+	workers := commands
+	workers.Where.Require = labels
+	if w.run("laptop", 3, workers); w.started["board"] != 1 {
+		t.Errorf("the job starts %v, want one worker on the board", w.started)
+	}
+	if speeds := w.nodes["laptop"].Speeds(); len(speeds) > 0 {
+		t.Errorf("the home node has learnt %v", speeds)
 	}
 }
 

@@ -165,7 +165,8 @@ func (c *Core) hasUnequalSpeeds(j *job) bool {
 // nodes run too few tasks of a job, and some would seem slow by chance.
 func (c *Core) hasComparableTasks(j *job) bool {
 	t := &j.terms
-	return len(c.cluster.members) > 1 && !c.isLargeCluster() && j.taskCount > 1 && !t.Where.Local && !t.Child && !j.usage.spawnsChildren && t.Gang == 0
+	return len(c.cluster.members) > 1 && !c.isLargeCluster() && j.taskCount > 1 && !t.Where.Local && !t.Child && !j.usage.spawnsChildren &&
+		t.Gang == 0 && !t.startsWorkers()
 }
 
 // isColdStart reports whether a task that began at the given time had to fetch its program's files first. Its run time
