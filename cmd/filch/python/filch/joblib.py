@@ -60,14 +60,14 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[misc
     def effective_n_jobs(self, n_jobs: int | None) -> int:
         if n_jobs == 0:
             raise ValueError("n_jobs == 0 in Parallel has no meaning")
-        if n_jobs is None or WORKER_VARIABLE in os.environ:
+        if n_jobs is None or WORKER_VARIABLE in os.environ:  # a worker has only its own core
             return 1
         return n_jobs if n_jobs > 0 else max(1, self._all_workers + 1 + n_jobs)
 
     def configure(self, n_jobs: int | None = 1, parallel: object = None, **_: object) -> int:
         self.parallel = parallel
         workers = self.effective_n_jobs(n_jobs)
-        if WORKER_VARIABLE in os.environ:  # a worker has only its own core
+        if workers == 1:
             raise joblib.parallel.FallbackToBackend(joblib.parallel.SequentialBackend(nesting_level=self.nesting_level))
         self.terminate()
         self._options = {**self._options, "max_workers": workers}

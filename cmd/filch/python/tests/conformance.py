@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib
 import sys
+import tempfile
 import unittest
 from typing import Any
 
@@ -26,7 +27,12 @@ INAPPLICABLE = {
         "test_max_tasks_per_child", "test_max_tasks_early_shutdown",
         "test_max_tasks_per_child_defaults_to_spawn_context",
     ], "filch has no max_tasks_per_child"),
-    "test_ressources_gced_in_workers": "it needs a multiprocessing manager, which other machines cannot reach",
+    **dict.fromkeys([
+        "test_ressources_gced_in_workers", "test_dispatch_multiprocessing",
+    ], "it needs a multiprocessing manager, which other machines cannot reach"),
+    **dict.fromkeys([
+        "test_auto_memmap_on_arrays_from_generator", "test_memmapping_leaks",
+    ], "it demands a shared numpy.memmap, where filch gives each call its own copy"),
     "test_cancel_futures": "it expects calls to be running before any worker has started",
     "test_nested_parallel_warnings": "it expects the warnings of joblib's own backends",
     "test_nested_loop[back_compat_backend-loky]": "loky's workers have not imported filch.joblib",
@@ -82,6 +88,7 @@ class InPlaceOfLoky:
 
 def run_joblib_tests() -> bool:
     arguments = ["-v", "-rsf", "--tb=short", "-p", "no:cacheprovider", "--pyargs", "joblib.test.test_parallel"]
+    arguments.append("--basetemp=" + tempfile.mkdtemp())
     return not importlib.import_module("pytest").main(arguments, plugins=[InPlaceOfLoky()])
 
 
