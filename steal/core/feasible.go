@@ -13,6 +13,9 @@ import (
 // as it asks for, and runs on fewer only while no such machine is available. A task that is above a ceiling wherever it
 // could run is refused.
 
+// newJobPeriod is how long a job counts as new after its first task has become ready to start.
+const newJobPeriod = 3 * LeaseTTL
+
 var tooFewCores = placementCause(string(task.BarCores))
 
 // isAvailableFor reports whether another member could run a job's tasks in full, as far as this node knows.
@@ -166,13 +169,14 @@ func aboveCeiling(who string, need task.Amount, tenant string, most task.Need) c
 // Refusal returns the reason why ceilings would keep a new job with these terms from ever starting, or cause.None. The
 // ceilings of other machines become known only through bids, and the job's tasks then fail with the same reason.
 func (c *Core) Refusal(t *Terms) cause.Cause {
-	return c.hopelessReason(&job{terms: *t, ceilings: c.ceilingsFor(t), submittedAt: c.now, id: JobID{Seq: c.cfg.Incarnation << 32}})
+	return c.hopelessReason(&job{terms: *t, ceilings: c.ceilingsFor(t), id: JobID{Seq: c.cfg.Incarnation << 32}})
 }
 
 // hopelessReason returns the reason why ceilings keep a job's tasks from ever starting, or cause.None. The ceilings of
 // single machines count only for a new job, because an older one may be waiting for a machine to come back.
 func (c *Core) hopelessReason(j *job) cause.Cause {
-	isNew := j.id.Seq>>32 == c.cfg.Incarnation && c.now-j.submittedAt < 3*LeaseTTL && j.committedCount+j.outstanding == 0
+	hasWaitedLong := j.newUntil > 0 && c.now >= j.newUntil
+	isNew := j.id.Seq>>32 == c.cfg.Incarnation && !hasWaitedLong && j.committedCount+j.outstanding == 0
 	if why := cmp.Or(j.refusal, j.ceilingExcess()); why != cause.None || !isNew {
 		return why
 	}

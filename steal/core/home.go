@@ -93,6 +93,7 @@ type job struct {
 	minCores    task.Amount              // machines with fewer cores get no tasks of the job (feasible.go)
 	notice      string                   // tells the submitter that tasks have got fewer cores than they asked for
 	refusal     cause.Cause              // why the job's tasks can never start
+	newUntil    time.Duration            // when the job stops being new for hopelessReason; 0 until a task is ready
 }
 
 // A lostPiece is a piece that was lost together with its holder, which may still be running it.

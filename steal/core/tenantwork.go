@@ -139,6 +139,9 @@ func (c *Core) wakeJob(j *job) {
 		j.minCores = c.minCoresFor(j)
 		j.needsInviteRound, c.inviter.hasNewJobs, c.inviter.lastExtendedJob = true, true, j
 	}
+	if j.newUntil == 0 && !j.paused && j.hasQueuedTasks() {
+		j.newUntil = c.now + newJobPeriod
+	}
 	c.inviter.noteSingleTargetJob(c, j)
 	if j.terms.needsBids() || j.ceilingExcess() != cause.None {
 		c.bidSoon()

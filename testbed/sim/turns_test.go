@@ -380,6 +380,27 @@ func TestATaskAboveEveryCeilingIsRefused(t *testing.T) {
 	}
 }
 
+// TestADelayedJobAboveEveryCeilingIsRefused checks the refusal of a job that has first waited for its start time, or
+// for its inputs.
+func TestADelayedJobAboveEveryCeilingIsRefused(t *testing.T) {
+	for _, isPaused := range []bool{false, true} {
+		l := startLab(t, withShare("peers=1,max=gpu:1", gpuLab()...)...)
+		home, j := l.nodes[2], l.submit(labJob{home: 2, terms: needing("gpu=2")})
+		var release core.Event = core.Extend{Job: j.id, N: 1}
+		if isPaused {
+			l.step(home, core.PauseJob{Job: j.id, On: true})
+			l.step(home, release)
+			release = core.PauseJob{Job: j.id}
+		}
+		l.pass(time.Minute)
+		l.step(home, release)
+		l.pass(5 * time.Second)
+		if len(j.outcomes) != 1 || !j.outcomes[0].Reason.Is(cause.AboveCeiling) {
+			l.fail("paused: %v; the outcomes are %v, want a refusal", isPaused, j.outcomes)
+		}
+	}
+}
+
 // TestAWaitingTaskNamesTheHolder checks that a home node knows which job holds which resource on which machine.
 func TestAWaitingTaskNamesTheHolder(t *testing.T) {
 	for needs, want := range map[string]string{"gpu=2": "gpu: 2 of 2 on n0 in use by n1/1.1", "mem=3G": "mem: 3072 of 4096 MiB on n0 in use by n1/1.1"} {
