@@ -29,6 +29,8 @@ const (
 	MaxBids = 32
 	// maxEqualBids limits those of them that are for equal tasks, so that a long queue hides no other kind of job.
 	maxEqualBids = 8
+	// maxSimilarBids limits the bids for tasks that differ only in their cores and memory, for the same reason.
+	maxSimilarBids = 16
 	// maxBidMachines limits the machines on which one job bids, since each needs a channel.
 	maxBidMachines = 32
 	// maxBidTasks limits Bid.Tasks, so that the bid of a large job does not change with every start.
@@ -193,13 +195,18 @@ func (l *bidLink) standingOf(id JobID) *Standing {
 
 // hasPlaceFor reports whether the next list can take another bid with these terms.
 func (l *bidLink) hasPlaceFor(t *Terms) bool {
-	equal := 0
+	similar, equal := 0, 0
 	for k := range l.next {
-		if o := &l.next[k].Terms; o.Nice == t.Nice && o.As == t.As && o.Needs.Equal(&t.Needs) {
+		o := &l.next[k].Terms
+		if o.Nice != t.Nice || o.As != t.As || !slices.Equal(o.Needs.Named, t.Needs.Named) {
+			continue
+		}
+		similar++
+		if o.Needs.Equal(&t.Needs) {
 			equal++
 		}
 	}
-	return equal < maxEqualBids && len(l.next) < MaxBids
+	return equal < maxEqualBids && similar < maxSimilarBids && len(l.next) < MaxBids
 }
 
 // linksForBid returns the channels on which a job bids, and invites the members that have none to open one.

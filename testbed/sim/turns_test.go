@@ -334,6 +334,20 @@ func TestNewJobsDoNotStarveAnOldOne(t *testing.T) {
 	}
 }
 
+// TestAQueueForOneResourceHidesNoOther checks that a job gets its turn at a licence although its home node has more
+// unequal jobs waiting for a GPU than it can bid for.
+func TestAQueueForOneResourceHidesNoOther(t *testing.T) {
+	l := startLab(t, server(8, "gpu=1", "licence=1"), laptop)
+	l.submit(streamOf(0, "gpu=1").lasting(time.Hour))
+	l.submit(streamOf(0, "licence=1"))
+	for k := range core.MaxBids {
+		l.submit(streamOf(1, fmt.Sprintf("gpu=1 mem=%dM", k+1)).once(0))
+	}
+	l.pass(time.Second)
+	l.submit(streamOf(1, "licence=1").once(5 * time.Second))
+	l.pass(10 * time.Second)
+}
+
 // TestAWideTaskWaitsForAMachineThatFits checks that a request is reduced only while the large machine is cordoned, and
 // that the job then has a notice.
 func TestAWideTaskWaitsForAMachineThatFits(t *testing.T) {
