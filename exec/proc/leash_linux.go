@@ -145,14 +145,15 @@ func (s *supervisor) otherCommandPIDs(pid int) map[int]bool {
 }
 
 // releaseLocks releases the device locks of a command that has exited. It first terminates the command's leftover
-// processes, and any others that still hold the locks.
+// processes, and any others that still hold the locks. It spares other commands, which have all of the supervisor's
+// descriptors open between fork and exec.
 func (s *supervisor) releaseLocks(r *runningCommand, locks []int) {
 	if len(locks) == 0 {
 		return
 	}
 	supervised := descendants(s.pid, nil)
 	for _, p := range listProcesses() {
-		if slices.Contains(supervised, p.PID) && hasAnyOpen(p.PID, locks) {
+		if slices.Contains(supervised, p.PID) && hasAnyOpen(p.PID, locks) && !s.isCommand(p.PID) {
 			r.family.add(p)
 		}
 	}
