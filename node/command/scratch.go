@@ -38,7 +38,7 @@ func makeScratch(u *proc.User) (dir string, remove func(), err error) {
 		}
 		var unlock func()
 		if unlock, err = lockScratch(dir, false); err == nil && exists(dir) {
-			remove = func() { removeScratch(dir); unlock() }
+			remove = func() { RemoveScratch(dir); unlock() }
 			if u != nil {
 				if err = os.Lchown(dir, int(u.UID), int(u.GID)); err != nil {
 					remove()
@@ -61,22 +61,23 @@ func SweepScratch() {
 	for _, name := range names {
 		dir := filepath.Join(os.TempDir(), name)
 		if unlock, err := lockScratch(dir, true); err == nil {
-			removeScratch(dir)
+			RemoveScratch(dir)
 			unlock()
 		}
 	}
 }
 
-// removeScratch removes a directory, including read-only directories that commands have made in it, such as Go's
+// RemoveScratch removes a directory, including read-only directories that commands have made in it, such as Go's
 // module cache.
-func removeScratch(dir string) {
-	if os.RemoveAll(dir) == nil || os.Geteuid() == 0 {
-		// Root needs no permissions, and must not follow paths that another user can change.
+func RemoveScratch(dir string) {
+	if os.RemoveAll(dir) == nil {
 		return
 	}
+	// In a container, even root may need permissions. Each directory is made private before its entries are read, and
+	// those of other users are skipped, so that nobody can redirect the walk.
 	_ = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-		if d != nil && d.IsDir() {
-			_ = os.Chmod(path, 0o700) // before its entries are read
+		if d != nil && d.IsDir() && (!isOwnDir(path) || os.Chmod(path, 0o700) != nil) {
+			return fs.SkipDir
 		}
 		return nil
 	})

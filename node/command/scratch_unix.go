@@ -32,3 +32,9 @@ func lockScratch(dir string, alone bool) (unlock func(), err error) {
 	}
 	return func() { unix.Close(fd) }, nil
 }
+
+// isOwnDir reports whether path is a directory of this user, and not a symbolic link to one.
+func isOwnDir(path string) bool {
+	var st unix.Stat_t
+	return unix.Lstat(path, &st) == nil && st.Mode&unix.S_IFMT == unix.S_IFDIR && int(st.Uid) == os.Geteuid()
+}

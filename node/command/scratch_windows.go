@@ -9,3 +9,5 @@ func lockScratch(_ string, alone bool) (unlock func(), err error) {
 	}
 	return func() {}, nil
 }
+
+func isOwnDir(string) bool { return true }

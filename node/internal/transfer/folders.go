@@ -384,7 +384,7 @@ func sandboxRooms(dataDir string) []func() (string, func(), error) {
 	}
 	return append(rooms, func() (string, func(), error) {
 		dir := filepath.Join(dataDir, dirCarried)
-		remove := func() { os.RemoveAll(dir) }
+		remove := func() { command.RemoveScratch(dir) }
 		remove() // a killed process may have left the directory behind
 		return dir, remove, os.Mkdir(dir, 0o700)
 	})
