@@ -23,9 +23,9 @@ import (
 // If the call has a deadline that no node can meet, it fails at once with [ErrTooLate]. An overloaded cluster thus
 // loses only the calls that exceed its capacity. A call without a deadline is never refused.
 //
-// A duplicate on an idle core of the caller's node is always allowed, although [Energy] delays it. Other duplicates are limited to 5 % of the
-// function's calls, plus a reserve of ten. They include probes: a node that was given up gets a duplicate of a call
-// every few seconds, until it has recovered.
+// A duplicate on an idle core of the caller's node is always allowed, although [Energy] delays it. Other duplicates are
+// limited to 5 % of the function's calls, plus a reserve of ten. They include probes: a node that was given up gets a
+// duplicate of a call every few seconds, until it has recovered. With Energy, a probe may finish after its call.
 //
 // With After, the result always returns to the caller's node. If the node that keeps an input does not answer promptly,
 // that input is computed again.
@@ -177,13 +177,42 @@ func (c *offloadedCall[A, R]) start(flight *cost.Flight, reason string) *offload
 	if flight != nil {
 		o.targetNode, o.inputBytes = flight.Expected.Peer, c.decision.ask.In
 	}
-	r.future = c.def.submit(c.ctx, c.home, c.caller, c.arg, &o)
+	ctx := c.ctx
+	if flight != nil && flight == c.race.Probe {
+		ctx = withGraceAfterResult(ctx, c.race.ProbeGrace())
+	}
+	r.future = c.def.submit(ctx, c.home, c.caller, c.arg, &o)
 	if err := r.submitError(); err != nil {
 		o.beforeSettle("", err)
 	} else {
 		c.attemptsStarted++
 	}
 	return r
+}
+
+// withGraceAfterResult returns a context that ends with the context of a call, but only after grace if the call has ended
+// because it has its result. The call's deadline still applies.
+func withGraceAfterResult(call context.Context, grace time.Duration) context.Context {
+	if grace <= 0 {
+		return call
+	}
+	ctx, cancel := context.WithCancelCause(context.WithoutCancel(call))
+	stop := func() {}
+	if deadline, ok := call.Deadline(); ok {
+		ctx, stop = context.WithDeadlineCause(ctx, deadline, ErrTimedOut)
+	}
+	end := func() {
+		cancel(context.Cause(call))
+		stop()
+	}
+	context.AfterFunc(call, func() {
+		if errors.Is(context.Cause(call), errOutrun) {
+			time.AfterFunc(grace, end)
+		} else {
+			end()
+		}
+	})
+	return ctx
 }
 
 // submitError returns the error that kept the call from being submitted, or nil.

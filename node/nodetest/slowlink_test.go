@@ -107,3 +107,22 @@ func TestAHopelessCallFailsAtOnce(t *testing.T) {
 		}
 	})
 }
+
+// TestCallsLeaveTheBatteryAgainAfterAnOutage uses a peer that is slower than the gateway, so its probes never win.
+func TestCallsLeaveTheBatteryAgainAfterAnOutage(t *testing.T) {
+	withGateway(t, 2, func(t *testing.T, g *gateway) {
+		g.setTime(detectFaces, 0, 50*time.Millisecond)
+		g.setTime(detectFaces, 1, 80*time.Millisecond)
+		call := g.offloading(detectFaces, 0, node.Energy(1000), node.Timeout(400*time.Millisecond))
+		g.film(2*time.Second, call)
+		g.Cut(1)
+		g.film(2*time.Second, call)
+		g.Heal()
+		g.film(10*time.Second, call)
+		after := g.film(2*time.Second, call)
+		g.frames.Wait()
+		if after.share("n1") < 0.9 || after.failed() > 0 {
+			t.Errorf("ten seconds after the outage: %v", after)
+		}
+	})
+}

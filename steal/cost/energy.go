@@ -50,3 +50,12 @@ func (r *Race) localBackupDelay() time.Duration {
 	latestStart := r.ask.Deadline - toDuration(here.Run.p90()*overdueP90Factor) - overdueSlack
 	return min(delay, max(latestStart, r.Choice.Chosen.Total.P90()))
 }
+
+// ProbeGrace returns how long Probe should continue after the call has its result. A node that saves energy may be slower
+// than the chosen node, so it could never show that it has recovered if its probe were cancelled at once.
+func (r *Race) ProbeGrace() time.Duration {
+	if r.Probe == nil || r.ask.Energy <= 0 {
+		return 0
+	}
+	return r.Probe.overdueTimeout
+}
