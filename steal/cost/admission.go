@@ -221,3 +221,37 @@ func (s *peerSearch) refuse() (test Estimate, ok bool) {
 	test.testsRefusal = true
 	return test, true
 }
+
+// An adviceTest schedules the choices that recommend a node although it seems too slow. It is separate from the tests of
+// refuse, because advice may be ignored, and must not use up the tests of real calls.
+type adviceTest struct {
+	refusals int           // the number of TooLate choices since the last test
+	dueAt    time.Duration // the earliest time for the next test
+	deadline time.Duration // the deadline of the last test
+}
+
+// observeAnswer makes the next test due at once if a test has met its deadline.
+func (t *adviceTest) observeAnswer(now, took time.Duration) {
+	if took <= t.deadline {
+		t.refusals, t.dueAt = choicesBeforeProbe, now
+	}
+}
+
+// tryTestAdvice reports whether a choice should recommend the chosen node instead of saying TooLate. A caller that drops
+// every late call would otherwise never correct a wrong estimate.
+func (s *peerSearch) tryTestAdvice(chosen *Estimate) bool {
+	p := &s.model.peers[chosen.slot]
+	if len(p.flights) >= max(1, p.Cores) {
+		return false
+	}
+	test := &s.fn.ensureHealth(p).adviceTest
+	if test.refusals == 0 {
+		test.dueAt = s.now + test.deadline + refusalTestInterval
+	}
+	test.refusals++
+	if test.refusals <= choicesBeforeProbe || s.now < test.dueAt {
+		return false
+	}
+	*test = adviceTest{deadline: s.ask.Deadline}
+	return true
+}

@@ -90,6 +90,32 @@ func TestAWrongEstimateDoesNotStarveAFunction(t *testing.T) {
 	}
 }
 
+func TestAWrongEstimateDoesNotStarveACallerThatTakesAdvice(t *testing.T) {
+	refusals := func(runTime time.Duration) (count int) {
+		g, a := newGateway(), askF(0)
+		a.Deadline = 10 * ms
+		for range 100 {
+			g.pass(100 * ms)
+			c := g.Choose(g.now, a)
+			if c.Why == TooLate {
+				count++
+				continue
+			}
+			fl := g.Begin(g.now, "f", &c.Chosen)
+			g.pass(runTime + ms)
+			g.ran(g.now, c.Peer, 0, runTime, 1)
+			g.End(g.now, fl, Answered)
+		}
+		return count
+	}
+	if got := refusals(2 * ms); got > 12 {
+		t.Errorf("the function has become fast, and %d of 100 choices say that it is too late", got)
+	}
+	if got := refusals(40 * ms); got < 88 {
+		t.Errorf("the function is still slow, and only %d of 100 choices say so", got)
+	}
+}
+
 func TestOneTimeoutRefusesNoOtherCall(t *testing.T) {
 	g := newGateway()
 	g.call(500*ms, TimedOut)

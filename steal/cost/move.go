@@ -73,6 +73,8 @@ func (s *peerSearch) choiceFromResult() Choice {
 	}
 	switch {
 	case why == Probes:
+	case s.rule == anyTime && s.tryTestAdvice(chosen):
+		why, chosen.testsRefusal = Probes, true
 	case s.rule == anyTime:
 		why = TooLate
 	case s.rule == possiblyInTime:

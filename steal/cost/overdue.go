@@ -86,6 +86,7 @@ type peerHealth struct {
 	unansweredBytes     int64         // the smallest input among the calls behind longestUnanswered
 	unansweredStreak    int           // the number of calls since the last answer that had no queue, and still went unanswered
 	nextRefusalTestAt   time.Duration // when the node gets a call although it seems too slow; 0 if none was refused
+	adviceTest          adviceTest
 	delays              delayStats
 	failures            failureStats
 	probes              probeSchedule
@@ -158,6 +159,7 @@ func (h *peerHealth) observeAnswer(now time.Duration, p *peerStats, fl *Flight) 
 	h.unansweredStreak = 0
 	if fl.Expected.testsRefusal {
 		h.nextRefusalTestAt = now // the estimate was wrong, and may need further samples
+		h.adviceTest.observeAnswer(now, took)
 	}
 	if t := fl.fn.findRunTimeStats(p); t != nil && t.lastOutcomeAt > fl.Began {
 		p.upload.limitPace(fl.Expected.inputBytes, float64(took-p.RTT/2)-t.lastRunTime)
