@@ -151,7 +151,7 @@ func (n *Node) SubmitCommands(ctx context.Context, c CommandJob) (*Job, error) {
 	if err == nil {
 		j.NoteHandle()
 	}
-	return (*Job)(j), err
+	return (*Job)(j), fit.ForCommandJob(err)
 }
 
 func (n *Node) submitCommands(ctx context.Context, c CommandJob) (*home.Job, error) {

@@ -16,3 +16,15 @@ func TestADaemonIsSaidToRunNoFunctions(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestRefusalsOfCommandJobsNameNoFlags(t *testing.T) {
+	for _, c := range []Count{
+		{Reason: Directory, Of: "/data/set"}, {Reason: Unreadable, Of: "/data/set"}, {Reason: Kind}, {Reason: Kind, Of: detailNeedsCarry},
+		{Reason: Label}, {Reason: Kept}, {Reason: Resource}, {Reason: Down}, {Reason: Avoid}, {Reason: Avoid, Of: "a=b"}, {Reason: On},
+	} {
+		text := ForCommandJob(&Refusal{Counts: []Count{c}}).Error()
+		if strings.Contains(text, "--") || strings.Contains(text, "filch ") {
+			t.Error(text)
+		}
+	}
+}

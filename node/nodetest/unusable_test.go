@@ -75,6 +75,11 @@ func TestRefusalsOfCallsNameGoOptions(t *testing.T) {
 				t.Errorf("got %v, want advice about %s", err, want)
 			}
 		}
+		job := node.CommandJob{Commands: []node.Command{{Line: "true"}}, Anywhere: true}
+		job.On = []string{"n1"}
+		if _, err := n.SubmitCommands(t.Context(), job); err == nil || !strings.Contains(err.Error(), "Config.Accept") {
+			t.Errorf("got %v, want advice about Config.Accept", err)
+		}
 	})
 }
 
