@@ -18,7 +18,7 @@ import (
 //
 // A ceiling is therefore exact for the jobs of one home node, which may use all of it, and eventually consistent across
 // several. Home nodes that start jobs at the same moment may exceed it. No task starts then until enough tasks have
-// finished; a ceiling never stops a running task.
+// finished; a ceiling stops no running task except those of fillers (fillers.go).
 //
 // All home nodes compute from the same news which of them gets the free capacity, one task at a time. The node that
 // holds least goes first, and among nodes that hold nothing, the node that has waited longest. Freed capacity is thus
@@ -86,6 +86,7 @@ func (c *home) initCeilings() {
 			h.Write([]byte(s.Tenant + "\x00" + most.Name))
 			x := &ceiling{share: s, limit: most, gossipKey: h.Sum32(), lastStartAt: c.now, lastBlockedAt: c.now - ceilingWaiterTTL}
 			x.need = x.taskNeed
+			x.unused = func() task.Amount { return c.unusedUnderCeiling(x) }
 			x.hasRoom = func(n task.Amount) bool { return c.roomUnderCeiling(x, n, 0) > 0 }
 			c.ceilings, c.limitLines = append(c.ceilings, x), append(c.limitLines, &x.limitLine)
 		}
@@ -123,6 +124,15 @@ func (c *home) localCeilingUse(x *ceiling) task.Amount {
 	return x.heldAmount
 }
 
+// unusedUnderCeiling returns the amount that no home node holds. It is negative if the ceiling is exceeded.
+func (c *home) unusedUnderCeiling(x *ceiling) task.Amount {
+	left := x.limit.Amount - c.localCeilingUse(x)
+	for _, o := range x.remoteUses {
+		left -= o.heldAmount
+	}
+	return left
+}
+
 // addOutstandingTasks adds n, which may be negative, to the number of the job's tasks that are started or granted, and
 // updates the usage of its tenant's resource limits.
 func (j *job) addOutstandingTasks(n int64) {
@@ -144,6 +154,9 @@ func (c *home) allowedByCeilings(j *job) uint64 {
 		return n // the whole gang is counted already
 	}
 	for _, x := range j.ceilings {
+		if x.mustLeaveRoom(j) {
+			return 0
+		}
 		n = min(n, c.roomUnderCeiling(x, x.needAtOnce(&j.terms), x.reservedAgainst(j))*uint64(max(1, j.terms.Gang)))
 	}
 	return n
@@ -153,10 +166,7 @@ func (c *home) allowedByCeilings(j *job) uint64 {
 // tenant's resource limit, beside an amount that is reserved for another of its jobs.
 func (c *home) roomUnderCeiling(x *ceiling, need, reserved task.Amount) uint64 {
 	self, held := c.cfg.ID, c.localCeilingUse(x)+reserved
-	left := x.limit.Amount - held
-	for _, o := range x.remoteUses {
-		left -= o.heldAmount
-	}
+	left := c.unusedUnderCeiling(x) - reserved
 	return uint64(sort.Search(int(max(0, left)/need), func(k int) bool {
 		has := held + need*task.Amount(k)
 		return x.amountDueToOthers(self, has)+need*task.Amount(k+1) > left
@@ -200,7 +210,7 @@ func (c *home) Uses() (all []Use) {
 	for j := range c.representativeJobs() {
 		for _, x := range j.ceilings {
 			need := x.needAtOnce(&j.terms)
-			if j.paused || j.gang.isGathering || next[x] > 0 || x.reservedAgainst(j) > 0 || need > x.limit.Amount {
+			if j.paused || j.gang.isGathering || next[x] > 0 || x.reservedAgainst(j) > 0 || need > x.limit.Amount || x.mustLeaveRoom(j) {
 				continue
 			}
 			if c.roomUnderCeiling(x, need, 0) == 0 {
@@ -216,7 +226,7 @@ func (c *home) Uses() (all []Use) {
 			all = append(all, Use{Ceiling: x.gossipKey, Held: held, Next: next[x], Idle: c.now - x.lastStartAt})
 		}
 	}
-	return c.appendTenantUses(all)
+	return c.appendFillerUses(c.appendTenantUses(all))
 }
 
 // setRemoteCeilingUses replaces the record of the resources that other home nodes hold for tenants.
@@ -225,6 +235,7 @@ func (c *home) setRemoteCeilingUses(list []HomeUse) {
 		return
 	}
 	for _, x := range c.ceilings {
+		c.setRemoteFillerUses(x, list)
 		x.remoteUses = x.remoteUses[:0]
 		for _, u := range list {
 			if u.Ceiling == x.gossipKey && u.Home != c.cfg.ID {
@@ -245,14 +256,11 @@ func (c *Core) ceilingWaitReason(j *job) string {
 	}
 	for _, x := range j.ceilings {
 		need := x.needAtOnce(&j.terms)
-		if j.gang.isGathering || c.roomUnderCeiling(x, need, x.reservedAgainst(j)) > 0 {
+		if j.gang.isGathering || c.roomUnderCeiling(x, need, x.reservedAgainst(j)) > 0 && !x.mustLeaveRoom(j) {
 			continue
 		}
 		name, most := x.limit.Name, formatAmount(x.limit.Name, x.limit.Amount)
-		held := c.localCeilingUse(x)
-		for _, o := range x.remoteUses {
-			held += o.heldAmount
-		}
+		held := x.limit.Amount - c.unusedUnderCeiling(x)
 		if held+need+x.reservedAgainst(j) <= x.limit.Amount {
 			return fmt.Sprintf("%s: tenant %s is using %s of %s in the cluster, and the rest goes to its jobs on another node first", name, x.share.Tenant, formatAmount(name, held), most)
 		}

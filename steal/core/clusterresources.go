@@ -24,10 +24,11 @@ func (c *home) initClusterResources() {
 	for _, s := range c.cfg.Has {
 		if task.IsClusterWide(s.Name) {
 			l := &limitLine{need: func(t *Terms) task.Amount { return t.Needs.Of(s.Name) }}
-			l.hasRoom = func(n task.Amount) bool {
+			l.unused = func() task.Amount {
 				has, used := c.clusterResourceUse(s.Name)
-				return used+n <= has && c.now >= c.startTime+LeaseTTL
+				return has - used
 			}
+			l.hasRoom = func(n task.Amount) bool { return n <= l.unused() && c.now >= c.startTime+LeaseTTL }
 			c.clusterResourceLines[s.Name], c.limitLines = l, append(c.limitLines, l)
 		}
 	}

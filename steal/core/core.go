@@ -322,6 +322,7 @@ func (c *Core) Step(now time.Duration, ev Event) []Effect {
 	if c.updateLimitLines() {
 		c.wakeAt(c.now) // the next job may have room already
 	}
+	c.preemptFillersUnderLimits()
 	for c.releaseStaleReservations() { // the reserving task was stolen, or can no longer start
 		c.dispatch()
 	}

@@ -76,7 +76,7 @@ type downlink struct {
 	}
 
 	// The pieces to send at the end of this step, by message type.
-	pendingDrops, pendingGones, pendingRecorded, pendingRecalls, pendingYields []Piece
+	pendingDrops, pendingGones, pendingRecorded, pendingRecalls, pendingYields, pendingPreemptions []Piece
 
 	core         *Core // nil for home.localHolds and home.graceHolds, which are not peers and get no frames
 	dirty        bool  // pieces wait to be sent; see core.dirtyDownlinks
@@ -139,7 +139,7 @@ func (d *downlink) send(m Message) {
 // flush sends the pieces that queuePiece has collected. It must be called before an Ack is sent.
 func (d *downlink) flush() {
 	if !d.epochOpen || d.disconnected {
-		d.pendingDrops, d.pendingGones, d.pendingRecorded, d.pendingRecalls, d.pendingYields = nil, nil, nil, nil, nil
+		d.pendingDrops, d.pendingGones, d.pendingRecorded, d.pendingRecalls, d.pendingYields, d.pendingPreemptions = nil, nil, nil, nil, nil, nil
 		return
 	}
 	batch := func(p *[]Piece, m func([]Piece) Message) {
@@ -155,6 +155,7 @@ func (d *downlink) flush() {
 	batch(&d.pendingGones, func(p []Piece) Message { return Gone{p} })
 	batch(&d.pendingRecalls, func(p []Piece) Message { return Recall{Pieces: p} })
 	batch(&d.pendingYields, func(p []Piece) Message { return Recall{Pieces: p, Stalled: true} })
+	batch(&d.pendingPreemptions, func(p []Piece) Message { return Recall{Pieces: p, Preempt: true} })
 }
 
 // handleHolderFrame handles a frame from a holder.
@@ -250,7 +251,7 @@ func (c *Core) handleHello(d *downlink, at epochStamp, seq uint64, m *Hello) {
 	d.bids = bidLink{}
 	c.bidSoonIfWaiting()
 	d.distanceLevel = c.cluster.levelOf(d.peer)
-	d.pendingDrops, d.pendingGones, d.pendingRecorded, d.pendingRecalls, d.pendingYields = nil, nil, nil, nil, nil
+	d.pendingDrops, d.pendingGones, d.pendingRecorded, d.pendingRecalls, d.pendingYields, d.pendingPreemptions = nil, nil, nil, nil, nil, nil
 	d.receivedClaims, d.claimsFirstMessage, d.awaitsOwner = m.Claims, *m, false
 	if !m.More {
 		c.reconcileClaims(d)

@@ -26,6 +26,8 @@ type limitLine struct {
 	line
 	need    func(*Terms) task.Amount // returns how much one task holds
 	hasRoom func(task.Amount) bool   // reports whether an amount is free
+	unused  func() task.Amount       // returns the amount that no home node holds
+	fillers fillerState
 
 	first       *job          // the job for which room is reserved, or nil
 	unusedSince time.Duration // since when first has had its room; never while it has not
@@ -74,6 +76,9 @@ func (j *job) chargeLimitLines(n int64) {
 	for k := range j.limitPlaces {
 		p := &j.limitPlaces[k]
 		p.account.Hold(j.now, n*int64(p.line.need(&j.terms)))
+		if j.terms.isFiller() {
+			p.line.fillers.held += task.Amount(n) * p.line.need(&j.terms)
+		}
 		if n > 0 {
 			p.lapses, p.asideUntil = 0, 0
 		}

@@ -118,6 +118,7 @@ type machineLine struct {
 	line
 	resource int
 	ceiling  *fair.Group // nil if the limit is the machine's capacity
+	first    *tenant     // the tenant for which room under the ceiling is reserved, or nil
 	length   int         // the number of tenants in the line
 }
 
@@ -180,6 +181,9 @@ func (c *machine) updateLines() {
 	for i := range c.lines {
 		l := &c.lines[i]
 		first := c.firstInLine(i, all)
+		if l.ceiling != nil {
+			l.first = first
+		}
 		switch r := &c.resources[l.resource]; {
 		case l.ceiling != nil && first != nil:
 			l.ceiling.Reserve(l.resource, first.leaf)

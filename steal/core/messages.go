@@ -251,10 +251,12 @@ type (
 		Hosts []PeerID
 	}
 	// Recall asks the holder to hand back the tasks of these pieces that have not started. With Stalled, it asks
-	// instead to stop the commands that are stalled (coldpeers.go).
+	// instead to stop the commands that are stalled (coldpeers.go). With Preempt, it also asks to preempt those that are
+	// running (fillers.go).
 	Recall struct {
 		Pieces  []Piece
 		Stalled bool
+		Preempt bool
 	}
 	// Refused tells the holder that its connection (epoch) is no longer valid, so that it opens a new one.
 	Refused struct{}

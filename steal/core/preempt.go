@@ -220,6 +220,7 @@ func (c *machine) preemptForResources() {
 		return
 	}
 	y.nextCheckAt = c.now + preemptInterval
+	c.preemptFillersUnderCeilings()
 	waiting := c.provider.waitingTenants()
 	for _, x := range waiting {
 		x.leaf.SetWant(true) // the tenant may be marked as unable to start now, but must count when shares are computed

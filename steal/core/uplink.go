@@ -457,9 +457,12 @@ func (c *Core) handleGrantorFrame(from PeerID, f *Frame) {
 		u.allowStart(m.Piece)
 	case Recall:
 		for _, p := range m.Pieces {
-			if m.Stalled {
+			switch {
+			case m.Stalled:
 				c.handleYield(u, p)
-			} else {
+			case m.Preempt:
+				c.handlePreemptRecall(u, p)
+			default:
 				c.handleRecall(u, p)
 			}
 		}

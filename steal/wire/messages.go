@@ -127,6 +127,9 @@ func init() {
 		newRecordCodec(tagRecall, 1, func(c *coder, m *core.Recall) { c.codePieces(&m.Pieces) }, optionalField[core.Recall]{
 			func(m *core.Recall) bool { return m.Stalled },
 			func(c *coder, m *core.Recall) { c.Bool(&m.Stalled) },
+		}, optionalField[core.Recall]{
+			func(m *core.Recall) bool { return m.Preempt },
+			func(c *coder, m *core.Recall) { c.Bool(&m.Preempt) },
 		}),
 		newRecordCodec(tagRefused, 0, func(*coder, *core.Refused) {}),
 		newRecordCodec(tagNoWork, 3, (*coder).codeNoWork, serviceField(func(m *core.NoWork) *core.Service { return &m.Service }),

@@ -23,6 +23,7 @@ func TestReportsOnJobsTravel(t *testing.T) {
 		core.Offer{Occupants: []core.Occupant{{JobService: s, Yields: 2000, Uses: 4000}}},
 		core.Invite{Reclaim: &s},
 		core.Recall{Pieces: []core.Piece{{Span: core.Span{Hi: 1}}}, Stalled: true},
+		core.Recall{Pieces: []core.Piece{{Span: core.Span{Hi: 1}}}, Preempt: true},
 		core.Grant{Speeds: &core.ProgramSpeeds{Program: "xz", Nodes: []core.NodeSpeed{{Node: "board", Estimate: speed.Estimate{Log: -1.6, Variance: 0.01, Measured: true}, Work: 6, Age: 5}}}},
 		core.Grant{Parts: []core.Part{child(0, 3), child(1, 4)}},
 	} {

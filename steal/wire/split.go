@@ -106,7 +106,9 @@ func halveMessage(m core.Message) (first, second core.Message) {
 		}
 	case core.Recall:
 		if n := len(m.Pieces) / 2; n > 0 {
-			return core.Recall{Pieces: m.Pieces[:n], Stalled: m.Stalled}, core.Recall{Pieces: m.Pieces[n:], Stalled: m.Stalled}
+			rest := m
+			m.Pieces, rest.Pieces = m.Pieces[:n], m.Pieces[n:]
+			return m, rest
 		}
 	}
 	return nil, nil

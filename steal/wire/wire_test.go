@@ -65,7 +65,7 @@ func fill(v reflect.Value, n *uint64) {
 				continue // TestReportsOnJobsTravel covers it
 			}
 			if slices.Contains([]string{"As", "Yield", "Safe", "Prefer", "Spread", "Every", "Gang", "Hosts", "preferredLabels", "Service", "Below",
-				"Weight", "Root", "Descendants", "Occupants", "Jobs", "Reclaim", "Speeds", "MayYield", "Stalled", "For", "HasBids"}, v.Type().Field(k).Name) {
+				"Weight", "Root", "Descendants", "Occupants", "Jobs", "Reclaim", "Speeds", "MayYield", "Stalled", "Preempt", "For", "HasBids"}, v.Type().Field(k).Name) {
 				continue // TestTenantsTravelBehindWhatOlderReleasesRead has these
 			}
 			fill(v.Field(k), n)

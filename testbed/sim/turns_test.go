@@ -253,6 +253,40 @@ func TestUrgentTasksPreemptFillers(t *testing.T) {
 	}
 }
 
+// TestFillersGiveUpLicencesAndRoomUnderCeilings checks that an urgent task starts within five seconds although machines
+// have room to spare, and that it stops no more commands than it needs to.
+func TestFillersGiveUpLicencesAndRoomUnderCeilings(t *testing.T) {
+	for _, limit := range []struct {
+		need, share, tenant string
+		homes               []int
+	}{
+		{"cluster:licence=%d", "lab=1", "", []int{0}},
+		{"cores=%d", "lab=1,max=cpu:4", "lab", []int{0, 1, 2}},
+		{"gpu=%d", "lab=1,max=gpu:4", "lab", []int{0, 1, 2}},
+		{"gpu=%d", "peers=1,max=gpu:4", "", []int{0, 2}},
+		{"gpu=%d", "own=1,max=gpu:4", "", []int{1}},
+	} {
+		n := len(limit.homes)
+		for k := range n * n * 4 {
+			fillerHome, urgentHome, width := limit.homes[k%n], limit.homes[k/n%n], 1+k/n/n
+			t.Run(fmt.Sprint(limit.share, " ", fillerHome, urgentHome, width), func(t *testing.T) {
+				l := startLab(t, withShare(limit.share, server(1, "cluster:licence=4"), server(16, "gpu=16"), laptop)...)
+				l.pass(core.LeaseTTL)
+				filler := l.submit(streamOf(fillerHome, fmt.Sprintf(limit.need, 1)).as(limit.tenant).lasting(time.Hour).nice(19).requeued())
+				const rounds = 3
+				for range rounds {
+					l.pass(10 * time.Second)
+					l.submit(streamOf(urgentHome, fmt.Sprintf(limit.need, width)).as(limit.tenant).once(5 * time.Second))
+				}
+				l.pass(10 * time.Second)
+				if filler.preempted != rounds*width {
+					l.fail("%d commands were preempted, want %d", filler.preempted, rounds*width)
+				}
+			})
+		}
+	}
+}
+
 // TestAnUrgentTaskGetsAllCoresOfAFiller checks that all commands of a filler stay frozen for a task that needs the machine.
 func TestAnUrgentTaskGetsAllCoresOfAFiller(t *testing.T) {
 	for k := range 3 * 3 {
