@@ -166,7 +166,11 @@ class Worker:
             count = len(values) - len(names)
             kind, answer = protocol.RESULT, dumps(function(*values[:count], **dict(zip(names, values[count:]))))
         except BaseException as error:
+            if not self._channel.is_usable():
+                raise
             kind, answer = protocol.EXCEPTION, describe(error)
+        if not self._channel.is_usable():  # the answer of a forked child would be taken for that of the next call
+            sys.exit()
         for stream in self._streams:
             stream.flush()
         took = time.monotonic() - began

@@ -131,6 +131,12 @@ class Local(unittest.TestCase):
                 self.assertEqual(future.result(), k)
                 self.assertEqual((os.path.exists(f"in{k}"), os.path.exists(f"out{k}")), (False, True))
 
+    def test_a_forked_child_does_not_answer(self) -> None:
+        pool = self.executor()
+        child = "import os, sys, signal; os.fork() or (signal.alarm(5), sys.exit(3)); assert os.wait()[1] == 3 << 8"
+        self.assertIsNone(pool.submit(exec, child, {}).exception())
+        self.assertEqual(list(pool.map(abs, range(5))), list(range(5)))
+
     def test_only_a_reload_changes_a_module(self) -> None:
         source, pool = pathlib.Path("lazy.py"), self.executor()
         self.addCleanup(sys.modules.pop, "lazy")
