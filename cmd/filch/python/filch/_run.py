@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import os
 import re
@@ -109,10 +110,14 @@ def _worker_environment(threads: int) -> dict[str, str]:
     return environment
 
 
+def _stream_text(record: dict[str, Any], name: str) -> str:
+    return record.get(name) or base64.b64decode(record.get(name + "_base64", "")).decode(errors="replace")
+
+
 def parse_record(line: bytes) -> tuple[Outcome, str, str]:
     """Return the outcome of a task, and the standard output and error that its worker has not forwarded."""
     record: dict[str, Any] = json.loads(line)
-    output, errors = record.get("stdout", ""), record.get("stderr", "")
+    output, errors = _stream_text(record, "stdout"), _stream_text(record, "stderr")
     token, status = "", -record.get("signal", 0) or record["exit"]
     if trailer := re.search(r"\n([0-9a-f]{24}) (-?\d+)", output):
         output = output.replace(trailer[0], "")

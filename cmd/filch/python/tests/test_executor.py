@@ -137,6 +137,11 @@ class Local(unittest.TestCase):
         self.assertIsNone(pool.submit(exec, child, {}).exception())
         self.assertEqual(list(pool.map(abs, range(5))), list(range(5)))
 
+    def test_a_child_may_print_any_bytes(self) -> None:
+        with contextlib.redirect_stdout(io.StringIO()) as output, self.executor() as pool:
+            self.assertEqual(pool.submit(os.system, r"printf 'caf\351' | tee latin1").result(), 0)
+        self.assertEqual(output.getvalue(), "caf\ufffd")
+
     def test_only_a_reload_changes_a_module(self) -> None:
         source, pool = pathlib.Path("lazy.py"), self.executor()
         self.addCleanup(sys.modules.pop, "lazy")
