@@ -171,8 +171,11 @@ class Worker:
             kind, answer = protocol.EXCEPTION, describe(error)
         if not self._channel.is_usable():  # the answer of a forked child would be taken for that of the next call
             sys.exit()
-        for stream in self._streams:
-            stream.flush()
+        for stream in sys.stdout, sys.stderr, *self._streams:
+            try:
+                stream.flush()
+            except (AttributeError, ValueError):
+                pass  # the call has replaced, closed or detached the stream
         took = time.monotonic() - began
         self._skips_calls_ahead = took > protocol.LONG_CALL
         self._channel.send(kind, answer, protocol.SECONDS.pack(took))

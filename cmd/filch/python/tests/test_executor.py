@@ -142,6 +142,12 @@ class Local(unittest.TestCase):
             self.assertEqual(pool.submit(os.system, r"printf 'caf\351' | tee latin1").result(), 0)
         self.assertEqual(output.getvalue(), "caf\ufffd")
 
+    def test_a_call_may_replace_stdout(self) -> None:
+        call = "import io, sys; sys.stdout = io.TextIOWrapper(sys.stdout.detach()); print('new')"
+        with contextlib.redirect_stdout(io.StringIO()) as output:
+            self.executor().submit(exec, call, {}).result()
+        self.assertEqual(output.getvalue(), "new\n")
+
     def test_only_a_reload_changes_a_module(self) -> None:
         source, pool = pathlib.Path("lazy.py"), self.executor()
         self.addCleanup(sys.modules.pop, "lazy")
