@@ -22,8 +22,9 @@ from ._executor import Executor, count_workers
 from ._protocol import WORKER_VARIABLE
 from ._run import survey_cluster
 
-# The executor of the last Parallel and its options. The next Parallel often follows before the workers have exited.
-_spare: list[tuple[dict[str, Any], Executor]] = []
+# The executor of the last Parallel, with its options and surroundings. The next Parallel often follows before the
+# workers have exited.
+_spare: list[tuple[dict[str, Any], object, Executor]] = []
 
 
 def _run_batch(batch: Callable[[], object]) -> object:
@@ -52,6 +53,7 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[misc
         super().__init__(nesting_level=nesting_level)
         self._options = options
         self._executor: Executor | None = None
+        self._surroundings: object = None  # the directory and the environment in which the executor was created
 
     @functools.cached_property
     def _all_workers(self) -> int:
@@ -74,9 +76,11 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[misc
         return workers
 
     def _take_executor(self) -> Executor:
+        self._surroundings = os.getcwd(), dict(os.environ)
         with contextlib.suppress(IndexError):
-            options, executor = _spare.pop()
-            if options.keys() == self._options.keys() and all(options[k] is v for k, v in self._options.items()):
+            options, surroundings, executor = _spare.pop()
+            is_alike = surroundings == self._surroundings and options.keys() == self._options.keys()
+            if is_alike and all(options[k] is v for k, v in self._options.items()):
                 return executor
         return Executor(**self._options)
 
@@ -101,7 +105,7 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[misc
 
     def terminate(self) -> None:
         if self._executor is not None:
-            _spare[:] = [(self._options, self._executor)]
+            _spare[:] = [(self._options, self._surroundings, self._executor)]
             self._executor = None
         self.reset_batch_stats()
 

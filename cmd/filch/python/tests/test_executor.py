@@ -204,6 +204,8 @@ class Local(unittest.TestCase):
             processes = joblib.Parallel()(joblib.delayed(os.getpid)() for _ in range(50))
         self.assertEqual(len(processes), 50)
         self.assertNotIn(os.getpid(), processes)
+        with mock.patch.dict(os.environ, SEED="7"), joblib.parallel_backend("filch", n_jobs=2, **self.options):
+            self.assertEqual(joblib.Parallel()([joblib.delayed(os.getenv)("SEED")]), ["7"])
 
 
 class Remote(Local):
