@@ -20,6 +20,9 @@ const loadPeriod = time.Second
 type loadReporter struct {
 	recorder.Signal
 	samples atomic.Uint64 // the number of samples taken
+	// hasShares keeps the reporter awake while any job is unfinished. A task that becomes ready under a full ceiling
+	// neither starts nor counts as surplus, but the other home nodes must learn that it waits.
+	hasShares bool
 }
 
 func newLoadReporter() *loadReporter { return &loadReporter{Signal: recorder.NewSignal()} }
@@ -41,7 +44,7 @@ func (l *loadReporter) run(ctx context.Context, now func(context.Context) (gossi
 			tell(is)
 		}
 		was, first = is, false
-		resting := is.Waiting == 0 && is.Queued == 0 && is.Uses == [gossipcore.MaxUses]gossipcore.Use{}
+		resting := is.Waiting == 0 && is.Queued == 0 && is.Uses == [gossipcore.MaxUses]gossipcore.Use{} && !(l.hasShares && is.Working)
 		pause.Reset(loadPeriod)
 		select {
 		case <-ctx.Done():

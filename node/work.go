@@ -256,6 +256,7 @@ func (w *work) startGoroutines(n *Node, begin func(string, func(context.Context)
 		begin("files in results", n.files.acceptResultFiles)
 		begin("results that stay", n.serveRetained)
 		begin("load", func(ctx context.Context) error {
+			w.load.hasShares = len(n.config.shares) > 0
 			return w.load.run(ctx, n.loadNow, n.network.cluster.SetLoad)
 		})
 	}
