@@ -80,6 +80,10 @@ func TestRefusalsOfCallsNameGoOptions(t *testing.T) {
 		if _, err := n.SubmitCommands(t.Context(), job); err == nil || !strings.Contains(err.Error(), "Config.Accept") {
 			t.Errorf("got %v, want advice about Config.Accept", err)
 		}
+		job.Commands, job.Gang, job.Keep = append(job.Commands, job.Commands...), 2, true
+		if _, err := n.SubmitCommands(t.Context(), job); err == nil || !strings.Contains(err.Error(), "with CommandJob.Keep") {
+			t.Errorf("got %v, want an error about CommandJob.Keep", err)
+		}
 	})
 }
 
