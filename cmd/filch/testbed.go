@@ -37,7 +37,7 @@ func newTestbedCmd() *cobra.Command {
 		Short: "Run a test cluster in containers on this machine",
 		Long:  testbedHelp,
 		Example: `  filch testbed up --racks 3 --nodes 3
-  docker exec filch-r1n1 filch run 'sleep 1; echo {} at $(hostname)' ::: 1 2 3 4 5 6 7 8 9
+  docker exec filch-r1n1 filch run -N0 'sleep 1; hostname' ::: 1 2 3 4 5 6 7 8
   docker network disconnect filch_backbone filch-r2n1
   filch testbed down`,
 		Args: func(_ *cobra.Command, args []string) error {
