@@ -104,6 +104,7 @@ class Pool:
         self._connections: list[Connection] = []
         self._records, self._notices = bytearray(), bytearray()
         self._noticed_at = 0.0
+        self._last_warning = ""  # on a busy machine, a fatal error can precede the exit of filch by a long time
         self._wake_reader, self._wake_writer = socket.socketpair()
         self._selector = selectors.DefaultSelector()
         self._selector.register(self._wake_reader, selectors.EVENT_READ, lambda: self._wake_reader.recv(READ_BYTES))
@@ -234,7 +235,8 @@ class Pool:
         if not data:
             self._notices += self._run.notices.read()
             self.was_interrupted = self._run.process.wait() in (-signal.SIGINT, 128 + signal.SIGINT)
-            raise BrokenProcessPool("\n".join(self._take_notices()) or "filch has stopped")
+            after = f"; its last message was: {self._last_warning}" if self._last_warning else ""
+            raise BrokenProcessPool("\n".join(self._take_notices()) or "filch has stopped" + after)
         self._records += data
         if b"\n" in data:
             *lines, self._records = self._records.split(b"\n")
@@ -255,6 +257,7 @@ class Pool:
 
     def _warn(self) -> None:
         for notice in self._take_notices():
+            self._last_warning = notice
             warnings.warn_explicit(notice, FilchWarning, "filch", 0)
 
     def _end_run(self) -> None:
