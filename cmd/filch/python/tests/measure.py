@@ -69,7 +69,7 @@ def grid(_: Cluster) -> None:
     data = datasets.load_digits(return_X_y=True)
     times, scores = {}, {}
     for backend in "loky", "filch":
-        search = model_selection.GridSearchCV(svm.SVC(), {"C": range(1, 14), "gamma": [0.004, 0.008, 0.016]})
+        search = model_selection.GridSearchCV(svm.SVC(), {"C": range(1, 17), "gamma": [0.004, 0.008, 0.016]})
         with joblib.parallel_backend(backend, n_jobs=2):
             times[backend] = seconds(lambda: search.fit(*data))
         scores[backend] = list(search.cv_results_["mean_test_score"])
