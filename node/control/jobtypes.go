@@ -175,8 +175,9 @@ type Job struct {
 	// answered, so that the other fields hold the last known state.
 	Home  string `json:"home,omitempty"`
 	Stale bool   `json:"stale,omitempty"`
-	// Replicas names the nodes that store replicas of an unfinished job.
-	Replicas []string `json:"replicas,omitempty"`
+	// Replicas names the nodes that store replicas of an unfinished job, or is nil. It is a pointer because programs
+	// compare Jobs with ==.
+	Replicas *[]string `json:"replicas,omitempty"`
 	// Takeover tells when a job with an unreachable home node will move, or why it cannot. If the home node is working, it
 	// is set only to warn that too few replicas are left for a takeover.
 	Takeover string `json:"takeover,omitempty"`

@@ -109,7 +109,9 @@ func (c *churn) run(t *testing.T, s *submitted, losses int, over <-chan struct{}
 				job = d.Job
 			}
 			cancel()
-			others := slices.DeleteFunc(slices.Clone(c.machines), func(m *nodes.Process) bool { return m == homeOf(job) || slices.Contains(job.Replicas, m.Name) })
+			others := slices.DeleteFunc(slices.Clone(c.machines), func(m *nodes.Process) bool {
+				return m == homeOf(job) || job.Replicas != nil && slices.Contains(*job.Replicas, m.Name)
+			})
 			m := others[rng.IntN(len(others))]
 			if homeOf(job) == nil && time.Since(lostAt[len(lostAt)-1]) > succession.DefaultDelay {
 				m.Kill() // it may just have become a replica, so it keeps its disk

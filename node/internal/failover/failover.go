@@ -303,16 +303,19 @@ func (f *Replicas) DescribeReplicas(v *control.Job, members []control.Member) {
 		return
 	}
 	s, _ := f.Logs.Status(v.ID)
-	var unusable []string
+	var names, unusable []string
 	for _, id := range s.Head.Members {
-		v.Replicas = append(v.Replicas, f.NameOf(id))
+		names = append(names, f.NameOf(id))
 		if m := control.MemberNamed(members, id); m.State != control.StateAlive {
 			unusable = append(unusable, f.NameOf(id)+" does not answer")
 		} else if feature.Takeover.MissingFrom(m.Features) {
 			unusable = append(unusable, m.Name+" runs an older release")
 		}
 	}
-	if s.Head.TakeoverAfter > 0 && !succession.CanTakeOver(len(v.Replicas), len(v.Replicas)-len(unusable)) {
+	if len(names) > 0 {
+		v.Replicas = &names
+	}
+	if s.Head.TakeoverAfter > 0 && !succession.CanTakeOver(len(names), len(names)-len(unusable)) {
 		v.Takeover = "the job would not move by itself if its home node were lost now, because " + tooFewReplicasError(unusable).Error()
 	}
 }
