@@ -98,11 +98,12 @@ func (c *Core) preemptYoungestFillers(l *limitLine, lacks task.Amount) {
 		hold
 	}
 	var victims []victim
-	for _, j := range c.allJobs {
-		if !j.terms.isFiller() || !slices.ContainsFunc(j.limitPlaces, func(p limitPlace) bool { return p.line == l }) {
-			continue
-		}
-		for _, d := range c.holdersOf(j.id) {
+	for _, d := range append([]*downlink{c.localHolds}, c.activeDownlinks...) {
+		for _, id := range d.jobIDs {
+			j := c.jobs[id]
+			if j == nil || !j.terms.isFiller() || !slices.ContainsFunc(j.limitPlaces, func(p limitPlace) bool { return p.line == l }) {
+				continue
+			}
 			for _, h := range d.holdsOf(j.id) {
 				if r := c.runOf(Piece{j.id, h.Span, h.attempt}); r != nil {
 					h.grantedAt = r.startedAt
