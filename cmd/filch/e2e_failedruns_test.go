@@ -54,8 +54,12 @@ func TestTheListSaysThatARunWentOnAlone(t *testing.T) {
 	for _, signal := range []syscall.Signal{syscall.SIGKILL, syscall.SIGTERM} {
 		t.Run(signal.String(), func(t *testing.T) {
 			home, dir := startCluster(t, 1)[0], t.TempDir()
-			run := home.filchRun(t, dir, "-j1", "test {} = 1 || until test -e go; do sleep 0.1; done; false", ":::", "1", "2", "3")
+			run := home.filchRun(t, dir, "-j1", "until test -e {}; do sleep 0.1; done; false", ":::", "first", "go", "go")
 			if err := run.Start(); err != nil {
+				t.Fatal(err)
+			}
+			home.answer(t, "jobs --all -o json", `"tasks": ?3\b`) // a run submits its tasks while the first ones are running
+			if err := os.WriteFile(filepath.Join(dir, "first"), nil, 0o600); err != nil {
 				t.Fatal(err)
 			}
 			awaitStoredFailure(t, home)
