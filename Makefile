@@ -115,8 +115,8 @@ forks: ## recursion that forks at every step beside the same without forks, oneT
 graphs: ## stencil and butterfly graphs on two processes, beside dask if it is installed: the shortest task with 50 % efficiency (under two minutes, on a quiet machine)
 	$(GO) run ./testbed/graphs
 
-compare: ## filch beside xargs, GNU parallel, dask, goroutine pools: writes the comparison in docs/benchmarks.md (some ten minutes)
-	cd testbed/bench && $(GO) run . -only compare -rounds 5 -tasks 2000000 -docs ../../docs/benchmarks.md -plot ../../docs/comparison.svg
+compare: ## filch beside xargs, GNU parallel, dask, goroutine pools: writes the comparison in docs/reference/benchmarks.md (some ten minutes)
+	cd testbed/bench && $(GO) run . -only compare -rounds 5 -tasks 2000000 -docs ../../docs/reference/benchmarks.md -plot ../../docs/reference/comparison.svg
 
 compare-quick: ## whether all contests of compare run; measures nothing (a minute)
 	cd testbed/bench && $(GO) run . -only compare -quick
@@ -162,7 +162,7 @@ lines: build ## what --carry costs over slow links, as tables: cold starts, jobs
 distcc: ## a build of Lua's interpreter with filch and with distcc; LUA is the directory with its C files (root; two minutes)
 	FILCH_CARRIED=1 FILCH_LUA=$(LUA) $(GO) test -tags system -count=1 -v -timeout 30m -run TestBesideDistcc ./testbed/carried
 
-recipes: ## the recipes of docs/tools.md with the real tools, on a node that lacks them; RECIPES (all) selects some (root; two minutes)
+recipes: ## the recipes of docs/guide/tools.md with the real tools, on a node that lacks them; RECIPES (all) selects some (root; two minutes)
 	FILCH_RECIPES="$(RECIPES)" $(GO) test -tags system -count=1 -v -timeout 30m -run TestToolRecipes ./testbed/carried
 
 differential: ## SCENARIOS (2000) sets of file operations, from SEED on, must end with --carry as they could have locally, in each of MODES (run,submit) (root; 20 minutes)

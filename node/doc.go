@@ -60,7 +60,7 @@
 //
 // The call runs on the node that is expected to finish it first, given the measured run times, links and queues. It
 // fails at once with [ErrTooLate] if no node can meet the deadline. [Energy] trades time for battery life. The guide is
-// docs/offloading.md in the repository.
+// docs/guide/offloading.md in the repository.
 //
 // # Where to go next
 //
@@ -72,5 +72,5 @@
 //   - Package [github.com/filchsched/filch/node/nodetest] runs a cluster in memory for your tests.
 //   - Package [github.com/filchsched/filch/exec/fork] is enough for recursion on the cores of one machine.
 //
-// The guide to this package is docs/embedding.md in the repository.
+// The guide to this package is docs/guide/go.md in the repository.
 package node

@@ -38,7 +38,7 @@ func (a api) Metrics() http.Handler {
 	return promhttp.HandlerFor(r, promhttp.HandlerOpts{MaxRequestsInFlight: maxConcurrentScrapes})
 }
 
-// Collector returns a Prometheus collector for the node's metrics, which docs/metrics.md lists. The node registers
+// Collector returns a Prometheus collector for the node's metrics, which docs/reference/metrics.md lists. The node registers
 // nothing in the default registry, so register the collector yourself:
 //
 //	registry.MustRegister(n.Collector())

@@ -66,10 +66,10 @@ func sumOf(samples []sample, values ...string) (sum float64) {
 	return sum
 }
 
-// TestEveryMetricIsDocumented in docs/metrics.md, with its labels, and what is documented is there.
+// TestEveryMetricIsDocumented in docs/reference/metrics.md, with its labels, and what is documented is there.
 func TestEveryMetricIsDocumented(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../docs/metrics.md")
+	page, err := os.ReadFile("../docs/reference/metrics.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -71,4 +71,4 @@ sed 1d log | sort -n | awk -F '\t' '
 printf '\n$ filch steals\n'
 "$filch" steals
 
-printf '\nStopping the nodes. To repeat these steps yourself, see docs/tutorial.md.\n'
+printf '\nStopping the nodes. To repeat these steps yourself, see docs/guide/tutorial.md.\n'

@@ -15,11 +15,11 @@ import (
 	"github.com/filchsched/filch/testbed/steady"
 )
 
-// TestAPIDocument runs the commands of docs/api.md against a node.
+// TestAPIDocument runs the commands of docs/reference/api.md against a node.
 func TestAPIDocument(t *testing.T) {
 	t.Parallel()
 	steady.Needs(t, steady.Program("curl"))
-	text, err := os.ReadFile("../../docs/api.md")
+	text, err := os.ReadFile("../../docs/reference/api.md")
 	if err != nil {
 		t.Fatal(err)
 	}

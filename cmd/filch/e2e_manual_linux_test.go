@@ -148,12 +148,12 @@ func codeBlocks(t *testing.T, page string) [][]string {
 	return blocks
 }
 
-// TestTutorial runs all commands of docs/tutorial.md in one shell. Every command has to succeed, and the commands of a
+// TestTutorial runs all commands of docs/guide/tutorial.md in one shell. Every command has to succeed, and the commands of a
 // console block have to print exactly the output that the block shows.
 func TestTutorial(t *testing.T) {
 	t.Parallel()
 	var script, want strings.Builder
-	for _, block := range codeBlocks(t, "docs/tutorial.md") {
+	for _, block := range codeBlocks(t, "docs/guide/tutorial.md") {
 		if block[1] == "sh" {
 			fmt.Fprintf(&script, "{\n%s} >&2\n", block[2])
 			continue
@@ -172,14 +172,21 @@ func TestTutorial(t *testing.T) {
 	}
 }
 
-// demoCommand returns the first command of the README.
+// demoCommand returns the first command of the README's first sh block. A console block is a transcript from other
+// machines.
 func demoCommand(t *testing.T) string {
 	t.Helper()
-	line, _, _ := strings.Cut(codeBlocks(t, "README.md")[0][2], "\n")
-	return line
+	for _, block := range codeBlocks(t, "README.md") {
+		if block[1] == "sh" {
+			line, _, _ := strings.Cut(block[2], "\n")
+			return line
+		}
+	}
+	t.Fatal("README.md has no sh block")
+	return ""
 }
 
-// TestDemo runs the first command of the README. No task finishes until three have started, so each of the three
+// TestDemo runs the demo as the README gives it. No task finishes until three have started, so each of the three
 // one-core nodes has to run a task, however busy the machine is.
 func TestDemo(t *testing.T) {
 	t.Parallel()
@@ -219,11 +226,11 @@ func TestDemoCleansUpWhenItIsStopped(t *testing.T) {
 	}
 }
 
-// TestRecipes runs the recipes of docs/recipes.md that need no node, as they stand there. Other programs than filch are stand-ins.
+// TestRecipes runs the recipes of docs/guide/commands.md that need no node, as they stand there. Other programs than filch are stand-ins.
 func TestRecipes(t *testing.T) {
 	t.Parallel()
 	bash := steady.ProgramPath(t, "bash")
-	text, err := os.ReadFile("../../docs/recipes.md")
+	text, err := os.ReadFile("../../docs/guide/commands.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -269,6 +276,6 @@ func TestRecipes(t *testing.T) {
 		}
 	}
 	for name := range outputs {
-		t.Errorf("docs/recipes.md has no section %q", name)
+		t.Errorf("docs/guide/commands.md has no section %q", name)
 	}
 }

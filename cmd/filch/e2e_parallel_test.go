@@ -20,7 +20,7 @@ import (
 )
 
 // asParallel are command lines of which output, exit code and the files that they leave
-// are to be those of GNU parallel, apart from times. What differs on purpose is in docs/parallel.md.
+// are to be those of GNU parallel, apart from times. What differs on purpose is in docs/reference/parallel.md.
 var asParallel = map[string][]string{
 	"line-buffer":       {"-j1", "--line-buffer", "--tag", "echo {}; printf x", ":::", "a", "b"},
 	"ungroup":           {"-u", "--tag", "-j1", "echo", ":::", "a", "b"},

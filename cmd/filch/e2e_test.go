@@ -289,7 +289,7 @@ func aboutProcesses(t *testing.T) {
 	}
 }
 
-// TestLikeParallel compares command lines with parallel's answers. What differs on purpose is in docs/parallel.md.
+// TestLikeParallel compares command lines with parallel's answers. What differs on purpose is in docs/reference/parallel.md.
 func TestLikeParallel(t *testing.T) {
 	bash := steady.ProgramPath(t, "bash")
 	parallel := openRecord(t, bash)

@@ -1,6 +1,6 @@
 // Command wordcount counts the words of files over several nodes and prints the most frequent ones.
 //
-//	go run ./examples/wordcount -nodes 2 -check *.md docs/*.md
+//	go run ./examples/wordcount -nodes 2 -check *.md docs/*/*.md
 //
 // Files are read here and travel in chunks, so that the other nodes need not have them. Reduce adds counts up
 // near the nodes that made them. With -check one goroutine counts the words again, and a difference is an

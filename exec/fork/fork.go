@@ -17,7 +17,7 @@
 //	n, err := fork.Run(ctx, fib, 30)
 //
 // A spawn that no other core steals costs about a nanosecond, so the recursion needs no cutoff below which it runs
-// serially. See docs/forking.md for a guide.
+// serially. See docs/reference/forking.md for a guide.
 //
 // # Why it is fast
 //

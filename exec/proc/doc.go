@@ -110,7 +110,7 @@
 //
 // About 400 µs of CPU time remain, on top of the 1,100 µs that GNU true takes. Under a profiler, fork and exec take 145
 // µs, searching 13 directories of PATH 30 µs, three pipes 20 µs, the request 45 µs and its answer 25 µs. `make rates`
-// compares the total with xargs (docs/benchmarks.md). The supervisor starts while filch is still initializing
+// compares the total with xargs (docs/reference/benchmarks.md). The supervisor starts while filch is still initializing
 // (StartEarly).
 //
 // For a single short command, starting the supervisor would be most of the work. A program that expects one command

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// This file covers the releases that announce no features. The window of docs/upgrading.md is the last two of them. An
+// This file covers the releases that announce no features. The window of docs/reference/upgrading.md is the last two of them. An
 // older release counts as lacking every feature of jobs, even if it has an early form of one, so it gets only plain
 // commands and Go functions. The file can go when no such release has to join a cluster any more.
 

@@ -1,6 +1,6 @@
 // Package carry runs a command on another node with the files of the machine on which it was submitted, and copies the
 // command's changes back. The user does not have to list any files: each one is fetched when the command reads it.
-// docs/files.md describes the feature for users.
+// docs/guide/files.md describes the feature for users.
 //
 // The package has two sides:
 //
@@ -77,6 +77,15 @@
 //
 // Peers see neither ACLs nor extended attributes. The home copies them to a rewritten file, and reports a conflict
 // where they might have made the command behave differently (attributes.go, copies.go).
+//
+// A command can learn from its descriptor that a file is empty. An append therefore conflicts if the command saw an
+// empty file, wrote several lines, and began with the line with which the file begins by now. On a peer that copies the
+// whole directory, this is the only check of appends.
+//
+// If a command may not run at home, a default ACL is applied to the permissions that the program requested. That misses
+// a chmod to the mode that the umask gives. The request is unknown if the program first tested for the name or created
+// the directory, and the file then gets only what both the umask and the ACL allow. A peer that copies the whole
+// directory does not notice that a new file was moved.
 //
 // The results of an attempt that is retried (--retries) are discarded. Otherwise its partial files would replace good
 // ones, and the next attempt, on any node, would read the output of the failed one.

@@ -1,5 +1,5 @@
 // Package control implements the API of a running node, which is HTTP and JSON over a Unix socket. It contains the
-// server, the client and the types they exchange. docs/api.md describes the API for users of curl.
+// server, the client and the types they exchange. docs/reference/api.md describes the API for users of curl.
 //
 // # Authentication
 //

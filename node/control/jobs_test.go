@@ -271,7 +271,7 @@ func TestARefusalNamesSkippedFields(t *testing.T) {
 	NewServer(fake{}, nil).Handler(nil).ServeHTTP(w, httptest.NewRequest("POST", "/v1/jobs", body))
 	var e Error
 	err := json.Unmarshal(w.Body.Bytes(), &e)
-	const hint = `this release does not support "command" and ignored it: see docs/api.md`
+	const hint = `this release does not support "command" and ignored it: see docs/reference/api.md`
 	if err != nil || w.Code != http.StatusBadRequest || e.Hint != hint {
 		t.Errorf("%d %s, %v", w.Code, w.Body, err)
 	}

@@ -89,7 +89,7 @@ func badRequest(format string, args ...any) error {
 }
 
 // docsHint is the hint for a malformed request.
-const docsHint = "see docs/api.md"
+const docsHint = "see docs/reference/api.md"
 
 // splitJobPath splits /v1/jobs/HOME/1.2/VERB into the job's ID and the verb. An ID may contain a slash, escaped or not.
 func splitJobPath(r *http.Request) (id, verb string) {

@@ -208,6 +208,11 @@
 // its home node bids on the machines that fit (bids.go, turns.go). A line decides who gets memory, a device or room under
 // a limit next (lines.go, limitlines.go). Requests that no machine can meet are reduced or refused (feasible.go).
 //
+// A command that exits just as it is preempted either keeps that outcome or restarts, but never both. After two
+// requeues, a command that is not a filler is protected until it has run for as long as its discarded attempts
+// together. When memory is short, commands without a reservation stop first, then those whose limit exceeds their
+// reservation, and within each group the newest command of the tenant that most exceeds its share.
+//
 // A job can prefer some of the nodes that may run it (prefer.go), and can limit the rate at which its tasks start
 // (ratelimit.go). A cluster-wide resource is counted by the home node that has it (clusterresources.go). Home nodes
 // jointly enforce the ceilings of tenants (ceilings.go). Tasks can be required to start together (gang.go), and

@@ -42,6 +42,11 @@
 // (overdue.go). A node that was given up is probed at growing intervals (probe.go). A Race also protects the overdue
 // call itself, by starting it on another node within a budget (race.go).
 //
+// A node is also avoided if four calls in a row, or more than a third of recent calls, have failed. A node that seems
+// too slow for a deadline still gets a call about once a second, in case the estimate is wrong. A burst may queue for
+// nine tenths of its deadline, and for four tenths once calls have been refused. With a price on energy, a local
+// duplicate waits until the lost time equals that price, or until the deadline requires it.
+//
 // # Performance
 //
 // A choice among a thousand peers takes about ten microseconds and does not allocate (BenchmarkChoose), because a bound

@@ -20,6 +20,14 @@
 // has the node's average over other programs, and for a new node the speed that the node has announced. Records expire
 // after a week, so that a node which seemed slow is eventually tried again.
 //
+// # Where the scheduler gets no evidence
+//
+// The first carried commands of a program on a node wait for files, so they do not count. A node that seems slow is
+// measured again in every long job, and about once a minute it gets a task that may run twice, which costs the job
+// nothing. When tasks keep arriving, as in a build, a slow node joins in once it has been idle for ten times as long as
+// it could delay the end. A slower peer gets a spawned call only while many are queued. From 64 nodes on, most tasks
+// reach a node through other nodes, each of which compares the thief only with itself.
+//
 // # Rejected alternatives
 //
 //   - Comparing the mean run time of each node. A slow node's tasks are older than a fast node's latest tasks, so any

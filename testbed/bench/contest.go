@@ -1,5 +1,5 @@
 // Bench runs filch and its rivals side by side and prints ratios. It is a module of its own, so that rivals are
-// not dependencies of filch. CONTRIBUTING.md explains how to run it, and docs/benchmarks.md has its results.
+// not dependencies of filch. CONTRIBUTING.md explains how to run it, and docs/reference/benchmarks.md has its results.
 //
 // # Fair comparison
 //
@@ -48,7 +48,7 @@
 //
 //   - contest.go defines contests, contenders and rounds, clock.go measures, turn.go runs each turn
 //     in a process of its own
-//   - report.go, goals.go and machine.go make the figures, publish.go the comparison in docs/benchmarks.md
+//   - report.go, goals.go and machine.go make the figures, publish.go the comparison in docs/reference/benchmarks.md
 //   - fib.go, submit.go, uts.go and allocs.go have the contests inside one process,
 //     commands.go and cluster.go those between whole programs, which tools.go finds and builds, and nodes (package pair)
 //   - pools.go and tbb.go have the rivals, filch.go has filch's contenders

@@ -39,7 +39,7 @@ func sampleReport() report {
 }
 
 func TestSectionIsHonest(t *testing.T) {
-	got := string(sampleReport().section(options{plot: "docs/comparison.svg"}))
+	got := string(sampleReport().section(options{plot: "docs/reference/comparison.svg"}))
 	for _, want := range []string{
 		"A CPU, 2 usable CPUs, linux/amd64, kernel 6.1.2, go1",
 		"Versions: xargs 4.9; not dask (install it); example.org/pool v1.",

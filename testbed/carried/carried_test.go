@@ -16,7 +16,7 @@
 //     runs it alone. On a machine with other work the ratios mean little, so it only reports goals as met or missed.
 //   - [TestNothingIsLostOrHalf]: nodes are killed, disks are full, and an input changes while commands read it.
 //   - [TestAJobFinishesWithoutTheLaptop] and its neighbours give a laptop a small system, and print what its snapshots cost.
-//   - [TestToolRecipes] runs the recipes of docs/tools.md with the real tools. It has nodes of its own, and "make recipes" runs it.
+//   - [TestToolRecipes] runs the recipes of docs/guide/tools.md with the real tools. It has nodes of its own, and "make recipes" runs it.
 //   - [TestTwoUsersShareFourMachines] has nodes of its own, and prints a timeline of the cores that two users hold.
 package carried
 

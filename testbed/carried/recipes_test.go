@@ -26,7 +26,7 @@ import (
 const (
 	// recipesVariable selects the recipes to run: "all", or the names of samples, separated by spaces.
 	recipesVariable = "FILCH_RECIPES"
-	recipesPage     = "../../docs/tools.md"
+	recipesPage     = "../../docs/guide/tools.md"
 	// scriptTimeout ends a script that hangs, for example because a command waits for the cordoned home node.
 	scriptTimeout = 3 * time.Minute
 )

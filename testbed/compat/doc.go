@@ -13,4 +13,29 @@
 // so a new release needs only a line in releases.txt, and a test for each kind of data that it introduces.
 //
 // A shallow clone lacks the releases. There the tests skip themselves, and with CI=true they fail.
+//
+// # How the releases differ
+//
+// Each release also has the limits of the releases that are listed before it.
+//
+// b055a832 runs no calls of the Python library. It gives its GPUs and memory to its own jobs first, and as a home node
+// it may get less than its share of them. Its jobs and replicas do not move by themselves, so upgraded nodes are
+// preferred as replicas. If it takes over a job whose results were already fetched, only a cancellation frees them. It
+// does not avoid or shorten cold starts, and does not notice a -march=native that a script adds.
+//
+// 331f348 is passed over for --line-buffer, --ungroup and unusual resource limits. It serves its oldest job first and
+// never preempts. As a home node it keeps 64 KiB of each stream and 8 MiB for each job, refuses submit --results, and
+// restarts no task after a conflict. It excludes only the older nodes that were members when a job was submitted, even
+// after their upgrade. It ignores the locks of a --home task, cannot detect a dialogue, and copies large results of
+// After to the caller at once. It needs --join again if it loses its peers file. Beside it, filch cannot tell which
+// other nodes have that release. Some failures of its filch exec --carry exit with 255 instead of 125.
+//
+// 5404487 gets no commands with --carry, --private or --gang, no WebAssembly programs and no replicas from an upgraded
+// home node. It reports no gauges, history or usage. After a rollback it refuses a --home job, but runs one that
+// 331f348 has stored on the node's own files.
+//
+// f7fa2dc records no submitter, ignores cluster-wide ceilings and answers no requests from other nodes. It would show a
+// private command, so a private job of an older home node runs only on the operating system that has the most cores. A
+// run stays local if only one of filch run and its node has this release. It receives no calls with times, interfaces
+// or unexported fields.
 package compat

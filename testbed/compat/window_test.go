@@ -14,7 +14,7 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// These tests check the window of docs/upgrading.md: what each release is given, and how the user learns the rest.
+// These tests check the window of docs/reference/upgrading.md: what each release is given, and how the user learns the rest.
 
 // isInWindow reports whether the release's nodes still get more than plain commands and Go functions.
 func (r release) isInWindow() bool { return r.name != "first" && r.name != "second" }

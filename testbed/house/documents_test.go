@@ -117,7 +117,7 @@ func checkMentions(h *house) (complaints []string) {
 }
 
 // promises is the page that names a test for each promise.
-const promises = "docs/promises.md"
+const promises = "GUARANTEES.md"
 
 // checkPromises wants a test, a file of tests or a make target in the last cell of each row of the promises.
 func checkPromises(h *house) (complaints []string) {

@@ -130,7 +130,7 @@ func TestScarceResourcesAreSharedFairly(t *testing.T) {
 }
 
 // TestBidsLeaveCoresToOtherJobs checks that a job which could fill every core with GPU tasks leaves a job of plain
-// commands its share, give or take the one core that docs/sharing.md allows.
+// commands its share, give or take the one core that docs/reference/sharing.md allows.
 func TestBidsLeaveCoresToOtherJobs(t *testing.T) {
 	l := startLab(t, server(4, "gpu=4"), server(3, "gpu=3"), laptop, laptop)
 	l.submit(streamOf(2, "gpu=1"))
@@ -342,7 +342,7 @@ func TestEqualJobsStartInOrder(t *testing.T) {
 	}
 }
 
-// TestANamedResourceMakesAStrictQueue checks the recipe of docs/sharing.md: jobs of different widths start exactly in
+// TestANamedResourceMakesAStrictQueue checks the recipe of docs/reference/sharing.md: jobs of different widths start exactly in
 // order, and only when they fit.
 func TestANamedResourceMakesAStrictQueue(t *testing.T) {
 	l := startLab(t, server(4, "slot=4"))

@@ -121,11 +121,11 @@ func TestOneNameInTheImage(t *testing.T) {
 	}
 }
 
-// documentedLabels returns the labels of every metric in docs/metrics.md. A test of package node compares those with
+// documentedLabels returns the labels of every metric in docs/reference/metrics.md. A test of package node compares those with
 // the metrics of a node.
 func documentedLabels(t *testing.T) map[string][]string {
 	t.Helper()
-	page, err := os.ReadFile("../../../docs/metrics.md")
+	page, err := os.ReadFile("../../../docs/reference/metrics.md")
 	if err != nil {
 		t.Fatal(err)
 	}

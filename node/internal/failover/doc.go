@@ -9,6 +9,9 @@
 // first find a node that is able to run the job (suitability.go). A finished job moves only if it has unfetched results
 // or a user asks for it, because otherwise a laptop would lose a thousand old jobs whenever it sleeps.
 //
+// A job may be what crashes its home nodes. It is paused when it has lost three in a row while its first unfinished
+// task stayed the same, or two if the second lasted less than ten minutes and finished no task.
+//
 // A successor has a new ID. Its log lists the earlier IDs, so it can be found even when every node that knew the job
 // under one of them is gone (locate.go). Long output stays on the home node that stored it (former.go).
 //

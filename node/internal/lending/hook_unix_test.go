@@ -41,7 +41,7 @@ func TestTheHooksFirstLineIsTheReason(t *testing.T) {
 
 // The examples of the manual run against stand-ins for the kernel's files and the programs that they query.
 func TestTheExamplesOfTheManual(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/lending.md")
+	page, err := os.ReadFile("../../../docs/guide/lending.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,5 +1,5 @@
 // Command peers measures stealing between real processes on loopback: two nodes of one worker each, on a CPU of
-// its own, with a line between them that adds a delay on request. docs/benchmarks.md explains the figures.
+// its own, with a line between them that adds a delay on request. docs/reference/benchmarks.md explains the figures.
 //
 //	go run ./peers [-only calls,job,echo,spin,first] [-rounds 7] [-delay 10ms]
 //

@@ -7,7 +7,7 @@ import (
 
 // A dialect selects the behaviour in the cases where GNU parallel and "filch run" differ. The binary follows GNU
 // parallel's rules when it is called as parallel or sem. When it is called as filch, it follows rules that lose no data
-// and start no command by mistake. docs/parallel.md gives the reasons.
+// and start no command by mistake. docs/reference/parallel.md lists the differences.
 type dialect struct {
 	programName string // the prefix of messages
 

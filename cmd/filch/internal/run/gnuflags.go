@@ -364,7 +364,7 @@ var unsupportedFlagAdvice = map[string]string{
 	"embed":    "filch is a single executable: copy it next to your script instead",
 	"shebang":  "begin the script with #!/bin/sh and call filch run in it",
 	"nonall":   "to run a command on every node, run it once with --on NODE for each node that \"filch nodes\" lists",
-	"parset":   "only the shell function parset uses this flag (see docs/parallel.md); to read the outputs into an array, use: mapfile -t array < <(filch run -k …)",
+	"parset":   "only the shell function parset uses this flag (see docs/reference/parallel.md); to read the outputs into an array, use: mapfile -t array < <(filch run -k …)",
 	"ignored":  "this flag is obsolete: omit it",
 	"version":  "use \"filch version\"",
 }
@@ -386,5 +386,5 @@ func adviceForFlag(name string) string {
 	if _, ok := optionalValueFlags[f.name]; ok {
 		return "use --" + strings.TrimSuffix(f.name, "-optional")
 	}
-	return cmp.Or(unsupportedFlagAdvice[f.name], unsupportedFlagAdvice[adviceKeyByFlag[f.name]], "filch does not support this flag; see docs/parallel.md")
+	return cmp.Or(unsupportedFlagAdvice[f.name], unsupportedFlagAdvice[adviceKeyByFlag[f.name]], "filch does not support this flag; see docs/reference/parallel.md")
 }

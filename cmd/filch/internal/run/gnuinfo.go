@@ -22,7 +22,7 @@ import (
 const gnuVersion = 20221122
 
 // ignoredGNUFlags lists GNU parallel flags that a run accepts although they set no option. filch either behaves that
-// way already, or reaches the same goal by other means, as docs/parallel.md describes.
+// way already, or reaches the same goal by other means, as docs/reference/parallel.md describes.
 var ignoredGNUFlags = strings.Fields(`compress compress-program decompress-program ctrl-c no-ctrl-c session plain profile ssh ssh-delay rsync-opts controlmaster filter-hosts debug`)
 
 // gnuCompatOptions are the GNU parallel flags that name remote machines or print information, together with a few other

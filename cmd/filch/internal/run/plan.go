@@ -90,7 +90,7 @@ func (p *runPlan) checkCompatibility() error {
 	case o.checkPipe() != nil:
 		return o.checkPipe()
 	case o.isSet("profile") && !o.activeDialect().gnuQuirks:
-		return errors.New("--profile: \"filch run\" does not read profiles: put the flags in a shell alias, or run filch under the name parallel (see docs/parallel.md)")
+		return errors.New("--profile: \"filch run\" does not read profiles: put the flags in a shell alias, or run filch under the name parallel (see docs/reference/parallel.md)")
 	case o.gnuCompat.check() != nil:
 		return o.gnuCompat.check()
 	case o.input.check() != nil:

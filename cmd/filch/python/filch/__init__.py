@@ -3,7 +3,8 @@
     with filch.Executor() as pool:
         scores = list(pool.map(train, seeds))
 
-Import filch.joblib to get the joblib backend "filch". The manual is docs/python.md in filch's repository.
+Import filch.joblib to get the joblib backend "filch". The guide is docs/guide/python-and-r.md in filch's
+repository.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The promises of docs/python.md, on a node that lacks Python, and without a node. Run this as a script."""
+"""The promises of docs/reference/python.md, on a node that lacks Python, and without a node. Run this as a script."""
 
 from __future__ import annotations
 
