@@ -62,6 +62,70 @@ func checkLinks(h *house) (complaints []string) {
 	return complaints
 }
 
+// movedPages are the former addresses of pages that released binaries print. Each holds only a link to the current page.
+var movedPages = []string{"docs/api.md", "docs/decide.md", "docs/lending.md", "docs/parallel.md", "docs/run.md", "docs/tutorial.md"}
+
+// releasedAddresses are all addresses that released binaries print.
+var releasedAddresses = append([]string{"docs/filch.service"}, movedPages...)
+
+// checkReleasedAddresses reports the addresses that a release prints and that are gone, or that have moved and do not
+// link to the current page. checkLinks follows these links.
+func checkReleasedAddresses(h *house) (complaints []string) {
+	for _, address := range releasedAddresses {
+		switch {
+		case !h.paths[address]:
+			complaints = append(complaints, fmt.Sprintf("a release prints the address %s, which is gone: leave a link to the current page there", address))
+		case slices.Contains(movedPages, address) && !link.MatchString(h.documents[address]):
+			complaints = append(complaints, fmt.Sprintf("%s has no link to the current page", address))
+		}
+	}
+	return complaints
+}
+
+// pageAddress matches the address of a file of the manual, and captures its path and its anchor.
+var pageAddress = regexp.MustCompile(`\b(docs/[\w/-]+\.(?:md|service|svg|png))(?:#([\w-]+))?`)
+
+// checkPageAddresses checks the addresses of pages in the Makefile, in scripts, in comments, and in the strings of Go
+// files. It skips the strings of tests, which also name files that the tests invent.
+func checkPageAddresses(h *house) (complaints []string) {
+	complaints = h.badAddresses("Makefile", h.makefile)
+	for _, name := range slices.Sorted(maps.Keys(h.scripts)) {
+		complaints = append(complaints, h.badAddresses(name, h.scripts[name])...)
+	}
+	for _, s := range h.sources {
+		for _, group := range s.file.Comments {
+			complaints = append(complaints, h.badAddresses(s.path, group.Text())...)
+		}
+		if s.test {
+			continue
+		}
+		ast.Inspect(s.file, func(n ast.Node) bool {
+			if literal, ok := n.(*ast.BasicLit); ok {
+				complaints = append(complaints, h.badAddresses(s.path, literal.Value)...)
+			}
+			return true
+		})
+	}
+	return complaints
+}
+
+// badAddresses returns a complaint for each address in text that does not lead directly to a current page. The text
+// comes from the file called name.
+func (h *house) badAddresses(name, text string) (complaints []string) {
+	for _, found := range pageAddress.FindAllStringSubmatch(text, -1) {
+		page, anchor := found[1], found[2]
+		switch {
+		case !h.paths[page]:
+			complaints = append(complaints, fmt.Sprintf("%s: there is no %s", name, page))
+		case slices.Contains(movedPages, page):
+			complaints = append(complaints, fmt.Sprintf("%s: %s has moved: name the current page", name, page))
+		case anchor != "" && !anchors(h.documents[page])[anchor]:
+			complaints = append(complaints, fmt.Sprintf("%s: %s has no heading with the anchor #%s", name, page, anchor))
+		}
+	}
+	return complaints
+}
+
 var (
 	// heading matches a Markdown heading and captures its text.
 	heading = regexp.MustCompile(`^#{1,6} +(.*\S)`)

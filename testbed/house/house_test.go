@@ -47,11 +47,12 @@ type house struct {
 	gomod     string
 	makefile  string
 	documents map[string]string // Markdown text by path
+	scripts   map[string]string // the text of shell and Python files by path
 	paths     map[string]bool   // every file and folder, for links to point at
 }
 
 func newHouse() *house {
-	return &house{documents: make(map[string]string), paths: map[string]bool{".": true}}
+	return &house{documents: make(map[string]string), scripts: make(map[string]string), paths: map[string]bool{".": true}}
 }
 
 // add takes one file into the house.
@@ -68,6 +69,9 @@ func (h *house) add(name string, text []byte) error {
 		return nil
 	case path.Ext(name) == ".md":
 		h.documents[name] = string(text)
+		return nil
+	case path.Ext(name) == ".sh" || path.Ext(name) == ".py":
+		h.scripts[name] = string(text)
 		return nil
 	case path.Ext(name) != ".go":
 		return nil
@@ -118,7 +122,7 @@ func readHouse(root string) (*house, error) {
 }
 
 // read lists the extensions of the files that rules look into.
-var read = map[string]bool{".go": true, ".md": true, ".mod": true}
+var read = map[string]bool{".go": true, ".md": true, ".mod": true, ".sh": true, ".py": true}
 
 func leftOut(name string) bool {
 	return name == "testdata" || name == "vendor" || strings.HasPrefix(name, ".") || strings.HasPrefix(name, "_")

@@ -25,6 +25,8 @@ var rules = []rule{
 	{"the root holds no product code", checkRoot},
 	{"documents name tests that exist", checkNamedTests},
 	{"links lead somewhere", checkLinks},
+	{"messages and comments name current pages", checkPageAddresses},
+	{"released addresses lead somewhere", checkReleasedAddresses},
 	{"documents name files and targets that exist", checkMentions},
 	{"comments name files that exist", checkSourceNames},
 	{"promises have tests", checkPromises},
