@@ -59,11 +59,11 @@ type cloneArgs struct {
 	flags, pidfd, childTID, parentTID, exitSignal, stack, stackSize, tls, setTID, setTIDSize, cgroup uint64
 }
 
-const (
-	// supervisorExecDelay is how long the first command may run before the supervisor executes this program, which then
-	// handles leashes, orphans and job control.
-	supervisorExecDelay = 100 * time.Millisecond
+// supervisorExecDelay is how long the first command may run before the supervisor executes this program, which then
+// handles leashes, orphans and job control. Only tests change it.
+var supervisorExecDelay = 100 * time.Millisecond
 
+const (
 	// supervisorReportFD is the descriptor of the pipe on which a supervisor reports the exit of the command that it
 	// took over from a forkedSupervisor.
 	supervisorReportFD = 5

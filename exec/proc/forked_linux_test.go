@@ -19,27 +19,23 @@ import (
 // TestAShortCommandStartsNoSecondProgram: the supervisor of a single short command stays a copy of filch, and serves a second
 // command as any other does.
 func TestAShortCommandStartsNoSecondProgram(t *testing.T) {
-	// On a busy machine no attempt is short enough, and further attempts only add to the load.
-	for late := time.Now().Add(time.Duration(steady.Rounds(10, 120)) * time.Second); ; {
-		r := newRunner(t, Config{})
-		s := &supervisedStarter{expectsOneCommand: true}
-		r.starter = s
-		if res, out, _ := run(t, r, Command{Argv: []string{"echo", "first"}}); res.Err != nil || out != "first\n" {
-			t.Fatalf("%q, %v", out, res.Err)
-		} else if res.Wall > supervisorExecDelay/4 {
-			steady.Needs(t, steady.Feature("a machine that is not too busy for a short command", time.Now().Before(late)))
-			continue
-		}
-		if line := commandLine(s.conn.pid); strings.HasPrefix(line, supervisorName) {
-			t.Error("the supervisor has executed this program")
-		}
-		if res, out, _ := run(t, r, Command{Shell: "echo second; exit 7"}); res.Exit != 7 || out != "second\n" {
-			t.Errorf("%q, %+v", out, res.Outcome)
-		}
-		if line := commandLine(s.conn.pid); !strings.HasPrefix(line, supervisorName) {
-			t.Errorf("a second command has started under %q", line)
-		}
-		return
+	// On a busy machine, no command is shorter than the real delay.
+	defer func(delay time.Duration) { supervisorExecDelay = delay }(supervisorExecDelay)
+	supervisorExecDelay = time.Hour
+	r := newRunner(t, Config{})
+	s := &supervisedStarter{expectsOneCommand: true}
+	r.starter = s
+	if res, out, _ := run(t, r, Command{Argv: []string{"echo", "first"}}); res.Err != nil || out != "first\n" {
+		t.Fatalf("%q, %v", out, res.Err)
+	}
+	if line := commandLine(s.conn.pid); strings.HasPrefix(line, supervisorName) {
+		t.Error("the supervisor has executed this program")
+	}
+	if res, out, _ := run(t, r, Command{Shell: "echo second; exit 7"}); res.Exit != 7 || out != "second\n" {
+		t.Errorf("%q, %+v", out, res.Outcome)
+	}
+	if line := commandLine(s.conn.pid); !strings.HasPrefix(line, supervisorName) {
+		t.Errorf("a second command has started under %q", line)
 	}
 }
 

@@ -198,9 +198,20 @@ func TestProgramOfTheCLibraryFindsItsFiles(t *testing.T) {
 func TestProgramIsLimited(t *testing.T) {
 	t.Parallel()
 	file := program(t)
-	r, _, _ := run(t, proc.Command{Argv: []string{file, "spin"}, Timeout: time.Second})
-	if r.Exit != proc.ExitTimeout {
-		t.Errorf("an endless loop: %+v", r.Outcome)
+	runner, err := proc.New(proc.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer runner.Close()
+	// On a busy machine a timeout can expire while the program is still being loaded, and then it proves nothing.
+	for timeout, hasStarted := time.Second, false; !hasStarted; timeout *= 2 {
+		r := runner.Run(t.Context(), proc.Command{Argv: []string{file, "spin"}, Timeout: timeout})
+		hasStarted = r.Stderr != nil
+		r.Stdout.Close()
+		r.Stderr.Close()
+		if r.Exit != proc.ExitTimeout {
+			t.Fatalf("an endless loop: %+v", r.Outcome)
+		}
 	}
 	r, _, errs := run(t, proc.Command{Argv: []string{file, "hoard"}, Memory: 300 << 20})
 	if _, ok := r.Err.(*proc.MemoryError); !ok {
