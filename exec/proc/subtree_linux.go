@@ -1,13 +1,18 @@
 package proc
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -18,12 +23,12 @@ import (
 // controller:
 //
 //	G                 where filch was started, for instance filch.service
-//	G/filch-self      filch
+//	G/filch-self      filch and its helper processes, such as the holder of a view
 //	G/filch-run-…     the supervisor and the commands (runnercgroup_linux.go)
 //
-// It does so only if it is alone in G and G is delegated to it. Otherwise it leaves G unchanged and enforces limits
-// without cgroups. Closing the last Runner moves filch back, and if filch dies its supervisor cleans up, so that G
-// accepts processes again.
+// It does so only if G is delegated to it and has no processes but filch and its descendants.
+// Otherwise it leaves G unchanged and enforces limits without cgroups. Closing the last Runner moves filch back, and if
+// filch dies its supervisor cleans up, so that G accepts processes again.
 
 // selfLeafName is the name of the child cgroup that filch moves itself into, so that its original cgroup can enable
 // controllers.
@@ -85,41 +90,36 @@ func (c cgroupController) isListedIn(file string) bool {
 	return slices.Contains(strings.Fields(string(text)), c.name)
 }
 
-// moveToLeaf moves this process from the cgroup dir into a child cgroup, so that dir has no process. The caller holds
-// cgroupClaims.
+// moveToLeaf moves this process and its descendants from the cgroup dir into a child cgroup, so that dir has no process.
+// The caller holds cgroupClaims.
 func moveToLeaf(dir string) error {
 	if _, err := os.Stat(filepath.Join(dir, "cgroup.type")); errors.Is(err, os.ErrNotExist) {
 		return nil // the root cgroup may have both processes and controllers
 	}
-	group := runnerCgroup{dir: dir}
-	switch procs := group.directPIDs(); {
-	case len(procs) == 0:
-		return nil
-	case !slices.Equal(procs, []int{os.Getpid()}):
+	switch own, hasOthers := ownProcessesIn(dir); {
+	case hasOthers:
 		return fmt.Errorf("%s contains other processes, so cgroup v2 cannot set limits under it: start filch in its own cgroup (systemd-run --scope -p Delegate=yes filch …)", dir)
+	case len(own) == 0:
+		return nil
 	case !isDelegated(dir):
 		return fmt.Errorf("the cgroup %s is managed by systemd: add Delegate=yes to the unit, so that filch can set limits", dir)
 	}
-	leaf := cgroup{dir: filepath.Join(dir, selfLeafName)}
-	if err := os.Mkdir(leaf.dir, 0o755); err != nil && !errors.Is(err, os.ErrExist) {
+	leaf := filepath.Join(dir, selfLeafName)
+	if err := os.Mkdir(leaf, 0o755); err != nil && !errors.Is(err, os.ErrExist) {
 		return err
 	}
-	if err := leaf.write("cgroup.procs", "0"); err != nil {
-		leaf.remove()
-		return err
-	}
-	if len(group.directPIDs()) > 0 {
+	if err := moveOwnProcesses(dir, leaf); err != nil {
 		moveBackFromLeaf(dir)
-		return fmt.Errorf("cannot set resource limits under the cgroup %s, because another process was added to it; filch needs a cgroup of its own", dir)
+		return fmt.Errorf("cannot set resource limits under the cgroup %s: %w", dir, err)
 	}
 	return nil
 }
 
-// moveBackFromLeaf undoes moveToLeaf, provided that this process is alone in the cgroup selfLeafName and no child
+// moveBackFromLeaf undoes moveToLeaf, provided that no other program has entered the cgroup selfLeafName and no child
 // cgroup needs the controllers.
 func moveBackFromLeaf(dir string) {
-	leaf := runnerCgroup{dir: filepath.Join(dir, selfLeafName)}
-	if !slices.Equal(leaf.directPIDs(), []int{os.Getpid()}) {
+	leaf := filepath.Join(dir, selfLeafName)
+	if _, hasOthers := ownProcessesIn(leaf); hasOthers || !exists(leaf) {
 		return
 	}
 	group := cgroup{dir: dir}
@@ -129,9 +129,52 @@ func moveBackFromLeaf(dir string) {
 			return
 		}
 	}
-	if group.write("cgroup.procs", "0") == nil {
-		cgroup{dir: leaf.dir}.remove()
+	if moveOwnProcesses(leaf, dir) == nil {
+		cgroup{dir: leaf}.remove()
 	}
+}
+
+// ownProcessesIn returns the processes in the cgroup dir that are this process or its descendants, and reports whether
+// the cgroup has any others.
+func ownProcessesIn(dir string) (own []int, hasOthers bool) {
+	members := (&runnerCgroup{dir: dir}).directPIDs()
+	family := []int{os.Getpid()}
+	if len(members) > 0 && !slices.Equal(members, family) {
+		family = append(family, descendants(os.Getpid(), nil)...)
+	}
+	remaining := (&runnerCgroup{dir: dir}).directPIDs() // a child that has exited meanwhile is no stranger
+	for _, pid := range members {
+		if slices.Contains(family, pid) {
+			own = append(own, pid)
+		} else if slices.Contains(remaining, pid) {
+			hasOthers = true
+		}
+	}
+	return own, hasOthers
+}
+
+// maxMoveRounds limits how often moveOwnProcesses looks for processes that were forked while it moved their parents.
+const maxMoveRounds = 10
+
+// moveOwnProcesses moves this process and its descendants from one cgroup to another. It fails unless that empties the
+// first cgroup.
+func moveOwnProcesses(from, to string) error {
+	for range maxMoveRounds {
+		own, hasOthers := ownProcessesIn(from)
+		if hasOthers {
+			break
+		}
+		if len(own) == 0 {
+			return nil
+		}
+		for _, pid := range own {
+			err := cgroup{dir: to}.write("cgroup.procs", strconv.Itoa(pid))
+			if err != nil && !errors.Is(err, unix.ESRCH) {
+				return err
+			}
+		}
+	}
+	return errors.New("another process was added to it, and filch needs a cgroup of its own")
 }
 
 // isDelegated reports whether filch may create cgroups in dir. systemd manages the cgroups of its units itself, unless
@@ -146,6 +189,34 @@ func isDelegated(dir string) bool {
 			return true
 		}
 	}
+	if strings.Contains(dir, "/user@") { // a user owns the cgroups of all their units, whether delegated or not
+		return isUserUnitDelegated(filepath.Base(dir))
+	}
 	var st unix.Stat_t
-	return unix.Stat(dir, &st) == nil && st.Uid != 0 && int(st.Uid) == os.Geteuid() && !strings.Contains(dir, "/user@")
+	return unix.Stat(dir, &st) == nil && st.Uid != 0 && int(st.Uid) == os.Geteuid()
+}
+
+// userManagerTimeout is how long the user's systemd may take to answer.
+const userManagerTimeout = 20 * time.Second
+
+// isUserUnitDelegated asks the user's systemd whether a unit has Delegate=yes. The user manager of systemd 252, as in
+// Debian 12, does not mark the cgroups that it delegates.
+func isUserUnitDelegated(unit string) bool {
+	answer, output, err := os.Pipe()
+	if err != nil {
+		return false
+	}
+	defer answer.Close()
+	ctx, cancel := context.WithTimeout(context.Background(), userManagerTimeout)
+	defer cancel()
+	query := exec.CommandContext(ctx, "systemctl", "--user", "show", "--property=Delegate", "--", unit)
+	query.Stdout = output
+	ended, err := StartHelper(query)
+	output.Close()
+	if err != nil {
+		return false
+	}
+	text, _ := io.ReadAll(answer)
+	<-ended
+	return strings.TrimSpace(string(text)) == "Delegate=yes"
 }

@@ -15,8 +15,15 @@ import (
 	"github.com/filchsched/filch/testbed/steady"
 )
 
-// mover leaves the group dir, in which it was started, comes back, and prints where it was.
+// mover starts a helper process in the group dir, leaves the group with it, comes back, and prints where they were.
 func mover(dir string) int {
+	helper := exec.Command("/bin/sleep", "1000")
+	if err := helper.Start(); err != nil {
+		fmt.Println(err)
+		return 1
+	}
+	defer helper.Wait()
+	defer helper.Process.Kill()
 	where := func() {
 		fmt.Println(len((&runnerCgroup{dir: dir}).directPIDs()), len((&runnerCgroup{dir: filepath.Join(dir, selfLeafName)}).directPIDs()))
 	}
@@ -38,7 +45,8 @@ func mover(dir string) int {
 	return 0
 }
 
-// A process that is alone in its group moves to a leaf for as long as it needs controllers there, and leaves nothing.
+// A process and its helper, if they are alone in their group, move to a leaf for as long as it needs controllers there,
+// and leave nothing behind.
 func TestAProcessLeavesItsGroupAndComesBack(t *testing.T) {
 	mounts, _ := os.ReadFile("/proc/self/mountinfo")
 	membership, _ := os.ReadFile("/proc/self/cgroup")
@@ -56,7 +64,7 @@ func TestAProcessLeavesItsGroupAndComesBack(t *testing.T) {
 	cmd.Env = []string{asMover + "=" + dir}
 	cmd.SysProcAttr = &syscall.SysProcAttr{UseCgroupFD: true, CgroupFD: int(in.Fd())}
 	out, err := cmd.Output()
-	if err != nil || string(out) != "1 0\n0 1\n0 1\n1 0\n" {
+	if err != nil || string(out) != "2 0\n0 2\n0 2\n2 0\n" {
 		t.Errorf("processes in the group and in the leaf: %q, %v", out, err)
 	}
 	if _, err := os.Stat(filepath.Join(dir, selfLeafName)); err == nil {
@@ -103,5 +111,24 @@ func TestGroupsAreMadeBesideTheLeaf(t *testing.T) {
 	c, err := findController("memory", mountinfoV2, "0::/system.slice/filch.service/"+selfLeafName+"\n")
 	if err != nil || c.dir != "/sys/fs/cgroup/system.slice/filch.service" {
 		t.Errorf("%+v, %v", c, err)
+	}
+}
+
+// The cgroup of a user's unit has no mark under systemd 252, so the user's systemd decides whether it is delegated.
+func TestTheUserManagerIsAskedAboutDelegation(t *testing.T) {
+	programs := t.TempDir()
+	const systemctl = `#!/bin/sh
+case "$*" in "--user show --property=Delegate -- filch.service") echo Delegate=yes ;; *) echo Delegate=no ;; esac
+`
+	if err := os.WriteFile(filepath.Join(programs, "systemctl"), []byte(systemctl), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("PATH", programs)
+	units := filepath.Join(t.TempDir(), "user@1000.service")
+	if !isDelegated(filepath.Join(units, "filch.service")) {
+		t.Error("a unit with Delegate=yes does not count as delegated")
+	}
+	if isDelegated(filepath.Join(units, "terminal.scope")) {
+		t.Error("a unit without Delegate=yes counts as delegated")
 	}
 }
