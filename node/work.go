@@ -113,7 +113,8 @@ func (n *Node) newWork() (*work, error) {
 	n.files.enableSharing(n, w.transfers, w.table)
 	w.commands = &crews.Executor{Log: n.log, Name: n.config.Name, Sandboxes: w.transfers.NewSandboxes(), Has: n.config.supplies, Users: n.config.users, Names: n.namesOf, PeersNice: n.config.PeersNice}
 	if err := proc.CheckNice(n.config.PeersNice); err != nil {
-		n.log.Warn("peers-nice: " + err.Error() + "; docs/reference/nodes.md#nodes-in-a-cgroup shows how to give that cgroup a low weight")
+		n.log.Warn("peers-nice: " + err.Error())
+		n.problems.Note("peers-nice", err.Error())
 	}
 	if n.config.isSandboxed() {
 		w.commands.Confinement = &command.Confinement{Memory: n.memory / int64(max(1, n.cores()))}

@@ -21,8 +21,7 @@ import (
 // If that is the root cgroup and autogroups are enabled, the group is the process's session instead, so every terminal
 // has its own. The commands therefore get all of the following that the system allows:
 //
-//   - The nice value, and the matching I/O priority. At nice 19 they also get the policy SCHED_IDLE, so that the kernel
-//     counts their CPUs as idle when it places a thread of another program.
+//   - The nice value, and the matching I/O priority.
 //   - A session of their own, with the nice value on its autogroup. Every user may do that.
 //   - A cgroup with the weight of the nice value. Weights count only among siblings, so this cgroup is created at the
 //     top of the hierarchy if that is permitted and escapes no limit, and otherwise below this process's cgroup.
@@ -31,7 +30,11 @@ import (
 // threads that enforce leashes keep their nice value, so they run before the commands.
 //
 // cpu.idle was rejected. It gives a cgroup a fifth of the weight of nice 19, which gains other programs about one
-// percent, but would make the supervisor five times as late on a busy machine.
+// percent, but would make the supervisor five times as late on a busy machine. The policy SCHED_IDLE was rejected
+// because an unprivileged thread cannot leave it, so pthread_create fails in programs that ask for SCHED_OTHER.
+//
+// An unprivileged node cannot place commands outside its systemd service, so the service itself needs a low weight.
+// The node then still outranks its commands within the service.
 
 // A lowPriority describes how a Runner's commands get a low priority. The zero value leaves the priority unchanged.
 type lowPriority struct {
@@ -89,7 +92,7 @@ func (c cgroupController) restrictsMembers(dir string) bool {
 	if c.unified && filepath.Ext(dir) == ".service" && !strings.HasPrefix(filepath.Base(dir), "user@") {
 		return true
 	}
-	for _, file := range []string{"cpu.cfs_quota_us", "cpu.max", "cpuset.cpus", "memory.max", "memory.high", "io.max"} {
+	for _, file := range []string{"cpu.cfs_quota_us", "cpu.max", "cpuset.cpus", "memory.max", "memory.high", "memory.swap.max", "pids.max", "io.max"} {
 		text, _ := os.ReadFile(filepath.Join(dir, file))
 		if f := strings.Fields(string(text)); len(f) > 0 && f[0] != "max" && f[0] != "-1" {
 			return true
@@ -158,18 +161,60 @@ func CheckNice(nice int) error {
 
 func (c cgroupController) checkNice(nice int) error {
 	path, p := slices.Collect(c.selfAndAncestors), c.planLowPriority(nice)
-	if len(path) < 2 || p.v2Parent != "" || filepath.Dir(p.v1Cgroup) == path[len(path)-1] {
+	if len(path) == 0 {
 		return nil
 	}
-	file, normal := "cpu.shares", int64(defaultShares)
+	file, normal := "cpu.shares", defaultShares
 	if c.unified {
 		file, normal = "cpu.weight", defaultWeight
 	}
-	if readCgroupInt(path[len(path)-2], file) < normal {
-		return nil // the outermost cgroup has a low weight already, or no cpu controller
+	top := path[len(path)-1]
+	if c.isRootOfMachine(top) {
+		if p.v2Parent != "" || filepath.Dir(p.v1Cgroup) == top {
+			return nil
+		}
+		path = path[:len(path)-1]
 	}
-	inner := path[slices.IndexFunc(path, func(dir string) bool { return exists(filepath.Join(dir, file)) })]
-	return fmt.Errorf("the low priority counts only against programs in the cgroup %s", inner)
+	// Without a weight, a cgroup does not separate its processes from those of its parent.
+	path = slices.DeleteFunc(path, func(dir string) bool { return !exists(filepath.Join(dir, file)) })
+	if len(path) == 0 {
+		return nil
+	}
+	scope, lowWeight := path[0], int64(max(normal/10, p.scaledWeight(normal)))
+	for i, dir := range path {
+		switch {
+		case readCgroupInt(dir, file) > lowWeight:
+		case i == len(path)-1:
+			return nil
+		default:
+			scope = path[i+1]
+		}
+	}
+	return niceScopeError(scope, path[len(path)-1] == top)
+}
+
+// isRootOfMachine reports whether top, the top of the visible hierarchy, is the machine's root cgroup and not that of a
+// container. Only the root has no weight in v2, and only the root has a release agent in v1.
+func (c cgroupController) isRootOfMachine(top string) bool {
+	if c.unified {
+		return !exists(filepath.Join(top, "cpu.weight"))
+	}
+	return exists(filepath.Join(top, "release_agent"))
+}
+
+// niceScopeError explains that commands give way only to the programs in the cgroup scope, and names the remedy.
+func niceScopeError(scope string, isInContainer bool) error {
+	const problem = "the low priority counts only against "
+	switch {
+	case isInContainer:
+		return errors.New(problem + "programs in this container: give the container a low weight, as with docker run --cpu-shares 50")
+	case strings.HasPrefix(filepath.Base(scope), "user@"):
+		return errors.New(problem + "this user's desktop programs and services, and not against ssh sessions or other users: " +
+			"to give way to them too, add the machine with an account that has sudo rights")
+	case filepath.Ext(scope) == ".service":
+		return fmt.Errorf(problem+"programs in %s: add the machine again with \"filch add --peers-nice\", or put Slice=-.slice and CPUWeight=5 into the unit", filepath.Base(scope))
+	}
+	return fmt.Errorf(problem+"programs in the cgroup %s: run the node as a system service with Slice=-.slice and CPUWeight=5", scope)
 }
 
 // niceVariable is the environment variable that tells the supervisor the nice value of its commands.
@@ -192,7 +237,7 @@ func lowerAutogroup(nice, retries int) {
 	}
 }
 
-// idleNice is the nice value at which commands get the idle classes of the CPU and I/O schedulers.
+// idleNice is the nice value at which commands get the idle class of the I/O scheduler.
 const idleNice = 19
 
 // These constants are from ioprio_set(2).
@@ -218,9 +263,6 @@ func lowerThread(nice int) int {
 	}
 	unix.Setpriority(unix.PRIO_PROCESS, 0, nice)
 	unix.Syscall(unix.SYS_IOPRIO_SET, ioprioWhoProcess, 0, ioPriority(nice))
-	if nice >= idleNice {
-		unix.SchedSetAttr(0, &unix.SchedAttr{Policy: unix.SCHED_IDLE, Nice: idleNice}, 0)
-	}
 	return nice
 }
 

@@ -5,6 +5,7 @@ package proc
 import (
 	"os"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"testing"
@@ -86,6 +87,24 @@ func TestCommandsWithoutASupervisorGetTheNiceValue(t *testing.T) {
 	steady.Until(t, "the command has the nice value", func() bool { return niceOf(pid) >= lowNice })
 }
 
+// An unprivileged thread cannot leave SCHED_IDLE, so programs that ask for the normal policy would fail under it.
+func TestTheLowestPriorityKeepsTheNormalPolicy(t *testing.T) {
+	policy := make(chan uint32)
+	go func() {
+		runtime.LockOSThread() // the thread ends with the goroutine
+		lowerThread(19)
+		attr, err := unix.SchedGetAttr(0, 0)
+		if err != nil {
+			t.Error(err)
+			attr = new(unix.SchedAttr)
+		}
+		policy <- attr.Policy
+	}()
+	if got := <-policy; got == unix.SCHED_IDLE {
+		t.Error("a thread with nice 19 has the policy SCHED_IDLE")
+	}
+}
+
 func TestOnlyNice19MakesDiskAccessIdle(t *testing.T) {
 	if ioPriority(19) != ioprioIdle || ioPriority(18) != ioprioBestEffort|7 {
 		t.Errorf("nice 19 has the I/O priority %#x, and nice 18 has %#x", ioPriority(19), ioPriority(18))
@@ -103,13 +122,22 @@ func TestLowPriorityCgroupsEscapeNoLimit(t *testing.T) {
 		want    string // the v1 cgroup or the v2 parent, relative to the top
 		warning string
 	}{
-		{"v1, at the top", v1, ".", nil, "filch-nice-19", ""},
-		{"v1, in a session", v1, "a/b", map[string]string{"a/cpu.shares": "1024", "a/cpu.cfs_quota_us": "-1"}, "filch-nice-19", ""},
-		{"v1, under a quota", v1, "a/b", map[string]string{"a/cpu.shares": "1024", "a/b/cpu.shares": "1024", "a/cpu.cfs_quota_us": "50000"}, "a/b/filch-nice-19", "/a/b"},
+		{"v1, at the top", v1, ".", map[string]string{"release_agent": "", "cpu.shares": "1024"}, "filch-nice-19", ""},
+		{"v1, in a session", v1, "a/b", map[string]string{"release_agent": "", "a/cpu.shares": "1024", "a/cpu.cfs_quota_us": "-1"}, "filch-nice-19", ""},
+		{"v1, under a quota", v1, "a/b", map[string]string{"release_agent": "", "a/cpu.shares": "1024", "a/b/cpu.shares": "1024", "a/cpu.cfs_quota_us": "50000"}, "a/b/filch-nice-19", "/a/b:"},
 		{"v2, in a terminal", v2, "user.slice/user@0.service/a.scope", map[string]string{"cgroup.subtree_control": "cpu", "user.slice/cpu.weight": "100", "user.slice/cpu.max": "max 100000"}, ".", ""},
 		{"v2, without the controller", v2, "user.slice/a.scope", map[string]string{"cgroup.subtree_control": "memory"}, "", ""},
-		{"v2, under a memory limit", v2, "a/b", map[string]string{"cgroup.subtree_control": "cpu", "a/cpu.weight": "100", "a/b/memory.max": "1000000"}, "", "/a"},
-		{"v2, as a service", v2, "system.slice/filch.service", map[string]string{"cgroup.subtree_control": "cpu", "system.slice/cpu.weight": "100", "system.slice/filch.service/cpu.weight": "1"}, "", "/filch.service"},
+		{"v2, under a memory limit", v2, "a/b", map[string]string{"cgroup.subtree_control": "cpu", "a/cpu.weight": "100", "a/b/memory.max": "1000000"}, "", "/a:"},
+		{"v2, as a service", v2, "system.slice/filch.service", map[string]string{"cgroup.subtree_control": "cpu", "system.slice/cpu.weight": "100", "system.slice/filch.service/cpu.weight": "100"}, "", "in filch.service:"},
+		{"v2, as a service with a low weight", v2, "system.slice/filch.service", map[string]string{"cgroup.subtree_control": "cpu", "system.slice/cpu.weight": "100", "system.slice/filch.service/cpu.weight": "1"}, "", "/system.slice:"},
+		{"v2, as a service at the top", v2, "filch.service", map[string]string{"cgroup.subtree_control": "cpu", "filch.service/cpu.weight": "5"}, "", ""},
+		{"v2, as a service with a weight that is hardly lower", v2, "filch.service", map[string]string{"cgroup.subtree_control": "cpu", "filch.service/cpu.weight": "90"}, "", "in filch.service:"},
+		{"v2, as a user's service", v2, "user.slice/user@1000.service/filch.service", map[string]string{"user.slice/cpu.weight": "100", "user.slice/user@1000.service/cpu.weight": "100", "user.slice/user@1000.service/filch.service/cpu.weight": "5"}, "", "ssh sessions"},
+		{"v2, under a limit on processes", v2, "a.scope", map[string]string{"cgroup.subtree_control": "cpu", "a.scope/cpu.weight": "100", "a.scope/pids.max": "300"}, "", "/a.scope:"},
+		{"v2, under a limit on swap", v2, "a.scope", map[string]string{"cgroup.subtree_control": "cpu", "a.scope/cpu.weight": "100", "a.scope/memory.swap.max": "0"}, "", "/a.scope:"},
+		{"v2, in a container", v2, ".", map[string]string{"cpu.weight": "100"}, "", "this container"},
+		{"v2, in a container with a low weight", v2, ".", map[string]string{"cpu.weight": "2"}, "", ""},
+		{"v1, in a container", v1, ".", map[string]string{"cpu.shares": "1024"}, "filch-nice-19", "this container"},
 		{"v2, in a slice with a low weight", v2, "filch.slice/filch.service", map[string]string{"cgroup.subtree_control": "cpu", "filch.slice/cpu.weight": "1"}, "", ""},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -130,7 +158,7 @@ func TestLowPriorityCgroupsEscapeNoLimit(t *testing.T) {
 			if got, _ := filepath.Rel(top, p.v1Cgroup+p.v2Parent); got != test.want {
 				t.Errorf("the plan is %+v, want %q", p, test.want)
 			}
-			if err := c.checkNice(19); (err != nil) != (test.warning != "") || err != nil && !strings.HasSuffix(err.Error(), test.warning) {
+			if err := c.checkNice(19); (err != nil) != (test.warning != "") || err != nil && !strings.Contains(err.Error(), test.warning) {
 				t.Errorf("the warning is %v, want one about %q", err, test.warning)
 			}
 		})
