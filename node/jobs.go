@@ -222,6 +222,9 @@ func (n *Node) submitCommands(ctx context.Context, c CommandJob) (*home.Job, err
 	if c.Carry && c.receivedFiles == nil && slices.ContainsFunc(c.Commands, func(one Command) bool { return native.Flag(one.Line)+native.Flag(one.Argv...) != "" }) {
 		t.Where.Require = append(t.Where.Require, native.LabelPrefix+native.Features())
 	}
+	if c.Carry && c.receivedFiles == nil && len(header.Carry.Env) > 0 {
+		t.Where.Avoid, _ = fit.WithoutViews(&t, n.Members())
+	}
 	s := home.Submission{Title: c.Title, Terms: t, At: c.At, After: c.dependencies, Later: c.deferStart}
 	if c.array != nil {
 		if s.Series, err = arraySeries(c.Commands[0], c.array.First, c.array.Last); err != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/filchsched/filch/gossip"
 	"github.com/filchsched/filch/gossip/core"
 	"github.com/filchsched/filch/gossip/identity"
+	"github.com/filchsched/filch/node/internal/apiview"
 	"github.com/filchsched/filch/node/internal/datadir"
 	"github.com/filchsched/filch/node/internal/peerapi"
 	"github.com/filchsched/filch/node/internal/rotation"
@@ -41,6 +42,8 @@ type network struct {
 	peers    *peerapi.Peers
 	rotation *rotation.Rotator // distributes new secrets of the cluster; nil if the node uses Config.Host
 	joiner   *joiner
+
+	viewLabels []string // the node's labels that follow from its ability to mount views
 }
 
 func (n *network) close() {
@@ -88,7 +91,7 @@ func (n *Node) openNetwork(dir *datadir.Dir) (*network, error) {
 	cluster.SetLoad(core.Load{FreeCores: n.workers}) // nothing runs yet
 	peers := &peerapi.Peers{Network: w, Streams: peerStreams{w}, Cluster: cluster, NameOf: n.nameOf, Log: n.log}
 	j := &joiner{self: &n.self, joinStringPeers: n.joinInfo.peers, wire: w, cluster: cluster, log: n.log, problems: &n.problems, joined: &n.joined}
-	return &network{wire: w, cluster: cluster, joiner: j, peers: peers, rotation: r}, nil
+	return &network{wire: w, cluster: cluster, joiner: j, peers: peers, rotation: r, viewLabels: apiview.ViewLabels(&record)}, nil
 }
 
 // addrCheckInterval is how often the node checks whether its addresses have changed. When a laptop changes networks, the

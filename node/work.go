@@ -198,6 +198,9 @@ func (n *Node) coreConfig(self core.PeerID) core.Config {
 		Warn: func(line string) { n.log.Warn(line) },
 	}
 	c.Labels = fit.OwnLabels(n.config.Labels)
+	if n.network != nil {
+		c.Labels = append(c.Labels, n.network.viewLabels...)
+	}
 	return c
 }
 

@@ -40,6 +40,7 @@ type Bar string
 const (
 	BarOn     Bar = "the node is not listed in --on"
 	BarAvoid  Bar = "the node is excluded by --avoid"
+	BarNoView Bar = "the node cannot mount a view, so commands would use its programs instead of yours"
 	BarLocal  Bar = "the job runs only on its home node's machine"
 	BarKind   Bar = "the node does not accept this kind of task"
 	BarLabel  Bar = "the node lacks a required label"
@@ -56,7 +57,7 @@ const (
 func (b *Bounds[ID]) Bar(s *Site[ID]) (why Bar, of string) {
 	why, of = b.checkIDAndLabels(s.ID, s.Labels)
 	switch {
-	case why == BarOn || why == BarAvoid:
+	case why == BarOn || why == BarAvoid || why == BarNoView:
 	case b.Local && !s.Home:
 		return BarLocal, ""
 	case !s.Home && !b.kindAccepted(s.Kinds):
@@ -99,9 +100,13 @@ func (b *Bounds[ID]) checkIDAndLabels(id ID, labels []string) (why Bar, of strin
 		if a == id {
 			return BarAvoid, ""
 		}
-		if slices.Contains(labels, string(a)) {
-			return BarAvoid, string(a)
+		if !slices.Contains(labels, string(a)) {
+			continue
 		}
+		if IsNoViewLabel(string(a)) {
+			return BarNoView, ""
+		}
+		return BarAvoid, string(a)
 	}
 	for _, list := range [...][]string{b.Require, b.Prefer} {
 		for _, l := range list {
@@ -117,6 +122,15 @@ func (b *Bounds[ID]) checkIDAndLabels(id ID, labels []string) (why Bar, of strin
 	}
 	return "", ""
 }
+
+const noViewPrefix = "filch.no-view="
+
+// NoViewLabel returns the implicit label of a node that has the given platform but cannot mount a view. A carried job
+// avoids the label of its home node's platform, which also keeps it from nodes that join after it has begun.
+func NoViewLabel(system, arch string) string { return noViewPrefix + system + "/" + arch }
+
+// IsNoViewLabel reports whether label is a result of NoViewLabel.
+func IsNoViewLabel(label string) bool { return strings.HasPrefix(label, noViewPrefix) }
 
 // Size limits of labels.
 const (

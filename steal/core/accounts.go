@@ -253,9 +253,11 @@ func (j *job) serviceDiscount() float64 {
 }
 
 // isConfined reports whether the job's placement or its need for devices may keep it from some machines. Features
-// do not count, because all machines have them except during an upgrade.
+// do not count, because all machines have them except during an upgrade. Neither does the label of nodes without views,
+// which nearly every carried job avoids.
 func (j *job) isConfined() bool {
 	w := &j.terms.Where
 	needsLabel := slices.ContainsFunc(w.Require, func(label string) bool { return !feature.IsLabel(label) })
-	return needsLabel || len(w.On)+len(w.Avoid)+len(j.terms.Needs.Named) > 0
+	avoidsNodes := slices.ContainsFunc(w.Avoid, func(p PeerID) bool { return !task.IsNoViewLabel(string(p)) })
+	return needsLabel || avoidsNodes || len(w.On)+len(j.terms.Needs.Named) > 0
 }

@@ -70,6 +70,7 @@ func (c *Core) handleOutcomeAtHome(d *downlink, o *Outcome) {
 		j.recordWarmPeer(o.Host)
 	}
 	for _, ok := range o.Span.subtract(failed) {
+		c.recordPlatformSuccess(j, c.hostOf(o))
 		c.commitSuccess(j, o, ok)
 	}
 	c.requeueOrCancelUnheld(j, o.Span)
@@ -135,6 +136,7 @@ func (c *Core) handleTaskFailure(j *job, d *downlink, o *Outcome, x *Exception, 
 		j.updateNote(x.Index, func(n *Note) bool { n.Smells++; return false })
 		j.logEvent(logEntry{Kind: logRefused, Span: one, Attempt: o.Attempt, Peer: o.Host, Why: "it could not start there: " + x.resultText()})
 	default:
+		c.recordPlatformFailure(j, c.hostOf(o))
 		c.countFailure(j, o.failureCommit(j.id, x))
 	}
 }

@@ -86,7 +86,7 @@ func (c *Core) canJoinCohort(j *job) bool {
 		return false
 	case j.usage.endedTasks > 0 || j.usage.descendantCores != 0 || j.usage.spawnsChildren || j.awaitingOwner.Len() > 0:
 		return false
-	case len(m.byReason) > 0 || len(m.triedTasks) > 0 || m.stayHomeUntil > 0:
+	case m.mayAvoidNodes() || len(m.triedTasks) > 0 || m.stayHomeUntil > 0:
 		return false
 	case j.isFirstUnderLimit():
 		return false

@@ -108,7 +108,7 @@ func (c *Core) recheckStartFailures() {
 	}
 	c.startFailureRecheck.dueAt = never // each job schedules its next check
 	for _, j := range c.allJobs {
-		if len(j.failures.byReason) > 0 && !j.done {
+		if j.failures.mayAvoidNodes() && !j.done {
 			c.recheckJobStartFailures(j)
 		}
 	}

@@ -34,6 +34,9 @@ func (c *Core) finishOwnerExecutedTask(ev Finished) {
 		if ev.State == task.Done {
 			c.learnSpeed(j, c.cfg.ID, ev.Piece.Span, ev.Ran)
 		}
+		if ev.State == task.Failed {
+			c.recordPlatformFailure(j, c.cfg.ID)
+		}
 		j.recordUsage(ev.Ran, ev.Piece.Len())
 		j.recordSuccessfulStart(&Outcome{Piece: ev.Piece, Host: c.cfg.ID})
 	}

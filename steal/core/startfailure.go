@@ -40,6 +40,8 @@ type startFailures struct {
 	avoidedNodes   []PeerID
 	allNodesFailed bool // no suitable node is left, so the job's remaining tasks may start on any node
 
+	platforms platformFailures
+
 	submitterWaitReasons map[uint64]string // why each task waits for the submitting machine, by task index (origin.go)
 
 	// consecutiveHomeReruns is the number of tasks that had to be rerun on the home node since one last succeeded on a
@@ -47,6 +49,11 @@ type startFailures struct {
 	consecutiveHomeReruns int
 	// stayHomeUntil is the time until which no task is granted, because it would probably have to be rerun at home too.
 	stayHomeUntil time.Duration
+}
+
+// mayAvoidNodes reports whether anything has happened that may keep the job from a node.
+func (m *startFailures) mayAvoidNodes() bool {
+	return len(m.byReason) > 0 || len(m.platforms.byForeignNode) > 0
 }
 
 // A nodeStartFailure records that a node failed to start tasks of a job.
@@ -204,9 +211,10 @@ func (j *job) recordStartFailure(at PeerID, why cause.Cause, i uint64) {
 	j.recheckStartFailuresSoon()
 }
 
-// incapableNodes returns the nodes that have failed to start a task of the job and have never run one. Failures for
-// task-specific reasons do not count.
-func (m *startFailures) incapableNodes() (nodes []PeerID) {
+// incapableNodes returns the nodes that have failed to start a task of the job and have never run one, and those on
+// which it fails because of their platform. Failures for task-specific reasons do not count.
+func (m *startFailures) incapableNodes() []PeerID {
+	nodes := m.platforms.failingNodes()
 	for why, alike := range m.byReason {
 		for _, l := range alike {
 			if !isTaskSpecific(why) && !m.capableNodes[l.node] && !slices.Contains(nodes, l.node) {
@@ -252,7 +260,7 @@ func (m *startFailures) excludesPeer(t *triedTask, p PeerID) bool {
 // reopen marks a job as unfinished again. Its list of nodes to avoid was not kept up to date while it was done, and
 // could otherwise bar its new tasks from every node for ever.
 func (j *job) reopen() {
-	if j.done && len(j.failures.byReason) > 0 {
+	if j.done && j.failures.mayAvoidNodes() {
 		j.recheckStartFailuresSoon()
 	}
 	j.done = false

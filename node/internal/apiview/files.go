@@ -5,6 +5,7 @@ import (
 	"runtime"
 	"slices"
 
+	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/gossip/core"
 	"github.com/filchsched/filch/node/control"
 )
@@ -24,4 +25,12 @@ func Files(r *core.Record) (files, reason string) {
 		return control.FilesDirectory, r.MountStatus
 	}
 	return "", ""
+}
+
+// ViewLabels returns task.NoViewLabel if the member that has announced r is known to be unable to mount a view.
+func ViewLabels(r *core.Record) []string {
+	if r.MountStatus == "" || r.MountStatus == core.MountsWork {
+		return nil
+	}
+	return []string{task.NoViewLabel(r.OS, r.Arch)}
 }

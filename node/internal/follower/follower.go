@@ -13,6 +13,7 @@ import (
 	gossipcore "github.com/filchsched/filch/gossip/core"
 	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/fit"
+	"github.com/filchsched/filch/node/internal/apiview"
 	"github.com/filchsched/filch/steal/core"
 	stealing "github.com/filchsched/filch/steal/wire"
 )
@@ -193,6 +194,7 @@ func (f *follower) reportMembers(all []gossip.Member) {
 			if m.Record != nil {
 				a.Labels = fit.Labels(m.Labels, m.Record.OS, m.Record.Arch, m.Record.CPUFeatures)
 				a.Labels = append(a.Labels, feature.Labels(m.Evidence().Names())...)
+				a.Labels = append(a.Labels, apiview.ViewLabels(m.Record)...)
 				a.Name, a.Speed = m.Record.Name, announcedSpeed(m.Record, own)
 				a.Kinds, a.Cores, a.Has = fit.Kinds(m.Record.Kinds), int32(m.Record.Cores), task.ParseSupplies(m.Record.Has)
 				a.Memory, a.TakesBids = m.Record.Memory, m.Evidence().Has(feature.Bids)

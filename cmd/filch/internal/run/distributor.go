@@ -135,6 +135,7 @@ func newDistributor(ctx context.Context, x *execution, runner *proc.Runner) (*di
 	}
 	d.pinLocallyAfterConflicts()
 	d.namePassedOverNodes()
+	d.passOverNodesWithoutViews()
 	x.node = d.cluster.client
 	d.nodeNames.init(d.cluster)
 	d.outcomes.init()

@@ -15,6 +15,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/exec/again"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/fit"
 )
@@ -82,6 +83,35 @@ func (d *distributor) namePassedOverNodes() {
 	for _, c := range fit.PassedOver(&d.terms, d.cluster.members) {
 		printPassedOver(d.notices(), c)
 		d.givenHints = append(d.givenHints, c.Hint())
+	}
+}
+
+// passOverNodesWithoutViews keeps commands in machine mode from the nodes that cannot mount a view, and names the nodes
+// that are not used or that use their own programs. "filch exec" names none, because a build runs it for every file.
+func (d *distributor) passOverNodesWithoutViews() {
+	if d.carry == nil || d.carry.machineAccess == nil || d.terms.Where.Local {
+		return
+	}
+	var notices []string
+	d.terms.Where.Avoid, notices = fit.WithoutViews(&d.terms, d.withOversubscribedCores(d.cluster.members))
+	if !d.run.options.literal {
+		printNotices(d.notices(), notices)
+	}
+}
+
+// nameNodesWithoutViews tells the user which nodes a job of this machine's node does not use because they cannot mount a
+// view, and which nodes use their own programs. The node itself applies that rule.
+func nameNodesWithoutViews(s *control.Submission, members []control.Member, notices io.Writer) {
+	usesViews := s.Carry && len(s.Send)+len(s.Fetch) == 0 && carry.Views(s.Env)
+	if t, err := fit.TermsAmong(&s.Demands, members); err == nil && usesViews {
+		_, lines := fit.WithoutViews(&t, members)
+		printNotices(notices, lines)
+	}
+}
+
+func printNotices(w io.Writer, notices []string) {
+	for _, notice := range notices {
+		fmt.Fprintf(w, "filch: %s\n", render.Sanitize(notice))
 	}
 }
 

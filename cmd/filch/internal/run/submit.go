@@ -230,6 +230,9 @@ func (o *submitOptions) submitAll(ctx context.Context, all []control.Submission,
 	if err := passOverOlderNodes(all, o.home, members, notices); err != nil {
 		return err
 	}
+	if o.home == "" {
+		nameNodesWithoutViews(&all[0], members, notices)
+	}
 	jobs, err := o.submitToHome(ctx, client, all, notices)
 	if err != nil {
 		return err

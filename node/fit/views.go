@@ -1,0 +1,86 @@
+package fit
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/carry"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// WithoutViews decides about the members on which the commands of a job in machine mode would use that member's programs
+// instead of those of the home node, which is the member marked Self. It returns the job's new Where.Avoid, and notices
+// for the user, which are not sanitized.
+//
+// A member with the home node's platform that cannot mount a view is avoided, because a command could succeed there with
+// other results. It is used only if the job names its nodes, or if no other member may run the job. A member with
+// another platform is always used, because it can never run the home node's programs.
+func WithoutViews(t *core.Terms, members []control.Member) (avoid []core.PeerID, notices []string) {
+	home := control.MemberNamed(members, "")
+	var unmountable, foreign, others []control.Member
+	for k, m := range members {
+		switch {
+		case m.Self || m.Files != control.FilesDirectory:
+			others = append(others, m)
+		case Check(t, members[k:k+1]).Able == 0:
+		case m.OS == home.OS && m.Arch == home.Arch:
+			unmountable = append(unmountable, m)
+		default:
+			foreign, others = append(foreign, m), append(others, m)
+		}
+	}
+	if len(foreign) > 0 {
+		notices = append(notices, "commands use the programs that are installed on "+listNames(foreign)+
+			", because your programs are built for another platform; a node gets no more commands if they fail only there")
+	}
+	avoid = slices.Clone(t.Where.Avoid)
+	if len(t.Where.On) > 0 || Check(t, others).Able == 0 {
+		return avoid, notices
+	}
+	label := core.PeerID(task.NoViewLabel(home.OS, home.Arch))
+	homeHasLabel := home.Files == control.FilesDirectory
+	if !homeHasLabel && !slices.Contains(avoid, label) && len(avoid) < MaxNamed {
+		avoid = append(avoid, label)
+	}
+	for _, m := range unmountable { // nodes of earlier releases do not have the label
+		if len(avoid) < MaxNamed {
+			avoid = append(avoid, core.PeerID(m.ID))
+		}
+	}
+	return avoid, append(notices, describeUnmountable(unmountable)...)
+}
+
+// describeUnmountable returns a notice for each reason why the members cannot mount a view.
+func describeUnmountable(members []control.Member) (notices []string) {
+	var reasons []string
+	byReason := make(map[string][]control.Member)
+	for _, m := range members {
+		if byReason[m.FilesReason] == nil {
+			reasons = append(reasons, m.FilesReason)
+		}
+		byReason[m.FilesReason] = append(byReason[m.FilesReason], m)
+	}
+	for _, reason := range reasons {
+		notices = append(notices, fmt.Sprintf("not using %s, where commands cannot see your programs: %s; to use the programs that are installed there instead, set %s=folder",
+			listNames(byReason[reason]), reason, carry.ViewVariable))
+	}
+	return notices
+}
+
+// maxListedNames is the most members that a notice names.
+const maxListedNames = 5
+
+func listNames(members []control.Member) string {
+	var names []string
+	for _, m := range members[:min(len(members), maxListedNames)] {
+		names = append(names, cmp.Or(m.Name, m.ID))
+	}
+	if more := len(members) - len(names); more > 0 {
+		return fmt.Sprintf("%s and %d more nodes", strings.Join(names, ", "), more)
+	}
+	return strings.Join(names, ", ")
+}
