@@ -247,3 +247,17 @@ func Taken(name string, of []int) (taken []int) {
 	}
 	return taken
 }
+
+// LimitNotice returns a line for each of the limits on memory and cores in needs that no cgroup can enforce, or "". The
+// line explains how the limit is handled instead.
+func (r *Runner) LimitNotice(needs *task.Resources) string {
+	var lines []string
+	memory, cores := r.NoCgroup(Command{Memory: needs.MostMemory(), MemoryRequest: needs.Memory, MilliCores: int(needs.Cores)})
+	if memory != nil {
+		lines = append(lines, fmt.Sprintf("--mem is %s: no cgroup: %v", MemoryWithoutCgroup, memory))
+	}
+	if cores != nil {
+		lines = append(lines, fmt.Sprintf("--cores is %s: no cgroup: %v", CoresWithoutCgroup, cores))
+	}
+	return strings.Join(lines, "\n")
+}

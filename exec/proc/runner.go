@@ -78,6 +78,9 @@ type Result struct {
 	// served by the page cache and writes that are still in it, and are 0 if unknown.
 	BytesRead, BytesWritten int64
 
+	// Notice is a remark for the user that the caller of Run may add, such as the result of LimitNotice.
+	Notice string
+
 	pgid int // the process group that the command led, or 0
 }
 

@@ -30,6 +30,7 @@ const (
 	resultsFields = 1 // Body.Results, which follows Body.Devices
 	resultFields  = 16
 	omittedFields = 2 // optional fields of a Result: both Omitted
+	noticeFields  = 1 // Result.Notice, which follows the code of Result.Reason if there is one
 )
 
 // Append appends the encoding of h to b.
@@ -224,6 +225,9 @@ func (r *Result) code(c *pack.Coder) {
 	if n := wire.CauseFields(&r.Reason); n > 0 {
 		later = omittedFields + n
 	}
+	if r.Notice != "" {
+		later = max(later, omittedFields) + noticeFields
+	}
 	later = c.OpenLater(resultFields, later)
 	c.U8((*uint8)(&r.State))
 	c.Text(&r.Detail, maxNameBytes)
@@ -256,7 +260,14 @@ func (r *Result) code(c *pack.Coder) {
 		c.Close(later)
 		later = 0
 	}
-	c.Close(wire.CauseCode(c, &r.Reason, later))
+	if c.Reading || wire.CauseFields(&r.Reason) > 0 {
+		later = wire.CauseCode(c, &r.Reason, later)
+	}
+	if later >= noticeFields {
+		c.Text(&r.Notice, maxNameBytes)
+		later -= noticeFields
+	}
+	c.Close(later)
 }
 
 // codeText encodes or decodes an argument, an environment variable or a file name. These need not be valid UTF-8.

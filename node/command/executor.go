@@ -90,6 +90,7 @@ type Executor struct {
 	closed        bool
 	runningPieces map[core.Piece]*runningPiece
 	leashes       map[uint64]*leashGroup
+	noticedJob    core.JobID // the last job that firstLimitNotice was called for
 }
 
 // A runningPiece is a piece that has started and has not ended.
@@ -190,6 +191,9 @@ func (x *Executor) run(ctx context.Context, r steal.Run, piece *runningPiece, l 
 		x.mu.Unlock()
 		res, files := x.execute(ctx, r, i, l, b)
 		x.Peaks.Add(strings.TrimPrefix(r.Terms.Name, "exec "), res.Usage.MaxMemory) // a run names its terms "exec PROGRAM"
+		if res.State != task.Cancelled && r.From != "" {
+			res.Notice = x.firstLimitNotice(&r)
+		}
 		results = append(results, res)
 		if files != nil {
 			made = append(made, steal.Output{Index: i, Name: Files, Data: files})
@@ -212,6 +216,18 @@ func (x *Executor) run(ctx context.Context, r steal.Run, piece *runningPiece, l 
 		e.Outputs = append(e.Outputs, made...)
 	}
 	end(e)
+}
+
+// firstLimitNotice returns the Result.Notice for a command of r, or "" if the previous command belonged to the same job.
+func (x *Executor) firstLimitNotice(r *steal.Run) string {
+	x.mu.Lock()
+	isFirst := x.noticedJob != r.Piece.Job
+	x.noticedJob = r.Piece.Job
+	x.mu.Unlock()
+	if !isFirst {
+		return ""
+	}
+	return x.runner.LimitNotice(&r.Terms.Needs)
 }
 
 // execute runs one command of a piece. files has the changes that a carried command made, and is nil if there are none.

@@ -152,6 +152,8 @@ type Result struct {
 	// Omitted is, for standard output and standard error, the number of bytes that were cut out because of
 	// Header.OutputLimit, or at the beginning because of live.Settings.Trims. They do not count in OutLen and ErrLen.
 	Omitted [2]int64
+	// Notice names the limits that the node's kernel does not enforce. Only a job's first results on a node have it.
+	Notice string
 }
 
 // command returns the proc.Command that executes a task. try numbers the task's attempts from 1.

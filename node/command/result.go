@@ -66,6 +66,7 @@ func encodeResult(r *proc.Result, host string, index uint64) ([]byte, []steal.Ou
 	v := Result{
 		State: r.State, Exit: r.Exit, Signal: r.Signal, Reason: failureReason(r), Host: host, Start: r.Start, Wall: r.Wall, Usage: r.Usage,
 		OutLen: r.Stdout.Len(), ErrLen: r.Stderr.Len(), Omitted: [2]int64{r.Stdout.Omitted(), r.Stderr.Omitted()},
+		Notice: r.Notice[:min(len(r.Notice), maxNameBytes)],
 	}
 	switch {
 	case errors.As(r.Err, new(*proc.TimeoutError)):

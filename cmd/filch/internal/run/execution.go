@@ -60,6 +60,9 @@ type execution struct {
 	node             sessionDialer            // the node that schedules the commands; nil if there is none
 	unusableNodesErr *control.NotRunningError // describes local nodes that the run cannot use, or is nil
 
+	localLimitNotice     string   // printed when the first command starts on this machine
+	hostsWithLimitNotice sync.Map // used by noteUnenforcedLimits
+
 	haltMu sync.Mutex // guards halter
 	halter *parallel.Halter
 }
@@ -120,11 +123,7 @@ func setUpAndExecute(x *execution, std streams) error {
 	}
 	x.statusLine = x.startStatusLine(std.err)
 	defer x.statusLine.close()
-	if !x.options.quiet {
-		for _, n := range unenforcedLimitNotices(runner, x.plan.needs) {
-			fmt.Fprintln(std.err, "filch: "+n)
-		}
-	}
+	x.localLimitNotice = runner.LimitNotice(&x.plan.needs)
 	stdout := io.Writer(std.out)
 	// An attendant outlives the run, so it must not keep the pipe open by watching it.
 	if x.options.runner == nil {

@@ -152,6 +152,7 @@ func (d *distributor) commitOutcome(c *client, o *outcome) error {
 	if discarded {
 		return errDiscarded
 	}
+	d.run.noteUnenforcedLimits(host, r.Notice)
 	d.run.echoCommand(f.commandLine)
 	f.result = proc.Result{
 		Outcome: task.Outcome{State: r.State, Exit: r.Exit, Signal: r.Signal, Wall: r.Wall, Usage: r.Usage},

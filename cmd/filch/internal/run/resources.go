@@ -2,7 +2,6 @@ package run
 
 import (
 	"context"
-	"fmt"
 	"os"
 	"strconv"
 	"strings"
@@ -59,17 +58,21 @@ func (x *execution) namedResources() (has []task.Supply) {
 	return has
 }
 
-// unenforcedLimitNotices returns a notice for each of --mem and --cores that no cgroup can enforce. The notice explains how the
-// limit is handled instead.
-func unenforcedLimitNotices(r *proc.Runner, needs task.Resources) (notices []string) {
-	memory, cores := r.NoCgroup(proc.Command{Memory: needs.MostMemory(), MemoryRequest: needs.Memory, MilliCores: int(needs.Cores)})
-	if memory != nil {
-		notices = append(notices, fmt.Sprintf("--mem is %s: no cgroup: %v", proc.MemoryWithoutCgroup, memory))
+// noteUnenforcedLimits prints the result of proc.Runner.LimitNotice, once for each machine. host is the name of the node
+// that has run a command, or joblogLocalHost. It may be called concurrently.
+func (x *execution) noteUnenforcedLimits(host, notice string) {
+	if notice == "" {
+		return
 	}
-	if cores != nil {
-		notices = append(notices, fmt.Sprintf("--cores is %s: no cgroup: %v", proc.CoresWithoutCgroup, cores))
+	if _, wasPrinted := x.hostsWithLimitNotice.LoadOrStore(host, true); wasPrinted {
+		return
 	}
-	return notices
+	for line := range strings.SplitSeq(notice, "\n") {
+		if host != joblogLocalHost {
+			line = "on " + host + ", " + line
+		}
+		x.notice("%s", line)
+	}
 }
 
 // cpuPollInterval is how often a run checks whether its CPU affinity mask or cgroup quota has changed.
