@@ -37,7 +37,7 @@ var runFlagSections = []helpSection{
 	}},
 	{"Semaphores, which limit commands across runs", []string{"semaphore", "semaphore-name", "semaphore-timeout", "fg", "wait"}},
 	{"Failures and resuming", []string{"halt", "term-seq", "joblog", "resume", "resume-failed", "retry-failed"}},
-	{"Resources and scheduling", []string{"cores", "mem", "need", "load", "memfree", "noswap", "limit", "memsuspend", "delay", "rate", "nice", "workdir", "process-slot-var", "job", "as", "yield"}},
+	{"Resources and scheduling", []string{"cores", "pin", "mem", "need", "load", "memfree", "noswap", "limit", "memsuspend", "delay", "rate", "nice", "workdir", "process-slot-var", "job", "as", "yield"}},
 	{`Using other machines (needs "filch up" or --join-file)`, []string{
 		"carry", "send", "fetch", "show", "local", "anywhere", "env", "on", "avoid", "require", "prefer", "spread", "max-level", "max-running", "home", "gang", "at",
 		"join-file", "join", "idempotent", "private", "cut-off", "crash-limit", "socket", "data-dir",

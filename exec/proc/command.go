@@ -102,6 +102,10 @@ type Command struct {
 	// set.
 	Grow int
 
+	// Pin, if not nil, confines the command to one CPU for each of its cores, which no other pinned command on this
+	// machine has. It requires Linux and a supervisor.
+	Pin CPUChooser
+
 	// Grants are the named resources granted to the command, at most one per name.
 	Grants []Grant
 

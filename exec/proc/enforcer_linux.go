@@ -234,7 +234,7 @@ func (r *Runner) NoCgroup(c Command) (memory, cores error) {
 		return nil, nil
 	}
 	memory, cores = errNoSupervisor, errNoSupervisor
-	if _, supervised := r.starter.(*supervisedStarter); supervised {
+	if r.isSupervised() {
 		r.cgroupManager.findControllers()
 		memory, cores = r.cgroupManager.memoryErr, r.cgroupManager.cpuErr
 	}
@@ -250,6 +250,5 @@ func (r *Runner) NoCgroup(c Command) (memory, cores error) {
 // Limits describes how Command.Memory and Command.MilliCores are enforced on this machine, including the reason if
 // cgroups are unavailable.
 func (r *Runner) Limits() string {
-	_, supervised := r.starter.(*supervisedStarter)
-	return r.cgroupManager.describe(supervised)
+	return r.cgroupManager.describe(r.isSupervised())
 }

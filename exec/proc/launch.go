@@ -19,6 +19,7 @@ type launch struct {
 	nice        int    // nice value; 0 inherits this process's
 	user        *User  // user to run as; nil means this process's user
 	oomClass    int    // priority for the out-of-memory killer; see Command.oomClass
+	cpus        []int  // the CPUs that the command is pinned to; nil inherits this process's
 	stdin       *os.File
 	descriptors []Descriptor
 	rlimits     []rlimitSetting // resource limits that the child sets

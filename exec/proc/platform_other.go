@@ -199,3 +199,6 @@ func EndEarly() {}
 
 // withFamily returns p, because only a command's process group can be found on this system.
 func withFamily(p process) process { return p }
+
+// isSupervised returns false, because this system has no supervisor.
+func (r *Runner) isSupervised() bool { return false }

@@ -202,11 +202,22 @@ func (r *Runner) runOnce(ctx context.Context, c Command) Result {
 	}
 	defer releaseLocks(locks)
 	c.Used.setDevices(c.Grants)
-	c.heldLocks = lockNames(locks)
 	if err != nil {
 		res.setNotStarted(err)
 		return res
 	}
+	cpus, cpuLocks, err := r.lockCPUs(ctx, &c)
+	switch {
+	case err != nil:
+		res.setNotStarted(err)
+		return res
+	case c.Pin != nil && cpus == nil:
+		res.setCancelled(ctx, "not started")
+		return res
+	}
+	defer releaseLocks(cpuLocks)
+	locks = append(locks, cpuLocks...)
+	c.heldLocks = lockNames(locks)
 	free, ok, err := reserveMemory(ctx, &c)
 	switch {
 	case err != nil:
@@ -222,7 +233,7 @@ func (r *Runner) runOnce(ctx context.Context, c Command) Result {
 		res.setNotStarted(err)
 		return res
 	}
-	l.locks, l.mergeStderr, l.liveUsage = locks, c.Joined, c.Used
+	l.locks, l.cpus, l.mergeStderr, l.liveUsage = locks, cpus, c.Joined, c.Used
 	if l.out, err = r.newOutlet(c.Stdout, l.groupGone); err == nil {
 		l.err, err = r.newOutlet(c.Stderr, l.groupGone)
 	}

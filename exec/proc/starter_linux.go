@@ -153,3 +153,9 @@ func (p *pidfdProcess) groupAlive() bool {
 }
 
 func (p *pidfdProcess) pid() int { return p.childPID }
+
+// isSupervised reports whether a supervisor starts the Runner's commands.
+func (r *Runner) isSupervised() bool {
+	_, ok := r.starter.(*supervisedStarter)
+	return ok
+}

@@ -153,7 +153,7 @@ func packRequest(l *launch, slot int) (packet []byte, file int, err error) {
 	q := startRequest{path: l.path, dir: l.dir, argv: l.argv, env: l.env, slot: slot, umask: l.umask, nice: l.nice, user: l.user, oomClass: l.oomClass, numCgroupFDs: len(l.cgroupFiles), cgroupV2: l.cgroupV2, numLockFDs: len(l.locks), searchPaths: l.searchPaths}
 	l.watch.fillRequest(&q)
 	q.descriptorNumbers, _ = splitDescriptors(l.descriptors)
-	q.rlimits = l.rlimits
+	q.rlimits, q.cpus = l.rlimits, l.cpus
 	if l.foreground {
 		q.pgid = unix.Getpgrp()
 	}

@@ -218,7 +218,7 @@ func (s *supervisor) runSpawner() {
 type spawner struct {
 	hasOwnUmask bool // the thread has its own umask
 	leastNice   int  // if positive, the thread's nice value, below which no command may go
-	tainted     bool // the thread is stuck with a command's cgroup or nice value, and must start no other
+	tainted     bool // the thread is stuck with a command's cgroup, CPUs or nice value, and must start no other
 
 	watched *watchedFork // state of the current command's fork, if the command has a Watch
 }
@@ -311,6 +311,13 @@ func (t *spawner) fork(q *startRequest, fds []int) (pid int, err error) {
 	if q.nice != 0 && (t.leastNice == 0 || q.nice > t.leastNice) {
 		defer t.setNice(q.nice)()
 	}
+	if q.cpus != nil {
+		restore, err := t.setAffinity(q.cpus)
+		if err != nil {
+			return 0, err
+		}
+		defer restore()
+	}
 	doors := fds[numFixedFDs : numFixedFDs+q.numCgroupFDs]
 	if q.cgroupV2 && len(doors) > 0 {
 		attr.Sys.UseCgroupFD, attr.Sys.CgroupFD = true, doors[0]
@@ -352,6 +359,26 @@ func (t *spawner) setNice(n int) (end func()) {
 			t.tainted = true
 		}
 	}
+}
+
+// setAffinity confines this thread, and so its next child, to some CPUs until restore is called. If the thread cannot get
+// its earlier CPUs back, the spawner is marked as tainted.
+func (t *spawner) setAffinity(cpus []int) (restore func(), err error) {
+	var before, pinned unix.CPUSet
+	for _, cpu := range cpus {
+		pinned.Set(cpu)
+	}
+	if err := unix.SchedGetaffinity(0, &before); err != nil {
+		return nil, err
+	}
+	if err := unix.SchedSetaffinity(0, &pinned); err != nil {
+		return nil, err
+	}
+	return func() {
+		if unix.SchedSetaffinity(0, &before) != nil {
+			t.tainted = true
+		}
+	}, nil
 }
 
 // errCannotEnterCgroup means that a command could not be placed in its cgroup.

@@ -31,6 +31,7 @@ type startRequest struct {
 
 	descriptorNumbers []int           // the numbers in the child of the descriptors that follow the locks
 	rlimits           []rlimitSetting // resource limits that the child sets
+	cpus              []int           // the CPUs that the command is pinned to; nil inherits the supervisor's
 
 	user *User // user to run as; nil means the supervisor's user
 }
@@ -103,6 +104,10 @@ func (q *startRequest) append(b []byte) []byte {
 	for _, l := range q.rlimits {
 		b = binary.AppendUvarint(binary.AppendUvarint(append(b, byte(l.resource)), l.soft), l.hard)
 	}
+	b = binary.AppendUvarint(b, uint64(len(q.cpus)))
+	for _, cpu := range q.cpus {
+		b = binary.AppendUvarint(b, uint64(cpu))
+	}
 	b = q.user.append(b)
 	if b = append(b, 0); q.supportsWasm {
 		b[len(b)-1] = 1
@@ -133,6 +138,9 @@ func parseRequest(b []byte) (*startRequest, error) {
 	}
 	for range d.uvarint(math.MaxUint8) {
 		q.rlimits = append(q.rlimits, rlimitSetting{Resource(d.uvarint(uint64(NumResources - 1))), d.uvarint(math.MaxUint64), d.uvarint(math.MaxUint64)})
+	}
+	for range d.uvarint(maxPinnedCPUs) {
+		q.cpus = append(q.cpus, int(d.uvarint(math.MaxInt32)))
 	}
 	q.user = d.user()
 	q.supportsWasm = d.uvarint(1) == 1

@@ -31,6 +31,7 @@ var (
 	Limits     = ofJobs("limits", "apply your resource limits (ulimit)", fourth)
 	LiveOutput = ofJobs("live-output", "pass on output for --line-buffer and --ungroup", fourth)
 	Channels   = ofJobs("channels", "run the workers of Python programs", announced)
+	Pinning    = ofJobs("pinning", "run commands with --pin", announced)
 )
 
 // These are the features that decide how other nodes talk to a node.

@@ -46,6 +46,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/filchsched/filch/exec/pinning"
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/feature"
@@ -252,6 +253,7 @@ func (x *Executor) execute(
 		return notStartedResult(err), nil
 	}
 	c.Give(&r.Terms.Needs, x.Has)
+	c.Pin = PinningOf(r.Terms.Where.Require)
 	c.Leash, c.Printed, c.Used, c.Waits = l, begun.Printed, begun.Used, begun.setWaits
 	c.Paused = func(why string) { begun.setPaused(why, r.SetIdle) }
 	if size := len(r.Hosts); size > 0 {
@@ -309,6 +311,15 @@ func (x *Executor) execute(
 		return x.runAtSnapshotOrigin(ctx, &r.Terms, h.Carry.Away, Passed{Key: h.Carry.Away.Key, Body: r.Bodies[k], Try: try, Timeout: h.Timeout, Memory: h.Memory}, res)
 	}
 	return res, files
+}
+
+// PinningOf returns the proc.Command.Pin for a job that requires the given labels. A job asks for pinning by requiring that
+// feature.
+func PinningOf(require []string) proc.CPUChooser {
+	if !slices.Contains(require, feature.Pinning.Label()) {
+		return nil
+	}
+	return pinning.Local()
 }
 
 // restartCause returns why a command that has ended with res needs a restart although this node still holds its task. It

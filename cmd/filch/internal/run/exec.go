@@ -16,6 +16,7 @@ import (
 	"github.com/filchsched/filch/exec/input"
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/command"
 )
 
 const execLong = `Run one command, on this machine or, with --carry, on any node. filch passes standard input,
@@ -97,6 +98,7 @@ func (o *execOptions) registerFlags(c *cobra.Command) {
 	f.IntVar(&o.demands.Nice, "nice", 0, "run the command with the nice value `N`, from -20 (highest priority) to 19 (lowest)")
 	o.files.register(f)
 	o.registerPlacement(f)
+	o.registerPin(f)
 	o.cores = "" // without --cores, the command declares no core count
 	o.registerPreferences(f)
 	o.registerMaxLevel(f)
@@ -156,9 +158,9 @@ func (o *execOptions) apply(c *proc.Command, hasNice bool) (err error) {
 	return nil
 }
 
-// applyResources gives c the limits and devices of --cores, --mem and --need, for a command that runs without a node.
+// applyResources gives c the limits, devices and CPUs that the flags ask for, if it runs without a node.
 func (o *execOptions) applyResources(c *proc.Command) error {
-	if o.cores == "" && o.mem == "" && len(o.demands.Needs) == 0 {
+	if o.cores == "" && o.mem == "" && len(o.demands.Needs) == 0 && !o.pin {
 		return nil
 	}
 	if o.mem == autoMemory {
@@ -176,6 +178,7 @@ func (o *execOptions) applyResources(c *proc.Command) error {
 		return fmt.Errorf("--need: this machine does not have enough %s: add --carry to use the resources of a node", name)
 	}
 	c.Give(&terms.Needs, devices)
+	c.Pin = command.PinningOf(terms.Where.Require)
 	return nil
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/fit"
 	"github.com/filchsched/filch/node/peaks"
@@ -32,7 +34,7 @@ type jobOptions struct {
 	home, timeout, workdir string
 	startAt                string
 	env                    []string
-	anywhere, private      bool
+	anywhere, private, pin bool
 }
 
 // registerPlacement adds the flags that determine which nodes can run a command.
@@ -49,6 +51,12 @@ func (o *jobOptions) registerPlacement(f *pflag.FlagSet) {
 	f.StringArrayVar(&o.demands.On, "on", nil, "use only `NODE`, given by name or ID; repeat the flag to allow several nodes")
 	f.StringArrayVar(&o.demands.Avoid, "avoid", nil,
 		"do not use `NODE`, given by name or ID; KEY=VALUE excludes all nodes with that label; may be repeated")
+}
+
+func (o *jobOptions) registerPin(f *pflag.FlagSet) {
+	f.BoolVar(&o.pin, "pin", false,
+		"confine each command to one CPU for each of its --cores; these CPUs are as close together as possible, and no "+
+			"other pinned command uses them")
 }
 
 // registerPreferences adds the flags that determine how a command competes for nodes with other jobs.
@@ -77,6 +85,7 @@ func (o *jobOptions) register(f *pflag.FlagSet, detached string) {
 		"run the commands with the nice value `N`, from -20 (highest priority) to 19 (lowest); a lower value also "+
 			"gives the job a larger share of the cores than other jobs of the same node")
 	o.registerPlacement(f)
+	o.registerPin(f)
 	o.registerPreferences(f)
 	f.Var((*cli.NonEmptyString)(&o.demands.Spread), "spread",
 		"group the nodes by their label `KEY`, such as rack, and distribute the commands evenly over these "+
@@ -128,8 +137,14 @@ func (o *jobOptions) parseDemands() (d control.Demands, t core.Terms, err error)
 		d.Needs = append(d.Needs, task.Memory+"="+o.mem)
 	}
 	d.Needs = append(d.Needs, o.demands.Needs...)
+	if o.pin {
+		d.Require = append(slices.Clip(d.Require), feature.Pinning.Label())
+	}
 	if t, err = fit.Terms(&d); err != nil {
 		return d, t, fmt.Errorf("--%w", err)
+	}
+	if o.pin && t.Needs.Cores%task.One != 0 {
+		return d, t, fmt.Errorf("--cores %v: a pinned command cannot share a CPU: give a whole number, or omit --pin", t.Needs.Cores)
 	}
 	if d.Need(&t.Needs); t.Yield == task.YieldBeside {
 		d.Yield = "" // earlier releases know the default only as an empty string

@@ -299,7 +299,7 @@ func (x *execution) buildCommand(row parallel.Row, line string) (proc.Command, e
 	}
 	c.Task, c.Job = task.ID(row.Seq), x.options.jobName
 	c.Give(&x.plan.needs, x.namedResources())
-	c.Grow = x.plan.memoryRetries
+	c.Grow, c.Pin = x.plan.memoryRetries, command.PinningOf(x.plan.terms.Where.Require)
 	return c, nil
 }
 
