@@ -80,6 +80,9 @@ type Engine struct {
 
 	stackPool
 	watchdog
+
+	// stealsByLevel counts successful steals. It comes last, away from the fields that spinning workers poll.
+	stealsByLevel [machine.LevelHost + 1]atomic.Uint64
 }
 
 // New starts an engine. Close must be called to release its goroutines.

@@ -34,6 +34,7 @@ func (c *Ctx) steal() bool {
 		if r == nil && p.chunk == nil {
 			continue // stealFrom has cleared the place or lost its races
 		}
+		c.e.stealsByLevel[c.distance(victim)].Add(1)
 		c.foundWork()
 		c.w.directResumes = 0
 		if r != nil {
@@ -48,6 +49,17 @@ func (c *Ctx) steal() bool {
 		}
 		return true
 	}
+}
+
+// Steals returns how often workers have stolen from each other, by the distance between their CPUs. A steal from a stack
+// that last ran on the thief's own CPU counts as LevelCore. One across sockets, or between unknown CPUs, counts as
+// LevelHost.
+func (e *Engine) Steals() map[machine.Level]uint64 {
+	steals := make(map[machine.Level]uint64)
+	for level := range e.stealsByLevel {
+		steals[max(machine.Level(level), machine.LevelCore)] += e.stealsByLevel[level].Load()
+	}
+	return steals
 }
 
 // A steal interrupts its victim for about 1 µs on bare metal and 20 µs on some virtual machines. A worker that steals
@@ -173,13 +185,17 @@ func (c *Ctx) vacatePlace(j *Job, place int) bool {
 type cpuDistances struct {
 	cpus       []machine.CPU    // indexed by the kernel's CPU number
 	currentCPU func(*Ctx) int32 // returns the caller's CPU, or a negative number; nil if all CPUs are equidistant
+	uniform    machine.Level    // the distance between any two CPUs, if currentCPU is nil
 }
 
 // newCPUDistances returns the distances between the machine's CPUs. If all CPUs are equally far apart, stacks do not
 // record their CPU.
 func newCPUDistances(t *machine.Topology, now func(*Ctx) int32) (n cpuDistances) {
+	if len(t.CPUs) < 2 {
+		return cpuDistances{uniform: machine.LevelCore}
+	}
 	if allEquidistant(t.CPUs) {
-		return cpuDistances{}
+		return cpuDistances{uniform: t.CPUs[0].Distance(t.CPUs[1])}
 	}
 	for _, c := range t.CPUs {
 		for len(n.cpus) <= c.OS {
@@ -213,8 +229,11 @@ func (c *Ctx) recordCPU() {
 // distance returns the distance between the CPUs last recorded by c and by the stack with the index place, or LevelHost
 // if it is unknown.
 func (c *Ctx) distance(place int) machine.Level {
+	if c.e.cpuDistances.currentCPU == nil {
+		return c.e.cpuDistances.uniform
+	}
 	v := c.e.byPlace[place].Load()
-	if v == nil || c.e.cpuDistances.currentCPU == nil {
+	if v == nil {
 		return machine.LevelHost
 	}
 	a, b := c.e.cpuDistances.lookup(c.cpu.Load()), c.e.cpuDistances.lookup(v.cpu.Load())

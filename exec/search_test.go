@@ -55,6 +55,42 @@ func TestThievesPreferTheNearestStack(t *testing.T) {
 	}
 }
 
+// TestStealsAreCountedByLevel makes the second of two workers steal one child, on the other socket or on the same.
+func TestStealsAreCountedByLevel(t *testing.T) {
+	for thiefCPU, want := range map[int32]machine.Level{1: machine.LevelLLC, 3: machine.LevelHost} {
+		var victim atomic.Pointer[Ctx]
+		cpuOf := func(c *Ctx) int32 {
+			if v := victim.Load(); v == nil || v == c {
+				return 0
+			}
+			return thiefCPU
+		}
+		e := newEngine(t, Config{Workers: 2, Topology: twoSockets, cpu: cpuOf})
+		var isStolen atomic.Bool
+		child := Define(func(c *Ctx, _ int) int {
+			if c != victim.Load() {
+				isStolen.Store(true)
+			}
+			return 0
+		})
+		parent := Define(func(c *Ctx, _ int) int {
+			victim.Store(c)
+			for c.recordCPU(); !isStolen.Load(); {
+				spawned := child.Spawn(c, 0)
+				runtime.Gosched()
+				spawned.Join(c)
+			}
+			return 0
+		})
+		if _, err := parent.Call(t.Context(), open(t, e, JobConfig{}), 0); err != nil {
+			t.Fatal(err)
+		}
+		if steals := e.Steals(); steals[want] == 0 {
+			t.Errorf("a thief on CPU %d has caused the steals %v, want one at the level %v", thiefCPU, steals, want)
+		}
+	}
+}
+
 // TestStacksNoteTheirCPU runs tasks and checks the CPUs that their stacks have recorded.
 func TestStacksNoteTheirCPU(t *testing.T) {
 	e := newEngine(t, Config{Workers: 1, Topology: twoSockets, cpu: func(*Ctx) int32 { return 3 }})

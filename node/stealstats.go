@@ -13,6 +13,7 @@ import (
 	"github.com/filchsched/filch/node/session"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
+	"github.com/filchsched/filch/topology"
 )
 
 // A schedulerStats is a snapshot of the scheduler's statistics.
@@ -37,7 +38,7 @@ func (n *Node) readSchedulerStats(ctx context.Context) (schedulerStats, error) {
 
 // Steals returns the numbers of tasks that this node has stolen from other nodes, and that they have stolen from it,
 // since it started. A task that was passed on to a third node counts as stolen on the node that ran it, and as given on
-// the node that passed it on.
+// the node that passed it on. It also returns how often the node's workers have stolen from each other.
 func (n *Node) Steals(ctx context.Context) (control.Steals, error) {
 	if err := (api{n}).checkReady(); err != nil {
 		return control.Steals{Steals: []control.Steal{}}, err
@@ -101,6 +102,12 @@ func (n *Node) steals(p *schedulerStats) control.Steals {
 	slices.SortFunc(s.Steals, func(a, b control.Steal) int {
 		return cmp.Or(levelOrder(a.Level)-levelOrder(b.Level), cmp.Compare(b.Tasks, a.Tasks), cmp.Compare(a.ThiefID, b.ThiefID), cmp.Compare(a.HomeID, b.HomeID))
 	})
+	if n.work.engine != nil {
+		s.Workers = make(map[string]uint64)
+		for level, count := range n.work.engine.Steals() {
+			s.Workers[level.String()] = count
+		}
+	}
 	c := &p.stats
 	s.Totals = map[string]uint64{
 		"granted": c.Granted, "stolen": c.Stolen, "handed_back": c.HandedBack, "leases_expired": c.LeasesExpired,
@@ -170,6 +177,9 @@ func (n *Node) collectSteals(m metricWriter, p *schedulerStats) {
 	}
 	for k, count := range stolen {
 		m.counter("steals_total", "Tasks that this node ran for other nodes (ran, failed) or gave to them (given), by distance level.", count, []string{"level", "result"}, k[0], k[1])
+	}
+	for level := topology.LevelCore; level <= topology.LevelHost; level++ {
+		m.counter("worker_steals_total", "Steals of Go calls between this node's workers, by distance level.", all.Workers[level.String()], []string{"level"}, level.String())
 	}
 	t := all.Totals
 	m.counter("granted_tasks_total", "Tasks handed to other nodes, including stolen tasks that were passed on.", t["granted"], nil)

@@ -448,6 +448,9 @@ type Steal struct {
 type Steals struct {
 	Steals []Steal           `json:"steals"` // sorted by distance, then by number of tasks
 	Totals map[string]uint64 `json:"totals"`
+	// Workers counts the steals between this node's workers by level, from "core" to "host", which is across sockets. It
+	// is nil if the node runs no Go functions.
+	Workers map[string]uint64 `json:"between_workers,omitempty"`
 }
 
 // Explaining is a request from one node to another for the history of a task. It is not part of the HTTP API.

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/topology"
 )
 
 // shortRunIDLength is the number of characters of a run's ID that tables show. Two IDs share such a prefix with a
@@ -40,7 +41,21 @@ func (p Page) StealTable(s control.Steals) string {
 	if len(sums) == 0 {
 		sums = []string{"no tasks were stolen"}
 	}
-	return p.Table(stealColumns, rows) + strings.Join(sums, ", ") + "\n"
+	return p.Table(stealColumns, rows) + strings.Join(sums, ", ") + "\n" + formatWorkerSteals(s.Workers)
+}
+
+// formatWorkerSteals returns a line with the steals between a node's workers at each level, or "" if there were none.
+func formatWorkerSteals(byLevel map[string]uint64) string {
+	var sums []string
+	for level := topology.LevelCore; level <= topology.LevelHost; level++ {
+		if count := byLevel[level.String()]; count > 0 {
+			sums = append(sums, fmt.Sprintf("%s %d", level, count))
+		}
+	}
+	if len(sums) == 0 {
+		return ""
+	}
+	return "between this node's workers: " + strings.Join(sums, ", ") + "\n"
 }
 
 // stealHomeName returns the name of the home node of stolen tasks. If the tasks belong to a run and its node is
