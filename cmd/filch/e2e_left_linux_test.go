@@ -265,7 +265,7 @@ after = ["sign"]
 	h.laptop.switchOff()
 	h.write(h.gate, "")
 	h.until(h.nodes[0], jobs[1], "the command waits", func(j control.Job) bool {
-		return strings.Contains(j.Waits, ".ssh/key; --show ")
+		return strings.Contains(j.Waits, ".ssh/key; --allow-write ")
 	})
 	h.openLaptop()
 	if said := h.fetched(jobs[0]); !strings.Contains(said, "1 commands could run only on this machine") || strings.Contains(said, "changed both") || h.read("last") != "10\n" {

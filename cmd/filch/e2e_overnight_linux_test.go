@@ -207,7 +207,7 @@ func TestDamagedInputsAreNotComputedOn(t *testing.T) {
 				h.finishOvernight(job)
 			}
 			if name == "some" {
-				h.until(h.nodes[0], job, "the job names the damaged file, and advises no --show", func(j control.Job) bool {
+				h.until(h.nodes[0], job, "the job names the damaged file, and advises no --allow-write", func(j control.Job) bool {
 					return strings.HasSuffix(j.Waits, "data/a on n0 was damaged or deleted")
 				})
 			}

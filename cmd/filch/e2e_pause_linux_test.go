@@ -32,7 +32,7 @@ func TestACommandPausesUntilTheLaptopIsBack(t *testing.T) {
 	h.laptop.switchOff()
 	h.write(h.gate, "")
 	h.until(h.nodes[0], job, "the third task is done, and the job names the file", func(j control.Job) bool {
-		return j.Done == 1 && strings.Contains(j.Waits, "tool/data; --show ")
+		return j.Done == 1 && strings.Contains(j.Waits, "tool/data; --allow-write ")
 	})
 	h.openLaptop()
 	h.fetched(job)
@@ -64,7 +64,7 @@ func (h *household) protectKey() {
 // adviceFor waits until a task of a job is paused for a path, and returns the arguments of the advised "filch fetch".
 func (h *household) adviceFor(job, name string) (args []string) {
 	h.t.Helper()
-	advice := regexp.MustCompile(regexp.QuoteMeta(filepath.Join(h.user, name)) + `, .*"filch fetch (--show [^"]*)"`)
+	advice := regexp.MustCompile(regexp.QuoteMeta(filepath.Join(h.user, name)) + `, .*"filch fetch (--allow-write [^"]*)"`)
 	h.until(h.nodes[0], job, "a task is paused for "+name, func(j control.Job) bool {
 		m := advice.FindStringSubmatch(j.Waits)
 		if m != nil {
@@ -119,7 +119,7 @@ func TestAPausedCommandRestartsOnTheLaptopWhenAsked(t *testing.T) {
 	h.restartWithin = "0"
 	h.nodes[0].jobVerb(t, "cordon")
 	jobs, said := h.submit("--", "sh", "sign.sh")
-	if strings.Contains(said, "you can close") || !strings.Contains(said, "again with --show "+filepath.Join(h.user, ".ssh/key")) {
+	if strings.Contains(said, "you can close") || !strings.Contains(said, "again with --allow-write "+filepath.Join(h.user, ".ssh/key")) {
 		t.Errorf("submit says %q", said)
 	}
 	h.adviceFor(jobs[0], ".ssh/key")
@@ -153,7 +153,7 @@ func TestPrivateSystemFilesStayOnTheLaptop(t *testing.T) {
 	}
 	h.restartWithin = "0"
 	jobs, _ := h.submit("--", "sh", "read")
-	h.until(h.nodes[0], jobs[0], "the task is paused", func(j control.Job) bool { return strings.Contains(j.Waits, "--show /opt/app/db.conf ") })
+	h.until(h.nodes[0], jobs[0], "the task is paused", func(j control.Job) bool { return strings.Contains(j.Waits, "--allow-write /opt/app/db.conf ") })
 	if !h.nodes[0].stores("PUBLIC-TEXT") || h.nodes[0].stores("SECRET-TEXT") {
 		t.Error("the home node lacks the public file, or has a secret")
 	}

@@ -80,7 +80,7 @@ func TestACommandSeesItsHome(t *testing.T) {
 		{"a program of the node", "peer", "nodetool", "old", nil, ""},
 		{"a script that needs one", "peer", "sh -c nodetool || cat ../inc/v.h", "new", nil, ""},
 		{"only appended", "peer", "echo 2 >> log; echo 3 >> log", "", map[string]string{"src/log": "1\n2\n3\n"}, ""},
-		{"what does not travel", "", "sh reads-notes", "private", nil, "~/notes: add --show ~/notes to let other nodes"},
+		{"what does not travel", "", "sh reads-notes", "private", nil, "~/notes: add --allow-read ~/notes to let other nodes"},
 		{"a key", "", "sh reads-key", "secret", nil, "needs ~/.ssh/id_x, which is private and is not sent to other nodes\n"},
 		{"the same, named", "peer", "cat ~/notes", "private", nil, ""},
 	} {

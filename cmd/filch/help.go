@@ -39,7 +39,7 @@ var runFlagSections = []helpSection{
 	{"Failures and resuming", []string{"halt", "term-seq", "joblog", "resume", "resume-failed", "retry-failed"}},
 	{"Resources and scheduling", []string{"cores", "pin", "mem", "need", "load", "memfree", "noswap", "limit", "memsuspend", "delay", "rate", "nice", "workdir", "process-slot-var", "job", "as", "yield"}},
 	{`Using other machines (needs "filch up" or --join-file)`, []string{
-		"carry", "send", "fetch", "show", "local", "anywhere", "env", "on", "avoid", "require", "prefer", "spread", "max-level", "max-running", "home", "gang", "at",
+		"carry", "send", "fetch", "allow-read", "allow-write", "local", "anywhere", "env", "on", "avoid", "require", "prefer", "spread", "max-level", "max-running", "home", "gang", "at",
 		"join-file", "join", "idempotent", "private", "cut-off", "crash-limit", "socket", "data-dir",
 	}},
 }

@@ -42,3 +42,15 @@ func TestAnswersOfTheHomeDecideWhereACommandRuns(t *testing.T) {
 		t.Errorf("%q is not taken for a file that is unreadable at home, and only there", denied)
 	}
 }
+
+func TestAdviceGrantsNoMoreThanACommandNeeds(t *testing.T) {
+	for reason, want := range map[string]string{
+		"/a/f; --show /a --show /b lets others read it":          "/a/f; --allow-read /a --allow-read /b lets others read it",
+		"the right to change /a/f; --show /a gives it to others": "the right to change /a/f; --allow-write /a gives it to others",
+		"another reason": "another reason",
+	} {
+		if got := RewordAdvice(reason); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

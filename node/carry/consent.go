@@ -78,7 +78,7 @@ type refusal struct {
 // A Withheld describes a path that a command has needed, and that the origin of its snapshot does not share.
 type Withheld struct {
 	Path     string
-	Show     string // the argument for --show that shares the path
+	Show     string // the argument for --allow-write that shares the path
 	IsChange bool   // the command wants to change the path, not to read it
 	IsPaused bool   // a command is paused until the user decides
 	Problem  string // why the path is not available although it is shared, or ""

@@ -64,7 +64,7 @@ func (f *Folder) UseInstalled(set *installed.Set) {
 }
 
 // Wanted returns a path that commands are waiting for because only the snapshot's origin has it, and the argument for
-// --show that would have put it into the snapshot. Both are "" if no command waits.
+// --allow-write that would have put it into the snapshot. Both are "" if no command waits.
 func (f *Folder) Wanted() (at, show string) {
 	g := f.machine.(*lazySnapshot)
 	g.mu.Lock()
@@ -75,7 +75,7 @@ func (f *Folder) Wanted() (at, show string) {
 	return g.wanted, g.pathToShow(g.wanted)
 }
 
-// pathToShow returns the argument for --show that puts a path into a snapshot.
+// pathToShow returns the argument for --allow-write that puts a path into a snapshot.
 func (g *lazySnapshot) pathToShow(at string) string {
 	if g.IsInstalled(at) {
 		return at
@@ -210,7 +210,7 @@ func (g *lazySnapshot) addIndexedDir(dir, name string) error {
 	if !ok {
 		return g.addUnknownPrivateDir(dir)
 	}
-	if f.Partial && g.Kept.ShowsAll() { // the index ignores --show all
+	if f.Partial && g.Kept.ShowsAll() { // the index ignores --allow-write all
 		return nil
 	}
 	return g.addDir(&snapshotDir{dirUpdate{Path: dir, Folder: f}, orNoName(hashes)})

@@ -16,7 +16,7 @@ import (
 )
 
 // This file guesses which withheld paths a command would have needed after the first one, so that the advice about
-// --show is complete at the first try. The command itself cannot tell: it has to be stopped at the first such path,
+// --allow-write is complete at the first try. The command itself cannot tell: it has to be stopped at the first such path,
 // because it would otherwise go on with wrong data. But the script or settings file that names that path usually names
 // the others, too.
 

@@ -59,7 +59,7 @@ const (
 	queryEntry                  // looks up one name in a directory that may not be listed
 	queryChanged                // asks which of the listed directories have changed
 	queryMayChange              // asks which of the given paths peers may not change
-	queryShowAdvice             // asks what to pass to --show for a path that is not shared (see returns.go)
+	queryShowAdvice             // asks what to pass to --allow-write for a path that is not shared (see returns.go)
 	queryExtendTrail            // adds to the home's record of the paths that a program accesses
 )
 

@@ -87,6 +87,20 @@ func WithoutAdvice(reason string, isPrivate, isNew func(path string) bool) strin
 	return reason
 }
 
+// RewordAdvice replaces --show in the advice of a reason, which has that wording for the sake of earlier releases, with
+// the flag that grants just the access that the command has needed.
+func RewordAdvice(reason string) string {
+	why, paths, found := strings.Cut(reason, advicePrefix)
+	if !found { // no type will do, for the reason that WithoutAdvice gives
+		return reason
+	}
+	flag := " --allow-write "
+	if strings.Contains(paths, adviceReadSuffix) {
+		flag = " --allow-read "
+	}
+	return why + ";" + flag + strings.ReplaceAll(paths, " --show ", flag)
+}
+
 // A withheldError means that a command needs to read or change paths that its home withholds from other nodes.
 type withheldError struct {
 	readPath        string   // the path that the command wanted to read, or ""

@@ -58,7 +58,7 @@ type Copying struct {
 // An Offer tells that the home can send its installed files too (see package installed).
 type Offer struct {
 	Trail    []string // the paths that earlier runs of the job's programs have accessed
-	ShowsAll bool     // the user has passed --show all
+	ShowsAll bool     // the user has passed --allow-write all
 }
 
 // Snapshot takes a snapshot of the home's project for a job that starts the given programs. dir is a new directory,

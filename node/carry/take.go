@@ -37,7 +37,7 @@ type Taken struct {
 // Err returns the error with which the task fails because of refused or conflicting files, or nil if there are none.
 func (t *Taken) Err() error {
 	if len(t.Refused) > 0 {
-		return fmt.Errorf("%s: commands on other machines may not change this file: allow it with --show, or run the command without --carry", Printable(t.Refused[0]))
+		return fmt.Errorf("%s: commands on other machines may not change this file: allow it with --allow-write, or run the command without --carry", Printable(t.Refused[0]))
 	}
 	if len(t.Conflict) == 0 {
 		return nil

@@ -61,7 +61,7 @@ func (s *Sandboxes) resultForUnavailableFile(ctx context.Context, c *machineView
 		ctx, cancel := context.WithTimeout(ctx, sendBackReportTimeout)
 		defer cancel()
 		if len(ran.Abandoned) > 0 {
-			// Only the advice about --show depends on this query.
+			// Only the advice about --allow-write depends on this query.
 			refused, _, _ = c.remote.askMayChange(ctx, ran.Abandoned, began)
 		}
 		return withheldResult(r, &withheldError{readPath: n.Path, likelyPaths: c.remote.likelyWithheldPaths(ctx, command, n.Path)}, refused)

@@ -51,7 +51,8 @@ type Submission struct {
 	// TakeoverSeconds is how long the home node of a job with two or more Copies must be unreachable before another node
 	// takes the job over. 0 means a minute, and a negative value means never.
 	TakeoverSeconds float64 `json:"takeover_after_seconds,omitempty"`
-	// Show lists further paths that carried commands may read and write, or is "all".
+	// Show lists further paths that carried commands may read and write, or is "all". A path with the prefix
+	// "read-only:" may only be read.
 	Show []string `json:"show,omitempty"`
 	// Proof is a file in Dir that the home must find if the job is submitted to another node. "filch submit" creates
 	// it.

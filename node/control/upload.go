@@ -21,7 +21,7 @@ type Upload struct {
 	Packaged []string `json:"packaged,omitempty"`
 	// Unresolved lists the programs and common tools for which a shared library was not found.
 	Unresolved []string `json:"unresolved,omitempty"`
-	// ShowsAll reports that the job may read files that no snapshot covers, because it has --show all.
+	// ShowsAll reports that the job may read files that no snapshot covers, because it has --allow-write all.
 	ShowsAll bool `json:"shows_all,omitempty"`
 	// NeedsSender reports that the job cannot run without the node that submitted it, because no other node fits.
 	NeedsSender bool `json:"needs_sender,omitempty"`
@@ -47,7 +47,7 @@ type Upload struct {
 type Withheld struct {
 	Path string `json:"path"`
 	Why  string `json:"why"`            // why the job needs it, such as "R reads it when it starts"
-	Show string `json:"show,omitempty"` // the argument for --show that shares it, if there is one
+	Show string `json:"show,omitempty"` // the argument for --allow-write that shares it, if there is one
 }
 
 // An UploadCost is an estimate for an Upload.

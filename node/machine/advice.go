@@ -10,7 +10,7 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// This file chooses the paths that the user is advised to pass to --show. A command is stopped at the first file that
+// This file chooses the paths that the user is advised to pass to --allow-write. A command is stopped at the first file that
 // it may not read, and only some commands of a run are tried on other nodes. The advice therefore names directories,
 // which also cover the files that no command has requested yet.
 
@@ -27,13 +27,13 @@ const maxSecretSearchEntries = 20_000
 // sharedToolDirs are the directories below HOME in which unrelated programs keep their files.
 var sharedToolDirs = []string{".config", ".cache", ".local", ".local/share", ".local/state"}
 
-// A showAdviser holds the state for choosing the paths that the user is advised to pass to --show.
+// A showAdviser holds the state for choosing the paths that the user is advised to pass to --allow-write.
 type showAdviser struct {
 	*projectRules
 	isSafeCache map[string]bool // for each path, whether it may be advised; caches isSafe
 }
 
-// pathsToShow returns the sorted paths to pass to --show so that commands get access to the paths in needs. Paths that have
+// pathsToShow returns the sorted paths to pass to --allow-write so that commands get access to the paths in needs. Paths that have
 // a common ancestor which is safe to share are covered by that ancestor.
 func (s *projectRules) pathsToShow(needs []Need) (show []string) {
 	a := showAdviser{s, make(map[string]bool)}
@@ -58,7 +58,7 @@ func (s *projectRules) pathsToShow(needs []Need) (show []string) {
 	return slices.Compact(show)
 }
 
-// pathToShow returns the directory to pass to --show for a path that a command needs, or else the path itself. It returns
+// pathToShow returns the directory to pass to --allow-write for a path that a command needs, or else the path itself. It returns
 // "" if neither is safe to share and sufficient.
 func (a *showAdviser) pathToShow(n Need) string {
 	if !path.IsAbs(n.Path) || path.Clean(n.Path) != n.Path || a.isSecret(n.Path) || a.fileHasSecret(n.Path) {
@@ -76,7 +76,7 @@ func (a *showAdviser) pathToShow(n Need) string {
 	return ""
 }
 
-// satisfies reports whether passing the path shown to --show gives commands all the access in needs.
+// satisfies reports whether passing the path shown to --allow-write gives commands all the access in needs.
 func (a *showAdviser) satisfies(shown string, needs ...Need) bool {
 	with := *a.rules
 	with.namedPathCounts = map[string]int{shown: 1}
@@ -88,7 +88,7 @@ func (a *showAdviser) satisfies(shown string, needs ...Need) bool {
 	})
 }
 
-// isSafe reports whether a path may be suggested for --show: it is neither HOME nor a similarly broad directory, and
+// isSafe reports whether a path may be suggested for --allow-write: it is neither HOME nor a similarly broad directory, and
 // has no secrets in it.
 func (a *showAdviser) isSafe(at string) bool {
 	safe, known := a.isSafeCache[at]

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// TestAdviceNamesSafeDirectories checks the paths that are advised for --show. In the table, "+" marks a path that a
+// TestAdviceNamesSafeDirectories checks the paths that are advised for --allow-write. In the table, "+" marks a path that a
 // command wanted to change. The advice must never be to share a secret.
 func TestAdviceNamesSafeDirectories(t *testing.T) {
 	p := build(t, Project{}, "results/r1/out=1", "data/s1/x/a=1", "data/s2/x/a=1", "notes=1", "mixed/a=1", "mixed/deep/id_rsa=1", "conf/a=1", "conf/.npmrc=_authToken=abc",

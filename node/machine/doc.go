@@ -19,7 +19,7 @@
 // below HOME, the project, and the targets of its symbolic links. In any other directory a member can look up a name
 // and learn its existence, size and times, but gets neither a listing nor contents. Names of secrets, and of files that
 // start programs automatically on the home machine, remove rights again. Paths that the user names on the command line
-// or with --show have all rights, except for such names below them.
+// or with --allow-write have all rights, except for such names below them.
 //
 //   - The rules apply to the path of the file that was actually opened. openat2 follows no symbolic link, so a member
 //     has one path for each file, and cannot swap a directory during a lookup.

@@ -7,7 +7,7 @@ import (
 )
 
 // ErrWithheld reports that a file's contents are not shared. A command that needs them has to run on the home machine.
-var ErrWithheld = errors.New("other nodes may not read this file: allow it with --show, or run the command on the machine that has the file")
+var ErrWithheld = errors.New("other nodes may not read this file: allow it with --allow-read, or run the command on the machine that has the file")
 
 // ErrChanged reports that a file no longer matches its listed entry. The next answer of Changed has the new entry.
 var ErrChanged = errors.New("the file has changed since its directory was listed")

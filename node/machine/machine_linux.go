@@ -115,7 +115,7 @@ func (m *Machine) addVenvs(venvs []string) {
 	}
 }
 
-// Advise returns the paths to pass to --show so that commands which need these paths can run on other machines. It
+// Advise returns the paths to pass to --allow-write so that commands which need these paths can run on other machines. It
 // leaves out private paths (see IsPrivate).
 func (m *Machine) Advise(needs []Need) []string {
 	m.scopeMu.RLock()
@@ -230,7 +230,7 @@ func (m *Machine) mayChange(at string, mode uint32) error {
 	ok := m.scope.mayChange(at, mode)
 	m.scopeMu.RUnlock()
 	if !ok {
-		return fmt.Errorf("%s: commands on other machines may not change this file: allow it with --show, or run the command on this machine", at)
+		return fmt.Errorf("%s: commands on other machines may not change this file: allow it with --allow-write, or run the command on this machine", at)
 	}
 	return nil
 }

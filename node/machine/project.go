@@ -20,13 +20,20 @@ type Project struct {
 	Above string   // an ancestor of Dir in the project, such as where make was started; may be ""
 	Env   []string // the commands' environment, or nil for this process's; used to locate programs
 	Args  []string // the command line; other machines may read and change the paths in it
-	Show  []string // more paths that other machines may read and change; "all" means everything
+	Show  []string // more paths that other machines may read and change; "all" means everything; see ReadOnly
 	Never []string // paths that are never shared, such as the node's data directory
 
 	// OnlyPublicSystem withholds the files in system directories that not every user of this machine may read, as is
 	// always done in /etc. It is for snapshots, which copy these directories even if no command opens them.
 	OnlyPublicSystem bool
 }
+
+// readOnlyPrefix marks the results of ReadOnly. An earlier release takes such an entry for a file in the working
+// directory, and so shares nothing.
+const readOnlyPrefix = "read-only:"
+
+// ReadOnly returns the entry of Project.Show that lets other machines read a path, but not change it.
+func ReadOnly(path string) string { return readOnlyPrefix + path }
 
 // Named returns Show, plus the paths in Args that members could not otherwise read and change. Use the result as Show
 // to reopen the Project when Args is no longer available.
@@ -103,15 +110,24 @@ func (p *Project) scope() (s projectRules, err error) {
 			}
 		}
 	}
+	var readOnlyPaths []string
 	for _, show := range p.Show {
-		if venv, ok := strings.CutPrefix(show, venvPrefix+"/"); ok {
-			s.addVenv("/" + venv)
-		} else if s.showAll = s.showAll || show == "all"; show != "all" {
+		switch {
+		case show == "all":
+			s.showAll = true
+		case strings.HasPrefix(show, venvPrefix+"/"):
+			s.addVenv(strings.TrimPrefix(show, venvPrefix))
+		case strings.HasPrefix(show, readOnlyPrefix):
+			readOnlyPaths = append(readOnlyPaths, realPath(s.absolute(strings.TrimPrefix(show, readOnlyPrefix))))
+		default:
 			s.namedPathCounts[realPath(s.absolute(show))]++
 		}
 	}
 	if p.OnlyPublicSystem {
 		s.restrictSystemToPublic()
+	}
+	for _, at := range readOnlyPaths {
+		s.shareReadOnly(at)
 	}
 	return s, nil
 }
@@ -313,7 +329,8 @@ func (s *projectRules) findLinks(made func(link fs.DirEntry, to string) bool) (a
 	return all
 }
 
-// namedPaths returns the paths that appear in a command line, other than those that members may read and change anyway.
+// namedPaths returns the paths that appear in a command line, other than those that members may read and change anyway,
+// and those that the user has shared only for reading.
 // venvs are the Python virtual environments that the line refers to and that have not been added yet.
 func (s *projectRules) namedPaths(args []string) (all, venvs []string) {
 	seen, folders := make(map[string]bool), make(map[string]string)
@@ -346,6 +363,9 @@ func (s *projectRules) namedPaths(args []string) (all, venvs []string) {
 		if err == nil && info.Mode().Type() == fs.ModeSymlink {
 			at = realPath(at)
 			info, err = os.Lstat(at)
+		}
+		if s.isReadOnly(at) {
+			return
 		}
 		mode := uint32(tree.TypeFile | 0o644)
 		if err == nil && info.IsDir() {

@@ -18,6 +18,8 @@ const (
 	publicOnly                         // limits listing and reading to files that all local users may read
 	mayReadSettings                    // members may read a settings file unless it contains a secret
 	perMachine                         // each machine has its own version, so the path is shown as empty
+	readOnly                           // the user has shared the path for reading, so a command line cannot make it writable
+	namedReadOnly                      // the user has named this very path, and not one of its ancestors, for reading
 )
 
 // These are permission bits in a stat(2) mode.
@@ -77,8 +79,8 @@ func HasCacheName(at string) bool {
 // files. All paths are absolute and free of symbolic links.
 type rules struct {
 	areas           map[string]access
-	namedPathCounts map[string]int  // how often the user has named each path, in a command line or with --show
-	showAll         bool            // the user passed --show all
+	namedPathCounts map[string]int  // how often the user has named each path, in a command line or with --allow-write
+	showAll         bool            // the user passed --allow-write all
 	excluded        map[string]bool // paths that are never shared, even if they are named
 	searchPathDirs  map[string]bool // the directories in PATH, folded with foldPath
 	toolCacheDirs   map[string]bool
@@ -129,12 +131,34 @@ func ancestors(at string) func(func(string) bool) {
 // allow adds rights to a path and to everything below it.
 func (r *rules) allow(at string, rights access) {
 	_, has := r.enclosingArea(at)
-	r.areas[at] = has
+	if _, isArea := r.areas[at]; !isArea {
+		r.areas[at] = has &^ namedReadOnly
+	}
 	for in := range r.areas {
 		if isWithin(at, in) {
 			r.areas[in] |= rights
 		}
 	}
+}
+
+// shareReadOnly lets members read a path and everything below it, and keeps them from changing it. Areas below it that
+// members may change anyway, such as the project, stay as they are.
+func (r *rules) shareReadOnly(at string) {
+	if _, has := r.enclosingArea(at); has&perMachine != 0 {
+		return
+	}
+	r.areas[at] = namedReadOnly
+	for in, rights := range r.areas {
+		if isWithin(at, in) && rights&(mayWrite|perMachine) == 0 {
+			r.areas[in] = rights&^publicOnly | mayList | mayRead | readOnly
+		}
+	}
+}
+
+// isReadOnly reports whether a path is within a path that the user has shared for reading.
+func (r *rules) isReadOnly(at string) bool {
+	_, rights := r.enclosingArea(at)
+	return rights&readOnly != 0
 }
 
 // enclosingArea returns the deepest path that has rights of its own (an area) and that is or contains at, together with these
@@ -228,7 +252,8 @@ func (r *rules) accessTo(at string, mode uint32) access {
 func (r *rules) needsSecretScan(at string) bool {
 	_, rights := r.enclosingArea(at)
 	up, name := path.Split(at)
-	return !r.showAll && r.namedPathCounts[at] == 0 && (rights&mayReadSettings != 0 || settingsFiles.has(foldName(path.Base(up)), foldName(name)))
+	isNamed := r.showAll || r.namedPathCounts[at] > 0 || r.areas[at]&namedReadOnly != 0
+	return !isNamed && (rights&mayReadSettings != 0 || settingsFiles.has(foldName(path.Base(up)), foldName(name)))
 }
 
 // mayChange reports whether a result file with the given mode may create or replace a path.
@@ -242,6 +267,9 @@ func (r *rules) mayChange(at string, mode uint32) bool {
 	}
 	named := r.namedAncestor(at)
 	if named == "" && rights&mayWrite == 0 {
+		return false
+	}
+	if rights&readOnly != 0 && len(named) < len(top) { // only a path within it can be made writable
 		return false
 	}
 	all := foldPath(at)

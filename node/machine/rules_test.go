@@ -1,11 +1,62 @@
 package machine
 
 import (
+	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/filchsched/filch/exec/view/tree"
 )
+
+// A path that is shared for reading cannot be changed, even if a command line names it, and its secrets stay hidden.
+func TestReadOnlyPaths(t *testing.T) {
+	home, err := filepath.EvalSymlinks(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	project := filepath.Join(home, "work", "project")
+	if err := os.MkdirAll(project, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	at := func(name string) string { return filepath.Join(home, name) }
+	p := Project{
+		Dir: project, Env: []string{"HOME=" + home}, Args: []string{"fit", at("data/a.csv"), at("store")},
+		Show: []string{ReadOnly("~/data"), at("data/cache"), ReadOnly("~/work"), ReadOnly("input"), ReadOnly("~/.Renviron"), ReadOnly("~/store/raw")},
+	}
+	if p.Show, err = p.Named(); err != nil {
+		t.Fatal(err)
+	}
+	scope, err := p.scope()
+	if err != nil {
+		t.Fatal(err)
+	}
+	kept := scope.exportRules(nil)
+	const file = tree.TypeFile | 0o644
+	for _, c := range []struct {
+		name               string
+		mayRead, mayChange bool
+	}{
+		{"data/a.csv", true, false},
+		{"data/new", true, false},
+		{"data/.ssh/id_rsa", false, false},
+		{"data/cache/a", true, true},
+		{"store/raw/a", true, false},
+		{"store/b", true, true},
+		{"work/other/a", true, false},
+		{"work/project/a", true, true},
+		{"work/project/input/a", true, false},
+		{".Renviron", true, false},
+	} {
+		if mayRead, mayChange := kept.MayRead(at(c.name), file), kept.MayChange(at(c.name), file); mayRead != c.mayRead || mayChange != c.mayChange {
+			t.Errorf("%s: members may read it: %t, and change it: %t", c.name, mayRead, mayChange)
+		}
+	}
+	if !slices.Contains(kept.Whole, at("data")) || kept.IsInstalled(at("data/a.csv")) {
+		t.Errorf("a snapshot holds %q, and must hold the data as the user's files", kept.Whole)
+	}
+}
 
 // TestRules holds the table "What a member may see and change".
 func TestRules(t *testing.T) {

@@ -117,6 +117,11 @@ func (s *projectRules) exportRules(linked []string) *Kept {
 	if s.projectRoot != "" {
 		k.Whole = append(k.Whole, s.projectRoot)
 	}
+	for at, rights := range of.areas {
+		if rights&namedReadOnly != 0 {
+			k.Whole = append(k.Whole, at)
+		}
+	}
 	slices.Sort(k.Whole)
 	all := slices.Compact(k.Whole)
 	k.Whole = nil
@@ -152,7 +157,7 @@ func (k *Kept) MayRead(at string, mode uint32) bool {
 	return rights&(mayRead|mayReadSettings|perMachine) != 0
 }
 
-// ShowsAll reports whether the user passed --show all.
+// ShowsAll reports whether the user passed --allow-write all.
 func (k *Kept) ShowsAll() bool { return k.rules.showAll }
 
 // Areas returns the paths that have rights of their own, such as /usr, HOME and the project, in no particular order.
@@ -161,7 +166,7 @@ func (k *Kept) Areas() []string { return slices.Collect(maps.Keys(k.rules.areas)
 // IsSecret reports whether the name of a path, or of a directory above it, marks it as a secret.
 func (k *Kept) IsSecret(at string) bool { return (&projectRules{rules: k.rules}).isSecret(at) }
 
-// PathToShow returns the argument for --show that lets members use a path. That is the directory of the path, so that
+// PathToShow returns the argument for --allow-write that lets members use a path. That is the directory of the path, so that
 // its neighbours are covered too, unless the path is a secret or the directory is broad, as HOME is.
 func (k *Kept) PathToShow(at string) string {
 	dir := path.Dir(at)
@@ -187,5 +192,5 @@ func (k *Kept) IsOwn(at string) bool {
 // isInstalled implements Machine.IsInstalled.
 func (r *rules) isInstalled(at string) bool {
 	_, rights := r.enclosingArea(at)
-	return rights&mayWrite == 0 && rights&(mayList|mayRead) != 0
+	return rights&(mayWrite|readOnly) == 0 && rights&(mayList|mayRead) != 0
 }

@@ -16,7 +16,7 @@ import (
 // caches nor watches the directory, so it suits a walk over the whole system. It may be called concurrently.
 //
 // The listing has all names, even if it is Partial. The caller must not reveal the names of a Partial listing to
-// members. The function ignores --show all, which would make the whole disk a part of each snapshot.
+// members. The function ignores --allow-write all, which would make the whole disk a part of each snapshot.
 func (m *Machine) Survey() func(dir string) (tree.Folder, error) {
 	fixed := &Machine{scope: projectRules{rules: m.Kept().rules}}
 	fixed.scope.showAll = false

@@ -299,7 +299,7 @@ func (s *Snapshot) MayChange(at string, mode uint32) error {
 	if s.shown.Load().rules.MayChange(at, mode) {
 		return nil
 	}
-	return fmt.Errorf("%s: commands on other machines may not change this file: allow it with --show", at)
+	return fmt.Errorf("%s: commands on other machines may not change this file: allow it with --allow-write", at)
 }
 
 // IsCache reports whether a path is in a cache, where new files stay on the node that created them.

@@ -227,7 +227,7 @@ func TestATaskPausesForTheLaptop(t *testing.T) {
 		}
 		n.openGate()
 		j := until(n.t, home.Process, job, "the last task is done", func(j control.Job) bool { return j.Done+j.Failed > 0 && j.Waits != "" })
-		if n.t.Log(j.Waits); j.Failed > 0 || !strings.Contains(j.Waits, "/usr/bin/openssl; --show /usr/bin/openssl avoids this") {
+		if n.t.Log(j.Waits); j.Failed > 0 || !strings.Contains(j.Waits, "/usr/bin/openssl; --allow-write /usr/bin/openssl avoids this") {
 			n.t.Errorf("%+v", j)
 		}
 		n.morning(job, home)
@@ -243,17 +243,17 @@ func TestATaskPausesForTheLaptop(t *testing.T) {
 		}
 		n.laptop.Kill()
 		n.openGate()
-		until(n.t, home.Process, job, "jobs names the file and the --show", func(j control.Job) bool {
-			return strings.Contains(j.Waits, "/home/ann/data/table") && strings.Contains(j.Waits, "--show /home/ann/data ")
+		until(n.t, home.Process, job, "jobs names the file and the --allow-write", func(j control.Job) bool {
+			return strings.Contains(j.Waits, "/home/ann/data/table") && strings.Contains(j.Waits, "--allow-write /home/ann/data ")
 		})
 		n.laptop.Start(n.t, "")
-		n.submit("filch fetch --show /home/ann/data " + job + " || true") // the home node may not be reachable yet
+		n.submit("filch fetch --allow-write /home/ann/data " + job + " || true") // the home node may not be reachable yet
 		n.laptop.Kill()
 		n.morning(job, home)
-		job, _ = n.submit("filch submit --carry --home bare --show /home/ann/data ./read")
+		job, _ = n.submit("filch submit --carry --home bare --allow-write /home/ann/data ./read")
 		n.laptop.Kill()
 		if n.openGate(); n.ended(n.t, home.Process, job).Done != 1 {
-			n.t.Error("the advised --show does not help")
+			n.t.Error("the advised --allow-write does not help")
 		}
 	})
 }
@@ -266,14 +266,14 @@ func TestAnRJobWithATokenIsNotPromised(t *testing.T) {
 		n.write("project/job", "#!/bin/sh\nuntil test -e "+n.gate+"; do sleep 0.1; done; Rscript pat.R")
 		home := n.machine("bare", "10.99.0.31", busyboxSystem)
 		job, said := n.submit("filch submit --home bare ./job")
-		if strings.Contains(said, promise) || !strings.HasSuffix(said, "again with --show /home/ann/.Renviron\n") {
+		if strings.Contains(said, promise) || !strings.HasSuffix(said, "again with --allow-write /home/ann/.Renviron\n") {
 			n.t.Errorf("submit says %q", said)
 		}
 		n.submit("filch cancel " + job)
-		job, said = n.submit("filch submit --home bare --show /home/ann/.Renviron ./job")
+		job, said = n.submit("filch submit --home bare --allow-write /home/ann/.Renviron ./job")
 		n.laptop.Kill()
 		if n.openGate(); !strings.Contains(said, promise) || n.ended(n.t, home.Process, job).Done != 1 {
-			n.t.Errorf("the advised --show does not help: %s", said)
+			n.t.Errorf("the advised --allow-write does not help: %s", said)
 		}
 	})
 }

@@ -23,7 +23,7 @@ import (
 type Need struct {
 	Path string
 	Why  string // a clause such as "R reads it when it starts"
-	Show string // the argument for --show that shares the path, or "" if there is none
+	Show string // the argument for --allow-write that shares the path, or "" if there is none
 }
 
 // startupFiles are patterns for the files that programs open without being asked to. The key is the stem of the

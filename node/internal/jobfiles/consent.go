@@ -68,7 +68,7 @@ func (l *RemoteJobs) Allow(id string, more control.Consent) error {
 	c.RunHere = c.RunHere || more.RunHere
 	for _, at := range more.Show {
 		if !filepath.IsAbs(at) || slices.Contains([]byte(at), 0) {
-			return apierr.From(fmt.Errorf("--show %.100q: the path must be absolute", at))
+			return apierr.From(fmt.Errorf("--allow-write %.100q: the path must be absolute", at))
 		}
 		if at = machine.ResolveShown(at); !slices.Contains(c.Show, at) {
 			c.Show = append(slices.Clip(c.Show), at)
@@ -110,7 +110,7 @@ func withNeeds(j control.Submitted, needs []control.Withheld) control.Submitted 
 // describeWithheld returns the reason why a job waits while one of its tasks is paused for a withheld path. origin names
 // the submitting machine, and originMayRun reports whether the job's terms allow the task to run on it.
 func describeWithheld(w carry.Withheld, job, origin string, originMayRun bool) string {
-	show := "--show " + carry.ShellWord(w.Show)
+	show := "--allow-write " + carry.ShellWord(w.Show)
 	text := fmt.Sprintf("a task is paused because it needs %s, which may not leave %s", w.Path, origin)
 	if w.IsChange {
 		text = fmt.Sprintf("the results of a task are held back because they change %s, which the job may not change", w.Path)

@@ -16,10 +16,12 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/wiring"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/node/carry"
+	"github.com/filchsched/filch/node/machine"
 )
 
 // carryOptions are the flags that select the files that are transferred with commands: --carry, --send, --fetch,
-// --show, and GNU parallel's transfer flags. GNU parallel's flags take paths, which may contain replacement strings,
+// --allow-read, --allow-write, and GNU parallel's transfer flags.
+// GNU parallel's flags take paths, which may contain replacement strings,
 // and transfer only those paths.
 type carryOptions struct {
 	carry       bool
@@ -46,10 +48,43 @@ func (o *carryOptions) register(f *pflag.FlagSet) {
 	f.StringArrayVar(&o.fetch, "fetch", nil,
 		"copy back only the files that match `PATTERN`; commands then use the programs installed on the other "+
 			"node instead of yours; implies --carry; may be repeated")
-	f.StringArrayVar(&o.showPaths, "show", nil,
-		"give other nodes both read and write access to `PATH` on this machine; \"all\" grants access to everything, "+
-			"including secrets; implies --carry; may be repeated")
+	f.Var(&sharedPaths{entries: &o.showPaths, isReadOnly: true}, "allow-read",
+		"let other nodes read `PATH` on this machine, such as a data set, but not change it; implies --carry; may be repeated")
+	f.Var(&sharedPaths{entries: &o.showPaths}, "allow-write",
+		"let other nodes read and change `PATH` on this machine; \"all\" grants access to everything, including "+
+			"secrets; implies --carry; may be repeated")
+	addAlias(f, "show", "allow-write")
 }
+
+// addAlias adds a hidden flag that is another name for the flag current.
+func addAlias(f *pflag.FlagSet, alias, current string) {
+	f.Var(f.Lookup(current).Value, alias, "")
+	f.Lookup(alias).Hidden = true
+}
+
+// sharedPaths is the value of --allow-read or --allow-write. Both append to one list, as machine.Project.Show has it.
+type sharedPaths struct {
+	entries    *[]string
+	isReadOnly bool
+}
+
+// Set implements pflag.Value.
+func (s *sharedPaths) Set(path string) error {
+	switch {
+	case s.isReadOnly && (path == "" || path == "all"):
+		return errors.New("name a file or a directory")
+	case s.isReadOnly:
+		path = machine.ReadOnly(path)
+	}
+	*s.entries = append(*s.entries, path)
+	return nil
+}
+
+// String implements pflag.Value.
+func (s *sharedPaths) String() string { return "" }
+
+// Type implements pflag.Value.
+func (s *sharedPaths) Type() string { return "stringArray" }
 
 // transferFlags lists GNU parallel's flags that name the input and output files of a remote command.
 var transferFlags = []string{"transferfile", "transfer", "return", "basefile", "trc", "cleanup"}

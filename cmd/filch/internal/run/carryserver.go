@@ -48,7 +48,7 @@ func newCarryServer(dir string, t *fileSelection) (*carryServer, error) {
 
 // enableView lets remote commands see this machine's file system through a view, unless the flags select specific files
 // or env turns views off. caller is the ID of the process that requested the command, args is the command line, show
-// lists the paths of --show, and env is the command's local environment. It returns the environment for nodes that
+// lists the paths of --allow-write, and env is the command's local environment. It returns the environment for nodes that
 // support views, or nil if the run uses no view.
 func (c *carryServer) enableView(caller int, args, show, env []string) ([]string, error) {
 	if !carry.Views(env) || c.selection.namesFiles() {
@@ -68,7 +68,7 @@ func (c *carryServer) enableView(caller int, args, show, env []string) ([]string
 }
 
 // machineCache holds the views of this machine that the process serves, one for each combination of directory, build
-// root and --show. Entries are never removed, so that the commands of a build need not each scan for changes again.
+// root and --allow-write. Entries are never removed, so that the commands of a build need not each scan for changes again.
 var machineCache struct {
 	mu sync.Mutex
 	by map[string]*machine.Machine
@@ -165,5 +165,5 @@ func (c *carryServer) failureReasonToShow(reason string) string {
 	isPrivate := func(path string) bool {
 		return c.machineAccess != nil && filepath.IsAbs(path) && c.machineAccess.IsPrivate(path)
 	}
-	return carry.Printable(carry.WithoutAdvice(reason, isPrivate, c.isNewNotice)) // earlier releases do not escape file names
+	return carry.Printable(carry.RewordAdvice(carry.WithoutAdvice(reason, isPrivate, c.isNewNotice))) // earlier releases do not escape file names
 }

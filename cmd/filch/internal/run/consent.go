@@ -20,11 +20,13 @@ import (
 type consentFlags struct{ control.Consent }
 
 func (f *consentFlags) register(c *cobra.Command) {
-	c.Flags().StringArrayVar(&f.Show, "show", nil,
+	c.Flags().StringArrayVar(&f.Show, "allow-write", nil,
 		"let the job read and change `PATH` from now on, so that tasks which are paused for it continue; can be repeated")
 	c.Flags().BoolVar(&f.RunHere, "run-here", false,
 		"restart the job's tasks on this machine, from their beginning, whenever they need a file that may not leave it")
+	addAlias(c.Flags(), "show", "allow-write")
 	c.MarkFlagsMutuallyExclusive("into", "show")
+	c.MarkFlagsMutuallyExclusive("into", "allow-write")
 	c.MarkFlagsMutuallyExclusive("into", "run-here")
 }
 
@@ -37,12 +39,12 @@ func (f *consentFlags) apply(ctx context.Context, client *control.Client, jobs [
 		return nil
 	}
 	if len(jobs) == 0 {
-		return errors.New(`fetch: --show and --run-here need a job, such as "last"`)
+		return errors.New(`fetch: --allow-write and --run-here need a job, such as "last"`)
 	}
 	for i, word := range f.Show {
 		at, err := shownPath(word)
 		if err != nil {
-			return fmt.Errorf("fetch: --show %s: %w", word, err)
+			return fmt.Errorf("fetch: --allow-write %s: %w", word, err)
 		}
 		f.Show[i] = at
 	}
@@ -64,7 +66,7 @@ func (f *consentFlags) apply(ctx context.Context, client *control.Client, jobs [
 	return nil
 }
 
-// shownPath returns the absolute path for an argument of "filch fetch --show". The path need not exist, because a task
+// shownPath returns the absolute path for an argument of "filch fetch --allow-write". The path need not exist, because a task
 // may create it.
 func shownPath(word string) (string, error) {
 	if word == "all" || word == "" {

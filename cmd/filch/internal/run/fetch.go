@@ -38,7 +38,7 @@ Use this command to get them immediately.
 If you have changed a file in the meantime, filch keeps your version and saves the job's version under another
 name.
 
-A task that needs a key or data outside the project is paused until you decide: --show lets it have the file and
+A task that needs a key or data outside the project is paused until you decide: --allow-write lets it have the file and
 continue, and --run-here restarts it on this machine.`,
 		Example: `  filch fetch
   filch fetch server/1.7`,

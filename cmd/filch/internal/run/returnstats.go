@@ -18,7 +18,7 @@ import (
 const (
 	// maxNeededPaths limits how many distinct paths a returnStats records.
 	maxNeededPaths = 256
-	// maxSuggestedShowFlags limits the --show flags that one notice suggests, and maxSentBackReasons limits the notices about
+	// maxSuggestedShowFlags limits the --allow-write flags that one notice suggests, and maxSentBackReasons limits the notices about
 	// other causes.
 	maxSuggestedShowFlags, maxSentBackReasons = 8, 4
 )
@@ -87,7 +87,7 @@ func (c *carryServer) sentBackNotices() []string {
 	return c.sentBack.notices(advise)
 }
 
-// notices returns one notice for each kind of cause. advise chooses the paths to suggest for --show.
+// notices returns one notice for each kind of cause. advise chooses the paths to suggest for --allow-write.
 func (r *sentBackStats) notices(advise func([]machine.Need) []string) (lines []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -130,7 +130,7 @@ func (r *sentBackStats) withheldPathsNotice(advise func([]machine.Need) []string
 	}
 	var flags strings.Builder
 	for _, at := range show[:min(len(show), maxSuggestedShowFlags)] {
-		flags.WriteString(" --show " + withTilde(at))
+		flags.WriteString(" " + sharingFlag(at, needs) + " " + withTilde(at))
 	}
 	if len(show) > maxSuggestedShowFlags {
 		fmt.Fprintf(&flags, " and %d more paths", len(show)-maxSuggestedShowFlags)
@@ -140,6 +140,15 @@ func (r *sentBackStats) withheldPathsNotice(advise func([]machine.Need) []string
 		line += fmt.Sprintf("; commands that need private files such as %s will still run here", withTilde(needs[i].Path))
 	}
 	return line
+}
+
+// sharingFlag returns the flag that grants no more access to a path than the needs within it require.
+func sharingFlag(at string, needs []machine.Need) string {
+	changesIt := func(n machine.Need) bool { return n.Change && strings.HasPrefix(n.Path+"/", at+"/") }
+	if slices.ContainsFunc(needs, changesIt) {
+		return "--allow-write"
+	}
+	return "--allow-read"
 }
 
 // withTilde quotes path for the shell, and abbreviates the user's home directory as ~.

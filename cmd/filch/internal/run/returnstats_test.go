@@ -27,7 +27,7 @@ func TestEveryReturnedCommandIsInANotice(t *testing.T) {
 		return nil
 	})
 	want := []string{
-		"3 commands ran on this machine because they need /keys/id or other files that are not sent to other nodes: add --show '/my data' to let other nodes run them; " +
+		"3 commands ran on this machine because they need /keys/id or other files that are not sent to other nodes: add --allow-read '/my data' to let other nodes run them; " +
 			"commands that need private files such as /keys/id will still run here",
 		"2 commands ran on this machine, for reasons such as this one: /p/a: it has hard links",
 		"one command ran on this machine: /p/d: it is a directory",

@@ -291,7 +291,7 @@ func describeWithheld(all []control.Withheld) (text string) {
 	for _, w := range all {
 		text += fmt.Sprintf("filch: %s is not sent, because it may be private, but %s\n", render.Sanitize(w.Path), render.Sanitize(w.Why))
 		if w.Show != "" {
-			show += " --show " + render.Sanitize(carry.ShellWord(w.Show))
+			show += " --allow-write " + render.Sanitize(carry.ShellWord(w.Show))
 		}
 	}
 	if show != "" {
@@ -330,7 +330,7 @@ func uploadVerdict(home string, u *control.Upload, err error) (text string) {
 			"filch: a task that needs any other file pauses while this machine is off; %s=full sends everything that fits\n",
 			home, render.Sanitize(u.Why), describePartial(u), describePartialGaps(u), control.SnapshotVariable)
 	case u.ShowsAll:
-		return fmt.Sprintf("%s%s has the project and all installed files, but not the other files that --show all allows\n", keepConnected, home)
+		return fmt.Sprintf("%s%s has the project and all installed files, but not the other files that --allow-write all allows\n", keepConnected, home)
 	case len(u.Withheld) > 0:
 		return fmt.Sprintf("%s%s has the project and all installed files, but the job probably needs more\n", keepConnected, home)
 	}

@@ -17,7 +17,7 @@ func TestThePromiseIsPrintedOnlyWhenItIsTrue(t *testing.T) {
 		says   string
 	}{
 		{&control.Upload{Coverage: "full", Over: true}, nil, promise},
-		{&control.Upload{Coverage: "full", Over: true, Withheld: []control.Withheld{{Path: "/a b", Why: "R reads it", Show: "/a b"}}}, nil, "again with --show '/a b'"},
+		{&control.Upload{Coverage: "full", Over: true, Withheld: []control.Withheld{{Path: "/a b", Why: "R reads it", Show: "/a b"}}}, nil, "again with --allow-write '/a b'"},
 		{&control.Upload{Coverage: "full", Missing: 5e6}, context.Canceled, "5 MB of installed files are still missing\nfilch: the upload continues"},
 		{&control.Upload{Coverage: "full", Over: true, Missing: 1, Example: "/usr/a", Problem: "1 files changed"}, nil, "such as /usr/a: 1 files changed"},
 		{&control.Upload{Coverage: "full", Over: true, Missing: 1, Problem: "1 files changed"}, nil, "cancel the job and submit it again"},

@@ -52,7 +52,7 @@ def _without_addresses(message: str) -> str:
 
 def in_python_terms(message: str) -> str:
     """Add to a message of filch how the flags that it names are spelt in Python."""
-    flag = re.search(r"--(show|cores|mem|need|on|avoid|require|nice)\b", message)
+    flag = re.search(r"--(allow-read|allow-write|cores|mem|need|on|avoid|require|nice)\b", message)
     if flag is None:
         return message
-    return f"{message} (in Python, {flag[0]} is filch.Executor({flag[1]}=...))"
+    return f"{message} (in Python, {flag[0]} is filch.Executor({flag[1].replace('-', '_')}=...))"

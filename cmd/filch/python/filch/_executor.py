@@ -42,7 +42,8 @@ class Executor(concurrent.futures.Executor):
 
     max_workers limits the calls that run at once; the default uses all cores of the cluster. Each worker first calls
     initializer(*initargs). Workers exit when they are idle or have used their time slice, unless keep_workers is true.
-    The other options are the flags of "filch run" with the same names, and apply to each worker.
+    The other options are the flags of "filch run" with the same names, and apply to each worker. show is another
+    name for allow_write.
     """
 
     def __init__(
@@ -58,6 +59,8 @@ class Executor(concurrent.futures.Executor):
         on: Names = (),
         avoid: Names = (),
         require: Names = (),
+        allow_read: Path | Sequence[Path] = (),
+        allow_write: Path | Sequence[Path] = (),
         show: Path | Sequence[Path] = (),
         nice: int | None = None,
         name: str | None = None,
@@ -71,7 +74,8 @@ class Executor(concurrent.futures.Executor):
         self._max_workers = max_workers or count_workers(cluster, cores)
         flags = _flags(cores=None if cores == 1 else cores, mem=mem, need=need, nice=nice, name=name or _script_name())
         if cluster.cores or on or require:
-            flags += _flags(on=on, avoid=avoid, require=require, show=show) + _flags(avoid=list(cluster.unusable))
+            flags += _flags(on=on, avoid=avoid, require=require) + _flags(avoid=list(cluster.unusable))
+            flags += _flags(allow_read=allow_read, allow_write=allow_write) + _flags(allow_write=show)
         else:
             flags += ["--local", f"--jobs={self._max_workers}"]
         setup = (initializer, tuple(initargs)) if initializer else None
@@ -180,7 +184,8 @@ def _flags(**options: object) -> list[str]:
         values = given if isinstance(given, (list, tuple, set)) else [given]
         for value in values:
             if value is not None:
-                flags.append(f"--{name}={os.path.expanduser(str(value)) if name == 'show' else value}")
+                text = os.path.expanduser(str(value)) if name.startswith("allow_") else value
+                flags.append(f"--{name.replace('_', '-')}={text}")
     return flags
 
 

@@ -74,7 +74,7 @@ class Run:
             self.listener.bind(os.path.join(self.directory, "channel"))
             self.listener.listen(socket.SOMAXCONN)
             if "--local" not in flags:
-                flags = [*flags, "--show", shared]
+                flags = [*flags, "--allow-write", shared]
             command = shlex.join([sys.executable, *["-O"] * sys.flags.optimize, worker])
             self.process = subprocess.Popen(
                 [filch_program(), "run", *flags, "--python-channel", self.directory, "-o", "json", "-N0", command],
