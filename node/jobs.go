@@ -268,8 +268,8 @@ func (n *Node) checkClusterResources(t *core.Terms, copies int) error {
 		return fmt.Errorf("%s: a job that needs a cluster-wide resource cannot have replicas, because no other node could take it over: remove --copies",
 			needs[0].Name)
 	case t.Keep && !t.Where.Local: // a local command cannot lose contact with its home node
-		return fmt.Errorf("%s: with --keep, commands on an unreachable node could still use this resource after filch gives it to another node: "+
-			"remove --keep, or add --local", needs[0].Name)
+		return fmt.Errorf("%s: with --cut-off keep, commands on an unreachable node could still use this resource after filch gives it to another node: "+
+			"remove --cut-off keep, or add --local", needs[0].Name)
 	}
 	t.Sleep, t.Idempotent = false, false
 	return nil

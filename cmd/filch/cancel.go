@@ -16,6 +16,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/cmd/filch/internal/selector"
 	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/internal/defaults"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -96,7 +97,7 @@ filch reports the progress of each job with these words:
 	output.Register(c)
 	states.Register(c, "cancel only jobs in these comma-separated `STATES`, such as paused")
 	c.Flags().StringVar(&timeout, "timeout", "",
-		"wait at most `TIME` for the nodes to confirm that the tasks have stopped (default 15s, maximum 25s)")
+		fmt.Sprintf("wait at most `TIME` for the nodes to confirm that the tasks have stopped (default %v, maximum %v)", defaultCancelTimeout, defaults.MaxJobWait))
 	cli.CompleteWords(c, map[string][]string{"timeout": nil})
 	return c
 }

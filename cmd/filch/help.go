@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 
@@ -25,9 +26,9 @@ var rootVerbSections = []helpSection{
 	{"Other commands", []string{"help", "version", "completion", "secret", "expel", "decide", "trace", "topology", "testbed"}},
 }
 
-// runFlagSections groups the flags for "filch help run".
+// runFlagSections groups the flags for "filch help run", which shows only the first group unless it has --all.
 var runFlagSections = []helpSection{
-	{"Common flags", []string{"jobs", "keep-order", "tag", "null", "dry-run", "detach", "bar", "timeout", "retries"}},
+	{"Common flags", []string{"carry", "jobs", "keep-order", "tag", "null", "dry-run", "detach", "bar", "timeout", "retries", "cores", "mem", "need", "on", "allow-read"}},
 	{"Inputs", []string{"arg-file", "colsep", "header", "csv", "delimiter", "eof", "trim", "raw", "no-run-if-empty", "link", "shuf", "filter", "arg-sep"}},
 	{"Several inputs per command", []string{"max-args", "max-replace-args", "max-lines", "fill", "fill-words", "xargs", "max-chars"}},
 	{"Splitting a stream into blocks", []string{"pipe", "pipe-part", "block", "block-timeout", "recstart", "recend", "regexp", "remove-rec-sep", "group-by", "bin", "shard", "round-robin", "cat", "fifo", "tee"}},
@@ -37,9 +38,9 @@ var runFlagSections = []helpSection{
 	}},
 	{"Semaphores, which limit commands across runs", []string{"semaphore", "semaphore-name", "semaphore-timeout", "fg", "wait"}},
 	{"Failures and resuming", []string{"halt", "term-seq", "joblog", "resume", "resume-failed", "retry-failed"}},
-	{"Resources and scheduling", []string{"cores", "pin", "mem", "need", "load", "memfree", "noswap", "limit", "memsuspend", "delay", "rate", "nice", "workdir", "process-slot-var", "job", "as", "yield"}},
-	{`Using other machines (needs "filch up" or --join-file)`, []string{
-		"carry", "send", "fetch", "allow-read", "allow-write", "local", "anywhere", "env", "on", "avoid", "require", "prefer", "spread", "max-level", "max-running", "home", "gang", "at",
+	{"Resources and scheduling", []string{"pin", "load", "memfree", "noswap", "limit", "memsuspend", "delay", "rate", "nice", "workdir", "process-slot-var", "job", "as", "yield"}},
+	{`Using other machines (see "filch add")`, []string{
+		"send", "fetch", "allow-write", "local", "anywhere", "env", "avoid", "require", "prefer", "spread", "max-level", "max-running", "home", "gang", "at",
 		"join-file", "join", "idempotent", "private", "cut-off", "crash-limit", "socket", "data-dir",
 	}},
 }
@@ -92,6 +93,7 @@ func flagSections(c *cobra.Command) []helpSection {
 // newHelpCmd returns the command "filch help", which shows the help of a command or writes all help as man pages.
 func newHelpCmd() *cobra.Command {
 	var man string
+	var showsAll bool
 	c := &cobra.Command{
 		Use:   "help [command]",
 		Short: "Show the help for a command",
@@ -108,9 +110,11 @@ With --man, write the help for all commands as man pages, named filch.1, filch-r
 				return fmt.Errorf("help: there is no command %q: see filch help", strings.Join(args, " "))
 			}
 			of.InitDefaultHelpFlag()
-			return of.Help()
+			_, err = io.WriteString(c.OutOrStdout(), helpText(of, helpWidth(), showsAll))
+			return err
 		},
 	}
+	c.Flags().BoolVar(&showsAll, "all", false, `list all flags of "filch run", and not only the common ones`)
 	c.Flags().StringVar(&man, "man", "",
 		"write man pages for all commands to the directory `DIR`, creating it if necessary")
 	if err := c.MarkFlagDirname("man"); err != nil {

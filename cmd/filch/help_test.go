@@ -45,13 +45,29 @@ func TestHelpListsEachFlagOnce(t *testing.T) {
 			t.Errorf("help lists %q\nthe listings have %q", got, wanted)
 		}
 	}
-	help := helpText(run, defaultHelpWidth)
+	help := helpText(run, defaultHelpWidth, true)
 	for _, part := range flagSections(run) {
 		for _, name := range part.names {
 			if n := strings.Count(help, "--"+name+" ") + strings.Count(help, "--"+name+"\n"); n == 0 {
 				t.Errorf("--%s is not explained", name)
 			}
 		}
+	}
+}
+
+// The help begins with what most people need, and the other flags of "filch run" come on request.
+func TestHelpBeginsWithTheCommonCase(t *testing.T) {
+	t.Parallel()
+	const firstScreen, longestHelp = 12, 120 // lines
+	for _, args := range [][]string{{"help"}, {"help", "run"}, {"run", "--help"}} {
+		help, _, _ := inProcess(t, args...)
+		lines := strings.Split(help, "\n")
+		if beginning := strings.Join(lines[:firstScreen], "\n"); !strings.Contains(beginning, "--carry") || len(lines) > longestHelp {
+			t.Errorf("filch %q prints %d lines, which begin with\n%s", args, len(lines), beginning)
+		}
+	}
+	if help, _, _ := inProcess(t, "help", "run", "--all"); !strings.Contains(help, "--recstart") {
+		t.Error("filch help run --all omits --recstart")
 	}
 }
 
@@ -62,9 +78,9 @@ func TestHelpIsWrapped(t *testing.T) {
 	var check func(c *cobra.Command)
 	check = func(c *cobra.Command) {
 		for width := 40; width <= maxHelpWidth; width += 7 {
-			checkHelpLayout(t, c, helpText(c, width), width)
+			checkHelpLayout(t, c, helpText(c, width, true), width)
 		}
-		for line := range strings.SplitSeq(helpText(c, defaultHelpWidth), "\n") {
+		for line := range strings.SplitSeq(helpText(c, defaultHelpWidth, true), "\n") {
 			if utf8.RuneCountInString(line) > defaultHelpWidth {
 				t.Errorf("%s: a line is wider than %d columns: %q", c.CommandPath(), defaultHelpWidth, line)
 			}

@@ -32,12 +32,13 @@ func helpWidth() int {
 // printHelp prints the help of c. Subcommands inherit it from the root command. It ignores write errors, because
 // runCommandLine reports them.
 func printHelp(c *cobra.Command, _ []string) {
-	fmt.Fprint(c.OutOrStdout(), helpText(c, helpWidth()))
+	fmt.Fprint(c.OutOrStdout(), helpText(c, helpWidth(), false))
 }
 
 // helpText returns the help of c, wrapped to width columns. Examples and other indented paragraphs are not wrapped, so
-// that their commands can be copied and their tables stay aligned.
-func helpText(c *cobra.Command, width int) string {
+// that their commands can be copied and their tables stay aligned. If c has several sections of flags, only the first is
+// listed, unless showsAll is set.
+func helpText(c *cobra.Command, width int, showsAll bool) string {
 	p := helpPage{width: width}
 	if c.Long != "" {
 		p.writeParagraphs(c.Long)
@@ -59,11 +60,20 @@ func helpText(c *cobra.Command, width int) string {
 		sub, _, _ := c.Find([]string{name})
 		return "  " + name, sub.Short
 	})
-	p.writeDefinitions(flagSections(c), func(name string) (string, string) {
+	sections := flagSections(c)
+	isAbridged := !showsAll && len(sections) > 1
+	if isAbridged {
+		sections = sections[:1]
+	}
+	p.writeDefinitions(sections, func(name string) (string, string) {
 		f := c.LocalFlags().Lookup(name)
 		value, text := describeFlag(f)
 		return formatFlagSyntax(f, value), text
 	})
+	if isAbridged {
+		p.WriteString("\n")
+		p.writeWrapped("", fmt.Sprintf(`Run "%s help %s --all" for all flags.`, c.Root().Name(), c.Name()), 0)
+	}
 	if c.HasAvailableSubCommands() {
 		root := c.Root().Name()
 		p.WriteString("\n")

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
@@ -67,7 +68,7 @@ const atFlagMargin = 5 * time.Minute
 
 func (p *periodFlags) register(c *cobra.Command) {
 	c.Flags().Var(&p.at, "at",
-		"include only the ten minutes around `TIME`, such as 1h (ago), 03:15 or \"2026-12-24 03:15\"")
+		"include only the "+render.InWords(2*atFlagMargin)+" around `TIME`, such as 1h (ago), 03:15 or \"2026-12-24 03:15\"")
 	c.Flags().Var(&p.since, "since",
 		"include only the period after `TIME`, such as 1h (ago), 03:15 or \"2026-12-24 03:15\"")
 	c.Flags().Var(&p.until, "until",

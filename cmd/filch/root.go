@@ -72,16 +72,16 @@ func (c *errorTrackingWriter) Write(p []byte) (int, error) {
 
 const rootHelp = `filch runs many commands in parallel, on this machine or across a cluster.
 
-  filch run gzip -9k {} ::: *.log    # one command for each file
-  find . -name '*.png' | filch run 'convert {} {.}.jpg'
-  filch run -k --tag 'ping -c1 {} | tail -1' :::: hosts
+  filch run gzip -9k {} ::: *.log            # one command for each file
+  filch add pc2 pc3                          # add machines over ssh
+  filch run --carry ./fit.py ::: *.csv       # run on all, with your files
+  filch submit --carry ./simulate ::: 1 2 3  # run as a background job
 
-On one machine, filch needs no setup. "filch run" uses the syntax of GNU parallel, which "filch help run"
-explains.
+On one machine, filch needs no setup. With --carry, commands on other machines use your programs and files, so nothing
+has to be installed there. "filch help run" explains the syntax, which is that of GNU parallel.
 
-To use several machines, run "filch add HOST", which starts a node on each machine. A node is a filch process that
-shares work with the other nodes of its cluster. A task is one command, and a job is a set of tasks that you submit
-together.`
+A node is a filch process that shares work with the other nodes of its cluster. A task is one command, and a job is a
+set of tasks that you submit together.`
 
 // newRootCmd returns the root command with all verbs. If args begins with "run" or "exec", it adds only that verb,
 // because defining the flags of all other verbs would take a tenth of the time of a short run.

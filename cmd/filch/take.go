@@ -10,6 +10,8 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/cmd/filch/internal/selector"
+	"github.com/filchsched/filch/node/copies/quorum"
+	"github.com/filchsched/filch/node/copies/succession"
 )
 
 // newTakeCmd returns the command "filch take".
@@ -25,14 +27,14 @@ func newTakeCmd() *cobra.Command {
 		Long: `Take over a job whose home node, the node that stored it, is permanently lost. This machine's node
 becomes the new home node. The job must have been submitted with --copies.
 
-A job with two or more replicas moves by itself after a minute (see "filch submit --takeover-after"), so you need
+A job with two or more replicas moves by itself after ` + render.InWords(succession.DefaultDelay) + ` (see "filch submit --takeover-after"), so you need
 this command only to act sooner, to choose the node, or to use --force. If the job has already moved, filch prints
 its new ID and succeeds.
 
 JOB is the job's full ID, or its home node and short ID, as in server/3.7. You can also write NODE/NAME, which
 selects that node's newest replicated job with that name.
 
-Finished tasks keep their outcomes. The remaining tasks start after 20 seconds, so that any commands that the old
+Finished tasks keep their outcomes. The remaining tasks start after ` + render.InWords(quorum.Wait) + `, so that any commands that the old
 home node started have time to stop. filch prints a new ID for the job, but the old ID still works.
 If the old home node returns, it gives up the job.
 

@@ -6,16 +6,20 @@ import (
 	"io"
 	"log/slog"
 	"path/filepath"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/cmd/filch/internal/wiring"
+	"github.com/filchsched/filch/internal/defaults"
 	"github.com/filchsched/filch/node"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/doctor"
+	"github.com/filchsched/filch/node/home"
 )
 
 // upOptions holds the flags of "filch up". Node settings stay unparsed until they are merged with the environment and
@@ -53,8 +57,9 @@ var nodeSettingFlags = [...]struct{ name, help string }{
 			"node's own jobs, it gets half of the cores if N is 0 (the default), and a quarter if N is 5; " +
 			"a positive N also makes their commands yield the CPU and the disk to other programs on this machine"},
 	{"lend-while",
-		"run the shell command `COMMAND` every 2 seconds, and work for other nodes only while it succeeds; " +
-			"otherwise their commands are frozen, and go back to their home nodes after 30 seconds"},
+		"run the shell command `COMMAND` every " + render.InWords(defaults.LendCheckInterval) + ", and work for other nodes only " +
+			"while it succeeds; otherwise their commands are frozen, and go back to their home nodes after " +
+			render.InWords(defaults.LendHandBackDelay)},
 	{"share",
 		"set the fair-share weight of a tenant (a person, group or project), given as `TENANT=WEIGHT`, such as " +
 			"lab=3 or peers=0.5; you can add a minimum and a maximum amount of a resource, as in " +
@@ -78,11 +83,11 @@ var nodeSettingFlags = [...]struct{ name, help string }{
 			"this node with both --carry and --home (default: a quarter of the disk)"},
 	{"outputs",
 		"use at most `SIZE` of disk space, such as 50G, for the output of submitted jobs (default: a tenth of the disk, " +
-			"but at most 10G)"},
+			"but at most " + strconv.Itoa(defaults.MaxOutputBytes>>30) + "G)"},
 	{"remember",
-		"delete finished jobs and their output after `TIME`, such as 7d or 12h (default: keep the latest 4096 " +
-			"finished jobs)"},
-	{"drain-timeout", "allow `TIME` for a graceful shutdown, during which running tasks can finish (default 10s)"},
+		"delete finished jobs and their output after `TIME`, such as 7d or 12h (default: keep the latest " +
+			strconv.Itoa(home.MaxFinished) + " finished jobs)"},
+	{"drain-timeout", "allow `TIME` for a graceful shutdown, during which running tasks can finish (default " + node.DefaultDrainTimeout.String() + ")"},
 }
 
 func (o *upOptions) register(c *cobra.Command) {

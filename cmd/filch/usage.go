@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/internal/defaults"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/history"
 )
@@ -28,7 +30,7 @@ func newUsageCmd() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "usage [flags]",
 		Short: "Report the core-hours and GPU-hours of each tenant",
-		Long: `Report how many core-hours and GPU-hours each tenant has used in the last 30 days. A tenant is the
+		Long: `Report how many core-hours and GPU-hours each tenant has used in the last ` + strconv.Itoa(defaults.UsageDays) + ` days. A tenant is the
 person, group or project that a job names with --as. Days begin at midnight UTC, and failed attempts count too.
 
 The row named "-" counts the jobs that were submitted without a tenant. All private jobs are combined into one row.
@@ -63,7 +65,7 @@ prints the node's name.`,
 	output.Register(c)
 	owner.register(c)
 	c.Flags().Var(&month, "month",
-		"report on `MONTH`, such as 2026-11, instead of the last 30 days; nodes keep their totals for 62 days")
+		fmt.Sprintf("report on `MONTH`, such as 2026-11, instead of the last %d days; nodes keep their totals for %d days", defaults.UsageDays, history.Days))
 	c.Flags().StringSliceVar(&by, "by", []string{"tenant"},
 		"group the rows by these `FIELDS`: tenant, user, or tenant,user")
 	cli.CompleteWords(c, map[string][]string{"month": nil, "by": {"tenant", "user", "tenant,user"}})

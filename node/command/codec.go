@@ -263,7 +263,7 @@ func (r *Result) code(c *pack.Coder) {
 	if c.Reading || wire.CauseFields(&r.Reason) > 0 {
 		later = wire.CauseCode(c, &r.Reason, later)
 	}
-	if later >= noticeFields {
+	if later >= noticeFields && (!c.Reading || pack.HeadOf(c.B).Kind == pack.String) {
 		c.Text(&r.Notice, maxNameBytes)
 		later -= noticeFields
 	}

@@ -16,6 +16,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/filchsched/filch/internal/defaults"
 )
 
 // A JobBackend is the part of a node that manages jobs. IDs are in the form that users see.
@@ -68,10 +70,10 @@ type JobBackend interface {
 
 // Limits of jobs in the API.
 const (
-	maxSubmissionBytes   = 256 << 20        // longest accepted submission, in bytes: enough for a million short commands
-	submitTimeout        = 2 * time.Minute  // timeout for a submission to arrive
-	maxJobWaitPerRequest = 25 * time.Second // longest wait for a job; the client then repeats the request
-	maxPageSize          = 1000             // tasks in one response about a job
+	maxSubmissionBytes   = 256 << 20           // longest accepted submission, in bytes: enough for a million short commands
+	submitTimeout        = 2 * time.Minute     // timeout for a submission to arrive
+	maxJobWaitPerRequest = defaults.MaxJobWait // longest wait for a job; the client then repeats the request
+	maxPageSize          = 1000                // tasks in one response about a job
 	defaultPageSize      = 100
 	// maxConcurrentRuns limits concurrent runs, so that connections remain for other requests. Each run may open a few more
 	// connections for its files.

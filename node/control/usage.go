@@ -8,6 +8,8 @@ import (
 	"net/url"
 	"slices"
 	"time"
+
+	"github.com/filchsched/filch/internal/defaults"
 )
 
 // This file sums up the resources that tenants and users have held. Each node keeps daily totals of the tasks it
@@ -15,7 +17,7 @@ import (
 
 const (
 	usagePath     = "/" + Version + "/usage"
-	defaultDays   = 30
+	defaultDays   = defaults.UsageDays
 	maxUsageBytes = 8 << 20 // longest accepted usage response of a member, in bytes
 	// Querying a large cluster is expensive, so responses are cached for usageTTLPerMember per member, within these
 	// bounds.

@@ -171,7 +171,7 @@ func (s *jobStore) findLostJobs(here map[uint64]LostJob, forgotten map[uint64]bo
 	}
 	for _, j := range lost {
 		s.Warn("a submitted job is lost", fmt.Errorf("job %v (%s), submitted at %v, has disappeared from the journal: submit it again",
-			core.JobID{Home: s.Home, Seq: j.Seq}, cmp.Or(j.Title, j.Runs), j.Submitted.Format(time.DateTime)))
+			core.JobID{Home: s.Home, Seq: j.Seq}, cmp.Or(j.Title, j.Runs), j.Submitted.Format(time.DateTime+" MST")))
 	}
 	return lost
 }

@@ -37,8 +37,19 @@ func limitError(what string, got, most int) error {
 	return fmt.Errorf("%w: %s: %d (the limit is %d)", ErrTooMany, what, got, most)
 }
 
+// ErrTooLarge is wrapped, together with ErrTooMany, by the errors for a request that exceeds a limit all by itself. Waiting
+// for other jobs cannot help such a request.
+var ErrTooLarge = errors.New("the request is too large")
+
+// A sizeError is a limitError that wraps ErrTooLarge.
+type sizeError struct{ error }
+
+func (e sizeError) Unwrap() []error { return []error{e.error, ErrTooLarge} }
+
 // TooLong returns the error for an argument of n bytes that exceeds MaxArgument.
-func TooLong(n int) error { return limitError("bytes of an encoded argument", n, MaxArgument) }
+func TooLong(n int) error {
+	return sizeError{limitError("bytes of an encoded argument", n, MaxArgument)}
+}
 
 // clipReason truncates a failure reason to maxReasonLen bytes.
 func clipReason(s string) string { return task.Clip(s, maxReasonLen) }

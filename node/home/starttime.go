@@ -25,7 +25,7 @@ func (j *Job) Begins() time.Time {
 // notBeforeReason returns a message that the job is waiting for its start time, or "" if it is not.
 func (j *Job) notBeforeReason() string {
 	if at := j.Begins(); !at.IsZero() {
-		return "its tasks start at " + at.Format("2006-01-02 15:04:05") + " or later"
+		return "its tasks start at " + at.Format("2006-01-02 15:04:05 MST") + " or later"
 	}
 	return ""
 }

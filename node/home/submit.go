@@ -47,7 +47,7 @@ func (t *Table) Submit(ctx context.Context, s Submission) (*Job, error) {
 	case n == 0:
 		return nil, errors.New("a job needs at least one task")
 	case n > MaxTasks:
-		return nil, limitError("tasks of one job", n, MaxTasks)
+		return nil, sizeError{limitError("tasks of one job", n, MaxTasks)}
 	case s.Terms.Name == "" || s.Terms.Kind == "":
 		return nil, errors.New("a job needs a name and a task kind (command or function)")
 	}
@@ -60,7 +60,7 @@ func (t *Table) Submit(ctx context.Context, s Submission) (*Job, error) {
 	}
 	for i, b := range s.Bodies {
 		if len(b) > MaxBody {
-			return nil, fmt.Errorf("task %d: %w", i, limitError("bytes of arguments", len(b), MaxBody))
+			return nil, fmt.Errorf("task %d: %w", i, sizeError{limitError("bytes of arguments", len(b), MaxBody)})
 		}
 	}
 	if err := t.deps.check(&s); err != nil {
@@ -191,7 +191,11 @@ func (t *Table) reserveRoom(j *Job) error {
 	case t.numTasks+j.N > MaxAllTasks:
 		return limitError("tasks of all jobs", t.numTasks+j.N, MaxAllTasks)
 	case t.bodyBytes+j.size > MaxAllBodies:
-		return limitError("bytes of all jobs' arguments", int(t.bodyBytes+j.size), MaxAllBodies)
+		err := limitError("bytes of all jobs' arguments", int(t.bodyBytes+j.size), MaxAllBodies)
+		if j.size > MaxAllBodies {
+			return sizeError{err}
+		}
+		return err
 	}
 	t.numUnlisted++
 	t.numTasks += j.N

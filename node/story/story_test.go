@@ -33,9 +33,9 @@ func TestAnAccountForPeople(t *testing.T) {
 	a := []control.Account{Of("H", &told, clock), {ByID: "A", Events: []control.Incident{}, Holders: []control.Holder{{NodeID: "A", Attempt: 7, State: "running", LentTo: "B"}}}, {ByID: "C"}}
 	Name(a, strings.ToLower)
 	want := []string{
-		"09:59:00.000 sent to a (tasks 0-3) because it had spare capacity; expected to start in 51ms (queue 50ms, transfer 1ms) instead of 2s without moving; " +
+		"09:59:00.000 UTC sent to a (tasks 0-3) because it had spare capacity; expected to start in 51ms (queue 50ms, transfer 1ms) instead of 2s without moving; " +
 			"estimated run time 1s, plus 2ms to return the result (distance: rack, load data 3s old)",
-		"09:59:59.000 finished on b: failed, exit 3",
+		"09:59:59.000 UTC finished on b: failed, exit 3",
 		"the task has finished, and its outcome is recorded",
 		"1 attempt failed",
 		"c did not take tasks of this job (12 times): the node lacks a required label",
@@ -76,11 +76,11 @@ func TestTermsOfTheSchedulerAreTranslated(t *testing.T) {
 	}
 	want := []string{
 		"the node no longer stores 1 older event of the job",
-		"10:00:00.000 handed back by n1: cordoned",
-		"10:00:00.000 lost on n1",
-		"10:00:00.000 stopped on n1: its gang starts again",
-		"10:00:00.000 rejected by n1: the command needs something that only the submitting machine has: .env",
-		"10:00:00.000 teleported to n1: a later release",
+		"10:00:00.000 UTC handed back by n1: cordoned",
+		"10:00:00.000 UTC lost on n1",
+		"10:00:00.000 UTC stopped on n1: its gang starts again",
+		"10:00:00.000 UTC rejected by n1: the command needs something that only the submitting machine has: .env",
+		"10:00:00.000 UTC teleported to n1: a later release",
 		"the task is queued on its home node",
 		"filch lost 2 attempts because the node running the task stopped or became unreachable",
 		"1 attempt could not start, which does not count against --retries",

@@ -130,7 +130,7 @@ func formatEvent(e *control.Incident) string {
 		// No type will do, because the API of every release has the kind of an end only as the first word of this field.
 		what, why = endReasonPhrases[first], rest
 	}
-	text := e.Time.Format("15:04:05.000 ") + what
+	text := e.Time.Format("15:04:05.000 MST ") + what
 	if e.Node != "" {
 		text += " " + e.Node
 	}

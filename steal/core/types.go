@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/defaults"
 )
 
 // A PeerID identifies a process in the cluster. It stays valid for as long as the process keeps its identity on disk; a
@@ -147,9 +148,7 @@ func (t *Terms) forbidsDuplicates() bool { return t.needsFencing() && !t.Idempot
 // mayRunTwice reports whether a task may get a second attempt only to finish sooner.
 func (t *Terms) mayRunTwice() bool { return t.Kind == task.KindFunc || t.Idempotent }
 
-// defaultCrashLimit is how often a started task may be lost with its node before it fails. HyperQueue has the same
-// default.
-const defaultCrashLimit = 5
+const defaultCrashLimit = defaults.CrashLimit
 
 func (t *Terms) crashLimit() uint8 {
 	if t.CrashLimit == 0 {

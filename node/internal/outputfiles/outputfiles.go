@@ -29,6 +29,7 @@ import (
 
 	"github.com/filchsched/filch/exec/durable"
 	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/internal/defaults"
 	"github.com/filchsched/filch/node/internal/diskprobe"
 	"github.com/filchsched/filch/node/store"
 )
@@ -37,7 +38,7 @@ const (
 	// MinLimit is the lowest limit of a Store, in bytes.
 	MinLimit = 1 << 20
 	// maxDefaultLimit caps the default limit, which is a tenth of the disk.
-	maxDefaultLimit = 10 << 30
+	maxDefaultLimit = defaults.MaxOutputBytes
 	// maxStream limits one stream, so that both streams of a task fit into the transfer buffers of package steal.
 	maxStream = 2 << 30
 	// maxDiskMargin caps the free disk space, a twentieth of the disk, that long streams leave for the journal.

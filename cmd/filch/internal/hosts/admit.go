@@ -60,7 +60,7 @@ that is already in the cluster, and then run "filch up --ask" on the new machine
 The new machine prints three words, which you type into "filch admit". The words prove that no third machine is
 intercepting the connection, so take them only from the new machine's screen or from the person in front of it.
 
-filch accepts requests only while this command is running. A request expires after two minutes.`,
+filch accepts requests only while this command is running. A request expires after ` + render.InWords(joinRequestTimeout) + `.`,
 		Args: cli.NoArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
 			client, err := local.Find(cli.ContextOf(c))

@@ -173,3 +173,15 @@ func PercentCell(share float64, width int, t Style) Cell {
 	}
 	return Cell{fmt.Sprintf("%s %3.0f%%", Gauge(share, width, t), 100*share), share}
 }
+
+// InWords formats a whole number of seconds for a sentence, as in "a minute" or "30 seconds".
+func InWords(d time.Duration) string {
+	count, unit := d/time.Second, "second"
+	if d%time.Minute == 0 {
+		count, unit = d/time.Minute, "minute"
+	}
+	if count == 1 {
+		return "a " + unit
+	}
+	return fmt.Sprintf("%d %ss", count, unit)
+}

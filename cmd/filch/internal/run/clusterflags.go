@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/internal/defaults"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/fit"
 	"github.com/filchsched/filch/steal/core"
@@ -21,11 +22,10 @@ import (
 // connection is lost.
 type clusterOptions struct {
 	jobOptions
-	maxLevel     string
-	cutOffAction string
-	crashLimit   int
-	join         []string
-	joinFile     string
+	maxLevel   string
+	crashLimit int
+	join       []string
+	joinFile   string
 }
 
 // Values of --max-level and --cut-off.
@@ -44,12 +44,9 @@ func (o *clusterOptions) register(c *cobra.Command) {
 		"set the environment variable `NAME=VALUE` for the commands; NAME alone copies the value from your "+
 			"environment, which commands do not inherit under --anywhere; may be repeated")
 	o.registerMaxLevel(f)
-	f.StringVar(&o.cutOffAction, "cut-off", cutOffStop,
-		"choose what a node does with your commands if it loses contact with this machine: the `ACTION` \"stop\" "+
-			"terminates them, and \"keep\" lets them finish, at the risk that they run twice")
 	f.IntVar(&o.crashLimit, "crash-limit", 0,
 		"stop restarting a command, and count it as failed, once `N` nodes have crashed or disconnected while "+
-			"running it (default 5)")
+			fmt.Sprintf("running it (default %d)", defaults.CrashLimit))
 	f.StringArrayVar(&o.join, "join", nil,
 		"join a cluster for this run only, using the join `STRING`; other users can see it in the process list, so "+
 			"prefer --join-file or $FILCH_JOIN; may be repeated")
@@ -74,8 +71,6 @@ func (o *clusterOptions) check(isSet func(string) bool) error {
 		return fmt.Errorf("--crash-limit: %d is not between 1 and %d", o.crashLimit, math.MaxUint8)
 	case !slices.Contains([]string{"", levelHost, levelRack, levelZone, levelRemote}, o.maxLevel):
 		return fmt.Errorf("--max-level: %q is not a level: give host, rack, zone or remote", o.maxLevel)
-	case !slices.Contains([]string{"", cutOffStop, cutOffKeep}, o.cutOffAction):
-		return fmt.Errorf("--cut-off: %q is neither stop nor keep", o.cutOffAction)
 	case o.files.carriesFiles() && o.anywhere:
 		return errors.New("--carry and --anywhere cannot be used together: --carry sends this directory's files to other nodes, and --anywhere sends none")
 	case o.hasJoinFlag() && (isSet("socket") || isSet("data-dir")):

@@ -218,7 +218,7 @@ func (o *execOptions) toRunOptions() *runOptions {
 	r.literal, r.jobName, r.halt = true, "exec", "now,fail=1"
 	r.input.pack.maxArgs, r.descriptors = 0, o.descriptors
 	r.job.jobOptions, r.job.maxLevel = o.jobOptions, o.maxLevel
-	r.job.retries, r.job.files.carry = 1, true
+	r.job.retries, r.job.cutOffAction, r.job.files.carry = 1, cutOffStop, true
 	r.explicit = func(name string) bool {
 		return name == "nice" && o.demands.Nice != 0 || name == "max-level" && o.files.explicit.has(name)
 	}

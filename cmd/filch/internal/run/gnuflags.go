@@ -217,8 +217,8 @@ var optionalValueFlags = map[string]struct{ name, value string }{
 
 // normalizeGNUArgs rewrites a GNU parallel command line for "filch run". It returns the flags in out, with bundled and
 // abbreviated flags spelled out as --name or --name=value. It returns the command and everything after it in words.
-// Flags that only "filch run" has are passed through; lookupRunFlag reports whether a name is such a flag and whether
-// it takes a value.
+// Flags that only "filch run" has are passed through, even if they could be abbreviations, as --on is for --onall.
+// lookupRunFlag reports whether a name is a flag of "filch run", and whether it takes a value.
 func normalizeGNUArgs(args []string, lookupRunFlag func(name string) (known, value bool)) (out, words []string, err error) {
 	names := gnuFlagsByName(false)
 	// These long flags have optional values, like -e, -l and -i, and unlike -E, -L and -I.
@@ -240,14 +240,16 @@ func normalizeGNUArgs(args []string, lookupRunFlag func(name string) (known, val
 			continue
 		}
 		given, value, hasValue := strings.Cut(arg[2:], "=")
+		_, isGNUName := names[given]
+		if isRunFlag, takesValue := lookupRunFlag(given); isRunFlag && !isGNUName {
+			out = append(out, arg)
+			if takesValue && !hasValue && len(args) > 0 {
+				out, args = append(out, args[0]), args[1:]
+			}
+			continue
+		}
 		flag, err := lookupLongFlag(names, given)
 		if err != nil {
-			if known, wants := lookupRunFlag(given); known {
-				if out = append(out, arg); wants && !hasValue && len(args) > 0 {
-					out, args = append(out, args[0]), args[1:]
-				}
-				continue
-			}
 			return nil, nil, err
 		}
 		if flag.valueKind == '=' && !hasValue {

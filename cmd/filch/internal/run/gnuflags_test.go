@@ -1,6 +1,9 @@
 package run
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 // TestEachFlagOfParallelIsKnown checks that "filch run" either has each flag of GNU parallel or offers advice for it.
 // The exception is -o, which has another meaning in filch.
@@ -21,6 +24,21 @@ func TestEachFlagOfParallelIsKnown(t *testing.T) {
 	for name, like := range adviceKeyByFlag {
 		if _, ok := gnuFlagsByName(true)[name]; !ok || unsupportedFlagAdvice[like] == "" {
 			t.Errorf("%s: %s", name, like)
+		}
+	}
+}
+
+// The full name of a flag of filch is never taken for an abbreviation of one of GNU parallel's.
+func TestFilchsFlagsAreNotAbbreviations(t *testing.T) {
+	for line, want := range map[string]string{
+		"--on n2 echo":      "--on n2 -- echo",
+		"--show /data echo": "--show /data -- echo",
+		"--ona echo":        "--onall -- echo",
+		"--keep echo":       "--keep-order -- echo",
+	} {
+		args, err := prependProfiles(newRunCmdForDialect(gnuDialect), strings.Fields("--plain "+line))
+		if got := strings.Join(args, " "); err != nil || got != "--plain "+want {
+			t.Errorf("parallel %s: got %q, %v, want %q", line, got, err, want)
 		}
 	}
 }

@@ -141,7 +141,7 @@ func (o *inputOptions) advancedFlags() (names []string) {
 	f := pflag.NewFlagSet("", pflag.ContinueOnError)
 	new(inputOptions).register(f)
 	f.VisitAll(func(f *pflag.Flag) {
-		if !slices.Contains([]string{"arg-file", "null", "max-args", "quote", "colsep", "header", "no-run-if-empty"}, f.Name) {
+		if !slices.Contains([]string{"arg-file", "null", "max-args", "quote", "colsep", "csv", "header", "no-run-if-empty"}, f.Name) {
 			names = append(names, f.Name)
 		}
 	})

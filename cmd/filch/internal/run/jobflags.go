@@ -32,7 +32,7 @@ type jobOptions struct {
 	cores, mem             string // short forms of --need
 	retries, gangSize      int
 	home, timeout, workdir string
-	startAt                string
+	startAt, cutOffAction  string
 	env                    []string
 	anywhere, private, pin bool
 }
@@ -105,6 +105,9 @@ func (o *jobOptions) register(f *pflag.FlagSet, detached string) {
 	f.BoolVar(&o.demands.Idempotent, "idempotent", false,
 		"declare that a command is safe to run twice at the same time, and to stop halfway, so that filch can repeat it on a faster "+
 			"node, or restart it without waiting until the first copy is known to have stopped")
+	f.StringVar(&o.cutOffAction, "cut-off", cutOffStop,
+		"choose what a node does with your commands if it loses contact with the job's home node: the `ACTION` \"stop\" "+
+			"terminates them, and \"keep\" lets them finish, at the risk that they run twice")
 	f.BoolVar(&o.private, "private", false,
 		"hide the job's commands and output from other users and from listings on other nodes, leaving only its "+
 			"name and task counts visible; nodes that run a command still see it")
@@ -115,7 +118,7 @@ func (o *jobOptions) registerCompletions(c *cobra.Command) {
 	cli.CompleteWords(c, map[string][]string{
 		"cores": nil, "mem": {autoMemory, "500M", "1G", "2G", "4G"}, "need": {"gpu=1"}, "require": nil, "as": nil,
 		"yield": {"beside", "freeze", "requeue"}, "prefer": nil, "spread": {"rack", "zone"}, "rate": nil, "gang": nil,
-		"at": nil, "max-running": nil, "nice": nil, "retries": nil, "env": nil,
+		"at": nil, "max-running": nil, "nice": nil, "retries": nil, "env": nil, "cut-off": {cutOffStop, cutOffKeep},
 	})
 	for _, name := range []string{"on", "avoid"} {
 		cli.CompleteFlag(c, name, o.node.CompleteNodes(0))
@@ -129,6 +132,9 @@ func (o *jobOptions) registerCompletions(c *cobra.Command) {
 // parseDemands returns the job's requirements, both as demands for the control API and as terms for the scheduler. Node
 // names are not yet resolved in the terms.
 func (o *jobOptions) parseDemands() (d control.Demands, t core.Terms, err error) {
+	if !slices.Contains([]string{"", cutOffStop, cutOffKeep}, o.cutOffAction) {
+		return d, t, fmt.Errorf("--cut-off: %q is neither stop nor keep", o.cutOffAction)
+	}
 	d, d.Needs = o.demands, nil
 	if o.cores != "" {
 		d.Needs = append(d.Needs, task.Cores+"="+o.cores)

@@ -14,10 +14,11 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
-const runLong = `Run a command once for each input, as many at a time as you have CPUs. If a node is running on
-this machine, filch can also use the rest of the cluster.
+const runLong = `Run a command once for each input, as many at a time as you have CPUs. With --carry, the commands also
+run on the machines that you have added with "filch add", and use your programs and files there.
 
   filch run gzip -9k {} ::: *.log
+  filch run --carry python3 fit.py {} ::: data/*.csv
   find . -name '*.png' -print0 | filch run -0 convert {} {.}.jpg
   filch run 'wc -l < {}' :::: list-of-files
   filch run echo {1}-{2} ::: a b ::: 1 2 3
@@ -44,14 +45,9 @@ is printed in one piece when the command finishes.
 
 These flags help when commands can fail:
 
-  --dry-run                 print the commands without running them
   --halt now,fail=1         stop at the first failure
   --retries 3 --timeout 1m  try up to three times, for a minute each time
   --joblog log --resume     keep a log, and skip the tasks that it lists
-
-With --detach, filch submits the commands to this machine's node (see "filch up") and prints a job ID. The job
-continues when you close the terminal, and resumes after the node restarts. Follow it with "filch attach", "filch
-logs" or "filch wait", and stop it with "filch cancel".
 
 After the first Ctrl-C, filch starts no more commands and waits for the running commands. A second Ctrl-C
 terminates them.

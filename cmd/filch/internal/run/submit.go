@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"path/filepath"
+	"strconv"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -18,6 +20,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/shell"
 	"github.com/filchsched/filch/cmd/filch/internal/wiring"
 	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/internal/defaults"
 	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/control"
@@ -25,7 +28,7 @@ import (
 	"github.com/filchsched/filch/node/fit"
 )
 
-const submitLong = `Submit commands to this machine's node as a background job, print the job's ID and return
+var submitLong = `Submit commands to this machine's node as a background job, print the job's ID and return
 immediately. The node runs the commands, shares them with idle nodes, and records how each command ended. Pass the
 ID to "filch logs", "filch wait", "filch jobs" or "filch cancel".
 
@@ -40,10 +43,13 @@ use --carry to send your files and copy the changes back, or use --anywhere if t
 The node that stores the job is called its home node. Once the ID is printed, the job is on disk and survives a
 restart of that node. To let the job continue while this machine is off, choose another home node with --home NODE,
 or let filch choose with --home auto. If that node lacks your directory, --home implies --carry. To let the job
-survive the permanent loss of its home node, use --copies 2: another node then takes the job over after a minute.
+survive the permanent loss of its home node, use --copies 2: another node then takes the job over after ` + render.InWords(succession.DefaultDelay) + `.
 
 With --file, filch reads groups of tasks and their dependencies from a job file, and submits each group as a
 separate job. Other flags on the command line apply to all groups.`
+
+// maxSubmittedTries is the highest value of --retries, because the scheduler counts a task's retries in a byte.
+const maxSubmittedTries = math.MaxUint8 + 1
 
 // submitOptions are the flags of "filch submit".
 type submitOptions struct {
@@ -53,7 +59,7 @@ type submitOptions struct {
 	results       cli.NonEmptyString
 	replicas      int
 	takeoverAfter string
-	keepIfCutOff  bool
+	keepIfCutOff  bool // the value of --keep, an earlier name for --cut-off keep
 
 	// taskPerInput is set by "filch run --detach". The job then always has one task per input, and reads the inputs
 	// from standard input if no other source is given.
@@ -98,11 +104,11 @@ func (o *submitOptions) register(c *cobra.Command) {
 		"keep replicas of the job on `N` other nodes, so that another node can take it over; with 2, the job "+
 			"survives the loss of any one node")
 	f.StringVar(&o.takeoverAfter, "takeover-after", "",
-		"with --copies 2 or more, move the job when its home node has been unreachable for `TIME` instead of a minute; "+
-			"with \"never\", the job waits for \"filch take\"")
+		"with --copies 2 or more, move the job when its home node has been unreachable for `TIME` instead of "+
+			render.InWords(succession.DefaultDelay)+"; with \"never\", the job waits for \"filch take\"")
 	f.Var(&o.results, "results",
 		"also write each task's output to the files stdout and stderr in its own directory below `DIR`, as \"filch run\" does")
-	f.IntVar(&o.retries, "retries", 1, "try each command up to `N` times in total until it succeeds, from 1 to 256")
+	f.IntVar(&o.retries, "retries", 1, "try each command up to `N` times in total until it succeeds, from 1 to "+strconv.Itoa(maxSubmittedTries))
 	f.StringVar(&o.timeout, "timeout", "",
 		"terminate a command that runs longer than `TIME`, such as 10 (seconds), 1m30s or 2h")
 	o.jobOptions.register(f, "")
@@ -110,9 +116,8 @@ func (o *submitOptions) register(c *cobra.Command) {
 		"with --anywhere, set the environment variable `NAME=VALUE` for the commands; NAME alone copies the value "+
 			"from your environment; may be repeated")
 	f.BoolVar(&o.demands.Local, "local", false, "run all commands on this machine's node")
-	f.BoolVar(&o.keepIfCutOff, "keep", false,
-		"let running commands finish even if their node loses contact with the node that stores the job; such "+
-			"commands may run twice")
+	f.BoolVar(&o.keepIfCutOff, "keep", false, "")
+	f.Lookup("keep").Hidden = true
 	o.input.register(f)
 	for _, name := range o.input.advancedFlags() {
 		f.Lookup(name).Hidden = true
@@ -256,8 +261,8 @@ func (o *submitOptions) submitAll(ctx context.Context, all []control.Submission,
 // commands.
 func (o *submitOptions) baseSubmission() (s control.Submission, err error) {
 	switch {
-	case o.retries < 1 || o.retries > 256:
-		return s, fmt.Errorf("--retries: %d is not between 1 and 256", o.retries)
+	case o.retries < 1 || o.retries > maxSubmittedTries:
+		return s, fmt.Errorf("--retries: %d is not between 1 and %d", o.retries, maxSubmittedTries)
 	case o.replicas < 0:
 		return s, fmt.Errorf("--copies: %d must not be negative", o.replicas)
 	case o.files.carriesFiles() && o.anywhere:
@@ -267,7 +272,7 @@ func (o *submitOptions) baseSubmission() (s control.Submission, err error) {
 	case len(o.env) > 0 && !o.anywhere:
 		return s, errors.New("--env requires --anywhere: without --anywhere, commands already get your whole environment")
 	}
-	s = control.Submission{Anywhere: o.anywhere, Keep: o.keepIfCutOff, Copies: o.replicas, Carry: o.files.carriesFiles(), Show: o.files.showPaths, Private: o.private,
+	s = control.Submission{Anywhere: o.anywhere, Keep: o.keepIfCutOff || o.cutOffAction == cutOffKeep, Copies: o.replicas, Carry: o.files.carriesFiles(), Show: o.files.showPaths, Private: o.private,
 		AutoMemory: o.mem == autoMemory}
 	if s.Demands, _, err = o.parseDemands(); err != nil {
 		return s, err
@@ -426,7 +431,7 @@ var foregroundOnlyFlags = []struct{ flag, instead string }{
 	{"jobs", "use --max-running to limit how many commands run at a time"},
 	{"max-procs", "use --max-running to limit how many commands run at a time"},
 	{"max-level", "use --local, --on, or --require with a label such as rack=r1"},
-	{"crash-limit", "a submitted command fails after 5 nodes have been lost while running it"},
+	{"crash-limit", "a submitted command fails after " + strconv.Itoa(defaults.CrashLimit) + " nodes have been lost while running it"},
 	{"join", "start a node on this machine with \"filch up\""},
 	{"join-file", "start a node on this machine with \"filch up\""},
 }
@@ -442,7 +447,7 @@ func (o *runOptions) detach(ctx context.Context, args []string, std streams) err
 			return fmt.Errorf("--%s cannot be used with %s: %s", f.flag, cause, f.instead)
 		}
 	}
-	s := submitOptions{jobOptions: o.job.jobOptions, input: o.input, results: cli.NonEmptyString(o.print.results), taskPerInput: true, keepIfCutOff: o.job.cutOffAction == cutOffKeep}
+	s := submitOptions{jobOptions: o.job.jobOptions, input: o.input, results: cli.NonEmptyString(o.print.results), taskPerInput: true}
 	if s.cores == "" {
 		s.cores = "1"
 	}

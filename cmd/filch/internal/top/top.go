@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -27,7 +28,7 @@ func NewTopCmd() *cobra.Command {
 		Use:   "top",
 		Short: "Watch the cluster's jobs and nodes in the terminal",
 		Long: `Show the last day's problems, the cluster's jobs and nodes, and the commands that use the most
-memory. The screen refreshes every two seconds. If standard output is not a terminal, filch prints the screen
+memory. The screen refreshes every ` + render.InWords(refreshInterval) + `. If standard output is not a terminal, filch prints the screen
 once. Set NO_COLOR to turn off colours.
 
   arrows  select a row
@@ -38,7 +39,7 @@ once. Set NO_COLOR to turn off colours.
   r       reverse the sort order
   /       search for rows that contain a text
   f       in a list of tasks, filter by state; press again for the next state
-  n       in a list of tasks, show the next 1000 tasks
+  n       in a list of tasks, show the next ` + strconv.Itoa(cli.TasksPerPage) + ` tasks
   x       cancel the selected job
   R       retry the failed tasks of the selected job
   c       cordon or uncordon the selected node

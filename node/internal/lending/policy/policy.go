@@ -15,17 +15,18 @@ package policy
 import (
 	"fmt"
 	"time"
+
+	"github.com/filchsched/filch/internal/defaults"
 )
 
 const (
 	// Interval is the time from one answer to the next start of the hook, and Timeout is the time that the hook has
 	// to answer. Together with the 200 ms that freezing takes, they stay below five seconds.
-	Interval = 2 * time.Second
+	Interval = defaults.LendCheckInterval
 	Timeout  = 2500 * time.Millisecond
 
-	// HandBackAfter is how long commands stay frozen before they go back to their home nodes. A short interruption
-	// loses no work, and a long one delays a job only briefly.
-	HandBackAfter = 30 * time.Second
+	// HandBackAfter is how long commands stay frozen before they go back to their home nodes.
+	HandBackAfter = defaults.LendHandBackDelay
 
 	// reasonInterval limits how often the reason changes while the answer stays "no". Every change is announced to
 	// the whole cluster, and a hook may print something different each time.

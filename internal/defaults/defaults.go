@@ -1,0 +1,23 @@
+// Package defaults holds the constants that both a help text and the code of a lower layer need, so that the two cannot
+// disagree. A constant belongs here only if the command line cannot import the package that uses it.
+//
+// This package is pure and imports only the standard library, so that every layer can use it.
+package defaults
+
+import "time"
+
+const (
+	// CrashLimit is how often a started task may be lost with its node before it fails. HyperQueue has the same default.
+	CrashLimit = 5
+	// LendCheckInterval is the time from one answer of --lend-while to its next start.
+	LendCheckInterval = 2 * time.Second
+	// LendHandBackDelay is how long commands stay frozen before they go back to their home nodes. A short interruption
+	// loses no work, and a long one delays a job only briefly.
+	LendHandBackDelay = 30 * time.Second
+	// MaxOutputBytes caps the default limit on a node's stored output, which is a tenth of the disk.
+	MaxOutputBytes = 10 << 30
+	// UsageDays is the period that "filch usage" covers.
+	UsageDays = 30
+	// MaxJobWait is the longest that one request waits for a job.
+	MaxJobWait = 25 * time.Second
+)
