@@ -191,8 +191,8 @@ type cpuDistances struct {
 // newCPUDistances returns the distances between the machine's CPUs. If all CPUs are equally far apart, stacks do not
 // record their CPU.
 func newCPUDistances(t *machine.Topology, now func(*Ctx) int32) (n cpuDistances) {
-	if len(t.CPUs) < 2 {
-		return cpuDistances{uniform: machine.LevelCore}
+	if len(t.CPUs) < 2 || t.CPUs[0].OS == t.CPUs[1].OS { // an unknown machine has no distinct CPUs
+		return cpuDistances{uniform: machine.LevelHost}
 	}
 	if allEquidistant(t.CPUs) {
 		return cpuDistances{uniform: t.CPUs[0].Distance(t.CPUs[1])}

@@ -116,9 +116,12 @@ func TestNoOrderAmongEqualCPUs(t *testing.T) {
 		if n.currentCPU != nil {
 			t.Errorf("%s: stacks would ask for their CPUs", name)
 		}
-		e := newEngine(t, Config{Workers: 1, Topology: top})
-		if level := (&Ctx{e: e, w: new(worker)}).distance(1); level != machine.LevelHost {
-			t.Errorf("%s: a stack is at level %v", name, level)
+		e, want := newEngine(t, Config{Workers: 1, Topology: top}), machine.LevelHost
+		if name == "one cache" {
+			want = machine.LevelLLC
+		}
+		if level := (&Ctx{e: e, w: new(worker)}).distance(1); level != want {
+			t.Errorf("%s: a stack is at level %v, want %v", name, level, want)
 		}
 	}
 	if newCPUDistances(twoSockets, currentCPU).currentCPU == nil {

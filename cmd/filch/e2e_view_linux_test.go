@@ -103,6 +103,14 @@ func TestACommandSeesItsHome(t *testing.T) {
 			}
 		}
 	}
+	for script, mayRun := range map[string]bool{"sh reads-notes": true, "echo changed >~/notes": false} {
+		c := withoutNodeEnv(filch(t, "run", "--on", "peer", "--allow-read", "~/notes", script+" #", ":::", "1"), "FILCH_SOCKET="+home.socket, "HOME="+user)
+		c.Dir = filepath.Join(project, "src")
+		_, errs, code := finish(t, c)
+		if notes, _ := os.ReadFile(filepath.Join(user, "notes")); (code == 0) != mayRun || string(notes) != "private" {
+			t.Errorf("%q with --allow-read: exit %d, and the file has %q\n%s", script, code, notes, errs)
+		}
+	}
 	for _, text := range []string{"one", "two"} { // in the same file, which no list of its folder shows
 		data := filepath.Join(user, "data")
 		if err := os.WriteFile(data, []byte(text), 0o644); err != nil {
