@@ -418,7 +418,7 @@ func (n *Node) nameOf(id string) string { return n.nameAmongMembers(n.Members(),
 // the same one.
 func (n *Node) nameAmongMembers(all []Member, id string) string {
 	if len(all) > 0 && !slices.ContainsFunc(all, func(m Member) bool { return m.ID == id }) {
-		all = append(slices.Clip(all), Member{ID: id, Name: n.work.recorder.MemberName(id)})
+		all = append(slices.Clip(all), Member{ID: id, Name: n.work.recorder.MemberName(id), Gone: new(time.Time)})
 	}
 	return apiview.MemberName(all, id)
 }

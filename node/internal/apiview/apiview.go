@@ -39,7 +39,8 @@ func MemberName(all []control.Member, id string) string {
 		return id
 	}
 	for k := range all {
-		if k != i && all[k].Name == all[i].Name {
+		isReplaced := all[k].Gone != nil && all[i].Gone == nil // as when a machine was removed and added again
+		if k != i && all[k].Name == all[i].Name && !isReplaced {
 			return id
 		}
 	}
