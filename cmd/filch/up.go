@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log"
 	"log/slog"
 	"maps"
 	"os"
@@ -100,6 +101,10 @@ func runNode(ctx context.Context, o *upOptions, cmd *cobra.Command) error {
 	}
 	startedByUser := !background.IsRemembered()
 	config.Logger = slog.New(slog.NewTextHandler(errs, &slog.HandlerOptions{Level: o.logLevel.level}))
+	// quic-go warns through the standard logger that the UDP buffers of every stock Linux are small. "filch doctor" reports
+	// that, and the variable that turns the warning off would be inherited by commands.
+	log.SetFlags(0)
+	log.SetOutput(slog.NewLogLogger(config.Logger.Handler(), slog.LevelDebug).Writer())
 	ctx, stop := cli.SignalContext(ctx)
 	defer stop()
 	service := detectServiceManager(os.Getenv)

@@ -15,6 +15,7 @@ import (
 	ma "github.com/multiformats/go-multiaddr"
 
 	"github.com/filchsched/filch/gossip/identity"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // overBoth runs a test over QUIC and over TCP.
@@ -209,6 +210,11 @@ func TestAnotherMemberAtTheAddressIsRefused(t *testing.T) {
 		}
 		if n := len(a.swarm.Conns()); n != 0 {
 			t.Errorf("%d connections", n)
+		}
+		// The dialler is a member with an old address, which is no reason for a warning.
+		steady.Until(t, "the handshake has ended", func() bool { return len(b.Stats().Refused) > 0 })
+		if refused := b.Stats().Refused; refused[NotFilch] > 0 {
+			t.Errorf("a member was taken for another program: %v", refused)
 		}
 	})
 }

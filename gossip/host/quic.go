@@ -148,9 +148,14 @@ func reasonOfQUIC(err error) Reason {
 	// A peer that closes during the handshake must send a transport error in place of an application error.
 	var app *quic.ApplicationError
 	var closed *quic.TransportError
-	if errors.As(err, &app) && app.Remote ||
-		errors.As(err, &closed) && closed.Remote && (closed.ErrorCode == quic.ApplicationErrorErrorCode || closed.ErrorCode == quic.NoError) {
+	if errors.As(err, &app) && app.Remote {
 		return Abandoned
+	}
+	// A member sends a TLS alert if it has dialled this address for another node, such as one that was removed.
+	if errors.As(err, &closed) && closed.Remote {
+		if code := closed.ErrorCode; code == quic.ApplicationErrorErrorCode || code == quic.NoError || code.IsCryptoError() {
+			return Abandoned
+		}
 	}
 	return NotFilch
 }

@@ -232,7 +232,8 @@ func (t *tlsTransport) SecureInbound(ctx context.Context, insecure net.Conn, p p
 	}
 	c, err := t.handshake(ctx, tls.Server(insecure, conf), v)
 	if err != nil {
-		if !isConnectionLost(err) {
+		// A member sends an alert if it has dialled this address for another node, such as one that was removed.
+		if !isConnectionLost(err) && !isTLSAlert(err) && ctx.Err() == nil {
 			t.upgrader.markInvalidData(insecure)
 		}
 		if _, refused := v.result(); refused != nil && ctx.Err() == nil {
