@@ -213,7 +213,7 @@ func (a Another) Todo() string {
 	if a.Open {
 		return "select it with --socket or FILCH_SOCKET"
 	}
-	return fmt.Sprintf("run this as %s, or start a node of your own with \"filch up\"", cmp.Or(a.User, "that user"))
+	return fmt.Sprintf("run this with sudo or as %s, or start a node of your own with \"filch up\"", cmp.Or(a.User, "that user"))
 }
 
 // String combines Found and Todo.

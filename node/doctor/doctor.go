@@ -60,7 +60,7 @@ func Examine(ctx context.Context, p Patient) []Finding {
 		all = append(all, judgeCarriedFiles(members)...)
 		all = append(all, judgeJobs(fetchJobs(ctx, p))...)
 	} else {
-		all = append(all, checkPortsAvailable(p.Listen))
+		all = append(all, checkPortsAvailable(p.Listen, hasOtherNode(p.Absent)))
 	}
 	return append(all,
 		checkUDP(),

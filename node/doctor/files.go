@@ -58,7 +58,7 @@ func judgeCarriedFiles(members []control.Member) (all []Finding) {
 	for _, g := range DirectoryModeGroups(members) {
 		f := Finding{"carry", OK, g.String(), ""}
 		if !g.isByDesign {
-			f.Status, f.Do = Warning, "remove that obstacle and restart the node, or install the programs that your commands need on its machine"
+			f.Status, f.Do = Warning, "remove that obstacle and restart the node, which \"filch add HOST\" does, or install the programs that your commands need on its machine"
 		}
 		all = append(all, f)
 	}

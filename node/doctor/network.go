@@ -19,13 +19,17 @@ import (
 // packetTimeout is the timeout for a packet that this machine sends to itself.
 const packetTimeout = time.Second
 
-// checkPortsAvailable checks whether a node could listen at its addresses.
-func checkPortsAvailable(listen []string) Finding {
+// checkPortsAvailable checks whether a node could listen at its addresses. If another node is running on this machine, a
+// port that is in use is expected.
+func checkPortsAvailable(listen []string, hasOtherNode bool) Finding {
 	if len(listen) == 0 {
 		return Finding{"port", Skipped, "no listen address is configured", ""}
 	}
 	for _, l := range listen {
 		if err := CanListen(l); err != nil {
+			if hasOtherNode && errors.Is(err, syscall.EADDRINUSE) {
+				return Finding{"port", Skipped, l + " is in use, probably by the node above; a second node picks another port", ""}
+			}
 			do := "choose another address with --listen"
 			if errors.Is(err, syscall.EADDRINUSE) {
 				do = "the port is in use: let the node pick another port, or choose one with --listen"

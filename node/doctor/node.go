@@ -30,6 +30,12 @@ func checkNode(ctx context.Context, p Patient) (*control.Node, []Finding) {
 	return &n, judgeNode(n)
 }
 
+// hasOtherNode reports whether absent, the reason why the user has no node, names another node on this machine.
+func hasOtherNode(absent error) bool {
+	notRunning, ok := errors.AsType[*control.NotRunningError](absent)
+	return ok && len(notRunning.Others) > 0
+}
+
 // judgeMissingNode reports that the user has no running node, and names any other nodes on this machine.
 func judgeMissingNode(why error) []Finding {
 	var absent *control.NotRunningError

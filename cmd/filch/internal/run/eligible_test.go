@@ -17,7 +17,7 @@ import (
 // and that a shorter run prints none.
 func TestARunNamesTheNodeThatItCannotAsk(t *testing.T) {
 	ann := &control.NotRunningError{Others: []control.Another{{Socket: "/a/control.sock", User: "ann"}}}
-	const says = "filch: commands run on this machine only: a node of user ann is running on this machine; its socket is /a/control.sock: run this as ann, or start a node of your own with \"filch up\"\n"
+	const says = "filch: commands run on this machine only: a node of user ann is running on this machine; its socket is /a/control.sock: run this with sudo or as ann, or start a node of your own with \"filch up\"\n"
 	for _, c := range []struct {
 		strangers *control.NotRunningError
 		lasts     time.Duration
