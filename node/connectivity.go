@@ -35,7 +35,7 @@ func (n *Node) connectivityProblems() (all []string) {
 	var dark, noUDP []string
 	for _, m := range members {
 		switch r, ok := n.network.wire.(reachabilityChecker); {
-		case m.Self || !m.State.Present():
+		case m.Self || !m.State.Present() || n.isTunnelled(m.ID):
 		case ok && r.Unreached(m.ID):
 			dark = append(dark, memberNameOrID(m))
 		case isHost && w.host.PacketsOver(m.ID) == "stream":

@@ -102,6 +102,8 @@ func (n *Node) viewMember(m gossip.Member) Member {
 	}
 	if !m.State.Present() {
 		v.Gone = new(time.Now().Add(-m.Since).Round(time.Second))
+	} else if n.isTunnelled(m.ID) {
+		v.Via = control.ViaSSH
 	}
 	if m.RTT > 0 {
 		seconds := m.RTT.Seconds()

@@ -16,6 +16,7 @@ import (
 	"github.com/filchsched/filch/node/internal/peerapi"
 	"github.com/filchsched/filch/node/internal/rotation"
 	"github.com/filchsched/filch/node/internal/transfer"
+	"github.com/filchsched/filch/node/internal/tunnels"
 )
 
 // membership is the part of *gossip.Cluster that a node uses.
@@ -42,6 +43,7 @@ type network struct {
 	peers    *peerapi.Peers
 	rotation *rotation.Rotator // distributes new secrets of the cluster; nil if the node uses Config.Host
 	joiner   *joiner
+	tunnels  *tunnels.Set // nil unless the node uses filch's own libp2p host
 
 	viewLabels []string // the node's labels that follow from its ability to mount views
 }

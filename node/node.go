@@ -294,6 +294,7 @@ func (n *Node) startAndServe(parent context.Context) (err error) {
 		return err
 	}
 	n.work.startGoroutines(n, begin)
+	n.startTunnels(dir, begin)
 	if err := n.serveControlAPI(dir, begin); err != nil {
 		return err
 	}

@@ -77,7 +77,7 @@ line for each change instead. With --watch --output json, it prints one control 
 				if len(members) > 0 && !strings.Contains(text, members[0].ID) {
 					text += "use \"filch nodes --wide\" for more columns, including addresses and IDs\n"
 				}
-				return text
+				return text + tunnelProblems(ctx, c)
 			})
 		},
 	}
@@ -90,6 +90,18 @@ line for each change instead. With --watch --output json, it prints one control 
 	cmd.Flags().BoolVar(&wide, "wide", false, render.WideHelp)
 	cli.CompleteWords(cmd, map[string][]string{"sort": render.NodeOrders()})
 	return cmd
+}
+
+// tunnelProblems returns a line for each machine that the node cannot reach through ssh at present. The table may not
+// list such a machine at all.
+func tunnelProblems(ctx context.Context, c *control.Client) (lines string) {
+	n, _ := c.Node(ctx) // the table is useful without these lines
+	for _, problem := range n.Problems {
+		if strings.HasPrefix(problem, control.TunnelTopic) {
+			lines += render.Sanitize(problem) + "\n"
+		}
+	}
+	return lines
 }
 
 // writeNodes prints the members as a table or as JSON.

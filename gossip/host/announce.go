@@ -46,7 +46,7 @@ func (h *Host) refreshAddrs() bool {
 // own, and omits addresses that the machine no longer has. libp2p could do the expansion, but its answer may be a
 // minute old. h.refreshMu must be held.
 func (h *Host) currentListenAddrs(own []ownAddr) []ma.Multiaddr {
-	listening := h.swarm.ListenAddresses()
+	listening := h.listenAddrs()
 	if len(listening) == 0 || len(own) == 0 {
 		return listening
 	}

@@ -26,7 +26,11 @@ type counter struct{ atomic.Uint64 }
 // handleConnected is called by libp2p for each admitted connection.
 func (h *Host) handleConnected(_ network.Network, c network.Conn) {
 	h.admittedCount.Add(1)
-	h.conns.add(c, time.Now())
+	if tunnel := (*tunnelConn)(nil); c.As(&tunnel) {
+		tunnel.added <- c // a tunnel stays open when it is idle, because only one side can open it again
+	} else {
+		h.conns.add(c, time.Now())
+	}
 	// Register the peer even without an address, so that its requests to be dialled back are recognised.
 	h.packets.addAddrs(c.RemotePeer(), nil)
 	if c.Stat().Direction != network.DirInbound {
@@ -93,7 +97,14 @@ func (h *Host) usableConns(id peer.ID) []network.Conn {
 	slices.Reverse(all) // the newest first
 	all = slices.DeleteFunc(all, func(c network.Conn) bool { return c.IsClosed() || !h.conns.hasHello(c) })
 	// Prefer the connection that already has streams, so that the peer's other connections can become idle.
-	slices.SortStableFunc(all, func(x, y network.Conn) int { return cmp.Compare(y.Stat().NumStreams, x.Stat().NumStreams) })
+	// Tunnels come last.
+	rank := func(c network.Conn) int {
+		if isTunnel(c) {
+			return -1
+		}
+		return c.Stat().NumStreams
+	}
+	slices.SortStableFunc(all, func(x, y network.Conn) int { return cmp.Compare(rank(y), rank(x)) })
 	return all
 }
 

@@ -39,6 +39,8 @@
 // cluster. With relays, each byte crosses a third node twice. Hole punching works only for UDP and not through every
 // router, and a peer that can dial does not need it.
 //
+// If neither of two nodes can dial the other, the user's ssh can carry their connection (tunnel.go).
+//
 // # Parts of libp2p that are not used
 //
 // The host is assembled from libp2p's parts (swarm, upgrader, yamux, quicreuse) instead of by libp2p.New, which would
@@ -52,6 +54,7 @@
 //	admission.go     membership certificates in handshakes; counting and logging refusals
 //	limits.go        limits on pending handshakes and on datagram rates
 //	tcp.go, quic.go  the two transports
+//	tunnel.go        connections that ssh carries
 //	hello.go         the first exchange on a connection
 //	packets.go       sending and receiving packets
 //	packetpath.go    the choice between UDP and a stream for each peer

@@ -61,6 +61,7 @@ type Host struct {
 	swarm     *swarm.Swarm
 	blankHost *blankhost.BlankHost
 	quicConns *quicreuse.ConnManager
+	tunnels   *tunnelTransport
 	peerstore peerstore.Peerstore
 	discovery *mdnsDiscovery
 	ctx       context.Context
@@ -162,7 +163,7 @@ func (h *Host) buildLibp2p() error {
 	h.swarm.Notify(&network.NotifyBundle{ConnectedF: h.handleConnected, DisconnectedF: h.handleDisconnected})
 	h.Handle(helloProtocol, h.serveHello)
 	h.Handle(packetProtocol, h.packetReaders.serve)
-	return nil
+	return h.startTunnels()
 }
 
 func (h *Host) addQUIC() error {
@@ -217,7 +218,7 @@ func (h *Host) startListening(endpoints []endpoint) error {
 
 // shareQUICSockets lets packets use each UDP socket on which QUIC listens. It skips sockets that are already shared.
 func (h *Host) shareQUICSockets() error {
-	listening := h.swarm.ListenAddresses()
+	listening := h.listenAddrs()
 	h.observedAddrs.setListenPorts(listening)
 	for _, a := range listening {
 		if !quicAddress.Matches(a) {

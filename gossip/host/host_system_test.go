@@ -74,8 +74,8 @@ func TestPacketsBetweenMembers(t *testing.T) {
 
 func TestDialOnlyHostListensNowhere(t *testing.T) {
 	a, b := start(t, func(c *Config) { c.Listen = nil }), start(t)
-	if len(a.Addrs()) != 0 || len(a.swarm.ListenAddresses()) != 0 {
-		t.Errorf("announced %v, listening on %v", a.Addrs(), a.swarm.ListenAddresses())
+	if len(a.Addrs()) != 0 || len(a.listenAddrs()) != 0 {
+		t.Errorf("announced %v, listening on %v", a.Addrs(), a.listenAddrs())
 	}
 	serveEcho(a)
 	sinkA, sinkB := listenPackets(a, 1), listenPackets(b, 1)

@@ -195,7 +195,7 @@ func (h *Host) listenOnNewAddrs() (more bool) {
 	if err != nil {
 		return false
 	}
-	listening := h.swarm.ListenAddresses()
+	listening := h.listenAddrs()
 	for _, ip := range privateAddrs(own) {
 		if len(listening) >= 2*maxListenAddrs || slices.ContainsFunc(listening, func(a ma.Multiaddr) bool { return ipOf(a) == ip }) {
 			continue

@@ -64,7 +64,7 @@ func TestPortInUseNamesTheAddress(t *testing.T) {
 // Port 0 is one number for all endpoints, on UDP and TCP.
 func TestPortZeroIsOneNumberEverywhere(t *testing.T) {
 	h := start(t, func(c *Config) { c.Listen = []string{"127.0.0.1:0", "127.0.0.2:0", "[::1]:0"} })
-	addrs := h.swarm.ListenAddresses()
+	addrs := h.listenAddrs()
 	if len(addrs) != 6 {
 		t.Fatalf("listening on %v", addrs)
 	}

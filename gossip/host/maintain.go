@@ -10,11 +10,12 @@ import (
 // urgent, and an idle node should sleep.
 const maintenanceInterval = 15 * time.Second
 
-// maintenanceLoop periodically closes idle connections, follows changes of the machine's addresses, and saves the
-// address book, until the host is closed.
+// maintenanceLoop periodically closes idle connections, tries to replace tunnels, follows changes of the machine's
+// addresses, and saves the address book, until the host is closed.
 func (h *Host) maintenanceLoop() {
 	for range again.Every(h.ctx, maintenanceInterval) {
 		h.closeIdleConns()
+		h.dialTunnelledPeers()
 		if fresh := h.listenOnNewAddrs(); h.refreshAddrs() || fresh {
 			h.sockets.clearSourceCache()
 			if h.discovery != nil {

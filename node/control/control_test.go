@@ -29,6 +29,8 @@ func (fake) Cordon(context.Context, Cordoning, time.Duration) (Cordon, error) {
 	return Cordon{}, nil
 }
 
+func (fake) OpenTunnel(context.Context, Tunnel) error         { return nil }
+func (fake) ForgetTunnel(context.Context, Tunnel) error       { return nil }
 func (fake) Meet(context.Context, string, []string) error     { return nil }
 func (fake) Secret(context.Context) (Secret, error)           { return Secret{}, nil }
 func (fake) Rotate(context.Context, Rotation) (Secret, error) { return Secret{}, nil }

@@ -18,7 +18,7 @@ func TestRightsOfGroups(t *testing.T) {
 		"GET /v1/failures": all, "GET /v1/history": all, "GET /v1/usage": all,
 		"POST /v1/jobs": "run steer", "POST /v1/jobs/n/1.1/cancel": "run steer", "POST /v1/jobs/n/1.1/retry": "run steer", "GET /v1/jobs/n/1.1/outputs": all,
 		"POST /v1/cordon": "steer", "POST /v1/jobs?home=n": "run steer",
-		"GET /v1/join-string": none, "POST /v1/leave": none, "POST /v1/meet": none, "POST /v1/guest": none, "POST /v1/decide": none, "POST /v1/jobs/n/1.1/take": none, "GET /v1/new": none,
+		"GET /v1/join-string": none, "POST /v1/leave": none, "POST /v1/meet": none, "POST /v1/tunnel": none, "POST /v1/untunnel": none, "POST /v1/guest": none, "POST /v1/decide": none, "POST /v1/jobs/n/1.1/take": none, "GET /v1/new": none,
 	} {
 		method, path, _ := strings.Cut(request, " ")
 		for i, right := range rightNames {

@@ -31,6 +31,9 @@ type Backend interface {
 	Watch(context.Context) iter.Seq[Event]
 	// Meet dials the member with the given ID and addresses, and returns once they are connected.
 	Meet(ctx context.Context, id string, addrs []string) error
+	// OpenTunnel connects to a member through ssh, and keeps doing so until ForgetTunnel is called.
+	OpenTunnel(context.Context, Tunnel) error
+	ForgetTunnel(context.Context, Tunnel) error
 	// Cordon cordons or uncordons the node, and returns once it is idle or the duration has passed.
 	Cordon(context.Context, Cordoning, time.Duration) (Cordon, error)
 	// Secret reports which members have the cluster's secret. Rotate replaces the secret.
@@ -145,7 +148,9 @@ func (s *Server) Handler(g *Guard) http.Handler {
 		"/" + Version + "/limits":      {http.MethodPost, s.handleLimits},
 		"/metrics":                     {http.MethodGet, s.handleMetrics},
 	}
-	if g == nil { // only the socket's permissions authenticate a run
+	if g == nil { // only the socket's permissions authenticate a run, or the user whose ssh the node may use
+		routes["/"+Version+"/tunnel"] = route{http.MethodPost, tunnelHandler(s.backend.OpenTunnel)}
+		routes["/"+Version+"/untunnel"] = route{http.MethodPost, tunnelHandler(s.backend.ForgetTunnel)}
 		routes["/"+Version+"/guest"] = route{http.MethodPost, s.handleUpgrade}
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -281,7 +286,7 @@ func (s *Server) handleIndex(w http.ResponseWriter, _ *http.Request) error {
 			"GET /v1/node", "GET /v1/nodes", "GET /v1/join-string", "POST /v1/leave", "GET /v1/watch", "GET /metrics",
 			"POST /v1/jobs", "GET /v1/jobs", "GET /v1/jobs/ID", "POST /v1/jobs/ID/wait", "POST /v1/jobs/ID/cancel", "POST /v1/jobs/ID/continue", "GET /v1/jobs/ID/output", "GET /v1/jobs/ID/outputs", "POST /v1/jobs/ID/take", "POST /v1/jobs/ID/retry", "POST /v1/jobs/ID/fetch", "POST /v1/jobs/ID/allow",
 			"POST /v1/sent", "GET /v1/explain", "POST /v1/decide", "GET /v1/steals", "GET /v1/runs", "POST /v1/guest", "GET /v1/work", "GET /v1/activity", "POST /v1/cordon", "POST /v1/meet", "POST /v1/limits",
-			"GET /v1/failures", "GET /v1/history", "GET /v1/usage", "POST /v1/cancel",
+			"GET /v1/failures", "GET /v1/history", "GET /v1/usage", "POST /v1/cancel", "POST /v1/tunnel", "POST /v1/untunnel",
 		},
 	}, nil)
 }

@@ -71,6 +71,8 @@ type Member struct {
 	Gauges *Gauges `json:"gauges,omitempty"`
 	// Gone is the time when the member failed or left, or nil while it is present.
 	Gone *time.Time `json:"gone,omitempty"`
+	// Via is ViaSSH if the queried node reaches the member through a tunnel, and otherwise empty.
+	Via string `json:"via,omitempty"`
 }
 
 // Values of Member.Files.

@@ -31,6 +31,7 @@ const (
 	fileToken             = "control-token" // the bearer token for the control API over TCP
 	fileTaskKey           = "task-key"      // the key that signs grants to other nodes
 	PeersFile             = "peers"         // recently seen members; written by package gossip/host
+	TunnelsFile           = "tunnels"       // the members that are reached through ssh; written by package tunnels
 	AcceptedFile          = "accepted"      // lists the accepted jobs, to detect if the journal loses any
 )
 
