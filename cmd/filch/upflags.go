@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -95,11 +96,7 @@ func (o *upOptions) register(c *cobra.Command) {
 	f.SortFlags = false
 	o.flags = f
 	for _, to := range nodeSettingFlags {
-		if isRepeatableFlag(to.name) {
-			f.StringArray(to.name, nil, to.help)
-		} else {
-			f.String(to.name, "", to.help)
-		}
+		defineSettingFlag(f, to.name, to.help)
 	}
 	f.BoolVar(&o.detach, "detach", false,
 		"run the node in the background, with its log in the data directory, and return once it has started")
@@ -114,6 +111,28 @@ func (o *upOptions) register(c *cobra.Command) {
 			"/etc/filch/filch.toml)")
 	f.Var(&o.logLevel, "log", "log messages of at least this `LEVEL` to standard error: debug, info, warn or error")
 	registerUpCompletions(c)
+}
+
+func defineSettingFlag(f *pflag.FlagSet, name, help string) {
+	if isRepeatableFlag(name) {
+		f.StringArray(name, nil, help)
+	} else {
+		f.String(name, "", help)
+	}
+}
+
+// addedNodeFlags returns the flags of "filch up" that "filch add" passes on to the nodes that it installs. It leaves out
+// the settings that "filch add" makes itself, and those that name files or users of a machine.
+func addedNodeFlags() *pflag.FlagSet {
+	passedOn := []string{"listen", "label", "name", "workers", "has", "peers-nice", "lend-while", "share", "snapshots", "outputs", "remember", "drain-timeout"}
+	ofAddedNode := strings.NewReplacer("this node", "the added node", "this machine", "the added machine")
+	f := pflag.NewFlagSet("settings", pflag.ContinueOnError)
+	for _, to := range nodeSettingFlags {
+		if slices.Contains(passedOn, to.name) {
+			defineSettingFlag(f, to.name, ofAddedNode.Replace(to.help))
+		}
+	}
+	return f
 }
 
 func isRepeatableFlag(name string) bool {

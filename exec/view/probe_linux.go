@@ -53,17 +53,15 @@ func Probe(dir string) error {
 
 // mountObstacles describes the system settings that may prevent this program from mounting file systems.
 type mountObstacles struct {
-	executable         string
 	inContainer        bool // in Docker or Podman
 	inLXC              bool
-	hasAppArmorProfile bool // AppArmor enforces a profile for this program
-	userNSRestricted   bool // AppArmor allows mounts in user namespaces only to programs with a profile
-	userNSDisabled     bool // ordinary users cannot create user namespaces
+	hasAppArmorProfile bool   // AppArmor enforces a profile for this program
+	userNSRestricted   bool   // AppArmor allows mounts in user namespaces only to programs with a profile
+	userNSSysctl       string // the sysctl setting without which ordinary users cannot create user namespaces; "" if they can
 	fuseErr            error
 }
 
 func findMountObstacles() (o mountObstacles) {
-	o.executable, _ = os.Executable()
 	for _, mark := range []string{"/.dockerenv", "/run/.containerenv"} {
 		_, err := os.Stat(mark)
 		o.inContainer = o.inContainer || err == nil
@@ -77,7 +75,11 @@ func findMountObstacles() (o mountObstacles) {
 	o.hasAppArmorProfile = strings.Contains(string(profile), "(enforce)")
 	if os.Geteuid() != 0 {
 		o.userNSRestricted = is("/proc/sys/kernel/apparmor_restrict_unprivileged_userns", "1")
-		o.userNSDisabled = is("/proc/sys/kernel/unprivileged_userns_clone", "0") || is("/proc/sys/user/max_user_namespaces", "0")
+		if is("/proc/sys/kernel/unprivileged_userns_clone", "0") {
+			o.userNSSysctl = "kernel.unprivileged_userns_clone=1"
+		} else if is("/proc/sys/user/max_user_namespaces", "0") {
+			o.userNSSysctl = "user.max_user_namespaces=10000"
+		}
 	}
 	f, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0)
 	if o.fuseErr = err; err == nil {
@@ -99,12 +101,11 @@ func (o *mountObstacles) remedy() string {
 		return ": load the FUSE kernel module (sudo modprobe fuse)"
 	case errors.Is(o.fuseErr, fs.ErrPermission):
 		return ": let all users open /dev/fuse, as most systems do (sudo chmod 666 /dev/fuse)"
-	case o.userNSDisabled:
-		return ": enable user namespaces (sudo sysctl -w user.max_user_namespaces=10000 kernel.unprivileged_userns_clone=1)"
+	case o.userNSSysctl != "":
+		return fmt.Sprintf(": enable user namespaces (echo %s | sudo tee -a /etc/sysctl.d/99-userns.conf && sudo sysctl -p /etc/sysctl.d/99-userns.conf)", o.userNSSysctl)
 	case o.userNSRestricted:
-		const profile = "abi <abi/4.0>,\\nprofile filch %s flags=(unconfined) { userns, }\\n"
-		return ": allow it with an AppArmor profile (printf '" + fmt.Sprintf(profile, o.executable) +
-			"' | sudo tee /etc/apparmor.d/filch && sudo apparmor_parser -r /etc/apparmor.d/filch)"
+		// A profile for this program's path would lift the restriction for everybody, because filch runs any command.
+		return `: AppArmor allows them only to a system service with a profile, which "filch add --sudo HOST" and the Debian package install`
 	}
 	return ""
 }

@@ -44,8 +44,8 @@ func TestAnObstacleHasARemedy(t *testing.T) {
 		{mountObstacles{inContainer: true, fuseErr: syscall.EACCES}, "chmod 666 /dev/fuse"},
 		{mountObstacles{inLXC: true, fuseErr: fs.ErrNotExist}, "--features fuse=1"},
 		{mountObstacles{fuseErr: fs.ErrPermission}, "chmod 666 /dev/fuse"},
-		{mountObstacles{userNSDisabled: true, userNSRestricted: true}, "max_user_namespaces"},
-		{mountObstacles{userNSRestricted: true, executable: "/opt/filch"}, `printf 'abi <abi/4.0>,\nprofile filch /opt/filch flags=(unconfined) { userns, }\n' | sudo tee`},
+		{mountObstacles{userNSSysctl: "user.max_user_namespaces=10000", userNSRestricted: true}, "echo user.max_user_namespaces=10000 | sudo tee -a /etc/sysctl.d/"},
+		{mountObstacles{userNSRestricted: true}, "filch add --sudo"},
 		{mountObstacles{}, ""},
 	} {
 		if got := c.remedy(); !strings.Contains(got, c.want) || c.want == "" && got != "" {

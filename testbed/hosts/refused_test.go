@@ -38,7 +38,7 @@ func TestAddRefuses(t *testing.T) {
 		laptop.expect("printf 'ControlMaster auto\nControlPath /root/.ssh/%%C\nControlPersist 600\n' >>/root/.ssh/config") // ssh leaves a process behind
 		out, code := laptop.says("filch add pc1 pc2 pc3 pc4 pi@pc5 nowhere")
 		for _, line := range []string{
-			"pc1      that machine has ", " MB of disk space free, but filch needs ", "pc2      that machine cannot be reached on port 7447: open that port in its firewall, for UDP and TCP",
+			"pc1      that machine has ", " MB of disk space free, but filch needs ", "through ssh because its port cannot be reached",
 			"pc3      that machine is running a node of another cluster", "pc4      joined", "nowhere  ssh: Could not resolve hostname nowhere",
 		} {
 			if !strings.Contains(out, line) {

@@ -64,8 +64,8 @@ func (f Facts) Addition(own Release, member func(id string) bool) (a Addition, e
 	switch {
 	case f["silent"] != "" && f["added"] == "":
 		return a, refuse("that machine has a node that does not respond on the socket %s: stop that node, then add the machine again", f["silent"])
-	case f["machinewide"] != "":
-		return a, refuse("that machine has a system-wide node that user %s is not allowed to access: add the machine as root, or as a user with sudo", f["user"])
+	case f.NeedsSudo():
+		return a, f.needsRoot()
 	case f["unit"] != "":
 		return a, refuse("that machine has a stopped filch service that \"filch add\" did not install: start that service, or delete %s", f["unit"])
 	case f["closed"] != "":
@@ -75,6 +75,13 @@ func (f Facts) Addition(own Release, member func(id string) bool) (a Addition, e
 	order, known := has.Compare(own)
 	older := f["added"] == "" && !(known && order >= 0) // an added machine retains its release until an upgrade
 	return Addition{Copy: !works || older}, nil
+}
+
+// NeedsSudo reports whether the machine's node is a system service, which the user who has logged in cannot change.
+func (f Facts) NeedsSudo() bool { return f["machinewide"] != "" && f["added"] == "" }
+
+func (f Facts) needsRoot() error {
+	return refuse("that machine has a system-wide node that user %s is not allowed to access: repeat this command with --sudo, which asks for the password, or log in as root", f["user"])
 }
 
 // Room returns an error if the machine's disk has no room for a binary of size bytes, and for the previous binary if
@@ -97,6 +104,9 @@ type Upgrade struct{ Current bool } // the machine already has this binary, so t
 func (f Facts) Upgrade(own Release, sum string, force bool) (u Upgrade, err error) {
 	if err := f.Suits(); err != nil {
 		return u, err
+	}
+	if f.NeedsSudo() {
+		return u, f.needsRoot()
 	}
 	if f["added"] == "" {
 		return u, refuse("that machine was not added with \"filch add\": upgrade it the way it was installed")
@@ -124,6 +134,9 @@ type Removal struct {
 // its node. With force, the jobs are discarded. The node is then still drained, unless the drain would wait for a
 // discarded job.
 func (f Facts) Removal(jobs string, force bool) (r Removal, err error) {
+	if f.NeedsSudo() {
+		return r, f.needsRoot()
+	}
 	if f["added"] == "" {
 		return r, refuse("that machine was not added with \"filch add\": remove it the way it was installed")
 	}

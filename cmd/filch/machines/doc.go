@@ -31,12 +31,16 @@ var hostScript string
 const Ready = "filch: ready for orders"
 
 // sshScriptEpilogue is appended to hostScript for a machine that is reached by ssh. It switches to root if sudo or doas needs
-// no password, and then waits for orders.
+// no password, unless the user has added a node of their own, and then waits for orders. After the order "elevate", it
+// first skips the password, in case sudo has not read it.
 const sshScriptEpilogue = `
-if [ "$(id -u)" != 0 ] && [ -z "${1:-}" ]; then
+if [ "$(id -u)" != 0 ] && [ -z "${1:-}" ] && [ ! -e "$added" ]; then
 	for as in 'sudo -n' 'doas -n'; do
 		$as true 2>/dev/null </dev/null && exec $as sh -c "$script" filch "$HOME"
 	done
+fi
+if [ -n "${2:-}" ]; then
+	while read -r line && [ "$line" != 'filch: end of the password' ]; do :; done
 fi
 printf '\n%s\n' '` + Ready + `' >&2
 printf '\n%s\n' '` + Ready + `'

@@ -31,6 +31,17 @@ fi
 filch=$bin/filch added=$etc/added socket=$data/control.sock how='' join='' drained='' asks=''
 had=$etc/had-program # exists if the machine had the program before it was added, and keeps it when it is removed
 fresh=''             # set once this shell has made $filch.new; a file that an earlier one has left may be half
+made=$etc/made       # lists what the machine did not have before it was added, a line each
+config=$etc/filch.toml profile=/etc/apparmor.d/filch-node
+settings='' keys='' # the lines that the order "setting" has brought, and a pattern for their keys
+mark='# set by "filch add"'
+# These directories do not exist yet. Each comes before its parent.
+absent=$(for at in "$units/default.target.wants" "$units" "$HOME/.config/systemd" "$HOME/.config" "$bin" "$run" "$HOME/.local"; do
+	[ -n "$owner" ] || [ -e "$at" ] || printf '%s\n' "$at"
+done)
+
+# note THING: records that "filch remove" has to take this away again.
+note() { mkdir -p "$etc" && printf '%s\n' "$1" >>"$made"; }
 
 # nearest PATH: the path, or the first folder above it that is there.
 nearest() {
@@ -51,6 +62,7 @@ node() {
 			members=$("$by" nodes --socket "$at" -o json 2>/dev/null) || continue
 			socket=$at asks=$by
 			say node "$members"
+			say program "$by"
 			return
 		done
 		say silent "$at"
@@ -76,8 +88,48 @@ probe() {
 	fi
 	[ ! -x "$filch" ] || say release "$("$filch" version -o json 2>&1)"
 	[ ! -x "$filch" ] || say sum "$(sha256sum "$filch" 2>/dev/null)"
-	[ -z "$owner" ] && systemctl -q is-active filch 2>/dev/null && say machinewide yes
+	if [ -z "$owner" ]; then
+		if [ -e /etc/filch/added ] || systemctl -q is-active filch 2>/dev/null; then say machinewide yes; fi
+		say sudo "$(sudo_rights)"
+	fi
+	! restricted || say restricted yes
+	! outdated || say outdated yes
+	sed -n "s/^\([a-z-]*\) = \(.*\) $mark\$/setting-\1 \2/p" "$config" 2>/dev/null
 	node "$login"
+}
+
+# sudo_rights: what this user needs to become root: nothing ("free"), a "password", or an administrator ("none").
+sudo_rights() {
+	if sudo -n true 2>/dev/null </dev/null; then
+		echo free
+	elif command -v sudo >/dev/null && id -Gn | tr ' ' '\n' | grep -Eqx 'sudo|wheel|admin'; then
+		echo password
+	else
+		echo none
+	fi
+}
+
+# restricted: whether AppArmor lets only programs with a profile use user namespaces, as on Ubuntu 24.04.
+restricted() { [ "$(cat /proc/sys/kernel/apparmor_restrict_unprivileged_userns 2>/dev/null)" = 1 ]; }
+
+# outdated: whether the node that was added would get another service if it were added now.
+outdated() {
+	case $(cat "$added" 2>/dev/null) in
+	systemd) [ "$(unit)" != "$(cat "$units/filch.service" 2>/dev/null)" ] ;;
+	detached) [ -d /run/systemd/system ] && { [ -n "$owner" ] || lingers; } ;;
+	*) false ;;
+	esac
+}
+
+# setting LINE: takes a line for the configuration file, which start writes.
+setting() {
+	settings=$(printf '%s\n' "$1 $mark" "$settings")
+	keys=${keys:+$keys|}${1%% *}
+}
+
+# priority: what "filch doctor" finds, if the commands of other nodes are meant to have a low priority.
+priority() {
+	! grep -Eqs '^ *peers-nice *= *"?[1-9]' "$config" || say doctor "$("$asks" doctor --socket "$socket" -o json 2>/dev/null)"
 }
 
 # cluster: the join string of the node, which names its cluster.
@@ -99,6 +151,10 @@ check() {
 
 # unit: the service. docs/filch.service says what its lines are for.
 unit() {
+	if [ -n "$owner" ]; then system_unit; else system_unit | sed '/^User=/d; /^StateDirectory/d; /network-online/d; s/multi-user/default/'; fi
+}
+
+system_unit() {
 	cat <<-END
 		# Written by "filch add"; "filch remove" deletes it.
 		[Unit]
@@ -124,10 +180,50 @@ unit() {
 		Delegate=yes
 		OOMPolicy=continue
 		NoNewPrivileges=yes
-
-		[Install]
-		WantedBy=multi-user.target
 	END
+	[ -z "$owner" ] || ! restricted || echo AppArmorProfile=-filch-node
+	! grep -Eqs '^ *peers-nice *= *"?1[0-9]' "$config" || printf '%s\n' Slice=-.slice CPUWeight=5 IOWeight=5
+	printf '%s\n' '' '[Install]' WantedBy=multi-user.target
+}
+
+# apparmor: the profile of the system service, as in docs/filch.apparmor. It names no program, because filch runs any command for
+# whoever starts it, and a profile for its path would lift the restriction for every user.
+apparmor() { printf '%s\n' 'abi <abi/4.0>,' 'profile filch-node flags=(unconfined) {' '  userns,' '}'; }
+
+# install_service: writes the unit, and loads its AppArmor profile if it needs one. The node also runs without that profile.
+install_service() {
+	[ "$how" = systemd ] || return 0
+	keep "$(unit)" "$units/filch.service"
+	[ -n "$owner" ] && restricted || return 0
+	if [ ! -e "$profile" ]; then
+		note profile
+		keep "$(apparmor)" "$profile"
+	fi
+	if why=$(apparmor_parser -r -K "$profile" 2>&1); then
+		say profile "$profile"
+	else
+		! grep -qsx profile "$made" || rm -f "$profile" # AppArmor would fail on it at each boot
+		say noprofile "$why"
+	fi
+}
+
+# configure: puts the new settings first in the configuration file, before any table, and deletes the lines that they replace.
+configure() {
+	[ -n "$settings" ] || return 0
+	if [ -e "$config" ]; then
+		try cp -p "$config" "$config.before"
+		try cp -p "$config" "$config.new" # for its owner and mode, since it may hold a secret
+	fi
+	keep "$(printf '%s\n' "$settings" && grep -Esv "^ *($keys) *=" "$config")" "$config"
+}
+
+# unconfigure: takes back the new settings, with which the node has failed to start, and starts it with those that it had.
+unconfigure() {
+	[ -n "$settings" ] || return 0
+	mv -f "$config.before" "$config" 2>/dev/null || rm -f "$config"
+	[ -z "$first" ] || return 0
+	install_service
+	begin
 }
 
 # keep TEXT FILE: the file appears whole.
@@ -144,12 +240,30 @@ account() {
 	else
 		try adduser -S -D -H -h "$data" -s /bin/false "$owner"
 	fi
+	note account
+}
+
+lingers() { [ -e "/var/lib/systemd/linger/$(id -un)" ]; }
+
+# logind PROPERTY: a setting of logind, in the notation of busctl.
+logind() { busctl get-property org.freedesktop.login1 /org/freedesktop/login1 org.freedesktop.login1.Manager "$1" 2>/dev/null; }
+
+# killed_at_logout: whether logind ends the processes of this login when it is over.
+killed_at_logout() {
+	grep -qs 'session-.*\.scope' /proc/self/cgroup || return 1
+	user=\"${SUDO_USER:-$(id -un)}\"
+	case $(logind KillExcludeUsers) in *"$user"*) return 1 ;; 'as 0') [ "$user" != '"root"' ] || return 1 ;; esac
+	case $(logind KillOnlyUsers) in *"$user"*) return 0 ;; *\"*) return 1 ;; esac
+	[ "$(logind KillUserProcesses)" = 'b true' ]
 }
 
 # service: whether systemd can start the node again after a reboot, for a user also without a login.
 service() {
 	[ -d /run/systemd/system ] || return 1
-	[ -n "$owner" ] || loginctl enable-linger >/dev/null 2>&1 || return 1
+	if [ -z "$owner" ] && ! lingers; then
+		loginctl --no-ask-password enable-linger >/dev/null 2>&1 || { say nolinger yes && return 1; }
+		note linger
+	fi
 	tries=0
 	until $ctl show-environment >/dev/null 2>&1; do # the user's systemd may just be starting
 		tries=$((tries + 1))
@@ -167,21 +281,27 @@ start() {
 	IFS= read -r join || fail "the join string is missing"
 	account
 	if service; then how=systemd; else how=detached; fi
+	if [ $how = detached ] && killed_at_logout; then
+		[ -e "$added" ] || { rm -f "$filch.new" && tidy "$absent"; }
+		say killed yes
+		fail 'logind would kill the node at logout (KillUserProcesses=yes), and this user may not run a service'
+	fi
 	first=''
 	[ -e "$added" ] || adopt
+	[ "$(cat "$added" 2>/dev/null) $how" != 'detached systemd' ] || quit
 	keep "$how" "$added"
-	[ -z "${1:-}" ] || [ -e "$etc/filch.toml" ] || keep "name = \"$1\"" "$etc/filch.toml"
-	if [ $how = systemd ]; then
-		text=$(unit)
-		[ -n "$owner" ] || text=$(unit | sed '/^User=/d; /^StateDirectory/d; /network-online/d; s/multi-user/default/')
-		keep "$text" "$units/filch.service"
-	fi
+	[ -z "${1:-}" ] || [ -e "$config" ] || keep "name = \"$1\"" "$config"
+	configure
+	install_service
 	replace
 	begin || {
-		why=$(complaint)
+		reason=$(complaint)
+		unconfigure
 		[ -z "$first" ] || undo
-		fail "the node failed to start: $why"
+		fail "the node failed to start: $reason"
 	}
+	rm -f "$config.before"
+	uncordon
 	say how "$how"
 	node ''
 }
@@ -189,6 +309,7 @@ start() {
 # adopt: takes over what an earlier "filch up" has left on a machine that is added for the first time.
 adopt() {
 	first=yes was=''
+	note "$absent"
 	[ ! -e "$filch" ] || keep '' "$had"
 	[ -d "$data" ] || return 0
 	was=$(stat -c %u:%g "$data") || fail "$data cannot be read"
@@ -201,6 +322,7 @@ undo() {
 	[ -z "$fresh" ] || [ ! -e "$had" ] || mv -f "$filch.before" "$filch"
 	uninstall
 	if [ -n "$was" ]; then chown -hR "$was" "$data"; else rm -rf "$data"; fi
+	tidy "$things"
 }
 
 # replace: the new binary gets its name, and the one before stays beside it.
@@ -313,6 +435,7 @@ finish() {
 # swap: the node goes on with the binary that was copied, or with the one before if it does not start.
 swap() {
 	how=$(cat "$added")
+	install_service
 	replace
 	begin || {
 		why=$(complaint)
@@ -338,10 +461,30 @@ remove() {
 	uninstall
 	all=$?
 	rm -rf "$data" && [ $all = 0 ] || fail "could not delete all of filch's files"
+	tidy "$things"
 }
 
-# uninstall: ends the node, and deletes all of "filch add" but the data directory.
+# tidy THINGS: takes away what note has recorded. A directory stays if something else is in it by now, and the account and the
+# profile stay if a package of filch needs them by now.
+tidy() {
+	[ ! -e /usr/lib/systemd/system/filch.service ] || [ -z "$owner" ] || return 0
+	printf '%s\n' "$1" | while IFS= read -r thing; do
+		case $thing in
+		/*) rmdir "$thing" ;;
+		linger) loginctl --no-ask-password disable-linger ;;
+		account) [ -e "$etc" ] || userdel "$owner" || deluser "$owner" ;;
+		profile)
+			apparmor_parser -R "$profile"
+			rm -f "$profile"
+			;;
+		esac
+	done >/dev/null 2>&1
+	return 0
+}
+
+# uninstall: ends the node, and deletes all of "filch add" but the data directory, and the $things that are left to tidy.
 uninstall() {
+	things=$(cat "$made" 2>/dev/null)
 	if [ "$how" = systemd ]; then
 		$ctl -q disable --now filch 2>/dev/null
 		rm -f "$units/filch.service"
@@ -350,10 +493,27 @@ uninstall() {
 		quit
 	fi
 	[ -e "$had" ] || rm -f "$filch" "$filch-carry" || return 1
-	rm -f "$filch.before" "$filch.new" "$had" "$added" "$run/filch-join" || return 1
-	[ -n "$(sed '/^name = /d' "$etc/filch.toml" 2>/dev/null)" ] || rm -f "$etc/filch.toml" # else it has the user's settings
+	rm -f "$filch.before" "$filch.new" "$had" "$made" "$added" "$run/filch-join" || return 1
+	if [ -z "$(sed "/^name = /d; /$mark\$/d" "$config" 2>/dev/null)" ]; then
+		rm -f "$config"
+	elif grep -q "$mark\$" "$config"; then # the user's own settings stay
+		sed -i "/$mark\$/d" "$config"
+	fi
 	rmdir "$etc" 2>/dev/null
-	return 0 # the account stays, as with other services: its number could be given to a user, with files that are left
+	return 0
+}
+
+# unlock: takes this user's password from the next line of standard input, and checks that sudo accepts it.
+unlock() {
+	IFS= read -r password
+	why=$(printf '%s\n' "$password" | sudo -S -k -p '' true 2>&1) || fail "sudo has refused: $(printf '%s\n' "$why" | grep . | tail -n 1)"
+}
+
+# elevate: after unlock, runs this script again as root, which obeys the further orders.
+# shellcheck disable=SC2154 # the command line of ssh has read this script into $script
+elevate() {
+	{ printf '%s\n' "$password" 'filch: end of the password' && cat; } | sudo -S -k -p '' sh -c "$script" filch "$HOME" after-password
+	exit
 }
 
 # obey: does what standard input says, for a user who logged in with the home folder $1.
@@ -362,7 +522,7 @@ obey() {
 	trap finish EXIT
 	while read -r order value; do
 		case $order in
-		probe | cluster | copy | start | drain | swap | back | remove) "$order" "$value" ;;
+		probe | cluster | copy | setting | start | priority | drain | swap | back | remove | unlock | elevate) "$order" "$value" ;;
 		jobs) jobs_ ;;
 		*)
 			say failed "the setup script received an unknown request: $order"

@@ -3,8 +3,6 @@ package machines
 import (
 	"encoding/json"
 	"errors"
-	"os"
-	"slices"
 	"strings"
 	"testing"
 
@@ -175,28 +173,6 @@ func TestRemovalDecision(t *testing.T) {
 		if refusal := Refusal(""); err != nil && !errors.As(err, &refusal) {
 			t.Errorf("%s: %T", c.name, err)
 		}
-	}
-}
-
-// TestUnitIsThatOfTheDocumentation, apart from comments, the command and the join string.
-func TestUnitIsThatOfTheDocumentation(t *testing.T) {
-	text, err := os.ReadFile("../../../docs/filch.service")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, unit, _ := strings.Cut(hostScript, "deletes it.\n")
-	unit, _, _ = strings.Cut(unit, "\tEND\n")
-	settings := func(text string) (all []string) {
-		for line := range strings.Lines(text) {
-			line = strings.TrimSpace(line)
-			if line != "" && line[0] != '#' && !strings.HasPrefix(line, "ExecStart=") && !strings.HasPrefix(line, "EnvironmentFile=") {
-				all = append(all, line)
-			}
-		}
-		return all
-	}
-	if want, got := settings(string(text)), settings(unit); !slices.Equal(want, got) {
-		t.Errorf("docs/filch.service has\n%s\nand host.sh\n%s", strings.Join(want, "\n"), strings.Join(got, "\n"))
 	}
 }
 

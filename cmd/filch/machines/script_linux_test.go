@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -72,5 +73,52 @@ func TestTheNameFilchCarryComesAndGoesWithTheBinary(t *testing.T) {
 	`)
 	if got != "filch-carry\ngone" {
 		t.Errorf("got %q", got)
+	}
+}
+
+// TestTheServiceIsThatOfTheDocumentation compares the unit and the AppArmor profile, apart from comments, the command and
+// the join string.
+func TestTheServiceIsThatOfTheDocumentation(t *testing.T) {
+	settings := func(text string) (all []string) {
+		for line := range strings.Lines(text) {
+			line = strings.TrimPrefix(strings.TrimSpace(line), "#") // the lines for a low priority are commented out
+			if line != "" && line[0] != ' ' && !strings.HasPrefix(line, "ExecStart=") && !strings.HasPrefix(line, "EnvironmentFile=") {
+				all = append(all, line)
+			}
+		}
+		return all
+	}
+	for file, function := range map[string]string{"filch.service": "unit", "filch.apparmor": "apparmor"} {
+		want, err := os.ReadFile("../../../docs/" + file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := runInScript(t, "", `owner=filch config=$PWD/config; restricted() { :; }; echo 'peers-nice = 19' >config; `+function)
+		if !slices.Equal(settings(string(want)), settings(got)) {
+			t.Errorf("docs/%s has\n%s\nand host.sh\n%s", file, want, got)
+		}
+	}
+}
+
+// TestSettingsComeAndGoBesideTheUsersOwn: they replace earlier values, stay out of tables, and leave the file private.
+func TestSettingsComeAndGoBesideTheUsersOwn(t *testing.T) {
+	got := runInScript(t, "", `
+		etc=$PWD/etc config=$PWD/etc/filch.toml run=$PWD had=$PWD/had added=$PWD/added made=$PWD/made how=background
+		mkdir etc && printf '%s\n' 'workers=8' '[labels]' 'rack = "r1"' >"$config" && chmod 600 "$config"
+		setting 'workers = "2"' && setting 'lend-while = "a \"$b\" \\n"' && configure
+		cat "$config"
+		quit() { :; }
+		uninstall
+		stat -c %a "$config" && cat "$config"
+	`)
+	const want = `lend-while = "a \"$b\" \\n" # set by "filch add"
+workers = "2" # set by "filch add"
+[labels]
+rack = "r1"
+600
+[labels]
+rack = "r1"`
+	if got != want {
+		t.Errorf("got\n%s", got)
 	}
 }

@@ -6,26 +6,28 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
+	"maps"
 	"os"
 	"runtime"
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
-	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/cmd/filch/internal/wiring"
 	"github.com/filchsched/filch/cmd/filch/machines"
 	"github.com/filchsched/filch/gossip/identity"
+	"github.com/filchsched/filch/node"
 	"github.com/filchsched/filch/node/control"
 )
 
-// NewAddCmd returns the command "filch add".
-func NewAddCmd() *cobra.Command {
+// NewAddCmd returns the command "filch add". settingFlags holds the flags of "filch up" that it passes on to the nodes.
+func NewAddCmd(settingFlags *pflag.FlagSet) *cobra.Command {
 	var (
+		adder hostAdder
 		local cli.LocalNode
 		print bool
 	)
@@ -38,16 +40,22 @@ these machines.
 
 If you are root on a machine or have passwordless sudo, the node is installed as the systemd service "filch",
 which runs as a user of that name. Otherwise it runs as your user. The node starts again after a reboot,
-unless the machine has no systemd or your user may not run "loginctl enable-linger".
+unless the machine has no systemd or your user may not run "loginctl enable-linger". With --sudo, filch asks for
+your sudo password, and replaces a node of your user with the system service.
+
+If a machine's port cannot be reached, this machine's node connects to it through ssh. That needs a key that works
+without a prompt, such as one in your ssh-agent.
+
+Flags such as --peers-nice and --workers are settings of the added nodes, as in "filch up".
 
 If this machine has no node yet, filch starts one that does not accept commands from other nodes.
 
-You can safely repeat "filch add"; it repairs a broken installation. Use "filch upgrade" to install a new release
-on the machines, and "filch remove" to uninstall a node.
+You can safely repeat "filch add"; it repairs a broken installation, and applies new settings. Use "filch upgrade"
+to install a new release on the machines, and "filch remove" to uninstall a node.
 
 With --print, filch prints an installation script for tools such as Ansible or cloud-init. The script contains no
 secrets.`,
-		Example: "  filch add pi@kitchen pc2 lab3\n  filch add --print > add.sh",
+		Example: "  filch add pi@kitchen pc2 lab3\n  filch add --sudo --peers-nice 19 desktop\n  filch add --print > add.sh",
 		Args: func(c *cobra.Command, args []string) error {
 			if print {
 				return cli.NoArguments(c, args)
@@ -55,6 +63,13 @@ secrets.`,
 			return cli.Arguments(1, 1<<10, "the machines' ssh destinations")(c, args)
 		},
 		RunE: func(c *cobra.Command, args []string) error {
+			var err error
+			if adder.settings, err = readSettings(settingFlags); err != nil {
+				return err
+			}
+			if print && (len(adder.settings) > 0 || adder.sudo.isSet) {
+				return errors.New("--print cannot be combined with --sudo or with settings: put the settings into the machine's filch.toml")
+			}
 			if print {
 				_, err := io.WriteString(c.OutOrStdout(), machines.Script())
 				return err
@@ -63,17 +78,44 @@ secrets.`,
 			if err != nil {
 				return err
 			}
-			return addHosts(cli.ContextOf(c), &local, targets, c.OutOrStdout(), c.ErrOrStderr())
+			if adder.settings["name"] != "" && len(targets) > 1 {
+				return errors.New("--name: each node needs a name of its own, so add one machine at a time")
+			}
+			return adder.addHosts(cli.ContextOf(c), &local, targets, c.OutOrStdout(), c.ErrOrStderr())
 		},
 	}
 	local.Register(c)
 	c.Flags().BoolVar(&print, "print", false,
 		"print an installation script to run on the other machine, instead of connecting to it")
+	adder.sudo.register(c, "install a system service with sudo, and ask for the password if sudo needs one")
+	c.Flags().AddFlagSet(settingFlags)
 	return c
+}
+
+// readSettings returns the settings that were given as flags. It checks them as far as this machine can.
+func readSettings(flags *pflag.FlagSet) (machines.Settings, error) {
+	settings := make(machines.Settings)
+	var given wiring.Settings
+	flags.VisitAll(func(f *pflag.Flag) {
+		if !f.Changed {
+			return
+		}
+		values := []string{f.Value.String()}
+		list, isRepeatable := f.Value.(pflag.SliceValue)
+		if isRepeatable {
+			values = list.GetSlice()
+		}
+		settings.Set(f.Name, isRepeatable, values)
+		given.Say(f.Name, "--"+f.Name, values...)
+	})
+	return settings, given.Apply(new(node.Config))
 }
 
 // A hostAdder adds machines to the cluster of the local node.
 type hostAdder struct {
+	settings machines.Settings
+	sudo     sudoFlag
+
 	localNode  *control.Client
 	joinString string
 	clusterID  string
@@ -102,29 +144,34 @@ func (a *hostAdder) reserveName(h *sshHost, members []control.Member) string {
 
 // addHosts implements "filch add". It logs in to the machines one at a time, because ssh may prompt the user, and then
 // installs filch on all of them concurrently.
-func addHosts(ctx context.Context, local *cli.LocalNode, targets []string, out, errs io.Writer) error {
-	node, err := findOrStartNode(ctx, local, errs)
+func (a *hostAdder) addHosts(ctx context.Context, local *cli.LocalNode, targets []string, out, errs io.Writer) (err error) {
+	if a.localNode, err = findOrStartNode(ctx, local, errs); err != nil {
+		return err
+	}
+	join, err := a.localNode.JoinString(ctx)
 	if err != nil {
 		return err
 	}
-	join, err := node.JoinString(ctx)
-	if err != nil {
-		return err
-	}
-	a := &hostAdder{localNode: node, joinString: join.JoinString, clusterID: join.Cluster}
+	a.joinString, a.clusterID = join.JoinString, join.Cluster
 	slices.Sort(targets)
 	targets = slices.Compact(targets)
 	r := newProgressReport(out, errs, targets)
 	var working sync.WaitGroup
-	for _, h := range logInAll(ctx, targets, r) {
+	unlock := func(h *sshHost) error {
+		if !a.sudo.isSet || h.facts.IsRoot() {
+			return nil
+		}
+		return a.sudo.unlock(h)
+	}
+	for _, h := range logInAll(ctx, targets, unlock, r) {
 		working.Go(func() {
 			defer h.close()
-			text, err := a.add(ctx, h, r)
+			lines, err := a.add(ctx, h, r)
 			// Remember an installed node even if it failed to join, for example because of a closed port.
 			if n, ok := h.facts.Node(); ok && h.facts["added"] != "" && !errors.As(err, new(machines.Refusal)) {
 				err = cmp.Or(err, rememberHost(h.target, n.ID))
 			}
-			r.printResult(h.name, text, err)
+			r.printResult(h.name, err, lines...)
 		})
 	}
 	working.Wait()
@@ -132,18 +179,23 @@ func addHosts(ctx context.Context, local *cli.LocalNode, targets []string, out, 
 }
 
 // logInAll logs in to each target and returns the successful logins. It reports failures to r, and skips a target that
-// is another name for an earlier machine.
-func logInAll(ctx context.Context, targets []string, r *progressReport) (all []*sshHost) {
+// is another name for an earlier machine. It calls prepare, which may prompt the user, after each login.
+func logInAll(ctx context.Context, targets []string, prepare func(*sshHost) error, r *progressReport) (all []*sshHost) {
 	for _, target := range targets {
 		h, err := logIn(ctx, target)
 		if err != nil {
-			r.printResult(h.name, "", err)
+			r.printResult(h.name, err)
 			continue
 		}
 		same := func(other *sshHost) bool { return h.facts["place"] != "" && other.facts["place"] == h.facts["place"] }
 		if i := slices.IndexFunc(all, same); i >= 0 {
 			h.close()
-			r.printResult(h.name, "is the same machine as "+render.Sanitize(all[i].target), nil)
+			r.printResult(h.name, nil, "is the same machine as "+all[i].target)
+			continue
+		}
+		if err := prepare(h); err != nil {
+			h.close()
+			r.printResult(h.name, err)
 			continue
 		}
 		all = append(all, h)
@@ -151,61 +203,131 @@ func logInAll(ctx context.Context, targets []string, r *progressReport) (all []*
 	return all
 }
 
-// add installs and starts a node on h as far as necessary, and waits for it to join. It returns the result to print.
-func (a *hostAdder) add(ctx context.Context, h *sshHost, r *progressReport) (string, error) {
+// add installs and starts a node on h as far as necessary, and waits for it to join. It returns the lines to print.
+func (a *hostAdder) add(ctx context.Context, h *sshHost, r *progressReport) ([]string, error) {
+	settings := a.settings
+	if a.sudo.isSet && !h.facts.IsRoot() {
+		settings = settings.Over(h.facts.Settings())
+		if err := a.switchToRoot(ctx, h, r); err != nil {
+			return nil, err
+		}
+	}
 	members, err := a.localNode.Members(ctx)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	plan, err := a.planAddition(ctx, h, members)
 	if err != nil {
-		return "", err
+		return nil, err
+	}
+	outcome, mustStart := "joined", true
+	if plan.Member {
+		if outcome, mustStart, err = prepareRestart(ctx, h, members, settings, r); err != nil {
+			return nil, err
+		}
 	}
 	if plan.Copy {
 		if err := sendBinary(h, r); err != nil {
-			return "", err
+			return nil, err
 		}
 	}
-	how, joined := "", "is already a member"
-	if !plan.Member {
+	if mustStart {
 		r.setStep(h.name, "starting")
-		name := ""
-		if h.facts["added"] == "" {
-			name = a.reserveName(h, members)
+		if err := a.start(h, members, settings); err != nil {
+			return nil, err
 		}
-		answer, err := h.sendCommand(strings.TrimSpace("start "+name), strings.NewReader(a.joinString+"\n"))
-		if err != nil {
-			return "", err
-		}
-		how, joined = answer["how"], "joined"
-		h.facts["node"], h.facts["added"] = answer["node"], how
 	}
 	n, ok := h.facts.Node()
 	if !ok {
-		return "", errors.New("the node on that machine does not respond: run \"filch add\" again")
+		return nil, errors.New("the node on that machine does not respond: run \"filch add\" again")
 	}
 	r.setStep(h.name, "joining")
-	if !a.waitForMember(ctx, n, joinTimeout) {
-		return "", cmp.Or(ctx.Err(), a.diagnoseUnreachable(ctx, n))
+	if err := a.connect(ctx, h, n); err != nil {
+		return nil, err
 	}
-	if n.Name != h.name {
-		joined += " as " + render.Sanitize(n.Name) // the name that "filch nodes" shows and --on accepts
-	}
-	return joined + describeAddedNode(n, how) + a.describeFiles(ctx, n.ID), nil
+	return a.describe(ctx, h, n, outcome)
 }
 
-// describeFiles returns the part of the result that says what carried commands get on a member, or "" if that is not
-// known.
-func (a *hostAdder) describeFiles(ctx context.Context, id string) string {
-	members, _ := a.localNode.Members(ctx) // this waits for the record of a member that has just joined
-	i := slices.IndexFunc(members, func(m control.Member) bool { return m.ID == id })
-	switch {
-	case i < 0 || members[i].Files == "":
-		return ""
-	case members[i].Files == control.FilesMachine:
-		return "; with --carry it gets your whole machine"
+// switchToRoot makes the unlocked session on h continue as root. It first removes a node that the user has added without
+// sudo, which the system service replaces.
+func (a *hostAdder) switchToRoot(ctx context.Context, h *sshHost, r *progressReport) error {
+	if n, answers := h.facts.Node(); h.facts["added"] != "" {
+		if !answers {
+			return machines.Refusal("the node that you added without --sudo does not respond: remove it with \"filch remove --force\" first")
+		}
+		if err := checkSameCluster(h, a.clusterID); err != nil {
+			return err
+		}
+		if err := new(removeOptions).drainAndUninstall(ctx, h, r); err != nil {
+			return fmt.Errorf("cannot replace the node that you added without --sudo: %w", err)
+		}
+		forgetNode(ctx, a.localNode, n.ID, h.target)
 	}
-	return "; with --carry it gets only the directory: " + render.Sanitize(members[i].FilesReason)
+	return h.elevate()
+}
+
+// prepareRestart decides whether the node on h, which is a member, has to be restarted, and drains it if so. New settings
+// are worth waiting for. A restart that merely might help is done only if the node is idle: a node finds out what it can
+// mount when it starts, so it does not notice that the user has removed an obstacle.
+func prepareRestart(ctx context.Context, h *sshHost, members []control.Member, settings machines.Settings, r *progressReport) (outcome string, mustStart bool, _ error) {
+	const member = "is already a member"
+	n, _ := h.facts.Node()
+	mightHelp := h.facts["outdated"] != "" || cannotMount(control.MemberNamed(members, n.ID))
+	switch isAdded := h.facts["added"] != ""; {
+	case !isAdded && len(settings) > 0:
+		return "", false, machines.Refusal("that machine is a member, but was not added with \"filch add\": change its settings where its node is started")
+	case settings.Changes(h.facts.Settings()):
+		return "has the new settings, and was restarted", true, drainHost(ctx, h, r)
+	case !isAdded || !mightHelp:
+		return member, false, nil
+	}
+	answer, err := h.sendCommand("drain 1")
+	if _, isBusy := answer["waits"]; isBusy {
+		return member + " and is too busy for a restart", false, err
+	}
+	return member + " and was restarted", true, err
+}
+
+// start has the script on h install the node with the settings and start it. It adds the script's answer to the facts.
+func (a *hostAdder) start(h *sshHost, members []control.Member, settings machines.Settings) error {
+	for _, name := range slices.Sorted(maps.Keys(settings)) {
+		if _, err := h.sendCommand("setting " + name + " = " + settings[name]); err != nil {
+			return err
+		}
+	}
+	name := ""
+	if h.facts["added"] == "" && settings["name"] == "" {
+		name = a.reserveName(h, members)
+	}
+	answer, err := h.sendCommand(strings.TrimSpace("start "+name), strings.NewReader(a.joinString+"\n"))
+	if err != nil && answer["killed"] != "" {
+		return fmt.Errorf("%w: %s", err, h.facts.ServiceRemedy(h.target))
+	}
+	if err != nil {
+		return err
+	}
+	maps.Copy(h.facts, answer)
+	h.facts["node"], h.facts["added"] = answer["node"], answer["how"]
+	return nil
+}
+
+// describe returns the report on n, the node on h: a line that begins with outcome, and one for each piece of advice.
+func (a *hostAdder) describe(ctx context.Context, h *sshHost, n machines.Node, outcome string) ([]string, error) {
+	answer, err := h.sendCommand("priority")
+	if err != nil {
+		return nil, err
+	}
+	maps.Copy(h.facts, answer)
+	members, _ := a.localNode.Members(ctx) // this waits for the record of a member that has just joined
+	m := control.MemberNamed(members, n.ID)
+	if n.Name != h.name {
+		outcome += " as " + n.Name // the name that "filch nodes" shows and --on accepts
+	}
+	lines := []string{outcome + describeAddedNode(n, m), h.facts.ProfileAdvice(), h.facts.RebootAdvice(h.target), h.facts.PriorityAdvice(h.target)}
+	if cannotMount(m) {
+		lines = append(lines, h.facts.MountAdvice(h.target, m.FilesReason))
+	}
+	return lines, nil
 }
 
 // planAddition decides which steps are needed to add h. The machine may already run a node of this cluster that the
@@ -221,7 +343,7 @@ func (a *hostAdder) planAddition(ctx context.Context, h *sshHost, members []cont
 	if err := checkSameCluster(h, a.clusterID); err != nil {
 		return plan, err
 	}
-	if n, _ := h.facts.Node(); h.facts["added"] != "" && !a.waitForMember(ctx, n, runningNodeJoinTimeout) {
+	if n, _ := h.facts.Node(); h.facts["added"] != "" && a.connect(ctx, h, n) != nil {
 		return plan, nil // restart the node, so that it learns the addresses in the join string
 	}
 	return h.facts.Addition(ownRelease(), func(string) bool { return true })
@@ -241,16 +363,29 @@ func checkSameCluster(h *sshHost, clusterID string) error {
 }
 
 // describeAddedNode returns the details that follow "joined" in the result: the node's cores, its architecture if it
-// differs from this machine's, and a warning if it will not start after a reboot.
-func describeAddedNode(n machines.Node, how string) string {
+// differs from this machine's, how it is connected, and what carried commands get on it.
+func describeAddedNode(n machines.Node, m control.Member) string {
 	text := ", " + formatCores(n.Cores)
 	if n.Arch != "" && n.Arch != runtime.GOARCH {
-		text += ", " + render.Sanitize(n.Arch)
+		text += ", " + n.Arch
 	}
-	if how == "detached" {
-		text += "; it has no systemd service, so run \"filch add\" again after it reboots"
+	if m.Via == control.ViaSSH {
+		text += ", through ssh because its port cannot be reached"
+	}
+	switch {
+	case m.Files == control.FilesMachine:
+		text += "; with --carry it gets your whole machine"
+	case m.Files == control.FilesDirectory && !cannotMount(m):
+		text += "; with --carry it gets only the directory: " + m.FilesReason
 	}
 	return text
+}
+
+// cannotMount reports whether a member could run this machine's programs if it were allowed to mount its files.
+func cannotMount(m control.Member) bool {
+	hasViews := m.OS == "linux" && (m.Arch == "amd64" || m.Arch == "arm64")
+	isAlike := m.OS == runtime.GOOS && m.Arch == runtime.GOARCH
+	return m.Files == control.FilesDirectory && hasViews && isAlike
 }
 
 func formatCores(n int) string {
@@ -280,51 +415,4 @@ func sendBinary(h *sshHost, r *progressReport) error {
 	defer f.Close()
 	_, err = h.sendCommand(fmt.Sprint("copy ", b.size), r.trackCopy(h.name, f, b.size))
 	return err
-}
-
-// These timeouts limit how long the local node may take to see the node on another machine.
-const (
-	joinTimeout            = 20 * time.Second // for a node that has just started
-	runningNodeJoinTimeout = 10 * time.Second // for a node that was already running, before it is restarted
-)
-
-// waitForMember reports whether the local node sees n as an alive member within the timeout.
-func (a *hostAdder) waitForMember(ctx context.Context, n machines.Node, timeout time.Duration) bool {
-	var meeting sync.WaitGroup
-	defer meeting.Wait()
-	within, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	// Also dial from this side, since a connection in either direction is enough. A local node of an earlier release
-	// does not support this, so the error is ignored.
-	meeting.Go(func() { _ = a.localNode.Meet(within, n.ID, n.Addrs) })
-	for e, err := range a.localNode.Watch(within) {
-		if err != nil {
-			break
-		}
-		if e.Node != nil && e.Node.ID == n.ID && e.Node.State == control.StateAlive {
-			return true
-		}
-	}
-	return false
-}
-
-// diagnoseUnreachable returns an error that explains why a running node has not joined, and which port to open.
-func (a *hostAdder) diagnoseUnreachable(ctx context.Context, n machines.Node) error {
-	at := control.HostPorts(n.Addrs)
-	if len(at) == 0 {
-		return errors.New("that machine has only public addresses, and a node does not listen on those by default: add listen = [\"ADDRESS:" + cli.DefaultPort + "\"] to its filch.toml, then run \"filch add\" again")
-	}
-	dialer := net.Dialer{Timeout: 2 * time.Second}
-	for _, addr := range at {
-		if c, err := dialer.DialContext(ctx, "tcp", addr); err == nil {
-			c.Close()
-			here := "its node's port"
-			if own, err := a.localNode.Node(ctx); err == nil && len(own.Listen) > 0 {
-				here = strings.Join(own.Listen, " or ")
-			}
-			return fmt.Errorf("that machine cannot reach this machine at %s: open that port in this machine's firewall, for UDP and TCP", here)
-		}
-	}
-	_, port, _ := net.SplitHostPort(at[0])
-	return fmt.Errorf("that machine cannot be reached on port %s: open that port in its firewall, for UDP and TCP", cmp.Or(port, cli.DefaultPort))
 }

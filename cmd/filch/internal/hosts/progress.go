@@ -12,7 +12,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 )
 
-// A progressReport prints one result line for each machine. On a terminal, it also maintains a status line with the
+// A progressReport prints the result of each machine. On a terminal, it also maintains a status line with the
 // current step of each unfinished machine. It is safe for concurrent use.
 type progressReport struct {
 	stdout, stderr io.Writer
@@ -74,20 +74,24 @@ func (r *progressReport) drawStatusLine() {
 	io.WriteString(r.stderr, render.ClearLine+render.TruncateLine(strings.Join(all, "   "), width-1))
 }
 
-// printResult prints the result line of a machine, which is text, or err if that is not nil. It also removes the
-// machine from the status line.
-func (r *progressReport) printResult(name, text string, err error) {
+// printResult prints the result of a machine, which is err if that is not nil, and otherwise the lines that are not empty.
+// Both may contain text from the machine. It also removes the machine from the status line.
+func (r *progressReport) printResult(name string, err error, lines ...string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.activeHosts = slices.DeleteFunc(r.activeHosts, func(n string) bool { return n == name })
 	if err != nil {
 		r.numFailed++
-		text = render.Sanitize(err.Error()) // the error may contain text from the remote machine
+		lines = []string{err.Error()}
 	}
 	if r.isTerminal {
 		io.WriteString(r.stderr, render.ClearLine)
 	}
-	fmt.Fprintf(r.stdout, "%-*s  %s\n", r.nameWidth, name, text)
+	for _, line := range lines {
+		if line != "" {
+			fmt.Fprintf(r.stdout, "%-*s  %s\n", r.nameWidth, name, render.Sanitize(line))
+		}
+	}
 	r.drawStatusLine()
 }
 

@@ -23,6 +23,7 @@ import (
 type removeOptions struct {
 	force, expel, skipConfirmation bool
 	rotation                       secretRotation
+	sudo                           sudoFlag
 }
 
 // NewRemoveCmd returns the command "filch remove".
@@ -70,6 +71,7 @@ earlier join strings become invalid.
 	c.Flags().BoolVar(&r.skipConfirmation, "yes", false, "do not ask for confirmation, with --expel or for a node of another cluster")
 	c.Flags().StringVar(&r.rotation.keyFile, "key", "",
 		"with --expel, read the operator key from `FILE`, or from standard input if FILE is -")
+	r.sudo.register(c, sudoHelp)
 	return c
 }
 
@@ -79,6 +81,9 @@ func (r *removeOptions) remove(c *cobra.Command, host addedHost) error {
 	h, err := logIn(ctx, target)
 	if err == nil {
 		defer h.close()
+		err = r.sudo.elevateIfNeeded(h)
+	}
+	if err == nil {
 		err = r.confirmIfForeign(c, h, host)
 	}
 	if err == nil {
@@ -87,11 +92,11 @@ func (r *removeOptions) remove(c *cobra.Command, host addedHost) error {
 	if err == nil {
 		n, _ := h.facts.Node()
 		err = forgetHost(target, n.ID)
-		if client, findErr := r.rotation.local.FindRunning(ctx); findErr == nil {
-			waitForDeparture(ctx, client, cmp.Or(n.ID, host.nodeID))
+		if client, findErr := r.rotation.local.Find(ctx); findErr == nil {
+			forgetNode(ctx, client, cmp.Or(n.ID, host.nodeID), target)
 		}
 	}
-	report.printResult(h.name, "removed", err)
+	report.printResult(h.name, err, "removed")
 	return report.close()
 }
 
@@ -101,6 +106,12 @@ const (
 	departureTimeout      = 15 * time.Second
 	departurePollInterval = 100 * time.Millisecond
 )
+
+// forgetNode ends the local node's tunnel to a node that has been removed, once it has learned of the departure.
+func forgetNode(ctx context.Context, localNode *control.Client, id, target string) {
+	waitForDeparture(ctx, localNode, id)
+	_ = localNode.ForgetTunnel(ctx, id, target) // an earlier release has no tunnels
+}
 
 // waitForDeparture waits until the local node no longer counts the node with the given ID as present. Until then, the
 // name of the removed node would be ambiguous if its machine were added again. The removal has already succeeded, so
@@ -203,6 +214,9 @@ func (r *removeOptions) expelAndRemove(c *cobra.Command, host addedHost) error {
 	// Forget the machine now. If it is lost, the removal fails, and every "filch upgrade" would try to reach it.
 	if err := forgetHost(target, host.nodeID); err != nil {
 		return err
+	}
+	if client, err := r.rotation.local.FindRunning(cli.ContextOf(c)); err == nil {
+		_ = client.ForgetTunnel(cli.ContextOf(c), host.nodeID, target) // an earlier release has no tunnels
 	}
 	r.force = true
 	return r.remove(c, host)

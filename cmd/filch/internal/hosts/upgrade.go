@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -16,7 +17,10 @@ import (
 )
 
 // upgradeOptions holds the flags of "filch upgrade".
-type upgradeOptions struct{ force, rollBack bool }
+type upgradeOptions struct {
+	force, rollBack bool
+	sudo            sudoFlag
+}
 
 // NewUpgradeCmd returns the command "filch upgrade".
 func NewUpgradeCmd() *cobra.Command {
@@ -44,6 +48,7 @@ The upgrade stops at the first machine that fails.`,
 	}
 	c.Flags().BoolVar(&u.force, "force", false, "install this release even on machines that have a newer release")
 	c.Flags().BoolVar(&u.rollBack, "back", false, "roll back to the release that was installed before the last upgrade")
+	u.sudo.register(c, sudoHelp)
 	return c
 }
 
@@ -64,7 +69,7 @@ func (u *upgradeOptions) upgradeHosts(ctx context.Context, targets []string, out
 		return errors.New("upgrade: no machines were added from this machine: give the ssh destinations of the machines to upgrade")
 	}
 	r := newProgressReport(out, errs, targets)
-	hosts := logInAll(ctx, targets, r)
+	hosts := logInAll(ctx, targets, u.sudo.elevateIfNeeded, r)
 	defer func() {
 		for _, h := range hosts {
 			h.close()
@@ -73,11 +78,11 @@ func (u *upgradeOptions) upgradeHosts(ctx context.Context, targets []string, out
 	failed := ""
 	for _, h := range hosts {
 		if failed != "" {
-			r.printResult(h.name, fmt.Sprintf("was skipped, because %s failed", failed), nil)
+			r.printResult(h.name, nil, fmt.Sprintf("was skipped, because %s failed", failed))
 			continue
 		}
 		text, err := u.upgradeHost(ctx, h, r)
-		r.printResult(h.name, text, err)
+		r.printResult(h.name, err, text, h.facts.ProfileAdvice())
 		if refused := machines.Refusal(""); err != nil && !errors.As(err, &refused) {
 			failed = h.name
 		}
@@ -132,9 +137,11 @@ func (u *upgradeOptions) upgradeHost(ctx context.Context, h *sshHost, r *progres
 		return "", err
 	}
 	r.setStep(h.name, "restarting")
-	if _, err := h.sendCommand("swap"); err != nil {
+	answer, err := h.sendCommand("swap")
+	if err != nil {
 		return "", err
 	}
+	maps.Copy(h.facts, answer)
 	if u.rollBack {
 		return "rolled back to the previous release", nil
 	}

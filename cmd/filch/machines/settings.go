@@ -1,0 +1,61 @@
+package machines
+
+import (
+	"fmt"
+	"maps"
+	"strings"
+	"unicode"
+)
+
+// Settings holds lines for the configuration file of a node. It maps the name of a setting to its value in TOML.
+type Settings map[string]string
+
+// Set stores a setting. A repeatable setting is stored as a list, and any other has one value.
+func (s Settings) Set(name string, isRepeatable bool, values []string) {
+	var quoted []string
+	for _, value := range values {
+		quoted = append(quoted, quoteTOML(value))
+	}
+	s[name] = strings.Join(quoted, ", ")
+	if isRepeatable {
+		s[name] = "[" + s[name] + "]"
+	}
+}
+
+// quoteTOML returns text as a TOML string on one line.
+func quoteTOML(text string) string {
+	var b strings.Builder
+	for _, r := range text {
+		switch {
+		case r == '"' || r == '\\':
+			b.WriteString(`\` + string(r))
+		case unicode.IsControl(r):
+			fmt.Fprintf(&b, `\u%04X`, r)
+		default:
+			b.WriteRune(r)
+		}
+	}
+	return `"` + b.String() + `"`
+}
+
+// Settings returns the settings that "filch add" has given the machine's node.
+func (f Facts) Settings() Settings {
+	s := make(Settings)
+	for fact, value := range f {
+		if name, ok := strings.CutPrefix(fact, "setting-"); ok {
+			s[name] = value
+		}
+	}
+	return s
+}
+
+// Over returns the settings of s and under together. If both have a setting, s takes precedence.
+func (s Settings) Over(under Settings) Settings {
+	all := make(Settings)
+	maps.Copy(all, under)
+	maps.Copy(all, s)
+	return all
+}
+
+// Changes reports whether s has a setting that differs from current.
+func (s Settings) Changes(current Settings) bool { return !maps.Equal(s.Over(current), current) }
