@@ -1,0 +1,1 @@
+cat(sum(seq_len(as.integer(commandArgs(TRUE)))), "\n", sep = "")

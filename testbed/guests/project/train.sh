@@ -1,0 +1,2 @@
+#!/bin/sh
+echo "model $1" >"model-$1"
