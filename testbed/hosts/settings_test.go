@@ -1,4 +1,4 @@
-//go:build system && linux
+//go:build system && nightly && linux
 
 package hosts
 

@@ -23,7 +23,7 @@ func sshArguments(t control.Tunnel) ([]string, error) {
 	// Within single quotes, these are the only characters that login shells treat differently.
 	isUnsafe := func(r rune) bool { return unicode.IsControl(r) || strings.ContainsRune(`'\!`, r) }
 	if !path.IsAbs(t.Program) || strings.ContainsFunc(t.Program, isUnsafe) {
-		return nil, fmt.Errorf("the path of filch on that machine, %q, must be absolute and must not contain ', \\ or !", t.Program)
+		return nil, fmt.Errorf("the path of filch on that machine, %q, must be absolute and have no quote, backslash or exclamation mark", t.Program)
 	}
 	if t.Target == "" {
 		return nil, errors.New("the ssh destination is missing")
