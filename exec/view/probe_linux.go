@@ -88,7 +88,8 @@ func findMountObstacles() (o mountObstacles) {
 	return o
 }
 
-// remedy returns advice for the user, prefixed with a colon, or "" if it has none.
+// remedy returns advice for the user, to be appended to an error, or "" if it has none. A mount fails at its first
+// obstacle, which is a lack of user namespaces if there is one, but the advice covers FUSE too.
 func (o *mountObstacles) remedy() string {
 	switch {
 	case o.inContainer && o.hasAppArmorProfile:
@@ -97,15 +98,21 @@ func (o *mountObstacles) remedy() string {
 		return ": start the container with --cap-add SYS_ADMIN --device /dev/fuse"
 	case o.inLXC:
 		return ": allow FUSE and nesting for the container (in Proxmox, pct set ID --features fuse=1,nesting=1; in Incus, set security.nesting=true)"
-	case errors.Is(o.fuseErr, fs.ErrNotExist):
-		return ": load the FUSE kernel module (sudo modprobe fuse)"
-	case errors.Is(o.fuseErr, fs.ErrPermission):
-		return ": let all users open /dev/fuse, as most systems do (sudo chmod 666 /dev/fuse)"
+	}
+	advice := ""
+	switch {
 	case o.userNSSysctl != "":
-		return fmt.Sprintf(": enable user namespaces (echo %s | sudo tee -a /etc/sysctl.d/99-userns.conf && sudo sysctl -p /etc/sysctl.d/99-userns.conf)", o.userNSSysctl)
+		advice = fmt.Sprintf(": enable user namespaces (echo %s | sudo tee -a /etc/sysctl.d/99-userns.conf && sudo sysctl -p /etc/sysctl.d/99-userns.conf)", o.userNSSysctl)
 	case o.userNSRestricted:
 		// A profile for this program's path would lift the restriction for everybody, because filch runs any command.
-		return `: AppArmor allows them only to a system service with a profile, which "filch add --sudo HOST" and the Debian package install`
+		advice = `: AppArmor allows them only to a system service with a profile, which "filch add --sudo HOST" and the Debian package install`
 	}
-	return ""
+	// The cause of the error may be one that is not known here, so these sentences name their own.
+	switch {
+	case errors.Is(o.fuseErr, fs.ErrNotExist):
+		advice += "; FUSE is missing, so load its kernel module (sudo modprobe fuse)"
+	case errors.Is(o.fuseErr, fs.ErrPermission):
+		advice += "; FUSE is closed to this user, so open it to all, as most systems do (sudo chmod 666 /dev/fuse)"
+	}
+	return advice
 }

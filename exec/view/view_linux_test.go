@@ -46,6 +46,7 @@ func TestAnObstacleHasARemedy(t *testing.T) {
 		{mountObstacles{fuseErr: fs.ErrPermission}, "chmod 666 /dev/fuse"},
 		{mountObstacles{userNSSysctl: "user.max_user_namespaces=10000", userNSRestricted: true}, "echo user.max_user_namespaces=10000 | sudo tee -a /etc/sysctl.d/"},
 		{mountObstacles{userNSRestricted: true}, "filch add --sudo"},
+		{mountObstacles{fuseErr: fs.ErrPermission, userNSRestricted: true}, "Debian package install; FUSE is closed"},
 		{mountObstacles{}, ""},
 	} {
 		if got := c.remedy(); !strings.Contains(got, c.want) || c.want == "" && got != "" {
