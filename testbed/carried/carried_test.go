@@ -34,11 +34,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/filchsched/filch/internal/line"
 	"github.com/filchsched/filch/testbed/nodes"
 	"github.com/filchsched/filch/testbed/spaces"
 	"github.com/filchsched/filch/testbed/steady"
 	"github.com/filchsched/filch/testbed/wan"
-	"github.com/filchsched/filch/testbed/wan/line"
 )
 
 // wantedVariable is set where these tests are wanted: to 1, or for most of them to a part of the name of what they do.

@@ -12,11 +12,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/filchsched/filch/internal/line"
 	"github.com/filchsched/filch/node"
 	"github.com/filchsched/filch/testbed/spaces"
 	"github.com/filchsched/filch/testbed/steady"
 	"github.com/filchsched/filch/testbed/wan"
-	"github.com/filchsched/filch/testbed/wan/line"
 )
 
 // The variables of the environment that turn the test binary into a peer.

@@ -14,7 +14,7 @@ import (
 // reserved, not wrong.
 var pure = []string{
 	"cmd/filch/admission", "cmd/filch/machines", "exec/task", "exec/fair", "exec/pack", "exec/view/tree", "steal/core", "steal/cost", "steal/speed", "gossip/core",
-	"internal/cause", "internal/decay", "internal/defaults", "internal/feature", "node/copies/quorum", "node/copies/succession", "node/gauge", "node/history", "node/internal/lending/policy", "testbed/decide", "testbed/sim", "testbed/uts", "testbed/wan/line",
+	"internal/cause", "internal/decay", "internal/defaults", "internal/feature", "internal/line", "node/copies/quorum", "node/copies/succession", "node/gauge", "node/history", "node/internal/lending/policy", "testbed/decide", "testbed/sim", "testbed/uts",
 }
 
 // impure lists what reaches the world. An entry that ends in a slash names

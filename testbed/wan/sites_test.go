@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/filchsched/filch/internal/line"
 	"github.com/filchsched/filch/testbed/nodes"
 	"github.com/filchsched/filch/testbed/spaces"
 	"github.com/filchsched/filch/testbed/steady"
-	"github.com/filchsched/filch/testbed/wan/line"
 )
 
 // sizeVariable names the environment variable that sets the size: "short" or "full".

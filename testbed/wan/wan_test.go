@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/filchsched/filch/internal/line"
 	"github.com/filchsched/filch/testbed/nodes"
 	"github.com/filchsched/filch/testbed/spaces"
 	"github.com/filchsched/filch/testbed/steady"
-	"github.com/filchsched/filch/testbed/wan/line"
 )
 
 func TestMain(m *testing.M) { steady.Tests(m).Run() }

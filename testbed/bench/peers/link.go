@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/filchsched/filch/internal/line"
 	"github.com/filchsched/filch/testbed/bench/pair"
 	"github.com/filchsched/filch/testbed/wan"
-	"github.com/filchsched/filch/testbed/wan/line"
 )
 
 // A link is two network namespaces with a delaying line between them. It needs root.

@@ -1,6 +1,6 @@
 // Package line models one direction of a long line: packets come out later, at a limited rate, or not at all.
-// It is pure: the caller passes the time with each packet, and the random source. Package wan connects two
-// network devices by such lines.
+// It is pure: the caller passes the time with each packet, and the random source. The router of "filch testbed" and the
+// tests of slow links connect network devices by such lines.
 //
 // A packet first waits until earlier ones have been sent at the line's rate, then travels. The queue before the
 // line is bounded, like a router's: a packet that finds it full is dropped. Packets never overtake each other.
