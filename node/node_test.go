@@ -61,6 +61,22 @@ func TestSoloExcludesJoiningInEverySpelling(t *testing.T) {
 	}
 }
 
+// TestConfigFromEnvironment: a program gets the variables' settings, and an error for those that it cannot honour.
+func TestConfigFromEnvironment(t *testing.T) {
+	t.Setenv("FILCH_LABEL", "rack=r1,zone=z1")
+	t.Setenv("FILCH_WORKERS", "3")
+	t.Setenv("FILCH_JOIN_FILE", "")
+	if c, err := ConfigFromEnvironment(); err != nil || c.Workers != 3 || c.Labels["zone"] != "z1" {
+		t.Errorf("%+v, %v", c, err)
+	}
+	for _, name := range []string{"FILCH_WORKERS", "FILCH_JOIN_FILE"} {
+		t.Setenv(name, "many")
+		if _, err := ConfigFromEnvironment(); err == nil || !strings.Contains(err.Error(), name) {
+			t.Errorf("%s=many: %v", name, err)
+		}
+	}
+}
+
 func TestSettings(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "filch.toml")
 	write := func(text string) {

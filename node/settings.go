@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -220,6 +221,19 @@ func (s Settings) Over(under Settings) Settings {
 	}
 	maps.Copy(all, s.values)
 	return Settings{all}
+}
+
+// ConfigFromEnvironment returns the configuration that the FILCH_ variables describe, such as FILCH_JOIN, FILCH_LISTEN
+// and FILCH_LABEL. They have the same meaning as for "filch up", but a setting without a variable keeps its zero value,
+// and FILCH_JOIN_FILE is an error. "filch testbed" passes its settings to a program in this way.
+func ConfigFromEnvironment() (Config, error) {
+	var c Config
+	settings := EnvironmentSettings(os.LookupEnv)
+	if _, where, isSet := settings.Said("join-file"); isSet {
+		return c, fmt.Errorf("%s: only the filch program reads this file; put the join string into FILCH_JOIN", where)
+	}
+	err := settings.Apply(&c)
+	return c, err
 }
 
 // EnvironmentSettings reads settings from the environment variables that begin with FILCH_. For example, FILCH_DATA_DIR

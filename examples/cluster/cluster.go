@@ -13,6 +13,7 @@ import (
 	"runtime"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/filchsched/filch/node"
@@ -25,6 +26,7 @@ type Flags struct {
 	Join    string // join string, or @FILE
 	Listen  string // HOST:PORT; "": on loopback, or no port if there are no other nodes
 	Serve   bool
+	Env     bool // configure one node by the FILCH_ variables, in place of Nodes, Workers, Join and Listen
 
 	Observer node.Observer // of each node; nil: none
 }
@@ -36,6 +38,7 @@ func (f *Flags) Register(set *flag.FlagSet) {
 	set.StringVar(&f.Join, "join", "", "join a cluster with this join `STRING` (@FILE reads it from a file)")
 	set.StringVar(&f.Listen, "listen", "", "listen on `HOST:PORT` for nodes on other machines, and print a join string")
 	set.BoolVar(&f.Serve, "serve", false, "submit no work; only run tasks for other nodes until interrupted")
+	set.BoolVar(&f.Env, "env", false, "run one node with the settings in the FILCH_ variables, as \"filch testbed up --node\" needs")
 }
 
 // maxNodes bounds -nodes: each is a full peer with connections to all others.
@@ -63,6 +66,9 @@ func Start(ctx context.Context, f Flags, log io.Writer) (c *Cluster, err error) 
 			c.Close()
 		}
 	}()
+	if f.Env {
+		return c, c.startFromEnvironment(life, f.Observer)
+	}
 	for i := range f.Nodes {
 		n, err := node.Start(life, f.config(i, join))
 		if err != nil {
@@ -84,6 +90,20 @@ func Start(ctx context.Context, f Flags, log io.Writer) (c *Cluster, err error) 
 		}
 	}
 	return c, c.waitKnown(ctx)
+}
+
+// startFromEnvironment starts the one node that the FILCH_ variables describe.
+func (c *Cluster) startFromEnvironment(ctx context.Context, observer node.Observer) error {
+	config, err := node.ConfigFromEnvironment()
+	if err != nil {
+		return err
+	}
+	config.Observer = observer
+	n, err := node.Start(ctx, config)
+	if err == nil {
+		c.Nodes = append(c.Nodes, n)
+	}
+	return err
 }
 
 func (f *Flags) joins() ([]string, error) {
@@ -182,7 +202,7 @@ func (c *Cluster) Close() {
 // Main is an example's main function: it runs the example with the command line until that ends or is
 // interrupted. It prints an error after the example's name, and exits with code 1.
 func Main(name string, run func(ctx context.Context, args []string, out, log io.Writer) error) {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	err := run(ctx, os.Args[1:], os.Stdout, os.Stderr)
 	stop()
 	if err == nil {
