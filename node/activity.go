@@ -36,7 +36,7 @@ func (a api) activity(ctx context.Context, brief bool) (control.Activity, error)
 	if err := a.checkReady(); err != nil {
 		return is, err
 	}
-	is.Cores = n.cores()
+	is.Cores, is.Stolen = n.cores(), n.stolenByVictim()
 	now, running, ended := n.work.tally.Recent()
 	jobs := n.newActiveJobs(ctx, &is)
 	silent := make(map[core.JobID]bool) // jobs of runs that failed to describe a task
@@ -88,6 +88,17 @@ func (a api) activity(ctx context.Context, brief bool) (control.Activity, error)
 		})
 	}
 	return is, nil
+}
+
+// stolenByVictim returns the value of control.Activity.Stolen.
+func (n *Node) stolenByVictim() map[string]uint64 {
+	counts := make(map[string]uint64)
+	for source, stolen := range n.work.tally.Stolen() {
+		if source.From != "" {
+			counts[string(source.From)] += stolen.Tasks
+		}
+	}
+	return counts
 }
 
 var stateNames = map[task.State]string{task.Done: control.TaskDone, task.Failed: control.TaskFailed, task.Cancelled: control.TaskCancelled}

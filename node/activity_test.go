@@ -59,4 +59,7 @@ func TestANodeTellsWhatItRuns(t *testing.T) {
 	if ran != 3 {
 		t.Errorf("%d tasks ran", ran)
 	}
+	if home, thief := look(nodes[0]).Stolen, look(nodes[1]).Stolen; len(home) != 0 || len(thief) != 1 || thief[nodes[0].ID()] == 0 {
+		t.Errorf("the home node has stolen %v, and the other node %v", home, thief)
+	}
 }

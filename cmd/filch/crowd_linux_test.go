@@ -175,6 +175,7 @@ func (c *crowd) activities(ids []string) control.Activities {
 			a := control.Activity{Node: m.Name, NodeID: m.ID, Cores: m.Cores, Jobs: c.active()}
 			a.Running = []control.ActiveTask{{Job: 1, Task: 5, Tasks: 1, Runs: "blastp -db nr -query chunk-" + m.Name + ".fa", RanSeconds: 75, Cores: [][2]int{{0, 8}}, MemoryBytes: m.Gauges.MemoryBytes - 4*gigabyte}}
 			a.Past.Add(control.PastAttempt{Ago: 60, Took: 30, Busy: 30, Core: m.Cores, Cores: 1, Task: 7, Tasks: 1, State: control.TaskFailed, Exit: 137})
+			a.Stolen = map[string]uint64{c.members[0].ID: 10}
 			all.Nodes = append(all.Nodes, a)
 		}
 	}

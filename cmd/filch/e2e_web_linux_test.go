@@ -130,6 +130,8 @@ func TestThePageInABrowser(t *testing.T) {
 
 	b.watchesOutput(t, job, dir)
 	b.steers(t, job)
+	b.press(t, "Escape", "1")
+	b.shows(t, ".steals .arcs", " from n0")
 	trace, errs, code := nodes[0].jobVerb(t, "trace", job)
 	if code != 0 {
 		t.Fatal(errs)

@@ -62,6 +62,19 @@ func TestThePageWithAThousandNodes(t *testing.T) {
 	}
 }
 
+// TestThePageShowsStealsByRack in a cluster that is too large for one request, and tells a user's number from a count.
+func TestThePageShowsStealsByRack(t *testing.T) {
+	t.Parallel()
+	b, c := startBrowser(t), newCrowd(44)
+	job := &c.work.Nodes[0].Jobs[0]
+	job.User, job.Tenant = "0", ""
+	b.visit(t, c)
+	b.shows(t, ".open .legend", "user 0: 2,815")
+	b.shows(t, ".steals .arcs", "rack r02 took 200 tasks from rack r01")
+	b.shows(t, ".steals", "The steals of 4 nodes are not known")
+	b.checkLooks(t, "steals")
+}
+
 // TestThePageShowsTroubleFirst with a quarter of 400 nodes gone and more trouble of each kind than has room, and
 // answers what an operator asks next. The last day's trouble must be visible without scrolling, and a failure's output
 // must be one click away. A value that a node does not report must appear as unknown, and not as zero.
@@ -105,7 +118,7 @@ func (b *browser) listsJobs(t *testing.T) {
 	b.press(t, "Escape", "1")
 	b.shows(t, ".use", "lab/visionu1042 and 1 more1,005,608127,049")
 	b.shows(t, ".use", "The totals do not include tasks that ran on storage-heavy-frankfurt-400.")
-	b.click(t, ".open", "ops 635")
+	b.click(t, ".open", "ops: 635")
 	b.shows(t, "table[aria-label=Jobs] tbody tr:only-child", "nightly-etl") // not those of devops
 	b.shows(t, ".trouble", "312 failed")
 	b.press(t, "Escape")

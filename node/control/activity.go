@@ -33,6 +33,9 @@ type Activity struct {
 	Past    Past         `json:"past"`
 	// Use is the machine's resource use. It is nil for an older release, or if a brief response was requested.
 	Use *Use `json:"use,omitempty"`
+	// Stolen counts the tasks that the node has run for others since it started, by the ID of the node that it took them
+	// from. It has at most 256 entries, and a count can fall when old ones are dropped. It is nil for an older release.
+	Stolen map[string]uint64 `json:"stolen,omitzero"`
 }
 
 // Use describes the current resource use of a node's machine, and which tasks hold its devices.

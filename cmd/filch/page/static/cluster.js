@@ -1,6 +1,6 @@
 // What the page knows of the cluster: the node's answers in the form that the views use.
 import { feed } from './ask.js'
-import { inOrder, sum } from './words.js'
+import { inOrder, sum, userName } from './words.js'
 
 export const mostWatched = 32 // nodes that one request may ask what they run
 export const mostInDetail = 16 // nodes that are shown core by core; more get a strip each
@@ -27,7 +27,7 @@ export const shortJob = id => id.slice(id.indexOf('/') + 1)
 export const nameOf = id => cluster.byID.get(id)?.name || id
 export const alive = m => m.state === 'alive'
 export const be = (n = 2) => cluster.stale ? n === 1 ? 'was' : 'were' : n === 1 ? 'is' : 'are' // old news is told as old
-export const byWhom = j => j.runs === '(private)' && !j.user ? 'private' : [j.user, j.tenant].filter(Boolean).join(' · ')
+export const byWhom = j => j.runs === '(private)' && !j.user ? 'private' : [userName(j.user), j.tenant].filter(Boolean).join(' · ')
 
 // titleOf is a job's name. Without one a job goes by its program and number, and a run, which is called "run" by default, by its command.
 export const titleOf = j => j.run || runs.has(j.id) ? j.name !== 'run' && j.name || j.runs || 'run' : j.name || `${j.runs || ''} ${shortJob(j.id)}`.trim()

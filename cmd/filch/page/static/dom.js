@@ -3,10 +3,11 @@ import { plain } from './words.js'
 
 // Tables are laid out as grids, and some screen readers take such a table for none unless it has roles.
 const roles = { table: 'table', thead: 'rowgroup', tbody: 'rowgroup', tr: 'row', td: 'cell' }
+const svgTags = ['svg', 'path', 'g', 'text', 'title']
 
 // h makes an element. Attributes that begin with "on" are handlers; width and left are in percent.
 export function h(tag, attributes, ...children) {
-  const e = tag === 'svg' || tag === 'path' ? document.createElementNS('http://www.w3.org/2000/svg', tag) : document.createElement(tag)
+  const e = svgTags.includes(tag) ? document.createElementNS('http://www.w3.org/2000/svg', tag) : document.createElement(tag)
   const role = tag === 'th' ? attributes.scope === 'row' ? 'rowheader' : 'columnheader' : roles[tag]
   if (role) e.setAttribute('role', role)
   for (const [name, value] of Object.entries(attributes || {})) {

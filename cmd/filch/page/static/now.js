@@ -4,6 +4,7 @@ import { alive, be, cluster, mostInDetail } from './cluster.js'
 import { h, link, name, note, section, table } from './dom.js'
 import { ofJob, ofNode, words } from './filter.js'
 import { blindSpots, jobTable } from './jobs.js'
+import { steals } from './steals.js'
 import { strips } from './strips.js'
 import { tenantButtons, usage } from './tenants.js'
 import { troubleRows, troubles, troubleTable } from './trouble.js'
@@ -24,6 +25,7 @@ export function nowView() {
     troubleTable('Problems in the last day', troubleRows(kinds)), unseen,
     cluster.feeds.work.at > 0 && section('open', 'Jobs', tenantButtons(), some.length ? jobTable('Jobs', some.slice(0, mostJobs)) : note(words().length ? 'No job matches the filter.' : 'No job is in progress.'),
       some.length > mostJobs && h('p', { class: 'more' }, h('a', { href: link(['jobs']) }, `${count(some.length - mostJobs)} more`))),
+    members.length > 1 && steals(shown),
     shown.length > mostInDetail ? strips(shown) : chart(shown),
     h('div', { class: 'two', 'data-key': 'two' }, waits(some), usage()),
   ]

@@ -82,7 +82,7 @@ function arrive() {
   repaint()
 }
 onhashchange = arrive
-onresize = paintAll
+onresize = () => { paintAll(); repaint() }
 find.oninput = repaint
 
 // ---- keys ----

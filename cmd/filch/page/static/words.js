@@ -3,6 +3,9 @@
 // plain replaces letters that cannot be seen or that turn the text around.
 export const plain = text => String(text ?? '').replace(/[\p{C}\p{Zl}\p{Zp}]/gu, '?')
 
+// userName marks a user's number, which a machine without user names reports, and which would look like a count.
+export const userName = user => /^\d+$/.test(user) ? `user ${user}` : user
+
 const numbers = new Intl.NumberFormat('en')
 export const count = n => numbers.format(Math.round(n))
 export const many = (n, one, more = one + 's') => `${count(n)} ${n === 1 ? one : more}`
