@@ -18,6 +18,9 @@ func TestTestbedSaysWhatIsMissing(t *testing.T) {
 		"not a Linux executable":         {"plan", "--binary", "/dev/null"},
 		"there is no testbed in nowhere": {"status", "--dir", "nowhere"},
 		"give its directory with --dir":  {"down", "--dir", "nowhere"},
+		"give one of the workloads":      {"run", "bags"},
+		"give a loss from":               {"link", "--zone-link", "loss=5"},
+		"only in a container":            {"inside", "router"},
 		`unknown command "dwon"`:         {"dwon"},
 	} {
 		c := filch(t, append([]string{"testbed"}, args...)...)

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"runtime"
 	"strings"
 	"syscall"
@@ -24,8 +25,8 @@ const testbedHelp = `Run a test cluster in containers on this machine, so that y
 out failures.
 
 You need a Docker engine and either "docker compose" or "docker-compose". filch builds the image from its own
-binary, without downloading a base image. Each rack of nodes gets its own network, and a backbone network connects
-the racks.
+binary, without downloading a base image. Each rack of nodes gets its own network. A router connects the racks,
+and gives the links between them a delay, a rate and a loss. Every two racks form a zone.
 
 All files of a testbed are in one directory, where you can also run Compose commands. Its subdirectory "files" is
 shared by all nodes, which see it as ` + compose.Shared + `.`
@@ -38,7 +39,10 @@ func newTestbedCmd() *cobra.Command {
 		Long:  testbedHelp,
 		Example: `  filch testbed up --racks 3 --nodes 3
   docker exec filch-r1n1 filch run -N0 'sleep 1; hostname' ::: 1 2 3 4 5 6 7 8
-  docker network disconnect filch_backbone filch-r2n1
+  filch testbed link --zone-link rtt=80ms,rate=10mbit
+  filch testbed cut r3
+  filch testbed heal r3
+  filch testbed run gateway --rounds 1
   filch testbed down`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 0 {
@@ -50,6 +54,8 @@ func newTestbedCmd() *cobra.Command {
 		RunE: func(c *cobra.Command, _ []string) error { return c.Help() },
 	}
 	c.AddCommand(newTestbedUpCmd(), newTestbedPlanCmd(), newTestbedStatusCmd(), newTestbedDownCmd())
+	c.AddCommand(newTestbedRunCmd(), newTestbedLinkCmd(), newTestbedInsideCmd())
+	c.AddCommand(newTestbedFaultCmds()...)
 	return c
 }
 
@@ -59,6 +65,7 @@ type testbedOptions struct {
 	plan       compose.Plan
 	imageParts compose.Parts
 	subnet     string
+	node       string // the value of --node
 	metrics    bool
 	timeout    time.Duration
 }
@@ -75,12 +82,20 @@ func (t *testbedOptions) registerDirFlag(c *cobra.Command) {
 func (t *testbedOptions) registerPlanFlags(c *cobra.Command) {
 	f := c.Flags()
 	f.SortFlags = false
-	f.IntVar(&t.plan.Racks, "racks", compose.DefaultRacks, "create `N` racks")
-	f.IntVar(&t.plan.PerRack, "nodes", compose.DefaultPerRack, "create `N` nodes in each rack")
-	f.Float64Var(&t.plan.CPUs, "cpus", compose.DefaultCPUs, "limit each node to this number of `CORES`")
-	f.Float64Var(&t.plan.SlowCPUs, "slow", compose.DefaultSlow,
+	t.plan = compose.DefaultPlan()
+	f.IntVar(&t.plan.Racks, "racks", t.plan.Racks, "create `N` racks")
+	f.IntVar(&t.plan.PerRack, "nodes", t.plan.PerRack, "create `N` nodes in each rack")
+	f.Float64Var(&t.plan.CPUs, "cpus", t.plan.CPUs, "limit each node to this number of `CORES`")
+	f.Float64Var(&t.plan.SlowCPUs, "slow", t.plan.SlowCPUs,
 		"make the last node slow by limiting it to this number of `CORES`; 0 makes no node slow")
-	f.StringVar(&t.plan.Project, "project", compose.DefaultProject,
+	f.Var(&t.plan.RackLink, "rack-link", rackLinkHelp)
+	f.Var(&t.plan.ZoneLink, "zone-link", zoneLinkHelp)
+	f.StringVar(&t.node, "node", "",
+		"run `COMMAND` as each node in place of \"filch up\": the path of a statically linked Go program, and its "+
+			"arguments; the program calls node.ConfigFromEnvironment")
+	f.IntVar(&t.plan.PagePort, "port", 0,
+		"serve the web page on this `PORT` of 127.0.0.1 (default: 7415, or with --subnet 7500 plus its second number)")
+	f.StringVar(&t.plan.Project, "project", t.plan.Project,
 		"begin the names of the image, the containers and the networks with `NAME`")
 	f.StringVar(&t.subnet, "subnet", compose.DefaultSubnet,
 		"take the testbed's addresses from this /16 `NETWORK`, which must be unused on this machine")
@@ -102,6 +117,16 @@ func (t *testbedOptions) applyDefaults(arch string, stderr io.Writer) (err error
 	t.plan.Fuse = compose.HasFuse()
 	if t.plan.Subnet, err = netip.ParsePrefix(t.subnet); err != nil {
 		return fmt.Errorf("--subnet: %w", err)
+	}
+	if t.plan.PagePort == 0 {
+		t.plan.PagePort = compose.PagePort
+		if t.subnet != compose.DefaultSubnet { // testbeds that run at the same time have different subnets
+			t.plan.PagePort = 7500 + int(t.plan.Subnet.Addr().AsSlice()[1])
+		}
+	}
+	if words := strings.Fields(t.node); len(words) > 0 {
+		t.imageParts.Programs = append(t.imageParts.Programs, words[0])
+		t.plan.Program = append([]string{filepath.Base(words[0])}, words[1:]...)
 	}
 	if t.imageParts.Filch == "" {
 		if runtime.GOOS != "linux" {
@@ -169,16 +194,15 @@ func (t *testbedOptions) up(ctx context.Context, out, stderr io.Writer) error {
 		args = append([]string{"--profile", compose.MetricsProfile}, args...)
 	}
 	if err := engine.Run(ctx, t.dir, stderr, args...); err != nil {
-		return fmt.Errorf("%w; see the error above (if address pools overlap, choose another --subnet). To clean up, run: %s", err, t.downCommand())
+		return fmt.Errorf("%w; see the error above (if address pools overlap, choose another --subnet; if the port is in use, another --port). To clean up, run: %s", err, t.downCommand())
 	}
 	return t.waitForCluster(ctx, engine, out)
 }
 
 // waitForCluster waits until the nodes have found each other, and then prints them with some commands to try.
 func (t *testbedOptions) waitForCluster(ctx context.Context, engine *compose.Engine, out io.Writer) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, t.timeout, errors.New("gave up after "+t.timeout.String()))
-	defer cancel()
-	if err := engine.Assemble(ctx, &t.plan); err != nil {
+	page, err := engine.Inside(ctx, t.plan.Container(compose.PageService), "wait", t.timeout.String())
+	if err != nil {
 		return fmt.Errorf("%w (to see the nodes' logs, run \"%s logs\" in %s)", err, engine.Compose(), t.dir)
 	}
 	first := t.plan.Nodes()[0].Container
@@ -194,11 +218,11 @@ func (t *testbedOptions) waitForCluster(ctx context.Context, engine *compose.Eng
 		try = "nodes"
 	}
 	_, err = fmt.Fprintf(out, `
+page      %s
 try       docker exec %s filch %s
 files     %s/files is mounted at %s on every node
-cut       docker network disconnect %s %[1]s
-end       %[6]s
-`, first, try, t.dir, compose.Shared, t.plan.Nodes()[0].Spine, t.downCommand())
+end       %s
+`, page, first, try, t.dir, compose.Shared, t.downCommand())
 	return err
 }
 
@@ -263,7 +287,7 @@ func newTestbedDownCmd() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "down",
 		Short: "Stop a testbed and remove its containers, networks and image",
-		Long: `Shut down a testbed's nodes, and remove its containers, networks and image. The testbed's directory
+		Long: `Shut down a testbed's nodes, and remove its containers, networks, volumes and image. The testbed's directory
 is kept, including the shared subdirectory "files".`,
 		Args: cli.NoArguments,
 		RunE: func(c *cobra.Command, _ []string) error {

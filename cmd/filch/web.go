@@ -57,7 +57,7 @@ read-only. It uses plain HTTP, so put a TLS proxy in front of it.`,
 			if _, err := fmt.Fprintln(c.OutOrStdout(), dashboardURL(l.Addr(), token)); err != nil {
 				return err
 			}
-			return serveDashboard(ctx, l, token, client.Way())
+			return serveDashboard(ctx, l, token, isLoopback(l.Addr()), client.Way())
 		},
 	}
 	local.Register(c)
@@ -83,9 +83,8 @@ func isLoopback(at net.Addr) bool {
 	return err == nil && own.Addr().Unmap().IsLoopback()
 }
 
-// serveDashboard serves the dashboard until ctx is done. The dashboard is read-only unless l listens on loopback.
-func serveDashboard(ctx context.Context, l net.Listener, token string, node http.RoundTripper) error {
-	allowControl := isLoopback(l.Addr())
+// serveDashboard serves the dashboard until ctx is done. The dashboard is read-only unless allowControl is true.
+func serveDashboard(ctx context.Context, l net.Listener, token string, allowControl bool, node http.RoundTripper) error {
 	var names []string
 	if name, err := os.Hostname(); err == nil && !allowControl {
 		names = []string{name}

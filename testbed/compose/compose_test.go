@@ -6,9 +6,13 @@ package compose
 import (
 	"bytes"
 	"errors"
+	"io"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -21,8 +25,26 @@ func TestMain(m *testing.M) { steady.Tests(m).Run() }
 // variable names the environment variable that enables the test.
 const variable = "FILCH_COMPOSE"
 
-// TestATestbedWorks: its nodes find each other, share the work of a run, and leave nothing behind.
-func TestATestbedWorks(t *testing.T) {
+// prelude sends the commands of a script to the test's own testbed, so that a developer's is left alone.
+const prelude = `set -e
+filch() {
+	verb=$2
+	case $verb in
+	up) shift 2; ./filch testbed up --project filchtest --subnet 10.81.0.0/16 "$@" ;;
+	down) ./filch "$@" ;;
+	*) shift 2; ./filch testbed "$verb" --project filchtest "$@" ;;
+	esac
+}
+`
+
+// A testbed is the directory of a test, with a filch binary.
+type testbed struct {
+	*testing.T
+	dir string
+}
+
+// newTestbed builds filch and the example offload. When the test ends, it checks that "down" leaves nothing behind.
+func newTestbed(t *testing.T) testbed {
 	steady.OnRequest(t, os.Getenv(variable) != "", "make clusters")
 	engine, err := compose.Find(t.Context())
 	if err == nil {
@@ -33,32 +55,72 @@ func TestATestbedWorks(t *testing.T) {
 	} else if err != nil {
 		t.Fatal(err)
 	}
-	dir := t.TempDir()
-	filch := filepath.Join(dir, "filch")
-	run := func(name string, args ...string) string {
-		t.Helper()
-		c := exec.Command(name, args...)
-		c.Env = append(os.Environ(), "CGO_ENABLED=0")
-		var said bytes.Buffer
-		c.Stderr = &said
-		out, err := c.Output()
-		if err != nil {
-			t.Errorf("%s %q: %v\n%s", name, args, err, &said)
-		}
-		return string(out)
+	b := testbed{t, t.TempDir()}
+	build := exec.Command("go", "build", "-o", b.dir+string(filepath.Separator), "../../cmd/filch", "../../examples/offload")
+	build.Env = append(os.Environ(), "CGO_ENABLED=0")
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
 	}
-	run("go", "build", "-o", filch, "../../cmd/filch")
-	const project = "filchtest"
-	where := []string{"--dir", filepath.Join(dir, "testbed")}
-	defer func() {
-		run(filch, append([]string{"testbed", "down"}, where...)...)
-		if left := run("docker", "ps", "--all", "--quiet", "--filter", "name="+project); left != "" {
-			t.Errorf("containers are left: %s", left)
+	t.Cleanup(func() {
+		if left := b.run(`filch testbed down; docker ps --all --quiet --filter name=filchtest; docker volume ls --quiet --filter name=filchtest`); left != "" {
+			t.Errorf("containers or volumes are left: %s", left)
 		}
-	}()
-	run(filch, append([]string{"testbed", "up", "--racks", "2", "--nodes", "1", "--slow", "0", "--project", project, "--subnet", "10.81.0.0/16"}, where...)...)
-	out := run("docker", "exec", project+"-r1n1", "filch", "run", "-k", "sleep 0.5; echo {} at $(hostname)", ":::", "1", "2", "3", "4", "5", "6")
-	if strings.Count(out, " at r") != 6 || !strings.Contains(out, "at r1n1") || !strings.Contains(out, "at r2n1") {
-		t.Errorf("six commands on two nodes: %q", out)
+	})
+	return b
+}
+
+// run runs a shell script, which must succeed, and returns its output.
+func (b testbed) run(script string) string {
+	b.Helper()
+	c := exec.Command("sh", "-c", prelude+strings.ReplaceAll(script, "filch-r", "filchtest-r"))
+	var said bytes.Buffer
+	c.Dir, c.Stderr = b.dir, &said
+	out, err := c.Output()
+	if err != nil {
+		b.Fatalf("%s: %v\n%s%s", script, err, out, &said)
 	}
+	return string(out)
+}
+
+// expect runs a script whose output must match a pattern, and returns the pattern's last group.
+func (b testbed) expect(script, pattern string) string {
+	b.Helper()
+	out := b.run(script)
+	match := regexp.MustCompile(pattern).FindStringSubmatch(out)
+	if match == nil {
+		b.Fatalf("%s: the output does not match %s:\n%s", script, pattern, out)
+	}
+	return match[len(match)-1]
+}
+
+// TestTheHelpExampleWorks runs the example of "filch help testbed".
+func TestTheHelpExampleWorks(t *testing.T) {
+	b := newTestbed(t)
+	example := b.expect("./filch help testbed", `(?s)Examples?:\n(.*?)\n\n`)
+	b.expect(example, `(?s)(r\dn\d\n){8}.*rtt=80ms.*exactly one outcome`)
+}
+
+// TestATestbedWorks: its page answers, its links have their delay, tasks survive faults, it shrinks without leftovers,
+// and it runs another program as its nodes.
+func TestATestbedWorks(t *testing.T) {
+	b := newTestbed(t)
+	url := b.expect("filch testbed up --racks 3 --nodes 1 --slow 0", `page +(http://127.0.0.1:\d+/)`)
+	response, err := http.Get(url)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer response.Body.Close()
+	if page, _ := io.ReadAll(response.Body); !bytes.Contains(page, []byte("<title>filch")) {
+		t.Errorf("%s: %s", url, page)
+	}
+	least := b.expect("filch testbed link --zone-link rtt=200ms; docker run --rm --network filchtest_rack1 --entrypoint ping filchtest:testbed -c 3 10.81.3.11", `= ([\d.]+)/`)
+	if ms, _ := strconv.ParseFloat(least, 64); ms < 200 {
+		t.Errorf("a round trip between zones took %s ms, want at least 200", least)
+	}
+	b.expect("filch testbed link --zone-link rtt=10ms; filch testbed run --rounds 1 --setups topology --at 2s:cut:r3 --at 3s:kill:r2n1 --at 5s:heal:r2n1 --at 15s:heal:r3 "+
+		"-- filch run -N0 sleep 1 ::: $(seq 30)", "Each of the 30 tasks had exactly one outcome")
+
+	b.expect("filch testbed up --racks 2 --nodes 1 --slow 0 --node './offload -env -serve'", `\n2 alive; `)
+	b.expect("docker volume ls --quiet --filter name=filchtest", "^filchtest_r1n1\nfilchtest_r2n1\nfilchtest_run\n$")
+	b.expect("docker exec filch-r2n1 ps", "offload -env -serve")
 }

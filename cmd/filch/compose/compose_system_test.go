@@ -34,27 +34,27 @@ func TestWriteKeepsWhatIsNotItsOwn(t *testing.T) {
 		t.Errorf("a directory with something in it: %v", err)
 	}
 	dir = filepath.Join(t.TempDir(), "new")
-	var joins []string
+	var tokens []string
 	for range 2 {
 		if err := plan.Write(dir, parts, ""); err != nil {
 			t.Fatal(err)
 		}
-		join, err := os.ReadFile(filepath.Join(dir, "join"))
+		token, err := os.ReadFile(filepath.Join(dir, "token"))
 		if err != nil {
 			t.Fatal(err)
 		}
-		joins = append(joins, string(join))
+		tokens = append(tokens, string(token))
 	}
-	if joins[0] != joins[1] {
-		t.Error("the second time the cluster's secret is another one")
+	if tokens[0] != tokens[1] {
+		t.Error("the second time the token is another one")
 	}
-	for _, secret := range []string{"join", "token", "token.env"} {
+	for _, secret := range []string{"token", "token.env"} {
 		if about, err := os.Stat(filepath.Join(dir, secret)); err != nil || about.Mode().Perm() != 0o600 {
 			t.Errorf("%s: %v, %v", secret, about.Mode(), err)
 		}
 	}
 	file, err := os.ReadFile(filepath.Join(dir, FileName))
-	if err != nil || strings.Contains(string(file), strings.TrimSpace(joins[0])) {
+	if err != nil || strings.Contains(string(file), strings.TrimSpace(tokens[0])) {
 		t.Errorf("the compose file has the secret (%v)", err)
 	}
 }
@@ -98,7 +98,7 @@ func TestProgramsThatCannotRunThere(t *testing.T) {
 func TestComposeTakesTheFile(t *testing.T) {
 	name := steady.ProgramPath(t, "docker-compose")
 	dir := t.TempDir()
-	for file, text := range map[string]string{FileName: string(smallPlan().File()), "token.env": "A=b\n", "join": "", "token": ""} {
+	for file, text := range map[string]string{FileName: string(smallPlan().File()), "token.env": "A=b\n", "token": ""} {
 		if err := os.WriteFile(filepath.Join(dir, file), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -107,7 +107,7 @@ func TestComposeTakesTheFile(t *testing.T) {
 		c := exec.Command(name, "--profile", profile, "config")
 		c.Dir = dir
 		out, err := c.CombinedOutput()
-		if err != nil || !strings.Contains(string(out), "ipv4_address: 10.77.255.14") {
+		if err != nil || !strings.Contains(string(out), "ipv4_address: 10.77.2.12") {
 			t.Errorf("profile %s: %v\n%s", profile, err, out)
 		}
 	}

@@ -21,15 +21,22 @@ func TestMain(m *testing.M) { steady.Tests(m).Run() }
 var update = flag.Bool("update", false, "write the golden files anew")
 
 func smallPlan() *Plan {
-	return &Plan{Project: "filch", Racks: 2, PerRack: 2, CPUs: 1, SlowCPUs: 0.25, Subnet: netip.MustParsePrefix("10.77.0.0/16"), User: "1000:1000"}
+	p := DefaultPlan()
+	p.Racks, p.PerRack, p.User = 2, 2, "1000:1000"
+	return &p
 }
 
-// TestGolden compares the files of a plan with golden ones.
+// TestGolden compares the files of a plan with golden ones. Among them is the Compose file that is checked in.
 func TestGolden(t *testing.T) {
 	fuse := smallPlan()
 	fuse.SlowCPUs, fuse.Racks, fuse.Fuse = 0, 1, true
+	fuse.Program = []string{"mine", "-say", `"$HOME": #1`}
+	source := DefaultPlan()
+	source.User, source.Fuse, source.FromSource = "0:0", true, true
+	const testbed = "../../../../testbed/"
 	for name, got := range map[string][]byte{
 		"two-racks.yml": smallPlan().File(), "fuse.yml": fuse.File(), "prometheus.yml": smallPlan().Scrape(),
+		testbed + FileName: source.File(), testbed + ".env": []byte(source.dotEnv()),
 	} {
 		file := filepath.Join("testdata", name)
 		if *update {
@@ -57,6 +64,7 @@ func TestPlansThatCannotBe(t *testing.T) {
 		"at most 4096":    func(p *Plan) { p.CPUs = math.Inf(1) },
 		"the slow node":   func(p *Plan) { p.SlowCPUs = -1 },
 		"subnet":          func(p *Plan) { p.Subnet = netip.MustParsePrefix("10.77.1.0/24") },
+		"port 70000":      func(p *Plan) { p.PagePort = 70000 },
 		"user":            func(p *Plan) { p.User = "me\nroot: x" },
 	} {
 		p := smallPlan()
@@ -77,37 +85,68 @@ func TestAddressesAreUnique(t *testing.T) {
 		}
 		seen := make(map[netip.Addr]string)
 		for _, n := range p.Nodes() {
-			for addr, in := range map[netip.Addr]netip.Prefix{n.RackAddr: p.network(n.Rack), n.BackboneAddr: p.network(backboneThirdOctet)} {
-				if seen[addr] != "" || !in.Contains(addr) {
-					t.Errorf("%s has %v, as has %q; its network is %v", n.Name, addr, seen[addr], in)
-				}
-				seen[addr] = n.Name
+			if in := p.network(n.Rack); seen[n.RackAddr] != "" || !in.Contains(n.RackAddr) {
+				t.Errorf("%s has %v, as has %q; its network is %v", n.Name, n.RackAddr, seen[n.RackAddr], in)
 			}
+			seen[n.RackAddr] = n.Name
 		}
 	}
 }
 
 // TestSecretsAreThereAllOrAgain: a write that was interrupted is completed by the next one.
 func TestSecretsAreThereAllOrAgain(t *testing.T) {
-	for _, fails := range []string{"token", "token.env", "join"} {
+	for _, fails := range []string{"token", "token.env"} {
 		dir := t.TempDir()
 		inTheWay := filepath.Join(dir, fails)
 		if err := os.Mkdir(inTheWay, 0o700); err != nil {
 			t.Fatal(err)
 		}
-		if err := ensureSecrets(dir); err == nil && fails != "join" {
+		if err := ensureToken(dir); err == nil {
 			t.Errorf("%s could not be written, and nothing was said", fails)
 		}
 		if err := os.Remove(inTheWay); err != nil {
 			t.Fatal(err)
 		}
-		if err := ensureSecrets(dir); err != nil {
+		if err := ensureToken(dir); err != nil {
 			t.Fatal(err)
 		}
-		for _, name := range []string{"token", "token.env", "join"} {
+		for _, name := range []string{"token", "token.env"} {
 			if _, err := os.Stat(filepath.Join(dir, name)); err != nil {
 				t.Errorf("after %s could not be written: %v", fails, err)
 			}
+		}
+	}
+}
+
+// TestContainersKnowTheirPlan: a container derives the same nodes from its environment as the host did.
+func TestContainersKnowTheirPlan(t *testing.T) {
+	p := DefaultPlan()
+	p.Project, p.Racks, p.Subnet = "other", 5, netip.MustParsePrefix("10.9.0.0/16")
+	got, err := PlanOfContainer(func(string) string { return p.layout() })
+	if err != nil || !slices.Equal(got.Nodes(), p.Nodes()) {
+		t.Errorf("got %+v, %v, want %+v", got, err, p)
+	}
+	if _, err := PlanOfContainer(func(string) string { return "" }); err == nil {
+		t.Error("there is a plan outside a container")
+	}
+}
+
+// TestFaultsCanBeRepeatedAndHealed: a fault that a node already has needs no command, and healing undoes all of them.
+func TestFaultsCanBeRepeatedAndHealed(t *testing.T) {
+	const connect = "[network connect --ip 10.77.1.11 --alias r1n1 filch_rack1]"
+	for _, c := range []struct {
+		action, status string
+		connected      bool
+		want           string
+	}{
+		{Kill, "running", true, "[[kill]]"}, {Kill, "exited", true, "[]"},
+		{Pause, "running", true, "[[pause]]"}, {Pause, "paused", true, "[]"}, {Pause, "exited", true, "[]"},
+		{Cut, "running", true, "[[network disconnect filch_rack1]]"}, {Cut, "running", false, "[]"},
+		{Heal, "running", true, "[]"}, {Heal, "running", false, "[" + connect + "]"},
+		{Heal, "paused", true, "[[unpause]]"}, {Heal, "exited", false, "[" + connect + " [start]]"},
+	} {
+		if got := fmt.Sprint(faultCommands(c.action, smallPlan().Nodes()[0], c.status, c.connected)); got != c.want {
+			t.Errorf("%+v: got %s", c, got)
 		}
 	}
 }

@@ -25,7 +25,7 @@ ENTRYPOINT ["/bin/filch"]
 CMD ["up"]
 `
 
-// dockerignore keeps the secret and the shared files out of the build context that the engine gets.
+// dockerignore keeps the token and the shared files out of the build context that the engine gets.
 const dockerignore = generatedHeader + "*\n!root\n!Dockerfile\n"
 
 // Parts are the programs in the image, each a static executable file of Linux for the engine's architecture.
@@ -36,7 +36,7 @@ type Parts struct {
 }
 
 // Write writes a testbed into a directory: the compose file, the image's build context, the configuration of
-// Prometheus and Grafana, the shared directory, and the secret of a new cluster, unless there is one already.
+// Prometheus and Grafana, the shared directory, and the token for Prometheus, unless there is one already.
 // It refuses a directory with other files in it. arch is the engine's architecture in Go's terms; "" is not
 // checked.
 func (p *Plan) Write(dir string, parts Parts, arch string) error {
@@ -56,7 +56,7 @@ func (p *Plan) Write(dir string, parts Parts, arch string) error {
 		name, text string
 	}{
 		{FileName, string(p.File())},
-		{".env", generatedHeader + "COMPOSE_PROJECT_NAME=" + p.Project + "\n"},
+		{".env", p.dotEnv()},
 		{"Dockerfile", dockerfile},
 		{".dockerignore", dockerignore},
 		{"metrics/prometheus.yml", string(p.Scrape())},
@@ -71,7 +71,7 @@ func (p *Plan) Write(dir string, parts Parts, arch string) error {
 	if err := os.MkdirAll(filepath.Join(dir, "files"), 0o755); err != nil {
 		return err
 	}
-	if err := ensureSecrets(dir); err != nil {
+	if err := ensureToken(dir); err != nil {
 		return err
 	}
 	if err := p.chownNodeFiles(dir); err != nil {
@@ -79,6 +79,9 @@ func (p *Plan) Write(dir string, parts Parts, arch string) error {
 	}
 	return parts.writeImageFiles(filepath.Join(dir, "root"))
 }
+
+// dotEnv returns the file .env, which gives compose the name of the project.
+func (p *Plan) dotEnv() string { return generatedHeader + "COMPOSE_PROJECT_NAME=" + p.Project + "\n" }
 
 // Caller returns the UID:GID of this process. It is the default user of the nodes, which would otherwise create files
 // that belong to root.
@@ -94,7 +97,7 @@ func (p *Plan) chownNodeFiles(dir string) error {
 	if _, err := fmt.Sscanf(p.User, "%d:%d", &uid, &gid); err != nil {
 		return fmt.Errorf("user %s: %w", p.User, err)
 	}
-	for _, name := range []string{"files", "join", "token"} {
+	for _, name := range []string{"files", "token"} {
 		if err := os.Chown(filepath.Join(dir, name), uid, gid); err != nil {
 			return fmt.Errorf("user %s: cannot make this user the owner of the testbed's files, because only root can change a file's owner: %w", p.User, err)
 		}
@@ -133,24 +136,17 @@ func writeFile(path, text string, mode fs.FileMode) error {
 	return os.WriteFile(path, []byte(text), mode)
 }
 
-// ensureSecrets creates the cluster's secret and the token of the control API, unless they exist. The join string names
-// no member, because the nodes find each other by mDNS. It is written last, so its existence proves that all of the
-// files exist.
-func ensureSecrets(dir string) error {
-	if _, err := os.Stat(filepath.Join(dir, "join")); err == nil {
+// ensureToken creates the token of the control API, unless it exists. token.env is written last, so its existence proves
+// that both files exist.
+func ensureToken(dir string) error {
+	if about, err := os.Stat(filepath.Join(dir, "token.env")); err == nil && about.Mode().IsRegular() {
 		return nil
 	}
 	token := identity.NewSecret().Encode()
-	for _, f := range []struct{ name, text string }{
-		{"token", token},
-		{"token.env", "FILCH_CONTROL_TOKEN=" + token + "\n"},
-		{"join", identity.Invitation{Secret: identity.NewSecret()}.Encode() + "\n"},
-	} {
-		if err := writeFile(filepath.Join(dir, f.name), f.text, 0o600); err != nil {
-			return err
-		}
+	if err := writeFile(filepath.Join(dir, "token"), token, 0o600); err != nil {
+		return err
 	}
-	return nil
+	return writeFile(filepath.Join(dir, "token.env"), "FILCH_CONTROL_TOKEN="+token+"\n", 0o600)
 }
 
 // check refuses programs that would not start in the image.

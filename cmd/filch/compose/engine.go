@@ -113,6 +113,27 @@ func (e *Engine) Docker(ctx context.Context, args ...string) ([]byte, error) {
 	return commandOutput(ctx, append([]string{"docker"}, args...)...)
 }
 
+// Exec returns a command that runs a program in a container. It is interrupted when ctx ends.
+func (e *Engine) Exec(ctx context.Context, container string, args ...string) *exec.Cmd {
+	return interruptibleCommand(ctx, append([]string{"docker", "exec", container}, args...)...)
+}
+
+// Inside runs a subcommand of "filch testbed inside" in a container, and returns its output.
+func (e *Engine) Inside(ctx context.Context, container string, args ...string) ([]byte, error) {
+	return e.Docker(ctx, append([]string{"exec", container, "filch", "testbed", "inside"}, args...)...)
+}
+
+// PlanOf returns the layout of a running testbed, as [PlanOfContainer] does.
+func (e *Engine) PlanOf(ctx context.Context, project string) (*Plan, error) {
+	container := (&Plan{Project: project}).Container(RouterService)
+	out, err := e.Docker(ctx, "container", "inspect", "--format", "{{if .State.Running}}{{range .Config.Env}}{{println .}}{{end}}{{end}}", "--", container)
+	_, layout, found := strings.Cut(string(out), layoutVariable+"=")
+	if err != nil || !found {
+		return nil, fmt.Errorf("no testbed named %s is running: start one with \"filch testbed up\", or give its name with --project", project)
+	}
+	return PlanOfContainer(func(string) string { return layout })
+}
+
 // Run runs a command of compose on the testbed in dir, with its messages on w. It names the file and the
 // project explicitly, because COMPOSE_FILE and COMPOSE_PROJECT_NAME in the caller's environment take precedence
 // over dir, and orphans are removed.
@@ -130,7 +151,9 @@ func (e *Engine) Run(ctx context.Context, dir string, w io.Writer, args ...strin
 	return nil
 }
 
-// Write writes a testbed into a directory (see [Plan.Write]), if its name is free.
+// Write writes a testbed into a directory (see [Plan.Write]), if its name is free. If the directory has a testbed of
+// another plan, Write removes its containers and volumes. Otherwise the nodes that are no longer in the plan would
+// stay in the cluster as failed members.
 func (e *Engine) Write(ctx context.Context, p *Plan, dir string, parts Parts) error {
 	if err := p.Check(); err != nil {
 		return err
@@ -140,6 +163,19 @@ func (e *Engine) Write(ctx context.Context, p *Plan, dir string, parts Parts) er
 	}
 	if err := e.checkNameFree(ctx, dir, p.Project); err != nil {
 		return err
+	}
+	if err := errors.Join(parts.check(e.Arch), checkOverwritable(dir)); err != nil {
+		return err
+	}
+	hasContainers, _, err := e.findContainerOrigins(ctx, dir, p.Project)
+	if err != nil {
+		return err
+	}
+	old, _ := os.ReadFile(filepath.Join(dir, FileName)) // missing in a new directory
+	if hasContainers && !bytes.Equal(old, p.File()) {
+		if err := e.Down(ctx, dir, io.Discard); err != nil {
+			return fmt.Errorf("cannot remove the earlier testbed in %s: %w", dir, err)
+		}
 	}
 	return p.Write(dir, parts, e.Arch)
 }
@@ -154,7 +190,7 @@ func (e *Engine) Build(ctx context.Context, dir string) error {
 	return err
 }
 
-// Down stops the testbed in dir and removes its containers, networks and image. Nodes have time to leave the cluster.
+// Down stops the testbed in dir and removes its containers, networks, volumes and image. Nodes have time to leave.
 func (e *Engine) Down(ctx context.Context, dir string, w io.Writer) error {
 	name, err := ProjectIn(dir)
 	if err != nil {
@@ -170,14 +206,16 @@ func (e *Engine) Down(ctx context.Context, dir string, w io.Writer) error {
 	if err := e.Run(ctx, dir, w, "--profile", MetricsProfile, "down", "--volumes", "--remove-orphans"); err != nil {
 		return err
 	}
-	// Compose removes only the networks in the file, and an earlier version of the testbed may have had more racks.
-	if err := e.remove(ctx, "network", "{{.Name}}", projectFilter(name)); err != nil {
-		return err
+	// Compose removes only what is in the file, and an earlier version of the testbed may have been larger.
+	for _, kind := range []string{"network", "volume"} {
+		if err := e.remove(ctx, kind, "{{.Name}}", projectFilter(name)); err != nil {
+			return err
+		}
 	}
 	return e.remove(ctx, "image", "{{.Repository}}:{{.Tag}}", "reference="+imageOf(name))
 }
 
-// remove removes the networks or images that match a filter. what is "network" or "image", and name is the format
+// remove removes the objects that match a filter. what is "network", "volume" or "image", and name is the format
 // template that prints an object's name.
 func (e *Engine) remove(ctx context.Context, what, name, filter string) error {
 	left, err := e.Docker(ctx, what, "ls", "--filter", filter, "--format", name)
@@ -197,50 +235,6 @@ func (e *Engine) Members(ctx context.Context, container string) (all []control.M
 	return all, err
 }
 
-// pollInterval is the time between two queries in Assemble. It has to poll, because no event reports that several nodes
-// agree.
-const pollInterval = 200 * time.Millisecond
-
-// Assemble waits until every node of a plan sees all the others as alive, with their resources. If ctx ends first, the
-// error names what is missing.
-func (e *Engine) Assemble(ctx context.Context, p *Plan) error {
-	all := p.Nodes()
-	missing := errors.New("no node has been queried yet")
-	for _, n := range all {
-		for {
-			members, err := e.Members(ctx, n.Container)
-			if ctx.Err() != nil {
-				return fmt.Errorf("the nodes did not find each other: %w (%w)", missing, context.Cause(ctx))
-			}
-			if missing = err; err == nil {
-				missing = checkSeesAllNodes(n.Name, members, all)
-			}
-			if missing == nil {
-				break
-			}
-			select {
-			case <-time.After(pollInterval):
-			case <-ctx.Done():
-			}
-		}
-	}
-	return nil
-}
-
-// checkSeesAllNodes returns an error if the member list sees, from the node name, lacks one of the nodes in all.
-func checkSeesAllNodes(name string, sees []control.Member, all []Node) error {
-	alive := make(map[string]bool)
-	for _, m := range sees {
-		alive[m.Name] = alive[m.Name] || m.State == control.StateAlive && m.Cores > 0
-	}
-	for _, n := range all {
-		if !alive[n.Name] {
-			return fmt.Errorf("node %s does not see %s as a running member of the cluster", name, n.Name)
-		}
-	}
-	return nil
-}
-
 // Running returns the sorted names of the running node containers of the testbed in dir. It recognises them by the
 // project's label and image.
 func (e *Engine) Running(ctx context.Context, dir string) (containers []string, err error) {
@@ -252,7 +246,9 @@ func (e *Engine) Running(ctx context.Context, dir string) (containers []string, 
 	if err != nil {
 		return nil, err
 	}
-	containers = strings.Fields(string(out))
+	containers = slices.DeleteFunc(strings.Fields(string(out)), func(container string) bool {
+		return container == name+"-"+RouterService || container == name+"-"+PageService
+	})
 	slices.Sort(containers)
 	return containers, nil
 }

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // fakeDocker puts a docker and a docker-compose into the path that record their arguments, and run script.
@@ -89,14 +91,36 @@ func TestNoTestbedTakesAnothersContainers(t *testing.T) {
 	}
 }
 
+// TestAnotherPlanStartsAfresh: the containers and volumes of the old plan are removed while its file still lists them.
+func TestAnotherPlanStartsAfresh(t *testing.T) {
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	steady.Needs(t, steady.Facility("a static test binary", checkStatic(self, "")))
+	dir, p := t.TempDir(), DefaultPlan()
+	e := &Engine{composeCommand: []string{"docker-compose"}, CPUs: 8}
+	if err := p.Write(dir, Parts{Filch: self}, ""); err != nil {
+		t.Fatal(err)
+	}
+	called := fakeDocker(t, `case "$*" in ps*) echo "`+dir+`";; *" down "*) grep -q r3n3 `+FileName+`;; esac`)
+	for _, racks := range []int{3, 2} {
+		p.Racks = racks
+		err := e.Write(t.Context(), &p, dir, Parts{Filch: self})
+		if removed := strings.Contains(called(), "down --volumes"); err != nil || removed != (racks == 2) {
+			t.Errorf("from 3 racks to %d: %v\n%s", racks, err, called())
+		}
+	}
+}
+
 // TestDownRemovesRacksOfBefore: compose removes only the networks that are in the file now.
 func TestDownRemovesRacksOfBefore(t *testing.T) {
-	called := fakeDocker(t, `case "$*" in "network ls "*) echo mine_rack3;; "image ls "*) echo mine:testbed;; esac`)
+	called := fakeDocker(t, `case "$*" in "network ls "*) echo mine_rack3;; "volume ls "*) echo mine_r3n1;; "image ls "*) echo mine:testbed;; esac`)
 	e := &Engine{composeCommand: []string{"docker-compose"}}
 	if err := e.Down(t.Context(), testbedIn(t, "mine"), io.Discard); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"docker network rm mine_rack3\n", "docker image rm mine:testbed\n"} {
+	for _, want := range []string{"docker network rm mine_rack3\n", "docker volume rm mine_r3n1\n", "docker image rm mine:testbed\n"} {
 		if !strings.Contains(called(), want) {
 			t.Errorf("no %q in\n%s", want, called())
 		}

@@ -5,39 +5,39 @@
 //
 // A [Plan] sets the number of racks, nodes and cores. [Plan.File] and similar methods turn it into text,
 // without any effect outside; golden files hold the results. [Plan.Write] writes that text into a directory,
-// with the build context of an image FROM scratch and the secret of a new cluster. An [Engine] is the Docker
+// with the build context of an image FROM scratch. An [Engine] is the Docker
 // engine: only its methods run other programs.
 //
 // # Racks
 //
-// Each rack is a network, and one more, the backbone, joins all of them; a node is on its rack's network and on
-// the backbone. The engine isolates networks from each other. So a node that is disconnected from the backbone
-// reaches only its rack; one that is disconnected from both is alone; a rack with all nodes disconnected from
-// the backbone is a partition. Each of these takes one command of the engine, and no privilege in the
-// containers. Addresses are not translated, so no packet leaves the machine.
+// Each rack is a network without an address on the host, so no packet leaves the machine. The container "router" joins
+// the racks (see package router), and is the only one that may change its network. The container "page" serves the
+// web page.
 //
-// A router for each rack was rejected. It would be more realistic, because a whole rack would share one link, but each
-// node would need a route, the right to change its network, and a shell. testbed/wan has links with a delay, a rate and
-// a router.
+// All containers share a volume in memory, [RunDir], which holds the control sockets. A starting node asks a running
+// one for a join string there, so the cluster's secret is created by the first node and is in no file of the testbed.
 //
 // All containers run on one kernel, which nodes recognise by its boot ID. In a testbed, each container stands for a
 // separate machine, so each has a host label in addition to rack and zone.
 //
 // # The disk
 //
-// A node's data directory is in its container. A container that is stopped or killed and started again is the
-// machine with its disk; one that is created anew is a machine with a new disk, and a new identity in the
-// cluster.
+// A node's data directory is in a volume of its own. A container that is stopped or killed and started again is the
+// machine with its disk. The volume is removed with the testbed, or when the testbed's plan changes.
 //
 // This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package compose
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"regexp"
 	"strconv"
 	"sync"
+	"time"
+
+	"github.com/filchsched/filch/cmd/filch/internal/router"
 )
 
 // A Plan describes a testbed. Methods other than [Plan.Check] need a plan that has passed it.
@@ -50,9 +50,44 @@ type Plan struct {
 	Subnet   netip.Prefix
 	User     string // UID:GID that the nodes run as; it owns the shared directory
 	Fuse     bool   // nodes may mount file systems, so that commands with --carry see their home node's files
+
+	RackLink, ZoneLink router.Link // the links between the racks of a zone, and between zones, at the start
+	PagePort           int         // the port of the web page on 127.0.0.1
+	Program            []string    // the command line of the nodes in the image; nil means "filch up"
+	// FromSource selects the variant that is checked in as testbed/docker-compose.yml. It builds the image from the
+	// repository, and needs no other files on the host.
+	FromSource bool
 }
 
-// The limits of a plan. A backbone address has one byte for the node, so larger clusters need the simulator.
+// DefaultPlan returns the plan of a testbed for which no flag is given.
+func DefaultPlan() Plan {
+	return Plan{
+		Project: "filch", Racks: 3, PerRack: 3, CPUs: 1, SlowCPUs: 0.25, Subnet: netip.MustParsePrefix(DefaultSubnet), User: Caller(),
+		RackLink: router.Link{RTT: 2 * time.Millisecond, Mbit: 100}, ZoneLink: router.Link{RTT: 30 * time.Millisecond, Mbit: 50}, PagePort: PagePort,
+	}
+}
+
+// layoutVariable is the environment variable that tells each container how the testbed is laid out.
+const layoutVariable = "TESTBED_LAYOUT"
+
+// layout returns the value of layoutVariable.
+func (p *Plan) layout() string {
+	return fmt.Sprintf("%s %d %d %s", p.Project, p.Racks, p.PerRack, p.Subnet)
+}
+
+// PlanOfContainer returns the plan of the testbed that a container belongs to, given the container's environment. Only
+// the project, the numbers of racks and nodes, and the subnet are known.
+func PlanOfContainer(getenv func(string) string) (*Plan, error) {
+	p := DefaultPlan()
+	var subnet string
+	if _, err := fmt.Sscan(getenv(layoutVariable), &p.Project, &p.Racks, &p.PerRack, &subnet); err != nil {
+		return nil, errors.New("this works only in a container that this release of \"filch testbed up\" has created")
+	}
+	p.Subnet, _ = netip.ParsePrefix(subnet) // Check reports an invalid subnet
+	return &p, p.Check()
+}
+
+// The limits of a plan. An address has one byte for the node, and larger clusters need the simulator.
 const (
 	MaxRacks = 50
 	MaxNodes = 200
@@ -62,20 +97,14 @@ const (
 // another zone.
 const RacksPerZone = 2
 
-// Defaults of a plan.
-const (
-	DefaultProject = "filch"
-	DefaultRacks   = 3
-	DefaultPerRack = 3
-	DefaultCPUs    = 1
-	DefaultSlow    = 0.25
-	DefaultSubnet  = "10.77.0.0/16"
-)
+// DefaultSubnet is the default source of a testbed's addresses.
+const DefaultSubnet = "10.77.0.0/16"
 
 // Ports within the testbed.
 const (
 	nodePort    = 7447
 	controlPort = 7414
+	PagePort    = 7415
 )
 
 // The bounds for a node's CPU limit, in cores. The engine accepts nothing lower, and no machine has more.
@@ -108,38 +137,47 @@ func (p *Plan) Check() error {
 		return fmt.Errorf("subnet %v: give an unused IPv4 /16 network, such as %s", p.Subnet, DefaultSubnet)
 	case !uidGIDPattern().MatchString(p.User):
 		return fmt.Errorf("user %q: give a numeric UID:GID", p.User)
+	case p.PagePort < 1 || p.PagePort > 65535:
+		return fmt.Errorf("port %d: give a port from 1 to 65535", p.PagePort)
 	}
 	return nil
 }
 
 // A Node is one of a plan's nodes.
 type Node struct {
-	Name               string // also the name of the service and of the host
-	Container          string
-	Rack               int // counted from 1
-	RackAddr           netip.Addr
-	BackboneAddr       netip.Addr
-	CPUs               float64
-	RackNet, Spine     string // the engine's names for the node's rack network and for the backbone
-	RackName, Zone     string // the values of the labels rack and zone
-	composeRackNetwork string
-	number             int // the position among all nodes, counted from 1
+	Name           string // also the name of the service and of the host
+	Container      string
+	Rack           int // counted from 1
+	RackAddr       netip.Addr
+	CPUs           float64
+	RackNet        string // the engine's name for the network of the node's rack
+	RackName, Zone string // the values of the labels rack and zone
 }
 
-// backboneNetworkName is the compose file's name of the network that joins the racks.
-const backboneNetworkName = "backbone"
+// Container returns the name of the container of a service, which is a node, [RouterService] or [PageService].
+func (p *Plan) Container(service string) string { return p.Project + "-" + service }
+
+// The services that are not nodes.
+const (
+	RouterService = "router"
+	PageService   = "page"
+)
+
+// RouterRacks returns the plan's racks as the router needs them.
+func (p *Plan) RouterRacks() (all []router.Rack) {
+	for r := 1; r <= p.Racks; r++ {
+		zone := (r + RacksPerZone - 1) / RacksPerZone
+		all = append(all, router.Rack{Name: fmt.Sprint("r", r), Zone: fmt.Sprint("z", zone), Gateway: netip.PrefixFrom(p.addr(r, gatewayOctet), 24)})
+	}
+	return all
+}
 
 // Nodes returns the plan's nodes, rack by rack.
 func (p *Plan) Nodes() (all []Node) {
-	for r := 1; r <= p.Racks; r++ {
+	for index, rack := range p.RouterRacks() {
 		for i := 1; i <= p.PerRack; i++ {
-			n := Node{Name: fmt.Sprintf("r%dn%d", r, i), Rack: r, CPUs: p.CPUs, number: len(all) + 1}
-			n.Container = p.Project + "-" + n.Name
-			n.composeRackNetwork = fmt.Sprint("rack", r)
-			n.RackNet, n.Spine = p.Project+"_"+n.composeRackNetwork, p.Project+"_"+backboneNetworkName
-			n.RackName, n.Zone = fmt.Sprint("r", r), fmt.Sprint("z", (r+RacksPerZone-1)/RacksPerZone)
-			n.RackAddr = p.addr(r, hostOctetBase+i)
-			n.BackboneAddr = p.addr(backboneThirdOctet, hostOctetBase+n.number)
+			n := Node{Name: fmt.Sprint(rack.Name, "n", i), Rack: index + 1, CPUs: p.CPUs, RackName: rack.Name, Zone: rack.Zone}
+			n.Container, n.RackNet, n.RackAddr = p.Container(n.Name), fmt.Sprint(p.Project, "_rack", n.Rack), p.addr(n.Rack, hostOctetBase+i)
 			all = append(all, n)
 		}
 	}
@@ -149,11 +187,11 @@ func (p *Plan) Nodes() (all []Node) {
 	return all
 }
 
-// The third byte of an address is the rack's number, or backboneThirdOctet. The fourth byte starts above hostOctetBase, because
-// the engine uses the lowest addresses for itself and for containers without a fixed address.
+// The third byte of an address is the rack's number. The fourth byte of a node's address starts above hostOctetBase,
+// because the engine uses the lowest addresses for the gateway and for containers without a fixed address.
 const (
-	backboneThirdOctet = 255
-	hostOctetBase      = 10
+	gatewayOctet  = 1
+	hostOctetBase = 10
 )
 
 func (p *Plan) addr(third, host int) netip.Addr {
@@ -162,7 +200,7 @@ func (p *Plan) addr(third, host int) netip.Addr {
 	return netip.AddrFrom4(a)
 }
 
-// network returns the subnet of a rack, or of the backbone.
+// network returns the subnet of a rack.
 func (p *Plan) network(third int) netip.Prefix { return netip.PrefixFrom(p.addr(third, 0), 24) }
 
 // formatCores formats a CPU limit for the compose file.

@@ -1,52 +1,87 @@
 # Written by "filch testbed". A change here is lost with the next one.
-x-node: &node
+x-common: &common
   image: filch:testbed
   user: "1000:1000"
   init: true
   cap_drop: [ALL]
-  security_opt: ["no-new-privileges:true", "apparmor:unconfined"]
-  cap_add: [SYS_ADMIN, SETFCAP]
-  devices: [/dev/fuse]
+  security_opt: ["no-new-privileges:true"]
+  environment: &layout
+    TESTBED_LAYOUT: filch 1 2 10.77.0.0/16
+  volumes: ["run:/run/testbed"]
+  logging:
+    driver: json-file
+    options: {max-size: 4m, max-file: "2"}
+
+x-node: &node
+  <<: *common
+  command: [testbed, inside, node, --, "mine", "-say", "\"$$HOME\": #1"]
+  depends_on: [router]
   stop_grace_period: 15s
-  environment:
-    FILCH_JOIN_FILE: /run/secrets/join
-    FILCH_ACCEPT: exec
-    FILCH_CONTROL_LISTEN: 0.0.0.0:7414
-  env_file: [token.env]
-  secrets: [join]
   working_dir: /files
-  volumes: ["./files:/files", /node]
   healthcheck:
     test: [CMD, filch, nodes]
     interval: 15s
     timeout: 10s
     retries: 3
     start_period: 20s
-  logging:
-    driver: json-file
-    options: {max-size: 4m, max-file: "2"}
+  security_opt: ["no-new-privileges:true", "apparmor:unconfined"]
+  cap_add: [SYS_ADMIN, SETFCAP]
+  devices: [/dev/fuse]
+  env_file: [token.env]
 
 services:
+  router:
+    <<: *common
+    build: .
+    container_name: filch-router
+    command: [testbed, inside, router, --rack-link, "rtt=2ms,rate=100mbit,loss=0%", --zone-link, "rtt=30ms,rate=50mbit,loss=0%"]
+    user: "0:0"
+    cap_add: [NET_ADMIN]
+    devices: [/dev/net/tun]
+    sysctls: {net.ipv4.ip_forward: 1, net.ipv4.conf.all.rp_filter: 0, net.ipv4.conf.default.rp_filter: 0}
+    networks: [rack1]
+
+  page:
+    <<: *common
+    container_name: filch-page
+    command: [testbed, inside, page, "127.0.0.1:7415"]
+    depends_on: [router]
+    networks: [outside]
+    ports: ["127.0.0.1:7415:7415"]
+
   r1n1:
     <<: *node
-    build: .
     container_name: filch-r1n1
     hostname: r1n1
     cpus: 1
-    command: ["up", "--name", "r1n1", "--listen", "0.0.0.0:7447", "--label", "host=r1n1", "--label", "rack=r1", "--label", "zone=z1"]
-    networks:
-      rack1: {ipv4_address: 10.77.1.11}
-      backbone: {ipv4_address: 10.77.255.11}
+    volumes: ["run:/run/testbed", "./files:/files", "r1n1:/node"]
+    networks: {rack1: {ipv4_address: 10.77.1.11}}
+    environment:
+      <<: *layout
+      FILCH_NAME: r1n1
+      FILCH_LABEL: host=r1n1,rack=r1,zone=z1
+      FILCH_LISTEN: 10.77.1.11:7447
+      FILCH_SOCKET: /run/testbed/r1n1.sock
+      FILCH_WORKERS: "1"
+      FILCH_ACCEPT: exec
+      FILCH_CONTROL_LISTEN: 0.0.0.0:7414
 
   r1n2:
     <<: *node
     container_name: filch-r1n2
     hostname: r1n2
     cpus: 1
-    command: ["up", "--name", "r1n2", "--listen", "0.0.0.0:7447", "--label", "host=r1n2", "--label", "rack=r1", "--label", "zone=z1"]
-    networks:
-      rack1: {ipv4_address: 10.77.1.12}
-      backbone: {ipv4_address: 10.77.255.12}
+    volumes: ["run:/run/testbed", "./files:/files", "r1n2:/node"]
+    networks: {rack1: {ipv4_address: 10.77.1.12}}
+    environment:
+      <<: *layout
+      FILCH_NAME: r1n2
+      FILCH_LABEL: host=r1n2,rack=r1,zone=z1
+      FILCH_LISTEN: 10.77.1.12:7447
+      FILCH_SOCKET: /run/testbed/r1n2.sock
+      FILCH_WORKERS: "1"
+      FILCH_ACCEPT: exec
+      FILCH_CONTROL_LISTEN: 0.0.0.0:7414
 
   prometheus:
     image: prom/prometheus:v2.53.2
@@ -57,7 +92,7 @@ services:
     volumes:
       - ./metrics/prometheus.yml:/etc/prometheus/prometheus.yml:ro
     secrets: [token]
-    networks: [backbone, outside]
+    networks: [outside, rack1]
     ports: ["127.0.0.1:9090:9090"]
 
   grafana:
@@ -75,15 +110,19 @@ services:
 networks:
   rack1:
     name: filch_rack1
-    driver_opts: {com.docker.network.bridge.enable_ip_masquerade: "false"}
-    ipam: {config: [{subnet: 10.77.1.0/24}]}
-  backbone:
-    name: filch_backbone
-    driver_opts: {com.docker.network.bridge.enable_ip_masquerade: "false"}
-    ipam: {config: [{subnet: 10.77.255.0/24}]}
+    driver_opts:
+      com.docker.network.bridge.inhibit_ipv4: "true"
+      com.docker.network.bridge.enable_ip_masquerade: "false"
+      com.docker.network.bridge.gateway_mode_ipv4: routed
+    ipam: {config: [{subnet: 10.77.1.0/24, gateway: 10.77.1.1}]}
   outside:
     name: filch_outside
 
+volumes:
+  run:
+    driver_opts: {type: tmpfs, device: tmpfs, o: "mode=1777"}
+  r1n1:
+  r1n2:
+
 secrets:
-  join: {file: ./join}
   token: {file: ./token}

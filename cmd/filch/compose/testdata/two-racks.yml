@@ -1,70 +1,118 @@
 # Written by "filch testbed". A change here is lost with the next one.
-x-node: &node
+x-common: &common
   image: filch:testbed
   user: "1000:1000"
   init: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
+  environment: &layout
+    TESTBED_LAYOUT: filch 2 2 10.77.0.0/16
+  volumes: ["run:/run/testbed"]
+  logging:
+    driver: json-file
+    options: {max-size: 4m, max-file: "2"}
+
+x-node: &node
+  <<: *common
+  command: [testbed, inside, node, --, filch, up]
+  depends_on: [router]
   stop_grace_period: 15s
-  environment:
-    FILCH_JOIN_FILE: /run/secrets/join
-    FILCH_ACCEPT: exec
-    FILCH_CONTROL_LISTEN: 0.0.0.0:7414
-  env_file: [token.env]
-  secrets: [join]
   working_dir: /files
-  volumes: ["./files:/files"]
   healthcheck:
     test: [CMD, filch, nodes]
     interval: 15s
     timeout: 10s
     retries: 3
     start_period: 20s
-  logging:
-    driver: json-file
-    options: {max-size: 4m, max-file: "2"}
+  env_file: [token.env]
 
 services:
+  router:
+    <<: *common
+    build: .
+    container_name: filch-router
+    command: [testbed, inside, router, --rack-link, "rtt=2ms,rate=100mbit,loss=0%", --zone-link, "rtt=30ms,rate=50mbit,loss=0%"]
+    user: "0:0"
+    cap_add: [NET_ADMIN]
+    devices: [/dev/net/tun]
+    sysctls: {net.ipv4.ip_forward: 1, net.ipv4.conf.all.rp_filter: 0, net.ipv4.conf.default.rp_filter: 0}
+    networks: [rack1, rack2]
+
+  page:
+    <<: *common
+    container_name: filch-page
+    command: [testbed, inside, page, "127.0.0.1:7415"]
+    depends_on: [router]
+    networks: [outside]
+    ports: ["127.0.0.1:7415:7415"]
+
   r1n1:
     <<: *node
-    build: .
     container_name: filch-r1n1
     hostname: r1n1
     cpus: 1
-    command: ["up", "--name", "r1n1", "--listen", "0.0.0.0:7447", "--label", "host=r1n1", "--label", "rack=r1", "--label", "zone=z1"]
-    networks:
-      rack1: {ipv4_address: 10.77.1.11}
-      backbone: {ipv4_address: 10.77.255.11}
+    volumes: ["run:/run/testbed", "./files:/files", "r1n1:/node"]
+    networks: {rack1: {ipv4_address: 10.77.1.11}}
+    environment:
+      <<: *layout
+      FILCH_NAME: r1n1
+      FILCH_LABEL: host=r1n1,rack=r1,zone=z1
+      FILCH_LISTEN: 10.77.1.11:7447
+      FILCH_SOCKET: /run/testbed/r1n1.sock
+      FILCH_WORKERS: "1"
+      FILCH_ACCEPT: exec
+      FILCH_CONTROL_LISTEN: 0.0.0.0:7414
 
   r1n2:
     <<: *node
     container_name: filch-r1n2
     hostname: r1n2
     cpus: 1
-    command: ["up", "--name", "r1n2", "--listen", "0.0.0.0:7447", "--label", "host=r1n2", "--label", "rack=r1", "--label", "zone=z1"]
-    networks:
-      rack1: {ipv4_address: 10.77.1.12}
-      backbone: {ipv4_address: 10.77.255.12}
+    volumes: ["run:/run/testbed", "./files:/files", "r1n2:/node"]
+    networks: {rack1: {ipv4_address: 10.77.1.12}}
+    environment:
+      <<: *layout
+      FILCH_NAME: r1n2
+      FILCH_LABEL: host=r1n2,rack=r1,zone=z1
+      FILCH_LISTEN: 10.77.1.12:7447
+      FILCH_SOCKET: /run/testbed/r1n2.sock
+      FILCH_WORKERS: "1"
+      FILCH_ACCEPT: exec
+      FILCH_CONTROL_LISTEN: 0.0.0.0:7414
 
   r2n1:
     <<: *node
     container_name: filch-r2n1
     hostname: r2n1
     cpus: 1
-    command: ["up", "--name", "r2n1", "--listen", "0.0.0.0:7447", "--label", "host=r2n1", "--label", "rack=r2", "--label", "zone=z1"]
-    networks:
-      rack2: {ipv4_address: 10.77.2.11}
-      backbone: {ipv4_address: 10.77.255.13}
+    volumes: ["run:/run/testbed", "./files:/files", "r2n1:/node"]
+    networks: {rack2: {ipv4_address: 10.77.2.11}}
+    environment:
+      <<: *layout
+      FILCH_NAME: r2n1
+      FILCH_LABEL: host=r2n1,rack=r2,zone=z1
+      FILCH_LISTEN: 10.77.2.11:7447
+      FILCH_SOCKET: /run/testbed/r2n1.sock
+      FILCH_WORKERS: "1"
+      FILCH_ACCEPT: exec
+      FILCH_CONTROL_LISTEN: 0.0.0.0:7414
 
   r2n2:
     <<: *node
     container_name: filch-r2n2
     hostname: r2n2
     cpus: 0.25
-    command: ["up", "--name", "r2n2", "--listen", "0.0.0.0:7447", "--label", "host=r2n2", "--label", "rack=r2", "--label", "zone=z1"]
-    networks:
-      rack2: {ipv4_address: 10.77.2.12}
-      backbone: {ipv4_address: 10.77.255.14}
+    volumes: ["run:/run/testbed", "./files:/files", "r2n2:/node"]
+    networks: {rack2: {ipv4_address: 10.77.2.12}}
+    environment:
+      <<: *layout
+      FILCH_NAME: r2n2
+      FILCH_LABEL: host=r2n2,rack=r2,zone=z1
+      FILCH_LISTEN: 10.77.2.12:7447
+      FILCH_SOCKET: /run/testbed/r2n2.sock
+      FILCH_WORKERS: "1"
+      FILCH_ACCEPT: exec
+      FILCH_CONTROL_LISTEN: 0.0.0.0:7414
 
   prometheus:
     image: prom/prometheus:v2.53.2
@@ -75,7 +123,7 @@ services:
     volumes:
       - ./metrics/prometheus.yml:/etc/prometheus/prometheus.yml:ro
     secrets: [token]
-    networks: [backbone, outside]
+    networks: [outside, rack1, rack2]
     ports: ["127.0.0.1:9090:9090"]
 
   grafana:
@@ -93,19 +141,28 @@ services:
 networks:
   rack1:
     name: filch_rack1
-    driver_opts: {com.docker.network.bridge.enable_ip_masquerade: "false"}
-    ipam: {config: [{subnet: 10.77.1.0/24}]}
+    driver_opts:
+      com.docker.network.bridge.inhibit_ipv4: "true"
+      com.docker.network.bridge.enable_ip_masquerade: "false"
+      com.docker.network.bridge.gateway_mode_ipv4: routed
+    ipam: {config: [{subnet: 10.77.1.0/24, gateway: 10.77.1.1}]}
   rack2:
     name: filch_rack2
-    driver_opts: {com.docker.network.bridge.enable_ip_masquerade: "false"}
-    ipam: {config: [{subnet: 10.77.2.0/24}]}
-  backbone:
-    name: filch_backbone
-    driver_opts: {com.docker.network.bridge.enable_ip_masquerade: "false"}
-    ipam: {config: [{subnet: 10.77.255.0/24}]}
+    driver_opts:
+      com.docker.network.bridge.inhibit_ipv4: "true"
+      com.docker.network.bridge.enable_ip_masquerade: "false"
+      com.docker.network.bridge.gateway_mode_ipv4: routed
+    ipam: {config: [{subnet: 10.77.2.0/24, gateway: 10.77.2.1}]}
   outside:
     name: filch_outside
 
+volumes:
+  run:
+    driver_opts: {type: tmpfs, device: tmpfs, o: "mode=1777"}
+  r1n1:
+  r1n2:
+  r2n1:
+  r2n2:
+
 secrets:
-  join: {file: ./join}
   token: {file: ./token}
