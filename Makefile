@@ -65,7 +65,7 @@ test-users: ## tier 2 as an ordinary user, with and without FUSE and user namesp
 clusters: ## 40 real nodes, two sites over a high-latency link, and a testbed of containers (root, Docker)
 	FILCH_CROWD=small $(GO) test -tags system -count=1 -v -timeout 15m -run TestCrowd ./testbed/crowd
 	FILCH_WAN=short $(GO) test -tags system -count=1 -v -timeout 10m ./testbed/wan
-	FILCH_COMPOSE=1 $(GO) test -tags system -count=1 -v -timeout 10m ./testbed/compose
+	FILCH_COMPOSE=1 $(GO) test -tags system -count=1 -v -timeout 20m ./testbed/compose
 
 race: ## tiers 1 and 2 under the race detector (needs a C compiler)
 	.ci/race -tags system -timeout 50m

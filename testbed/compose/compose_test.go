@@ -45,7 +45,6 @@ type testbed struct {
 
 // newTestbed builds filch and the example offload. When the test ends, it checks that "down" leaves nothing behind.
 func newTestbed(t *testing.T) testbed {
-	steady.OnRequest(t, os.Getenv(variable) != "", "make clusters")
 	engine, err := compose.Find(t.Context())
 	if err == nil {
 		_, err = compose.FindShell(engine.Arch)
@@ -93,16 +92,23 @@ func (b testbed) expect(script, pattern string) string {
 	return match[len(match)-1]
 }
 
-// TestTheHelpExampleWorks runs the example of "filch help testbed".
-func TestTheHelpExampleWorks(t *testing.T) {
+// TestATestbedWorks runs its parts one after the other, because their testbeds have the same name.
+func TestATestbedWorks(t *testing.T) {
+	steady.OnRequest(t, os.Getenv(variable) != "", "make clusters")
+	t.Run("help example", runHelpExample)
+	t.Run("features", tryFeatures)
+}
+
+// runHelpExample runs the example of "filch help testbed".
+func runHelpExample(t *testing.T) {
 	b := newTestbed(t)
 	example := b.expect("./filch help testbed", `(?s)Examples?:\n(.*?)\n\n`)
 	b.expect(example, `(?s)(r\dn\d\n){8}.*rtt=80ms.*exactly one outcome`)
 }
 
-// TestATestbedWorks: its page answers, its links have their delay, tasks survive faults, it shrinks without leftovers,
-// and it runs another program as its nodes.
-func TestATestbedWorks(t *testing.T) {
+// tryFeatures checks that a testbed's page answers, that its links have their delay, that tasks survive faults, that it
+// shrinks without leftovers, and that it runs another program as its nodes.
+func tryFeatures(t *testing.T) {
 	b := newTestbed(t)
 	url := b.expect("filch testbed up --racks 3 --nodes 1 --slow 0", `page +(http://127.0.0.1:\d+/)`)
 	response, err := http.Get(url)
