@@ -241,10 +241,10 @@ func (c *comparison) estimate(n, ref *jobNode, running []Sample) {
 	}
 	n.current = n.finished
 	if finished > 1 {
-		// One slow task is not remembered, but the node may just have been throttled, and this job must not risk that.
-		// The task may have begun at full speed, so the node may be slower still.
-		if latest := ref.prior.Log - excesses[finished-1]; latest < n.finished.Log-c.tolerance() {
-			n.current.Log = ref.prior.Log - slices.Max(excesses[finished-1:]) - minChange
+		// A few slow tasks are not remembered, but the node may just have been throttled, and this job must not risk that.
+		// The tasks may have begun at full speed, so the node may be slower still.
+		if slow := c.slowTail(excesses, finished, ref.prior.Log-n.finished.Log); len(slow) > 0 {
+			n.current.Log = ref.prior.Log - slices.Max(slow) - minChange
 		}
 	}
 	if len(excesses) > finished {
@@ -252,6 +252,24 @@ func (c *comparison) estimate(n, ref *jobNode, running []Sample) {
 			n.current = late
 		}
 	}
+}
+
+// slowTail returns the excesses of a node's latest tasks if chance cannot explain how far they are above the usual
+// excess, and otherwise nil. Only the first finished excesses belong to tasks that have finished. A node that is
+// throttled delays all its running tasks at once, and together they show a change that no single one of them does.
+func (c *comparison) slowTail(excesses []float64, finished int, usual float64) []float64 {
+	from := finished
+	for from > 1 && excesses[from-1] > usual+lateFactor {
+		from--
+	}
+	tail, mean := excesses[from:], 0.0
+	for _, x := range tail {
+		mean += x / float64(len(tail))
+	}
+	if from == finished || mean-usual <= max(minChange, c.tolerance()/math.Sqrt(float64(len(tail)))) {
+		return nil
+	}
+	return tail
 }
 
 // timing summarises the results of excess for a node's latest tasks, which are listed oldest first.
