@@ -33,6 +33,9 @@ const (
 	// ceilingWaiterTTL is how long a home node counts as waiting after a tenant's resource limit (ceiling) last blocked
 	// one of its tasks. If it has room and leaves it unused for this long, it is waiting for something else.
 	ceilingWaiterTTL = 3 * time.Second
+	// sameStartMargin is the difference up to which two home nodes count as having waited equally long. News makes the
+	// other node's start seem later, so without a margin both would go first, and take the room of a third node.
+	sameStartMargin = time.Second
 	// MaxUses limits the number of Use entries that a home node announces at a time.
 	MaxUses = 8
 	// MaxUse limits the amounts that other home nodes report, so that sums cannot overflow.
@@ -193,7 +196,7 @@ func (x *ceiling) amountDueToOthers(self PeerID, has task.Amount) (sum task.Amou
 // same amount (has). If both hold nothing, the node that has waited longer goes first. Otherwise the order is fixed by
 // name: with short tasks, the news of a node's last start is always stale, and each node would yield to the other.
 func (o *remoteCeilingUse) precedes(x *ceiling, self PeerID, has task.Amount) bool {
-	if has == 0 && o.lastStartAt != x.lastStartAt {
+	if has == 0 && (o.lastStartAt-x.lastStartAt).Abs() > sameStartMargin {
 		return o.lastStartAt < x.lastStartAt
 	}
 	return o.home < self

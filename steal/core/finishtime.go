@@ -288,7 +288,7 @@ func (f *forecast) allow(d *downlink, offer *Offer, own speed.Estimate, n uint64
 	}
 	faster, others, toInvite := f.rivalPools(d.peer, own)
 	mine, freeSlots := f.askingPool(d, offer, own)
-	if offer != nil && !f.mayPrefetch(d, mine.each) {
+	if offer != nil && !f.mayPrefetch(d, mine.each) && !c.competesForCores(offer) {
 		usable := freeSlots
 		if !offer.Standing {
 			usable = max(usable, uint64(f.slotsOn(max(0, int(offer.Cores))))) // the offer may have overtaken an outcome
@@ -360,6 +360,12 @@ func (f *forecast) allow(d *downlink, offer *Offer, own speed.Estimate, n uint64
 func (f *forecast) mayPrefetch(d *downlink, each float64) bool {
 	isShort := toDuration(each) <= maxPrefetchTaskRTTs*(f.core.rttTo(d.peer)+prefetchMargin)
 	return f.job == nil || f.core.isLargeCluster() || isShort && f.job.committedCount > 0
+}
+
+// competesForCores reports whether other home nodes may want the cores of the peer that has made an offer. They would
+// fill each core as soon as it is free, so a job gets its fair share there only with a task that is already waiting.
+func (c *Core) competesForCores(offer *Offer) bool {
+	return offer.Below > 0 || c.thief.knowsOtherHomesWork(c.now)
 }
 
 // sizeRisk scales the extra run time on a slower node that is added for each unit of scatter in the sizes of tasks.

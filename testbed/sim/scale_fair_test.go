@@ -189,7 +189,10 @@ func (c contest) play(t *testing.T) {
 // above its share.
 func TestNoJobStarves(t *testing.T) {
 	longest := time.Duration(0)
-	seeds := []uint64{8500014} // a job is confined to busy home nodes, and another job of its home node runs elsewhere
+	seeds := []uint64{
+		8500014, // a job is confined to busy home nodes, and another job of its home node runs elsewhere
+		52,      // a job is confined to nodes that seem unequal, and other jobs' short tasks keep their cores filled
+	}
 	for k := range sized[uint64](6, 100) {
 		seeds = append(seeds, *flagFrom+k)
 	}

@@ -146,7 +146,7 @@ func TestBidsLeaveCoresToOtherJobs(t *testing.T) {
 // and places of submission. Behind one job, a task starts within the run time of that job's tasks plus five seconds.
 func TestEveryWaitingTaskGetsItsTurn(t *testing.T) {
 	failures := 0
-	seeds := []uint64{43, 615, 9535, 18131, 1037511, 3006185, 3066375, 3075655, 3099287} // rare ways to starve
+	seeds := []uint64{43, 615, 9535, 18131, 1037511, 3006185, 3066375, 3075655, 3099287, 7001094} // rare ways to starve
 	for k := range uint64(*flagSeeds) {
 		seeds = append(seeds, *flagFrom+k)
 	}
