@@ -103,12 +103,16 @@ func TestACommandSeesItsHome(t *testing.T) {
 			}
 		}
 	}
-	for script, mayRun := range map[string]bool{"sh reads-notes": true, "echo changed >~/notes": false} {
-		c := withoutNodeEnv(filch(t, "run", "--on", "peer", "--allow-read", "~/notes", script+" #", ":::", "1"), "FILCH_SOCKET="+home.socket, "HOME="+user)
+	// Only the peer has nodetool, so that command runs in directory mode.
+	for script, mayRun := range map[string]bool{"sh reads-notes": true, "echo changed >~/notes": false, "nodetool >v.h": false} {
+		c := filch(t, "run", "--on", "peer", "--allow-read", "~/notes", "--allow-read", "v.h", script+" #", ":::", "1")
+		c = withoutNodeEnv(c, "FILCH_SOCKET="+home.socket, "HOME="+user)
 		c.Dir = filepath.Join(project, "src")
 		_, errs, code := finish(t, c)
-		if notes, _ := os.ReadFile(filepath.Join(user, "notes")); (code == 0) != mayRun || string(notes) != "private" {
-			t.Errorf("%q with --allow-read: exit %d, and the file has %q\n%s", script, code, notes, errs)
+		notes, _ := os.ReadFile(filepath.Join(user, "notes"))
+		header, _ := os.ReadFile(filepath.Join(c.Dir, "v.h"))
+		if (code == 0) != mayRun || string(notes) != "private" || string(header) != "old" {
+			t.Errorf("%q with --allow-read: exit %d, and the files have %q and %q\n%s", script, code, notes, header, errs)
 		}
 	}
 	for _, text := range []string{"one", "two"} { // in the same file, which no list of its folder shows

@@ -55,7 +55,7 @@ const (
 // Bar returns the reason why the tasks may not run on node s, or "" if they may. If a particular label or resource is
 // the cause, of names it.
 func (b *Bounds[ID]) Bar(s *Site[ID]) (why Bar, of string) {
-	why, of = b.checkIDAndLabels(s.ID, s.Labels)
+	why, of = b.checkIDAndLabels(s)
 	switch {
 	case why == BarOn || why == BarAvoid || why == BarNoView:
 	case b.Local && !s.Home:
@@ -92,7 +92,8 @@ func (b *Bounds[ID]) Why(s *Site[ID]) string {
 	return string(why)
 }
 
-func (b *Bounds[ID]) checkIDAndLabels(id ID, labels []string) (why Bar, of string) {
+func (b *Bounds[ID]) checkIDAndLabels(s *Site[ID]) (why Bar, of string) {
+	id, labels := s.ID, s.Labels
 	if len(b.On) > 0 && !slices.Contains(b.On, id) {
 		return BarOn, ""
 	}
@@ -103,10 +104,12 @@ func (b *Bounds[ID]) checkIDAndLabels(id ID, labels []string) (why Bar, of strin
 		if !slices.Contains(labels, string(a)) {
 			continue
 		}
-		if IsNoViewLabel(string(a)) {
+		if !IsNoViewLabel(string(a)) {
+			return BarAvoid, string(a)
+		}
+		if !s.Home { // a home node runs its commands without a view
 			return BarNoView, ""
 		}
-		return BarAvoid, string(a)
 	}
 	for _, list := range [...][]string{b.Require, b.Prefer} {
 		for _, l := range list {

@@ -118,7 +118,7 @@ func (f *Folder) Add(send, fetch []string) (drop func(), err error) {
 // change's paths to paths at home, and reports whether the change may be applied.
 func (f *Folder) resultFilter() func(c *fileChange) bool {
 	if !f.isMachineRoot {
-		return f.mapToHome
+		return func(c *fileChange) bool { return f.mapToHome(c) && !f.isReadOnly(c) }
 	}
 	mayChange := f.machine.ForResult()
 	return func(c *fileChange) bool {

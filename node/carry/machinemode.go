@@ -207,9 +207,19 @@ func (f *Folder) makeRelative(paths []string) {
 }
 
 // isForbidden reports whether a change that the home does not accept invalidates all results of its command. That is
-// the case in machine mode, except for files in cache directories, which are silently dropped.
+// the case in machine mode, except for files in cache directories, which are silently dropped. In directory mode, it is
+// the case for the paths that the user has shared for reading only.
 func (f *Folder) isForbidden(c *fileChange) bool {
-	return f.isMachineRoot && !f.machine.IsCache("/"+c.Path)
+	if !f.isMachineRoot && !f.isReadOnly(c) {
+		return false
+	}
+	return !f.machine.IsCache(filepath.Join(f.dir, c.Path))
+}
+
+// isReadOnly reports whether a change in directory mode is to a path that the user has shared for reading only.
+func (f *Folder) isReadOnly(c *fileChange) bool {
+	m, isThisMachine := f.machine.(*machine.Machine)
+	return isThisMachine && m.IsReadOnly(filepath.Join(f.dir, c.Path))
 }
 
 // statMode converts the mode that a change leaves behind to the format of stat(2). It returns 0 for a deletion.

@@ -182,7 +182,7 @@ func (f *Folder) receive(r *bufio.Reader, d *delivery, t *Taken) error {
 		switch {
 		case !atHome(&c):
 			if f.isForbidden(&c) {
-				t.Refused = append(t.Refused, "/"+c.Path)
+				t.Refused = append(t.Refused, filepath.Join(f.dir, c.Path))
 			} else if n := len(t.Secret); f.isOmittedByDefault(c.Path) && (n == 0 || !strings.HasPrefix(c.Path, t.Secret[n-1]+"/")) {
 				// A skipped directory is reported once, without the files in it.
 				t.Secret = append(t.Secret, c.Path)

@@ -10,6 +10,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -56,6 +57,9 @@ func Terms(d *control.Demands) (t core.Terms, err error) {
 		if t.Yield, err = task.ParseYield(d.Yield); err != nil {
 			return t, fmt.Errorf("yield: %w", err)
 		}
+	}
+	if t.Yield != task.YieldBeside && slices.Contains(d.Require, feature.Pinning.Label()) {
+		return t, fmt.Errorf("yield: a frozen command would keep its CPUs from other pinned commands: omit --pin or --yield %v", t.Yield)
 	}
 	if d.Rate != "" {
 		if t.Every, err = task.ParseRate(d.Rate); err != nil {

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/fit"
 )
@@ -72,5 +73,16 @@ func TestANameMayStillBeOnItsWay(t *testing.T) {
 	members := []control.Member{{Name: "n1", ID: "peer-id1"}, {ID: "peer-id2", State: control.StateAlive}}
 	if _, err := fit.Named([]string{"n2"}, members); err == nil || !strings.HasSuffix(err.Error(), "are not known yet; try again") {
 		t.Error(err)
+	}
+}
+
+// A job that took the cores of a frozen, pinned command would wait for its CPUs for ever.
+func TestPinnedCommandsCannotBeFrozen(t *testing.T) {
+	for yield, isValid := range map[string]bool{"beside": true, "freeze": false, "requeue": false} {
+		demands := control.Demands{Yield: yield}
+		demands.Require = []string{feature.Pinning.Label()}
+		if _, err := fit.Terms(&demands); (err == nil) != isValid {
+			t.Errorf("--pin --yield %s: %v", yield, err)
+		}
 	}
 }

@@ -38,12 +38,11 @@ func WithoutViews(t *core.Terms, members []control.Member) (avoid []core.PeerID,
 			", because your programs are built for another platform; a node gets no more commands if they fail only there")
 	}
 	avoid = slices.Clone(t.Where.Avoid)
-	if len(t.Where.On) > 0 || Check(t, others).Able == 0 {
+	if len(t.Where.On) > 0 || Admit(t, others) != nil {
 		return avoid, notices
 	}
 	label := core.PeerID(task.NoViewLabel(home.OS, home.Arch))
-	homeHasLabel := home.Files == control.FilesDirectory
-	if !homeHasLabel && !slices.Contains(avoid, label) && len(avoid) < MaxNamed {
+	if !slices.Contains(avoid, label) && len(avoid) < MaxNamed {
 		avoid = append(avoid, label)
 	}
 	for _, m := range unmountable { // nodes of earlier releases do not have the label

@@ -31,7 +31,7 @@ func TestNodesThatCannotMountAViewArePassedOver(t *testing.T) {
 		{"it may still join", []control.Member{home}, core.Where{}, []core.PeerID{label}, ""},
 		{"the user names it", []control.Member{home, ubuntu}, core.Where{On: []core.PeerID{"id-home", "id-ubuntu"}}, nil, ""},
 		{"no other node may run the job", []control.Member{home, ubuntu}, core.Where{Avoid: []core.PeerID{"id-home"}}, []core.PeerID{"id-home"}, ""},
-		{"the home node cannot mount either", []control.Member{member("home", self, amd64, noView), ubuntu}, core.Where{}, []core.PeerID{"id-ubuntu"}, passedOver},
+		{"the home node cannot mount either", []control.Member{member("home", self, amd64, noView), ubuntu}, core.Where{}, []core.PeerID{label, "id-ubuntu"}, passedOver},
 		{"another platform is used", []control.Member{home, board}, core.Where{}, []core.PeerID{label}, "commands use the programs that are installed on board,"},
 	} {
 		avoid, notices := fit.WithoutViews(&core.Terms{Kind: task.KindProc, Where: c.where}, c.members)
@@ -40,6 +40,18 @@ func TestNodesThatCannotMountAViewArePassedOver(t *testing.T) {
 		}
 		if text := strings.Join(notices, "\n"); len(notices) > 1 || !strings.HasPrefix(text, c.notice) || (text == "") != (c.notice == "") {
 			t.Errorf("%s: the notices are %q, want %q", c.name, notices, c.notice)
+		}
+	}
+}
+
+// A home node that cannot mount a view has the label that its jobs avoid, and runs them all the same.
+func TestOnlyOtherNodesNeedAView(t *testing.T) {
+	label := task.NoViewLabel("linux", "amd64")
+	job := task.Bounds[string]{Kind: task.KindProc, Avoid: []string{label}}
+	for isHome, want := range map[bool]task.Bar{true: "", false: task.BarNoView} {
+		site := task.Site[string]{ID: "ubuntu", Home: isHome, Kinds: []task.Kind{task.KindProc}, Labels: []string{label}}
+		if got, _ := job.Bar(&site); got != want {
+			t.Errorf("home node: %t: got %q, want %q", isHome, got, want)
 		}
 	}
 }

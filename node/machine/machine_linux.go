@@ -145,6 +145,13 @@ func (m *Machine) IsInstalled(at string) bool {
 	return m.scope.isInstalled(at)
 }
 
+// IsReadOnly reports whether the user has shared a path for reading only.
+func (m *Machine) IsReadOnly(at string) bool {
+	m.scopeMu.RLock()
+	defer m.scopeMu.RUnlock()
+	return m.scope.isReadOnly(at) && !m.scope.mayChange(at, tree.TypeFile)
+}
+
 // Kept returns the access rules that another machine needs in order to serve a snapshot of this one.
 func (m *Machine) Kept() *Kept {
 	m.allowLinkTargets()

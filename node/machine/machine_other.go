@@ -50,6 +50,9 @@ func (*Machine) IsCache(string) bool { return false }
 // IsInstalled returns false.
 func (*Machine) IsInstalled(string) bool { return false }
 
+// IsReadOnly returns false.
+func (*Machine) IsReadOnly(string) bool { return false }
+
 // Kept returns nil, because the access rules for a snapshot are available only on Linux.
 func (*Machine) Kept() *Kept { return nil }
 

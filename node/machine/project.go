@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
@@ -28,12 +29,24 @@ type Project struct {
 	OnlyPublicSystem bool
 }
 
-// readOnlyPrefix marks the results of ReadOnly. An earlier release takes such an entry for a file in the working
-// directory, and so shares nothing.
+// readOnlyPrefix marks the results of ReadOnly. A node without feature.ReadOnlyPaths would ignore such an entry.
 const readOnlyPrefix = "read-only:"
 
 // ReadOnly returns the entry of Project.Show that lets other machines read a path, but not change it.
 func ReadOnly(path string) string { return readOnlyPrefix + path }
+
+// HasReadOnly reports whether show, a value of Project.Show, has a result of ReadOnly.
+func HasReadOnly(show []string) bool {
+	return slices.ContainsFunc(show, func(entry string) bool { return strings.HasPrefix(entry, readOnlyPrefix) })
+}
+
+// CheckWithoutView returns an error if a job in directory mode has a value of Project.Show that only a Machine can enforce.
+func CheckWithoutView(show []string) error {
+	if !HasReadOnly(show) {
+		return nil
+	}
+	return errors.New("--allow-read works only if commands see this whole machine: omit it, or omit --send, --fetch and FILCH_VIEW, and use your own node")
+}
 
 // Named returns Show, plus the paths in Args that members could not otherwise read and change. Use the result as Show
 // to reopen the Project when Args is no longer available.
@@ -127,7 +140,7 @@ func (p *Project) scope() (s projectRules, err error) {
 		s.restrictSystemToPublic()
 	}
 	for _, at := range readOnlyPaths {
-		s.shareReadOnly(at)
+		s.shareReadOnly(at, s.projectRoot)
 	}
 	return s, nil
 }

@@ -141,16 +141,18 @@ func (r *rules) allow(at string, rights access) {
 	}
 }
 
-// shareReadOnly lets members read a path and everything below it, and keeps them from changing it. Areas below it that
-// members may change anyway, such as the project, stay as they are.
-func (r *rules) shareReadOnly(at string) {
+// shareReadOnly lets members read a path and everything below it, and keeps them from changing it. If the project's root
+// or a system directory such as /tmp is below it, that directory keeps its rights.
+func (r *rules) shareReadOnly(at, projectRoot string) {
 	if _, has := r.enclosingArea(at); has&perMachine != 0 {
 		return
 	}
+	containsProject := at != projectRoot && isWithin(at, projectRoot)
 	r.areas[at] = namedReadOnly
 	for in, rights := range r.areas {
-		if isWithin(at, in) && rights&(mayWrite|perMachine) == 0 {
-			r.areas[in] = rights&^publicOnly | mayList | mayRead | readOnly
+		isSpared := rights&perMachine != 0 || in != at && systemAreas[in]&mayWrite != 0 || containsProject && isWithin(projectRoot, in)
+		if isWithin(at, in) && !isSpared {
+			r.areas[in] = rights&^(publicOnly|mayWrite) | mayList | mayRead | readOnly
 		}
 	}
 }

@@ -22,7 +22,7 @@ func TestReadOnlyPaths(t *testing.T) {
 	}
 	at := func(name string) string { return filepath.Join(home, name) }
 	p := Project{
-		Dir: project, Env: []string{"HOME=" + home}, Args: []string{"fit", at("data/a.csv"), at("store")},
+		Dir: project, Env: []string{"HOME=" + home, "PYTHONPATH=" + filepath.Join(project, "input/lib")}, Args: []string{"fit", at("data/a.csv"), at("store")},
 		Show: []string{ReadOnly("~/data"), at("data/cache"), ReadOnly("~/work"), ReadOnly("input"), ReadOnly("~/.Renviron"), ReadOnly("~/store/raw")},
 	}
 	if p.Show, err = p.Named(); err != nil {
@@ -47,6 +47,7 @@ func TestReadOnlyPaths(t *testing.T) {
 		{"work/other/a", true, false},
 		{"work/project/a", true, true},
 		{"work/project/input/a", true, false},
+		{"work/project/input/lib/a", true, false},
 		{".Renviron", true, false},
 	} {
 		if mayRead, mayChange := kept.MayRead(at(c.name), file), kept.MayChange(at(c.name), file); mayRead != c.mayRead || mayChange != c.mayChange {

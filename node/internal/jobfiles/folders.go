@@ -93,7 +93,7 @@ func (f *Files) releaseFolder(c *command.Carry, folder *carry.Folder) {
 func (f *Files) ExposeMachine(h *command.Header, env []string, all []Command, show []string) error {
 	c := h.Carry
 	if !carry.Views(env) || len(c.Choice.Send)+len(c.Choice.Fetch) > 0 || h.By != command.Submitter() {
-		return nil
+		return machine.CheckWithoutView(show)
 	}
 	p := machine.Project{Dir: c.Root, Env: env, Show: show}
 	for _, one := range all {

@@ -52,7 +52,7 @@ func newCarryServer(dir string, t *fileSelection) (*carryServer, error) {
 // support views, or nil if the run uses no view.
 func (c *carryServer) enableView(caller int, args, show, env []string) ([]string, error) {
 	if !carry.Views(env) || c.selection.namesFiles() {
-		return nil, nil
+		return nil, machine.CheckWithoutView(show)
 	}
 	m, err := cachedMachine(filepath.Join(c.folder.Root(), c.folder.Dir()), outermostBuildDir(caller), show)
 	if err != nil {

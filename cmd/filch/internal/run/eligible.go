@@ -104,6 +104,7 @@ func (d *distributor) passOverNodesWithoutViews() {
 func nameNodesWithoutViews(s *control.Submission, members []control.Member, notices io.Writer) {
 	usesViews := s.Carry && len(s.Send)+len(s.Fetch) == 0 && carry.Views(s.Env)
 	if t, err := fit.TermsAmong(&s.Demands, members); err == nil && usesViews {
+		t.Gang = uint32(max(s.Gang, 0))
 		_, lines := fit.WithoutViews(&t, members)
 		printNotices(notices, lines)
 	}

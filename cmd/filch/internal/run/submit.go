@@ -26,6 +26,7 @@ import (
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/copies/succession"
 	"github.com/filchsched/filch/node/fit"
+	"github.com/filchsched/filch/node/machine"
 )
 
 var submitLong = `Submit commands to this machine's node as a background job, print the job's ID and return
@@ -231,6 +232,9 @@ func (o *submitOptions) submitAll(ctx context.Context, all []control.Submission,
 	}
 	if err := o.checkTakeoverSupport(&all[0], members); err != nil {
 		return err
+	}
+	if local := control.MemberNamed(members, ""); machine.HasReadOnly(all[0].Show) && feature.ReadOnlyPaths.MissingFrom(local.Features) {
+		return feature.ReadOnlyPaths.Refusal(local.Name)
 	}
 	if err := passOverOlderNodes(all, o.home, members, notices); err != nil {
 		return err
