@@ -40,7 +40,7 @@ func TestHelpFitsTheTerminal(t *testing.T) {
 func helpOnTerminal(t *testing.T, c *cobra.Command, width int) (help string) {
 	t.Helper()
 	const end = "(end of the help)"
-	cmd := filch(t, c.Name(), "--help")
+	cmd := filch(t, "help", c.Name(), "--all")
 	script := fmt.Sprintf(`stty cols %d && "$0" "$@"; echo '%s'`, width, end)
 	cmd.Path, cmd.Args = "/bin/sh", append([]string{"sh", "-c", script, cmd.Path}, cmd.Args[1:]...)
 	screen := onTerminal(t, cmd)
