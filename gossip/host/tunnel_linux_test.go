@@ -58,13 +58,20 @@ type stallingConn struct {
 	mu        sync.Mutex
 	isStalled bool
 	buffered  []byte
+	// aheadOfMessage is how much had been buffered when a write of about messageSize came, or 0 before that.
+	aheadOfMessage atomic.Int64
 }
+
+const messageSize = 500
 
 func (c *stallingConn) Write(b []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.isStalled {
 		return c.Conn.Write(b)
+	}
+	if len(b) >= messageSize && len(b) < messageSize+100 { // with the headers of the stream, yamux and TLS
+		c.aheadOfMessage.Store(int64(len(c.buffered)))
 	}
 	c.buffered = append(c.buffered, b...)
 	return len(b), nil
@@ -103,7 +110,12 @@ func TestASmallMessageOvertakesFilesInATunnel(t *testing.T) {
 		if err != nil || !isTunnel(s.Conn()) {
 			t.Fatal("no stream in the tunnel:", err)
 		}
-		streams = append(streams, newLazyStream(s, echo))
+		lazy := newLazyStream(s, echo)
+		// Send the name of the protocol now, so that it does not lengthen the message.
+		if err := lazy.rw.(interface{ Flush() error }).Flush(); err != nil {
+			t.Fatal(err)
+		}
+		streams = append(streams, lazy)
 	}
 	link.setStalled(true)
 	var senders sync.WaitGroup
@@ -114,14 +126,15 @@ func TestASmallMessageOvertakesFilesInATunnel(t *testing.T) {
 		})
 	}
 	steady.Until(t, "the files fill the window", func() bool { return link.backlog() >= 32<<10 })
-	if _, err := streams[0].Write([]byte("!")); err != nil {
+	if _, err := streams[0].Write(make([]byte, messageSize)); err != nil {
 		t.Error(err)
 	}
 	streams[0].CloseWrite()
-	if ahead := link.backlog(); ahead > 64<<10 {
+	steady.Until(t, "the message is on the link", func() bool { return link.aheadOfMessage.Load() > 0 })
+	if ahead := link.aheadOfMessage.Load(); ahead > 64<<10 {
 		t.Errorf("%d bytes are ahead of the small message", ahead)
 	}
 	link.setStalled(false)
 	senders.Wait()
-	steady.Until(t, "everything has arrived", func() bool { return received.Load() == files*fileSize+1 }, received.Load)
+	steady.Until(t, "everything has arrived", func() bool { return received.Load() == files*fileSize+messageSize }, received.Load)
 }
