@@ -189,7 +189,7 @@ churn: ## a job with replicas loses its home node for good every two minutes, LO
 hosts: ## "filch add", "upgrade" and "remove" with sshd and systemd on bare machines, in namespaces (root, openssh-server, busybox-static; some minutes)
 	FILCH_HOSTS=1 $(GO) test -tags system,nightly -count=1 -v -timeout 30m ./testbed/hosts
 
-guests: ## the README's commands as an ordinary user, with Debian machines under QEMU; CASES selects some of user, sudo, no-userns and ssh (root, Debian; 40 minutes)
+guests: ## the README's commands as an ordinary user, with Debian machines under QEMU; CASES selects some of user, sudo, no-userns and ssh (root, Debian, a quiet machine; under an hour)
 	for case in $(or $(CASES),user sudo no-userns ssh); do testbed/guests/check $$case || exit; done
 
 racks: ## real nodes in three racks: what crosses racks, and who waits for whom (root; some minutes)
