@@ -64,6 +64,8 @@ func (e *Experiment) Check() error {
 		return fmt.Errorf("--rounds %d: give at least 1", e.Rounds)
 	case len(e.Setups) == 0 || slices.ContainsFunc(e.Setups, isUnknown):
 		return fmt.Errorf("--setups %s: give some of %s", strings.Join(e.Setups, ","), strings.Join(Setups(), ","))
+	case len(e.Events) > 0 && !slices.Contains(e.Setups, setupTopology) && !slices.Contains(e.Setups, setupFlat):
+		return errors.New(`--at: the setup "single" runs without faults, so add topology or flat to --setups`)
 	}
 	return nil
 }

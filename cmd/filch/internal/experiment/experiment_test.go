@@ -1,9 +1,13 @@
 package experiment
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/filchsched/filch/cmd/filch/compose"
@@ -79,6 +83,47 @@ func TestSchedulesAreSortedOrRefused(t *testing.T) {
 		if _, err := parseSchedule(&plan, []string{text}); err == nil || !strings.Contains(err.Error(), says) {
 			t.Errorf("%s: got %v, want %q", text, err, says)
 		}
+	}
+}
+
+// TestFaultsNeedASetupThatAppliesThem: the experiment would otherwise confirm outcomes that no fault has put at risk.
+func TestFaultsNeedASetupThatAppliesThem(t *testing.T) {
+	e := Experiment{Workload: bagWorkload, Rounds: 1, Setups: []string{setupSingle}, Events: []string{"2s:cut:r3"}}
+	if err := e.Check(); err == nil || !strings.Contains(err.Error(), "without faults") {
+		t.Errorf("with only the setup single: got %v", err)
+	}
+	e.Setups = append(e.Setups, setupFlat)
+	if err := e.Check(); err != nil {
+		t.Errorf("with the setups single and flat: got %v", err)
+	}
+}
+
+// TestAReplacedTrialIsStoppedAndFails, even if its workload succeeds before the next poll.
+func TestAReplacedTrialIsStoppedAndFails(t *testing.T) {
+	ownErr := errors.New("the workload has failed")
+	for name, c := range map[string]struct {
+		isReplaced, waitsForCancellation bool
+		returns, want                    error
+	}{
+		"succeeds":              {},
+		"fails":                 {returns: ownErr, want: ownErr},
+		"replaced at its end":   {isReplaced: true, want: errTrialReplaced},
+		"replaced, and endless": {isReplaced: true, waitsForCancellation: true, returns: ownErr, want: errTrialReplaced},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var isReplaced atomic.Bool
+			err := runWhileCurrent(t.Context(), func() bool { return !isReplaced.Load() }, func(ctx context.Context) error {
+				synctest.Wait() // the first poll finds the trial current
+				isReplaced.Store(c.isReplaced)
+				if c.waitsForCancellation {
+					<-ctx.Done()
+				}
+				return c.returns
+			})
+			if !errors.Is(err, c.want) {
+				t.Errorf("%s: got %v, want %v", name, err, c.want)
+			}
+		})
 	}
 }
 

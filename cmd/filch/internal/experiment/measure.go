@@ -38,11 +38,19 @@ type outcomes struct {
 
 // Measure runs the trial with the ID args[0] in the first node's container. It prints a result in JSON when the
 // workload starts, and the complete result when it has ended.
+//
+// Docker passes no signal on to a program that "docker exec" has started. An interrupted experiment therefore stops its
+// workload by replacing the trial. The workload would otherwise continue, and submit work to the testbed's own cluster.
 func Measure(ctx context.Context, plan *compose.Plan, args []string) error {
 	t, err := currentTrial()
 	if err != nil || t.ID != args[0] {
-		return errors.Join(err, errors.New("another experiment is using this testbed: run one at a time"))
+		return errors.Join(err, errTrialReplaced)
 	}
+	return runWhileCurrent(ctx, t.isCurrent, func(ctx context.Context) error { return t.measure(ctx, plan) })
+}
+
+// measure waits for the trial's cluster, runs the workload, and prints the results that [Measure] describes.
+func (t trial) measure(ctx context.Context, plan *compose.Plan) (err error) {
 	nodes := t.nodes(plan)
 	if err := Assemble(ctx, nodes, assemblyTimeout); err != nil {
 		return err

@@ -73,6 +73,36 @@ func currentTrial() (t trial, err error) {
 	return t, err
 }
 
+// isCurrent reports whether no other trial has replaced t.
+func (t trial) isCurrent() bool {
+	current, err := currentTrial()
+	return err == nil && current.ID == t.ID
+}
+
+var errTrialReplaced = errors.New("another experiment has taken over this testbed: run one at a time")
+
+// runWhileCurrent calls run with a context that ends once isCurrent reports false. If the trial was replaced before run
+// returned, the error is errTrialReplaced, whatever run has returned.
+func runWhileCurrent(ctx context.Context, isCurrent func() bool, run func(context.Context) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	var watcher sync.WaitGroup
+	watcher.Go(func() {
+		cancel(again.Until(ctx, trialPollInterval, trialPollInterval, func() (bool, error) {
+			if !isCurrent() {
+				return true, errTrialReplaced
+			}
+			return false, nil
+		}))
+	})
+	err := run(ctx)
+	cancel(nil)
+	watcher.Wait()
+	if errors.Is(context.Cause(ctx), errTrialReplaced) || !isCurrent() {
+		return errTrialReplaced
+	}
+	return err
+}
+
 // markerOf returns the file that has the ID of the trial which a node belongs to. It changes between the end of the
 // node's old process and the start of the new one.
 func markerOf(name string) string { return compose.RunDir + "/" + name + ".trial" }
@@ -87,26 +117,17 @@ func isInCurrentTrial(n compose.Node) bool {
 // SuperviseNode is the first program in a node's container. It runs the command line program as the node, and replaces
 // it whenever the trial changes. It returns when ctx ends, or when the node exits by itself.
 func SuperviseNode(ctx context.Context, plan *compose.Plan, program []string) error {
-	self := compose.Node{Name: os.Getenv("FILCH_NAME")}
+	name := os.Getenv("FILCH_NAME")
 	for ctx.Err() == nil {
 		t, err := currentTrial()
 		if err == nil {
-			err = os.WriteFile(markerOf(self.Name), []byte(t.ID), 0o600)
+			err = os.WriteFile(markerOf(name), []byte(t.ID), 0o600)
 		}
 		if err != nil {
 			return err
 		}
-		trialCtx, endTrial := context.WithCancel(ctx)
-		var watcher sync.WaitGroup
-		watcher.Go(func() {
-			_ = again.Until(trialCtx, trialPollInterval, trialPollInterval, func() (bool, error) { return !isInCurrentTrial(self), nil })
-			endTrial()
-		})
-		err = t.runNode(trialCtx, plan, self.Name, program)
-		exitedByItself := trialCtx.Err() == nil
-		endTrial()
-		watcher.Wait()
-		if exitedByItself {
+		err = runWhileCurrent(ctx, t.isCurrent, func(ctx context.Context) error { return t.runNode(ctx, plan, name, program) })
+		if ctx.Err() == nil && !errors.Is(err, errTrialReplaced) {
 			return err
 		}
 		_ = os.RemoveAll(trialsDir) // leftovers only take space
