@@ -117,6 +117,9 @@ func (e *Experiment) Run(ctx context.Context, engine *compose.Engine, plan *comp
 				continue
 			}
 			r, err := e.runTrial(ctx, trial{ID: rand.Text(), Setup: setup, Round: round, Workload: e.Workload, Command: e.Command}, log)
+			if ctx.Err() != nil {
+				return fmt.Errorf("the experiment was interrupted; the results of its finished trials are in %s", e.dir)
+			}
 			if err != nil {
 				return fmt.Errorf("round %d, setup %s: %w", round, setup, err)
 			}
