@@ -95,8 +95,12 @@ probe() {
 	! restricted || say restricted yes
 	! outdated || say outdated yes
 	sed -n "s/^\([a-z-]*\) = \(.*\) $mark\$/setting-\1 \2/p" "$config" 2>/dev/null
+	! has_own_settings || say ownsettings "$config"
 	node "$login"
 }
+
+# has_own_settings: whether the configuration file has settings that "filch add" did not write.
+has_own_settings() { grep -Eqsv "^ *(#|\$)|^name = |$mark\$" "$config"; }
 
 # sudo_rights: what this user needs to become root: nothing ("free"), a "password", or an administrator ("none").
 sudo_rights() {
@@ -156,7 +160,8 @@ unit() {
 
 system_unit() {
 	cat <<-END
-		# Written by "filch add"; "filch remove" deletes it.
+		# "filch add" and "filch upgrade" rewrite this file, and "filch remove" deletes it.
+		# Make your own changes with "systemctl edit filch".
 		[Unit]
 		Description=filch node
 		Documentation=https://github.com/filchsched/filch
@@ -182,8 +187,17 @@ system_unit() {
 		NoNewPrivileges=yes
 	END
 	[ -z "$owner" ] || ! restricted || echo AppArmorProfile=-filch-node
-	! grep -Eqs '^ *peers-nice *= *"?1[0-9]' "$config" || printf '%s\n' Slice=-.slice CPUWeight=5 IOWeight=5
+	low_weight
 	printf '%s\n' '' '[Install]' WantedBy=multi-user.target
+}
+
+# low_weight: the lines that let the setting peers-nice count against all programs. Each step of nice divides a weight by 1.25.
+low_weight() {
+	nice=$(sed -n 's/^ *peers-nice *= *"\{0,1\}\([1-9][0-9]*\).*/\1/p' "$config" 2>/dev/null | head -n 1)
+	[ -n "$nice" ] || return 0
+	weight=5
+	[ "$nice" -ge 10 ] || weight=$(echo 80 64 51 41 33 26 21 17 13 | cut -d ' ' -f "$nice")
+	printf '%s\n' Slice=-.slice "CPUWeight=$weight" "IOWeight=$weight"
 }
 
 # apparmor: the profile of the system service, as in docs/filch.apparmor. It names no program, because filch runs any command for
@@ -435,13 +449,15 @@ finish() {
 # swap: the node goes on with the binary that was copied, or with the one before if it does not start.
 swap() {
 	how=$(cat "$added")
+	old_unit=$(cat "$units/filch.service" 2>/dev/null)
 	install_service
 	replace
 	begin || {
-		why=$(complaint)
+		reason=$(complaint)
 		mv -f "$filch.before" "$filch"
+		[ -z "$old_unit" ] || keep "$old_unit" "$units/filch.service"
 		begin
-		fail "the new release failed to start, so the previous release was restored: $why"
+		fail "the new release failed to start, so the previous release was restored: $reason"
 	}
 	uncordon
 }
@@ -510,9 +526,12 @@ unlock() {
 }
 
 # elevate: after unlock, runs this script again as root, which obeys the further orders.
+# If that shell dies, cat still waits for input, so the failure has to be reported from within the pipeline.
 # shellcheck disable=SC2154 # the command line of ssh has read this script into $script
 elevate() {
-	{ printf '%s\n' "$password" 'filch: end of the password' && cat; } | sudo -S -k -p '' sh -c "$script" filch "$HOME" after-password
+	{ printf '%s\n' "$password" 'filch: end of the password' && cat; } | {
+		sudo -S -k -p '' sh -c "$script" filch "$HOME" after-password || say failed 'the shell that sudo started has ended unexpectedly'
+	}
 	exit
 }
 

@@ -122,3 +122,52 @@ rack = "r1"`
 		t.Errorf("got\n%s", got)
 	}
 }
+
+func TestTheUnitHasAWeightForEveryLowPriority(t *testing.T) {
+	for line, want := range map[string]string{
+		`peers-nice = 0`:    "",
+		`# peers-nice = 5`:  "",
+		`peers-nice = 1`:    "CPUWeight=80",
+		`peers-nice = "9"`:  "CPUWeight=13",
+		`peers-nice="10" #`: "CPUWeight=5",
+	} {
+		got := runInScript(t, "", `config=$PWD/config; echo '`+line+`' >config; unit | sed -n /CPUWeight/p`)
+		if got != want {
+			t.Errorf("with %s the unit has %q, want %q", line, got, want)
+		}
+	}
+}
+
+func TestTheProbeTellsTheUsersSettingsFromThoseOfAdd(t *testing.T) {
+	got := runInScript(t, "", `
+		config=$PWD/config
+		printf '%s\n' '# a comment' '' 'name = "pc"' "workers = \"2\" $mark" >config
+		has_own_settings || echo none
+		echo 'lend-while = "idle"' >>config
+		has_own_settings && echo some
+	`)
+	if got != "none\nsome" {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestAFailedUpgradeRestoresTheUnit(t *testing.T) {
+	got := runInScript(t, "", `
+		units=$PWD added=$PWD/added run=$PWD fresh=yes
+		echo systemd >added && echo 'the old unit' >filch.service && cp filch filch.new
+		begin() { grep -q old filch.service; }
+		complaint() { echo 'the cause'; }
+		(swap)
+		cat filch.service
+	`)
+	if !strings.HasSuffix(got, "was restored: the cause\nthe old unit") {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestTheDeathOfTheRootShellIsReported(t *testing.T) {
+	got := runInScript(t, "", `password=secret script=''; sudo() { return 137; }; (elevate </dev/null 2>/dev/null); true`)
+	if !strings.HasPrefix(got, "failed the shell that sudo started") {
+		t.Errorf("got %q", got)
+	}
+}

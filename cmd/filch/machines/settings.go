@@ -59,3 +59,13 @@ func (s Settings) Over(under Settings) Settings {
 
 // Changes reports whether s has a setting that differs from current.
 func (s Settings) Changes(current Settings) bool { return !maps.Equal(s.Over(current), current) }
+
+// CheckOwnSettings refuses to replace a user's node with the system service while the user's configuration file has
+// settings that "filch add" did not write. The service would not read them, and they may limit what the machine lends.
+func (f Facts) CheckOwnSettings() error {
+	file := f["ownsettings"]
+	if file == "" {
+		return nil
+	}
+	return Refusal("the system service would not read your settings in " + file + ": move them to /etc/filch/filch.toml first")
+}

@@ -255,7 +255,7 @@ func (a *hostAdder) switchToRoot(ctx context.Context, h *sshHost, r *progressRep
 		if !answers {
 			return machines.Refusal("the node that you added without --sudo does not respond: remove it with \"filch remove --force\" first")
 		}
-		if err := checkSameCluster(h, a.clusterID); err != nil {
+		if err := a.checkReplacement(h); err != nil {
 			return err
 		}
 		if err := new(removeOptions).drainAndUninstall(ctx, h, r); err != nil {
@@ -264,6 +264,22 @@ func (a *hostAdder) switchToRoot(ctx context.Context, h *sshHost, r *progressRep
 		forgetNode(ctx, a.localNode, n.ID, h.target)
 	}
 	return h.elevate()
+}
+
+// checkReplacement returns an error if a system service could not take the place of the user's node on h. It makes the
+// checks that are possible while that node still exists.
+func (a *hostAdder) checkReplacement(h *sshHost) error {
+	if err := h.facts.CheckOwnSettings(); err != nil {
+		return err
+	}
+	arch, err := h.facts.Arch()
+	if err != nil {
+		return err
+	}
+	if _, err := binaryFor(arch); err != nil {
+		return err
+	}
+	return checkSameCluster(h, a.clusterID)
 }
 
 // prepareRestart decides whether the node on h, which is a member, has to be restarted, and drains it if so. New settings

@@ -79,6 +79,9 @@ func (r *removeOptions) remove(c *cobra.Command, host addedHost) error {
 	ctx, target := cli.ContextOf(c), host.target
 	report := newProgressReport(c.OutOrStdout(), c.ErrOrStderr(), []string{target})
 	h, err := logIn(ctx, target)
+	if isGone := err != nil || h.facts["added"] == "" && h.facts["machinewide"] == ""; isGone && r.force {
+		r.forgetTunnel(ctx, host)
+	}
 	if err == nil {
 		defer h.close()
 		err = r.sudo.elevateIfNeeded(h)
@@ -111,6 +114,13 @@ const (
 func forgetNode(ctx context.Context, localNode *control.Client, id, target string) {
 	waitForDeparture(ctx, localNode, id)
 	_ = localNode.ForgetTunnel(ctx, id, target) // an earlier release has no tunnels
+}
+
+// forgetTunnel stops the local node from logging in to a machine whose node cannot be uninstalled.
+func (r *removeOptions) forgetTunnel(ctx context.Context, host addedHost) {
+	if client, err := r.rotation.local.FindRunning(ctx); err == nil {
+		_ = client.ForgetTunnel(ctx, host.nodeID, host.target) // an earlier release has no tunnels
+	}
 }
 
 // waitForDeparture waits until the local node no longer counts the node with the given ID as present. Until then, the
@@ -215,9 +225,7 @@ func (r *removeOptions) expelAndRemove(c *cobra.Command, host addedHost) error {
 	if err := forgetHost(target, host.nodeID); err != nil {
 		return err
 	}
-	if client, err := r.rotation.local.FindRunning(cli.ContextOf(c)); err == nil {
-		_ = client.ForgetTunnel(cli.ContextOf(c), host.nodeID, target) // an earlier release has no tunnels
-	}
+	r.forgetTunnel(cli.ContextOf(c), host)
 	r.force = true
 	return r.remove(c, host)
 }
