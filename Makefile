@@ -46,7 +46,7 @@ test-system: ## tier 2: tests with processes, sockets, compilers or privileges, 
 	.ci/test system -timeout 30m
 	$(GO) test -tags stepper ./exec/deque/... ./exec/park/... ./exec/stepper/...
 
-nightly: repeat bubbles test-nightly test-users race clusters racks shares unequal many-jobs chaos churn hosts guests carried differential differential-home differential-copies differential-fs differential-nfs recipes offload page arm64 installs plant sim fair gossip-sim uts fuzz-short ## tier 3: hours in all, but each part takes less than one (root)
+nightly: repeat bubbles test-nightly test-users race clusters racks shares unequal many-jobs chaos churn hosts guests carried differential differential-home differential-copies differential-fs differential-nfs recipes offload lines python page arm64 installs plant sim fair gossip-sim uts fuzz-short ## tier 3: hours in all, but each part takes less than one (root)
 
 repeat: ## tier 1, PASSES (30) times in shuffled order
 	$(GO) test -count=$(PASSES) -shuffle=on -timeout 0 ./...

@@ -265,6 +265,6 @@ func TestHeavyTailsAndThrottledMachines(t *testing.T) {
 		heavy.check(t, fmt.Sprintf("calls %v, heavy tail: time ÷ a central scheduler", calls), 1.25, 1.25)
 		// The central scheduler is told of the throttling at once. filch sees it only in a task, and by then a short job
 		// may have given the machine another.
-		throttled.check(t, fmt.Sprintf("calls %v, throttled: time ÷ a central scheduler", calls), 1.05, 1.5)
+		throttled.check(t, fmt.Sprintf("calls %v, throttled: time ÷ a central scheduler", calls), 1.05, 1.3)
 	}
 }
