@@ -136,6 +136,21 @@ func (g *download) wait(ctx context.Context, ready func() bool) error {
 	}
 }
 
+// runUntil is like wait, but restarts the download whenever it finds it stopped. Requests for the file must wait in this
+// way, because downloads are stopped when the last command ends, and a request may go on to serve the next command.
+func (g *download) runUntil(ctx context.Context, ready func() bool) error {
+	for {
+		ended, isReady := g.start(), false
+		err := g.wait(ctx, func() bool {
+			isReady = ready()
+			return isReady || isClosed(ended)
+		})
+		if isReady || err != nil {
+			return err
+		}
+	}
+}
+
 // run fetches all pieces of the file into the store.
 func (g *download) run(ctx context.Context) error {
 	var fetching sync.WaitGroup
@@ -335,17 +350,23 @@ func (g *download) claimPiece() (p store.Piece, ok bool) {
 // waitAll runs the download to its end, and returns the file's piece hashes. A full disk is not an error if all hashes
 // have arrived, so the caller must be prepared for missing pieces.
 func (g *download) waitAll(ctx context.Context) (store.File, error) {
-	select {
-	case <-g.start():
-	case <-ctx.Done():
-		return store.File{}, context.Cause(ctx)
+	for {
+		select {
+		case <-g.start():
+		case <-ctx.Done():
+			return store.File{}, context.Cause(ctx)
+		}
+		g.mu.Lock()
+		file, err, hasAllHashes := g.file, g.err, g.numHashes == len(g.states)
+		g.mu.Unlock()
+		switch {
+		case hasAllHashes && (err == nil || isDiskFull(err)):
+			return file, nil
+		case err != nil:
+			return file, err
+		}
+		// The end of the last command has stopped the download, so it has to start again.
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.numHashes == len(g.states) && isDiskFull(g.err) {
-		return g.file, nil
-	}
-	return g.file, g.err
 }
 
 // Lacks implements files.Arriving.
@@ -354,7 +375,7 @@ func (g *download) Lacks(at, size int64) (wait func(context.Context) error) {
 	here := func() bool {
 		return !slices.ContainsFunc(g.states[first:end], func(s pieceState) bool { return s != pieceStored })
 	}
-	ended := g.start()
+	g.start()
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if here() {
@@ -363,15 +384,7 @@ func (g *download) Lacks(at, size int64) (wait func(context.Context) error) {
 	if g.states[first] == pieceMissing {
 		g.nextPiece = first
 	}
-	return func(ctx context.Context) (err error) {
-		for is := false; !is && err == nil; ended = g.start() { // restart the download if it was stopped
-			err = g.wait(ctx, func() bool {
-				is = here()
-				return is || isClosed(ended)
-			})
-		}
-		return err
-	}
+	return func(ctx context.Context) error { return g.runUntil(ctx, here) }
 }
 
 func isClosed(c <-chan struct{}) bool {

@@ -7,9 +7,12 @@ import (
 	"math/rand/v2"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/filchsched/filch/exec/view/files"
+	"github.com/filchsched/filch/exec/view/tree"
 	"github.com/filchsched/filch/node/store"
 )
 
@@ -84,5 +87,60 @@ func TestALargeFileIsReadWhileItComes(t *testing.T) {
 	read(0, len(text))
 	if n, most := int(in.Load()), len(text)+some; n > most {
 		t.Errorf("%d bytes have come, want up to %d", n, most)
+	}
+}
+
+// Downloads stop when the last command ends. The kernel's request for the file may outlive that command, and the next
+// command then waits for the same request.
+func TestADownloadThatWasStoppedBeforeItsFirstHashResumes(t *testing.T) {
+	text := make([]byte, store.PieceSize+5)
+	rand.NewChaCha8([32]byte{2}).Read(text)
+	for name, open := range map[string]func(context.Context, *machineClient, string, *tree.Entry) (files.Contents, error){
+		"read while it arrives": func(ctx context.Context, o *machineClient, at string, e *tree.Entry) (files.Contents, error) {
+			return (&pausingHome{machineClient: o}).Open(ctx, at, e)
+		},
+		"sparse": func(ctx context.Context, o *machineClient, at string, e *tree.Entry) (files.Contents, error) {
+			e.Blocks = 1
+			return o.Open(ctx, at, e)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f, _, dir, _ := shown(t, map[string]string{"large": string(text)})
+			o, _, _ := seenBy(t, f)
+			all, err := o.List(t.Context(), dir)
+			if err != nil {
+				t.Fatal(err)
+			}
+			dial, dialing := o.client.dial, make(chan struct{})
+			var hasDialed atomic.Bool
+			o.client.closeIdleStreams()
+			o.client.dial = func(ctx context.Context, key Key) (io.ReadWriteCloser, error) {
+				if hasDialed.Swap(true) {
+					return dial(ctx, key)
+				}
+				close(dialing)
+				<-ctx.Done()
+				return nil, ctx.Err()
+			}
+			endCommand := o.startPrefetch(t.Context())
+			var ending sync.WaitGroup
+			defer ending.Wait()
+			ending.Go(func() {
+				<-dialing
+				endCommand()
+			})
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			file, err := open(ctx, o, filepath.Join(dir, "large"), &all.Entries[0])
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer file.Close()
+			got := make([]byte, len(text))
+			err = files.Read(file, got, 0, func(arrives func(context.Context) error) error { return arrives(ctx) })
+			if err != nil || !bytes.Equal(got, text) {
+				t.Errorf("the contents differ, or reading has failed: %v", err)
+			}
+		})
 	}
 }

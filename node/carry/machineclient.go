@@ -372,7 +372,7 @@ func (o *machineClient) Open(ctx context.Context, path string, e *tree.Entry) (f
 	g := o.client.newDownload(&f)
 	g.start()
 	if isSparse { // Seek needs all hashes to find its holes
-		if err := g.wait(ctx, func() bool { return g.numHashes == len(g.states) }); err != nil {
+		if err := g.runUntil(ctx, func() bool { return g.numHashes == len(g.states) }); err != nil {
 			g.Close()
 			return nil, err
 		}

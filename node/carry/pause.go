@@ -53,7 +53,7 @@ func (h *pausingHome) Open(ctx context.Context, at string, e *tree.Entry) (c fil
 	err = h.untilAnswered(ctx, at, func() (err error) {
 		c, err = h.machineClient.Open(ctx, at, e)
 		if g, ok := c.(*download); ok && err == nil { // the first hash shows that the home has the contents
-			if err = g.wait(ctx, func() bool { return g.numHashes > 0 }); err != nil {
+			if err = g.runUntil(ctx, func() bool { return g.numHashes > 0 }); err != nil {
 				g.Close()
 			}
 		}
