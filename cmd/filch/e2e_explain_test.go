@@ -46,7 +46,7 @@ func TestATaskOfARunIsExplainedFromAnyNode(t *testing.T) {
 				!strings.HasPrefix(e.Runs, "touch began."+index) || len(e.Accounts) == 0 || !e.Accounts[0].Home || len(e.Accounts[0].Holders) != 1 {
 				t.Errorf("while it runs: %+v", e)
 			}
-			if !regexp.MustCompile(`\d (sent to n[12]|started on n0)(?s:.*)currently (assigned to|queued on|running on) n[012]\b`).MatchString(text) {
+			if !regexp.MustCompile(`\d \S+ (sent to n[12]|started on n0)(?s:.*)currently (assigned to|queued on|running on) n[012]\b`).MatchString(text) {
 				t.Errorf("while it runs: %s", text)
 			}
 		}
