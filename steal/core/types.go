@@ -67,7 +67,7 @@ type Terms struct {
 	Keep       bool  // a command keeps running after its lease expires (--cut-off=keep)
 	Durable    bool  // the home node journals submissions, commits and cancellations
 	Retries    uint8 // how many times a failed task is retried
-	// CrashLimit is how often a started task may be lost with its node before it fails; 0 means defaultCrashLimit.
+	// CrashLimit is how often a started task may be lost with its node before it fails; 0 means defaults.CrashLimit.
 	CrashLimit uint8
 	Estimate   time.Duration // the home node's estimate of one task's run time; 0 if unknown
 	Needs      task.Resources
@@ -148,11 +148,9 @@ func (t *Terms) forbidsDuplicates() bool { return t.needsFencing() && !t.Idempot
 // mayRunTwice reports whether a task may get a second attempt only to finish sooner.
 func (t *Terms) mayRunTwice() bool { return t.Kind == task.KindFunc || t.Idempotent }
 
-const defaultCrashLimit = defaults.CrashLimit
-
 func (t *Terms) crashLimit() uint8 {
 	if t.CrashLimit == 0 {
-		return defaultCrashLimit
+		return defaults.CrashLimit
 	}
 	return t.CrashLimit
 }
