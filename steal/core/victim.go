@@ -68,6 +68,9 @@ func (c *Core) grantForOffer(d *downlink, o *pendingOffer) (why cause.Cause, res
 	if sources, o.lowestRefusedService = c.orderSources(sources, o.Below); len(sources) == 0 && o.lowestRefusedService > 0 {
 		return cause.ServiceAboveLimit, surplus, false
 	}
+	if len(sources) == 0 {
+		return cause.NoSurplus, surplus, false
+	}
 	half := surplus - stays/2 // all of the work that cannot run locally, and half of the rest
 	if c.cores == 0 {
 		half = surplus
