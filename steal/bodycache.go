@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/filchsched/filch/internal/indexmap"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -27,8 +28,8 @@ type bodyCache struct {
 type jobBodies struct {
 	header    []byte
 	hasHeader bool
-	byIndex   map[uint64][]byte // the description (body) of each task, by task index
-	awaited   map[uint64]bool   // the tasks that have a core, and lack only their descriptions
+	byIndex   indexmap.Map[[]byte] // the description (body) of each task, by task index
+	awaited   map[uint64]bool      // the tasks that have a core, and lack only their descriptions
 }
 
 // bodyOverheadBytes is the memory overhead of a cached task description, in bytes.
@@ -39,7 +40,7 @@ func newBodyCache() *bodyCache { return &bodyCache{byKey: make(map[bodyKey]*jobB
 func (b *bodyCache) ensureEntry(k bodyKey) *jobBodies {
 	j := b.byKey[k]
 	if j == nil {
-		j = &jobBodies{byIndex: make(map[uint64][]byte)}
+		j = new(jobBodies)
 		b.byKey[k] = j
 	}
 	return j
@@ -61,7 +62,7 @@ func (b *bodyCache) makeRoomForJob(k bodyKey) bool {
 	if len(b.byKey) < maxCachedHeaders || b.byKey[k] != nil {
 		return true
 	}
-	maps.DeleteFunc(b.byKey, func(_ bodyKey, j *jobBodies) bool { return len(j.byIndex) == 0 })
+	maps.DeleteFunc(b.byKey, func(_ bodyKey, j *jobBodies) bool { return j.byIndex.Len() == 0 })
 	return len(b.byKey) < maxCachedHeaders
 }
 
@@ -79,9 +80,9 @@ func (b *bodyCache) put(k bodyKey, lo uint64, data [][]byte) {
 			return
 		}
 		delete(j.awaited, lo+uint64(i))
-		if _, ok := j.byIndex[lo+uint64(i)]; !ok {
+		if _, ok := j.byIndex.Get(lo + uint64(i)); !ok {
 			b.totalBytes += len(d) + bodyOverheadBytes
-			j.byIndex[lo+uint64(i)] = d
+			j.byIndex.Put(lo+uint64(i), d)
 		}
 	}
 }
@@ -115,10 +116,10 @@ func (b *bodyCache) dropUnless(k bodyKey, wanted func(index uint64) bool) {
 	if b.totalBytes < maxBodyCacheBytes/4 {
 		return
 	}
-	for i, d := range j.byIndex {
+	for i, d := range j.byIndex.All() {
 		if !wanted(i) {
 			b.totalBytes -= len(d) + bodyOverheadBytes
-			delete(j.byIndex, i)
+			j.byIndex.Delete(i)
 		}
 	}
 }
@@ -132,9 +133,9 @@ func (b *bodyCache) get(k bodyKey, s core.Span) (header []byte, data [][]byte, m
 	if j == nil {
 		return nil, nil, s, true
 	}
-	data = make([][]byte, 0, min(s.Len(), uint64(len(j.byIndex)))) // a peer chose s, so its length cannot be trusted
+	data = make([][]byte, 0, min(s.Len(), uint64(j.byIndex.Len()))) // a peer chose s, so its length cannot be trusted
 	for i := s.Lo; i < s.Hi; i++ {
-		d, ok := j.byIndex[i]
+		d, ok := j.byIndex.Get(i)
 		if !ok {
 			return j.header, data, core.Span{Lo: i, Hi: s.Hi}, !j.hasHeader
 		}
@@ -167,22 +168,21 @@ func (b *bodyCache) dropSpan(k bodyKey, s core.Span) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	j := b.byKey[k]
-	if j == nil || len(j.byIndex) == 0 {
+	if j == nil || j.byIndex.Len() == 0 {
 		return
 	}
-	if s.Len() > uint64(len(j.byIndex)) {
-		for i, d := range j.byIndex {
+	if s.Len() > uint64(j.byIndex.Len()) {
+		for i, d := range j.byIndex.All() {
 			if s.Lo <= i && i < s.Hi {
 				b.totalBytes -= len(d) + bodyOverheadBytes
-				delete(j.byIndex, i)
+				j.byIndex.Delete(i)
 			}
 		}
 		return
 	}
 	for i := s.Lo; i < s.Hi; i++ {
-		if d, ok := j.byIndex[i]; ok {
+		if d, ok := j.byIndex.Delete(i); ok {
 			b.totalBytes -= len(d) + bodyOverheadBytes
-			delete(j.byIndex, i)
 		}
 	}
 }
@@ -195,7 +195,7 @@ func (b *bodyCache) dropJob(job core.JobID) {
 		if k.job != job {
 			continue
 		}
-		for _, d := range j.byIndex {
+		for _, d := range j.byIndex.All() {
 			b.totalBytes -= len(d) + bodyOverheadBytes
 		}
 		delete(b.byKey, k)

@@ -217,7 +217,7 @@ func (b *bodyCache) missingSpan(k bodyKey, s core.Span) (missing core.Span, noHe
 		return s, true
 	}
 	for ; s.Lo < s.Hi; s.Lo++ {
-		if _, ok := j.byIndex[s.Lo]; !ok {
+		if _, ok := j.byIndex.Get(s.Lo); !ok {
 			break
 		}
 	}

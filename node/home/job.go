@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/indexmap"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -69,7 +70,7 @@ type Job struct {
 	finishOrder          []uint32 // task indices, in the order in which the tasks ended
 	newOutcome           chan struct{}
 	executingNodes       []core.PeerID
-	outputs              map[uint32]*output
+	outputs              indexmap.Map[*output]
 	formerOutputSizes    map[string]int64 // see SetFormerOutputSize
 	cut                  cutCount
 	counts               JobCounts
@@ -372,7 +373,7 @@ func (j *Job) outcome(i int, whole bool) Outcome {
 	if in.nodeIndex > 0 {
 		o.Host = string(j.executingNodes[in.nodeIndex-1])
 	}
-	k := j.outputs[uint32(i)]
+	k := j.outputOf(i)
 	if k == nil {
 		return o
 	}

@@ -62,7 +62,7 @@ func (t *Table) readJobJournal(s *jobStore) (*Job, error) {
 		if len(r.jobs) == 1 && j.tasksRead == j.N {
 			s.jobs[id] = &storedJob{j.Job, j.N, j.recordBytes}
 			j.formerOutputSizes = make(map[string]int64)
-			for _, k := range j.outputs {
+			for _, k := range j.outputs.All() {
 				if k.former != nil {
 					j.formerOutputSizes[k.former.Job] = 0
 				}
@@ -100,7 +100,7 @@ func (t *Table) Succeed(ctx context.Context, from Journal, apart func(core.JobID
 	s.jobs = map[uint64]*storedJob{id.Seq: s.jobs[j.ID.Seq]}
 	formerID := j.ID.String()
 	j.ID, j.granted, j.pauseReason = id, core.Granted{}, cmp.Or(j.pauseReason, pause)
-	for _, k := range j.outputs {
+	for _, k := range j.outputs.All() {
 		k.leaveBehind(formerID)
 	}
 	var notes core.Spans[core.Note]
@@ -174,7 +174,7 @@ func (t *Table) Part(j *Job) {
 	t.numTasks -= j.N
 	t.bodyBytes -= j.size
 	j.mu.Lock()
-	for _, k := range j.outputs {
+	for _, k := range j.outputs.All() {
 		t.outputBytes -= k.size()
 	}
 	j.mu.Unlock()

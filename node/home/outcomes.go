@@ -125,10 +125,7 @@ func (j *Job) storeOutcome(e *spanOutcome) {
 		j.finishOrder = append(j.finishOrder, uint32(i))
 		j.counts.add(e.state)
 		if k != nil {
-			if j.outputs == nil {
-				j.outputs = make(map[uint32]*output)
-			}
-			j.outputs[uint32(i)] = k
+			j.outputs.Put(i, k)
 		}
 	}
 }

@@ -119,10 +119,16 @@ func (o *output) size() int64 {
 	return int64(len(o.result) + len(o.streams[0]) + len(o.streams[1]))
 }
 
+// outputOf returns the retained output of a task, or nil. j.mu must be held.
+func (j *Job) outputOf(index int) *output {
+	k, _ := j.outputs.Get(uint64(index))
+	return k
+}
+
 // retainOutputs reads the outputs of a commit, closes them, and returns the retained parts by task index.
 func (j *Job) retainOutputs(c core.Commit, outputs []steal.Output) map[uint32]*output {
 	defer steal.CloseAll(outputs)
-	kept := make(map[uint32]*output)
+	kept := make(map[uint32]*output, len(c.Values))
 	of := func(index uint64) *output {
 		k := kept[uint32(index)]
 		if k == nil {
@@ -333,7 +339,7 @@ func (j *Job) dropOutputs() (size int64) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.cut = cutCount{}
-	for _, k := range j.outputs {
+	for _, k := range j.outputs.All() {
 		size += k.size()
 		k.dropped = k.dropped || k.size() > 0
 		k.result, k.streams = nil, [2][]byte{}
@@ -360,7 +366,7 @@ func (j *Job) HasOutput() bool {
 	isStored := func(e outputfiles.Extent) bool { return j.table.Outputs.Has(j.ID.Seq, e) }
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	for _, k := range j.outputs {
+	for _, k := range j.outputs.All() {
 		if len(k.result)+len(k.streams[0])+len(k.streams[1]) > 0 || slices.ContainsFunc(k.extents[:], isStored) {
 			return true
 		}

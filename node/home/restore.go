@@ -65,7 +65,7 @@ func (t *Table) Restore(from Journal) ([]*Job, error) {
 
 // addRestored adds a job that was read from a journal to the table. t.mu must be held.
 func (t *Table) addRestored(j *Job) {
-	for _, k := range j.outputs {
+	for _, k := range j.outputs.All() {
 		t.outputBytes += k.size()
 	}
 	t.jobs, j.isListed = append(t.jobs, j), true

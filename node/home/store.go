@@ -428,7 +428,7 @@ func (j *Job) writeOutcome(w *changesWriter, at int) error {
 	if o.nodeIndex > 0 {
 		host = j.executingNodes[o.nodeIndex-1]
 	}
-	return w.addOutcome(j, uint64(i), 1, o, host, j.outputs[i])
+	return w.addOutcome(j, uint64(i), 1, o, host, j.outputOf(int(i)))
 }
 
 // unfinishedNotes returns the counts of failed and lost attempts (core.Note) of the tasks that have no outcome. j.mu

@@ -137,7 +137,7 @@ func (j *Job) storedStreams(k *output) (stored [2]StoredStream, lost int64) {
 func (j *Job) StoreError(index int) string {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if k := j.outputs[uint32(index)]; k != nil {
+	if k := j.outputOf(index); k != nil {
 		return k.storeError
 	}
 	return ""
@@ -192,7 +192,7 @@ func (j *Job) OpenOutput(index, stream int, from int64) (r io.ReadCloser, n int6
 	var former *formerOutput
 	isStored := false
 	j.mu.Lock()
-	if k := j.outputs[uint32(index)]; k != nil && index >= 0 && index < j.N && (stream == 0 || stream == 1) {
+	if k := j.outputOf(index); k != nil && index >= 0 && index < j.N && (stream == 0 || stream == 1) {
 		e, isStored = j.storedExtent(k, stream)
 		length, former = k.fullLength[stream], k.former
 	}
@@ -226,8 +226,8 @@ func (j *Job) OutputsCut() int {
 	if d := j.table.Outputs.Deletions(); d != j.cut.deletions {
 		j.cut = cutCount{deletions: d}
 	}
-	for ; len(j.outputs) > 0 && j.cut.examined < len(j.finishOrder); j.cut.examined++ {
-		if k := j.outputs[j.finishOrder[j.cut.examined]]; k != nil {
+	for ; j.outputs.Len() > 0 && j.cut.examined < len(j.finishOrder); j.cut.examined++ {
+		if k := j.outputOf(int(j.finishOrder[j.cut.examined])); k != nil {
 			if _, lost := j.storedStreams(k); lost > 0 {
 				j.cut.tasks++
 			}
