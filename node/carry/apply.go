@@ -180,7 +180,7 @@ func (c *commit) changes() io.Reader {
 	return r
 }
 
-// changedPaths returns the absolute paths at home that the command changes or relies on being absent.
+// changedPaths returns the absolute paths at home that the command changes, links, renames or relies on being absent.
 func (c *commit) changedPaths() (paths []string, err error) {
 	r := bufio.NewReaderSize(c.changes(), 64<<10)
 	wholeMachine := c.folder.readMachineMarker(r)
@@ -196,6 +196,9 @@ func (c *commit) changedPaths() (paths []string, err error) {
 	}
 	err = eachChange(r, func(change *fileChange, _ io.Reader) error {
 		add(change.Path)
+		if change.From != "" {
+			add(change.From)
+		}
 		return nil
 	})
 	return paths, err

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -44,6 +45,17 @@ func TestAQueueGetsOnlyResultsThatHavePassed(t *testing.T) {
 	taken, err := f.Commit(results, policy)
 	if err != nil || taken.Err() == nil || stored != 1 || textOf(dir, "a")+textOf(dir, "a.filch-1") != "anothermine" {
 		t.Errorf("after a conflict: %+v, %v; stored %d times", taken, err, stored)
+	}
+}
+
+// TestALinkWaitsForEarlierChangesToItsSource checks the paths for which a result waits. A write to the source that is
+// still in the queue would otherwise reach only one of the file's names.
+func TestALinkWaitsForEarlierChangesToItsSource(t *testing.T) {
+	f, dir := folder(t, map[string]string{"a": "text"})
+	c := &commit{folder: f, results: resultsOf(t, f, change{op: view.Created, path: "b", from: "a"})}
+	paths, err := c.changedPaths()
+	if want := []string{filepath.Join(dir, "b"), filepath.Join(dir, "a")}; err != nil || !slices.Equal(paths, want) {
+		t.Errorf("the result waits for %q, %v; want %q", paths, err, want)
 	}
 }
 

@@ -242,6 +242,36 @@ func TestWhatWasCopiedNeedsNoSource(t *testing.T) {
 	}
 }
 
+// TestAWriteConflictsWithALinkFromAnotherTask lets one task link a file of a snapshot while another writes into it. The
+// write would reach only one of the two names.
+func TestAWriteConflictsWithALinkFromAnotherTask(t *testing.T) {
+	l := newLaptop(t, map[string]string{"project/a": "old"})
+	f := l.snapshot(t)
+	o, _, _ := seenBy(t, f)
+	dir, err := o.List(t.Context(), l.dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	was := rootRelative(versionedEntry(filepath.Join(l.dir, "a"), &dir.Entries[0]))
+	was.Link = ""
+	pack := func(c view.Change, text string) io.Reader {
+		return bytes.NewReader(slices.Concat([]byte{machineResultsMarker}, (&fileChange{Change: c}).appendTo(nil), []byte(text), []byte{endOfResults}))
+	}
+	write := view.Change{Op: view.Changed, Entry: was, Was: was}
+	if err := checkOnlyResults(f, pack(write, "new")); err != nil {
+		t.Fatalf("before the link: %v", err)
+	}
+	link := view.Change{Op: view.Created, Entry: was, From: was.Path, Source: was}
+	link.Path += "2"
+	if taken, err := f.Take(pack(link, ""), Policy{Succeeded: true}); err != nil || taken.Err() != nil {
+		t.Fatalf("%+v, %v", taken, err)
+	}
+	conflict := new(ConflictError)
+	if err := checkOnlyResults(f, pack(write, "new")); !errors.As(err, &conflict) || conflict.Reason != errHasHardLinks.Error() {
+		t.Errorf("after the link, the write gives %v", err)
+	}
+}
+
 // TestAPackedSnapshotIsTheSame: with links, holes, files without their contents, folders that may not be listed, and what has come later.
 func TestAPackedSnapshotIsTheSame(t *testing.T) {
 	l := newLaptop(t, map[string]string{"project/in": "input", "project/d/ä \n": "odd", "project/.env": "SECRET=1", ".local/lib/tool/a": "text", ".local/lib/tool/b": "more"})
