@@ -38,7 +38,8 @@ func Rank(members []control.Member, jobs []core.Terms) (suitable []control.Membe
 	// A node that can run the jobs itself does not depend on a third machine staying on.
 	cannotRun := make(map[string]int)
 	for _, m := range suitable {
-		if m.OS != self.OS || m.Arch != self.Arch || slices.ContainsFunc(jobs, func(t core.Terms) bool { return fit.Check(&t, asHome(m)).Able == 0 }) {
+		canRunPrograms := m.OS == self.OS && m.Arch == self.Arch && m.Files != control.FilesDirectory
+		if !canRunPrograms || slices.ContainsFunc(jobs, func(t core.Terms) bool { return fit.Check(&t, asHome(m)).Able == 0 }) {
 			cannotRun[m.ID] = 1
 		}
 	}

@@ -22,6 +22,7 @@ func TestTheHomeNodeStaysOnAndMayHaveTheJob(t *testing.T) {
 	add("far", func(m *control.Member) { m.RTTSeconds, m.Cores = new(0.1), 64 })
 	add("near", func(*control.Member) {})
 	add("large", func(m *control.Member) { m.RTTSeconds, m.Cores = new(0.003), 8 })
+	add("ubuntu", func(m *control.Member) { m.Files, m.Cores = control.FilesDirectory, 32 })
 	add("left", func(m *control.Member) { m.State = control.StateLeft })
 	add("failed", func(m *control.Member) { m.State = control.StateFailed })
 	add("phone", func(m *control.Member) { m.Labels = map[string]string{"battery": "yes"} })
@@ -41,7 +42,7 @@ func TestTheHomeNodeStaysOnAndMayHaveTheJob(t *testing.T) {
 	for _, m := range suitable {
 		names = append(names, m.Name)
 	}
-	if want := []string{"large", "near", "far", "beside", "arm", "tiny"}; !slices.Equal(names, want) {
+	if want := []string{"large", "near", "far", "beside", "arm", "ubuntu", "tiny"}; !slices.Equal(names, want) {
 		t.Errorf("the ranking is %q, want %q", names, want)
 	}
 	if want := []string{
