@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -26,6 +27,8 @@ func TestMain(m *testing.M) { steady.Tests(m).Run() }
 
 // A cluster is some nodes with a network in memory and disks in a folder.
 type cluster struct {
+	clockReads atomic.Int64
+
 	t     *testing.T
 	dir   string
 	start time.Time
@@ -91,8 +94,12 @@ func (w *cluster) cut(node string, down bool) {
 
 // boot starts a node, with what its disk has. stop ends it.
 func (w *cluster) boot(name string) (c *Copies, stop func()) {
+	clock := func() time.Duration {
+		w.clockReads.Add(1)
+		return time.Since(w.start) + time.Hour
+	}
 	c, err := Open(Config{
-		Self: name, Dir: filepath.Join(w.dir, name), Network: wire{w, name}, Clock: func() time.Duration { return time.Since(w.start) + time.Hour },
+		Self: name, Dir: filepath.Join(w.dir, name), Network: wire{w, name}, Clock: clock,
 		Log: slog.New(slog.DiscardHandler), Accepts: true, Name: func(id string) string { return id }, Until: func(uint64, time.Duration) {},
 	})
 	if err != nil {

@@ -308,6 +308,29 @@ func TestAFullDiskAtAMemberStopsNothing(t *testing.T) {
 	})
 }
 
+// TestAFinishedJobCostsNoTime counts how often the nodes read the clock while they have only a finished job.
+func TestAFinishedJobCostsNoTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newCluster(t)
+		home, stop := w.boot("A")
+		defer stop()
+		_, stopB := w.boot("B")
+		defer stopB()
+		l := w.submitted(home, "B")
+		go l.Watch(Hooks{
+			Running: true, Ready: func() {}, Moved: func(string) {},
+			Run: func(on bool) { t.Errorf("the job may run: %v", on) },
+		})
+		l.Rest()
+		time.Sleep(10 * time.Minute) // the job's last permission to run expires
+		before := w.clockReads.Load()
+		time.Sleep(time.Minute)
+		if reads := w.clockReads.Load() - before; reads > 600 {
+			t.Errorf("the nodes have read the clock %d times in a minute", reads)
+		}
+	})
+}
+
 // TestTheFirstRecordAfterKeepWaits checks that a record does not time out although nothing has looked at the log since Keep.
 func TestTheFirstRecordAfterKeepWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -40,6 +40,7 @@ func (l *Log) Watch(h Hooks) {
 		if may {
 			again = l.state.Until() - stopMargin
 		}
+		expires := may
 		if l.jobFinished && there {
 			may = running
 		}
@@ -75,7 +76,7 @@ func (l *Log) Watch(h Hooks) {
 			continue
 		}
 		var later <-chan time.Time
-		if may || again > l.copies.Clock() {
+		if expires || again > l.copies.Clock() {
 			later = time.After(max(again-l.copies.Clock(), time.Millisecond))
 		}
 		select {
