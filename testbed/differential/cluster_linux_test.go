@@ -22,6 +22,7 @@ import (
 type cluster struct {
 	filch, actor string
 	work         string
+	userHome     string // an empty home directory
 	address      string // where actors reach the test
 	home         *nodes.Process
 	roles        sync.Map // the part for each Role
@@ -41,9 +42,9 @@ const workers = batchesAtOnce * seedsAtOnce * maxCommands
 func startCluster(t *testing.T, filch, actor string) *cluster {
 	t.Setenv("GOMAXPROCS", "2") // a node would otherwise have a thread for each worker
 	top := t.TempDir()
-	c := &cluster{filch: top + "/filch", actor: "/etc/actor", work: top + "/work"}
+	c := &cluster{filch: top + "/filch", actor: "/etc/actor", work: top + "/work", userHome: top + "/home"}
 	spaces.Run(t, "cp "+filch+" "+c.filch)
-	spaces.Run(t, "mkdir -p /run/filch/user "+c.work)
+	spaces.Run(t, "mkdir -p /run/filch/user "+c.work+" "+c.userHome)
 	mountProjects(t, c.work)
 	spaces.Run(t, "chmod 755 "+filepath.Dir(top))
 	spaces.Run(t, "chown 65534:65534 /run/filch/user")

@@ -77,7 +77,8 @@ var peers = []string{"root", "user", smallDiskJob: "small"}
 func (p project) command(args ...string) *exec.Cmd {
 	cmd := p.home.In(append([]string{p.filch}, args...)...)
 	cmd.Dir = p.dir
-	cmd.Env = append(os.Environ(), "FILCH_SOCKET="+p.home.Socket(), "FILCH_SNAPSHOT=full")
+	// The programs in the developer's PATH and HOME would be part of each snapshot.
+	cmd.Env = append(os.Environ(), "PATH=/usr/bin:/bin", "HOME="+p.userHome, "FILCH_SOCKET="+p.home.Socket(), "FILCH_SNAPSHOT=full")
 	if p.directoryMode {
 		cmd.Env = append(cmd.Env, "FILCH_VIEW=folder")
 	}
