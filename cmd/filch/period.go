@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -13,7 +14,10 @@ import (
 )
 
 // A pastTime is the value of a flag that names a time in the past. The zero value means that the flag is not set.
-type pastTime struct{ time.Time }
+type pastTime struct {
+	time.Time
+	isTimeOfDay bool // the flag named no day, as in 03:15
+}
 
 // String implements pflag.Value.
 func (t *pastTime) String() string {
@@ -26,6 +30,7 @@ func (t *pastTime) String() string {
 // Set implements pflag.Value.
 func (t *pastTime) Set(text string) (err error) {
 	t.Time, err = parsePastTime(text, time.Now())
+	t.isTimeOfDay = strings.Contains(text, ":") && !strings.Contains(text, "-")
 	return err
 }
 
@@ -84,6 +89,10 @@ func (p *periodFlags) bounds() (from, to time.Time, err error) {
 		return p.at.Add(-atFlagMargin), p.at.Add(atFlagMargin), nil
 	}
 	if !p.until.IsZero() && p.until.Before(p.since.Time) {
+		// At 03:30, the period from 03:00 until 04:00 has not ended yet. One of half a day or more is likelier a mistake.
+		if p.until.isTimeOfDay && p.until.AddDate(0, 0, 1).Sub(p.since.Time) < 12*time.Hour {
+			return p.since.Time, time.Time{}, nil
+		}
 		return from, to, fmt.Errorf("--until %v is before --since %v: swap them", &p.until, &p.since)
 	}
 	return p.since.Time, p.until.Time, nil

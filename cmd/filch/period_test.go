@@ -23,6 +23,25 @@ func TestTimesOfThePast(t *testing.T) {
 	}
 }
 
+// TestAPeriodMayEndLaterToday: a time of day after --until does not stand for yesterday if the period is still going on.
+func TestAPeriodMayEndLaterToday(t *testing.T) {
+	for _, c := range []struct {
+		since, until string
+		accepted     bool
+	}{{"00:00", "01:00", true}, {"23:00", "01:00", true}, {"00:20", "00:10", false}, {"00:00", "2026-02-28 01:00", false}, {"1h", "23h", false}} {
+		var p periodFlags
+		for flag, text := range map[*pastTime]string{&p.since: c.since, &p.until: c.until} {
+			if err := flag.Set(text); err != nil {
+				t.Fatal(err)
+			}
+			flag.Time, _ = parsePastTime(text, afterMidnight) // Set reads the real clock
+		}
+		if from, to, err := p.bounds(); (err == nil) != c.accepted || err == nil && (!from.Equal(p.since.Time) || !to.IsZero()) {
+			t.Errorf("--since %s --until %s: from %v to %v, %v", c.since, c.until, from, to, err)
+		}
+	}
+}
+
 // FuzzParsePast: a time that is accepted has come, and is not the zero time, which stands for no flag.
 func FuzzParsePast(f *testing.F) {
 	for _, seed := range []string{"1h30m", "23:59", "2026-02-28T03:15", "0001-01-01T00:00:00Z"} {
