@@ -14,11 +14,12 @@ RACKS ?= 3
 PERRACK ?= 3
 CROWD ?= 100
 RECIPES ?= all
+SCRIPTS ?= all
 PASSES ?= 30
 BUBBLES ?= 300
 
 .POSIX:
-.PHONY: help build demo install dist test test-system test-users test-nightly repeat bubbles clusters race lint fuzz fuzz-short plant sim scale fair gossip-sim cover bench forks graphs peers rates startup real entitled polite uts netns carried carry-speed lines distcc recipes differential differential-home differential-copies differential-fs differential-nfs chaos churn hosts guests racks shares unequal crowd many-jobs decide offload python page answers compare compare-quick wan testbed testbed-down arm64 installs nightly ci clean
+.PHONY: help build demo install dist test test-system test-users test-nightly repeat bubbles clusters race lint fuzz fuzz-short plant sim scale fair gossip-sim cover bench forks graphs peers rates startup real entitled polite uts netns carried carry-speed lines distcc recipes differential differential-home differential-copies differential-fs differential-nfs chaos churn hosts guide guests racks shares unequal crowd many-jobs decide offload python page answers compare compare-quick wan testbed testbed-down arm64 installs nightly ci clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-13s %s\n", $$1, $$2 }' Makefile
@@ -46,7 +47,7 @@ test-system: ## tier 2: tests with processes, sockets, compilers or privileges, 
 	.ci/test system -timeout 30m
 	$(GO) test -tags stepper ./exec/deque/... ./exec/park/... ./exec/stepper/...
 
-nightly: repeat bubbles test-nightly test-users race clusters racks shares unequal many-jobs chaos churn hosts guests carried differential differential-home differential-copies differential-fs differential-nfs recipes offload lines python page arm64 installs plant sim fair gossip-sim uts fuzz-short ## tier 3: hours in all, but each part takes less than one (root)
+nightly: repeat bubbles test-nightly test-users race clusters racks shares unequal many-jobs chaos churn hosts guide guests carried differential differential-home differential-copies differential-fs differential-nfs recipes offload lines python page arm64 installs plant sim fair gossip-sim uts fuzz-short ## tier 3: hours in all, but each part takes less than one (root)
 
 repeat: ## tier 1, PASSES (30) times in shuffled order
 	$(GO) test -count=$(PASSES) -shuffle=on -timeout 0 ./...
@@ -187,7 +188,10 @@ churn: ## a job with replicas loses its home node for good every two minutes, LO
 	FILCH_CHURN=$(or $(LOSSES),10) $(GO) test -tags system -count=1 -v -timeout 0 -run TestChurn ./testbed/chaos
 
 hosts: ## "filch add", "upgrade" and "remove" with sshd and systemd on bare machines, in namespaces (root, openssh-server, busybox-static; some minutes)
-	FILCH_HOSTS=1 $(GO) test -tags system,nightly -count=1 -v -timeout 30m ./testbed/hosts
+	FILCH_HOSTS=1 $(GO) test -tags system,nightly -count=1 -v -timeout 30m -skip TestGuide ./testbed/hosts
+
+guide: ## the commands of the README and the guide, as they are written; SCRIPTS (all) selects some of testbed/guide/scripts (root, what "make hosts" needs, Docker, jq, r-base-core, python3-sklearn; 20 minutes)
+	FILCH_HOSTS=1 FILCH_GUIDE="$(SCRIPTS)" $(GO) test -tags system -count=1 -v -p 1 -timeout 60m -run TestGuide ./testbed/hosts ./testbed/guide ./testbed/compose
 
 guests: ## the README's commands as an ordinary user, with Debian machines under QEMU; CASES selects some of user, sudo, no-userns and ssh (root, Debian, a quiet machine; under an hour)
 	for case in $(or $(CASES),user sudo no-userns ssh); do testbed/guests/check $$case || exit; done

@@ -17,6 +17,7 @@ import (
 	"testing"
 
 	"github.com/filchsched/filch/cmd/filch/compose"
+	"github.com/filchsched/filch/testbed/guide"
 	"github.com/filchsched/filch/testbed/steady"
 )
 
@@ -43,8 +44,8 @@ type testbed struct {
 	dir string
 }
 
-// newTestbed builds filch and the example offload. When the test ends, it checks that "down" leaves nothing behind.
-func newTestbed(t *testing.T) testbed {
+// buildPrograms builds filch and the example offload in a new directory.
+func buildPrograms(t *testing.T) testbed {
 	engine, err := compose.Find(t.Context())
 	if err == nil {
 		_, err = compose.FindShell(engine.Arch)
@@ -60,6 +61,12 @@ func newTestbed(t *testing.T) testbed {
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
+	return b
+}
+
+// newTestbed is like buildPrograms. When the test ends, it checks that "down" leaves nothing behind.
+func newTestbed(t *testing.T) testbed {
+	b := buildPrograms(t)
 	t.Cleanup(func() {
 		if left := b.run(`filch testbed down; docker ps --all --quiet --filter name=filchtest; docker volume ls --quiet --filter name=filchtest`); left != "" {
 			t.Errorf("containers or volumes are left: %s", left)
@@ -97,6 +104,23 @@ func TestATestbedWorks(t *testing.T) {
 	steady.OnRequest(t, os.Getenv(variable) != "", "make clusters")
 	t.Run("help example", runHelpExample)
 	t.Run("features", tryFeatures)
+}
+
+// TestGuideWithDocker runs the commands of the README and the guide that use the testbed. They name the default testbed,
+// so the test does not run while a developer has one.
+func TestGuideWithDocker(t *testing.T) {
+	guide.ForEach(t, guide.Docker, func(t *testing.T, s guide.Script) {
+		b := buildPrograms(t)
+		const list = "docker ps --all --quiet --filter name=^filch-; docker volume ls --quiet --filter name=^filch_"
+		steady.Needs(t, steady.Feature("a Docker engine without a testbed", b.run(list) == ""))
+		t.Cleanup(func() {
+			b.run(`docker ps --all --quiet --filter name=^filch- | xargs -r docker rm --force
+				docker volume ls --quiet --filter name=^filch_ | xargs -r docker volume rm
+				docker network ls --quiet --filter name=^filch_ | xargs -r docker network rm
+				docker rmi --force filch:testbed filchtest:base 2>&1 || true`)
+		})
+		s.RunLocally(t, filepath.Join(b.dir, "filch"))
+	})
 }
 
 // runHelpExample runs the example of "filch help testbed".

@@ -85,7 +85,7 @@ func inLab(t *testing.T, test func(l *lab)) {
 }
 
 // hostNames are the machines that tests may boot, in the order of their addresses.
-var hostNames = []string{"laptop", "pc1", "pc2", "pc3", "pc4", "pc5"}
+var hostNames = []string{"laptop", "pc1", "pc2", "pc3", "pc4", "pc5", "desktop", "kitchen", "server", "web1", "web2", "n2", "n3"}
 
 func must(t *testing.T, err error) {
 	t.Helper()

@@ -50,15 +50,10 @@ func Isolated(t *testing.T, whole time.Duration, inside func(t *testing.T, progr
 			programs = append(programs, filepath.Join(dir, filepath.Base(p)))
 			continue
 		}
-		program := filepath.Join(t.TempDir(), filepath.Base(p))
-		build := exec.CommandContext(ctx, "go", "build", "-o", program, p)
-		build.Env = append(os.Environ(), "CGO_ENABLED=0")
-		if out, err := build.CombinedOutput(); err != nil {
-			t.Fatalf("build %s: %v\n%s", p, err, out)
-		}
-		programs = append(programs, program)
+		programs = append(programs, build(ctx, t, p))
 	}
-	cmd := exec.CommandContext(ctx, os.Args[0], "-test.run", "^"+t.Name()+"$", "-test.v", "-test.timeout", whole.String())
+	onlyThisTest := "^" + strings.ReplaceAll(t.Name(), "/", "$/^") + "$"
+	cmd := exec.CommandContext(ctx, os.Args[0], "-test.run", onlyThisTest, "-test.v", "-test.timeout", whole.String())
 	cmd.Env = append(os.Environ(), insideVariable+"="+strings.Join(programs, string(os.PathListSeparator)))
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{
@@ -71,6 +66,26 @@ func Isolated(t *testing.T, whole time.Duration, inside func(t *testing.T, progr
 	case err != nil:
 		t.Errorf("in the namespaces: %v", err)
 	}
+}
+
+// Prebuild builds a main package once for all subtests of t, whose calls of Isolated may then name only that package.
+func Prebuild(t *testing.T, pkg string) {
+	t.Helper()
+	if os.Getenv(prebuiltVariable) == "" {
+		t.Setenv(prebuiltVariable, filepath.Dir(build(t.Context(), t, pkg)))
+	}
+}
+
+// build builds a main package in a temporary directory, and returns the path of the program.
+func build(ctx context.Context, t *testing.T, pkg string) string {
+	t.Helper()
+	program := filepath.Join(t.TempDir(), filepath.Base(pkg))
+	c := exec.CommandContext(ctx, "go", "build", "-o", program, pkg)
+	c.Env = append(os.Environ(), "CGO_ENABLED=0")
+	if out, err := c.CombinedOutput(); err != nil {
+		t.Fatalf("build %s: %v\n%s", pkg, err, out)
+	}
+	return program
 }
 
 // setUpNamespaces mounts private file systems, so that other processes do not see this test's changes, and creates the

@@ -1,0 +1,68 @@
+# page: docs/guide/jobs.md
+# place: laptop
+# needs: script
+mkdir project
+cd project
+run '`filch up --detach`'
+
+run 'job=$(filch submit'
+run 'filch wait $job'
+as_shown
+run 'filch logs $job'
+is "$(cat "$OUT")" "$(echo $shown)"
+
+run 'filch jobs '
+prints 'sums +done +8 +8 '
+run 'filch jobs sums'
+is "$(grep -cE 'done .*laptop' "$OUT")" 8
+mkfifo keys
+exec 4<>keys
+input=keys
+via=on_terminal start 'filch top'
+await 'grep "1 of 1 nodes up" "$log" && grep laptop "$log"'
+echo q >&4
+wait $pid
+
+sums=$(for letter in a b c d e f g h; do echo $letter | md5sum; done)
+run 'filch logs sums'
+diff <(sort "$OUT") <(sort <<<"$sums")
+run 'filch logs -f'
+prints "^2\s+$(echo c | md5sum)"
+# From here on, the name belongs to a newer job, whose second task fails until the file "mended" exists.
+filch submit --name sums 'echo task {}; test {} = 1 || test -e mended' ::: 1 2
+await 'test "$(filch jobs --print-state sums)" = failed'
+run 'filch logs --state failed'
+is "$(cat "$OUT")" 'task 2'
+fails 'filch attach'
+is "$code: $(cat "$OUT")" '1: task 1 task 2'
+
+program ~/.local/bin/mail 'echo "$* $(cat)" >mailbox' # a stand-in, because the laptop has no mail server
+expect_failure() { eval "{ $1; } || false"; } # the shell would otherwise stop after filch wait
+via=expect_failure run 'filch wait sums;'
+is "$(cat mailbox)" '-s sums finished ann exit code 1'
+
+touch mended
+run 'filch retry'
+filch wait last
+is "$(filch logs last)" 'task 2'
+filch submit --name sums 'echo $$ >pid; exec sleep 1000'
+await 'test -s pid'
+run 'filch cancel'
+await 'test "$(filch jobs --print-state sums)" = cancelled && ! kill -0 "$(cat pid)"'
+
+program ~/.local/bin/fetch-plate 'echo "plate $1" >$1.fits'
+program ~/.local/bin/stack 'sed s/plate/stack/ $1 >${1%.fits}.stack'
+program ~/.local/bin/mosaic 'cat "$@"'
+save 'name = "sky"' sky.toml
+run '`filch submit --file sky.toml`'
+filch wait sky
+is "$(filch logs sky)" 'stack m31 stack m42'
+is "$(filch jobs --print-state sky/fetch; filch jobs --print-state sky/stack)" 'done done'
+
+set_time 06:00
+program backup 'echo saved'
+run 'filch submit --at'
+filch jobs last | grep 'starts at .* 18:30:00'
+run 'filch jobs last --continue'
+filch wait last
+is "$(filch logs last)" saved
