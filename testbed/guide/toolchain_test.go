@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"testing"
+	"time"
 
 	"github.com/filchsched/filch/testbed/spaces"
 )
@@ -20,6 +21,6 @@ func TestGuideWithGo(t *testing.T) {
 				t.Logf("go mod tidy: %v\n%s", err, out)
 			}
 		}
-		spaces.Isolated(t, Timeout, func(t *testing.T, programs []string) { s.RunLocally(t, programs[0]) }, "../../cmd/filch")
+		spaces.Isolated(t, Timeout+time.Minute, func(t *testing.T, programs []string) { s.RunLocally(t, programs[0]) }, "../../cmd/filch")
 	})
 }

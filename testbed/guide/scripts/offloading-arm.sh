@@ -7,4 +7,3 @@ go_module detect
 run 'CGO_ENABLED=0 GOARCH=arm'
 readelf --file-header detect | grep 'Machine: *ARM$'
 if readelf --program-headers detect | grep INTERP; then fail 'the program is not static'; fi
-ls -l detect
