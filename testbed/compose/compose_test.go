@@ -117,7 +117,8 @@ func TestGuideWithDocker(t *testing.T) {
 			b.run(`docker ps --all --quiet --filter name=^filch- | xargs -r docker rm --force
 				docker volume ls --quiet --filter name=^filch_ | xargs -r docker volume rm
 				docker network ls --quiet --filter name=^filch_ | xargs -r docker network rm
-				docker rmi --force filch:testbed filchtest:base 2>&1 || true`)
+				docker rmi --force filch:testbed filchtest:base 2>&1 || true
+				docker image prune --force --filter label=filchtest=base`)
 		})
 		s.RunLocally(t, filepath.Join(b.dir, "filch"))
 	})

@@ -138,7 +138,7 @@ compose_clone() {
 	cp /bin/busybox "$scratch/image/bin"
 	busybox --list | grep -vx busybox | xargs -I {} ln -s busybox "$scratch/image/bin/{}"
 	mkdir -m 1777 "$scratch/image/tmp"
-	tar -c -C "$scratch/image" . | docker import - filchtest:base
+	tar -c -C "$scratch/image" . | docker import --change 'LABEL filchtest=base' - filchtest:base
 	export GO_IMAGE=filchtest:base BASE_IMAGE=filchtest:base
 	docker rmi filch:testbed 2>/dev/null || true # Compose would not replace the image of an earlier testbed
 	# The page offers docker-compose to those who lack the plugin.
