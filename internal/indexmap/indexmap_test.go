@@ -5,7 +5,11 @@ import (
 	"math"
 	"math/rand/v2"
 	"testing"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
+
+func TestMain(m *testing.M) { steady.Tests(m).Run() }
 
 // TestAMapBehavesLikeGosMap applies the same random operations to both kinds of maps.
 func TestAMapBehavesLikeGosMap(t *testing.T) {
