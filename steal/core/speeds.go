@@ -243,7 +243,7 @@ func (c *Core) finishLearning(j *job) {
 		j.speeds.nextUpdateAt = c.now
 		c.updateSpeeds(j)
 	}
-	c.speeds.table.ForgetExplained(j.terms.Name, &j.speeds.Job)
+	c.speeds.table.ForgetExplained(j.terms.Name, string(c.cfg.ID), &j.speeds.Job)
 }
 
 // reportSpeeds tells the driver about notable changes in the remembered speeds.

@@ -14,6 +14,9 @@
 // task may just be large. It does decide about a node that was never measured, but only for a quarter of an hour, for one
 // program, and until a job shows that tasks of that size exist.
 //
+// In a short job, all tasks of one node may precede all tasks of another. Sizes and speeds cannot be told apart then, so
+// an unexpected result is remembered like that of a single task, and not at all if the tasks visibly differ in size.
+//
 // # Memory
 //
 // A job starts from the Table, which has the speeds that earlier jobs of the same program showed. For a new program it

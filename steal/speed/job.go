@@ -347,24 +347,3 @@ func (j *Job) Highest() float64 {
 	}
 	return j.highest
 }
-
-// minRememberedRunTime is how many seconds tasks must take on some node for a job's speeds to be remembered. Shorter
-// tasks mostly measure the start of a process, which differs between a run and a node.
-const minRememberedRunTime = 0.1
-
-// Records returns what the job's finished tasks have shown, for a Table. It returns nothing unless tasks have finished
-// on two nodes.
-func (j *Job) Records(program string, now time.Duration) (all []Record) {
-	work, _, _ := j.Work()
-	slowest := math.Inf(1)
-	for _, n := range j.nodes {
-		if n.count > 0 {
-			all = append(all, Record{Program: program, Node: n.name, Estimate: n.finished, Work: work, At: now})
-			slowest = min(slowest, n.finished.Factor())
-		}
-	}
-	if len(all) < 2 || j.reference == nil || work/slowest < minRememberedRunTime {
-		return nil
-	}
-	return all
-}

@@ -134,6 +134,60 @@ func TestSizesAreNotMistakenForSpeeds(t *testing.T) {
 	}
 }
 
+// TestAShortSortedJobLeavesNoLastingSpeed gives the first tasks of a job to a, and the others to the equal node b.
+func TestAShortSortedJobLeavesNoLastingSpeed(t *testing.T) {
+	for _, test := range []struct {
+		first, last  []float64
+		isRemembered bool // for a while, because the result is that of equal tasks on unequal nodes
+	}{
+		{[]float64{6, 5, 4.5, 4, 3.5, 3}, []float64{1, 0.8, 0.6, 0.5, 0.4, 0.3}, false},
+		{[]float64{40}, []float64{12, 9, 7, 5, 4, 4, 3, 3}, false},
+		{[]float64{0.3, 0.4, 0.6, 0.9}, []float64{3, 4, 5, 6}, false},
+		{[]float64{4, 4, 4, 4, 4, 4}, []float64{0.4, 0.4, 0.4, 0.4, 0.4, 0.4}, true},
+		{[]float64{0.5, 0.5, 0.5, 0.5}, []float64{4, 4, 4, 4}, true},
+	} {
+		j := newTrial(Announced(1000))
+		j.finish("a", test.first...)
+		j.finish("b", test.last...)
+		var table Table
+		for _, r := range j.Records("work", 0) {
+			table.Put(r)
+		}
+		differ := func(program string, now time.Duration) bool {
+			estimate := func(node string) Estimate {
+				if e, ok := table.Estimate(program, node, now); ok {
+					return e
+				}
+				return Announced(1000)
+			}
+			return estimate("a").FasterThan(estimate("b")) || estimate("b").FasterThan(estimate("a"))
+		}
+		if differ("work", 0) != test.isRemembered || differ("other", 0) || differ("work", tentativeTTL) {
+			t.Errorf("after %v and %v, the table has %+v", test.first, test.last, table.Records(0))
+		}
+	}
+}
+
+// TestTasksOfAnotherSizeClearTheHomeNode runs a job on b alone, because an ambiguous job has made a seem slow.
+func TestTasksOfAnotherSizeClearTheHomeNode(t *testing.T) {
+	for seconds, wantCleared := range map[float64]bool{0.4: false, 2: true} {
+		first := newTrial(Announced(1000))
+		first.finish("a", 4, 4, 4)
+		first.finish("b", 0.4, 0.4, 0.4, 0.4)
+		var table Table
+		for _, r := range first.Records("work", 0) {
+			table.Put(r)
+		}
+		second := new(trial)
+		second.Track("b", func() Estimate { return Announced(1000) })
+		second.finish("b", seconds, seconds, seconds)
+		table.ForgetExplained("work", "a", &second.Job)
+		if _, isKnown := table.Find("work", "a", 0); isKnown == wantCleared {
+			t.Errorf("after tasks of %v s, the table has %+v", seconds, table.Records(0))
+		}
+	}
+}
+
 func TestShortTasksAreNotRemembered(t *testing.T) {
 	j := newTrial(Announced(1000))
 	j.finish("a", 0.001, 0.001, 0.001)

@@ -28,6 +28,8 @@ const (
 	RecordTTL = 7 * 24 * time.Hour
 	// tentativeTTL replaces RecordTTL for a speed that is not Measured. It may rest on one task that was merely large.
 	tentativeTTL = 15 * time.Minute
+	// tentativeVariance is the lowest variance of a speed that rests on few tasks.
+	tentativeVariance = 1.5 * announcedVariance
 	// maxConfirmingGap is how closely a later task must agree with such a speed in order to confirm it.
 	maxConfirmingGap = 0.3
 	// A Table keeps the most recent programs of the most recent nodes.
@@ -78,18 +80,26 @@ func (t *Table) Put(r Record) {
 	}
 }
 
-// restsOnFewTasks reports whether the speed was adopted from one or two tasks.
-func (r *Record) restsOnFewTasks() bool { return r.Variance > 1.5*announcedVariance }
+// restsOnFewTasks reports whether the speed was adopted from one or two tasks, or from ambiguous evidence.
+func (r *Record) restsOnFewTasks() bool { return r.Variance >= tentativeVariance }
 
 // ForgetExplained deletes the speeds of a program that rest on few tasks, if a job has shown that the sizes of its tasks
-// can differ as much as these speeds do.
-func (t *Table) ForgetExplained(program string, j *Job) {
+// can differ as much as these speeds do. For the job's home node, a difference from the earlier job's tasks is enough,
+// because a job that avoids its home node by mistake is slower than it would be without a cluster.
+func (t *Table) ForgetExplained(program, home string, j *Job) {
 	if j.reference == nil {
 		return
 	}
 	for node, list := range t.byNode {
 		rest := slices.DeleteFunc(list, func(r Record) bool {
-			return r.Program == program && r.restsOnFewTasks() && math.Abs(r.Log-j.reference.current.Log) < 2*j.scatter && j.byName[node] == nil
+			if r.Program != program || !r.restsOnFewTasks() || j.byName[node] != nil {
+				return false
+			}
+			sizes := j.scatter
+			if node == home && r.Work > 0 {
+				sizes = max(sizes, math.Abs(j.logWork-math.Log(r.Work)))
+			}
+			return math.Abs(r.Log-j.reference.current.Log) < 2*sizes
 		})
 		if len(rest) < len(list) {
 			t.byNode[node] = rest
