@@ -167,7 +167,7 @@ func (f *Folder) locksHeldAtHome(locks []view.Lock) (refused []string) {
 // tryLock takes a command's lock at home. The lock is held until the returned file is closed. The file is nil if there
 // is nothing to lock. A lock that cannot be tested counts as held.
 func (f *Folder) tryLock(l view.Lock, wholeMachine bool) (*os.File, *ConflictError) {
-	root, at, ok := f.homePathIfMayConflict(l.Path, wholeMachine)
+	root, at, ok := f.homePathOfLock(l.Path, wholeMachine)
 	if !ok || l.Path == skippedLockPlaceholder {
 		return nil, nil
 	}
@@ -186,6 +186,14 @@ func (f *Folder) tryLock(l view.Lock, wholeMachine bool) (*os.File, *ConflictErr
 		return nil, f.conflictAt(l.Path, wholeMachine, reasonLocked)
 	}
 	return nil, f.conflictAt(l.Path, wholeMachine, cannotExamine(err).Error())
+}
+
+// homePathOfLock is like homePathIfMayConflict for a file that a command locks. That needs no right to change the file.
+func (f *Folder) homePathOfLock(box string, wholeMachine bool) (root fileRoot, at string, ok bool) {
+	if wholeMachine && f.servedSnapshot() == nil {
+		return f.machineRoot.root, box, !f.machine.IsCache("/" + box)
+	}
+	return f.homePathIfMayConflict(box, wholeMachine)
 }
 
 // openFileOrDir opens a regular file or a directory for reading. It refuses pipes and devices, since opening them has

@@ -303,7 +303,7 @@ const reasonEditedUnderLock = "changed while the command held a lock"
 // isLockFile reports whether a locked path is a directory or an empty file, so that the lock can only be meant to
 // protect other files.
 func (f *Folder) isLockFile(box string, wholeMachine bool) bool {
-	root, at, ok := f.homePathIfMayConflict(box, wholeMachine)
+	root, at, ok := f.homePathOfLock(box, wholeMachine)
 	if !ok {
 		return false
 	}

@@ -52,3 +52,29 @@ func TestALockIsHeldWhileResultsAreCommitted(t *testing.T) {
 		file.Close()
 	}
 }
+
+// TestALockCountsEvenIfItsFileMayNotBeChanged holds locks outside the project, such as that of a data set which is shared
+// for reading.
+func TestALockCountsEvenIfItsFileMayNotBeChanged(t *testing.T) {
+	l := newLaptop(t, map[string]string{"project/in": "", "data/lock": ""})
+	if l.folder.machine.ForResult()(filepath.Join(l.home, "data/lock"), 0) == nil {
+		t.Fatal("commands may change the lock file")
+	}
+	for _, at := range []string{filepath.Join(l.home, "data/lock"), filepath.Join(l.home, "data")} {
+		locks := []view.Lock{{Path: at}}
+		file, err := os.Open(at)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := unix.Flock(int(file.Fd()), unix.LOCK_EX); err != nil {
+			t.Fatal(err)
+		}
+		if refused := l.folder.locksHeldAtHome(locks); len(refused) != 1 {
+			t.Errorf("a command may take the lock on %s while it is held at home", at)
+		}
+		file.Close()
+		if refused := l.folder.locksHeldAtHome(locks); len(refused) != 0 {
+			t.Errorf("a command may not take the free lock on %s", at)
+		}
+	}
+}
