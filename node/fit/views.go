@@ -39,6 +39,9 @@ func WithoutViews(t *core.Terms, members []control.Member) (avoid []core.PeerID,
 	}
 	avoid = slices.Clone(t.Where.Avoid)
 	if len(t.Where.On) > 0 || Admit(t, others) != nil {
+		if len(unmountable) > 0 {
+			notices = append(notices, "commands on "+listNames(unmountable)+" use the programs that are installed there, and filch may not notice their file locks")
+		}
 		return avoid, notices
 	}
 	label := core.PeerID(task.NoViewLabel(home.OS, home.Arch))

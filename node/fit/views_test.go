@@ -20,6 +20,7 @@ func TestNodesThatCannotMountAViewArePassedOver(t *testing.T) {
 	home, ubuntu, board := member("home", self, amd64), member("ubuntu", amd64, noView), member("board", arm, noView)
 	label := core.PeerID(task.NoViewLabel("linux", "amd64"))
 	const passedOver = "not using ubuntu, where commands cannot see your programs: no user namespaces; to use the programs that are installed there instead, set FILCH_VIEW=folder"
+	const used = "commands on ubuntu use the programs that are installed there, and filch may not notice their file locks"
 	for _, c := range []struct {
 		name    string
 		members []control.Member
@@ -29,8 +30,8 @@ func TestNodesThatCannotMountAViewArePassedOver(t *testing.T) {
 	}{
 		{"it is passed over", []control.Member{home, ubuntu}, core.Where{}, []core.PeerID{label, "id-ubuntu"}, passedOver},
 		{"it may still join", []control.Member{home}, core.Where{}, []core.PeerID{label}, ""},
-		{"the user names it", []control.Member{home, ubuntu}, core.Where{On: []core.PeerID{"id-home", "id-ubuntu"}}, nil, ""},
-		{"no other node may run the job", []control.Member{home, ubuntu}, core.Where{Avoid: []core.PeerID{"id-home"}}, []core.PeerID{"id-home"}, ""},
+		{"the user names it", []control.Member{home, ubuntu}, core.Where{On: []core.PeerID{"id-home", "id-ubuntu"}}, nil, used},
+		{"no other node may run the job", []control.Member{home, ubuntu}, core.Where{Avoid: []core.PeerID{"id-home"}}, []core.PeerID{"id-home"}, used},
 		{"the home node cannot mount either", []control.Member{member("home", self, amd64, noView), ubuntu}, core.Where{}, []core.PeerID{label, "id-ubuntu"}, passedOver},
 		{"another platform is used", []control.Member{home, board}, core.Where{}, []core.PeerID{label}, "commands use the programs that are installed on board,"},
 	} {
