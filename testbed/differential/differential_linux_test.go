@@ -206,7 +206,10 @@ func (s *series) playBatch(seeds []uint64) error {
 		histories = append(histories, h)
 	}
 	s.total.addPassed(histories)
-	return jobs.end()
+	if err := jobs.end(); err != nil || !s.mode.hasSnapshot() {
+		return err
+	}
+	return os.RemoveAll(p.dir) // each later snapshot would index the names in it
 }
 
 // maxPrinted is the number of failures that are printed with their history.
