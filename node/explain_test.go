@@ -107,3 +107,24 @@ func TestWhyNoFurtherTaskStarts(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// TestAFinishedJobStillSaysThatItGotFewerCores checks the notice after a job that was too short for anybody to see it run.
+func TestAFinishedJobStillSaysThatItGotFewerCores(t *testing.T) {
+	t.Parallel()
+	functions := map[string]Function{"nothing": func(context.Context, []byte) ([]byte, error) { return nil, nil }}
+	nodes := cluster(t, Config{Workers: 1, Functions: functions}, Config{Workers: 4, Functions: functions})
+	nodes[1].work.setCordon(true)
+	until(t, nodes[0], func() bool {
+		return slices.ContainsFunc(nodes[0].Members(), func(m Member) bool { return m.Cordoned && m.Cores == 4 })
+	})
+	j, err := nodes[0].SubmitCalls(t.Context(), CallJob{Function: "nothing", Args: make([][]byte, 1), Common: Common{Cores: 4}})
+	if err == nil {
+		err = j.Wait(t.Context())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	if d, err := (api{nodes[0]}).Job(t.Context(), j.ID.String(), 0, 1); err != nil || !strings.Contains(d.Notice, "ask for 4 cores run with fewer on n0") {
+		t.Errorf("the notice is %q, and the error %v", d.Notice, err)
+	}
+}

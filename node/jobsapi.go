@@ -265,10 +265,20 @@ func (a api) Output(ctx context.Context, name string, index int) (control.Output
 	return v, nil
 }
 
+// reductionNotice returns the notice that tasks of a finished job got fewer cores than they asked for, or "".
+func (n *Node) reductionNotice(ctx context.Context, j *home.Job) string {
+	var notice string
+	if j.Needs().Cores <= task.One || n.work.driver.Ask(ctx, func(c *core.Core) { notice = c.Notice(j.ID) }) != nil {
+		return ""
+	}
+	return notice
+}
+
 // addProgress adds to the view of an unfinished job the number of running tasks, the estimated remaining time, and the
-// reasons why tasks are waiting.
+// reasons why tasks are waiting. A finished job keeps only its notice.
 func (n *Node) addProgress(ctx context.Context, j *home.Job, v *control.Job, members []Member, cores func(core.PeerID) int) {
 	if v.Ended != nil {
+		v.Notice = n.reductionNotice(ctx, j)
 		return
 	}
 	n.work.failover.DescribeReplicas(v, members)
