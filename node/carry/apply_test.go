@@ -128,3 +128,23 @@ func TestACompletedLinkStaysALink(t *testing.T) {
 		}
 	}
 }
+
+// TestARenamedFileKeepsItsTimeAfterAnEdit dates results before the edit of a file that one of them renames. With another
+// time, the file would be copied, and would lose its hard links.
+func TestARenamedFileKeepsItsTimeAfterAnEdit(t *testing.T) {
+	f, _ := folder(t, map[string]string{"a": "edited"})
+	entries, err := f.Entries()
+	if err != nil {
+		t.Fatal(err)
+	}
+	source := find(t, entries, "a")
+	renamed := fileChange{Change: view.Change{Op: view.Created, Entry: source, Source: source}}
+	renamed.Path = "b"
+	copied := renamed
+	copied.MTime++
+	f.dateBeforeEdit(&renamed, source.MTime)
+	f.dateBeforeEdit(&copied, source.MTime)
+	if renamed.MTime != source.MTime || copied.MTime >= source.MTime {
+		t.Errorf("after an edit at %d, the renamed file has the time %d, and the copy %d", source.MTime, renamed.MTime, copied.MTime)
+	}
+}

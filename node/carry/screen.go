@@ -177,14 +177,20 @@ func (f *Folder) dateBeforeEdit(c *fileChange, edit int64) {
 		return
 	}
 	keepsTime := c.Was.Path != "" && c.MTime == c.Was.MTime
+	keepsSourceTime := c.Source.Path != "" && c.MTime == c.Source.MTime // the file was renamed or linked
 	if c.Was.Path != "" && !f.isUnchanged(&c.Was) { // an earlier result may have written the file
 		c.Was.MTime = timeBeforeEdit(c.Was.MTime, edit)
 	}
 	if c.Source.Path != "" && !f.isUnchanged(&c.Source) {
 		c.Source.MTime = timeBeforeEdit(c.Source.MTime, edit)
 	}
-	if c.MTime = timeBeforeEdit(c.MTime, edit); keepsTime {
+	switch {
+	case keepsSourceTime:
+		c.MTime = c.Source.MTime
+	case keepsTime:
 		c.MTime = c.Was.MTime
+	default:
+		c.MTime = timeBeforeEdit(c.MTime, edit)
 	}
 }
 
