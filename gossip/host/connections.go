@@ -108,6 +108,16 @@ func (h *Host) usableConns(id peer.ID) []network.Conn {
 	return all
 }
 
+// lastConnectedAt returns when the newest usable connection to a peer was made, or the zero time if there is none.
+func (h *Host) lastConnectedAt(id peer.ID) (newest time.Time) {
+	for _, c := range h.usableConns(id) {
+		if opened := c.Stat().Opened; opened.After(newest) {
+			newest = opened
+		}
+	}
+	return newest
+}
+
 // isMemberAddr reports whether a member is known to have the IP address of a, or is connected from it.
 func (h *Host) isMemberAddr(a net.Addr) bool {
 	addr := addrOf(a)

@@ -101,6 +101,7 @@ func New(cfg Config) (*Host, error) {
 		func(ctx context.Context, id peer.ID) (network.Stream, error) {
 			return h.OpenStream(ctx, id, packetProtocol)
 		}, h.mayBeReachable, &h.packets.counts)
+	h.packets.streams.connectedAt = h.lastConnectedAt
 	h.packetReaders = &packetReaders{packets: h.packets, streamCounts: make(map[peer.ID]int), buckets: make(map[peer.ID]*tokenBucket)}
 
 	if err := h.buildLibp2p(); err != nil {

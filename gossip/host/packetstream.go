@@ -31,7 +31,7 @@ const (
 	// packetStreamTimeout bounds opening the stream, and each write.
 	packetStreamTimeout = 5 * time.Second
 	// packetStreamRetryDelay is how long packets to a peer that cannot be reached
-	// are dropped before the next attempt.
+	// are dropped before the next attempt, unless a new connection is made.
 	packetStreamRetryDelay = 5 * time.Second
 )
 
@@ -40,6 +40,7 @@ const (
 type packetStreams struct {
 	openStream     func(context.Context, peer.ID) (network.Stream, error)
 	mayBeReachable func(peer.ID) bool
+	connectedAt    func(peer.ID) time.Time // returns when the newest connection to a peer was made; may be nil
 	counts         *packetCounts
 	ctx            context.Context
 	stop           context.CancelFunc
@@ -87,19 +88,27 @@ func (s *packetStreams) send(to peer.ID, frame []byte) error {
 // writeLoop writes one peer's queued packets, and returns after packetStreamIdleTimeout without any.
 func (s *packetStreams) writeLoop(to peer.ID, queue chan []byte) {
 	var stream network.Stream
+	var openedAt, retryAt time.Time // of the last attempt to open a stream, and of the next one after a failure
 	timer := time.NewTimer(packetStreamIdleTimeout)
 	defer timer.Stop()
 	for {
 		select {
 		case frame := <-queue:
+			timer.Reset(packetStreamIdleTimeout)
+			if stream == nil {
+				if time.Now().Before(retryAt) && !s.hasConnectedSince(to, openedAt) {
+					s.counts.noPath.Add(1)
+					continue
+				}
+				openedAt = time.Now()
+			}
 			var err error
 			stream, err = s.writeFrame(to, stream, frame)
 			s.recordResult(to, err)
 			if err != nil {
 				s.counts.noPath.Add(1)
-				s.dropUntilRetry(queue)
+				retryAt = time.Now().Add(packetStreamRetryDelay)
 			}
-			timer.Reset(packetStreamIdleTimeout)
 			continue
 		case <-timer.C:
 		case <-s.ctx.Done():
@@ -161,19 +170,9 @@ func (s *packetStreams) writeFrame(to peer.ID, stream network.Stream, frame []by
 	return stream, nil
 }
 
-// dropUntilRetry discards queued packets for packetStreamRetryDelay, after the peer could not be reached.
-func (s *packetStreams) dropUntilRetry(queue chan []byte) {
-	over := time.After(packetStreamRetryDelay)
-	for {
-		select {
-		case <-queue:
-			s.counts.noPath.Add(1)
-		case <-over:
-			return
-		case <-s.ctx.Done():
-			return
-		}
-	}
+// hasConnectedSince reports whether a connection to the peer was made after the given time.
+func (s *packetStreams) hasConnectedSince(id peer.ID, since time.Time) bool {
+	return s.connectedAt != nil && s.connectedAt(id).After(since)
 }
 
 // close ends all goroutines and waits for them.
