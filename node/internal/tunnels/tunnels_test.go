@@ -36,6 +36,8 @@ func TestAFailedLoginHasARemedy(t *testing.T) {
 	}{
 		{255, "ann@pc2: Permission denied (publickey).\r\n", `unlock it with "ssh-add"`, true},
 		{255, "ann@jump: Permission denied (publickey).\r\nConnection closed by UNKNOWN port 65535\r\n", `"ssh-copy-id pc2"`, true},
+		{255, "Permission denied, please try again.\r\nReceived disconnect from 10.0.0.9 port 22:2: Too many authentication failures\r\nConnection closed by UNKNOWN port 65535\r\n", `"ssh-add"`, true},
+		{255, "Connection timed out during banner exchange\r\nConnection to UNKNOWN port 65535 timed out\r\n", `the jump host: run "ssh pc2"`, false},
 		{255, "Welcome\nssh: connect to host pc2 port 22: No route to host\r\n", "ssh: connect to host pc2 port 22: No route to host", false},
 		{255, "", `run "ssh pc2" to see why`, false},
 		{1, "filch: unknown command \"dial-stdio\"\n", `"filch upgrade pc2"`, false},
