@@ -72,6 +72,19 @@ func TestMachinesJoinThroughSSH(t *testing.T) {
 	})
 }
 
+// TestAServerThatIsGoneCanBeForgotten removes a server while the laptop's node is not running, as after a reboot.
+func TestAServerThatIsGoneCanBeForgotten(t *testing.T) {
+	inLab(t, func(l *lab) {
+		laptop, pc1 := l.hosts[0], l.boot("pc1", "plain", "1g")
+		pc1.allowOnlySSH()
+		laptop.expect("filch add pc1", "through ssh")
+		pc1.expect("iptables -I INPUT -p tcp --syn --dport 22 -j REJECT --reject-with tcp-reset")
+		laptop.expect("pkill -9 -x filch; while pgrep -x filch; do sleep 0.1; done")
+		laptop.refused("filch remove --force pc1", "will not try to reach pc1 through ssh")
+		laptop.expect("cat /var/lib/filch/tunnels", "[]")
+	})
+}
+
 // TestATunnelNeverPrompts: a key with a passphrase is explained, and works once it is in an agent.
 func TestATunnelNeverPrompts(t *testing.T) {
 	inLab(t, func(l *lab) {

@@ -79,8 +79,9 @@ func (r *removeOptions) remove(c *cobra.Command, host addedHost) error {
 	ctx, target := cli.ContextOf(c), host.target
 	report := newProgressReport(c.OutOrStdout(), c.ErrOrStderr(), []string{target})
 	h, err := logIn(ctx, target)
-	if isGone := err != nil || h.facts["added"] == "" && h.facts["machinewide"] == ""; isGone && r.force {
-		r.forgetTunnel(ctx, host)
+	isGone := err != nil || h.facts["added"] == "" && h.facts["machinewide"] == ""
+	if isGone && r.force && r.forgetTunnel(c, host) {
+		fmt.Fprintf(c.ErrOrStderr(), "filch: this machine's node will not try to reach %s through ssh\n", hostName(target))
 	}
 	if err == nil {
 		defer h.close()
@@ -116,11 +117,12 @@ func forgetNode(ctx context.Context, localNode *control.Client, id, target strin
 	_ = localNode.ForgetTunnel(ctx, id, target) // an earlier release has no tunnels
 }
 
-// forgetTunnel stops the local node from logging in to a machine whose node cannot be uninstalled.
-func (r *removeOptions) forgetTunnel(ctx context.Context, host addedHost) {
-	if client, err := r.rotation.local.FindRunning(ctx); err == nil {
-		_ = client.ForgetTunnel(ctx, host.nodeID, host.target) // an earlier release has no tunnels
-	}
+// forgetTunnel stops the local node from logging in to a machine whose node cannot be uninstalled, and reports whether it
+// has succeeded. It starts the local node if necessary, because that would resume the logins whenever it next ran.
+func (r *removeOptions) forgetTunnel(c *cobra.Command, host addedHost) bool {
+	ctx := cli.ContextOf(c)
+	client, err := r.rotation.local.FindOrRestart(ctx, c.ErrOrStderr())
+	return err == nil && client.ForgetTunnel(ctx, host.nodeID, host.target) == nil // an earlier release has no tunnels
 }
 
 // waitForDeparture waits until the local node no longer counts the node with the given ID as present. Until then, the
@@ -225,7 +227,7 @@ func (r *removeOptions) expelAndRemove(c *cobra.Command, host addedHost) error {
 	if err := forgetHost(target, host.nodeID); err != nil {
 		return err
 	}
-	r.forgetTunnel(cli.ContextOf(c), host)
+	r.forgetTunnel(c, host)
 	r.force = true
 	return r.remove(c, host)
 }
