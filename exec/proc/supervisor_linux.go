@@ -6,6 +6,7 @@ import (
 	"runtime"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -449,3 +450,10 @@ func (s *supervisor) awaitAndReport(pid int, foreground bool, report int, locks 
 
 // rusageBlockBytes is the unit of Rusage.Inblock and Rusage.Oublock on Linux, in bytes.
 const rusageBlockBytes = 512
+
+// IsSupervisor reports whether a thread runs the code of a supervisor. That includes the child which a supervisor has
+// forked for a command, until it has executed the command's program.
+func IsSupervisor(thread int) bool {
+	line, _ := os.ReadFile("/proc/" + strconv.Itoa(thread) + "/cmdline")
+	return strings.HasPrefix(string(line), supervisorName+"\x00")
+}

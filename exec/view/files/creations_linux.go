@@ -12,6 +12,8 @@ import (
 	"sync"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/exec/proc"
 )
 
 // A pathSyscall is a system call that opens a file, or creates, removes or tests a name. The zero pathSyscall stands
@@ -34,7 +36,9 @@ func (c caller) currentPathSyscall() pathSyscall {
 	mayRead := func(flags uint64) bool { return flags&unix.O_ACCMODE != unix.O_WRONLY }
 	name, args, err := c.currentSyscall()
 	if err != nil {
-		return pathSyscall{looks: true, isHidden: errors.Is(err, fs.ErrPermission)}
+		// Without CAP_SYS_PTRACE, a process that has changed its user cannot be inspected until it executes the command.
+		isHidden := errors.Is(err, fs.ErrPermission) && !proc.IsSupervisor(int(c.threadID))
+		return pathSyscall{looks: true, isHidden: isHidden}
 	}
 	switch name {
 	case "open":
