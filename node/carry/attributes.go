@@ -56,11 +56,6 @@ func (s *stagedFile) writtenInPlace() bool {
 	return s.existingFile != nil && s.existingFile.Mode().IsRegular() && s.hasContents() && (!s.Fresh || s.Was.Path == "")
 }
 
-// separatesHardLinks reports whether the command wrote into a file that has other names, which would keep the old contents.
-func (s *stagedFile) separatesHardLinks() bool {
-	return s.writtenInPlace() && s.Link == "" && replace.Links(s.existingFile) > 1
-}
-
 // planPermissions decides which permissions and attributes a regular result file gets in the directory dir. It records
 // a conflict if they might differ from the ones that the command would have produced at home.
 func (f *Folder) planPermissions(d *delivery, s *stagedFile, dir string) {
@@ -112,7 +107,7 @@ func (f *Folder) planPermissions(d *delivery, s *stagedFile, dir string) {
 	case s.Was.Path != "" && s.existingFile.Mode().Perm() != s.Was.Mode.Perm():
 		conflict(replace.ErrChanged)
 	}
-	if s.separatesHardLinks() && f.isMachineRoot || f.hasUnsentLinks(d, s.existingFile) {
+	if replace.Links(s.existingFile) > 1 && s.Link == "" && f.isMachineRoot || f.hasUnsentLinks(d, s.existingFile) {
 		conflict(errHasHardLinks)
 		if d.mode == writeStored && !f.isInToolCache(s.Path) { // the snapshot did not have the other links
 			s.cannotReplace = errHasHardLinks

@@ -136,8 +136,6 @@ func (f *Folder) checkFile(d *delivery, s *stagedFile) error {
 		return replace.ErrChanged
 	case s.cannotReplace != nil:
 		return s.cannotReplace
-	case d.target == toSnapshot && s.separatesHardLinks(): // another task has linked the file since the command looked at it
-		return errHasHardLinks
 	case s.existingFile.IsDir() && !d.deletionsEnabled:
 		return replace.ErrChanged // the deletions that would empty the directory are not applied
 	case s.existingFile.IsDir():

@@ -11,6 +11,7 @@ import (
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/exec/view/tree"
+	"github.com/filchsched/filch/node/carry/internal/replace"
 )
 
 // This file adapts validation (validate.go) to a snapshot, where the only other writers are the job's other tasks.
@@ -28,6 +29,13 @@ func (f *Folder) currentVersion(info fs.FileInfo) uint64 {
 	}
 	inode, _ := inodeAndCtime(info)
 	return tree.Version(inode, info.ModTime().UnixNano()) // a snapshot shows the mtime as the ctime
+}
+
+// mayHaveGainedLinks reports whether another task may have linked a file of a snapshot since the command began. Unlike
+// the version of an ordinary file, that of a snapshot's file does not show this.
+func (c *commit) mayHaveGainedLinks(at string, info fs.FileInfo) bool {
+	snapshot, began := c.folder.servedSnapshot(), c.premises.Began
+	return snapshot != nil && began != 0 && replace.Links(info) > 1 && snapshot.HasChanged("/"+at, began)
 }
 
 // checkSnapshotReads returns a conflict if a command that has held a lock may have read a file that another task has

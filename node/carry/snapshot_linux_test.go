@@ -242,9 +242,9 @@ func TestWhatWasCopiedNeedsNoSource(t *testing.T) {
 	}
 }
 
-// TestAWriteConflictsWithALinkFromAnotherTask lets one task link a file of a snapshot while another writes into it. The
-// write would reach only one of the two names.
-func TestAWriteConflictsWithALinkFromAnotherTask(t *testing.T) {
+// TestAChangeConflictsWithALinkFromAnotherTask lets one task link a file of a snapshot while another writes into it, and
+// perhaps links or deletes it afterwards. The write would reach only one of the two names.
+func TestAChangeConflictsWithALinkFromAnotherTask(t *testing.T) {
 	l := newLaptop(t, map[string]string{"project/a": "old"})
 	f := l.snapshot(t)
 	o, _, _ := seenBy(t, f)
@@ -257,8 +257,24 @@ func TestAWriteConflictsWithALinkFromAnotherTask(t *testing.T) {
 	pack := func(c view.Change, text string) io.Reader {
 		return bytes.NewReader(slices.Concat([]byte{machineResultsMarker}, (&fileChange{Change: c}).appendTo(nil), []byte(text), []byte{endOfResults}))
 	}
+	now := func() uint64 {
+		changes, _ := f.servedSnapshot().Changed(0)
+		return changes.Next
+	}
+	check := func(began uint64, c view.Change, text string) error {
+		var head bytes.Buffer
+		if err := (&premises{Machine: true, Began: began, Files: []filePremise{{Entry: was}}}).write(&head); err != nil {
+			t.Fatal(err)
+		}
+		return checkOnlyResults(f, io.MultiReader(&head, pack(c, text)))
+	}
 	write := view.Change{Op: view.Changed, Entry: was, Was: was}
-	if err := checkOnlyResults(f, pack(write, "new")); err != nil {
+	writeAndLink := write
+	writeAndLink.Link = was.Path
+	remove := view.Change{Op: view.Deleted, Entry: was, Was: was}
+
+	began := now()
+	if err := check(began, write, "new"); err != nil {
 		t.Fatalf("before the link: %v", err)
 	}
 	link := view.Change{Op: view.Created, Entry: was, From: was.Path, Source: was}
@@ -266,9 +282,15 @@ func TestAWriteConflictsWithALinkFromAnotherTask(t *testing.T) {
 	if taken, err := f.Take(pack(link, ""), Policy{Succeeded: true}); err != nil || taken.Err() != nil {
 		t.Fatalf("%+v, %v", taken, err)
 	}
-	conflict := new(ConflictError)
-	if err := checkOnlyResults(f, pack(write, "new")); !errors.As(err, &conflict) || conflict.Reason != errHasHardLinks.Error() {
-		t.Errorf("after the link, the write gives %v", err)
+	for name, err := range map[string]error{
+		"write": check(began, write, "new"), "write and link": check(began, writeAndLink, "new"), "deletion": check(began, remove, ""),
+	} {
+		if conflict := new(ConflictError); !errors.As(err, &conflict) || conflict.Reason != errHasHardLinks.Error() {
+			t.Errorf("after the link, the %s gives %v", name, err)
+		}
+	}
+	if err := check(now(), remove, ""); err != nil {
+		t.Errorf("a command that has seen the link cannot delete the file: %v", err)
 	}
 }
 

@@ -274,6 +274,8 @@ func (c *commit) validate() error {
 		// Differences in size or time are left to checkConflicts, after which the command's version can be saved.
 		info, err := root.Lstat(at)
 		switch {
+		case err == nil && c.mayHaveGainedLinks(at, info):
+			return f.conflictAt(seen.Path, p.Machine, errHasHardLinks.Error())
 		case err != nil || seen.Version == 0 || f.currentVersion(info) == seen.Version && info.Size() == seen.Size:
 		case seen.appendedUnderLock:
 			c.doubt = cmp.Or(c.doubt, error(f.conflictAt(seen.Path, p.Machine, replace.ErrChanged.Error())))
