@@ -26,6 +26,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/filchsched/filch/exec/durable"
 	"github.com/filchsched/filch/exec/proc"
@@ -53,7 +54,8 @@ type Store struct {
 
 	saving sync.Mutex // held by Save, which is the only writer of files
 
-	mayBeUnwritable atomic.Bool // a write has failed, and Recheck has not found the disk working since
+	mayBeUnwritable atomic.Bool               // a write has failed, and Recheck has not found the disk working since
+	workedAt        atomic.Pointer[time.Time] // when Check last found the disk working
 
 	mu        sync.Mutex
 	files     map[uint64]*file // guarded by mu, like the fields below and those of each file
@@ -155,14 +157,22 @@ func (s *Store) Save(src Source, mayDelete func(job uint64) bool) (Extent, error
 	return e, nil
 }
 
+// checkValidity is how long a successful Check stands for later ones, so that a burst of submissions does not create a file
+// for each job.
+const checkValidity = 20 * time.Millisecond
+
 // Check returns a *diskprobe.Error if the disk refuses new files, so that output would be lost, and otherwise nil.
 func (s *Store) Check() error {
 	if s == nil {
 		return nil
 	}
+	if at := s.workedAt.Load(); at != nil && time.Since(*at) < checkValidity && !s.mayBeUnwritable.Load() {
+		return nil
+	}
 	if err := diskprobe.Check(filepath.Dir(s.dir)); errors.As(err, new(*diskprobe.Error)) {
 		return err
 	}
+	s.workedAt.Store(new(time.Now()))
 	return nil
 }
 
