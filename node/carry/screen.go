@@ -178,7 +178,7 @@ func (f *Folder) dateBeforeEdit(c *fileChange, edit int64) {
 	}
 	keepsTime := c.Was.Path != "" && c.MTime == c.Was.MTime
 	keepsSourceTime := c.Source.Path != "" && c.MTime == c.Source.MTime // the file was renamed or linked
-	if c.Was.Path != "" && !f.isUnchanged(&c.Was) { // an earlier result may have written the file
+	if c.Was.Path != "" && !f.isUnchanged(&c.Was) {                     // an earlier result may have written the file
 		c.Was.MTime = timeBeforeEdit(c.Was.MTime, edit)
 	}
 	if c.Source.Path != "" && !f.isUnchanged(&c.Source) {
