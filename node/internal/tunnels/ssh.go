@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/exec"
 	"path"
-	"regexp"
 	"strings"
 	"time"
 	"unicode"
@@ -112,9 +111,13 @@ func (c *sshConn) skipBanner() error {
 // errLoginDenied is wrapped by the error of a login that would need a prompt.
 var errLoginDenied = errors.New("ssh cannot log in without a prompt")
 
-// deniedLogin matches the messages of a denied login, because ssh has one exit code for all of its errors. The ssh for a
-// jump host tries empty passwords, and may be disconnected before it gives up.
-var deniedLogin = regexp.MustCompile(`Permission denied[ ,]+(\(|please try again)|Too many authentication failures`)
+// reportsDeniedLogin reports whether ssh has printed that a login was denied. Only the text can tell, because ssh has one
+// exit code for all of its errors. The ssh for a jump host tries empty passwords, and may be disconnected before it gives up.
+func reportsDeniedLogin(stderr string) bool {
+	return strings.Contains(stderr, "Permission denied (") ||
+		strings.Contains(stderr, "Permission denied, please try again") ||
+		strings.Contains(stderr, "Too many authentication failures")
+}
 
 // exitSSHFailed is the exit code with which ssh reports an error of its own, rather than one of the remote command.
 const exitSSHFailed = 255
@@ -127,7 +130,7 @@ func loginError(target string, exitCode int, stderr string) error {
 	case exitCode != exitSSHFailed:
 		return fmt.Errorf("%s: if the machine is running, repair its node with \"filch add %[2]s\", or update it with \"filch upgrade %[2]s\"",
 			cmp.Or(strings.TrimPrefix(lastLine, "filch: "), "the login did not start filch"), target)
-	case deniedLogin.MatchString(stderr):
+	case reportsDeniedLogin(stderr):
 		return fmt.Errorf("%w: if your key has a passphrase, unlock it with \"ssh-add\"; if you log in with a password, install a key with \"ssh-copy-id %[2]s\"; then run \"filch add %[2]s\"",
 			errLoginDenied, target)
 	case strings.Contains(lastLine, "UNKNOWN port"): // ssh has no address for a machine behind a jump host
