@@ -19,7 +19,7 @@ PASSES ?= 30
 BUBBLES ?= 300
 
 .POSIX:
-.PHONY: help build demo install dist test test-system test-users test-nightly repeat bubbles clusters race lint fuzz fuzz-short plant sim scale fair gossip-sim cover bench forks graphs peers rates startup real entitled polite uts netns carried carry-speed lines distcc recipes differential differential-home differential-copies differential-fs differential-nfs chaos churn hosts guide guests racks shares unequal crowd many-jobs decide offload python page answers compare compare-quick wan testbed testbed-down arm64 installs nightly ci clean
+.PHONY: help build demo install dist test test-system test-users test-nightly repeat bubbles clusters race lint fuzz fuzz-short plant sim scale fair gossip-sim cover figures bench forks graphs peers rates startup real entitled polite uts netns carried carry-speed lines distcc recipes differential differential-home differential-copies differential-fs differential-nfs chaos churn hosts guide guests racks shares unequal crowd many-jobs decide offload python page answers compare compare-quick wan testbed testbed-down arm64 installs nightly ci clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-13s %s\n", $$1, $$2 }' Makefile
@@ -101,6 +101,9 @@ cover: ## coverage of the tests, in bin/cover.html
 	$(GO) test -tags system -coverprofile=bin/cover.out ./...
 	$(GO) tool cover -html=bin/cover.out -o bin/cover.html
 	$(GO) tool cover -func=bin/cover.out | tail -n 1
+
+figures: ## every figure of docs/reference/benchmarks.md, in bin/figures; FIGURES selects some; LUA as for distcc (root, Docker, a quiet machine; two hours)
+	LUA="$(LUA)" testbed/figures.sh $(FIGURES)
 
 peers: ## stealing between two real nodes, on loopback and over a line of 10 ms (root)
 	cd testbed/bench && $(GO) build -o bin/peers ./peers && bin/peers && bin/peers -delay 10ms -only spin,first
