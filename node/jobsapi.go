@@ -413,8 +413,8 @@ func (n *Node) viewTask(j *home.Job, o TaskOutcome) control.Task {
 	case o.Host == n.self.identity.ID().String():
 		v.Reason = v.Host + ": " + o.Reason
 	default:
-		v.Reason = command.NotStartedAt(v.Host, o.Reason, "on "+n.config.Name)
-		if v.Reason == strings.TrimPrefix(o.Reason, "filch: ") { // the program is missing on this node too
+		v.Reason = command.NotStartedAt(v.Host, o.Exit, o.Reason, "on "+n.config.Name)
+		if v.Reason == strings.TrimPrefix(o.Reason, "filch: ") { // the message does not name the node yet
 			v.Reason = v.Host + ": " + v.Reason
 		}
 	}

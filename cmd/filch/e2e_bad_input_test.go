@@ -247,3 +247,26 @@ func TestFullDiskUnderATable(t *testing.T) {
 		t.Errorf("exit code %d, %q", code, errs)
 	}
 }
+
+// TestAnotherNodeExplainsAnArgumentThatIsTooLong checks that the node is not said to lack the program or the shell.
+func TestAnotherNodeExplainsAnArgumentThatIsTooLong(t *testing.T) {
+	home := startCluster(t, 2)[0]
+	dir := t.TempDir()
+	inputs := filepath.Join(dir, "inputs")
+	if err := os.WriteFile(inputs, []byte(strings.Repeat("x", 200_000)+"\nshort\n"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	advice := regexp.MustCompile("argument list too long: .*standard input")
+	for _, command := range []string{"echo", "true; echo {}"} {
+		c := withoutNodeEnv(filch(t, "run", "--on", "n1", command, "::::", inputs), "FILCH_SOCKET="+home.socket)
+		c.Dir = dir
+		if out, errs, code := finish(t, c); code != 1 || out != "short\n" || !advice.MatchString(errs) {
+			t.Errorf("run %s: exit code %d, output %.100q: %.500s", command, code, out, errs)
+		}
+	}
+	job := home.submitIn(t, dir, "--on", "n1", "echo", "::::", inputs)
+	home.jobVerb(t, "wait", job)
+	if _, errs, _ := home.jobVerb(t, "logs", job); !advice.MatchString(errs) {
+		t.Errorf("logs: %.500s", errs)
+	}
+}

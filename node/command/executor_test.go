@@ -145,8 +145,16 @@ func TestTheNodeThatCannotStartACommandIsNamed(t *testing.T) {
 		`"no-such-program": command not found: install it`:              `"no-such-program": command not found: install it`,
 		`"./env": no such file: check the path`:                         `"./env": no such file: check the path`,
 	} {
-		if got := NotStartedAt("n2", reason, "here"); got != want {
+		if got := NotStartedAt("n2", proc.ExitNotFound, reason, "here"); got != want {
 			t.Errorf("%q: %s, want %s", reason, got, want)
+		}
+	}
+}
+
+func TestAProgramThatWasFoundIsNotReportedAsMissing(t *testing.T) {
+	for _, reason := range []string{`"env": argument list too long`, `"env": cannot enter the working directory /a`} {
+		if got := NotStartedAt("n2", proc.ExitNotExecutable, reason, "here"); got != reason {
+			t.Errorf("%q became %q", reason, got)
 		}
 	}
 }

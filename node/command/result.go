@@ -176,11 +176,14 @@ func failureReason(r *proc.Result) cause.Cause {
 	return cause.Text(strings.TrimPrefix(r.Err.Error(), "filch: "))
 }
 
-// NotStartedAt explains why another node could not start a command, given the reason that the node reported. If the
-// program is installed on this machine, the message says so and names the node. here is the phrase for this machine in
-// the message, such as "here" or "on NAME".
-func NotStartedAt(node, reason, here string) string {
+// NotStartedAt explains why another node could not start a command, given the exit code and the reason that the node
+// reported. If the node lacks a program that is installed on this machine, the message says so and names the node. here
+// is the phrase for this machine in the message, such as "here" or "on NAME".
+func NotStartedAt(node string, exit int, reason, here string) string {
 	reason = strings.TrimPrefix(reason, "filch: ")
+	if exit != proc.ExitNotFound { // the node has the program, and the reason has its own remedy
+		return reason
+	}
 	parts := strings.Split(reason, ": ")
 	if parts[0][:min(1, len(parts[0]))] != `"` {
 		parts = parts[1:] // skip the name of the shell that reported the error

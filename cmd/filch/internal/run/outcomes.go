@@ -169,10 +169,10 @@ func (d *distributor) commitOutcome(c *client, o *outcome) error {
 		f.result.Err = d.headerFeatures[0].Refusal(f.host)
 	case r.Reason.Is(cause.NoRlimits) && f.host != joblogLocalHost:
 		f.result.Err = errors.New(strings.Replace(reason, "this node", f.host, 1))
-	case d.run.shell.IsMissing(r.Reason):
+	case r.Exit == proc.ExitNotFound && d.run.shell.IsMissing(r.Reason):
 		f.result.Err = fmt.Errorf("%s does not have %s, the shell of this run: install it on that machine, choose another shell with PARALLEL_SHELL, or exclude that node with --avoid", f.host, d.run.shell.Name)
 	case missing:
-		f.result.Err = errors.New(command.NotStartedAt(f.host, reason, "here"))
+		f.result.Err = errors.New(command.NotStartedAt(f.host, r.Exit, reason, "here"))
 	default:
 		f.result.Err = errors.New(reason)
 	}
