@@ -100,3 +100,17 @@ func TestABatteryIsThatOfTheMachine(t *testing.T) {
 		}
 	}
 }
+
+func TestTheAdviceToLeaveNamesTheRightNode(t *testing.T) {
+	t.Parallel()
+	getenv := func(name string) string { return map[string]string{"FILCH_DATA_DIR": "/one"}[name] }
+	for socket, want := range map[string]string{
+		"/one/control.sock":     "filch leave",
+		"/two/control.sock":     "filch leave --socket /two/control.sock",
+		"/my data/control.sock": "filch leave --socket '/my data/control.sock'",
+	} {
+		if got := leaveCommand(socket, getenv); got != want {
+			t.Errorf("%s: got %q, want %q", socket, got, want)
+		}
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -11,7 +12,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/filchsched/filch/cmd/filch/internal/background"
+	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/node"
+	"github.com/filchsched/filch/node/control"
 )
 
 // startDetached implements "filch up --detach". It starts a node in a process of its own, and returns when that node
@@ -46,6 +49,15 @@ func (o *upOptions) startDetached(ctx context.Context, config *node.Config, out 
 		return err
 	}
 	state, _, _ := strings.Cut(greetingText(members, ""), "\n")
-	_, err = fmt.Fprintf(out, "%s\nits log is %s, and \"filch leave\" stops it\n", state, l.LogPath())
+	_, err = fmt.Fprintf(out, "%s\nits log is %s, and \"%s\" stops it\n", state, l.LogPath(), leaveCommand(l.Socket, os.Getenv))
 	return err
+}
+
+// leaveCommand returns the command that stops the node with the given socket. It names the socket unless that is the
+// first one that "filch leave" tries.
+func leaveCommand(socket string, getenv func(string) string) string {
+	if places := control.Places(getenv); len(places) > 0 && places[0] == socket {
+		return "filch leave"
+	}
+	return "filch leave --socket " + string(parallel.AppendQuoted(nil, socket))
 }
