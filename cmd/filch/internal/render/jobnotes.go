@@ -83,7 +83,7 @@ func jobStateNote(j *control.Job, ref, node string) string {
 	switch {
 	case j.Begins != nil:
 		return fmt.Sprintf("%s starts at %s, and its node reserves resources for that time; to start it now: filch jobs %s --continue\n",
-			ref, j.Begins.Local().Format("2006-01-02 15:04:05"), selector)
+			ref, j.Begins.Local().Format("2006-01-02 15:04:05 MST"), selector)
 	case j.Resumes:
 		return fmt.Sprintf("%s is not starting tasks: %s; it resumes when there is enough space\n", ref, Sanitize(j.Paused))
 	case j.Paused != "":
