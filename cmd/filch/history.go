@@ -27,8 +27,8 @@ func newHistoryCmd() *cobra.Command {
 	)
 	c := &cobra.Command{
 		Use:   "history [flags] [node…]",
-		Short: "List the work that nodes ran in the last day",
-		Long: `List the work that nodes ran in the last day, with one row for each node and job. Without NODE,
+		Short: "List the work that nodes ran recently",
+		Long: `List the work that nodes ran in the last ` + render.InWords(control.RecentPeriod) + `, with one row for each node and job. Without NODE,
 filch asks all nodes.
 
 Each node records the tasks that it ran. The list therefore includes jobs whose home node is gone, but omits the

@@ -7,6 +7,7 @@ import (
 	"io"
 	"math"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -15,9 +16,10 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/cmd/filch/internal/selector"
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/home"
 )
 
-const jobsHelp = `List the jobs of this machine's node, and the jobs that you submitted from this machine to other nodes
+var jobsHelp = `List the jobs of this machine's node, and the jobs that you submitted from this machine to other nodes
 with --home, oldest first. With JOB, list that job's tasks with their state, exit code and node.
 
 ` + selector.Help + ` A job without a name is listed under the name of its program.
@@ -30,12 +32,12 @@ waiting.
   EXIT  the exit code, or 128+N if signal N killed the command
   LEFT  the estimated remaining time, as a range
 
-filch pauses a job if the job's files on disk are damaged, or if the node that stores the job crashes three times in
+filch pauses a job if the job's files on disk are damaged, or if the node that stores the job crashes ` + strconv.Itoa(home.MaxCrashes) + ` times in
 a row before another task finishes. Resume the job with --continue.
 
 With --all, filch lists the unfinished jobs and runs of every node that accepts commands. With --all --state failed,
-it lists the failures of the last day: nodes that failed, and jobs and runs in which a task failed. The TASK column
-then names the first failed task, which you can pass to "filch logs" or "filch explain".
+it lists the failures of the last ` + render.InWords(control.RecentPeriod) + `: nodes that failed, and jobs and runs in which a task failed. The TASK
+column then names the first failed task, which you can pass to "filch logs" or "filch explain".
 
 A node deletes its oldest finished jobs when it reaches its limit on stored jobs, or after the time set with "filch
 up --remember".`

@@ -22,9 +22,6 @@ type clusterJobs struct {
 	Failures *control.Failures `json:"failures,omitempty"`
 }
 
-// failureRetention is how long nodes remember failures.
-const failureRetention = 24 * time.Hour
-
 // unfinishedStates lists the states of jobs that have not finished.
 var unfinishedStates = []string{control.JobRunning, control.JobPaused, control.JobCutOff, control.JobStuck}
 
@@ -58,8 +55,9 @@ func (l *jobsOptions) listClusterJobs(ctx context.Context, c *control.Client, w,
 		if err != nil {
 			return err
 		}
-		if !l.since.IsZero() && time.Since(l.since.Time) > failureRetention+time.Minute {
-			fmt.Fprintln(notices, "filch: --since: only failures from the last 24 hours are listed; for older ones, try \"filch jobs --home NODE --state failed\"")
+		if !l.since.IsZero() && time.Since(l.since.Time) > control.RecentPeriod+time.Minute {
+			fmt.Fprintf(notices, "filch: --since: only failures from the last %s are listed; for older ones, try \"filch jobs --home NODE --state failed\"\n",
+				render.InWords(control.RecentPeriod))
 		}
 		failures.Jobs = slices.DeleteFunc(failures.Jobs, func(f control.FailedJob) bool { return !l.submitter.matches(f.User, f.Tenant) })
 		if all.Failures = &failures; text != "" {

@@ -94,7 +94,8 @@ func (t *testbedOptions) registerPlanFlags(c *cobra.Command) {
 		"run `COMMAND` as each node in place of \"filch up\": the path of a statically linked Go program, and its "+
 			"arguments; the program calls node.ConfigFromEnvironment")
 	f.IntVar(&t.plan.PagePort, "port", 0,
-		"serve the web page on this `PORT` of 127.0.0.1 (default: 7415, or with --subnet 7500 plus its second number)")
+		fmt.Sprintf("serve the web page on this `PORT` of 127.0.0.1 (default: %d, or with --subnet %d plus its second number)",
+			compose.PagePort, subnetPagePortBase))
 	f.StringVar(&t.plan.Project, "project", t.plan.Project,
 		"begin the names of the image, the containers and the networks with `NAME`")
 	f.StringVar(&t.subnet, "subnet", compose.DefaultSubnet,
@@ -111,6 +112,9 @@ func (t *testbedOptions) registerPlanFlags(c *cobra.Command) {
 	t.registerDirFlag(c)
 }
 
+// subnetPagePortBase is added to the second number of a subnet to give the default port of its testbed's web page.
+const subnetPagePortBase = 7500
+
 // applyDefaults fills in the settings that the flags omit and validates the plan. arch is the architecture of the
 // Docker engine, or "" if it is unknown.
 func (t *testbedOptions) applyDefaults(arch string, stderr io.Writer) (err error) {
@@ -121,7 +125,7 @@ func (t *testbedOptions) applyDefaults(arch string, stderr io.Writer) (err error
 	if t.plan.PagePort == 0 {
 		t.plan.PagePort = compose.PagePort
 		if t.subnet != compose.DefaultSubnet { // testbeds that run at the same time have different subnets
-			t.plan.PagePort = 7500 + int(t.plan.Subnet.Addr().AsSlice()[1])
+			t.plan.PagePort = subnetPagePortBase + int(t.plan.Subnet.Addr().AsSlice()[1])
 		}
 	}
 	if words := strings.Fields(t.node); len(words) > 0 {

@@ -100,10 +100,7 @@ nodes know their racks and zones; "flat", in which they all claim to be in one r
 are; and "single", in which r1n1 is alone. Each trial gets a new cluster in the testbed's containers. Your own
 cluster is stopped meanwhile, and returns afterwards with all faults healed.
 
-  bag       240 commands of 250 ms, each with an input file of 256 KiB
-  search    a recursive search in Go: 3,000 calls of 20 ms and 64 KiB each
-  gateway   200 camera frames in 10 s, each offloaded if that is faster
-
+` + experiment.DescribeWorkloads() + `
 To measure your own command line, put it after "--". The exit code is not 0 if it fails, or if a task does not have
 exactly one outcome.`,
 		Example: `  filch testbed run search

@@ -40,7 +40,7 @@ If a task started several times, the trace shows only the attempt that determine
 are omitted, and running tasks are shown up to the present. A task's bar ends when its result arrived at the node
 that stores the job. If the task ran on another node, the bar can therefore be a few milliseconds too long.
 
-With --node, --at, --since or --until, filch instead builds the timeline from each node's record of the last day, as
+With --node, --at, --since or --until, filch instead builds the timeline from each node's history, as
 "filch history" does. This trace includes every attempt of all jobs, or of JOB if you give one. It merges
 consecutive short tasks into one bar, and begins when the first task started.`,
 		Example: `  filch trace 3.7 > trace.json

@@ -12,6 +12,9 @@ import (
 // This file reports the failures of the last day. Failed jobs and runs are recorded by their home nodes, and lost nodes
 // are recorded by every member.
 
+// RecentPeriod is how far back nodes report failures and the work that they have run.
+const RecentPeriod = 24 * time.Hour
+
 const (
 	failuresPath     = "/" + Version + "/failures"
 	failuresCacheTTL = 5 * time.Second
@@ -83,7 +86,7 @@ func (s *Server) handleFailures(w http.ResponseWriter, r *http.Request) error {
 	if err != nil || r.Header.Get(memberHeader) != "" {
 		return writeJSON(w, own, err)
 	}
-	if day := time.Now().Add(-24 * time.Hour); since.Before(day) {
+	if day := time.Now().Add(-RecentPeriod); since.Before(day) {
 		since = day
 	}
 	others := s.failuresCache.get("", func(*memberFailures) time.Duration { return failuresCacheTTL }, func() memberFailures {

@@ -101,7 +101,7 @@ func (s *Server) handleHistory(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	all := Histories{Nodes: []History{}, Silent: []Silent{}}
-	since := time.Now().Add(-24 * time.Hour)
+	since := time.Now().Add(-RecentPeriod)
 	if q.From.After(since) {
 		since = q.From
 	}

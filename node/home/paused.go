@@ -15,9 +15,9 @@ import (
 // Crashes are counted in advance: a process increments the count at startup, and restores it at a clean shutdown. An
 // outcome resets the count to 0.
 
-// maxCrashes is the number of consecutive crashes of the node, without an outcome of a job, after which that job is
+// MaxCrashes is the number of consecutive crashes of the node, without an outcome of a job, after which that job is
 // restored as paused.
-const maxCrashes = 3
+const MaxCrashes = 3
 
 // reasonLostTask is the failure reason of a task that lost its definition with a damaged part of the journal.
 const reasonLostTask = "the task's definition was in a damaged part of the journal"
@@ -33,13 +33,13 @@ type pauseRecord struct {
 }
 
 // countCrashAndMaybePause increments each unfinished job's count of consecutive node crashes, and pauses the jobs that have
-// reached maxCrashes.
+// reached MaxCrashes.
 func (t *Table) countCrashAndMaybePause() {
 	var some []jobChange
 	for _, j := range t.Jobs() {
 		j.mu.Lock()
 		if j.endedAt.IsZero() {
-			if j.nodeCrashes >= maxCrashes && j.pauseReason == "" {
+			if j.nodeCrashes >= MaxCrashes && j.pauseReason == "" {
 				j.pauseReason = fmt.Sprintf("the node crashed or was killed %d times in a row before any task of the job finished", j.nodeCrashes)
 			}
 			if j.nodeCrashesAtStartup = j.nodeCrashes; j.pauseReason == "" {

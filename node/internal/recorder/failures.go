@@ -21,7 +21,7 @@ import (
 // them or the node has restarted.
 
 const (
-	failureTTL       = 24 * time.Hour
+	failureTTL       = control.RecentPeriod
 	maxDescribedJobs = 100  // how many of the latest failed jobs are stored with their details
 	maxFailedJobs    = 4096 // how many failed jobs are counted
 	maxReasonBytes   = 200

@@ -24,6 +24,13 @@ import (
 // The workloads sleep in place of computing, so that many nodes can share few cores. Their data is random, so that
 // compression does not shrink it.
 
+// DescribeWorkloads returns a line of help for each workload.
+func DescribeWorkloads() string {
+	return fmt.Sprintf("  bag       %d commands of %v, each with an input file of %d KiB\n", bagTasks, bagTaskTime, bagFileSize>>10) +
+		fmt.Sprintf("  search    a recursive search in Go: %d calls of %v and %d KiB each\n", searchCalls, searchStep, searchStateSize>>10) +
+		fmt.Sprintf("  gateway   %d camera frames in %v, each offloaded if that is faster\n", gatewayFrames, gatewayFrames*frameInterval)
+}
+
 // judge compares the results that arrived with the expected ones, each of which identifies its task.
 func judge[T comparable](expected, arrived []T) outcomes {
 	times := make(map[T]int)
@@ -59,7 +66,7 @@ const (
 	bagWorkload = "bag"
 	bagTasks    = 240
 	bagFileSize = 256 << 10
-	bagCommand  = "sleep 0.25; sha256sum {}"
+	bagTaskTime = 250 * time.Millisecond
 )
 
 // prepareBag writes the input files into dir, which no other node has, and returns the function that runs the bag.
@@ -67,7 +74,7 @@ func prepareBag(dir string) (func(context.Context) (outcomes, error), error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, err
 	}
-	args := []string{"run", "--carry", bagCommand, ":::"}
+	args := []string{"run", "--carry", fmt.Sprintf("sleep %g; sha256sum {}", bagTaskTime.Seconds()), ":::"}
 	var expected []string
 	for i := range bagTasks {
 		name, data := fmt.Sprint("input", i), randomBytes(bagFileSize)

@@ -180,6 +180,9 @@ func InWords(d time.Duration) string {
 	if d%time.Minute == 0 {
 		count, unit = d/time.Minute, "minute"
 	}
+	if d > time.Hour && d%time.Hour == 0 {
+		count, unit = d/time.Hour, "hour"
+	}
 	if count == 1 {
 		return "a " + unit
 	}

@@ -3,6 +3,7 @@ package run
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 
@@ -14,7 +15,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
-const runLong = `Run a command once for each input, as many at a time as you have CPUs. With --carry, the commands also
+var runLong = `Run a command once for each input, as many at a time as you have CPUs. With --carry, the commands also
 run on the machines that you have added with "filch add", and use your programs and files there.
 
   filch run gzip -9k {} ::: *.log
@@ -54,9 +55,9 @@ terminates them.
 
 The exit code is the number of failed commands, or one of these codes:
 
-  101    More than 100 commands failed.
+  ` + fmt.Sprintf("%-6d More than %d commands failed.", parallel.MaxFailures+1, parallel.MaxFailures) + `
   128+N  Signal N stopped the run; 141 means that the output pipe was closed.
-  255    filch itself failed.
+  ` + fmt.Sprintf("%-6d filch itself failed.", parallel.ExitError) + `
 
 If the --halt condition counts just one command, as now,fail=1 does, filch exits with the exit code of the command
 that triggered the halt.`

@@ -27,7 +27,7 @@ func NewTopCmd() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "top",
 		Short: "Watch the cluster's jobs and nodes in the terminal",
-		Long: `Show the last day's problems, the cluster's jobs and nodes, and the commands that use the most
+		Long: `Show recent problems, the cluster's jobs and nodes, and the commands that use the most
 memory. The screen refreshes every ` + render.InWords(refreshInterval) + `. If standard output is not a terminal, filch prints the screen
 once. Set NO_COLOR to turn off colours.
 
