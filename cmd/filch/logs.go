@@ -44,7 +44,7 @@ The job's home node stores the whole output on its disk, up to the total that yo
 a part of the output is missing, filch prints a notice on standard error. The output of cancelled tasks is not
 stored, which a notice also says.
 
-The exit code is 0 if the whole output was printed, even if tasks failed or were cancelled, and 255 otherwise.`,
+The exit code is 0 if the whole output was printed, even if tasks failed or were cancelled, and ` + fmt.Sprint(parallel.ExitError) + ` otherwise.`,
 		Example: `  filch logs 3.7
   filch logs -f 3.7
   filch logs -k --tag 3.7/10-20
@@ -114,7 +114,8 @@ task's output appears when the task finishes, or while it runs if you pass --lin
 Ctrl-C stops only this command, with exit code 130, and leaves the job running. If the node restarts, filch
 reconnects and continues.
 
-The exit code is the number of failed or cancelled tasks, 101 if there are more than 100, or 255 if filch itself
+The exit code is the number of failed or cancelled tasks, ` + fmt.Sprint(parallel.MaxFailures+1) + ` if there are
+more than ` + fmt.Sprint(parallel.MaxFailures) + `, or ` + fmt.Sprint(parallel.ExitError) + ` if filch itself
 fails, if a part of the output is missing, or if result files could not be written.`,
 		Example: `  job=$(filch run --detach gzip -9k {} ::: *.log)
   filch attach $job`,

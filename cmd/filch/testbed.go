@@ -171,8 +171,8 @@ func newTestbedUpCmd() *cobra.Command {
 	}
 	t.registerPlanFlags(c)
 	c.Flags().BoolVar(&t.metrics, "metrics", false,
-		"also start Prometheus (127.0.0.1:9090) and Grafana (127.0.0.1:3000), downloading their images from a "+
-			"registry")
+		"also start Prometheus ("+compose.PrometheusAddress+") and Grafana ("+compose.GrafanaAddress+"), downloading their "+
+			"images from a registry")
 	c.Flags().DurationVar(&t.timeout, "timeout", 2*time.Minute,
 		"give up if the nodes have not found each other after `TIME`")
 	return c

@@ -34,7 +34,7 @@ job's files to another node with --home, filch also waits until its result files
 ` + selector.Help + `
 
 The exit code is 0 if all tasks succeeded, 1 if a task failed or was cancelled or its result files cannot be fetched,
-and 124 if the --timeout expired.`,
+and ` + fmt.Sprint(cli.ExitTimedOut) + ` if the --timeout expired.`,
 		Example: `  filch wait $(filch submit -- make -C /src/app)
   filch wait --timeout 1h 3.7 3.8`,
 		Args:              cli.Arguments(1, math.MaxInt, "a job"),

@@ -32,6 +32,12 @@ const (
 	grafanaImage    = "grafana/grafana:11.1.4"
 )
 
+// The addresses at which the host reaches the services of MetricsProfile.
+const (
+	PrometheusAddress = "127.0.0.1:9090"
+	GrafanaAddress    = "127.0.0.1:3000"
+)
+
 // commonTemplate is the format string for the configuration that all of filch's containers share. It grants no
 // privileges.
 const commonTemplate = `x-common: &common
@@ -229,7 +235,7 @@ func (p *Plan) writeMetricsServices(b *strings.Builder) {
       - ./metrics/prometheus.yml:/etc/prometheus/prometheus.yml:ro
     secrets: [token]
     networks: [outside, %[5]s]
-    ports: ["127.0.0.1:9090:9090"]
+    ports: ["%[6]s:9090"]
 
   grafana:
     image: %[4]s
@@ -241,9 +247,9 @@ func (p *Plan) writeMetricsServices(b *strings.Builder) {
       - ./metrics/grafana/datasources:/etc/grafana/provisioning/datasources:ro
       - ./metrics/grafana/dashboards:/etc/grafana/provisioning/dashboards:ro
     networks: [outside]
-    ports: ["127.0.0.1:3000:3000"]
+    ports: ["%[7]s:3000"]
 
-`, prometheusImage, MetricsProfile, p.User, grafanaImage, p.rackNetworks())
+`, prometheusImage, MetricsProfile, p.User, grafanaImage, p.rackNetworks(), PrometheusAddress, GrafanaAddress)
 }
 
 // Dashboard is filch's dashboard for Grafana, in JSON. It queries the default data source, which in a testbed is its

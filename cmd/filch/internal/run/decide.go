@@ -18,7 +18,7 @@ import (
 // exitNotPlaceable is the exit code of "filch decide" when no node can run the command.
 const exitNotPlaceable = 1
 
-const decideLong = `Estimate which node would finish a command soonest, and explain why. filch bases the estimate
+var decideLong = `Estimate which node would finish a command soonest, and explain why. filch bases the estimate
 on earlier tasks, and does not run the command.
 
 The table has one row per node. Where a cell shows two times, the first is the median estimate and the second is the
@@ -33,7 +33,8 @@ The table has one row per node. Where a cell shows two times, the first is the m
   SAMPLES   the number of earlier runs behind the estimate; old runs count less
   NEWS      how long ago the node last reported its load
 
-The exit code is 0 if a node can run the command, 1 if no node can, and 255 after an error.`
+The exit code is 0 if a node can run the command, ` + fmt.Sprint(exitNotPlaceable) + ` if no node can,
+and ` + fmt.Sprint(parallel.ExitError) + ` after an error.`
 
 // decideOptions are the flags of "filch decide".
 type decideOptions struct {

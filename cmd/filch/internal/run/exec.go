@@ -19,7 +19,7 @@ import (
 	"github.com/filchsched/filch/node/command"
 )
 
-const execLong = `Run one command, on this machine or, with --carry, on any node. filch passes standard input,
+var execLong = `Run one command, on this machine or, with --carry, on any node. filch passes standard input,
 output, signals and the exit code through, so you can put "filch exec" in front of a command in a script or
 Makefile.
 
@@ -38,10 +38,10 @@ background.
 
 filch exits with the command's exit code, or with one of these codes:
 
-  124    The --timeout expired.
-  125    filch itself failed, for example because of an invalid flag.
-  126    The command is not executable.
-  127    The command was not found.
+  ` + fmt.Sprint(cli.ExitTimedOut) + `    The --timeout expired.
+  ` + fmt.Sprint(proc.ExitFilchFailed) + `    filch itself failed, for example because of an invalid flag.
+  ` + fmt.Sprint(proc.ExitNotExecutable) + `    The command is not executable.
+  ` + fmt.Sprint(proc.ExitNotFound) + `    The command was not found.
   128+N  Signal N killed the command.`
 
 // execOptions are the flags of "filch exec".

@@ -55,9 +55,9 @@ terminates them.
 
 The exit code is the number of failed commands, or one of these codes:
 
-  ` + fmt.Sprintf("%-6d More than %d commands failed.", parallel.MaxFailures+1, parallel.MaxFailures) + `
+  ` + fmt.Sprint(parallel.MaxFailures+1) + `    More than ` + fmt.Sprint(parallel.MaxFailures) + ` commands failed.
   128+N  Signal N stopped the run; 141 means that the output pipe was closed.
-  ` + fmt.Sprintf("%-6d filch itself failed.", parallel.ExitError) + `
+  ` + fmt.Sprint(parallel.ExitError) + `    filch itself failed.
 
 If the --halt condition counts just one command, as now,fail=1 does, filch exits with the exit code of the command
 that triggered the halt.`
