@@ -231,20 +231,25 @@ func (r *rig) interrupted(t *testing.T) {
 // smallAddr is where the machine without room is, from which rsync serves later.
 const smallAddr = "10.99.0.13"
 
+// noRoom submits jobs to a home node that may store a quarter of its small disk. That must leave room for two indexes of
+// this machine's installed files, which take some 20 MB each on a developer's machine.
 func (r *rig) noRoom(t *testing.T) {
 	const at = "/run/filch/small"
 	spaces.Add(t, "small", smallAddr)
 	spaces.Run(t, "mkdir -p "+at)
-	spaces.Run(t, "mount -t tmpfs -o size=150m,mode=700 none "+at)
+	spaces.Run(t, "mount -t tmpfs -o size=600m,mode=700 none "+at)
 	small := r.node(t, "small", smallAddr, "2", bare)
 	nodes.Assemble(t, []*nodes.Process{r.home, small}, nil)
 	dir := r.folder(t, "toolarge", nil)
-	write(t, dir, "in", 64<<20, 2)
+	write(t, dir, "in", 192<<20, 2)
 	if _, errs, code := r.run(t, dir, "submit", "--carry", "--home", "small", "true"); code == 0 || !strings.Contains(errs, "filch up --snapshots") {
 		t.Errorf("files without room: exit %d: %s", code, errs)
 	}
 	emptied(t, small)
 	dir, names := r.inputsOf(t, "fills")
+	for i := len(names); i < 4*faultInputs; i++ { // the inputs fit, but their results do not
+		names = append(names, write(t, dir, fmt.Sprint("in", i), faultSize, uint64(i)))
+	}
 	job, errs, code := r.run(t, dir, append([]string{"submit", "--carry", "--home", "small", doubling, ":::"}, names...)...)
 	if code != 0 {
 		t.Fatalf("exit %d: %s", code, errs)
