@@ -251,14 +251,39 @@ func (c *cluster) writeInputs(t *testing.T, files, size int) (names []string) {
 	return names
 }
 
+// compressionRounds is how often filch runs each job. The files take unequal times, so one placement can be unlucky.
+const compressionRounds = 5
+
+// describePlacement returns the machine and the seconds of each command in a job log, in the order in which they ended.
+func describePlacement(t *testing.T, joblog string) string {
+	t.Helper()
+	text, err := os.ReadFile(joblog)
+	must(t, err)
+	var commands []string
+	for _, line := range strings.Split(strings.TrimSpace(string(text)), "\n")[1:] {
+		fields := strings.Fields(line)
+		commands = append(commands, fmt.Sprintf("%s on %s %s", fields[0], fields[1], fields[3]))
+	}
+	return strings.Join(commands, ", ")
+}
+
 func TestCompressionUnderQuotas(t *testing.T) {
 	isolated(t, []machine{{"laptop", 1, 1}, {"pc", 1, 2}, {"board", 1, 5}}, func(t *testing.T, c *cluster) {
 		inputs := c.writeInputs(t, 20, 3<<20)
 		c.withFilch(t, job{verb: "xz", inputs: inputs})
 		for _, tasks := range []int{2, 3, 6, 20} {
-			j := job{verb: "xz", inputs: inputs[:tasks]}
-			took, alone := c.withFilch(t, j), c.onFastestAlone(t, j)
-			t.Logf("xz of %d files: %.1f s, and %.1f s on the laptop alone; of that: filch %.2f, %s", tasks, took, alone, took/alone, c.withRivals(t, j, alone))
+			joblog := filepath.Join(c.dir, "joblog")
+			j := job{verb: "xz", inputs: inputs[:tasks], flags: []string{"--joblog", joblog}}
+			alone := c.onFastestAlone(t, j)
+			var ratios []float64
+			for range compressionRounds {
+				took := c.withFilch(t, j)
+				ratios = append(ratios, took/alone)
+				t.Logf("    %.1f s: %s", took, describePlacement(t, joblog))
+			}
+			slices.Sort(ratios)
+			t.Logf("xz of %d files: %.1f s on the laptop alone; of that: filch %.2f [%.2f..%.2f], %s",
+				tasks, alone, ratios[len(ratios)/2], ratios[0], ratios[len(ratios)-1], c.withRivals(t, j, alone))
 		}
 	})
 }
