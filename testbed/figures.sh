@@ -6,7 +6,8 @@
 # Each NAME selects one of the measurements below, and the default is all of them. A measurement runs only the cases that
 # the page quotes; the Makefile's targets run all cases. Its output goes to bin/figures/NAME.log. The script prints the
 # share of the CPU time that was in use in the second before each measurement, and the share that the hypervisor took
-# during it. Figures are comparable only if both are close to zero.
+# during it. Figures are comparable only if both are close to zero. A measurement fails if its test does, which includes
+# some that miss a goal; its log still has the figures.
 #
 # It needs root, Docker, and the Debian packages that .ci/run installs, as well as distcc, g++, libtbb-dev,
 # netcat-openbsd, python3-distributed, python3-pandas, python3-scipy, python3-sklearn, r-base-core, rsync, strace,
@@ -28,6 +29,7 @@ measure_peers() { make peers; }
 measure_wan() { FILCH_WAN=full FILCH_WAN_ROUNDS=3 system_test wan TestFarSitesAreWorthIt; }
 measure_graphs() { make graphs; }
 measure_racks() { FILCH_RACKS=3 system_test racks TestRealNodesStealNearFirst; }
+measure_crowd() { make crowd CROWD=100 ROWS=form,idle,power-cut; }
 measure_churn() { make churn LOSSES=3; }
 measure_unequal() { FILCH_UNEQUAL=1 system_test unequal .; }
 measure_distcc() { make distcc LUA="$LUA"; }
@@ -40,11 +42,6 @@ measure_reload() { go test ./node/home -run - -bench AMillionTasks; }
 measure_forks() {
 	go run ./testbed/forks
 	go run -C testbed/bench . -only fib -rounds 9
-}
-
-measure_crowd() {
-	make crowd CROWD=200 ROWS=form,idle
-	make crowd CROWD=100 ROWS=power-cut
 }
 
 measure_shares() {
@@ -80,6 +77,7 @@ measure_testbed() {
 # Simulations run in virtual time from fixed seeds, so the machine has no influence on their figures.
 measure_simulations() {
 	make fair decide scale
+	GOSSIP_SIM=1 go test -tags system,nightly ./gossip -count=1 -timeout 0 -v -run TestSimCost
 	go test -tags system,nightly ./node/nodetest -count=1 -v -run Outages -gateway-seeds 10
 	go test ./testbed/sim -count=1 -timeout 0 -v -full -run 'TestASlowMachine|TestALongJob|TestTasksThatMayRunTwice|TestHeavyTails'
 }
