@@ -102,7 +102,7 @@ cover: ## coverage of the tests, in bin/cover.html
 	$(GO) tool cover -html=bin/cover.out -o bin/cover.html
 	$(GO) tool cover -func=bin/cover.out | tail -n 1
 
-figures: ## every figure of docs/reference/benchmarks.md, in bin/figures; FIGURES selects some; LUA as for distcc (root, Docker, a quiet machine; two hours)
+figures: ## the measurements of docs/reference/benchmarks.md, in bin/figures; FIGURES selects some; LUA as for distcc (root, Docker, a quiet machine; two hours)
 	LUA="$(LUA)" testbed/figures.sh $(FIGURES)
 
 peers: ## stealing between two real nodes, on loopback and over a line of 10 ms (root)

@@ -3,15 +3,15 @@
 #
 #   testbed/figures.sh [NAME...]
 #
-# Each NAME selects one of the measurements below, and the default is all of them. A measurement runs only the cases that
-# the page quotes; the Makefile's targets run all cases. Its output goes to bin/figures/NAME.log. The script prints the
+# Each NAME selects one of the measurements below, and the default is all of them. A measurement leaves out long tests that
+# the page does not quote; the Makefile's targets run them. Its output goes to bin/figures/NAME.log. The script prints the
 # share of the CPU time that was in use in the second before each measurement, and the share that the hypervisor took
 # during it. Figures are comparable only if both are close to zero. A measurement fails if its test does, which includes
 # some that miss a goal; its log still has the figures.
 #
 # It needs root, Docker, and the Debian packages that .ci/run installs, as well as distcc, g++, libtbb-dev,
 # netcat-openbsd, python3-distributed, python3-pandas, python3-scipy, python3-sklearn, r-base-core, rsync, strace,
-# xz-utils and zstd. LUA names the directory with the C files of Lua's interpreter.
+# xz-utils and zstd. For distcc, LUA must name the directory with the C files from a source release of Lua.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit 1
 export CGO_ENABLED=0 FILCH=$PWD/bin/filch
@@ -32,7 +32,7 @@ measure_racks() { FILCH_RACKS=3 system_test racks TestRealNodesStealNearFirst; }
 measure_crowd() { make crowd CROWD=100 ROWS=form,idle,power-cut; }
 measure_churn() { make churn LOSSES=3; }
 measure_unequal() { FILCH_UNEQUAL=1 system_test unequal .; }
-measure_distcc() { make distcc LUA="$LUA"; }
+measure_distcc() { make distcc LUA="${LUA:?set it to the directory with the C files of Lua}"; }
 measure_wasm() { testbed/wasm.sh "$FILCH"; }
 measure_offload() { FILCH_OFFLOAD=rivals system_test gateway TestWithRealProcesses; }
 measure_polite() { go run ./testbed/polite -filch "$FILCH" -only speed,baseline; }
