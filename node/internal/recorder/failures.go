@@ -159,6 +159,9 @@ func (n *Config) describeFailedRun(ctx context.Context, k *runlist.Run, was *Fai
 	if was.View != nil && was.View.Failed > v.Failed { // the run has reconnected, which reset its counts
 		v.Failed, v.First = was.View.Failed, was.View.First
 	}
+	if was.View != nil { // a scheduler that is shutting down no longer reports the tasks that wait
+		v.Tasks = max(v.Tasks, was.View.Tasks)
+	}
 	return v
 }
 
