@@ -368,7 +368,8 @@ func TestResultsOfALostLaptopCanBeRescued(t *testing.T) {
 	h.finishOvernight(job)
 	h.decay(h.storedResult(2))
 	key, short := filepath.Join(t.TempDir(), "key"), job[strings.IndexByte(job, '/')+1:]
-	for node, warns := range map[string]bool{"n1": false, "laptop": true} {
+	for _, node := range []string{"laptop", "n1"} { // the laptop is first, while it still counts as alive
+		warns := node == "laptop"
 		_, errs, code := h.nodes[0].ask(t, "expel", "--key", key, node)
 		if code != 0 || strings.Contains(errs, "job n0/"+short+" has unfetched results of 2 tasks for laptop") != warns {
 			t.Errorf("expel %s: exit %d: %s", node, code, errs)

@@ -26,12 +26,13 @@ const (
 // warnOfUnfetchedResults prints a warning for each job with waiting results that one of the given nodes holds or has
 // submitted. The nodes are given by name or ID. It reports whether it has printed any.
 func warnOfUnfetchedResults(ctx context.Context, client *control.Client, expelled []string, errs io.Writer) (warned bool) {
-	ctx, cancel := context.WithTimeout(ctx, unfetchedQueryTimeout)
-	defer cancel()
+	// This call waits for a machine that has only just gone, which must not use up the time for listing the jobs.
 	status, err := client.Secret(ctx)
 	if err != nil {
 		return false // the rotation reports this error
 	}
+	ctx, cancel := context.WithTimeout(ctx, unfetchedQueryTimeout)
+	defer cancel()
 	sent, _ := client.Left(ctx) // without this list, only the members that answer are covered
 	jobs, answered := listJobsOfMembers(ctx, client, status.Members)
 	isExpelled := func(node string) bool {
