@@ -255,6 +255,8 @@ func (c *quicConn) AcceptStream() (network.MuxedStream, error) {
 	if err != nil {
 		return nil, streamError(err)
 	}
+	// With libp2p's configuration, the peer could otherwise open no new stream in place of this one.
+	s.ReleaseStreamCredit()
 	return quicStream{s}, nil
 }
 
