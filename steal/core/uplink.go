@@ -223,10 +223,10 @@ func (c *Core) maintainLink(u *uplink, beats bool) {
 		}
 	}
 	if !wanted && u.state == linkOpen && len(u.unackedHeartbeats) == 0 {
-		if end := u.lastUsedAt + LeaseTTL; c.now < end {
+		if end := u.ackedBeatSentAt + LeaseTTL - BeatEvery; c.now < end {
 			c.wakeAt(end)
 		} else {
-			u.closeUnused() // the grantor expires an unused channel at about this time, too
+			u.closeUnused() // the grantor is about to expire the channel, and would refuse the next offer
 		}
 		return
 	}
@@ -360,10 +360,19 @@ func mixHash(x uint64) uint64 {
 	return x ^ x>>31
 }
 
+// hasPausedHeartbeats reports whether an open channel has skipped a heartbeat because it was not in use.
+func (u *uplink) hasPausedHeartbeats() bool {
+	return u.state == linkOpen && len(u.unackedHeartbeats) == 0 && u.now-u.ackedBeatSentAt > idleHeartbeatInterval
+}
+
 // send sends a message to the grantor on the current connection. The message is dropped if the channel is closed.
 func (u *uplink) send(m Message) {
 	if u.state == linkClosed {
 		return
+	}
+	if _, isOffer := m.(Offer); isOffer && u.hasPausedHeartbeats() {
+		// The Ack must precede the grant. The old lease could otherwise end between the two, and take the tasks with it.
+		u.sendHeartbeat()
 	}
 	u.lastUsedAt = u.now
 	f := Frame{Inc: u.cfg.Incarnation, Session: u.session, Epoch: u.epoch, Msg: m}
