@@ -93,12 +93,13 @@ func newTestbedFaultCmds() (all []*cobra.Command) {
 func newTestbedRunCmd() *cobra.Command {
 	var e experiment.Experiment
 	c := &cobra.Command{
-		Use:   "run [flags] bag|search|gateway|-- command...",
+		Use:   "run [flags] bag|search|sort|gateway|-- command...",
 		Short: "Measure a workload on a running testbed, with and without topology",
 		Long: `Run a workload on the node r1n1 of a running testbed, and compare three setups: "topology", in which the
 nodes know their racks and zones; "flat", in which they all claim to be in one rack while the links stay as they
-are; and "single", in which r1n1 is alone. Each trial gets a new cluster in the testbed's containers. Your own
-cluster is stopped meanwhile, and returns afterwards with all faults healed.
+are; and "single", in which r1n1 is alone. The workload "sort" also runs as "unlabelled", in which the nodes judge
+distances by their round trips. Each trial gets a new cluster in the testbed's containers. Your own cluster is
+stopped meanwhile, and returns afterwards with all faults healed.
 
 ` + experiment.DescribeWorkloads() + `
 To measure your own command line, put it after "--". The exit code is not 0 if it fails, or if a task does not have
@@ -112,13 +113,16 @@ exactly one outcome.`,
 			} else if len(args) == 1 {
 				e.Workload = args[0]
 			}
+			if !c.Flags().Changed("setups") {
+				e.Setups = experiment.DefaultSetups(e.Workload)
+			}
 			return e.Check()
 		},
 	}
 	f := c.Flags()
 	f.SortFlags = false
 	f.IntVar(&e.Rounds, "rounds", 3, "repeat each setup `N` times, except for \"single\"")
-	f.StringSliceVar(&e.Setups, "setups", experiment.Setups(), "compare only these `SETUPS`")
+	f.StringSliceVar(&e.Setups, "setups", experiment.DefaultSetups(""), "compare these `SETUPS`, which may include \"unlabelled\"")
 	f.StringArrayVar(&e.Events, "at", nil,
 		"apply a fault at `TIME:ACTION:TARGET`, such as 2s:cut:r3; the action is kill, pause, cut or heal; may be repeated")
 	f.StringVar(&e.Out, "out", "filch-results", "save the CSV file, the traces and the output in a new directory in `DIR`")

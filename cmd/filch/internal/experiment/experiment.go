@@ -30,13 +30,22 @@ import (
 
 // The setups that an experiment compares.
 const (
-	setupTopology = "topology" // the nodes have the labels of their racks and zones
-	setupFlat     = "flat"     // all nodes have the labels of one rack
-	setupSingle   = "single"   // only the first node runs
+	setupTopology   = "topology"   // the nodes have the labels of their racks and zones
+	setupFlat       = "flat"       // all nodes have the labels of one rack
+	setupSingle     = "single"     // only the first node runs
+	setupUnlabelled = "unlabelled" // the nodes have no such labels, and judge distances by their round trips
 )
 
 // Setups returns the names of all setups.
-func Setups() []string { return []string{setupTopology, setupFlat, setupSingle} }
+func Setups() []string { return []string{setupTopology, setupFlat, setupSingle, setupUnlabelled} }
+
+// DefaultSetups returns the setups that an experiment with a workload compares, unless the user selects others.
+func DefaultSetups(workload string) []string {
+	if workload == sortWorkload {
+		return Setups()
+	}
+	return []string{setupTopology, setupFlat, setupSingle}
+}
 
 // An Experiment holds the arguments of "filch testbed run".
 type Experiment struct {
@@ -59,12 +68,12 @@ func (e *Experiment) Check() error {
 	isUnknown := func(setup string) bool { return !slices.Contains(Setups(), setup) }
 	switch {
 	case !isBuiltIn && len(e.Command) == 0:
-		return errors.New(`testbed run: give one of the workloads bag, search and gateway, or "--" and a command line`)
+		return errors.New(`testbed run: give one of the workloads bag, search, sort and gateway, or "--" and a command line`)
 	case e.Rounds < 1:
 		return fmt.Errorf("--rounds %d: give at least 1", e.Rounds)
 	case len(e.Setups) == 0 || slices.ContainsFunc(e.Setups, isUnknown):
 		return fmt.Errorf("--setups %s: give some of %s", strings.Join(e.Setups, ","), strings.Join(Setups(), ","))
-	case len(e.Events) > 0 && !slices.Contains(e.Setups, setupTopology) && !slices.Contains(e.Setups, setupFlat):
+	case len(e.Events) > 0 && !slices.ContainsFunc(e.Setups, func(setup string) bool { return setup != setupSingle }):
 		return errors.New(`--at: the setup "single" runs without faults, so add topology or flat to --setups`)
 	}
 	return nil

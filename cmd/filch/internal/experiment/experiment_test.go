@@ -138,3 +138,26 @@ func FuzzSchedule(f *testing.F) {
 		}
 	})
 }
+
+// TestOnlyASortedResultCountsAsRight sorts the workload's input, and then damages the result.
+func TestOnlyASortedResultCountsAsRight(t *testing.T) {
+	var sortAll func([]byte) []byte
+	sortAll = func(records []byte) []byte {
+		if len(records) == sortRecordSize {
+			return records
+		}
+		return mergeRecords(sortAll(records[:len(records)/2]), sortAll(records[len(records)/2:]))
+	}
+	input := shuffledRecords()
+	sorted := sortAll(input)
+	if o := judgeSorted(sorted); o.Wrong != 0 || o.Tasks != sortRecords {
+		t.Errorf("the sorted records: %+v", o)
+	}
+	for name, records := range map[string][]byte{
+		"unsorted": input, "too few": sorted[:len(sorted)-sortRecordSize], "too many": append(sorted, input[:sortRecordSize]...),
+	} {
+		if judgeSorted(records).Wrong == 0 {
+			t.Errorf("%s records count as right", name)
+		}
+	}
+}

@@ -156,7 +156,10 @@ func (t trial) runNode(ctx context.Context, plan *compose.Plan, name string, pro
 	if t.ID != "" { // nothing in a trial's cluster is worth waiting for
 		c.Env = append(c.Env, "FILCH_DATA_DIR="+filepath.Join(trialsDir, t.ID, "data"), "FILCH_DRAIN_TIMEOUT=100ms")
 	}
-	if t.Setup == setupFlat {
+	switch t.Setup {
+	case setupUnlabelled:
+		c.Env = append(c.Env, "FILCH_LABEL=host="+name)
+	case setupFlat:
 		c.Env = append(c.Env, "FILCH_LABEL=host="+name+",rack=flat,zone=flat")
 	}
 	return c.Run()
