@@ -35,6 +35,8 @@ type Config struct {
 	Slice time.Duration
 	// Log receives messages about substitute workers and internal errors; nil discards them.
 	Log *slog.Logger
+	// NoSubstitutes keeps the engine from adding workers when tasks block outside Ctx.Block.
+	NoSubstitutes bool
 
 	// Idle, if set, is called whenever the number of sleeping workers (Engine.Idle) changes. Calls are serialised by
 	// the engine's lock, so the last call always carries the current number. The hook must not block, and must not call
@@ -108,6 +110,9 @@ func New(c Config) (*Engine, error) {
 	}
 	if c.load == nil {
 		c.load = processLoad
+	}
+	if c.NoSubstitutes {
+		c.load = unknownLoad
 	}
 	if c.cpu == nil {
 		c.cpu = currentCPU

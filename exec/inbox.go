@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 )
 
 // inboxPlace is the index of the bit that stands for a job's inbox in the bitmap that shows where the job has work
@@ -50,8 +51,11 @@ type inbox struct {
 	closed            bool            // submissions from outside the job are refused
 	cancelled         bool            // the job was cancelled
 	stalled           bool            // no piece is handed out while another task is reserving several cores
-	preferPiece       bool            // the next worker takes a piece, even if stacks are ready to resume
-	jobFinished       bool            // the job has finished; see checkDone
+	// hasReadyParent asks a running stack to yield to a stack whose child has ended outside the engine. Another process
+	// may be waiting for that parent, and a recursion could otherwise keep the worker for minutes.
+	hasReadyParent atomic.Bool
+	preferPiece    bool // the next worker takes a piece, even if stacks are ready to resume
+	jobFinished    bool // the job has finished; see checkDone
 }
 
 func (in *inbox) init(limit int) { in.maxQueued = int64(limit) }

@@ -396,6 +396,7 @@ func TestSpawnsThatQuickenReadTheClockLess(t *testing.T) {
 	e := &Engine{startTime: time.Now()}
 	w := &worker{turn: fair.Turn{Job: new(fair.Job)}, turnDeadline: math.MaxInt64}
 	c := &Ctx{e: e, w: w, fuelPerRefill: initialFuel}
+	c.job.Store(new(Job))
 	for range 10 {
 		c.lastClock = e.now() - int64(time.Second)
 		c.refuelAndYield()

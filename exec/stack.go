@@ -233,6 +233,17 @@ func (c *Ctx) Block(fn func()) {
 	fn()
 }
 
+// PreferUnstarted lets one unstarted task of the job go ahead of the tasks that wait to resume, the next time that a
+// worker looks for work. Tasks that begin with a wait can call it after Block, so that their waits overlap other tasks'
+// work even while all workers are busy.
+func (c *Ctx) PreferUnstarted() {
+	c.ensureEnlisted()
+	in := &c.job.Load().inbox
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	in.preferPiece = true
+}
+
 // ctxKey is the key of a Ctx in a context.
 type ctxKey struct{}
 

@@ -184,9 +184,15 @@ func (c *Ctx) refuelAndYield() {
 	}
 	c.dq.Fuel = c.fuelPerRefill
 	c.lastClock, c.lastYieldPoint = now, now
-	if c.turnIsOver() {
+	if c.turnIsOver() || c.shouldYieldToParent() {
 		c.suspendReady()
 	}
+}
+
+// shouldYieldToParent reports whether the stack must give its worker to a stack whose child has ended outside the engine.
+func (c *Ctx) shouldYieldToParent() bool {
+	flag := &c.job.Load().inbox.hasReadyParent
+	return flag.Load() && c.reservation == nil && flag.Swap(false)
 }
 
 // suspendReady queues the stack as ready, gives up its worker, and waits until a worker of the job resumes it.

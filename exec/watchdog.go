@@ -208,4 +208,6 @@ func (e *Engine) hasStrandedWork() bool {
 // processLoad returns the total user and system CPU time of this process, and the number of running or runnable
 // goroutines other than the caller. It is implemented only on Unix. On other systems ok is false, and the engine adds
 // no substitutes.
-var processLoad = func() (cpu time.Duration, runnable int, ok bool) { return 0, 0, false }
+var processLoad = unknownLoad
+
+func unknownLoad() (cpu time.Duration, runnable int, ok bool) { return 0, 0, false }
