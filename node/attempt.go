@@ -40,6 +40,11 @@ type attempt struct {
 	// Only the function's own goroutine uses these fields.
 	freeChildren  spawnedChild // finished child calls with reusable memory, linked by nextFree
 	childrenInUse uint32       // the number of child calls with memory that cannot be reused yet
+	isBlocked     bool         // the function is inside Blocking, and counts as a waiting task
+
+	// These fields are used only in an attempt that the engine started (subtrees.go).
+	isAdvancing        atomic.Bool  // the attempt is in Node.subtrees
+	descendantsInTable atomic.Int32 // the unfinished descendants in the job table
 }
 
 type ownContext struct {
@@ -295,8 +300,23 @@ func Hungry(ctx context.Context) bool {
 // something outside the program, such as a network response. fn must not use ctx to make calls through a node. Outside
 // a task, Blocking simply runs fn.
 func Blocking(ctx context.Context, fn func()) {
+	a := attemptOf(ctx)
+	switch {
+	case a == nil || !a.onOwnGoroutine() || a.isBlocked:
+		fn()
+	case a.engineTask != nil && a.childCount == 0:
+		a.isBlocked = true
+		defer func() { a.isBlocked = false }()
+		a.node.work.slack.WaitAsTask(a.stack, fn)
+	default:
+		a.node.work.slack.Wait(a.stack, fn)
+	}
+}
+
+// transferring is like Blocking for a function that sends or receives a call's data.
+func transferring(ctx context.Context, fn func()) {
 	if a := attemptOf(ctx); a != nil && a.onOwnGoroutine() {
-		a.stack.Block(fn)
+		a.node.work.slack.Transfer(a.stack, fn)
 		return
 	}
 	fn()

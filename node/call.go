@@ -407,7 +407,7 @@ func (u *liveCall[A, R]) Run(ctx context.Context, t *function.Task) error {
 	if u.fetchArg != nil {
 		var v any
 		var err error
-		if Blocking(at, func() { v, err = u.fetchArg(ctx) }); err != nil {
+		if transferring(at, func() { v, err = u.fetchArg(ctx) }); err != nil {
 			return err
 		}
 		a, _ = v.(A)

@@ -123,12 +123,13 @@ type Config struct {
 	// Logger receives the node's log messages, of which a healthy node writes few. If it is nil, they are discarded.
 	Logger *slog.Logger
 
-	inMemory func(peer.ID) inmemory.Network // replaces the real network; set by package nodetest
-	shares   []task.Share                   // parsed from Shares
-	supplies []task.Supply                  // parsed from Has, without cores and memory
-	users    *command.Users                 // parsed from RunAs
-	groups   []control.Group                // parsed from Groups
-	memory   int64                          // bytes for tasks, parsed from Has; 0 means all of the machine's memory
+	inMemory        func(peer.ID) inmemory.Network // replaces the real network; set by package nodetest
+	sleepHoldsCores bool                           // see inmemory.SleepHoldsCores
+	shares          []task.Share                   // parsed from Shares
+	supplies        []task.Supply                  // parsed from Has, without cores and memory
+	users           *command.Users                 // parsed from RunAs
+	groups          []control.Group                // parsed from Groups
+	memory          int64                          // bytes for tasks, parsed from Has; 0 means all of the machine's memory
 }
 
 // DefaultDrainTimeout is the default for Config.DrainTimeout.

@@ -387,7 +387,7 @@ func (d *definition[A, R]) handleCall(ctx context.Context, by *codecs[A, R], bod
 		return nil, err
 	}
 	if files := refsIn(d.resultFiles, v); len(files) > 0 {
-		Blocking(at, func() { err = at.node.files.deliverToHome(at, t, files) })
+		transferring(at, func() { err = at.node.files.deliverToHome(at, t, files) })
 	}
 	return b, err
 }

@@ -246,7 +246,13 @@ func (f *Future[R]) isCancelledWith(ctx context.Context) bool {
 
 // waitLendingCore waits for the call and lends the core to other work in the meantime.
 func (f *Future[R]) waitLendingCore(ctx context.Context, c *exec.Ctx) (err error) {
-	c.Block(func() { err = f.waitDone(ctx) })
+	wait := func() { err = f.waitDone(ctx) }
+	if a := attemptOf(ctx); a != nil && f.child == nil {
+		defer a.beginTableCall()()
+		a.node.work.slack.Wait(c, wait)
+	} else {
+		c.Block(wait)
+	}
 	return err
 }
 

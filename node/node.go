@@ -53,6 +53,7 @@ type Node struct {
 	callCache    sync.Map
 	descendants  descendantCache
 	exporter     childExporter
+	subtrees     subtreeList
 	resizedCores atomic.Int64 // the number of cores set by Resize; 0 if it was never called
 
 	joined       joinState

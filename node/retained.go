@@ -129,7 +129,7 @@ func (d *definition[A, R]) loadArgument(ctx context.Context, n *Node, by *codecs
 		}
 		args, err = r.Encode()
 	default:
-		Blocking(ctx, func() { args, err = fetchInput(ctx, x, e.ArgRef, d.wireName) })
+		transferring(ctx, func() { args, err = fetchInput(ctx, x, e.ArgRef, d.wireName) })
 	}
 	if err == nil {
 		a, err = decodeFromPeer(n, d.fullName(), by.args, args)
@@ -164,7 +164,7 @@ func fillHoles(ctx context.Context, n *Node, argument reflect.Value, encoded str
 		parts[i], shared = r.Value, append(shared, h.Location.Key)
 	}
 	if len(remote) > 0 {
-		Blocking(ctx, func() {
+		transferring(ctx, func() {
 			err = retained.TransferAll(ctx, len(remote), func(ctx context.Context, k int) error {
 				h := &holes[remote[k]]
 				b, err := fetchInput(ctx, x, h.Location, "")

@@ -3,8 +3,10 @@
 package node
 
 import (
+	"context"
 	"fmt"
 	"math"
+	"slices"
 	"testing"
 
 	"github.com/filchsched/filch/node/control"
@@ -41,4 +43,20 @@ func TestAJobShowsTheCoresThatItsCommandsHold(t *testing.T) {
 			}
 		})
 	}
+}
+
+// submitSleeping submits commands that sleep until the job is cancelled, which happens when the test ends.
+func submitSleeping(t *testing.T, n *Node, demands Common, tasks int) *Job {
+	t.Helper()
+	commands := slices.Repeat([]Command{{Argv: []string{"sleep", "600"}}}, tasks)
+	j, err := n.SubmitCommands(t.Context(), CommandJob{Common: demands, Anywhere: true, Umask: -1, Commands: commands})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if _, err := j.Cancel(context.Background()); err != nil {
+			t.Error(err)
+		}
+	})
+	return j
 }

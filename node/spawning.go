@@ -11,8 +11,9 @@ import (
 const spawnUseSampleInterval = 250 * time.Millisecond
 
 // reportSpawnWorkerUse tells the scheduler how many workers each job uses while calls spawn children on this node, so that
-// the job is charged for them. It samples the engine, which adds nothing to a call, and it sleeps while nothing runs.
-func (w *work) reportSpawnWorkerUse(ctx context.Context) error {
+// the job is charged for them, and which of these calls are advancing.
+// It samples the engine, which adds nothing to a call, and it sleeps while nothing runs.
+func (w *work) reportSpawnWorkerUse(ctx context.Context, subtrees *subtreeList) error {
 	pause := time.NewTimer(spawnUseSampleInterval)
 	defer pause.Stop()
 	reported := false
@@ -34,6 +35,12 @@ func (w *work) reportSpawnWorkerUse(ctx context.Context) error {
 		if (len(uses) > 0 || reported) && w.driver.Tell(core.Spawning{Jobs: uses}) != nil {
 			return nil // the driver has stopped
 		}
+		if len(uses) > 0 {
+			w.load.Stir() // children in the deques are surplus, although no task has started or ended
+		}
 		reported = len(uses) > 0
+		if pieces := subtrees.takeAdvancing(); len(pieces) > 0 && w.driver.Tell(core.Advancing{Pieces: pieces}) != nil {
+			return nil
+		}
 	}
 }

@@ -189,6 +189,7 @@ func init() {
 	inmemory.Use = func(config any, open func(peer.ID) inmemory.Network) {
 		config.(*Config).inMemory = open
 	}
+	inmemory.SleepHoldsCores = func(config any) { config.(*Config).sleepHoldsCores = true }
 }
 
 // memoryWire adapts an in-memory network to the wire interface.

@@ -33,6 +33,7 @@ import (
 	"github.com/filchsched/filch/node/internal/liveoutput"
 	"github.com/filchsched/filch/node/internal/recorder"
 	"github.com/filchsched/filch/node/internal/runlist"
+	"github.com/filchsched/filch/node/internal/slack"
 	"github.com/filchsched/filch/node/internal/speedfile"
 	"github.com/filchsched/filch/node/internal/transfer"
 	"github.com/filchsched/filch/node/journal"
@@ -53,7 +54,7 @@ type work struct {
 	runs           runlist.List
 	load           *loadReporter
 	recorder       *recorder.Recorder
-	slack          unusedCoreReporter
+	slack          *slack.Reporter
 	decider        *decider
 	files          *jobfiles.Files
 	cordoned       atomic.Bool
@@ -107,7 +108,13 @@ func (n *Node) newWork() (*work, error) {
 	w.table.Remember = n.config.Remember
 	w.table.NameOf = func(p core.PeerID) string { return memberName(n, p) }
 	w.table.Wanted = func() { n.exporter.notifyDemand(w.tally.BusyCores() > 0) }
-	w.slack.init(n.cores)
+	var tally atomic.Pointer[recorder.Tally] // the engine reports idle workers before the tally exists
+	w.slack = slack.NewReporter(n.cores, func() int {
+		if t := tally.Load(); t != nil {
+			return t.FunctionCores()
+		}
+		return 0
+	})
 	w.decider = newDecider(n)
 	w.transfers = w.newTransfers(n)
 	n.files.enableSharing(n, w.transfers, w.table)
@@ -138,7 +145,7 @@ func (n *Node) newWork() (*work, error) {
 	kinds := map[task.Kind]steal.Executor{task.KindProc: w.commands}
 	if n.hasFunctions() {
 		var err error
-		if w.engine, err = exec.New(exec.Config{Workers: n.cores(), Log: n.log, Idle: w.slack.setIdle}); err != nil {
+		if w.engine, err = exec.New(exec.Config{Workers: n.cores(), Log: n.log, Idle: w.slack.SetIdle, NoSubstitutes: n.config.sleepHoldsCores}); err != nil {
 			return nil, fmt.Errorf("tasks: %w", err)
 		}
 		w.engine.WeighTenant(function.Tenant, n.config.peersWeight())
@@ -149,7 +156,7 @@ func (n *Node) newWork() (*work, error) {
 	}
 	w.tally = recorder.NewTally(self, home.Owners{Table: w.table, Executor: steal.ByKind(kinds)}, w.notifyActivity)
 	w.tally.NodeCores, w.tally.Runs, w.tally.OwnJob = n.cores, &w.runs, w.table.Job
-	w.slack.tally.Store(w.tally)
+	tally.Store(w.tally)
 	w.recorder = w.newRecorder(n)
 	if err := w.openReplicas(n, self); err != nil {
 		w.close()
@@ -241,8 +248,12 @@ func (w *work) startGoroutines(n *Node, begin func(string, func(context.Context)
 	}
 	if w.engine != nil {
 		begin("children for peers", func(ctx context.Context) error { return n.exporter.run(ctx, n) })
-		begin("cores of children", w.reportSpawnWorkerUse)
-		begin("idle cores", func(ctx context.Context) error { return w.slack.run(ctx, w) })
+		begin("ages of children", func(ctx context.Context) error { return n.exporter.runClock(ctx, n) })
+		begin("cores of children", func(ctx context.Context) error { return w.reportSpawnWorkerUse(ctx, &n.subtrees) })
+		begin("idle cores", func(ctx context.Context) error {
+			w.slack.Run(ctx, w.driver.Tell)
+			return nil
+		})
 		begin("calls that no node can run", n.failStrandedCallsLoop)
 	}
 	if hashes := n.functionHashes(); len(hashes) > 0 {

@@ -417,6 +417,9 @@ func (c *controlChannel) readFrames(r *bufio.Reader) error {
 			if uploaded := c.driver.config.Uploaded; uploaded != nil && rec.Arrived.Bytes > 0 {
 				uploaded(c.peer, rec.Arrived.Bytes, rec.Arrived.Took)
 			}
+			if rec.Arrived.Bytes > 0 {
+				batch = append(batch, mail{event: core.Uploaded{Peer: c.peer, Bytes: rec.Arrived.Bytes, Took: rec.Arrived.Took}})
+			}
 			if complete {
 				batch = append(batch, mail{event: core.Received{From: c.peer, Up: !c.toGrantor && f.Epoch != 0, Frame: f}, streamQuota: used, quotaBytes: bytes})
 				bytes = 0

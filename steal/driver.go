@@ -256,6 +256,19 @@ func (d *Driver) ExtendBy(job core.JobID, more func() uint64) error {
 	return nil
 }
 
+// ExtendByChildren is like ExtendBy for a job of children from the engine's deques.
+func (d *Driver) ExtendByChildren(job core.JobID, more func() []core.ExportedChild) error {
+	extend := func(l *loop) {
+		if children := more(); len(children) > 0 {
+			l.step(core.Exported{Job: job, Children: children})
+		}
+	}
+	if !d.mailbox.put(mail{callback: extend}) {
+		return ErrEnded
+	}
+	return nil
+}
+
 // Ask calls f between two steps, so that f can read the core's state with methods such as Explain and Stats. f must not
 // retain c.
 func (d *Driver) Ask(ctx context.Context, f func(c *core.Core)) error {

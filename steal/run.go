@@ -40,7 +40,7 @@ func (l *loop) startRun(e core.Run) {
 		return
 	}
 	l.waitingRuns = append(l.waitingRuns, w)
-	if e.Terms.Kind == task.KindFunc && e.Terms.InBytes > maxInlineBodyBytes {
+	if e.Terms.Kind == task.KindFunc && !e.Terms.Child && e.Terms.InBytes > maxInlineBodyBytes {
 		w.lendsCores = true
 		l.deferredEvents = append(l.deferredEvents, core.Idle{Piece: e.Piece, On: true})
 	}

@@ -96,11 +96,12 @@ var (
 	WaitedForFiles = define("waited_for_files", "the command was stopped, because it was waiting for files while another node was idle")
 )
 
-// These are the states that a holder reports about a running command. A command that is Stalled has done little else
+// These are the states that a holder reports about a running task. A command that is Stalled has done little else
 // than wait for files, and may be restarted.
 var (
 	WaitsForFiles = define("waits_for_files", "the command is waiting for files")
 	Stalled       = define("stalled", "the command has been waiting for files since it started")
+	Advancing     = define("advancing", "the call's children are making progress")
 )
 
 // These are the reasons why an offer brings no tasks.

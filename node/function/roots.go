@@ -124,6 +124,7 @@ func (x *Executor) Measure() (uses []core.WorkerUse) {
 		if k := slices.IndexFunc(uses, func(u core.WorkerUse) bool { return u.Root == use.Root }); k >= 0 {
 			u := &uses[k]
 			u.Cores, u.Spawns, u.Waiting = u.Cores+use.Cores, u.Spawns || use.Spawns, u.Waiting || use.Waiting
+			u.Queued += use.Queued
 		} else {
 			uses = append(uses, use)
 		}
@@ -146,6 +147,7 @@ func (j *rootEngineJob) measureWorkerUse(now time.Time) core.WorkerUse {
 		use.Waiting = true
 		return false
 	})
+	use.Queued = j.job.QueuedChildren()
 	j.spawnsChildren = j.spawnsChildren || use.Waiting || use.Cores > task.Count(j.peakPieces*j.settings.cores)+task.One/2
 	use.Spawns, j.measuredAt, j.lastServiceTime, j.peakPieces = j.spawnsChildren, now, served, j.runningPieces
 	return use

@@ -284,10 +284,41 @@ func (c *Calls) enqueue(ctx context.Context, p pendingCall) (Place, error) {
 	c.mu.Unlock()
 	if first {
 		c.table.notifyLoad()
-		// If the driver has stopped, the table's owner notices and ends all calls.
-		_ = c.table.driver.ExtendBy(c.ID, c.takeNewCallCountFunc)
+		c.announce()
 	}
 	return Place{c, at}, nil
+}
+
+// A childDriver is a Driver that takes the sizes and ages of children into account.
+type childDriver interface {
+	ExtendByChildren(job core.JobID, more func() []core.ExportedChild) error
+}
+
+var _ childDriver = (*steal.Driver)(nil)
+
+// announce tells the driver that calls were added. If the driver has stopped, the table's owner notices and ends all calls.
+func (c *Calls) announce() {
+	if driver, ok := c.table.driver.(childDriver); ok && c.terms.Child {
+		_ = driver.ExtendByChildren(c.ID, c.takeNewChildren)
+		return
+	}
+	_ = c.table.driver.ExtendBy(c.ID, c.takeNewCallCountFunc)
+}
+
+// takeNewChildren is like takeNewCallCount, but describes each call.
+func (c *Calls) takeNewChildren() []core.ExportedChild {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	children := make([]core.ExportedChild, c.nextIndex-c.numAnnounced)
+	for k := range children {
+		if p := c.lookup(c.numAnnounced + uint64(k)); p != nil {
+			if child, ok := p.live.(*liveChild); ok {
+				children[k] = child.description
+			}
+		}
+	}
+	c.numAnnounced, c.announceQueued = c.nextIndex, false
+	return children
 }
 
 // takeNewCallCount returns the number of calls that were added since the driver last asked, and marks them as announced.

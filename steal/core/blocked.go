@@ -13,8 +13,9 @@ import "github.com/filchsched/filch/exec/task"
 // number of blocked runs falls again.
 
 // maxBlockedRunsPerCore limits how many tasks may start in place of functions that are blocked. It bounds the extra
-// cores that started tasks hold, as a multiple of the machine's cores.
-const maxBlockedRunsPerCore = 16
+// cores that started tasks hold, as a multiple of the machine's cores. It only protects the node's memory; the driver
+// decides how fast blocked functions are replaced.
+const maxBlockedRunsPerCore = 1024
 
 // setBlockedCores records how many cores are idle because the functions that hold them are blocked.
 func (c *machine) setBlockedCores(cores int) {

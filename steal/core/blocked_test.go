@@ -73,8 +73,8 @@ func TestOnlyFunctionsLeaveSlack(t *testing.T) {
 func TestOnlyChildrenStartBeyondTheBound(t *testing.T) {
 	w := newConcert(t, map[PeerID]int{"home": 1})
 	home := w.nodes["home"]
-	w.submit("home", 1000, Terms{Estimate: time.Second})
-	for range 5 * maxBlockedRunsPerCore {
+	w.submit("home", 2*maxBlockedRunsPerCore, Terms{Estimate: time.Second})
+	for range 10 + maxBlockedRunsPerCore {
 		w.step("home", Slack{len(w.runs["home"])}) // all of them wait
 	}
 	if n := len(w.runs["home"]); n != 1+maxBlockedRunsPerCore {
@@ -129,8 +129,8 @@ func TestHeldChildrenStartBeyondTheBound(t *testing.T) {
 	}
 	thief := w.nodes["thief"]
 	w.done("thief", time.Second)
-	w.step("thief", Submit{Ref: 1, Terms: Terms{Name: "f", Kind: task.KindFunc, Estimate: time.Second, Where: Where{Local: true}}, N: 1000})
-	for range 5 * maxBlockedRunsPerCore {
+	w.step("thief", Submit{Ref: 1, Terms: Terms{Name: "f", Kind: task.KindFunc, Estimate: time.Second, Where: Where{Local: true}}, N: 2 * maxBlockedRunsPerCore})
+	for range 10 + maxBlockedRunsPerCore {
 		w.step("thief", Slack{len(w.runs["thief"])})
 	}
 	if !thief.tooManyBlockedRuns() {

@@ -55,18 +55,24 @@ func (c *Core) handleWaitingForFiles(ev WaitingForFiles) {
 	if ev.Stalled {
 		why = cause.Stalled
 	}
+	c.reportRunningState(ev.Piece, why)
+}
+
+// reportRunningState tells the grantor of a running piece what the piece is doing.
+func (c *Core) reportRunningState(p Piece, why cause.Cause) {
 	for _, u := range c.activeUplinks {
-		h := u.findJob(ev.Piece.Job)
+		h := u.findJob(p.Job)
 		if h == nil || u.state != linkOpen {
 			continue
 		}
-		if k := h.searchSlot(ev.Piece.Lo); k < len(h.slots) && h.pieceOf(&h.slots[k]) == ev.Piece && h.slots[k].state == ClaimRunning {
-			u.queueEnd(End{Piece: ev.Piece, Kind: EndStarted, Refused: why, Warrant: h.slots[k].warrant})
+		if k := h.searchSlot(p.Lo); k < len(h.slots) && h.pieceOf(&h.slots[k]) == p && h.slots[k].state == ClaimRunning {
+			u.queueEnd(End{Piece: p, Kind: EndStarted, Refused: why, Warrant: h.slots[k].warrant})
 		}
 	}
 }
 
-// handleWaitReport handles a holder's report that a command is waiting for files. A middle passes it on.
+// handleWaitReport handles a holder's report that a command is waiting for files, or that a call is advancing. A middle
+// passes it on.
 func (c *Core) handleWaitReport(d *downlink, e *End) {
 	j := c.jobs[e.Job]
 	if j == nil {
@@ -74,6 +80,10 @@ func (c *Core) handleWaitReport(d *downlink, e *End) {
 			u.queueEnd(End{Piece: h.pieceOf(q), Kind: EndStarted, Refused: e.Refused, Warrant: q.warrant})
 			return true
 		})
+		return
+	}
+	if e.Refused.Is(cause.Advancing) {
+		c.recordAdvance(j, d, e.Piece)
 		return
 	}
 	if e.Len() != 1 || !d.holdsPiece(e.Piece) {

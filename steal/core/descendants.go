@@ -37,6 +37,7 @@ type WorkerUse struct {
 	Root    JobID
 	Cores   task.Amount // the average number of workers that the job's calls and their spawned tasks held
 	Spawns  bool        // the job's calls have spawned tasks on this node, or were spawned themselves
+	Queued  int         // about how many of the spawned tasks wait in the engine's deques
 	Waiting bool        // tasks that the job has spawned wait in the engine's deques
 }
 
@@ -62,11 +63,12 @@ type descendantTracker struct {
 // indirectly.
 type descendantUsage struct {
 	root                JobID
-	runsLocally         bool        // the engine's last report of its workers (Spawning) lists the job
-	spawnsChildren      bool        // the job's calls have spawned tasks on this node, or were spawned themselves
-	hasWaitingChildren  bool        // tasks that the job has spawned wait in the engine's deques
-	workerCores         task.Amount // the average number of workers that the job's calls and their spawned tasks held
-	coresBeyondOwnCalls task.Amount // workerCores, less the cores of the job's own started calls
+	runsLocally         bool          // the engine's last report of its workers (Spawning) lists the job
+	spawnsChildren      bool          // the job's calls have spawned tasks on this node, or were spawned themselves
+	hasWaitingChildren  bool          // tasks that the job has spawned wait in the engine's deques
+	workerCores         task.Amount   // the average number of workers that the job's calls and their spawned tasks held
+	coresBeyondOwnCalls task.Amount   // workerCores, less the cores of the job's own started calls
+	computedFor         time.Duration // for how long the job has held workers
 	holderReports       map[PeerID]coresReport
 	reclaim             reclaimState
 }
@@ -102,7 +104,8 @@ func (f *descendantUsage) totalExtraCores() task.Amount {
 // handleSpawning records how the engine's workers are divided among jobs and the tasks that they have spawned.
 func (fs *descendantTracker) handleSpawning(ev Spawning) {
 	c := fs.core
-	fs.engineReportedAt = c.now
+	period := min(c.now-fs.engineReportedAt, BeatEvery)
+	fs.engineReportedAt, c.children.inDeques = c.now, 0
 	for _, f := range fs.list {
 		f.runsLocally, f.spawnsChildren, f.hasWaitingChildren, f.workerCores, f.coresBeyondOwnCalls = false, false, false, 0, 0
 	}
@@ -110,6 +113,13 @@ func (fs *descendantTracker) handleSpawning(ev Spawning) {
 		f := fs.ensureUsage(use.Root)
 		f.runsLocally, f.spawnsChildren, f.hasWaitingChildren, f.workerCores = true, use.Spawns, use.Waiting, use.Cores
 		f.coresBeyondOwnCalls = use.Cores - c.coresOfJob(use.Root)
+		if use.Cores > 0 {
+			f.computedFor += period
+		}
+		c.children.inDeques += use.Queued
+		if use.Waiting {
+			c.children.expectMore(c.now)
+		}
 	}
 	c.recheckEntitlement()
 	fs.pruneAndCharge()

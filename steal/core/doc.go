@@ -141,6 +141,7 @@
 //   - A claim that an outcome has overtaken on the data stream does not revive its attempt (hasCountedFailure in
 //     homeclaims.go). Without this, the simulator found a failure that was counted twice.
 //   - A grantor that finds more than a third of its holders silent waits for one more lease period.
+//   - A holder that has paused its heartbeats on an unused channel sends one before its next offer.
 //   - A late step postpones the deadlines that the node keeps as a grantor.
 //
 // It differs from the model in three ways:
@@ -164,9 +165,16 @@
 // prefetched, provided that some peer has a lot of work. The thief first asks for one task per free core, and the
 // request doubles as tasks finish. The victim grants at most half of its surplus, measured in estimated time,
 // least-served job first. After three failed tries, the thief stops asking and leaves a standing offer at a few fixed
-// peers, its lifelines. The first grant consumes the offer. (Lifelines: Saraswat et al., PPoPP 2011. Stealing half:
-// Hendler and Shavit, PODC 2002.) When a peer asks for tasks that came from it, they are handed back; tasks are never
+// peers at each distance, its lifelines. The first grant consumes the offer. (Lifelines: Saraswat et al., PPoPP 2011.
+// Stealing half: Hendler and Shavit, PODC 2002.)
+// When a peer asks for tasks that came from it, they are handed back; tasks are never
 // granted up their own chain of leases.
+//
+// In a recursion, work appears and disappears faster than gossip spreads. A thief that has recently seen a child therefore
+// turns to its lifelines at once, nearest first (lifelines.go). The victim takes its shallowest child out of the engine's
+// deques (children.go). A child with a long argument crosses a slow link only if it is old enough to be worth the transfer
+// (childcost.go). A node whose workers are all busy with children takes no further subtree (saturation.go), and a
+// subtree that makes progress gets no second attempt (subtrees.go).
 //
 // In a large cluster, a thief asks a member that is nearer than the source of the work, and that member asks on behalf
 // of all thieves that wait for it (relay.go). A home node with a million tasks is thus dialled by dozens of nodes
@@ -218,8 +226,7 @@
 // jointly enforce the ceilings of tenants (ceilings.go). Tasks can be required to start together (gang.go), and
 // capacity can be reserved for jobs that start later (scheduled.go).
 //
-// A function that waits for children on other nodes frees its core for other tasks (blocked.go). Children in the
-// engine's own deques are fetched when peers are waiting for work (invite.go).
+// A function that waits for children on other nodes frees its core for other tasks (blocked.go).
 //
 // # Shares of the cluster
 //

@@ -198,6 +198,7 @@ func (c *holder) Held() (n uint64) {
 // Surplus returns the estimated run time of the waiting tasks that peers may steal, which the node announces by gossip.
 func (c *Core) Surplus() time.Duration {
 	_, sum, _ := c.surplus()
+	sum += c.children.hiddenSurplus()
 	if sum < minLargeSurplus && len(c.jobs) == 0 && c.extraAnswerTimeout() > 0 {
 		return 0 // an overloaded node does not announce the few tasks that it has prefetched (lag.go)
 	}

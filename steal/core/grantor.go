@@ -21,6 +21,7 @@ type hold struct {
 	knownStarted     bool          // the piece is known to have started
 	redirectedToHome bool          // the outcome may go directly to the job's home node
 	grantedAt        time.Duration // when the piece was granted
+	advancedAt       time.Duration // when the piece was last reported as advancing (subtrees.go), or 0
 	prefetchedFrom   uint64        // the tasks from this index on were granted for cores that were not free yet
 	recalled         bool          // the unstarted tasks were recalled for faster cores
 	subHolders       []PeerID      // peers to which the holder has passed the piece on; shared slice
@@ -62,6 +63,7 @@ type downlink struct {
 	bids           bidLink
 	refusals       []pieceRefusal
 	dirProofs      []dirProof
+	uploaded       Uploaded // the discounted sum of the peer's measurements of the link from this node
 	waitReports    []waitReport
 	offerExamined  bool      // serveOffers left the peer's offer pending in this step
 	inOfferingList bool      // the downlink is in core.offeringPeers
@@ -444,6 +446,9 @@ func (c *Core) handleEnd(d *downlink, e *End) {
 		return
 	}
 	c.recordColdPeer(d, e)
+	if e.Kind == EndReturned {
+		c.endUploadPause(d.peer)
+	}
 	d.queuePiece(&d.pendingRecorded, e.Piece)
 	if e.Refused != cause.None {
 		if e.Refused != cause.OfferStale { // the peer asks again when it has room

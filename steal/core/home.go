@@ -94,6 +94,9 @@ type job struct {
 	notice      string                   // tells the submitter that tasks have got fewer cores than they asked for
 	refusal     cause.Cause              // why the job's tasks can never start
 	newUntil    time.Duration            // when the job stops being new for hopelessReason; 0 until a task is ready
+
+	children    map[uint64]childRecord // the exported children by index, at least until they have ended; nil for other jobs
+	hasSubtrees bool                   // a task has been reported as advancing (subtrees.go)
 }
 
 // A lostPiece is a piece that was lost together with its holder, which may still be running it.
@@ -300,6 +303,9 @@ func (c *Core) dropHolds(id JobID, s Span) {
 
 // startLocalTask starts the next task or batch of a local job on this node's cores, and reports whether it did.
 func (c *Core) startLocalTask(j *job) bool {
+	if c.keepsForThieves(j) {
+		return false
+	}
 	spare := c.allowedLocally(j)
 	if j.committedCount == j.taskCount || spare == 0 || !c.fits(&j.terms) || c.jobExclusionReason(j) != cause.None {
 		return false

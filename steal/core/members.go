@@ -85,3 +85,13 @@ func (n *memberIndex) levelOf(p PeerID) uint8 {
 	}
 	return n.maxLevel
 }
+
+// countNearerThan returns the number of members below a distance level, including this node if it has such neighbours.
+func (n *memberIndex) countNearerThan(level uint8) (count int) {
+	for _, g := range n.groups {
+		if g.level < level {
+			count = len(g.members)
+		}
+	}
+	return count
+}

@@ -92,7 +92,7 @@ const (
 	EndDropped                     // the piece was dropped at the grantor's request without having started
 	EndKilled                      // the piece was started and then stopped
 	EndLost                        // the piece was granted on to a peer that was then lost
-	EndStarted                     // not a real end: the tasks are running, which answers a Recall or reports a wait for files
+	EndStarted                     // not a real end: the tasks are running, which answers a Recall or reports what they are doing
 )
 
 func (k EndKind) String() string {

@@ -35,6 +35,7 @@ type activeRun struct {
 	startedAt           time.Duration
 	expectedRunTime     time.Duration // a pessimistic estimate of the run time, made at the start
 	histograms          *KindTimes    // the wait and run time histograms for this kind of task
+	nextAdvanceReportAt time.Duration // the earliest time of the next report that the call is advancing
 	splitAt             time.Duration // when to take the unstarted tasks out of this batch; 0 means never
 }
 

@@ -28,8 +28,6 @@ type speedTracker struct {
 	firstStopped map[PeerID]JobID            // the first job of which a command was stopped on a node (stragglers.go)
 	invitedAt    map[PeerID]time.Duration    // when a faster node was invited, if it has made no offer since
 	toInvite     []PeerID                    // the faster nodes to invite at the end of the step
-	// hiddenChildren is the number of spawned tasks in the engine's deques, as of the last call of AppetiteFor.
-	hiddenChildren int
 }
 
 // A programAt is a program on a node.
@@ -165,7 +163,7 @@ func (c *Core) hasUnequalSpeeds(j *job) bool {
 // nodes run too few tasks of a job, and some would seem slow by chance.
 func (c *Core) hasComparableTasks(j *job) bool {
 	t := &j.terms
-	return len(c.cluster.members) > 1 && !c.isLargeCluster() && j.taskCount > 1 && !t.Where.Local && !t.Child && !j.usage.spawnsChildren &&
+	return len(c.cluster.members) > 1 && !c.isLargeCluster() && j.taskCount > 1 && !t.Where.Local && !j.isRecursive() &&
 		t.Gang == 0 && !t.startsWorkers()
 }
 

@@ -17,6 +17,9 @@ type localWork struct {
 
 func (w *localWork) hasPendingTasks() bool { return w.job.hasQueuedTasks() && !w.job.paused }
 func (w *localWork) isReadyToStart() bool {
+	if w.core.keepsForThieves(w.job) {
+		return false
+	}
 	return w.job.hasQueuedTasks() && w.core.allowedLocally(w.job) > 0 && w.core.jobExclusionReason(w.job) == cause.None && !w.job.isHomePassedOver()
 }
 func (w *localWork) startNext() bool {

@@ -23,6 +23,7 @@ func TestThievesDoNotChaseLeftovers(t *testing.T) {
 	}
 	var frames uint64
 	for _, m := range []core.Message{core.Hello{}, core.Offer{}, core.Withdraw{}, core.NoWork{}, core.News{}} {
+		t.Logf("%T: %d", m, p.frames[messageKind(m)]-idle[messageKind(m)])
 		frames += p.frames[messageKind(m)] - idle[messageKind(m)]
 	}
 	if perTask := float64(frames) / float64(p.tasks); perTask > maxFramesPerTask {

@@ -16,6 +16,10 @@ import (
 // Package node sets this variable.
 var Use func(config any, open func(peer.ID) Network)
 
+// SleepHoldsCores configures a node to add no workers for functions that sleep, so that sleeping can stand in for
+// computing. config must be a *node.Config. Package node sets this variable.
+var SleepHoldsCores func(config any)
+
 // ErrKilled simulates a crash. If it is the cause of the cancellation of a node's context, the node stops at once,
 // without waiting for its work or notifying other nodes.
 var ErrKilled = errors.New("killed")

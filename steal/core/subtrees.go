@@ -1,0 +1,78 @@
+package core
+
+import (
+	"time"
+
+	"github.com/filchsched/filch/internal/cause"
+)
+
+// This file tells subtrees from stragglers. A call that spawns children may be any part of its job, so its run time says
+// nothing about its node, and idle cores help it best by stealing its children. Its holder therefore reports it as
+// advancing for as long as its descendants begin and end, or run on other nodes. A call counts as late only from its
+// last such report (hedge.go). If a leaf hangs, the reports stop for the smallest granted call that contains the leaf,
+// and only that call is repeated.
+
+const (
+	// advanceReportInterval is the time between two reports about one call. It is well below minHedgeDelay.
+	advanceReportInterval = 900 * time.Millisecond
+	// minIdleBeforeHedgingChildren is how long a core must have found no child before it repeats a late call of a recursion.
+	// While there are children to steal, that call may just be waiting for a worker.
+	minIdleBeforeHedgingChildren = time.Second
+	// hungCallFactor is how many times as late a call must be to be repeated in a cluster that is never idle for so long.
+	hungCallFactor = 8
+)
+
+// Advancing is an Event that lists the running pieces whose descendants have made progress since the last such event,
+// or have left their deques and not ended yet. The driver sends it a few times a second while there are any.
+type Advancing struct{ Pieces []Piece }
+
+func (Advancing) event() {}
+
+// handleAdvancing records the progress of local jobs' calls, and reports that of other calls to their grantors.
+func (c *Core) handleAdvancing(ev Advancing) {
+	for _, p := range ev.Pieces {
+		r := c.runOf(p)
+		if r == nil || c.now < r.nextAdvanceReportAt {
+			continue
+		}
+		r.nextAdvanceReportAt = c.now + advanceReportInterval
+		if j := c.jobs[p.Job]; j != nil {
+			c.recordAdvance(j, c.localHolds, p)
+		} else {
+			c.reportRunningState(p, cause.Advancing)
+		}
+	}
+}
+
+// recordAdvance records that a call which holder runs is a subtree that makes progress.
+func (c *Core) recordAdvance(j *job, holder *downlink, p Piece) {
+	holds := holder.holdsOf(j.id)
+	for k := range holds {
+		if _, overlaps := holds[k].intersect(p.Span); overlaps && holds[k].attempt == p.Attempt {
+			holds[k].advancedAt = c.now
+			j.hasSubtrees = true
+		}
+	}
+}
+
+// isRecursive reports whether the job's tasks may be subtrees.
+func (j *job) isRecursive() bool { return j.terms.Child || j.hasSubtrees || j.usage.spawnsChildren }
+
+// isSubtree reports whether task i has been reported as advancing by its holder.
+func (d *downlink) isSubtree(id JobID, i uint64) bool {
+	for _, h := range d.holdsOf(id) {
+		if h.Lo <= i && i < h.Hi && h.advancedAt != 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// longestLocalLeaf returns an upper bound on the run time of the leaves that this node has run of the recursion to which
+// a job of children belongs. It stands in for the job's run times while too few of them are known.
+func (c *Core) longestLocalLeaf(j *job) time.Duration {
+	if usage := c.descendants.byRoot[j.terms.Root]; usage != nil {
+		return usage.computedFor
+	}
+	return 0
+}
