@@ -19,7 +19,7 @@ PASSES ?= 30
 BUBBLES ?= 300
 
 .POSIX:
-.PHONY: help build demo install dist test test-system test-users test-nightly repeat bubbles clusters race lint fuzz fuzz-short plant sim scale fair gossip-sim cover figures bench forks graphs peers rates startup real entitled polite uts netns carried carry-speed lines distcc recipes differential differential-home differential-copies differential-fs differential-nfs chaos churn hosts guide guests racks shares unequal crowd many-jobs decide offload python page answers compare compare-quick wan testbed testbed-down arm64 installs nightly ci clean
+.PHONY: help build demo install dist test test-system test-users test-nightly repeat bubbles clusters race lint fuzz fuzz-short plant sim sim-figures stealing steal-levels scale fair gossip-sim cover figures bench forks graphs peers rates startup real entitled polite uts netns carried carry-speed lines distcc recipes differential differential-home differential-copies differential-fs differential-nfs chaos churn hosts guide guests racks shares unequal crowd many-jobs decide offload python page answers compare compare-quick wan testbed testbed-down arm64 installs nightly ci clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-13s %s\n", $$1, $$2 }' Makefile
@@ -83,6 +83,15 @@ fuzz-short: ## every fuzz target for ten seconds
 sim: ## SEEDS (10000) clusters in virtual time, broken by seed; go on at FROM
 	$(GO) test ./testbed/sim -count=1 -timeout 0 -v -run "TestSimulation|TestThemes|TestNobody|TestRuns|TestEveryWaitingTask|TestATreeOfCalls" -seeds $(SEEDS) -from $(FROM)
 	$(GO) test ./node/copies/succession -count=1 -timeout 0 -v -run TestTakeovers -seeds $(SEEDS) -from $(FROM)
+
+sim-figures: ## recompute testbed/sim/figures.txt, and fail if a figure has moved; MODE=record rewrites it (under a minute)
+	GOGC=300 $(GO) test ./testbed/sim -count=1 -run TestNoFigureMoves -figures $(or $(MODE),check)
+
+stealing: ## the efficiency of recursive jobs on real nodes in virtual time; CASES, such as sort:9x1:wan:flat, selects some (five minutes)
+	GOGC=400 $(GO) test ./node/internal/stealbench -count=1 -cpu 1 -timeout 0 -v -run TestBenchmark -cases "$(or $(CASES),all)"
+
+steal-levels: ## the engine's steals by distance, beside a flat order; RECORDING (/) is a directory with a machine's sys and proc
+	$(GO) test ./exec -count=1 -v -run TestStealsOnARecordedMachine -recording "$$(cd "$(or $(RECORDING),/)" && pwd)"
 
 scale: ## NODES (1000) nodes in virtual time, a million tasks on one of them at first (minutes); CASE: bag-1s, bag-50ms, tree-1s, tree-50ms
 	GOGC=300 $(GO) test ./testbed/sim -count=1 -timeout 0 -v -run "TestScale|TestNearStealsFirst|TestShares" -nodes $(NODES) -case "$(CASE)"

@@ -70,13 +70,15 @@ measure_testbed() {
 	trap '"$FILCH" testbed down --dir bin/testbed' EXIT
 	"$FILCH" testbed up --dir bin/testbed
 	for workload in bag search gateway; do
-		(cd bin && "$FILCH" testbed run "$workload" --rounds 3)
+		(cd bin && "$FILCH" testbed run "$workload" --rounds 5)
 	done
+	"$FILCH" testbed link --zone-link rtt=100ms,rate=10mbit
+	(cd bin && "$FILCH" testbed run sort --rounds 5)
 }
 
 # Simulations run in virtual time from fixed seeds, so the machine has no influence on their figures.
 measure_simulations() {
-	make fair decide scale
+	make fair decide scale stealing
 	GOSSIP_SIM=1 go test -tags system,nightly ./gossip -count=1 -timeout 0 -v -run TestSimCost
 	go test -tags system,nightly ./node/nodetest -count=1 -v -run Outages -gateway-seeds 10
 	go test ./testbed/sim -count=1 -timeout 0 -v -full -run 'TestASlowMachine|TestALongJob|TestTasksThatMayRunTwice|TestHeavyTails'

@@ -30,9 +30,9 @@ const tree = "testbed/uts"
 // steadying is the only part of the testbed that the tests of every package use.
 const steadying = "testbed/steady"
 
-// upward lists the only imports of a parent by its child. Both offer the parent to users under a name that they look for: nodetest
-// is a cluster of nodes in memory, fork is recursion on the engine.
-var upward = map[string]string{"exec/fork": "exec", "node/nodetest": "node"}
+// upward lists the only imports of a parent by its child. Two offer the parent to users under a name that they look for: nodetest
+// is a cluster of nodes in memory, fork is recursion on the engine. stealbench has only tests, which replace the nodes' network.
+var upward = map[string]string{"exec/fork": "exec", "node/nodetest": "node", "node/internal/stealbench": "node"}
 
 // checkImports holds cmd -> node -> {steal, gossip} -> exec -> topology.
 func checkImports(h *house) (complaints []string) {

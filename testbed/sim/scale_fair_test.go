@@ -124,13 +124,15 @@ func TestJobsShareTheCluster(t *testing.T) {
 	for _, c := range contests() {
 		t.Run(c.name, func(t *testing.T) {
 			steady.OnRequest(t, !c.fullOnly || *flagFull, "make fair")
-			c.play(t)
+			c.play(t, *flagFrom)
 		})
 	}
 }
 
-func (c contest) play(t *testing.T) {
+// play runs and checks the contest. It returns the largest error of a share as a fraction of all cores, and the frames per task.
+func (c contest) play(t *testing.T, seed uint64) (worst, frames float64) {
 	s := fairShape(cmp.Or(c.nodes, 16))
+	s.seed = seed
 	s.cores, s.nodesPerRack = cmp.Or(c.cores, s.cores), cmp.Or(c.perRack, s.nodesPerRack)
 	s.shares = []task.Share{{Tenant: "lab", Weight: 3}, {Tenant: "team", Weight: 1}}
 	p, cores := newScaleWorld(s), float64(s.nodes*s.cores)
@@ -173,7 +175,9 @@ func (c contest) play(t *testing.T) {
 	var sum, squares float64
 	for k, j := range c.jobs {
 		sum, squares = sum+held[k]/j.part, squares+held[k]*held[k]/(j.part*j.part)
-		if ideal := cores * j.part / parts; math.Abs(held[k]-ideal) > cmp.Or(c.tolerance, 0.05)*cores {
+		ideal := cores * j.part / parts
+		worst = max(worst, math.Abs(held[k]-ideal)/cores)
+		if math.Abs(held[k]-ideal) > cmp.Or(c.tolerance, 0.05)*cores {
 			t.Errorf("share: job %d holds %.1f cores, and should hold %.1f", k, held[k], ideal)
 		}
 	}
@@ -182,6 +186,7 @@ func (c contest) play(t *testing.T) {
 		t.Errorf("share: Jain's index is %.3f", jain)
 	}
 	t.Logf("%s: cores %.1f; Jain's index %.3f; four fifths of the share after %s; %.1f frames a task", c.name, held, jain, since(caughtUp, loads[last]), p.framesPerTask())
+	return worst, p.framesPerTask()
 }
 
 // TestNoJobStarves runs random mixes of jobs on random clusters. The world checks for starvation as it runs. No job may
