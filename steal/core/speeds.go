@@ -137,6 +137,13 @@ func (c *Core) speedOf(j *job, program string, p PeerID) speed.Estimate {
 	return c.priorSpeed(program, p)
 }
 
+// SeemsFaster reports whether this node believes that the tasks of a local job run clearly faster on node a than on
+// node b. The simulator uses it to check the decisions that rest on this belief.
+func (c *Core) SeemsFaster(id JobID, a, b PeerID) bool {
+	j := c.jobs[id]
+	return j != nil && c.speedOf(j, j.terms.Name, a).FasterThan(c.speedOf(j, j.terms.Name, b))
+}
+
 // fastestSpeed returns an upper bound on the speed of a job's tasks on any node. j may be nil.
 func (c *Core) fastestSpeed(j *job) speed.Estimate {
 	highest := max(c.speeds.highestLog, c.speeds.table.Highest())

@@ -31,6 +31,7 @@ type jobState struct {
 	tasks          []taskState
 	ranOn          map[*node]bool                // nodes on which a task of the job has succeeded
 	lastFreeStart  map[nodePeerKey]time.Duration // latest start on a free core, by that node's clock
+	hasPassedOn    map[*node]bool                // nodes that have granted tasks of the job as a middle
 	cancelAccepted bool                          // the home has accepted a cancellation
 	cancelAnswered bool                          // the user has received the answer to the cancellation
 	unacknowledged bool                          // the job may not be on disk yet, so its user has no ID
@@ -47,6 +48,8 @@ type jobState struct {
 type taskState struct {
 	committed        task.State
 	committedAttempt core.Attempt           // the attempt that produced the committed outcome
+	committedHost    core.PeerID            // the node that ran that attempt
+	holder           *node                  // the node to which the home last gave the task, which may be the home itself
 	reported         map[*node]core.Attempt // for a durable job, the attempt that each holder reported
 	synced           bool                   // the committed outcome is on disk
 	startedAttempts  map[core.Attempt]bool
@@ -119,6 +122,9 @@ func (c *checker) checkStart(x *execution, b *jobSpec) {
 		}
 		if x.Repeats && f.terms.Kind == task.KindProc && (!f.terms.Idempotent || f.terms.Where.Dir != nil) {
 			c.failTask(f, i, "hedge: %v is a second attempt at a command, beside the files of its job", x.Piece)
+		}
+		if x.n == f.home {
+			t.holder = f.home
 		}
 		t.hedged = t.hedged || x.Repeats
 		if len(t.startedAttempts) > 0 && c.w.faults == 0 && t.failures == 0 && !b.hedged && !b.mayRerun && !t.hedged && !t.preempted && b.behaviors[i].unstartableOn == "" && !lacked {
@@ -289,7 +295,7 @@ func (c *checker) checkCommit(f *jobState, i uint64, e *core.Commit) {
 	case e.State == task.Failed && e.Reason != cause.CrashLimit && !f.failedWithGang(e) && t.failures+t.startFailures <= int(f.terms.Retries):
 		c.failTask(f, i, "retries: task %d of %v has failed after %d failures, with %d retries", i, f.id, t.failures+t.startFailures, f.terms.Retries)
 	}
-	t.committedAttempt = e.Piece.Attempt
+	t.committedAttempt, t.committedHost = e.Piece.Attempt, e.Host
 	if t.committed = e.State; e.State == task.Failed {
 		c.checkMissingProgram(f, i, e)
 	}
@@ -303,7 +309,8 @@ func (c *checker) checkFrame(from, to *node, e core.Send) {
 			f := c.job(p.Job)
 			c.checkGrant(from, to, e.Frame.Epoch, &p)
 			c.checkMaxRunning(f, from)
-			c.checkHedge(f, from, &p)
+			c.checkHedge(f, from, to, &p)
+			f.recordGrant(from, to, p.Span)
 			if from == f.home {
 				c.checkCancelled(f, p.Span, "is granted to "+to.name)
 			}

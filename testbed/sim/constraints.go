@@ -105,8 +105,9 @@ func (c *checker) checkMaxRunning(f *jobState, n *node) {
 }
 
 // checkHedge checks a grant that gives a task a second concurrent attempt. Only tasks that tolerate copies may be
-// hedged, and a home may hedge at most 5 % of a job's tasks, or one task, by its own decision.
-func (c *checker) checkHedge(f *jobState, from *node, p *core.Part) {
+// hedged, and a home may hedge at most 5 % of a job's tasks, or one task, by its own decision. That limit does not
+// apply to the tasks of a node that may be slow, because a job has to escape from all cores of such a node.
+func (c *checker) checkHedge(f *jobState, from, to *node, p *core.Part) {
 	if from != f.home || from.life != f.homeLife || from.core.Out(f.id, p.Lo) < 2 {
 		return
 	}
@@ -123,10 +124,36 @@ func (c *checker) checkHedge(f *jobState, from *node, p *core.Part) {
 			two++
 		}
 	}
-	if two > max(1, len(f.tasks)/20) {
+	if two > max(1, len(f.tasks)/20) && !f.mayBeSlower(f.tasks[p.Lo].holder, to) {
 		c.failTask(f, p.Lo, "hedge: %d of %d tasks of %v have two attempts", two, len(f.tasks), f.id)
 	}
 	c.w.hedges++
+}
+
+// recordGrant records which node holds the granted tasks.
+func (f *jobState) recordGrant(from, to *node, s core.Span) {
+	if from != f.home {
+		if f.hasPassedOn == nil {
+			f.hasPassedOn = make(map[*node]bool)
+		}
+		f.hasPassedOn[from] = true
+		return
+	}
+	for i := s.Lo; i < s.Hi; i++ {
+		f.tasks[i].holder = to
+	}
+}
+
+// mayBeSlower reports whether the home has a reason to suspect that a holder is slower than another node: it has
+// measured that, the holder has finished no task of the job, or the holder has passed tasks on to unknown nodes.
+func (f *jobState) mayBeSlower(holder, other *node) bool {
+	if holder == nil {
+		return false
+	}
+	hasFinished := slices.ContainsFunc(f.tasks, func(t taskState) bool {
+		return t.committed == task.Done && t.committedHost == holder.id
+	})
+	return !hasFinished || f.hasPassedOn[holder] || f.home.core.SeemsFaster(f.id, other.id, holder.id)
 }
 
 // proveDirectory answers the core's request to look for a job's directory, after a random delay. One request in twenty

@@ -81,6 +81,7 @@ func TestKeptSeeds(t *testing.T) {
 		{300807773, ""},    // two small jumps of the home node's clock ended a lease early
 		{300818673, ""},    // only a node with fewer cores than the tasks ask for had the program
 		{130012357, ""},    // a silent peer was asked for the directory on behalf of another job
+		{12630054, ""},     // both tasks of a node that has finished none get a second attempt
 	} {
 		if why := newWorld(kept.seed, false, themes[kept.theme]...).playWithinMemory(); why != "" {
 			t.Errorf("seed %d: %s\nagain: go test ./testbed/sim -run TestSimulation -seed %d -theme %q", kept.seed, why, kept.seed, kept.theme)
@@ -278,5 +279,18 @@ func TestAWorldInWhichTimeStandsStillFails(t *testing.T) {
 	again()
 	if w.advance(time.Second); !strings.Contains(w.check.violation, "livelock:") {
 		t.Errorf("the checker reports %q", w.check.violation)
+	}
+}
+
+// TestAllTasksOfASlowNodeMayBeRepeated checks that the limit on second attempts does not apply to the tasks of a slow
+// node. The job would otherwise wait for them one after another.
+func TestAllTasksOfASlowNodeMayBeRepeated(t *testing.T) {
+	w := calm(2, 3, 3)
+	home, slow := w.nodes[0], w.nodes[2]
+	slow.slowdown = 50
+	w.advance(5 * time.Second)
+	terms := core.Terms{Name: "f", Kind: task.KindFunc, Where: core.Where{Avoid: []core.PeerID{home.id}}}
+	if took := w.timeToRun(t, home, terms, 9, time.Second); took >= 4*time.Second {
+		t.Errorf("the job takes %v, although the fast peer alone needs 3 s", took)
 	}
 }
