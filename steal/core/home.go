@@ -77,6 +77,7 @@ type job struct {
 
 	// homePassedOverUntil is the time until which the queued tasks count as waiting for faster cores than this node's.
 	homePassedOverUntil time.Duration
+	holdBack            holdBack // since when the queued tasks have waited for faster cores in vain
 
 	gang        gangState
 	preferences preferenceCache
