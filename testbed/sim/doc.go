@@ -22,6 +22,7 @@
 //   - runs.go, runs_peers.go, runs_worlds.go: "filch run" processes on nodes that crash, stall and restart (TestRuns).
 //   - check.go: the checks of the promises. Every message begins with the name of the violated promise.
 //   - constraints.go: the checks of where tasks may run.
+//   - idlecores.go: the check that no task waits beside an idle core without a true reason, in long series of jobs.
 //   - scenario.go: the nodes, jobs and faults that a seed selects.
 //
 // A second, leaner simulation has thousands of nodes and no faults. It measures how fast work spreads, how far it

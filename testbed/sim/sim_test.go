@@ -155,13 +155,18 @@ func calm(seed uint64, nodes, cores int) *world {
 	return w
 }
 
+// submitEqualTasks submits a job of n tasks with one run time.
+func (w *world) submitEqualTasks(home *node, terms core.Terms, n int, takes time.Duration) {
+	w.logf("%s submits %d tasks of %v: %+v", home.name, n, takes, terms)
+	w.specs[core.JobID{Seq: 1}] = &jobSpec{home: home, terms: terms, behaviors: slices.Repeat([]taskBehavior{{duration: takes}}, n)}
+	home.step(core.Submit{Ref: 1, Terms: terms, N: uint64(n)})
+}
+
 // timeToRun submits equal tasks at a node, and returns the time until all have ended.
 func (w *world) timeToRun(t *testing.T, home *node, terms core.Terms, n int, takes time.Duration) time.Duration {
 	t.Helper()
-	b := &jobSpec{home: home, terms: terms, behaviors: slices.Repeat([]taskBehavior{{duration: takes}}, n)}
-	w.specs[core.JobID{Seq: 1}] = b
 	begin := w.now
-	home.step(core.Submit{Ref: 1, Terms: terms, N: uint64(n)})
+	w.submitEqualTasks(home, terms, n, takes)
 	w.run(begin+time.Hour, func() bool { _, _, any := w.check.firstUnfinished(); return !any })
 	if w.check.violation != "" {
 		t.Fatal(w.check.violation)

@@ -24,6 +24,7 @@ type world struct {
 	longOutages     bool         // homes go down for a long time
 	hasIdleCores    bool         // functions may leave cores idle, and some jobs are children
 	restartsOnly    bool         // the only faults are quick restarts of nodes
+	hasScriptedNews bool         // the scenario announces surpluses, in place of node.gossip
 	now             time.Duration
 	queue           eventHeap
 	eventSeq        uint64
@@ -276,7 +277,7 @@ func (n *node) gossip(life int) {
 			list = append(list, core.Candidate{Peer: o.id, Level: uint8(len(o.name) % 2), Surplus: o.core.Surplus(), Age: time.Second / 2, Home: true})
 		}
 	}
-	if len(list) > 0 {
+	if len(list) > 0 && !n.w.hasScriptedNews {
 		n.step(core.Candidates{List: list})
 	}
 	n.receiveUsage()

@@ -1,0 +1,125 @@
+package sim
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/filchsched/filch/exec/task"
+	gossipcore "github.com/filchsched/filch/gossip/core"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// TestNobodyWaitsWithoutAReason runs many jobs in a row on one cluster of unequal machines, so that each job meets the
+// offers, speeds and backoffs that earlier jobs have left. No task may wait beside an idle core without a true reason.
+func TestNobodyWaitsWithoutAReason(t *testing.T) {
+	first, seeds := *flagFrom, uint64(max(50, *flagSeeds/20))
+	if *flagSeed != 0 {
+		first, seeds = *flagSeed, 1
+	}
+	for seed := first; seed < first+seeds; seed++ {
+		w := newSeriesWorld(seed)
+		w.tracing = *flagSeed != 0
+		w.playSeries()
+		if w.tracing {
+			fmt.Println(strings.Join(w.trace, "\n"))
+		}
+		if why := w.check.violation; why != "" {
+			t.Errorf("seed %d: %s\nagain: go test ./testbed/sim -run %s -seed %d\n%s", seed, why, t.Name(), seed, w.story())
+		}
+	}
+}
+
+// newSeriesWorld returns a cluster without faults in which some nodes are slow, and each has its name as a label.
+func newSeriesWorld(seed uint64) *world {
+	w := calm(seed, 0, 0)
+	w.hasScriptedNews = true
+	for k := range 2 + w.rng.IntN(4) {
+		name := fmt.Sprint("n", k)
+		n := &node{w: w, name: name, id: core.PeerID(name), cores: 1 + w.rng.IntN(3), labels: []string{name}, slowdown: 1, clockRate: 1}
+		if w.chance(0.4) {
+			n.slowdown = 2 + 6*w.rng.Float64()
+		}
+		w.nodes = append(w.nodes, n)
+	}
+	for _, n := range w.nodes {
+		n.boot()
+	}
+	for _, n := range w.nodes {
+		n.step(core.Members{List: w.members(n)})
+	}
+	w.announceSurpluses()
+	w.check.watchIdleCores(nil)
+	return w
+}
+
+// announceSurpluses tells all nodes of each other's waiting work once a second. The random choices of node.gossip could
+// hide a node for any length of time. As in a real cluster, a node with a free core or little work announces nothing.
+func (w *world) announceSurpluses() {
+	for _, from := range w.nodes {
+		surplus := from.core.Surplus()
+		load := gossipcore.Load{FreeCores: from.cores - len(from.engine.running), Waiting: 1, Queued: surplus}
+		for _, to := range w.nodes {
+			if to != from && load.Standing(0)&gossipcore.Surplus != 0 {
+				to.step(core.Candidates{List: []core.Candidate{{Peer: from.id, Surplus: surplus, Home: true}}})
+			}
+		}
+	}
+	w.after(time.Second, w.announceSurpluses)
+}
+
+// playSeries runs a job that shows the speeds of the nodes, and then random jobs, of which some overlap.
+func (w *world) playSeries() {
+	const jobs = 40
+	w.advance(2 * time.Second)
+	w.submitEqualTasks(w.nodes[0], core.Terms{Name: "long", Kind: task.KindProc}, 20*len(w.nodes), 200*time.Millisecond)
+	for range jobs {
+		if w.chance(0.8) {
+			w.awaitAllJobs()
+		}
+		w.advance(w.randDuration(0, time.Millisecond<<w.rng.IntN(11)))
+		w.submitNextOfSeries()
+	}
+	w.awaitAllJobs()
+}
+
+// awaitAllJobs waits for the jobs, and then forgets them, because every known job makes each step slower to check.
+func (w *world) awaitAllJobs() {
+	for _, f := range w.check.jobList {
+		w.run(w.now+time.Hour, func() bool { return f.done })
+		if !f.done {
+			w.check.failTask(f, 0, "ends: %v is not done after an hour", f.id)
+			return
+		}
+		f.home.step(core.Forget{Job: f.id})
+	}
+	w.check.jobList = nil
+}
+
+// submitNextOfSeries submits a job with a random placement, which may exclude its home node.
+func (w *world) submitNextOfSeries() {
+	anyNode := func() *node { return w.nodes[w.rng.IntN(len(w.nodes))] }
+	home, terms := w.nodes[0], core.Terms{Name: "short", Kind: task.KindProc}
+	tasks, duration := 1+w.rng.IntN(16), w.randDuration(time.Millisecond, 60*time.Millisecond)
+	if w.chance(0.2) {
+		home = anyNode()
+	}
+	if w.chance(0.15) {
+		terms.Name, tasks, duration = "long", 1+w.rng.IntN(6), w.randDuration(200*time.Millisecond, 4*time.Second)
+	}
+	if w.chance(0.2) {
+		terms.Kind = task.KindFunc
+	}
+	switch w.rng.IntN(8) {
+	case 0, 1:
+		terms.Where.Require = anyNode().labels
+	case 2:
+		terms.Where.Avoid = []core.PeerID{anyNode().id}
+	case 3:
+		terms.Where.On = []core.PeerID{anyNode().id, anyNode().id}
+	case 4:
+		terms.Where.MaxRunning = 1 + w.rng.Uint32N(3)
+	}
+	w.submitEqualTasks(home, terms, tasks, duration)
+}
