@@ -86,3 +86,21 @@ func TestNoTaskWaitsForAClosedNode(t *testing.T) {
 		t.Errorf("the last task waits for %v", waited)
 	}
 }
+
+// TestARestoredOfferIsRenewedWhenACoreIsFree sends a standing offer again while the thief is busy, as happens after a
+// steal request has replaced it.
+func TestARestoredOfferIsRenewedWhenACoreIsFree(t *testing.T) {
+	w := newConcert(t, map[PeerID]int{"home": 0, "thief": 1})
+	w.members()
+	w.submit("home", 1, Terms{Kind: task.KindProc, Estimate: 10 * time.Millisecond})
+	w.pass(5 * time.Second)
+	thief := w.nodes["thief"]
+	thief.thief.lifelineOfferBusy = false // as if the offer had been placed before the task started
+	w.know("thief", "home", 0, time.Minute)
+	w.pass(5 * time.Second)
+	w.done("thief", 10*time.Millisecond)
+	w.settle()
+	if offers := w.nodes["home"].downlinks["thief"].offers; len(offers) != 1 || offers[0].Cores != 1 {
+		t.Errorf("the idle thief has left the offers %+v", offers)
+	}
+}
