@@ -199,7 +199,10 @@ func (c *Core) learnSpeed(j *job, host PeerID, s Span, ran time.Duration) {
 		if ran > longTaskFactor*speedUpdateInterval*time.Duration(j.speeds.Nodes()) {
 			j.speeds.nextUpdateAt = c.now // the node is about to ask for its next task
 		}
-		c.updateSpeeds(j)
+		if c.now >= j.speeds.nextUpdateAt {
+			c.updateSpeeds(j)
+			c.recallFromOverduePeers(j)
+		}
 	}
 }
 

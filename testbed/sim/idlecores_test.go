@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -60,9 +61,10 @@ func (w *world) announceSurpluses() {
 	for _, from := range w.nodes {
 		surplus := from.core.Surplus()
 		load := gossipcore.Load{FreeCores: from.cores - len(from.engine.running), Waiting: 1, Queued: surplus}
+		isHome := slices.ContainsFunc(w.check.jobList, func(f *jobState) bool { return f.home == from && !f.done })
 		for _, to := range w.nodes {
 			if to != from && load.Standing(0)&gossipcore.Surplus != 0 {
-				to.step(core.Candidates{List: []core.Candidate{{Peer: from.id, Surplus: surplus, Home: true}}})
+				to.step(core.Candidates{List: []core.Candidate{{Peer: from.id, Surplus: surplus, Home: isHome}}})
 			}
 		}
 	}
