@@ -14,6 +14,9 @@
 // task may just be large. It does decide about a node that was never measured, but only for a quarter of an hour, for one
 // program, and until a job shows that tasks of that size exist.
 //
+// The benchmark behind an announced speed misses whatever else slows a machine down. Several tasks that make a new node
+// seem slow therefore count even if chance might explain them, by the probability that the benchmark has overrated it.
+//
 // In a short job, all tasks of one node may precede all tasks of another. Sizes and speeds cannot be told apart then, so
 // an unexpected result is remembered like that of a single task, and not at all if the tasks visibly differ in size.
 //

@@ -19,6 +19,9 @@ type Timing struct {
 const (
 	// announcedVariance is the variance of a speed that a node has measured with its brief benchmark.
 	announcedVariance = 0.2 * 0.2
+	// overratedShare is the assumed share of nodes that are much slower than their benchmark says, for example because
+	// of a slow disk, and overratedVariance is the variance of their speeds.
+	overratedShare, overratedVariance = 0.1, 1.0
 	// measuredVariance is the variance below which an estimate counts as measured.
 	measuredVariance = announcedVariance / 2
 	// doubtVariance is what an odd task adds to the variance of a measured speed. After three, the next one counts.
@@ -57,6 +60,8 @@ func (e Estimate) Refine(reference Estimate, t Timing) Estimate {
 	}
 	if surprising {
 		e.Variance = max(e.Variance, surprise*miss*miss)
+	} else if miss < 0 && !e.Measured && t.isPrecise() {
+		e.Variance += e.chanceOfOverrating(miss, t) * overratedVariance
 	}
 	weight := e.Variance / (e.Variance + t.Variance)
 	e.Log = min(max(e.Log+weight*miss, -maxLog), maxLog)
@@ -65,8 +70,29 @@ func (e Estimate) Refine(reference Estimate, t Timing) Estimate {
 	return e
 }
 
+// isPrecise reports whether the timing can tell a node that is overrated from one that has got large tasks.
+func (t Timing) isPrecise() bool { return !t.Single && t.Variance < overratedVariance/2 }
+
+// chanceOfOverrating returns the probability that a node is much slower than its unmeasured estimate, after a timing
+// that has missed the estimate by miss. It applies Bayes' rule to two normal distributions.
+func (e Estimate) chanceOfOverrating(miss float64, t Timing) float64 {
+	density := func(variance float64) float64 { return math.Exp(-miss*miss/(2*variance)) / math.Sqrt(variance) }
+	overrated := overratedShare * density(overratedVariance+t.Variance)
+	accurate := (1 - overratedShare) * density(e.Variance+t.Variance)
+	return overrated / (overrated + accurate)
+}
+
 // IsInDoubt reports whether another task could well change the estimate.
 func (e Estimate) IsInDoubt() bool { return !e.Measured || e.Variance >= doubtVariance }
+
+// Doubt returns how far the Log of a measured speed may be off because its tasks were few or unequal. It is 0 for a speed
+// that is well known, and for one that was never measured.
+func (e Estimate) Doubt() float64 {
+	if !e.Measured {
+		return 0
+	}
+	return math.Sqrt(max(0, e.Variance-measuredVariance))
+}
 
 // FasterThan reports whether the node is clearly faster than another.
 func (e Estimate) FasterThan(other Estimate) bool {

@@ -83,19 +83,21 @@ func (t *Table) Put(r Record) {
 // restsOnFewTasks reports whether the speed was adopted from one or two tasks, or from ambiguous evidence.
 func (r *Record) restsOnFewTasks() bool { return r.Variance >= tentativeVariance }
 
-// ForgetExplained deletes the speeds of a program that rest on few tasks, if a job has shown that the sizes of its tasks
+// ForgetExplained deletes the speeds of a program that no second task has confirmed, if a job has shown that the sizes of its tasks
 // can differ as much as these speeds do. For the job's home node, a difference from the earlier job's tasks is enough,
 // because a job that avoids its home node by mistake is slower than it would be without a cluster.
 func (t *Table) ForgetExplained(program, home string, j *Job) {
 	if j.reference == nil {
 		return
 	}
+	_, _, spread := j.reference.extent() // the scatter of two or three tasks suggests larger differences than they have
 	for node, list := range t.byNode {
 		rest := slices.DeleteFunc(list, func(r Record) bool {
-			if r.Program != program || !r.restsOnFewTasks() || j.byName[node] != nil {
+			isTentative := !r.Measured && r.restsOnFewTasks()
+			if r.Program != program || !isTentative || j.byName[node] != nil {
 				return false
 			}
-			sizes := j.scatter
+			sizes := min(j.scatter, (spread+lateFactor)/2)
 			if node == home && r.Work > 0 {
 				sizes = max(sizes, math.Abs(j.logWork-math.Log(r.Work)))
 			}

@@ -23,6 +23,7 @@
 //   - check.go: the checks of the promises. Every message begins with the name of the violated promise.
 //   - constraints.go: the checks of where tasks may run.
 //   - idlecores.go: the check that no task waits beside an idle core without a true reason, in long series of jobs.
+//   - smalljobs_test.go: small jobs of commands beside slow machines (make unequal).
 //   - scenario.go: the nodes, jobs and faults that a seed selects.
 //
 // A second, leaner simulation has thousands of nodes and no faults. It measures how fast work spreads, how far it
