@@ -180,6 +180,9 @@ func (v *runSession) readLoop(ctx context.Context, r *bufio.Reader, s *home.Stre
 		case frameEnded:
 			v.handleEnded(&f)
 		case frameAnswer:
+			if f.nums[0] == inputSizeQueryID {
+				err = declareInputSize(s, &f)
+			}
 			if f.nums[0] == failedCommandQueryID {
 				v.report.addFailedCommand(f.text[0])
 			}

@@ -12,7 +12,8 @@
 //	            process, it also has the job's number, its number of tasks, and the tasks without an outcome
 //	Add         skips some task numbers that already have an outcome, and adds new tasks
 //	Ended       reports a task's state, exit code, run time in nanoseconds, endRetry or endNotStarted, and reason
-//	Answer      answers Describe with task bodies, or with nothing. Query ID 0 carries the command of a failed task
+//	Answer      answers Describe with task bodies, or with nothing. Query ID 0 carries the command of a failed task,
+//	            and the highest query ID carries the size of a task's input
 //	Ack         acknowledges that the run has stored an outcome from a peer
 //	Rerun       replaces Ack after an Outcome with mayRerunBit. It discards the outcome (state, run time, node),
 //	            gives a reason, and has the task start on this machine

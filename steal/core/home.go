@@ -77,7 +77,8 @@ type job struct {
 
 	// homePassedOverUntil is the time until which the queued tasks count as waiting for faster cores than this node's.
 	homePassedOverUntil time.Duration
-	holdBack            holdBack // since when the queued tasks have waited for faster cores in vain
+	holdBack            holdBack      // since when the queued tasks have waited for faster cores in vain
+	inputSizes          *Spans[int64] // the bytes that unfinished tasks read; nil if no task has had a large input
 
 	gang        gangState
 	preferences preferenceCache
@@ -252,6 +253,7 @@ func (c *Core) commit(j *job, o Commit) {
 		}
 		c.dropHolds(j.id, o.Piece.Span)
 	}
+	j.forgetInputSizes(o.Piece.Span)
 	if j.done {
 		c.finishLearning(j)
 	}
@@ -318,7 +320,7 @@ func (c *Core) startLocalTask(j *job) bool {
 		if !susp {
 			s.Hi = r.Lo + c.batchSizeUpTo(&j.terms, min(spare, j.singlePiecePrefix(r.Span).Len()), maxLocalBatchSize)
 		}
-		s.Hi = s.Lo + c.tasksToStartAtHome(j, s.Len())
+		s.Hi = s.Lo + c.tasksToStartAtHome(j, s)
 		if s.Len() == 0 {
 			return false
 		}

@@ -38,6 +38,8 @@ type Files struct {
 	// At lists the peers that have all the files. In a final entry with an empty span, it lists the peers that have
 	// finished reporting.
 	At []PeerID
+	// IsShared says that the files are in a shared directory. Only their size counts then (inputsizes.go).
+	IsShared bool
 }
 
 func (c *Core) handleInputs(ev Inputs) {
@@ -48,12 +50,16 @@ func (c *Core) handleInputs(ev Inputs) {
 }
 
 func (j *job) recordInputFiles(all []Files) {
-	if j.inputs == nil && len(all) > 0 {
-		j.leaveCohort()
-		j.inputs = new(inputFiles)
-	}
-	in := j.inputs
+	j.recordInputSizes(all)
 	for _, f := range all {
+		if f.IsShared {
+			continue
+		}
+		if j.inputs == nil {
+			j.leaveCohort()
+			j.inputs = new(inputFiles)
+		}
+		in := j.inputs
 		in.forget(f.Span)
 		in.sizeBitLengths.Set(f.Span, uint8(bits.Len64(uint64(max(0, f.Bytes)))))
 		for _, p := range f.At {

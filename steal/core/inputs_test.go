@@ -18,7 +18,7 @@ func (w *concert) feed(n uint64, each time.Duration, files ...Files) {
 func TestTasksGoWhereTheirFilesAre(t *testing.T) {
 	w := newConcert(t, map[PeerID]int{"home": 1, "a": 2, "b": 2})
 	w.step("home", Tick{})
-	w.feed(9, time.Second, Files{Span{1, 9}, 1 << 20, nil}, Files{Span{3, 5}, 1 << 20, []PeerID{"b"}}, Files{Span{7, 9}, 1 << 20, []PeerID{"a"}})
+	w.feed(9, time.Second, Files{Span: Span{1, 9}, Bytes: 1 << 20}, Files{Span: Span{3, 5}, Bytes: 1 << 20, At: []PeerID{"b"}}, Files{Span: Span{7, 9}, Bytes: 1 << 20, At: []PeerID{"a"}})
 	w.know("a", "home", 0, time.Minute)
 	w.know("b", "home", 0, time.Minute)
 	w.pass(time.Millisecond)
@@ -46,7 +46,7 @@ func TestAPeerGetsLittleUntilItHasSaidWhatItHas(t *testing.T) {
 	for _, says := range []bool{true, false} {
 		w := newConcert(t, map[PeerID]int{"home": 1, "a": 1})
 		w.step("home", Tick{})
-		w.feed(20, 20*time.Millisecond, Files{Span{0, 20}, 1 << 20, nil}, Files{Span{19, 20}, 1 << 20, []PeerID{"a"}})
+		w.feed(20, 20*time.Millisecond, Files{Span: Span{0, 20}, Bytes: 1 << 20}, Files{Span: Span{19, 20}, Bytes: 1 << 20, At: []PeerID{"a"}})
 		w.know("a", "home", 0, time.Minute)
 		w.pass(10 * time.Millisecond)
 		if got := tasksFor(w, "a"); got != 1 {
@@ -85,7 +85,7 @@ func TestFilesThatTravelLongerThanTheQueueStayHome(t *testing.T) {
 		if has {
 			at = []PeerID{"thief"}
 		}
-		w.feed(4, 50*time.Millisecond, Files{Span{0, 4}, 100 << 20, at})
+		w.feed(4, 50*time.Millisecond, Files{Span: Span{0, 4}, Bytes: 100 << 20, At: at})
 		w.pass(time.Second)
 		if got := len(w.runs["thief"]) > 0; got != has {
 			t.Errorf("the thief has the files: %v; it got tasks: %v\n%v", has, got, w)

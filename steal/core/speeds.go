@@ -195,7 +195,7 @@ func (c *Core) learnSpeed(j *job, host PeerID, s Span, ran time.Duration) {
 			putBounded(c.speeds.warmSince, key, c.now)
 		}
 	} else if ran > 0 && c.hasComparableTasks(j) && c.trackSpeed(j, host) {
-		j.speeds.Add(speed.Sample{Node: string(host), Index: s.Lo, Ran: min(ran/time.Duration(min(s.Len(), 1<<32)), maxRunTimeSample)})
+		j.speeds.Add(speed.Sample{Node: string(host), Index: s.Lo, Bytes: j.inputSize(s.Lo), Ran: min(ran/time.Duration(min(s.Len(), 1<<32)), maxRunTimeSample)})
 		if ran > longTaskFactor*speedUpdateInterval*time.Duration(j.speeds.Nodes()) {
 			j.speeds.nextUpdateAt = c.now // the node is about to ask for its next task
 		}
@@ -223,7 +223,7 @@ func (c *Core) updateSpeeds(j *job) {
 	for _, d := range c.holdersOf(j.id) {
 		for _, r := range c.runningTasks(j, d) {
 			if !c.isColdStart(&j.terms, d.peer, r.startedAt) && c.trackSpeed(j, d.peer) {
-				running = append(running, speed.Sample{Node: string(d.peer), Index: r.index, Ran: c.now - r.startedAt})
+				running = append(running, speed.Sample{Node: string(d.peer), Index: r.index, Bytes: r.inputBytes, Ran: c.now - r.startedAt})
 			}
 		}
 	}
@@ -301,9 +301,10 @@ func (c *Core) adoptSpeeds(s *ProgramSpeeds) {
 
 // A runningTask is a task that is believed to be running on a node.
 type runningTask struct {
-	index     uint64
-	attempt   Attempt
-	startedAt time.Duration
+	index      uint64
+	attempt    Attempt
+	startedAt  time.Duration
+	inputBytes int64 // see job.inputSize
 }
 
 // holdersOf returns the nodes that hold tasks of a job from this node, beginning with this node's own cores.
@@ -338,7 +339,7 @@ func (c *Core) runningTasks(j *job, d *downlink) (all []runningTask) {
 	if d == c.localHolds {
 		for _, h := range holds {
 			if r := c.runOf(Piece{j.id, h.Span, h.attempt}); r != nil {
-				all = append(all, runningTask{h.Lo, h.attempt, c.now - (c.now-r.startedAt-r.totalFrozenTime(c.now))/time.Duration(h.Len())})
+				all = append(all, runningTask{h.Lo, h.attempt, c.now - (c.now-r.startedAt-r.totalFrozenTime(c.now))/time.Duration(h.Len()), j.inputSize(h.Lo)})
 			}
 		}
 		return all
@@ -351,7 +352,7 @@ func (c *Core) runningTasks(j *job, d *downlink) (all []runningTask) {
 			if i >= h.prefetchedFrom {
 				prefetched = append(prefetched, len(all))
 			}
-			all = append(all, runningTask{i, h.attempt, h.grantedAt})
+			all = append(all, runningTask{i, h.attempt, h.grantedAt, j.inputSize(i)})
 		}
 	}
 	// Each prefetched task took the core of a task that ended, and the last one took that of the latest.

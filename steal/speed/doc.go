@@ -7,7 +7,7 @@
 // Only tasks of one job are known to be comparable, and even they differ in size. A Job therefore compares each task
 // with the tasks of neighbouring indices that ran on a reference node, which is the node that finishes most tasks. Inputs
 // that are sorted by size then do no harm. The scatter among neighbouring tasks shows how much of a difference chance
-// can explain.
+// can explain. If the sizes of the tasks' input files reduce that scatter, tasks are compared by their time per byte.
 //
 // An Estimate moves only a little for evidence that chance can explain, and adopts any other evidence at once. It thus
 // follows a machine that is throttled within two tasks. A single odd task never overturns a measured speed, because the
@@ -39,7 +39,7 @@
 //   - Comparing the mean run time of each node. A slow node's tasks are older than a fast node's latest tasks, so any
 //     trend in the sizes of tasks looks like a difference in speed.
 //   - The model of steal/cost. It predicts the run time of a call from the size of its argument, and treats all calls of
-//     a function as comparable. Commands have no such size, and the program of most commands is a shell.
+//     a function as comparable. Many commands have no such size, and the program of most commands is a shell.
 //   - CPU time instead of run time. It hides CPU quotas and slow disks, which delay a job just as much.
 //
 // This package is not stable API. It may change in any release, except for the types that a stable package exposes.

@@ -12,7 +12,8 @@ type Sample struct {
 	Node    string
 	Index   uint64 // the task's index in its job
 	Ran     time.Duration
-	Stopped bool // the task did not finish, so it would have taken longer than Ran
+	Bytes   int64 // the size of the task's input; the same for all tasks if it is unknown
+	Stopped bool  // the task did not finish, so it would have taken longer than Ran
 }
 
 // A Job collects the run times of one job's tasks, and estimates the speeds of the nodes that ran them. The zero value
@@ -27,6 +28,10 @@ type Job struct {
 	scatter   float64  // the standard deviation of the logarithm of the tasks' sizes
 	shift     float64  // what was added to each Estimate.Log to keep it below the ceiling
 	highest   float64  // the highest Estimate.Log of any node
+
+	// If followsSizes is set, logWorkPerByte and scatterPerByte are like logWork and scatter for one byte of input.
+	followsSizes                   bool
+	logWorkPerByte, scatterPerByte float64
 }
 
 // A jobNode is a node that has run tasks of a job.
@@ -41,8 +46,9 @@ type jobNode struct {
 }
 
 type logSample struct {
-	index uint64
-	log   float64 // the logarithm of the run time in seconds
+	index    uint64
+	log      float64 // the logarithm of the run time in seconds
+	logBytes float64 // the logarithm of Sample.Bytes
 }
 
 const (
@@ -67,7 +73,7 @@ const (
 )
 
 func toLog(s Sample) logSample {
-	return logSample{s.Index, math.Log(max(s.Ran, time.Microsecond).Seconds())}
+	return logSample{s.Index, math.Log(max(s.Ran, time.Microsecond).Seconds()), math.Log(float64(max(s.Bytes, 1)))}
 }
 
 // Track makes the job estimate a node's speed, starting from the result of prior. It reports false if the job already
@@ -113,7 +119,13 @@ func (j *Job) Update(running []Sample, ceiling float64) {
 	slices.SortFunc(base, func(a, b logSample) int { return cmp.Compare(a.index, b.index) })
 	c := comparison{base: base, caution: 1 + math.Log(float64(max(1, len(j.nodes)-1)))/2}
 	c.measureScatter()
-	j.scatter = math.Sqrt(c.squares / max(c.freedom, 1))
+	j.logWork, j.scatter = c.recentWork()
+	scaled, followsSizes := c.perByte(j.nodes, ref)
+	j.followsSizes = followsSizes
+	if followsSizes {
+		c = scaled
+		j.logWorkPerByte, j.scatterPerByte = c.recentWork()
+	}
 
 	ref.finished, ref.current = ref.prior, ref.prior
 	j.highest = ref.prior.Log
@@ -130,17 +142,22 @@ func (j *Job) Update(running []Sample, ceiling float64) {
 		n.finished.Log -= excess
 		n.current.Log -= excess
 	}
+	j.logWork += ref.current.Log
+	j.logWorkPerByte += ref.current.Log
+}
 
+// recentWork returns the logarithm of the mean time of the reference node's latest tasks, and the scatter of the tasks.
+func (c *comparison) recentWork() (logMean, scatter float64) {
 	var logs []float64
-	for _, s := range base[max(0, len(base)-workSamples):] {
-		logs = append(logs, s.log)
+	for _, s := range c.base[max(0, len(c.base)-workSamples):] {
+		logs = append(logs, c.value(s))
 	}
 	logs = latestRegime(logs, c.tolerance())
 	sum := 0.0
 	for _, x := range logs {
 		sum += math.Exp(x)
 	}
-	j.logWork = math.Log(sum/float64(len(logs))) + ref.current.Log
+	return math.Log(sum / float64(len(logs))), math.Sqrt(c.squares / max(c.freedom, 1))
 }
 
 // pickReference returns the node that has finished most of the job's recent tasks, or nil if none has finished.
@@ -177,13 +194,15 @@ type comparison struct {
 	squares, freedom float64
 	// caution is the factor by which variances are raised, because some among many nodes seem unusual by chance.
 	caution float64
+	// isPerByte says that run times are divided by the sizes of the inputs (inputsizes.go).
+	isPerByte bool
 }
 
 // measureScatter measures how much the sizes of tasks differ. It uses the differences between neighbours, which a trend
 // hardly affects (von Neumann, 1941).
 func (c *comparison) measureScatter() {
 	for k := max(1, len(c.base)-2*workSamples); k < len(c.base); k++ {
-		step := c.base[k].log - c.base[k-1].log
+		step := c.value(c.base[k]) - c.value(c.base[k-1])
 		c.squares += step * step / 2
 		c.freedom++
 	}
@@ -210,9 +229,9 @@ func (c *comparison) excess(s logSample) float64 {
 	near := c.base[from:min(from+neighbours, len(c.base))]
 	sum := 0.0
 	for _, b := range near {
-		sum += b.log
+		sum += c.value(b)
 	}
-	return s.log - sum/float64(len(near))
+	return c.value(s) - sum/float64(len(near))
 }
 
 // estimate sets the estimates of a node other than the reference node.

@@ -103,3 +103,29 @@ func TestASlowMachineRarelyDelaysSmallJobs(t *testing.T) {
 		checkDelayedJobs(t, fmt.Sprintf("xz of %d files", tasks), results[tasks], 0.02)
 	}
 }
+
+// TestASlowMachineGetsNoLargeFile runs jobs on files of very different sizes. In one series the run times follow the
+// sizes, and in the other they do not.
+func TestASlowMachineGetsNoLargeFile(t *testing.T) {
+	for _, followsSize := range []bool{true, false} {
+		var results []float64
+		for seed := range laptopSeeds() {
+			w := newLaptopWorld(seed, 1, 2, 5)
+			for k, tasks := range []uint64{30, 3, 6, 10, 3, 6, 10} {
+				seconds, files := make([]float64, tasks), make([]core.Files, tasks)
+				for i := range tasks {
+					size := lognormal(seed<<16|uint64(k)<<8|i, time.Second, 1).Seconds()
+					files[i] = core.Files{Span: core.Span{Lo: i, Hi: i + 1}, Bytes: int64(size * (3 << 20)), IsShared: true}
+					seconds[i] = 1
+					if followsSize {
+						seconds[i] = size
+					}
+				}
+				if result := w.runCommands(t, seconds, 0.1, files); k > 0 {
+					results = append(results, result)
+				}
+			}
+		}
+		checkDelayedJobs(t, fmt.Sprintf("run times follow the sizes: %v", followsSize), results, 0.02)
+	}
+}

@@ -1,6 +1,9 @@
 package run
 
 import (
+	"os"
+	"path/filepath"
+	"strings"
 	"sync/atomic"
 
 	"github.com/filchsched/filch/node/carry"
@@ -28,19 +31,41 @@ func newFileLocator(f *carry.Folder) *fileLocator {
 // announceRowFiles registers the files of a row just before the row is added to the session's job. The caller must hold
 // feedMu.
 func (h *homeSession) announceRowFiles(index uint64) {
-	if h.client.run.distributor == nil || h.client.run.distributor.carry == nil || h.nodeJob == nil {
+	d := h.client.run.distributor
+	if d == nil || h.nodeJob == nil {
 		return
 	}
 	h.client.mu.Lock()
-	u := h.client.unfinished[index]
+	row := h.client.unfinished[index]
 	h.client.mu.Unlock()
-	if u != nil {
-		l := h.client.run.distributor.carry.locator
+	switch {
+	case row == nil:
+	case d.carry != nil:
+		l := d.carry.locator
 		if l.nodeJob.Swap(h.nodeJob) != h.nodeJob {
 			l.Again()
 		}
-		l.Add(index, u.Columns)
+		l.Add(index, row.Columns)
+	case d.dirProof != nil:
+		if bytes := totalFileSize(d.dirProof.Dir.Path, row.Columns); bytes > core.MinInputSize {
+			_ = h.nodeJob.InputSize(index, bytes) // if this home has stopped, its successor gets all rows again
+		}
 	}
+}
+
+// totalFileSize returns the size in bytes of the regular files that words name, relative to dir. It ignores other words,
+// and files outside dir, because looking at those could mount a file system or wait for an unreachable one.
+func totalFileSize(dir string, words []string) (bytes int64) {
+	for _, word := range words {
+		name := strings.TrimPrefix(word, dir+string(filepath.Separator))
+		if !filepath.IsLocal(name) {
+			continue
+		}
+		if info, err := os.Lstat(filepath.Join(dir, name)); err == nil && info.Mode().IsRegular() {
+			bytes += info.Size()
+		}
+	}
+	return bytes
 }
 
 // forgetRowFiles removes a finished row from the fileLocator. It is safe to call on nil.

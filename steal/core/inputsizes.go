@@ -1,0 +1,126 @@
+package core
+
+// This file lets the sizes of input files count in the forecasts of finishtime.go, so that a slow node does not get the
+// one large file of a job. Run times are assumed to grow in proportion to the sizes, until the job's tasks show that they
+// do not (speed.Job.WorkPerByte).
+//
+// A forecast is about one task, the candidate. It counts no other task as larger than the candidate, so the sizes can
+// keep a task away from a slow node, but a small file alone is no reason to send a task there.
+
+const (
+	// MinInputSize is the size in bytes that a task's input counts as having at least, because every command has a fixed
+	// cost too. Smaller sizes need not be reported.
+	MinInputSize = 64 << 10
+	// maxWeighedSpans limits the work of one forecast. Beyond it, the queued tasks count as being like the first ones.
+	maxWeighedSpans = 64
+)
+
+// recordInputSizes records the sizes of the files that tasks read.
+func (j *job) recordInputSizes(all []Files) {
+	for _, f := range all {
+		if f.Bytes <= MinInputSize {
+			continue
+		}
+		if j.inputSizes == nil {
+			j.inputSizes = new(Spans[int64])
+		}
+		j.inputSizes.Set(f.Span, f.Bytes)
+	}
+}
+
+// forgetInputSizes deletes the sizes of tasks that have their outcomes.
+func (j *job) forgetInputSizes(s Span) {
+	if j.inputSizes != nil {
+		j.inputSizes.Clear(s)
+	}
+}
+
+// inputSize returns the size of a task's input in bytes, which is at least MinInputSize.
+func (j *job) inputSize(i uint64) int64 {
+	if j.inputSizes == nil {
+		return MinInputSize
+	}
+	bytes, _ := j.inputSizes.Get(i)
+	return max(bytes, MinInputSize)
+}
+
+// weighsInputs reports whether the sizes of a job's inputs count. j may be nil.
+func (j *job) weighsInputs() bool {
+	if j == nil || j.inputSizes == nil || j.taskCount < 2 {
+		return false
+	}
+	if _, isMeasured := j.measuredSize(); !isMeasured {
+		return true
+	}
+	_, _, followsSizes := j.speeds.WorkPerByte()
+	return followsSizes
+}
+
+// largestInput returns the size of the largest input among some tasks of a job.
+func (j *job) largestInput(s Span) int64 {
+	largest := int64(MinInputSize)
+	for size := range j.inputSizes.stretchesIn(s) {
+		largest = max(largest, size.Value)
+	}
+	return largest
+}
+
+// relativeSize returns the size of an input as a multiple of the candidate's. It is 1 if sizes do not count.
+func (f *forecast) relativeSize(bytes int64) float64 {
+	if f.candidateBytes == 0 {
+		return 1
+	}
+	return float64(max(bytes, MinInputSize)) / float64(f.candidateBytes)
+}
+
+// queuedWeight returns the mean run time of the queued tasks as a fraction of the candidate's.
+func (f *forecast) queuedWeight() float64 {
+	if f.candidateBytes == 0 {
+		return 1
+	}
+	sum, tasks, spans := 0.0, 0.0, 0
+	for queued := range f.job.queue.Runs() {
+		for size := range f.job.inputSizes.stretchesWithGaps(queued.Span) {
+			sum += min(1, f.relativeSize(size.Value)) * float64(size.Len())
+			tasks += float64(size.Len())
+			spans++
+			if spans == maxWeighedSpans {
+				return sum / tasks
+			}
+		}
+	}
+	if tasks == 0 {
+		return 1
+	}
+	return sum / tasks
+}
+
+// candidateSize returns the expected size of the task that the forecast is about. It is at least the mean size.
+func (f *forecast) candidateSize() taskSize {
+	if f.candidateBytes > 0 && f.job.speeds != nil {
+		if perByte, scatter, ok := f.job.speeds.WorkPerByte(); ok {
+			mean, _ := f.job.measuredSize()
+			return taskSize{max(mean.seconds, perByte*float64(f.candidateBytes)), min(scatter, 1)}
+		}
+	}
+	c := f.core
+	size := c.sizeOf(f.job, endsSoonFactor)
+	if f.candidateBytes == 0 {
+		return size
+	}
+	// No task has finished, so the running tasks give a lower bound.
+	for _, d := range c.holdersOf(f.id) {
+		factor := endsSoonFactor * c.speedOf(f.job, f.terms.Name, d.peer).Factor()
+		for _, r := range c.runningTasks(f.job, d) {
+			size.seconds = max(size.seconds, factor*(c.now-r.startedAt).Seconds()/f.relativeSize(r.inputBytes))
+		}
+	}
+	return size
+}
+
+// secondsLeftOf returns the expected remaining time of a task that runs on a core where the candidate would take each
+// seconds. It is the lower of the estimates with and without the size of the task's input.
+func (f *forecast) secondsLeftOf(r runningTask, each float64) float64 {
+	elapsed := (f.core.now - r.startedAt).Seconds()
+	return min(f.size.secondsLeft(each, elapsed), f.size.secondsLeft(each*f.relativeSize(r.inputBytes), elapsed))
+}
