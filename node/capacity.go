@@ -56,10 +56,18 @@ func newRecord(c Config, workers int, memory int64) core.Record {
 		Version: version(),
 		Speed:   coreSpeed(),
 
+		CPUQuota:    cpuQuota(),
 		CPUFeatures: native.Features(),
 		Stealing:    core.VersionRange(stealing.Spoken),
 		Features:    feature.Own(),
 	}
+}
+
+// cpuQuota returns the CPU time that this process may use, in thousandths of a CPU, or 0 if it is not limited. The
+// benchmark of coreSpeed ends too soon to notice such a limit.
+func cpuQuota() int {
+	t, _ := topology.Read() // returns a usable, if incomplete, topology even after an error
+	return int(min(math.Round(1000*t.Quota), core.MaxCPUQuota))
 }
 
 // capacity returns the workers and the bytes of memory that are available to tasks, and the CPU count of the machine.

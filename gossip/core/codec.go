@@ -171,7 +171,8 @@ func (r *Record) Encode() ([]byte, error) {
 	b = appendField(b, r.Coordinate)
 	b = appendUintField(b, uint64(r.Speed))
 	b = appendUintField(b, uint64(r.Stealing.Oldest)<<8|uint64(r.Stealing.Newest))
-	describesSystem := r.CPUFeatures != "" || r.MountStatus != "" || len(r.Features) > 0
+	listsFeatures := len(r.Features) > 0 || r.CPUQuota > 0
+	describesSystem := r.CPUFeatures != "" || r.MountStatus != "" || listsFeatures
 	if len(r.Has) > 0 || r.NotLending != "" || describesSystem {
 		b = appendList(b, r.Has)
 	}
@@ -181,8 +182,11 @@ func (r *Record) Encode() ([]byte, error) {
 	if describesSystem {
 		b = appendField(appendField(b, r.CPUFeatures), r.MountStatus)
 	}
-	if len(r.Features) > 0 {
+	if listsFeatures {
 		b = appendList(b, r.Features)
+	}
+	if r.CPUQuota > 0 {
+		b = appendUintField(b, uint64(r.CPUQuota))
 	}
 	if err := checkLimit("the encoded record", len(b), MaxRecordLen); err != nil {
 		return nil, err
@@ -251,6 +255,9 @@ func decodeRecord(b []byte) (Record, error) {
 	}
 	if f.hasMore() {
 		r.Features = f.list("features", MaxFeatures, MaxWordLen)
+	}
+	if f.hasMore() {
+		r.CPUQuota = int(min(f.uintField(), MaxCPUQuota+1))
 	}
 	for extra := 0; f.hasMore(); extra++ {
 		if extra == maxExtraFields {

@@ -43,6 +43,9 @@ type Record struct {
 	// Features names what the member can do; see package feature. Use Evidence to ask for a feature, because some
 	// releases have features that they do not announce.
 	Features []string
+	// CPUQuota is the CPU time that the node's control groups allowed when it started, in thousandths of a CPU. It is 0
+	// if there is no limit, and for releases up to f44c5131.
+	CPUQuota int
 }
 
 // Evidence returns the parts of r that show the member's features.
@@ -81,6 +84,7 @@ const (
 	MaxWordLen        = 64 // the most bytes in a Record's Arch, OS, Version, CPUFeatures and each of its Kinds and Features
 	MaxKinds          = 16
 	MaxHas            = 16
+	MaxCPUQuota       = 1000 * MaxCores
 	MaxFeatures       = 256
 	MaxReasonLen      = 200 // the most bytes in a Record's NotLending
 	MaxCertificateLen = 1 << 10
@@ -139,6 +143,7 @@ func (r *Record) Check() error {
 		checkLimit("CPU features", len(r.CPUFeatures), MaxWordLen),
 		checkLimit("mount status", len(r.MountStatus), MaxMountStatusLen),
 		checkLimit("cores", r.Cores, MaxCores),
+		checkLimit("CPU quota", r.CPUQuota, MaxCPUQuota),
 		checkLimit("speed", r.Speed, MaxSpeed),
 	}
 	for _, a := range r.Addrs {

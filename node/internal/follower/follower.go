@@ -3,6 +3,7 @@ package follower
 import (
 	"cmp"
 	"context"
+	"math"
 	"slices"
 	"time"
 
@@ -219,9 +220,22 @@ func (f *follower) reportMembers(all []gossip.Member) {
 // benchmarkNoise is the factor by which other work on a machine can lower the speed that its node measures at startup.
 const benchmarkNoise = 2
 
-// announcedSpeed returns the speed that a member has announced, or this node's own speed if the two probably have the
-// same processor. own is this node's record, and may be nil.
+// announcedSpeed returns the speed of a member's workers: that of its processor, reduced if its CPU quota does not give
+// each worker a whole CPU. Workers beyond the default number do not count, because users add them for tasks that mostly
+// wait. own is this node's record, and may be nil.
 func announcedSpeed(member, own *gossipcore.Record) int32 {
+	speed := processorSpeed(member, own)
+	if member.CPUQuota == 0 {
+		return speed
+	}
+	cpus := float64(member.CPUQuota) / 1000
+	workers := min(float64(max(1, member.Cores)), math.Ceil(cpus))
+	return int32(math.Ceil(float64(speed) * min(1, cpus/workers)))
+}
+
+// processorSpeed returns the speed that a member has measured, or this node's own speed if the two probably have the
+// same processor. own is this node's record, and may be nil.
+func processorSpeed(member, own *gossipcore.Record) int32 {
 	if own == nil {
 		return int32(member.Speed)
 	}
