@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// This file covers the releases that announce no features. The window of docs/reference/upgrading.md is the last two of them. An
+// This file covers the releases that announce no features. The window of docs/reference/upgrading.md begins with the third. An
 // older release counts as lacking every feature of jobs, even if it has an early form of one, so it gets only plain
 // commands and Go functions. The file can go when no such release has to join a cluster any more.
 
@@ -18,7 +18,7 @@ const (
 	second                   // 5404487
 	third                    // 331f348
 	fourth                   // b055a832
-	announced                // every later release
+	announced                // f44c5131 and every later release
 )
 
 // Evidence is what a member has published that shows its features. Callers copy these fields from a record, an offer, a

@@ -8,15 +8,19 @@
 //	FILCH_TEST_CACHE  a directory that keeps the built releases for later runs; by default they are deleted
 //
 // No stored data is checked in. A release's own binary writes it during the test: jobs and their output, the files
-// and results of jobs that were left with another node, history, and machines added through a stand-in for ssh. This
-// tree then takes over the same directories and must continue the work. A test skips the releases that lack its feature,
-// so a new release needs only a line in releases.txt, and a test for each kind of data that it introduces.
+// and results of jobs that were left with another node, history, speeds, and machines and tunnels added through a
+// stand-in for ssh. This tree then takes over the same directories and must continue the work. A test skips the
+// releases that lack its feature, so a new release needs only a line in releases.txt, and a test for each kind of data
+// that it introduces.
 //
 // A shallow clone lacks the releases. There the tests skip themselves, and with CI=true they fail.
 //
 // # How the releases differ
 //
 // Each release also has the limits of the releases that are listed before it.
+//
+// f44c5131 announces no CPU quota, and as a home node it ignores quotas and the sizes of input files. On machines of
+// different speeds, its jobs may wait beside an idle node that has this release too.
 //
 // b055a832 runs no calls of the Python library. It gives its GPUs and memory to its own jobs first, and as a home node
 // it may get less than its share of them. Its jobs and replicas do not move by themselves, so upgraded nodes are

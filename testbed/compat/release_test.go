@@ -116,6 +116,11 @@ const (
 	consent        feature = "node/internal/jobfiles/consent.go"
 	resentJobs     feature = "node/internal/jobfiles/resend.go"
 	restartRecords feature = "cmd/filch/internal/background"
+
+	storedSpeeds feature = "node/internal/speedfile"
+	tunnels      feature = "node/internal/tunnels"
+	storeIndex   feature = "node/store/index.go"
+	takeovers    feature = "node/copies/succession"
 )
 
 // has reports whether the release has a feature. Features are never removed, so the test fails if the newest release

@@ -19,6 +19,12 @@ import (
 // isInWindow reports whether the release's nodes still get more than plain commands and Go functions.
 func (r release) isInWindow() bool { return r.name != "first" && r.name != "second" }
 
+// lastWithoutFeatures returns the newest release that neither announces features nor reads their labels.
+func lastWithoutFeatures() release {
+	all := allReleases()
+	return all[slices.IndexFunc(all, func(r release) bool { return r.name == "fourth" })]
+}
+
 // withFewOpenFiles returns b for a user whose shell has run "ulimit -n 4096".
 func (b built) withFewOpenFiles(t *testing.T) built {
 	t.Helper()
@@ -90,8 +96,8 @@ func TestAPrivateJobNeverReachesANodeOutsideTheWindow(t *testing.T) {
 		if r.isInWindow() {
 			return // this release hides private commands
 		}
-		all, current := allReleases(), thisTree(t)
-		for name, b := range map[string]built{"this tree": current, "a release": all[len(all)-1].build(t)} {
+		current := thisTree(t)
+		for name, b := range map[string]built{"this tree": current, "a release": lastWithoutFeatures().build(t)} {
 			home := b.up(t, "home", dataDir(t), "")
 			current.must(t, home, "cordon")
 			submit := func() string { return current.must(t, home, "submit", "--anywhere", "--private", "--", "true") }
@@ -122,7 +128,7 @@ func TestAPrivateJobNeverReachesANodeOutsideTheWindow(t *testing.T) {
 	})
 }
 
-// TestAPrivateJobStaysHiddenWhenAReleaseBecomesItsHomeNode hands a waiting private job to a node of the newest release,
+// TestAPrivateJobStaysHiddenWhenAReleaseBecomesItsHomeNode hands a waiting private job to a node of the fourth release,
 // which knows nothing of features. The node of the first release then runs a job that was submitted later.
 func TestAPrivateJobStaysHiddenWhenAReleaseBecomesItsHomeNode(t *testing.T) {
 	t.Parallel()
@@ -130,8 +136,8 @@ func TestAPrivateJobStaysHiddenWhenAReleaseBecomesItsHomeNode(t *testing.T) {
 		if !r.isFirst() {
 			return // every other release hides private commands
 		}
-		all, current := allReleases(), thisTree(t)
-		released := all[len(all)-1].build(t)
+		current := thisTree(t)
+		released := lastWithoutFeatures().build(t)
 		for _, way := range []string{"rollback", "takeover"} {
 			t.Run(way, func(t *testing.T) {
 				home := current.up(t, "home", dataDir(t), "")
