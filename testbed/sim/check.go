@@ -49,7 +49,7 @@ type taskState struct {
 	committed        task.State
 	committedAttempt core.Attempt           // the attempt that produced the committed outcome
 	committedHost    core.PeerID            // the node that ran that attempt
-	holder           *node                  // the node to which the home last gave the task, which may be the home itself
+	holders          []*node                // the nodes to which the home has given the task, which may include the home itself
 	reported         map[*node]core.Attempt // for a durable job, the attempt that each holder reported
 	synced           bool                   // the committed outcome is on disk
 	startedAttempts  map[core.Attempt]bool
@@ -124,7 +124,7 @@ func (c *checker) checkStart(x *execution, b *jobSpec) {
 			c.failTask(f, i, "hedge: %v is a second attempt at a command, beside the files of its job", x.Piece)
 		}
 		if x.n == f.home {
-			t.holder = f.home
+			t.holders = append(t.holders, f.home)
 		}
 		t.hedged = t.hedged || x.Repeats
 		if len(t.startedAttempts) > 0 && c.w.faults == 0 && t.failures == 0 && !b.hedged && !b.mayRerun && !t.hedged && !t.preempted && b.behaviors[i].unstartableOn == "" && !lacked {

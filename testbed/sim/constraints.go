@@ -124,7 +124,8 @@ func (c *checker) checkHedge(f *jobState, from, to *node, p *core.Part) {
 			two++
 		}
 	}
-	if two > max(1, len(f.tasks)/20) && !f.mayBeSlower(f.tasks[p.Lo].holder, to) {
+	leavesSlowNode := slices.ContainsFunc(f.tasks[p.Lo].holders, func(n *node) bool { return f.mayBeSlower(n, to) })
+	if two > max(1, len(f.tasks)/20) && !leavesSlowNode {
 		c.failTask(f, p.Lo, "hedge: %d of %d tasks of %v have two attempts", two, len(f.tasks), f.id)
 	}
 	c.w.hedges++
@@ -140,16 +141,13 @@ func (f *jobState) recordGrant(from, to *node, s core.Span) {
 		return
 	}
 	for i := s.Lo; i < s.Hi; i++ {
-		f.tasks[i].holder = to
+		f.tasks[i].holders = append(f.tasks[i].holders, to)
 	}
 }
 
 // mayBeSlower reports whether the home has a reason to suspect that a holder is slower than another node: it has
 // measured that, the holder has finished no task of the job, or the holder has passed tasks on to unknown nodes.
 func (f *jobState) mayBeSlower(holder, other *node) bool {
-	if holder == nil {
-		return false
-	}
 	hasFinished := slices.ContainsFunc(f.tasks, func(t taskState) bool {
 		return t.committed == task.Done && t.committedHost == holder.id
 	})
