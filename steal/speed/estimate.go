@@ -22,6 +22,8 @@ const (
 	// overratedShare is the assumed share of nodes that are much slower than their benchmark says, for example because
 	// of a slow disk, and overratedVariance is the variance of their speeds.
 	overratedShare, overratedVariance = 0.1, 1.0
+	// minOverrating is the logarithm of how much slower a node must seem before it may count as overrated.
+	minOverrating = math.Ln2
 	// measuredVariance is the variance below which an estimate counts as measured.
 	measuredVariance = announcedVariance / 2
 	// doubtVariance is what an odd task adds to the variance of a measured speed. After three, the next one counts.
@@ -60,7 +62,7 @@ func (e Estimate) Refine(reference Estimate, t Timing) Estimate {
 	}
 	if surprising {
 		e.Variance = max(e.Variance, surprise*miss*miss)
-	} else if miss < 0 && !e.Measured && t.isPrecise() {
+	} else if miss < -minOverrating && !e.Measured && t.isPrecise() {
 		e.Variance += e.chanceOfOverrating(miss, t) * overratedVariance
 	}
 	weight := e.Variance / (e.Variance + t.Variance)
