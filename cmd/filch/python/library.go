@@ -5,11 +5,16 @@
 // An Executor starts one "filch run --carry", and writes a row for each worker that it wants. Workers are thus ordinary
 // tasks, which are stolen, shared fairly and restarted like any others, and the scheduler knows nothing about calls.
 // Each worker talks to the Executor over its standard input (node/carry/channel). filch/_dispatcher.py makes the
-// decisions, and filch/_pool.py carries them out.
+// decisions, and filch/_driver.py carries them out.
 //
 // A remote command's files come home only when it ends. Once a worker has written a file, the Executor therefore holds
 // its results back, soon lets it exit, and releases the results when the task's outcome arrives. If filch discards the
 // attempt, the calls run again.
+//
+// A worker must behave like a child of the program, although it is none. It gets the script's globals as calls need them
+// (filch/_namespace.py), and the program's settings and the variables of its modules as it imports those modules
+// (filch/_program.py). filch/_mirror.py is the worker's side of both. Calls that share storage with the program go to a
+// second run, which is local.
 //
 // The library is part of the binary, and the package that pip installs only loads it (filch_loader.py). The two sides of a
 // channel therefore always match, and their protocol can change in any release.
@@ -20,6 +25,8 @@
 //     after their calls had succeeded.
 //   - One task for each call, with resident interpreters. The layers of an overlay cannot change while it is mounted, so
 //     each call that writes a file would pay for a new interpreter.
+//   - Importing the script in every worker. That would repeat its top level, which may truncate a file or take a minute,
+//     and would not help notebooks. A program can ask for it with mp_context.
 //
 // This package is not stable API.
 package python

@@ -84,7 +84,7 @@ class Map:
         """Return the entries of the queue for the next calls."""
         first = self.count
         self.count += len(arguments)
-        if not on_disk or any(packed.blobs for packed in arguments):
+        if not on_disk or not all(_fits_on_disk(packed, arguments[0]) for packed in arguments):
             return self.calls(first, arguments)
         if self._file is None:
             self._file = tempfile.TemporaryFile()
@@ -92,16 +92,22 @@ class Map:
         offset = self._file.tell()
         size = self._file.write(pickle.dumps([packed.body for packed in arguments]))
         self._file.flush()
-        return [StoredCalls(self, first, (self._file.fileno(), size, offset))]
+        return [StoredCalls(self, first, (self._file.fileno(), size, offset), arguments[0])]
 
     def calls(self, first: int, arguments: list[Packed]) -> list[Call]:
         return [Call(self.function, packed, Slot(self, index)) for index, packed in enumerate(arguments, first)]
 
 
+def _fits_on_disk(arguments: Packed, first: Packed) -> bool:
+    """Report whether only the body distinguishes a call's arguments from those of the first call in its batch."""
+    return not (arguments.blobs or arguments.storage) and arguments.definitions == first.definitions
+
+
 class StoredCalls:
     """Consecutive calls of a map that wait in its file."""
 
-    def __init__(self, owner: Map, first: int, extent: tuple[int, int, int]) -> None:
+    def __init__(self, owner: Map, first: int, extent: tuple[int, int, int], sample: Packed) -> None:
+        self._definitions = sample.definitions
         self._owner = owner
         self._first = first
         self._extent = extent
@@ -109,7 +115,8 @@ class StoredCalls:
     def load(self) -> list[Call]:
         if self._owner.is_abandoned:
             return []
-        return self._owner.calls(self._first, [Packed(body, ()) for body in pickle.loads(os.pread(*self._extent))])
+        bodies = pickle.loads(os.pread(*self._extent))
+        return self._owner.calls(self._first, [Packed(body, (), (), self._definitions) for body in bodies])
 
     def fail(self, error: BaseException) -> None:
         self._owner.settle(self._first, None, error)  # the results of a map end at its first error

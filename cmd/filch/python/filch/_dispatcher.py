@@ -2,12 +2,16 @@
 
 A Dispatcher uses no socket, process or clock. The pool tells it what has happened, and sends what it puts into the
 outboxes of its links.
+
+Calls that share storage with the program cannot run on other machines. The cluster's dispatcher passes them to a second
+dispatcher, whose workers are all local. Together, the two run at most max_workers calls at once.
 """
 
 from __future__ import annotations
 
 import collections
 import concurrent.futures
+import math
 import pickle
 from concurrent.futures.process import BrokenProcessPool
 from typing import Callable
@@ -16,7 +20,6 @@ from . import _protocol as protocol
 from ._calls import Call, StoredCalls
 from ._errors import WorkerDied, rebuild_exception
 from ._link import CLEAN_EXIT, Link, Outcome, State
-from ._packing import Packed
 from ._program import Version
 
 # All times are in seconds. A limit that is a pair is a time and a multiple of the worker's start-up time, of which the
@@ -39,15 +42,40 @@ def _is_over(limit: tuple[float, int], since: float | None, link: Link, now: flo
 
 
 class Dispatcher:
-    def __init__(self, max_workers: int, keeps_workers: bool, setup: Callable[[Version, bool], Packed]) -> None:
+    def __init__(
+        self, max_workers: int, keeps_workers: bool, setup: Callable[[Link, Version], None],
+        calls_per_worker: int | None = None,
+    ) -> None:
         self.queue: collections.deque[Call | StoredCalls] = collections.deque()  # any thread may append to it
         self.tasks: dict[int, Link | None] = {}  # the latest attempt at each task that has not been dealt with
         self._max_workers = max_workers
-        self._keeps_workers = keeps_workers
+        self.keeps_workers = keeps_workers
         self._setup = setup
         self._home_queue: collections.deque[Call] = collections.deque()
         self._last_task = 0
         self._failed_starts = 0
+        self._calls_per_worker = calls_per_worker or math.inf
+        self._predecessors: list[Link] = []  # the workers whose random number generators no other has taken over
+        self._local: Dispatcher | None = None  # it gets the calls that share storage
+        self._cluster: Dispatcher | None = None  # the dispatcher whose _local this is
+        self.initializer_shares_storage = False
+
+    def pass_shared_storage_to(self, local: Dispatcher) -> None:
+        self._local, local._cluster = local, self
+
+    def _count_busy(self) -> int:
+        return sum(bool(link.calls) for link in self._links(State.SERVING, State.RETIRING))
+
+    def _has_room_for(self, link: Link) -> bool:
+        """Report whether the other dispatcher's calls leave room for a worker's next call. Older calls go first."""
+        if self._cluster is not None:
+            taken, limit = self._cluster._count_busy(), self._cluster._max_workers
+        elif self._local is not None and (self._local.queue or self._local.tasks):
+            taken = min(self._local._count_busy() + len(self._local.queue), self._local._max_workers)
+            limit = self._max_workers
+        else:
+            return True
+        return taken + self._count_busy() - bool(link.calls) < limit
 
     def _links(self, *states: State) -> list[Link]:
         return [link for link in self.tasks.values() if link is not None and link.state in states]
@@ -65,6 +93,7 @@ class Dispatcher:
         for link in self._links(State.NEW, State.PREPARING, State.SERVING, State.RETIRING):
             if link.outcome is not None and now - link.active_at > DRAIN_TIME:
                 self._lose(link)
+        self._first_call()  # no task must start for calls that go to the local dispatcher
         for link in self._links(State.NEW):
             self._prepare(link)
         serving = sorted(self._links(State.SERVING), key=lambda link: link.is_remote)
@@ -74,7 +103,8 @@ class Dispatcher:
             for link in serving:
                 self._deal(link, depth, now)
         for link in self._links(State.NEW, State.SERVING):
-            if not link.calls and (is_stopping or link.held or self._has_idled(link, now)):
+            is_needless = not self.queue and (is_stopping or self._has_idled(link, now))
+            if not link.calls and (link.held or is_needless):
                 self._retire(link)
         return self._start_tasks()
 
@@ -83,10 +113,10 @@ class Dispatcher:
             return False
         # After a conflict, a task restarts at home, and must find a core there.
         awaited = [other for other in self._links(State.CLOSED) if now - other.active_at > DRAIN_TIME]
-        return not self._keeps_workers or bool(awaited) and not link.is_remote
+        return not self.keeps_workers or bool(awaited) and not link.is_remote
 
     def _start_tasks(self) -> int:
-        busy = sum(bool(link.calls) for link in self._links(State.SERVING, State.RETIRING))
+        busy = self._count_busy()
         ending = len(self._links(State.CLOSED)) + sum(not link.calls for link in self._links(State.RETIRING))
         wanted = min(self._max_workers, busy + len(self.queue) + len(self._home_queue))
         count = max(0, wanted - (len(self.tasks) - ending))
@@ -99,16 +129,25 @@ class Dispatcher:
         """Move the next call for a worker to the front of the queue, and return it."""
         if self._home_queue and not link.is_remote and not link.calls:
             self.queue.appendleft(self._home_queue.popleft())
+        return self._first_call()
+
+    def _first_call(self) -> Call | None:
         while self.queue:
             first = self.queue[0]
-            if isinstance(first, Call):
+            if not isinstance(first, Call):
+                self.queue.popleft()
+                self.queue.extendleft(reversed(first.load()))
+            elif self._local is not None and self._shares_storage(first):
+                self._local.queue.append(self.queue.popleft())
+            else:
                 return first
-            self.queue.popleft()
-            self.queue.extendleft(reversed(first.load()))
         return None
 
+    def _shares_storage(self, call: Call) -> bool:
+        return bool(call.arguments.storage or call.function.packed.storage or self.initializer_shares_storage)
+
     def _suits(self, link: Link, call: Call) -> bool:
-        return link.version is call.function.version and (self._keeps_workers or not link.is_too_old_for(call))
+        return link.version is call.function.version and (self.keeps_workers or not link.is_too_old_for(call))
 
     def _prepare(self, link: Link) -> None:
         """Let a worker load the next function without taking its call, which a faster worker may run meanwhile."""
@@ -120,19 +159,29 @@ class Dispatcher:
             self._retire(link)
             return
         link.state = State.PREPARING
-        link.send_packed(protocol.SETUP, self._setup(link.version, link.is_remote))
+        self._inherit_generators(link)
+        self._setup(link, link.version)
         if self._failed_starts == 0:  # otherwise the function may be the cause, and its call must get the blame
             link.send_function(call.function)
         link.send(protocol.PREPARE)
 
+    def _inherit_generators(self, link: Link) -> None:
+        """Let a worker continue the random numbers of a worker that will run no more calls."""
+        for earlier in self._predecessors:
+            if earlier.state in (State.CLOSED, State.GONE) or (earlier.state is State.RETIRING and not earlier.calls):
+                self._predecessors.remove(earlier)
+                self._predecessors.append(link)
+                link.generators = earlier.generators
+                return
+
     def _deal(self, link: Link, depth: int, now: float) -> None:
         if link.state is not State.SERVING or len(link.calls) > depth // 2:
             return
-        if not self._keeps_workers and _is_over(TIME_SLICE, link.ready_at, link, now):
+        if not self.keeps_workers and _is_over(TIME_SLICE, link.ready_at, link, now):
             self._retire(link)
             return
         while len(link.calls) < depth and (call := self._next_call(link)) is not None:
-            if link.calls and not self._may_send_ahead(link, call):
+            if (link.calls and not self._may_send_ahead(link, call)) or not self._has_room_for(link):
                 return
             holds_too_long = link.held and _is_over(HOLD_TIME, link.wrote_at, link, now + (call.function.seconds or 0))
             if holds_too_long or not self._suits(link, call):
@@ -150,6 +199,8 @@ class Dispatcher:
         seconds = call.function.seconds
         if seconds is None or seconds > protocol.LONG_CALL or call.function is not link.calls[0].function:
             return False
+        if link.answers + len(link.calls) >= self._calls_per_worker:
+            return False
         if len(self.queue) < len(self.tasks):  # other workers will be free for these calls
             return False
         return (len(link.calls) - 1) * seconds < WORK_AHEAD + link.latency
@@ -164,6 +215,15 @@ class Dispatcher:
             self._on_answer(link, kind, body, now)
         elif kind == protocol.SKIPPED:
             self.queue.appendleft(link.calls.popleft())
+        elif kind == protocol.GENERATORS:
+            if not link.generators:
+                self._predecessors.append(link)
+            link.generators.update(pickle.loads(body))
+        elif kind == protocol.NEEDS_HOME and self._local is not None:
+            if link.calls:
+                self._local.queue.append(link.calls.popleft())
+            else:
+                self.initializer_shares_storage = True
         elif kind == protocol.REMOTE:
             link.is_remote = True
         elif kind == protocol.WRITTEN:
@@ -173,7 +233,7 @@ class Dispatcher:
         elif kind == protocol.READY:
             link.state, link.ready_at, self._failed_starts = State.SERVING, now, 0
         elif kind == protocol.WANT_SOURCE and link.version is not None:
-            link.send(protocol.SOURCE, link.version.agree_on(*pickle.loads(body)))
+            link.send(protocol.REPLY, link.version.agree_on(*pickle.loads(body)))
         elif kind == protocol.BAD_INITIALIZER:
             cause = rebuild_exception(body)
             raise BrokenProcessPool(f"the initializer has failed: {cause!r}") from cause
@@ -195,6 +255,11 @@ class Dispatcher:
         call.function.seconds = max(seconds, 0.9 * (call.function.seconds or 0))
         if link.latency == 0:
             link.latency = min(now - link.active_at - seconds, protocol.LONG_CALL)
+        link.answers += 1
+        if link.answers >= self._calls_per_worker:
+            self._retire(link)
+            if link in self._predecessors:  # the program has asked for a fresh worker
+                self._predecessors.remove(link)
         if link.wrote_at is None:
             _resolve(call, kind, body)
         else:

@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+import functools
 import linecache
 import pickle
 import re
+import sys
+import warnings
 from concurrent.futures.process import BrokenProcessPool
+
+from ._protocol import IMPORT_REMEDY
 
 
 class WorkerDied(BrokenProcessPool):
@@ -14,6 +19,19 @@ class WorkerDied(BrokenProcessPool):
 
 class FilchWarning(RuntimeWarning):
     """filch cannot use a node, or has another problem that fails no call."""
+
+
+def warn(message: str) -> None:
+    """Issue a FilchWarning. If the program turns warnings into errors, it is printed, so that the pool goes on."""
+    try:
+        warnings.warn_explicit(message, FilchWarning, "filch", 0)
+    except FilchWarning as warning:
+        warnings.showwarning(warning, FilchWarning, "filch", 0)
+
+
+@functools.lru_cache(maxsize=None)
+def warn_once(message: str) -> None:
+    warn(message)
 
 
 class RemoteTraceback(Exception):
@@ -38,8 +56,17 @@ def rebuild_exception(description: bytes) -> BaseException:
                 break
         except Exception:
             continue
+    if isinstance(error, NameError):
+        _explain_missing_global(error)
     error.__cause__ = RemoteTraceback("\n" + re.sub(r'  File "(.*)", line (\d+), in .*', _with_source, traceback))
     return error
+
+
+def _explain_missing_global(error: NameError) -> None:
+    name = re.search(r"'(\w+)' is not defined", str(error))
+    if name and name[1] in {*vars(sys.modules["__main__"]), *vars(sys.modules["builtins"])}:
+        remedy = f"pass it as an argument, or define it outside the main guard and {IMPORT_REMEDY}"
+        error.args = (f"{error} in the worker, although your program has it: {remedy}",)
 
 
 def _with_source(frame: re.Match[str]) -> str:

@@ -3,23 +3,26 @@
 from __future__ import annotations
 
 import atexit
+import collections
 import concurrent.futures
+import itertools
 import math
+import multiprocessing
 import os
 import sys
 import threading
 import time
-import warnings
 import weakref
+from multiprocessing.context import BaseContext
 from types import TracebackType
 from typing import Any, Callable, Iterable, Iterator, Sequence, TypeVar, Union
 
 from ._calls import Call, Function, Map
-from ._errors import FilchWarning
-from ._packing import Packed, pack, pack_arguments
+from ._errors import warn
+from ._packing import Packed
+from ._pickler import PlainPickler, ScriptMode, pickler_class
 from ._pool import Pool, Settings
-from ._program import Program
-from ._protocol import IMPORTING_VARIABLE
+from ._protocol import IMPORTING_VARIABLE, WORKER_VARIABLE
 from ._run import Cluster, survey_cluster
 
 T = TypeVar("T")
@@ -29,6 +32,7 @@ Path = Union[str, "os.PathLike[str]"]
 MAP_BATCH = 512  # the most calls that map queues at a time
 MAP_BATCH_SECONDS = 0.01  # calls whose arguments arrive slowly are queued sooner
 MAX_MAP_CALLS_IN_MEMORY = 2048
+MIN_LOCAL_WORKERS = 8  # calls that share storage often wait for each other, so this many may run even on fewer cores
 
 _pools: weakref.WeakSet[Pool] = weakref.WeakSet()
 os.register_at_fork(after_in_child=_pools.clear)
@@ -42,16 +46,24 @@ class Executor(concurrent.futures.Executor):
 
     max_workers limits the calls that run at once; the default uses all cores of the cluster. Each worker first calls
     initializer(*initargs). Workers exit when they are idle or have used their time slice, unless keep_workers is true.
+    If mp_context is a context for "spawn" or "forkserver", each worker imports the script. It may also be the second
+    positional argument, as in ProcessPoolExecutor. A worker runs at most max_tasks_per_child calls.
     The other options are the flags of "filch run" with the same names, and apply to each worker. show is another
     name for allow_write.
     """
 
+    # The joblib backend changes these.
+    _script_mode = ScriptMode.MIRRORED
+    _threads: int | None = None
+
     def __init__(
         self,
         max_workers: int | None = None,
+        *positional: Any,
+        mp_context: BaseContext | None = None,
         initializer: Callable[..., object] | None = None,
         initargs: Iterable[object] = (),
-        *,
+        max_tasks_per_child: int | None = None,
         keep_workers: bool = False,
         cores: float = 1,
         mem: str | int | None = None,
@@ -65,23 +77,41 @@ class Executor(concurrent.futures.Executor):
         nice: int | None = None,
         name: str | None = None,
     ) -> None:
+        mp_context, initializer, initargs = _merge_positional(positional, (mp_context, initializer, initargs))
         _check_arguments(max_workers, initializer, cores)
+        _check_count("max_tasks_per_child", max_tasks_per_child, "must be >= 1")
         cluster = survey_cluster()
         if cluster.unusable:
             names = ", ".join(sorted(cluster.unusable.values()))
-            message = f"these nodes cannot run this machine's Python, and are not used: {names} (see \"filch nodes\")"
-            warnings.warn(message, FilchWarning, stacklevel=2)
+            warn(f"these nodes cannot run this machine's Python, and are not used: {names} (see \"filch nodes\")")
         self._max_workers = max_workers or count_workers(cluster, cores)
         flags = _flags(cores=None if cores == 1 else cores, mem=mem, need=need, nice=nice, name=name or _script_name())
+        local_workers = min(self._max_workers, max(count_workers(Cluster([], {}, []), cores), MIN_LOCAL_WORKERS))
+        local_flags = []
         if cluster.cores or on or require:
+            if not on or not set(_flags(on=on)) <= set(_flags(on=cluster.own_names)):
+                # Only a node hands out devices. Other workers bypass it, because it may have no free core for them.
+                local_flags = flags + (_flags(on=cluster.own_names) if need else ["--local", f"--jobs={local_workers}"])
             flags += _flags(on=on, avoid=avoid, require=require) + _flags(avoid=list(cluster.unusable))
             flags += _flags(allow_read=allow_read, allow_write=allow_write) + _flags(allow_write=show)
         else:
             flags += ["--local", f"--jobs={self._max_workers}"]
-        setup = (initializer, tuple(initargs)) if initializer else None
-        self._settings = Settings(flags, math.ceil(cores), self._max_workers, keep_workers, setup)
+        has_script = os.path.isfile(getattr(sys.modules["__main__"], "__file__", ""))
+        is_spawned = has_script and mp_context is not None and mp_context.get_start_method() in ("spawn", "forkserver")
+        self._settings = Settings(
+            flags=flags,
+            local_flags=local_flags,
+            cores=math.ceil(cores),
+            threads=self._threads,
+            max_workers=self._max_workers,
+            max_local_workers=local_workers,
+            calls_per_worker=max_tasks_per_child,
+            keeps_workers=keep_workers,
+            initializer=(initializer, tuple(initargs)) if initializer else None,
+            script_mode=ScriptMode.IMPORTED if is_spawned or pickler_class() is PlainPickler else self._script_mode,
+            is_spawned=is_spawned,
+        )
         self._lock = threading.RLock()
-        self._program = Program()
         self._last_function: Function | None = None
         self._is_shut_down = False
         self._pool = self._start_pool()
@@ -105,10 +135,10 @@ class Executor(concurrent.futures.Executor):
 
     def _function(self, pool: Pool, fn: object) -> Function:
         """Return the current state of fn. Equal states are one object, so that their calls share its run times."""
-        packed = pack(pool.blobs, fn)
         with self._lock:
-            version, last = self._program.version(), self._last_function
-            if last is None or last.packed.body != packed.body or last.version is not version:
+            version = pool.program.version()
+            packed, last = pool.namespace.pack(fn), self._last_function
+            if last is None or not last.packed.equals(packed) or last.version is not version:
                 last = self._last_function = Function(packed, version)
             return last
 
@@ -118,7 +148,7 @@ class Executor(concurrent.futures.Executor):
         pool.wait_for_room()
         future: concurrent.futures.Future[T] = concurrent.futures.Future()
         try:
-            call = Call(self._function(pool, fn), pack_arguments(pool.blobs, args, kwargs), future)
+            call = Call(self._function(pool, fn), pool.namespace.pack_arguments(args, kwargs), future)
         except Exception as error:
             future.set_exception(pool.error or error)
         else:
@@ -126,18 +156,26 @@ class Executor(concurrent.futures.Executor):
         return future
 
     def map(
-        self, fn: Callable[..., T], *iterables: Iterable[Any], timeout: float | None = None, chunksize: int = 1
+        self, fn: Callable[..., T], *iterables: Iterable[Any], timeout: float | None = None, chunksize: int = 1,
+        buffersize: int | None = None,
     ) -> Iterator[T]:
-        """Return an iterator like map(fn, *iterables). Short calls are batched whatever chunksize is."""
+        """Return an iterator like map(fn, *iterables). Short calls are batched whatever chunksize is.
+
+        With buffersize, the iterables are read only that many calls ahead of the results that have been yielded.
+        """
         if chunksize < 1:
             raise ValueError("chunksize must be >= 1.")
+        _check_count("buffersize", buffersize, "must be None or > 0")
         deadline = None if timeout is None else time.monotonic() + timeout
         pool = self._usable_pool()
+        if buffersize is not None:
+            futures = (self.submit(fn, *args) for args in zip(*iterables))
+            return _buffered_results(collections.deque(itertools.islice(futures, buffersize)), futures, deadline)
         calls = Map(self._function(pool, fn))
         batch: list[Packed] = []
         queued_at = 0.0
         for args in zip(*iterables):
-            batch.append(pack_arguments(pool.blobs, args, {}))
+            batch.append(pool.namespace.pack_arguments(args, {}))
             if len(batch) == MAP_BATCH or time.monotonic() - queued_at > MAP_BATCH_SECONDS:
                 pool.add(calls.add(batch, on_disk=calls.count > MAX_MAP_CALLS_IN_MEMORY))
                 batch, queued_at = [], time.monotonic()
@@ -155,6 +193,8 @@ class Executor(concurrent.futures.Executor):
         self._is_shut_down = True
         self._pool.kill()
 
+    kill_workers = terminate_workers
+
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
@@ -164,12 +204,48 @@ class Executor(concurrent.futures.Executor):
             self.shutdown()
 
 
+def _buffered_results(
+    buffer: collections.deque[concurrent.futures.Future[T]], later: Iterator[concurrent.futures.Future[T]],
+    deadline: float | None,
+) -> Iterator[T]:
+    try:
+        while buffer:
+            buffer.extend(itertools.islice(later, 1))
+            yield buffer[0].result(None if deadline is None else deadline - time.monotonic())
+            buffer.popleft()
+    finally:
+        for future in buffer:
+            future.cancel()
+
+
+def _merge_positional(given: tuple[Any, ...], keywords: tuple[Any, ...]) -> tuple[Any, ...]:
+    """Return mp_context, initializer and initargs. The positional arguments may begin with either of the first two."""
+    first, second, *_ = *given, None, None
+    has_context = hasattr(first, "get_start_method") or (first is None and (callable(second) or len(given) == 3))
+    values = given if has_context else (keywords[0], *given)
+    if len(values) > len(keywords):
+        raise TypeError("too many positional arguments: pass the options of filch.Executor by name")
+    return tuple(keyword if value is None else value for value, keyword in itertools.zip_longest(values, keywords))
+
+
+def _check_count(name: str, count: object, rule: str) -> None:
+    if count is None:
+        return
+    if not isinstance(count, int):
+        raise TypeError(f"{name} must be an integer or None")
+    if count < 1:
+        raise ValueError(f"{name} {rule}")
+
+
 def _check_arguments(max_workers: int | None, initializer: object, cores: float) -> None:
+    guard = 'put its main code under \'if __name__ == "__main__":\''
+    if IMPORTING_VARIABLE in os.environ and pickler_class() is PlainPickler:
+        cause = "workers import your script, because cloudpickle is not installed"
+        raise RuntimeError(f'{cause}: {guard}, or run "pip install cloudpickle"')
     if IMPORTING_VARIABLE in os.environ:
-        raise RuntimeError(
-            "workers import your script, because cloudpickle is not installed: put its main code under "
-            '\'if __name__ == "__main__":\', or run "pip install cloudpickle"'
-        )
+        raise RuntimeError(f"workers import your script, because mp_context asks for that: {guard}")
+    if WORKER_VARIABLE in os.environ and getattr(multiprocessing.current_process(), "_inheriting", False):
+        raise RuntimeError(f"the child processes of a call import your script: {guard}")
     if max_workers is not None and max_workers <= 0:
         raise ValueError("max_workers must be greater than 0")
     if cores <= 0:

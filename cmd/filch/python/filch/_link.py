@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import collections
 import enum
+import pickle
 import weakref
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from . import _protocol as protocol
 from ._calls import Call, Function
-from ._packing import Blob, Packed
+from ._packing import NOTHING, Blob, Definition, Packed
 from ._program import Version
 
 # A blob that a worker cannot see goes through its channel if it is used once and is smaller than this. Otherwise a new
@@ -48,6 +49,8 @@ class Link:
         self.calls: collections.deque[Call] = collections.deque()  # the first is running
         self.held: list[tuple[Call, bytes, bytes]] = []  # answers that wait for the worker's files
         self.outcome: Outcome | None = None
+        self.answers = 0
+        self.generators: dict[str, bytes] = {}  # the states of its random number generators
 
         self.connected_at = now
         self.active_at = now  # when it last got a call while idle, sent a frame, or ended
@@ -57,7 +60,9 @@ class Link:
 
         self.newest_visible_blob = 0  # a worker on another node cannot see files that are younger than itself
         self._sent_blobs: dict[int, weakref.ref[Blob]] = {}
-        self._function_body = b""
+        self._sent_definitions: dict[int, weakref.ref[Definition]] = {}
+        self._sent_states = 0
+        self._function = NOTHING
 
     def startup_time(self) -> float:
         return 0 if self.ready_at is None else self.ready_at - self.connected_at
@@ -65,16 +70,46 @@ class Link:
     def send(self, kind: bytes, body: bytes = b"") -> None:
         self.outbox.append(protocol.HEADER.pack(kind, len(body)) + body)
 
+    def send_states(self, version: Version) -> None:
+        while self._sent_states < len(version.states):
+            self.send_packed(protocol.STATE, version.states[self._sent_states])
+            self._sent_states += 1
+
     def send_function(self, function: Function) -> None:
-        if function.packed.body != self._function_body:
-            self._function_body = function.packed.body
+        self.send_states(function.version)
+        if function.packed is not self._function and not function.packed.equals(self._function):
+            self._function = function.packed
             self.send_packed(protocol.FUNCTION, function.packed)
 
     def send_packed(self, kind: bytes, packed: Packed) -> None:
+        if packed.blobs or packed.definitions:
+            self.send_parts(packed)
+        if packed.definitions:
+            self.send(protocol.BIND, pickle.dumps(packed.bindings()))
+        self.send(kind, packed.body)
+
+    def send_parts(self, packed: Packed) -> None:
+        """Send the blobs and definitions of a value that the worker does not have."""
         for blob in packed.blobs:
             if self._lacks(blob):
                 self._send_blob(blob)
-        self.send(kind, packed.body)
+        for definition, _ in packed.definitions:
+            self._send_definition(definition)
+
+    def _send_definition(self, definition: Definition) -> None:
+        if definition.number in self._sent_definitions:
+            return
+        self._forget_unused(self._sent_definitions, protocol.FORGET_DEFINITION)
+        self._sent_definitions[definition.number] = weakref.ref(definition)
+        for owner in definition.owners:
+            self._send_definition(owner)
+        self.send_parts(definition.packed)
+        self.send(protocol.DEFINITION, protocol.NUMBER.pack(definition.number) + definition.packed.body)
+
+    def _forget_unused(self, sent: dict[int, weakref.ref[Any]], kind: bytes) -> None:
+        for number in [number for number, reference in sent.items() if reference() is None]:
+            del sent[number]
+            self.send(kind, protocol.NUMBER.pack(number))
 
     def is_too_old_for(self, call: Call) -> bool:
         """Report whether a call has a blob that is better read from its file by a new worker."""
@@ -87,9 +122,7 @@ class Link:
         return self.is_remote and blob.number > self.newest_visible_blob and blob.number not in self._sent_blobs
 
     def _send_blob(self, blob: Blob) -> None:
-        for number in [number for number, sent in self._sent_blobs.items() if sent() is None]:
-            del self._sent_blobs[number]
-            self.send(protocol.FORGET, protocol.NUMBER.pack(number))
+        self._forget_unused(self._sent_blobs, protocol.FORGET)
         self._sent_blobs[blob.number] = weakref.ref(blob)
         with open(blob.path, "rb") as file:
             self.send(protocol.BLOB, protocol.NUMBER.pack(blob.number) + file.read())

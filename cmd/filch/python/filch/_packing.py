@@ -12,12 +12,13 @@ import os
 import pickle
 import sys
 import threading
+import types
 import weakref
 import zlib
-from typing import Any, NamedTuple
+from typing import Any, Callable, NamedTuple
 
-from ._pickler import PROTOCOL, SCALARS, pickler_class
-from ._protocol import Payload
+from ._pickler import SCALARS, CallPickler
+from ._protocol import Binding, Payload
 
 MIN_BLOB_BYTES = 256 << 10
 RECENT_BLOB_BYTES = 512 << 20  # blobs that no call needs are kept up to this total, in case they are used again
@@ -84,27 +85,46 @@ class BlobStore:
 
 
 class Packed(NamedTuple):
-    """The body of a frame, and the blobs that it refers to."""
+    """The body of a frame, and everything that it refers to."""
 
     body: bytes
     blobs: tuple[Blob, ...]
+    storage: tuple[object, ...] = ()  # shared objects, which must stay alive, and work only on this machine
+    definitions: tuple[tuple[Definition, bool], ...] = ()  # globals, and whether each is required
+
+    def bindings(self) -> list[Binding]:
+        return [(definition.name, definition.number, is_required) for definition, is_required in self.definitions]
+
+    def equals(self, other: Packed) -> bool:
+        return self.body == other.body and self.definitions == other.definitions
 
 
-class _Writer:
+NOTHING = Packed(b"", ())
+
+
+class Definition:
+    """One value of a global of the script."""
+
+    def __init__(self, number: int, name: str, packed: Packed, owners: list[Definition]) -> None:
+        self.number = number
+        self.name = name
+        self.packed = packed
+        self.owners = owners  # the earlier definitions whose objects it contains
+
+
+class Writer:
     """The file to which a value is pickled. A pickler passes each large string or buffer in a write of its own."""
 
-    def __init__(self, store: BlobStore, blobs: list[Blob], value: object) -> None:
+    def __init__(self, store: BlobStore, new_pickler: Callable[..., CallPickler], value: object) -> None:
         self._store = store
-        self._blobs = blobs
+        self.blobs: list[Blob] = []
         self._parts: list[bytearray | int] = [bytearray()]
         self._buffers: list[int] = []
         self.small_bytes = 0
-        pickler = pickler_class()(self, PROTOCOL, buffer_callback=self._is_in_band)
-        # cloudpickle gives the functions of __main__ a new dictionary of globals. The worker needs to find it, so that
-        # it can add the variables that the initializer has set.
-        main_globals: dict[str, object] = {}
-        getattr(pickler, "globals_ref", {})[id(vars(sys.modules["__main__"]))] = main_globals
-        pickler.dump((value, main_globals))
+        writer = weakref.proxy(self)  # a cycle would keep the value alive until the next garbage collection
+        file = types.SimpleNamespace(write=lambda data: writer.write(data))
+        self.pickler: Any = new_pickler(file, lambda buffer: writer._is_in_band(buffer))
+        self.pickler.dump(value)
 
     def write(self, data: Any) -> None:
         view, last = pickle.PickleBuffer(data).raw(), self._parts[-1]
@@ -121,8 +141,8 @@ class _Writer:
         return view.nbytes < MIN_BLOB_BYTES
 
     def _add_blob(self, view: memoryview) -> int:
-        self._blobs.append(self._store.add(view))
-        return self._blobs[-1].number
+        self.blobs.append(self._store.add(view))
+        return self.blobs[-1].number
 
     def payload(self) -> Payload:
         parts: list[bytes | int] = []
@@ -134,22 +154,18 @@ class _Writer:
         return parts, self._buffers
 
 
-def pack(store: BlobStore, value: object) -> Packed:
-    blobs: list[Blob] = []
-    return Packed(pickle.dumps(_Writer(store, blobs, value).payload()), tuple(blobs))
-
-
-def pack_arguments(store: BlobStore, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Packed:
+def write_arguments(
+    store: BlobStore, new_pickler: Callable[..., CallPickler], args: tuple[Any, ...], kwargs: dict[str, Any]
+) -> tuple[bytes, list[Writer]]:
     """Encode the names of the keyword arguments, followed by either plain values or payloads of tuples of values."""
     names, values = tuple(kwargs), args + tuple(kwargs.values())
     if SCALARS.issuperset(map(type, values)) and sum(map(sys.getsizeof, values)) < MIN_BLOB_BYTES:
-        return Packed(pickle.dumps((names, values, ())), ())
-    blobs: list[Blob] = []
-    writers = [_Writer(store, blobs, values)]
+        return pickle.dumps((names, values, ())), []
+    writers = [Writer(store, new_pickler, values)]
     if writers[0].small_bytes >= MIN_BLOB_BYTES and len(values) > 1:
         # A long list is the same blob in each call only if the numbers and strings that vary are pickled apart from it.
         # All other values stay together, because they may refer to the same objects.
         others = [k for k, value in enumerate(values) if type(value) not in SCALARS] or [0]
         start, end = others[0], others[-1] + 1
-        writers = [_Writer(store, blobs, group) for group in (values[:start], values[start:end], values[end:])]
-    return Packed(pickle.dumps((names, (), [writer.payload() for writer in writers])), tuple(blobs))
+        writers = [Writer(store, new_pickler, group) for group in (values[:start], values[start:end], values[end:])]
+    return pickle.dumps((names, (), [writer.payload() for writer in writers])), writers

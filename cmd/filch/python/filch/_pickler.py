@@ -1,19 +1,29 @@
-"""The choice of the best pickler that is installed."""
+"""The picklers of calls and results. They leave code that cannot be imported to cloudpickle, if it is installed."""
 
 from __future__ import annotations
 
+import _thread
+import enum
 import functools
 import importlib
 import io
 import pickle
 import sys
 import types
-from typing import Any
+import weakref
+from typing import Any, NamedTuple
+
+from . import _rebuild, _storage
+from ._references import library_objects
 
 PROTOCOL = 5
 
 # Values of these types need nothing but the standard pickler, which is much faster to set up.
 SCALARS = frozenset({int, float, bool, str, bytes, type(None)})
+
+CACHED_FUNCTION: Any = type(functools.lru_cache(abs))
+CODE = (types.FunctionType, type, CACHED_FUNCTION)
+LOCKS = (_thread.LockType, getattr(_thread, "RLock"))
 
 
 class PlainPickler(pickle.Pickler):
@@ -41,9 +51,121 @@ def pickler_class() -> type[pickle.Pickler]:
     return PlainPickler
 
 
+def global_name(code: Any) -> str | None:
+    """Return the global of __main__ through which the standard pickler finds a function or class, if there is one."""
+    if getattr(code, "__module__", None) not in ("__main__", "__mp_main__"):
+        return None
+    name, *attributes = str(getattr(code, "__qualname__", "")).split(".")
+    found = _rebuild.main_globals().get(name)
+    for attribute in attributes:
+        found = getattr(found, attribute, None)
+    return name if found is code else None
+
+
+class _DelegatingPickler(pickle.Pickler):
+    def __init__(self, file: Any, buffer_callback: Any = None) -> None:
+        self._delegate: Any = pickler_class()(io.BytesIO(), PROTOCOL)
+        if hasattr(self._delegate, "dispatch_table"):
+            self.dispatch_table = self._delegate.dispatch_table
+        super().__init__(file, PROTOCOL, buffer_callback=buffer_callback)
+
+
+class _ResultPickler(_DelegatingPickler):
+    def reducer_override(self, value: Any) -> Any:
+        if not issubclass(type(value), CODE):
+            return _storage.reduce_result(value)
+        if value in _rebuild.received_classes:
+            return _rebuild.sent_class, (_rebuild.received_classes[value],)
+        return NotImplemented if global_name(value) else self._delegate.reducer_override(value)
+
+
 def dumps(value: object) -> bytes:
+    """Pickle a value that a worker sends to its caller."""
     if type(value) in SCALARS:
         return pickle.dumps(value, PROTOCOL)
     stream = io.BytesIO()
-    pickler_class()(stream, PROTOCOL).dump(value)
+    _ResultPickler(stream).dump(value)
     return stream.getvalue()
+
+
+class ScriptMode(enum.Enum):
+    """How workers get the functions, classes and globals of the caller's script."""
+
+    MIRRORED = enum.auto()  # each worker has one __main__, to which the executor sends the globals that calls need
+    IMPORTED = enum.auto()  # each worker imports the script
+    COPIED = enum.auto()  # each call has its own copy, as with loky
+
+
+class _MainGlobals:
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _rebuild.main_globals, ()
+
+
+class CallPickler(_DelegatingPickler):
+    """Pickles a function or its arguments, and notes what else a worker needs in order to use them."""
+
+    def __init__(self, file: Any, buffer_callback: Any = None, *, mode: ScriptMode) -> None:
+        super().__init__(file, buffer_callback)
+        self.named_code: dict[str, None] = {}  # the globals of __main__ whose functions and classes were met
+        self.mirrored_functions: list[types.FunctionType] = []  # these were pickled without their globals
+        self.classes: list[type] = []  # these were pickled by value
+        self.storage: list[object] = []  # these objects work only on this machine
+        self.copies_named_code = mode is ScriptMode.COPIED
+        # A process pool copies arguments, but not the objects that code refers to.
+        self.is_in_code = False
+        self._mode = mode
+
+    def reducer_override(self, value: Any) -> Any:
+        if issubclass(type(value), CODE):
+            return self._reduce_code(value)
+        if self.is_in_code:
+            if place := library_objects.find(value):
+                return _rebuild.library_object, (*place, type(value).__name__)
+            if type(value) in LOCKS:
+                return _rebuild.lock, (type(value) is not _thread.LockType,)
+            if type(value) is getattr(_thread, "_local"):
+                return type(value), (), (None, vars(value))
+            if type(value) in (weakref.WeakKeyDictionary, weakref.WeakValueDictionary):  # singledispatch has one
+                return type(value), (), None, None, iter(list(value.items()))
+        return _storage.reduce_argument(value, self.storage)
+
+    def _reduce_code(self, code: Any) -> Any:
+        if name := global_name(code):
+            self.named_code[name] = None
+            if not self.copies_named_code and not isinstance(self._delegate, PlainPickler):
+                return NotImplemented
+        if type(code) is CACHED_FUNCTION:
+            return self._reduce_cached_function(code)
+        reduced = self._delegate.reducer_override(code)
+        if reduced is NotImplemented or len(reduced) < 6:  # only code that travels by value has a state setter
+            return reduced
+        self.is_in_code = True
+        make, arguments, state, _, _, fill = reduced
+        if isinstance(code, type):
+            return self._reduce_class(code, make, arguments, state, fill)
+        if self._mode is not ScriptMode.COPIED and code.__globals__ is _rebuild.main_globals():
+            self.mirrored_functions.append(code)
+            arguments = (arguments[0], _MainGlobals(), *arguments[2:])
+            state[1]["__globals__"] = {}
+        return make, arguments, state, None, None, fill
+
+    def _reduce_cached_function(self, function: Any) -> Any:
+        is_importable = function.__module__ != "__main__" and "<" not in getattr(function, "__qualname__", "<")
+        if is_importable or isinstance(self._delegate, PlainPickler):
+            return NotImplemented
+        attributes = {name: value for name, value in vars(function).items() if name != "cache_parameters"}
+        return _rebuild.cached_function, (function.__wrapped__, function.cache_parameters()), attributes
+
+    def _reduce_class(self, kind: type, make: object, arguments: Any, state: Any, fill: object) -> Any:
+        self.classes.append(kind)
+        _rebuild.sent_classes[id(kind)] = kind
+        state[0].pop("__slotnames__", None)  # pickling an instance adds this cache, which is no change of the class
+        members = {}
+        if issubclass(kind, enum.Enum):
+            members = {name: vars(member) for name, member in kind.__members__.items()}
+        elif NamedTuple in arguments[2]:  # old releases of cloudpickle cannot derive a class from it
+            bases = tuple(tuple if base is NamedTuple else base for base in arguments[2])
+            arguments = (*arguments[:2], bases, *arguments[3:])
+        creation = id(kind), make, arguments, kind.__mro__[1:], type(kind)
+        contents = fill, state, id(kind), kind.__qualname__, members
+        return _rebuild.empty_class, creation, contents, None, None, _rebuild.fill_class

@@ -1,93 +1,57 @@
-"""The thread that connects a Dispatcher to a Run and to the channels of its workers."""
+"""The thread that serves the workers of an executor."""
 
 from __future__ import annotations
 
-import codecs
 import contextlib
-import itertools
+import multiprocessing
 import os
 import pickle
+import re
+import resource
 import selectors
 import signal
 import socket
-import subprocess
 import sys
 import threading
 import time
-import warnings
 from concurrent.futures.process import BrokenProcessPool
 from typing import Iterable, NamedTuple
 
 from . import _protocol as protocol
 from ._calls import Call, StoredCalls
 from ._dispatcher import Dispatcher
-from ._errors import FilchWarning, in_python_terms
-from ._link import Link, State
-from ._packing import BlobStore, Packed, pack
-from ._pickler import PlainPickler, pickler_class
-from ._program import Version, installed_directories
-from ._run import Run, parse_record, without_library
+from ._driver import READ_BYTES, TICK, Driver
+from ._errors import warn
+from ._link import Link
+from ._namespace import Namespace
+from ._packing import NOTHING, BlobStore
+from ._pickler import ScriptMode
+from ._program import Program, Version
+from ._project import script_source
+from ._rebuild import main_globals
+from ._references import installed_directories
+from ._run import Run, without_library, worker_environment
 
-TICK = 0.2  # how often the dispatcher's time limits are checked, in seconds
-EXIT_TIMEOUT = 5.0  # how long filch may take to stop, in seconds
-READ_BYTES = 64 << 10
-MAX_FRAMES_PER_WRITE = 512
 MAX_QUEUED_CALLS = 20_000  # submit blocks beyond this number
+
+SHARED_STORAGE_WARNING = (
+    "calls that use a writable numpy.memmap, shared memory or a manager's proxy run only on this machine: to use other "
+    'nodes, open the memmap with mode="r", pass plain values, and return the results'
+)
 
 
 class Settings(NamedTuple):
     flags: list[str]
-    threads: int
+    local_flags: list[str]  # for the workers of calls that share storage; empty if all workers are local anyway
+    cores: int
+    threads: int | None
     max_workers: int
+    max_local_workers: int
+    calls_per_worker: int | None
     keeps_workers: bool
     initializer: object  # the function and its arguments, or None
-
-
-class Connection:
-    """The socket of a worker's channel."""
-
-    def __init__(self, sock: socket.socket) -> None:
-        sock.setblocking(False)
-        self.socket = sock
-        self.link = Link(time.monotonic())
-        self.is_blocked = False  # the socket has no room for the outbox
-        self._inbox = bytearray()
-        decoder = codecs.getincrementaldecoder("utf-8")
-        self.decoders = {protocol.STDOUT: decoder("replace"), protocol.STDERR: decoder("replace")}
-
-    def read(self) -> list[tuple[bytes, bytes]] | None:
-        """Return the frames that have arrived, or None at the end of the channel."""
-        try:
-            data = self.socket.recv(READ_BYTES)
-        except BlockingIOError:
-            return []
-        except OSError:
-            return None
-        self._inbox += data
-        frames, start = [], 0
-        while len(self._inbox) - start >= protocol.HEADER.size:
-            kind, size = protocol.HEADER.unpack_from(self._inbox, start)
-            end = start + protocol.HEADER.size + size
-            if end > len(self._inbox):
-                break
-            frames.append((kind, bytes(self._inbox[end - size:end])))
-            start = end
-        del self._inbox[:start]
-        return frames if data else None
-
-    def flush(self) -> None:
-        outbox = self.link.outbox
-        try:
-            while outbox:
-                sent = self.socket.sendmsg(itertools.islice(outbox, MAX_FRAMES_PER_WRITE))
-                while outbox and sent >= len(outbox[0]):
-                    sent -= len(outbox.popleft())
-                if sent:
-                    outbox[0] = memoryview(outbox[0])[sent:]
-        except BlockingIOError:
-            pass
-        except OSError:
-            outbox.clear()  # read reports the end
+    script_mode: ScriptMode
+    is_spawned: bool  # workers get their state from an import of the script alone
 
 
 class Pool:
@@ -95,33 +59,51 @@ class Pool:
 
     def __init__(self, settings: Settings) -> None:
         self.error: BaseException | None = None  # why the pool accepts no more calls
-        self.was_interrupted = False
-        self._run = Run(settings.flags, settings.threads)
-        self.blobs = BlobStore(self._run.blob_directory, os.path.join(self._run.directory, "unfinished"))
-        self._dispatcher = Dispatcher(settings.max_workers, settings.keeps_workers, self._setup_frame)
+        self._settings = settings
+        self._script = _describe_script(settings.script_mode)
+        self._environment = worker_environment(settings.cores, settings.threads)
+        _make_room_for_channels(settings.max_workers)
+        self._run = Run(settings.flags, self._environment)
+        blobs = BlobStore(self._run.blob_directory, os.path.join(self._run.directory, "unfinished"))
+        self.namespace = Namespace(blobs, settings.script_mode)
+        sends_state = not settings.is_spawned and settings.script_mode is not ScriptMode.COPIED
+        self.program = Program(self.namespace, sends_state)
+        self._initializer = NOTHING
         self._has_room = threading.Condition()  # also orders new calls with the end of the pool
         self.is_stopping = self._is_killed = self._cancels_calls = self._is_awake = False
-        self._connections: list[Connection] = []
-        self._records, self._notices = bytearray(), bytearray()
-        self._noticed_at = 0.0
-        self._last_warning = ""  # on a busy machine, a fatal error can precede the exit of filch by a long time
         self._wake_reader, self._wake_writer = socket.socketpair()
         self._selector = selectors.DefaultSelector()
         self._selector.register(self._wake_reader, selectors.EVENT_READ, lambda: self._wake_reader.recv(READ_BYTES))
-        self._selector.register(self._run.listener, selectors.EVENT_READ, self._accept)
-        self._selector.register(self._run.records, selectors.EVENT_READ, self._read_records)
-        self._selector.register(self._run.notices, selectors.EVENT_READ, self._read_notices)
+        self._dispatcher = self._new_dispatcher(settings.max_workers)
+        self._local_dispatcher = self._new_dispatcher(settings.max_local_workers)
+        if settings.local_flags:
+            self._dispatcher.pass_shared_storage_to(self._local_dispatcher)
+        self._drivers = [Driver(self._run, self._dispatcher, self._selector, self.namespace)]
+        self.was_interrupted = False
         self._ended = threading.Event()
         self._thread = threading.Thread(target=self._serve, name="filch", daemon=True)
         self._thread.start()
         try:
-            self._initializer = pack(self.blobs, settings.initializer) if settings.initializer else Packed(b"", ())
+            self._pack_initializer()
         except BaseException:
             self.kill()
             raise
 
+    def _new_dispatcher(self, max_workers: int) -> Dispatcher:
+        return Dispatcher(max_workers, self._settings.keeps_workers, self._set_up, self._settings.calls_per_worker)
+
+    def _pack_initializer(self) -> None:
+        if self._settings.initializer is None:
+            return
+        self.program.find_modules()
+        self._initializer = self.namespace.pack(self._settings.initializer)
+        if self._initializer.storage:
+            self._dispatcher.initializer_shares_storage = True
+            # It may take a worker's number from a queue, in which a successor would find none.
+            self._dispatcher.keeps_workers = self._local_dispatcher.keeps_workers = True
+
     def queue_length(self) -> int:
-        return len(self._dispatcher.queue)
+        return len(self._dispatcher.queue) + len(self._local_dispatcher.queue)
 
     def wait_for_room(self) -> None:
         if self.queue_length() > MAX_QUEUED_CALLS and threading.current_thread() is not self._thread:
@@ -156,139 +138,85 @@ class Pool:
             with contextlib.suppress(OSError):  # the pool may have ended
                 self._wake_writer.send(b".")
 
-    def _setup_frame(self, version: Version, is_remote: bool) -> Packed:
-        script = getattr(sys.modules["__main__"], "__file__", "") if pickler_class() is PlainPickler else ""
-        fields = dict(
-            path=without_library(version.path), directory=version.directory, installed=installed_directories(),
-            script=script, argv=sys.argv, is_remote=is_remote, initializer=self._initializer.body,
+    def _set_up(self, link: Link, version: Version) -> None:
+        # A later import of the script would overwrite the work of the initializer.
+        is_script_due = self._settings.is_spawned or bool(self._initializer.body and self.namespace.has_named_script)
+        setup = protocol.Setup(
+            path=without_library(version.path),
+            directory=version.directory,
+            installed=installed_directories(),
+            argv=sys.argv,
+            script=self._script,
+            imports_script_first=self._script.is_imported and is_script_due,
+            authentication_key=None if link.is_remote else bytes(multiprocessing.current_process().authkey),
+            generators=link.generators,
         )
-        return Packed(pickle.dumps(fields), self._initializer.blobs)
+        link.send(protocol.SETUP, pickle.dumps(setup))
+        link.send_states(version)
+        link.send_packed(protocol.INITIALIZE, self._initializer)
 
     def _serve(self) -> None:
+        # A write to a lost worker must not kill a program that has restored the default action of this signal.
+        signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGPIPE])
         error: BaseException = BrokenProcessPool("the executor's workers were stopped")
         try:
             while self._step():
-                has_timers = self._dispatcher.tasks or self._notices
+                has_timers = any(driver.has_timers() for driver in self._drivers)
                 for key, _ in self._selector.select(TICK if has_timers else None):
                     key.data()
         except BaseException as cause:
             error = cause
         try:
-            with self._has_room:
-                self.error = error
-                self._has_room.notify_all()
-            self._dispatcher.fail_all_calls(error)
-            self._end_run()
+            self._end(error)
         finally:
             self._ended.set()
 
     def _step(self) -> bool:
-        """Carry out the dispatcher's decisions, and report whether the pool should go on."""
+        """Carry out the dispatchers' decisions, and report whether the pool should go on."""
         self._is_awake, now = False, time.monotonic()
+        dispatchers = self._dispatcher, self._local_dispatcher
         if self._cancels_calls:
-            self._dispatcher.cancel_waiting_calls()
-        if new_tasks := self._dispatcher.step(now, self.is_stopping):
-            self._run.start_tasks(new_tasks)
-        for connection in list(self._connections):
-            self._flush(connection)
-        if self._notices and now - self._noticed_at > TICK:  # filch goes on, so this was no fatal error
-            self._warn()
+            for dispatcher in dispatchers:
+                dispatcher.cancel_waiting_calls()
+        self._drivers[0].step(now, self.is_stopping)
+        if self._local_dispatcher.queue and len(self._drivers) == 1:
+            warn(SHARED_STORAGE_WARNING)
+            run = Run(self._settings.local_flags, self._environment, self._run)
+            self._drivers.append(Driver(run, self._local_dispatcher, self._selector, self.namespace))
+        if len(self._drivers) > 1:
+            self._drivers[1].step(now, self.is_stopping and self._dispatcher.is_idle())
         if self.queue_length() <= MAX_QUEUED_CALLS // 2:
             with self._has_room:
                 self._has_room.notify_all()
-        return not self._is_killed and not (self.is_stopping and self._dispatcher.is_idle())
+        return not self._is_killed and not (self.is_stopping and all(map(Dispatcher.is_idle, dispatchers)))
 
-    def _accept(self) -> None:
-        connection = Connection(self._run.listener.accept()[0])
-        self._connections.append(connection)
-        self._selector.register(connection.socket, selectors.EVENT_READ, lambda: self._read(connection))
-
-    def _flush(self, connection: Connection) -> None:
-        if connection.link.state is State.GONE:
-            self._close(connection)
-            return
-        connection.flush()
-        if connection.is_blocked != bool(connection.link.outbox):
-            connection.is_blocked = not connection.is_blocked
-            events = selectors.EVENT_READ | (selectors.EVENT_WRITE if connection.is_blocked else 0)
-            self._selector.modify(connection.socket, events, lambda: self._read(connection))
-
-    def _read(self, connection: Connection) -> None:
-        frames, now = connection.read(), time.monotonic()
-        if frames is None:
-            self._close(connection)
-            self._dispatcher.on_close(connection.link, now)
-            return
-        for kind, body in frames:
-            if kind in connection.decoders:
-                _print(kind, connection.decoders[kind].decode(body))
-            elif connection.link.state is not State.GONE:
-                self._dispatcher.on_frame(connection.link, kind, body, now)
-
-    def _close(self, connection: Connection) -> None:
-        self._connections.remove(connection)
-        self._selector.unregister(connection.socket)
-        connection.socket.close()
-
-    def _read_records(self) -> None:
-        data = self._run.records.read(READ_BYTES)
-        if not data:
-            self._notices += self._run.notices.read()
-            self.was_interrupted = self._run.process.wait() in (-signal.SIGINT, 128 + signal.SIGINT)
-            after = f"; its last message was: {self._last_warning}" if self._last_warning else ""
-            raise BrokenProcessPool("\n".join(self._take_notices()) or "filch has stopped" + after)
-        self._records += data
-        if b"\n" in data:
-            *lines, self._records = self._records.split(b"\n")
-            for line in lines:
-                outcome, output, errors = parse_record(bytes(line))
-                _print(protocol.STDOUT, output)
-                _print(protocol.STDERR, errors)
-                self._dispatcher.on_outcome(outcome, time.monotonic())
-
-    def _read_notices(self) -> None:
-        self._notices += self._run.notices.read(READ_BYTES)
-        self._noticed_at = time.monotonic()
-
-    def _take_notices(self) -> list[str]:
-        lines = self._notices.decode(errors="replace").splitlines()
-        self._notices.clear()
-        return [in_python_terms(line) for line in lines if line]
-
-    def _warn(self) -> None:
-        for notice in self._take_notices():
-            self._last_warning = notice
-            warnings.warn_explicit(notice, FilchWarning, "filch", 0)
-
-    def _end_run(self) -> None:
-        process = self._run.process
-        if self._dispatcher.tasks:  # filch stops them when its own connection ends
-            self._close_sockets()
-        try:
-            self._notices += process.communicate(timeout=EXIT_TIMEOUT)[1]
-        except subprocess.TimeoutExpired:
-            process.kill()
-            process.wait()
-        self._close_sockets()
+    def _end(self, error: BaseException) -> None:
+        self.was_interrupted = any(driver.was_interrupted for driver in self._drivers)
+        with self._has_room:
+            self.error = error
+            self._has_room.notify_all()
+        self._dispatcher.fail_all_calls(error)
+        self._local_dispatcher.fail_all_calls(error)
+        for driver in reversed(self._drivers):
+            driver.end_run(is_quiet=self._is_killed)
+        self._wake_writer.close()
+        self._wake_reader.close()
         self._selector.close()
-        self._run.records.close()
-        self._run.notices.close()
-        self._run.remove()
-        if not self._is_killed:
-            self._warn()
-
-    def _close_sockets(self) -> None:
-        for connection in self._connections:
-            with contextlib.suppress(OSError):
-                connection.socket.shutdown(socket.SHUT_RDWR)  # a forked process may have the socket too
-            connection.socket.close()
-        for sock in self._run.listener, self._wake_reader, self._wake_writer:
-            sock.close()
+        self.namespace.clear()
 
 
-def _print(kind: bytes, text: str) -> None:
-    stream = sys.stdout if kind == protocol.STDOUT else sys.stderr
-    if text and stream is not None:
-        with contextlib.suppress(OSError, ValueError):  # a closed stream must not break the pool
-            stream.write(text)
-            stream.flush()
+def _describe_script(mode: ScriptMode) -> protocol.Script:
+    path = main_globals().get("__file__", "")
+    module = getattr(main_globals().get("__spec__"), "name", "")
+    has_guard = re.search(r"^if\b(?=.*__name__).*__main__", script_source(), re.MULTILINE) is not None
+    return protocol.Script(path, module, has_guard, is_imported=bool(path) and mode is ScriptMode.IMPORTED)
+
+
+def _make_room_for_channels(max_workers: int) -> None:
+    """Raise the limit on open files if the workers could take more than half of it, along with those that exit."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    channels = 2 * max_workers
+    if 0 <= soft < 2 * channels:
+        with contextlib.suppress(ValueError, OSError):
+            wanted = soft + channels
+            resource.setrlimit(resource.RLIMIT_NOFILE, (wanted if hard < 0 else min(wanted, hard), hard))

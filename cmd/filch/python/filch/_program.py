@@ -1,23 +1,27 @@
 """The state of the calling program that its workers must share.
 
 Workers come and go, so a worker that read a module from its file would see later edits, and one map would mix two
-versions. Workers therefore get the program's own modules from the executor, which remembers their sources.
+versions. Workers therefore get the program's own modules from the executor, which remembers their sources. For the
+same reason, the program's settings and the variables of its modules are recorded once, at the first call, which is when
+a process pool would fork.
 """
 
 from __future__ import annotations
 
 import os
-import site
+import pickle
 import sys
-import sysconfig
+
+from . import _logs
+from ._errors import warn
+from ._namespace import Namespace
+from ._packing import Packed
+from ._project import facts_about_machine, users_of, variables_of
+from ._protocol import IMPORT_REMEDY, ProcessState
+from ._references import is_importable, is_in_project
+from ._settings import SETTINGS
 
 LIBRARY_DIRECTORY = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
-
-
-def installed_directories() -> tuple[str, ...]:
-    """Return the directories whose modules are not expected to change, each with a final separator."""
-    directories = [sysconfig.get_path("stdlib"), *site.getsitepackages(), site.getusersitepackages()]
-    return tuple(os.path.join(directory, "") for directory in [*directories, os.path.dirname(__file__)])
 
 
 def _read(path: str) -> bytes | None:
@@ -35,6 +39,8 @@ class Version:
         self.path = list(sys.path)
         self.directory = os.getcwd()
         self.sources = sources
+        self.states: list[Packed] = []  # a ProcessState, and another whenever the program has imported more modules
+        self.recorded_modules: set[str] = set()
 
     def agree_on(self, path: str, source: bytes) -> bytes:
         """Return the source for a worker that has read a module's file. The first to read a module decides."""
@@ -45,15 +51,18 @@ class Version:
 class Program:
     """Notices when the program reloads a module, or changes its directory or its search path."""
 
-    def __init__(self) -> None:
-        self._installed = installed_directories()
+    def __init__(self, namespace: Namespace, sends_state: bool) -> None:
+        self._namespace = namespace
+        self._sends_state = sends_state
+        self._environment = dict(os.environ)
         self._module_count = 0
         self._specs: dict[str, object] = {}  # a module gets a new spec whenever it is loaded
         self._version = Version({})
 
     def version(self) -> Version:
-        if len(sys.modules) != self._module_count:
-            self._find_modules()
+        has_new_modules = len(sys.modules) != self._module_count
+        if has_new_modules:
+            self.find_modules()
         for name, known in self._specs.items():
             module = sys.modules.get(name)
             spec = getattr(module, "__spec__", None)
@@ -62,17 +71,56 @@ class Program:
                 self._remember(getattr(module, "__file__", ""), was_reloaded=known is not NotImplemented)
         if sys.path != self._version.path or os.getcwd() != self._version.directory:
             self._version = Version(dict(self._version.sources))
+        if self._sends_state and (has_new_modules or not self._version.states):
+            self._record_state(self._version)
         return self._version
 
-    def _find_modules(self) -> None:
+    def find_modules(self) -> None:
         self._module_count = len(sys.modules)
         for name, module in list(sys.modules.items()):
+            if name not in self._specs and is_in_project(module):
+                self._specs[name] = NotImplemented
+                if self._sends_state and is_importable(name):
+                    self._namespace.add_module(name)
+
+    def _record_state(self, version: Version) -> None:
+        importable = [name for name in self._specs if is_importable(name)]
+        names = [name for name in importable if name not in version.recorded_modules]
+        is_first = not version.states
+        if not names and not is_first:
+            return
+        version.recorded_modules.update(names)
+        for name in names:
+            self._namespace.add_module(name)
+        facts = facts_about_machine(importable)
+        modules = {name: self._namespace.pack_variables(variables_of(name, facts[name])) for name in names}
+        settings = self._pack_settings() if is_first else {}
+        state = ProcessState(
+            environment=self._changes_of_environment() if is_first else {},
+            logging=_logs.read_configuration() if is_first else b"",
+            settings={name: (packed.body, packed.bindings()) for name, packed in settings.items()},
+            modules={name: (packed.body, packed.bindings()) for name, packed in modules.items()},
+            users=users_of(importable),
+        )
+        parts = [*modules.values(), *settings.values()]
+        blobs = tuple(blob for part in parts for blob in part.blobs)
+        definitions = tuple(definition for part in parts for definition in part.definitions)
+        version.states.append(Packed(pickle.dumps(state), blobs, (), definitions))
+
+    def _changes_of_environment(self) -> dict[str, str | None]:
+        return {name: os.environ.get(name) for name, _ in os.environ.items() ^ self._environment.items()}
+
+    def _pack_settings(self) -> dict[str, Packed]:
+        settings = {}
+        for name, setting in SETTINGS.items():
             try:
-                path = object.__getattribute__(module, "__file__")  # getattr would load a lazy module
-            except AttributeError:
-                continue
-            if isinstance(path, str) and path.endswith(".py") and not path.startswith(self._installed):
-                self._specs.setdefault(name, NotImplemented)
+                module = sys.modules.get(setting.module)
+                value = None if module is None else setting.read(module)
+                if value is not None:
+                    settings[name] = self._namespace.pack(value)
+            except Exception as error:
+                warn(f"workers lack your program's {name} ({error}): {IMPORT_REMEDY}")
+        return settings
 
     def _remember(self, path: str, was_reloaded: bool) -> None:
         source = _read(path)

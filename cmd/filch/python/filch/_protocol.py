@@ -3,21 +3,26 @@
 from __future__ import annotations
 
 import struct
-from typing import Union
+from typing import NamedTuple, Union
 
 HEADER = struct.Struct("<cQ")  # the kind and the length of a frame; node/carry/channel reads this too
 NUMBER = struct.Struct("<Q")
 SECONDS = struct.Struct("<d")
 
 # From the executor to a worker.
-SETUP = b"I"  # the program's state and the initializer
+SETUP = b"I"  # a Setup
+STATE = b"T"  # a ProcessState
+INITIALIZE = b"J"  # the initializer and its arguments, if there is one
+DEFINITION = b"G"  # the number and the value of a global of the script
+FORGET_DEFINITION = b"K"  # the number of a definition that is no longer needed
+BIND = b"V"  # the Bindings that the next initializer, function or call needs
 BLOB = b"B"  # the number and the contents of a large value
 FORGET = b"D"  # the number of a large value that is no longer needed
 FUNCTION = b"F"  # the function of the following calls
 PREPARE = b"P"  # import what the function needs, and answer READY
 CALL = b"C"  # the arguments of a call
 CALL_AHEAD = b"A"  # the arguments of a call that was sent while the worker was busy
-SOURCE = b"M"  # the answer to WANT_SOURCE
+REPLY = b"M"  # the answer to WANT_SOURCE or WANT_GLOBAL
 QUIT = b"Q"
 
 # From a worker to the executor.
@@ -30,6 +35,12 @@ SKIPPED = b"S"  # a CALL_AHEAD was not run, because another worker may get to it
 STDOUT = b"O"
 STDERR = b"E"
 WANT_SOURCE = b"U"  # the path of a module, and the source that the worker has found there
+WANT_GLOBAL = b"g"  # the name of a global of the script
+NEEDS_HOME = b"h"  # the call or the initializer uses shared memory, and must run on the caller's machine
+GENERATORS = b"r"  # the new states of random number generators
+LOG = b"l"  # a record for one of the caller's logging handlers
+WARNING = b"w"  # the text of a FilchWarning
+TRACK = b"t"  # a request to the caller's resource tracker
 
 # From the worker's node to the executor.
 REMOTE = b"N"  # the worker runs on another node
@@ -45,3 +56,34 @@ IMPORTING_VARIABLE = "FILCH_PYTHON_IMPORTING"
 
 # A Payload is the parts of a pickle, and its out-of-band buffers. A number stands for a blob.
 Payload = tuple[list[Union[bytes, int]], list[int]]
+
+# A Binding is the name of a global, the number of its definition, and whether a call fails without it.
+Binding = tuple[str, int, bool]
+
+IMPORT_REMEDY = 'let workers import your script with mp_context=multiprocessing.get_context("spawn")'
+
+
+class Script(NamedTuple):
+    path: str  # empty in a notebook
+    module: str  # its name under "python -m"
+    has_guard: bool
+    is_imported: bool  # workers import it, at the latest when a call refers to it
+
+
+class Setup(NamedTuple):
+    path: list[str]
+    directory: str
+    installed: tuple[str, ...]
+    argv: list[str]
+    script: Script
+    imports_script_first: bool
+    authentication_key: bytes | None  # None for a worker on another node
+    generators: dict[str, bytes]  # the states that the worker's predecessor has left
+
+
+class ProcessState(NamedTuple):
+    environment: dict[str, str | None]  # the changes since the executor was created
+    logging: bytes
+    settings: dict[str, tuple[bytes, list[Binding]]]
+    modules: dict[str, tuple[bytes, list[Binding]]]  # the variables of the project's modules
+    users: dict[str, list[str]]  # the project's modules that import each of them

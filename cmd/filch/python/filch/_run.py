@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import importlib.util
 import json
 import os
 import re
@@ -15,13 +16,13 @@ import sys
 import tempfile
 from typing import Any, NamedTuple
 
-from . import _worker  # importing it here stores its bytecode, which every worker would otherwise compile
 from ._errors import in_python_terms
 from ._link import Outcome
 from ._program import LIBRARY_DIRECTORY
 from ._protocol import WORKER_VARIABLE
 
 THREAD_VARIABLES = [name + "_NUM_THREADS" for name in ("OMP", "OPENBLAS", "MKL", "BLIS", "NUMBA", "NUMEXPR")]
+THREAD_VARIABLES.append("VECLIB_MAXIMUM_THREADS")
 MAX_TEMPDIR_LENGTH = 70  # the path of a socket is limited to about a hundred bytes
 
 
@@ -32,17 +33,19 @@ def filch_program() -> str:
 class Cluster(NamedTuple):
     cores: list[int]  # the cores of each usable node; empty if this machine has no node
     unusable: dict[str, str]  # the names of the nodes that cannot run this machine's Python, by their IDs
+    own_names: list[str]  # the name and the ID of this machine's node
 
 
 def survey_cluster() -> Cluster:
-    cluster = Cluster([], {})
+    cluster = Cluster([], {}, [])
     if WORKER_VARIABLE in os.environ:  # a call that waited for other tasks could hold the last core that they need
         return cluster
     listing = subprocess.run([filch_program(), "nodes", "-o", "json"], stdin=subprocess.DEVNULL, capture_output=True)
-    nodes = json.loads(listing.stdout) if listing.returncode == 0 else []
+    nodes = json.loads(listing.stdout) if listing.returncode == 0 and listing.stdout else []
     platform = [(node["os"], node["arch"]) for node in nodes if node["self"]]
     for node in nodes:
         if node["self"]:
+            cluster.own_names.extend([node["name"], node["id"]])
             cluster.cores.append(node["cores"])
         elif node["state"] != "alive" or "exec" not in node["kinds"]:
             continue
@@ -57,29 +60,33 @@ class Run:
     """A filch process, and the temporary directory that it shares with this process.
 
     filch keeps one connection to the socket open. When that ends, even because this process was killed, filch stops the
-    workers and removes the directory.
+    workers and removes the directory. A second run of an executor uses the library and the blobs of the first.
     """
 
-    def __init__(self, flags: list[str], threads: int) -> None:
+    def __init__(self, flags: list[str], environment: dict[str, str], first: Run | None = None) -> None:
         parent = None if len(tempfile.gettempdir()) <= MAX_TEMPDIR_LENGTH else "/tmp"
-        self.directory = os.path.realpath(tempfile.mkdtemp(prefix="filch-python-", dir=parent))
-        shared = os.path.join(self.directory, "shared")
+        self.directory: str = os.path.realpath(tempfile.mkdtemp(prefix="filch-python-", dir=parent))
+        shared = os.path.join((first or self).directory, "shared")
+        self.working_directory: str = first.working_directory if first else os.getcwd()
         self.blob_directory = os.path.join(shared, "blobs")
         self.listener = socket.socket(socket.AF_UNIX)
         try:
-            # Other nodes may change the files that they are shown, so they get a copy of the library.
-            shutil.copytree(os.path.dirname(_worker.__file__), os.path.join(shared, "filch"))
-            worker = shutil.copy(os.path.join(LIBRARY_DIRECTORY, "filch_worker.py"), shared)
-            os.mkdir(self.blob_directory)
+            worker = os.path.join(shared, "filch_worker.py")
+            if first is None:
+                _compile_library()
+                # Other nodes may change the files that they are shown, so they get a copy of the library.
+                shutil.copytree(os.path.dirname(__file__), os.path.join(shared, "filch"))
+                shutil.copy(os.path.join(LIBRARY_DIRECTORY, "filch_worker.py"), worker)
+                os.mkdir(self.blob_directory)
             self.listener.bind(os.path.join(self.directory, "channel"))
             self.listener.listen(socket.SOMAXCONN)
             if "--local" not in flags:
                 flags = [*flags, "--allow-write", shared]
-            command = shlex.join([sys.executable, *["-O"] * sys.flags.optimize, worker])
+            command = shlex.join([sys.executable, *_interpreter_flags(), worker])
             self.process = subprocess.Popen(
                 [filch_program(), "run", *flags, "--python-channel", self.directory, "-o", "json", "-N0", command],
                 stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, bufsize=0,
-                env=_worker_environment(threads),
+                env=environment, cwd=self.working_directory,
             )
         except BaseException:
             self.remove()
@@ -98,13 +105,31 @@ class Run:
         shutil.rmtree(self.directory, ignore_errors=True)
 
 
+def _compile_library() -> None:
+    """Store the library's bytecode once, as an installer would. Otherwise every worker would compile it."""
+    directory = os.path.dirname(__file__)
+    if not os.path.exists(importlib.util.cache_from_source(os.path.join(directory, "_worker.py"))):
+        importlib.import_module("compileall").compile_dir(directory, quiet=2)
+
+
 def without_library(path: list[str]) -> list[str]:
     """Return a search path for workers, which have their own copy of this library."""
     return [entry for entry in path if entry != LIBRARY_DIRECTORY]
 
 
-def _worker_environment(threads: int) -> dict[str, str]:
-    environment = {**dict.fromkeys(THREAD_VARIABLES, str(threads)), **os.environ}
+def _interpreter_flags() -> list[str]:
+    return ["-O"] * sys.flags.optimize + ["-b"] * sys.flags.bytes_warning + ["-Xutf8"] * sys.flags.utf8_mode
+
+
+def worker_environment(cores: int, threads: int | None) -> dict[str, str]:
+    """Return the environment of workers. Unlike cores, threads overrides the program's own limits on threads."""
+    environment = {**dict.fromkeys(THREAD_VARIABLES, str(cores)), **os.environ}
+    if threads is not None:
+        environment.update(dict.fromkeys(THREAD_VARIABLES, str(threads)))
+    if not environment.get("PYTHONHASHSEED", "").isdigit():
+        # All workers hash strings alike, and so agree on the order of a set, as forked processes do.
+        environment["PYTHONHASHSEED"] = str(hash("filch") % (1 << 32))
+    environment.pop("PYTHONSAFEPATH", None)  # a worker finds the library beside its script
     environment[WORKER_VARIABLE] = [*without_library(sys.path), ""][0]
     environment["PYTHONPATH"] = os.pathsep.join(without_library(environment.get("PYTHONPATH", "").split(os.pathsep)))
     return environment

@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import _thread
-import collections
 import importlib.machinery
 import io
-import mmap
 import os
 import pickle
 import signal
@@ -16,83 +13,19 @@ import types
 from typing import Any
 
 from . import _protocol as protocol
+from ._channel import BLOB_DIRECTORY, SHARED_DIRECTORY, Channel, ForwardedOutput
+from ._imports import imports
+from ._mirror import Mirror
 from ._pickler import dumps
-
-SHARED_DIRECTORY = os.path.dirname(os.path.dirname(__file__))
-BLOB_DIRECTORY = os.path.join(SHARED_DIRECTORY, "blobs")
-
-
-class Channel:
-    """The connection to the executor."""
-
-    def __init__(self) -> None:
-        descriptor = os.dup(0)
-        os.set_blocking(descriptor, True)
-        with open(os.devnull) as nothing:
-            os.dup2(nothing.fileno(), 0)
-        self._reader = open(descriptor, "rb", 1 << 16, closefd=False)
-        self._writer = open(descriptor, "wb", 1 << 16, closefd=False)
-        self._read_lock = _thread.allocate_lock()
-        self._write_lock = _thread.allocate_lock()
-        self._postponed: collections.deque[tuple[bytes, bytes]] = collections.deque()
-        self._owner = os.getpid()
-
-    def is_usable(self) -> bool:
-        """Report whether this process is the worker, and not a child that a call has forked."""
-        return os.getpid() == self._owner
-
-    def send(self, kind: bytes, body: bytes = b"", prefix: bytes = b"") -> None:
-        with self._write_lock:
-            self._writer.write(protocol.HEADER.pack(kind, len(prefix) + len(body)) + prefix)
-            self._writer.write(body)
-            self._writer.flush()
-
-    def receive(self) -> tuple[bytes, bytes]:
-        with self._read_lock:
-            return self._postponed.popleft() if self._postponed else self._read()
-
-    def ask_for_source(self, path: str, source: bytes) -> bytes:
-        with self._read_lock:
-            self.send(protocol.WANT_SOURCE, pickle.dumps((path, source)))
-            while (frame := self._read())[0] != protocol.SOURCE:
-                self._postponed.append(frame)
-            return frame[1]
-
-    def _read(self) -> tuple[bytes, bytes]:
-        header = self._reader.read(protocol.HEADER.size)
-        if len(header) == protocol.HEADER.size:
-            kind, size = protocol.HEADER.unpack(header)
-            body = self._reader.read(size)
-            if len(body) == size:
-                return kind, body
-        os._exit(1)  # the executor has gone
-
-
-class ForwardedOutput(io.RawIOBase):
-    """Sends what a call prints to the caller's sys.stdout or sys.stderr."""
-
-    def __init__(self, channel: Channel, kind: bytes) -> None:
-        self._channel = channel
-        self._kind = kind
-
-    def writable(self) -> bool:
-        return True
-
-    def fileno(self) -> int:
-        return 1 if self._kind == protocol.STDOUT else 2
-
-    def write(self, data: Any) -> int:
-        if not self._channel.is_usable():
-            return os.write(self.fileno(), data)
-        self._channel.send(self._kind, bytes(data))
-        return len(data)
+from ._processes import NeedsCallersMachine, SharedMemoryWatch, join_caller, prepare_children
 
 
 class Worker:
     def __init__(self, channel: Channel) -> None:
         self._channel = channel
-        self._received_blobs: dict[int, bytes] = {}
-        self._initialized_globals: dict[str, object] = {}
+        self._mirror = Mirror(channel)
+        self._shared_memory = SharedMemoryWatch(channel)
+        self._function_bindings: list[protocol.Binding] = []  # empty once they are bound
         self._packed_function = b""
         self._function: Any = None  # the loaded function, if it may be used again
         self._skips_calls_ahead = False
@@ -105,40 +38,63 @@ class Worker:
     def serve(self) -> None:
         while True:
             kind, body = self._channel.receive()
+            bindings = []
+            if kind == protocol.BIND:
+                bindings = pickle.loads(body)
+                kind, body = self._channel.receive()
             if kind == protocol.CALL_AHEAD and self._skips_calls_ahead:
                 self._channel.send(protocol.SKIPPED)
             elif kind in (protocol.CALL, protocol.CALL_AHEAD):
-                self._call(body)
+                self._call(body, bindings)
             elif kind == protocol.FUNCTION:
-                self._packed_function, self._function = body, None
-            elif kind == protocol.BLOB:
-                self._received_blobs[protocol.NUMBER.unpack_from(body)[0]] = body[protocol.NUMBER.size:]
-            elif kind == protocol.FORGET:
-                del self._received_blobs[protocol.NUMBER.unpack(body)[0]]
+                self._packed_function, self._function, self._function_bindings = body, None, bindings
             elif kind == protocol.SETUP:
-                self._set_up(**pickle.loads(body))
+                self._set_up(pickle.loads(body))
+            elif kind == protocol.STATE:
+                self._mirror.take_over(pickle.loads(body))
+            elif kind == protocol.INITIALIZE:
+                self._initialize(body, bindings)
             elif kind == protocol.PREPARE:
                 self._prepare()
             else:
                 return
 
-    def _set_up(
-        self, path: list[str], directory: str, installed: tuple[str, ...], script: str, argv: list[str],
-        is_remote: bool, initializer: bytes,
-    ) -> None:
-        sys.path[:], sys.argv[:] = path, argv
-        sys.dont_write_bytecode = sys.dont_write_bytecode or is_remote
-        import_agreed_sources(self._channel, (*installed, SHARED_DIRECTORY))
-        if script:
-            import_script_on_demand(script)
+    def _set_up(self, setup: protocol.Setup) -> None:
+        self._setup = setup
+        # The children of a call must find this copy of the library, and not the loader that pip has installed.
+        sys.path[:], sys.argv[:] = [*setup.path[:1], SHARED_DIRECTORY, *setup.path[1:]], setup.argv
+        os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [SHARED_DIRECTORY, os.environ.get("PYTHONPATH")]))
+        imports.install(self._agree_on_source)
+        imports.after("multiprocessing.spawn", lambda spawn: prepare_children(setup.script, spawn))
+        if setup.authentication_key is None:
+            sys.dont_write_bytecode = True
+            imports.after("multiprocessing.shared_memory", self._shared_memory.install)
+        else:
+            join_caller(self._channel, setup.authentication_key)
+        self._mirror.create_main(setup.script)
+        self._mirror.generators.inherited = setup.generators
+
+    def _agree_on_source(self, loader: importlib.machinery.SourceFileLoader) -> bytes | None:
+        """Return the source of one of the program's own modules in the version that all other workers use."""
+        if loader.path.startswith((*self._setup.installed, SHARED_DIRECTORY)) or not self._channel.is_usable():
+            return None
+        self._mirror.add_project_module(loader.name)
+        return self._channel.ask(protocol.WANT_SOURCE, pickle.dumps((loader.path, loader.get_data(loader.path))))
+
+    def _initialize(self, body: bytes, bindings: list[protocol.Binding]) -> None:
         try:
-            if directory != os.getcwd():
-                os.chdir(directory)
-            if initializer:
-                (function, args), self._initialized_globals = self._load(pickle.loads(initializer))
-                function(*args)
+            if self._setup.directory != os.getcwd():
+                os.chdir(self._setup.directory)
+            if self._setup.imports_script_first:
+                self._mirror.import_script()
+            if body:
+                self._mirror.initialize(pickle.loads(body), bindings)
+        except NeedsCallersMachine:
+            pass
         except BaseException as error:
             self._channel.send(protocol.BAD_INITIALIZER, describe(error))
+        if self._shared_memory.take_verdict():
+            self._channel.send(protocol.NEEDS_HOME)
 
     def _prepare(self) -> None:
         try:
@@ -148,21 +104,24 @@ class Worker:
         self._channel.send(protocol.READY)
 
     def _load_function(self) -> Any:
-        payload = pickle.loads(self._packed_function)
-        function = self._load(payload)[0]
+        self._mirror.bind(self._function_bindings)
+        self._function_bindings = []
+        function = self._mirror.load(pickle.loads(self._packed_function))
         # Other callables hold arguments, of which each call must get its own copy.
         is_plain = isinstance(function, types.FunctionType) and not function.__closure__ and not function.__defaults__
         if is_plain or isinstance(getattr(function, "__self__", None), types.ModuleType):
             self._function = function
         return function
 
-    def _call(self, body: bytes) -> None:
+    def _call(self, body: bytes, bindings: list[protocol.Binding]) -> None:
         began = time.monotonic()
         try:
             function = self._function or self._load_function()
             names, values, payloads = pickle.loads(body)
             for payload in payloads:
-                values += self._load(payload)[0]
+                self._mirror.bind(bindings)
+                values += self._mirror.load(payload)
+            self._mirror.watch_generators()
             count = len(values) - len(names)
             kind, answer = protocol.RESULT, dumps(function(*values[:count], **dict(zip(names, values[count:]))))
         except BaseException as error:
@@ -178,22 +137,11 @@ class Worker:
                 pass  # the call has replaced, closed or detached the stream
         took = time.monotonic() - began
         self._skips_calls_ahead = took > protocol.LONG_CALL
+        if states := self._mirror.generators.changes():
+            self._channel.send(protocol.GENERATORS, pickle.dumps(states))
+        if self._shared_memory.take_verdict():
+            kind, answer = protocol.NEEDS_HOME, b""
         self._channel.send(kind, answer, protocol.SECONDS.pack(took))
-
-    def _load(self, payload: protocol.Payload) -> tuple[Any, dict[str, object]]:
-        """Return a value, and the globals of the functions in it that were defined in the caller's __main__."""
-        parts, buffers = payload
-        data = b"".join(self._copy_of(part) if isinstance(part, int) else part for part in parts)
-        value, main_globals = pickle.loads(data, buffers=map(self._copy_of, buffers))
-        main_globals.update(self._initialized_globals)
-        return value, main_globals
-
-    def _copy_of(self, blob: int) -> Any:
-        """Return a private, writable copy of a blob, so that a call's changes do not reach the next call."""
-        if blob in self._received_blobs:
-            return bytearray(self._received_blobs[blob])
-        with open(os.path.join(BLOB_DIRECTORY, str(blob)), "rb") as file:
-            return mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_COPY)
 
 
 def describe(error: BaseException) -> bytes:
@@ -215,38 +163,6 @@ def describe(error: BaseException) -> bytes:
         except BaseException:
             continue
     return pickle.dumps((text, str(error), forms))
-
-
-def import_agreed_sources(channel: Channel, installed: tuple[str, ...]) -> None:
-    """Make this process load the program's own modules in the version that all other workers use."""
-    load_file = importlib.machinery.SourceFileLoader.get_code
-
-    def get_code(loader: importlib.machinery.SourceFileLoader, name: str) -> types.CodeType | None:
-        if loader.path.startswith(installed) or not channel.is_usable():
-            return load_file(loader, name)
-        return loader.source_to_code(channel.ask_for_source(loader.path, loader.get_data(loader.path)), loader.path)
-
-    setattr(importlib.machinery.SourceFileLoader, "get_code", get_code)
-
-
-def import_script_on_demand(script: str) -> None:
-    """Let plain pickles refer to the caller's script. As in multiprocessing, it runs under the name __mp_main__."""
-    module = types.ModuleType("__mp_main__")
-    module.__file__ = script
-
-    def find(name: str) -> object:
-        if name.startswith("__"):
-            raise AttributeError(name)
-        os.environ[protocol.IMPORTING_VARIABLE] = script
-        try:
-            importlib.machinery.SourceFileLoader(module.__name__, script).exec_module(module)
-        finally:
-            del os.environ[protocol.IMPORTING_VARIABLE]
-        delattr(module, "__getattr__")
-        return getattr(module, name)
-
-    setattr(module, "__getattr__", find)
-    sys.modules["__main__"] = sys.modules[module.__name__] = module
 
 
 def work(token: str) -> None:

@@ -19,6 +19,7 @@ import joblib
 from joblib.parallel import AutoBatchingMixin, ParallelBackendBase
 
 from ._executor import Executor, count_workers
+from ._pickler import ScriptMode
 from ._protocol import WORKER_VARIABLE
 from ._run import survey_cluster
 
@@ -30,6 +31,14 @@ _spare: list[tuple[dict[str, Any], object, Executor]] = []
 def _run_batch(batch: Callable[[], object]) -> object:
     """Run a batch. A worker imports this module to find the function, so the batch may name the backend too."""
     return batch()
+
+
+class _BatchExecutor(Executor):
+    def __init__(self, threads: int | None, **options: Any) -> None:
+        self._threads = threads
+        if options.get("initializer") is None:  # otherwise the batches need the globals that it sets
+            self._script_mode = ScriptMode.COPIED
+        super().__init__(**options)
 
 
 class _Job:
@@ -46,11 +55,14 @@ class _Job:
 
 class FilchBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[misc]  # joblib has no annotations
     default_n_jobs = -1
+    supports_inner_max_num_threads = True
     supports_timeout = True
     supports_retrieve_callback = True
 
-    def __init__(self, nesting_level: int | None = None, **options: Any) -> None:
-        super().__init__(nesting_level=nesting_level)
+    def __init__(
+        self, nesting_level: int | None = None, inner_max_num_threads: int | None = None, **options: Any
+    ) -> None:
+        super().__init__(nesting_level=nesting_level, inner_max_num_threads=inner_max_num_threads)
         self._options = options
         self._executor: Executor | None = None
         self._surroundings: object = None  # the directory and the environment in which the executor was created
@@ -76,13 +88,13 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[misc
         return workers
 
     def _take_executor(self) -> Executor:
-        self._surroundings = os.getcwd(), dict(os.environ)
+        self._surroundings = os.getcwd(), dict(os.environ), self.inner_max_num_threads
         with contextlib.suppress(IndexError):
             options, surroundings, executor = _spare.pop()
             is_alike = surroundings == self._surroundings and options.keys() == self._options.keys()
             if is_alike and all(options[k] is v for k, v in self._options.items()):
                 return executor
-        return Executor(**self._options)
+        return _BatchExecutor(self.inner_max_num_threads, **self._options)
 
     def submit(self, func: Callable[[], object], callback: Callable[[_Job], object] | None = None) -> _Job:
         if self._executor is None:

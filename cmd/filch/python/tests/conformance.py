@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import multiprocessing
 import sys
 import tempfile
 import unittest
@@ -17,19 +18,13 @@ INAPPLICABLE = {
     **dict.fromkeys([
         "test_processes_terminate", "test_idle_process_reuse_one", "test_idle_process_reuse_multiple",
         "test_killed_child", "test_saturation", "test_shutdown_deadlock_pickle", "test_traceback",
-        "FailingInitializerMixin.test_initializer",
+        "FailingInitializerMixin.test_initializer", "test_max_tasks_per_child",
+        "test_max_tasks_per_child_defaults_to_spawn_context",
     ], INTERNALS),
     **dict.fromkeys([
         "test_error_at_task_unpickle", "test_error_during_result_unpickle_in_result_handler",
         "test_exit_at_task_unpickle", "test_exit_during_result_unpickle_in_result_handler",
     ], ONE_CALL),
-    **dict.fromkeys([
-        "test_max_tasks_per_child", "test_max_tasks_early_shutdown",
-        "test_max_tasks_per_child_defaults_to_spawn_context",
-    ], "filch has no max_tasks_per_child"),
-    **dict.fromkeys([
-        "test_ressources_gced_in_workers", "test_dispatch_multiprocessing",
-    ], "it needs a multiprocessing manager, which other machines cannot reach"),
     **dict.fromkeys([
         "test_auto_memmap_on_arrays_from_generator", "test_memmapping_leaks",
     ], "it demands a shared numpy.memmap, where filch gives each call its own copy"),
@@ -51,7 +46,8 @@ def run_cpython_tests() -> bool:
     ours = f"import sys; sys.path = {sys.path}; from filch import Executor as FilchExecutor"
     theirs = "from concurrent.futures import FilchExecutor"
     tests.assert_python_ok = lambda flag, code: run_python(flag, code.replace(theirs, ours))
-    mixin = type("Mixin", (tests.ExecutorMixin,), {"executor_type": FilchExecutor, "get_context": lambda _: None})
+    context = multiprocessing.get_context("spawn")
+    mixin = type("Mixin", (tests.ExecutorMixin,), {"executor_type": FilchExecutor, "get_context": lambda _: context})
     suite = unittest.TestSuite()
     for name in (
         "WaitTests", "AsCompletedTests", "ProcessPoolShutdownTest", "InitializerMixin", "FailingInitializerMixin",

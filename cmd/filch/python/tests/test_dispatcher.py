@@ -10,17 +10,15 @@ from filch import _protocol as protocol
 from filch._calls import Call, Function
 from filch._dispatcher import Dispatcher
 from filch._link import CLEAN_EXIT, Link, Outcome, State
-from filch._packing import Packed
+from filch._packing import NOTHING
 from filch._program import Version
-
-NOTHING = Packed(b"", ())
 
 
 class HeldResults(unittest.TestCase):
     """A remote worker has written a file and answered its call."""
 
     def setUp(self) -> None:
-        self.dispatcher = Dispatcher(1, False, lambda *_: NOTHING)
+        self.dispatcher = Dispatcher(1, False, lambda *_: None)
         self.future: Future[str] = Future()
         self.dispatcher.queue.append(Call(Function(NOTHING, Version({})), NOTHING, self.future))
         self.assertEqual(self.dispatcher.step(0, False), 1)

@@ -1,0 +1,119 @@
+"""A worker's end of its channel."""
+
+from __future__ import annotations
+
+import _thread
+import collections
+import io
+import mmap
+import os
+import weakref
+from typing import Any, Iterator
+
+from . import _protocol as protocol
+
+SHARED_DIRECTORY = os.path.dirname(os.path.dirname(__file__))
+BLOB_DIRECTORY = os.path.join(SHARED_DIRECTORY, "blobs")
+
+MAX_MAPPED_BLOBS = 64  # each mapping keeps a file descriptor open, so further blobs are read
+
+_STORED_KINDS = frozenset({protocol.BLOB, protocol.FORGET, protocol.DEFINITION, protocol.FORGET_DEFINITION})
+
+
+class Channel:
+    """The connection to the executor. It keeps the blobs and definitions to which later frames refer."""
+
+    def __init__(self) -> None:
+        descriptor = os.dup(0)
+        os.set_blocking(descriptor, True)
+        with open(os.devnull, "rb") as nothing:
+            os.dup2(nothing.fileno(), 0)
+        self._reader = open(descriptor, "rb", 1 << 16, closefd=False)
+        self._writer = open(descriptor, "wb", 1 << 16, closefd=False)
+        self._read_lock = _thread.allocate_lock()
+        self._write_lock = _thread.allocate_lock()
+        self._postponed: collections.deque[tuple[bytes, bytes]] = collections.deque()
+        self._owner = os.getpid()
+        self._blobs: dict[int, bytes] = {}
+        self._mappings: weakref.WeakSet[mmap.mmap] = weakref.WeakSet()
+        # The mirror replaces the bytes of a definition with its value and the objects in it.
+        self.definitions: dict[int, bytes | tuple[object, dict[int, object]]] = {}
+
+    def is_usable(self) -> bool:
+        """Report whether this process is the worker, and not a child that a call has forked."""
+        return os.getpid() == self._owner
+
+    def send(self, kind: bytes, body: bytes = b"", prefix: bytes = b"") -> None:
+        with self._write_lock:
+            self._writer.write(protocol.HEADER.pack(kind, len(prefix) + len(body)) + prefix)
+            self._writer.write(body)
+            self._writer.flush()
+
+    def receive(self) -> tuple[bytes, bytes]:
+        with self._read_lock:
+            return self._postponed.popleft() if self._postponed else self._read()
+
+    def ask(self, kind: bytes, question: bytes) -> bytes:
+        with self._read_lock:
+            self.send(kind, question)
+            while (frame := self._read())[0] != protocol.REPLY:
+                self._postponed.append(frame)
+            return frame[1]
+
+    def open_payload(self, payload: protocol.Payload) -> tuple[bytes, Iterator[Any]]:
+        """Return a pickle and its buffers."""
+        parts, buffers = payload
+        data = b"".join(self._copy_of(part) if isinstance(part, int) else part for part in parts)
+        return data, map(self._copy_of, buffers)
+
+    def _copy_of(self, blob: int) -> Any:
+        """Return a private, writable copy of a blob, so that a call's changes do not reach the next call."""
+        if blob in self._blobs:
+            return bytearray(self._blobs[blob])
+        with open(os.path.join(BLOB_DIRECTORY, str(blob)), "rb") as file:
+            if len(self._mappings) >= MAX_MAPPED_BLOBS:
+                return bytearray(file.read())
+            mapping = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_COPY)
+        self._mappings.add(mapping)
+        return mapping
+
+    def _read(self) -> tuple[bytes, bytes]:
+        while True:
+            kind, body = self._read_frame()
+            if kind not in _STORED_KINDS:
+                return kind, body
+            table: Any = self._blobs if kind in (protocol.BLOB, protocol.FORGET) else self.definitions
+            (number,) = protocol.NUMBER.unpack_from(body)
+            if kind in (protocol.BLOB, protocol.DEFINITION):
+                table[number] = body[protocol.NUMBER.size:]
+            else:
+                del table[number]
+
+    def _read_frame(self) -> tuple[bytes, bytes]:
+        header = self._reader.read(protocol.HEADER.size)
+        if len(header) == protocol.HEADER.size:
+            kind, size = protocol.HEADER.unpack(header)
+            body = self._reader.read(size)
+            if len(body) == size:
+                return kind, body
+        os._exit(1)  # the executor has gone
+
+
+class ForwardedOutput(io.RawIOBase):
+    """Sends what a call prints to the caller's sys.stdout or sys.stderr."""
+
+    def __init__(self, channel: Channel, kind: bytes) -> None:
+        self._channel = channel
+        self._kind = kind
+
+    def writable(self) -> bool:
+        return True
+
+    def fileno(self) -> int:
+        return 1 if self._kind == protocol.STDOUT else 2
+
+    def write(self, data: Any) -> int:
+        if not self._channel.is_usable():
+            return os.write(self.fileno(), data)
+        self._channel.send(self._kind, bytes(data))
+        return len(data)

@@ -1,0 +1,227 @@
+"""The connection of a Dispatcher to a Run and to the channels of its workers."""
+
+from __future__ import annotations
+
+import codecs
+import contextlib
+import importlib
+import itertools
+import pickle
+import selectors
+import signal
+import socket
+import subprocess
+import sys
+import time
+from concurrent.futures.process import BrokenProcessPool
+
+from . import _protocol as protocol
+from ._dispatcher import Dispatcher
+from ._errors import in_python_terms, warn, warn_once
+from ._link import Link, State
+from ._logs import handle_record
+from ._namespace import Namespace
+from ._run import Run, parse_record
+
+TICK = 0.2  # how often the dispatcher's time limits are checked, in seconds
+EXIT_TIMEOUT = 5.0  # how long filch may take to stop, in seconds
+READ_BYTES = 64 << 10
+MAX_FRAMES_PER_WRITE = 512
+
+# These frames are for the program, and do not concern the dispatcher.
+REQUESTS = frozenset({protocol.LOG, protocol.WARNING, protocol.TRACK, protocol.WANT_GLOBAL})
+
+
+class Connection:
+    """The socket of a worker's channel."""
+
+    def __init__(self, sock: socket.socket) -> None:
+        sock.setblocking(False)
+        self.socket = sock
+        self.link = Link(time.monotonic())
+        self.is_blocked = False  # the socket has no room for the outbox
+        self._inbox = bytearray()
+        decoder = codecs.getincrementaldecoder("utf-8")
+        self.decoders = {protocol.STDOUT: decoder("replace"), protocol.STDERR: decoder("replace")}
+
+    def read(self) -> list[tuple[bytes, bytes]] | None:
+        """Return the frames that have arrived, or None at the end of the channel."""
+        try:
+            data = self.socket.recv(READ_BYTES)
+        except BlockingIOError:
+            return []
+        except OSError:
+            return None
+        self._inbox += data
+        frames, start = [], 0
+        while len(self._inbox) - start >= protocol.HEADER.size:
+            kind, size = protocol.HEADER.unpack_from(self._inbox, start)
+            end = start + protocol.HEADER.size + size
+            if end > len(self._inbox):
+                break
+            frames.append((kind, bytes(self._inbox[end - size:end])))
+            start = end
+        del self._inbox[:start]
+        return frames if data else None
+
+    def flush(self) -> None:
+        outbox = self.link.outbox
+        try:
+            while outbox:
+                sent = self.socket.sendmsg(itertools.islice(outbox, MAX_FRAMES_PER_WRITE))
+                while outbox and sent >= len(outbox[0]):
+                    sent -= len(outbox.popleft())
+                if sent:
+                    outbox[0] = memoryview(outbox[0])[sent:]
+        except BlockingIOError:
+            pass
+        except OSError:
+            outbox.clear()  # read reports the end
+
+
+class Driver:
+    """Only the pool's thread uses a Driver."""
+
+    def __init__(
+        self, run: Run, dispatcher: Dispatcher, selector: selectors.BaseSelector, namespace: Namespace
+    ) -> None:
+        self.was_interrupted = False
+        self._run = run
+        self._dispatcher = dispatcher
+        self._selector = selector
+        self._namespace = namespace
+        self._connections: list[Connection] = []
+        self._records, self._notices = bytearray(), bytearray()
+        self._noticed_at = 0.0
+        self._last_warning = ""  # on a busy machine, a fatal error can precede the exit of filch by a long time
+        selector.register(run.listener, selectors.EVENT_READ, self._accept)
+        selector.register(run.records, selectors.EVENT_READ, self._read_records)
+        selector.register(run.notices, selectors.EVENT_READ, self._read_notices)
+
+    def has_timers(self) -> bool:
+        return bool(self._dispatcher.tasks or self._notices)
+
+    def step(self, now: float, is_stopping: bool) -> None:
+        if new_tasks := self._dispatcher.step(now, is_stopping):
+            self._run.start_tasks(new_tasks)
+        for connection in list(self._connections):
+            self._flush(connection)
+        if self._notices and now - self._noticed_at > TICK:  # filch goes on, so this was no fatal error
+            self._warn()
+
+    def _accept(self) -> None:
+        connection = Connection(self._run.listener.accept()[0])
+        self._connections.append(connection)
+        self._selector.register(connection.socket, selectors.EVENT_READ, lambda: self._read(connection))
+
+    def _flush(self, connection: Connection) -> None:
+        if connection.link.state is State.GONE:
+            self._close(connection)
+            return
+        connection.flush()
+        if connection.is_blocked != bool(connection.link.outbox):
+            connection.is_blocked = not connection.is_blocked
+            events = selectors.EVENT_READ | (selectors.EVENT_WRITE if connection.is_blocked else 0)
+            self._selector.modify(connection.socket, events, lambda: self._read(connection))
+
+    def _read(self, connection: Connection) -> None:
+        frames, now = connection.read(), time.monotonic()
+        if frames is None:
+            self._close(connection)
+            self._dispatcher.on_close(connection.link, now)
+            return
+        for kind, body in frames:
+            if kind in connection.decoders:
+                _print(kind, connection.decoders[kind].decode(body))
+            elif kind in REQUESTS:
+                self._serve_request(connection.link, kind, body)
+            elif connection.link.state is not State.GONE:
+                self._dispatcher.on_frame(connection.link, kind, body, now)
+
+    def _serve_request(self, link: Link, kind: bytes, body: bytes) -> None:
+        if kind == protocol.LOG:
+            handle_record(body)
+        elif kind == protocol.WARNING:
+            warn_once(body.decode())
+        elif kind == protocol.TRACK:
+            action, name = pickle.loads(body)
+            getattr(importlib.import_module("multiprocessing.resource_tracker"), action)(name, "shared_memory")
+        else:
+            self._send_global(link, body.decode())
+
+    def _send_global(self, link: Link, name: str) -> None:
+        try:
+            packed = self._namespace.pack_global(name)
+            if packed.storage and link.is_remote:
+                raise pickle.PicklingError(f"the global {name!r} works only on your machine: pass it as an argument")
+        except pickle.PicklingError as error:
+            link.send(protocol.REPLY, pickle.dumps(([], str(error))))
+        else:
+            link.send_parts(packed)
+            link.send(protocol.REPLY, pickle.dumps((packed.bindings(), "")))
+
+    def _close(self, connection: Connection) -> None:
+        self._connections.remove(connection)
+        self._selector.unregister(connection.socket)
+        connection.socket.close()
+
+    def _read_records(self) -> None:
+        data = self._run.records.read(READ_BYTES)
+        if not data:
+            self._notices += self._run.notices.read()
+            self.was_interrupted = self._run.process.wait() in (-signal.SIGINT, 128 + signal.SIGINT)
+            after = f"; its last message was: {self._last_warning}" if self._last_warning else ""
+            raise BrokenProcessPool("\n".join(self._take_notices()) or "filch has stopped" + after)
+        self._records += data
+        if b"\n" in data:
+            *lines, self._records = self._records.split(b"\n")
+            for line in lines:
+                outcome, output, errors = parse_record(bytes(line))
+                _print(protocol.STDOUT, output)
+                _print(protocol.STDERR, errors)
+                self._dispatcher.on_outcome(outcome, time.monotonic())
+
+    def _read_notices(self) -> None:
+        self._notices += self._run.notices.read(READ_BYTES)
+        self._noticed_at = time.monotonic()
+
+    def _take_notices(self) -> list[str]:
+        lines = self._notices.decode(errors="replace").splitlines()
+        self._notices.clear()
+        return [in_python_terms(line) for line in lines if line]
+
+    def _warn(self) -> None:
+        for notice in self._take_notices():
+            self._last_warning = notice
+            warn(notice)
+
+    def end_run(self, is_quiet: bool) -> None:
+        process = self._run.process
+        if self._dispatcher.tasks:  # filch stops them when its own connection ends
+            self._close_sockets()
+        try:
+            self._notices += process.communicate(timeout=EXIT_TIMEOUT)[1]
+        except subprocess.TimeoutExpired:
+            process.kill()
+            process.wait()
+        self._close_sockets()
+        self._run.records.close()
+        self._run.notices.close()
+        self._run.remove()
+        if not is_quiet:
+            self._warn()
+
+    def _close_sockets(self) -> None:
+        for connection in self._connections:
+            with contextlib.suppress(OSError):
+                connection.socket.shutdown(socket.SHUT_RDWR)  # a forked process may have the socket too
+            connection.socket.close()
+        self._run.listener.close()
+
+
+def _print(kind: bytes, text: str) -> None:
+    stream = sys.stdout if kind == protocol.STDOUT else sys.stderr
+    if text and stream is not None:
+        with contextlib.suppress(OSError, ValueError):  # a closed stream must not break the pool
+            stream.write(text)
+            stream.flush()

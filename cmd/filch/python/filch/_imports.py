@@ -1,0 +1,64 @@
+"""A worker's hooks into the import of modules. They let it apply a setting without importing an unneeded module."""
+
+from __future__ import annotations
+
+import importlib.machinery
+import sys
+import types
+from typing import Any, Callable
+
+
+class Imports:
+    """Runs actions after imports. As a context manager, it postpones the late actions as a running import does."""
+
+    def __init__(self) -> None:
+        self.depth = 0  # the number of imports that are running
+        self._actions: dict[str, list[Callable[[Any], object]]] = {}
+        self._late_actions: list[Callable[[], object]] = []
+
+    def install(self, agree_on_source: Callable[[Any], bytes | None]) -> None:
+        """Hook into this process's imports. agree_on_source returns the source for a loader, or None for its file."""
+        loader_class = importlib.machinery.SourceFileLoader
+        load_file, execute = loader_class.get_code, loader_class.exec_module
+
+        def get_code(loader: importlib.machinery.SourceFileLoader, name: str) -> types.CodeType | None:
+            source = agree_on_source(loader)
+            return load_file(loader, name) if source is None else loader.source_to_code(source, loader.path)
+
+        def exec_module(loader: importlib.machinery.SourceFileLoader, module: types.ModuleType) -> None:
+            with self:
+                execute(loader, module)
+                for action in self._actions.pop(loader.name, []):
+                    action(module)
+
+        setattr(loader_class, "get_code", get_code)
+        setattr(loader_class, "exec_module", exec_module)
+
+    def after(self, name: str, action: Callable[[Any], object]) -> None:
+        """Call action with a module as soon as it has been imported, which may be now."""
+        if sys.modules.get(name) is not None:
+            action(sys.modules[name])
+        else:
+            self._actions.setdefault(name, []).append(action)
+
+    def after_all(self, action: Callable[[], object]) -> None:
+        """Call action when no import is running, so that it may import any module itself."""
+        with self:
+            self._late_actions.append(action)
+
+    def run_late_actions(self) -> None:
+        while self._late_actions:
+            self._late_actions.pop(0)()
+
+    def __enter__(self) -> None:
+        self.depth += 1
+
+    def __exit__(self, *_: object) -> None:
+        try:
+            if self.depth == 1:
+                self.run_late_actions()
+        finally:
+            self.depth -= 1
+
+
+imports = Imports()

@@ -1,0 +1,98 @@
+"""Logging in calls. A worker takes over the levels of the caller's loggers, and sends records to their handlers.
+
+If workers rebuilt the handlers instead, they would all write to one file, which would keep them on one machine.
+"""
+
+from __future__ import annotations
+
+import functools
+import logging
+import pickle
+import weakref
+from typing import Any, Callable
+
+from ._imports import imports
+from ._pickler import SCALARS
+
+_handlers: weakref.WeakValueDictionary[int, logging.Handler] = weakref.WeakValueDictionary()  # by their ids
+
+
+def _destination(handler: logging.Handler) -> tuple[str, object]:
+    return type(handler).__name__, getattr(handler, "baseFilename", None)
+
+
+def read_configuration() -> bytes:
+    loggers = []
+    for logger in [logging.root, *logging.root.manager.loggerDict.values()]:
+        if isinstance(logger, logging.Logger):
+            _handlers.update({id(handler): handler for handler in logger.handlers})
+            handlers = [(id(handler), int(handler.level), _destination(handler)) for handler in logger.handlers]
+            switches = int(logger.level), logger.propagate, logger.disabled
+            if handlers or logger is logging.root or switches != (logging.NOTSET, True, False):
+                loggers.append((logger.name, switches, handlers))
+    names = {int(level): name for level, name in getattr(logging, "_levelToName").items()}
+    return pickle.dumps((loggers, names, int(logging.root.manager.disable)))
+
+
+def write_configuration(configuration: bytes, send: Callable[[bytes], bool]) -> None:
+    loggers, level_names, disabled_level = pickle.loads(configuration)
+    logging.disable(disabled_level)
+    for level, name in level_names.items():
+        logging.addLevelName(level, name)
+    for name, switches, handlers in loggers:
+        logger = logging.getLogger(name)
+        _set_switches(logger, switches)
+        imports.after(name, functools.partial(_set_switches, logger, switches))  # a module may set its own level
+        for identity, level, destination in handlers:
+            if destination[0] != "NullHandler":
+                logger.addHandler(_Forwarder(logger, identity, level, destination, send))
+
+
+def _set_switches(logger: logging.Logger, switches: tuple[int, bool, bool], _module: object = None) -> None:
+    level, logger.propagate, logger.disabled = switches
+    logger.setLevel(level)
+
+
+class _Forwarder(logging.Handler):
+    """Stands for one of the caller's handlers."""
+
+    def __init__(
+        self, logger: logging.Logger, identity: int, level: int, destination: object, send: Callable[[bytes], bool]
+    ) -> None:
+        super().__init__(level)
+        self._logger = logger
+        self._identity = identity
+        self._destination = destination
+        self._send = send
+
+    def emit(self, record: logging.LogRecord) -> None:
+        if any(_destination(handler) == self._destination for handler in self._logger.handlers):
+            return  # an import has created the same handler in the worker
+        try:
+            self.format(record)  # this stores the texts of the message and the traceback
+            fields = {**vars(record), "msg": record.getMessage(), "args": None, "exc_info": None}
+            if not self._send(pickle.dumps((self._identity, _plain(fields)))):
+                logging.StreamHandler().emit(record)
+        except Exception:
+            self.handleError(record)
+
+
+def _plain(value: Any) -> object:
+    if type(value) is dict:
+        return {_plain(key): _plain(part) for key, part in value.items()}
+    if type(value) in (list, tuple):
+        return type(value)(map(_plain, value))
+    return value if type(value) in SCALARS else str(value)
+
+
+def handle_record(body: bytes) -> None:
+    """Give a worker's record to the caller's handler."""
+    identity, fields = pickle.loads(body)
+    handler, record = _handlers.get(identity), logging.makeLogRecord(fields)
+    if handler is None:
+        return
+    try:
+        if logging.getLogger(record.name).filter(record):
+            handler.handle(record)
+    except Exception:
+        handler.handleError(record)

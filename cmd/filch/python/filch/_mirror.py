@@ -1,0 +1,208 @@
+"""A worker's mirror of the calling program: its __main__, the variables of its modules, and its settings."""
+
+from __future__ import annotations
+
+import functools
+import importlib.machinery
+import io
+import os
+import pickle
+import sys
+import types
+from typing import Any, Callable
+
+from . import _protocol as protocol
+from ._channel import Channel
+from ._generators import Generators
+from ._imports import imports
+from ._modules import Assignment, ModuleVariables
+from ._rebuild import project_object
+from ._references import attributes_of
+from ._settings import write_environment, write_setting
+
+
+class Mirror:
+    def __init__(self, channel: Channel) -> None:
+        self.generators = Generators()
+        self._channel = channel
+        self._main = types.ModuleType("__main__")
+        self._variables = ModuleVariables(self.load, self._warn)
+        self._project_modules: list[str] = []
+        self._bound: dict[str, int] = {}  # the number of the definition that each global last got
+        self._initialized: set[str] = set()  # the globals that belong to the initializer
+        self._unwatched: set[str] = set()  # the modules that may have new random number generators
+        self._may_be_seeded = False
+
+    def _warn(self, message: str) -> None:
+        if self._channel.is_usable():
+            self._channel.send(protocol.WARNING, message.encode(errors="replace"))
+
+    def load(self, payload: protocol.Payload) -> Any:
+        data, buffers = self._channel.open_payload(payload)
+        return pickle.loads(data, buffers=buffers)
+
+    def create_main(self, script: protocol.Script) -> None:
+        """Replace __main__. As in multiprocessing, an imported script runs under the name __mp_main__."""
+        if script.path:
+            self._main.__file__ = script.path
+        self._main.__package__ = script.module.rpartition(".")[0] or None
+        if script.is_imported:
+            self._main.__name__ = "__mp_main__"
+
+        def find_missing(name: str) -> object:
+            if name.startswith("__"):
+                raise AttributeError(name)
+            if script.is_imported:
+                self.import_script()
+            else:
+                self._ask_for(name)
+            if name not in vars(self._main):
+                remedy = ": workers import your script, so define it outside the main guard" * script.is_imported
+                raise AttributeError(f"module '__main__' has no attribute {name!r}{remedy}")
+            return vars(self._main)[name]
+
+        setattr(self._main, "__getattr__", find_missing)
+        sys.modules["__main__"] = sys.modules["__mp_main__"] = self._main
+
+    def import_script(self) -> None:
+        if self._main.__loader__ is not None:
+            return
+        path = os.environ[protocol.IMPORTING_VARIABLE] = str(self._main.__file__)
+        loader = self._main.__loader__ = importlib.machinery.SourceFileLoader(self._main.__name__, path)
+        try:
+            loader.exec_module(self._main)
+        except BaseException:
+            self._main.__loader__ = None  # the next call reports the error too
+            raise
+        finally:
+            del os.environ[protocol.IMPORTING_VARIABLE]
+        self._variables.apply_again()
+        self._unwatched.add("__main__")
+        self._may_be_seeded = True
+
+    def _ask_for(self, name: str) -> None:
+        """Fetch a global that no function names, such as the class of an object in a file."""
+        if self._channel.is_usable():
+            bindings, problem = pickle.loads(self._channel.ask(protocol.WANT_GLOBAL, name.encode()))
+            if problem:
+                raise pickle.PicklingError(problem)
+            self.bind([binding for binding in bindings if binding[0] not in vars(self._main)])
+
+    def bind(self, bindings: list[protocol.Binding]) -> None:
+        """Assign the globals that are new to this worker, or that the caller has changed."""
+        pending = [binding for binding in bindings if self._bound.get(binding[0]) != binding[1]]
+        while True:  # loading an object can run a method that needs a later global
+            failures = [(binding, error) for binding in pending if (error := self._try_to_bind(*binding[:2]))]
+            if len(failures) in (0, len(pending)):
+                break
+            pending = [binding for binding, _ in failures]
+        for (name, _, is_required), cause in failures:
+            if is_required:
+                message = f"a worker cannot rebuild the global {name!r} ({cause!r}): {protocol.IMPORT_REMEDY}"
+                raise pickle.UnpicklingError(message) from cause
+
+    def _try_to_bind(self, name: str, number: int) -> Exception | None:
+        if name not in self._initialized:
+            try:
+                vars(self._main)[name] = self._load_definition(number)[0]
+            except Exception as error:
+                return error
+            self._unwatched.add("__main__")
+        self._bound[name] = number
+        return None
+
+    def _load_definition(self, number: int) -> tuple[object, dict[int, object]]:
+        """Return the value of a definition, and the objects in it by their positions."""
+        definition = self._channel.definitions[number]
+        if not isinstance(definition, bytes):
+            return definition
+        payload, assignments = pickle.loads(definition)
+        for assignment in assignments:
+            importlib.import_module(assignment.path[0])
+        self._variables.apply(assignments)
+        data, buffers = self._channel.open_payload(payload)
+        unpickler: Any = _Unpickler(io.BytesIO(data), buffers=buffers)
+        unpickler.find_object = self._find_object
+        loaded = unpickler.load(), unpickler.memo.copy()
+        if self._channel.definitions[number] is definition:  # otherwise an import has needed it in the meantime
+            self._channel.definitions[number] = loaded
+        return self._load_definition(number)
+
+    def _find_object(self, owner: int | str, position: Any) -> object:
+        if isinstance(owner, int):
+            return self._load_definition(owner)[1][position]
+        return project_object(owner, position)
+
+    def initialize(self, payload: protocol.Payload, bindings: list[protocol.Binding]) -> None:
+        self.bind(bindings)
+        function, args = self.load(payload)
+        before = vars(self._main).copy()
+        function(*args)
+        self._initialized = {name for name, _, is_required in bindings if is_required}
+        self._initialized.update(name for name, value in vars(self._main).items() if before.get(name) is not value)
+        self._unwatched.update(["__main__", function.__module__ if hasattr(function, "__code__") else ""])
+        self._unwatched.update(self._project_modules)
+        self._may_be_seeded = True
+
+    def add_project_module(self, name: str) -> None:
+        self._project_modules.append(name)
+        self._unwatched.add(name)
+
+    def watch_generators(self) -> None:
+        """Look for generators in the modules that have changed. The initializer must have seeded them by now."""
+        if self._may_be_seeded:
+            self._may_be_seeded = False
+            self.generators.watch_defaults()
+        while self._unwatched:
+            module = self._unwatched.pop()
+            for name, value in list(attributes_of(sys.modules.get(module)).items()):
+                if not name.startswith("__"):
+                    is_callers = module == "__main__" and name not in self._initialized
+                    self.generators.watch(f"{module}.{name}", value, self._bound.get(name, 0) if is_callers else 0)
+
+    def take_over(self, state: protocol.ProcessState) -> None:
+        """Arrange for the caller's settings and variables to be applied as their modules are imported."""
+        write_environment(state.environment)
+        self._variables.users.update(state.users)
+        if state.logging:
+            imports.after("logging", lambda _: self._configure_logging(state.logging))
+        for module, (body, bindings) in state.modules.items():
+            if module not in sys.modules:  # otherwise a call has imported it before the caller did
+                imports.after(module, functools.partial(self._assign_later, body, bindings))
+        for name, (body, bindings) in state.settings.items():
+            write_setting(name, functools.partial(self._load_setting, body, bindings), self._warn_of_setting)
+
+    def _assign_later(self, body: bytes, bindings: list[protocol.Binding], module: types.ModuleType) -> None:
+        def assign() -> None:
+            package, _, name = module.__name__.rpartition(".")
+            attributes_of(sys.modules.get(package)).setdefault(name, module)  # the import does this only afterwards
+            self._bind_missing(bindings)
+            assignments: list[Assignment] = pickle.loads(body)
+            self._variables.apply(assignments)
+
+        imports.after_all(assign)
+
+    def _bind_missing(self, bindings: list[protocol.Binding]) -> None:
+        self.bind([binding for binding in bindings if binding[0] not in self._bound])
+
+    def _load_setting(self, body: bytes, bindings: list[protocol.Binding]) -> object:
+        self._bind_missing(bindings)
+        return self.load(pickle.loads(body))
+
+    def _warn_of_setting(self, name: str, error: Exception) -> None:
+        self._warn(f"workers lack your program's {name} ({error}): {protocol.IMPORT_REMEDY}")
+
+    def _configure_logging(self, configuration: bytes) -> None:
+        def send(record: bytes) -> bool:
+            if self._channel.is_usable():
+                self._channel.send(protocol.LOG, record)
+            return self._channel.is_usable()
+
+        importlib.import_module("filch._logs").write_configuration(configuration, send)
+
+
+class _Unpickler(pickle.Unpickler):
+    find_object: Callable[..., object]
+
+    def persistent_load(self, place: Any) -> object:
+        return self.find_object(*place)

@@ -1,0 +1,214 @@
+"""The variables of the project's own modules, such as config.scale, which the script may have assigned.
+
+The caller cannot know which variables still have the values of their import. It therefore sends all of them with
+digests, and a worker that has imported a module takes the values that differ from its own.
+"""
+
+from __future__ import annotations
+
+import collections
+import copyreg
+import enum
+import importlib
+import pickle
+import sys
+import types
+from typing import Any, Callable, Iterable, Iterator, NamedTuple
+
+from ._generators import is_generator
+from ._pickler import CODE, LOCKS, PROTOCOL, SCALARS
+from ._protocol import IMPORT_REMEDY, Payload
+from ._references import attributes_of, is_in_project
+
+Path = tuple[str, ...]  # the name of a module, followed by the names of attributes
+
+MAX_PATH_LENGTH = 6  # this ends the walk through objects that cannot be sent as a whole
+CONTAINERS = (dict, list, set, collections.deque)
+INCOMPLETE = b"?"  # the first byte of the digest of a value with parts that cannot be sent
+_MISSING = object()
+
+
+class Assignment(NamedTuple):
+    path: Path
+    digest: bytes
+    payload: Payload | None  # None if the value cannot be sent
+
+
+class _DigestPickler(pickle.Pickler):
+    """Pickles any value, with descriptions in place of code and of the parts that cannot be sent."""
+
+    sees_generators = False
+    is_complete = True
+
+    def reducer_override(self, value: Any) -> Any:
+        kind = type(value)
+        if value is str or kind in copyreg.dispatch_table:
+            return NotImplemented
+        if issubclass(kind, types.FunctionType):
+            module = "__main__" if value.__module__ == "__mp_main__" else value.__module__
+            cells = value.__closure__ if "<" in value.__qualname__ else None
+            return str, (f"{module} {value.__qualname__} {value.__code__.co_firstlineno}",), cells
+        if issubclass(kind, types.CellType):
+            return str, (), [value.cell_contents]
+        if issubclass(kind, (*CODE, types.ModuleType)):
+            return str, (value.__name__,)
+        if kind in LOCKS or (is_generator(value) and not self.sees_generators):
+            return str, (kind.__name__,)
+        try:
+            if kind.__name__ != "memmap":  # it may be larger than the memory
+                return value.__reduce_ex__(PROTOCOL)
+        except Exception:
+            pass
+        self.is_complete = False
+        return str, (f"{kind.__name__} {attributes_of(value).get('filename')}",)
+
+
+def digest(value: object, sees_generators: bool = False) -> bytes:
+    """Return bytes that differ for different values, and are usually equal otherwise."""
+    total = importlib.import_module("hashlib").sha256()  # most workers never need this module
+    file: Any = types.SimpleNamespace(write=lambda data: total.update(pickle.PickleBuffer(data).raw()))
+    pickler = _DigestPickler(file, PROTOCOL)
+    pickler.sees_generators = sees_generators
+    try:
+        pickler.dump(value)
+    except Exception:
+        return INCOMPLETE + type(value).__name__.encode()
+    return (b"=" if pickler.is_complete else INCOMPLETE) + bytes(total.digest())
+
+
+def variables_in(places: Iterable[tuple[str, str]]) -> Iterator[tuple[Path, object]]:
+    visited: set[int] = set()
+    for module, name in places:
+        yield from _walk((module, name), attributes_of(sys.modules.get(module)).get(name), visited)
+
+
+def _walk(path: Path, value: Any, visited: set[int]) -> Iterator[tuple[Path, object]]:
+    kind = type(value)
+    is_defined_at_path = issubclass(kind, CODE) and (
+        (value.__module__, *getattr(value, "__qualname__", "").split(".")) == path
+    )
+    if issubclass(kind, types.FunctionType) and is_defined_at_path:
+        if value.__globals__ is vars(sys.modules["__main__"]):  # the script has wrapped the function
+            yield path, value
+        elif value.__defaults__:  # they may have been computed from another module's variables
+            yield (*path, "__defaults__"), value.__defaults__
+        return
+    if issubclass(kind, types.ModuleType) or (hasattr(kind, "__get__") and not issubclass(kind, types.FunctionType)):
+        return
+    if not is_defined_at_path and not _is_sent_in_parts(value):
+        yield path, value
+    elif not issubclass(kind, enum.EnumMeta) and len(path) < MAX_PATH_LENGTH and id(value) not in visited:
+        visited.add(id(value))
+        for name, part in list(vars(value).items()):
+            if not name.startswith(("__", "_abc_", "cache_parameters")):
+                yield from _walk((*path, name), part, visited)
+
+
+def _is_sent_in_parts(value: object) -> bool:
+    """Report whether an object is updated attribute by attribute, because some of them cannot be pickled."""
+    kind = type(value)
+    if issubclass(kind, (enum.Enum, type, *CONTAINERS)) or not attributes_of(value):
+        return False
+    return is_in_project(sys.modules.get(kind.__module__)) and digest(value).startswith(INCOMPLETE)
+
+
+class ModuleVariables:
+    """Applies the caller's assignments in a worker."""
+
+    def __init__(self, load: Callable[[Payload], Any], warn: Callable[[str], None]) -> None:
+        self.users: dict[str, list[str]] = {}
+        self._load = load
+        self._warn = warn
+        self._digests: dict[Path, bytes] = {}  # the caller's last values, which calls may have changed since
+        self._applied: dict[Path, Assignment] = {}
+
+    def apply(self, assignments: list[Assignment]) -> None:
+        changed = [assignment for assignment in assignments if self._digests.get(assignment.path) != assignment.digest]
+        self._digests.update((assignment.path, assignment.digest) for assignment in changed)
+        for assignment in changed:
+            self._apply(assignment)
+
+    def apply_again(self) -> None:
+        """Undo the changes that an import of the script has made on top of the same changes by the caller."""
+        for assignment in list(self._applied.values()):
+            self._apply(assignment)
+
+    def _apply(self, assignment: Assignment) -> None:
+        try:
+            self._assign(assignment)
+        except Exception as error:
+            name = ".".join(assignment.path)
+            self._warn(f"workers lack your program's value of {name} ({error}): if calls need it, {IMPORT_REMEDY}")
+
+    def _assign(self, assignment: Assignment) -> None:
+        module, name = assignment.path[0], assignment.path[-1]
+        owner, own = _value_at(assignment.path[:-1]), _value_at(assignment.path)
+        if digest(own) == assignment.digest:
+            return
+        if _is_refillable(own):
+            self._import_users(module)
+            if digest(own) == assignment.digest:
+                return
+        if assignment.payload is None or owner is _MISSING:
+            raise ValueError("it cannot be pickled")
+        value = self._load(assignment.payload)
+        self._applied[assignment.path] = assignment
+        if value is own or self._update_in_place(own, value):
+            return
+        if isinstance(owner, type):
+            setattr(owner, name, value)
+        else:
+            object.__setattr__(owner, name, value)
+
+    def _import_users(self, module: str) -> None:
+        """Let other modules fill a registry first. If they were imported later, they would add their entries twice."""
+        for user in self.users.pop(module, []):
+            try:
+                importlib.import_module(user)
+            except Exception:
+                continue  # a call that needs the module reports this
+
+    def _update_in_place(self, own: Any, value: object) -> bool:
+        """Give an object new contents, because other code may hold it, unless the caller must have replaced it.
+
+        After "config.active = config.LARGE", the worker's object is config.SMALL, which has to stay as it is.
+        """
+        if type(own) is not type(value) or not _is_refillable(own):
+            return False
+        correct = [path for path in self._digests if type(_value_at(path)) not in SCALARS and self._is_correct(path)]
+        earlier = importlib.import_module("copy").copy(own)
+        _refill(own, value)
+        if all(map(self._is_correct, correct)):
+            return True
+        _refill(own, earlier)
+        return False
+
+    def _is_correct(self, path: Path) -> bool:
+        return digest(_value_at(path)) == self._digests[path]
+
+
+def _value_at(path: Path) -> object:
+    value: object = sys.modules.get(path[0])
+    for name in path[1:]:
+        value = getattr(value, name, _MISSING)
+    return value
+
+
+def _is_refillable(value: Any) -> bool:
+    """Report whether all of an object's state is in its items and its dictionary of attributes."""
+    if isinstance(value, (*CONTAINERS, types.SimpleNamespace)):
+        return True
+    kind: Any = type(value)
+    is_ordinary = kind.__new__ is object.__new__ and kind.__reduce__ is object.__reduce__
+    return is_ordinary and bool(attributes_of(value)) and not getattr(kind, "__slots__", ())
+
+
+def _refill(own: Any, value: Any) -> None:
+    if isinstance(own, (dict, set)):
+        own.clear()
+        own.update(value)
+    elif isinstance(own, (list, collections.deque)):
+        own.clear()
+        own.extend(value)
+    attributes_of(own).clear()
+    attributes_of(own).update(attributes_of(value))

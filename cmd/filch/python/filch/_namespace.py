@@ -1,0 +1,324 @@
+"""The globals of the caller's script, as the executor sends them to its workers.
+
+A function of the script travels without its globals. Each global that it names travels as a Definition, which a worker
+loads once, so that the changes of a call last. A global gets a new definition only when the caller has changed it.
+
+Two globals may contain the same object. The first definition to contain an object owns it, and later definitions refer
+to its position in the owner's pickle memo, so that the worker too has one object.
+"""
+
+from __future__ import annotations
+
+import dis
+import functools
+import hashlib
+import itertools
+import pickle
+import sys
+import threading
+import types
+from typing import Any, Callable, Iterable, NamedTuple
+
+from ._modules import INCOMPLETE, Assignment, digest, variables_in
+from ._packing import BlobStore, Definition, Packed, Writer, write_arguments
+from ._pickler import CODE, SCALARS, CallPickler, ScriptMode, global_name
+from ._project import is_seeded_by_script
+from ._protocol import IMPORT_REMEDY
+from ._rebuild import main_globals, project_object
+from ._references import METHODS, Index, library_objects, objects_of
+
+# Code that mentions these names can reach globals that it does not name.
+REFLECTIVE_FUNCTIONS = frozenset({"globals", "eval", "exec"})
+REFLECTIVE_ATTRIBUTES = frozenset({"__subclasses__", "__globals__", "f_globals", "get_type_hints", "modules"})
+ALL_GLOBALS = "*"
+
+_UNOWNED = SCALARS | {tuple, frozenset, pickle.PickleBuffer, types.CodeType, types.ModuleType, *METHODS}
+
+
+@functools.lru_cache(maxsize=4096)
+def _globals_of(code: types.CodeType) -> frozenset[str]:
+    operations = "LOAD_GLOBAL", "STORE_GLOBAL", "DELETE_GLOBAL", "LOAD_NAME", "LOAD_FROM_DICT_OR_GLOBALS"
+    names = {step.argval for step in dis.get_instructions(code) if step.opname in operations}
+    attributes = set(code.co_names) if "sys" in code.co_names else set(code.co_names) - {"modules"}
+    if names & REFLECTIVE_FUNCTIONS or attributes & REFLECTIVE_ATTRIBUTES:
+        names.add(ALL_GLOBALS)
+    nested = [_globals_of(constant) for constant in code.co_consts if isinstance(constant, types.CodeType)]
+    return frozenset(names.union(*nested))
+
+
+def _needed_globals(pickler: CallPickler) -> set[str]:
+    return set(pickler.named_code).union(*(_globals_of(function.__code__) for function in pickler.mirrored_functions))
+
+
+class _StatePickler(CallPickler):
+    """Pickles the value of a variable. The objects of the project's modules in it are sent by reference."""
+
+    def __init__(self, file: Any, buffer_callback: Any, *, mode: ScriptMode, project: Index, root: object) -> None:
+        super().__init__(file, buffer_callback, mode=mode)
+        self.is_in_code = True
+        self.places: dict[tuple[str, str], None] = {}  # the modules and names of those objects
+        self._project = project
+        self._root = root
+
+    def reducer_override(self, value: Any) -> Any:
+        place = self._project.find(value)
+        if place is None or value is self._root:
+            return super().reducer_override(value)
+        self.places[place] = None
+        return project_object, place
+
+
+class _Global(NamedTuple):
+    """The state in which a global was last sent."""
+
+    value: object
+    fingerprint: bytes
+    definition: Definition
+    needs: set[str]  # the globals that its code names
+    places: list[tuple[str, str]]  # the objects of the project's modules that it contains
+    owned: list[object]  # these stay alive, so that their ids are not reused
+
+
+class Namespace:
+    """Packs values together with the globals that they need. It is safe for concurrent use."""
+
+    def __init__(self, blobs: BlobStore, mode: ScriptMode) -> None:
+        self.has_named_script = False  # a packed value has referred to a function or class of the script
+        self._blobs = blobs
+        self._mode = mode
+        self._call_pickler = functools.partial(CallPickler, mode=mode)
+        self._lock = threading.RLock()
+        self._numbers = itertools.count(1)
+        self._project = Index()
+        self._classes: set[type] = set()  # a result may refer to these
+        self._globals: dict[str, _Global] = {}
+        self._owners: dict[int, tuple[Definition, int]] = {}  # by the id of an object
+        self._unsendable: dict[str, int] = {}  # the ids of globals that no code names, and that cannot be sent
+        self._checked: set[str] = set()  # the globals that have been compared for the value that is being packed
+
+    def clear(self) -> None:
+        """Let go of the program's objects."""
+        with self._lock:
+            self._globals.clear()
+            self._owners.clear()
+
+    def add_module(self, module: str) -> None:
+        """Send the objects of one of the project's modules by reference from now on."""
+        for name, value in objects_of(sys.modules.get(module)):
+            self._project.add(module, name, value)
+
+    def pack(self, value: object) -> Packed:
+        writer = Writer(self._blobs, self._call_pickler, value)
+        return self._complete(pickle.dumps(writer.payload()), [writer])
+
+    def pack_arguments(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Packed:
+        body, writers = write_arguments(self._blobs, self._call_pickler, args, kwargs)
+        return self._complete(body, writers) if writers else Packed(body, ())
+
+    def pack_global(self, name: str) -> Packed:
+        return self._complete(b"", [], [name])
+
+    def pack_variables(self, variables: Iterable[tuple[tuple[str, ...], object]]) -> Packed:
+        """Pack a list of Assignments for variables of the project's modules."""
+        assignments, writers = self._write_variables(variables)
+        return self._complete(pickle.dumps(assignments), writers, are_optional=True)
+
+    def _write_variables(
+        self, variables: Iterable[tuple[tuple[str, ...], object]]
+    ) -> tuple[list[Assignment], list[Writer]]:
+        assignments, writers = [], []
+        for path, value in variables:
+            checksum = digest(value, sees_generators=is_seeded_by_script(path[-1], value))
+            writer = None if checksum.startswith(INCOMPLETE) else self._write_variable(path, value)
+            if writer is not None:
+                writers.append(writer)
+            assignments.append(Assignment(path, checksum, writer.payload() if writer else None))
+        return assignments, writers
+
+    def _write_variable(self, path: tuple[str, ...], value: object) -> Writer | None:
+        root = value if self._project.find(value) == path else None
+        pickler = functools.partial(_StatePickler, mode=self._mode, project=self._project, root=root)
+        try:
+            writer = Writer(self._blobs, pickler, value)
+        except Exception:
+            return None
+        return None if writer.pickler.storage else writer
+
+    def _complete(
+        self, body: bytes, writers: list[Writer], names: Iterable[str] = (), are_optional: bool = False
+    ) -> Packed:
+        needs = set(names)
+        blobs, storage = [], []
+        for writer in writers:
+            blobs += writer.blobs
+            storage += writer.pickler.storage
+            needs |= _needed_globals(writer.pickler)
+            self._classes.update(writer.pickler.classes)
+        self.has_named_script = self.has_named_script or bool(needs)
+        if not needs or self._mode is not ScriptMode.MIRRORED:
+            return Packed(body, tuple(blobs), tuple(storage))
+        with self._lock:
+            bindings = self._bindings(needs, are_optional)
+        for definition, _ in bindings:
+            for blob in definition.packed.blobs:
+                blob.uses += 1
+            blobs += definition.packed.blobs
+            storage += definition.packed.storage
+        return Packed(body, tuple(blobs), tuple(storage), bindings)
+
+    def _bindings(self, names: set[str], are_optional: bool) -> tuple[tuple[Definition, bool], ...]:
+        """Return the current definitions of some globals and of all that they need, and whether each is required."""
+        self._checked = set()
+        variables = main_globals().copy()
+        found: dict[str, bool] = {}
+        pending = [(name, not are_optional) for name in sorted(names)]
+        while pending:
+            name, is_required = pending.pop()
+            if name in found:
+                continue
+            found[name] = is_required
+            if name == ALL_GLOBALS:
+                pending[:0] = [(other, False) for other in variables if not other.startswith("__")]
+            elif name in variables and name != "__builtins__":
+                state = self._required(name) if is_required else self._optional(name)
+                if state is not None:
+                    pending += [(other, is_required) for other in sorted(state.needs)]
+        # The script has created its globals in this order, so a worker can probably rebuild them in it.
+        ordered = [name for name in variables if name in found and name in self._globals]
+        return tuple((self._globals[name].definition, found[name]) for name in ordered)
+
+    def _required(self, name: str) -> _Global:
+        try:
+            return self._current(name)
+        except Exception as error:
+            raise pickle.PicklingError(
+                f"cannot send the global variable {name!r} to a worker ({error}): create it in an initializer, or "
+                + IMPORT_REMEDY
+            ) from error
+
+    def _optional(self, name: str) -> _Global | None:
+        """Return a global that no code names. It may be large, so it is sent again only after an assignment."""
+        value, state = main_globals().get(name), self._globals.get(name)
+        if state is not None and state.value is value:
+            return state
+        if self._unsendable.get(name) != id(value):
+            try:
+                return self._current(name)
+            except Exception:
+                self._unsendable[name] = id(value)
+                self._forget(name)
+        return None
+
+    def _current(self, name: str) -> _Global:
+        value = main_globals()[name]
+        state = self._globals.get(name)
+        if state is not None and self._is_unchanged(state):
+            return state
+        self._forget(name)
+        return self._define(name, value)
+
+    def _is_unchanged(self, state: _Global) -> bool:
+        name = state.definition.name
+        if name in self._checked:
+            return True
+        if main_globals().get(name) is not state.value:
+            return False
+        if not all(self._is_current(owner) for owner in state.definition.owners):
+            return False
+        if type(state.value) not in SCALARS:
+            if self._fingerprint(self._survey(state.value), state.places) != state.fingerprint:
+                return False
+        self._checked.add(name)
+        return True
+
+    def _is_current(self, definition: Definition) -> bool:
+        state = self._globals.get(definition.name)
+        if state is None or state.definition is not definition:
+            return False
+        try:
+            if self._is_unchanged(state):
+                return True
+        except Exception:
+            pass  # the global can no longer be pickled, which matters only to the calls that name it
+        self._forget(definition.name)
+        return False
+
+    def _forget(self, name: str) -> None:
+        if name in self._globals:
+            for value in self._globals.pop(name).owned:
+                self._owners.pop(id(value), None)
+
+    def _write_global(self, value: object, pickler_class: Callable[..., _StatePickler]) -> Writer:
+        def new_pickler(file: object, buffer_callback: object) -> CallPickler:
+            pickler = pickler_class(file, buffer_callback, mode=self._mode, project=self._project, root=None)
+            pickler.copies_named_code = True
+            return pickler
+
+        return Writer(self._blobs, new_pickler, value)
+
+    def _survey(self, value: object) -> Writer:
+        """Pickle a global without looking for the objects of other globals in it, which is several times faster."""
+        return self._write_global(None if self._project.find(value) else value, _StatePickler)
+
+    def _fingerprint(self, survey: Writer, places: list[tuple[str, str]]) -> bytes:
+        variables = [(path, digest(value)) for path, value in variables_in(places)]
+        return hashlib.sha256(pickle.dumps(survey.payload()) + repr(variables).encode()).digest()
+
+    def _define(self, name: str, value: object) -> _Global:
+        survey = self._survey(value)
+        if not (isinstance(value, CODE) and global_name(value)):
+            for code_name in survey.pickler.named_code:  # a class must not be reset whenever an instance changes
+                self._current(code_name)
+        writer, owners = self._write_with_references(value)
+        places = list(writer.pickler.places)
+        assignments, writers = self._write_variables(variables_in(places))
+        body = pickle.dumps((writer.payload(), assignments))
+        fingerprint = self._fingerprint(survey, places)
+        writers += [writer, survey]  # the fingerprint contains the numbers of the survey's blobs
+        blobs = {blob: None for part in writers for blob in part.blobs}
+        packed = Packed(body, tuple(blobs), tuple(survey.pickler.storage))
+        definition = Definition(next(self._numbers), name, packed, owners)
+        self._classes.update(kind for part in writers for kind in part.pickler.classes)
+        needs = {needed for part in writers for needed in _needed_globals(part.pickler)}
+        owned = self._take_ownership(definition, writer.pickler)
+        self._globals[name] = _Global(value, fingerprint, definition, needs, places, owned)
+        self._checked.add(name)
+        return self._globals[name]
+
+    def _write_with_references(self, value: object) -> tuple[Writer, list[Definition]]:
+        """Pickle a global, and return the other definitions whose objects it contains."""
+        namespace = self
+        owners: dict[Definition, None] = {}
+
+        class ReferringPickler(_StatePickler):
+            def persistent_id(self, part: object) -> object:
+                if type(part) in _UNOWNED:
+                    return None
+                if place := namespace._project.find(part):  # reducer_override sees no lists and dictionaries
+                    self.places[place] = None
+                    return place
+                owner, position = namespace._owners.get(id(part), (None, 0))
+                if owner is None or not namespace._is_current(owner):
+                    return None
+                owners[owner] = None
+                return owner.number, position
+
+        return self._write_global(value, ReferringPickler), list(owners)
+
+    def _take_ownership(self, definition: Definition, pickler: Any) -> list[object]:
+        copied_code = {id(code) for code in pickler.classes + pickler.mirrored_functions}
+        owned = []
+        for identity, (position, value) in pickler.memo.copy().items():
+            if identity in copied_code or _has_identity(value):
+                self._owners[identity] = definition, position
+                owned.append(value)
+        return owned
+
+
+def _has_identity(value: Any) -> bool:
+    """Report whether an object ties together the globals that contain it, so that they are sent again together."""
+    if type(value) in _UNOWNED or isinstance(value, (type, types.FunctionType)) or library_objects.find(value):
+        return False
+    kind: Any = type(value)
+    # An object of a library that is hashed by its value, such as a date or a NumPy dtype, is immutable.
+    return kind.__module__ == "__main__" or kind.__hash__ in (None, object.__hash__)

@@ -1,0 +1,110 @@
+"""Finding the module in which an object lives, so that a worker can use its own object instead of a copy."""
+
+from __future__ import annotations
+
+import functools
+import os
+import sys
+import types
+from typing import Any, Iterator
+
+METHODS = (types.MethodType, types.BuiltinMethodType)
+
+# The identity of these values does not matter, or pickle preserves it already.
+_UNINDEXED = (int, float, complex, str, bytes, tuple, frozenset, type(None), type, types.FunctionType, types.ModuleType)
+
+
+@functools.lru_cache(maxsize=None)
+def installed_directories() -> tuple[str, ...]:
+    """Return the directories whose modules are not expected to change, each with a final separator."""
+    import site
+    import sysconfig  # most workers never need these modules
+
+    directories = [sysconfig.get_path("stdlib"), *site.getsitepackages(), site.getusersitepackages()]
+    return tuple(os.path.join(directory, "") for directory in [*directories, os.path.dirname(__file__)])
+
+
+def attributes_of(value: object) -> dict[str, Any]:
+    """Return vars(value), or nothing. It does not load a lazy module or ask a proxy."""
+    try:
+        attributes: dict[str, Any] = object.__getattribute__(value, "__dict__")
+    except Exception:
+        return {}
+    return attributes
+
+
+def is_in_project(module: object) -> bool:
+    path = attributes_of(module).get("__file__")
+    return isinstance(path, str) and path.endswith(".py") and not path.startswith(installed_directories())
+
+
+def is_importable(name: str) -> bool:
+    """Report whether a loaded module is complete, and workers may import it."""
+    spec = attributes_of(sys.modules.get(name)).get("__spec__")
+    if getattr(spec, "name", None) != name or getattr(spec, "_initializing", False) or name == "__main__":
+        return False
+    sent_by_value: set[str] = getattr(sys.modules.get("cloudpickle"), "list_registry_pickle_by_value", set)()
+    return not any(f"{name}.".startswith(f"{package}.") for package in sent_by_value)
+
+
+def objects_of(module: object) -> Iterator[tuple[str, Any]]:
+    """Yield the attributes of a module that pickle would copy, although their identity may matter."""
+    for name, value in list(attributes_of(module).items()):
+        if not issubclass(type(value), _UNINDEXED) and not str(name).startswith("__"):
+            yield name, value
+
+
+class Index:
+    """The modules and names of objects. The first module to have an object counts as its home."""
+
+    def __init__(self) -> None:
+        self._places: dict[int, tuple[str, str]] = {}
+
+    def add(self, module: str, name: str, value: object) -> None:
+        if Index.find(self, value) is None:
+            self._places[id(value)] = module, name
+
+    def find(self, value: object) -> tuple[str, str] | None:
+        place = self._places.get(id(value))
+        if place is None or attributes_of(sys.modules.get(place[0])).get(place[1]) is not value:
+            return None
+        return place
+
+
+class _LibraryIndex(Index):
+    """The objects that installed modules create when they are imported, such as random.gauss and os.environ."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._modules: set[str] = set()
+        self._module_count = 0
+
+    def find(self, value: object) -> tuple[str, str] | None:
+        if len(sys.modules) != self._module_count:
+            modules = sys.modules.copy()
+            for name, module in modules.items():
+                if name not in self._modules and not is_in_project(module) and is_importable(name):
+                    self._add_module(name, module)
+            self._module_count = len(modules)
+        return super().find(value)
+
+    def _add_module(self, module_name: str, module: object) -> None:
+        for name, value in objects_of(module):
+            if _is_created_by_import(module_name, name, value):
+                self.add(module_name, name, value)
+        self._modules.add(module_name)
+
+
+def _is_created_by_import(module: str, name: str, value: Any) -> bool:
+    """Tell a library's own objects from data that a program has stored in it, which a worker would not find there."""
+    if module in ("sys", "builtins"):
+        return name in ("stdin", "stdout", "stderr")
+    if type(value) is object:
+        return True
+    if name.startswith("_") and module != "dataclasses":  # the fields of a dataclass refer to private markers
+        return False
+    owner = value.__self__ if type(value) in METHODS else value
+    return str(type(owner).__module__).partition(".")[0] == module.partition(".")[0]
+
+
+library_objects = _LibraryIndex()

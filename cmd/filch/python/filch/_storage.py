@@ -1,0 +1,105 @@
+"""Values that stand for storage which processes share. A copy of such a value would lose a call's writes."""
+
+from __future__ import annotations
+
+import functools
+import importlib
+import mmap
+import os
+import pickle
+import sys
+from typing import Any, cast
+
+from ._protocol import WORKER_VARIABLE
+
+# These classes are matched by name, so that a program that does not use them need not import them.
+ARRAY = "numpy.ndarray"
+C_VALUE = "_ctypes._CData"
+ATTACHED_BY_NAME = {
+    "multiprocessing.managers.BaseProxy",
+    "multiprocessing.shared_memory.SharedMemory",
+    "multiprocessing.shared_memory.ShareableList",
+}
+ONLY_FOR_CHILDREN = {
+    "multiprocessing.connection.Connection",
+    "multiprocessing.queues.Queue",
+    "multiprocessing.queues.SimpleQueue",
+    "multiprocessing.sharedctypes.SynchronizedBase",
+    "multiprocessing.synchronize.Barrier",
+    "multiprocessing.synchronize.Condition",
+    "multiprocessing.synchronize.Event",
+    "multiprocessing.synchronize.SemLock",
+}
+
+_mapped_files: set[str] = set()  # the files of the memmaps that this process has received
+
+
+@functools.lru_cache(maxsize=1024)
+def _storage_class(kind: Any) -> str | None:
+    names = {f"{ancestor.__module__}.{ancestor.__name__}" for ancestor in kind.__mro__}
+    return min(names & {ARRAY, C_VALUE, *ATTACHED_BY_NAME, *ONLY_FOR_CHILDREN}, default=None)
+
+
+def reduce_argument(value: Any, storage: list[object]) -> Any:
+    """Act as a pickler's reducer_override, and append the value to storage if it works only on this machine."""
+    kind = _storage_class(cast(Any, type(value)))
+    if kind is None:
+        return NotImplemented
+    if kind == ARRAY:
+        return _reduce_array(value, storage)
+    if kind in ATTACHED_BY_NAME:
+        storage.append(value)
+    elif kind in ONLY_FOR_CHILDREN or hasattr(value, "_wrapper"):  # RawValue and RawArray have a wrapper
+        raise pickle.PicklingError(
+            f"cannot share a multiprocessing {type(value).__name__} with workers, because they are not child processes "
+            "of your program: use the queues, locks and values of a multiprocessing.Manager(), or SharedMemory"
+        )
+    return NotImplemented
+
+
+def reduce_result(value: Any) -> Any:
+    """Act as a pickler's reducer_override that returns the caller's own memmaps by reference."""
+    if _mapped_files and _storage_class(cast(Any, type(value))) == ARRAY:
+        root = _root_array(value)
+        if str(getattr(root, "filename", None)) in _mapped_files:
+            return _reduce_array(value, [])
+    return NotImplemented
+
+
+def _root_array(array: Any) -> Any:
+    while hasattr(getattr(array.base, "base", None), "__array_interface__") or hasattr(array.base, "flags"):
+        array = array.base  # as_strided puts an object that is no array into this chain
+    return array
+
+
+def _reduce_array(array: Any, storage: list[object]) -> Any:
+    root = _root_array(array)
+    memory = getattr(root, "base", None)
+    if isinstance(memory, memoryview):
+        memory = memory.obj
+    is_mapped = isinstance(memory, mmap.mmap) or hasattr(memory, "_wrapper")
+    if not is_mapped or not array.flags.writeable or array.size == 0 or getattr(root, "mode", None) == "c":
+        return NotImplemented
+    numpy, path = sys.modules["numpy"], str(getattr(root, "filename", None) or "")
+    if os.path.exists(path) and type(array) in (numpy.ndarray, numpy.memmap, numpy.recarray, numpy.matrix):
+        storage.append(array)
+        start = array.__array_interface__["data"][0] - root.__array_interface__["data"][0]
+        return _map_array, (path, root.offset, root.nbytes, type(array), array.shape, array.dtype, start, array.strides)
+    if WORKER_VARIABLE not in os.environ:  # a worker's large arguments are private mappings
+        importlib.import_module("filch._errors").warn_once(
+            "a call gets a copy of an array in shared memory, so your program will not see its writes: pass the "
+            "SharedMemory itself or a numpy.memmap of a named file, or pass array.copy() if a copy is enough"
+        )
+    return NotImplemented
+
+
+def _map_array(
+    path: str, offset: int, size: int, kind: type, shape: object, dtype: object, start: int, strides: object
+) -> object:
+    numpy = importlib.import_module("numpy")
+    root = numpy.memmap(path, mode="r+", offset=offset, shape=size)
+    _mapped_files.add(path)
+    array = numpy.ndarray.__new__(kind, shape, dtype, root, start, strides)
+    if kind is numpy.memmap:
+        vars(array).update(vars(root))
+    return array
