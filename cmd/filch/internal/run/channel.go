@@ -7,6 +7,10 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
+
+	"github.com/filchsched/filch/node/carry"
+	"github.com/filchsched/filch/node/machine"
 )
 
 // A channelDir is the value of the hidden flag --python-channel: the temporary directory of the Python program that has started
@@ -52,4 +56,43 @@ func (d channelDir) watchProgram(stop func()) (end func(), err error) {
 		<-ended
 		_ = os.RemoveAll(string(d)) // a program that is alive tries again
 	}, nil
+}
+
+// explainReturnedWorkers makes the run say at once why another node has sent a Python worker back. The usual summary at
+// the end of the run comes too late, because the program may be waiting for the worker's call. It must be called before
+// the run serves its peers.
+func (d *distributor) explainReturnedWorkers() {
+	if d.run.options.channels == "" || !d.canRunLocally {
+		return
+	}
+	if d.carry == nil || d.carry.machineAccess == nil {
+		return
+	}
+	var mu sync.Mutex
+	explained := make(map[string]bool)
+	d.carry.folder.WhenReturned(func(back carry.Return) {
+		d.carry.sentBack.add(back)
+		if back.IsNodeFailure {
+			return
+		}
+		reason := reasonForWaiting(back, d.carry.machineAccess)
+		mu.Lock()
+		defer mu.Unlock()
+		if !explained[reason] && len(explained) < maxSentBackReasons {
+			explained[reason] = true
+			d.run.notice("a call waits for a core of this machine: %s", reason)
+		}
+	})
+}
+
+// reasonForWaiting returns why a worker was sent back, and the flags that would prevent it, if there are any.
+func reasonForWaiting(back carry.Return, access *machine.Machine) string {
+	if len(back.Needs) == 0 {
+		return back.Reason
+	}
+	reason := fmt.Sprintf("it needs %s, which is not sent to other nodes", withTilde(back.Needs[0].Path))
+	if paths := access.Advise(back.Needs[:1]); len(paths) > 0 {
+		reason += fmt.Sprintf(": add %s %s to let them run it", sharingFlag(paths[0], back.Needs), withTilde(paths[0]))
+	}
+	return reason
 }

@@ -427,6 +427,7 @@ func (d *distributor) start(c *client) (end func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	d.committer.Go(func() { d.commitLoop(c) })
 	d.acceptFilesAfterSignal(c)
+	d.explainReturnedWorkers()
 	d.peerStreams.serve(d.cluster.client)
 	d.watchers.Go(func() { d.watchDialogue(ctx) })
 	d.watchers.Go(func() { d.showRemoteWork(ctx, c) })

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import importlib
 import io
+import multiprocessing
 import os
 import pathlib
 import signal
@@ -14,6 +15,7 @@ import sys
 import tempfile
 import time
 import unittest
+import warnings
 from concurrent.futures import BrokenExecutor
 from typing import Any
 from unittest import mock
@@ -22,7 +24,7 @@ import filch
 from filch._pickler import PlainPickler, pickler_class
 
 if __name__ == "__main__":  # without cloudpickle, workers import this script
-    from cluster import Cluster, query, until
+    from cluster import PROGRAM, Cluster, query, until
 
 model = None
 needs_cloudpickle = unittest.skipIf(pickler_class() is PlainPickler, "cloudpickle is not installed")
@@ -74,6 +76,10 @@ def write_slowly(k: int) -> int:
 def lazy_version() -> object:
     pathlib.Path(f"retire{os.getpid()}").touch()  # a remote worker then exits
     return importlib.import_module("lazy").VERSION
+
+
+def mount_namespace(_: object) -> str:
+    return os.readlink("/proc/self/ns/mnt")
 
 
 class Local(unittest.TestCase):
@@ -176,6 +182,10 @@ class Local(unittest.TestCase):
         with self.assertRaisesRegex(BrokenExecutor, "code 1"):
             self.executor(initializer=fail, initargs=[1]).submit(use_model).result()
 
+    def test_short_calls_respect_max_tasks_per_child(self) -> None:
+        count = "__import__('sys').argv.append('call') or __import__('sys').argv.count('call')"
+        self.assertEqual(list(self.executor(max_tasks_per_child=5).map(eval, [count] * 10)), [1, 2, 3, 4, 5] * 2)
+
     def test_a_wrong_option_is_an_exception(self) -> None:
         with self.assertRaisesRegex(BrokenExecutor, r"plenty.*Executor\(mem="):
             self.executor(mem="plenty").submit(abs, 1).result()
@@ -239,6 +249,28 @@ class Remote(Local):
             path.write_text("secret")
             self.assertRaisesRegex(filch.WorkerDied, private.name, pool.submit(path.read_text).result)
             self.assertEqual(pool.submit(abs, -1).result(), 1)
+
+    def test_a_call_that_waits_for_this_machine_says_why(self) -> None:
+        subprocess.run([PROGRAM, "cordon", "n1"], check=True, capture_output=True)
+        with tempfile.NamedTemporaryFile() as private, warnings.catch_warnings(record=True) as caught:
+            pathlib.Path(private.name).write_text("secret")
+            try:
+                future = self.executor(on=[]).submit(pathlib.Path(private.name).read_text)
+                reason = f"waits for a core of this machine: it needs {private.name}"
+                until("a warning names the file", lambda: any(reason in str(warning.message) for warning in caught))
+            finally:
+                subprocess.run([PROGRAM, "uncordon", "n1"], check=True, capture_output=True)
+            self.assertEqual(future.result(), "secret")
+
+    def test_only_calls_with_shared_storage_stay_and_one_worker_keeps_their_order(self) -> None:
+        finished: list[int] = []
+        with multiprocessing.Manager() as manager, self.assertWarnsRegex(filch.FilchWarning, "only on this machine"):
+            with self.executor() as pool:
+                futures = [pool.submit(mount_namespace, manager.list() if k % 2 else None) for k in range(6)]
+                for future in futures:
+                    future.add_done_callback(lambda done: finished.append(futures.index(done)))
+        self.assertEqual([future.result() == mount_namespace(None) for future in futures], [False, True] * 3)
+        self.assertEqual(finished, list(range(6)))
 
     def test_the_home_directory_is_refused(self) -> None:
         with mock.patch.dict(os.environ, HOME=os.getcwd()), self.assertRaisesRegex(BrokenExecutor, "too broad"):
