@@ -14,7 +14,7 @@ import weakref
 from typing import Any, NamedTuple
 
 from . import _rebuild, _storage
-from ._references import library_objects
+from ._references import METHODS, library_objects
 
 PROTOCOL = 5
 
@@ -118,7 +118,8 @@ class CallPickler(_DelegatingPickler):
     def reducer_override(self, value: Any) -> Any:
         if issubclass(type(value), CODE):
             return self._reduce_code(value)
-        if self.is_in_code:
+        is_bound_method = type(value) in METHODS and not isinstance(value.__self__, types.ModuleType)
+        if self.is_in_code or is_bound_method:
             if place := library_objects.find(value):
                 return _rebuild.library_object, (*place, type(value).__name__)
             if type(value) in LOCKS:
