@@ -232,7 +232,8 @@ offload: ## a gateway with failing peers, overload, slow links and a battery: in
 	FILCH_OFFLOAD=1 $(GO) test -tags system ./examples/offload -count=1 -v -run RealProcesses
 	FILCH_OFFLOAD=rivals $(GO) test -tags system,nightly ./testbed/gateway -count=1 -v -timeout 30m -seeds 10 -rivals
 
-python: build ## the Python library: CPython's and joblib's tests, then its speed beside Dask and loky (root, a quiet machine, 20 minutes; python3-distributed, python3-sklearn, python3-pytest, libpython3.11-testsuite)
+python: build ## the Python library: scripts beside process pools, CPython's and joblib's tests, then its speed beside Dask and loky (root, a quiet machine, 25 minutes; python3-distributed, python3-sklearn, python3-pytest, libpython3.11-testsuite)
+	FILCH_PYTHON=/usr/bin/python3 bin/filch python cmd/filch/python/tests/differential.py
 	FILCH_PYTHON=/usr/bin/python3 bin/filch python cmd/filch/python/tests/conformance.py
 	FILCH_PYTHON=/usr/bin/python3 bin/filch python cmd/filch/python/tests/measure.py
 	FILCH=$$PWD/bin/filch CORES=2 testbed/lines/measure wifi executor

@@ -45,6 +45,12 @@ func TestThePythonLibrary(t *testing.T) {
 		steady.Needs(t, steady.Facility("views", view.Probe(t.TempDir())))
 		run(t, filch, "python", "tests/test_executor.py", "Remote")
 	})
+	t.Run("beside process pools", func(t *testing.T) {
+		t.Parallel()
+		steady.Needs(t, steady.Facility("views", view.Probe(t.TempDir())))
+		steady.Needs(t, steady.Facility("python3-numpy", exec.Command(debianPython, "-c", "import numpy").Run()))
+		run(t, filch, "python", "tests/differential.py", "--quick")
+	})
 	t.Run("from the wheel and without cloudpickle", func(t *testing.T) {
 		t.Parallel()
 		python := filepath.Join(dir, "venv", "bin", "python")
