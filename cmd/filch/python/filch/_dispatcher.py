@@ -26,6 +26,7 @@ from ._program import Version
 # longer applies, so that slow imports never take a large share of the time.
 IDLE_TIME = 1.0
 TIME_SLICE = 10.0, 20  # a worker then gives its core back, so that other jobs get their share
+UNCONTESTED_SLICE = 10.0, 100  # the time slice while no other job is known to want a core
 HOLD_TIME = 3.0, 10  # a worker that has written a file then exits, so that its results can be released
 OUTCOME_DELAY = 2.0  # how long the outcome of a crashed worker may take, before the worker counts as lost
 DRAIN_TIME = 15.0  # how long the channel of a task that has ended may be silent
@@ -44,7 +45,7 @@ def _is_over(limit: tuple[float, int], since: float | None, link: Link, now: flo
 class Dispatcher:
     def __init__(
         self, max_workers: int, keeps_workers: bool, setup: Callable[[Link, Version], None],
-        calls_per_worker: int | None = None,
+        calls_per_worker: int | None = None, is_uncontested: Callable[[float], bool] = lambda now: False,
     ) -> None:
         self.queue: collections.deque[Call | StoredCalls] = collections.deque()  # any thread may append to it
         self.tasks: dict[int, Link | None] = {}  # the latest attempt at each task that has not been dealt with
@@ -55,6 +56,7 @@ class Dispatcher:
         self._last_task = 0
         self._failed_starts = 0
         self._calls_per_worker = calls_per_worker or math.inf
+        self._is_uncontested = is_uncontested
         self._predecessors: list[Link] = []  # the workers whose random number generators no other has taken over
         self._local: Dispatcher | None = None  # it gets the calls that share storage
         self._cluster: Dispatcher | None = None  # the dispatcher whose _local this is
@@ -174,10 +176,15 @@ class Dispatcher:
                 link.generators = earlier.generators
                 return
 
+    def _has_used_slice(self, link: Link, now: float) -> bool:
+        if self.keeps_workers or not _is_over(TIME_SLICE, link.ready_at, link, now):
+            return False
+        return _is_over(UNCONTESTED_SLICE, link.ready_at, link, now) or not self._is_uncontested(now)
+
     def _deal(self, link: Link, depth: int, now: float) -> None:
         if link.state is not State.SERVING or len(link.calls) > depth // 2:
             return
-        if not self.keeps_workers and _is_over(TIME_SLICE, link.ready_at, link, now):
+        if self._has_used_slice(link, now):
             self._retire(link)
             return
         while len(link.calls) < depth and (call := self._next_call(link)) is not None:

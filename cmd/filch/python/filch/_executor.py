@@ -52,7 +52,7 @@ class Executor(concurrent.futures.Executor):
     name for allow_write.
     """
 
-    # The joblib backend changes these.
+    # BatchExecutor changes these.
     _script_mode = ScriptMode.MIRRORED
     _threads: int | None = None
 
@@ -202,6 +202,16 @@ class Executor(concurrent.futures.Executor):
             self.terminate_workers()
         else:
             self.shutdown()
+
+
+class BatchExecutor(Executor):
+    """The executor of the joblib backend, which treats the script and the limit on threads as loky does."""
+
+    def __init__(self, threads: int | None, **options: Any) -> None:
+        self._threads = threads
+        if options.get("initializer") is None:  # otherwise the batches need the globals that it sets
+            self._script_mode = ScriptMode.COPIED
+        super().__init__(**options)
 
 
 def _buffered_results(

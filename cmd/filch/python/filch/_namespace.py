@@ -25,7 +25,7 @@ from ._pickler import CODE, SCALARS, CallPickler, ScriptMode, global_name
 from ._project import is_seeded_by_script
 from ._protocol import IMPORT_REMEDY
 from ._rebuild import main_globals, project_object
-from ._references import METHODS, Index, library_objects, objects_of
+from ._references import METHODS, Index, attributes_of, is_importable, library_objects, objects_of
 
 # Code that mentions these names can reach globals that it does not name.
 REFLECTIVE_FUNCTIONS = frozenset({"globals", "eval", "exec"})
@@ -50,6 +50,24 @@ def _needed_globals(pickler: CallPickler) -> set[str]:
     return set(pickler.named_code).union(*(_globals_of(function.__code__) for function in pickler.mirrored_functions))
 
 
+def _is_found_by_name(value: Any) -> bool:
+    if not isinstance(value, (*CODE, types.BuiltinFunctionType)):
+        return False
+    return attributes_of(sys.modules.get(value.__module__)).get(getattr(value, "__qualname__", "")) is value
+
+
+def _stamp(value: Any) -> object:
+    """Return a cheap substitute for the fingerprint of a simple global, or None."""
+    if type(value) in SCALARS or (isinstance(value, types.ModuleType) and is_importable(value.__name__)):
+        return True
+    if not isinstance(value, types.FunctionType) or value.__globals__ is not main_globals():
+        return None
+    has_state = value.__closure__ or vars(value) or value.__kwdefaults__
+    if has_state or not SCALARS.issuperset(map(type, value.__defaults__ or ())):
+        return None
+    return value.__code__, value.__defaults__, len(sys.modules)  # its pickle names the submodules that it may use
+
+
 class _StatePickler(CallPickler):
     """Pickles the value of a variable. The objects of the project's modules in it are sent by reference."""
 
@@ -72,6 +90,7 @@ class _Global(NamedTuple):
     """The state in which a global was last sent."""
 
     value: object
+    stamp: object
     fingerprint: bytes
     definition: Definition
     needs: set[str]  # the globals that its code names
@@ -94,6 +113,8 @@ class Namespace:
         self._globals: dict[str, _Global] = {}
         self._owners: dict[int, tuple[Definition, int]] = {}  # by the id of an object
         self._unsendable: dict[str, int] = {}  # the ids of globals that no code names, and that cannot be sent
+        # The pickle of a function that is sent by name never changes, and programs submit one function many times.
+        self._last_reference: tuple[object, bytes, list[Writer]] = None, b"", []
         self._checked: set[str] = set()  # the globals that have been compared for the value that is being packed
 
     def clear(self) -> None:
@@ -108,8 +129,14 @@ class Namespace:
             self._project.add(module, name, value)
 
     def pack(self, value: object) -> Packed:
+        known, body, writers = self._last_reference
+        if value is known and _is_found_by_name(value):
+            return self._complete(body, writers)
         writer = Writer(self._blobs, self._call_pickler, value)
-        return self._complete(pickle.dumps(writer.payload()), [writer])
+        body = pickle.dumps(writer.payload())
+        if _is_found_by_name(value) and not writer.pickler.is_in_code:
+            self._last_reference = value, body, [writer]
+        return self._complete(body, [writer])
 
     def pack_arguments(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Packed:
         body, writers = write_arguments(self._blobs, self._call_pickler, args, kwargs)
@@ -225,9 +252,11 @@ class Namespace:
             return False
         if not all(self._is_current(owner) for owner in state.definition.owners):
             return False
-        if type(state.value) not in SCALARS:
+        stamp = _stamp(state.value)
+        if stamp is None or stamp != state.stamp:
             if self._fingerprint(self._survey(state.value), state.places) != state.fingerprint:
                 return False
+            self._globals[name] = state._replace(stamp=stamp)
         self._checked.add(name)
         return True
 
@@ -281,7 +310,7 @@ class Namespace:
         self._classes.update(kind for part in writers for kind in part.pickler.classes)
         needs = {needed for part in writers for needed in _needed_globals(part.pickler)}
         owned = self._take_ownership(definition, writer.pickler)
-        self._globals[name] = _Global(value, fingerprint, definition, needs, places, owned)
+        self._globals[name] = _Global(value, _stamp(value), fingerprint, definition, needs, places, owned)
         self._checked.add(name)
         return self._globals[name]
 

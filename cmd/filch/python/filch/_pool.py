@@ -30,7 +30,7 @@ from ._program import Program, Version
 from ._project import script_source
 from ._rebuild import main_globals
 from ._references import installed_directories
-from ._run import Run, without_library, worker_environment
+from ._run import Competition, Run, without_library, worker_environment
 
 MAX_QUEUED_CALLS = 20_000  # submit blocks beyond this number
 
@@ -90,7 +90,8 @@ class Pool:
             raise
 
     def _new_dispatcher(self, max_workers: int) -> Dispatcher:
-        return Dispatcher(max_workers, self._settings.keeps_workers, self._set_up, self._settings.calls_per_worker)
+        keeps_workers, calls_per_worker = self._settings.keeps_workers, self._settings.calls_per_worker
+        return Dispatcher(max_workers, keeps_workers, self._set_up, calls_per_worker, Competition().is_absent)
 
     def _pack_initializer(self) -> None:
         if self._settings.initializer is None:

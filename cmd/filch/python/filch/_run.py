@@ -24,6 +24,8 @@ from ._protocol import WORKER_VARIABLE
 THREAD_VARIABLES = [name + "_NUM_THREADS" for name in ("OMP", "OPENBLAS", "MKL", "BLIS", "NUMBA", "NUMEXPR")]
 THREAD_VARIABLES.append("VECLIB_MAXIMUM_THREADS")
 MAX_TEMPDIR_LENGTH = 70  # the path of a socket is limited to about a hundred bytes
+COMPETITION_INTERVAL = 3.0  # how long a look at the cluster's load stays valid, in seconds
+LIST_TIMEOUT = 1.0  # how long that look may hold up the pool's thread, in seconds
 
 
 def filch_program() -> str:
@@ -36,12 +38,17 @@ class Cluster(NamedTuple):
     own_names: list[str]  # the name and the ID of this machine's node
 
 
+def _list_nodes(timeout: float | None) -> list[dict[str, Any]]:
+    command = [filch_program(), "nodes", "-o", "json"]
+    listing = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=timeout)
+    return list(json.loads(listing.stdout)) if listing.returncode == 0 and listing.stdout else []
+
+
 def survey_cluster() -> Cluster:
     cluster = Cluster([], {}, [])
     if WORKER_VARIABLE in os.environ:  # a call that waited for other tasks could hold the last core that they need
         return cluster
-    listing = subprocess.run([filch_program(), "nodes", "-o", "json"], stdin=subprocess.DEVNULL, capture_output=True)
-    nodes = json.loads(listing.stdout) if listing.returncode == 0 and listing.stdout else []
+    nodes = _list_nodes(timeout=None)
     platform = [(node["os"], node["arch"]) for node in nodes if node["self"]]
     for node in nodes:
         if node["self"]:
@@ -54,6 +61,30 @@ def survey_cluster() -> Cluster:
         else:
             cluster.cores.append(node["cores"])
     return cluster
+
+
+class Competition:
+    """Finds out whether an executor has the cluster to itself, so that replacing a worker would help nobody."""
+
+    def __init__(self) -> None:
+        self._is_absent = False
+        self._valid_until = 0.0
+
+    def is_absent(self, now: float) -> bool:
+        if now >= self._valid_until:
+            self._valid_until = now + COMPETITION_INTERVAL
+            try:
+                self._is_absent = _has_one_job([node for node in _list_nodes(LIST_TIMEOUT) if node["state"] == "alive"])
+            except (OSError, subprocess.TimeoutExpired, KeyError, TypeError):  # an unknown load counts as competition
+                self._is_absent = False
+        return self._is_absent
+
+
+def _has_one_job(nodes: list[dict[str, Any]]) -> bool:
+    for node in nodes:
+        if node.get("cordoned") or node["load"]["queued_core_seconds"]:
+            return False
+    return bool(nodes) and sum((node.get("gauges") or {}).get("open_jobs", 0) for node in nodes) <= 1
 
 
 class Run:

@@ -109,7 +109,8 @@ class Worker:
         function = self._mirror.load(pickle.loads(self._packed_function))
         # Other callables hold arguments, of which each call must get its own copy.
         is_plain = isinstance(function, types.FunctionType) and not function.__closure__ and not function.__defaults__
-        if is_plain or isinstance(getattr(function, "__self__", None), types.ModuleType):
+        is_builtin_class = type(function) is type and function.__module__ == "builtins"
+        if is_plain or is_builtin_class or isinstance(getattr(function, "__self__", None), types.ModuleType):
             self._function = function
         return function
 

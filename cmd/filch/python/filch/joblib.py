@@ -13,15 +13,15 @@ import contextlib
 import functools
 import multiprocessing
 import os
-from typing import Any, Callable
+from typing import TYPE_CHECKING, Any, Callable
 
 import joblib
 from joblib.parallel import AutoBatchingMixin, ParallelBackendBase
 
-from ._executor import Executor, count_workers
-from ._pickler import ScriptMode
 from ._protocol import WORKER_VARIABLE
-from ._run import survey_cluster
+
+if TYPE_CHECKING:  # workers import this module, and start sooner without the executor's modules
+    from ._executor import Executor
 
 # The executor of the last Parallel, with its options and surroundings. The next Parallel often follows before the
 # workers have exited.
@@ -31,14 +31,6 @@ _spare: list[tuple[dict[str, Any], object, Executor]] = []
 def _run_batch(batch: Callable[[], object]) -> object:
     """Run a batch. A worker imports this module to find the function, so the batch may name the backend too."""
     return batch()
-
-
-class _BatchExecutor(Executor):
-    def __init__(self, threads: int | None, **options: Any) -> None:
-        self._threads = threads
-        if options.get("initializer") is None:  # otherwise the batches need the globals that it sets
-            self._script_mode = ScriptMode.COPIED
-        super().__init__(**options)
 
 
 class _Job:
@@ -69,6 +61,9 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[misc
 
     @functools.cached_property
     def _all_workers(self) -> int:
+        from ._executor import count_workers
+        from ._run import survey_cluster
+
         return count_workers(survey_cluster(), self._options.get("cores", 1))
 
     def effective_n_jobs(self, n_jobs: int | None) -> int:
@@ -88,13 +83,15 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[misc
         return workers
 
     def _take_executor(self) -> Executor:
+        from ._executor import BatchExecutor
+
         self._surroundings = os.getcwd(), dict(os.environ), self.inner_max_num_threads
         with contextlib.suppress(IndexError):
             options, surroundings, executor = _spare.pop()
             is_alike = surroundings == self._surroundings and options.keys() == self._options.keys()
             if is_alike and all(options[k] is v for k, v in self._options.items()):
                 return executor
-        return _BatchExecutor(self.inner_max_num_threads, **self._options)
+        return BatchExecutor(self.inner_max_num_threads, **self._options)
 
     def submit(self, func: Callable[[], object], callback: Callable[[_Job], object] | None = None) -> _Job:
         if self._executor is None:

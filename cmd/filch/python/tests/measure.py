@@ -67,14 +67,17 @@ def grid(_: Cluster) -> None:
 
     importlib.import_module("filch.joblib")
     data = datasets.load_digits(return_X_y=True)
-    times, scores = {}, {}
-    for backend in "loky", "filch":
+    times, scores = [], []
+    for backend in "loky", "filch", "filch":
         search = model_selection.GridSearchCV(svm.SVC(), {"C": range(1, 17), "gamma": [0.004, 0.008, 0.016]})
         with joblib.parallel_backend(backend, n_jobs=2):
-            times[backend] = seconds(lambda: search.fit(*data))
-        scores[backend] = list(search.cv_results_["mean_test_score"])
-    assert scores["filch"] == scores["loky"]
-    print(f"GridSearchCV: {times['filch']:.1f} s, {times['filch'] / times['loky']:.2f} of loky's, with the same scores")
+            times.append(seconds(lambda: search.fit(*data)))
+        scores.append(list(search.cv_results_["mean_test_score"]))
+        while spare := sys.modules["filch.joblib"]._spare:  # each search has to start its workers, as loky's does
+            spare.pop()[-1].shutdown()
+    assert scores[0] == scores[1] == scores[2]
+    print(f"GridSearchCV: {times[1]:.1f} s, {times[1] / times[0]:.2f} of loky's, with the same scores")
+    print(f"GridSearchCV once the peer has scikit-learn: {times[2]:.1f} s, {times[2] / times[0]:.2f} of loky's")
 
 
 def write_file(name: str) -> str:

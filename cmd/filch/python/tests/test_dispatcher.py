@@ -62,5 +62,27 @@ class HeldResults(unittest.TestCase):
         self.assertIn("a conflict", str(self.future.exception(0)))
 
 
+class TimeSlices(unittest.TestCase):
+    def state_after(self, seconds: float, is_uncontested: bool) -> State:
+        """Return the state of a worker that has taken a second to start, after a call of the given length."""
+        dispatcher = Dispatcher(1, False, lambda *_: None, is_uncontested=lambda _: is_uncontested)
+        function, link = Function(NOTHING, Version({})), Link(0)
+        dispatcher.queue.extend(Call(function, NOTHING, Future()) for _ in range(2))
+        dispatcher.step(0, False)
+        for kind, body, now in [
+            (protocol.HELLO, pickle.dumps((1, "token", 0)), 0.0),
+            (protocol.READY, b"", 1.0),
+            (protocol.RESULT, protocol.SECONDS.pack(seconds) + pickle.dumps(None), 1 + seconds),
+        ]:
+            dispatcher.on_frame(link, kind, body, now)
+            dispatcher.step(now, False)
+        return link.state
+
+    def test_a_slow_starter_stays_longer_only_without_competition(self) -> None:
+        self.assertIs(self.state_after(21, is_uncontested=False), State.RETIRING)
+        self.assertIs(self.state_after(21, is_uncontested=True), State.SERVING)
+        self.assertIs(self.state_after(101, is_uncontested=True), State.RETIRING)
+
+
 if __name__ == "__main__":
     unittest.main()

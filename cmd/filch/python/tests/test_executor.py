@@ -22,6 +22,7 @@ from unittest import mock
 
 import filch
 from filch._pickler import PlainPickler, pickler_class
+from filch._run import Competition
 
 if __name__ == "__main__":  # without cloudpickle, workers import this script
     from cluster import PROGRAM, Cluster, query, until
@@ -271,6 +272,16 @@ class Remote(Local):
                     future.add_done_callback(lambda done: finished.append(futures.index(done)))
         self.assertEqual([future.result() == mount_namespace(None) for future in futures], [False, True] * 3)
         self.assertEqual(finished, list(range(6)))
+
+    def test_a_waiting_job_is_competition(self) -> None:
+        first = self.executor(cores=2, keep_workers=True)
+        first.submit(abs, 1).result()
+        until("the executor is alone", lambda: Competition().is_absent(0))
+        self.executor(cores=2).submit(abs, 1)
+        try:
+            until("the other job is noticed", lambda: not Competition().is_absent(0))
+        finally:
+            first.shutdown()
 
     def test_the_home_directory_is_refused(self) -> None:
         with mock.patch.dict(os.environ, HOME=os.getcwd()), self.assertRaisesRegex(BrokenExecutor, "too broad"):
