@@ -173,11 +173,15 @@ class Mirror:
             write_setting(name, functools.partial(self._load_setting, body, bindings), self._warn_of_setting)
 
     def _assign_later(self, body: bytes, bindings: list[protocol.Binding], module: types.ModuleType) -> None:
+        assignments: list[Assignment] = pickle.loads(body)
+        is_importing_script = protocol.IMPORTING_VARIABLE in os.environ  # it then assigns the variables itself
+        if imports.depth > 1 and not bindings and not is_importing_script:
+            self._variables.fill_placeholders(assignments)
+
         def assign() -> None:
             package, _, name = module.__name__.rpartition(".")
             attributes_of(sys.modules.get(package)).setdefault(name, module)  # the import does this only afterwards
             self._bind_missing(bindings)
-            assignments: list[Assignment] = pickle.loads(body)
             self._variables.apply(assignments)
 
         imports.after_all(assign)

@@ -7,8 +7,10 @@ digests, and a worker that has imported a module takes the values that differ fr
 from __future__ import annotations
 
 import collections
+import contextlib
 import copyreg
 import enum
+import functools
 import importlib
 import pickle
 import sys
@@ -25,6 +27,7 @@ Path = tuple[str, ...]  # the name of a module, followed by the names of attribu
 MAX_PATH_LENGTH = 6  # this ends the walk through objects that cannot be sent as a whole
 CONTAINERS = (dict, list, set, collections.deque)
 INCOMPLETE = b"?"  # the first byte of the digest of a value with parts that cannot be sent
+_METHOD_WRAPPERS = (staticmethod, classmethod, property)
 _MISSING = object()
 
 
@@ -48,6 +51,8 @@ class _DigestPickler(pickle.Pickler):
             module = "__main__" if value.__module__ == "__mp_main__" else value.__module__
             cells = value.__closure__ if "<" in value.__qualname__ else None
             return str, (f"{module} {value.__qualname__} {value.__code__.co_firstlineno}",), cells
+        if kind in _METHOD_WRAPPERS:
+            return str, (), [_wrapped_function(value)]
         if issubclass(kind, types.CellType):
             return str, (), [value.cell_contents]
         if issubclass(kind, (*CODE, types.ModuleType)):
@@ -93,15 +98,30 @@ def _walk(path: Path, value: Any, visited: set[int]) -> Iterator[tuple[Path, obj
         elif value.__defaults__:  # they may have been computed from another module's variables
             yield (*path, "__defaults__"), value.__defaults__
         return
-    if issubclass(kind, types.ModuleType) or (hasattr(kind, "__get__") and not issubclass(kind, types.FunctionType)):
+    if issubclass(kind, types.ModuleType) or _is_own_descriptor(value, path[0]):
         return
     if not is_defined_at_path and not _is_sent_in_parts(value):
         yield path, value
     elif not issubclass(kind, enum.EnumMeta) and len(path) < MAX_PATH_LENGTH and id(value) not in visited:
         visited.add(id(value))
         for name, part in list(vars(value).items()):
-            if not name.startswith(("__", "_abc_", "cache_parameters")):
+            is_patch = isinstance(part, types.FunctionType) and part.__module__ == "__main__"
+            if is_patch or not name.startswith(("__", "_abc_", "cache_parameters")):
                 yield from _walk((*path, name), part, visited)
+
+
+def _wrapped_function(wrapper: Any) -> object:
+    return wrapper.fget if type(wrapper) is property else wrapper.__func__
+
+
+def _is_own_descriptor(value: object, module: str) -> bool:
+    """Report whether a value is a property, a compiled function or the like, which the module's import creates."""
+    kind = type(value)
+    if kind in _METHOD_WRAPPERS:
+        function = _wrapped_function(value)
+        is_method = "." in getattr(function, "__qualname__", ".")  # a library may have added it to the class
+        return is_method or getattr(function, "__module__", None) == module
+    return hasattr(kind, "__get__") and kind not in (types.FunctionType, types.MethodType, functools.partial)
 
 
 def _is_sent_in_parts(value: object) -> bool:
@@ -127,6 +147,14 @@ class ModuleVariables:
         self._digests.update((assignment.path, assignment.digest) for assignment in changed)
         for assignment in changed:
             self._apply(assignment)
+
+    def fill_placeholders(self, assignments: list[Assignment]) -> None:
+        """Assign the variables that an import has left empty, because the imports that are running may need them."""
+        for assignment in assignments:
+            own = _value_at(assignment.path)
+            if assignment.payload is not None and (own is None or own is _MISSING):
+                with contextlib.suppress(Exception):  # apply tries again
+                    self._assign(assignment)
 
     def apply_again(self) -> None:
         """Undo the changes that an import of the script has made on top of the same changes by the caller."""
@@ -190,7 +218,8 @@ class ModuleVariables:
 def _value_at(path: Path) -> object:
     value: object = sys.modules.get(path[0])
     for name in path[1:]:
-        value = getattr(value, name, _MISSING)
+        attributes = attributes_of(value)
+        value = attributes[name] if name in attributes else getattr(value, name, _MISSING)
     return value
 
 

@@ -35,7 +35,10 @@ def attributes_of(value: object) -> dict[str, Any]:
 
 def is_in_project(module: object) -> bool:
     path = attributes_of(module).get("__file__")
-    return isinstance(path, str) and path.endswith(".py") and not path.startswith(installed_directories())
+    if not isinstance(path, str) or not path.endswith(".py") or path.startswith(installed_directories()):
+        return False
+    # Nix and environment modules put installed libraries into PYTHONPATH.
+    return not any(part in path for part in ("/site-packages/", "/dist-packages/", "/cloudpickle/"))
 
 
 def is_importable(name: str) -> bool:
