@@ -46,7 +46,7 @@ def run_cpython_tests() -> bool:
     ours = f"import sys; sys.path = {sys.path}; from filch import Executor as FilchExecutor"
     theirs = "from concurrent.futures import FilchExecutor"
     tests.assert_python_ok = lambda flag, code: run_python(flag, code.replace(theirs, ours))
-    context = multiprocessing.get_context("spawn")
+    context = multiprocessing.get_context("fork")
     mixin = type("Mixin", (tests.ExecutorMixin,), {"executor_type": FilchExecutor, "get_context": lambda _: context})
     suite = unittest.TestSuite()
     for name in (
