@@ -34,7 +34,7 @@ func (c *Core) isAvailableFor(m *Member, j *job) bool {
 	if why := d.lastOffer.cannotRunReason(m.Peer, t); d.lastOffer.N > 0 && why != cause.None && !why.Is(cause.NotFree) {
 		return false
 	}
-	return d.missingDirReason(j.id, t) == cause.None
+	return d.missingDirReason(j.id, t) == cause.None && !d.ignoresChallenges(j.id, t)
 }
 
 func (c *Core) hasAvailableMember(j *job) bool {

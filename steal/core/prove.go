@@ -248,6 +248,14 @@ func (d *downlink) hasProof(id JobID) bool {
 	return slices.ContainsFunc(d.dirProofs, func(p dirProof) bool { return p.job == id })
 }
 
+// ignoresChallenges reports whether the peer has failed to prove a job's directory so often that its silence counts as a
+// refusal. Its file system may hang.
+func (d *downlink) ignoresChallenges(id JobID, t *Terms) bool {
+	return t.Where.Dir != nil && slices.ContainsFunc(d.dirProofs, func(p dirProof) bool {
+		return p.appliesTo(id, t) && p.reason == cause.NoAnswer && p.refusalCount >= maxProofTimeouts
+	})
+}
+
 // reportedNoDir reports whether the peer has answered that it lacks the directory, and is not being challenged again.
 // As in ensureProof, challenges for another job with the same home node and directory count too.
 func (d *downlink) reportedNoDir(id JobID, t *Terms) (refused bool) {

@@ -82,6 +82,7 @@ func TestKeptSeeds(t *testing.T) {
 		{300818673, ""},    // only a node with fewer cores than the tasks ask for had the program
 		{130012357, ""},    // a silent peer was asked for the directory on behalf of another job
 		{12630054, ""},     // both tasks of a node that has finished none get a second attempt
+		{777190, ""},       // the only node with enough cores never says whether it has the directory
 	} {
 		if why := newWorld(kept.seed, false, themes[kept.theme]...).playWithinMemory(); why != "" {
 			t.Errorf("seed %d: %s\nagain: go test ./testbed/sim -run TestSimulation -seed %d -theme %q", kept.seed, why, kept.seed, kept.theme)
