@@ -63,6 +63,7 @@ type taskState struct {
 	cancelledAlone   bool                  // the task was cancelled without the rest of its job
 	hedged           bool                  // the home decided by itself to grant a second attempt
 	preempted        bool                  // the task was stopped to make room for another tenant
+	mayRestart       bool                  // the home node has stopped the command, to start it again on a faster node
 	startTimes       []time.Duration       // when the task was started, if it belongs to a gang
 }
 
@@ -127,7 +128,8 @@ func (c *checker) checkStart(x *execution, b *jobSpec) {
 			t.holders = append(t.holders, f.home)
 		}
 		t.hedged = t.hedged || x.Repeats
-		if len(t.startedAttempts) > 0 && c.w.faults == 0 && t.failures == 0 && !b.hedged && !b.mayRerun && !t.hedged && !t.preempted && b.behaviors[i].unstartableOn == "" && !lacked {
+		isRestart := t.mayRestart && len(t.startedAttempts) == 1
+		if len(t.startedAttempts) > 0 && !isRestart && c.w.faults == 0 && t.failures == 0 && !b.hedged && !b.mayRerun && !t.hedged && !t.preempted && b.behaviors[i].unstartableOn == "" && !lacked {
 			c.failTask(f, i, "calm: task %d of %v runs again at %s, and nothing had happened", i, f.id, x.n.name)
 		}
 		if c.w.faults == 0 && b.runJob == nil && int(x.Fails) > t.failures+t.startFailures { // a run counts local failures itself
@@ -270,6 +272,12 @@ func (c *checker) checkEffect(n *node, e core.Effect) {
 			}
 		}
 	case core.Send:
+		if m, ok := e.Frame.Msg.(core.Drop); ok {
+			c.recordRestarts(n, m.Pieces)
+		}
+		if m, ok := e.Frame.Msg.(core.Offer); ok && m.For != (core.JobID{}) {
+			n.recordTurn(&m)
+		}
 		if m, ok := e.Frame.Msg.(core.StartOK); ok && n == c.job(m.Piece.Job).home { // the start counts even if the answer is lost
 			c.job(m.Piece.Job).tasks[m.Piece.Lo].suspectStarts++
 		}
@@ -369,4 +377,17 @@ func (c *checker) firstUnfinished() (f *jobState, i uint64, any bool) {
 		}
 	}
 	return nil, 0, false
+}
+
+// recordRestarts notes the pieces that a home node stops so that they can start again elsewhere. It may do so once for an
+// idempotent command that works on the files of its job.
+func (c *checker) recordRestarts(n *node, pieces []core.Piece) {
+	for _, p := range pieces {
+		for _, f := range c.jobList {
+			usesFiles := f.terms.Idempotent && f.terms.Where.Dir != nil
+			if f.id == p.Job && f.home == n && usesFiles && p.Lo < uint64(len(f.tasks)) {
+				f.tasks[p.Lo].mayRestart = true
+			}
+		}
+	}
 }

@@ -83,6 +83,9 @@ func TestKeptSeeds(t *testing.T) {
 		{130012357, ""},    // a silent peer was asked for the directory on behalf of another job
 		{12630054, ""},     // both tasks of a node that has finished none get a second attempt
 		{777190, ""},       // the only node with enough cores never says whether it has the directory
+		{76000012, ""},     // a task starts on a core that is kept for another job's turn
+		{76000585, ""},     // a core comes free between a turn and the arrival of its task
+		{76004626, ""},     // a late command is stopped, and starts again at home
 	} {
 		if why := newWorld(kept.seed, false, themes[kept.theme]...).playWithinMemory(); why != "" {
 			t.Errorf("seed %d: %s\nagain: go test ./testbed/sim -run TestSimulation -seed %d -theme %q", kept.seed, why, kept.seed, kept.theme)

@@ -126,7 +126,11 @@ func (c *checker) checkCores(n *node, r *core.Run) {
 // checkFreeCore checks that a task fits beside the cores that are in use, or else that it may oversubscribe the node.
 func (c *checker) checkFreeCore(n *node, r *core.Run, used task.Amount) {
 	f := c.job(r.Piece.Job)
+	hadBusyTurn := n.takeTurn(r.Piece.Job)
 	if need := r.Terms.Needs.CoresOrOne(); used == 0 || used+need <= task.Count(n.cores) {
+		if kept := n.keptCores(); hadBusyTurn || kept > 0 && used+kept+need > task.Count(n.cores) {
+			return // the core was not free when the node decided, or is kept for another task
+		}
 		if n.lastFreezeAt == c.w.now {
 			return // the core comes from a command that was just frozen, so it does not count as free
 		}
@@ -134,15 +138,15 @@ func (c *checker) checkFreeCore(n *node, r *core.Run, used task.Amount) {
 			f.lastFreeStart = make(map[nodePeerKey]time.Duration)
 		}
 		f.lastFreeStart[nodePeerKey{n, r.From}] = n.clock()
-	} else if !c.mayOversubscribe(n, r) {
+	} else if !c.mayOversubscribe(n, r, hadBusyTurn) {
 		c.failTask(c.job(r.Piece.Job), r.Piece.Lo, "cores: %v starts at %s, where %v of %d cores are in use", r.Piece, n.name, used, n.cores)
 	}
 }
 
 // mayOversubscribe reports whether a task may start although all cores of a node are in use. Other jobs must hold some
 // of the cores, and for a second no task that the node got for this job from this peer may have started on a free core.
-// The node never runs more than four times its cores.
-func (c *checker) mayOversubscribe(n *node, r *core.Run) bool {
+// The node never runs more than four times its cores. hadBusyTurn means that the node has decided on this start earlier.
+func (c *checker) mayOversubscribe(n *node, r *core.Run, hadBusyTurn bool) bool {
 	mine, used := task.Amount(0), task.Amount(0)
 	count := func(p core.Piece) {
 		cores := min(c.job(p.Job).terms.Needs.CoresOrOne(), task.Count(n.cores))
@@ -165,7 +169,47 @@ func (c *checker) mayOversubscribe(n *node, r *core.Run) bool {
 	if r.Terms.Needs.CoresOrOne() < task.One && at == n.clock() {
 		ok = false // a fraction of a core has just come free, which is less than the share that it waited for
 	}
+	if hadBusyTurn {
+		return used < task.Count(4*n.cores)
+	}
 	return mine < used && used < task.Count(4*n.cores) && !(ok && n.clock()-at < time.Second)
+}
+
+// A keptTurn is room that a node keeps for the task of a bid. The node decides then whether the task may oversubscribe its
+// cores, although the task starts a round trip later.
+type keptTurn struct {
+	job       core.JobID
+	cores     task.Amount
+	wasBusy   bool // the cores were not free
+	expiresAt time.Duration
+}
+
+// maxTurnTime is the longest that a node keeps room for a turn.
+const maxTurnTime = 2 * time.Second
+
+func (n *node) recordTurn(o *core.Offer) {
+	cores := task.Count(int(o.Cores))
+	wasBusy := n.coresInUse(nil)+n.keptCores()+cores > task.Count(n.cores)
+	n.turns = append(n.turns, keptTurn{o.For, cores, wasBusy, n.w.now + maxTurnTime})
+}
+
+// keptCores returns the cores that the node may still be keeping for turns.
+func (n *node) keptCores() (cores task.Amount) {
+	n.turns = slices.DeleteFunc(n.turns, func(t keptTurn) bool { return n.w.now > t.expiresAt })
+	for _, t := range n.turns {
+		cores += t.cores
+	}
+	return cores
+}
+
+// takeTurn ends the oldest turn of a job, and reports whether there was one for cores that were not free.
+func (n *node) takeTurn(job core.JobID) (wasBusy bool) {
+	k := slices.IndexFunc(n.turns, func(t keptTurn) bool { return t.job == job && n.w.now <= t.expiresAt })
+	if k >= 0 {
+		wasBusy = n.turns[k].wasBusy
+		n.turns = slices.Delete(n.turns, k, k+1)
+	}
+	return wasBusy
 }
 
 // A nodePeerKey identifies a node and the peer from which it got tasks.

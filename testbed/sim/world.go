@@ -142,6 +142,7 @@ type node struct {
 
 	usageByHome  map[*node]usageReport // the latest report from each other home
 	recentUsage  []task.Amount         // recent samples of ceilingUsage
+	turns        []keptTurn            // the recent turns for which the node has kept room
 	lastFreezeAt time.Duration         // when the node last froze a command
 	inbox        []core.Event          // events that arrived while the node was frozen
 	nextTick     time.Duration
