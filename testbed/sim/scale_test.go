@@ -26,7 +26,7 @@ func atScale(nodes int) scaleConfig {
 const settled = 20 * time.Second
 
 // TestScale: a bag and a tree start on one node. Every task is committed once, and the whole takes not much
-// longer than its core time divided by all cores. The bounds are loose; the log has the figures.
+// longer than its core time divided by all cores. The log has the figures.
 func TestScale(t *testing.T) {
 	nodes, tasks := *flagNodes, *flagTasks
 	if nodes == 0 {
@@ -38,10 +38,10 @@ func TestScale(t *testing.T) {
 		tree  bool
 		least float64
 	}{
-		{"bag-1s", time.Second, false, 0.5},
-		{"bag-50ms", 50 * time.Millisecond, false, 0.2},
-		{"tree-1s", time.Second, true, 0.3},
-		{"tree-50ms", 50 * time.Millisecond, true, 0.1},
+		{"bag-1s", time.Second, false, 0.85},
+		{"bag-50ms", 50 * time.Millisecond, false, 0.8},
+		{"tree-1s", time.Second, true, 0.88},
+		{"tree-50ms", 50 * time.Millisecond, true, 0.85},
 	} {
 		if *flagCase != "" && *flagCase != c.name {
 			continue
@@ -67,7 +67,14 @@ func TestScale(t *testing.T) {
 			p.scaleStats = scaleStats{submitted: idle.submitted, directHolders: idle.directHolders}
 			before := p.nodes[home]
 			p.run(24 * time.Hour)
-			p.judge(t, l, c.least, &before, time.Since(begin))
+			least := c.least
+			switch {
+			case nodes == 1000 && tasks == 1_000_000: // the size of the published figures
+				least = 0.95
+			case *flagNodes != 0:
+				least = 0.1 // too few tasks may be given for any number of nodes
+			}
+			p.judge(t, l, least, &before, time.Since(begin))
 		})
 	}
 }

@@ -85,6 +85,7 @@ func TestKeptSeeds(t *testing.T) {
 		{777190, ""},       // the only node with enough cores never says whether it has the directory
 		{76000012, ""},     // a task starts on a core that is kept for another job's turn
 		{76000585, ""},     // a core comes free between a turn and the arrival of its task
+		{76061483, ""},     // a task starts just after a jump of the clock has suspended a command
 		{76004626, ""},     // a late command is stopped, and starts again at home
 	} {
 		if why := newWorld(kept.seed, false, themes[kept.theme]...).playWithinMemory(); why != "" {

@@ -131,6 +131,9 @@ func (c *checker) checkFreeCore(n *node, r *core.Run, used task.Amount) {
 		if kept := n.keptCores(); hadBusyTurn || kept > 0 && used+kept+need > task.Count(n.cores) {
 			return // the core was not free when the node decided, or is kept for another task
 		}
+		if slices.ContainsFunc(n.engine.running, (*execution).isSleeping) {
+			return // the node may not know yet that the supervisor has suspended a command
+		}
 		if n.lastFreezeAt == c.w.now {
 			return // the core comes from a command that was just frozen, so it does not count as free
 		}
