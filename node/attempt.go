@@ -43,8 +43,11 @@ type attempt struct {
 	isBlocked     bool         // the function is inside Blocking, and counts as a waiting task
 
 	// These fields are used only in an attempt that the engine started (subtrees.go).
-	isAdvancing        atomic.Bool  // the attempt is in Node.subtrees
-	descendantsInTable atomic.Int32 // the unfinished descendants in the job table
+	isAdvancing     atomic.Bool  // descendants have begun or ended since the last report
+	hasDescendants  atomic.Bool  // the attempt has ever been listed, so it must not be reused
+	isListed        bool         // the attempt is in Node.subtrees; guarded by its mutex
+	descendantsAway atomic.Int32 // the descendants that are in the job table, and not running on this node
+	ancestor        *attempt     // the attempt that the engine started for the caller, if the call has stayed on its node
 }
 
 type ownContext struct {
@@ -80,7 +83,7 @@ func newAttempt(ctx context.Context, n *Node, t *function.Task, id string, depth
 // reuseOrNewAttempt is like newAttempt, for the consecutive calls of one piece. It reuses the previous attempt if that had no
 // children and no context of its own, because nothing can still need it then.
 func reuseOrNewAttempt(ctx context.Context, n *Node, t *function.Task) *attempt {
-	if at, ok := t.Kept.(*attempt); ok && at.parentCtx == ctx && at.childCount == 0 && at.ownCtx.Load() == nil {
+	if at, ok := t.Kept.(*attempt); ok && at.parentCtx == ctx && at.childCount == 0 && !at.hasDescendants.Load() && at.ownCtx.Load() == nil {
 		at.engineTask.Index = t.Index
 		at.returned.Store(false)
 		return at
@@ -309,6 +312,7 @@ func Blocking(ctx context.Context, fn func()) {
 		defer func() { a.isBlocked = false }()
 		a.node.work.slack.WaitAsTask(a.stack, fn)
 	default:
+		a.node.exporter.pauseForPeers()
 		a.node.work.slack.Wait(a.stack, fn)
 	}
 }

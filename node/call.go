@@ -115,6 +115,7 @@ type liveCall[A, R any] struct {
 	// resultKey is a random value that lets the executing node retain a large result. Zero means to send it back.
 	resultKey    retainedKey
 	step         afterCallOptions             // the additional options of a call of After
+	ancestor     *attempt                     // for a call inside a function on the same node, the attempt that the engine started
 	afterSettle  func()                       // called after the future has ended; may be nil
 	releaseSlot  func()                       // frees the call's slot under MaxInFlight; may be nil
 	beforeSettle func(node string, err error) // called just before the call ends; may be nil
@@ -145,6 +146,9 @@ func (d *definition[A, R]) submit(ctx context.Context, n *Node, above *attempt, 
 	u.beforeSettle, u.inputBytes = o.beforeSettle, o.inputBytes
 	if above != nil {
 		u.depth, u.id = above.depth+1, above.id()
+		if above.node == n {
+			u.ancestor = above.tree.engineAttempt
+		}
 		if !o.hasWeight {
 			o.Nice = above.nice()
 		}
@@ -255,8 +259,10 @@ func (u *liveCall[A, R]) begin(put func() (home.Place, error)) *Future[R] {
 		u.futureState.mu.Unlock()
 		u.cancelInTable()
 	}
+	u.ancestor.addDescendantsAway(1)
 	at, err := put()
 	if err != nil {
+		u.ancestor.addDescendantsAway(-1)
 		return u.failStart(err)
 	}
 	u.tablePosition.CompareAndSwap(nil, &at) // Moved may have set a newer place already
@@ -404,6 +410,9 @@ func (u *liveCall[A, R]) Run(ctx context.Context, t *function.Task) error {
 	}
 	at := newAttempt(ctx, u.node, t, u.id, u.depth)
 	defer at.end()
+	at.ancestor = u.ancestor
+	u.ancestor.addDescendantsAway(-1)
+	defer u.ancestor.addDescendantsAway(1)
 	if u.fetchArg != nil {
 		var v any
 		var err error
@@ -491,6 +500,7 @@ func (u *liveCall[A, R]) Settle(r home.Reply) {
 	if stop != nil {
 		stop()
 	}
+	u.ancestor.addDescendantsAway(-1)
 	if u.afterSettle != nil {
 		u.afterSettle()
 	}

@@ -248,7 +248,6 @@ func (f *Future[R]) isCancelledWith(ctx context.Context) bool {
 func (f *Future[R]) waitLendingCore(ctx context.Context, c *exec.Ctx) (err error) {
 	wait := func() { err = f.waitDone(ctx) }
 	if a := attemptOf(ctx); a != nil && f.child == nil {
-		defer a.beginTableCall()()
 		a.node.work.slack.Wait(c, wait)
 	} else {
 		c.Block(wait)

@@ -137,3 +137,16 @@ func nonNilMap(m map[string]string) map[string]string {
 	maps.Copy(all, m)
 	return all
 }
+
+// longestRTT returns the round-trip time to the farthest member, or 0 if none has been measured.
+func (n *Node) longestRTT() (longest time.Duration) {
+	if n.network == nil {
+		return 0
+	}
+	for _, m := range n.network.cluster.Members() {
+		if m.State.Present() {
+			longest = max(longest, m.RTT)
+		}
+	}
+	return longest
+}

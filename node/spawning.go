@@ -39,7 +39,8 @@ func (w *work) reportSpawnWorkerUse(ctx context.Context, subtrees *subtreeList) 
 			w.load.Stir() // children in the deques are surplus, although no task has started or ended
 		}
 		reported = len(uses) > 0
-		if pieces := subtrees.takeAdvancing(); len(pieces) > 0 && w.driver.Tell(core.Advancing{Pieces: pieces}) != nil {
+		advancing := subtrees.takeAdvancing()
+		if len(advancing.Pieces)+len(advancing.Waiting) > 0 && w.driver.Tell(advancing) != nil {
 			return nil
 		}
 	}

@@ -13,7 +13,7 @@ import (
 // A subtreeList holds the attempts that the engine has started and whose descendants have recently begun or ended.
 type subtreeList struct {
 	mu       sync.Mutex
-	attempts []*attempt // the attempts for which isAdvancing is set
+	attempts []*attempt // the attempts for which isListed is set
 }
 
 // noteProgress records that the call has spawned a child, or that it is a child which has ended. This usually costs one
@@ -33,9 +33,12 @@ func (n *Node) addSubtree(top *attempt) {
 func (l *subtreeList) add(top *attempt) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if top.isAdvancing.Swap(true) {
+	top.isAdvancing.Store(true)
+	if top.isListed {
 		return
 	}
+	top.isListed = true
+	top.hasDescendants.Store(true)
 	if len(l.attempts) == cap(l.attempts) { // a stream of short calls must not make the list grow
 		l.attempts = slices.DeleteFunc(l.attempts, func(a *attempt) bool { return a.returned.Load() })
 	}
@@ -50,30 +53,41 @@ func (l *subtreeList) hasRunning() bool {
 	return len(l.attempts) > 0
 }
 
-// takeAdvancing returns the pieces that have made progress since the last call, or that have descendants in the job
-// table. The scheduler watches such descendants separately.
-func (l *subtreeList) takeAdvancing() (pieces []core.Piece) {
+// takeAdvancing returns the pieces that have made progress since the last call, and the pieces that wait for descendants in
+// the job table. The scheduler watches such descendants separately.
+func (l *subtreeList) takeAdvancing() (ev core.Advancing) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.attempts = slices.DeleteFunc(l.attempts, func(a *attempt) bool {
 		if a.returned.Load() {
 			return true
 		}
-		pieces = append(pieces, a.engineTask.Piece)
-		if a.descendantsInTable.Load() > 0 {
-			return false
+		switch {
+		case a.isAdvancing.Swap(false):
+			ev.Pieces = a.appendPieces(ev.Pieces)
+		case a.descendantsAway.Load() > 0:
+			ev.Waiting = a.appendPieces(ev.Waiting)
+		default:
+			a.isListed = false
 		}
-		a.isAdvancing.Store(false)
-		return true
+		return !a.isListed
 	})
+	return ev
+}
+
+// appendPieces appends the pieces of an attempt that the engine has started, and of its ancestors on this node.
+func (a *attempt) appendPieces(pieces []core.Piece) []core.Piece {
+	for ; a != nil; a = a.ancestor {
+		pieces = append(pieces, a.engineTask.Piece)
+	}
 	return pieces
 }
 
-// beginTableCall records that a descendant has entered the job table. It returns the function to call when that
-// descendant has ended.
-func (a *attempt) beginTableCall() (end func()) {
-	top := a.tree.engineAttempt
-	top.descendantsInTable.Add(1)
-	a.node.addSubtree(top)
-	return func() { top.descendantsInTable.Add(-1) }
+// addDescendantsAway changes the number of the attempt's descendants that are in the job table and not running on this
+// node. Each such change is progress. a is an attempt that the engine has started, or nil.
+func (a *attempt) addDescendantsAway(n int32) {
+	if a != nil {
+		a.descendantsAway.Add(n)
+		a.noteProgress()
+	}
 }

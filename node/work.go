@@ -251,7 +251,7 @@ func (w *work) startGoroutines(n *Node, begin func(string, func(context.Context)
 		begin("ages of children", func(ctx context.Context) error { return n.exporter.runClock(ctx, n) })
 		begin("cores of children", func(ctx context.Context) error { return w.reportSpawnWorkerUse(ctx, &n.subtrees) })
 		begin("idle cores", func(ctx context.Context) error {
-			w.slack.Run(ctx, w.driver.Tell)
+			w.slack.Run(ctx, w.driver.Tell, n.longestRTT)
 			return nil
 		})
 		begin("calls that no node can run", n.failStrandedCallsLoop)

@@ -110,7 +110,8 @@ func (c *Core) Appetite() int {
 	return n
 }
 
-// AppetiteFor is like ChildDemand for children of unknown age.
+// AppetiteFor is like ChildDemand for children of unknown age. It remains for programs that were written against earlier
+// releases.
 func (c *Core) AppetiteFor(spawned int) (n int, withheld bool) { return c.ChildDemand(spawned, never) }
 
 // ChildDemand is like Appetite, given the number of children in the engine's deques and the age of the child that would

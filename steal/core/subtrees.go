@@ -1,6 +1,7 @@
 package core
 
 import (
+	"slices"
 	"time"
 
 	"github.com/filchsched/filch/internal/cause"
@@ -20,17 +21,31 @@ const (
 	minIdleBeforeHedgingChildren = time.Second
 	// hungCallFactor is how many times as late a call must be to be repeated in a cluster that is never idle for so long.
 	hungCallFactor = 8
+	// minSubtreeHedgeDelay replaces minHedgeDelay for a stolen subtree, whose finished leaves would be repeated too.
+	minSubtreeHedgeDelay = 10 * time.Second
+	// minComputedTime is the shortest measured computation that is more than the spawning of children.
+	minComputedTime = 600 * time.Millisecond
+	// blindHedgeDelay is when a descendant counts as late if nothing is known about its run time. Its ancestors are not
+	// repeated, so it must be.
+	blindHedgeDelay = time.Minute
 )
 
-// Advancing is an Event that lists the running pieces whose descendants have made progress since the last such event,
-// or have left their deques and not ended yet. The driver sends it a few times a second while there are any.
-type Advancing struct{ Pieces []Piece }
+// Advancing is an Event that lists running pieces with descendants. The driver sends it a few times a second while there
+// are any.
+type Advancing struct {
+	Pieces  []Piece // their descendants have made progress since the last such event
+	Waiting []Piece // their descendants are tasks of this node's jobs, and are not running on this node
+}
 
 func (Advancing) event() {}
 
 // handleAdvancing records the progress of local jobs' calls, and reports that of other calls to their grantors.
 func (c *Core) handleAdvancing(ev Advancing) {
-	for _, p := range ev.Pieces {
+	pieces := ev.Pieces
+	if len(ev.Waiting) > 0 && c.hasGrantedDescendants() { // otherwise they may be queued behind a call that hangs
+		pieces = slices.Concat(pieces, ev.Waiting)
+	}
+	for _, p := range pieces {
 		r := c.runOf(p)
 		if r == nil || c.now < r.nextAdvanceReportAt {
 			continue
@@ -42,6 +57,18 @@ func (c *Core) handleAdvancing(ev Advancing) {
 			c.reportRunningState(p, cause.Advancing)
 		}
 	}
+}
+
+// hasGrantedDescendants reports whether peers hold any calls that functions on this node have made.
+func (c *Core) hasGrantedDescendants() bool {
+	for _, d := range c.activeDownlinks {
+		for _, id := range d.jobIDs {
+			if j := c.jobs[id]; j != nil && j.terms.isDescendant() && len(d.holdsOf(id)) > 0 {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // recordAdvance records that a call which holder runs is a subtree that makes progress.
@@ -68,11 +95,14 @@ func (d *downlink) isSubtree(id JobID, i uint64) bool {
 	return false
 }
 
-// longestLocalLeaf returns an upper bound on the run time of the leaves that this node has run of the recursion to which
-// a job of children belongs. It stands in for the job's run times while too few of them are known.
-func (c *Core) longestLocalLeaf(j *job) time.Duration {
-	if usage := c.descendants.byRoot[j.terms.Root]; usage != nil {
-		return usage.computedFor
+// lateAfterWithFewSamples returns after how long a call that a function has made counts as late while few run times are
+// known. The time for which this node has worked on the same recursion bounds the run time of its own leaves.
+func (c *Core) lateAfterWithFewSamples(j *job) time.Duration {
+	if usage := c.descendants.byRoot[j.terms.Root]; usage != nil && usage.computedFor >= minComputedTime {
+		return hedgeP90Factor * usage.computedFor
 	}
-	return 0
+	if c.estimator.sampleCount(j.terms.Name) > 0 {
+		return minHedgeDelay
+	}
+	return blindHedgeDelay
 }

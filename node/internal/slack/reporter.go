@@ -96,8 +96,11 @@ func (r *Reporter) usage() usage {
 }
 
 // Run passes core.Slack and core.Saturated to tell whenever they may have changed, until ctx is done or tell fails.
-func (r *Reporter) Run(ctx context.Context, tell func(...core.Event) error) {
+// It calls longestRTT, which returns the round trip to the farthest peer, at most once a second.
+func (r *Reporter) Run(ctx context.Context, tell func(...core.Event) error, longestRTT func() time.Duration) {
 	var limit window
+	var rtt time.Duration
+	var rttReadAt time.Time
 	wasSaturated := false
 	growth := time.NewTimer(growthInterval)
 	defer growth.Stop()
@@ -109,7 +112,11 @@ func (r *Reporter) Run(ctx context.Context, tell func(...core.Event) error) {
 		case <-growth.C:
 		}
 		previous := r.reported.Swap(-1) // any change from now on wakes this goroutine again
+		if r.waits.Load() > 0 && time.Since(rttReadAt) > time.Second {
+			rtt, rttReadAt = longestRTT(), time.Now()
+		}
 		now := r.usage()
+		now.longestRTT = rtt
 		unused, again := limit.unusedCores(time.Now(), now)
 		r.reported.Store(int64(unused))
 		if again > 0 {

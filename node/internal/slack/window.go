@@ -17,9 +17,9 @@ package slack
 
 import "time"
 
-// growthInterval is how long a worker must be idle to let one more call start. It leaves peers the time to steal their
-// share of a job.
-const growthInterval = 10 * time.Millisecond
+// An idle worker lets one more call start in the time that the farthest peer needs to steal one, which is two round trips.
+// All nodes thus start calls equally fast. That time counts as at least growthInterval and at most maxGrowthInterval.
+const growthInterval, maxGrowthInterval = 10 * time.Millisecond, 100 * time.Millisecond
 
 // A usage is a snapshot of a node's workers and calls.
 type usage struct {
@@ -30,12 +30,14 @@ type usage struct {
 	waits         int // the calls, including children, that wait for something else
 	waitingTasks  int // the part of waits that the scheduler started and that has no children
 	resumingTasks int // the part of waitingTasks that now waits only for a worker
+
+	longestRTT time.Duration // the round trip to the farthest peer
 }
 
 // A window is the number of waiting calls that may be replaced by other calls. Its methods are pure.
 type window struct {
-	size      int
-	idleSince time.Time // since when the window has kept a worker idle, or zero
+	size    int
+	grownAt time.Time
 }
 
 // unusedCores returns the number of cores that functions hold without using them. If again is not zero, the caller must
@@ -43,7 +45,6 @@ type window struct {
 func (w *window) unusedCores(now time.Time, u usage) (cores int, again time.Duration) {
 	w.size = max(u.cores, min(w.size, u.functionCores+u.cores))
 	if u.idleWorkers == 0 {
-		w.idleSince = time.Time{}
 		// While woken calls queue for a worker, a new call queues with them, so that its wait overlaps their work.
 		return min(w.size, u.waitingTasks+min(u.resumingTasks, 2*u.cores)), 0
 	}
@@ -51,15 +52,15 @@ func (w *window) unusedCores(now time.Time, u usage) (cores int, again time.Dura
 	excessTransfers := max(0, u.transfers-u.cores)
 	blocked := max(0, u.functionCores-busyWorkers-excessTransfers)
 	if u.waits == 0 || blocked <= w.size {
-		w.idleSince = time.Time{}
 		return blocked, 0
 	}
-	if w.idleSince.IsZero() {
-		w.idleSince = now
+	if w.size == u.cores && now.Sub(w.grownAt) > 2*maxGrowthInterval {
+		w.grownAt = now // the first interval begins
 	}
-	if now.Sub(w.idleSince) >= growthInterval {
+	interval := min(max(2*u.longestRTT, growthInterval), maxGrowthInterval)
+	if now.Sub(w.grownAt) >= interval {
 		w.size += u.idleWorkers
-		w.idleSince = now
+		w.grownAt = now
 	}
-	return min(blocked, w.size), growthInterval - now.Sub(w.idleSince)
+	return min(blocked, w.size), interval - now.Sub(w.grownAt)
 }

@@ -1,9 +1,12 @@
 package slack
 
 import (
+	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/filchsched/filch/steal/core"
 	"github.com/filchsched/filch/testbed/steady"
 )
 
@@ -52,8 +55,29 @@ func TestTheWindowGrowsWhileAWorkerIsIdle(t *testing.T) {
 	if got, again := w.unusedCores(now.Add(time.Hour), busy); got != 100 || again != 0 {
 		t.Errorf("with a busy worker: %d unused cores, and another check after %v", got, again)
 	}
+	now = now.Add(time.Hour)
 	w.unusedCores(now, waiting(0))
 	if got, _ := w.unusedCores(now, waiting(2)); got != 1 {
 		t.Errorf("the next job begins with a window of %d", got)
 	}
+}
+
+// TestACoreThatWorksAgainAtOnceIsReported changes the number of idle workers while the previous report is being sent.
+func TestACoreThatWorksAgainAtOnceIsReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		two := func() int { return 2 }
+		r := NewReporter(two, two)
+		var reports []core.Event
+		tell := func(events ...core.Event) error {
+			reports = append(reports, events...)
+			r.SetIdle(0)
+			return nil
+		}
+		r.SetIdle(1)
+		go r.Run(t.Context(), tell, func() time.Duration { return 0 })
+		synctest.Wait()
+		if want := []core.Event{core.Slack{Cores: 1}, core.Slack{Cores: 0}}; !slices.Equal(reports, want) {
+			t.Errorf("the reports are %v, want %v", reports, want)
+		}
+	})
 }

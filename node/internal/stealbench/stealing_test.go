@@ -132,25 +132,73 @@ func TestASubtreeIsNotRepeated(t *testing.T) {
 	})
 }
 
-// TestALeafThatHangsOnALivePeerIsRepeated covers a leaf that was stolen by itself, and a leaf inside a stolen subtree.
+// wrapper makes one inner call with an option, which puts that call into the job table of the wrapper's node.
+var wrapper = node.Define("test.wrapper", func(ctx context.Context, number int) (int, error) {
+	return leaf.Call(ctx, nil, number, node.Retries(1))
+})
+
+// TestALeafThatHangsOnALivePeerIsRepeated covers leaves that were stolen by themselves, that lie inside a stolen subtree, and
+// that a peer has started from its own job table.
 func TestALeafThatHangsOnALivePeerIsRepeated(t *testing.T) {
-	for _, size := range []struct{ nodes, leaves int }{{2, 2}, {2, 64}, {4, 64}} {
-		t.Run(fmt.Sprintf("%d nodes and %d leaves", size.nodes, size.leaves), func(t *testing.T) {
+	wrappers := job{run: func(ctx context.Context, home *node.Node) error {
+		_, err := wrapper.MapSlice(ctx, home, make([]int, 64))
+		return err
+	}}
+	for k, test := range []struct {
+		nodes   int
+		job     job
+		hanging int32 // which of the leaves that start on peers hangs
+	}{
+		{2, treeJob(leaves{End: 2}, 0), 1},
+		{2, treeJob(leaves{End: 64}, 0), 1},
+		{4, treeJob(leaves{End: 64}, 0), 7},
+		{4, treeJob(leaves{End: 64}, 0), 25},
+		{3, wrappers, 7},
+		{3, wrappers, 13},
+	} {
+		t.Run(fmt.Sprint(k), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				const each = 100 * time.Millisecond
-				c := startCluster(t, shape{size.nodes, 1}, linkSets["lan"], labelled)
-				var hasHung atomic.Bool
+				c := startCluster(t, shape{test.nodes, 1}, linkSets["lan"], labelled)
+				var onPeers atomic.Int32
 				atLeaf = func(ctx context.Context, _ int) {
-					if node.Here(ctx) != c.nodes[0] && !hasHung.Swap(true) {
+					if node.Here(ctx) != c.nodes[0] && onPeers.Add(1) == test.hanging {
 						<-t.Context().Done()
 					}
-					compute(ctx, each)
+					compute(ctx, 100*time.Millisecond)
 				}
-				r := c.run(t, treeJob(leaves{End: size.leaves}, time.Duration(size.leaves)*each))
-				if !hasHung.Load() || r.seconds > 60 {
-					t.Errorf("the job took %.0f s; a leaf has hung: %v", r.seconds, hasHung.Load())
+				c.run(t, test.job)
+				if onPeers.Load() < test.hanging {
+					t.Errorf("no leaf has hung, because only %d started on peers", onPeers.Load())
 				}
 			})
+		})
+	}
+}
+
+// TestCallsThatBeginWithAWaitSpread covers a flat job and a recursion. One node could start all calls during the first wait.
+func TestCallsThatBeginWithAWaitSpread(t *testing.T) {
+	const calls = 32
+	flatJob := job{run: func(ctx context.Context, home *node.Node) error {
+		_, err := leaf.MapSlice(ctx, home, make([]int, calls))
+		return err
+	}}
+	for _, j := range []job{flatJob, treeJob(leaves{End: calls}, 0)} {
+		synctest.Test(t, func(t *testing.T) {
+			c := startCluster(t, shape{3, 1}, linkSets["lan"], labelled)
+			var atHome atomic.Int32
+			atLeaf = func(ctx context.Context, _ int) {
+				if node.Here(ctx) == c.nodes[0] {
+					atHome.Add(1)
+				}
+				node.Blocking(ctx, func() { time.Sleep(500 * time.Millisecond) })
+				compute(ctx, 100*time.Millisecond)
+			}
+			time.AfterFunc(400*time.Millisecond, func() {
+				if n := atHome.Load(); n > calls*3/4 {
+					t.Errorf("the home node has started %d of %d calls", n, calls)
+				}
+			})
+			c.run(t, j)
 		})
 	}
 }
