@@ -32,6 +32,7 @@ REFLECTIVE_FUNCTIONS = frozenset({"globals", "eval", "exec"})
 REFLECTIVE_ATTRIBUTES = frozenset({"__subclasses__", "__globals__", "f_globals", "get_type_hints", "modules"})
 ALL_GLOBALS = "*"
 
+_GENERATED_ATTRIBUTES = frozenset({"__dict__", "__weakref__", "__slotnames__", "__static_attributes__"})
 _UNOWNED = SCALARS | {tuple, frozenset, pickle.PickleBuffer, types.CodeType, types.ModuleType, *METHODS}
 
 
@@ -60,12 +61,25 @@ def _stamp(value: Any) -> object:
     """Return a cheap substitute for the fingerprint of a simple global, or None."""
     if type(value) in SCALARS or (isinstance(value, types.ModuleType) and is_importable(value.__name__)):
         return True
+    if type(value) is type and value.__bases__ == (object,):
+        return _stamp_of_class(value)
     if not isinstance(value, types.FunctionType) or value.__globals__ is not main_globals():
         return None
     has_state = value.__closure__ or vars(value) or value.__kwdefaults__
     if has_state or not SCALARS.issuperset(map(type, value.__defaults__ or ())):
         return None
     return value.__code__, value.__defaults__, len(sys.modules)  # its pickle names the submodules that it may use
+
+
+def _stamp_of_class(kind: type) -> object:
+    stamps = []
+    for name, part in vars(kind).copy().items():
+        if name not in _GENERATED_ATTRIBUTES:
+            stamp = None if isinstance(part, type) else _stamp(part)
+            if stamp is None:
+                return None
+            stamps.append((name, id(part), part, stamp))  # the id tells 1 from 1.0, and the part keeps the id in use
+    return stamps
 
 
 class _StatePickler(CallPickler):
