@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import importlib.machinery
 import io
 import os
@@ -124,14 +125,18 @@ class Worker:
                 values += self._mirror.load(payload)
             self._mirror.watch_generators()
             count = len(values) - len(names)
-            kind, answer = protocol.RESULT, dumps(function(*values[:count], **dict(zip(names, values[count:]))))
+            keywords = dict(zip(names, values[count:])) if names else {}
+            kind, answer = protocol.RESULT, dumps(function(*values[:count], **keywords))
         except BaseException as error:
             if not self._channel.is_usable():
                 raise
             kind, answer = protocol.EXCEPTION, describe(error)
         if not self._channel.is_usable():  # the answer of a forked child would be taken for that of the next call
             sys.exit()
-        for stream in sys.stdout, sys.stderr, *self._streams:
+        streams: list[Any] = [sys.stdout, sys.stderr]
+        if streams != self._streams:
+            streams += self._streams
+        for stream in streams:
             try:
                 stream.flush()
             except (AttributeError, ValueError):
@@ -184,6 +189,7 @@ def main() -> None:
     """
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     token = os.urandom(12).hex()
+    gc.freeze()  # otherwise each collection in the child, including those at its exit, visits the library's objects
     child = os.fork()
     if child == 0:
         work(token)
