@@ -69,6 +69,7 @@ class Mirror:
             return
         path = os.environ[protocol.IMPORTING_VARIABLE] = str(self._main.__file__)
         loader = self._main.__loader__ = importlib.machinery.SourceFileLoader(self._main.__name__, path)
+        self._variables.restore_contents()
         try:
             loader.exec_module(self._main)
         except BaseException:
@@ -76,7 +77,7 @@ class Mirror:
             raise
         finally:
             del os.environ[protocol.IMPORTING_VARIABLE]
-        self._variables.apply_again()
+            self._variables.apply_again()
         self._unwatched.add("__main__")
         self._may_be_seeded = True
 

@@ -18,7 +18,7 @@ import types
 from typing import Any, Callable, Iterable, Iterator, NamedTuple
 
 from ._generators import is_generator
-from ._pickler import CODE, LOCKS, PROTOCOL, SCALARS
+from ._pickler import CODE, LOCKS, PROTOCOL, SCALARS, THREAD_LOCAL
 from ._protocol import IMPORT_REMEDY, Payload
 from ._references import attributes_of, is_in_project
 
@@ -28,7 +28,11 @@ MAX_PATH_LENGTH = 6  # this ends the walk through objects that cannot be sent as
 CONTAINERS = (dict, list, set, collections.deque)
 INCOMPLETE = b"?"  # the first byte of the digest of a value with parts that cannot be sent
 _METHOD_WRAPPERS = (staticmethod, classmethod, property)
-_MISSING = object()
+DEFAULTS = "__defaults__", "__kwdefaults__"
+
+
+class Missing:
+    """Stands for the value of a variable that does not exist. It is a class, so that pickle keeps its identity."""
 
 
 class Assignment(NamedTuple):
@@ -65,6 +69,8 @@ class _DigestPickler(pickle.Pickler):
         except Exception:
             pass
         self.is_complete = False
+        if kind.__name__ == "ContextVar":
+            return str, (), [value.get(None)]
         return str, (f"{kind.__name__} {attributes_of(value).get('filename')}",)
 
 
@@ -95,10 +101,11 @@ def _walk(path: Path, value: Any, visited: set[int]) -> Iterator[tuple[Path, obj
     if issubclass(kind, types.FunctionType) and is_defined_at_path:
         if value.__globals__ is vars(sys.modules["__main__"]):  # the script has wrapped the function
             yield path, value
-        elif value.__defaults__:  # they may have been computed from another module's variables
-            yield (*path, "__defaults__"), value.__defaults__
+        else:
+            yield from _parts_of_function(path, value)
         return
     if issubclass(kind, types.ModuleType) or _is_own_descriptor(value, path[0]):
+        yield from _parts_of_function(path, value)
         return
     if not is_defined_at_path and not _is_sent_in_parts(value):
         yield path, value
@@ -108,6 +115,28 @@ def _walk(path: Path, value: Any, visited: set[int]) -> Iterator[tuple[Path, obj
             is_patch = isinstance(part, types.FunctionType) and part.__module__ == "__main__"
             if is_patch or not name.startswith(("__", "_abc_", "cache_parameters")):
                 yield from _walk((*path, name), part, visited)
+            else:
+                yield from _parts_of_function((*path, name), part)
+
+
+def _parts_of_function(path: Path, value: Any) -> Iterator[tuple[Path, object]]:
+    """Yield the parts of a function that can depend on other modules: its defaults and its overloads."""
+    if type(value) in (staticmethod, classmethod):
+        path, value = (*path, "__func__"), value.__func__
+    if type(value) not in CODE or value.__module__ != path[0]:
+        return
+    yield from (((*path, name), getattr(value, name)) for name in DEFAULTS if getattr(value, name, None))
+    if _is_single_dispatch(value):
+        entries = value.registry.items()
+        overloads = {kind: code for kind, code in entries if getattr(code, "__module__", None) != path[0]}
+        if overloads:
+            yield (*path, "registry"), overloads
+    if len(path) < MAX_PATH_LENGTH:
+        yield from _parts_of_function((*path, "__wrapped__"), vars(value).get("__wrapped__"))
+
+
+def _is_single_dispatch(value: object) -> bool:
+    return isinstance(value, types.FunctionType) and isinstance(vars(value).get("registry"), types.MappingProxyType)
 
 
 def _wrapped_function(wrapper: Any) -> object:
@@ -141,6 +170,7 @@ class ModuleVariables:
         self._warn = warn
         self._digests: dict[Path, bytes] = {}  # the caller's last values, which calls may have changed since
         self._applied: dict[Path, Assignment] = {}
+        self._undo_steps: dict[Path, Callable[[], None]] = {}
 
     def apply(self, assignments: list[Assignment]) -> None:
         changed = [assignment for assignment in assignments if self._digests.get(assignment.path) != assignment.digest]
@@ -151,10 +181,15 @@ class ModuleVariables:
     def fill_placeholders(self, assignments: list[Assignment]) -> None:
         """Assign the variables that an import has left empty, because the imports that are running may need them."""
         for assignment in assignments:
-            own = _value_at(assignment.path)
-            if assignment.payload is not None and (own is None or own is _MISSING):
+            own = value_at(assignment.path)
+            if assignment.payload is not None and (own is None or own is Missing):
                 with contextlib.suppress(Exception):  # apply tries again
                     self._assign(assignment)
+
+    def restore_contents(self) -> None:
+        """Bring back deleted variables and entries, because an import of the script will delete them again."""
+        while self._undo_steps:
+            self._undo_steps.popitem()[1]()
 
     def apply_again(self) -> None:
         """Undo the changes that an import of the script has made on top of the same changes by the caller."""
@@ -170,20 +205,28 @@ class ModuleVariables:
 
     def _assign(self, assignment: Assignment) -> None:
         module, name = assignment.path[0], assignment.path[-1]
-        owner, own = _value_at(assignment.path[:-1]), _value_at(assignment.path)
+        owner, own = value_at(assignment.path[:-1]), value_at(assignment.path)
         if digest(own) == assignment.digest:
             return
         if _is_refillable(own):
             self._import_users(module)
             if digest(own) == assignment.digest:
                 return
-        if assignment.payload is None or owner is _MISSING:
+        if assignment.payload is None or owner is Missing:
             raise ValueError("it cannot be pickled")
         value = self._load(assignment.payload)
         self._applied[assignment.path] = assignment
-        if value is own or self._update_in_place(own, value):
+        if name in DEFAULTS and own:
+            value = _merge_defaults(own, value)
+        elif value is own or self._update_in_place(assignment.path, own, value):
             return
-        if isinstance(owner, type):
+        if value is Missing:
+            delattr(owner, name)
+            self._undo_steps[assignment.path] = functools.partial(setattr, owner, name, own)
+        elif name == "registry" and _is_single_dispatch(owner):
+            for kind, overload in value.items():
+                owner.register(kind, overload)
+        elif isinstance(owner, (type, THREAD_LOCAL)):
             setattr(owner, name, value)
         else:
             object.__setattr__(owner, name, value)
@@ -196,30 +239,41 @@ class ModuleVariables:
             except Exception:
                 continue  # a call that needs the module reports this
 
-    def _update_in_place(self, own: Any, value: object) -> bool:
+    def _update_in_place(self, variable: Path, own: Any, value: object) -> bool:
         """Give an object new contents, because other code may hold it, unless the caller must have replaced it.
 
         After "config.active = config.LARGE", the worker's object is config.SMALL, which has to stay as it is.
         """
         if type(own) is not type(value) or not _is_refillable(own):
             return False
-        correct = [path for path in self._digests if type(_value_at(path)) not in SCALARS and self._is_correct(path)]
+        correct = [path for path in self._digests if type(value_at(path)) not in SCALARS and self._is_correct(path)]
         earlier = importlib.import_module("copy").copy(own)
         _refill(own, value)
         if all(map(self._is_correct, correct)):
+            self._undo_steps.setdefault(variable, functools.partial(_refill, own, earlier))
             return True
         _refill(own, earlier)
         return False
 
     def _is_correct(self, path: Path) -> bool:
-        return digest(_value_at(path)) == self._digests[path]
+        return digest(value_at(path)) == self._digests[path]
 
 
-def _value_at(path: Path) -> object:
+def _merge_defaults(own: Any, new: Any) -> object:
+    """Return a function's new defaults, but keep the unchanged ones, because other variables may hold them too."""
+    def choose(old: object, value: object) -> object:
+        return old if digest(old) == digest(value) else value
+
+    if isinstance(new, dict):
+        return {name: choose(own.get(name), value) for name, value in new.items()}
+    return tuple(map(choose, own, new)) if len(own) == len(new) else new
+
+
+def value_at(path: Path) -> Any:
     value: object = sys.modules.get(path[0])
     for name in path[1:]:
         attributes = attributes_of(value)
-        value = attributes[name] if name in attributes else getattr(value, name, _MISSING)
+        value = attributes[name] if name in attributes else getattr(value, name, Missing)
     return value
 
 

@@ -24,6 +24,7 @@ SCALARS = frozenset({int, float, bool, str, bytes, type(None)})
 CACHED_FUNCTION: Any = type(functools.lru_cache(abs))
 CODE = (types.FunctionType, type, CACHED_FUNCTION)
 LOCKS = (_thread.LockType, getattr(_thread, "RLock"))
+THREAD_LOCAL = getattr(_thread, "_local")
 
 
 class PlainPickler(pickle.Pickler):
@@ -124,7 +125,7 @@ class CallPickler(_DelegatingPickler):
                 return _rebuild.library_object, (*place, type(value).__name__)
             if type(value) in LOCKS:
                 return _rebuild.lock, (type(value) is not _thread.LockType,)
-            if type(value) is getattr(_thread, "_local"):
+            if type(value) is THREAD_LOCAL:
                 return type(value), (), (None, vars(value))
             if type(value) in (weakref.WeakKeyDictionary, weakref.WeakValueDictionary):  # singledispatch has one
                 return type(value), (), None, None, iter(list(value.items()))

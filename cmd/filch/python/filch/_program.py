@@ -16,7 +16,7 @@ from . import _logs
 from ._errors import warn
 from ._namespace import Namespace
 from ._packing import Packed
-from ._project import facts_about_machine, users_of, variables_of
+from ._project import assigned_by_script, facts_about_machine, users_of, variables_of
 from ._protocol import IMPORT_REMEDY, ProcessState
 from ._references import is_importable, is_in_project
 from ._settings import SETTINGS
@@ -93,7 +93,8 @@ class Program:
         for name in names:
             self._namespace.add_module(name)
         facts = facts_about_machine(importable)
-        modules = {name: self._namespace.pack_variables(variables_of(name, facts[name])) for name in names}
+        assigned = list(assigned_by_script()) if names else []
+        modules = {name: self._namespace.pack_variables(variables_of(name, facts[name], assigned)) for name in names}
         settings = self._pack_settings() if is_first else {}
         state = ProcessState(
             environment=self._changes_of_environment() if is_first else {},

@@ -8,11 +8,11 @@ import linecache
 import re
 import sys
 import types
-from typing import Any, Iterator
+from typing import Any, Iterable, Iterator
 
 from ._generators import is_generator
-from ._modules import CONTAINERS, Path, variables_in
-from ._pickler import CODE
+from ._modules import CONTAINERS, DEFAULTS, INCOMPLETE, Path, digest, value_at, variables_in
+from ._pickler import CODE, THREAD_LOCAL
 from ._rebuild import main_globals
 from ._references import attributes_of, is_in_project
 
@@ -32,11 +32,62 @@ def script_source() -> str:
     return _source_of("__main__") or "\n".join(main_globals().get("_ih", []))
 
 
-def variables_of(module: str, facts: set[str]) -> Iterator[tuple[Path, object]]:
-    """Yield the variables to send for a module, including those of its classes, but not its facts about the machine."""
+def variables_of(module: str, facts: set[str], assigned: list[Path]) -> Iterable[tuple[Path, object]]:
+    """Return the variables to send for a module and its classes, but not its facts about the machine."""
     attributes = attributes_of(sys.modules.get(module)).copy()
     own = _setup_guards(attributes) | {name for name in facts if not _holds_settings(attributes.get(name))}
-    return variables_in((module, name) for name in attributes if not name.startswith("__") and name not in own)
+    places = [(module, name) for name in attributes if not name.startswith("__") and name not in own]
+    fact_ids = {id(attributes[name]) for name in facts if attributes.get(name) is not None}
+    variables = {path: value for path, value in variables_in(places) if not _is_workers_own(path, value, fact_ids)}
+    covered = {path[:length] for path in variables for length in range(2, len(path) + 1)}
+    for path in [*assigned, *_choices_of_code(module, attributes)]:
+        if path[0] == module and path not in covered:
+            variables[path] = value_at(path)
+    return variables.items()
+
+
+def assigned_by_script() -> Iterator[Path]:
+    """Yield the attributes of modules, classes and functions that the script assigns or deletes by name."""
+    source = script_source()
+    targets = re.findall(r"(?<![\w.])[\w.]+(?= *[-+*/|]*=[^=])", source) + re.findall(r"\bdel (.*)", source)
+    for target in dict.fromkeys(re.findall(r"\w+(?:\.\w+)+", " ".join(targets))):
+        *owners, name = target.split(".")
+        owner: Any = sys.modules["__main__"]
+        path: Path = ("__main__",)
+        for step in owners:
+            owner, path = attributes_of(owner).get(step), (*path, step)
+            if issubclass(type(owner), types.ModuleType):
+                path = (attributes_of(owner).get("__name__", ""),)
+            elif issubclass(type(owner), CODE):
+                path = (owner.__module__, *getattr(owner, "__qualname__", "").split("."))
+        if issubclass(type(owner), (types.ModuleType, THREAD_LOCAL, *CODE)) and value_at(path) is owner:
+            yield (*path, name)
+
+
+def _choices_of_code(module: str, attributes: dict[str, Any]) -> Iterator[Path]:
+    """Yield the paths that show which of several backends or definitions a module has chosen."""
+    rebound = re.findall(r"\w+", " ".join(re.findall(r"global (.*)", _source_of(module))))
+    for name, value in attributes.items():
+        kind = type(value)
+        if issubclass(kind, types.ModuleType) and name in rebound:
+            yield module, name
+        elif issubclass(kind, types.FunctionType) and (value.__module__, value.__qualname__) == (module, name):
+            is_indented = linecache.getline(value.__code__.co_filename, value.__code__.co_firstlineno)[:1].isspace()
+            if is_indented:  # a worker with another definition cannot assign this number, and warns
+                yield module, name, "__code__", "co_firstlineno"
+
+
+def _is_workers_own(path: Path, value: Any, fact_ids: set[int]) -> bool:
+    """Recognize defaults that describe the machine, and flags for the set-up of a part that cannot be sent."""
+    if path[-1] in DEFAULTS:
+        return not fact_ids.isdisjoint(map(id, value.values() if isinstance(value, dict) else value))
+    if value is not True or len(path) == 2:
+        return False
+    name = re.escape(path[-1])
+    if not re.search(rf"\bif .*\.{name}\b(?s:(?!\bdef ).)*\.{name} *= *True", _source_of(path[0])):
+        return False
+    parts = attributes_of(value_at(path[:-1])).items()
+    return any(digest(part).startswith(INCOMPLETE) for key, part in parts if not key.startswith(("__", "_abc_")))
 
 
 def is_seeded_by_script(name: str, value: object) -> bool:
