@@ -28,7 +28,7 @@ import (
 func DescribeWorkloads() string {
 	return fmt.Sprintf("  bag       %d commands of %v, each with an input file of %d KiB\n", bagTasks, bagTaskTime, bagFileSize>>10) +
 		fmt.Sprintf("  search    a recursive search in Go: %d calls of %v and %d KiB each\n", searchCalls, searchStep, searchStateSize>>10) +
-		fmt.Sprintf("  sort      a recursive merge sort in Go: %d records of %d KiB, with %v of work each\n", sortRecords, sortRecordSize>>10, sortKeyTime) +
+		fmt.Sprintf("  sort      a merge sort in Go: %d records of %d KiB and %v each\n", sortRecords, sortRecordSize>>10, sortKeyTime) +
 		fmt.Sprintf("  gateway   %d camera frames in %v, each offloaded if that is faster\n", gatewayFrames, gatewayFrames*frameInterval)
 }
 
