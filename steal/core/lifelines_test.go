@@ -18,11 +18,19 @@ func TestLifelinesConnectMembersThatDisagree(t *testing.T) {
 		}
 		thievesOf := make(map[PeerID][]PeerID)
 		for _, self := range members {
-			for k := range members {
-				members[k].Level = uint8(5 + rng.IntN(4))
+			// Each member looks for distances that leave the first member out. Random distances alone hardly ever isolate it.
+			var lifelines []PeerID
+			for range 20 {
+				for k := range members {
+					members[k].Level = uint8(5 + rng.IntN(4))
+				}
+				members[0].Level = 8 // no member finds the first one near
+				lifelines = chooseLifelines(self.Peer, members)
+				if !slices.Contains(lifelines, members[0].Peer) {
+					break
+				}
 			}
-			members[0].Level = 8 // no member finds the first one near
-			for _, p := range chooseLifelines(self.Peer, members) {
+			for _, p := range lifelines {
 				thievesOf[p] = append(thievesOf[p], self.Peer)
 			}
 		}
