@@ -16,8 +16,11 @@ import (
 func TestACommandThatUsedUpItsMemoryStartsAgainWithTwiceAsMuch(t *testing.T) {
 	r := newRunner(t, Config{})
 	starts := filepath.Join(t.TempDir(), "starts")
-	// dd holds one block of 48 MiB in memory.
-	c := Command{Shell: "echo >>" + starts + "; echo once; exec dd if=/dev/zero of=/dev/null bs=48M count=20 status=none", Memory: 16 << 20}
+	// dd holds one block of 48 MiB in memory. Without a cgroup, its memory is polled, and it could end between two polls.
+	// So it ends by itself only at its third start, when the limit is large enough.
+	script := "echo >>" + starts + "; echo once; count=20; [ $(wc -l <" + starts + ") -ge 3 ] || count=1G; " +
+		"exec dd if=/dev/zero of=/dev/null bs=48M count=$count status=none"
+	c := Command{Shell: script, Memory: 16 << 20, Timeout: tooLate}
 	for _, at := range []struct{ grow, starts int }{{0, 1}, {1, 2}, {4, 3}} {
 		os.Remove(starts)
 		c.Grow = at.grow

@@ -416,7 +416,7 @@ func TestWhatStillWorksIsNamed(t *testing.T) {
 func TestLimitsHoldInAView(t *testing.T) {
 	h := newHome(t)
 	h.begin(t, "")
-	hog := []string{"/usr/bin/python3", "-c", "x = b'1' * (400 << 20)"}
+	hog := []string{"/usr/bin/python3", "-c", "import time; x = b'1' * (400 << 20); time.sleep(120)"} // a poll must find it
 	res := h.view(t).Run(t.Context(), newRunner(t), proc.Command{Argv: hog, Dir: project, Env: environ, Memory: 100 << 20})
 	defer res.Close()
 	if !errors.As(res.Err, new(*proc.MemoryError)) {
