@@ -104,10 +104,11 @@ func (c *Core) waitsForLargerMachine(j *job) bool {
 }
 
 // isTooSmallFor reports whether waiting tasks must not go to a peer because of its size. A middle passes tasks to a
-// small peer only if their home node has already settled for a small machine.
+// small peer only if their home node has already settled for a small machine. A task that has failed to start may go to
+// a peer of any size, because the larger machines may be those on which it failed.
 func (c *Core) isTooSmallFor(p PeerID, src *taskSource) bool {
 	if src.job != nil {
-		return src.tried == nil && c.hasFewerCores(p, src.job.minCores)
+		return src.tried == nil && c.hasFewerCores(p, src.job.minCores) && !src.job.hasOnlyTriedTasksQueued()
 	}
 	need := src.terms.taskCores()
 	return c.hasFewerCores(p, need) && !c.hasFewerCores(c.cfg.ID, need)

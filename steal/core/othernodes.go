@@ -152,6 +152,16 @@ func (j *job) hasTriedTaskQueued() bool {
 	return false
 }
 
+// hasOnlyTriedTasksQueued reports whether tasks are queued, and all of them have failed to start on some node.
+func (j *job) hasOnlyTriedTasksQueued() bool {
+	for r := range j.queue.Runs() {
+		if uint64(len(j.failures.triedTasksIn(r.Span))) < r.Len() {
+			return false
+		}
+	}
+	return j.queue.Len() > 0
+}
+
 // failUnstartableTask counts the last failure of a task that no remaining node can start. The task is requeued if it
 // has retries left.
 func (c *Core) failUnstartableTask(j *job, i uint64, t *triedTask) {

@@ -394,8 +394,8 @@ func (w *world) piggybackedWork() (work time.Duration) {
 }
 
 // completionBound returns the time within which all tasks must have outcomes once the faults have ended. It is three
-// lease periods, plus the remaining work on a single slow core, plus five seconds for backoffs. Only one core counts,
-// because all others may be too slow, draining or busy with something else.
+// lease periods, plus the remaining work on a single slow core, plus a round trip for each attempt, plus five seconds
+// for backoffs. Only one core counts, because all others may be too slow, draining or busy with something else.
 func (w *world) completionBound() time.Duration {
 	work := w.piggybackedWork()
 	for _, f := range w.check.jobList {
@@ -406,6 +406,7 @@ func (w *world) completionBound() time.Duration {
 			slowest := 5.0
 			if f.tasks[i].committed == 0 || w.now < w.lastFaultEnd {
 				work += time.Duration(float64(nat.duration) * slowest * float64(1+max(0, nat.failuresLeft)))
+				work += 2 * w.farDelay * time.Duration(1+int(f.terms.Retries))
 			}
 		}
 	}

@@ -87,6 +87,9 @@ func TestKeptSeeds(t *testing.T) {
 		{76000585, ""},     // a core comes free between a turn and the arrival of its task
 		{76061483, ""},     // a task starts just after a jump of the clock has suspended a command
 		{76004626, ""},     // a late command is stopped, and starts again at home
+		{76109193, ""},     // a thief has no room when its channel opens, and has room again before its request times out
+		{76122552, ""},     // many tasks that cannot start use up their retries over a slow link, one after the other
+		{76131025, ""},     // a task cannot start on the only node with enough cores, and the home node has no cores
 	} {
 		if why := newWorld(kept.seed, false, themes[kept.theme]...).playWithinMemory(); why != "" {
 			t.Errorf("seed %d: %s\nagain: go test ./testbed/sim -run TestSimulation -seed %d -theme %q", kept.seed, why, kept.seed, kept.theme)
