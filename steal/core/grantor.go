@@ -60,6 +60,7 @@ type downlink struct {
 
 	offers         []pendingOffer // the peer's unanswered offers
 	lastOffer      Offer          // the last offer, which shows the peer's capabilities
+	busyUntil      time.Duration  // offerDelay after the peer's last offer if that had no free core, and otherwise 0
 	bids           bidLink
 	refusals       []pieceRefusal
 	dirProofs      []dirProof

@@ -268,3 +268,13 @@ func TestHeavyTailsAndThrottledMachines(t *testing.T) {
 		throttled.check(t, fmt.Sprintf("calls %v, throttled: time ÷ a central scheduler", calls), 1.05, 1.3)
 	}
 }
+
+// TestAnOfferThatCrossesAGrantGetsNoSecondGrant runs a case in which the fastest node's steal request is on its way when
+// its standing offer is answered. Tasks for both would queue there, and be passed on behind the home node's back.
+func TestAnOfferThatCrossesAGrantGetsNoSecondGrant(t *testing.T) {
+	_, slowHomes := unequalClusters(20)
+	c := unequalCase{machines: slowHomes[1], tasks: 15, mean: time.Second, latency: 2500 * time.Microsecond, seed: 1130}
+	var r ratios
+	r.add(c, c.run(t), c.central(c.machines))
+	r.check(t, "time ÷ the best schedule", 1.05, 1.05)
+}
