@@ -273,6 +273,7 @@ func (c *Core) recordOutcome(j *job, o Commit) {
 	j.setState(o.Piece.Span, taskCommitted)
 	j.inputs.forget(o.Piece.Span)
 	j.forgetTried(o.Piece)
+	j.forgetNotes(o.Piece.Span)
 	j.committedCount += o.Piece.Len()
 	c.countSpreadOutcome(j, o.Host, o.Piece.Len())
 	// The owner must confirm outcomes from peers. With Terms.Origin it must confirm local outcomes too, because their

@@ -55,3 +55,17 @@ func TestPermanentFailuresAreNotTriedAgain(t *testing.T) {
 		}
 	}
 }
+
+// TestFailedCallsLeaveFewNotes checks the job of a function, which lasts as long as its node.
+func TestFailedCallsLeaveFewNotes(t *testing.T) {
+	const calls = 3 * maxKeptCallNotes
+	w := newConcert(t, map[PeerID]int{"home": 1})
+	w.submit("home", calls, Terms{Kind: task.KindFunc, Name: "f", Estimate: time.Second})
+	for k := range calls {
+		w.step("home", Finished{Piece: w.runs["home"][k].Piece, State: task.Failed, Ran: time.Second})
+	}
+	j := w.nodes["home"].allJobs[0]
+	if j.committedCount != calls || j.notes.Len() != maxKeptCallNotes {
+		t.Errorf("%d calls have failed and left %d notes, want %d and %d", j.committedCount, j.notes.Len(), calls, maxKeptCallNotes)
+	}
+}

@@ -74,6 +74,18 @@ func (j *job) updateNotes(s Span, f func(Note) Note) {
 	}
 }
 
+// maxKeptCallNotes is the number of finished calls of a job whose failures can still be explained.
+const maxKeptCallNotes = 256
+
+// forgetNotes drops the notes of calls that have ended, beyond the first few. All calls of a function share one job,
+// which lasts as long as the node. Notes stay if an outcome may be discarded, or if they are in the journal.
+func (j *job) forgetNotes(s Span) {
+	isFinal := j.terms.Kind == task.KindFunc && !j.terms.Receipts && !j.terms.Durable
+	if isFinal && j.notes.Len() > maxKeptCallNotes {
+		j.notes.Clear(s)
+	}
+}
+
 // markSuspect marks tasks that were lost with their holder as possibly crashing nodes.
 func markSuspect(n Note) Note { n.Suspect = true; return n }
 
