@@ -58,31 +58,40 @@ var ErrResultChanged = errors.New("a lost result was computed again, and differs
 // If the result is evicted or its node is lost, the function runs again. A Future never has two values: if the result
 // had been passed to a call and the new one is encoded differently, Wait and later calls fail with ErrResultChanged.
 func (f Func[A, R]) After(ctx context.Context, n *Node, a *Future[A], o ...CallOption) *Future[R] {
+	var before *untypedFuture
+	if a != nil {
+		before = a.untyped
+	}
+	return &Future[R]{untyped: f.d.after(ctx, n, before, a.source, o)}
+}
+
+// after implements After. source returns the argument once before has ended.
+func (d *definition) after(ctx context.Context, n *Node, before *untypedFuture, source func() valueSource, o []CallOption) *untypedFuture {
 	if n == nil {
 		n = Here(ctx)
 	}
 	switch {
-	case f.d == nil:
-		return failedFuture[R](errNoFunction)
+	case d == nil:
+		return failedFuture(errNoFunction)
 	case n == nil:
-		return failedFuture[R](errNoNode)
+		return failedFuture(errNoNode)
 	case !n.isReady():
-		return failedFuture[R](errNotReady)
-	case a == nil:
-		return failedFuture[R](errNilFuture)
+		return failedFuture(errNotReady)
+	case before == nil:
+		return failedFuture(errNilFuture)
 	}
-	opt, err := f.d.options(o)
+	opt, err := d.options(o)
 	if err != nil || opt.durableName != "" {
-		return failedFuture[R](cmp.Or(err, errors.New("the Durable option works only with Call, Go and MapSlice")))
+		return failedFuture(cmp.Or(err, errors.New("the Durable option works only with Call, Go and MapSlice")))
 	}
-	s := &afterCall[A, R]{f: f, node: n, options: slices.Clone(o), offload: opt.offload, fetchLock: make(chan struct{}, 1)}
-	s.awaitedInput.Store(a)
+	s := &afterCall{def: d, node: n, options: slices.Clone(o), offload: opt.offload, fetchLock: make(chan struct{}, 1)}
+	s.awaitedInput.Store(before)
 	own, cancel := context.WithCancelCause(ctx)
-	future := new(Future[R])
-	future.live = &futureExtraState[R]{source: s, lastFailure: s.lastFailure, cancel: func(cause error) { cancel(cmp.Or(cause, context.Canceled)) }}
+	future := new(untypedFuture)
+	future.live = &futureExtraState{source: s, lastFailure: s.lastFailure, cancel: func(cause error) { cancel(cmp.Or(cause, context.Canceled)) }}
 	n.work.goTracked(func() {
 		defer context.AfterFunc(n.work.table.Life(), func() { cancel(ErrDraining) })()
-		future.err = s.awaitInputAndRun(own, a, future)
+		future.err = s.awaitInputAndRun(own, before, source, future)
 		cancel(nil)
 		future.settle()
 	})
@@ -93,40 +102,40 @@ var errNilFuture = errors.New("cannot wait for a Future that is nil")
 
 // An afterCall is one call that was started with After. Once the call has ended, the afterCall provides its result as a
 // valueSource.
-type afterCall[A, R any] struct {
-	f            Func[A, R]
+type afterCall struct {
+	def          *definition
 	node         *Node
 	options      []CallOption
-	offload      bool                      // the options include Offload
-	awaitedInput atomic.Pointer[Future[A]] // the future that the call waits for; nil once that has succeeded
-	fetchLock    chan struct{}             // locked while the result is fetched or computed again
-	currentCall  atomic.Pointer[Future[R]] // the current call; nil before it begins and after it has succeeded
+	offload      bool                          // the options include Offload
+	awaitedInput atomic.Pointer[untypedFuture] // the future that the call waits for; nil once that has succeeded
+	fetchLock    chan struct{}                 // locked while the result is fetched or computed again
+	currentCall  atomic.Pointer[untypedFuture] // the current call; nil before it begins and after it has succeeded
 
-	mu                   sync.Mutex     // guards the fields below; never held during a call or a transfer
-	input                valueSource[A] // provides the call's argument; nil once the result is on this node
-	location             retainedRef    // where another node retains the result; zero if none does
+	mu                   sync.Mutex  // guards the fields below; never held during a call or a transfer
+	input                valueSource // provides the call's argument; nil once the result is on this node
+	location             retainedRef // where another node retains the result; zero if none does
 	digest               retained.Digest
 	used                 bool  // a later call has been given the result's location, so a recomputed result must not differ
 	recomputeMismatchErr error // set if the result was computed again and differed from the value in use
 	isLocal              bool  // this node has the call's final outcome, in result and err
-	result               R
+	result               any
 	err                  error
 	atRisk               retained.WorkAtRisk
 }
 
 // awaitInputAndRun waits for the input and runs the call for the first time. It returns the call's error.
-func (s *afterCall[A, R]) awaitInputAndRun(ctx context.Context, before *Future[A], future *Future[R]) error {
+func (s *afterCall) awaitInputAndRun(ctx context.Context, before *untypedFuture, source func() valueSource, future *untypedFuture) error {
 	defer runtime.KeepAlive(before) // the input's result must be retained until the call has ended
 	if err := before.waitDone(ctx); err != nil {
-		s.setResult(*new(R), err)
+		s.setResult(nil, err)
 		return err
 	}
 	if !before.hasFailed() {
 		s.awaitedInput.Store(nil)
 	}
-	input, start := before.source(), time.Now()
+	input, start := source(), time.Now()
 	claim := func(r retained.Receipt) {
-		retainedExchange(s.node).Claim(r, futureClaim[A, R]{weak.Make(future), r.Key})
+		retainedExchange(s.node).Claim(r, futureClaim{weak.Make(future), r.Key})
 	}
 	if s.offload { // a result that stayed on a peer would be lost with that peer
 		ctx, claim = retained.Urgent(ctx), nil
@@ -154,13 +163,13 @@ func (s *afterCall[A, R]) awaitInputAndRun(ctx context.Context, before *Future[A
 }
 
 // setResult records the final value or error, unless there already is one.
-func (s *afterCall[A, R]) setResult(v R, err error) {
+func (s *afterCall) setResult(v any, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.setResultLocked(v, err)
 }
 
-func (s *afterCall[A, R]) setResultLocked(v R, err error) {
+func (s *afterCall) setResultLocked(v any, err error) {
 	if !s.isLocal {
 		s.isLocal, s.result, s.err, s.input, s.atRisk = true, v, err, nil, retained.WorkAtRisk{}
 	}
@@ -169,7 +178,7 @@ func (s *afterCall[A, R]) setResultLocked(v R, err error) {
 // run runs the call, preferably where most of its input is. If claim is not nil, a large result may stay on the node
 // that computes it; run then calls claim, and returns the result's location instead of its value. silent is the
 // peer ID of a node that the call must not depend on, or "".
-func (s *afterCall[A, R]) run(ctx context.Context, input valueSource[A], claim func(retained.Receipt), silent string) (stays *remoteResult, v R, err error) {
+func (s *afterCall) run(ctx context.Context, input valueSource, claim func(retained.Receipt), silent string) (stays *remoteResult, v any, err error) {
 	x := retainedExchange(s.node)
 	byValue := silent != ""       // the input must be sent with the call, instead of its location
 	var gone map[retainedRef]bool // inputs that their nodes no longer have
@@ -213,7 +222,7 @@ func (s *afterCall[A, R]) run(ctx context.Context, input valueSource[A], claim f
 
 // call makes one call with the argument a. holes lists the parts that a lacks, which the executing node fetches from
 // the nodes that retain them. If the error is retained.ErrKeeperSilent, call has added the silent keepers to slow.
-func (s *afterCall[A, R]) call(ctx context.Context, input valueSource[A], a A, holes []retained.Hole, claim func(retained.Receipt), silent string, slow map[string]bool) (R, error) {
+func (s *afterCall) call(ctx context.Context, input valueSource, a any, holes []retained.Hole, claim func(retained.Receipt), silent string, slow map[string]bool) (any, error) {
 	var watch *retained.Watch
 	if s.offload && len(holes) > 0 {
 		watch = retained.NewWatch()
@@ -225,7 +234,7 @@ func (s *afterCall[A, R]) call(ctx context.Context, input valueSource[A], a A, h
 	case len(holes) == 1 && len(holes[0].Path) == 0:
 		from = holes[0].Location
 	case len(holes) > 0:
-		local, _ := s.f.d.args.Append(nil, a) // if encoding fails, the call itself reports the error
+		local, _ := s.def.args.Append(nil, a) // if encoding fails, the call itself reports the error
 		from.Node, inputs = retained.NodeWithMostBytes(string(s.node.peerID()), int64(len(local)), holes), retained.EncodeHoles(holes)
 	}
 	placed := func(o *callOptions) {
@@ -251,10 +260,10 @@ func (s *afterCall[A, R]) call(ctx context.Context, input valueSource[A], a A, h
 			o.reportTo(watch)
 		}
 	}
-	future := s.f.Go(ctx, s.node, a, append(slices.Clip(s.options), placed)...)
+	future := s.def.startWithOptions(ctx, s.node, a, append(slices.Clip(s.options), placed))
 	s.currentCall.Store(future)
 	if watch != nil && s.cancelIfKeeperSilent(ctx, watch, future, input, holes, slow) {
-		return *new(R), retained.ErrKeeperSilent
+		return nil, retained.ErrKeeperSilent
 	}
 	v, err := future.Wait(ctx)
 	if why := lost.Load(); why != nil && errors.As(err, new(*TaskError)) {
@@ -302,7 +311,7 @@ type callOptionsCheck struct {
 const callOptionsCheckTTL = 100 * time.Millisecond
 
 // lastFailure returns the error of the last attempt of the current call that was followed by a retry, or nil.
-func (s *afterCall[A, R]) lastFailure(seen visitedFutures) error {
+func (s *afterCall) lastFailure(seen visitedFutures) error {
 	if f := s.currentCall.Load(); f != nil {
 		return f.lastFailure(seen)
 	}
@@ -313,18 +322,18 @@ func (s *afterCall[A, R]) lastFailure(seen visitedFutures) error {
 }
 
 // locate implements source.
-func (s *afterCall[A, R]) locate(l *remoteParts, path []int) (v R, err error) {
+func (s *afterCall) locate(l *remoteParts, path []int) (v any, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	byValue := s.isLocal && len(path) > 0 && !hasRetention(s.digest) // the node serves only whole arguments
 	switch {
 	case s.location != retainedRef{} && !byValue && l.mayStayRemote(s.location):
 		s.used = true
-		l.holes = append(l.holes, retained.Hole{Location: s.location, Function: s.f.d.wireName, Path: slices.Clone(path), Size: s.digest.Size, CallerHasCopy: s.isLocal})
-	case s.isLocal && s.err == nil && l.lendUntil != nil && s.f.d.resultFiles == nil:
+		l.holes = append(l.holes, retained.Hole{Location: s.location, Function: s.def.wireName, Path: slices.Clone(path), Size: s.digest.Size, CallerHasCopy: s.isLocal})
+	case s.isLocal && s.err == nil && l.lendUntil != nil && s.def.resultFiles == nil:
 		result := s.result
-		key := retainedExchange(s.node).Lend(l.lendUntil, result, func() ([]byte, error) { return s.f.d.result.Append(nil, result) })
-		l.holes = append(l.holes, retained.Hole{Location: retainedRef{Node: s.node.ID(), Key: key}, Function: s.f.d.wireName, Path: slices.Clone(path), Size: s.digest.Size})
+		key := retainedExchange(s.node).Lend(l.lendUntil, result, func() ([]byte, error) { return s.def.result.Append(nil, result) })
+		l.holes = append(l.holes, retained.Hole{Location: retainedRef{Node: s.node.ID(), Key: key}, Function: s.def.wireName, Path: slices.Clone(path), Size: s.digest.Size})
 	case s.isLocal:
 		return s.result, s.err
 	default:
@@ -334,14 +343,14 @@ func (s *afterCall[A, R]) locate(l *remoteParts, path []int) (v R, err error) {
 }
 
 // atStake implements source.
-func (s *afterCall[A, R]) atStake() retained.WorkAtRisk {
+func (s *afterCall) atStake() retained.WorkAtRisk {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.atRisk
 }
 
 // fetchOrRecompute makes the result available on this node. If it cannot be fetched, the call runs again.
-func (s *afterCall[A, R]) fetchOrRecompute(ctx context.Context) error {
+func (s *afterCall) fetchOrRecompute(ctx context.Context) error {
 	if s.node.work.table.Life().Err() != nil {
 		return ErrDraining
 	}
@@ -365,7 +374,7 @@ func (s *afterCall[A, R]) fetchOrRecompute(ctx context.Context) error {
 }
 
 // recompute runs the call again, unless its result is on this node. silent is as for run.
-func (s *afterCall[A, R]) recompute(ctx context.Context, silent string) error {
+func (s *afterCall) recompute(ctx context.Context, silent string) error {
 	s.mu.Lock()
 	input, changed := s.input, s.recomputeMismatchErr
 	s.mu.Unlock()
@@ -383,13 +392,13 @@ func (s *afterCall[A, R]) recompute(ctx context.Context, silent string) error {
 }
 
 // recordRecomputed records the result of a repeated call, unless it contradicts a value that has been used.
-func (s *afterCall[A, R]) recordRecomputed(v R) error {
-	b, err := s.f.d.canonicalResultCodec.Append(nil, v)
+func (s *afterCall) recordRecomputed(v any) error {
+	b, err := s.def.canonicalResultCodec.Append(nil, v)
 	digest := retained.DigestOf(b)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.isLocal && s.used && hasRetention(s.digest) && (err != nil || digest != s.digest) {
-		s.recomputeMismatchErr = fmt.Errorf("%s: %w: make the function and its codec deterministic, or call it with Go instead of After", s.f.d.fullName(), ErrResultChanged)
+		s.recomputeMismatchErr = fmt.Errorf("%s: %w: make the function and its codec deterministic, or call it with Go instead of After", s.def.fullName(), ErrResultChanged)
 		return s.recomputeMismatchErr
 	}
 	s.location = retainedRef{}
@@ -398,14 +407,14 @@ func (s *afterCall[A, R]) recordRecomputed(v R) error {
 }
 
 // fetch copies the result to this node, unless this node has it already.
-func (s *afterCall[A, R]) fetch(ctx context.Context) error {
+func (s *afterCall) fetch(ctx context.Context) error {
 	s.mu.Lock()
 	at, here := s.location, s.isLocal
 	s.mu.Unlock()
 	if here {
 		return nil
 	}
-	d := s.f.d
+	d := s.def
 	b, err := retainedExchange(s.node).Fetch(ctx, at.Node, at.Key, "")
 	if no, ok := err.(*retained.Refusal); ok {
 		why := "the result cannot be sent from the node that computed it: " + no.Reason
@@ -436,21 +445,21 @@ func (s *remoteResult) Error() string { return "the result is stored on node " +
 
 // A futureClaim is this node's interest in a result of After that another node retains. It implements retained.Claim,
 // and lasts while the program can reach the result's Future.
-type futureClaim[A, R any] struct {
-	future weak.Pointer[Future[R]]
+type futureClaim struct {
+	future weak.Pointer[untypedFuture]
 	key    retainedKey
 }
 
 // Wanted implements retained.Claim.
-func (c futureClaim[A, R]) Wanted() bool { return c.future.Value() != nil }
+func (c futureClaim) Wanted() bool { return c.future.Value() != nil }
 
 // TakeOver implements retained.Claim.
-func (c futureClaim[A, R]) TakeOver(ctx context.Context) bool {
+func (c futureClaim) TakeOver(ctx context.Context) bool {
 	f := c.future.Value()
 	if f == nil || f.waitDone(ctx) != nil {
 		return false
 	}
-	s := f.live.source.(*afterCall[A, R])
+	s := f.live.source.(*afterCall)
 	if s.node.leaving.Load() || s.fetch(ctx) != nil {
 		return false
 	}

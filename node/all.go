@@ -21,13 +21,13 @@ import (
 // futures.
 func All[R any](futures ...*Future[R]) *Future[[]R] {
 	if slices.Contains(futures, nil) {
-		return failedFuture[[]R](errNilFuture)
+		return &Future[[]R]{untyped: failedFuture(errNilFuture)}
 	}
 	if len(futures) == 0 {
 		return Ready([]R{})
 	}
 	futures = slices.Clone(futures)
-	j := newFanIn(len(futures), func() valueSource[[]R] {
+	j := newFanIn(len(futures), func() valueSource {
 		parts := make(sliceSource[R], len(futures))
 		for i, f := range futures {
 			parts[i] = f.source()
@@ -36,14 +36,14 @@ func All[R any](futures ...*Future[R]) *Future[[]R] {
 	})
 	j.live.lastFailure = func(seen visitedFutures) (err error) {
 		for i := 0; i < len(futures) && err == nil; i++ {
-			err = futures[i].lastFailure(seen)
+			err = futures[i].untyped.lastFailure(seen)
 		}
 		return err
 	}
 	for _, f := range futures {
-		addInput(j, f)
+		j.addInput(f.untyped)
 	}
-	return &j.Future
+	return &Future[[]R]{untyped: &j.untypedFuture}
 }
 
 // A Pair holds the results of two futures of different types; see [Both].
@@ -55,36 +55,38 @@ type Pair[A, B any] struct {
 // Both is like [All] for two futures of different types. Nest it to combine more than two.
 func Both[A, B any](first *Future[A], second *Future[B]) *Future[Pair[A, B]] {
 	if first == nil || second == nil {
-		return failedFuture[Pair[A, B]](errNilFuture)
+		return &Future[Pair[A, B]]{untyped: failedFuture(errNilFuture)}
 	}
-	j := newFanIn(2, func() valueSource[Pair[A, B]] { return pairSource[A, B]{first.source(), second.source()} })
-	j.live.lastFailure = func(seen visitedFutures) error { return cmp.Or(first.lastFailure(seen), second.lastFailure(seen)) }
-	addInput(j, first)
-	addInput(j, second)
-	return &j.Future
+	j := newFanIn(2, func() valueSource { return pairSource[A, B]{first.source(), second.source()} })
+	j.live.lastFailure = func(seen visitedFutures) error {
+		return cmp.Or(first.untyped.lastFailure(seen), second.untyped.lastFailure(seen))
+	}
+	j.addInput(first.untyped)
+	j.addInput(second.untyped)
+	return &Future[Pair[A, B]]{untyped: &j.untypedFuture}
 }
 
 // A fanIn is a future that ends when all its inputs have succeeded, or one has failed. It needs no goroutine.
-type fanIn[R any] struct {
-	Future[R]
+type fanIn struct {
+	untypedFuture
 	pending  atomic.Int64 // inputs that have not succeeded yet
 	finished atomic.Bool  // set by the goroutine that ends the future
 	// combine returns the source of the combined value. It refers to the input futures, so their results are retained
 	// for as long as the fanIn is reachable.
-	combine func() valueSource[R]
+	combine func() valueSource
 }
 
-func newFanIn[R any](inputs int, combine func() valueSource[R]) *fanIn[R] {
-	j := &fanIn[R]{combine: combine}
+func newFanIn(inputs int, combine func() valueSource) *fanIn {
+	j := &fanIn{combine: combine}
 	j.pending.Store(int64(inputs))
-	j.live = &futureExtraState[R]{cancel: func(cause error) {
+	j.live = &futureExtraState{cancel: func(cause error) {
 		j.fail(func() error { return cmp.Or(cause, context.Canceled) })
 	}}
 	return j
 }
 
 // addInput makes f one of the inputs of j.
-func addInput[R, T any](j *fanIn[R], f *Future[T]) {
+func (j *fanIn) addInput(f *untypedFuture) {
 	f.onEnd(func(failed bool) {
 		switch {
 		case failed:
@@ -97,29 +99,32 @@ func addInput[R, T any](j *fanIn[R], f *Future[T]) {
 }
 
 // fail ends the future with the error that why returns. It does not call why, which may need the lock of an input.
-func (j *fanIn[R]) fail(why func() error) {
+func (j *fanIn) fail(why func() error) {
 	if j.finished.CompareAndSwap(false, true) {
-		j.live.source, j.err = failedSource[R](why), ErrCancelled // Wait gets the real error from the source
+		j.live.source, j.err = failedSource(why), ErrCancelled // Wait gets the real error from the source
 		j.settle()
 	}
 }
 
 // A failedSource is the source of an All or Both that has failed. Calling it returns the error of that future.
-type failedSource[R any] func() error
+type failedSource func() error
 
-func (s failedSource[R]) locate(*remoteParts, []int) (v R, err error) { return v, s() }
-func (s failedSource[R]) atStake() retained.WorkAtRisk                { return retained.WorkAtRisk{} }
+func (s failedSource) locate(*remoteParts, []int) (v any, err error) { return v, s() }
+func (s failedSource) atStake() retained.WorkAtRisk                  { return retained.WorkAtRisk{} }
 
 // A sliceSource provides the value of All, from the sources of its inputs.
-type sliceSource[R any] []valueSource[R]
+type sliceSource[R any] []valueSource
 
-func (s sliceSource[R]) locate(l *remoteParts, path []int) (all []R, err error) {
-	all, path = make([]R, len(s)), append(path, 0)
+func (s sliceSource[R]) locate(l *remoteParts, path []int) (any, error) {
+	all := make([]R, len(s))
+	path = append(path, 0)
 	for i, part := range s {
 		path[len(path)-1] = i
-		if all[i], err = part.locate(l, path); err != nil {
+		v, err := part.locate(l, path)
+		if err != nil {
 			return nil, err
 		}
+		all[i], _ = v.(R)
 	}
 	return all, nil
 }
@@ -133,14 +138,19 @@ func (s sliceSource[R]) atStake() (sum retained.WorkAtRisk) {
 
 // A pairSource provides the value of Both, from the sources of its two inputs.
 type pairSource[A, B any] struct {
-	first  valueSource[A]
-	second valueSource[B]
+	first  valueSource
+	second valueSource
 }
 
-func (s pairSource[A, B]) locate(l *remoteParts, path []int) (p Pair[A, B], err error) {
-	if p.First, err = s.first.locate(l, append(path, 0)); err == nil {
-		p.Second, err = s.second.locate(l, append(path, 1))
+func (s pairSource[A, B]) locate(l *remoteParts, path []int) (any, error) {
+	first, err := s.first.locate(l, append(path, 0))
+	if err != nil {
+		return nil, err
 	}
+	second, err := s.second.locate(l, append(path, 1))
+	var p Pair[A, B]
+	p.First, _ = first.(A)
+	p.Second, _ = second.(B)
 	return p, err
 }
 

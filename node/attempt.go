@@ -35,8 +35,9 @@ type attempt struct {
 	ownCtx         atomic.Pointer[ownContext] // the attempt's own cancellable context; nil until Done or Cancel needs it
 	needsOwnDone   bool                       // Done must use ownCtx, because parent does not end when the function returns
 
-	enclosingChild spawnedChild // the child call in which this attempt is embedded; constant
-	nextFree       spawnedChild // the next entry in the caller's freeChildren
+	enclosingChild spawnedChild                        // the child call in which this attempt is embedded; constant
+	joinHandle     *exec.Child[spawnedChild, struct{}] // the engine's handle; only the caller's goroutine uses it
+	nextFree       spawnedChild                        // the next entry in the caller's freeChildren
 	// Only the function's own goroutine uses these fields.
 	freeChildren  spawnedChild // finished child calls with reusable memory, linked by nextFree
 	childrenInUse uint32       // the number of child calls with memory that cannot be reused yet

@@ -32,33 +32,43 @@ func (f Func[A, R]) Call(ctx context.Context, n *Node, a A, o ...CallOption) (R,
 // or an idle peer takes it, and it is encoded only if it leaves the node. When a function returns, the children that it
 // has not waited for are cancelled.
 func (f Func[A, R]) Go(ctx context.Context, n *Node, a A, o ...CallOption) *Future[R] {
-	if f.d == nil {
-		return failedFuture[R](errNoFunction)
+	if above := attemptOf(ctx); above != nil && len(o) == 0 && f.d.maySpawn(n, above) {
+		return spawn[A, R](ctx, f.d, above, a)
+	}
+	return &Future[R]{untyped: f.d.startWithOptions(ctx, n, a, o)}
+}
+
+// maySpawn reports whether a call without options, which the running function above makes through node n, can wait in that
+// function's deque. d and n may be nil.
+func (d *definition) maySpawn(n *Node, above *attempt) bool {
+	isSameNode := n == nil || n == above.node
+	return isSameNode && d != nil && len(d.defaultOptions) == 0 && above.onOwnGoroutine()
+}
+
+// startWithOptions implements Go for a call that goes through the job table. d and n may be nil.
+func (d *definition) startWithOptions(ctx context.Context, n *Node, a any, o []CallOption) *untypedFuture {
+	if d == nil {
+		return failedFuture(errNoFunction)
 	}
 	above := attemptOf(ctx)
-	if above != nil {
-		if n == nil {
-			n = above.node
-		}
-		if n == above.node && len(o)+len(f.d.defaultOptions) == 0 && above.onOwnGoroutine() {
-			return f.d.spawn(ctx, above, a)
-		}
+	if n == nil && above != nil {
+		n = above.node
 	}
 	if n == nil {
-		return failedFuture[R](errNoNode)
+		return failedFuture(errNoNode)
 	}
-	opt, err := f.d.options(o)
+	opt, err := d.options(o)
 	if err != nil {
-		return failedFuture[R](err)
+		return failedFuture(err)
 	}
 	if opt.durableName != "" {
-		return f.d.durableCall(ctx, n, a, &opt)
+		return d.durableCall(ctx, n, a, &opt)
 	}
-	return f.d.start(ctx, n, above, a, &opt)
+	return d.start(ctx, n, above, a, &opt)
 }
 
 // start starts a call that is not durable.
-func (d *definition[A, R]) start(ctx context.Context, n *Node, above *attempt, a A, o *callOptions) *Future[R] {
+func (d *definition) start(ctx context.Context, n *Node, above *attempt, a any, o *callOptions) *untypedFuture {
 	switch {
 	case o.Retries != 0 && (o.offload || o.decision != nil):
 		return d.retryDirected(ctx, n, above, a, o)
@@ -76,11 +86,11 @@ func (f Func[A, R]) TryGo(ctx context.Context, n *Node, a A, o ...CallOption) (*
 	if attemptOf(ctx) != nil {
 		return f.Go(ctx, n, a, o...), true
 	}
-	future := f.Go(ctx, n, a, append(slices.Clip(o), withoutWaiting)...)
+	future := f.d.startWithOptions(ctx, n, a, append(slices.Clip(o), withoutWaiting))
 	if future.isDone() && future.err == home.ErrFull {
 		return nil, false
 	}
-	return future, true
+	return &Future[R]{untyped: future}, true
 }
 
 var errNoNode = errors.New("no node was given for the call: pass a node, or make the call inside a function that filch is running")
@@ -89,13 +99,13 @@ var errNoFunction = errors.New("the Func is uninitialized: create it with Define
 
 // A liveCall is a typed call in the node's job table (home.Table). Calls are put there if they are made outside a
 // function, have options, or are child calls that were taken from a deque for a peer.
-type liveCall[A, R any] struct {
-	Future[R]
-	futureState   futureExtraState[R]
-	def           *definition[A, R]
-	codecs        *codecs[A, R] // encode the argument and the result
+type liveCall struct {
+	untypedFuture
+	futureState   futureExtraState
+	def           *definition
+	codecs        *codecs // encode the argument and the result
 	node          *Node
-	arg           A
+	arg           any
 	encoded       []byte // arg as it was before the first attempt, which might modify it; nil to encode on demand
 	inputBytes    int64  // the size of arg, if the cost model has chosen the node; otherwise 0
 	deadline      time.Time
@@ -121,10 +131,10 @@ type liveCall[A, R any] struct {
 	beforeSettle func(node string, err error) // called just before the call ends; may be nil
 }
 
-func newLiveCall[A, R any](d *definition[A, R], n *Node, a A) *liveCall[A, R] {
-	u := &liveCall[A, R]{def: d, codecs: &d.codecs, node: n, arg: a}
-	u.Future.live = &u.futureState
-	u.futureState.decode = func(b []byte, err error) (v R, _ error) {
+func newLiveCall(d *definition, n *Node, a any) *liveCall {
+	u := &liveCall{def: d, codecs: &d.codecs, node: n, arg: a}
+	u.untypedFuture.live = &u.futureState
+	u.futureState.decode = func(b []byte, err error) (v any, _ error) {
 		if err != nil {
 			return v, d.withDecodedErrors(err, b)
 		}
@@ -138,9 +148,9 @@ func newLiveCall[A, R any](d *definition[A, R], n *Node, a A) *liveCall[A, R] {
 	return u
 }
 
-func (d *definition[A, R]) submit(ctx context.Context, n *Node, above *attempt, a A, o *callOptions) *Future[R] {
+func (d *definition) submit(ctx context.Context, n *Node, above *attempt, a any, o *callOptions) *untypedFuture {
 	if err := ctx.Err(); err != nil {
-		return failedFuture[R](contextError(ctx))
+		return failedFuture(contextError(ctx))
 	}
 	u := newLiveCall(d, n, a)
 	u.beforeSettle, u.inputBytes = o.beforeSettle, o.inputBytes
@@ -157,7 +167,7 @@ func (d *definition[A, R]) submit(ctx context.Context, n *Node, above *attempt, 
 			u.id = fmt.Sprint(u.id, ".", above.childCount)
 		}
 		if u.depth > MaxNesting {
-			return failedFuture[R](home.Failed(d.wireName, "", 0, call.TooDeep, fmt.Sprintf("%v: the limit is %d levels", home.ErrTooDeep, MaxNesting)))
+			return d.tooDeepFuture()
 		}
 	}
 	if o.timeout > 0 {
@@ -188,7 +198,7 @@ func (d *definition[A, R]) submit(ctx context.Context, n *Node, above *attempt, 
 
 // enqueue adds a call from outside a function to the job table. It needs room both in the table and in bound, the
 // limiter for MaxInFlight, which may be nil.
-func (u *liveCall[A, R]) enqueue(bound *home.Flight, calls home.LiveCalls, wait bool) (at home.Place, err error) {
+func (u *liveCall) enqueue(bound *home.Flight, calls home.LiveCalls, wait bool) (at home.Place, err error) {
 	put := calls.Go
 	if !wait {
 		put = calls.TryGo
@@ -207,17 +217,17 @@ func (u *liveCall[A, R]) enqueue(bound *home.Flight, calls home.LiveCalls, wait 
 }
 
 // failStart returns the future of a call that could not be started.
-func (u *liveCall[A, R]) failStart(err error) *Future[R] {
+func (u *liveCall) failStart(err error) *untypedFuture {
 	err = u.node.startError(u.ctx, err) // this must read the context before stopWatching cancels it
 	if u.stopWatching != nil {
 		u.stopWatching()
 	}
-	return failedFuture[R](err)
+	return failedFuture(err)
 }
 
 // encodeArgIfNeeded encodes the argument in advance if one attempt could modify it before a retry, or if the call must run on
 // another node. In the second case, the caller gets an encoding error immediately.
-func (u *liveCall[A, R]) encodeArgIfNeeded(o *callOptions) error {
+func (u *liveCall) encodeArgIfNeeded(o *callOptions) error {
 	if o.encodedArg != nil && u.codecs == &u.def.codecs {
 		u.encoded = o.encodedArg
 		return nil
@@ -252,7 +262,7 @@ func (u *liveCall[A, R]) encodeArgIfNeeded(o *callOptions) error {
 const maxEnvelopeBytes = 1 << 10
 
 // begin calls put to add the call to the job table, and arranges for the call to be cancelled with its context.
-func (u *liveCall[A, R]) begin(put func() (home.Place, error)) *Future[R] {
+func (u *liveCall) begin(put func() (home.Place, error)) *untypedFuture {
 	u.futureState.cancel = func(cause error) {
 		u.futureState.mu.Lock()
 		u.cancelCause = cmp.Or(cause, context.Canceled)
@@ -269,17 +279,17 @@ func (u *liveCall[A, R]) begin(put func() (home.Place, error)) *Future[R] {
 	if u.ctx.Done() != nil {
 		u.stopWatchingOnEnd(context.AfterFunc(u.ctx, u.cancelInTable))
 	}
-	return &u.Future
+	return &u.untypedFuture
 }
 
-func (u *liveCall[A, R]) cancelInTable() {
+func (u *liveCall) cancelInTable() {
 	if at := u.tablePosition.Load(); at != nil {
 		at.Cancel()
 	}
 }
 
 // Moved implements home.Live.
-func (u *liveCall[A, R]) Moved(to home.Place) {
+func (u *liveCall) Moved(to home.Place) {
 	u.tablePosition.Store(&to)
 	u.futureState.mu.Lock()
 	cancelled := u.cancelCause != nil
@@ -290,7 +300,7 @@ func (u *liveCall[A, R]) Moved(to home.Place) {
 }
 
 // stopWatchingOnEnd arranges for watch, which stops watching the context, to be called when the call has ended.
-func (u *liveCall[A, R]) stopWatchingOnEnd(watch func() bool) {
+func (u *liveCall) stopWatchingOnEnd(watch func() bool) {
 	u.futureState.mu.Lock()
 	defer u.futureState.mu.Unlock()
 	if u.isDone() {
@@ -308,7 +318,7 @@ func (u *liveCall[A, R]) stopWatchingOnEnd(watch func() bool) {
 
 // tableEntryFor returns the job table's entry for calls of the function with these options, and the codecs to use. The entry
 // for calls without options is cached. above is the attempt that makes the call, or nil.
-func (d *definition[A, R]) tableEntryFor(ctx context.Context, n *Node, above *attempt, o *callOptions) (home.LiveCalls, *codecs[A, R], error) {
+func (d *definition) tableEntryFor(ctx context.Context, n *Node, above *attempt, o *callOptions) (home.LiveCalls, *codecs, error) {
 	plain, descends := o.isPlain(), above != nil && above.node == n && !o.hasWeight
 	if plain && descends {
 		c, err := d.descendantCalls(n, above, false)
@@ -338,7 +348,7 @@ func (d *definition[A, R]) tableEntryFor(ctx context.Context, n *Node, above *at
 // terms returns the scheduling terms and the codecs for a call. If the first release's encoding could alter its values,
 // the call goes to nodes that know the lossless encoding (call.Exact). The old encoding is used only if options such as
 // At or Require leave no such node, and only for an argument that it preserves.
-func (d *definition[A, R]) terms(ctx context.Context, n *Node, o *callOptions) (core.Terms, *codecs[A, R], error) {
+func (d *definition) terms(ctx context.Context, n *Node, o *callOptions) (core.Terms, *codecs, error) {
 	if resolveNamesakes(ctx, n, &o.Common) != nil {
 		return core.Terms{}, nil, contextError(ctx)
 	}
@@ -358,7 +368,7 @@ func (d *definition[A, R]) terms(ctx context.Context, n *Node, o *callOptions) (
 }
 
 // decodeResult decodes a result, and retains the contents of its Files for as long as they are reachable.
-func (d *definition[A, R]) decodeResult(n *Node, by *codecs[A, R], b []byte) (R, error) {
+func (d *definition) decodeResult(n *Node, by *codecs, b []byte) (any, error) {
 	v, err := decodeFromPeer(n, d.fullName(), by.result, b)
 	for _, r := range refsIn(d.resultFiles, v) {
 		n.files.addRef(r)
@@ -370,7 +380,7 @@ func (d *definition[A, R]) decodeResult(n *Node, by *codecs[A, R], b []byte) (R,
 }
 
 // Encode implements home.Live.
-func (u *liveCall[A, R]) Encode(b []byte) ([]byte, error) {
+func (u *liveCall) Encode(b []byte) ([]byte, error) {
 	e := envelope.Envelope{Depth: u.depth, ParentTaskID: u.id, Traceparent: u.traceparent, ResultKey: u.resultKey, AcceptsReceipt: true, ArgRef: u.argRef, Holes: u.step.holes}
 	if !u.deadline.IsZero() {
 		e.TimeLeft = max(1, time.Until(u.deadline))
@@ -383,7 +393,7 @@ func (u *liveCall[A, R]) Encode(b []byte) ([]byte, error) {
 }
 
 // encodedSize returns the size of the call's whole input for the cost model, or -1 if it is not known.
-func (u *liveCall[A, R]) encodedSize() int64 {
+func (u *liveCall) encodedSize() int64 {
 	if u.inputBytes == 0 || len(u.step.storedBytes) > 0 {
 		return -1
 	}
@@ -391,7 +401,7 @@ func (u *liveCall[A, R]) encodedSize() int64 {
 }
 
 // Run implements function.Local.
-func (u *liveCall[A, R]) Run(ctx context.Context, t *function.Task) error {
+func (u *liveCall) Run(ctx context.Context, t *function.Task) error {
 	a, encoded := u.arg, u.encoded
 	var err error
 	if encoded == nil && t.Repeats && !u.def.hasImmutableArg && u.fetchArg == nil {
@@ -414,18 +424,19 @@ func (u *liveCall[A, R]) Run(ctx context.Context, t *function.Task) error {
 	u.ancestor.addDescendantsAway(-1)
 	defer u.ancestor.addDescendantsAway(1)
 	if u.fetchArg != nil {
-		var v any
+		var fetched any
 		var err error
-		if transferring(at, func() { v, err = u.fetchArg(ctx) }); err != nil {
+		transferring(at, func() { fetched, err = u.fetchArg(ctx) })
+		if err != nil {
 			return err
 		}
-		a, _ = v.(A)
+		a = fetched
 	}
 	v, err := u.def.call(at, u.traceparent, a)
 	if err == nil {
 		u.futureState.mu.Lock()
 		if !u.isDone() && !u.ranLocally {
-			u.value, u.ranLocally = v, true
+			u.live.value, u.ranLocally = v, true
 		}
 		u.futureState.mu.Unlock()
 		return nil
@@ -442,7 +453,7 @@ var errFinishedElsewhere = errors.New("another attempt has finished first")
 
 // encodeUnlessDone encodes the argument for a second attempt on this node. That attempt needs its own copy, because the
 // caller may use the argument again as soon as the first attempt has returned.
-func (u *liveCall[A, R]) encodeUnlessDone() ([]byte, error) {
+func (u *liveCall) encodeUnlessDone() ([]byte, error) {
 	u.futureState.mu.Lock()
 	defer u.futureState.mu.Unlock()
 	if u.isDone() {
@@ -452,7 +463,7 @@ func (u *liveCall[A, R]) encodeUnlessDone() ([]byte, error) {
 }
 
 // Retried implements home.RetryWatcher.
-func (u *liveCall[A, R]) Retried(_ uint64, r home.Reply) {
+func (u *liveCall) Retried(_ uint64, r home.Reply) {
 	u.futureState.mu.Lock()
 	defer u.futureState.mu.Unlock()
 	if r.Node == u.node.peerID() {
@@ -462,15 +473,15 @@ func (u *liveCall[A, R]) Retried(_ uint64, r home.Reply) {
 }
 
 // keepFiles implements fileKeeper.
-func (u *liveCall[A, R]) keepFiles(files []*fileRef) {
+func (u *liveCall) keepFiles(files []*fileRef) {
 	u.futureState.mu.Lock()
 	defer u.futureState.mu.Unlock()
 	u.files = append(u.files, files...)
 }
 
 // Settle implements home.Live.
-func (u *liveCall[A, R]) Settle(r home.Reply) {
-	f := &u.Future
+func (u *liveCall) Settle(r home.Reply) {
+	f := &u.untypedFuture
 	if receipt, ok := retained.ParseReceipt(u.resultKey, r.Value); ok && r.Err == nil {
 		// Record now that the result is wanted, because its node may ask as soon as it learns of the outcome.
 		u.step.claim(receipt)
@@ -478,7 +489,7 @@ func (u *liveCall[A, R]) Settle(r home.Reply) {
 	u.futureState.mu.Lock()
 	switch {
 	case r.Err != nil:
-		f.value, f.err = *new(R), u.node.endedToDraining(u.withCancelCause(r.Err))
+		f.live.value, f.err = nil, u.node.endedToDraining(u.withCancelCause(r.Err))
 		if u.futureState.raw = r.Value; r.Node == u.node.peerID() {
 			f.err = home.Wrapping(f.err, u.knownErrors)
 		}
@@ -507,7 +518,7 @@ func (u *liveCall[A, R]) Settle(r home.Reply) {
 }
 
 // withCancelCause replaces ErrCancelled with the cause of the cancellation. The caller must hold live.mu.
-func (u *liveCall[A, R]) withCancelCause(err error) error {
+func (u *liveCall) withCancelCause(err error) error {
 	switch {
 	case !errors.Is(err, ErrCancelled):
 		return markTimedOut(err, u.deadline)

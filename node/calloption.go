@@ -152,7 +152,7 @@ func applyOptions(list []CallOption) (o callOptions, err error) {
 }
 
 // options applies the function's default options, and then those in list.
-func (d *definition[A, R]) options(list []CallOption) (callOptions, error) {
+func (d *definition) options(list []CallOption) (callOptions, error) {
 	if len(d.defaultOptions) > 0 {
 		list = slices.Concat(d.defaultOptions, list)
 	}

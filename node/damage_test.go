@@ -93,7 +93,7 @@ func damagedNode(t *testing.T) string {
 	if _, err := shout.MapSlice(t.Context(), n, []File{f}, Durable("file")); err != nil {
 		t.Fatal(err)
 	}
-	_, _, err = damageTest.d.durableJob(t.Context(), n, []string{"c", "held"}, &callOptions{durableName: "open"})
+	_, _, err = damageTest.d.durableJob(t.Context(), n, []any{"c", "held"}, &callOptions{durableName: "open"})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -23,19 +23,22 @@ import (
 //
 // A call runs wherever a core is free: on the caller's node, without any encoding, or on a peer that asks for work. The
 // function may run more than once for one call, for example if a peer is lost, but the call has exactly one result.
-type Func[A, R any] struct{ d *definition[A, R] }
+type Func[A, R any] struct{ d *definition }
 
 // A definition holds the data of a Func. It is immutable.
-type definition[A, R any] struct {
+//
+// Go compiles generic code again for each pair of struct types. So only the methods of Func and Future, children and the
+// slices of MapSlice are generic. All other code holds arguments and results in an any, in which nil is the zero value.
+type definition struct {
 	name string // the name passed to Define
 	// wireName is the name by which nodes request the function: name@version, followed by call.ExactMark if its values
 	// use the lossless encoding (the exact form of package call).
 	wireName string
-	fn       func(context.Context, A) (R, error)
-	codecs[A, R]
-	canonicalResultCodec call.Codec[R] // encodes results so that equal values have equal bytes, for their digests
-	hasImmutableArg      bool          // the function shares no memory with its caller's argument
-	hasCustomResultCodec bool          // the program has supplied the result's codec
+	signature
+	codecs
+	canonicalResultCodec call.Codec[any] // encodes results so that equal values have equal bytes, for their digests
+	hasImmutableArg      bool            // the function shares no memory with its caller's argument
+	hasCustomResultCodec bool            // the program has supplied the result's codec
 
 	argFiles       *call.Finder       // finds the Files in an argument; nil if the type cannot contain any
 	resultFiles    *call.Finder       // finds the Files in a result; nil if the type cannot contain any
@@ -44,20 +47,47 @@ type definition[A, R any] struct {
 	// firstReleaseCodecs holds the codecs for nodes of the first release, which know only plain MessagePack and the name without
 	// call.ExactMark. It is nil if those nodes understand the function's usual codecs, or cannot exchange the values at
 	// all.
-	firstReleaseCodecs *legacyForm[A, R]
+	firstReleaseCodecs *legacyForm
+}
+
+// A signature holds a function and its types.
+type signature struct {
+	argType, resultType reflect.Type
+	typedFn             any                                     // the program's func(context.Context, A) (R, error)
+	fn                  func(context.Context, any) (any, error) // calls typedFn; nil if that is nil
+}
+
+func signatureOf[A, R any](fn func(context.Context, A) (R, error)) signature {
+	s := signature{argType: reflect.TypeFor[A](), resultType: reflect.TypeFor[R](), typedFn: fn}
+	if fn != nil {
+		s.fn = func(ctx context.Context, arg any) (any, error) {
+			a, _ := arg.(A)
+			return fn(ctx, a)
+		}
+	}
+	return s
+}
+
+// isArgument reports whether v is a value of the argument's type.
+func (s *signature) isArgument(v any) bool {
+	t := reflect.TypeOf(v)
+	if t != nil && s.argType.Kind() == reflect.Interface {
+		return t.Implements(s.argType)
+	}
+	return t == s.argType
 }
 
 // codecs encode and decode the argument and the result of a function.
-type codecs[A, R any] struct {
-	args   call.Codec[A]
-	result call.Codec[R]
+type codecs struct {
+	args   call.Codec[any]
+	result call.Codec[any]
 }
 
 // A legacyForm holds the codecs for exchanging calls with nodes of the first release, for types whose values that
 // release may alter.
-type legacyForm[A, R any] struct {
-	incoming    codecs[A, R] // for calls from nodes of the first release, in the format that they have always used
-	outgoing    codecs[A, R] // for calls to nodes of the first release; refuses an argument that they would alter
+type legacyForm struct {
+	incoming    codecs       // for calls from nodes of the first release, in the format that they have always used
+	outgoing    codecs       // for calls to nodes of the first release; refuses an argument that they would alter
 	lossyResult reflect.Type // the result's type if the first release could alter it; no calls then go to its nodes
 }
 
@@ -75,7 +105,7 @@ type DefOption func(*defOptions)
 
 type defOptions struct {
 	version               string
-	argCodec, resultCodec any
+	argCodec, resultCodec *customCodec
 	types                 []reflect.Type
 	errors                []error
 	pointerErrors         []error // registered error variables that are pointers, and of a type that is registered too
@@ -95,7 +125,21 @@ type Codec[T any] = call.Codec[T]
 
 // Codecs sets custom codecs for a function's argument and result, in place of MessagePack.
 func Codecs[A, R any](args Codec[A], result Codec[R]) DefOption {
-	return func(o *defOptions) { o.argCodec, o.resultCodec = args, result }
+	return func(o *defOptions) { o.argCodec, o.resultCodec = customCodecOf(args), customCodecOf(result) }
+}
+
+// A customCodec is a codec that the program has supplied.
+type customCodec struct {
+	valueType reflect.Type
+	typed     any // the program's Codec
+	untyped   call.Codec[any]
+}
+
+func customCodecOf[T any](c Codec[T]) *customCodec {
+	if c == nil {
+		return nil
+	}
+	return &customCodec{valueType: reflect.TypeFor[T](), typed: c, untyped: call.Untyped(c)}
 }
 
 // Types registers error variables and error types, so that callers can match them even if the function ran on another
@@ -163,8 +207,9 @@ func With(o ...CallOption) DefOption {
 // for example because it contains a channel. It also panics if A contains a Future: pass futures to [Func.After], and
 // combine several with [All] or [Both].
 func Define[A, R any](name string, fn func(context.Context, A) (R, error), o ...DefOption) Func[A, R] {
-	d, err := newDefinition(name, fn, o)
-	return d.register(name, err)
+	d, err := newDefinition(name, signatureOf(fn), o)
+	d.register(name, err)
+	return Func[A, R]{d}
 }
 
 // DefineSelf is like [Define], but for a recursive function: fn receives the Func that DefineSelf returns. It exists
@@ -175,28 +220,28 @@ func DefineSelf[A, R any](name string, fn func(ctx context.Context, self Func[A,
 	if fn == nil {
 		called = nil
 	}
-	d, err := newDefinition(name, called, o)
+	d, err := newDefinition(name, signatureOf(called), o)
 	self.d = d // set this before register lets a node call the function
-	return d.register(name, err)
+	d.register(name, err)
+	return self
 }
 
 // register makes a definition known to the nodes that are created from now on. It panics if that fails, or if err, the
 // error from newDefinition, is not nil.
-func (d *definition[A, R]) register(name string, err error) Func[A, R] {
+func (d *definition) register(name string, err error) {
 	if err == nil {
 		err = addDefined(d)
 	}
 	if err != nil {
 		panic(fmt.Sprintf("node: Define %q: %v", name, err))
 	}
-	return Func[A, R]{d}
 }
 
 // fullName returns the function's name and version, for messages.
-func (d *definition[A, R]) fullName() string { return strings.TrimSuffix(d.wireName, call.ExactMark) }
+func (d *definition) fullName() string { return strings.TrimSuffix(d.wireName, call.ExactMark) }
 
 // handlers returns the handlers for calls from other nodes, keyed by the name that those nodes send.
-func (d *definition[A, R]) handlers() map[string]Function {
+func (d *definition) handlers() map[string]Function {
 	m := map[string]Function{d.wireName: d.handler(&d.codecs)}
 	if d.firstReleaseCodecs != nil {
 		m[d.fullName()] = d.handler(&d.firstReleaseCodecs.incoming)
@@ -206,14 +251,13 @@ func (d *definition[A, R]) handlers() map[string]Function {
 
 // encoders returns the encoders for retained results that other nodes request as arguments of this function. They are
 // keyed by the name that those nodes send.
-func (d *definition[A, R]) encoders() map[string]encoder {
-	by := func(args call.Codec[A]) encoder {
+func (d *definition) encoders() map[string]encoder {
+	by := func(args call.Codec[any]) encoder {
 		return func(v any) ([]byte, error) {
-			a, ok := v.(A)
-			if !ok {
-				return nil, fmt.Errorf("the argument has type %T, but %s takes %v", v, d.fullName(), reflect.TypeFor[A]())
+			if !d.isArgument(v) {
+				return nil, fmt.Errorf("the argument has type %T, but %s takes %v", v, d.fullName(), d.argType)
 			}
-			return args.Append(nil, a)
+			return args.Append(nil, v)
 		}
 	}
 	m := map[string]encoder{d.wireName: by(d.args)}
@@ -238,7 +282,7 @@ func isValidName(name string) bool {
 	})
 }
 
-func newDefinition[A, R any](name string, fn func(context.Context, A) (R, error), options []DefOption) (*definition[A, R], error) {
+func newDefinition(name string, s signature, options []DefOption) (*definition, error) {
 	var o defOptions
 	for _, set := range options {
 		if set != nil {
@@ -248,36 +292,36 @@ func newDefinition[A, R any](name string, fn func(context.Context, A) (R, error)
 	if o.version == "" {
 		o.version = buildID()
 	}
-	d := &definition[A, R]{name: name, wireName: name + "@" + o.version, fn: fn, hasImmutableArg: isImmutable(reflect.TypeFor[A]())}
+	d := &definition{name: name, wireName: name + "@" + o.version, signature: s, hasImmutableArg: isImmutable(s.argType)}
 	switch {
-	case fn == nil:
+	case s.fn == nil:
 		return nil, errors.New("the function is nil")
 	case !isValidName(name):
 		return nil, errors.New("the function's name must consist of letters, digits and . _ / -")
 	case len(d.wireName) > call.MaxName:
 		return nil, fmt.Errorf("the function's name and version are %d bytes long, and the limit is %d", len(d.wireName), call.MaxName)
-	case o.argCodec == nil && call.Contains(reflect.TypeFor[A](), isFuture):
+	case o.argCodec == nil && call.Contains(d.argType, isFuture):
 		return nil, errors.New("the function's argument contains a Future, which cannot be sent to other nodes: take the results instead, and call the function with After and node.All or node.Both")
 	}
 	var err error
-	if d.args, err = codecOf[A](o.argCodec); err != nil {
+	if d.args, err = codecOf(d.argType, o.argCodec); err != nil {
 		return nil, fmt.Errorf("the function's argument type cannot be sent to other nodes: %w", err)
 	}
-	if d.result, err = codecOf[R](o.resultCodec); err != nil {
+	if d.result, err = codecOf(d.resultType, o.resultCodec); err != nil {
 		return nil, fmt.Errorf("the function's result type cannot be sent to other nodes: %w", err)
 	}
-	d.resultFiles = fileFinder(append(slices.Clip(o.types), reflect.TypeFor[R]())...)
-	d.argFiles = fileFinder(append(slices.Clip(o.types), reflect.TypeFor[A]())...)
+	d.resultFiles = fileFinder(append(slices.Clip(o.types), d.resultType)...)
+	d.argFiles = fileFinder(append(slices.Clip(o.types), d.argType)...)
 	d.defaultOptions = slices.Clip(o.callOptions)
 	if _, err := d.options(nil); err != nil {
 		return nil, fmt.Errorf("With: %w", err)
 	}
 	var types []reflect.Type
 	if o.argCodec == nil {
-		types = append(types, reflect.TypeFor[A]())
+		types = append(types, d.argType)
 	}
 	if o.resultCodec == nil {
-		types = append(types, reflect.TypeFor[R]())
+		types = append(types, d.resultType)
 	}
 	d.knownTypes = sync.OnceValue(func() *call.Types {
 		return call.TypesOf(append(slices.Clip(types), o.types...), o.errors, o.pointerErrors...)
@@ -287,21 +331,20 @@ func newDefinition[A, R any](name string, fn func(context.Context, A) (R, error)
 	return d, err
 }
 
-// codecOf returns the program's own codec for T if there is one, and otherwise the plain MessagePack codec. It returns
-// nil if T needs the lossless encoding (call.Exact).
-func codecOf[T any](own any) (call.Codec[T], error) {
+// codecOf returns the program's own codec for t if there is one, and otherwise the plain MessagePack codec. It returns
+// nil if t needs the lossless encoding (call.Exact).
+func codecOf(t reflect.Type, own *customCodec) (call.Codec[any], error) {
 	if own != nil {
-		c, ok := own.(call.Codec[T])
-		if !ok {
-			return nil, fmt.Errorf("the Codecs option has a codec for the wrong type: %T", own)
+		if own.valueType != t {
+			return nil, fmt.Errorf("the Codecs option has a codec for the wrong type: %T", own.typed)
 		}
-		return call.Guarded(c), nil
+		return call.Guarded(own.untyped), nil
 	}
-	err := call.Supported[T]()
+	c, err := call.MsgPackOf(t)
 	switch {
 	case err == nil:
-		return call.MsgPack[T](), nil
-	case call.ExactSupported[T]() != nil:
+		return c, nil
+	case !call.HasExactForm(t):
 		return nil, err
 	}
 	return nil, nil
@@ -309,7 +352,7 @@ func codecOf[T any](own any) (call.Codec[T], error) {
 
 // useExactEncodingIfNeeded switches the function to the lossless encoding (call.Exact) if plain MessagePack would alter its values
 // or cannot encode them.
-func (d *definition[A, R]) useExactEncodingIfNeeded(o *defOptions, types []reflect.Type) error {
+func (d *definition) useExactEncodingIfNeeded(o *defOptions, types []reflect.Type) error {
 	inFirst, marked := d.args != nil && d.result != nil, len(d.wireName)+len(call.ExactMark) <= call.MaxName
 	switch {
 	case !inFirst && !marked:
@@ -319,18 +362,18 @@ func (d *definition[A, R]) useExactEncodingIfNeeded(o *defOptions, types []refle
 		return nil
 	}
 	if inFirst && call.Readable(types...) {
-		d.firstReleaseCodecs = &legacyForm[A, R]{incoming: d.codecs, outgoing: d.codecs}
+		d.firstReleaseCodecs = &legacyForm{incoming: d.codecs, outgoing: d.codecs}
 	}
 	if o.argCodec == nil {
-		d.args = call.Exact[A](d.knownTypes())
+		d.args = call.ExactOf(d.argType, d.knownTypes())
 	}
 	if o.resultCodec == nil {
-		d.result = call.Exact[R](d.knownTypes())
+		d.result = call.ExactOf(d.resultType, d.knownTypes())
 	}
 	if d.firstReleaseCodecs != nil && o.argCodec == nil {
 		d.firstReleaseCodecs.outgoing.args = call.Careful(d.firstReleaseCodecs.incoming.args, d.args)
 	}
-	if result := reflect.TypeFor[R](); d.firstReleaseCodecs != nil && o.resultCodec == nil && !call.Unchanged(result) {
+	if result := d.resultType; d.firstReleaseCodecs != nil && o.resultCodec == nil && !call.Unchanged(result) {
 		d.firstReleaseCodecs.lossyResult = result
 	}
 	d.wireName += call.ExactMark
@@ -338,11 +381,11 @@ func (d *definition[A, R]) useExactEncodingIfNeeded(o *defOptions, types []refle
 }
 
 // handler returns the untyped Function that serves calls from other nodes with these codecs.
-func (d *definition[A, R]) handler(by *codecs[A, R]) Function {
+func (d *definition) handler(by *codecs) Function {
 	return func(ctx context.Context, body []byte) ([]byte, error) { return d.handleCall(ctx, by, body) }
 }
 
-func (d *definition[A, R]) handleCall(ctx context.Context, by *codecs[A, R], body []byte) ([]byte, error) {
+func (d *definition) handleCall(ctx context.Context, by *codecs, body []byte) ([]byte, error) {
 	t := function.TaskOf(ctx)
 	if t == nil {
 		return nil, errors.New("a function created with Define was called directly, but it must be run by a node")
@@ -365,7 +408,7 @@ func (d *definition[A, R]) handleCall(ctx context.Context, by *codecs[A, R], bod
 	}
 	fn := d.fn
 	if len(shared) > 0 && n.config.EncodeAlways {
-		fn = func(ctx context.Context, a A) (R, error) { return d.callWithCodecRoundTrip(ctx, n, a) }
+		fn = func(ctx context.Context, a any) (any, error) { return d.callWithCodecRoundTrip(ctx, n, a) }
 	}
 	if len(shared) > 0 {
 		defer func() {
@@ -395,7 +438,7 @@ func (d *definition[A, R]) handleCall(ctx context.Context, by *codecs[A, R], bod
 // callWithCodecRoundTrip calls the function as if the caller were on another node, for Config.EncodeAlways. An argument that is
 // too large or has meaning only in this process is passed as it is, because such a call always stays on its node. A
 // result that is too large fails the call, as it would on another node.
-func (d *definition[A, R]) callWithCodecRoundTrip(ctx context.Context, n *Node, a A) (v R, err error) {
+func (d *definition) callWithCodecRoundTrip(ctx context.Context, n *Node, a any) (v any, err error) {
 	before, err := d.args.Append(nil, a)
 	if errors.Is(err, call.ErrStays) || errors.Is(err, call.ErrTooLarge) || len(before) > home.MaxArgument {
 		return d.fn(ctx, a)

@@ -35,13 +35,11 @@ var allocs = Define("test/allocs", func(ctx context.Context, n int) (float64, er
 
 // TestNaNIsNoChange: an argument with a NaN differs from itself, and its function has not written to it.
 func TestNaNIsNoChange(t *testing.T) {
-	floats := call.MsgPack[[]float64]()
-	d := &definition[[]float64, int]{codecs: codecs[[]float64, int]{floats, call.MsgPack[int]()}}
-	d.fn = func(_ context.Context, in []float64) (int, error) { return len(in), nil }
+	d := unregistered(t, func(_ context.Context, in []float64) (int, error) { return len(in), nil })
 	if n, err := d.callWithCodecRoundTrip(t.Context(), nil, []float64{1, math.NaN()}); n != 2 || err != nil {
 		t.Errorf("%d, %v", n, err)
 	}
-	d.fn = func(_ context.Context, in []float64) (int, error) { in[0] = 5; return 0, nil }
+	d = unregistered(t, func(_ context.Context, in []float64) (int, error) { in[0] = 5; return 0, nil })
 	if _, err := d.callWithCodecRoundTrip(t.Context(), nil, []float64{1, 2}); err == nil {
 		t.Error("a changed argument is not reported")
 	}
@@ -55,22 +53,35 @@ func TestTooLargeForATravel(t *testing.T) {
 	for range call.MaxDepth + 1 {
 		long = &list{long}
 	}
-	lists := call.MsgPack[*list]()
-	d := &definition[*list, *list]{codecs: codecs[*list, *list]{lists, lists}}
 	var got *list
-	d.fn = func(_ context.Context, in *list) (*list, error) { got = in; return nil, nil }
+	d := unregistered(t, func(_ context.Context, in *list) (*list, error) { got = in; return nil, nil })
 	if _, err := d.callWithCodecRoundTrip(t.Context(), nil, long); err != nil || got != long {
 		t.Errorf("the function got its argument as it is: %v; %v", got == long, err)
 	}
-	d.fn = func(context.Context, *list) (*list, error) { return long, nil }
+	d = unregistered(t, func(context.Context, *list) (*list, error) { return long, nil })
 	if _, err := d.callWithCodecRoundTrip(t.Context(), nil, nil); call.KindOf(err) != call.BadResult || !errors.Is(err, call.ErrTooLarge) {
 		t.Errorf("a result that is too large: %v", err)
 	}
 
-	text := call.MsgPack[string]()
-	s := &definition[string, int]{codecs: codecs[string, int]{text, call.MsgPack[int]()}}
-	s.fn = func(_ context.Context, in string) (int, error) { return len(in), nil }
+	s := unregistered(t, func(_ context.Context, in string) (int, error) { return len(in), nil })
 	if n, err := s.callWithCodecRoundTrip(t.Context(), nil, strings.Repeat("x", home.MaxArgument+1)); n != home.MaxArgument+1 || err != nil {
 		t.Errorf("%d, %v", n, err)
 	}
+}
+
+// unregistered returns a definition of fn with the plain codecs, which no node knows.
+func unregistered[A, R any](t *testing.T, fn func(context.Context, A) (R, error)) *definition {
+	d, err := newDefinition("f", signatureOf(fn), []DefOption{Codecs(call.MsgPack[A](), call.MsgPack[R]())})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return d
+}
+
+// untypedSlice returns the elements of a slice as the arguments of untyped calls.
+func untypedSlice[T any](in []T) (all []any) {
+	for _, v := range in {
+		all = append(all, v)
+	}
+	return all
 }

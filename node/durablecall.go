@@ -27,7 +27,7 @@ import (
 func Durable(name string) CallOption { return func(o *callOptions) { o.durableName = name } }
 
 // durableJob returns the existing job for these durable calls, or submits a new one.
-func (d *definition[A, R]) durableJob(ctx context.Context, n *Node, in []A, o *callOptions) (*home.Job, *codecs[A, R], error) {
+func (d *definition) durableJob(ctx context.Context, n *Node, in []any, o *callOptions) (*home.Job, *codecs, error) {
 	switch {
 	case o.timeout > 0:
 		return nil, nil, errors.New("Timeout cannot be combined with Durable: cancel the context to stop waiting, or cancel the job to stop the calls")
@@ -64,7 +64,7 @@ func (d *definition[A, R]) durableJob(ctx context.Context, n *Node, in []A, o *c
 }
 
 // findDurableJob returns the durable job with the title of s, or nil. It fails if that job has different calls.
-func (d *definition[A, R]) findDurableJob(n *Node, by *codecs[A, R], s *home.Submission) (*home.Job, error) {
+func (d *definition) findDurableJob(n *Node, by *codecs, s *home.Submission) (*home.Job, error) {
 	for _, j := range n.work.table.Jobs() {
 		if j.Title != s.Title || j.Kind != task.KindFunc || !j.Durable() {
 			continue
@@ -78,16 +78,18 @@ func (d *definition[A, R]) findDurableJob(n *Node, by *codecs[A, R], s *home.Sub
 }
 
 // durableCall implements Go with the Durable option.
-func (d *definition[A, R]) durableCall(ctx context.Context, n *Node, a A, o *callOptions) *Future[R] {
-	j, by, err := d.durableJob(ctx, n, []A{a}, o)
+func (d *definition) durableCall(ctx context.Context, n *Node, a any, o *callOptions) *untypedFuture {
+	j, by, err := d.durableJob(ctx, n, []any{a}, o)
 	if err != nil {
-		return failedFuture[R](err)
+		return failedFuture(err)
 	}
-	f := new(Future[R])
+	ctx, cancel := context.WithCancelCause(ctx)
+	f := &untypedFuture{live: &futureExtraState{cancel: cancel}}
 	n.work.goTracked(func() {
+		defer cancel(nil)
 		defer f.settle()
 		if f.err = n.endedToDraining(waitForJob(ctx, j)); f.err == nil {
-			f.value, f.err = d.outcomeOf(n, j, by, 0)
+			f.live.value, f.err = d.outcomeOf(n, j, by, 0)
 		}
 	})
 	return f
@@ -106,7 +108,7 @@ func waitForJob(ctx context.Context, j *home.Job) error {
 }
 
 // outcomeOf returns the result or the error of the job's call with index i.
-func (d *definition[A, R]) outcomeOf(n *Node, j *home.Job, by *codecs[A, R], i int) (v R, err error) {
+func (d *definition) outcomeOf(n *Node, j *home.Job, by *codecs, i int) (v any, err error) {
 	o, err := j.Outcome(i)
 	switch {
 	case err != nil:
@@ -122,19 +124,25 @@ func (d *definition[A, R]) outcomeOf(n *Node, j *home.Job, by *codecs[A, R], i i
 }
 
 // durableMapSlice implements MapSlice with the Durable option.
-func (d *definition[A, R]) durableMapSlice(ctx context.Context, n *Node, in []A, o *callOptions) ([]R, error) {
+func (d *definition) durableMapSlice(ctx context.Context, n *Node, values sliceValues, o *callOptions) error {
+	in := make([]any, values.len())
+	for i := range in {
+		in[i] = values.argument(i)
+	}
 	j, by, err := d.durableJob(ctx, n, in, o)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	out := make([]R, len(in))
+	values.prepare()
 	if err := waitForJob(ctx, j); err != nil {
-		return out, n.endedToDraining(err)
+		return n.endedToDraining(err)
 	}
 	for i := range in {
-		if out[i], err = d.outcomeOf(n, j, by, i); err != nil {
-			return out, &MapError{Index: i, Err: err}
+		v, err := d.outcomeOf(n, j, by, i)
+		if err != nil {
+			return &MapError{Index: i, Err: err}
 		}
+		values.setResult(i, v)
 	}
-	return out, nil
+	return nil
 }

@@ -42,7 +42,7 @@ func TestDurableCallsSurviveTheirNode(t *testing.T) {
 	}
 	n := start()
 	in := []int{2, 4, 6, 7}
-	j, _, err := durableSquare.d.durableJob(t.Context(), n, in, &callOptions{durableName: "squares"})
+	j, _, err := durableSquare.d.durableJob(t.Context(), n, untypedSlice(in), &callOptions{durableName: "squares"})
 	if err != nil {
 		t.Fatal(err)
 	}

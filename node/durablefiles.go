@@ -103,7 +103,7 @@ func (k *fileTable) restoreFile(record []byte) (*fileRef, error) {
 }
 
 // retainArgumentFiles retains the Files in the arguments of durable calls, and makes this node their source.
-func (d *definition[A, R]) retainArgumentFiles(ctx context.Context, n *Node, by *codecs[A, R], s *home.Submission) (err error) {
+func (d *definition) retainArgumentFiles(ctx context.Context, n *Node, by *codecs, s *home.Submission) (err error) {
 	if d.argFiles == nil {
 		return nil
 	}
@@ -127,7 +127,7 @@ func (d *definition[A, R]) retainArgumentFiles(ctx context.Context, n *Node, by 
 }
 
 // rewriteArgFiles applies change to each File in the argument of an encoded call, and returns the new encoding.
-func (d *definition[A, R]) rewriteArgFiles(by *codecs[A, R], body []byte, change func(*fileRef)) ([]byte, error) {
+func (d *definition) rewriteArgFiles(by *codecs, body []byte, change func(*fileRef)) ([]byte, error) {
 	e, args, err := envelope.Open(body)
 	if err != nil {
 		return nil, err
@@ -144,7 +144,7 @@ func (d *definition[A, R]) rewriteArgFiles(by *codecs[A, R], body []byte, change
 
 // callComparer returns a function that compares two encoded calls. It compares Files by name and contents, because their
 // keys differ between processes.
-func (d *definition[A, R]) callComparer(by *codecs[A, R]) func(a, b []byte) bool {
+func (d *definition) callComparer(by *codecs) func(a, b []byte) bool {
 	if d.argFiles == nil {
 		return bytes.Equal
 	}

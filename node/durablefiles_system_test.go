@@ -29,7 +29,7 @@ func TestDurableResultsOfOtherNodes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	waits, _, err := shout.d.durableJob(t.Context(), home, []File{held}, &callOptions{durableName: "waits"})
+	waits, _, err := shout.d.durableJob(t.Context(), home, []any{held}, &callOptions{durableName: "waits"})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -113,7 +113,7 @@ func TestFilesOfDurableCallsSurviveTheirNode(t *testing.T) {
 	}
 	n := startAgain(t, config)
 	in := arguments(n)
-	j, _, err := shout.d.durableJob(t.Context(), n, in, &callOptions{durableName: "shouts"})
+	j, _, err := shout.d.durableJob(t.Context(), n, untypedSlice(in), &callOptions{durableName: "shouts"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -164,7 +164,7 @@ func TestAFileOfADurableCallIsGone(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, _, err := shout.d.durableJob(t.Context(), n, []File{f}, &callOptions{durableName: name}); err != nil {
+		if _, _, err := shout.d.durableJob(t.Context(), n, []any{f}, &callOptions{durableName: name}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -195,7 +195,7 @@ func TestAForgottenJobKeepsNoFile(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		j, _, err := shout.d.durableJob(t.Context(), n, []File{f}, &callOptions{durableName: "short"})
+		j, _, err := shout.d.durableJob(t.Context(), n, []any{f}, &callOptions{durableName: "short"})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -22,7 +22,7 @@ func Permanent(err error) error {
 
 // withEncodedErrors attaches to err the encoding of the registered errors (see Types) that it wraps, which is sent to
 // the caller's node.
-func (d *definition[A, R]) withEncodedErrors(err error) error {
+func (d *definition) withEncodedErrors(err error) error {
 	if known := d.encodeError(err); known != nil {
 		return &call.Wrapping{Err: err, Known: known}
 	}
@@ -30,12 +30,12 @@ func (d *definition[A, R]) withEncodedErrors(err error) error {
 }
 
 // withDecodedErrors makes err wrap the registered errors (see Types) that another node has sent in encoded form.
-func (d *definition[A, R]) withDecodedErrors(err error, known []byte) error {
+func (d *definition) withDecodedErrors(err error, known []byte) error {
 	return home.Wrapping(err, d.decodeError(known))
 }
 
 // asRemoteError returns the function's error as it would arrive from another node.
-func (d *definition[A, R]) asRemoteError(err error) error {
+func (d *definition) asRemoteError(err error) error {
 	if _, passedOn := err.(*home.TaskError); passedOn {
 		return err
 	}

@@ -25,7 +25,7 @@ func (p *forwardedErrors) Unwrap() []error { return p.known }
 const maxForwardedFunctions = 16
 
 // encodeError encodes the registered errors (see Types) that err is or wraps. It returns nil if there are none.
-func (d *definition[A, R]) encodeError(err error) []byte {
+func (d *definition) encodeError(err error) []byte {
 	own := d.knownTypes().Wrapped(err)
 	isOwn := func(e error) bool { return reflect.ValueOf(e).Comparable() && slices.Contains(own, e) }
 	var others []call.PassedOn
@@ -42,7 +42,7 @@ func (d *definition[A, R]) encodeError(err error) []byte {
 }
 
 // decodeError decodes the output of encodeError. It omits the errors of functions that this program does not define.
-func (d *definition[A, R]) decodeError(b []byte) []error {
+func (d *definition) decodeError(b []byte) []error {
 	known := d.knownTypes().DecodeWrapped(b)
 	for _, p := range call.PassedOnIn(b) {
 		if types := definedFuncs.typesOf(p.Function); types != nil {
@@ -53,7 +53,7 @@ func (d *definition[A, R]) decodeError(b []byte) []error {
 }
 
 // knownErrorsIn returns the registered errors (see Types) that err is or wraps, as another node would receive them.
-func (d *definition[A, R]) knownErrorsIn(err error) []error {
+func (d *definition) knownErrorsIn(err error) []error {
 	if len(failedFunctions(err, nil)) == 0 {
 		return d.knownTypes().AsElsewhere(err)
 	}

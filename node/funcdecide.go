@@ -18,7 +18,12 @@ import (
 // size from the encoded argument. Use [Follow] to send a call to the chosen node, and [Node.Report] to record the
 // outcome.
 func (f Func[A, R]) Decide(ctx context.Context, n *Node, a A, o ...CallOption) (Decision, error) {
-	if f.d == nil {
+	return f.d.decide(ctx, n, a, o)
+}
+
+// decide implements Func.Decide. d and n may be nil.
+func (d *definition) decide(ctx context.Context, n *Node, a any, o []CallOption) (Decision, error) {
+	if d == nil {
 		return Decision{}, errNoFunction
 	}
 	if n == nil {
@@ -28,14 +33,14 @@ func (f Func[A, R]) Decide(ctx context.Context, n *Node, a A, o ...CallOption) (
 	}
 	b := encodeBuffers.Get().(*[]byte)
 	defer encodeBuffers.Put(b)
-	encoded, err := f.d.args.Append((*b)[:0], a)
+	encoded, err := d.args.Append((*b)[:0], a)
 	if err != nil {
-		return Decision{}, fmt.Errorf("%s: the argument cannot be encoded: %w", f.d.wireName, err)
+		return Decision{}, fmt.Errorf("%s: the argument cannot be encoded: %w", d.wireName, err)
 	}
 	if cap(encoded) <= maxEncodeBuffer {
 		*b = encoded
 	}
-	return n.Decide(ctx, Spec{Function: f.d.wireName, InBytes: int64(len(encoded)), OutBytes: -1}, slices.Concat(f.d.defaultOptions, o)...)
+	return n.Decide(ctx, Spec{Function: d.wireName, InBytes: int64(len(encoded)), OutBytes: -1}, slices.Concat(d.defaultOptions, o)...)
 }
 
 // encodeBuffers holds buffers for arguments that are encoded only to measure their size.
@@ -60,7 +65,7 @@ func Follow(d Decision) CallOption {
 
 // submitWithDecision submits a call with Follow, and tells the cost model when the call begins and ends. The model can
 // then avoid the call's node as soon as the call is overdue, long before the caller reports it.
-func (d *definition[A, R]) submitWithDecision(ctx context.Context, n *Node, above *attempt, a A, o *callOptions) *Future[R] {
+func (d *definition) submitWithDecision(ctx context.Context, n *Node, above *attempt, a any, o *callOptions) *untypedFuture {
 	decision := o.decision
 	by := decision.decider
 	if by == nil || by.node != n || decision.ask.Function != d.wireName || decision.Target != decision.chosen.Peer {

@@ -12,32 +12,36 @@ import (
 // A Future is the result of a call that may not have finished yet. Its methods may be called concurrently and
 // repeatedly.
 type Future[R any] struct {
+	untyped *untypedFuture
+	value   R // the result if untyped.live is nil; written before the call ends
+}
+
+// An untypedFuture is the part of a Future that does not depend on the type of the result.
+type untypedFuture struct {
 	// state is nil while the call runs and nothing waits for it, and endedState once the call has its result. Otherwise
 	// it holds the waiters to notify.
 	state atomic.Pointer[waiter]
 	// These fields are written before state becomes endedState. Afterwards they are written only under live.mu.
-	value R
-	err   error
-	live  *futureExtraState[R] // nil if value and err suffice, as for a child call that ran directly from a deque
+	err  error
+	live *futureExtraState // nil if Future.value and err suffice, as for a child call that ran directly from a deque
 
 	// These fields are set for a child that was spawned on its parent's stack, which is owner. Once the parent has
 	// joined the child, the child's memory is reused, unless another goroutine has asked to be notified (see settle).
 	// Other goroutines must therefore call Done before they use child.
 	parentStack *exec.Ctx // the parent's stack; constant
 	child       *attempt
-	// joinHandle is the engine's handle for waiting for the child. Only the parent's goroutine uses it.
-	joinHandle *exec.Child[spawnedChild, struct{}]
 }
 
 // A futureExtraState is the additional state of a future, such as that of a call in the job table. A child call that stays in
 // its parent's deque needs none.
-type futureExtraState[R any] struct {
+type futureExtraState struct {
 	mu     sync.Mutex
+	value  any    // the result; nil stands for the zero value
 	raw    []byte // the encoded result from another node, or the encoded errors that its failure wraps; see decode
 	ranOn  string // the peer ID of the node that ran the call
-	decode func(raw []byte, err error) (R, error)
+	decode func(raw []byte, err error) (any, error)
 	cancel func(cause error)
-	source valueSource[R] // provides the result of After, All or Both in place of raw and decode; otherwise nil
+	source valueSource // provides the result of After, All or Both in place of raw and decode; otherwise nil
 
 	// lastFailure returns the error of the last attempt that was followed by a retry, or nil. It may be nil itself, and
 	// must be called without mu.
@@ -61,10 +65,10 @@ var endedState = func() *waiter {
 	return w
 }()
 
-func (f *Future[R]) isDone() bool { return f.state.Load() == endedState }
+func (f *untypedFuture) isDone() bool { return f.state.Load() == endedState }
 
 // settle marks the future as ended and notifies its waiters. It reports whether there were none.
-func (f *Future[R]) settle() (alone bool) {
+func (f *untypedFuture) settle() (alone bool) {
 	failed := f.err != nil // read before Wait may decode the result
 	w := f.state.Swap(endedState)
 	if w == nil {
@@ -80,7 +84,7 @@ func (f *Future[R]) settle() (alone bool) {
 }
 
 // onEnd calls hook when the future has ended, or now if it already has. hook must not block, and must not call Wait.
-func (f *Future[R]) onEnd(hook func(failed bool)) {
+func (f *untypedFuture) onEnd(hook func(failed bool)) {
 	for {
 		older := f.state.Load()
 		if older == endedState {
@@ -100,7 +104,7 @@ func (f *Future[R]) onEnd(hook func(failed bool)) {
 }
 
 // hasFailed reports whether a future that has ended has an error.
-func (f *Future[R]) hasFailed() bool {
+func (f *untypedFuture) hasFailed() bool {
 	if f.live != nil {
 		f.live.mu.Lock()
 		defer f.live.mu.Unlock()
@@ -109,22 +113,25 @@ func (f *Future[R]) hasFailed() bool {
 }
 
 // failedFuture returns the future of a call that could not be started.
-func failedFuture[R any](err error) *Future[R] {
-	f := &Future[R]{err: err}
+func failedFuture(err error) *untypedFuture {
+	f := &untypedFuture{err: err}
 	f.settle()
 	return f
 }
 
 // Ready returns a Future that already has the result v. Use it to start a chain of [Func.After] calls.
 func Ready[R any](v R) *Future[R] {
-	f := &Future[R]{value: v}
-	f.settle()
+	f := &Future[R]{untyped: new(untypedFuture), value: v}
+	f.untyped.settle()
 	return f
 }
 
 // Done returns a channel that is closed when the call has ended. Inside a function, prefer [Future.Wait], which lends
 // the core to other work while it waits.
-func (f *Future[R]) Done() <-chan struct{} {
+func (f *Future[R]) Done() <-chan struct{} { return f.untyped.Done() }
+
+// Done implements Future.Done.
+func (f *untypedFuture) Done() <-chan struct{} {
 	w := f.state.Load()
 	if w == nil {
 		w = &waiter{ended: make(chan struct{})}
@@ -143,23 +150,36 @@ func (f *Future[R]) Done() <-chan struct{} {
 // Inside a function, on that function's goroutine, Wait runs a child itself if no other core has taken it. Otherwise it
 // lends the core to other work while it waits.
 func (f *Future[R]) Wait(ctx context.Context) (v R, err error) {
-	if !f.isDone() {
-		if err := f.await(ctx); err != nil {
-			return v, f.withLastFailure(err)
+	u := f.untyped
+	if !u.isDone() {
+		if err := u.await(ctx); err != nil {
+			return v, u.withLastFailure(err)
 		}
 	}
-	if f.live == nil {
-		return f.value, f.err
+	if u.live == nil {
+		return f.value, u.err
+	}
+	result, err := u.Wait(ctx)
+	v, _ = result.(R)
+	return v, err
+}
+
+// Wait is like Future.Wait, but returns nil in place of a result that is in Future.value.
+func (f *untypedFuture) Wait(ctx context.Context) (v any, err error) {
+	if !f.isDone() {
+		if err := f.await(ctx); err != nil {
+			return nil, f.withLastFailure(err)
+		}
 	}
 	v, err = f.result(ctx)
 	return v, f.withLastFailure(err)
 }
 
 // result is like Wait for a future that has ended, but does not search for the failure behind a timeout.
-func (f *Future[R]) result(ctx context.Context) (R, error) {
+func (f *untypedFuture) result(ctx context.Context) (any, error) {
 	switch {
 	case f.live == nil:
-		return f.value, f.err
+		return nil, f.err
 	case f.live.source != nil:
 		return valueOf(ctx, f.live.source)
 	}
@@ -167,18 +187,18 @@ func (f *Future[R]) result(ctx context.Context) (R, error) {
 }
 
 // decodeResult returns the result of a call that was queued in the job table and has ended.
-func (f *Future[R]) decodeResult() (R, error) {
+func (f *untypedFuture) decodeResult() (any, error) {
 	f.live.mu.Lock()
 	defer f.live.mu.Unlock()
 	if f.live.raw != nil {
-		f.value, f.err = f.live.decode(f.live.raw, f.err)
+		f.live.value, f.err = f.live.decode(f.live.raw, f.err)
 	}
 	f.live.raw = nil
-	return f.value, f.err
+	return f.live.value, f.err
 }
 
 // withLastFailure adds the error of the call's last attempt to err, if err reports a deadline.
-func (f *Future[R]) withLastFailure(err error) error {
+func (f *untypedFuture) withLastFailure(err error) error {
 	if !isBareTimeout(err) {
 		return err
 	}
@@ -187,7 +207,7 @@ func (f *Future[R]) withLastFailure(err error) error {
 
 // lastFailure returns the error of the last attempt that was followed by a retry, or nil. It also searches the
 // calls that this future waits for.
-func (f *Future[R]) lastFailure(seen visitedFutures) error {
+func (f *untypedFuture) lastFailure(seen visitedFutures) error {
 	if f.parentStack != nil || f.live == nil { // a child without options is never retried
 		return nil
 	}
@@ -207,14 +227,14 @@ func (f *Future[R]) lastFailure(seen visitedFutures) error {
 // isFuture marks the type for Define, which refuses it in arguments.
 func (*Future[R]) isFuture() {}
 
-func (f *Future[R]) await(ctx context.Context) error {
+func (f *untypedFuture) await(ctx context.Context) error {
 	if c := f.parentStack; c != nil && c.Current() {
-		if f.joinHandle != nil && f.isCancelledWith(ctx) {
+		if f.child.joinHandle != nil && f.isCancelledWith(ctx) {
 			f.joinChild(c)
 			return nil
 		}
 		err := f.waitLendingCore(ctx, c)
-		if err == nil && f.joinHandle != nil {
+		if err == nil && f.child.joinHandle != nil {
 			f.joinChild(c) // the child has ended, so this only recycles it
 		}
 		return err
@@ -226,15 +246,15 @@ func (f *Future[R]) await(ctx context.Context) error {
 }
 
 // joinChild runs the child or waits for it, and then recycles it.
-func (f *Future[R]) joinChild(c *exec.Ctx) {
-	t := f.joinHandle
-	f.joinHandle = nil
+func (f *untypedFuture) joinChild(c *exec.Ctx) {
+	t := f.child.joinHandle
+	f.child.joinHandle = nil
 	t.Join(c)
 	f.child.recycle()
 }
 
 // isCancelledWith reports whether the child is cancelled when ctx is, so that waiting for the child alone is enough.
-func (f *Future[R]) isCancelledWith(ctx context.Context) bool {
+func (f *untypedFuture) isCancelledWith(ctx context.Context) bool {
 	if a, ok := ctx.(*attempt); ok {
 		return a == f.child.caller
 	}
@@ -245,7 +265,7 @@ func (f *Future[R]) isCancelledWith(ctx context.Context) bool {
 }
 
 // waitLendingCore waits for the call and lends the core to other work in the meantime.
-func (f *Future[R]) waitLendingCore(ctx context.Context, c *exec.Ctx) (err error) {
+func (f *untypedFuture) waitLendingCore(ctx context.Context, c *exec.Ctx) (err error) {
 	wait := func() { err = f.waitDone(ctx) }
 	if a := attemptOf(ctx); a != nil && f.child == nil {
 		a.node.work.slack.Wait(c, wait)
@@ -255,7 +275,7 @@ func (f *Future[R]) waitLendingCore(ctx context.Context, c *exec.Ctx) (err error
 	return err
 }
 
-func (f *Future[R]) waitDone(ctx context.Context) error {
+func (f *untypedFuture) waitDone(ctx context.Context) error {
 	select {
 	case <-f.Done():
 		return nil
@@ -272,7 +292,10 @@ func (f *Future[R]) waitDone(ctx context.Context) error {
 // Cancel cancels the call and its children, wherever they run, and does not wait for them. It does nothing if the call
 // already has a result. Otherwise the call fails: when the function returns if it is running on this node, and else
 // immediately. The function's context is cancelled with the given cause, or with context.Canceled if cause is nil.
-func (f *Future[R]) Cancel(cause error) {
+func (f *Future[R]) Cancel(cause error) { f.untyped.Cancel(cause) }
+
+// Cancel implements Future.Cancel.
+func (f *untypedFuture) Cancel(cause error) {
 	switch {
 	case f.isDone():
 	case f.parentStack == nil:
@@ -284,7 +307,7 @@ func (f *Future[R]) Cancel(cause error) {
 
 // executingNode returns the peer ID of the node that ran the call. It returns "" if the call did not run, or was a child that
 // stayed with its parent.
-func (f *Future[R]) executingNode() string {
+func (f *untypedFuture) executingNode() string {
 	if f.live == nil {
 		return ""
 	}

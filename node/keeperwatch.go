@@ -29,7 +29,7 @@ func (o *callOptions) reportTo(w *retained.Watch) {
 
 // cancelIfKeeperSilent runs the watch of a call, and reports whether it has cancelled the call. In that case the inputs of the silent
 // keepers are on this node, and their peer IDs have been added to slow.
-func (s *afterCall[A, R]) cancelIfKeeperSilent(ctx context.Context, w *retained.Watch, call *Future[R], input valueSource[A], holes []retained.Hole, slow map[string]bool) bool {
+func (s *afterCall) cancelIfKeeperSilent(ctx context.Context, w *retained.Watch, call *untypedFuture, input valueSource, holes []retained.Hole, slow map[string]bool) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	call.onEnd(func(bool) { cancel() })

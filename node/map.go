@@ -26,96 +26,117 @@ type Outcome[R any] struct {
 // cancelled if the caller stops iterating.
 func (f Func[A, R]) Map(ctx context.Context, n *Node, in iter.Seq[A], o ...CallOption) iter.Seq[Outcome[R]] {
 	return func(yield func(Outcome[R]) bool) {
-		if f.d == nil {
-			yield(Outcome[R]{Err: errNoFunction})
-			return
-		}
-		opt, err := f.d.options(o)
-		if err == nil && opt.durableName != "" {
-			err = errors.New("the Durable option works only with Call, Go and MapSlice, because the input of Map may be endless")
-		}
-		if err != nil {
-			yield(Outcome[R]{Err: err})
-			return
-		}
-		if o = append(slices.Clip(o), withoutInFlightLimit); opt.isPlain() && opt.timeout == 0 && len(f.d.defaultOptions) == 0 {
-			o = nil // the remaining options concern only Map itself
-		}
-		most := cmp.Or(opt.inFlightLimit, defaultInFlight)
-		ctx, cancel := context.WithCancel(ctx)
-		defer cancel()
 		more, stop := iter.Pull(in)
 		defer stop()
-		var w mapWindow[R] = &orderedWindow[R]{}
-		if opt.asTheyEnd {
-			w = &unorderedWindow[R]{ended: make(chan int, most), pending: make(map[int]*Future[R])}
+		startNext := func(ctx context.Context, o []CallOption) (mapCall, bool) {
+			a, ok := more()
+			if !ok {
+				return mapCall{}, false
+			}
+			future := f.Go(ctx, n, a, o...)
+			return mapCall{future: future.untyped, typed: future}, true
 		}
-		for i, over := 0, false; ; {
-			for !over && ctx.Err() == nil && w.len() < most {
-				a, ok := more()
-				if over = !ok; ok {
-					w.add(i, f.Go(ctx, n, a, o...))
-					i++
-				}
+		err := f.d.mapCalls(ctx, o, startNext, func(ctx context.Context, c mapCall) bool {
+			v, err := c.typed.(*Future[R]).Wait(ctx)
+			return yield(Outcome[R]{Index: c.index, Value: v, Err: err, Node: c.future.executingNode()})
+		})
+		if err != nil {
+			yield(Outcome[R]{Err: err})
+		}
+	}
+}
+
+// A mapCall is one call of a Map.
+type mapCall struct {
+	index  int
+	future *untypedFuture
+	typed  any // the *Future of which future is a part
+}
+
+// mapCalls implements Map. startNext starts the call for the next input, if there is one, and deliver waits for a call and
+// yields its outcome. mapCalls returns an error only if it cannot start any call. d may be nil.
+func (d *definition) mapCalls(ctx context.Context, o []CallOption, startNext func(context.Context, []CallOption) (mapCall, bool), deliver func(context.Context, mapCall) bool) error {
+	if d == nil {
+		return errNoFunction
+	}
+	opt, err := d.options(o)
+	if err != nil {
+		return err
+	}
+	if opt.durableName != "" {
+		return errors.New("the Durable option works only with Call, Go and MapSlice, because the input of Map may be endless")
+	}
+	o = append(slices.Clip(o), withoutInFlightLimit)
+	if opt.isPlain() && opt.timeout == 0 && len(d.defaultOptions) == 0 {
+		o = nil // the remaining options concern only Map itself
+	}
+	most := cmp.Or(opt.inFlightLimit, defaultInFlight)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	waitCtx := context.WithoutCancel(ctx) // a call ends soon after ctx is done
+	var w mapWindow = &orderedWindow{}
+	if opt.asTheyEnd {
+		w = &unorderedWindow{ended: make(chan int, most), pending: make(map[int]mapCall)}
+	}
+	for started, hasInput := 0, true; ; {
+		for hasInput && ctx.Err() == nil && w.len() < most {
+			var c mapCall
+			c, hasInput = startNext(ctx, o)
+			if hasInput {
+				c.index = started
+				w.add(c)
+				started++
 			}
-			if w.len() == 0 || !yield(w.next(ctx)) {
-				return
-			}
+		}
+		if w.len() == 0 || !deliver(waitCtx, w.next(ctx)) {
+			return nil
 		}
 	}
 }
 
 // A mapWindow holds the calls of a Map that are in flight or waiting to be yielded.
-type mapWindow[R any] interface {
+type mapWindow interface {
 	len() int
-	add(i int, f *Future[R])
-	next(ctx context.Context) Outcome[R]
+	add(c mapCall)
+	next(ctx context.Context) mapCall
 }
 
-func outcomeOf[R any](ctx context.Context, i int, f *Future[R]) Outcome[R] {
-	v, err := f.Wait(context.WithoutCancel(ctx)) // the call ends soon after ctx is done
-	return Outcome[R]{Index: i, Value: v, Err: err, Node: f.executingNode()}
-}
+// An orderedWindow yields calls in the order of the inputs.
+type orderedWindow struct{ pending []mapCall }
 
-// An orderedWindow yields outcomes in the order of the inputs.
-type orderedWindow[R any] struct {
-	first   int
-	pending []*Future[R]
-}
+func (w *orderedWindow) len() int { return len(w.pending) }
 
-func (w *orderedWindow[R]) len() int { return len(w.pending) }
+func (w *orderedWindow) add(c mapCall) { w.pending = append(w.pending, c) }
 
-func (w *orderedWindow[R]) add(_ int, f *Future[R]) { w.pending = append(w.pending, f) }
-
-func (w *orderedWindow[R]) next(ctx context.Context) Outcome[R] {
-	f := w.pending[0]
-	w.pending[0] = nil
+func (w *orderedWindow) next(context.Context) mapCall {
+	c := w.pending[0]
+	w.pending[0] = mapCall{}
 	w.pending = w.pending[1:]
-	w.first++
-	return outcomeOf(ctx, w.first-1, f)
+	return c
 }
 
-// An unorderedWindow yields outcomes in the order in which the calls end.
-type unorderedWindow[R any] struct {
-	ended   chan int // receives the index of each call that ends; buffered for all calls in open
-	pending map[int]*Future[R]
+// An unorderedWindow yields calls in the order in which they end.
+type unorderedWindow struct {
+	ended   chan int // receives the index of each call that ends; buffered for all calls in pending
+	pending map[int]mapCall
 }
 
-func (w *unorderedWindow[R]) len() int { return len(w.pending) }
+func (w *unorderedWindow) len() int { return len(w.pending) }
 
-func (w *unorderedWindow[R]) add(i int, f *Future[R]) {
-	w.pending[i] = f
-	f.onEnd(func(bool) { w.ended <- i })
+func (w *unorderedWindow) add(c mapCall) {
+	i := c.index
+	w.pending[i] = c
+	c.future.onEnd(func(bool) { w.ended <- i })
 }
 
-func (w *unorderedWindow[R]) next(ctx context.Context) Outcome[R] {
+func (w *unorderedWindow) next(ctx context.Context) mapCall {
 	var i int
 	select {
 	case i = <-w.ended:
 	default:
 		Blocking(ctx, func() { i = <-w.ended })
 	}
-	f := w.pending[i]
+	c := w.pending[i]
 	delete(w.pending, i)
-	return outcomeOf(ctx, i, f)
+	return c
 }

@@ -38,7 +38,7 @@ func (n *Node) traceparent(ctx context.Context) string {
 }
 
 // callObserved calls fn, and notifies the node's Observer before and afterwards if there is one.
-func callObserved[A, R any](at *attempt, function, traceparent string, a A, fn func(context.Context, A) (R, error)) (v R, err error) {
+func callObserved(at *attempt, function, traceparent string, a any, fn func(context.Context, any) (any, error)) (v any, err error) {
 	o := at.node.config.Observer
 	if o == nil {
 		return fn(at, a)

@@ -71,43 +71,43 @@ func (o *callOptions) checkOffload() error {
 
 // An offloadedCall is a call with Offload. It consists of one or more runs, which are ordinary calls that are each
 // directed to one node. A cost.Race decides where and when they start.
-type offloadedCall[A, R any] struct {
-	Future[R]
-	def     *definition[A, R]
+type offloadedCall struct {
+	untypedFuture
+	def     *definition
 	home    *Node
 	caller  *attempt
-	arg     A
+	arg     any
 	options callOptions // the options for the call on each node
 
 	callLimits
 	decision        Decision
-	race            *cost.Race              // chooses the nodes; guarded by decider.mu; nil if no node was chosen
-	ended           chan *offloadAttempt[R] // receives each of the calls on single nodes when it ends; buffered for all of them
-	attemptsStarted int                     // the number of calls on single nodes that have started
+	race            *cost.Race           // chooses the nodes; guarded by decider.mu; nil if no node was chosen
+	ended           chan *offloadAttempt // receives each of the calls on single nodes when it ends; buffered for all of them
+	attemptsStarted int                  // the number of calls on single nodes that have started
 }
 
 // An offloadAttempt is the part of a call with Offload that is directed to one node.
-type offloadAttempt[R any] struct {
-	future *Future[R]
+type offloadAttempt struct {
+	future *untypedFuture
 	flight *cost.Flight // the cost model's record of this call; nil if no node was chosen
 	reason string
 }
 
 // offload begins a call with Offload. It sends the call to the first node on the caller's goroutine, which may have to
 // wait if too many calls are in flight.
-func (d *definition[A, R]) offload(ctx context.Context, n *Node, above *attempt, a A, o *callOptions) *Future[R] {
-	c := &offloadedCall[A, R]{def: d, home: n, caller: above, arg: a, options: *o, ended: make(chan *offloadAttempt[R], cost.MaxFlights)}
+func (d *definition) offload(ctx context.Context, n *Node, above *attempt, a any, o *callOptions) *untypedFuture {
+	c := &offloadedCall{def: d, home: n, caller: above, arg: a, options: *o, ended: make(chan *offloadAttempt, cost.MaxFlights)}
 	var err error
 	if c.callLimits, err = limitCall(ctx, n, above, d.wireName, &c.options); err != nil {
-		return failedFuture[R](err)
+		return failedFuture(err)
 	}
-	c.live, c.options.targetNode = &futureExtraState[R]{cancel: c.cancel}, ""
-	var first *offloadAttempt[R]
+	c.live, c.options.targetNode = &futureExtraState{cancel: c.cancel}, ""
+	var first *offloadAttempt
 	switch reason := c.decide(); {
 	case c.decision.TooLate:
 		err := n.startError(c.ctx, ErrTooLate)
 		c.release()
-		return failedFuture[R](err)
+		return failedFuture(err)
 	case c.race == nil:
 		first = c.start(nil, reason)
 	default:
@@ -122,12 +122,12 @@ func (d *definition[A, R]) offload(ctx context.Context, n *Node, above *attempt,
 		return first.future
 	}
 	n.work.goTracked(func() { c.finish(c.await()) })
-	return &c.Future
+	return &c.untypedFuture
 }
 
 // decide encodes the argument, chooses a node, and returns the reason. If it cannot, it leaves race nil. The call is then
 // submitted without a target, which keeps it on this node or yields the usual error.
-func (c *offloadedCall[A, R]) decide() (reason string) {
+func (c *offloadedCall) decide() (reason string) {
 	encoded := c.options.encodedArg
 	var err error
 	if encoded == nil && !c.options.isArgRetained() {
@@ -166,8 +166,8 @@ func (c *offloadedCall[A, R]) decide() (reason string) {
 
 // start sends the call to the node of flight, or submits it without a target if flight is nil. The returned run is sent
 // to c.ended when it ends, even if it could not begin.
-func (c *offloadedCall[A, R]) start(flight *cost.Flight, reason string) *offloadAttempt[R] {
-	r, o, d := &offloadAttempt[R]{flight: flight, reason: reason}, c.options, c.home.work.decider
+func (c *offloadedCall) start(flight *cost.Flight, reason string) *offloadAttempt {
+	r, o, d := &offloadAttempt{flight: flight, reason: reason}, c.options, c.home.work.decider
 	o.beforeSettle = func(node string, err error) {
 		if flight != nil {
 			d.withFreshModel(func(now time.Duration) { d.model.End(now, flight, classifyEnding(flight, node, err)) })
@@ -216,7 +216,7 @@ func withGraceAfterResult(call context.Context, grace time.Duration) context.Con
 }
 
 // submitError returns the error that kept the call from being submitted, or nil.
-func (r *offloadAttempt[R]) submitError() error {
+func (r *offloadAttempt) submitError() error {
 	if r.future.live == nil {
 		return r.future.err
 	}
@@ -230,7 +230,7 @@ func isNodeFault(err error) bool {
 
 // await starts duplicates on other nodes while the call is overdue, and returns the run that provides the call's
 // outcome.
-func (c *offloadedCall[A, R]) await() *offloadAttempt[R] {
+func (c *offloadedCall) await() *offloadAttempt {
 	if c.race == nil {
 		return <-c.ended
 	}
@@ -264,7 +264,7 @@ func (c *offloadedCall[A, R]) await() *offloadAttempt[R] {
 
 // awaitNextAttempt waits until the call ends on one of its nodes, and returns that run. It returns nil when it is time to start
 // another duplicate.
-func (c *offloadedCall[A, R]) awaitNextAttempt() *offloadAttempt[R] {
+func (c *offloadedCall) awaitNextAttempt() *offloadAttempt {
 	wait, more := c.race.Wait(proc.Clock()) // reads nothing that other goroutines change
 	if !more || c.ctx.Err() != nil {
 		return <-c.ended
@@ -280,7 +280,7 @@ func (c *offloadedCall[A, R]) awaitNextAttempt() *offloadAttempt[R] {
 }
 
 // startDuplicate starts a duplicate of the call if the cost model allows it, and returns the number started: 0 or 1.
-func (c *offloadedCall[A, R]) startDuplicate(reason string) int {
+func (c *offloadedCall) startDuplicate(reason string) int {
 	d := c.home.work.decider
 	if c.ctx.Err() != nil {
 		return 0
@@ -300,8 +300,8 @@ func (c *offloadedCall[A, R]) startDuplicate(reason string) int {
 }
 
 // finish cancels the call on all other nodes, and ends it with the outcome of r.
-func (c *offloadedCall[A, R]) finish(r *offloadAttempt[R]) {
-	c.value, c.err = r.future.Wait(context.Background())
+func (c *offloadedCall) finish(r *offloadAttempt) {
+	c.live.value, c.err = r.future.Wait(context.Background())
 	c.release()
 	node, d := r.future.executingNode(), c.home.work.decider
 	switch fl := r.flight; {

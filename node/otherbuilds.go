@@ -83,7 +83,7 @@ func (r *buildReporter) reportMember(ctx context.Context, m *gossip.Member) bool
 type renamedFieldKey struct{ function, field string }
 
 // decodeFromPeer decodes an argument or a result, and logs once if one of its fields seems to have been renamed.
-func decodeFromPeer[T any](n *Node, function string, codec call.Codec[T], b []byte) (T, error) {
+func decodeFromPeer(n *Node, function string, codec call.Codec[any], b []byte) (any, error) {
 	v, renamed, err := call.DecodeAndCompare(codec, b)
 	if renamed == nil {
 		return v, err

@@ -2,6 +2,7 @@ package node
 
 import (
 	"log/slog"
+	"reflect"
 	"strings"
 	"testing"
 
@@ -22,8 +23,9 @@ func TestARenamedFieldIsLoggedOnce(t *testing.T) {
 		{map[string]int{"Width": 1, "Height": 2}, 1},
 	} {
 		b, _ := call.MsgPack[map[string]int]().Append(nil, step.sent)
-		got, err := decodeFromPeer(n, "resize@v1", call.MsgPack[size](), b)
-		if err != nil || got.Height != 2 || strings.Count(log.String(), "\n") != step.lines {
+		codec, _ := call.MsgPackOf(reflect.TypeFor[size]())
+		got, err := decodeFromPeer(n, "resize@v1", codec, b)
+		if err != nil || got.(size).Height != 2 || strings.Count(log.String(), "\n") != step.lines {
 			t.Errorf("%v arrives as %+v, %v, and the log is %q", step.sent, got, err, &log)
 		}
 	}

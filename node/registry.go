@@ -22,7 +22,7 @@ type definitionRegistry struct {
 var definedFuncs definitionRegistry
 
 // addDefined registers a function under each name that other nodes may use for it: one for each encoding of its values.
-func addDefined[A, R any](f *definition[A, R]) error {
+func addDefined(f *definition) error {
 	d := &definedFuncs
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -34,7 +34,7 @@ func addDefined[A, R any](f *definition[A, R]) error {
 		d.argEncoders, d.resultDecoders = make(map[string]encoder), make(map[string]func([]byte) (any, error))
 	}
 	d.types[f.fullName()] = f.knownTypes
-	d.resultDecoders[f.wireName] = func(b []byte) (any, error) { return f.result.Decode(b) }
+	d.resultDecoders[f.wireName] = f.result.Decode
 	maps.Copy(d.handlers, f.handlers())
 	maps.Copy(d.argEncoders, f.encoders())
 	return nil

@@ -60,10 +60,7 @@ func fileFinder(types ...reflect.Type) *call.Finder {
 }
 
 // refsIn returns the references of all Files in v.
-func refsIn[T any](find *call.Finder, v T) (refs []*fileRef) {
-	if find == nil {
-		return nil // avoids converting v to an interface
-	}
+func refsIn(find *call.Finder, v any) (refs []*fileRef) {
 	find.Each(v, func(f reflect.Value) {
 		if r := (*fileRef)(f.Field(0).UnsafePointer()); r != nil {
 			refs = append(refs, r)

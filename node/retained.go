@@ -76,7 +76,7 @@ var digestBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // encodeAnswer returns the response to a call from the given home node: the encoded result, or only its key and digest
 // (a retained.Receipt) if this node retains the result.
-func (d *definition[A, R]) encodeAnswer(n *Node, e *envelope.Envelope, home string, by *codecs[A, R], v R) ([]byte, error) {
+func (d *definition) encodeAnswer(n *Node, e *envelope.Envelope, home string, by *codecs, v any) ([]byte, error) {
 	if e.ResultKey == (retainedKey{}) || d.resultFiles != nil || by != &d.codecs || home == string(n.peerID()) {
 		b, err := by.result.Append(nil, v)
 		if err != nil {
@@ -115,7 +115,7 @@ func (d *definition[A, R]) encodeAnswer(n *Node, e *envelope.Envelope, home stri
 
 // loadArgument returns the argument of a call from another node. shared lists the retained results on this node with
 // which the argument shares memory.
-func (d *definition[A, R]) loadArgument(ctx context.Context, n *Node, by *codecs[A, R], e *envelope.Envelope, args []byte) (a A, shared []retainedKey, err error) {
+func (d *definition) loadArgument(ctx context.Context, n *Node, by *codecs, e *envelope.Envelope, args []byte) (a any, shared []retainedKey, err error) {
 	x := retainedExchange(n)
 	switch e.ArgRef.Node {
 	case "":
@@ -124,8 +124,8 @@ func (d *definition[A, R]) loadArgument(ctx context.Context, n *Node, by *codecs
 		if r == nil {
 			return a, nil, errRetainedInputGone
 		}
-		if a, ok := r.Value.(A); ok {
-			return a, []retainedKey{e.ArgRef.Key}, nil
+		if d.isArgument(r.Value) {
+			return r.Value, []retainedKey{e.ArgRef.Key}, nil
 		}
 		args, err = r.Encode()
 	default:
@@ -135,7 +135,12 @@ func (d *definition[A, R]) loadArgument(ctx context.Context, n *Node, by *codecs
 		a, err = decodeFromPeer(n, d.fullName(), by.args, args)
 	}
 	if err == nil && e.Holes != "" {
-		shared, err = fillHoles(ctx, n, reflect.ValueOf(&a).Elem(), e.Holes)
+		whole := reflect.New(d.argType).Elem()
+		if a != nil {
+			whole.Set(reflect.ValueOf(a))
+		}
+		shared, err = fillHoles(ctx, n, whole, e.Holes)
+		a = whole.Interface()
 	}
 	if err != nil && err != error(errRetainedInputGone) {
 		err = call.Errorf(call.BadArgument, "%w", err)

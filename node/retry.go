@@ -13,23 +13,23 @@ import (
 
 // A retriedCall is a call with Retries and either Offload or Follow. The scheduler would retry such a call on the node to
 // which it is directed, so each attempt is a separate call without retries, which avoids the nodes that have failed.
-type retriedCall[A, R any] struct {
-	Future[R]
+type retriedCall struct {
+	untypedFuture
 	limits      callLimits
 	options     callOptions // the options for the next attempt
-	start       func(*callOptions) *Future[R]
+	start       func(*callOptions) *untypedFuture
 	failedNodes []string
 }
 
 // retryDirected begins a retriedCall. It starts the first attempt on the caller's goroutine.
-func (d *definition[A, R]) retryDirected(ctx context.Context, n *Node, above *attempt, a A, o *callOptions) *Future[R] {
+func (d *definition) retryDirected(ctx context.Context, n *Node, above *attempt, a any, o *callOptions) *untypedFuture {
 	_, err := fit.Terms(&o.Common) // checks the number of retries
-	c := &retriedCall[A, R]{options: *o}
+	c := &retriedCall{options: *o}
 	if err == nil {
 		c.limits, err = limitCall(ctx, n, above, d.wireName, &c.options)
 	}
 	if err != nil {
-		return failedFuture[R](err)
+		return failedFuture(err)
 	}
 	if encoded, err := d.args.Append([]byte{}, a); err == nil && !o.isArgRetained() {
 		c.options.encodedArg = encoded // an attempt might modify the argument
@@ -37,13 +37,13 @@ func (d *definition[A, R]) retryDirected(ctx context.Context, n *Node, above *at
 	var placement Placement
 	retries, report := o.Retries, o.onPlacement
 	c.options.Retries, c.options.onPlacement = 0, func(p Placement) { placement = p }
-	c.start = func(o *callOptions) *Future[R] { return d.start(c.limits.ctx, n, above, a, o) }
+	c.start = func(o *callOptions) *untypedFuture { return d.start(c.limits.ctx, n, above, a, o) }
 	first := c.startAttempt()
 	if first.live == nil {
 		c.limits.release()
 		return first
 	}
-	c.live = &futureExtraState[R]{cancel: c.limits.cancel}
+	c.live = &futureExtraState{cancel: c.limits.cancel}
 	c.options.targetNode, c.options.decision, c.options.failIfFull = "", nil, false
 	n.work.goTracked(func() {
 		defer context.AfterFunc(n.work.table.Life(), func() { c.limits.cancel(ErrDraining) })()
@@ -54,11 +54,11 @@ func (d *definition[A, R]) retryDirected(ctx context.Context, n *Node, above *at
 		c.start = nil // frees the argument
 		c.settle()
 	})
-	return &c.Future
+	return &c.untypedFuture
 }
 
 // startAttempt starts an attempt on a node that has not failed yet, or on any node if there is none.
-func (c *retriedCall[A, R]) startAttempt() *Future[R] {
+func (c *retriedCall) startAttempt() *untypedFuture {
 	o := c.options
 	o.Where.Avoid, o.failedNodes = slices.Concat(o.Where.Avoid, c.failedNodes), c.failedNodes
 	f := c.start(&o)
@@ -70,10 +70,10 @@ func (c *retriedCall[A, R]) startAttempt() *Future[R] {
 }
 
 // retry waits for the attempt f and makes further attempts, until it has stored the call's outcome.
-func (c *retriedCall[A, R]) retry(f *Future[R], retries int) {
+func (c *retriedCall) retry(f *untypedFuture, retries int) {
 	ctx, pause := c.limits.ctx, c.options.firstBackoff
 	for tries := 1; ; tries++ {
-		c.value, c.err = f.Wait(context.Background())
+		c.live.value, c.err = f.Wait(context.Background())
 		c.live.ranOn = f.executingNode()
 		failure, ok := c.err.(*TaskError)
 		ran := ok && failure.Node != ""

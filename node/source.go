@@ -7,10 +7,10 @@ import (
 )
 
 // A valueSource yields the value of a future that has ended. Parts of the value may be on other nodes.
-type valueSource[R any] interface {
+type valueSource interface {
 	// locate returns the value, with zero values in place of the parts that are on other nodes. It adds those parts to
 	// l. path has the indices that lead from the outermost value to this value. locate does not wait for other nodes.
-	locate(l *remoteParts, path []int) (R, error)
+	locate(l *remoteParts, path []int) (any, error)
 	// atStake returns the work that would be repeated if the parts on other nodes were lost.
 	atStake() retained.WorkAtRisk
 }
@@ -27,24 +27,31 @@ type remoteParts struct {
 }
 
 // source returns the source of the value of a future that has ended.
-func (f *Future[R]) source() valueSource[R] {
-	if f.live != nil && f.live.source != nil {
-		return f.live.source
+func (f *Future[R]) source() valueSource {
+	if live := f.untyped.live; live != nil && live.source != nil {
+		return live.source
 	}
-	return localSource[R]{f}
+	return localSource{f.untyped, f.value}
 }
 
 // A localSource is a future that holds its own value.
-type localSource[R any] struct{ future *Future[R] }
+type localSource struct {
+	future *untypedFuture
+	value  any // a copy of Future.value
+}
 
-func (s localSource[R]) locate(*remoteParts, []int) (R, error) {
+func (s localSource) locate(*remoteParts, []int) (any, error) {
+	if s.future.live == nil {
+		return s.value, s.future.err
+	}
 	return s.future.result(context.Background())
 }
-func (s localSource[R]) atStake() retained.WorkAtRisk { return retained.WorkAtRisk{} }
+
+func (s localSource) atStake() retained.WorkAtRisk { return retained.WorkAtRisk{} }
 
 // resolveWithHoles returns a source's value without the parts that may stay on other nodes, and lists those parts as holes.
 // The options in how say which parts those are. resolveWithHoles first brings all other parts to this node.
-func resolveWithHoles[R any](ctx context.Context, s valueSource[R], how remoteParts) (R, []retained.Hole, error) {
+func resolveWithHoles(ctx context.Context, s valueSource, how remoteParts) (any, []retained.Hole, error) {
 	for {
 		l := how
 		v, err := s.locate(&l, nil)
@@ -57,13 +64,13 @@ func resolveWithHoles[R any](ctx context.Context, s valueSource[R], how remotePa
 			})
 		}
 		if err != nil {
-			return *new(R), nil, err
+			return nil, nil, err
 		}
 	}
 }
 
 // valueOf returns the complete value of a source.
-func valueOf[R any](ctx context.Context, s valueSource[R]) (R, error) {
+func valueOf(ctx context.Context, s valueSource) (any, error) {
 	v, _, err := resolveWithHoles(ctx, s, remoteParts{mayStayRemote: func(retainedRef) bool { return false }})
 	return v, err
 }

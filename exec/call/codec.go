@@ -2,6 +2,7 @@ package call
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"reflect"
 	"slices"
@@ -39,7 +40,7 @@ func MsgPack[T any]() Codec[T] {
 	if err := Supported[T](); err != nil {
 		panic(err)
 	}
-	if c, ok := newFastCodec[T](); ok {
+	if c, ok := fastCodecOf(reflect.TypeFor[T]()).(Codec[T]); ok {
 		return c
 	}
 	return newCodec[T](msgpackForm, nil)
@@ -67,23 +68,29 @@ func (f *encodingForm) checkSupported(t reflect.Type) error {
 func Exact[T any](types *Types) Codec[T] { return newCodec[T](exactForm, types) }
 
 type valueCodec[T any] struct {
-	form      *encodingForm
-	plan      *codecPlan
-	types     *Types
-	sortMaps  bool
-	statePool sync.Pool // reusable *encodeState[T] values
+	form        *encodingForm
+	plan        *codecPlan
+	types       *Types
+	sortMaps    bool
+	dynamicType reflect.Type // if not nil, T is any, and holds values of this type (untyped.go)
+	statePool   sync.Pool    // reusable *encodeState[T] values
 }
 
 // An encodeState stores a value while it is being encoded. The value must be addressable, or methods with pointer
 // receivers would not be found.
 type encodeState[T any] struct {
-	value T
-	enc   encoder
+	value  T
+	target reflect.Value // refers to value, or to a variable of the codec's dynamicType
+	enc    encoder
 }
 
 func newCodec[T any](form *encodingForm, types *Types) Codec[T] {
 	c := &valueCodec[T]{form: form, plan: form.planOf(reflect.TypeFor[T]()), types: types}
-	c.statePool.New = func() any { return new(encodeState[T]) }
+	c.statePool.New = func() any {
+		h := new(encodeState[T])
+		h.target = reflect.ValueOf(&h.value).Elem()
+		return h
+	}
 	return c
 }
 
@@ -95,11 +102,15 @@ func (c *valueCodec[T]) Append(b []byte, v T) (out []byte, err error) {
 			out, err = b, &ValueError{What: fmt.Sprintf("an encoder panicked: %v", p)}
 			return // do not reuse h, which may be in any state
 		}
-		*h = encodeState[T]{}
+		h.target.SetZero()
+		*h = encodeState[T]{target: h.target}
 		c.statePool.Put(h)
 	}()
+	if c.dynamicType != nil && any(v) != nil {
+		h.target.Set(reflect.ValueOf(v))
+	}
 	e := &h.enc
-	if err := c.plan.encode(e, reflect.ValueOf(&h.value).Elem()); err != nil {
+	if err := c.plan.encode(e, h.target); err != nil {
 		return b, err
 	}
 	if err := e.checkSize(); err != nil {
@@ -126,14 +137,18 @@ func (c *valueCodec[T]) decode(b []byte) (v T, renamed *RenamedField, err error)
 			v, err = *new(T), &ValueError{What: fmt.Sprintf("a decoder panicked: %v", p)}
 		}
 	}()
-	to := new(T)
-	if err := c.plan.decode(&d, reflect.ValueOf(to).Elem()); err != nil {
+	to := reflect.New(cmp.Or(c.dynamicType, reflect.TypeFor[T]()))
+	if err := c.plan.decode(&d, to.Elem()); err != nil {
 		return v, nil, err
 	}
 	if err := d.checkEOF(); err != nil {
 		return v, nil, err
 	}
-	return *to, d.renamed, nil
+	if c.dynamicType != nil {
+		v, _ = to.Elem().Interface().(T)
+		return v, d.renamed, nil
+	}
+	return *to.Interface().(*T), d.renamed, nil
 }
 
 // A RenamedField describes an encoded struct that has a field which its type lacks, and lacks a field which its type has.
@@ -155,7 +170,7 @@ func Canonical[T any](c Codec[T]) Codec[T] {
 	if !ok {
 		return c
 	}
-	sorted := &valueCodec[T]{form: plain.form, plan: plain.plan, types: plain.types, sortMaps: true}
+	sorted := &valueCodec[T]{form: plain.form, plan: plain.plan, types: plain.types, sortMaps: true, dynamicType: plain.dynamicType}
 	sorted.statePool.New = plain.statePool.New
 	return sorted
 }

@@ -13,31 +13,32 @@ type fastCodec[T any] struct {
 	decode func(*decoder) (T, error)
 }
 
-func newFastCodec[T any]() (Codec[T], bool) {
-	var c any
-	switch any(*new(T)).(type) {
-	case []byte:
+// fastCodecOf returns the fastCodec of type t, or nil if it has none.
+func fastCodecOf(t reflect.Type) (c interface{ untyped() Codec[any] }) {
+	switch t {
+	case reflect.TypeFor[[]byte]():
 		c = fastCodec[[]byte]{pack.AppendBytes, (*decoder).readBytes}
-	case string:
+	case reflect.TypeFor[string]():
 		c = fastCodec[string]{pack.AppendString, (*decoder).readString}
-	case int:
+	case reflect.TypeFor[int]():
 		c = fastCodec[int]{appendInt[int], readIntegerAs[int]}
-	case int64:
+	case reflect.TypeFor[int64]():
 		c = fastCodec[int64]{appendInt[int64], readIntegerAs[int64]}
-	case int32:
+	case reflect.TypeFor[int32]():
 		c = fastCodec[int32]{appendInt[int32], readIntegerAs[int32]}
-	case uint64:
+	case reflect.TypeFor[uint64]():
 		c = fastCodec[uint64]{pack.AppendUint, readIntegerAs[uint64]}
-	case float64:
+	case reflect.TypeFor[float64]():
 		c = fastCodec[float64]{func(b []byte, v float64) []byte {
 			return pack.AppendWide(b, pack.Float64, 8, math.Float64bits(v))
 		}, (*decoder).readFloat64}
-	case struct{}:
+	case reflect.TypeFor[struct{}]():
 		c = fastCodec[struct{}]{func(b []byte, _ struct{}) []byte { return pack.AppendHead(b, pack.Map, 0) }, (*decoder).readEmptyStruct}
 	}
-	codec, ok := c.(Codec[T])
-	return codec, ok
+	return c
 }
+
+func (c fastCodec[T]) untyped() Codec[any] { return Untyped[T](c) }
 
 func (c fastCodec[T]) Append(b []byte, v T) ([]byte, error) {
 	out := c.append(b, v)
