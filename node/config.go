@@ -37,8 +37,9 @@ type Config struct {
 	// the same cluster. If Join is empty, the node rejoins the cluster recorded in DataDir, or else starts a new one.
 	Join []string
 	// Listen lists the HOST:PORT addresses at which other nodes can reach this one, over both UDP and TCP. Port 0 picks
-	// a free port. The host "private" stands for all of this machine's addresses that are not routed on the Internet,
-	// including those that it gets later. If Listen is empty, the node can still join nodes that listen.
+	// a free port, which with a DataDir is the same at each start unless it is in use. The host "private" stands for all
+	// of this machine's addresses that are not routed on the Internet, including those that it gets later. If Listen is
+	// empty, the node can still join nodes that listen.
 	Listen []string
 	// Host is an existing libp2p host that the node shares with the program's own protocols. If it is set, Listen and
 	// MDNS must be unset. The host's key, which must be an Ed25519 key, becomes the node's identity, and the node does

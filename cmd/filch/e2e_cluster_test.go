@@ -133,11 +133,11 @@ func TestFiveNodes(t *testing.T) {
 		})
 	}
 
-	// The same identity from another port, without a join string: a node remembers its peers after a kill and after a
+	// The same identity at another address, without a join string: a node remembers its peers after a kill and after a
 	// Leave.
-	startUp(t, nodes[4].dir, "", "--listen", "127.0.0.1:0", "--name", "n4", "--workers", "5")
+	startUp(t, nodes[4].dir, "", "--listen", "127.0.0.2:0", "--name", "n4", "--workers", "5")
 	nodes[0].until(t, "the killed one is back", func(m map[string]control.Member) bool { return m[id].State == control.StateAlive })
-	back := startUp(t, nodes[3].dir, "", "--listen", "127.0.0.1:0", "--name", "n3", "--workers", "4")
+	back := startUp(t, nodes[3].dir, "", "--listen", "127.0.0.2:0", "--name", "n3", "--workers", "4")
 	for _, n := range append(nodes[:3:3], back) {
 		n.until(t, "five nodes again", func(m map[string]control.Member) bool { return count(m, control.StateAlive) == 5 })
 	}

@@ -3,12 +3,14 @@ package host
 import (
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"net"
 	"net/netip"
 	"slices"
 	"strconv"
 	"syscall"
 
+	"github.com/libp2p/go-libp2p/core/peer"
 	ma "github.com/multiformats/go-multiaddr"
 )
 
@@ -119,6 +121,12 @@ func (h *Host) listen(all []endpoint) error {
 	for _, e := range all {
 		picks = picks || e.port == 0
 	}
+	if picks && h.cfg.BookFile != "" {
+		if port := usualPort(h.ID()); h.listenAt(all, port) == nil {
+			h.recordPrivatePort(all, port)
+			return nil
+		}
+	}
 	var err error
 	for range maxPortTries {
 		free := uint16(0)
@@ -133,6 +141,13 @@ func (h *Host) listen(all []endpoint) error {
 		}
 	}
 	return fmt.Errorf("no port is free for both UDP and TCP on all addresses: %w", err)
+}
+
+// usualPort returns the port that a host with an address book tries first in place of port 0. It depends only on the
+// identity, so hosts that restart together find each other at the addresses that they remember.
+func usualPort(id peer.ID) uint16 {
+	const first, last = 49152, 60999 // ephemeral ports on Linux, macOS and Windows alike
+	return uint16(first + crc32.ChecksumIEEE([]byte(id))%(last-first+1))
 }
 
 // freePort asks the system for a UDP port at the first endpoint that wants one.

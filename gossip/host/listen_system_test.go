@@ -5,6 +5,7 @@ package host
 import (
 	"net"
 	"net/netip"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -87,4 +88,26 @@ func TestMembersConnectOverIPv6(t *testing.T) {
 		a.SendPacket(b.ID(), 1, []byte("x"))
 		sink.wait(t, "x")
 	})
+}
+
+// TestARestartedHostKeepsItsPort uses several identities, because another program may have the usual port of one.
+func TestARestartedHostKeepsItsPort(t *testing.T) {
+	const identities = 8
+	kept := 0
+	for range identities {
+		id := identity.New()
+		remembers := func(c *Config) { c.Identity, c.BookFile = id, filepath.Join(t.TempDir(), "peers") }
+		first := start(t, remembers)
+		port := portOf(t, first.Addrs()[0])
+		if second := start(t, remembers); portOf(t, second.Addrs()[0]) == port {
+			t.Errorf("two hosts listen on port %d", port)
+		}
+		first.Close()
+		if portOf(t, start(t, remembers).Addrs()[0]) == port {
+			kept++
+		}
+	}
+	if kept < 2 {
+		t.Errorf("%d of %d hosts have kept their ports", kept, identities)
+	}
 }
