@@ -22,8 +22,8 @@ import (
 // Two [File] arguments count as the same if their names and contents are equal. The node retains the Files in arguments
 // and results for as long as it remembers the job.
 //
-// Cancelling the context or stopping the process does not cancel the job; use Job.Cancel for that. An encoded result
-// may take up to 1 MiB.
+// Cancelling the context or the Future, or stopping the process, does not cancel the job; use Job.Cancel for that. An
+// encoded result may take up to 1 MiB.
 func Durable(name string) CallOption { return func(o *callOptions) { o.durableName = name } }
 
 // durableJob returns the existing job for these durable calls, or submits a new one.

@@ -81,3 +81,21 @@ func TestDurableCallsSurviveTheirNode(t *testing.T) {
 		}
 	}
 }
+
+func TestCancelStopsWaitingForADurableCall(t *testing.T) {
+	durableGo = make(chan struct{})
+	n, err := Start(t.Context(), Config{DataDir: t.TempDir(), Workers: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Drain(context.Background())
+	f := durableSquare.Go(t.Context(), n, 7, Durable("seven"))
+	f.Cancel(nil)
+	if _, err := f.Wait(t.Context()); !errors.Is(err, context.Canceled) {
+		t.Errorf("Wait after Cancel returned %v", err)
+	}
+	close(durableGo)
+	if v, err := durableSquare.Call(t.Context(), n, 7, Durable("seven")); v != 49 || err != nil {
+		t.Errorf("the job returned %d, %v, want 49", v, err)
+	}
+}

@@ -48,6 +48,7 @@ func TestScale(t *testing.T) {
 		}
 		t.Run(c.name, func(t *testing.T) {
 			s := atScale(nodes)
+			s.seed = *flagFrom
 			s.checkInvariants = nodes <= 100 && tasks <= 1000
 			p := newScaleWorld(s)
 			home := nodes / 3
