@@ -123,7 +123,8 @@ func (c *machine) reservingTenants() (all []*tenant) {
 // startReserved starts the tasks that have reservations, if enough resources are free now.
 func (c *machine) startReserved() {
 	for _, x := range c.reservingTenants() {
-		if !x.hasCoreTurn && x.pendingStartAsks() == 0 || !c.hasReservation(x) {
+		hasTurn := x.hasCoreTurn || x.pendingStartAsks() > 0 || c.hasReservedCores(x)
+		if !hasTurn || !c.hasReservation(x) {
 			continue // being first in a line does not put a task ahead of those that only need cores
 		}
 		for c.coresInUse() < c.resources[resCores].capacity && c.startChildFirst(x) {

@@ -206,6 +206,11 @@ func (u *uplink) turnIndex(n uint64) int {
 	return slices.IndexFunc(u.bids.turns, func(t turn) bool { return t.offer == n })
 }
 
+// hasTurnFor reports whether the peer has yet to answer a turn for a job.
+func (u *uplink) hasTurnFor(id JobID) bool {
+	return slices.ContainsFunc(u.bids.turns, func(t turn) bool { return t.bid.Job == id })
+}
+
 // finishTurn starts the task that has come for offer n. If none has, the bid rests until the home node repeats it. It
 // does nothing for an ordinary offer.
 func (c *Core) finishTurn(u *uplink, n uint64) {
@@ -298,7 +303,7 @@ func (c *Core) handBackTasksWithoutRoom(u *uplink) {
 		if !mayBid || h.pendingStartAsks > 0 || h.terms.Gang > 0 || !c.lacksOfferedResource(&h.terms) {
 			continue
 		}
-		if slices.ContainsFunc(u.bids.turns, func(t turn) bool { return t.bid.Job == h.id }) {
+		if u.hasTurnFor(h.id) {
 			continue // the task will start in the room that is kept for its job
 		}
 		var back []Piece

@@ -90,6 +90,8 @@ func TestKeptSeeds(t *testing.T) {
 		{76109193, ""},     // a thief has no room when its channel opens, and has room again before its request times out
 		{76122552, ""},     // many tasks that cannot start use up their retries over a slow link, one after the other
 		{76131025, ""},     // a task cannot start on the only node with enough cores, and the home node has no cores
+		{76312191, ""},     // a suspect for which all cores were reserved is recalled, and another task of its job waits
+		{76316415, ""},     // each grant crosses a turn for the same job
 	} {
 		if why := newWorld(kept.seed, false, themes[kept.theme]...).playWithinMemory(); why != "" {
 			t.Errorf("seed %d: %s\nagain: go test ./testbed/sim -run TestSimulation -seed %d -theme %q", kept.seed, why, kept.seed, kept.theme)
