@@ -150,6 +150,11 @@ func (t *thief) isBackingOff(now time.Duration, p PeerID) bool {
 	return slices.ContainsFunc(t.backoffs, func(s peerBackoff) bool { return s.peer == p && now < s.retryAt })
 }
 
+// endBackoff lets the thief ask a peer again at once.
+func (t *thief) endBackoff(p PeerID) {
+	t.backoffs = slices.DeleteFunc(t.backoffs, func(s peerBackoff) bool { return s.peer == p })
+}
+
 // backOff keeps the thief from asking a peer for a while. The delay doubles with each consecutive failure.
 func (t *thief) backOff(c *Core, p PeerID, reason cause.Cause) {
 	k := slices.IndexFunc(t.backoffs, func(s peerBackoff) bool { return s.peer == p })

@@ -279,3 +279,25 @@ func TestLargeArgumentsOfLittleWorkStayBehindANarrowLink(t *testing.T) {
 		}
 	})
 }
+
+// TestEveryNodeGetsItsShareOfCallsThatWaitFirst has more nodes than have a lifeline to the home node. All calls start
+// during the first wait, and cannot move afterwards.
+func TestEveryNodeGetsItsShareOfCallsThatWaitFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const nodes, share = 9, 10
+		c := startCluster(t, shape{nodes, 1}, linkSets["lan"], labelled)
+		var started [nodes]atomic.Int32
+		atLeaf = func(ctx context.Context, _ int) {
+			started[slices.Index(c.nodes, node.Here(ctx))].Add(1)
+			node.Blocking(ctx, func() { time.Sleep(time.Second) })
+		}
+		if _, err := leaf.MapSlice(limited(t), c.nodes[0], make([]int, nodes*share)); err != nil {
+			t.Fatal(err)
+		}
+		for k := range started {
+			if n := started[k].Load(); n < share/2 {
+				t.Errorf("node %d has started %d calls, and its share is %d", k, n, share)
+			}
+		}
+	})
+}
