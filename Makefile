@@ -33,7 +33,9 @@ demo: build ## start three nodes on this machine, run a job, show which node sto
 install: ## copy bin/filch and its manual pages below $(PREFIX); builds only if a source is newer, since sudo has another cache
 	test -x bin/filch && test -z "$$(find cmd exec gossip internal node steal topology go.mod -type f -newer bin/filch)" || $(MAKE) build
 	mkdir -p $(DESTDIR)$(PREFIX)/bin
-	cp bin/filch $(DESTDIR)$(PREFIX)/bin/filch
+	cp bin/filch $(DESTDIR)$(PREFIX)/bin/.filch.new
+	chmod 755 $(DESTDIR)$(PREFIX)/bin/.filch.new
+	mv -f $(DESTDIR)$(PREFIX)/bin/.filch.new $(DESTDIR)$(PREFIX)/bin/filch
 	ln -sf filch $(DESTDIR)$(PREFIX)/bin/filch-carry
 	bin/filch help --man $(DESTDIR)$(PREFIX)/share/man/man1
 
