@@ -9,7 +9,10 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -341,6 +344,21 @@ func (o *submitOptions) checkTakeoverSupport(s *control.Submission, members []co
 	return nil
 }
 
+// commonReplacementString matches {}, {.}, {/}, {//} and {/.}, also with the number of a source. It does not match a shell's
+// ${1}.
+var commonReplacementString = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(^|[^$])\{\d*(\.|/|//|/\.)?\}`) })
+
+// warnOfIgnoredInput warns if a single command seems to expect inputs from a pipe or a file, as "filch run" would read them.
+func warnOfIgnoredInput(notices io.Writer, words []string, stdin io.Reader) {
+	f, ok := stdin.(*os.File)
+	if !ok || !slices.ContainsFunc(words, commonReplacementString().MatchString) {
+		return
+	}
+	if info, err := f.Stat(); err == nil && info.Mode()&os.ModeCharDevice == 0 {
+		fmt.Fprintln(notices, "filch: submit does not read standard input, so the command runs once and its braces are not replaced: add \"-a -\" to run it for each line")
+	}
+}
+
 // setCommands sets the tasks of s: either the command as it stands, or one command for each input. It writes hints for
 // the user to notices.
 func (o *submitOptions) setCommands(s *control.Submission, words []string, sources []parallel.Source, stdin io.Reader, notices io.Writer) error {
@@ -351,6 +369,7 @@ func (o *submitOptions) setCommands(s *control.Submission, words []string, sourc
 		return errors.New("submit: give a command (see filch submit --help)")
 	}
 	if one {
+		warnOfIgnoredInput(notices, words, stdin)
 		results, err := o.parseResults(nil)
 		if err = errors.Join(err, addResults(s, results, parallel.Row{Seq: 1})); err != nil {
 			return err

@@ -116,3 +116,19 @@ func TestDetachRefusesFlagsThatNeedTheRun(t *testing.T) {
 		}
 	}
 }
+
+func TestSubmitWarnsThatItIgnoresAPipe(t *testing.T) {
+	pipe, writer, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer pipe.Close()
+	defer writer.Close()
+	for command, warns := range map[string]bool{"gzip {}": true, "cp a {1/.}.txt": true, "make all": false, "echo ${1} {a,b}": false} {
+		var notices strings.Builder
+		err := new(submitOptions).setCommands(new(control.Submission), []string{command}, nil, pipe, &notices)
+		if err != nil || strings.Contains(notices.String(), "-a -") != warns {
+			t.Errorf("%s: the notice is %q, and the error is %v", command, &notices, err)
+		}
+	}
+}
