@@ -32,6 +32,7 @@ func sshArguments(t control.Tunnel) ([]string, error) {
 	// A shared connection is used if there is one, since it may have taken a second factor, but none is started.
 	return []string{
 		"-T", "-a", "-x", "-o", "BatchMode=yes", "-o", "ClearAllForwardings=yes", "-o", "ControlMaster=no", "-o", "PermitLocalCommand=no",
+		"-o", "IgnoreUnknown=*", "-o", "RemoteCommand=none", // OpenSSH before 7.6 does not know RemoteCommand
 		"--", t.Target, fmt.Sprintf("exec '%s' dial-stdio %s", t.Program, t.ID),
 	}, nil
 }

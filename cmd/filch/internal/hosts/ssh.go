@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -28,12 +29,19 @@ type sshHost struct {
 	stderr lastLineWriter
 }
 
+// sshOptions override the settings for interactive logins, as scp does. A remote terminal would corrupt the binary that is
+// copied over standard input. OpenSSH before 7.6 does not know RemoteCommand, and only the first IgnoreUnknown counts, so
+// it has to cover the user's own list too.
+var sshOptions = []string{
+	"-T", "-x", "-o", "IgnoreUnknown=*", "-o", "RemoteCommand=none", "-o", "ClearAllForwardings=yes", "-o", "PermitLocalCommand=no",
+}
+
 // logIn starts ssh, which may prompt the user for a password, and collects the facts about the machine. The returned
 // sshHost is never nil, so that the caller can use its name in an error message.
 func logIn(ctx context.Context, target string) (*sshHost, error) {
 	command, script := machines.Command()
-	// -T disables the remote terminal, which would corrupt the binary that is copied over standard input.
-	h := &sshHost{name: hostName(target), target: target, sshCmd: exec.CommandContext(ctx, "ssh", "-T", "--", target, command)}
+	args := slices.Concat(sshOptions, []string{"--", target, command})
+	h := &sshHost{name: hostName(target), target: target, sshCmd: exec.CommandContext(ctx, "ssh", args...)}
 	h.sshCmd.Stderr = &h.stderr
 	// A shared connection (ControlPersist) can outlive ssh and keep its standard error open.
 	h.sshCmd.WaitDelay = time.Second

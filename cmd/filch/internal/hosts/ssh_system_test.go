@@ -4,17 +4,21 @@ package hosts
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestWhatALoginPrintsIsNoAnswer: a banner is neither a fact nor an error, unless no shell follows it.
 func TestWhatALoginPrintsIsNoAnswer(t *testing.T) {
-	const shell = `; exec sh -c "$4 no-sudo"`
+	const shell = `; shift $(($# - 1)); exec sh -c "$1 no-sudo"`
 	for script, want := range map[string]string{
 		`printf Welcome` + shell:                               "",
 		`echo ok` + shell:                                      "",
@@ -44,7 +48,7 @@ func TestWhatALoginPrintsIsNoAnswer(t *testing.T) {
 // about itself, which changes nothing.
 func TestASharedConnectionDoesNotHoldUp(t *testing.T) {
 	left := filepath.Join(t.TempDir(), "left")
-	script := "sleep 600 </dev/null >/dev/null &\necho $! >" + left + "\n[ \"$1 $2 $3\" = '-T -- ann@pc1' ] && exec sh -c \"$4 no-sudo\"\n"
+	script := "sleep 600 </dev/null >/dev/null &\necho $! >" + left + "\nshift $(($# - 3))\n[ \"$1 $2\" = '-- ann@pc1' ] && exec sh -c \"$3 no-sudo\"\n"
 	useSSH(t, script)
 	begun := time.Now()
 	h, err := logIn(t.Context(), "ann@pc1")
@@ -66,5 +70,19 @@ func TestASharedConnectionDoesNotHoldUp(t *testing.T) {
 	}
 	if _, err := h.sendCommand("probe"); err == nil {
 		t.Error("an order after the end is obeyed")
+	}
+}
+
+// TestInteractiveSettingsAreOverridden asks ssh for its effective configuration, which opens no connection.
+func TestInteractiveSettingsAreOverridden(t *testing.T) {
+	config := filepath.Join(t.TempDir(), "config")
+	const text = "IgnoreUnknown UseKeychain\nUseKeychain yes\nRequestTTY force\nRemoteCommand tmux\nLocalForward 8888 localhost:8888\n"
+	if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	args := slices.Concat([]string{"-G", "-F", config}, sshOptions, []string{"--", "localhost", "true"})
+	out, err := exec.CommandContext(t.Context(), steady.ProgramPath(t, "ssh"), args...).CombinedOutput()
+	if err != nil || strings.Contains(string(out), "tmux") || strings.Contains(string(out), "8888") {
+		t.Errorf("ssh -G: %v\n%s", err, out)
 	}
 }
