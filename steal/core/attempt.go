@@ -65,7 +65,7 @@ func (c *Core) handleOutcomeAtHome(d *downlink, o *Outcome) {
 	}
 	slices.SortFunc(failed, func(a, b Span) int { return cmp.Compare(a.Lo, b.Lo) })
 	j.recordUsage(o.Ran, o.Len())
-	if onEdge && len(failed) == 0 {
+	if onEdge && uint64(len(failed)) < o.Len() { // a batch of short calls counts even if some of them have failed
 		c.learnSpeed(j, o.Host, o.Span, o.Ran)
 		j.recordWarmPeer(o.Host)
 	}
