@@ -19,7 +19,7 @@ PASSES ?= 30
 BUBBLES ?= 300
 
 .POSIX:
-.PHONY: help build demo install dist test test-system test-users test-nightly repeat bubbles clusters race lint fuzz fuzz-short plant sim sim-figures stealing steal-levels scale fair gossip-sim cover figures bench forks graphs peers rates startup real entitled polite uts netns carried carry-speed lines distcc recipes differential differential-home differential-copies differential-fs differential-nfs chaos churn hosts guide guests racks shares unequal crowd many-jobs decide offload python page answers compare compare-quick wan testbed testbed-down arm64 installs nightly ci clean
+.PHONY: help build demo install dist test test-system test-users test-nightly repeat bubbles clusters race lint fuzz fuzz-short plant sim sim-figures stealing steal-levels scale fair gossip-sim cover figures bench forks embedding graphs peers rates startup real entitled polite uts netns carried carry-speed lines distcc recipes differential differential-home differential-copies differential-fs differential-nfs chaos churn hosts guide guests racks shares unequal crowd many-jobs decide offload python page answers compare compare-quick wan testbed testbed-down arm64 installs nightly ci clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-13s %s\n", $$1, $$2 }' Makefile
@@ -126,6 +126,10 @@ forks: ## recursion that forks at every step beside the same without forks, oneT
 	$(GO) run ./testbed/forks
 	cd testbed/bench && $(GO) run . -only fib -rounds 9
 	cd testbed/bench && $(GO) build -o bin/peers ./peers && bin/peers -only echo
+
+embedding: ## what each Define adds to a program, and the heap over ten million mixed calls (ten minutes)
+	$(GO) test -tags system,nightly ./node -count=1 -v -run TestADefineAddsLittle
+	GOGC=800 $(GO) test ./node/nodetest -count=1 -cpu 1 -timeout 0 -v -run TestTheHeapStaysFlat -heap-calls 10000000
 
 graphs: ## stencil and butterfly graphs on two processes, beside dask if it is installed: the shortest task with 50 % efficiency (under two minutes, on a quiet machine)
 	$(GO) run ./testbed/graphs

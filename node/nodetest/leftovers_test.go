@@ -12,6 +12,7 @@ import (
 
 	"github.com/filchsched/filch/node"
 	"github.com/filchsched/filch/node/nodetest"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // This file checks that calls leave nothing behind on their nodes.
@@ -78,9 +79,7 @@ func mixedCall(ctx context.Context, n *node.Node, k int) (int, error) {
 }
 
 func TestTheHeapStaysFlat(t *testing.T) {
-	if *heapCalls == 0 {
-		t.Skip("make heap runs this test")
-	}
+	steady.OnRequest(t, *heapCalls > 0, "make embedding")
 	const rounds, callers, maxGrowth = 10, 32, 1 << 20
 	synctest.Test(t, func(t *testing.T) {
 		n := nodetest.Start(t, 2, nodetest.Unencoded, nodetest.Workers(4)).Node(0)
