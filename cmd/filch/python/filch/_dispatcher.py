@@ -58,6 +58,9 @@ class Dispatcher:
         self._calls_per_worker = calls_per_worker or math.inf
         self._is_uncontested = is_uncontested
         self._predecessors: list[Link] = []  # the workers whose random number generators no other has taken over
+        self._handover = b""  # the changes to globals that the next worker takes over
+        self._handover_version: Version | None = None
+        self._awaited: Link | None = None  # the worker that may still report such changes
         self._local: Dispatcher | None = None  # it gets the calls that share storage
         self._cluster: Dispatcher | None = None  # the dispatcher whose _local this is
         self.initializer_shares_storage = False
@@ -154,7 +157,7 @@ class Dispatcher:
     def _prepare(self, link: Link) -> None:
         """Let a worker load the next function without taking its call, which a faster worker may run meanwhile."""
         call = self._home_queue[0] if self._home_queue else self._next_call(link)
-        if call is None:
+        if call is None or (self._awaited is not None and self._awaited.state is State.RETIRING):
             return
         link.version = call.function.version
         if not self._suits(link, call):
@@ -162,10 +165,18 @@ class Dispatcher:
             return
         link.state = State.PREPARING
         self._inherit_generators(link)
+        if self._max_workers == 1:
+            self._hand_over(link, link.version)
         self._setup(link, link.version)
         if self._failed_starts == 0:  # otherwise the function may be the cause, and its call must get the blame
             link.send_function(call.function)
         link.send(protocol.PREPARE)
+
+    def _hand_over(self, link: Link, version: Version) -> None:
+        earlier = self._handover_version or version
+        if any(version.sources.get(path, source) != source for path, source in earlier.sources.copy().items()):
+            self._handover = b""  # the program has reloaded a module, and old results must not outlive its code
+        link.handover, self._handover_version, self._awaited = self._handover, version, link
 
     def _inherit_generators(self, link: Link) -> None:
         """Let a worker continue the random numbers of a worker that will run no more calls."""
@@ -226,6 +237,14 @@ class Dispatcher:
             if not link.generators:
                 self._predecessors.append(link)
             link.generators.update(pickle.loads(body))
+        elif kind == protocol.HANDOVER:
+            self._handover = body
+            if link.wrote_at is None:
+                link.handover = body
+        elif kind == protocol.FAREWELL and link is self._awaited:
+            self._awaited = None
+            if link.answers >= self._calls_per_worker:
+                self._handover = b""
         elif kind == protocol.NEEDS_HOME and self._local is not None:
             if link.calls:
                 self._local.queue.append(link.calls.popleft())
@@ -320,6 +339,8 @@ class Dispatcher:
     def _lose(self, link: Link) -> None:
         """Give up on a worker, and queue the calls again whose results or files are missing."""
         held = [call for call, _, _ in link.held]
+        if held and link.handover is not None:
+            self._handover = link.handover
         for suspect in [link.calls[0]] if link.calls else held:
             suspect.losses += 1
         for call in reversed([*held, *link.calls]):

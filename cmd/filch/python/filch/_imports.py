@@ -28,8 +28,13 @@ class Imports:
         def exec_module(loader: importlib.machinery.SourceFileLoader, module: types.ModuleType) -> None:
             with self:
                 execute(loader, module)
-                for action in self._actions.pop(loader.name, []):
-                    action(module)
+                actions = self._actions.pop(loader.name, [])
+                try:
+                    for action in actions:
+                        action(module)
+                except BaseException:
+                    self._actions[loader.name] = actions  # the next import must not succeed without them
+                    raise
 
         setattr(loader_class, "get_code", get_code)
         setattr(loader_class, "exec_module", exec_module)
@@ -39,7 +44,11 @@ class Imports:
         if sys.modules.get(name) is not None:
             action(sys.modules[name])
         else:
-            self._actions.setdefault(name, []).append(action)
+            self.after_next(name, action)
+
+    def after_next(self, name: str, action: Callable[[Any], object]) -> None:
+        """Call action with a module at the end of its next import, or of the import that is running."""
+        self._actions.setdefault(name, []).append(action)
 
     def after_all(self, action: Callable[[], object]) -> None:
         """Call action when no import is running, so that it may import any module itself."""

@@ -51,6 +51,7 @@ class Link:
         self.outcome: Outcome | None = None
         self.answers = 0
         self.generators: dict[str, bytes] = {}  # the states of its random number generators
+        self.handover: bytes | None = None  # the changes to globals by the calls whose answers are not held
 
         self.connected_at = now
         self.active_at = now  # when it last got a call while idle, sent a frame, or ended

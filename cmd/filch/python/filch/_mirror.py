@@ -9,21 +9,26 @@ import os
 import pickle
 import sys
 import types
-from typing import Any, Callable
+from typing import TYPE_CHECKING, Any, Callable
 
 from . import _protocol as protocol
 from ._channel import Channel
 from ._generators import Generators
 from ._imports import imports
-from ._modules import Assignment, ModuleVariables
+from ._modules import ModuleVariables, Path
 from ._rebuild import project_object
-from ._references import attributes_of
+from ._references import attributes_of, is_in_project
 from ._settings import write_environment, write_setting
+
+if TYPE_CHECKING:
+    from ._handover import Handover
 
 
 class Mirror:
     def __init__(self, channel: Channel) -> None:
         self.generators = Generators()
+        self.hands_over = False
+        self.handover: Handover | None = None  # None until the worker has a variable to hand over
         self._channel = channel
         self._main = types.ModuleType("__main__")
         self._variables = ModuleVariables(self.load, self._warn)
@@ -78,6 +83,7 @@ class Mirror:
         finally:
             del os.environ[protocol.IMPORTING_VARIABLE]
             self._variables.apply_again()
+        self._note_originals(self._main.__name__)
         self._unwatched.add("__main__")
         self._may_be_seeded = True
 
@@ -108,6 +114,7 @@ class Mirror:
                 vars(self._main)[name] = self._load_definition(number)[0]
             except Exception as error:
                 return error
+            self._note_originals("__main__", name)
             self._unwatched.add("__main__")
         self._bound[name] = number
         return None
@@ -143,11 +150,35 @@ class Mirror:
         self._initialized.update(name for name, value in vars(self._main).items() if before.get(name) is not value)
         self._unwatched.update(["__main__", function.__module__ if hasattr(function, "__code__") else ""])
         self._unwatched.update(self._project_modules)
+        for module in self._main.__name__, *self._project_modules:
+            self._note_originals(module)
         self._may_be_seeded = True
 
     def add_project_module(self, name: str) -> None:
         self._project_modules.append(name)
         self._unwatched.add(name)
+        if name != self._main.__name__ and is_in_project(sys.modules.get(name)):
+            imports.after_next(name, lambda _: imports.after_all(lambda: self._note_originals(name)))
+
+    def _note_originals(self, module: str, name: str | None = None) -> None:
+        if self.hands_over:
+            self.handover = self.handover or importlib.import_module("filch._handover").Handover(self._version_of)
+            self.handover.note_originals(module, name)
+
+    def _version_of(self, path: Path) -> int:
+        """Return the number of the caller's definition from which a variable comes, or else 0."""
+        return self._bound.get(path[1], 0) if path[0] == "__main__" and path[1] not in self._initialized else 0
+
+    def succeed(self, report: bytes) -> None:
+        """Take over the globals that the calls of this worker's predecessor have changed."""
+        self._note_originals(self._main.__name__)
+        try:
+            importlib.import_module("filch._handover").restore(report, self._version_of)
+        except Exception as error:
+            self._warn(
+                f"a new worker starts without the changes that calls have made to global variables ({error}): "
+                "unless these are caches, pass keep_workers=True, or let the calls return the values"
+            )
 
     def watch_generators(self) -> None:
         """Look for generators in the modules that have changed. The initializer must have seeded them by now."""
@@ -158,8 +189,7 @@ class Mirror:
             module = self._unwatched.pop()
             for name, value in list(attributes_of(sys.modules.get(module)).items()):
                 if not name.startswith("__"):
-                    is_callers = module == "__main__" and name not in self._initialized
-                    self.generators.watch(f"{module}.{name}", value, self._bound.get(name, 0) if is_callers else 0)
+                    self.generators.watch(f"{module}.{name}", value, self._version_of((module, name)))
 
     def take_over(self, state: protocol.ProcessState) -> None:
         """Arrange for the caller's settings and variables to be applied as their modules are imported."""
@@ -169,21 +199,31 @@ class Mirror:
             imports.after("logging", lambda _: self._configure_logging(state.logging))
         for module, (body, bindings) in state.modules.items():
             if module not in sys.modules:  # otherwise a call has imported it before the caller did
-                imports.after(module, functools.partial(self._assign_later, body, bindings))
+                imports.after(module, functools.partial(self._adjust_module, state.outlines[module], body, bindings))
+        if state.cached_results:
+            results = state.cached_results.items()
+            corrections = {label: functools.partial(self._assign_later, *packed) for label, packed in results}
+            importlib.import_module("filch._caches").correct_results(corrections)
+        if "builtins" in state.modules:
+            self._assign_later(*state.modules["builtins"])
         for name, (body, bindings) in state.settings.items():
             write_setting(name, functools.partial(self._load_setting, body, bindings), self._warn_of_setting)
 
-    def _assign_later(self, body: bytes, bindings: list[protocol.Binding], module: types.ModuleType) -> None:
-        assignments: list[Assignment] = pickle.loads(body)
-        is_importing_script = protocol.IMPORTING_VARIABLE in os.environ  # it then assigns the variables itself
-        if imports.depth > 1 and not bindings and not is_importing_script:
-            self._variables.fill_placeholders(assignments)
+    def _adjust_module(
+        self, outlines: dict[Path, object], body: bytes, bindings: list[protocol.Binding], module: types.ModuleType
+    ) -> None:
+        if protocol.IMPORTING_VARIABLE not in os.environ:  # otherwise the script assigns the variables itself
+            self._variables.match_definitions(module, outlines)
+            if imports.depth > 1 and not bindings:
+                self._variables.fill_placeholders(pickle.loads(body))
+        package, _, name = module.__name__.rpartition(".")  # the import adds the module to its package only afterwards
+        imports.after_all(lambda: attributes_of(sys.modules.get(package)).setdefault(name, module))
+        self._assign_later(body, bindings)
 
+    def _assign_later(self, body: bytes, bindings: list[protocol.Binding]) -> None:
         def assign() -> None:
-            package, _, name = module.__name__.rpartition(".")
-            attributes_of(sys.modules.get(package)).setdefault(name, module)  # the import does this only afterwards
             self._bind_missing(bindings)
-            self._variables.apply(assignments)
+            self._variables.apply(pickle.loads(body))
 
         imports.after_all(assign)
 

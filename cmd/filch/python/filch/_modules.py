@@ -11,24 +11,33 @@ import contextlib
 import copyreg
 import enum
 import functools
+import gc
 import importlib
 import pickle
+import re
 import sys
 import types
 from typing import Any, Callable, Iterable, Iterator, NamedTuple
 
 from ._generators import is_generator
-from ._pickler import CODE, LOCKS, PROTOCOL, SCALARS, THREAD_LOCAL
+from ._imports import imports
+from ._pickler import CACHED_FUNCTION, CODE, LOCKS, PROTOCOL, SCALARS, THREAD_LOCAL
 from ._protocol import IMPORT_REMEDY, Payload
 from ._references import attributes_of, is_in_project
+from ._storage import is_plain_array
 
 Path = tuple[str, ...]  # the name of a module, followed by the names of attributes
 
 MAX_PATH_LENGTH = 6  # this ends the walk through objects that cannot be sent as a whole
 CONTAINERS = (dict, list, set, collections.deque)
 INCOMPLETE = b"?"  # the first byte of the digest of a value with parts that cannot be sent
+TOO_LARGE = b">"  # the digest of a value that exceeds the given limit
 _METHOD_WRAPPERS = (staticmethod, classmethod, property)
 DEFAULTS = "__defaults__", "__kwdefaults__"
+
+# These steps of a path lead to state that is no attribute.
+CELL = "nonlocal "  # the name of a closure's variable follows
+CONTEXT_VALUE = "get()"
 
 
 class Missing:
@@ -74,58 +83,125 @@ class _DigestPickler(pickle.Pickler):
         return str, (f"{kind.__name__} {attributes_of(value).get('filename')}",)
 
 
-def digest(value: object, sees_generators: bool = False) -> bytes:
+def digest(value: object, sees_generators: bool = False, limit: int = sys.maxsize) -> bytes:
     """Return bytes that differ for different values, and are usually equal otherwise."""
     total = importlib.import_module("hashlib").sha256()  # most workers never need this module
-    file: Any = types.SimpleNamespace(write=lambda data: total.update(pickle.PickleBuffer(data).raw()))
+
+    def write(data: Any) -> None:
+        nonlocal limit
+        view = pickle.PickleBuffer(data).raw()
+        limit -= view.nbytes
+        if limit < 0:
+            raise OverflowError
+        total.update(view)
+
+    file: Any = types.SimpleNamespace(write=write)
     pickler = _DigestPickler(file, PROTOCOL)
     pickler.sees_generators = sees_generators
     try:
         pickler.dump(value)
     except Exception:
-        return INCOMPLETE + type(value).__name__.encode()
+        return TOO_LARGE if limit < 0 else INCOMPLETE + type(value).__name__.encode()
     return (b"=" if pickler.is_complete else INCOMPLETE) + bytes(total.digest())
 
 
 def variables_in(places: Iterable[tuple[str, str]]) -> Iterator[tuple[Path, object]]:
     visited: set[int] = set()
     for module, name in places:
-        yield from _walk((module, name), attributes_of(sys.modules.get(module)).get(name), visited)
+        yield from walk((module, name), attributes_of(sys.modules.get(module)).get(name), visited)
 
 
-def _walk(path: Path, value: Any, visited: set[int]) -> Iterator[tuple[Path, object]]:
+def _is_defined_at(path: Path, value: Any) -> bool:
+    return issubclass(type(value), CODE) and (value.__module__, *getattr(value, "__qualname__", "").split(".")) == path
+
+
+def walk(path: Path, value: Any, visited: set[int]) -> Iterator[tuple[Path, object]]:
+    """Yield a variable, or the parts of it that can be assigned one by one."""
     kind = type(value)
-    is_defined_at_path = issubclass(kind, CODE) and (
-        (value.__module__, *getattr(value, "__qualname__", "").split(".")) == path
+    is_defined_at_path = _is_defined_at(path, value)
+    is_decorator = kind not in CODE and _is_project_object(value) and any(
+        _is_defined_at(path, part) for part in attributes_of(value).values()
     )
-    if issubclass(kind, types.FunctionType) and is_defined_at_path:
-        if value.__globals__ is vars(sys.modules["__main__"]):  # the script has wrapped the function
+    yield from _closure_variables(path, value)
+    if kind is types.FunctionType and is_defined_at_path:
+        if value.__globals__.get("__name__") == "__main__" != path[0]:  # the script has wrapped the function
             yield path, value
         else:
             yield from _parts_of_function(path, value)
-        return
-    if issubclass(kind, types.ModuleType) or _is_own_descriptor(value, path[0]):
+    elif kind.__name__ == "ContextVar":
+        yield (*path, CONTEXT_VALUE), value.get(Missing)
+    elif issubclass(kind, types.ModuleType) or (_is_own_descriptor(value, path[0]) and not is_decorator):
         yield from _parts_of_function(path, value)
-        return
-    if not is_defined_at_path and not _is_sent_in_parts(value):
+    elif not (is_defined_at_path or is_decorator or _is_sent_in_parts(value)):
         yield path, value
     elif not issubclass(kind, enum.EnumMeta) and len(path) < MAX_PATH_LENGTH and id(value) not in visited:
         visited.add(id(value))
         for name, part in list(vars(value).items()):
+            if _is_defined_at(path, part):
+                continue
             is_patch = isinstance(part, types.FunctionType) and part.__module__ == "__main__"
             if is_patch or not name.startswith(("__", "_abc_", "cache_parameters")):
-                yield from _walk((*path, name), part, visited)
+                yield from walk((*path, name), part, visited)
             else:
                 yield from _parts_of_function((*path, name), part)
 
 
+def _cells(function: Any) -> dict[str, Any]:
+    if type(function) is not types.FunctionType:
+        return {}
+    return {CELL + name: cell for name, cell in zip(function.__code__.co_freevars, function.__closure__ or ())}
+
+
+def _closure_variables(path: Path, function: Any) -> Iterator[tuple[Path, object]]:
+    """Yield the variables of a closure, such as a decorator's arguments, but not the state of a library's wrapper."""
+    if len(path) >= MAX_PATH_LENGTH:
+        return
+    if type(function) in (staticmethod, classmethod):
+        path, function = (*path, "__func__"), function.__func__
+    for step in _cells(function):
+        value = _part(function, step)
+        if callable(value) or isinstance(value, types.ModuleType):
+            yield from _closure_variables((*path, step), value)
+        elif type(value) in SCALARS or is_in_project(sys.modules.get(function.__globals__.get("__name__"))):
+            yield (*path, step), value
+
+
+def definitions_in(path: Path) -> Iterator[tuple[Path, Any]]:
+    """Yield the functions and classes that a module or a class defines."""
+    for name, value in list(attributes_of(value_at(path)).items()):
+        code = _wrapped_function(value) if type(value) in _METHOD_WRAPPERS else value
+        if _is_defined_at((*path, name), code):
+            yield (*path, name), code
+            yield from definitions_in((*path, name))
+
+
+def outline(code: Any) -> object:
+    """Describe the features of a function or class that its import has fixed, and that no assignment can change."""
+    kind = type(code)
+    if kind in _METHOD_WRAPPERS:
+        return outline(_wrapped_function(code))
+    if issubclass(kind, enum.EnumMeta):
+        text = repr([(name, member._value_) for name, member in code.__members__.items()])
+        # Addresses and the order of a set's items differ from process to process.
+        return re.sub(r" at 0x\w+|({[^{}:]*})", lambda match: "".join(sorted(match[1] or "")), text)
+    if issubclass(kind, type):
+        return [base.__name__ for base in code.__bases__], repr(vars(code).get("__dataclass_params__"))
+    if kind not in CODE:
+        return None
+    choice = code.cache_info().maxsize if kind is CACHED_FUNCTION else code.__code__.co_firstlineno
+    return choice, outline(vars(code).get("__wrapped__"))
+
+
 def _parts_of_function(path: Path, value: Any) -> Iterator[tuple[Path, object]]:
-    """Yield the parts of a function that can depend on other modules: its defaults and its overloads."""
+    """Yield the parts of a function that can depend on other modules: its defaults, attributes and overloads."""
     if type(value) in (staticmethod, classmethod):
         path, value = (*path, "__func__"), value.__func__
     if type(value) not in CODE or value.__module__ != path[0]:
         return
     yield from (((*path, name), getattr(value, name)) for name in DEFAULTS if getattr(value, name, None))
+    for name, part in list(vars(value).items()):
+        if type(part) in (int, float, str, *CONTAINERS) and not name.startswith("__"):
+            yield (*path, name), part
     if _is_single_dispatch(value):
         entries = value.registry.items()
         overloads = {kind: code for kind, code in entries if getattr(code, "__module__", None) != path[0]}
@@ -153,12 +229,25 @@ def _is_own_descriptor(value: object, module: str) -> bool:
     return hasattr(kind, "__get__") and kind not in (types.FunctionType, types.MethodType, functools.partial)
 
 
-def _is_sent_in_parts(value: object) -> bool:
-    """Report whether an object is updated attribute by attribute, because some of them cannot be pickled."""
+def _is_project_object(value: object) -> bool:
+    """Report whether a value is an ordinary instance of one of the project's classes."""
     kind = type(value)
     if issubclass(kind, (enum.Enum, type, *CONTAINERS)) or not attributes_of(value):
         return False
-    return is_in_project(sys.modules.get(kind.__module__)) and digest(value).startswith(INCOMPLETE)
+    return is_in_project(sys.modules.get(kind.__module__))
+
+
+def _is_sent_in_parts(value: object) -> bool:
+    """Report whether an object is updated attribute by attribute, because some of them cannot be pickled."""
+    return _is_project_object(value) and digest(value).startswith(INCOMPLETE)
+
+
+def holds_settings(value: object) -> bool:
+    """Report whether a value is of a kind whose contents scripts change."""
+    home = type(value).__module__
+    if isinstance(value, (*CONTAINERS, types.SimpleNamespace)) or home in ("argparse", "configparser", "numpy"):
+        return type(value).__hash__ is None
+    return is_in_project(sys.modules.get(home)) and not callable(value)
 
 
 class ModuleVariables:
@@ -168,13 +257,15 @@ class ModuleVariables:
         self.users: dict[str, list[str]] = {}
         self._load = load
         self._warn = warn
-        self._digests: dict[Path, bytes] = {}  # the caller's last values, which calls may have changed since
+        self._latest: dict[Path, Assignment] = {}  # the caller's last values, which calls may have changed since
         self._applied: dict[Path, Assignment] = {}
         self._undo_steps: dict[Path, Callable[[], None]] = {}
 
     def apply(self, assignments: list[Assignment]) -> None:
-        changed = [assignment for assignment in assignments if self._digests.get(assignment.path) != assignment.digest]
-        self._digests.update((assignment.path, assignment.digest) for assignment in changed)
+        changed = [
+            new for new in assignments if new.path not in self._latest or self._latest[new.path].digest != new.digest
+        ]
+        self._latest.update((assignment.path, assignment) for assignment in changed)
         for assignment in changed:
             self._apply(assignment)
 
@@ -187,7 +278,7 @@ class ModuleVariables:
                     self._assign(assignment)
 
     def restore_contents(self) -> None:
-        """Bring back deleted variables and entries, because an import of the script will delete them again."""
+        """Give the variables the values of their imports again, because an import of the script will change them."""
         while self._undo_steps:
             self._undo_steps.popitem()[1]()
 
@@ -195,6 +286,48 @@ class ModuleVariables:
         """Undo the changes that an import of the script has made on top of the same changes by the caller."""
         for assignment in list(self._applied.values()):
             self._apply(assignment)
+
+    def match_definitions(self, module: types.ModuleType, outlines: dict[Path, object]) -> None:
+        """Run a module again if its import has defined other functions or classes than in the caller.
+
+        Nobody knows whether the caller has imported it before or after changing other modules, so both are tried.
+        """
+        def differences() -> dict[Path, object]:
+            found = {path: outline(value_at(path)) for path in outlines}
+            return {path: own for path, own in found.items() if own != outlines[path]}
+
+        attempts = [differences()]
+        if not attempts[0]:
+            return
+        name = ".".join(min(attempts[0]))
+        problem = f"workers lack your program's definition of {name}, which depends on the time of its import"
+        for prepare in imports.run_late_actions, self.restore_contents:
+            changed = set(self._undo_steps)
+            prepare()
+            if changed != set(self._undo_steps):
+                self._run_again(module, changed - set(self._undo_steps), problem)
+                attempts.append(differences())
+                if not attempts[-1]:
+                    return
+        if any(attempt != attempts[0] for attempt in attempts):
+            raise RuntimeError(f"{problem}: {IMPORT_REMEDY}")
+        if any(attempts[0].values()):  # it may depend on the machine, and then the worker's definition is right
+            self._warn(f"workers have another definition of {name} than your program: if it matters, {IMPORT_REMEDY}")
+
+    def _run_again(self, module: Any, undone: set[Path], problem: str) -> None:
+        """Run a module, and then restore the other modules, in whose registries it may now appear twice."""
+        assignments = [self._latest[path] for path in self._latest if path in undone or self._is_correct(path)]
+        for name, value in list(vars(module).items()):
+            if not name.startswith("__") and not isinstance(value, types.ModuleType):
+                delattr(module, name)
+        try:
+            module.__loader__.exec_module(module)
+        except Exception as error:
+            raise RuntimeError(f"{problem}: {IMPORT_REMEDY}") from error
+        finally:
+            for assignment in assignments:
+                self._apply(assignment)
+        gc.collect()  # __subclasses__ would list the classes of the earlier run
 
     def _apply(self, assignment: Assignment) -> None:
         try:
@@ -204,59 +337,57 @@ class ModuleVariables:
             self._warn(f"workers lack your program's value of {name} ({error}): if calls need it, {IMPORT_REMEDY}")
 
     def _assign(self, assignment: Assignment) -> None:
-        module, name = assignment.path[0], assignment.path[-1]
-        owner, own = value_at(assignment.path[:-1]), value_at(assignment.path)
-        if digest(own) == assignment.digest:
+        path = assignment.path
+        own, is_cell = value_at(path), path[-1].startswith(CELL)
+        if digest(own) == assignment.digest or (is_cell and own is Missing):  # the caller has another closure
             return
-        if _is_refillable(own):
-            self._import_users(module)
+        if is_refillable(own) or assignment.digest == digest(Missing):
+            self._import_users(path[0])
+            own = value_at(path)
             if digest(own) == assignment.digest:
                 return
-        if assignment.payload is None or owner is Missing:
+        if assignment.payload is None or value_at(path[:-1]) is Missing:
             raise ValueError("it cannot be pickled")
         value = self._load(assignment.payload)
-        self._applied[assignment.path] = assignment
-        if name in DEFAULTS and own:
+        self._applied[path] = assignment
+        if path[-1] in DEFAULTS and own:
             value = _merge_defaults(own, value)
-        elif value is own or self._update_in_place(assignment.path, own, value):
+        if value is own:
             return
-        if value is Missing:
-            delattr(owner, name)
-            self._undo_steps[assignment.path] = functools.partial(setattr, owner, name, own)
-        elif name == "registry" and _is_single_dispatch(owner):
-            for kind, overload in value.items():
-                owner.register(kind, overload)
-        elif isinstance(owner, (type, THREAD_LOCAL)):
-            setattr(owner, name, value)
-        else:
-            object.__setattr__(owner, name, value)
+        if can_refill(own, value):
+            earlier = importlib.import_module("copy").copy(own)
+            if self._update_in_place(path, functools.partial(refill, own), earlier, value):
+                return
+        if is_cell:
+            self._update_in_place(path, functools.partial(assign, path), own, value)
+            return
+        assign(path, value)
+        if path[0] != "builtins":
+            self._undo_steps.setdefault(path, functools.partial(assign, path, own))
 
     def _import_users(self, module: str) -> None:
-        """Let other modules fill a registry first. If they were imported later, they would add their entries twice."""
+        """Let other modules fill a registry or delete a variable first. A later import would repeat the change."""
         for user in self.users.pop(module, []):
             try:
                 importlib.import_module(user)
             except Exception:
                 continue  # a call that needs the module reports this
 
-    def _update_in_place(self, variable: Path, own: Any, value: object) -> bool:
+    def _update_in_place(self, variable: Path, update: Callable[[object], None], earlier: object, value: object) -> bool:
         """Give an object new contents, because other code may hold it, unless the caller must have replaced it.
 
         After "config.active = config.LARGE", the worker's object is config.SMALL, which has to stay as it is.
         """
-        if type(own) is not type(value) or not _is_refillable(own):
-            return False
-        correct = [path for path in self._digests if type(value_at(path)) not in SCALARS and self._is_correct(path)]
-        earlier = importlib.import_module("copy").copy(own)
-        _refill(own, value)
+        correct = [path for path in self._latest if type(value_at(path)) not in SCALARS and self._is_correct(path)]
+        update(value)
         if all(map(self._is_correct, correct)):
-            self._undo_steps.setdefault(variable, functools.partial(_refill, own, earlier))
+            self._undo_steps.setdefault(variable, functools.partial(update, earlier))
             return True
-        _refill(own, earlier)
+        update(earlier)
         return False
 
     def _is_correct(self, path: Path) -> bool:
-        return digest(value_at(path)) == self._digests[path]
+        return digest(value_at(path)) == self._latest[path].digest
 
 
 def _merge_defaults(own: Any, new: Any) -> object:
@@ -270,14 +401,45 @@ def _merge_defaults(own: Any, new: Any) -> object:
 
 
 def value_at(path: Path) -> Any:
-    value: object = sys.modules.get(path[0])
-    for name in path[1:]:
-        attributes = attributes_of(value)
-        value = attributes[name] if name in attributes else getattr(value, name, Missing)
-    return value
+    return functools.reduce(_part, path[1:], sys.modules.get(path[0]))
 
 
-def _is_refillable(value: Any) -> bool:
+def _part(owner: Any, step: str) -> Any:
+    if step.startswith(CELL):
+        return next(iter(gc.get_referents(_cells(owner).get(step))), Missing)
+    if step == CONTEXT_VALUE and type(owner).__name__ == "ContextVar":
+        return owner.get(Missing)
+    attributes = attributes_of(owner)
+    return attributes[step] if step in attributes else getattr(owner, step, Missing)
+
+
+def assign(path: Path, value: Any) -> None:
+    owner, step = value_at(path[:-1]), path[-1]
+    if value is Missing:
+        with contextlib.suppress(AttributeError):
+            delattr(owner, step)
+    elif step.startswith(CELL):
+        _cells(owner)[step].cell_contents = value
+    elif step == CONTEXT_VALUE:
+        owner.set(value)
+    elif step == "registry" and _is_single_dispatch(owner):
+        for kind, overload in value.items():
+            owner.register(kind, overload)
+    elif isinstance(owner, (type, THREAD_LOCAL)):
+        setattr(owner, step, value)
+    else:
+        object.__setattr__(owner, step, value)
+
+
+def can_refill(own: Any, value: Any) -> bool:
+    if type(own) is not type(value):
+        return False
+    if is_plain_array(own):
+        return (own.shape, own.dtype) == (value.shape, value.dtype)
+    return is_refillable(own)
+
+
+def is_refillable(value: Any) -> bool:
     """Report whether all of an object's state is in its items and its dictionary of attributes."""
     if isinstance(value, (*CONTAINERS, types.SimpleNamespace)):
         return True
@@ -286,12 +448,14 @@ def _is_refillable(value: Any) -> bool:
     return is_ordinary and bool(attributes_of(value)) and not getattr(kind, "__slots__", ())
 
 
-def _refill(own: Any, value: Any) -> None:
+def refill(own: Any, value: Any) -> None:
     if isinstance(own, (dict, set)):
         own.clear()
         own.update(value)
     elif isinstance(own, (list, collections.deque)):
         own.clear()
         own.extend(value)
+    elif is_plain_array(own):
+        own[...] = value
     attributes_of(own).clear()
     attributes_of(own).update(attributes_of(value))

@@ -17,15 +17,16 @@ import pickle
 import sys
 import threading
 import types
-from typing import Any, Callable, Iterable, NamedTuple
+from typing import Any, Callable, Iterable, Iterator, NamedTuple
 
-from ._modules import INCOMPLETE, Assignment, digest, variables_in
+from ._modules import INCOMPLETE, Assignment, definitions_in, digest, variables_in
 from ._packing import BlobStore, Definition, Packed, Writer, write_arguments
 from ._pickler import CODE, SCALARS, CallPickler, ScriptMode, global_name
 from ._project import is_seeded_by_script
 from ._protocol import IMPORT_REMEDY
 from ._rebuild import main_globals, project_object
 from ._references import METHODS, Index, attributes_of, is_importable, library_objects, objects_of
+from ._storage import is_plain_array, reduce_view
 
 # Code that mentions these names can reach globals that it does not name.
 REFLECTIVE_FUNCTIONS = frozenset({"globals", "eval", "exec"})
@@ -49,6 +50,13 @@ def _globals_of(code: types.CodeType) -> frozenset[str]:
 
 def _needed_globals(pickler: CallPickler) -> set[str]:
     return set(pickler.named_code).union(*(_globals_of(function.__code__) for function in pickler.mirrored_functions))
+
+
+def _globals_in_use() -> Iterator[object]:
+    """Yield the values of the globals that any function of the script names."""
+    for _, code in definitions_in(("__main__",)):
+        if isinstance(code, types.FunctionType):
+            yield from map(main_globals().get, _globals_of(code.__code__))
 
 
 def _is_found_by_name(value: Any) -> bool:
@@ -94,10 +102,13 @@ class _StatePickler(CallPickler):
 
     def reducer_override(self, value: Any) -> Any:
         place = self._project.find(value)
-        if place is None or value is self._root:
-            return super().reducer_override(value)
-        self.places[place] = None
-        return project_object, place
+        if place is not None and value is not self._root:
+            self.places[place] = None
+            return project_object, place
+        reduced = super().reducer_override(value)
+        if reduced is NotImplemented and is_plain_array(value):
+            return reduce_view(value, _globals_in_use())
+        return reduced
 
 
 class _Global(NamedTuple):

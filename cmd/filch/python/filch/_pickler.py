@@ -5,6 +5,7 @@ from __future__ import annotations
 import _thread
 import enum
 import functools
+import gc
 import importlib
 import io
 import pickle
@@ -119,6 +120,8 @@ class CallPickler(_DelegatingPickler):
     def reducer_override(self, value: Any) -> Any:
         if issubclass(type(value), CODE):
             return self._reduce_code(value)
+        if type(value) is types.CellType and self._mode is not ScriptMode.COPIED:
+            return _rebuild.empty_cell, (), tuple(gc.get_referents(value)), None, None, _rebuild.fill_cell
         is_bound_method = type(value) in METHODS and not isinstance(value.__self__, types.ModuleType)
         if self.is_in_code or is_bound_method:
             if place := library_objects.find(value):
@@ -149,13 +152,15 @@ class CallPickler(_DelegatingPickler):
             self.mirrored_functions.append(code)
             arguments = (arguments[0], _MainGlobals(), *arguments[2:])
             state[1]["__globals__"] = {}
+        if self._mode is not ScriptMode.COPIED:  # cloudpickle gives each function cells of its own
+            arguments = (*arguments[:4], code.__closure__)
         return make, arguments, state, None, None, fill
 
     def _reduce_cached_function(self, function: Any) -> Any:
         is_importable = function.__module__ != "__main__" and "<" not in getattr(function, "__qualname__", "<")
         if is_importable or isinstance(self._delegate, PlainPickler):
             return NotImplemented
-        attributes = {name: value for name, value in vars(function).items() if name != "cache_parameters"}
+        attributes = {name: value for name, value in vars(function).items() if not name.startswith("cache_")}
         return _rebuild.cached_function, (function.__wrapped__, function.cache_parameters()), attributes
 
     def _reduce_class(self, kind: type, make: object, arguments: Any, state: Any, fill: object) -> Any:

@@ -151,6 +151,7 @@ class Pool:
             imports_script_first=self._script.is_imported and is_script_due,
             authentication_key=None if link.is_remote else bytes(multiprocessing.current_process().authkey),
             generators=link.generators,
+            handover=link.handover if self._settings.script_mode is not ScriptMode.COPIED else None,
         )
         link.send(protocol.SETUP, pickle.dumps(setup))
         link.send_states(version)

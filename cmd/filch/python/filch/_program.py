@@ -12,11 +12,12 @@ import os
 import pickle
 import sys
 
-from . import _logs
+from . import _logs, _project
+from ._caches import cached_results
 from ._errors import warn
+from ._modules import definitions_in, outline
 from ._namespace import Namespace
 from ._packing import Packed
-from ._project import assigned_by_script, facts_about_machine, users_of, variables_of
 from ._protocol import IMPORT_REMEDY, ProcessState
 from ._references import is_importable, is_in_project
 from ._settings import SETTINGS
@@ -92,21 +93,32 @@ class Program:
         version.recorded_modules.update(names)
         for name in names:
             self._namespace.add_module(name)
-        facts = facts_about_machine(importable)
-        assigned = list(assigned_by_script()) if names else []
-        modules = {name: self._namespace.pack_variables(variables_of(name, facts[name], assigned)) for name in names}
+        modules = self._pack_modules(names, importable, is_first)
+        code = {name: dict(definitions_in((name,))) for name in names + ["__main__"] * is_first}
+        functions = [part for own in code.values() for part in own.values() if not _project.asks_about_machine(part)]
+        results = {label: self._namespace.pack_variables(variables) for label, variables in cached_results(functions)}
         settings = self._pack_settings() if is_first else {}
         state = ProcessState(
             environment=self._changes_of_environment() if is_first else {},
             logging=_logs.read_configuration() if is_first else b"",
             settings={name: (packed.body, packed.bindings()) for name, packed in settings.items()},
             modules={name: (packed.body, packed.bindings()) for name, packed in modules.items()},
-            users=users_of(importable),
+            outlines={name: {path: outline(part) for path, part in code[name].items()} for name in names},
+            cached_results={label: (packed.body, packed.bindings()) for label, packed in results.items()},
+            users=_project.users_of(importable),
         )
-        parts = [*modules.values(), *settings.values()]
+        parts = [*modules.values(), *results.values(), *settings.values()]
         blobs = tuple(blob for part in parts for blob in part.blobs)
         definitions = tuple(definition for part in parts for definition in part.definitions)
         version.states.append(Packed(pickle.dumps(state), blobs, (), definitions))
+
+    def _pack_modules(self, names: list[str], project: list[str], is_first: bool) -> dict[str, Packed]:
+        facts, source = _project.facts_about_machine(project), _project.project_source(project)
+        assigned = [*_project.assigned_by_script(), *_project.deleted_variables(names, source)] if names else []
+        variables = {name: _project.variables_of(name, facts[name], assigned, source) for name in names}
+        if is_first and (added := list(_project.added_builtins(source))):
+            variables["builtins"] = added
+        return {name: self._namespace.pack_variables(variables[name]) for name in variables}
 
     def _changes_of_environment(self) -> dict[str, str | None]:
         return {name: os.environ.get(name) for name, _ in os.environ.items() ^ self._environment.items()}

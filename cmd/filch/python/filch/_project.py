@@ -11,16 +11,19 @@ import types
 from typing import Any, Iterable, Iterator
 
 from ._generators import is_generator
-from ._modules import CONTAINERS, DEFAULTS, INCOMPLETE, Path, digest, value_at, variables_in
-from ._pickler import CODE, THREAD_LOCAL
+from ._modules import CELL, CONTAINERS, DEFAULTS, INCOMPLETE, Path, digest, holds_settings, value_at, variables_in
+from ._pickler import CODE, SCALARS, THREAD_LOCAL
 from ._rebuild import main_globals
 from ._references import attributes_of, is_in_project
 
 # These expressions ask about the machine or the process that evaluates them.
-MACHINE_PROBE = re.compile(
+MACHINE_PROBE = (
     r"\b(cpu_count|sched_getaffinity|virtual_memory|gethostname|getfqdn|uname|platform\.\w+|getpid|current_process"
     r"|is_available|device_count|\w*devices|mkdtemp|TemporaryDirectory|os\.open)\(|_VISIBLE_DEVICES|\bFILCH_"
 )
+
+MAX_INSPECTED_BYTES = 1 << 20
+HOMES_OF_BUILTINS = "builtins", "io", "_io", "_sitebuiltins", "IPython", "ipykernel"
 
 
 def _source_of(module: str) -> str:
@@ -32,15 +35,19 @@ def script_source() -> str:
     return _source_of("__main__") or "\n".join(main_globals().get("_ih", []))
 
 
-def variables_of(module: str, facts: set[str], assigned: list[Path]) -> Iterable[tuple[Path, object]]:
+def project_source(project: list[str]) -> str:
+    return "\n".join([script_source(), *map(_source_of, project)])
+
+
+def variables_of(module: str, facts: set[str], assigned: list[Path], source: str) -> Iterable[tuple[Path, object]]:
     """Return the variables to send for a module and its classes, but not its facts about the machine."""
     attributes = attributes_of(sys.modules.get(module)).copy()
-    own = _setup_guards(attributes) | {name for name in facts if not _holds_settings(attributes.get(name))}
+    own = _setup_guards(attributes, source) | {name for name in facts if not holds_settings(attributes.get(name))}
     places = [(module, name) for name in attributes if not name.startswith("__") and name not in own]
     fact_ids = {id(attributes[name]) for name in facts if attributes.get(name) is not None}
     variables = {path: value for path, value in variables_in(places) if not _is_workers_own(path, value, fact_ids)}
     covered = {path[:length] for path in variables for length in range(2, len(path) + 1)}
-    for path in [*assigned, *_choices_of_code(module, attributes)]:
+    for path in [*assigned, *_chosen_backends(module, attributes)]:
         if path[0] == module and path not in covered:
             variables[path] = value_at(path)
     return variables.items()
@@ -64,23 +71,52 @@ def assigned_by_script() -> Iterator[Path]:
             yield (*path, name)
 
 
-def _choices_of_code(module: str, attributes: dict[str, Any]) -> Iterator[Path]:
-    """Yield the paths that show which of several backends or definitions a module has chosen."""
-    rebound = re.findall(r"\w+", " ".join(re.findall(r"global (.*)", _source_of(module))))
-    for name, value in attributes.items():
-        kind = type(value)
-        if issubclass(kind, types.ModuleType) and name in rebound:
+def deleted_variables(modules: list[str], source: str) -> Iterator[Path]:
+    """Yield the variables that some modules and their classes have had since their import, but have no more."""
+    def missing(path: Path, statements: list[ast.stmt]) -> Iterator[Path]:
+        for statement in statements:
+            targets = getattr(statement, "targets", [getattr(statement, "target", statement)])
+            for target in [part for whole in targets for part in getattr(whole, "elts", [whole])]:
+                name = getattr(target, "id", None) or getattr(target, "name", None)
+                if isinstance(name, str) and name not in attributes_of(value_at(path)):
+                    yield (*path, name)
+                elif isinstance(target, ast.ClassDef) and isinstance(value_at((*path, target.name)), type):
+                    yield from missing((*path, target.name), target.body)
+
+    if re.search(r"delattr\(|del (?!self\.)|(__dict__|\))\.pop\(", source):
+        for module in modules:
+            yield from missing((module,), _parse(_source_of(module)))
+
+
+def added_builtins(source: str) -> Iterator[tuple[Path, object]]:
+    """Yield the names that the project has added to builtins, but not those of the interpreter or of a notebook."""
+    if "builtins" in source or "gettext" in source:
+        words = set(re.findall(r"\w+", source)) - {"True", "False", "None", "Ellipsis", "NotImplemented"}
+        for name, value in list(vars(sys.modules["builtins"]).items()):
+            home = str(getattr(value, "__module__", "")).partition(".")[0]
+            if name in words and not name.startswith("__") and home not in HOMES_OF_BUILTINS:
+                yield ("builtins", name), value
+
+
+def _chosen_backends(module: str, attributes: dict[str, Any]) -> Iterator[Path]:
+    """Yield the variables to which a module's functions may have assigned another module."""
+    for name in re.findall(r"\w+", " ".join(re.findall(r"global (.*)", _source_of(module)))):
+        if issubclass(type(attributes.get(name)), types.ModuleType):
             yield module, name
-        elif issubclass(kind, types.FunctionType) and (value.__module__, value.__qualname__) == (module, name):
-            is_indented = linecache.getline(value.__code__.co_filename, value.__code__.co_firstlineno)[:1].isspace()
-            if is_indented:  # a worker with another definition cannot assign this number, and warns
-                yield module, name, "__code__", "co_firstlineno"
+
+
+def asks_about_machine(function: object) -> bool:
+    code = getattr(getattr(function, "__wrapped__", None), "__code__", None)
+    return code is not None and any(re.search(MACHINE_PROBE, name + "(") for name in code.co_names)
 
 
 def _is_workers_own(path: Path, value: Any, fact_ids: set[int]) -> bool:
     """Recognize defaults that describe the machine, and flags for the set-up of a part that cannot be sent."""
     if path[-1] in DEFAULTS:
         return not fact_ids.isdisjoint(map(id, value.values() if isinstance(value, dict) else value))
+    if path[-1].startswith(CELL):
+        steps = dis.get_instructions(value_at(path[:-1])) if value is True else ()
+        return id(value) in fact_ids or any(step.opname == "STORE_DEREF" for step in steps)
     if value is not True or len(path) == 2:
         return False
     name = re.escape(path[-1])
@@ -108,29 +144,25 @@ def facts_about_machine(project: list[str]) -> dict[str, set[str]]:
 
 def _derived_names(source: str, imported: set[str], project: list[str]) -> set[str]:
     names: set[str] = set()
-    if not imported and not MACHINE_PROBE.search(source):
+    if not imported and not re.search(MACHINE_PROBE, source):
         return names
-    try:
-        statements = ast.parse(source).body
-    except SyntaxError:  # the file has been edited since its import
-        return names
-    for statement in statements:
+    for statement in _parse(source):
         if isinstance(statement, ast.ImportFrom):
             names.update(alias.asname or alias.name for alias in statement.names if alias.name in imported)
         elif isinstance(statement, (ast.Assign, ast.AnnAssign, ast.If, ast.Try)):
             text = ast.unparse(statement)
-            if MACHINE_PROBE.search(text) or (names | imported).intersection(re.findall(r"\w+", text)):
+            if re.search(MACHINE_PROBE, text) or (names | imported).intersection(re.findall(r"\w+", text)):
                 variables = [node for node in ast.walk(statement) if isinstance(node, ast.Name)]
                 stored = [node.id for node in variables if isinstance(node.ctx, ast.Store)]
                 names.update(name for name in stored if not _may_be_assigned(name, project))
     return names
 
 
-def _holds_settings(value: object) -> bool:
-    """Report whether a value may combine facts about the machine with settings that the script has changed."""
-    if isinstance(value, (*CONTAINERS, types.SimpleNamespace)):
-        return True
-    return is_in_project(sys.modules.get(type(value).__module__)) and not callable(value)
+def _parse(source: str) -> list[ast.stmt]:
+    try:
+        return ast.parse(source).body
+    except SyntaxError:  # the file has been edited since its import
+        return []
 
 
 def _may_be_assigned(name: str, project: list[str]) -> bool:
@@ -141,17 +173,50 @@ def _may_be_assigned(name: str, project: list[str]) -> bool:
     return any(name in source and assignment.search(source) for source in [script, *map(_source_of, project)])
 
 
-def _setup_guards(attributes: dict[str, Any]) -> set[str]:
-    """Return the flags with which a module runs its set-up once. Each worker has to run that set-up itself."""
+def _setup_guards(attributes: dict[str, Any], source: str) -> set[str]:
+    """Return the flags with which a module runs its set-up once, if a worker may run that set-up itself."""
     flags = {name for name, value in attributes.items() if value is True}
     guards = set()
-    for function in attributes.values():
-        if issubclass(type(function), types.FunctionType) and flags.intersection(function.__code__.co_names):
-            steps = list(dis.get_instructions(function))
-            tested = {step.argval for step in steps if step.opname == "LOAD_GLOBAL"}
-            stores = [(load, store) for load, store in zip(steps, steps[1:]) if store.opname == "STORE_GLOBAL"]
-            guards |= tested & {store.argval for load, store in stores if load.argval is True}
+    for function, stored in setup_functions(attributes, flags):
+        if _may_run_in_worker(function.__name__, re.split(r"\n(?=[\w@])", source), set()):
+            guards |= stored & flags
     return guards
+
+
+def _may_run_in_worker(function: str, statements: list[str], visited: set[str]) -> bool:
+    """Report false if a function is never passed on, and all chains of calls to it begin at the top level of a file."""
+    visited.add(function)
+    uses = [text for text in statements if function in text and not text.startswith(("from ", f"def {function}("))]
+    for text in uses:
+        if re.search(rf"\b{function}\b(?!\()|\blambda\b|\sdef ", text):
+            return True
+        caller = re.match(r"def (\w+)", text)
+        if caller and caller[1] not in visited and _may_run_in_worker(caller[1], statements, visited):
+            return True
+    return not uses
+
+
+def setup_functions(attributes: dict[str, Any], guards: set[str]) -> Iterator[tuple[types.FunctionType, set[str]]]:
+    """Yield the functions that test and assign a guard, and have effects that no variable carries to a worker.
+
+    Each comes with the globals that it assigns. A function that extends a global list must not run twice, and is left
+    out if its variables can be sent.
+    """
+    for function in list(attributes.values()):
+        if type(function) is not types.FunctionType or guards.isdisjoint(function.__code__.co_names):
+            continue
+        steps = list(dis.get_instructions(function))
+        loads = [(step.argval, after) for step, after in zip(steps, steps[1:]) if step.opname == "LOAD_GLOBAL"]
+        stored = {step.argval for step in steps if step.opname == "STORE_GLOBAL"}
+        loaded = {name for name, _ in loads}
+        tested = {name for name, after in loads if re.search("JUMP|TO_BOOL|UNARY_NOT|LOAD_CONST", after.opname)}
+        values = [attributes.get(name) for name in loaded | stored]
+        has_imports = any(step.opname == "IMPORT_NAME" for step in steps)
+        has_effects = has_imports or not all(type(value) in (*SCALARS, *CONTAINERS, tuple) for value in values)
+        extends_list = any(after.argval in ("append", "extend") for _, after in loads)
+        is_unsendable = digest(values, limit=MAX_INSPECTED_BYTES).startswith(INCOMPLETE)
+        if guards & tested & stored and (is_unsendable or (has_effects and not extends_list)):
+            yield function, stored
 
 
 def users_of(modules: list[str]) -> dict[str, list[str]]:

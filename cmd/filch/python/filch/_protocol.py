@@ -38,6 +38,8 @@ WANT_SOURCE = b"U"  # the path of a module, and the source that the worker has f
 WANT_GLOBAL = b"g"  # the name of a global of the script
 NEEDS_HOME = b"h"  # the call or the initializer uses shared memory, and must run on the caller's machine
 GENERATORS = b"r"  # the new states of random number generators
+HANDOVER = b"o"  # the globals that calls have changed
+FAREWELL = b"f"  # the answer to QUIT, after the last HANDOVER
 LOG = b"l"  # a record for one of the caller's logging handlers
 WARNING = b"w"  # the text of a FilchWarning
 TRACK = b"t"  # a request to the caller's resource tracker
@@ -79,6 +81,7 @@ class Setup(NamedTuple):
     imports_script_first: bool
     authentication_key: bytes | None  # None for a worker on another node
     generators: dict[str, bytes]  # the states that the worker's predecessor has left
+    handover: bytes | None  # the predecessor's last HANDOVER; None if the executor has several workers
 
 
 class ProcessState(NamedTuple):
@@ -86,4 +89,6 @@ class ProcessState(NamedTuple):
     logging: bytes
     settings: dict[str, tuple[bytes, list[Binding]]]
     modules: dict[str, tuple[bytes, list[Binding]]]  # the variables of the project's modules
+    outlines: dict[str, dict[tuple[str, ...], object]]  # the functions and classes of those modules
+    cached_results: dict[str, tuple[bytes, list[Binding]]]
     users: dict[str, list[str]]  # the project's modules that import each of them

@@ -7,6 +7,7 @@ import functools
 import importlib
 import pickle
 import sys
+import types
 import weakref
 from typing import Any, Callable
 
@@ -54,6 +55,15 @@ def fill_class(empty: Any, contents: tuple[Any, ...]) -> None:
     for name, attributes in enum_members.items():
         vars(empty[name]).update(attributes)
     received_classes[empty] = identity
+
+
+def empty_cell() -> object:
+    return types.CellType()
+
+
+def fill_cell(cell: Any, contents: tuple[object, ...]) -> None:
+    if contents:
+        cell.cell_contents = contents[0]
 
 
 def cached_function(function: Callable[..., object], parameters: dict[str, Any]) -> object:

@@ -8,7 +8,7 @@ import mmap
 import os
 import pickle
 import sys
-from typing import Any, cast
+from typing import Any, Iterable, cast
 
 from ._protocol import WORKER_VARIABLE
 
@@ -30,6 +30,8 @@ ONLY_FOR_CHILDREN = {
     "multiprocessing.synchronize.Event",
     "multiprocessing.synchronize.SemLock",
 }
+
+SMALL_ARRAY_BYTES = 1 << 20
 
 _mapped_files: set[str] = set()  # the files of the memmaps that this process has received
 
@@ -64,6 +66,25 @@ def reduce_result(value: Any) -> Any:
         if str(getattr(root, "filename", None)) in _mapped_files:
             return _reduce_array(value, [])
     return NotImplemented
+
+
+def is_plain_array(value: Any) -> bool:
+    """Report whether a value is a writable NumPy array, and no view of a memmap."""
+    if type(value).__name__ != "ndarray" or type(value).__module__ != "numpy":
+        return False
+    return bool(value.flags.writeable) and type(_root_array(value)) is type(value)
+
+
+def reduce_view(view: Any, others: Iterable[Any]) -> Any:
+    """Reduce an array to a view of its base. A small part of a large base is copied, unless it overlaps the others."""
+    numpy, base = sys.modules["numpy"], view.base
+    if not is_plain_array(base) or not (base.flags.owndata and base.flags.forc) or base.dtype.hasobject:
+        return NotImplemented
+    overlaps = (other is not view and is_plain_array(other) and numpy.may_share_memory(view, other) for other in others)
+    if view.size == 0 or (base.nbytes > max(SMALL_ARRAY_BYTES, 2 * view.nbytes) and not any(overlaps)):
+        return NotImplemented
+    start = view.__array_interface__["data"][0] - base.__array_interface__["data"][0]
+    return numpy.ndarray, (view.shape, view.dtype, base, start, view.strides)
 
 
 def _root_array(array: Any) -> Any:

@@ -58,7 +58,13 @@ class Worker:
             elif kind == protocol.PREPARE:
                 self._prepare()
             else:
+                self._hand_over(is_last=True)
+                self._channel.send(protocol.FAREWELL)
                 return
+
+    def _hand_over(self, is_last: bool) -> None:
+        if self._mirror.handover is not None and (report := self._mirror.handover.report(is_last)) is not None:
+            self._channel.send(protocol.HANDOVER, report)
 
     def _set_up(self, setup: protocol.Setup) -> None:
         self._setup = setup
@@ -74,6 +80,7 @@ class Worker:
             join_caller(self._channel, setup.authentication_key)
         self._mirror.create_main(setup.script)
         self._mirror.generators.inherited = setup.generators
+        self._mirror.hands_over = setup.handover is not None
 
     def _agree_on_source(self, loader: importlib.machinery.SourceFileLoader) -> bytes | None:
         """Return the source of one of the program's own modules in the version that all other workers use."""
@@ -90,6 +97,8 @@ class Worker:
                 self._mirror.import_script()
             if body:
                 self._mirror.initialize(pickle.loads(body), bindings)
+            if self._setup.handover:
+                self._mirror.succeed(self._setup.handover)
         except NeedsCallersMachine:
             pass
         except BaseException as error:
@@ -145,6 +154,7 @@ class Worker:
         self._skips_calls_ahead = took > protocol.LONG_CALL
         if states := self._mirror.generators.changes():
             self._channel.send(protocol.GENERATORS, pickle.dumps(states))
+        self._hand_over(is_last=False)
         if self._shared_memory.take_verdict():
             kind, answer = protocol.NEEDS_HOME, b""
         self._channel.send(kind, answer, protocol.SECONDS.pack(took))

@@ -1,0 +1,81 @@
+"""The objects that only an lru_cache holds, as in "get_settings().debug = True".
+
+A worker calls a cached function itself, because the function may have other effects. The result then becomes a variable
+of this module, and gets the caller's contents like the variable of any other module.
+"""
+
+from __future__ import annotations
+
+import functools
+import gc
+import sys
+from typing import Any, Callable, Iterable, Iterator
+
+from ._modules import TOO_LARGE, Path, digest, holds_settings, walk
+from ._pickler import CACHED_FUNCTION
+
+MAX_RESULTS = 32  # a larger cache holds computed values, and not settings
+MAX_RESULT_BYTES = 256 << 10
+
+
+def _name_of(function: object) -> str:
+    return f"{getattr(function, '__module__', '')}.{getattr(function, '__qualname__', '')}".replace("__mp_", "__")
+
+
+def _label(function: object, key: object) -> str:
+    parts = key if isinstance(key, (tuple, list)) else [key]
+    return f"{_name_of(function)}({','.join(digest(part)[1:9].hex() for part in parts)})"
+
+
+def _entries(function: Any) -> Iterable[tuple[object, object]]:
+    """Return the keys and results of a cache. Only the garbage collector can list them."""
+    parts = gc.get_referents(function)
+    table = [part for part in parts if type(part) is dict and part is not vars(function)][-1]
+    if function.cache_info().maxsize is None:
+        return list(table.items())
+    keys = set(map(id, table))  # the table holds links, but each result follows its key among the parts
+    return [(key, result) for key, result in zip(parts, parts[1:]) if id(key) in keys]
+
+
+def cached_results(functions: Iterable[Any]) -> Iterator[tuple[str, Iterable[tuple[Path, object]]]]:
+    """Yield a label and the variables for each result that the program may have changed."""
+    for function in functions:
+        if type(function) is CACHED_FUNCTION and 0 < function.cache_info().currsize <= MAX_RESULTS:
+            for key, result in _entries(function):
+                if holds_settings(result) and digest(result, limit=MAX_RESULT_BYTES) != TOO_LARGE:
+                    label = _label(function, key)
+                    yield label, walk((__name__, label), result, set())
+
+
+def correct_results(corrections: dict[str, Callable[[], None]]) -> None:
+    """Make the caches that this worker creates run the correction for a label when they first compute its result."""
+    lru_cache = functools.lru_cache
+
+    def create(function: Any, maxsize: int | None, typed: bool) -> object:
+        pending = {label: run for label, run in corrections.items() if label.startswith(_name_of(function) + "(")}
+        if not pending:
+            return lru_cache(maxsize, typed)(function)
+
+        def compute(*args: object, **kwargs: object) -> object:
+            result = function(*args, **kwargs)
+            label = _label(function, getattr(functools, "_make_key")(args, kwargs, typed)) if pending else ""
+            if label not in pending:
+                return result
+            setattr(sys.modules[__name__], label, result)
+            pending.pop(label)()
+            return getattr(sys.modules[__name__], label)
+
+        def cache_clear() -> None:
+            pending.clear()
+            CACHED_FUNCTION.cache_clear(cached)
+
+        cached = functools.update_wrapper(lru_cache(maxsize, typed)(compute), function)
+        setattr(cached, "cache_clear", cache_clear)
+        return cached
+
+    def correcting_cache(maxsize: Any = 128, typed: bool = False) -> object:
+        if callable(maxsize):
+            return create(maxsize, 128, typed)
+        return functools.partial(create, maxsize=maxsize, typed=typed)
+
+    setattr(functools, "lru_cache", correcting_cache)
