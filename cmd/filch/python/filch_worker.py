@@ -1,6 +1,10 @@
 """The command of each task."""
 
-from filch._worker import main
+import os
+import sys
 
 if __name__ == "__main__":  # multiprocessing imports this file again in the children of a call
+    sys.path.insert(0, os.path.join(os.path.dirname(__file__), "library.zip"))
+    from filch._worker import main
+
     main()

@@ -12,8 +12,8 @@ from typing import Any, Iterator
 
 from . import _protocol as protocol
 
-SHARED_DIRECTORY = os.path.dirname(os.path.dirname(__file__))
-BLOB_DIRECTORY = os.path.join(SHARED_DIRECTORY, "blobs")
+LIBRARY_ARCHIVE = os.path.dirname(os.path.dirname(__file__))
+BLOB_DIRECTORY = os.path.join(os.path.dirname(LIBRARY_ARCHIVE), "blobs")
 
 MAX_MAPPED_BLOBS = 64  # each mapping keeps a file descriptor open, so further blobs are read
 

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import dis
 import functools
-import hashlib
 import itertools
 import pickle
 import sys
@@ -316,7 +315,7 @@ class Namespace:
 
     def _fingerprint(self, survey: Writer, places: list[tuple[str, str]]) -> bytes:
         variables = [(path, digest(value)) for path, value in variables_in(places)]
-        return hashlib.sha256(pickle.dumps(survey.payload()) + repr(variables).encode()).digest()
+        return digest(pickle.dumps(survey.payload()) + repr(variables).encode())
 
     def _define(self, name: str, value: object) -> _Global:
         survey = self._survey(value)

@@ -122,6 +122,9 @@ class CallPickler(_DelegatingPickler):
             return self._reduce_code(value)
         if type(value) is types.CellType and self._mode is not ScriptMode.COPIED:
             return _rebuild.empty_cell, (), tuple(gc.get_referents(value)), None, None, _rebuild.fill_cell
+        is_builtin = type(value) is types.BuiltinFunctionType and isinstance(value.__self__, types.ModuleType)
+        if is_builtin or type(value) in (types.CodeType, types.ModuleType, _MainGlobals):
+            return NotImplemented  # most functions consist of these, and so need no index of the libraries' objects
         is_bound_method = type(value) in METHODS and not isinstance(value.__self__, types.ModuleType)
         if self.is_in_code or is_bound_method:
             if place := library_objects.find(value):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import os
+import site
 import sys
 import types
 from typing import Any, Iterator
@@ -17,10 +18,7 @@ _UNINDEXED = (int, float, complex, str, bytes, tuple, frozenset, type(None), typ
 @functools.lru_cache(maxsize=None)
 def installed_directories() -> tuple[str, ...]:
     """Return the directories whose modules are not expected to change, each with a final separator."""
-    import site
-    import sysconfig  # most workers never need these modules
-
-    directories = [sysconfig.get_path("stdlib"), *site.getsitepackages(), site.getusersitepackages()]
+    directories = [os.path.dirname(functools.__file__), *site.getsitepackages(), site.getusersitepackages()]
     return tuple(os.path.join(directory, "") for directory in [*directories, os.path.dirname(__file__)])
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import contextlib
 import importlib.util
 import json
 import os
@@ -104,11 +105,8 @@ class Run:
         try:
             worker = os.path.join(shared, "filch_worker.py")
             if first is None:
-                _compile_library()
-                # Other nodes may change the files that they are shown, so they get a copy of the library.
-                shutil.copytree(os.path.dirname(__file__), os.path.join(shared, "filch"))
-                shutil.copy(os.path.join(LIBRARY_DIRECTORY, "filch_worker.py"), worker)
-                os.mkdir(self.blob_directory)
+                os.makedirs(self.blob_directory)
+                _copy_library(shared)
             self.listener.bind(os.path.join(self.directory, "channel"))
             self.listener.listen(socket.SOMAXCONN)
             if "--local" not in flags:
@@ -136,11 +134,45 @@ class Run:
         shutil.rmtree(self.directory, ignore_errors=True)
 
 
-def _compile_library() -> None:
-    """Store the library's bytecode once, as an installer would. Otherwise every worker would compile it."""
-    directory = os.path.dirname(__file__)
-    if not os.path.exists(importlib.util.cache_from_source(os.path.join(directory, "_worker.py"))):
-        importlib.import_module("compileall").compile_dir(directory, quiet=2)
+def _copy_library(shared: str) -> None:
+    """Give workers a copy of the library, because other nodes may change the files that they are shown.
+
+    The copy is one archive, since each file would cost time both in this process and on every node.
+    """
+    copy = os.path.join(shared, "library.zip")
+    if os.path.isfile(LIBRARY_DIRECTORY):  # this process is a worker, or the child of one
+        directory, archive = os.path.dirname(LIBRARY_DIRECTORY), LIBRARY_DIRECTORY
+    else:
+        directory, archive = LIBRARY_DIRECTORY, importlib.util.cache_from_source(__file__) + ".zip"
+    shutil.copy(os.path.join(directory, "filch_worker.py"), shared)
+    with contextlib.suppress(OSError):
+        if archive == LIBRARY_DIRECTORY or os.path.getmtime(archive) >= max(map(os.path.getmtime, _sources())):
+            shutil.copyfile(archive, copy)
+            return
+    _write_archive(copy)
+    with contextlib.suppress(OSError):  # the cache may be read-only
+        os.replace(shutil.copyfile(copy, archive + os.urandom(8).hex()), archive)
+
+
+def _sources() -> list[str]:
+    return [entry.path for entry in os.scandir(os.path.dirname(__file__)) if entry.name.endswith(".py")]
+
+
+def _write_archive(path: str) -> None:
+    """Archive the library's bytecode, and its sources for a call's child processes with other versions of Python."""
+    import compileall
+    import py_compile
+    import zipfile
+
+    compileall.compile_dir(os.path.dirname(__file__), quiet=2)  # for later programs, as an installer would
+    mode, bytecode = py_compile.PycInvalidationMode.UNCHECKED_HASH, path + ".pyc"
+    with zipfile.ZipFile(path, "w", strict_timestamps=False) as archive:
+        for source in _sources():
+            name = "filch/" + os.path.basename(source)
+            py_compile.compile(source, bytecode, name, invalidation_mode=mode)
+            archive.write(bytecode, name + "c")
+            archive.write(source, name, zipfile.ZIP_DEFLATED)
+    os.remove(bytecode)
 
 
 def without_library(path: list[str]) -> list[str]:
@@ -160,7 +192,6 @@ def worker_environment(cores: int, threads: int | None) -> dict[str, str]:
     if not environment.get("PYTHONHASHSEED", "").isdigit():
         # All workers hash strings alike, and so agree on the order of a set, as forked processes do.
         environment["PYTHONHASHSEED"] = str(hash("filch") % (1 << 32))
-    environment.pop("PYTHONSAFEPATH", None)  # a worker finds the library beside its script
     environment[WORKER_VARIABLE] = [*without_library(sys.path), ""][0]
     environment["PYTHONPATH"] = os.pathsep.join(without_library(environment.get("PYTHONPATH", "").split(os.pathsep)))
     return environment

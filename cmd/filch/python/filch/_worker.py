@@ -14,7 +14,7 @@ import types
 from typing import Any
 
 from . import _protocol as protocol
-from ._channel import BLOB_DIRECTORY, SHARED_DIRECTORY, Channel, ForwardedOutput
+from ._channel import BLOB_DIRECTORY, LIBRARY_ARCHIVE, Channel, ForwardedOutput
 from ._imports import imports
 from ._mirror import Mirror
 from ._pickler import dumps
@@ -69,8 +69,8 @@ class Worker:
     def _set_up(self, setup: protocol.Setup) -> None:
         self._setup = setup
         # The children of a call must find this copy of the library, and not the loader that pip has installed.
-        sys.path[:], sys.argv[:] = [*setup.path[:1], SHARED_DIRECTORY, *setup.path[1:]], setup.argv
-        os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [SHARED_DIRECTORY, os.environ.get("PYTHONPATH")]))
+        sys.path[:], sys.argv[:] = [*setup.path[:1], LIBRARY_ARCHIVE, *setup.path[1:]], setup.argv
+        os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [LIBRARY_ARCHIVE, os.environ.get("PYTHONPATH")]))
         imports.install(self._agree_on_source)
         imports.after("multiprocessing.spawn", lambda spawn: prepare_children(setup.script, spawn))
         if setup.authentication_key is None:
@@ -84,7 +84,7 @@ class Worker:
 
     def _agree_on_source(self, loader: importlib.machinery.SourceFileLoader) -> bytes | None:
         """Return the source of one of the program's own modules in the version that all other workers use."""
-        if loader.path.startswith((*self._setup.installed, SHARED_DIRECTORY)) or not self._channel.is_usable():
+        if loader.path.startswith(self._setup.installed) or not self._channel.is_usable():
             return None
         self._mirror.add_project_module(loader.name)
         return self._channel.ask(protocol.WANT_SOURCE, pickle.dumps((loader.path, loader.get_data(loader.path))))
