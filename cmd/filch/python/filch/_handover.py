@@ -146,7 +146,8 @@ def _is_resource(value: Any) -> bool:
     """Tell the outcome of a set-up, such as a flag, a directory or a library's model, from the data of calls."""
     if type(value) in SCALARS:
         return value is True or (type(value) is str and os.path.isabs(value))
-    has_identity = type(value).__hash__ is object.__hash__ and not hasattr(value, "__next__")
+    kind: Any = type(value)
+    has_identity = kind.__hash__ is object.__hash__ and not hasattr(value, "__next__")
     if has_identity and not (is_generator(value) or _modules.holds_settings(value)):
         return True
     return _digest(value).startswith((INCOMPLETE, TOO_LARGE))

@@ -33,6 +33,7 @@ CONTAINERS = (dict, list, set, collections.deque)
 INCOMPLETE = b"?"  # the first byte of the digest of a value with parts that cannot be sent
 TOO_LARGE = b">"  # the digest of a value that exceeds the given limit
 _METHOD_WRAPPERS = (staticmethod, classmethod, property)
+_INNER_FUNCTIONS = {staticmethod: "__func__", classmethod: "__func__", property: "fget", CACHED_FUNCTION: "__wrapped__"}
 DEFAULTS = "__defaults__", "__kwdefaults__"
 
 # These steps of a path lead to state that is no attribute.
@@ -123,7 +124,7 @@ def walk(path: Path, value: Any, visited: set[int]) -> Iterator[tuple[Path, obje
         _is_defined_at(path, part) for part in attributes_of(value).values()
     )
     yield from _closure_variables(path, value)
-    if kind is types.FunctionType and is_defined_at_path:
+    if issubclass(kind, types.FunctionType) and is_defined_at_path:
         if value.__globals__.get("__name__") == "__main__" != path[0]:  # the script has wrapped the function
             yield path, value
         else:
@@ -143,11 +144,12 @@ def walk(path: Path, value: Any, visited: set[int]) -> Iterator[tuple[Path, obje
             if is_patch or not name.startswith(("__", "_abc_", "cache_parameters")):
                 yield from walk((*path, name), part, visited)
             else:
+                yield from _closure_variables((*path, name), part)
                 yield from _parts_of_function((*path, name), part)
 
 
 def _cells(function: Any) -> dict[str, Any]:
-    if type(function) is not types.FunctionType:
+    if not issubclass(type(function), types.FunctionType):
         return {}
     return {CELL + name: cell for name, cell in zip(function.__code__.co_freevars, function.__closure__ or ())}
 
@@ -156,14 +158,26 @@ def _closure_variables(path: Path, function: Any) -> Iterator[tuple[Path, object
     """Yield the variables of a closure, such as a decorator's arguments, but not the state of a library's wrapper."""
     if len(path) >= MAX_PATH_LENGTH:
         return
-    if type(function) in (staticmethod, classmethod):
-        path, function = (*path, "__func__"), function.__func__
+    if inner := _INNER_FUNCTIONS.get(type(function)):
+        yield from _closure_variables((*path, inner), getattr(function, inner))
     for step in _cells(function):
         value = _part(function, step)
         if callable(value) or isinstance(value, types.ModuleType):
             yield from _closure_variables((*path, step), value)
+        elif _records_set_up(function, value):
+            continue
         elif type(value) in SCALARS or is_in_project(sys.modules.get(function.__globals__.get("__name__"))):
             yield (*path, step), value
+
+
+def _records_set_up(closure: Any, value: object) -> bool:
+    """Report whether a decorator notes in a value that it has run a function for its effects, as each worker has to."""
+    if "__wrapped__" not in vars(closure):
+        return False
+    stores_cells = importlib.import_module("opcode").opmap["STORE_DEREF"] in closure.__code__.co_code[::2]
+    if type(value) is dict:
+        return any(result is None and type(key) is not str for key, result in value.items())
+    return value is True and stores_cells
 
 
 def definitions_in(path: Path) -> Iterator[tuple[Path, Any]]:
@@ -176,10 +190,12 @@ def definitions_in(path: Path) -> Iterator[tuple[Path, Any]]:
 
 
 def outline(code: Any) -> object:
-    """Describe the features of a function or class that its import has fixed, and that no assignment can change."""
+    """Describe the features of a function, class or module that an import has fixed."""
     kind = type(code)
     if kind in _METHOD_WRAPPERS:
         return outline(_wrapped_function(code))
+    if issubclass(kind, types.ModuleType):
+        return attributes_of(code).get("__name__")
     if issubclass(kind, enum.EnumMeta):
         text = repr([(name, member._value_) for name, member in code.__members__.items()])
         # Addresses and the order of a set's items differ from process to process.
@@ -373,7 +389,7 @@ class ModuleVariables:
             except Exception:
                 continue  # a call that needs the module reports this
 
-    def _update_in_place(self, variable: Path, update: Callable[[object], None], earlier: object, value: object) -> bool:
+    def _update_in_place(self, variable: Path, update: Callable[[Any], None], earlier: object, value: object) -> bool:
         """Give an object new contents, because other code may hold it, unless the caller must have replaced it.
 
         After "config.active = config.LARGE", the worker's object is config.SMALL, which has to stay as it is.

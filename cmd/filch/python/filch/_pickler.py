@@ -120,13 +120,12 @@ class CallPickler(_DelegatingPickler):
     def reducer_override(self, value: Any) -> Any:
         if issubclass(type(value), CODE):
             return self._reduce_code(value)
-        if type(value) is types.CellType and self._mode is not ScriptMode.COPIED:
+        if issubclass(type(value), types.CellType) and self._mode is not ScriptMode.COPIED:
             return _rebuild.empty_cell, (), tuple(gc.get_referents(value)), None, None, _rebuild.fill_cell
-        is_builtin = type(value) is types.BuiltinFunctionType and isinstance(value.__self__, types.ModuleType)
+        is_builtin = type(value) in METHODS and isinstance(value.__self__, types.ModuleType)
         if is_builtin or type(value) in (types.CodeType, types.ModuleType, _MainGlobals):
             return NotImplemented  # most functions consist of these, and so need no index of the libraries' objects
-        is_bound_method = type(value) in METHODS and not isinstance(value.__self__, types.ModuleType)
-        if self.is_in_code or is_bound_method:
+        if self.is_in_code or type(value) in METHODS:
             if place := library_objects.find(value):
                 return _rebuild.library_object, (*place, type(value).__name__)
             if type(value) in LOCKS:

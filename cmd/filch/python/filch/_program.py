@@ -15,7 +15,7 @@ import sys
 from . import _logs, _project
 from ._caches import cached_results
 from ._errors import warn
-from ._modules import definitions_in, outline
+from ._modules import Path, definitions_in
 from ._namespace import Namespace
 from ._packing import Packed
 from ._protocol import IMPORT_REMEDY, ProcessState
@@ -93,9 +93,10 @@ class Program:
         version.recorded_modules.update(names)
         for name in names:
             self._namespace.add_module(name)
-        modules = self._pack_modules(names, importable, is_first)
-        code = {name: dict(definitions_in((name,))) for name in names + ["__main__"] * is_first}
-        functions = [part for own in code.values() for part in own.values() if not _project.asks_about_machine(part)]
+        assigned = list(_project.assigned_by_script()) if names else []
+        modules = self._pack_modules(names, importable, assigned, is_first)
+        code = [part for name in names + ["__main__"] * is_first for _, part in definitions_in((name,))]
+        functions = [part for part in code if not _project.asks_about_machine(part)]
         results = {label: self._namespace.pack_variables(variables) for label, variables in cached_results(functions)}
         settings = self._pack_settings() if is_first else {}
         state = ProcessState(
@@ -103,7 +104,7 @@ class Program:
             logging=_logs.read_configuration() if is_first else b"",
             settings={name: (packed.body, packed.bindings()) for name, packed in settings.items()},
             modules={name: (packed.body, packed.bindings()) for name, packed in modules.items()},
-            outlines={name: {path: outline(part) for path, part in code[name].items()} for name in names},
+            outlines={name: _project.outlines_of(name, assigned) for name in names},
             cached_results={label: (packed.body, packed.bindings()) for label, packed in results.items()},
             users=_project.users_of(importable),
         )
@@ -112,9 +113,11 @@ class Program:
         definitions = tuple(definition for part in parts for definition in part.definitions)
         version.states.append(Packed(pickle.dumps(state), blobs, (), definitions))
 
-    def _pack_modules(self, names: list[str], project: list[str], is_first: bool) -> dict[str, Packed]:
+    def _pack_modules(
+        self, names: list[str], project: list[str], assigned: list[Path], is_first: bool
+    ) -> dict[str, Packed]:
         facts, source = _project.facts_about_machine(project), _project.project_source(project)
-        assigned = [*_project.assigned_by_script(), *_project.deleted_variables(names, source)] if names else []
+        assigned = [*assigned, *_project.deleted_variables(names, source)] if names else []
         variables = {name: _project.variables_of(name, facts[name], assigned, source) for name in names}
         if is_first and (added := list(_project.added_builtins(source))):
             variables["builtins"] = added

@@ -11,10 +11,11 @@ import types
 from typing import Any, Iterable, Iterator
 
 from ._generators import is_generator
-from ._modules import CELL, CONTAINERS, DEFAULTS, INCOMPLETE, Path, digest, holds_settings, value_at, variables_in
+from ._modules import CELL, CONTAINERS, DEFAULTS, INCOMPLETE, Path
+from ._modules import definitions_in, digest, holds_settings, outline, value_at, variables_in
 from ._pickler import CODE, SCALARS, THREAD_LOCAL
 from ._rebuild import main_globals
-from ._references import attributes_of, is_in_project
+from ._references import attributes_of
 
 # These expressions ask about the machine or the process that evaluates them.
 MACHINE_PROBE = (
@@ -105,6 +106,16 @@ def _chosen_backends(module: str, attributes: dict[str, Any]) -> Iterator[Path]:
             yield module, name
 
 
+def outlines_of(module: str, assigned: Iterable[Path]) -> dict[Path, object]:
+    """Describe the definitions of a module, and the modules that it imports under a condition."""
+    attributes = attributes_of(sys.modules.get(module))
+    names = re.findall(r"(?m)^[ \t].*import .* as (\w+)", _source_of(module))
+    aliases: set[Path] = {(module, name) for name in names}
+    aliases -= {*assigned, *_chosen_backends(module, attributes)}
+    chosen = [(path, attributes[path[1]]) for path in aliases if isinstance(attributes.get(path[1]), types.ModuleType)]
+    return {path: outline(code) for path, code in [*definitions_in((module,)), *chosen]}
+
+
 def asks_about_machine(function: object) -> bool:
     code = getattr(getattr(function, "__wrapped__", None), "__code__", None)
     return code is not None and any(re.search(MACHINE_PROBE, name + "(") for name in code.co_names)
@@ -115,8 +126,7 @@ def _is_workers_own(path: Path, value: Any, fact_ids: set[int]) -> bool:
     if path[-1] in DEFAULTS:
         return not fact_ids.isdisjoint(map(id, value.values() if isinstance(value, dict) else value))
     if path[-1].startswith(CELL):
-        steps = dis.get_instructions(value_at(path[:-1])) if value is True else ()
-        return id(value) in fact_ids or any(step.opname == "STORE_DEREF" for step in steps)
+        return id(value) in fact_ids
     if value is not True or len(path) == 2:
         return False
     name = re.escape(path[-1])
@@ -203,7 +213,7 @@ def setup_functions(attributes: dict[str, Any], guards: set[str]) -> Iterator[tu
     out if its variables can be sent.
     """
     for function in list(attributes.values()):
-        if type(function) is not types.FunctionType or guards.isdisjoint(function.__code__.co_names):
+        if not issubclass(type(function), types.FunctionType) or guards.isdisjoint(function.__code__.co_names):
             continue
         steps = list(dis.get_instructions(function))
         loads = [(step.argval, after) for step, after in zip(steps, steps[1:]) if step.opname == "LOAD_GLOBAL"]

@@ -51,8 +51,9 @@ def is_importable(name: str) -> bool:
 def objects_of(module: object) -> Iterator[tuple[str, Any]]:
     """Yield the attributes of a module that pickle would copy, although their identity may matter."""
     for name, value in list(attributes_of(module).items()):
-        is_closure = type(value) is types.FunctionType and "<" in value.__qualname__ and value.__module__ != "__main__"
-        if (is_closure or not issubclass(type(value), _UNINDEXED)) and not str(name).startswith("__"):
+        is_closure = issubclass(type(value), types.FunctionType) and "<" in value.__qualname__
+        is_copied = value.__module__ != "__main__" if is_closure else not issubclass(type(value), _UNINDEXED)
+        if is_copied and not str(name).startswith("__"):
             yield name, value
 
 

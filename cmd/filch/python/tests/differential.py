@@ -1,6 +1,6 @@
 """Runs small scripts with the reference pools and with filch, and compares what they print.
 
-The arguments select scripts by parts of their names. With --quick, a third of the scripts run, each in one setting.
+The arguments select scripts by parts of their names. With --quick, a quarter of the scripts run, each in one setting.
 
 In the files in scripts/, a line "== NAME [TAG ...]" starts a script, and "-- FILE" starts another file of its project.
 A script creates its executor with pools.Pool, or chooses joblib's backend with pools.backend. The references are
@@ -30,6 +30,7 @@ SCRIPTS = pathlib.Path(__file__).resolve().parent / "scripts"
 SETTINGS = "remote", "local", "remote plain", "local plain"  # "plain" is without cloudpickle
 TIMEOUT = 120  # in seconds
 PARALLEL_SCRIPTS = 2
+QUICK_STRIDE = 4
 
 POOLS = """
 import os, sys
@@ -119,8 +120,8 @@ def main() -> int:
     scripts = [script for script in read_scripts() if any(name in script.name for name in names)]
     settings = [script.settings() for script in scripts]
     if "--quick" in sys.argv:
-        scripts = scripts[::3]
-        settings = [(choices[k % len(choices)],) for k, choices in enumerate(settings[::3])]
+        scripts = scripts[::QUICK_STRIDE]
+        settings = [(choices[k % len(choices)],) for k, choices in enumerate(settings[::QUICK_STRIDE])]
     failures = 0
     cluster = Cluster()
     try:

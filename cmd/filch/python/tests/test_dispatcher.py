@@ -62,6 +62,38 @@ class HeldResults(unittest.TestCase):
         self.assertIn("a conflict", str(self.future.exception(0)))
 
 
+class Handovers(unittest.TestCase):
+    """The only worker has changed a global and written a file, and its successor connects before it has exited."""
+
+    def setUp(self) -> None:
+        self.dispatcher = Dispatcher(1, False, lambda *_: None)
+        self.first, self.second = Link(0), Link(0)
+        function = Function(NOTHING, Version({}))
+        self.dispatcher.queue.append(Call(function, NOTHING, Future()))
+        self.receive(self.first, protocol.HELLO, pickle.dumps((1, "first", 0)))
+        self.receive(self.first, protocol.READY)
+        self.receive(self.first, protocol.WRITTEN)
+        self.receive(self.first, protocol.HANDOVER, b"early")
+        self.receive(self.first, protocol.RESULT, protocol.SECONDS.pack(1) + pickle.dumps(None))
+        self.dispatcher.queue.append(Call(function, NOTHING, Future()))
+        self.receive(self.second, protocol.HELLO, pickle.dumps((2, "second", 0)))
+
+    def receive(self, link: Link, kind: bytes, body: bytes = b"") -> None:
+        self.dispatcher.step(0, False)
+        self.dispatcher.on_frame(link, kind, body, 0)
+        self.dispatcher.step(0, False)
+
+    def test_the_successor_waits_for_the_last_report(self) -> None:
+        self.receive(self.first, protocol.HANDOVER, b"last")
+        self.receive(self.first, protocol.FAREWELL)
+        self.assertEqual(self.second.handover, b"last")
+
+    def test_the_changes_of_a_repeated_call_do_not_count(self) -> None:
+        self.dispatcher.on_outcome(Outcome(1, "unknown", CLEAN_EXIT), 0)
+        self.dispatcher.step(0, False)
+        self.assertEqual(self.second.handover, b"")
+
+
 class TimeSlices(unittest.TestCase):
     def state_after(self, seconds: float, is_uncontested: bool) -> State:
         """Return the state of a worker that has taken a second to start, after a call of the given length."""
