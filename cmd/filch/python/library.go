@@ -14,7 +14,8 @@
 // A worker must behave like a child of the program, although it is none. It gets the script's globals as calls need them
 // (filch/_namespace.py), and the program's settings and the variables of its modules as it imports those modules
 // (filch/_program.py). filch/_mirror.py is the worker's side of both. Calls that share storage with the program go to a
-// second run, which is local.
+// second run, which is local. If an executor has a single worker, the globals that calls change pass from that worker to
+// its successor (filch/_handover.py).
 //
 // The library is part of the binary, and the package that pip installs only loads it (filch_loader.py). The two sides of a
 // channel therefore always match, and their protocol can change in any release.
