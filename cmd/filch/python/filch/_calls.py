@@ -84,7 +84,7 @@ class Map:
         """Return the entries of the queue for the next calls."""
         first = self.count
         self.count += len(arguments)
-        if not on_disk or not all(_fits_on_disk(packed, arguments[0]) for packed in arguments):
+        if not on_disk or not _fits_on_disk(arguments):
             return self.calls(first, arguments)
         if self._file is None:
             self._file = tempfile.TemporaryFile()
@@ -98,9 +98,10 @@ class Map:
         return [Call(self.function, packed, Slot(self, index)) for index, packed in enumerate(arguments, first)]
 
 
-def _fits_on_disk(arguments: Packed, first: Packed) -> bool:
-    """Report whether only the body distinguishes a call's arguments from those of the first call in its batch."""
-    return not (arguments.blobs or arguments.storage) and arguments.definitions == first.definitions
+def _fits_on_disk(batch: list[Packed]) -> bool:
+    """Report whether only their bodies distinguish the arguments of a batch of calls."""
+    _, blobs, storage, definitions = zip(*batch)
+    return not any(blobs) and not any(storage) and len(set(definitions)) == 1
 
 
 class StoredCalls:

@@ -278,7 +278,8 @@ class Dispatcher:
     def _on_answer(self, link: Link, kind: bytes, body: bytes, now: float) -> None:
         call = link.calls.popleft()
         (seconds,) = protocol.SECONDS.unpack_from(body)
-        call.function.seconds = max(seconds, 0.9 * (call.function.seconds or 0))
+        earlier = 0.9 * (call.function.seconds or 0)
+        call.function.seconds = seconds if seconds > earlier else earlier  # max would slow tiny calls down
         if link.latency == 0:
             link.latency = min(now - link.active_at - seconds, protocol.LONG_CALL)
         link.answers += 1

@@ -158,7 +158,7 @@ def write_arguments(
     store: BlobStore, new_pickler: Callable[..., CallPickler], args: tuple[Any, ...], kwargs: dict[str, Any]
 ) -> tuple[bytes, list[Writer]]:
     """Encode the names of the keyword arguments, followed by either plain values or payloads of tuples of values."""
-    names, values = tuple(kwargs), args + tuple(kwargs.values())
+    names, values = (tuple(kwargs), args + tuple(kwargs.values())) if kwargs else ((), args)
     if SCALARS.issuperset(map(type, values)) and sum(map(sys.getsizeof, values)) < MIN_BLOB_BYTES:
         return pickle.dumps((names, values, ())), []
     writers = [Writer(store, new_pickler, values)]
