@@ -38,9 +38,9 @@ func (c *machine) canRunLocally(t *Terms) bool {
 }
 
 // hasCapablePeer reports whether a peer outside the list not may be able to run the job's tasks. A peer that has run
-// some of them counts for as long as it is a member. A peer with the needed devices in use counts until they are free.
-// Any other peer counts until otherNodeTimeout after the job's first failed start. until is the time at which to check
-// again, or 0.
+// some of them counts for as long as it is a member. A peer with the needed devices in use counts until they are free,
+// and a peer that holds tasks of the job until they have ended. Any other peer counts until otherNodeTimeout after the
+// job's first failed start. until is the time at which to check again, or 0.
 func (c *Core) hasCapablePeer(j *job, not []PeerID, lacksDir func(*downlink, JobID, *Terms) bool) (yes bool, until time.Duration) {
 	t := &j.terms
 	if t.Where.Local {
@@ -60,6 +60,7 @@ func (c *Core) hasCapablePeer(j *job, not []PeerID, lacksDir func(*downlink, Job
 		unknown = true
 		// A peer with a very recent offer counts as busy too, because its devices have only just become free.
 		busy = busy || d != nil && (d.isOnlyWaitingForDevices(t) || d.isWaitingForWork() && c.now-d.offers[0].receivedAt < triedRecheckInterval)
+		busy = busy || d != nil && d.heldTasks(j.id) > 0
 		return j.failures.capableNodes[p]
 	}
 	for k := range c.cluster.members {

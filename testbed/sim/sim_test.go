@@ -93,6 +93,7 @@ func TestKeptSeeds(t *testing.T) {
 		{76312191, ""},     // a suspect for which all cores were reserved is recalled, and another task of its job waits
 		{76316415, ""},     // each grant crosses a turn for the same job
 		{76404318, ""},     // a node has finished tasks only in a batch in which another task failed
+		{76446162, ""},     // the only node with the program needs ten seconds for its first task
 	} {
 		if why := newWorld(kept.seed, false, themes[kept.theme]...).playWithinMemory(); why != "" {
 			t.Errorf("seed %d: %s\nagain: go test ./testbed/sim -run TestSimulation -seed %d -theme %q", kept.seed, why, kept.seed, kept.theme)
