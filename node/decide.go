@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -36,10 +37,19 @@ const (
 // long the task would wait, travel and run on each known node. It does not start the task. If no node may run the task,
 // Decide returns a Decision that is not [Decision.Placeable], and no error.
 //
+// If no node is known to have registered s.Function, the name stands for work that the program dispatches itself, for
+// example over HTTP. Every node that meets the constraints is then a candidate, and the estimates come from Report.
+//
 // A decision takes microseconds, except that the view of the cluster is refreshed twice a second. Pass the outcome to
 // [Node.Report] to improve later estimates. The node also learns from its other tasks, wherever they ran. Decide may be
 // called concurrently.
 func (n *Node) Decide(ctx context.Context, s Spec, o ...CallOption) (Decision, error) {
+	return n.decide(ctx, s, o, true)
+}
+
+// decide implements Node.Decide and Func.Decide. mayBeExternal says whether a function that no node has registered stands
+// for work that the caller dispatches itself.
+func (n *Node) decide(ctx context.Context, s Spec, o []CallOption, mayBeExternal bool) (Decision, error) {
 	s, err := s.withOptions(o)
 	if err != nil {
 		return Decision{}, err
@@ -48,7 +58,7 @@ func (n *Node) Decide(ctx context.Context, s Spec, o ...CallOption) (Decision, e
 	if err != nil {
 		return Decision{}, err
 	}
-	return n.work.decider.decide(ctx, a)
+	return n.work.decider.decide(ctx, a, mayBeExternal)
 }
 
 // Report records the outcome of a task that was placed by d: the time from the decision to the outcome, and the error,
@@ -75,6 +85,7 @@ type decider struct {
 	model        *cost.Model   // guarded by mu, like the fields below
 	self         cost.Peer     // this node, as last passed to the model
 	refreshedAt  time.Duration // when the view was last refreshed; -1 before the first time
+	refusal      error         // ErrTooLate, or an error that wraps it
 	lastID       DecisionID
 	scratchAsk   cost.Ask          // the task that is being placed; a field so that it is not allocated
 	countByLevel map[string]uint64 // the number of decisions by the target's distance level, or "here"
@@ -82,11 +93,11 @@ type decider struct {
 }
 
 func newDecider(n *Node) *decider {
-	return &decider{node: n, model: cost.New(), refreshedAt: -1, countByLevel: make(map[string]uint64)}
+	return &decider{node: n, model: cost.New(), refreshedAt: -1, refusal: errTooLateWithoutPeers, countByLevel: make(map[string]uint64)}
 }
 
 // decide chooses a node for a task.
-func (d *decider) decide(ctx context.Context, a cost.Ask) (Decision, error) {
+func (d *decider) decide(ctx context.Context, a cost.Ask, mayBeExternal bool) (Decision, error) {
 	if err := d.refreshView(ctx); err != nil {
 		return Decision{}, err
 	}
@@ -94,6 +105,7 @@ func (d *decider) decide(ctx context.Context, a cost.Ask) (Decision, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.updateOwnLoad(now)
+	a.External = mayBeExternal && !d.model.IsRegistered(&a)
 	d.scratchAsk = a
 	c := d.model.Choose(now, &d.scratchAsk)
 	return d.recordDecision(now, &a, &c), nil
@@ -156,6 +168,7 @@ func (d *decider) refreshView(ctx context.Context) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.model.Meet(g.peers)
+	d.updateRefusal(g.peers[1:])
 	d.self, d.levelByPeer, d.refreshedAt = g.peers[0], g.levels, g.at
 	return nil
 }
@@ -213,6 +226,12 @@ func (d *decider) gatherClusterView(ctx context.Context) (g clusterView, err err
 	return g, nil
 }
 
+// The values of cost.Peer.Away for a peer that is lost.
+const (
+	awayLeft   = "has left"
+	awaySilent = "does not answer"
+)
+
 // toCostPeer converts a member to the cost model's type.
 func toCostPeer(id string, m *gossip.Member, digest uint64, l peerLink, now time.Duration) cost.Peer {
 	p := cost.Peer{ID: id, RTT: m.RTT, Pace: l.way.Pace, Functions: l.functions}
@@ -221,9 +240,9 @@ func toCostPeer(id string, m *gossip.Member, digest uint64, l peerLink, now time
 	}
 	switch {
 	case m.State == gossipcore.Left:
-		p.Away = "has left"
+		p.Away = awayLeft
 	case m.State != gossipcore.Alive:
-		p.Away = "does not answer"
+		p.Away = awaySilent
 	case m.Record == nil:
 		p.Away = "has not announced its resources yet"
 	default:
@@ -291,7 +310,7 @@ func (a api) Decide(ctx context.Context, q control.Deciding) (control.Decision, 
 	if err != nil {
 		return control.Decision{}, apierr.From(err)
 	}
-	d, err := a.node.work.decider.decide(ctx, ask)
+	d, err := a.node.work.decider.decide(ctx, ask, false)
 	if err != nil {
 		return control.Decision{}, apierr.From(err)
 	}
@@ -372,6 +391,29 @@ func (d *decider) learnUpload(to core.PeerID, bytes int64, took time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.model.LearnUpload(string(to), bytes, took)
+}
+
+// The errors of a refused call on a node that has nobody to offload to.
+var (
+	errTooLateWithoutPeers = fmt.Errorf("%w: this node has no peers", ErrTooLate)
+	errTooLatePeersLost    = fmt.Errorf("%w: this node has no peers any more, because they have left or do not answer", ErrTooLate)
+)
+
+// updateRefusal chooses the error of refused calls, given the other members. The caller must hold mu.
+func (d *decider) updateRefusal(peers []cost.Peer) {
+	switch {
+	case slices.ContainsFunc(peers, func(p cost.Peer) bool { return p.Away != awayLeft && p.Away != awaySilent }):
+		d.refusal = ErrTooLate
+	case len(peers) > 0 || d.refusal == ErrTooLate:
+		d.refusal = errTooLatePeersLost
+	}
+}
+
+// refusalError returns the error of a call that no node can answer in time.
+func (d *decider) refusalError() error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.refusal
 }
 
 // translateDriverError converts an error of the driver to the error that Decide returns.

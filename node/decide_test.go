@@ -39,7 +39,7 @@ func TestDecideAlone(t *testing.T) {
 	if d, err := n.Decide(t.Context(), far, Avoid(n.ID())); err != nil || d.Reason != cost.Nowhere.String() {
 		t.Errorf("%+v, %v", d, err)
 	}
-	if d, err := n.Decide(t.Context(), Spec{Function: "cube"}); err != nil || d.Placeable() || !strings.Contains(d.Explain(), cost.RejectedUnknown) {
+	if d, err := n.Decide(t.Context(), Spec{Function: "cube"}); err != nil || !d.Local { // the program runs it by itself
 		t.Errorf("%+v, %v", d, err)
 	}
 	for _, s := range []Spec{{}, {Function: "f", Command: &Command{}}, {Function: "f", InBytes: -1},

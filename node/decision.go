@@ -28,8 +28,8 @@ type Decision struct {
 	// Margin is the amount by which the target's 90th percentile beats that of the best other node. It is negative if
 	// the decision favoured staying on this node, or trying out a node.
 	Margin time.Duration
-	// TooLate reports that all nodes are too busy or too slow to meet the task's deadline, so that Offload would fail
-	// with ErrTooLate. Target is then the fastest node, and the decision is still Placeable.
+	// TooLate reports that all nodes are too busy or too slow to meet the task's deadline.
+	// Target is then the fastest node, and the decision is still Placeable.
 	TooLate bool
 	// Reason is a short explanation of the choice.
 	Reason string
@@ -117,10 +117,10 @@ func controlDist(d Dist) control.Dist {
 }
 
 // A Spec describes a task for [Node.Decide]. Exactly one of Function and Command must be set. Of the fields in Common,
-// only the placement constraints and the resource requirements are used.
+// only the nice value, the placement constraints and the resource requirements are used.
 type Spec struct {
 	Common
-	Function string   // the function's registered name, including its version if it has one
+	Function string   // a registered name, including any version, or any other name for work that the caller dispatches
 	Command  *Command // the command, if the task is not a function call
 	InBytes  int64    // the size of the input that would be sent, such as the encoded argument
 	OutBytes int64    // the size of the output; negative to use the size of earlier outputs
@@ -142,7 +142,7 @@ type Spec struct {
 func (n *Node) specToCostAsk(ctx context.Context, s *Spec) (a cost.Ask, err error) {
 	a = cost.Ask{
 		Function: s.Function, Kind: task.KindFunc, In: s.InBytes, Out: s.OutBytes, Hint: s.Takes, Deadline: s.Deadline,
-		Zones: s.Zones, Energy: s.Energy,
+		Nice: s.Nice, Zones: s.Zones, Energy: s.Energy,
 	}
 	switch {
 	case (s.Function == "") == (s.Command == nil):

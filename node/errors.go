@@ -108,8 +108,9 @@ var (
 	// ErrTimedOut means that the call's deadline has passed. It also matches context.DeadlineExceeded. A call has not
 	// timed out if its function returns context.DeadlineExceeded because of a deadline of its own.
 	ErrTimedOut = home.ErrTimedOut
-	// ErrTooLate means that a call with Offload was not started, because all nodes are too busy or too slow to meet its
-	// deadline. It also matches ErrTimedOut and context.DeadlineExceeded.
+	// ErrTooLate means that a call with Offload was not started, because all nodes are too busy or too far away to meet
+	// its deadline. It also matches ErrTimedOut and context.DeadlineExceeded. If the node has no peers, or has lost them,
+	// the call's error wraps ErrTooLate and mentions that.
 	ErrTooLate = call.Joined("the call was not started, because no node can finish it before its deadline", []error{ErrTimedOut})
 	// ErrUnknownFunction means that the node chosen for the call does not have this version of the function. The
 	// *TaskError names that node.

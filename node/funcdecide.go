@@ -40,7 +40,7 @@ func (d *definition) decide(ctx context.Context, n *Node, a any, o []CallOption)
 	if cap(encoded) <= maxEncodeBuffer {
 		*b = encoded
 	}
-	return n.Decide(ctx, Spec{Function: d.wireName, InBytes: int64(len(encoded)), OutBytes: -1}, slices.Concat(d.defaultOptions, o)...)
+	return n.decide(ctx, Spec{Function: d.wireName, InBytes: int64(len(encoded)), OutBytes: -1}, slices.Concat(d.defaultOptions, o), false)
 }
 
 // encodeBuffers holds buffers for arguments that are encoded only to measure their size.
@@ -186,6 +186,9 @@ func (s Spec) constrained(o *callOptions) Spec {
 	s.Zones = slices.Concat(s.Zones, o.zones)
 	s.Needs = slices.Concat(s.Needs, c.Needs)
 	s.Cores, s.Memory = max(s.Cores, c.Cores), max(s.Memory, c.Memory)
+	if o.Nice != 0 {
+		s.Nice = o.Nice
+	}
 	if o.energyWeight != 0 {
 		s.Energy = o.energyWeight
 	}

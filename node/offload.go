@@ -20,12 +20,14 @@ import (
 // The function may therefore run on several nodes at the same time, and a cancelled run may still be in progress when
 // the call returns. Each run gets its own copy of the argument, except for large results of [Func.After].
 //
-// If the call has a deadline that no node can meet, it fails at once with [ErrTooLate]. An overloaded cluster thus
-// loses only the calls that exceed its capacity. A call without a deadline is never refused.
+// If all nodes are too busy or too far away to meet the call's deadline, it fails at once with [ErrTooLate]. An overloaded
+// cluster thus loses only the calls that exceed its capacity. A node with a free core tries the call, however long
+// earlier calls have taken. A call without a deadline is never refused.
 //
 // A duplicate on an idle core of the caller's node is always allowed, although [Energy] delays it. Other duplicates are
 // limited to 5 % of the function's calls, plus a reserve of ten. They include probes: a node that was given up gets a
-// duplicate of a call every few seconds, until it has recovered. With Energy, a probe may finish after its call.
+// duplicate of a call every few seconds, until it has recovered. They also include trials, which measure a new or unused
+// node. A trial may finish after its call, and so may a probe with Energy.
 //
 // With After, the result always returns to the caller's node. If the node that keeps an input does not answer promptly,
 // that input is computed again.
@@ -97,6 +99,9 @@ type offloadAttempt struct {
 // wait if too many calls are in flight.
 func (d *definition) offload(ctx context.Context, n *Node, above *attempt, a any, o *callOptions) *untypedFuture {
 	c := &offloadedCall{def: d, home: n, caller: above, arg: a, options: *o, ended: make(chan *offloadAttempt, cost.MaxFlights)}
+	if above != nil && !o.hasWeight {
+		c.options.Nice = above.nice()
+	}
 	var err error
 	if c.callLimits, err = limitCall(ctx, n, above, d.wireName, &c.options); err != nil {
 		return failedFuture(err)
@@ -105,7 +110,7 @@ func (d *definition) offload(ctx context.Context, n *Node, above *attempt, a any
 	var first *offloadAttempt
 	switch reason := c.decide(); {
 	case c.decision.TooLate:
-		err := n.startError(c.ctx, ErrTooLate)
+		err := n.startError(c.ctx, n.work.decider.refusalError())
 		c.release()
 		return failedFuture(err)
 	case c.race == nil:
@@ -115,7 +120,7 @@ func (d *definition) offload(ctx context.Context, n *Node, above *attempt, a any
 	}
 	c.options.failIfFull = true // a duplicate must not wait for a free slot, which could delay the result
 	if c.race != nil && c.race.Probe != nil {
-		c.start(c.race.Probe, cost.Probes.String())
+		c.start(c.race.Probe, c.race.ProbeWhy.String())
 	}
 	if err := first.submitError(); err != nil && (c.race == nil || !isNodeFault(err)) {
 		c.release()

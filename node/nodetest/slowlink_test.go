@@ -89,10 +89,14 @@ func TestLargeArgumentsDoNotCrowdEachOtherOut(t *testing.T) {
 	}, nodetest.Workers(5))
 }
 
-func TestAHopelessCallFailsAtOnce(t *testing.T) {
+func TestAHopelessCallFailsAtOnceOnABusyNode(t *testing.T) {
 	withGateway(t, 1, func(t *testing.T, g *gateway) {
 		g.burst(5, 1, g.offloading(detectFaces, 0))
 		short := node.Timeout(localTime / 10)
+		for range g.Node(0).Members()[0].Cores {
+			busy := detectFaces.Go(t.Context(), g.Node(0), frame{Effort: 1, Pixels: make([]byte, 100)}, node.Offload())
+			defer busy.Cancel(nil)
+		}
 		for _, other := range []node.CallOption{nil, node.Retries(2), node.MaxInFlight(1)} {
 			s := g.burst(1, 1, g.offloading(detectFaces, 0, short, other))[0]
 			for _, want := range []error{node.ErrTooLate, node.ErrTimedOut, context.DeadlineExceeded} {

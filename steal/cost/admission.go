@@ -2,7 +2,6 @@ package cost
 
 import (
 	"math"
-	"slices"
 	"time"
 )
 
@@ -11,35 +10,38 @@ import (
 //
 // Announced loads are a second old, which is too old for this. The decision rests on this node's own calls in flight,
 // and on how long the latest of them have taken. That also covers whatever else delays them, such as other callers.
+// Run times alone never refuse a call, because they were measured with other inputs: a node with a free core tries.
 //
-// A burst may fill a node's queue up to the deadline. If calls then still have to be refused, the node is saturated. A
+// A burst may fill a node's queue up to the deadline. If calls keep being refused after that, the node is saturated. A
 // long queue would now add no throughput, so the node gets only enough calls to stay busy. (CoDel makes the same
 // distinction between a good and a standing queue: Nichols and Jacobson, Controlling queue delay, CACM 2012.)
 
 const (
 	burstDeadlineShare     = 0.9 // the share of its deadline that a call in a queue may be expected to take
 	saturatedDeadlineShare = 0.4 // that share on a saturated node
+	saturationDelayShare   = 0.5 // the share of a deadline for which calls must be refused before a node is saturated
 	// saturatedDeadlineRatio limits saturation to calls with similar deadlines. A queue that is too long for urgent
 	// calls is no reason to refuse patient calls.
 	saturatedDeadlineRatio = 2
 	delayWindow            = 6.0 // the number of calls over which their delays are averaged
-	// The forecast replaces the announced queue while the latest calls have exceeded it by less than this factor, and
-	// for this long after the last of them.
-	maxForecastError = 1.2
-	forecastTTL      = time.Second
+	// minEvidenceTTL is how long the delays and timeouts of calls count against a node, unless the deadline is longer.
+	minEvidenceTTL = time.Second
+	// loadReportLag is how much older than its date a peer's announced load may be.
+	loadReportLag = 2 * time.Second
 	// maxUnansweredStreak is the number of consecutive unanswered calls that is still put down to their inputs.
 	maxUnansweredStreak = 2
-	// refusalTestInterval is how long an idle node is refused calls before it gets one that tests the estimate.
+	// refusalTestInterval is how long Choose says TooLate before it recommends a node in order to test the estimate.
 	refusalTestInterval = time.Second
 )
 
 // A forecast is the expected course of a call on one node, given this node's calls in flight. Times are in nanoseconds.
 type forecast struct {
+	queue      queueKey
 	unqueued   Dist    // the total time if the call waited for nothing
 	run        float64 // the part of unqueued for which the call needs a core
 	uploadWait float64 // the wait for the link
 	coreWait   float64 // the further wait for a core
-	load       float64 // the run time of all calls in flight, including this call, per core
+	load       float64 // the run time of this call and of the calls that start before it, per core
 }
 
 func (f *forecast) wait() float64  { return f.uploadWait + f.coreWait }
@@ -47,86 +49,93 @@ func (f *forecast) total() float64 { return f.unqueued.Mean + f.wait() }
 
 // forecast returns the expected course of a call on p.
 func (v *taskProfile) forecast(now time.Duration, a *Ask, p *peerStats, e *costParts) forecast {
-	f := forecast{run: e.run.Mean, uploadWait: p.uploadWait(now, a.In)}
+	f := forecast{queue: queueKey{v.fn, a.Nice}, run: e.run.Mean, uploadWait: p.uploadWait(now, a.In)}
 	f.unqueued = p.uploadTime(a.In).Add(e.run).Add(e.transferBack)
 	if a.Deadline > 0 {
 		f.run = min(f.run, float64(a.Deadline))
 	}
-	cores := max(1, p.Cores)
-	f.load = (p.runTimeInFlight + f.run) / float64(cores)
-	if queued := len(p.flights) - cores; queued >= 0 {
-		meanRun := p.runTimeInFlight / float64(len(p.flights))
-		start := max(0, float64(p.flights[queued%cores].dueAt-now)) + float64(queued/cores)*meanRun
-		f.coreWait = max(0, start+f.run-f.total())
+	b := &p.backlog
+	callsAhead, workAhead := b.ahead(f.queue, f.run)
+	f.load = (b.runningWork() + workAhead + f.run) / float64(max(1, p.Cores))
+	if !p.hasUnusedCore() {
+		f.coreWait = max(0, b.timeUntilCore(now, callsAhead, workAhead)+f.run-f.total())
 	}
 	return f
 }
 
-// addFlight appends a call to the peer's calls in flight.
-func (p *peerStats) addFlight(fl *Flight) {
-	f := &fl.Expected.forecast
-	fl.dueAt = fl.Began + toDuration(min(f.unqueued.Mean+f.uploadWait, math.MaxInt64/2))
-	p.flights = append(p.flights, fl)
-	p.runTimeInFlight += f.run
-	p.beginUpload(fl.Began, fl.Expected.inputBytes)
-}
+// hasUnusedCore reports whether this node's calls leave a core of p unused.
+func (p *peerStats) hasUnusedCore() bool { return p.backlog.calls < max(1, p.Cores) }
 
-// removeFlight removes a call that has ended. Its core goes to the first call in the queue.
-func (p *peerStats) removeFlight(now time.Duration, fl *Flight) {
-	k := slices.Index(p.flights, fl)
-	copy(p.flights[1:], p.flights[:k]) // the oldest calls usually end first, so few entries move
-	p.flights[0], p.flights = nil, p.flights[1:]
-	p.runTimeInFlight -= fl.Expected.forecast.run
-	p.endUpload(fl.Expected.inputBytes)
-	switch cores := max(1, p.Cores); {
-	case len(p.flights) == 0:
-		p.runTimeInFlight = 0
-	case k < cores && len(p.flights) >= cores:
-		next := p.flights[cores-1]
-		next.dueAt = max(next.dueAt, now+toDuration(next.Expected.forecast.run))
+// isOwnLoad reports whether an announcement shows no queue on p beyond this node's own calls.
+func (p *peerStats) isOwnLoad(l Load) bool {
+	if p.Self {
+		return p.Cores-l.Free <= p.backlog.calls || l.Free > 0
 	}
+	wasFull := p.backlog.fullUntil > 0 && l.At-loadReportLag < p.backlog.fullUntil
+	return l.Free > 0 || wasFull || !p.hasUnusedCore()
 }
 
 // delayStats compares the latest calls of a function on a node with their forecasts.
 type delayStats struct {
-	perForecast float64 // the ratio of a call's time to forecast.total; 0 if it is not known
-	perLoad     float64 // the ratio of a call's time to forecast.load; 0 if it is not known
+	perForecast  float64 // the ratio of a call's time to forecast.total; 0 if it is not known
+	meanForecast float64 // the mean of forecast.total, in nanoseconds
+	perLoad      float64 // the ratio of a call's time to forecast.load; 0 if it is not known
 
-	saturatedUntil    time.Duration
-	saturatedDeadline time.Duration // the deadline of the call that found the node saturated
+	overfullUntil                 time.Duration // a queued call has timed out, and calls behind it may do so until this time
+	saturatedFrom, saturatedUntil time.Duration
+	saturatedDeadline             time.Duration // the deadline of the call that found the node saturated
 }
 
-// observeEnd learns from a call that has ended after the given time.
-func (d *delayStats) observeEnd(now time.Duration, fl *Flight, how Ending) {
+// observeEnd learns from a call that has ended. ran is its run time, or 0 if that is not known.
+func (d *delayStats) observeEnd(now time.Duration, fl *Flight, how Ending, ran float64) {
 	f, took := &fl.Expected.forecast, float64(now-fl.Began)
 	if f.load == 0 || fl.Expected.Samples == 0 || how == Failed {
 		return
 	}
+	if how == TimedOut && f.wait() > 0 {
+		d.overfullUntil = now + toDuration(took)
+	}
 	if how != Answered && took < d.perForecast*f.total() {
 		return // the time is only a lower bound
 	}
-	if d.perLoad == 0 {
-		d.perForecast, d.perLoad = 1, took/f.load
+	if ran > 0 {
+		took += f.run - ran // a hard input does not delay the next call
 	}
+	if d.perLoad == 0 {
+		d.perForecast, d.perLoad, d.meanForecast = 1, took/f.load, f.total()
+	}
+	d.meanForecast += (f.total() - d.meanForecast) / delayWindow
 	// The average is geometric, so that a single slow call cannot dominate it.
 	took = max(took, 1)
 	d.perForecast *= math.Pow(took/f.total()/d.perForecast, 1/delayWindow)
 	d.perLoad = math.Pow(d.perLoad, 1-1/delayWindow) * math.Pow(took/f.load, 1/delayWindow)
 }
 
-// isForecastAccurate reports whether the node's calls show that nothing but this node's own calls delays them.
-func (h *peerHealth) isForecastAccurate(now time.Duration) bool {
-	return h.delays.perForecast > 0 && h.delays.perForecast < maxForecastError && now-h.lastEndAt < forecastTTL
+// hasRecentEvidence reports whether a call has ended so recently that its delay says something about the next call.
+func (h *peerHealth) hasRecentEvidence(now time.Duration, a *Ask) bool {
+	return h != nil && now-h.lastOutcomeAt < max(minEvidenceTTL, a.Deadline)
 }
 
-// saturate records that the node's queue was too long for a call with this deadline. The node stays saturated for as long as
-// that queue needs to drain.
+// excessDelay returns the time by which a call will exceed its forecast, judging by the latest calls. The excess is not
+// scaled up for a longer queue, because it often is a fixed cost such as a further round trip.
+func (h *peerHealth) excessDelay(now time.Duration, a *Ask, f *forecast) float64 {
+	if !h.hasRecentEvidence(now, a) {
+		return 0
+	}
+	return max(0, h.delays.perForecast-1) * min(f.total(), h.delays.meanForecast)
+}
+
+// saturate records that the node's queue was too long for a call with this deadline. If that keeps happening,
+// the node is saturated, and stays so for as long as the queue needs to drain.
 func (d *delayStats) saturate(now, deadline time.Duration) {
+	if now >= d.saturatedUntil {
+		d.saturatedFrom = now + toDuration(saturationDelayShare*float64(deadline))
+	}
 	d.saturatedUntil, d.saturatedDeadline = now+deadline, deadline
 }
 
 func (d *delayStats) isSaturated(now, deadline time.Duration) bool {
-	return now < d.saturatedUntil && deadline/saturatedDeadlineRatio <= d.saturatedDeadline
+	return d.saturatedFrom <= now && now < d.saturatedUntil && deadline/saturatedDeadlineRatio <= d.saturatedDeadline
 }
 
 // A verdict says whether a node can meet a call's deadline.
@@ -148,16 +157,16 @@ func (v *taskProfile) judge(now time.Duration, a *Ask, p *peerStats, t *runTimeS
 		h = new(peerHealth)
 	}
 	known := f.unqueued
-	if v.isSizeOutsideSamples || t == nil && a.Hint == 0 {
+	if v.isSizeOutsideSamples || !t.isConclusive(now) && (t != nil || a.Hint == 0) {
 		known = p.uploadTime(a.In).Add(e.transferBack)
 	}
 	lucky := known.Mean - math.Sqrt(known.Var)
 	switch {
-	case lucky > deadline || h.leavesUnanswered(now, a):
+	case lucky > deadline || p.isOutOfReach(a) || h.leavesUnanswered(now, a):
 		return tooSlow
 	case t == nil && h.longestUnanswered > a.Deadline/unansweredTimeFactor && f.wait() > 0:
 		return tooBusy // behind a queue, the node might never finish its first call
-	case len(p.flights) == 0 || !v.hasSamples:
+	case p.backlog.calls == 0 || a.External || !v.hasSamples:
 		return inTime
 	}
 
@@ -166,16 +175,41 @@ func (v *taskProfile) judge(now time.Duration, a *Ask, p *peerStats, t *runTimeS
 	if d.perLoad > 0 && max(d.perLoad*f.load, f.unqueued.Mean+f.uploadWait) <= saturatedDeadlineShare*deadline {
 		return inTime
 	}
-	factor := max(1, d.perForecast)
+	excess, isSaturated := h.excessDelay(now, a, &f), d.isSaturated(now, a.Deadline)
+	expected := f.total() + excess
+	if !isSaturated && now >= d.overfullUntil {
+		expected -= f.uncertainty(e.run) // a burst gets the benefit of the doubt
+	}
 	switch {
-	case f.wait() == 0 && factor*lucky <= deadline:
+	case f.wait() == 0 && lucky+excess <= deadline:
 		return inTime
-	case factor*f.total() > burstDeadlineShare*deadline:
+	case expected > burstDeadlineShare*deadline:
 		return tooBusy
-	case d.isSaturated(now, a.Deadline) && !p.mayRunDry(a, &f):
+	case isSaturated && !p.mayRunDry(a, &f):
 		return tooBusy
 	}
 	return inTime
+}
+
+// isOutOfReach reports whether the round trips of a call to p alone exceed its deadline.
+func (p *peerStats) isOutOfReach(a *Ask) bool {
+	roundTrips := p.RTT
+	if a.In > SmallInputBytes && !a.External {
+		roundTrips *= 2
+	}
+	return !p.Self && roundTrips > a.Deadline
+}
+
+// isConclusive reports whether the samples are numerous and recent enough to call a node too slow. t may be nil.
+func (t *runTimeStats) isConclusive(now time.Duration) bool {
+	return t != nil && t.samples > minSamplesToSkipTrial && now-t.lastSampleAt < sampleHalfLife
+}
+
+// uncertainty returns by how much the forecast may well be too long. The run times of the calls in a queue average out,
+// but an error in their estimated mean does not.
+func (f *forecast) uncertainty(run Dist) float64 {
+	runs := 1 + f.coreWait/run.Mean
+	return math.Sqrt(run.Var/2 + runs*runs*run.Doubt)
 }
 
 // mayRunDry reports whether so little is queued for the peer's cores and link that they may become idle without this call.
@@ -186,44 +220,51 @@ func (p *peerStats) mayRunDry(a *Ask, f *forecast) bool {
 // leavesUnanswered reports whether the node has left several calls in a row unanswered, for so long that this call
 // would be late too.
 func (h *peerHealth) leavesUnanswered(now time.Duration, a *Ask) bool {
-	if h.unansweredStreak <= maxUnansweredStreak {
+	if h.unansweredStreak <= maxUnansweredStreak || !h.hasRecentEvidence(now, a) {
 		return false
 	}
 	_, bound := h.overdueCalls(now, a.In)
 	return unansweredTimeFactor*bound > a.Deadline
 }
 
-// refuse records that no node can meet a call's deadline. Estimates that exclude a node are never corrected by its
-// calls, so refuse occasionally returns an idle node that should get the call nevertheless.
-func (s *peerSearch) refuse() (test Estimate, ok bool) {
-	var tested *peerHealth
+// lastResort returns a node that should try a call although no node is expected to meet its deadline. The call may be
+// easier than those before it, or the estimate may be wrong, and an idle node loses nothing by finding out. If there is
+// no such node, the call is refused. Either way, lastResort records which queues were too long.
+func (s *peerSearch) lastResort() (best Estimate, found bool) {
 	for k := range s.model.peers {
 		p := &s.model.peers[k]
 		t := s.fn.findRunTimeStats(p)
 		if p.ID == "" || s.ask.rejectionReason(p, t) != "" {
 			continue
 		}
-		h, parts := s.fn.ensureHealth(p), s.profile.estimateParts(s.now, s.ask, p, t)
-		switch {
-		case s.profile.judge(s.now, s.ask, p, t, &parts) == tooBusy:
-			h.delays.saturate(s.now, s.ask.Deadline)
-		case h.nextRefusalTestAt == 0:
-			h.nextRefusalTestAt = s.now + refusalTestInterval
-		case s.now < h.nextRefusalTestAt || len(p.flights) >= max(1, p.Cores):
-		case tested == nil || h.nextRefusalTestAt < tested.nextRefusalTestAt:
-			test, tested = s.profile.estimate(s.now, s.ask, p, t), h
+		parts := s.profile.estimateParts(s.now, s.ask, p, t)
+		if s.profile.judge(s.now, s.ask, p, t, &parts) == tooBusy {
+			s.fn.ensureHealth(p).delays.saturate(s.now, s.ask.Deadline)
+		}
+		e := s.profile.toEstimate(s.now, s.ask, p, t, &parts)
+		if s.isWorthTrying(p, &e) && (!found || e.Total.Mean < best.Total.Mean) {
+			best, found = e, true
 		}
 	}
-	if tested == nil {
-		return Estimate{}, false
-	}
-	tested.nextRefusalTestAt = s.now + s.ask.Deadline + refusalTestInterval
-	test.testsRefusal = true
-	return test, true
+	return best, found
 }
 
-// An adviceTest schedules the choices that recommend a node although it seems too slow. It is separate from the tests of
-// refuse, because advice may be ignored, and must not use up the tests of real calls.
+// isWorthTrying reports whether p has nothing better to do than a call that will probably be late.
+func (s *peerSearch) isWorthTrying(p *peerStats, e *Estimate) bool {
+	if p.isOutOfReach(s.ask) {
+		return false
+	}
+	// Unlike the run time, the time on the link does not depend on luck.
+	onLink := p.uploadTime(s.ask.In).Add(e.Back).optimisticMean()
+	if onLink > float64(s.ask.Deadline) && s.fn.findHealth(p).hasRecentEvidence(s.now, s.ask) {
+		return false
+	}
+	// A peer may be idle already, while its answers are still on their way.
+	f := &e.forecast
+	return f.uploadWait == 0 && f.coreWait <= float64(p.RTT)
+}
+
+// An adviceTest schedules the choices that recommend a node although it seems too slow.
 type adviceTest struct {
 	refusals int           // the number of TooLate choices since the last test
 	dueAt    time.Duration // the earliest time for the next test
@@ -241,7 +282,7 @@ func (t *adviceTest) observeAnswer(now, took time.Duration) {
 // every late call would otherwise never correct a wrong estimate.
 func (s *peerSearch) tryTestAdvice(chosen *Estimate) bool {
 	p := &s.model.peers[chosen.slot]
-	if len(p.flights) >= max(1, p.Cores) {
+	if !p.hasUnusedCore() {
 		return false
 	}
 	test := &s.fn.ensureHealth(p).adviceTest

@@ -70,9 +70,6 @@ func TestAStandingQueueIsShort(t *testing.T) {
 
 func TestAWrongEstimateDoesNotStarveAFunction(t *testing.T) {
 	g := newGateway()
-	if r := g.race(10 * ms); r.First != nil || r.Choice.Why != TooLate {
-		t.Fatalf("a hopeless call goes to %q, because %v", r.Choice.Peer, r.Choice.Why)
-	}
 	refused := 0
 	for range 100 { // the function now needs 2 ms
 		g.pass(100 * ms)
@@ -85,7 +82,7 @@ func TestAWrongEstimateDoesNotStarveAFunction(t *testing.T) {
 		g.ran(g.now, fl.Expected.Peer, 0, 2*ms, 1)
 		g.End(g.now, fl, Answered)
 	}
-	if refused > 12 {
+	if refused > 0 {
 		t.Errorf("%d of 100 calls were refused", refused)
 	}
 }
@@ -168,5 +165,50 @@ func TestEnergyYieldsOnlyToADeadline(t *testing.T) {
 	}
 	if age := g.now - r.First.Began; age < 800*ms || age > 930*ms {
 		t.Errorf("the peer hangs, and the local duplicate starts after %v of the call's second", age)
+	}
+}
+
+func TestAnIdleNodeTriesWhateverCameBefore(t *testing.T) {
+	g := newGateway()
+	g.ran(g.now, "there", 0, 5*time.Second, 20)
+	for range 20 {
+		g.call(10*time.Second, TimedOut)
+	}
+	if g.race(500*ms, onlyThere).First == nil {
+		t.Error("the hard inputs of earlier calls made an idle node refuse a call")
+	}
+}
+
+func TestOldOrScantyEvidenceIsNotTooLate(t *testing.T) {
+	for _, test := range []struct {
+		samples     int
+		age         time.Duration
+		wantTooLate bool
+	}{{20, time.Second, true}, {1, time.Second, false}, {20, time.Hour, false}} {
+		m, a := pair(0), askF(0)
+		a.Deadline = 500 * ms
+		m.ran(0, "here", 0, 5*time.Second, test.samples)
+		if why := m.Choose(test.age, a).Why; (why == TooLate) != test.wantTooLate {
+			t.Errorf("%v after %d slow runs: %v", test.age, test.samples, why)
+		}
+	}
+}
+
+func TestHardInputsDoNotCountAgainstANode(t *testing.T) {
+	g := newGateway()
+	for range 5 {
+		for range 10 {
+			g.call(41*ms, Answered)
+		}
+		g.call(500*ms, TimedOut)
+	}
+	if g.choice() != "there" {
+		t.Error("the peer is avoided after a timeout, although it has answered after each earlier timeout")
+	}
+	for range maxFlightsExamined {
+		g.call(500*ms, TimedOut)
+	}
+	if g.choice() != "here" {
+		t.Error("the peer is still chosen after it has begun to hang")
 	}
 }

@@ -88,7 +88,7 @@ func (s *peerSearch) choose() Choice {
 	f.choiceCount++
 	c := s.choiceFromResult()
 	c.Guess = s.profile.isSizeOutsideSamples
-	if c.Why != Nowhere {
+	if c.Why != Nowhere && !s.ask.External {
 		m.peers[c.Chosen.slot].recordPlacement(now, c.Chosen.Run.Mean)
 	}
 	return c
@@ -103,15 +103,9 @@ type peerSearch struct {
 	profile taskProfile
 	rule    deadlineRule
 
-	// callerSendsProbes is set if the caller tests failed nodes with duplicate calls, so the choice itself is never
-	// such a test.
-	callerSendsProbes bool
-
 	candidateCount                  int
 	best, runnerUp                  Estimate // the two best candidates so far; slot is −1 if there is none
 	localEstimate, lastNodeEstimate Estimate // the estimates for this node and the function's last node, if they are candidates
-	trialCandidate                  Estimate // the most promising of the peers with few samples, which may get a trial run
-	trialOptimisticTime             float64  // optimistic cost of trialCandidate
 }
 
 // compareAll compares all peers that the rule allows. Most peers cannot win,
@@ -119,9 +113,8 @@ type peerSearch struct {
 // labels and zones last.
 func (s *peerSearch) compareAll(rule deadlineRule) {
 	s.rule, s.candidateCount = rule, 0
-	s.best.slot, s.runnerUp.slot, s.localEstimate.slot, s.lastNodeEstimate.slot, s.trialCandidate.slot = -1, -1, -1, -1, -1
+	s.best.slot, s.runnerUp.slot, s.localEstimate.slot, s.lastNodeEstimate.slot = -1, -1, -1, -1
 	tracks, staying := s.fn.runTimesByPeer, s.fn.lastPlacement.currentSlot(s.model)
-	from, to := s.nextTrialPeerRange()
 	for k := range s.model.peers {
 		p := &s.model.peers[k]
 		if p.ID == "" || p.Away != "" {
@@ -134,17 +127,13 @@ func (s *peerSearch) compareAll(rule deadlineRule) {
 		if len(tracks) > 0 && tracks[0].slot == p.slot && tracks[0].generation == p.generation {
 			t = &tracks[0]
 		}
-		special, trial := p.Self || p.slot == staying, p.slot >= from && p.slot < to
-		if !special && !trial && s.runnerUp.slot >= 0 && s.profile.p90LowerBound(s.ask, p, t) >= s.runnerUp.score {
+		special := p.Self || p.slot == staying
+		if !special && s.runnerUp.slot >= 0 && s.profile.p90LowerBound(s.ask, p, t) >= s.runnerUp.score {
 			s.candidateCount++ // the peer cannot win, and is counted as eligible without checking
 			continue
 		}
 		parts := s.profile.estimateParts(s.now, s.ask, p, t)
-		total := parts.total()
-		p90 := total.p90()
-		trial = trial && needsTrialRun(t, parts.run) && !s.fn.hasUnansweredCalls(p)
-		hopeless := !special && s.runnerUp.slot >= 0 && p90 >= s.runnerUp.score
-		if hopeless && !(trial && (s.trialCandidate.slot < 0 || total.optimisticMean() < s.trialOptimisticTime)) {
+		if !special && s.runnerUp.slot >= 0 && parts.total().p90() >= s.runnerUp.score {
 			s.candidateCount++
 			continue
 		}
@@ -159,7 +148,7 @@ func (s *peerSearch) compareAll(rule deadlineRule) {
 		if rule != safelyInTime && s.ask.Deadline > 0 {
 			s.scoreByUrgency(&e)
 		}
-		s.considerCandidate(p, &e, trial)
+		s.considerCandidate(p, &e)
 	}
 }
 
@@ -184,7 +173,7 @@ func (s *peerSearch) scoreByUrgency(e *Estimate) {
 }
 
 // considerCandidate compares a candidate with the best candidates so far.
-func (s *peerSearch) considerCandidate(p *peerStats, e *Estimate, trial bool) {
+func (s *peerSearch) considerCandidate(p *peerStats, e *Estimate) {
 	if p.Self {
 		s.localEstimate = *e
 	}
@@ -196,11 +185,6 @@ func (s *peerSearch) considerCandidate(p *peerStats, e *Estimate, trial bool) {
 		s.best, s.runnerUp = *e, s.best
 	case s.runnerUp.slot < 0 || e.score < s.runnerUp.score:
 		s.runnerUp = *e
-	}
-	if trial {
-		if hope := e.cost().optimisticMean(); s.trialCandidate.slot < 0 || hope < s.trialOptimisticTime {
-			s.trialCandidate, s.trialOptimisticTime = *e, hope
-		}
 	}
 }
 
@@ -216,9 +200,13 @@ type Ask struct {
 	// Hint is the caller's estimate of the run time on a reference core, or 0. Samples take precedence.
 	Hint     time.Duration
 	Deadline time.Duration // time from now by which the outcome must be back; 0 means none
+	Nice     int           // the nice value, which determines the share of the cores
 	Needs    task.Resources
-	Local    bool     // only this node may run the task
-	NotHere  bool     // the function is not registered on this node
+	Local    bool // only this node may run the task
+	NotHere  bool // the function is not registered on this node
+	// External means that the caller runs the task by its own means, so that a node needs neither the function nor a
+	// free core of filch, and only Report measures the task.
+	External bool
 	Zones    []string // zones that the data must not leave, checked for this node too; nil means any
 	Require  []string // labels, "key=value", that the node must have
 	On       []string // IDs of the only nodes that may run the task
@@ -268,7 +256,11 @@ var rejectionByBar = [...]struct {
 func (a *Ask) rejectionReason(p *peerStats, t *runTimeStats) string {
 	bounds := task.Bounds[string]{Kind: a.Kind, Needs: &a.Needs, Require: a.Require, On: a.On, Avoid: a.Avoid,
 		Local: a.Local}
-	bar, of := bounds.Bar(&task.Site[string]{ID: p.ID, Home: p.Self, Kinds: p.Kinds, Labels: p.Labels, Cores: p.Cores,
+	kinds := p.Kinds
+	if a.External {
+		kinds = externalKinds
+	}
+	bar, of := bounds.Bar(&task.Site[string]{ID: p.ID, Home: p.Self, Kinds: kinds, Labels: p.Labels, Cores: p.Cores,
 		Memory: p.Memory, Has: p.Has})
 	switch {
 	case p.Away != "":
@@ -286,11 +278,37 @@ func (a *Ask) rejectionReason(p *peerStats, t *runTimeStats) string {
 		return string(bar)
 	case a.Zones != nil && !slices.Contains(a.Zones, p.Zone):
 		return RejectedZone
+	case a.External:
+		return ""
 	case p.Self && a.NotHere:
 		return RejectedUnknown
-	case !p.Self && a.Kind == task.KindFunc && !p.Knows && t == nil &&
-		(a.Hash == 0 || !slices.Contains(p.Functions, a.Hash)):
+	case !p.Self && a.Kind == task.KindFunc && !p.hasFunction(a, t):
 		return RejectedFunction
 	}
 	return ""
+}
+
+// externalKinds stands in for the kinds of tasks that a node accepts, which do not restrict an external task.
+var externalKinds = []task.Kind{task.KindFunc}
+
+// hasFunction reports whether a peer is known to have the task's function. t is its run time statistics, or nil.
+func (p *peerStats) hasFunction(a *Ask, t *runTimeStats) bool {
+	hasRunIt := t != nil && t.lastOutcomeAt > 0
+	hasAnnouncedIt := a.Hash != 0 && slices.Contains(p.Functions, a.Hash)
+	return hasRunIt || hasAnnouncedIt || p.Knows && !a.NotHere
+}
+
+// IsRegistered reports whether this node or a peer is known to have the task's function.
+func (m *Model) IsRegistered(a *Ask) bool {
+	if !a.NotHere {
+		return true
+	}
+	f := m.ensureFunction(a.Function)
+	for k := range m.peers {
+		p := &m.peers[k]
+		if p.hasFunction(a, f.findRunTimeStats(p)) {
+			return true
+		}
+	}
+	return false
 }

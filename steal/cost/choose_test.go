@@ -127,7 +127,7 @@ func TestNextOneKnowsOfTheLast(t *testing.T) {
 	}
 }
 
-// TestMovesOnlyIfItGains: a task moves if that gains a fifth (a tenth with many samples) and two round trips, and probably does.
+// TestMovesOnlyIfItGains: a task moves if that gains a fifth (a tenth with many samples), and probably does.
 func TestMovesOnlyIfItGains(t *testing.T) {
 	for _, test := range []struct {
 		here, there, rtt time.Duration
@@ -139,7 +139,7 @@ func TestMovesOnlyIfItGains(t *testing.T) {
 		{100 * ms, 84 * ms, 100 * time.Microsecond, 20, Best, "there"},
 		{100 * ms, 84 * ms, 100 * time.Microsecond, 9, TooLittle, "here"},
 		{100 * ms, 60 * ms, 100 * time.Microsecond, 20, Best, "there"},
-		{100 * ms, 60 * ms, 18 * ms, 20, TooLittle, "here"}, // 22 ms are not two round trips
+		{100 * ms, 60 * ms, 18 * ms, 20, Best, "there"}, // the round trip counts only once
 		{200 * ms, 60 * ms, 15 * ms, 20, Best, "there"},
 		{100 * ms, 100 * ms, 0, 20, Best, "here"},
 	} {

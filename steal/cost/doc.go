@@ -16,7 +16,8 @@
 //     samples, the estimate is pulled towards the function's usual time on a machine of that speed (peer.go).
 //   - queue is the wait for a core. It comes from the load that the peer announced and the tasks placed on the peer
 //     since. As the announcement ages, the estimate moves towards the peer's usual queue and its variance grows
-//     (peer.go). A stale announcement never excludes a peer.
+//     (peer.go). A stale announcement never excludes a peer. If this node's own calls explain the load, the wait is
+//     computed from these calls and their weights instead (backlog.go).
 //   - to and back are each half a round trip plus the time to transfer the input or the result, as measured by earlier
 //     transfers (Way and Pace in transfer.go). A call also waits for the inputs that are queued on the link (upload.go).
 //   - cold is the extra time that the first run on a peer takes.
@@ -25,9 +26,12 @@
 //
 // Candidates are compared by the 90th percentile of the total rather than by the mean, which penalizes uncertain
 // estimates (COSMOS, MobiHoc 2014). A task stays on the node where its function last ran, initially the local node. It
-// moves only if the gain is large enough and the other node is probably faster; see move.go for the thresholds. Peers
-// with few samples are tried within a budget (explore.go). A device on a battery adds the price of energy to every
-// comparison (energy.go). A call that no node can answer before its deadline is refused (admission.go).
+// moves only if the gain is large enough and the other node is probably faster; see move.go for the thresholds. The
+// other nodes are tried within a budget (explore.go). A device on a battery adds the price of energy to every
+// comparison (energy.go). A call is refused if the queues are too long for its deadline (admission.go).
+//
+// An external task is one that the caller dispatches itself, under a name that no node has registered. Its estimate has
+// no queue, and its run time is whatever the reported times leave after the expected transfers (report.go).
 //
 // # Adapting to change
 //
@@ -42,9 +46,9 @@
 // (overdue.go). A node that was given up is probed at growing intervals (probe.go). A Race also protects the overdue
 // call itself, by starting it on another node within a budget (race.go).
 //
-// A node is also avoided if four calls in a row, or more than a third of recent calls, have failed. A node that seems
-// too slow for a deadline still gets a call about once a second, in case the estimate is wrong. A burst may queue for
-// nine tenths of its deadline, and for four tenths once calls have been refused. With a price on energy, a local
+// A node is also avoided if four calls in a row, or more than a third of recent calls, have failed. A function that has
+// shown hard inputs needs several slow calls in a row before its node is avoided (hardinputs.go). A burst may queue for
+// nine tenths of its deadline, and for four tenths once calls keep being refused. With a price on energy, a local
 // duplicate waits until the lost time equals that price, or until the deadline requires it.
 //
 // # Performance
@@ -71,8 +75,10 @@
 //     about deadlines. A Race consists of ordinary calls, so it needs no change to the lease protocol.
 //   - Serving the newest call first under overload. Old calls would fail only at their deadlines, and every peer would
 //     have to know the deadlines. Refusing calls at their caller needs nothing from peers of earlier releases.
+//   - Refusing a call on an idle node because earlier calls were slow. The next input may be easy, and a function that
+//     is refused yields no samples that could correct its estimate.
 //   - Inferring a link's rate from the total times of calls. A slow link then cannot be told from a busy peer.
-//   - Thompson sampling and UCB. Both explore forever, at a rate that no user chose. A time budget is easier to
+//   - Thompson sampling and UCB. Both explore at a rate that no user chose. A time budget is easier to
 //     understand.
 //
 // This package is not stable API. It may change in any release, except for the types that a stable package exposes.

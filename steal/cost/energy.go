@@ -52,9 +52,10 @@ func (r *Race) localBackupDelay() time.Duration {
 }
 
 // ProbeGrace returns how long Probe should continue after the call has its result. A node that saves energy may be slower
-// than the chosen node, so it could never show that it has recovered if its probe were cancelled at once.
+// than the chosen node, so it could never show that it has recovered if its probe were cancelled at once. A
+// trial continues too, because it would otherwise yield a sample only if it wins.
 func (r *Race) ProbeGrace() time.Duration {
-	if r.Probe == nil || r.ask.Energy <= 0 {
+	if r.Probe == nil || r.ask.Energy <= 0 && r.ProbeWhy != Explores {
 		return 0
 	}
 	return r.Probe.overdueTimeout

@@ -41,10 +41,7 @@ type costParts struct {
 func (v *taskProfile) estimateParts(now time.Duration, a *Ask, p *peerStats, t *runTimeStats) costParts {
 	e := v.partsIgnoringUnanswered(now, a, p, t)
 	if h := v.fn.findHealth(p); h != nil {
-		if a.Deadline > 0 && h.isForecastAccurate(now) {
-			e.queue = uncertainDist(v.forecast(now, a, p, &e).coreWait, announcedQueueError)
-		}
-		h.addUnansweredPenalty(now, a, p, &e)
+		h.addUnansweredPenalty(now, a, &e)
 		h.failures.addPenalty(&e)
 	}
 	return e
@@ -65,7 +62,27 @@ func (v *taskProfile) partsIgnoringUnanswered(now time.Duration, a *Ask, p *peer
 		e.unexplainedDelay = t.unexplainedDelay.decayedDist(now)
 		e.transfer = e.transfer.Add(e.unexplainedDelay)
 	}
+	switch {
+	case a.External:
+		e.queue = Dist{} // the reported times include the service's own queue
+	case v.isRace || p.backlog.calls > 0:
+		e.queue = v.queueBehindOwnCalls(now, a, p, &e)
+	}
 	return e
+}
+
+// queueBehindOwnCalls estimates the wait for a core from this node's calls in flight, which are known better than any
+// announcement shows them. e.queue is the wait according to the announcement.
+func (v *taskProfile) queueBehindOwnCalls(now time.Duration, a *Ask, p *peerStats, e *costParts) Dist {
+	f := v.forecast(now, a, p, e)
+	wait := f.coreWait
+	if p.backlog.calls > 0 {
+		wait += v.fn.findHealth(p).excessDelay(now, a, &f)
+	}
+	if v.isRace && p.isOwnLoad(p.Load) || wait > (1-announcedQueueError)*e.queue.Mean {
+		return uncertainDist(wait, announcedQueueError)
+	}
+	return e.queue
 }
 
 // newTaskProfile computes the taskProfile for a choice, including the parts that depend on the members.

@@ -1,77 +1,134 @@
 package cost
 
-import "math"
-
-// This file decides when to try a peer with few samples. Until a function has run on a peer, its estimate rests on the
-// peer's announced speed, and only a trial run can improve it. Each decision earns a little credit, and a trial costs
-// the fraction by which it is expected to be slower than the choice that it displaces. Exploration therefore takes at
-// most a fixed share (trialCreditPerChoice) of the total time, however many new peers there are, and costs nothing when a
-// new peer looks best anyway. For exploring new peers and normalizing by input size, see ALTO, arXiv 1901.05205.
-
-const (
-	trialCreditPerChoice = 0.05 // credit for trial runs per decision, as a fraction of the chosen node's total time
-	maxTrialCredit       = 1.0  // the most credit for trial runs on little-known peers that can be saved up
-	minTrialPrice        = 0.1  // the least credit that a trial run costs, so that trials are not too frequent
-	// maxTrialPeerSlowdown is a peer expected to be more than this many times slower than the chosen node gets no trial
-	// run.
-	maxTrialPeerSlowdown     = 3.0
-	minSamplesToSkipTrial    = 2.0  // a peer with fewer samples than this may get a trial run
-	retrialVarianceThreshold = 0.25 // a peer may get a trial run again above this relative variance of its mean run time
-	optimismStdDevs          = 1.5  // standard deviations below the mean for the optimistic estimate; see optimisticMean
-
-	trialPeersPerChoice = 64 // the number of peers that one choice examines for a trial run
+import (
+	"math"
+	"time"
 )
 
-// nextTrialPeerRange returns the range of Model.peers that this choice searches for peers with few samples, which is empty
-// if there is no credit for a trial run. The window advances with each choice, so the cost of the search does not grow
-// with the number of peers.
-func (s *peerSearch) nextTrialPeerRange() (from, to int32) {
-	if s.fn.trialCredit < minTrialPrice || s.rule != safelyInTime {
-		return 0, 0
-	}
-	if from = s.fn.trialCursor; from >= int32(len(s.model.peers)) {
-		from = 0
-	}
-	s.fn.trialCursor = from + trialPeersPerChoice
-	return from, s.fn.trialCursor
-}
+// This file decides when to try a node that is not expected to be the best. Until a function has run on a node, its
+// estimate rests on the announced speed of the processor, which says nothing about an accelerator. A few samples may have
+// had hard inputs, and old samples may predate an upgrade. An estimate of the run time therefore only decides how often a
+// node is tried. Only the transfer and the queue can rule a trial out.
+//
+// In a Race, a trial is a duplicate, so that the caller never waits for it. Otherwise the trial replaces the choice.
+// Each decision then earns a little credit, and a trial costs the fraction by which it is slower than the choice that it
+// displaces. Exploration thus takes a fixed share (trialCreditPerChoice) of the total time, however many new peers there
+// are. For exploring new peers and normalizing by input size, see ALTO, arXiv 1901.05205.
+
+const (
+	trialCreditPerChoice = 0.05 // credit for trials per decision, as a fraction of the chosen node's total time
+	maxTrialCredit       = 1.0  // the most credit that can be saved up; it buys any trial
+	minTrialPrice        = 0.1  // the least credit that a trial costs, so that trials are not too frequent
+	maxTrialDebt         = 5.0  // limits how long one expensive trial can block further trials
+
+	minSamplesToSkipTrial    = 2    // the samples that every node gets, because the first may be a cold start
+	retrialVarianceThreshold = 0.05 // a promising node is tried again above this relative variance of its mean run time
+	optimismStdDevs          = 1.5  // standard deviations below the mean for the optimistic estimate; see optimisticMean
+
+	// An unused node is measured again after this time and this many choices. The number of choices is multiplied by
+	// the factor by which the node seems slower.
+	minRetrialInterval   = time.Minute
+	choicesBeforeRetrial = 128
+	// choicesBeforePromisingRetrial replaces both limits for a node that may well be the best.
+	choicesBeforePromisingRetrial = 8
+
+	trialPeersPerChoice = 16 // the number of peers that one choice examines for a trial
+)
 
 func (f *functionStats) earnTrialCredit() {
 	f.trialCredit = min(f.trialCredit+trialCreditPerChoice, maxTrialCredit)
 }
 
-// needsTrialRun reports whether so little is known about a function on a peer that a trial run would improve the estimate.
-func needsTrialRun(t *runTimeStats, run Dist) bool {
-	return t == nil || t.samples < minSamplesToSkipTrial || run.Doubt > retrialVarianceThreshold*run.Mean*run.Mean
-}
-
-// hasUnansweredCalls reports whether p has not answered an earlier call, or fails its calls. Such a peer gets no trial run, but it may get
-// a call that tests whether it has recovered (a probe).
-func (f *functionStats) hasUnansweredCalls(p *peerStats) bool {
-	h := f.findHealth(p)
-	return h != nil && (h.callsInFlight > 0 || h.longestUnanswered > 0 || h.failures.blamesNode())
-}
-
 // optimisticMean returns an optimistic estimate of the mean, given its uncertainty.
 func (d Dist) optimisticMean() float64 { return d.Mean - optimismStdDevs*math.Sqrt(d.Doubt) }
 
-// tryStartTrial reports whether the most promising peer with few samples should get a trial run in place of chosen. If
-// so, it charges the price of the trial.
-func (s *peerSearch) tryStartTrial(chosen *Estimate) bool {
-	if s.trialCandidate.slot < 0 || s.trialCandidate.slot == chosen.slot {
+// findTrial returns the most promising node that is due for a trial beside chosen. It examines a window of the peers that
+// advances with each choice, so its cost does not grow with their number.
+func (s *peerSearch) findTrial(chosen *Estimate) (best Estimate, found bool) {
+	if s.fn.trialCredit < minTrialPrice {
+		return best, false
+	}
+	if s.profile.isRace && !s.profile.hasSamples { // a duplicate would have nothing to be compared with
+		return best, false
+	}
+	peers := s.model.peers
+	for range min(trialPeersPerChoice, len(peers)) {
+		s.fn.trialCursor = (s.fn.trialCursor + 1) % len(peers)
+		p := &peers[s.fn.trialCursor]
+		if p.ID == "" || p.slot == chosen.slot || !p.hasUnusedCore() {
+			continue
+		}
+		t := s.fn.findRunTimeStats(p)
+		if s.ask.rejectionReason(p, t) != "" {
+			continue
+		}
+		e := s.profile.estimate(s.now, s.ask, p, t)
+		if !s.mightWin(&e, chosen) || !s.isTrialDue(p, t, &e, chosen) {
+			continue
+		}
+		if !found || e.cost().optimisticMean() < best.cost().optimisticMean() {
+			best, found = e, true
+		}
+	}
+	return best, found
+}
+
+// mightWin reports whether a node would meet the deadline and beat chosen, if the function took no time on it.
+func (s *peerSearch) mightWin(e, chosen *Estimate) bool {
+	overhead := e.Queue.Mean + e.Transfer.Mean + e.Back.Mean
+	if s.ask.Deadline > 0 && overhead > float64(s.ask.Deadline) {
 		return false
 	}
-	best, worst := chosen.cost().Mean, s.trialCandidate.cost().Mean
-	if s.trialOptimisticTime >= best || worst > maxTrialPeerSlowdown*best {
-		return false
+	return overhead+max(0, e.energy.optimisticMean()) < (1-minGainToLeaveSampled)*chosen.cost().Mean
+}
+
+// isTrialDue reports whether p has gone unused for long enough, given how much is known about it. e is its estimate.
+func (s *peerSearch) isTrialDue(p *peerStats, t *runTimeStats, e, chosen *Estimate) bool {
+	var choicesAtLastUse uint64
+	var lastUseAt time.Duration
+	trials := 0
+	if h := s.fn.findHealth(p); h != nil {
+		if h.callsInFlight > 0 {
+			return false
+		}
+		choicesAtLastUse, lastUseAt, trials = h.probes.choicesAtLastActivity, h.probes.lastActivityAt, h.trials
 	}
-	price := max(minTrialPrice, (worst-best)/best)
-	if price > s.fn.trialCredit {
-		return false
+	if t != nil {
+		choicesAtLastUse, lastUseAt = max(choicesAtLastUse, t.choicesAtLastSample), max(lastUseAt, t.lastSampleAt)
 	}
+	unusedFor := float64(s.fn.choiceCount - choicesAtLastUse)
+	isDoubtful := e.Run.Doubt > retrialVarianceThreshold*square(e.Run.Mean)
+	isPromising := e.cost().optimisticMean() < chosen.cost().Mean
+	switch {
+	case e.Overdue.Mean > 0 || t.hasSlowedDown() && !s.profile.isRace:
+		// Probes find out sooner whether the node has recovered.
+	case e.Samples < minSamplesToSkipTrial && trials < minSamplesToSkipTrial:
+		return true
+	case isPromising && (s.profile.isRace || isDoubtful):
+		return unusedFor >= choicesBeforePromisingRetrial
+	}
+	slowdown := max(1, e.cost().Mean/chosen.cost().Mean)
+	return s.now-lastUseAt >= minRetrialInterval && unusedFor >= choicesBeforeRetrial*slowdown
+}
+
+// recordTrial records that the node of e gets a trial, and charges its price.
+func (s *peerSearch) recordTrial(e *Estimate, price float64) {
+	h := s.fn.ensureHealth(&s.model.peers[e.slot])
+	h.trials++
+	h.probes.postpone(s.now, s.fn)
 	s.fn.trialCredit -= price
-	s.fn.trial = trial{s.trialCandidate.slot, s.model.peers[s.trialCandidate.slot].generation, chosen.Run.Mean + chosen.energy.Mean, price}
-	return true
+}
+
+// tryStartTrial returns a node that should get a trial in place of chosen, if there is one and the credit allows it.
+func (s *peerSearch) tryStartTrial(chosen *Estimate) (Estimate, bool) {
+	e, ok := s.findTrial(chosen)
+	price := min(max(minTrialPrice, e.cost().Mean/chosen.cost().Mean-1), maxTrialCredit)
+	if !ok || price > s.fn.trialCredit {
+		return e, false
+	}
+	s.recordTrial(&e, price)
+	s.fn.trial = trial{e.slot, s.model.peers[e.slot].generation, chosen.Run.Mean + chosen.energy.Mean, price}
+	return e, true
 }
 
 // A trial is a call in progress that was sent to a little-known peer in order to measure it.
@@ -94,7 +151,3 @@ func (f *functionStats) finishTrial(p *peerStats, ran float64) {
 	}
 	t.slot = -1
 }
-
-// maxTrialDebt limits how far the credit for trial runs on little-known peers may fall below zero, and thus how long
-// one expensive trial can block further trials.
-const maxTrialDebt = 5.0

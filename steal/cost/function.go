@@ -20,7 +20,7 @@ type functionStats struct {
 	trialCredit         float64 // the credit that can be spent on trial runs on little-known peers; see explore.go
 	lastLogInputSize    float64 // the logarithm of the input size at the last choice
 	trial               trial
-	trialCursor         int32 // the index in Model.peers at which the search for a peer to try continues
+	trialCursor         int // the index in Model.peers at which the search for a peer to try continues
 
 	// peerHealths is the record of unanswered calls for each node that was called, sorted by index in Model.peers.
 	peerHealths        []*peerHealth
@@ -91,6 +91,8 @@ func (f *functionStats) evictOldestRunTimeStats() {
 type Sample struct {
 	In, Out int64         // input and result bytes, or −1 if unknown; In then defaults to that of the last choice
 	Ran     time.Duration // run time, excluding queueing and transfers
+
+	isExternal bool // the sample is of an external task, and says nothing about the speed of other functions
 }
 
 // learn adds a sample from a peer.
@@ -109,6 +111,7 @@ func (f *functionStats) learn(now time.Duration, p *peerStats, s Sample) {
 			t.samples = 0
 		}
 	}
+	y = min(y, f.longestPlausibleLogTime(now, t, x))
 	if t.samples >= 1 {
 		dx, dy := x-t.meanLogSize, y-t.meanLogTime
 		f.sumSquaresSize = sizeExponentDecay*f.sumSquaresSize + dx*dx
@@ -116,7 +119,7 @@ func (f *functionStats) learn(now time.Duration, p *peerStats, s Sample) {
 	}
 	t.learn(now, y, x, b)
 	t.choicesAtLastSample = f.choiceCount
-	if f.overallRunTimes.samples >= 1 {
+	if f.overallRunTimes.samples >= 1 && !s.isExternal {
 		p.speedCorrection.learn(f.overallRunTimes.meanLogTime + b*(x-f.overallRunTimes.meanLogSize) - y - p.announcedLogSpeed)
 	}
 	f.overallRunTimes.learn(now, y+p.announcedLogSpeed, x, b)
@@ -146,6 +149,7 @@ type taskProfile struct {
 	// unsampledP90 is the 90th percentile of the run time, in nanoseconds, on a peer of speed 1 that has no samples. It
 	// is indexed by the source of the peer's speed.
 	unsampledP90         [len(speedVarianceBySource)]float64
+	isRace               bool // the task is a call in a Race, so the model learns when it begins and ends
 	hasSamples           bool
 	maxLogSizeDelta      float64 // how far run times are extrapolated from the sampled input sizes, as a logarithm
 	isSizeOutsideSamples bool    // the input size is further than maxLogSizeDelta from the sampled sizes
@@ -214,7 +218,10 @@ func (v *taskProfile) runTime(now time.Duration, p *peerStats, t *runTimeStats) 
 	dx := v.clampedSizeDelta(t.meanLogSize)
 	prior, own := v.varianceOfMean+p.speedVariance, t.varianceOfMean(now)+v.sizeExponentVariance*square(v.logInputSize-t.meanLogSize)
 	own = max(own, 1e-6)
-	log := (prior*(t.meanLogTime+v.sizeExponent*dx) + own*(v.logRunTime-p.logSpeed)) / (prior + own)
+	measured, guessed := t.meanLogTime+v.sizeExponent*dx, v.logRunTime-p.logSpeed
+	// A guess that the samples contradict, as on a node with an accelerator, loses its weight.
+	guessVariance := max(prior, square(measured-guessed))
+	log := (guessVariance*measured + own*guessed) / (guessVariance + own)
 	doubt := prior * own / (prior + own)
 	return logNormal(math.Exp(log), t.variance()+doubt, doubt)
 }
@@ -261,7 +268,7 @@ func (t *runTimeStats) learn(now time.Duration, y, x, slope float64) {
 		return
 	}
 	established := t.samples >= formerRunTimeWeight || t.logSlowdown > 0 // the first samples are too noisy to define a level
-	t.samples = max(t.samples*math.Exp2(-float64(now-t.lastSampleAt)/float64(sampleHalfLife)), 0.25)
+	t.samples = max(t.samples*math.Exp2(-float64(now-t.lastSampleAt)/float64(sampleHalfLife)), min(t.samples, formerRunTimeWeight))
 	t.lastSampleAt = now
 	r := (y - t.meanLogTime) - slope*(x-t.meanLogSize)
 	if t.detectChange(r) {

@@ -10,7 +10,7 @@ const (
 	minGainToLeave        = 0.2  // gain required to leave this node, as a fraction of the total time
 	wellSampledCount      = 10   // samples that both nodes need before minGainToLeaveSampled replaces minGainToLeave
 	minGainToLeaveSampled = 0.1  // the gain required to leave this node once the samples include the unmodelled costs
-	minRTTsGainedToLeave  = 2    // the gain of leaving this node must also exceed this many round trips
+	minRTTsGainedToLeave  = 2    // a gain that is only a guess must also exceed this many round trips
 	minGainToMove         = 0.03 // gain required to move between peers or back to this node
 	minConfidenceToLeave  = 0.8  // the required probability that a peer is faster, to leave this node
 	// minConfidenceToMove is the required probability that a node is faster, for moves that do not leave this node.
@@ -57,13 +57,10 @@ func (s *peerSearch) choiceFromResult() Choice {
 		return c
 	}
 	chosen, why := s.decideStayOrMove()
-	if s.tryStartTrial(chosen) {
-		chosen, why = &s.trialCandidate, Explores
-	}
-	var probe Estimate
-	if why != Explores && !s.callerSendsProbes {
-		var due bool
-		if probe, due = s.tryStartProbe(chosen, false); due {
+	if !s.profile.isRace { // a Race tests other nodes with duplicates
+		if trial, ok := s.tryStartTrial(chosen); ok {
+			chosen, why = &trial, Explores
+		} else if probe, ok := s.tryStartProbe(chosen, false); ok {
 			chosen, why = &probe, Probes
 		}
 	}
@@ -72,7 +69,7 @@ func (s *peerSearch) choiceFromResult() Choice {
 		s.fn.lastPlacement.recordChoice(&s.model.peers[chosen.slot])
 	}
 	switch {
-	case why == Probes:
+	case why == Probes || why == Explores:
 	case s.rule == anyTime && s.tryTestAdvice(chosen):
 		why, chosen.testsRefusal = Probes, true
 	case s.rule == anyTime:
@@ -124,7 +121,10 @@ func (s *peerSearch) decideStayOrMove() (*Estimate, Why) {
 		if min(from.Samples, s.best.Samples) >= wellSampledCount {
 			share = minGainToLeaveSampled
 		}
-		need, sure = max(share*from.score, float64(minRTTsGainedToLeave*s.best.RTT)), minConfidenceToLeave
+		need, sure = share*from.score, minConfidenceToLeave
+		if s.best.Samples == 0 {
+			need = max(need, float64(minRTTsGainedToLeave*s.best.RTT))
+		}
 	case staying:
 		need = minGainSoonAfterMove * from.score
 	}

@@ -54,6 +54,7 @@ type Flight struct {
 
 	overdueTimeout time.Duration
 	dueAt          time.Duration // when the answer is expected, if the call has a core
+	isBackup       bool          // the call is a duplicate of an overdue call
 	ended          bool
 	generation     uint32 // tells the node from others that have had its index in Model.peers
 	fn             *functionStats
@@ -80,12 +81,15 @@ type peerHealth struct {
 	callsInFlight       int           // the number of calls that were sent and have not ended
 	pendingFlights      list.List     // the unfinished calls that no later call has overtaken, oldest first
 	newestAnsweredStart time.Duration // when the most recently sent of the answered calls began
+	lastAnswerAt        time.Duration // when the last answer arrived
 	lastEndAt           time.Duration // when the last call ended
 	longestUnanswered   time.Duration // longest time for which a call went unanswered; 0 once the node answers again
 	unansweredRate      float64       // discounted share of the calls that went unanswered
 	unansweredBytes     int64         // the smallest input among the calls behind longestUnanswered
-	unansweredStreak    int           // the number of calls since the last answer that had no queue, and still went unanswered
-	nextRefusalTestAt   time.Duration // when the node gets a call although it seems too slow; 0 if none was refused
+	unansweredStreak    int           // the calls since the last answer that neither a queue nor a hard input explains
+	lastOutcomeAt       time.Duration // when the last call ended or was reported
+	trials              int           // the number of trials that the node has had; see explore.go
+	hardInputs          hardInputStats
 	adviceTest          adviceTest
 	delays              delayStats
 	failures            failureStats
@@ -101,7 +105,8 @@ func (m *Model) Begin(now time.Duration, name string, e *Estimate) *Flight {
 		return fl
 	}
 	h := fl.fn.ensureHealth(p)
-	p.addFlight(fl)
+	p.backlog.add(fl, max(1, p.Cores))
+	p.beginUpload(now, e.inputBytes)
 	h.callsInFlight++
 	h.probes.postpone(now, fl.fn)
 	fl.generation, fl.health, fl.element = p.generation, h, h.pendingFlights.PushBack(fl)
@@ -118,16 +123,27 @@ func (m *Model) End(now time.Duration, fl *Flight, how Ending) {
 	h.pendingFlights.Remove(fl.element)
 	h.lastEndAt = now
 	if p := &m.peers[h.slot]; p.generation == fl.generation {
-		p.removeFlight(now, fl)
-		h.delays.observeEnd(now, fl, how)
+		p.backlog.remove(now, fl, max(1, p.Cores))
+		p.endUpload(fl.Expected.inputBytes)
+		h.delays.observeEnd(now, fl, how, fl.runTime(p, how))
 		h.observeEnd(now, p, fl, how)
 	}
+}
+
+// runTime returns the run time in nanoseconds of a call that has just ended on p, or 0 if it is not known.
+func (fl *Flight) runTime(p *peerStats, how Ending) float64 {
+	t := fl.fn.findRunTimeStats(p)
+	if how != Answered || t == nil || t.lastOutcomeAt <= fl.Began {
+		return 0
+	}
+	return t.lastRunTime
 }
 
 // observeEnd learns from the end of a call on p.
 func (h *peerHealth) observeEnd(now time.Duration, p *peerStats, fl *Flight, how Ending) {
 	took := now - fl.Began
 	h.probes.postpone(now, fl.fn)
+	h.lastOutcomeAt = now
 	if how == Failed {
 		h.failures.observeFailure()
 	}
@@ -135,17 +151,34 @@ func (h *peerHealth) observeEnd(now time.Duration, p *peerStats, fl *Flight, how
 	case how == Answered:
 		h.observeAnswer(now, p, fl)
 		h.failures.observeResult(fl.Expected.isProbe)
+	case fl.isBackup:
+		// The call was slow on another node too, so its input may be to blame.
 	case took > fl.overdueTimeout, how == TimedOut && took > fl.Expected.totalWithoutOverdue().P50():
-		if fl.Expected.forecast.wait() == 0 {
-			h.unansweredStreak++
-		}
+		h.observeUnanswered(fl, took)
+	}
+}
+
+// observeUnanswered learns from a call that was given up later than its answer was expected. A call that this node has
+// put into a queue says little about the calls that will find no queue.
+func (h *peerHealth) observeUnanswered(fl *Flight, took time.Duration) {
+	wasQueued, wasOverdue := fl.Expected.forecast.wait() > 0, took > fl.overdueTimeout
+	hasQueueMoved := h.lastAnswerAt > fl.Began
+	if wasQueued && (!wasOverdue || hasQueueMoved) {
+		return
+	}
+	h.hardInputs.observeSlowCall(fl)
+	if h.hardInputs.explainsStreak(wasOverdue) {
+		return
+	}
+	if !wasQueued {
+		h.unansweredStreak++
 		h.unansweredRate += (1 - h.unansweredRate) / unansweredRateWindow
-		if overtaken := fl.Began < h.newestAnsweredStart; !overtaken || h.unansweredRate > maxUnansweredRate {
-			if h.longestUnanswered == 0 || fl.Expected.inputBytes < h.unansweredBytes {
-				h.unansweredBytes = fl.Expected.inputBytes
-			}
-			h.longestUnanswered = max(h.longestUnanswered, took)
+	}
+	if overtaken := fl.Began < h.newestAnsweredStart; !overtaken || h.unansweredRate > maxUnansweredRate {
+		if h.longestUnanswered == 0 || fl.Expected.inputBytes < h.unansweredBytes {
+			h.unansweredBytes = fl.Expected.inputBytes
 		}
+		h.longestUnanswered = max(h.longestUnanswered, took)
 	}
 }
 
@@ -156,20 +189,22 @@ func (h *peerHealth) observeAnswer(now time.Duration, p *peerStats, fl *Flight) 
 		h.pendingFlights.Remove(e)
 	}
 	took := now - fl.Began
-	h.unansweredStreak = 0
+	h.unansweredStreak, h.lastAnswerAt = 0, now
 	if fl.Expected.testsRefusal {
-		h.nextRefusalTestAt = now // the estimate was wrong, and may need further samples
 		h.adviceTest.observeAnswer(now, took)
 	}
-	if t := fl.fn.findRunTimeStats(p); t != nil && t.lastOutcomeAt > fl.Began {
-		p.upload.limitPace(fl.Expected.inputBytes, float64(took-p.RTT/2)-t.lastRunTime)
+	if ran := fl.runTime(p, Answered); ran > 0 {
+		p.upload.limitPace(fl.Expected.inputBytes, float64(took-p.RTT/2)-ran)
 	}
 	h.probes.shouldRepeat = fl.Expected.isProbe && took < h.probes.chosenNodeP90 && !h.probes.wasRepeated
 	if took > fl.overdueTimeout {
+		h.hardInputs.observeSlowCall(fl)
+		h.hardInputs.lateAnswerTime = max(took, (took+h.hardInputs.lateAnswerTime)/2)
 		// The node is slow, but the answer shows how slow.
 		h.longestUnanswered = min(h.longestUnanswered, took/unansweredTimeFactor)
 		return
 	}
+	h.hardInputs.observeTimelyAnswer()
 	if fl.Expected.isProbe {
 		h.observeProbeAnswer(fl.fn.findRunTimeStats(p), took <= fl.Expected.Total.P90())
 	}
@@ -182,13 +217,24 @@ func (h *peerHealth) observeAnswer(now time.Duration, p *peerStats, fl *Flight) 
 // overdueCalls returns the number of overdue calls among the oldest unanswered calls, and the longest time for which a
 // call with an input of the given size is known to go unanswered.
 func (h *peerHealth) overdueCalls(now time.Duration, bytes int64) (calls int, bound time.Duration) {
-	bound = scaleToInput(h.longestUnanswered, h.unansweredBytes, bytes)
+	if !h.hasQueueDrained(now) {
+		bound = scaleToInput(h.longestUnanswered, h.unansweredBytes, bytes)
+	}
 	for e, k := h.pendingFlights.Front(), 0; e != nil && k < maxFlightsExamined; e, k = e.Next(), k+1 {
 		if fl := e.Value.(*Flight); now-fl.Began > fl.overdueTimeout {
-			calls, bound = calls+1, max(bound, scaleToInput(now-fl.Began, fl.Expected.inputBytes, bytes))
+			calls++
+			if calls+h.hardInputs.streak > h.hardInputs.tolerance() {
+				bound = max(bound, scaleToInput(now-fl.Began, fl.Expected.inputBytes, bytes))
+			}
 		}
 	}
 	return calls, bound
+}
+
+// hasQueueDrained reports whether only queued calls have gone unanswered, and so long ago that their queue must be gone.
+func (h *peerHealth) hasQueueDrained(now time.Duration) bool {
+	onlyQueued := h.unansweredStreak == 0 && h.unansweredRate <= maxUnansweredRate
+	return onlyQueued && now-h.lastOutcomeAt > max(minEvidenceTTL, h.longestUnanswered)
 }
 
 // scaleToInput returns the delay that a call with an input of the given size must expect, if a call with lateBytes of
@@ -200,14 +246,8 @@ func scaleToInput(delay time.Duration, lateBytes, bytes int64) time.Duration {
 	return toDuration(float64(delay) * float64(bytes) / float64(lateBytes))
 }
 
-// addUnansweredPenalty raises an estimate for p to the time that its unanswered calls imply.
-func (h *peerHealth) addUnansweredPenalty(now time.Duration, a *Ask, p *peerStats, e *costParts) {
-	// If this node's unfinished calls explain most of the queue, the queue is known better than any announcement shows
-	// it.
-	cores := float64(max(1, p.Cores))
-	if wait := (float64(h.callsInFlight) - cores + 0.5) * e.run.Mean / cores; wait > (1-announcedQueueError)*e.queue.Mean {
-		e.queue = uncertainDist(max(wait, e.queue.Mean), announcedQueueError)
-	}
+// addUnansweredPenalty raises the estimate for a node to the time that its unanswered calls imply.
+func (h *peerHealth) addUnansweredPenalty(now time.Duration, a *Ask, e *costParts) {
 	if _, bound := h.overdueCalls(now, a.In); bound > 0 {
 		e.overdue = uncertainDist(max(0, unansweredTimeFactor*float64(bound)-e.total().Mean), unansweredStdDev)
 	}

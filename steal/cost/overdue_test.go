@@ -231,7 +231,7 @@ func TestAFlightOutlivesItsPeer(t *testing.T) {
 	g.Meet([]Peer{here, other})
 	g.pass(time.Second)
 	g.End(g.now, fl, TimedOut)
-	if e := g.estimateOf(g.now, "other", askF(0)); e.Overdue.Mean > 0 || len(g.findPeer("other").flights) != 0 {
+	if e := g.estimateOf(g.now, "other", askF(0)); e.Overdue.Mean > 0 || g.findPeer("other").backlog.calls != 0 {
 		t.Errorf("the next member in the slot is blamed: %+v", e)
 	}
 }

@@ -53,16 +53,17 @@ type peerStats struct {
 	coreTimeSentSinceLoad float64       // nanoseconds of core time placed on the peer since its last announcement
 	sentCoreTimeUpdatedAt time.Duration // when coreTimeSentSinceLoad was last updated
 
-	flights         []*Flight // the calls of all functions that were sent to the peer and have not ended, oldest first
-	runTimeInFlight float64   // the expected run time of flights, in nanoseconds
-	upload          uploadStats
+	backlog backlog
+	upload  uploadStats
 }
 
 // update replaces the peer's description. It keeps the previous load unless from has a newer one. This node's free cores
 // are always replaced, because they can change without a tick of the clock, as they do in testing/synctest.
 func (p *peerStats) update(from Peer) {
 	if from.Load.Heard && from.Load.At > p.Load.At {
-		p.queueWaits.learnFromLoad(from.Load, from.Cores)
+		if from.Load.Free > 0 || !p.isOwnLoad(from.Load) {
+			p.queueWaits.learnFromLoad(from.Load, from.Cores)
+		}
 		if from.Load.At > p.sentCoreTimeUpdatedAt {
 			p.coreTimeSentSinceLoad = 0 // the new announcement includes the placed tasks
 		}

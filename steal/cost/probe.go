@@ -20,6 +20,8 @@ const (
 	// firstProbeInterval is the wait before a slow or silent node gets a test call (probe); it doubles with each
 	// backoff level.
 	firstProbeInterval = time.Second
+	// choicesPerProbeInterval ends the first interval early for a frequent function, if the probe is a duplicate.
+	choicesPerProbeInterval = 24
 	// maxProbeInterval is the longest interval between test calls, which bounds how long a recovery goes unnoticed.
 	maxProbeInterval = 8 * time.Second
 	// maxUnsampledProbeInterval is the longest interval between test calls to a node that has never answered and may
@@ -118,7 +120,7 @@ func (s *peerSearch) tryStartProbe(chosen *Estimate, duplicate bool) (Estimate, 
 		f.probeCursor = (f.probeCursor + 1) % len(f.peerHealths)
 		h := f.peerHealths[f.probeCursor]
 		p := &s.model.peers[h.slot]
-		if p.generation != h.generation || p.slot == chosen.slot || !s.isProbeDue(h, f.findRunTimeStats(p), duplicate) {
+		if p.generation != h.generation || p.slot == chosen.slot || !s.isProbeDue(h, f.findRunTimeStats(p), chosen, duplicate) {
 			continue
 		}
 		if e, ok := s.recoveredEstimate(h, p, chosen); ok {
@@ -132,7 +134,7 @@ func (s *peerSearch) tryStartProbe(chosen *Estimate, duplicate bool) (Estimate, 
 
 // isProbeDue reports whether a node has become slow or silent, and has had no call for long enough to be tested again.
 // t is its run time statistics, or nil.
-func (s *peerSearch) isProbeDue(h *peerHealth, t *runTimeStats, duplicate bool) bool {
+func (s *peerSearch) isProbeDue(h *peerHealth, t *runTimeStats, chosen *Estimate, duplicate bool) bool {
 	overdue, bound := h.overdueCalls(s.now, s.ask.In)
 	level := h.probes.backoffLevel
 	if h.probes.shouldRepeat {
@@ -144,6 +146,11 @@ func (s *peerSearch) isProbeDue(h *peerHealth, t *runTimeStats, duplicate bool) 
 			return false
 		}
 		need = max(need, choicesBeforeSlowNodeProbe)
+		if s.ask.External && t != nil {
+			// Nothing else measures the node, so it gets as many probes as the budget for lost time allows.
+			lost := s.profile.estimate(s.now, s.ask, &s.model.peers[h.slot], t).Total.Mean/chosen.Total.Mean - 1
+			level, need = 0, min(need, uint64(max(choicesBeforeProbe, lost/trialCreditPerChoice)))
+		}
 		if t != nil { // tasks that the node steals measure it as well as a test call does
 			since, choices = max(since, t.lastSampleAt), max(choices, t.choicesAtLastSample)
 		}
@@ -151,6 +158,9 @@ func (s *peerSearch) isProbeDue(h *peerHealth, t *runTimeStats, duplicate bool) 
 	longest := maxProbeInterval
 	if t == nil {
 		longest = maxUnsampledProbeInterval
+	}
+	if duplicate && s.fn.choiceCount-choices >= choicesPerProbeInterval<<level {
+		return true
 	}
 	if s.now-since < min(firstProbeInterval<<level, longest) {
 		return false
@@ -173,6 +183,9 @@ func (s *peerSearch) recoveredEstimate(h *peerHealth, p *peerStats, chosen *Esti
 	parts := s.profile.partsIgnoringUnanswered(s.now, s.ask, p, t)
 	e := s.profile.toEstimate(s.now, s.ask, p, t, &parts)
 	e.isProbe = true
+	if t == nil && s.profile.isRace && s.mightWin(&e, chosen) {
+		return e, true // the run time is only a guess, and the first trial may have met a cold start
+	}
 	if p.hasSlowUpload() {
 		parts.upload = p.transferTime(float64(s.ask.In))
 		parts.transfer = parts.upload

@@ -11,8 +11,8 @@ import (
 // overloaded, and duplicates would then make things worse.
 
 const (
-	// MaxFlights is the most attempts at one call in a Race: the first attempt, one that tests a failed node for
-	// recovery (a probe), and two that replace overdue attempts (backups).
+	// MaxFlights is the most attempts at one call in a Race: the first attempt, one that tests another node
+	// (a probe or a trial), and two that replace overdue attempts (backups).
 	MaxFlights = 2 + maxBackupAttempts
 
 	maxBackupAttempts      = 2
@@ -20,9 +20,8 @@ const (
 	maxDuplicateCredit     = 10.0 // duplicates that can be saved up, for the calls that are under way when a node fails
 	// duplicatesKeptForOverdue is the part of the saved duplicates that tests of failed nodes must leave for overdue calls.
 	duplicatesKeptForOverdue = 5.0
-	// trialOverdueFactor is the multiple of the best known node's time after which a trial run on a little-known peer
-	// is overdue.
-	trialOverdueFactor = 1.5
+	// maxLocalBackupSlowdown is how many times slower than the best peer this node may be, and still get a backup.
+	maxLocalBackupSlowdown = 3.0
 )
 
 // A duplicateBudget limits the duplicate calls of one function. The zero value is full.
@@ -47,9 +46,10 @@ func (b *duplicateBudget) earnWhileOverdue(now, overdueSince, period time.Durati
 
 // A Race is one call that may run on several nodes at once. Its methods use the Model that created it.
 type Race struct {
-	Choice Choice
-	First  *Flight // the attempt on the chosen node; nil if no node may run the call, or if Choice.Why is TooLate
-	Probe  *Flight // a duplicate to send at once, to test whether a slow or silent node has recovered; usually nil
+	Choice   Choice
+	First    *Flight // the attempt on the chosen node; nil if no node may run the call, or if Choice.Why is TooLate
+	Probe    *Flight // a duplicate to send at once, to test another node; usually nil
+	ProbeWhy Why     // the reason for Probe: Probes or Explores
 
 	model   *Model
 	ask     Ask       // the call's description; its Avoid includes the nodes that have been tried
@@ -62,7 +62,7 @@ type Race struct {
 func (m *Model) Race(now time.Duration, a *Ask) *Race {
 	r := &Race{model: m, ask: *a}
 	s := m.newSearch(now, a)
-	s.callerSendsProbes = true
+	s.profile.isRace = true
 	s.search()
 	if s.best.slot >= 0 && s.rule == anyTime {
 		r.refuse(&s)
@@ -74,9 +74,6 @@ func (m *Model) Race(now time.Duration, a *Ask) *Race {
 	c := &r.Choice
 	r.First = r.beginFlight(now, &c.Chosen)
 	r.flights = append(r.flights, r.First)
-	if c.Why == Explores && c.Other.Peer != "" {
-		r.First.overdueTimeout = min(r.First.overdueTimeout, toDuration(trialOverdueFactor*c.Other.Total.Mean)+overdueSlack)
-	}
 	if delay := r.localBackupDelay(); delay >= c.Chosen.Total.P90() && a.Deadline > 0 {
 		r.First.overdueTimeout = min(r.First.overdueTimeout, delay)
 	}
@@ -86,16 +83,20 @@ func (m *Model) Race(now time.Duration, a *Ask) *Race {
 	}
 	if e, ok := s.tryStartProbe(&c.Chosen, true); ok {
 		b.spent++
-		r.Probe = r.beginFlight(now, &e)
+		r.Probe, r.ProbeWhy = r.beginFlight(now, &e), Probes
+	} else if e, ok := s.findTrial(&c.Chosen); ok {
+		b.spent++
+		s.recordTrial(&e, minTrialPrice)
+		r.Probe, r.ProbeWhy = r.beginFlight(now, &e), Explores
 	}
 	return r
 }
 
-// refuse ends the race of a call that no node can answer in time, unless the call is needed to test that estimate.
+// refuse ends the race of a call that no node can answer in time, unless a node has nothing better to do.
 func (r *Race) refuse(s *peerSearch) {
 	chosen, why := s.best, TooLate
-	if test, ok := s.refuse(); ok {
-		chosen, why = test, Probes
+	if test, ok := s.lastResort(); ok {
+		chosen, why = test, Hurries
 		r.First = r.beginFlight(s.now, &test)
 		r.flights = append(r.flights, r.First)
 	}
@@ -145,8 +146,11 @@ func (r *Race) Backup(now time.Duration) *Flight {
 	if ask.Deadline > 0 && r.Running() { // a duplicate that would be late too is a waste
 		ask.Deadline, rule = max(ask.Deadline-age, 1), possiblyInTime
 	}
-	ask.NotHere = ask.NotHere || r.Running() && age < r.localBackupDelay()
+	if r.Running() && age < r.localBackupDelay() {
+		ask.Avoid = append(slices.Clip(ask.Avoid), r.Choice.Here.Peer)
+	}
 	s := r.model.newSearch(now, &ask)
+	s.profile.isRace = true
 	s.compareAll(rule)
 	if s.best.slot < 0 {
 		return nil
@@ -159,6 +163,7 @@ func (r *Race) Backup(now time.Duration) *Flight {
 	}
 	r.model.peers[e.slot].recordPlacement(now, e.Run.Mean)
 	fl := r.beginFlight(now, e)
+	fl.isBackup = r.Running()
 	r.flights = append(r.flights, fl)
 	return fl
 }
@@ -177,9 +182,12 @@ func (r *Race) chooseBackupNode(s *peerSearch) *Estimate {
 	usable := b.canAfford(0) && (e.Overdue.Mean == 0 || e.Total.Mean < float64(s.now-r.First.Began))
 	last := len(r.flights) == maxBackupAttempts
 	switch {
-	case idle && (!usable || last || s.localEstimate.cost().Mean <= maxTrialPeerSlowdown*e.cost().Mean):
+	case idle && (!usable || last || s.localEstimate.cost().Mean <= maxLocalBackupSlowdown*e.cost().Mean):
+		if r.isBackupFutile(s.now, &s.localEstimate) {
+			return nil
+		}
 		return &s.localEstimate
-	case !usable:
+	case !usable || r.isBackupFutile(s.now, e):
 		return nil
 	case here && last:
 		e = &s.localEstimate
@@ -191,5 +199,5 @@ func (r *Race) chooseBackupNode(s *peerSearch) *Estimate {
 // hasFreeCores reports whether p has enough free cores for the task. Calls that were sent to p and have not started yet
 // count as busy cores.
 func (p *peerStats) hasFreeCores(a *Ask) bool {
-	return min(p.Load.Free, p.Cores-len(p.flights)) >= a.Needs.CoresOrOne().Ceil()
+	return min(p.Load.Free, p.Cores-p.backlog.calls) >= a.Needs.CoresOrOne().Ceil()
 }

@@ -19,7 +19,7 @@ type Report struct {
 // Report learns from the total time of a placed task, which does not reveal the run time. If Learn has meanwhile
 // received a run time from the peer, the report only contributes the unexplained remainder (see unexplainedDelay).
 // Otherwise the difference between the expected and the actual time is split between run and queue in proportion to
-// their variances.
+// their variances. For an external task, everything but the expected transfers counts as run time.
 //
 // The time until a failure is only a lower bound of the total time; see overdue.go.
 func (m *Model) Report(now time.Duration, r *Report) {
@@ -45,14 +45,18 @@ func (m *Model) Report(now time.Duration, r *Report) {
 		t.unexplainedDelay.learn(now, float64(r.Took)-t.lastRunTime-(e.Total.Mean-e.Run.Mean-e.Toll.Mean), e.Total)
 		return
 	}
-	if h.longestUnanswered > 0 && r.Took > fl.overdueTimeout {
+	if h.longestUnanswered > 0 && r.Took > fl.overdueTimeout && !r.Ask.External {
 		return // the peer did not answer, and the result probably came from another node
 	}
 	e := &r.Expected
-	off := (float64(r.Took) - e.Total.Mean) / max(e.Total.Var, 1)
-	p.queueWaits.learn(max(0, e.Queue.Mean+off*e.Queue.Var))
-	ran := max(toDuration(e.Run.Mean+off*(e.Run.Var+e.Cold.Var)), time.Duration(minRunTimeShare*float64(r.Took)))
-	f.learn(now, p, Sample{In: r.Ask.inputBytes(), Out: -1, Ran: ran})
+	ran := r.Took - toDuration(e.Transfer.Mean+e.Back.Mean)
+	if !r.Ask.External {
+		off := (float64(r.Took) - e.Total.Mean) / max(e.Total.Var, 1)
+		p.queueWaits.learn(max(0, e.Queue.Mean+off*e.Queue.Var))
+		ran = toDuration(e.Run.Mean + off*(e.Run.Var+e.Cold.Var))
+	}
+	ran = max(ran, time.Duration(minRunTimeShare*float64(r.Took)))
+	f.learn(now, p, Sample{In: r.Ask.inputBytes(), Out: -1, Ran: ran, isExternal: r.Ask.External})
 	p.recomputeSpeed()
 }
 

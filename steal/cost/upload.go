@@ -99,7 +99,7 @@ func (p *peerStats) uploadTime(bytes int64) Dist {
 
 // uploadWait returns how long an input has to wait for the inputs that are queued on the link, in nanoseconds.
 func (p *peerStats) uploadWait(now time.Duration, bytes int64) float64 {
-	if p.Self || len(p.flights) == 0 {
+	if p.Self || p.backlog.calls == 0 {
 		return 0
 	}
 	class, _ := SizeClass(bytes)
