@@ -26,6 +26,8 @@ const (
 	delayWindow            = 6.0 // the number of calls over which their delays are averaged
 	// minEvidenceTTL is how long the delays and timeouts of calls count against a node, unless the deadline is longer.
 	minEvidenceTTL = time.Second
+	// longCallFactor is how many times longer than a call the running calls must be for it to wait on the off chance.
+	longCallFactor = 2
 	// loadReportLag is how much older than its date a peer's announced load may be.
 	loadReportLag = 2 * time.Second
 	// maxUnansweredStreak is the number of consecutive unanswered calls that is still put down to their inputs.
@@ -37,11 +39,13 @@ const (
 // A forecast is the expected course of a call on one node, given this node's calls in flight. Times are in nanoseconds.
 type forecast struct {
 	queue      queueKey
-	unqueued   Dist    // the total time if the call waited for nothing
-	run        float64 // the part of unqueued for which the call needs a core
-	uploadWait float64 // the wait for the link
-	coreWait   float64 // the further wait for a core
-	load       float64 // the run time of this call and of the calls that start before it, per core
+	unqueued   Dist          // the total time if the call waited for nothing
+	run        float64       // the part of unqueued for which the call needs a core
+	uploadWait float64       // the wait for the link
+	coreWait   float64       // the further wait for a core
+	workAhead  float64       // the run time of the waiting calls that start before this call
+	deadline   time.Duration // the time after which the call is cancelled; 0 if there is none
+	load       float64       // the run time of this call and of the calls that start before it, per core
 }
 
 func (f *forecast) wait() float64  { return f.uploadWait + f.coreWait }
@@ -56,6 +60,7 @@ func (v *taskProfile) forecast(now time.Duration, a *Ask, p *peerStats, e *costP
 	}
 	b := &p.backlog
 	callsAhead, workAhead := b.ahead(f.queue, f.run)
+	f.workAhead, f.deadline = workAhead, a.Deadline
 	f.load = (b.runningWork() + workAhead + f.run) / float64(max(1, p.Cores))
 	if !p.hasUnusedCore() {
 		f.coreWait = max(0, b.timeUntilCore(now, callsAhead, workAhead)+f.run-f.total())
@@ -259,9 +264,16 @@ func (s *peerSearch) isWorthTrying(p *peerStats, e *Estimate) bool {
 	if onLink > float64(s.ask.Deadline) && s.fn.findHealth(p).hasRecentEvidence(s.now, s.ask) {
 		return false
 	}
-	// A peer may be idle already, while its answers are still on their way.
 	f := &e.forecast
-	return f.uploadWait == 0 && f.coreWait <= float64(p.RTT)
+	switch {
+	case f.uploadWait > 0:
+		return false
+	case f.coreWait <= float64(p.RTT): // a peer may be idle already, while its answers are still on their way
+		return true
+	}
+	// The end of much longer calls cannot be predicted closely enough, and waiting for it uses no core.
+	isBehindLongCalls := p.backlog.runningWork() > longCallFactor*f.run*float64(len(p.backlog.running))
+	return isBehindLongCalls && f.unqueued.Mean+f.workAhead < float64(s.ask.Deadline)
 }
 
 // An adviceTest schedules the choices that recommend a node although it seems too slow.

@@ -129,7 +129,11 @@ func (b *backlog) timeUntilCore(now time.Duration, callsAhead int, workAhead flo
 	b.timesLeft = b.timesLeft[:0]
 	for _, fl := range b.running {
 		// The longer a call has overrun its estimate, the longer it is likely to continue.
-		b.timesLeft = append(b.timesLeft, max(float64(fl.dueAt-now), float64(now-fl.dueAt)/2))
+		left := max(fl.dueAt-now, (now-fl.dueAt)/2)
+		if deadline := fl.Expected.forecast.deadline; deadline > 0 {
+			left = min(left, max(0, deadline-(now-fl.Began)))
+		}
+		b.timesLeft = append(b.timesLeft, float64(left))
 	}
 	slices.Sort(b.timesLeft)
 	// The waiting calls take turns on the cores that become free first.

@@ -41,7 +41,12 @@ type costParts struct {
 func (v *taskProfile) estimateParts(now time.Duration, a *Ask, p *peerStats, t *runTimeStats) costParts {
 	e := v.partsIgnoringUnanswered(now, a, p, t)
 	if h := v.fn.findHealth(p); h != nil {
-		h.addUnansweredPenalty(now, a, &e)
+		// This node cannot be cut off from itself, so a few slow calls are more likely to have had hard inputs. A Race can
+		// afford that assumption, because it repeats an overdue call elsewhere.
+		isTrusted := v.isRace && p.Self && h.unansweredStreak <= maxUnansweredStreak
+		if !isTrusted {
+			h.addUnansweredPenalty(now, a, &e)
+		}
 		h.failures.addPenalty(&e)
 	}
 	return e

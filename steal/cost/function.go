@@ -116,6 +116,7 @@ func (f *functionStats) learn(now time.Duration, p *peerStats, s Sample) {
 		dx, dy := x-t.meanLogSize, y-t.meanLogTime
 		f.sumSquaresSize = sizeExponentDecay*f.sumSquaresSize + dx*dx
 		f.sumProductsSizeTime = sizeExponentDecay*f.sumProductsSizeTime + dx*dy
+		b, _ = f.sizeExponent() // otherwise the error of the old exponent would count as a spread of run times
 	}
 	t.learn(now, y, x, b)
 	t.choicesAtLastSample = f.choiceCount
