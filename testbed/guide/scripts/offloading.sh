@@ -16,6 +16,7 @@ for job in $(jobs -p); do kill -- "-$job"; done
 # The fragments have to compile beside the program.
 save 'objects, err :=' deadline
 save 'model =' model
+save 'd, err := n.Decide' decide
 cat >fragments.go <<END
 package main
 
@@ -33,6 +34,15 @@ _ = objects
 func load(ctx context.Context, config node.Config) (*node.Node, error) {
 $(cat model)
 return n, err
+}
+
+func resizeLocally([]byte) error { return nil }
+
+func post(context.Context, string, []byte) error { return nil }
+
+func decide(ctx context.Context, n *node.Node, image []byte, urls map[string]string) error {
+$(cat decide)
+return err
 }
 END
 go build
