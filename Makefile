@@ -19,7 +19,7 @@ PASSES ?= 30
 BUBBLES ?= 300
 
 .POSIX:
-.PHONY: help build demo install dist test test-system test-users test-nightly repeat bubbles clusters race lint fuzz fuzz-short plant sim sim-figures stealing steal-levels scale fair gossip-sim cover figures bench forks embedding graphs peers rates startup real entitled polite uts netns carried carry-speed lines distcc recipes differential differential-home differential-copies differential-fs differential-nfs chaos churn hosts guide guests racks shares unequal crowd many-jobs decide offload python page answers compare compare-quick wan testbed testbed-down arm64 installs nightly ci clean
+.PHONY: help build demo install dist test test-system test-users test-nightly repeat bubbles clusters race lint fuzz fuzz-short plant sim sim-figures stealing steal-levels scale fair gossip-sim cover figures bench forks embedding graphs peers rates startup real entitled polite uts netns carried carry-speed lines distcc recipes differential differential-home differential-copies differential-fs differential-nfs chaos churn hosts guide guests racks shares unequal crowd many-jobs decide offload gateways python page answers compare compare-quick wan testbed testbed-down arm64 installs nightly ci clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-13s %s\n", $$1, $$2 }' Makefile
@@ -237,6 +237,9 @@ offload: ## a gateway with failing peers, overload, slow links and a battery: in
 	$(GO) test -tags system,nightly ./node/nodetest -count=1 -v -run 'Outages|HealthyPeer' -gateway-seeds 10
 	FILCH_OFFLOAD=1 $(GO) test -tags system ./examples/offload -count=1 -v -run RealProcesses
 	FILCH_OFFLOAD=rivals $(GO) test -tags system,nightly ./testbed/gateway -count=1 -v -timeout 30m -seeds 10 -rivals
+
+gateways: ## Offload on 200 random gateways in virtual time, beside always local and always remote; FROM is the first seed (three minutes)
+	GOGC=400 $(GO) test ./testbed/gateway/random -count=1 -cpu 1 -timeout 0 -v -gateways 200 -from $(FROM)
 
 python: build ## the Python library: scripts beside process pools, CPython's and joblib's tests, then its speed beside Dask and loky (root, a quiet machine, 25 minutes; python3-distributed, python3-sklearn, python3-pytest, libpython3.11-testsuite)
 	FILCH_PYTHON=/usr/bin/python3 bin/filch python cmd/filch/python/tests/differential.py
