@@ -128,7 +128,12 @@ func Ready[R any](v R) *Future[R] {
 
 // Done returns a channel that is closed when the call has ended. Inside a function, prefer [Future.Wait], which lends
 // the core to other work while it waits.
-func (f *Future[R]) Done() <-chan struct{} { return f.untyped.Done() }
+func (f *Future[R]) Done() <-chan struct{} {
+	if f.untyped == nil {
+		return nil // the zero Future never ends
+	}
+	return f.untyped.Done()
+}
 
 // Done implements Future.Done.
 func (f *untypedFuture) Done() <-chan struct{} {
