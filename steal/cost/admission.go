@@ -26,6 +26,8 @@ const (
 	delayWindow            = 6.0 // the number of calls over which their delays are averaged
 	// minEvidenceTTL is how long the delays and timeouts of calls count against a node, unless the deadline is longer.
 	minEvidenceTTL = time.Second
+	// queueEvidenceTTL is for how long after a function's last call its run times may refuse a call that would have to queue.
+	queueEvidenceTTL = time.Minute
 	// longCallFactor is how many times longer than a call the running calls must be for it to wait on the off chance.
 	longCallFactor = 2
 	// loadReportLag is how much older than its date a peer's announced load may be.
@@ -162,7 +164,9 @@ func (v *taskProfile) judge(now time.Duration, a *Ask, p *peerStats, t *runTimeS
 		h = new(peerHealth)
 	}
 	known := f.unqueued
-	if v.isSizeOutsideSamples || !t.isConclusive(now) && (t != nil || a.Hint == 0) {
+	hasPaused := v.isRace && v.fn.lastOutcomeAt > 0 && now-v.fn.lastOutcomeAt > queueEvidenceTTL
+	isDoubtful := t != nil && (hasPaused || !t.isConclusive(now))
+	if v.isSizeOutsideSamples || isDoubtful || t == nil && a.Hint == 0 {
 		known = p.uploadTime(a.In).Add(e.transferBack)
 	}
 	lucky := known.Mean - math.Sqrt(known.Var)
@@ -173,6 +177,8 @@ func (v *taskProfile) judge(now time.Duration, a *Ask, p *peerStats, t *runTimeS
 		return tooBusy // behind a queue, the node might never finish its first call
 	case p.backlog.calls == 0 || a.External || !v.hasSamples:
 		return inTime
+	case isDoubtful && !h.hasRecentEvidence(now, a) && f.uploadWait == 0:
+		return inTime // the first answers will show how long the queue really is
 	}
 
 	// Measurements overrule the forecast, which does not know that a blocked function lends its core to other calls.

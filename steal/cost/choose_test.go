@@ -434,3 +434,19 @@ func TestReportsTellOfASlowLine(t *testing.T) {
 		t.Errorf("after the line has recovered %d of 20 go there", there)
 	}
 }
+
+// TestTheQueueOfAnotherJobDrivesNoCallAway has a batch queued on this node, whose tasks keep the peer busy too.
+func TestTheQueueOfAnotherJobDrivesNoCallAway(t *testing.T) {
+	m := pair(0, "there")
+	for id, queued := range map[string]time.Duration{"here": time.Minute, "there": 200 * ms} {
+		m.ran(0, id, 0, 10*ms, 10)
+		busy := m.findPeer(id).Peer
+		busy.Load = Load{Heard: true, Queued: queued, At: time.Second}
+		m.Update(busy)
+	}
+	a := askF(0)
+	a.Deadline = 300 * ms
+	if c := m.Race(time.Second, a).Choice; !c.Local {
+		t.Errorf("the call goes to %q, because %v", c.Peer, c.Why)
+	}
+}

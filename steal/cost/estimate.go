@@ -87,6 +87,11 @@ func (v *taskProfile) queueBehindOwnCalls(now time.Duration, a *Ask, p *peerStat
 	if v.isRace && p.isOwnLoad(p.Load) || wait > (1-announcedQueueError)*e.queue.Mean {
 		return uncertainDist(wait, announcedQueueError)
 	}
+	if v.isRace && p.Self && p.Load.Queued > 0 {
+		// The call shares the cores fairly with this node's other jobs, so it does not wait behind their queues. Peers
+		// steal from those queues, and so are no less busy, whatever they have announced.
+		return uncertainDist(min(e.queue.Mean, wait+e.run.Mean/2/float64(max(1, p.Cores))), announcedQueueError)
+	}
 	return e.queue
 }
 

@@ -29,6 +29,8 @@ type functionStats struct {
 	// probeCursor is the index in peerHealths at which the search for a node to test for recovery continues.
 	probeCursor     int
 	duplicateBudget duplicateBudget
+
+	lastOutcomeAt time.Duration // when a call last ended on any node
 }
 
 const (

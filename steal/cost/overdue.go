@@ -143,7 +143,7 @@ func (fl *Flight) runTime(p *peerStats, how Ending) float64 {
 func (h *peerHealth) observeEnd(now time.Duration, p *peerStats, fl *Flight, how Ending) {
 	took := now - fl.Began
 	h.probes.postpone(now, fl.fn)
-	h.lastOutcomeAt = now
+	h.lastOutcomeAt, fl.fn.lastOutcomeAt = now, now
 	if how == Failed {
 		h.failures.observeFailure()
 	}

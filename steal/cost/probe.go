@@ -145,6 +145,9 @@ func (s *peerSearch) isProbeDue(h *peerHealth, t *runTimeStats, chosen *Estimate
 		if !t.hasSlowedDown() && !s.model.peers[h.slot].hasSlowUpload() {
 			return false
 		}
+		if duplicate && s.model.peers[h.slot].needsUploadProbe(s.now, s.ask.In) {
+			return true
+		}
 		need = max(need, choicesBeforeSlowNodeProbe)
 		if s.ask.External && t != nil {
 			// Nothing else measures the node, so it gets as many probes as the budget for lost time allows.

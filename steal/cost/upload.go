@@ -25,6 +25,8 @@ const (
 	uploadPriorBytes = 8 << 10
 	// slowUploadFactor is how many times slower than assumed a link must be to get probes.
 	slowUploadFactor = 2
+	// uploadProbeShare is the share of a slow link's time that probes may take while smaller calls use the link.
+	uploadProbeShare = 0.02
 )
 
 // SizeClass returns the number of an input's size class, and the size of the smallest input in that class.
@@ -84,6 +86,14 @@ func (p *peerStats) uploadPace() float64 {
 
 // hasSlowUpload reports whether the link was slow when it was last used, so that it may be faster by now.
 func (p *peerStats) hasSlowUpload() bool { return p.uploadPace() > slowUploadFactor*p.nanosPerByte }
+
+// needsUploadProbe reports whether an input should test a slow link, because no input of its size class has used the link
+// for long. Smaller calls keep the peer in use, but cannot show how fast its link has become.
+func (p *peerStats) needsUploadProbe(now time.Duration, bytes int64) bool {
+	class, _ := SizeClass(bytes)
+	unusedFor := now - p.upload.queues[class].updatedAt
+	return p.hasSlowUpload() && unusedFor > maxProbeInterval && float64(unusedFor)*uploadProbeShare > float64(bytes)*p.uploadPace()
+}
 
 // uploadTime returns the time that an input needs to reach the peer over an idle link.
 func (p *peerStats) uploadTime(bytes int64) Dist {
