@@ -42,8 +42,9 @@ func (v *taskProfile) estimateParts(now time.Duration, a *Ask, p *peerStats, t *
 	e := v.partsIgnoringUnanswered(now, a, p, t)
 	if h := v.fn.findHealth(p); h != nil {
 		// This node cannot be cut off from itself, so a few slow calls are more likely to have had hard inputs. A Race can
-		// afford that assumption, because it repeats an overdue call elsewhere.
-		isTrusted := v.isRace && p.Self && h.unansweredStreak <= maxUnansweredStreak
+		// afford that assumption, because it repeats an overdue call elsewhere. Without a sample, it is more likely that
+		// the guessed run time is wrong.
+		isTrusted := v.isRace && p.Self && t != nil && h.unansweredStreak <= maxUnansweredStreak
 		if !isTrusted {
 			h.addUnansweredPenalty(now, a, &e)
 		}

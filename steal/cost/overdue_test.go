@@ -235,3 +235,15 @@ func TestAFlightOutlivesItsPeer(t *testing.T) {
 		t.Errorf("the next member in the slot is blamed: %+v", e)
 	}
 }
+
+func TestOverdueFirstCallsCountAgainstThisNode(t *testing.T) {
+	g := &gateway{pair(time.Second, "there"), time.Second}
+	wrongHint := func(a *Ask) { a.Hint = ms }
+	if !g.race(time.Second, wrongHint).Choice.Local {
+		t.Fatal("the first call has left this node")
+	}
+	g.pass(100 * ms)
+	if g.race(time.Second, wrongHint).Choice.Local {
+		t.Error("a guess keeps calls on this node, although the first call has taken a hundred times as long")
+	}
+}
