@@ -44,6 +44,7 @@ type forecast struct {
 	unqueued   Dist          // the total time if the call waited for nothing
 	run        float64       // the part of unqueued for which the call needs a core
 	uploadWait float64       // the wait for the link
+	grantWait  float64       // the further wait for a grant; it is no sign of a queue, so wait omits it
 	coreWait   float64       // the further wait for a core
 	workAhead  float64       // the run time of the waiting calls that start before this call
 	deadline   time.Duration // the time after which the call is cancelled; 0 if there is none
@@ -51,7 +52,7 @@ type forecast struct {
 }
 
 func (f *forecast) wait() float64  { return f.uploadWait + f.coreWait }
-func (f *forecast) total() float64 { return f.unqueued.Mean + f.wait() }
+func (f *forecast) total() float64 { return f.unqueued.Mean + f.grantWait + f.wait() }
 
 // forecast returns the expected course of a call on p.
 func (v *taskProfile) forecast(now time.Duration, a *Ask, p *peerStats, e *costParts) forecast {
@@ -60,6 +61,7 @@ func (v *taskProfile) forecast(now time.Duration, a *Ask, p *peerStats, e *costP
 	if a.Deadline > 0 {
 		f.run = min(f.run, float64(a.Deadline))
 	}
+	f.grantWait = max(0, p.grantWait(now, a.In)-f.uploadWait)
 	b := &p.backlog
 	callsAhead, workAhead := b.ahead(f.queue, f.run)
 	f.workAhead, f.deadline = workAhead, a.Deadline
@@ -192,7 +194,7 @@ func (v *taskProfile) judge(now time.Duration, a *Ask, p *peerStats, t *runTimeS
 		expected -= f.uncertainty(e.run) // a burst gets the benefit of the doubt
 	}
 	switch {
-	case f.wait() == 0 && lucky+excess <= deadline:
+	case f.wait() == 0 && lucky+f.grantWait+excess <= deadline:
 		return inTime
 	case expected > burstDeadlineShare*deadline:
 		return tooBusy

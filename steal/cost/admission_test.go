@@ -212,3 +212,29 @@ func TestHardInputsDoNotCountAgainstANode(t *testing.T) {
 		t.Error("the peer is still chosen after it has begun to hang")
 	}
 }
+
+func TestACallWaitsForThePeersNextOffer(t *testing.T) {
+	for _, test := range []struct {
+		name      string
+		gap       time.Duration
+		bytes     int64
+		wantDelay time.Duration
+	}{
+		{"within a round trip", 10 * ms, 0, 30 * ms},
+		{"after a round trip", 45 * ms, 0, 0},
+		{"in the same grant", 0, 0, 0},
+		{"in a grant that has no room for the input", 0, SmallInputBytes, 40 * ms},
+	} {
+		g := newGateway()
+		g.findPeer("there").RTT = 40 * ms
+		send := func() time.Duration {
+			e := g.race(0, onlyThere, func(a *Ask) { a.In = test.bytes }).Choice.Chosen
+			return toDuration(e.Queue.Mean + e.Transfer.Mean)
+		}
+		alone := send()
+		g.pass(test.gap)
+		if delay := send() - alone; (delay - test.wantDelay).Abs() > ms {
+			t.Errorf("%s, a second call is delayed by %v; want %v", test.name, delay, test.wantDelay)
+		}
+	}
+}

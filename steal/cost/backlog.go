@@ -58,7 +58,7 @@ func (b *backlog) nextQueue() *callQueue {
 // add adds a call that has been sent to a node with the given number of cores.
 func (b *backlog) add(fl *Flight, cores int) {
 	f := &fl.Expected.forecast
-	fl.dueAt = fl.Began + toDuration(min(f.unqueued.Mean+f.uploadWait, math.MaxInt64/2))
+	fl.dueAt = fl.Began + toDuration(min(f.unqueued.Mean+f.uploadWait+f.grantWait, math.MaxInt64/2))
 	b.calls++
 	if len(b.running) < cores {
 		b.running = append(b.running, fl)

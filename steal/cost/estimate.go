@@ -81,7 +81,7 @@ func (v *taskProfile) partsIgnoringUnanswered(now time.Duration, a *Ask, p *peer
 // announcement shows them. e.queue is the wait according to the announcement.
 func (v *taskProfile) queueBehindOwnCalls(now time.Duration, a *Ask, p *peerStats, e *costParts) Dist {
 	f := v.forecast(now, a, p, e)
-	wait := f.coreWait
+	wait := f.grantWait + f.coreWait
 	if p.backlog.calls > 0 {
 		wait += v.fn.findHealth(p).excessDelay(now, a, &f)
 	}

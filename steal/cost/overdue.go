@@ -105,6 +105,7 @@ func (m *Model) Begin(now time.Duration, name string, e *Estimate) *Flight {
 		return fl
 	}
 	h := fl.fn.ensureHealth(p)
+	p.lastGrant = p.nextGrant(now, e.inputBytes)
 	p.backlog.add(fl, max(1, p.Cores))
 	p.beginUpload(now, e.inputBytes)
 	h.callsInFlight++

@@ -53,8 +53,9 @@ type peerStats struct {
 	coreTimeSentSinceLoad float64       // nanoseconds of core time placed on the peer since its last announcement
 	sentCoreTimeUpdatedAt time.Duration // when coreTimeSentSinceLoad was last updated
 
-	backlog backlog
-	upload  uploadStats
+	backlog   backlog
+	upload    uploadStats
+	lastGrant grant // the grant that carries the latest call
 }
 
 // update replaces the peer's description. It keeps the previous load unless from has a newer one. This node's free cores

@@ -135,3 +135,43 @@ func (p *peerStats) endUpload(bytes int64) {
 	class, _ := SizeClass(bytes)
 	p.upload.queues[class].unanswered -= float64(bytes)
 }
+
+// The rest of this file predicts how long a call waits for its grant.
+//
+// A peer gets calls only in answer to an offer, and makes its next offer when the grant arrives. Calls in quick succession
+// therefore travel in batches, one round trip apart. The peer needs a further round trip to fetch the inputs that do not
+// fit into the grant.
+
+// A grant is a batch of calls that is assumed to leave for a peer at one time.
+type grant struct {
+	at    time.Duration
+	bytes int64 // the total size of the small inputs
+}
+
+// nextGrant returns the grant that would carry a new call, including that call's input.
+func (p *peerStats) nextGrant(now time.Duration, bytes int64) grant {
+	next := p.lastGrant
+	switch {
+	case p.backlog.calls == 0:
+		next = grant{at: now}
+	case now > next.at:
+		next = grant{at: max(now, next.at+p.RTT)}
+	}
+	if bytes <= SmallInputBytes {
+		next.bytes += bytes
+	}
+	return next
+}
+
+// grantWait returns how much later a call reaches p than it would without the calls before it, in nanoseconds.
+func (p *peerStats) grantWait(now time.Duration, bytes int64) float64 {
+	if p.Self {
+		return 0
+	}
+	next := p.nextGrant(now, bytes)
+	wait := next.at - now
+	if bytes <= SmallInputBytes && next.bytes > SmallInputBytes { // uploadTime includes the fetch of a large input
+		wait += p.RTT
+	}
+	return float64(wait)
+}
