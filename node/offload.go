@@ -21,7 +21,7 @@ import (
 // the call returns. Each run gets its own copy of the argument, except for large results of [Func.After].
 //
 // If all nodes are too busy or too far away to meet the call's deadline, it fails at once with [ErrTooLate]. An overloaded
-// cluster thus loses only the calls that exceed its capacity. A node with a free core tries the call, however long
+// cluster thus loses only the calls that exceed its capacity. An idle node tries the call, however long
 // earlier calls have taken. A call without a deadline is never refused.
 //
 // A duplicate on an idle core of the caller's node is always allowed, although [Energy] delays it. Other duplicates are

@@ -10,7 +10,7 @@ import (
 //
 // Announced loads are a second old, which is too old for this. The decision rests on this node's own calls in flight,
 // and on how long the latest of them have taken. That also covers whatever else delays them, such as other callers.
-// Run times alone never refuse a call, because they were measured with other inputs: a node with a free core tries.
+// Run times alone never refuse a call, because they were measured with other inputs: an idle node tries.
 //
 // A burst may fill a node's queue up to the deadline. If calls keep being refused after that, the node is saturated. A
 // long queue would now add no throughput, so the node gets only enough calls to stay busy. (CoDel makes the same
@@ -264,7 +264,7 @@ func (s *peerSearch) lastResort() (best Estimate, found bool) {
 
 // isWorthTrying reports whether p has nothing better to do than a call that will probably be late.
 func (s *peerSearch) isWorthTrying(p *peerStats, e *Estimate) bool {
-	if p.isOutOfReach(s.ask) {
+	if p.isOutOfReach(s.ask) || s.wouldOnlyBlock(p) {
 		return false
 	}
 	// Unlike the run time, the time on the link does not depend on luck.
@@ -282,6 +282,17 @@ func (s *peerSearch) isWorthTrying(p *peerStats, e *Estimate) bool {
 	// The end of much longer calls cannot be predicted closely enough, and waiting for it uses no core.
 	isBehindLongCalls := p.backlog.runningWork() > longCallFactor*f.run*float64(len(p.backlog.running))
 	return isBehindLongCalls && f.unqueued.Mean+f.workAhead < float64(s.ask.Deadline)
+}
+
+// wouldOnlyBlock reports whether the call would take the last core of a node that is in use, although the node has left
+// several calls of the function unanswered and has never finished one.
+func (s *peerSearch) wouldOnlyBlock(p *peerStats) bool {
+	h := s.fn.findHealth(p)
+	if h == nil || s.fn.findRunTimeStats(p) != nil {
+		return false
+	}
+	takesLastCore := p.backlog.calls > 0 && p.backlog.calls+1 >= p.Cores
+	return takesLastCore && h.unansweredStreak > maxUnansweredStreak
 }
 
 // An adviceTest schedules the choices that recommend a node although it seems too slow.

@@ -238,3 +238,21 @@ func TestACallWaitsForThePeersNextOffer(t *testing.T) {
 		}
 	}
 }
+
+func TestAHopelessCallLeavesTheLastCoreToOtherFunctions(t *testing.T) {
+	g := newGateway()
+	g.findPeer("there").Cores = 2
+	hopeless := func(a *Ask) { a.Function = "hopeless" }
+	for range maxUnansweredStreak + 2 {
+		fl := g.race(500*ms, onlyThere, hopeless).First
+		if fl == nil {
+			t.Fatal("an idle node has refused a call")
+		}
+		g.pass(500 * ms)
+		g.End(g.now, fl, TimedOut)
+	}
+	g.send()
+	if g.race(500*ms, onlyThere, hopeless).First != nil {
+		t.Error("a function that has always timed out on the peer takes its last core")
+	}
+}
