@@ -268,7 +268,7 @@ func (s *peerSearch) isWorthTrying(p *peerStats, e *Estimate) bool {
 		return false
 	}
 	// Unlike the run time, the time on the link does not depend on luck.
-	onLink := p.uploadTime(s.ask.In).Add(e.Back).optimisticMean()
+	onLink := p.uploadTime(s.ask.In).Add(e.Back).optimisticMean() + e.forecast.grantWait
 	if onLink > float64(s.ask.Deadline) && s.fn.findHealth(p).hasRecentEvidence(s.now, s.ask) {
 		return false
 	}
