@@ -59,8 +59,8 @@ func (c *grantor) forwardRecall(p Piece, q *slot) {
 }
 
 // returnToGrantor returns up to n unstarted tasks to their grantor, which has made offer o and so has room itself.
-// Tasks that arrived at since or later stay until they have waited for two round trips and toleratedLocalWait. It returns
-// the number of tasks handed back.
+// Tasks that arrived after since stay until they have waited for two round trips and toleratedLocalWait. It returns the
+// number of tasks handed back.
 func (c *Core) returnToGrantor(u *uplink, o *Offer, n uint64, since time.Duration) (given uint64) {
 	settled := c.now - 2*c.rttTo(u.peer) - toleratedLocalWait
 	for _, h := range slices.Clone(u.jobList) {
@@ -69,8 +69,7 @@ func (c *Core) returnToGrantor(u *uplink, o *Offer, n uint64, since time.Duratio
 		}
 		for k := len(h.slots) - 1; k >= 0 && given < n; k-- {
 			q := h.slots[k]
-			isNew := q.receivedAt >= since && q.receivedAt > settled
-			if q.state != ClaimUnstarted || isNew || slices.Contains(q.excludedNodes, u.peer) {
+			if q.state != ClaimUnstarted || q.receivedAt > since && q.receivedAt > settled || slices.Contains(q.excludedNodes, u.peer) {
 				continue
 			}
 			part := Span{max(q.Lo, q.Hi-min(q.Len(), n-given)), q.Hi}
