@@ -268,13 +268,13 @@ func (s *peerSearch) isWorthTrying(p *peerStats, e *Estimate) bool {
 		return false
 	}
 	// Unlike the run time, the time on the link does not depend on luck.
-	onLink := p.uploadTime(s.ask.In).Add(e.Back).optimisticMean() + e.forecast.grantWait
+	onLink := p.uploadTime(s.ask.In).Add(e.Back).optimisticMean()
 	if onLink > float64(s.ask.Deadline) && s.fn.findHealth(p).hasRecentEvidence(s.now, s.ask) {
 		return false
 	}
 	f := &e.forecast
 	switch {
-	case f.uploadWait > 0:
+	case f.uploadWait > f.grantWait: // the link is the bottleneck
 		return false
 	case f.coreWait <= float64(p.RTT): // a peer may be idle already, while its answers are still on their way
 		return true
