@@ -123,10 +123,12 @@ func TestAnArgumentThatCannotTravelKeepsItsCall(t *testing.T) {
 		if _, err := calls.Go(t.Context(), c); err != nil {
 			t.Fatal(err)
 		}
-		for range 2 { // peers ask
-			if _, err := table.Body(nil, calls.Job(), 0); err == nil {
-				t.Error("no error")
-			}
+		if _, err := table.Body(nil, calls.Job(), 0); err == nil {
+			t.Error("the first peer got no error")
+		}
+		// A second peer gets the error too, or an empty body if the call has already fallen back to this node.
+		if body, _ := table.Body(nil, calls.Job(), 0); len(body) > 0 {
+			t.Errorf("the second peer got the body %q", body)
 		}
 		if e := next[core.CancelTasks](t, s); e.Job != calls.Job() || e.Span != (core.Span{Hi: 1}) {
 			t.Errorf("%+v", e)
