@@ -13,6 +13,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/p2p/net/swarm"
 )
 
 // A peer behind NAT or a firewall cannot be dialled, but it can dial. So a node that cannot reach a peer asks the peer
@@ -41,15 +42,15 @@ const (
 	maxConcurrentDialBacks = 32
 )
 
-// connWaiters wakes the callers that wait for an inbound connection from a peer. It is safe for concurrent use.
-type connWaiters struct {
+// peerWaiters wakes the callers that wait for news of a peer. It is safe for concurrent use.
+type peerWaiters struct {
 	mu     sync.Mutex
 	byPeer map[peer.ID]map[chan struct{}]struct{}
 }
 
-// subscribe returns a channel that is closed when the peer has connected. The caller must call done when it stops
-// waiting.
-func (a *connWaiters) subscribe(id peer.ID) (came chan struct{}, done func()) {
+// subscribe returns a channel that is closed by the next call of notify for the peer. The caller must call done when it
+// stops waiting.
+func (a *peerWaiters) subscribe(id peer.ID) (came chan struct{}, done func()) {
 	came = make(chan struct{})
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -69,7 +70,7 @@ func (a *connWaiters) subscribe(id peer.ID) (came chan struct{}, done func()) {
 	}
 }
 
-func (a *connWaiters) notify(id peer.ID) {
+func (a *peerWaiters) notify(id peer.ID) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for came := range a.byPeer[id] {
@@ -83,6 +84,8 @@ func (a *connWaiters) notify(id peer.ID) {
 func (h *Host) dialOrRequestDialBack(ctx context.Context, id peer.ID) error {
 	came, forget := h.connWaiters.subscribe(id)
 	defer forget()
+	addrLearned, forgetAddr := h.addrWaiters.subscribe(id)
+	defer forgetAddr()
 	release, err := h.dialLimiter.acquire(ctx)
 	if err != nil {
 		return fmt.Errorf("connecting to %s: %w", id, err)
@@ -105,6 +108,7 @@ func (h *Host) dialOrRequestDialBack(ctx context.Context, id peer.ID) error {
 	}()
 	var failed error
 	var summoned time.Time
+	var redial chan struct{} // addrLearned, once a dial has failed for lack of an address
 	for {
 		select {
 		case failed = <-dialled:
@@ -113,6 +117,14 @@ func (h *Host) dialOrRequestDialBack(ctx context.Context, id peer.ID) error {
 			if failed == nil || ctx.Err() != nil || errors.As(failed, &refused) {
 				return failed
 			}
+			if errors.Is(failed, swarm.ErrNoAddresses) {
+				redial, addrLearned = addrLearned, nil
+			}
+		case <-redial:
+			// Gossip names a new member just before its addresses arrive. That member cannot dial back either, because
+			// it lacks this node's addresses.
+			over, redial = false, nil
+			go func() { dialled <- h.dial(ctx, id) }()
 		case <-came:
 			return nil
 		case <-timer.C:

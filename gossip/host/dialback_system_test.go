@@ -65,6 +65,21 @@ func TestPeerWithoutUDPIsSummonedOverAMember(t *testing.T) {
 	summoned(t, a, b)
 }
 
+// TestDialIsRepeatedWhenTheAddressArrives: gossip names a new member before its addresses are known.
+func TestDialIsRepeatedWhenTheAddressArrives(t *testing.T) {
+	a, relay, newcomer := start(t), start(t), start(t)
+	connect(t, a, info(relay))
+	ctx, connected := within(t, patience), make(chan error, 1)
+	go func() { connected <- a.Connect(ctx, peer.AddrInfo{ID: newcomer.ID()}) }()
+	for a.Stats().Summoned == 0 && ctx.Err() == nil {
+		runtime.Gosched() // the request to dial back follows the failed dial
+	}
+	a.Learn(newcomer.ID(), newcomer.Addrs())
+	if err := <-connected; err != nil {
+		t.Error(err)
+	}
+}
+
 // TestSummonsIsAMembersAndForOneOfThem: others have no effect.
 func TestSummonsIsAMembersAndForOneOfThem(t *testing.T) {
 	a, b := start(t), start(t)

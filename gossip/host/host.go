@@ -51,7 +51,8 @@ type Host struct {
 	lag               *lag.Meter // measures how overloaded this node is; points to packets.lag
 	dialLimiter       *dialLimiter
 	admittedCount     counter
-	connWaiters       connWaiters
+	connWaiters       peerWaiters  // notified when a peer has connected to this node
+	addrWaiters       peerWaiters  // notified when addresses of a peer have been added
 	dialBackRequests  chan peer.ID // peers that have asked this node to dial them
 
 	// privateAddrsPort is the port on which the host listens at the machine's private addresses, or 0 if Config.Listen does
@@ -389,6 +390,7 @@ func (h *Host) learnAddrs(id peer.ID, addrs []ma.Multiaddr, on network.Conn) {
 	h.dialLimiter.resetBackoff(id)
 	if h.packets.hasPeer(id) { // the packetMux tracks at most maxPeers peers
 		h.peerstore.AddAddrs(id, plain, learnedAddrTTL)
+		h.addrWaiters.notify(id)
 	}
 }
 
