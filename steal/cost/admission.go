@@ -61,7 +61,9 @@ func (v *taskProfile) forecast(now time.Duration, a *Ask, p *peerStats, e *costP
 	if a.Deadline > 0 {
 		f.run = min(f.run, float64(a.Deadline))
 	}
-	f.grantWait = max(0, p.grantWait(now, a.In)-f.uploadWait)
+	if !p.isLinkBound(a.In, f.run) { // on a busy link, the measured round trip already includes a wait
+		f.grantWait = max(0, p.grantWait(now, a.In)-f.uploadWait)
+	}
 	b := &p.backlog
 	callsAhead, workAhead := b.ahead(f.queue, f.run)
 	f.workAhead, f.deadline = workAhead, a.Deadline
@@ -105,7 +107,11 @@ func (d *delayStats) observeEnd(now time.Duration, fl *Flight, how Ending, ran f
 		d.overfullUntil = now + toDuration(took)
 	}
 	if how != Answered && took < d.perForecast*f.total() {
-		return // the time is only a lower bound
+		// The time is only a lower bound, but it may still show that the node gets through its load more slowly.
+		if how == TimedOut && took > d.perLoad*f.load {
+			d.observePerLoad(took / f.load)
+		}
+		return
 	}
 	if ran > 0 {
 		took += f.run - ran // a hard input does not delay the next call
@@ -117,7 +123,11 @@ func (d *delayStats) observeEnd(now time.Duration, fl *Flight, how Ending, ran f
 	// The average is geometric, so that a single slow call cannot dominate it.
 	took = max(took, 1)
 	d.perForecast *= math.Pow(took/f.total()/d.perForecast, 1/delayWindow)
-	d.perLoad = math.Pow(d.perLoad, 1-1/delayWindow) * math.Pow(took/f.load, 1/delayWindow)
+	d.observePerLoad(took / f.load)
+}
+
+func (d *delayStats) observePerLoad(ratio float64) {
+	d.perLoad = math.Pow(d.perLoad, 1-1/delayWindow) * math.Pow(ratio, 1/delayWindow)
 }
 
 // hasRecentEvidence reports whether a call has ended so recently that its delay says something about the next call.
@@ -274,14 +284,35 @@ func (s *peerSearch) isWorthTrying(p *peerStats, e *Estimate) bool {
 	}
 	f := &e.forecast
 	switch {
-	case f.uploadWait > f.grantWait: // the link is the bottleneck
+	case f.uploadWait > f.grantWait || s.mayCongestLink(p, f): // the link is the bottleneck
 		return false
 	case f.coreWait <= float64(p.RTT): // a peer may be idle already, while its answers are still on their way
+		return true
+	case s.isOnlyBehindBatch(p):
 		return true
 	}
 	// The end of much longer calls cannot be predicted closely enough, and waiting for it uses no core.
 	isBehindLongCalls := p.backlog.runningWork() > longCallFactor*f.run*float64(len(p.backlog.running))
 	return isBehindLongCalls && f.unqueued.Mean+f.workAhead < float64(s.ask.Deadline)
+}
+
+// mayCongestLink reports whether the call needs p's link for longer than a core, while earlier inputs may still be on
+// that link. The forecast misses the queues in buffers, and a call that is late would make the next calls late too.
+func (s *peerSearch) mayCongestLink(p *peerStats, f *forecast) bool {
+	class, _ := SizeClass(s.ask.In)
+	return p.isLinkBound(s.ask.In, f.run) && p.upload.queues[class].unanswered > 0
+}
+
+// isOnlyBehindBatch reports whether calls of a lower weight are the only known reason why the call would be late on p.
+// The call overtakes them, and their run times say nothing about its own, even if they are calls of the same function.
+func (s *peerSearch) isOnlyBehindBatch(p *peerStats) bool {
+	batch := p.backlog.callsOfLowerWeight(s.ask.Nice)
+	if batch == 0 {
+		return false
+	}
+	h := s.fn.findHealth(p)
+	hasTimeouts := h != nil && s.now < h.delays.overfullUntil
+	return !hasTimeouts || p.backlog.calls-batch < max(1, p.Cores)
 }
 
 // wouldOnlyBlock reports whether the call would take the last core of a node that is in use, although the node has left

@@ -256,3 +256,16 @@ func TestAHopelessCallLeavesTheLastCoreToOtherFunctions(t *testing.T) {
 		t.Error("a function that has always timed out on the peer takes its last core")
 	}
 }
+
+// TestTimeoutsCorrectAnOptimisticRate starts from the belief that a node gets through a long queue at once.
+func TestTimeoutsCorrectAnOptimisticRate(t *testing.T) {
+	const deadline, load = 500 * time.Millisecond, float64(2500 * time.Millisecond)
+	delays := delayStats{perForecast: 0.5, perLoad: 0.01}
+	queued := &Flight{Expected: Estimate{Samples: 3, forecast: forecast{coreWait: load, load: load}}}
+	for range 12 {
+		delays.observeEnd(deadline, queued, TimedOut, 0)
+	}
+	if expected := delays.perLoad * load; expected <= saturatedDeadlineShare*float64(deadline) {
+		t.Errorf("after twelve timeouts, such a call is expected to take %v", toDuration(expected))
+	}
+}

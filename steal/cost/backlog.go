@@ -145,6 +145,21 @@ func (b *backlog) timeUntilCore(now time.Duration, callsAhead int, workAhead flo
 	return soonest
 }
 
+// callsOfLowerWeight returns the number of running and waiting calls whose nice value is above nice.
+func (b *backlog) callsOfLowerWeight(nice int) (calls int) {
+	for _, fl := range b.running {
+		if fl.Expected.forecast.queue.nice > nice {
+			calls++
+		}
+	}
+	for _, q := range b.queues {
+		if q.nice > nice {
+			calls += len(q.waiting)
+		}
+	}
+	return calls
+}
+
 // runningWork returns the expected run time of the calls that have a core.
 func (b *backlog) runningWork() (sum float64) {
 	for _, fl := range b.running {

@@ -87,6 +87,11 @@ func (p *peerStats) uploadPace() float64 {
 // hasSlowUpload reports whether the link was slow when it was last used, so that it may be faster by now.
 func (p *peerStats) hasSlowUpload() bool { return p.uploadPace() > slowUploadFactor*p.nanosPerByte }
 
+// isLinkBound reports whether a large input is known to need the link for longer than run, which is in nanoseconds.
+func (p *peerStats) isLinkBound(bytes int64, run float64) bool {
+	return !p.Self && bytes > SmallInputBytes && p.upload.isMeasured() && float64(bytes)*p.uploadPace() > run
+}
+
 // needsUploadProbe reports whether an input should test a slow link, because no input of its size class has used the link
 // for long. Smaller calls keep the peer in use, but cannot show how fast its link has become.
 func (p *peerStats) needsUploadProbe(now time.Duration, bytes int64) bool {
