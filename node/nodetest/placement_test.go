@@ -32,6 +32,52 @@ func TestABatchRefusesNoUrgentCall(t *testing.T) {
 	}
 }
 
+// TestAHarderBatchDelaysNoUrgentCall uses a batch of the urgent calls' own function, whose calls take five times as long.
+func TestAHarderBatchDelaysNoUrgentCall(t *testing.T) {
+	for name, target := range map[string]int{"on the gateway": 0, "on a server": 1} {
+		t.Run(name, func(t *testing.T) {
+			withGateway(t, 2, func(t *testing.T, g *gateway) {
+				at := node.At(g.Node(target).ID())
+				g.setTime(detectFaces, target, 20*time.Millisecond)
+				g.burst(100, 1, g.offloading(detectFaces, 0, at))
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				for range 300 {
+					detectFaces.Go(ctx, g.Node(0), frame{Effort: 5, Pixels: make([]byte, 100)}, node.Offload(), node.Weight(19), at)
+				}
+				time.Sleep(2 * time.Second) // the batch's run times become the estimate
+				deadline := time.Duration(1+target) * 180 * time.Millisecond
+				urgent := g.film(2*time.Second, g.offloading(detectFaces, 0, at, node.Timeout(deadline)))
+				g.frames.Wait()
+				if urgent.failed() > 0 {
+					t.Errorf("behind a batch of the lowest weight: %v", urgent)
+				}
+			}, nodetest.Workers(4))
+		})
+	}
+}
+
+// TestALostGatewayDoesNotStallTheServer cuts off a second gateway from which the server still expects calls.
+func TestALostGatewayDoesNotStallTheServer(t *testing.T) {
+	withGateway(t, 3, func(t *testing.T, g *gateway) {
+		server := node.At(g.Node(1).ID())
+		call := g.offloading(detectFaces, 0, server, node.Timeout(time.Second))
+		g.film(2*time.Second, call)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		for range 200 {
+			detectCars.Go(ctx, g.Node(2), frame{Effort: 1}, server, node.Weight(5))
+		}
+		g.film(time.Second, call)
+		g.Cut(2)
+		later := g.film(5*time.Second, call)
+		g.frames.Wait()
+		if later.failed() > 0 {
+			t.Errorf("after the other gateway was cut off: %v", later)
+		}
+	})
+}
+
 // TestADistantAcceleratorIsFound uses a server that would miss the deadline if it were only as fast as its processor.
 func TestADistantAcceleratorIsFound(t *testing.T) {
 	withGateway(t, 2, func(t *testing.T, g *gateway) {
