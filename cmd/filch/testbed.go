@@ -118,7 +118,7 @@ const subnetPagePortBase = 7500
 // applyDefaults fills in the settings that the flags omit and validates the plan. arch is the architecture of the
 // Docker engine, or "" if it is unknown.
 func (t *testbedOptions) applyDefaults(arch string, stderr io.Writer) (err error) {
-	t.plan.Fuse = compose.HasFuse()
+	t.plan.Fuse = compose.CanMountViews(t.plan.User)
 	if t.plan.Subnet, err = netip.ParsePrefix(t.subnet); err != nil {
 		return fmt.Errorf("--subnet: %w", err)
 	}

@@ -236,19 +236,17 @@ func (e *Engine) Members(ctx context.Context, container string) (all []control.M
 }
 
 // Running returns the sorted names of the running node containers of the testbed in dir. It recognises them by the
-// project's label and image.
+// project's label and the shared directory. Their image may have lost its name to a later build.
 func (e *Engine) Running(ctx context.Context, dir string) (containers []string, err error) {
 	name, err := ProjectIn(dir)
 	if err != nil {
 		return nil, err
 	}
-	out, err := e.Docker(ctx, "ps", "--filter", projectFilter(name), "--filter", "ancestor="+imageOf(name), "--format", "{{.Names}}")
+	out, err := e.Docker(ctx, "ps", "--filter", projectFilter(name), "--filter", "volume="+Shared, "--format", "{{.Names}}")
 	if err != nil {
 		return nil, err
 	}
-	containers = slices.DeleteFunc(strings.Fields(string(out)), func(container string) bool {
-		return container == name+"-"+RouterService || container == name+"-"+PageService
-	})
+	containers = strings.Fields(string(out))
 	slices.Sort(containers)
 	return containers, nil
 }

@@ -39,13 +39,13 @@ const (
 )
 
 // commonTemplate is the format string for the configuration that all of filch's containers share. It grants no
-// privileges.
+// privileges. It omits no-new-privileges, with which no container starts under Ubuntu's Docker snap.
 const commonTemplate = `x-common: &common
   image: %s
+  pull_policy: never
   user: "%s"
   init: true
   cap_drop: [ALL]
-  security_opt: ["no-new-privileges:true"]
   environment: &layout
     %s: %s
   volumes: ["run:` + RunDir + `"]
@@ -79,7 +79,7 @@ const sourceBuild = `
 
 // fusePrivileges is the addition to nodeTemplate for Plan.Fuse, which lets carried commands see their home node's
 // files. Mounting needs SYS_ADMIN even in a user namespace, and creating such a namespace for root needs SETFCAP.
-const fusePrivileges = `  security_opt: ["no-new-privileges:true", "apparmor:unconfined"]
+const fusePrivileges = `  security_opt: ["apparmor:unconfined"]
   cap_add: [SYS_ADMIN, SETFCAP]
   devices: [/dev/fuse]
 `
@@ -88,6 +88,13 @@ const fusePrivileges = `  security_opt: ["no-new-privileges:true", "apparmor:unc
 func HasFuse() bool {
 	_, err := os.Stat("/dev/fuse")
 	return err == nil
+}
+
+// CanMountViews reports whether nodes that run as user, which is UID:GID, can mount views in containers on this machine.
+// SYS_ADMIN takes effect only for root, and Ubuntu restricts the user namespaces of processes without it.
+func CanMountViews(user string) bool {
+	restricted, _ := os.ReadFile("/proc/sys/kernel/apparmor_restrict_unprivileged_userns") // only Ubuntu has this file
+	return HasFuse() && (strings.HasPrefix(user, "0:") || !strings.HasPrefix(string(restricted), "1"))
 }
 
 // File returns the compose file. It has no version field, which version 2 calls obsolete and version 1 does not
@@ -189,7 +196,7 @@ func (p *Plan) writeNode(b *strings.Builder, n *Node, files string) {
     <<: *node
     container_name: %s
     hostname: %[1]s
-    cpus: %[3]s
+    cpus: ${TESTBED_CPUS:-%[3]s}
     volumes: ["run:`+RunDir+`", "%s:`+Shared+`", "%[1]s:/node"]
     networks: {rack%[5]d: {ipv4_address: %s}}
     environment:
@@ -201,6 +208,9 @@ func (p *Plan) writeNode(b *strings.Builder, n *Node, files string) {
       FILCH_WORKERS: "%.0f"
       FILCH_ACCEPT: exec
 `, n.Name, n.Container, formatCores(n.CPUs), files, n.Rack, n.RackAddr, n.RackName, n.Zone, nodePort, SocketOf(n.Name), math.Ceil(n.CPUs))
+	if !p.Fuse {
+		b.WriteString("      FILCH_VIEW: folder\n") // otherwise carried jobs would pass over all other nodes
+	}
 	if !p.FromSource {
 		fmt.Fprintf(b, "      FILCH_CONTROL_LISTEN: 0.0.0.0:%d\n", controlPort)
 	}

@@ -1,10 +1,10 @@
 # Written by "filch testbed". A change here is lost with the next one.
 x-common: &common
   image: filch:testbed
+  pull_policy: never
   user: "1000:1000"
   init: true
   cap_drop: [ALL]
-  security_opt: ["no-new-privileges:true"]
   environment: &layout
     TESTBED_LAYOUT: filch 1 2 10.77.0.0/16
   volumes: ["run:/run/testbed"]
@@ -24,7 +24,7 @@ x-node: &node
     timeout: 10s
     retries: 3
     start_period: 20s
-  security_opt: ["no-new-privileges:true", "apparmor:unconfined"]
+  security_opt: ["apparmor:unconfined"]
   cap_add: [SYS_ADMIN, SETFCAP]
   devices: [/dev/fuse]
   env_file: [token.env]
@@ -53,7 +53,7 @@ services:
     <<: *node
     container_name: filch-r1n1
     hostname: r1n1
-    cpus: 1
+    cpus: ${TESTBED_CPUS:-1}
     volumes: ["run:/run/testbed", "./files:/files", "r1n1:/node"]
     networks: {rack1: {ipv4_address: 10.77.1.11}}
     environment:
@@ -70,7 +70,7 @@ services:
     <<: *node
     container_name: filch-r1n2
     hostname: r1n2
-    cpus: 1
+    cpus: ${TESTBED_CPUS:-1}
     volumes: ["run:/run/testbed", "./files:/files", "r1n2:/node"]
     networks: {rack1: {ipv4_address: 10.77.1.12}}
     environment:

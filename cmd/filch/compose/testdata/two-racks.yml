@@ -1,10 +1,10 @@
 # Written by "filch testbed". A change here is lost with the next one.
 x-common: &common
   image: filch:testbed
+  pull_policy: never
   user: "1000:1000"
   init: true
   cap_drop: [ALL]
-  security_opt: ["no-new-privileges:true"]
   environment: &layout
     TESTBED_LAYOUT: filch 2 2 10.77.0.0/16
   volumes: ["run:/run/testbed"]
@@ -50,7 +50,7 @@ services:
     <<: *node
     container_name: filch-r1n1
     hostname: r1n1
-    cpus: 1
+    cpus: ${TESTBED_CPUS:-1}
     volumes: ["run:/run/testbed", "./files:/files", "r1n1:/node"]
     networks: {rack1: {ipv4_address: 10.77.1.11}}
     environment:
@@ -61,13 +61,14 @@ services:
       FILCH_SOCKET: /run/testbed/r1n1.sock
       FILCH_WORKERS: "1"
       FILCH_ACCEPT: exec
+      FILCH_VIEW: folder
       FILCH_CONTROL_LISTEN: 0.0.0.0:7414
 
   r1n2:
     <<: *node
     container_name: filch-r1n2
     hostname: r1n2
-    cpus: 1
+    cpus: ${TESTBED_CPUS:-1}
     volumes: ["run:/run/testbed", "./files:/files", "r1n2:/node"]
     networks: {rack1: {ipv4_address: 10.77.1.12}}
     environment:
@@ -78,13 +79,14 @@ services:
       FILCH_SOCKET: /run/testbed/r1n2.sock
       FILCH_WORKERS: "1"
       FILCH_ACCEPT: exec
+      FILCH_VIEW: folder
       FILCH_CONTROL_LISTEN: 0.0.0.0:7414
 
   r2n1:
     <<: *node
     container_name: filch-r2n1
     hostname: r2n1
-    cpus: 1
+    cpus: ${TESTBED_CPUS:-1}
     volumes: ["run:/run/testbed", "./files:/files", "r2n1:/node"]
     networks: {rack2: {ipv4_address: 10.77.2.11}}
     environment:
@@ -95,13 +97,14 @@ services:
       FILCH_SOCKET: /run/testbed/r2n1.sock
       FILCH_WORKERS: "1"
       FILCH_ACCEPT: exec
+      FILCH_VIEW: folder
       FILCH_CONTROL_LISTEN: 0.0.0.0:7414
 
   r2n2:
     <<: *node
     container_name: filch-r2n2
     hostname: r2n2
-    cpus: 0.25
+    cpus: ${TESTBED_CPUS:-0.25}
     volumes: ["run:/run/testbed", "./files:/files", "r2n2:/node"]
     networks: {rack2: {ipv4_address: 10.77.2.12}}
     environment:
@@ -112,6 +115,7 @@ services:
       FILCH_SOCKET: /run/testbed/r2n2.sock
       FILCH_WORKERS: "1"
       FILCH_ACCEPT: exec
+      FILCH_VIEW: folder
       FILCH_CONTROL_LISTEN: 0.0.0.0:7414
 
   prometheus:
