@@ -31,6 +31,8 @@
 //     and the second command fails.
 //   - A file larger than MaxShort appears to a remote command as a pipe. The command cannot seek, so head consumes a
 //     whole block.
+//   - macOS cannot peek at a pipe, and treats it like a terminal. It cannot see whether a process waits either, so a
+//     Pipe on macOS refuses such input, and the command runs at the home.
 //
 // # Rejected alternatives
 //

@@ -1,19 +1,27 @@
-//go:build !linux
+//go:build !unix
 
 package input
 
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"time"
 )
 
-// A Source is implemented only on Linux.
+var errPlatform = fmt.Errorf("this system cannot pass standard input to a carried command: %w", errors.ErrUnsupported)
+
+// A Source is implemented only on Unix.
 type Source struct{}
 
-// New returns nil.
-func New(*os.File) *Source { return nil }
+// New returns nil for a console or the null device. For any other input it returns a Source that fails when it is used.
+func New(f *os.File) *Source {
+	if info, err := f.Stat(); err != nil || info.Mode()&os.ModeCharDevice != 0 {
+		return nil
+	}
+	return new(Source)
+}
 
 // IsTerminal returns false.
 func (*Source) IsTerminal() bool { return false }
@@ -24,9 +32,6 @@ func (*Source) IsStream() bool { return false }
 // StaysIdle returns false.
 func (*Source) StaysIdle(time.Duration) bool { return false }
 
-// IsAwaited returns false.
-func IsAwaited(*os.File, []int) bool { return false }
-
 // IsShort returns false.
 func (*Source) IsShort() bool { return false }
 
@@ -34,26 +39,26 @@ func (*Source) IsShort() bool { return false }
 func (*Source) Short() ([]byte, int64, bool) { return nil, 0, false }
 
 // MoveTo returns an error.
-func (*Source) MoveTo(int64) error { return errors.ErrUnsupported }
+func (*Source) MoveTo(int64) error { return errPlatform }
 
 // Next returns an error.
-func (*Source) Next(context.Context, Question) (Part, error) { return Part{}, errors.ErrUnsupported }
+func (*Source) Next(context.Context, Question) (Part, error) { return Part{}, errPlatform }
 
 // Open returns an error.
-func (*Source) Open(func(error)) (*os.File, error) { return nil, errors.ErrUnsupported }
+func (*Source) Open(func(error)) (*os.File, error) { return nil, errPlatform }
 
 // Close does nothing.
 func (*Source) Close() error { return nil }
 
-// A Pipe is implemented only on Linux.
+// A Pipe is implemented only on Unix.
 type Pipe struct{ File *os.File }
 
 // Copy returns an error.
-func Copy([]byte, int64) (*os.File, error) { return nil, errors.ErrUnsupported }
+func Copy([]byte, int64) (*os.File, error) { return nil, errPlatform }
 
 // Open returns an error.
 func Open(func(context.Context, Question) (Part, error), func(error)) (*Pipe, error) {
-	return nil, errors.ErrUnsupported
+	return nil, errPlatform
 }
 
 // Close does nothing.

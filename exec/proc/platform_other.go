@@ -115,8 +115,13 @@ func RelaxTimers() {}
 // MayChangeUser reports whether this process may run commands as other users. On this system it returns false.
 func MayChangeUser() bool { return false }
 
-// As calls f. Changing the user is not supported on this system.
-func As(_ *User, f func() error) error { return f() }
+// As calls f if u is nil, and fails otherwise, because changing the user is not supported on this system.
+func As(u *User, f func() error) error {
+	if u != nil {
+		return errors.New("only Linux nodes can act as another user")
+	}
+	return f()
+}
 
 // A Pressure detects no memory pressure on this system.
 type Pressure struct{}

@@ -108,8 +108,5 @@ func (*Machine) Edited(uint64, time.Time) (map[string]tree.Entry, error) {
 // InUse returns false, because this system cannot detect writers.
 func InUse(*os.File) bool { return false }
 
-// TryLock returns nil without taking a lock.
-func TryLock(f *os.File, record, exclusive bool) error { return nil }
-
 // Advise returns nil.
 func (*Machine) Advise([]Need) []string { return nil }

@@ -181,11 +181,3 @@ func (tx *Tx) SetLinkTime(name string, mtime time.Time) {
 		_ = unix.UtimesNanoAt(int(d.file.Fd()), path.Base(name), times, unix.AT_SYMLINK_NOFOLLOW)
 	}
 }
-
-// Links returns the number of hard links to a file.
-func Links(info fs.FileInfo) int {
-	if st, ok := info.Sys().(*syscall.Stat_t); ok {
-		return int(st.Nlink)
-	}
-	return 1
-}

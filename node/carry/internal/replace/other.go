@@ -23,9 +23,6 @@ func (tx *Tx) exchange(staged, name string) error    { return tx.exchangeInSteps
 // SetLinkTime does nothing on this system.
 func (*Tx) SetLinkTime(string, time.Time) {}
 
-// Links returns 1.
-func Links(fs.FileInfo) int { return 1 }
-
 // Attributes returns the zero Attributes.
 func (*Tx) Attributes(string, fs.FileInfo) Attributes { return Attributes{} }
 

@@ -1,3 +1,5 @@
+//go:build unix
+
 package input
 
 import (
@@ -7,8 +9,6 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/filchsched/filch/exec/again"
 )
 
 // A Pipe feeds a command's standard input from a Source, which may be in another process.
@@ -27,19 +27,15 @@ const (
 	// firstPartSize is the size of the first request. It is small because most commands read nothing.
 	firstPartSize = 4 << 10
 
-	// minReaderPollInterval and maxReaderPollInterval are the initial and maximum pauses between checks for a process that waits for
-	// input.
-	minReaderPollInterval, maxReaderPollInterval = 5 * time.Millisecond, 500 * time.Millisecond
-
-	// minEmptyPollInterval and maxEmptyPollInterval are the initial and maximum pauses between attempts to shrink the pipe.
+	// minEmptyPollInterval and maxEmptyPollInterval are the initial and maximum pauses between checks whether the pipe is empty.
 	minEmptyPollInterval, maxEmptyPollInterval = 100 * time.Microsecond, 100 * time.Millisecond
 )
 
 // Open returns a Pipe that fetches input by calling ask, until Close is called. If fetching fails, the Pipe calls
 // failed with the error. The caller must then stop the command, which would otherwise wait forever.
 func Open(ask func(context.Context, Question) (Part, error), failed func(error)) (*Pipe, error) {
-	var fds [2]int
-	if err := unix.Pipe2(fds[:], unix.O_CLOEXEC); err != nil {
+	fds, err := newPipe()
+	if err != nil {
 		return nil, err
 	}
 	if err := unix.SetNonblock(fds[1], true); err != nil {
@@ -76,7 +72,9 @@ func (p *Pipe) fill(ctx context.Context) error {
 		case part.End:
 			return p.writeEnd.Close()
 		case part.Hidden:
-			q.Waits = again.Until(ctx, minReaderPollInterval, maxReaderPollInterval, p.hasBlockedReader) == nil
+			if q.Waits, err = p.awaitReader(ctx); err != nil {
+				return err
+			}
 			continue
 		case len(part.Data) > 0:
 			n, err := p.writeEnd.Write(part.Data)
@@ -96,36 +94,9 @@ func (p *Pipe) fill(ctx context.Context) error {
 	}
 }
 
-// waitUntilEmpty waits until the command has emptied the pipe. The kernel only signals that a pipe is writable, which
-// for a one-page pipe means that it is empty. So waitUntilEmpty temporarily shrinks the pipe to one page, which the
-// kernel refuses while it holds more than that.
-func (p *Pipe) waitUntilEmpty(ctx context.Context) error {
-	pipe := p.File.Fd()
-	size, err := unix.FcntlInt(pipe, unix.F_GETPIPE_SZ, 0)
-	if err != nil {
-		return err
-	}
-	err = again.Until(ctx, minEmptyPollInterval, maxEmptyPollInterval, func() (bool, error) {
-		_, err := unix.FcntlInt(pipe, unix.F_SETPIPE_SZ, os.Getpagesize())
-		if err == unix.EBUSY {
-			return false, nil
-		}
-		return err == nil, err
-	})
-	if err != nil {
-		return err
-	}
-	to, err := p.writeEnd.SyscallConn()
-	if err == nil {
-		err = to.Write(func(uintptr) bool { return p.unreadBytes() == 0 })
-	}
-	_, _ = unix.FcntlInt(pipe, unix.F_SETPIPE_SZ, size) // a small pipe still works
-	return err
-}
-
 // unreadBytes returns the number of bytes in the pipe.
 func (p *Pipe) unreadBytes() int64 {
-	n, err := unix.IoctlGetInt(int(p.File.Fd()), unix.TIOCINQ)
+	n, err := unix.IoctlGetInt(int(p.File.Fd()), unreadBytesRequest())
 	if err != nil {
 		return 0
 	}
@@ -146,13 +117,12 @@ func (p *Pipe) Close(ctx context.Context) error {
 	return nil
 }
 
-// Copy returns an in-memory file that contains text and is positioned at offset at. The caller must close it.
+// Copy returns a file without a name that contains text and is positioned at offset at. The caller must close it.
 func Copy(text []byte, at int64) (*os.File, error) {
-	fd, err := unix.MemfdCreate("input", unix.MFD_CLOEXEC)
+	f, err := createCopy()
 	if err != nil {
 		return nil, err
 	}
-	f := os.NewFile(uintptr(fd), "input")
 	if _, err = f.Write(text); err == nil {
 		_, err = f.Seek(at, io.SeekStart)
 	}

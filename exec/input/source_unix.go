@@ -1,3 +1,5 @@
+//go:build unix
+
 package input
 
 import (
@@ -41,7 +43,7 @@ const maxSavedInMemory = 1 << 20
 // the Source.
 func New(f *os.File) *Source {
 	var st unix.Stat_t
-	if unix.Fstat(int(f.Fd()), &st) != nil || st.Mode&unix.S_IFMT == unix.S_IFCHR && st.Rdev == unix.Mkdev(1, 3) { // /dev/null
+	if unix.Fstat(int(f.Fd()), &st) != nil || isNullDevice(&st) {
 		return nil
 	}
 	fds := []unix.PollFd{{Fd: int32(f.Fd()), Events: unix.POLLIN}}
@@ -49,11 +51,16 @@ func New(f *os.File) *Source {
 		// An empty pipe with no writer, such as make gives its commands.
 		return nil
 	}
-	s := &Source{file: f, fileType: st.Mode & unix.S_IFMT, teePipe: [2]int{-1, -1}}
+	s := &Source{file: f, fileType: uint32(st.Mode) & unix.S_IFMT, teePipe: [2]int{-1, -1}}
 	if s.isSeekable() {
 		s.startOffset, _ = f.Seek(0, io.SeekCurrent)
 	}
 	return s
+}
+
+func isNullDevice(st *unix.Stat_t) bool {
+	var null unix.Stat_t
+	return st.Mode&unix.S_IFMT == unix.S_IFCHR && unix.Stat(os.DevNull, &null) == nil && st.Rdev == null.Rdev
 }
 
 // IsTerminal reports whether the input is a terminal. s may be nil.
@@ -61,7 +68,7 @@ func (s *Source) IsTerminal() bool {
 	if s == nil {
 		return false
 	}
-	_, err := unix.IoctlGetTermios(int(s.file.Fd()), unix.TCGETS)
+	_, err := unix.IoctlGetWinsize(int(s.file.Fd()), unix.TIOCGWINSZ)
 	return err == nil
 }
 
@@ -296,10 +303,6 @@ func (s *Source) readSaved(buf []byte, at int64) (int, error) {
 	return s.spillFile.ReadAt(buf, at)
 }
 
-// enlargedPipeSize is the size in bytes to which pipes are enlarged, and the most that Linux allows by default. It lets the
-// writer produce the next part while the command reads the current part.
-const enlargedPipeSize = 2 * MaxPart
-
 // errCannotPeek means that the input cannot be read without consuming it.
 var errCannotPeek = errors.New("standard input is a kind of file that filch cannot read ahead in without consuming the data")
 
@@ -317,64 +320,7 @@ func (s *Source) peek(most int) ([]byte, error) {
 	if s.fileType != unix.S_IFIFO {
 		return nil, errCannotPeek
 	}
-	if s.teePipe[0] < 0 {
-		if err := unix.Pipe2(s.teePipe[:], unix.O_CLOEXEC); err != nil {
-			return nil, err
-		}
-	}
-	if s.consumedBytes > 0 { // the command has begun to read
-		for _, pipe := range []int{fd, s.teePipe[1]} {
-			if size, err := unix.FcntlInt(uintptr(pipe), unix.F_GETPIPE_SZ, 0); err == nil && size < enlargedPipeSize {
-				_, _ = unix.FcntlInt(uintptr(pipe), unix.F_SETPIPE_SZ, enlargedPipeSize)
-			}
-		}
-	}
-	n, err := unix.Tee(fd, s.teePipe[1], most, unix.SPLICE_F_NONBLOCK)
-	switch {
-	case err == unix.EINVAL || err == unix.ENOSYS: // tee(2) is unsupported, as under gVisor
-		return nil, errCannotPeek
-	case err != nil || n == 0:
-		return nil, err
-	}
-	buf := make([]byte, n)
-	_, err = io.ReadFull(fdReader(s.teePipe[0]), buf)
-	return buf, err
-}
-
-// An fdReader is an io.Reader for a raw file descriptor.
-type fdReader int
-
-func (d fdReader) Read(p []byte) (int, error) { return unix.Read(int(d), p) }
-
-// isReadable reports whether a read would return at once.
-func (s *Source) isReadable() bool {
-	fds := []unix.PollFd{{Fd: int32(s.file.Fd()), Events: unix.POLLIN}}
-	n, err := unix.Poll(fds, 0)
-	for err == unix.EINTR {
-		n, err = unix.Poll(fds, 0)
-	}
-	return n > 0
-}
-
-// waitReadable blocks until a read would return immediately. It returns false if ctx is done first or waiting fails.
-//
-// It waits in the Go runtime's poller. A blocking system call could occupy the thread that watches the network, and the
-// command's answer in a dialogue would then go unnoticed for 10 ms. The input is shared with other processes and must not
-// be made non-blocking, so the poller watches an epoll instance that contains it.
-func (s *Source) waitReadable(ctx context.Context) bool {
-	fd, err := unix.EpollCreate1(unix.EPOLL_CLOEXEC)
-	if err != nil {
-		return false
-	}
-	err = errors.Join(unix.SetNonblock(fd, true), unix.EpollCtl(fd, unix.EPOLL_CTL_ADD, int(s.file.Fd()), &unix.EpollEvent{Events: unix.EPOLLIN}))
-	watcher := os.NewFile(uintptr(fd), "input")
-	defer watcher.Close()
-	if err != nil { // epoll rejects files that are always readable
-		return s.isReadable()
-	}
-	defer context.AfterFunc(ctx, func() { _ = watcher.SetReadDeadline(time.Unix(1, 0)) })()
-	raw, err := watcher.SyscallConn()
-	return err == nil && raw.Read(func(uintptr) bool { return s.isReadable() }) == nil
+	return s.peekPipe(most)
 }
 
 // Open returns the input, from its beginning, for a command that runs on this machine. If the input later cannot be

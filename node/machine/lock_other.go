@@ -1,0 +1,11 @@
+//go:build !linux && !darwin
+
+package machine
+
+import (
+	"errors"
+	"os"
+)
+
+// TryLock fails on this system, so a command that takes a lock runs at home.
+func TryLock(f *os.File, record, exclusive bool) error { return errors.ErrUnsupported }
