@@ -11,11 +11,12 @@ import gc
 import sys
 from typing import Any, Callable, Iterable, Iterator
 
-from ._modules import TOO_LARGE, Path, digest, holds_settings, walk
-from ._pickler import CACHED_FUNCTION
+from ._modules import TOO_LARGE, digest, holds_settings
+from ._pickler import CACHED_FUNCTION, SCALARS
+from ._protocol import IMPORT_REMEDY
 
-MAX_RESULTS = 32  # a larger cache holds computed values, and not settings
-MAX_RESULT_BYTES = 256 << 10
+MAX_RESULTS = 256  # a larger cache holds computed values, and not settings
+MAX_CACHE_BYTES = 16 << 20
 
 
 def _name_of(function: object) -> str:
@@ -37,14 +38,24 @@ def _entries(function: Any) -> Iterable[tuple[object, object]]:
     return [(key, result) for key, result in zip(parts, parts[1:]) if id(key) in keys]
 
 
-def cached_results(functions: Iterable[Any]) -> Iterator[tuple[str, Iterable[tuple[Path, object]]]]:
-    """Yield a label and the variables for each result that the program may have changed."""
+def cached_results(functions: Iterable[Any], warn: Callable[[str], None]) -> Iterator[tuple[tuple[str, str], object]]:
+    """Yield each result that the program may have changed, with the module and the name of its variable."""
     for function in functions:
-        if type(function) is CACHED_FUNCTION and 0 < function.cache_info().currsize <= MAX_RESULTS:
-            for key, result in _entries(function):
-                if holds_settings(result) and digest(result, limit=MAX_RESULT_BYTES) != TOO_LARGE:
-                    label = _label(function, key)
-                    yield label, walk((__name__, label), result, set())
+        if type(function) is not CACHED_FUNCTION or function.cache_info().currsize == 0:
+            continue
+        entries = [(key, result) for key, result in _entries(function) if _may_be_changed(result)]
+        if len(entries) > MAX_RESULTS or digest(entries, limit=MAX_CACHE_BYTES) == TOO_LARGE:
+            warn(
+                f"the cache of {_name_of(function)} is too large to send, so workers compute its results again: "
+                f"if your program has changed those results, {IMPORT_REMEDY}"
+            )
+            continue
+        for key, result in entries:
+            yield (__name__, _label(function, key)), result
+
+
+def _may_be_changed(result: object) -> bool:
+    return type(result) not in SCALARS and holds_settings(result)
 
 
 def correct_results(corrections: dict[str, Callable[[], None]]) -> None:
@@ -61,8 +72,10 @@ def correct_results(corrections: dict[str, Callable[[], None]]) -> None:
             label = _label(function, getattr(functools, "_make_key")(args, kwargs, typed)) if pending else ""
             if label not in pending:
                 return result
-            setattr(sys.modules[__name__], label, result)
-            pending.pop(label)()
+            correct = pending.pop(label)
+            if not hasattr(sys.modules[__name__], label):  # otherwise a global of the script has brought the result
+                setattr(sys.modules[__name__], label, result)
+                correct()
             return getattr(sys.modules[__name__], label)
 
         def cache_clear() -> None:

@@ -133,6 +133,7 @@ class Namespace:
         self._lock = threading.RLock()
         self._numbers = itertools.count(1)
         self._project = Index()
+        self._cached_results = Index()
         self._classes: set[type] = set()  # a result may refer to these
         self._globals: dict[str, _Global] = {}
         self._owners: dict[int, tuple[Definition, int]] = {}  # by the id of an object
@@ -173,6 +174,13 @@ class Namespace:
         """Pack a list of Assignments for variables of the project's modules."""
         assignments, writers = self._write_variables(variables)
         return self._complete(pickle.dumps(assignments), writers, are_optional=True)
+
+    def add_cached_result(self, place: tuple[str, str], result: object) -> None:
+        """Make a global that holds the result of a cached function refer to the worker's result from now on."""
+        is_global = any(value is result for value in main_globals().copy().values())
+        if is_global and not digest(result).startswith(INCOMPLETE):
+            setattr(sys.modules[place[0]], place[1], result)
+            self._cached_results.add(*place, result)
 
     def _write_variables(
         self, variables: Iterable[tuple[tuple[str, ...], object]]
@@ -347,7 +355,8 @@ class Namespace:
             def persistent_id(self, part: object) -> object:
                 if type(part) in _UNOWNED:
                     return None
-                if place := namespace._project.find(part):  # reducer_override sees no lists and dictionaries
+                place = namespace._project.find(part) or namespace._cached_results.find(part)
+                if place:  # reducer_override sees no lists and dictionaries
                     self.places[place] = None
                     return place
                 owner, position = namespace._owners.get(id(part), (None, 0))

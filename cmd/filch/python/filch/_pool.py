@@ -96,7 +96,7 @@ class Pool:
     def _pack_initializer(self) -> None:
         if self._settings.initializer is None:
             return
-        self.program.find_modules()
+        self.program.find_shared_objects()
         self._initializer = self.namespace.pack(self._settings.initializer)
         if self._initializer.storage:
             self._dispatcher.initializer_shares_storage = True

@@ -14,8 +14,8 @@ import sys
 
 from . import _logs, _project
 from ._caches import cached_results
-from ._errors import warn
-from ._modules import Path, definitions_in
+from ._errors import warn, warn_once
+from ._modules import Path, definitions_in, walk
 from ._namespace import Namespace
 from ._packing import Packed
 from ._protocol import IMPORT_REMEDY, ProcessState
@@ -63,7 +63,7 @@ class Program:
     def version(self) -> Version:
         has_new_modules = len(sys.modules) != self._module_count
         if has_new_modules:
-            self.find_modules()
+            self._find_modules()
         for name, known in self._specs.items():
             module = sys.modules.get(name)
             spec = getattr(module, "__spec__", None)
@@ -76,7 +76,21 @@ class Program:
             self._record_state(self._version)
         return self._version
 
-    def find_modules(self) -> None:
+    def find_shared_objects(self) -> None:
+        """Find the objects that are sent by reference, for a value that is packed before the first call."""
+        self._find_modules()
+        if self._sends_state:
+            self._find_cached_results([*filter(is_importable, self._specs), "__main__"])
+
+    def _find_cached_results(self, modules: list[str]) -> list[tuple[tuple[str, str], object]]:
+        code = [part for name in modules for _, part in definitions_in((name,))]
+        functions = [part for part in code if not _project.asks_about_machine(part)]
+        cached = list(cached_results(functions, warn_once))
+        for place, result in cached:
+            self._namespace.add_cached_result(place, result)
+        return cached
+
+    def _find_modules(self) -> None:
         self._module_count = len(sys.modules)
         for name, module in list(sys.modules.items()):
             if name not in self._specs and is_in_project(module):
@@ -93,11 +107,10 @@ class Program:
         version.recorded_modules.update(names)
         for name in names:
             self._namespace.add_module(name)
+        cached = self._find_cached_results(names + ["__main__"] * is_first)
         assigned = list(_project.assigned_by_script()) if names else []
         modules = self._pack_modules(names, importable, assigned, is_first)
-        code = [part for name in names + ["__main__"] * is_first for _, part in definitions_in((name,))]
-        functions = [part for part in code if not _project.asks_about_machine(part)]
-        results = {label: self._namespace.pack_variables(variables) for label, variables in cached_results(functions)}
+        results = {place[1]: self._namespace.pack_variables(walk(place, result, set())) for place, result in cached}
         settings = self._pack_settings() if is_first else {}
         state = ProcessState(
             environment=self._changes_of_environment() if is_first else {},
