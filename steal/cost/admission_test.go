@@ -269,3 +269,36 @@ func TestTimeoutsCorrectAnOptimisticRate(t *testing.T) {
 		t.Errorf("after twelve timeouts, such a call is expected to take %v", toDuration(expected))
 	}
 }
+
+func TestOverdueCallsLeaveABudgetForProbes(t *testing.T) {
+	budget, tests, backups := duplicateBudget{spent: maxDuplicateCredit}, 0, 0
+	for range 1000 {
+		if budget.admitCall() {
+			budget.payForTest()
+			tests++
+		}
+		if budget.canAfford(0) {
+			budget.spent++
+			backups++
+		}
+	}
+	if tests < 20 || backups < 20 || tests+backups > 51 {
+		t.Errorf("1,000 overdue calls had %d probes and %d backups, want about 25 of each", tests, backups)
+	}
+}
+
+func TestTheStragglersOfABurstAreNoSlowdown(t *testing.T) {
+	const usual = 200 * time.Millisecond
+	f, p, now := functionStats{trial: trial{slot: -1}}, new(peerStats), time.Minute
+	for range 20 {
+		now += usual
+		f.learn(now, p, Sample{Ran: usual})
+	}
+	for range 3 {
+		now += usual
+		f.learn(now, p, Sample{Ran: 12 * usual})
+	}
+	if median := toDuration(f.findRunTimeStats(p).medianTime); median > 2*usual {
+		t.Errorf("three hard inputs have raised the estimate from %v to %v", usual, median)
+	}
+}

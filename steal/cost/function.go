@@ -113,6 +113,11 @@ func (f *functionStats) learn(now time.Duration, p *peerStats, s Sample) {
 			t.samples = 0
 		}
 	}
+	began := now - s.Ran
+	if began < t.lastUsualRunBegan {
+		// The hardest inputs of a burst end last, one after another. The node is no slower if a later run was as usual.
+		t.outlierStreak = min(t.outlierStreak, 0)
+	}
 	y = min(y, f.longestPlausibleLogTime(now, t, x))
 	if t.samples >= 1 {
 		dx, dy := x-t.meanLogSize, y-t.meanLogTime
@@ -122,6 +127,9 @@ func (f *functionStats) learn(now time.Duration, p *peerStats, s Sample) {
 	}
 	t.learn(now, y, x, b)
 	t.choicesAtLastSample = f.choiceCount
+	if t.outlierStreak <= 0 {
+		t.lastUsualRunBegan = max(t.lastUsualRunBegan, began)
+	}
 	if f.overallRunTimes.samples >= 1 && !s.isExternal {
 		p.speedCorrection.learn(f.overallRunTimes.meanLogTime + b*(x-f.overallRunTimes.meanLogSize) - y - p.announcedLogSpeed)
 	}
@@ -251,6 +259,8 @@ type runTimeStats struct {
 
 	logSlowdown         float64 // logarithm of the factor by which the run time exceeds its lowest level so far
 	choicesAtLastSample uint64  // functionStats.choiceCount at the last sample
+
+	lastUsualRunBegan time.Duration // the latest start of a run that was not unusually slow
 }
 
 const (

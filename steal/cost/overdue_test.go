@@ -177,6 +177,7 @@ func TestOneProbeRestoresASlowPeer(t *testing.T) {
 func TestAPeerIsProbedAfterAHiccup(t *testing.T) {
 	g := newGateway()
 	g.call(41*ms, Answered)
+	g.pass(200 * ms)
 	g.ran(g.now, "there", 0, 200*ms, 2)
 	g.ran(g.now, "there", 0, 40*ms, 4)
 	if got := g.choice(); got != "here" {

@@ -20,14 +20,29 @@ const (
 	maxDuplicateCredit     = 10.0 // duplicates that can be saved up, for the calls that are under way when a node fails
 	// duplicatesKeptForOverdue is the part of the saved duplicates that tests of failed nodes must leave for overdue calls.
 	duplicatesKeptForOverdue = 5.0
+	// callsPerAssuredTest gives probes and trials half of the budget, even while hard inputs keep making calls overdue.
+	callsPerAssuredTest = 2 / duplicateCreditPerCall
 	// maxLocalBackupSlowdown is how many times slower than the best peer this node may be, and still get a backup.
 	maxLocalBackupSlowdown = 3.0
 )
 
 // A duplicateBudget limits the duplicate calls of one function. The zero value is full.
 type duplicateBudget struct {
-	spent         float64
-	refilledUntil time.Duration // the time up to which overdue calls have added to the budget
+	spent          float64
+	refilledUntil  time.Duration // the time up to which overdue calls have added to the budget
+	callsSinceTest int           // the number of calls since the last probe or trial
+}
+
+// admitCall earns a call's share of the budget, and reports whether that call may have a probe or a trial.
+func (b *duplicateBudget) admitCall() (mayTest bool) {
+	b.earn(1)
+	b.callsSinceTest = min(b.callsSinceTest+1, callsPerAssuredTest)
+	return b.canAfford(duplicatesKeptForOverdue) || b.callsSinceTest == callsPerAssuredTest
+}
+
+func (b *duplicateBudget) payForTest() {
+	b.spent++
+	b.callsSinceTest = 0
 }
 
 func (b *duplicateBudget) earn(calls float64) { b.spent = max(0, b.spent-calls*duplicateCreditPerCall) }
@@ -78,14 +93,14 @@ func (m *Model) Race(now time.Duration, a *Ask) *Race {
 		r.First.overdueTimeout = min(r.First.overdueTimeout, delay)
 	}
 	b := &s.fn.duplicateBudget
-	if b.earn(1); !b.canAfford(duplicatesKeptForOverdue) {
+	if !b.admitCall() {
 		return r
 	}
 	if e, ok := s.tryStartProbe(&c.Chosen, true); ok {
-		b.spent++
+		b.payForTest()
 		r.Probe, r.ProbeWhy = r.beginFlight(now, &e), Probes
 	} else if e, ok := s.findTrial(&c.Chosen); ok {
-		b.spent++
+		b.payForTest()
 		s.recordTrial(&e, minTrialPrice)
 		r.Probe, r.ProbeWhy = r.beginFlight(now, &e), Explores
 	}
