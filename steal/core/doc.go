@@ -39,7 +39,8 @@
 // # Guarantees
 //
 // A task may start more than once, but it has exactly one outcome. Only the home node, the process to which the task
-// was submitted, commits outcomes. It never commits a task twice. After it has accepted a cancellation, it grants no
+// was submitted, commits outcomes. It commits a task again only if the job's owner has discarded the earlier outcome
+// with [Rerun], because its files could not be applied. After the home node has accepted a cancellation, it grants no
 // task of the job and commits no other outcome, and it reports Stopped only when no task of the job runs on any node.
 // Two copies of a command never run at the same time, unless the command is declared idempotent or is allowed to
 // outlive its lease. The home node forgets nothing that it has acknowledged for as long as its process lives or, for a
