@@ -48,8 +48,38 @@ func Exported(dir string) ([]string, error) {
 	return exportedBy(packages), nil
 }
 
+// Importable is like Exported for every package that other modules can import. Each line begins with its package. It
+// omits the values of constants and the packages of other packages' types, so that a type may move behind an alias.
+func Importable(dir string) ([]string, error) {
+	out, err := goList(dir, "-f", `{{if and .GoFiles (ne .Name "main")}}{{.ImportPath}}{{end}}`, "./...")
+	if err != nil {
+		return nil, err
+	}
+	folders := slices.DeleteFunc(strings.Fields(strings.ReplaceAll(out, module, "")), func(folder string) bool {
+		return strings.Contains(folder+"/", "/internal/")
+	})
+	for k := range folders {
+		folders[k] = strings.TrimPrefix(folders[k], "/")
+	}
+	packages, err := load(dir, folders)
+	if err != nil {
+		return nil, err
+	}
+	lines := make(map[string]bool)
+	for k, p := range packages {
+		l := newListing()
+		l.onlyCompiles = true
+		l.name(p)
+		l.scope(p)
+		for _, line := range l.finish() {
+			lines[folders[k]+": "+line] = true
+		}
+	}
+	return sorted(lines), nil
+}
+
 func exportedBy(packages []*types.Package) []string {
-	l := listing{lines: make(map[string]bool), called: make(map[*types.TypeName]string), seen: make(map[*types.TypeName]bool)}
+	l := newListing()
 	for _, p := range packages {
 		if p.Path() != module+"/exec/fork" && p.Path() != module+"/"+engine { // the first release shows their types by their full names
 			l.name(p)
@@ -58,12 +88,7 @@ func exportedBy(packages []*types.Package) []string {
 	for _, p := range packages {
 		l.scope(p)
 	}
-	for len(l.todo) > 0 {
-		next := l.todo[0]
-		l.todo = l.todo[1:]
-		l.named(next)
-	}
-	return sorted(l.lines)
+	return l.finish()
 }
 
 // JSON lists the fields of the control API's requests and answers, with their JSON type, and whether they are always there.
@@ -137,19 +162,16 @@ func sorted(lines map[string]bool) (all []string) {
 
 // load has the go command compile packages, which costs little where it is done already, and reads what they export.
 func load(dir string, folders []string) (all []*types.Package, err error) {
-	args := []string{"list", "-export", "-deps", "-f", "{{.ImportPath}}={{.Export}}"}
+	args := []string{"-export", "-deps", "-f", "{{.ImportPath}}={{.Export}}"}
 	for _, f := range folders {
 		args = append(args, "./"+f)
 	}
-	c := exec.Command("go", args...)
-	c.Dir, c.Stderr = dir, os.Stderr
-	c.Env = append(os.Environ(), "GOWORK=off")
-	out, err := c.Output()
+	out, err := goList(dir, args...)
 	if err != nil {
-		return nil, fmt.Errorf("go list -export in %s: %w", dir, err)
+		return nil, err
 	}
 	files := make(map[string]string)
-	for line := range strings.Lines(string(out)) {
+	for line := range strings.Lines(out) {
 		path, file, _ := strings.Cut(strings.TrimSpace(line), "=")
 		files[path] = file
 	}
@@ -164,12 +186,39 @@ func load(dir string, folders []string) (all []*types.Package, err error) {
 	return all, nil
 }
 
+func goList(dir string, args ...string) (string, error) {
+	c := exec.Command("go", append([]string{"list"}, args...)...)
+	c.Dir, c.Stderr = dir, os.Stderr
+	c.Env = append(os.Environ(), "GOWORK=off")
+	out, err := c.Output()
+	if err != nil {
+		return "", fmt.Errorf("go list in %s: %w", dir, err)
+	}
+	return string(out), nil
+}
+
 // A listing is Exported under way.
 type listing struct {
 	lines  map[string]bool
 	called map[*types.TypeName]string // types by the name that the stable API gives them
 	seen   map[*types.TypeName]bool
 	todo   []*types.Named
+
+	onlyCompiles bool // the listing is for Importable
+}
+
+func newListing() *listing {
+	return &listing{lines: make(map[string]bool), called: make(map[*types.TypeName]string), seen: make(map[*types.TypeName]bool)}
+}
+
+// finish lists the types that have been mentioned, and returns all lines.
+func (l *listing) finish() []string {
+	for len(l.todo) > 0 {
+		next := l.todo[0]
+		l.todo = l.todo[1:]
+		l.named(next)
+	}
+	return sorted(l.lines)
 }
 
 func (l *listing) add(format string, args ...any) { l.lines[fmt.Sprintf(format, args...)] = true }
@@ -190,13 +239,17 @@ func (l *listing) name(p *types.Package) {
 func (l *listing) scope(p *types.Package) {
 	for _, name := range p.Scope().Names() {
 		o := p.Scope().Lookup(name)
-		if !o.Exported() || p.Path() == module+"/"+engine && !slices.Contains(stableInEngine, name) {
+		isUnstable := p.Path() == module+"/"+engine && !slices.Contains(stableInEngine, name)
+		if !o.Exported() || isUnstable && !l.onlyCompiles {
 			continue
 		}
 		called := p.Name() + "." + name
 		switch o := o.(type) {
 		case *types.Const:
-			l.add("const %s %s = %s", called, l.text(o.Type()), o.Val().ExactString())
+			l.add("const %s %s", called, l.text(o.Type()))
+			if !l.onlyCompiles {
+				l.add("const %s = %s", called, o.Val().ExactString())
+			}
 		case *types.Var:
 			l.add("var %s %s", called, l.text(o.Type()))
 		case *types.Func:
@@ -282,7 +335,7 @@ func (l *listing) nameOf(o *types.TypeName) string {
 	switch called := l.called[o]; {
 	case called != "":
 		return called
-	case o.Pkg() == nil:
+	case o.Pkg() == nil || l.onlyCompiles:
 		return o.Name()
 	}
 	return o.Pkg().Path() + "." + o.Name()
