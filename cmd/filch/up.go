@@ -22,7 +22,9 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/processors"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/cmd/filch/internal/wiring"
+	"github.com/filchsched/filch/exec/durable"
 	"github.com/filchsched/filch/exec/wasm"
+	"github.com/filchsched/filch/internal/statedir"
 	"github.com/filchsched/filch/node"
 )
 
@@ -82,6 +84,14 @@ func runNode(ctx context.Context, o *upOptions, cmd *cobra.Command) error {
 	for _, n := range notices {
 		fmt.Fprintf(errs, "filch: %s\n", n)
 	}
+	home, service := statedir.Find(os.Getenv), detectServiceManager(os.Getenv)
+	if service.wantsNotify && home.IsForeign(config.DataDir) { // systemd finds a user's units on every machine
+		fmt.Fprintf(errs, "filch: %s belongs to another machine with this home directory: start this node without --data-dir\n", config.DataDir)
+		return cli.ExitCode(exitDuplicateIdentity)
+	}
+	if notice := home.Notice(config.DataDir); notice != "" {
+		fmt.Fprintf(errs, "filch: %s\n", notice)
+	}
 	if o.admitMemberAddress != "" {
 		// Lock the data directory first, so that the users do not exchange the three words for a node that cannot
 		// start.
@@ -107,7 +117,6 @@ func runNode(ctx context.Context, o *upOptions, cmd *cobra.Command) error {
 	log.SetOutput(slog.NewLogLogger(config.Logger.Handler(), slog.LevelDebug).Writer())
 	ctx, stop := cli.SignalContext(ctx)
 	defer stop()
-	service := detectServiceManager(os.Getenv)
 	config.ShareCores = true // tasks may use all cores, because Tune adds a processor for the network
 	processors.Tune(&config, cmp.Or(config.Workers, cli.UsableCPUs()))
 	if config.Labels[cli.LabelBattery] == "" && hasBattery(powerSupplyDir) {
@@ -116,6 +125,9 @@ func runNode(ctx context.Context, o *upOptions, cmd *cobra.Command) error {
 	n, err := startWithUniqueName(ctx, config, errs)
 	if err != nil {
 		return cli.ExplainStartError(err)
+	}
+	if err := home.Claim(config.DataDir, durable.Replace); err != nil {
+		config.Logger.Warn("cannot record that the data directory belongs to this machine", "err", err)
 	}
 	// A node that "filch add" started is no longer restarted once the user has started it by hand, perhaps with other
 	// settings, or has made it leave.

@@ -179,7 +179,7 @@ func flagValues(f *pflag.Flag) []string {
 // in that order of precedence. The caller should print the returned notices.
 func (o *upOptions) buildConfig(lookup func(string) (string, bool), stdin io.Reader) (c node.Config, notices []string, err error) {
 	getenv := func(name string) string { v, _ := lookup(name); return v }
-	file, err := cli.ReadConfigFile(o.configFile, getenv)
+	file, err := cli.ReadNodeConfig(o.configFile, getenv)
 	if err != nil {
 		return c, nil, err
 	}

@@ -14,6 +14,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/filchsched/filch/internal/statedir"
 )
 
 // SocketName is the name of a node's socket in its data directory.
@@ -24,8 +26,8 @@ const SocketName = "control.sock"
 const systemDataDir = "/var/lib/filch"
 
 // DefaultDataDir returns the default directory for a node's persistent files: the directory that the service manager
-// provides, /var/lib/filch for root, or else a directory in the user's state directory. getenv is os.Getenv or a
-// substitute.
+// provides, /var/lib/filch for root, or else a directory in the user's state directory. Machines that share a home
+// directory get different directories. getenv is os.Getenv or a substitute.
 func DefaultDataDir(getenv func(string) string) (string, error) {
 	// systemd sets STATE_DIRECTORY, and separates several directories with colons.
 	if dir, _, _ := strings.Cut(getenv("STATE_DIRECTORY"), ":"); filepath.IsAbs(dir) {
@@ -34,11 +36,8 @@ func DefaultDataDir(getenv func(string) string) (string, error) {
 	if os.Geteuid() == 0 && getenv("XDG_STATE_HOME") == "" {
 		return systemDataDir, nil
 	}
-	if dir := getenv("XDG_STATE_HOME"); filepath.IsAbs(dir) {
-		return filepath.Join(dir, "filch"), nil
-	}
-	if home := getenv("HOME"); filepath.IsAbs(home) {
-		return filepath.Join(home, ".local", "state", "filch"), nil
+	if home := statedir.Find(getenv); home != nil {
+		return home.Dir()
 	}
 	if dir := getenv("LocalAppData"); filepath.IsAbs(dir) { // Windows
 		return filepath.Join(dir, "filch"), nil

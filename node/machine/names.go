@@ -72,7 +72,7 @@ var (
 	secretDirs = newNameSet(`.ssh .gnupg .aws .azure .kube .docker .oci .password-store .pki .mozilla .thunderbird .subversion/auth .terraform.d .minikube kwalletd
 		.config/gcloud .config/gh .config/glab-cli .config/hub .config/op .config/rclone .config/sops .config/filch .config/doctl .config/configstore .config/heroku
 		.config/google-chrome .config/chromium .config/microsoft-edge .config/bravesoftware .config/vivaldi .config/opera .config/keepassxc .config/bitwarden
-		state/filch`)
+		state/filch state/filch.d`)
 
 	secretFiles = newNameSet(`.netrc _netrc .git-credentials git/credentials .pypirc .pgpass .vault-token .htpasswd .dockercfg .dockerconfigjson .s3cfg .boto .terraformrc
 		credentials credentials.toml credentials.json credentials.yml credentials.yaml credentials.ini credentials.db credentials.csv credentials.xml credentials.tfrc.json

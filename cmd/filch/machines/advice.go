@@ -35,6 +35,14 @@ func (f Facts) RebootAdvice(target string) string {
 	return warning + "; to get a service, " + f.ServiceRemedy(target)
 }
 
+// DirectoryAdvice says where an added node has its files, if that is not the usual place.
+func (f Facts) DirectoryAdvice() string {
+	if f["separate"] == "" || f["added"] == "" {
+		return ""
+	}
+	return "may share its home directory with other machines, so its node's files are in " + f["separate"]
+}
+
 // ProfileAdvice reports the AppArmor profile that the script has loaded, or has failed to load.
 func (f Facts) ProfileAdvice() string {
 	switch {

@@ -62,12 +62,18 @@ func (f Facts) Addition(own Release, member func(id string) bool) (a Addition, e
 		}
 	}
 	switch {
+	case f["elsewhere"] != "":
+		return a, f.usedElsewhere()
 	case f["silent"] != "" && f["added"] == "":
 		return a, refuse("that machine has a node that does not respond on the socket %s: stop that node, then add the machine again", f["silent"])
 	case f.NeedsSudo():
 		return a, f.needsRoot()
 	case f["unit"] != "":
 		return a, refuse("that machine has a stopped filch service that \"filch add\" did not install: start that service, or delete %s", f["unit"])
+	case f["nohome"] != "":
+		return a, refuse("user %s has no home directory on that machine (%s): have an administrator create or mount it, or add the machine with --sudo", f["user"], f["nohome"])
+	case f["notdir"] != "":
+		return a, refuse("filch needs %s on that machine to be a directory: move that file away, then add the machine again", f["notdir"])
 	case f["closed"] != "":
 		return a, refuse("user %s cannot write to %s: add the machine as another user, or make that directory writable", f["user"], f["closed"])
 	}
@@ -82,6 +88,11 @@ func (f Facts) NeedsSudo() bool { return f["machinewide"] != "" && f["added"] ==
 
 func (f Facts) needsRoot() error {
 	return refuse("that machine has a system-wide node that user %s is not allowed to access: repeat this command with --sudo, which asks for the password, or log in as root", f["user"])
+}
+
+// usedElsewhere returns the Refusal for a machine that cannot be told from another one with the same home directory.
+func (f Facts) usedElsewhere() error {
+	return refuse("a node on another machine is using %s, and filch cannot tell the two machines apart: give each a host name and a machine ID of its own", f["elsewhere"])
 }
 
 // Room returns an error if the machine's disk has no room for a binary of size bytes, and for the previous binary if
@@ -114,7 +125,7 @@ func (f Facts) Upgrade(own Release, sum string, force bool) (u Upgrade, err erro
 	if _, ok := f.Node(); !ok {
 		return u, refuse("that machine's node does not respond: run \"filch add\" to repair it")
 	}
-	if sum != "" && f.Sum() == sum {
+	if sum != "" && f.Sum() == sum && f["unclaimed"] == "" { // an upgrade also binds a user's node to its machine
 		return Upgrade{Current: true}, nil
 	}
 	if has, ok := f.Release(); ok && !force {
@@ -139,6 +150,9 @@ func (f Facts) Removal(jobs string, force bool) (r Removal, err error) {
 	}
 	if f["added"] == "" {
 		return r, refuse("that machine was not added with \"filch add\": remove it the way it was installed")
+	}
+	if f["elsewhere"] != "" {
+		return r, f.usedElsewhere()
 	}
 	n, answers := f.Node()
 	open, unfetched, ended, err := jobsAtRisk(jobs)

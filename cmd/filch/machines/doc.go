@@ -21,10 +21,16 @@ import (
 	"strings"
 )
 
-// hostScript is the shell script that runs on the other machine.
-//
-//go:embed host.sh
-var hostScript string
+var (
+	//go:embed host.sh
+	ordersScript string
+	//go:embed recognise.sh
+	recogniseScript string
+)
+
+// hostScript is the shell script that runs on the other machine. It has recognise.sh in a variable, because it also
+// installs that text as the condition of a user's service.
+var hostScript = "recognise='" + strings.ReplaceAll(recogniseScript, "'", `'\''`) + "'\n" + ordersScript
 
 // Ready is the line that the script prints on both output streams before its first answer. Anything before it comes
 // from the login, such as a banner.
@@ -34,6 +40,7 @@ const Ready = "filch: ready for orders"
 // no password, unless the user has added a node of their own, and then waits for orders. After the order "elevate", it
 // first skips the password, in case sudo has not read it.
 const sshScriptEpilogue = `
+locate
 if [ "$(id -u)" != 0 ] && [ -z "${1:-}" ] && [ ! -e "$added" ]; then
 	for as in 'sudo -n' 'doas -n'; do
 		$as true 2>/dev/null </dev/null && exec $as sh -c "$script" filch "$HOME"

@@ -5,6 +5,7 @@
 set -u
 trap '' PIPE HUP # what has begun comes to its end, even if the connection breaks
 umask 022
+HOME=${HOME:-}
 unset FILCH_SOCKET FILCH_DATA_DIR FILCH_CONFIG FILCH_JOIN XDG_STATE_HOME XDG_CONFIG_HOME
 
 say() { printf %s "$*" | tr '\n' ' ' && echo; }
@@ -18,21 +19,50 @@ fail() {
 # try COMMAND...: runs it, and fails with what it says.
 try() { why=$("$@" 2>&1) || fail "${why:-$1 failed}"; }
 
+# unwritable DIR: fails because a write in that directory has failed with the message $why, which ends with the system's reason.
+unwritable() {
+	why=${why:-the write was cut short}
+	fail "user $(id -un) cannot write to $1 (${why##*: }): make that directory writable and check its disk quota, or add the machine as another user"
+}
+
+make_dir() { why=$(mkdir -p "$1" 2>&1) || unwritable "$1"; }
+
+# shellcheck disable=SC2154 # the text of recognise.sh is assigned before this script
+eval "$recognise"
+
 # The node belongs to the machine if root is here, else to this user.
 if [ "$(id -u)" = 0 ]; then
 	PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin:/usr/local/bin:/usr/bin:/bin
-	bin=/usr/local/bin etc=/etc/filch data=/var/lib/filch units=/etc/systemd/system run=/run
+	usual=/var/lib/filch units=/etc/systemd/system
 	owner=filch ctl=systemctl log='journalctl -q'
 else
-	bin=$HOME/.local/bin etc=$HOME/.config/filch data=$HOME/.local/state/filch units=$HOME/.config/systemd/user run=$HOME/.local/state
+	usual=$HOME/.local/state/filch units=$HOME/.config/systemd/user
 	owner='' ctl='systemctl --user' log='journalctl -q --user'
 	export XDG_RUNTIME_DIR="${XDG_RUNTIME_DIR:-/run/user/$(id -u)}"
 fi
-filch=$bin/filch added=$etc/added socket=$data/control.sock how='' join='' drained='' asks=''
-had=$etc/had-program # exists if the machine had the program before it was added, and keeps it when it is removed
+
+# use DIR: sets the paths for the node with that data directory. A separate directory in a shared home directory also holds the
+# machine's settings and its binary, since the other machines may have other processors and releases.
+use() {
+	data=$1 unit_name=filch
+	if [ -n "$owner" ]; then
+		bin=/usr/local/bin etc=/etc/filch run=/run
+	elif [ "$data" = "$usual" ]; then
+		bin=$HOME/.local/bin etc=$HOME/.config/filch run=$HOME/.local/state
+	else
+		bin=$data/bin etc=$data run=$data unit_name=filch-$(printf %s "${data##*/}" | tr -c 'A-Za-z0-9-' _)
+	fi
+	filch=$bin/filch added=$etc/added socket=$data/control.sock config=$etc/filch.toml
+	had=$etc/had-program # exists if the machine had the program before it was added, and keeps it when it is removed
+	made=$etc/made       # lists what the machine did not have before it was added, a line each
+}
+use "$usual"
+
+how='' join='' drained='' asks=''
+known=''             # set if the user has added this machine before
+created=''           # set once this shell has made the data directory
 fresh=''             # set once this shell has made $filch.new; a file that an earlier one has left may be half
-made=$etc/made       # lists what the machine did not have before it was added, a line each
-config=$etc/filch.toml profile=/etc/apparmor.d/filch-node
+profile=/etc/apparmor.d/filch-node
 settings='' keys='' # the lines that the order "setting" has brought, and a pattern for their keys
 mark='# set by "filch add"'
 # These directories do not exist yet. Each comes before its parent.
@@ -43,19 +73,79 @@ done)
 # note THING: records that "filch remove" has to take this away again.
 note() { mkdir -p "$etc" && printf '%s\n' "$1" >>"$made"; }
 
-# nearest PATH: the path, or the first folder above it that is there.
-nearest() {
-	at=$1
-	while [ ! -e "$at" ]; do
-		at=${at%/*}
-		at=${at:-/}
+# locate: uses the data directory that this machine has, or else the one that it would get. It changes no file.
+locate() {
+	[ -z "$owner" ] || return 0
+	found=$(recognised "$HOME")
+	use "${found:-$usual}"
+	[ -z "$found" ] && ! may_take_usual || return 0
+	short_name=$(uname -n | cut -d . -f 1 | tr -cd 'A-Za-z0-9-')
+	use "$usual.d/$(printf '%.12s-%08x' "$short_name" "$(traits "$usual" | cksum | cut -d ' ' -f 1)")"
+}
+
+# may_take_usual: whether the usual data directory is free, or is this machine's although an earlier release has not recorded that.
+may_take_usual() {
+	[ ! -e "$usual/machine" ] && ! runs_elsewhere || return 1
+	if on_local_disk "$usual" && [ ! -e "$usual.d" ]; then return 0; fi
+	if [ -n "$known" ] && [ -e "$added" ] && [ ! -e /etc/filch/added ]; then return 0; fi
+	# The unit of such a release also starts on other machines, for as long as the user is logged in.
+	runs_here && { lingers || ! grep -qsx systemd "$added"; }
+}
+
+# runs_here: whether a process of this machine uses the data directory.
+runs_here() { grep -Fqs " $data/control.sock" /proc/net/unix || alive "$(cat "$data/lock" 2>/dev/null)"; }
+
+# runs_elsewhere: whether a node on another machine has locked the data directory of this user.
+runs_elsewhere() {
+	[ -z "$owner" ] && [ -r "$data/lock" ] && ! runs_here || return 1
+	flock -n -s 9 9<"$data/lock" 2>/dev/null
+	[ $? = 1 ]
+}
+
+# claim: records that the data directory belongs to this machine. If another machine has taken the directory since the probe, this
+# machine gets a separate one, with the binary that the probe has found.
+claim() {
+	[ -z "$owner" ] && [ "$(recognised "$HOME")" != "$data" ] || return 0
+	[ -d "$data" ] || created=yes
+	make_dir "${data%/*}"
+	why=$({ umask 077 && mkdir -p "$data" && write_record; } 2>&1) && return
+	if [ "$data" != "$usual" ] || [ ! -e "$data/machine" ]; then unwritable "$data"; fi
+	probed=$filch created=''
+	locate
+	claim
+	[ ! -x "$probed" ] || { mkdir -p "$bin" && cp "$probed" "$filch"; }
+}
+
+# write_record: creates the record whole or not at all, and fails if there is one. Some file systems have no hard links.
+write_record() {
+	draft=$(mktemp "$data/machine.XXXXXX") || return 1
+	traits "$usual" | cat >"$draft" && { ln "$draft" "$data/machine" || { [ ! -e "$data/machine" ] && mv "$draft" "$data/machine"; }; }
+	written=$?
+	rm -f "$draft"
+	return $written
+}
+
+# release: deletes the data directory again if claim has made it for a node that was not installed after all.
+release() {
+	[ -n "$created" ] && [ ! -e "$added" ] && [ "$(recognised "$HOME")" = "$data" ] || return 0
+	delete_data
+	tidy "$absent"
+}
+
+# delete_data: deletes the data directory. NFS keeps the files that are open, and the helpers of a node may still be exiting.
+delete_data() {
+	tries=0
+	until rm -rf "$data" 2>/dev/null; do
+		tries=$((tries + 1))
+		[ $tries -lt 25 ] || return 1
+		nap
 	done
-	printf %s "$at"
+	rmdir "$usual.d" 2>/dev/null || true
 }
 
 # node: the members, as a node that runs here lists them.
 node() {
-	for at in "$socket" "${1:+$1/.local/state/filch/control.sock}"; do
+	for at in "$socket" "${1:+$(socket_of "$1")}"; do
 		[ -S "$at" ] || continue
 		for by in "$filch" "$(command -v filch)"; do
 			[ -x "$by" ] || continue
@@ -69,25 +159,40 @@ node() {
 	done
 }
 
+# socket_of HOME: the socket of the node that the user with that home directory has on this machine, if any.
+socket_of() {
+	found=$(recognised "$1")
+	if [ -n "$found" ] || grep -Fqs " $1/.local/state/filch/control.sock" /proc/net/unix; then
+		printf %s "${found:-$1/.local/state/filch}/control.sock"
+	fi
+}
+
+# probe [known]: describes the machine.
 probe() {
+	known=${1:-}
+	locate
 	say os "$(uname -s)"
 	say machine "$(uname -m)"
 	say host "$(uname -n)"
 	say user "$(id -un)"
 	boot=$(cat /proc/sys/kernel/random/boot_id 2>/dev/null) && say place "$boot $(readlink /proc/self/ns/pid) $(uname -n) $data"
+	[ "$data" = "$usual" ] || say separate "$data"
+	! runs_elsewhere || say elsewhere "$data"
+	[ -n "$owner" ] || [ -d "$HOME" ] || say nohome "${HOME:-HOME is not set}"
 	for at in "$bin" "$etc" "$data"; do
 		at=$(nearest "$at")
-		[ -w "$at" ] || say closed "$at"
+		[ -d "$at" ] || say notdir "$at"
+		[ -w "$at" ] && [ -x "$at" ] || say closed "$at"
 	done
 	at=$(nearest "$bin")
 	room=$(df -Pk "$at" | tail -n 1) && say room "$at $room"
 	if [ -e "$added" ]; then
 		say added "$(cat "$added")"
-	elif [ -e "$units/filch.service" ]; then
-		say unit "$units/filch.service"
+	elif [ -e "$units/$unit_name.service" ]; then
+		say unit "$units/$unit_name.service"
 	fi
 	[ ! -x "$filch" ] || say release "$("$filch" version -o json 2>&1)"
-	[ ! -x "$filch" ] || say sum "$(sha256sum "$filch" 2>/dev/null)"
+	[ ! -x "$filch" ] || say sum "$(sha256sum "$(running_binary)" 2>/dev/null)"
 	if [ -z "$owner" ]; then
 		if [ -e /etc/filch/added ] || systemctl -q is-active filch 2>/dev/null; then say machinewide yes; fi
 		say sudo "$(sudo_rights)"
@@ -96,7 +201,14 @@ probe() {
 	! outdated || say outdated yes
 	sed -n "s/^\([a-z-]*\) = \(.*\) $mark\$/setting-\1 \2/p" "$config" 2>/dev/null
 	! has_own_settings || say ownsettings "$config"
+	[ "$data" = "$usual" ] || (use "$usual" && [ ! -e "$added" ] && has_own_settings && say ownsettings "$config")
 	node "$login"
+}
+
+# running_binary: the binary that the node runs. In a home directory, "make install" on any machine may have replaced the file.
+running_binary() {
+	pid=$(cat "$data/lock" 2>/dev/null)
+	if [ -z "$owner" ] && alive "$pid"; then echo "/proc/$pid/exe"; else printf %s "$filch"; fi
 }
 
 # has_own_settings: whether the configuration file has settings that "filch add" did not write.
@@ -119,7 +231,7 @@ restricted() { [ "$(cat /proc/sys/kernel/apparmor_restrict_unprivileged_userns 2
 # outdated: whether the node that was added would get another service if it were added now.
 outdated() {
 	case $(cat "$added" 2>/dev/null) in
-	systemd) [ "$(unit)" != "$(cat "$units/filch.service" 2>/dev/null)" ] ;;
+	systemd) [ "$(unit)" != "$(cat "$units/$unit_name.service" 2>/dev/null)" ] ;;
 	detached) [ -d /run/systemd/system ] && { [ -n "$owner" ] || lingers; } ;;
 	*) false ;;
 	esac
@@ -141,15 +253,19 @@ cluster() { say join "$("$asks" join-string --socket "$socket" 2>/dev/null)"; }
 
 # copy BYTES: takes a binary, which has no use yet.
 copy() {
-	try mkdir -p "$bin"
-	why=$({ head -c "$1" >"$filch.new"; } 2>&1) || fail "${why:-$filch.new cannot be written}"
+	claim
+	make_dir "$bin"
+	why=$({ head -c "$1" >"$filch.new"; } 2>&1) || unwritable "$bin"
 	[ "$(wc -c <"$filch.new")" -eq "$1" ] || fail "the copy of the filch binary is incomplete: try again"
 	check
 }
 
 check() {
 	try chmod 755 "$filch.new"
-	try "$filch.new" version
+	why=$("$filch.new" version 2>&1) || case $? in
+	126) fail "programs in $bin cannot be run (${why##*: }): if it is mounted with noexec, ask an administrator to change that, or add the machine with --sudo" ;;
+	*) fail "${why:-$filch.new failed}" ;;
+	esac
 	fresh=yes
 }
 
@@ -161,7 +277,7 @@ unit() {
 system_unit() {
 	cat <<-END
 		# "filch add" and "filch upgrade" rewrite this file, and "filch remove" deletes it.
-		# Make your own changes with "systemctl edit filch".
+		# Make your own changes with "systemctl edit $unit_name".
 		[Unit]
 		Description=filch node
 		Documentation=https://github.com/filchsched/filch
@@ -186,6 +302,7 @@ system_unit() {
 		OOMPolicy=continue
 		NoNewPrivileges=yes
 	END
+	[ -n "$owner" ] || printf '%s\n' "ExecCondition=/bin/sh \"$etc/is-this-machine\" \"$HOME\" \"$data\""
 	[ -z "$owner" ] || ! restricted || echo AppArmorProfile=-filch-node
 	low_weight
 	printf '%s\n' '' '[Install]' WantedBy=multi-user.target
@@ -207,7 +324,8 @@ apparmor() { printf '%s\n' 'abi <abi/4.0>,' 'profile filch-node flags=(unconfine
 # install_service: writes the unit, and loads its AppArmor profile if it needs one. The node also runs without that profile.
 install_service() {
 	[ "$how" = systemd ] || return 0
-	keep "$(unit)" "$units/filch.service"
+	[ -n "$owner" ] || bind_to_machine
+	keep "$(unit)" "$units/$unit_name.service"
 	[ -n "$owner" ] && restricted || return 0
 	if [ ! -e "$profile" ]; then
 		note profile
@@ -219,6 +337,17 @@ install_service() {
 		! grep -qsx profile "$made" || rm -f "$profile" # AppArmor would fail on it at each boot
 		say noprofile "$why"
 	fi
+}
+
+# bind_to_machine: writes the condition of a user's unit, which systemd finds on every machine that shares the home directory. The unit
+# of an earlier release has no condition, so if another machine has such a unit, it is kept from running on this machine.
+bind_to_machine() {
+	# shellcheck disable=SC2016 # the other shell expands it
+	keep "$(printf '%s\n' "$recognise" '[ "$(recognised "$1")" = "$2" ]')" "$etc/is-this-machine"
+	[ "$unit_name" != filch ] && grep -qsx systemd "$HOME/.config/filch/added" || return 0
+	! grep -qs ^ExecCondition= "$units/filch.service" || return 0
+	keep "$(printf '%s\n' '[Unit]' "ConditionHost=!$(uname -n)")" "$units/filch.service.d/not-$unit_name.conf"
+	$ctl stop filch 2>/dev/null
 }
 
 # configure: puts the new settings first in the configuration file, before any table, and deletes the lines that they replace.
@@ -242,8 +371,8 @@ unconfigure() {
 
 # keep TEXT FILE: the file appears whole.
 keep() {
-	try mkdir -p "${2%/*}"
-	why=$({ printf '%s\n' "$1" >"$2.new"; } 2>&1) || fail "${why:-$2.new cannot be written}"
+	make_dir "${2%/*}"
+	why=$({ printf '%s\n' "$1" >"$2.new"; } 2>&1) || unwritable "${2%/*}"
 	try mv -f "$2.new" "$2"
 }
 
@@ -300,6 +429,7 @@ start() {
 		say killed yes
 		fail 'logind would kill the node at logout (KillUserProcesses=yes), and this user may not run a service'
 	fi
+	claim
 	first=''
 	[ -e "$added" ] || adopt
 	[ "$(cat "$added" 2>/dev/null) $how" != 'detached systemd' ] || quit
@@ -325,7 +455,7 @@ adopt() {
 	first=yes was=''
 	note "$absent"
 	[ ! -e "$filch" ] || keep '' "$had"
-	[ -d "$data" ] || return 0
+	[ -d "$data" ] && [ -z "$created" ] || return 0
 	was=$(stat -c %u:%g "$data") || fail "$data cannot be read"
 	[ -e "$data/peers" ] || [ -S "$data/control.sock" ] || rm -f "$data/secret" # of a cluster that never had another member
 	[ -z "$owner" ] || try chown -hR "$owner" "$data"
@@ -335,7 +465,7 @@ adopt() {
 undo() {
 	[ -z "$fresh" ] || [ ! -e "$had" ] || mv -f "$filch.before" "$filch"
 	uninstall
-	if [ -n "$was" ]; then chown -hR "$was" "$data"; else rm -rf "$data"; fi
+	if [ -n "$was" ]; then chown -hR "$was" "$data"; else delete_data; fi
 	tidy "$things"
 }
 
@@ -352,8 +482,8 @@ begin() {
 	socket=$data/control.sock
 	if [ "$how" = systemd ]; then
 		[ -z "$join" ] || (umask 077 && mkdir -p "$run" && printf 'FILCH_JOIN=%s\n' "$join" >"$run/filch-join") || return 1
-		$ctl daemon-reload && $ctl -q enable filch 2>/dev/null
-		$ctl restart filch 2>/dev/null || { $ctl stop filch; return 1; }
+		$ctl daemon-reload && $ctl -q enable "$unit_name" 2>/dev/null
+		$ctl restart "$unit_name" 2>/dev/null || { $ctl stop "$unit_name"; return 1; }
 		rm -f "$run/filch-join"
 	else
 		quit
@@ -418,7 +548,7 @@ complaint() {
 }
 
 last_error() {
-	if [ "$how" = detached ]; then cat "$data/log"; else $log -u filch -o cat -n 50; fi 2>&1 | grep '^filch: ' | tail -n 1
+	if [ "$how" = detached ]; then cat "$data/log"; else $log -u "$unit_name" -o cat -n 50; fi 2>&1 | grep '^filch: ' | tail -n 1
 }
 
 # drain SECONDS: the node starts nothing more, until uncordon; says what still runs there after that time.
@@ -444,18 +574,20 @@ uncordon() {
 finish() {
 	uncordon
 	[ -z "$fresh" ] || rm -f "$filch.new"
+	release
 }
 
 # swap: the node goes on with the binary that was copied, or with the one before if it does not start.
 swap() {
+	claim
 	how=$(cat "$added")
-	old_unit=$(cat "$units/filch.service" 2>/dev/null)
+	old_unit=$(cat "$units/$unit_name.service" 2>/dev/null)
 	install_service
 	replace
 	begin || {
 		reason=$(complaint)
 		mv -f "$filch.before" "$filch"
-		[ -z "$old_unit" ] || keep "$old_unit" "$units/filch.service"
+		[ -z "$old_unit" ] || keep "$old_unit" "$units/$unit_name.service"
 		begin
 		fail "the new release failed to start, so the previous release was restored: $reason"
 	}
@@ -476,7 +608,7 @@ remove() {
 	how=$(cat "$added") drained=''
 	uninstall
 	all=$?
-	rm -rf "$data" && [ $all = 0 ] || fail "could not delete all of filch's files"
+	delete_data && [ $all = 0 ] || fail "could not delete all of filch's files"
 	tidy "$things"
 }
 
@@ -502,13 +634,14 @@ tidy() {
 uninstall() {
 	things=$(cat "$made" 2>/dev/null)
 	if [ "$how" = systemd ]; then
-		$ctl -q disable --now filch 2>/dev/null
-		rm -f "$units/filch.service"
+		$ctl -q disable --now "$unit_name" 2>/dev/null
+		rm -f "$units/$unit_name.service" "$etc/is-this-machine" "$units/filch.service.d/not-$unit_name.conf"
+		rmdir "$units/filch.service.d" 2>/dev/null
 		$ctl daemon-reload
 	else
 		quit
 	fi
-	[ -e "$had" ] || rm -f "$filch" "$filch-carry" || return 1
+	[ -e "$had" ] || shares_binary || rm -f "$filch" "$filch-carry" || return 1
 	rm -f "$filch.before" "$filch.new" "$had" "$made" "$added" "$run/filch-join" || return 1
 	if [ -z "$(sed "/^name = /d; /$mark\$/d" "$config" 2>/dev/null)" ]; then
 		rm -f "$config"
@@ -518,6 +651,9 @@ uninstall() {
 	rmdir "$etc" 2>/dev/null
 	return 0
 }
+
+# shares_binary: whether the binary is in ~/.local/bin of a shared home directory, where other machines may use it too.
+shares_binary() { [ -z "$owner" ] && [ "$data" = "$usual" ] && { [ -e "$usual.d" ] || ! on_local_disk "$bin"; }; }
 
 # unlock: takes this user's password from the next line of standard input, and checks that sudo accepts it.
 unlock() {
@@ -555,13 +691,17 @@ obey() {
 # once FILCH: does the same as "filch add" on this machine, with that binary; standard input has the join string.
 once() {
 	say() { [ "$1" != failed ] || echo "filch: $2" >&2; } # the facts are for "filch add"
+	trap finish EXIT
+	locate
+	! runs_elsewhere || fail "a node on another machine is using $data: give each machine a host name of its own"
 	node ''
 	if [ -n "$asks" ]; then
 		echo 'a node is already running on this machine'
 		return
 	fi
 	[ -f "${1:-}" ] || fail 'give the filch binary to install: sh add.sh FILCH <JOIN'
-	try mkdir -p "$bin"
+	claim
+	make_dir "$bin"
 	try cp -f "$1" "$filch.new"
 	check
 	start ''

@@ -12,7 +12,9 @@ import (
 	"syscall"
 
 	"github.com/filchsched/filch/cmd/filch/internal/wiring"
+	"github.com/filchsched/filch/internal/statedir"
 	"github.com/filchsched/filch/node"
+	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/usertext"
 	"github.com/filchsched/filch/topology"
 )
@@ -76,6 +78,39 @@ func ReadConfigFile(named string, getenv func(string) string) (wiring.Settings, 
 	return wiring.Settings{}, nil
 }
 
+// ReadNodeConfig is like ReadConfigFile, for a node that starts. A machine with a separate directory in a shared home
+// directory may have a file there too, which overrides the common file. The common file is skipped if "filch add" uses it
+// for the node of another machine, whose name and address it may contain.
+func ReadNodeConfig(named string, getenv func(string) string) (wiring.Settings, error) {
+	common, err := ReadConfigFile(named, getenv)
+	if err != nil || named != "" || getenv("FILCH_CONFIG") != "" {
+		return common, err
+	}
+	home := statedir.Find(getenv)
+	dir, _ := control.DefaultDataDir(getenv) // the caller reports the error if it needs that directory
+	if !home.IsSeparate(dir) {
+		return common, nil
+	}
+	if home.IsUsualAdded() {
+		if common, err = readOptionalConfig(systemConfigPath); err != nil {
+			return common, err
+		}
+	}
+	own, err := readOptionalConfig(filepath.Join(dir, "filch.toml"))
+	return own.Over(common), err
+}
+
+// readOptionalConfig returns the settings in a file, or none if the file does not exist.
+func readOptionalConfig(path string) (wiring.Settings, error) {
+	s, err := wiring.FileSettings(path)
+	if errors.Is(err, os.ErrNotExist) {
+		return wiring.Settings{}, nil
+	}
+	return s, err
+}
+
+const systemConfigPath = "/etc/filch/filch.toml"
+
 // defaultConfigPaths returns the paths that are searched for a configuration file if the user names none.
 func defaultConfigPaths(getenv func(string) string) (paths []string) {
 	if dir := getenv("XDG_CONFIG_HOME"); filepath.IsAbs(dir) {
@@ -83,7 +118,7 @@ func defaultConfigPaths(getenv func(string) string) (paths []string) {
 	} else if home := getenv("HOME"); filepath.IsAbs(home) {
 		paths = append(paths, filepath.Join(home, ".config", "filch", "filch.toml"))
 	}
-	return append(paths, "/etc/filch/filch.toml")
+	return append(paths, systemConfigPath)
 }
 
 // maxJoinFileSize is the maximum size of a file of join strings, in bytes.

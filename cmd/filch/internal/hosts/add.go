@@ -339,7 +339,10 @@ func (a *hostAdder) describe(ctx context.Context, h *sshHost, n machines.Node, o
 	if n.Name != h.name {
 		outcome += " as " + n.Name // the name that "filch nodes" shows and --on accepts
 	}
-	lines := []string{outcome + describeAddedNode(n, m), h.facts.ProfileAdvice(), h.facts.RebootAdvice(h.target), h.facts.PriorityAdvice(h.target)}
+	lines := []string{
+		outcome + describeAddedNode(n, m),
+		h.facts.DirectoryAdvice(), h.facts.ProfileAdvice(), h.facts.RebootAdvice(h.target), h.facts.PriorityAdvice(h.target),
+	}
 	if cannotMount(m) {
 		lines = append(lines, h.facts.MountAdvice(h.target, m.FilesReason))
 	}

@@ -59,12 +59,22 @@ func logIn(ctx context.Context, target string) (*sshHost, error) {
 	}
 	_, _ = io.WriteString(h.stdin, script) // if the write fails, the following read reports why
 	if err = h.skipBanner(); err == nil {
-		h.facts, err = h.sendCommand("probe")
+		h.facts, err = h.sendCommand(probeCommand(target))
 	}
 	if err != nil {
 		h.close()
 	}
 	return h, err
+}
+
+// probeCommand returns the order that collects the facts about target. It says whether the user has added that machine,
+// because nothing else tells to which machine the stopped node of an earlier release in a shared home directory belongs.
+func probeCommand(target string) string {
+	added, _ := listAddedHosts() // without the list, the script leaves such a node alone
+	if findAddedHost(added, target).nodeID != "" {
+		return "probe known"
+	}
+	return "probe"
 }
 
 // skipBanner discards the output of the login, up to the line with which the script reports that it is ready.
