@@ -33,14 +33,14 @@ func sshArguments(t control.Tunnel) ([]string, error) {
 	return []string{
 		"-T", "-a", "-x", "-o", "BatchMode=yes", "-o", "ClearAllForwardings=yes", "-o", "ControlMaster=no", "-o", "PermitLocalCommand=no",
 		"-o", "IgnoreUnknown=*", "-o", "RemoteCommand=none", // OpenSSH before 7.6 does not know RemoteCommand
+		"-o", "SessionType=default", "-o", "StdinNull=no", "-o", "ForkAfterAuthentication=no",
 		"--", t.Target, fmt.Sprintf("exec '%s' dial-stdio %s", t.Program, t.ID),
 	}, nil
 }
 
-// sshEnvironment returns the environment for ssh. BatchMode does not apply to the ssh that connects to a jump host, so
-// that ssh gets neither a terminal (see detach) nor a program with which to prompt.
+// sshEnvironment returns the node's environment with the user's agent.
 func sshEnvironment(t control.Tunnel) []string {
-	env := append(os.Environ(), "SSH_ASKPASS_REQUIRE=never", "SSH_ASKPASS=false")
+	env := os.Environ()
 	if _, err := os.Stat(t.Agent); err == nil { // after a reboot, only the node's own environment may name an agent
 		env = append(env, "SSH_AUTH_SOCK="+t.Agent)
 	}
@@ -59,8 +59,8 @@ type sshConn struct {
 	exitCode int
 }
 
-// startSSH starts ssh, which runs until the connection is closed or ctx is done.
-func startSSH(ctx context.Context, t control.Tunnel) (*sshConn, error) {
+// startSSH starts ssh, which runs until the connection is closed or ctx is done. env has further variables for it.
+func startSSH(ctx context.Context, t control.Tunnel, env ...string) (*sshConn, error) {
 	args, err := sshArguments(t)
 	if err != nil {
 		return nil, err
@@ -79,7 +79,7 @@ func startSSH(ctx context.Context, t control.Tunnel) (*sshConn, error) {
 	c := &sshConn{stdin: stdin, stdout: stdout, reader: bufio.NewReaderSize(stdout, 64<<10), ended: make(chan struct{})}
 	ctx, c.kill = context.WithCancel(ctx)
 	ssh := exec.CommandContext(ctx, "ssh", args...)
-	ssh.Env, ssh.Stdin, ssh.Stdout, ssh.Stderr = sshEnvironment(t), childStdin, childStdout, &c.stderr
+	ssh.Env, ssh.Stdin, ssh.Stdout, ssh.Stderr = append(sshEnvironment(t), env...), childStdin, childStdout, &c.stderr
 	ssh.WaitDelay = time.Second // a shared connection may keep the standard error open
 	detach(ssh)
 	exited, err := startHelper(ssh)
@@ -113,7 +113,7 @@ func (c *sshConn) skipBanner() error {
 var errLoginDenied = errors.New("ssh cannot log in without a prompt")
 
 // reportsDeniedLogin reports whether ssh has printed that a login was denied. Only the text can tell, because ssh has one
-// exit code for all of its errors. The ssh for a jump host tries empty passwords, and may be disconnected before it gives up.
+// exit code for all of its errors. A server may also disconnect before ssh has tried all of its keys.
 func reportsDeniedLogin(stderr string) bool {
 	return strings.Contains(stderr, "Permission denied (") ||
 		strings.Contains(stderr, "Permission denied, please try again") ||

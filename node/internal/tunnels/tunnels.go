@@ -244,7 +244,9 @@ func (s *Set) holdOpen(ctx context.Context, id peer.ID, conn *sshConn) {
 
 // connect logs in, gives the connection to the host, and joins the member, which may have been counted as failed.
 func (s *Set) connect(ctx context.Context, id peer.ID, t control.Tunnel) (*sshConn, error) {
-	conn, err := startSSH(s.ctx, t)
+	guard, removeGuard := guardJumpHosts()
+	defer removeGuard()
+	conn, err := startSSH(s.ctx, t, guard...)
 	if err != nil {
 		return nil, err
 	}
