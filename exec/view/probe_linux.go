@@ -56,6 +56,7 @@ type mountObstacles struct {
 	inContainer        bool // in Docker or Podman
 	inLXC              bool
 	hasAppArmorProfile bool   // AppArmor enforces a profile for this program
+	isProfileStacked   bool   // the profile was selected by name, so AppArmor has kept its restriction
 	userNSRestricted   bool   // AppArmor allows mounts in user namespaces only to programs with a profile
 	userNSSysctl       string // the sysctl setting without which ordinary users cannot create user namespaces; "" if they can
 	fuseErr            error
@@ -73,6 +74,7 @@ func findMountObstacles() (o mountObstacles) {
 	o.inLXC = is("/run/systemd/container", "lxc") || os.Getenv("container") == "lxc"
 	profile, _ := os.ReadFile("/proc/self/attr/apparmor/current") // such as "docker-default (enforce)"
 	o.hasAppArmorProfile = strings.Contains(string(profile), "(enforce)")
+	o.isProfileStacked = strings.Contains(string(profile), "filch-node//&unconfined")
 	if os.Geteuid() != 0 {
 		o.userNSRestricted = is("/proc/sys/kernel/apparmor_restrict_unprivileged_userns", "1")
 		if is("/proc/sys/kernel/unprivileged_userns_clone", "0") {
@@ -103,8 +105,10 @@ func (o *mountObstacles) remedy() string {
 	switch {
 	case o.userNSSysctl != "":
 		advice = fmt.Sprintf(": enable user namespaces (echo %s | sudo tee -a /etc/sysctl.d/99-userns.conf && sudo sysctl -p /etc/sysctl.d/99-userns.conf)", o.userNSSysctl)
+	case o.userNSRestricted && o.isProfileStacked:
+		advice = `: AppArmorProfile= in the service's unit has no effect on this system, so renew the unit with "filch add --sudo HOST" or from docs/filch.service`
 	case o.userNSRestricted:
-		// A profile for this program's path would lift the restriction for everybody, because filch runs any command.
+		// A profile for the public binary would lift the restriction for everybody, because filch runs any command.
 		advice = `: AppArmor allows them only to a system service with a profile, which "filch add --sudo HOST" and the Debian package install`
 	}
 	// The cause of the error may be one that is not known here, so these sentences name their own.

@@ -47,6 +47,7 @@ func TestAnObstacleHasARemedy(t *testing.T) {
 		{mountObstacles{userNSSysctl: "user.max_user_namespaces=10000", userNSRestricted: true}, "echo user.max_user_namespaces=10000 | sudo tee -a /etc/sysctl.d/"},
 		{mountObstacles{userNSRestricted: true}, "filch add --sudo"},
 		{mountObstacles{fuseErr: fs.ErrPermission, userNSRestricted: true}, "Debian package install; FUSE is closed"},
+		{mountObstacles{userNSRestricted: true, isProfileStacked: true}, "AppArmorProfile= in the service's unit has no effect"},
 		{mountObstacles{}, ""},
 	} {
 		if got := c.remedy(); !strings.Contains(got, c.want) || c.want == "" && got != "" {

@@ -54,6 +54,16 @@ func (f Facts) ProfileAdvice() string {
 	return ""
 }
 
+// SelectionAdvice warns that other users can enter the AppArmor profile. Only a setting for the whole system prevents
+// that, and it affects other software, so filch leaves it to the administrator.
+func (f Facts) SelectionAdvice() string {
+	if f["selectable"] == "" {
+		return ""
+	}
+	return "lets any user select any AppArmor profile by name, including filch's; to prevent that, run on that machine: " +
+		"echo kernel.apparmor_restrict_unprivileged_unconfined=1 | sudo tee /etc/sysctl.d/99-unconfined.conf && sudo sysctl -p /etc/sysctl.d/99-unconfined.conf"
+}
+
 // MountAdvice explains why the node cannot mount the files of other machines, and what to do. reason is the node's own
 // explanation, which ends with a remedy if the node knows one.
 func (f Facts) MountAdvice(target, reason string) string {

@@ -63,6 +63,7 @@ known=''             # set if the user has added this machine before
 created=''           # set once this shell has made the data directory
 fresh=''             # set once this shell has made $filch.new; a file that an earlier one has left may be half
 profile=/etc/apparmor.d/filch-node
+private=/usr/lib/filch/filch # the copy of the binary that gets the profile; only the account of the service may run it
 settings='' keys='' # the lines that the order "setting" has brought, and a pattern for their keys
 mark='# set by "filch add"'
 # These directories do not exist yet. Each comes before its parent.
@@ -198,6 +199,7 @@ probe() {
 		say sudo "$(sudo_rights)"
 	fi
 	! restricted || say restricted yes
+	[ -n "$owner" ] || [ -e "$data/machine" ] || say unclaimed yes
 	! outdated || say outdated yes
 	sed -n "s/^\([a-z-]*\) = \(.*\) $mark\$/setting-\1 \2/p" "$config" 2>/dev/null
 	! has_own_settings || say ownsettings "$config"
@@ -230,6 +232,7 @@ restricted() { [ "$(cat /proc/sys/kernel/apparmor_restrict_unprivileged_userns 2
 
 # outdated: whether the node that was added would get another service if it were added now.
 outdated() {
+	[ -z "$(missing_groups)" ] || return 0
 	case $(cat "$added" 2>/dev/null) in
 	systemd) [ "$(unit)" != "$(cat "$units/$unit_name.service" 2>/dev/null)" ] ;;
 	detached) [ -d /run/systemd/system ] && { [ -n "$owner" ] || lingers; } ;;
@@ -275,6 +278,8 @@ unit() {
 }
 
 system_unit() {
+	program=$filch
+	[ -z "$owner" ] || ! restricted || program=$private
 	cat <<-END
 		# "filch add" and "filch upgrade" rewrite this file, and "filch remove" deletes it.
 		# Make your own changes with "systemctl edit $unit_name".
@@ -286,7 +291,8 @@ system_unit() {
 
 		[Service]
 		Type=notify
-		ExecStart="$filch" up --accept exec --data-dir "$data"
+		ExecStartPre=-+/bin/sh -c '{ timeout 40 nvidia-smi -L; timeout 20 nvidia-modprobe -u -c 0; } >/dev/null 2>&1 || true'
+		ExecStart="$program" up --accept exec --data-dir "$data"
 		EnvironmentFile=-$run/filch-join
 		User=filch
 		StateDirectory=filch
@@ -303,7 +309,7 @@ system_unit() {
 		NoNewPrivileges=yes
 	END
 	[ -n "$owner" ] || printf '%s\n' "ExecCondition=/bin/sh \"$etc/is-this-machine\" \"$HOME\" \"$data\""
-	[ -z "$owner" ] || ! restricted || echo AppArmorProfile=-filch-node
+	[ "$program" = "$filch" ] || echo "ExecStartPre=+/usr/bin/install -C -D -o filch -m 0500 /usr/local/bin/filch $private"
 	low_weight
 	printf '%s\n' '' '[Install]' WantedBy=multi-user.target
 }
@@ -317,22 +323,32 @@ low_weight() {
 	printf '%s\n' Slice=-.slice "CPUWeight=$weight" "IOWeight=$weight"
 }
 
-# apparmor: the profile of the system service, as in docs/filch.apparmor. It names no program, because filch runs any command for
-# whoever starts it, and a profile for its path would lift the restriction for every user.
-apparmor() { printf '%s\n' 'abi <abi/4.0>,' 'profile filch-node flags=(unconfined) {' '  userns,' '}'; }
+# apparmor: the profile of the system service. docs/filch.apparmor explains it.
+apparmor() { printf '%s\n' 'abi <abi/4.0>,' "profile filch-node $private flags=(unconfined) {" '  userns,' '}'; }
 
-# install_service: writes the unit, and loads its AppArmor profile if it needs one. The node also runs without that profile.
+# missing_groups: the groups that give access to GPUs, exist on this machine, and lack the account of the service.
+missing_groups() {
+	[ -n "$owner" ] || return 0
+	for group in render video; do
+		! grep -qs "^$group:" /etc/group || id -Gn "$owner" 2>/dev/null | tr ' ' '\n' | grep -qx "$group" || echo "$group"
+	done
+}
+
+# install_service: gives the account its groups, writes the unit, and loads its AppArmor profile if it needs one.
+# The node also runs without that profile.
 install_service() {
+	for group in $(missing_groups); do # if this fails, "filch doctor" names the GPUs that the node cannot open
+		usermod -a -G "$group" "$owner" || addgroup "$owner" "$group"
+	done >/dev/null 2>&1
 	[ "$how" = systemd ] || return 0
 	[ -n "$owner" ] || bind_to_machine
 	keep "$(unit)" "$units/$unit_name.service"
 	[ -n "$owner" ] && restricted || return 0
-	if [ ! -e "$profile" ]; then
-		note profile
-		keep "$(apparmor)" "$profile"
-	fi
+	[ -e "$profile" ] || note profile
+	grep -qsF "filch-node $private" "$profile" || keep "$(apparmor)" "$profile" # the profile of f44c5131 has no path
 	if why=$(apparmor_parser -r -K "$profile" 2>&1); then
 		say profile "$profile"
+		! grep -qsx 0 /proc/sys/kernel/apparmor_restrict_unprivileged_unconfined || say selectable yes
 	else
 		! grep -qsx profile "$made" || rm -f "$profile" # AppArmor would fail on it at each boot
 		say noprofile "$why"
@@ -616,6 +632,7 @@ remove() {
 # profile stay if a package of filch needs them by now.
 tidy() {
 	[ ! -e /usr/lib/systemd/system/filch.service ] || [ -z "$owner" ] || return 0
+	[ -z "$owner" ] || { rm -f "$private" && rmdir "${private%/*}"; } 2>/dev/null
 	printf '%s\n' "$1" | while IFS= read -r thing; do
 		case $thing in
 		/*) rmdir "$thing" ;;

@@ -171,3 +171,19 @@ func TestTheDeathOfTheRootShellIsReported(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 }
+
+// TestTheProfileIsAttachedToAPrivateCopy starts with the profile of f44c5131, which the unit selected by name.
+func TestTheProfileIsAttachedToAPrivateCopy(t *testing.T) {
+	got := runInScript(t, "", `
+		owner=filch how=systemd units=$PWD profile=$PWD/profile config=$PWD/config
+		restricted() { :; }; apparmor_parser() { :; }; missing_groups() { echo render; }; usermod() { echo "$*" >groups; }
+		echo 'profile filch-node flags=(unconfined) {}' >profile
+		install_service
+		cat profile filch.service groups
+	`)
+	for _, want := range []string{"profile filch-node /usr/lib/filch/filch ", `ExecStart="/usr/lib/filch/filch"`, "-o filch -m 0500", "-a -G render filch"} {
+		if !strings.Contains(got, want) || strings.Contains(got, "AppArmorProfile") {
+			t.Errorf("want %q and no AppArmorProfile in\n%s", want, got)
+		}
+	}
+}
