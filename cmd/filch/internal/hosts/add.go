@@ -142,8 +142,7 @@ func (a *hostAdder) reserveName(h *sshHost, members []control.Member) string {
 	return name
 }
 
-// addHosts implements "filch add". It logs in to the machines one at a time, because ssh may prompt the user, and then
-// installs filch on all of them concurrently.
+// addHosts implements "filch add". It logs in to the machines, and installs filch on them concurrently.
 func (a *hostAdder) addHosts(ctx context.Context, local *cli.LocalNode, targets []string, out, errs io.Writer) (err error) {
 	if a.localNode, err = findOrStartNode(ctx, local, errs); err != nil {
 		return err
@@ -163,7 +162,7 @@ func (a *hostAdder) addHosts(ctx context.Context, local *cli.LocalNode, targets 
 		}
 		return a.sudo.unlock(h)
 	}
-	for _, h := range logInAll(ctx, targets, unlock, r) {
+	for h := range newLoginQueue(unlock, r).all(ctx, targets) {
 		working.Go(func() {
 			defer h.close()
 			lines, err := a.add(ctx, h, r)
@@ -176,31 +175,6 @@ func (a *hostAdder) addHosts(ctx context.Context, local *cli.LocalNode, targets 
 	}
 	working.Wait()
 	return r.close()
-}
-
-// logInAll logs in to each target and returns the successful logins. It reports failures to r, and skips a target that
-// is another name for an earlier machine. It calls prepare, which may prompt the user, after each login.
-func logInAll(ctx context.Context, targets []string, prepare func(*sshHost) error, r *progressReport) (all []*sshHost) {
-	for _, target := range targets {
-		h, err := logIn(ctx, target)
-		if err != nil {
-			r.printResult(h.name, err)
-			continue
-		}
-		same := func(other *sshHost) bool { return h.facts["place"] != "" && other.facts["place"] == h.facts["place"] }
-		if i := slices.IndexFunc(all, same); i >= 0 {
-			h.close()
-			r.printResult(h.name, nil, "is the same machine as "+all[i].target)
-			continue
-		}
-		if err := prepare(h); err != nil {
-			h.close()
-			r.printResult(h.name, err)
-			continue
-		}
-		all = append(all, h)
-	}
-	return all
 }
 
 // add installs and starts a node on h as far as necessary, and waits for it to join. It returns the lines to print.
@@ -341,7 +315,8 @@ func (a *hostAdder) describe(ctx context.Context, h *sshHost, n machines.Node, o
 	}
 	lines := []string{
 		outcome + describeAddedNode(n, m),
-		h.facts.DirectoryAdvice(), h.facts.ProfileAdvice(), h.facts.RebootAdvice(h.target), h.facts.PriorityAdvice(h.target),
+		h.facts.DirectoryAdvice(), h.facts.ProfileAdvice(), h.facts.SelectionAdvice(),
+		h.facts.RebootAdvice(h.target), h.facts.PriorityAdvice(h.target),
 	}
 	if cannotMount(m) {
 		lines = append(lines, h.facts.MountAdvice(h.target, m.FilesReason))

@@ -24,6 +24,7 @@ type progressReport struct {
 	currentStepByHost     map[string]string // the current step, by host name
 	hostsAnnouncedWaiting []string          // machines for which setWaitingStep has printed a line
 	numFailed             int
+	isStatusHidden        bool // a prompt may be on the last line
 }
 
 func newProgressReport(out, errs io.Writer, targets []string) *progressReport {
@@ -61,9 +62,39 @@ func (r *progressReport) setWaitingStep(name, step string) {
 	}
 }
 
+// printNotice prints a line about a machine that has no result yet.
+func (r *progressReport) printNotice(name, text string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.clearStatusLine()
+	fmt.Fprintf(r.stderr, "filch: %s %s\n", name, text)
+	r.drawStatusLine()
+}
+
+// hideStatusLine leaves the last line of the terminal to prompts, until show is called.
+func (r *progressReport) hideStatusLine() (show func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.clearStatusLine()
+	r.isStatusHidden = true
+	return func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.isStatusHidden = false
+		r.drawStatusLine()
+	}
+}
+
+// clearStatusLine erases the status line. The caller must hold r.mu.
+func (r *progressReport) clearStatusLine() {
+	if r.isTerminal && !r.isStatusHidden {
+		io.WriteString(r.stderr, render.ClearLine)
+	}
+}
+
 // drawStatusLine redraws the status line. The caller must hold r.mu.
 func (r *progressReport) drawStatusLine() {
-	if !r.isTerminal {
+	if !r.isTerminal || r.isStatusHidden {
 		return
 	}
 	var all []string
@@ -84,9 +115,7 @@ func (r *progressReport) printResult(name string, err error, lines ...string) {
 		r.numFailed++
 		lines = []string{err.Error()}
 	}
-	if r.isTerminal {
-		io.WriteString(r.stderr, render.ClearLine)
-	}
+	r.clearStatusLine()
 	for _, line := range lines {
 		if line != "" {
 			fmt.Fprintf(r.stdout, "%-*s  %s\n", r.nameWidth, name, render.Sanitize(line))

@@ -78,7 +78,8 @@ earlier join strings become invalid.
 func (r *removeOptions) remove(c *cobra.Command, host addedHost) error {
 	ctx, target := cli.ContextOf(c), host.target
 	report := newProgressReport(c.OutOrStdout(), c.ErrOrStderr(), []string{target})
-	h, err := logIn(ctx, target)
+	login := newLoginQueue(nil, report).one(ctx, target, nil)
+	h, err := login.host, login.err
 	isGone := err != nil || h.facts["added"] == "" && h.facts["machinewide"] == ""
 	if isGone && r.force && r.forgetTunnel(c, host) {
 		fmt.Fprintf(c.ErrOrStderr(), "filch: this machine's node will not try to reach %s through ssh\n", hostName(target))

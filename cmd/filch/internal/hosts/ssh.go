@@ -27,21 +27,27 @@ type sshHost struct {
 	stdin  io.WriteCloser
 	stdout *bufio.Reader
 	stderr lastLineWriter
+
+	stopKilling func() bool // detaches ssh from the context; nil once the session is closed
+	exitCode    int         // of ssh, if it has exited when the session was closed
 }
 
 // sshOptions override the settings for interactive logins, as scp does. A remote terminal would corrupt the binary that is
 // copied over standard input. OpenSSH before 7.6 does not know RemoteCommand, and only the first IgnoreUnknown counts, so
-// it has to cover the user's own list too.
+// it has to cover the user's own list too. Unlike scp, filch respects ControlMaster, because a tunnel to a machine that
+// needs a second factor depends on the shared connection.
 var sshOptions = []string{
-	"-T", "-x", "-o", "IgnoreUnknown=*", "-o", "RemoteCommand=none", "-o", "ClearAllForwardings=yes", "-o", "PermitLocalCommand=no",
+	"-T", "-a", "-x", "-o", "IgnoreUnknown=*", "-o", "RemoteCommand=none", "-o", "ClearAllForwardings=yes", "-o", "PermitLocalCommand=no",
+	"-o", "SessionType=default", "-o", "StdinNull=no", "-o", "ForkAfterAuthentication=no",
 }
 
 // logIn starts ssh, which may prompt the user for a password, and collects the facts about the machine. The returned
-// sshHost is never nil, so that the caller can use its name in an error message.
-func logIn(ctx context.Context, target string) (*sshHost, error) {
+// sshHost is never nil, so that the caller can use its name in an error message. The functions in started get the process
+// ID of ssh. The session ends when ctx is done.
+func logIn(ctx context.Context, target string, started ...func(pid int)) (*sshHost, error) {
 	command, script := machines.Command()
 	args := slices.Concat(sshOptions, []string{"--", target, command})
-	h := &sshHost{name: hostName(target), target: target, sshCmd: exec.CommandContext(ctx, "ssh", args...)}
+	h := &sshHost{name: hostName(target), target: target, sshCmd: exec.Command("ssh", args...)}
 	h.sshCmd.Stderr = &h.stderr
 	// A shared connection (ControlPersist) can outlive ssh and keep its standard error open.
 	h.sshCmd.WaitDelay = time.Second
@@ -54,8 +60,19 @@ func logIn(ctx context.Context, target string) (*sshHost, error) {
 		return h, err
 	}
 	h.stdout = bufio.NewReader(out)
+	if ctx.Err() != nil {
+		return h, ctx.Err()
+	}
 	if err := h.sshCmd.Start(); err != nil {
 		return h, fmt.Errorf("cannot start ssh: %w", err)
+	}
+	h.stopKilling = context.AfterFunc(ctx, func() {
+		_ = h.sshCmd.Process.Kill() // it may have exited
+		h.stdin.Close()             // a shared connection may keep both pipes open
+		out.Close()
+	})
+	for _, notify := range started {
+		notify(h.sshCmd.Process.Pid)
 	}
 	_, _ = io.WriteString(h.stdin, script) // if the write fails, the following read reports why
 	if err = h.skipBanner(); err == nil {
@@ -140,17 +157,34 @@ func (h *sshHost) disconnectError(fallback string) error {
 	case message == machines.Ready: // the script printed no error, and earlier lines came from the login
 	case message != "":
 		return errors.New(render.Sanitize(message))
-	case h.sshCmd.ProcessState.ExitCode() == exitSSHFailed:
+	case h.exitCode == exitSSHFailed:
 		return fmt.Errorf("cannot log in: run \"ssh %s\" to see why", render.Sanitize(h.target))
 	}
 	return errors.New(fallback)
 }
 
-// close ends the session and waits until the remote script has finished.
+// sshExitTimeout is how long close waits for ssh after the session has ended. With ControlMaster, ssh keeps running for as
+// long as other sessions use its connection, and a tunnel never ends.
+const sshExitTimeout = 5 * time.Second
+
+// close ends the session and waits until the remote script has finished. It may be called more than once.
 func (h *sshHost) close() {
+	if h.stopKilling == nil {
+		return
+	}
 	h.stdin.Close()
 	_, _ = io.Copy(io.Discard, h.stdout)
-	_ = h.sshCmd.Wait() // the exit code is that of the last command, which has already replied
+	exited := make(chan int, 1)
+	go func() {
+		_ = h.sshCmd.Wait() // the error is that of the last command, which has already replied
+		exited <- h.sshCmd.ProcessState.ExitCode()
+	}()
+	select {
+	case h.exitCode = <-exited:
+	case <-time.After(sshExitTimeout):
+	}
+	h.stopKilling()
+	h.stopKilling = nil
 }
 
 // A lastLineWriter remembers the last non-blank line that was written to it. It is safe for concurrent use.

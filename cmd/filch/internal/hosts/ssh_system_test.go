@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -76,13 +77,15 @@ func TestASharedConnectionDoesNotHoldUp(t *testing.T) {
 // TestInteractiveSettingsAreOverridden asks ssh for its effective configuration, which opens no connection.
 func TestInteractiveSettingsAreOverridden(t *testing.T) {
 	config := filepath.Join(t.TempDir(), "config")
-	const text = "IgnoreUnknown UseKeychain\nUseKeychain yes\nRequestTTY force\nRemoteCommand tmux\nLocalForward 8888 localhost:8888\n"
+	const text = "IgnoreUnknown UseKeychain\nUseKeychain yes\nRequestTTY force\nRemoteCommand tmux\nLocalForward 8888 localhost:8888\n" +
+		"SessionType none\nStdinNull yes\nForkAfterAuthentication yes\nForwardAgent yes\n"
 	if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	args := slices.Concat([]string{"-G", "-F", config}, sshOptions, []string{"--", "localhost", "true"})
 	out, err := exec.CommandContext(t.Context(), steady.ProgramPath(t, "ssh"), args...).CombinedOutput()
-	if err != nil || strings.Contains(string(out), "tmux") || strings.Contains(string(out), "8888") {
+	interactive := regexp.MustCompile("tmux|:8888|sessiontype none|(stdinnull|forkafterauthentication|forwardagent) yes")
+	if err != nil || interactive.Match(out) {
 		t.Errorf("ssh -G: %v\n%s", err, out)
 	}
 }

@@ -69,20 +69,16 @@ func (u *upgradeOptions) upgradeHosts(ctx context.Context, targets []string, out
 		return errors.New("upgrade: no machines were added from this machine: give the ssh destinations of the machines to upgrade")
 	}
 	r := newProgressReport(out, errs, targets)
-	hosts := logInAll(ctx, targets, u.sudo.elevateIfNeeded, r)
-	defer func() {
-		for _, h := range hosts {
-			h.close()
-		}
-	}()
 	failed := ""
-	for _, h := range hosts {
+	for h := range newLoginQueue(u.sudo.elevateIfNeeded, r).all(ctx, targets) {
 		if failed != "" {
 			r.printResult(h.name, nil, fmt.Sprintf("was skipped, because %s failed", failed))
+			h.close()
 			continue
 		}
 		text, err := u.upgradeHost(ctx, h, r)
-		r.printResult(h.name, err, text, h.facts.ProfileAdvice())
+		h.close()
+		r.printResult(h.name, err, text, h.facts.ProfileAdvice(), h.facts.SelectionAdvice())
 		if refused := machines.Refusal(""); err != nil && !errors.As(err, &refused) {
 			failed = h.name
 		}
