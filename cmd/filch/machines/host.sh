@@ -463,6 +463,7 @@ start() {
 	rm -f "$config.before"
 	uncordon
 	say how "$how"
+	[ "$data" = "$usual" ] || say separate "$data"
 	node ''
 }
 
@@ -488,7 +489,8 @@ undo() {
 # replace: the new binary gets its name, and the one before stays beside it.
 replace() {
 	[ -n "$fresh" ] || return 0
-	[ ! -e "$filch" ] || try cp -pf "$filch" "$filch.before"
+	# A link keeps the file alive for other machines that are running it from a file server.
+	[ ! -e "$filch" ] || ln -f "$filch" "$filch.before" 2>/dev/null || try cp -pf "$filch" "$filch.before"
 	try mv -f "$filch.new" "$filch"
 	[ -e "$filch-carry" ] || ln -sf filch "$filch-carry" # the node does not need this name, so a failure is harmless
 }

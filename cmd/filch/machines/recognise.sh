@@ -35,10 +35,19 @@ traits() {
 }
 
 # recognised HOME: the data directory whose record agrees best with this machine, in at least two traits, or nothing.
+# The loop starts no process, because each login runs it for the unit of every machine.
 recognised() {
+	newline='
+'
 	own=$(traits "$1/.local/state/filch") best='' best_score=1
 	for dir in "$1/.local/state/filch" "$1/.local/state/filch.d"/*; do
-		score=$(grep -Fsx -e "$own" "$dir/machine" | cut -d ' ' -f 1 | uniq | wc -l)
+		[ -r "$dir/machine" ] || continue
+		score=0 counted=''
+		while IFS= read -r trait; do
+			case $newline$own$newline in
+			*"$newline$trait$newline"*) [ "${trait%% *}" = "$counted" ] || score=$((score + 1)) counted=${trait%% *} ;;
+			esac
+		done <"$dir/machine"
 		[ "$score" -le "$best_score" ] || best=$dir best_score=$score
 	done
 	printf %s "$best"

@@ -17,7 +17,7 @@ func inSharedHome(t *testing.T, lines string) string {
 	const before = `HOME=$PWD; id() { echo 1000; }; `
 	const after = `
 		uname() { echo "$host"; }; card_addresses() { echo "$address"; }; on_local_disk() { false; }
-		service() { false; }; killed_at_logout() { false; }; begin() { echo "$host" >"$data/identity"; }
+		node() { :; }; service() { false; }; killed_at_logout() { false; }; begin() { echo "$host" >"$data/identity"; }
 		on() { host=$1 address=$2 created=''; locate; }
 		install() { printf '#!/bin/sh\n' | copy 10 && fresh=yes && echo join | start >/dev/null; }
 	`
