@@ -211,8 +211,8 @@ hosts: ## "filch add", "upgrade" and "remove" with sshd and systemd on bare mach
 guide: ## the commands of the README and the guide, as they are written; SCRIPTS (all) selects some of testbed/guide/scripts (root, what "make hosts" needs, Docker, jq, r-base-core, python3-sklearn; 20 minutes)
 	FILCH_HOSTS=1 FILCH_GUIDE="$(SCRIPTS)" $(GO) test -tags system -count=1 -v -p 1 -timeout 60m -run TestGuide ./testbed/hosts ./testbed/guide ./testbed/compose
 
-guests: ## the README's commands as an ordinary user, with Debian machines under QEMU; CASES selects some of user, sudo, no-userns and ssh (root, Debian, a quiet machine; under an hour)
-	for case in $(or $(CASES),user sudo no-userns ssh); do testbed/guests/check $$case || exit; done
+guests: ## the README's commands as an ordinary user, with Debian machines under QEMU; CASES selects some of user, sudo, no-userns, ssh and nfs (root, Debian, a quiet machine; under an hour)
+	for case in $(or $(CASES),user sudo no-userns ssh nfs); do testbed/guests/check $$case || exit; done
 
 racks: ## real nodes in three racks: what crosses racks, and who waits for whom (root; some minutes)
 	FILCH_RACKS=3 $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/racks
