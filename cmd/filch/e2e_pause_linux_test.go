@@ -185,3 +185,42 @@ func TestALaterShowReachesTheReplicas(t *testing.T) {
 		t.Errorf("the results are %q and %q", h.read("out"), h.read("../models/new"))
 	}
 }
+
+// TestFinishedWorkIsKept writes a forbidden file from commands that may not run on the laptop. The submitted ones end only
+// after their user has been warned.
+func TestFinishedWorkIsKept(t *testing.T) {
+	h := newHousehold(t, 1, map[string]string{"train": "echo >~/.library; until test -e $1; do sleep 0.1; done; echo weights >model; echo trained"})
+	run := func(verb string, args ...string) (out, errs string, code int) {
+		args = append([]string{verb, "--carry", "--on", "n0", "--", "sh", "train", h.gate}, args...)
+		c := withoutNodeEnv(filch(t, args...), "HOME="+h.user, "XDG_CACHE_HOME=", "FILCH_SOCKET="+h.laptop.socket, "PATH=/usr/bin:/bin")
+		c.Dir = h.project
+		return finish(t, c)
+	}
+	check := func(out, errs string, code int) {
+		t.Helper()
+		kept := regexp.MustCompile(`kept for 7 days in (\S+)`).FindStringSubmatch(errs)
+		if code == 0 || out != "trained\n" || kept == nil {
+			t.Fatalf("exit %d with the output %q: %s", code, out, errs)
+		}
+		if model, err := os.ReadFile(kept[1] + h.project + "/model"); string(model) != "weights\n" || h.read("../.library") != "" {
+			t.Errorf("the model was not kept, or the forbidden file was written: %v", err)
+		}
+	}
+	await := func(home *upProcess, job string) {
+		h.until(home, job, "the user is warned", func(j control.Job) bool { return strings.Contains(j.Warning, ".library") })
+		h.write(h.gate, "")
+		if home != h.laptop {
+			h.laptop.jobVerb(t, "fetch", "--run-here", job)
+		}
+		_, errs, code := h.laptop.jobVerb(t, "wait", job)
+		out, _, _ := h.laptop.jobVerb(t, "logs", job)
+		check(out, errs, code)
+	}
+	local, _, _ := run("submit")
+	await(h.laptop, strings.TrimSpace(local))
+	h.gate += "-again"
+	away, _ := h.submit("--on", "n0", "--", "sh", "train", h.gate)
+	await(h.nodes[0], away[0])
+	check(run("exec"))
+	check(run("run", ":::", "1"))
+}

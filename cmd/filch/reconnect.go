@@ -7,6 +7,7 @@ import (
 	"io"
 	"math"
 	"net/http"
+	"sync"
 	"time"
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
@@ -26,6 +27,8 @@ type jobClient struct {
 	notices        io.Writer
 
 	hasListedOutcome bool // job comes from the node's list of jobs, and had already ended
+
+	printedWarnings sync.Map // the lines of control.Job.Warning that the user has seen
 }
 
 const (

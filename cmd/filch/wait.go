@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -84,6 +85,7 @@ and ` + fmt.Sprint(cli.ExitTimedOut) + ` if the --timeout expired.`,
 				if err != nil {
 					return err
 				}
+				link.printNewWarnings(&j)
 				if err := link.awaitResults(timeoutCtx, &j); err != nil && ctx.Err() == nil && timeoutCtx.Err() != nil {
 					link.printNotice("timed out after %v: the job has ended, but its result files have not arrived yet", waitTimeout)
 					return cli.ExitCode(cli.ExitTimedOut)
@@ -149,6 +151,7 @@ func (l *jobClient) explainIdleNodes(ctx context.Context, abort context.CancelCa
 	return cli.InBackground(ctx, func(ctx context.Context) {
 		last := func() (string, bool) {
 			d, err := l.node.Job(ctx, l.job.ID, 0, 0)
+			l.printNewWarnings(&d.Job)
 			return fmt.Sprintf("%s/%d", d.ID, d.Tasks-1), err == nil && d.Ended == nil
 		}
 		w := cli.IdleNodeWatcher{Node: l.node, Task: last, Say: func(text string) { l.printNotice("%s", text) }}
@@ -156,4 +159,14 @@ func (l *jobClient) explainIdleNodes(ctx context.Context, abort context.CancelCa
 			abort(fmt.Errorf("%s: %s: %w", l.verb, l.jobDisplayName, err))
 		}
 	})
+}
+
+// printNewWarnings prints the warnings of a job that l has not printed yet.
+func (l *jobClient) printNewWarnings(j *control.Job) {
+	for line := range strings.Lines(j.Warning) {
+		warning := strings.TrimSpace(line)
+		if _, isOld := l.printedWarnings.LoadOrStore(warning, true); !isOld {
+			l.printNotice("%s", render.Sanitize(warning))
+		}
+	}
 }

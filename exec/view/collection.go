@@ -23,3 +23,14 @@ func Collection(ctx context.Context, state task.State) (context.Context, bool) {
 	}
 	return collection, state != task.Cancelled || ctx.Err() != nil && collection.Err() == nil
 }
+
+// A WriteCheck examines the changes that a running command has made since the previous call. Only their Entry, Op and Was
+// are set. If it returns a Need, the command is aborted. The calls for one command are never concurrent.
+type WriteCheck func(ctx context.Context, changes []Change) *Need
+
+type writeCheckKey struct{}
+
+// WithWriteCheck returns a context that makes Run call check while its command runs.
+func WithWriteCheck(ctx context.Context, check WriteCheck) context.Context {
+	return context.WithValue(ctx, writeCheckKey{}, check)
+}

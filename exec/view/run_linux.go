@@ -94,8 +94,10 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m fi
 	if !activity.Begin(func() bool { return v.waitsForFiles(one) }) {
 		<-ctx.Done() // the command must not start, and its owner is about to cancel it
 	}
+	stopChecking := one.checkWritesEarly(m)
 	res.Result = r.Run(ctx, c)
 	activity.End()
+	stopChecking()
 	socket.Close()
 	if res.State == task.Cancelled {
 		cancel(nil)

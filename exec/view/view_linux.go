@@ -186,7 +186,7 @@ func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Res
 		v.cleanups.Go(func() { _ = removeAll(scratch) })
 	}
 	defer func() {
-		if len(res.Changes) == 0 {
+		if !res.HasFinished || len(res.Changes)+len(res.Abandoned) == 0 {
 			res.Close()
 		}
 	}()
@@ -221,7 +221,7 @@ func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Res
 	switch ctx, wanted := Collection(ctx, res.State); {
 	case err != nil:
 		res.fail(err)
-	case len(res.Needs) > 0:
+	case len(res.Needs) > 0 && res.Needs[0].Why != errBackgroundProcess:
 		l := changeCollector{filesAtStart: m, upperDir: a.upperDir, xattrPrefix: v.xattrPrefix}
 		res.Abandoned = l.listAbandonedWrites(ctx)
 	case !wanted || errors.As(res.Err, new(*proc.StartError)):
@@ -229,8 +229,11 @@ func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Res
 		l := changeCollector{filesAtStart: m, upperDir: a.upperDir, workDir: c.Dir, xattrPrefix: v.xattrPrefix, appends: a, fileCreator: v.fileCreator, commandFailed: res.State == task.Failed, copiedHardLinks: res.copiedHardLinks}
 		if res.Changes, err = l.collect(ctx, filepath.Join(scratch, "root")); err != nil {
 			res.fail(fmt.Errorf("%w: %w", ErrCollect, err))
-		} else if res.Needs = l.reasonsToRunAtHome; len(l.reasonsToRunAtHome) > 0 {
-			res.Changes = nil
+			break
+		}
+		res.HasFinished, res.Needs = true, append(res.Needs, l.reasonsToRunAtHome...)
+		if len(res.Needs) > 0 {
+			res.Changes, res.Abandoned = nil, res.Changes
 		} else {
 			res.Times, res.Absent = l.mtimeChanges, created.absentPaths(ctx, m, &res)
 			created.annotate(res.Changes)

@@ -29,6 +29,9 @@ type Policy struct {
 	Queue Queue
 	// RecordAppend, unless it is nil, keeps Take from appending the same text twice after a crash.
 	RecordAppend Appending
+	// KeepIn, unless it is "", is the directory in which Commit keeps the files of a command whose results cannot be
+	// applied. KeptOn names this machine in the error, if the user may be on another one.
+	KeepIn, KeptOn string
 }
 
 // A Queue stores changes that have passed all checks, and later writes them with Folder.Take.
@@ -67,7 +70,7 @@ type commit struct {
 //
 // After a conflict, the error wraps a *ConflictError. If the command may run again, nothing has changed in that case.
 // Otherwise the command has failed, and its conflicting files are saved under other names. The caller must also treat
-// Taken.Err as a failure.
+// Taken.Err as a failure. Results that cannot be applied for any other reason are kept in Policy.KeepIn.
 func (f *Folder) Commit(results func() io.Reader, policy Policy) (Taken, error) {
 	c := &commit{folder: f, policy: policy, results: results}
 	if err := c.prepare(); err != nil {
@@ -75,6 +78,9 @@ func (f *Folder) Commit(results func() io.Reader, policy Policy) (Taken, error) 
 	}
 	defer c.releaseLocks()
 	isSnapshot := f.servedSnapshot() != nil
+	if c.premises.Rejection != "" || c.premises.Refused != "" {
+		return c.refuse(c.premises.Refused)
+	}
 	taken, err := c.attempt()
 	if isSnapshot && err != nil && c.repairSnapshot() == nil {
 		taken, err = c.attempt()
@@ -90,7 +96,11 @@ func (f *Folder) Commit(results func() io.Reader, policy Policy) (Taken, error) 
 		return Taken{}, fmt.Errorf("%w, and the task cannot be restarted: write a separate file for each task, or run the tasks one at a time", conflict)
 	case isConflict:
 		return c.rescue(conflict)
-	case !c.isQueued() || taken.Err() != nil, err != nil && !isSnapshot:
+	case len(taken.Refused) > 0:
+		return c.refuse(taken.Refused...)
+	case err != nil && !isSnapshot:
+		return taken, c.keep(err)
+	case !c.isQueued() || taken.Err() != nil:
 		return taken, err
 	}
 	// An error with a snapshot recurs when the changes are written, which is retried until the snapshot is repaired.
@@ -164,7 +174,12 @@ func (c *commit) rescue(conflict *ConflictError) (Taken, error) {
 		d.mode = rescueNewFiles
 	}
 	taken, err := c.folder.deliver(c.changes(), d)
-	if err == nil && taken.Err() == nil {
+	switch {
+	case err != nil:
+		return taken, c.keep(err)
+	case len(taken.Refused) > 0:
+		return c.refuse(taken.Refused...)
+	case taken.Err() == nil:
 		return taken, cannotRerunError(conflict)
 	}
 	if conflict.Reason != replace.ErrChanged.Error() {

@@ -455,3 +455,42 @@ func FuzzTake(f *testing.F) {
 		}
 	})
 }
+
+func TestDirectoryModeNamesTheSecretsThatItSends(t *testing.T) {
+	f, dir := folder(t, map[string]string{"tls/a.key": "1", "unread.key": "2", "public.pem": "3", ".npmrc": "_authToken=abc"})
+	warnings := make(chan string, 10)
+	f.SetHooks(JobHooks{Warn: func(_ Key, text string) { warnings <- text }})
+	all, _ := f.Entries()
+	for _, name := range []string{"tls/a.key", "public.pem", "tls/a.key", ".npmrc"} {
+		if err := sourceOf(t, f).fetch(t.Context(), find(t, all, name), io.Discard); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var advised Choice
+	for len(warnings) > 0 {
+		advised.Send = append(advised.Send, strings.Split(<-warnings, "'")[1])
+	}
+	withheld, err := Open(dir, advised)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer withheld.Close()
+	all, _ = withheld.Entries()
+	if len(advised.Send) != 2 || !slices.Equal(pathsOf(all), []string{"public.pem", "tls", "unread.key"}) {
+		t.Errorf("with the advised patterns %q, a peer gets %q", advised.Send, pathsOf(all))
+	}
+}
+
+func TestRejectedResultsExpire(t *testing.T) {
+	dir := t.TempDir()
+	for name, days := range map[string]int{keptResultsPrefix + "old": 8, keptResultsPrefix + "new": 6, "other": 8} {
+		write(t, dir, map[string]string{name + "/model": ""})
+		if err := os.Chtimes(filepath.Join(dir, name), time.Time{}, time.Now().AddDate(0, 0, -days)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	RemoveExpiredResults(dir)
+	if left, _ := os.ReadDir(dir); len(left) != 2 || left[0].Name() != keptResultsPrefix+"new" || left[1].Name() != "other" {
+		t.Errorf("%v remain", left)
+	}
+}

@@ -38,7 +38,7 @@ var (
 // so that other processes rarely see a step that is later undone. Each step checks its own file again.
 func (f *Folder) checkConflicts(d *delivery) error {
 	for i := range d.files {
-		if s := &d.files[i]; !s.onlyForLinks && !f.isInToolCache(s.Path) {
+		if s := &d.files[i]; !s.onlyForLinks && f.mayConflict(s) {
 			d.noteConflict(s.Path, f.checkFile(d, s))
 		}
 		if d.conflict != nil {
@@ -283,6 +283,11 @@ func (f *Folder) checkInheritedACLs(d *delivery) {
 			d.noteDoubt(mayBeMoved, errPermissionsFromACL)
 		}
 	}
+}
+
+// mayConflict reports whether a result file can conflict. In a cache, the first version stays instead.
+func (f *Folder) mayConflict(s *stagedFile) bool {
+	return !f.isInToolCache(s.Path) && !f.isNewCacheEntry(&s.fileChange)
 }
 
 // isInToolCache reports whether a path is in a tool's cache directory. Such files never conflict: the first version stays.

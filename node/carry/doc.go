@@ -144,6 +144,9 @@
 // home is told why each command that is sent back has to run there (returns.go). If the user interrupts a command, the
 // peer sends its files on a separate stream (interrupt.go).
 //
+// A command that changes a forbidden path is stopped at once if it can restart at home (forbidden.go). Otherwise it
+// finishes and fails, and the home keeps its files in a separate directory (rejected.go).
+//
 // # Locality
 //
 // A peer reports to the home which large files it has cached. The home passes that on to its scheduler, together with

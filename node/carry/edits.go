@@ -148,12 +148,7 @@ func (f *Folder) answerLockOrEditQuery(l *machineQuery) (s queryReply, ok bool) 
 // answerMayChange answers queryMayChange, with which a peer asks, after a command has ended, which changes are
 // forbidden and which files were edited at home.
 func answerMayChange(shown servedMachine, l *machineQuery) (s queryReply, err error) {
-	mayChange := shown.ForResult()
-	for _, k := range l.Knows {
-		if mayChange(k.Path, uint32(k.Is)) != nil && !shown.IsCache(k.Path) {
-			s.Paths = append(s.Paths, k.Path)
-		}
-	}
+	s.Paths, s.CacheFiles = judgeChanges(shown, l.Knows)
 	m, ok := shown.(*machine.Machine) // for a snapshot, see checkSnapshotReads
 	if !ok || l.Began == 0 || len(l.Since) != 1 {
 		return s, nil

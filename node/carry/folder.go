@@ -74,7 +74,9 @@ type Folder struct {
 	seeders       seederTable
 	recipients    recipientTable
 	scan          sharedScan
-	consent       atomic.Pointer[Consent] // see SetConsent; may be nil
+	consent       atomic.Pointer[Consent]  // see SetConsent; may be nil
+	hooks         atomic.Pointer[JobHooks] // see SetHooks; may be nil
+	warnings      warningLog
 
 	// onInterrupted is offered the files of interrupted commands; see WhenInterrupted.
 	onInterrupted func(uint64, func() (*proc.Capture, error))

@@ -60,16 +60,19 @@ func (o *machineClient) entryForRequest(at string, e *tree.Entry) view.Entry {
 // file.
 func (f *Folder) openIfNotInUse(e *view.Entry) (*os.File, error) {
 	file, err := f.openIfUnchanged(e)
-	if err != nil || !mustRefuseIfInUse(e) || f.servedSnapshot() != nil {
+	if err != nil || f.servedSnapshot() != nil {
 		return file, err
 	}
-	isCache := machine.HasCacheName(e.Path)
-	if strings.HasPrefix(e.Path, "/") {
+	isCache, wholeMachine := machine.HasCacheName(e.Path), strings.HasPrefix(e.Path, "/")
+	if wholeMachine {
 		isCache = f.machine.IsInstalled(e.Path) || f.machine.IsCache(e.Path)
 	}
-	if !isCache && machine.InUse(file) {
+	if mustRefuseIfInUse(e) && !isCache && machine.InUse(file) {
 		file.Close()
 		return nil, errInUse
+	}
+	if !wholeMachine {
+		f.warnIfSecret(f.send.homePath(e.Path), file)
 	}
 	return file, nil
 }

@@ -251,6 +251,7 @@ func (s *Sandboxes) runInView(ctx context.Context, r *proc.Runner, c proc.Comman
 		if at.OriginMayRun != nil {
 			ctx = context.WithValue(ctx, consentWaiterKey{}, waiter)
 		}
+		ctx = view.WithWriteCheck(ctx, s.earlyWriteCheck(waiter))
 		ran = s.runWatchingDisk(func() view.Result { return sc.view.Run(ctx, r, c) })
 		return &ran.Result
 	})
@@ -279,6 +280,9 @@ func (s *Sandboxes) runInView(ctx context.Context, r *proc.Runner, c proc.Comman
 		return s.runInView(ctx, r, c, at)
 	}
 	if len(ran.Needs) > 0 {
+		if s.isLastAttempt(ctx, &at, &ran) {
+			return s.rejectedResult(&ran, sc.remote.client, true, nil)
+		}
 		if res = s.resultForUnavailableFile(ctx, sc, &inside, &ran, began); began.validatesSnapshot && errors.Is(res.Err, errKeepsChanging) {
 			return s.outdatedReadResult(sc, &ran)
 		}
@@ -290,7 +294,7 @@ func (s *Sandboxes) runInView(ctx context.Context, r *proc.Runner, c proc.Comman
 		release()
 		return s.runInDirMode(ctx, r, c, at)
 	}
-	return s.collectViewChanges(soon, sc, &ran, at, began, func(refused []string) []string { return waiter.awaitChanges(ctx, &ran, refused) })
+	return s.collectViewChanges(ctx, soon, sc, &ran, began, waiter)
 }
 
 // isProgramLocalOnly reports whether the program with which a command begins exists on this machine but not at home. It
@@ -318,15 +322,20 @@ func (o *machineClient) isProgramLocalOnly(ctx context.Context, c *proc.Command,
 }
 
 // collectViewChanges returns the result of a command in machine mode, and its encoded changes. If the home forbids any
-// of the changes, it calls await, which returns those that stay forbidden. If there are any, the result sends the command
-// back home instead.
-func (s *Sandboxes) collectViewChanges(ctx context.Context, c *machineView, ran *view.Result, at Place, began homeStateAtStart, await func(refused []string) []string) (res proc.Result, changes *proc.Capture) {
-	if !hasResults(ran, at) {
+// of the changes and the command can restart there, the result sends the command back instead. soon limits the queries
+// that the home can do without.
+func (s *Sandboxes) collectViewChanges(ctx, soon context.Context, c *machineView, ran *view.Result, began homeStateAtStart, waiter *consentWaiter) (res proc.Result, changes *proc.Capture) {
+	at := waiter.place
+	if !hasResults(ran, *at) {
 		return ran.Result, nil
 	}
-	refused, first, err := c.remote.askMayChange(ctx, ran.Changes, began)
-	if refused = await(refused); len(refused) > 0 {
-		return refusedResult(ran, refused), nil
+	reply, first, err := c.remote.askMayChange(soon, ran.Changes, began)
+	refused := waiter.awaitChanges(ctx, ran, s.confirmRefusals(soon, at, ran, &reply))
+	if len(refused) > 0 {
+		if s.isLastAttempt(ctx, at, ran) {
+			return s.rejectedResult(ran, c.remote.client, true, refused)
+		}
+		return refusedResult(&ran.Result, ran.Changes, refused), nil
 	}
 	ahead := c.remote.client.clockOffset
 	first.backdateResults(ran, ahead)

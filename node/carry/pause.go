@@ -142,10 +142,16 @@ type consentWaiter struct {
 
 type consentWaiterKey struct{}
 
-// query returns the query with which the command waits for a path. The command may pause unless it is cheap to restart.
+// mayPause reports whether the command should wait for its user, because it is not cheap to restart.
+func (w *consentWaiter) mayPause() bool {
+	limit, _ := RestartWithin(w.place.Env)
+	return time.Since(w.started) >= limit || !w.place.OriginMayRun()
+}
+
+// query returns the query with which the command waits for a path.
 func (w *consentWaiter) query(kind uint8, at string, mode uint32) machineQuery {
 	l := machineQuery{Kind: kind, Path: at, Knows: []pathValue{{Is: uint64(mode)}}}
-	if limit, _ := RestartWithin(w.place.Env); time.Since(w.started) >= limit || !w.place.OriginMayRun() {
+	if w.mayPause() {
 		l.Knows = append(l.Knows, taskAt(w.place))
 	}
 	return l
@@ -208,10 +214,10 @@ func (w *consentWaiter) awaitChanges(ctx context.Context, ran *view.Result, refu
 			return refused
 		}
 		rest, _, err := w.client.askMayChange(ctx, ran.Changes, homeStateAtStart{})
-		if err != nil || slices.Contains(rest, refused[0]) {
+		if err != nil || slices.Contains(rest.Paths, refused[0]) {
 			return refused
 		}
-		refused = rest
+		refused = rest.Paths
 	}
 	return nil
 }

@@ -52,7 +52,8 @@ type machineQuery struct {
 	WithSubdirs   bool // for queryDir: the home may add the listings of subdirectories (neighbours.go)
 }
 
-// These are the values of machineQuery.Kind. There are more in edits.go, returns.go, consent.go, names.go and processor.go.
+// These are the values of machineQuery.Kind. There are more in edits.go, returns.go, forbidden.go, consent.go,
+// names.go and processor.go.
 const (
 	queryOwner       = iota + 1 // asks for the user that runs commands at home
 	queryDir                    // asks for the listing of a directory
@@ -98,6 +99,9 @@ type queryReply struct {
 	// Features lists, for queryOwner, the features of the answering process, which need not be those of its node.
 	Features       []string
 	IsProjectTrail bool // for queryChanged: Paths were recorded for this project, and not only for the program
+
+	CacheFiles []string // for queryMayChange and the queries of forbidden.go: new files that the home would drop
+	MayRestart bool     // for the queries of forbidden.go: the command can restart at home
 }
 
 // A dirUpdate is the listing of a directory at home. If Part is set, it has only the entries that have changed, and
@@ -162,7 +166,7 @@ func codePathValue(c *pack.Coder, k *pathValue) {
 func codePath(c *pack.Coder, s *string) { c.Text(s, maxPathLen) }
 
 func (s *queryReply) code(c *pack.Coder) {
-	extra := c.OpenLater(12, 7)
+	extra := c.OpenLater(12, 9)
 	c.Bool(&s.Missing)
 	c.U32(&s.UID)
 	c.U32(&s.GID)
@@ -200,6 +204,11 @@ func (s *queryReply) code(c *pack.Coder) {
 			pack.List(c, &s.Features, maxListLen, 1, codePath)
 			c.Bool(&s.IsProjectTrail)
 			extra -= 2
+			if extra >= 2 {
+				pack.List(c, &s.CacheFiles, maxListLen, 1, codePath)
+				c.Bool(&s.MayRestart)
+				extra -= 2
+			}
 		}
 	}
 	c.Close(extra)

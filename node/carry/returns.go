@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path"
@@ -155,13 +154,21 @@ func isSetID(mode fs.FileMode) bool {
 }
 
 // refusedResult returns the result of a command that must run at home because the home refuses some of its changes.
-func refusedResult(ran *view.Result, refused []string) proc.Result {
-	for i := range ran.Changes {
-		if c := &ran.Changes[i]; c.Op != view.Deleted && isSetID(c.Mode) && slices.Contains(refused, c.Path) {
-			return replaceResultWithError(&ran.Result, sendHome(fmt.Errorf("%s: %w", c.Path, errSetID)))
+func refusedResult(r *proc.Result, changes []view.Change, refused []string) proc.Result {
+	if at := refusedSetIDFile(changes, refused); at != "" {
+		return replaceResultWithError(r, sendHome(fmt.Errorf("%s: %w", at, errSetID)))
+	}
+	return withheldResult(r, new(withheldError), refused)
+}
+
+// refusedSetIDFile returns one of the refused paths that the changes make setuid or setgid, or "".
+func refusedSetIDFile(changes []view.Change, refused []string) string {
+	for i := range changes {
+		if c := &changes[i]; c.Op != view.Deleted && isSetID(c.Mode) && slices.Contains(refused, c.Path) {
+			return c.Path
 		}
 	}
-	return withheldResult(&ran.Result, new(withheldError), refused)
+	return ""
 }
 
 // reportSendBack tells the home if err sends a command back to it, or if this node has lost the work of a command. It adds
@@ -198,10 +205,7 @@ func (s *Sandboxes) reportSendBack(ctx context.Context, at Place, err error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, sendBackReportTimeout)
 	defer cancel()
-	// Use a new client, because the streams of a sandbox may lead to another run in the same project.
-	home := &homeClient{key: at.Key, dial: func(ctx context.Context, key Key) (io.ReadWriteCloser, error) { return s.Dial(ctx, at.Home, key) }}
-	defer home.close()
-	answer, err := askFramed(ctx, home, requestQuery, l.code, replyQuery, (*queryReply).code)
+	answer, err := s.askOwnJob(ctx, &at, l)
 	if needs == nil || err != nil || answer.Missing {
 		return
 	}

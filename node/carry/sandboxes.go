@@ -199,7 +199,8 @@ func (s *Sandboxes) runInDirMode(ctx context.Context, r *proc.Runner, c proc.Com
 	}
 	c.Dir = at.Dir
 	ran, release, err := s.runInSandbox(ctx, b, list, r, c, at)
-	if err == nil && len(ran.Needs) > 0 { // the command needs an ordinary directory, so rerun it in a copy
+	if err == nil && needsPlainDir(&ran) { // rerun the command in a copy
+		ran.Close()
 		release()
 		ran.Stdout.Close()
 		ran.Stderr.Close()
@@ -212,6 +213,12 @@ func (s *Sandboxes) runInDirMode(ctx context.Context, r *proc.Runner, c proc.Com
 	}
 	defer release()
 	defer ran.Close()
+	if mounted, ok := b.sandbox.(*mountedSandbox); ok && len(ran.Needs) > 0 {
+		if s.isLastAttempt(ctx, &at, &ran) {
+			return s.rejectedResult(&ran, b.client, false, nil)
+		}
+		mounted.setMissingFileResult(&ran)
+	}
 	return s.collectChanges(ctx, b, &ran, at)
 }
 

@@ -202,25 +202,29 @@ func Extract(data io.Reader, root *os.Root) error {
 		return err
 	}
 	return eachChange(r, func(c *fileChange, contents io.Reader) error {
-		if c.Op == view.Deleted || c.Op != view.Attributes && !c.isAppend() {
-			_ = root.Remove(c.Path) // the path is missing unless an earlier result has created it
-		}
-		if c.Op == view.Deleted || c.Op == view.Attributes {
-			return nil
-		}
-		if err := root.MkdirAll(path.Dir(c.Path), 0o755); err != nil {
-			return err
-		}
-		switch {
-		case c.Mode.IsDir():
-			return root.MkdirAll(c.Path, 0o755)
-		case c.Mode.Type() == fs.ModeSymlink:
-			return root.Symlink(c.Link, c.Path)
-		case c.isExtraLink():
-			return root.Link(c.Link, c.Path)
-		}
-		return extractFile(root, c, contents)
+		return extractChange(root, c, contents)
 	})
+}
+
+func extractChange(root *os.Root, c *fileChange, contents io.Reader) error {
+	if c.Op == view.Deleted || c.Op != view.Attributes && !c.isAppend() {
+		_ = root.Remove(c.Path) // the path is missing unless an earlier result has created it
+	}
+	if c.Op == view.Deleted || c.Op == view.Attributes {
+		return nil
+	}
+	if err := root.MkdirAll(path.Dir(c.Path), 0o755); err != nil {
+		return err
+	}
+	switch {
+	case c.Mode.IsDir():
+		return root.MkdirAll(c.Path, 0o755)
+	case c.Mode.Type() == fs.ModeSymlink:
+		return root.Symlink(c.Link, c.Path)
+	case c.isExtraLink():
+		return root.Link(c.Link, c.Path)
+	}
+	return extractFile(root, c, contents)
 }
 
 func extractFile(root *os.Root, c *fileChange, contents io.Reader) error {

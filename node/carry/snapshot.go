@@ -32,6 +32,7 @@ type servedMachine interface {
 	Changed(since uint64) (machine.Changes, error)
 	ForResult() (mayChange func(path string, mode uint32) error)
 	IsCache(path string) bool
+	IsPrivateCache(path string) bool
 	IsInstalled(path string) bool
 	IsStill(f *os.File, e *tree.Entry) bool
 	MadeLink(path string, info fs.FileInfo, to string) error

@@ -31,11 +31,15 @@ type Taken struct {
 	// command could not run again, and the caller must show it to the user.
 	Doubt string
 
-	cause *ConflictError // the reason for Conflict if it is not a write by another process; may be nil
+	cause     *ConflictError // the reason for Conflict if it is not a write by another process; may be nil
+	rejection error          // why nothing was applied, and where the files are kept; may be nil
 }
 
 // Err returns the error with which the task fails because of refused or conflicting files, or nil if there are none.
 func (t *Taken) Err() error {
+	if t.rejection != nil {
+		return t.rejection
+	}
 	if len(t.Refused) > 0 {
 		return fmt.Errorf("%s: commands on other machines may not change this file: allow it with --allow-write, or run the command without --carry", Printable(t.Refused[0]))
 	}
@@ -256,7 +260,7 @@ func (f *Folder) place(d *delivery, s *stagedFile, t *Taken) error {
 		switch err = f.overwrite(d, s); {
 		case err == nil:
 			t.Old, d.replaced[s.Path] = append(t.Old, s.Path), true
-		case isConflict(err) && f.isInToolCache(s.Path):
+		case isConflict(err) && !f.mayConflict(s):
 			return nil
 		case isConflict(err) && !d.isAtomic():
 			return f.saveConflictCopy(d, s, t)

@@ -42,6 +42,9 @@ func (s *Sandboxes) resultForUnavailableFile(ctx context.Context, c *machineView
 	if res, ok := resultIfInUse(r, n); ok {
 		return res
 	}
+	if forbidden, ok := errors.AsType[*forbiddenWriteError](n.Why); ok {
+		return refusedResult(r, forbidden.changes, forbidden.refused)
+	}
 	switch {
 	case ran.MayRestart:
 		return replaceResultWithError(r, &Later{fmt.Errorf("%s has a long path", n.Path), restartNotice + " before it can change or move that directory"})
@@ -57,14 +60,14 @@ func (s *Sandboxes) resultForUnavailableFile(ctx context.Context, c *machineView
 	case errors.Is(n.Why, files.ErrWithheld), errors.Is(n.Why, files.ErrUnlisted), errors.Is(n.Why, machine.ErrWithheld):
 		// The user should not need a second run to learn about unshared files that the command has already begun to
 		// write.
-		var refused []string
+		var refused queryReply
 		ctx, cancel := context.WithTimeout(ctx, sendBackReportTimeout)
 		defer cancel()
 		if len(ran.Abandoned) > 0 {
 			// Only the advice about --allow-write depends on this query.
 			refused, _, _ = c.remote.askMayChange(ctx, ran.Abandoned, began)
 		}
-		return withheldResult(r, &withheldError{readPath: n.Path, likelyPaths: c.remote.likelyWithheldPaths(ctx, command, n.Path)}, refused)
+		return withheldResult(r, &withheldError{readPath: n.Path, likelyPaths: c.remote.likelyWithheldPaths(ctx, command, n.Path)}, refused.Paths)
 	}
 	return c.remote.resultForUnavailableFile(r, n)
 }

@@ -46,6 +46,10 @@ type premises struct {
 	// Only a home with a snapshot uses these two fields.
 	Began    uint64 // the position in the home's changes at which the command began
 	Outdated string // a file that changed before the command could read it, so that the command was stopped
+
+	// If one of these two fields is set, the changes must be kept instead of being applied (rejected.go).
+	Refused   string // the absolute path of a change that the home has refused
+	Rejection string // any other reason
 }
 
 // A filePremise is the state of a regular file as a command saw it. Times are by the home's clock.
@@ -55,7 +59,7 @@ type filePremise struct {
 }
 
 func (p *premises) code(c *pack.Coder) {
-	extra := c.OpenLater(8, 5)
+	extra := c.OpenLater(8, 7)
 	c.Bool(&p.Machine)
 	pack.List(c, &p.Files, maxListLen, 6, func(c *pack.Coder, f *filePremise) {
 		extra := c.Open(5)
@@ -87,6 +91,11 @@ func (p *premises) code(c *pack.Coder) {
 	if extra >= 2 {
 		c.U64(&p.Began)
 		codePath(c, &p.Outdated)
+		extra -= 2
+	}
+	if extra >= 2 {
+		codePath(c, &p.Refused)
+		codePath(c, &p.Rejection)
 		extra -= 2
 	}
 	c.Close(extra)

@@ -27,7 +27,8 @@ type checking struct {
 	t  *testing.T
 	at Place
 
-	pinned bool // commands cannot run at home
+	pinned bool   // commands cannot run at home
+	keepIn string // see Policy.KeepIn
 }
 
 const (
@@ -83,7 +84,7 @@ func (h *checking) try(script string, meanwhile func()) (out, rerun string) {
 		h.t.Fatalf("%s: %+v", script, res.Outcome)
 	}
 	if changes != nil {
-		taken, err := h.folder.Commit(changes.Reader, Policy{Succeeded: true, Name: "1", MayRerun: !h.pinned})
+		taken, err := h.folder.Commit(changes.Reader, Policy{Succeeded: true, Name: "1", MayRerun: !h.pinned, KeepIn: h.keepIn})
 		if err == nil {
 			err = taken.Err()
 		}

@@ -147,6 +147,8 @@ type Job struct {
 	PassedOver string `json:"passed_over,omitempty"`
 	// Notice is set if tasks of the job have run with fewer cores than they asked for.
 	Notice string `json:"notice,omitempty"`
+	// Warning names the forbidden writes of carried commands, and the secrets that were sent to other nodes.
+	Warning string `json:"warning,omitempty"`
 	// Sender is the node that sent the job's files, if any. Results counts the tasks whose results are waiting for that
 	// node to fetch them.
 	Sender  string `json:"sender,omitempty"`

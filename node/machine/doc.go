@@ -8,9 +8,9 @@
 //	f, err := m.Open(path, &entry)  // ErrWithheld: run the command at home; ErrChanged: the listing is stale
 //	c, err = m.Changed(c.Next)      // before the next command
 //
-// A result file is dropped if IsCache reports true. Otherwise MayChange decides whether it is accepted, and Parent
-// opens its directory. If a result is a copy of a file on the home machine, the source must be read with Open, because
-// a member could request a copy of a secret.
+// A result file is dropped if IsCache reports true, or if it is new and IsPrivateCache does. Otherwise MayChange
+// decides whether it is accepted, and Parent opens its directory. If a result is a copy of a file on the home
+// machine, the source must be read with Open, because a member could request a copy of a secret.
 //
 // # Rules
 //

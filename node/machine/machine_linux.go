@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -83,6 +84,7 @@ func (m *Machine) addNamed(all []string) (drop func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, at := range all {
+		at = cmp.Or(enclosingDir(m.scope.kernelCacheDirs, at), at) // such a cache is no longer shown as empty
 		m.markStale(path.Dir(at), path.Base(at))
 		m.markTreeStale(at)
 	}
@@ -274,6 +276,14 @@ func (m *Machine) Parent(at string) (*os.Root, error) {
 // IsCache reports whether a path is in a cache. New files in a cache stay on the node that created them, and never
 // cause a conflict.
 func (m *Machine) IsCache(at string) bool { return m.scope.isCache(at) }
+
+// IsPrivateCache reports whether a path is in a cache such as ~/.cache, for which the rules of IsCache apply only to files
+// that a command creates. A project below such a directory is no part of the cache.
+func (m *Machine) IsPrivateCache(at string) bool {
+	m.scopeMu.RLock()
+	defer m.scopeMu.RUnlock()
+	return m.scope.isPrivateCache(at)
+}
 
 // validatePath returns an error unless a path is absolute, clean and free of NUL bytes.
 func validatePath(at string) error {

@@ -47,6 +47,9 @@ func (*Machine) Parent(string) (*os.Root, error) { return nil, errUnsupportedOS 
 // IsCache returns false.
 func (*Machine) IsCache(string) bool { return false }
 
+// IsPrivateCache returns false.
+func (*Machine) IsPrivateCache(string) bool { return false }
+
 // IsInstalled returns false.
 func (*Machine) IsInstalled(string) bool { return false }
 

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"io"
 	"path"
 	"regexp"
 	"slices"
@@ -160,3 +161,16 @@ var secretPattern = sync.OnceValue(func() *regexp.Regexp {
 
 // HasSecret reports whether the text of a settings file contains a key, a token or a password.
 func HasSecret(text []byte) bool { return secretPattern().Match(text) }
+
+// IsSecretFile reports whether a Machine would withhold a file of a project because of its name or its contents. at is
+// the file's slash-separated path within the project.
+func IsSecretFile(at string, contents io.ReaderAt) bool {
+	if secretComponentIndex(strings.Split(at, "/"), false) >= 0 {
+		return true
+	}
+	if !settingsFiles.has(foldName(path.Base(path.Dir(at))), foldName(path.Base(at))) {
+		return false
+	}
+	text, err := io.ReadAll(io.NewSectionReader(contents, 0, maxSettingsFileSize))
+	return err != nil || HasSecret(text)
+}

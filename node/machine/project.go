@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -102,15 +103,18 @@ func (p *Project) scope() (s projectRules, err error) {
 		return s, fmt.Errorf("cannot resolve the commands' working directory: %w", err)
 	}
 	s.rules = newRules(s.home)
+	userName := cmp.Or(vars["LOGNAME"], vars["USER"])
 	if u, err := user.LookupId(strconv.Itoa(os.Geteuid())); err == nil { // Java accesses this directory at startup
 		at := "/tmp/hsperfdata_" + u.Username
 		s.areas[at], s.toolCacheDirs[at] = perMachine|mayList, true
+		userName = cmp.Or(userName, u.Username)
 	}
 	s.shareHomeLinkTargets()
 	for _, at := range p.Never {
 		s.excluded[realPath(at)] = true
 	}
 	s.addProjectRoot(realPath(p.Above))
+	s.addPrivateCaches(userName, vars)
 	for _, at := range filepath.SplitList(vars["PATH"]) {
 		if filepath.IsAbs(at) {
 			s.shareProgramDir(realPath(at), true)

@@ -86,11 +86,14 @@ type rules struct {
 	toolCacheDirs   map[string]bool
 
 	cacheParents map[string]bool // ancestors of caches, which tools create along with them
+
+	privateCacheDirs, kernelCacheDirs map[string]bool // see privatecaches.go
 }
 
 // newRules returns the access rules, without a project, for a user with the given home directory. home may be "".
 func newRules(home string) *rules {
 	r := &rules{areas: maps.Clone(systemAreas), toolCacheDirs: make(map[string]bool), cacheParents: make(map[string]bool), namedPathCounts: make(map[string]int), excluded: make(map[string]bool), searchPathDirs: make(map[string]bool)}
+	r.privateCacheDirs, r.kernelCacheDirs = make(map[string]bool), make(map[string]bool)
 	if home == "" || home == "/" {
 		return r
 	}
@@ -237,6 +240,9 @@ func (r *rules) accessTo(at string, mode uint32) access {
 		rights = rights&^(publicOnly|mayReadSettings) | mayList | mayRead | mayWrite
 	}
 	folder := mode&tree.TypeMask == tree.TypeFolder
+	if folder && rights&mayRead == 0 && r.isHiddenKernelCache(at) {
+		return perMachine | mayList
+	}
 	if r.isRestricted(at, top, named, folder, secretComponentIndex) || rights&publicOnly != 0 && mode&everyoneRead == 0 {
 		rights &^= mayList | mayRead | mayReadSettings
 	}
@@ -268,7 +274,7 @@ func (r *rules) mayChange(at string, mode uint32) bool {
 		return true
 	}
 	named := r.namedAncestor(at)
-	if named == "" && rights&mayWrite == 0 {
+	if named == "" && rights&mayWrite == 0 || r.isHiddenKernelCache(at) {
 		return false
 	}
 	if rights&readOnly != 0 && len(named) < len(top) { // only a path within it can be made writable

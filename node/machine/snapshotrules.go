@@ -35,6 +35,8 @@ const (
 	rulePathDir
 	ruleCache
 	ruleCacheParent
+	rulePrivateCache
+	ruleKernelCache
 )
 
 // A pathRule is one entry of a map in rules, in the form in which it is encoded.
@@ -52,6 +54,7 @@ func (k *Kept) Code(c *pack.Coder) {
 	if k.rules == nil {
 		k.rules = &rules{
 			areas: make(map[string]access), namedPathCounts: make(map[string]int), excluded: make(map[string]bool), searchPathDirs: make(map[string]bool), toolCacheDirs: make(map[string]bool), cacheParents: make(map[string]bool),
+			privateCacheDirs: make(map[string]bool), kernelCacheDirs: make(map[string]bool),
 		}
 	}
 	c.Text(&k.Tree, maxRulePathLen)
@@ -79,7 +82,11 @@ func (r *rules) flatten() (all []pathRule) {
 	for at := range r.namedPathCounts {
 		all = append(all, pathRule{at, ruleNamed, 0})
 	}
-	for kind, of := range map[uint8]map[string]bool{ruleExcluded: r.excluded, rulePathDir: r.searchPathDirs, ruleCache: r.toolCacheDirs, ruleCacheParent: r.cacheParents} {
+	sets := map[uint8]map[string]bool{
+		ruleExcluded: r.excluded, rulePathDir: r.searchPathDirs, ruleCache: r.toolCacheDirs, ruleCacheParent: r.cacheParents,
+		rulePrivateCache: r.privateCacheDirs, ruleKernelCache: r.kernelCacheDirs,
+	}
+	for kind, of := range sets {
 		for at, is := range of {
 			if is {
 				all = append(all, pathRule{at, kind, 0})
@@ -105,6 +112,10 @@ func (r *rules) addAll(all []pathRule) {
 			r.toolCacheDirs[one.path] = true
 		case ruleCacheParent:
 			r.cacheParents[one.path] = true
+		case rulePrivateCache:
+			r.privateCacheDirs[one.path] = true
+		case ruleKernelCache:
+			r.kernelCacheDirs[one.path] = true
 		}
 	}
 }
@@ -179,6 +190,9 @@ func (k *Kept) PathToShow(at string) string {
 
 // IsCache is Machine.IsCache.
 func (k *Kept) IsCache(at string) bool { return k.rules.isCache(at) }
+
+// IsPrivateCache is Machine.IsPrivateCache.
+func (k *Kept) IsPrivateCache(at string) bool { return k.rules.isPrivateCache(at) }
 
 // IsInstalled is Machine.IsInstalled.
 func (k *Kept) IsInstalled(at string) bool { return k.rules.isInstalled(at) }

@@ -305,6 +305,9 @@ func (s *Snapshot) MayChange(at string, mode uint32) error {
 // IsCache reports whether a path is in a cache, where new files stay on the node that created them.
 func (s *Snapshot) IsCache(at string) bool { return s.Kept.IsCache(at) }
 
+// IsPrivateCache is machine.Machine.IsPrivateCache for the original machine.
+func (s *Snapshot) IsPrivateCache(at string) bool { return s.Kept.IsPrivateCache(at) }
+
 // IsInstalled reports whether a path belongs to the system or to an installed program.
 func (s *Snapshot) IsInstalled(at string) bool { return s.Kept.IsInstalled(at) }
 

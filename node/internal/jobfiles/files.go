@@ -55,6 +55,9 @@ type Files struct {
 	// by the ID of their snapshot.
 	pendingResults map[string]*pendingResult
 	lateFailures   map[core.JobID]string // see noteLateFailure
+
+	jobs     map[carry.Key]*home.Job // the unfinished jobs with files
+	warnings []jobWarning            // the latest warnings, the oldest first
 }
 
 // Config lists what this package needs from its node.
@@ -99,7 +102,7 @@ func New(c Config) *Files {
 	f := &Files{
 		config: &c, log: c.Log, onWaitReasonChange: c.Table.Steer, retryWake: make(chan struct{}, 1),
 		folders: make(map[carry.Key]*carry.Folder), diskFullReasons: make(map[*home.Job]string), pendingResults: make(map[string]*pendingResult),
-		lateFailures:       make(map[core.JobID]string),
+		lateFailures: make(map[core.JobID]string), jobs: make(map[carry.Key]*home.Job),
 		replacedDirReasons: make(map[*home.Job]string), consents: make(map[carry.Key]carry.Consent),
 	}
 	if c.Dir != "" {
@@ -130,6 +133,7 @@ func (f *Files) changeUse(change func()) {
 // the journal. Snapshots are restored first, because file changes that were not applied before the restart may belong
 // in a snapshot.
 func (f *Files) Restore(jobs []*home.Job) {
+	carry.RemoveExpiredResults(f.keepDir())
 	logs, later := f.snapshots.replicatedJobs()
 	resumed := f.snapshots.restore(jobs, logs)
 	f.restoreStaged(jobs, later)
@@ -176,7 +180,11 @@ func (f *Files) Attach(j *home.Job, c *command.Carry, commands []Command) {
 
 // closeWhenDone starts a goroutine that releases a job's files when the job ends.
 func (f *Files) closeWhenDone(j *home.Job, c *command.Carry) {
+	f.mu.Lock()
+	f.jobs[c.Key] = j
+	f.mu.Unlock()
 	f.config.Go(func() {
+		carry.RemoveExpiredResults(f.keepDir())
 		<-j.Done()
 		if j.Cancellation().Accepted {
 			f.FinishCancel(j)
@@ -187,6 +195,7 @@ func (f *Files) closeWhenDone(j *home.Job, c *command.Carry) {
 
 // Describe adds the state of a job's files to its API description v. The caller must have set v.Ended.
 func (f *Files) Describe(j *home.Job, c *command.Carry, v *control.Job) {
+	v.Warning = f.warningsOf(c.Key)
 	if c.Away != nil {
 		v.Sender = c.Away.Name
 		f.snapshots.describeUpload(j, c.Away, v)

@@ -42,6 +42,7 @@ func (f *Files) reopen(c *command.Carry, at time.Time) error {
 	if err != nil {
 		return err
 	}
+	folder.SetHooks(f.hooksFor(c.Key))
 	f.changeUse(func() {
 		if consent, ok := f.consents[c.Key]; ok {
 			folder.SetConsent(consent)
@@ -141,6 +142,7 @@ func (f *Files) Close(c *command.Carry) {
 		folder = f.folders[c.Key]
 		delete(f.folders, c.Key)
 		delete(f.consents, c.Key)
+		delete(f.jobs, c.Key)
 	})
 	if folder != nil {
 		f.releaseFolder(c, folder)
@@ -198,7 +200,10 @@ func (f *Files) stageCarried(j *home.Job, c *command.Carry, o home.Outcome, chan
 	if changes == nil {
 		return none, nil
 	}
-	policy := carry.Policy{Succeeded: o.State == task.Done, MayRerun: mayRerun, Name: fmt.Sprint(o.Index)}
+	policy := carry.Policy{Succeeded: o.State == task.Done, MayRerun: mayRerun, Name: fmt.Sprint(o.Index), KeepIn: f.keepDir()}
+	if c.Away != nil {
+		policy.KeptOn = f.config.Name
+	}
 	queue := &resultQueue{files: f, job: j, carry: c, outcome: o, folder: folder}
 	// A job that is not durable does not survive a restart, so storing its results first would gain nothing. The results
 	// of a snapshot are always stored, because the submitting machine has yet to fetch them.
@@ -207,6 +212,9 @@ func (f *Files) stageCarried(j *home.Job, c *command.Carry, o home.Outcome, chan
 	}
 	taken, err := folder.Commit(changes.Reader, policy)
 	f.logWarnings(j, &taken)
+	if rejection := taken.Err(); rejection != nil && len(taken.Conflict) == 0 {
+		f.addWarning(c.Key, fmt.Sprintf("task %d: %v", o.Index, rejection))
+	}
 	return queue.markPending(), cmp.Or(wrapSaveError(err), taken.Err())
 }
 

@@ -88,6 +88,7 @@ func (f *Files) reopenIfDeleted(j *home.Job, c *command.Carry) {
 	defer f.mu.Unlock()
 	for key, open := range f.folders {
 		if open == old {
+			folder.SetHooks(f.hooksFor(key))
 			f.folders[key] = folder
 		}
 	}

@@ -46,6 +46,9 @@ func JobNotes(jobs []control.Job, node string) string {
 		if j.Notice != "" {
 			fmt.Fprintf(&text, "%s: %s\n", ref, Sanitize(j.Notice))
 		}
+		for warning := range strings.Lines(j.Warning) {
+			fmt.Fprintf(&text, "%s: %s\n", ref, Sanitize(strings.TrimSpace(warning)))
+		}
 		text.WriteString(jobFileNotes(j, ref, node))
 		if j.Takeover != "" {
 			fmt.Fprintf(&text, "%s: %s\n", ref, Sanitize(j.Takeover))

@@ -41,6 +41,7 @@ func newCarryServer(dir string, t *fileSelection) (*carryServer, error) {
 		return nil, err
 	}
 	c := &carryServer{streamServer: newStreamServer(f), folder: f, locator: newFileLocator(f), selection: t, printedNotices: make(map[string]bool), revokeArgAccess: func() {}}
+	carry.RemoveExpiredResults(carry.UserKeepDir())
 	f.WhenReturned(c.sentBack.add)
 	c.folderID = folderIDOf(f.Root() + "/./" + f.Dir())
 	return c, nil

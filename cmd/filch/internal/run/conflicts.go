@@ -27,8 +27,8 @@ func (d *distributor) applyChanges(c *client, o *outcome, index uint64, state ta
 	if changes.Len() == 0 {
 		return false, nil
 	}
-	mayRerun := o.MayRerun && d.run.stopper.StartCtx.Err() == nil && !d.run.liveOutput.wasSentToProgram()
-	t, err := d.carry.folder.Commit(changes.Reader, carry.Policy{Succeeded: state == task.Done, MayRerun: mayRerun, Name: fmt.Sprint(index + 1)})
+	mayRerun := o.MayRerun && d.mayStartAgain()
+	t, err := d.carry.folder.Commit(changes.Reader, carry.Policy{Succeeded: state == task.Done, MayRerun: mayRerun, Name: fmt.Sprint(index + 1), KeepIn: carry.UserKeepDir()})
 	if t.Doubt != "" && d.carry.isNewNotice(doubtNoticeKey) {
 		d.run.notice("%s", t.Doubt)
 	}
@@ -49,6 +49,22 @@ func (d *distributor) applyChanges(c *client, o *outcome, index uint64, state ta
 	d.noteConflict(err.Error(), o.Ran)
 	c.requeueLocally(o, err.Error())
 	return true, nil
+}
+
+// mayStartAgain reports whether the run still starts commands, and has passed no output on that a restart would repeat.
+func (d *distributor) mayStartAgain() bool {
+	return d.run.stopper.StartCtx.Err() == nil && !d.run.liveOutput.wasSentToProgram()
+}
+
+// setCarryHooks tells peers whether commands can restart on this machine, and prints the warnings about their files.
+func (d *distributor) setCarryHooks() {
+	if d.carry == nil {
+		return
+	}
+	d.carry.folder.SetHooks(carry.JobHooks{
+		MayRestart: func(carry.Key) bool { return d.canRunLocally && d.mayStartAgain() },
+		Warn:       func(_ carry.Key, text string) { d.run.notice("%s", text) },
+	})
 }
 
 // noteConflict records a conflict and tells the user, once per run, why a command restarts on this machine. ran is the

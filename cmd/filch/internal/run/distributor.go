@@ -428,6 +428,7 @@ func (d *distributor) start(c *client) (end func()) {
 	d.committer.Go(func() { d.commitLoop(c) })
 	d.acceptFilesAfterSignal(c)
 	d.explainReturnedWorkers()
+	d.setCarryHooks()
 	d.peerStreams.serve(d.cluster.client)
 	d.watchers.Go(func() { d.watchDialogue(ctx) })
 	d.watchers.Go(func() { d.showRemoteWork(ctx, c) })

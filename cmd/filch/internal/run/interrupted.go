@@ -52,7 +52,7 @@ func (c *carryServer) applyInterruptedFiles(index uint64, receive func() (*proc.
 		return err
 	}
 	defer changes.Close()
-	t, err := c.folder.Commit(changes.Reader, carry.Policy{Name: fmt.Sprint(index + 1)})
+	t, err := c.folder.Commit(changes.Reader, carry.Policy{Name: fmt.Sprint(index + 1), KeepIn: carry.UserKeepDir()})
 	if err != nil {
 		return err
 	}
