@@ -85,11 +85,11 @@ func (c *pathSyscall) targetPath(n *seccompNotification) string {
 	if c.flagsArg == noArg {
 		last = unix.O_NOFOLLOW // rename acts on a symbolic link, not on its target
 	}
-	if at := resolveInRoot(root, path, last); at != "" {
+	if at := n.resolveInRoot(root, path, last); at != "" {
 		return at
 	}
-	i := strings.LastIndexByte(path, '/')                           // filepath.Dir would remove "link/.."
-	if folder := resolveInRoot(root, path[:i+1], 0); folder != "" { // the file is about to be created
+	i := strings.LastIndexByte(path, '/')                             // filepath.Dir would remove "link/.."
+	if folder := n.resolveInRoot(root, path[:i+1], 0); folder != "" { // the file is about to be created
 		return filepath.Join(folder, path[i+1:])
 	}
 	return ""
@@ -99,7 +99,10 @@ func (c *pathSyscall) targetPath(n *seccompNotification) string {
 // cannot be read. A relative path starts at the descriptor in dirfdArg, or at the working directory for noArg.
 func absolutePathArg(n *seccompNotification, dirfdArg, pathArg int) string {
 	path, err := readPathFromProcess(int(n.thread), n.args[pathArg])
-	if err != nil || path == "" {
+	if err != unix.ENAMETOOLONG { // the call fails with the same error
+		n.noteFailure(err)
+	}
+	if path == "" {
 		return ""
 	}
 	if path[0] == '/' {
@@ -109,7 +112,7 @@ func absolutePathArg(n *seccompNotification, dirfdArg, pathArg int) string {
 	if dirfdArg != noArg && int32(n.args[dirfdArg]) != unix.AT_FDCWD {
 		base = descriptorPath(n, dirfdArg)
 	} else {
-		base, _ = os.Readlink("/proc/" + strconv.Itoa(int(n.thread)) + "/cwd")
+		base = n.readLink("cwd")
 	}
 	if base == "" {
 		return ""
@@ -119,20 +122,21 @@ func absolutePathArg(n *seccompNotification, dirfdArg, pathArg int) string {
 
 // descriptorPath returns the path of the descriptor in an argument of an intercepted system call, or "".
 func descriptorPath(n *seccompNotification, arg int) string {
-	path, _ := os.Readlink("/proc/" + strconv.Itoa(int(n.thread)) + "/fd/" + strconv.Itoa(int(int32(n.args[arg]))))
-	return path
+	return n.readLink("fd/" + strconv.Itoa(int(int32(n.args[arg]))))
 }
 
 // openRootOf opens the root directory of a thread that waits in an intercepted system call. The caller closes the
 // descriptor.
 func openRootOf(n *seccompNotification) (int, error) {
-	return unix.Open("/proc/"+strconv.Itoa(int(n.thread))+"/root", unix.O_PATH|unix.O_CLOEXEC, 0)
+	root, err := unix.Open("/proc/"+strconv.Itoa(int(n.thread))+"/root", unix.O_PATH|unix.O_CLOEXEC, 0)
+	n.noteFailure(err)
+	return root, err
 }
 
 // resolveInRoot resolves the symbolic links in a path as a process would that has the descriptor root as its root
 // directory. It returns "" if that process could not open the path either, and the path itself if the lookup fails only
 // for this process, as it does if the user namespace of a view lacks this process's user.
-func resolveInRoot(root int, path string, flags int) string {
+func (n *seccompNotification) resolveInRoot(root int, path string, flags int) string {
 	how := unix.OpenHow{Flags: unix.O_PATH | unix.O_CLOEXEC | uint64(flags), Resolve: unix.RESOLVE_IN_ROOT}
 	fd, err := unix.Openat2(root, path, &how)
 	for err == unix.EAGAIN || err == unix.EINTR { // a concurrent rename disturbed the lookup
@@ -140,13 +144,14 @@ func resolveInRoot(root int, path string, flags int) string {
 	}
 	switch err {
 	case nil:
-	case unix.ENOENT, unix.ENOTDIR, unix.ELOOP, unix.ENAMETOOLONG:
+	case unix.ENOENT, unix.ENOTDIR, unix.ELOOP:
 		return ""
 	default:
 		return filepath.Clean(path)
 	}
 	defer unix.Close(fd)
-	at, _ := os.Readlink("/proc/self/fd/" + strconv.Itoa(fd))
+	at, err := os.Readlink("/proc/self/fd/" + strconv.Itoa(fd))
+	n.noteFailure(err)
 	return at
 }
 

@@ -168,5 +168,5 @@ func (c *attributeSyscall) targetPath(n *seccompNotification) string {
 		return ""
 	}
 	defer unix.Close(root)
-	return resolveInRoot(root, path, flags)
+	return n.resolveInRoot(root, path, flags)
 }

@@ -5,9 +5,7 @@ package view
 import (
 	"context"
 	"encoding/binary"
-	"os"
 	"slices"
-	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -51,8 +49,8 @@ func requestedLockOf(n *seccompNotification, at string) (l Lock, ok bool) {
 		}
 		l.Exclusive = !known || binary.NativeEndian.Uint16(kind) == unix.F_WRLCK
 	}
-	path, err := os.Readlink("/proc/" + strconv.Itoa(int(n.thread)) + "/fd/" + strconv.Itoa(int(int32(n.args[0]))))
-	if err != nil || strings.HasSuffix(path, " (deleted)") {
+	path := descriptorPath(n, 0)
+	if path == "" || strings.HasSuffix(path, " (deleted)") {
 		return l, false
 	}
 	if l.Path, ok = strings.CutPrefix(path, at); ok && l.Path == "" {

@@ -215,7 +215,7 @@ func (v *View) isDirFromHome(ctx context.Context, m filesAtStart, upper, path st
 		return false // the command has deleted and recreated the directory
 	}
 	e, err := m.Find(ctx, path)
-	return err == nil && isDir(e)
+	return err != nil || isDir(e) // the home node can run the command in either case
 }
 
 // commandsOf returns the command to which a thread belongs. If that is unknown, it returns all running commands,

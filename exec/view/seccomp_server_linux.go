@@ -23,7 +23,7 @@ type seccompHandlers struct {
 	onRename       func(string)               // called before a file is renamed; nil if the filter does not report renames
 	onLock         func(Lock)                 // called before a lock is taken
 	onOtherSyscall func(*seccompNotification) // called before any other intercepted system call
-	onHiddenThread func()                     // called instead of the others if this process may not inspect the thread
+	onHiddenThread func()                     // called if this process cannot tell which file the thread uses
 }
 
 // A seccompServer answers the seccomp notifications of one command. It receives the filter's listener descriptors over
@@ -123,6 +123,31 @@ type seccompNotification struct {
 	arch        uint32
 	instruction uint64
 	args        [6]uint64
+
+	// isUnobservable follows the kernel's fields. It is set if the file that the call uses could not be determined.
+	isUnobservable bool
+}
+
+// noteFailure records an error in observing the call, unless it proves that the call has an invalid descriptor or address.
+// err may be nil.
+func (n *seccompNotification) noteFailure(err error) {
+	isInvalid := errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.EFAULT) || errors.Is(err, unix.EIO)
+	if err != nil && !isInvalid {
+		n.isUnobservable = true
+	}
+}
+
+// readLink returns the target of a link in the thread's directory in /proc, or "".
+func (n *seccompNotification) readLink(name string) string {
+	target, err := os.Readlink("/proc/" + strconv.Itoa(int(n.thread)) + "/" + name)
+	n.noteFailure(err)
+	return target
+}
+
+// isPending reports whether the thread may still make the call. Observing a thread that has been killed fails in many ways.
+func (n *seccompNotification) isPending(listener int) bool {
+	_, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(listener), unix.SECCOMP_IOCTL_NOTIF_ID_VALID, uintptr(unsafe.Pointer(&n.id)))
+	return errno != unix.ENOENT
 }
 
 // A seccompResponse is the kernel's struct seccomp_notif_resp.
@@ -149,6 +174,9 @@ func (s *seccompServer) answerNext(listener int) bool {
 		return errno == unix.EINTR || errno == unix.ENOENT // ENOENT means that the thread has been killed
 	}
 	s.handleSyscall(n)
+	if n.isUnobservable && n.isPending(listener) {
+		s.onHiddenThread()
+	}
 	r := seccompResponse{id: n.id, flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE}
 	// An error only means that the thread has died in the meantime.
 	_, _, _ = unix.Syscall(unix.SYS_IOCTL, uintptr(listener), unix.SECCOMP_IOCTL_NOTIF_SEND, uintptr(unsafe.Pointer(&r)))
@@ -157,8 +185,7 @@ func (s *seccompServer) answerNext(listener int) bool {
 
 // handleSyscall reports the system call that a thread is about to make. The thread waits until handleSyscall returns.
 func (s *seccompServer) handleSyscall(n *seccompNotification) {
-	if _, err := os.Readlink("/proc/" + strconv.Itoa(int(n.thread)) + "/root"); errors.Is(err, fs.ErrPermission) {
-		s.onHiddenThread()
+	if n.readLink("root") == "" {
 		return
 	}
 	if l, ok := requestedLockOf(n, s.mountPoint); ok {

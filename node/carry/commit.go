@@ -30,7 +30,7 @@ var (
 	errPermissionsFromACL  = errors.New("gets its permissions from a default ACL that the command could not see on another node")
 	errHasHardLinks        = errors.New("has other hard links, which the change would not reach")
 	errSecretInDir         = errors.New("is not sent to other nodes, but the command has moved or deleted its directory")
-	errCannotExamine       = errors.New("cannot be checked for conflicts")
+	errCannotExamine       = replace.ErrUnknown
 	errSourceWithheld      = errors.New("was moved from a file that other nodes may not read")
 )
 
@@ -237,6 +237,9 @@ func (f *Folder) checkMoves(d *delivery) {
 		}
 		info, err := d.tx.Lstat(c.Path)
 		if err != nil {
+			if !isMissing(err) {
+				d.noteConflict(c.Path, cannotExamine(err))
+			}
 			continue
 		}
 		attributes := d.tx.Attributes(c.Path, info)
@@ -277,9 +280,9 @@ func (f *Folder) checkInheritedACLs(d *delivery) {
 	for _, name := range d.mustBeAbsent {
 		dirs[d.stagingDir(name)] = true
 	}
-	acl := d.tx.Inherited(d.stagingDir(mayBeMoved)).DefaultACL()
+	destination := d.tx.Inherited(d.stagingDir(mayBeMoved))
 	for dir := range dirs {
-		if d.tx.Inherited(dir).DefaultACL() != acl {
+		if !d.tx.Inherited(dir).HasSameDefaultACL(destination) {
 			d.noteDoubt(mayBeMoved, errPermissionsFromACL)
 		}
 	}

@@ -173,7 +173,10 @@ func (f *Folder) answerEdits(l *machineQuery) (s queryReply) {
 		if !ok {
 			continue
 		}
-		if info, err := root.Lstat(at); err == nil && versionOrTime(localVersion(info), info.ModTime().UnixNano()) != k.Is {
+		info, err := root.Lstat(at)
+		if err != nil && !isMissing(err) { // the file may have been edited as soon as the command began
+			first.keepEarliest(k.Path, l.Began, 0, l.Began)
+		} else if err == nil && versionOrTime(localVersion(info), info.ModTime().UnixNano()) != k.Is {
 			_, ctime := inodeAndCtime(info)
 			first.keepEarliest(k.Path, info.ModTime().UnixNano(), ctime, l.Began)
 		}

@@ -9,9 +9,11 @@ import (
 	"os"
 	"path/filepath"
 	"runtime/debug"
+	"strings"
 	"testing"
 
 	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/node/carry/internal/replace"
 	"github.com/filchsched/filch/node/machine"
 )
 
@@ -54,5 +56,35 @@ func TestAnOriginThatSendsNoListingIsRefused(t *testing.T) {
 	g.Programs = nil
 	if err := g.fetch(l.dir, filepath.Join(l.dir, "in")); !errors.Is(err, errProtocol) {
 		t.Errorf("got %v, want a protocol error", err)
+	}
+}
+
+// TestAFailedLstatIsNotAMissingFile uses a name that is too long to be examined, even by root.
+func TestAFailedLstatIsNotAMissingFile(t *testing.T) {
+	f, _ := folder(t, nil)
+	name := strings.Repeat("n", 300)
+	if reply := f.answerEdits(&machineQuery{Began: 5, Knows: []pathValue{{Path: name}}}); reply.Edited != name || reply.Clock != 5 {
+		t.Error("the file counts as unedited")
+	}
+	if !f.isLockFile(name, false) {
+		t.Error("the file does not count as a lock file")
+	}
+	c := commit{folder: f, premises: premises{Files: []filePremise{{Entry: view.Entry{Path: name, Version: 1}}}}}
+	if c.validate() == nil {
+		t.Error("the file counts as unchanged")
+	}
+	d := &delivery{deleted: make([]fileChange, 1), files: make([]stagedFile, 1)}
+	d.begin(f.root)
+	defer d.tx.Close()
+	d.deleted[0].Path, d.files[0].Path, d.files[0].Op = name, "new", view.Created
+	f.checkMoves(d)
+	if d.conflict == nil {
+		t.Error("the file counts as having no attributes")
+	}
+	if err := d.tx.Probe(name, replace.Writers); !isConflict(err) {
+		t.Error("the file counts as idle")
+	}
+	if _, sure := d.tx.Inherited(name).NewPerm(0o644, 0, false); sure {
+		t.Error("the directory counts as having no default ACL")
 	}
 }

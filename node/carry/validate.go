@@ -283,6 +283,8 @@ func (c *commit) validate() error {
 		// Differences in size or time are left to checkConflicts, after which the command's version can be saved.
 		info, err := root.Lstat(at)
 		switch {
+		case err != nil && !isMissing(err):
+			return f.conflictAt(seen.Path, p.Machine, cannotExamine(err).Error())
 		case err == nil && c.mayHaveGainedLinks(at, info):
 			return f.conflictAt(seen.Path, p.Machine, errHasHardLinks.Error())
 		case err != nil || seen.Version == 0 || f.currentVersion(info) == seen.Version && info.Size() == seen.Size:
@@ -312,14 +314,17 @@ func (c *commit) checkReadsUnderLock(p *premises) error {
 const reasonEditedUnderLock = "changed while the command held a lock"
 
 // isLockFile reports whether a locked path is a directory or an empty file, so that the lock can only be meant to
-// protect other files.
+// protect other files. A path that cannot be examined may be one.
 func (f *Folder) isLockFile(box string, wholeMachine bool) bool {
 	root, at, ok := f.homePathOfLock(box, wholeMachine)
-	if !ok {
+	if !ok || box == skippedLockPlaceholder {
 		return false
 	}
 	info, err := root.Lstat(at)
-	return err == nil && (info.IsDir() || info.Size() == 0)
+	if err != nil {
+		return !isMissing(err)
+	}
+	return info.IsDir() || info.Size() == 0
 }
 
 // hasResults reports whether a command has anything for its home to validate or apply.

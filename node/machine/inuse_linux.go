@@ -10,7 +10,8 @@ import (
 )
 
 // InUse reports whether any process has a regular file open or mapped for writing, or holds an exclusive lock on it. f
-// must be open for reading. For another user's file, and for writers on other machines, only locks are detected.
+// must be open for reading. If the file cannot be leased, writers on other machines and those of other users are
+// detected only by their locks.
 func InUse(f *os.File) bool { return isInUse(int(f.Fd())) }
 
 // openFiles holds the files that other processes are using, for file systems without leases.
@@ -34,14 +35,17 @@ func isInUse(fd int) bool {
 	if err == nil {
 		_, _ = unix.FcntlInt(uintptr(fd), unix.F_SETLEASE, unix.F_UNLCK)
 	}
+	if err != nil && err != unix.EAGAIN { // the file belongs to another user, or leases are switched off
+		return openFiles.AccessTo(fd) == openfiles.Writing
+	}
 	return err == unix.EAGAIN
 }
 
-// isInUseAt is InUse for a name in a directory.
+// isInUseAt is InUse for a name in a directory. A file that cannot be opened counts as in use.
 func isInUseAt(dir int, name string) bool {
 	fd, err := unix.Openat(dir, name, unix.O_RDONLY|unix.O_CLOEXEC|unix.O_NONBLOCK|unix.O_NOFOLLOW, 0)
 	if err != nil {
-		return false
+		return !isGone(err)
 	}
 	defer unix.Close(fd)
 	return isInUse(fd)

@@ -159,3 +159,33 @@ func TestOwnFiles(t *testing.T) {
 		t.Error("a new one comes home")
 	}
 }
+
+func TestPrivateCaches(t *testing.T) {
+	p := build(t, Project{Env: []string{"XDG_CACHE_HOME=~/results"}}, "scratch/pkg/", ".cache->scratch", ".triton/cache/kernel=1")
+	for name, want := range map[string]bool{"scratch/new/x": true, ".keras/x": true, "results/x": false, "p/.cache/x": false} {
+		if at := p.home + "/" + name; p.IsPrivateCache(at) != want || p.Kept().IsPrivateCache(at) != want {
+			t.Errorf("IsPrivateCache(%s) is not %v", name, want)
+		}
+	}
+	if l := p.list(".triton/cache"); l.Partial || len(l.Entries) > 0 {
+		t.Errorf("a cache of kernels is not empty: %+v", l)
+	}
+	p.Show([]string{p.home + "/.triton"})
+	if l := p.list(".triton/cache"); len(l.Entries) != 1 {
+		t.Errorf("a shared cache of kernels has the entries %+v", l.Entries)
+	}
+	m, err := Open(Project{Dir: p.home + "/scratch/pkg", Env: []string{"HOME=" + p.home}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer m.Close()
+	if m.IsPrivateCache(p.home + "/scratch/pkg/out") {
+		t.Error("a project below ~/.cache counts as a cache")
+	}
+}
+
+func TestAFileThatCannotBeOpenedCountsAsInUse(t *testing.T) {
+	if !isInUseAt(-1, "file") {
+		t.Error("the file counts as idle")
+	}
+}

@@ -117,6 +117,6 @@ var (
 	ErrWithheld     = errors.New("the job's home node does not allow other nodes to read this file")
 	ErrUnlisted     = errors.New("the job's home node does not allow other nodes to list this directory")
 	ErrOutdated     = errors.New("the file has changed on the job's home node since the command started")
-	ErrUnobservable = errors.New("the node is not allowed to inspect the command's processes, so it would miss their locks")
+	ErrUnobservable = errors.New("the node cannot inspect the command's processes, so it would miss their locks")
 	ErrSpecial      = errors.New("a command cannot use a pipe, socket or device of the job's home node while it runs on another node")
 )

@@ -51,7 +51,10 @@ func splitACL(acl string) (perm fs.FileMode, rest string) {
 // AreInherited reports whether a new file in a directory would get the same group, ACL and extended attributes as a.
 // from is the result of Inherited for that directory. Security labels do not count, since the system assigns them.
 func (a Attributes) AreInherited(from Attributes, isDir bool) bool {
-	if a.incomplete || a.gid != from.gid || from.uid == 0 && a.uid != 0 { // programs that run as root preserve the owner
+	if a.incomplete || from.incomplete {
+		return false
+	}
+	if a.gid != from.gid || from.uid == 0 && a.uid != 0 { // programs that run as root preserve the owner
 		return false
 	}
 	if isDir && (a.setgid != from.setgid || a.xattrs[defaultACL] != from.xattrs[defaultACL]) {
@@ -94,8 +97,10 @@ func (a Attributes) HasUserXattrs() bool {
 	return false
 }
 
-// DefaultACL returns the default ACL in the kernel's encoding, or "" if there is none.
-func (a Attributes) DefaultACL() string { return a.xattrs[defaultACL] }
+// HasSameDefaultACL reports whether two directories certainly have the same default ACL, or both have none.
+func (a Attributes) HasSameDefaultACL(b Attributes) bool {
+	return !a.incomplete && !b.incomplete && a.xattrs[defaultACL] == b.xattrs[defaultACL]
+}
 
 // NewPerm returns the permissions for a new file in a directory. a is the result of Inherited for that directory. The
 // file was created on a machine that did not know the directory's default ACL, and ended up with mode there. requested
@@ -108,7 +113,7 @@ func (a Attributes) DefaultACL() string { return a.xattrs[defaultACL] }
 func (a Attributes) NewPerm(mode, requested fs.FileMode, retouched bool) (perm fs.FileMode, sure bool) {
 	acl, ok := a.xattrs[defaultACL]
 	if perm = mode.Perm(); !ok {
-		return perm, true
+		return perm, !a.incomplete
 	}
 	allowed, named := splitACL(acl)
 	most := requested // the most that the creator can have requested

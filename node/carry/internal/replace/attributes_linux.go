@@ -1,6 +1,7 @@
 package replace
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
@@ -88,6 +89,7 @@ func (tx *Tx) Inherited(name string) Attributes {
 	a := Attributes{uid: os.Geteuid(), gid: os.Getegid()}
 	d, err := tx.dir(name)
 	if err != nil {
+		a.incomplete = !errors.Is(err, fs.ErrNotExist)
 		return a
 	}
 	if d.inheritedAttributes == nil {
@@ -96,7 +98,15 @@ func (tx *Tx) Inherited(name string) Attributes {
 		if unix.Fstat(fd, &st) == nil && st.Mode&unix.S_ISGID != 0 {
 			a.gid, a.setgid = int(st.Gid), true
 		}
-		if acl, ok := readWithSizeProbe(func(b []byte) (int, error) { return unix.Fgetxattr(fd, defaultACL, b) }); ok {
+		acl, ok := readWithSizeProbe(func(b []byte) (int, error) {
+			n, err := unix.Fgetxattr(fd, defaultACL, b)
+			if err == unix.ENODATA || err == unix.EOPNOTSUPP {
+				return 0, nil
+			}
+			return n, err
+		})
+		a.incomplete = !ok
+		if acl != "" {
 			a.xattrs, a.umask = map[string]string{defaultACL: acl}, umask()
 		}
 		d.inheritedAttributes = &a

@@ -1,6 +1,8 @@
 package replace
 
 import (
+	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path"
@@ -40,7 +42,7 @@ func (tx *Tx) open(name string) (fd int, err error) {
 }
 
 // openWithFileLease opens a file and takes a Linux file lease on it, which reveals accesses by other processes. It returns ErrBusy
-// if the file is in use.
+// if the file is in use, and ErrUnknown if it cannot be opened.
 func (tx *Tx) openWithFileLease(name string, use Use) (*fileLease, error) {
 	if use == Ignored {
 		return nil, nil
@@ -49,8 +51,11 @@ func (tx *Tx) openWithFileLease(name string, use Use) (*fileLease, error) {
 	if err == unix.EWOULDBLOCK {
 		return nil, ErrBusy
 	}
-	if err != nil { // a symbolic link, an unreadable file, or a missing one, which the caller notices
-		return nil, nil
+	if err == unix.ELOOP || errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR) {
+		return nil, nil // a symbolic link, or a missing file, which the caller notices
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w (%v)", ErrUnknown, err)
 	}
 	l := &fileLease{fd: fd, kind: unix.F_UNLCK, breakingUse: use}
 	if !l.acquire(&tx.openFiles) {
@@ -60,19 +65,19 @@ func (tx *Tx) openWithFileLease(name string, use Use) (*fileLease, error) {
 	return l, nil
 }
 
-// acquire takes the strongest file lease or lock that is available, and reports whether the file is idle. On a file
-// system without leases, it looks the file up in others.
+// acquire takes the strongest file lease or lock that is available, and reports whether the file is idle. If the file
+// cannot be leased, it looks the file up in others.
 func (l *fileLease) acquire(others *openFileTable) bool {
 	// The kernel grants a write lease only if no other process has the file open, so none can hold a lock on it.
 	err := l.set(unix.F_WRLCK)
 	if err == nil {
 		return true
 	}
-	if err == unix.EINVAL || isOnNetworkFS(l.fd) {
+	if err != unix.EAGAIN || isOnNetworkFS(l.fd) {
 		if access := others.AccessTo(l.fd); access == openfiles.Writing || access == openfiles.Reading && l.breakingUse == Readers {
 			return false
 		}
-	} else if err == unix.EAGAIN && (l.breakingUse == Readers || l.set(unix.F_RDLCK) == unix.EAGAIN) {
+	} else if l.breakingUse == Readers || l.set(unix.F_RDLCK) != nil {
 		return false
 	}
 	lock := unix.Flock_t{Type: unix.F_WRLCK}

@@ -28,6 +28,7 @@ import (
 var (
 	ErrChanged = errors.New("was changed by another process")
 	ErrBusy    = errors.New("is locked or open in another process")
+	ErrUnknown = errors.New("cannot be checked for conflicts")
 )
 
 // A Use says which processes prevent a file from being replaced.

@@ -1,0 +1,82 @@
+//go:build system
+
+package carry
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/filchsched/filch/node/machine"
+)
+
+// withHome gives the user a home directory with some files, and shares the paths in show. It returns that directory and
+// the user's warnings.
+func (h *checking) withHome(files map[string]string, show ...string) (home string, warnings chan string) {
+	home, warnings = h.t.TempDir(), make(chan string, 100)
+	write(h.t, home, files)
+	m, err := machine.Open(machine.Project{Dir: h.dir, Env: []string{"HOME=" + home}, Show: show})
+	h.must(err)
+	h.folder.See(m, false)
+	mayRestart := !h.pinned
+	h.folder.SetHooks(JobHooks{MayRestart: func(Key) bool { return mayRestart }, Warn: func(_ Key, text string) { warnings <- text }})
+	h.keepIn = h.t.TempDir()
+	return home, warnings
+}
+
+func TestNewCacheFilesStayOnTheWorker(t *testing.T) {
+	inModes(t, map[string]string{"input": "1"}, []string{machineMode}, func(h *checking) {
+		home, _ := h.withHome(map[string]string{".cache/app/state": "private", ".triton/cache/kernel": "old", ".cache/shared/x": ""}, "~/.cache/shared")
+		script := "echo weights >model; cd " + home + "; mkdir .cache/new .keras; cat .triton/cache/kernel 2>/dev/null; " +
+			"for d in .cache/new .cache/app .cache/shared .keras .triton/cache; do echo remote >$d/entry; done" + pause + "true"
+		out, rerun := h.try(script, func() { write(h.t, home, map[string]string{".cache/app/entry": "a", ".cache/shared/entry": "b"}) })
+		entries := textOf(home, ".cache/app/entry") + textOf(home, ".cache/shared/entry")
+		if _, err := os.Stat(home + "/.cache/new"); err == nil || out+rerun != "" || entries != "ab" || textOf(h.dir, "model") != "weights\n" {
+			h.t.Errorf("the output is %q, the entries are %q, and the reason for a rerun is %q", out, entries, rerun)
+		}
+		for _, use := range []string{"cat ", "echo >", "rm "} {
+			h.reruns(use+home+"/.cache/app/state", nil, "app/state")
+		}
+		h.reruns("mv input "+home+"/.cache/moved", nil, ".cache/moved")
+	})
+}
+
+// TestAForbiddenWriteStopsACommandAtOnce runs a command that would never end.
+func TestAForbiddenWriteStopsACommandAtOnce(t *testing.T) {
+	t.Parallel()
+	inModes(t, nil, []string{machineMode}, func(h *checking) {
+		home, _ := h.withHome(nil)
+		h.reruns("echo >"+home+"/.library; exec sleep 100000", nil, "the right to change "+home+"/.library")
+	})
+}
+
+func TestRejectedResultsAreKept(t *testing.T) {
+	t.Parallel()
+	inModes(t, map[string]string{"input": "1"}, mounted, func(h *checking) {
+		h.pinned = true
+		home, warnings := h.withHome(nil)
+		scripts, project := []string{"mkfifo pipe"}, ""
+		if h.at.Env != nil {
+			scripts, project = []string{"echo >" + home + "/.library" + pause + "true", "mkfifo pipe", "chmod u+s model"}, h.dir
+		}
+		for _, script := range scripts {
+			_, why := h.try("echo weights >model; mv input renamed; "+script, func() { <-warnings })
+			_, kept, _ := strings.Cut(why, "kept for 7 days in ")
+			if textOf(filepath.Join(kept, project), "model") != "weights\n" || kept == "" {
+				h.t.Errorf("%s: the model was not kept: %s", script, why)
+			}
+			if written, _ := os.ReadDir(home); len(written) > 0 || textOf(h.dir, "input") != "1" {
+				h.t.Errorf("%s: rejected changes were applied", script)
+			}
+		}
+	})
+}
+
+// TestALockThatCannotBeObservedSendsACommandHome locks a file whose path is too long for readlink.
+func TestALockThatCannotBeObservedSendsACommandHome(t *testing.T) {
+	inModes(t, nil, []string{machineMode}, func(h *checking) {
+		script := "d=" + strings.Repeat("/"+strings.Repeat("d", 250), 9) + "; mkdir -p a$d b$d; exec 9>a$d/lock; mv a b$d; flock 9; rm -r b"
+		h.reruns(script, nil, "cannot inspect")
+	})
+}
