@@ -355,7 +355,8 @@ func explainFilterError(errno syscall.Errno) string {
 	case unix.EINVAL, unix.ENOSYS:
 		return "this requires Linux 5.11 or newer, and does not work under gVisor"
 	case unix.EBUSY:
-		return "a container engine or another filch already intercepts this process's system calls"
+		return "a container engine, another filch or the mirrored networking of WSL 2 already intercepts this process's system calls; " +
+			`under WSL, set networkingMode=nat in .wslconfig and run "wsl --shutdown"`
 	case unix.EPERM, unix.EACCES:
 		return "this container's seccomp profile forbids it"
 	}
