@@ -3,6 +3,7 @@
 package view
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +17,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/filchsched/filch/exec/view/files"
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
@@ -35,7 +37,10 @@ var driverDirs = []string{"/usr/lib64/nvidia", "/usr/lib/nvidia", "/usr/local/nv
 
 // driverLibraryPrefixes lists the prefixes of the file names of the driver's libraries.
 var driverLibraryPrefixes = []string{"libcuda.so", "libcudadebugger.so", "libnvidia-", "libnvcuvid.so", "libnvoptix.so", "libvdpau_nvidia.so",
-	"libGLX_nvidia.so", "libEGL_nvidia.so", "libGLESv1_CM_nvidia.so", "libGLESv2_nvidia.so"}
+	"libGLX_nvidia.so", "libEGL_nvidia.so", "libGLESv1_CM_nvidia.so", "libGLESv2_nvidia.so", "libdxcore.so"}
+
+// wslDirs hold the driver under WSL 2, where libcuda only loads the real library from the drivers of Windows.
+var wslDirs = []string{"/usr/lib/wsl/lib", "/usr/lib/wsl/drivers"}
 
 // driverFiles lists the driver's programs, and the configuration files that point other programs to its libraries.
 var driverFiles = []string{"/usr/bin/nvidia-smi", "/usr/bin/nvidia-debugdump", "/usr/bin/nvidia-cuda-mps-control", "/usr/bin/nvidia-cuda-mps-server",
@@ -45,11 +50,12 @@ var driverFiles = []string{"/usr/bin/nvidia-smi", "/usr/bin/nvidia-debugdump", "
 type gpuDriver struct {
 	root      string            // prefix of all paths; empty except in tests
 	libraries map[string]string // paths by file name
+	mountDir  string            // the directory in which commands find the libraries; set by planMounts
 }
 
 // findDriver returns this machine's NVIDIA driver, or nil if there is none.
 func findDriver(root string) *gpuDriver {
-	if _, err := os.Stat(root + "/dev/nvidiactl"); err != nil {
+	if !exists(root+"/dev/nvidiactl") && !exists(root+"/dev/dxg") { // WSL 2 has only the second file
 		return nil
 	}
 	d := &gpuDriver{root: root, libraries: make(map[string]string)}
@@ -61,7 +67,19 @@ func findDriver(root string) *gpuDriver {
 			}
 		}
 	}
+	file, _ := os.ReadFile(root + loaderCachePath) // it knows the directories that are not listed above
+	cache, _ := parseLoaderCache(file)
+	for _, e := range cache.entries {
+		if name := cache.text(e.Name); e.Flags == nativeLibraryFlags && isDriverLibrary(name) {
+			d.libraries[name] = cmp.Or(d.libraries[name], cache.text(e.Path))
+		}
+	}
 	return d
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
 }
 
 func isDriverLibrary(name string) bool {
@@ -84,10 +102,80 @@ type driverMountPlanner struct {
 	layerDirs    map[string]*tree.Entry // directories created in the layer, each with the home node's entry or nil
 }
 
+func (v *View) newDriverPlanner(ctx context.Context, m filesAtStart, layer string) *driverMountPlanner {
+	return &driverMountPlanner{ctx: ctx, filesAtStart: m, layerDir: filepath.Join(v.dir, layer), bindSources: make(map[string]string), layerDirs: map[string]*tree.Entry{"/": nil}}
+}
+
+// gpuLayers returns the layers that give this machine's GPU driver to the command with the scratch directory n.
+func (v *View) gpuLayers(ctx context.Context, m filesAtStart, n string) ([]string, error) {
+	if ok, err := v.ensureGPUDriver(ctx, m); !ok {
+		return nil, err
+	}
+	layer := path.Join(n, "loader")
+	return []string{layer, driverLayer}, v.makeLoaderLayer(v.newDriverPlanner(ctx, m, layer))
+}
+
+// ensureGPUDriver reports whether the view has a GPU driver, after which v.gpuDriver no longer changes. It looks for one
+// at each call until then, because a view can be older than the GPU's device files.
+func (v *View) ensureGPUDriver(ctx context.Context, m filesAtStart) (ok bool, err error) {
+	v.driverMu.Lock()
+	defer v.driverMu.Unlock()
+	if v.gpuDriver == nil {
+		v.gpuDriver = findDriver(v.driverRoot)
+	}
+	if v.gpuDriver != nil && !v.isGPUDriverMounted {
+		err = v.mountGPUDriver(ctx, m)
+		v.isGPUDriverMounted = err == nil
+	}
+	return v.isGPUDriverMounted, err
+}
+
+// makeLoaderLayer creates a layer with the home node's list of libraries, to which it adds the driver's, so that programs
+// such as Triton find them with ldconfig. Each command has its own, because the home node's list may change.
+func (v *View) makeLoaderLayer(p *driverMountPlanner) error {
+	if err := errors.Join(os.Mkdir(p.layerDir, 0o755), os.Chmod(p.layerDir, 0o755)); err != nil {
+		return err
+	}
+	cache, ok := parseLoaderCache(p.readHomeLoaderCache())
+	if !ok {
+		return nil
+	}
+	for name := range v.gpuDriver.libraries {
+		if strings.Count(name, ".") <= 2 { // programs ask for libcuda.so.1, not for libcuda.so.580.1
+			cache.add(path.Join(v.gpuDriver.mountDir, name))
+		}
+	}
+	if ok, err := p.makeDir(path.Dir(loaderCachePath)); !ok {
+		return err
+	}
+	file := p.layerDir + loaderCachePath
+	return errors.Join(os.WriteFile(file, cache.encode(), 0o644), os.Chmod(file, 0o644), v.copyDriverDirAttributes(p))
+}
+
+// readHomeLoaderCache returns the home node's list of libraries, or nil. It need not report an error, because a command
+// that reads the file gets the same one.
+func (p *driverMountPlanner) readHomeLoaderCache() []byte {
+	const maxSize = 16 << 20
+	e, _ := p.filesAtStart.Find(p.ctx, loaderCachePath)
+	if e == nil || e.Type() != tree.TypeFile || e.Size > maxSize {
+		return nil
+	}
+	contents, err := p.filesAtStart.Open(p.ctx, loaderCachePath, e)
+	if err != nil {
+		return nil
+	}
+	defer contents.Close()
+	file := make([]byte, e.Size)
+	if files.Read(contents, file, 0, func(arrives func(context.Context) error) error { return arrives(p.ctx) }) != nil {
+		return nil
+	}
+	return file
+}
+
 // mountGPUDriver mounts this machine's driver files at the paths where the home node has a driver, or would have one. m is
 // the snapshot of the home node's files for the view's first command.
 func (v *View) mountGPUDriver(ctx context.Context, m filesAtStart) error {
-	p := &driverMountPlanner{ctx: ctx, filesAtStart: m, layerDir: filepath.Join(v.dir, driverLayer), bindSources: make(map[string]string), layerDirs: map[string]*tree.Entry{"/": nil}}
+	p := v.newDriverPlanner(ctx, m, driverLayer)
 	err := removeAll(p.layerDir) // a cancelled command may have left an incomplete layer
 	if err == nil {
 		err = os.Mkdir(p.layerDir, 0o755)
@@ -121,6 +209,7 @@ func (p *driverMountPlanner) planMounts(d *gpuDriver) error {
 			system = dir
 		}
 	}
+	d.mountDir = system
 	for name, from := range d.libraries {
 		for _, dir := range append([]string{system}, driverDirs...) {
 			if err := p.addMount(from, path.Join(dir, name), dir == system); err != nil {
@@ -129,11 +218,28 @@ func (p *driverMountPlanner) planMounts(d *gpuDriver) error {
 		}
 	}
 	for _, file := range driverFiles {
-		if _, err := os.Stat(d.root + file); err == nil {
+		if exists(d.root + file) {
 			if err := p.addMount(file, file, true); err != nil {
 				return err
 			}
 		}
+	}
+	return p.planWSLMounts(d)
+}
+
+// planWSLMounts adds the directories and the program of a driver under WSL 2.
+func (p *driverMountPlanner) planWSLMounts(d *gpuDriver) error {
+	for _, dir := range wslDirs {
+		if !exists(d.root + dir) {
+			continue
+		}
+		if ok, err := p.makeDir(dir); err != nil || !ok {
+			return err
+		}
+		p.bindSources[dir] = dir
+	}
+	if program := wslDirs[0] + "/nvidia-smi"; exists(d.root + program) {
+		return p.addMount(program, "/usr/bin/nvidia-smi", true)
 	}
 	return nil
 }

@@ -5,6 +5,7 @@ package view
 import (
 	"errors"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -79,5 +80,46 @@ func TestTheDriverIsTheNodes(t *testing.T) {
 			t.Errorf("%s: the command has changed %s", c.name, got)
 		}
 		res.Close()
+	}
+}
+
+// TestLdconfigListsADriverThatAppearsLater uses the layout of WSL 2, in a view that has already run a command.
+func TestLdconfigListsADriverThatAppearsLater(t *testing.T) {
+	list, err := exec.Command("/sbin/ldconfig", "-p").Output()
+	steady.Needs(t, steady.Facility("glibc's ldconfig", err), steady.Feature("a machine without libcuda", !strings.Contains(string(list), "libcuda")))
+	h := newHome(t)
+	h.begin(t, "")
+	v := h.viewAs(t, nil)
+	v.driverRoot = t.TempDir()
+	run := func(script string) string {
+		res := v.Run(t.Context(), newRunner(t), proc.Command{Argv: []string{"sh", "-c", script}, Dir: project, Env: environ})
+		defer res.Close()
+		return text(res.Stdout) + text(res.Stderr)
+	}
+	const others = "/sbin/ldconfig -p | sed '1d; /libcuda/d'"
+	before := run(others)
+	plant(t, v.driverRoot, map[string]string{"/dev/dxg": "", "/usr/lib/wsl/lib/libcuda.so.1": "loader ", "/usr/lib/wsl/drivers/nv/libcuda.so.1.1": "driver"})
+	if got := run(`cat $(/sbin/ldconfig -p | sed -n 's/.*libcuda.so.1 .*=> //p') /usr/lib/wsl/drivers/nv/*`); got != "loader driver" {
+		t.Errorf("the command has found %q", got)
+	}
+	if after := run(others); after != before {
+		t.Errorf("the other libraries have changed from\n%.300s\nto\n%.300s", before, after)
+	}
+}
+
+// TestLibrariesAreOrderedAsByLdconfig compares with this machine's list, in which the loader does a binary search.
+func TestLibrariesAreOrderedAsByLdconfig(t *testing.T) {
+	file, err := os.ReadFile(loaderCachePath)
+	steady.Needs(t, steady.Facility("glibc's list of libraries", err))
+	cache, _ := parseLoaderCache(file)
+	cache.add("/usr/lib/libcuda.so.1")
+	cache, ok := parseLoaderCache(cache.encode())
+	if !ok {
+		t.Fatal("the new list is malformed")
+	}
+	for i := 1; i < len(cache.entries); i++ {
+		if a, b := cache.text(cache.entries[i-1].Name), cache.text(cache.entries[i].Name); compareLibraryNames(a, b) < 0 {
+			t.Errorf("%s precedes %s", a, b)
+		}
 	}
 }

@@ -35,7 +35,8 @@ type View struct {
 	xattrPrefix        string // prefix of the overlay's extended attributes
 	lower              lowerSource
 	lastCommandID      atomic.Int64 // number of the latest command, which names its scratch directory
-	gpuDriver          *gpuDriver   // nil if this machine has no NVIDIA GPU
+	gpuDriver          *gpuDriver   // nil if this machine has no NVIDIA GPU; guarded by driverMu
+	driverRoot         string       // the argument for findDriver; empty except in tests
 	isGPUDriverMounted bool         // the GPU driver's mounts have been set up (mountGPUDriver); guarded by driverMu
 	// notifyAppend tells the home node that a file is opened to append. It is nil unless the Home is a files.Appender.
 	notifyAppend func(path string)
@@ -80,7 +81,6 @@ func New(dir string, h files.Home, o files.Owner, u *proc.User) (*View, error) {
 		return nil, err
 	}
 	v.holder.Fuse = nil // the server owns it now
-	v.gpuDriver = findDriver("")
 	v.lower = &homeSource{s, h}
 	v.locker, _ = h.(Locker)
 	if a, ok := h.(files.Appender); ok {
@@ -205,7 +205,7 @@ func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Res
 	}
 	var namespaces []*os.File
 	var at string
-	layers, err := v.lowerLayers(ctx, m)
+	layers, err := v.lowerLayers(ctx, m, n)
 	if err == nil {
 		namespaces, at, err = v.mountForCommand(layers, n, &c, &res)
 	}
@@ -244,15 +244,10 @@ func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Res
 }
 
 // lowerLayers returns the directories that lie below the writable layer in a command's overlay, the uppermost first.
-func (v *View) lowerLayers(ctx context.Context, m filesAtStart) (all []string, err error) {
-	if v.gpuDriver != nil && v.mountPoint == "" {
-		v.driverMu.Lock()
-		defer v.driverMu.Unlock()
-		if !v.isGPUDriverMounted {
-			err = v.mountGPUDriver(ctx, m)
-			v.isGPUDriverMounted = err == nil
-		}
-		all = append(all, driverLayer)
+// n names the command's scratch directory.
+func (v *View) lowerLayers(ctx context.Context, m filesAtStart, n string) (all []string, err error) {
+	if v.mountPoint == "" {
+		all, err = v.gpuLayers(ctx, m, n)
 	}
 	for _, layer := range m.Layers() {
 		all = append(all, holder.View+"/"+layer)
