@@ -42,7 +42,7 @@ func (a api) Node(context.Context) (control.Node, error) {
 		ID: n.self.identity.ID().String(), Name: n.config.Name,
 		Ready: n.isReady(), Joined: n.Joined(), Leaving: n.leaving.Load(),
 		Listen: []string{}, Addrs: []string{}, Labels: nonNilMap(n.config.Labels),
-		Workers: n.cores(), MemoryBytes: n.memory, Kinds: nonNilList(n.taskKinds()), WebAssembly: true, Has: nonNilList(formatSupplies(n.config.supplies)),
+		Workers: n.cores(), MemoryBytes: n.memory, Kinds: nonNilList(n.taskKinds()), WebAssembly: true, Has: nonNilList(formatSupplies(n.supplies())),
 		Incarnation: n.self.incarnation, DataDir: n.self.dir, PID: os.Getpid(), Version: version(),
 		Started: apiview.ToCurrentClock(n.started), Socket: n.config.Socket, MDNS: n.config.MDNS, Problems: n.problems.List(),
 		DrainTimeoutSeconds: n.config.DrainTimeout.Seconds(),

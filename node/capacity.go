@@ -78,8 +78,11 @@ func capacity(c Config) (workers, cpus int, memory int64) {
 
 // parseSupplies parses c.Has. A later entry replaces an earlier one with the same name. GPUs are detected if no entry
 // mentions them.
-func (c *Config) parseSupplies() error {
-	c.supplies, c.memory = nil, 0
+func (c *Config) parseSupplies() error { return c.parseSuppliesWith(proc.DetectGPUs()) }
+
+// parseSuppliesWith is like parseSupplies for a machine with the given GPUs.
+func (c *Config) parseSuppliesWith(gpus proc.GPUs) error {
+	c.supplies, c.memory, c.gpus = nil, 0, gpus
 	for _, text := range c.Has {
 		var r task.Resources
 		s, err := task.ParseSupply(text)
@@ -104,7 +107,8 @@ func (c *Config) parseSupplies() error {
 			c.Workers = r.Cores.Ceil()
 		}
 	}
-	c.addDetectedDevices(proc.Devices())
+	c.addDetectedDevices(gpus.Usable)
+	c.removeGPUs(gpus.Unusable)
 	if len(c.supplies) > task.MaxNamed {
 		return fmt.Errorf("the node declares too many resources: %d (the limit is %d)", len(c.supplies), task.MaxNamed)
 	}
@@ -125,6 +129,20 @@ func (c *Config) addDetectedDevices(found []task.Supply) {
 		if n > 0 && n <= len(s.Indices) && slices.Contains(c.Has, fmt.Sprintf("%s=%d", s.Name, n)) {
 			c.supplies[k].Indices = s.Indices[:n]
 		}
+	}
+}
+
+// removeGPUs withdraws the GPUs with the given indices, even if c.Has lists them.
+func (c *Config) removeGPUs(indices []int) {
+	k := slices.IndexFunc(c.supplies, func(s task.Supply) bool { return s.Name == task.GPU && len(s.Indices) > 0 })
+	if k < 0 {
+		return
+	}
+	s := &c.supplies[k]
+	s.Indices = slices.DeleteFunc(s.Indices, func(index int) bool { return slices.Contains(indices, index) })
+	s.Amount = task.Count(len(s.Indices))
+	if s.Amount == 0 {
+		c.supplies = slices.Delete(c.supplies, k, k+1)
 	}
 }
 

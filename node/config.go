@@ -128,6 +128,7 @@ type Config struct {
 	sleepHoldsCores bool                           // see inmemory.SleepHoldsCores
 	shares          []task.Share                   // parsed from Shares
 	supplies        []task.Supply                  // parsed from Has, without cores and memory
+	gpus            proc.GPUs                      // the GPUs that were detected for supplies
 	users           *command.Users                 // parsed from RunAs
 	groups          []control.Group                // parsed from Groups
 	memory          int64                          // bytes for tasks, parsed from Has; 0 means all of the machine's memory

@@ -206,7 +206,7 @@ func (d *decider) gatherClusterView(ctx context.Context) (g clusterView, err err
 	}
 	g.at, g.levels = proc.Clock(), make(map[string]string)
 	self := cost.Peer{
-		ID: n.self.identity.ID().String(), Self: true, Machine: cost.Machine{Score: float64(coreSpeed()) / 1000}, Cores: n.cores(), Memory: n.memory, Has: n.config.supplies,
+		ID: n.self.identity.ID().String(), Self: true, Machine: cost.Machine{Score: float64(coreSpeed()) / 1000}, Cores: n.cores(), Memory: n.memory, Has: n.supplies(),
 		Kinds: fit.Kinds(n.taskKinds()), Labels: fit.OwnLabels(n.config.Labels),
 		Zone: n.config.Labels[labelZone], Knows: true,
 		Load: cost.Load{Heard: true, Queued: surplus, At: g.at},

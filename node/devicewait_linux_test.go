@@ -66,3 +66,45 @@ func TestATaskWhoseDeviceIsInUseWaits(t *testing.T) {
 		t.Errorf("%v: %+v", err, j.Counts())
 	}
 }
+
+// TestAGPUThatAppearsLaterIsUsed also withdraws the GPU again. Its index is one that no other test locks.
+func TestAGPUThatAppearsLaterIsUsed(t *testing.T) {
+	index := 1000 + os.Getpid()%60000
+	t.Parallel()
+	t.Cleanup(func() {
+		for _, dir := range []string{"/run/lock", "/tmp"} {
+			os.Remove(filepath.Join(dir, fmt.Sprintf("filch-gpu-%d.lock", index)))
+		}
+	})
+	n, err := Start(t.Context(), Config{Workers: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Drain(context.Background())
+	job := CommandJob{
+		Common: Common{Needs: []string{"gpu=1"}}, Dir: t.TempDir(), Umask: -1,
+		Commands: []Command{{Line: fmt.Sprintf(`test "$FILCH_GPU" = %d`, index)}},
+	}
+	n.offerGPUs(proc.GPUs{Usable: []task.Supply{{Name: task.GPU, Amount: task.One, Indices: []int{index}}}})
+	j, err := n.SubmitCommands(t.Context(), job)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := j.Wait(t.Context()); err != nil || j.Counts().Done != 1 {
+		t.Errorf("%v: %+v", err, j.Counts())
+	}
+	n.offerGPUs(proc.GPUs{Unusable: []int{index}, Problem: "no access"})
+	if about, _ := (api{n}).Node(t.Context()); len(about.Has) > 0 || n.problems.Get("gpu") != "no access" {
+		t.Errorf("the node has %q, and the problems %q", about.Has, about.Problems)
+	}
+}
+
+func TestADeclaredGPUMustBeUsable(t *testing.T) {
+	for has, want := range map[string]string{"gpu=2": "[gpu=1-1]", "gpu=1": "[]"} {
+		c := Config{Has: []string{has}}
+		err := c.parseSuppliesWith(proc.GPUs{Unusable: []int{0}})
+		if got := fmt.Sprint(formatSupplies(c.supplies)); err != nil || got != want {
+			t.Errorf("--has %s gives %s, want %s: %v", has, got, want, err)
+		}
+	}
+}

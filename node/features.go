@@ -18,7 +18,7 @@ import (
 // newRecorder connects a recorder to the node.
 func (w *work) newRecorder(n *Node) *recorder.Recorder {
 	c := recorder.Config{
-		ID: string(n.peerID()), Dir: n.self.dir, Supplies: n.config.supplies, InMemory: n.config.inMemory != nil, Log: n.log,
+		ID: string(n.peerID()), Dir: n.self.dir, Supplies: n.supplies, InMemory: n.config.inMemory != nil, Log: n.log,
 		HideNames: !n.answersMembers(), // a node that refuses members' requests does not announce job names either
 		Tally:     w.tally, Table: w.table, Runs: &w.runs, Problems: &n.problems,
 		Ask: w.askDriver, ViewJob: n.viewJob, ViewTask: n.viewTask, NameOf: n.nameOf,

@@ -85,7 +85,7 @@ func (n *Node) standaloneMember() Member {
 		Name: n.config.Name, ID: n.self.identity.ID().String(), Self: true, State: control.StateAlive,
 		Addrs: []string{}, Labels: nonNilMap(n.config.Labels), Level: "self", LevelReason: core.BySelf.String(),
 		OS: runtime.GOOS, Arch: runtime.GOARCH, Version: version(), CPUFeatures: native.Features(), Features: feature.Own(),
-		Cores: n.cores(), MemoryBytes: n.memory, Kinds: nonNilList(n.taskKinds()), Has: formatSupplies(n.config.supplies),
+		Cores: n.cores(), MemoryBytes: n.memory, Kinds: nonNilList(n.taskKinds()), Has: formatSupplies(n.supplies()),
 		FreeCores: &free, Load: &control.Load{}, AgeSeconds: &age,
 	}
 }

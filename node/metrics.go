@@ -136,7 +136,7 @@ func (n *Node) collectMachine(m metricWriter) {
 		}
 	}
 	devices := map[string][]int{"gpu": nil} // every node reports GPUs, so that sums are 0 rather than absent
-	for _, s := range n.config.supplies {
+	for _, s := range n.supplies() {
 		if len(s.Indices) > 0 {
 			devices[s.Name] = s.Indices
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/filchsched/filch/exec/call"
 	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/gossip"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/home"
@@ -55,6 +56,8 @@ type Node struct {
 	exporter     childExporter
 	subtrees     subtreeList
 	resizedCores atomic.Int64 // the number of cores set by Resize; 0 if it was never called
+	// changedSupplies replaces Config.supplies once the machine's GPUs have changed.
+	changedSupplies atomic.Pointer[[]task.Supply]
 
 	joined       joinState
 	leaving      atomic.Bool

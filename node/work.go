@@ -118,7 +118,7 @@ func (n *Node) newWork() (*work, error) {
 	w.decider = newDecider(n)
 	w.transfers = w.newTransfers(n)
 	n.files.enableSharing(n, w.transfers, w.table)
-	w.commands = &crews.Executor{Log: n.log, Name: n.config.Name, Sandboxes: w.transfers.NewSandboxes(), Has: n.config.supplies, Users: n.config.users, Names: n.namesOf, PeersNice: n.config.PeersNice}
+	w.commands = &crews.Executor{Log: n.log, Name: n.config.Name, Sandboxes: w.transfers.NewSandboxes(), Has: n.supplies, Users: n.config.users, Names: n.namesOf, PeersNice: n.config.PeersNice}
 	if err := proc.CheckNice(n.config.PeersNice); err != nil {
 		n.log.Warn("peers-nice: " + err.Error())
 		n.problems.Note("peers-nice", err.Error())
@@ -150,7 +150,7 @@ func (n *Node) newWork() (*work, error) {
 		}
 		w.engine.WeighTenant(function.Tenant, n.config.peersWeight())
 		w.callExecutor = function.New(self, &n.functions, w.engine)
-		w.callExecutor.Owner, w.callExecutor.Has = n, n.config.supplies
+		w.callExecutor.Owner, w.callExecutor.HasNow = n, n.supplies
 		w.callExecutor.Own = func(p core.Piece) function.Local { return w.table.Local(p.Job) }
 		kinds[task.KindFunc] = w.callExecutor
 	}
@@ -200,7 +200,7 @@ func (n *Node) newWork() (*work, error) {
 func (n *Node) coreConfig(self core.PeerID) core.Config {
 	c := core.Config{
 		ID: self, Incarnation: n.self.incarnation, Key: n.self.grantSigningKey, Seed: seed(),
-		Cores: n.cores(), Memory: n.memory, Has: n.config.supplies, Kinds: fit.Kinds(n.taskKinds()), Guests: session.IsRun, PeersNice: n.config.PeersNice, Shares: n.config.shares,
+		Cores: n.cores(), Memory: n.memory, Has: n.config.supplies, GPUsMayAppear: true, Kinds: fit.Kinds(n.taskKinds()), Guests: session.IsRun, PeersNice: n.config.PeersNice, Shares: n.config.shares,
 		Log:  func(at time.Duration, line string) { n.log.Debug("tasks: "+line, "at", at) },
 		Warn: func(line string) { n.log.Warn(line) },
 	}
@@ -244,6 +244,8 @@ func (w *work) startGoroutines(n *Node, begin func(string, func(context.Context)
 	}
 	begin("cores", func(ctx context.Context) error { return n.autoResizeLoop(ctx, topology.WorkersNow) })
 	if n.config.inMemory == nil { // other programs on the machine must not change the outcome of a test
+		n.reportGPUProblem(n.config.gpus)
+		begin("GPUs", func(ctx context.Context) error { return n.followGPUs(ctx, n.config.gpus) })
 		begin("memory", func(ctx context.Context) error { return w.reportMemoryPressure(ctx, n, new(proc.Pressure).Short) })
 	}
 	if w.engine != nil {

@@ -221,7 +221,7 @@ func (d *Driver) Submit(ctx context.Context, t core.Terms, n uint64) (core.JobID
 
 // Tell queues events for the state machine, in order, and does not wait for their effects. Callers send Extend,
 // CancelJob, CancelTasks, Slack, RecallJob, PauseJob, Forget, Candidates, Members, Resize, Drain, Cordon, Evict,
-// Lending, EvictPeers, Left and Functions this way.
+// Resupply, Lending, EvictPeers, Left and Functions this way.
 func (d *Driver) Tell(events ...core.Event) error {
 	var room [8]mail
 	list := room[:0]

@@ -24,6 +24,10 @@ type gpuSet struct {
 	// names maps an index to the name that the vendor's programs use for it, if the two differ. That is the case for a
 	// partition of a GPU, and for a GPU that a cgroup has renumbered.
 	names map[int]string
+
+	unusable   []int  // indices of the GPUs that this process cannot open
+	problem    string // see GPUs.Problem
+	restricted string // see GPUs.Restricted
 }
 
 const (
@@ -34,8 +38,9 @@ const (
 
 // A gpu is a device that its vendor's programs enumerate. Its index is its position in the vendor's order.
 type gpu struct {
-	id          string // another name for the GPU in variables such as CUDA_VISIBLE_DEVICES, or ""
-	displayOnly bool   // an integrated GPU for the display; used only if the vendor's visibility variable names it
+	id          string   // another name for the GPU in variables such as CUDA_VISIBLE_DEVICES, or ""
+	displayOnly bool     // an integrated GPU for the display; used only if the vendor's visibility variable names it
+	devices     []string // the device files that a program must open to use the GPU
 }
 
 // gpuVendors lists the supported GPU vendors. masks are the environment variables that restrict the visible GPUs; the
@@ -55,6 +60,26 @@ var gpuVendors = []struct {
 // returned.
 func Devices() []task.Supply { return findGPUs("").supply() }
 
+// GPUs describes the GPUs of this machine.
+type GPUs struct {
+	Usable     []task.Supply // the result of Devices
+	Unusable   []int         // the indices of the GPUs that this process cannot open
+	Problem    string        // why a GPU is not usable, and the remedy; "" if there is no such GPU
+	Restricted string        // a device file of a usable GPU that not every user may open, or ""
+}
+
+// DetectGPUs is like Devices, but also describes the GPUs that it leaves out.
+func DetectGPUs() GPUs {
+	g := findGPUs("")
+	return GPUs{g.supply(), g.unusable, g.problem, g.restricted}
+}
+
+// These texts are the beginning of every GPUs.Problem, and the remedy for missing device files.
+const (
+	gpuNotOffered     = "a GPU is not offered, because "
+	createNvidiaFiles = `run "nvidia-smi" and "nvidia-modprobe -u -c 0" as root after each boot`
+)
+
 func (g gpuSet) supply() []task.Supply {
 	if len(g.indices) == 0 {
 		return nil
@@ -65,29 +90,60 @@ func (g gpuSet) supply() []task.Supply {
 // findGPUs detects GPUs from Linux's proc, sys and dev under root. It only reads driver information and opens no
 // device.
 func findGPUs(root string) gpuSet {
+	var none gpuSet
 	for _, v := range gpuVendors {
 		all := v.find(root)
+		g, visible := usableGPUs(root, v.name, all)
 		for _, name := range v.masks {
 			// An empty list of visible devices (mask) hides all NVIDIA GPUs, whereas the other vendors treat it as
 			// unset.
 			if mask, set := os.LookupEnv(name); mask != "" || set && v.name == nvidia {
-				if len(all) == 0 {
+				if len(visible) == 0 {
 					break
 				}
-				return gpusInMask(v.name, all, mask)
-			}
-		}
-		g := gpuSet{vendor: v.name}
-		for i := range all {
-			if !all[i].displayOnly {
-				g.indices = append(g.indices, i)
+				return gpusInMask(v.name, visible, mask)
 			}
 		}
 		if len(g.indices) > 0 {
 			return g
 		}
+		if none.problem == "" {
+			none.unusable, none.problem = g.unusable, g.problem
+		}
 	}
-	return gpuSet{}
+	if cards, _ := os.ReadDir(root + "/proc/driver/nvidia/gpus"); len(cards) > 0 && none.problem == "" {
+		none.problem = gpuNotOffered + "its device file, such as /dev/nvidia0, does not exist: " + createNvidiaFiles
+	}
+	return none
+}
+
+// usableGPUs returns the set of a vendor's GPUs that commands can compute on. visible lists the GPUs that the vendor's
+// programs enumerate, which skip those that they cannot open.
+func usableGPUs(root, vendor string, all []gpu) (g gpuSet, visible []gpu) {
+	g = gpuSet{vendor: vendor, names: make(map[int]string)}
+	for index, one := range all {
+		problem := ""
+		for _, device := range one.devices {
+			problem = cmp.Or(problem, deviceProblem(root, device))
+			if info, err := os.Stat(root + device); err == nil && info.Mode()&0o006 != 0o006 && !one.displayOnly {
+				g.restricted = device
+			}
+		}
+		if problem != "" {
+			if !one.displayOnly {
+				g.unusable, g.problem = append(g.unusable, index), gpuNotOffered+problem
+			}
+			continue
+		}
+		if len(visible) != index {
+			g.names[index] = cmp.Or(one.id, strconv.Itoa(len(visible)))
+		}
+		visible = append(visible, one)
+		if !one.displayOnly {
+			g.indices = append(g.indices, index)
+		}
+	}
+	return g, visible
 }
 
 // gpusInMask returns the GPUs that a mask, the value of a variable such as CUDA_VISIBLE_DEVICES, names. Like the
@@ -143,7 +199,7 @@ func nvidiaGPUs(root string) (found []gpu) {
 		minor, ok := readValueAfterPrefix(path, "Device Minor:")
 		if _, err := os.Stat(root + "/dev/nvidia" + minor); ok && err == nil {
 			id, _ := readValueAfterPrefix(path, "GPU UUID:")
-			found = append(found, gpu{id: id})
+			found = append(found, gpu{id: id, devices: []string{"/dev/nvidia" + minor, "/dev/nvidiactl", "/dev/nvidia-uvm"}})
 		}
 	}
 	return found
@@ -176,6 +232,11 @@ func amdGPUs(root string) (found []gpu) {
 		if target == 0 { // old drivers do not report the target
 			one.displayOnly = number(path, "simd_count ") < most/4
 		}
+		if minor := number(path, "drm_render_minor "); minor != 0 {
+			one.devices = []string{"/dev/kfd", fmt.Sprint("/dev/dri/renderD", minor)}
+		} else if _, err := os.Stat(root + "/dev/kfd"); err == nil { // old drivers need no other file
+			one.devices = []string{"/dev/kfd"}
+		}
 		if id := number(path, "unique_id "); id != 0 {
 			one.id = fmt.Sprintf("GPU-%016x", id)
 		}
@@ -189,16 +250,20 @@ func amdGPUs(root string) (found []gpu) {
 func intelGPUs(root string) (found []gpu) {
 	all, _ := filepath.Glob(root + "/sys/class/drm/card*/device/vendor")
 	var addresses []string
+	devices := make(map[string][]string) // by address
 	for _, path := range all {
 		vendor, _ := os.ReadFile(path)
 		address, err := filepath.EvalSymlinks(filepath.Dir(path))
 		if err == nil && strings.TrimSpace(string(vendor)) == "0x8086" {
 			addresses = append(addresses, filepath.Base(address))
+			if render, _ := filepath.Glob(address + "/drm/renderD*"); len(render) > 0 {
+				devices[filepath.Base(address)] = []string{"/dev/dri/" + filepath.Base(render[0])}
+			}
 		}
 	}
 	slices.Sort(addresses)
 	for _, address := range slices.Compact(addresses) { // a card's connectors do not count as cards
-		found = append(found, gpu{displayOnly: strings.HasPrefix(address, "0000:00:")})
+		found = append(found, gpu{displayOnly: strings.HasPrefix(address, "0000:00:"), devices: devices[address]})
 	}
 	return found
 }

@@ -207,3 +207,6 @@ func withFamily(p process) process { return p }
 
 // isSupervised returns false, because this system has no supervisor.
 func (r *Runner) isSupervised() bool { return false }
+
+// deviceProblem returns "", because GPUs are detected only on Linux.
+func deviceProblem(root, device string) string { return "" }

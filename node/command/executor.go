@@ -64,6 +64,8 @@ type Executor struct {
 	Host string
 	// Has lists the resources, other than cores and memory, that this node offers to tasks.
 	Has []task.Supply
+	// HasNow, if not nil, replaces Has on a node whose resources can change.
+	HasNow func() []task.Supply
 	// Users chooses the user that runs each command. If it is nil, commands run as this process's user.
 	Users *Users
 	// Peaks, if not nil, records the peak memory use of commands.
@@ -252,7 +254,7 @@ func (x *Executor) execute(
 	if c.User, err = x.Users.userFor(h.By, r.From == ""); err != nil {
 		return notStartedResult(err), nil
 	}
-	c.Give(&r.Terms.Needs, x.Has)
+	c.Give(&r.Terms.Needs, x.supplies())
 	c.Pin = PinningOf(r.Terms.Where.Require)
 	c.Leash, c.Printed, c.Used, c.Waits = l, begun.Printed, begun.Used, begun.setWaits
 	c.Paused = func(why string) { begun.setPaused(why, r.SetIdle) }
@@ -449,4 +451,12 @@ func (x *Executor) Close() error {
 	x.cancel()
 	x.goroutines.Wait()
 	return nil
+}
+
+// supplies returns the named resources that the node has now.
+func (x *Executor) supplies() []task.Supply {
+	if x.HasNow != nil {
+		return x.HasNow()
+	}
+	return x.Has
 }

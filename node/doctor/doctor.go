@@ -61,6 +61,9 @@ func Examine(ctx context.Context, p Patient) []Finding {
 		all = append(all, judgeJobs(fetchJobs(ctx, p))...)
 	} else {
 		all = append(all, checkPortsAvailable(p.Listen, hasOtherNode(p.Absent)))
+		if problem := proc.DetectGPUs().Problem; problem != "" { // a running node reports this for its own account
+			all = append(all, Finding{"gpu", Warning, problem, ""})
+		}
 	}
 	return append(all,
 		checkUDP(),

@@ -53,6 +53,8 @@ type Executor struct {
 	Owner any
 	// Has lists the node's resources other than cores and memory. It must be set before the first Start.
 	Has []task.Supply
+	// HasNow, if not nil, replaces Has on a node whose resources can change.
+	HasNow func() []task.Supply
 
 	mu            sync.Mutex
 	jobs          []*rootEngineJob         // the engine's jobs, each for one root job (see roots.go); guarded by mu
@@ -173,7 +175,7 @@ func (x *Executor) executePiece(c *exec.Ctx, u *pieceRun) {
 		u.onEnd(e)
 	}()
 	if !halted && len(u.Terms.Needs.Named) > 0 {
-		indices, free, err := proc.Hold(ctx, &u.Terms.Needs, x.Has)
+		indices, free, err := proc.Hold(ctx, &u.Terms.Needs, x.supplies())
 		if err != nil {
 			e = endForRefusedPiece(u.Piece, err.Error())
 			return
@@ -419,4 +421,12 @@ type taskKey struct{}
 func TaskOf(ctx context.Context) *Task {
 	t, _ := ctx.Value(taskKey{}).(*Task)
 	return t
+}
+
+// supplies returns the named resources that the node has now.
+func (x *Executor) supplies() []task.Supply {
+	if x.HasNow != nil {
+		return x.HasNow()
+	}
+	return x.Has
 }

@@ -123,6 +123,8 @@ type (
 	Functions struct{ Hashes []uint32 }
 	// Resize changes the number of cores that tasks may use on this node.
 	Resize struct{ Cores int }
+	// Resupply replaces Config.Has by a list that differs only in its GPUs. It requires Config.GPUsMayAppear.
+	Resupply struct{ Has []task.Supply }
 	// Slack reports how many cores are idle because the functions that hold them are blocked. It must not include the
 	// cores of commands. The driver should report a core only after it has been idle for longer than the engine takes
 	// to start a Run.
@@ -241,6 +243,7 @@ func (Members) event()       {}
 func (UsedElsewhere) event() {}
 
 func (SettlingMembers) event() {}
+func (Resupply) event()        {}
 func (Resize) event()          {}
 func (Functions) event()       {}
 func (Drain) event()           {}

@@ -54,7 +54,28 @@ func (c *machine) initResources() {
 		}
 		c.resources = append(c.resources, resource{name: s.Name, capacity: s.Amount, indivisible: s.Indices != nil})
 	}
+	if c.cfg.GPUsMayAppear && !c.isListed(task.GPU) { // lines and runs refer to resources by their position
+		c.resources = append(c.resources, resource{name: task.GPU, indivisible: true})
+	}
 	slices.SortStableFunc(c.resources[resFirstNamed:], func(a, b resource) int { return strings.Compare(a.name, b.name) })
+}
+
+// isListed reports whether Config.Has mentions a resource.
+func (c *machine) isListed(name string) bool {
+	return slices.ContainsFunc(c.cfg.Has, func(s task.Supply) bool { return s.Name == name })
+}
+
+// resupply changes the amounts of the named resources.
+func (c *machine) resupply(has []task.Supply) {
+	c.cfg.Has, c.namedResourceFreed = has, true
+	for k := resFirstNamed; k < len(c.resources); k++ {
+		r := &c.resources[k]
+		r.capacity = 0
+		if i := slices.IndexFunc(has, func(s task.Supply) bool { return s.Name == r.name }); i >= 0 {
+			r.capacity = has[i].Amount
+		}
+	}
+	c.updateTreeCapacity()
 }
 
 // resize changes the number of cores.
@@ -188,7 +209,9 @@ func (c *machine) releaseResources(r *activeRun) {
 // freeNamedResources returns the free amount of each named resource, for Offer.Free.
 func (c *machine) freeNamedResources() (free []task.Need) {
 	for k := resFirstNamed; k < len(c.resources); k++ {
-		free = append(free, task.Need{Name: c.resources[k].name, Amount: c.offeredAmount(k)})
+		if name := c.resources[k].name; c.isListed(name) {
+			free = append(free, task.Need{Name: name, Amount: c.offeredAmount(k)})
+		}
 	}
 	return free
 }

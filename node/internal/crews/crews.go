@@ -30,7 +30,7 @@ type Executor struct {
 	Log         *slog.Logger
 	Name        string // the node's name
 	Sandboxes   *carry.Sandboxes
-	Has         []task.Supply // the node's named resources, such as GPUs
+	Has         func() []task.Supply // the node's named resources, such as GPUs
 	Users       *command.Users
 	Confinement *command.Confinement // restricts commands from other nodes; nil for no restrictions
 	Names       func([]core.PeerID) []string
@@ -107,7 +107,7 @@ func (c *Executor) acquireCrew(r steal.Run) (*supervisedRunner, error) {
 			return nil, err
 		}
 		w := &supervisedRunner{runner: runner, nice: nice, executor: command.NewExecutor(runner, c.Log)}
-		w.executor.Host, w.executor.Boxes, w.executor.Has, w.executor.Users, w.executor.Peaks, w.executor.Names = c.Name, c.Sandboxes, c.Has, c.Users, c.Peaks, c.Names
+		w.executor.Host, w.executor.Boxes, w.executor.HasNow, w.executor.Users, w.executor.Peaks, w.executor.Names = c.Name, c.Sandboxes, c.Has, c.Users, c.Peaks, c.Names
 		w.executor.Confined, w.executor.PassOn = c.Confinement, c.PassOn
 		i = len(c.crews)
 		c.crews = append(c.crews, w)

@@ -128,7 +128,7 @@ func deviceNames(has []task.Supply) (all []string) {
 // deviceHolders returns the devices that running tasks use, grouped by job. It caches the devices of each task, so that
 // a run is asked for them only once.
 func (m *gaugeMeter) deviceHolders(n *Config) (all []gauge.Held) {
-	names := deviceNames(n.Supplies)
+	names := deviceNames(n.Supplies())
 	if len(names) == 0 {
 		return nil
 	}

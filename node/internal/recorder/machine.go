@@ -20,7 +20,7 @@ func (r *Recorder) MachineUse(ctx context.Context) *control.Use {
 	if all, free := proc.MachineMemory(); all > 0 {
 		u.MemoryBytes, u.MemoryFreeBytes = all-free, free
 	}
-	for _, s := range r.node.Supplies {
+	for _, s := range r.node.Supplies() {
 		for _, index := range s.Indices {
 			u.Devices = append(u.Devices, control.Device{Name: proc.DeviceName(s.Name, index), Job: -1})
 		}
@@ -55,10 +55,10 @@ func measureDisks(dataDir string) []control.Disk {
 // MarkDevicesOfOthers marks the devices in u that no task of this node uses, but another filch process on this machine
 // does.
 func (r *Recorder) MarkDevicesOfOthers(u *control.Use) {
-	for _, s := range r.node.Supplies {
+	for _, s := range r.node.Supplies() {
 		var free []int
 		for _, index := range s.Indices {
-			if k := slices.IndexFunc(u.Devices, func(d control.Device) bool { return d.Name == proc.DeviceName(s.Name, index) }); u.Devices[k].Job < 0 {
+			if k := slices.IndexFunc(u.Devices, func(d control.Device) bool { return d.Name == proc.DeviceName(s.Name, index) }); k >= 0 && u.Devices[k].Job < 0 {
 				free = append(free, index)
 			}
 		}

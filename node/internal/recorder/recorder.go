@@ -70,7 +70,7 @@ type Recorder struct {
 type Config struct {
 	ID        string
 	Dir       string // the data directory, or "" if nothing is stored
-	Supplies  []task.Supply
+	Supplies  func() []task.Supply
 	InMemory  bool // the node is simulated, so there is no machine to measure
 	HideNames bool // omit the names of the node's jobs from the load summary that it announces
 	Log       *slog.Logger
