@@ -22,7 +22,7 @@ const (
 	// keptResultsDays is how long rejected results are kept.
 	keptResultsDays = 7
 	// keptResultsPrefix begins the name of each directory with rejected results.
-	keptResultsPrefix = "filch-task-"
+	keptResultsPrefix = "filch-rejected-"
 )
 
 // UserKeepDir returns the Policy.KeepIn for a process that has no data directory.
