@@ -20,8 +20,8 @@ import (
 const (
 	// minWriteScanInterval is the time between two scans of a small layer. Shorter commands are never scanned.
 	minWriteScanInterval = 500 * time.Millisecond
-	// writeScanRestFactor is the pause after a scan, as a multiple of the time that the scan took.
-	writeScanRestFactor = 50
+	// writeScanPausePerEntry lengthens that time for a large layer, so that scans take a small share of a core.
+	writeScanPausePerEntry = 100 * time.Microsecond
 )
 
 // A writeScanner finds the changes that a running command has made since the last scan.
@@ -48,10 +48,9 @@ func (r *runningCommand) checkWritesEarly(m filesAtStart) (stop func()) {
 			case <-ctx.Done():
 				return
 			}
-			began := time.Now()
 			s.previous, s.current, s.news = s.current, make(map[string]Op), nil
 			s.scan(ctx, "/", &tree.Entry{Mode: tree.TypeFolder})
-			pause = max(minWriteScanInterval, writeScanRestFactor*time.Since(began))
+			pause = max(minWriteScanInterval, writeScanPausePerEntry*time.Duration(len(s.current)))
 			if len(s.news) == 0 {
 				continue
 			}
