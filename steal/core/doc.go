@@ -87,8 +87,8 @@
 //
 // # Rules
 //
-// The protocol was model-checked before it was implemented, and the model has a counterexample for the omission of each
-// rule. The table gives each rule's name, its meaning, and the code that implements it.
+// The model checker in testbed/leasemodel checks the protocol, and can switch off each rule except owner and noend to show
+// why it is needed. The table gives each rule's name, its meaning, and the code that implements it.
 //
 //	nest        An Ack grants no more time than is left of the grantor's own lease: remainingLease (lease.go).
 //	guard       Every start and sub-grant checks the deadline itself: startHeld (holder.go),
@@ -132,6 +132,8 @@
 //	supervisor  A command's deadline is enforced outside this process: the Leash effect.
 //	amnesia     A holder that has given up on a grantor reconnects as a new incarnation: Frame.Session, abandonGrantor
 //	            (abandon.go).
+//	discard     An outcome that the owner has discarded is ignored when its holder sends it again: discardedSpans
+//	            (rerun.go).
 //
 // The implementation adds the following to the model:
 //
