@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import importlib.machinery
 import sys
 import types
-from typing import Any, Callable
+from typing import Any, Callable, ContextManager
 
 
 class Imports:
@@ -13,6 +14,7 @@ class Imports:
 
     def __init__(self) -> None:
         self.depth = 0  # the number of imports that are running
+        self.guards: dict[str, Callable[[], ContextManager[None]]] = {}  # these enclose a module's outermost import
         self._actions: dict[str, list[Callable[[Any], object]]] = {}
         self._late_actions: list[Callable[[], object]] = []
 
@@ -26,7 +28,8 @@ class Imports:
             return load_file(loader, name) if source is None else loader.source_to_code(source, loader.path)
 
         def exec_module(loader: importlib.machinery.SourceFileLoader, module: types.ModuleType) -> None:
-            with self:
+            guard = self.guards.pop(loader.name, None)
+            with guard() if guard and not self.depth else contextlib.nullcontext(), self:
                 execute(loader, module)
                 actions = self._actions.pop(loader.name, [])
                 try:

@@ -5,20 +5,23 @@ If workers rebuilt the handlers instead, they would all write to one file, which
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import logging
 import pickle
+import sys
 import weakref
 from typing import Any, Callable
 
 from ._imports import imports
-from ._pickler import SCALARS
+from ._pickler import SCALARS, dumps
 
 _handlers: weakref.WeakValueDictionary[int, logging.Handler] = weakref.WeakValueDictionary()  # by their ids
 
 
 def _destination(handler: logging.Handler) -> tuple[str, object]:
-    return type(handler).__name__, getattr(handler, "baseFilename", None)
+    is_console = getattr(handler, "stream", None) in (sys.stdout, sys.stderr, sys.__stdout__, sys.__stderr__)
+    return type(handler).__name__, getattr(handler, "baseFilename", is_console)
 
 
 def read_configuration() -> bytes:
@@ -71,10 +74,29 @@ class _Forwarder(logging.Handler):
         try:
             self.format(record)  # this stores the texts of the message and the traceback
             fields = {**vars(record), "msg": record.getMessage(), "args": None, "exc_info": None}
-            if not self._send(pickle.dumps((self._identity, _plain(fields)))):
+            if isinstance(vars(record)["msg"], dict) and str(_plain(record.msg)) == fields["msg"]:
+                fields["msg"] = record.msg  # formatters for JSON read its items
+            if not self._send(pickle.dumps((self._identity, _plain(fields), _pickle_exception(record)))):
                 logging.StreamHandler().emit(record)
         except Exception:
             self.handleError(record)
+
+
+def _pickle_exception(record: logging.LogRecord) -> bytes:
+    try:
+        return dumps(record.exc_info[1]) if record.exc_info and record.exc_info[1] else b""
+    except Exception:
+        return b""
+
+
+def _load_exception(pickled: bytes, traceback: str) -> BaseException:
+    """Rebuild a logged exception for formatters that ignore exc_text. Its cause shows the worker's traceback."""
+    cause = Exception(traceback)
+    with contextlib.suppress(Exception):
+        error: BaseException = pickle.loads(pickled)
+        error.__cause__ = cause
+        return error
+    return cause
 
 
 def _plain(value: Any) -> object:
@@ -87,10 +109,13 @@ def _plain(value: Any) -> object:
 
 def handle_record(body: bytes) -> None:
     """Give a worker's record to the caller's handler."""
-    identity, fields = pickle.loads(body)
+    identity, fields, exception = pickle.loads(body)
     handler, record = _handlers.get(identity), logging.makeLogRecord(fields)
     if handler is None:
         return
+    if record.exc_text:
+        error = _load_exception(exception, record.exc_text)
+        record.exc_info = type(error), error, None
     try:
         if logging.getLogger(record.name).filter(record):
             handler.handle(record)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import importlib.machinery
 import io
@@ -9,16 +10,16 @@ import os
 import pickle
 import sys
 import types
-from typing import TYPE_CHECKING, Any, Callable
+from typing import TYPE_CHECKING, Any, Callable, Iterator
 
 from . import _protocol as protocol
 from ._channel import Channel
 from ._generators import Generators
 from ._imports import imports
-from ._modules import ModuleVariables, Path
+from ._modules import ModuleVariables, Path, assign, value_at
 from ._rebuild import project_object
 from ._references import attributes_of, is_in_project
-from ._settings import write_environment, write_setting
+from ._settings import preserve_settings, write_environment, write_setting
 
 if TYPE_CHECKING:
     from ._handover import Handover
@@ -33,6 +34,7 @@ class Mirror:
         self._main = types.ModuleType("__main__")
         self._variables = ModuleVariables(self.load, self._warn)
         self._project_modules: list[str] = []
+        self._sharers: list[tuple[str, str]] = []
         self._bound: dict[str, int] = {}  # the number of the definition that each global last got
         self._initialized: set[str] = set()  # the globals that belong to the initializer
         self._unwatched: set[str] = set()  # the modules that may have new random number generators
@@ -144,6 +146,7 @@ class Mirror:
     def initialize(self, payload: protocol.Payload, bindings: list[protocol.Binding]) -> None:
         self.bind(bindings)
         function, args = self.load(payload)
+        self._import_sharers()
         before = vars(self._main).copy()
         function(*args)
         self._initialized = {name for name, _, is_required in bindings if is_required}
@@ -153,6 +156,13 @@ class Mirror:
         for module in self._main.__name__, *self._project_modules:
             self._note_originals(module)
         self._may_be_seeded = True
+
+    def _import_sharers(self) -> None:
+        """Import the modules that hold objects which the initializer may change. A later import would reset them."""
+        for owner, sharer in self._sharers:
+            if owner in sys.modules:
+                with contextlib.suppress(Exception):  # a call that needs the module reports this
+                    importlib.import_module(sharer)
 
     def add_project_module(self, name: str) -> None:
         self._project_modules.append(name)
@@ -195,6 +205,7 @@ class Mirror:
         """Arrange for the caller's settings and variables to be applied as their modules are imported."""
         write_environment(state.environment)
         self._variables.users.update(state.users)
+        self._sharers = state.sharers
         if state.logging:
             imports.after("logging", lambda _: self._configure_logging(state.logging))
         for module, (body, bindings) in state.modules.items():
@@ -206,8 +217,24 @@ class Mirror:
             importlib.import_module("filch._caches").correct_results(corrections)
         if "builtins" in state.modules:
             self._assign_later(*state.modules["builtins"])
+        loaders: dict[str, Callable[[], object]] = {}
         for name, (body, bindings) in state.settings.items():
-            write_setting(name, functools.partial(self._load_setting, body, bindings), self._warn_of_setting)
+            loaders[name] = functools.partial(self._load_setting, body, bindings)
+            write_setting(name, loaders[name], self._warn_of_setting)
+        if loaders:  # later states have no settings, so the imports of their modules must take effect
+            for module in state.modules.keys() - sys.modules.keys():
+                imports.guards[module] = functools.partial(self._preserve_state, loaders)
+
+    @contextlib.contextmanager
+    def _preserve_state(self, loaders: dict[str, Callable[[], object]]) -> Iterator[None]:
+        """Undo the assignments of an import. The caller has made them too, and may have overridden them since."""
+        scalars = self._variables.scalars()
+        with preserve_settings(loaders):
+            yield
+        for path, value in scalars.items():
+            if value_at(path) is not value:
+                with contextlib.suppress(AttributeError, KeyError):  # the import has replaced the variable's owner
+                    assign(path, value)
 
     def _adjust_module(
         self, outlines: dict[Path, object], body: bytes, bindings: list[protocol.Binding], module: types.ModuleType

@@ -274,6 +274,7 @@ class ModuleVariables:
         self._load = load
         self._warn = warn
         self._latest: dict[Path, Assignment] = {}  # the caller's last values, which calls may have changed since
+        self._first_paths: dict[tuple[bytes, int], Path] = {}  # by the caller's digest and the id of our object
         self._applied: dict[Path, Assignment] = {}
         self._undo_steps: dict[Path, Callable[[], None]] = {}
 
@@ -281,9 +282,23 @@ class ModuleVariables:
         changed = [
             new for new in assignments if new.path not in self._latest or self._latest[new.path].digest != new.digest
         ]
+        known = {assignment.path for assignment in changed if assignment.path in self._latest}
         self._latest.update((assignment.path, assignment) for assignment in changed)
         for assignment in changed:
-            self._apply(assignment)
+            if assignment.path in known or not self._is_alias(assignment):
+                self._apply(assignment)
+                self._first_paths[assignment.digest, id(value_at(assignment.path))] = assignment.path
+
+    def _is_alias(self, assignment: Assignment) -> bool:
+        """Report whether an object has got this value under another name. Calls may have changed it since then."""
+        own = value_at(assignment.path)
+        first = self._first_paths.get((assignment.digest, id(own)), assignment.path)
+        return first != assignment.path and value_at(first) is own and self._latest[first].digest == assignment.digest
+
+    def scalars(self) -> dict[Path, object]:
+        """Return the current values of the scalar variables that the caller has sent."""
+        values = {path: value_at(path) for path, assignment in self._latest.items() if assignment.payload is not None}
+        return {path: value for path, value in values.items() if type(value) in SCALARS}
 
     def fill_placeholders(self, assignments: list[Assignment]) -> None:
         """Assign the variables that an import has left empty, because the imports that are running may need them."""

@@ -172,6 +172,9 @@ class CallPickler(_DelegatingPickler):
         members = {}
         if issubclass(kind, enum.Enum):
             members = {name: vars(member) for name, member in kind.__members__.items()}
+            # cloudpickle takes aliases and combinations of flags for ordinary attributes.
+            arguments[3].update((name, member._value_) for name, member in kind.__members__.items())
+            state = {name: part for name, part in state[0].items() if name not in members}, state[1]
         elif NamedTuple in arguments[2]:  # old releases of cloudpickle cannot derive a class from it
             bases = tuple(tuple if base is NamedTuple else base for base in arguments[2])
             arguments = (*arguments[:2], bases, *arguments[3:])

@@ -55,6 +55,7 @@ class Program:
     def __init__(self, namespace: Namespace, sends_state: bool) -> None:
         self._namespace = namespace
         self._sends_state = sends_state
+        self.has_initializer = False
         self._environment = dict(os.environ)
         self._module_count = 0
         self._specs: dict[str, object] = {}  # a module gets a new spec whenever it is loaded
@@ -120,6 +121,7 @@ class Program:
             outlines={name: _project.outlines_of(name, assigned) for name in names},
             cached_results={label: (packed.body, packed.bindings()) for label, packed in results.items()},
             users=_project.users_of(importable),
+            sharers=list(_project.sharers_among(importable)) if self.has_initializer else [],
         )
         parts = [*modules.values(), *results.values(), *settings.values()]
         blobs = tuple(blob for part in parts for blob in part.blobs)

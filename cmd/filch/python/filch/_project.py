@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import ast
 import dis
+import enum
+import functools
+import gc
 import linecache
 import re
 import sys
@@ -15,7 +18,7 @@ from ._modules import CELL, CONTAINERS, DEFAULTS, INCOMPLETE, Path
 from ._modules import definitions_in, digest, holds_settings, outline, value_at, variables_in
 from ._pickler import CODE, SCALARS, THREAD_LOCAL
 from ._rebuild import main_globals
-from ._references import attributes_of
+from ._references import attributes_of, is_in_project
 
 # These expressions ask about the machine or the process that evaluates them.
 MACHINE_PROBE = (
@@ -24,6 +27,7 @@ MACHINE_PROBE = (
 )
 
 MAX_INSPECTED_BYTES = 1 << 20
+MAX_INSPECTED_PARTS = 1000  # for each variable
 HOMES_OF_BUILTINS = "builtins", "io", "_io", "_sitebuiltins", "IPython", "ipykernel"
 
 
@@ -227,6 +231,34 @@ def setup_functions(attributes: dict[str, Any], guards: set[str]) -> Iterator[tu
         is_unsendable = digest(values, limit=MAX_INSPECTED_BYTES).startswith(INCOMPLETE)
         if guards & tested & stored and (is_unsendable or (has_effects and not extends_list)):
             yield function, stored
+
+
+def sharers_among(modules: list[str]) -> Iterator[tuple[str, str]]:
+    """Yield pairs of modules, of which the second holds a mutable object of the first.
+
+    A module that seeds a generator at its top level shares the state of the process, for which "sys" stands.
+    """
+    yield from (("sys", module) for module in modules if re.search(r"(?m)^[\w.]*seed\w*\(", _source_of(module)))
+    homes: dict[int, str] = {}
+    for module in modules:  # a module follows the modules that it imports
+        names = [name for name in attributes_of(sys.modules.get(module)).copy() if not name.startswith("__")]
+        variables = variables_in((module, name) for name in names)
+        owners = {homes.setdefault(id(part), module) for _, value in variables for part in _mutable_parts(value)}
+        yield from ((owner, module) for owner in sorted(owners - {module}))
+
+
+def _mutable_parts(value: object) -> Iterator[object]:
+    """Yield a value and its outermost parts, if scripts may change their contents."""
+    parts = [value]
+    for part in parts:
+        kind: Any = type(part)
+        is_own_object = is_in_project(sys.modules.get(kind.__module__)) and not issubclass(kind, (type, enum.Enum))
+        if is_own_object or kind.__hash__ is None:
+            yield part
+        elif kind not in (tuple, functools.partial):
+            continue
+        if len(parts) < MAX_INSPECTED_PARTS:
+            parts += gc.get_referents(part)[:MAX_INSPECTED_PARTS]
 
 
 def users_of(modules: list[str]) -> dict[str, list[str]]:

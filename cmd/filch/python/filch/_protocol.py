@@ -92,3 +92,4 @@ class ProcessState(NamedTuple):
     outlines: dict[str, dict[tuple[str, ...], object]]  # the functions and classes of those modules
     cached_results: dict[str, tuple[bytes, list[Binding]]]
     users: dict[str, list[str]]  # the project's modules that import each of them
+    sharers: list[tuple[str, str]]  # pairs of modules, of which the second holds a mutable object of the first

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
+import importlib
 import os
 import sys
 import time
-from typing import Any, Callable, NamedTuple
+from typing import Any, Callable, Iterator, NamedTuple
 
 from ._imports import imports
 
@@ -50,6 +52,17 @@ def _write_dialects(csv: Any, dialects: dict[str, Any]) -> None:
 def _write_media_types(mimetypes: Any, types: dict[str, str]) -> None:
     for extension, media_type in types.items():
         mimetypes.add_type(media_type, extension)
+
+
+def _write_xml_namespaces(element_tree: Any, prefixes: dict[str, str]) -> None:
+    for uri, prefix in prefixes.items():
+        element_tree.register_namespace(prefix, uri)
+
+
+def _read_opener(request: Any) -> object:
+    """Return the opener that the script has installed, but not the default that urlopen stores in the same place."""
+    source = importlib.import_module("filch._project").script_source()  # workers do not need this module
+    return request._opener if "install_opener" in source else None
 
 
 def _read_timer_handlers(signal: Any) -> object:
@@ -120,6 +133,12 @@ SETTINGS = {
     "start method": Setting("multiprocessing", lambda module: module.get_start_method(True), _write_start_method),
     "handlers of timers": Setting("signal", _read_timer_handlers, _write_timer_handlers),
     "warning filters": Setting("warnings", _read_filters, _write_filters),
+    "logging of warnings": Setting(
+        "warnings", lambda module: getattr(module.showwarning, "__module__", "") == "logging" or None,
+        lambda *_: importlib.import_module("logging").captureWarnings(True),
+    ),
+    "XML namespaces": Setting("xml.etree.ElementTree", lambda module: module._namespace_map, _write_xml_namespaces),
+    "URL opener": Setting("urllib.request", _read_opener, lambda module, opener: module.install_opener(opener)),
     "pickle reducers": _table("copyreg", "dispatch_table"),
     "SQLite converters": _table("sqlite3", "converters"),
     "SQLite adapters": _table("sqlite3", "adapters"),
@@ -143,6 +162,26 @@ def write_setting(name: str, load: Callable[[], object], fail: Callable[[str, Ex
     if setting.module in ALWAYS_IMPORTED:
         __import__(setting.module)
     imports.after(setting.module, write)
+
+
+@contextlib.contextmanager
+def preserve_settings(loaders: dict[str, Callable[[], object]]) -> Iterator[None]:
+    """Undo a block's changes to settings. The loaders give the caller's values for modules that the block imports."""
+    # The numbers of threads and devices are filch's defaults, which a module may override.
+    environment = {name: value for name, value in os.environ.items() if not name.endswith(("THREADS", "DEVICES"))}
+    values: dict[str, Any] = {}
+    for name in loaders:
+        if module := sys.modules.get(SETTINGS[name].module):
+            value: Any = SETTINGS[name].read(module)
+            values[name] = value.copy() if hasattr(value, "copy") else value
+    yield
+    write_environment({name: value for name, value in environment.items() if os.environ.get(name) != value})
+    for name, load in loaders.items():
+        if module := sys.modules.get(SETTINGS[name].module):
+            with contextlib.suppress(Exception):  # write_setting has reported this
+                value = values[name] if name in values else load()
+                if value is not None and value != SETTINGS[name].read(module):
+                    SETTINGS[name].write(module, value)
 
 
 def write_environment(changes: dict[str, str | None]) -> None:

@@ -73,6 +73,8 @@ class Worker:
         os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [LIBRARY_ARCHIVE, os.environ.get("PYTHONPATH")]))
         imports.install(self._agree_on_source)
         imports.after("multiprocessing.spawn", lambda spawn: prepare_children(setup.script, spawn))
+        name = "FilchWorker" + os.environ["FILCH_TASK_ID"]  # scripts compare it with "MainProcess"
+        imports.after("multiprocessing", lambda module: setattr(module.current_process(), "name", name))
         if setup.authentication_key is None:
             sys.dont_write_bytecode = True
             imports.after("multiprocessing.shared_memory", self._shared_memory.install)
