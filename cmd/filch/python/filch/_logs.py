@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import importlib
 import logging
 import pickle
 import sys
@@ -116,8 +117,15 @@ def handle_record(body: bytes) -> None:
     if record.exc_text:
         error = _load_exception(exception, record.exc_text)
         record.exc_info = type(error), error, None
+    known = {"message", "asctime", *vars(record)}
     try:
         if logging.getLogger(record.name).filter(record):
             handler.handle(record)
     except Exception:
         handler.handleError(record)
+    added = vars(record).keys() - known
+    if added and (handler.filters or logging.getLogger(record.name).filters):
+        importlib.import_module("filch._errors").warn_once(
+            f"a logging filter has set the field {min(added)!r} in your program, where it cannot see the variables of "
+            "a call: if the field depends on them, pass it with extra= or a LoggerAdapter"
+        )

@@ -138,10 +138,11 @@ class Mirror:
             self._channel.definitions[number] = loaded
         return self._load_definition(number)
 
-    def _find_object(self, owner: int | str, position: Any) -> object:
+    def _find_object(self, owner: int | str, position: Any, *route: object) -> object:
         if isinstance(owner, int):
             return self._load_definition(owner)[1][position]
-        return project_object(owner, position)
+        variable = project_object(owner, position)
+        return importlib.import_module("filch._parts").follow(variable, route) if route else variable
 
     def initialize(self, payload: protocol.Payload, bindings: list[protocol.Binding]) -> None:
         self.bind(bindings)

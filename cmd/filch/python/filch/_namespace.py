@@ -18,8 +18,9 @@ import threading
 import types
 from typing import Any, Callable, Iterable, Iterator, NamedTuple
 
-from ._modules import INCOMPLETE, Assignment, definitions_in, digest, variables_in
+from ._modules import INCOMPLETE, Assignment, definitions_in, digest, value_at, variables_in
 from ._packing import BlobStore, Definition, Packed, Writer, write_arguments
+from ._parts import Place, Route, find_parts, follow
 from ._pickler import CODE, SCALARS, CallPickler, ScriptMode, global_name
 from ._project import is_seeded_by_script
 from ._protocol import IMPORT_REMEDY
@@ -134,6 +135,7 @@ class Namespace:
         self._numbers = itertools.count(1)
         self._project = Index()
         self._cached_results = Index()
+        self._parts: dict[int, tuple[Place, Route]] | None = None  # None until a global needs them
         self._classes: set[type] = set()  # a result may refer to these
         self._globals: dict[str, _Global] = {}
         self._owners: dict[int, tuple[Definition, int]] = {}  # by the id of an object
@@ -152,6 +154,18 @@ class Namespace:
         """Send the objects of one of the project's modules by reference from now on."""
         for name, value in objects_of(sys.modules.get(module)):
             self._project.add(module, name, value)
+        self._parts = None
+
+    def _find_part(self, value: object) -> tuple[Place, Route] | None:
+        """Return the way to an object inside a variable of the project's modules, if the object is still there."""
+        parts = self._parts = find_parts(self._project.places()) if self._parts is None else self._parts
+        if id(value) not in parts:
+            return None
+        place, route = parts[id(value)]
+        try:
+            return (place, route) if follow(value_at(place), route) is value else None
+        except (LookupError, TypeError):
+            return None
 
     def pack(self, value: object) -> Packed:
         known, body, writers = self._last_reference
@@ -359,6 +373,9 @@ class Namespace:
                 if place:  # reducer_override sees no lists and dictionaries
                     self.places[place] = None
                     return place
+                if found := namespace._find_part(part):
+                    self.places[found[0]] = None
+                    return (*found[0], *found[1])
                 owner, position = namespace._owners.get(id(part), (None, 0))
                 if owner is None or not namespace._is_current(owner):
                     return None

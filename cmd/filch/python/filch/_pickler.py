@@ -103,6 +103,17 @@ class _MainGlobals:
         return _rebuild.main_globals, ()
 
 
+def _reduce_text_file(file: io.TextIOWrapper) -> Any:
+    """Reduce a file to its bytes. cloudpickle would make a StringIO, whose offsets count characters."""
+    position = file.tell()
+    file.seek(0)
+    newline = "" if "\r" in file.read() else None
+    file.seek(0)
+    data = file.buffer.read()
+    file.seek(position)
+    return _rebuild.text_file, (data, getattr(file, "name", ""), file.encoding, file.errors, newline, position)
+
+
 class CallPickler(_DelegatingPickler):
     """Pickles a function or its arguments, and notes what else a worker needs in order to use them."""
 
@@ -128,6 +139,8 @@ class CallPickler(_DelegatingPickler):
         if self.is_in_code or type(value) in METHODS:
             if place := library_objects.find(value):
                 return _rebuild.library_object, (*place, type(value).__name__)
+            if type(value) is io.TextIOWrapper and value.seekable() and not value.writable():
+                return _reduce_text_file(value)
             if type(value) in LOCKS:
                 return _rebuild.lock, (type(value) is not _thread.LockType,)
             if type(value) is THREAD_LOCAL:

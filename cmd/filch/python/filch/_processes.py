@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import os
 import pickle
 import sys
 from typing import Any
@@ -118,3 +119,11 @@ def _pickle_by_value(value: object) -> bytes | None:
 def _fill_main(path: list[str], variables: bytes) -> None:
     sys.path[:] = path
     main_globals().update(pickle.loads(variables))
+
+
+def pose_as_child(name: str, multiprocessing: Any) -> None:
+    """Give this worker a name and a parent, by which scripts tell a pool's workers from the main process."""
+    multiprocessing.current_process().name = name
+    sentinel, _ = os.pipe()  # it never becomes readable, because a worker does not outlive its program
+    process = multiprocessing.process
+    process._parent_process = process._ParentProcess("MainProcess", os.getppid(), sentinel)

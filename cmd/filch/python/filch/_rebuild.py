@@ -5,6 +5,7 @@ from __future__ import annotations
 import _thread
 import functools
 import importlib
+import io
 import pickle
 import sys
 import types
@@ -85,3 +86,11 @@ def project_object(module: str, name: str) -> object:
     owner = importlib.import_module(module)
     imports.run_late_actions()  # they may assign the variable
     return getattr(owner, name)
+
+
+def text_file(data: bytes, name: str, encoding: str, errors: str, newline: str | None, position: int) -> object:
+    contents = io.BytesIO(data)
+    setattr(contents, "name", name)
+    file = io.TextIOWrapper(contents, encoding, errors, newline)
+    file.seek(position)
+    return file

@@ -18,7 +18,7 @@ from ._channel import BLOB_DIRECTORY, LIBRARY_ARCHIVE, Channel, ForwardedOutput
 from ._imports import imports
 from ._mirror import Mirror
 from ._pickler import dumps
-from ._processes import NeedsCallersMachine, SharedMemoryWatch, join_caller, prepare_children
+from ._processes import NeedsCallersMachine, SharedMemoryWatch, join_caller, pose_as_child, prepare_children
 
 
 class Worker:
@@ -73,8 +73,8 @@ class Worker:
         os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [LIBRARY_ARCHIVE, os.environ.get("PYTHONPATH")]))
         imports.install(self._agree_on_source)
         imports.after("multiprocessing.spawn", lambda spawn: prepare_children(setup.script, spawn))
-        name = "FilchWorker" + os.environ["FILCH_TASK_ID"]  # scripts compare it with "MainProcess"
-        imports.after("multiprocessing", lambda module: setattr(module.current_process(), "name", name))
+        name = "FilchWorker" + os.environ["FILCH_TASK_ID"]
+        imports.after("multiprocessing", lambda module: pose_as_child(name, module))
         if setup.authentication_key is None:
             sys.dont_write_bytecode = True
             imports.after("multiprocessing.shared_memory", self._shared_memory.install)
