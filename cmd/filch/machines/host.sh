@@ -87,11 +87,16 @@ locate() {
 # may_take_usual: whether the usual data directory is free, or is this machine's although an earlier release has not recorded that.
 may_take_usual() {
 	[ ! -e "$usual/machine" ] && ! runs_elsewhere || return 1
-	if on_local_disk "$usual" && [ ! -e "$usual.d" ]; then return 0; fi
+	if on_local_disk "$usual" && [ ! -e "$usual.d" ] && ! may_belong_to_client; then return 0; fi
 	if [ -n "$known" ] && [ -e "$added" ] && [ ! -e /etc/filch/added ]; then return 0; fi
 	# The unit of such a release also starts on other machines, for as long as the user is logged in.
 	runs_here && { lingers || ! grep -qsx systemd "$added"; }
 }
+
+# may_belong_to_client: whether the node of the usual directory may have been added on a machine that mounts this machine's disk.
+may_belong_to_client() { [ -e "$added" ] && is_nfs_server; }
+
+is_nfs_server() { grep -qs '^/' /var/lib/nfs/etab /proc/fs/nfs/exports; }
 
 # runs_here: whether a process of this machine uses the data directory.
 runs_here() { grep -Fqs " $data/control.sock" /proc/net/unix || alive "$(cat "$data/lock" 2>/dev/null)"; }

@@ -58,6 +58,16 @@ func TestAStoppedNodeOfAnEarlierReleaseIsNotTakenByANewMachine(t *testing.T) {
 	}
 }
 
+func TestAFileServerDoesNotTakeAStoppedNodeOfAnEarlierRelease(t *testing.T) {
+	got := inSharedHome(t, `
+		keep '' "$usual/identity"; keep detached "$added"; on_local_disk() { true; }
+		is_nfs_server() { true; }; on server a; echo "${data%/*}"
+		is_nfs_server() { false; }; on desktop a; echo "$data"`)
+	if got != "~/.local/state/filch.d ~/.local/state/filch" {
+		t.Errorf("got %q", got)
+	}
+}
+
 func TestANodeOnAnIndistinguishableMachineIsNotRemoved(t *testing.T) {
 	steady.Needs(t, steady.Program("flock"))
 	got := inSharedHome(t, `on pc a; install; exec 8>"$data/lock"; flock 8; on pc b; runs_elsewhere && echo elsewhere "$data"`)
