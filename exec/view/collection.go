@@ -34,3 +34,11 @@ type writeCheckKey struct{}
 func WithWriteCheck(ctx context.Context, check WriteCheck) context.Context {
 	return context.WithValue(ctx, writeCheckKey{}, check)
 }
+
+type salvageKey struct{}
+
+// WithSalvage returns a context that makes Run call isWanted if it has aborted a command that had written to a file. If
+// the answer is true, the command fails, and Run collects all its changes and sets Result.IsSalvaged.
+func WithSalvage(ctx context.Context, isWanted func(Need) bool) context.Context {
+	return context.WithValue(ctx, salvageKey{}, isWanted)
+}

@@ -149,12 +149,14 @@ type Result struct {
 	Locks   []Lock
 	Aside   error  // why the files are not at the path given to View.At, so that only relative paths worked
 	Needs   []Need // if not empty, the command was aborted, has no results and has to run elsewhere
-	// Abandoned lists the paths that a command had created or written when it was aborted. Unless HasFinished is set,
-	// it may be incomplete, and only Entry and Op are meaningful.
+	// Abandoned lists the paths that a command had created or written when it was aborted. Unless HasFinished or
+	// IsSalvaged is set, it may be incomplete, and only Entry and Op are meaningful.
 	Abandoned []Change
 	// HasFinished is set if Run has not aborted the command, and has collected all its changes. If there are Needs, they
 	// were found only afterwards, and the changes are in Abandoned.
 	HasFinished bool
+	// IsSalvaged is set if Run has aborted the command, but has collected all its changes in Abandoned (see WithSalvage).
+	IsSalvaged bool
 	// Absent lists paths that did not exist and that the command may have used as locks: it has created and removed
 	// them again, or has created them with mkdir and without -p. The list may be incomplete.
 	Absent []string

@@ -186,7 +186,8 @@ func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Res
 		v.cleanups.Go(func() { _ = removeAll(scratch) })
 	}
 	defer func() {
-		if !res.HasFinished || len(res.Changes)+len(res.Abandoned) == 0 {
+		isCollected := res.HasFinished || res.IsSalvaged
+		if !isCollected || len(res.Changes)+len(res.Abandoned) == 0 {
 			res.Close()
 		}
 	}()
@@ -218,12 +219,17 @@ func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Res
 	created := new(creationTracker)
 	err = v.execute(ctx, r, c, m, a, created, at, &res)
 	namespaces[len(namespaces)-1].Close()
+	wantsSalvage, maySalvage := ctx.Value(salvageKey{}).(func(Need) bool)
 	switch ctx, wanted := Collection(ctx, res.State); {
 	case err != nil:
 		res.fail(err)
 	case len(res.Needs) > 0 && res.Needs[0].Why != errBackgroundProcess:
 		l := changeCollector{filesAtStart: m, upperDir: a.upperDir, xattrPrefix: v.xattrPrefix}
 		res.Abandoned = l.listAbandonedWrites(ctx)
+		hasWritten := slices.ContainsFunc(res.Abandoned, func(c Change) bool { return c.Mode.IsRegular() && c.Size > 0 })
+		if maySalvage && hasWritten && wantsSalvage(res.Needs[0]) {
+			res.salvage(ctx, &changeCollector{filesAtStart: m, upperDir: a.upperDir, xattrPrefix: v.xattrPrefix, appends: a}, scratch)
+		}
 	case !wanted || errors.As(res.Err, new(*proc.StartError)):
 	default:
 		l := changeCollector{filesAtStart: m, upperDir: a.upperDir, workDir: c.Dir, xattrPrefix: v.xattrPrefix, appends: a, fileCreator: v.fileCreator, commandFailed: res.State == task.Failed, copiedHardLinks: res.copiedHardLinks}
@@ -241,6 +247,16 @@ func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Res
 	}
 	res.MayRestart = v.xattrPrefix == rootXattrPrefix && v.mountPoint == "" && v.deepMoves.learn(res.Needs, deepParents)
 	return res
+}
+
+// salvage collects the changes of an aborted command, and marks the command as failed.
+func (r *Result) salvage(ctx context.Context, collector *changeCollector, scratch string) {
+	changes, err := collector.collect(ctx, filepath.Join(scratch, "root"))
+	if err != nil {
+		return // the caller still reports why the command was aborted
+	}
+	r.Abandoned, r.IsSalvaged = changes, true
+	r.State, r.Exit, r.Signal, r.Err = task.Failed, proc.ExitFilchFailed, 0, nil
 }
 
 // lowerLayers returns the directories that lie below the writable layer in a command's overlay, the uppermost first.

@@ -4,13 +4,16 @@ import (
 	"bufio"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"path"
 	"slices"
 
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/node/machine"
 )
 
@@ -33,11 +36,16 @@ const mustNotStop = "continues"
 // usesExistingFileMark is added to the mode of a change in a query if usesExistingFile is true. Earlier releases ignore it.
 const usesExistingFileMark = 1 << 32
 
+// linkTargetMark is added to the mode of a change in a queryFinalVerdict if a result is a symbolic link to that path.
+const linkTargetMark = 1 << 33
+
 // usesExistingFile reports whether a change alters, deletes or moves a file of the home. Touching an empty file, as
 // programs do with their lock files, does not count, and neither do new attributes of a directory.
 func usesExistingFile(c *view.Change) bool {
 	switch {
 	case c.Op == view.Deleted || c.From != "":
+		return true
+	case c.Op == view.Created && c.File != "" && !c.Fresh: // the file was both edited and moved
 		return true
 	case c.Was.Path == "", c.Mode.IsDir() && c.Was.Mode.IsDir():
 		return false
@@ -94,6 +102,12 @@ func (f *Folder) answerVerdict(l *machineQuery, w *bufio.Writer) error {
 			consequence = "its results will wait for your decision"
 		}
 		f.warn(job, topicForbiddenWrite, fmt.Sprintf("warning: %s; the command continues, but %s", f.describeRefusal(reply.Paths[0]), consequence))
+	}
+	for _, c := range l.Knows {
+		if c.Is&linkTargetMark != 0 && slices.Contains(reply.CacheFiles, c.Path) {
+			f.warn(job, topicBrokenLink, Printable("warning: the command has made a link to "+c.Path+
+				", which is in a cache and is not copied back: to get it, add --allow-write "+ShellWord(path.Dir(c.Path))))
+		}
 	}
 	return writeQueryReply(w, &reply)
 }
@@ -157,7 +171,13 @@ func (s *Sandboxes) confirmRefusals(ctx context.Context, at *Place, ran *view.Re
 	if len(first.Paths)+len(first.CacheFiles) == 0 {
 		return nil
 	}
-	verdict, err := s.askOwnJob(ctx, at, machineQuery{Kind: queryFinalVerdict, Knows: describeChanges(ran.Changes)})
+	changes, targets := describeChanges(ran.Changes), linkTargets(ran.Changes, first.CacheFiles)
+	for i := range changes {
+		if targets[changes[i].Path] {
+			changes[i].Is |= linkTargetMark
+		}
+	}
+	verdict, err := s.askOwnJob(ctx, at, machineQuery{Kind: queryFinalVerdict, Knows: changes})
 	if err != nil {
 		return first.Paths
 	}
@@ -167,6 +187,25 @@ func (s *Sandboxes) confirmRefusals(ctx context.Context, at *Place, ran *view.Re
 		return isCached && c.Mode.IsRegular() && c.Link == "" // a result may be a hard link to an entry
 	})
 	return verdict.Paths
+}
+
+// linkTargets returns the absolute targets of the symbolic links that a command has made, except for the links in
+// cacheFiles.
+func linkTargets(changes []view.Change, cacheFiles []string) map[string]bool {
+	cacheFiles = slices.Sorted(slices.Values(cacheFiles))
+	targets := make(map[string]bool)
+	for i := range changes {
+		c := &changes[i]
+		_, isCached := slices.BinarySearch(cacheFiles, c.Path)
+		switch {
+		case isCached, c.Op == view.Deleted, c.Mode.Type() != fs.ModeSymlink:
+		case path.IsAbs(c.Link):
+			targets[path.Clean(c.Link)] = true
+		default:
+			targets[path.Join(path.Dir(c.Path), c.Link)] = true
+		}
+	}
+	return targets
 }
 
 // isLastAttempt reports whether a finished command cannot restart at home, and its home can keep rejected results. It
@@ -198,6 +237,44 @@ func (s *Sandboxes) rejectedResult(ran *view.Result, home *homeClient, wholeMach
 	} else {
 		p.Refused = refused[0]
 	}
+	return s.spoolRejected(ran, home, &p)
+}
+
+// withSalvage returns a context that preserves the files of a command which is stopped because it needs its home, but
+// cannot restart there. A command of a snapshot waits for its user instead.
+func (s *Sandboxes) withSalvage(ctx context.Context, at *Place) context.Context {
+	if at.OriginMayRun != nil || !at.Checks {
+		return ctx
+	}
+	return view.WithSalvage(ctx, func(need view.Need) bool {
+		if !need.AtHome() && !errors.Is(need.Why, machine.ErrWithheld) {
+			return false
+		}
+		soon, cancel := context.WithTimeout(ctx, sendBackReportTimeout)
+		defer cancel()
+		verdict, err := s.askOwnJob(soon, at, machineQuery{Kind: queryFinalVerdict})
+		return err == nil && !verdict.MayRestart
+	})
+}
+
+// salvagedResult is like rejectedResult for a command that was stopped. The reason includes the home's advice.
+func (s *Sandboxes) salvagedResult(ctx context.Context, c *machineView, command *proc.Command, ran *view.Result, began homeStateAtStart, at Place) (proc.Result, *proc.Capture) {
+	withoutOutput := *ran // resultForUnavailableFile closes the output
+	withoutOutput.Stdout, withoutOutput.Stderr = nil, nil
+	res := s.resultForUnavailableFile(ctx, c, command, &withoutOutput, began)
+	failure, ok := errors.AsType[*proc.Failure](res.Err)
+	if !ok || !cause.Of(failure.Err).Is(cause.AtHome) { // the command restarts on a peer
+		closeOutput(&ran.Result)
+		return res, nil
+	}
+	s.reportSendBack(ctx, at, failure)
+	ran.Changes = ran.Abandoned
+	reason := fmt.Sprintf("%.1000s", RewordAdvice(failure.Err.Error()))
+	return s.spoolRejected(ran, c.remote.client, &premises{Machine: true, Rejection: reason})
+}
+
+// spoolRejected encodes ran.Changes after the premises that say why they are rejected.
+func (s *Sandboxes) spoolRejected(ran *view.Result, home *homeClient, p *premises) (proc.Result, *proc.Capture) {
 	return s.spoolChanges(ran, home, func(w io.Writer, changes []view.Change) error {
 		if err := p.write(w); err != nil {
 			return err

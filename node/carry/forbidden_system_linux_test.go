@@ -3,11 +3,13 @@
 package carry
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/node/machine"
 )
 
@@ -39,6 +41,45 @@ func TestNewCacheFilesStayOnTheWorker(t *testing.T) {
 			h.reruns(use+home+"/.cache/app/state", nil, "app/state")
 		}
 		h.reruns("mv input "+home+"/.cache/moved", nil, ".cache/moved")
+		h.reruns("echo 2 >>input; mv input "+home+"/.cache/moved", nil, ".cache/moved")
+	})
+}
+
+func TestALinkToADroppedCacheFileIsReported(t *testing.T) {
+	inModes(t, nil, []string{machineMode}, func(h *checking) {
+		home, warnings := h.withHome(map[string]string{".cache/other": ""})
+		script := "cache=" + home + "/.cache; echo weights >$cache/blob; "
+		h.prints(script+"ln -s blob $cache/latest", "")
+		if len(warnings) != 0 {
+			h.t.Errorf("a link within the cache is reported: %s", <-warnings)
+		}
+		h.prints(script+"ln -s $cache/blob model", "")
+		if len(warnings) != 1 || !strings.Contains(<-warnings, ".cache/blob") {
+			h.t.Error("the user is not told that the link leads nowhere")
+		}
+	})
+}
+
+func TestTheFilesOfAStoppedCommandAreKept(t *testing.T) {
+	inModes(t, nil, []string{machineMode}, func(h *checking) {
+		h.pinned = true
+		home, _ := h.withHome(map[string]string{"runs.log": "private"})
+		script := "echo weights >model; echo done >>" + home + "/runs.log"
+		res, changes := h.Run(h.t.Context(), h.r, proc.Command{Argv: []string{"sh", "-c", script}}, h.at)
+		defer closeOutput(&res)
+		if changes == nil || res.Exit != proc.ExitFilchFailed {
+			h.t.Fatalf("the command has no files, or has not failed: %+v", res.Outcome)
+		}
+		defer changes.Close()
+		taken, err := h.folder.Commit(changes.Reader, Policy{Name: "1", KeepIn: h.keepIn})
+		h.must(err)
+		why, kept, _ := strings.Cut(fmt.Sprint(taken.Err()), "kept for 7 days in ")
+		if kept == "" || textOf(kept+h.dir, "model") != "weights\n" || !strings.Contains(why, "--allow-") {
+			h.t.Errorf("the model was not kept, or there is no remedy: %v", taken.Err())
+		}
+		if _, err := os.Stat(h.dir + "/model"); err == nil || textOf(home, "runs.log") != "private" {
+			h.t.Error("rejected changes were applied")
+		}
 	})
 }
 

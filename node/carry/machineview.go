@@ -252,6 +252,7 @@ func (s *Sandboxes) runInView(ctx context.Context, r *proc.Runner, c proc.Comman
 			ctx = context.WithValue(ctx, consentWaiterKey{}, waiter)
 		}
 		ctx = view.WithWriteCheck(ctx, s.earlyWriteCheck(waiter))
+		ctx = s.withSalvage(ctx, &at)
 		ran = s.runWatchingDisk(func() view.Result { return sc.view.Run(ctx, r, c) })
 		return &ran.Result
 	})
@@ -278,6 +279,9 @@ func (s *Sandboxes) runInView(ctx context.Context, r *proc.Runner, c proc.Comman
 		closeOutput(&ran.Result)
 		release()
 		return s.runInView(ctx, r, c, at)
+	}
+	if ran.IsSalvaged {
+		return s.salvagedResult(ctx, sc, &inside, &ran, began, at)
 	}
 	if len(ran.Needs) > 0 {
 		if s.isLastAttempt(ctx, &at, &ran) {

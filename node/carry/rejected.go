@@ -56,7 +56,7 @@ func (c *commit) refuse(refused ...string) (Taken, error) {
 	case mayRunAtHome:
 		return Taken{}, &ConflictError{cmp.Or(refused[0], "."), "has changes that only a command on its own machine can make"}
 	case reason != "":
-		return Taken{rejection: c.keep(errors.New(Printable(reason) + ", and the command cannot be restarted on the machine that has its files"))}, nil
+		return Taken{rejection: c.keep(errors.New(Printable(reason) + "; the command cannot be restarted on the machine that has its files"))}, nil
 	}
 	return Taken{Refused: refused, rejection: c.keep(errors.New(c.folder.describeRefusal(refused[0])))}, nil
 }

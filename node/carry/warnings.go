@@ -31,6 +31,7 @@ type warningTopic struct {
 
 var (
 	topicForbiddenWrite = warningTopic{4, "warning: further commands have changed files that they may not change"}
+	topicBrokenLink     = warningTopic{4, "warning: there are further links to cache files that are not copied back"}
 	topicSentSecret     = warningTopic{16, "further files that may contain secrets were sent to other nodes"}
 )
 

@@ -161,8 +161,8 @@ func TestOwnFiles(t *testing.T) {
 }
 
 func TestPrivateCaches(t *testing.T) {
-	p := build(t, Project{Env: []string{"XDG_CACHE_HOME=~/results"}}, "scratch/pkg/", ".cache->scratch", ".triton/cache/kernel=1")
-	for name, want := range map[string]bool{"scratch/new/x": true, ".keras/x": true, "results/x": false, "p/.cache/x": false} {
+	p := build(t, Project{Env: []string{"XDG_CACHE_HOME=~/results"}}, "bigcache/pkg/", ".cache->bigcache", ".triton/cache/kernel=1")
+	for name, want := range map[string]bool{"bigcache/new/x": true, ".keras/x": true, "results/x": false, "p/.cache/x": false} {
 		if at := p.home + "/" + name; p.IsPrivateCache(at) != want || p.Kept().IsPrivateCache(at) != want {
 			t.Errorf("IsPrivateCache(%s) is not %v", name, want)
 		}
@@ -174,13 +174,32 @@ func TestPrivateCaches(t *testing.T) {
 	if l := p.list(".triton/cache"); len(l.Entries) != 1 {
 		t.Errorf("a shared cache of kernels has the entries %+v", l.Entries)
 	}
-	m, err := Open(Project{Dir: p.home + "/scratch/pkg", Env: []string{"HOME=" + p.home}})
+	m, err := Open(Project{Dir: p.home + "/bigcache/pkg", Env: []string{"HOME=" + p.home}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer m.Close()
-	if m.IsPrivateCache(p.home + "/scratch/pkg/out") {
+	if m.IsPrivateCache(p.home + "/bigcache/pkg/out") {
 		t.Error("a project below ~/.cache counts as a cache")
+	}
+}
+
+func TestADirectoryWithOtherUsesIsNotTakenForACache(t *testing.T) {
+	p := build(t, Project{}, "scratch/", ".cache->scratch", ".triton/cache->../scratch", "datacache/input=1")
+	env := []string{"HOME=" + p.home, "NUMBA_CACHE_DIR=" + p.home + "/datacache", "CUPY_CACHE_DIR=" + p.home + "/cupy-cache"}
+	m, err := Open(Project{Dir: t.TempDir(), Env: env})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer m.Close()
+	if result := p.home + "/scratch/model"; m.IsPrivateCache(result) || m.IsCache(result) {
+		t.Error("a result is dropped because a cache is a link to its directory")
+	}
+	if input := p.home + "/datacache/input"; m.IsCache(input) || !m.IsPrivateCache(input) {
+		t.Error("a general cache does not have the rules of ~/.cache")
+	}
+	if !m.IsCache(p.home + "/cupy-cache/kernel") {
+		t.Error("a library's own directory is not a cache")
 	}
 }
 

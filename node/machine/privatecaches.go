@@ -17,29 +17,55 @@ const privateCaches = `.cache .triton .cupy .keras .nv .numba .theano .aesara .p
 const kernelCaches = `.triton/cache .cupy/kernel_cache .cache/torch/kernels .cache/torch_extensions .cache/miopen .config/miopen
 	.cache/comgr .cache/numba .cache/pycuda .cache/pyopencl .cache/vllm/torch_compile_cache`
 
-// kernelCacheVars are the environment variables that move such a directory.
-var kernelCacheVars = []string{"TRITON_CACHE_DIR", "TORCHINDUCTOR_CACHE_DIR", "CUPY_CACHE_DIR", "NUMBA_CACHE_DIR", "CUDA_CACHE_PATH"}
+// kernelCacheVars maps the environment variables that move such a directory to the names of their libraries.
+var kernelCacheVars = map[string]string{
+	"TRITON_CACHE_DIR": "triton", "TORCHINDUCTOR_CACHE_DIR": "inductor", "CUPY_CACHE_DIR": "cupy", "NUMBA_CACHE_DIR": "numba", "CUDA_CACHE_PATH": "cuda",
+}
 
 // addPrivateCaches finds the private caches of a user with the given name and environment. It must be called after
 // addProjectRoot.
 func (s *projectRules) addPrivateCaches(user string, vars map[string]string) {
 	private := append(s.belowHome(privateCaches), dedicatedCaches(vars, "XDG_CACHE_HOME")...)
-	for _, at := range private {
-		at = realPath(at)
+	kernels := s.belowHome(kernelCaches)
+	for name, library := range kernelCacheVars {
+		for _, at := range dedicatedCaches(vars, name) {
+			if hasInName(at, library) || hasInName(path.Dir(at), library) {
+				kernels = append(kernels, at)
+			} else { // a directory such as /data/cache has other files too, which must not seem to be missing
+				private = append(private, at)
+			}
+		}
+	}
+	for _, at := range resolveCaches(private) {
 		s.privateCacheDirs[at] = !s.isTooBroad(at)
 	}
-	kernels := append(s.belowHome(kernelCaches), dedicatedCaches(vars, kernelCacheVars...)...)
 	for _, temp := range []string{"/tmp", "/var/tmp", vars["TMPDIR"]} {
 		if path.IsAbs(temp) {
 			kernels = append(kernels, path.Join(temp, "torchinductor_"+user))
 		}
 	}
-	for _, at := range kernels {
-		at = realPath(at)
+	for _, at := range resolveCaches(kernels) {
 		if !s.isTooBroad(at) && !isWithin(at, s.dir) {
 			s.kernelCacheDirs[at], s.toolCacheDirs[at] = true, true
 		}
 	}
+}
+
+// resolveCaches returns the real paths of caches. It omits a link to a directory such as /scratch/ann, whose name
+// suggests that it may hold results too.
+func resolveCaches(caches []string) (paths []string) {
+	for _, at := range caches {
+		target := realPath(at)
+		if hasInName(target, "cache") || hasInName(target, strings.TrimPrefix(path.Base(at), ".")) {
+			paths = append(paths, target)
+		}
+	}
+	return paths
+}
+
+// hasInName reports whether the last element of a path contains a word, ignoring case.
+func hasInName(at, word string) bool {
+	return strings.Contains(strings.ToLower(path.Base(at)), strings.ToLower(word))
 }
 
 // belowHome returns the absolute paths for a list of paths that are relative to HOME.
@@ -57,7 +83,7 @@ func (s *projectRules) belowHome(list string) (paths []string) {
 // variables to directories such as /scratch/ann, in which a new file may be a result.
 func dedicatedCaches(vars map[string]string, names ...string) (paths []string) {
 	for _, name := range names {
-		if at := vars[name]; path.IsAbs(at) && strings.Contains(strings.ToLower(path.Base(at)), "cache") {
+		if at := vars[name]; path.IsAbs(at) && hasInName(at, "cache") {
 			paths = append(paths, at)
 		}
 	}
