@@ -7,7 +7,6 @@ import (
 	"runtime"
 
 	"github.com/klauspost/cpuid/v2"
-	"github.com/pbnjay/memory"
 )
 
 // ErrNoMachine is returned if the files in sys and proc describe no CPU.
@@ -112,7 +111,7 @@ func Read() (*Topology, error) {
 		var cpus cpuSet
 		cpus.addRange(0, runtime.NumCPU()-1)
 		t = flatTopology(cpus, cpuid.CPU.ThreadsPerCore)
-		t.Memory = int64(memory.TotalMemory())
+		t.Memory = memoryFromSysctl()
 	}
 	fillFromCPUID(t, &cpuid.CPU)
 	return t, err
