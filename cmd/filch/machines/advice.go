@@ -54,14 +54,16 @@ func (f Facts) ProfileAdvice() string {
 	return ""
 }
 
-// SelectionAdvice warns that other users can enter the AppArmor profile. Only a setting for the whole system prevents
-// that, and it affects other software, so filch leaves it to the administrator.
+// SelectionAdvice reports the system-wide setting that keeps other users from entering the AppArmor profile.
 func (f Facts) SelectionAdvice() string {
-	if f["selectable"] == "" {
-		return ""
+	switch {
+	case f["unselectable"] != "":
+		return "no longer lets ordinary users select AppArmor profiles by name, so that only the service gets filch's; the setting is in " + f["unselectable"]
+	case f["selectable"] != "":
+		return "lets any user select any AppArmor profile by name, including filch's; to prevent that, set the sysctl " +
+			"kernel.apparmor_restrict_unprivileged_unconfined to 1 on that machine"
 	}
-	return "lets any user select any AppArmor profile by name, including filch's; to prevent that, run on that machine: " +
-		"echo kernel.apparmor_restrict_unprivileged_unconfined=1 | sudo tee /etc/sysctl.d/99-unconfined.conf && sudo sysctl -p /etc/sysctl.d/99-unconfined.conf"
+	return ""
 }
 
 // MountAdvice explains why the node cannot mount the files of other machines, and what to do. reason is the node's own

@@ -63,6 +63,8 @@ known=''             # set if the user has added this machine before
 created=''           # set once this shell has made the data directory
 fresh=''             # set once this shell has made $filch.new; a file that an earlier one has left may be half
 profile=/etc/apparmor.d/filch-node
+selection=/proc/sys/kernel/apparmor_restrict_unprivileged_unconfined # if it is 0, any user can select any profile
+sysctls=/etc/sysctl.d
 private=/usr/lib/filch/filch # the copy of the binary that gets the profile; only the account of the service may run it
 settings='' keys='' # the lines that the order "setting" has brought, and a pattern for their keys
 mark='# set by "filch add"'
@@ -353,10 +355,21 @@ install_service() {
 	grep -qsF "filch-node $private" "$profile" || keep "$(apparmor)" "$profile" # the profile of f44c5131 has no path
 	if why=$(apparmor_parser -r -K "$profile" 2>&1); then
 		say profile "$profile"
-		! grep -qsx 0 /proc/sys/kernel/apparmor_restrict_unprivileged_unconfined || say selectable yes
+		forbid_selection
 	else
 		! grep -qsx profile "$made" || rm -f "$profile" # AppArmor would fail on it at each boot
 		say noprofile "$why"
+	fi
+}
+
+# forbid_selection: keeps other users from selecting the profile by its name, unless the administrator has allowed that.
+forbid_selection() {
+	grep -qsx 0 "$selection" || return 0
+	if ! grep -qs "^[^#;]*${selection##*/}" "${sysctls%.d}.conf" "$sysctls"/*.conf && echo 1 2>/dev/null >"$selection"; then
+		keep "kernel.${selection##*/}=1" "$sysctls/60-filch-node.conf"
+		say unselectable "$sysctls/60-filch-node.conf"
+	else
+		say selectable yes
 	fi
 }
 
@@ -647,7 +660,7 @@ tidy() {
 		account) [ -e "$etc" ] || userdel "$owner" || deluser "$owner" ;;
 		profile)
 			apparmor_parser -R "$profile"
-			rm -f "$profile"
+			rm -f "$profile" "$sysctls/60-filch-node.conf"
 			;;
 		esac
 	done >/dev/null 2>&1

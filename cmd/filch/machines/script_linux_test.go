@@ -175,7 +175,7 @@ func TestTheDeathOfTheRootShellIsReported(t *testing.T) {
 // TestTheProfileIsAttachedToAPrivateCopy starts with the profile of f44c5131, which the unit selected by name.
 func TestTheProfileIsAttachedToAPrivateCopy(t *testing.T) {
 	got := runInScript(t, "", `
-		owner=filch how=systemd units=$PWD profile=$PWD/profile config=$PWD/config
+		owner=filch how=systemd units=$PWD profile=$PWD/profile config=$PWD/config selection=$PWD/none
 		restricted() { :; }; apparmor_parser() { :; }; missing_groups() { echo render; }; usermod() { echo "$*" >groups; }
 		echo 'profile filch-node flags=(unconfined) {}' >profile
 		install_service
@@ -184,6 +184,24 @@ func TestTheProfileIsAttachedToAPrivateCopy(t *testing.T) {
 	for _, want := range []string{"profile filch-node /usr/lib/filch/filch ", `ExecStart="/usr/lib/filch/filch"`, "-o filch -m 0500", "-a -G render filch"} {
 		if !strings.Contains(got, want) || strings.Contains(got, "AppArmorProfile") {
 			t.Errorf("want %q and no AppArmorProfile in\n%s", want, got)
+		}
+	}
+}
+
+func TestOtherUsersCannotSelectTheProfile(t *testing.T) {
+	for setting, want := range map[string]string{
+		"# kernel.restrict=0": "now 1, at boot kernel.restrict=1.",
+		"kernel.restrict=0":   "now 0, at boot .",
+	} {
+		got := runInScript(t, "", `
+			owner=filch how=systemd units=$PWD profile=$PWD/profile config=$PWD/config selection=$PWD/restrict sysctls=$PWD/sysctl.d
+			restricted() { :; }; apparmor_parser() { :; }; missing_groups() { :; }
+			mkdir sysctl.d; touch profile; echo 0 >restrict; echo '`+setting+`' >sysctl.conf
+			install_service
+			echo "now $(cat restrict), at boot $(cat sysctl.d/* 2>/dev/null)."
+		`)
+		if !strings.Contains(got, want) {
+			t.Errorf("with %q in sysctl.conf, want %q in\n%s", setting, want, got)
 		}
 	}
 }
