@@ -124,15 +124,16 @@ func openPidfd(t *testing.T, pid int) int {
 func supervisorOf(t *testing.T, pid int) (found int) {
 	t.Helper()
 	own := commandLine(pid)
-	eachProcess(func(p procstat.Stat) bool {
-		if line := commandLine(p.PID); p.Parent == pid && (strings.HasPrefix(line, supervisorName) || line == own) {
-			found = p.PID
-		}
-		return found == 0
+	// The copy has an empty command line for a moment while it executes the program.
+	steady.Until(t, fmt.Sprintf("process %d has a supervisor", pid), func() bool {
+		eachProcess(func(p procstat.Stat) bool {
+			if line := commandLine(p.PID); p.Parent == pid && (strings.HasPrefix(line, supervisorName) || line == own) {
+				found = p.PID
+			}
+			return found == 0
+		})
+		return found != 0
 	})
-	if found == 0 {
-		t.Fatalf("process %d has no supervisor", pid)
-	}
 	return found
 }
 
