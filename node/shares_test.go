@@ -65,14 +65,24 @@ func shareIs(want control.Share) func(control.Share) bool {
 
 func TestAJobShowsItsShareAndTheJobAheadOfIt(t *testing.T) {
 	t.Parallel()
-	n := blockingCluster(t, 1)[0]
+	began := make(chan struct{}, 40)
+	n := cluster(t, Config{Workers: 2, Functions: map[string]Function{"block": func(ctx context.Context, _ []byte) ([]byte, error) {
+		began <- struct{}{}
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}}})[0]
 	first := submitBlocking(t, n, Common{Title: "first"})
+	// A worker that has not woken up yet counts as unused, and the scheduler may give the engine a further task for it.
+	// That must not be a task of the second job.
+	<-began
+	<-began
 	awaitShare(t, n, first, shareIs(control.Share{Cores: 2, FairCores: 2}))
 
 	second := submitBlocking(t, n, Common{Title: "second"})
 	behind := "job first (" + n.formatReasons(first.ID.String()) + ")"
 	want := control.Share{FairCores: 1, Behind: behind, BehindJob: first.ID.String()}
-	if v := awaitShare(t, n, second, shareIs(want)); !strings.HasPrefix(v.Waits, "behind "+behind+"; cores: 2 of 2") {
+	v := awaitShare(t, n, second, shareIs(want))
+	if !strings.HasPrefix(v.Waits, "behind "+behind+"; cores: ") || !strings.Contains(v.Waits, " of 2 on this node in use") {
 		t.Errorf("the second job waits for %q", v.Waits)
 	}
 	awaitShare(t, n, first, shareIs(control.Share{Cores: 2, FairCores: 1}))
