@@ -42,6 +42,9 @@
 //
 // A third simulation (turns.go) is a small lab in which jobs compete for devices, memory and room under ceilings.
 //
+// All three simulations can hash their steps, to compare the scheduler's behavior between two commits (stephash.go).
+// CONTRIBUTING.md explains the test flags -hashes and -steps.
+//
 // # Results of the large simulation
 //
 // All work starts on one node, and run times are log-normal with σ = 0.5. The bag has a million independent tasks. The

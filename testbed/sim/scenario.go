@@ -43,12 +43,23 @@ var themes = map[string][]string{
 	"returns":  {"forget", "forget", "forget", "leave", "leave", "freeze", "cut", "break"},
 }
 
+// themeName returns the name of an entry of themes, or "faults" for any other list of faults.
+func themeName(theme []string) string {
+	for name, faults := range themes {
+		if slices.Equal(faults, theme) {
+			return name
+		}
+	}
+	return "faults"
+}
+
 // newWorld returns the cluster that a seed determines. theme is an entry of themes, or empty for a random choice of
 // faults.
 func newWorld(seed uint64, trace bool, theme ...string) *world {
 	w := &world{seed: seed, rng: rand.New(rand.NewPCG(seed, 0x51)), extraRand: rand.New(rand.NewPCG(seed, 0x53)), specs: make(map[core.JobID]*jobSpec), blocked: make(map[[2]string]int), tracing: trace}
 	w.scarceResources = seed%5 == 0 && len(theme) == 0
 	w.hasGangs = slices.Contains(theme, "gangs")
+	w.hash = stepHashes.newWorld(themeName(theme), seed)
 	w.check = checker{w: w, jobs: make(map[core.JobID]*jobState), proofs: make(map[proofKey]bool)}
 	for k := range 2 + w.rng.IntN(5) {
 		n := &node{w: w, name: fmt.Sprintf("n%d", k), id: core.PeerID(fmt.Sprintf("n%d", k)), cores: 1 + w.rng.IntN(3), slowdown: 1,

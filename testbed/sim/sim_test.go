@@ -18,8 +18,6 @@ import (
 	"github.com/filchsched/filch/testbed/steady"
 )
 
-func TestMain(m *testing.M) { steady.Tests(m).Run() }
-
 var (
 	flagSeeds = flag.Int("seeds", steady.Rounds(50, 150), "how many seeds TestSimulation runs")
 	flagFrom  = flag.Uint64("from", 1, "the first of them")
@@ -152,6 +150,7 @@ func (w *world) story() string {
 // calm makes a cluster without faults or other work than the test's.
 func calm(seed uint64, nodes, cores int) *world {
 	w := &world{seed: seed, rng: rand.New(rand.NewPCG(seed, 0x52)), specs: make(map[core.JobID]*jobSpec), blocked: make(map[[2]string]int)}
+	w.hash = stepHashes.newWorld("calm", seed)
 	w.check = checker{w: w, jobs: make(map[core.JobID]*jobState), proofs: make(map[proofKey]bool)}
 	for k := range nodes {
 		id := fmt.Sprintf("n%02d", k)

@@ -51,6 +51,7 @@ type world struct {
 
 	trace   []string // the log of events, if tracing is set
 	tracing bool
+	hash    *stepHash // nil unless steps are hashed
 }
 
 // An event is an action that is scheduled for a point in virtual time.
@@ -209,7 +210,7 @@ func (n *node) step(ev core.Event) {
 			n.w.check.fail("%s at %s", strings.TrimPrefix(text, "core: "), n.name)
 		}
 	}()
-	for _, e := range n.core.Step(n.clock(), ev) {
+	for _, e := range n.w.hash.step(n.id, n.core, n.clock(), ev) {
 		n.applyEffect(e)
 		if !n.alive {
 			return
