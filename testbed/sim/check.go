@@ -43,6 +43,10 @@ type jobState struct {
 	starvedFor     time.Duration // how long its tenant has been below its share on its home
 	submittedAt    time.Duration // when the checker first saw the job, by its home's clock
 	starts         uint64
+
+	awaitsRestore    bool          // its home has restarted, and has not restored the job yet
+	reruns           int           // how many outcomes the owner has discarded
+	mayStayHomeUntil time.Duration // until then, the home may keep all tasks because of discarded outcomes
 }
 
 type taskState struct {
@@ -65,6 +69,12 @@ type taskState struct {
 	preempted        bool                  // the task was stopped to make room for another tenant
 	mayRestart       bool                  // the home node has stopped the command, to start it again on a faster node
 	startTimes       []time.Duration       // when the task was started, if it belongs to a gang
+	carriedState
+}
+
+// chargeableFailures returns how many attempts may count against the task's retries.
+func (t *taskState) chargeableFailures() int {
+	return t.failures + t.startFailures - t.discardedFailures
 }
 
 func (c *checker) fail(format string, args ...any) {
@@ -105,6 +115,9 @@ func (f *jobState) isLost() bool {
 	return f.home.life != f.homeLife && (f.home.disk == nil || f.home.disk.find(f.id) == nil)
 }
 
+// usesFiles reports whether the job's tasks work on the files of its directory.
+func (f *jobState) usesFiles() bool { return f.terms.Where.Dir != nil || f.terms.Carries }
+
 // checkStart checks that an execution may start now and on its node, and records it as running.
 func (c *checker) checkStart(x *execution, b *jobSpec) {
 	f := c.job(b.job)
@@ -113,6 +126,8 @@ func (c *checker) checkStart(x *execution, b *jobSpec) {
 		c.checkCancelled(f, x.Piece.Span, "starts at home")
 	}
 	c.checkRate(f, x)
+	c.checkCordon(f, x)
+	c.checkReleased(f, x.Piece)
 	for i := x.Piece.Lo; i < x.Piece.Hi; i++ {
 		t := &f.tasks[i]
 		if f.stopped && !f.isLost() {
@@ -121,19 +136,20 @@ func (c *checker) checkStart(x *execution, b *jobSpec) {
 		if t.startedAttempts[x.Piece.Attempt] {
 			c.failTask(f, i, "attempt: %v runs twice, now at %s", x.Piece, x.n.name)
 		}
-		if x.Repeats && f.terms.Kind == task.KindProc && (!f.terms.Idempotent || f.terms.Where.Dir != nil) {
+		if x.Repeats && f.terms.Kind == task.KindProc && (!f.terms.Idempotent || f.usesFiles()) {
 			c.failTask(f, i, "hedge: %v is a second attempt at a command, beside the files of its job", x.Piece)
 		}
 		if x.n == f.home {
 			t.holders = append(t.holders, f.home)
 		}
 		t.hedged = t.hedged || x.Repeats
-		isRestart := t.mayRestart && len(t.startedAttempts) == 1
-		if len(t.startedAttempts) > 0 && !isRestart && c.w.faults == 0 && t.failures == 0 && !b.hedged && !b.mayRerun && !t.hedged && !t.preempted && b.behaviors[i].unstartableOn == "" && !lacked {
+		unexplainedStarts := len(t.startedAttempts) - t.allowedRestarts
+		isRestart := t.mayRestart && unexplainedStarts == 1
+		if unexplainedStarts > 0 && !isRestart && c.w.faults == 0 && t.failures == 0 && !b.hedged && !b.mayRerun && !t.hedged && !t.preempted && b.behaviors[i].unstartableOn == "" && !lacked {
 			c.failTask(f, i, "calm: task %d of %v runs again at %s, and nothing had happened", i, f.id, x.n.name)
 		}
-		if c.w.faults == 0 && b.runJob == nil && int(x.Fails) > t.failures+t.startFailures { // a run counts local failures itself
-			c.failTask(f, i, "uncharged: task %d of %v has failed %d times, and is charged %d", i, f.id, t.failures+t.startFailures, x.Fails)
+		if c.w.faults == 0 && b.runJob == nil && int(x.Fails) > t.chargeableFailures() { // a run counts local failures itself
+			c.failTask(f, i, "uncharged: task %d of %v has failed %d times, and is charged %d", i, f.id, t.chargeableFailures(), x.Fails)
 		}
 		t.startedAttempts[x.Piece.Attempt] = true
 		if f.paused && x.n == f.home {
@@ -300,9 +316,10 @@ func (c *checker) checkCommit(f *jobState, i uint64, e *core.Commit) {
 		c.failTask(f, i, "forged: task %d of %v is committed, and never ran to its end", i, f.id)
 	case e.State == task.Failed && e.Reason == cause.CrashLimit && t.suspectStarts < 5:
 		c.failTask(f, i, "charge: task %d of %v has failed by crash-limit after %d recorded starts", i, f.id, t.suspectStarts)
-	case e.State == task.Failed && e.Reason != cause.CrashLimit && !f.failedWithGang(e) && t.failures+t.startFailures <= int(f.terms.Retries):
-		c.failTask(f, i, "retries: task %d of %v has failed after %d failures, with %d retries", i, f.id, t.failures+t.startFailures, f.terms.Retries)
+	case e.State == task.Failed && e.Reason != cause.CrashLimit && !f.failedWithGang(e) && t.chargeableFailures() <= int(f.terms.Retries):
+		c.failTask(f, i, "retries: task %d of %v has failed after %d failures, with %d retries", i, f.id, t.chargeableFailures(), f.terms.Retries)
 	}
+	c.checkCarriedCommit(f, i, e)
 	t.committedAttempt, t.committedHost = e.Piece.Attempt, e.Host
 	if t.committed = e.State; e.State == task.Failed {
 		c.checkMissingProgram(f, i, e)
@@ -321,6 +338,7 @@ func (c *checker) checkFrame(from, to *node, e core.Send) {
 			f.recordGrant(from, to, p.Span)
 			if from == f.home {
 				c.checkCancelled(f, p.Span, "is granted to "+to.name)
+				c.checkCarriedGrant(f, p.Span)
 			}
 			if from == f.home && p.Terms.Durable && p.Hi > from.disk.find(p.Job).Granted.Below {
 				c.failTask(f, p.Lo, "mark: %v is granted to %s, and the journal does not know it", p.Piece, to.name)
@@ -371,7 +389,7 @@ func (c *checker) firstUnfinished() (f *jobState, i uint64, any bool) {
 			continue
 		}
 		for i := range f.tasks {
-			if f.tasks[i].committed == 0 {
+			if f.tasks[i].committed == 0 || f.tasks[i].awaitsRerun {
 				return f, uint64(i), true
 			}
 		}
@@ -384,7 +402,7 @@ func (c *checker) firstUnfinished() (f *jobState, i uint64, any bool) {
 func (c *checker) recordRestarts(n *node, pieces []core.Piece) {
 	for _, p := range pieces {
 		for _, f := range c.jobList {
-			usesFiles := f.terms.Idempotent && f.terms.Where.Dir != nil
+			usesFiles := f.terms.Idempotent && f.usesFiles()
 			if f.id == p.Job && f.home == n && usesFiles && p.Lo < uint64(len(f.tasks)) {
 				f.tasks[p.Lo].mayRestart = true
 			}

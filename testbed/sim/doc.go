@@ -19,12 +19,20 @@
 //   - gangs.go: tasks that start together or not at all (theme "gangs").
 //   - timed_test.go: jobs that start at a certain time.
 //   - placement.go: preferences, rate limits and reserved nodes (theme "places").
+//   - carried.go: carried jobs, with and without a snapshot, whose owner keeps or discards each outcome (theme
+//     "carried", and also "operators" and "replicas").
+//   - coldpeers.go: carried commands that wait for their files, are handed back, or are stopped and restarted.
+//   - operators.go: nodes that are cordoned, resized, taken back by their owners, or short of memory or disk space
+//     (theme "operators").
+//   - replicas.go: durable jobs that are restored late, are halted, or wait for other jobs (theme "replicas").
+//   - recursions.go: functions that spawn and export children (theme "recursions").
 //   - runs.go, runs_peers.go, runs_worlds.go: "filch run" processes on nodes that crash, stall and restart (TestRuns).
 //   - check.go: the checks of the promises. Every message begins with the name of the violated promise.
 //   - constraints.go: the checks of where tasks may run.
 //   - idlecores.go: the check that no task waits beside an idle core without a true reason, in long series of jobs.
 //   - smalljobs_test.go: small jobs of commands beside slow machines (make unequal).
 //   - scenario.go: the nodes, jobs and faults that a seed selects.
+//   - events_test.go: the check that some world sends each of the scheduler's events.
 //
 // A second, leaner simulation has thousands of nodes and no faults. It measures how fast work spreads, how far it
 // travels, and how much that costs (make scale).

@@ -21,6 +21,9 @@ type jobSpec struct {
 	hedged    bool
 	mayRerun  bool    // tasks may run twice even if no fault was injected
 	runJob    *runJob // nil unless a run owns the job
+
+	submitterBackAt time.Duration // until then, the machine that submitted a job with a snapshot is offline
+	withheld        core.Span     // the last tasks of the job, which still wait for their dependencies
 }
 
 // A taskBehavior determines what happens when a task runs.
@@ -29,6 +32,7 @@ type taskBehavior struct {
 	failuresLeft  int    // failures before the task succeeds; negative if it always fails
 	poison        bool   // the task crashes every node that starts it, except its home
 	unstartableOn string // the name of a node on which the task cannot start
+	carriedBehavior
 }
 
 // An execution is a piece, that is one attempt at consecutive tasks of a job, that is running on a node.
@@ -50,6 +54,11 @@ type execution struct {
 	idle                 bool          // it holds cores without using them
 	duration             time.Duration
 	startedAt            time.Duration // in world time, not by the node's clock
+	nodeCores            int           // the cores that its node had then
+
+	filesArriveAt   time.Duration // when a carried command stops waiting for files
+	mayStopForFiles bool          // it can be restarted without harm while it is waiting
+	handBackReason  cause.Cause   // why the engine has ended it, if it lacked files
 }
 
 // An engine simulates the execution of tasks on a node. A restarted node gets a new engine.
@@ -60,6 +69,11 @@ type engine struct {
 	leaseDeadlines      map[uint64]time.Duration
 	awaitingDescription []core.Piece    // pieces that cannot start until their run has sent the command
 	described           map[rowKey]bool // the rows for which a run has sent the command
+
+	warmAt       map[string]time.Duration // when the node has the files of each carried program
+	childJobs    map[core.JobID]*jobSpec  // the jobs of exported children, by their root job
+	reportedUses []core.WorkerUse         // the content of the last Spawning event
+	wasSaturated bool                     // the content of the last Saturated event
 }
 
 func (e *engine) start(r core.Run) {
@@ -78,7 +92,7 @@ func (e *engine) reservedPieces() []core.Piece {
 
 func (e *engine) execute(r core.Run) {
 	n, w := e.node, e.node.w
-	x := &execution{Run: r, n: n, startedAt: w.now}
+	x := &execution{Run: r, n: n, startedAt: w.now, nodeCores: n.cores}
 	e.running = append(e.running, x)
 	b := w.specs[r.Piece.Job]
 	if b == nil {
@@ -100,6 +114,12 @@ func (e *engine) execute(r core.Run) {
 		}
 	}
 	x.duration = time.Duration(float64(takes) * n.slowdown)
+	if b.terms.Carries && !n.lacksProgram(b) {
+		x.duration += e.awaitFiles(x, b)
+	}
+	if r.Terms.InBytes > 0 && r.From != "" {
+		e.reportUpload(x)
+	}
 	x.dueAt = w.now + x.duration
 	w.after(x.duration, func() { e.finish(x, b) })
 }
@@ -132,6 +152,10 @@ func (e *engine) finish(x *execution, b *jobSpec) {
 			}
 			n.w.check.recordStartFailure(x.Piece.Job, i)
 			ev.Exceptions = append(ev.Exceptions, core.Exception{Index: i, State: task.Failed, Exit: 127, Smell: true, Reason: cause.Text(why)})
+		case n.submitterRefusal(b, i) != cause.None:
+			n.w.check.recordStartFailure(x.Piece.Job, i)
+			n.w.check.job(b.job).tasks[i].allowedRestarts++
+			ev.Exceptions = append(ev.Exceptions, core.Exception{Index: i, State: task.Failed, Exit: 125, Smell: true, Reason: n.submitterRefusal(b, i)})
 		case nat.failuresLeft != 0:
 			nat.failuresLeft--
 			n.w.check.recordFailure(x.Piece.Job, i)
@@ -164,7 +188,7 @@ func (e *engine) kill(x *execution) {
 	}
 	e.remove(x)
 	e.node.w.check.recordEnd(x, e.node.w.specs[x.Piece.Job], false)
-	ended := core.Finished{Piece: x.Piece, State: task.Cancelled}
+	ended := core.Finished{Piece: x.Piece, State: task.Cancelled, Reason: x.handBackReason}
 	if x.terminated {
 		ended.Ran = e.node.w.now - x.startedAt
 	}

@@ -25,6 +25,7 @@ func (n *node) crash() {
 	n.life++
 	n.inbox = nil
 	n.loseUnsynced()
+	w.check.forgetDiscards(n)
 	for _, f := range w.check.jobList { // a pause does not survive a restart
 		f.paused = f.paused && f.home != n
 	}
@@ -134,6 +135,10 @@ func (w *world) injectFault(kinds []string) {
 		w.recordFault(lasts, "%s crashes, back after %v", n.name, lasts)
 		n.crash()
 		w.after(lasts, n.reboot)
+	case "cordon", "owner", "backlog", "scarce", "resize", "gpu", "no-room":
+		w.restrictNode(n, kind, lasts)
+	case "halt":
+		w.haltJobs(w.nodes[w.rng.IntN(2)], lasts)
 	case "full":
 		w.fillDisk(lasts)
 	case "recant":

@@ -15,12 +15,25 @@ import (
 // TestNobodyWaitsWithoutAReason runs many jobs in a row on one cluster of unequal machines, so that each job meets the
 // offers, speeds and backoffs that earlier jobs have left. No task may wait beside an idle core without a true reason.
 func TestNobodyWaitsWithoutAReason(t *testing.T) {
-	first, seeds := *flagFrom, uint64(max(50, *flagSeeds/20))
+	runSeries(t, uint64(max(50, *flagSeeds/20)), newSeriesWorld)
+}
+
+// TestNoCarriedCommandWaitsWithoutAReason adds carried jobs to such series, with cold peers, stalled commands and
+// discarded outcomes.
+//
+// A few seeds in a thousand fail, such as 92 and 550, so "make sim" does not run this test. In those two, a fast peer has
+// prefetched a task behind commands that wait for files, and nothing moves it to a slower idle node.
+func TestNoCarriedCommandWaitsWithoutAReason(t *testing.T) {
+	runSeries(t, uint64(max(10, *flagSeeds/20)), newCarriedSeriesWorld)
+}
+
+func runSeries(t *testing.T, seeds uint64, newCluster func(seed uint64) *world) {
+	first := *flagFrom
 	if *flagSeed != 0 {
 		first, seeds = *flagSeed, 1
 	}
 	for seed := first; seed < first+seeds; seed++ {
-		w := newSeriesWorld(seed)
+		w := newCluster(seed)
 		w.tracing = *flagSeed != 0
 		w.playSeries()
 		if w.tracing {
@@ -52,6 +65,14 @@ func newSeriesWorld(seed uint64) *world {
 	}
 	w.announceSurpluses()
 	w.check.watchIdleCores(nil)
+	return w
+}
+
+// newCarriedSeriesWorld is like newSeriesWorld, but half of the jobs are carried.
+func newCarriedSeriesWorld(seed uint64) *world {
+	w := newSeriesWorld(seed)
+	w.hasCarriedJobs = true
+	w.varyLinksAndSpeeds()
 	return w
 }
 
@@ -89,7 +110,7 @@ func (w *world) playSeries() {
 // awaitAllJobs waits for the jobs, and then forgets them, because every known job makes each step slower to check.
 func (w *world) awaitAllJobs() {
 	for _, f := range w.check.jobList {
-		w.run(w.now+time.Hour, func() bool { return f.done })
+		w.run(w.now+time.Hour, func() bool { return f.done && !f.awaitsOwner() })
 		if !f.done {
 			w.check.failTask(f, 0, "ends: %v is not done after an hour", f.id)
 			return

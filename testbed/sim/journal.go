@@ -55,6 +55,7 @@ func (n *node) restoredJobs() (jobs []core.Restored) {
 		for s := range r.committed.Runs() {
 			job.Committed = append(job.Committed, s.Span)
 		}
+		job.Withheld = n.w.withheldTasks(r)
 		job.Notes = slices.Collect(r.notes.Runs())
 		if n.disk.full {
 			job.Held = "the disk is full"
@@ -119,7 +120,7 @@ func (n *node) journalJob(b *jobSpec) {
 		f.unacknowledged = true
 		c.onSynced = func() {
 			f.unacknowledged = false
-			n.step(core.Extend{Job: r.Job, N: r.N})
+			n.addTasks(b)
 		}
 	}
 	n.writeJournal(c)
@@ -137,7 +138,8 @@ func (n *node) journalCommit(f *jobState, e *core.Commit) {
 			}
 		},
 		onSynced: func() {
-			if n.disk.losesUnsynced && e.Host != n.id && e.State != task.Cancelled {
+			needsReceipt := e.Host != n.id || f.terms.Carries
+			if n.disk.losesUnsynced && needsReceipt && e.State != task.Cancelled {
 				n.step(core.Kept{Job: f.id, Span: e.Piece.Span})
 			}
 		},
@@ -221,9 +223,9 @@ func (n *node) loseUnsynced() {
 }
 
 // enableLossyJournals makes all journals lose unsynced changes in a crash, and gives both homes a disk. It does so only
-// if faults includes "full".
+// if faults includes "full", or if the world has carried jobs.
 func (w *world) enableLossyJournals(faults []string) {
-	if !slices.Contains(faults, "full") {
+	if !slices.Contains(faults, "full") && !w.hasCarriedJobs {
 		return
 	}
 	for i, n := range w.nodes {
@@ -295,8 +297,10 @@ func (w *world) cancelJob(f *jobState) {
 		return
 	}
 	w.logf("%v is cancelled", f.id)
-	f.home.step(core.CancelJob{Job: f.id})
-	if f.terms.Receipts {
+	if !f.awaitsRestore {
+		f.home.step(core.CancelJob{Job: f.id})
+	}
+	if f.terms.Receipts && f.terms.Durable {
 		w.after(time.Second, func() { w.cancelJob(f) })
 	}
 }
@@ -322,6 +326,9 @@ func (c *checker) checkAcknowledged(home, to *node, pieces []core.Piece) {
 		f := c.job(p.Job)
 		if home != f.home || !f.terms.Receipts || f.runJob != nil {
 			continue
+		}
+		if !f.terms.Durable && (c.w.faults > 0 || f.cancelAccepted) {
+			continue // the home waits for the owner of such a job only briefly, and not after a cancellation
 		}
 		for i := p.Lo; i < p.Hi; i++ {
 			if t := &f.tasks[i]; t.committed != 0 && t.committed != task.Cancelled && t.committedAttempt == p.Attempt && t.reported[to] == p.Attempt && !t.synced {

@@ -141,7 +141,7 @@ func (w *world) send(n *node, e core.Send) {
 		if c.dropsInFlight || to.life != c.lifeOf(to) {
 			return
 		}
-		to.step(core.Received{From: n.id, Up: e.Up, Frame: e.Frame})
+		to.step(core.Received{From: n.id, Up: e.Up, Frame: to.rejectOutputs(n, e.Frame)})
 	}
 	w.after(at-w.now, func() {
 		if w.isBlocked(n, to) || len(c.stalled[k]) > 0 {

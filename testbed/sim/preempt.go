@@ -74,11 +74,20 @@ func (e *engine) takeBack(p core.Piece) {
 	})
 }
 
+// heldCores returns the cores that the execution counts for. A task that was wider than its node gets no further cores
+// when the node grows.
+func (x *execution) heldCores() task.Amount {
+	if x.n.cores > x.nodeCores {
+		return min(x.Terms.Needs.CoresOrOne(), task.Count(x.nodeCores))
+	}
+	return x.Terms.Needs.CoresOrOne()
+}
+
 // coresInUse returns the cores that the node's tasks are using. It omits the execution but, which may be nil.
 func (n *node) coresInUse(but *execution) (used task.Amount) {
 	for _, x := range n.engine.running {
 		if x != but && !x.idle && !x.frozen && !x.isSleeping() {
-			used += x.Terms.Needs.CoresOrOne()
+			used += x.heldCores()
 		}
 	}
 	for _, p := range n.engine.reservedPieces() {

@@ -27,7 +27,8 @@ var allFaultKinds = []string{
 }
 
 // themes maps the name of each theme to its faults. A world with a theme gets many faults of these kinds. The first
-// entries "chain", "gangs", "places" and "tenants" are not faults, but select how the world is set up.
+// entries "chain", "gangs", "places", "tenants", "carried", "operators", "replicas" and "recursions" are not faults, but
+// select how the world is set up.
 var themes = map[string][]string{
 	"freezes":  {"freeze", "suspend", "coma", "freeze", "jump"},
 	"restarts": {"restart", "crash", "restart", "break"},
@@ -41,6 +42,11 @@ var themes = map[string][]string{
 	"places":   {"places", "freeze", "restart", "cut", "break", "suspend", "crash"},
 	"tenants":  {"tenants", "freeze", "restart", "cut", "break", "suspend"},
 	"returns":  {"forget", "forget", "forget", "leave", "leave", "freeze", "cut", "break"},
+
+	"carried":    {"carried", "restart", "crash", "freeze", "suspend", "cut", "half-cut", "isolate", "break", "slow", "twice", "drain"},
+	"operators":  {"operators", "cordon", "cordon", "owner", "owner", "backlog", "scarce", "resize", "gpu", "no-room", "no-room", "restart", "freeze", "cut"},
+	"replicas":   {"replicas", "halt", "restart", "restart", "forget", "crash", "freeze", "cut", "break"},
+	"recursions": {"recursions", "restart", "crash", "freeze", "cut", "break", "slow", "no-room"},
 }
 
 // themeName returns the name of an entry of themes, or "faults" for any other list of faults.
@@ -57,7 +63,11 @@ func themeName(theme []string) string {
 // faults.
 func newWorld(seed uint64, trace bool, theme ...string) *world {
 	w := &world{seed: seed, rng: rand.New(rand.NewPCG(seed, 0x51)), extraRand: rand.New(rand.NewPCG(seed, 0x53)), specs: make(map[core.JobID]*jobSpec), blocked: make(map[[2]string]int), tracing: trace}
-	w.scarceResources = seed%5 == 0 && len(theme) == 0
+	w.hasOperators = slices.Contains(theme, "operators")
+	w.hasReplicas = slices.Contains(theme, "replicas")
+	w.hasRecursions = slices.Contains(theme, "recursions")
+	w.hasCarriedJobs = slices.Contains(theme, "carried") || w.hasOperators || w.hasReplicas
+	w.scarceResources = seed%5 == 0 && (len(theme) == 0 || w.hasOperators)
 	w.hasGangs = slices.Contains(theme, "gangs")
 	w.hash = stepHashes.newWorld(themeName(theme), seed)
 	w.check = checker{w: w, jobs: make(map[core.JobID]*jobState), proofs: make(map[proofKey]bool)}
@@ -93,6 +103,9 @@ func newWorld(seed uint64, trace bool, theme ...string) *world {
 				n.funcs = []string{"f1", "f2", "f3"}
 			}
 		}
+	}
+	if w.hasCarriedJobs {
+		w.varyLinksAndSpeeds()
 	}
 	if slices.Contains(theme, "tenants") {
 		w.declareTenants()
@@ -143,6 +156,16 @@ func (w *world) planEvents(kinds []string) {
 	if kinds[0] == "tenants" {
 		kinds = kinds[1:]
 		n *= int(w.seed % 2)
+	}
+	switch kinds[0] {
+	case "carried", "recursions":
+		kinds = kinds[1:]
+		n *= w.rng.IntN(2) // the checks are stricter without faults
+	case "operators", "replicas":
+		kinds = kinds[1:]
+	}
+	if w.hasRecursions {
+		w.after(0, w.reportRecursions)
 	}
 	if !slices.Contains(kinds, "jump") { // a clock jump already uses up a lease's safety margin
 		w.killDelay = time.Duration(w.seed%12) * maxKillDelay / 11
@@ -227,9 +250,27 @@ func (w *world) submit(home *node, ref uint64) {
 		}
 		b.behaviors = append(b.behaviors, nat)
 	}
+	w.adaptToTheme(b)
 	w.specs[core.JobID{Seq: ref}] = b
 	w.logf("%s submits job %d: %d tasks %+v", home.name, ref, len(b.behaviors), b.terms)
 	home.submit(b)
+}
+
+// adaptToTheme may give a job that is about to be submitted carried files, dependencies or permission to be requeued.
+func (w *world) adaptToTheme(b *jobSpec) {
+	if w.hasCarriedJobs && w.chance(0.6) {
+		w.makeCarried(b)
+		w.addSubmitter(b)
+		if w.chance(0.3) {
+			w.after(w.randDuration(0, time.Second), func() { w.reportInputs(b) })
+		}
+	}
+	if w.hasReplicas && b.terms.Durable && w.chance(0.5) {
+		w.addDependencies(b)
+	}
+	if w.hasOperators && b.terms.Kind == task.KindProc && w.chance(0.3) {
+		b.terms.Yield = task.YieldRequeue
+	}
 }
 
 // randomUserAction cancels, forgets, extends, pauses, recalls or hedges a random job.
@@ -238,7 +279,7 @@ func (w *world) randomUserAction() {
 		return
 	}
 	f := w.check.jobList[w.rng.IntN(len(w.check.jobList))]
-	if !f.home.alive || f.isLost() || f.unacknowledged {
+	if !f.home.alive || f.isLost() || f.unacknowledged || f.awaitsRestore {
 		return
 	}
 	switch w.rng.IntN(8) {
@@ -284,7 +325,7 @@ func (w *world) pauseJob(f *jobState) {
 	f.home.step(ev)
 	f.paused = true
 	w.after(w.randDuration(0, most), func() {
-		if f.terms.Receipts && f.home.disk.full {
+		if f.terms.Durable && f.home.disk.full {
 			return
 		}
 		f.paused = false
@@ -407,6 +448,7 @@ func (w *world) piggybackedWork() (work time.Duration) {
 // completionBound returns the time within which all tasks must have outcomes once the faults have ended. It is three
 // lease periods, plus the remaining work on a single slow core, plus a round trip for each attempt, plus five seconds
 // for backoffs. Only one core counts, because all others may be too slow, draining or busy with something else.
+// The work of a carried task includes its reruns and its waits for files.
 func (w *world) completionBound() time.Duration {
 	work := w.piggybackedWork()
 	for _, f := range w.check.jobList {
@@ -415,6 +457,14 @@ func (w *world) completionBound() time.Duration {
 		}
 		for i, nat := range w.specs[f.id].behaviors {
 			slowest := 5.0
+			if t := &f.tasks[i]; f.terms.Carries && (t.committed == 0 || t.awaitsRerun) {
+				reruns := nat.conflictsLeft
+				if t.awaitsRerun || nat.needsSubmitter {
+					reruns++
+				}
+				work += time.Duration(reruns) * (time.Duration(float64(nat.duration)*slowest) + time.Second)
+				work += time.Duration(1+reruns+max(0, nat.failuresLeft)) * nat.inputFetchTime
+			}
 			if f.tasks[i].committed == 0 || w.now < w.lastFaultEnd {
 				work += time.Duration(float64(nat.duration) * slowest * float64(1+max(0, nat.failuresLeft)))
 				work += 2 * w.farDelay * time.Duration(1+int(f.terms.Retries))

@@ -21,7 +21,7 @@ import (
 var (
 	flagSeeds = flag.Int("seeds", steady.Rounds(50, 150), "how many seeds TestSimulation runs")
 	flagFrom  = flag.Uint64("from", 1, "the first of them")
-	flagTheme = flag.String("theme", "", "the theme of -seed; empty for any trouble")
+	flagTheme = flag.String("theme", "", "the theme of TestSimulation; empty for any trouble")
 	flagSeed  = flag.Uint64("seed", 0, "run this one only, and print everything that happens")
 )
 
@@ -38,7 +38,7 @@ func TestSimulation(t *testing.T) {
 		}
 		return
 	}
-	runSeeds(t, "", *flagSeeds)
+	runSeeds(t, *flagTheme, *flagSeeds)
 }
 
 // TestThemes runs a third as many worlds of each theme, and twice as many about tenants: these are small, and half of them have no faults.
@@ -168,9 +168,13 @@ func calm(seed uint64, nodes, cores int) *world {
 
 // submitEqualTasks submits a job of n tasks with one run time.
 func (w *world) submitEqualTasks(home *node, terms core.Terms, n int, takes time.Duration) {
-	w.logf("%s submits %d tasks of %v: %+v", home.name, n, takes, terms)
-	w.specs[core.JobID{Seq: 1}] = &jobSpec{home: home, terms: terms, behaviors: slices.Repeat([]taskBehavior{{duration: takes}}, n)}
-	home.step(core.Submit{Ref: 1, Terms: terms, N: uint64(n)})
+	b := &jobSpec{home: home, terms: terms, behaviors: slices.Repeat([]taskBehavior{{duration: takes}}, n)}
+	if w.hasCarriedJobs && w.chance(0.5) {
+		w.makeCarried(b)
+	}
+	w.logf("%s submits %d tasks of %v: %+v", home.name, n, takes, b.terms)
+	w.specs[core.JobID{Seq: 1}] = b
+	home.step(core.Submit{Ref: 1, Terms: b.terms, N: uint64(n)})
 }
 
 // timeToRun submits equal tasks at a node, and returns the time until all have ended.

@@ -185,6 +185,9 @@ func (n *node) holdsTasksOf(f *jobState) bool {
 // checkYield checks that freezing or ending a command for another tenant does not push the command's tenant below a
 // lower bound of its share. It skips tenants with several unfinished jobs, because these may preempt each other.
 func (c *checker) checkYield(n *node, p core.Piece, freeze bool) {
+	if n.mayInterrupt(p) {
+		return
+	}
 	f := c.job(p.Job)
 	tenant := f.tenantAt(n)
 	if n.thawing || slices.ContainsFunc(c.jobList, func(o *jobState) bool { return o != f && !o.done && o.tenantAt(n) == tenant }) {
@@ -214,6 +217,9 @@ func (c *checker) checkYield(n *node, p core.Piece, freeze bool) {
 
 // checkThaw checks that a core is available for a frozen command that resumes.
 func (c *checker) checkThaw(n *node, p core.Piece) {
+	if n.mayInterrupt(p) {
+		return
+	}
 	for _, x := range n.engine.running {
 		if x.Piece == p && !n.thawing && !c.blocksAnotherJob(n, x) {
 			c.checkFreeCore(n, &x.Run, n.coresInUse(x))

@@ -94,7 +94,7 @@ func (w *world) idleRandomFunction() {
 
 // endIdle makes an idle function use its cores again. It is also called before an execution ends.
 func (x *execution) endIdle() {
-	if x.idle {
+	if x.idle && x.Terms.Kind == task.KindFunc {
 		x.idle = false
 		x.n.reportSlack()
 	}
@@ -104,8 +104,8 @@ func (x *execution) endIdle() {
 func (n *node) reportSlack() {
 	cores := task.Amount(0)
 	for _, x := range n.engine.running {
-		if x.idle {
-			cores += min(x.Terms.Needs.CoresOrOne(), task.Count(n.cores)) // a task wider than the machine has all of its cores
+		if x.idle && x.Terms.Kind == task.KindFunc {
+			cores += min(x.heldCores(), task.Count(n.cores)) // a task wider than the machine has all of its cores
 		}
 	}
 	n.step(core.Slack{Cores: int(cores / task.One)})
@@ -164,6 +164,9 @@ func (c *checker) mayOversubscribe(n *node, r *core.Run, hadBusyTurn bool) bool 
 	}
 	for _, p := range n.engine.reservedPieces() {
 		count(p)
+	}
+	if n.engine.sharesWorkers(r) && mine < task.Count(2*n.cores) {
+		return used < task.Count(4*n.cores)
 	}
 	at, ok := c.job(r.Piece.Job).lastFreeStart[nodePeerKey{n, r.From}]
 	if r.Terms.Gang > 0 { // members of a gang get their cores one by one, but start together
@@ -243,6 +246,9 @@ func (n *node) supplies() []task.Supply {
 	if n.w.hasPlacement {
 		return licencePool
 	}
+	if n.hasLostGPU {
+		return oneDevice
+	}
 	if n.w.scarceResources {
 		return nodeDevices
 	}
@@ -279,8 +285,8 @@ func (c *checker) checkMemory(n *node, r *core.Run, used task.Amount) {
 	for _, p := range n.engine.reservedPieces() {
 		gpus += c.job(p.Job).terms.Needs.Of("gpu")
 	}
-	if r.Terms.Needs.Of("gpu") > 0 && gpus > task.Count(2) {
-		c.failTask(c.job(r.Piece.Job), r.Piece.Lo, "devices: with %v tasks at %s hold %v of 2", r.Piece, n.name, gpus)
+	if has := n.supplies()[0].Amount; r.Terms.Needs.Of("gpu") > 0 && gpus > has {
+		c.failTask(c.job(r.Piece.Job), r.Piece.Lo, "devices: with %v tasks at %s hold %v of %v", r.Piece, n.name, gpus, has)
 	}
 	sum := r.Terms.Needs.Memory
 	for _, x := range n.engine.running {
@@ -325,6 +331,9 @@ func (c *checker) checkMissingProgram(f *jobState, i uint64, e *core.Commit) {
 	b := c.w.specs[f.id]
 	if e.Reason != cause.Text(reasonNotFound) || c.w.faults > 0 || b.behaviors[i].unstartableOn != "" || c.w.longOutages { // with long outages, the home stops waiting before a first task succeeds
 		return
+	}
+	if b.behaviors[i].needsSubmitter || f.mustRunAtHome(i) {
+		return // no other node can run this task
 	}
 	for _, n := range c.w.nodes {
 		if n.alive && f.ranOn[n] && c.placementViolation(f, n) == "" {

@@ -25,6 +25,10 @@ type world struct {
 	hasIdleCores    bool         // functions may leave cores idle, and some jobs are children
 	restartsOnly    bool         // the only faults are quick restarts of nodes
 	hasScriptedNews bool         // the scenario announces surpluses, in place of node.gossip
+	hasCarriedJobs  bool         // most jobs carry their files
+	hasOperators    bool         // nodes are cordoned, resized and otherwise restricted
+	hasReplicas     bool         // durable jobs are restored late, and may have dependencies
+	hasRecursions   bool         // functions spawn children
 	now             time.Duration
 	queue           eventHeap
 	eventSeq        uint64
@@ -35,6 +39,8 @@ type world struct {
 	runs    []*run
 	lastRef uint64 // the latest reference number given to a run's job
 	check   checker
+
+	exportedChildren int // the children that all engines have exported so far
 
 	faults          int           // the number of faults injected so far
 	hedges          int           // attempts that homes hedged by their own decision before any fault
@@ -47,6 +53,7 @@ type world struct {
 	killDelay       time.Duration // how long a command takes to die
 	duplicateFrames bool          // frames may be delivered twice
 
+	onStep func(core.Event)   // called with every event that a core handles; may be nil
 	onSend func(core.Message) // called with every frame that is sent; may be nil
 
 	trace   []string // the log of events, if tracing is set
@@ -141,6 +148,11 @@ type node struct {
 	loose                    bool
 	draining                 bool
 
+	restrictions
+	programFetchTime    time.Duration // how long the node takes to fetch the files of a carried program
+	rejectsOutputsUntil time.Duration // until then, the node has no room for outputs that it should pass on
+	currentEvent        core.Event    // the event whose effects are being applied
+
 	usageByHome  map[*node]usageReport // the latest report from each other home
 	recentUsage  []task.Amount         // recent samples of ceilingUsage
 	turns        []keptTurn            // the recent turns for which the node has kept room
@@ -162,9 +174,11 @@ func (n *node) timeUntil(t time.Duration) time.Duration {
 
 // boot starts the node's process with a new core, and restores the jobs in its journal.
 func (n *node) boot() {
+	n.restrictions = restrictions{}
 	cfg := core.Config{
 		ID: n.id, Seed: n.w.rng.Uint64(), Cores: n.cores, Labels: n.labels, Kinds: n.kinds(),
 		Memory: n.memoryLimit(), Has: n.supplies(), Shares: n.w.shares, GiveUp: giveUpTimeout, Loose: n.loose, Check: true, Incarnation: 1,
+		GPUsMayAppear: n.w.hasOperators,
 	}
 	copy(cfg.Key[:], n.id)
 	if n.w.asksNearPeers() {
@@ -173,7 +187,11 @@ func (n *node) boot() {
 	if n.disk != nil {
 		n.disk.incarnation++
 		cfg.Incarnation = n.disk.incarnation
-		cfg.Restored = n.restoredJobs()
+		if n.w.hasReplicas {
+			n.restoreLater()
+		} else {
+			cfg.Restored = n.restoredJobs()
+		}
 	}
 	if n.w.tracing {
 		cfg.Log = func(_ time.Duration, line string) { n.w.logf("%s: %s", n.name, line) }
@@ -181,6 +199,8 @@ func (n *node) boot() {
 	n.incarnation = cfg.Incarnation
 	n.alive, n.frozen, n.suspended, n.draining, n.mute, n.poweredOff = true, false, false, false, false, false
 	n.engine = engine{node: n, leaseDeadlines: make(map[uint64]time.Duration), described: make(map[rowKey]bool)}
+	n.engine.warmAt = make(map[string]time.Duration)
+	n.engine.childJobs = make(map[core.JobID]*jobSpec)
 	n.nextTick = -1
 	n.core = core.New(cfg, n.clock())
 	n.step(core.Members{List: n.w.members(n)})
@@ -210,6 +230,7 @@ func (n *node) step(ev core.Event) {
 			n.w.check.fail("%s at %s", strings.TrimPrefix(text, "core: "), n.name)
 		}
 	}()
+	n.recordEvent(ev)
 	for _, e := range n.w.hash.step(n.id, n.core, n.clock(), ev) {
 		n.applyEffect(e)
 		if !n.alive {
@@ -219,7 +240,21 @@ func (n *node) step(ev core.Event) {
 	if r, ok := ev.(core.Received); ok {
 		n.prefetchDescriptions(r.Frame.Msg)
 	}
+	n.w.check.checkLending(n)
 	n.scheduleTick()
+}
+
+// recordEvent records an event that the node's core is about to handle. If the node was frozen, that is later than the
+// event was sent.
+func (n *node) recordEvent(ev core.Event) {
+	n.currentEvent = ev
+	if n.w.onStep != nil {
+		n.w.onStep(ev)
+	}
+	if rerun, ok := ev.(core.Rerun); ok {
+		n.w.check.recordRerun(&rerun.Of)
+	}
+	n.recordRestriction(ev)
 }
 
 // scheduleTick schedules the next Tick that the core has requested.
@@ -292,6 +327,7 @@ func (w *world) members(of *node) (list []core.Member) {
 	for k, n := range w.nodes {
 		if n.alive && !n.draining {
 			m := core.Member{Peer: n.id, Place: fmt.Sprintf("z/r%d", k%2), Labels: n.labels, Cores: int32(n.cores), Has: n.supplies(), TakesBids: true}
+			m.IsClosed = n.isCordoned || n.isNotLending
 			if w.asksNearPeers() && k%2 != slices.Index(w.nodes, of)%2 {
 				m.Level = 1
 			}
@@ -342,6 +378,14 @@ func (n *node) applyEffect(e core.Effect) {
 	case core.TakeBack:
 		w.check.checkYield(n, e.Piece, false)
 		n.engine.takeBack(e.Piece)
+	case core.Yield:
+		n.engine.yield(e.Piece)
+	case core.Commit:
+		n.receiveOutcome(e)
+	case core.Wanted:
+		if w.hasRecursions {
+			w.after(time.Millisecond, n.engine.exportChildren)
+		}
 	case core.Curtail:
 		life := n.life
 		w.after(0, func() {
