@@ -142,6 +142,9 @@ func (c *Core) retryOnOtherNode(j *job, o *Outcome, x *Exception) bool {
 	if x.Reason.Is(cause.Undescribed) && (j.paused || c.now < j.fetchGraceUntil) {
 		return true
 	}
+	if t := m.triedTasks[x.Index]; t != nil && t.needsHome() && at == c.cfg.ID {
+		return false // no other node may run the task
+	}
 	if x.Reason == cause.None && (m.commandsExit126Or127 || m.capableNodes[at]) {
 		// 126 or 127 is the command's own exit code, and would be the same on other nodes.
 		m.commandsExit126Or127 = true
