@@ -94,6 +94,7 @@ func TestKeptSeeds(t *testing.T) {
 		{76446162, ""},     // the only node with the program needs ten seconds for its first task
 		{114, "operators"}, // a task with a discarded outcome cannot start on its home node
 		{141, "carried"},   // a task needs the submitting machine, which lacks its program
+		{313, "operators"}, // a thief returns a task to a middle node that is cordoned
 	} {
 		if why := newWorld(kept.seed, false, themes[kept.theme]...).playWithinMemory(); why != "" {
 			t.Errorf("seed %d: %s\nagain: go test ./testbed/sim -run TestSimulation -seed %d -theme %q", kept.seed, why, kept.seed, kept.theme)
