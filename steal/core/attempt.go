@@ -130,6 +130,9 @@ func (c *Core) handleTaskFailure(j *job, d *downlink, o *Outcome, x *Exception, 
 	case st == taskCommitted:
 		c.stats.DuplicateOutcomes++
 	case !live || others > 0: // another attempt may still succeed
+		if live {
+			j.failedInRace.Set(one, true)
+		}
 		j.logEvent(logEntry{Kind: logFailed, Span: one, Attempt: o.Attempt, Peer: o.Host, Why: "this failure is ignored, because another attempt replaces it: " + x.resultText()})
 	case j.terms.Gang > 0 && x.Reason.Is(cause.Undescribed): // count no failure, because the task's whole gang restarts
 	case x.Smell && j.terms.Gang == 0 && c.retryOnOtherNode(j, o, x):

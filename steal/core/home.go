@@ -73,6 +73,7 @@ type job struct {
 	restarted   Spans[bool]           // the tasks that were stopped once to move them to a faster node
 
 	stoppedForFiles Spans[time.Duration] // until when tasks that were stopped for lack of files avoid cold peers (coldpeers.go)
+	failedInRace    Spans[bool]          // tasks that have failed while a second attempt was running; see mayHedgeTask
 	warmPeers       map[PeerID]bool      // the nodes that have finished a carried command of the job
 
 	// homePassedOverUntil is the time until which the queued tasks count as waiting for faster cores than this node's.

@@ -95,6 +95,8 @@ func TestKeptSeeds(t *testing.T) {
 		{114, "operators"}, // a task with a discarded outcome cannot start on its home node
 		{141, "carried"},   // a task needs the submitting machine, which lacks its program
 		{313, "operators"}, // a thief returns a task to a middle node that is cordoned
+		{1289, "replicas"}, // each attempt at a slow task fails while the next one is running
+		{131, "operators"}, // an outcome is discarded while the losing attempt is still held
 	} {
 		if why := newWorld(kept.seed, false, themes[kept.theme]...).playWithinMemory(); why != "" {
 			t.Errorf("seed %d: %s\nagain: go test ./testbed/sim -run TestSimulation -seed %d -theme %q", kept.seed, why, kept.seed, kept.theme)
