@@ -27,6 +27,20 @@ func TestNoCarriedCommandWaitsWithoutAReason(t *testing.T) {
 	runSeries(t, uint64(max(10, *flagSeeds/20)), newCarriedSeriesWorld)
 }
 
+// TestKeptCarriedSeries runs series that have found faults which few others find.
+func TestKeptCarriedSeries(t *testing.T) {
+	for _, seed := range []uint64{
+		10, // a stalled command is stopped for an idle core of a slow home node
+		34, // a task has to run again on a slow home node
+	} {
+		w := newCarriedSeriesWorld(seed)
+		w.playSeries()
+		if why := w.check.violation; why != "" {
+			t.Errorf("seed %d: %s\nagain: go test ./testbed/sim -run TestNoCarriedCommand -seed %d", seed, why, seed)
+		}
+	}
+}
+
 func runSeries(t *testing.T, seeds uint64, newCluster func(seed uint64) *world) {
 	first := *flagFrom
 	if *flagSeed != 0 {
