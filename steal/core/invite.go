@@ -68,6 +68,10 @@ func (v *inviter) inviteSingleTargets(c *Core) {
 	v.singleTargetJobs = slices.Delete(v.singleTargetJobs, 0, len(v.singleTargetJobs))
 }
 
+// noteOwnerAnswer lets a carried job invite members as soon as a new job would. Peers may have been turned away while an
+// outcome was waiting for the job's owner, and need not ask again.
+func (v *inviter) noteOwnerAnswer(j *job) { j.needsInviteRound, v.hasNewJobs = true, true }
+
 // nextRoundAt returns the time of the next round of invitations.
 func (v *inviter) nextRoundAt() time.Duration {
 	if v.hasNewJobs {

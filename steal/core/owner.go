@@ -142,6 +142,7 @@ func (c *Core) handleOwnerReceipt(ev Kept) {
 	if j := c.jobs[ev.Job]; j != nil {
 		if j.terms.Carries && len(j.awaitingOwner.In(ev.Span)) > 0 {
 			j.failures.endStayHome()
+			c.inviter.noteOwnerAnswer(j)
 		}
 		j.awaitingOwner.Clear(ev.Span)
 		j.contention.keep(ev.Span)

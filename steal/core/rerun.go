@@ -77,6 +77,7 @@ func (c *Core) handleRerun(ev Rerun) {
 		j.restrictToHome(ev)
 	}
 	c.requeueOrCancelUnheld(j, one)
+	c.inviter.noteOwnerAnswer(j)
 	c.serveOffersSoon()
 }
 

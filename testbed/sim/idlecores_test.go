@@ -30,8 +30,9 @@ func TestNoCarriedCommandWaitsWithoutAReason(t *testing.T) {
 // TestKeptCarriedSeries runs series that have found faults which few others find.
 func TestKeptCarriedSeries(t *testing.T) {
 	for _, seed := range []uint64{
-		10, // a stalled command is stopped for an idle core of a slow home node
-		34, // a task has to run again on a slow home node
+		10,  // a stalled command is stopped for an idle core of a slow home node
+		34,  // a task has to run again on a slow home node
+		420, // the only suitable peer is turned away while an outcome waits for the owner
 	} {
 		w := newCarriedSeriesWorld(seed)
 		w.playSeries()
