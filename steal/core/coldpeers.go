@@ -196,6 +196,18 @@ func (c *Core) isColdPeer(p PeerID, t *Terms) bool {
 	return len(c.speeds.coldUntil) > 0 && c.now < c.speeds.coldUntil[programAt{t.Name, p}]
 }
 
+// onlyWaitsForFiles reports whether a peer is running commands of a program, and all of them are waiting for files.
+func (c *Core) onlyWaitsForFiles(d *downlink, program string) bool {
+	waiting := 0
+	for _, r := range d.waitReports {
+		isCurrent := c.now < r.expiresAt && d.holdsPiece(r.piece)
+		if j := c.jobs[r.piece.Job]; isCurrent && j != nil && j.terms.Name == program {
+			waiting++
+		}
+	}
+	return waiting > 0 && waiting >= len(c.runningOfProgram(program, d))
+}
+
 // needsWarmPeer reports whether some tasks of a span were stopped because they waited for files, and the peer may lack
 // these files too. The tasks cannot be stopped again. It schedules another look at the offers for the time when that ends.
 func (c *Core) needsWarmPeer(j *job, s Span, p PeerID) bool {

@@ -193,6 +193,9 @@ func (c *Core) hasMatchingOffer(s *taskSource) bool {
 		if !d.isWaitingForWork() || s.excludesPeer(d.peer) || c.isTooSmallFor(d.peer, s) || d.offers[0].cannotRunReason(d.peer, s.terms) != cause.None {
 			return false
 		}
+		if d.offers[0].Cores <= 0 && c.onlyWaitsForFiles(d, s.terms.Name) {
+			return false
+		}
 		why := d.checkDirProof(id, s.terms)
 		return why == cause.None || why == cause.ProofPending
 	})

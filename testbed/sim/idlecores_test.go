@@ -33,6 +33,9 @@ func TestKeptCarriedSeries(t *testing.T) {
 		10,  // a stalled command is stopped for an idle core of a slow home node
 		34,  // a task has to run again on a slow home node
 		420, // the only suitable peer is turned away while an outcome waits for the owner
+		20,  // the commands of the fastest peer are waiting for files
+		76,  // the same, and the home node is idle
+		556, // only such a peer has an offer at the home node
 	} {
 		w := newCarriedSeriesWorld(seed)
 		w.playSeries()
