@@ -114,7 +114,8 @@ func (c *Core) mayYield(j *job) bool {
 // mayRestartStalled reports whether task i may be stopped, so that an idle core can start it again.
 func (c *Core) mayRestartStalled(j *job, i uint64) bool {
 	wasRestarted, _ := j.restarted.Get(i)
-	return !wasRestarted && c.mayYield(j) && !j.hasQueuedTasks() && !j.paused && !j.cancelled && !j.inherited
+	hasOtherWork := j.hasQueuedTasks() && (j.maxRunning() == 0 || j.outstanding < j.maxRunning())
+	return !wasRestarted && c.mayYield(j) && !hasOtherWork && !j.paused && !j.cancelled && !j.inherited
 }
 
 // idleWarmSlots returns how many more of a job's tasks could start at once on this node, and on warm peers other than cold.

@@ -36,6 +36,7 @@ func TestKeptCarriedSeries(t *testing.T) {
 		20,  // the commands of the fastest peer are waiting for files
 		76,  // the same, and the home node is idle
 		556, // only such a peer has an offer at the home node
+		134, // a command is stalled while its job is at its limit
 	} {
 		w := newCarriedSeriesWorld(seed)
 		w.playSeries()
