@@ -165,10 +165,12 @@ func (f *jobState) awaitsOwner() bool {
 	return f.terms.Carries && slices.ContainsFunc(f.tasks, func(t taskState) bool { return t.awaitsOwner() })
 }
 
-// mustRunAtHome reports whether task i is bound to its home node by a discarded outcome.
+// mustRunAtHome reports whether task i is bound to its home node by a discarded outcome. If that node loses a GPU
+// that the task needs, the task fails, and its retries may run anywhere.
 func (f *jobState) mustRunAtHome(i uint64) bool {
 	t := &f.tasks[i]
-	return !f.terms.Origin && len(t.discardedAttempts) > 0
+	hasOutgrownHome := f.home.hasEverLostGPU && f.terms.Needs.Of("gpu") > task.One
+	return !f.terms.Origin && len(t.discardedAttempts) > 0 && !hasOutgrownHome
 }
 
 // checkCarriedCommit checks that a discarded outcome does not return, and that it has not given its task extra retries.

@@ -69,6 +69,7 @@ type taskState struct {
 	preempted        bool                  // the task was stopped to make room for another tenant
 	mayRestart       bool                  // the home node has stopped the command, to start it again on a faster node
 	startTimes       []time.Duration       // when the task was started, if it belongs to a gang
+	retainedAttempt  core.Attempt          // the last failed start after which the home looked for another node
 	carriedState
 }
 
@@ -262,6 +263,10 @@ func (c *checker) checkEffect(n *node, e core.Effect) {
 			if e.State == task.Failed && e.Reason != cause.CrashLimit && !f.failedWithGang(&e) && n.core.Out(f.id, i) > 0 {
 				c.failTask(f, i, "live: task %d of %v has failed while another attempt is live", i, f.id)
 			}
+		}
+	case core.Retain:
+		if !e.Over {
+			c.job(e.Piece.Job).tasks[e.Piece.Lo].retainedAttempt = e.Piece.Attempt
 		}
 	case core.JobDone:
 		f := c.job(e.Job)

@@ -331,6 +331,9 @@ func (c *checker) checkAcknowledged(home, to *node, pieces []core.Piece) {
 			continue // the home waits for the owner of such a job only briefly, and not after a cancellation
 		}
 		for i := p.Lo; i < p.Hi; i++ {
+			if f.tasks[i].retainedAttempt == p.Attempt {
+				continue // this failed start was acknowledged before it became the outcome
+			}
 			if t := &f.tasks[i]; t.committed != 0 && t.committed != task.Cancelled && t.committedAttempt == p.Attempt && t.reported[to] == p.Attempt && !t.synced {
 				c.failTask(f, i, "synced: %s acknowledges task %d of %v to %s, and its outcome is not on disk", home.name, i, f.id, to.name)
 			}

@@ -73,6 +73,7 @@ func (n *node) recordRestriction(ev core.Event) {
 		n.cores = ev.Cores
 	case core.Resupply:
 		n.hasLostGPU = ev.Has[0].Amount == task.One
+		n.hasEverLostGPU = n.hasEverLostGPU || n.hasLostGPU
 	default:
 		return
 	}

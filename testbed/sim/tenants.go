@@ -182,6 +182,9 @@ func (n *node) holdsTasksOf(f *jobState) bool {
 	return false
 }
 
+// fillerNice is the nice value that makes a job a filler if it also allows preemption.
+const fillerNice = 19
+
 // checkYield checks that freezing or ending a command for another tenant does not push the command's tenant below a
 // lower bound of its share. It skips tenants with several unfinished jobs, because these may preempt each other.
 func (c *checker) checkYield(n *node, p core.Piece, freeze bool) {
@@ -195,6 +198,9 @@ func (c *checker) checkYield(n *node, p core.Piece, freeze bool) {
 	}
 	if f.terms.Yield < task.YieldFreeze || !freeze && f.terms.Yield < task.YieldRequeue {
 		c.failTask(f, p.Lo, "yield: %v at %s is stopped for another tenant, and its job does not allow that", p, n.name)
+	}
+	if f.terms.Nice == fillerNice {
+		return // a filler gives way to all other work, whatever the share of its tenant
 	}
 	present, why := n.presentTenants(true), ""
 	present[tenant] = true

@@ -149,6 +149,7 @@ type node struct {
 	draining                 bool
 
 	restrictions
+	hasEverLostGPU      bool
 	programFetchTime    time.Duration // how long the node takes to fetch the files of a carried program
 	rejectsOutputsUntil time.Duration // until then, the node has no room for outputs that it should pass on
 	currentEvent        core.Event    // the event whose effects are being applied
