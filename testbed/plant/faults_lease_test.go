@@ -125,7 +125,7 @@ var leaseFaults = []fault{
 		file: "steal/core/grantor.go",
 		old:  `if h.fenced { // its commands`,
 		new:  `if false { // its commands`,
-		test: leaseTheme("restarts"), // seed 20
+		test: keptSeeds, // seed 113
 		says: "copies:",
 	},
 	{
