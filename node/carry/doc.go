@@ -2,7 +2,7 @@
 // command's changes back. The user does not have to list any files: each one is fetched when the command reads it.
 // docs/guide/files.md describes the feature for users.
 //
-// The package has two sides:
+// There are two sides, which are the internal packages folder and sandbox:
 //
 //   - A Folder is the home's side. It stands for the carried directory, the tree of files that a job's commands work
 //     in. It lists the files, serves their contents, and applies results.
@@ -12,16 +12,20 @@
 // Results therefore travel like any other long output: the peer retains them until the home has them, however long the
 // home is unreachable.
 //
+// The two sides do not import each other. They share package wire, which defines the messages, and package filelist,
+// which lists a directory. The file names below are relative to the directory internal.
+//
 // # Modes
 //
-// In machine mode, which is the usual one, a command sees the home's whole machine (machineview.go and package
-// exec/view). In directory mode, it sees only the carried directory, among the peer's own files (mountedsandbox.go).
-// Directory mode is used if the home runs an earlier release or has another platform, if the user chooses the files, or
-// if only the peer has the program.
+// In machine mode, which is the usual one, a command sees the home's whole machine (sandbox/machineview.go and package
+// exec/view). In directory mode, it sees only the carried directory, among the peer's own files
+// (sandbox/mountedsandbox.go). Directory mode is used if the home runs an earlier release or has another platform, if
+// the user chooses the files, or if only the peer has the program.
 //
-// A peer that cannot mount files copies the whole carried directory before the command starts (copiedsandbox.go). A
+// A peer that cannot mount files copies the whole carried directory before the command starts (sandbox/copiedsandbox.go). A
 // command in directory mode that does something which works only in an ordinary directory is run again in such a copy.
-// WebAssembly programs also get a copy if the carried directory is small, so that they can stay loaded (confined.go).
+// WebAssembly programs also get a copy if the carried directory is small, so that they can stay loaded
+// (sandbox/confined.go).
 //
 // To plant a listing means to make a sandbox show exactly the files in it.
 //
@@ -31,15 +35,15 @@
 // programs at home (see Secret). It must not be the root of the file system or a home directory, since no job needs all
 // of that.
 //
-// A Choice selects other files (choice.go and selection.go). If some of them are outside the working directory, the
-// carried directory is rooted higher up, possibly at the root of the file system, and only the chosen files are sent.
-// The sandbox has them, and the working directory, at the same paths as the home.
+// A Choice selects other files (folder/choice.go and filelist/selection.go). If some of them are outside the working
+// directory, the carried directory is rooted higher up, possibly at the root of the file system, and only the chosen
+// files are sent. The sandbox has them, and the working directory, at the same paths as the home.
 //
 // # Caching and transfer
 //
-// A peer caches contents in its store, including most files that its own commands have written (filecache.go), so each
-// node fetches a file only once. It recognizes a file by its path and its version, which is derived from the inode and
-// ctime. With a home of an earlier release, it uses the path, size and time.
+// A peer caches contents in its store, including most files that its own commands have written (sandbox/filecache.go),
+// so each node fetches a file only once. It recognizes a file by its path and its version, which is derived from the
+// inode and ctime. With a home of an earlier release, it uses the path, size and time.
 //
 // When a peer requests a file that it does not recognize, it offers the hashes of cached files of the same size, and
 // the home replies with the hash if one of them matches. So a second checkout or another home costs only a few
@@ -48,35 +52,36 @@
 //
 // For a large file, the home sends the hash of each piece while it reads the file, along with the other peers that have
 // requested it. Peers that need a file at the same time thus fetch most of it from each other, and verify each piece
-// (download.go). In machine mode, a command can read the pieces that have arrived while the rest is in transit.
+// (sandbox/download.go). In machine mode, a command can read the pieces that have arrived while the rest is in transit.
 //
-// The holes of sparse files are not transferred, and remain holes (holes.go). When a peer updates its listing of the
-// carried directory, the home sends only the difference (listing.go).
+// The holes of sparse files are not transferred, and remain holes (wire/holes.go). When a peer updates its listing of the
+// carried directory, the home sends only the difference (wire/listing.go).
 //
-// Hard links are preserved in both directions (links.go). In a listing, each link has an ordinary entry. Every link but
-// the first also has an extra entry with modeOmitted that names the first, and that peers of earlier releases drop. In
-// results, the first link carries the contents and the others refer to it, if the home supports that. A new link to a
-// file of the home is sent without contents, and is created as a link there.
+// Hard links are preserved in both directions (folder/links.go). In a listing, each link has an ordinary entry. Every
+// link but the first also has an extra entry with wire.ModeOmitted that names the first, and that peers of earlier
+// releases drop. In results, the first link carries the contents and the others refer to it, if the home supports that.
+// A new link to a file of the home is sent without contents, and is created as a link there.
 //
 // # Applying results
 //
-// Folder.Commit is the one sequence for runs and for all kinds of jobs, which differ only in their Policy (apply.go).
-// It first stages the contents of all changed files next to their destinations, and syncs them. So a file is
-// never half written under its final name, and a full disk changes nothing. Commit then checks that each file is as the
-// command saw it and is not in use (commit.go), and replaces the files in steps that can be undone (package replace).
-// Deletions come afterwards, so that a moved file always exists under one of its names (moves.go). They are applied
-// only if the command succeeded or has rewritten a file. After a conflict nothing has changed, and the command can run
-// at home. If it cannot, Commit applies what it can, and saves a conflicting file under another name.
+// Folder.Commit is the one sequence for runs and for all kinds of jobs, which differ only in their Policy
+// (folder/apply.go). It first stages the contents of all changed files next to their destinations, and syncs them. So a
+// file is never half written under its final name, and a full disk changes nothing. Commit then checks that each file
+// is as the command saw it and is not in use (folder/commit.go), and replaces the files in steps that can be undone
+// (package replace). Deletions come afterwards, so that a moved file always exists under one of its names
+// (folder/moves.go). They are applied only if the command succeeded or has rewritten a file. After a conflict nothing
+// has changed, and the command can run at home. If it cannot, Commit applies what it can, and saves a conflicting file
+// under another name.
 //
 // A durable job must record an outcome before its files change. Commit then only checks the changes and hands them to
 // a Queue, and Folder.Take writes them later with the same code.
 //
 // If a command has only appended to a file, such as a log, only the new text is sent. It is appended in place, because
-// other processes may have the file open (append.go). If the home is killed after appending the text and before
+// other processes may have the file open (folder/append.go). If the home is killed after appending the text and before
 // recording that, the text is appended again.
 //
 // Peers see neither ACLs nor extended attributes. The home copies them to a rewritten file, and reports a conflict
-// where they might have made the command behave differently (attributes.go, copies.go).
+// where they might have made the command behave differently (folder/attributes.go, sandbox/copies.go).
 //
 // A command can learn from its descriptor that a file is empty. An append therefore conflicts if the command saw an
 // empty file, wrote several lines, and began with the line with which the file begins by now. On a peer that copies the
@@ -93,9 +98,9 @@
 // # Commands as transactions
 //
 // A command reads at its start and writes at its end, and the files at home must end up as they could have if it had
-// run there. The home therefore refuses files and locks that are in use (inuse.go), checks cached files at each start
-// (edits.go), and validates a command's premises before it commits the changes (validate.go). After a conflict, the
-// attempt is discarded and the command runs at home.
+// run there. The home therefore refuses files and locks that are in use (folder/inuse.go), checks cached files at each
+// start (sandbox/edits.go), and validates a command's premises before it commits the changes (folder/validate.go).
+// After a conflict, the attempt is discarded and the command runs at home.
 //
 // An edit to a file that the command has only read is not a conflict, because a long build might then never finish on a
 // peer. Instead, the results are dated before the edit.
@@ -103,21 +108,22 @@
 // # Standard streams
 //
 // With filch exec, a command uses the standard streams of its home. Its input is forwarded only as far as the command
-// reads it (input.go), and its output is displayed while it runs (package live, streams.go).
+// reads it (sandbox/input.go), and its output is displayed while it runs (package live, sandbox/streams.go).
 //
 // # Prefetching
 //
 // Each open that has to wait for the home costs a round trip. So the peer prefetches the files that the command line
 // names, the files that earlier commands opened, and the next files when a command reads through a directory
-// (prefetch.go). The home also records each program's trail, the directories and files that the program accesses. A
-// peer that starts the program requests all of them at once (trail.go).
+// (sandbox/prefetch.go). The home also records each program's trail, the directories and files that the program accesses. A
+// peer that starts the program requests all of them at once (sandbox/trail.go).
 //
 // # Slow links
 //
 // A peer measures its link to each home (package link). If the link is far, the peer reads ahead in installed directories
-// (neighbours.go). If it is narrow, the home compresses its replies (compression.go), large installed files arrive in
-// blocks (blocks.go), and the home refers a peer to another that has received the same contents (referral.go, relay.go).
-// A cold peer hands commands back (warming.go), and stops one that only waits if another node is idle (stalled.go).
+// (sandbox/neighbours.go). If it is narrow, the home compresses its replies (wire/compression.go), large installed
+// files arrive in blocks (sandbox/blocks.go), and the home refers a peer to another that has received the same contents
+// (folder/referral.go, sandbox/relay.go). A cold peer hands commands back (sandbox/warming.go), and stops one that only
+// waits if another node is idle (sandbox/stalled.go).
 //
 // The home does not predict how long a cold start takes. That would need the contents of every peer's cache, and a
 // guess at the files of an unknown program. A peer that says "not yet" costs the job a round trip instead.
@@ -125,7 +131,7 @@
 // # Disk space
 //
 // Before a command starts, the peer reserves disk space for its inputs and results, as far as they are known
-// (diskspace.go). Results take twice their size: once in the sandbox, and once in the spool for the home. If large
+// (sandbox/diskspace.go). Results take twice their size: once in the sandbox, and once in the spool for the home. If large
 // files do not seem to fit and the listing says that they may have holes, the peer requests their piece hashes, and
 // does not count pieces of zeros.
 //
@@ -135,17 +141,17 @@
 // the node is named as the reason, and does not get that task again.
 //
 // If the disk is full at any time while a command runs, the results are discarded, because they may be truncated
-// (diskwatch.go). That counts as a failure of the node, as does a failed command on a nearly full disk, and another
+// (sandbox/diskwatch.go). That counts as a failure of the node, as does a failed command on a nearly full disk, and another
 // node runs the command. If there is no other node, the failure is the task's outcome, and names the disk.
 //
 // # Failures and interrupts
 //
-// A command restarts if its home does not answer, or if the directory with the sandboxes is cleaned (restart.go). The
-// home is told why each command that is sent back has to run there (returns.go). If the user interrupts a command, the
-// peer sends its files on a separate stream (interrupt.go).
+// A command restarts if its home does not answer, or if the directory with the sandboxes is cleaned
+// (sandbox/restart.go). The home is told why each command that is sent back has to run there (sandbox/returns.go). If
+// the user interrupts a command, the peer sends its files on a separate stream (sandbox/interrupt.go).
 //
-// A command that changes a forbidden path is stopped at once if it can restart at home (forbidden.go). Otherwise it
-// finishes and fails, and the home keeps its files in a separate directory (rejected.go).
+// A command that changes a forbidden path is stopped at once if it can restart at home (sandbox/forbidden.go). Otherwise it
+// finishes and fails, and the home keeps its files in a separate directory (folder/rejected.go).
 //
 // # Locality
 //

@@ -1,7 +1,9 @@
 package plant
 
-// carryTest is one test of package node/carry.
-func carryTest(name string) check { return check{folder: "node/carry", run: "^" + name + "$"} }
+// carryTest is one test of a package below node/carry/internal.
+func carryTest(pkg, name string) check {
+	return check{folder: "node/carry/internal/" + pkg, run: "^" + name + "$"}
+}
 
 // differentialTest plays scenarios of one theme until the first one fails. That usually takes a few dozen; the rest is a
 // margin, because a seed does not determine where its commands run.
@@ -16,58 +18,58 @@ const noLocalOrder = "no local order explains the history"
 var commitFaults = []fault{
 	{
 		name: "a file that has changed meanwhile is overwritten",
-		file: "node/carry/take.go",
-		old:  `case d.mode == rescueNewFiles, !f.mayReplace(&s.fileChange):`,
+		file: "node/carry/internal/folder/take.go",
+		old:  `case d.mode == rescueNewFiles, !f.mayReplace(&s.FileChange):`,
 		new:  `case d.mode == rescueNewFiles, false:`,
-		test: carryTest("TestNothingOfOthersIsOverwritten"),
+		test: carryTest("folder", "TestNothingOfOthersIsOverwritten"),
 		says: `Conflict:[]`,
 	},
 	{
 		name: "what a command has appended takes the place of the whole file",
-		file: "node/carry/append.go",
-		old:  `if !c.isAppend() {`,
-		new:  `if c.isAppend() {`,
-		test: carryTest("TestCommandsAppendToOneLog"),
+		file: "node/carry/internal/folder/append.go",
+		old:  `if !c.IsAppend() {`,
+		new:  `if c.IsAppend() {`,
+		test: carryTest("folder", "TestCommandsAppendToOneLog"),
 		says: "the appends conflict",
 	},
 	{
 		name: "the end of results is not looked for",
-		file: "node/carry/results.go",
-		old:  `if err == nil && op == endOfResults {`,
-		new:  `if err != nil || op == endOfResults {`,
-		test: carryTest("TestHalfAResultChangesNothing"),
+		file: "node/carry/internal/wire/results.go",
+		old:  `if err == nil && op == EndOfResults {`,
+		new:  `if err != nil || op == EndOfResults {`,
+		test: carryTest("folder", "TestHalfAResultChangesNothing"),
 		says: "after 0 of",
 	},
 	{
 		name: "a command that has failed deletes files",
-		file: "node/carry/moves.go",
+		file: "node/carry/internal/folder/moves.go",
 		old:  `return d.policy.Succeeded || !d.isRescue()`,
 		new:  `return true || !d.isRescue()`,
-		test: carryTest("TestHalfAResultChangesNothing"),
+		test: carryTest("folder", "TestHalfAResultChangesNothing"),
 		says: "a command that has failed deletes a file",
 	},
 	{
 		name: "what one command has made is replaced by another, if it has not travelled",
-		file: "node/carry/choice.go",
+		file: "node/carry/internal/folder/choice.go",
 		old:  `!info.IsDir() && !placed && settle`,
 		new:  `!info.IsDir() && placed == placed && settle`,
-		test: carryTest("TestACommandNamesItsFiles"),
+		test: carryTest("folder", "TestACommandNamesItsFiles"),
 		says: "a second command overwrites",
 	},
 	{
 		name: "results come home by way of links",
-		file: "node/carry/choice.go",
-		old:  `c.Path = f.resolveDirLinks(f.fetch.homePath(c.Path))`,
-		new:  `c.Path = f.fetch.homePath(c.Path)`,
-		test: carryTest("TestNoLinkLeadsASecretHome"),
+		file: "node/carry/internal/folder/choice.go",
+		old:  `c.Path = f.resolveDirLinks(f.fetch.HomePath(c.Path))`,
+		new:  `c.Path = f.fetch.HomePath(c.Path)`,
+		test: carryTest("folder", "TestNoLinkLeadsASecretHome"),
 		says: "link/new",
 	},
 	{
 		name: "half a result on a full disk is one",
-		file: "node/carry/diskwatch.go",
+		file: "node/carry/internal/sandbox/diskwatch.go",
 		old:  `free <= fullDiskBytes`,
 		new:  `free < 0`,
-		test: carryTest("TestHalfAResultOnAFullDiskIsNotKept"),
+		test: carryTest("sandbox", "TestHalfAResultOnAFullDiskIsNotKept"),
 		says: "diskspace_test.go",
 	},
 	{

@@ -1,0 +1,185 @@
+package carry
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/node/carry/internal/filelist"
+	"github.com/filchsched/filch/node/carry/internal/folder"
+	"github.com/filchsched/filch/node/carry/internal/sandbox"
+	"github.com/filchsched/filch/node/carry/internal/wire"
+	"github.com/filchsched/filch/node/internal/installed"
+)
+
+// This file is the API of the package. The internal packages have the full documentation of each name.
+
+// These types belong to the home node's side.
+type (
+	Appending     = folder.Appending
+	Choice        = folder.Choice
+	ConflictError = folder.ConflictError
+	Folder        = folder.Folder
+	JobHooks      = folder.JobHooks
+	Locator       = folder.Locator
+	Policy        = folder.Policy
+	Queue         = folder.Queue
+	Return        = folder.Return
+	Screening     = folder.Screening
+	Taken         = folder.Taken
+)
+
+// These types belong to the peer's side.
+type (
+	ColdStart = sandbox.ColdStart
+	Copying   = sandbox.Copying
+	Later     = sandbox.Later
+	Near      = sandbox.Near
+	Offer     = sandbox.Offer
+	Place     = sandbox.Place
+)
+
+// These types are used by both sides.
+type (
+	Consent  = wire.Consent
+	Key      = wire.Key
+	Touched  = wire.Touched
+	Withheld = wire.Withheld
+)
+
+// Nothing is the pattern that excludes everything, so that only files named by later patterns are selected.
+const Nothing = filelist.Nothing
+
+// These are the environment variables that RestartWithin and Views read.
+const (
+	RestartVariable = sandbox.RestartVariable
+	ViewVariable    = wire.ViewVariable
+)
+
+// ErrMustWait is the error of Folder.Screen for results that have to wait for earlier results.
+var ErrMustWait = folder.ErrMustWait
+
+// Sandboxes is the peer's side: it runs commands with the files of other nodes. Its methods may be called concurrently.
+// It is not an alias, because OpenSnapshot joins both sides, which do not import each other.
+type Sandboxes sandbox.Sandboxes
+
+func (s *Sandboxes) peer() *sandbox.Sandboxes { return (*sandbox.Sandboxes)(s) }
+
+// OpenSnapshot returns the Folder for the directory dir in the snapshot that is stored at the path at. since is the
+// time at which the Folder's commands began. Results are applied to the snapshot. Files that the snapshot lacks are
+// fetched from the original machine at from, if it is online. The caller closes the Folder.
+func (s *Sandboxes) OpenSnapshot(at, dir string, since time.Time, from Place) (*Folder, error) {
+	const cannotOpen = "cannot open the stored copy of the directory %s: %w"
+	lazy, err := s.peer().OpenLazySnapshot(at, from)
+	if err != nil {
+		return nil, fmt.Errorf(cannotOpen, dir, err)
+	}
+	f, err := folder.OpenSnapshot(lazy, dir, since)
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf(cannotOpen, dir, err), lazy.Close())
+	}
+	return f, nil
+}
+
+// Run executes c with the files of another node.
+func (s *Sandboxes) Run(ctx context.Context, r *proc.Runner, c proc.Command, at Place) (res proc.Result, changes *proc.Capture) {
+	return s.peer().Run(ctx, r, c, at)
+}
+
+// CanMount reports whether this machine can mount the files of a home, which machine mode requires.
+func (s *Sandboxes) CanMount() bool { return s.peer().CanMount() }
+
+// MountError returns why this machine cannot mount the files of a home, or nil if it can.
+func (s *Sandboxes) MountError() error { return s.peer().MountError() }
+
+// Relay returns the function that answers another peer's requests for the contents that this node has fetched under
+// key, until the stream ends.
+func (s *Sandboxes) Relay(key Key) (serve func(io.ReadWriter) error) { return s.peer().Relay(key) }
+
+// Snapshot takes a snapshot of the home's project for a job that starts the given programs.
+func (s *Sandboxes) Snapshot(ctx context.Context, from Place, programs []string, dir string, tell func(Copying) error) (stock func(), err error) {
+	return s.peer().Snapshot(ctx, from, programs, dir, tell)
+}
+
+// DialInstalled returns the function with which package installed reaches the machine from which a snapshot is taken.
+func (s *Sandboxes) DialInstalled(from Place) installed.Dial { return s.peer().DialInstalled(from) }
+
+// Close removes the sandboxes.
+func (s *Sandboxes) Close() { s.peer().Close() }
+
+// Path returns the pattern that matches exactly one path.
+func Path(path string) string { return filelist.Path(path) }
+
+// Secret reports whether a path relative to the carried directory is excluded unless a pattern names it.
+func Secret(path string) bool { return filelist.Secret(path) }
+
+// ChangedPaths returns the absolute paths that the results of a command in machine mode change.
+func ChangedPaths(data io.Reader) (paths []string, err error) { return folder.ChangedPaths(data) }
+
+// Extract writes the files in self-contained results to a directory that does not have the job's other files.
+func Extract(data io.Reader, root *os.Root) error { return folder.Extract(data, root) }
+
+// IsObserved reports whether results were written by Folder.Observe.
+func IsObserved(results io.Reader) bool { return folder.IsObserved(results) }
+
+// Open returns the Folder for commands that are started in dir, with the files that choice selects.
+func Open(dir string, choice Choice) (*Folder, error) { return folder.Open(dir, choice) }
+
+// PackFile writes an archive for UnpackSnapshot with a single file, to which write writes exactly size bytes.
+func PackFile(to io.Writer, name string, size int64, write func(io.Writer) error) error {
+	return folder.PackFile(to, name, size, write)
+}
+
+// PackSnapshot writes an archive of the whole snapshot in dir.
+func PackSnapshot(dir string, to io.Writer) error { return folder.PackSnapshot(dir, to) }
+
+// RemoveExpiredResults deletes the rejected results in dir that have been kept for the promised time.
+func RemoveExpiredResults(dir string) { folder.RemoveExpiredResults(dir) }
+
+// TooMuch reports whether a directory is too broad to carry: the root of the file system, or the user's home directory.
+func TooMuch(dir string) bool { return folder.TooMuch(dir) }
+
+// TouchedByOutline returns the paths that the results with the given outline change.
+func TouchedByOutline(outline io.Reader) (all []Touched, err error) {
+	return folder.TouchedByOutline(outline)
+}
+
+// UnpackSnapshot extracts an archive of PackSnapshot or Folder.PackGrown into dir.
+func UnpackSnapshot(dir string, from io.Reader) error { return folder.UnpackSnapshot(dir, from) }
+
+// UserKeepDir returns the Policy.KeepIn for a process that has no data directory.
+func UserKeepDir() string { return folder.UserKeepDir() }
+
+// RestartWithin returns the value of RestartVariable in an environment.
+func RestartWithin(env []string) (time.Duration, error) { return sandbox.RestartWithin(env) }
+
+// RewordAdvice replaces --show in the advice of a reason, which has that wording for the sake of earlier releases, with
+// the flag that grants just the access that the command has needed.
+func RewordAdvice(reason string) string { return sandbox.RewordAdvice(reason) }
+
+// SplitAdvice returns the reason why a command has to run at home, divided into its text and its advice about --show.
+func SplitAdvice(err error) (why string, advice string) { return sandbox.SplitAdvice(err) }
+
+// WithoutAdvice removes the advice about --show or --send from the reason that a peer has given for a failure.
+func WithoutAdvice(reason string, isPrivate func(path string) bool, isNew func(path string) bool) string {
+	return sandbox.WithoutAdvice(reason, isPrivate, isNew)
+}
+
+// Printable returns a message with control characters and invalid UTF-8 escaped as in a Go string.
+func Printable(message string) string { return wire.Printable(message) }
+
+// PrintableError returns err, wrapped if necessary so that its message is Printable.
+func PrintableError(err error) error { return wire.PrintableError(err) }
+
+// Programs returns the names of all programs that a command or shell line starts.
+func Programs(argv []string, line string) (all []string) { return wire.Programs(argv, line) }
+
+// ShellWord returns a path quoted so that the user can paste it into a shell.
+func ShellWord(path string) string { return wire.ShellWord(path) }
+
+// Views reports whether commands with the environment env should see the home's whole machine on peers.
+func Views(env []string) bool { return wire.Views(env) }

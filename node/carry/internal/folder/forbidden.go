@@ -1,0 +1,71 @@
+package folder
+
+import (
+	"bufio"
+	"fmt"
+	"path"
+	"slices"
+
+	"github.com/filchsched/filch/node/carry/internal/wire"
+	"github.com/filchsched/filch/node/machine"
+)
+
+// This file judges the changes of a command that may have written to a forbidden path (see sandbox/forbidden.go).
+
+// judgeChanges returns the changes of a query that are forbidden, and those that create an entry in a private cache and
+// are not wanted.
+func judgeChanges(m servedMachine, changes []wire.PathValue) (refused, cacheFiles []string) {
+	mayChange := m.ForResult()
+	for _, c := range changes {
+		switch {
+		case mayChange(c.Path, uint32(c.Is)) == nil:
+		case !path.IsAbs(c.Path):
+			refused = append(refused, c.Path)
+		case m.IsCache(c.Path):
+		case c.Is != 0 && c.Is&wire.UsesExistingFileMark == 0 && m.IsPrivateCache(c.Path):
+			cacheFiles = append(cacheFiles, c.Path)
+		default:
+			refused = append(refused, c.Path)
+		}
+	}
+	return refused, cacheFiles
+}
+
+// answerVerdict answers wire.QueryEarlyVerdict and wire.QueryFinalVerdict.
+func (f *Folder) answerVerdict(l *wire.MachineQuery, w *bufio.Writer) error {
+	hooks := f.hooks.Load()
+	if hooks == nil || len(l.Request) != len(wire.Key{}) {
+		return wire.WriteFailure(w, wire.ErrProtocol)
+	}
+	job := wire.Key(l.Request)
+	reply := wire.QueryReply{MayRestart: l.Path != wire.MustNotStop && hooks.MayRestart(job)}
+	if f.machine != nil {
+		reply.Paths, reply.CacheFiles = judgeChanges(f.machine, l.Knows)
+	}
+	if l.Kind == wire.QueryEarlyVerdict && len(reply.Paths) > 0 && !reply.MayRestart {
+		consequence := "it will fail unless it undoes the change, and its files will be kept separately"
+		if f.servedSnapshot() != nil {
+			consequence = "its results will wait for your decision"
+		}
+		f.warn(job, topicForbiddenWrite, fmt.Sprintf("warning: %s; the command continues, but %s", f.describeRefusal(reply.Paths[0]), consequence))
+	}
+	for _, c := range l.Knows {
+		if c.Is&wire.LinkTargetMark != 0 && slices.Contains(reply.CacheFiles, c.Path) {
+			f.warn(job, topicBrokenLink, wire.Printable("warning: the command has made a link to "+c.Path+
+				", which is in a cache and is not copied back: to get it, add --allow-write "+wire.ShellWord(path.Dir(c.Path))))
+		}
+	}
+	return wire.WriteQueryReply(w, &reply)
+}
+
+// describeRefusal names a path that a command may not change, and the remedy.
+func (f *Folder) describeRefusal(at string) string {
+	remedy := "allow it with --allow-write"
+	if m, ok := f.machine.(*machine.Machine); ok {
+		remedy = "run the command without --carry"
+		if paths := m.Advise([]machine.Need{{Path: at, Change: true}}); len(paths) > 0 {
+			remedy = "allow it with --allow-write " + wire.ShellWord(paths[0])
+		}
+	}
+	return wire.Printable(at + ": commands on other machines may not change this file: " + remedy)
+}

@@ -1,0 +1,14 @@
+package folder
+
+import (
+	"os"
+	"testing"
+
+	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/testbed/steady"
+)
+
+func TestMain(m *testing.M) {
+	proc.Supervise()
+	os.Exit(steady.Tests(m).Run())
+}

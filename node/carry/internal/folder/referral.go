@@ -1,0 +1,118 @@
+package folder
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"io"
+	"os"
+	"slices"
+	"sync"
+
+	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/node/carry/internal/wire"
+	"github.com/filchsched/filch/node/store"
+)
+
+// This file lets a home send each byte over a narrow link only once. It remembers which peer has received which
+// contents, and refers the next peer to that one (sandbox/relay.go).
+
+// minReferredSize is the size in bytes below which sending a range is cheaper than a referral.
+const minReferredSize = 256
+
+// A referralPermit holds a peer's latest wire.RequestReferrals on a stream.
+type referralPermit struct {
+	peer      string
+	avoid     []string
+	readsLeft uint64
+}
+
+func readReferralRequest(r *bufio.Reader) (p referralPermit, err error) {
+	if p.peer, err = wire.ReadText(r, wire.MaxPeerNameLen); err != nil {
+		return p, err
+	}
+	n, err := r.ReadByte()
+	if err != nil || n > wire.MaxAvoidedPeers {
+		return p, errors.Join(err, wire.ErrProtocol)
+	}
+	p.avoid = make([]string, n)
+	for i := range p.avoid {
+		if p.avoid[i], err = wire.ReadText(r, wire.MaxPeerNameLen); err != nil {
+			return p, err
+		}
+	}
+	p.readsLeft, err = binary.ReadUvarint(r)
+	return p, err
+}
+
+// take returns p if it covers the next wire.RequestRead, and otherwise nil.
+func (p *referralPermit) take() *referralPermit {
+	if p.readsLeft == 0 {
+		return nil
+	}
+	p.readsLeft--
+	return p
+}
+
+// maxRecipients limits the peers that are remembered for one range.
+const maxRecipients = 4
+
+// A recipientTable records which peers the home has sent some contents to. It is safe for concurrent use.
+type recipientTable struct {
+	mu     sync.Mutex
+	byHash map[store.Hash][]string
+}
+
+// refer returns a peer from which the holder of p can get the contents. If there is none, it returns "", and records that
+// the holder gets them from the home.
+func (t *recipientTable) refer(h store.Hash, p *referralPermit) string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	recipients := t.byHash[h]
+	for _, peer := range recipients {
+		if peer != p.peer && !slices.Contains(p.avoid, peer) {
+			return peer
+		}
+	}
+	if t.byHash == nil || len(t.byHash) >= wire.MaxRecipientEntries {
+		t.byHash = make(map[store.Hash][]string)
+	}
+	if !slices.Contains(recipients, p.peer) {
+		t.byHash[h] = append([]string{p.peer}, recipients[:min(len(recipients), maxRecipients-1)]...)
+	}
+	return ""
+}
+
+// answerFromMemory reads size bytes from the current offset of a file and sends them. It sends only their hash if that
+// matches one of the peer's hash prefixes, or if p is not nil and another peer has them.
+func (f *Folder) answerFromMemory(w *bufio.Writer, file *os.File, e *view.Entry, size uint64, prefixes []byte, p *referralPermit) error {
+	data := make([]byte, size)
+	_, err := io.ReadFull(file, data)
+	if err == nil {
+		err = f.checkUnchanged(file, e)
+	}
+	if err != nil {
+		return wire.WriteFailure(w, err)
+	}
+	mayRefer := p != nil && size >= minReferredSize
+	var h store.Hash
+	if len(prefixes) > 0 || mayRefer {
+		h = store.HashOf(data)
+	}
+	for prefix := range slices.Chunk(prefixes, wire.HashPrefixLen) {
+		if bytes.Equal(prefix, h[:wire.HashPrefixLen]) {
+			_, err := w.Write(append([]byte{wire.ReplyCached}, h[:]...))
+			return err
+		}
+	}
+	if mayRefer {
+		if relay := f.recipients.refer(h, p); relay != "" {
+			_, err := w.Write(wire.AppendText(append([]byte{wire.ReplyReferral}, h[:]...), relay))
+			return err
+		}
+	}
+	_ = w.WriteByte(wire.ReplyBytes) // a bufio.Writer repeats its first error
+	_, _ = w.Write(data)
+	return w.WriteByte(wire.ReplyOK)
+}

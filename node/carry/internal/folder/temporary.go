@@ -1,0 +1,146 @@
+package folder
+
+import (
+	"errors"
+	"fmt"
+	"hash/fnv"
+	"os"
+	"path"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+)
+
+// tempPrefix begins the names of temporary files, which are result files without their final name yet, or files that
+// are about to be removed. The rest of a name is TIME-MACHINE-PID-FOLDER-NUMBER, where TIME is in seconds since 1970.
+// Earlier releases leave out MACHINE and PID.
+//
+// A process that is killed leaves such files behind. So each Folder lists the directories in which it creates such
+// files in a record in the user's cache directory, and the next Open cleans up the directories of processes that have
+// ended.
+const tempPrefix = ".filch-new-"
+
+// tempFileTTL is the age at which a temporary file is deleted even if its process may still exist.
+const tempFileTTL = 24 * time.Hour
+
+// machineID identifies the set of processes in which this one can look up a PID.
+var machineID = sync.OnceValue(func() string {
+	host, _ := os.Hostname()
+	namespace, _ := os.Readlink("/proc/self/ns/pid")
+	h := fnv.New64a()
+	_, _ = h.Write([]byte(host + namespace))
+	return strconv.FormatUint(h.Sum64(), 36)
+})
+
+// tempNameTag returns the part of a temporary name that identifies this process and this Folder.
+func (f *Folder) tempNameTag() string {
+	return fmt.Sprintf("%s-%d-%s", machineID(), os.Getpid(), f.tempNameID)
+}
+
+// tagProcessHasExited reports whether owner begins with the tempNameTag of a process that is known to have exited.
+func tagProcessHasExited(owner string) bool {
+	rest, ok := strings.CutPrefix(owner, machineID()+"-")
+	number, _, _ := strings.Cut(rest, "-")
+	pid, err := strconv.Atoi(number)
+	if !ok || err != nil || pid <= 0 {
+		return false
+	}
+	p, err := os.FindProcess(pid)
+	if err != nil { // FindProcess fails only on Windows
+		return !errors.Is(err, os.ErrPermission)
+	}
+	defer func() { _ = p.Release() }()
+	return errors.Is(p.Signal(syscall.Signal(0)), os.ErrProcessDone)
+}
+
+// isStaleTempName reports whether a name is that of a temporary file which no process can need.
+func isStaleTempName(name string) bool {
+	rest, ok := strings.CutPrefix(name, tempPrefix)
+	at, owner, _ := strings.Cut(rest, "-")
+	began, err := strconv.ParseInt(at, 10, 64)
+	return ok && err == nil && (time.Since(time.Unix(began, 0)) > tempFileTTL || tagProcessHasExited(owner))
+}
+
+// newTempPath returns a new temporary name in a directory. The first call for a directory also deletes the stale
+// temporary files in it.
+func (f *Folder) newTempPath(d *delivery, dir string) string {
+	if _, known := f.sweptDirs.LoadOrStore(dir, true); !known {
+		if root, err := d.tx.Dir(dir); err == nil {
+			removeStaleTempFiles(root)
+		}
+		if d.target == toDirectory {
+			f.recordStagingDir(filepath.Join(f.dir, dir))
+		}
+	}
+	d.numTempNames++
+	return path.Join(dir, fmt.Sprintf("%s%d-%s-%d", tempPrefix, time.Now().Unix(), f.tempNameTag(), d.numTempNames))
+}
+
+// removeStaleTempFiles deletes the temporary files in a directory that no process needs.
+func removeStaleTempFiles(dir *os.Root) {
+	d, err := dir.Open(".")
+	if err != nil {
+		return
+	}
+	defer d.Close()
+	names, _ := d.Readdirnames(-1)
+	for _, name := range names {
+		if isStaleTempName(name) {
+			_ = dir.Remove(name)
+		}
+	}
+}
+
+// stagingRecordDir returns the directory with the records of where each Folder has created temporary files. A record is
+// named after its Folder's tempNameTag. The result is "" if the user has no cache directory. Stale temporary files are
+// then deleted only when the next results arrive in their directory.
+func stagingRecordDir() string {
+	cache, err := os.UserCacheDir()
+	if err != nil {
+		return ""
+	}
+	return filepath.Join(cache, "filch", "staging")
+}
+
+// recordStagingDir adds a directory to the file that records where f has created temporary files. In that record, each
+// path ends with a NUL byte.
+func (f *Folder) recordStagingDir(dir string) {
+	records := stagingRecordDir()
+	if records == "" || os.MkdirAll(records, 0o700) != nil {
+		return
+	}
+	if file, err := os.OpenFile(filepath.Join(records, f.tempNameTag()), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600); err == nil {
+		_, _ = file.WriteString(dir + "\x00")
+		file.Close()
+	}
+}
+
+// forgetStaging deletes the file that records where f has created temporary files.
+func (f *Folder) forgetStaging() {
+	if records := stagingRecordDir(); records != "" {
+		_ = os.Remove(filepath.Join(records, f.tempNameTag()))
+	}
+}
+
+// removeAbandonedTempFiles deletes the temporary files that killed processes of this user have left behind.
+func removeAbandonedTempFiles() {
+	records := stagingRecordDir()
+	entries, _ := os.ReadDir(records)
+	for _, e := range entries {
+		if !tagProcessHasExited(e.Name()) {
+			continue
+		}
+		record := filepath.Join(records, e.Name())
+		text, _ := os.ReadFile(record)
+		for dir := range strings.SplitSeq(string(text), "\x00") {
+			if root, err := os.OpenRoot(dir); err == nil {
+				removeStaleTempFiles(root)
+				root.Close()
+			}
+		}
+		_ = os.Remove(record)
+	}
+}

@@ -1,0 +1,84 @@
+package folder
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+
+	"github.com/filchsched/filch/node/carry/internal/filelist"
+	"github.com/filchsched/filch/node/carry/internal/wire"
+	"github.com/filchsched/filch/node/machine"
+)
+
+// JobHooks connect a Folder to the jobs that use it. Several jobs can share the Folder of a snapshot, so each function
+// gets a job's key. The key is zero in directory mode, where a Folder has only one job. The functions may be called
+// concurrently.
+type JobHooks struct {
+	// MayRestart reports whether a command of the job could now restart on the machine that has the original files.
+	MayRestart func(job wire.Key) bool
+	// Warn shows a message to the job's user.
+	Warn func(job wire.Key, text string)
+}
+
+// SetHooks sets the Folder's hooks. Without them, peers send back every command that has made a forbidden change.
+func (f *Folder) SetHooks(hooks JobHooks) { f.hooks.Store(&hooks) }
+
+// A warningTopic is a kind of warning.
+type warningTopic struct {
+	limit   int    // how many different warnings of this kind a job gets
+	further string // the warning that stands for all further ones
+}
+
+var (
+	topicForbiddenWrite = warningTopic{4, "warning: further commands have changed files that they may not change"}
+	topicBrokenLink     = warningTopic{4, "warning: there are further links to cache files that are not copied back"}
+	topicSentSecret     = warningTopic{16, "further files that may contain secrets were sent to other nodes"}
+)
+
+// A warningLog records the warnings that jobs have been given.
+type warningLog struct {
+	mu    sync.Mutex
+	texts map[jobTopic][]string
+}
+
+type jobTopic struct {
+	job   wire.Key
+	topic warningTopic
+}
+
+// warn shows a warning to the user of a job, unless it has been shown before.
+func (f *Folder) warn(job wire.Key, topic warningTopic, text string) {
+	hooks, log, key := f.hooks.Load(), &f.warnings, jobTopic{job, topic}
+	log.mu.Lock()
+	defer log.mu.Unlock()
+	earlier := log.texts[key]
+	if hooks == nil || len(earlier) > topic.limit || slices.Contains(earlier, text) {
+		return
+	}
+	if len(earlier) == topic.limit {
+		text = topic.further
+	}
+	if log.texts == nil {
+		log.texts = make(map[jobTopic][]string)
+	}
+	log.texts[key] = append(earlier, text)
+	hooks.Warn(job, text)
+}
+
+// warnIfSecret names a file that is about to be sent in directory mode, if machine mode would withhold it. at is relative
+// to the root of the carried directory.
+func (f *Folder) warnIfSecret(at string, file *os.File) {
+	if f.send == nil || f.send.HasName(at) || f.send.IsSecret(at) { // the user has asked for this very file
+		return
+	}
+	if !machine.IsSecretFile(at, file) {
+		return
+	}
+	if near, err := filepath.Rel(f.Dir(), filepath.FromSlash(at)); err == nil {
+		at = filepath.ToSlash(near)
+	}
+	const format = "%s may contain secrets, and was sent to another node: add --send %s to withhold it"
+	f.warn(wire.Key{}, topicSentSecret, wire.Printable(fmt.Sprintf(format, at, wire.ShellWord("!"+filelist.EscapePattern(at)))))
+}

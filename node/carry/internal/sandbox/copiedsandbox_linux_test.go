@@ -1,0 +1,39 @@
+package sandbox
+
+import (
+	"context"
+	"io"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/node/carry/internal/carrytest"
+)
+
+// TestAWholeFolderArrivesWhileItsFilesChange, as they do when a job replaces the results of its last run.
+func TestAWholeFolderArrivesWhileItsFilesChange(t *testing.T) {
+	f, dir := newFolder(t, map[string]string{"a": "1", "b": "old", "c": "gone"})
+	b := &pooledSandbox{client: sourceOf(t, f)}
+	w, err := newCopiedSandbox(filepath.Join(t.TempDir(), "box"), nil, func(ctx context.Context, e view.Entry, w io.Writer) error {
+		switch e.Path {
+		case "a":
+			carrytest.Write(t, dir, map[string]string{"b": "newer"})
+		case "c":
+			os.Remove(filepath.Join(dir, "c"))
+		}
+		return b.client.fetch(ctx, e, w)
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer w.Close()
+	b.sandbox = w
+	list, err := b.client.list(t.Context())
+	if err == nil {
+		err = b.populateWithRetries(t.Context(), list)
+	}
+	if err != nil || carrytest.TextOf(w.Dir, "b") != "newer" || len(w.initialFiles) != 2 {
+		t.Errorf("%v: %+v", err, w.initialFiles)
+	}
+}

@@ -1,0 +1,10 @@
+// Package sandbox is the peer's side of carried commands. Sandboxes runs a command with files that it fetches from the
+// home node, and encodes the command's changes as its results. Package carry describes the design, and package wire
+// defines the messages.
+//
+// sandboxes.go chooses among machine mode (machineview.go), directory mode (mountedsandbox.go) and a full copy
+// (copiedsandbox.go). homeclient.go and machineclient.go send the requests.
+//
+// A home node that keeps a snapshot acts as a peer of the snapshot's origin. This package therefore also takes
+// snapshots (snapshotcopy.go), and fetches the files that they lack (lazysnapshot.go).
+package sandbox

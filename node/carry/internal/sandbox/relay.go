@@ -1,0 +1,330 @@
+package sandbox
+
+import (
+	"bufio"
+	"context"
+	"encoding/binary"
+	"errors"
+	"io"
+	"io/fs"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/filchsched/filch/node/carry/internal/wire"
+	"github.com/filchsched/filch/node/store"
+)
+
+// This file passes contents from peer to peer after a referral (folder/referral.go). The peer that has received them
+// from the home is the relay. Another peer opens a stream to it under the job's key, as it would to the home.
+
+const (
+	relayWaitInterval = time.Second
+	// maxRelayWait is how long a peer waits for a relay that does not have the contents of a request yet. The relay's own
+	// link may be much slower than the peer's.
+	maxRelayWait = 8 * time.Second
+	// relaySilenceTimeout is how long a relay may send nothing, and relayRetryDelay is how long it is avoided after that.
+	relaySilenceTimeout, relayRetryDelay = 3 * time.Second, time.Minute
+	// maxRelayedJobs limits the jobs for which a node is a relay, and maxRelayedHashes the hashes in a request.
+	maxRelayedJobs, maxRelayedHashes = 256, 1024
+)
+
+var errSlowRelay = errors.New("the relay receives the contents too slowly")
+
+// usesReferrals reports whether the home may refer this peer to others, and others to this one.
+func (s *homeClient) usesReferrals() bool {
+	return s.linkVerdict().Narrow && s.cache.store != nil && s.relays.dial != nil
+}
+
+// A relayTable holds the contents that a node passes on, by the key of their job. It is safe for concurrent use.
+type relayTable struct {
+	mu    sync.Mutex
+	byKey map[wire.Key]*relaySource
+	keys  []wire.Key // the keys of byKey, oldest first
+}
+
+func (t *relayTable) find(key wire.Key) *relaySource {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.byKey[key]
+}
+
+// sourceFor is like find, but creates the source if necessary.
+func (t *relayTable) sourceFor(key wire.Key) *relaySource {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if source := t.byKey[key]; source != nil {
+		return source
+	}
+	if t.byKey == nil {
+		t.byKey = make(map[wire.Key]*relaySource)
+	}
+	if len(t.keys) == maxRelayedJobs {
+		delete(t.byKey, t.keys[0])
+		t.keys = t.keys[1:]
+	}
+	t.byKey[key] = &relaySource{hashes: make(map[store.Hash]bool), changed: make(chan struct{})}
+	t.keys = append(t.keys, key)
+	return t.byKey[key]
+}
+
+// A relaySource lists the contents that a node has received from the home of one job. Only these are passed on under the
+// job's key, so that it gives no access to the rest of the store. It is safe for concurrent use.
+type relaySource struct {
+	mu          sync.Mutex
+	hashes      map[store.Hash]bool
+	numRequests int           // how many requests have been sent to the home
+	unanswered  []int         // the numbers of the requests that may still bring contents, in ascending order
+	changed     chan struct{} // closed and replaced whenever hashes grows or unanswered shrinks
+}
+
+// expect records that a request is about to be sent to the home. The caller calls arrived after the last add for it.
+func (s *relaySource) expect() (arrived func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.numRequests++
+	number := s.numRequests
+	s.unanswered = append(s.unanswered, number)
+	return func() {
+		s.update(func() { s.unanswered = slices.DeleteFunc(s.unanswered, func(n int) bool { return n == number }) })
+	}
+}
+
+func (s *relaySource) add(h store.Hash) {
+	s.update(func() {
+		if len(s.hashes) >= wire.MaxRecipientEntries {
+			clear(s.hashes)
+		}
+		s.hashes[h] = true
+	})
+}
+
+func (s *relaySource) update(change func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	change()
+	close(s.changed)
+	s.changed = make(chan struct{})
+}
+
+// await reports whether the contents have arrived, after waiting for the requests that are unanswered now. Meanwhile it
+// calls keepAlive at once, and then every relayWaitInterval.
+func (s *relaySource) await(h store.Hash, keepAlive func() error) (bool, error) {
+	s.mu.Lock()
+	lastRequest := s.numRequests
+	s.mu.Unlock()
+	tick := time.After(0)
+	for {
+		s.mu.Lock()
+		has, mayArrive, changed := s.hashes[h], len(s.unanswered) > 0 && s.unanswered[0] <= lastRequest, s.changed
+		s.mu.Unlock()
+		if has || !mayArrive {
+			return has, nil
+		}
+		select {
+		case <-changed:
+		case <-tick:
+			if err := keepAlive(); err != nil {
+				return false, err
+			}
+			tick = time.After(relayWaitInterval)
+		}
+	}
+}
+
+// Relay returns the function that answers another peer's requests for the contents that this node has fetched under key,
+// until the stream ends. It returns nil if there are none.
+func (s *Sandboxes) Relay(key wire.Key) (serve func(io.ReadWriter) error) {
+	s.mu.Lock()
+	cache := s.cache
+	s.mu.Unlock()
+	if cache == nil {
+		return nil
+	}
+	return cache.relay(key)
+}
+
+// relay implements Sandboxes.Relay.
+func (s *fileCache) relay(key wire.Key) (serve func(io.ReadWriter) error) {
+	source := s.relays.find(key)
+	if source == nil {
+		return nil
+	}
+	return func(stream io.ReadWriter) error {
+		r, w := bufio.NewReader(stream), bufio.NewWriterSize(stream, 64<<10)
+		for {
+			hashes, err := readRelayRequest(r)
+			for i := 0; i < len(hashes) && err == nil; i++ {
+				err = s.relayContents(w, source, hashes[i])
+			}
+			if err = errors.Join(err, w.Flush()); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+func readRelayRequest(r *bufio.Reader) ([]store.Hash, error) {
+	kind, err := r.ReadByte()
+	if err != nil || kind != wire.RequestRelay {
+		return nil, errors.Join(err, wire.ErrProtocol)
+	}
+	n, err := binary.ReadUvarint(r)
+	if err != nil || n > maxRelayedHashes {
+		return nil, errors.Join(err, wire.ErrProtocol)
+	}
+	hashes := make([]store.Hash, n)
+	for i := range hashes {
+		if _, err := io.ReadFull(r, hashes[i][:]); err != nil {
+			return nil, err
+		}
+	}
+	return hashes, nil
+}
+
+// relayContents writes the reply for one hash of a wire.RequestRelay.
+func (s *fileCache) relayContents(w *bufio.Writer, source *relaySource, h store.Hash) error {
+	has, err := source.await(h, func() error { return errors.Join(w.WriteByte(wire.ReplyWait), w.Flush()) })
+	if err != nil {
+		return err
+	}
+	if !has {
+		return wire.WriteFailure(w, fs.ErrNotExist)
+	}
+	piece, err := s.store.OpenPiece(h)
+	if err != nil {
+		return wire.WriteFailure(w, fs.ErrNotExist)
+	}
+	defer piece.Close()
+	_ = w.WriteByte(wire.ReplyBytes) // a bufio.Writer repeats its first error
+	_, err = w.ReadFrom(piece)
+	return err
+}
+
+// relayClients holds a homeClient's connections to relays. It is safe for concurrent use.
+type relayClients struct {
+	// dial opens a stream to a relay. If it is nil, relays are not used.
+	dial func(ctx context.Context, relay string, key wire.Key) (io.ReadWriteCloser, error)
+
+	mu       sync.Mutex
+	clients  map[string]*homeClient
+	failedAt map[string]time.Time // when a relay was last unreachable, silent, slow or wrong
+}
+
+func (c *relayClients) clientFor(relay string, key wire.Key) *homeClient {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.clients == nil {
+		c.clients = make(map[string]*homeClient)
+	}
+	if c.clients[relay] == nil {
+		c.clients[relay] = &homeClient{key: key, dial: func(ctx context.Context, key wire.Key) (io.ReadWriteCloser, error) { return c.dial(ctx, relay, key) }}
+	}
+	return c.clients[relay]
+}
+
+func (c *relayClients) closeStreams() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, client := range c.clients {
+		client.close()
+	}
+	c.clients = nil
+}
+
+func (c *relayClients) recordFailure(relay string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.failedAt == nil {
+		c.failedAt = make(map[string]time.Time)
+	}
+	c.failedAt[relay] = time.Now()
+}
+
+// unusable returns the relays that have failed recently.
+func (c *relayClients) unusable() []string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.DeleteFunc(c.failedAt, func(_ string, at time.Time) bool { return time.Since(at) > relayRetryDelay })
+	return slices.Collect(maps.Keys(c.failedAt))
+}
+
+// fetchReferred fetches ranges from their relays. Ranges that do not arrive are pending again, and their relays are returned.
+func (s *homeClient) fetchReferred(ctx context.Context, all []*rangeRead) (failed []string) {
+	byRelay := make(map[string][]*rangeRead)
+	for _, r := range all {
+		r.state, byRelay[r.relay] = rangePending, append(byRelay[r.relay], r)
+	}
+	var fetching sync.WaitGroup
+	for relay, ranges := range byRelay {
+		fetching.Go(func() {
+			if s.fetchFromRelay(ctx, relay, ranges) != nil && ctx.Err() == nil {
+				s.relays.recordFailure(relay)
+			}
+		})
+	}
+	fetching.Wait()
+	for relay, ranges := range byRelay {
+		if len(rangesIn(rangePending, ranges)) > 0 {
+			failed = append(failed, relay)
+		}
+	}
+	return failed
+}
+
+// fetchFromRelay fetches those of the ranges that a relay has, and verifies them.
+func (s *homeClient) fetchFromRelay(ctx context.Context, relay string, ranges []*rangeRead) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	silence := time.AfterFunc(relaySilenceTimeout, cancel)
+	defer silence.Stop()
+	waitUntil := time.Now().Add(maxRelayWait)
+	question := binary.AppendUvarint([]byte{wire.RequestRelay}, uint64(len(ranges)))
+	for _, r := range ranges {
+		question = append(question, r.hash[:]...)
+	}
+	_, err := s.relays.clientFor(relay, s.jobKey()).askOnce(ctx, question, func(t *homeStream) error {
+		for _, r := range ranges {
+			err := r.readRelayed(t, waitUntil, func(bytes int) {
+				silence.Reset(relaySilenceTimeout)
+				s.receivedBytes.Add(int64(bytes))
+			})
+			if err != nil && !errors.As(err, new(*wire.RemoteError)) {
+				return err
+			}
+		}
+		return nil
+	})
+	return err
+}
+
+// readRelayed reads a relay's reply for the range. It calls progress whenever some bytes have arrived. It gives up if
+// the relay is still waiting for the contents at the time waitUntil.
+func (r *rangeRead) readRelayed(t *homeStream, waitUntil time.Time, progress func(bytes int)) error {
+	kind, err := t.readReplyKind()
+	for ; err == nil && kind == wire.ReplyWait; kind, err = t.readReplyKind() {
+		if time.Now().After(waitUntil) {
+			return errSlowRelay
+		}
+		progress(1)
+	}
+	if err == nil && kind != wire.ReplyBytes {
+		err = wire.ErrProtocol
+	}
+	missing := r.buf[r.received:]
+	for rest := missing; err == nil && len(rest) > 0; {
+		var n int
+		n, err = t.r.Read(rest)
+		rest = rest[n:]
+		progress(n)
+	}
+	if err != nil {
+		return err
+	}
+	if store.HashOf(missing) != r.hash {
+		return store.ErrDamaged
+	}
+	r.state = rangeArrived
+	return nil
+}

@@ -1,0 +1,109 @@
+package sandbox
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/carry/internal/wire"
+)
+
+// This file keeps transient failures of filch itself from becoming the outcome of a command. The command restarts
+// instead.
+
+const (
+	// homeUnreachableTimeout is how long a command that has not started keeps trying to reach its home. An answer that is merely
+	// slow, such as the listing of a large directory, has no time limit. A command that has started waits for as long
+	// as its lease lasts.
+	homeUnreachableTimeout = 30 * time.Second
+	// maxRestarts is how many times in a row the commands of a job restart on one node. After that the fault counts as
+	// a failure of the node.
+	maxRestarts = 2
+	// maxRestartedJobs bounds the jobs for which restarts are counted.
+	maxRestartedJobs = 1024
+)
+
+// errHomeSilent means that a command could not start because its home did not answer, perhaps because the machine is
+// asleep.
+var errHomeSilent = errors.New("the node that has the files does not answer")
+
+type homeUnreachableTimeoutKey struct{}
+
+// withHomeUnreachableTimeout returns a context in which homeClient.ask gives up with errHomeSilent once its attempts have failed for
+// homeUnreachableTimeout.
+func withHomeUnreachableTimeout(ctx context.Context) context.Context {
+	return context.WithValue(ctx, homeUnreachableTimeoutKey{}, true)
+}
+
+// shouldGiveUp reports whether to stop retrying a request that first failed at the given time.
+func shouldGiveUp(ctx context.Context, firstFailure time.Time) bool {
+	return ctx.Value(homeUnreachableTimeoutKey{}) != nil && time.Since(firstFailure) > homeUnreachableTimeout
+}
+
+// A restartCounter counts the consecutive restarts of each job. Its methods may be called concurrently.
+type restartCounter struct {
+	mu    sync.Mutex
+	byJob map[wire.Key]restartCount
+}
+
+type restartCount struct {
+	n    int
+	last time.Time
+}
+
+// allow reports whether a command that began at the given time may restart. All commands that one fault hits count as
+// one restart.
+func (r *restartCounter) allow(job wire.Key, began time.Time) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.byJob == nil || len(r.byJob) >= maxRestartedJobs {
+		r.byJob = make(map[wire.Key]restartCount)
+	}
+	count := r.byJob[job]
+	if !began.Before(count.last) {
+		count = restartCount{count.n + 1, time.Now()}
+		r.byJob[job] = count
+	}
+	return count.n <= maxRestarts
+}
+
+// reset clears a job's count, because one of its commands has ended without a fault.
+func (r *restartCounter) reset(job wire.Key) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.byJob, job)
+}
+
+// runOrRequestRestart calls run, which executes a command of a job. If filch itself has failed in a way that is probably
+// transient, it replaces the result with one that restarts the command.
+func (s *Sandboxes) runOrRequestRestart(ctx context.Context, job wire.Key, run func() (proc.Result, *proc.Capture)) (proc.Result, *proc.Capture) {
+	began, cleanups := time.Now(), s.resetIfDirCleaned()
+	res, changes := run()
+	var fault error
+	switch {
+	case s.resetIfDirCleaned() != cleanups:
+		fault = fmt.Errorf("the temporary directory of node %s was cleaned while the command ran", s.Name)
+	case errors.Is(res.Err, errHomeSilent):
+		fault = errHomeSilent
+	case ctx.Err() != nil && errors.As(res.Err, new(*proc.Failure)): // the cancellation has caused the failure
+		res.State, res.Err = task.Cancelled, context.Cause(ctx)
+		return res, changes
+	default:
+		if res.State != task.Cancelled {
+			s.restarts.reset(job)
+		}
+		return res, changes
+	}
+	changes.Close()
+	switch {
+	case ctx.Err() != nil || s.restarts.allow(job, began):
+		return replaceResultWithError(&res, &Later{why: fault}), nil
+	case fault == errHomeSilent:
+		return res, nil
+	}
+	return replaceResultWithError(&res, &proc.Failure{Op: opCannotRun, Err: fault}), nil
+}

@@ -1,0 +1,74 @@
+package sandbox
+
+import (
+	"errors"
+	"io"
+	"io/fs"
+
+	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/node/carry/internal/wire"
+)
+
+// minCachedResultSize is the size in bytes from which one of wire.ManyResults is cached. Caching a smaller file takes
+// about as long as fetching it later, which most often is not necessary.
+const minCachedResultSize = 4 << 10
+
+// writeChanges encodes a command's changes with their contents, followed by wire.EndOfResults.
+func (s *homeClient) writeChanges(w io.Writer, changes []view.Change) error {
+	for _, change := range changes {
+		file, cache := change.File, len(changes) <= wire.ManyResults || change.Size >= minCachedResultSize
+		change.Entry, change.Was, change.Source = rootRelative(change.Entry), rootRelative(change.Was), rootRelative(change.Source)
+		change.From = change.Source.Path
+		if err := s.writeChange(w, &wire.FileChange{Change: change, SandboxPath: change.Path}, file, cache); err != nil {
+			return err
+		}
+	}
+	_, err := w.Write([]byte{wire.EndOfResults})
+	return err
+}
+
+// writeTimes encodes the new times of directories and symbolic links. They follow the end of the changes, where homes
+// of earlier releases stop reading.
+func (s *homeClient) writeTimes(w io.Writer, times []view.Change) error {
+	if len(times) == 0 {
+		return nil
+	}
+	return s.writeChanges(w, times)
+}
+
+// writeChange encodes one change, with the contents of the local file. With cache, it also caches the contents, since a
+// later command on this node may need them.
+func (s *homeClient) writeChange(w io.Writer, c *wire.FileChange, file string, cache bool) error {
+	if c.IsExtraLink() && c.Mode&fs.ModeAppend != 0 {
+		return nil // the home must append to the file only once
+	}
+	if c.Mode.IsRegular() && !s.sendHardLinks {
+		c.Link = ""
+	}
+	for _, e := range []*view.Entry{&c.Entry, &c.Was, &c.Source} {
+		if e.Path != "" {
+			e.MTime += s.clockOffset
+		}
+		e.Version = 0 // file versions are sent separately, with the facts that the home validates (see premises)
+	}
+	from := int64(0)
+	if c.Mode&fs.ModeAppend != 0 && s.sendAppends {
+		from = c.ReduceToAppend()
+	}
+	c.IsSparse = s.sendSparse && c.HasContents()
+	if _, err := w.Write(c.AppendTo(nil)); err != nil || !c.HasContents() {
+		return err
+	}
+	to, end := w, func() error { return nil }
+	if c.IsSparse {
+		parts := &wire.SparseEncoder{Writer: w}
+		to, end = parts, parts.Flush
+	}
+	is, err := s.cache.copyFile(to, file, from, c.Size, cache)
+	if err = errors.Join(err, end()); err != nil || from > 0 || !cache {
+		return err
+	}
+	s.cache.rememberHashes(s.folder, &c.Entry, is)
+	s.noteCached(c.Entry)
+	return nil
+}

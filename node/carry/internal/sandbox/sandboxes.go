@@ -1,0 +1,525 @@
+package sandbox
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/node/carry/internal/wire"
+	"github.com/filchsched/filch/node/store"
+)
+
+// Sandboxes runs commands with the files of other nodes. Its methods may be called
+// concurrently.
+type Sandboxes struct {
+	// Rooms are functions that each create a candidate directory for the sandboxes. They are called in order when the
+	// first command arrives, and the first directory on a suitable file system is used.
+	Rooms []func() (dir string, remove func(), err error)
+	Self  string // this node's ID among its peers
+	Name  string // this node's name, for messages
+	// Dial opens a stream to the Folder that a home serves under a key (see folder.Folder.Serve).
+	Dial func(ctx context.Context, home string, key wire.Key) (io.ReadWriteCloser, error)
+	// Store returns the node's store, which caches files for later commands. It is called when the first command
+	// arrives. If it is nil, nothing is cached.
+	Store func() (*store.Store, error)
+	// Near fetches pieces of large files from other peers. If it is nil, all pieces come from the home.
+	Near Near
+	// Distance returns the round-trip time to a home node, or 0 if it is unknown, and whether that node is on another
+	// machine. If Distance is nil, all links count as fast.
+	Distance func(home string) (roundTrip time.Duration, isOtherMachine bool)
+	// DialRelay opens a stream that the node relay passes to its Relay. It fails if home is a better source. If DialRelay
+	// is nil, this node takes no part in referrals.
+	DialRelay func(ctx context.Context, home, relay string, key wire.Key) (io.ReadWriteCloser, error)
+	// Plain makes commands run in ordinary directories with a full copy of their carried directory, even if this
+	// machine could mount the files.
+	Plain bool
+	// Notice, unless it is nil, is called when a feature is not available on this node, with the reason.
+	Notice func(what string, why error)
+
+	cpuFeatures string // replaces native.Features in tests
+
+	mu            sync.Mutex
+	dir           string
+	removeDir     func()     // removes the directory that holds the sandboxes
+	cannotMount   bool       // this machine cannot mount the files of a home
+	mountErr      error      // why it cannot, unless Plain is set
+	cache         *fileCache // the cache of the homes' files; nil before the first command
+	space         diskSpace
+	numCreated    int
+	idle          []*pooledSandbox
+	liveSandboxes sync.WaitGroup
+	closed        bool
+
+	links     map[string]homeLink // by home node
+	views     []*machineView
+	lostViews int // how many views have lost their mounts
+
+	canaries            []canary // files in dir that reveal, by vanishing, that another program has cleaned it
+	numExternalCleanups int      // how often another program has cleaned dir
+	restarts            restartCounter
+	sentToOrigin        map[jobTask]string // the tasks of this node's jobs that must run on their origin, with the reason
+}
+
+// A Place describes where a command runs: in which carried directory of which home, and how it is connected to that
+// home.
+type Place struct {
+	Home   string
+	Folder wire.Key // identifies the carried directory, so that later jobs reuse its cached files
+	Key    wire.Key // the key under which the home serves the carried directory for this job
+	Dir    string   // the working directory, relative to the carried directory
+	// Path is the carried directory's absolute path at home, which commands also see if possible; "" for any path.
+	Path  string
+	Env   []string // the complete environment at home; set only if the home offers machine mode
+	Show  []string // the paths outside the project that the job shares
+	Task  uint64   // the index of the command in its job
+	Input bool     // the home has a standard input for the command
+	Short bool     // the standard input is a short file, which the peer fetches whole
+	// Shows holds, for standard output and standard error, from how many bytes on the home displays the output while
+	// the command runs. Zero means never.
+	Shows [2]int64
+	Live  bool // the caller passes on the output itself, through package live
+
+	// Checks is set if the home has the original files and validates commands against them (see folder/validate.go). Homes of
+	// earlier releases do not. For homes with a snapshot, see folder/siblings.go.
+	Checks bool
+	// OriginMayRun is nil unless the home serves a snapshot. It reports whether the job's terms allow the command to run
+	// on the machine from which the snapshot was taken.
+	OriginMayRun func() bool
+
+	Channel bool // the command's standard input is a channel to its run; see package channel
+
+	Cold *ColdStart // nil if the command's home is this node
+
+	WebAssembly bool // the command is a WebAssembly program; in a pooledSandbox, the sandbox is for runResident
+}
+
+// A pooledSandbox is a sandbox for directory mode, together with what the peer knows about its carried directory. It
+// runs one command at a time, and is reused for later commands of the same carried directory and user.
+type pooledSandbox struct {
+	sandbox
+	Place
+	dir                string     // the local directory that holds all files of the sandbox
+	user               *proc.User // the owner of the files, or nil for the node's user
+	client             *homeClient
+	inputs             inputSpace
+	listing            *listing              // the home's list of files that the sandbox last showed, or nil
+	entries            []view.Entry          // the files that the sandbox shows, with directories before their contents
+	filesByPath        map[string]view.Entry // the files that the sandbox shows, by path
+	openedFiles        []string              // the files that commands have read in this sandbox
+	prefetcher         atomic.Pointer[prefetcher]
+	idleTimer          *time.Timer
+	cleanupsAtCreation int // the value of Sandboxes.cleanups when the sandbox was created
+
+	omissionReasons  map[string]string // for each path that was not sent, the reason and the remedy
+	homePathMountErr error             // why commands do not find the carried directory at Path, or nil if they do
+	nonResidentJob   *wire.Key         // the job in which WebAssembly programs need mounts and cannot stay loaded, or nil
+}
+
+// sandboxIdleTimeout is how long an idle sandbox is retained for the next command.
+const sandboxIdleTimeout = time.Minute
+
+// Run executes c with the files of another node. changes holds the command's results for folder.Folder.Commit at
+// the home, or is nil if there are none. The caller closes it.
+func (s *Sandboxes) Run(ctx context.Context, r *proc.Runner, c proc.Command, at Place) (res proc.Result, changes *proc.Capture) {
+	res, changes = s.runInterruptible(ctx, at, func(ctx context.Context) (proc.Result, *proc.Capture) {
+		return s.runOrRequestRestart(ctx, at.Key, func() (proc.Result, *proc.Capture) { return s.run(ctx, r, c, at) })
+	})
+	s.reportSendBack(ctx, at, res.Err)
+	res.Err = wire.PrintableError(res.Err)
+	return res, changes
+}
+
+// run chooses the kind of sandbox for a command, and executes the command in it.
+func (s *Sandboxes) run(ctx context.Context, r *proc.Runner, c proc.Command, at Place) (res proc.Result, changes *proc.Capture) {
+	if res, changes, ok := s.runResident(ctx, r, c, at); ok {
+		return res, changes
+	}
+	at.WebAssembly = false
+	if path := s.pathNeededAtOrigin(&at); path != "" {
+		return notStartedResult(sendHome(&withheldError{readPath: path})), nil
+	}
+	return s.runUnlessStalled(ctx, &at, &c, func(ctx context.Context) (proc.Result, *proc.Capture) {
+		if len(at.Env) > 0 && s.CanMount() {
+			return s.runInView(ctx, r, c, at)
+		}
+		return s.runInDirMode(ctx, r, c, at)
+	})
+}
+
+// runInDirMode executes c in a sandbox that has only the files of the carried directory.
+func (s *Sandboxes) runInDirMode(ctx context.Context, r *proc.Runner, c proc.Command, at Place) (res proc.Result, changes *proc.Capture) {
+	if at.Channel {
+		return cannotRunResult(errChannelNeedsView), nil
+	}
+	if tool := attributeToolOf(&c); tool != "" {
+		return notStartedResult(sendHome(fmt.Errorf("%s: %w", tool, errAttributeTool))), nil
+	}
+	// In machine mode all carried directories share one cache key, but in directory mode each needs its own.
+	if len(at.Env) > 0 {
+		sum := sha256.Sum256(append(at.Folder[:], at.Path+"/./"+at.Dir...))
+		copy(at.Folder[:], sum[:])
+	}
+	b, err := s.acquireSandbox(at, c.User)
+	if err != nil {
+		return cannotRunResult(err), nil
+	}
+	defer s.releaseSandbox(b)
+	b.client.switchJob(at.Key)
+	b.client.homeValidates.Store(at.Checks)
+	if err := b.client.checkProcessor(ctx, &c); err != nil {
+		return notStartedResult(err), nil
+	}
+	var mounting sync.WaitGroup
+	mounting.Go(func() { err = s.mount(b) })
+	list, unlisted := b.client.list(withHomeUnreachableTimeout(ctx))
+	mounting.Wait()
+	if err = cmp.Or(err, unlisted); err != nil {
+		return cannotRunResult(fmt.Errorf("cannot prepare the command's copy of the files from %s: %w", at.Home, err)), nil
+	}
+	c.Dir = at.Dir
+	ran, release, err := s.runInSandbox(ctx, b, list, r, c, at)
+	if err == nil && needsPlainDir(&ran) { // rerun the command in a copy
+		ran.Close()
+		release()
+		ran.Stdout.Close()
+		ran.Stderr.Close()
+		if err = s.switchToCopy(b, ran.Needs[0].Why); err == nil {
+			ran, release, err = s.runInSandbox(ctx, b, list, r, c, at)
+		}
+	}
+	if err != nil {
+		return notStartedResult(err), nil
+	}
+	defer release()
+	defer ran.Close()
+	if mounted, ok := b.sandbox.(*mountedSandbox); ok && len(ran.Needs) > 0 {
+		if s.isLastAttempt(ctx, &at, &ran) {
+			return s.rejectedResult(&ran, b.client, false, nil)
+		}
+		mounted.setMissingFileResult(&ran)
+	}
+	return s.collectChanges(ctx, b, &ran, at)
+}
+
+// runInSandbox brings a sandbox up to date and executes c in it. The caller calls release, which frees the reserved
+// disk space, after it has collected the results.
+func (s *Sandboxes) runInSandbox(ctx context.Context, b *pooledSandbox, l *listing, r *proc.Runner, c proc.Command, at Place) (ran view.Result, release func(), err error) {
+	known, release, err := s.prepare(ctx, b, l, &c)
+	if err != nil {
+		return ran, nil, err
+	}
+	end := b.startPrefetch(ctx, slices.Concat(known, b.openedFiles))
+	unread := s.withStreams(ctx, at, c, false, func(ctx context.Context, c proc.Command) *proc.Result {
+		ran = s.runWatchingDisk(func() view.Result { return b.sandbox.Run(ctx, r, c) })
+		return &ran.Result
+	})
+	end()
+	if unread != nil {
+		ran.Close()
+		return view.Result{Result: *unread}, release, nil
+	}
+	if _, ok := b.sandbox.(*mountedSandbox); ok {
+		b.homePathMountErr = ran.Aside
+	}
+	b.explainAbsolutePath(&ran.Result, c.Argv, c.Shell)
+	if s, ok := b.sandbox.(*mountedSandbox); ok {
+		var missed []string
+		b.openedFiles, missed = s.accessedPaths()
+		b.explainOmitted(&ran.Result, missed)
+	}
+	return ran, release, nil
+}
+
+// collectChanges returns the result of a command in directory mode, and its encoded changes if the home wants them.
+func (s *Sandboxes) collectChanges(ctx context.Context, b *pooledSandbox, ran *view.Result, at Place) (res proc.Result, changes *proc.Capture) {
+	ctx, wanted := view.Collection(ctx, ran.State)
+	if !wanted {
+		return ran.Result, nil
+	}
+	if !hasResults(ran, at) {
+		if ran.State == task.Done {
+			s.space.noteResultSize(b.client.folder, 0)
+		}
+		return ran.Result, nil
+	}
+	return s.spoolChanges(ran, b.client, b.changeWriter(ctx, ran, at))
+}
+
+// spoolChanges encodes a command's changes with pack, and buffers them until they are sent home. If that fails, the
+// command fails.
+func (s *Sandboxes) spoolChanges(ran *view.Result, from *homeClient, pack func(io.Writer, []view.Change) error) (res proc.Result, changes *proc.Capture) {
+	spool := proc.NewSpool(wire.MaxResultMemory)
+	w := bufio.NewWriterSize(spool, wire.MaxResultMemory)
+	err := pack(w, ran.Changes)
+	if err == nil {
+		err = cmp.Or(from.writeTimes(w, ran.Times), w.Flush())
+	}
+	s.space.noteResultSize(from.folder, spool.Len())
+	changes = spool.Capture()
+	if err = errors.Join(err, changes.Err()); err == nil {
+		return ran.Result, changes
+	}
+	changes.Close()
+	if isDiskFull(err) {
+		err = fmt.Errorf("%s is full", s.diskName())
+	}
+	ran.State, ran.Exit, ran.Err = task.Failed, proc.ExitFilchFailed, &proc.Failure{Op: "cannot save the command's result files", Err: err}
+	return ran.Result, nil
+}
+
+// prepare brings a sandbox up to date, and reserves disk space for a command. known holds the files that the command
+// will probably open.
+func (s *Sandboxes) prepare(ctx context.Context, b *pooledSandbox, l *listing, c *proc.Command) (known []string, release func(), err error) {
+	w, fetches := b.sandbox.(*copiedSandbox)
+	if fetches { // a copied sandbox needs space for all files
+		w.ctx = ctx
+		files := make(map[string]view.Entry, len(l.entries))
+		for _, e := range wire.ResolveHardLinks(l.entries) {
+			if e.MTime -= b.client.clockOffset; e.Mode.IsRegular() && e.Link == "" {
+				files[e.Path] = e
+			}
+		}
+		if release, err = s.reserve(ctx, b, files); err != nil {
+			return nil, nil, err
+		}
+	}
+	if err = b.populateWithRetries(ctx, l); err != nil {
+		b.listing = nil
+		if fetches {
+			release()
+		}
+		return nil, nil, &proc.Failure{Op: opCannotRun, Err: fmt.Errorf("cannot prepare the command's copy of the files from %s: %w", b.Home, err)}
+	}
+	if fetches {
+		return nil, release, nil
+	}
+	files := b.likelyInputs(c, b.Place)
+	release, err = s.reserve(ctx, b, files)
+	return slices.Sorted(maps.Keys(files)), release, err
+}
+
+// cannotRunResult returns the result of a command that this node could not start, and that another node should try.
+func cannotRunResult(err error) proc.Result {
+	return notStartedResult(&proc.Failure{Op: opCannotRun, Err: err})
+}
+
+const opCannotRun = "cannot run a command with the files of another node"
+
+// notStartedResult returns the result of a command that did not start because of err. If err is a *Later, the command
+// counts as cancelled and has no outcome. Otherwise it has failed.
+func notStartedResult(err error) proc.Result {
+	if errors.As(err, new(*Later)) {
+		return proc.Result{Start: time.Now(), Outcome: task.Outcome{State: task.Cancelled, Err: err}}
+	}
+	return proc.Result{Start: time.Now(), Outcome: task.Outcome{State: task.Failed, Exit: proc.ExitFilchFailed, Err: err}}
+}
+
+// populate makes the sandbox match a list of files from the home, for the next command.
+func (b *pooledSandbox) populate(l *listing) error {
+	shown, isShown := b.sandbox.(*mountedSandbox)
+	if b.listing != nil && b.listing.sum == l.sum {
+		if isShown {
+			return nil // commands never modify the mounted files
+		}
+		return b.Plant(b.entries)
+	}
+	b.omissionReasons = make(map[string]string)
+	all := slices.DeleteFunc(wire.ResolveHardLinks(l.entries), func(e view.Entry) bool {
+		if e.Mode == wire.ModeOmitted {
+			b.noteOmitted(&e)
+		}
+		return e.Mode == wire.ModeOmitted
+	})
+	for i := range all {
+		all[i].MTime -= b.client.clockOffset
+	}
+	at := b.Path
+	if !isShown {
+		at = ""
+	}
+	all, out := sanitizeList(all, at)
+	for _, e := range out { // links that lead outside the carried directory would point to the peer's own files
+		b.noteOmitted(&e)
+	}
+	b.listing, b.entries, b.filesByPath = l, all, make(map[string]view.Entry, len(all))
+	for _, e := range all {
+		b.filesByPath[e.Path] = e
+	}
+	if isShown {
+		shown.setOmitted(b.omissionReasons)
+	}
+	return b.Plant(all)
+}
+
+// sameUser reports whether two users are the same. nil stands for the node's user.
+func sameUser(a, b *proc.User) bool { return a == b || a != nil && b != nil && a.UID == b.UID }
+
+// acquireSandbox returns an idle sandbox of the same carried directory and user, or creates a new one. The caller
+// returns it with releaseSandbox.
+func (s *Sandboxes) acquireSandbox(at Place, u *proc.User) (*pooledSandbox, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed {
+		return nil, errors.New("this node is shutting down")
+	}
+	for i, b := range s.idle {
+		if b.Home == at.Home && b.Folder == at.Folder && b.WebAssembly == at.WebAssembly && sameUser(b.user, u) && b.idleTimer.Stop() {
+			s.idle = slices.Delete(s.idle, i, i+1)
+			return b, nil
+		}
+	}
+	if err := s.ensureDir(); err != nil {
+		return nil, err
+	}
+	s.openCache()
+	s.numCreated++
+	b := &pooledSandbox{Place: at, user: u, cleanupsAtCreation: s.numExternalCleanups}
+	b.client = s.newClient(at)
+	s.initDiskSpace()
+	b.inputs.space = &s.space
+	b.dir = filepath.Join(s.dir, strconv.Itoa(s.numCreated))
+	if u != nil { // the user has to traverse a directory that root owns
+		if err := os.Chmod(s.dir, 0o711); err != nil {
+			return nil, err
+		}
+	}
+	from := newMachineClient(b.client, filepath.Join(b.dir, "kept"))
+	if err := os.MkdirAll(from.spillDir, 0o755); err != nil {
+		return nil, err
+	}
+	if s.cannotMount || at.WebAssembly {
+		if err := s.switchToCopy(b, errors.ErrUnsupported); err != nil {
+			return nil, err
+		}
+	} else {
+		b.sandbox = newMountedSandbox(filepath.Join(b.dir, "view"), at.Path, u, from, func(ctx context.Context, e view.Entry) (*os.File, error) {
+			b.noteMiss(ctx, &e)
+			there := e
+			there.MTime += b.client.clockOffset
+			f, err := from.open(ctx, &there)
+			if err == nil {
+				b.inputs.noteFetched(&e)
+			}
+			return f, err
+		})
+	}
+	s.liveSandboxes.Add(1)
+	return b, nil
+}
+
+// noteMiss tells the prefetcher that a command is waiting for a file, unless ctx belongs to a prefetch.
+func (b *pooledSandbox) noteMiss(ctx context.Context, e *view.Entry) {
+	if a := b.prefetcher.Load(); a != nil && ctx.Value(prefetchKey{}) == nil {
+		a.noteMiss(e.Path)
+	}
+}
+
+// mount mounts the carried directory in b. If this machine does not support that, it switches b to a full copy.
+func (s *Sandboxes) mount(b *pooledSandbox) error {
+	shown, ok := b.sandbox.(*mountedSandbox)
+	if !ok {
+		return nil
+	}
+	err := shown.mount()
+	if errors.Is(err, errors.ErrUnsupported) {
+		return s.switchToCopy(b, err)
+	}
+	return err
+}
+
+// newClient returns a client for the files of a home. The caller holds mu, and has called openCache.
+func (s *Sandboxes) newClient(at Place) *homeClient {
+	c := &homeClient{self: s.Self, cpuFeatures: s.cpuFeatures, cache: s.cache, folder: folderID{at.Home, at.Folder}, link: s.linkTo(at.Home)}
+	c.hello = wire.AppendText([]byte{wire.RequestPeerName}, s.Name)
+	c.dial = func(ctx context.Context, key wire.Key) (io.ReadWriteCloser, error) { return s.Dial(ctx, at.Home, key) }
+	if s.DialRelay != nil {
+		c.relays.dial = func(ctx context.Context, relay string, key wire.Key) (io.ReadWriteCloser, error) {
+			return s.DialRelay(ctx, at.Home, relay, key)
+		}
+	}
+	return c
+}
+
+// openCache creates the file cache and opens the node's store, once. Commands can also run without a store. The caller
+// holds mu.
+func (s *Sandboxes) openCache() {
+	if s.cache != nil {
+		return
+	}
+	s.cache = &fileCache{peerFetcher: s.Near}
+	if s.Store == nil {
+		return
+	}
+	kept, err := s.Store()
+	if err == nil {
+		s.cache.store, s.cache.hashes = kept, kept.OpenIndex()
+	} else if s.Notice != nil {
+		s.Notice("cannot cache files from other nodes for later commands", err)
+	}
+}
+
+// releaseSandbox returns a sandbox to the pool, from which it is removed after sandboxIdleTimeout. It does
+// not leave the disk full meanwhile.
+func (s *Sandboxes) releaseSandbox(b *pooledSandbox) {
+	if s.space.isFull() {
+		b.emptyCopy()
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed || b.cleanupsAtCreation != s.numExternalCleanups {
+		go s.destroy(b)
+		return
+	}
+	b.idleTimer = time.AfterFunc(sandboxIdleTimeout, func() {
+		s.mu.Lock()
+		s.idle = slices.DeleteFunc(s.idle, func(o *pooledSandbox) bool { return o == b })
+		s.mu.Unlock()
+		s.destroy(b)
+	})
+	s.idle = append(s.idle, b)
+}
+
+func (s *Sandboxes) destroy(b *pooledSandbox) {
+	defer s.liveSandboxes.Done()
+	b.client.close()
+	_ = errors.Join(b.sandbox.Close(), os.RemoveAll(b.dir)) // any leftovers are in a temporary directory
+}
+
+// Close removes the sandboxes. It must not be called while a command is running.
+func (s *Sandboxes) Close() {
+	s.mu.Lock()
+	s.closed = true
+	idle, scenes := s.idle, slices.Clone(s.views)
+	s.idle = nil
+	s.mu.Unlock()
+	for _, c := range scenes {
+		s.closeView(c)
+	}
+	for _, b := range idle {
+		if b.idleTimer.Stop() {
+			s.destroy(b)
+		}
+	}
+	s.liveSandboxes.Wait()
+	if s.cache != nil && s.cache.store != nil {
+		s.cache.hashes.Close()
+	}
+	if s.removeDir != nil {
+		s.removeDir()
+	}
+}

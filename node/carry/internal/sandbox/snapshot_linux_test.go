@@ -1,0 +1,444 @@
+package sandbox
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/exec/view/files"
+	"github.com/filchsched/filch/exec/view/tree"
+	"github.com/filchsched/filch/node/carry/internal/carrytest"
+	"github.com/filchsched/filch/node/carry/internal/folder"
+	"github.com/filchsched/filch/node/carry/internal/wire"
+	"github.com/filchsched/filch/node/machine"
+	"github.com/filchsched/filch/node/snapshot"
+	"github.com/filchsched/filch/node/store"
+)
+
+const reasonHardLinks = "has other hard links, which the change would not reach"
+
+// A laptop is a machine with a project in a home directory, which can be off.
+type laptop struct {
+	home, dir string
+	folder    *folder.Folder
+	lazy      *LazySnapshot // the snapshot that was opened last
+	off       atomic.Bool
+	sent      atomic.Int64 // bytes
+}
+
+func newLaptop(t *testing.T, files map[string]string) *laptop {
+	t.Helper()
+	home := t.TempDir()
+	l := &laptop{home: home, dir: filepath.Join(home, "project")}
+	carrytest.Write(t, home, files)
+	var err error
+	if l.folder, err = folder.Open(l.dir, folder.Choice{}); err != nil {
+		t.Fatal(err)
+	}
+	m, err := machine.Open(machine.Project{Dir: l.dir, Env: []string{"HOME=" + home}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	l.folder.See(m, false)
+	t.Cleanup(func() { l.folder.Close() })
+	return l
+}
+
+// boxes returns the node that has its snapshots.
+func (l *laptop) boxes(t *testing.T) *Sandboxes {
+	t.Helper()
+	dir := t.TempDir()
+	s := &Sandboxes{Store: func() (*store.Store, error) { return store.Open(dir) }, Dial: func(context.Context, string, wire.Key) (io.ReadWriteCloser, error) {
+		if l.off.Load() {
+			return nil, errors.New("it is off")
+		}
+		here, there := net.Pipe()
+		go func() {
+			defer there.Close()
+			_ = l.folder.Serve(countedConn{there, &l.sent})
+		}()
+		return here, nil
+	}}
+	t.Cleanup(s.liveSandboxes.Wait)
+	return s
+}
+
+// openSnapshot returns the folder of the snapshot that s has stored at a path.
+func (l *laptop) openSnapshot(s *Sandboxes, at string) (f *folder.Folder, err error) {
+	if l.lazy, err = s.OpenLazySnapshot(at, Place{}); err != nil {
+		return nil, err
+	}
+	return folder.OpenSnapshot(l.lazy, l.dir, time.Now())
+}
+
+// snapshot returns the folder of a snapshot.
+func (l *laptop) snapshot(t *testing.T) *folder.Folder {
+	t.Helper()
+	s, at := l.boxes(t), filepath.Join(t.TempDir(), "snapshot")
+	last := Copying{}
+	if _, err := s.Snapshot(t.Context(), Place{}, []string{"sh"}, at, func(c Copying) error { last = c; return nil }); err != nil {
+		t.Fatal(err)
+	}
+	if last.Size == 0 {
+		t.Error("nobody was told how much comes")
+	}
+	f, err := l.openSnapshot(s, at)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { f.Close() })
+	return f
+}
+
+// TestASnapshotHasTheProjectAndNothingElse: what is not in it is neither missing nor replaced, as long as the machine is off.
+func TestASnapshotHasTheProjectAndNothingElse(t *testing.T) {
+	l := newLaptop(t, map[string]string{"project/in": "input", "project/d/more": strings.Repeat("x", 5<<20), "project/.env": "SECRET=1", "notes": "private"})
+	f := l.snapshot(t)
+	o, _, _ := seenBy(t, f)
+	l.off.Store(true)
+	carrytest.Write(t, l.dir, map[string]string{"in": "edited", "new": "later"})
+	read := func(name string) (string, error) {
+		dir, err := o.List(t.Context(), filepath.Dir(filepath.Join(l.home, name)))
+		if err != nil {
+			return "", err
+		}
+		for i := range dir.Entries {
+			if dir.Entries[i].Name == filepath.Base(name) {
+				file, err := o.Open(t.Context(), filepath.Join(l.home, name), &dir.Entries[i])
+				if err != nil {
+					return "", err
+				}
+				defer file.Close()
+				text := make([]byte, dir.Entries[i].Size)
+				err = files.Read(file, text, 0, func(comes func(context.Context) error) error { return comes(t.Context()) })
+				return string(text), err
+			}
+		}
+		_, err = o.Look(t.Context(), filepath.Join(l.home, name))
+		return "", err
+	}
+	for name, want := range map[string]string{"project/in": "input", "project/d/more": strings.Repeat("x", 5<<20)} {
+		if text, err := read(name); text != want || err != nil {
+			t.Errorf("%s: %.20q, %v", name, text, err)
+		}
+	}
+	for name, missing := range map[string]bool{"project/new": true, "nothing": true, "notes": false, "project/.env": false} {
+		_, err := read(name)
+		if errors.Is(err, os.ErrNotExist) != missing || err == nil {
+			t.Errorf("%s: %v", name, err)
+		}
+		if name == "project/.env" && !errors.Is(err, machine.ErrWithheld) || name == "notes" && !isOriginAway(err) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+// TestASnapshotGrowsWhileItsMachineIsThere: what the machine gives out comes when a command needs it, and what it withholds does not.
+func TestASnapshotGrowsWhileItsMachineIsThere(t *testing.T) {
+	l := newLaptop(t, map[string]string{"project/in": "input", ".local/lib/tool/a": "text", ".local/lib/tool/b": "more", "notes": "private"})
+	f := l.snapshot(t)
+	o, _, _ := seenBy(t, f)
+	tool := filepath.Join(l.home, ".local/lib/tool")
+	dir, err := o.List(t.Context(), tool)
+	if err != nil || len(dir.Entries) != 2 {
+		t.Fatalf("%+v, %v", dir, err)
+	}
+	if text := o.read(t, filepath.Join(tool, "a"), &dir.Entries[0]); text != "text" {
+		t.Errorf("%q", text)
+	}
+	if e, err := o.Look(t.Context(), filepath.Join(l.home, "notes")); err != nil || e.Size != int64(len("private")) {
+		t.Errorf("%+v, %v", e, err)
+	} else if _, err := o.Open(t.Context(), filepath.Join(l.home, "notes"), &e); !errors.Is(err, machine.ErrWithheld) {
+		t.Errorf("it is given out: %v", err)
+	}
+	l.off.Store(true)
+	other, _, _ := seenBy(t, f)
+	if dir, err = other.List(t.Context(), tool); err != nil || len(dir.Entries) != 2 {
+		t.Fatalf("%+v, %v", dir, err)
+	}
+	if text := other.read(t, filepath.Join(tool, "a"), &dir.Entries[0]); text != "text" {
+		t.Errorf("%q", text)
+	}
+	if _, err := other.Open(t.Context(), filepath.Join(tool, "b"), &dir.Entries[1]); err == nil || !strings.Contains(err.Error(), snapshot.ErrAway.Error()) {
+		t.Errorf("what has not come: %v", err)
+	}
+}
+
+// TestResultsAreTakenTwice: by the snapshot, so that later commands see them, and by the machine when that is back. What was edited there meanwhile stays.
+func TestResultsAreTakenTwice(t *testing.T) {
+	l := newLaptop(t, map[string]string{"project/in": "input", "project/both": "before", "project/gone": "x"})
+	f := l.snapshot(t)
+	l.off.Store(true)
+	o, _, _ := seenBy(t, f)
+	if _, err := o.Changed(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	dir, err := o.List(t.Context(), l.dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	result := func(op view.Op, name, text string) (b []byte) {
+		c := wire.FileChange{Change: view.Change{Entry: view.Entry{Path: strings.TrimPrefix(filepath.Join(l.dir, name), "/"), Mode: 0o644, Size: int64(len(text)), MTime: time.Now().UnixNano()}, Op: op}}
+		if i, ok := tree.Find(dir.Entries, name); ok {
+			c.Was = rootRelative(versionedEntry(filepath.Join(l.dir, name), &dir.Entries[i]))
+			c.Was.Link = ""
+		}
+		return append(c.AppendTo(nil), text...)
+	}
+	results := slices.Concat([]byte{wire.MachineResultsMarker}, result(view.Created, "new", "result"), result(view.Changed, "both", "theirs"), result(view.Deleted, "gone", ""), []byte{wire.EndOfResults})
+	if got, err := f.Take(bytes.NewReader(results), folder.Policy{Succeeded: true, Name: "7"}); err != nil || got.Err() != nil || len(got.New) != 1 || got.Changed != 3 {
+		t.Fatalf("%+v, %v", got, err)
+	}
+	news, err := o.Changed(t.Context())
+	if now := news[l.dir]; err != nil || len(now.Entries) != 3 {
+		t.Fatalf("the next command sees %+v, %v", now, err)
+	} else if text := o.read(t, filepath.Join(l.dir, "both"), &now.Entries[0]); text != "theirs" {
+		t.Errorf("the next command reads %q", text)
+	}
+	carrytest.Write(t, l.dir, map[string]string{"both": "edited here"})
+	got, err := l.folder.Take(bytes.NewReader(results), folder.Policy{Succeeded: true, Name: "7"})
+	if err != nil || len(got.Conflict) != 1 || len(got.New) != 1 {
+		t.Errorf("%+v, %v", got, err)
+	}
+	for name, want := range map[string]string{"new": "result", "both": "edited here", "both.filch-7": "theirs", "in": "input"} {
+		if text, err := os.ReadFile(filepath.Join(l.dir, name)); string(text) != want {
+			t.Errorf("%s: %q, %v", name, text, err)
+		}
+	}
+	if _, err := os.Stat(filepath.Join(l.dir, "gone")); err == nil {
+		t.Error("what the command has deleted is still there")
+	}
+}
+
+// TestWhatWasCopiedNeedsNoSource: the file that a command has copied in the snapshot is another one when the result comes to its machine.
+func TestWhatWasCopiedNeedsNoSource(t *testing.T) {
+	l := newLaptop(t, map[string]string{"project/in": "input"})
+	f := l.snapshot(t)
+	info, err := os.Lstat(filepath.Join(l.dir, "in"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	is := view.Entry{Path: strings.TrimPrefix(filepath.Join(l.dir, "in"), "/"), Mode: 0o644, Size: info.Size(), MTime: info.ModTime().UnixNano()}
+	c := wire.FileChange{Change: view.Change{Entry: is, Op: view.Created, From: is.Path, Source: is}}
+	c.Path = strings.TrimPrefix(filepath.Join(l.dir, "copy"), "/")
+	borrowed := slices.Concat([]byte{wire.MachineResultsMarker}, c.AppendTo(nil), []byte{wire.EndOfResults})
+	if needs, err := f.NeedsFiles(bytes.NewReader(borrowed)); err != nil || !needs {
+		t.Errorf("it needs a file: %v, %v", needs, err)
+	}
+	var whole bytes.Buffer
+	if err := f.Complete(bytes.NewReader(borrowed), &whole); err != nil {
+		t.Fatal(err)
+	}
+	if needs, err := f.NeedsFiles(bytes.NewReader(whole.Bytes())); err != nil || needs {
+		t.Errorf("it still needs a file: %v, %v", needs, err)
+	}
+	carrytest.Write(t, l.dir, map[string]string{"in": "edited"})
+	if _, err := l.folder.Take(bytes.NewReader(borrowed), folder.Policy{Succeeded: true, Name: "1"}); err == nil {
+		t.Error("without its contents it comes all the same: this test shows nothing")
+	}
+	if got, err := l.folder.Take(bytes.NewReader(whole.Bytes()), folder.Policy{Succeeded: true, Name: "1"}); err != nil || len(got.New) != 1 {
+		t.Errorf("%+v, %v", got, err)
+	}
+	if text, err := os.ReadFile(filepath.Join(l.dir, "copy")); string(text) != "input" {
+		t.Errorf("%q, %v", text, err)
+	}
+}
+
+// TestAChangeConflictsWithALinkFromAnotherTask lets one task link a file of a snapshot while another writes into it, and
+// perhaps links or deletes it afterwards. The write would reach only one of the two names.
+func TestAChangeConflictsWithALinkFromAnotherTask(t *testing.T) {
+	l := newLaptop(t, map[string]string{"project/a": "old"})
+	f := l.snapshot(t)
+	o, _, _ := seenBy(t, f)
+	dir, err := o.List(t.Context(), l.dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	was := rootRelative(versionedEntry(filepath.Join(l.dir, "a"), &dir.Entries[0]))
+	was.Link = ""
+	pack := func(c view.Change, text string) io.Reader {
+		return bytes.NewReader(slices.Concat([]byte{wire.MachineResultsMarker}, (&wire.FileChange{Change: c}).AppendTo(nil), []byte(text), []byte{wire.EndOfResults}))
+	}
+	now := func() uint64 {
+		changes, _ := l.lazy.Changed(0)
+		return changes.Next
+	}
+	check := func(began uint64, c view.Change, text string) error {
+		var head bytes.Buffer
+		if err := (&wire.Premises{Machine: true, Began: began, Files: []wire.FilePremise{{Entry: was}}}).Write(&head); err != nil {
+			t.Fatal(err)
+		}
+		return checkOnlyResults(f, io.MultiReader(&head, pack(c, text)))
+	}
+	write := view.Change{Op: view.Changed, Entry: was, Was: was}
+	writeAndLink := write
+	writeAndLink.Link = was.Path
+	remove := view.Change{Op: view.Deleted, Entry: was, Was: was}
+
+	began := now()
+	if err := check(began, write, "new"); err != nil {
+		t.Fatalf("before the link: %v", err)
+	}
+	link := view.Change{Op: view.Created, Entry: was, From: was.Path, Source: was}
+	link.Path += "2"
+	if taken, err := f.Take(pack(link, ""), folder.Policy{Succeeded: true}); err != nil || taken.Err() != nil {
+		t.Fatalf("%+v, %v", taken, err)
+	}
+	for name, err := range map[string]error{
+		"write": check(began, write, "new"), "write and link": check(began, writeAndLink, "new"), "deletion": check(began, remove, ""),
+	} {
+		if conflict := new(folder.ConflictError); !errors.As(err, &conflict) || conflict.Reason != reasonHardLinks {
+			t.Errorf("after the link, the %s gives %v", name, err)
+		}
+	}
+	if err := check(now(), remove, ""); err != nil {
+		t.Errorf("a command that has seen the link cannot delete the file: %v", err)
+	}
+}
+
+// TestAPackedSnapshotIsTheSame: with links, holes, files without their contents, folders that may not be listed, and what has come later.
+func TestAPackedSnapshotIsTheSame(t *testing.T) {
+	l := newLaptop(t, map[string]string{"project/in": "input", "project/d/ä \n": "odd", "project/.env": "SECRET=1", ".local/lib/tool/a": "text", ".local/lib/tool/b": "more"})
+	in := filepath.Join(l.dir, "in")
+	if err := errors.Join(os.Link(in, in+"2"), os.Symlink("in", in+"3"), os.WriteFile(in+"4", nil, 0o755), os.Truncate(in+"4", 64<<20)); err != nil {
+		t.Fatal(err)
+	}
+	s, at, again := l.boxes(t), filepath.Join(t.TempDir(), "snapshot"), t.TempDir()
+	var packed bytes.Buffer
+	_, err := s.Snapshot(t.Context(), Place{}, nil, at, func(Copying) error { return nil })
+	if err := errors.Join(err, folder.PackSnapshot(at, &packed), snapshot.Track(at, 7)); err != nil {
+		t.Fatal(err)
+	}
+	if cut := packed.Bytes()[:packed.Len()-1]; packed.Len() > 16<<20 || folder.UnpackSnapshot(t.TempDir(), bytes.NewReader(cut)) == nil {
+		t.Errorf("%d bytes, or one less are whole, too", packed.Len())
+	}
+	f, err := l.openSnapshot(s, at)
+	if err = errors.Join(err, folder.UnpackSnapshot(again, &packed)); err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	to, tool := int64(7), filepath.Join(l.home, ".local/lib/tool")
+	for _, need := range []func() error{
+		func() error { _, err := l.lazy.List(tool); return err },
+		func() error { file, err := l.lazy.Open(tool+"/a", nil); return errors.Join(err, file.Close()) },
+	} {
+		if err = need(); err == nil {
+			to, err = f.PackGrown(at, to, func(pack func(io.Writer) error) error {
+				return errors.Join(pack(&packed), folder.UnpackSnapshot(again, &packed))
+			})
+		}
+		if _, bad := f.PackGrown(at, to, func(func(io.Writer) error) error { return errors.New("nothing is new") }); err != nil || bad != nil {
+			t.Fatal(err, bad)
+		}
+	}
+	describe := func(dir string) (all []string) {
+		paths, _ := snapshot.All(dir)
+		for _, path := range paths {
+			info, _ := os.Lstat(filepath.Join(dir, path))
+			is, _ := os.Readlink(filepath.Join(dir, path))
+			if st := info.Sys().(*syscall.Stat_t); info.Mode().IsRegular() {
+				is = fmt.Sprint(info.Size(), info.ModTime(), st.Nlink, st.Blocks > 0)
+			}
+			if strings.HasSuffix(path, "/tool/a") || strings.HasSuffix(path, "/in") {
+				text, _ := os.ReadFile(filepath.Join(dir, path))
+				is += string(text)
+			}
+			all = append(all, fmt.Sprint(path, info.Mode(), is))
+		}
+		return all
+	}
+	want, got := describe(at), describe(again)
+	for i := range want {
+		if len(got) != len(want) || got[i] != want[i] {
+			t.Fatalf("%d of %d paths; %q, want %q", len(got), len(want), got[min(i, len(got)-1)], want[i])
+		}
+	}
+}
+
+// A countedConn adds up what is written to it.
+type countedConn struct {
+	net.Conn
+	bytes *atomic.Int64
+}
+
+func (c countedConn) Write(b []byte) (int, error) {
+	c.bytes.Add(int64(len(b)))
+	return c.Conn.Write(b)
+}
+
+// TestASecondSnapshotFetchesWhatHasChanged: also when the first one is gone.
+func TestASecondSnapshotFetchesWhatHasChanged(t *testing.T) {
+	const size, count = 100 << 10, 40
+	files := make(map[string]string)
+	for i := range count {
+		files[fmt.Sprint("project/f", i)] = strings.Repeat(fmt.Sprintf("%04d", i), size/4)
+	}
+	l := newLaptop(t, files)
+	for name := range files {
+		if err := os.Chtimes(filepath.Join(l.home, name), time.Time{}, time.Unix(1e9, 0)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	s := l.boxes(t)
+	var sent []int64
+	for range 2 {
+		at := filepath.Join(t.TempDir(), "snapshot")
+		stock, err := s.Snapshot(t.Context(), Place{}, nil, at, func(Copying) error { return nil })
+		if err != nil {
+			t.Fatal(err)
+		}
+		stock()
+		sent = append(sent, l.sent.Swap(0))
+		if text, _ := os.ReadFile(filepath.Join(at, "files", l.dir, "f0")); string(text) != files["project/f0"] {
+			t.Errorf("f0 has %.20q", text)
+		}
+		os.RemoveAll(at)
+		files["project/f0"] = "edited"
+		carrytest.Write(t, l.dir, map[string]string{"f0": "edited"})
+	}
+	if sent[0]-sent[1] < (count-1)*size {
+		t.Errorf("bytes that were sent: %v", sent)
+	}
+}
+
+// TestAResultIsAppendedOnce: a process that was killed has appended it, to a file that was there or not, or had not got to that. The result before it has the same text.
+func TestAResultIsAppendedOnce(t *testing.T) {
+	l := newLaptop(t, map[string]string{"project/log": "line\n", "project/later": "line\n"})
+	var packed []byte
+	for _, name := range []string{"log", "new", "later"} {
+		c := wire.FileChange{Change: view.Change{Op: view.Created, Entry: view.Entry{Path: name, Mode: 0o644 | os.ModeAppend, Size: 5}}}
+		packed = append(c.AppendTo(packed), "line\n"...)
+	}
+	sizes := make(map[string]int64)
+	for try := range 2 {
+		_, err := l.folder.Take(bytes.NewReader(append(packed, wire.EndOfResults)), folder.Policy{Succeeded: true, Name: "1", RecordAppend: func(path string, size int64) int64 {
+			if _, known := sizes[path]; !known {
+				sizes[path] = size
+			}
+			return sizes[path]
+		}})
+		if try == 0 {
+			err = errors.Join(err, os.Truncate(filepath.Join(l.dir, "later"), 5))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	for name, lines := range map[string]int{"log": 2, "new": 1, "later": 2} {
+		if text, _ := os.ReadFile(filepath.Join(l.dir, name)); string(text) != strings.Repeat("line\n", lines) {
+			t.Errorf("%s has %q", name, text)
+		}
+	}
+}
