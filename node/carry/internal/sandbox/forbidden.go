@@ -59,8 +59,8 @@ func (s *Sandboxes) earlyWriteCheck(command *consentWaiter) view.WriteCheck {
 			l.Path = wire.MustNotStop
 		}
 		verdict, err := s.askOwnJob(ctx, command.place, l)
-		isDecided = err != nil || len(verdict.Paths) > 0
-		if err != nil || len(verdict.Paths) == 0 || !verdict.MayRestart {
+		isDecided = err == nil && len(verdict.Paths) > 0 // after an error, the next forbidden write asks again
+		if !isDecided || !verdict.MayRestart {
 			return nil
 		}
 		return &view.Need{Path: verdict.Paths[0], Why: &forbiddenWriteError{changes, verdict.Paths}}
@@ -128,6 +128,13 @@ func (s *Sandboxes) isLastAttempt(ctx context.Context, at *Place, ran *view.Resu
 		return false
 	}
 	ctx, _ = view.Collection(ctx, ran.State)
+	return s.homeWantsRejectedResults(ctx, at)
+}
+
+// homeWantsRejectedResults reports whether a command's job says that the command cannot restart at home. It waits for an
+// unreachable home until ctx ends, because neither guess is safe: false loses the command's files, and true sends them
+// to a home that may be too old to know that it must not apply them. Such a home rejects the query.
+func (s *Sandboxes) homeWantsRejectedResults(ctx context.Context, at *Place) bool {
 	verdict, err := s.askOwnJob(ctx, at, wire.MachineQuery{Kind: wire.QueryFinalVerdict})
 	return err == nil && !verdict.MayRestart
 }
@@ -156,15 +163,13 @@ func (s *Sandboxes) withSalvage(ctx context.Context, at *Place) context.Context 
 	if at.OriginMayRun != nil || !at.Checks {
 		return ctx
 	}
-	return view.WithSalvage(ctx, func(need view.Need) bool {
-		if !need.AtHome() && !errors.Is(need.Why, machine.ErrWithheld) {
-			return false
-		}
-		soon, cancel := context.WithTimeout(ctx, sendBackReportTimeout)
-		defer cancel()
-		verdict, err := s.askOwnJob(soon, at, wire.MachineQuery{Kind: wire.QueryFinalVerdict})
-		return err == nil && !verdict.MayRestart
-	})
+	return view.WithSalvage(ctx, func(need view.Need) bool { return s.shouldSalvage(ctx, at, need) })
+}
+
+// shouldSalvage reports whether the home keeps the files of a command that was stopped because of need.
+func (s *Sandboxes) shouldSalvage(ctx context.Context, at *Place, need view.Need) bool {
+	needsHome := need.AtHome() || errors.Is(need.Why, machine.ErrWithheld)
+	return needsHome && s.homeWantsRejectedResults(ctx, at)
 }
 
 // salvagedResult is like rejectedResult for a command that was stopped. The reason includes the home's advice.
