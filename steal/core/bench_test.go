@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/steal/internal/lease"
+	"github.com/filchsched/filch/steal/internal/proto"
 )
 
 // BenchmarkCallThroughBothCores measures deciding about one call that is
@@ -36,8 +38,8 @@ func BenchmarkCallThroughBothCores(b *testing.B) {
 		}
 	}
 	list := []Member{{Peer: "home"}, {Peer: "thief"}}
-	step("home", Members{list})
-	step("thief", Members{list})
+	step("home", Members{List: list})
+	step("thief", Members{List: list})
 	step("home", Submit{Ref: 1, Terms: Terms{Name: "f", Kind: task.KindFunc, Estimate: time.Microsecond}, N: 1})
 	job := home.allJobs[0].id
 	b.ReportAllocs()
@@ -100,8 +102,8 @@ func BenchmarkSurplus(b *testing.B) {
 				j := c.allJobs[0]
 				j.failures.triedTasks = make(map[uint64]*triedTask)
 				for i := uint64(0); i < 2*n; i += 2 {
-					if j.setState(Span{i, i + 1}, taskHeld); wait == "astray" {
-						j.setState(Span{i, i + 2}, taskNeedsOtherNode)
+					if j.MoveWaiting(proto.Single(i), lease.Held); wait == "astray" {
+						j.MoveWaiting(Span{Lo: i, Hi: i + 2}, lease.NeedsOtherNode)
 						j.failures.triedTasks[i], j.failures.triedTasks[i+1] = &triedTask{}, &triedTask{}
 					}
 				}

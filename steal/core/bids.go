@@ -8,6 +8,8 @@ import (
 
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/cause"
+	"github.com/filchsched/filch/steal/internal/proto"
+	"github.com/filchsched/filch/steal/internal/thief"
 )
 
 // This file is the home node's part in letting a queued task compete on other machines. Thieves ask for work only when
@@ -51,23 +53,15 @@ type bidLink struct {
 	turns      []pendingOffer // unanswered offers for particular jobs
 }
 
-// needsScarce reports whether a task needs any resource of a machine other than cores.
-func (t *Terms) needsScarce() bool {
-	return t.Needs.Memory > 0 || slices.ContainsFunc(t.Needs.Named, func(n task.Need) bool { return !task.IsClusterWide(n.Name) })
-}
-
-// needsBids reports whether a free core is not enough for a task.
-func (t *Terms) needsBids() bool { return t.needsScarce() || t.taskCores() > task.One }
-
 // bidSoon brings the next round of bids forward.
 func (c *home) bidSoon() {
 	c.bidder.nextRoundAt = min(c.bidder.nextRoundAt, c.bidder.lastRoundAt+minBidInterval)
-	c.wakeAt(c.bidder.nextRoundAt)
+	c.step.WakeAt(c.bidder.nextRoundAt)
 }
 
 // bidSoonIfWaiting is like bidSoon, but does nothing unless a job that needs bids is waiting.
 func (c *home) bidSoonIfWaiting() {
-	if slices.ContainsFunc(c.representativeQueue, func(j *job) bool { return j.terms.needsBids() }) {
+	if slices.ContainsFunc(c.representativeQueue, func(j *job) bool { return j.terms.NeedsBids() }) {
 		c.bidSoon()
 	}
 }
@@ -75,43 +69,40 @@ func (c *home) bidSoonIfWaiting() {
 // sendBidsIfDue runs a round: it recomputes all bids, and sends the lists that have changed.
 func (c *Core) sendBidsIfDue() {
 	b := &c.bidder
-	if !c.consumeDeadline(&b.nextRoundAt) {
+	if !c.step.ConsumeDeadline(&b.nextRoundAt) {
 		return
 	}
-	b.lastRoundAt = c.now
-	maps.DeleteFunc(b.invitedAt, func(_ PeerID, at time.Duration) bool { return c.now-at >= stealTimeout })
+	b.lastRoundAt = c.step.Now
+	maps.DeleteFunc(b.invitedAt, func(_ PeerID, at time.Duration) bool { return c.step.Now-at >= thief.StealTimeout })
 	for _, j := range c.biddingJobs() {
 		c.refuseIfHopeless(j)
 		c.updateMinCores(j)
 		c.placeBids(j)
-		if len(c.cluster.members) > 1 || j.minCores > 0 {
-			b.nextRoundAt = min(b.nextRoundAt, c.now+maxBidInterval)
+		if len(c.step.Cluster.Members) > 1 || j.minCores > 0 {
+			b.nextRoundAt = min(b.nextRoundAt, c.step.Now+maxBidInterval)
 		}
 	}
-	c.wakeAt(b.nextRoundAt)
+	c.step.WakeAt(b.nextRoundAt)
 	same := func(a, b Bid) bool {
 		return a.Job == b.Job && a.Tasks == b.Tasks && a.Reserves == b.Reserves && a.IsIdle == b.IsIdle
 	}
-	for _, d := range c.activeDownlinks {
+	for d := range c.holders {
 		l := &d.bids
-		if d.isConnected() && (l.isStale || !slices.EqualFunc(l.sent, l.next, same)) {
-			d.send(Bids{l.next})
+		if d.IsConnected() && (l.isStale || !slices.EqualFunc(l.sent, l.next, same)) {
+			d.Send(Bids{List: l.next})
 		}
 		if len(l.next)+len(l.sent) > 0 {
-			d.dropSpentProofs(c)
+			d.dirs.DropSpentProofs(c.hasWaitingTasks)
 		}
 		l.sent, l.next, l.isStale = l.next, nil, false
 	}
 }
 
-// isConnected reports whether frames can be sent to the peer. d may be nil.
-func (d *downlink) isConnected() bool { return d != nil && d.epochOpen && !d.disconnected }
-
 // biddingJobs returns the waiting jobs that need bids, beginning with those that have gone longest without a start.
 func (c *home) biddingJobs() (all []*job) {
 	for j := range c.representativeJobs() {
 		switch {
-		case !j.terms.needsBids() && j.ceilingExcess() == cause.None:
+		case !j.terms.NeedsBids() && j.ceilingExcess() == cause.None:
 		case j.cohort != nil:
 			all = append(all, j.cohort.members[:min(len(j.cohort.members), maxEqualBids)]...)
 		default:
@@ -119,42 +110,42 @@ func (c *home) biddingJobs() (all []*job) {
 		}
 	}
 	for _, j := range c.jobsNeedingOtherNodes {
-		if j.terms.needsBids() && j.needsOtherNode.Len() > 0 && !j.hasQueuedTasks() {
+		if j.terms.NeedsBids() && j.SetAsideCount() > 0 && !j.HasQueuedTasks() {
 			all = append(all, j)
 		}
 	}
 	slices.SortFunc(all, func(a, b *job) int {
-		return cmp.Or(cmp.Compare(a.terms.waitingClass(), b.terms.waitingClass()), cmp.Compare(a.unservedSince(), b.unservedSince()), cmp.Compare(a.creationOrder, b.creationOrder))
+		return cmp.Or(cmp.Compare(a.terms.WaitingClass(), b.terms.WaitingClass()), cmp.Compare(a.unservedSince(), b.unservedSince()), cmp.Compare(a.creationOrder, b.creationOrder))
 	})
 	return all
 }
 
-func (j *job) unservedSince() time.Duration { return max(j.submittedAt, j.usage.lastEndAt) }
+func (j *job) unservedSince() time.Duration { return max(j.submittedAt, j.usage.LastEndAt) }
 
 // startableTasks returns how many of a job's waiting tasks its limits allow to start now.
 func (c *home) startableTasks(j *job) uint64 {
-	return min(j.queue.Len()+j.needsOtherNode.Len(), c.allowedTasks(j))
+	return min(j.QueuedCount()+j.SetAsideCount(), c.allowedTasks(j))
 }
 
 // placeBids adds a job's bid to the next lists of the machines that could run it. If only cores stand in its way, a job
 // bids just for its first task, because the cluster divides its cores by service.
 func (c *Core) placeBids(j *job) {
 	t, tasks := &j.terms, c.startableTasks(j)
-	if tasks == 0 || !t.needsScarce() && (j.outstanding > 0 || t.Gang > 0 || t.Child) {
+	if tasks == 0 || !t.NeedsScarce() && (j.Outstanding() > 0 || t.Gang > 0 || t.Child) {
 		return
 	}
 	bid := Bid{Job: j.id, Terms: Terms{Name: t.Name, Kind: t.Kind, Needs: t.Needs, Nice: t.Nice, As: t.As, Yield: t.Yield},
-		Age: c.now - j.submittedAt, Tasks: uint32(min(tasks, maxBidTasks)), IsIdle: j.outstanding == 0}
+		Age: c.step.Now - j.submittedAt, Tasks: uint32(min(tasks, maxBidTasks)), IsIdle: j.Outstanding() == 0}
 	links := c.linksForBid(j)
 	slices.SortStableFunc(links, func(a, b *downlink) int { return cmp.Compare(a.bids.rank(j.id), b.bids.rank(j.id)) })
-	if c.cores > 0 && j.tenant.isReadyToStart() {
+	if c.machine.Cores() > 0 && j.tenant.IsReadyToStart() {
 		// One task has its reservation on this machine, unless only another machine can make room at once.
-		if len(links) == 0 || links[0].bids.rank(j.id) > rankHasRoom || c.expectedWait(j.tenant) == 0 {
+		if len(links) == 0 || links[0].bids.rank(j.id) > rankHasRoom || c.machine.ExpectedWait(j.tenant) == 0 {
 			tasks--
 		}
 	}
 	for k, d := range links {
-		bid.Reserves = uint64(k) < tasks && d.bids.rank(j.id) != never
+		bid.Reserves = uint64(k) < tasks && d.bids.rank(j.id) != proto.Never
 		d.bids.next = append(d.bids.next, bid)
 	}
 }
@@ -174,7 +165,7 @@ func (l *bidLink) rank(id JobID) time.Duration {
 	isReserved := slices.ContainsFunc(l.sent, func(b Bid) bool { return b.Job == id && b.Reserves })
 	switch {
 	case s == nil || s.Wait < 0:
-		return never
+		return proto.Never
 	case s.Wait == 0 && isReserved:
 		return rankReservedAndHasRoom
 	case s.Wait == 0:
@@ -211,19 +202,19 @@ func (l *bidLink) hasPlaceFor(t *Terms) bool {
 
 // linksForBid returns the channels on which a job bids, and invites the members that have none to open one.
 func (c *Core) linksForBid(j *job) (links []*downlink) {
-	members, terms := c.cluster.members, c.effectiveTerms(j)
+	members, terms := c.step.Cluster.Members, c.effectiveTerms(j)
 	source := taskSource{terms: terms, job: j}
 	for k, left := 0, maxBidMachines; k < len(members) && left > 0; k++ {
-		m := &members[(hashPeerID(c.cfg.ID)+uint64(k))%uint64(len(members))]
-		if m.Peer == c.cfg.ID || !m.TakesBids || !j.mayRunAt(m, terms) || source.excludesPeer(m.Peer) {
+		m := &members[(proto.HashPeerID(c.step.Config.ID)+uint64(k))%uint64(len(members))]
+		if m.Peer == c.step.Config.ID || !m.TakesBids || !j.mayRunAt(m, terms) || source.excludesPeer(m.Peer) {
 			continue
 		}
 		left--
-		switch d := c.downlinks[m.Peer]; {
-		case !d.isConnected():
+		switch d := c.findDownlink(m.Peer); {
+		case d == nil || !d.IsConnected():
 			c.inviteForBids(m.Peer)
-		case c.now < j.noBidsUntil[m.Peer] || !d.bids.hasPlaceFor(terms):
-		case d.checkDirProof(j.id, terms) == cause.None:
+		case c.step.Now < j.noBidsUntil[m.Peer] || !d.bids.hasPlaceFor(terms):
+		case d.dirs.Check(j.id, terms) == cause.None:
 			links = append(links, d)
 		}
 	}
@@ -232,8 +223,8 @@ func (c *Core) linksForBid(j *job) (links []*downlink) {
 
 func (c *home) inviteForBids(p PeerID) {
 	if _, isInvited := c.bidder.invitedAt[p]; !isInvited {
-		c.bidder.invitedAt[p] = c.now
-		c.emit(Send{To: p, Frame: Frame{Inc: c.cfg.Incarnation, Seq: 1, Msg: Invite{HasBids: true}}})
+		c.bidder.invitedAt[p] = c.step.Now
+		c.step.Emit(Send{To: p, Frame: Frame{Inc: c.step.Config.Incarnation, Seq: 1, Msg: Invite{HasBids: true}}})
 	}
 }
 
@@ -243,7 +234,7 @@ func (c *Core) noRoomReason(d *downlink, o *Offer, src *taskSource) cause.Cause 
 	if c.isTooSmallFor(d.peer, src) {
 		return tooFewCores
 	}
-	if o.isTurn() || !src.terms.needsBids() || !c.takesBids(d.peer) {
+	if o.IsTurn() || !src.terms.NeedsBids() || !c.step.TakesBids(d.peer) {
 		return cause.None
 	}
 	j := src.job
@@ -253,15 +244,10 @@ func (c *Core) noRoomReason(d *downlink, o *Offer, src *taskSource) cause.Cause 
 		}
 	}
 	// A job that runs elsewhere has no bid for cores, so its queued tasks must wait at the thief to get their share.
-	if (j == nil || j.outstanding == 0 || !j.hasQueuedTasks()) && o.lacksCoresFor(src.terms) && !c.hasFewerCores(d.peer, src.terms.taskCores()) {
+	if (j == nil || j.Outstanding() == 0 || !j.HasQueuedTasks()) && o.LacksCoresFor(src.terms) && !c.hasFewerCores(d.peer, src.terms.TaskCores()) {
 		return cause.NotFree.About(task.Cores)
 	}
 	return cause.None
-}
-
-// lacksCoresFor reports whether a task needs several cores, and more than are free at the thief.
-func (o *Offer) lacksCoresFor(t *Terms) bool {
-	return t.Gang == 0 && !t.Child && t.taskCores() > task.Count(int(max(1, o.Cores)))
 }
 
 func (l *bidLink) hasBid(id JobID) bool {
@@ -274,8 +260,8 @@ func (c *Core) answerTurns() {
 		return
 	}
 	c.hasPendingTurns = false
-	for _, d := range c.activeDownlinks {
-		d.bids.turns = slices.DeleteFunc(d.bids.turns, func(o pendingOffer) bool { return !d.isConnected() || c.answerTurn(d, &o) })
+	for d := range c.holders {
+		d.bids.turns = slices.DeleteFunc(d.bids.turns, func(o pendingOffer) bool { return !d.IsConnected() || c.answerTurn(d, &o) })
 		c.hasPendingTurns = c.hasPendingTurns || len(d.bids.turns) > 0
 	}
 }
@@ -284,9 +270,9 @@ func (c *Core) answerTurns() {
 func (c *Core) answerTurn(d *downlink, o *pendingOffer) bool {
 	d.bids.isStale = true
 	c.bidSoon()
-	j := c.jobs[o.For]
+	j := c.localJob(o.For)
 	if j == nil || c.startableTasks(j) == 0 {
-		d.send(NoWork{Offer: o.N, Reason: cause.NoSurplus})
+		d.Send(NoWork{Offer: o.N, Reason: cause.NoSurplus})
 		return true
 	}
 	j.leaveCohort()
@@ -301,15 +287,15 @@ func (c *Core) answerTurn(d *downlink, o *pendingOffer) bool {
 	}
 	switch {
 	case len(s.parts) > 0:
-		c.sendGrant(d, o.N, s.parts, s.holds, surplus-s.grantedWork)
-	case j.pendingGrantMark != nil:
+		s.finish(o.N, surplus-s.grantedWork)
+	case j.AwaitsJournal():
 		return false
 	default:
 		if j.noBidsUntil == nil {
 			j.noBidsUntil = make(map[PeerID]time.Duration)
 		}
-		j.noBidsUntil[d.peer] = c.now + refusalTTL
-		d.send(NoWork{Offer: o.N, Reason: s.refusalReason})
+		j.noBidsUntil[d.peer] = c.step.Now + proto.RefusalTTL
+		d.Send(NoWork{Offer: o.N, Reason: s.refusalReason})
 	}
 	return true
 }

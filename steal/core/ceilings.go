@@ -9,6 +9,7 @@ import (
 
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/cause"
+	"github.com/filchsched/filch/steal/internal/local"
 )
 
 // This file enforces tenant ceilings (Config.Shares) across the cluster. Every node enforces them for the tasks that it
@@ -36,26 +37,7 @@ const (
 	// sameStartMargin is the difference up to which two home nodes count as having waited equally long. News makes the
 	// other node's start seem later, so without a margin both would go first, and take the room of a third node.
 	sameStartMargin = time.Second
-	// MaxUses limits the number of Use entries that a home node announces at a time.
-	MaxUses = 8
-	// MaxUse limits the amounts that other home nodes report, so that sums cannot overflow.
-	MaxUse = 1 << 52
 )
-
-// A Use is the amount of a resource that one home node's jobs hold under a tenant's cluster-wide limit (ceiling), or
-// the cores that they hold for a tenant in Config.Shares.
-type Use struct {
-	Ceiling uint32        // a hash of the tenant and the resource, which identifies the limit
-	Held    task.Amount   // the amount held by tasks that are or may be running, on any node
-	Next    task.Amount   // the amount that the next task or gang blocked by the limit needs; 0 if none is blocked
-	Idle    time.Duration // the time since a task last started under the limit
-}
-
-// A HomeUse is a Use that another home node has reported.
-type HomeUse struct {
-	Home PeerID
-	Use
-}
 
 // A ceiling is the cluster-wide limit on one resource for one tenant.
 type ceiling struct {
@@ -79,15 +61,15 @@ type remoteCeilingUse struct {
 // initCeilings builds the list of the tenants' cluster-wide resource limits. It skips task.OwnTenant and
 // task.PeersTenant, which mean something different on each node.
 func (c *home) initCeilings() {
-	for k := range c.cfg.Shares {
-		s := &c.cfg.Shares[k]
-		if isBuiltInTenant(s.Tenant) {
+	for k := range c.step.Config.Shares {
+		s := &c.step.Config.Shares[k]
+		if local.IsBuiltInTenant(s.Tenant) {
 			continue
 		}
 		for _, most := range s.Max {
 			h := fnv.New32a()
 			h.Write([]byte(s.Tenant + "\x00" + most.Name))
-			x := &ceiling{share: s, limit: most, gossipKey: h.Sum32(), lastStartAt: c.now, lastBlockedAt: c.now - ceilingWaiterTTL}
+			x := &ceiling{share: s, limit: most, gossipKey: h.Sum32(), lastStartAt: c.step.Now, lastBlockedAt: c.step.Now - ceilingWaiterTTL}
 			x.need = x.taskNeed
 			x.unused = func() task.Amount { return c.unusedUnderCeiling(x) }
 			x.hasRoom = func(n task.Amount) bool { return c.roomUnderCeiling(x, n, 0) > 0 }
@@ -100,7 +82,7 @@ func (c *home) initCeilings() {
 // which may use the resources of their waiting parents; these are counted already.
 func (c *home) ceilingsFor(t *Terms) (all []*ceiling) {
 	for _, x := range c.ceilings {
-		if !t.Child && isWithinTenant(t.As, x.share.Tenant) && x.taskNeed(t) > 0 {
+		if !t.Child && local.IsWithinTenant(t.As, x.share.Tenant) && x.taskNeed(t) > 0 {
 			all = append(all, x)
 		}
 	}
@@ -111,7 +93,7 @@ func (c *home) ceilingsFor(t *Terms) (all []*ceiling) {
 func (x *ceiling) taskNeed(t *Terms) task.Amount {
 	switch x.limit.Name {
 	case task.Cores:
-		return t.taskCores()
+		return t.TaskCores()
 	case task.Memory:
 		return task.Amount(max(0, t.Needs.Memory))
 	}
@@ -122,7 +104,7 @@ func (x *ceiling) taskNeed(t *Terms) task.Amount {
 // a gang that has begun to collect its members.
 func (c *home) localCeilingUse(x *ceiling) task.Amount {
 	if j := c.gatheringJob; j != nil && slices.Contains(j.ceilings, x) {
-		return x.heldAmount + x.taskNeed(&j.terms)*task.Amount(j.countQueued(j.gangSpan(j.gang.gatheringGangNumber)))
+		return x.heldAmount + x.taskNeed(&j.terms)*task.Amount(j.CountQueued(j.gangSpan(j.gang.gatheringGangNumber)))
 	}
 	return x.heldAmount
 }
@@ -136,16 +118,14 @@ func (c *home) unusedUnderCeiling(x *ceiling) task.Amount {
 	return left
 }
 
-// addOutstandingTasks adds n, which may be negative, to the number of the job's tasks that are started or granted, and
-// updates the usage of its tenant's resource limits.
+// addOutstandingTasks charges n more started or granted tasks to the job's tenant and its limits. n may be negative.
 func (j *job) addOutstandingTasks(n int64) {
-	j.outstanding += uint64(n)
-	j.noteLeasesChanged()
+	j.usage.NoteLeasesChanged()
 	j.chargeLimitLines(n)
 	for _, x := range j.ceilings {
 		x.heldAmount += x.taskNeed(&j.terms) * task.Amount(n)
 		if n > 0 {
-			x.lastStartAt = j.now
+			x.lastStartAt = j.Now
 		}
 	}
 }
@@ -168,7 +148,7 @@ func (c *home) allowedByCeilings(j *job) uint64 {
 // roomUnderCeiling returns how many more tasks or gangs, each of which requires need, this home node may start under a
 // tenant's resource limit, beside an amount that is reserved for another of its jobs.
 func (c *home) roomUnderCeiling(x *ceiling, need, reserved task.Amount) uint64 {
-	self, held := c.cfg.ID, c.localCeilingUse(x)+reserved
+	self, held := c.step.Config.ID, c.localCeilingUse(x)+reserved
 	left := c.unusedUnderCeiling(x) - reserved
 	return uint64(sort.Search(int(max(0, left)/need), func(k int) bool {
 		has := held + need*task.Amount(k)
@@ -207,7 +187,7 @@ func (o *remoteCeilingUse) precedes(x *ceiling, self PeerID, has task.Amount) bo
 // MaxUses entries, and omits resources that are neither held nor wanted.
 func (c *home) Uses() (all []Use) {
 	if len(c.ceilings) == 0 {
-		return c.appendTenantUses(nil)
+		return c.shares.AppendTenantUses(nil)
 	}
 	next := make(map[*ceiling]task.Amount)
 	for j := range c.representativeJobs() {
@@ -217,37 +197,37 @@ func (c *home) Uses() (all []Use) {
 				continue
 			}
 			if c.roomUnderCeiling(x, need, 0) == 0 {
-				x.lastBlockedAt = c.now
+				x.lastBlockedAt = c.step.Now
 			}
-			if c.now-x.lastBlockedAt < ceilingWaiterTTL {
+			if c.step.Now-x.lastBlockedAt < ceilingWaiterTTL {
 				next[x] = need
 			}
 		}
 	}
 	for _, x := range c.ceilings {
 		if held := c.localCeilingUse(x); held+next[x] > 0 && len(all) < MaxUses {
-			all = append(all, Use{Ceiling: x.gossipKey, Held: held, Next: next[x], Idle: c.now - x.lastStartAt})
+			all = append(all, Use{Ceiling: x.gossipKey, Held: held, Next: next[x], Idle: c.step.Now - x.lastStartAt})
 		}
 	}
-	return c.appendFillerUses(c.appendTenantUses(all))
+	return c.appendFillerUses(c.shares.AppendTenantUses(all))
 }
 
 // setRemoteCeilingUses replaces the record of the resources that other home nodes hold for tenants.
 func (c *home) setRemoteCeilingUses(list []HomeUse) {
-	if c.setRemoteTenantUse(list); len(c.ceilings) == 0 {
+	if c.shares.SetRemoteTenantUse(list); len(c.ceilings) == 0 {
 		return
 	}
 	for _, x := range c.ceilings {
 		c.setRemoteFillerUses(x, list)
 		x.remoteUses = x.remoteUses[:0]
 		for _, u := range list {
-			if u.Ceiling == x.gossipKey && u.Home != c.cfg.ID {
-				x.remoteUses = append(x.remoteUses, remoteCeilingUse{u.Home, min(max(0, u.Held), MaxUse), min(max(0, u.Next), MaxUse), c.now - u.Idle})
+			if u.Ceiling == x.gossipKey && u.Home != c.step.Config.ID {
+				x.remoteUses = append(x.remoteUses, remoteCeilingUse{u.Home, min(max(0, u.Held), MaxUse), min(max(0, u.Next), MaxUse), c.step.Now - u.Idle})
 			}
 		}
 	}
-	c.serveOffersSoon()
-	c.recheckEntitlement()
+	c.step.ServeOffersSoon()
+	c.step.RecheckEntitlement()
 	c.bidSoonIfWaiting()
 }
 
@@ -262,12 +242,12 @@ func (c *Core) ceilingWaitReason(j *job) string {
 		if j.gang.isGathering || c.roomUnderCeiling(x, need, x.reservedAgainst(j)) > 0 && !x.mustLeaveRoom(j) {
 			continue
 		}
-		name, most := x.limit.Name, formatAmount(x.limit.Name, x.limit.Amount)
+		name, most := x.limit.Name, local.FormatAmount(x.limit.Name, x.limit.Amount)
 		held := x.limit.Amount - c.unusedUnderCeiling(x)
 		if held+need+x.reservedAgainst(j) <= x.limit.Amount {
-			return fmt.Sprintf("%s: tenant %s is using %s of %s in the cluster, and the rest goes to its jobs on another node first", name, x.share.Tenant, formatAmount(name, held), most)
+			return fmt.Sprintf("%s: tenant %s is using %s of %s in the cluster, and the rest goes to its jobs on another node first", name, x.share.Tenant, local.FormatAmount(name, held), most)
 		}
-		return fmt.Sprintf("%s: tenant %s is using %s in the cluster, and its ceiling is %s", name, x.share.Tenant, formatAmount(name, held), most) + c.describeLimitLine(&x.limitLine, j)
+		return fmt.Sprintf("%s: tenant %s is using %s in the cluster, and its ceiling is %s", name, x.share.Tenant, local.FormatAmount(name, held), most) + c.describeLimitLine(&x.limitLine, j)
 	}
 	return ""
 }

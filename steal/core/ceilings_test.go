@@ -1,4 +1,4 @@
-package core
+package core_test
 
 import (
 	"fmt"
@@ -8,11 +8,13 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	. "github.com/filchsched/filch/steal/core"
+	. "github.com/filchsched/filch/steal/internal/coretest"
 )
 
 // A capped concert has a tenant with a ceiling on all nodes. Each second the homes tell each other what they use.
 type capped struct {
-	*concert
+	*Concert
 	news map[PeerID][]Use // the last
 }
 
@@ -21,38 +23,38 @@ func newCapped(t *testing.T, share string, cores map[PeerID]int) *capped {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := &capped{newConcert(t, cores), make(map[PeerID][]Use)}
-	for _, id := range w.order {
-		cfg := w.nodes[id].cfg
+	w := &capped{NewConcert(t, cores), make(map[PeerID][]Use)}
+	for _, id := range w.Order {
+		cfg := w.Nodes[id].State.Config
 		cfg.Shares = []task.Share{s}
-		w.nodes[id] = New(cfg, w.now)
+		w.Nodes[id] = NewNode(cfg, w.Now)
 	}
-	w.members()
+	w.Members()
 	return w
 }
 
 // second passes one second, in which each home hears what the others used a second before it. It returns how many tasks run at its end.
 func (w *capped) second() (running int) {
 	old := maps.Clone(w.news)
-	for _, id := range w.order {
-		w.news[id] = w.nodes[id].Uses()
+	for _, id := range w.Order {
+		w.news[id] = w.Nodes[id].Uses()
 		for k := range old[id] {
 			old[id][k].Idle += time.Second
 		}
 	}
-	for _, id := range w.order {
+	for _, id := range w.Order {
 		var list []HomeUse
-		for _, o := range w.order {
+		for _, o := range w.Order {
 			for _, u := range old[o] {
-				list = append(list, HomeUse{o, u})
+				list = append(list, HomeUse{Home: o, Use: u})
 			}
 		}
-		w.step(id, UsedElsewhere{list})
+		w.Step(id, UsedElsewhere{List: list})
 	}
-	w.settle()
-	w.pass(time.Second)
-	for _, id := range w.order {
-		running += len(w.runs[id])
+	w.Settle()
+	w.Pass(time.Second)
+	for _, id := range w.Order {
+		running += len(w.Runs[id])
 	}
 	return running
 }
@@ -60,21 +62,21 @@ func (w *capped) second() (running int) {
 // TestOneHomeHasTheWholeCeiling on as many nodes as it takes, and not one task more.
 func TestOneHomeHasTheWholeCeiling(t *testing.T) {
 	w := newCapped(t, "lab=1,max=cpu:5", map[PeerID]int{"home": 2, "a": 4, "b": 4})
-	w.submit("home", 40, Terms{Kind: task.KindProc, As: "lab/x"})
+	w.Submit("home", 40, Terms{Kind: task.KindProc, As: "lab/x"})
 	ended := 0
 	for k := range 60 {
 		if n := w.second(); n > 5 || n < 5 && k > 5 && ended < 35 {
 			t.Fatalf("%d run after %d s below a ceiling of 5", n, k)
 		}
 		if k == 10 {
-			home := w.nodes["home"]
-			if why := strings.Join(home.Explain(home.allJobs[0].id, 39), "\n"); !strings.Contains(why, "cores: tenant lab is using 5 in the cluster, and its ceiling is 5") {
+			home := w.Nodes["home"]
+			if why := strings.Join(home.Explain(home.Jobs()[0].ID, 39), "\n"); !strings.Contains(why, "cores: tenant lab is using 5 in the cluster, and its ceiling is 5") {
 				t.Errorf("it waits, and the reason is\n%s", why)
 			}
 		}
 		if k%3 == 2 {
-			for _, id := range w.order {
-				ended += w.done(id, time.Second)
+			for _, id := range w.Order {
+				ended += w.Done(id, time.Second)
 			}
 		}
 	}
@@ -91,8 +93,8 @@ func TestSeveralHomesComeBelowTheCeiling(t *testing.T) {
 			cores[PeerID(fmt.Sprint("n", k))] = 8
 		}
 		w := newCapped(t, "lab=1,max=cpu:8", cores)
-		for _, id := range w.order {
-			w.submit(id, 2000, Terms{Kind: task.KindProc, As: "lab", Where: Where{Local: true}})
+		for _, id := range w.Order {
+			w.Submit(id, 2000, Terms{Kind: task.KindProc, As: "lab", Where: Where{Local: true}})
 		}
 		ran := make(map[PeerID]int)
 		sum := 0
@@ -104,9 +106,9 @@ func TestSeveralHomesComeBelowTheCeiling(t *testing.T) {
 			if k >= 100 {
 				sum += n
 			}
-			for i, id := range w.order {
+			for i, id := range w.Order {
 				if i == k%homes || homes < 5 { // few homes have tasks that are shorter than the news are old
-					if n := w.done(id, time.Second); k >= 100 {
+					if n := w.Done(id, time.Second); k >= 100 {
 						ran[id] += n
 					}
 				}
@@ -115,7 +117,7 @@ func TestSeveralHomesComeBelowTheCeiling(t *testing.T) {
 		if sum < 300*8*8/10 {
 			t.Errorf("%d homes: %.1f run on average below a ceiling of 8", homes, float64(sum)/300)
 		}
-		for _, id := range w.order {
+		for _, id := range w.Order {
 			if ran[id] == 0 {
 				t.Errorf("%d homes: nothing of %s has run in 300 s: %v", homes, id, ran)
 			}
@@ -128,16 +130,16 @@ func TestSeveralHomesComeBelowTheCeiling(t *testing.T) {
 func TestGangsOfSeveralHomesShareACeiling(t *testing.T) {
 	w := newCapped(t, "lab=1,max=cpu:4", map[PeerID]int{"a": 8, "b": 8})
 	gang := Terms{Kind: task.KindProc, As: "lab", Gang: 4, Where: Where{Local: true}}
-	for _, id := range w.order {
-		w.submit(id, 2000, gang)
+	for _, id := range w.Order {
+		w.Submit(id, 2000, gang)
 	}
 	ran := make(map[PeerID]int)
 	for k := range 400 {
 		if n := w.second(); k >= 100 && n > 4 {
 			t.Fatalf("%d run after %d s below a ceiling of 4", n, k)
 		}
-		for _, id := range w.order {
-			if n := w.done(id, time.Second); k >= 100 {
+		for _, id := range w.Order {
+			if n := w.Done(id, time.Second); k >= 100 {
 				ran[id] += n
 			}
 		}
@@ -145,9 +147,9 @@ func TestGangsOfSeveralHomesShareACeiling(t *testing.T) {
 	if ran["a"] < 200 || ran["b"] < 200 {
 		t.Errorf("in 300 s have run %v, want 200 of each home at least", ran)
 	}
-	w.submit("a", 8, Terms{Kind: task.KindProc, As: "lab", Gang: 8})
-	a := w.nodes["a"]
-	if why := strings.Join(a.Explain(a.allJobs[1].id, 0), "\n"); !strings.Contains(why, "a gang of 8 tasks needs 8, but the ceiling of tenant lab is 4, so it can never start") {
+	w.Submit("a", 8, Terms{Kind: task.KindProc, As: "lab", Gang: 8})
+	a := w.Nodes["a"]
+	if why := strings.Join(a.Explain(a.Jobs()[1].ID, 0), "\n"); !strings.Contains(why, "a gang of 8 tasks needs 8, but the ceiling of tenant lab is 4, so it can never start") {
 		t.Errorf("a gang is above the ceiling, and the reason is\n%s", why)
 	}
 }

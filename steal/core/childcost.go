@@ -45,19 +45,10 @@ const (
 	maxOversizedChildren = 6
 )
 
-// Uploaded is an Event that reports how long a holder has waited for Bytes of this node's task descriptions.
-type Uploaded struct {
-	Peer  PeerID
-	Bytes int64
-	Took  time.Duration
-}
-
-func (Uploaded) event() {}
-
 // handleUploaded adds a measurement to the estimate of a link. Unlike transferRate, this estimate has no prior, because
 // it must be right after the first child.
 func (c *grantor) handleUploaded(ev Uploaded) {
-	d := c.downlinks[ev.Peer]
+	d := c.findDownlink(ev.Peer)
 	if d == nil || ev.Bytes <= 0 || ev.Bytes > 1<<40 || ev.Took < 0 || ev.Took > time.Hour {
 		return
 	}
@@ -96,7 +87,7 @@ func (c *Core) minAgeToMove(d *downlink, bytes int64) time.Duration {
 		return 0
 	}
 	rtt := c.rttTo(d.peer)
-	whileYoung := max(rtt/2, (c.now-c.children.beganAt)/youngRecursionDivisor)
+	whileYoung := max(rtt/2, (c.step.Now-c.children.beganAt)/youngRecursionDivisor)
 	age := min(moveRoundTrips*rtt, whileYoung)
 	if len(d.offers) > 0 && d.offers[0].Cores == 0 {
 		age = max(age, minAgeForBusyThief)
@@ -112,7 +103,7 @@ type uploadPause struct {
 
 // uploadPauseAfter returns how long to leave the link to a peer to the neighbours after an argument of the given size.
 func (c *Core) uploadPauseAfter(d *downlink, bytes int64) time.Duration {
-	sharers := min(c.cluster.countNearerThan(c.cluster.levelOf(d.peer)), maxLinkSharers)
+	sharers := min(c.step.Cluster.CountNearerThan(c.step.Cluster.LevelOf(d.peer)), maxLinkSharers)
 	if bytes <= cost.SmallInputBytes || sharers < 2 {
 		return 0
 	}
@@ -123,14 +114,14 @@ func (c *Core) uploadPauseAfter(d *downlink, bytes int64) time.Duration {
 
 // endUploadPause ends the pause for an argument that a peer will not fetch, because it has handed the child back.
 func (c *Core) endUploadPause(p PeerID) {
-	if level := c.cluster.levelOf(p); c.children.uploadPauses[level].peer == p {
+	if level := c.step.Cluster.LevelOf(p); c.children.uploadPauses[level].peer == p {
 		delete(c.children.uploadPauses, level)
 	}
 }
 
 // movableChildren returns how many children at the beginning of a span the thief gets now.
 func (s *grantBuilder) movableChildren(j *job, span Span) (n uint64) {
-	c, level := s.core, s.core.cluster.levelOf(s.link.peer)
+	c, level := s.core, s.core.step.Cluster.LevelOf(s.link.peer)
 	for i := span.Lo; i < span.Hi; i++ {
 		child := j.children[i]
 		movableAt := child.spawnedAt + c.minAgeToMove(s.link, child.bytes)
@@ -138,12 +129,12 @@ func (s *grantBuilder) movableChildren(j *job, span Span) (n uint64) {
 		if pause > 0 {
 			movableAt = max(movableAt, c.children.uploadPauses[level].until)
 		}
-		if c.now < movableAt {
-			c.serveOffersAt(movableAt)
+		if c.step.Now < movableAt {
+			c.step.ServeOffersAt(movableAt)
 			break
 		}
 		if pause > 0 {
-			c.children.uploadPauses[level] = uploadPause{s.link.peer, c.now + pause}
+			c.children.uploadPauses[level] = uploadPause{s.link.peer, c.step.Now + pause}
 		}
 		n++
 	}
@@ -153,7 +144,7 @@ func (s *grantBuilder) movableChildren(j *job, span Span) (n uint64) {
 // oversizedChildren returns how many of a job's queued children would take long to reach one of the waiting peers. They
 // do not meet that peer's demand, so that the next and smaller children are exported too.
 func (c *Core) oversizedChildren(j *job) (n uint64) {
-	if j.children == nil || j.queue.Len() > maxOversizedChildren {
+	if j.children == nil || j.QueuedCount() > maxOversizedChildren {
 		return 0
 	}
 	for span := range j.queuedSpansFor("") {

@@ -7,11 +7,16 @@ import (
 
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/steal/cost"
+	"github.com/filchsched/filch/steal/internal/lease"
+	"github.com/filchsched/filch/steal/internal/proto"
 )
 
 // This file gives peers the children that running functions have spawned. Children wait in the engine's deques, where
 // the Core cannot see them. When peers wait for work, the driver is notified once (Wanted). It then asks how many
 // children to export (ChildDemand), takes them out of the deques, and adds them to a job (Exported).
+
+// recursionMemory is how long after it has granted or received a child a node expects more children.
+const recursionMemory = 2 * time.Second
 
 const (
 	// appetiteInterval is the minimum interval between checks of whether waiting peers could take more tasks, as long as
@@ -26,20 +31,6 @@ const (
 	// loopShare is the divisor for the part of such a loop's children that one thief gets at a time.
 	loopShare = 8
 )
-
-// Exported is an Event that adds children from the engine's deques to a job with Terms.Child, like Extend.
-type Exported struct {
-	Job      JobID
-	Children []ExportedChild
-}
-
-func (Exported) event() {}
-
-// An ExportedChild describes a child that has left its deque.
-type ExportedChild struct {
-	Bytes int64         // the size of its encoded argument
-	Age   time.Duration // the time since it was spawned
-}
 
 // A childRecord is what a job remembers about an exported child.
 type childRecord struct {
@@ -78,11 +69,11 @@ func (t *childTraffic) haveLongArguments() bool { return t.lastBytes > cost.Smal
 
 // hiddenSurplus returns a guess of the work in the engine's deques, whose children are not timed.
 func (t *childTraffic) hiddenSurplus() time.Duration {
-	return time.Duration(t.inDeques) * defaultRunTime
+	return time.Duration(t.inDeques) * proto.DefaultRunTime
 }
 
 func (c *Core) handleExported(ev Exported) {
-	j := c.jobs[ev.Job]
+	j := c.localJob(ev.Job)
 	if j == nil {
 		return
 	}
@@ -90,12 +81,12 @@ func (c *Core) handleExported(ev Exported) {
 		j.children = make(map[uint64]childRecord)
 	}
 	maps.DeleteFunc(j.children, func(i uint64, _ childRecord) bool {
-		state, _ := j.state.Get(i)
-		return state == taskCommitted
+		state := j.StateOf(i)
+		return state == lease.Committed
 	})
 	for k, child := range ev.Children {
-		j.children[j.taskCount+uint64(k)] = childRecord{child.Bytes, c.now - child.Age}
-		c.children.record(c.now, child.Bytes)
+		j.children[j.TaskCount()+uint64(k)] = childRecord{child.Bytes, c.step.Now - child.Age}
+		c.children.record(c.step.Now, child.Bytes)
 	}
 	c.children.inDeques = max(0, c.children.inDeques-len(ev.Children))
 	c.extendJob(Extend{Job: ev.Job, N: uint64(len(ev.Children))})
@@ -112,14 +103,16 @@ func (c *Core) Appetite() int {
 
 // AppetiteFor is like ChildDemand for children of unknown age. It remains for programs that were written against earlier
 // releases.
-func (c *Core) AppetiteFor(spawned int) (n int, withheld bool) { return c.ChildDemand(spawned, never) }
+func (c *Core) AppetiteFor(spawned int) (n int, withheld bool) {
+	return c.ChildDemand(spawned, proto.Never)
+}
 
 // ChildDemand is like Appetite, given the number of children in the engine's deques and the age of the child that would
 // be exported next. It does not count peers that are too slow or too far away for such a child. withheld reports that
 // there are such peers, so the result may change without another Wanted.
 func (c *Core) ChildDemand(inDeques int, age time.Duration) (n int, withheld bool) {
 	c.children.inDeques = inDeques
-	c.children.expectMore(c.now)
+	c.children.expectMore(c.step.Now)
 	suits := func(d *downlink) bool {
 		ok := c.hasChildrenFor(d.peer, 0) && age >= c.minAgeToMove(d, min(c.children.lastBytes, cost.SmallInputBytes+1))
 		withheld = withheld || !ok
@@ -140,17 +133,17 @@ func (c *Core) childrenForOffer(o *Offer) int {
 	if c.children.haveLongArguments() {
 		cores = 1
 	}
-	fromLoop := (c.children.inDeques - deepRecursionChildren*c.cores) / loopShare
-	return min(int(min(o.Tasks, maxReportedDemand)), max(0, cores, fromLoop))
+	fromLoop := (c.children.inDeques - deepRecursionChildren*c.machine.Cores()) / loopShare
+	return min(int(min(o.Tasks, proto.MaxReportedDemand)), max(0, cores, fromLoop))
 }
 
 // awaitsExport reports whether a steal request that found no queued task should wait for a child from the deques.
 func (c *Core) awaitsExport(o *pendingOffer) bool {
 	until := o.receivedAt + exportTimeout
-	if c.children.inDeques == 0 || c.now >= until || o.Cores == allCoresBusy || c.childrenForOffer(&o.Offer) == 0 {
+	if c.children.inDeques == 0 || c.step.Now >= until || o.Cores == proto.AllCoresBusy || c.childrenForOffer(&o.Offer) == 0 {
 		return false
 	}
-	c.serveOffersAt(until)
+	c.step.ServeOffersAt(until)
 	return true
 }
 
@@ -166,13 +159,13 @@ func (c *Core) unmetDemandOf(include func(*downlink) bool) (n int) {
 			n += wanted
 		}
 	}
-	if n == 0 || c.draining {
+	if n == 0 || c.machine.IsDraining() {
 		return 0
 	}
 	left := uint64(n)
 	for _, j := range c.representativeQueue {
 		if !j.terms.Where.Local {
-			queued := min(j.queue.Len(), c.allowedTasks(j))
+			queued := min(j.QueuedCount(), c.allowedTasks(j))
 			left -= min(left, (queued-min(queued, c.oversizedChildren(j)))*j.representedJobCount())
 		}
 	}
@@ -181,8 +174,8 @@ func (c *Core) unmetDemandOf(include func(*downlink) bool) (n int) {
 			c.allowedTasks(j) // called for its side effect: it requests a Tick for when the job may next start a task
 		}
 	}
-	for _, u := range c.activeUplinks {
-		left -= min(left, u.unstartedTasks())
+	for u := range c.grantors {
+		left -= min(left, u.UnstartedTasks())
 	}
 	return int(left)
 }
@@ -194,12 +187,12 @@ func (c *Core) signalPeerDemand() {
 	case len(c.offeringPeers) == 0:
 		c.wantedEmitted = false
 	case c.wantedEmitted:
-	case c.now < c.appetiteCheckAt:
-		c.wakeAt(c.appetiteCheckAt)
+	case c.step.Now < c.appetiteCheckAt:
+		c.step.WakeAt(c.appetiteCheckAt)
 	case c.unmetPeerDemand()+c.descendants.totalChildrenWanted() > 0:
 		c.wantedEmitted = true
-		c.emit(Wanted{})
+		c.step.Emit(Wanted{})
 	default:
-		c.appetiteCheckAt = c.now + appetiteInterval
+		c.appetiteCheckAt = c.step.Now + appetiteInterval
 	}
 }

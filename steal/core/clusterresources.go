@@ -21,14 +21,14 @@ import (
 // initClusterResources creates a line for each cluster-wide resource.
 func (c *home) initClusterResources() {
 	c.clusterResourceLines = make(map[string]*limitLine)
-	for _, s := range c.cfg.Has {
+	for _, s := range c.step.Config.Has {
 		if task.IsClusterWide(s.Name) {
 			l := &limitLine{need: func(t *Terms) task.Amount { return t.Needs.Of(s.Name) }}
 			l.unused = func() task.Amount {
 				has, used := c.clusterResourceUse(s.Name)
 				return has - used
 			}
-			l.hasRoom = func(n task.Amount) bool { return n <= l.unused() && c.now >= c.startTime+LeaseTTL }
+			l.hasRoom = func(n task.Amount) bool { return n <= l.unused() && c.step.Now >= c.leases.StartTime()+LeaseTTL }
 			c.clusterResourceLines[s.Name], c.limitLines = l, append(c.limitLines, l)
 		}
 	}
@@ -41,8 +41,8 @@ func (c *home) allowedByClusterResources(j *job) uint64 {
 		if !task.IsClusterWide(need.Name) {
 			continue
 		}
-		if at := c.startTime + LeaseTTL; c.now < at {
-			c.serveOffersAt(at)
+		if at := c.leases.StartTime() + LeaseTTL; c.step.Now < at {
+			c.step.ServeOffersAt(at)
 			return 0
 		}
 		has, used := c.clusterResourceUse(need.Name)
@@ -60,13 +60,13 @@ func (c *home) allowedByClusterLimits(j *job) uint64 {
 
 // clusterResourceUse returns the supply of a cluster-wide resource, and how much of it tasks on any node may be using.
 func (c *home) clusterResourceUse(name string) (has, used task.Amount) {
-	for _, s := range c.cfg.Has {
+	for _, s := range c.step.Config.Has {
 		if s.Name == name {
 			has = s.Amount
 		}
 	}
 	for _, j := range c.allJobs {
-		if n := j.concurrentTasks(); len(j.terms.Needs.Named) > 0 && n > 0 {
+		if n := j.ConcurrentTasks(); len(j.terms.Needs.Named) > 0 && n > 0 {
 			used += j.terms.Needs.Of(name) * task.Amount(n)
 		}
 	}
@@ -79,7 +79,7 @@ func (c *Core) clusterResourceWaitReason(j *job) string {
 	if c.allowedByClusterResources(j) > 0 {
 		return ""
 	}
-	if c.now < c.startTime+LeaseTTL {
+	if c.step.Now < c.leases.StartTime()+LeaseTTL {
 		return fmt.Sprintf("this node has just started, and resources that it assigned earlier may stay in use for %v", LeaseTTL)
 	}
 	for _, need := range j.terms.Needs.ClusterWide() {

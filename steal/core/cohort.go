@@ -9,6 +9,8 @@ import (
 
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/cause"
+	"github.com/filchsched/filch/steal/internal/proto"
+	"github.com/filchsched/filch/steal/internal/report"
 )
 
 // This file keeps the cost of a step independent of the number of waiting jobs. Workflow tools submit thousands of
@@ -34,7 +36,7 @@ type cohort struct {
 	// jobsOwedCoreCount is the number of the cohort's jobs that wait for a core to which they are entitled
 	// (tenant.entitledSince).
 	jobsOwedCoreCount int
-	lastRefusedAt     map[refusalKey]time.Duration // when a job of the cohort was last denied to a peer, by peer and reason
+	lastRefusedAt     map[report.RefusalKey]time.Duration // when a job of the cohort was last denied to a peer, by peer and reason
 }
 
 // A cohortKey holds the properties that interchangeable waiting jobs (a cohort) have in common.
@@ -55,7 +57,7 @@ func (j *job) cohortKey() cohortKey {
 		}
 		j.termsKey = fmt.Sprintf("%#v %s", terms, dir)
 	}
-	return cohortKey{j.termsKey, j.taskCount, j.minCores, j.inputs != nil}
+	return cohortKey{j.termsKey, j.TaskCount(), j.minCores, j.inputs != nil}
 }
 
 // representedJobCount returns how many jobs a job from representativeJobs stands for, including itself.
@@ -80,27 +82,27 @@ func (j *job) sharedCohort() *cohort {
 func (c *Core) canJoinCohort(j *job) bool {
 	t, m := &j.terms, &j.failures
 	switch {
-	case j.attemptCount > 0 || j.outstanding > 0 || j.queue.Len() != j.taskCount || j.paused:
+	case j.AttemptCount() > 0 || j.Outstanding() > 0 || j.QueuedCount() != j.TaskCount() || j.paused:
 		return false
-	case t.Over || t.Gang > 0 || t.Every > 0 || t.Child || t.isDescendant() || j.inputs != nil && j.taskCount > 1:
+	case t.Over || t.Gang > 0 || t.Every > 0 || t.Child || t.IsDescendant() || j.inputs != nil && j.TaskCount() > 1:
 		return false
-	case j.usage.endedTasks > 0 || j.usage.descendantCores != 0 || j.usage.spawnsChildren || j.awaitingOwner.Len() > 0:
+	case !j.usage.IsUnused() || j.AwaitsOwner():
 		return false
 	case m.mayAvoidNodes() || len(m.triedTasks) > 0 || m.stayHomeUntil > 0:
 		return false
 	case j.isFirstUnderLimit():
 		return false
-	case t.hasPreferences() && c.now < j.arrivalTime(0)+preferenceTimeout:
+	case t.HasPreferences() && c.step.Now < j.arrivalTime(0)+preferenceTimeout:
 		return false
 	}
-	return !c.hasReservation(j.tenant) && (j.tenant.leaf.Want() || c.jobExclusionReason(j) != cause.None)
+	return !c.machine.HasReservation(j.tenant) && (j.tenant.WantsCore() || c.jobExclusionReason(j) != cause.None)
 }
 
 // precedesInCohort reports whether job a may stand before job b in a group of interchangeable jobs (a cohort). That
 // requires that a is no later than b by any time that the scheduler orders jobs by.
 func precedesInCohort(a, b *job) bool {
-	return a.submittedAt <= b.submittedAt && a.tasksLastAddedAt <= b.tasksLastAddedAt && a.reclaim.waitingSince <= b.reclaim.waitingSince &&
-		cmp.Or(a.tenant.waitingSince, never) <= cmp.Or(b.tenant.waitingSince, never)
+	return a.submittedAt <= b.submittedAt && a.tasksLastAddedAt <= b.tasksLastAddedAt && a.reclaim.WaitingSince <= b.reclaim.WaitingSince &&
+		cmp.Or(a.tenant.WaitingSince(), proto.Never) <= cmp.Or(b.tenant.WaitingSince(), proto.Never)
 }
 
 // formCohorts groups the waiting jobs that have equal terms and have started nothing (canJoinCohort) into cohorts.
@@ -138,7 +140,7 @@ func (l *jobLists) joinCohort(j *job) {
 		}
 	}
 	j.cohort.members.insert(j)
-	j.setOwedCore(j.tenant.entitledSince > 0)
+	j.setOwedCore(j.tenant.EntitledSince() > 0)
 }
 
 // setOwedCore records whether a job in a group of interchangeable jobs (a cohort) waits for a core to which it is
@@ -184,27 +186,27 @@ func (g *cohort) searchFrom(k int, condition func(*job) bool) int {
 // recordRefusal records that a peer was denied a job of the cohort, and therefore also the jobs that walkCohorts skips
 // after that job.
 func (g *cohort) recordRefusal(p PeerID, reason cause.Cause, now time.Duration) {
-	if g.lastRefusedAt == nil || len(g.lastRefusedAt) >= maxRefusalKeys {
-		g.lastRefusedAt = make(map[refusalKey]time.Duration)
+	if g.lastRefusedAt == nil || len(g.lastRefusedAt) >= report.MaxRefusalKeys {
+		g.lastRefusedAt = make(map[report.RefusalKey]time.Duration)
 	}
-	g.lastRefusedAt[refusalKey{p, reason}] = now
+	g.lastRefusedAt[report.RefusalKey{Peer: p, Reason: reason}] = now
 }
 
 // refusalCounts returns how often peers were refused tasks of a job. A refusal of an interchangeable job, after which
 // this job was skipped, counts once.
 func (j *job) refusalCounts() []RefusalCount {
-	all := refusalCounter{byKey: make(map[refusalKey]refusalSum)}
+	all := report.RefusalCounter{ByKey: make(map[report.RefusalKey]report.RefusalSum)}
 	if j.cohort != nil {
 		for key, at := range j.cohort.lastRefusedAt {
-			if at >= j.reclaim.waitingSince {
-				all.byKey[key] = refusalSum{taskCount: j.taskCount, refusalCount: 1}
+			if at >= j.reclaim.WaitingSince {
+				all.ByKey[key] = report.RefusalSum{TaskCount: j.TaskCount(), RefusalCount: 1}
 			}
 		}
 	}
-	for key, sum := range j.log.refusals.byKey {
-		all.byKey[key] = sum
+	for key, sum := range j.Log().Refusals.ByKey {
+		all.ByKey[key] = sum
 	}
-	return all.sorted()
+	return all.Sorted()
 }
 
 // A visitResult tells walkCohorts how a visit affects the visits that follow.
@@ -293,16 +295,16 @@ func (c *Core) assertCohorts() {
 		if g == nil {
 			continue
 		}
-		assertf(g.members[0] == first, "cohort: %v stands for a cohort that begins with %v", first.id, g.members[0].id)
+		proto.Assertf(g.members[0] == first, "cohort: %v stands for a cohort that begins with %v", first.id, g.members[0].id)
 		owed := 0
 		for k, j := range g.members {
-			assertf(j.cohort == g && j.cohortKey() == g.key && c.canJoinCohort(j), "cohort: %v differs from the other members", j.id)
-			assertf(k == 0 || precedesInCohort(g.members[k-1], j), "cohort: %v is out of order", j.id)
-			if j.tenant.entitledSince > 0 {
+			proto.Assertf(j.cohort == g && j.cohortKey() == g.key && c.canJoinCohort(j), "cohort: %v differs from the other members", j.id)
+			proto.Assertf(k == 0 || precedesInCohort(g.members[k-1], j), "cohort: %v is out of order", j.id)
+			if j.tenant.EntitledSince() > 0 {
 				owed++
 			}
 		}
-		assertf(owed == g.jobsOwedCoreCount, "cohort: %d jobs like %v are owed a core, and %d are counted", owed, first.id, g.jobsOwedCoreCount)
+		proto.Assertf(owed == g.jobsOwedCoreCount, "cohort: %d jobs like %v are owed a core, and %d are counted", owed, first.id, g.jobsOwedCoreCount)
 	}
-	assertf(jobs == uint64(len(c.waitingJobs)), "cohort: %d jobs wait, and the distinct ones stand for %d", len(c.waitingJobs), jobs)
+	proto.Assertf(jobs == uint64(len(c.waitingJobs)), "cohort: %d jobs wait, and the distinct ones stand for %d", len(c.waitingJobs), jobs)
 }

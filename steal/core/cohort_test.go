@@ -1,4 +1,4 @@
-package core
+package core_test
 
 import (
 	"math"
@@ -10,12 +10,14 @@ import (
 
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/cause"
+	. "github.com/filchsched/filch/steal/core"
+	. "github.com/filchsched/filch/steal/internal/coretest"
 	"github.com/filchsched/filch/testbed/steady"
 )
 
 // A flood is a cluster in which two home nodes get many small jobs of a few kinds, by a script that a seed determines.
 type flood struct {
-	*concert
+	*Concert
 	rng    *rand.Rand
 	kinds  []Terms
 	jobs   []JobID
@@ -25,23 +27,23 @@ type flood struct {
 
 func newFlood(t *testing.T, seed uint64) *flood {
 	rng := rand.New(rand.NewPCG(seed, 43))
-	f := &flood{concert: newConcert(t, map[PeerID]int{"a": 1, "b": 1, "c": 1}), rng: rng}
-	f.busy = true
-	f.lost = func(x flight) bool { // without latency, two nodes can hand a task to and fro while no time passes
+	f := &flood{Concert: NewConcert(t, map[PeerID]int{"a": 1, "b": 1, "c": 1}), rng: rng}
+	f.Busy = true
+	f.Lost = func(x Flight) bool { // without latency, two nodes can hand a task to and fro while no time passes
 		f.frames++
 		return f.frames > 1000
 	}
 	shares := [][]task.Share{nil, {{Tenant: "lab", Weight: 2}}, {{Tenant: "lab", Weight: 1, Max: []task.Need{{Name: task.Cores, Amount: task.Count(3)}}}}}[rng.IntN(3)]
 	var members []Member
-	for _, id := range f.order {
-		cfg := f.nodes[id].cfg
+	for _, id := range f.Order {
+		cfg := f.Nodes[id].State.Config
 		cfg.Cores, cfg.Shares, cfg.Memory, cfg.Labels = rng.IntN(4), shares, 4<<30, []string{"name=" + string(id)}
 		cfg.Has = []task.Supply{{Name: "gpu", Amount: task.Count(1)}}
-		f.nodes[id] = New(cfg, f.now)
+		f.Nodes[id] = NewNode(cfg, f.Now)
 		members = append(members, Member{Peer: id, Cores: int32(cfg.Cores), Has: cfg.Has, Labels: cfg.Labels})
 	}
-	for _, id := range f.order {
-		f.step(id, Members{members})
+	for _, id := range f.Order {
+		f.Step(id, Members{List: members})
 	}
 	variations := []func(*Terms){
 		func(t *Terms) { t.Kind = task.KindFunc },
@@ -74,7 +76,7 @@ func newFlood(t *testing.T, seed uint64) *flood {
 func (f *flood) act() (effects map[PeerID][]Effect, alarms []time.Duration) {
 	rng := f.rng
 	f.frames = 0
-	node := f.order[rng.IntN(len(f.order))]
+	node := f.Order[rng.IntN(len(f.Order))]
 	var job JobID
 	if len(f.jobs) > 0 {
 		job = f.jobs[rng.IntN(len(f.jobs))]
@@ -83,31 +85,31 @@ func (f *flood) act() (effects map[PeerID][]Effect, alarms []time.Duration) {
 	case n < 4 || len(f.jobs) == 0:
 		f.submitSome([]PeerID{"a", "a", "b"}[rng.IntN(3)])
 	case n < 9:
-		f.pass([]time.Duration{time.Millisecond, 60 * time.Millisecond, 300 * time.Millisecond, 1100 * time.Millisecond}[rng.IntN(4)])
-	case n < 12 && len(f.runs[node]) > 0:
-		k := rng.IntN(len(f.runs[node]))
-		piece := f.runs[node][k].Piece
-		f.runs[node] = slices.Delete(f.runs[node], k, k+1)
-		f.step(node, Finished{Piece: piece, State: task.Done})
+		f.Pass([]time.Duration{time.Millisecond, 60 * time.Millisecond, 300 * time.Millisecond, 1100 * time.Millisecond}[rng.IntN(4)])
+	case n < 12 && len(f.Runs[node]) > 0:
+		k := rng.IntN(len(f.Runs[node]))
+		piece := f.Runs[node][k].Piece
+		f.Runs[node] = slices.Delete(f.Runs[node], k, k+1)
+		f.Step(node, Finished{Piece: piece, State: task.Done})
 	case n < 14:
-		f.know(node, job.Home, 0, time.Hour)
+		f.Know(node, job.Home, 0, time.Hour)
 	case n == 14:
-		f.step(job.Home, CancelJob{job})
+		f.Step(job.Home, CancelJob{Job: job})
 	case n == 15:
-		f.step(job.Home, PauseJob{Job: job, On: rng.IntN(2) == 0})
+		f.Step(job.Home, PauseJob{Job: job, On: rng.IntN(2) == 0})
 	case n == 16:
-		f.step(job.Home, Extend{Job: job, N: 1})
+		f.Step(job.Home, Extend{Job: job, N: 1})
 	default:
 		marks := f.marks
 		f.marks = nil
 		for _, id := range marks {
-			f.step(id.Home, Marked{id})
+			f.Step(id.Home, Marked{Job: id})
 		}
 	}
-	f.settle()
-	effects, f.did = f.did, make(map[PeerID][]Effect)
-	for _, id := range f.order {
-		alarms = append(alarms, f.nodes[id].nextTickAt)
+	f.Settle()
+	effects, f.Did = f.Did, make(map[PeerID][]Effect)
+	for _, id := range f.Order {
+		alarms = append(alarms, f.Nodes[id].State.NextTickAt)
 		f.answer(id, effects[id])
 	}
 	return effects, alarms
@@ -120,18 +122,18 @@ func (f *flood) submitSome(home PeerID) {
 	for range 1 + f.rng.IntN(8) {
 		ev := Submit{Terms: f.kinds[f.rng.IntN(len(f.kinds))], N: []uint64{0, 1, 1, 1, 1, 1, 1, 3}[f.rng.IntN(8)]}
 		if files {
-			at := f.order[f.rng.IntN(len(f.order)):]
-			ev.Files = []Files{{Span: Span{0, 1}, Bytes: 1 << 20, At: at}, {At: f.order}}
+			at := f.Order[f.rng.IntN(len(f.Order)):]
+			ev.Files = []Files{{Span: Span{Lo: 0, Hi: 1}, Bytes: 1 << 20, At: at}, {At: f.Order}}
 		}
-		f.step(home, ev)
-		id := f.lastJob(home).id
+		f.Step(home, ev)
+		id := lastJob(f.Concert, home).ID
 		if f.jobs = append(f.jobs, id); ev.N == 0 {
 			late = append(late, id)
 		}
-		f.now += time.Duration(f.rng.IntN(2)) * time.Millisecond
+		f.Now += time.Duration(f.rng.IntN(2)) * time.Millisecond
 	}
 	for _, id := range late {
-		f.step(home, Extend{Job: id, N: 1})
+		f.Step(home, Extend{Job: id, N: 1})
 	}
 }
 
@@ -140,13 +142,13 @@ func (f *flood) answer(node PeerID, effects []Effect) {
 	for _, e := range effects {
 		switch e := e.(type) {
 		case Mark:
-			f.disk[e.Job], f.marks = e.Granted, append(f.marks, e.Job)
+			f.Disk[e.Job], f.marks = e.Granted, append(f.marks, e.Job)
 		case Prove:
 			answer := Proved{Peer: e.Peer, Job: e.Job, MAC: ProveDir(make([]byte, 32), e.Job, node)}
 			if e.Path == "/private" {
 				answer.Refused = cause.Text("no such directory")
 			}
-			f.step(node, answer)
+			f.Step(node, answer)
 		}
 	}
 }
@@ -158,8 +160,9 @@ func TestCohortsChangeNoDecision(t *testing.T) {
 	var examined, examinedWithout uint64
 	for seed := range uint64(steady.Rounds(6, 150)) {
 		with, without := newFlood(t, seed), newFlood(t, seed)
-		for _, c := range without.nodes {
-			c.cohortsDisabled, c.cfg.Check = true, false
+		for _, c := range without.Nodes {
+			c.DisableCohorts()
+			c.State.Config.Check = false
 		}
 		for k := range floodActions {
 			got, gotAlarms := with.act()
@@ -168,16 +171,16 @@ func TestCohortsChangeNoDecision(t *testing.T) {
 				t.Fatalf("seed %d, action %d: cohorts change a decision:\n%+v, alarms %v\nwithout them:\n%+v, alarms %v", seed, k, got, gotAlarms, want, wantAlarms)
 			}
 		}
-		got, want := with.nodes["a"].JobShares(), without.nodes["a"].JobShares()
+		got, want := with.Nodes["a"].JobShares(), without.Nodes["a"].JobShares()
 		if !slices.EqualFunc(got, want, func(a, b JobShare) bool { return a.Job == b.Job && math.Abs(a.Fair-b.Fair) < 1e-9 }) {
 			t.Errorf("seed %d: cohorts change the shares:\n%v\nwithout them:\n%v", seed, got, want)
 		}
 		for _, share := range got {
-			if alone := with.nodes["a"].JobShares(share.Job); len(alone) != 1 || alone[0] != share {
+			if alone := with.Nodes["a"].JobShares(share.Job); len(alone) != 1 || alone[0] != share {
 				t.Errorf("seed %d: the share %v is %v if it is asked for alone", seed, share, alone)
 			}
 		}
-		examined, examinedWithout = examined+with.nodes["a"].examinedCount, examinedWithout+without.nodes["a"].examinedCount
+		examined, examinedWithout = examined+with.Nodes["a"].ExaminedCount(), examinedWithout+without.Nodes["a"].ExaminedCount()
 	}
 	if examined > examinedWithout*3/4 {
 		t.Errorf("the scripts hardly form cohorts: %d looks at jobs with them, %d without", examined, examinedWithout)
@@ -191,43 +194,43 @@ func TestStepsDoNotVisitAllWaitingJobs(t *testing.T) {
 	for _, test := range []struct {
 		name    string
 		terms   Terms
-		prepare func(*concert)
+		prepare func(*Concert)
 		runs    bool
 	}{
-		{name: "cordoned", prepare: func(w *concert) { w.step("home", Cordon{On: true}); w.step("peer", Cordon{On: true}) }},
-		{name: "all cores busy", prepare: func(w *concert) { w.submit("peer", 2, long); w.submit("home", 2, long) }},
-		{name: "an idle peer that may not run them", terms: Terms{Where: Where{Avoid: []PeerID{"peer"}}}, prepare: func(*concert) {}},
-		{name: "a busy peer that alone may run them", terms: Terms{Where: Where{On: []PeerID{"peer"}}}, prepare: func(w *concert) { w.submit("peer", 2, long) }},
-		{name: "both nodes run them", prepare: func(*concert) {}, runs: true},
+		{name: "cordoned", prepare: func(w *Concert) { w.Step("home", Cordon{On: true}); w.Step("peer", Cordon{On: true}) }},
+		{name: "all cores busy", prepare: func(w *Concert) { w.Submit("peer", 2, long); w.Submit("home", 2, long) }},
+		{name: "an idle peer that may not run them", terms: Terms{Where: Where{Avoid: []PeerID{"peer"}}}, prepare: func(*Concert) {}},
+		{name: "a busy peer that alone may run them", terms: Terms{Where: Where{On: []PeerID{"peer"}}}, prepare: func(w *Concert) { w.Submit("peer", 2, long) }},
+		{name: "both nodes run them", prepare: func(*Concert) {}, runs: true},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			looks := func(jobs int) uint64 {
-				w := newConcert(t, map[PeerID]int{"home": 2, "peer": 2})
-				home, terms := w.nodes["home"], test.terms
-				home.cfg.Check, w.nodes["peer"].cfg.Check, terms.Kind = false, false, task.KindProc
-				w.members()
+				w := NewConcert(t, map[PeerID]int{"home": 2, "peer": 2})
+				home, terms := w.Nodes["home"], test.terms
+				home.State.Config.Check, w.Nodes["peer"].State.Config.Check, terms.Kind = false, false, task.KindProc
+				w.Members()
 				test.prepare(w)
-				w.pass(2 * time.Second)
+				w.Pass(2 * time.Second)
 				for range jobs {
-					w.submit("home", 1, terms)
-					w.pass(10 * time.Millisecond)
+					w.Submit("home", 1, terms)
+					w.Pass(10 * time.Millisecond)
 				}
-				if len(home.waitingJobs) < jobs/2 {
-					t.Fatalf("only %d of %d jobs wait", len(home.waitingJobs), jobs)
+				if len(home.WaitingJobs()) < jobs/2 {
+					t.Fatalf("only %d of %d jobs wait", len(home.WaitingJobs()), jobs)
 				}
-				for _, j := range slices.Clone(home.waitingJobs) {
+				for _, id := range home.WaitingJobs() {
 					if test.runs {
-						w.done("home", time.Second)
-						w.done("peer", time.Second)
+						w.Done("home", time.Second)
+						w.Done("peer", time.Second)
 					} else {
-						w.step("home", CancelJob{j.id})
+						w.Step("home", CancelJob{Job: id})
 					}
-					w.pass(10 * time.Millisecond)
+					w.Pass(10 * time.Millisecond)
 				}
-				if len(home.waitingJobs) > 0 {
-					t.Fatalf("%d of %d jobs still wait", len(home.waitingJobs), jobs)
+				if len(home.WaitingJobs()) > 0 {
+					t.Fatalf("%d of %d jobs still wait", len(home.WaitingJobs()), jobs)
 				}
-				return home.examinedCount
+				return home.ExaminedCount()
 			}
 			if few, many := looks(200), looks(1000); many > 6*few {
 				t.Errorf("%d looks at 200 jobs, and %d at 1000", few, many)
@@ -238,14 +241,14 @@ func TestStepsDoNotVisitAllWaitingJobs(t *testing.T) {
 
 // TestASkippedJobShowsWhyPeersWereRefused covers the members of a cohort that no walk visits.
 func TestASkippedJobShowsWhyPeersWereRefused(t *testing.T) {
-	w := newConcert(t, map[PeerID]int{"home": 1, "peer": 1})
+	w := NewConcert(t, map[PeerID]int{"home": 1, "peer": 1})
 	for range 10 {
-		w.submit("home", 1, Terms{Where: Where{Avoid: []PeerID{"peer"}}})
+		w.Submit("home", 1, Terms{Where: Where{Avoid: []PeerID{"peer"}}})
 	}
-	w.members()
-	w.pass(2 * time.Second)
-	home := w.nodes["home"]
-	if got := home.ExplainTask(home.allJobs[5].id, 0).Refusals; len(got) != 1 || got[0].Peer != "peer" {
+	w.Members()
+	w.Pass(2 * time.Second)
+	home := w.Nodes["home"]
+	if got := home.ExplainTask(home.Jobs()[5].ID, 0).Refusals; len(got) != 1 || got[0].Peer != "peer" {
 		t.Errorf("the refusals of a job in the middle are %+v", got)
 	}
 }

@@ -27,20 +27,6 @@ const (
 	WaitReportInterval, waitReportTTL = 250 * time.Millisecond, 1500 * time.Millisecond
 )
 
-// WaitingForFiles is an Event that reports that the command of a running piece is waiting for files from its home node.
-// Stalled means that a Yield would stop it now.
-type WaitingForFiles struct {
-	Piece   Piece
-	Stalled bool
-}
-
-// Yield is an Effect that stops a running command if it has spent nearly all its life waiting for files and can be
-// restarted without harm. The driver then answers with Finished. Otherwise the command continues.
-type Yield struct{ Piece Piece }
-
-func (WaitingForFiles) event() {}
-func (Yield) effect()          {}
-
 // A waitReport records that a peer's command is waiting for files.
 type waitReport struct {
 	piece                 Piece
@@ -55,73 +41,55 @@ func (c *Core) handleWaitingForFiles(ev WaitingForFiles) {
 	if ev.Stalled {
 		why = cause.Stalled
 	}
-	c.reportRunningState(ev.Piece, why)
+	c.leases.ReportRunningState(ev.Piece, why)
 }
 
-// reportRunningState tells the grantor of a running piece what the piece is doing.
-func (c *Core) reportRunningState(p Piece, why cause.Cause) {
-	for _, u := range c.activeUplinks {
-		h := u.findJob(p.Job)
-		if h == nil || u.state != linkOpen {
-			continue
-		}
-		if k := h.searchSlot(p.Lo); k < len(h.slots) && h.pieceOf(&h.slots[k]) == p && h.slots[k].state == ClaimRunning {
-			u.queueEnd(End{Piece: p, Kind: EndStarted, Refused: why, Warrant: h.slots[k].warrant})
-		}
-	}
-}
-
-// handleWaitReport handles a holder's report that a command is waiting for files, or that a call is advancing. A middle
-// passes it on.
+// handleWaitReport handles a holder's report that a command is waiting for files, or that a call is advancing.
 func (c *Core) handleWaitReport(d *downlink, e *End) {
-	j := c.jobs[e.Job]
+	j := c.localJob(e.Job)
 	if j == nil {
-		c.forEachSubGrant(e.Piece, d.peer, func(u *uplink, h *heldJob, q *slot) bool {
-			u.queueEnd(End{Piece: h.pieceOf(q), Kind: EndStarted, Refused: e.Refused, Warrant: q.warrant})
-			return true
-		})
 		return
 	}
 	if e.Refused.Is(cause.Advancing) {
 		c.recordAdvance(j, d, e.Piece)
 		return
 	}
-	if e.Len() != 1 || !d.holdsPiece(e.Piece) {
+	if e.Len() != 1 || !d.HoldsPiece(e.Piece) {
 		return
 	}
-	d.waitReports = slices.DeleteFunc(d.waitReports, func(r waitReport) bool { return !d.holdsPiece(r.piece) })
+	d.waitReports = slices.DeleteFunc(d.waitReports, func(r waitReport) bool { return !d.HoldsPiece(r.piece) })
 	k := slices.IndexFunc(d.waitReports, func(r waitReport) bool { return r.piece == e.Piece })
 	if k < 0 {
 		k, d.waitReports = len(d.waitReports), append(d.waitReports, waitReport{piece: e.Piece})
 	}
 	report := &d.waitReports[k]
-	report.expiresAt = c.now + waitReportTTL
-	if !e.Refused.Is(cause.Stalled) || c.now < report.reservesIdleCoreUntil || !c.mayRestartStalled(j, e.Lo) {
+	report.expiresAt = c.step.Now + waitReportTTL
+	if !e.Refused.Is(cause.Stalled) || c.step.Now < report.reservesIdleCoreUntil || !c.mayRestartStalled(j, e.Lo) {
 		return
 	}
 	if c.idleWarmSlots(j, d) > c.pendingYields() {
-		report.wasAsked, report.reservesIdleCoreUntil = true, c.now+waitReportTTL
-		d.queuePiece(&d.pendingYields, e.Piece)
+		report.wasAsked, report.reservesIdleCoreUntil = true, c.step.Now+waitReportTTL
+		d.StopIfStalled(e.Piece)
 	}
 }
 
 // mayYield reports whether peers may hand back a job's commands because they lack files.
 func (c *Core) mayYield(j *job) bool {
 	t := &j.terms
-	return t.Carries && t.Gang == 0 && c.cores > 0 && c.jobExclusionReason(j) == cause.None
+	return t.Carries && t.Gang == 0 && c.machine.Cores() > 0 && c.jobExclusionReason(j) == cause.None
 }
 
 // mayRestartStalled reports whether task i may be stopped, so that an idle core can start it again.
 func (c *Core) mayRestartStalled(j *job, i uint64) bool {
 	wasRestarted, _ := j.restarted.Get(i)
-	hasOtherWork := j.hasQueuedTasks() && (j.maxRunning() == 0 || j.outstanding < j.maxRunning())
-	return !wasRestarted && c.mayYield(j) && !hasOtherWork && !j.paused && !j.cancelled && !j.inherited
+	hasOtherWork := j.HasQueuedTasks() && (j.maxRunning() == 0 || j.Outstanding() < j.maxRunning())
+	return !wasRestarted && c.mayYield(j) && !hasOtherWork && !j.paused && !j.IsCancelled() && !j.IsInherited()
 }
 
 // idleWarmSlots returns how many more of a job's tasks could start at once on this node, and on warm peers other than cold.
 func (c *Core) idleWarmSlots(j *job, cold *downlink) (n int) {
 	f := forecast{core: c, job: j, id: j.id, terms: &j.terms}
-	if free := c.freeCores(); free > 0 && c.fits(&j.terms) {
+	if free := c.machine.FreeCores(); free > 0 && c.machine.Fits(&j.terms) {
 		n = int(min(uint64(f.slotsOn(free)), c.localRoomAfterStop(j)))
 	}
 	for _, d := range c.offeringPeers {
@@ -139,14 +107,14 @@ func (c *Core) localRoomAfterStop(j *job) uint64 {
 		return maxPoolCores
 	}
 	most := uint64(j.terms.Here)
-	return most - min(most, c.localHolds.heldTasks(j.id))
+	return most - min(most, c.self.HeldTasks(j.id))
 }
 
 // pendingYields returns how many commands are about to be stopped for idle cores.
 func (c *Core) pendingYields() (n int) {
-	for _, d := range c.activeDownlinks {
+	for d := range c.holders {
 		for _, r := range d.waitReports {
-			if c.now < r.reservesIdleCoreUntil && d.holdsPiece(r.piece) {
+			if c.step.Now < r.reservesIdleCoreUntil && d.HoldsPiece(r.piece) {
 				n++
 			}
 		}
@@ -154,55 +122,36 @@ func (c *Core) pendingYields() (n int) {
 	return n
 }
 
-// handleYield asks the node that runs a held piece to stop it, if it is stalled.
-func (c *Core) handleYield(u *uplink, p Piece) {
-	h := u.findJob(p.Job)
-	if h == nil {
-		return
-	}
-	h.updateSlots(p.Span, p.Attempt, func(q *slot) bool {
-		if q.state == ClaimRunning {
-			c.emit(Yield{h.pieceOf(q)})
-		} else if d := c.downlinks[q.subHolder]; d != nil && q.state == ClaimSub {
-			d.queuePiece(&d.pendingYields, h.pieceOf(q))
-		}
-		return true
-	})
-}
-
 // recordColdPeer records what the end of a granted piece says about the peer's files. The peer still holds the piece.
 func (c *Core) recordColdPeer(d *downlink, e *End) {
-	j, program := c.jobs[e.Job], ""
+	j, program := c.localJob(e.Job), ""
 	wasAsked := slices.ContainsFunc(d.waitReports, func(r waitReport) bool { return r.wasAsked && r.piece == e.Piece })
 	if !wasAsked && !e.Refused.Is(cause.NotWarm) && !e.Refused.Is(cause.WaitedForFiles) {
 		return
 	}
 	if j == nil {
-		c.forEachSubGrant(e.Piece, d.peer, func(_ *uplink, h *heldJob, _ *slot) bool {
-			program = h.terms.Name
-			return true
-		})
+		program = d.SubGrantedProgram(e.Piece)
 	} else {
 		program = j.terms.Name
 		if wasAsked { // a middle does not pass on the cause
 			j.restarted.Set(e.Span, true)
-			j.stoppedForFiles.Set(e.Span, c.now+maxWaitForWarmCore)
+			j.stoppedForFiles.Set(e.Span, c.step.Now+maxWaitForWarmCore)
 		}
 	}
-	putBounded(c.speeds.coldUntil, programAt{program, d.peer}, c.now+coldPeerPause)
+	putBounded(c.speeds.coldUntil, programAt{program, d.peer}, c.step.Now+coldPeerPause)
 }
 
 // isColdPeer reports whether a peer has just said that it is still fetching the files of a program.
 func (c *Core) isColdPeer(p PeerID, t *Terms) bool {
-	return len(c.speeds.coldUntil) > 0 && c.now < c.speeds.coldUntil[programAt{t.Name, p}]
+	return len(c.speeds.coldUntil) > 0 && c.step.Now < c.speeds.coldUntil[programAt{t.Name, p}]
 }
 
 // onlyWaitsForFiles reports whether a peer is running commands of a program, and all of them are waiting for files.
 func (c *Core) onlyWaitsForFiles(d *downlink, program string) bool {
 	waiting := 0
 	for _, r := range d.waitReports {
-		isCurrent := c.now < r.expiresAt && d.holdsPiece(r.piece)
-		if j := c.jobs[r.piece.Job]; isCurrent && j != nil && j.terms.Name == program {
+		isCurrent := c.step.Now < r.expiresAt && d.HoldsPiece(r.piece)
+		if j := c.localJob(r.piece.Job); isCurrent && j != nil && j.terms.Name == program {
 			waiting++
 		}
 	}
@@ -216,8 +165,8 @@ func (c *Core) needsWarmPeer(j *job, s Span, p PeerID) bool {
 		return false
 	}
 	for _, stopped := range j.stoppedForFiles.In(s) {
-		if until, _ := j.stoppedForFiles.Get(stopped.Lo); c.now < until {
-			c.serveOffersAt(until)
+		if until, _ := j.stoppedForFiles.Get(stopped.Lo); c.step.Now < until {
+			c.step.ServeOffersAt(until)
 			return true
 		}
 	}
@@ -237,9 +186,9 @@ func (j *job) recordWarmPeer(p PeerID) {
 
 // WaitingForFiles returns how many commands of a local job are waiting for files on peers.
 func (c *Core) WaitingForFiles(id JobID) (n int) {
-	for _, d := range c.activeDownlinks {
+	for d := range c.holders {
 		for _, r := range d.waitReports {
-			if r.piece.Job == id && c.now < r.expiresAt && d.holdsPiece(r.piece) {
+			if r.piece.Job == id && c.step.Now < r.expiresAt && d.HoldsPiece(r.piece) {
 				n++
 			}
 		}

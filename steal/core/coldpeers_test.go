@@ -1,4 +1,4 @@
-package core
+package core_test
 
 import (
 	"testing"
@@ -6,11 +6,13 @@ import (
 
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/cause"
+	. "github.com/filchsched/filch/steal/core"
+	. "github.com/filchsched/filch/steal/internal/coretest"
 )
 
 // A coldConcert is a home node and some peers, which must fetch files before they can finish a command.
 type coldConcert struct {
-	*concert
+	*Concert
 	warmAt    map[PeerID]time.Duration // when a peer has its files
 	handsBack bool                     // a cold peer knows that it is cold, and starts no command
 	refuses   bool                     // the commands have used the network
@@ -25,20 +27,20 @@ var carriedCommands = Terms{Kind: task.KindProc, Carries: true}
 
 // newColdConcert returns nodes with the given cores, of which all but "home" are cold for a while.
 func newColdConcert(t *testing.T, cores map[PeerID]int, coldFor time.Duration) *coldConcert {
-	w := &coldConcert{concert: newConcert(t, cores), warmAt: map[PeerID]time.Duration{}, endsAt: map[PeerID]map[Piece]time.Duration{}, starts: map[uint64]int{}}
+	w := &coldConcert{Concert: NewConcert(t, cores), warmAt: map[PeerID]time.Duration{}, endsAt: map[PeerID]map[Piece]time.Duration{}, starts: map[uint64]int{}}
 	var members []Member
-	for _, id := range w.order {
-		w.equip(id, 0, "gpu=1")
-		members = append(members, Member{Peer: id, Cores: int32(cores[id]), Has: w.nodes[id].cfg.Has})
+	for _, id := range w.Order {
+		w.Equip(id, 0, "gpu=1")
+		members = append(members, Member{Peer: id, Cores: int32(cores[id]), Has: w.Nodes[id].State.Config.Has})
 	}
-	for _, id := range w.order {
-		w.step(id, Members{members})
+	for _, id := range w.Order {
+		w.Step(id, Members{List: members})
 		w.endsAt[id] = map[Piece]time.Duration{}
 	}
-	w.pass(5 * time.Second)
-	for _, id := range w.order {
+	w.Pass(5 * time.Second)
+	for _, id := range w.Order {
 		if id != "home" {
-			w.warmAt[id] = w.now + coldFor
+			w.warmAt[id] = w.Now + coldFor
 		}
 	}
 	return w
@@ -46,36 +48,36 @@ func newColdConcert(t *testing.T, cores map[PeerID]int, coldFor time.Duration) *
 
 // advance lets one WaitReportInterval pass.
 func (w *coldConcert) advance() {
-	w.settle()
-	for _, id := range w.order {
-		effects, isCold := w.did[id], w.now < w.warmAt[id]
-		w.did[id] = nil
+	w.Settle()
+	for _, id := range w.Order {
+		effects, isCold := w.Did[id], w.Now < w.warmAt[id]
+		w.Did[id] = nil
 		for _, e := range effects {
 			switch e := e.(type) {
 			case Run:
 				if isCold && w.handsBack && e.Terms.MayYield {
-					w.step(id, Finished{Piece: e.Piece, State: task.Cancelled, Reason: cause.NotWarm})
+					w.Step(id, Finished{Piece: e.Piece, State: task.Cancelled, Reason: cause.NotWarm})
 					continue
 				}
 				w.starts[e.Piece.Lo]++
-				w.endsAt[id][e.Piece] = max(w.now, w.warmAt[id]) + coldTaskTime
+				w.endsAt[id][e.Piece] = max(w.Now, w.warmAt[id]) + coldTaskTime
 			case Yield:
 				if _, runs := w.endsAt[id][e.Piece]; runs && isCold && !w.refuses {
 					w.stops++
 					delete(w.endsAt[id], e.Piece)
-					w.step(id, Finished{Piece: e.Piece, State: task.Cancelled, Reason: cause.WaitedForFiles})
+					w.Step(id, Finished{Piece: e.Piece, State: task.Cancelled, Reason: cause.WaitedForFiles})
 				}
 			}
 		}
 	}
-	w.pass(WaitReportInterval)
-	for _, id := range w.order {
-		for _, r := range w.runs[id] {
-			if at, runs := w.endsAt[id][r.Piece]; runs && at <= w.now {
+	w.Pass(WaitReportInterval)
+	for _, id := range w.Order {
+		for _, r := range w.Runs[id] {
+			if at, runs := w.endsAt[id][r.Piece]; runs && at <= w.Now {
 				delete(w.endsAt[id], r.Piece)
-				w.step(id, Finished{Piece: r.Piece, State: task.Done, Ran: coldTaskTime})
-			} else if runs && w.now < w.warmAt[id] {
-				w.step(id, WaitingForFiles{Piece: r.Piece, Stalled: !w.refuses})
+				w.Step(id, Finished{Piece: r.Piece, State: task.Done, Ran: coldTaskTime})
+			} else if runs && w.Now < w.warmAt[id] {
+				w.Step(id, WaitingForFiles{Piece: r.Piece, Stalled: !w.refuses})
 			}
 		}
 	}
@@ -83,14 +85,14 @@ func (w *coldConcert) advance() {
 
 // run submits a job to "home", and returns how long it takes.
 func (w *coldConcert) run(n uint64, t Terms) time.Duration {
-	start := w.now
-	w.submit("home", n, t)
-	for j := w.nodes["home"].allJobs[0]; !j.done; w.advance() {
-		if w.now-start > time.Hour {
-			w.t.Fatal("the job does not end")
+	start := w.Now
+	w.Submit("home", n, t)
+	for j := w.Nodes["home"].Jobs()[0]; !j.IsDone(); w.advance() {
+		if w.Now-start > time.Hour {
+			w.T.Fatal("the job does not end")
 		}
 	}
-	return w.now - start
+	return w.Now - start
 }
 
 func TestAJobDoesNotWaitForColdPeers(t *testing.T) {
@@ -131,32 +133,32 @@ func TestOnlyIdleCoresStopCommands(t *testing.T) {
 func TestAStoppedTaskDoesNotWaitForATakenCore(t *testing.T) {
 	w := newColdConcert(t, map[PeerID]int{"home": 1, "a": 1}, 20*time.Second)
 	terms := carriedCommands
-	terms.Needs = needs("gpu=1")
-	w.submit("home", 2, terms)
-	j := w.nodes["home"].allJobs[0]
-	for ; w.nodes["home"].pendingYields() == 0; w.settle() {
-		if w.advance(); w.now > w.warmAt["a"] {
+	terms.Needs = Needs("gpu=1")
+	w.Submit("home", 2, terms)
+	j := w.Nodes["home"].Jobs()[0]
+	for ; w.Nodes["home"].PendingYields() == 0; w.Settle() {
+		if w.advance(); w.Now > w.warmAt["a"] {
 			t.Fatal("no command was stopped")
 		}
 	}
-	w.warmAt["home"] = w.now + time.Hour // the other job's task is long
-	w.submit("home", 1, Terms{Kind: task.KindProc, Name: "other", Needs: terms.Needs, Where: Where{Local: true}})
+	w.warmAt["home"] = w.Now + time.Hour // the other job's task is long
+	w.Submit("home", 1, Terms{Kind: task.KindProc, Name: "other", Needs: terms.Needs, Where: Where{Local: true}})
 	for range 40 * time.Second / WaitReportInterval {
 		w.advance()
 	}
-	if !j.done || w.stops != 1 {
-		t.Errorf("%d tasks are done, and %d were stopped", j.committedCount, w.stops)
+	if !j.IsDone() || w.stops != 1 {
+		t.Errorf("%d tasks are done, and %d were stopped", j.CommittedCount(), w.stops)
 	}
 }
 
 func TestAWarmPeerTakesOverAStalledCommand(t *testing.T) {
 	w := newColdConcert(t, map[PeerID]int{"home": 1, "a": 1, "warm": 1}, 10*time.Minute)
-	w.warmAt["warm"], w.warmAt["home"] = 0, w.now+time.Minute // the home node's own task is long
-	w.submit("home", 3, carriedCommands)
+	w.warmAt["warm"], w.warmAt["home"] = 0, w.Now+time.Minute // the home node's own task is long
+	w.Submit("home", 3, carriedCommands)
 	for range 15 * time.Second / WaitReportInterval {
 		w.advance()
 	}
-	if done := w.nodes["home"].allJobs[0].committedCount; done != 2 || w.stops != 1 {
+	if done := w.Nodes["home"].Jobs()[0].CommittedCount(); done != 2 || w.stops != 1 {
 		t.Errorf("%d tasks are done, and %d were stopped", done, w.stops)
 	}
 }
@@ -167,12 +169,12 @@ func TestSomeCommandsAreNeverStopped(t *testing.T) {
 	for name, terms := range map[string]Terms{"the network was used": carriedCommands, "the home node is excluded": pinned, "a gang": gang} {
 		w := newColdConcert(t, map[PeerID]int{"home": 1, "a": 1}, 30*time.Second)
 		w.refuses = name == "the network was used"
-		w.submit("home", 2, terms)
+		w.Submit("home", 2, terms)
 		for range 80 {
 			w.advance()
 		}
-		home := w.nodes["home"]
-		if waiting := home.WaitingForFiles(home.allJobs[0].id); w.stops > 0 || waiting != 1 {
+		home := w.Nodes["home"]
+		if waiting := home.WaitingForFiles(home.Jobs()[0].ID); w.stops > 0 || waiting != 1 {
 			t.Errorf("%s: %d commands were stopped, and %d count as waiting", name, w.stops, waiting)
 		}
 	}

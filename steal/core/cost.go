@@ -12,10 +12,10 @@ import (
 // outcome, although the decision counts only the time to transfer its bytes.
 func (s *grantBuilder) placementEstimates(src *taskSource) Choice {
 	c, t := s.core, src.terms
-	each, way, out := c.estimator.meanRunTime(t), c.linkEstimate(s.link.peer), c.estimator.resultBytes(t)
+	each, way, out := c.step.Estimator.MeanRunTime(t), c.linkEstimate(s.link.peer), c.step.Estimator.ResultBytes(t)
 	return Choice{
-		Level: c.cluster.levelOf(s.link.peer), Here: s.localQueueDelay, Queue: s.thiefQueueDelay(each), Transfer: way.To(int64(t.InBytes) + src.missingBytes), Task: each,
-		Return: way.Back(out), Age: c.now - s.offeredAt,
+		Level: c.step.Cluster.LevelOf(s.link.peer), Here: s.localQueueDelay, Queue: s.thiefQueueDelay(each), Transfer: way.To(int64(t.InBytes) + src.missingBytes), Task: each,
+		Return: way.Back(out), Age: c.step.Now - s.offeredAt,
 	}
 }
 
@@ -32,28 +32,18 @@ func (s *grantBuilder) thiefQueueDelay(each time.Duration) time.Duration {
 // to transfer the task's arguments and result.
 func (c *Core) transferDelay(p PeerID, t *Terms) time.Duration {
 	way := c.linkEstimate(p)
-	return way.To(int64(t.InBytes)) + way.Pace.Of(c.estimator.resultBytes(t))
+	return way.To(int64(t.InBytes)) + way.Pace.Of(c.step.Estimator.ResultBytes(t))
 }
 
 // rttTo returns the round-trip time to a peer, as measured by heartbeats or else by gossip.
 func (c *Core) rttTo(p PeerID) time.Duration {
-	if u := c.uplinks[p]; u != nil && u.rtt > 0 {
-		return u.rtt
+	if u := c.findUplink(p); u != nil && u.RTT() > 0 {
+		return u.RTT()
 	}
-	if m, _ := c.cluster.find(p); m.RTT > 0 {
+	if m, _ := c.step.Cluster.Find(p); m.RTT > 0 {
 		return m.RTT
 	}
 	return cost.RTTGuess
-}
-
-// recordRTT records a heartbeat's round-trip time. A lower value takes effect at once. A higher value is smoothed,
-// because the peer may just have been busy.
-func (u *uplink) recordRTT(rtt time.Duration) {
-	if u.rtt == 0 || rtt < u.rtt {
-		u.rtt = max(rtt, 1)
-		return
-	}
-	u.rtt += (rtt - u.rtt) / movingAverageDivisor
 }
 
 // tasksSoonerAtThief returns how many of the waiting tasks in src would start sooner at the thief. That is so while the
@@ -65,33 +55,33 @@ func (u *uplink) recordRTT(rtt time.Duration) {
 // time of its files. If no local core is free, a task that a running function has spawned is granted at once.
 func (s *grantBuilder) tasksSoonerAtThief(src *taskSource, each time.Duration) uint64 {
 	c := s.core
-	if c.cores == 0 {
+	if c.machine.Cores() == 0 {
 		return 1<<64 - 1
 	}
 	since := src.waitingSince
 	if src.job != nil {
 		since = src.job.tasksLastAddedAt
 	}
-	if at := since + each; src.filesElsewhere && c.now < at {
-		c.serveOffersAt(at)
+	if at := since + each; src.filesElsewhere && c.step.Now < at {
+		c.step.ServeOffersAt(at)
 		return 0
 	}
 	files := c.transferRate(s.link.peer).Of(src.missingBytes)
 	there := c.transferDelay(s.link.peer, src.terms) + files + s.thiefQueueDelay(each)
 	// wait is the time that moving would save the last queued task, plus its own run time, summed over all cores.
-	wait := s.ungrantedLocalWork + (each/2-there)*time.Duration(c.cores)
+	wait := s.ungrantedLocalWork + (each/2-there)*time.Duration(c.machine.Cores())
 	if n := (wait - 1) / max(each, files); wait > 0 && n > 0 { // files of several tasks are transferred sequentially
 		return uint64(n)
 	}
 	if s.offer.Cores <= 0 {
 		return 0
 	}
-	if src.terms.Child && c.freeCores() == 0 {
+	if src.terms.Child && c.machine.FreeCores() == 0 {
 		// The spawned task has already waited in the engine, and its parent is waiting for it.
 		return uint64(s.offer.Cores)
 	}
-	if at := since + 2*c.rttTo(s.link.peer) + toleratedLocalWait + files; c.now < at {
-		c.serveOffersAt(at)
+	if at := since + 2*c.rttTo(s.link.peer) + toleratedLocalWait + files; c.step.Now < at {
+		c.step.ServeOffersAt(at)
 		return 0
 	}
 	return uint64(s.offer.Cores)
@@ -102,19 +92,19 @@ const toleratedLocalWait = 50 * time.Millisecond
 
 // recordTransfer records a transfer that the driver has measured.
 func (c *Core) recordTransfer(ev Moved) {
-	if d := c.downlinks[ev.Peer]; d != nil {
+	if d := c.findDownlink(ev.Peer); d != nil {
 		d.transferRate.Learn(ev.Bytes, ev.Took)
-	} else if u := c.uplinks[ev.Peer]; u != nil {
+	} else if u := c.findUplink(ev.Peer); u != nil {
 		u.transferRate.Learn(ev.Bytes, ev.Took)
 	}
 }
 
 // transferRate returns the measured transfer rate to or from a peer.
 func (c *Core) transferRate(p PeerID) cost.Pace {
-	if d := c.downlinks[p]; d != nil && d.transferRate.Known() {
+	if d := c.findDownlink(p); d != nil && d.transferRate.Known() {
 		return d.transferRate
 	}
-	if u := c.uplinks[p]; u != nil && u.transferRate.Known() {
+	if u := c.findUplink(p); u != nil && u.transferRate.Known() {
 		return u.transferRate
 	}
 	return cost.Pace{}
@@ -136,10 +126,10 @@ func (c *Core) linkEstimate(p PeerID) cost.Way {
 // Ways calls yield for each active channel, with the link's estimates and, for a holder, the functions in its last
 // offer. It lets callers base their own placement decisions on the same measurements.
 func (c *Core) Ways(yield func(p PeerID, w cost.Way, functions []uint32)) {
-	for _, u := range c.activeUplinks {
+	for u := range c.grantors {
 		yield(u.peer, c.linkEstimate(u.peer), nil)
 	}
-	for _, d := range c.activeDownlinks {
+	for d := range c.holders {
 		yield(d.peer, c.linkEstimate(d.peer), d.lastOffer.Functions)
 	}
 }

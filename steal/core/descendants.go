@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/steal/internal/proto"
+	"github.com/filchsched/filch/steal/internal/share"
 )
 
 // This file charges a job for the cores that the descendants of its calls hold anywhere in the cluster. Leases do not
@@ -19,35 +21,6 @@ import (
 // coresReportTTL is how long a holder's report of the cores that spawned tasks use remains valid. A holder that holds
 // nothing any more sends no further heartbeat.
 const coresReportTTL = BeatEvery * 3 / 2
-
-// callsPerWorker is how many started calls a job may have for each core while it shares the workers with tasks that
-// another job's calls have spawned. With only one call per core, none of the job's calls would be queued when a worker
-// becomes free, and the other job would get that worker.
-const callsPerWorker = 2
-
-// Spawning reports how jobs, together with the tasks that their calls spawn (children), have used the engine's workers
-// since the last report. The driver sends it about twice a second while calls spawn children on this node, and once
-// with an empty list afterwards.
-type Spawning struct{ Jobs []WorkerUse }
-
-func (Spawning) event() {}
-
-// A WorkerUse describes how one job and all tasks that its calls have spawned use the engine's workers.
-type WorkerUse struct {
-	Root    JobID
-	Cores   task.Amount // the average number of workers that the job's calls and their spawned tasks held
-	Spawns  bool        // the job's calls have spawned tasks on this node, or were spawned themselves
-	Queued  int         // about how many of the spawned tasks wait in the engine's deques
-	Waiting bool        // tasks that the job has spawned wait in the engine's deques
-}
-
-// A JobCores reports how many cores a job holds beyond its own leases, because of tasks that its calls have spawned. It
-// covers the sender and the nodes that report to the sender. The number is negative if leased calls are waiting for
-// their children or for a worker.
-type JobCores struct {
-	Job   JobID
-	Cores task.Amount
-}
 
 // descendantTracker tracks the cores that spawned tasks use, for each job about which this node has measurements or
 // reports.
@@ -70,7 +43,7 @@ type descendantUsage struct {
 	coresBeyondOwnCalls task.Amount   // workerCores, less the cores of the job's own started calls
 	computedFor         time.Duration // for how long the job has held workers
 	holderReports       map[PeerID]coresReport
-	reclaim             reclaimState
+	reclaim             share.ReclaimState
 }
 
 type coresReport struct {
@@ -85,7 +58,7 @@ func (fs *descendantTracker) ensureUsage(root JobID) *descendantUsage {
 		if fs.byRoot == nil {
 			fs.byRoot = make(map[JobID]*descendantUsage)
 		}
-		f = &descendantUsage{root: root, holderReports: make(map[PeerID]coresReport), reclaim: reclaimState{waitingSince: fs.core.now}}
+		f = &descendantUsage{root: root, holderReports: make(map[PeerID]coresReport), reclaim: share.ReclaimState{WaitingSince: fs.core.step.Now}}
 		fs.byRoot[root], fs.list = f, append(fs.list, f)
 	}
 	return f
@@ -104,32 +77,32 @@ func (f *descendantUsage) totalExtraCores() task.Amount {
 // handleSpawning records how the engine's workers are divided among jobs and the tasks that they have spawned.
 func (fs *descendantTracker) handleSpawning(ev Spawning) {
 	c := fs.core
-	period := min(c.now-fs.engineReportedAt, BeatEvery)
-	fs.engineReportedAt, c.children.inDeques = c.now, 0
+	period := min(c.step.Now-fs.engineReportedAt, BeatEvery)
+	fs.engineReportedAt, c.children.inDeques = c.step.Now, 0
 	for _, f := range fs.list {
 		f.runsLocally, f.spawnsChildren, f.hasWaitingChildren, f.workerCores, f.coresBeyondOwnCalls = false, false, false, 0, 0
 	}
 	for _, use := range ev.Jobs {
 		f := fs.ensureUsage(use.Root)
 		f.runsLocally, f.spawnsChildren, f.hasWaitingChildren, f.workerCores = true, use.Spawns, use.Waiting, use.Cores
-		f.coresBeyondOwnCalls = use.Cores - c.coresOfJob(use.Root)
+		f.coresBeyondOwnCalls = use.Cores - c.machine.CoresOfJob(use.Root)
 		if use.Cores > 0 {
 			f.computedFor += period
 		}
 		c.children.inDeques += use.Queued
 		if use.Waiting {
-			c.children.expectMore(c.now)
+			c.children.expectMore(c.step.Now)
 		}
 	}
-	c.recheckEntitlement()
+	c.step.RecheckEntitlement()
 	fs.pruneAndCharge()
 }
 
-// sharesWorkers reports whether calls of a job would share the engine's workers with tasks that another job has spawned
+// SharesWorkers reports whether calls of a job would share the engine's workers with tasks that another job has spawned
 // (children). Children can use every worker, however few started calls their job has, so the calls are owed
-// callsPerWorker starts for each core and need not wait for them. The engine then divides the workers by weight, and
+// CallsPerWorker starts for each core and need not wait for them. The engine then divides the workers by weight, and
 // the machine is not oversubscribed.
-func (c *Core) sharesWorkers(id JobID, t *Terms) bool {
+func (c machinesView) SharesWorkers(id JobID, t *Terms) bool {
 	return t.Kind == task.KindFunc &&
 		slices.ContainsFunc(c.descendants.list, func(f *descendantUsage) bool { return f.hasWaitingChildren && f.root != id && f.root != t.Root })
 }
@@ -143,16 +116,16 @@ func (fs *descendantTracker) recordReports(from PeerID, all []JobCores) {
 	for _, f := range fs.list {
 		delete(f.holderReports, from)
 	}
-	const most = maxReportedDemand * task.One
+	const most = proto.MaxReportedDemand * task.One
 	for _, r := range all[:min(len(all), maxJobsPerMessage)] {
-		fs.ensureUsage(r.Job).holderReports[from] = coresReport{min(max(r.Cores, -most), most), fs.core.now}
+		fs.ensureUsage(r.Job).holderReports[from] = coresReport{min(max(r.Cores, -most), most), fs.core.step.Now}
 	}
 	fs.pruneAndCharge()
 }
 
 // checkExpiry periodically drops the holders' outdated reports of the cores that spawned tasks use.
 func (fs *descendantTracker) checkExpiry() {
-	if len(fs.list) > 0 && fs.core.consumeDeadline(&fs.nextExpiryCheckAt) {
+	if len(fs.list) > 0 && fs.core.step.ConsumeDeadline(&fs.nextExpiryCheckAt) {
 		fs.pruneAndCharge()
 	}
 }
@@ -162,9 +135,10 @@ func (fs *descendantTracker) checkExpiry() {
 func (fs *descendantTracker) pruneAndCharge() {
 	c := fs.core
 	fs.list = slices.DeleteFunc(fs.list, func(f *descendantUsage) bool {
-		maps.DeleteFunc(f.holderReports, func(_ PeerID, r coresReport) bool { return c.now-r.receivedAt >= coresReportTTL })
-		if j := c.jobs[f.root]; j != nil {
-			j.chargeDescendants(f.totalExtraCores(), f.spawnsChildren || !f.runsLocally && f.totalExtraCores() > 0)
+		maps.DeleteFunc(f.holderReports, func(_ PeerID, r coresReport) bool { return c.step.Now-r.receivedAt >= coresReportTTL })
+		if j := c.localJob(f.root); j != nil {
+			j.leaveCohort()
+			j.usage.ChargeDescendants(f.totalExtraCores(), f.spawnsChildren || !f.runsLocally && f.totalExtraCores() > 0)
 		}
 		if f.runsLocally || len(f.holderReports) > 0 {
 			return false
@@ -173,24 +147,17 @@ func (fs *descendantTracker) pruneAndCharge() {
 		return true
 	})
 	if len(fs.list) > 0 {
-		fs.nextExpiryCheckAt = c.now + coresReportTTL/3
-		c.wakeAt(fs.nextExpiryCheckAt)
+		fs.nextExpiryCheckAt = c.step.Now + coresReportTTL/3
+		c.step.WakeAt(fs.nextExpiryCheckAt)
 	}
-}
-
-// chargeDescendants sets the cores that the job holds beyond its leases because of tasks that its calls have spawned.
-func (j *job) chargeDescendants(cores task.Amount, spawns bool) {
-	j.leaveCohort()
-	j.usage.descendantCores, j.usage.spawnsChildren = float64(cores)/float64(task.One), j.usage.spawnsChildren || spawns
-	j.noteLeasesChanged()
 }
 
 // reportsFor returns the core counts of spawned tasks for a heartbeat on u. They cover the jobs for which this grantor
 // is the next node towards the home node.
 func (fs *descendantTracker) reportsFor(u *uplink) (all []JobCores) {
 	for _, f := range fs.list {
-		if n := f.totalExtraCores(); n != 0 && len(all) < maxJobsPerMessage && f.root.Home != u.cfg.ID && fs.core.uplinkTowardHome(f.root) == u {
-			all = append(all, JobCores{f.root, n})
+		if n := f.totalExtraCores(); n != 0 && len(all) < maxJobsPerMessage && f.root.Home != u.Config.ID && fs.core.uplinkTowardHome(f.root) == u {
+			all = append(all, JobCores{Job: f.root, Cores: n})
 		}
 	}
 	return all
@@ -222,7 +189,7 @@ func (fs *descendantTracker) totalChildrenWanted() (n int) {
 // occupy, less the spawned tasks that are queued already.
 func (fs *descendantTracker) childrenWanted(f *descendantUsage) (n int) {
 	c := fs.core
-	if !f.hasWaitingChildren || c.draining {
+	if !f.hasWaitingChildren || c.machine.IsDraining() {
 		return 0
 	}
 	s, ok := c.jobService(f.root)
@@ -231,13 +198,13 @@ func (fs *descendantTracker) childrenWanted(f *descendantUsage) (n int) {
 	}
 	s.Spawns = true
 	for _, d := range c.offeringPeers {
-		if d.epochOpen && !d.disconnected && d.hasBusyOffer() && s.coresForChildren(&d.offers[0].Offer) > 0 {
+		if d.IsConnected() && d.hasBusyOffer() && share.CoresForChildren(&s, &d.offers[0].Offer) > 0 {
 			n++
 		}
 	}
 	for _, j := range c.childJobs {
 		if n > 0 && j.terms.Root == f.root {
-			n -= int(min(j.queue.Len(), uint64(n)))
+			n -= int(min(j.QueuedCount(), uint64(n)))
 		}
 	}
 	return n

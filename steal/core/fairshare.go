@@ -3,6 +3,9 @@ package core
 import (
 	"cmp"
 	"slices"
+
+	"github.com/filchsched/filch/steal/internal/share"
+	"github.com/filchsched/filch/steal/internal/thief"
 )
 
 // This file estimates each job's fair share of the cluster. Grants do not depend on the estimate: they follow from
@@ -28,7 +31,7 @@ func (c *Core) JobShares(only ...JobID) (all []JobShare) {
 		switch first := jobs[i]; {
 		case len(only) > 0:
 			for _, id := range only {
-				if j := c.jobs[id]; j == first || j != nil && j.cohort != nil && j.cohort == first.cohort {
+				if j := c.localJob(id); j == first || j != nil && j.cohort != nil && j.cohort == first.cohort {
 					share.Job = id
 					all = append(all, share)
 				}
@@ -42,23 +45,25 @@ func (c *Core) JobShares(only ...JobID) (all []JobShare) {
 			all = append(all, share)
 		}
 	}
-	slices.SortFunc(all, func(a, b JobShare) int { return cmp.Compare(c.jobs[a.Job].creationOrder, c.jobs[b.Job].creationOrder) })
+	slices.SortFunc(all, func(a, b JobShare) int {
+		return cmp.Compare(c.localJob(a.Job).creationOrder, c.localJob(b.Job).creationOrder)
+	})
 	return all
 }
 
 // competingJobs returns the jobs that share the cluster now, with only the first of each group of interchangeable jobs
 // (cohort).
 func (c *home) competingJobs() (jobs jobSet) {
-	add := func(list []*job) {
+	add := func(list ...*job) {
 		for _, j := range list {
-			if j.competesForShare() && j.isActive() && (j.cohort == nil || j.cohort.members[0] == j) {
+			if j.competesForShare() && j.IsActive() && (j.cohort == nil || j.cohort.members[0] == j) {
 				jobs.add(j)
 			}
 		}
 	}
-	add(c.representativeQueue)
-	for _, a := range c.accounts {
-		add(a.jobsWithCores)
+	add(c.representativeQueue...)
+	for id := range c.shares.JobsWithCores {
+		add(c.localJob(id))
 	}
 	return jobs
 }
@@ -68,10 +73,10 @@ func (c *Core) estimateShares(jobs []*job) []JobShare {
 	if len(jobs) == 0 {
 		return nil
 	}
-	var accounts []*tenantAccount
-	members := make(map[*tenantAccount][]int) // the indices into jobs of each tenant's jobs
+	var accounts []*share.Account
+	members := make(map[*share.Account][]int) // the indices into jobs of each tenant's jobs
 	for i, j := range jobs {
-		a := j.usage.account
+		a := j.usage.Account
 		if members[a] == nil {
 			accounts = append(accounts, a)
 		}
@@ -80,35 +85,35 @@ func (c *Core) estimateShares(jobs []*job) []JobShare {
 
 	// This node's tenants divide the cluster with the other home nodes.
 	total, held := c.clusterCores(), 0.0
-	var siblings []remoteHomeCores // other home nodes with jobs of the same declared tenants
+	var siblings []share.RemoteHomeCores // other home nodes with jobs of the same declared tenants
 	var siblingWeight float64
-	tenants, wants := make([]shareDemand, len(accounts)), make([]shareDemand, len(jobs))
+	tenants, wants := make([]share.Demand, len(accounts)), make([]share.Demand, len(jobs))
 	for k, a := range accounts {
-		tenants[k].weight = c.localPartOfTenantWeight(a)
-		siblingWeight += c.accountWeight(a) - tenants[k].weight
-		siblings = append(siblings, a.remoteCores...)
-		held += a.coresHeld()
+		tenants[k].Weight = c.shares.LocalPartOfTenantWeight(a)
+		siblingWeight += c.shares.AccountWeight(a) - tenants[k].Weight
+		siblings = append(siblings, a.RemoteCores...)
+		held += a.CoresHeld()
 		for _, i := range members[a] {
 			j, n := jobs[i], float64(jobs[i].representedJobCount())
-			wants[i] = shareDemand{weight: n * j.weight(), demand: n * float64(j.outstanding+min(j.queue.Len(), c.allowedTasks(j))) * j.taskCores()}
-			tenants[k].demand += wants[i].demand
+			wants[i] = share.Demand{Weight: n * j.usage.Weight(), Demand: n * float64(j.Outstanding()+min(j.QueuedCount(), c.allowedTasks(j))) * j.usage.TaskCores()}
+			tenants[k].Demand += wants[i].Demand
 		}
 	}
 	rivals, strongest := c.otherHomeDemands(total, siblings)
-	tenants = append(append(tenants, rivals...), shareDemand{weight: siblingWeight, demand: total})
-	divideFairly(total, tenants)
+	tenants = append(append(tenants, rivals...), share.Demand{Weight: siblingWeight, Demand: total})
+	share.DivideFairly(total, tenants)
 
 	shares, fair := make([]JobShare, len(jobs)), 0.0
 	for k, a := range accounts {
-		var parts []shareDemand
+		var parts []share.Demand
 		for _, i := range members[a] {
 			parts = append(parts, wants[i])
 		}
-		divideFairly(tenants[k].fairCores, parts)
+		share.DivideFairly(tenants[k].FairCores, parts)
 		for n, i := range members[a] {
-			shares[i] = JobShare{Job: jobs[i].id, Held: jobs[i].coresHeld(), Fair: parts[n].fairCores / float64(jobs[i].representedJobCount())}
+			shares[i] = JobShare{Job: jobs[i].id, Held: jobs[i].usage.CoresHeld(), Fair: parts[n].FairCores / float64(jobs[i].representedJobCount())}
 		}
-		fair += tenants[k].fairCores
+		fair += tenants[k].FairCores
 	}
 
 	// A waiting job is behind the party that is furthest above its own share: a local job, or the other home nodes.
@@ -119,7 +124,7 @@ func (c *Core) estimateShares(jobs []*job) []JobShare {
 			ahead = byExcess[1]
 		}
 		switch excess := ahead.Held - ahead.Fair; {
-		case !j.hasQueuedTasks() || c.allowedTasks(j) == 0:
+		case !j.HasQueuedTasks() || c.allowedTasks(j) == 0:
 		case ahead.Job != j.id && ahead.Held > 0 && (strongest == "" || excess > max(0.5, fair-held)):
 			shares[i].BehindJob = ahead.Job
 		default:
@@ -131,9 +136,9 @@ func (c *Core) estimateShares(jobs []*job) []JobShare {
 
 // clusterCores returns the cores of all members, this node included.
 func (c *Core) clusterCores() float64 {
-	total := float64(c.cores)
-	for k := range c.cluster.members {
-		if m := &c.cluster.members[k]; m.Peer != c.cfg.ID {
+	total := float64(c.machine.Cores())
+	for k := range c.step.Cluster.Members {
+		if m := &c.step.Cluster.Members[k]; m.Peer != c.step.Config.ID {
 			total += float64(m.Cores)
 		}
 	}
@@ -144,58 +149,29 @@ func (c *Core) clusterCores() float64 {
 // home node with waiting tasks is assumed to want all of the cluster's cores, and any other only its current cores. A
 // node that has not reported its weight counts as 1. The home nodes in siblings get no entry, because they share the
 // weight of a tenant with this node.
-func (c *peerSelector) otherHomeDemands(total float64, siblings []remoteHomeCores) (rivals []shareDemand, strongest PeerID) {
-	var best *victimInfo
-	held := func(b *victimInfo) float64 { return b.service.cores() * b.weight.value() }
-	for k := range c.thief.victims {
-		b := &c.thief.victims[k]
-		waits := b.Surplus > 0 && c.now-b.updatedAt <= victimInfoTTL
-		if !b.isHome || b.Peer == c.cfg.ID || !waits && (b.service == 0 || c.now-b.reportedAt >= victimInfoTTL) {
-			continue
-		}
-		if best == nil || cmp.Or(cmp.Compare(held(b), held(best)), cmp.Compare(b.Surplus, best.Surplus)) > 0 {
-			best, strongest = b, b.Peer
+func (c *Core) otherHomeDemands(total float64, siblings []share.RemoteHomeCores) (rivals []share.Demand, strongest PeerID) {
+	var best thief.OtherHome
+	for k, h := range c.thief.OtherHomes() {
+		if k == 0 || cmp.Or(cmp.Compare(h.Cores, best.Cores), cmp.Compare(h.Surplus, best.Surplus)) > 0 {
+			best = h
 		}
 		switch {
-		case slices.ContainsFunc(siblings, func(s remoteHomeCores) bool { return s.home == b.Peer }):
-		case waits:
-			rivals = append(rivals, shareDemand{weight: b.weight.value(), demand: total})
+		case slices.ContainsFunc(siblings, func(s share.RemoteHomeCores) bool { return s.Home == h.Peer }):
+		case h.IsWaiting:
+			rivals = append(rivals, share.Demand{Weight: h.Weight, Demand: total})
 		default:
-			rivals = append(rivals, shareDemand{weight: b.weight.value(), demand: held(b)})
+			rivals = append(rivals, share.Demand{Weight: h.Weight, Demand: h.Cores})
 		}
 	}
-	return rivals, strongest
+	return rivals, best.Peer
 }
 
 // otherHomesWeight returns the total weight of the other home nodes that hold or want cores, except those in siblings, which
 // share a tenant with this node.
-func (c *peerSelector) otherHomesWeight(siblings []remoteHomeCores) (sum float64) {
+func (c *Core) otherHomesWeight(siblings []share.RemoteHomeCores) (sum float64) {
 	rivals, _ := c.otherHomeDemands(0, siblings)
 	for _, r := range rivals {
-		sum += r.weight
+		sum += r.Weight
 	}
 	return sum
-}
-
-// A shareDemand is one party's claim on cores that are divided by weight.
-type shareDemand struct {
-	weight, demand float64
-	fairCores      float64 // the party's share of the cores, as computed by divideFairly
-}
-
-// divideFairly gives each party its weighted max-min fair part of total: a party that wants less than its share gets
-// its demand, and the remaining parties divide the rest.
-func divideFairly(total float64, parties []shareDemand) {
-	var order []*shareDemand
-	weights := 0.0
-	for k := range parties {
-		if p := &parties[k]; p.weight > 0 {
-			order, weights = append(order, p), weights+p.weight
-		}
-	}
-	slices.SortStableFunc(order, func(a, b *shareDemand) int { return cmp.Compare(a.demand/a.weight, b.demand/b.weight) })
-	for _, p := range order {
-		p.fairCores = min(p.demand, total*p.weight/max(weights, p.weight))
-		total, weights = total-p.fairCores, weights-p.weight
-	}
 }

@@ -1,4 +1,4 @@
-package core
+package core_test
 
 import (
 	"slices"
@@ -8,12 +8,14 @@ import (
 
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/feature"
+	. "github.com/filchsched/filch/steal/core"
+	. "github.com/filchsched/filch/steal/internal/coretest"
 )
 
 // An unequalConcert is a laptop with two cores and a board with one core that is five times slower. Tasks end by
 // themselves.
 type unequalConcert struct {
-	*concert
+	*Concert
 	slowdown     map[PeerID]time.Duration
 	length       time.Duration // the run time of a task on the laptop
 	lastIsLonger time.Duration // by how much the task with index 2 is longer than the others
@@ -23,7 +25,7 @@ type unequalConcert struct {
 
 // newUnequalConcert returns the two nodes. If announced is set, they announce their speeds.
 func newUnequalConcert(t *testing.T, announced bool) *unequalConcert {
-	w := &unequalConcert{concert: newConcert(t, map[PeerID]int{"laptop": 2, "board": 1}), slowdown: map[PeerID]time.Duration{"laptop": 1, "board": 5},
+	w := &unequalConcert{Concert: NewConcert(t, map[PeerID]int{"laptop": 2, "board": 1}), slowdown: map[PeerID]time.Duration{"laptop": 1, "board": 5},
 		length: 6 * time.Second, started: map[PeerID]int{}, endsAt: map[PeerID]map[Piece]time.Duration{"laptop": {}, "board": {}}}
 	w.join(announced)
 	return w
@@ -34,10 +36,10 @@ func (w *unequalConcert) join(announced bool) {
 	if announced {
 		list[0].Speed = 200
 	}
-	for _, id := range w.order {
-		w.step(id, Members{list})
+	for _, id := range w.Order {
+		w.Step(id, Members{List: list})
 	}
-	w.pass(5 * time.Second)
+	w.Pass(5 * time.Second)
 }
 
 func (w *unequalConcert) runTime(node PeerID, p Piece) time.Duration {
@@ -49,29 +51,29 @@ func (w *unequalConcert) runTime(node PeerID, p Piece) time.Duration {
 
 // advance lets a moment pass, in which tasks start, end and obey Halt.
 func (w *unequalConcert) advance() {
-	w.settle()
-	for _, id := range w.order {
-		effects := w.did[id]
-		w.did[id] = nil
+	w.Settle()
+	for _, id := range w.Order {
+		effects := w.Did[id]
+		w.Did[id] = nil
 		for _, e := range effects {
 			switch e := e.(type) {
 			case Run:
 				w.started[id]++
-				w.endsAt[id][e.Piece] = w.now + w.runTime(id, e.Piece)
+				w.endsAt[id][e.Piece] = w.Now + w.runTime(id, e.Piece)
 			case Prove:
-				w.step(id, Proved{Peer: e.Peer, Job: e.Job, MAC: ProveDir(make([]byte, 32), e.Job, id)})
+				w.Step(id, Proved{Peer: e.Peer, Job: e.Job, MAC: ProveDir(make([]byte, 32), e.Job, id)})
 			case Halt:
 				delete(w.endsAt[id], e.Piece)
-				w.step(id, Finished{Piece: e.Piece, State: task.Cancelled})
+				w.Step(id, Finished{Piece: e.Piece, State: task.Cancelled})
 			}
 		}
 	}
-	w.pass(50 * time.Millisecond)
-	for _, id := range w.order {
-		for _, r := range w.runs[id] {
-			if at, ok := w.endsAt[id][r.Piece]; ok && at <= w.now {
+	w.Pass(50 * time.Millisecond)
+	for _, id := range w.Order {
+		for _, r := range w.Runs[id] {
+			if at, ok := w.endsAt[id][r.Piece]; ok && at <= w.Now {
 				delete(w.endsAt[id], r.Piece)
-				w.step(id, Finished{Piece: r.Piece, State: task.Done, Ran: w.runTime(id, r.Piece)})
+				w.Step(id, Finished{Piece: r.Piece, State: task.Done, Ran: w.runTime(id, r.Piece)})
 			}
 		}
 	}
@@ -79,13 +81,13 @@ func (w *unequalConcert) advance() {
 
 // finish returns the seconds until all jobs of a home node are done, to the nearest second.
 func (w *unequalConcert) finish(home PeerID) int {
-	start := w.now
-	for slices.ContainsFunc(w.nodes[home].allJobs, func(j *job) bool { return !j.done }) {
-		if w.advance(); w.now-start > time.Hour {
-			w.t.Fatal("the jobs do not end")
+	start := w.Now
+	for slices.ContainsFunc(w.Nodes[home].Jobs(), func(j *LocalJob) bool { return !j.IsDone() }) {
+		if w.advance(); w.Now-start > time.Hour {
+			w.T.Fatal("the jobs do not end")
 		}
 	}
-	return int((w.now - start).Round(time.Second) / time.Second)
+	return int((w.Now - start).Round(time.Second) / time.Second)
 }
 
 // run submits a job and returns the result of finish. It first lets the nodes become idle, and resets the counts.
@@ -94,7 +96,7 @@ func (w *unequalConcert) run(home PeerID, n uint64, t Terms) int {
 		w.advance()
 	}
 	clear(w.started)
-	w.submit(home, n, t)
+	w.Submit(home, n, t)
 	return w.finish(home)
 }
 
@@ -119,18 +121,18 @@ func TestTheFirstJobTeachesBothNodes(t *testing.T) {
 func TestWorkersStartOnSlowNodesAndTeachNoSpeeds(t *testing.T) {
 	w := newUnequalConcert(t, true)
 	labels := []string{feature.Channels.Label()}
-	for _, id := range w.order {
-		cfg := w.nodes[id].cfg
+	for _, id := range w.Order {
+		cfg := w.Nodes[id].State.Config
 		cfg.Labels = labels
-		w.nodes[id] = New(cfg, w.now)
-		w.step(id, Members{[]Member{{Peer: "board", Cores: 1, Speed: 200, Labels: labels}, {Peer: "laptop", Cores: 2, Labels: labels}}})
+		w.Nodes[id] = NewNode(cfg, w.Now)
+		w.Step(id, Members{List: []Member{{Peer: "board", Cores: 1, Speed: 200, Labels: labels}, {Peer: "laptop", Cores: 2, Labels: labels}}})
 	}
 	workers := commands
 	workers.Where.Require = labels
 	if w.run("laptop", 3, workers); w.started["board"] != 1 {
 		t.Errorf("the job starts %v, want one worker on the board", w.started)
 	}
-	if speeds := w.nodes["laptop"].Speeds(); len(speeds) > 0 {
+	if speeds := w.Nodes["laptop"].Speeds(); len(speeds) > 0 {
 		t.Errorf("the home node has learnt %v", speeds)
 	}
 }
@@ -139,11 +141,11 @@ func TestSpeedsSurviveARestart(t *testing.T) {
 	before := newUnequalConcert(t, false)
 	before.run("laptop", 3, commands)
 	w := newUnequalConcert(t, false)
-	cfg := w.nodes["laptop"].cfg
-	cfg.Incarnation, cfg.Speeds = 2, before.nodes["laptop"].Speeds()
-	w.nodes["laptop"] = New(cfg, w.now)
+	cfg := w.Nodes["laptop"].State.Config
+	cfg.Incarnation, cfg.Speeds = 2, before.Nodes["laptop"].Speeds()
+	w.Nodes["laptop"] = NewNode(cfg, w.Now)
 	w.join(false)
-	w.pass(time.Minute)
+	w.Pass(time.Minute)
 	if took := w.run("laptop", 3, commands); took != 12 {
 		t.Errorf("the job takes %d s, and starts %v", took, w.started)
 	}
@@ -151,16 +153,16 @@ func TestSpeedsSurviveARestart(t *testing.T) {
 
 func TestPassingANodeOverIsExplained(t *testing.T) {
 	w := newUnequalConcert(t, true)
-	w.submit("laptop", 3, commands)
+	w.Submit("laptop", 3, commands)
 	for range 100 {
 		w.advance()
 	}
-	home := w.nodes["laptop"]
+	home := w.Nodes["laptop"]
 	const want = "board (5.0 times as slow) is idle but is passed over"
-	if got := strings.Join(home.Explain(home.allJobs[0].id, 2), "\n"); !strings.Contains(got, want) {
+	if got := strings.Join(home.Explain(home.Jobs()[0].ID, 2), "\n"); !strings.Contains(got, want) {
 		t.Errorf("the explanation lacks %q:\n%s", want, got)
 	}
-	if w.finish("laptop"); home.PassedOver(home.allJobs[0].id) != "" {
+	if w.finish("laptop"); home.PassedOver(home.Jobs()[0].ID) != "" {
 		t.Error("a finished job still passes a node over")
 	}
 }
@@ -168,7 +170,7 @@ func TestPassingANodeOverIsExplained(t *testing.T) {
 func TestPlacementComesBeforeSpeed(t *testing.T) {
 	w := newUnequalConcert(t, true)
 	for _, where := range []Where{{On: []PeerID{"board"}}, {Avoid: []PeerID{"laptop"}}} {
-		for _, home := range w.order {
+		for _, home := range w.Order {
 			if took := w.run(home, 1, Terms{Kind: task.KindProc, Where: where}); took != 30 {
 				t.Errorf("with %+v, a job of %s takes %d s", where, home, took)
 			}
@@ -180,9 +182,9 @@ func TestPlacementComesBeforeSpeed(t *testing.T) {
 func TestASlowNodeIsUsedWhileOtherJobsHoldTheFastCores(t *testing.T) {
 	w := newUnequalConcert(t, true)
 	w.length = time.Minute
-	w.submit("laptop", 2, Terms{Name: "other", Kind: task.KindProc, Where: Where{Local: true}})
+	w.Submit("laptop", 2, Terms{Name: "other", Kind: task.KindProc, Where: Where{Local: true}})
 	w.advance()
-	w.submit("board", 1, commands)
+	w.Submit("board", 1, commands)
 	for range 5 {
 		w.advance()
 	}
@@ -196,15 +198,15 @@ func TestJobsOfOneCommandCountTogether(t *testing.T) {
 	w := newUnequalConcert(t, true)
 	w.length = time.Second
 	for range 3 {
-		w.submit("laptop", 1, commands)
+		w.Submit("laptop", 1, commands)
 	}
 	if took := w.finish("laptop"); took != 2 {
 		t.Errorf("three jobs take %d s, and start %v", took, w.started)
 	}
-	home := w.nodes["laptop"]
+	home := w.Nodes["laptop"]
 	for range 2000 {
-		if unfinished := slices.DeleteFunc(slices.Clone(home.allJobs), func(j *job) bool { return j.done }); len(unfinished) < 4 {
-			w.submit("laptop", 1, commands)
+		if unfinished := slices.DeleteFunc(slices.Clone(home.Jobs()), func(j *LocalJob) bool { return j.IsDone() }); len(unfinished) < 4 {
+			w.Submit("laptop", 1, commands)
 		}
 		w.advance()
 	}
@@ -217,10 +219,10 @@ func TestJobsOfOneCommandCountTogether(t *testing.T) {
 func TestRoundsOfCallsAreNotAStream(t *testing.T) {
 	w := newUnequalConcert(t, true)
 	w.length = time.Second
-	w.submit("laptop", 3, commands)
+	w.Submit("laptop", 3, commands)
 	for range 50 {
 		w.finish("laptop")
-		w.step("laptop", Extend{Job: w.nodes["laptop"].allJobs[0].id, N: 3})
+		w.Step("laptop", Extend{Job: w.Nodes["laptop"].Jobs()[0].ID, N: 3})
 	}
 	if w.started["board"] > 0 {
 		t.Errorf("the starts are %v", w.started)
@@ -239,13 +241,13 @@ func TestOnlyTasksThatMayRunTwiceAreRepeated(t *testing.T) {
 		"one that is kept":      {Terms{Kind: task.KindProc, Keep: true}, 30, 1},
 	} {
 		w := newUnequalConcert(t, false)
-		w.submit("laptop", 3, row.terms)
-		start, most, j := w.now, 0, w.nodes["laptop"].allJobs[0]
-		for !j.done {
+		w.Submit("laptop", 3, row.terms)
+		start, most, j := w.Now, 0, w.Nodes["laptop"].Jobs()[0]
+		for !j.IsDone() {
 			w.advance()
-			most = max(most, w.nodes["laptop"].Out(j.id, 2))
+			most = max(most, w.Nodes["laptop"].Out(j.ID, 2))
 		}
-		if took := int((w.now - start).Round(time.Second) / time.Second); took != row.seconds || most != row.most {
+		if took := int((w.Now - start).Round(time.Second) / time.Second); took != row.seconds || most != row.most {
 			t.Errorf("%s: the job takes %d s with %d attempts at once, want %d s and %d", name, took, most, row.seconds, row.most)
 		}
 	}
@@ -255,12 +257,12 @@ func TestOnlyTasksThatMayRunTwiceAreRepeated(t *testing.T) {
 func TestARecoveredNodeIsMeasuredAgain(t *testing.T) {
 	w := newUnequalConcert(t, false)
 	w.run("laptop", 30, Terms{})
-	w.pass(2 * trialInterval)
+	w.Pass(2 * TrialInterval)
 	if took := w.run("laptop", 3, Terms{}); took != 12 || w.started["board"] != 1 {
 		t.Errorf("with a trial on the slow board, the job takes %d s and starts %v", took, w.started)
 	}
 	w.slowdown["board"] = 1
-	w.pass(2 * trialInterval)
+	w.Pass(2 * TrialInterval)
 	for range 4 {
 		w.run("laptop", 3, Terms{})
 	}
@@ -270,7 +272,7 @@ func TestARecoveredNodeIsMeasuredAgain(t *testing.T) {
 }
 
 func TestASlowPeerGetsChildrenOnlyWhileManyAreQueued(t *testing.T) {
-	laptop := newUnequalConcert(t, true).nodes["laptop"]
+	laptop := newUnequalConcert(t, true).Nodes["laptop"]
 	if n, withheld := laptop.AppetiteFor(8); n != 0 || !withheld {
 		t.Errorf("the board gets %d of 8 children, which the laptop finishes in the same time (withheld: %v)", n, withheld)
 	}
@@ -290,7 +292,7 @@ func TestALimitedJobUsesOnlyTheFastestCores(t *testing.T) {
 func TestOneLargeTaskIsSoonForgotten(t *testing.T) {
 	for name, afterwards := range map[string]func(*unequalConcert) (next Terms){
 		"by another program": func(*unequalConcert) Terms { return Terms{Name: "other", Kind: task.KindProc} },
-		"after a while":      func(w *unequalConcert) Terms { w.pass(20 * time.Minute); return commands },
+		"after a while":      func(w *unequalConcert) Terms { w.Pass(20 * time.Minute); return commands },
 		"after the same job": func(w *unequalConcert) Terms { w.run("laptop", 3, commands); return commands },
 	} {
 		w := newUnequalConcert(t, false)
@@ -319,12 +321,12 @@ func TestALongerCommandIsNotStoppedOnAnEqualNode(t *testing.T) {
 // TestASlowHomeKeepsItsLastTaskQueued: a fast peer that took it ahead of time would hand it back to the idle home node.
 func TestASlowHomeKeepsItsLastTaskQueued(t *testing.T) {
 	w := newUnequalConcert(t, true)
-	w.submit("board", 3, commands)
+	w.Submit("board", 3, commands)
 	for range 100 {
 		w.advance()
 	}
-	home := w.nodes["board"]
-	if granted := home.Stats().Granted; granted != 2 || !strings.HasPrefix(home.PassedOver(home.allJobs[0].id), "board (5.0") {
-		t.Errorf("%d tasks were granted, and the note is %q", granted, home.PassedOver(home.allJobs[0].id))
+	home := w.Nodes["board"]
+	if granted := home.Stats().Granted; granted != 2 || !strings.HasPrefix(home.PassedOver(home.Jobs()[0].ID), "board (5.0") {
+		t.Errorf("%d tasks were granted, and the note is %q", granted, home.PassedOver(home.Jobs()[0].ID))
 	}
 }

@@ -6,6 +6,8 @@ import (
 
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/cause"
+	"github.com/filchsched/filch/steal/internal/lease"
+	"github.com/filchsched/filch/steal/internal/proto"
 )
 
 // This file is the holder's side of handling nodes that lack a job's program or directory (startfailure.go). A holder
@@ -13,36 +15,41 @@ import (
 // peer that failed to start one of its commands.
 
 // handBackUnstolenTasks runs on a node without cores. It hands back tasks that the node took on behalf of peers, if no
-// peer has taken them within refusalTTL.
+// peer has taken them within RefusalTTL.
 func (c *Core) handBackUnstolenTasks() {
-	if c.cores > 0 {
-		return
-	}
-	for _, u := range c.activeUplinks {
-		for _, h := range u.jobList {
-			var back []Piece
-			for _, q := range h.unstartedSlots() {
-				if at := q.receivedAt + refusalTTL; c.now < at {
-					c.wakeAt(at)
-				} else {
-					back = append(back, h.pieceOf(q))
-				}
-			}
-			u.handBack(h, back, cause.NoTaker)
-		}
-		u.pruneEmptyJobs()
+	if c.machine.Cores() == 0 {
+		c.handBackIf(cause.NoTaker, func(_ *heldJob, q lease.Slot) bool { return c.hasWaited(q, proto.RefusalTTL) })
 	}
 }
 
-// handBack returns unstarted pieces to the grantor.
-func (u *uplink) handBack(h *heldJob, pieces []Piece, why cause.Cause) {
-	for _, p := range pieces {
-		h.updateSlots(p.Span, p.Attempt, func(q *slot) bool {
-			u.queueEnd(End{Piece: h.pieceOf(q), Kind: EndReturned, Refused: why, Warrant: q.warrant})
-			u.core.stats.HandedBack += q.Len()
-			return false
-		})
+// hasWaited reports whether a piece arrived at least limit ago. Otherwise it requests a Tick for that time.
+func (c *holder) hasWaited(q lease.Slot, limit time.Duration) bool {
+	at := q.ReceivedAt() + limit
+	return c.step.ConsumeDeadline(&at)
+}
+
+// handBackIf returns the unstarted pieces that satisfy a condition to their grantors.
+func (c *holder) handBackIf(why cause.Cause, condition func(*heldJob, lease.Slot) bool) {
+	for u := range c.grantors {
+		u.handBackIf(why, condition)
+		u.PruneEmptyJobs()
 	}
+}
+
+// handBackIf returns the unstarted pieces that satisfy a condition to the peer, and reports whether there were any.
+func (u *uplink) handBackIf(why cause.Cause, condition func(*heldJob, lease.Slot) bool) bool {
+	var back []Piece
+	for h := range u.heldJobs {
+		for q := range h.Unstarted {
+			if condition(h, q) {
+				back = append(back, h.Piece(q))
+			}
+		}
+	}
+	for _, p := range back {
+		u.heldJob(p.Job).HandBack(p, why)
+	}
+	return len(back) > 0
 }
 
 // A jobStartResult records whether any command of another home node's job has started on this node.
@@ -56,8 +63,8 @@ const maxJobStartResults = 64
 
 // recordStartResult records whether a held command was able to start on this node. If no command of the job has started
 // so far, its remaining waiting tasks are handed back.
-func (c *Core) recordStartResult(u *uplink, h *heldJob, of *grantInfo, o *Outcome) {
-	if h.terms.Kind != task.KindProc || o.failedForTaskReasons() {
+func (c *Core) recordStartResult(u *uplink, h *heldJob, of lease.Slot, o *Outcome) {
+	if h.terms.Kind != task.KindProc || o.FailedForTaskReasons() {
 		return
 	}
 	k := slices.IndexFunc(c.jobStartResults, func(s jobStartResult) bool { return s.job == h.id })
@@ -69,16 +76,10 @@ func (c *Core) recordStartResult(u *uplink, h *heldJob, of *grantInfo, o *Outcom
 		c.jobStartResults = append(c.jobStartResults, jobStartResult{job: h.id})
 	}
 	s := &c.jobStartResults[k]
-	if s.anyStarted = s.anyStarted || !o.noneStarted(); s.anyStarted || of.ignoreStartFailures {
+	if s.anyStarted = s.anyStarted || !o.NoneStarted(); s.anyStarted || of.IgnoresStartFailures() {
 		return
 	}
-	var back []Piece
-	for _, q := range h.unstartedSlots() {
-		if !q.ignoreStartFailures {
-			back = append(back, h.pieceOf(q))
-		}
-	}
-	u.handBack(h, back, cause.CannotStartJob)
+	u.handBackIf(cause.CannotStartJob, func(other *heldJob, q lease.Slot) bool { return other == h && !q.IgnoresStartFailures() })
 }
 
 // jobFailsToStartLocally reports whether commands of another home node's job have failed to start on this node, and none has run.
@@ -90,8 +91,8 @@ func (c *holder) jobFailsToStartLocally(id JobID) bool {
 // affects only tasks that are already held, because later grants list the nodes to avoid.
 func (h *heldJob) recordPeerStartResult(c *Core, o *Outcome) {
 	switch {
-	case h.terms.Kind != task.KindProc, o.failedForTaskReasons():
-	case !o.noneStarted():
+	case h.terms.Kind != task.KindProc, o.FailedForTaskReasons():
+	case !o.NoneStarted():
 		if h.capablePeers == nil {
 			h.capablePeers = make(map[PeerID]bool)
 		}
@@ -100,14 +101,20 @@ func (h *heldJob) recordPeerStartResult(c *Core, o *Outcome) {
 		if h.startFailedAt == nil {
 			h.startFailedAt = make(map[PeerID]time.Duration)
 		}
-		h.startFailedAt[o.Host] = c.now
-		c.recheckStartFailuresSoon()
+		h.startFailedAt[o.Host] = c.step.Now
+		c.step.RecheckStartFailuresSoon()
 	}
 }
 
 // excludesPeer reports whether the tasks of l must not be sub-granted to p, because p failed to start them or other
 // tasks of the job.
-func (h *heldJob) excludesPeer(p PeerID, l *grantInfo) bool {
+func (h *heldJob) excludesPeer(p PeerID, l lease.Slot) bool {
 	at, lacks := h.startFailedAt[p]
-	return slices.Contains(l.excludedNodes, p) || lacks && !h.capablePeers[p] && !l.ignoreStartFailures && l.receivedAt <= at
+	return slices.Contains(l.ExcludedNodes(), p) || lacks && !h.capablePeers[p] && !l.IgnoresStartFailures() && l.ReceivedAt() <= at
+}
+
+// returnBlockedBySchedule hands back tasks of other home nodes that cannot start because of a scheduled job's
+// reservation.
+func (c *Core) returnBlockedBySchedule() {
+	c.handBackIf(cause.ScheduledStart, func(h *heldJob, _ lease.Slot) bool { return c.machine.BlockingScheduledTenant(&h.terms) != nil })
 }

@@ -28,11 +28,11 @@ func (f *forecast) mayHoldBack(idle PeerID) bool {
 	c, j := f.core, f.job
 	since, limit := f.waitingSince, maxHoldBack
 	if j != nil {
-		if !j.holdBack.hasBegun || j.holdBack.committedCount != j.committedCount {
-			j.holdBack = holdBack{hasBegun: true, since: c.now, committedCount: j.committedCount}
+		if !j.holdBack.hasBegun || j.holdBack.committedCount != j.CommittedCount() {
+			j.holdBack = holdBack{hasBegun: true, since: c.step.Now, committedCount: j.CommittedCount()}
 		}
 		since = j.holdBack.since
-		if j.outstanding == 0 {
+		if j.Outstanding() == 0 {
 			limit = maxHoldBackForOthers
 		}
 	}
@@ -41,7 +41,7 @@ func (f *forecast) mayHoldBack(idle PeerID) bool {
 		size = c.usualSize(f.terms)
 	}
 	runTime := size.seconds / c.speedOf(j, f.terms.Name, idle).Factor()
-	return (c.now - since).Seconds() < max(limit.Seconds(), runTime)
+	return (c.step.Now - since).Seconds() < max(limit.Seconds(), runTime)
 }
 
 // isOutdated reports whether a peer probably has a free core although its standing offer says that it has none. A peer
@@ -50,5 +50,5 @@ func (c *Core) isOutdated(d *downlink, offer *Offer) bool {
 	if offer == nil || !offer.Standing || offer.Cores != 0 || len(d.offers) == 0 {
 		return false
 	}
-	return c.now >= d.offers[0].receivedAt+maxIdleWait && c.coresWithoutGrants(d) > 0
+	return c.step.Now >= d.offers[0].receivedAt+maxIdleWait && c.coresWithoutGrants(d) > 0
 }

@@ -1,31 +1,33 @@
-package core
+package core_test
 
 import (
-	"slices"
 	"testing"
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	. "github.com/filchsched/filch/steal/core"
+	. "github.com/filchsched/filch/steal/internal/coretest"
+	"github.com/filchsched/filch/steal/internal/lease"
 )
 
 // TestIdleNodesStayAsleep: a node that neither holds nor lends anything has no alarms except for the heartbeats of standing offers.
 func TestIdleNodesStayAsleep(t *testing.T) {
-	w := newConcert(t, map[PeerID]int{"a": 1, "b": 1})
-	w.members()
-	w.pass(10 * time.Second)
-	w.sent = nil
-	end, wakes := w.now+time.Minute, 0
-	for w.now < end {
-		due, ok := w.nodes["a"].Next()
+	w := NewConcert(t, map[PeerID]int{"a": 1, "b": 1})
+	w.Members()
+	w.Pass(10 * time.Second)
+	w.Sent = nil
+	end, wakes := w.Now+time.Minute, 0
+	for w.Now < end {
+		due, ok := w.Nodes["a"].Next()
 		if !ok || due > end {
 			break
 		}
-		w.pass(due - w.now)
+		w.Pass(due - w.Now)
 		wakes++
 	}
-	beats := len(messages[Beat](w, "a", "b"))
-	if beats == 0 || beats > int(time.Minute/idleHeartbeatInterval)+1 || len(w.sent) != 2*beats+2*len(messages[Beat](w, "b", "a")) {
-		t.Errorf("%d heartbeats, %d frames in all", beats, len(w.sent))
+	beats := len(Messages[Beat](w, "a", "b"))
+	if beats == 0 || beats > int(time.Minute/lease.IdleHeartbeatInterval)+1 || len(w.Sent) != 2*beats+2*len(Messages[Beat](w, "b", "a")) {
+		t.Errorf("%d heartbeats, %d frames in all", beats, len(w.Sent))
 	}
 	if wakes > 4*beats {
 		t.Errorf("%d alarms, %d heartbeats", wakes, beats)
@@ -35,27 +37,27 @@ func TestIdleNodesStayAsleep(t *testing.T) {
 // TestIdleChannelHasALeaseReady: at whatever point between two heartbeats work appears, it starts when the
 // grant arrives, and the next heartbeat goes out at once. So a holder that falls silent afterwards has had a whole lease.
 func TestIdleChannelHasALeaseReady(t *testing.T) {
-	for phase := time.Duration(0); phase < idleHeartbeatInterval; phase += idleHeartbeatInterval / 8 {
-		w := newConcert(t, map[PeerID]int{"home": 0, "thief": 1})
-		w.members()
-		w.pass(10*time.Second + phase)
-		w.sent = nil
-		w.submit("home", 1, Terms{Kind: task.KindProc})
-		w.deaf["home"] = true
-		w.settle()
-		if len(w.runs["thief"]) != 1 {
+	for phase := time.Duration(0); phase < lease.IdleHeartbeatInterval; phase += lease.IdleHeartbeatInterval / 8 {
+		w := NewConcert(t, map[PeerID]int{"home": 0, "thief": 1})
+		w.Members()
+		w.Pass(10*time.Second + phase)
+		w.Sent = nil
+		w.Submit("home", 1, Terms{Kind: task.KindProc})
+		w.Deaf["home"] = true
+		w.Settle()
+		if len(w.Runs["thief"]) != 1 {
 			t.Fatalf("phase %v: the thief does not run it: it has no lease ready\n%v", phase, w)
 		}
-		w.pass(BeatEvery)
-		if len(messages[Beat](w, "thief", "home")) == 0 {
+		w.Pass(BeatEvery)
+		if len(Messages[Beat](w, "thief", "home")) == 0 {
 			t.Errorf("phase %v: no heartbeat after the grant\n%v", phase, w)
 		}
-		w.pass(LeaseTTL - BeatEvery - time.Millisecond)
-		if home := w.nodes["home"]; home.Stats().LeasesExpired > 0 {
+		w.Pass(LeaseTTL - BeatEvery - time.Millisecond)
+		if home := w.Nodes["home"]; home.Stats().LeasesExpired > 0 {
 			t.Errorf("phase %v: it is taken back before a lease's time has passed", phase)
 		}
-		w.pass(2 * BeatEvery)
-		if home := w.nodes["home"]; home.Stats().LeasesExpired == 0 {
+		w.Pass(2 * BeatEvery)
+		if home := w.Nodes["home"]; home.Stats().LeasesExpired == 0 {
 			t.Errorf("phase %v: it is not taken back", phase)
 		}
 	}
@@ -67,24 +69,24 @@ func TestNoCommandStartsAtTheEndOfALease(t *testing.T) {
 		kind task.Kind
 		runs int
 	}{{task.KindProc, 0}, {task.KindFunc, 1}} {
-		w := newConcert(t, map[PeerID]int{"home": 0, "thief": 1})
-		w.members()
-		w.pass(10 * time.Second)
-		u := w.nodes["thief"].uplinks["home"]
-		w.deaf["home"] = true
-		w.pass(u.ackedBeatSentAt + HolderTTL - minLeaseToStart/2 - w.now)
-		if u.state != linkOpen {
+		w := NewConcert(t, map[PeerID]int{"home": 0, "thief": 1})
+		w.Members()
+		w.Pass(10 * time.Second)
+		u := w.Nodes["thief"].Leases.Uplink("home")
+		w.Deaf["home"] = true
+		w.Pass(u.RenewedAt() + HolderTTL - lease.MinLeaseToStart/2 - w.Now)
+		if !u.IsOpen() {
 			t.Fatal("the thief has given up already")
 		}
-		w.submit("home", 1, Terms{Kind: test.kind})
-		w.settle()
-		if n := len(w.runs["thief"]); n != test.runs {
+		w.Submit("home", 1, Terms{Kind: test.kind})
+		w.Settle()
+		if n := len(w.Runs["thief"]); n != test.runs {
 			t.Errorf("%v: %d run", test.kind, n)
 		}
-		w.deaf["home"] = false
-		w.pass(time.Second)
-		if len(w.runs["thief"]) != 1 || did[Halt](w, "thief") {
-			t.Errorf("%v: after the acknowledgement: %d run", test.kind, len(w.runs["thief"]))
+		w.Deaf["home"] = false
+		w.Pass(time.Second)
+		if len(w.Runs["thief"]) != 1 || Did[Halt](w, "thief") {
+			t.Errorf("%v: after the acknowledgement: %d run", test.kind, len(w.Runs["thief"]))
 		}
 	}
 }
@@ -92,15 +94,15 @@ func TestNoCommandStartsAtTheEndOfALease(t *testing.T) {
 // TestAFreezeIsNoticedWhereSomethingIsLent: to the second, however far the end of the next lease is.
 func TestAFreezeIsNoticedWhereSomethingIsLent(t *testing.T) {
 	for phase := time.Duration(0); phase < 2*LeaseTTL; phase += 300 * time.Millisecond {
-		w := newConcert(t, map[PeerID]int{"home": 0, "thief": 1})
-		w.members()
-		w.pass(10*time.Second + phase)
-		w.submit("home", 1, Terms{})
+		w := NewConcert(t, map[PeerID]int{"home": 0, "thief": 1})
+		w.Members()
+		w.Pass(10*time.Second + phase)
+		w.Submit("home", 1, Terms{})
 		for range 4 {
-			if due, ok := w.nodes["home"].Next(); !ok || due > w.now+BeatEvery {
-				t.Fatalf("phase %v: the next alarm is %v away", phase, due-w.now)
+			if due, ok := w.Nodes["home"].Next(); !ok || due > w.Now+BeatEvery {
+				t.Fatalf("phase %v: the next alarm is %v away", phase, due-w.Now)
 			}
-			w.pass(700 * time.Millisecond)
+			w.Pass(700 * time.Millisecond)
 		}
 	}
 }
@@ -114,28 +116,28 @@ func TestIdleNodesShareWakeUps(t *testing.T) {
 		cores[id] = 1
 		list = append(list, Member{Peer: id})
 	}
-	w := newConcert(t, cores)
-	for _, id := range w.order {
-		w.step(id, Members{list})
-		w.pass(370 * time.Millisecond)
+	w := NewConcert(t, cores)
+	for _, id := range w.Order {
+		w.Step(id, Members{List: list})
+		w.Pass(370 * time.Millisecond)
 	}
-	w.pass(20 * time.Second)
-	wakes, most := make(map[PeerID]int), 2*int(time.Minute/idleHeartbeatInterval+1)
-	for end := w.now + time.Minute; w.now < end; {
+	w.Pass(20 * time.Second)
+	wakes, most := make(map[PeerID]int), 2*int(time.Minute/lease.IdleHeartbeatInterval+1)
+	for end := w.Now + time.Minute; w.Now < end; {
 		next, awake := end, make(map[PeerID]bool)
-		for _, n := range w.nodes {
+		for _, n := range w.Nodes {
 			if due, ok := n.Next(); ok {
 				next = min(next, due)
 			}
 		}
-		for id, n := range w.nodes {
+		for id, n := range w.Nodes {
 			due, ok := n.Next()
 			awake[id] = ok && due == next
 		}
-		w.sent = nil
-		w.pass(next - w.now)
-		for _, f := range w.sent {
-			awake[f.from], awake[f.to] = true, true
+		w.Sent = nil
+		w.Pass(next - w.Now)
+		for _, f := range w.Sent {
+			awake[f.From], awake[f.To] = true, true
 		}
 		for id, is := range awake {
 			if is {
@@ -143,30 +145,9 @@ func TestIdleNodesShareWakeUps(t *testing.T) {
 			}
 		}
 	}
-	for _, id := range w.order {
+	for _, id := range w.Order {
 		if n := wakes[id]; n < most/4 || n > most {
 			t.Errorf("%s wakes up %d times in a minute, want at most %d", id, n, most)
-		}
-	}
-}
-
-// TestASettlingListOpensNoChannel checks that a node takes new lifelines only from a list of members that is stable.
-func TestASettlingListOpensNoChannel(t *testing.T) {
-	w := newConcert(t, map[PeerID]int{"a": 1, "b": 1, "c": 1})
-	all := []Member{{Peer: "a"}, {Peer: "b"}, {Peer: "c"}}
-	for _, step := range []struct {
-		event Event
-		want  []PeerID
-	}{
-		{SettlingMembers{all}, nil},
-		{Members{all}, []PeerID{"b", "c"}},
-		{SettlingMembers{[]Member{all[0], all[2]}}, []PeerID{"c"}},
-		{SettlingMembers{all}, []PeerID{"c"}},
-	} {
-		w.step("a", step.event)
-		w.pass(time.Second)
-		if got := w.nodes["a"].thief.lifelines; !slices.Equal(got, step.want) {
-			t.Fatalf("after %T%v the lifelines are %v, want %v", step.event, step.event, got, step.want)
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/cause"
+	"github.com/filchsched/filch/steal/internal/proto"
 )
 
 // This file invites members to steal work that this node cannot run itself, because it has no cores or the job excludes
@@ -32,11 +33,8 @@ type invitation struct {
 }
 
 const (
-	minInviteInterval = 250 * time.Millisecond // the initial and minimum interval between rounds of invitations
-	// maxInviteInterval is the longest interval between rounds of invitations, reached while no member responds.
-	maxInviteInterval = 8 * time.Second
-	invitesPerJob     = 2 // the invitations sent for one job in one round
-	maxJobsPerRound   = 4 // the most jobs for which one round sends invitations
+	invitesPerJob   = 2 // the invitations sent for one job in one round
+	maxJobsPerRound = 4 // the most jobs for which one round sends invitations
 	// maxMembersPerRound is the most members that a round of invitations examines, which takes about a millisecond.
 	maxMembersPerRound   = 32 << 10
 	maxRecentInvitations = 64 // the most invitations that are remembered
@@ -51,8 +49,8 @@ const minRunTimeToInviteAtOnce = time.Millisecond
 // for the next round.
 func (v *inviter) noteSingleTargetJob(c *Core, j *job) {
 	on := j.terms.Where.On
-	if j.terms.Kind == task.KindFunc && len(on) == 1 && on[0] != c.cfg.ID && len(v.singleTargetJobs) < maxJobsPerRound &&
-		c.estimator.meanRunTime(&j.terms) >= minRunTimeToInviteAtOnce {
+	if j.terms.Kind == task.KindFunc && len(on) == 1 && on[0] != c.step.Config.ID && len(v.singleTargetJobs) < maxJobsPerRound &&
+		c.step.Estimator.MeanRunTime(&j.terms) >= minRunTimeToInviteAtOnce {
 		v.singleTargetJobs = append(v.singleTargetJobs, j)
 	}
 }
@@ -60,8 +58,8 @@ func (v *inviter) noteSingleTargetJob(c *Core, j *job) {
 // inviteSingleTargets invites the members for the jobs that noteSingleTargetJob has remembered, unless their offers have arrived.
 func (v *inviter) inviteSingleTargets(c *Core) {
 	for _, j := range v.singleTargetJobs {
-		if j.hasQueuedTasks() && c.allowedTasks(j) > 0 {
-			r := inviteRound{surplus: c.estimator.totalRunTime(&j.terms, j.queue.Len())}
+		if j.HasQueuedTasks() && c.allowedTasks(j) > 0 {
+			r := inviteRound{surplus: c.step.Estimator.TotalRunTime(&j.terms, j.QueuedCount())}
 			c.inviteForSource(&r, &taskSource{terms: &j.terms, job: j}, true)
 		}
 	}
@@ -75,7 +73,7 @@ func (v *inviter) noteOwnerAnswer(j *job) { j.needsInviteRound, v.hasNewJobs = t
 // nextRoundAt returns the time of the next round of invitations.
 func (v *inviter) nextRoundAt() time.Duration {
 	if v.hasNewJobs {
-		return min(v.nextFullRoundAt, v.lastRoundAt+minInviteInterval)
+		return min(v.nextFullRoundAt, v.lastRoundAt+proto.MinInviteInterval)
 	}
 	return v.nextFullRoundAt
 }
@@ -83,8 +81,8 @@ func (v *inviter) nextRoundAt() time.Duration {
 func (c *Core) checkInvitations() {
 	switch v := &c.inviter; {
 	case !v.needsRound:
-	case c.now < v.nextRoundAt():
-		c.wakeAt(v.nextRoundAt())
+	case c.step.Now < v.nextRoundAt():
+		c.step.WakeAt(v.nextRoundAt())
 	default:
 		c.sendInvitations() // calling serveOffers instead would make waiting peers pass work back and forth
 	}
@@ -110,20 +108,20 @@ func (r *inviteRound) isExhausted() bool {
 func (c *Core) sendInvitations() {
 	v := &c.inviter
 	v.inviteSingleTargets(c)
-	if c.now < v.nextRoundAt() {
+	if c.step.Now < v.nextRoundAt() {
 		v.needsRound = true // the next round picks up any work that has arrived meanwhile
-		c.wakeAt(v.nextRoundAt())
+		c.step.WakeAt(v.nextRoundAt())
 		return
 	}
 	sources, sum, stays := c.surplus()
-	if c.cores == 0 {
+	if c.machine.Cores() == 0 {
 		stays = 0
 	}
 	if sum == stays {
 		sources = nil
 	}
 	sources = expandCohorts(sources, "")
-	looks := max(maxJobsPerRound, maxMembersPerRound/max(1, len(c.cluster.members)))
+	looks := max(maxJobsPerRound, maxMembersPerRound/max(1, len(c.step.Cluster.Members)))
 	r := inviteRound{surplus: sum - stays, remainingSearches: looks}
 	for k := len(sources) - 1; k >= 0 && v.hasNewJobs && !r.isExhausted(); k-- {
 		if j := sources[k].job; j != nil && j.needsInviteRound {
@@ -131,14 +129,14 @@ func (c *Core) sendInvitations() {
 			c.inviteForSource(&r, &sources[k], true)
 		}
 	}
-	v.lastRoundAt, v.hasNewJobs = c.now, r.isExhausted()
-	if c.now >= v.nextFullRoundAt {
+	v.lastRoundAt, v.hasNewJobs = c.step.Now, r.isExhausted()
+	if c.step.Now >= v.nextFullRoundAt {
 		// Keep one of the round's maxJobsPerRound places for the older jobs, even under a steady stream of new jobs.
 		r.remainingSearches, r.invitedJobs = looks, r.invitedJobs[:min(len(r.invitedJobs), maxJobsPerRound-1)]
 		c.inviteRoundRobin(&r, sources)
 	}
 	if v.needsRound {
-		c.wakeAt(v.nextRoundAt())
+		c.step.WakeAt(v.nextRoundAt())
 	}
 }
 
@@ -154,23 +152,23 @@ func (c *Core) inviteRoundRobin(r *inviteRound, sources []taskSource) {
 	}
 	if !r.needsInvitations {
 		v.needsRound, v.backoff = false, 0
-		v.nextFullRoundAt = c.now + minInviteInterval
+		v.nextFullRoundAt = c.step.Now + proto.MinInviteInterval
 		return
 	}
-	v.backoff = min(max(2*v.backoff, minInviteInterval), maxInviteInterval)
-	v.nextFullRoundAt, v.needsRound = c.now+c.jitter(v.backoff), true
+	v.backoff = min(max(2*v.backoff, proto.MinInviteInterval), proto.MaxInviteInterval)
+	v.nextFullRoundAt, v.needsRound = c.step.Now+c.step.Jitter(v.backoff), true
 }
 
 // inviteForSource invites members for the waiting tasks in s, if they cannot run locally and no pending offer fits
 // them. first is set in the job's first round of invitations.
 func (c *Core) inviteForSource(r *inviteRound, s *taskSource, first bool) {
-	if c.cores > 0 && s.canRunLocally || s.terms.Where.Local || s.tried == nil && s.jobID() == r.lastJob || slices.Contains(r.invitedJobs, s.jobID()) || c.hasMatchingOffer(s) {
+	if c.machine.Cores() > 0 && s.canRunLocally || s.terms.Where.Local || s.tried == nil && s.jobID() == r.lastJob || slices.Contains(r.invitedJobs, s.jobID()) || c.hasMatchingOffer(s) {
 		return
 	}
 	r.needsInvitations, r.lastJob, r.remainingSearches = true, s.jobID(), r.remainingSearches-1
 	missing := 0 // cores for the rest of a gang, which must all find room at once
 	if j := s.job; j != nil && j.terms.Gang > 0 {
-		missing = int(c.allowedTasks(j)) * c.coresOf(&j.terms).Ceil()
+		missing = int(c.allowedTasks(j)) * c.machine.CoresOf(&j.terms).Ceil()
 	}
 	for n := 0; n < invitesPerJob || missing > 0 && n < maxRecentInvitations; n++ {
 		p, ok := c.pickInvitee(s, first)
@@ -180,9 +178,9 @@ func (c *Core) inviteForSource(r *inviteRound, s *taskSource, first bool) {
 		if n == 0 {
 			r.invitedJobs = append(r.invitedJobs, s.jobID())
 		}
-		m, _ := c.cluster.find(p)
+		m, _ := c.step.Cluster.Find(p)
 		missing -= max(1, int(m.Cores))
-		c.emit(Send{To: p, Frame: Frame{Inc: c.cfg.Incarnation, Seq: 1, Msg: Invite{Surplus: r.surplus}}})
+		c.step.Emit(Send{To: p, Frame: Frame{Inc: c.step.Config.Incarnation, Seq: 1, Msg: Invite{Surplus: r.surplus}}})
 	}
 }
 
@@ -190,13 +188,13 @@ func (c *Core) inviteForSource(r *inviteRound, s *taskSource, first bool) {
 func (c *Core) hasMatchingOffer(s *taskSource) bool {
 	id := s.jobID()
 	return slices.ContainsFunc(c.offeringPeers, func(d *downlink) bool {
-		if !d.isWaitingForWork() || s.excludesPeer(d.peer) || c.isTooSmallFor(d.peer, s) || d.offers[0].cannotRunReason(d.peer, s.terms) != cause.None {
+		if !d.isWaitingForWork() || s.excludesPeer(d.peer) || c.isTooSmallFor(d.peer, s) || d.offers[0].CannotRunReason(d.peer, s.terms) != cause.None {
 			return false
 		}
 		if d.offers[0].Cores <= 0 && c.onlyWaitsForFiles(d, s.terms.Name) {
 			return false
 		}
-		why := d.checkDirProof(id, s.terms)
+		why := d.dirs.Check(id, s.terms)
 		return why == cause.None || why == cause.ProofPending
 	})
 }
@@ -205,17 +203,19 @@ func (c *Core) hasMatchingOffer(s *taskSource) bool {
 // at equal distance the member with more cores.
 func (c *Core) pickInvitee(s *taskSource, uninvited bool) (PeerID, bool) {
 	v := &c.inviter
-	v.pruneExpired(c.now)
+	v.pruneExpired(c.step.Now)
 	asked := func(p PeerID) bool {
-		return slices.ContainsFunc(v.recentInvitations, func(i invitation) bool { return i.peer == p && (!uninvited || c.now < i.sentAt+4*minInviteInterval) })
+		return slices.ContainsFunc(v.recentInvitations, func(i invitation) bool {
+			return i.peer == p && (!uninvited || c.step.Now < i.sentAt+4*proto.MinInviteInterval)
+		})
 	}
 	var best *Member
-	n := len(c.cluster.members)
+	n := len(c.step.Cluster.Members)
 	// Members are sorted by name, which is independent of location, so neighbours are a fair sample.
-	first := c.rng.IntN(max(1, n))
+	first := c.step.Rand.IntN(max(1, n))
 	for found, k := 0, 0; found < 2 && k < n; k++ {
-		m := &c.cluster.members[(first+k)%n]
-		if m.Peer == c.cfg.ID || !s.job.mayRunAt(m, s.terms) || s.excludesPeer(m.Peer) || c.isFullOfGangMembers(m, s) || asked(m.Peer) {
+		m := &c.step.Cluster.Members[(first+k)%n]
+		if m.Peer == c.step.Config.ID || !s.job.mayRunAt(m, s.terms) || s.excludesPeer(m.Peer) || c.isFullOfGangMembers(m, s) || asked(m.Peer) {
 			continue
 		}
 		found++
@@ -226,16 +226,16 @@ func (c *Core) pickInvitee(s *taskSource, uninvited bool) (PeerID, bool) {
 	if best == nil {
 		return "", false
 	}
-	v.recordInvitation(c.stepContext, best.Peer)
+	v.recordInvitation(c.step, best.Peer)
 	return best.Peer, true
 }
 
 // recordInvitation records an invitation, so that it is not repeated at once.
-func (v *inviter) recordInvitation(c *stepContext, p PeerID) {
+func (v *inviter) recordInvitation(c *proto.Step, p PeerID) {
 	if len(v.recentInvitations) == maxRecentInvitations {
 		v.recentInvitations = slices.Delete(v.recentInvitations, 0, 1)
 	}
-	v.recentInvitations = append(v.recentInvitations, invitation{peer: p, sentAt: c.now, expiresAt: c.now + c.jitter(4*max(v.backoff, minInviteInterval))})
+	v.recentInvitations = append(v.recentInvitations, invitation{peer: p, sentAt: c.Now, expiresAt: c.Now + c.Jitter(4*max(v.backoff, proto.MinInviteInterval))})
 }
 
 // pruneExpired forgets the invitations that may be repeated.
@@ -245,7 +245,7 @@ func (v *inviter) pruneExpired(now time.Duration) {
 
 // recentlyInvited reports whether a peer was invited within the last second.
 func (v *inviter) recentlyInvited(now time.Duration, p PeerID) bool {
-	return slices.ContainsFunc(v.recentInvitations, func(i invitation) bool { return i.peer == p && now < i.sentAt+4*minInviteInterval })
+	return slices.ContainsFunc(v.recentInvitations, func(i invitation) bool { return i.peer == p && now < i.sentAt+4*proto.MinInviteInterval })
 }
 
 // forgetPeer forgets that a peer was invited once it has been granted work, so that it can be invited for the next work
@@ -257,30 +257,13 @@ func (v *inviter) forgetPeer(p PeerID) {
 	}
 }
 
-// mayRun reports whether a member can run a task, as far as its announcements show.
-func (m *Member) mayRun(t *Terms) bool {
-	s := task.Site[PeerID]{ID: m.Peer, Kinds: m.Kinds, Labels: m.Labels, Cores: int(m.Cores), Memory: m.Memory, Has: m.Has}
-	needs := &t.Needs
-	if m.Cores == 0 {
-		needs = nil // the member has not announced its resources
-	}
-	if m.Kinds == nil {
-		s.Kinds = []task.Kind{t.Kind}
-	}
-	return t.exclusionReason(&s, needs) == cause.None
-}
-
 // handleInvite makes the inviting peer the thief's next victim. Invitations from unknown peers are ignored.
 func (c *Core) handleInvite(from PeerID, surplus time.Duration) {
-	if _, ok := c.cluster.find(from); !ok || surplus <= 0 {
+	if _, ok := c.step.Cluster.Find(from); !ok || surplus <= 0 {
 		return
 	}
-	if c.cores > 0 && c.hasNoFreeCore() {
-		c.uplinkTo(from).invitedAt = c.now
+	if c.machine.Cores() > 0 && c.machine.HasNoFreeCore() {
+		c.ensureUplink(from).invitedAt = c.step.Now
 	}
-	t := &c.thief
-	t.recordInvitation(c.now, Candidate{Peer: from, Level: c.cluster.levelOf(from), Surplus: min(surplus, time.Hour)})
-	t.findVictim(from).isConfined = true
-	t.nextStealAt = min(t.nextStealAt, c.now+c.jitter(time.Millisecond))
-	c.wakeAt(t.nextStealAt)
+	c.thief.AcceptInvitation(from, surplus)
 }

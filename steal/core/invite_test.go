@@ -1,4 +1,4 @@
-package core
+package core_test
 
 import (
 	"fmt"
@@ -7,34 +7,37 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	. "github.com/filchsched/filch/steal/core"
+	. "github.com/filchsched/filch/steal/internal/coretest"
+	"github.com/filchsched/filch/steal/internal/proto"
 )
 
 // TestSuitableMembersAreInvited: a home that cannot run its work invites members that may be able,
 // few at a time, and less and less often.
 func TestSuitableMembersAreInvited(t *testing.T) {
-	w := newConcert(t, map[PeerID]int{"home": 0, "far": 2, "wrong": 2})
+	w := NewConcert(t, map[PeerID]int{"home": 0, "far": 2, "wrong": 2})
 	list := []Member{{Peer: "home"}, {Peer: "far", Kinds: []task.Kind{task.KindFunc}, Cores: 2}, {Peer: "wrong", Kinds: []task.Kind{task.KindProc}, Cores: 2}}
-	for _, id := range w.order {
-		w.step(id, Members{list})
-		w.nodes[id].thief.withdrawLifelineOffers(w.nodes[id])
-		w.nodes[id].thief.lifelines = nil // no offer waits anywhere
+	for _, id := range w.Order {
+		w.Step(id, Members{List: list})
+		w.Nodes[id].Thief.WithdrawLifelineOffers()
+		w.Nodes[id].ReplaceLifelines(nil) // no offer waits anywhere
 	}
-	w.deaf["far"] = true
-	w.submit("home", 2, Terms{})
-	w.pass(time.Minute)
-	n := len(messages[Invite](w, "home", "far"))
-	if n < 3 || n > 20 || len(messages[Invite](w, "home", "wrong")) > 0 {
-		t.Fatalf("%d invitations in a minute, and %d to a member that cannot run the work", n, len(messages[Invite](w, "home", "wrong")))
+	w.Deaf["far"] = true
+	w.Submit("home", 2, Terms{})
+	w.Pass(time.Minute)
+	n := len(Messages[Invite](w, "home", "far"))
+	if n < 3 || n > 20 || len(Messages[Invite](w, "home", "wrong")) > 0 {
+		t.Fatalf("%d invitations in a minute, and %d to a member that cannot run the work", n, len(Messages[Invite](w, "home", "wrong")))
 	}
-	w.deaf["far"] = false
-	w.pass(15 * time.Second) // it has been avoiding the home, which was silent to it
-	if len(w.runs["far"]) != 2 {
-		t.Errorf("the invited member does not come: %+v", w.runs)
+	w.Deaf["far"] = false
+	w.Pass(15 * time.Second) // it has been avoiding the home, which was silent to it
+	if len(w.Runs["far"]) != 2 {
+		t.Errorf("the invited member does not come: %+v", w.Runs)
 	}
-	w.sent = nil
-	w.done("far", time.Second)
-	w.pass(time.Minute)
-	if n := len(messages[Invite](w, "home", "far")); n > 0 {
+	w.Sent = nil
+	w.Done("far", time.Second)
+	w.Pass(time.Minute)
+	if n := len(Messages[Invite](w, "home", "far")); n > 0 {
 		t.Errorf("%d invitations to nothing", n)
 	}
 }
@@ -43,20 +46,20 @@ func TestSuitableMembersAreInvited(t *testing.T) {
 // always has more.
 func TestInvitationIsNotOutbid(t *testing.T) {
 	const takes = 100 * time.Millisecond
-	w := newConcert(t, map[PeerID]int{"many": 1, "one": 0, "peer": 1})
-	w.members()
-	w.pass(3 * time.Second)
-	w.submit("many", 1000, Terms{Estimate: takes})
+	w := NewConcert(t, map[PeerID]int{"many": 1, "one": 0, "peer": 1})
+	w.Members()
+	w.Pass(3 * time.Second)
+	w.Submit("many", 1000, Terms{Estimate: takes})
 	before := 0
-	w.served("peer", takes, func(Run) bool { before++; return before == 20 })
-	w.submit("one", 1, Terms{Estimate: takes})
-	w.settle()
+	w.Served("peer", takes, func(Run) bool { before++; return before == 20 })
+	w.Submit("one", 1, Terms{Estimate: takes})
+	w.Settle()
 	before = 0
-	w.served("peer", takes, func(r Run) bool {
+	w.Served("peer", takes, func(r Run) bool {
 		if r.Piece.Job.Home == "one" {
 			return true
 		}
-		w.know("peer", "many", 0, time.Minute) // gossip repeats it
+		w.Know("peer", "many", 0, time.Minute) // gossip repeats it
 		before++
 		return before > 100
 	})
@@ -73,23 +76,23 @@ func TestTheOneSuitableMemberIsInvited(t *testing.T) {
 		for k := range 50 {
 			nodes[PeerID(fmt.Sprintf("n%02d", k))] = 1
 		}
-		w := newConcert(t, nodes)
-		w.nodes["it"].cfg.Labels = []string{"gpu=yes"}
+		w := NewConcert(t, nodes)
+		w.Nodes["it"].State.Config.Labels = []string{"gpu=yes"}
 		var list []Member
-		for _, id := range w.order {
-			list = append(list, Member{Peer: id, Labels: w.nodes[id].cfg.Labels})
+		for _, id := range w.Order {
+			list = append(list, Member{Peer: id, Labels: w.Nodes[id].State.Config.Labels})
 		}
-		for _, id := range w.order {
-			w.step(id, Members{list})
+		for _, id := range w.Order {
+			w.Step(id, Members{List: list})
 		}
-		it := w.nodes["it"]
-		it.thief.withdrawLifelineOffers(it)
-		it.thief.lifelines = []PeerID{"n00"}
-		w.pass(5 * time.Second)
-		w.submit("home", 1, Terms{Where: where})
-		w.pass(minInviteInterval)
-		if len(w.runs["it"]) != 1 {
-			t.Errorf("%+v: it does not run where it can after %v", where, minInviteInterval)
+		it := w.Nodes["it"]
+		it.Thief.WithdrawLifelineOffers()
+		it.ReplaceLifelines([]PeerID{"n00"})
+		w.Pass(5 * time.Second)
+		w.Submit("home", 1, Terms{Where: where})
+		w.Pass(proto.MinInviteInterval)
+		if len(w.Runs["it"]) != 1 {
+			t.Errorf("%+v: it does not run where it can after %v", where, proto.MinInviteInterval)
 		}
 	}
 }
@@ -97,22 +100,22 @@ func TestTheOneSuitableMemberIsInvited(t *testing.T) {
 // TestJobsThatWaitInVainHoldNoInvitationUp: earlier jobs are for a member that is gone, and for members that never come.
 func TestJobsThatWaitInVainHoldNoInvitationUp(t *testing.T) {
 	for _, vain := range [][]PeerID{{"gone"}, {"deaf1", "deaf2", "deaf3"}} {
-		w := newConcert(t, map[PeerID]int{"home": 1, "it": 1, "deaf1": 1, "deaf2": 1, "deaf3": 1})
-		w.members()
-		w.deaf["deaf1"], w.deaf["deaf2"], w.deaf["deaf3"] = true, true, true
-		it := w.nodes["it"]
-		it.thief.withdrawLifelineOffers(it)
-		it.thief.lifelines = nil
-		w.submit("it", 1, Terms{Kind: task.KindProc}) // holds its core, so it asks only if it is invited
-		w.submit("home", 1, Terms{Where: Where{On: vain}})
-		w.submit("home", 1, Terms{Where: Where{On: vain}})
-		w.pass(time.Minute)
-		w.submit("home", 1, Terms{Kind: task.KindProc, Where: Where{On: []PeerID{"it"}}})
-		w.pass(3 * time.Second)
-		if len(w.runs["it"]) != 2 {
+		w := NewConcert(t, map[PeerID]int{"home": 1, "it": 1, "deaf1": 1, "deaf2": 1, "deaf3": 1})
+		w.Members()
+		w.Deaf["deaf1"], w.Deaf["deaf2"], w.Deaf["deaf3"] = true, true, true
+		it := w.Nodes["it"]
+		it.Thief.WithdrawLifelineOffers()
+		it.ReplaceLifelines(nil)
+		w.Submit("it", 1, Terms{Kind: task.KindProc}) // holds its core, so it asks only if it is invited
+		w.Submit("home", 1, Terms{Where: Where{On: vain}})
+		w.Submit("home", 1, Terms{Where: Where{On: vain}})
+		w.Pass(time.Minute)
+		w.Submit("home", 1, Terms{Kind: task.KindProc, Where: Where{On: []PeerID{"it"}}})
+		w.Pass(3 * time.Second)
+		if len(w.Runs["it"]) != 2 {
 			t.Errorf("behind jobs for %s: it has not started after 3 s", vain)
 		}
-		if n := len(messages[Invite](w, "home", "deaf1")); n > 20 {
+		if n := len(Messages[Invite](w, "home", "deaf1")); n > 20 {
 			t.Errorf("%d invitations to one member in a minute", n)
 		}
 	}
@@ -125,93 +128,73 @@ func TestANewJobIsInvitedForAtOnce(t *testing.T) {
 		deaf = append(deaf, PeerID(fmt.Sprint("deaf", k)))
 		nodes[deaf[k]] = 1
 	}
-	w := newConcert(t, nodes)
-	w.members()
-	w.lost = func(f flight) bool { return slices.Contains(deaf, f.to) }
-	w.nodes["home"].cfg.Check = false // it looks at all jobs in each step
-	it := w.nodes["it"]
-	it.thief.withdrawLifelineOffers(it)
-	it.thief.lifelines = nil
-	w.submit("it", 1, Terms{Kind: task.KindProc})
+	w := NewConcert(t, nodes)
+	w.Members()
+	w.Lost = func(f Flight) bool { return slices.Contains(deaf, f.To) }
+	w.Nodes["home"].State.Config.Check = false // it looks at all jobs in each step
+	it := w.Nodes["it"]
+	it.Thief.WithdrawLifelineOffers()
+	it.ReplaceLifelines(nil)
+	w.Submit("it", 1, Terms{Kind: task.KindProc})
 	for range 2000 {
-		w.submit("home", 1, Terms{Where: Where{On: []PeerID{"gone"}}})
+		w.Submit("home", 1, Terms{Where: Where{On: []PeerID{"gone"}}})
 	}
-	w.pass(time.Minute)
-	w.sent = nil
+	w.Pass(time.Minute)
+	w.Sent = nil
 	for range 30 {
-		w.submit("home", 1, Terms{Where: Where{On: deaf}})
-		w.pass(time.Second)
+		w.Submit("home", 1, Terms{Where: Where{On: deaf}})
+		w.Pass(time.Second)
 	}
 	n := 0
 	for _, p := range deaf {
-		n += len(messages[Invite](w, "home", p))
+		n += len(Messages[Invite](w, "home", p))
 	}
-	if most := 30*invitesPerJob + 6*maxJobsPerRound*invitesPerJob; n > most {
+	if most := 30*InvitesPerJob + 6*MaxJobsPerRound*InvitesPerJob; n > most {
 		t.Errorf("%d invitations for 30 jobs in 30 s, want at most %d", n, most)
 	}
-	w.submit("home", 1, Terms{Kind: task.KindProc, Where: Where{On: []PeerID{"it"}}})
-	w.pass(2 * time.Second)
-	if len(w.runs["it"]) != 2 {
+	w.Submit("home", 1, Terms{Kind: task.KindProc, Where: Where{On: []PeerID{"it"}}})
+	w.Pass(2 * time.Second)
+	if len(w.Runs["it"]) != 2 {
 		t.Error("it has not started after 2 s")
 	}
 }
 
 // TestAMemberWithTheDirectoryIsInvited: the only offer that waits is of a peer without the directory.
 func TestAMemberWithTheDirectoryIsInvited(t *testing.T) {
-	w := newConcert(t, map[PeerID]int{"home": 0, "has": 1, "lacks": 1})
-	w.members()
-	it := w.nodes["has"]
-	it.thief.withdrawLifelineOffers(it)
-	it.thief.lifelines = []PeerID{"lacks"}
-	w.pass(10 * time.Second)
+	w := NewConcert(t, map[PeerID]int{"home": 0, "has": 1, "lacks": 1})
+	w.Members()
+	it := w.Nodes["has"]
+	it.Thief.WithdrawLifelineOffers()
+	it.ReplaceLifelines([]PeerID{"lacks"})
+	w.Pass(10 * time.Second)
 	dir := &Dir{Path: "/d", File: "f"}
-	w.submit("home", 1, Terms{Kind: task.KindProc, Where: Where{Dir: dir}})
-	w.settle()
-	w.proves(time.Minute, dir, "has")
-	if len(w.runs["has"]) != 1 {
+	w.Submit("home", 1, Terms{Kind: task.KindProc, Where: Where{Dir: dir}})
+	w.Settle()
+	proves(w, time.Minute, dir, "has")
+	if len(w.Runs["has"]) != 1 {
 		t.Error("it does not run where it can after a minute")
 	}
 }
 
 func TestInvitationsOfStrangersAreIgnored(t *testing.T) {
-	w := newConcert(t, map[PeerID]int{"me": 1})
-	w.step("me", Received{From: "stranger", Frame: Frame{Inc: 1, Msg: Invite{Surplus: time.Hour}}})
-	w.pass(time.Second)
-	if len(w.sent) > 0 {
+	w := NewConcert(t, map[PeerID]int{"me": 1})
+	w.Step("me", Received{From: "stranger", Frame: Frame{Inc: 1, Msg: Invite{Surplus: time.Hour}}})
+	w.Pass(time.Second)
+	if len(w.Sent) > 0 {
 		t.Error("a stranger is asked")
-	}
-}
-
-// TestAVictimWithoutWorkNamesOthers: the nearest peers that it believes in, but not the thief itself;
-// and the thief asks there, if it is a member.
-func TestAVictimWithoutWorkNamesOthers(t *testing.T) {
-	poor := New(Config{ID: "poor", Incarnation: 1}, 0)
-	poor.Step(0, Candidates{[]Candidate{{Peer: "far", Level: 5, Surplus: time.Hour}, {Peer: "rich", Level: 1, Surplus: time.Second},
-		{Peer: "thief", Surplus: time.Hour}, {Peer: "old", Surplus: time.Hour, Age: 9 * time.Second}, {Peer: "none"}}})
-	names := poor.suggestVictims("thief")
-	if len(names) != 2 || names[0] != "rich" || names[1] != "far" {
-		t.Fatalf("names %v", names)
-	}
-	thief := New(Config{ID: "thief", Incarnation: 1, Cores: 1}, 0)
-	thief.Step(0, Members{[]Member{{Peer: "thief"}, {Peer: "rich"}}})
-	u := thief.uplinkTo("poor")
-	u.offer = ownOffer{number: 7}
-	thief.thief.handleNoWork(thief, u, &NoWork{Offer: 7, Ask: names})
-	if b, ok := thief.thief.pickVictim(&thief.peerSelector); !ok || b.Peer != "rich" || len(thief.thief.victims) != 1 {
-		t.Errorf("picks %q of %+v", b.Peer, thief.thief.victims)
 	}
 }
 
 // TestNearestOfferFirst: the nearest of those that wait, in whatever order they came.
 func TestNearestOfferFirst(t *testing.T) {
-	w := newConcert(t, map[PeerID]int{"home": 0, "a": 1, "b": 1})
-	w.members()
-	w.step("home", Members{[]Member{{Peer: "home"}, {Peer: "a", Level: 5}, {Peer: "b", Level: 1}}})
-	w.pass(5 * time.Second)
-	w.submit("home", 1, Terms{})
-	w.settle()
-	if len(w.runs["b"]) != 1 {
-		t.Errorf("it goes far: %+v", w.runs)
+	w := NewConcert(t, map[PeerID]int{"home": 0, "a": 1, "b": 1})
+	w.Members()
+	w.Step("home", Members{List: []Member{{Peer: "home"}, {Peer: "a", Level: 5}, {Peer: "b", Level: 1}}})
+	w.Pass(5 * time.Second)
+	w.Submit("home", 1, Terms{})
+	w.Settle()
+	if len(w.Runs["b"]) != 1 {
+		t.Errorf("it goes far: %+v", w.Runs)
 	}
 }
 
@@ -219,14 +202,14 @@ func TestNearestOfferFirst(t *testing.T) {
 // where it starts sooner.
 func TestATaskStaysWhereItStartsSooner(t *testing.T) {
 	for rtt, moves := range map[time.Duration]int{400 * time.Millisecond: 0, time.Millisecond: 1} {
-		w := newConcert(t, map[PeerID]int{"home": 1, "thief": 1})
-		w.members()
-		w.pass(5 * time.Second)
-		w.nodes["home"].uplinkTo("thief").rtt = rtt
-		w.submit("home", 2, Terms{Estimate: 100 * time.Millisecond})
-		w.settle()
-		if len(w.runs["home"]) != 1 || len(w.runs["thief"]) != moves {
-			t.Errorf("round trip %v: home runs %d, the thief %d", rtt, len(w.runs["home"]), len(w.runs["thief"]))
+		w := NewConcert(t, map[PeerID]int{"home": 1, "thief": 1})
+		w.Members()
+		w.Pass(5 * time.Second)
+		SetRTT(w.Nodes["home"].Leases.UplinkTo("thief"), rtt)
+		w.Submit("home", 2, Terms{Estimate: 100 * time.Millisecond})
+		w.Settle()
+		if len(w.Runs["home"]) != 1 || len(w.Runs["thief"]) != moves {
+			t.Errorf("round trip %v: home runs %d, the thief %d", rtt, len(w.Runs["home"]), len(w.Runs["thief"]))
 		}
 	}
 }
@@ -234,12 +217,12 @@ func TestATaskStaysWhereItStartsSooner(t *testing.T) {
 // TestTwoWithLittleDoNotStealItFromEachOther: a task that is held ahead stays where
 // it starts as soon as elsewhere.
 func TestTwoWithLittleDoNotStealItFromEachOther(t *testing.T) {
-	w := newConcert(t, map[PeerID]int{"home": 0, "a": 1, "b": 1})
-	w.members()
-	w.pass(5 * time.Second)
-	w.submit("home", 3, Terms{Estimate: 100 * time.Millisecond})
-	w.pass(2 * time.Second)
-	if n := len(messages[Grant](w, "a", "b")) + len(messages[Grant](w, "b", "a")); n > 1 {
+	w := NewConcert(t, map[PeerID]int{"home": 0, "a": 1, "b": 1})
+	w.Members()
+	w.Pass(5 * time.Second)
+	w.Submit("home", 3, Terms{Estimate: 100 * time.Millisecond})
+	w.Pass(2 * time.Second)
+	if n := len(Messages[Grant](w, "a", "b")) + len(Messages[Grant](w, "b", "a")); n > 1 {
 		t.Errorf("one task moved %d times", n)
 	}
 }

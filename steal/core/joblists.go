@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"iter"
 	"slices"
+
+	"github.com/filchsched/filch/steal/internal/share"
 )
 
 // This file has the lists through which a step finds the few jobs that concern it. A home node remembers thousands of
@@ -13,7 +15,6 @@ import (
 type jobLists struct {
 	allJobs               jobSet // every job that the home node remembers
 	jobsNeedingOtherNodes jobSet // jobs with tasks that wait for another node, or that had some recently
-	stoppingJobs          jobSet // cancelled jobs that may not have stopped yet
 	timeDelayedJobs       jobSet // the jobs with terms that can hold tasks back until a certain time
 
 	waitingJobs         jobQueue // jobs that have tasks in their queue and are not paused, or that were in this state recently
@@ -52,7 +53,7 @@ func (l *jobLists) registerJob(j *job) {
 
 // unregisterJob removes a job that the home node forgets. It leaves the queue by itself, because it has no tasks there.
 func (l *jobLists) unregisterJob(j *job) {
-	for _, set := range []*jobSet{&l.allJobs, &l.jobsNeedingOtherNodes, &l.stoppingJobs, &l.timeDelayedJobs} {
+	for _, set := range []*jobSet{&l.allJobs, &l.jobsNeedingOtherNodes, &l.timeDelayedJobs} {
 		set.remove(j)
 	}
 }
@@ -70,11 +71,11 @@ func (l *jobLists) representativeJobs() iter.Seq[*job] {
 	return func(yield func(*job) bool) {
 		for k := 0; k < len(l.representativeQueue); {
 			j := l.representativeQueue[k]
-			if !j.hasQueuedTasks() || j.paused {
+			if !j.HasQueuedTasks() || j.paused {
 				j.inQueueList = false
 				l.representativeQueue = slices.Delete(l.representativeQueue, k, k+1)
 				l.waitingJobs.remove(j)
-				j.tenant.clearDemandIfNoTasks()
+				j.tenant.ClearDemandIfNoTasks()
 				continue
 			}
 			if !yield(j) {
@@ -128,4 +129,13 @@ func (q *jobQueue) insert(j *job) { *q = slices.Insert(*q, q.searchPos(j.queuePo
 func (q *jobQueue) remove(j *job) {
 	k := q.searchPos(j.queuePos)
 	*q = slices.Delete(*q, k, k+1)
+}
+
+// waitingUsages yields the usage of the jobs in representativeQueue.
+func (l *jobLists) waitingUsages(yield func(*share.Usage) bool) {
+	for _, j := range l.representativeQueue {
+		if !yield(&j.usage) {
+			return
+		}
+	}
 }

@@ -6,6 +6,8 @@ import (
 
 	"github.com/filchsched/filch/exec/fair"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/steal/internal/local"
+	"github.com/filchsched/filch/steal/internal/proto"
 )
 
 // This file applies the rule of lines.go to the limits that a home node counts for the whole cluster: the ceilings of
@@ -23,7 +25,7 @@ const (
 
 // A limitLine is the line for a limit that the home node counts.
 type limitLine struct {
-	line
+	local.Line
 	need    func(*Terms) task.Amount // returns how much one task holds
 	hasRoom func(task.Amount) bool   // reports whether an amount is free
 	unused  func() task.Amount       // returns the amount that no home node holds
@@ -57,9 +59,9 @@ func (l *limitLine) reservedAgainst(j *job) task.Amount {
 }
 
 // joinLimitLines gives a new job its places in the lines of the limits that apply to it.
-func (c *home) joinLimitLines(j *job) {
+func (c *Core) joinLimitLines(j *job) {
 	join := func(l *limitLine) {
-		j.limitPlaces = append(j.limitPlaces, limitPlace{line: l, account: c.openAccount(&l.line, j.id, &j.terms)})
+		j.limitPlaces = append(j.limitPlaces, limitPlace{line: l, account: c.machine.OpenAccount(&l.Line, j.id, &j.terms)})
 	}
 	for _, x := range j.ceilings {
 		join(&x.limitLine)
@@ -75,15 +77,15 @@ func (c *home) joinLimitLines(j *job) {
 func (j *job) chargeLimitLines(n int64) {
 	for k := range j.limitPlaces {
 		p := &j.limitPlaces[k]
-		p.account.Hold(j.now, n*int64(p.line.need(&j.terms)))
-		if j.terms.isFiller() {
+		p.account.Hold(j.Now, n*int64(p.line.need(&j.terms)))
+		if j.terms.IsFiller() {
 			p.line.fillers.held += task.Amount(n) * p.line.need(&j.terms)
 		}
 		if n > 0 {
 			p.lapses, p.asideUntil = 0, 0
 		}
 		if n > 0 && p.line.first == j {
-			p.line.unusedSince = never
+			p.line.unusedSince = proto.Never
 		}
 	}
 }
@@ -91,7 +93,7 @@ func (j *job) chargeLimitLines(n int64) {
 // placeIn returns the job's place in a line if it is waiting there, and otherwise nil. A job passes its lines in order,
 // so that two jobs cannot each reserve what the other lacks.
 func (j *job) placeIn(l *limitLine) *limitPlace {
-	isAtOwnLimit := j.maxRunning() > 0 && j.concurrentTasks() >= j.maxRunning()
+	isAtOwnLimit := j.maxRunning() > 0 && j.ConcurrentTasks() >= j.maxRunning()
 	if len(j.limitPlaces) == 0 || isAtOwnLimit || j.gang.isGathering || j.allowedByRate() == 0 {
 		return nil
 	}
@@ -120,13 +122,13 @@ func (c *Core) updateLimitLines() (changed bool) {
 		if first == l.first {
 			continue
 		}
-		l.first, l.unusedSince, changed = first, never, true
+		l.first, l.unusedSince, changed = first, proto.Never, true
 		if first != nil {
 			first.leaveCohort()
 			c.checkUnusedRoom(l)
 		}
-		c.serveOffersSoon()
-		c.recheckEntitlement()
+		c.step.ServeOffersSoon()
+		c.step.RecheckEntitlement()
 	}
 	return changed
 }
@@ -135,23 +137,23 @@ func (c *Core) updateLimitLines() (changed bool) {
 func (c *Core) firstUnderLimit(l *limitLine) *job {
 	var jobs []*job
 	var waiters []fair.Waiter
-	narrowest, widest, horizon := task.Amount(unlimitedAmount), task.Amount(0), minTurnCharge
+	narrowest, widest, horizon := task.Amount(local.UnlimitedAmount), task.Amount(0), local.MinTurnCharge
 	for j := range c.representativeJobs() {
-		if p := j.placeIn(l); p != nil && c.now >= max(p.asideUntil, l.pausedUntil) && c.hasMachineFor(j) {
+		if p := j.placeIn(l); p != nil && c.step.Now >= max(p.asideUntil, l.pausedUntil) && c.hasMachineFor(j) {
 			jobs = append(jobs, j)
-			waiters = append(waiters, fair.Waiter{Account: p.account, Class: j.terms.waitingClass(), Since: j.submittedAt})
-			each, _ := j.recentRunTime()
+			waiters = append(waiters, fair.Waiter{Account: p.account, Class: j.terms.WaitingClass(), Since: j.submittedAt})
+			each, _ := j.usage.RecentRunTime()
 			need := l.needAtOnce(&j.terms)
 			narrowest, widest, horizon = min(narrowest, need), max(widest, need), max(horizon, each)
 		}
 	}
-	if !l.noteShortage(c.now, widest > 0 && !l.hasRoom(widest)) {
+	if !l.NoteShortage(c.step.Now, widest > 0 && !l.hasRoom(widest)) {
 		waiters = nil
 	}
 	if narrowest < widest {
 		horizon = 0 // as in firstInLine
 	}
-	if k := l.First(c.now, horizonRuns*horizon, waiters); k >= 0 {
+	if k := l.First(c.step.Now, local.HorizonRuns*horizon, waiters); k >= 0 {
 		return jobs[k]
 	}
 	return nil
@@ -164,15 +166,15 @@ func (c *home) checkUnusedRoom(l *limitLine) {
 	}
 	p := l.first.placeIn(l)
 	if p == nil || !l.hasRoom(l.needAtOnce(&l.first.terms)) {
-		l.unusedSince = never
+		l.unusedSince = proto.Never
 		return
 	}
-	l.unusedSince = min(l.unusedSince, c.now)
+	l.unusedSince = min(l.unusedSince, c.step.Now)
 	patience := ceilingWaiterTTL << p.lapses
-	if at := l.unusedSince + patience; c.now < at {
-		c.wakeAt(at)
+	if at := l.unusedSince + patience; c.step.Now < at {
+		c.step.WakeAt(at)
 		return
 	}
 	p.lapses = min(p.lapses+1, maxPatienceShift)
-	p.asideUntil, l.pausedUntil = c.now+stepAsideFactor*patience, c.now+patience
+	p.asideUntil, l.pausedUntil = c.step.Now+stepAsideFactor*patience, c.step.Now+patience
 }

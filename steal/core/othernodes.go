@@ -7,13 +7,16 @@ import (
 
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/cause"
+	"github.com/filchsched/filch/steal/internal/dirproof"
+	"github.com/filchsched/filch/steal/internal/lease"
+	"github.com/filchsched/filch/steal/internal/proto"
 )
 
 // mayStartSomewhere reports whether a task that has failed to start may be able to start on any node that it does not
 // avoid.
 func (c *Core) mayStartSomewhere(j *job, t *triedTask) bool {
 	if t.needsHome() {
-		return c.canRunLocally(&j.terms)
+		return c.machine.CanRunLocally(&j.terms)
 	}
 	return c.mayStartExcluding(j, j.failures.excludedForTried(t))
 }
@@ -22,61 +25,56 @@ func (c *Core) mayStartSomewhere(j *job, t *triedTask) bool {
 // the job.
 func (c *Core) mayStartExcluding(j *job, not []PeerID) bool {
 	t := &j.terms
-	if !slices.Contains(not, c.cfg.ID) && c.canRunLocally(t) {
+	if !slices.Contains(not, c.step.Config.ID) && c.machine.CanRunLocally(t) {
 		return true
 	}
-	may, until := c.hasCapablePeer(j, not, (*downlink).lacksDir)
+	may, until := c.hasCapablePeer(j, not, (*dirproof.Verifier).LacksDir)
 	if may && until > 0 {
-		c.recheckStartFailuresAt(until)
+		c.step.RecheckStartFailuresAt(until)
 	}
 	return may
-}
-
-// canRunLocally reports whether this node could run a task with these terms if it had room.
-func (c *machine) canRunLocally(t *Terms) bool {
-	return c.cores > 0 && c.exclusionReason(t) == cause.None && hasFunction(c.functionHashes, t)
 }
 
 // hasCapablePeer reports whether a peer outside the list not may be able to run the job's tasks. A peer that has run
 // some of them counts for as long as it is a member. A peer with the needed devices in use counts until they are free,
 // and a peer that holds tasks of the job until they have ended. Any other peer counts until otherNodeTimeout after the
 // job's first failed start. until is the time at which to check again, or 0.
-func (c *Core) hasCapablePeer(j *job, not []PeerID, lacksDir func(*downlink, JobID, *Terms) bool) (yes bool, until time.Duration) {
+func (c *Core) hasCapablePeer(j *job, not []PeerID, lacksDir func(*dirproof.Verifier, JobID, *Terms) bool) (yes bool, until time.Duration) {
 	t := &j.terms
 	if t.Where.Local {
 		return false, 0
 	}
 	unknown, busy := false, false
 	may := func(p PeerID) bool {
-		d := c.downlinks[p]
+		d := c.findDownlink(p)
 		switch {
-		case p == c.cfg.ID, slices.Contains(not, p):
+		case p == c.step.Config.ID, slices.Contains(not, p):
 			return false
-		case t.Kind == task.KindFunc && (d == nil || len(d.lastOffer.Functions) == 0 || !hasFunction(d.lastOffer.Functions, t)):
+		case t.Kind == task.KindFunc && (d == nil || len(d.lastOffer.Functions) == 0 || !proto.HasFunction(d.lastOffer.Functions, t)):
 			return false
-		case t.Where.Dir != nil && d != nil && lacksDir(d, j.id, t):
+		case t.Where.Dir != nil && d != nil && lacksDir(&d.dirs, j.id, t):
 			return false
 		}
 		unknown = true
 		// A peer with a very recent offer counts as busy too, because its devices have only just become free.
-		busy = busy || d != nil && (d.isOnlyWaitingForDevices(t) || d.isWaitingForWork() && c.now-d.offers[0].receivedAt < triedRecheckInterval)
-		busy = busy || d != nil && d.heldTasks(j.id) > 0
+		busy = busy || d != nil && (d.isOnlyWaitingForDevices(t) || d.isWaitingForWork() && c.step.Now-d.offers[0].receivedAt < triedRecheckInterval)
+		busy = busy || d != nil && d.HeldTasks(j.id) > 0
 		return j.failures.capableNodes[p]
 	}
-	for k := range c.cluster.members {
-		if m := &c.cluster.members[k]; j.mayRunAt(m, t) && may(m.Peer) {
+	for k := range c.step.Cluster.Members {
+		if m := &c.step.Cluster.Members[k]; j.mayRunAt(m, t) && may(m.Peer) {
 			return true, 0
 		}
 	}
-	for _, d := range c.activeDownlinks { // gossip may not have announced every connected peer yet
-		if (d.epochOpen && !d.disconnected && d.lastOffer.N > 0 && d.lastOffer.cannotRunReason(d.peer, t) == cause.None || d.isOnlyWaitingForDevices(t)) && may(d.peer) {
+	for d := range c.holders { // gossip may not have announced every connected peer yet
+		if (d.IsConnected() && d.lastOffer.N > 0 && d.lastOffer.CannotRunReason(d.peer, t) == cause.None || d.isOnlyWaitingForDevices(t)) && may(d.peer) {
 			return true, 0
 		}
 	}
-	if at := j.failures.firstFailureAt + otherNodeTimeout; unknown && c.now < at {
+	if at := j.failures.firstFailureAt + otherNodeTimeout; unknown && c.step.Now < at {
 		return true, at
 	}
-	return busy, c.now + busyPeerRecheckInterval
+	return busy, c.step.Now + busyPeerRecheckInterval
 }
 
 // mayRunAt reports whether a member may run tasks of a job, which is nil if its home is another node. A member with
@@ -86,30 +84,30 @@ func (j *job) mayRunAt(m *Member, t *Terms) bool {
 	if j != nil && len(j.failures.byReason) > 0 && j.failures.capableNodes[m.Peer] {
 		anySize := *m
 		anySize.Cores = 0
-		return anySize.mayRun(t)
+		return anySize.MayRun(t)
 	}
-	return m.mayRun(t)
+	return m.MayRun(t)
 }
 
 // isOnlyWaitingForDevices reports whether a peer has the named resources that a task needs, and is unable to run the task only
 // because other tasks are using them.
 func (d *downlink) isOnlyWaitingForDevices(t *Terms) bool {
-	if !d.epochOpen || d.disconnected || d.lastOffer.N == 0 {
+	if !d.IsConnected() || d.lastOffer.N == 0 {
 		return false
 	}
-	_, short := d.lastOffer.capacityFor(t)
+	_, short := d.lastOffer.CapacityFor(t)
 	has := slices.ContainsFunc(d.lastOffer.Free, func(f task.Need) bool { return f.Name == short })
-	return has && d.lastOffer.cannotRunReason(d.peer, t) == cause.NotFree.About(short)
+	return has && d.lastOffer.CannotRunReason(d.peer, t) == cause.NotFree.About(short)
 }
 
 // recheckStartFailures rechecks the jobs with failed starts, if such a check has been requested or is due.
 func (c *Core) recheckStartFailures() {
-	if !c.consumeRecheck(&c.startFailureRecheck) {
+	if !c.step.ConsumeRecheck(&c.step.StartFailureRecheck) {
 		return
 	}
-	c.startFailureRecheck.dueAt = never // each job schedules its next check
+	c.step.StartFailureRecheck.DueAt = proto.Never // each job schedules its next check
 	for _, j := range c.allJobs {
-		if j.failures.mayAvoidNodes() && !j.done {
+		if j.failures.mayAvoidNodes() && !j.IsDone() {
 			c.recheckJobStartFailures(j)
 		}
 	}
@@ -119,12 +117,12 @@ func (c *Core) recheckStartFailures() {
 // that the rest of the job avoids.
 func (c *Core) recheckJobStartFailures(j *job) {
 	m := &j.failures
-	if len(m.triedTasks) > maxTriedCheckedAtOnce && c.now < m.nextCheckAt {
-		c.recheckStartFailuresAt(m.nextCheckAt)
+	if len(m.triedTasks) > maxTriedCheckedAtOnce && c.step.Now < m.nextCheckAt {
+		c.step.RecheckStartFailuresAt(m.nextCheckAt)
 	} else {
-		m.nextCheckAt = c.now + triedRecheckInterval
+		m.nextCheckAt = c.step.Now + triedRecheckInterval
 		for _, i := range slices.Sorted(maps.Keys(m.triedTasks)) {
-			if t := m.triedTasks[i]; c.liveAttempts(j, i) == 0 && (m.commandsExit126Or127 && t.lastReason == cause.None || !c.mayStartSomewhere(j, t)) {
+			if t := m.triedTasks[i]; j.LiveAttempts(i) == 0 && (m.commandsExit126Or127 && t.lastReason == cause.None || !c.mayStartSomewhere(j, t)) {
 				c.failUnstartableTask(j, i, t)
 			}
 		}
@@ -136,8 +134,8 @@ func (c *Core) recheckJobStartFailures(j *job) {
 		m.avoidedNodes = nil
 	}
 	was := m.avoidsLocalNode
-	m.avoidsLocalNode = slices.Contains(m.avoidedNodes, c.cfg.ID) && !j.hasTriedTaskQueued()
-	if was != m.avoidsLocalNode && j.hasQueuedTasks() {
+	m.avoidsLocalNode = slices.Contains(m.avoidedNodes, c.step.Config.ID) && !j.hasTriedTaskQueued()
+	if was != m.avoidsLocalNode && j.HasQueuedTasks() {
 		c.wakeJob(j)
 	}
 }
@@ -146,7 +144,7 @@ func (c *Core) recheckJobStartFailures(j *job) {
 // even if other tasks of its job failed to start on this node.
 func (j *job) hasTriedTaskQueued() bool {
 	for i := range j.failures.triedTasks {
-		if at, _ := j.state.Get(i); at == taskQueued {
+		if j.StateOf(i) == lease.Queued {
 			return true
 		}
 	}
@@ -155,28 +153,28 @@ func (j *job) hasTriedTaskQueued() bool {
 
 // hasOnlyTriedTasksQueued reports whether tasks are queued, and all of them have failed to start on some node.
 func (j *job) hasOnlyTriedTasksQueued() bool {
-	for r := range j.queue.Runs() {
+	for r := range j.QueuedSpans() {
 		if uint64(len(j.failures.triedTasksIn(r.Span))) < r.Len() {
 			return false
 		}
 	}
-	return j.queue.Len() > 0
+	return j.QueuedCount() > 0
 }
 
 // failUnstartableTask counts the last failure of a task that no remaining node can start. The task is requeued if it
 // has retries left.
 func (c *Core) failUnstartableTask(j *job, i uint64, t *triedTask) {
 	delete(j.failures.triedTasks, i)
-	c.countFailure(j, t.lastFailure)
-	st, _ := j.state.Get(i)
-	if st == taskCommitted {
+	j.ChargeFailure(t.lastFailure)
+	st := j.StateOf(i)
+	if st == lease.Committed {
 		return
 	}
-	c.releaseRetainedOutput(t)
-	if st == taskWithheld {
+	j.releaseRetainedOutput(t)
+	if st == lease.Withheld {
 		return // the task is waiting for its retry delay
 	}
-	j.setState(Span{i, i + 1}, taskQueued)
+	j.MoveWaiting(proto.Single(i), lease.Queued)
 	c.wakeJob(j)
 }
 
@@ -184,27 +182,27 @@ func (c *Core) failUnstartableTask(j *job, i uint64, t *triedTask) {
 // may start locally.
 func (j *job) setAsideForOtherNodes(s Span) {
 	for _, i := range j.failures.triedTasksIn(s) {
-		j.recheckStartFailuresSoon() // the last suitable node may have been ruled out while the task was held
-		if t := j.failures.triedTasks[i]; !t.needsHome() && slices.Contains(j.failures.excludedForTried(t), j.cfg.ID) {
-			j.setState(Span{i, i + 1}, taskNeedsOtherNode)
+		j.RecheckStartFailuresSoon() // the last suitable node may have been ruled out while the task was held
+		if t := j.failures.triedTasks[i]; !t.needsHome() && slices.Contains(j.failures.excludedForTried(t), j.Config.ID) {
+			j.MoveWaiting(proto.Single(i), lease.NeedsOtherNode)
 		}
 	}
 }
 
 // tasksForOtherNodes returns the tasks of a job that wait for another node and may be granted now. It returns at most
-// maxPartsPerGrant tasks, and continues with the following tasks at the next call.
+// MaxPartsPerGrant tasks, and continues with the following tasks at the next call.
 func (c *Core) tasksForOtherNodes(j *job) (all []uint64) {
-	m, n := &j.failures, min(j.needsOtherNode.Len(), c.allowedTasks(j), maxPartsPerGrant)
+	m, n := &j.failures, min(j.SetAsideCount(), c.allowedTasks(j), proto.MaxPartsPerGrant)
 	if n == 0 {
 		return nil
 	}
-	if n == j.needsOtherNode.Len() {
+	if n == j.SetAsideCount() {
 		m.scanCursor = 0
 	} else if len(c.offeringPeers) > 0 {
-		c.serveOffersAt(c.now + triedRecheckInterval)
+		c.step.ServeOffersAt(c.step.Now + triedRecheckInterval)
 	}
 	for {
-		for r := range j.needsOtherNode.stretchesFrom(m.scanCursor) {
+		for r := range j.SetAsideFrom(m.scanCursor) {
 			for i := max(r.Lo, m.scanCursor); i < r.Hi; i++ {
 				if uint64(len(all)) == n {
 					m.scanCursor = i

@@ -36,8 +36,8 @@ func (f *platformFailures) failingNodes() (nodes []PeerID) {
 // hasOtherPlatform reports whether a node is known to differ from this node in its operating system or architecture.
 func (c *Core) hasOtherPlatform(node PeerID) bool {
 	for _, key := range [...]string{"os", "arch"} {
-		own, _ := labelValue(c.cfg.Labels, key)
-		if other, _ := labelValue(c.labelsOf(node), key); other != "" && other != own {
+		own, _ := labelValue(c.step.Config.Labels, key)
+		if other, _ := labelValue(c.step.LabelsOf(node), key); other != "" && other != own {
 			return true
 		}
 	}
@@ -56,7 +56,7 @@ func (c *Core) recordPlatformSuccess(j *job, node PeerID) {
 	f.succeededOn[node] = true
 	if f.byForeignNode[node] > 0 {
 		f.byForeignNode[node] = 0
-		c.recheckStartFailuresSoon()
+		c.step.RecheckStartFailuresSoon()
 	}
 }
 
@@ -69,7 +69,7 @@ func (c *Core) recordPlatformFailure(j *job, node PeerID) {
 	if f.succeededOn[node] || !c.hasOtherPlatform(node) {
 		f.failsElsewhere = true
 		if len(f.byForeignNode) > 0 {
-			c.recheckStartFailuresSoon()
+			c.step.RecheckStartFailuresSoon()
 		}
 		return
 	}
@@ -82,9 +82,9 @@ func (c *Core) recordPlatformFailure(j *job, node PeerID) {
 	}
 	c.recheckJobStartFailures(j) // at once, because the node's next offer may come with this outcome
 	if slices.Contains(j.failures.avoidedNodes, node) {
-		j.notice = fmt.Sprintf("%s gets no more commands, because they fail only there, and it uses its own programs", c.nameOf(node))
-		if c.cfg.Warn != nil {
-			c.cfg.Warn(fmt.Sprintf("job %s: %s", c.jobName(j.id), j.notice))
+		j.notice = fmt.Sprintf("%s gets no more commands, because they fail only there, and it uses its own programs", c.step.NameOf(node))
+		if c.step.Config.Warn != nil {
+			c.step.Config.Warn(fmt.Sprintf("job %s: %s", c.machine.JobName(j.id), j.notice))
 		}
 	}
 }

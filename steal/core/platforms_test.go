@@ -1,10 +1,12 @@
-package core
+package core_test
 
 import (
 	"testing"
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	. "github.com/filchsched/filch/steal/core"
+	. "github.com/filchsched/filch/steal/internal/coretest"
 )
 
 // A node of another platform gets no more commands of a job that fails only there, and no command runs twice.
@@ -22,41 +24,41 @@ func TestAJobAvoidsAnotherPlatformOnWhichItFails(t *testing.T) {
 		{"the board has the same platform", "amd64", func(node PeerID, _ int) bool { return node == "board" }, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			w := newConcert(t, map[PeerID]int{"laptop": 1, "board": 1})
+			w := NewConcert(t, map[PeerID]int{"laptop": 1, "board": 1})
 			labels := map[PeerID][]string{"laptop": {"arch=amd64", "os=linux"}, "board": {"arch=" + c.boardArch, "os=linux"}}
 			var members []Member
-			for _, id := range w.order {
-				members = append(members, Member{Peer: id, Cores: 1, Labels: labels[id], Kinds: w.nodes[id].cfg.Kinds})
+			for _, id := range w.Order {
+				members = append(members, Member{Peer: id, Cores: 1, Labels: labels[id], Kinds: w.Nodes[id].State.Config.Kinds})
 			}
-			for _, id := range w.order {
-				cfg := w.nodes[id].cfg
+			for _, id := range w.Order {
+				cfg := w.Nodes[id].State.Config
 				cfg.Labels = labels[id]
-				w.nodes[id] = New(cfg, w.now)
-				w.step(id, Members{members})
+				w.Nodes[id] = NewNode(cfg, w.Now)
+				w.Step(id, Members{List: members})
 			}
-			w.pass(2 * time.Second)
-			w.submit("laptop", tasks, Terms{Name: "exec python3", Kind: task.KindProc, Carries: true})
+			w.Pass(2 * time.Second)
+			w.Submit("laptop", tasks, Terms{Name: "exec python3", Kind: task.KindProc, Carries: true})
 			starts := make(map[PeerID]int)
 			for range 10 * tasks {
-				w.pass(time.Second)
-				for _, id := range w.order {
-					runs := w.runs[id]
-					w.runs[id] = nil
+				w.Pass(time.Second)
+				for _, id := range w.Order {
+					runs := w.Runs[id]
+					w.Runs[id] = nil
 					for _, r := range runs {
 						starts[id]++
 						end := Finished{Piece: r.Piece, State: task.Done, Ran: time.Second}
 						if c.fails(id, starts[id]) {
 							end.State, end.Exit = task.Failed, 1
 						}
-						w.step(id, end)
+						w.Step(id, end)
 					}
 				}
-				w.settle()
+				w.Settle()
 			}
-			if !did[JobDone](w, "laptop") || starts["laptop"]+starts["board"] != tasks {
+			if !Did[JobDone](w, "laptop") || starts["laptop"]+starts["board"] != tasks {
 				t.Fatalf("the commands have started %v times, want %d in all", starts, tasks)
 			}
-			if isAvoided := starts["board"] <= 2*maxForeignFailures; isAvoided != c.isAvoided {
+			if isAvoided := starts["board"] <= 2*MaxForeignFailures; isAvoided != c.isAvoided {
 				t.Errorf("the commands have started %v times", starts)
 			}
 		})

@@ -38,27 +38,24 @@ type preferenceCache struct {
 // preferenceCacheTTL is how long a preferenceCache stays valid, since the members may change.
 const preferenceCacheTTL = 100 * time.Millisecond
 
-// hasPreferences reports whether the job has placement preferences.
-func (t *Terms) hasPreferences() bool { return len(t.Prefer) > 0 || t.Spread != "" || t.Near != "" }
-
 // effectiveTerms returns the terms that currently apply to the job's next queued task. They include the job's
 // preferences as requirements until the task has waited for preferenceTimeout.
 func (c *Core) effectiveTerms(j *job) *Terms {
-	if t := &j.terms; !t.hasPreferences() {
+	if t := &j.terms; !t.HasPreferences() {
 		return t
 	}
-	for r := range j.queue.Runs() {
+	for r := range j.QueuedSpans() {
 		until := j.arrivalTime(r.Lo) + preferenceTimeout
-		if c.now >= until {
+		if c.step.Now >= until {
 			break
 		}
-		if w := &j.preferences; w.computedAt == 0 || c.now-w.computedAt > preferenceCacheTTL || w.attemptCount != j.attemptCount {
+		if w := &j.preferences; w.computedAt == 0 || c.step.Now-w.computedAt > preferenceCacheTTL || w.attemptCount != j.AttemptCount() {
 			c.updatePreferences(j)
 		}
 		if !j.preferences.satisfiable {
 			break
 		}
-		c.serveOffersAt(until)
+		c.step.ServeOffersAt(until)
 		return &j.preferences.terms
 	}
 	return &j.terms
@@ -67,8 +64,8 @@ func (c *Core) effectiveTerms(j *job) *Terms {
 // updatePreferences recomputes j.preferences.
 func (c *Core) updatePreferences(j *job) {
 	w := &j.preferences
-	w.computedAt, w.attemptCount, w.maxGrantTasks, w.terms = max(c.now, 1), j.attemptCount, 1<<64-1, j.terms
-	w.terms.Where.preferredLabels = slices.Clone(j.terms.Prefer)
+	w.computedAt, w.attemptCount, w.maxGrantTasks, w.terms = max(c.step.Now, 1), j.AttemptCount(), 1<<64-1, j.terms
+	w.terms.Where.Prefer(slices.Clone(j.terms.Prefer))
 	if near := j.terms.Near; near != "" && (len(w.terms.Where.On) == 0 || slices.Contains(w.terms.Where.On, near)) {
 		w.terms.Where.On = []PeerID{near}
 	}
@@ -78,7 +75,7 @@ func (c *Core) updatePreferences(j *job) {
 		return
 	}
 	if len(all) == 0 {
-		w.terms.Where.preferredLabels = nil
+		w.terms.Where.Prefer(nil)
 		all = c.capableNodeLabels(&w.terms)
 	}
 	got := make(map[string]uint64)
@@ -90,14 +87,14 @@ func (c *Core) updatePreferences(j *job) {
 	if len(got) == 0 {
 		return
 	}
-	for _, d := range append([]*downlink{c.localHolds}, c.activeDownlinks...) {
-		for _, h := range d.holdsOf(j.id) {
-			if value, ok := labelValue(c.labelsOf(d.peer), j.terms.Spread); ok {
+	for d := range c.selfAndHolders {
+		for h := range d.Holds(j.id) {
+			if value, ok := labelValue(c.step.LabelsOf(d.peer), j.terms.Spread); ok {
 				got[value] += h.Len()
 			}
 		}
 	}
-	own, _ := labelValue(c.cfg.Labels, j.terms.Spread)
+	own, _ := labelValue(c.step.Config.Labels, j.terms.Spread)
 	least, found := own, false
 	if _, found = got[own]; !found {
 		least = ""
@@ -107,31 +104,22 @@ func (c *Core) updatePreferences(j *job) {
 			least, found = value, true
 		}
 	}
-	even := (j.taskCount + uint64(len(got)) - 1) / uint64(len(got))
+	even := (j.TaskCount() + uint64(len(got)) - 1) / uint64(len(got))
 	w.satisfiable, w.maxGrantTasks = true, max(1, even-min(even, got[least]))
-	w.terms.Where.preferredLabels = append(w.terms.Where.preferredLabels, j.terms.Spread+"="+least)
+	w.terms.Where.Prefer(append(w.terms.Where.Preferred(), j.terms.Spread+"="+least))
 }
 
 // capableNodeLabels returns the labels of each node that is believed able to run a task, including this node.
 func (c *Core) capableNodeLabels(t *Terms) (all [][]string) {
-	if c.cores > 0 && c.exclusionReason(t) == cause.None {
-		all = append(all, c.cfg.Labels)
+	if c.machine.Cores() > 0 && c.machine.ExclusionReason(t) == cause.None {
+		all = append(all, c.step.Config.Labels)
 	}
-	for k := range c.cluster.members {
-		if m := &c.cluster.members[k]; m.Peer != c.cfg.ID && m.mayRun(t) {
+	for k := range c.step.Cluster.Members {
+		if m := &c.step.Cluster.Members[k]; m.Peer != c.step.Config.ID && m.MayRun(t) {
 			all = append(all, m.Labels)
 		}
 	}
 	return all
-}
-
-// labelsOf returns the labels of a node, as far as they are known.
-func (c *peerSelector) labelsOf(p PeerID) []string {
-	if p == c.cfg.ID {
-		return c.cfg.Labels
-	}
-	m, _ := c.cluster.find(p)
-	return m.Labels
 }
 
 // labelValue returns the value of a label.
@@ -149,19 +137,10 @@ func (c *Core) countSpreadOutcome(j *job, host PeerID, n uint64) {
 	if j.terms.Spread == "" {
 		return
 	}
-	if value, ok := labelValue(c.labelsOf(host), j.terms.Spread); ok {
+	if value, ok := labelValue(c.step.LabelsOf(host), j.terms.Spread); ok {
 		if j.preferences.finishedByLabel == nil {
 			j.preferences.finishedByLabel = make(map[string]uint64)
 		}
 		j.preferences.finishedByLabel[value] += n
 	}
-}
-
-// withoutHomeFields returns a copy of the terms without the preferences, rate limit and retry delays, which only the
-// home node uses.
-func (t *Terms) withoutHomeFields() Terms {
-	less := *t
-	less.Prefer, less.Near, less.Spread, less.Every, less.Rest, less.LongestRest = nil, "", "", 0, 0, 0
-	less.ImmutableArg = false
-	return less
 }

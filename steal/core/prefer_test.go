@@ -1,4 +1,4 @@
-package core
+package core_test
 
 import (
 	"strings"
@@ -6,31 +6,33 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	. "github.com/filchsched/filch/steal/core"
+	. "github.com/filchsched/filch/steal/internal/coretest"
 )
 
 // labelledConcert is three nodes of two cores, of which home is in rack r1, a in r2 and has a GPU, and b in r3.
-func labelledConcert(t *testing.T) *concert {
-	w := newConcert(t, map[PeerID]int{"home": 2, "a": 2, "b": 2})
-	w.nodes["home"].cfg.Labels = []string{"rack=r1"}
-	w.nodes["a"].cfg.Labels = []string{"gpu=yes", "rack=r2"}
-	w.nodes["b"].cfg.Labels = []string{"rack=r3"}
-	w.labelled()
-	w.pass(5 * time.Second)
+func labelledConcert(t *testing.T) *Concert {
+	w := NewConcert(t, map[PeerID]int{"home": 2, "a": 2, "b": 2})
+	w.Nodes["home"].State.Config.Labels = []string{"rack=r1"}
+	w.Nodes["a"].State.Config.Labels = []string{"gpu=yes", "rack=r2"}
+	w.Nodes["b"].State.Config.Labels = []string{"rack=r3"}
+	labelled(w)
+	w.Pass(5 * time.Second)
 	return w
 }
 
-func (w *concert) labelled() {
+func labelled(w *Concert) {
 	var list []Member
-	for _, id := range w.order {
-		list = append(list, Member{Peer: id, Cores: int32(w.nodes[id].cores), Labels: w.nodes[id].cfg.Labels})
+	for _, id := range w.Order {
+		list = append(list, Member{Peer: id, Cores: int32(w.Nodes[id].Machine.Cores()), Labels: w.Nodes[id].State.Config.Labels})
 	}
-	for _, id := range w.order {
-		w.step(id, Members{list})
+	for _, id := range w.Order {
+		w.Step(id, Members{List: list})
 	}
 }
 
-func (w *concert) ran() [3]int {
-	return [3]int{len(w.runs["home"]), len(w.runs["a"]), len(w.runs["b"])}
+func runsPerNode(w *Concert) [3]int {
+	return [3]int{len(w.Runs["home"]), len(w.Runs["a"]), len(w.Runs["b"])}
 }
 
 func TestAPreferredNodeComesFirst(t *testing.T) {
@@ -48,13 +50,13 @@ func TestAPreferredNodeComesFirst(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			w := labelledConcert(t)
-			w.submit("home", test.n, Terms{Kind: task.KindProc, Prefer: []string{test.prefer}})
-			w.pass(preferenceTimeout * 9 / 10)
-			if got := w.ran(); got != test.soon {
-				t.Errorf("after %v: %v, want %v\n%s", preferenceTimeout*9/10, got, test.soon, strings.Join(w.nodes["home"].Explain(w.nodes["home"].allJobs[0].id, test.n-1), "\n"))
+			w.Submit("home", test.n, Terms{Kind: task.KindProc, Prefer: []string{test.prefer}})
+			w.Pass(PreferenceTimeout * 9 / 10)
+			if got := runsPerNode(w); got != test.soon {
+				t.Errorf("after %v: %v, want %v\n%s", PreferenceTimeout*9/10, got, test.soon, strings.Join(w.Nodes["home"].Explain(w.Nodes["home"].Jobs()[0].ID, test.n-1), "\n"))
 			}
-			w.pass(5 * time.Second)
-			if got := w.ran(); got != test.late {
+			w.Pass(5 * time.Second)
+			if got := runsPerNode(w); got != test.late {
 				t.Errorf("later: %v, want %v", got, test.late)
 			}
 		})
@@ -63,15 +65,15 @@ func TestAPreferredNodeComesFirst(t *testing.T) {
 
 func TestTasksAreSpreadOverTheValuesOfALabel(t *testing.T) {
 	w := labelledConcert(t)
-	w.submit("home", 3, Terms{Kind: task.KindProc, Spread: "rack"})
-	w.pass(5 * time.Second)
-	if got := w.ran(); got != [3]int{1, 1, 1} {
+	w.Submit("home", 3, Terms{Kind: task.KindProc, Spread: "rack"})
+	w.Pass(5 * time.Second)
+	if got := runsPerNode(w); got != [3]int{1, 1, 1} {
 		t.Errorf("three tasks over three racks: %v", got)
 	}
-	w.done("home", time.Second) // and what has ended counts
-	w.step("home", Extend{Job: w.nodes["home"].allJobs[0].id, N: 2})
-	w.pass(preferenceTimeout / 2)
-	if got := w.ran(); got[1] != 2 && got[2] != 2 {
+	w.Done("home", time.Second) // and what has ended counts
+	w.Step("home", Extend{Job: w.Nodes["home"].Jobs()[0].ID, N: 2})
+	w.Pass(PreferenceTimeout / 2)
+	if got := runsPerNode(w); got[1] != 2 && got[2] != 2 {
 		t.Errorf("two more: %v", got)
 	}
 }
@@ -89,23 +91,23 @@ func TestANodeKeepsOutJobsThatDoNotRequireItsLabel(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			w := labelledConcert(t)
-			w.nodes["a"].cfg.Labels = []string{"!gpu=yes", "gpu=yes"}
-			w.labelled()
-			w.submit("home", 6, Terms{Kind: test.kind, Where: Where{Require: test.require}})
-			w.pass(10 * time.Second)
-			if got := w.ran(); got != test.want {
+			w.Nodes["a"].State.Config.Labels = []string{"!gpu=yes", "gpu=yes"}
+			labelled(w)
+			w.Submit("home", 6, Terms{Kind: test.kind, Where: Where{Require: test.require}})
+			w.Pass(10 * time.Second)
+			if got := runsPerNode(w); got != test.want {
 				t.Errorf("%v, want %v", got, test.want)
 			}
-			if why := strings.Join(w.nodes["home"].Explain(w.nodes["home"].allJobs[0].id, 5), "\n"); test.require == nil && !strings.Contains(why, "the node is reserved for jobs that require gpu=yes") {
+			if why := strings.Join(w.Nodes["home"].Explain(w.Nodes["home"].Jobs()[0].ID, 5), "\n"); test.require == nil && !strings.Contains(why, "the node is reserved for jobs that require gpu=yes") {
 				t.Errorf("the reason is missing:\n%s", why)
 			}
 		})
 	}
 	w := labelledConcert(t)
-	w.nodes["a"].cfg.Labels = []string{"!gpu=yes", "gpu=yes"}
-	w.submit("a", 1, Terms{Kind: task.KindFunc, Where: Where{Local: true}})
-	w.settle()
-	if len(w.runs["a"]) != 1 {
+	w.Nodes["a"].State.Config.Labels = []string{"!gpu=yes", "gpu=yes"}
+	w.Submit("a", 1, Terms{Kind: task.KindFunc, Where: Where{Local: true}})
+	w.Settle()
+	if len(w.Runs["a"]) != 1 {
 		t.Error("a program's own function does not run there")
 	}
 }

@@ -4,13 +4,16 @@ import (
 	"cmp"
 	"slices"
 	"time"
+
+	"github.com/filchsched/filch/steal/internal/local"
+	"github.com/filchsched/filch/steal/internal/proto"
 )
 
 // This file orders the tenants that wait for room on this machine: by fewest runs first, and then by longest wait.
 
 // A rankedTenant is a waiting tenant with the rank that it had when it was listed.
 type rankedTenant struct {
-	tenant       *tenant
+	tenant       *local.Tenant
 	job          *job    // the tenant's job; nil if it belongs to another home node
 	cohort       *cohort // the group of interchangeable jobs for which this entry also stands, or nil
 	runCount     int
@@ -18,8 +21,8 @@ type rankedTenant struct {
 	queuePos     uint64
 }
 
-func rankTenant(x *tenant) rankedTenant {
-	return rankedTenant{tenant: x, runCount: x.leaf.TurnsOut(), waitingSince: cmp.Or(x.waitingSince, never), queuePos: heldQueuePos}
+func rankTenant(x *local.Tenant) rankedTenant {
+	return rankedTenant{tenant: x, runCount: x.RunCount(), waitingSince: cmp.Or(x.WaitingSince(), proto.Never), queuePos: heldQueuePos}
 }
 
 func rankJob(j *job, g *cohort) rankedTenant {
@@ -38,13 +41,13 @@ func (c *Core) rankWaiting(all []rankedTenant) []rankedTenant {
 	for _, x := range c.waitingHeldTenants() {
 		all = append(all, rankTenant(x))
 	}
-	all = slices.DeleteFunc(all, func(r rankedTenant) bool { return !c.waitsForRoom(r.tenant) })
+	all = slices.DeleteFunc(all, func(r rankedTenant) bool { return !c.machine.WaitsForRoom(r.tenant) })
 	slices.SortStableFunc(all, func(a, b rankedTenant) int { return compareRanks(&a, &b) })
 	return all
 }
 
-// waitingTenants returns all tenants that wait for room, in order.
-func (c *Core) waitingTenants() (all []*tenant) {
+// WaitingTenants returns all tenants that wait for room, in order.
+func (c machinesView) WaitingTenants() (all []*local.Tenant) {
 	var own []rankedTenant
 	for _, j := range c.queuedJobs() {
 		own = append(own, rankJob(j, nil))
@@ -55,9 +58,9 @@ func (c *Core) waitingTenants() (all []*tenant) {
 	return all
 }
 
-// visitWaitingTenants calls visit for the tenants of waitingTenants. visit reports whether it has tried to start a
+// VisitWaitingTenants calls visit for the tenants of WaitingTenants. visit reports whether it has tried to start a
 // task. Interchangeable jobs (cohort.go) are skipped when the visit would do nothing for them.
-func (c *Core) visitWaitingTenants(visit func(*tenant) (tried bool)) {
+func (c machinesView) VisitWaitingTenants(visit func(*local.Tenant) (tried bool)) {
 	var own []rankedTenant
 	for j := range c.representativeJobs() {
 		own = append(own, rankJob(j, j.sharedCohort()))
@@ -65,18 +68,18 @@ func (c *Core) visitWaitingTenants(visit func(*tenant) (tried bool)) {
 	walkCohorts(c.rankWaiting(own), tenantWalker(visit))
 }
 
-// A tenantWalker walks the waiting tenants for visitWaitingTenants.
-type tenantWalker func(*tenant) (tried bool)
+// A tenantWalker walks the waiting tenants for VisitWaitingTenants.
+type tenantWalker func(*local.Tenant) (tried bool)
 
 func (tenantWalker) position(r *rankedTenant) (*cohort, uint64)      { return r.cohort, r.queuePos }
 func (tenantWalker) itemFor(j *job, like *rankedTenant) rankedTenant { return rankJob(j, like.cohort) }
 func (tenantWalker) compare(a, b *rankedTenant) int                  { return compareRanks(a, b) }
 
 func (w tenantWalker) visit(r *rankedTenant) visitResult {
-	wanted := r.tenant.leaf.Want()
+	wanted := r.tenant.WantsCore()
 	tried := w(r.tenant)
 	if j := r.job; j != nil && j.cohort != nil {
-		j.setOwedCore(r.tenant.entitledSince > 0)
+		j.setOwedCore(r.tenant.EntitledSince() > 0)
 	}
 	switch {
 	case tried || !wanted: // a tenant that wants a core again reduces the shares of the others
@@ -89,5 +92,5 @@ func (w tenantWalker) visit(r *rankedTenant) visitResult {
 
 // nextToVisit stops at the jobs of a cohort that no walk has seen yet, because their wait begins with the first visit.
 func (tenantWalker) nextToVisit(g *cohort, k int) int {
-	return g.searchFrom(k, func(j *job) bool { return j.tenant.waitingSince == 0 })
+	return g.searchFrom(k, func(j *job) bool { return j.tenant.WaitingSince() == 0 })
 }

@@ -21,17 +21,17 @@ func (j *job) allowedByRate() uint64 {
 	switch every := j.terms.Every; {
 	case every <= 0:
 		return 1<<64 - 1
-	case j.now < j.nextStartAt:
-		j.serveOffersAt(j.nextStartAt)
+	case j.Now < j.nextStartAt:
+		j.ServeOffersAt(j.nextStartAt)
 		return 0
 	default:
-		return uint64((j.now-max(j.nextStartAt, j.now-rateLimitBurst))/every) + 1
+		return uint64((j.Now-max(j.nextStartAt, j.Now-rateLimitBurst))/every) + 1
 	}
 }
 
 // consumeRateTokens charges the starts of n tasks to the job's rate limit.
 func (j *job) consumeRateTokens(n uint64) {
 	if every := j.terms.Every; every > 0 {
-		j.nextStartAt = max(j.nextStartAt, j.now-rateLimitBurst) + every*time.Duration(n)
+		j.nextStartAt = max(j.nextStartAt, j.Now-rateLimitBurst) + every*time.Duration(n)
 	}
 }

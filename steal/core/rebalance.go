@@ -7,6 +7,8 @@ import (
 
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/cause"
+	"github.com/filchsched/filch/steal/internal/lease"
+	"github.com/filchsched/filch/steal/internal/proto"
 )
 
 // This file rebalances tasks that wait at one peer while other nodes are idle. Stealing relies on estimates, which may
@@ -18,15 +20,15 @@ import (
 const rebalanceInterval = time.Second
 
 func (c *grantor) scheduleRebalance() {
-	if c.rebalanceAt != never || !slices.ContainsFunc(c.activeDownlinks, func(d *downlink) bool { return !d.holdsNothing() }) {
+	if c.rebalanceAt != proto.Never || !exists(c.holders, func(d *downlink) bool { return !d.HoldsNothing() }) {
 		return // a check is already scheduled, or no peer holds tasks
 	}
-	c.rebalanceAt = c.now + rebalanceInterval
-	c.wakeAt(c.rebalanceAt)
+	c.rebalanceAt = c.step.Now + rebalanceInterval
+	c.step.WakeAt(c.rebalanceAt)
 }
 
 func (c *Core) checkRebalance() {
-	if c.consumeDeadline(&c.rebalanceAt) && c.recallForIdleCores() {
+	if c.step.ConsumeDeadline(&c.rebalanceAt) && c.recallForIdleCores() {
 		c.scheduleRebalance()
 	}
 }
@@ -42,15 +44,15 @@ type recallCandidate struct {
 // tasks, and takes at most half from each. It reports whether any holder may have waiting tasks.
 func (c *Core) recallForIdleCores() (any bool) {
 	var all []recallCandidate
-	for _, d := range c.activeDownlinks {
-		for _, id := range d.jobIDs {
+	for d := range c.holders {
+		for id := range d.Jobs() {
 			l := recallCandidate{d, id, 0}
-			for k := range d.holdsByJob[id] {
-				if h := &d.holdsByJob[id][k]; c.mayRecall(d, id, h) {
+			for h := range d.Holds(id) {
+				if c.mayRecall(d, id, h) {
 					l.maybeUnstarted += h.Len()
 				}
 			}
-			if l.maybeUnstarted > 0 && d.epochOpen && !d.disconnected {
+			if l.maybeUnstarted > 0 && d.IsConnected() {
 				all = append(all, l)
 			}
 		}
@@ -61,10 +63,10 @@ func (c *Core) recallForIdleCores() (any bool) {
 		idle := c.idleCapacityFor(l.downlink, l.job)
 		want := min(idle-min(idle, asked), (l.maybeUnstarted+1)/2)
 		asked += want
-		for k := len(l.holdsByJob[l.job]) - 1; k >= 0 && want > 0; k-- { // the tasks granted last start last
-			if h := &l.holdsByJob[l.job][k]; c.mayRecall(l.downlink, l.job, h) {
+		for _, h := range slices.Backward(slices.Collect(l.Holds(l.job))) { // the tasks granted last start last
+			if want > 0 && c.mayRecall(l.downlink, l.job, h) {
 				n := min(want, h.Len())
-				l.queuePiece(&l.pendingRecalls, Piece{l.job, Span{h.Hi - n, h.Hi}, h.attempt})
+				l.Recall(Piece{Job: l.job, Span: Span{Lo: h.Hi - n, Hi: h.Hi}, Attempt: h.Attempt})
 				want -= n
 			}
 		}
@@ -72,20 +74,14 @@ func (c *Core) recallForIdleCores() (any bool) {
 	return len(all) > 0
 }
 
-// mayBeUnstarted reports whether the piece was granted at least rebalanceInterval ago and its holder has not reported a
-// start.
-func (h *hold) mayBeUnstarted(now time.Duration) bool {
-	return !h.knownStarted && !h.suspect && h.limboUntil == 0 && now-h.grantedAt >= rebalanceInterval
-}
-
 // mayRecall reports whether a granted piece may be recalled. A task that failed to start on this node stays with its
 // holder for otherNodeTimeout, unless another waiting peer may be able to start it.
-func (c *Core) mayRecall(d *downlink, id JobID, h *hold) bool {
-	if !h.mayBeUnstarted(c.now) {
+func (c *Core) mayRecall(d *downlink, id JobID, h lease.Hold) bool {
+	if h.KnownStarted || h.Suspect || h.LimboUntil != 0 || c.step.Now-h.GrantedAt < rebalanceInterval {
 		return false
 	}
 	not := c.excludedNodes(id, h.Lo)
-	return !slices.Contains(not, c.cfg.ID) || c.now-h.grantedAt >= otherNodeTimeout || slices.ContainsFunc(c.offeringPeers, func(o *downlink) bool {
+	return !slices.Contains(not, c.step.Config.ID) || c.step.Now-h.GrantedAt >= otherNodeTimeout || slices.ContainsFunc(c.offeringPeers, func(o *downlink) bool {
 		return o != d && o.isWaitingForWork() && o.offers[0].Cores > 0 && !slices.Contains(not, o.peer)
 	})
 }
@@ -94,21 +90,21 @@ func (c *Core) mayRecall(d *downlink, id JobID, h *hold) bool {
 // pending offers.
 func (c *Core) idleCapacityFor(d *downlink, id JobID) (n uint64) {
 	var t *Terms
-	if j := c.jobs[id]; j != nil {
-		if t = &j.terms; j.cancelled || j.paused || j.hasQueuedTasks() {
+	if j := c.localJob(id); j != nil {
+		if t = &j.terms; j.IsCancelled() || j.paused || j.HasQueuedTasks() {
 			return 0
 		}
-		if c.jobExclusionReason(j) == cause.None && c.fits(t) {
-			n = uint64(c.freeCores())
+		if c.jobExclusionReason(j) == cause.None && c.machine.Fits(t) {
+			n = uint64(c.machine.FreeCores())
 		}
 	}
-	for _, u := range c.activeUplinks {
-		if h := u.findJob(id); h != nil && t == nil {
-			if t = &h.terms; h.unstartedCount > 0 {
+	for u := range c.grantors {
+		if h := u.heldJob(id); h != nil && t == nil {
+			if t = &h.terms; h.UnstartedCount() > 0 {
 				return 0
 			}
-			if c.fits(t) {
-				n = uint64(c.freeCores())
+			if c.machine.Fits(t) {
+				n = uint64(c.machine.FreeCores())
 			}
 		}
 	}
@@ -116,11 +112,11 @@ func (c *Core) idleCapacityFor(d *downlink, id JobID) (n uint64) {
 		return 0
 	}
 	for _, o := range c.offeringPeers {
-		if !o.isWaitingForWork() || c.noRoomReason(o, &o.offers[0].Offer, &taskSource{terms: t, job: c.jobs[id]}) != cause.None {
+		if !o.isWaitingForWork() || c.noRoomReason(o, &o.offers[0].Offer, &taskSource{terms: t, job: c.localJob(id)}) != cause.None {
 			continue
 		}
-		if o != d && o.offers[0].Cores > 0 && o.offers[0].cannotRunReason(o.peer, t) == cause.None && o.checkDirProof(id, t) == cause.None {
-			n += uint64(min(o.offers[0].Cores, maxReportedDemand))
+		if o != d && o.offers[0].Cores > 0 && o.offers[0].CannotRunReason(o.peer, t) == cause.None && o.dirs.Check(id, t) == cause.None {
+			n += uint64(min(o.offers[0].Cores, proto.MaxReportedDemand))
 		}
 	}
 	return n * uint64(task.One) / uint64(t.Needs.CoresOrOne())

@@ -1,4 +1,4 @@
-package core
+package core_test
 
 import (
 	"fmt"
@@ -7,12 +7,16 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	. "github.com/filchsched/filch/steal/core"
+	. "github.com/filchsched/filch/steal/internal/coretest"
+	"github.com/filchsched/filch/steal/internal/local"
+	"github.com/filchsched/filch/steal/internal/proto"
 )
 
 // A workload drives a concert in which tasks end after the run time of their job, and nodes hear of each other's
 // surplus once a second.
 type workload struct {
-	*concert
+	*Concert
 	cores    map[PeerID]int
 	lasts    map[string]time.Duration // by Terms.Name; tasks of other jobs never end
 	ran      map[Piece]time.Duration
@@ -25,14 +29,14 @@ type workload struct {
 var sixteenCores = map[PeerID]int{"h1": 2, "h2": 2, "s1": 4, "s2": 4, "s3": 4}
 
 func newWorkload(t *testing.T, cores map[PeerID]int) *workload {
-	w := &workload{concert: newConcert(t, cores), cores: cores, lasts: make(map[string]time.Duration),
+	w := &workload{Concert: NewConcert(t, cores), cores: cores, lasts: make(map[string]time.Duration),
 		ran: make(map[Piece]time.Duration), peak: make(map[string]int)}
 	var members []Member
-	for _, id := range w.order {
+	for _, id := range w.Order {
 		members = append(members, Member{Peer: id, Cores: int32(cores[id])})
 	}
-	for _, id := range w.order {
-		w.step(id, Members{members})
+	for _, id := range w.Order {
+		w.Step(id, Members{List: members})
 	}
 	w.run(2 * time.Second)
 	return w
@@ -41,27 +45,29 @@ func newWorkload(t *testing.T, cores map[PeerID]int) *workload {
 // start submits a job of commands. If lasts is 0, they never end.
 func (w *workload) start(home PeerID, name string, n uint64, lasts time.Duration, t Terms) {
 	t.Name, t.Kind, w.lasts[name] = name, task.KindProc, lasts
-	w.submit(home, n, t)
-	w.settle()
+	w.Submit(home, n, t)
+	w.Settle()
 }
 
 // occupy has a job hold every core with commands that never end.
 func (w *workload) occupy(home PeerID, n uint64, t Terms) {
-	w.t.Helper()
+	w.T.Helper()
 	w.start(home, "long", n, 0, t)
 	w.run(5 * time.Second)
 	for id, cores := range w.cores {
-		if got := len(w.runs[id]); got != cores {
-			w.t.Fatalf("the first job runs %d commands on the %d cores of %s", got, cores, id)
+		if got := len(w.Runs[id]); got != cores {
+			w.T.Fatalf("the first job runs %d commands on the %d cores of %s", got, cores, id)
 		}
 	}
 }
 
-func (w *workload) frozen(at PeerID, p Piece) bool { return w.nodes[at].runs[p].frozenAt > 0 }
+func (w *workload) frozen(at PeerID, p Piece) bool {
+	return *Field[time.Duration](w.Nodes[at].Machine.RunOf(p), "frozenAt") > 0
+}
 
 // running counts the tasks of a job that run anywhere and are not frozen.
 func (w *workload) running(name string) (n int) {
-	for id, runs := range w.runs {
+	for id, runs := range w.Runs {
 		for _, r := range runs {
 			if r.Terms.Name == name && !w.frozen(id, r.Piece) {
 				n++
@@ -75,18 +81,18 @@ func (w *workload) running(name string) (n int) {
 func (w *workload) run(d time.Duration) {
 	const tick = 50 * time.Millisecond
 	for ; d > 0; d -= tick {
-		w.pass(tick)
-		for _, id := range w.order {
+		w.Pass(tick)
+		for _, id := range w.Order {
 			active := 0
-			for _, r := range slices.Clone(w.runs[id]) {
+			for _, r := range slices.Clone(w.Runs[id]) {
 				if w.frozen(id, r.Piece) {
 					continue
 				}
 				active++
 				w.ran[r.Piece] += tick
 				if lasts := w.lasts[r.Terms.Name]; lasts > 0 && w.ran[r.Piece] >= lasts {
-					w.runs[id] = slices.DeleteFunc(w.runs[id], func(o Run) bool { return o.Piece == r.Piece })
-					w.step(id, Finished{Piece: r.Piece, State: task.Done, Ran: lasts})
+					w.Runs[id] = slices.DeleteFunc(w.Runs[id], func(o Run) bool { return o.Piece == r.Piece })
+					w.Step(id, Finished{Piece: r.Piece, State: task.Done, Ran: lasts})
 				}
 			}
 			w.crowding = max(w.crowding, float64(active)/float64(max(1, w.cores[id])))
@@ -94,7 +100,7 @@ func (w *workload) run(d time.Duration) {
 		if w.steps++; w.steps%20 == 0 {
 			w.gossip()
 		}
-		w.settle()
+		w.Settle()
 		for name := range w.lasts {
 			w.peak[name] = max(w.peak[name], w.running(name))
 		}
@@ -103,14 +109,14 @@ func (w *workload) run(d time.Duration) {
 
 func (w *workload) gossip() {
 	var list []Candidate
-	for _, id := range w.order {
-		if surplus := w.nodes[id].Surplus(); surplus > 0 {
-			list = append(list, Candidate{Peer: id, Surplus: surplus, Home: len(w.nodes[id].jobs) > 0})
+	for _, id := range w.Order {
+		if surplus := w.Nodes[id].Surplus(); surplus > 0 {
+			list = append(list, Candidate{Peer: id, Surplus: surplus, Home: len(w.Nodes[id].Jobs()) > 0})
 		}
 	}
-	for _, id := range w.order {
-		if !w.deaf[id] {
-			w.step(id, Candidates{slices.DeleteFunc(slices.Clone(list), func(c Candidate) bool { return c.Peer == id })})
+	for _, id := range w.Order {
+		if !w.Deaf[id] {
+			w.Step(id, Candidates{List: slices.DeleteFunc(slices.Clone(list), func(c Candidate) bool { return c.Peer == id })})
 		}
 	}
 }
@@ -146,19 +152,19 @@ func TestAShortJobReclaimsItsShareOfTheCluster(t *testing.T) {
 			w := newWorkload(t, sixteenCores)
 			w.occupy("h1", longTasks, Terms{Yield: yield})
 			w.start(home, "short", 20, time.Second, Terms{})
-			if w.run(oversubscribeDelay - oversubscribeInterval); w.peak["short"] > 0 {
+			if w.run(proto.OversubscribeDelay - local.OversubscribeInterval); w.peak["short"] > 0 {
 				t.Errorf("%d tasks start before the job has waited for a second", w.peak["short"])
 			}
 			if w.run(time.Second); w.peak["short"] < 7 {
 				t.Errorf("within two seconds the short job ran %d tasks at once, want at least 7", w.peak["short"])
 			}
 			w.run(4 * time.Second)
-			if !did[JobDone](w.concert, home) {
+			if !Did[JobDone](w.Concert, home) {
 				t.Error("the short job has not ended after six seconds")
 			}
 			started := 0
-			for _, id := range w.order {
-				started += w.runsOf(id, "long")
+			for _, id := range w.Order {
+				started += w.RunsOf(id, "long")
 			}
 			if n := w.running("long"); n != 16 || started != 16 {
 				t.Errorf("afterwards the long job runs %d commands and has started %d, want 16", n, started)
@@ -230,7 +236,7 @@ func TestACrowdOfJobsRunsAtMostFourTasksPerCore(t *testing.T) {
 	w := newWorkload(t, sixteenCores)
 	w.occupy("h1", 100, Terms{})
 	for k := range 10 {
-		w.start(w.order[k%len(w.order)], fmt.Sprint("job", k), 100, 0, Terms{})
+		w.start(w.Order[k%len(w.Order)], fmt.Sprint("job", k), 100, 0, Terms{})
 	}
 	if w.run(4 * time.Second); w.crowding != 4 {
 		t.Errorf("the most crowded node ran %.2f tasks per core, want 4", w.crowding)
@@ -242,7 +248,7 @@ func TestReclaimingGoesOnWithoutAStoppedPeer(t *testing.T) {
 	forEachYield(t, func(t *testing.T, yield task.Yield, home PeerID) {
 		w := newWorkload(t, sixteenCores)
 		w.occupy("h1", 100, Terms{Yield: yield})
-		w.lost = func(f flight) bool { return f.from == "s2" || f.to == "s2" }
+		w.Lost = func(f Flight) bool { return f.From == "s2" || f.To == "s2" }
 		w.start(home, "short", 20, time.Second, Terms{})
 		if w.run(2 * time.Second); w.peak["short"] < 6 {
 			t.Errorf("the short job ran %d tasks at once, want half of the 12 cores that are left", w.peak["short"])
@@ -265,7 +271,7 @@ func TestANiceJobReclaimsNothingFromLessNiceJobs(t *testing.T) {
 		w.occupy("h1", 100, Terms{Nice: c.long, Yield: task.YieldFreeze})
 		w.start(c.home, "second", 100, 0, Terms{Nice: c.second})
 		w.run(6 * time.Second)
-		if n := w.runsOf("s1", "second") + w.runsOf("s2", "second") + w.runsOf("s3", "second"); n < c.least || n > c.most {
+		if n := w.RunsOf("s1", "second") + w.RunsOf("s2", "second") + w.RunsOf("s3", "second"); n < c.least || n > c.most {
 			t.Errorf("%+v: the second job runs %d tasks on the shared machines", c, n)
 		}
 	}
@@ -276,31 +282,31 @@ func TestANiceJobReclaimsNothingFromLessNiceJobs(t *testing.T) {
 func TestOnlyOccupiedNodesAnswerAReclaimingJob(t *testing.T) {
 	w := newWorkload(t, sixteenCores)
 	answers := func(job JobID) (n int) {
-		w.step("s1", Tick{})
-		w.settle()
-		before := len(w.sent)
-		w.step("s1", Received{From: "h2", Frame: Frame{Inc: 1, Seq: 1, Msg: Invite{Reclaim: &JobService{Job: job, Service: 1, TenantService: 1}}}})
-		w.pass(time.Millisecond)
-		for _, f := range w.sent[before:] {
-			if _, beat := f.frame.Msg.(Beat); !beat && f.from == "s1" && f.to == "h2" {
+		w.Step("s1", Tick{})
+		w.Settle()
+		before := len(w.Sent)
+		w.Step("s1", Received{From: "h2", Frame: Frame{Inc: 1, Seq: 1, Msg: Invite{Reclaim: &JobService{Job: job, Service: 1, TenantService: 1}}}})
+		w.Pass(time.Millisecond)
+		for _, f := range w.Sent[before:] {
+			if _, beat := f.Frame.Msg.(Beat); !beat && f.From == "s1" && f.To == "h2" {
 				n++
 			}
 		}
 		return n
 	}
-	if n := answers(JobID{"h2", 1}); n > 0 {
+	if n := answers(JobID{Home: "h2", Seq: 1}); n > 0 {
 		t.Errorf("an idle node answers with %d frames", n)
 	}
 	w.occupy("h1", 100, Terms{})
-	w.sent = nil
+	w.Sent = nil
 	w.run(20 * time.Second)
-	if slices.ContainsFunc(w.sent, func(f flight) bool { _, ok := f.frame.Msg.(Invite); return ok }) {
+	if slices.ContainsFunc(w.Sent, func(f Flight) bool { _, ok := f.Frame.Msg.(Invite); return ok }) {
 		t.Error("a job that holds all cores invites members")
 	}
-	if n := answers(w.runs["s1"][0].Piece.Job); n > 0 {
+	if n := answers(w.Runs["s1"][0].Piece.Job); n > 0 {
 		t.Errorf("a node that works for the job answers with %d frames", n)
 	}
-	if answers(JobID{"h2", 1}) == 0 {
+	if answers(JobID{Home: "h2", Seq: 1}) == 0 {
 		t.Error("a node that another job occupies does not answer")
 	}
 }
@@ -309,27 +315,27 @@ func TestOnlyOccupiedNodesAnswerAReclaimingJob(t *testing.T) {
 // node. By its own two cores alone, the node would not consider the occupant better served.
 func TestAJobReclaimsCoresThatAMiddleHasLentOn(t *testing.T) {
 	w := newWorkload(t, map[PeerID]int{"h1": 8, "h2": 2, "middle": 2, "leaf": 2})
-	w.lost = func(f flight) bool { return f.from == "leaf" && f.to == "h1" || f.from == "h1" && f.to == "leaf" }
-	w.nodes["middle"].uplinkTo("h1").stealWindow = 16
+	w.Lost = func(f Flight) bool { return f.From == "leaf" && f.To == "h1" || f.From == "h1" && f.To == "leaf" }
+	w.Nodes["middle"].SetStealWindow("h1", 16)
 	w.start("h1", "long", 100, 0, Terms{Estimate: 100 * time.Millisecond})
 	w.run(8 * time.Second)
-	if w.runsOf("leaf", "long") != 2 {
-		t.Fatalf("the leaf runs %d commands", w.runsOf("leaf", "long"))
+	if w.RunsOf("leaf", "long") != 2 {
+		t.Fatalf("the leaf runs %d commands", w.RunsOf("leaf", "long"))
 	}
 	w.start("h2", "second", 100, 0, Terms{Where: Where{Avoid: []PeerID{"h1", "middle"}}})
-	if w.run(3 * time.Second); w.runsOf("leaf", "second") != 2 {
-		t.Errorf("the second job runs %d tasks on the leaf, want 2", w.runsOf("leaf", "second"))
+	if w.run(3 * time.Second); w.RunsOf("leaf", "second") != 2 {
+		t.Errorf("the second job runs %d tasks on the leaf, want 2", w.RunsOf("leaf", "second"))
 	}
 }
 
 // TestTasksThatCannotReclaimACoreAreHandedBack checks a machine whose memory is full: its tasks go to other machines.
 func TestTasksThatCannotReclaimACoreAreHandedBack(t *testing.T) {
 	w := newWorkload(t, map[PeerID]int{"h1": 4, "h2": 1, "full": 4, "other": 4})
-	w.nodes["full"].resources[resMemory].capacity = 40
+	w.Nodes["full"].SetMemory(40)
 	w.occupy("h1", 100, Terms{Needs: task.Resources{Memory: 10}})
 	w.start("h2", "second", 8, 0, Terms{Needs: task.Resources{Memory: 10}})
-	if w.run(5 * time.Second); w.running("second") != 8 || w.nodes["full"].stats.HandedBack == 0 {
-		t.Errorf("%d of 8 tasks run, and the full machine has handed back %d", w.running("second"), w.nodes["full"].stats.HandedBack)
+	if w.run(5 * time.Second); w.running("second") != 8 || w.Nodes["full"].State.Stats.HandedBack == 0 {
+		t.Errorf("%d of 8 tasks run, and the full machine has handed back %d", w.running("second"), w.Nodes["full"].State.Stats.HandedBack)
 	}
 }
 
@@ -339,8 +345,8 @@ func TestANiceJobAdvancesOnItsOwnMachine(t *testing.T) {
 		w := newWorkload(t, sixteenCores)
 		w.occupy("h1", 100, Terms{})
 		w.start(home, "nice", 10, time.Second, Terms{Nice: 10})
-		if w.run(13 * time.Second); !did[JobDone](w.concert, home) {
-			t.Errorf("at %s the nice job has not ended: %+v", home, w.nodes[home].JobShares())
+		if w.run(13 * time.Second); !Did[JobDone](w.Concert, home) {
+			t.Errorf("at %s the nice job has not ended: %+v", home, w.Nodes[home].JobShares())
 		}
 	}
 }

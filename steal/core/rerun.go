@@ -5,20 +5,13 @@ import (
 
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/cause"
+	"github.com/filchsched/filch/steal/internal/lease"
+	"github.com/filchsched/filch/steal/internal/proto"
+	"github.com/filchsched/filch/steal/internal/report"
 )
 
 // This file brings the tasks of a job with Terms.Carries back to their home. The files of an outcome are applied after
 // the outcome is committed. If they conflict with changes at home, the owner answers with Rerun instead of Kept.
-
-// Rerun discards the outcome of one task, for which Commit.MayRerun was set, and queues the task for its home node
-// only, or with Terms.Origin for any node (contention.go). The task gets another Commit. The discarded attempt does not
-// count against the task's retries.
-type Rerun struct {
-	Of     Commit // the discarded outcome; its Values are not needed
-	Reason string // why the outcome is discarded
-}
-
-func (Rerun) event() {}
 
 const (
 	// minStayHomeTime is how long the rest of a job runs only on its home node after a task had to be rerun there. The
@@ -33,52 +26,36 @@ const (
 	exitDiscarded = 125
 )
 
-// markIfRerunnable returns an outcome with MayRerun set if it can be discarded.
-func (c *machine) markIfRerunnable(j *job, o Commit) Commit {
+// rerunMayHelp reports whether another attempt could succeed if the files of an outcome cannot be applied.
+func (c *Core) rerunMayHelp(j *job, o *Commit) bool {
 	t := &j.terms
-	mayHelp := t.Carries && c.isRemoteHost(o.Host) && c.canRunLocally(t)
+	mayHelp := t.Carries && c.step.IsRemoteHost(o.Host) && c.machine.CanRunLocally(t)
 	if t.Origin {
 		mayHelp = o.Piece.Len() == 1 && len(j.contention.discarded[o.Piece.Lo]) < maxDiscards
 	}
-	o.MayRerun = mayHelp && t.Receipts && t.Gang == 0 && !j.cancelled && o.State != task.Cancelled
-	return o
+	return mayHelp && t.Gang == 0
 }
 
-func (c *stepContext) isRemoteHost(host PeerID) bool { return host != "" && host != c.cfg.ID }
-
 func (c *Core) handleRerun(ev Rerun) {
-	j, one := c.jobs[ev.Of.Piece.Job], ev.Of.Piece.Span
-	if j == nil || one.Len() != 1 {
+	j, one := c.localJob(ev.Of.Piece.Job), ev.Of.Piece.Span
+	if j == nil || one.Len() != 1 || j.StateOf(one.Lo) != lease.Committed {
 		return
 	}
-	if st, _ := j.state.Get(one.Lo); st != taskCommitted {
-		return
-	}
-	j.awaitingOwner.Clear(one)
-	c.sendDeferredAcks(j)
-	j.committedCount--
 	j.reopen()
-	j.setState(one, taskHeld)
 	where := " on its home node"
 	if j.terms.Origin {
 		where = ""
 	}
-	j.logEvent(logEntry{Kind: logRefused, Span: one, Attempt: ev.Of.Piece.Attempt, Peer: ev.Of.Host, Why: "its results were discarded, and it runs again" + where + ": " + ev.Reason})
-	if j.cancelled {
-		c.commit(j, Commit{Piece: Piece{Job: j.id, Span: one}, State: task.Cancelled, Reason: cause.Cancelled})
-		return
-	}
-	if ev.Of.State == task.Failed {
-		j.updateNote(one.Lo, func(n *Note) bool { n.Fails = max(n.Fails, 1) - 1; return false })
-	}
-	if j.terms.Origin {
-		j.contention.discard(ev.Of.Piece)
-	} else {
-		j.restrictToHome(ev)
-	}
-	c.requeueOrCancelUnheld(j, one)
-	c.inviter.noteOwnerAnswer(j)
-	c.serveOffersSoon()
+	j.LogEvent(report.Entry{Kind: report.Refused, Span: one, Attempt: ev.Of.Piece.Attempt, Peer: ev.Of.Host, Why: "its results were discarded, and it runs again" + where + ": " + ev.Reason})
+	j.DiscardOutcome(&ev.Of, func() {
+		if j.terms.Origin {
+			j.contention.discard(ev.Of.Piece)
+		} else {
+			j.restrictToHome(ev)
+		}
+		c.inviter.noteOwnerAnswer(j)
+		c.step.ServeOffersSoon()
+	})
 }
 
 // restrictToHome lets a task with a discarded outcome start only on its home node.
@@ -92,14 +69,14 @@ func (j *job) restrictToHome(ev Rerun) {
 		lastFailure: Commit{Piece: ev.Of.Piece, State: task.Failed, Exit: exitDiscarded, Reason: why, Host: ev.Of.Host, Ran: ev.Of.Ran},
 	}
 	j.recordStartFailure(ev.Of.Host, cause.AtHome, one.Lo) // so that recheckStartFailures fails the task if the home stops running commands
-	j.serveOffersAt(j.extendStayHome(ev.Of.Ran))
+	j.ServeOffersAt(j.extendStayHome(ev.Of.Ran))
 }
 
 // extendStayHome keeps the rest of a job on its home node for a while, because a task has to be rerun there after it
 // ran elsewhere for the given time. It returns when tasks may leave again.
 func (j *job) extendStayHome(ran time.Duration) (until time.Duration) {
 	m := &j.failures
-	m.stayHomeUntil = max(m.stayHomeUntil, j.now+StayAtHome(m.consecutiveHomeReruns, ran))
+	m.stayHomeUntil = max(m.stayHomeUntil, j.Now+StayAtHome(m.consecutiveHomeReruns, ran))
 	m.consecutiveHomeReruns++
 	return m.stayHomeUntil
 }
@@ -122,14 +99,14 @@ func (m *startFailures) endStayHome() { m.consecutiveHomeReruns, m.stayHomeUntil
 // sends an outcome again until it is acknowledged.
 func (j *job) discardedSpans(o *Outcome) (all []Span) {
 	if j.contention.wasDiscarded(o.Piece) {
-		return []Span{{o.Lo, o.Lo + 1}}
+		return []Span{{Lo: o.Lo, Hi: o.Lo + 1}}
 	}
-	if len(j.failures.triedTasks) == 0 || !j.isRemoteHost(o.Host) {
+	if len(j.failures.triedTasks) == 0 || !j.IsRemoteHost(o.Host) {
 		return nil
 	}
 	for _, i := range j.failures.triedTasksIn(o.Span) {
 		if j.failures.triedTasks[i].outcomeDiscarded {
-			all = append(all, Span{i, i + 1})
+			all = append(all, proto.Single(i))
 		}
 	}
 	return all

@@ -14,12 +14,6 @@ const (
 	lookAheadTime = 200 * time.Millisecond
 )
 
-// Saturated is an Event that reports whether children keep all of the engine's workers busy. They can do so although
-// fewer calls than cores have been started.
-type Saturated struct{ On bool }
-
-func (Saturated) event() {}
-
 // recordReceived notes that a peer has granted tasks with the given terms.
 func (t *childTraffic) recordReceived(now time.Duration, terms *Terms) {
 	t.satedUntil, t.lookAheadUntil = 0, 0
@@ -36,22 +30,22 @@ func (t *childTraffic) recordReceived(now time.Duration, terms *Terms) {
 // isSated reports whether the subtrees that this node has just stolen keep all its workers busy.
 func (t *childTraffic) isSated(now time.Duration) bool { return t.isSaturated && now < t.satedUntil }
 
-// coresToOffer returns the number of free cores that this node's offers state.
-func (c *Core) coresToOffer() int {
-	if c.children.isSated(c.now) {
+// offeredCores returns the number of free cores that this node's offers state.
+func (c *Core) offeredCores() int {
+	if c.children.isSated(c.step.Now) {
 		return 0
 	}
-	return c.freeCores()
+	return c.machine.FreeCores()
 }
 
 // wakeWhileSated requests a Tick for when a sated node must change its offers.
 func (c *Core) wakeWhileSated() {
 	switch t := &c.children; {
-	case !t.isSated(c.now):
-	case c.now < t.lookAheadUntil:
-		c.wakeAt(t.lookAheadUntil)
+	case !t.isSated(c.step.Now):
+	case c.step.Now < t.lookAheadUntil:
+		c.step.WakeAt(t.lookAheadUntil)
 	default:
-		c.wakeAt(t.satedUntil)
+		c.step.WakeAt(t.satedUntil)
 	}
 }
 
@@ -59,18 +53,18 @@ func (c *Core) wakeWhileSated() {
 // If they started, they would wait in the engine, where no thief could get them.
 func (c *Core) keepsForThieves(j *job) bool {
 	until := j.tasksLastAddedAt + saturatedPause
-	if j.children == nil || !c.children.isSaturated || c.now >= until {
+	if j.children == nil || !c.children.isSaturated || c.step.Now >= until {
 		return false
 	}
-	c.wakeAt(until)
+	c.step.WakeAt(until)
 	return true
 }
 
 // releaseKeptChildren lets the children start for which keepsForThieves no longer holds.
 func (c *Core) releaseKeptChildren() {
 	for _, j := range c.childJobs {
-		if j.children != nil && j.tenant != nil && j.hasQueuedTasks() && !c.keepsForThieves(j) {
-			j.tenant.markWantsCore()
+		if j.children != nil && j.tenant != nil && j.HasQueuedTasks() && !c.keepsForThieves(j) {
+			j.tenant.MarkWantsCore()
 		}
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"math"
 	"slices"
+
+	"github.com/filchsched/filch/steal/internal/proto"
 )
 
 // This file iterates over a victim's sources when some of them stand for whole cohorts (cohort.go).
@@ -16,11 +18,11 @@ const heldQueuePos = math.MaxUint64
 func (s taskSource) forCohortJob(j *job, p PeerID) taskSource {
 	s.job, s.terms, s.waitingSince, s.queuePos = j, &j.terms, j.submittedAt, j.queuePos
 	if s.tenantService > 0 {
-		s.jobService = j.service()
+		s.jobService = j.usage.Service()
 	}
 	if j.inputs != nil {
 		for r := range j.queuedSpansFor(p) { // a job with input files joins a cohort only if it has a single task
-			s.missingBytes, s.filesElsewhere = r.missingBytes, r.filesElsewhere
+			s.missingBytes, s.filesElsewhere = r.MissingBytes, r.FilesElsewhere
 		}
 	}
 	return s
@@ -64,7 +66,7 @@ func (w sourceWalker) visit(s *taskSource) visitResult {
 	w.lastStage = checkedTerms
 	w.addFromSource(s)
 	switch {
-	case w.lastStage == checkedTasks || s.terms.Where.Dir != nil && w.link.hasProof(s.jobID()):
+	case w.lastStage == checkedTasks || s.terms.Where.Dir != nil && w.link.dirs.HasProof(s.jobID()):
 		return visitChanged
 	case w.lastStage == checkedRoom && s.job != nil && s.job.inputs != nil:
 		return visitUnchanged // the peer may have the files of the next job
@@ -77,11 +79,11 @@ func (w sourceWalker) visit(s *taskSource) visitResult {
 // determine the reason that the peer is told.
 func (w sourceWalker) nextToVisit(g *cohort, k int) int {
 	next := len(g.members) - 1
-	if young := func(j *job) bool { return w.core.now < j.reclaim.waitingSince+oversubscribeDelay }; k > 0 && !young(g.members[k-1]) {
+	if young := func(j *job) bool { return w.core.step.Now < j.reclaim.WaitingSince+proto.OversubscribeDelay }; k > 0 && !young(g.members[k-1]) {
 		next = min(next, g.searchFrom(k, young))
 	}
-	for i := range w.link.dirProofs {
-		if j := w.core.jobs[w.link.dirProofs[i].job]; j != nil && j.cohort == g && j.queuePos >= g.members[k].queuePos {
+	for id := range w.link.dirs.Jobs {
+		if j := w.core.localJob(id); j != nil && j.cohort == g && j.queuePos >= g.members[k].queuePos {
 			next = min(next, g.members.searchPos(j.queuePos))
 		}
 	}

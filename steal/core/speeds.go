@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/steal/internal/proto"
 	"github.com/filchsched/filch/steal/speed"
 )
 
@@ -42,25 +43,6 @@ type jobSpeeds struct {
 	nextUpdateAt time.Duration
 }
 
-// A NodeSpeed is the speed that a program has shown on a node. See speed.Record.
-type NodeSpeed struct {
-	Node PeerID
-	speed.Estimate
-	Work float64
-	Age  time.Duration
-}
-
-// ProgramSpeeds lists the speeds that a program has shown.
-type ProgramSpeeds struct {
-	Program string
-	Nodes   []NodeSpeed
-}
-
-// SpeedsChanged is an Effect that reports all remembered speeds after a notable change, for Config.Speeds after a restart.
-type SpeedsChanged struct{ Records []speed.Record }
-
-func (SpeedsChanged) effect() {}
-
 const (
 	// speedUpdateInterval, times the number of nodes that have run a job's tasks, is the shortest interval between two
 	// computations of the job's speeds. A computation takes a few microseconds for each node.
@@ -88,17 +70,10 @@ func (t *speedTracker) setMembers(list []Member) {
 	lowest, highest := int32(math.MaxInt32), int32(0)
 	t.totalCores = 0
 	for k := range list {
-		lowest, highest = min(lowest, list[k].speedOrUsual()), max(highest, list[k].speedOrUsual())
+		lowest, highest = min(lowest, list[k].SpeedOrUsual()), max(highest, list[k].SpeedOrUsual())
 		t.totalCores += max(1, int(list[k].Cores))
 	}
 	t.lowestLog, t.highestLog = speed.Announced(int(lowest)).Log, speed.Announced(int(highest)).Log
-}
-
-func (m *Member) speedOrUsual() int32 {
-	if m.Speed <= 0 {
-		return 1000
-	}
-	return m.Speed
 }
 
 // awaitsOffer reports whether a faster peer was invited and its offer has not been answered yet.
@@ -116,15 +91,15 @@ func putBounded[K comparable, V any](m map[K]V, key K, value V) {
 }
 
 // Speeds returns the speeds that this node has learnt.
-func (c *Core) Speeds() []speed.Record { return c.speeds.table.Records(c.now) }
+func (c *Core) Speeds() []speed.Record { return c.speeds.table.Records(c.step.Now) }
 
 // priorSpeed returns the speed to expect of a program on a node, before the tasks of a job have shown it.
 func (c *Core) priorSpeed(program string, p PeerID) speed.Estimate {
-	if e, ok := c.speeds.table.Estimate(program, string(p), c.now); ok {
+	if e, ok := c.speeds.table.Estimate(program, string(p), c.step.Now); ok {
 		return e
 	}
-	m, _ := c.cluster.find(p)
-	return speed.Announced(int(m.speedOrUsual()))
+	m, _ := c.step.Cluster.Find(p)
+	return speed.Announced(int(m.SpeedOrUsual()))
 }
 
 // speedOf returns the speed of a job's tasks on a node. j is nil for the tasks of another home node.
@@ -140,7 +115,7 @@ func (c *Core) speedOf(j *job, program string, p PeerID) speed.Estimate {
 // SeemsFaster reports whether this node believes that the tasks of a local job run clearly faster on node a than on
 // node b. The simulator uses it to check the decisions that rest on this belief.
 func (c *Core) SeemsFaster(id JobID, a, b PeerID) bool {
-	j := c.jobs[id]
+	j := c.localJob(id)
 	return j != nil && c.speedOf(j, j.terms.Name, a).FasterThan(c.speedOf(j, j.terms.Name, b))
 }
 
@@ -156,8 +131,8 @@ func (c *Core) fastestSpeed(j *job) speed.Estimate {
 // mayBeUnequal reports whether some nodes of a small cluster may be faster than others at a job's tasks. That includes
 // the first tasks of a new program if they may run twice, because a second attempt needs to know where the first runs.
 func (c *Core) mayBeUnequal(j *job) bool {
-	isNew := j.terms.mayRunTwice() && c.estimator.sampleCount(j.terms.Name) == 0 && j.terms.Estimate == 0
-	return !c.isLargeCluster() && (isNew || c.hasUnequalSpeeds(j))
+	isNew := j.terms.MayRunTwice() && c.step.Estimator.SampleCount(j.terms.Name) == 0 && j.terms.Estimate == 0
+	return !c.step.IsLargeCluster() && (isNew || c.hasUnequalSpeeds(j))
 }
 
 // hasUnequalSpeeds reports whether any announced or measured speeds differ.
@@ -170,36 +145,36 @@ func (c *Core) hasUnequalSpeeds(j *job) bool {
 // nodes run too few tasks of a job, and some would seem slow by chance.
 func (c *Core) hasComparableTasks(j *job) bool {
 	t := &j.terms
-	return len(c.cluster.members) > 1 && !c.isLargeCluster() && j.taskCount > 1 && !t.Where.Local && !j.isRecursive() &&
-		t.Gang == 0 && !t.startsWorkers()
+	return len(c.step.Cluster.Members) > 1 && !c.step.IsLargeCluster() && j.TaskCount() > 1 && !t.Where.Local && !j.isRecursive() &&
+		t.Gang == 0 && !t.StartsWorkers()
 }
 
 // isColdStart reports whether a task that began at the given time had to fetch its program's files first. Its run time
 // then says nothing about the node's speed.
 func (c *Core) isColdStart(t *Terms, p PeerID, began time.Duration) bool {
-	if !t.Carries || p == c.cfg.ID {
+	if !t.Carries || p == c.step.Config.ID {
 		return false
 	}
 	if since, ok := c.speeds.warmSince[programAt{t.Name, p}]; ok {
 		return began < since
 	}
-	_, hasRunBefore := c.speeds.table.Find(t.Name, string(p), c.now)
+	_, hasRunBefore := c.speeds.table.Find(t.Name, string(p), c.step.Now)
 	return !hasRunBefore
 }
 
 // learnSpeed records that the tasks of a span have succeeded on a node after a total run time of ran.
 func (c *Core) learnSpeed(j *job, host PeerID, s Span, ran time.Duration) {
-	cold := c.isColdStart(&j.terms, host, c.now-ran)
+	cold := c.isColdStart(&j.terms, host, c.step.Now-ran)
 	if key := (programAt{j.terms.Name, host}); cold {
 		if _, ok := c.speeds.warmSince[key]; !ok {
-			putBounded(c.speeds.warmSince, key, c.now)
+			putBounded(c.speeds.warmSince, key, c.step.Now)
 		}
 	} else if ran > 0 && c.hasComparableTasks(j) && c.trackSpeed(j, host) {
-		j.speeds.Add(speed.Sample{Node: string(host), Index: s.Lo, Bytes: j.inputSize(s.Lo), Ran: min(ran/time.Duration(min(s.Len(), 1<<32)), maxRunTimeSample)})
+		j.speeds.Add(speed.Sample{Node: string(host), Index: s.Lo, Bytes: j.inputSize(s.Lo), Ran: min(ran/time.Duration(min(s.Len(), 1<<32)), proto.MaxRunTimeSample)})
 		if ran > longTaskFactor*speedUpdateInterval*time.Duration(j.speeds.Nodes()) {
-			j.speeds.nextUpdateAt = c.now // the node is about to ask for its next task
+			j.speeds.nextUpdateAt = c.step.Now // the node is about to ask for its next task
 		}
-		if c.now >= j.speeds.nextUpdateAt {
+		if c.step.Now >= j.speeds.nextUpdateAt {
 			c.updateSpeeds(j)
 			c.recallFromOverduePeers(j)
 		}
@@ -216,14 +191,14 @@ func (c *Core) trackSpeed(j *job, p PeerID) bool {
 
 // updateSpeeds recomputes the speeds of a job and remembers them, unless that was done a moment ago.
 func (c *Core) updateSpeeds(j *job) {
-	if j.speeds == nil || c.now < j.speeds.nextUpdateAt {
+	if j.speeds == nil || c.step.Now < j.speeds.nextUpdateAt {
 		return
 	}
 	var running []speed.Sample
 	for _, d := range c.holdersOf(j.id) {
 		for _, r := range c.runningTasks(j, d) {
 			if !c.isColdStart(&j.terms, d.peer, r.startedAt) && c.trackSpeed(j, d.peer) {
-				running = append(running, speed.Sample{Node: string(d.peer), Index: r.index, Bytes: r.inputBytes, Ran: c.now - r.startedAt})
+				running = append(running, speed.Sample{Node: string(d.peer), Index: r.index, Bytes: r.inputBytes, Ran: c.step.Now - r.startedAt})
 			}
 		}
 	}
@@ -234,9 +209,9 @@ func (c *Core) updateSpeeds(j *job) {
 	if work < interval.Seconds() {
 		interval *= 10 // such short tasks matter little, and would pay for the computation
 	}
-	j.speeds.nextUpdateAt = c.now + interval
+	j.speeds.nextUpdateAt = c.step.Now + interval
 	if hasNews && !j.terms.Over { // commands that oversubscribe the home node's cores make it seem slow
-		for _, r := range j.speeds.Records(j.terms.Name, c.now) {
+		for _, r := range j.speeds.Records(j.terms.Name, c.step.Now) {
 			c.speeds.table.Put(r)
 		}
 	}
@@ -244,14 +219,14 @@ func (c *Core) updateSpeeds(j *job) {
 
 // finishLearning remembers what the last tasks of a job have shown.
 func (c *Core) finishLearning(j *job) {
-	if j.speeds == nil || c.estimator.meanRunTime(&j.terms) < minWatchedRunTime {
+	if j.speeds == nil || c.step.Estimator.MeanRunTime(&j.terms) < minWatchedRunTime {
 		return
 	}
 	if j.speeds.Changed() {
-		j.speeds.nextUpdateAt = c.now
+		j.speeds.nextUpdateAt = c.step.Now
 		c.updateSpeeds(j)
 	}
-	c.speeds.table.ForgetExplained(j.terms.Name, string(c.cfg.ID), &j.speeds.Job)
+	c.speeds.table.ForgetExplained(j.terms.Name, string(c.step.Config.ID), &j.speeds.Job)
 }
 
 // reportSpeeds tells the driver about notable changes in the remembered speeds.
@@ -259,25 +234,25 @@ func (c *Core) reportSpeeds() {
 	t := &c.speeds
 	switch {
 	case t.table.Version() == t.reportedVersion:
-	case c.now < t.nextReportAt:
-		c.wakeAt(t.nextReportAt)
+	case c.step.Now < t.nextReportAt:
+		c.step.WakeAt(t.nextReportAt)
 	default:
-		t.reportedVersion, t.nextReportAt = t.table.Version(), c.now+speedReportInterval
-		c.emit(SpeedsChanged{c.Speeds()})
+		t.reportedVersion, t.nextReportAt = t.table.Version(), c.step.Now+speedReportInterval
+		c.step.Emit(SpeedsChanged{Records: c.Speeds()})
 	}
 }
 
 // speedsForHolder returns the speeds to send with a grant, or nil if the peer already has them.
-func (c *Core) speedsForHolder(d *downlink, parts []Part) *ProgramSpeeds {
-	version, program := c.speeds.table.Version(), parts[0].Terms.Name
-	if version == 0 || c.isLargeCluster() || parts[0].Job.Home != c.cfg.ID || d.sentSpeeds.version == version && d.sentSpeeds.program == program {
+func (c *Core) speedsForHolder(d *downlink, id JobID, program string) *ProgramSpeeds {
+	version := c.speeds.table.Version()
+	if version == 0 || c.step.IsLargeCluster() || id.Home != c.step.Config.ID || d.sentSpeeds.version == version && d.sentSpeeds.program == program {
 		return nil
 	}
 	d.sentSpeeds.version, d.sentSpeeds.program = version, program
 	var nodes []NodeSpeed
-	for _, m := range c.cluster.members {
-		if r, ok := c.speeds.table.Find(program, string(m.Peer), c.now); ok && len(nodes) < speed.MaxNodes {
-			nodes = append(nodes, NodeSpeed{Node: m.Peer, Estimate: r.Estimate, Work: r.Work, Age: c.now - r.At})
+	for _, m := range c.step.Cluster.Members {
+		if r, ok := c.speeds.table.Find(program, string(m.Peer), c.step.Now); ok && len(nodes) < speed.MaxNodes {
+			nodes = append(nodes, NodeSpeed{Node: m.Peer, Estimate: r.Estimate, Work: r.Work, Age: c.step.Now - r.At})
 		}
 	}
 	if nodes == nil {
@@ -292,8 +267,8 @@ func (c *Core) adoptSpeeds(s *ProgramSpeeds) {
 		return
 	}
 	for _, n := range s.Nodes {
-		if _, isMember := c.cluster.find(n.Node); isMember {
-			at := c.now - min(max(n.Age, 0), speed.RecordTTL)
+		if _, isMember := c.step.Cluster.Find(n.Node); isMember {
+			at := c.step.Now - min(max(n.Age, 0), speed.RecordTTL)
 			c.speeds.table.Put(speed.Record{Program: s.Program, Node: string(n.Node), Estimate: n.Estimate, Work: n.Work, At: at})
 		}
 	}
@@ -309,11 +284,11 @@ type runningTask struct {
 
 // holdersOf returns the nodes that hold tasks of a job from this node, beginning with this node's own cores.
 func (c *Core) holdersOf(id JobID) (all []*downlink) {
-	if len(c.localHolds.holdsOf(id)) > 0 {
-		all = append(all, c.localHolds)
+	if c.self.HoldsJob(id) {
+		all = append(all, c.self)
 	}
-	for _, d := range c.activeDownlinks {
-		if len(d.holdsOf(id)) > 0 {
+	for d := range c.holders {
+		if d.HoldsJob(id) {
 			all = append(all, d)
 		}
 	}
@@ -322,37 +297,38 @@ func (c *Core) holdersOf(id JobID) (all []*downlink) {
 
 // slotsAt returns how many tasks with these terms a node can run at once.
 func (c *Core) slotsAt(p PeerID, t *Terms) int {
-	cores := c.cores
-	if p != c.cfg.ID {
-		m, _ := c.cluster.find(p)
+	cores := c.machine.Cores()
+	if p != c.step.Config.ID {
+		m, _ := c.step.Cluster.Find(p)
 		cores = max(1, int(m.Cores))
 	} else if t.Here > 0 && cores > 0 {
-		return min(int(t.Here), max(1, int(task.Count(cores)/t.taskCores())))
+		return min(int(t.Here), max(1, int(task.Count(cores)/t.TaskCores())))
 	}
-	return min(cores, max(1, int(task.Count(cores)/t.taskCores())))
+	return min(cores, max(1, int(task.Count(cores)/t.TaskCores())))
 }
 
 // runningTasks returns the tasks of a local job that a holder is running. A peer does not report starts, so it is assumed
 // to start its tasks in order, when they arrive or when an earlier task ends. A batch of calls counts as one task.
 func (c *Core) runningTasks(j *job, d *downlink) (all []runningTask) {
-	holds := d.holdsOf(j.id)
-	if d == c.localHolds {
-		for _, h := range holds {
-			if r := c.runOf(Piece{j.id, h.Span, h.attempt}); r != nil {
-				all = append(all, runningTask{h.Lo, h.attempt, c.now - (c.now-r.startedAt-r.totalFrozenTime(c.now))/time.Duration(h.Len()), j.inputSize(h.Lo)})
+	if d == c.self {
+		for h := range d.Holds(j.id) {
+			if r := c.machine.RunOf(Piece{Job: j.id, Span: h.Span, Attempt: h.Attempt}); r != nil {
+				all = append(all, runningTask{h.Lo, h.Attempt, c.step.Now - (c.step.Now-r.StartedAt()-r.TotalFrozenTime(c.step.Now))/time.Duration(h.Len()), j.inputSize(h.Lo)})
 			}
 		}
 		return all
 	}
 	var prefetched []int // the positions in all of the tasks that had to wait for a core
 	slots := c.slotsAt(d.peer, &j.terms)
-	for k := 0; k < len(holds) && len(all) < slots; k++ {
-		h := &holds[k]
-		for i := h.Lo; i < h.Hi && len(all) < slots && h.limboUntil == 0; i++ {
-			if i >= h.prefetchedFrom {
+	for h := range d.Holds(j.id) {
+		if len(all) == slots {
+			break
+		}
+		for i := h.Lo; i < h.Hi && len(all) < slots && h.LimboUntil == 0; i++ {
+			if i >= h.PrefetchedFrom {
 				prefetched = append(prefetched, len(all))
 			}
-			all = append(all, runningTask{i, h.attempt, h.grantedAt, j.inputSize(i)})
+			all = append(all, runningTask{i, h.Attempt, h.GrantedAt, j.inputSize(i)})
 		}
 	}
 	// Each prefetched task took the core of a task that ended, and the last one took that of the latest.
@@ -371,11 +347,11 @@ func (d *downlink) recordEnd() {
 	if len(d.recentEnds) == 2*maxRecentEnds {
 		d.recentEnds = slices.Delete(d.recentEnds, 0, maxRecentEnds)
 	}
-	d.recentEnds = append(d.recentEnds, d.now)
+	d.recentEnds = append(d.recentEnds, d.Now)
 }
 
 // longAgo is a time before any event, to which durations can be added.
-const longAgo = -never / 2
+const longAgo = -proto.Never / 2
 
 // lastEndAt returns when the peer last reported an outcome, or longAgo.
 func (d *downlink) lastEndAt() time.Duration {
@@ -387,16 +363,8 @@ func (d *downlink) lastEndAt() time.Duration {
 
 // lastActiveAt returns when the peer last got tasks or reported an outcome, or longAgo.
 func (d *downlink) lastActiveAt() time.Duration {
-	if d.lastGrantNumber == 0 {
+	if d.GrantsSent() == 0 {
 		return d.lastEndAt()
 	}
 	return max(d.lastEndAt(), d.lastGrantAt)
-}
-
-// heldTasks returns the number of a job's tasks that the peer holds.
-func (d *downlink) heldTasks(id JobID) (n uint64) {
-	for _, h := range d.holdsOf(id) {
-		n += h.Len()
-	}
-	return n
 }

@@ -1,11 +1,11 @@
 package core
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
 	"github.com/filchsched/filch/internal/cause"
+	"github.com/filchsched/filch/steal/internal/proto"
 )
 
 // This file is the home node's side of handling nodes that lack a job's program or directory. A task that appears not
@@ -85,16 +85,11 @@ const (
 	triedRecheckInterval    = 100 * time.Millisecond
 )
 
-// noneStarted reports whether all tasks of the outcome failed to start.
-func (o *Outcome) noneStarted() bool {
-	return uint64(len(o.Exceptions)) == o.Len() && !slices.ContainsFunc(o.Exceptions, func(x Exception) bool { return !x.Smell })
-}
-
 // recordSuccessfulStart records that the node which produced an outcome is able to run the job's tasks.
 func (j *job) recordSuccessfulStart(o *Outcome) {
-	m, at := &j.failures, j.hostOf(o)
-	if at != j.cfg.ID && !(j.terms.Carries && j.terms.Receipts) {
-		// With Carries and Receipts, handleOwnerReceipt does this, because the outcome may still be discarded.
+	m, at := &j.failures, j.HostOf(o)
+	if at != j.Config.ID && !(j.terms.Carries && j.terms.Receipts) {
+		// With Carries and Receipts, HandleOwnerReceipt does this, because the outcome may still be discarded.
 		m.endStayHome()
 	}
 	if m.capableNodes[at] {
@@ -105,44 +100,25 @@ func (j *job) recordSuccessfulStart(o *Outcome) {
 	}
 	m.capableNodes[at] = true
 	if len(m.byReason) > 0 {
-		j.recheckStartFailuresSoon()
+		j.RecheckStartFailuresSoon()
 	}
-}
-
-// isTaskSpecific reports whether a reason for a failed start concerns only that task, so that the job's other tasks
-// need not avoid the node.
-func isTaskSpecific(why cause.Cause) bool {
-	return why.Is(cause.Undescribed) || why.Is(cause.NoRoom) || isHomeOnly(why)
-}
-
-// isHomeOnly reports whether a reason for a failed start says that the task needs the machine that submitted it.
-func isHomeOnly(why cause.Cause) bool { return why.Is(cause.AtHome) || why.Is(cause.OriginAway) }
-
-// failedForTaskReasons reports whether all tasks of the outcome failed to start for task-specific reasons.
-func (o *Outcome) failedForTaskReasons() bool {
-	return o.noneStarted() && !slices.ContainsFunc(o.Exceptions, func(x Exception) bool { return !isTaskSpecific(x.Reason) })
-}
-
-// hostOf returns the node that produced an outcome. An empty Host means this node.
-func (c *stepContext) hostOf(o *Outcome) PeerID {
-	return cmp.Or(o.Host, c.cfg.ID)
 }
 
 // retryOnOtherNode records that a task failed to start, and reports whether it will be tried on another node. If it
 // returns false, the caller counts the failure as usual.
 func (c *Core) retryOnOtherNode(j *job, o *Outcome, x *Exception) bool {
-	m, at := &j.failures, c.hostOf(o)
+	m, at := &j.failures, c.step.HostOf(o)
 	// The task needs the submitting machine. The home node runs it through that machine, or withholds it until that
 	// machine is reachable.
-	if j.terms.Origin && isHomeOnly(x.Reason) {
-		if waits := j.withholdForSubmitter(x); waits || at == c.cfg.ID {
+	if j.terms.Origin && proto.IsHomeOnly(x.Reason) {
+		if waits := j.withholdForSubmitter(x); waits || at == c.step.Config.ID {
 			return waits
 		}
 	}
-	if x.Reason.Is(cause.Undescribed) && (j.paused || c.now < j.fetchGraceUntil) {
+	if x.Reason.Is(cause.Undescribed) && (j.paused || c.step.Now < j.fetchGraceUntil) {
 		return true
 	}
-	if t := m.triedTasks[x.Index]; t != nil && t.needsHome() && at == c.cfg.ID {
+	if t := m.triedTasks[x.Index]; t != nil && t.needsHome() && at == c.step.Config.ID {
 		return false // no other node may run the task
 	}
 	if x.Reason == cause.None && (m.commandsExit126Or127 || m.capableNodes[at]) {
@@ -150,10 +126,10 @@ func (c *Core) retryOnOtherNode(j *job, o *Outcome, x *Exception) bool {
 		m.commandsExit126Or127 = true
 		delete(m.byReason, cause.None)
 		if t := m.triedTasks[x.Index]; t != nil {
-			c.releaseRetainedOutput(t)
+			j.releaseRetainedOutput(t)
 			delete(m.triedTasks, x.Index)
 		}
-		c.recheckStartFailuresSoon()
+		c.step.RecheckStartFailuresSoon()
 		return false
 	}
 	j.recordStartFailure(at, x.Reason, x.Index)
@@ -170,23 +146,23 @@ func (c *Core) retryOnOtherNode(j *job, o *Outcome, x *Exception) bool {
 	} else {
 		t.failedNodes = append(t.failedNodes, at)
 	}
-	c.releaseRetainedOutput(t)
-	t.lastReason, t.lastFailure = x.Reason, o.failureCommit(j.id, x)
-	if t.needsHome() && at != c.cfg.ID && c.canRunLocally(&j.terms) {
-		c.serveOffersAt(j.extendStayHome(o.Ran))
+	j.releaseRetainedOutput(t)
+	t.lastReason, t.lastFailure = x.Reason, o.FailureCommit(j.id, x)
+	if t.needsHome() && at != c.step.Config.ID && c.machine.CanRunLocally(&j.terms) {
+		c.step.ServeOffersAt(j.extendStayHome(o.Ran))
 	}
 	if t.repeatCount > maxRepeatedStartFailures || !c.mayStartSomewhere(j, t) {
 		delete(m.triedTasks, x.Index)
 		return false
 	}
-	c.emit(Retain{Piece: t.lastFailure.Piece})
+	c.step.Emit(Retain{Piece: t.lastFailure.Piece})
 	return true
 }
 
 // releaseRetainedOutput tells the driver to discard the output of the task's last failed start.
-func (c *stepContext) releaseRetainedOutput(t *triedTask) {
+func (j *job) releaseRetainedOutput(t *triedTask) {
 	if t.lastFailure.Piece.Len() > 0 {
-		c.emit(Retain{Piece: t.lastFailure.Piece, Over: true})
+		j.Emit(Retain{Piece: t.lastFailure.Piece, Over: true})
 	}
 }
 
@@ -201,7 +177,7 @@ const (
 func (j *job) recordStartFailure(at PeerID, why cause.Cause, i uint64) {
 	m := &j.failures
 	if len(m.byReason) == 0 {
-		m.firstFailureAt, m.byReason = j.now, make(map[cause.Cause][]nodeStartFailure)
+		m.firstFailureAt, m.byReason = j.Now, make(map[cause.Cause][]nodeStartFailure)
 	}
 	alike := m.byReason[why]
 	k := slices.IndexFunc(alike, func(l nodeStartFailure) bool { return l.node == at })
@@ -211,7 +187,7 @@ func (j *job) recordStartFailure(at PeerID, why cause.Cause, i uint64) {
 	case len(alike) > 0 || len(m.byReason) < maxFailureReasons:
 		m.byReason[why] = append(alike, nodeStartFailure{node: at, firstTask: i})
 	}
-	j.recheckStartFailuresSoon()
+	j.RecheckStartFailuresSoon()
 }
 
 // incapableNodes returns the nodes that have failed to start a task of the job and have never run one, and those on
@@ -220,7 +196,7 @@ func (m *startFailures) incapableNodes() []PeerID {
 	nodes := m.platforms.failingNodes()
 	for why, alike := range m.byReason {
 		for _, l := range alike {
-			if !isTaskSpecific(why) && !m.capableNodes[l.node] && !slices.Contains(nodes, l.node) {
+			if !proto.IsTaskSpecific(why) && !m.capableNodes[l.node] && !slices.Contains(nodes, l.node) {
 				nodes = append(nodes, l.node)
 			}
 		}
@@ -235,7 +211,7 @@ func (m *startFailures) incapableNodes() []PeerID {
 func (m *startFailures) excludedForTried(t *triedTask) []PeerID {
 	nodes := slices.Clone(t.failedNodes)
 	for _, l := range m.byReason[t.lastReason] {
-		if (t.lastReason != cause.None || l.hasSeveralFailedTasks) && !isTaskSpecific(t.lastReason) && !slices.Contains(nodes, l.node) {
+		if (t.lastReason != cause.None || l.hasSeveralFailedTasks) && !proto.IsTaskSpecific(t.lastReason) && !slices.Contains(nodes, l.node) {
 			nodes = append(nodes, l.node)
 		}
 	}
@@ -253,27 +229,26 @@ func (m *startFailures) excludedForTask(i uint64) (nodes []PeerID, anyway bool) 
 }
 
 // needsHome reports whether the task can run only on its home node's machine.
-func (t *triedTask) needsHome() bool { return isHomeOnly(t.lastReason) }
+func (t *triedTask) needsHome() bool { return proto.IsHomeOnly(t.lastReason) }
 
 // excludesPeer reports whether a task with a failed start must not be granted to p.
 func (m *startFailures) excludesPeer(t *triedTask, p PeerID) bool {
 	return t.needsHome() || slices.Contains(m.excludedForTried(t), p)
 }
 
-// reopen marks a job as unfinished again. Its list of nodes to avoid was not kept up to date while it was done, and
+// reopen is called before a job gets more tasks. Its list of nodes to avoid was not kept up to date while it was done, and
 // could otherwise bar its new tasks from every node for ever.
 func (j *job) reopen() {
-	if j.done && j.failures.mayAvoidNodes() {
-		j.recheckStartFailuresSoon()
+	if j.IsDone() && j.failures.mayAvoidNodes() {
+		j.RecheckStartFailuresSoon()
 	}
-	j.done = false
 }
 
 // untriedPrefix returns the longest prefix of s that contains no task with a failed start. If the first task of s has
 // one, it returns that task alone.
 func (m *startFailures) untriedPrefix(s Span) Span {
 	if m.triedTasks[s.Lo] != nil {
-		return Span{s.Lo, s.Lo + 1}
+		return proto.Single(s.Lo)
 	}
 	if all := m.triedTasksIn(s); len(all) > 0 {
 		s.Hi = all[0]
@@ -311,16 +286,16 @@ func (m *startFailures) triedTasksIn(s Span) (all []uint64) {
 // excludedNodes returns the nodes that a local or held task avoids because of failed starts. For most tasks the list is
 // empty.
 func (c *Core) excludedNodes(id JobID, i uint64) []PeerID {
-	if j := c.jobs[id]; j != nil {
+	if j := c.localJob(id); j != nil {
 		if t := j.failures.triedTasks[i]; t != nil {
 			return j.failures.excludedForTried(t)
 		}
 		return nil
 	}
-	for _, u := range c.activeUplinks {
-		if h := u.findJob(id); h != nil {
-			if k := h.searchSlot(i); k < len(h.slots) && h.slots[k].Lo <= i {
-				return h.slots[k].excludedNodes
+	for u := range c.grantors {
+		if h := u.heldJob(id); h != nil {
+			if q, ok := h.SlotAt(i); ok {
+				return q.ExcludedNodes()
 			}
 		}
 	}

@@ -1,4 +1,4 @@
-package core
+package core_test
 
 import (
 	"fmt"
@@ -8,11 +8,15 @@ import (
 
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/cause"
+	. "github.com/filchsched/filch/steal/core"
+	. "github.com/filchsched/filch/steal/internal/coretest"
+	"github.com/filchsched/filch/steal/internal/lease"
+	"github.com/filchsched/filch/steal/internal/proto"
 )
 
 // A stage is a concert with different programs at its nodes.
 type stage struct {
-	*concert
+	*Concert
 	program func(i uint64) string // that a task runs; "127": one that is everywhere and ends so
 	has     map[string][]PeerID   // the nodes that have a program
 	starts  map[PeerID]int
@@ -20,8 +24,8 @@ type stage struct {
 	busy    PeerID // a node that never ends its own commands
 }
 
-func onStage(w *concert, has map[string][]PeerID, program func(uint64) string) *stage {
-	return &stage{concert: w, has: has, program: program, starts: make(map[PeerID]int), tries: make(map[uint64]int)}
+func onStage(w *Concert, has map[string][]PeerID, program func(uint64) string) *stage {
+	return &stage{Concert: w, has: has, program: program, starts: make(map[PeerID]int), tries: make(map[uint64]int)}
 }
 
 // end is how a task ends at a node.
@@ -41,28 +45,28 @@ func (s *stage) end(id PeerID, r Run) Finished {
 
 // play lets all nodes run their tasks for a time, and returns how the tasks of home ended.
 func (s *stage) play(home PeerID, d time.Duration) (done, failed int) {
-	for end := s.now + d; s.now < end && !did[JobDone](s.concert, home); {
-		s.pass(10 * time.Millisecond)
-		for _, id := range s.order {
-			runs := s.runs[id]
-			s.runs[id] = nil
+	for end := s.Now + d; s.Now < end && !Did[JobDone](s.Concert, home); {
+		s.Pass(10 * time.Millisecond)
+		for _, id := range s.Order {
+			runs := s.Runs[id]
+			s.Runs[id] = nil
 			for _, r := range runs {
 				if id == s.busy && r.Piece.Job.Home == id {
-					s.runs[id] = append(s.runs[id], r) // without an end
+					s.Runs[id] = append(s.Runs[id], r) // without an end
 					continue
 				}
-				s.step(id, s.end(id, r))
+				s.Step(id, s.end(id, r))
 			}
 		}
-		s.settle()
+		s.Settle()
 	}
-	for _, e := range s.did[home] {
+	for _, e := range s.Did[home] {
 		if c, ok := e.(Commit); ok && c.State == task.Done {
 			done += int(c.Piece.Len())
 		} else if ok {
 			failed += int(c.Piece.Len())
 			if c.Exit != 127 || c.Reason != cause.None && len(c.Values) != 1 {
-				s.t.Errorf("%v failed without its own outcome: %+v", c.Piece, c)
+				s.T.Errorf("%v failed without its own outcome: %+v", c.Piece, c)
 			}
 		}
 	}
@@ -99,12 +103,12 @@ func TestANodeWithoutTheProgramLosesNothing(t *testing.T) {
 		{"one has a wrong name", map[string][]PeerID{"p": {"a"}}, one, 1, nil, 8},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			w := newConcert(t, map[PeerID]int{"node": 2, "a": 2, "b": 2})
-			w.members()
-			w.pass(2 * time.Second)
+			w := NewConcert(t, map[PeerID]int{"node": 2, "a": 2, "b": 2})
+			w.Members()
+			w.Pass(2 * time.Second)
 			s := onStage(w, c.has, c.program)
-			w.submit("node", n, Terms{Name: "exec p", Kind: task.KindProc})
-			begin := w.now
+			w.Submit("node", n, Terms{Name: "exec p", Kind: task.KindProc})
+			begin := w.Now
 			done, failed := s.play("node", 20*time.Second)
 			if done != n-c.failed || failed != c.failed {
 				t.Errorf("%d are done and %d have failed, want %d and %d; started: %v", done, failed, n-c.failed, c.failed, s.starts)
@@ -119,27 +123,27 @@ func TestANodeWithoutTheProgramLosesNothing(t *testing.T) {
 			if sum > n+c.extra {
 				t.Errorf("%d starts of %d tasks, want %d at most", sum, n, n+c.extra)
 			}
-			t.Log(fmt.Sprint(s.starts), "in", w.now-begin)
+			t.Log(fmt.Sprint(s.starts), "in", w.Now-begin)
 		})
 	}
 }
 
 // TestAHomeThatCountsFailuresHearsOfEachTask: a home of the first release would grant a peer again and again what it has handed back.
 func TestAHomeThatCountsFailuresHearsOfEachTask(t *testing.T) {
-	w := newConcert(t, map[PeerID]int{"home": 0, "a": 1})
-	w.alter = func(f *flight) {
-		if g, ok := f.frame.Msg.(Grant); ok {
+	w := NewConcert(t, map[PeerID]int{"home": 0, "a": 1})
+	w.Alter = func(f *Flight) {
+		if g, ok := f.Frame.Msg.(Grant); ok {
 			for k := range g.Parts {
 				g.Parts[k].Not, g.Parts[k].Anyway = nil, true // so the wire reads its parts
 			}
 		}
 	}
-	w.members()
-	w.pass(2 * time.Second)
+	w.Members()
+	w.Pass(2 * time.Second)
 	s := onStage(w, nil, func(uint64) string { return "p" })
-	s.submit("home", 5, Terms{Name: "exec p", Kind: task.KindProc})
+	s.Submit("home", 5, Terms{Name: "exec p", Kind: task.KindProc})
 	s.play("home", 20*time.Second)
-	if n := w.nodes["a"].stats.HandedBack; n != 0 || s.starts["a"] < 5 {
+	if n := w.Nodes["a"].State.Stats.HandedBack; n != 0 || s.starts["a"] < 5 {
 		t.Errorf("%d of 5 tasks are handed back, and %d started", n, s.starts["a"])
 	}
 }
@@ -147,15 +151,15 @@ func TestAHomeThatCountsFailuresHearsOfEachTask(t *testing.T) {
 // TestAPeerThatCouldNotFetchATaskGetsOthers: a failed fetch does not depend on the programs that the peer has.
 func TestAPeerThatCouldNotFetchATaskGetsOthers(t *testing.T) {
 	for _, kind := range []task.Kind{task.KindFunc, task.KindProc} {
-		w := newConcert(t, map[PeerID]int{"home": 1, "a": 1})
-		w.members()
-		w.pass(2 * time.Second)
-		w.submit("home", 1000, Terms{Kind: kind, Estimate: time.Second})
+		w := NewConcert(t, map[PeerID]int{"home": 1, "a": 1})
+		w.Members()
+		w.Pass(2 * time.Second)
+		w.Submit("home", 1000, Terms{Kind: kind, Estimate: time.Second})
 		missed, after := 0, 0
 		for range 100 {
-			w.pass(time.Second)
-			runs := w.runs["a"]
-			w.runs["a"] = nil
+			w.Pass(time.Second)
+			runs := w.Runs["a"]
+			w.Runs["a"] = nil
 			for _, r := range runs {
 				f := Finished{Piece: r.Piece, State: task.Done, Ran: time.Second * time.Duration(r.Piece.Len())}
 				if missed == 0 {
@@ -164,9 +168,9 @@ func TestAPeerThatCouldNotFetchATaskGetsOthers(t *testing.T) {
 				} else {
 					after += int(r.Piece.Len())
 				}
-				w.step("a", f)
+				w.Step("a", f)
 			}
-			w.done("home", time.Second)
+			w.Done("home", time.Second)
 		}
 		if after < 50 {
 			t.Errorf("%s: a peer that missed %d has run %d in 100 seconds", kind, missed, after)
@@ -176,16 +180,16 @@ func TestAPeerThatCouldNotFetchATaskGetsOthers(t *testing.T) {
 
 // TestNoRoomForATaskIsRoomForOthers: a node without room for the files of one task is no worse for the rest of the job, and the task goes elsewhere.
 func TestNoRoomForATaskIsRoomForOthers(t *testing.T) {
-	w := newConcert(t, map[PeerID]int{"home": 0, "a": 1, "b": 1})
-	w.members()
-	w.pass(2 * time.Second)
-	w.submit("home", 100, Terms{Kind: task.KindProc, Estimate: time.Second})
+	w := NewConcert(t, map[PeerID]int{"home": 0, "a": 1, "b": 1})
+	w.Members()
+	w.Pass(2 * time.Second)
+	w.Submit("home", 100, Terms{Kind: task.KindProc, Estimate: time.Second})
 	large, ran := uint64(1<<63), map[PeerID]int{}
 	for range 200 {
-		w.pass(time.Second)
+		w.Pass(time.Second)
 		for _, at := range []PeerID{"a", "b"} {
-			runs := w.runs[at]
-			w.runs[at] = nil
+			runs := w.Runs[at]
+			w.Runs[at] = nil
 			for _, r := range runs {
 				f := Finished{Piece: r.Piece, State: task.Done, Ran: time.Second * time.Duration(r.Piece.Len())}
 				if at == "a" && large == 1<<63 {
@@ -196,7 +200,7 @@ func TestNoRoomForATaskIsRoomForOthers(t *testing.T) {
 				} else {
 					ran[at] += int(r.Piece.Len())
 				}
-				w.step(at, f)
+				w.Step(at, f)
 			}
 		}
 	}
@@ -207,105 +211,105 @@ func TestNoRoomForATaskIsRoomForOthers(t *testing.T) {
 
 // TestATaskWithoutRoomForNowGoesBack: another node gets it at once, and the node that had no room has not failed it.
 func TestATaskWithoutRoomForNowGoesBack(t *testing.T) {
-	w := newConcert(t, map[PeerID]int{"home": 0, "a": 1, "b": 1})
-	w.submit("home", 1, Terms{Kind: task.KindProc, Estimate: time.Second})
-	w.know("a", "home", 0, time.Minute)
-	w.pass(time.Second)
-	if len(w.runs["a"]) != 1 {
+	w := NewConcert(t, map[PeerID]int{"home": 0, "a": 1, "b": 1})
+	w.Submit("home", 1, Terms{Kind: task.KindProc, Estimate: time.Second})
+	w.Know("a", "home", 0, time.Minute)
+	w.Pass(time.Second)
+	if len(w.Runs["a"]) != 1 {
 		t.Fatal("it does not run")
 	}
-	p := w.runs["a"][0].Piece
-	w.step("a", Finished{Piece: p, State: task.Cancelled, Reason: cause.NoRoom})
-	w.pass(refusalTTL / 2)
-	if s := w.nodes["home"].ExplainTask(p.Job, 0); s.State != "queued" || s.Losses+s.Failures+s.Blamed > 0 || len(s.Refusals) != 1 || s.Refusals[0].Reason != cause.NoRoom.String() {
+	p := w.Runs["a"][0].Piece
+	w.Step("a", Finished{Piece: p, State: task.Cancelled, Reason: cause.NoRoom})
+	w.Pass(proto.RefusalTTL / 2)
+	if s := w.Nodes["home"].ExplainTask(p.Job, 0); s.State != "queued" || s.Losses+s.Failures+s.Blamed > 0 || len(s.Refusals) != 1 || s.Refusals[0].Reason != cause.NoRoom.String() {
 		t.Errorf("%+v", s)
 	}
-	w.know("b", "home", 0, time.Minute)
-	w.pass(time.Second)
-	if len(w.runs["b"]) != 1 {
+	w.Know("b", "home", 0, time.Minute)
+	w.Pass(time.Second)
+	if len(w.Runs["b"]) != 1 {
 		t.Error("another node does not get it")
 	}
 }
 
 // TestABacklogOfOutputsStopsNewWork: what has not started goes back, and the node asks for work when its outputs have been taken.
 func TestABacklogOfOutputsStopsNewWork(t *testing.T) {
-	w := newConcert(t, map[PeerID]int{"home": 0, "a": 1})
-	w.members()
-	w.nodes["a"].uplinkTo("home").stealWindow = 3
-	w.submit("home", 10, Terms{Kind: task.KindProc, Estimate: time.Millisecond})
-	w.know("a", "home", 0, time.Minute)
-	w.pass(time.Second)
-	if len(w.runs["a"]) != 1 || w.nodes["a"].uplinks["home"].unstartedTasks() == 0 {
-		t.Fatalf("%v run, and %d wait", w.runs["a"], w.nodes["a"].uplinks["home"].unstartedTasks())
+	w := NewConcert(t, map[PeerID]int{"home": 0, "a": 1})
+	w.Members()
+	w.Nodes["a"].SetStealWindow("home", 3)
+	w.Submit("home", 10, Terms{Kind: task.KindProc, Estimate: time.Millisecond})
+	w.Know("a", "home", 0, time.Minute)
+	w.Pass(time.Second)
+	if len(w.Runs["a"]) != 1 || w.Nodes["a"].Leases.Uplink("home").UnstartedTasks() == 0 {
+		t.Fatalf("%v run, and %d wait", w.Runs["a"], w.Nodes["a"].Leases.Uplink("home").UnstartedTasks())
 	}
-	job := w.runs["a"][0].Piece.Job
-	w.step("a", Backlog{On: true})
-	w.pass(time.Second)
-	w.done("a", time.Millisecond)
-	w.know("a", "home", 0, time.Minute)
-	w.pass(30 * time.Second)
-	if queued, held, _ := w.nodes["home"].Counts(job); queued != 9 || held != 0 {
+	job := w.Runs["a"][0].Piece.Job
+	w.Step("a", Backlog{On: true})
+	w.Pass(time.Second)
+	w.Done("a", time.Millisecond)
+	w.Know("a", "home", 0, time.Minute)
+	w.Pass(30 * time.Second)
+	if queued, held, _ := w.Nodes["home"].Counts(job); queued != 9 || held != 0 {
 		t.Errorf("%d tasks wait at home, and %d are held", queued, held)
 	}
-	if s := w.nodes["home"].ExplainTask(job, 5); len(s.Refusals) != 1 || s.Refusals[0].Reason != cause.OutputBacklog.String() {
+	if s := w.Nodes["home"].ExplainTask(job, 5); len(s.Refusals) != 1 || s.Refusals[0].Reason != cause.OutputBacklog.String() {
 		t.Errorf("the home explains it by %+v", s.Refusals)
 	}
-	w.step("a", Backlog{})
-	w.know("a", "home", 0, time.Minute)
-	w.pass(time.Second)
-	if len(w.runs["a"]) != 1 {
+	w.Step("a", Backlog{})
+	w.Know("a", "home", 0, time.Minute)
+	w.Pass(time.Second)
+	if len(w.Runs["a"]) != 1 {
 		t.Error("it takes no work again")
 	}
 }
 
 // TestNothingStartsOnACordonedNode: neither its own tasks nor those of others, but what runs there goes on, and peers take what waits.
 func TestNothingStartsOnACordonedNode(t *testing.T) {
-	w := newConcert(t, map[PeerID]int{"home": 1, "a": 1})
-	w.members()
-	w.step("home", Cordon{On: true})
-	w.submit("home", 3, Terms{Kind: task.KindProc, Estimate: time.Second})
-	w.pass(time.Second)
-	if len(w.runs["home"]) != 0 {
-		t.Fatalf("it starts %v", w.runs["home"])
+	w := NewConcert(t, map[PeerID]int{"home": 1, "a": 1})
+	w.Members()
+	w.Step("home", Cordon{On: true})
+	w.Submit("home", 3, Terms{Kind: task.KindProc, Estimate: time.Second})
+	w.Pass(time.Second)
+	if len(w.Runs["home"]) != 0 {
+		t.Fatalf("it starts %v", w.Runs["home"])
 	}
-	w.know("a", "home", 0, time.Minute)
-	w.pass(time.Second)
-	if len(w.runs["a"]) != 1 {
-		t.Fatalf("another node runs %v", w.runs["a"])
+	w.Know("a", "home", 0, time.Minute)
+	w.Pass(time.Second)
+	if len(w.Runs["a"]) != 1 {
+		t.Fatalf("another node runs %v", w.Runs["a"])
 	}
-	job := w.runs["a"][0].Piece.Job
-	if s := w.nodes["home"].ExplainTask(job, 2); !slices.Contains(s.Waits, "this node cannot run it: "+cause.Cordoned.String()) {
+	job := w.Runs["a"][0].Piece.Job
+	if s := w.Nodes["home"].ExplainTask(job, 2); !slices.Contains(s.Waits, "this node cannot run it: "+cause.Cordoned.String()) {
 		t.Errorf("it is explained by %q", s.Waits)
 	}
-	w.step("a", Cordon{On: true})
-	w.pass(time.Second)
-	w.done("a", time.Second)
-	w.know("a", "home", 0, time.Minute)
-	w.pass(30 * time.Second)
-	if queued, held, _ := w.nodes["home"].Counts(job); queued != 2 || held != 0 {
+	w.Step("a", Cordon{On: true})
+	w.Pass(time.Second)
+	w.Done("a", time.Second)
+	w.Know("a", "home", 0, time.Minute)
+	w.Pass(30 * time.Second)
+	if queued, held, _ := w.Nodes["home"].Counts(job); queued != 2 || held != 0 {
 		t.Errorf("%d tasks wait, and %d are held", queued, held)
 	}
-	w.step("home", Cordon{})
-	w.pass(time.Second)
-	if len(w.runs["home"]) != 1 {
+	w.Step("home", Cordon{})
+	w.Pass(time.Second)
+	if len(w.Runs["home"]) != 1 {
 		t.Error("it starts nothing when that is over")
 	}
 }
 
 // TestAJobGetsItsShareAfterACordon, though all cores are in use and nothing ends.
 func TestAJobGetsItsShareAfterACordon(t *testing.T) {
-	w := newConcert(t, map[PeerID]int{"home": 1})
-	w.submit("home", 1, Terms{Kind: task.KindProc, Estimate: time.Hour})
-	w.pass(time.Second)
-	w.step("home", Cordon{On: true})
-	w.submit("home", 1, Terms{Kind: task.KindProc, Estimate: time.Hour})
-	w.pass(30 * time.Second)
-	if n := len(w.runs["home"]); n != 1 {
+	w := NewConcert(t, map[PeerID]int{"home": 1})
+	w.Submit("home", 1, Terms{Kind: task.KindProc, Estimate: time.Hour})
+	w.Pass(time.Second)
+	w.Step("home", Cordon{On: true})
+	w.Submit("home", 1, Terms{Kind: task.KindProc, Estimate: time.Hour})
+	w.Pass(30 * time.Second)
+	if n := len(w.Runs["home"]); n != 1 {
 		t.Fatalf("%d run on the cordoned node, want 1", n)
 	}
-	w.step("home", Cordon{})
-	w.pass(10 * time.Second)
-	if n := len(w.runs["home"]); n != 2 {
+	w.Step("home", Cordon{})
+	w.Pass(10 * time.Second)
+	if n := len(w.Runs["home"]); n != 2 {
 		t.Errorf("%d run after the cordon, want one of each job", n)
 	}
 }
@@ -313,26 +317,26 @@ func TestAJobGetsItsShareAfterACordon(t *testing.T) {
 // TestAPauseIsNoReasonToAvoidANode: a paused job's owner may describe nothing, as a run that is stopped by Ctrl-Z. Its tasks fail nowhere because of that.
 func TestAPauseIsNoReasonToAvoidANode(t *testing.T) {
 	for _, resumed := range []bool{false, true} { // when the home hears that the task had no description
-		w := newConcert(t, map[PeerID]int{"home": 0, "a": 1})
-		w.members()
-		w.pass(2 * time.Second)
-		w.submit("home", 1, Terms{Kind: task.KindProc})
-		w.pass(time.Second)
-		job := w.nodes["home"].allJobs[0]
-		w.step("home", PauseJob{Job: job.id, On: true})
-		w.settle()
+		w := NewConcert(t, map[PeerID]int{"home": 0, "a": 1})
+		w.Members()
+		w.Pass(2 * time.Second)
+		w.Submit("home", 1, Terms{Kind: task.KindProc})
+		w.Pass(time.Second)
+		job := w.Nodes["home"].Jobs()[0]
+		w.Step("home", PauseJob{Job: job.ID, On: true})
+		w.Settle()
 		if resumed {
-			w.step("home", PauseJob{Job: job.id})
+			w.Step("home", PauseJob{Job: job.ID})
 		}
-		first := w.runs["a"][0].Piece
-		w.runs["a"] = nil
-		w.step("a", Finished{Piece: first, State: task.Failed, Exit: 127, Smell: true, Reason: cause.Undescribed})
-		w.settle()
-		w.step("home", PauseJob{Job: job.id})
-		w.pass(5 * time.Second)
-		w.done("a", time.Second)
-		k := slices.IndexFunc(w.did["home"], func(e Effect) bool { _, ok := e.(Commit); return ok })
-		if k < 0 || w.did["home"][k].(Commit).State != task.Done {
+		first := w.Runs["a"][0].Piece
+		w.Runs["a"] = nil
+		w.Step("a", Finished{Piece: first, State: task.Failed, Exit: 127, Smell: true, Reason: cause.Undescribed})
+		w.Settle()
+		w.Step("home", PauseJob{Job: job.ID})
+		w.Pass(5 * time.Second)
+		w.Done("a", time.Second)
+		k := slices.IndexFunc(w.Did["home"], func(e Effect) bool { _, ok := e.(Commit); return ok })
+		if k < 0 || w.Did["home"][k].(Commit).State != task.Done {
 			t.Errorf("resumed before that %v: the task has failed, or never runs", resumed)
 		}
 	}
@@ -342,34 +346,35 @@ func TestAPauseIsNoReasonToAvoidANode(t *testing.T) {
 // its core for ever now.
 func TestATaskThatCouldNotStartIsTriedAtABusyNodeSoon(t *testing.T) {
 	for _, c := range []struct{ done, failed int }{{3, 0}, {2, 1}} {
-		w := newConcert(t, map[PeerID]int{"node": 1, "a": 1})
-		w.members()
-		w.pass(2 * time.Second)
+		w := NewConcert(t, map[PeerID]int{"node": 1, "a": 1})
+		w.Members()
+		w.Pass(2 * time.Second)
 		has := map[string][]PeerID{"p": {"node", "a"}}
 		if c.failed == 0 {
 			has["q"] = []PeerID{"a"}
 		}
 		s := onStage(w, has, func(i uint64) string { return []string{"p", "p", "q"}[i] })
-		w.submit("node", 2, Terms{Name: "exec p", Kind: task.KindProc, Estimate: 10 * time.Second})
+		w.Submit("node", 2, Terms{Name: "exec p", Kind: task.KindProc, Estimate: 10 * time.Second})
 		s.play("node", time.Second)
 		if s.starts["a"] != 1 || s.starts["node"] != 1 {
 			t.Fatalf("started: %v", s.starts)
 		}
-		w.submit("a", 100, Terms{Name: "long", Kind: task.KindProc, Where: Where{Local: true}})
+		w.Submit("a", 100, Terms{Name: "long", Kind: task.KindProc, Where: Where{Local: true}})
 		s.busy = "a"
-		w.pass(5 * time.Second)
-		w.did["node"] = slices.DeleteFunc(w.did["node"], func(e Effect) bool { _, ok := e.(JobDone); return ok })
-		w.step("node", Extend{Job: w.nodes["node"].allJobs[0].id, N: 1})
+		w.Pass(5 * time.Second)
+		w.Did["node"] = slices.DeleteFunc(w.Did["node"], func(e Effect) bool { _, ok := e.(JobDone); return ok })
+		w.Step("node", Extend{Job: w.Nodes["node"].Jobs()[0].ID, N: 1})
 		s.play("node", 400*time.Millisecond)
-		there := w.nodes["node"].downlinks["a"]
-		if len(there.jobIDs) != 1 {
-			t.Fatalf("the busy node has not fetched it\n%v", w.nodes["node"].Explain(w.nodes["node"].allJobs[0].id, 2))
+		there := w.Nodes["node"].Leases.Downlink("a")
+		held := slices.Collect(there.Jobs())
+		if len(held) != 1 {
+			t.Fatalf("the busy node has not fetched it\n%v", w.Nodes["node"].Explain(w.Nodes["node"].Jobs()[0].ID, 2))
 		}
-		if a := w.nodes["a"]; a.returnToGrantor(a.uplinks["node"], new(Offer), 1, 0) > 0 {
+		if a := w.Nodes["a"]; a.ReturnToGrantor(a.Leases.Uplink("node"), new(Offer), 1, 0) > 0 {
 			t.Error("the busy node hands it back to where it cannot start")
 		}
-		there.holdsByJob[there.jobIDs[0]][0].grantedAt -= rebalanceInterval
-		if w.nodes["node"].recallForIdleCores(); len(there.pendingRecalls) > 0 {
+		Field[lease.Hold](there, "holdsByJob", held[0], 0).GrantedAt -= RebalanceInterval
+		if w.Nodes["node"].RecallForIdleCores(); len(*Field[[]Piece](there, "pendingRecalls")) > 0 {
 			t.Error("the busy node is asked for it before it can start there")
 		}
 		if done, failed := s.play("node", 1600*time.Millisecond); done != c.done || failed != c.failed {
@@ -393,9 +398,10 @@ func TestTasksWaitForDevicesInUse(t *testing.T) {
 		{"it has none", nil, proc, false},
 		{"it runs no functions", []task.Need{{Name: "gpu"}}, Terms{Kind: task.KindFunc, Needs: needs}, false},
 	} {
-		d := newDownlink("peer")
-		d.epochOpen, d.lastOffer = true, Offer{N: 1, Kinds: []task.Kind{task.KindProc}, Free: c.free}
-		if got := d.isOnlyWaitingForDevices(&c.terms); got != c.want {
+		d := new(lease.Downlink)
+		*Field[bool](d, "epochOpen") = true
+		offer := Offer{N: 1, Kinds: []task.Kind{task.KindProc}, Free: c.free}
+		if got := IsOnlyWaitingForDevices(d, offer, &c.terms); got != c.want {
 			t.Errorf("%s: busy is %v", c.what, got)
 		}
 	}
@@ -404,29 +410,29 @@ func TestTasksWaitForDevicesInUse(t *testing.T) {
 // TestAJobThatNeedsItsHomeStaysThere: after some tasks that have found so at peers, the others begin at home.
 func TestAJobThatNeedsItsHomeStaysThere(t *testing.T) {
 	const n = 400
-	w := newConcert(t, map[PeerID]int{"node": 1, "a": 2, "b": 2})
-	w.members()
-	w.pass(2 * time.Second)
-	w.submit("node", n, Terms{Name: "exec p", Kind: task.KindProc})
+	w := NewConcert(t, map[PeerID]int{"node": 1, "a": 2, "b": 2})
+	w.Members()
+	w.Pass(2 * time.Second)
+	w.Submit("node", n, Terms{Name: "exec p", Kind: task.KindProc})
 	away := 0
-	for end := w.now + 60*time.Second; w.now < end && !did[JobDone](w, "node"); {
-		w.pass(50 * time.Millisecond)
-		for _, id := range w.order {
-			runs := w.runs[id]
-			w.runs[id] = nil
+	for end := w.Now + 60*time.Second; w.Now < end && !Did[JobDone](w, "node"); {
+		w.Pass(50 * time.Millisecond)
+		for _, id := range w.Order {
+			runs := w.Runs[id]
+			w.Runs[id] = nil
 			for _, r := range runs {
 				f := Finished{Piece: r.Piece, State: task.Done, Ran: 50 * time.Millisecond}
 				if id != "node" {
 					away++
 					f.State, f.Exit, f.Smell, f.Reason = task.Failed, 125, true, cause.AtHome.With("~/data/model.bin")
 				}
-				w.step(id, f)
+				w.Step(id, f)
 			}
 		}
-		w.settle()
+		w.Settle()
 	}
-	if !did[JobDone](w, "node") || away == 0 || away > n/4 {
-		t.Errorf("%d of %d tasks began at peers; the job has ended: %v", away, n, did[JobDone](w, "node"))
+	if !Did[JobDone](w, "node") || away == 0 || away > n/4 {
+		t.Errorf("%d of %d tasks began at peers; the job has ended: %v", away, n, Did[JobDone](w, "node"))
 	}
 }
 
@@ -434,16 +440,16 @@ func TestAJobThatNeedsItsHomeStaysThere(t *testing.T) {
 // on elsewhere.
 func TestWhatNeedsItsHomeRunsThere(t *testing.T) {
 	const n = 40
-	w := newConcert(t, map[PeerID]int{"node": 1, "a": 2, "b": 2})
-	w.members()
-	w.pass(2 * time.Second)
+	w := NewConcert(t, map[PeerID]int{"node": 1, "a": 2, "b": 2})
+	w.Members()
+	w.Pass(2 * time.Second)
 	away := make(map[uint64]int)
-	w.submit("node", n, Terms{Name: "exec p", Kind: task.KindProc})
-	for end := w.now + 20*time.Second; w.now < end && !did[JobDone](w, "node"); {
-		w.pass(10 * time.Millisecond)
-		for _, id := range w.order {
-			runs := w.runs[id]
-			w.runs[id] = nil
+	w.Submit("node", n, Terms{Name: "exec p", Kind: task.KindProc})
+	for end := w.Now + 20*time.Second; w.Now < end && !Did[JobDone](w, "node"); {
+		w.Pass(10 * time.Millisecond)
+		for _, id := range w.Order {
+			runs := w.Runs[id]
+			w.Runs[id] = nil
 			for _, r := range runs {
 				f := Finished{Piece: r.Piece, State: task.Done, Ran: 10 * time.Millisecond}
 				if id != "node" {
@@ -451,13 +457,13 @@ func TestWhatNeedsItsHomeRunsThere(t *testing.T) {
 						f.State, f.Exit, f.Smell, f.Reason = task.Failed, 125, true, cause.AtHome.With("~/data/model.bin")
 					}
 				}
-				w.step(id, f)
+				w.Step(id, f)
 			}
 		}
-		w.settle()
+		w.Settle()
 	}
 	done, others := 0, 0
-	for _, e := range w.did["node"] {
+	for _, e := range w.Did["node"] {
 		if c, ok := e.(Commit); ok && c.State == task.Done {
 			done += int(c.Piece.Len())
 		}

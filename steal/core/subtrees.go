@@ -30,15 +30,6 @@ const (
 	blindHedgeDelay = time.Minute
 )
 
-// Advancing is an Event that lists running pieces with descendants. The driver sends it a few times a second while there
-// are any.
-type Advancing struct {
-	Pieces  []Piece // their descendants have made progress since the last such event
-	Waiting []Piece // their descendants are tasks of this node's jobs, and are not running on this node
-}
-
-func (Advancing) event() {}
-
 // handleAdvancing records the progress of local jobs' calls, and reports that of other calls to their grantors.
 func (c *Core) handleAdvancing(ev Advancing) {
 	pieces := ev.Pieces
@@ -46,24 +37,23 @@ func (c *Core) handleAdvancing(ev Advancing) {
 		pieces = slices.Concat(pieces, ev.Waiting)
 	}
 	for _, p := range pieces {
-		r := c.runOf(p)
-		if r == nil || c.now < r.nextAdvanceReportAt {
+		r := c.machine.RunOf(p)
+		if r == nil || !r.TakeProgressReport(c.step.Now, advanceReportInterval) {
 			continue
 		}
-		r.nextAdvanceReportAt = c.now + advanceReportInterval
-		if j := c.jobs[p.Job]; j != nil {
-			c.recordAdvance(j, c.localHolds, p)
+		if j := c.localJob(p.Job); j != nil {
+			c.recordAdvance(j, c.self, p)
 		} else {
-			c.reportRunningState(p, cause.Advancing)
+			c.leases.ReportRunningState(p, cause.Advancing)
 		}
 	}
 }
 
 // hasGrantedDescendants reports whether peers hold any calls that functions on this node have made.
 func (c *Core) hasGrantedDescendants() bool {
-	for _, d := range c.activeDownlinks {
-		for _, id := range d.jobIDs {
-			if j := c.jobs[id]; j != nil && j.terms.isDescendant() && len(d.holdsOf(id)) > 0 {
+	for d := range c.holders {
+		for id := range d.Jobs() {
+			if j := c.localJob(id); j != nil && j.terms.IsDescendant() && d.HoldsJob(id) {
 				return true
 			}
 		}
@@ -73,27 +63,13 @@ func (c *Core) hasGrantedDescendants() bool {
 
 // recordAdvance records that a call which holder runs is a subtree that makes progress.
 func (c *Core) recordAdvance(j *job, holder *downlink, p Piece) {
-	holds := holder.holdsOf(j.id)
-	for k := range holds {
-		if _, overlaps := holds[k].intersect(p.Span); overlaps && holds[k].attempt == p.Attempt {
-			holds[k].advancedAt = c.now
-			j.hasSubtrees = true
-		}
+	if holder.MarkAdvancing(p, c.step.Now) {
+		j.hasSubtrees = true
 	}
 }
 
 // isRecursive reports whether the job's tasks may be subtrees.
-func (j *job) isRecursive() bool { return j.terms.Child || j.hasSubtrees || j.usage.spawnsChildren }
-
-// isSubtree reports whether task i has been reported as advancing by its holder.
-func (d *downlink) isSubtree(id JobID, i uint64) bool {
-	for _, h := range d.holdsOf(id) {
-		if h.Lo <= i && i < h.Hi && h.advancedAt != 0 {
-			return true
-		}
-	}
-	return false
-}
+func (j *job) isRecursive() bool { return j.terms.Child || j.hasSubtrees || j.usage.SpawnsChildren }
 
 // lateAfterWithFewSamples returns after how long a call that a function has made counts as late while few run times are
 // known. The time for which this node has worked on the same recursion bounds the run time of its own leaves.
@@ -101,7 +77,7 @@ func (c *Core) lateAfterWithFewSamples(j *job) time.Duration {
 	if usage := c.descendants.byRoot[j.terms.Root]; usage != nil && usage.computedFor >= minComputedTime {
 		return hedgeP90Factor * usage.computedFor
 	}
-	if c.estimator.sampleCount(j.terms.Name) > 0 {
+	if c.step.Estimator.SampleCount(j.terms.Name) > 0 {
 		return minHedgeDelay
 	}
 	return blindHedgeDelay

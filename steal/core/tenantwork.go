@@ -3,48 +3,50 @@ package core
 import (
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/cause"
+	"github.com/filchsched/filch/steal/internal/local"
+	"github.com/filchsched/filch/steal/internal/thief"
 )
 
-// This file presents waiting work, both local jobs and tasks held for other home nodes, to the machine. See tenantWork
-// and workProvider.
+// This file presents waiting work, both local jobs and tasks held for other home nodes, to the machine. See TenantWork
+// and WorkProvider.
 
-// localWork is the tenantWork of a local job.
+// localWork is the TenantWork of a local job.
 type localWork struct {
-	tenant tenant
+	tenant local.Tenant
 	core   *Core
 	job    *job
 }
 
-func (w *localWork) hasPendingTasks() bool { return w.job.hasQueuedTasks() && !w.job.paused }
-func (w *localWork) isReadyToStart() bool {
+func (w *localWork) HasPendingTasks() bool { return w.job.HasQueuedTasks() && !w.job.paused }
+func (w *localWork) IsReadyToStart() bool {
 	if w.core.keepsForThieves(w.job) {
 		return false
 	}
-	return w.job.hasQueuedTasks() && w.core.allowedLocally(w.job) > 0 && w.core.jobExclusionReason(w.job) == cause.None && !w.job.isHomePassedOver()
+	return w.job.HasQueuedTasks() && w.core.allowedLocally(w.job) > 0 && w.core.jobExclusionReason(w.job) == cause.None && !w.job.isHomePassedOver()
 }
-func (w *localWork) startNext() bool {
+func (w *localWork) StartNext() bool {
 	w.job.leaveCohort() // if no task starts, the job may come to differ from the rest of its cohort
 	return w.core.startLocalTask(w.job)
 }
-func (w *localWork) isBlockedOnRoom() bool {
+func (w *localWork) IsBlockedOnRoom() bool {
 	if w.core.waitsForLargerMachine(w.job) {
 		return false
 	}
-	return w.hasPendingTasks() && !w.job.failures.avoidsLocalNode && !w.core.isCordonedFor(&w.job.terms) && w.core.localExclusionReason(&w.job.terms) == cause.None
+	return w.HasPendingTasks() && !w.job.failures.avoidsLocalNode && !w.core.machine.IsCordonedFor(&w.job.terms) && w.core.machine.LocalExclusionReason(&w.job.terms) == cause.None
 }
 
-// maxConcurrent returns the number of queued tasks, limited by the job's terms, its tenant's limits and the resources
+// MaxConcurrent returns the number of queued tasks, limited by the job's terms, its tenant's limits and the resources
 // in Config.Has.
-func (w *localWork) maxConcurrent() uint64 {
+func (w *localWork) MaxConcurrent() uint64 {
 	c, j, t := w.core, w.job, &w.job.terms
-	n := j.queue.Len()
-	if n == 0 || c.waitsForLargerMachine(j) || c.isCordonedFor(t) || j.failures.avoidsLocalNode || c.localExclusionReason(t) != cause.None {
+	n := j.QueuedCount()
+	if n == 0 || c.waitsForLargerMachine(j) || c.machine.IsCordonedFor(t) || j.failures.avoidsLocalNode || c.machine.LocalExclusionReason(t) != cause.None {
 		return 0
 	}
 	for _, x := range j.ceilings {
 		n = min(n, uint64(x.limit.Amount/x.taskNeed(t)))
 	}
-	for _, s := range c.cfg.Has {
+	for _, s := range c.step.Config.Has {
 		if need := t.Needs.Of(s.Name); need > 0 {
 			n = min(n, uint64(s.Amount/need))
 		}
@@ -57,34 +59,34 @@ func (w *localWork) maxConcurrent() uint64 {
 	return n
 }
 
-func (w *localWork) mayReserve() bool        { return true }
-func (w *localWork) pendingStartAsks() int   { return 0 }
-func (w *localWork) hasAllowedSuspect() bool { return false }
-func (w *localWork) beforeReserve()          { w.job.leaveCohort() }
+func (w *localWork) MayReserve() bool        { return true }
+func (w *localWork) PendingStartAsks() int   { return 0 }
+func (w *localWork) HasAllowedSuspect() bool { return false }
+func (w *localWork) BeforeReserve()          { w.job.leaveCohort() }
 
-// heldWork is the tenantWork of the tasks of one job that are held from one grantor.
+// heldWork is the TenantWork of the tasks of one job that are held from one grantor.
 type heldWork struct {
-	tenant tenant
+	tenant local.Tenant
 	core   *Core
 	uplink *uplink
 	held   *heldJob
 }
 
-func (w *heldWork) hasPendingTasks() bool   { return w.held.hasUnstarted() }
-func (w *heldWork) maxConcurrent() uint64   { return 0 }
-func (w *heldWork) startNext() bool         { return w.core.startHeld(w.uplink, w.held) }
-func (w *heldWork) isBlockedOnRoom() bool   { return w.held.hasUnstarted() }
-func (w *heldWork) beforeReserve()          {}
-func (w *heldWork) mayReserve() bool        { return true }
-func (w *heldWork) pendingStartAsks() int   { return w.held.pendingStartAsks }
-func (w *heldWork) hasAllowedSuspect() bool { return w.held.hasAllowedSuspect() }
+func (w *heldWork) HasPendingTasks() bool   { return w.held.HasUnstarted() }
+func (w *heldWork) MaxConcurrent() uint64   { return 0 }
+func (w *heldWork) StartNext() bool         { return w.core.startHeld(w.uplink, w.held) }
+func (w *heldWork) IsBlockedOnRoom() bool   { return w.held.HasUnstarted() }
+func (w *heldWork) BeforeReserve()          {}
+func (w *heldWork) MayReserve() bool        { return true }
+func (w *heldWork) PendingStartAsks() int   { return w.held.PendingStartAsks() }
+func (w *heldWork) HasAllowedSuspect() bool { return w.held.HasAllowedSuspect() }
 
-// isReadyToStart reports whether a waiting task has a valid lease. A task that needs permission to start counts while
+// IsReadyToStart reports whether a waiting task has a valid lease. A task that needs permission to start counts while
 // its home node is being asked, because the home node charges the start when it answers. If it does not answer, the
 // channel is closed or the held tasks are dropped.
-func (w *heldWork) isReadyToStart() bool {
-	for _, q := range w.held.unstartedSlots() {
-		if w.core.hasLeaseToStart(w.held, q) && (!q.suspect || q.flags&slotStartAllowed != 0 || w.uplink.state == linkOpen) {
+func (w *heldWork) IsReadyToStart() bool {
+	for q := range w.held.Unstarted {
+		if w.held.HasLeaseToStart(q) && (!q.NeedsPermission() || w.uplink.IsOpen()) {
 			return true
 		}
 	}
@@ -92,11 +94,11 @@ func (w *heldWork) isReadyToStart() bool {
 }
 
 // waitingHeldTenants returns the tenants of other home nodes' jobs that have tasks or bids waiting on this node.
-func (c *holder) waitingHeldTenants() (all []*tenant) {
-	for _, u := range c.activeUplinks {
-		for _, h := range u.jobList {
-			if !h.hasUnstarted() {
-				h.tenant.clearDemandIfNoTasks()
+func (c *holder) waitingHeldTenants() (all []*local.Tenant) {
+	for u := range c.grantors {
+		for h := range u.heldJobs {
+			if !h.HasUnstarted() {
+				h.tenant.ClearDemandIfNoTasks()
 			} else if h.tenant != nil {
 				all = append(all, h.tenant)
 			}
@@ -110,22 +112,22 @@ func (c *holder) waitingHeldTenants() (all []*tenant) {
 
 // outOfTurnCallDelay is how long a held call waits before it may start out of turn. Calls that were fetched ahead
 // normally start sooner.
-const outOfTurnCallDelay = 3 * prefetchHorizon
+const outOfTurnCallDelay = 3 * thief.PrefetchHorizon
 
-// startOwedCall starts a call of another home node out of turn, if it has waited for outOfTurnCallDelay and its job is
+// StartOwedCall starts a call of another home node out of turn, if it has waited for outOfTurnCallDelay and its job is
 // owed a core. The tenant tree charges a long task when it ends, even for time in which no other tenant wanted the
 // core, so a tenant can be far in debt. A command would then oversubscribe the cores (oversubscribe.go), but a call
 // needs a free worker. Its home node cannot help either, because it counts the waiting call as served.
-func (c *Core) startOwedCall() bool {
-	for _, u := range c.activeUplinks {
-		for _, h := range u.jobList {
+func (c machinesView) StartOwedCall() bool {
+	for u := range c.grantors {
+		for h := range u.heldJobs {
 			overdue := false
-			for _, next := range h.unstartedSlots() {
-				overdue = c.now-next.receivedAt >= outOfTurnCallDelay
+			for next := range h.Unstarted {
+				overdue = c.step.Now-next.ReceivedAt() >= outOfTurnCallDelay
 				break
 			}
-			if overdue && h.terms.Kind == task.KindFunc && c.isOwedRun(h.tenant) {
-				if started, _ := c.startNextTask(h.tenant); started {
+			if overdue && h.terms.Kind == task.KindFunc && c.machine.IsOwedRun(h.tenant) {
+				if started, _ := c.machine.StartNextTask(h.tenant); started {
 					return true
 				}
 			}
@@ -137,46 +139,95 @@ func (c *Core) startOwedCall() bool {
 // wakeJob notifies the machine and waiting peers that a local job has queued tasks.
 func (c *Core) wakeJob(j *job) {
 	if !j.inQueueList {
-		j.reclaim.beginWait(c.now)
+		j.reclaim.BeginWait(c.step.Now)
 		c.enqueue(j)
 		j.minCores = c.minCoresFor(j)
 		j.needsInviteRound, c.inviter.hasNewJobs, c.inviter.lastExtendedJob = true, true, j
 	}
-	if j.newUntil == 0 && !j.paused && j.hasQueuedTasks() {
-		j.newUntil = c.now + newJobPeriod
+	if j.newUntil == 0 && !j.paused && j.HasQueuedTasks() {
+		j.newUntil = c.step.Now + newJobPeriod
 	}
 	c.inviter.noteSingleTargetJob(c, j)
-	if j.terms.needsBids() || j.ceilingExcess() != cause.None {
+	if j.terms.NeedsBids() || j.ceilingExcess() != cause.None {
 		c.bidSoon()
 	}
-	j.markActive()
-	c.tenantForJob(j).markWantsCore()
-	c.recheckEntitlement()
-	c.serveOffersSoon()
+	j.usage.MarkActive()
+	c.tenantForJob(j).MarkWantsCore()
+	c.step.RecheckEntitlement()
+	c.step.ServeOffersSoon()
 }
 
 // tenantForJob returns the tenant of a local job, creating it if necessary.
-func (c *Core) tenantForJob(j *job) *tenant {
+func (c *Core) tenantForJob(j *job) *local.Tenant {
 	if j.tenant == nil {
 		w := &localWork{core: c, job: j}
-		j.tenant = c.newTenant(&w.tenant, w, j.id, &j.terms)
+		j.tenant = c.machine.NewTenant(&w.tenant, w, j.id, &j.terms)
 	}
 	return j.tenant
 }
 
 // wakeHeldJob notifies the machine and waiting peers that a held job has unstarted tasks.
-func (c *Core) wakeHeldJob(u *uplink, h *heldJob) {
+func (c *Core) wakeHeldJob(h *heldJob) {
 	if h.tenant == nil {
-		w := &heldWork{core: c, uplink: u, held: h}
-		h.tenant = c.newTenant(&w.tenant, w, h.id, &h.terms)
+		w := &heldWork{core: c, uplink: uplinkFor(h.Uplink()), held: h}
+		h.tenant = c.machine.NewTenant(&w.tenant, w, h.id, &h.terms)
 	}
-	h.tenant.markWantsCore()
-	c.recheckEntitlement()
-	c.serveOffersSoon()
+	h.tenant.MarkWantsCore()
+	c.step.RecheckEntitlement()
+	c.step.ServeOffersSoon()
 }
 
-// hasQueuedTasks reports whether the job has queued tasks.
-func (j *job) hasQueuedTasks() bool { return j.queue.Len() > 0 }
+// StartChild starts a queued task that a function on this node has spawned (a child), and reports whether it did.
+func (c machinesView) StartChild() bool {
+	for _, j := range c.childJobs {
+		if j.tenant == nil || !j.HasQueuedTasks() {
+			continue
+		}
+		if started, _ := c.machine.StartNextTask(j.tenant); started {
+			return true
+		}
+	}
+	return false
+}
 
-// hasUnstarted reports whether any held task has yet to start.
-func (h *heldJob) hasUnstarted() bool { return h.unstartedCount > 0 }
+// StartHeldChild starts a task that a function on another node has spawned (a child) and that this node holds under a
+// lease. It reports whether it did.
+func (c machinesView) StartHeldChild() bool {
+	for u := range c.grantors {
+		for h := range u.heldJobs {
+			if h.terms.Child && h.tenant != nil && h.HasUnstarted() {
+				if started, _ := c.machine.StartNextTask(h.tenant); started {
+					return true
+				}
+			}
+		}
+	}
+	return false
+}
+
+// trackChildJob adds j to c.childJobs if it is a job of tasks that running functions have spawned.
+func (c *home) trackChildJob(j *job) {
+	if j.terms.Child {
+		c.childJobs = append(c.childJobs, j)
+	}
+}
+
+// TenantsInLines returns the tenants with waiting tasks that must pass a line. The first job of a cohort stands for the
+// rest.
+func (c machinesView) TenantsInLines() (all []*local.Tenant) {
+	add := func(x *local.Tenant) {
+		if x.MustPassLines() {
+			all = append(all, x)
+		}
+	}
+	for j := range c.representativeJobs() {
+		add(j.tenant)
+	}
+	for _, x := range c.waitingHeldTenants() {
+		add(x)
+	}
+	return all
+}
+
+// machinesView implements WorkProvider.
+type machinesView struct{ *Core }

@@ -8,6 +8,10 @@ import (
 
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/cause"
+	"github.com/filchsched/filch/steal/internal/lease"
+	"github.com/filchsched/filch/steal/internal/local"
+	"github.com/filchsched/filch/steal/internal/proto"
+	"github.com/filchsched/filch/steal/internal/thief"
 )
 
 // This file is a machine's part in bidding (bids.go). It presents each bid to the machine as a tenant, so that shares,
@@ -18,10 +22,10 @@ import (
 // further turn until it has answered.
 const turnTimeout = time.Second
 
-// bidWork is the tenantWork of a bid.
+// bidWork is the TenantWork of a bid.
 type bidWork struct {
 	Bid
-	tenant tenant
+	tenant local.Tenant
 	core   *Core
 	uplink *uplink
 }
@@ -30,7 +34,7 @@ type bidWork struct {
 type turn struct {
 	offer     uint64
 	bid       *bidWork
-	room      *activeRun // the resources that are kept for the task; nil after expiresAt
+	room      *local.ActiveRun // the resources that are kept for the task; nil after expiresAt
 	expiresAt time.Duration
 }
 
@@ -43,19 +47,19 @@ type receivedBids struct {
 	nextReportAt time.Duration
 }
 
-func (w *bidWork) hasPendingTasks() bool   { return w.Tasks > 0 }
-func (w *bidWork) isBlockedOnRoom() bool   { return w.Tasks > 0 }
-func (w *bidWork) mayReserve() bool        { return w.Reserves && w.competes() }
-func (w *bidWork) maxConcurrent() uint64   { return 0 }
-func (w *bidWork) pendingStartAsks() int   { return 0 }
-func (w *bidWork) hasAllowedSuspect() bool { return false }
-func (w *bidWork) beforeReserve()          {}
+func (w *bidWork) HasPendingTasks() bool   { return w.Tasks > 0 }
+func (w *bidWork) IsBlockedOnRoom() bool   { return w.Tasks > 0 }
+func (w *bidWork) MayReserve() bool        { return w.Reserves && w.competes() }
+func (w *bidWork) MaxConcurrent() uint64   { return 0 }
+func (w *bidWork) PendingStartAsks() int   { return 0 }
+func (w *bidWork) HasAllowedSuspect() bool { return false }
+func (w *bidWork) BeforeReserve()          {}
 
 // competes reports whether the bid may take a turn. While only cores are short, a job that runs somewhere gets them by
 // stealing like any other job. Its bid would otherwise take each free core before a thief could offer it.
-func (w *bidWork) competes() bool { return w.IsIdle || w.core.isInShortLine(&w.tenant) }
+func (w *bidWork) competes() bool { return w.IsIdle || w.core.machine.IsInShortLine(&w.tenant) }
 
-func (w *bidWork) isReadyToStart() bool {
+func (w *bidWork) IsReadyToStart() bool {
 	u, asked := w.uplink, uint32(0)
 	for _, t := range u.bids.turns {
 		if t.room == nil {
@@ -65,96 +69,50 @@ func (w *bidWork) isReadyToStart() bool {
 			asked++
 		}
 	}
-	if h := u.findJob(w.Job); h != nil && h.hasUnstarted() {
+	if h := u.heldJob(w.Job); h != nil && h.HasUnstarted() {
 		return false
 	}
-	return asked < w.Tasks && u.state == linkOpen && w.refusalReason() == cause.None
+	return asked < w.Tasks && u.IsOpen() && w.refusalReason() == cause.None
 }
 
 // refusalReason returns the reason why the job cannot wait on this machine, or cause.None.
 func (w *bidWork) refusalReason() cause.Cause {
 	c := w.core
 	switch {
-	case !hasFunction(c.functionHashes, &w.Terms):
+	case !proto.HasFunction(c.machine.FunctionHashes(), &w.Terms):
 		return cause.UnknownFunction
-	case c.cores == 0:
+	case c.machine.Cores() == 0:
 		return tooFewCores
 	}
-	return cmp.Or(c.capacityShortfall(&w.Terms), c.ceilingShortfall(w.Job.Home, &w.Terms), c.noWorkReason())
+	return cmp.Or(c.machine.CapacityShortfall(&w.Terms), c.machine.CeilingShortfall(w.Job.Home, &w.Terms), c.machine.NoWorkReason())
 }
 
-func (w *bidWork) startNext() bool {
+func (w *bidWork) StartNext() bool {
 	c, u, t := w.core, w.uplink, &w.Terms
-	if !w.competes() || !c.fits(t) || !w.isReadyToStart() {
+	if !w.competes() || !c.machine.Fits(t) || !w.IsReadyToStart() {
 		return false
 	}
 	w.IsIdle = false
-	c.thief.lastOfferNumber++
-	next := turn{offer: c.thief.lastOfferNumber, bid: w, room: c.keepRoom(t), expiresAt: c.now + turnTimeout + 2*c.rttTo(u.peer)}
+	next := turn{offer: c.thief.NextOfferNumber(), bid: w, room: c.machine.KeepRoom(t), expiresAt: c.step.Now + turnTimeout + 2*c.rttTo(u.peer)}
 	u.bids.turns = append(u.bids.turns, next)
-	c.wakeAt(next.expiresAt)
-	free := append(slices.Clone(t.Needs.Named), task.Need{Name: gangCoresResource, Amount: 1 + t.taskCores()})
-	u.send(Offer{N: next.offer, For: w.Job, Cores: int32(c.coresOf(t).Ceil()), Tasks: 1, Memory: c.cfg.Memory, Kinds: c.cfg.Kinds, Labels: c.cfg.Labels, Free: free})
+	c.step.WakeAt(next.expiresAt)
+	free := append(slices.Clone(t.Needs.Named), task.Need{Name: proto.GangCoresResource, Amount: 1 + t.TaskCores()})
+	u.Send(Offer{N: next.offer, For: w.Job, Cores: int32(c.machine.CoresOf(t).Ceil()), Tasks: 1, Memory: c.step.Config.Memory, Kinds: c.step.Config.Kinds, Labels: c.step.Config.Labels, Free: free})
 	return true
-}
-
-// keepRoom allocates the resources of a task that has yet to arrive, for the tenant that dispatch is starting.
-func (c *machine) keepRoom(t *Terms) *activeRun {
-	r := &activeRun{cores: c.coresOf(t)}
-	r.mode = c.startModeFor(r.cores)
-	c.chargeRun(r, Piece{Span: Span{0, 1}}, t)
-	c.addCoreUse(r, r.cores)
-	c.allocateResources(r, t)
-	c.keptRooms = append(c.keptRooms, r)
-	return r
-}
-
-// releaseRoom reverses keepRoom, and starts the next task of x in that room. Both r and x may be nil.
-func (c *machine) releaseRoom(r *activeRun, x *tenant) {
-	if r == nil {
-		return
-	}
-	c.keptRooms = slices.DeleteFunc(c.keptRooms, func(o *activeRun) bool { return o == r })
-	c.addCoreUse(r, -r.cores)
-	c.releaseResources(r)
-	c.tenants.queue.Settle(r.advanceCharge, 0)
-	c.recheckEntitlement()
-	if x == nil {
-		return
-	}
-	// The task has had its turn, so it goes before all that have reserved since. They reserve again in this step.
-	for _, other := range c.reservingTenants() {
-		if other.pendingStartAsks() == 0 {
-			c.releaseReservations(other)
-			if other.hasPreempted {
-				defer c.reserve(other)
-			}
-		}
-	}
-	for i := range c.lines {
-		if l := &c.lines[i]; l.ceiling != nil {
-			l.ceiling.Reserve(l.resource, nil)
-		}
-	}
-	c.oversub.allowedForCurrentStart = r.mode == startOversubscribed
-	x.isBehindWideTask = false
-	c.startNextTask(x)
-	c.oversub.allowedForCurrentStart = false
 }
 
 // awaitBids opens a channel to a member that has announced bids.
 func (c *Core) awaitBids(from PeerID) {
-	if _, isMember := c.cluster.find(from); isMember {
-		u := c.uplinkTo(from)
-		u.bids.awaitedUntil = c.now + stealTimeout
-		u.nextHeartbeatAt = c.now // the peer may have expired a channel that still seems open
-		c.wakeAt(c.now)
+	if _, isMember := c.step.Cluster.Find(from); isMember {
+		u := c.ensureUplink(from)
+		u.bids.awaitedUntil = c.step.Now + thief.StealTimeout
+		u.BeatNow() // the peer may have expired a channel that still seems open
 	}
 }
 
 // hasBids reports whether the channel must stay open for the peer's bids.
 func (u *uplink) hasBids() bool {
-	return len(u.bids.list)+len(u.bids.turns) > 0 || u.now < u.bids.awaitedUntil
+	return len(u.bids.list)+len(u.bids.turns) > 0 || u.Now < u.bids.awaitedUntil
 }
 
 // setBids replaces the bids of a home node.
@@ -173,21 +131,21 @@ func (c *Core) setBids(u *uplink, bids []Bid) {
 			w = old[k]
 		} else {
 			w = &bidWork{Bid: b, core: c, uplink: u}
-			c.newTenant(&w.tenant, w, b.Job, &w.Terms).submittedAt -= b.Age
-			u.bids.nextReportAt = c.now
+			c.machine.NewTenant(&w.tenant, w, b.Job, &w.Terms).Backdate(b.Age)
+			u.bids.nextReportAt = c.step.Now
 		}
 		w.Tasks, w.Reserves, w.IsIdle = min(b.Tasks, maxBidTasks), b.Reserves, b.IsIdle
-		if !w.mayReserve() {
-			c.releaseReservations(&w.tenant)
+		if !w.MayReserve() {
+			c.machine.ReleaseReservations(&w.tenant)
 		}
-		w.tenant.markWantsCore()
+		w.tenant.MarkWantsCore()
 		u.bids.list = append(u.bids.list, w)
 	}
 	for _, w := range old {
-		w.tenant.clearDemandIfNoTasks()
+		w.tenant.ClearDemandIfNoTasks()
 	}
-	c.recheckEntitlement()
-	c.wakeAt(u.nextHeartbeatAt)
+	c.step.RecheckEntitlement()
+	c.step.WakeAt(u.NextHeartbeatAt())
 }
 
 // dropBids forgets the bids of a home node when the connection to it ends.
@@ -196,7 +154,7 @@ func (c *Core) dropBids(u *uplink) {
 		c.setBids(u, nil)
 	}
 	for _, t := range u.bids.turns {
-		c.releaseRoom(t.room, nil)
+		c.machine.ReleaseRoom(t.room, nil)
 	}
 	u.bids = receivedBids{}
 }
@@ -220,21 +178,21 @@ func (c *Core) finishTurn(u *uplink, n uint64) {
 	}
 	t := u.bids.turns[k]
 	u.bids.turns = slices.Delete(u.bids.turns, k, k+1)
-	if h := u.findJob(t.bid.Job); h != nil && h.hasUnstarted() {
+	if h := u.heldJob(t.bid.Job); h != nil && h.HasUnstarted() {
 		t.bid.Tasks -= min(t.bid.Tasks, 1)
-		c.releaseRoom(t.room, h.tenant)
+		c.machine.ReleaseRoom(t.room, h.tenant)
 	} else {
 		t.bid.Tasks = 0
-		c.releaseRoom(t.room, nil)
+		c.machine.ReleaseRoom(t.room, nil)
 	}
-	t.bid.tenant.clearDemandIfNoTasks()
+	t.bid.tenant.ClearDemandIfNoTasks()
 }
 
 // expireTurns frees the room that was kept for a home node that has not answered in time.
 func (c *Core) expireTurns(u *uplink) {
 	for k := range u.bids.turns {
-		if t := &u.bids.turns[k]; c.consumeDeadline(&t.expiresAt) {
-			c.releaseRoom(t.room, nil)
+		if t := &u.bids.turns[k]; c.step.ConsumeDeadline(&t.expiresAt) {
+			c.machine.ReleaseRoom(t.room, nil)
 			t.room = nil
 		}
 	}
@@ -243,18 +201,18 @@ func (c *Core) expireTurns(u *uplink) {
 // reportStandings tells a home node what its bids are waiting for, if that has changed.
 func (c *Core) reportStandings(u *uplink) {
 	b := &u.bids
-	if len(b.list) == 0 || !c.consumeDeadline(&b.nextReportAt) {
+	if len(b.list) == 0 || !c.step.ConsumeDeadline(&b.nextReportAt) {
 		return
 	}
-	b.nextReportAt = c.now + BeatEvery
-	c.wakeAt(b.nextReportAt)
+	b.nextReportAt = c.step.Now + BeatEvery
+	c.step.WakeAt(b.nextReportAt)
 	var all []Standing
 	for _, w := range b.list {
 		s := Standing{Job: w.Job, Wait: -1, Why: w.refusalReason()}
 		if s.Why == cause.None {
-			s.Wait = c.expectedWait(&w.tenant)
-			s.Why = cause.Text(strings.Join(c.noRoomReasons(&w.Terms, &w.tenant, c.nameOf(c.cfg.ID)), "; "))
-			if w.tenant.cappingGroup() != nil {
+			s.Wait = c.machine.ExpectedWait(&w.tenant)
+			s.Why = cause.Text(strings.Join(c.machine.NoRoomReasons(&w.Terms, &w.tenant, c.step.NameOf(c.step.Config.ID)), "; "))
+			if w.tenant.CappingGroup() != nil {
 				s.Why = cause.AtCeiling.With(s.Why.Detail)
 			}
 		}
@@ -263,79 +221,40 @@ func (c *Core) reportStandings(u *uplink) {
 	same := func(a, b Standing) bool { return a.Job == b.Job && a.Why == b.Why && (a.Wait == 0) == (b.Wait == 0) }
 	if !slices.EqualFunc(all, b.reported, same) {
 		b.reported = all
-		u.send(Standings{all})
+		u.Send(Standings{List: all})
 	}
-}
-
-// expectedWait estimates how long a tenant's next task would wait if it had a reservation. It returns 0 if the machine
-// has room, or can make room by preemption.
-func (c *machine) expectedWait(x *tenant) (wait time.Duration) {
-	if x.leaf.Capped() != nil {
-		wait = oversubscribeDelay
-	}
-	for k := range c.resources {
-		r, need := &c.resources[k], c.resourceNeed(x.terms, k)
-		lacks := need - (r.capacity - r.used) - c.amountBeingFreed(k)
-		switch {
-		case need == 0:
-		case lacks <= 0 && (r.reservedFor == nil || r.reservedFor == x || r.reservedFor.terms.isFiller() || c.fits(x.terms)):
-		case c.preemption.preemptibleRuns > 0 && len(c.selectRunsToPreempt(x, k, lacks)) > 0:
-		case k > resCores:
-			wait = max(wait, c.longestRunInLine(c.lineIndex(k)))
-		case !x.terms.needsScarce():
-			wait = oversubscribeDelay
-		}
-	}
-	return wait
-}
-
-// takesBids reports whether a peer's release knows bids.
-func (c *peerSelector) takesBids(p PeerID) bool {
-	m, _ := c.cluster.find(p)
-	return m.TakesBids
 }
 
 // handBackTasksWithoutRoom returns the tasks that were granted for memory or devices which another task has taken since
 // the offer. At their home node they can bid for every machine.
 func (c *Core) handBackTasksWithoutRoom(u *uplink) {
-	for _, h := range u.jobList {
-		mayBid := h.hasUnstarted() && h.terms.needsScarce() && h.id.Home == u.peer && c.takesBids(u.peer)
-		if !mayBid || h.pendingStartAsks > 0 || h.terms.Gang > 0 || !c.lacksOfferedResource(&h.terms) {
+	hasHandedBack := false
+	for h := range u.heldJobs {
+		mayBid := h.HasUnstarted() && h.terms.NeedsScarce() && h.id.Home == u.peer && c.step.TakesBids(u.peer)
+		if !mayBid || h.PendingStartAsks() > 0 || h.terms.Gang > 0 || !c.machine.LacksOfferedResource(&h.terms) {
 			continue
 		}
 		if u.hasTurnFor(h.id) {
 			continue // the task will start in the room that is kept for its job
 		}
-		var back []Piece
-		for _, q := range h.unstartedSlots() {
-			back = append(back, h.pieceOf(q))
-		}
-		u.handBack(h, back, cause.OfferStale)
-		defer u.pruneEmptyJobs()
+		hasHandedBack = u.handBackIf(cause.OfferStale, func(other *heldJob, _ lease.Slot) bool { return other == h })
 	}
-}
-
-// lacksOfferedResource reports whether other tasks hold or have reserved the memory or devices that a task needs.
-func (c *machine) lacksOfferedResource(t *Terms) bool {
-	for k := resMemory; k < len(c.resources); k++ {
-		if need := c.resourceNeed(t, k); need > c.offeredAmount(k) && need > min(c.availableAmount(t, k), c.allowedForPeers(k)) {
-			return true
-		}
+	if hasHandedBack {
+		u.PruneEmptyJobs()
 	}
-	return false
 }
 
 // resourcesForOffer returns Offer.Free for a peer. A peer that cannot bid would never find a device free beside those
 // that do, so it may send a task that waits in line on this machine.
 func (c *Core) resourcesForOffer(u *uplink) []task.Need {
-	free := c.offeredResources(u.peer)
+	free := c.machine.OfferedResources(u.peer)
 	switch {
-	case c.takesBids(u.peer):
-		if c.cfg.Memory > 0 && len(free) <= task.MaxNamed {
-			free = append(free, task.Need{Name: task.Memory, Amount: c.offeredAmount(resMemory)})
+	case c.step.TakesBids(u.peer):
+		if c.step.Config.Memory > 0 && len(free) <= task.MaxNamed {
+			free = append(free, task.Need{Name: task.Memory, Amount: c.machine.OfferedAmount(local.ResMemory)})
 		}
-	case u.unstartedTasks() == 0 && slices.ContainsFunc(c.activeUplinks, (*uplink).hasBids):
-		for _, s := range c.cfg.Has {
+	case u.UnstartedTasks() == 0 && exists(c.grantors, (*uplink).hasBids):
+		for _, s := range c.step.Config.Has {
 			if k := slices.IndexFunc(free, func(n task.Need) bool { return n.Name == s.Name }); k >= 0 {
 				free[k].Amount = s.Amount
 			}

@@ -1,4 +1,4 @@
-package core
+package core_test
 
 import (
 	"slices"
@@ -8,33 +8,35 @@ import (
 
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/cause"
+	. "github.com/filchsched/filch/steal/core"
+	. "github.com/filchsched/filch/steal/internal/coretest"
 )
 
 // bounded submits ten tasks at a home with one core, beside two peers, and returns how many each node
 // runs after some seconds, and why the last one waits.
-func bounded(t *testing.T, where Where, change func(*concert)) (ran map[PeerID]int, story string) {
-	w := newConcert(t, map[PeerID]int{"home": 1, "a": 1, "b": 1})
+func bounded(t *testing.T, where Where, change func(*Concert)) (ran map[PeerID]int, story string) {
+	w := NewConcert(t, map[PeerID]int{"home": 1, "a": 1, "b": 1})
 	if change != nil {
 		change(w)
 	}
-	w.members()
-	w.pass(5 * time.Second)
-	w.submit("home", 10, Terms{Where: where})
-	w.pass(5 * time.Second)
+	w.Members()
+	w.Pass(5 * time.Second)
+	w.Submit("home", 10, Terms{Where: where})
+	w.Pass(5 * time.Second)
 	ran = make(map[PeerID]int)
-	for id, runs := range w.runs {
+	for id, runs := range w.Runs {
 		ran[id] = len(runs)
 	}
-	home := w.nodes["home"]
-	return ran, strings.Join(home.Explain(home.allJobs[0].id, 9), "\n")
+	home := w.Nodes["home"]
+	return ran, strings.Join(home.Explain(home.Jobs()[0].ID, 9), "\n")
 }
 
 func TestWhereBoundsWhereTasksRun(t *testing.T) {
-	labelled := func(w *concert) { w.nodes["a"].cfg.Labels = []string{"gpu=1", "disk=ssd"} }
+	labelled := func(w *Concert) { w.Nodes["a"].State.Config.Labels = []string{"gpu=1", "disk=ssd"} }
 	for _, test := range []struct {
 		name       string
 		where      Where
-		change     func(*concert)
+		change     func(*Concert)
 		home, a, b int
 		why        string
 	}{
@@ -69,23 +71,23 @@ func TestWhereBoundsWhereTasksRun(t *testing.T) {
 // TestMaxRunningHoldsOverTime: as tasks end others follow, never more at once than allowed, over all
 // peers and attempts.
 func TestMaxRunningHoldsOverTime(t *testing.T) {
-	w := newConcert(t, map[PeerID]int{"home": 1, "a": 4, "b": 4})
-	w.members()
-	w.pass(5 * time.Second)
-	w.submit("home", 30, Terms{Retries: 1, Where: Where{MaxRunning: 3}})
-	job := w.nodes["home"].allJobs[0]
+	w := NewConcert(t, map[PeerID]int{"home": 1, "a": 4, "b": 4})
+	w.Members()
+	w.Pass(5 * time.Second)
+	w.Submit("home", 30, Terms{Retries: 1, Where: Where{MaxRunning: 3}})
+	job := w.Nodes["home"].Jobs()[0]
 	ended := 0
 	for range 60 {
-		w.pass(100 * time.Millisecond)
-		if job.outstanding > 3 {
-			t.Fatalf("%d are out", job.outstanding)
+		w.Pass(100 * time.Millisecond)
+		if job.Outstanding() > 3 {
+			t.Fatalf("%d are out", job.Outstanding())
 		}
-		w.step("home", HedgeTask{Job: job.id, Index: 0, Peer: "a"})
-		for _, id := range w.order {
-			ended += w.done(id, 50*time.Millisecond)
+		w.Step("home", HedgeTask{Job: job.ID, Index: 0, Peer: "a"})
+		for _, id := range w.Order {
+			ended += w.Done(id, 50*time.Millisecond)
 		}
 	}
-	if !job.done {
+	if !job.IsDone() {
 		t.Errorf("%d runs have ended, and the job is not done", ended)
 	}
 }
@@ -93,23 +95,23 @@ func TestMaxRunningHoldsOverTime(t *testing.T) {
 // TestATaskRunsUntilItsFilesAreHome where few may run at a time, or use what the whole cluster has: the next one may need them.
 func TestATaskRunsUntilItsFilesAreHome(t *testing.T) {
 	for _, carries := range []bool{true, false} {
-		w := newConcert(t, map[PeerID]int{"home": 0, "a": 1, "b": 1})
-		w.members()
-		w.submit("home", 3, Terms{Kind: task.KindProc, Receipts: true, Carries: carries, Where: Where{MaxRunning: 1}})
-		w.pass(time.Second)
-		runs := func() int { return len(w.runs["a"]) + len(w.runs["b"]) }
+		w := NewConcert(t, map[PeerID]int{"home": 0, "a": 1, "b": 1})
+		w.Members()
+		w.Submit("home", 3, Terms{Kind: task.KindProc, Receipts: true, Carries: carries, Where: Where{MaxRunning: 1}})
+		w.Pass(time.Second)
+		runs := func() int { return len(w.Runs["a"]) + len(w.Runs["b"]) }
 		if runs() != 1 {
 			t.Fatalf("%d run", runs())
 		}
-		p := slices.Concat(w.runs["a"], w.runs["b"])[0].Piece
-		w.done("a", time.Second)
-		w.done("b", time.Second)
-		w.pass(5 * time.Second)
+		p := slices.Concat(w.Runs["a"], w.Runs["b"])[0].Piece
+		w.Done("a", time.Second)
+		w.Done("b", time.Second)
+		w.Pass(5 * time.Second)
 		if next := runs() == 1; next == carries {
 			t.Errorf("carries %v: the next one runs before the files are home: %v", carries, next)
 		}
-		w.step("home", Kept{Job: p.Job, Span: p.Span})
-		if w.pass(time.Second); runs() != 1 {
+		w.Step("home", Kept{Job: p.Job, Span: p.Span})
+		if w.Pass(time.Second); runs() != 1 {
 			t.Errorf("%d run when the files are home", runs())
 		}
 	}
@@ -117,103 +119,103 @@ func TestATaskRunsUntilItsFilesAreHome(t *testing.T) {
 
 // TestLocalStaysOnTheMachine, however many peers wait.
 func TestLocalStaysOnTheMachine(t *testing.T) {
-	w := newConcert(t, map[PeerID]int{"home": 1, "peer": 4})
-	w.members()
-	w.submit("home", 5, Terms{Where: Where{Local: true}})
-	w.pass(5 * time.Second)
-	if len(w.runs["peer"]) != 0 || len(w.runs["home"]) != 1 {
-		t.Errorf("runs %+v", w.runs)
+	w := NewConcert(t, map[PeerID]int{"home": 1, "peer": 4})
+	w.Members()
+	w.Submit("home", 5, Terms{Where: Where{Local: true}})
+	w.Pass(5 * time.Second)
+	if len(w.Runs["peer"]) != 0 || len(w.Runs["home"]) != 1 {
+		t.Errorf("runs %+v", w.Runs)
 	}
 }
 
 // TestOwnTasksNeedNoKind: what a process runs for others does not bound its own.
 func TestOwnTasksNeedNoKind(t *testing.T) {
-	w := newConcert(t, map[PeerID]int{"home": 1})
-	w.nodes["home"].cfg.Kinds = nil
-	w.step("home", Functions{[]uint32{1}})
-	w.submit("home", 1, Terms{Kind: task.KindProc})
-	if len(w.runs["home"]) != 1 {
+	w := NewConcert(t, map[PeerID]int{"home": 1})
+	w.Nodes["home"].State.Config.Kinds = nil
+	w.Step("home", Functions{Hashes: []uint32{1}})
+	w.Submit("home", 1, Terms{Kind: task.KindProc})
+	if len(w.Runs["home"]) != 1 {
 		t.Error("its own command does not start")
 	}
 }
 
 func TestFunctionsMustBeKnown(t *testing.T) {
-	w := newConcert(t, map[PeerID]int{"home": 0, "a": 1, "b": 1, "c": 1})
-	w.step("a", Functions{[]uint32{FunctionHash("f"), FunctionHash("g")}})
-	w.step("b", Functions{[]uint32{FunctionHash("g")}})
-	w.members()
-	w.pass(5 * time.Second)
-	w.submit("home", 5, Terms{Name: "f"})
-	w.pass(5 * time.Second)
-	if len(w.runs["a"]) != 1 || len(w.runs["b"]) != 0 || len(w.runs["c"]) != 1 {
-		t.Errorf("runs %+v", w.runs)
+	w := NewConcert(t, map[PeerID]int{"home": 0, "a": 1, "b": 1, "c": 1})
+	w.Step("a", Functions{Hashes: []uint32{FunctionHash("f"), FunctionHash("g")}})
+	w.Step("b", Functions{Hashes: []uint32{FunctionHash("g")}})
+	w.Members()
+	w.Pass(5 * time.Second)
+	w.Submit("home", 5, Terms{Name: "f"})
+	w.Pass(5 * time.Second)
+	if len(w.Runs["a"]) != 1 || len(w.Runs["b"]) != 0 || len(w.Runs["c"]) != 1 {
+		t.Errorf("runs %+v", w.Runs)
 	}
-	home := w.nodes["home"]
-	if s := strings.Join(home.Explain(home.allJobs[0].id, 4), "\n"); !strings.Contains(s, cause.UnknownFunction.String()) {
+	home := w.Nodes["home"]
+	if s := strings.Join(home.Explain(home.Jobs()[0].ID, 4), "\n"); !strings.Contains(s, cause.UnknownFunction.String()) {
 		t.Errorf("not told:\n%s", s)
 	}
-	w.step("b", Functions{[]uint32{FunctionHash("f")}})
-	w.pass(5 * time.Second)
-	if len(w.runs["b"]) != 1 {
+	w.Step("b", Functions{Hashes: []uint32{FunctionHash("f")}})
+	w.Pass(5 * time.Second)
+	if len(w.Runs["b"]) != 1 {
 		t.Error("a function that was learned is not announced")
 	}
 }
 
 // TestFunctionsAreLookedAtByTheThief, too: it may have forgotten one meanwhile.
 func TestFunctionsAreLookedAtByTheThief(t *testing.T) {
-	c := New(Config{ID: "me", Incarnation: 1, Cores: 1, Kinds: []task.Kind{task.KindFunc}}, 0)
-	c.Step(0, Functions{[]uint32{FunctionHash("g")}})
-	if why := c.refusalReason(&uplink{}, &Part{Terms: Terms{Name: "f", Kind: task.KindFunc}}); why != cause.UnknownFunction {
+	c := NewNode(Config{ID: "me", Incarnation: 1, Cores: 1, Kinds: []task.Kind{task.KindFunc}}, 0)
+	c.Step(0, Functions{Hashes: []uint32{FunctionHash("g")}})
+	if why := c.RefusalReason(&Part{Terms: Terms{Name: "f", Kind: task.KindFunc}}); why != cause.UnknownFunction {
 		t.Errorf("declines: %q", why)
 	}
-	if why := c.refusalReason(&uplink{}, &Part{Terms: Terms{Name: "g", Kind: task.KindFunc}}); why != cause.None {
+	if why := c.RefusalReason(&Part{Terms: Terms{Name: "g", Kind: task.KindFunc}}); why != cause.None {
 		t.Errorf("declines: %q", why)
 	}
 }
 
 func TestPauseHoldsBackAndResumes(t *testing.T) {
-	w := newConcert(t, map[PeerID]int{"home": 1, "thief": 1})
-	w.members()
-	w.pass(5 * time.Second)
-	w.nodes["thief"].uplinkTo("home").stealWindow = 100
-	w.submit("home", 20, Terms{Estimate: time.Millisecond})
-	w.pass(100 * time.Millisecond)
-	job := w.nodes["home"].allJobs[0]
-	w.step("home", PauseJob{Job: job.id, On: true})
-	w.settle()
-	if n := w.nodes["thief"].Held(); n != uint64(len(w.runs["thief"])) {
-		t.Errorf("the thief holds %d of a paused job, and %d of them run", n, len(w.runs["thief"]))
+	w := NewConcert(t, map[PeerID]int{"home": 1, "thief": 1})
+	w.Members()
+	w.Pass(5 * time.Second)
+	w.Nodes["thief"].SetStealWindow("home", 100)
+	w.Submit("home", 20, Terms{Estimate: time.Millisecond})
+	w.Pass(100 * time.Millisecond)
+	job := w.Nodes["home"].Jobs()[0]
+	w.Step("home", PauseJob{Job: job.ID, On: true})
+	w.Settle()
+	if n := w.Nodes["thief"].Held(); n != uint64(len(w.Runs["thief"])) {
+		t.Errorf("the thief holds %d of a paused job, and %d of them run", n, len(w.Runs["thief"]))
 	}
-	ran := w.done("home", time.Millisecond) + w.done("thief", time.Millisecond)
-	w.pass(5 * time.Second)
-	if n := w.done("home", time.Millisecond) + w.done("thief", time.Millisecond); n != 0 {
+	ran := w.Done("home", time.Millisecond) + w.Done("thief", time.Millisecond)
+	w.Pass(5 * time.Second)
+	if n := w.Done("home", time.Millisecond) + w.Done("thief", time.Millisecond); n != 0 {
 		t.Errorf("%d tasks of a paused job were started", n)
 	}
-	w.step("home", PauseJob{Job: job.id})
+	w.Step("home", PauseJob{Job: job.ID})
 	for range 40 {
-		w.pass(100 * time.Millisecond)
-		ran += w.done("home", time.Millisecond) + w.done("thief", time.Millisecond)
+		w.Pass(100 * time.Millisecond)
+		ran += w.Done("home", time.Millisecond) + w.Done("thief", time.Millisecond)
 	}
-	if ran != 20 || !job.done {
+	if ran != 20 || !job.IsDone() {
 		t.Errorf("%d of 20 ran", ran)
 	}
 }
 
 // TestAPausedJobTakesNoRoom: its home steals others' work meanwhile.
 func TestAPausedJobTakesNoRoom(t *testing.T) {
-	w := newConcert(t, map[PeerID]int{"home": 1, "other": 0})
-	w.members()
-	w.pass(time.Second)
-	w.submit("home", 20, Terms{})
-	w.done("home", time.Second)
-	job := w.nodes["home"].allJobs[0].id
-	w.step("home", PauseJob{Job: job, On: true})
-	w.done("home", time.Second)
-	w.runs["home"] = nil
-	w.submit("other", 1, Terms{})
-	w.know("home", "other", 0, time.Second)
-	w.pass(5 * time.Second)
-	if n := len(w.runs["home"]); n != 1 || w.runs["home"][0].Piece.Job.Home != "other" {
-		t.Errorf("it runs %+v", w.runs["home"])
+	w := NewConcert(t, map[PeerID]int{"home": 1, "other": 0})
+	w.Members()
+	w.Pass(time.Second)
+	w.Submit("home", 20, Terms{})
+	w.Done("home", time.Second)
+	job := w.Nodes["home"].Jobs()[0].ID
+	w.Step("home", PauseJob{Job: job, On: true})
+	w.Done("home", time.Second)
+	w.Runs["home"] = nil
+	w.Submit("other", 1, Terms{})
+	w.Know("home", "other", 0, time.Second)
+	w.Pass(5 * time.Second)
+	if n := len(w.Runs["home"]); n != 1 || w.Runs["home"][0].Piece.Job.Home != "other" {
+		t.Errorf("it runs %+v", w.Runs["home"])
 	}
 }

@@ -127,7 +127,7 @@ func samples() (list []Record) {
 
 func nameOf(r Record) string {
 	if f, ok := r.(Frame); ok {
-		return strings.TrimPrefix(fmt.Sprintf("%T", f.Msg), "core.")
+		return strings.TrimPrefix(fmt.Sprintf("%T", f.Msg), "proto.")
 	}
 	return strings.TrimPrefix(fmt.Sprintf("%T", r), "wire.")
 }

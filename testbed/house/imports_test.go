@@ -71,6 +71,35 @@ func checkLight(h *house) (complaints []string) {
 	return complaints
 }
 
+// schedulerTypes lists the packages with the plain types that the scheduler's parts share.
+var schedulerTypes = []string{"steal/internal/proto", "steal/internal/report"}
+
+// schedulerHarness is the package with which tests drive all parts of the scheduler together.
+const schedulerHarness = "steal/internal/coretest"
+
+// checkSchedulerParts reports packages below steal/internal that import each other, apart from the shared types. It also
+// keeps the harness out of the product.
+func checkSchedulerParts(h *house) (complaints []string) {
+	for _, s := range h.sources {
+		if s.external() || s.dir == schedulerHarness {
+			continue
+		}
+		for _, spec := range s.file.Imports {
+			to, ours := ownImport(spec)
+			if !ours || slices.Contains(schedulerTypes, to) {
+				continue
+			}
+			switch {
+			case to == schedulerHarness && !s.test:
+				complaints = append(complaints, fmt.Sprintf("%s: only tests may import %s", s.at(spec), to))
+			case within(s.dir, "steal/internal") && within(to, "steal/internal"):
+				complaints = append(complaints, fmt.Sprintf("%s: %s may not import %s: let steal/core connect them", s.at(spec), s.dir, to))
+			}
+		}
+	}
+	return complaints
+}
+
 // objection says why the package in folder from may not import the one in to;
 // empty when it may.
 func objection(from, to string) string {

@@ -47,6 +47,11 @@ var plantedHouses = []planted{
 		"topology/topotest/a.go": `package topotest; import _ "` + m + `topology/fixtures"`,
 	}, ""},
 
+	{"the thief imports the ledger", "the scheduler's parts stay apart", one("steal/internal/thief/a.go", `package thief; import _ "`+m+`steal/internal/lease"`), "let steal/core connect them"},
+	{"the product imports the harness", "the scheduler's parts stay apart", one("steal/a.go", `package steal; import _ "`+m+`steal/internal/coretest"`), "only tests may import"},
+	{"the thief imports shared types", "the scheduler's parts stay apart", one("steal/internal/thief/a.go", `package thief; import _ "`+m+`steal/internal/proto"`), ""},
+	{"an external test imports another part", "the scheduler's parts stay apart", one("steal/internal/thief/a_test.go", `package thief_test; import _ "`+m+`steal/internal/lease"`), ""},
+
 	{"a supervisor that waits for a library", "light packages", one("exec/proc/a.go", `package proc; import _ "github.com/spf13/cobra"`), "it would delay the start"},
 	{"a first init that waits for the engine", "light packages", one("cmd/filch/firstinit/a.go", `package firstinit; import _ "`+m+`exec"`), "it would delay the start"},
 	{"system calls, and a test", "light packages", map[string]string{

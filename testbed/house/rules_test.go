@@ -9,6 +9,7 @@ type rule struct {
 
 var rules = []rule{
 	{"import direction", checkImports},
+	{"the scheduler's parts stay apart", checkSchedulerParts},
 	{"light packages", checkLight},
 	{"purity", checkPurity},
 	{"package comments", checkPackageComments},

@@ -1,0 +1,145 @@
+package lease
+
+import (
+	"slices"
+
+	"github.com/filchsched/filch/internal/cause"
+	"github.com/filchsched/filch/steal/internal/proto"
+)
+
+// This file takes pieces back from a holder that is in contact. The grantor only asks. A piece counts as held until the
+// holder has reported its end, so a request can never make two copies of a command overlap.
+
+// RecallSpan asks all holders of a span to hand back the tasks that have not started. Middles forward the request.
+func (l *Ledger) RecallSpan(id proto.JobID, s proto.Span) {
+	if l.jobsByID[id] == nil {
+		return
+	}
+	for _, d := range l.activeDownlinks {
+		for k := range d.holdsOf(id) {
+			h := &d.holdsOf(id)[k]
+			if both, ok := h.Intersect(s); ok && h.LimboUntil == 0 {
+				d.queuePiece(&d.pendingRecalls, proto.Piece{Job: id, Span: both, Attempt: h.Attempt})
+			}
+		}
+	}
+}
+
+// handleRecall answers a Recall with EndReturned for unstarted tasks and EndStarted for running tasks. It forwards the
+// recall for sub-granted tasks.
+func (l *Ledger) handleRecall(u *Uplink, p proto.Piece) {
+	h := u.FindJob(p.Job)
+	if h == nil {
+		return
+	}
+	// Running pieces are never split, so h.updateSlots would skip a piece that p covers only in part.
+	for k := h.searchSlot(p.Lo); k < len(h.slots) && h.slots[k].Lo < p.Hi; k++ {
+		if q := &h.slots[k]; q.State == proto.ClaimRunning && q.attempt == p.Attempt {
+			q.flags |= slotRecallPending // unstarted tasks of a batch may still come back
+			both, _ := q.Intersect(p.Span)
+			u.queueEnd(proto.End{Piece: proto.Piece{Job: p.Job, Span: both, Attempt: p.Attempt}, Kind: proto.EndStarted, Warrant: q.warrant})
+		}
+	}
+	h.updateSlots(p.Span, p.Attempt, func(q *Slot) bool {
+		switch q.State {
+		case proto.ClaimUnstarted:
+			u.queueEnd(proto.End{Piece: h.pieceOf(q), Kind: proto.EndReturned, Warrant: q.warrant})
+			return false
+		case proto.ClaimSub:
+			l.forwardRecall(h.pieceOf(q), q)
+		}
+		return true
+	})
+}
+
+// forwardRecall forwards a recall to the peer that holds a sub-granted piece. Returned tasks go on to this node's
+// grantor.
+func (l *Ledger) forwardRecall(p proto.Piece, q *Slot) {
+	q.flags |= slotRecallPending
+	if d := l.downlinks[q.SubHolder]; d != nil {
+		d.queuePiece(&d.pendingRecalls, p)
+	}
+}
+
+// handleYield asks the node that runs a held piece to stop it, if it is stalled.
+func (l *Ledger) handleYield(u *Uplink, p proto.Piece) {
+	h := u.FindJob(p.Job)
+	if h == nil {
+		return
+	}
+	h.updateSlots(p.Span, p.Attempt, func(q *Slot) bool {
+		if q.State == proto.ClaimRunning {
+			l.Emit(proto.Yield{Piece: h.pieceOf(q)})
+		} else if d := l.downlinks[q.SubHolder]; d != nil && q.State == proto.ClaimSub {
+			d.queuePiece(&d.pendingYields, h.pieceOf(q))
+		}
+		return true
+	})
+}
+
+// handlePreemptRecall hands a held piece back, and stops it first if it is running.
+func (l *Ledger) handlePreemptRecall(u *Uplink, p proto.Piece) {
+	h := u.FindJob(p.Job)
+	if h == nil {
+		return
+	}
+	l.handleRecall(u, p)
+	h.updateSlots(p.Span, p.Attempt, func(q *Slot) bool {
+		if q.State == proto.ClaimRunning {
+			l.observer.PreemptionRequested(h.pieceOf(q))
+		} else if d := l.downlinks[q.SubHolder]; d != nil && q.State == proto.ClaimSub {
+			d.queuePiece(&d.pendingPreemptions, h.pieceOf(q))
+		}
+		return true
+	})
+}
+
+// Recall asks the peer to hand back the tasks of p that have not started.
+func (d *Downlink) Recall(p proto.Piece) { d.queuePiece(&d.pendingRecalls, p) }
+
+// Stop asks the peer to stop a piece.
+func (d *Downlink) Stop(p proto.Piece) { d.queuePiece(&d.pendingDrops, p) }
+
+// StopIfStalled asks the peer to stop a command if it has done little but wait for files.
+func (d *Downlink) StopIfStalled(p proto.Piece) { d.queuePiece(&d.pendingYields, p) }
+
+// Preempt is like recall, but also asks the peer to preempt a filler that is running.
+func (d *Downlink) Preempt(p proto.Piece) { d.queuePiece(&d.pendingPreemptions, p) }
+
+// RecallBeyond recalls the peer's tasks of a job except for the first skip. It asks only once for each piece.
+func (d *Downlink) RecallBeyond(id proto.JobID, skip uint64) {
+	for k := range d.holdsOf(id) {
+		h := &d.holdsOf(id)[k]
+		if skip < h.Len() && !h.KnownStarted && !h.recalled && h.LimboUntil == 0 {
+			h.recalled = true
+			d.Recall(proto.Piece{Job: id, Span: proto.Span{Lo: h.Lo + skip, Hi: h.Hi}, Attempt: h.Attempt})
+		}
+		skip -= min(skip, h.Len())
+	}
+}
+
+// HandBack returns the unstarted tasks of p to the grantor.
+func (h *HeldJob) HandBack(p proto.Piece, why cause.Cause) {
+	h.updateSlots(p.Span, p.Attempt, func(q *Slot) bool {
+		if q.State != proto.ClaimUnstarted {
+			return true
+		}
+		h.uplink.queueEnd(proto.End{Piece: h.pieceOf(q), Kind: proto.EndReturned, Refused: why, Warrant: q.warrant})
+		h.uplink.Stats.HandedBack += q.Len()
+		return false
+	})
+}
+
+// Leave hands back all unstarted tasks, also those that peers return later, and kills the suspended commands.
+func (l *Ledger) Leave() {
+	l.isLeaving = true
+	for _, u := range l.activeUplinks {
+		for _, h := range slices.Clone(u.jobList) {
+			for _, q := range slices.Clone(h.slots) {
+				l.handleRecall(u, h.pieceOf(&q))
+			}
+		}
+		u.killSuspended()
+		u.PruneEmptyJobs()
+	}
+}

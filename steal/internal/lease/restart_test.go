@@ -1,0 +1,198 @@
+package lease_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/filchsched/filch/exec/task"
+	. "github.com/filchsched/filch/steal/core"
+	. "github.com/filchsched/filch/steal/internal/coretest"
+	"github.com/filchsched/filch/steal/internal/lease"
+)
+
+// between are the frames of two peers, either way.
+func between(a, b PeerID) func(Flight) bool {
+	return func(f Flight) bool { return f.From == a && f.To == b || f.From == b && f.To == a }
+}
+
+// TestARestartedHomeWaitsForWhatItDoesNotKnow: a holder that comes back with an old attempt at a command does not prove that no
+// newer one runs elsewhere.
+func TestARestartedHomeWaitsForWhatItDoesNotKnow(t *testing.T) {
+	w := NewConcert(t, map[PeerID]int{"home": 0, "a": 1, "b": 1})
+	w.Members()
+	w.Pass(5 * time.Second)
+	terms := Terms{Name: "c", Kind: task.KindProc, Durable: true, Retries: 3}
+	w.Submit("home", 1, terms)
+	w.Settle()
+	first, second := PeerID("a"), PeerID("b")
+	if len(w.Runs[first]) == 0 {
+		first, second = second, first
+	}
+	p := w.Runs[first][0].Piece
+	home := w.Nodes["home"]
+	j := home.Leases.Job(p.Job)
+	j.GrantMark().Peers = append(j.GrantMark().Peers, home.Leases.Downlink(second).Holder()) // it has had another task
+	w.Disk[p.Job] = *j.GrantMark()
+	w.Deaf[first] = true // it fails there, and the acknowledgement does not arrive
+	w.Step(first, Finished{Piece: p, State: task.Failed, Exit: 1, Ran: time.Second})
+	w.Settle()
+	w.Pass(time.Second)
+	if len(w.Runs[second]) != 1 {
+		t.Fatal("it is not tried again")
+	}
+	restart(w, terms, p.Job, 1)
+	w.Deaf[first] = false
+	w.Lost = between("home", second) // it does not come back so soon
+	w.Pass(3 * time.Second)
+	if n := len(w.Runs[first]); n > 1 {
+		t.Errorf("it is started at %s while it runs at %s", first, second)
+	}
+}
+
+// TestWhatAMiddleLentOnEndsWithItsLease: the home may have granted it to another peer since, and have forgotten that in a restart.
+func TestWhatAMiddleLentOnEndsWithItsLease(t *testing.T) {
+	w := NewConcert(t, map[PeerID]int{"home": 0, "middle": 1, "thief": 1, "other": 2})
+	terms := Terms{Name: "c", Kind: task.KindProc, Durable: true, Estimate: 100 * time.Millisecond}
+	middle, thief := w.Nodes["middle"], w.Nodes["thief"]
+	middle.SetStealWindow("home", 2)
+	w.Know("thief", "middle", 0, time.Minute) // it has nothing yet
+	w.Pass(time.Second)
+	w.Submit("home", 2, terms)
+	w.Know("middle", "home", 0, time.Minute)
+	w.Pass(time.Second)
+	id := w.Nodes["home"].Jobs()[0].ID
+	up := middle.Leases.Uplink("home")
+	if up.UnstartedTasks() != 1 || len(w.Runs["middle"]) != 1 {
+		t.Fatalf("%d wait at the middle, %d run", up.UnstartedTasks(), len(w.Runs["middle"]))
+	}
+	w.Lost = between("home", "middle")
+	w.Pass(up.Lanes()[0].ExpiresAt() - w.Now - lease.MinLeaseToSubGrant - 500*time.Millisecond)
+	w.Deaf["thief"] = true
+	w.Know("thief", "middle", 0, time.Minute)
+	w.Pass(400 * time.Millisecond)
+	if up.UnstartedTasks() != 0 {
+		t.Fatalf("the middle lends nothing on: %v", w)
+	}
+	w.Pass(up.Lanes()[0].ExpiresAt() - w.Now + 10*time.Millisecond)
+	w.Deaf["thief"] = false
+	w.Settle()
+	w.Pass(LeaseTTL - HolderTTL + time.Second)
+	w.Know("other", "home", 0, time.Minute)
+	w.Pass(2 * time.Second)
+	if len(w.Runs["other"]) != 2 || len(w.Runs["thief"]) != 0 {
+		t.Fatalf("%d run elsewhere, %d at the thief", len(w.Runs["other"]), len(w.Runs["thief"]))
+	}
+	restart(w, terms, id, 2)
+	w.Lost = between("home", "other")
+	w.Pass(time.Second)
+	w.Know("thief", "home", 0, time.Minute)
+	w.Pass(3 * time.Second)
+	if n := len(w.Runs["thief"]) + len(w.Runs["middle"]); n > 1 { // the middle's first was stopped
+		t.Errorf("%d run that run elsewhere: %v", n, thief.Leases.Uplink("middle").Claims())
+	}
+}
+
+// TestARestartedHomeKeepsWaitingForWhatItAdopts: a middle shows what it lent on, until it notices that its thief is
+// gone; that may be an old attempt.
+func TestARestartedHomeKeepsWaitingForWhatItAdopts(t *testing.T) {
+	w := NewConcert(t, map[PeerID]int{"home": 0, "middle": 1, "thief": 1, "other": 3, "another": 3})
+	terms := Terms{Name: "c", Kind: task.KindProc, Durable: true, Estimate: 100 * time.Millisecond}
+	w.Nodes["middle"].SetStealWindow("home", 3)
+	w.Submit("home", 3, terms)
+	w.Know("middle", "home", 0, time.Minute)
+	w.Pass(time.Second)
+	w.Know("thief", "middle", 0, time.Minute)
+	w.Pass(2 * time.Second)
+	if len(w.Runs["thief"]) != 1 {
+		t.Fatalf("%+v", w.Runs)
+	}
+	cuts := []func(Flight) bool{between("home", "middle")}
+	w.Lost = func(f Flight) bool {
+		for _, cut := range cuts {
+			if cut(f) {
+				return true
+			}
+		}
+		return false
+	}
+	w.Pass(4 * time.Second)
+	cuts = append(cuts, between("middle", "thief"))
+	w.Pass(LeaseTTL - 3*time.Second)
+	w.Know("other", "home", 0, time.Minute)
+	w.Pass(time.Second)
+	if len(w.Runs["other"]) != 3 {
+		t.Fatalf("%d run elsewhere", len(w.Runs["other"]))
+	}
+	home := w.Nodes["home"]
+	restart(w, terms, home.Jobs()[0].ID, 3)
+	cuts = []func(Flight) bool{between("home", "other"), between("middle", "thief")}
+	w.Pass(2 * time.Second)
+	if len(w.Nodes["middle"].Leases.Uplink("home").Claims()) == 0 {
+		t.Fatal("the middle has nothing any more")
+	}
+	w.Pass(2 * time.Second)
+	w.Know("another", "home", 0, time.Minute)
+	w.Pass(time.Second)
+	if n := len(w.Runs["another"]); n > 0 {
+		t.Errorf("%d start that run elsewhere", n)
+	}
+}
+
+// TestOutcomesOfDurableJobsWaitForTheirHome: it is away for days, or says goodbye and comes back. Nothing runs a second time.
+func TestOutcomesOfDurableJobsWaitForTheirHome(t *testing.T) {
+	for _, leaves := range []bool{false, true} {
+		for _, terms := range []Terms{
+			{Name: "ends before the lease does", Kind: task.KindProc, Durable: true},
+			{Name: "may run twice", Kind: task.KindProc, Durable: true, Idempotent: true},
+			{Name: "function", Kind: task.KindFunc, Durable: true},
+		} {
+			w := NewConcert(t, map[PeerID]int{"home": 0, "peer": 1})
+			w.Submit("home", 1, terms)
+			w.Know("peer", "home", 0, time.Minute)
+			w.Pass(time.Second)
+			if len(w.Runs["peer"]) != 1 {
+				t.Fatalf("%s: it does not run", terms.Name)
+			}
+			p := w.Runs["peer"][0].Piece
+			w.Lost = between("home", "peer")
+			if leaves {
+				w.Step("peer", Left{Peer: "home"})
+			}
+			if terms.NeedsFencing() {
+				w.Done("peer", time.Second)
+			}
+			w.Pass(time.Hour)
+			if !terms.NeedsFencing() {
+				w.Done("peer", time.Hour)
+			}
+			w.Pass(3 * 24 * time.Hour)
+			if w.Nodes["peer"].Held() > 0 {
+				t.Errorf("%s: the end of the peer would wait for its home", terms.Name)
+			}
+			restart(w, terms, p.Job, 1)
+			w.Lost = nil
+			w.Pass(5 * time.Second)
+			if all := CommitsOf(w, "home", 0); len(all) != 1 || all[0].State != task.Done || all[0].Host != "peer" {
+				t.Errorf("%s, left %v: %+v", terms.Name, leaves, all)
+			}
+		}
+	}
+}
+
+// TestARestartedHomeCompletesACancel: the journal has only a part of it, since the home ended while the cancel was being written.
+func TestARestartedHomeCompletesACancel(t *testing.T) {
+	w := NewConcert(t, map[PeerID]int{"home": 1})
+	terms := Terms{Name: "c", Kind: task.KindProc, Durable: true}
+	w.Submit("home", 4, terms)
+	w.Pass(time.Second)
+	reboot(w, Restored{Job: w.Nodes["home"].Jobs()[0].ID, Terms: terms, N: 4, Committed: []Span{{Lo: 0, Hi: 2}}, Cancelled: true})
+	w.Pass(time.Minute)
+	for i := uint64(2); i < 4; i++ {
+		if all := CommitsOf(w, "home", i); len(all) != 1 || all[0].State != task.Cancelled {
+			t.Errorf("task %d of a cancelled job: %+v", i, all)
+		}
+	}
+	if !Did[Stopped](w, "home") || len(w.Runs["home"]) > 0 {
+		t.Errorf("%d tasks of it were started: %+v", len(w.Runs["home"]), w.Did["home"])
+	}
+}

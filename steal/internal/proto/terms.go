@@ -1,0 +1,193 @@
+package proto
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/filchsched/filch/exec/fair"
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/defaults"
+	"github.com/filchsched/filch/internal/feature"
+)
+
+// Terms are the scheduling parameters of a job, which a holder needs in order to lease its tasks. The command or call
+// itself travels on the data stream, and this package never sees it.
+type Terms struct {
+	Name       string // registered function or the command's program; the key for run time estimates
+	Kind       task.Kind
+	Idempotent bool  // two copies of a command may run at the same time
+	Keep       bool  // a command keeps running after its lease expires (--cut-off=keep)
+	Durable    bool  // the home node journals submissions, commits and cancellations
+	Retries    uint8 // how many times a failed task is retried
+	// CrashLimit is how often a started task may be lost with its node before it fails; 0 means defaults.CrashLimit.
+	CrashLimit uint8
+	Estimate   time.Duration // the home node's estimate of one task's run time; 0 if unknown
+	Needs      task.Resources
+	Nice       int8   // the job's nice value (−20..19), relative to the other jobs of the home node
+	InBytes    uint32 // size of one task's arguments, as far as the home node knows
+	OutBytes   uint32 // size of one task's result
+	Where      Where
+	Here       uint32 // limit on tasks running at once on the home node; 0 means no limit
+	Over       bool   // start up to Here tasks on the home node even if it has fewer cores
+	Receipts   bool   // acknowledge an outcome only once the job's owner has it; see Kept
+	// With Receipts: outcomes include files, and a Kept event means that they are in place; see job.ConcurrentTasks.
+	Carries bool
+	Sleep   bool       // suspend commands when their lease expires, until the home node is back (suspend.go)
+	Child   bool       // running tasks may be waiting for these tasks, so they start first (blocked.go)
+	As      string     // path of the tenant; empty means the default tenant of the job's home node
+	Yield   task.Yield // how a running task may be preempted for a tenant below its share (preempt.go)
+
+	Gang uint32 // number of consecutive tasks that must start together (gang.go); 0 means no gangs
+
+	// Root is the job that is charged for these tasks, if they were spawned by a call of that job or by a task that
+	// descends from such a call. Hops is then greater than the Hops of every task of the root job that the grantor
+	// holds (jobservice.go).
+	Root JobID
+	Hops uint32
+
+	// MayYield is set in a grant if the holder may hand the commands back because it lacks their files (coldpeers.go).
+	MayYield bool
+
+	// Only the home node acts on the remaining fields; see WithoutHomeFields.
+	Prefer []string      // "key=value" labels of the nodes that get tasks first (prefer.go)
+	Spread string        // a label key; tasks are spread evenly over its values
+	Near   PeerID        // a node that gets tasks first, as with Prefer; empty means none
+	Every  time.Duration // average interval between task starts; 0 means no limit (ratelimit.go)
+	Origin bool          // tasks read a snapshot on the home node, as the submitter may be offline (origin.go)
+	Rest   time.Duration // delay before the first retry, doubled for each further one; 0 means none (retry.go)
+
+	LongestRest time.Duration
+	// ImmutableArg means that a call on the home node shares no memory with its caller. Only such a call may lose a race
+	// with a second attempt, because the caller may change the argument while the loser is still reading it.
+	ImmutableArg bool
+}
+
+// Where restricts the nodes on which a job's tasks may run. The zero value allows all nodes. The slices are shared and
+// must not be modified.
+type Where struct {
+	Require         []string // "key=value" labels, all of which a node must have
+	On              []PeerID // the only nodes that may run the tasks; empty means any
+	Avoid           []PeerID
+	Local           bool     // run only on the home node
+	MaxRunning      uint32   // limit on tasks running at once in the whole cluster; 0 means no limit
+	preferredLabels []string // the preferred labels that are temporarily treated like Require (prefer.go)
+	Dir             *Dir     // working directory to which a peer must prove access before it gets a task, or nil
+}
+
+// A Dir is a job's working directory. A peer proves that it sees the same directory by reading a secret, Nonce, from a
+// file in it.
+type Dir struct {
+	Path  string // the directory's absolute path
+	File  string // name of the file in Path that contains Nonce
+	Nonce [32]byte
+}
+
+// String returns only the path, so that the secret is never printed.
+func (d *Dir) String() string { return d.Path }
+
+// NeedsScarce reports whether a task needs any resource of a machine other than cores.
+func (t *Terms) NeedsScarce() bool {
+	return t.Needs.Memory > 0 || slices.ContainsFunc(t.Needs.Named, func(n task.Need) bool { return !task.IsClusterWide(n.Name) })
+}
+
+// NeedsBids reports whether a free core is not enough for a task.
+func (t *Terms) NeedsBids() bool { return t.NeedsScarce() || t.TaskCores() > task.One }
+
+// StartsWorkers reports whether the tasks receive their work while they run. Such a task has no size, so its run time
+// says nothing about its node, and a slow node helps as long as the job lasts.
+func (t *Terms) StartsWorkers() bool { return slices.Contains(t.Where.Require, channelsLabel) }
+
+// RootJob returns the job that is charged for a task of job id with these terms.
+func (t *Terms) RootJob(id JobID) JobID { return cmp.Or(t.Root, id) }
+
+// IsDescendant reports whether the tasks were spawned by a call of another job.
+func (t *Terms) IsDescendant() bool { return t.Root != JobID{} }
+
+// IsFiller reports whether the job only wants resources for which no other job waits.
+func (t *Terms) IsFiller() bool {
+	return t.Nice >= fair.NiceMax && t.Yield == task.YieldRequeue && t.Kind == task.KindProc
+}
+
+func (t *Terms) WaitingClass() int {
+	if t.IsFiller() {
+		return classFiller
+	}
+	return classOrdinary
+}
+
+// HasPreferences reports whether the job has placement preferences.
+func (t *Terms) HasPreferences() bool { return len(t.Prefer) > 0 || t.Spread != "" || t.Near != "" }
+
+// WithoutHomeFields returns a copy of the terms without the preferences, rate limit and retry delays, which only the
+// home node uses.
+func (t *Terms) WithoutHomeFields() Terms {
+	less := *t
+	less.Prefer, less.Near, less.Spread, less.Every, less.Rest, less.LongestRest = nil, "", "", 0, 0, 0
+	less.ImmutableArg = false
+	return less
+}
+
+// TaskCores returns the cores that a task takes on a machine that has enough.
+func (t *Terms) TaskCores() task.Amount {
+	n := t.Needs.CoresOrOne()
+	if t.Kind == task.KindFunc {
+		n = task.Count(n.Ceil())
+	}
+	return n
+}
+
+// IsDirectedBatch reports whether the tasks are calls of low weight for one particular node. That node asks for more
+// only when it has started nearly all its tasks, so a long grant would delay the urgent calls that follow.
+func (t *Terms) IsDirectedBatch() bool {
+	return t.Kind == task.KindFunc && t.Nice > 0 && len(t.Where.On) == 1
+}
+
+// NeedsFencing reports whether a second running copy of a task could do harm. If so, a holder that is cut off stops the
+// task, and its grantor waits for the lease to expire before granting it again.
+//
+// An idempotent command of a durable job needs no such protection: its home node may be down, and accepts the outcome
+// when it comes back.
+func (t *Terms) NeedsFencing() bool {
+	return t.Kind == task.KindProc && !t.Keep && !(t.Durable && t.Idempotent)
+}
+
+// ForbidsDuplicates reports whether two copies of a task must never run at the same time.
+func (t *Terms) ForbidsDuplicates() bool { return t.NeedsFencing() && !t.Idempotent }
+
+// MayRunTwice reports whether a task may get a second attempt only to finish sooner.
+func (t *Terms) MayRunTwice() bool { return t.Kind == task.KindFunc || t.Idempotent }
+
+func (t *Terms) EffectiveCrashLimit() uint8 {
+	if t.CrashLimit == 0 {
+		return defaults.CrashLimit
+	}
+	return t.CrashLimit
+}
+
+var channelsLabel = feature.Channels.Label()
+
+// These are the classes of waiting jobs, in the order in which they are served.
+const (
+	ClassBelowMinimum = iota
+	classOrdinary
+	classFiller
+)
+
+// RelativeWeight returns the weight of a nice value relative to nice 0.
+func RelativeWeight(nice int) float64 { return float64(WeightOfNice(nice)) / float64(WeightOfNice(0)) }
+
+// WeightOfNice returns the weight of a nice value, which is first clamped to the valid range.
+func WeightOfNice(nice int) int64 {
+	w, err := fair.WeightOf(min(max(nice, fair.NiceMin), fair.NiceMax))
+	if err != nil {
+		panic(err) // unreachable, because nice was clamped
+	}
+	return w
+}
+
+// Preferred returns the labels that prefer has set.
+func (w *Where) Preferred() []string { return w.preferredLabels }
+
+// Prefer sets labels that count like Require in this copy of the terms.
+func (w *Where) Prefer(labels []string) { w.preferredLabels = labels }
