@@ -2,11 +2,9 @@ package core
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"time"
 
-	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal/internal/proto"
 	"github.com/filchsched/filch/steal/internal/thief"
@@ -42,7 +40,6 @@ const (
 // A bidder holds the state of the rounds in which a home node sends its bids.
 type bidder struct {
 	lastRoundAt, nextRoundAt time.Duration
-	invitedAt                map[PeerID]time.Duration // the members that were asked to open a channel
 }
 
 // A bidLink is the home node's record of its bids at one peer. It is valid for one connection.
@@ -73,7 +70,6 @@ func (c *Core) sendBidsIfDue() {
 		return
 	}
 	b.lastRoundAt = c.step.Now
-	maps.DeleteFunc(b.invitedAt, func(_ PeerID, at time.Duration) bool { return c.step.Now-at >= thief.StealTimeout })
 	for _, j := range c.biddingJobs() {
 		c.refuseIfHopeless(j)
 		c.updateMinCores(j)
@@ -212,42 +208,13 @@ func (c *Core) linksForBid(j *job) (links []*downlink) {
 		left--
 		switch d := c.findDownlink(m.Peer); {
 		case d == nil || !d.IsConnected():
-			c.inviteForBids(m.Peer)
+			c.invitations.add(m.Peer, forBids, Invite{HasBids: true}, thief.StealTimeout)
 		case c.step.Now < j.noBidsUntil[m.Peer] || !d.bids.hasPlaceFor(terms):
 		case d.dirs.Check(j.id, terms) == cause.None:
 			links = append(links, d)
 		}
 	}
 	return links
-}
-
-func (c *home) inviteForBids(p PeerID) {
-	if _, isInvited := c.bidder.invitedAt[p]; !isInvited {
-		c.bidder.invitedAt[p] = c.step.Now
-		c.step.Emit(Send{To: p, Frame: Frame{Inc: c.step.Config.Incarnation, Seq: 1, Msg: Invite{HasBids: true}}})
-	}
-}
-
-// noRoomReason returns the reason why waiting tasks should not go to a thief that has too little room for them, or
-// cause.None. They would only wait there, and lose the reservation that they have elsewhere.
-func (c *Core) noRoomReason(d *downlink, o *Offer, src *taskSource) cause.Cause {
-	if c.isTooSmallFor(d.peer, src) {
-		return tooFewCores
-	}
-	if o.IsTurn() || !src.terms.NeedsBids() || !c.step.TakesBids(d.peer) {
-		return cause.None
-	}
-	j := src.job
-	if j != nil {
-		if s := d.bids.standingOf(j.id); s != nil && (s.Why.Is(cause.AboveCeiling) || s.Why.Is(cause.AtCeiling) && d.bids.hasBid(j.id)) {
-			return s.Why
-		}
-	}
-	// A job that runs elsewhere has no bid for cores, so its queued tasks must wait at the thief to get their share.
-	if (j == nil || j.Outstanding() == 0 || !j.HasQueuedTasks()) && o.LacksCoresFor(src.terms) && !c.hasFewerCores(d.peer, src.terms.TaskCores()) {
-		return cause.NotFree.About(task.Cores)
-	}
-	return cause.None
 }
 
 func (l *bidLink) hasBid(id JobID) bool {
@@ -276,18 +243,13 @@ func (c *Core) answerTurn(d *downlink, o *pendingOffer) bool {
 		return true
 	}
 	j.leaveCohort()
-	offer := o.Offer
-	offer.Free = slices.Clone(o.Free)
-	s := grantBuilder{core: c, link: d, offer: &offer, offeredAt: o.receivedAt, remainingTasks: 1, refusalReason: cause.NoSurplus}
+	s := c.newGrant(d, o)
+	s.offer.Tasks = 1
 	sources, surplus, _ := c.surplusInOrderFor(d.peer)
-	for k := range sources {
-		if sources[k].job == j && !s.isFull() {
-			s.addFromSource(&sources[k])
-		}
-	}
+	sources = slices.DeleteFunc(sources, func(src taskSource) bool { return src.job != j })
 	switch {
-	case len(s.parts) > 0:
-		s.finish(o.N, surplus-s.grantedWork)
+	case s.fill(sources):
+		s.finish(surplus - s.grantedWork)
 	case j.AwaitsJournal():
 		return false
 	default:

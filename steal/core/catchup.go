@@ -1,6 +1,10 @@
 package core
 
-import "github.com/filchsched/filch/steal/internal/proto"
+import (
+	"slices"
+
+	"github.com/filchsched/filch/steal/internal/proto"
+)
 
 // This file lets a job that is far below its share catch up. Gossip would take seconds to announce a new job to
 // thieves, so its home node invites some of them directly.
@@ -44,7 +48,7 @@ func (c *Core) inviteToCatchUp() {
 	}
 	invite := Invite{Surplus: c.step.Estimator.TotalRunTime(&j.terms, j.QueuedCount()), Service: service}
 	for _, p := range c.catchUpInvitees(j, int(n), c.inviteePoolSize(j)) {
-		c.step.Emit(Send{To: p, Frame: Frame{Inc: c.step.Config.Incarnation, Seq: 1, Msg: invite}})
+		c.inviteToSteal(p, invite)
 	}
 }
 
@@ -61,8 +65,7 @@ func (c *Core) inviteePoolSize(j *job) int {
 // fixed, so that repeated invitations use existing connections.
 func (c *Core) catchUpInvitees(j *job, n, reach int) (list []PeerID) {
 	const stride = 2654435761 // a prime above any group's size, so that the order is scattered and has no repeats
-	v, s, first := &c.inviter, taskSource{terms: &j.terms, job: j}, proto.HashPeerID(c.step.Config.ID)>>1
-	v.pruneExpired(c.step.Now)
+	s, first := taskSource{terms: &j.terms, job: j}, proto.HashPeerID(c.step.Config.ID)>>1
 	distantLeft := 1 + j.QueuedCount()/tasksPerDistantInvite
 	for _, g := range c.step.Cluster.Groups {
 		size := g.Size(c.step)
@@ -72,14 +75,13 @@ func (c *Core) catchUpInvitees(j *job, n, reach int) (list []PeerID) {
 		for k := 0; k < size && len(list) < n; k++ {
 			m := g.Member(c.step, int((first+uint64(k)*stride)%uint64(size)))
 			distant := c.step.IsDistant(m.Level)
-			if m.Peer == c.step.Config.ID || distant && distantLeft == 0 || !m.MayRun(s.terms) || s.excludesPeer(m.Peer) || v.recentlyInvited(c.step.Now, m.Peer) {
+			if m.Peer == c.step.Config.ID || distant && distantLeft == 0 || !m.MayRun(s.terms) || s.excludesPeer(m.Peer) || c.wasJustInvited(m.Peer) || slices.Contains(list, m.Peer) {
 				continue
 			}
 			if distant {
 				distantLeft--
 			}
 			list = append(list, m.Peer)
-			v.recordInvitation(c.step, m.Peer)
 		}
 	}
 	return list

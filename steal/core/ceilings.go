@@ -132,7 +132,7 @@ func (j *job) addOutstandingTasks(n int64) {
 
 // allowedByCeilings returns how many more tasks of a local job may start under its tenant's resource limits.
 func (c *home) allowedByCeilings(j *job) uint64 {
-	n := uint64(1<<64 - 1)
+	n := uint64(unlimited)
 	if j.gang.isGathering {
 		return n // the whole gang is counted already
 	}

@@ -36,7 +36,7 @@ func (c *home) initClusterResources() {
 
 // allowedByClusterResources returns how many more tasks of a job the cluster-wide resources allow.
 func (c *home) allowedByClusterResources(j *job) uint64 {
-	n := uint64(1<<64 - 1)
+	n := uint64(unlimited)
 	for _, need := range j.terms.Needs.Named {
 		if !task.IsClusterWide(need.Name) {
 			continue

@@ -29,10 +29,23 @@ const (
 
 // A waitReport records that a peer's command is waiting for files.
 type waitReport struct {
-	piece                 Piece
-	expiresAt             time.Duration
-	wasAsked              bool          // the peer has been asked to stop the command
-	reservesIdleCoreUntil time.Duration // the time by which the peer should have stopped it
+	piece     Piece
+	expiresAt time.Duration
+	isStalled bool          // the peer would stop the command if it were asked
+	askedAt   time.Duration // when the peer was last asked, or 0
+}
+
+// awaitsStop reports whether the peer has just been asked to stop the command.
+func (w *waitReport) awaitsStop(now time.Duration) bool {
+	return w.askedAt != 0 && now-w.askedAt < waitReportTTL
+}
+
+// waitReportOf returns the peer's report about a piece, or nil.
+func (d *downlink) waitReportOf(p Piece) *waitReport {
+	if k := slices.IndexFunc(d.waitReports, func(w waitReport) bool { return w.piece == p }); k >= 0 {
+		return &d.waitReports[k]
+	}
+	return nil
 }
 
 // handleWaitingForFiles passes the driver's report on to the grantor of the piece.
@@ -58,18 +71,13 @@ func (c *Core) handleWaitReport(d *downlink, e *End) {
 		return
 	}
 	d.waitReports = slices.DeleteFunc(d.waitReports, func(r waitReport) bool { return !d.HoldsPiece(r.piece) })
-	k := slices.IndexFunc(d.waitReports, func(r waitReport) bool { return r.piece == e.Piece })
-	if k < 0 {
-		k, d.waitReports = len(d.waitReports), append(d.waitReports, waitReport{piece: e.Piece})
+	if d.waitReportOf(e.Piece) == nil {
+		d.waitReports = append(d.waitReports, waitReport{piece: e.Piece})
 	}
-	report := &d.waitReports[k]
-	report.expiresAt = c.step.Now + waitReportTTL
-	if !e.Refused.Is(cause.Stalled) || c.step.Now < report.reservesIdleCoreUntil || !c.mayRestartStalled(j, e.Lo) {
-		return
-	}
-	if c.idleWarmSlots(j, d) > c.pendingYields() {
-		report.wasAsked, report.reservesIdleCoreUntil = true, c.step.Now+waitReportTTL
-		d.StopIfStalled(e.Piece)
+	w := d.waitReportOf(e.Piece)
+	w.expiresAt, w.isStalled = c.step.Now+waitReportTTL, e.Refused.Is(cause.Stalled)
+	if w.isStalled {
+		c.relocateWithin(0)
 	}
 }
 
@@ -79,53 +87,10 @@ func (c *Core) mayYield(j *job) bool {
 	return t.Carries && t.Gang == 0 && c.machine.Cores() > 0 && c.jobExclusionReason(j) == cause.None
 }
 
-// mayRestartStalled reports whether task i may be stopped, so that an idle core can start it again.
-func (c *Core) mayRestartStalled(j *job, i uint64) bool {
-	wasRestarted, _ := j.restarted.Get(i)
-	hasOtherWork := j.HasQueuedTasks() && (j.maxRunning() == 0 || j.Outstanding() < j.maxRunning())
-	return !wasRestarted && c.mayYield(j) && !hasOtherWork && !j.paused && !j.IsCancelled() && !j.IsInherited()
-}
-
-// idleWarmSlots returns how many more of a job's tasks could start at once on this node, and on warm peers other than cold.
-func (c *Core) idleWarmSlots(j *job, cold *downlink) (n int) {
-	f := forecast{core: c, job: j, id: j.id, terms: &j.terms}
-	if free := c.machine.FreeCores(); free > 0 && c.machine.Fits(&j.terms) {
-		n = int(min(uint64(f.slotsOn(free)), c.localRoomAfterStop(j)))
-	}
-	for _, d := range c.offeringPeers {
-		if _, isIdle := f.offeringNode(d); isIdle && d != cold && j.warmPeers[d.peer] {
-			n += f.slotsOn(int(d.offers[0].Cores))
-		}
-	}
-	return n
-}
-
-// localRoomAfterStop returns how many more tasks of a job its limit for this node allows. The limit for the whole cluster
-// does not matter, because a stopped task frees its own place.
-func (c *Core) localRoomAfterStop(j *job) uint64 {
-	if j.terms.Here == 0 {
-		return maxPoolCores
-	}
-	most := uint64(j.terms.Here)
-	return most - min(most, c.self.HeldTasks(j.id))
-}
-
-// pendingYields returns how many commands are about to be stopped for idle cores.
-func (c *Core) pendingYields() (n int) {
-	for d := range c.holders {
-		for _, r := range d.waitReports {
-			if c.step.Now < r.reservesIdleCoreUntil && d.HoldsPiece(r.piece) {
-				n++
-			}
-		}
-	}
-	return n
-}
-
 // recordColdPeer records what the end of a granted piece says about the peer's files. The peer still holds the piece.
 func (c *Core) recordColdPeer(d *downlink, e *End) {
 	j, program := c.localJob(e.Job), ""
-	wasAsked := slices.ContainsFunc(d.waitReports, func(r waitReport) bool { return r.wasAsked && r.piece == e.Piece })
+	wasAsked := slices.ContainsFunc(d.waitReports, func(r waitReport) bool { return r.askedAt != 0 && r.piece == e.Piece })
 	if !wasAsked && !e.Refused.Is(cause.NotWarm) && !e.Refused.Is(cause.WaitedForFiles) {
 		return
 	}
@@ -156,21 +121,6 @@ func (c *Core) onlyWaitsForFiles(d *downlink, program string) bool {
 		}
 	}
 	return waiting > 0 && waiting >= len(c.runningOfProgram(program, d))
-}
-
-// needsWarmPeer reports whether some tasks of a span were stopped because they waited for files, and the peer may lack
-// these files too. The tasks cannot be stopped again. It schedules another look at the offers for the time when that ends.
-func (c *Core) needsWarmPeer(j *job, s Span, p PeerID) bool {
-	if j.stoppedForFiles.Len() == 0 || j.warmPeers[p] || !c.mayYield(j) {
-		return false
-	}
-	for _, stopped := range j.stoppedForFiles.In(s) {
-		if until, _ := j.stoppedForFiles.Get(stopped.Lo); c.step.Now < until {
-			c.step.ServeOffersAt(until)
-			return true
-		}
-	}
-	return false
 }
 
 // recordWarmPeer records that a node has finished a task of the job.

@@ -30,9 +30,19 @@ func (c *Core) CatchUpInvitees(j *job, n, reach int) (list []PeerID) {
 	return c.catchUpInvitees(j, n, reach)
 }
 
-func (c *Core) PendingYields() (n int) { return c.pendingYields() }
+// PendingYields returns the number of stalled commands that their holders have just been asked to stop.
+func (c *Core) PendingYields() (n int) {
+	for d := range c.holders {
+		for _, report := range d.waitReports {
+			if report.awaitsStop(c.step.Now) && d.HoldsPiece(report.piece) {
+				n++
+			}
+		}
+	}
+	return n
+}
 
-func (c *Core) TransferDelay(p PeerID, t *Terms) time.Duration { return c.transferDelay(p, t) }
+func (c *Core) TransferDelay(p PeerID, t *Terms) time.Duration { return c.transferDelay(p, t, 0) }
 
 func (c *Core) AddJob(id JobID, t Terms) *job { return c.addJob(id, t) }
 
@@ -46,7 +56,11 @@ func (c *Core) JobService(root JobID) (s JobService, ok bool) { return c.jobServ
 
 func (c *Core) RoomForTasks() int { return c.roomForTasks() }
 
-func (c *Core) RecallForIdleCores() (any bool) { return c.recallForIdleCores() }
+// RelocateNow checks at once whether tasks should move to idle cores.
+func (c *Core) RelocateNow() {
+	c.relocateAt = c.step.Now
+	c.relocateIfDue()
+}
 
 func (c *home) OrderSources(sources []taskSource, limit Service) (_ []taskSource, lowest Service) {
 	return c.orderSources(sources, limit)
@@ -119,6 +133,6 @@ const (
 	PreferenceTimeout     = preferenceTimeout
 	RateLimitBurst        = rateLimitBurst
 	ReasonPaused          = reasonPaused
-	RebalanceInterval     = rebalanceInterval
+	RecallDelay           = recallDelay
 	TrialInterval         = trialInterval
 )

@@ -92,7 +92,7 @@ func (j *job) nextGang() (s Span, ok bool) {
 // allowedByGang returns how many of a job's tasks the gang rules allow to leave the queue now.
 func (c *home) allowedByGang(j *job) uint64 {
 	if j.terms.Gang == 0 {
-		return 1<<64 - 1
+		return unlimited
 	}
 	g := &j.gang
 	s, ok := j.nextGang()

@@ -118,3 +118,58 @@ func (h *heldJob) excludesPeer(p PeerID, l lease.Slot) bool {
 func (c *Core) returnBlockedBySchedule() {
 	c.handBackIf(cause.ScheduledStart, func(h *heldJob, _ lease.Slot) bool { return c.machine.BlockingScheduledTenant(&h.terms) != nil })
 }
+
+// returnSurplusToGrantor handles an offer from a peer that has itself granted tasks to this node. It hands back up to
+// half of the unstarted tasks that the free local cores cannot take, and then returns the reason for refusing the
+// offer. The peer may have no free core either, so a few tasks that have just arrived stay on this node. Otherwise they
+// would bounce between the two nodes.
+func (c *Core) returnSurplusToGrantor(p PeerID, o *pendingOffer) (why cause.Cause) {
+	u := c.findUplink(p)
+	if u == nil || !u.IsOpen() || len(o.Occupants) > 0 { // such a peer is making room, and does not lack work
+		return cause.None
+	}
+	n := uint64(0)
+	for h := range u.heldJobs {
+		if o.CanTakeBack(p, &h.terms) {
+			n += h.UnstartedCount()
+		}
+	}
+	free := uint64(c.machine.FreeCores())
+	if n <= free {
+		return cause.None
+	}
+	n -= free
+	since := o.receivedAt // keep tasks that arrived after the offer, since the peer chose to give them away
+	if u.GrantsReceived() != o.grantsFromPeer {
+		since-- // with a coarse or virtual clock, a later grant may have the same time as the offer
+	}
+	if n <= uint64(c.machine.Cores()) || o.Cores <= 0 {
+		since = 0
+	}
+	if c.returnToGrantor(u, &o.Offer, min((n+1)/2, uint64(o.Tasks)), since) > 0 {
+		return cause.PeerIsUpstream
+	}
+	return cause.None
+}
+
+// returnToGrantor returns up to n unstarted tasks to their grantor, which has made offer o and so has room itself.
+// Tasks that arrived after since stay until they have waited for two round trips and toleratedLocalWait. It returns the
+// number of tasks handed back.
+func (c *Core) returnToGrantor(u *uplink, o *Offer, n uint64, since time.Duration) (given uint64) {
+	settled := c.step.Now - 2*c.rttTo(u.peer) - toleratedLocalWait
+	for h := range u.heldJobs {
+		if !o.CanTakeBack(u.peer, &h.terms) {
+			continue // the grantor cannot run the job's tasks, and would only give them away again
+		}
+		for _, q := range slices.Backward(slices.Collect(h.Unstarted)) {
+			if given == n || q.ReceivedAt() > since && q.ReceivedAt() > settled || slices.Contains(q.ExcludedNodes(), u.peer) {
+				continue
+			}
+			part := Span{Lo: max(q.Lo, q.Hi-min(q.Len(), n-given)), Hi: q.Hi}
+			h.HandBack(Piece{Job: h.id, Span: part, Attempt: q.Attempt()}, cause.None)
+			given += part.Len()
+		}
+	}
+	u.PruneEmptyJobs()
+	return given
+}

@@ -134,13 +134,11 @@ func (c *Core) startLocalTask(j *job) bool {
 		if s.Len() == 0 {
 			return false
 		}
-		c.beginGathering(j, s.Lo)
 		run, ok := j.StartAtHome(s)
 		if !ok {
 			return false
 		}
-		j.consumeRateTokens(s.Len())
-		c.noteReduction(j, c.step.Config.ID)
+		c.noteAttempt(j, s, c.step.Config.ID)
 		j.LogEvent(report.Entry{Kind: report.Started, Span: s, Attempt: run.Piece.Attempt, Peer: c.step.Config.ID, Why: "the home node had a free core", Choice: Choice{Task: c.step.Estimator.MeanRunTime(&j.terms)}})
 		run.Safe = j.minRunBeforePreempt(r.Lo)
 		c.startRun(run, j.arrivalTime(r.Lo))
@@ -251,4 +249,11 @@ func (j *job) arrivalTime(i uint64) time.Duration {
 		return j.arrivals.Batches[k].ArrivedAt
 	}
 	return j.submittedAt
+}
+
+// noteAttempt records that tasks of a job have been started on a node, or granted to it.
+func (c *Core) noteAttempt(j *job, s Span, node PeerID) {
+	c.beginGathering(j, s.Lo)
+	j.consumeRateTokens(s.Len())
+	c.noteReduction(j, node)
 }

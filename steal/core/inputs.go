@@ -117,7 +117,7 @@ func (f *forecast) candidateSize() taskSize {
 	}
 	// No task has finished, so the running tasks give a lower bound.
 	for _, d := range c.holdersOf(f.id) {
-		factor := endsSoonFactor * c.speedOf(f.job, f.terms.Name, d.peer).Factor()
+		factor := endsSoonFactor * f.speedAt(d).Factor()
 		for _, r := range c.runningTasks(f.job, d) {
 			size.seconds = max(size.seconds, factor*(c.step.Now-r.startedAt).Seconds()/f.relativeSize(r.inputBytes))
 		}

@@ -17,27 +17,21 @@ type inviter struct {
 	nextFullRoundAt     time.Duration // the earliest time of the next round of invitations for all jobs
 	needsRound          bool          // another round of invitations is needed
 	backoff             time.Duration
+	hasInvited          bool          // a member has been invited since the last grant
 	lastRoundAt         time.Duration // the time of the last round of invitations
 	hasNewJobs          bool          // some job may have had no invitations yet, and need not wait for nextFullRoundAt
 	nextSourceIndex     int           // the index in the list of waiting work at which the next round for all jobs begins
-	recentInvitations   []invitation  // recently invited members
 	lastExtendedJob     *job          // the job that received tasks last, until inviteToCatchUp has seen it
 	nextCatchUpInviteAt time.Duration // inviteToCatchUp does nothing before this time
 	singleTargetJobs    []*job        // jobs that have just received calls for one particular member
-}
-
-// An invitation records that a peer was invited. It is not repeated before expiresAt, except for a new job.
-type invitation struct {
-	peer              PeerID
-	sentAt, expiresAt time.Duration
 }
 
 const (
 	invitesPerJob   = 2 // the invitations sent for one job in one round
 	maxJobsPerRound = 4 // the most jobs for which one round sends invitations
 	// maxMembersPerRound is the most members that a round of invitations examines, which takes about a millisecond.
-	maxMembersPerRound   = 32 << 10
-	maxRecentInvitations = 64 // the most invitations that are remembered
+	maxMembersPerRound = 32 << 10
+	maxInvitesPerGang  = 64 // the most members that one round invites for a gang
 )
 
 // minRunTimeToInviteAtOnce is the shortest call for which a member is invited at once, without waiting for the next round of
@@ -170,7 +164,7 @@ func (c *Core) inviteForSource(r *inviteRound, s *taskSource, first bool) {
 	if j := s.job; j != nil && j.terms.Gang > 0 {
 		missing = int(c.allowedTasks(j)) * c.machine.CoresOf(&j.terms).Ceil()
 	}
-	for n := 0; n < invitesPerJob || missing > 0 && n < maxRecentInvitations; n++ {
+	for n := 0; n < invitesPerJob || missing > 0 && n < maxInvitesPerGang; n++ {
 		p, ok := c.pickInvitee(s, first)
 		if !ok {
 			break
@@ -180,7 +174,7 @@ func (c *Core) inviteForSource(r *inviteRound, s *taskSource, first bool) {
 		}
 		m, _ := c.step.Cluster.Find(p)
 		missing -= max(1, int(m.Cores))
-		c.step.Emit(Send{To: p, Frame: Frame{Inc: c.step.Config.Incarnation, Seq: 1, Msg: Invite{Surplus: r.surplus}}})
+		c.inviteToSteal(p, Invite{Surplus: r.surplus})
 	}
 }
 
@@ -202,12 +196,8 @@ func (c *Core) hasMatchingOffer(s *taskSource) bool {
 // pickInvitee picks two random members that may be able to run the waiting tasks in s. It returns the nearer member, or
 // at equal distance the member with more cores.
 func (c *Core) pickInvitee(s *taskSource, uninvited bool) (PeerID, bool) {
-	v := &c.inviter
-	v.pruneExpired(c.step.Now)
 	asked := func(p PeerID) bool {
-		return slices.ContainsFunc(v.recentInvitations, func(i invitation) bool {
-			return i.peer == p && (!uninvited || c.step.Now < i.sentAt+4*proto.MinInviteInterval)
-		})
+		return c.wasJustInvited(p) || !uninvited && c.invitations.isOpen(p, forWaitingTasks)
 	}
 	var best *Member
 	n := len(c.step.Cluster.Members)
@@ -226,35 +216,7 @@ func (c *Core) pickInvitee(s *taskSource, uninvited bool) (PeerID, bool) {
 	if best == nil {
 		return "", false
 	}
-	v.recordInvitation(c.step, best.Peer)
 	return best.Peer, true
-}
-
-// recordInvitation records an invitation, so that it is not repeated at once.
-func (v *inviter) recordInvitation(c *proto.Step, p PeerID) {
-	if len(v.recentInvitations) == maxRecentInvitations {
-		v.recentInvitations = slices.Delete(v.recentInvitations, 0, 1)
-	}
-	v.recentInvitations = append(v.recentInvitations, invitation{peer: p, sentAt: c.Now, expiresAt: c.Now + c.Jitter(4*max(v.backoff, proto.MinInviteInterval))})
-}
-
-// pruneExpired forgets the invitations that may be repeated.
-func (v *inviter) pruneExpired(now time.Duration) {
-	v.recentInvitations = slices.DeleteFunc(v.recentInvitations, func(i invitation) bool { return now >= i.expiresAt })
-}
-
-// recentlyInvited reports whether a peer was invited within the last second.
-func (v *inviter) recentlyInvited(now time.Duration, p PeerID) bool {
-	return slices.ContainsFunc(v.recentInvitations, func(i invitation) bool { return i.peer == p && now < i.sentAt+4*proto.MinInviteInterval })
-}
-
-// forgetPeer forgets that a peer was invited once it has been granted work, so that it can be invited for the next work
-// too.
-func (v *inviter) forgetPeer(p PeerID) {
-	if len(v.recentInvitations) > 0 {
-		v.recentInvitations = slices.DeleteFunc(v.recentInvitations, func(i invitation) bool { return i.peer == p })
-		v.backoff = 0
-	}
 }
 
 // handleInvite makes the inviting peer the thief's next victim. Invitations from unknown peers are ignored.
@@ -266,4 +228,24 @@ func (c *Core) handleInvite(from PeerID, surplus time.Duration) {
 		c.ensureUplink(from).invitedAt = c.step.Now
 	}
 	c.thief.AcceptInvitation(from, surplus)
+}
+
+// inviteToSteal invites a member for waiting tasks, even if it has ignored an earlier invitation.
+func (c *Core) inviteToSteal(p PeerID, m Invite) {
+	c.inviter.hasInvited = true
+	c.invitations.close(p, forWaitingTasks)
+	c.invitations.add(p, forWaitingTasks, m, c.step.Jitter(4*max(c.inviter.backoff, proto.MinInviteInterval)))
+}
+
+// wasJustInvited reports whether a member was invited for waiting tasks within the last second.
+func (c *Core) wasJustInvited(p PeerID) bool {
+	return c.step.Now < c.invitations.openSince(p, forWaitingTasks)+4*proto.MinInviteInterval
+}
+
+// noteGrantTo lets a peer that has been granted work be invited for the next work too, without a long pause.
+func (c *Core) noteGrantTo(p PeerID) {
+	c.invitations.close(p, forWaitingTasks)
+	if c.inviter.hasInvited {
+		c.inviter.backoff, c.inviter.hasInvited = 0, false
+	}
 }

@@ -110,7 +110,9 @@ func (c ledgersView) Committed(record *lease.Job, o Commit) {
 	if j.IsDone() {
 		c.finishLearning(j)
 	}
-	c.watchStragglers(j)
+	if c.mayHaveStragglers(j) && c.step.Estimator.MeanRunTime(&j.terms) >= minWatchedRunTime {
+		c.relocateWithin(0)
+	}
 }
 
 func (c ledgersView) OwnerReceived(record *lease.Job, s Span, wasAwaited bool) {
@@ -166,7 +168,7 @@ func (c ledgersView) OutcomeArrived(record *lease.Downlink, o *Outcome) {
 	if d.HoldsPiece(o.Piece) { // do not count late or duplicate outcomes
 		c.outcomes.Record(c.step.Cluster.LevelOf(d.peer), d.peer, o)
 		d.recordEnd()
-		delete(c.speeds.invitedAt, d.peer) // it may have ignored an invitation only because it was busy
+		c.invitations.close(d.peer, forFasterCores) // it may have ignored an invitation only because it was busy
 	}
 	if j := c.localJob(o.Job); j != nil {
 		c.learnFromOutcome(d, o)

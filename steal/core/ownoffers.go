@@ -87,8 +87,8 @@ func (c *Core) seekWork() {
 	}
 	wanted.HasFreeCore, wanted.HasFreedResource = c.machine.FreeCores() > 0, c.machine.TakeNamedResourceFreed()
 	hasGivenUp := c.thief.Search(wanted)
-	if hasGivenUp && wanted.HasFreeCore {
-		c.scheduleRebalance()
+	if hasGivenUp && wanted.HasFreeCore && exists(c.holders, func(d *downlink) bool { return !d.HoldsNothing() }) {
+		c.relocateWithin(relocationInterval)
 	}
 }
 

@@ -20,7 +20,7 @@ const rateLimitBurst = 20 * time.Millisecond
 func (j *job) allowedByRate() uint64 {
 	switch every := j.terms.Every; {
 	case every <= 0:
-		return 1<<64 - 1
+		return unlimited
 	case j.Now < j.nextStartAt:
 		j.ServeOffersAt(j.nextStartAt)
 		return 0

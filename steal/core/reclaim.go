@@ -153,7 +153,7 @@ func (r *reclaimer) inviteMembers(src *taskSource, s JobService, n int, succeeds
 				c.thief.NoteStrangerTried()
 			}
 		}
-		c.step.Emit(Send{To: m.Peer, Frame: Frame{Inc: c.step.Config.Incarnation, Seq: 1, Msg: Invite{Reclaim: &s}}})
+		c.invitations.add(m.Peer, forOccupiedCores, Invite{Reclaim: &s}, 0)
 		n--
 	}
 }
@@ -185,7 +185,7 @@ func (s *grantBuilder) reclaimGrantSize(src *taskSource, has uint64) (n uint64) 
 		if f := c.descendants.byRoot[service.Job]; f != nil && j.terms.Child {
 			state = &f.reclaim
 		}
-		if len(s.parts) == 0 && share.CoresForChildren(&service, s.offer) > 0 {
+		if len(s.parts) == 0 && share.CoresForChildren(&service, &s.offer) > 0 {
 			n = 1 // grant one spawned task, since it may spread over all cores of the machine
 		}
 	} else if at := state.WaitingSince + proto.OversubscribeDelay; c.step.Now < at {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"math"
 	"slices"
-	"time"
 
 	"github.com/filchsched/filch/steal/internal/thief"
 )
@@ -102,13 +101,3 @@ func (c *home) orderSources(sources []taskSource, limit Service) (_ []taskSource
 
 // noteCompetition records that this home node's jobs compete for thieves, with each other or with other home nodes.
 func (c *home) noteCompetition() { c.competingUntil = c.step.Now + thief.VictimInfoTTL }
-
-// forbidsPrefetch reports whether the thief gets only as many of a job's tasks as it can start at once. While jobs
-// compete, that holds for tasks of unknown run time and for tasks that are long compared with a round trip. Prefetched
-// tasks would take the thief's next free cores whichever job is behind by then, and would wait at the thief while other
-// nodes could start them. A thief without a free core is making room (offerToUnderserved), and needs a few tasks to
-// divide its cores.
-func (s *grantBuilder) forbidsPrefetch(j *job, each time.Duration) bool {
-	c := s.core
-	return c.step.Now < c.competingUntil && (j.usage.RunTimeUnknown() || s.offer.Cores > 0 && each > maxPrefetchTaskRTTs*(c.rttTo(s.link.peer)+prefetchMargin))
-}

@@ -4,14 +4,61 @@ import (
 	"cmp"
 	"math"
 	"slices"
+	"time"
 
+	"github.com/filchsched/filch/internal/cause"
+	"github.com/filchsched/filch/steal/internal/lease"
 	"github.com/filchsched/filch/steal/internal/proto"
 )
 
-// This file iterates over a victim's sources when some of them stand for whole cohorts (cohort.go).
+// This file lists the waiting tasks that peers may steal. An entry can stand for a whole cohort (cohort.go).
 
-// heldQueuePos is the queue position of work that is held for another home node. It comes after all jobs of this node.
-const heldQueuePos = math.MaxUint64
+// A taskSource is a span of tasks that this node could grant to a thief: queued tasks of a local job, or unstarted
+// tasks that it holds for another home node.
+type taskSource struct {
+	waitingSince    time.Duration
+	terms           *Terms
+	job             *job     // the tasks' job if this node is its home node, or nil
+	uplink          *uplink  // for held tasks, the channel over which they were granted
+	canRunLocally   bool     // the tasks could also start on this node
+	held            *heldJob // the tasks' job if they are held for another home node
+	span            Span
+	grant           lease.Slot // for held tasks, the piece that they were part of
+	tried           *triedTask // set for a task that failed to start on some node
+	isSecondAttempt bool       // the span is one task that another node is running
+	missingBytes    int64      // bytes of input files per task that the thief lacks
+	filesElsewhere  bool       // a peer other than the thief has the files; for held tasks, this node does
+
+	// queuePos is the job's position in the queue; 0 for a task that waits for another node, and heldQueuePos for held
+	// tasks.
+	queuePos      uint64
+	cohort        *cohort // the group of interchangeable jobs for which this entry also stands, or nil
+	tenantService Service // the service of the job's tenant, if the waiting work is ordered by service
+	jobService    float64 // the service of the job, if the waiting work is ordered by service
+}
+
+// jobID returns the ID of the job to which the tasks belong.
+func (s *taskSource) jobID() JobID {
+	if s.job != nil {
+		return s.job.id
+	}
+	return s.held.id
+}
+
+// hasExportedChildren reports whether the tasks are children from this node's deques.
+func (s *taskSource) hasExportedChildren() bool { return s.job != nil && s.job.children != nil }
+
+// excludesPeer reports whether the tasks must not go to a peer, because it failed to start them or other tasks of their
+// job, or because the job is staying on its home node for now.
+func (s *taskSource) excludesPeer(p PeerID) bool {
+	switch {
+	case s.job == nil:
+		return s.held.excludesPeer(p, s.grant)
+	case s.tried != nil:
+		return s.job.failures.excludesPeer(s.tried, p)
+	}
+	return s.job.Now < s.job.failures.stayHomeUntil || slices.Contains(s.job.failures.avoidedNodes, p)
+}
 
 // forCohortJob returns the waiting work of job j, which is interchangeable with the job of s, with the input files that
 // peer p lacks.
@@ -27,6 +74,84 @@ func (s taskSource) forCohortJob(j *job, p PeerID) taskSource {
 	}
 	return s
 }
+
+// surplus returns the waiting tasks that peers may steal, their estimated total run time, and the part of that time
+// which could also run on this node. The list has only the first of each group of interchangeable jobs (cohort).
+func (c *Core) surplus() (list []taskSource, sum, stays time.Duration) {
+	return c.surplusInOrderFor("")
+}
+
+// surplusInOrderFor is like surplus, but lists the tasks of each job in the order in which peer p should get them.
+func (c *Core) surplusInOrderFor(p PeerID) (list []taskSource, sum, stays time.Duration) {
+	count := func(s *taskSource, n uint64) {
+		if s.terms.Where.Local {
+			return // these tasks cannot move; they are listed only so that the refusal is counted
+		}
+		work := c.step.Estimator.TotalRunTime(s.terms, n)
+		if s.cohort != nil {
+			jobs := time.Duration(len(s.cohort.members))
+			work = min(work, proto.MaxTotalRunTime/jobs+1) * jobs
+		}
+		sum = min(sum+work, proto.MaxTotalRunTime)
+		if s.canRunLocally {
+			stays = min(stays+work, proto.MaxTotalRunTime)
+		}
+	}
+	c.jobsNeedingOtherNodes = slices.DeleteFunc(c.jobsNeedingOtherNodes, func(j *job) bool { return j.SetAsideCount() == 0 })
+	for _, j := range c.jobsNeedingOtherNodes {
+		s := taskSource{waitingSince: j.submittedAt, terms: &j.terms, job: j}
+		count(&s, min(j.SetAsideCount(), c.allowedTasks(j)))
+		for _, i := range c.tasksForOtherNodes(j) {
+			s.span, s.tried = proto.Single(i), j.failures.triedTasks[i]
+			list = append(list, s)
+		}
+	}
+	for j := range c.representativeJobs() {
+		spare := c.allowedTasks(j)
+		if spare -= min(spare, j.SetAsideCount()); spare == 0 {
+			continue
+		}
+		t := c.effectiveTerms(j)
+		if t == &j.preferences.terms {
+			spare = min(spare, j.preferences.maxGrantTasks)
+		}
+		s := taskSource{waitingSince: j.submittedAt, terms: t, job: j, queuePos: j.queuePos, cohort: j.sharedCohort(), canRunLocally: t.Gang == 0 && c.jobExclusionReason(j) == cause.None && c.machine.NeedsOnlyCores(&j.terms)}
+		count(&s, min(j.QueuedCount(), spare))
+		most := len(list) + proto.MaxPartsPerGrant
+		for r := range j.queuedSpansFor(p) {
+			s.span, s.missingBytes, s.filesElsewhere = Span{Lo: r.Lo, Hi: r.Lo + min(r.Len(), spare)}, r.MissingBytes, r.FilesElsewhere
+			spare -= s.span.Len()
+			if list = append(list, s); spare == 0 || len(list) == most {
+				break
+			}
+		}
+	}
+	for u := range c.grantors {
+		for h := range u.heldJobs {
+			s := taskSource{terms: &h.terms, uplink: u, held: h, queuePos: heldQueuePos, canRunLocally: c.machine.NeedsOnlyCores(&h.terms)}
+			count(&s, h.UnstartedCount())
+			most := len(list) + proto.MaxPartsPerGrant
+			for q := range h.Unstarted {
+				s.waitingSince, s.span, s.grant, s.filesElsewhere = q.ReceivedAt(), q.Span, q, q.HasInputFiles()
+				if list = append(list, s); len(list) == most {
+					break
+				}
+			}
+		}
+	}
+	return list, sum, stays
+}
+
+// hasWaitingTasks reports whether this node has unstarted tasks of a job, as its home node or as a holder.
+func (c *Core) hasWaitingTasks(id JobID) bool {
+	if j := c.localJob(id); j != nil {
+		return j.QueuedCount()+j.SetAsideCount() > 0
+	}
+	return c.unstartedHeldTasks(id) > 0
+}
+
+// heldQueuePos is the queue position of work that is held for another home node. It comes after all jobs of this node.
+const heldQueuePos = math.MaxUint64
 
 // expandCohorts returns a list from surplusInOrderFor with an entry for every job in each group of interchangeable jobs
 // (cohort).
@@ -51,6 +176,7 @@ func expandCohorts(list []taskSource, p PeerID) []taskSource {
 type sourceWalker struct{ *grantBuilder }
 
 func (w sourceWalker) position(s *taskSource) (*cohort, uint64) { return s.cohort, s.queuePos }
+
 func (w sourceWalker) itemFor(j *job, like *taskSource) taskSource {
 	return like.forCohortJob(j, w.link.peer)
 }
@@ -63,8 +189,7 @@ func (w sourceWalker) visit(s *taskSource) visitResult {
 	if w.isFull() {
 		return visitStop
 	}
-	w.lastStage = checkedTerms
-	w.addFromSource(s)
+	w.addFrom(s)
 	switch {
 	case w.lastStage == checkedTasks || s.terms.Where.Dir != nil && w.link.dirs.HasProof(s.jobID()):
 		return visitChanged
@@ -90,12 +215,12 @@ func (w sourceWalker) nextToVisit(g *cohort, k int) int {
 	return next
 }
 
-// A grantCheckStage records how far grantBuilder.addFromSource has got in checking some waiting tasks.
+// A grantCheckStage records how far grantBuilder.addFrom has got in checking some waiting tasks.
 type grantCheckStage uint8
 
 const (
-	checkedTerms grantCheckStage = iota // addFromSource checked whether the peer can run such tasks at all
-	// addFromSource checked whether the offer has room for the tasks, and whether they should move.
+	checkedTerms grantCheckStage = iota // addFrom checked whether the peer can run such tasks at all
+	// addFrom checked whether the offer has room for the tasks, and whether they should move.
 	checkedRoom
-	checkedTasks // addFromSource checked which tasks of the job may go
+	checkedTasks // addFrom checked which tasks of the job may go
 )

@@ -27,8 +27,6 @@ type speedTracker struct {
 	passedOver   map[programAt]*passOver     // the nodes that were recently denied a task (finishtime.go)
 	trialAt      map[PeerID]time.Duration    // when a node last got a task in order to measure it again
 	firstStopped map[PeerID]JobID            // the first job of which a command was stopped on a node (stragglers.go)
-	invitedAt    map[PeerID]time.Duration    // when a faster node was invited, if it has made no offer since
-	toInvite     []PeerID                    // the faster nodes to invite at the end of the step
 }
 
 // A programAt is a program on a node.
@@ -62,7 +60,7 @@ func (t *speedTracker) init(cfg *Config) {
 	t.reportedVersion = t.table.Version()
 	t.warmSince, t.passedOver = make(map[programAt]time.Duration), make(map[programAt]*passOver)
 	t.firstStopped, t.coldUntil = make(map[PeerID]JobID), make(map[programAt]time.Duration)
-	t.trialAt, t.invitedAt = make(map[PeerID]time.Duration), make(map[PeerID]time.Duration)
+	t.trialAt = make(map[PeerID]time.Duration)
 }
 
 // setMembers records the totals of a new member list.
@@ -74,12 +72,6 @@ func (t *speedTracker) setMembers(list []Member) {
 		t.totalCores += max(1, int(list[k].Cores))
 	}
 	t.lowestLog, t.highestLog = speed.Announced(int(lowest)).Log, speed.Announced(int(highest)).Log
-}
-
-// awaitsOffer reports whether a faster peer was invited and its offer has not been answered yet.
-func (t *speedTracker) awaitsOffer(p PeerID) bool {
-	_, ok := t.invitedAt[p]
-	return ok
 }
 
 // putBounded stores a value in one of the maps of a speedTracker.

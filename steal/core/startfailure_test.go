@@ -373,8 +373,9 @@ func TestATaskThatCouldNotStartIsTriedAtABusyNodeSoon(t *testing.T) {
 		if a := w.Nodes["a"]; a.ReturnToGrantor(a.Leases.Uplink("node"), new(Offer), 1, 0) > 0 {
 			t.Error("the busy node hands it back to where it cannot start")
 		}
-		Field[lease.Hold](there, "holdsByJob", held[0], 0).GrantedAt -= RebalanceInterval
-		if w.Nodes["node"].RecallForIdleCores(); len(*Field[[]Piece](there, "pendingRecalls")) > 0 {
+		Field[lease.Hold](there, "holdsByJob", held[0], 0).GrantedAt -= RecallDelay
+		w.Nodes["node"].RelocateNow()
+		if len(*Field[[]Piece](there, "pendingRecalls")) > 0 {
 			t.Error("the busy node is asked for it before it can start there")
 		}
 		if done, failed := s.play("node", 1600*time.Millisecond); done != c.done || failed != c.failed {

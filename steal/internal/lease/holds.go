@@ -28,7 +28,7 @@ type Hold struct {
 	GrantedAt        time.Duration  // when the piece was granted
 	AdvancedAt       time.Duration  // when the piece was last reported as advancing (subtrees.go), or 0
 	PrefetchedFrom   uint64         // the tasks from this index on were granted for cores that were not free yet
-	recalled         bool           // the unstarted tasks were recalled for faster cores
+	RecalledAt       time.Duration  // when the piece was last recalled, or 0
 	SubHolders       []proto.PeerID // peers to which the holder has passed the piece on; shared slice
 	LimboUntil       time.Duration  // if not 0, the holder has restarted, and its old commands are dead by this time
 }
@@ -139,16 +139,6 @@ func (l *Ledger) recordSubHolder(p proto.Piece, peer proto.PeerID) {
 			d.addHold(p.Job, part)
 		}
 	}
-}
-
-// IsSubtree reports whether task i has been reported as advancing by its holder.
-func (d *Downlink) IsSubtree(id proto.JobID, i uint64) bool {
-	for _, h := range d.holdsOf(id) {
-		if h.Lo <= i && i < h.Hi && h.AdvancedAt != 0 {
-			return true
-		}
-	}
-	return false
 }
 
 // Entrusted reports whether this node, as grantor, records any part of p as held by the given peer. It is for tests.

@@ -95,7 +95,13 @@ func (l *Ledger) handlePreemptRecall(u *Uplink, p proto.Piece) {
 }
 
 // Recall asks the peer to hand back the tasks of p that have not started.
-func (d *Downlink) Recall(p proto.Piece) { d.queuePiece(&d.pendingRecalls, p) }
+func (d *Downlink) Recall(p proto.Piece) {
+	for _, part := range d.removeHolds(p.Job, p.Span, func(h *Hold) bool { return h.Attempt == p.Attempt }) {
+		part.RecalledAt = d.Now
+		d.addHold(p.Job, part)
+	}
+	d.queuePiece(&d.pendingRecalls, p)
+}
 
 // Stop asks the peer to stop a piece.
 func (d *Downlink) Stop(p proto.Piece) { d.queuePiece(&d.pendingDrops, p) }
@@ -105,18 +111,6 @@ func (d *Downlink) StopIfStalled(p proto.Piece) { d.queuePiece(&d.pendingYields,
 
 // Preempt is like recall, but also asks the peer to preempt a filler that is running.
 func (d *Downlink) Preempt(p proto.Piece) { d.queuePiece(&d.pendingPreemptions, p) }
-
-// RecallBeyond recalls the peer's tasks of a job except for the first skip. It asks only once for each piece.
-func (d *Downlink) RecallBeyond(id proto.JobID, skip uint64) {
-	for k := range d.holdsOf(id) {
-		h := &d.holdsOf(id)[k]
-		if skip < h.Len() && !h.KnownStarted && !h.recalled && h.LimboUntil == 0 {
-			h.recalled = true
-			d.Recall(proto.Piece{Job: id, Span: proto.Span{Lo: h.Lo + skip, Hi: h.Hi}, Attempt: h.Attempt})
-		}
-		skip -= min(skip, h.Len())
-	}
-}
 
 // HandBack returns the unstarted tasks of p to the grantor.
 func (h *HeldJob) HandBack(p proto.Piece, why cause.Cause) {

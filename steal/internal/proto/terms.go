@@ -137,12 +137,6 @@ func (t *Terms) TaskCores() task.Amount {
 	return n
 }
 
-// IsDirectedBatch reports whether the tasks are calls of low weight for one particular node. That node asks for more
-// only when it has started nearly all its tasks, so a long grant would delay the urgent calls that follow.
-func (t *Terms) IsDirectedBatch() bool {
-	return t.Kind == task.KindFunc && t.Nice > 0 && len(t.Where.On) == 1
-}
-
 // NeedsFencing reports whether a second running copy of a task could do harm. If so, a holder that is cut off stops the
 // task, and its grantor waits for the lease to expire before granting it again.
 //

@@ -29,7 +29,7 @@ func TestWhatWaitsElsewhereIsAskedFor(t *testing.T) {
 		t.Fatalf("%d tasks wait at home, %d at the peer", here, there)
 	}
 	w.Step("idle", Resize{Cores: 1})
-	w.Pass(3 * RebalanceInterval)
+	w.Pass(3 * RecallDelay)
 	if len(w.Runs["idle"]) != 1 {
 		t.Errorf("a core is idle beside tasks that wait\n%v", w)
 	}

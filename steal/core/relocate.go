@@ -1,0 +1,438 @@
+package core
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
+	"github.com/filchsched/filch/steal/internal/lease"
+	"github.com/filchsched/filch/steal/internal/proto"
+	"github.com/filchsched/filch/steal/internal/report"
+	"github.com/filchsched/filch/steal/speed"
+)
+
+// This file takes work back because another place is better. When a job has no more queued tasks and a core is idle, each
+// task that would finish sooner there is moved, those that gain most first (stragglers.go estimates the gain):
+//
+//	the task has not started                   it is recalled, and granted again
+//	it is a command that only waits for files  its holder is asked to stop it, and it restarts
+//	it may run twice, and works on files       it is stopped, and restarts once its end is confirmed
+//	it may run twice otherwise, or seems hung  it gets a second attempt, and the first outcome wins
+//
+// Any other running task stays where it is, and a task restarts at most once. Functions may run twice, and so may commands
+// that are declared idempotent. (The tail at scale: Dean and Barroso, CACM 2013.)
+//
+// Work is also taken back for reasons other than speed: when its holder has been silent for 10 s (package lease), when its
+// job is paused or cancelled, and when another job is entitled to its room (package local, fillers.go).
+
+const (
+	// relocationInterval is the longest time between two checks while a core may be idle, so that a hung task is found soon
+	// after it counts as hung.
+	relocationInterval = 500 * time.Millisecond
+	// tasksPerSecondAttempt limits the copies of hung tasks to one in so many, for a job whose last tasks are simply longer.
+	tasksPerSecondAttempt = 20
+)
+
+// A move is a way to get a task to an idle core.
+type move uint8
+
+const (
+	recall move = iota + 1
+	stopIfStalled
+	restart
+	secondAttempt
+)
+
+// A relocation is one check of one job.
+type relocation struct {
+	forecast
+	source        taskSource
+	tasks         []placedTask
+	promisedCores uint64 // the idle cores for which tasks are on their way back, for all jobs
+}
+
+// A placedTask is a task that is believed to be running on a node, or a span of tasks that wait there for a core.
+type placedTask struct {
+	Piece
+	holder    *downlink
+	hold      lease.Hold
+	isWaiting bool
+	startedAt time.Duration
+
+	move move    // how the task would get to the idle node in question
+	gain float64 // how many seconds that would save
+}
+
+// An idleNode is a node with free cores on which a job's tasks could start.
+type idleNode struct {
+	link     *downlink // Core.self for this node
+	slots    uint64
+	estimate speed.Estimate
+	idleFor  time.Duration
+}
+
+// choose is the rule. It returns how a task should move to an idle node, and the gain, which is 0 if it should stay.
+func (r *relocation) choose(t *placedTask, to idleNode) (move, float64) {
+	if t.holder == to.link {
+		return 0, 0
+	}
+	if r.isStalled(t, to) {
+		return stopIfStalled, unknownGain
+	}
+	if r.mayRunTwice(t, to) {
+		gain := r.gainOverSlowNode(t, to)
+		switch {
+		case gain > 0 && r.job.usesFiles(): // two attempts would write to the same files
+			return restart, gain
+		case gain > 0:
+			return secondAttempt, gain
+		case r.seemsHung(t, to): // its holder may never confirm a stop
+			return secondAttempt, unknownGain
+		}
+	}
+	return recall, r.gainByRecall(t, to)
+}
+
+// fill moves tasks to an idle node until its cores are taken.
+func (r *relocation) fill(to idleNode) {
+	promised := min(to.slots, r.promisedCores)
+	r.promisedCores -= promised
+	free := to.slots - promised
+	for _, t := range r.rank(to) {
+		switch {
+		case t.move == recall && r.waitsAtSlowerNode(t, to):
+			r.apply(t, to, t.Len()) // the node would otherwise start the next of them
+		case t.move == secondAttempt || free > 0:
+			free -= min(free, r.apply(t, to, free))
+		}
+	}
+}
+
+// rank returns the tasks that should move to an idle node, those that gain most first.
+func (r *relocation) rank(to idleNode) (all []*placedTask) {
+	for k := range r.tasks {
+		t := &r.tasks[k]
+		if t.Len() == 0 {
+			continue
+		}
+		t.move, t.gain = r.choose(t, to)
+		if t.gain > 0 {
+			all = append(all, t)
+		}
+	}
+	slices.SortStableFunc(all, func(a, b *placedTask) int { return cmp.Compare(b.gain, a.gain) })
+	return all
+}
+
+// apply moves up to most of the tasks of t, removes them from t, and returns their number.
+func (r *relocation) apply(t *placedTask, to idleNode, most uint64) uint64 {
+	c, p := r.core, t.Piece
+	switch t.move {
+	case recall:
+		p.Lo = p.Hi - min(most, p.Len()) // the last tasks would start last
+		t.holder.Recall(p)
+	case stopIfStalled:
+		t.holder.waitReportOf(p).askedAt = c.step.Now
+		t.holder.StopIfStalled(p)
+	case restart:
+		r.stopForRestart(t)
+	case secondAttempt:
+		p.Span = proto.Single(p.Lo)
+		if !r.startSecondAttempt(t, to.link) {
+			return 0
+		}
+		t.Lo++
+		return 1
+	}
+	t.Hi = p.Lo
+	return p.Len()
+}
+
+func (r *relocation) stopForRestart(t *placedTask) {
+	c, j := r.core, r.job
+	j.restarted.Set(t.Span, true)
+	if _, ok := c.speeds.firstStopped[t.holder.peer]; !ok {
+		putBounded(c.speeds.firstStopped, t.holder.peer, j.id)
+	}
+	c.learnFromStopped(j, t.holder, runningTask{t.Lo, t.Attempt, t.startedAt, j.inputSize(t.Lo)})
+	t.holder.recordRefusal(t.Piece, cause.FinishesLater)
+	t.holder.Stop(t.Piece)
+	j.LogEvent(report.Entry{Kind: report.Ended, Span: t.Span, Attempt: t.Attempt, Peer: t.holder.peer, Why: "it is being stopped, so that it can start again on a faster node"})
+}
+
+// startSecondAttempt starts the first task of t on a free core of this node, or grants it to a waiting peer. It reports
+// whether it did.
+func (r *relocation) startSecondAttempt(t *placedTask, d *downlink) bool {
+	c, j := r.core, r.job
+	if t.gain == unknownGain && uint64(j.HedgedTaskCount()) >= max(1, j.TaskCount()/tasksPerSecondAttempt) {
+		return false
+	}
+	if d != c.self {
+		isGranted := d.isWaitingForWork() && c.grantSecondAttempt(j, t.Lo, d, &d.offers[0])
+		if isGranted {
+			d.offers = nil // the peer makes a new offer for each of its cores
+		}
+		return isGranted
+	}
+	if _, hasRoom := r.idleSelf(); !hasRoom || !c.mayRepeat(j, t.Lo) || c.tenantForJob(j).CappingGroup() != nil {
+		return false
+	}
+	run, ok := j.StartAtHome(proto.Single(t.Lo))
+	if ok {
+		c.noteAttempt(j, run.Piece.Span, d.peer)
+		j.LogEvent(report.Entry{Kind: report.Started, Span: run.Piece.Span, Attempt: run.Piece.Attempt, Peer: d.peer, Why: reasonSecondAttempt})
+		c.machine.ChargeTo(j.tenant, func() { c.startRun(run, c.step.Now) })
+	}
+	return ok
+}
+
+const reasonSecondAttempt = "the first attempt was slow, so a second one runs in parallel"
+
+// mayRepeat reports whether task i has exactly one attempt in progress, and its job's limits allow a second.
+func (c *Core) mayRepeat(j *job, i uint64) bool {
+	return j.MayRepeat(i) && !j.NoteAt(i).Suspect && c.allowedTasks(j) > 0
+}
+
+// mayRunTwice reports whether the first task of t may get another attempt on an idle node.
+func (r *relocation) mayRunTwice(t *placedTask, to idleNode) bool {
+	c, j := r.core, r.job
+	if j == nil || !j.mayRepeatTasksOf(t.holder == c.self) || !c.mayRepeat(j, t.Lo) {
+		return false
+	}
+	isExcluded := j.failures.taskExcludesPeer(t.Lo, to.link.peer) || to.link.recentlyRefused(c.step.Now, j.id, proto.Single(t.Lo))
+	return !isExcluded && !slices.Contains(t.hold.SubHolders, to.link.peer)
+}
+
+// handleHedgeTask grants a second attempt at the driver's request.
+func (c *Core) handleHedgeTask(ev HedgeTask) {
+	if j, d := c.localJob(ev.Job), c.findDownlink(ev.Peer); j != nil && d != nil && d.IsConnected() {
+		unsolicited := pendingOffer{Offer: d.lastOffer}
+		unsolicited.N = 0
+		c.grantSecondAttempt(j, ev.Index, d, &unsolicited)
+	}
+}
+
+// relocateWithin schedules a check, because a core may be idle.
+func (c *Core) relocateWithin(delay time.Duration) {
+	c.relocateAt = min(c.relocateAt, max(c.step.Now+delay, c.earliestRelocationAt))
+	c.step.WakeAt(c.relocateAt)
+}
+
+// relocateIfDue checks all jobs that have tasks on some node.
+func (c *Core) relocateIfDue() {
+	if !c.step.ConsumeDeadline(&c.relocateAt) {
+		return
+	}
+	// A check compares each job with the other jobs of its program, so it is repeated less often for many jobs.
+	ids := c.heldJobIDs()
+	c.earliestRelocationAt = c.step.Now + min(minPassOverRecheck+time.Duration(len(ids)*len(ids))*time.Microsecond, relocationInterval)
+	for _, id := range ids {
+		if r := c.newRelocation(id); r != nil {
+			r.run()
+		}
+	}
+}
+
+// run fills the idle nodes, invites a member that could help, and schedules the next check.
+func (r *relocation) run() {
+	c := r.core
+	idle, absent := r.idleNodes(), r.absentNodes()
+	if len(idle) > 0 {
+		r.promisedCores = c.returningTasks()
+	}
+	for _, to := range idle {
+		r.fill(to)
+	}
+	for _, to := range absent {
+		if slices.ContainsFunc(r.rank(to), func(t *placedTask) bool { return t.move != recall && t.gain != unknownGain }) {
+			c.inviteFaster(to.link.peer)
+			break
+		}
+	}
+	mayRunTwice := r.job != nil && r.terms.MayRunTwice()
+	if mayRunTwice && len(idle)+len(absent) > 0 && c.mayHaveStragglers(r.job) {
+		each := toDuration(r.runTimeAt(c.fastestSpeed(r.job)))
+		c.relocateWithin(min(max(each/stragglerChecksPerTask, minWatchedRunTime), relocationInterval))
+	} else if mayRunTwice || slices.ContainsFunc(r.tasks, func(t placedTask) bool { return !t.hold.KnownStarted }) {
+		c.relocateWithin(relocationInterval)
+	}
+}
+
+// relocateTo lets an invited peer, for which no task is queued, relieve another node. It reports whether that has answered
+// the peer's offer.
+func (c *Core) relocateTo(d *downlink) bool {
+	if c.step.IsLargeCluster() || !c.invitations.isOpen(d.peer, forFasterCores) {
+		return false
+	}
+	for _, id := range c.heldJobIDs() {
+		if r := c.newRelocation(id); r != nil {
+			if to, ok := r.idlePeer(d); ok {
+				r.fill(to)
+			}
+		}
+	}
+	return len(d.offers) == 0
+}
+
+// newRelocation lists the tasks of a job that could move. It returns nil if idle cores can get queued tasks instead.
+func (c *Core) newRelocation(id JobID) *relocation {
+	source, ok := c.drainedSource(id)
+	if !ok {
+		return nil
+	}
+	r := &relocation{forecast: forecast{core: c, job: source.job, held: source.held, id: id, terms: source.terms}, source: source}
+	if r.job != nil {
+		c.updateSpeeds(r.job)
+		r.size = c.sizeOf(r.job, endsLateFactor)
+	} else {
+		r.size = c.sizeOfHeld(r.held)
+	}
+	for _, d := range c.holdersOf(id) {
+		var running []runningTask
+		if r.job != nil {
+			running = c.runningTasks(r.job, d)
+		}
+		for h := range d.Holds(id) {
+			rest := Piece{Job: id, Span: h.Span, Attempt: h.Attempt}
+			for ; len(running) > 0 && rest.Len() > 0 && running[0].index == rest.Lo; running = running[1:] {
+				one := Piece{Job: id, Span: proto.Single(rest.Lo), Attempt: h.Attempt}
+				r.tasks = append(r.tasks, placedTask{Piece: one, holder: d, hold: h, startedAt: running[0].startedAt})
+				rest.Lo++
+			}
+			if rest.Len() > 0 && h.LimboUntil == 0 {
+				r.tasks = append(r.tasks, placedTask{Piece: rest, holder: d, hold: h, isWaiting: true})
+			}
+		}
+	}
+	return r
+}
+
+// drainedSource describes a job to the filters of grants. ok is false unless this node has run out of its tasks.
+func (c *Core) drainedSource(id JobID) (src taskSource, ok bool) {
+	if j := c.localJob(id); j != nil {
+		hasOtherWork := j.HasQueuedTasks() && (j.maxRunning() == 0 || j.Outstanding() < j.maxRunning())
+		return taskSource{terms: &j.terms, job: j}, !hasOtherWork && !j.paused && j.AcceptsTasks() && !j.IsDone() && !j.terms.Where.Local
+	}
+	for u := range c.grantors {
+		if h := u.heldJob(id); h != nil {
+			for q := range h.AllSlots() {
+				if q.State == ClaimSub {
+					return taskSource{terms: &h.terms, uplink: u, held: h, grant: q}, c.unstartedHeldTasks(id) == 0
+				}
+			}
+		}
+	}
+	return src, false
+}
+
+// returningTasks returns how many tasks holders have just been asked to give back.
+func (c *Core) returningTasks() (n uint64) {
+	for d := range c.holders {
+		for id := range d.Jobs() {
+			for h := range d.Holds(id) {
+				if h.RecalledAt != 0 && !h.KnownStarted && c.step.Now-h.RecalledAt < recallDelay {
+					n += h.Len()
+				}
+			}
+		}
+		for _, w := range d.waitReports {
+			if w.awaitsStop(c.step.Now) && d.HoldsPiece(w.piece) {
+				n++
+			}
+		}
+	}
+	return n
+}
+
+// idleNodes returns the nodes that have a free core for the job, fastest first, and otherwise nearest first.
+func (r *relocation) idleNodes() (all []idleNode) {
+	if to, ok := r.idleSelf(); ok {
+		all = append(all, to)
+	}
+	for _, d := range r.core.offeringPeers {
+		if to, ok := r.idlePeer(d); ok {
+			all = append(all, to)
+		}
+	}
+	slices.SortStableFunc(all, func(a, b idleNode) int { return cmp.Compare(b.estimate.Log, a.estimate.Log) })
+	return all
+}
+
+func (r *relocation) idleSelf() (to idleNode, ok bool) {
+	c := r.core
+	to = idleNode{link: c.self, slots: uint64(r.slotsOn(c.machine.FreeCores())), estimate: r.speedAt(c.self)}
+	if here := uint64(r.terms.Here); here > 0 && r.job != nil {
+		to.slots = min(to.slots, here-min(here, c.self.HeldTasks(r.id)))
+	}
+	if c.children.inDeques == 0 {
+		to.idleFor = max(0, c.step.Now-c.thief.HasRoomSince())
+	}
+	return to, to.slots > 0 && c.machine.Fits(r.terms) && r.mayRunAt(c.self)
+}
+
+// idlePeer describes a peer that has offered a free core, and would be granted the job's tasks.
+func (r *relocation) idlePeer(d *downlink) (to idleNode, ok bool) {
+	c := r.core
+	if !d.isWaitingForWork() || d.offers[0].Below > 0 || c.onlyWaitsForFiles(d, r.terms.Name) {
+		return to, false
+	}
+	o := &d.offers[0]
+	cores := min(int(o.Cores), maxPoolCores)
+	if c.isOutdated(d, &o.Offer) {
+		cores = 1
+	}
+	if cores <= 0 || c.newGrant(d, o).filterJob(&r.source) != cause.None {
+		return to, false
+	}
+	return idleNode{d, uint64(r.slotsOn(cores)), r.speedAt(d), o.idleFor(c.step.Now)}, true
+}
+
+// absentNodes returns the members of a small cluster that may have a free core, but have no offer at this node.
+func (r *relocation) absentNodes() (all []idleNode) {
+	c := r.core
+	if c.step.IsLargeCluster() || c.thief.KnowsOtherHomesWork() || !r.terms.MayRunTwice() {
+		return nil
+	}
+	for k := range c.step.Cluster.Members {
+		d := c.downlinkOrEmpty(c.step.Cluster.Members[k].Peer)
+		mayHaveRoom := d.peer != c.step.Config.ID && d.HeldTasks(r.id) < uint64(c.slotsAt(d.peer, r.terms))
+		if mayHaveRoom && len(d.offers) == 0 && r.mayRunAt(d) {
+			all = append(all, idleNode{d, 1, r.speedAt(d), c.step.Now - d.lastActiveAt()})
+		}
+	}
+	return all
+}
+
+// heldJobIDs returns the jobs of which this node runs tasks as their home node, or has granted tasks to peers.
+func (c *Core) heldJobIDs() []JobID {
+	all := slices.Collect(c.self.Jobs())
+	seen := make(map[JobID]bool)
+	for d := range c.holders {
+		all = slices.AppendSeq(all, d.Jobs())
+	}
+	return slices.DeleteFunc(all, func(id JobID) bool {
+		was := seen[id]
+		seen[id] = true
+		return was
+	})
+}
+
+// usesFiles reports whether the job's commands work on the files of its directory.
+func (j *job) usesFiles() bool {
+	return j.terms.Kind == task.KindProc && (j.terms.Carries || j.terms.Where.Dir != nil)
+}
+
+// mayRepeatTasksOf reports whether the job's running tasks may get a second attempt, either those on this node or those
+// on peers. An attempt on this node works directly on the job's files, or on the argument of its caller.
+func (j *job) mayRepeatTasksOf(home bool) bool {
+	t := &j.terms
+	if !t.MayRunTwice() || !home {
+		return t.MayRunTwice()
+	}
+	if t.Kind == task.KindFunc {
+		return t.ImmutableArg && !t.Child
+	}
+	return !j.usesFiles()
+}
