@@ -98,6 +98,9 @@ func halfOfSurplus(s *grantBuilder, src *taskSource, _ Span) (uint64, cause.Caus
 func prefetching(s *grantBuilder, src *taskSource, _ Span) (uint64, cause.Cause) {
 	most, t := uint64(max(1, s.offer.Cores)), src.terms
 	switch {
+	case s.offer.Cores <= 0 && s.core.step.Now < s.link.noPrefetchUntil:
+		s.core.step.ServeOffersAt(s.link.noPrefetchUntil)
+		return 0, cause.FinishesLater // the recalled tasks would go straight back
 	case s.forbidsPrefetch(src):
 		return most - min(most, s.noPrefetchTaskCount), cause.None
 	case t.Kind == task.KindFunc && t.Nice > 0 && len(t.Where.On) == 1:

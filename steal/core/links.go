@@ -20,21 +20,22 @@ type downlink struct {
 	*lease.Downlink
 	peer PeerID
 
-	offers         []pendingOffer // the peer's unanswered offers
-	lastOffer      Offer          // the last offer, which shows the peer's capabilities
-	busyUntil      time.Duration  // offerDelay after the peer's last offer if that had no free core, and otherwise 0
-	bids           bidLink
-	refusals       []pieceRefusal
-	dirs           dirproof.Verifier
-	uploaded       Uploaded // the discounted sum of the peer's measurements of the link from this node
-	waitReports    []waitReport
-	offerExamined  bool            // serveOffers left the peer's offer pending in this step
-	inOfferingList bool            // the downlink is in core.offeringPeers
-	distanceLevel  uint8           // distance of the peer
-	transferRate   cost.Pace       // measured rate of transfers with the peer
-	recentEnds     []time.Duration // when the peer's latest outcomes arrived, oldest first
-	lastGrantAt    time.Duration
-	sentSpeeds     struct { // the last Grant.Speeds
+	offers          []pendingOffer // the peer's unanswered offers
+	lastOffer       Offer          // the last offer, which shows the peer's capabilities
+	busyUntil       time.Duration  // offerDelay after the peer's last offer if that had no free core, and otherwise 0
+	bids            bidLink
+	refusals        []pieceRefusal
+	dirs            dirproof.Verifier
+	uploaded        Uploaded // the discounted sum of the peer's measurements of the link from this node
+	waitReports     []waitReport
+	offerExamined   bool            // serveOffers left the peer's offer pending in this step
+	inOfferingList  bool            // the downlink is in core.offeringPeers
+	distanceLevel   uint8           // distance of the peer
+	transferRate    cost.Pace       // measured rate of transfers with the peer
+	recentEnds      []time.Duration // when the peer's latest outcomes arrived, oldest first
+	lastGrantAt     time.Duration
+	noPrefetchUntil time.Duration // tasks that waited at the peer have just been recalled
+	sentSpeeds      struct {      // the last Grant.Speeds
 		program string
 		version uint64
 	}

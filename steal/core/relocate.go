@@ -78,6 +78,9 @@ func (r *relocation) choose(t *placedTask, to idleNode) (move, float64) {
 	if t.holder == to.link {
 		return 0, 0
 	}
+	if r.core.onlyWaitsForFiles(to.link, r.terms.Name) {
+		return recall, r.gainByRecall(t, to) // the idle node is not worth a running task's only move
+	}
 	if r.isStalled(t, to) {
 		return stopIfStalled, unknownGain
 	}
@@ -133,6 +136,9 @@ func (r *relocation) apply(t *placedTask, to idleNode, most uint64) uint64 {
 	case recall:
 		p.Lo = p.Hi - min(most, p.Len()) // the last tasks would start last
 		t.holder.Recall(p)
+		if t.isWaiting && r.job != nil {
+			t.holder.noPrefetchUntil = c.step.Now + relocationInterval
+		}
 	case stopIfStalled:
 		t.holder.waitReportOf(p).askedAt = c.step.Now
 		t.holder.StopIfStalled(p)
@@ -245,8 +251,15 @@ func (r *relocation) run() {
 	for _, to := range idle {
 		r.fill(to)
 	}
+	isWorthInviting := func(t *placedTask) bool {
+		if t.move == recall {
+			return t.isWaiting && c.step.Now-t.hold.GrantedAt >= recallDelay
+		}
+		return t.gain != unknownGain
+	}
 	for _, to := range absent {
-		if slices.ContainsFunc(r.rank(to), func(t *placedTask) bool { return t.move != recall && t.gain != unknownGain }) {
+		isSilent := c.invitations.isOpen(to.link.peer, forFasterCores) && c.step.Now-c.invitations.openSince(to.link.peer, forFasterCores) > maxIdleWait
+		if !isSilent && slices.ContainsFunc(r.rank(to), isWorthInviting) {
 			c.inviteFaster(to.link.peer)
 			break
 		}
@@ -375,7 +388,7 @@ func (r *relocation) idleSelf() (to idleNode, ok bool) {
 // idlePeer describes a peer that has offered a free core, and would be granted the job's tasks.
 func (r *relocation) idlePeer(d *downlink) (to idleNode, ok bool) {
 	c := r.core
-	if !d.isWaitingForWork() || d.offers[0].Below > 0 || c.onlyWaitsForFiles(d, r.terms.Name) {
+	if !d.isWaitingForWork() || d.offers[0].Below > 0 {
 		return to, false
 	}
 	o := &d.offers[0]
@@ -392,7 +405,7 @@ func (r *relocation) idlePeer(d *downlink) (to idleNode, ok bool) {
 // absentNodes returns the members of a small cluster that may have a free core, but have no offer at this node.
 func (r *relocation) absentNodes() (all []idleNode) {
 	c := r.core
-	if c.step.IsLargeCluster() || c.thief.KnowsOtherHomesWork() || !r.terms.MayRunTwice() {
+	if c.step.IsLargeCluster() || c.thief.KnowsOtherHomesWork() {
 		return nil
 	}
 	for k := range c.step.Cluster.Members {

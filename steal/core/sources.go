@@ -119,6 +119,12 @@ func (c *Core) surplusInOrderFor(p PeerID) (list []taskSource, sum, stays time.D
 		count(&s, min(j.QueuedCount(), spare))
 		most := len(list) + proto.MaxPartsPerGrant
 		for r := range j.queuedSpansFor(p) {
+			for spare < j.QueuedCount() && r.Len() > 0 && j.failures.needsHome(r.Lo) {
+				r.Lo++ // such a task must not take the place of one that peers may run
+			}
+			if r.Len() == 0 {
+				continue
+			}
 			s.span, s.missingBytes, s.filesElsewhere = Span{Lo: r.Lo, Hi: r.Lo + min(r.Len(), spare)}, r.MissingBytes, r.FilesElsewhere
 			spare -= s.span.Len()
 			if list = append(list, s); spare == 0 || len(list) == most {

@@ -118,7 +118,7 @@ func (c *Core) retryOnOtherNode(j *job, o *Outcome, x *Exception) bool {
 	if x.Reason.Is(cause.Undescribed) && (j.paused || c.step.Now < j.fetchGraceUntil) {
 		return true
 	}
-	if t := m.triedTasks[x.Index]; t != nil && t.needsHome() && at == c.step.Config.ID {
+	if m.needsHome(x.Index) && at == c.step.Config.ID {
 		return false // no other node may run the task
 	}
 	if x.Reason == cause.None && (m.commandsExit126Or127 || m.capableNodes[at]) {
@@ -306,4 +306,10 @@ func (c *Core) excludedNodes(id JobID, i uint64) []PeerID {
 func (m *startFailures) taskExcludesPeer(i uint64, p PeerID) bool {
 	t := m.triedTasks[i]
 	return t != nil && m.excludesPeer(t, p)
+}
+
+// needsHome reports whether task i can run only on its home node's machine.
+func (m *startFailures) needsHome(i uint64) bool {
+	t := m.triedTasks[i]
+	return t != nil && t.needsHome()
 }

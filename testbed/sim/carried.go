@@ -27,8 +27,9 @@ type carriedState struct {
 	discardedAttempts  []core.Attempt // the attempts that were discarded since the home node last started
 	discardedSuccesses int
 	discardedFailures  int
-	allowedRestarts    int // one for each attempt that was discarded or handed back
-	stopsForFiles      int // how often the command was stopped because it was stalled
+	allowedRestarts    int           // one for each attempt that was discarded or handed back
+	stopsForFiles      int           // how often the command was stopped because it was stalled
+	avoidsPeersUntil   time.Duration // a stopped command waits for a node that is known to have its files
 }
 
 // makeCarried turns a job that is about to be submitted into a carried job, which may have a snapshot.

@@ -87,6 +87,7 @@ func (e *engine) yield(p core.Piece) {
 		x.mayStopForFiles = false
 		t := &f.tasks[p.Lo]
 		t.stopsForFiles++
+		t.avoidsPeersUntil = w.now + 10*time.Second
 		if t.stopsForFiles > 1 && w.faults == 0 && !t.hedged {
 			w.check.failTask(f, p.Lo, "stalled: task %d of %v is stopped for its files a second time", p.Lo, f.id)
 		}

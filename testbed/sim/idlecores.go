@@ -53,7 +53,8 @@ func (f *jobState) firstTaskWaitingFor(n *node) int {
 	}
 	for i := range f.tasks {
 		t := &f.tasks[i]
-		if t.committed != 0 || n != f.home && f.mustRunAtHome(uint64(i)) {
+		needsHome := f.mustRunAtHome(uint64(i)) || n.w.now < t.avoidsPeersUntil
+		if t.committed != 0 || n != f.home && needsHome {
 			continue
 		}
 		isQueued := len(t.running) == 0 && t.successes == t.discardedSuccesses

@@ -30,13 +30,15 @@ func TestNoCarriedCommandWaitsWithoutAReason(t *testing.T) {
 // TestKeptCarriedSeries runs series that have found faults which few others find.
 func TestKeptCarriedSeries(t *testing.T) {
 	for _, seed := range []uint64{
-		10,  // a stalled command is stopped for an idle core of a slow home node
-		34,  // a task has to run again on a slow home node
-		420, // the only suitable peer is turned away while an outcome waits for the owner
-		20,  // the commands of the fastest peer are waiting for files
-		76,  // the same, and the home node is idle
-		556, // only such a peer has an offer at the home node
-		134, // a command is stalled while its job is at its limit
+		10,   // a stalled command is stopped for an idle core of a slow home node
+		34,   // a task has to run again on a slow home node
+		420,  // the only suitable peer is turned away while an outcome waits for the owner
+		20,   // the commands of the fastest peer are waiting for files
+		76,   // the same, and the home node is idle
+		556,  // only such a peer has an offer at the home node
+		134,  // a command is stalled while its job is at its limit
+		6258, // tasks wait behind a stalled command, and the idle peer has no offer at the home node
+		6532, // the first task of a job with a limit must run at home
 	} {
 		w := newCarriedSeriesWorld(seed)
 		w.playSeries()

@@ -228,7 +228,10 @@ func (c *checker) checkThaw(n *node, p core.Piece) {
 	}
 	for _, x := range n.engine.running {
 		if x.Piece == p && !n.thawing && !c.blocksAnotherJob(n, x) {
+			f := c.job(p.Job)
+			starts := maps.Clone(f.lastFreeStart)
 			c.checkFreeCore(n, &x.Run, n.coresInUse(x))
+			f.lastFreeStart = starts // a command that gets its own core back is no start
 		}
 	}
 }
