@@ -11,7 +11,7 @@ import (
 // memoryCheckInterval is how often a node checks for memory pressure. proc.Pressure expects an interval of about a second.
 const memoryCheckInterval = time.Second
 
-// reportMemoryPressure tells the scheduler when memory is low (see steal/core/pressure.go). It checks while tasks are running,
+// reportMemoryPressure tells the scheduler when memory is low (see steal/internal/local/pressure.go). It checks while tasks are running,
 // and for as long as the pressure lasts. short is proc.Pressure.Short, except in tests.
 func (w *work) reportMemoryPressure(ctx context.Context, n *Node, short func(now time.Duration) bool) error {
 	pause := time.NewTimer(memoryCheckInterval)

@@ -7,6 +7,8 @@ import (
 	"github.com/filchsched/filch/steal/internal/thief"
 )
 
+// This file brings tasks to a node whose cores are all held by long tasks, where they can get their share (package local).
+
 // updateBusyOffer leaves an offer without free cores (AllCoresBusy) at a peer that has invited this node, once all
 // cores have been busy for BusyOfferDelay. It withdraws the offer when a core is free, or when the invitation has
 // expired and no tasks are held from the peer.

@@ -13,7 +13,7 @@ import (
 )
 
 // This file enforces tenant ceilings (Config.Shares) across the cluster. Every node enforces them for the tasks that it
-// runs (tenants.go). In addition, each home node counts the resources that its jobs hold under a ceiling, on any node,
+// runs (local/tenants.go). In addition, each home node counts the resources that its jobs hold under a ceiling, on any node,
 // and starts or grants tasks only within the amount that the other home nodes leave free. Home nodes learn each other's
 // usage from load news (Uses, UsedElsewhere).
 //
@@ -183,7 +183,7 @@ func (o *remoteCeilingUse) precedes(x *ceiling, self PeerID, has task.Amount) bo
 }
 
 // Uses returns the figures that this node gossips about tenants: first the amounts that local jobs hold under the
-// tenants' resource limits, then the cores that they hold for declared tenants (accounts.go). It returns at most
+// tenants' resource limits, then the cores that they hold for declared tenants (share/accounts.go). It returns at most
 // MaxUses entries, and omits resources that are neither held nor wanted.
 func (c *home) Uses() (all []Use) {
 	if len(c.ceilings) == 0 {

@@ -1,5 +1,5 @@
-// Package core decides how tasks move between nodes: which node holds a task and for how long, which outcome counts,
-// which peer to ask for work, and which tasks to hand over.
+// Package core decides how tasks move between nodes: which tasks a thief gets (grant.go), and when work is taken back
+// (relocate.go).
 //
 // Core is a state machine: Step takes the time and one event, and returns effects for the caller, the driver, to carry
 // out. It uses no goroutines, clocks, sockets or global randomness. The simulator (testbed/sim) therefore runs exactly
@@ -7,9 +7,8 @@
 //
 // # Parts
 //
-// This package holds Step and placement: which tasks a thief gets, and when they move again. The other questions have
-// their own packages under steal/internal. These share the plain types of packages proto and report, and do not import
-// each other.
+// This package holds Step and placement. The other questions have their own packages under steal/internal, which share the
+// plain types of packages proto and report, and do not import each other.
 //
 //	lease     Who holds a task, until when, and which outcome counts? It reports to observer.go.
 //	local     Which task starts on this machine? It sees the waiting tasks through tenantwork.go.
@@ -44,35 +43,33 @@
 // # Stealing
 //
 // A thief first asks for one task per free core, and the request doubles as tasks finish (ownoffers.go). The victim grants
-// at most half of its surplus, measured in estimated time, least-served job first (Hendler and Shavit, PODC 2002). When a
-// peer asks for tasks that came from it, they are handed back; tasks are never granted up their own chain of leases.
+// at most half of its surplus, measured in estimated time, least-served job first (grant.go; Hendler and Shavit, PODC 2002).
+// When a peer asks for tasks that came from it, they are handed back; tasks are never granted up their own chain of leases.
 //
 // In a recursion, the victim takes its shallowest child out of the engine's deques (children.go). A child with a long
 // argument crosses a slow link only if it is old enough to be worth the transfer (childcost.go). A node whose workers are
 // all busy with children takes no further subtree (saturation.go), and a subtree that makes progress gets no second attempt
 // (subtrees.go).
 //
-// A task moves if it would start sooner at the thief than at the victim (cost.go). A task that has waited for two round
+// A task moves if it would start sooner at the thief than at the victim (grantrules.go). A task that has waited for two round
 // trips plus 50 ms moves to a free core in any case. Offers are answered nearest first, and a victim without work
 // suggests other candidates. A home node that cannot run its own tasks invites members to steal them (invite.go). An
 // invited member asks that node next, even if other peers have more work, and even if commands hold all its cores
-// (oversubscribe.go).
+// (busyoffer.go).
 //
-// Nodes may differ in speed (speeds.go). Near the end of a job, a node gets a task only if faster cores would not finish
-// it first (finishtime.go). A job with no queued tasks starts second attempts at the tasks on slow nodes (stragglers.go)
-// and at its slowest tasks (hedge.go), if they may run twice. A peer that lacks the files of a carried command hands it
-// back, or stops it when a core elsewhere becomes idle (coldpeers.go).
+// Nodes may differ in speed (speeds.go), and forecast.go estimates when each would finish a task. Near the end of a job, a
+// node gets a task only if faster cores would not finish it first (finishtime.go). A peer that lacks the files of a
+// carried command hands it back (coldpeers.go).
 //
 // A node on which too many outputs are waiting for delivery accepts no more work of any kind, because these outputs are
 // never deleted and every task may add another (cordon.go). A cordoned node does not start its own tasks either.
 //
-// # Wrong estimates
+// # Taking work back
 //
 // Run times are estimated from earlier tasks of the same command or function, round trips from heartbeats, and
 // bandwidth from earlier transfers (100 MiB/s until the first). These estimates may be wrong by any factor, and two
-// rules correct the consequences. A batch of short calls is split if it is still running after 10 ms (curtail.go). A
-// grantor that has had an idle core for a second, or has offers from peers with idle cores, recalls some of the granted
-// tasks that have not started (rebalance.go).
+// rules correct the consequences. A batch of short calls is split if it is still running after 10 ms (local/batches.go).
+// When a core is idle, a task that would finish sooner there is recalled, restarted or copied (relocate.go).
 //
 // # Where tasks run
 //
@@ -83,12 +80,12 @@
 //
 // A waiting task competes for a machine in the same way wherever it was submitted. If a free core is not enough for it,
 // its home node bids on the machines that fit (bids.go, turns.go). A line decides who gets memory, a device or room under
-// a limit next (lines.go, limitlines.go). Requests that no machine can meet are reduced or refused (feasible.go).
+// a limit next (local/lines.go, limitlines.go). Requests that no machine can meet are reduced or refused (feasible.go).
 //
 // A job can prefer some of the nodes that may run it (prefer.go), and can limit the rate at which its tasks start
 // (ratelimit.go). A cluster-wide resource is counted by the home node that has it (clusterresources.go). Home nodes
 // jointly enforce the ceilings of tenants (ceilings.go). Tasks can be required to start together (gang.go), and
-// capacity can be reserved for jobs that start later (scheduled.go).
+// capacity can be reserved for jobs that start later (local/scheduled.go).
 //
 // # Shares of the cluster
 //
@@ -96,16 +93,16 @@
 // cores its own jobs hold anywhere, and that number divided by their weight is their service (service.go). It grants
 // its least-served job first, tenants before jobs, and reports its service to the nodes that hold its tasks. A thief
 // with a free core makes a conditional offer to the home node that seems furthest behind, which checks the condition
-// against its current service (rivals.go). A job that is far behind invites thieves instead of waiting for gossip
+// against its current service (thief/rivals.go). A job that is far behind invites thieves instead of waiting for gossip
 // (catchup.go). If cores do not come free, it reclaims some (reclaim.go). Children count for their root job
 // (descendants.go). Invitations go to at most 32 nearby nodes. While jobs compete, thieves do not prefetch tasks that
 // take more than about 0.3 s.
 //
 // # Explaining
 //
-// The home node keeps an event log of each job (eventlog.go). Other nodes keep a log of the tasks that they have
+// The home node keeps an event log of each job (report/eventlog.go). Other nodes keep a log of the tasks that they have
 // sub-granted. To explain a task, a client follows the tree of leases and asks each node (explain.go). Waiting and
-// run times are measured on the node where they occur (times.go).
+// run times are measured on the node where they occur (report/histogram.go).
 //
 // # Rejected alternatives
 //

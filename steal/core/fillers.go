@@ -12,7 +12,7 @@ import (
 	"github.com/filchsched/filch/steal/internal/proto"
 )
 
-// This file makes fillers give up their licences and their room under ceilings; preempt.go does the same for a machine's
+// This file makes fillers give up their licences and their room under ceilings; local/preempt.go does the same for a machine's
 // capacity. The node that counts a limit chooses the victims. A home node only asks the holder to preempt a command, which
 // a holder may do at any time, so leases are not affected.
 //

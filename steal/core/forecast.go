@@ -29,7 +29,7 @@ type forecast struct {
 	reviewAt time.Duration
 	// waitingSince is when the tasks reached this node, if it holds them for another home node.
 	waitingSince time.Duration
-	// candidateBytes is the size of the input of the task in question, or 0 if sizes do not count (inputsizes.go).
+	// candidateBytes is the size of the input of the task in question, or 0 if sizes do not count (inputs.go).
 	candidateBytes int64
 }
 

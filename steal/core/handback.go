@@ -10,7 +10,9 @@ import (
 	"github.com/filchsched/filch/steal/internal/proto"
 )
 
-// This file is the holder's side of handling nodes that lack a job's program or directory (startfailure.go). A holder
+// This file hands back tasks that this node holds but should not start, such as those that their grantor has room for.
+//
+// It is also the holder's side of handling nodes that lack a job's program or directory (startfailure.go). A holder
 // that fails to start a command hands back the job's other waiting commands. A middle stops sub-granting a job to a
 // peer that failed to start one of its commands.
 

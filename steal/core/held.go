@@ -151,7 +151,7 @@ func (c *Core) finishHeldRun(ev Finished, o Outcome, r *local.ActiveRun) {
 	}
 }
 
-// Limits on unsolicited grants. A home node may send a second attempt to any peer (hedge.go), so grants that answer no
+// Limits on unsolicited grants. A home node may send a second attempt to any peer (relocate.go), so grants that answer no
 // offer are accepted, but a grantor must not be able to fill this node's memory with them.
 const (
 	// maxUnsolicitedTasks limits the tasks that one grantor has sent without an offer and that may wait on this node.

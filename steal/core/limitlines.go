@@ -10,7 +10,7 @@ import (
 	"github.com/filchsched/filch/steal/internal/proto"
 )
 
-// This file applies the rule of lines.go to the limits that a home node counts for the whole cluster: the ceilings of
+// This file applies the rule of local/lines.go to the limits that a home node counts for the whole cluster: the ceilings of
 // tenants, and cluster-wide resources. Room for one task is reserved for the job that is first in line.
 //
 // That job still has to find a machine, which may take hours. If it leaves its room unused, it therefore steps aside for

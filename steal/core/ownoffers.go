@@ -11,6 +11,8 @@ import (
 	"github.com/filchsched/filch/steal/internal/thief"
 )
 
+// This file decides how many tasks this node asks for. Package thief decides whom it asks.
+
 const (
 	maxStealWindow = 4096
 	// prefetchMargin is the work beyond a round trip that remains when a thief asks for more tasks.
@@ -199,7 +201,7 @@ func (u *uplink) growStealWindow(n uint64) {
 }
 
 // offerToUnderserved makes an offer with a service limit to a home node that is far below its share, although this
-// node's own jobs, or bids, could use all of its cores. The tree of tenants then divides the cores (tenants.go).
+// node's own jobs, or bids, could use all of its cores. The tree of tenants then divides the cores (local/tenants.go).
 func (c *Core) offerToUnderserved() {
 	if len(c.waitingJobs) == 0 && !exists(c.grantors, (*uplink).hasBids) {
 		return

@@ -45,7 +45,7 @@ func (c *Core) Surplus() time.Duration {
 	_, sum, _ := c.surplus()
 	sum += c.children.hiddenSurplus()
 	if sum < thief.MinLargeSurplus && len(c.allJobs) == 0 && c.thief.ExtraAnswerTimeout() > 0 {
-		return 0 // an overloaded node does not announce the few tasks that it has prefetched (lag.go)
+		return 0 // an overloaded node does not announce the few tasks that it has prefetched (thief/lag.go)
 	}
 	return sum
 }

@@ -11,8 +11,8 @@ import (
 
 // This file is the home node's part in reclaiming cores for a job that is far below its share of the cluster, when they
 // do not come free by themselves. It only brings the job's tasks to the right machines. The rules of a single machine
-// then apply unchanged: the tasks oversubscribe the cores, or the running commands are frozen (oversubscribe.go,
-// preempt.go).
+// then apply unchanged: the tasks oversubscribe the cores, or the running commands are frozen (local/oversubscribe.go,
+// local/preempt.go).
 //
 //  1. A job that has waited for OversubscribeDelay, is below its estimated share and is not catching up invites
 //     members.
@@ -131,7 +131,7 @@ func (r *reclaimer) estimateShare(s *JobService) (cores, fair float64) {
 
 // inviteMembers sends an invitation to the next n members that may run the tasks and have no pending offer. Unless the
 // job is succeeding in reclaiming cores, distant members are invited only as often as thieves try distant home nodes
-// that they do not know (rivals.go).
+// that they do not know (thief/rivals.go).
 func (r *reclaimer) inviteMembers(src *taskSource, s JobService, n int, succeeds bool) {
 	c, members := r.core, r.core.step.Cluster.Members
 	mayGoFar := n > 0 && (succeeds || c.thief.MayTryStranger())

@@ -8,10 +8,10 @@ import (
 	"github.com/filchsched/filch/steal/internal/thief"
 )
 
-// This file measures service at a home node. A home node knows how many cores its jobs hold anywhere in the cluster,
+// This file orders grants by service. A home node knows how many cores its jobs hold anywhere in the cluster,
 // and that number divided by their weight is their service. The home node grants its least-served job first, tenants
 // before jobs, and reports its service in grants and acknowledgements so that thieves can compare home nodes
-// (rivals.go). Tasks that a middle lends on need no accounting, because their home node counts them already.
+// (thief/rivals.go). Tasks that a middle lends on need no accounting, because their home node counts them already.
 
 // competesForShare reports whether j is a local job that shares the cluster by weight. j may be nil.
 func (j *job) competesForShare() bool { return j != nil && j.usage.CompetesForShare() }

@@ -10,7 +10,7 @@ import (
 // This file tells subtrees from stragglers. A call that spawns children may be any part of its job, so its run time says
 // nothing about its node, and idle cores help it best by stealing its children. Its holder therefore reports it as
 // advancing for as long as its descendants begin and end, or run on other nodes. A call counts as late only from its
-// last such report (hedge.go). If a leaf hangs, the reports stop for the smallest granted call that contains the leaf,
+// last such report (relocate.go). If a leaf hangs, the reports stop for the smallest granted call that contains the leaf,
 // and only that call is repeated.
 
 const (

@@ -116,7 +116,7 @@ const outOfTurnCallDelay = 3 * thief.PrefetchHorizon
 
 // StartOwedCall starts a call of another home node out of turn, if it has waited for outOfTurnCallDelay and its job is
 // owed a core. The tenant tree charges a long task when it ends, even for time in which no other tenant wanted the
-// core, so a tenant can be far in debt. A command would then oversubscribe the cores (oversubscribe.go), but a call
+// core, so a tenant can be far in debt. A command would then oversubscribe the cores (local/oversubscribe.go), but a call
 // needs a free worker. Its home node cannot help either, because it counts the waiting call as served.
 func (c machinesView) StartOwedCall() bool {
 	for u := range c.grantors {

@@ -85,7 +85,7 @@
 // # Rejected alternatives
 //
 // Thieves ask through relays so that the home does not have to accept a connection from each of them
-// (steal/core/relay.go). These alternatives were rejected:
+// (steal/internal/thief/relay.go). These alternatives were rejected:
 //
 //   - Letting every thief dial the home. Each dial costs the home 1 ms, and the bag of 1 s reaches only 0.585 of the
 //     bound on 10,000 nodes.

@@ -1,6 +1,6 @@
 // Package lending implements filch up --lend-while. It runs the owner's command (the hook) again and again, and tells
 // the scheduler and the cluster whether the node lends its cores. Package policy makes the decisions, and
-// steal/core/lending.go freezes and hands back the commands.
+// steal/internal/local/lending.go freezes and hands back the commands.
 //
 // filch has no detectors for batteries, screens or networks. They differ on every desktop, and a line of shell can
 // combine them in any way.

@@ -26,7 +26,7 @@ type Hold struct {
 	KnownStarted     bool           // the piece is known to have started
 	redirectedToHome bool           // the outcome may go directly to the job's home node
 	GrantedAt        time.Duration  // when the piece was granted
-	AdvancedAt       time.Duration  // when the piece was last reported as advancing (subtrees.go), or 0
+	AdvancedAt       time.Duration  // when the piece was last reported as advancing (core/subtrees.go), or 0
 	PrefetchedFrom   uint64         // the tasks from this index on were granted for cores that were not free yet
 	RecalledAt       time.Duration  // when the piece was last recalled, or 0
 	SubHolders       []proto.PeerID // peers to which the holder has passed the piece on; shared slice

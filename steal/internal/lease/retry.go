@@ -9,7 +9,7 @@ import (
 
 // This file implements retry backoff. A failed task waits for Terms.Rest after its first failure and twice as long
 // after each further failure, up to Terms.LongestRest. Each delay has up to 25% jitter, so that tasks that failed
-// together are not retried together. A waiting task is in the withheld state (withheld.go). A restart of the home node
+// together are not retried together. A waiting task is in the withheld state. A restart of the home node
 // ends all delays.
 
 // A retryDelay is the retry delay of one task.

@@ -54,3 +54,23 @@ func (m *Machine) abortRunAwaitingGang(p proto.Piece) {
 	m.abortedRuns = append(m.abortedRuns, p)
 	m.WakeAt(m.Now)
 }
+
+// JobsWaitingForGang returns the jobs of the gang members that hold resources on this machine while they wait, perhaps
+// for a long time, for the rest of their gang.
+func (m *Machine) JobsWaitingForGang() (jobs []proto.JobID) {
+	for p, r := range m.runs {
+		if r.runAwaitingGang != nil {
+			jobs = append(jobs, p.Job)
+		}
+	}
+	return jobs
+}
+
+// PopAbortedRun removes and returns the next gang member that was stopped before it reached the engine.
+func (m *Machine) PopAbortedRun() (p proto.Piece, ok bool) {
+	if len(m.abortedRuns) == 0 {
+		return p, false
+	}
+	p, m.abortedRuns = m.abortedRuns[0], m.abortedRuns[1:]
+	return p, true
+}

@@ -13,9 +13,9 @@ import (
 // This file decides whose turn it is when a machine is short of memory, of a named resource, or of room under one of its
 // own ceilings. Each of these has a line. The job that is first in it has the reservation (reserve.go), and other jobs
 // get only what is left. A job stands in the same place whether its task is queued on this node, is held for a peer, or
-// waits at another home node that has sent a bid (bids.go).
+// waits at another home node that has sent a bid (core/bids.go).
 //
-// Jobs are weighed as they are for the cores of the cluster (accounts.go), and charged for their dominant resource.
+// Jobs are weighed as they are for the cores of the cluster (share/accounts.go), and charged for their dominant resource.
 
 const (
 	// shortageLinger is how long a resource counts as short after a task last lacked it. Several tasks may end

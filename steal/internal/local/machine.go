@@ -38,7 +38,7 @@ type Machine struct {
 	usesLines    bool          // some tenant has had an account in a line
 	linesChanged bool          // a task that passes a line has started or ended since updateLines
 	owedCheckAt  time.Duration // reserveForOwedTask does nothing before this time
-	keptRooms    []*ActiveRun  // the resources that are kept for tasks which have yet to arrive (turns.go)
+	keptRooms    []*ActiveRun  // the resources that are kept for tasks which have yet to arrive (core/turns.go)
 
 	tenants          tenantTree
 	chargedTenant    *Tenant // the tenant to charge for the task that is being started
@@ -132,26 +132,6 @@ func (m *Machine) ShrinkRun(p, part proto.Piece) (since time.Duration) {
 // PreemptionReason returns the reason why the running piece was stopped in order to requeue its task, or cause.None if
 // it was not.
 func (r *ActiveRun) PreemptionReason() cause.Cause { return r.preemptReason }
-
-// JobsWaitingForGang returns the jobs of the gang members that hold resources on this machine while they wait, perhaps
-// for a long time, for the rest of their gang.
-func (m *Machine) JobsWaitingForGang() (jobs []proto.JobID) {
-	for p, r := range m.runs {
-		if r.runAwaitingGang != nil {
-			jobs = append(jobs, p.Job)
-		}
-	}
-	return jobs
-}
-
-// PopAbortedRun removes and returns the next gang member that was stopped before it reached the engine.
-func (m *Machine) PopAbortedRun() (p proto.Piece, ok bool) {
-	if len(m.abortedRuns) == 0 {
-		return p, false
-	}
-	p, m.abortedRuns = m.abortedRuns[0], m.abortedRuns[1:]
-	return p, true
-}
 
 // LendPieceCores makes the cores of a running piece count as free if on is set, and as used otherwise.
 func (m *Machine) LendPieceCores(p proto.Piece, on bool) {

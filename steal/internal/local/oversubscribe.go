@@ -24,9 +24,9 @@ import (
 // idle, or while the calls of another job spawn children, so that the engine can switch between the jobs at each join.
 //
 // These rules apply to tasks that are already on this node. A job may also be waiting elsewhere for this particular
-// node, for example because of Where.On. Its grantor then invites this node (invite.go), which responds with a standing
+// node, for example because of Where.On. Its grantor then invites this node (core/invite.go), which responds with a standing
 // offer marked AllCoresBusy. The grantor answers with a few tasks of each job that has no tasks out on other nodes. A
-// job that is far below its share of the cluster reaches this node in the same way (reclaim.go).
+// job that is far below its share of the cluster reaches this node in the same way (core/reclaim.go).
 
 const (
 	// OversubscribeInterval is the interval between checks for tenants that are owed a core while all cores are in use.

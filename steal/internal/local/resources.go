@@ -51,7 +51,7 @@ func (m *Machine) initResources() {
 	m.cores, m.resources[ResCores].capacity = m.Config.Cores, task.Count(m.Config.Cores)
 	for _, s := range m.Config.Has {
 		if task.IsClusterWide(s.Name) {
-			continue // cluster-wide resources are counted in clusterresources.go
+			continue // cluster-wide resources are counted in core/clusterresources.go
 		}
 		m.resources = append(m.resources, resource{name: s.Name, capacity: s.Amount, indivisible: s.Indices != nil})
 	}

@@ -35,7 +35,7 @@ type Config struct {
 	Has       []task.Supply // named resources available to tasks; names must be unique
 	// GPUsMayAppear lets Resupply add GPUs although Has lists none.
 	GPUsMayAppear bool
-	// Crowd is the cluster size from which thieves ask nearby members to steal for them (relay.go); 0 means 64.
+	// Crowd is the cluster size from which thieves ask nearby members to steal for them (thief/relay.go); 0 means 64.
 	Crowd    int
 	GiveUp   time.Duration  // how long tasks keep running for a silent home node; 0 means 10 min
 	Restored []Restored     // durable jobs recovered from the journal

@@ -99,7 +99,7 @@ type (
 		Values     [][]byte
 		Exceptions []Exception // for a batch, the tasks with a result other than State
 		Ran        time.Duration
-		Owner      bool // the job's owner has executed the task and has its outcome (owner.go)
+		Owner      bool // the job's owner has executed the task and has its outcome (core/owner.go)
 		Again      bool // with Owner: the owner wants the task to be retried
 	}
 	// Curtailed answers Curtail. The last Left tasks of the piece have not begun, and the engine has given them up. The
@@ -217,7 +217,7 @@ type (
 )
 
 // Rerun discards the outcome of one task, for which Commit.MayRerun was set, and queues the task for its home node
-// only, or with Terms.Origin for any node (contention.go). The task gets another Commit. The discarded attempt does not
+// only, or with Terms.Origin for any node (core/contention.go). The task gets another Commit. The discarded attempt does not
 // count against the task's retries.
 type Rerun struct {
 	Of     Commit // the discarded outcome; its Values are not needed
@@ -299,7 +299,7 @@ type Files struct {
 	// At lists the peers that have all the files. In a final entry with an empty span, it lists the peers that have
 	// finished reporting.
 	At []PeerID
-	// IsShared says that the files are in a shared directory. Only their size counts then (inputsizes.go).
+	// IsShared says that the files are in a shared directory. Only their size counts then (core/inputs.go).
 	IsShared bool
 }
 

@@ -132,7 +132,7 @@ type Outcome struct {
 	Host       PeerID        // the node that ran the tasks
 }
 
-// A Bid lets a job's queued tasks compete for the resources of another machine (bids.go).
+// A Bid lets a job's queued tasks compete for the resources of another machine (core/bids.go).
 type Bid struct {
 	Job      JobID
 	Terms    Terms         // only the terms that decide the job's turn
@@ -167,7 +167,7 @@ type (
 		Claims  []Claim
 		More    bool
 
-		Descendants []JobCores // the cores that jobs hold beyond their leases because of spawned tasks (descendants.go)
+		Descendants []JobCores // the cores that jobs hold beyond their leases because of spawned tasks (core/descendants.go)
 	}
 	// Page continues a holder's list of pieces that did not fit into the Hello or Beat.
 	Page struct {
@@ -198,9 +198,9 @@ type (
 		Functions []uint32
 		Waiting   time.Duration // how long the thief has had room
 		Free      []task.Need   // free amount of each named resource, even if it is zero; see resourcesForOffer
-		// If not 0, the thief wants only the receiver's own jobs, and only those with less service (rivals.go).
+		// If not 0, the thief wants only the receiver's own jobs, and only those with less service (thief/rivals.go).
 		Below     Service
-		Occupants []Occupant // the jobs on the thief's cores, if the receiver is reclaiming cores (reclaim.go)
+		Occupants []Occupant // the jobs on the thief's cores, if the receiver is reclaiming cores (core/reclaim.go)
 		// If For is set, the sender keeps room for one task of that job's Bid. Such an offer replaces no other.
 		For JobID
 	}
@@ -256,8 +256,8 @@ type (
 		Hosts []PeerID
 	}
 	// Recall asks the holder to hand back the tasks of these pieces that have not started. With Stalled, it asks
-	// instead to stop the commands that are stalled (coldpeers.go). With Preempt, it also asks to preempt those that are
-	// running (fillers.go).
+	// instead to stop the commands that are stalled (core/coldpeers.go). With Preempt, it also asks to preempt those that are
+	// running (core/fillers.go).
 	Recall struct {
 		Pieces  []Piece
 		Stalled bool
@@ -289,8 +289,8 @@ type (
 	// channel and belongs to no numbered connection, so its Frame.Epoch is 0.
 	Invite struct {
 		Surplus time.Duration
-		Service Service     // if not 0, the sender can run the work but is far below its share (catchup.go)
-		Reclaim *JobService // if set, this job wants cores that better served jobs occupy; Surplus is 0 (reclaim.go)
+		Service Service     // if not 0, the sender can run the work but is far below its share (core/catchup.go)
+		Reclaim *JobService // if set, this job wants cores that better served jobs occupy; Surplus is 0 (core/reclaim.go)
 		HasBids bool        // the sender only asks for a channel on which it can send Bids
 	}
 	// Bids replaces the sender's earlier bids on this connection.

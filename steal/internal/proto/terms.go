@@ -33,29 +33,29 @@ type Terms struct {
 	Receipts   bool   // acknowledge an outcome only once the job's owner has it; see Kept
 	// With Receipts: outcomes include files, and a Kept event means that they are in place; see job.ConcurrentTasks.
 	Carries bool
-	Sleep   bool       // suspend commands when their lease expires, until the home node is back (suspend.go)
-	Child   bool       // running tasks may be waiting for these tasks, so they start first (blocked.go)
+	Sleep   bool       // suspend commands when their lease expires, until the home node is back (lease/suspend.go)
+	Child   bool       // running tasks may be waiting for these tasks, so they start first (local/blocked.go)
 	As      string     // path of the tenant; empty means the default tenant of the job's home node
-	Yield   task.Yield // how a running task may be preempted for a tenant below its share (preempt.go)
+	Yield   task.Yield // how a running task may be preempted for a tenant below its share (local/preempt.go)
 
-	Gang uint32 // number of consecutive tasks that must start together (gang.go); 0 means no gangs
+	Gang uint32 // number of consecutive tasks that must start together (core/gang.go); 0 means no gangs
 
 	// Root is the job that is charged for these tasks, if they were spawned by a call of that job or by a task that
 	// descends from such a call. Hops is then greater than the Hops of every task of the root job that the grantor
-	// holds (jobservice.go).
+	// holds (core/jobservice.go).
 	Root JobID
 	Hops uint32
 
-	// MayYield is set in a grant if the holder may hand the commands back because it lacks their files (coldpeers.go).
+	// MayYield is set in a grant if the holder may hand the commands back because it lacks their files (core/coldpeers.go).
 	MayYield bool
 
 	// Only the home node acts on the remaining fields; see WithoutHomeFields.
-	Prefer []string      // "key=value" labels of the nodes that get tasks first (prefer.go)
+	Prefer []string      // "key=value" labels of the nodes that get tasks first (core/prefer.go)
 	Spread string        // a label key; tasks are spread evenly over its values
 	Near   PeerID        // a node that gets tasks first, as with Prefer; empty means none
-	Every  time.Duration // average interval between task starts; 0 means no limit (ratelimit.go)
-	Origin bool          // tasks read a snapshot on the home node, as the submitter may be offline (origin.go)
-	Rest   time.Duration // delay before the first retry, doubled for each further one; 0 means none (retry.go)
+	Every  time.Duration // average interval between task starts; 0 means no limit (core/ratelimit.go)
+	Origin bool          // tasks read a snapshot on the home node, as the submitter may be offline (core/origin.go)
+	Rest   time.Duration // delay before the first retry, doubled for each further one; 0 means none (lease/retry.go)
 
 	LongestRest time.Duration
 	// ImmutableArg means that a call on the home node shares no memory with its caller. Only such a call may lose a race
@@ -71,7 +71,7 @@ type Where struct {
 	Avoid           []PeerID
 	Local           bool     // run only on the home node
 	MaxRunning      uint32   // limit on tasks running at once in the whole cluster; 0 means no limit
-	preferredLabels []string // the preferred labels that are temporarily treated like Require (prefer.go)
+	preferredLabels []string // the preferred labels that are temporarily treated like Require (core/prefer.go)
 	Dir             *Dir     // working directory to which a peer must prove access before it gets a task, or nil
 }
 

@@ -16,7 +16,7 @@ import (
 
 // This file sums the service of jobs by tenant. A tenant that Config.Shares declares has its weight once in the whole
 // cluster, however many home nodes have its jobs. These nodes report in their load news how many cores they hold for
-// the tenant, as they do for ceilings (ceilings.go).
+// the tenant, as they do for ceilings (core/ceilings.go).
 //
 // A home node counts each other home node with at most as many cores as it holds itself. The node that holds most
 // therefore reports the tenant's true service, and a node that holds less reports less and catches up. A node that

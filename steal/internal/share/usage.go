@@ -21,7 +21,7 @@ type Usage struct {
 	decayedAt      time.Duration // when runSeconds, endedTasks and elapsedSeconds were last decayed
 	LastEndAt      time.Duration // when a task last ended
 
-	descendantCores float64 // the cores that the job holds beyond its leases because of spawned tasks (descendants.go)
+	descendantCores float64 // the cores that the job holds beyond its leases because of spawned tasks (core/descendants.go)
 	SpawnsChildren  bool    // the job's calls have spawned tasks
 
 	Account       *Account // the account of the job's top-level tenant

@@ -17,7 +17,7 @@ import (
 // If every thief of a large cluster tried every home node, the new connections alone would multiply the traffic across
 // racks. So a thief rarely tries a distant home node that it has never heard from, and it backs off from distant home
 // nodes that decline. Each home node is still tried by many more thieves than its share needs, and one that is far
-// behind sends invitations (catchup.go), which lift both limits.
+// behind sends invitations (core/catchup.go), which lift both limits.
 
 const (
 	// nearHomeServiceTolerance is how much more service a nearer home node may have than a farther one, and still be preferred
