@@ -1,6 +1,7 @@
 package core
 
 import (
+	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal/internal/lease"
 )
@@ -59,4 +60,14 @@ func (c *Core) withdrawAllOffers() {
 			c.withdrawBusyOffer(u)
 		}
 	}
+}
+
+// resupply changes the machine's devices, and lets the waiting jobs and the thief try again.
+func (c *Core) resupply(has []task.Supply) {
+	c.machine.Resupply(has)
+	for _, j := range c.queuedJobs() {
+		c.wakeJob(j)
+	}
+	c.thief.SearchNow()
+	c.step.RecheckStartFailuresSoon()
 }

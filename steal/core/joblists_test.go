@@ -13,7 +13,7 @@ import (
 // mayVisitAllJobs lists the functions that may use the lists of all jobs, or of all waiting jobs. They loop over them only
 // for a rare event, on a timer or for a rare kind of job. Other functions use representativeJobs or a jobSet.
 var mayVisitAllJobs = []string{
-	"registerJob", "unregisterJob", "assertInvariants", "WaitingTenants", "handleEvent", "Surplus",
+	"registerJob", "unregisterJob", "assertInvariants", "WaitingTenants", "resupply", "Surplus",
 	"setCordon", "clusterResourceUse", "recheckStartFailures", "coalesceHeartbeats",
 }
 

@@ -129,6 +129,7 @@ func (l *Ledger) ResumeDeferredClaimLists() {
 
 // Restore gives a new job the tasks and outcomes that the journal has recorded.
 func (j *Job) Restore(r *proto.Restored) {
+	proto.Assertf(j.taskCount == 0, "a job that has tasks is restored")
 	j.taskCount = r.N
 	j.setState(proto.Span{Lo: 0, Hi: r.N}, Queued)
 	for _, s := range r.Committed {
@@ -151,6 +152,7 @@ func (j *Job) Restore(r *proto.Restored) {
 
 // Inherit gives a new job the tasks for which its owner still lacks outcomes. None of them starts again.
 func (j *Job) Inherit(ev *proto.Adopt) {
+	proto.Assertf(j.taskCount == 0, "a job that has tasks is inherited")
 	j.taskCount, j.inherited = ev.Tasks, true
 	j.setState(j.AllTasks(), Committed)
 	for _, s := range ev.Out {

@@ -176,6 +176,7 @@ func (l *Ledger) DropHolds(id proto.JobID, s proto.Span) {
 		}
 	}
 	for _, d := range l.activeDownlinks {
+		proto.Assertf(len(d.pendingParts) == 0, "tasks are dropped before their grant is sent")
 		for _, h := range d.holdsOf(id) {
 			if both, ok := h.Intersect(s); ok && h.LimboUntil == 0 {
 				d.queuePiece(&d.pendingDrops, proto.Piece{Job: id, Span: both, Attempt: h.Attempt})

@@ -3,7 +3,8 @@
 //
 // A [Ledger] keeps its state private. A policy, package core, reads it through copies, gives it commands such as
 // [Downlink.Grant], [HeldJob.Start] and [Downlink.Recall], and follows it as its [Observer]. Each command checks its own
-// preconditions, so a wrong placement can cost time but cannot break a guarantee.
+// preconditions, so a wrong placement can cost time but cannot break a guarantee. The ledger does trust the policy with
+// facts: the time, which runs have ended, what a grant contained, and that a gang is ready.
 //
 // # Why two copies of a command never overlap
 //

@@ -126,6 +126,7 @@ func (l *Ledger) expireLimboHolds() {
 // PostponeDeadlines postpones all deadlines that this node keeps as a grantor by gap, the duration for which this
 // process was stopped or starved.
 func (l *Ledger) PostponeDeadlines(gap time.Duration) {
+	gap = max(0, gap)
 	for _, d := range l.activeDownlinks {
 		d.expiresAt += gap
 		d.lastHeardAt += gap

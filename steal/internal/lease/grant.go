@@ -49,7 +49,7 @@ func (j *Job) MayRepeat(i uint64) bool {
 	return j.terms.MayRunTwice() && j.StateOf(i) == Held && attempts == 1 && knowsAllHolders
 }
 
-// Grant adds tasks of a local job to the peer's next Grant. The caller must call SendGrant in the same step. ok is false
+// Grant adds tasks of a local job to the peer's next Grant. The caller must call SendGrant before any other command. ok is false
 // if the tasks may not get an attempt, or if the journal does not allow the grant yet.
 func (d *Downlink) Grant(j *Job, s proto.Span, hints GrantHints) (p proto.Piece, ok bool) {
 	if !d.hasRoomForPart() || !j.mayAttempt(s) || j.JournaledPrefix(d, s) != s {

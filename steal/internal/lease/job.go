@@ -194,8 +194,9 @@ func (j *Job) HedgedTaskCount() (n int) {
 
 func (j *Job) LogEvent(e report.Entry) { j.log.Record(j.Now, e) }
 
-// NewJob creates a local job without tasks. policy becomes its field Policy.
+// NewJob creates a local job without tasks. policy becomes its field Policy. It panics if the job exists.
 func (l *Ledger) NewJob(id proto.JobID, t proto.Terms, policy any) *Job {
+	proto.Assertf(l.jobsByID[id] == nil, "a job is created twice")
 	l.lastJobSerial++
 	j := &Job{Step: l.Step, Policy: policy, ledger: l, serial: l.lastJobSerial, id: id, terms: t, log: report.EventLog{MaxEntries: l.Config.Story}}
 	l.jobsByID[id] = j
@@ -235,7 +236,8 @@ func (j *Job) AddTasks(n uint64, state TaskState) {
 
 // MoveWaiting moves tasks among the states of waiting. It does nothing if any of them has a holder or an outcome.
 func (j *Job) MoveWaiting(s proto.Span, to TaskState) {
-	if to != Held && to != Committed && j.CountCommitted(s) == 0 && !j.IsAnyHeld(s) {
+	isValid := to != Held && to != Committed && s.Hi <= j.taskCount
+	if isValid && j.CountCommitted(s) == 0 && !j.IsAnyHeld(s) {
 		j.setState(s, to)
 	}
 }

@@ -82,7 +82,7 @@ func (l *Ledger) CheckDeferredAcks() {
 // calls beforeRequeue and queues the task again. The attempt does not count against the task's retries.
 func (j *Job) DiscardOutcome(of *proto.Commit, beforeRequeue func()) {
 	one := of.Piece.Span
-	if one.Len() != 1 || j.StateOf(one.Lo) != Committed {
+	if one.Len() != 1 || !j.terms.Receipts || j.StateOf(one.Lo) != Committed {
 		return
 	}
 	j.awaitingOwner.Clear(one)
