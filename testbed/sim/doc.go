@@ -50,7 +50,7 @@
 //
 // A third simulation (turns.go) is a small lab in which jobs compete for devices, memory and room under ceilings.
 //
-// All three simulations can hash their steps, to compare the scheduler's behavior between two commits (stephash.go).
+// All three simulations can hash their steps, to compare the scheduler's behavior between two commits (stephash_test.go).
 // CONTRIBUTING.md explains the test flags -hashes and -steps.
 //
 // # Results of the large simulation

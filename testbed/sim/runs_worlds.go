@@ -17,7 +17,7 @@ import (
 // or lose contact with its peers.
 func newRunsWorld(seed uint64, trace, gentle bool) *world {
 	w := &world{seed: seed, rng: rand.New(rand.NewPCG(seed, 0x54)), specs: make(map[core.JobID]*jobSpec), blocked: make(map[[2]string]int), tracing: trace, restartsOnly: gentle, lastRef: 100}
-	w.hash = stepHashes.newWorld("runs", seed)
+	w.stepCore = newStepper("runs", seed)
 	w.check = checker{w: w, jobs: make(map[core.JobID]*jobState), proofs: make(map[proofKey]bool)}
 	for k := range 2 + w.rng.IntN(4) {
 		id := fmt.Sprintf("n%d", k)

@@ -69,7 +69,7 @@ func newWorld(seed uint64, trace bool, theme ...string) *world {
 	w.hasCarriedJobs = slices.Contains(theme, "carried") || w.hasOperators || w.hasReplicas
 	w.scarceResources = seed%5 == 0 && (len(theme) == 0 || w.hasOperators)
 	w.hasGangs = slices.Contains(theme, "gangs")
-	w.hash = stepHashes.newWorld(themeName(theme), seed)
+	w.stepCore = newStepper(themeName(theme), seed)
 	w.check = checker{w: w, jobs: make(map[core.JobID]*jobState), proofs: make(map[proofKey]bool)}
 	for k := range 2 + w.rng.IntN(5) {
 		n := &node{w: w, name: fmt.Sprintf("n%d", k), id: core.PeerID(fmt.Sprintf("n%d", k)), cores: 1 + w.rng.IntN(3), slowdown: 1,

@@ -26,7 +26,7 @@ type lab struct {
 	jobs      []*labJob
 	starts    []*labJob // the job of each task that has started, in order
 	violation string
-	hash      *stepHash // nil unless steps are hashed
+	stepCore  stepper
 }
 
 // A labNode is one node of a lab.
@@ -66,7 +66,7 @@ type labRun struct {
 }
 
 func newLab(seed uint64, nodes ...core.Config) *lab {
-	l := &lab{rng: rand.New(rand.NewPCG(seed, 63)), latency: time.Millisecond, hash: stepHashes.newWorld("lab", seed)}
+	l := &lab{rng: rand.New(rand.NewPCG(seed, 63)), latency: time.Millisecond, stepCore: newStepper("lab", seed)}
 	for k, config := range nodes {
 		config.ID, config.Incarnation, config.Seed = core.PeerID(fmt.Sprint("n", k)), 1, l.rng.Uint64()
 		l.nodes = append(l.nodes, &labNode{config: config, core: core.New(config, 0), nextTick: -1})
@@ -182,7 +182,7 @@ func (l *lab) step(n *labNode, ev core.Event) {
 	if n.isSilent {
 		return
 	}
-	for _, e := range l.hash.step(n.config.ID, n.core, l.now, ev) {
+	for _, e := range l.stepCore(n.config.ID, n.core, l.now, ev) {
 		if n.engine == nil || !n.engine(e) {
 			l.apply(n, e)
 		}

@@ -56,9 +56,9 @@ type world struct {
 	onStep func(core.Event)   // called with every event that a core handles; may be nil
 	onSend func(core.Message) // called with every frame that is sent; may be nil
 
-	trace   []string // the log of events, if tracing is set
-	tracing bool
-	hash    *stepHash // nil unless steps are hashed
+	trace    []string // the log of events, if tracing is set
+	tracing  bool
+	stepCore stepper
 }
 
 // An event is an action that is scheduled for a point in virtual time.
@@ -232,7 +232,7 @@ func (n *node) step(ev core.Event) {
 		}
 	}()
 	n.recordEvent(ev)
-	for _, e := range n.w.hash.step(n.id, n.core, n.clock(), ev) {
+	for _, e := range n.w.stepCore(n.id, n.core, n.clock(), ev) {
 		n.applyEffect(e)
 		if !n.alive {
 			return
@@ -406,5 +406,15 @@ func (n *node) applyEffect(e core.Effect) {
 		n.journalEffect(e)
 	default:
 		n.journalEffect(e)
+	}
+}
+
+// A stepper passes an event to the core of a node, and returns its effects.
+type stepper func(core.PeerID, *core.Core, time.Duration, core.Event) []core.Effect
+
+// newStepper returns the stepper for a world of some kind. Tests replace it in order to hash the steps.
+var newStepper = func(kind string, seed uint64) stepper {
+	return func(_ core.PeerID, c *core.Core, now time.Duration, ev core.Event) []core.Effect {
+		return c.Step(now, ev)
 	}
 }
