@@ -2,6 +2,7 @@ package core
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"time"
 
@@ -43,6 +44,7 @@ const (
 	stopIfStalled
 	restart
 	secondAttempt
+	hedge // a second attempt at a task that seems hung
 )
 
 // A relocation is one check of one job.
@@ -82,7 +84,7 @@ func (r *relocation) choose(t *placedTask, to idleNode) (move, float64) {
 		return recall, r.gainByRecall(t, to) // the idle node is not worth a running task's only move
 	}
 	if r.isStalled(t, to) {
-		return stopIfStalled, unknownGain
+		return stopIfStalled, math.Inf(1)
 	}
 	if r.mayRunTwice(t, to) {
 		gain := r.gainOverSlowNode(t, to)
@@ -92,7 +94,7 @@ func (r *relocation) choose(t *placedTask, to idleNode) (move, float64) {
 		case gain > 0:
 			return secondAttempt, gain
 		case r.seemsHung(t, to): // its holder may never confirm a stop
-			return secondAttempt, unknownGain
+			return hedge, uncertainGain
 		}
 	}
 	return recall, r.gainByRecall(t, to)
@@ -107,7 +109,7 @@ func (r *relocation) fill(to idleNode) {
 		switch {
 		case t.move == recall && r.waitsAtSlowerNode(t, to):
 			r.apply(t, to, t.Len()) // the node would otherwise start the next of them
-		case t.move == secondAttempt || free > 0:
+		case t.move == secondAttempt || t.move == hedge || free > 0:
 			free -= min(free, r.apply(t, to, free))
 		}
 	}
@@ -144,7 +146,7 @@ func (r *relocation) apply(t *placedTask, to idleNode, most uint64) uint64 {
 		t.holder.StopIfStalled(p)
 	case restart:
 		r.stopForRestart(t)
-	case secondAttempt:
+	case secondAttempt, hedge:
 		p.Span = proto.Single(p.Lo)
 		if !r.startSecondAttempt(t, to.link) {
 			return 0
@@ -172,7 +174,7 @@ func (r *relocation) stopForRestart(t *placedTask) {
 // whether it did.
 func (r *relocation) startSecondAttempt(t *placedTask, d *downlink) bool {
 	c, j := r.core, r.job
-	if t.gain == unknownGain && uint64(j.HedgedTaskCount()) >= max(1, j.TaskCount()/tasksPerSecondAttempt) {
+	if t.move == hedge && uint64(j.HedgedTaskCount()) >= max(1, j.TaskCount()/tasksPerSecondAttempt) {
 		return false
 	}
 	if d != c.self {
@@ -255,7 +257,7 @@ func (r *relocation) run() {
 		if t.move == recall {
 			return t.isWaiting && c.step.Now-t.hold.GrantedAt >= recallDelay
 		}
-		return t.gain != unknownGain
+		return t.move == restart || t.move == secondAttempt
 	}
 	for _, to := range absent {
 		isSilent := c.invitations.isOpen(to.link.peer, forFasterCores) && c.step.Now-c.invitations.openSince(to.link.peer, forFasterCores) > maxIdleWait

@@ -278,3 +278,12 @@ func TestAnOfferThatCrossesAGrantGetsNoSecondGrant(t *testing.T) {
 	r.add(c, c.run(t), c.central(c.machines))
 	r.check(t, "time ÷ the best schedule", 1.05, 1.05)
 }
+
+// TestASlowNodeIsRelievedBeforeLongTasksAreHedged runs calls that all seem hung, because earlier ones were much shorter.
+func TestASlowNodeIsRelievedBeforeLongTasksAreHedged(t *testing.T) {
+	machines := []scaleMachine{{cores: 1, slowdown: 5}, {cores: 4, slowdown: 5}, {cores: 2, slowdown: 1.5}, {cores: 4, slowdown: 1}, {cores: 2, slowdown: 5}}
+	c := unequalCase{machines: machines, tasks: 10, mean: time.Minute, calls: true, seed: 737}
+	var toBest ratios
+	toBest.add(c, c.run(t), c.central(machines))
+	toBest.check(t, "time ÷ the best schedule", 1.15, 1.15)
+}
