@@ -106,10 +106,10 @@ def digest(value: object, sees_generators: bool = False, limit: int = sys.maxsiz
     return (b"=" if pickler.is_complete else INCOMPLETE) + bytes(total.digest())
 
 
-def variables_in(places: Iterable[tuple[str, str]]) -> Iterator[tuple[Path, object]]:
+def variables_in(paths: Iterable[Path]) -> Iterator[tuple[Path, object]]:
     visited: set[int] = set()
-    for module, name in places:
-        yield from walk((module, name), attributes_of(sys.modules.get(module)).get(name), visited)
+    for path in paths:
+        yield from walk(path, value_at(path), visited)
 
 
 def _is_defined_at(path: Path, value: Any) -> bool:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import dis
 import functools
+import gc
 import itertools
 import pickle
 import sys
@@ -18,15 +19,15 @@ import threading
 import types
 from typing import Any, Callable, Iterable, Iterator, NamedTuple
 
-from ._modules import INCOMPLETE, Assignment, definitions_in, digest, value_at, variables_in
+from ._modules import INCOMPLETE, Assignment, Path, digest, value_at, variables_in
 from ._packing import BlobStore, Definition, Packed, Writer, write_arguments
 from ._parts import Place, Route, find_parts, follow
 from ._pickler import CODE, SCALARS, CallPickler, ScriptMode, global_name
 from ._project import is_seeded_by_script
 from ._protocol import IMPORT_REMEDY
 from ._rebuild import main_globals, project_object
-from ._references import METHODS, Index, attributes_of, is_importable, library_objects, objects_of
-from ._storage import is_plain_array, reduce_view
+from ._references import METHODS, Index, attributes_of, is_importable, library_objects, objects_in, objects_of
+from ._storage import find_overlaps, is_array, reduce_view
 
 # Code that mentions these names can reach globals that it does not name.
 REFLECTIVE_FUNCTIONS = frozenset({"globals", "eval", "exec"})
@@ -52,11 +53,12 @@ def _needed_globals(pickler: CallPickler) -> set[str]:
     return set(pickler.named_code).union(*(_globals_of(function.__code__) for function in pickler.mirrored_functions))
 
 
-def _globals_in_use() -> Iterator[object]:
-    """Yield the values of the globals that any function of the script names."""
-    for _, code in definitions_in(("__main__",)):
-        if isinstance(code, types.FunctionType):
-            yield from map(main_globals().get, _globals_of(code.__code__))
+def _globals_in_use() -> list[str]:
+    """Return the globals that any function of the script names, and the script's functions and classes themselves."""
+    variables = main_globals().copy()
+    functions = [holder for holder in gc.get_referrers(main_globals()) if type(holder) is types.FunctionType]
+    names = {name for function in functions for name in _globals_of(function.__code__)}
+    return [name for name in variables if name in names or ALL_GLOBALS in names or callable(variables[name])]
 
 
 def _is_found_by_name(value: Any) -> bool:
@@ -93,21 +95,21 @@ def _stamp_of_class(kind: type) -> object:
 class _StatePickler(CallPickler):
     """Pickles the value of a variable. The objects of the project's modules in it are sent by reference."""
 
-    def __init__(self, file: Any, buffer_callback: Any, *, mode: ScriptMode, project: Index, root: object) -> None:
+    def __init__(self, file: Any, buffer_callback: Any, *, mode: ScriptMode, namespace: Namespace, root: object) -> None:
         super().__init__(file, buffer_callback, mode=mode)
         self.is_in_code = True
         self.places: dict[tuple[str, str], None] = {}  # the modules and names of those objects
-        self._project = project
+        self._namespace = namespace
         self._root = root
 
     def reducer_override(self, value: Any) -> Any:
-        place = self._project.find(value)
+        place = self._namespace._project.find(value)
         if place is not None and value is not self._root:
             self.places[place] = None
             return project_object, place
         reduced = super().reducer_override(value)
-        if reduced is NotImplemented and is_plain_array(value):
-            return reduce_view(value, _globals_in_use())
+        if reduced is NotImplemented and is_array(value):
+            return reduce_view(value, self._namespace.has_overlaps)
         return reduced
 
 
@@ -134,6 +136,9 @@ class Namespace:
         self._lock = threading.RLock()
         self._numbers = itertools.count(1)
         self._project = Index()
+        self._modules: dict[str, None] = {}  # the names of the project's modules, in the order of their imports
+        self._overlaps: dict[int, bool] = {}  # by the id of an array
+        self._global_count = 0  # at the time of the last search for overlaps
         self._cached_results = Index()
         self._parts: dict[int, tuple[Place, Route]] | None = None  # None until a global needs them
         self._classes: set[type] = set()  # a result may refer to these
@@ -154,7 +159,22 @@ class Namespace:
         """Send the objects of one of the project's modules by reference from now on."""
         for name, value in objects_of(sys.modules.get(module)):
             self._project.add(module, name, value)
+        self._modules[module] = None
         self._parts = None
+
+    def _module_variables(self) -> Iterator[Path]:
+        for module in list(self._modules):
+            names = list(attributes_of(sys.modules.get(module)))
+            yield from ((module, name) for name in names if not name.startswith("__"))
+
+    def has_overlaps(self, base: object) -> bool:
+        """Report whether calls can reach an element of an array in two ways. The search is too slow for each call."""
+        if id(base) not in self._overlaps or self._global_count != len(main_globals()):
+            self._global_count = len(main_globals())
+            paths = [*self._module_variables(), *(("__main__", name) for name in _globals_in_use())]
+            values = [value for _, value in variables_in(paths)]
+            self._overlaps.update(find_overlaps(objects_in(values, lambda value: type(value) not in SCALARS)))
+        return self._overlaps.setdefault(id(base), False)
 
     def _find_part(self, value: object) -> tuple[Place, Route] | None:
         """Return the way to an object inside a variable of the project's modules, if the object is still there."""
@@ -210,7 +230,7 @@ class Namespace:
 
     def _write_variable(self, path: tuple[str, ...], value: object) -> Writer | None:
         root = value if self._project.find(value) == path else None
-        pickler = functools.partial(_StatePickler, mode=self._mode, project=self._project, root=root)
+        pickler = functools.partial(_StatePickler, mode=self._mode, namespace=self, root=root)
         try:
             writer = Writer(self._blobs, pickler, value)
         except Exception:
@@ -325,7 +345,7 @@ class Namespace:
 
     def _write_global(self, value: object, pickler_class: Callable[..., _StatePickler]) -> Writer:
         def new_pickler(file: object, buffer_callback: object) -> CallPickler:
-            pickler = pickler_class(file, buffer_callback, mode=self._mode, project=self._project, root=None)
+            pickler = pickler_class(file, buffer_callback, mode=self._mode, namespace=self, root=None)
             pickler.copies_named_code = True
             return pickler
 

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import functools
+import gc
 import os
 import site
 import sys
 import types
-from typing import Any, Iterator
+from typing import Any, Callable, Iterable, Iterator
 
 METHODS = (types.MethodType, types.BuiltinMethodType)
 
@@ -55,6 +56,21 @@ def objects_of(module: object) -> Iterator[tuple[str, Any]]:
         is_copied = value.__module__ != "__main__" if is_closure else not issubclass(type(value), _UNINDEXED)
         if is_copied and not str(name).startswith("__"):
             yield name, value
+
+
+def objects_in(values: Iterable[object], is_wanted: Callable[[object], bool]) -> Iterator[Any]:
+    """Yield the wanted objects that values contain at any depth, without entering modules or the globals of code."""
+    visited: dict[int, object] = {}
+    while level := {id(value): value for value in filter(is_wanted, values) if id(value) not in visited}:
+        visited.update(level)
+        yield from level.values()
+        holders: list[object] = []
+        for value in level.values():
+            if type(value) is types.FunctionType:
+                holders += [value.__defaults__, value.__kwdefaults__, value.__closure__]
+            elif not issubclass(type(value), (type, types.ModuleType, types.FrameType)):
+                holders.append(value)
+        values = gc.get_referents(*holders)
 
 
 class Index:

@@ -8,7 +8,7 @@ import mmap
 import os
 import pickle
 import sys
-from typing import Any, Iterable, cast
+from typing import Any, Callable, Iterable, cast
 
 from ._protocol import WORKER_VARIABLE
 
@@ -68,23 +68,38 @@ def reduce_result(value: Any) -> Any:
     return NotImplemented
 
 
+def is_array(value: object) -> bool:
+    return type(value).__name__ == "ndarray" and type(value).__module__ == "numpy"
+
+
 def is_plain_array(value: Any) -> bool:
     """Report whether a value is a writable NumPy array, and no view of a memmap."""
-    if type(value).__name__ != "ndarray" or type(value).__module__ != "numpy":
-        return False
-    return bool(value.flags.writeable) and type(_root_array(value)) is type(value)
+    return is_array(value) and bool(value.flags.writeable) and is_array(_root_array(value))
 
 
-def reduce_view(view: Any, others: Iterable[Any]) -> Any:
-    """Reduce an array to a view of its base. A small part of a large base is copied, unless it overlaps the others."""
-    numpy, base = sys.modules["numpy"], view.base
-    if not is_plain_array(base) or not (base.flags.owndata and base.flags.forc) or base.dtype.hasobject:
+def find_overlaps(values: Iterable[Any]) -> dict[int, bool]:
+    """Report for the id of each array's base whether two of the arrays among the values may overlap in it."""
+    numpy = sys.modules["numpy"]
+    byte_bounds = getattr(numpy.lib, "array_utils", numpy).byte_bounds
+    overlaps: dict[int, bool] = {}
+    spans = sorted((id(_root_array(array)), *byte_bounds(array)) for array in filter(is_array, values))
+    previous_end = 0
+    for base, start, end in spans:
+        overlaps[base] = base in overlaps and (overlaps[base] or start < previous_end)
+        previous_end = end
+    return overlaps
+
+
+def reduce_view(view: Any, has_overlaps: Callable[[object], bool]) -> Any:
+    """Reduce an array to a view of its base. A small part of a large base is copied if no call can notice that."""
+    base = _root_array(view)
+    if base is view or not is_plain_array(base) or not base.flags.forc or base.dtype.hasobject:
         return NotImplemented
-    overlaps = (other is not view and is_plain_array(other) and numpy.may_share_memory(view, other) for other in others)
-    if view.size == 0 or (base.nbytes > max(SMALL_ARRAY_BYTES, 2 * view.nbytes) and not any(overlaps)):
+    if view.size == 0 or (base.nbytes > max(SMALL_ARRAY_BYTES, 2 * view.nbytes) and not has_overlaps(base)):
         return NotImplemented
     start = view.__array_interface__["data"][0] - base.__array_interface__["data"][0]
-    return numpy.ndarray, (view.shape, view.dtype, base, start, view.strides)
+    arguments = view.shape, view.dtype, base, start, view.strides
+    return type(view), arguments, view.flags.writeable, None, None, type(view).setflags
 
 
 def _root_array(array: Any) -> Any:
