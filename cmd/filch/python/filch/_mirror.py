@@ -138,11 +138,11 @@ class Mirror:
             self._channel.definitions[number] = loaded
         return self._load_definition(number)
 
-    def _find_object(self, owner: int | str, position: Any, *route: object) -> object:
+    def _find_object(self, owner: int | Path, position: Any) -> object:
         if isinstance(owner, int):
             return self._load_definition(owner)[1][position]
-        variable = project_object(owner, position)
-        return importlib.import_module("filch._parts").follow(variable, route) if route else variable
+        project_object(*owner[:2])
+        return importlib.import_module("filch._parts").follow(owner, position) if position else value_at(owner)
 
     def initialize(self, payload: protocol.Payload, bindings: list[protocol.Binding]) -> None:
         self.bind(bindings)
@@ -212,6 +212,8 @@ class Mirror:
         for module, (body, bindings) in state.modules.items():
             if module not in sys.modules:  # otherwise a call has imported it before the caller did
                 imports.after(module, functools.partial(self._adjust_module, state.outlines[module], body, bindings))
+        for module, body, bindings in state.holders:
+            imports.after(module, functools.partial(self._assign_later, body, bindings))
         if state.cached_results:
             results = state.cached_results.items()
             corrections = {label: functools.partial(self._assign_later, *packed) for label, packed in results}
@@ -248,7 +250,7 @@ class Mirror:
         imports.after_all(lambda: attributes_of(sys.modules.get(package)).setdefault(name, module))
         self._assign_later(body, bindings)
 
-    def _assign_later(self, body: bytes, bindings: list[protocol.Binding]) -> None:
+    def _assign_later(self, body: bytes, bindings: list[protocol.Binding], _module: object = None) -> None:
         def assign() -> None:
             self._bind_missing(bindings)
             self._variables.apply(pickle.loads(body))

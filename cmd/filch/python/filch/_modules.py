@@ -106,6 +106,17 @@ def digest(value: object, sees_generators: bool = False, limit: int = sys.maxsiz
     return (b"=" if pickler.is_complete else INCOMPLETE) + bytes(total.digest())
 
 
+def pickled_ids(value: object) -> set[int]:
+    """Return the ids of the objects that are sent as parts of a value. There are none if it cannot be sent."""
+    file: Any = types.SimpleNamespace(write=lambda data: None)
+    pickler: Any = _DigestPickler(file, PROTOCOL)
+    try:
+        pickler.dump(value)
+    except Exception:
+        return set()
+    return set(pickler.memo.copy()) if pickler.is_complete else set()
+
+
 def variables_in(paths: Iterable[Path]) -> Iterator[tuple[Path, object]]:
     visited: set[int] = set()
     for path in paths:

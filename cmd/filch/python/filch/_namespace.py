@@ -19,9 +19,10 @@ import threading
 import types
 from typing import Any, Callable, Iterable, Iterator, NamedTuple
 
-from ._modules import INCOMPLETE, Assignment, Path, digest, value_at, variables_in
+from ._errors import warn_once
+from ._modules import INCOMPLETE, Assignment, Path, digest, variables_in
 from ._packing import BlobStore, Definition, Packed, Writer, write_arguments
-from ._parts import Place, Route, find_parts, follow
+from ._parts import Route, Variable, find_parts, follow, may_have_parts
 from ._pickler import CODE, SCALARS, CallPickler, ScriptMode, global_name
 from ._project import is_seeded_by_script
 from ._protocol import IMPORT_REMEDY
@@ -98,14 +99,14 @@ class _StatePickler(CallPickler):
     def __init__(self, file: Any, buffer_callback: Any, *, mode: ScriptMode, namespace: Namespace, root: object) -> None:
         super().__init__(file, buffer_callback, mode=mode)
         self.is_in_code = True
-        self.places: dict[tuple[str, str], None] = {}  # the modules and names of those objects
+        self.places: dict[Path, bool] = {}  # the variables with those objects, and whether each call compares them
         self._namespace = namespace
         self._root = root
 
     def reducer_override(self, value: Any) -> Any:
         place = self._namespace._project.find(value)
         if place is not None and value is not self._root:
-            self.places[place] = None
+            self.places[place] = True
             return project_object, place
         reduced = super().reducer_override(value)
         if reduced is NotImplemented and is_array(value):
@@ -121,7 +122,7 @@ class _Global(NamedTuple):
     fingerprint: bytes
     definition: Definition
     needs: set[str]  # the globals that its code names
-    places: list[tuple[str, str]]  # the objects of the project's modules that it contains
+    places: list[Path]  # the variables of the project's modules that are compared along with it
     owned: list[object]  # these stay alive, so that their ids are not reused
 
 
@@ -140,7 +141,8 @@ class Namespace:
         self._overlaps: dict[int, bool] = {}  # by the id of an array
         self._global_count = 0  # at the time of the last search for overlaps
         self._cached_results = Index()
-        self._parts: dict[int, tuple[Place, Route]] | None = None  # None until a global needs them
+        self._parts: dict[int, tuple[Variable, Route]] | None = None  # None until a global needs them
+        self._sent_names: set[str] = set()
         self._classes: set[type] = set()  # a result may refer to these
         self._globals: dict[str, _Global] = {}
         self._owners: dict[int, tuple[Definition, int]] = {}  # by the id of an object
@@ -176,16 +178,27 @@ class Namespace:
             self._overlaps.update(find_overlaps(objects_in(values, lambda value: type(value) not in SCALARS)))
         return self._overlaps.setdefault(id(base), False)
 
-    def _find_part(self, value: object) -> tuple[Place, Route] | None:
+    def _find_part(self, value: object) -> tuple[Variable, Route] | None:
         """Return the way to an object inside a variable of the project's modules, if the object is still there."""
-        parts = self._parts = find_parts(self._project.places()) if self._parts is None else self._parts
+        parts = self._parts = find_parts(self._module_variables()) if self._parts is None else self._parts
         if id(value) not in parts:
             return None
-        place, route = parts[id(value)]
+        variable, route = parts[id(value)]
         try:
-            return (place, route) if follow(value_at(place), route) is value else None
-        except (LookupError, TypeError):
+            return (variable, route) if follow(variable.path, route) is value else None
+        except (AttributeError, LookupError, TypeError):
             return None
+
+    def pack_holders_of_parts(self) -> Iterator[tuple[str, Packed]]:
+        """Yield the globals that a worker binds as it imports a module, before a call can move the parts they hold."""
+        homes = {}
+        for name, value in main_globals().copy().items():
+            is_candidate = may_have_parts(value) and not name.startswith("__") and not self._project.find(value)
+            if is_candidate and (found := self._find_part(value)):
+                homes[name] = found[0].path[0]
+        for name in _globals_in_use() if homes else []:
+            if name in homes:
+                yield homes[name], self._complete(pickle.dumps([]), [], [name], are_optional=True)
 
     def pack(self, value: object) -> Packed:
         known, body, writers = self._last_reference
@@ -355,7 +368,7 @@ class Namespace:
         """Pickle a global without looking for the objects of other globals in it, which is several times faster."""
         return self._write_global(None if self._project.find(value) else value, _StatePickler)
 
-    def _fingerprint(self, survey: Writer, places: list[tuple[str, str]]) -> bytes:
+    def _fingerprint(self, survey: Writer, places: list[Path]) -> bytes:
         variables = [(path, digest(value)) for path, value in variables_in(places)]
         return digest(pickle.dumps(survey.payload()) + repr(variables).encode())
 
@@ -364,9 +377,10 @@ class Namespace:
         if not (isinstance(value, CODE) and global_name(value)):
             for code_name in survey.pickler.named_code:  # a class must not be reset whenever an instance changes
                 self._current(code_name)
-        writer, owners = self._write_with_references(value)
-        places = list(writer.pickler.places)
-        assignments, writers = self._write_variables(variables_in(places))
+        writer, owners = self._write_with_references(name, value)
+        self._sent_names.add(name)
+        places = [place for place, is_compared in writer.pickler.places.items() if is_compared]
+        assignments, writers = self._write_variables(variables_in(writer.pickler.places))
         body = pickle.dumps((writer.payload(), assignments))
         fingerprint = self._fingerprint(survey, places)
         writers += [writer, survey]  # the fingerprint contains the numbers of the survey's blobs
@@ -380,9 +394,23 @@ class Namespace:
         self._checked.add(name)
         return self._globals[name]
 
-    def _write_with_references(self, value: object) -> tuple[Writer, list[Definition]]:
+    def _find_shared_part(self, name: str, value: object) -> tuple[Variable, Route] | None:
+        """Return the way to an object in a global, if a worker should take that object from its own module."""
+        found = self._find_part(value)
+        if found is None or (found[0].is_large and name in self._sent_names):
+            return None  # each change of the global would send the whole variable again
+        if id(value) in found[0].sent_ids:
+            return found
+        warn_once(
+            f"the global {name!r} holds a part of {'.'.join(found[0].path)} that is not pickled with it, so workers "
+            f"get a separate copy: if your program or its calls change that part, {IMPORT_REMEDY}"
+        )
+        return None
+
+    def _write_with_references(self, name: str, value: object) -> tuple[Writer, list[Definition]]:
         """Pickle a global, and return the other definitions whose objects it contains."""
         namespace = self
+        may_hold_parts = _stamp(value) is None
         owners: dict[Definition, None] = {}
 
         class ReferringPickler(_StatePickler):
@@ -391,11 +419,12 @@ class Namespace:
                     return None
                 place = namespace._project.find(part) or namespace._cached_results.find(part)
                 if place:  # reducer_override sees no lists and dictionaries
-                    self.places[place] = None
-                    return place
-                if found := namespace._find_part(part):
-                    self.places[found[0]] = None
-                    return (*found[0], *found[1])
+                    self.places[place] = True
+                    return place, ()
+                if may_hold_parts and (found := namespace._find_shared_part(name, part)):
+                    variable, route = found
+                    self.places.setdefault(variable.path, not variable.is_large)
+                    return variable.path, route
                 owner, position = namespace._owners.get(id(part), (None, 0))
                 if owner is None or not namespace._is_current(owner):
                     return None

@@ -3,49 +3,80 @@
 from __future__ import annotations
 
 import collections
-from typing import Any, Iterable, Iterator
+import copyreg
+import enum
+import functools
+from typing import Any, Iterable
 
-from ._modules import INCOMPLETE, TOO_LARGE, digest, holds_settings, value_at
+from ._modules import DEFAULTS, TOO_LARGE, Path, digest, holds_settings, pickled_ids, value_at, variables_in
 from ._pickler import SCALARS
 from ._references import attributes_of
 
-Place = tuple[str, str]  # a module and the name of a variable
 Route = tuple[object, ...]  # keys, indexes and names of attributes
 
-# Every call compares the whole variable, so only the parts of small variables are sent by reference.
-MAX_VARIABLE_BYTES = 64 << 10
+MAX_COMPARED_BYTES = 64 << 10
+SEQUENCES = (list, tuple, collections.deque)
 
 
-def _parts_of(value: Any) -> Iterator[tuple[object, object]]:
+class Variable:
+    """A variable that has mutable parts. It is examined only if the script holds one of them."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+
+    @functools.cached_property
+    def is_large(self) -> bool:
+        """Report whether it would take too long to compare the whole variable for each call."""
+        return digest(value_at(self.path), limit=MAX_COMPARED_BYTES) == TOO_LARGE
+
+    @functools.cached_property
+    def sent_ids(self) -> set[int]:
+        return pickled_ids(value_at(self.path))
+
+
+def _parts_of(value: Any) -> Iterable[tuple[object, object]]:
     if isinstance(value, dict):
-        return iter(list(value.items()))
-    return enumerate(value) if isinstance(value, (list, tuple)) else iter(list(attributes_of(value).items()))
+        return list(value.items())
+    if isinstance(value, SEQUENCES):
+        return enumerate(value)
+    slots = getattr(copyreg, "_slotnames")(type(value))
+    return [*attributes_of(value).items(), *((name, getattr(value, name, None)) for name in slots)]
 
 
-def find_parts(places: Iterable[Place]) -> dict[int, tuple[Place, Route]]:
+def may_have_parts(value: object) -> bool:
+    kind = type(value)
+    return kind is dict or issubclass(kind, SEQUENCES) or (holds_settings(value) and not issubclass(kind, enum.Enum))
+
+
+def _is_plain_key(key: object) -> bool:
+    """Report whether a copy of a key finds the same item."""
+    if type(key) in SCALARS:
+        return True
+    if isinstance(key, tuple):
+        return all(map(_is_plain_key, key))
+    return isinstance(key, type) or type(key).__hash__ is not object.__hash__
+
+
+def find_parts(paths: Iterable[Path]) -> dict[int, tuple[Variable, Route]]:
     """Return the shortest way to each mutable object in the variables, by the id of the object."""
-    found: dict[int, tuple[Place, Route]] = {}
-    pending: collections.deque[tuple[Place, Route, object]] = collections.deque()
-    for place in places:
-        value = value_at(place)
-        if _is_sent_whole(value) and not digest(value, limit=MAX_VARIABLE_BYTES).startswith((INCOMPLETE, TOO_LARGE)):
-            pending.append((place, (), value))
+    found: dict[int, tuple[Variable, Route]] = {}
+    pending: collections.deque[tuple[Variable, Route, object]] = collections.deque()
+    pending.extend((Variable(path), (), value) for path, value in variables_in(paths) if path[-1] not in DEFAULTS)
     while pending:
-        place, route, value = pending.popleft()
-        for step, part in _parts_of(value):
-            if type(step) in SCALARS and type(part) not in SCALARS and id(part) not in found and _is_sent_whole(part):
-                found[id(part)] = place, (*route, step)
-                pending.append((place, (*route, step), part))
+        variable, route, value = pending.popleft()
+        if id(value) not in found and may_have_parts(value):
+            found[id(value)] = variable, route
+            for step, part in _parts_of(value):
+                if type(part) not in SCALARS and _is_plain_key(step):
+                    pending.append((variable, (*route, step), part))
     return found
 
 
-def _is_sent_whole(value: object) -> bool:
-    """Report whether an object is mutable, and its class does not choose which of its parts are pickled."""
-    methods = "__getstate__", "__reduce__", "__reduce_ex__"
-    return holds_settings(value) and not any(hasattr(getattr(type(value), name, None), "__code__") for name in methods)
-
-
-def follow(value: Any, route: Iterable[Any]) -> object:
+def follow(path: Path, route: Iterable[Any]) -> object:
+    value = value_at(path)
     for step in route:
-        value = value[step] if isinstance(value, (dict, list, tuple)) else attributes_of(value)[step]
+        if isinstance(value, (dict, *SEQUENCES)):
+            value = value[step]
+        else:
+            value = attributes_of(value)[step] if step in attributes_of(value) else getattr(value, step)
     return value

@@ -113,6 +113,7 @@ class Program:
         modules = self._pack_modules(names, importable, assigned, is_first)
         results = {place[1]: self._namespace.pack_variables(walk(place, result, set())) for place, result in cached}
         settings = self._pack_settings() if is_first else {}
+        holders = list(self._namespace.pack_holders_of_parts()) if is_first and names else []
         state = ProcessState(
             environment=self._changes_of_environment() if is_first else {},
             logging=_logs.read_configuration() if is_first else b"",
@@ -120,10 +121,11 @@ class Program:
             modules={name: (packed.body, packed.bindings()) for name, packed in modules.items()},
             outlines={name: _project.outlines_of(name, assigned) for name in names},
             cached_results={label: (packed.body, packed.bindings()) for label, packed in results.items()},
+            holders=[(module, packed.body, packed.bindings()) for module, packed in holders],
             users=_project.users_of(importable),
             sharers=list(_project.sharers_among(importable)) if self.has_initializer else [],
         )
-        parts = [*modules.values(), *results.values(), *settings.values()]
+        parts = [*modules.values(), *results.values(), *settings.values(), *(packed for _, packed in holders)]
         blobs = tuple(blob for part in parts for blob in part.blobs)
         definitions = tuple(definition for part in parts for definition in part.definitions)
         version.states.append(Packed(pickle.dumps(state), blobs, (), definitions))

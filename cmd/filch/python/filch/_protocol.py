@@ -91,5 +91,6 @@ class ProcessState(NamedTuple):
     modules: dict[str, tuple[bytes, list[Binding]]]  # the variables of the project's modules
     outlines: dict[str, dict[tuple[str, ...], object]]  # the functions and classes of those modules
     cached_results: dict[str, tuple[bytes, list[Binding]]]
+    holders: list[tuple[str, bytes, list[Binding]]]  # modules, and the globals that hold parts of their variables
     users: dict[str, list[str]]  # the project's modules that import each of them
     sharers: list[tuple[str, str]]  # pairs of modules, of which the second holds a mutable object of the first

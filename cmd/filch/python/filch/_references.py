@@ -83,9 +83,6 @@ class Index:
         if Index.find(self, value) is None:
             self._places[id(value)] = module, name
 
-    def places(self) -> list[tuple[str, str]]:
-        return list(self._places.values())
-
     def find(self, value: object) -> tuple[str, str] | None:
         place = self._places.get(id(value))
         if place is None or attributes_of(sys.modules.get(place[0])).get(place[1]) is not value:
