@@ -15,6 +15,7 @@ class Imports:
     def __init__(self) -> None:
         self.depth = 0  # the number of imports that are running
         self.guards: dict[str, Callable[[], ContextManager[None]]] = {}  # these enclose a module's outermost import
+        self.after_outermost: Callable[[], None] = lambda: None  # it runs after the late actions and the guard
         self._actions: dict[str, list[Callable[[Any], object]]] = {}
         self._late_actions: list[Callable[[], object]] = []
 
@@ -38,6 +39,8 @@ class Imports:
                 except BaseException:
                     self._actions[loader.name] = actions  # the next import must not succeed without them
                     raise
+            if not self.depth:
+                self.after_outermost()
 
         setattr(loader_class, "get_code", get_code)
         setattr(loader_class, "exec_module", exec_module)

@@ -35,6 +35,7 @@ class Mirror:
         self._variables = ModuleVariables(self.load, self._warn)
         self._project_modules: list[str] = []
         self._sharers: list[tuple[str, str]] = []
+        self._seeders: list[str] = []
         self._bound: dict[str, int] = {}  # the number of the definition that each global last got
         self._initialized: set[str] = set()  # the globals that belong to the initializer
         self._unwatched: set[str] = set()  # the modules that may have new random number generators
@@ -147,6 +148,7 @@ class Mirror:
     def initialize(self, payload: protocol.Payload, bindings: list[protocol.Binding]) -> None:
         self.bind(bindings)
         function, args = self.load(payload)
+        _try_to_import(self._seeders)  # a later import would override the initializer's seed
         self._import_sharers()
         before = vars(self._main).copy()
         function(*args)
@@ -159,11 +161,10 @@ class Mirror:
         self._may_be_seeded = True
 
     def _import_sharers(self) -> None:
-        """Import the modules that hold objects which the initializer may change. A later import would reset them."""
-        for owner, sharer in self._sharers:
-            if owner in sys.modules:
-                with contextlib.suppress(Exception):  # a call that needs the module reports this
-                    importlib.import_module(sharer)
+        """Import the modules that hold objects which calls can now change. A later import would reset the objects."""
+        due = [sharer for owner, sharer in self._sharers if owner in sys.modules]
+        self._sharers = [pair for pair in self._sharers if pair[1] not in due]
+        _try_to_import(due)
 
     def add_project_module(self, name: str) -> None:
         self._project_modules.append(name)
@@ -206,7 +207,8 @@ class Mirror:
         """Arrange for the caller's settings and variables to be applied as their modules are imported."""
         write_environment(state.environment)
         self._variables.users.update(state.users)
-        self._sharers = state.sharers
+        self._sharers += state.sharers
+        self._seeders += state.seeders
         if state.logging:
             imports.after("logging", lambda _: self._configure_logging(state.logging))
         for module, (body, bindings) in state.modules.items():
@@ -227,6 +229,7 @@ class Mirror:
         if loaders:  # later states have no settings, so the imports of their modules must take effect
             for module in state.modules.keys() - sys.modules.keys():
                 imports.guards[module] = functools.partial(self._preserve_state, loaders)
+        imports.after_outermost = self._import_sharers
 
     @contextlib.contextmanager
     def _preserve_state(self, loaders: dict[str, Callable[[], object]]) -> Iterator[None]:
@@ -274,6 +277,12 @@ class Mirror:
             return self._channel.is_usable()
 
         importlib.import_module("filch._logs").write_configuration(configuration, send)
+
+
+def _try_to_import(modules: list[str]) -> None:
+    for module in modules:
+        with contextlib.suppress(Exception):  # a call that needs the module reports this
+            importlib.import_module(module)
 
 
 class _Unpickler(pickle.Unpickler):

@@ -96,7 +96,6 @@ class Pool:
     def _pack_initializer(self) -> None:
         if self._settings.initializer is None:
             return
-        self.program.has_initializer = True
         self.program.find_shared_objects()
         self._initializer = self.namespace.pack(self._settings.initializer)
         if self._initializer.storage:

@@ -55,7 +55,6 @@ class Program:
     def __init__(self, namespace: Namespace, sends_state: bool) -> None:
         self._namespace = namespace
         self._sends_state = sends_state
-        self.has_initializer = False
         self._environment = dict(os.environ)
         self._module_count = 0
         self._specs: dict[str, object] = {}  # a module gets a new spec whenever it is loaded
@@ -123,7 +122,8 @@ class Program:
             cached_results={label: (packed.body, packed.bindings()) for label, packed in results.items()},
             holders=[(module, packed.body, packed.bindings()) for module, packed in holders],
             users=_project.users_of(importable),
-            sharers=list(_project.sharers_among(importable)) if self.has_initializer else [],
+            seeders=_project.seeders_among(names),
+            sharers=list(_project.sharers_among(names)) if is_first else [],
         )
         parts = [*modules.values(), *results.values(), *settings.values(), *(packed for _, packed in holders)]
         blobs = tuple(blob for part in parts for blob in part.blobs)

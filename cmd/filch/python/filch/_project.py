@@ -233,12 +233,12 @@ def setup_functions(attributes: dict[str, Any], guards: set[str]) -> Iterator[tu
             yield function, stored
 
 
-def sharers_among(modules: list[str]) -> Iterator[tuple[str, str]]:
-    """Yield pairs of modules, of which the second holds a mutable object of the first.
+def seeders_among(modules: list[str]) -> list[str]:
+    return [module for module in modules if re.search(r"(?m)^[\w.]*seed\w*\(", _source_of(module))]
 
-    A module that seeds a generator at its top level shares the state of the process, for which "sys" stands.
-    """
-    yield from (("sys", module) for module in modules if re.search(r"(?m)^[\w.]*seed\w*\(", _source_of(module)))
+
+def sharers_among(modules: list[str]) -> Iterator[tuple[str, str]]:
+    """Yield pairs of modules, of which the second holds a mutable object of the first."""
     homes: dict[int, str] = {}
     for module in modules:  # a module follows the modules that it imports
         names = [name for name in attributes_of(sys.modules.get(module)).copy() if not name.startswith("__")]
