@@ -13,12 +13,14 @@ import types
 from typing import Any, Callable, Iterable
 
 from ._pickler import SCALARS
-from ._references import attributes_of
+from ._references import attributes_of, objects_in
 
-# These limits bound the search for generators within one variable, which may hold millions of objects.
+# These limits bound the repeated search within one variable, which may hold millions of objects.
 MAX_DEPTH = 4
 MAX_PARTS = 64
 MAX_OBJECTS = 1000
+
+MAX_DEEP_GENERATORS = 64  # each generator slows down every call
 
 DEFAULT_GENERATORS = ("random", "_inst"), ("numpy.random.mtrand", "_rand"), ("torch", "default_generator")
 
@@ -63,10 +65,13 @@ def _parts(value: Any) -> Iterable[tuple[object, object]]:
 
 
 class Generators:
-    def __init__(self) -> None:
+    def __init__(self, warn: Callable[[str], None]) -> None:
         self.inherited: dict[str, bytes] = {}  # the predecessor's states, by the paths that lead to the generators
         self._watched: dict[str, dict[str, Accessors]] = {}  # by variable and path
         self._reported: dict[str, bytes] = {}
+        self._deep: dict[str, dict[str, Accessors]] = {}  # the generators beyond the limits, by variable and path
+        self._known: dict[int, object] = {}  # the generators of the variables' first values, by their ids
+        self._warn = warn
 
     def watch_defaults(self) -> None:
         for module, name in DEFAULT_GENERATORS:
@@ -79,16 +84,36 @@ class Generators:
         for path, part, depth in itertools.islice(pending, MAX_OBJECTS):
             if accessors := _accessors(part):
                 found[path] = accessors
+                if variable not in self._deep:
+                    self._known[id(part)] = part
             elif depth < MAX_DEPTH:
                 for position, (key, child) in enumerate(list(itertools.islice(_parts(part), MAX_PARTS))):
                     if type(child) not in SCALARS:
                         pending.append((f"{path}.{key if type(key) is str else position}", child, depth + 1))
+        if variable not in self._deep:
+            self._deep[variable] = self._search_deeply(variable, value, version)
+        found.update(self._deep[variable])
         for path, (_, set_state) in found.items():
             if path in self.inherited:
                 set_state(pickle.loads(self.inherited.pop(path)))
         self._watched.pop(variable, None)
         if found:
             self._watched[variable] = found
+
+    def _search_deeply(self, variable: str, value: object, version: int) -> dict[str, Accessors]:
+        """Return the other generators in a variable. If there are too many, a stand-in makes the successor warn."""
+        parts = list(objects_in([value], gc.is_tracked))
+        kinds = {kind for kind, example in dict(zip(map(type, parts), parts)).items() if is_generator(example)}
+        generators = {id(part): part for part in parts if type(part) in kinds and id(part) not in self._known}
+        self._known.update(generators)
+        found = list(filter(None, map(_accessors, generators.values())))
+        if len(found) > MAX_DEEP_GENERATORS:
+            message = (
+                f"a new worker may repeat random numbers, because {variable} holds too many generators to continue: "
+                "pass keep_workers=True, or give each call its own seed"
+            )
+            found = [(lambda: message, self._warn)]
+        return {f"{variable}#{version}/{position}": accessors for position, accessors in enumerate(found)}
 
     def changes(self) -> dict[str, bytes]:
         """Return the states that have changed since the last report."""

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 class Mirror:
     def __init__(self, channel: Channel) -> None:
-        self.generators = Generators()
+        self.generators = Generators(self._warn)
         self.hands_over = False
         self.handover: Handover | None = None  # None until the worker has a variable to hand over
         self._channel = channel
