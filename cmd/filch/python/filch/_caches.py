@@ -41,9 +41,9 @@ def _entries(function: Any) -> Iterable[tuple[object, object]]:
 def cached_results(functions: Iterable[Any], warn: Callable[[str], None]) -> Iterator[tuple[tuple[str, str], object]]:
     """Yield each result that the program may have changed, with the module and the name of its variable."""
     for function in functions:
-        if type(function) is not CACHED_FUNCTION or function.cache_info().currsize == 0:
+        entries = changeable_entries(function)
+        if not entries:
             continue
-        entries = [(key, result) for key, result in _entries(function) if _may_be_changed(result)]
         if len(entries) > MAX_RESULTS or digest(entries, limit=MAX_CACHE_BYTES) == TOO_LARGE:
             warn(
                 f"the cache of {_name_of(function)} is too large to send, so workers compute its results again: "
@@ -52,6 +52,12 @@ def cached_results(functions: Iterable[Any], warn: Callable[[str], None]) -> Ite
             continue
         for key, result in entries:
             yield (__name__, _label(function, key)), result
+
+
+def changeable_entries(function: Any) -> list[tuple[object, object]]:
+    if type(function) is not CACHED_FUNCTION or function.cache_info().currsize == 0:
+        return []
+    return [(key, result) for key, result in _entries(function) if _may_be_changed(result)]
 
 
 def _may_be_changed(result: object) -> bool:

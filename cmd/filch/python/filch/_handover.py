@@ -16,8 +16,9 @@ import time
 from typing import Any, Callable, Iterable
 
 from . import _modules
+from ._caches import changeable_entries
 from ._generators import is_generator
-from ._modules import INCOMPLETE, TOO_LARGE, Missing, Path, value_at, variables_in
+from ._modules import INCOMPLETE, TOO_LARGE, Missing, Path, definitions_in, value_at, variables_in
 from ._pickler import SCALARS, CallPickler, ScriptMode
 from ._references import attributes_of
 
@@ -50,6 +51,7 @@ class Handover:
     def __init__(self, version_of: Callable[[Path], int]) -> None:
         self._version_of = version_of  # its answer changes whenever the caller has changed a variable
         self._originals: dict[str, dict[Path, tuple[object, bytes]]] = {}  # by module, with digests
+        self._large: dict[Path, tuple[int, bytes]] = {}  # the versions and full digests of large originals
         self._changed: list[Path] = []
         self._began = time.monotonic()
         self._seconds_spent = 0.0
@@ -61,18 +63,21 @@ class Handover:
         known = self._originals[module] = {path: entry for path, entry in known.items() if path[1] != name}
         for path, value in _variables(module, [name] if name else None).items():
             known[path] = value, _digest(value)
+            is_rebound = name is not None and path in self._large  # the caller may do that for each call
+            if known[path][1] == TOO_LARGE and not is_rebound:
+                self._large[path] = self._version_of(path), _modules.digest(value)
 
     def report(self, is_last: bool) -> bytes | None:
         """Return a new message for the successor, or None if the last one still holds."""
         now = time.monotonic()
-        if is_last and not self._is_outdated:
+        if is_last and not self._is_outdated and not self._large:
             return None
         if not is_last and self._seconds_spent > REPORT_SECONDS + REPORT_SHARE * (now - self._began):
             was_outdated, self._is_outdated = self._is_outdated, True
             return None if was_outdated else self._describe_loss("its predecessor has ended unexpectedly")
         self._is_outdated = False
         try:
-            return self._pack_changes()
+            return self._pack_changes(is_last)
         except Exception as error:
             return self._describe_loss(str(error))
         finally:
@@ -80,13 +85,23 @@ class Handover:
 
     def _describe_loss(self, cause: str) -> bytes:
         names = ", ".join(sorted({".".join(path[:2]).replace("__mp_", "__") for path in self._changed}))
-        return pickle.dumps(f"{names}: {cause}") if names else b""
+        return pickle.dumps(f"{names}: {cause}" if names else cause)
 
-    def _pack_changes(self) -> bytes:
+    def _unchecked_state(self, is_last: bool) -> list[Path]:
+        """Return the caches and the large variables that calls may have changed without this worker's knowledge."""
+        definitions = [entry for module in list(self._originals) for entry in definitions_in((module,))]
+        caches = [path for path, code in definitions if changeable_entries(code)]
+        return caches if is_last else [*caches, *self._large]
+
+    def _pack_changes(self, is_last: bool) -> bytes:
         """Pack all changes or none, because one variable may say that another has been set."""
         changes = {path: value for module in list(self._originals) for path, value in self._changes_in(module).items()}
+        for path, (version, checksum) in self._large.items() if is_last else ():
+            if version == self._version_of(path) and _modules.digest(value_at(path)) != checksum:
+                changes[path] = value_at(path)
         self._changed = list(changes)
-        if not changes:
+        unchecked = self._unchecked_state(is_last)
+        if not changes and not unchecked:
             return b""
         originals = {path: value for known in self._originals.values() for path, (value, _) in known.items()}
         places = {id(value): path for path, value in originals.items() if _modules.can_refill(value, value)}
@@ -108,7 +123,7 @@ class Handover:
         stream = io.BytesIO()
         pickler = Pickler(stream, mode=ScriptMode.IMPORTED)
         pickler.is_in_code = True
-        pickler.dump((list(self._originals), entries))
+        pickler.dump((list(self._originals) if changes else [], entries, unchecked))
         if pickler.storage:
             raise ValueError("shared storage works only on one machine")
         return stream.getvalue()
@@ -158,12 +173,14 @@ class _Unpickler(pickle.Unpickler):
         return _fetch(path)
 
 
-def restore(report: bytes, version_of: Callable[[Path], int]) -> None:
+def restore(report: bytes, version_of: Callable[[Path], int], warn: Callable[[str], None]) -> None:
     """Repeat a predecessor's changes, except for those to variables that the caller has changed since."""
     contents = _Unpickler(io.BytesIO(report)).load()
     if isinstance(contents, str):
         raise ValueError(contents)
-    modules, entries = contents
+    modules, entries, unchecked = contents
+    for path in unchecked:
+        warn(f"a new worker rebuilds the objects in {'.'.join(path)}: if calls change them, pass keep_workers=True")
     for module in modules:  # a later import would repeat its changes to other modules
         importlib.import_module(module)
     originals = [_fetch(entry[0]) for entry in entries]

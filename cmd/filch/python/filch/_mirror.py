@@ -185,7 +185,7 @@ class Mirror:
         """Take over the globals that the calls of this worker's predecessor have changed."""
         self._note_originals(self._main.__name__)
         try:
-            importlib.import_module("filch._handover").restore(report, self._version_of)
+            importlib.import_module("filch._handover").restore(report, self._version_of, self._warn)
         except Exception as error:
             self._warn(
                 f"a new worker starts without the changes that calls have made to global variables ({error}): "
