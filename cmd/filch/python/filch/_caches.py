@@ -61,7 +61,7 @@ def changeable_entries(function: Any) -> list[tuple[object, object]]:
 
 
 def _may_be_changed(result: object) -> bool:
-    return type(result) not in SCALARS and holds_settings(result)
+    return type(result) not in SCALARS and (type(result).__hash__ is None or holds_settings(result))
 
 
 def correct_results(corrections: dict[str, Callable[[], None]]) -> None:
