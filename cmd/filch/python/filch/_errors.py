@@ -7,10 +7,12 @@ import linecache
 import pickle
 import re
 import sys
+import types
 import warnings
 from concurrent.futures.process import BrokenProcessPool
 
 from ._protocol import IMPORT_REMEDY
+from ._references import attributes_of
 
 
 class WorkerDied(BrokenProcessPool):
@@ -58,6 +60,8 @@ def rebuild_exception(description: bytes) -> BaseException:
             continue
     if isinstance(error, NameError):
         _explain_missing_global(error)
+    if isinstance(error, AttributeError):
+        _explain_missing_attribute(error)
     error.__cause__ = RemoteTraceback("\n" + re.sub(r'  File "(.*)", line (\d+), in .*', _with_source, traceback))
     return error
 
@@ -67,6 +71,16 @@ def _explain_missing_global(error: NameError) -> None:
     if name and name[1] in {*vars(sys.modules["__main__"]), *vars(sys.modules["builtins"])}:
         remedy = f"pass it as an argument, or define it outside the main guard and {IMPORT_REMEDY}"
         error.args = (f"{error} in the worker, although your program has it: {remedy}",)
+
+
+def _explain_missing_attribute(error: AttributeError) -> None:
+    names = re.search(r"'([\w.]+)'(?: object)? has no attribute '(\w+)'$", str(error))
+    if names is None:
+        return
+    modules = sys.modules.copy()
+    owners = [modules.get(names[1]), *(attributes_of(module).get(names[1]) for module in modules.values())]
+    if any(isinstance(attributes_of(owner).get(names[2]), types.FunctionType) for owner in owners):
+        error.args = (f"{error} in the worker, although your program has it: {IMPORT_REMEDY}",)
 
 
 def _with_source(frame: re.Match[str]) -> str:

@@ -16,7 +16,7 @@ from . import _protocol as protocol
 from ._channel import Channel
 from ._generators import Generators
 from ._imports import imports
-from ._modules import ModuleVariables, Path, assign, value_at
+from ._modules import Missing, ModuleVariables, Path, assign, value_at
 from ._rebuild import project_object
 from ._references import attributes_of, is_in_project
 from ._settings import preserve_settings, write_environment, write_setting
@@ -216,6 +216,8 @@ class Mirror:
                 imports.after(module, functools.partial(self._adjust_module, state.outlines[module], body, bindings))
         for module, body, bindings in state.holders:
             imports.after(module, functools.partial(self._assign_later, body, bindings))
+        for path, (body, bindings) in state.patches.items():
+            imports.after(path[0], functools.partial(self._patch_library, path, body, bindings))
         if state.cached_results:
             results = state.cached_results.items()
             corrections = {label: functools.partial(self._assign_later, *packed) for label, packed in results}
@@ -252,6 +254,15 @@ class Mirror:
         package, _, name = module.__name__.rpartition(".")  # the import adds the module to its package only afterwards
         imports.after_all(lambda: attributes_of(sys.modules.get(package)).setdefault(name, module))
         self._assign_later(body, bindings)
+
+    def _patch_library(self, path: Path, body: bytes, bindings: list[protocol.Binding], _module: object) -> None:
+        """Repeat an assignment, unless it replaces code. A wrapper's reference to the original would find itself."""
+        if self._main.__name__ != "__main__":  # the import of the script makes the assignment
+            return
+        if value_at(path) is Missing or not callable(value_at(path)):
+            self._assign_later(body, bindings)
+        else:
+            self._warn(f"workers use the original {'.'.join(path)}: if calls need your patch, {protocol.IMPORT_REMEDY}")
 
     def _assign_later(self, body: bytes, bindings: list[protocol.Binding], _module: object = None) -> None:
         def assign() -> None:

@@ -15,7 +15,7 @@ import sys
 from . import _logs, _project
 from ._caches import cached_results
 from ._errors import warn, warn_once
-from ._modules import Path, definitions_in, walk
+from ._modules import Path, definitions_in, value_at, walk
 from ._namespace import Namespace
 from ._packing import Packed
 from ._protocol import IMPORT_REMEDY, ProcessState
@@ -108,11 +108,13 @@ class Program:
         for name in names:
             self._namespace.add_module(name)
         cached = self._find_cached_results(names + ["__main__"] * is_first)
-        assigned = list(_project.assigned_by_script()) if names else []
+        assigned = list(_project.assigned_by_script())
         modules = self._pack_modules(names, importable, assigned, is_first)
         results = {place[1]: self._namespace.pack_variables(walk(place, result, set())) for place, result in cached}
         settings = self._pack_settings() if is_first else {}
         holders = list(self._namespace.pack_holders_of_parts()) if is_first and names else []
+        patched = _project.patches_of_standard_library(assigned if is_first else [])
+        patches = {path: self._namespace.pack_variables([(path, value_at(path))]) for path in patched}
         state = ProcessState(
             environment=self._changes_of_environment() if is_first else {},
             logging=_logs.read_configuration() if is_first else b"",
@@ -121,11 +123,13 @@ class Program:
             outlines={name: _project.outlines_of(name, assigned) for name in names},
             cached_results={label: (packed.body, packed.bindings()) for label, packed in results.items()},
             holders=[(module, packed.body, packed.bindings()) for module, packed in holders],
+            patches={path: (packed.body, packed.bindings()) for path, packed in patches.items()},
             users=_project.users_of(importable),
             seeders=_project.seeders_among(names),
             sharers=list(_project.sharers_among(names)) if is_first else [],
         )
-        parts = [*modules.values(), *results.values(), *settings.values(), *(packed for _, packed in holders)]
+        parts = [*modules.values(), *results.values(), *settings.values(), *patches.values()]
+        parts += [packed for _, packed in holders]
         blobs = tuple(blob for part in parts for blob in part.blobs)
         definitions = tuple(definition for part in parts for definition in part.definitions)
         version.states.append(Packed(pickle.dumps(state), blobs, (), definitions))

@@ -28,6 +28,7 @@ MACHINE_PROBE = (
 
 MAX_INSPECTED_BYTES = 1 << 20
 MAX_INSPECTED_PARTS = 1000  # for each variable
+MODULES_WITH_PROCESS_STATE = {"builtins", "concurrent", "multiprocessing", "sys", "tempfile", "warnings"}
 HOMES_OF_BUILTINS = "builtins", "io", "_io", "_sitebuiltins", "IPython", "ipykernel"
 
 
@@ -74,6 +75,17 @@ def assigned_by_script() -> Iterator[Path]:
                 path = (owner.__module__, *getattr(owner, "__qualname__", "").split("."))
         if issubclass(type(owner), (types.ModuleType, THREAD_LOCAL, *CODE)) and value_at(path) is owner:
             yield (*path, name)
+
+
+def patches_of_standard_library(assigned: list[Path]) -> Iterator[Path]:
+    """Yield the attributes of the standard library to which the script has assigned plain values or its own code."""
+    modules = set(getattr(sys, "stdlib_module_names", ["logging"])) - MODULES_WITH_PROCESS_STATE
+    for path in assigned:
+        if path[0].partition(".")[0] in modules and not is_in_project(sys.modules.get(path[0])):
+            value = value_at(path)
+            is_own_code = getattr(value, "__module__", "") == "__main__" or isinstance(value, functools.partialmethod)
+            if type(value) in SCALARS or is_own_code:
+                yield path
 
 
 def deleted_variables(modules: list[str], source: str) -> Iterator[Path]:

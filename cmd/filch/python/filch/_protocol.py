@@ -92,6 +92,7 @@ class ProcessState(NamedTuple):
     outlines: dict[str, dict[tuple[str, ...], object]]  # the functions and classes of those modules
     cached_results: dict[str, tuple[bytes, list[Binding]]]
     holders: list[tuple[str, bytes, list[Binding]]]  # modules, and the globals that hold parts of their variables
+    patches: dict[tuple[str, ...], tuple[bytes, list[Binding]]]  # the script's assignments in the standard library
     users: dict[str, list[str]]  # the project's modules that import each of them
     seeders: list[str]  # the modules that seed a random number generator at their top level
     sharers: list[tuple[str, str]]  # pairs of modules, of which the second holds a mutable object of the first
