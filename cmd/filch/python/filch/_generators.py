@@ -104,16 +104,18 @@ class Generators:
         """Return the other generators in a variable. If there are too many, a stand-in makes the successor warn."""
         parts = list(objects_in([value], gc.is_tracked))
         kinds = {kind for kind, example in dict(zip(map(type, parts), parts)).items() if is_generator(example)}
-        generators = {id(part): part for part in parts if type(part) in kinds and id(part) not in self._known}
-        self._known.update(generators)
-        found = list(filter(None, map(_accessors, generators.values())))
+        found = {}
+        for position, part in enumerate(part for part in parts if type(part) in kinds):
+            if id(part) not in self._known and (accessors := _accessors(part)):
+                self._known[id(part)] = part
+                found[f"{variable}#{version}/{type(part).__name__}{position}"] = accessors
         if len(found) > MAX_DEEP_GENERATORS:
             message = (
                 f"a new worker may repeat random numbers, because {variable} holds too many generators to continue: "
                 "pass keep_workers=True, or give each call its own seed"
             )
-            found = [(lambda: message, self._warn)]
-        return {f"{variable}#{version}/{position}": accessors for position, accessors in enumerate(found)}
+            return {variable: (lambda: message, self._warn)}
+        return found
 
     def changes(self) -> dict[str, bytes]:
         """Return the states that have changed since the last report."""

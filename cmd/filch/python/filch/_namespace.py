@@ -57,7 +57,7 @@ def _needed_globals(pickler: CallPickler) -> set[str]:
 def _globals_in_use() -> list[str]:
     """Return the globals that any function of the script names, and the script's functions and classes themselves."""
     variables = main_globals().copy()
-    functions = [holder for holder in gc.get_referrers(main_globals()) if type(holder) is types.FunctionType]
+    functions = [holder for holder in gc.get_referrers(main_globals()) if isinstance(holder, types.FunctionType)]
     names = {name for function in functions for name in _globals_of(function.__code__)}
     return [name for name in variables if name in names or ALL_GLOBALS in names or callable(variables[name])]
 
@@ -99,7 +99,7 @@ class _StatePickler(CallPickler):
     def __init__(self, file: Any, buffer_callback: Any, *, mode: ScriptMode, namespace: Namespace, root: object) -> None:
         super().__init__(file, buffer_callback, mode=mode)
         self.is_in_code = True
-        self.places: dict[Path, bool] = {}  # the variables with those objects, and whether each call compares them
+        self.places: dict[Path, bool] = {}  # those objects' variables, and whether each call compares them
         self._namespace = namespace
         self._root = root
 

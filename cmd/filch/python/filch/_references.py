@@ -58,17 +58,23 @@ def objects_of(module: object) -> Iterator[tuple[str, Any]]:
             yield name, value
 
 
-def objects_in(values: Iterable[object], is_wanted: Callable[[object], bool]) -> Iterator[Any]:
+def _holds_data(kind: type) -> bool:
+    """Report whether to search the objects of a class. A logger's handler would lead to all of a worker's state."""
+    is_own = str(kind.__module__).startswith("filch.")
+    return not is_own and not issubclass(kind, (type, types.ModuleType, types.FrameType))
+
+
+def objects_in(values: Iterable[Any], is_wanted: Callable[[object], bool]) -> Iterator[Any]:
     """Yield the wanted objects that values contain at any depth, without entering modules or the globals of code."""
-    visited: dict[int, object] = {}
+    visited: dict[int, Any] = {}
     while level := {id(value): value for value in filter(is_wanted, values) if id(value) not in visited}:
         visited.update(level)
         yield from level.values()
         holders: list[object] = []
         for value in level.values():
-            if type(value) is types.FunctionType:
+            if issubclass(type(value), types.FunctionType):
                 holders += [value.__defaults__, value.__kwdefaults__, value.__closure__]
-            elif not issubclass(type(value), (type, types.ModuleType, types.FrameType)):
+            elif _holds_data(type(value)):
                 holders.append(value)
         values = gc.get_referents(*holders)
 
