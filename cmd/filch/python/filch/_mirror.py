@@ -117,9 +117,10 @@ class Mirror:
                 vars(self._main)[name] = self._load_definition(number)[0]
             except Exception as error:
                 return error
+        self._bound[name] = number
+        if name not in self._initialized:
             self._note_originals("__main__", name)
             self._unwatched.add("__main__")
-        self._bound[name] = number
         return None
 
     def _load_definition(self, number: int) -> tuple[object, dict[int, object]]:
