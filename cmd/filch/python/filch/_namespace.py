@@ -191,14 +191,15 @@ class Namespace:
 
     def pack_holders_of_parts(self) -> Iterator[tuple[str, Packed]]:
         """Yield the globals that a worker binds as it imports a module, before a call can move the parts they hold."""
-        homes = {}
-        for name, value in main_globals().copy().items():
-            is_candidate = may_have_parts(value) and not name.startswith("__") and not self._project.find(value)
-            if is_candidate and (found := self._find_part(value)):
-                homes[name] = found[0].path[0]
-        for name in _globals_in_use() if homes else []:
-            if name in homes:
-                yield homes[name], self._complete(pickle.dumps([]), [], [name], are_optional=True)
+        def is_wanted(value: object) -> bool:
+            return type(value) not in SCALARS and may_have_parts(value) and not self._project.find(value)
+
+        for name in _globals_in_use():
+            parts = [] if name.startswith("__") else objects_in([main_globals().get(name)], is_wanted)
+            for module in {variable.path[0] for variable, _ in filter(None, map(self._find_part, parts))}:
+                packed = self._complete(pickle.dumps([]), [], [name], are_optional=True)
+                if not packed.storage:
+                    yield module, packed
 
     def pack(self, value: object) -> Packed:
         known, body, writers = self._last_reference
