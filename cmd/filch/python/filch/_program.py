@@ -126,7 +126,7 @@ class Program:
             patches={path: (packed.body, packed.bindings()) for path, packed in patches.items()},
             users=_project.users_of(importable),
             seeders=_project.seeders_among(names),
-            sharers=list(_project.sharers_among(names)) if is_first else [],
+            sharers=list(_project.sharers_among(names)) if is_first and len(names) > 1 else [],
         )
         parts = [*modules.values(), *results.values(), *settings.values(), *patches.values()]
         parts += [packed for _, packed in holders]

@@ -6,7 +6,6 @@ import ast
 import dis
 import enum
 import functools
-import gc
 import linecache
 import re
 import sys
@@ -18,7 +17,7 @@ from ._modules import CELL, CONTAINERS, DEFAULTS, INCOMPLETE, Path
 from ._modules import definitions_in, digest, holds_settings, outline, value_at, variables_in
 from ._pickler import CODE, SCALARS, THREAD_LOCAL
 from ._rebuild import main_globals
-from ._references import attributes_of, is_in_project
+from ._references import attributes_of, is_in_project, objects_in
 
 # These expressions ask about the machine or the process that evaluates them.
 MACHINE_PROBE = (
@@ -27,7 +26,6 @@ MACHINE_PROBE = (
 )
 
 MAX_INSPECTED_BYTES = 1 << 20
-MAX_INSPECTED_PARTS = 1000  # for each variable
 MODULES_WITH_PROCESS_STATE = {"builtins", "concurrent", "multiprocessing", "sys", "tempfile", "warnings"}
 HOMES_OF_BUILTINS = "builtins", "io", "_io", "_sitebuiltins", "IPython", "ipykernel"
 
@@ -254,23 +252,19 @@ def sharers_among(modules: list[str]) -> Iterator[tuple[str, str]]:
     homes: dict[int, str] = {}
     for module in modules:  # a module follows the modules that it imports
         names = [name for name in attributes_of(sys.modules.get(module)).copy() if not name.startswith("__")]
-        variables = variables_in((module, name) for name in names)
-        owners = {homes.setdefault(id(part), module) for _, value in variables for part in _mutable_parts(value)}
+        values = [value for _, value in variables_in((module, name) for name in names)]
+        parts = [part for part in objects_in(values, _may_be_shared) if type(part) not in (tuple, functools.partial)]
+        owners = {homes.setdefault(id(part), module) for part in parts}
         yield from ((owner, module) for owner in sorted(owners - {module}))
 
 
-def _mutable_parts(value: object) -> Iterator[object]:
-    """Yield a value and its outermost parts, if scripts may change their contents."""
-    parts = [value]
-    for part in parts:
-        kind: Any = type(part)
-        is_own_object = is_in_project(sys.modules.get(kind.__module__)) and not issubclass(kind, (type, enum.Enum))
-        if is_own_object or kind.__hash__ is None:
-            yield part
-        elif kind not in (tuple, functools.partial):
-            continue
-        if len(parts) < MAX_INSPECTED_PARTS:
-            parts += gc.get_referents(part)[:MAX_INSPECTED_PARTS]
+def _may_be_shared(value: object) -> bool:
+    """Report whether scripts may change the contents of a value, or of its parts."""
+    kind: Any = type(value)
+    if kind in SCALARS or issubclass(kind, (type, enum.Enum)):
+        return False
+    is_container = kind.__hash__ is None or kind in (tuple, functools.partial)
+    return is_container or is_in_project(sys.modules.get(kind.__module__))
 
 
 def users_of(modules: list[str]) -> dict[str, list[str]]:
