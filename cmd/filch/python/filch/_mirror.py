@@ -258,7 +258,7 @@ class Mirror:
 
     def _patch_library(self, path: Path, body: bytes, bindings: list[protocol.Binding], _module: object) -> None:
         """Repeat an assignment, unless it replaces code. A wrapper's reference to the original would find itself."""
-        if self._main.__name__ != "__main__":  # the import of the script makes the assignment
+        if self._main.__loader__ is not None:  # the import of the script makes the assignment
             return
         if value_at(path) is Missing or not callable(value_at(path)):
             self._assign_later(body, bindings)

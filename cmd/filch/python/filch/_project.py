@@ -61,6 +61,7 @@ def assigned_by_script() -> Iterator[Path]:
     """Yield the attributes of modules, classes and functions that the script assigns or deletes by name."""
     source = script_source()
     targets = re.findall(r"(?<![\w.])[\w.]+(?= *[-+*/|]*=[^=])", source) + re.findall(r"\bdel (.*)", source)
+    targets += re.findall(r"(?m)^[ \t]*((?:[\w.]+, *)+)[\w.]+ += ", source)
     for target in dict.fromkeys(re.findall(r"\w+(?:\.\w+)+", " ".join(targets))):
         *owners, name = target.split(".")
         owner: Any = sys.modules["__main__"]
