@@ -61,6 +61,8 @@ def changeable_entries(function: Any) -> list[tuple[object, object]]:
 
 
 def _may_be_changed(result: object) -> bool:
+    if isinstance(result, tuple):
+        return any(map(_may_be_changed, result))
     return type(result) not in SCALARS and (type(result).__hash__ is None or holds_settings(result))
 
 
