@@ -96,7 +96,9 @@ def _stamp_of_class(kind: type) -> object:
 class _StatePickler(CallPickler):
     """Pickles the value of a variable. The objects of the project's modules in it are sent by reference."""
 
-    def __init__(self, file: Any, buffer_callback: Any, *, mode: ScriptMode, namespace: Namespace, root: object) -> None:
+    def __init__(
+        self, file: Any, buffer_callback: Any, *, mode: ScriptMode, namespace: Namespace, root: object
+    ) -> None:
         super().__init__(file, buffer_callback, mode=mode)
         self.is_in_code = True
         self.places: dict[Path, bool] = {}  # those objects' variables, and whether each call compares them
