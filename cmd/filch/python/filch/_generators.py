@@ -23,6 +23,9 @@ MAX_OBJECTS = 1000
 MAX_DEEP_GENERATORS = 64  # each generator slows down every call
 
 DEFAULT_GENERATORS = ("random", "_inst"), ("numpy.random.mtrand", "_rand"), ("torch", "default_generator")
+GENERATOR_CLASSES = (
+    ("random", "Random"), ("numpy.random", "RandomState"), ("numpy.random", "Generator"), ("torch", "Generator")
+)
 
 Accessors = tuple[Callable[[], object], Callable[[Any], object]]
 
@@ -102,10 +105,12 @@ class Generators:
 
     def _search_deeply(self, variable: str, value: object, version: int) -> dict[str, Accessors]:
         """Return the other generators in a variable. If there are too many, a stand-in makes the successor warn."""
-        parts = list(objects_in([value], gc.is_tracked))
-        kinds = {kind for kind, example in dict(zip(map(type, parts), parts)).items() if is_generator(example)}
+        homes = [(attributes_of(sys.modules.get(module)), name) for module, name in GENERATOR_CLASSES]
+        kinds = tuple(attributes[name] for attributes, name in homes if name in attributes)
+        if not kinds:
+            return {}
         found = {}
-        for position, part in enumerate(part for part in parts if type(part) in kinds):
+        for position, part in enumerate(objects_in([value], lambda kind: issubclass(kind, kinds))):
             if id(part) not in self._known and (accessors := _accessors(part)):
                 self._known[id(part)] = part
                 found[f"{variable}#{version}/{type(part).__name__}{position}"] = accessors

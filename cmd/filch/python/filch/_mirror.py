@@ -18,7 +18,7 @@ from ._generators import Generators
 from ._imports import imports
 from ._modules import Missing, ModuleVariables, Path, assign, value_at
 from ._rebuild import project_object
-from ._references import attributes_of, is_in_project
+from ._references import attributes_of, is_in_project, paused_collector
 from ._settings import preserve_settings, write_environment, write_setting
 
 if TYPE_CHECKING:
@@ -135,7 +135,8 @@ class Mirror:
         data, buffers = self._channel.open_payload(payload)
         unpickler: Any = _Unpickler(io.BytesIO(data), buffers=buffers)
         unpickler.find_object = self._find_object
-        loaded = unpickler.load(), unpickler.memo.copy()
+        with paused_collector():
+            loaded = unpickler.load(), unpickler.memo.copy()
         if self._channel.definitions[number] is definition:  # otherwise an import has needed it in the meantime
             self._channel.definitions[number] = loaded
         return self._load_definition(number)

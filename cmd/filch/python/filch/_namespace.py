@@ -20,15 +20,16 @@ import types
 from typing import Any, Callable, Iterable, Iterator, NamedTuple
 
 from ._errors import warn_once
-from ._modules import INCOMPLETE, Assignment, Path, digest, variables_in
+from ._modules import DEFAULTS, INCOMPLETE, Assignment, Path, digest, variables_in
 from ._packing import BlobStore, Definition, Packed, Writer, write_arguments
-from ._parts import Route, Variable, find_parts, follow, may_have_parts
+from ._parts import Route, Variable, find_parts, is_data_class, may_have_parts
 from ._pickler import CODE, SCALARS, CallPickler, ScriptMode, global_name
 from ._project import is_seeded_by_script
 from ._protocol import IMPORT_REMEDY
 from ._rebuild import main_globals, project_object
 from ._references import METHODS, Index, attributes_of, is_importable, library_objects, objects_in, objects_of
-from ._storage import find_overlaps, is_array, reduce_view
+from ._references import paused_collector, shared_objects_in
+from ._storage import find_overlaps, is_array, is_array_class, reduce_view
 
 # Code that mentions these names can reach globals that it does not name.
 REFLECTIVE_FUNCTIONS = frozenset({"globals", "eval", "exec"})
@@ -143,7 +144,8 @@ class Namespace:
         self._overlaps: dict[int, bool] = {}  # by the id of an array
         self._global_count = 0  # at the time of the last search for overlaps
         self._cached_results = Index()
-        self._parts: dict[int, tuple[Variable, Route]] | None = None  # None until a global needs them
+        self._parts: dict[int, list[Variable]] | None = None  # None until a global needs them
+        self._has_old_parts = False  # the program has run since the search, and may have taken more parts
         self._sent_names: set[str] = set()
         self._classes: set[type] = set()  # a result may refer to these
         self._globals: dict[str, _Global] = {}
@@ -177,28 +179,36 @@ class Namespace:
             self._global_count = len(main_globals())
             paths = [*self._module_variables(), *(("__main__", name) for name in _globals_in_use())]
             values = [value for _, value in variables_in(paths)]
-            self._overlaps.update(find_overlaps(objects_in(values, lambda value: type(value) not in SCALARS)))
+            self._overlaps.update(find_overlaps(objects_in(values, is_array_class)))
         return self._overlaps.setdefault(id(base), False)
 
+    def _variables_with(self, value: object) -> list[Variable]:
+        """Return the variables of the project's modules that contained an object at the time of the last search."""
+        parts = self._parts
+        if parts is None:
+            if not may_have_parts(value):
+                return []
+            paths = [path for path, _ in variables_in(self._module_variables()) if path[-1] not in DEFAULTS]
+            parts = self._parts = find_parts(paths)
+            self._has_old_parts = False
+        return parts[id(value)] if id(value) in parts and may_have_parts(value) else []
+
     def _find_part(self, value: object) -> tuple[Variable, Route] | None:
-        """Return the way to an object inside a variable of the project's modules, if the object is still there."""
-        parts = self._parts = find_parts(self._module_variables()) if self._parts is None else self._parts
-        if id(value) not in parts:
-            return None
-        variable, route = parts[id(value)]
-        try:
-            return (variable, route) if follow(variable.path, route) is value else None
-        except (AttributeError, LookupError, TypeError):
-            return None
+        """Return the shortest way to an object inside a variable of the project's modules."""
+        routes = [(variable, variable.route_to(value)) for variable in self._variables_with(value)]
+        ways = [(variable, route) for variable, route in routes if route is not None]
+        return min(ways, key=lambda way: len(way[1]), default=None)
 
     def pack_holders_of_parts(self) -> Iterator[tuple[str, Packed]]:
         """Yield the globals that a worker binds as it imports a module, before a call can move the parts they hold."""
-        def is_wanted(value: object) -> bool:
-            return type(value) not in SCALARS and may_have_parts(value) and not self._project.find(value)
-
         for name in _globals_in_use():
-            parts = [] if name.startswith("__") else objects_in([main_globals().get(name)], is_wanted)
-            for module in {variable.path[0] for variable, _ in filter(None, map(self._find_part, parts))}:
+            value = main_globals().get(name)
+            if name.startswith("__") or not may_have_parts(value) or self._project.find(value):
+                continue
+            shared = shared_objects_in([value], is_data_class).values()
+            parts = [part for part in shared if self._variables_with(part) and not self._project.find(part)]
+            modules = {variable.path[0] for variable, _ in filter(None, map(self._find_part, parts))}
+            for module in modules.intersection(self._modules):
                 packed = self._complete(pickle.dumps([]), [], [name], are_optional=True)
                 if not packed.storage:
                     yield module, packed
@@ -215,7 +225,9 @@ class Namespace:
 
     def pack_arguments(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Packed:
         body, writers = write_arguments(self._blobs, self._call_pickler, args, kwargs)
-        return self._complete(body, writers) if writers else Packed(body, ())
+        packed = self._complete(body, writers) if writers else Packed(body, ())
+        self._has_old_parts = True
+        return packed
 
     def pack_global(self, name: str) -> Packed:
         return self._complete(b"", [], [name])
@@ -376,6 +388,8 @@ class Namespace:
         return digest(pickle.dumps(survey.payload()) + repr(variables).encode())
 
     def _define(self, name: str, value: object) -> _Global:
+        if self._has_old_parts and name not in self._sent_names and _stamp(value) is None:
+            self._parts = None
         survey = self._survey(value)
         if not (isinstance(value, CODE) and global_name(value)):
             for code_name in survey.pickler.named_code:  # a class must not be reset whenever an instance changes
@@ -392,13 +406,16 @@ class Namespace:
         definition = Definition(next(self._numbers), name, packed, owners)
         self._classes.update(kind for part in writers for kind in part.pickler.classes)
         needs = {needed for part in writers for needed in _needed_globals(part.pickler)}
-        owned = self._take_ownership(definition, writer.pickler)
+        with paused_collector():
+            owned = self._take_ownership(definition, writer.pickler)
         self._globals[name] = _Global(value, _stamp(value), fingerprint, definition, needs, places, owned)
         self._checked.add(name)
         return self._globals[name]
 
     def _find_shared_part(self, name: str, value: object) -> tuple[Variable, Route] | None:
         """Return the way to an object in a global, if a worker should take that object from its own module."""
+        if not self._variables_with(value):
+            return None
         found = self._find_part(value)
         if found is None or (found[0].is_large and name in self._sent_names):
             return None  # each change of the global would send the whole variable again

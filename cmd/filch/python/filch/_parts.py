@@ -6,11 +6,12 @@ import collections
 import copyreg
 import enum
 import functools
+import types
 from typing import Any, Iterable
 
-from ._modules import DEFAULTS, TOO_LARGE, Path, digest, holds_settings, pickled_ids, value_at, variables_in
-from ._pickler import SCALARS
-from ._references import attributes_of
+from ._modules import TOO_LARGE, Path, digest, holds_settings, pickled_ids, value_at
+from ._pickler import CODE, SCALARS
+from ._references import attributes_of, paused_collector, shared_objects_in
 
 Route = tuple[object, ...]  # keys, indexes and names of attributes
 
@@ -23,6 +24,34 @@ class Variable:
 
     def __init__(self, path: Path) -> None:
         self.path = path
+        self.part_ids = set(shared_objects_in([value_at(path)], is_data_class))
+
+    @functools.cached_property
+    def routes(self) -> dict[int, Route]:
+        """Return the shortest way to each part that has one, by the id of the part."""
+        found: dict[int, Route] = {}
+        visited: dict[int, object] = {}
+        pending: collections.deque[tuple[Route, object]] = collections.deque([((), value_at(self.path))])
+        while pending and len(found) < len(self.part_ids):
+            route, value = pending.popleft()
+            if id(value) in visited or not is_data_class(type(value)):
+                continue
+            visited[id(value)] = value
+            if id(value) in self.part_ids:
+                found[id(value)] = route
+            for step, part in _parts_of(value):
+                if type(part) not in SCALARS and _is_plain_key(step):
+                    pending.append(((*route, step), part))
+        return found
+
+    def route_to(self, part: object) -> Route | None:
+        """Return the way to a part, if there is one and the part is still there."""
+        try:
+            with paused_collector():
+                route = self.routes[id(part)]
+            return route if follow(self.path, route) is part else None
+        except (AttributeError, LookupError, TypeError):
+            return None
 
     @functools.cached_property
     def is_large(self) -> bool:
@@ -39,8 +68,15 @@ def _parts_of(value: Any) -> Iterable[tuple[object, object]]:
         return list(value.items())
     if isinstance(value, SEQUENCES):
         return enumerate(value)
+    if not holds_settings(value):  # the private attributes of a library's object may be caches
+        return [(name, part) for name, part in list(attributes_of(value).items()) if not str(name).startswith("_")]
     slots = getattr(copyreg, "_slotnames")(type(value))
     return [*attributes_of(value).items(), *((name, getattr(value, name, None)) for name in slots)]
+
+
+def is_data_class(kind: type) -> bool:
+    """Report whether to look for parts in the objects of a class. A logger would lead to all other loggers."""
+    return not issubclass(kind, (*CODE, enum.Enum, types.ModuleType)) and kind.__module__ != "logging"
 
 
 def may_have_parts(value: object) -> bool:
@@ -57,18 +93,13 @@ def _is_plain_key(key: object) -> bool:
     return isinstance(key, type) or type(key).__hash__ is not object.__hash__
 
 
-def find_parts(paths: Iterable[Path]) -> dict[int, tuple[Variable, Route]]:
-    """Return the shortest way to each mutable object in the variables, by the id of the object."""
-    found: dict[int, tuple[Variable, Route]] = {}
-    pending: collections.deque[tuple[Variable, Route, object]] = collections.deque()
-    pending.extend((Variable(path), (), value) for path, value in variables_in(paths) if path[-1] not in DEFAULTS)
-    while pending:
-        variable, route, value = pending.popleft()
-        if id(value) not in found and may_have_parts(value):
-            found[id(value)] = variable, route
-            for step, part in _parts_of(value):
-                if type(part) not in SCALARS and _is_plain_key(step):
-                    pending.append((variable, (*route, step), part))
+def find_parts(paths: Iterable[Path]) -> dict[int, list[Variable]]:
+    """Return the variables that contain each object which a global may hold too, by the id of the object."""
+    found: dict[int, list[Variable]] = {}
+    with paused_collector():
+        for variable in map(Variable, paths):
+            for identity in variable.part_ids:
+                found.setdefault(identity, []).append(variable)
     return found
 
 

@@ -17,7 +17,7 @@ from ._modules import CELL, CONTAINERS, DEFAULTS, INCOMPLETE, Path
 from ._modules import definitions_in, digest, holds_settings, outline, value_at, variables_in
 from ._pickler import CODE, SCALARS, THREAD_LOCAL
 from ._rebuild import main_globals
-from ._references import attributes_of, is_in_project, objects_in
+from ._references import attributes_of, is_in_project, shared_objects_in
 
 # These expressions ask about the machine or the process that evaluates them.
 MACHINE_PROBE = (
@@ -254,14 +254,14 @@ def sharers_among(modules: list[str]) -> Iterator[tuple[str, str]]:
     for module in modules:  # a module follows the modules that it imports
         names = [name for name in attributes_of(sys.modules.get(module)).copy() if not name.startswith("__")]
         values = [value for _, value in variables_in((module, name) for name in names)]
-        parts = [part for part in objects_in(values, _may_be_shared) if type(part) not in (tuple, functools.partial)]
+        shared = shared_objects_in(values, _may_be_shared).values()
+        parts = [part for part in shared if type(part) not in (tuple, functools.partial)]
         owners = {homes.setdefault(id(part), module) for part in parts}
         yield from ((owner, module) for owner in sorted(owners - {module}))
 
 
-def _may_be_shared(value: object) -> bool:
-    """Report whether scripts may change the contents of a value, or of its parts."""
-    kind: Any = type(value)
+def _may_be_shared(kind: Any) -> bool:
+    """Report whether scripts may change the contents of a class's objects, or of their parts."""
     if kind in SCALARS or issubclass(kind, (type, enum.Enum)):
         return False
     is_container = kind.__hash__ is None or kind in (tuple, functools.partial)

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import gc
+import itertools
 import os
 import site
 import sys
@@ -11,6 +13,8 @@ import types
 from typing import Any, Callable, Iterable, Iterator
 
 METHODS = (types.MethodType, types.BuiltinMethodType)
+
+MAX_LISTED_OBJECTS = 10_000  # at one depth of a variable
 
 # The identity of these values does not matter, or pickle preserves it already.
 _UNINDEXED = (int, float, complex, str, bytes, tuple, frozenset, type(None), type, types.FunctionType, types.ModuleType)
@@ -64,19 +68,72 @@ def _holds_data(kind: type) -> bool:
     return not is_own and not issubclass(kind, (type, types.ModuleType, types.FrameType))
 
 
-def objects_in(values: Iterable[Any], is_wanted: Callable[[object], bool]) -> Iterator[Any]:
-    """Yield the wanted objects that values contain at any depth, without entering modules or the globals of code."""
-    visited: dict[int, Any] = {}
-    while level := {id(value): value for value in filter(is_wanted, values) if id(value) not in visited}:
-        visited.update(level)
-        yield from level.values()
-        holders: list[object] = []
-        for value in level.values():
-            if issubclass(type(value), types.FunctionType):
-                holders += [value.__defaults__, value.__kwdefaults__, value.__closure__]
-            elif _holds_data(type(value)):
-                holders.append(value)
-        values = gc.get_referents(*holders)
+def _of_kinds(values: list[Any], kinds: set[type]) -> list[Any]:
+    return list(itertools.compress(values, map(kinds.__contains__, map(type, values)))) if kinds else []
+
+
+def _positions_of_shared(level: list[Any]) -> Iterable[int]:
+    """Return the positions in a list, but if it is long, only those of objects that have several other references."""
+    if len(level) <= MAX_LISTED_OBJECTS:
+        return range(len(level))
+    unshared_count = max(map(sys.getrefcount, [object()])) + 1
+    if max(map(sys.getrefcount, level)) <= unshared_count:
+        return ()
+    return [position for position, count in enumerate(map(sys.getrefcount, level)) if count > unshared_count]
+
+
+def _search(
+    values: Iterable[Any], is_searched: Callable[[type], bool], is_wanted: Callable[[type], bool]
+) -> tuple[list[Any], dict[int, Any]]:
+    """Return the wanted objects in values, and the objects that may be shared. Modules and globals are not entered.
+
+    There may be millions of objects, so decisions are made once for each class, and the loops run in C. An object with
+    a single reference cannot be met twice, and so need not be remembered.
+    """
+    found: list[Any] = []
+    shared: dict[int, Any] = {}
+    level = list(values)
+    while level:
+        all_kinds = set(map(type, level))
+        kinds = set(filter(is_searched, all_kinds - {int, float, bool, str, bytes, type(None)}))
+        if kinds != all_kinds:
+            level = _of_kinds(level, kinds)
+        for position in _positions_of_shared(level):
+            if id(level[position]) in shared:
+                level[position] = None
+            else:
+                shared[id(level[position])] = level[position]
+        found += _of_kinds(level, set(filter(is_wanted, kinds)))
+        functions = _of_kinds(level, kinds & {types.FunctionType})
+        holders = set(filter(_holds_data, kinds - {types.FunctionType}))
+        if holders != kinds:
+            level = _of_kinds(level, holders)
+        for function in functions:
+            level += [function.__defaults__, function.__kwdefaults__, function.__closure__]
+        level = gc.get_referents(*level)
+    return found, shared
+
+
+def objects_in(values: Iterable[Any], is_wanted: Callable[[type], bool]) -> list[Any]:
+    """Return the objects of the wanted classes that values contain at any depth, in a repeatable order."""
+    return _search(values, lambda kind: True, is_wanted)[0]
+
+
+def shared_objects_in(values: Iterable[Any], is_searched: Callable[[type], bool]) -> dict[int, Any]:
+    """Return the objects in values that another variable may hold too, by their ids."""
+    return _search(values, is_searched, lambda kind: False)[1]
+
+
+@contextlib.contextmanager
+def paused_collector() -> Iterator[None]:
+    """Keep the garbage collector from visiting a large table again and again while its objects are created."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()
 
 
 class Index:

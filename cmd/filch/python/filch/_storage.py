@@ -72,6 +72,10 @@ def is_array(value: object) -> bool:
     return type(value).__name__ == "ndarray" and type(value).__module__ == "numpy"
 
 
+def is_array_class(kind: Any) -> bool:
+    return _storage_class(kind) == ARRAY
+
+
 def is_plain_array(value: Any) -> bool:
     """Report whether a value is a writable NumPy array, and no view of a memmap."""
     return is_array(value) and bool(value.flags.writeable) and is_array(_root_array(value))
