@@ -20,7 +20,7 @@ import types
 from typing import Any, Callable, Iterable, Iterator, NamedTuple
 
 from ._errors import warn_once
-from ._modules import DEFAULTS, INCOMPLETE, Assignment, Path, digest, variables_in
+from ._modules import CONTAINERS, DEFAULTS, INCOMPLETE, Assignment, Path, digest, variables_in
 from ._packing import BlobStore, Definition, Packed, Writer, write_arguments
 from ._parts import Route, Variable, find_parts, is_data_class, may_have_parts
 from ._pickler import CODE, SCALARS, CallPickler, ScriptMode, global_name
@@ -144,6 +144,7 @@ class Namespace:
         self._overlaps: dict[int, bool] = {}  # by the id of an array
         self._global_count = 0  # at the time of the last search for overlaps
         self._cached_results = Index()
+        self._cache_paths: dict[Path, None] = {}
         self._parts: dict[int, list[Variable]] | None = None  # None until a global needs them
         self._has_old_parts = False  # the program has run since the search, and may have taken more parts
         self._sent_names: set[str] = set()
@@ -189,7 +190,7 @@ class Namespace:
             if not may_have_parts(value):
                 return []
             paths = [path for path, _ in variables_in(self._module_variables()) if path[-1] not in DEFAULTS]
-            parts = self._parts = find_parts(paths)
+            parts = self._parts = find_parts([*paths, *self._cache_paths])
             self._has_old_parts = False
         return parts[id(value)] if id(value) in parts and may_have_parts(value) else []
 
@@ -238,10 +239,12 @@ class Namespace:
         return self._complete(pickle.dumps(assignments), writers, are_optional=True)
 
     def add_cached_result(self, place: tuple[str, str], result: object) -> None:
-        """Make a global that holds the result of a cached function refer to the worker's result from now on."""
+        """Make a global that holds a cached result, or a part of it, refer to the worker's result from now on."""
+        setattr(sys.modules[place[0]], place[1], result)
+        self._cache_paths[place] = None
+        self._parts = None
         is_global = any(value is result for value in main_globals().copy().values())
         if is_global and not digest(result).startswith(INCOMPLETE):
-            setattr(sys.modules[place[0]], place[1], result)
             self._cached_results.add(*place, result)
 
     def _write_variables(
@@ -414,15 +417,24 @@ class Namespace:
 
     def _find_shared_part(self, name: str, value: object) -> tuple[Variable, Route] | None:
         """Return the way to an object in a global, if a worker should take that object from its own module."""
-        if not self._variables_with(value):
+        variables = self._variables_with(value)
+        if not variables:
             return None
         found = self._find_part(value)
-        if found is None or (found[0].is_large and name in self._sent_names):
+        variable = found[0] if found else variables[0]
+        if found is None:
+            # Libraries share their internal containers, and an object that is hashed by its value does not change.
+            kind: Any = type(value)
+            is_own_container = isinstance(value, CONTAINERS) and value is main_globals().get(name)
+            may_change = is_own_container or kind.__hash__ is object.__hash__
+            if not may_change or id(value) in variable.routes or name in self._sent_names:
+                return None
+        elif variable.is_large and name in self._sent_names:
             return None  # each change of the global would send the whole variable again
-        if id(value) in found[0].sent_ids:
+        elif id(value) in variable.sent_ids:
             return found
         warn_once(
-            f"the global {name!r} holds a part of {'.'.join(found[0].path)} that is not pickled with it, so workers "
+            f"the global {name!r} holds a part of {'.'.join(variable.path)} that workers cannot find in it, so they "
             f"get a separate copy: if your program or its calls change that part, {IMPORT_REMEDY}"
         )
         return None
