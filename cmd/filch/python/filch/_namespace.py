@@ -29,7 +29,7 @@ from ._protocol import IMPORT_REMEDY
 from ._rebuild import main_globals, project_object
 from ._references import METHODS, Index, attributes_of, is_importable, library_objects, objects_in, objects_of
 from ._references import paused_collector, shared_objects_in
-from ._storage import find_overlaps, is_array, is_array_class, reduce_view
+from ._storage import find_overlaps, is_array_class, reduce_view
 
 # Code that mentions these names can reach globals that it does not name.
 REFLECTIVE_FUNCTIONS = frozenset({"globals", "eval", "exec"})
@@ -112,7 +112,7 @@ class _StatePickler(CallPickler):
             self.places[place] = True
             return project_object, place
         reduced = super().reducer_override(value)
-        if reduced is NotImplemented and is_array(value):
+        if reduced is NotImplemented and is_array_class(type(value)):
             return reduce_view(value, self._namespace.has_overlaps)
         return reduced
 

@@ -86,7 +86,7 @@ def find_overlaps(values: Iterable[Any]) -> dict[int, bool]:
     numpy = sys.modules["numpy"]
     byte_bounds = getattr(numpy.lib, "array_utils", numpy).byte_bounds
     overlaps: dict[int, bool] = {}
-    spans = sorted((id(_root_array(array)), *byte_bounds(array)) for array in filter(is_array, values))
+    spans = sorted((id(_root_array(array)), *byte_bounds(array)) for array in values)
     previous_end = 0
     for base, start, end in spans:
         overlaps[base] = base in overlaps and (overlaps[base] or start < previous_end)
@@ -97,13 +97,28 @@ def find_overlaps(values: Iterable[Any]) -> dict[int, bool]:
 def reduce_view(view: Any, has_overlaps: Callable[[object], bool]) -> Any:
     """Reduce an array to a view of its base. A small part of a large base is copied if no call can notice that."""
     base = _root_array(view)
-    if base is view or not is_plain_array(base) or not base.flags.forc or base.dtype.hasobject:
+    if base is view or not is_array_class(type(base)) or isinstance(base, sys.modules["numpy"].memmap):
         return NotImplemented
-    if view.size == 0 or (base.nbytes > max(SMALL_ARRAY_BYTES, 2 * view.nbytes) and not has_overlaps(base)):
+    if view.size == 0 or not base.flags.writeable or not base.flags.forc:
+        return NotImplemented
+    is_ordinary = is_array(view) and is_array(base) and not base.dtype.hasobject
+    is_cheap = is_ordinary and base.nbytes <= max(SMALL_ARRAY_BYTES, 2 * view.nbytes)
+    if not is_cheap and not has_overlaps(base):
         return NotImplemented
     start = view.__array_interface__["data"][0] - base.__array_interface__["data"][0]
-    arguments = view.shape, view.dtype, base, start, view.strides
-    return type(view), arguments, view.flags.writeable, None, None, type(view).setflags
+    arguments = type(view), view.shape, view.dtype, base, start, view.strides, view.flags.writeable
+    return _view_of, (*arguments, getattr(view, "__dict__", None))
+
+
+def _view_of(
+    kind: type, shape: object, dtype: object, base: object, start: int, strides: object, is_writable: bool,
+    attributes: dict[str, object] | None,
+) -> object:
+    view = importlib.import_module("numpy").ndarray(shape, dtype, base, start, strides).view(kind)
+    view.setflags(write=is_writable)
+    if attributes:
+        vars(view).update(attributes)
+    return view
 
 
 def _root_array(array: Any) -> Any:
