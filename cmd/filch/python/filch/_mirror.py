@@ -16,7 +16,7 @@ from . import _protocol as protocol
 from ._channel import Channel
 from ._generators import Generators
 from ._imports import imports
-from ._modules import Missing, ModuleVariables, Path, assign, value_at
+from ._modules import Missing, ModuleVariables, Path, assign, digest, value_at
 from ._rebuild import project_object
 from ._references import attributes_of, is_in_project, paused_collector
 from ._settings import preserve_settings, write_environment, write_setting
@@ -263,7 +263,7 @@ class Mirror:
             return
         if value_at(path) is Missing or not callable(value_at(path)):
             self._assign_later(body, bindings)
-        else:
+        elif digest(value_at(path)) != pickle.loads(body)[0].digest:  # otherwise the patch is not in effect
             self._warn(f"workers use the original {'.'.join(path)}: if calls need your patch, {protocol.IMPORT_REMEDY}")
 
     def _assign_later(self, body: bytes, bindings: list[protocol.Binding], _module: object = None) -> None:

@@ -113,7 +113,7 @@ class Program:
         results = {place[1]: self._namespace.pack_variables(walk(place, result, set())) for place, result in cached}
         settings = self._pack_settings() if is_first else {}
         holders = list(self._namespace.pack_holders_of_parts()) if is_first and names else []
-        patched = _project.patches_of_standard_library(assigned if is_first else [])
+        patched = _project.patches_of_standard_library(assigned) if is_first else ()
         patches = {path: self._namespace.pack_variables([(path, value_at(path))]) for path in patched}
         state = ProcessState(
             environment=self._changes_of_environment() if is_first else {},

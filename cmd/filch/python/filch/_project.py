@@ -62,6 +62,11 @@ def assigned_by_script() -> Iterator[Path]:
     source = script_source()
     targets = re.findall(r"(?<![\w.])[\w.]+(?= *[-+*/|]*=[^=])", source) + re.findall(r"\bdel (.*)", source)
     targets += re.findall(r"(?m)^[ \t]*((?:[\w.]+, *)+)[\w.]+ += ", source)
+    return _resolve_targets(targets)
+
+
+def _resolve_targets(targets: list[str]) -> Iterator[Path]:
+    """Yield the paths of the dotted names in some pieces of the script."""
     for target in dict.fromkeys(re.findall(r"\w+(?:\.\w+)+", " ".join(targets))):
         *owners, name = target.split(".")
         owner: Any = sys.modules["__main__"]
@@ -76,15 +81,34 @@ def assigned_by_script() -> Iterator[Path]:
             yield (*path, name)
 
 
-def patches_of_standard_library(assigned: list[Path]) -> Iterator[Path]:
-    """Yield the attributes of the standard library to which the script has assigned plain values or its own code."""
-    modules = set(getattr(sys, "stdlib_module_names", ["logging"])) - MODULES_WITH_PROCESS_STATE
-    for path in assigned:
-        if path[0].partition(".")[0] in modules and not is_in_project(sys.modules.get(path[0])):
-            value = value_at(path)
-            is_own_code = getattr(value, "__module__", "") == "__main__" or isinstance(value, functools.partialmethod)
-            if type(value) in SCALARS or is_own_code:
+def _patched_by_script() -> Iterator[Path]:
+    """Yield the attributes that the script may have assigned with setattr or mock.patch."""
+    source = script_source()
+    calls = re.findall(r"""\b(?:setattr|patch\.object|patch\.multiple)\(\s*([\w.]+),\s*(['"]\w+['"],)?""", source)
+    for owner, name in calls:
+        for path in _resolve_targets([f"{owner}.{name[1:-2] or '_'}"]):
+            if name:
                 yield path
+                continue
+            for key, value in list(attributes_of(value_at(path[:-1])).items()):  # the name is computed
+                is_constant = type(value) in SCALARS and not key.startswith("_")
+                if is_constant or getattr(value, "__module__", "") in ("__main__", "unittest.mock"):
+                    yield (*path[:-1], key)
+    for target in re.findall(r"""\b(?:setattr|patch)\(\s*['"](\w+(?:\.\w+)+)""", source):
+        steps = target.split(".")
+        for length in range(len(steps) - 1, 0, -1):
+            module = value_at(tuple(steps[:length]))
+            if isinstance(module, types.ModuleType):
+                yield (module.__name__, *steps[length:])
+                break
+
+
+def patches_of_standard_library(assigned: list[Path]) -> Iterator[Path]:
+    """Yield the attributes of the standard library that the script may have assigned."""
+    modules = set(getattr(sys, "stdlib_module_names", ["logging"])) - MODULES_WITH_PROCESS_STATE
+    for path in [*assigned, *_patched_by_script()]:
+        if path[0].partition(".")[0] in modules and not is_in_project(sys.modules.get(path[0])):
+            yield path
 
 
 def deleted_variables(modules: list[str], source: str) -> Iterator[Path]:
