@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import functools
 import gc
+import re
 import sys
 from typing import Any, Callable, Iterable, Iterator
 
-from ._modules import TOO_LARGE, digest, holds_settings
+from ._modules import INCOMPLETE, TOO_LARGE, digest, holds_settings, is_refillable
 from ._pickler import CACHED_FUNCTION, SCALARS
 from ._protocol import IMPORT_REMEDY
 
@@ -38,9 +39,19 @@ def _entries(function: Any) -> Iterable[tuple[object, object]]:
     return [(key, result) for key, result in zip(parts, parts[1:]) if id(key) in keys]
 
 
-def cached_results(functions: Iterable[Any], warn: Callable[[str], None]) -> Iterator[tuple[tuple[str, str], object]]:
+def cached_results(
+    functions: Iterable[Any], read_source: Callable[[], str], warn: Callable[[str], None]
+) -> Iterator[tuple[tuple[str, str], object]]:
     """Yield each result that the program may have changed, with the module and the name of its variable."""
     for function in functions:
+        objects = _library_entries(function)
+        if _can_send(objects):
+            yield from (((__name__, _label(function, key)), result) for key, result in objects)
+        elif _seems_to_change_results(function, read_source()):
+            warn(
+                f"the results of {_name_of(function)} cannot be sent, so workers compute them again: "
+                f"if your program has changed those results, {IMPORT_REMEDY}"
+            )
         entries = changeable_entries(function)
         if not entries:
             continue
@@ -52,6 +63,27 @@ def cached_results(functions: Iterable[Any], warn: Callable[[str], None]) -> Ite
             continue
         for key, result in entries:
             yield (__name__, _label(function, key)), result
+
+
+def _library_entries(function: Any) -> list[tuple[object, object]]:
+    """Return the entries whose results are hashable objects of a library, such as models and connections."""
+    if type(function) is not CACHED_FUNCTION or function.cache_info().currsize == 0:
+        return []
+    entries = [entry for entry in _entries(function) if getattr(type(entry[1]), "__hash__") is object.__hash__]
+    return [entry for entry in entries if not _may_be_changed(entry[1]) and type(entry[1]).__module__ != "logging"]
+
+
+def _can_send(entries: list[tuple[object, object]]) -> bool:
+    if len(entries) > MAX_RESULTS or not all(is_refillable(result) for _, result in entries):
+        return False
+    return not entries or not digest(entries, limit=MAX_CACHE_BYTES).startswith((INCOMPLETE, TOO_LARGE))
+
+
+def _seems_to_change_results(function: Any, source: str) -> bool:
+    """Report whether a file's top level assigns a part of a result, or calls its method and ignores the answer."""
+    call = rf"[\w.]*\b{re.escape(function.__name__)}\(.*\)"
+    holders = "|".join([call, *re.findall(rf"(?m)^(\w+) *= *{call}", source)])
+    return bool(re.search(rf"(?m)^({holders})[.\[]", source))
 
 
 def changeable_entries(function: Any) -> list[tuple[object, object]]:

@@ -85,7 +85,7 @@ class Program:
     def _find_cached_results(self, modules: list[str]) -> list[tuple[tuple[str, str], object]]:
         code = [part for name in modules for _, part in definitions_in((name,))]
         functions = [part for part in code if not _project.asks_about_machine(part)]
-        cached = list(cached_results(functions, warn_once))
+        cached = list(cached_results(functions, lambda: _project.project_source(modules), warn_once))
         for place, result in cached:
             self._namespace.add_cached_result(place, result)
         return cached
