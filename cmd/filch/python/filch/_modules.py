@@ -30,6 +30,7 @@ Path = tuple[str, ...]  # the name of a module, followed by the names of attribu
 
 MAX_PATH_LENGTH = 6  # this ends the walk through objects that cannot be sent as a whole
 CONTAINERS = (dict, list, set, collections.deque)
+COMPLETE = b"="  # the first byte of an ordinary digest
 INCOMPLETE = b"?"  # the first byte of the digest of a value with parts that cannot be sent
 TOO_LARGE = b">"  # the digest of a value that exceeds the given limit
 _METHOD_WRAPPERS = (staticmethod, classmethod, property)
@@ -103,7 +104,7 @@ def digest(value: object, sees_generators: bool = False, limit: int = sys.maxsiz
         pickler.dump(value)
     except Exception:
         return TOO_LARGE if limit < 0 else INCOMPLETE + type(value).__name__.encode()
-    return (b"=" if pickler.is_complete else INCOMPLETE) + bytes(total.digest())
+    return (COMPLETE if pickler.is_complete else INCOMPLETE) + bytes(total.digest())
 
 
 def pickled_ids(value: object) -> set[int]:

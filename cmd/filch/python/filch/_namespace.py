@@ -12,6 +12,7 @@ from __future__ import annotations
 import dis
 import functools
 import gc
+import importlib
 import itertools
 import pickle
 import sys
@@ -20,7 +21,7 @@ import types
 from typing import Any, Callable, Iterable, Iterator, NamedTuple
 
 from ._errors import warn_once
-from ._modules import CONTAINERS, DEFAULTS, INCOMPLETE, Assignment, Path, digest, variables_in
+from ._modules import COMPLETE, CONTAINERS, DEFAULTS, INCOMPLETE, Assignment, Path, digest, variables_in
 from ._packing import BlobStore, Definition, Packed, Writer, write_arguments
 from ._parts import Route, Variable, find_parts, is_data_class, may_have_parts
 from ._pickler import CODE, SCALARS, CallPickler, ScriptMode, global_name
@@ -115,6 +116,25 @@ class _StatePickler(CallPickler):
         if reduced is NotImplemented and is_array_class(type(value)):
             return reduce_view(value, self._namespace.has_overlaps)
         return reduced
+
+
+class _PlainDataPickler(CallPickler):
+    """Pickles built-in containers and scalars, and computes their digest in the same pass."""
+
+    def __init__(self, file: Any, buffer_callback: Any) -> None:
+        total = self._total = importlib.import_module("hashlib").sha256()
+
+        def write(data: Any) -> None:
+            total.update(data)
+            file.write(data)
+
+        super().__init__(types.SimpleNamespace(write=write), mode=ScriptMode.COPIED)
+
+    def reducer_override(self, value: Any) -> Any:
+        raise pickle.PicklingError("the value is not plain data")
+
+    def digest(self) -> bytes:
+        return COMPLETE + bytes(self._total.digest())
 
 
 class _Global(NamedTuple):
@@ -252,12 +272,22 @@ class Namespace:
     ) -> tuple[list[Assignment], list[Writer]]:
         assignments, writers = [], []
         for path, value in variables:
-            checksum = digest(value, sees_generators=is_seeded_by_script(path[-1], value))
-            writer = None if checksum.startswith(INCOMPLETE) else self._write_variable(path, value)
+            writer = self._write_plain_data(value)
+            if writer is not None:
+                checksum = writer.pickler.digest()
+            else:
+                checksum = digest(value, sees_generators=is_seeded_by_script(path[-1], value))
+                writer = None if checksum.startswith(INCOMPLETE) else self._write_variable(path, value)
             if writer is not None:
                 writers.append(writer)
             assignments.append(Assignment(path, checksum, writer.payload() if writer else None))
         return assignments, writers
+
+    def _write_plain_data(self, value: object) -> Writer | None:
+        try:
+            return Writer(self._blobs, _PlainDataPickler, value) if type(value) in (dict, list, set, tuple) else None
+        except Exception:
+            return None
 
     def _write_variable(self, path: tuple[str, ...], value: object) -> Writer | None:
         root = value if self._project.find(value) == path else None
