@@ -19,6 +19,11 @@ from ._protocol import IMPORT_REMEDY
 MAX_RESULTS = 256  # a larger cache holds computed values, and not settings
 MAX_CACHE_BYTES = 16 << 20
 
+# A worker's state, by the labels of results.
+expected_digests: dict[str, bytes] = {}  # the predecessor's results that this worker has not computed yet
+_corrections: dict[str, Callable[[], None]] = {}
+_comparisons: dict[str, Callable[[object], None]] = {}
+
 
 def _name_of(function: object) -> str:
     return f"{getattr(function, '__module__', '')}.{getattr(function, '__qualname__', '')}".replace("__mp_", "__")
@@ -98,12 +103,42 @@ def _may_be_changed(result: object) -> bool:
     return type(result) not in SCALARS and (type(result).__hash__ is None or holds_settings(result))
 
 
+def digests_of_results(function: Any) -> dict[str, bytes] | None:
+    """Return the digests of a cache's mutable results by their labels, or None if a successor cannot compare them."""
+    entries = changeable_entries(function)
+    if not entries:
+        return {}
+    code = getattr(function.__wrapped__, "__code__", None)
+    may_recurse = code is None or code.co_name in code.co_names  # the comparison would deepen the stack
+    if may_recurse or len(entries) > MAX_RESULTS or digest(entries, limit=MAX_CACHE_BYTES) == TOO_LARGE:
+        return None
+    return {_label(function, key): digest(result) for key, result in entries}
+
+
+def compare_results(digests: dict[str, bytes], warn: Callable[[str], None]) -> None:
+    """Make the caches that this worker creates warn if they compute another result than its predecessor has left."""
+    def compare(label: str, result: object) -> None:
+        if label in expected_digests and expected_digests.pop(label) != digest(result):
+            name = label.partition("(")[0]
+            warn(f"a new worker has another result of {name}: if calls have changed it, pass keep_workers=True")
+
+    expected_digests.update(digests)
+    _comparisons.update({label: functools.partial(compare, label) for label in digests})
+    _intercept_caches()
+
+
 def correct_results(corrections: dict[str, Callable[[], None]]) -> None:
     """Make the caches that this worker creates run the correction for a label when they first compute its result."""
+    _corrections.update(corrections)
+    _intercept_caches()
+
+
+@functools.lru_cache(maxsize=None)  # it must run only once
+def _intercept_caches() -> None:
     lru_cache = functools.lru_cache
 
     def create(function: Any, maxsize: int | None, typed: bool) -> object:
-        pending = {label: run for label, run in corrections.items() if label.startswith(_name_of(function) + "(")}
+        pending = {label for label in [*_corrections, *_comparisons] if label.startswith(_name_of(function) + "(")}
         if not pending:
             return lru_cache(maxsize, typed)(function)
 
@@ -112,11 +147,15 @@ def correct_results(corrections: dict[str, Callable[[], None]]) -> None:
             label = _label(function, getattr(functools, "_make_key")(args, kwargs, typed)) if pending else ""
             if label not in pending:
                 return result
-            correct = pending.pop(label)
-            if not hasattr(sys.modules[__name__], label):  # otherwise a global of the script has brought the result
-                setattr(sys.modules[__name__], label, result)
-                correct()
-            return getattr(sys.modules[__name__], label)
+            pending.discard(label)
+            if label in _corrections:
+                if not hasattr(sys.modules[__name__], label):  # otherwise a global of the script has brought the result
+                    setattr(sys.modules[__name__], label, result)
+                    _corrections[label]()
+                result = getattr(sys.modules[__name__], label)
+            if label in _comparisons:
+                _comparisons[label](result)
+            return result
 
         def cache_clear() -> None:
             pending.clear()

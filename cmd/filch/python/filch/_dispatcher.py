@@ -110,7 +110,7 @@ class Dispatcher:
         for link in self._links(State.NEW, State.SERVING):
             is_needless = not self.queue and (is_stopping or self._has_idled(link, now))
             if not link.calls and (link.held or is_needless):
-                self._retire(link)
+                self._retire(link, is_final=is_stopping and is_needless and not self._home_queue)
         return self._start_tasks()
 
     def _has_idled(self, link: Link, now: float) -> bool:
@@ -223,9 +223,9 @@ class Dispatcher:
             return False
         return (len(link.calls) - 1) * seconds < WORK_AHEAD + link.latency
 
-    def _retire(self, link: Link) -> None:
+    def _retire(self, link: Link, is_final: bool = False) -> None:
         link.state = State.RETIRING
-        link.send(protocol.QUIT)
+        link.send(protocol.QUIT, protocol.NO_SUCCESSOR if is_final else b"")
 
     def on_frame(self, link: Link, kind: bytes, body: bytes, now: float) -> None:
         """Handle a frame from a worker. It raises BrokenProcessPool if no worker can ever serve."""

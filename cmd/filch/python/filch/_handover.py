@@ -16,7 +16,7 @@ import time
 from typing import Any, Callable, Iterable
 
 from . import _modules
-from ._caches import changeable_entries
+from ._caches import digests_of_results, expected_digests
 from ._generators import is_generator
 from ._modules import INCOMPLETE, TOO_LARGE, Missing, Path, definitions_in, value_at, variables_in
 from ._pickler import SCALARS, CallPickler, ScriptMode
@@ -51,7 +51,8 @@ class Handover:
     def __init__(self, version_of: Callable[[Path], int]) -> None:
         self._version_of = version_of  # its answer changes whenever the caller has changed a variable
         self._originals: dict[str, dict[Path, tuple[object, bytes]]] = {}  # by module, with digests
-        self._large: dict[Path, tuple[int, bytes]] = {}  # the versions and full digests of large originals
+        self._large: set[Path] = set()  # only a successor compares these, because most workers have none
+        self._initial_results: dict[str, bytes] = {}  # the digests of the cached results that precede the calls
         self._changed: list[Path] = []
         self._began = time.monotonic()
         self._seconds_spent = 0.0
@@ -63,12 +64,17 @@ class Handover:
         known = self._originals[module] = {path: entry for path, entry in known.items() if path[1] != name}
         for path, value in _variables(module, [name] if name else None).items():
             known[path] = value, _digest(value)
-            is_rebound = name is not None and path in self._large  # the caller may do that for each call
-            if known[path][1] == TOO_LARGE and not is_rebound:
-                self._large[path] = self._version_of(path), _modules.digest(value)
+            if known[path][1] == TOO_LARGE:
+                self._large.add(path)
+        if name is None:
+            for _, code in definitions_in((module,)):
+                self._initial_results.update(digests_of_results(code) or {})
 
     def report(self, is_last: bool) -> bytes | None:
-        """Return a new message for the successor, or None if the last one still holds."""
+        """Return a new message for the successor, or None if the last one still holds.
+
+        A message has two pickles: the digests of cached results, and then the changes or the cause of their loss.
+        """
         now = time.monotonic()
         if is_last and not self._is_outdated and not self._large:
             return None
@@ -85,23 +91,32 @@ class Handover:
 
     def _describe_loss(self, cause: str) -> bytes:
         names = ", ".join(sorted({".".join(path[:2]).replace("__mp_", "__") for path in self._changed}))
-        return pickle.dumps(f"{names}: {cause}" if names else cause)
+        return pickle.dumps({}) + pickle.dumps(f"{names}: {cause}" if names else cause)
 
-    def _unchecked_state(self, is_last: bool) -> list[Path]:
-        """Return the caches and the large variables that calls may have changed without this worker's knowledge."""
-        definitions = [entry for module in list(self._originals) for entry in definitions_in((module,))]
-        caches = [path for path, code in definitions if changeable_entries(code)]
-        return caches if is_last else [*caches, *self._large]
+    def _survey_caches(self) -> tuple[dict[str, bytes], list[Path]]:
+        """Return the digests of the results that calls may have changed, and the caches that cannot be compared."""
+        results, unchecked = dict(expected_digests), []
+        for module in list(self._originals):
+            for path, code in definitions_in((module,)):
+                digests = digests_of_results(code)
+                if digests is None:
+                    unchecked.append(path)
+                else:
+                    results.update(digests.items() - self._initial_results.items())
+        return results, unchecked
 
     def _pack_changes(self, is_last: bool) -> bytes:
         """Pack all changes or none, because one variable may say that another has been set."""
         changes = {path: value for module in list(self._originals) for path, value in self._changes_in(module).items()}
-        for path, (version, checksum) in self._large.items() if is_last else ():
-            if version == self._version_of(path) and _modules.digest(value_at(path)) != checksum:
-                changes[path] = value_at(path)
         self._changed = list(changes)
-        unchecked = self._unchecked_state(is_last)
-        if not changes and not unchecked:
+        results, unchecked = self._survey_caches()
+        large = []
+        for path in self._large.difference(changes):
+            if is_last:
+                large.append((path, self._version_of(path), _modules.digest(value_at(path))))
+            else:
+                unchecked.append(path)
+        if not any([changes, results, unchecked, large]):
             return b""
         originals = {path: value for known in self._originals.values() for path, (value, _) in known.items()}
         places = {id(value): path for path, value in originals.items() if _modules.can_refill(value, value)}
@@ -123,10 +138,10 @@ class Handover:
         stream = io.BytesIO()
         pickler = Pickler(stream, mode=ScriptMode.IMPORTED)
         pickler.is_in_code = True
-        pickler.dump((list(self._originals) if changes else [], entries, unchecked))
+        pickler.dump((list(self._originals) if changes else [], entries, unchecked, large))
         if pickler.storage:
             raise ValueError("shared storage works only on one machine")
-        return stream.getvalue()
+        return pickle.dumps(results) + stream.getvalue()
 
     def _changes_in(self, module: str) -> dict[Path, object]:
         originals, attributes = self._originals[module], attributes_of(sys.modules.get(module))
@@ -175,14 +190,23 @@ class _Unpickler(pickle.Unpickler):
 
 def restore(report: bytes, version_of: Callable[[Path], int], warn: Callable[[str], None]) -> None:
     """Repeat a predecessor's changes, except for those to variables that the caller has changed since."""
-    contents = _Unpickler(io.BytesIO(report)).load()
+    stream = io.BytesIO(report)
+    pickle.load(stream)  # the digests of cached results
+    contents = _Unpickler(stream).load()
     if isinstance(contents, str):
         raise ValueError(contents)
-    modules, entries, unchecked = contents
+    modules, entries, unchecked, large = contents
     for path in unchecked:
         warn(f"a new worker rebuilds the objects in {'.'.join(path)}: if calls change them, pass keep_workers=True")
     for module in modules:  # a later import would repeat its changes to other modules
         importlib.import_module(module)
+    for path, version, checksum in large:
+        own = _fetch(path)
+        if version == version_of(path) and _modules.digest(own) != checksum:
+            warn(
+                f"{'.'.join(path)} is larger than {MAX_VALUE_BYTES >> 20} MiB, so a new worker has rebuilt it, with "
+                "other contents: if calls have changed it, pass keep_workers=True"
+            )
     originals = [_fetch(entry[0]) for entry in entries]
     for own, (path, version, is_same_object, value) in zip(originals, entries):
         if version != version_of(path):

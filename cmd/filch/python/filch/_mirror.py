@@ -183,6 +183,11 @@ class Mirror:
         """Return the number of the caller's definition from which a variable comes, or else 0."""
         return self._bound.get(path[1], 0) if path[0] == "__main__" and path[1] not in self._initialized else 0
 
+    def expect_cached_results(self, report: bytes) -> None:
+        """Arrange to compare the results of cached functions with those that the predecessor has left."""
+        if digests := pickle.loads(report):
+            importlib.import_module("filch._caches").compare_results(digests, self._warn)
+
     def succeed(self, report: bytes) -> None:
         """Take over the globals that the calls of this worker's predecessor have changed."""
         self._note_originals(self._main.__name__)

@@ -58,7 +58,8 @@ class Worker:
             elif kind == protocol.PREPARE:
                 self._prepare()
             else:
-                self._hand_over(is_last=True)
+                if body != protocol.NO_SUCCESSOR:
+                    self._hand_over(is_last=True)
                 self._channel.send(protocol.FAREWELL)
                 return
 
@@ -83,6 +84,8 @@ class Worker:
         self._mirror.create_main(setup.script)
         self._mirror.generators.inherited = setup.generators
         self._mirror.hands_over = setup.handover is not None
+        if setup.handover:
+            self._mirror.expect_cached_results(setup.handover)
 
     def _agree_on_source(self, loader: importlib.machinery.SourceFileLoader) -> bytes | None:
         """Return the source of one of the program's own modules in the version that all other workers use."""
