@@ -218,7 +218,7 @@ class Namespace:
         """Return the shortest way to an object inside a variable of the project's modules."""
         routes = [(variable, variable.route_to(value)) for variable in self._variables_with(value)]
         ways = [(variable, route) for variable, route in routes if route is not None]
-        return min(ways, key=lambda way: len(way[1]), default=None)
+        return min(ways, key=lambda way: len(way[1])) if ways else None
 
     def pack_holders_of_parts(self) -> Iterator[tuple[str, Packed]]:
         """Yield the globals that a worker binds as it imports a module, before a call can move the parts they hold."""

@@ -48,8 +48,9 @@ TRACK = b"t"  # a request to the caller's resource tracker
 REMOTE = b"N"  # the worker runs on another node
 WRITTEN = b"W"  # the worker has changed a file, which reaches this machine only when the worker exits
 
-# Calls that take this many seconds are not worth sending ahead.
 NO_SUCCESSOR = b"final"  # the body of QUIT if the executor has no more calls
+
+# Calls that take this many seconds are not worth sending ahead.
 LONG_CALL = 0.2
 
 # WORKER_VARIABLE is set in workers. It holds the first directory of the program's sys.path.
