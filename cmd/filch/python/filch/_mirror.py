@@ -224,6 +224,8 @@ class Mirror:
         for module, body, bindings in state.holders:
             imports.after(module, functools.partial(self._assign_later, body, bindings))
         for path, (body, bindings) in state.patches.items():
+            if path[0] not in sys.modules and "." not in path[0] and not _has_source(path[0]):
+                _try_to_import([path[0]])  # the hooks do not see the import of a module such as math
             imports.after(path[0], functools.partial(self._patch_library, path, body, bindings))
         if state.cached_results:
             results = state.cached_results.items()
@@ -295,6 +297,11 @@ class Mirror:
             return self._channel.is_usable()
 
         importlib.import_module("filch._logs").write_configuration(configuration, send)
+
+
+def _has_source(module: str) -> bool:
+    spec = importlib.machinery.PathFinder.find_spec(module)
+    return spec is not None and isinstance(spec.loader, importlib.machinery.SourceFileLoader)
 
 
 def _try_to_import(modules: list[str]) -> None:
