@@ -21,7 +21,7 @@ import types
 from typing import Any, Callable, Iterable, Iterator, NamedTuple
 
 from ._errors import warn_once
-from ._modules import COMPLETE, CONTAINERS, DEFAULTS, INCOMPLETE, Assignment, Path, digest, variables_in
+from ._modules import COMPLETE, CONTAINERS, DEFAULTS, INCOMPLETE, Assignment, Path, digest, value_at, variables_in
 from ._packing import BlobStore, Definition, Packed, Writer, write_arguments
 from ._parts import Route, Variable, find_parts, is_data_class, may_have_parts
 from ._pickler import CODE, SCALARS, CallPickler, ScriptMode, global_name
@@ -30,7 +30,7 @@ from ._protocol import IMPORT_REMEDY
 from ._rebuild import main_globals, project_object
 from ._references import METHODS, Index, attributes_of, is_importable, library_objects, objects_in, objects_of
 from ._references import paused_collector, shared_objects_in
-from ._storage import find_overlaps, is_array_class, reduce_view
+from ._storage import find_overlaps, is_array_class, reduce_view, reshaped_base
 
 # Code that mentions these names can reach globals that it does not name.
 REFLECTIVE_FUNCTIONS = frozenset({"globals", "eval", "exec"})
@@ -114,7 +114,7 @@ class _StatePickler(CallPickler):
             return project_object, place
         reduced = super().reducer_override(value)
         if reduced is NotImplemented and is_array_class(type(value)):
-            return reduce_view(value, self._namespace.has_overlaps)
+            return reduce_view(value, self._namespace.has_overlaps, self._namespace.stand_in_for)
         return reduced
 
 
@@ -162,6 +162,7 @@ class Namespace:
         self._project = Index()
         self._modules: dict[str, None] = {}  # the names of the project's modules, in the order of their imports
         self._overlaps: dict[int, bool] = {}  # by the id of an array
+        self._reshaped: dict[int, Path] = {}  # the variables that are complete views, by the ids of their bases
         self._global_count = 0  # at the time of the last search for overlaps
         self._cached_results = Index()
         self._cache_paths: dict[Path, None] = {}
@@ -186,6 +187,8 @@ class Namespace:
         """Send the objects of one of the project's modules by reference from now on."""
         for name, value in objects_of(sys.modules.get(module)):
             self._project.add(module, name, value)
+            if (base := reshaped_base(value)) is not None:
+                self._reshaped.setdefault(id(base), (module, name))
         self._modules[module] = None
         self._parts = None
 
@@ -193,6 +196,13 @@ class Namespace:
         for module in list(self._modules):
             names = list(attributes_of(sys.modules.get(module)))
             yield from ((module, name) for name in names if not name.startswith("__"))
+
+    def stand_in_for(self, base: object) -> object:
+        """Return the module's array through which a worker reaches a nameless array, or else that array itself."""
+        if id(base) not in self._reshaped or self._project.find(base):
+            return base
+        array = value_at(self._reshaped[id(base)])
+        return array if reshaped_base(array) is base else base
 
     def has_overlaps(self, base: object) -> bool:
         """Report whether calls can reach an element of an array in two ways. The search is too slow for each call."""

@@ -94,7 +94,15 @@ def find_overlaps(values: Iterable[Any]) -> dict[int, bool]:
     return overlaps
 
 
-def reduce_view(view: Any, has_overlaps: Callable[[object], bool]) -> Any:
+def reshaped_base(value: Any) -> object:
+    """Return the array of which a value is a complete view, as after reshape, or else None."""
+    if not is_array_class(type(value)) or value.base is None or not (value.flags.forc and value.flags.writeable):
+        return None
+    base = _root_array(value)
+    return base if getattr(base, "nbytes", None) == value.nbytes else None
+
+
+def reduce_view(view: Any, has_overlaps: Callable[[object], bool], stand_in_for: Callable[[object], Any]) -> Any:
     """Reduce an array to a view of its base. A small part of a large base is copied if no call can notice that."""
     base = _root_array(view)
     if base is view or not is_array_class(type(base)) or isinstance(base, sys.modules["numpy"].memmap):
@@ -105,6 +113,8 @@ def reduce_view(view: Any, has_overlaps: Callable[[object], bool]) -> Any:
     is_cheap = is_ordinary and base.nbytes <= max(SMALL_ARRAY_BYTES, 2 * view.nbytes)
     if not is_cheap and not has_overlaps(base):
         return NotImplemented
+    if stand_in_for(base) is not view:
+        base = stand_in_for(base)
     start = view.__array_interface__["data"][0] - base.__array_interface__["data"][0]
     arguments = type(view), view.shape, view.dtype, base, start, view.strides, view.flags.writeable
     return _view_of, (*arguments, getattr(view, "__dict__", None))
