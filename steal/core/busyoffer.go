@@ -60,7 +60,7 @@ const unlimitedOfferTime = 1 << 60 * time.Nanosecond
 // withdrawBusyOffer withdraws the offer that placeBusyOffer has left. If that offer had replaced the standing offer at
 // a lifeline, withdrawBusyOffer restores the standing offer.
 func (c *Core) withdrawBusyOffer(u *uplink) {
-	thiefsView{c}.WithdrawOffer(u.peer, false)
+	thiefsView{c}.WithdrawOffer(u.peer)
 	c.thief.RestoreLifelineOffer(u.peer)
 }
 

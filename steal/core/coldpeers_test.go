@@ -179,3 +179,15 @@ func TestSomeCommandsAreNeverStopped(t *testing.T) {
 		}
 	}
 }
+
+func TestAColdPeerIsNotSentOneTaskAfterAnother(t *testing.T) {
+	w := newColdConcert(t, map[PeerID]int{"home": 1, "cold": 1}, time.Minute)
+	w.handsBack = true
+	w.Submit("home", 1000, carriedCommands)
+	for end := w.Now + 10*time.Second; w.Now < end; {
+		w.advance()
+	}
+	if n := len(Messages[Grant](w.Concert, "home", "cold")); n == 0 || n > 15 {
+		t.Errorf("the cold peer got %d grants in 10 s, want about one a second", n)
+	}
+}

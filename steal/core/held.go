@@ -8,7 +8,6 @@ import (
 	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal/internal/dirproof"
 	"github.com/filchsched/filch/steal/internal/local"
-	"github.com/filchsched/filch/steal/internal/thief"
 )
 
 // This file accepts, starts and finishes the tasks that peers grant to this node.
@@ -142,10 +141,6 @@ func (c *Core) finishHeldRun(ev Finished, o Outcome, r *local.ActiveRun) {
 			u.PruneEmptyJobs()
 		}
 		u.growStealWindow(ev.Piece.Len())
-		if c.step.Now-u.victimInfoRenewedAt >= thief.VictimInfoTTL/8 {
-			u.victimInfoRenewedAt = c.step.Now
-			c.thief.RefreshVictimInfo(u.peer)
-		}
 		c.thief.RetryPassedOver(u.peer)
 		return
 	}

@@ -226,3 +226,32 @@ func TestTwoWithLittleDoNotStealItFromEachOther(t *testing.T) {
 		t.Errorf("one task moved %d times", n)
 	}
 }
+
+func TestADirectedCallDoesNotWaitForARoundOfInvitations(t *testing.T) {
+	w := NewConcert(t, map[PeerID]int{"home": 1, "first": 1, "second": 1})
+	for _, id := range w.Order { // members that are settling have no lifelines
+		w.Step(id, SettlingMembers{List: []Member{{Peer: "first"}, {Peer: "home"}, {Peer: "second"}}})
+	}
+	for _, peer := range []PeerID{"first", "second"} {
+		w.Submit("home", 1, Terms{Name: "f", Kind: task.KindFunc, Where: Where{On: []PeerID{peer}}})
+		w.Settle()
+		w.Pass(20 * time.Millisecond)
+		if len(w.Runs[peer]) != 1 {
+			t.Errorf("the %s call has not started after 20 ms", peer)
+		}
+	}
+}
+
+func TestAThiefAsksAgainSoonAfterABrokenConnection(t *testing.T) {
+	w := NewConcert(t, map[PeerID]int{"home": 1, "thief": 1})
+	w.Submit("home", 100, Terms{Name: "f", Kind: task.KindFunc})
+	w.Lost = func(Flight) bool { return true }
+	w.Know("thief", "home", 1, time.Minute)
+	w.Pass(time.Millisecond)
+	w.Lost = nil
+	w.Step("thief", Broken{Peer: "home", Up: true, Epoch: 1})
+	w.Pass(200 * time.Millisecond)
+	if len(w.Runs["thief"]) == 0 {
+		t.Error("the thief has no task 200 ms after its connection broke")
+	}
+}

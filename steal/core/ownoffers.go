@@ -127,12 +127,12 @@ func (c thiefsView) SendUnsentOffer(p PeerID) {
 	}
 }
 
-func (c thiefsView) WithdrawOffer(p PeerID, evenIfUnsent bool) {
+func (c thiefsView) WithdrawOffer(p PeerID) {
 	u := c.findUplink(p)
 	if u == nil {
 		return
 	}
-	if u.offer.sent || evenIfUnsent && u.hasUnsentOffer() {
+	if u.offer.sent {
 		u.Send(Withdraw{N: u.offer.Number})
 	}
 	u.offer = placedOffer{}

@@ -4,6 +4,7 @@ import (
 	"flag"
 	"fmt"
 	"math"
+	"math/rand/v2"
 	"os"
 	"strconv"
 	"strings"
@@ -82,6 +83,7 @@ func figureScenarios() []figureScenario {
 		return all
 	}
 	all := []figureScenario{
+		{"bag-30s/32-nodes", throughputFigures(32, bag(1000, 30*time.Second))},
 		{"bag-1s/32-nodes", throughputFigures(32, bag(4000, time.Second))},
 		{"bag-50ms/32-nodes", throughputFigures(32, bag(10_000, 50*ms))},
 		{"bag-50ms/128-nodes", throughputFigures(128, bag(30_000, 50*ms))},
@@ -91,6 +93,8 @@ func figureScenarios() []figureScenario {
 		{"job-per-rack/64-nodes", throughputFigures(64, jobPerRack)},
 		{"unequal/known-speeds", unequalFigures(false)},
 		{"unequal/unknown-speeds", unequalFigures(true)},
+		{"unequal/twelve-new-machines", mixedClusterFigures(12, unequalCase{sigma: 0.05, calls: true, unknown: true})},
+		{"unequal/heavy-tails", mixedClusterFigures(4, unequalCase{sigma: 0.8})},
 	}
 	for _, c := range contests() {
 		switch c.name {
@@ -127,6 +131,26 @@ func throughputFigures(nodes int, addJobs func(*scaleWorld) []*workload) func(*t
 			{framesPerTask, p.framesPerTask()},
 			{zoneTraffic, float64(p.bytes[levelRemote]) / 1e6},
 		}
+	}
+}
+
+// mixedClusterFigures measures short jobs on random clusters, some of them with a slow network. Their ends depend on the
+// rules that take work back.
+func mixedClusterFigures(nodes int, c unequalCase) func(*testing.T, uint64) []figure {
+	return func(t *testing.T, seed uint64) []figure {
+		const jobs = 40
+		rng, sum := rand.New(rand.NewPCG(seed, 1)), 0.0
+		for range jobs {
+			c := c
+			for range nodes {
+				c.machines = append(c.machines, scaleMachine{cores: 1 + rng.IntN(2), slowdown: []float64{1, 1, 2, 5, 20}[rng.IntN(5)]})
+			}
+			c.tasks, c.seed = uint64(nodes+rng.IntN(6*nodes)), rng.Uint64()
+			c.mean = []time.Duration{100 * time.Millisecond, time.Second}[rng.IntN(2)]
+			c.latency = time.Duration(rng.IntN(2)) * 10 * time.Millisecond
+			sum += float64(c.run(t)) / float64(c.central(c.machines))
+		}
+		return []figure{{metric{name: timeRatio.name, relative: 0.03}, sum / jobs}}
 	}
 }
 

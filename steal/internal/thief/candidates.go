@@ -47,14 +47,6 @@ func (t *Thief) UpdateVictims(list []proto.Candidate) {
 	}
 }
 
-// RefreshVictimInfo keeps the information about a peer's waiting work from expiring while this node runs the peer's tasks,
-// which may take longer than VictimInfoTTL.
-func (t *Thief) RefreshVictimInfo(p proto.PeerID) {
-	if victim := t.findVictim(p); victim != nil {
-		victim.updatedAt = t.Now
-	}
-}
-
 // AcceptInvitation makes a member whose tasks cannot run at home the next victim.
 func (t *Thief) AcceptInvitation(from proto.PeerID, surplus time.Duration) {
 	t.recordInvitation(proto.Candidate{Peer: from, Level: t.Cluster.LevelOf(from), Surplus: min(surplus, time.Hour)})

@@ -141,7 +141,7 @@ func (t *Thief) WithdrawLifelineOffers() {
 	}
 	for _, p := range t.lifelines {
 		if o := t.node.OfferAt(p); o.Standing && o.Number == t.lifelineOffer {
-			t.node.WithdrawOffer(p, false)
+			t.node.WithdrawOffer(p)
 		}
 	}
 	t.lifelineOffer, t.unaskedLifelines = 0, nil

@@ -63,7 +63,7 @@ type Node interface {
 	OfferAt(proto.PeerID) Offer
 	PlaceOffer(proto.PeerID, Offer) // replaces the offer at a peer, and connects if necessary
 	SendUnsentOffer(proto.PeerID)   // sends an offer for which there was no room when the channel opened
-	WithdrawOffer(p proto.PeerID, evenIfUnsent bool)
+	WithdrawOffer(proto.PeerID)
 	IsConnectedTo(proto.PeerID) bool
 	RoundTripTo(proto.PeerID) time.Duration
 	HasGrantedTo(proto.PeerID) bool // reports whether a peer holds tasks from this node
@@ -325,7 +325,7 @@ func (t *Thief) HandleNoWork(p proto.PeerID, m *proto.NoWork, onlyPrefetched boo
 
 // withdrawRequest withdraws the steal request at the current victim.
 func (t *Thief) withdrawRequest() {
-	t.node.WithdrawOffer(t.currentVictim, true)
+	t.node.WithdrawOffer(t.currentVictim)
 	t.RestoreLifelineOffer(t.currentVictim)
 }
 

@@ -80,10 +80,12 @@ func (t *Thief) routeToWork() (peer, source proto.PeerID, ok bool) {
 	if large := t.victimForFinalTry(); large != nil {
 		return t.nextHopTo(large.Peer), large.Peer, true
 	}
+	isLastVictimRecent := t.lastVictim != "" && t.Now-t.lastStealAt < LastVictimTTL+t.ExtraAnswerTimeout()
+	hasNearerWork := ok && best.Surplus >= MinLargeSurplus && best.Level < t.Cluster.LevelOf(t.lastVictim) && !t.node.HasGrantedTo(best.Peer)
 	switch {
 	case !t.IsLargeCluster(), ok && best.hasInvited:
 		return best.Peer, best.Peer, ok
-	case t.lastVictim != "" && t.Now-t.lastStealAt < LastVictimTTL+t.ExtraAnswerTimeout() && !t.isBackingOff(t.lastVictim) && !(ok && best.Surplus >= MinLargeSurplus && best.Level < t.Cluster.LevelOf(t.lastVictim) && !t.node.HasGrantedTo(best.Peer)):
+	case isLastVictimRecent && !t.isBackingOff(t.lastVictim) && !hasNearerWork:
 		return t.lastVictim, t.lastStealSource, true
 	case !ok:
 		return "", "", false
