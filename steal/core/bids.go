@@ -22,7 +22,8 @@ import (
 // would become a suspect if that machine failed, and would miss its turn on all other machines.
 
 const (
-	// A round of bids follows a change after minBidInterval, and otherwise comes every maxBidInterval.
+	// A round of bids follows a change after minBidInterval, and otherwise comes every maxBidInterval. A burst of
+	// submissions thus costs few rounds.
 	minBidInterval = 50 * time.Millisecond
 	maxBidInterval = 500 * time.Millisecond
 	// MaxBids limits the bids of one home node on one machine, so that they fit into a frame.

@@ -10,8 +10,8 @@ import (
 // thieves, so its home node invites some of them directly.
 
 const (
-	// maxCatchUpInvitations is how many members a home node invites at once for a job that is far below its share of
-	// the cluster.
+	// maxCatchUpInvitations is how many members a home node invites at once for a job that is far below its share of the
+	// cluster. A short job beside a huge one cannot wait for gossip.
 	maxCatchUpInvitations = 32
 	// tasksPerDistantInvite is how many waiting tasks justify one invitation to a distant member, which usually needs a
 	// new connection.

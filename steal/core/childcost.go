@@ -23,6 +23,7 @@ import (
 // large subtree waiting behind a small one. Taking back a child that is still in transit, and letting victims with older
 // children answer first, made no measurable difference.
 
+// These constants serve recursions that move much data over slow links, such as a recursive sort across a WAN.
 const (
 	// bytesPerRoundTrip is the rate that a link is assumed to have until it has been measured: 10 Mbit/s at 100 ms.
 	bytesPerRoundTrip = 128 << 10

@@ -15,12 +15,13 @@ import (
 // the Core cannot see them. When peers wait for work, the driver is notified once (Wanted). It then asks how many
 // children to export (ChildDemand), takes them out of the deques, and adds them to a job (Exported).
 
-// recursionMemory is how long after it has granted or received a child a node expects more children.
+// recursionMemory is how long after it has granted or received a child a node expects more children. It bridges the
+// moments in which a recursion has no child queued.
 const recursionMemory = 2 * time.Second
 
 const (
 	// appetiteInterval is the minimum interval between checks of whether waiting peers could take more tasks, as long as
-	// they could take none.
+	// they could take none. Otherwise an offer that suits no task would cost a check in every step.
 	appetiteInterval = time.Millisecond
 	// exportTimeout is how long a steal request waits for the export of a child. A goroutine on a busy machine may wait
 	// for several time slices.
@@ -28,7 +29,8 @@ const (
 	// deepRecursionChildren is about the most children that a recursion queues for each core. A longer queue comes from a
 	// loop, and its children are probably alike.
 	deepRecursionChildren = 32
-	// loopShare is the divisor for the part of such a loop's children that one thief gets at a time.
+	// loopShare is the divisor for the part of such a loop's children that one thief gets at a time. With one child per free
+	// core, a long loop would need a steal for every few calls.
 	loopShare = 8
 )
 

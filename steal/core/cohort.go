@@ -34,7 +34,7 @@ type cohort struct {
 	members jobQueue
 
 	// jobsOwedCoreCount is the number of the cohort's jobs that wait for a core to which they are entitled
-	// (tenant.entitledSince).
+	// (local.Tenant.EntitledSince).
 	jobsOwedCoreCount int
 	lastRefusedAt     map[report.RefusalKey]time.Duration // when a job of the cohort was last denied to a peer, by peer and reason
 }

@@ -19,7 +19,8 @@ import (
 // Both rules apply only if the home node could run the commands itself (Terms.MayYield).
 
 const (
-	// coldPeerPause is how long a peer gets no commands of a program after it has reported cause.NotWarm.
+	// coldPeerPause is how long a peer gets no commands of a program after it has reported cause.NotWarm. A peer that is
+	// still fetching files over a slow link would only hand them back.
 	coldPeerPause = time.Second
 	// maxWaitForWarmCore is how long a stopped task avoids cold peers. Another job may have taken the core that was idle.
 	maxWaitForWarmCore = 10 * time.Second

@@ -16,7 +16,8 @@ import (
 // as it asks for, and runs on fewer only while no such machine is available. A task that is above a ceiling wherever it
 // could run is refused.
 
-// newJobPeriod is how long a job counts as new after its first task has become ready to start.
+// newJobPeriod is how long a job counts as new after its first task has become ready to start. A new job that exceeds
+// every machine's ceiling is refused, but an older job may be waiting for a machine to come back.
 const newJobPeriod = 3 * LeaseTTL
 
 var tooFewCores = proto.PlacementCause(string(task.BarCores))

@@ -308,7 +308,8 @@ func (f *forecast) widenForLateTasks() {
 	}
 }
 
-// maxSizeSamples is about the number of tasks from which package speed takes the size of a job's tasks.
+// maxSizeSamples is about the number of tasks from which package speed takes the size of a job's tasks. Finished tasks
+// weigh no more than that against late ones, which matter for heavy-tailed jobs on unequal machines.
 const maxSizeSamples = 32
 
 // sizeOfHeld returns the expected size of the tasks of another home node's job.

@@ -16,7 +16,7 @@ import (
 // and either all members of a gang start or none does.
 //
 // A member acquires its cores and other resources like any task and counts as a run, but is not yet passed to the
-// engine (ActiveRun.runAwaitingGang). Its holder sends StartAsk to the home node. While the home node collects these requests,
+// engine (local/gang.go). Its holder sends StartAsk to the home node. While the home node collects these requests,
 // the gang is "gathering". Once all members have asked, it sends StartOK to each, so they start within one message
 // delay of each other. If some members have not asked in time (gatherTimeout), the home node drops them all and gathers
 // no gang for about as long again, so that other tasks and other home nodes' gangs get the cores. The timeout grows
@@ -364,7 +364,7 @@ func (c *Core) handBackLateGangMembers() {
 	}
 }
 
-// reportAbortedGangRuns reports the gang members that abortRunAwaitingGang has ended as cancelled.
+// reportAbortedGangRuns reports the gang members that the machine has ended as cancelled.
 func (c *Core) reportAbortedGangRuns() {
 	for p, ok := c.machine.PopAbortedRun(); ok; p, ok = c.machine.PopAbortedRun() {
 		c.handleFinished(Finished{Piece: p, State: task.Cancelled})

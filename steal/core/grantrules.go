@@ -203,7 +203,8 @@ func (s *grantBuilder) tasksSoonerAtThief(src *taskSource) uint64 {
 	return uint64(s.offer.Cores)
 }
 
-// toleratedLocalWait is how long, beyond two round trips, a task may wait while another node has a free core.
+// toleratedLocalWait is how long, beyond two round trips, a task may wait while another node has a free core. It bounds
+// the harm when the tasks ahead of it run much longer than estimated.
 const toleratedLocalWait = 50 * time.Millisecond
 
 // finishedInTime keeps the last tasks of a job from a thief if faster cores would finish them first (finishtime.go).

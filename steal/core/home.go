@@ -258,7 +258,8 @@ func (c *Core) noteAttempt(j *job, s Span, node PeerID) {
 	c.noteReduction(j, node)
 }
 
-// maxUnprotectedPreemptions is how many times a task can be stopped before it is protected.
+// maxUnprotectedPreemptions is how many times a task can be stopped before it is protected. A long task that is preempted
+// again and again might otherwise never finish.
 const maxUnprotectedPreemptions = 2
 
 // learnFromOutcome updates the home node's estimates from an outcome that a peer reports. It ignores outcomes of pieces

@@ -26,6 +26,7 @@ type inviter struct {
 	singleTargetJobs    []*job        // jobs that have just received calls for one particular member
 }
 
+// These limits keep a round cheap when many jobs wait in a large cluster.
 const (
 	invitesPerJob   = 2 // the invitations sent for one job in one round
 	maxJobsPerRound = 4 // the most jobs for which one round sends invitations

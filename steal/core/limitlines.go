@@ -19,7 +19,8 @@ import (
 const (
 	// maxPatienceShift is how often the time doubles for which a job may leave its reserved room unused.
 	maxPatienceShift = 10
-	// stepAsideFactor is how many times longer a job steps aside than it has left its room unused.
+	// stepAsideFactor is how many times longer a job steps aside than it has left its room unused. Both keep a job that is
+	// first in line for a licence, but finds no machine, from blocking the jobs behind it.
 	stepAsideFactor = 4
 )
 
@@ -151,7 +152,7 @@ func (c *Core) firstUnderLimit(l *limitLine) *job {
 		waiters = nil
 	}
 	if narrowest < widest {
-		horizon = 0 // as in firstInLine
+		horizon = 0 // as in local/lines.go
 	}
 	if k := l.First(c.step.Now, local.HorizonRuns*horizon, waiters); k >= 0 {
 		return jobs[k]

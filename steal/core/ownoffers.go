@@ -14,10 +14,13 @@ import (
 // This file decides how many tasks this node asks for. Package thief decides whom it asks.
 
 const (
+	// maxStealWindow is the most tasks that a thief requests at once. Only jobs of very short tasks reach it.
 	maxStealWindow = 4096
-	// prefetchMargin is the work beyond a round trip that remains when a thief asks for more tasks.
+	// prefetchMargin is the work beyond a round trip that remains when a thief asks for more tasks. It keeps the cores busy
+	// with short calls if the grant comes a little late.
 	prefetchMargin = 5 * time.Millisecond
-	// Tasks that take longer than this many round trips (plus prefetchMargin each) are not prefetched.
+	// Tasks that take longer than this many round trips (plus prefetchMargin each) are not prefetched. They would gain
+	// little, and might wait behind a long task while another node is idle.
 	maxPrefetchTaskRTTs = 64
 )
 

@@ -21,21 +21,19 @@ import (
 //  3. The home node compares its jobs with the occupants, using their current service, and grants tasks.
 //
 // Oversubscription has two bounds. On each machine, a job starts no more commands than there are cores, and all jobs
-// together use at most 1+maxOversubscription times the cores. In the cluster, a job reclaims cores only up to
-// MaxReclaimRatio of the occupant's service. That bound counts leases, so prefetched tasks count for both jobs. A job
-// with a positive nice value reclaims nothing where a less nice job runs.
+// together use at most a fixed multiple of the cores (local/oversubscribe.go). In the cluster, a job reclaims cores only
+// up to MaxReclaimRatio of the occupant's service. That bound counts leases, so prefetched tasks count for both jobs. A
+// job with a positive nice value reclaims nothing where a less nice job runs.
 
-const (
-	// reclaimJobsPerRound is how many of the newest waiting jobs one round of invitations for occupied cores examines,
-	// and how many of the older jobs, which take turns.
-	reclaimJobsPerRound = 4
-)
+// reclaimJobsPerRound is how many of the newest waiting jobs one round of invitations for occupied cores examines, and how
+// many of the older jobs, which take turns. A round thus stays cheap when thousands of jobs wait.
+const reclaimJobsPerRound = 4
 
 // A reclaimer invites busy members to give cores to this node's jobs that are far below their share of the cluster.
 type reclaimer struct {
 	core           *Core
 	nextRoundAt    time.Duration // the earliest time of the next round of invitations
-	olderJobCursor int           // the position in Core.waitingJobs of the older job that was examined last
+	olderJobCursor int           // the position in jobLists.waitingJobs of the older job that was examined last
 	// memberCursor is the position of the member that was considered last, counted from a place that depends on this
 	// node's name.
 	memberCursor uint64

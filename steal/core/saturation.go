@@ -6,8 +6,9 @@ import "time"
 // such a node has free cores. But a further subtree would only wait in its engine, while other nodes may be idle.
 
 const (
-	// saturatedPause is how long such a node offers no cores after it has received a child, and starts no child that it
-	// has exported. It must do both eventually, because other jobs may be entitled to its cores.
+	// saturatedPause is how long such a node offers no cores after it has received a child, and starts no child that it has
+	// exported. It must do both eventually, because other jobs may be entitled to its cores. A recursive search on nodes
+	// with several cores needs the pause.
 	saturatedPause = time.Second
 	// lookAheadTime is how long a node that had run out of work keeps asking for one more child with a long argument. It
 	// gets only an old child (minAgeForBusyThief). Large subtrees thus cross a slow link before a whole zone is idle.

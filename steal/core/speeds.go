@@ -47,7 +47,7 @@ const (
 	speedUpdateInterval = 2 * time.Millisecond
 	// longTaskFactor is the multiple of that interval from which a task is worth a computation of its own.
 	longTaskFactor = 50
-	// speedReportInterval is the shortest interval between two SpeedsChanged.
+	// speedReportInterval is the shortest interval between two SpeedsChanged, since short tasks bring samples constantly.
 	speedReportInterval = 100 * time.Millisecond
 	// maxTrackedEntries limits each of the maps of a speedTracker. A map that is full is cleared.
 	maxTrackedEntries = 4096

@@ -76,7 +76,8 @@ type triedTask struct {
 const (
 	// otherNodeTimeout limits how long tasks wait for busy nodes that may be able to run them, as long as none of these
 	// nodes has run a task of the job. A misspelt program name therefore fails soon.
-	otherNodeTimeout         = 10 * time.Second
+	otherNodeTimeout = 10 * time.Second
+	// maxRepeatedStartFailures ends the retries of a task that keeps returning to nodes on which it failed to start.
 	maxRepeatedStartFailures = 3
 	// maxTriedCheckedAtOnce is the most tasks with a failed start that are rechecked after every new failure. If a job
 	// has more, they are rechecked only every triedRecheckInterval.

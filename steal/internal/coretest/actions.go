@@ -109,8 +109,8 @@ func Needs(list ...string) task.Resources {
 	return r
 }
 
-// Served runs tasks of a fixed length on a node's one core, one after another. It
-// calls f with every task that starts there, until f returns true.
+// Served runs tasks of a fixed length on a node's one core, one after another. It calls f with every task that starts
+// there, until f returns true.
 func (w *Concert) Served(id proto.PeerID, takes time.Duration, f func(proto.Run) (enough bool)) {
 	for range 100000 {
 		if len(w.Runs[id]) == 0 {

@@ -10,8 +10,8 @@ import (
 	"github.com/filchsched/filch/steal/internal/proto"
 )
 
-// A Concert is some nodes between which frames arrive at once, for tests of single
-// exchanges. Runs end when the test says so.
+// A Concert is a group of nodes between which frames arrive at once, for tests of single exchanges. Runs end when the test
+// says so.
 type Concert struct {
 	T     *testing.T
 	Now   time.Duration

@@ -10,11 +10,11 @@ import (
 )
 
 // This file takes over jobs from earlier incarnations of this home node. Durable jobs come from the journal
-// (restoreJobs). For other jobs an owner, a `filch run` that has outlived its node, knows which tasks still lack an
-// outcome (takeOverPreRestartJob).
+// (Job.Restore). For other jobs an owner, a `filch run` that has outlived its node, knows which tasks still lack an
+// outcome (Job.Inherit).
 //
 // Holders may keep tasks from an earlier incarnation for one lease period after this process starts. During this grace
-// period the tasks are recorded as held by the pseudo-downlink ledger.graceHolds. A holder that connects in time reports
+// period the tasks are recorded as held by the pseudo-downlink Ledger.graceHolds. A holder that connects in time reports
 // its tasks and keeps them. For a durable job, the journal lists the peers that were granted tasks, and the grace
 // period ends as soon as all of them have connected (grantmark.go).
 
@@ -28,7 +28,7 @@ func (l *Ledger) IsFromEarlierIncarnation(id proto.JobID) bool {
 }
 
 // beginJobGrace starts a job's grace period, in which a restarted home node waits for earlier holders to reconnect. It
-// records the queued tasks with an index less than below as held by c.graceHolds.
+// records the queued tasks with an index less than below as held by l.graceHolds.
 func (l *Ledger) beginJobGrace(j *Job, below uint64) {
 	j.committedCount = j.state.Count(Committed)
 	j.done = j.committedCount == j.taskCount
@@ -98,7 +98,7 @@ func (l *Ledger) endJobGrace(j *Job) {
 }
 
 // cancelUnheldTasks commits the tasks in s that have no holder as cancelled. j must be a job that was taken over from
-// before a restart (takeOverPreRestartJob).
+// before a restart (Job.Inherit).
 func (l *Ledger) cancelUnheldTasks(j *Job, s proto.Span) {
 	for _, r := range j.state.In(s) {
 		if r.Value == Queued || r.Value == NeedsOtherNode {

@@ -46,9 +46,9 @@ type Downlink struct {
 	// The pieces to send at the end of this step, by message type.
 	pendingDrops, pendingGones, pendingRecorded, pendingRecalls, pendingYields, pendingPreemptions []proto.Piece
 
-	ledger       *Ledger // nil for ledger.localHolds and ledger.graceHolds, which are not peers and get no frames
-	dirty        bool    // pieces wait to be sent; see ledger.dirtyDownlinks
-	inActiveList bool    // the downlink is in ledger.activeDownlinks
+	ledger       *Ledger // nil for Ledger.localHolds and Ledger.graceHolds, which are not peers and get no frames
+	dirty        bool    // pieces wait to be sent; see Ledger.dirtyDownlinks
+	inActiveList bool    // the downlink is in Ledger.activeDownlinks
 }
 
 // MaxClaimsPerHolder limits the pieces that a holder may list. It has a second's work per home node, in up to 4096 pieces.

@@ -99,6 +99,7 @@ func (d *Downlink) removeHolds(id proto.JobID, s proto.Span, match func(*Hold) b
 	return out
 }
 
+// HoldsNothing reports whether the peer holds no tasks from this node.
 func (d *Downlink) HoldsNothing() bool { return len(d.holdsByJob) == 0 }
 
 // HoldsPiece reports whether the peer holds all of a piece.

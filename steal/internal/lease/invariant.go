@@ -59,8 +59,8 @@ func (l *Ledger) assertJob(j *Job) {
 	proto.Assertf(slices.Equal(counted, there), "holds: %v: %v is counted, %v is there", j.id, counted, there)
 }
 
-// assertSlots asserts that the held pieces are sorted and disjoint, and
-// that a piece which was granted on is held by exactly the peer that it names.
+// assertSlots asserts that the held pieces are sorted and disjoint, and that a piece which was granted on is held by
+// exactly the peer that it names.
 func (l *Ledger) assertSlots(u *Uplink, h *HeldJob) {
 	at, unstarted, asked := uint64(0), uint64(0), 0
 	defer func() {

@@ -49,8 +49,7 @@ type Job struct {
 	hasUnknownHolders                                  bool           // tasks may still be running on unidentified nodes
 	inGrace                                            bool           // holders from before a restart may still have tasks
 	awaitedHolders                                     []proto.Holder // the holders of a durable job that have yet to reconnect after a restart
-	// inherited is set if the job was taken over from before a restart, and none of its tasks may start; see
-	// takeOverPreRestartJob.
+	// inherited is set if the job was taken over from before a restart, and none of its tasks may start (Inherit).
 	inherited bool
 
 	// grantMark is the journaled bound on which tasks of a durable job were granted, and to which peers.
@@ -192,6 +191,7 @@ func (j *Job) HedgedTaskCount() (n int) {
 	return n
 }
 
+// LogEvent adds an entry to the job's event log.
 func (j *Job) LogEvent(e report.Entry) { j.log.Record(j.Now, e) }
 
 // NewJob creates a local job without tasks. policy becomes its field Policy. It panics if the job exists.

@@ -7,6 +7,7 @@ import (
 	"github.com/filchsched/filch/steal/internal/report"
 )
 
+// NoteAt returns the note about task i, or the zero Note.
 func (j *Job) NoteAt(i uint64) proto.Note {
 	n, _ := j.notes.Get(i)
 	return n

@@ -172,6 +172,7 @@ func (u *Uplink) PruneEmptyJobs() {
 	})
 }
 
+// HoldsNothing reports whether this node holds no tasks from the peer.
 func (u *Uplink) HoldsNothing() bool {
 	return !slices.ContainsFunc(u.jobList, func(h *HeldJob) bool { return len(h.slots) > 0 })
 }

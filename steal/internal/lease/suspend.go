@@ -33,8 +33,8 @@ const (
 	// MaxSuspendTime is how long a suspended command waits for its home node, keeping all its memory. It is long enough
 	// for a home node that is switched off overnight.
 	MaxSuspendTime = 24 * time.Hour
-	// silentHomeProbeInterval is the interval between checks of whether a silent home node's process has ended. Several checks
-	// fit into one lease.
+	// silentHomeProbeInterval is the interval between checks of whether a silent home node's process has ended. Several
+	// checks fit into one lease.
 	silentHomeProbeInterval = 2 * time.Second
 	// suspendableLaneNumber is the number of the lease (lane) on an uplink that covers commands which can be suspended. It
 	// expires no earlier than lane 0, the lease on the grantor's own jobs. No grantor uses this number.

@@ -21,8 +21,7 @@ const (
 	maxRedialDelay = 2 * time.Second
 	// maxResendInterval is the longest interval between retransmissions of an unacknowledged outcome.
 	maxResendInterval = 30 * time.Second
-	// MaxClaimsPerFrame limits the pieces that a holder lists in one frame. At about 100 bytes each, they stay below 64
-	// KiB.
+	// MaxClaimsPerFrame limits the pieces that a holder lists in one frame. At about 100 bytes each, they stay below 64 KiB.
 	MaxClaimsPerFrame = 500
 	// maxReportEntries limits the reports of ended pieces, with or without an outcome, in one frame.
 	maxReportEntries = 256
@@ -78,8 +77,8 @@ type Uplink struct {
 	outcomesSentAt time.Duration // when outcomes were last sent
 
 	ledger       *Ledger
-	dirty        bool // a report waits to be sent; see ledger.dirtyUplinks
-	inActiveList bool // the uplink is in ledger.activeUplinks
+	dirty        bool // a report waits to be sent; see Ledger.dirtyUplinks
+	inActiveList bool // the uplink is in Ledger.activeUplinks
 }
 
 type sentHeartbeat struct {

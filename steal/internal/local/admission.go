@@ -94,6 +94,7 @@ func (m *Machine) CeilingShortfall(home proto.PeerID, t *proto.Terms) cause.Caus
 	return cause.None
 }
 
+// AboveCeiling returns the reason for refusing a task that needs more than its tenant's ceiling.
 func AboveCeiling(who string, need task.Amount, tenant string, most task.Need) cause.Cause {
 	return cause.AboveCeiling.With(fmt.Sprintf("%s: %s needs %s, but the ceiling of tenant %s is %s, so it can never start: request less, or raise the ceiling with filch up --share",
 		most.Name, who, FormatAmount(most.Name, need), tenant, FormatAmount(most.Name, most.Amount)))

@@ -15,7 +15,8 @@ import (
 // each, the last of them must not wait most of a day in one batch.
 
 const (
-	batchRunTime      = time.Millisecond // the target run time of a batch of calls; small compared with a round trip
+	batchRunTime = time.Millisecond // the target run time of a batch of calls; small compared with a round trip
+	// MaxBatchSize limits a batch of short calls, which would otherwise cost a step each.
 	MaxBatchSize      = 64
 	MaxLocalBatchSize = 1024 // like MaxBatchSize, for local jobs, which send no results in frames
 )
@@ -26,6 +27,7 @@ func (m *Machine) BatchSize(t *proto.Terms, n uint64) uint64 {
 	return m.BatchSizeUpTo(t, n, MaxBatchSize)
 }
 
+// BatchSizeUpTo is like BatchSize, with most in place of MaxBatchSize.
 func (m *Machine) BatchSizeUpTo(t *proto.Terms, n, most uint64) uint64 {
 	each := m.Estimator.MeanRunTime(t)
 	if t.Kind != task.KindFunc || each >= batchRunTime {
@@ -34,7 +36,8 @@ func (m *Machine) BatchSizeUpTo(t *proto.Terms, n, most uint64) uint64 {
 	return min(n, uint64(batchRunTime/each), most)
 }
 
-// BatchSplitDelay is how long a batch that was expected to take batchRunTime may run before it is split.
+// BatchSplitDelay is how long a batch that was expected to take batchRunTime may run before it is split. Calls that turn
+// out to be long would otherwise share one core while others are idle.
 const BatchSplitDelay = 10 * batchRunTime
 
 // scheduleBatchSplit schedules a check after BatchSplitDelay if the started piece is a batch of several tasks.

@@ -48,7 +48,7 @@ func (m *Machine) IsWaitingForGang(p proto.Piece) bool {
 	return r != nil && r.runAwaitingGang != nil
 }
 
-// abortRunAwaitingGang ends a gang member that holds its resources but was never passed to the engine. reportAbortedGangRuns
+// abortRunAwaitingGang ends a gang member that holds its resources but was never passed to the engine. Package core
 // reports the end later.
 func (m *Machine) abortRunAwaitingGang(p proto.Piece) {
 	m.abortedRuns = append(m.abortedRuns, p)

@@ -21,7 +21,8 @@ const (
 	// shortageLinger is how long a resource counts as short after a task last lacked it. Several tasks may end
 	// together, and the line must then hand out all that they have freed.
 	shortageLinger = 2 * time.Second
-	// HorizonRuns is for how many run times a job is expected to keep what it holds; see fair.Line.First.
+	// HorizonRuns is for how many run times a job is expected to keep what it holds, so that jobs with long tasks settle on
+	// a part of a resource each instead of taking all of it in turns; see fair.Line.First.
 	HorizonRuns = 2
 	// wholeShare is the charge for holding all of a resource.
 	wholeShare = 1 << 20
@@ -83,6 +84,7 @@ func (m *Machine) declaredWeight(tenant string) float64 {
 	return 1
 }
 
+// IsWithinTenant reports whether path names the given tenant or a tenant below it.
 func IsWithinTenant(path, tenant string) bool {
 	return path == tenant || strings.HasPrefix(path, tenant+"/")
 }

@@ -3,19 +3,17 @@ package local
 import (
 	"time"
 
-	"github.com/filchsched/filch/exec/fair"
 	"github.com/filchsched/filch/exec/task"
-	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal/internal/proto"
 	"github.com/filchsched/filch/steal/internal/report"
 )
 
 // A Machine is the local scheduler. It tracks this node's resources and started tasks, decides which tenant is next,
 // and reserves or reclaims resources for it. It knows nothing about jobs, leases or peers: it sees waiting work through
-// TenantWork, and the rest of the Core through WorkProvider.
+// TenantWork, and the rest of the scheduler through WorkProvider.
 type Machine struct {
 	*proto.Step
-	provider WorkProvider // the rest of Core
+	provider WorkProvider // the rest of the scheduler
 
 	runs        map[proto.Piece]*ActiveRun // pieces that have started and not ended
 	abortedRuns []proto.Piece              // gang members that were stopped before they reached the engine
@@ -61,7 +59,7 @@ type TenantWork interface {
 	BeforeReserve()          // is called just before resources are reserved for the tenant
 }
 
-// A WorkProvider gives the machine access to the waiting work in the rest of the Core.
+// A WorkProvider gives the machine access to the waiting work in the rest of the scheduler.
 type WorkProvider interface {
 	WaitingTenants() []*Tenant // returns the tenants that wait for room, least served first
 	TenantsInLines() []*Tenant // returns the waiting tenants that have accounts in lines
@@ -101,6 +99,7 @@ func (m *Machine) AllocateRun(e proto.Run, came time.Duration) (gated bool) {
 	return r.isGangMember
 }
 
+// New returns an idle Machine with the configured resources and tenants.
 func New(m *proto.Step, b WorkProvider) Machine {
 	c := Machine{Step: m, provider: b, runs: make(map[proto.Piece]*ActiveRun), timesByKind: make(map[task.Kind]*report.KindTimes), batchCheckAt: proto.Never, cordoned: m.Config.Cordoned}
 	c.initResources()
@@ -128,10 +127,6 @@ func (m *Machine) ShrinkRun(p, part proto.Piece) (since time.Duration) {
 	m.runs[part] = r
 	return r.startedAt
 }
-
-// PreemptionReason returns the reason why the running piece was stopped in order to requeue its task, or cause.None if
-// it was not.
-func (r *ActiveRun) PreemptionReason() cause.Cause { return r.preemptReason }
 
 // LendPieceCores makes the cores of a running piece count as free if on is set, and as used otherwise.
 func (m *Machine) LendPieceCores(p proto.Piece, on bool) {
@@ -169,10 +164,6 @@ func (m *Machine) WakeAtMemoryPressureEnd() {
 		m.WakeAt(m.preemption.lowMemoryUntil)
 	}
 }
-
-func (x *Tenant) MarkWantsCore() { x.leaf.SetWant(true) }
-
-func (x *Tenant) CappingGroup() *fair.Group { return x.leaf.Capped() }
 
 // TakeNamedResourceFreed reports whether a task has released memory or a named resource since the previous call.
 func (m *Machine) TakeNamedResourceFreed() (yes bool) {

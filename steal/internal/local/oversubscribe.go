@@ -31,7 +31,8 @@ import (
 const (
 	// OversubscribeInterval is the interval between checks for tenants that are owed a core while all cores are in use.
 	OversubscribeInterval = 100 * time.Millisecond
-	// maxOversubscription limits the cores used by oversubscribing tasks, as a multiple of the machine's cores.
+	// maxOversubscription limits the cores used by oversubscribing tasks, as a multiple of the machine's cores. It protects
+	// a machine on which many tenants with long tasks are each owed a core.
 	maxOversubscription = 3
 )
 

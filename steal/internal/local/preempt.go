@@ -30,6 +30,8 @@ import (
 // The driver resolves races: a command that exits before it can be frozen or stopped keeps its outcome.
 
 const (
+	// PreemptDelay is how long a tenant must be below its share before commands are preempted for it, so that short commands
+	// can end by themselves. PreemptInterval is the interval between checks.
 	PreemptDelay    = proto.OversubscribeDelay
 	PreemptInterval = OversubscribeInterval
 )

@@ -20,11 +20,9 @@ import (
 // A command that has been stopped twice is then protected for as much run time as it has lost. A command that always
 // needs more memory than the machine has is thus eventually killed by the kernel, instead of restarting forever.
 
-const (
-	// MemoryPressureTTL is how long after the last report of a memory shortage the commands that can be stopped and
-	// requeued may start again.
-	MemoryPressureTTL = 10 * time.Second
-)
+// MemoryPressureTTL is how long after the last report of a memory shortage the commands that can be stopped and requeued
+// may start again. A command that restarted at once would bring the shortage back.
+const MemoryPressureTTL = 10 * time.Second
 
 // isMemoryLow reports whether memory has been short within the last MemoryPressureTTL.
 func (m *Machine) isMemoryLow() bool { return m.Now < m.preemption.lowMemoryUntil }

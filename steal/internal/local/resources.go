@@ -31,7 +31,7 @@ type resource struct {
 	warnedOverCommit bool // the warning that the tenants' minimums exceed the capacity has been given
 }
 
-// Indices into machine.resources. Named resources begin at resFirstNamed. Reservations are acquired from last to first.
+// Indices into Machine.resources. Named resources begin at resFirstNamed. Reservations are acquired from last to first.
 const (
 	ResCores = iota
 	ResMemory

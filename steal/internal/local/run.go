@@ -122,6 +122,7 @@ func (m *Machine) lendRunCores(r *ActiveRun, on bool) {
 // start in their place may pause too.
 const MaxIdleRunsPerCore = 8
 
+// HandleIdle lends the cores of a paused command, up to MaxIdleRunsPerCore, or takes them back when it resumes.
 func (m *Machine) HandleIdle(ev proto.Idle) {
 	lent := 0
 	for _, r := range m.runs {
@@ -200,3 +201,7 @@ func (r *ActiveRun) TakeProgressReport(now, interval time.Duration) bool {
 
 // StartedAt returns when the piece started.
 func (r *ActiveRun) StartedAt() time.Duration { return r.startedAt }
+
+// PreemptionReason returns the reason why the running piece was stopped in order to requeue its task, or cause.None if
+// it was not.
+func (r *ActiveRun) PreemptionReason() cause.Cause { return r.preemptReason }

@@ -21,10 +21,9 @@ import (
 //
 // Reserving capacity on other nodes was rejected, because the tasks would have to be granted before their start time.
 
-const (
-	// assumedRunTimeIfUnknown is the assumed run time of a task if no similar task has finished yet.
-	assumedRunTimeIfUnknown = 10 * time.Minute
-)
+// assumedRunTimeIfUnknown is the assumed run time of a task if no similar task has finished yet. It is long, so that an
+// unknown task does not take the cores of a job that is scheduled to start soon.
+const assumedRunTimeIfUnknown = 10 * time.Minute
 
 // scheduledStart holds the state of a tenant with a job that is paused until a known time.
 type scheduledStart struct {

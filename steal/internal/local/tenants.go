@@ -30,7 +30,7 @@ type Tenant struct {
 	needs   []int64 // the needs of one task, by resource
 
 	submittedAt      time.Duration   // when the job was submitted, as far as this node knows
-	accounts         []*fair.Account // the job's account in each of machine.lines that it must pass; nil if there is none
+	accounts         []*fair.Account // the job's account in each of Machine.lines that it must pass; nil if there is none
 	dominantShare    int64           // the charge to these accounts for one task
 	hasCoreTurn      bool            // the tree has chosen the tenant for a core since its last start
 	isBehindWideTask bool            // a task that is ahead in a line is still collecting its room
@@ -65,9 +65,8 @@ type tenantTree struct {
 	setAside   []*Tenant
 }
 
-const (
-	MinTurnCharge = batchRunTime // the least run time for which a tenant is charged when a task starts
-)
+// MinTurnCharge is the least run time charged to a tenant for a start, so that very short calls also use up a turn.
+const MinTurnCharge = batchRunTime
 
 func (m *Machine) initTenants() {
 	t := &m.tenants
@@ -325,3 +324,9 @@ func (x *Tenant) WaitingSince() time.Duration { return x.waitingSince }
 
 // EntitledSince returns since when the tenant has waited for a core to which it is entitled, or 0.
 func (x *Tenant) EntitledSince() time.Duration { return x.entitledSince }
+
+// MarkWantsCore records that the tenant has a task waiting for a core.
+func (x *Tenant) MarkWantsCore() { x.leaf.SetWant(true) }
+
+// CappingGroup returns the group whose ceiling keeps the tenant's next task from starting, or nil.
+func (x *Tenant) CappingGroup() *fair.Group { return x.leaf.Capped() }

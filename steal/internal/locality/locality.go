@@ -1,8 +1,8 @@
-// Package locality implements data locality. The driver reports which files a job's tasks read and which peers have them (the
-// Inputs event). A thief first gets the tasks for which it has all files, then the tasks for which no peer has the
+// Package locality implements data locality. The driver reports which files a job's tasks read and which peers have them
+// (the Inputs event). A thief first gets the tasks for which it has all files, then the tasks for which no peer has the
 // files, and last the tasks that another peer could start at once. The home node has all files, so it begins with the
-// tasks for which no peer has them. Missing files must be transferred before a task can start; see
-// grantBuilder.tasksSoonerAtThief.
+// tasks for which no peer has them. Missing files must be transferred before a task can start; see tasksSoonerAtThief in
+// core/grantrules.go.
 //
 // Locality affects only order and cost: a task that the best peer does not take can go to any other peer. A peer that
 // has the files (Part.Here) does not sub-grant the task until it has waited for one task's run time, because nodes that
@@ -92,8 +92,8 @@ type QueuedSpan struct {
 	FilesElsewhere bool // another peer has the files
 }
 
-// yieldSpansLackingFiles yields the tasks of s, a range from in.atSomePeer, that are not in has, split by file size. It returns
-// false if yield does.
+// yieldSpansLackingFiles yields the tasks of s, a range from in.atSomePeer, that are not in has, split by file size. It
+// returns false if yield does.
 func (in *Inputs) yieldSpansLackingFiles(s proto.Stretch[bool], has *proto.Spans[bool], yield func(QueuedSpan) bool) bool {
 	for r := range has.StretchesWithGaps(s.Span) {
 		if r.Value {

@@ -15,7 +15,7 @@ const (
 	MaxUse = 1 << 52
 )
 
-// Config holds the settings of a Core. They are fixed when the Core is created.
+// Config holds the settings of a scheduler. They are fixed when the scheduler is created.
 type Config struct {
 	ID          PeerID
 	Incarnation uint64 // the start count of this node, from 1; the driver stores it on disk before it opens a port
@@ -56,7 +56,7 @@ type Restored struct {
 	N         uint64
 	Committed []Span
 	Withheld  []Span          // tasks that wait for a Release
-	Cancelled bool            // a user cancelled the job; if a crash interrupted that, the Core completes it
+	Cancelled bool            // a user cancelled the job; if a crash interrupted that, the scheduler completes it
 	Granted   Granted         // the bound on the job's grants from its last Mark effect
 	Notes     []Stretch[Note] // the failure counts of each task, from the last Noted effect for it
 	Held      string          // if not empty, the job is restored paused for this reason, until a PauseJob

@@ -7,7 +7,7 @@ import (
 	"github.com/filchsched/filch/internal/cause"
 )
 
-// An Event is an input to Core.Step. It is one of the structs below.
+// An Event is an input to a step of the scheduler. It is one of the structs below.
 type Event interface{ event() }
 
 type (
@@ -26,7 +26,7 @@ type (
 		Up    bool // this node is the holder on the connection, and Peer is the grantor
 		Epoch uint64
 	}
-	// Submit creates a job of N tasks. The Core answers with a Submitted that has the same Ref.
+	// Submit creates a job of N tasks. The scheduler answers with a Submitted that has the same Ref.
 	Submit struct {
 		Ref   uint64
 		Terms Terms
@@ -113,10 +113,10 @@ type (
 	// UsedElsewhere reports the resources that other home nodes are known to hold under the tenants' cluster-wide
 	// resource limits.
 	UsedElsewhere struct{ List []HomeUse }
-	// Members lists the cluster's members and their locations ("zone/rack/host"). The Core retains List, so the driver
+	// Members lists the cluster's members and their locations ("zone/rack/host"). The scheduler retains List, so the driver
 	// must not modify it afterwards.
 	Members struct{ List []Member }
-	// SettlingMembers is like Members, for a list that is likely to change again soon. The Core takes no new lifelines
+	// SettlingMembers is like Members, for a list that is likely to change again soon. The scheduler takes no new lifelines
 	// from it, because each one costs a connection. A Members event must follow.
 	SettlingMembers struct{ List []Member }
 	// Functions lists the FunctionHash of each function that this process can run. A nil list means any function.
@@ -177,7 +177,7 @@ type (
 		Restored
 		Paused bool
 	}
-	// Moved reports how long a transfer of arguments or outputs from a peer took. The Core estimates the link's
+	// Moved reports how long a transfer of arguments or outputs from a peer took. The scheduler estimates the link's
 	// bandwidth from it.
 	Moved struct {
 		Peer  PeerID
@@ -291,7 +291,7 @@ type Advancing struct {
 	Waiting []Piece // their descendants are tasks of this node's jobs, and are not running on this node
 }
 
-// Files describes the files that each task of a span reads, in addition to its arguments. The Core does not modify its
+// Files describes the files that each task of a span reads, in addition to its arguments. The scheduler does not modify its
 // slices.
 type Files struct {
 	Span

@@ -11,7 +11,8 @@ import (
 
 const (
 	MinLargeClusterSize = 64 // the default for Config.Crowd
-	// minNeighbourhoodSize is the size of the smallest group of members that counts as a neighbourhood.
+	// minNeighbourhoodSize is the size of the smallest group of members that counts as a neighbourhood. Otherwise a node
+	// that shares its machine with a few others would count its own rack as distant.
 	minNeighbourhoodSize = 8
 )
 
@@ -33,6 +34,7 @@ type Member struct {
 	TakesBids bool // the member has feature.Bids
 }
 
+// SpeedOrUsual returns the member's speed, or the usual 1000 if it has reported none.
 func (m *Member) SpeedOrUsual() int32 {
 	if m.Speed <= 0 {
 		return 1000
@@ -65,9 +67,10 @@ func (n *Cluster) SetMembers(self PeerID, list []Member) {
 // A DistanceGroup is the set of members at or below a given distance level.
 type DistanceGroup struct {
 	Level   uint8
-	members []int32 // indices into Cluster.members; nil means all members
+	members []int32 // indices into Cluster.Members; nil means all members
 }
 
+// Size returns the number of members in the group.
 func (g *DistanceGroup) Size(c *Step) int {
 	if g.members == nil {
 		return len(c.Cluster.Members)
@@ -75,6 +78,7 @@ func (g *DistanceGroup) Size(c *Step) int {
 	return len(g.members)
 }
 
+// Member returns the group's member with index k.
 func (g *DistanceGroup) Member(c *Step, k int) *Member {
 	if g.members != nil {
 		k = int(g.members[k])

@@ -188,7 +188,7 @@ type (
 	Offer struct {
 		N        uint64 // increasing number that identifies the offer in the answer
 		Standing bool   // the victim keeps the offer until it has work
-		Cores    int32  // the thief's free cores, or -1 (AllCoresBusy) if long tasks hold them all; see updateBusyOffer
+		Cores    int32  // the thief's free cores, or -1 (AllCoresBusy) if long tasks hold them all; see core/busyoffer.go
 		Tasks    uint32 // the most tasks to grant; the thief raises the number as its tasks finish
 		Time     time.Duration
 		Memory   int64
@@ -197,7 +197,7 @@ type (
 		// Functions holds the FunctionHash of each function that the thief can run. Empty means any function.
 		Functions []uint32
 		Waiting   time.Duration // how long the thief has had room
-		Free      []task.Need   // free amount of each named resource, even if it is zero; see resourcesForOffer
+		Free      []task.Need   // free amount of each named resource, even if it is zero; see core/turns.go
 		// If not 0, the thief wants only the receiver's own jobs, and only those with less service (thief/rivals.go).
 		Below     Service
 		Occupants []Occupant // the jobs on the thief's cores, if the receiver is reclaiming cores (core/reclaim.go)
@@ -302,6 +302,7 @@ func (Beat) message()      {}
 func (Page) message()      {}
 func (Report) message()    {}
 func (StartAsk) message()  {}
+func (Offer) message()     {}
 func (Withdraw) message()  {}
 func (Proof) message()     {}
 func (Ack) message()       {}
@@ -411,6 +412,7 @@ func IsHomeOnly(why cause.Cause) bool { return why.Is(cause.AtHome) || why.Is(ca
 // ResultText formats the result of a task for display.
 func (o *Commit) ResultText() string { return formatResult(o.State, o.Exit, o.Reason) }
 
+// ResultText formats the result of a task for display.
 func (x *Exception) ResultText() string { return formatResult(x.State, x.Exit, x.Reason) }
 
 func formatResult(s task.State, exit int32, reason cause.Cause) string {

@@ -24,6 +24,7 @@ func (w *Where) ExclusionReason(p PeerID, labels []string) cause.Cause {
 	return PlacementCause(b.Why(&task.Site[PeerID]{ID: p, Home: true, Labels: labels}))
 }
 
+// ToBounds converts the constraints and the given needs to the form that package task checks.
 func (w *Where) ToBounds(needs *task.Resources) task.Bounds[PeerID] {
 	return task.Bounds[PeerID]{Needs: needs, Require: w.Require, Prefer: w.preferredLabels, On: w.On, Avoid: w.Avoid, Shares: w.Dir != nil, Local: w.Local}
 }
@@ -36,6 +37,7 @@ func PlacementCause(why string) cause.Cause {
 	return cause.Placement.With(why)
 }
 
+// TooLittleMemory is the reason for excluding a node that lacks the memory for a task.
 var TooLittleMemory = PlacementCause(string(task.BarMemory))
 
 // ExclusionReason returns the reason why a node other than the home node cannot run the tasks, or cause.None if it can.
@@ -168,8 +170,6 @@ func (o *Offer) SubtractResources(t *Terms, n uint64) {
 		}
 	}
 }
-
-func (Offer) message() {}
 
 // FunctionHash returns the FNV-1a hash of a function's name, which identifies the function in offers.
 func FunctionHash(name string) uint32 {

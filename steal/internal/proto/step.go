@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// A Step is the state that all parts of a Core share: the configuration, the time and effects of the current
+// A Step is the state that all parts of a scheduler share: the configuration, the time and effects of the current
 // step, and the checks that are pending.
 type Step struct {
 	Config     Config
@@ -19,13 +19,14 @@ type Step struct {
 	Estimator  Estimator // run time estimates
 	Cluster    Cluster
 
-	OfferRecheck        Recheck // when to answer the pending offers; see serveOffers
-	StartFailureRecheck Recheck // when to recheck tasks that wait for another node; see recheckStartFailures
-	// NoEntitledTenantWaits is set if oversubscribeForEntitled found no tenant waiting for its share, and no task has arrived,
-	// started or ended since.
+	OfferRecheck        Recheck // when to answer the pending offers; see core/offers.go
+	StartFailureRecheck Recheck // when to recheck tasks that wait for another node; see core's recheckStartFailures
+	// NoEntitledTenantWaits is set if package local found no tenant waiting for its share, and no task has arrived, started
+	// or ended since.
 	NoEntitledTenantWaits bool
 }
 
+// NewStep returns the shared state of a node that starts at the time now.
 func NewStep(cfg Config, now time.Duration) *Step {
 	m := &Step{Config: cfg, Now: now, NextTickAt: now, Rand: rand.New(rand.NewPCG(cfg.Seed, cfg.Incarnation))}
 	m.Estimator.init()
@@ -86,6 +87,7 @@ func (s *Step) ConsumeDeadline(at *time.Duration) bool {
 	return true
 }
 
+// Emit adds an effect to the result of the current step.
 func (s *Step) Emit(e Effect) { s.Effects = append(s.Effects, e) }
 
 // Jitter returns d changed at random by up to 25% in either direction.
@@ -109,6 +111,7 @@ type Stats struct {
 // Never is the value of a deadline that is not set. It is later than any real time.
 const Never = time.Duration(1<<63 - 1)
 
+// IsRemoteHost reports whether host names a node other than this one.
 func (s *Step) IsRemoteHost(host PeerID) bool { return host != "" && host != s.Config.ID }
 
 // HostOf returns the node that produced an outcome. An empty Host means this node.
@@ -130,6 +133,7 @@ func (s *Step) Begin(now time.Duration) {
 	s.NextTickAt = max(s.NextTickAt, s.Now) // the next step must not count the delay of an overdue Tick again
 }
 
+// Assertf panics with the formatted message if an invariant does not hold.
 func Assertf(ok bool, format string, args ...any) {
 	if !ok {
 		panic("core: invariant: " + fmt.Sprintf(format, args...))

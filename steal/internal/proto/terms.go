@@ -109,6 +109,7 @@ func (t *Terms) IsFiller() bool {
 	return t.Nice >= fair.NiceMax && t.Yield == task.YieldRequeue && t.Kind == task.KindProc
 }
 
+// WaitingClass returns the class in which the job waits, unless its tenant is below its minimum.
 func (t *Terms) WaitingClass() int {
 	if t.IsFiller() {
 		return classFiller
@@ -152,6 +153,7 @@ func (t *Terms) ForbidsDuplicates() bool { return t.NeedsFencing() && !t.Idempot
 // MayRunTwice reports whether a task may get a second attempt only to finish sooner.
 func (t *Terms) MayRunTwice() bool { return t.Kind == task.KindFunc || t.Idempotent }
 
+// EffectiveCrashLimit returns CrashLimit, or the default if it is not set.
 func (t *Terms) EffectiveCrashLimit() uint8 {
 	if t.CrashLimit == 0 {
 		return defaults.CrashLimit

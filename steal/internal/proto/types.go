@@ -7,24 +7,6 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-const (
-	// BusyOfferDelay is how long all cores must have been busy before peers get an offer that says so (AllCoresBusy).
-	// Short tasks end sooner.
-	BusyOfferDelay = 250 * time.Millisecond
-	// BusyOfferTTL is how long the offer of a node without free cores (AllCoresBusy) stays at a peer that grants no
-	// tasks.
-	BusyOfferTTL = 10 * time.Second
-	// OversubscribeDelay is how long a tenant waits for a core before its tasks start beside the running tasks
-	// (oversubscribe the cores).
-	OversubscribeDelay = time.Second
-	MinInviteInterval  = 250 * time.Millisecond // the initial and minimum interval between rounds of invitations
-	// MaxInviteInterval is the longest interval between rounds of invitations, reached while no member responds.
-	MaxInviteInterval  = 8 * time.Second
-	MaxPrefetchPerCore = 1024 // limit on prefetched tasks per core
-)
-
-const RefusalTTL = 2 * time.Second
-
 // A PeerID identifies a process in the cluster. It stays valid for as long as the process keeps its identity on disk; a
 // process without a data directory gets a new PeerID each time it starts.
 type PeerID string
@@ -92,4 +74,25 @@ const (
 	MaxLeaseDepth = 4
 	// MaxPartsPerGrant limits the parts in one grant, also to stay below 64 KiB.
 	MaxPartsPerGrant = 256
+)
+
+// Timing and limits of placement that several parts of the scheduler use.
+const (
+	// BusyOfferDelay is how long all cores must have been busy before peers get an offer that says so (AllCoresBusy).
+	// Short tasks end sooner.
+	BusyOfferDelay = 250 * time.Millisecond
+	// BusyOfferTTL is how long the offer of a node without free cores (AllCoresBusy) stays at a peer that grants no tasks.
+	// The job that invited the node may have found cores elsewhere.
+	BusyOfferTTL = 10 * time.Second
+	// OversubscribeDelay is how long a tenant waits for a core before its tasks start beside the running tasks
+	// (oversubscribe the cores). Short tasks free a core sooner, but long commands could hold theirs for hours.
+	OversubscribeDelay = time.Second
+	MinInviteInterval  = 250 * time.Millisecond // the initial and minimum interval between rounds of invitations
+	// MaxInviteInterval is the longest interval between rounds of invitations, reached while no member responds. A job may
+	// wait long for a suitable machine.
+	MaxInviteInterval  = 8 * time.Second
+	MaxPrefetchPerCore = 1024 // limit on prefetched tasks per core
+	// RefusalTTL is how long a peer is not granted a task that it has refused, so that the task does not bounce between two
+	// nodes. A holder also waits this long before it hands back a task that found no taker or no room.
+	RefusalTTL = 2 * time.Second
 )

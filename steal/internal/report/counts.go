@@ -24,8 +24,8 @@ type StealCount struct {
 type StealCounts struct{ byPeer map[proto.PeerID]*StealCount }
 
 const (
-	MaxStealPeers  = 1024
-	MaxFailReasons = 32 // the most reasons for failed steals counted per peer, since they are arbitrary text
+	MaxStealPeers  = 1024 // the most peers that are counted separately
+	MaxFailReasons = 32   // the most reasons for failed steals counted per peer, since they are arbitrary text
 )
 
 func (s *StealCounts) ensurePeer(p proto.PeerID, level uint8) *StealCount {
@@ -44,12 +44,14 @@ func (s *StealCounts) ensurePeer(p proto.PeerID, level uint8) *StealCount {
 	return n
 }
 
+// RecordSuccess counts a grant from which this node has accepted tasks.
 func (s *StealCounts) RecordSuccess(p proto.PeerID, level uint8, tasks uint64) {
 	n := s.ensurePeer(p, level)
 	n.Tasks += tasks
 	n.Grants++
 }
 
+// RecordFailure counts a steal attempt that brought no tasks.
 func (s *StealCounts) RecordFailure(p proto.PeerID, level uint8, reason string) {
 	n := s.ensurePeer(p, level)
 	if n.Failed == nil {
@@ -84,8 +86,10 @@ type outcomeCount struct {
 	lastUpdate uint64 // value of OutcomeCounts.updateCount at the last update
 }
 
+// MaxOutcomeCounts limits the entries of an OutcomeCounts. Beyond it, the oldest are merged.
 const MaxOutcomeCounts = 1024
 
+// Record counts an outcome of tasks that this node has granted to a peer.
 func (g *OutcomeCounts) Record(level uint8, to proto.PeerID, o *proto.Outcome) {
 	if g.byKey == nil {
 		g.byKey = make(map[outcomeCountKey]*outcomeCount)

@@ -58,6 +58,7 @@ type EventLog struct {
 	Refusals     RefusalCounter
 }
 
+// Record adds an entry. If the log is full, the entry replaces the oldest one.
 func (s *EventLog) Record(now time.Duration, e Entry) {
 	e.At = now
 	if len(s.entries) < max(maxLogEntries, s.MaxEntries) {
@@ -132,11 +133,13 @@ func (p *RemoteJobLogs) EnsureLog(id proto.JobID, here func(proto.JobID) bool) *
 // RefusalCounter counts refusals by peer and reason. The zero value is empty.
 type RefusalCounter struct{ ByKey map[RefusalKey]RefusalSum }
 
+// A RefusalSum counts the refusals that have the same RefusalKey, and their tasks.
 type RefusalSum struct {
 	TaskCount, RefusalCount uint64
 	lastAt                  time.Duration // time of the last refusal; several refusals at one time count once
 }
 
+// A RefusalKey is the peer and the reason by which refusals are grouped.
 type RefusalKey struct {
 	Peer   proto.PeerID
 	Reason cause.Cause
@@ -146,6 +149,7 @@ type RefusalKey struct {
 // as many, neither are reasons.
 const MaxRefusalKeys = 256
 
+// Record counts a refusal of tasks under its peer and reason.
 func (r *RefusalCounter) Record(p proto.PeerID, reason cause.Cause, tasks uint64, now time.Duration) {
 	if r.ByKey == nil {
 		r.ByKey = make(map[RefusalKey]RefusalSum)

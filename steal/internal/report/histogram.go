@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// This file measures waiting and run times for metrics. It is part of this package rather than the driver because only
+// This file measures waiting and run times for metrics. It is part of the scheduler rather than the driver because only
 // the state machine knows when a task arrived.
 
 // A Histogram counts durations in buckets. The zero value is empty.
@@ -29,6 +29,7 @@ var histogramBounds = [...]time.Duration{
 // Bounds returns the upper bounds of all but the last bucket of Histogram.Counts.
 func Bounds() []time.Duration { return histogramBounds[:] }
 
+// Observe adds n samples of the duration d.
 func (h *Histogram) Observe(d time.Duration, n uint64) {
 	d = max(d, 0)
 	k, _ := slices.BinarySearch(histogramBounds[:], d)
@@ -68,6 +69,7 @@ type arrivalBatch struct {
 	ArrivedAt time.Duration
 }
 
+// These constants bound the number of batches; see ArrivalTimes.
 const (
 	MinArrivalInterval    = time.Millisecond
 	ArrivalAgeDivisor     = 100

@@ -198,7 +198,7 @@ func (b *Book) AppendTenantUses(all []proto.Use) []proto.Use {
 	return all
 }
 
-// tenantUseGranularity is the unit to which AppendTenantUses rounds.
+// tenantUseGranularity is the unit to which AppendTenantUses rounds, so that gossip does not change with every task.
 const tenantUseGranularity = float64(task.One) / 2
 
 // SetRemoteTenantUse replaces the record of the cores that other home nodes hold for declared tenants.

@@ -17,13 +17,14 @@ const (
 	// share the engine's workers, so nothing is oversubscribed, and reclaiming is the only way in which they compete
 	// with queued tasks.
 	MaxReclaimRatioForCalls = 0.9
-	// catchUpWindow is how long a job counts as catching up after its cores have grown by a quarter.
+	// catchUpWindow is how long a job counts as catching up after its cores have grown by a quarter. Beside short tasks, a
+	// job gets its share without reclaiming.
 	catchUpWindow = 2 * proto.BusyOfferDelay
-	// ReclaimInvitesPerRound is how many members a job that is far below its share invites at first, and again while
-	// that brings cores.
+	// ReclaimInvitesPerRound is how many members a job that is far below its share invites at first, and again while that
+	// brings cores. A short job needs them when long tasks occupy the cluster.
 	ReclaimInvitesPerRound = 16
 	// reclaimInvitesAfterMiss is how many members a job that is far below its share invites after a round that brought no
-	// cores.
+	// cores. It is small, so that a job for which no member can make room causes little traffic.
 	reclaimInvitesAfterMiss = 2
 )
 

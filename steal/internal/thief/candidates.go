@@ -10,6 +10,7 @@ import (
 )
 
 const (
+	// maxNewsHops limits how far news of a large job travels along lifelines to wake idle members.
 	maxNewsHops = 4
 	maxSeenNews = 64 // the number of News messages that are remembered, so that none is forwarded twice
 )
@@ -114,6 +115,7 @@ func (t *Thief) IsSearching() bool {
 	return t.currentVictim != "" || t.hasRoomSince != proto.Never && !hasGivenUp
 }
 
+// ForgetPeer removes a peer from the known victims.
 func (t *Thief) ForgetPeer(p proto.PeerID) {
 	t.victims = slices.DeleteFunc(t.victims, func(b victimInfo) bool { return b.Peer == p })
 	if t.lastVictim == p {

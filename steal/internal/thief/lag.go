@@ -16,8 +16,8 @@ const (
 	MaxMembersIgnoringStepDelay = 32
 	// maxHarmlessStepDelay is the delay of a step that a healthy machine may show.
 	maxHarmlessStepDelay = 30 * time.Millisecond
-	// maxStepDelaySample bounds one measurement of how late a step is, because a machine that wakes from sleep finds its step hours
-	// late.
+	// maxStepDelaySample bounds one measurement of how late a step is, because a machine that wakes from sleep finds its
+	// step hours late.
 	maxStepDelaySample = time.Second
 	// stepDelayHalfLife is the time in which the remembered delay of a late step halves.
 	stepDelayHalfLife = 2 * time.Second

@@ -19,8 +19,10 @@ const (
 	// maxLifelines is the number of lifelines if all peers are equally far away.
 	maxLifelines = 6
 	// Otherwise a thief has up to this many lifelines at the nearest level, at each level in between, and at the farthest.
+	// Work thus spreads within a rack first, and still reaches other racks and zones.
 	nearLifelines, middleLifelines, farLifelines = 3, 2, 3
-	// ExportDelay is how long a victim usually needs to take a child out of a deque.
+	// ExportDelay is how long a victim usually needs to take a child out of a deque. A thief waits for that before it asks
+	// the next lifeline, or a recursion would send it a child from each.
 	ExportDelay = time.Millisecond
 )
 

@@ -21,6 +21,7 @@ import (
 // dozen thieves ask the source directly. A thief always asks a member that precedes it in the source's relay order, so
 // waiting members never form a cycle.
 
+// These constants keep the thieves of a large cluster from all connecting to the home node of one large job.
 const (
 	relayFanout      = 32                            // thieves for which one nearby member (a relay) asks
 	MinLargeSurplus  = relayFanout * PrefetchHorizon // enough work to keep relayFanout thieves busy

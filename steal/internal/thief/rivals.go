@@ -20,24 +20,25 @@ import (
 // behind sends invitations (core/catchup.go), which lift both limits.
 
 const (
-	// nearHomeServiceTolerance is how much more service a nearer home node may have than a farther one, and still be preferred
-	// by a thief.
+	// nearHomeServiceTolerance is how much more service a nearer home node may have than a farther one, and still be
+	// preferred by a thief. It keeps thieves in their rack when several racks have jobs with similar service.
 	nearHomeServiceTolerance = 1.25
 	// localJobServiceTolerance is how much more service a node's own jobs must have than another home node before the node
-	// gives up cores that they could use.
+	// gives up cores that they could use. Two equally busy home nodes would otherwise swap tasks.
 	localJobServiceTolerance = 1.1
-	// declineBackoffRTTs is how many round trips a thief waits, on average, before it tries a home node that has
-	// declined.
+	// declineBackoffRTTs is how many round trips a thief waits, on average, before it tries a home node that has declined.
+	// With short tasks, it would otherwise waste a round trip before every steal.
 	declineBackoffRTTs = 32
 	// noServiceReportBackoff is added to a thief's backoff from a home node that declined an offer without reporting its
-	// service.
+	// service. Such a node may have no waiting tasks, or run an earlier release.
 	noServiceReportBackoff = time.Second
-	// maxServiceLimitMisses is how many more home nodes a thief tries for one free core after finding one without
-	// suitable work.
+	// maxServiceLimitMisses is how many more home nodes a thief tries for one free core after finding one without suitable
+	// work. Small jobs often run out of tasks before the thief hears of it.
 	maxServiceLimitMisses = 2
 
-	// strangerOfferInterval is the time between two offers to distant home nodes that have never reported their
-	// service, for each home node that the thief knows.
+	// strangerOfferInterval is the time between two offers to distant home nodes that have never reported their service, for
+	// each home node that the thief knows. Like the backoff below, it keeps a large cluster with many small home nodes from
+	// opening connections between all racks.
 	strangerOfferInterval = 2 * time.Second
 	// distantDeclineBackoff is added to a thief's backoff from a distant home node that has declined an offer. It
 	// doubles each time that the node declines, up to maxDistantBackoffShift times.

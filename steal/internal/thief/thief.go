@@ -11,6 +11,29 @@ import (
 	"github.com/filchsched/filch/steal/internal/report"
 )
 
+const (
+	// MaxStealTries is how many tries may fail before the thief leaves an offer at its lifelines, so that an idle cluster
+	// falls quiet. Likewise, the backoff below spares a peer that seems to have work but grants none.
+	MaxStealTries = 3
+	// StealTimeout is how long a thief waits for the answer to a steal request, including the dial.
+	StealTimeout = 2 * time.Second
+	// answerMargin is the time beyond two round trips after which that answer is overdue. A server then turns from a gateway
+	// that has lost its link to its other gateways.
+	answerMargin = 50 * time.Millisecond
+	// VictimInfoTTL is how long a report that a peer has surplus work is a reason to ask that peer.
+	VictimInfoTTL        = 10 * time.Second
+	minStealBackoff      = 50 * time.Millisecond
+	maxStealBackoffShift = 6
+	maxKnownVictims      = 256
+	PrefetchHorizon      = time.Second // a thief takes about as much work as it can run in this time
+	maxSuggestedPeers    = 3           // the most peers that a victim without work suggests to the thief
+)
+
+// reofferDelay is the longest that a thief waits before it asks for work again, after it became busy and withdrew its
+// standing offer. The longer pause of an idle thief relies on that offer. Some pause must remain, or a stream of short
+// local tasks would cost several messages each.
+const reofferDelay = 100 * time.Millisecond
+
 // A Thief holds the state of this node's search for work on other nodes.
 type Thief struct {
 	*proto.Step
@@ -36,7 +59,7 @@ type Thief struct {
 	lastGrantingHome  proto.PeerID  // the home node that granted tasks last
 	// serviceLimit is the service limit (Offer.Below) of the offer that is pending or was just declined.
 	serviceLimit           proto.Service
-	nextUnderservedOfferAt time.Duration // offerToUnderserved does nothing before this time
+	nextUnderservedOfferAt time.Duration // no underserved home node is asked before this time
 	lastStrangerOfferAt    time.Duration // when a distant home node of unknown service last got an offer; 0 if none did
 	serviceLimitMisses     int           // the number of consecutive offers with a service limit that found no work
 	recentHomeSwitchUntil  time.Duration // the time until which the thief counts as having switched home nodes recently
@@ -190,26 +213,6 @@ func (t *Thief) offerTo(p proto.PeerID, standing bool) {
 	}
 	t.node.PlaceOffer(p, Offer{Number: number, Standing: standing})
 }
-
-const (
-	MaxStealTries = 3 // failed tries before the thief leaves an offer at its lifelines
-	// StealTimeout is how long a thief waits for the answer to a steal request, including the dial.
-	StealTimeout = 2 * time.Second
-	// answerMargin is the time beyond two round trips after which that answer is overdue.
-	answerMargin = 50 * time.Millisecond
-	// VictimInfoTTL is how long a report that a peer has surplus work is a reason to ask that peer.
-	VictimInfoTTL        = 10 * time.Second
-	minStealBackoff      = 50 * time.Millisecond
-	maxStealBackoffShift = 6
-	maxKnownVictims      = 256
-	PrefetchHorizon      = time.Second // a thief takes about as much work as it can run in this time
-	maxSuggestedPeers    = 3           // the most peers that a victim without work suggests to the thief
-)
-
-// reofferDelay is the longest that a thief waits before it asks for work again, after it became busy and withdrew its
-// standing offer. The longer pause of an idle thief relies on that offer. Some pause must remain, or a stream of short
-// local tasks would cost several messages each.
-const reofferDelay = 100 * time.Millisecond
 
 // bypassSilentVictim asks a peer whose tasks cannot run at home, if the answer of the current victim is overdue. Otherwise
 // a gateway that has lost its link would keep a server from serving its other gateways until StealTimeout.
