@@ -45,7 +45,7 @@ func (s *grantBuilder) addFrom(src *taskSource) {
 // These are the rules of the three stages, in the order in which they apply.
 var (
 	jobFilters  = []jobFilter{lacksRoom, isCold, hasFailedToStartJob, wouldBreakRate, cannotRun, mustNotSubGrant, lacksDirectory}
-	limits      = []limit{inputFiles, halfOfSurplus, prefetching, clusterLimits, offeredResources, worthMoving, finishedInTime}
+	limits      = []limit{inputFiles, withinBudget, prefetching, clusterLimits, offeredResources, worthMoving, finishedInTime}
 	taskFilters = []taskFilter{childrenTooYoung, suspectNotAlone, hasFailedToStartTask, needsWarmPeer, wasJustRefused, isNotJournaled}
 )
 
@@ -296,7 +296,7 @@ func (s *grantBuilder) placementEstimates(src *taskSource) Choice {
 	c, t := s.core, src.terms
 	each, way, out := c.step.Estimator.MeanRunTime(t), c.linkEstimate(s.link.peer), c.step.Estimator.ResultBytes(t)
 	return Choice{
-		Level: c.step.Cluster.LevelOf(s.link.peer), Here: s.localQueueDelay, Queue: s.thiefQueueDelay(each), Transfer: way.To(int64(t.InBytes) + src.missingBytes), Task: each,
+		Level: c.step.Cluster.LevelOf(s.link.peer), Here: s.localQueueDelay, Queue: s.finishAtThief(src).wait, Transfer: way.To(int64(t.InBytes) + src.missingBytes), Task: each,
 		Return: way.Back(out), Age: c.step.Now - s.offeredAt,
 	}
 }

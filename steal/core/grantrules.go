@@ -6,7 +6,6 @@ import (
 
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/cause"
-	"github.com/filchsched/filch/steal/cost"
 	"github.com/filchsched/filch/steal/internal/proto"
 )
 
@@ -88,8 +87,8 @@ func inputFiles(s *grantBuilder, src *taskSource, _ Span) (uint64, cause.Cause) 
 	return unlimited, cause.None
 }
 
-// halfOfSurplus keeps the grant within the budget that grantForOffer has set, and within the offer's number of tasks.
-func halfOfSurplus(s *grantBuilder, src *taskSource, _ Span) (uint64, cause.Cause) {
+// withinBudget keeps the grant within the half that grantForOffer has set aside, and within the offer's number of tasks.
+func withinBudget(s *grantBuilder, src *taskSource, _ Span) (uint64, cause.Cause) {
 	inBudget := uint64((s.workBudget - s.grantedWork) / s.runTime(src))
 	return max(1, min(inBudget, uint64(s.offer.Tasks)-s.grantedTasks)), cause.None
 }
@@ -162,7 +161,7 @@ func (s *grantBuilder) isAwaited(src *taskSource) bool {
 	return src.job != nil && (src.job.isHomePassedOver() || s.offer.Cores > 0 && s.core.invitations.isOpen(s.link.peer, forFasterCores))
 }
 
-// tasksSoonerAtThief returns how many of the waiting tasks in src would start sooner at the thief. That is so while the
+// tasksSoonerAtThief returns how many of the waiting tasks in src would finish sooner at the thief. That is so while the
 // last task in the local queue would wait longer than the transfer plus the wait at the thief. A thief without a free
 // core is prefetching, and a task is assumed to wait half a run time on either node. This keeps two almost idle nodes
 // from stealing the same tasks back and forth forever.
@@ -183,9 +182,9 @@ func (s *grantBuilder) tasksSoonerAtThief(src *taskSource) uint64 {
 		return 0
 	}
 	files := c.transferRate(s.link.peer).Of(src.missingBytes)
-	there := c.transferDelay(s.link.peer, src.terms, src.missingBytes) + s.thiefQueueDelay(each)
+	extra := s.finishAtThief(src).total() - finish{wait: each / 2, run: each}.total() // compared with the first task here
 	// wait is the time that moving would save the last queued task, plus its own run time, summed over all cores.
-	wait := s.ungrantedLocalWork + (each/2-there)*time.Duration(c.machine.Cores())
+	wait := s.ungrantedLocalWork - extra*time.Duration(c.machine.Cores())
 	if n := (wait - 1) / max(each, files); wait > 0 && n > 0 { // files of several tasks are transferred sequentially
 		return uint64(n)
 	}
@@ -280,13 +279,4 @@ func causeIf(applies bool, why cause.Cause) cause.Cause {
 		return why
 	}
 	return cause.None
-}
-
-// thiefQueueDelay estimates from the offer how long a granted task will wait for a core at the thief. A thief without a
-// free core is prefetching, and is assumed to have one after half a task's run time.
-func (s *grantBuilder) thiefQueueDelay(each time.Duration) time.Duration {
-	if s.offer.Cores <= 0 {
-		return cost.Ahead(each)
-	}
-	return 0
 }

@@ -16,6 +16,7 @@ type purpose uint8
 const (
 	forWaitingTasks  purpose = iota // tasks cannot run here (invite.go), or their job is behind (catchup.go)
 	forFasterCores                  // the peer would finish a task sooner than the nodes that have asked (finishtime.go, relocate.go)
+	forRecalledTasks                // tasks wait at a busy holder; only a grant closes such an invitation (relocate.go)
 	forBids                         // the peer should open a channel for bids (bids.go)
 	forOccupiedCores                // the peer should make room for a job that is far below its share (reclaim.go)
 )

@@ -246,6 +246,7 @@ func (c *Core) wasJustInvited(p PeerID) bool {
 // noteGrantTo lets a peer that has been granted work be invited for the next work too, without a long pause.
 func (c *Core) noteGrantTo(p PeerID) {
 	c.invitations.close(p, forWaitingTasks)
+	c.invitations.close(p, forRecalledTasks)
 	if c.inviter.hasInvited {
 		c.inviter.backoff, c.inviter.hasInvited = 0, false
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/filchsched/filch/steal/speed"
 )
 
-// This file takes work back because another place is better. When a job has no more queued tasks and a core is idle, each
+// This file takes work back because another place is better. When a job has no queued task for an idle core, each
 // task that would finish sooner there is moved, those that gain most first (stragglers.go estimates the gain):
 //
 //	the task has not started                   it is recalled, and granted again
@@ -25,6 +25,7 @@ import (
 // Any other running task stays where it is, and a task restarts at most once. Functions may run twice, and so may commands
 // that are declared idempotent. (The tail at scale: Dean and Barroso, CACM 2013.)
 //
+// A peer whose first task is overdue loses its prefetched tasks even before a core is idle (recallFromOverduePeers).
 // Work is also taken back for reasons other than speed: when its holder has been silent for 10 s (package lease), when its
 // job is paused or cancelled, and when another job is entitled to its room (package local, fillers.go).
 
@@ -53,6 +54,8 @@ type relocation struct {
 	source        taskSource
 	tasks         []placedTask
 	promisedCores uint64 // the idle cores for which tasks are on their way back, for all jobs
+	recalledTasks uint64 // the tasks that this check has asked for
+	hedgesLeft    int
 }
 
 // A placedTask is a task that is believed to be running on a node, or a span of tasks that wait there for a core.
@@ -93,7 +96,7 @@ func (r *relocation) choose(t *placedTask, to idleNode) (move, float64) {
 			return restart, gain
 		case gain > 0:
 			return secondAttempt, gain
-		case r.seemsHung(t, to): // its holder may never confirm a stop
+		case r.hedgesLeft > 0 && r.seemsHung(t, to): // its holder may never confirm a stop
 			return hedge, uncertainGain
 		}
 	}
@@ -148,13 +151,15 @@ func (r *relocation) apply(t *placedTask, to idleNode, most uint64) uint64 {
 		r.stopForRestart(t)
 	case secondAttempt, hedge:
 		p.Span = proto.Single(p.Lo)
-		if !r.startSecondAttempt(t, to.link) {
+		if t.move == hedge && r.hedgesLeft <= 0 || !r.startSecondAttempt(t, to.link) {
 			return 0
 		}
 		t.Lo++
+		r.hedgesLeft--
 		return 1
 	}
 	t.Hi = p.Lo
+	r.recalledTasks += p.Len()
 	return p.Len()
 }
 
@@ -174,9 +179,6 @@ func (r *relocation) stopForRestart(t *placedTask) {
 // whether it did.
 func (r *relocation) startSecondAttempt(t *placedTask, d *downlink) bool {
 	c, j := r.core, r.job
-	if t.move == hedge && uint64(j.HedgedTaskCount()) >= max(1, j.TaskCount()/tasksPerSecondAttempt) {
-		return false
-	}
 	if d != c.self {
 		isGranted := d.isWaitingForWork() && c.grantSecondAttempt(j, t.Lo, d, &d.offers[0])
 		if isGranted {
@@ -228,6 +230,25 @@ func (c *Core) relocateWithin(delay time.Duration) {
 	c.step.WakeAt(c.relocateAt)
 }
 
+// invite asks a member without an offer for one if a task should move there, and reports whether its answer is awaited.
+func (r *relocation) invite(to idleNode) bool {
+	c, peer := r.core, to.link.peer
+	for _, t := range r.rank(to) {
+		why := forFasterCores
+		switch {
+		case t.move == restart || t.move == secondAttempt:
+			c.inviteFaster(peer)
+		case t.move == recall && t.isWaiting && c.step.Now-t.hold.GrantedAt >= recallDelay:
+			why = forRecalledTasks
+			c.invitations.add(peer, why, Invite{Surplus: proto.DefaultRunTime}, fasterInviteTTL)
+		default:
+			continue
+		}
+		return c.step.Now-c.invitations.openSince(peer, why) <= maxIdleWait
+	}
+	return false
+}
+
 // relocateIfDue checks all jobs that have tasks on some node.
 func (c *Core) relocateIfDue() {
 	if !c.step.ConsumeDeadline(&c.relocateAt) {
@@ -236,9 +257,11 @@ func (c *Core) relocateIfDue() {
 	// A check compares each job with the other jobs of its program, so it is repeated less often for many jobs.
 	ids := c.heldJobIDs()
 	c.earliestRelocationAt = c.step.Now + min(minPassOverRecheck+time.Duration(len(ids)*len(ids))*time.Microsecond, relocationInterval)
+	returning := c.returningTasks()
 	for _, id := range ids {
-		if r := c.newRelocation(id); r != nil {
+		if r := c.newRelocation(id, returning); r != nil {
 			r.run()
+			returning += r.recalledTasks
 		}
 	}
 }
@@ -247,22 +270,11 @@ func (c *Core) relocateIfDue() {
 func (r *relocation) run() {
 	c := r.core
 	idle, absent := r.idleNodes(), r.absentNodes()
-	if len(idle) > 0 {
-		r.promisedCores = c.returningTasks()
-	}
 	for _, to := range idle {
 		r.fill(to)
 	}
-	isWorthInviting := func(t *placedTask) bool {
-		if t.move == recall {
-			return t.isWaiting && c.step.Now-t.hold.GrantedAt >= recallDelay
-		}
-		return t.move == restart || t.move == secondAttempt
-	}
 	for _, to := range absent {
-		isSilent := c.invitations.isOpen(to.link.peer, forFasterCores) && c.step.Now-c.invitations.openSince(to.link.peer, forFasterCores) > maxIdleWait
-		if !isSilent && slices.ContainsFunc(r.rank(to), isWorthInviting) {
-			c.inviteFaster(to.link.peer)
+		if r.invite(to) {
 			break
 		}
 	}
@@ -278,13 +290,16 @@ func (r *relocation) run() {
 // relocateTo lets an invited peer, for which no task is queued, relieve another node. It reports whether that has answered
 // the peer's offer.
 func (c *Core) relocateTo(d *downlink) bool {
-	if c.step.IsLargeCluster() || !c.invitations.isOpen(d.peer, forFasterCores) {
+	isInvited := c.invitations.isOpen(d.peer, forFasterCores) || c.invitations.isOpen(d.peer, forRecalledTasks)
+	if !isInvited || c.step.IsLargeCluster() || !d.isWaitingForWork() || d.offers[0].receivedAt < c.step.Now && d.offers[0].Standing {
 		return false
 	}
+	returning := c.returningTasks()
 	for _, id := range c.heldJobIDs() {
-		if r := c.newRelocation(id); r != nil {
+		if r := c.newRelocation(id, returning); r != nil {
 			if to, ok := r.idlePeer(d); ok {
 				r.fill(to)
+				returning += r.recalledTasks
 			}
 		}
 	}
@@ -292,36 +307,43 @@ func (c *Core) relocateTo(d *downlink) bool {
 }
 
 // newRelocation lists the tasks of a job that could move. It returns nil if idle cores can get queued tasks instead.
-func (c *Core) newRelocation(id JobID) *relocation {
+func (c *Core) newRelocation(id JobID, promisedCores uint64) *relocation {
 	source, ok := c.drainedSource(id)
 	if !ok {
 		return nil
 	}
-	r := &relocation{forecast: forecast{core: c, job: source.job, held: source.held, id: id, terms: source.terms}, source: source}
-	if r.job != nil {
-		c.updateSpeeds(r.job)
-		r.size = c.sizeOf(r.job, endsLateFactor)
-	} else {
-		r.size = c.sizeOfHeld(r.held)
+	r := &relocation{source: source, promisedCores: promisedCores}
+	r.forecast = forecast{core: c, job: source.job, held: source.held, id: id, terms: source.terms, size: c.usualSize(source.terms)}
+	if j := r.job; j != nil && (j.terms.MayRunTwice() || c.mayHaveStragglers(j)) {
+		c.updateSpeeds(j)
+		r.size = c.sizeOf(j, endsLateFactor) // this visits the other jobs of the program
+		r.hedgesLeft = int(max(1, j.TaskCount()/tasksPerSecondAttempt)) - j.HedgedTaskCount()
 	}
 	for _, d := range c.holdersOf(id) {
-		var running []runningTask
-		if r.job != nil {
-			running = c.runningTasks(r.job, d)
-		}
-		for h := range d.Holds(id) {
-			rest := Piece{Job: id, Span: h.Span, Attempt: h.Attempt}
-			for ; len(running) > 0 && rest.Len() > 0 && running[0].index == rest.Lo; running = running[1:] {
-				one := Piece{Job: id, Span: proto.Single(rest.Lo), Attempt: h.Attempt}
-				r.tasks = append(r.tasks, placedTask{Piece: one, holder: d, hold: h, startedAt: running[0].startedAt})
-				rest.Lo++
-			}
-			if rest.Len() > 0 && h.LimboUntil == 0 {
-				r.tasks = append(r.tasks, placedTask{Piece: rest, holder: d, hold: h, isWaiting: true})
-			}
-		}
+		r.listTasksAt(d)
 	}
 	return r
+}
+
+func (r *relocation) listTasksAt(d *downlink) {
+	var running []runningTask
+	if r.job != nil {
+		running = r.core.runningTasks(r.job, d)
+	}
+	for h := range d.Holds(r.id) {
+		rest := Piece{Job: r.id, Span: h.Span, Attempt: h.Attempt}
+		for ; len(running) > 0 && rest.Len() > 0 && running[0].index == rest.Lo; running = running[1:] {
+			one := Piece{Job: r.id, Span: proto.Single(rest.Lo), Attempt: h.Attempt}
+			r.tasks = append(r.tasks, placedTask{Piece: one, holder: d, hold: h, startedAt: running[0].startedAt})
+			rest.Lo++
+		}
+		for r.job != nil && rest.Len() > 0 && (r.job.StateOf(rest.Lo) == lease.Committed || r.job.LiveAttempts(rest.Lo) > 1) {
+			rest.Lo++ // the task has been copied already
+		}
+		if rest.Len() > 0 && h.LimboUntil == 0 {
+			r.tasks = append(r.tasks, placedTask{Piece: rest, holder: d, hold: h, isWaiting: true})
+		}
+	}
 }
 
 // drainedSource describes a job to the filters of grants. ok is false unless this node has run out of its tasks.
@@ -450,4 +472,21 @@ func (j *job) mayRepeatTasksOf(home bool) bool {
 		return t.ImmutableArg && !t.Child
 	}
 	return !j.usesFiles()
+}
+
+// recallFromOverduePeers recalls the tasks that peers have prefetched before they turned out to be slow. Such a peer
+// would start them without asking, so the speed that its first task shows would come too late.
+func (c *Core) recallFromOverduePeers(j *job) {
+	for _, d := range c.holdersOf(j.id) {
+		if d == c.self || !c.isFirstTaskOverdue(j, d) || c.competesForCores(&d.lastOffer) {
+			continue
+		}
+		running := uint64(c.slotsAt(d.peer, &j.terms))
+		for _, h := range slices.Collect(d.Holds(j.id)) {
+			if running < h.Len() && !h.KnownStarted && h.RecalledAt == 0 {
+				d.Recall(Piece{Job: j.id, Span: Span{Lo: h.Lo + running, Hi: h.Hi}, Attempt: h.Attempt})
+			}
+			running -= min(running, h.Len())
+		}
+	}
 }

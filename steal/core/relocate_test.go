@@ -115,3 +115,46 @@ func proves(w *Concert, d time.Duration, dir *Dir, has PeerID) {
 		w.Settle()
 	}
 }
+
+// TestWaitingTasksAreRecalledAlthoughTheySeemHung would fail if the limit on hedges kept the tasks where they are.
+func TestWaitingTasksAreRecalledAlthoughTheySeemHung(t *testing.T) {
+	w := NewConcert(t, map[PeerID]int{"home": 0, "busy": 1, "idle": 0})
+	w.Members()
+	w.Step("idle", Members{List: []Member{{Peer: "home"}, {Peer: "idle"}}})
+	w.Pass(5 * time.Second)
+	work := Terms{Kind: task.KindProc, Estimate: time.Millisecond, Idempotent: true}
+	w.Submit("home", 100, work)
+	w.Settle()
+	for w.Done("busy", time.Millisecond) > 0 {
+	}
+	w.Submit("home", 10, work)
+	w.Settle()
+	w.Pass(5 * time.Second)
+	w.Step("idle", Resize{Cores: 4})
+	w.Pass(10 * time.Second)
+	if n := len(w.Runs["idle"]); n != 4 {
+		t.Errorf("%d of 4 new cores are working", n)
+	}
+}
+
+func TestBusyMembersAreRarelyInvitedForABacklog(t *testing.T) {
+	cores, members := map[PeerID]int{"home": 0, "holder": 1}, []PeerID{"a", "b", "c", "d", "e", "f", "g", "h", "i", "j"}
+	for _, id := range members {
+		cores[id] = 1
+	}
+	w := NewConcert(t, cores)
+	w.Nodes["holder"].SetStealWindow("home", 50)
+	w.Submit("home", 6, Terms{Kind: task.KindProc, Estimate: time.Millisecond})
+	w.Know("holder", "home", 0, time.Minute)
+	w.Pass(time.Second)
+	for _, id := range members {
+		w.Submit(id, 1, Terms{Kind: task.KindProc, Where: Where{Local: true}})
+	}
+	w.Members()
+	w.Pass(time.Minute)
+	for _, id := range members {
+		if n := len(Messages[Invite](w, "home", id)); n > 2 {
+			t.Errorf("%s was invited %d times in a minute", id, n)
+		}
+	}
+}

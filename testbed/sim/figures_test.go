@@ -218,7 +218,9 @@ func TestNoFigureMovesUnnoticed(t *testing.T) {
 	}
 	for _, s := range figureScenarios() {
 		table += "\n"
-		for _, f := range s.meanFigures(t) {
+		var figures []figure
+		t.Run(s.name, func(t *testing.T) { figures = s.meanFigures(t) }) // a broken promise ends only this scenario
+		for _, f := range figures {
 			table += fmt.Sprintf("%-30s %-20s %8.3f\n", s.name, f.name, f.value)
 			key := s.name + " " + f.name
 			was, isRecorded := recorded[key]
