@@ -72,7 +72,7 @@ var journalFaults = []fault{
 		old:  `j.cancelInterrupted = r.Cancelled && !j.cancelled`,
 		new:  `j.cancelled = r.Cancelled`,
 		test: leaseTheme("journals"),
-		says: "cancel:",
+		says: "has no outcome",
 	},
 	{
 		name: "records that are lost at the end are not missed",
@@ -88,7 +88,7 @@ var journalFaults = []fault{
 		old:  `if err == nil && begins {`,
 		new:  `if false {`,
 		test: journalCrash,
-		says: "acknowledged records are missing",
+		says: "missing",
 	},
 	{
 		name: "a file is written to after its fsync has failed",
