@@ -92,6 +92,11 @@ func (c *Core) seekWork() {
 	}
 	wanted.HasFreeCore, wanted.HasFreedResource = c.machine.FreeCores() > 0, c.machine.TakeNamedResourceFreed()
 	hasGivenUp := c.thief.Search(wanted)
+	for u := range c.grantors {
+		if u.hasUnsentOffer() {
+			c.sendOffer(u) // there was no room when the channel opened
+		}
+	}
 	if hasGivenUp && wanted.HasFreeCore && exists(c.holders, func(d *downlink) bool { return !d.HoldsNothing() }) {
 		c.relocateWithin(relocationInterval)
 	}
@@ -122,12 +127,6 @@ func (c thiefsView) PlaceOffer(p PeerID, o thief.Offer) {
 		c.sendOffer(u)
 	}
 	u.KeepAlive()
-}
-
-func (c thiefsView) SendUnsentOffer(p PeerID) {
-	if u := c.findUplink(p); u != nil && u.hasUnsentOffer() {
-		c.sendOffer(u)
-	}
 }
 
 func (c thiefsView) WithdrawOffer(p PeerID) {

@@ -61,44 +61,46 @@ func TestKeptSeeds(t *testing.T) {
 		seed  uint64
 		theme string
 	}{
-		{401844, "frames"},  // the last node that may start a task hands it back
-		{90, ""},            // one that had its devices in use gets them back
-		{145, ""},           // one that is not announced yet has its devices in use
-		{288, "tenants"},    // a core is kept for a tenant whose commands are frozen
-		{7404215, ""},       // a child takes the memory of a task for which cores are reserved
-		{56, "chains"},      // a job is cancelled while a thief of a middle node runs one of its tasks
-		{90021585, ""},      // a peer is asked again for a directory that several jobs share
-		{90026691, ""},      // an offer for occupied cores has replaced the standing offer at a lifeline
-		{90510963, ""},      // a job gets more tasks after all of its earlier tasks have ended
-		{91503134, ""},      // a command is put to sleep while a function runs beside it
-		{104, "chains"},     // a lease from a middle node runs out, and the holder turns to the home node
-		{16, "lies"},        // a peer reports the end of a command that another peer runs
-		{120001165, ""},     // a held call is overdue and cannot start on the free core
-		{410015115, ""},     // a restarted home node got an outcome for a job that was in a cohort
-		{410029809, ""},     // the same
-		{300807773, ""},     // two small jumps of the home node's clock ended a lease early
-		{300818673, ""},     // only a node with fewer cores than the tasks ask for had the program
-		{130012357, ""},     // a silent peer was asked for the directory on behalf of another job
-		{12630054, ""},      // both tasks of a node that has finished none get a second attempt
-		{777190, ""},        // the only node with enough cores never says whether it has the directory
-		{76000012, ""},      // a task starts on a core that is kept for another job's turn
-		{76000585, ""},      // a core comes free between a turn and the arrival of its task
-		{76061483, ""},      // a task starts just after a jump of the clock has suspended a command
-		{76004626, ""},      // a late command is stopped, and starts again at home
-		{76109193, ""},      // a thief has no room when its channel opens, and has room again before its request times out
-		{76122552, ""},      // many tasks that cannot start use up their retries over a slow link, one after the other
-		{76131025, ""},      // a task cannot start on the only node with enough cores, and the home node has no cores
-		{76312191, ""},      // a suspect for which all cores were reserved is recalled, and another task of its job waits
-		{76316415, ""},      // each grant crosses a turn for the same job
-		{76404318, ""},      // a node has finished tasks only in a batch in which another task failed
-		{76446162, ""},      // the only node with the program needs ten seconds for its first task
-		{114, "operators"},  // a task with a discarded outcome cannot start on its home node
-		{141, "carried"},    // a task needs the submitting machine, which lacks its program
-		{313, "operators"},  // a thief returns a task to a middle node that is cordoned
-		{1289, "replicas"},  // each attempt at a slow task fails while the next one is running
-		{131, "operators"},  // an outcome is discarded while the losing attempt is still held
-		{5400, "operators"}, // a home node regains a GPU for which its own job is waiting
-		{113, "restarts"},   // a holder restarts while its old command is still dying
+		{30000192, "freezes"}, // a channel opens while its thief has no room
+		{30001242, "tenants"}, // a task that started beside others is now alone on its core
+		{401844, "frames"},    // the last node that may start a task hands it back
+		{90, ""},              // one that had its devices in use gets them back
+		{145, ""},             // one that is not announced yet has its devices in use
+		{288, "tenants"},      // a core is kept for a tenant whose commands are frozen
+		{7404215, ""},         // a child takes the memory of a task for which cores are reserved
+		{56, "chains"},        // a job is cancelled while a thief of a middle node runs one of its tasks
+		{90021585, ""},        // a peer is asked again for a directory that several jobs share
+		{90026691, ""},        // an offer for occupied cores has replaced the standing offer at a lifeline
+		{90510963, ""},        // a job gets more tasks after all of its earlier tasks have ended
+		{91503134, ""},        // a command is put to sleep while a function runs beside it
+		{104, "chains"},       // a lease from a middle node runs out, and the holder turns to the home node
+		{16, "lies"},          // a peer reports the end of a command that another peer runs
+		{120001165, ""},       // a held call is overdue and cannot start on the free core
+		{410015115, ""},       // a restarted home node got an outcome for a job that was in a cohort
+		{410029809, ""},       // the same
+		{300807773, ""},       // two small jumps of the home node's clock ended a lease early
+		{300818673, ""},       // only a node with fewer cores than the tasks ask for had the program
+		{130012357, ""},       // a silent peer was asked for the directory on behalf of another job
+		{12630054, ""},        // both tasks of a node that has finished none get a second attempt
+		{777190, ""},          // the only node with enough cores never says whether it has the directory
+		{76000012, ""},        // a task starts on a core that is kept for another job's turn
+		{76000585, ""},        // a core comes free between a turn and the arrival of its task
+		{76061483, ""},        // a task starts just after a jump of the clock has suspended a command
+		{76004626, ""},        // a late command is stopped, and starts again at home
+		{76109193, ""},        // a thief has no room when its channel opens, and has room again before its request times out
+		{76122552, ""},        // many tasks that cannot start use up their retries over a slow link, one after the other
+		{76131025, ""},        // a task cannot start on the only node with enough cores, and the home node has no cores
+		{76312191, ""},        // a suspect for which all cores were reserved is recalled, and another task of its job waits
+		{76316415, ""},        // each grant crosses a turn for the same job
+		{76404318, ""},        // a node has finished tasks only in a batch in which another task failed
+		{76446162, ""},        // the only node with the program needs ten seconds for its first task
+		{114, "operators"},    // a task with a discarded outcome cannot start on its home node
+		{141, "carried"},      // a task needs the submitting machine, which lacks its program
+		{313, "operators"},    // a thief returns a task to a middle node that is cordoned
+		{1289, "replicas"},    // each attempt at a slow task fails while the next one is running
+		{131, "operators"},    // an outcome is discarded while the losing attempt is still held
+		{5400, "operators"},   // a home node regains a GPU for which its own job is waiting
+		{113, "restarts"},     // a holder restarts while its old command is still dying
 	} {
 		if why := newWorld(kept.seed, false, themes[kept.theme]...).playWithinMemory(); why != "" {
 			t.Errorf("seed %d: %s\nagain: go test ./testbed/sim -run TestSimulation -seed %d -theme %q", kept.seed, why, kept.seed, kept.theme)

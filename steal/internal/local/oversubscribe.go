@@ -118,7 +118,8 @@ func (m *Machine) oversubscribeForEntitled() {
 // mayOversubscribeOnce reports whether a tenant that is entitled to less than one running task may start a task anyway.
 // It may if its job has nothing running and no other task is oversubscribing the cores.
 func (m *Machine) mayOversubscribeOnce(x *Tenant) bool {
-	return m.oversub.coresByMode[startOversubscribed] == 0 && x.leaf.TurnsOut() == 0 && m.runCountOfJob(x.jobID) == 0
+	isOversubscribed := m.oversub.coresByMode[startOversubscribed] > 0 && m.IdleCores() < 0
+	return !isOversubscribed && x.leaf.TurnsOut() == 0 && m.runCountOfJob(x.jobID) == 0
 }
 
 // oversubscribe oversubscribes the cores with tasks of x for as long as may(x) holds.

@@ -85,7 +85,6 @@ type Offer struct {
 type Node interface {
 	OfferAt(proto.PeerID) Offer
 	PlaceOffer(proto.PeerID, Offer) // replaces the offer at a peer, and connects if necessary
-	SendUnsentOffer(proto.PeerID)   // sends an offer for which there was no room when the channel opened
 	WithdrawOffer(proto.PeerID)
 	IsConnectedTo(proto.PeerID) bool
 	RoundTripTo(proto.PeerID) time.Duration
@@ -162,11 +161,8 @@ func (t *Thief) updateOffers(d Demand) {
 		t.placeLifelineOffers() // gossip is too slow to say who has children
 	}
 	t.widenLifelineOffer()
-	if t.currentVictim != "" {
-		t.node.SendUnsentOffer(t.currentVictim)
-		if isIdle {
-			t.bypassSilentVictim()
-		}
+	if t.currentVictim != "" && isIdle {
+		t.bypassSilentVictim()
 	}
 }
 
