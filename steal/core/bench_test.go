@@ -102,7 +102,7 @@ func BenchmarkSurplus(b *testing.B) {
 				j := c.allJobs[0]
 				j.failures.triedTasks = make(map[uint64]*triedTask)
 				for i := uint64(0); i < 2*n; i += 2 {
-					if j.MoveWaiting(proto.Single(i), lease.Held); wait == "astray" {
+					if j.MoveWaiting(proto.Single(i), lease.Withheld); wait == "astray" {
 						j.MoveWaiting(Span{Lo: i, Hi: i + 2}, lease.NeedsOtherNode)
 						j.failures.triedTasks[i], j.failures.triedTasks[i+1] = &triedTask{}, &triedTask{}
 					}

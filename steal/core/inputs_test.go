@@ -112,7 +112,7 @@ func TestEveryQueuedTaskIsOfferedOnce(t *testing.T) {
 			s := Span{Lo: lo, Hi: lo + rng.Uint64N(12)}
 			switch rng.IntN(4) {
 			case 0:
-				j.MoveWaiting(Span{Lo: s.Lo, Hi: min(s.Hi, n)}, lease.Held)
+				j.MoveWaiting(Span{Lo: s.Lo, Hi: min(s.Hi, n)}, lease.Withheld)
 			default:
 				ev := Files{Span: s, Bytes: 1 << rng.IntN(30)}
 				for _, p := range peers {

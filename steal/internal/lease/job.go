@@ -224,7 +224,7 @@ func (j *Job) AcceptsTasks() bool { return !j.cancelled && !j.inherited }
 // AddTasks adds n tasks to the end of a job that accepts them. They are queued, withheld, or committed if they have got
 // their outcomes outside this job.
 func (j *Job) AddTasks(n uint64, state TaskState) {
-	if !j.AcceptsTasks() || state == Held {
+	if n == 0 || !j.AcceptsTasks() || state == Held {
 		return
 	}
 	j.setState(proto.Span{Lo: j.taskCount, Hi: j.taskCount + n}, state)

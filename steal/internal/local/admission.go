@@ -49,6 +49,10 @@ func (m *Machine) ExclusionReason(t *proto.Terms) cause.Cause {
 
 // LocalExclusionReason is like ExclusionReason for the terms of a local job.
 func (m *Machine) LocalExclusionReason(t *proto.Terms) cause.Cause {
+	needsOnlyCores := t.Needs.Memory == 0 && len(t.Needs.Named) == 0 && len(m.Config.Shares) == 0
+	if t.Kind == task.KindFunc && needsOnlyCores && t.Where.IsUnrestricted() {
+		return cause.None // this common case is checked several times for each call
+	}
 	why := m.ExclusionReason(t)
 	if t.Kind == task.KindFunc && why.Is(cause.Placement) {
 		b := t.Where.ToBounds(nil)

@@ -67,3 +67,6 @@ func (m *Machine) peersCommands() []proto.Piece {
 		return p.Job.Home == m.Config.ID || r.isFunction || r.halted || r.preempted
 	})
 }
+
+// IsLending reports whether the machine's owner lets peers use it.
+func (m *Machine) IsLending() bool { return m.lendingRefusal == "" }

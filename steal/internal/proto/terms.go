@@ -187,3 +187,8 @@ func (w *Where) Preferred() []string { return w.preferredLabels }
 
 // Prefer sets labels that count like Require in this copy of the terms.
 func (w *Where) Prefer(labels []string) { w.preferredLabels = labels }
+
+// IsUnrestricted reports whether the job names no nodes, labels or directory.
+func (w *Where) IsUnrestricted() bool {
+	return len(w.Require)+len(w.preferredLabels)+len(w.On)+len(w.Avoid) == 0 && w.Dir == nil
+}
