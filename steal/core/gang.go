@@ -40,7 +40,7 @@ const (
 	// members again.
 	minGatherTimeout = 3 * time.Second
 	maxGatherTimeout = 5 * time.Minute
-	gangRetryDelay   = time.Second
+	gangRetryDelay   = time.Second // gives a competing gang the cores first
 	// gangTaskRoomTimeout is how long a member may wait at its holder, for offered cores or for its turn to
 	// oversubscribe.
 	gangTaskRoomTimeout = 2 * proto.OversubscribeDelay

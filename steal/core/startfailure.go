@@ -82,8 +82,8 @@ const (
 	// maxTriedCheckedAtOnce is the most tasks with a failed start that are rechecked after every new failure. If a job
 	// has more, they are rechecked only every triedRecheckInterval.
 	maxTriedCheckedAtOnce   = 64
-	busyPeerRecheckInterval = time.Second // how often tasks that wait for devices on other nodes are rechecked
-	triedRecheckInterval    = 100 * time.Millisecond
+	busyPeerRecheckInterval = time.Second            // how often tasks that wait for devices on other nodes are rechecked
+	triedRecheckInterval    = 100 * time.Millisecond // a missing program can fail thousands of tasks, each with a recheck
 )
 
 // recordSuccessfulStart records that the node which produced an outcome is able to run the job's tasks.

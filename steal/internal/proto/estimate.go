@@ -20,10 +20,10 @@ type runTimeEstimate struct {
 }
 
 const (
-	MovingAverageDivisor = 8  // a new sample has a weight of 1/8 in a moving average
-	p90StepDivisor       = 50 // a sample moves the estimated 90th percentile in steps of 1/50 of the mean
-	DefaultRunTime       = 100 * time.Millisecond
-	MaxRunTimeSample     = 7 * 24 * time.Hour // the cap on a run time sample, so that sums over all cores cannot overflow
+	MovingAverageDivisor = 8                      // a new sample has a weight of 1/8 in a moving average, so that one outlier changes little
+	p90StepDivisor       = 50                     // a sample moves the estimated 90th percentile in steps of 1/50 of the mean
+	DefaultRunTime       = 100 * time.Millisecond // for an unknown program: long enough to be stolen, and not to be batched
+	MaxRunTimeSample     = 7 * 24 * time.Hour     // the cap on a run time sample, so that sums over all cores cannot overflow
 	// MaxEstimatedNames is the size of Estimator.current; up to twice as many names are remembered.
 	MaxEstimatedNames = 4096
 )
@@ -137,6 +137,7 @@ func (e *Estimator) ResultBytes(t *Terms) int64 {
 }
 
 // UsageDecayTime is the time in which past use of cores, and reports of service, decay to 1/e of their value.
+// It spans many short tasks, whose leases say little, and still lets a new job reach its share within seconds.
 const UsageDecayTime = 4 * time.Second
 
 // DecayFactor returns the factor by which a measurement has decayed after d.

@@ -20,12 +20,13 @@ const (
 	// answerMargin is the time beyond two round trips after which that answer is overdue. A server then turns from a gateway
 	// that has lost its link to its other gateways.
 	answerMargin = 50 * time.Millisecond
-	// VictimInfoTTL is how long a report that a peer has surplus work is a reason to ask that peer.
+	// VictimInfoTTL is how long a report that a peer has surplus work is a reason to ask that peer. It outlasts a few
+	// lost rounds of gossip.
 	VictimInfoTTL        = 10 * time.Second
 	minStealBackoff      = 50 * time.Millisecond
 	maxStealBackoffShift = 6
 	maxKnownVictims      = 256
-	PrefetchHorizon      = time.Second // a thief takes about as much work as it can run in this time
+	PrefetchHorizon      = time.Second // the most work that a thief takes for a core, so that short tasks need few grants
 	maxSuggestedPeers    = 3           // the most peers that a victim without work suggests to the thief
 )
 
