@@ -46,7 +46,7 @@ type Config struct {
 	// that the node has lost its saved state. It must durably store an incarnation higher than above, and return it. If
 	// it is nil, the node picks a higher incarnation without storing it.
 	RaiseIncarnation func(above uint64) (uint64, error)
-	// Seeds are peers to dial when no member is left. Learn adds more.
+	// Seeds are peers to dial when no member is left, the most promising first. Learn adds more.
 	Seeds []peer.AddrInfo
 	// LeaveWithin limits how long Leave takes. The default is 5 s. A shorter limit, for a short-lived node, also makes
 	// the node gossip more often.

@@ -67,7 +67,7 @@ func (n *Node) openNetwork(dir *datadir.Dir) (*network, error) {
 	c := gossip.Config{
 		Network: w, Identity: n.self.identity, Secret: n.self.secret, Keyring: n.self.ring,
 		Record: record, Incarnation: n.self.incarnation,
-		Seeds: slices.Concat(n.joinInfo.peers, w.Known()), Logger: n.log, Names: n.names,
+		Seeds: orderSeeds(w.Known(), n.joinInfo.peers), Logger: n.log, Names: n.names,
 		LeaveWithin: n.config.DrainTimeout, InMemory: n.config.inMemory != nil,
 	}
 	if dir != nil {
@@ -94,6 +94,18 @@ func (n *Node) openNetwork(dir *datadir.Dir) (*network, error) {
 	peers := &peerapi.Peers{Network: w, Streams: peerStreams{w}, Cluster: cluster, NameOf: n.nameOf, Log: n.log}
 	j := &joiner{self: &n.self, joinStringPeers: n.joinInfo.peers, wire: w, cluster: cluster, log: n.log, problems: &n.problems, joined: &n.joined}
 	return &network{wire: w, cluster: cluster, joiner: j, peers: peers, rotation: r, viewLabels: apiview.ViewLabels(&record)}, nil
+}
+
+// orderSeeds returns the peers of the address book, followed by the other members in the join strings. The address book
+// comes first because it is more recent, and because the joiner dials the members in the join strings anyway.
+func orderSeeds(known, joinStringPeers []peer.AddrInfo) []peer.AddrInfo {
+	seeds := slices.Clone(known)
+	for _, p := range joinStringPeers {
+		if !slices.ContainsFunc(known, func(other peer.AddrInfo) bool { return other.ID == p.ID }) {
+			seeds = append(seeds, p)
+		}
+	}
+	return seeds
 }
 
 // addrCheckInterval is how often the node checks whether its addresses have changed. When a laptop changes networks, the

@@ -329,3 +329,16 @@ func TestCandidatesAreNearestFirst(t *testing.T) {
 		t.Errorf("candidates: %+v", c)
 	}
 }
+
+// The address book lists the members of the last contact first, and then any number of departed members.
+func TestALonelyNodeDialsItsFirstSeedInEveryRound(t *testing.T) {
+	m := alone(t)
+	m.Step(0, seed(1))
+	for i := range 10 * MaxSeeds {
+		m.Step(0, SeedLearned{Seed{Addrs: []string{fmt.Sprint(i)}}})
+	}
+	rounds, dialled := redials(m, 0, time.Minute)
+	if len(rounds) == 0 || dialled[idOf(1)] != len(rounds) {
+		t.Errorf("the first seed was dialled in %d of %d rounds", dialled[idOf(1)], len(rounds))
+	}
+}

@@ -27,6 +27,10 @@ const (
 	// maxRedialDelayJoined is the longest interval between dials of Seeds while the node has other members.
 	maxRedialDelayJoined = 90 * time.Second
 	redialJitterPercent  = 50
+	// numPreferredSeeds is how many of the seeds that were learned first are never replaced, and are dialled in every
+	// round while the node is alone. They are its latest contacts before it started, whereas a random seed of an old
+	// cluster has probably departed.
+	numPreferredSeeds = 3
 )
 
 type seedState struct {
@@ -54,7 +58,8 @@ func (m *Machine) addSeed(s Seed) {
 	case len(all) < MaxSeeds:
 		m.seeds.all = append(all, Seed{s.ID, slices.Clone(s.Addrs)})
 	default:
-		all[m.rand.IntN(len(all))] = Seed{s.ID, slices.Clone(s.Addrs)}
+		replaceable := all[numPreferredSeeds:]
+		replaceable[m.rand.IntN(len(replaceable))] = Seed{s.ID, slices.Clone(s.Addrs)}
 	}
 	m.scheduleRedial()
 }
@@ -99,7 +104,7 @@ func (m *Machine) redialIfDue() {
 
 // absentSeeds picks random peers to join through (seeds) that are not present members, up to the given number. It skips
 // members that have left gracefully. A seed without an ID could be any peer, so it is picked only while this node is
-// alone.
+// alone. A node that is alone also gets its preferred seeds, beyond the given number.
 func (m *Machine) absentSeeds(most int) (chosen []Seed) {
 	for _, i := range m.rand.Perm(len(m.seeds.all)) {
 		s := m.seeds.all[i]
@@ -107,8 +112,9 @@ func (m *Machine) absentSeeds(most int) (chosen []Seed) {
 		if p != nil && (p.state.Present() || p.state == Left) || s.ID == "" && !m.seeds.isAlone {
 			continue
 		}
-		if chosen = append(chosen, Seed{s.ID, slices.Clone(s.Addrs)}); len(chosen) == most {
-			break
+		isPreferred := m.seeds.isAlone && i < numPreferredSeeds
+		if isPreferred || len(chosen) < most {
+			chosen = append(chosen, Seed{s.ID, slices.Clone(s.Addrs)})
 		}
 	}
 	return chosen

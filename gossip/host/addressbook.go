@@ -147,6 +147,18 @@ func (b *addressBook) recordInbound(id peer.ID, addrs []ma.Multiaddr, now time.T
 	p.addrs = all
 }
 
+// recordConnected records that this node is still in contact with the given peers. Otherwise a member with a lasting
+// connection would seem older than every visitor since, and would be the first to be dropped.
+func (b *addressBook) recordConnected(ids []peer.ID, now time.Time) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, id := range ids {
+		if p := b.peers[id]; p != nil {
+			p.lastContact, b.dirty = now, true
+		}
+	}
+}
+
 // requestSaveLocked asks saveBookLoop to save the address book soon. It is called for new addresses, but not for each
 // contact with a known peer.
 func (b *addressBook) requestSaveLocked() {

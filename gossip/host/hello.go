@@ -179,6 +179,7 @@ func (h *Host) applyHello(c network.Conn, said hello, took time.Duration) {
 		h.packets.addAddrs(id, []ma.Multiaddr{c.RemoteMultiaddr()})
 	}
 	h.packets.noteConnection(id, quicAddress.Matches(c.RemoteMultiaddr()))
+	h.book.recordConnected(h.swarm.Peers(), h.now())
 	if c.Stat().Direction == network.DirOutbound {
 		h.book.recordOutbound(id, c.RemoteMultiaddr(), h.now())
 	} else if len(said.listenAddrs) > 0 {

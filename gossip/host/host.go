@@ -243,6 +243,9 @@ func (h *Host) shareQUICSockets() error {
 // Close closes all connections and waits until all goroutines of the host have ended.
 func (h *Host) Close() error {
 	h.closeOnce.Do(func() {
+		if h.swarm != nil {
+			h.book.recordConnected(h.swarm.Peers(), h.now())
+		}
 		h.stop()
 		h.wg.Wait()
 		if h.discovery != nil {

@@ -184,3 +184,18 @@ func TestAKilledNodeRemembersPeers(t *testing.T) {
 		}
 	}
 }
+
+// A member whose connection has lasted is a more recent contact than a visitor that came and went meanwhile.
+func TestBookListsConnectedPeersFirst(t *testing.T) {
+	a, member := start(t), start(t)
+	connect(t, a, info(member))
+	address := info(member).Addrs[0]
+	a.book.recordOutbound(member.ID(), address, time.Now().Add(-time.Hour))
+	a.book.recordOutbound(identity.FromSeed(seed(9)).ID(), address, time.Now().Add(-time.Minute))
+	if err := a.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if known := a.Known(); len(known) != 2 || known[0].ID != member.ID() {
+		t.Errorf("the address book lists %v, want %v first", known, member.ID())
+	}
+}
