@@ -6,7 +6,7 @@
 //
 // On the home and on the members, each log is a journal in its own directory. An obsolete log can therefore be deleted
 // without a snapshot, and no log has to be kept in memory. The cost is two open files and a separate fsync for each
-// job.
+// unfinished job.
 //
 // # Requests
 //
@@ -40,7 +40,7 @@ import (
 // Config holds the settings and services that Copies needs from its node.
 type Config struct {
 	Self    string // the node's peer ID
-	Dir     string // directory for the jobs' replicated logs; created if missing
+	Dir     string // directory for the jobs' replicated logs; created if missing, and used by no other process
 	Network steal.Network
 	Clock   func() time.Duration // returns the time, including any time that the machine was suspended
 	Log     *slog.Logger
@@ -54,9 +54,11 @@ type Config struct {
 }
 
 const (
-	// maxLogs is the maximum number of job logs on a node, counting those of its own jobs and its replicas for other
-	// nodes.
-	maxLogs = 2048
+	// maxLogs is the maximum number of job logs that a node stores for one home node, which may be itself. A log lasts
+	// until its home forgets the job, so the limit is well above the 8,192 finished and unfinished jobs of a job table.
+	maxLogs = 16384
+	// idleLogTimeout is how long a log keeps its files open after its job has ended, or its home has fallen silent.
+	idleLogTimeout = time.Minute
 	// replicaTTL is how long a replica is kept without any request for it, which means that its home is gone and no
 	// node has taken over the job. It is also how long a home remembers under which ID one of its jobs continues after
 	// a takeover.
@@ -118,6 +120,7 @@ func Open(c Config) (*Copies, error) {
 		if !mine {
 			f.cumulativeChecksums = nil
 		}
+		f.log.ReleaseFiles() // most logs belong to finished jobs
 		s.files[f.head.Job] = f
 	}
 	return s, nil
@@ -167,8 +170,8 @@ func (c *Copies) create(head *Head) (*logFile, error) {
 	if f := c.files[head.Job]; f != nil {
 		return f, nil
 	}
-	if len(c.files) >= maxLogs {
-		return nil, fmt.Errorf("the node already holds replicas of %d jobs, which is the limit", len(c.files))
+	if c.isAtLimit(HomeOf(head.Job)) {
+		return nil, fmt.Errorf("the node already holds replicas of %d jobs of this home node, which is the limit", maxLogs)
 	}
 	f, err := c.openFile(c.path(head.Job))
 	if err != nil {
@@ -181,6 +184,20 @@ func (c *Copies) create(head *Head) (*logFile, error) {
 	f.head = *head
 	c.files[head.Job] = f
 	return f, nil
+}
+
+// isAtLimit reports whether this node stores maxLogs logs of the given home node. c.mu must be held.
+func (c *Copies) isAtLimit(home string) bool {
+	if len(c.files) < maxLogs {
+		return false
+	}
+	count := 0
+	for job := range c.files {
+		if HomeOf(job) == home {
+			count++
+		}
+	}
+	return count >= maxLogs
 }
 
 // deleteLog deletes a log on this node.
@@ -234,6 +251,9 @@ func (c *Copies) handleRequest(from string, q *request) (a response) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	err := c.applyRequest(f, from, q, &a)
+	if home != c.Self {
+		f.releaseFilesLater() // the heartbeats of an unfinished job keep postponing this
+	}
 	head := f.head
 	a.Head, a.Copy, a.Home = &head, f.replica, home == c.Self
 	if err != nil {

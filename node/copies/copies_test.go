@@ -414,3 +414,54 @@ func TestASuccessorExplainsWhyItWaits(t *testing.T) {
 		}
 	})
 }
+
+func TestRememberedJobsDoNotUseUpTheLimitOnLogs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		member, stop := newCluster(t).boot("B")
+		defer stop()
+		for home, jobs := range map[string]int{"A": 8192, "C": maxLogs} {
+			for i := range jobs {
+				member.files[fmt.Sprintf("%s/1.%d", home, i)] = new(logFile)
+			}
+		}
+		if _, err := member.create(&Head{Job: "A/2.1"}); err != nil {
+			t.Errorf("a home node with a full job table is refused: %v", err)
+		}
+		if _, err := member.create(&Head{Job: "C/2.1"}); err == nil {
+			t.Error("a home node has exceeded its limit")
+		}
+	})
+}
+
+func TestTheLogsOfAFinishedJobHoldNoOpenFiles(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newCluster(t)
+		home, stopHome := w.boot("A")
+		defer stopHome()
+		_, stopMember := w.boot("B")
+		defer stopMember()
+		l, err := home.Create(Head{Job: "A/1.1", Members: []string{"B"}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, record := range []string{"job", "late change"} {
+			if err := l.Append([]byte(record), nil); err != nil {
+				t.Fatal(err)
+			}
+			l.Rest()
+			time.Sleep(time.Hour)
+			descriptors, _ := filepath.Glob("/proc/self/fd/*") // empty on systems other than Linux
+			for _, descriptor := range descriptors {
+				if file, _ := os.Readlink(descriptor); strings.HasPrefix(file, w.dir) {
+					t.Errorf("%s is still open", file)
+				}
+			}
+		}
+		stopMember()
+		restarted, stop := w.boot("B")
+		defer stop()
+		if replica := restarted.fileOf("A/1.1").replica; replica.Records != 2 || replica.Damaged {
+			t.Errorf("after a restart, the replica is %+v, want two intact records", replica)
+		}
+	})
+}

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/vmihailenco/msgpack/v5"
 
@@ -39,6 +40,7 @@ type logFile struct {
 	electedAsSuccessor  bool
 	cumulativeChecksums []uint64           // the records' cumulative checksums, which the home node needs when it starts
 	cursors             map[string]*cursor // read positions, by the member that the records are read for
+	idleTimer           *time.Timer        // releases the journal's open files; nil until releaseFilesLater is called
 }
 
 // A cursor is a position in a log. It lets a long log be read once, rather than from the start for each message.
@@ -210,8 +212,24 @@ func (f *logFile) closeCursor(member string) {
 	}
 }
 
+// releaseFilesLater closes the journal's open files after idleLogTimeout, unless it is called again before then. The log
+// remains usable. f.mu must be held.
+func (f *logFile) releaseFilesLater() {
+	if f.log == nil {
+		return
+	}
+	if f.idleTimer == nil {
+		f.idleTimer = time.AfterFunc(idleLogTimeout, f.log.ReleaseFiles)
+	} else {
+		f.idleTimer.Reset(idleLogTimeout)
+	}
+}
+
 // closeLocked closes the cursors and the journal. f.mu must be held.
 func (f *logFile) closeLocked() {
+	if f.idleTimer != nil {
+		f.idleTimer.Stop()
+	}
 	for member := range f.cursors {
 		f.closeCursor(member)
 	}

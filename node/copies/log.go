@@ -485,6 +485,9 @@ func (l *Log) isReady() bool {
 
 // Rest notes that the job has ended, so that its home no longer depends on the members that store replicas.
 func (l *Log) Rest() {
+	l.file.mu.Lock()
+	l.file.releaseFilesLater()
+	l.file.mu.Unlock()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.jobFinished = true

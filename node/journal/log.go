@@ -326,6 +326,19 @@ func (l *Log) Size() (n int64, err error) {
 	return n, err
 }
 
+// ReleaseFiles closes the journal's open files. The journal remains usable, and its next write starts a new file. The
+// lock is not taken again, so the caller must keep other processes out by other means.
+func (l *Log) ReleaseFiles() {
+	l.writeMu.Lock()
+	defer l.writeMu.Unlock()
+	if l.closed || l.diskFull { // a new file would not have the current file's preallocated space
+		return
+	}
+	l.closeFile()
+	_ = l.lock.Close() // the lock file holds no records
+	l.lock = io.NopCloser(nil)
+}
+
 // Close waits for any write or snapshot in progress, and releases the journal for other processes.
 func (l *Log) Close() error {
 	l.snapshotMu.Lock()

@@ -103,8 +103,7 @@ const (
 	// sweepInterval is how often a member asks the home nodes whether they still need the files that it stores for
 	// them.
 	sweepInterval = 10 * time.Second
-	// maxSets is the maximum number of jobs for which a node stores files. It equals the limit on logs in package
-	// copies.
+	// maxSets is the maximum number of jobs for which a node stores files.
 	maxSets = 2048
 )
 
