@@ -423,3 +423,36 @@ func processesWith(t testing.TB, word string) (pids []string) {
 	}
 	return pids
 }
+
+// A silentHome never answers a request for a directory below the root. It calls onRequest instead.
+type silentHome struct {
+	*home
+	onRequest func()
+}
+
+func (h silentHome) List(ctx context.Context, dir string) (tree.Folder, error) {
+	if dir == "/" {
+		return h.home.List(ctx, dir)
+	}
+	h.onRequest()
+	<-ctx.Done()
+	return tree.Folder{}, ctx.Err()
+}
+
+func TestACommandCanBeCancelledWhileItsMountsWaitForTheHomeNode(t *testing.T) {
+	steady.Needs(t, steady.Root(), steady.Facility("views", Probe(t.TempDir())))
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	v, err := New(filepath.Join(t.TempDir(), "view"), silentHome{newHome(t), cancel}, ann, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	res := v.Run(ctx, nil, proc.Command{Argv: []string{"true"}, Dir: "/"})
+	res.Close()
+	if !errors.Is(res.Err, context.Canceled) {
+		t.Errorf("the command has ended with %v, want a cancellation", res.Err)
+	}
+	if err := v.Close(); err != nil {
+		t.Error(err)
+	}
+}

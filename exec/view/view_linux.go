@@ -178,7 +178,7 @@ func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Res
 	if err != nil {
 		return failedResult(err)
 	}
-	defer end()
+	defer func() { end() }()
 	n := strconv.FormatInt(v.lastCommandID.Add(1), 10)
 	scratch := filepath.Join(v.dir, n)
 	res.removeFiles = func() {
@@ -204,16 +204,26 @@ func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Res
 		res.fail(err)
 		return res
 	}
-	var namespaces []*os.File
-	var at string
 	layers, err := v.lowerLayers(ctx, m, n)
-	if err == nil {
-		namespaces, at, err = v.mountForCommand(layers, n, &c, &res)
-	}
 	if err != nil {
 		res.fail(err)
 		return res
 	}
+	mount := v.startMount(layers, n, c)
+	select {
+	case <-mount.done:
+	case <-ctx.Done():
+		v.abandonMount(mount, scratch, end)
+		end = func() {}
+		cancelled := task.Outcome{State: task.Cancelled, Err: context.Cause(ctx)}
+		return Result{Result: proc.Result{Start: time.Now(), Outcome: cancelled}}
+	}
+	c.Dir, res.Aside = mount.workDir, mount.aside
+	if mount.err != nil {
+		res.fail(mount.err)
+		return res
+	}
+	namespaces, at := mount.namespaces, mount.at
 	v.prepareCommand(&c, namespaces)
 	a := &appendTracker{upperDir: filepath.Join(scratch, "upper"), sizeByPath: make(map[string]int64)}
 	created := new(creationTracker)
@@ -247,6 +257,42 @@ func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Res
 	}
 	res.MayRestart = v.xattrPrefix == rootXattrPrefix && v.mountPoint == "" && v.deepMoves.learn(res.Needs, deepParents)
 	return res
+}
+
+// A pendingMount is a call of mountForCommand in the background. Mounting looks up paths on the home node, which never
+// answers once the job is gone, so a cancelled command must not wait for it.
+type pendingMount struct {
+	done       chan struct{} // closed when the fields below are set
+	namespaces []*os.File
+	at         string // the path at which the home node's files are mounted
+	workDir    string // the command's working directory
+	aside      error  // see Result.Aside
+	err        error
+}
+
+// startMount calls mountForCommand in the background.
+func (v *View) startMount(layers []string, n string, c proc.Command) *pendingMount {
+	mount := &pendingMount{done: make(chan struct{})}
+	go func() {
+		defer close(mount.done)
+		var res Result
+		mount.namespaces, mount.at, mount.err = v.mountForCommand(layers, n, &c, &res)
+		mount.workDir, mount.aside = c.Dir, res.Aside
+	}()
+	return mount
+}
+
+// abandonMount cleans up after a cancelled command as soon as the mount holder no longer uses its layers and its scratch
+// directory. That is when the home node answers, or at the latest when the view closes.
+func (v *View) abandonMount(mount *pendingMount, scratch string, releaseLayers func()) {
+	v.cleanups.Go(func() {
+		<-mount.done
+		if mount.err == nil {
+			mount.namespaces[len(mount.namespaces)-1].Close()
+		}
+		releaseLayers()
+		_ = removeAll(scratch) // View.Close retries after an error
+	})
 }
 
 // salvage collects the changes of an aborted command, and marks the command as failed.
@@ -290,9 +336,9 @@ func (v *View) Offer(path string, e *tree.Entry, contents []byte) {
 
 // Close ends the view and deletes its files. No command may be running, and all Results must have been closed.
 func (v *View) Close() error {
-	v.cleanups.Wait()
 	v.nameRelay.close()
-	v.holder.Close()
+	v.holder.Close() // ends the abandoned mounts, for which cleanups wait
+	v.cleanups.Wait()
 	return errors.Join(v.lower.Close(), removeAll(v.dir))
 }
 

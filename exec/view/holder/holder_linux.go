@@ -73,6 +73,7 @@ type Holder struct {
 
 	userNamespace *os.File // the helper's user namespace; nil if it shares this process's
 	socket        *os.File
+	socketMu      sync.RWMutex  // keeps Close from closing socket while a request is being sent
 	exited        chan struct{} // closed when the helper process has exited
 	closeOnce     sync.Once
 }
@@ -204,7 +205,9 @@ func (h *Holder) request(question string) ([]*os.File, error) {
 		return nil, err
 	}
 	defer unix.Close(pair[0])
+	h.socketMu.RLock()
 	err = send(int(h.socket.Fd()), question, pair[1])
+	h.socketMu.RUnlock()
 	unix.Close(pair[1])
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrGone, err)
@@ -225,7 +228,9 @@ func (h *Holder) request(question string) ([]*os.File, error) {
 // serves.
 func (h *Holder) Close() {
 	h.closeOnce.Do(func() {
+		h.socketMu.Lock()
 		h.socket.Close()
+		h.socketMu.Unlock()
 		<-h.exited
 		if h.userNamespace != nil {
 			h.userNamespace.Close()
