@@ -145,3 +145,26 @@ func TestADownloadThatWasStoppedBeforeItsFirstHashResumes(t *testing.T) {
 		})
 	}
 }
+
+func TestAFileThatIsLargerThanTheDiskIsNotFetched(t *testing.T) {
+	zeros, data := make([]byte, 2*store.PieceSize), make([]byte, 2*store.PieceSize)
+	rand.NewChaCha8([32]byte{3}).Read(data)
+	f, _, dir, _ := shown(t, map[string]string{"data": string(data), "zeros": string(zeros)})
+	o, received, _ := seenBy(t, f)
+	o.statDisk = func(string) (total, free int64, err error) { return store.PieceSize, store.PieceSize, nil }
+	o.client.cache.store.Disk = func() (total, free int64, err error) { return o.statDisk("") }
+	all, err := o.List(t.Context(), dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := range all.Entries {
+		all.Entries[i].Blocks = all.Entries[i].Size / 512 // some file systems allocate blocks later
+	}
+	_, err = o.Open(t.Context(), filepath.Join(dir, "data"), &all.Entries[0])
+	if !isDiskFull(err) || received.Load() >= store.PieceSize {
+		t.Errorf("the error is %v after %d bytes, want a full disk before the first piece", err, received.Load())
+	}
+	if o.read(t, filepath.Join(dir, "zeros"), &all.Entries[1]) != string(zeros) {
+		t.Error("a file of zeros, which needs no space, has other contents")
+	}
+}

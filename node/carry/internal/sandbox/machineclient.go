@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/filchsched/filch/exec/view"
@@ -35,6 +36,8 @@ type machineClient struct {
 	nameSockets           []string
 	homeHasOtherProcessor bool
 
+	// statDisk returns the size and the free space of the disk that holds dir, in bytes.
+	statDisk func(dir string) (total, free int64, err error)
 	// statAtHome returns the current state of a file, with times by the home's clock.
 	statAtHome func(context.Context, string) (view.Entry, error)
 	// appendOnly is the set of paths that commands have opened only for appending.
@@ -84,6 +87,7 @@ func newMachineClient(s *homeClient, kept string) *machineClient {
 		client: s, spillDir: kept, listings: make(map[string]cachedListing), pendingChanges: make(map[string]tree.Folder), pendingFetches: make(map[string]*pendingFetch),
 		trails: make(map[string]wire.Trail), trailPaths: make(map[string]bool), queuedNeighbours: make(map[string]bool),
 	}
+	o.statDisk = store.DiskOf
 	o.statAtHome, o.isCached = o.currentEntry, make(map[string]bool)
 	return o
 }
@@ -364,6 +368,9 @@ func (o *machineClient) Open(ctx context.Context, path string, e *tree.Entry) (f
 		return &blockFile{machineClient: o, entry: f}, nil
 	}
 	if _, appends := o.appendOnly.Load(path); appends || f.Size <= store.PieceSize || stock == nil || !stock.HasRoom(f.Size) {
+		if !appends && o.exceedsDisk(ctx, &f, e.Blocks*512) {
+			return nil, fmt.Errorf("%s: %w", path, syscall.ENOSPC)
+		}
 		return o.open(ctx, &f)
 	}
 	o.cacheMatchingLocalFile(&f)
@@ -376,6 +383,25 @@ func (o *machineClient) Open(ctx context.Context, path string, e *tree.Entry) (f
 		}
 	}
 	return g, nil
+}
+
+// exceedsDisk reports whether f is known to be larger than the whole disk that holds spillDir. allocatedBytes is the
+// space that the file takes at home. Pieces of zeros do not count, because they are written as holes.
+func (o *machineClient) exceedsDisk(ctx context.Context, f *view.Entry, allocatedBytes int64) bool {
+	if f.Size <= store.PieceSize {
+		return false
+	}
+	total, _, err := o.statDisk(o.spillDir)
+	if err != nil || total == 0 || allocatedBytes <= total { // a file system without a limit reports a size of 0
+		return false
+	}
+	zeroPieces := make(map[int]bool) // a set, because a retried request reports pieces again
+	_, err = o.client.askPieceHashes(ctx, f, "", func(_ []string, i int, h store.Hash) {
+		if h == store.ZeroPiece() {
+			zeroPieces[i] = true
+		}
+	})
+	return err == nil && f.Size-int64(len(zeroPieces))*store.PieceSize > total
 }
 
 // homeEntry converts e to the home's clock, and returns the entry with which the file is requested.
