@@ -41,9 +41,11 @@ type Machine struct {
 // Open returns the view of this machine for the commands of a project. The error wraps errors.ErrUnsupported if this
 // system lacks the features that are needed to protect its files.
 func Open(p Project) (*Machine, error) {
-	if _, err := openPath("/", unix.O_PATH); err != nil {
+	root, err := openPath("/", unix.O_PATH)
+	if err != nil {
 		return nil, fmt.Errorf("sharing this machine's files with other machines requires Linux 5.6 and /proc: %w (%w)", errors.ErrUnsupported, err)
 	}
+	unix.Close(root)
 	s, err := p.scope()
 	if err != nil {
 		return nil, err

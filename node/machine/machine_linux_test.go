@@ -208,3 +208,20 @@ func TestAFileThatCannotBeOpenedCountsAsInUse(t *testing.T) {
 		t.Error("the file counts as idle")
 	}
 }
+
+func TestAClosedMachineLeavesNoDescriptorOfTheRoot(t *testing.T) {
+	countOpenRoots := func() (count int) {
+		descriptors, _ := filepath.Glob("/proc/self/fd/*")
+		for _, descriptor := range descriptors {
+			if file, _ := os.Readlink(descriptor); file == "/" {
+				count++
+			}
+		}
+		return count
+	}
+	before := countOpenRoots()
+	t.Run("open and close", func(t *testing.T) { build(t, Project{}) })
+	if after := countOpenRoots(); after > before {
+		t.Errorf("the number of descriptors of / has grown from %d to %d", before, after)
+	}
+}
