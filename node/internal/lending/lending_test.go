@@ -37,7 +37,7 @@ func TestAHookThatHangsIsKilledAndCountsAsNo(t *testing.T) {
 			return ""
 		})
 		const hung = "its --lend-while command did not answer within 2.5s"
-		if want := []string{"0s core.Lending{}", "4.5s core.Lending{" + hung + "}", "34.5s core.EvictPeers{}", "42.5s core.Lending{}"}; !slices.Equal(events, want) {
+		if want := []string{"0s proto.Lending{}", "4.5s proto.Lending{" + hung + "}", "34.5s proto.EvictPeers{}", "42.5s proto.Lending{}"}; !slices.Equal(events, want) {
 			t.Errorf("the scheduler was told\n%q, want\n%q", events, want)
 		}
 		if want := []string{policy.Unanswered, "", hung, ""}; !slices.Equal(announced, want) {
