@@ -299,6 +299,12 @@ func (c *checker) checkEffect(n *node, e core.Effect) {
 		if m, ok := e.Frame.Msg.(core.Offer); ok && m.For != (core.JobID{}) {
 			n.recordTurn(&m)
 		}
+		switch m := e.Frame.Msg.(type) {
+		case core.Grant:
+			c.w.answerTurn(n, e.To, m.Offer)
+		case core.NoWork:
+			c.w.answerTurn(n, e.To, m.Offer)
+		}
 		if m, ok := e.Frame.Msg.(core.StartOK); ok && n == c.job(m.Piece.Job).home { // the start counts even if the answer is lost
 			c.job(m.Piece.Job).tasks[m.Piece.Lo].suspectStarts++
 		}

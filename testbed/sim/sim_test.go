@@ -63,6 +63,8 @@ func TestKeptSeeds(t *testing.T) {
 	}{
 		{30000192, "freezes"}, // a channel opens while its thief has no room
 		{30001242, "tenants"}, // a task that started beside others is now alone on its core
+		{199, "tenants"},      // a task starts on the rest of a core, and the next one beside it
+		{40010495, ""},        // a task for an earlier offer starts while a core is kept for its job's turn
 		{401844, "frames"},    // the last node that may start a task hands it back
 		{90, ""},              // one that had its devices in use gets them back
 		{145, ""},             // one that is not announced yet has its devices in use

@@ -134,6 +134,9 @@ func (c *checker) checkFreeCore(n *node, r *core.Run, used task.Amount) {
 		if slices.ContainsFunc(n.engine.running, (*execution).isSleeping) {
 			return // the node may not know yet that the supervisor has suspended a command
 		}
+		if used > task.Count(n.cores-1) {
+			return // the rest of a core is not a free core, and may be less than the job's share
+		}
 		if n.lastFreezeAt == c.w.now {
 			return // the core comes from a command that was just frozen, so it does not count as free
 		}
@@ -188,6 +191,9 @@ type keptTurn struct {
 	cores     task.Amount
 	wasBusy   bool // the cores were not free
 	expiresAt time.Duration
+
+	offer      uint64
+	isAnswered bool // until then, a task of the job that starts has come for another offer
 }
 
 // maxTurnTime is the longest that a node keeps room for a turn.
@@ -196,7 +202,20 @@ const maxTurnTime = 2 * time.Second
 func (n *node) recordTurn(o *core.Offer) {
 	cores := task.Count(int(o.Cores))
 	wasBusy := n.coresInUse(nil)+n.keptCores()+cores > task.Count(n.cores)
-	n.turns = append(n.turns, keptTurn{o.For, cores, wasBusy, n.w.now + maxTurnTime})
+	n.turns = append(n.turns, keptTurn{job: o.For, cores: cores, wasBusy: wasBusy, expiresAt: n.w.now + maxTurnTime, offer: o.N})
+}
+
+// answerTurn records that a home node has answered an offer of a thief, which may have been a turn.
+func (w *world) answerTurn(home *node, thief core.PeerID, offer uint64) {
+	n := w.findNode(thief)
+	if n == nil {
+		return
+	}
+	for k, turn := range n.turns {
+		if turn.offer == offer && w.check.job(turn.job).home == home {
+			n.turns[k].isAnswered = true
+		}
+	}
 }
 
 // keptCores returns the cores that the node may still be keeping for turns.
@@ -208,9 +227,9 @@ func (n *node) keptCores() (cores task.Amount) {
 	return cores
 }
 
-// takeTurn ends the oldest turn of a job, and reports whether there was one for cores that were not free.
+// takeTurn ends the oldest answered turn of a job, and reports whether there was one for cores that were not free.
 func (n *node) takeTurn(job core.JobID) (wasBusy bool) {
-	k := slices.IndexFunc(n.turns, func(t keptTurn) bool { return t.job == job && n.w.now <= t.expiresAt })
+	k := slices.IndexFunc(n.turns, func(t keptTurn) bool { return t.job == job && t.isAnswered && n.w.now <= t.expiresAt })
 	if k >= 0 {
 		wasBusy = n.turns[k].wasBusy
 		n.turns = slices.Delete(n.turns, k, k+1)
