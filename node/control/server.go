@@ -152,6 +152,7 @@ func (s *Server) Handler(g *Guard) http.Handler {
 		routes["/"+Version+"/tunnel"] = route{http.MethodPost, tunnelHandler(s.backend.OpenTunnel)}
 		routes["/"+Version+"/untunnel"] = route{http.MethodPost, tunnelHandler(s.backend.ForgetTunnel)}
 		routes["/"+Version+"/guest"] = route{http.MethodPost, s.handleUpgrade}
+		addProfileRoutes(routes)
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Filch-Api", Version)

@@ -1,0 +1,21 @@
+//go:build profiles
+
+package control
+
+import (
+	"net/http"
+	"runtime"
+	"runtime/pprof"
+)
+
+// addProfileRoutes adds the routes from which testbed/soak collects profiles. They need the build tag "profiles",
+// because a program that links the heap profiler samples its allocations all the time.
+func addProfileRoutes(routes map[string]route) {
+	routes["/debug/goroutines"] = route{http.MethodGet, func(w http.ResponseWriter, _ *http.Request) error {
+		return pprof.Lookup("goroutine").WriteTo(w, 1)
+	}}
+	routes["/debug/heap"] = route{http.MethodGet, func(w http.ResponseWriter, _ *http.Request) error {
+		runtime.GC() // the profile describes the heap at the last collection
+		return pprof.WriteHeapProfile(w)
+	}}
+}
