@@ -19,7 +19,7 @@ PASSES ?= 30
 BUBBLES ?= 300
 
 .POSIX:
-.PHONY: help build demo install dist test test-system test-users test-nightly repeat bubbles clusters race lint fuzz fuzz-short plant sim sim-figures stealing steal-levels scale fair gossip-sim cover figures bench forks embedding graphs peers rates startup real entitled polite uts netns carried carry-speed lines distcc recipes differential differential-home differential-copies differential-fs differential-nfs chaos churn hosts guide guests racks shares unequal crowd many-jobs decide offload gateways python page answers compare compare-quick wan testbed testbed-down arm64 installs nightly ci clean
+.PHONY: help build demo install dist test test-system test-users test-nightly repeat bubbles clusters race lint fuzz fuzz-short plant sim sim-figures stealing steal-levels scale fair gossip-sim cover figures bench forks embedding graphs peers rates startup real entitled polite uts netns carried carry-speed lines distcc recipes differential differential-home differential-copies differential-fs differential-nfs chaos churn soak hosts guide guests racks shares unequal crowd many-jobs decide offload gateways python page answers compare compare-quick wan testbed testbed-down arm64 installs nightly ci clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-13s %s\n", $$1, $$2 }' Makefile
@@ -49,7 +49,7 @@ test-system: ## tier 2: tests with processes, sockets, compilers or privileges, 
 	.ci/test system -timeout 30m
 	$(GO) test -tags stepper ./exec/deque/... ./exec/park/... ./exec/stepper/...
 
-nightly: repeat bubbles test-nightly test-users race clusters racks shares unequal many-jobs chaos churn hosts guide guests carried differential differential-home differential-copies differential-fs differential-nfs recipes offload lines python page arm64 installs plant sim fair gossip-sim uts fuzz-short ## tier 3: hours in all, but each part takes less than one (root)
+nightly: repeat bubbles test-nightly test-users race clusters racks shares unequal many-jobs chaos churn soak hosts guide guests carried differential differential-home differential-copies differential-fs differential-nfs recipes offload lines python page arm64 installs plant sim fair gossip-sim uts fuzz-short ## tier 3: hours in all, but each part takes less than one (root)
 
 repeat: ## tier 1, PASSES (30) times in shuffled order
 	$(GO) test -count=$(PASSES) -shuffle=on -timeout 0 ./...
@@ -204,6 +204,10 @@ chaos: ## ROUNDS (50) rounds of lost, sleeping and cut off machines against real
 
 churn: ## a job with replicas loses its home node for good every two minutes, LOSSES (10) times, while workers come and go (root)
 	FILCH_CHURN=$(or $(LOSSES),10) $(GO) test -tags system -count=1 -v -timeout 0 -run TestChurn ./testbed/chaos
+
+soak: ## one cluster ages through JOBS (10000) mixed jobs from SEED while MEMBERS (one for 50 jobs) come and go; "go doc ./testbed/soak" has more variables (root; 20 minutes)
+	FILCH_SOAK=$(or $(MODE),measure) FILCH_SOAK_SEED=$(SEED) FILCH_SOAK_JOBS="$(JOBS)" FILCH_SOAK_MEMBERS="$(MEMBERS)" FILCH_SOAK_DURATION="$(DURATION)" \
+		FILCH_SOAK_KINDS="$(KINDS)" FILCH_SOAK_BINARY="$(BINARY)" $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/soak
 
 hosts: ## "filch add", "upgrade" and "remove" with sshd and systemd on bare machines, in namespaces (root, openssh-server, busybox-static; some minutes)
 	FILCH_HOSTS=1 $(GO) test -tags system,nightly -count=1 -v -timeout 30m -skip TestGuide ./testbed/hosts

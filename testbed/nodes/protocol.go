@@ -23,7 +23,13 @@ type Request struct {
 	Spin     bool            // keep a core busy instead of sleeping
 	Avoid    []string        // nodes that must not run the calls
 	Local    bool            // run the calls only on the submitting node
+
+	Failing     []int         // the indexes of the calls that return the error Failure
+	CancelAfter time.Duration // if positive, the job is cancelled after this time; not for OneByOne
 }
+
+// Failure is the text of the error that a call returns if it was asked to fail.
+const Failure = "the call was asked to fail"
 
 // A Reply reports that all calls of a Request have returned. It must fit in a line of 64 MiB, or the test cannot read
 // it.
@@ -48,6 +54,7 @@ type Arg struct {
 	Dir    string
 	Result int
 	Spin   bool
+	Fail   bool `json:",omitempty"`
 	Pad    string
 }
 

@@ -27,11 +27,7 @@ func NewCPUGroup(t *testing.T) CPUGroup {
 		t.Log(err)
 		return ""
 	}
-	t.Cleanup(func() {
-		if err := os.Remove(dir); err != nil {
-			t.Error(err)
-		}
-	})
+	t.Cleanup(func() { removeGroup(t, dir) })
 	return CPUGroup(dir)
 }
 

@@ -16,6 +16,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -107,10 +108,15 @@ func (r *replyWriter) write(one nodes.Reply) {
 // serve submits the requested calls and waits until they have returned.
 func serve(ctx context.Context, n *node.Node, q *nodes.Request) nodes.Reply {
 	r := nodes.Reply{ID: q.ID, Submitted: time.Now()}
+	if q.CancelAfter > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, q.CancelAfter)
+		defer cancel()
+	}
 	pad := strings.Repeat(".", q.Payload)
 	var args [][]byte
 	for i, d := range q.Takes {
-		b, err := json.Marshal(nodes.Arg{Index: i, Takes: d, Dir: q.Dir, Result: q.Result, Spin: q.Spin, Pad: pad})
+		b, err := json.Marshal(nodes.Arg{Index: i, Takes: d, Dir: q.Dir, Result: q.Result, Spin: q.Spin, Fail: slices.Contains(q.Failing, i), Pad: pad})
 		if err != nil {
 			r.Error = err.Error()
 			return r
@@ -146,7 +152,10 @@ func submitAsJob(ctx context.Context, n *node.Node, c node.Common, args [][]byte
 			ended(o.Index, o.Result, nil)
 		}
 	}
-	return ctx.Err()
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) { // Request.CancelAfter has passed
+		_, err = j.Cancel(context.WithoutCancel(ctx))
+	}
+	return errors.Join(ctx.Err(), err)
 }
 
 // submitSeparately submits each call without waiting for earlier calls, and calls ended for each result.
@@ -212,6 +221,9 @@ func (w *worker) work(ctx context.Context, args []byte) ([]byte, error) {
 	}
 	if err := appendTraceLine(a.Dir, "returned", a.Index, w.name); err != nil {
 		return nil, err
+	}
+	if a.Fail {
+		return nil, errors.New(nodes.Failure)
 	}
 	return json.Marshal(v)
 }

@@ -1,0 +1,91 @@
+//go:build system
+
+package soak
+
+import (
+	"context"
+	"slices"
+	"time"
+)
+
+const (
+	startUpTime = 15 * time.Second // a new cluster gossips more than an idle one
+	settleTime  = 3 * time.Minute  // for idle processes, connections and memory to be released
+	idleWindow  = 20 * time.Second // the time over which idle CPU is measured
+)
+
+// A quantity is a row of the final table.
+type quantity struct {
+	name string
+	goal float64 // the highest ratio of an aged node to the fresh one; zero if there is no goal
+}
+
+var (
+	goroutines    = quantity{"goroutines", 1.2}
+	descriptors   = quantity{"descriptors", 1.2}
+	processCount  = quantity{"processes", 0}
+	totalMemory   = quantity{"memory, MB", 1.5}
+	privateMemory = quantity{"private memory, MB", 0}
+	idleCPU       = quantity{"idle CPU, ms/s", 1.3}
+	listingTime   = quantity{"filch jobs, ms", 2}
+
+	quantities = []quantity{goroutines, descriptors, processCount, totalMemory, privateMemory, idleCPU, listingTime}
+)
+
+// A footprint holds the measurements of an idle node.
+type footprint map[quantity]float64
+
+func (q quantity) missesGoal(fresh, aged footprint) bool {
+	return q.goal > 0 && aged[q] > q.goal*fresh[q]
+}
+
+// measureSize measures the quantities that take no time to observe.
+func (s *soak) measureSize(m *machine) footprint {
+	family := readProcesses().family(m)
+	size := footprint{processCount: float64(len(family)), descriptors: float64(len(descriptorsOf(m.Pid())))}
+	size[totalMemory], size[privateMemory] = memoryOf(family)
+	var err error
+	size[goroutines], err = m.metric("go_goroutines")
+	must(s.t, err)
+	return size
+}
+
+// measureIdle returns the footprints of the idle nodes, by name.
+func (s *soak) measureIdle() map[string]footprint {
+	processes := readProcesses()
+	before, used := make(map[int]time.Duration), make(map[int]time.Duration)
+	for _, process := range processes {
+		before[process.PID] = cpuTime(process.PID)
+	}
+	time.Sleep(idleWindow)
+	for pid := range before {
+		used[pid] = max(0, cpuTime(pid)-before[pid]) // the process may have ended
+	}
+	footprints := make(map[string]footprint)
+	for _, m := range s.machines {
+		footprints[m.Name] = s.measureSize(m)
+		for _, pid := range processes.family(m) {
+			footprints[m.Name][idleCPU] += 1000 * used[pid].Seconds() / idleWindow.Seconds()
+		}
+	}
+	for _, m := range s.machines { // last, because a listing disturbs other nodes too
+		footprints[m.Name][listingTime] = 1000 * s.timeListing(m).Seconds()
+	}
+	return footprints
+}
+
+// timeListing returns the shortest of several times of "filch jobs", which depends least on the machine's other load.
+func (s *soak) timeListing(m *machine) time.Duration {
+	ctx, cancel := context.WithTimeout(s.t.Context(), s.jobTimeout())
+	defer cancel()
+	user := client{space: m.Space, socket: m.Socket(), userDir: homeUserDir, tempDir: s.tempDir, dir: homeUserDir}
+	var times []time.Duration
+	for range 9 {
+		begun := time.Now()
+		if err := user.run(ctx, "jobs").err(); err != nil {
+			s.fault("on %s: %v", m.Name, err)
+		}
+		times = append(times, time.Since(begun))
+	}
+	return slices.Min(times)
+}
