@@ -283,7 +283,7 @@ func (n *Node) prepareAndSubmit(ctx context.Context, c *CommandJob, header *comm
 	t := &s.Terms
 	if header.Carry != nil {
 		rand.Read(header.Carry.Key[:]) // never fails
-		header.Carry.Folder = header.Carry.Key
+		header.Carry.Folder = n.work.files.FolderID(header)
 		header.Carry.Checks = header.Carry.Away == nil
 		t.Carries, t.Origin = true, header.Carry.Away != nil
 		if err := n.work.files.Open(header.Carry, time.Now()); err != nil {

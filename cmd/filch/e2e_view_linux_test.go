@@ -201,3 +201,55 @@ func comesHome(t *testing.T, home *upProcess, dir, user string) {
 		t.Errorf("%q is left of the input: %v", rest, err)
 	}
 }
+
+// TestSubmittedJobsShareAViewButNotTheirRights submits jobs from one directory to one peer. A later job must see neither
+// outdated files nor the files that only an earlier job was allowed to read.
+func TestSubmittedJobsShareAViewButNotTheirRights(t *testing.T) {
+	steady.Needs(t, steady.Root())
+	steady.Needs(t, steady.Facility("views", view.Probe(t.TempDir())))
+	user := t.TempDir()
+	project := filepath.Join(user, "project")
+	shell := func(dir, script string) {
+		t.Helper()
+		c := exec.Command("sh", "-ec", script)
+		c.Dir = dir
+		if out, err := c.CombinedOutput(); err != nil {
+			t.Fatalf("%s: %v: %s", script, err, out)
+		}
+	}
+	shell(user, "mkdir project data; echo private >data/notes; echo old >project/in; echo cat $PWD/data/notes >project/reads-notes")
+	home := startUp(t, t.TempDir(), "", "--listen", "127.0.0.1:0", "--name", "home", "--workers", "1")
+	hiddenPeer(t, home, user)
+	outputOf := func(args ...string) string {
+		t.Helper()
+		c := filch(t, append([]string{"submit", "--carry", "--on", "peer"}, args...)...)
+		c = withoutNodeEnv(c, "FILCH_SOCKET="+home.socket, "HOME="+user)
+		c.Dir = project
+		job, errs, code := finish(t, c)
+		if code != 0 {
+			t.Fatalf("submit: exit %d: %s", code, errs)
+		}
+		home.jobVerb(t, "wait", strings.TrimSpace(job))
+		out, _, _ := home.jobVerb(t, "logs", strings.TrimSpace(job)+"/0")
+		return strings.TrimSpace(out)
+	}
+
+	// A view numbers the writable layers of its commands.
+	shell(project, "echo 'grep -o upperdir=[0-9]*/ /proc/self/mountinfo' >layer")
+	if first, second := outputOf("sh", "layer"), outputOf("sh", "layer"); first == second {
+		t.Errorf("each job has a new view: both have the layer %q", first)
+	}
+	for _, step := range []struct{ change, args, want string }{
+		{"", "cat in", "old"},
+		{"cp -p in was; echo new >in; touch -r was in", "cat in", "new"},
+		{"", "--allow-read ../data sh reads-notes", "private"},
+		{"", "sh reads-notes", ""},
+		{"ln -s ../data link", "sh reads-notes", "private"},
+		{"rm link", "sh reads-notes", ""},
+	} {
+		shell(project, step.change)
+		if got := outputOf(strings.Fields(step.args)...); got != step.want {
+			t.Errorf("%+v: the job printed %q", step, got)
+		}
+	}
+}

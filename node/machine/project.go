@@ -66,6 +66,16 @@ func (p *Project) Named() ([]string, error) {
 	return slices.Compact(all), nil
 }
 
+// Fingerprint returns a text that is equal for two Projects only if they have the same access rules. It ignores Args; see
+// Named.
+func (p *Project) Fingerprint() (string, error) {
+	s, err := p.scope()
+	if err != nil {
+		return "", err
+	}
+	return fmt.Sprintf("%q %#v", s.projectRoot, *s.rules), nil // maps are printed in the order of their keys
+}
+
 const (
 	maxLinkSearchFiles      = 1_000_000 // how many files of a project are searched for symbolic links
 	maxCommandWordsExamined = 100_000   // how many words of a command line are examined as paths

@@ -2,6 +2,7 @@ package jobfiles
 
 import (
 	"context"
+	"crypto/rand"
 	"io"
 	"log/slog"
 	"net/http"
@@ -31,6 +32,8 @@ type Files struct {
 	resultsDir string // the directory that stores the file changes of durable jobs' commands until they are applied
 	log        *slog.Logger
 	retryWake  chan struct{} // wakes retryLoop when an entry is added to unplaced
+
+	folderIDSecret string // keeps a run from guessing the FolderID of another user's job
 
 	onWaitReasonChange func() // called when the reason why a job's tasks must wait (see Waits) may have changed
 
@@ -100,7 +103,7 @@ type Command struct {
 // New returns the Files of a node. The caller calls Restore if the node has a data directory, and then Run.
 func New(c Config) *Files {
 	f := &Files{
-		config: &c, log: c.Log, onWaitReasonChange: c.Table.Steer, retryWake: make(chan struct{}, 1),
+		config: &c, log: c.Log, onWaitReasonChange: c.Table.Steer, retryWake: make(chan struct{}, 1), folderIDSecret: rand.Text(),
 		folders: make(map[carry.Key]*carry.Folder), diskFullReasons: make(map[*home.Job]string), pendingResults: make(map[string]*pendingResult),
 		lateFailures: make(map[core.JobID]string), jobs: make(map[carry.Key]*home.Job),
 		replacedDirReasons: make(map[*home.Job]string), consents: make(map[carry.Key]carry.Consent),

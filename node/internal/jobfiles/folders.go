@@ -2,6 +2,7 @@ package jobfiles
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"os"
@@ -106,6 +107,27 @@ func (f *Files) ExposeMachine(h *command.Header, env []string, all []Command, sh
 	}
 	c.Env, c.Show = env, shown
 	return err
+}
+
+// FolderID returns the ID under which peers cache the files of a job. Jobs with the same ID share views and sandboxes, so
+// it covers the submitter and the rules for what a command may read. A job with a snapshot has files of its own, and
+// uses its key, which must be set.
+func (f *Files) FolderID(h *command.Header) (id carry.Key) {
+	c := h.Carry
+	if c.Away != nil || h.By == "" {
+		return c.Key
+	}
+	var rules string
+	if len(c.Env) > 0 {
+		project := machine.Project{Dir: filepath.Join(c.Root, c.Dir), Env: c.Env, Show: c.Show}
+		var err error
+		if rules, err = project.Fingerprint(); err != nil {
+			return c.Key // Open reports the error
+		}
+	}
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %q %#v %s", f.folderIDSecret, h.By, c.Root, c.Dir, c.Choice, rules))
+	copy(id[:], sum[:])
+	return id
 }
 
 // Folder returns the open job directory with the given key, or nil.

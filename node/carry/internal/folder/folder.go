@@ -57,6 +57,7 @@ type Folder struct {
 	consent       atomic.Pointer[wire.Consent] // see SetConsent; may be nil
 	hooks         atomic.Pointer[JobHooks]     // see SetHooks; may be nil
 	warnings      warningLog
+	isClosed      atomic.Bool
 
 	// onInterrupted is offered the files of interrupted commands; see WhenInterrupted.
 	onInterrupted func(uint64, func() (*proc.Capture, error))
@@ -131,6 +132,7 @@ func (f *Folder) Since(at time.Time) {
 
 // Close releases the Folder's resources.
 func (f *Folder) Close() error {
+	f.isClosed.Store(true)
 	f.forgetStaging()
 	if f.machineRoot == nil {
 		return f.root.Close()

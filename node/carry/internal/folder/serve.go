@@ -18,13 +18,16 @@ import (
 
 // Serve answers the requests of a peer until the stream ends. The caller closes the stream.
 func (f *Folder) Serve(s io.ReadWriter) error {
-	sent := &reportingWriter{Writer: s, report: f.onSent}
+	sent := &reportingWriter{Writer: openFolderWriter{s, f}, report: f.onSent}
 	var referrals referralPermit
 	r, w := bufio.NewReader(s), bufio.NewWriterSize(sent, 64<<10)
 	for {
 		ask, err := r.ReadByte()
 		if err != nil {
 			return err
+		}
+		if f.isClosed.Load() {
+			return os.ErrClosed
 		}
 		if s := f.servedSnapshot(); s != nil && s.IsClosed() { // the peer connects again, and reaches the reopened snapshot
 			return os.ErrClosed
@@ -76,6 +79,20 @@ func (f *Folder) Serve(s io.ReadWriter) error {
 			return err
 		}
 	}
+}
+
+// An openFolderWriter writes replies only while their Folder is open. A closed Folder misses changes and cannot read
+// files, so a peer whose view serves further jobs has to ask one of those.
+type openFolderWriter struct {
+	stream io.Writer
+	folder *Folder
+}
+
+func (w openFolderWriter) Write(b []byte) (int, error) {
+	if w.folder.isClosed.Load() {
+		return 0, os.ErrClosed
+	}
+	return w.stream.Write(b)
 }
 
 // A reportingWriter writes the replies on a stream, and tells the function of WhenSent about them.

@@ -211,7 +211,7 @@ func (s *homeClient) askOnce(ctx context.Context, question []byte, f func(*homeS
 	t.wire.endReply()
 	if stop() && err == nil {
 		<-sent
-		s.releaseStream(t)
+		s.releaseStream(t, key)
 	} else {
 		t.Close()
 		<-sent
@@ -219,10 +219,11 @@ func (s *homeClient) askOnce(ctx context.Context, question []byte, f func(*homeS
 	return answered, err
 }
 
-func (s *homeClient) releaseStream(t *homeStream) {
+// releaseStream returns a stream to the pool, unless its job, which has the given key, is no longer the current one.
+func (s *homeClient) releaseStream(t *homeStream, key wire.Key) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closed || len(s.idle) >= maxIdleStreams {
+	if s.closed || key != s.key || len(s.idle) >= maxIdleStreams {
 		t.Close()
 		return
 	}

@@ -89,7 +89,8 @@ func (s *Sandboxes) findView(at *Place, u *proc.User) int {
 	return idle
 }
 
-// acquireView returns the view for a command, and creates it if necessary. The caller calls releaseView.
+// acquireView returns the view for a command, and creates it if necessary. The caller calls leaveJob and
+// releaseView.
 func (s *Sandboxes) acquireView(at Place, u *proc.User) (*machineView, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -145,21 +146,30 @@ func (s *Sandboxes) retireView(c *machineView) bool {
 // maxLostViews is how many views with lost mounts a node replaces.
 const maxLostViews = 100
 
-// releaseView ends a command's use of a view. After the last command, it starts the timer that closes the view.
-func (s *Sandboxes) releaseView(c *machineView, at Place) {
+// leaveJob ends a command's claim that the view may ask its job for files. After a job's last command, the view asks
+// another of its jobs.
+func (s *Sandboxes) leaveJob(c *machineView, job wire.Key) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if c.commandsByJob[at.Key]--; c.commandsByJob[at.Key] == 0 {
-		delete(c.commandsByJob, at.Key)
-		for key := range c.commandsByJob {
-			c.remote.client.switchJob(key) // the remaining jobs have the same home
-			break
-		}
+	c.commandsByJob[job]--
+	if c.commandsByJob[job] > 0 {
+		return
 	}
+	delete(c.commandsByJob, job)
+	for key := range c.commandsByJob {
+		c.remote.client.switchJob(key) // the remaining jobs have the same home
+		break
+	}
+}
+
+// releaseView ends a command's use of a view. After the last command, it starts the timer that closes the view.
+func (s *Sandboxes) releaseView(c *machineView) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	s.releaseViewLocked(c)
 }
 
-// releaseViewLocked is like releaseView for a user that is not a command of a job. The caller holds mu.
+// releaseViewLocked is like releaseView, but the caller holds mu.
 func (s *Sandboxes) releaseViewLocked(c *machineView) {
 	c.numCommands--
 	if c.numCommands > 0 {
@@ -222,7 +232,13 @@ func (s *Sandboxes) runInView(ctx context.Context, r *proc.Runner, c proc.Comman
 	if err != nil {
 		return cannotRunResult(err), nil
 	}
-	defer s.releaseView(sc, at)
+	defer s.releaseView(sc)
+	// The job of a cancelled command may be gone, and the command may be waiting behind another job's request to it.
+	job := at.Key
+	leaveJob := sync.OnceFunc(func() { s.leaveJob(sc, job) })
+	defer leaveJob()
+	needsJob, _ := view.Collection(ctx, task.Done)
+	defer context.AfterFunc(needsJob, leaveJob)()
 	err = sc.open(ctx)
 	if errors.Is(err, errors.ErrUnsupported) {
 		return s.runInDirMode(ctx, r, c, at)

@@ -3,8 +3,15 @@
 package sandbox
 
 import (
+	"context"
 	"fmt"
+	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/carry/internal/wire"
+	"io"
+	"os"
 	"slices"
+	"sync"
 	"testing"
 )
 
@@ -19,9 +26,9 @@ func TestANodeRetainsOnlyTheLatestIdleViews(t *testing.T) {
 			t.Fatal(err)
 		}
 		if views = append(views, c); i == 0 {
-			defer s.releaseView(c, at) // the first view stays in use
+			defer s.releaseView(c) // the first view stays in use
 		} else {
-			s.releaseView(c, at)
+			s.releaseView(c)
 		}
 	}
 	s.mu.Lock()
@@ -29,5 +36,35 @@ func TestANodeRetainsOnlyTheLatestIdleViews(t *testing.T) {
 	s.mu.Unlock()
 	if !slices.Equal(retained, slices.Concat(views[:1], views[2*maxIdleViews:])) {
 		t.Errorf("%d views are retained, want the one in use and the latest %d", len(retained), maxIdleViews)
+	}
+}
+
+// TestACancelledJobDoesNotBlockItsView has a command that waits behind another job's request, while the view sends all
+// requests to the command's own job, which is gone.
+func TestACancelledJobDoesNotBlockItsView(t *testing.T) {
+	n := newSeeing(t, t.TempDir(), nil)
+	alive := Place{Home: "home", Key: wire.Key{1}, Path: n.dir, Env: os.Environ()}
+	gone := alive
+	gone.Key = wire.Key{2}
+	command := proc.Command{Argv: []string{"true"}}
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	var running sync.WaitGroup
+	defer running.Wait()
+	startOtherJob := sync.OnceFunc(func() { running.Go(func() { n.Run(ctx, n.r, command, gone) }) })
+	dial := n.Dial
+	n.Dial = func(dialing context.Context, home string, key wire.Key) (io.ReadWriteCloser, error) {
+		startOtherJob()
+		if key == gone.Key {
+			cancel()
+		} else if ctx.Err() != nil {
+			return dial(dialing, home, key)
+		}
+		return nil, io.ErrClosedPipe
+	}
+	res, changes := n.Run(t.Context(), n.r, command, alive)
+	changes.Close()
+	if res.State != task.Done {
+		t.Errorf("%+v", res.Outcome)
 	}
 }

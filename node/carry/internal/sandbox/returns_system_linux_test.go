@@ -132,7 +132,7 @@ func TestAFileInUseIsReportedToItsOwnRun(t *testing.T) {
 				at.Key = otherKey
 				c, err := h.acquireView(at, nil)
 				h.must(err)
-				h.t.Cleanup(func() { h.releaseView(c, at) })
+				h.t.Cleanup(func() { h.releaseView(c) })
 			}, "another process")
 		}
 		if want := []string{`"db" ` + wire.ReasonBeingWritten, `"lock" ` + wire.ReasonLocked}; !slices.Equal(own, want) || others != nil {
