@@ -135,7 +135,8 @@
 // files do not seem to fit and the listing says that they may have holes, the peer requests their piece hashes, and
 // does not count pieces of zeros.
 //
-// If space is short, idle sandboxes are removed first. Then the command waits briefly for other commands to end, after
+// If space is short, idle sandboxes and the inputs of finished commands (sandbox/spill.go) are removed first.
+// Then the command waits briefly for other commands to end, after
 // which its task returns to the home, which may give it to any node. The size of the results is only a guess, so on a
 // small disk a command runs alone as long as its input files fit. If they do not fit although nothing else is running,
 // the node is named as the reason, and does not get that task again.

@@ -170,7 +170,20 @@ func (s *Store) makeRoom(need int64) error {
 	if have+s.idleBytes < need {
 		return &FullError{s.dir, need, max(have+s.idleBytes, 0)}
 	}
-	for have < need {
+	return s.evictLocked(need - have)
+}
+
+// Evict frees at least the given number of bytes for other uses of the disk, and reports whether it could. If too much is
+// pinned, it evicts nothing.
+func (s *Store) Evict(bytes int64) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return bytes <= s.idleBytes && s.evictLocked(bytes) == nil
+}
+
+// evictLocked evicts at least the given number of bytes, which must not exceed idleBytes. s.mu must be held.
+func (s *Store) evictLocked(bytes int64) error {
+	for bytes > 0 {
 		oldest := s.idle.Front()
 		h := oldest.Value.(Hash)
 		p := s.pieces[h]
@@ -182,7 +195,7 @@ func (s *Store) makeRoom(need int64) error {
 		s.bySize.remove(p.length, h)
 		s.idleBytes -= p.diskSize
 		s.usedBytes -= p.diskSize
-		have += p.diskSize
+		bytes -= p.diskSize
 	}
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"sync"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -17,25 +18,32 @@ import (
 // maxIdleOpenFiles is the number of files that stay open for later reads, in addition to files that are being read.
 const maxIdleOpenFiles = 256
 
-// openFiles is an LRU cache of open file contents, by FUSE node ID.
+// openFiles is an LRU cache of open file contents, by FUSE node ID. Open contents take disk space that cannot be freed, so
+// a file is also closed when the last command that has read it ends.
 type openFiles struct {
 	mu       sync.Mutex
 	byNode   map[uint64]*openFile
-	useClock uint64 // counts all uses, and serves as the clock for lastUse
+	running  map[*Moment]bool // the commands in progress
+	useClock uint64           // counts all uses, and serves as the clock for lastUse
 }
 
 type openFile struct {
 	Contents
 	lastUse   uint64 // the value of openFiles.useClock at the latest use
 	readers   int
-	isEvicted bool // the file has left the cache, so its last reader closes it
+	users     map[*Moment]bool // the running commands that may have read the file
+	isEvicted bool             // the file has left the cache, so its last reader closes it
 }
 
 // acquireContents returns the contents of a file, and fetches them from the home node if they are not cached. The
 // caller releases them with openFiles.release.
 func (s *Server) acquireContents(c caller, n tree.Node) (*openFile, error) {
+	var user *Moment
+	if w := s.watcher.Load(); w != nil {
+		user = (*w).MomentOf(c.threadID)
+	}
 	for {
-		if f := s.openFiles.acquire(n.ID); f != nil {
+		if f := s.openFiles.acquire(n.ID, user); f != nil {
 			return f, nil
 		}
 		if s.owner.mayWrite(n.Entry) {
@@ -52,7 +60,7 @@ func (s *Server) acquireContents(c caller, n tree.Node) (*openFile, error) {
 				_ = f.Close()
 				return errors.Join(fmt.Errorf("the file has %d bytes on the job's home node, but the copy that this node fetched has %d", n.Entry.Size, size), err)
 			}
-			s.openFiles.add(n.ID, f)
+			s.openFiles.add(n.ID, f, user)
 			return nil
 		})
 		if err != nil {
@@ -61,21 +69,52 @@ func (s *Server) acquireContents(c caller, n tree.Node) (*openFile, error) {
 	}
 }
 
-func (o *openFiles) acquire(id uint64) *openFile {
+// beginCommand records that a command may read files from now on.
+func (o *openFiles) beginCommand(m *Moment) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.running[m] = true
+}
+
+// endCommand closes the files that no other running command has read.
+func (o *openFiles) endCommand(m *Moment) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	delete(o.running, m)
+	for id, f := range o.byNode {
+		delete(f.users, m)
+		if len(f.users) == 0 {
+			o.remove(id)
+		}
+	}
+}
+
+// noteUse records that a command reads f. If user is nil, it may be any running command. The caller holds o.mu.
+func (o *openFiles) noteUse(f *openFile, user *Moment) {
+	o.useClock++
+	f.lastUse = o.useClock
+	if user == nil {
+		maps.Copy(f.users, o.running)
+	} else if o.running[user] {
+		f.users[user] = true
+	}
+}
+
+func (o *openFiles) acquire(id uint64, user *Moment) *openFile {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	f := o.byNode[id]
 	if f != nil {
-		o.useClock++
-		f.lastUse = o.useClock
+		o.noteUse(f, user)
 		f.readers++
 	}
 	return f
 }
 
-func (o *openFiles) add(id uint64, file Contents) {
+func (o *openFiles) add(id uint64, file Contents, user *Moment) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	o.remove(id) // two requests may have opened the file
 	if len(o.byNode) >= maxIdleOpenFiles {
 		oldest, at := uint64(0), (*openFile)(nil)
 		for other, f := range o.byNode {
@@ -85,8 +124,8 @@ func (o *openFiles) add(id uint64, file Contents) {
 		}
 		o.remove(oldest)
 	}
-	o.useClock++
-	o.byNode[id] = &openFile{Contents: file, lastUse: o.useClock}
+	o.byNode[id] = &openFile{Contents: file, users: make(map[*Moment]bool)}
+	o.noteUse(o.byNode[id], user)
 }
 
 // remove evicts a file, which is closed as soon as no request is reading it. The caller holds o.mu.

@@ -73,7 +73,7 @@ func Serve(fd *os.File, h Home, o Owner, n Needs) (*Server, error) {
 		copies[i] = one
 	}
 	s := &Server{home: h, owner: o, onMustRunAtHome: n, fuseFD: copies[1], serveDone: make(chan struct{}), tree: tree.New(), pendingRequests: make(map[string]*homeRequest), waitsByThread: make(map[uint32]int)}
-	s.openFiles.byNode = make(map[uint64]*openFile)
+	s.openFiles.byNode, s.openFiles.running = make(map[uint64]*openFile), make(map[*Moment]bool)
 	s.outdated.byMoment, s.outdated.cachedMisses = make(map[*Moment]map[string]access), make(map[tree.Stale]bool)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	var err error
@@ -155,7 +155,9 @@ func (s *Server) Begin(ctx context.Context) (*Moment, error) {
 	s.mu.Unlock()
 	s.outdated.forgetMisses(stale)
 	s.invalidate(stale)
-	return &Moment{server: s, treeMoment: m, generation: generation, misses: make(map[tree.Stale]bool)}, nil
+	moment := &Moment{server: s, treeMoment: m, generation: generation, misses: make(map[tree.Stale]bool)}
+	s.openFiles.beginCommand(moment)
+	return moment, nil
 }
 
 // invalidate removes stale names and files from the kernel's cache. That takes kernel locks which pending requests may
@@ -206,6 +208,7 @@ func (m *Moment) Owner(e *tree.Entry) (mode, uid, gid uint32) {
 // unmount the overlay. Call End only once.
 func (m *Moment) End() {
 	m.server.outdated.forget(m)
+	m.server.openFiles.endCommand(m)
 	m.server.mu.Lock()
 	stale := m.server.tree.End(m.treeMoment)
 	m.server.mu.Unlock()

@@ -214,9 +214,9 @@ const (
 	minSpacePollInterval, maxSpacePollInterval = 10 * time.Millisecond, 200 * time.Millisecond
 )
 
-// reserve reserves disk space for a command in b. If space is short, it removes idle sandboxes and waits for a while.
-// After that, the error is a *Later, or a *proc.Failure if the input files do not fit although no other command is
-// running.
+// reserve reserves disk space for a command in b. If space is short, it removes the files of earlier commands and waits for
+// a while. After that, the error is a *Later, or a *proc.Failure if the input files do not fit although no other command
+// is running.
 func (s *Sandboxes) reserve(ctx context.Context, b *pooledSandbox, files map[string]view.Entry) (release func(), err error) {
 	begun, measured, emptied := time.Now(), false, false
 	for pause := minSpacePollInterval; ; pause = min(2*pause, maxSpacePollInterval) {
@@ -233,11 +233,13 @@ func (s *Sandboxes) reserve(ctx context.Context, b *pooledSandbox, files map[str
 			b.measureSparseFiles(ctx, files)
 			measured = true
 			continue
-		case s.removeIdleSandboxOrView():
+		case s.removeIdleSandboxOrView(), s.removeUnusedSpillFiles(b):
 			continue
 		case !short.othersRunning && waited >= idleNodeSpaceWaitTimeout && !emptied: // b may hold files of earlier commands
 			b.emptyCopy()
 			emptied = true
+			continue
+		case !short.othersRunning && waited >= idleNodeSpaceWaitTimeout && s.shrinkCache(short.need-short.have):
 			continue
 		case short.othersRunning && waited >= spaceWaitTimeout:
 			return nil, waitForSpaceError(err)
@@ -250,6 +252,17 @@ func (s *Sandboxes) reserve(ctx context.Context, b *pooledSandbox, files map[str
 			return nil, waitForSpaceError(err)
 		}
 	}
+}
+
+// shrinkCache evicts cached files to free the given number of bytes for the sandboxes, and reports whether it could.
+func (s *Sandboxes) shrinkCache(bytes int64) bool {
+	if s.cache == nil || s.cache.store == nil {
+		return false
+	}
+	// Disks of different sizes are different disks. If two have the same size, some files are evicted in vain.
+	cacheDisk, _, _ := s.cache.store.Disk()
+	sandboxDisk, _, _ := s.space.statDisk(s.directory())
+	return cacheDisk == sandboxDisk && s.cache.store.Evict(bytes)
 }
 
 // removeIdleSandboxOrView removes the sandbox that has been idle for the longest time or, if there is none, an idle view. It reports
@@ -327,7 +340,7 @@ func (b *pooledSandbox) likelyInputs(c *proc.Command, at Place) map[string]view.
 			files[e.Path] = e
 		}
 	}
-	for _, path := range b.openedFiles {
+	for _, path := range b.recentInputs() {
 		add(path)
 	}
 	for _, text := range append([]string{c.Shell}, c.Argv...) {

@@ -17,6 +17,7 @@ import (
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/node/carry/internal/filelist"
+	"github.com/filchsched/filch/node/store"
 )
 
 // TestRoomIsReservedForAllInputs: of two commands for which there is not enough one starts, and the other is refused before it has fetched anything.
@@ -241,4 +242,19 @@ func TestWordsNameInputs(t *testing.T) {
 			t.Errorf("%q: %q, want %q", c.Argv, got, want)
 		}
 	}
+}
+
+func TestTheCacheGivesWayBeforeACommandIsRefused(t *testing.T) {
+	cache := newStock(t, t.TempDir())
+	cached := store.File{Size: 3e6, Pieces: []store.Hash{cache.storePiece(make([]byte, 3e6))}}
+	cache.store.Disk = func() (int64, int64, error) { return 1e9, 0, nil }
+	s := &Sandboxes{cache: cache}
+	s.space.statDisk = func(string) (int64, int64, error) {
+		return 1e9, int64(len(cache.store.Missing(cached))) * cached.Size, nil
+	}
+	synctest.Test(t, func(t *testing.T) {
+		if _, err := s.reserve(t.Context(), &pooledSandbox{client: new(homeClient), inputs: inputSpace{space: &s.space}}, nil); err != nil {
+			t.Error(err)
+		}
+	})
 }

@@ -63,7 +63,7 @@ func (o *machineClient) fetchLogPrefix(ctx context.Context, f *view.Entry, name 
 		}
 	}
 	if err = errors.Join(err, file.Close()); err == nil {
-		err = os.Rename(file.Name(), name)
+		err = o.spilled.add(file.Name(), name, f.Size)
 	}
 	if err != nil {
 		os.Remove(file.Name())

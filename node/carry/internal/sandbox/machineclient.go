@@ -30,7 +30,8 @@ import (
 // called concurrently.
 type machineClient struct {
 	client   *homeClient
-	spillDir string // a local directory for fetched files that are not stored as one piece in the store
+	spillDir string     // a local directory for fetched files that are not stored as one piece in the store
+	spilled  spillTable // the files in spillDir
 
 	// askHomeUser sets these two fields before the first command.
 	nameSockets           []string
@@ -371,6 +372,12 @@ func (o *machineClient) Open(ctx context.Context, path string, e *tree.Entry) (f
 		if !appends && o.exceedsDisk(ctx, &f, e.Blocks*512) {
 			return nil, fmt.Errorf("%s: %w", path, syscall.ENOSPC)
 		}
+		if f.Size > store.PieceSize {
+			if file := o.openIfCached(&f); file != nil {
+				return file, nil
+			}
+			o.trimSpillFiles(f.Size)
+		}
 		return o.open(ctx, &f)
 	}
 	o.cacheMatchingLocalFile(&f)
@@ -432,7 +439,7 @@ func (o *machineClient) open(ctx context.Context, f *view.Entry) (*os.File, erro
 func (o *machineClient) openIfCached(f *view.Entry) *os.File {
 	file := o.openIfSinglePiece(f)
 	if file == nil {
-		file, _ = os.Open(o.spillPath(f))
+		file = o.spilled.open(o.spillPath(f))
 	}
 	return file
 }
@@ -506,7 +513,7 @@ func (o *machineClient) fetch(ctx context.Context, f *view.Entry, name string, s
 	}
 	err = o.client.fetch(ctx, asked, wire.SparseFile{File: file})
 	if err = errors.Join(err, file.Close()); err == nil {
-		err = os.Rename(file.Name(), name)
+		err = o.spilled.add(file.Name(), name, f.Size)
 	}
 	if err != nil {
 		os.Remove(file.Name())
@@ -529,6 +536,9 @@ func hasMatchingLocalFile(f *view.Entry) bool {
 // the hashes.
 func (o *machineClient) cacheMatchingLocalFile(f *view.Entry) {
 	if o.client.cache.store == nil || !hasMatchingLocalFile(f) {
+		return
+	}
+	if is, ok := o.client.knownHashes(f); ok && len(o.client.cache.store.Missing(is)) == 0 {
 		return
 	}
 	file, err := os.Open(f.Path)

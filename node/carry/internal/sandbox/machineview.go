@@ -233,6 +233,7 @@ func (s *Sandboxes) runInView(ctx context.Context, r *proc.Runner, c proc.Comman
 		return cannotRunResult(err), nil
 	}
 	defer s.releaseView(sc)
+	defer sc.remote.trimSpillFiles(0)
 	// The job of a cancelled command may be gone, and the command may be waiting behind another job's request to it.
 	job := at.Key
 	leaveJob := sync.OnceFunc(func() { s.leaveJob(sc, job) })

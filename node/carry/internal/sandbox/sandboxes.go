@@ -121,6 +121,7 @@ type pooledSandbox struct {
 	entries            []view.Entry          // the files that the sandbox shows, with directories before their contents
 	filesByPath        map[string]view.Entry // the files that the sandbox shows, by path
 	openedFiles        []string              // the files that commands have read in this sandbox
+	numEvictedInputs   int                   // how many of the first openedFiles may no longer be on the disk
 	prefetcher         atomic.Pointer[prefetcher]
 	idleTimer          *time.Timer
 	cleanupsAtCreation int // the value of Sandboxes.cleanups when the sandbox was created
@@ -223,7 +224,7 @@ func (s *Sandboxes) runInSandbox(ctx context.Context, b *pooledSandbox, l *listi
 	if err != nil {
 		return ran, nil, err
 	}
-	end := b.startPrefetch(ctx, slices.Concat(known, b.openedFiles))
+	end := b.startPrefetch(ctx, slices.Concat(known, b.recentInputs()))
 	unread := s.withStreams(ctx, at, c, false, func(ctx context.Context, c proc.Command) *proc.Result {
 		ran = s.runWatchingDisk(func() view.Result { return b.sandbox.Run(ctx, r, c) })
 		return &ran.Result
@@ -309,7 +310,12 @@ func (s *Sandboxes) prepare(ctx context.Context, b *pooledSandbox, l *listing, c
 		return nil, release, nil
 	}
 	files := b.likelyInputs(c, b.Place)
+	numEvicted := b.numEvictedInputs
 	release, err = s.reserve(ctx, b, files)
+	if err != nil && b.numEvictedInputs > numEvicted { // the inputs of earlier commands no longer count
+		files = b.likelyInputs(c, b.Place)
+		release, err = s.reserve(ctx, b, files)
+	}
 	return slices.Sorted(maps.Keys(files)), release, err
 }
 
@@ -476,6 +482,9 @@ func (s *Sandboxes) openCache() {
 // releaseSandbox returns a sandbox to the pool, from which it is removed after sandboxIdleTimeout. It does
 // not leave the disk full meanwhile.
 func (s *Sandboxes) releaseSandbox(b *pooledSandbox) {
+	if mounted, ok := b.sandbox.(*mountedSandbox); ok && mounted.remote.trimSpillFiles(0) {
+		b.forgetInputs()
+	}
 	if s.space.isFull() {
 		b.emptyCopy()
 	}

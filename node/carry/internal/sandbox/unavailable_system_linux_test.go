@@ -204,7 +204,8 @@ func TestAFullNodeIsNamed(t *testing.T) {
 		{"yes >out; true", full, false},
 		{"yes >out", full, false},
 		{"cat one | wc -c", "", false},
-		{"cat two | wc -c", full, true},
+		{"cat two | wc -c", "", false},
+		{"cat one two large | wc -c", full, true},
 	} {
 		if c.says == "" {
 			// The kernel frees the output of the previous command only after it has torn down that command's mounts.
