@@ -30,6 +30,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/filchsched/filch/node/copies/quorum"
@@ -74,7 +75,9 @@ type Copies struct {
 	ctx             context.Context // context of the logs' goroutines, which Run waits for
 	stop            context.CancelFunc
 	goroutines      sync.WaitGroup
-	renounced       sync.Map // the IDs of the jobs for which Renounce is in effect
+	spawnMu         sync.Mutex    // held while a goroutine is added, and while ctx is cancelled
+	generation      atomic.Uint64 // see Generation
+	renounced       sync.Map      // the IDs of the jobs for which Renounce is in effect
 	mu              sync.Mutex
 	files           map[string]*logFile // all logs on disk, by job ID; mu guards this and the fields below
 	logs            map[string]*Log     // the logs of this node's own jobs, which it writes as their home node
@@ -82,8 +85,9 @@ type Copies struct {
 	lastBallot      uint64
 	lastDeadlineKey uint64
 
-	contactsMu sync.Mutex
-	contacts   succession.Contacts // guarded by contactsMu
+	contactsMu      sync.Mutex
+	contacts        succession.Contacts // guarded by contactsMu, like heardSinceRetry
+	heardSinceRetry map[string]bool     // the nodes with a contact since the last round of retryFinishedLogs
 }
 
 // Open loads the logs that earlier processes left in c.Dir.
@@ -96,6 +100,7 @@ func Open(c Config) (*Copies, error) {
 		return nil, err
 	}
 	s := &Copies{Config: c, files: make(map[string]*logFile), logs: make(map[string]*Log), lastTouched: make(map[string]time.Time)}
+	s.heardSinceRetry = make(map[string]bool)
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	for _, e := range all {
 		dir := filepath.Join(c.Dir, e.Name())
@@ -112,8 +117,10 @@ func Open(c Config) (*Copies, error) {
 			f.head.Job, f.head.Submitted = strings.Replace(e.Name(), "_", "/", 1), info.ModTime()
 		}
 		mine := HomeOf(f.head.Job) == c.Self
-		// Delete a log whose metadata (Head) was never written, or that has been unused for too long.
-		if s.path(f.head.Job) != dir || (!mine || f.replica.Decided) && time.Since(info.ModTime()) > replicaTTL {
+		// Delete a log whose metadata (Head) was never written, or that has been unused for too long. Only Expire can tell
+		// whether a replica with files holds results.
+		mayExpire := f.replica.Decided || !mine && f.head.Files == ""
+		if s.path(f.head.Job) != dir || mayExpire && time.Since(info.ModTime()) > replicaTTL {
 			f.remove()
 			continue
 		}
@@ -128,8 +135,11 @@ func Open(c Config) (*Copies, error) {
 
 // Run serves requests from other members until ctx is done, and then closes all logs. It must be called only once.
 func (c *Copies) Run(ctx context.Context) error {
+	c.spawn(c.retryFinishedLogs)
 	c.serve(ctx)
+	c.spawnMu.Lock()
 	c.stop()
+	c.spawnMu.Unlock()
 	c.goroutines.Wait()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -183,6 +193,7 @@ func (c *Copies) create(head *Head) (*logFile, error) {
 	}
 	f.head = *head
 	c.files[head.Job] = f
+	c.generation.Add(1)
 	return f, nil
 }
 
@@ -207,6 +218,7 @@ func (c *Copies) deleteLog(job string) {
 	delete(c.files, job)
 	delete(c.logs, job)
 	delete(c.lastTouched, job)
+	c.generation.Add(1)
 	c.mu.Unlock()
 	if f != nil {
 		f.remove()
@@ -283,6 +295,7 @@ func (c *Copies) applyRequest(f *logFile, from string, q *request, a *response) 
 			if err := f.reset(q.Head, next); err != nil {
 				return err
 			}
+			c.generation.Add(1)
 		}
 		for _, r := range q.Records[skip:] {
 			if err := f.write(recordJobData, r); err != nil {

@@ -32,6 +32,8 @@ type Log struct {
 	memberErrs      []error      // for each member, the error of its last request
 	knowsElection   []bool       // for each member, whether it has heard that the job has won the vote of a takeover
 	isSealed        []bool       // for each member, whether its replica refused further records in its last response
+	isReplicating   []bool       // for each member, whether replicateTo is running
+	resumeWatch     func()       // continues Watch after it has returned for a finished job; otherwise nil
 	changed         chan struct{}
 	recordsNeeded   uint64        // records that a majority must store before the job may run
 	wasReady        bool          // a majority has stored the records of earlier processes; see isReady
@@ -85,6 +87,7 @@ func (c *Copies) startLog(f *logFile, recordsNeeded uint64) *Log {
 	l := &Log{copies: c, file: f, recordsNeeded: recordsNeeded, state: quorum.NewHome(len(f.head.Members), f.cumulativeChecksums, f.replica.Damaged), memberErrs: make([]error, len(f.head.Members)), changed: make(chan struct{})}
 	f.cumulativeChecksums = nil
 	l.knowsElection, l.isSealed = make([]bool, len(f.head.Members)), make([]bool, len(f.head.Members))
+	l.isReplicating = make([]bool, len(f.head.Members))
 	isVoteUnresolved := false
 	switch {
 	case f.head.Of == "":
@@ -100,11 +103,11 @@ func (c *Copies) startLog(f *logFile, recordsNeeded uint64) *Log {
 		l.deadlineKey = c.lastDeadlineKey | 1<<63
 	}
 	c.mu.Unlock()
-	for i := range f.head.Members {
-		c.goroutines.Go(func() { l.replicateTo(c.ctx, i) })
-	}
+	l.mu.Lock()
+	l.wake()
+	l.mu.Unlock()
 	if isVoteUnresolved {
-		c.goroutines.Go(l.resolveTakeoverVote)
+		c.spawn(l.resolveTakeoverVote)
 	}
 	return l
 }
@@ -116,10 +119,17 @@ func (l *Log) Key() uint64 { return l.deadlineKey }
 // Head returns the log's metadata, which every replica stores.
 func (l *Log) Head() Head { return l.file.head }
 
-// wake wakes all goroutines that wait for the state to change. l.mu must be held.
+// wake wakes all goroutines that wait for the state to change, and starts those that are not running. l.mu must be held.
 func (l *Log) wake() {
 	close(l.changed)
 	l.changed = make(chan struct{})
+	for i := range l.isReplicating {
+		l.startReplicating(i)
+	}
+	if l.resumeWatch != nil {
+		l.copies.spawn(l.resumeWatch)
+		l.resumeWatch = nil
+	}
 }
 
 // Append appends a record, and returns once it is committed (stored on a majority of the job's nodes) and apply, if not
@@ -374,38 +384,54 @@ func (l *Log) records(member string, first, end uint64) (some [][]byte, err erro
 	return some, err
 }
 
-// replicateTo sends member i the records that it lacks, and a heartbeat once a second, until the log is closed.
+// replicateTo sends member i the records that it lacks, and a heartbeat once a second, until the log is closed. Once the
+// job has finished, it returns when it has nothing to send or a request has failed.
 func (l *Log) replicateTo(ctx context.Context, i int) {
 	for ctx.Err() == nil {
 		l.mu.Lock()
-		behind, pause := l.state.Behind(i), quorum.Beat
 		var first, end uint64
-		hasNews := l.hasWonVote() && !l.knowsElection[i]
-		ask, asks := false, behind || hasNews || !l.jobFinished
-		if asks {
+		ask := false
+		if l.isLagging(i) || !l.jobFinished {
 			first, end, ask = l.state.Ask(i, l.copies.Clock())
 		}
-		if l.jobFinished && (!hasNews || l.memberErrs[i] != nil) {
-			pause = finishedRetryInterval
-		}
-		changed, over := l.changed, l.closed
+		changed, isClosed := l.changed, l.closed
 		l.mu.Unlock()
-		if over || ask && l.sendAppend(ctx, i, first, end) {
-			if over {
-				return
-			}
+		if isClosed {
+			return
+		}
+		if ask && l.sendAppend(ctx, i, first, end) {
 			continue
 		}
-		var later <-chan time.Time
-		if asks {
-			later = time.After(pause)
+		if l.stopReplicatingIfIdle(i, changed) {
+			return
 		}
 		select {
-		case <-later:
+		case <-time.After(quorum.Beat):
 		case <-changed:
 		case <-ctx.Done():
 		}
 	}
+}
+
+// isLagging reports whether member i lacks records, or the news that the job has won its vote. l.mu must be held.
+func (l *Log) isLagging(i int) bool {
+	return l.state.Behind(i) || l.hasWonVote() && !l.knowsElection[i]
+}
+
+// stopReplicatingIfIdle reports whether the goroutine that serves member i should end, and records that it does. changed is
+// the value of l.changed when that goroutine last looked at the log.
+func (l *Log) stopReplicatingIfIdle(i int, changed chan struct{}) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	awaitsNews := l.hasWonVote() && !l.knowsElection[i] && l.memberErrs[i] == nil
+	if !l.jobFinished || l.changed != changed || awaitsNews {
+		return false
+	}
+	l.isReplicating[i] = false
+	if !slices.Contains(l.isReplicating, true) {
+		l.recentRecords = nil
+	}
+	return true
 }
 
 // hasWonVote reports whether the job was created in a takeover, and the members have voted for it. l.mu must be held.
@@ -491,6 +517,7 @@ func (l *Log) Rest() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.jobFinished = true
+	l.copies.generation.Add(1)
 	l.wake()
 }
 

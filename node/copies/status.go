@@ -39,11 +39,16 @@ func (c *Copies) Statuses() (all []Status) {
 	c.mu.Lock()
 	files := slices.Collect(maps.Values(c.files))
 	c.mu.Unlock()
+	all = slices.Grow(all, len(files))
 	for _, f := range files {
 		all = append(all, f.status())
 	}
 	return all
 }
+
+// Generation returns a number that changes whenever a log is created, replaced or deleted, or one of this node's jobs
+// finishes.
+func (c *Copies) Generation() uint64 { return c.generation.Load() }
 
 // Records returns the records in this node's replica of a job. They may lag behind the job, or not be committed.
 func (c *Copies) Records(job string) ([][]byte, error) { return c.readAll(c.ctx, c.Self, job) }
@@ -65,6 +70,7 @@ func (c *Copies) noteContact(node string) {
 	c.contactsMu.Lock()
 	defer c.contactsMu.Unlock()
 	c.contacts.Heard(node, c.Clock())
+	c.heardSinceRetry[node] = true
 }
 
 // ErrNoQueries is returned by Query if the member is reachable, but has not understood the query.

@@ -341,7 +341,7 @@ func (l *Log) resolveTakeoverVote() {
 
 // Conclude determines in the background whether the members have voted for this job to continue the job that was taken
 // over. Call it after Propose has failed.
-func (l *Log) Conclude() { l.copies.goroutines.Go(l.resolveTakeoverVote) }
+func (l *Log) Conclude() { l.copies.spawn(l.resolveTakeoverVote) }
 
 // markElected records that the job has won the vote of a takeover and may run from time at.
 func (l *Log) markElected(at time.Duration) error {

@@ -29,9 +29,25 @@ func (l *Log) tryTakeOverOwnJob(lost func(context.Context) error, said *string) 
 	return l.copies.Clock() + recoverInterval
 }
 
-// Watch calls the hooks as the log's state changes, until the log is closed or the node shuts down.
-func (l *Log) Watch(h Hooks) {
-	there, running, retry, said := false, h.Running, time.Duration(0), ""
+// Watch calls the hooks as the log's state changes, until the log is closed or the node shuts down. It returns early
+// when the job has finished, and later changes then call the hooks from another goroutine.
+func (l *Log) Watch(h Hooks) { l.watch(h, false) }
+
+// suspendWatch reports whether watch may return because the job has finished, and arranges that the next change resumes
+// it. changed is the value of l.changed when watch last looked at the log.
+func (l *Log) suspendWatch(h Hooks, changed chan struct{}) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.jobFinished || l.changed != changed {
+		return false
+	}
+	l.resumeWatch = func() { l.watch(h, true) }
+	return true
+}
+
+// watch implements Watch. wasReady means that Hooks.Ready has been called.
+func (l *Log) watch(h Hooks, wasReady bool) {
+	retry, said := time.Duration(0), ""
 	for {
 		l.mu.Lock()
 		next, ended := l.ended()
@@ -41,8 +57,8 @@ func (l *Log) Watch(h Hooks) {
 			again = l.state.Until() - stopMargin
 		}
 		expires := may
-		if l.jobFinished && there {
-			may = running
+		if l.jobFinished && wasReady {
+			may = h.Running
 		}
 		if ended && retry == 0 && !l.state.Damaged() {
 			retry = l.copies.Clock() + takeoverTimeout
@@ -53,7 +69,7 @@ func (l *Log) Watch(h Hooks) {
 		}
 		l.mu.Unlock()
 		if next = l.successorJobID(next); next != "" {
-			if running {
+			if h.Running {
 				h.Run(false)
 			}
 			l.Close()
@@ -63,17 +79,20 @@ func (l *Log) Watch(h Hooks) {
 		if over {
 			return
 		}
-		if ready && !there {
-			there = true
+		if ready && !wasReady {
+			wasReady = true
 			h.Ready()
 		}
-		if may != running {
-			running = may
+		if may != h.Running {
+			h.Running = may
 			h.Run(may)
 		}
 		if lost && l.copies.Clock() >= retry {
 			retry = l.tryTakeOverOwnJob(h.Lost, &said)
 			continue
+		}
+		if wasReady && !lost && l.suspendWatch(h, changed) {
+			return
 		}
 		var later <-chan time.Time
 		if expires || again > l.copies.Clock() {

@@ -70,12 +70,13 @@ type jobStore struct {
 	nextCompact       time.Time   // the earliest time for a compaction
 
 	mu         sync.Mutex
-	pending    []jobChange // changes to be written; guarded by mu, like closed and fullReason
+	pending    []jobChange // changes to be written; guarded by mu, like the next three fields
 	closed     bool
+	isResting  bool   // run has returned for lack of work, and must be started for the next change
 	fullReason string // why the journal prevents tasks from starting, or ""
 	wake       chan struct{}
 	closing    chan struct{} // closed by beginClose, when the store stops accepting changes
-	done       chan struct{} // closed when the method run has returned
+	done       chan struct{} // closed when the store is closed and has stopped writing
 }
 
 func newStore(t *Table, of Journal) *jobStore {
@@ -157,6 +158,7 @@ func (s *jobStore) enqueue(c jobChange) {
 		return // unrecorded work is repeated after the next start
 	}
 	s.pending = append(s.pending, c)
+	s.stopResting()
 	select {
 	case s.wake <- struct{}{}:
 	default:
@@ -198,13 +200,37 @@ func (s *jobStore) beginClose() {
 	if !s.closed {
 		s.closed = true
 		close(s.closing)
+		s.stopResting()
 	}
 }
 
-// run writes the queued changes in batches until the store is closed.
+// tryRest reports whether run may return because the journal of a single job has nothing to write. A table remembers
+// thousands of finished jobs, which must not have a goroutine each.
+func (s *jobStore) tryRest() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	hasWork := len(s.pending) > 0 || s.closed || s.fullReason != ""
+	s.isResting = s.Forget != nil && !hasWork
+	return s.isResting
+}
+
+// stopResting starts run again if tryRest has let it return. s.mu must be held.
+func (s *jobStore) stopResting() {
+	if s.isResting {
+		s.isResting = false
+		go s.run()
+	}
+}
+
+// run writes the queued changes in batches until the store is closed or rests.
 func (s *jobStore) run() {
-	defer close(s.done)
-	defer s.accepted.close()
+	if isClosed := s.writeChanges(); isClosed {
+		s.accepted.close()
+		close(s.done)
+	}
+}
+
+func (s *jobStore) writeChanges() (isClosed bool) {
 	for {
 		s.mu.Lock()
 		some, over := s.pending, s.closed
@@ -213,7 +239,7 @@ func (s *jobStore) run() {
 		if len(some) > 0 {
 			s.syncOutputs(some)
 			if !s.writeWithRetry(some) {
-				return
+				return true
 			}
 			s.afterWrite(some)
 			s.maybeCompact()
@@ -223,7 +249,10 @@ func (s *jobStore) run() {
 			if len(s.awaitingDiskSpace) > 0 {
 				s.Warn("there is no disk space for the output of some finished tasks, so they will run again", errors.New(s.Full()))
 			}
-			return
+			return true
+		}
+		if s.tryRest() {
+			return false
 		}
 		select {
 		case <-s.wake:

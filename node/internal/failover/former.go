@@ -58,15 +58,22 @@ func (f *Replicas) serveOutput(job string, part *home.OutputPart) (a answer) {
 	return answer{Data: data, Refusal: errorText(err)}
 }
 
-// freeObsoleteResults deletes the results of one of this node's finished jobs if its submitter will never ask for them.
-// The job may have moved while this node was cut off, which goes unnoticed because a finished job sends no heartbeats. Or
-// the results were fetched from a former home node while this node was off, and it has rebuilt them in a takeover.
-func (f *Replicas) freeObsoleteResults(ctx context.Context, head copies.Head) {
+// checkResults calls freeObsoleteResults if the job has finished, and returns the pause before the next check. Results may
+// wait for months, so the pause grows with their age.
+func (f *Replicas) checkResults(ctx context.Context, head copies.Head) (pause time.Duration) {
 	seq, _ := apiview.ParseSeq(head.Job[len(f.ID)+1:])
 	j := f.Table.Job(core.JobID{Home: core.PeerID(f.ID), Seq: seq})
 	if j == nil || j.Ended().IsZero() {
-		return
+		return choreInterval
 	}
+	f.freeObsoleteResults(ctx, j, head)
+	return min(max(time.Since(j.Ended())/10, choreInterval), maxResultCheckInterval)
+}
+
+// freeObsoleteResults deletes the results of one of this node's finished jobs if its submitter will never ask for them.
+// The job may have moved while this node was cut off, which goes unnoticed because a finished job sends no heartbeats. Or
+// the results were fetched from a former home node while this node was off, and it has rebuilt them in a takeover.
+func (f *Replicas) freeObsoleteResults(ctx context.Context, j *home.Job, head copies.Head) {
 	if next, _ := f.Logs.Successor(ctx, head.Job, head.Members); next != "" {
 		f.Logs.NoteSuccessor(head.Job, next)
 		return

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -63,39 +64,78 @@ func (f *Replicas) Run(ctx context.Context) error {
 	defer f.stop()
 	var running sync.WaitGroup
 	defer running.Wait()
-	var chores sync.Map // the nodes and jobs for which a chore is running or pausing
-	startChore := func(key string, do func()) {
-		if _, isBusy := chores.LoadOrStore(key, true); !isBusy {
-			running.Go(func() {
-				defer chores.Delete(key)
-				do()
-				sleep(ctx, choreInterval)
-			})
+	var logs survey
+	chores := choreSchedule{pausedUntil: make(map[string]time.Time)}
+	startChore := func(key string, do func() (pause time.Duration)) {
+		if chores.begin(key) {
+			running.Go(func() { chores.end(key, do()) })
 		}
 	}
 	for sleep(ctx, succession.Tick) {
 		if f.Ready() != nil {
 			continue
 		}
-		var orphans []copies.Status
-		for _, s := range f.Logs.Statuses() {
-			home, delay := copies.HomeOf(s.Head.Job), s.Head.TakeoverAfter
-			switch silence := f.Logs.Silence(home).For; {
-			case s.Copy.Decided:
-			case home == f.ID && f.Logs.Lacks(s.Head.Job) != "":
-				startChore(s.Head.Job, func() { f.learnSuccessor(s.Head.Job) })
-			case home == f.ID && f.Files.HasResults(s.Head.Files):
-				startChore(s.Head.Job, func() { f.freeObsoleteResults(ctx, s.Head) })
-			case home != f.ID && delay > 0 && silence >= delay/pingsPerDelay:
-				startChore(home, func() { f.pingIfAlive(ctx, home) })
-				if silence >= delay {
-					orphans = append(orphans, s)
-				}
+		logs.refresh(f)
+		chores.endPauses()
+		startChore("expiry", func() time.Duration {
+			f.Logs.Expire(f.replicaHasResults)
+			return expiryInterval
+		})
+		for _, head := range logs.own {
+			if f.Logs.Lacks(head.Job) != "" {
+				startChore(head.Job, func() time.Duration {
+					f.learnSuccessor(head.Job)
+					return choreInterval
+				})
+			} else if f.Files.HasResults(head.Files) && f.Logs.Next(head.Job) == "" {
+				startChore(head.Job, func() time.Duration { return f.checkResults(ctx, head) })
 			}
+		}
+		var orphans []copies.Status
+		for home, replicas := range logs.byHome {
+			silence := f.Logs.Silence(home).For
+			if silence >= replicas.shortestDelay/pingsPerDelay {
+				startChore(home, func() time.Duration {
+					f.pingIfAlive(ctx, home)
+					return choreInterval
+				})
+			}
+			orphans = append(orphans, f.orphansAmong(replicas, silence)...)
 		}
 		f.startAttempts(ctx, orphans, &running)
 	}
 	return nil
+}
+
+// A choreSchedule keeps a chore from running twice at once, and from running again before its pause has ended.
+type choreSchedule struct {
+	mu          sync.Mutex
+	pausedUntil map[string]time.Time // the zero time while the chore runs
+}
+
+// begin reports whether a chore is due. If it is, the caller must call end when the chore is done.
+func (s *choreSchedule) begin(key string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	_, isBusy := s.pausedUntil[key]
+	if !isBusy {
+		s.pausedUntil[key] = time.Time{}
+	}
+	return !isBusy
+}
+
+func (s *choreSchedule) end(key string, pause time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.pausedUntil[key] = time.Now().Add(pause)
+}
+
+// endPauses makes the chores due whose pause has passed.
+func (s *choreSchedule) endPauses() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := time.Now()
+	maps.DeleteFunc(s.pausedUntil, func(_ string, until time.Time) bool { return !until.IsZero() && !now.Before(until) })
 }
 
 func (f *Replicas) pingIfAlive(ctx context.Context, node string) {

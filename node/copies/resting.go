@@ -1,0 +1,98 @@
+package copies
+
+import (
+	"maps"
+	"os"
+	"slices"
+	"time"
+)
+
+// A node remembers thousands of finished jobs, so their logs must cost no goroutines and no timers. The goroutines of
+// such a log end when they have nothing to do, and Log.wake starts them again. This file holds the chores that one
+// goroutine does for all of these logs.
+
+// spawn runs f in a goroutine for which Run waits. It does nothing once Run is ending.
+func (c *Copies) spawn(f func()) {
+	c.spawnMu.Lock()
+	defer c.spawnMu.Unlock()
+	if c.ctx.Err() == nil {
+		c.goroutines.Go(f)
+	}
+}
+
+// startReplicating starts the goroutine that serves member i, unless it is running. l.mu must be held.
+func (l *Log) startReplicating(i int) {
+	if !l.isReplicating[i] && !l.closed {
+		l.isReplicating[i] = true
+		l.copies.spawn(func() { l.replicateTo(l.copies.ctx, i) })
+	}
+}
+
+// retryFinishedLogs periodically sends the records of finished jobs to the members that lack them, until Run ends. A
+// member that is silent may be gone for good, so it gets only one request in each round.
+func (c *Copies) retryFinishedLogs() {
+	for {
+		select {
+		case <-time.After(finishedRetryInterval):
+		case <-c.ctx.Done():
+			return
+		}
+		c.mu.Lock()
+		logs := slices.Collect(maps.Values(c.logs))
+		c.mu.Unlock()
+		c.contactsMu.Lock()
+		heard := c.heardSinceRetry
+		c.heardSinceRetry = make(map[string]bool)
+		c.contactsMu.Unlock()
+		asked := make(map[string]bool)
+		for _, l := range logs {
+			l.mu.Lock()
+			for i, member := range l.file.head.Members {
+				if l.jobFinished && l.isLagging(i) && (heard[member] || !asked[member]) {
+					asked[member] = true
+					l.startReplicating(i)
+				}
+			}
+			l.mu.Unlock()
+		}
+	}
+}
+
+// IsResting reports whether Log.Rest has been called for one of this node's jobs.
+func (c *Copies) IsResting(job string) bool {
+	l := c.logOf(job)
+	if l == nil {
+		return false
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.jobFinished
+}
+
+// Expire deletes the replicas that have been unused for 30 days, unless hasResults reports that they hold results which
+// nobody has fetched. It also deletes the logs of this node's jobs that were taken over as long ago. A replica that
+// records a takeover stays until the next start, because it keeps a returning home node from running the job again.
+func (c *Copies) Expire(hasResults func(Head) bool) {
+	for _, s := range c.Statuses() {
+		isOwn := HomeOf(s.Head.Job) == c.Self
+		if isOwn != s.Copy.Decided || !c.isUnused(s.Head.Job) {
+			continue
+		}
+		if isOwn || s.Head.Files == "" || !hasResults(s.Head) {
+			c.deleteLog(s.Head.Job)
+		}
+	}
+}
+
+// isUnused reports whether the last request for a log came more than replicaTTL ago. It prefers the monotonic clock,
+// since the date of a device without a battery may jump by years.
+func (c *Copies) isUnused(job string) bool {
+	c.mu.Lock()
+	touchedAt, isKnown := c.lastTouched[job]
+	c.mu.Unlock()
+	if isKnown {
+		return time.Since(touchedAt) > replicaTTL
+	}
+	info, err := os.Stat(c.path(job))
+	return err == nil && time.Since(info.ModTime()) > replicaTTL
+}
