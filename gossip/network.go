@@ -62,6 +62,7 @@ var (
 	_ transport.Renumbering = (*HostNetwork)(nil)
 	_ transport.Connections = (*HostNetwork)(nil)
 	_ transport.Lagging     = (*HostNetwork)(nil)
+	_ successionDetector    = (*HostNetwork)(nil)
 )
 
 // NewHostNetwork returns a Network that uses h.
@@ -133,6 +134,12 @@ func (n *HostNetwork) Renumbered(had []multiaddr.Multiaddr) []multiaddr.Multiadd
 
 // Doubt makes the host check whether datagrams still reach a peer.
 func (n *HostNetwork) Doubt(id peer.ID) { n.host.Doubt(id) }
+
+// Predecessors returns the peers that have connected from the same IP address as a newcomer, the latest first.
+func (n *HostNetwork) Predecessors(newcomer peer.ID) []peer.ID { return n.host.Predecessors(newcomer) }
+
+// HasEnded reports whether a peer's port is closed, or belongs to another peer by now.
+func (n *HostNetwork) HasEnded(ctx context.Context, id peer.ID) bool { return n.host.HasEnded(ctx, id) }
 
 // Hinted gives the host a packet's source address if it has no address for that peer. That lets this node answer a
 // newcomer's probe before it has fetched the newcomer's record.

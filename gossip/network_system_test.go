@@ -292,3 +292,34 @@ func TestTwentyHostsOnASimulatedNetwork(t *testing.T) {
 		time.Sleep(5 * time.Minute) // timers of QUIC and memberlist run out
 	})
 }
+
+// TestAServerThatCrashesInALoopLeavesNoLiveMembersBehind restarts a server with new identities. memberlist alone would
+// need several minutes to find the dead ones.
+func TestAServerThatCrashesInALoopLeavesNoLiveMembersBehind(t *testing.T) {
+	secret := identity.Secret(sha256.Sum256([]byte("crashes")))
+	config := host.Config{Listen: []string{"127.0.0.1:0"}}
+	ctx, cancel := context.WithTimeout(context.Background(), 90*time.Second)
+	defer cancel()
+	gateway := startHost(t, 0, secret, config, &logBuffer{})
+	defer gateway.stop()
+	const restarts = 8
+	for i := 1; i <= restarts; i++ {
+		server := startHost(t, i, secret, config, &logBuffer{})
+		err := server.cluster.Join(ctx, []peer.AddrInfo{gateway.info()})
+		if err == nil {
+			err = gateway.waitFor(ctx, func() bool {
+				failed := 0
+				for _, m := range gateway.cluster.Members() {
+					if m.State == core.Failed {
+						failed++
+					}
+				}
+				return failed == i-1 && gateway.sees(2)
+			})
+		}
+		server.stop() // without leaving
+		if err != nil {
+			t.Fatalf("start %d: %v", i, err)
+		}
+	}
+}

@@ -130,6 +130,7 @@ func (c *Cluster) handleMemberSeen(name string, id peer.ID, tag core.Tag, joined
 	c.step(core.MemberSeen{ID: core.ID(id), State: core.Alive, Tag: tag})
 	if joined {
 		c.reportConnectionRTT(id)
+		c.checkPredecessors(id)
 	}
 }
 

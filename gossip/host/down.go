@@ -3,6 +3,7 @@ package host
 import (
 	"context"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -57,6 +58,18 @@ func (p *disconnectedPeers) lastAddr(id peer.ID, now time.Time) (addr netip.Addr
 	return was.addr, now.Before(was.expiresAt)
 }
 
+// peersAt returns the peers that have just disconnected from the given address.
+func (p *disconnectedPeers) peersAt(addr netip.Addr, now time.Time) (peers []peer.ID) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for id, was := range p.byPeer {
+		if was.addr == addr && now.Before(was.expiresAt) {
+			peers = append(peers, id)
+		}
+	}
+	return peers
+}
+
 // remoteIP returns the IP address of a connection's other end. The port is of no use, because a peer that dials over
 // TCP does not use its listening port.
 func remoteIP(c network.Conn) (netip.Addr, bool) {
@@ -89,12 +102,7 @@ func (h *Host) tcpListenAddrsAt(id peer.ID, at netip.Addr) (all []string) {
 // router might answer instead. Down takes a second at most.
 func (h *Host) Down(ctx context.Context, id peer.ID) bool {
 	now := time.Now()
-	at, ok := h.disconnected.lastAddr(id, now)
-	for _, c := range h.usableConns(id) { // these connections may be dead without showing it yet
-		if at, ok = remoteIP(c); ok {
-			break
-		}
-	}
+	at, ok := h.lastIP(id, now)
 	if !ok {
 		return false
 	}
@@ -110,4 +118,50 @@ func (h *Host) Down(ctx context.Context, id peer.ID) bool {
 		h.disconnected.record(id, at, now)
 	}
 	return len(doors) > 0
+}
+
+// lastIP returns the IP address of a peer that is connected, or has just disconnected.
+func (h *Host) lastIP(id peer.ID, now time.Time) (at netip.Addr, ok bool) {
+	at, ok = h.disconnected.lastAddr(id, now)
+	for _, c := range h.usableConns(id) { // these connections may be dead without showing it yet
+		if at, ok = remoteIP(c); ok {
+			break
+		}
+	}
+	return at, ok
+}
+
+// Predecessors returns the other peers at the IP address of a connected peer: first those that have just disconnected,
+// and then the connected ones, the latest first.
+func (h *Host) Predecessors(newcomer peer.ID) []peer.ID {
+	now := time.Now()
+	at, ok := h.lastIP(newcomer, now)
+	if !ok {
+		return nil
+	}
+	peers := h.disconnected.peersAt(at, now)
+	conns := h.swarm.Conns()
+	slices.SortFunc(conns, func(a, b network.Conn) int { return b.Stat().Opened.Compare(a.Stat().Opened) })
+	for _, c := range conns {
+		if ip, _ := remoteIP(c); ip == at && !slices.Contains(peers, c.RemotePeer()) {
+			peers = append(peers, c.RemotePeer())
+		}
+	}
+	return slices.DeleteFunc(peers, func(id peer.ID) bool { return id == newcomer })
+}
+
+// HasEnded reports whether the process of a peer that does not answer has ended. It has if the peer is Down, or if
+// another peer at the same IP address has announced the same port. Either of those two may be the survivor, so the answer
+// means nothing for a peer that still answers, and no lease may rely on it.
+func (h *Host) HasEnded(ctx context.Context, id peer.ID) bool {
+	at, _ := h.lastIP(id, time.Now())
+	ports := h.tcpListenAddrsAt(id, at)
+	for _, other := range h.Predecessors(id) {
+		for _, port := range h.tcpListenAddrsAt(other, at) {
+			if slices.Contains(ports, port) {
+				return true
+			}
+		}
+	}
+	return h.Down(ctx, id)
 }

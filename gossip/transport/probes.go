@@ -114,10 +114,21 @@ func aliveMessage(id peer.ID, incarnation uint32, meta []byte, versions [6]byte)
 // saw. A node that left and started again would therefore stay departed at every member that does not prompt it to
 // refute. memberlist raises its incarnation only to refute a claim, so CountFrom injects a suspicion of this node.
 func (t *Transport) CountFrom(incarnation uint32) {
+	t.injectClaim(typeSuspect, t.net.ID(), incarnation)
+}
+
+// DeclareFailed makes memberlist treat a member as failed at once, and tell the other members. It has no effect if the
+// member has passed the given incarnation, and a live member refutes it.
+func (t *Transport) DeclareFailed(member peer.ID, incarnation uint32) {
+	t.injectClaim(typeDead, member, incarnation)
+}
+
+// injectClaim passes memberlist a message in which this node claims that a member is suspect or dead.
+func (t *Transport) injectClaim(messageType byte, member peer.ID, incarnation uint32) {
 	self := t.net.ID().String()
-	b := []byte{typeSuspect, 0x80 | 3}
+	b := []byte{messageType, 0x80 | 3}
 	b = binary.BigEndian.AppendUint32(append(appendMsgpackKey(b, "Incarnation"), 0xce), min(incarnation, maxSuspectIncarnation))
-	b = appendMsgpackRaw16(appendMsgpackKey(b, "Node"), []byte(self))
+	b = appendMsgpackRaw16(appendMsgpackKey(b, "Node"), []byte(member.String()))
 	b = appendMsgpackRaw16(appendMsgpackKey(b, "From"), []byte(self))
 	select {
 	case t.packets <- &memberlist.Packet{Buf: b, From: peerAddr(self), Timestamp: time.Now()}:
