@@ -244,3 +244,23 @@ func FuzzQuestion(f *testing.F) {
 		}
 	})
 }
+
+// TestUnfetchedJobsDoNotCauseARefusal stores the files of thousands of jobs whose results are still needed.
+func TestUnfetchedJobsDoNotCauseARefusal(t *testing.T) {
+	inCluster(t, func(c *cluster) {
+		home, _ := c.start("home")
+		a, _ := c.start("a")
+		a.mu.Lock()
+		for i := range 5000 {
+			a.getOrCreateSet(fmt.Sprint("OLD", i)).lastOfferByHome["home"] = time.Now()
+		}
+		a.mu.Unlock()
+		if err := home.Feed(name, []string{"a"}, c.add(home, "new")).Reach(c.t.Context(), 1); err != nil {
+			c.t.Error(err)
+		}
+		c.set("a full", true)
+		if _, err := home.query(c.t.Context(), "a", request{Kind: requestOffer, Set: "EMPTY"}); err == nil {
+			c.t.Error("a full node has accepted another set")
+		}
+	})
+}

@@ -33,7 +33,6 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"log/slog"
@@ -103,8 +102,9 @@ const (
 	// sweepInterval is how often a member asks the home nodes whether they still need the files that it stores for
 	// them.
 	sweepInterval = 10 * time.Second
-	// maxSets is the maximum number of jobs for which a node stores files.
-	maxSets = 2048
+	// setOverhead is the assumed disk space, in bytes, of a set's directory and its partly filled blocks. Only space
+	// limits the number of sets, because a finished job keeps its set until the results are fetched.
+	setOverhead = 16 << 10
 )
 
 // Open returns a Store with the job files that earlier processes left in c.Dir.
@@ -268,10 +268,15 @@ const copyBufferSize = 256 << 10
 // afterwards for as long as that home needs it.
 func (s *Store) beginOffer(name, home string) (done func(), err error) {
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.sets[name] == nil && len(s.sets) >= maxSets {
-		return nil, fmt.Errorf("the node already holds the files of %d jobs, which is the limit", len(s.sets))
+	isNew, numSets := s.sets[name] == nil, len(s.sets)
+	s.mu.Unlock()
+	if isNew {
+		if why := s.Full(int64(numSets+1) * setOverhead); why != "" {
+			return nil, errors.New(why)
+		}
 	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	of := s.getOrCreateSet(name)
 	if _, known := of.lastOfferByHome[home]; !known {
 		if err := os.MkdirAll(s.setDir(name), 0o700); err != nil {
