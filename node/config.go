@@ -121,6 +121,9 @@ type Config struct {
 	// Outputs limits the disk space, in bytes, for the output of the commands that are submitted to this node. The
 	// default is a tenth of the disk that holds DataDir, but at most 10 GiB. A value below 1 MiB counts as 1 MiB.
 	Outputs int64
+	// Cache limits the disk space, in bytes, for the files that the node caches for commands of other machines, and for
+	// the contents of each [File] that it stores. The default is a tenth of the disk that holds DataDir.
+	Cache int64
 	// Logger receives the node's log messages, of which a healthy node writes few. If it is nil, they are discarded.
 	Logger *slog.Logger
 
@@ -213,6 +216,8 @@ func (c *Config) check() error {
 		return fmt.Errorf("nice value for tasks from other nodes: %d is not between %d and %d", c.PeersNice, fair.NiceMin, fair.NiceMax)
 	case c.DrainTimeout < 0:
 		return fmt.Errorf("drain timeout: %v is negative", c.DrainTimeout)
+	case c.Cache < 0:
+		return fmt.Errorf("cache: the size must not be negative, but is %d", c.Cache)
 	case c.Remember < 0:
 		return fmt.Errorf("remember: the time to remember finished jobs must not be negative, but is %v", c.Remember)
 	case len(c.Listen) > maxListenAddrs:

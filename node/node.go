@@ -99,6 +99,7 @@ func New(c Config) (*Node, error) {
 	}
 	n.drainCtx, n.expireDrain = context.WithCancel(context.Background())
 	n.workers, n.cpus, n.memory = capacity(c)
+	n.files.storage.limit = c.Cache
 	n.exporter.init()
 	if err := definedFuncs.registerAll(&n.functions); err != nil {
 		return nil, fmt.Errorf("%w: functions: %w", ErrConfig, err)

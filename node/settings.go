@@ -106,6 +106,13 @@ func settings() []setting {
 			}
 			return nil
 		}},
+		{name: "cache", set: func(c *Config, v []string) (err error) {
+			c.Cache, err = task.ParseBytes(v[0])
+			if err != nil || c.Cache < 1<<20 {
+				return fmt.Errorf("%q is not a size of at least 1M, such as 50G", clipForError(v[0]))
+			}
+			return nil
+		}},
 		{name: "carry", set: func(_ *Config, v []string) error { // used by runs; a node only validates it
 			_, err := parseBool(v[0])
 			return err

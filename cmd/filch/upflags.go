@@ -85,6 +85,7 @@ var nodeSettingFlags = [...]struct{ name, help string }{
 	{"outputs",
 		"use at most `SIZE` of disk space, such as 50G, for the output of submitted jobs (default: a tenth of the disk, " +
 			"but at most " + strconv.Itoa(defaults.MaxOutputBytes>>30) + "G)"},
+	{"cache", "use at most `SIZE` of disk space, such as 50G, to cache the files of other machines (default: a tenth of the disk)"},
 	{"remember",
 		"delete finished jobs and their output after `TIME`, such as 7d or 12h (default: keep the latest " +
 			strconv.Itoa(home.MaxFinished) + " finished jobs)"},
@@ -124,7 +125,7 @@ func defineSettingFlag(f *pflag.FlagSet, name, help string) {
 // addedNodeFlags returns the flags of "filch up" that "filch add" passes on to the nodes that it installs. It leaves out
 // the settings that "filch add" makes itself, and those that name files or users of a machine.
 func addedNodeFlags() *pflag.FlagSet {
-	passedOn := []string{"listen", "label", "name", "workers", "has", "peers-nice", "lend-while", "share", "snapshots", "outputs", "remember", "drain-timeout"}
+	passedOn := []string{"listen", "label", "name", "workers", "has", "peers-nice", "lend-while", "share", "snapshots", "outputs", "cache", "remember", "drain-timeout"}
 	ofAddedNode := strings.NewReplacer("this node", "the added node", "this machine", "the added machine")
 	f := pflag.NewFlagSet("settings", pflag.ContinueOnError)
 	for _, to := range nodeSettingFlags {
@@ -149,7 +150,7 @@ func registerUpCompletions(c *cobra.Command) {
 		"label":  {"rack=", "zone=", "host=\ttreat this container as a separate machine"},
 		"listen": {"127.0.0.1:0\tthis machine only", fmt.Sprintf("0.0.0.0:%d\tall addresses, public ones too", node.DefaultPort)},
 		"join":   nil, "name": nil, "workers": nil, "has": nil, "peers-nice": nil, "lend-while": nil, "share": nil, "group": nil, "run-as": nil,
-		"control-listen": nil, "remember": nil, "snapshots": nil, "outputs": nil, "drain-timeout": nil,
+		"control-listen": nil, "remember": nil, "snapshots": nil, "outputs": nil, "cache": nil, "drain-timeout": nil,
 	})
 
 	if err := errors.Join(c.MarkFlagDirname("data-dir"), c.MarkFlagFilename("config", "toml"), c.MarkFlagFilename("socket", "sock"), c.MarkFlagFilename("join-file")); err != nil {

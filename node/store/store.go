@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"container/list"
 	"crypto/sha256"
 	"encoding/hex"
@@ -17,7 +18,7 @@ import (
 )
 
 const (
-	// A store may use 1/maxDiskUseDivisor of its disk.
+	// By default, a store may use 1/maxDiskUseDivisor of its disk.
 	maxDiskUseDivisor = 10
 
 	// A store leaves 1/minFreeDiskDivisor of its disk free for other uses.
@@ -42,6 +43,10 @@ type Store struct {
 	// Disk returns the total and free space of the store's disk in bytes. A test may replace it before the store is
 	// used.
 	Disk func() (total, free int64, err error)
+
+	// Limit is the most bytes that the store may use, or 0 for a tenth of its disk. Set it before the store is used. A
+	// store that is larger shrinks when the next piece is added.
+	Limit int64
 
 	// Relieve, if not nil, is called when there is no room, and should release any Pins that are no longer needed, so
 	// that their files can be evicted. Set it before the store is used.
@@ -80,7 +85,8 @@ type FullError struct {
 }
 
 func (e *FullError) Error() string {
-	return fmt.Sprintf("the file store in %s has room for only %d MB of the %d MB needed: free up space on its disk (the store uses at most 10%% of the disk and leaves 5%% free)",
+	return fmt.Sprintf("the file store in %s has room for only %d MB of the %d MB needed: free up space on its disk, or raise its limit with "+
+		"filch up --cache or Config.Cache (by default it uses at most 10%% of the disk, and it always leaves 5%% free)",
 		e.Dir, e.Have/1e6, (e.Need+1e6-1)/1e6)
 }
 
@@ -200,9 +206,12 @@ func (s *Store) evictLocked(bytes int64) error {
 	return nil
 }
 
+// limitFor returns the most bytes that the store may use on a disk of the given size.
+func (s *Store) limitFor(diskSize int64) int64 { return cmp.Or(s.Limit, diskSize/maxDiskUseDivisor) }
+
 // available returns how many more bytes the store may use without evicting anything. s.mu must be held.
 func (s *Store) available(total, free int64) int64 {
-	return min(total/maxDiskUseDivisor-s.usedBytes, free-total/minFreeDiskDivisor-s.reservedBytes)
+	return min(s.limitFor(total)-s.usedBytes, free-total/minFreeDiskDivisor-s.reservedBytes)
 }
 
 // HasRoom reports whether the given number of bytes would fit now. Unlike Pin, it reserves nothing.

@@ -1,0 +1,36 @@
+package node
+
+import (
+	"errors"
+	"testing"
+)
+
+func TestTheCacheSettingLimitsTheStore(t *testing.T) {
+	for value, isValid := range map[string]bool{"2M": true, "0": false, "50": false, "-1G": false, "much": false} {
+		var settings Settings
+		settings.Say("cache", "--cache", value)
+		var c Config
+		if err := settings.Apply(&c); (err == nil) != isValid {
+			t.Errorf("--cache %s: %v", value, err)
+		}
+		if !isValid {
+			continue
+		}
+		n, err := New(c)
+		if err != nil {
+			t.Fatal(err)
+		}
+		s, err := n.files.storage.open()
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.Disk = func() (int64, int64, error) { return 1e9, 1e9, nil }
+		if !s.HasRoom(c.Cache) || s.HasRoom(c.Cache+1) {
+			t.Errorf("the store is not limited to %s", value)
+		}
+		n.files.storage.close()
+	}
+	if _, err := New(Config{Cache: -1}); !errors.Is(err, ErrConfig) {
+		t.Errorf("a negative size: %v", err)
+	}
+}
