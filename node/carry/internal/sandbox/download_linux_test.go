@@ -168,3 +168,20 @@ func TestAFileThatIsLargerThanTheDiskIsNotFetched(t *testing.T) {
 		t.Error("a file of zeros, which needs no space, has other contents")
 	}
 }
+
+// TestAFileThatLosesItsRoomInTheStoreIsStillRead stands for two commands that open large files at the same time.
+func TestAFileThatLosesItsRoomInTheStoreIsStillRead(t *testing.T) {
+	text := make([]byte, 2*store.PieceSize)
+	rand.NewChaCha8([32]byte{2}).Read(text)
+	_, o, dir, _ := shown(t, map[string]string{"large": string(text)})
+	all, err := o.List(t.Context(), dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var free atomic.Int64
+	free.Store(1e9)
+	o.client.cache.store.Disk = func() (int64, int64, error) { return 1e9, free.Swap(0), nil }
+	if o.read(t, filepath.Join(dir, "large"), &all.Entries[0]) != string(text) {
+		t.Error("the file has other contents")
+	}
+}

@@ -372,12 +372,6 @@ func (o *machineClient) Open(ctx context.Context, path string, e *tree.Entry) (f
 		if !appends && o.exceedsDisk(ctx, &f, e.Blocks*512) {
 			return nil, fmt.Errorf("%s: %w", path, syscall.ENOSPC)
 		}
-		if f.Size > store.PieceSize {
-			if file := o.openIfCached(&f); file != nil {
-				return file, nil
-			}
-			o.trimSpillFiles(f.Size)
-		}
 		return o.open(ctx, &f)
 	}
 	o.cacheMatchingLocalFile(&f)
@@ -386,10 +380,13 @@ func (o *machineClient) Open(ctx context.Context, path string, e *tree.Entry) (f
 	if isSparse { // Seek needs all hashes to find its holes
 		if err := g.runUntil(ctx, func() bool { return g.numHashes == len(g.states) }); err != nil {
 			g.Close()
+			if isDiskFull(err) {
+				return o.open(ctx, &f)
+			}
 			return nil, err
 		}
 	}
-	return g, nil
+	return &spillingDownload{download: g, remote: o}, nil
 }
 
 // exceedsDisk reports whether f is known to be larger than the whole disk that holds spillDir. allocatedBytes is the
@@ -506,6 +503,9 @@ func (o *machineClient) fetch(ctx context.Context, f *view.Entry, name string, s
 		if is, ok := o.client.knownHashes(f); ok && len(o.client.cache.store.Missing(is)) == 0 {
 			return nil
 		} // otherwise the store is full, so fall back to a local file
+	}
+	if f.Size > store.PieceSize && path.IsAbs(f.Path) { // in directory mode, unused files may be prefetched inputs
+		o.trimSpillFiles(f.Size)
 	}
 	file, err := os.CreateTemp(o.spillDir, "part")
 	if err != nil {

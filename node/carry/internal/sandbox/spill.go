@@ -1,10 +1,12 @@
 package sandbox
 
 import (
+	"context"
 	"maps"
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -95,6 +97,51 @@ func (t *spillTable) trim(maxUnusedBytes int64) (removed bool) {
 func (o *machineClient) trimSpillFiles(needBytes int64) bool {
 	_, free, _ := o.statDisk(o.spillDir) // after an error, no unused file stays
 	return o.spilled.trim(max(0, free-needBytes) / 2)
+}
+
+// A spillingDownload is a download that continues in a spill file if other files take its room in the store before it
+// has pinned its pieces. It implements files.Arriving.
+type spillingDownload struct {
+	*download
+	remote *machineClient
+	spill  atomic.Pointer[os.File] // nil while the store has room
+}
+
+// Lacks implements files.Arriving.
+func (d *spillingDownload) Lacks(at, size int64) func(context.Context) error {
+	if d.spill.Load() != nil {
+		return nil
+	}
+	wait := d.download.Lacks(at, size)
+	if wait == nil {
+		return nil
+	}
+	return func(ctx context.Context) error {
+		if err := wait(ctx); !isDiskFull(err) {
+			return err
+		}
+		file, err := d.remote.open(ctx, &d.entry)
+		if err == nil && !d.spill.CompareAndSwap(nil, file) {
+			file.Close()
+		}
+		return err
+	}
+}
+
+// ReadAt implements files.Arriving.
+func (d *spillingDownload) ReadAt(b []byte, at int64) (int, error) {
+	if file := d.spill.Load(); file != nil {
+		return file.ReadAt(b, at)
+	}
+	return d.download.ReadAt(b, at)
+}
+
+// Close implements files.Contents.
+func (d *spillingDownload) Close() error {
+	if file := d.spill.Load(); file != nil {
+		file.Close()
+	}
+	return d.download.Close()
 }
 
 // forgetInputs is called after spill files of an idle sandbox were removed. It keeps the next command from counting on
