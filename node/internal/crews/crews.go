@@ -1,6 +1,7 @@
 package crews
 
 import (
+	"cmp"
 	"errors"
 	"log/slog"
 	"maps"
@@ -25,7 +26,7 @@ import (
 // Each job with running commands has its own crew (a proc.Runner with a supervisor process), so that the job's
 // background processes can be killed when its last command ends. This needs a supervisor per job, because an orphaned
 // process can be traced only to its supervisor. An idle crew is reused for the next job. At most maxIdleCrews are
-// retained, because each supervisor is a process.
+// retained, and only for crewIdleTimeout, because each supervisor is a process.
 type Executor struct {
 	Log         *slog.Logger
 	Name        string // the node's name
@@ -37,6 +38,8 @@ type Executor struct {
 	PassOn      command.PassOn
 	Peaks       *peaks.Peaks // the measured peak memory of programs; nil without a data directory
 	PeersNice   int          // if positive, the kernel's nice value for the commands of other nodes
+
+	idleTimeout time.Duration // replaces crewIdleTimeout in tests
 
 	// retiring counts the surplus idle supervisors that were removed from crews and are still stopping.
 	retiring sync.WaitGroup
@@ -52,16 +55,20 @@ type Executor struct {
 // maxIdleCrews is how many idle supervisor processes are retained for later jobs.
 const maxIdleCrews = 4
 
+// crewIdleTimeout is how long an idle supervisor process is retained.
+const crewIdleTimeout = time.Minute
+
 // A supervisedRunner is a runner with its supervisor process, and runs the commands of one job at a time. Executor.mu
-// guards job, activePieces and cleaning.
+// guards the fields from job on.
 type supervisedRunner struct {
 	runner   *proc.Runner
 	executor *command.Executor
 	nice     int // the runner's proc.Config.Nice, which cannot be changed later
 
 	job              core.JobID
-	activePieces     int  // pieces that have started and not ended
-	killingLeftovers bool // the job's leftover processes are being killed, so this supervisor accepts no work
+	activePieces     int         // pieces that have started and not ended
+	killingLeftovers bool        // the job's leftover processes are being killed, so this supervisor accepts no work
+	idleTimer        *time.Timer // calls retireIfIdle; nil until the supervisor is first idle
 }
 
 var _ steal.Executor = (*Executor)(nil)
@@ -113,6 +120,9 @@ func (c *Executor) acquireCrew(r steal.Run) (*supervisedRunner, error) {
 		c.crews = append(c.crews, w)
 	}
 	w := c.crews[i]
+	if w.idleTimer != nil {
+		w.idleTimer.Stop()
+	}
 	w.job = r.Piece.Job
 	w.activePieces++
 	if until, ok := c.leashes[r.Leash]; ok {
@@ -148,9 +158,29 @@ func (c *Executor) releaseCrew(w *supervisedRunner) (retire func()) {
 			idle++
 		}
 	}
-	if idle <= maxIdleCrews || c.closed {
+	if c.closed {
 		return func() {}
 	}
+	if idle > maxIdleCrews {
+		return c.removeCrew(w)
+	}
+	w.idleTimer = time.AfterFunc(cmp.Or(c.idleTimeout, crewIdleTimeout), func() { c.retireIfIdle(w) })
+	return func() {}
+}
+
+// retireIfIdle stops the supervisor of w, unless a job has taken it meanwhile.
+func (c *Executor) retireIfIdle(w *supervisedRunner) {
+	retire := func() {}
+	c.mu.Lock()
+	if !c.closed && w.activePieces == 0 && slices.Contains(c.crews, w) {
+		retire = c.removeCrew(w)
+	}
+	c.mu.Unlock()
+	retire()
+}
+
+// removeCrew takes an idle crew out of use. The caller holds mu, and calls retire after releasing it.
+func (c *Executor) removeCrew(w *supervisedRunner) (retire func()) {
 	c.crews = slices.DeleteFunc(c.crews, func(other *supervisedRunner) bool { return other == w })
 	c.retiring.Add(1)
 	return func() {

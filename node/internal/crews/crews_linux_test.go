@@ -113,6 +113,19 @@ func TestFewIdleSupervisorsStay(t *testing.T) {
 	}
 }
 
+func TestAnIdleSupervisorEnds(t *testing.T) {
+	c := &Executor{Log: slog.New(slog.DiscardHandler), idleTimeout: time.Millisecond}
+	defer c.Close()
+	before := childProcesses(t)
+	for job := range uint64(2) {
+		if e := <-startLine(t, c, t.TempDir(), job, 0, "sh -c true"); e.State != task.Done {
+			t.Fatalf("%+v", e)
+		}
+		supervisors := func() int { return childProcesses(t) - before }
+		steady.Until(t, "the supervisor has ended", func() bool { return supervisors() == 0 }, supervisors)
+	}
+}
+
 // childProcesses counts the children of the test process.
 func childProcesses(t *testing.T) (n int) {
 	t.Helper()
