@@ -160,6 +160,7 @@ func (f *Files) Run(ctx context.Context) error {
 	defer loops.Wait()
 	loops.Go(func() { f.retryLoop(ctx) })
 	loops.Go(func() { f.watch(ctx) })
+	loops.Go(func() { f.expireLoop(ctx) })
 	loops.Go(func() { f.repairLoop(ctx) })
 	loops.Go(func() { f.Remote.pollLoop(ctx) })
 	loops.Go(func() { f.snapshots.maintain(ctx) })

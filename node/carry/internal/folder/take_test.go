@@ -3,12 +3,14 @@ package folder
 import (
 	"bufio"
 	"bytes"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/filchsched/filch/exec/view"
@@ -266,4 +268,16 @@ func TestRejectedResultsExpire(t *testing.T) {
 	if left, _ := os.ReadDir(dir); len(left) != 2 || left[0].Name() != keptResultsPrefix+"new" || left[1].Name() != "other" {
 		t.Errorf("%v remain", left)
 	}
+}
+
+func TestTheTemporaryFilesOfOtherMachinesExpireAfterADay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		name := fmt.Sprintf("%s%d-elsewhere-1-id", tempPrefix, time.Now().Unix())
+		for _, want := range []bool{false, true} {
+			time.Sleep(23 * time.Hour)
+			if got := isStaleTempName(name); got != want {
+				t.Errorf("at %v, the file is stale: %v", time.Now(), got)
+			}
+		}
+	})
 }
