@@ -3,6 +3,7 @@ package store
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"hash/crc32"
@@ -21,30 +22,69 @@ import (
 // pieces, and a CRC-32 of all these. Numbers are little-endian. Reading ends at the first invalid record. Names are
 // hashed because they may contain secrets.
 type Index struct {
-	files Places // by the hash of the name
+	files    Places // by the hash of the name
+	store    *Store // nil in the zero value
+	maxNames int    // the limit for files; 0 means maxCachedFiles
 
 	mu         sync.Mutex // guards the fields below
 	log        *os.File   // nil if the index is only in memory
 	path       string
-	numRecords int // the records in log, including those that later ones have replaced
+	isUnloaded bool // the next use has to open and read the log
+	numRecords int  // the records in log, including those that later ones have replaced
 }
 
 // recordHeaderSize is the size in bytes of a record's name, size and time.
 const recordHeaderSize = sha256.Size + 8 + 8
 
+// Many projects may have names for the same contents. An idle Index keeps minNames names, and namesPerPiece more for each
+// piece in its store.
+const minNames, namesPerPiece = 10_000, 4
+
 // OpenIndex returns the store's index. Only one may be open at a time, and the caller closes it.
 func (s *Store) OpenIndex() *Index {
-	x := &Index{path: s.path(indexFileName)}
+	x := &Index{path: s.path(indexFileName), store: s, isUnloaded: true}
+	if total, _, err := s.Disk(); err == nil { // a small store cannot hold many files
+		x.maxNames = int(min(maxCachedFiles, minNames+s.limitFor(total)/blockSize))
+	}
+	x.ensureLoaded()
+	return x
+}
+
+// ensureLoaded opens and reads the log, if that is necessary. The caller holds mu.
+func (x *Index) ensureLoaded() {
+	if !x.isUnloaded {
+		return
+	}
+	x.isUnloaded, x.numRecords = false, 0
 	log, err := os.OpenFile(x.path, os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
-		return x
+		return
 	}
 	if err := log.Truncate(x.load(log)); err != nil {
 		log.Close()
-		return x
+		return
 	}
 	x.log = log
-	return x
+}
+
+// Unload frees the memory and the descriptor of the index until its next use. It first shortens a log that is long for the
+// store's contents, so that reading it again stays cheap.
+func (x *Index) Unload() {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.log == nil {
+		return
+	}
+	x.store.mu.Lock()
+	numUseful := minNames + namesPerPiece*len(x.store.pieces)
+	x.store.mu.Unlock()
+	if x.numRecords > 2*numUseful {
+		x.files.trim(numUseful)
+		x.compact()
+	}
+	x.log.Close()
+	x.log, x.isUnloaded = nil, true
+	x.files.trim(0)
 }
 
 // load reads the records of a log, and returns the length in bytes of those that are valid.
@@ -96,24 +136,31 @@ func hashName(name string) string {
 
 // Recall is like Places.Recall.
 func (x *Index) Recall(name string, size, modified int64) (File, bool) {
-	return x.files.Recall(hashName(name), size, modified)
+	name = hashName(name)
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.ensureLoaded()
+	return x.files.Recall(name, size, modified)
 }
 
 // Remember is like Places.Remember.
 func (x *Index) Remember(name string, modified int64, f File) {
 	name = hashName(name)
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.ensureLoaded()
 	if known, ok := x.files.Recall(name, f.Size, modified); ok && slices.Equal(known.Pieces, f.Pieces) {
 		return
 	}
 	x.files.Remember(name, modified, f)
-	x.mu.Lock()
-	defer x.mu.Unlock()
+	maxNames := cmp.Or(x.maxNames, maxCachedFiles)
+	x.files.trim(maxNames)
 	if x.log == nil || f.Check() != nil {
 		return
 	}
 	_, _ = x.log.Write(appendRecord(nil, name, modified, f))
 	x.numRecords++
-	if x.numRecords > 2*maxCachedFiles {
+	if x.numRecords > 2*maxNames {
 		x.compact()
 	}
 }
@@ -142,6 +189,7 @@ func (x *Index) compact() {
 func (x *Index) Close() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
+	x.isUnloaded = false
 	if x.log != nil {
 		x.log.Close()
 		x.log = nil

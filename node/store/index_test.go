@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"os"
 	"reflect"
+	"strconv"
 	"testing"
 )
 
@@ -57,4 +58,24 @@ func FuzzIndex(f *testing.F) {
 			t.Errorf("the first %d bytes are not a valid log", valid)
 		}
 	})
+}
+
+// TestAnIndexIsLimitedByItsStore stands for thousands of projects that have used the same few files.
+func TestAnIndexIsLimitedByItsStore(t *testing.T) {
+	x := roomFor(100).reopen(t, t.TempDir()).OpenIndex()
+	defer x.Close()
+	const numNames = 50_000
+	for i := range numNames {
+		x.Remember(strconv.Itoa(i), 1, File{})
+	}
+	if len(x.files.byPath) > numNames/4 || x.numRecords > numNames/2 {
+		t.Errorf("a tiny store has %d names in memory and %d on disk", len(x.files.byPath), x.numRecords)
+	}
+	x.Unload()
+	if len(x.files.byPath) > 0 || x.log != nil {
+		t.Errorf("after Unload, %d names are in memory, and the open file is %v", len(x.files.byPath), x.log)
+	}
+	if _, ok := x.Recall(strconv.Itoa(numNames-1), 0, 1); !ok {
+		t.Error("the latest name is forgotten")
+	}
 }

@@ -130,7 +130,21 @@ func (p *Places) remember(one *cachedFile) {
 		p.lru.Remove(e)
 	}
 	p.byPath[one.path] = p.lru.PushBack(one)
-	if len(p.byPath) > maxCachedFiles {
+	p.trimLocked(maxCachedFiles)
+}
+
+// trim forgets the least recently used files beyond the given number.
+func (p *Places) trim(numFiles int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.trimLocked(numFiles)
+	if numFiles == 0 {
+		p.byPath = nil // a map never shrinks
+	}
+}
+
+func (p *Places) trimLocked(numFiles int) {
+	for len(p.byPath) > numFiles {
 		delete(p.byPath, p.lru.Remove(p.lru.Front()).(*cachedFile).path)
 	}
 }

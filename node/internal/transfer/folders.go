@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"os"
 	"path/filepath"
@@ -342,6 +343,7 @@ func (r *Reachability) Can(ctx context.Context, member string, open func() error
 	if r.failedAt == nil {
 		r.failedAt = make(map[string]time.Time)
 	}
+	maps.DeleteFunc(r.failedAt, func(_ string, at time.Time) bool { return time.Since(at) >= probeRetryDelay })
 	r.failedAt[member] = time.Now()
 	return false
 }
@@ -368,7 +370,7 @@ func isFarther(a, b gossip.Member) bool {
 // directory, or in the data directory if the file system of the temporary directory is unsuitable.
 func (t *Transfers) NewSandboxes() *carry.Sandboxes {
 	s := &carry.Sandboxes{
-		Self: t.node.ID, Name: t.node.Name, Store: t.node.OpenStore, Rooms: sandboxRooms(t.node.Dir),
+		Self: t.node.ID, Name: t.node.Name, Memory: t.node.Memory, Store: t.node.OpenStore, Rooms: sandboxRooms(t.node.Dir),
 		Dial: t.dialFiles, DialRelay: t.dialRelay, Near: t.fetchFromNearby, Distance: t.distanceTo,
 		Notice: func(what string, why error) { t.node.Log.Info(what, "why", why) },
 	}

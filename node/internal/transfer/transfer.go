@@ -17,6 +17,7 @@ import (
 type Config struct {
 	ID, Name string // the node's peer ID and name
 	Dir      string // the data directory, or "" if the node has none
+	Memory   int64  // the machine's memory in bytes
 	Log      *slog.Logger
 
 	Network   gossip.Network          // nil for a standalone node

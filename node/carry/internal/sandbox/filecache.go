@@ -65,6 +65,16 @@ func (s *fileCache) setListing(id folderID, l *listing) {
 	s.listings[id] = l
 }
 
+// unload frees the memory of the tables that later commands can restore.
+func (s *fileCache) unload() {
+	s.mu.Lock()
+	s.listings = nil
+	s.mu.Unlock()
+	if s.hashes != nil {
+		s.hashes.Unload()
+	}
+}
+
 // cacheKey returns the key under which a file's hashes are cached. It includes the file's version, which for the
 // absolute paths of machine mode is in Link (see versionedEntry).
 func cacheKey(id folderID, e *view.Entry) string {

@@ -40,7 +40,7 @@ type machineView struct {
 	commandsByJob   map[wire.Key]int // how many commands of each job are running in the view
 	numCommands     int
 	numCommandsEver int         // how many commands have ever used the view
-	idleTimer       *time.Timer // closes the view after viewIdleTimeout; nil while commands use it
+	idleTimer       *time.Timer // closes the view after idleTimeout; nil while commands use it
 	idleSince       time.Time
 
 	shownPaths []string // the Place.Show of the latest command; guarded by Sandboxes.mu
@@ -49,13 +49,6 @@ type machineView struct {
 // finalQueryTimeout is how long a command that has ended waits for an unreachable home to answer its final queries. After
 // that, the results are stored until the home returns.
 const finalQueryTimeout = 2 * time.Second
-
-// viewIdleTimeout is how long an idle view is retained. It is long, because listing the home's directories again takes
-// several seconds.
-const viewIdleTimeout = 10 * time.Minute
-
-// maxIdleViews is how many idle views are retained. Each has a process and several megabytes of listings.
-const maxIdleViews = 16
 
 // CanMount reports whether this machine can mount the files of a home, which machine mode requires.
 func (s *Sandboxes) CanMount() bool { return s.MountError() == nil }
@@ -108,6 +101,7 @@ func (s *Sandboxes) acquireView(at Place, u *proc.User) (*machineView, error) {
 		c := &machineView{place: at, user: u, dir: filepath.Join(s.dir, strconv.Itoa(s.numCreated)), commandsByJob: make(map[wire.Key]int)}
 		c.remote = newMachineClient(s.newClient(at), filepath.Join(c.dir, "kept"))
 		s.liveSandboxes.Add(1)
+		s.numOpen++
 		i, s.views = len(s.views), append(s.views, c)
 	}
 	c := s.views[i]
@@ -125,13 +119,20 @@ func (s *Sandboxes) acquireView(at Place, u *proc.User) (*machineView, error) {
 }
 
 // markViewLost takes a view out of use after the process that holds its mounts was killed. It reports whether the
-// command should retry in a new view, which is false once more than maxLostViews views were lost.
+// command should retry in a new view, which is false once more than maxLostViews views were lost in a row.
 func (s *Sandboxes) markViewLost(c *machineView) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c.retired = true
 	s.lostViews++
 	return s.lostViews <= maxLostViews
+}
+
+// resetLostViews records that a view has worked.
+func (s *Sandboxes) resetLostViews() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.lostViews = 0
 }
 
 // retireView makes later commands use a new view. This one is closed after its last command, which frees its disk
@@ -143,7 +144,7 @@ func (s *Sandboxes) retireView(c *machineView) bool {
 	return c.numCommandsEver > 1
 }
 
-// maxLostViews is how many views with lost mounts a node replaces.
+// maxLostViews is how many views with lost mounts a node replaces in a row.
 const maxLostViews = 100
 
 // leaveJob ends a command's claim that the view may ask its job for files. After a job's last command, the view asks
@@ -175,17 +176,15 @@ func (s *Sandboxes) releaseViewLocked(c *machineView) {
 	if c.numCommands > 0 {
 		return
 	}
-	patience := viewIdleTimeout
+	patience := idleTimeout
+	if c.remote.client.linkVerdict().IsSlow() {
+		patience = slowLinkIdleTimeout
+	}
 	if s.closed || c.retired || c.openErr != nil && !errors.Is(c.openErr, errors.ErrUnsupported) {
 		c.retired, patience = true, 0
 	}
 	c.idleTimer, c.idleSince = time.AfterFunc(patience, func() { s.closeView(c) }), time.Now()
-	idle := slices.DeleteFunc(slices.Clone(s.views), func(c *machineView) bool { return c.numCommands > 0 || c.retired })
-	if len(idle) > maxIdleViews {
-		oldest := slices.MinFunc(idle, func(a, b *machineView) int { return a.idleSince.Compare(b.idleSince) })
-		oldest.retired = true
-		oldest.idleTimer.Reset(0)
-	}
+	s.retireSurplusViews()
 }
 
 // closeView unmounts and removes a view, unless a command is using it or it is already closed.
@@ -197,8 +196,9 @@ func (s *Sandboxes) closeView(c *machineView) {
 		return
 	}
 	s.views = slices.Delete(s.views, i, i+1)
+	c.idleTimer.Stop()
 	s.mu.Unlock()
-	defer s.liveSandboxes.Done()
+	defer s.noteClosed()
 	c.remote.client.close()
 	if c.view != nil {
 		_ = c.view.Close() // any leftovers are in a temporary directory
@@ -297,6 +297,9 @@ func (s *Sandboxes) runInView(ctx context.Context, r *proc.Runner, c proc.Comman
 		closeOutput(&ran.Result)
 		release()
 		return s.runInView(ctx, r, c, at)
+	}
+	if ran.HasFinished {
+		s.resetLostViews()
 	}
 	if ran.IsSalvaged {
 		return s.salvagedResult(ctx, sc, &inside, &ran, began, at)

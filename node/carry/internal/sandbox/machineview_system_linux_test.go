@@ -68,3 +68,12 @@ func TestACancelledJobDoesNotBlockItsView(t *testing.T) {
 		t.Errorf("%+v", res.Outcome)
 	}
 }
+
+func TestOnlyViewsThatAreLostInARowCount(t *testing.T) {
+	n := newSeeing(t, t.TempDir(), nil)
+	n.lostViews = maxLostViews
+	n.run(t, "true", nil)
+	if !n.markViewLost(new(machineView)) {
+		t.Error("a lost view is not replaced, although the previous one worked")
+	}
+}

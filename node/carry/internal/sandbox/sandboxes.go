@@ -45,6 +45,8 @@ type Sandboxes struct {
 	// DialRelay opens a stream that the node relay passes to its Relay. It fails if home is a better source. If DialRelay
 	// is nil, this node takes no part in referrals.
 	DialRelay func(ctx context.Context, home, relay string, key wire.Key) (io.ReadWriteCloser, error)
+	// Memory is the machine's memory in bytes, or 0 if it is unknown. It limits the idle views and sandboxes.
+	Memory int64
 	// Plain makes commands run in ordinary directories with a full copy of their carried directory, even if this
 	// machine could mount the files.
 	Plain bool
@@ -61,13 +63,14 @@ type Sandboxes struct {
 	cache         *fileCache // the cache of the homes' files; nil before the first command
 	space         diskSpace
 	numCreated    int
+	numOpen       int // the views and sandboxes that exist
 	idle          []*pooledSandbox
 	liveSandboxes sync.WaitGroup
 	closed        bool
 
 	links     map[string]homeLink // by home node
 	views     []*machineView
-	lostViews int // how many views have lost their mounts
+	lostViews int // how many views have lost their mounts since a command last finished in one
 
 	canaries            []canary // files in dir that reveal, by vanishing, that another program has cleaned it
 	numExternalCleanups int      // how often another program has cleaned dir
@@ -130,9 +133,6 @@ type pooledSandbox struct {
 	homePathMountErr error             // why commands do not find the carried directory at Path, or nil if they do
 	nonResidentJob   *wire.Key         // the job in which WebAssembly programs need mounts and cannot stay loaded, or nil
 }
-
-// sandboxIdleTimeout is how long an idle sandbox is retained for the next command.
-const sandboxIdleTimeout = time.Minute
 
 // Run executes c with the files of another node. changes holds the command's results for folder.Folder.Commit at
 // the home, or is nil if there are none. The caller closes it.
@@ -425,6 +425,7 @@ func (s *Sandboxes) acquireSandbox(at Place, u *proc.User) (*pooledSandbox, erro
 		})
 	}
 	s.liveSandboxes.Add(1)
+	s.numOpen++
 	return b, nil
 }
 
@@ -479,7 +480,7 @@ func (s *Sandboxes) openCache() {
 	}
 }
 
-// releaseSandbox returns a sandbox to the pool, from which it is removed after sandboxIdleTimeout. It does
+// releaseSandbox returns a sandbox to the pool, from which it is removed after idleTimeout. It does
 // not leave the disk full meanwhile.
 func (s *Sandboxes) releaseSandbox(b *pooledSandbox) {
 	if mounted, ok := b.sandbox.(*mountedSandbox); ok && mounted.remote.trimSpillFiles(0) {
@@ -494,17 +495,18 @@ func (s *Sandboxes) releaseSandbox(b *pooledSandbox) {
 		go s.destroy(b)
 		return
 	}
-	b.idleTimer = time.AfterFunc(sandboxIdleTimeout, func() {
+	b.idleTimer = time.AfterFunc(idleTimeout, func() {
 		s.mu.Lock()
 		s.idle = slices.DeleteFunc(s.idle, func(o *pooledSandbox) bool { return o == b })
 		s.mu.Unlock()
 		s.destroy(b)
 	})
 	s.idle = append(s.idle, b)
+	s.retireSurplusSandboxes()
 }
 
 func (s *Sandboxes) destroy(b *pooledSandbox) {
-	defer s.liveSandboxes.Done()
+	defer s.noteClosed()
 	b.client.close()
 	_ = errors.Join(b.sandbox.Close(), os.RemoveAll(b.dir)) // any leftovers are in a temporary directory
 }
