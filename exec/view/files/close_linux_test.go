@@ -8,6 +8,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/hanwen/go-fuse/v2/splice"
+
 	"github.com/filchsched/filch/testbed/steady"
 )
 
@@ -33,4 +35,17 @@ func TestCloseEndsThoughTheMountIsCopied(t *testing.T) {
 	}
 	s.end()
 	v.close()
+}
+
+func TestCloseReleasesThePipesForSplicing(t *testing.T) {
+	v := mount(t)
+	pipe, err := splice.Get()
+	if err != nil {
+		t.Fatal(err)
+	}
+	splice.Done(pipe)
+	v.close()
+	if unused := splice.Total() - splice.Used(); unused > 0 {
+		t.Errorf("%d pipes remain open", unused)
+	}
 }

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
+	"github.com/hanwen/go-fuse/v2/splice"
 	"golang.org/x/sys/unix"
 
 	"github.com/filchsched/filch/exec/view/tree"
@@ -105,6 +106,7 @@ func (s *Server) Close() error {
 	s.stopReading()
 	s.goroutines.Wait()
 	s.openFiles.closeAll()
+	splice.ClearSplicePool() // go-fuse never closes its unused pipes
 	return unix.Close(s.fuseFD)
 }
 
