@@ -63,7 +63,7 @@ func (e *evidence) note(format string, args ...any) {
 
 func (e *evidence) recordFault(description string, machines []*machine) {
 	number := e.faults.Add(1)
-	e.t.Errorf("fault %d: %s", number, task.Clip(description, 2000))
+	e.t.Errorf("fault %d: %s", number, task.Clip(description, 1000))
 	e.note("fault %d: %s", number, description)
 	if number <= maxSavedFaults {
 		e.saveNodes(fmt.Sprint("fault", number), machines)

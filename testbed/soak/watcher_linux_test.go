@@ -81,8 +81,12 @@ func (j *job) explain(ctx context.Context) string {
 	atHome := j.client
 	atHome.socket = j.home.Socket()
 	var account strings.Builder
-	for index := range min(j.tasks, 6) {
-		result := atHome.run(ctx, "explain", fmt.Sprint(j.name, "/", index))
+	first := 1 // the tasks of a run are numbered from 1
+	if j.kind.verb == verbSubmit {
+		first = 0
+	}
+	for index := range j.tasks {
+		result := atHome.run(ctx, "explain", fmt.Sprint(j.name, "/", first+index))
 		account.WriteString(result.stdout + result.stderr)
 	}
 	return account.String()
