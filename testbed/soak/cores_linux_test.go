@@ -22,7 +22,7 @@ func (s *soak) checkCores() {
 		}
 	}
 	for _, m := range s.machines {
-		if err := eventually(s.stallTimeout, m.checkIdle); err != nil {
+		if err := eventually(s.stallTimeout, m.checkEmpty); err != nil {
 			s.fault("lost core: all jobs have ended, but %v", err)
 		} else if slices.Contains(anyNode.eligible, m.Name) {
 			whole := placement{flags: []string{"--on", m.Name, "--cores", strconv.Itoa(workersPerNode)}}
@@ -52,6 +52,20 @@ func (m *machine) checkJobsEnded() error {
 		}
 	}
 	return errors.Join(problems...)
+}
+
+// checkEmpty returns an error if the node has a busy core, or anything else for which "filch drain" would wait.
+func (m *machine) checkEmpty() error {
+	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
+	defer cancel()
+	state, err := m.Client().Cordon(ctx, "", control.Cordoning{}, 0)
+	if err != nil {
+		return err
+	}
+	if !state.Empty {
+		return fmt.Errorf("%s is not empty: %+v", m.Name, state)
+	}
+	return m.checkIdle()
 }
 
 // checkCommandsEnded returns an error if a process of a task is running.

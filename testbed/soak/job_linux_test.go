@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 )
@@ -20,6 +21,10 @@ type job struct {
 	home   *machine
 	begun  time.Time
 	digest string // the expected contents of each result file
+
+	// Only the watcher uses these fields.
+	waited  time.Duration // how long the job has had an idle node
+	stalled bool
 }
 
 // runJob carries out a plan and reports its faults. No two jobs of the laptop may have the same slot at once.
@@ -64,12 +69,20 @@ func (s *soak) newJob(p plan, slot int) *job {
 	case p.kind.files == snapshotFiles: // a snapshot would include the files of other jobs in its project
 		node, userDir, dir = s.named("laptop"), laptopUserDir, fmt.Sprint(laptopUserDir, "/project", slot)
 	}
-	j := &job{plan: p, node: node, home: s.named(cmp.Or(p.kind.home, node.Name)), begun: time.Now()}
+	j := &job{plan: p, node: node, home: p.server, begun: time.Now()}
+	if j.home == nil {
+		j.home = s.named(cmp.Or(p.kind.home, node.Name))
+	}
 	j.client = client{space: node.Space, socket: node.Socket(), userDir: userDir, tempDir: s.tempDir, dir: dir}
 	if p.guestSpace != "" {
 		j.client.space, j.client.socket = p.guestSpace, ""
 	}
 	return j
+}
+
+// isListedAs reports whether a name and a command in filch's listings are the job's. "filch exec" takes no name.
+func (j *job) isListedAs(name, command string) bool {
+	return name == j.name || strings.Contains(command, "<"+j.name+".in")
 }
 
 func (j *job) flags() []string {

@@ -51,16 +51,35 @@ func (s *soak) visitAsRun(name, space string, random *rand.Rand) {
 func (s *soak) visitAsServer(m *machine, random *rand.Rand) {
 	s.evidence.note("%s joins", m.Name)
 	m.start(s.t, s.join)
-	if err := eventually(s.stallTimeout, func() error { return s.named("home").sees(m) }); err != nil {
+	home := s.named("home")
+	err := eventually(s.stallTimeout, func() error {
+		return cmp.Or(home.sees(m), m.sees(home, s.named("small"), s.named("caller")))
+	})
+	if err != nil {
 		s.fault("a new server has not joined after %v: %v", s.stallTimeout, err)
 	} else {
 		s.requireWork(m, m.Name)
+		s.useAsHome(m, random)
 	}
 	time.Sleep(time.Duration(random.Int64N(int64(4 * time.Second))))
 	s.stop(m, random.IntN(2) == 0)
 	s.evidence.saveLog(m)
 	os.RemoveAll(m.Dir())
 	os.RemoveAll(diskOf(m.Name))
+}
+
+// useAsHome lets some temporary servers be the home node of a job, whose traces on other nodes will outlive them.
+func (s *soak) useAsHome(m *machine, random *rand.Rand) {
+	if random.IntN(3) != 0 {
+		return
+	}
+	away := kind{name: "away", weight: 1, verb: verbSubmit, home: m.Name, copies: random.IntN(2) == 0}
+	p := planJob("at-"+m.Name, random, []kind{away})
+	if p.fate == killed { // the server might depart with an unfinished job
+		p.fate = cancelled
+	}
+	p.server = m
+	s.runJob(p, 0)
 }
 
 // requireWork runs a job that only the given node can run.

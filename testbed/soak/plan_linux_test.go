@@ -104,6 +104,7 @@ type plan struct {
 	fate       fate
 	fateDelay  time.Duration // the time until the job is cancelled or killed
 	guestSpace string        // if set, the job's run joins the cluster from this namespace
+	server     *machine      // if set, this temporary member is the home node
 }
 
 // plainJob returns the plan of a run with one command that succeeds.

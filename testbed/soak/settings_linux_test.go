@@ -57,7 +57,7 @@ func readSettings(t *testing.T) settings {
 	must(t, err)
 	switch s.mode {
 	case modeMeasure, modeCheck:
-		s.stallTimeout = 30 * time.Second // a task may lose two nodes in a row, and each lease lasts ten seconds
+		s.stallTimeout = 30 * time.Second // enough for a lost node and a restart of the home node
 	case modeCI:
 		s.stallTimeout = steady.Patience
 	default:

@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"strings"
-	"sync"
 	"syscall"
 	"time"
+
+	"github.com/filchsched/filch/node/control"
 )
 
 const (
@@ -22,8 +22,7 @@ const (
 type watcher struct {
 	*soak
 	memory   memorySamples
-	waited   map[*job]time.Duration   // how long each unfinished job has had an idle node
-	outlived map[string]time.Duration // how long each job has had tasks on a node since its end
+	outlived map[string]time.Duration // how long each task has run since its job's end
 	zombies  map[int]int              // how often each zombie has been seen
 }
 
@@ -38,8 +37,9 @@ func (w *watcher) watch(ctx context.Context) {
 		case <-reports:
 			w.reportProgress()
 		case <-observations:
-			w.findStalls(ctx)
-			w.findLostCores(ctx)
+			unfinished, tasks := w.unfinishedJobs(), w.runningTasks(ctx)
+			w.findStalls(ctx, unfinished, tasks)
+			w.findLostCores(unfinished, tasks)
 			w.findCrashes()
 			processes := readProcesses()
 			w.sampleMemory(processes)
@@ -48,69 +48,48 @@ func (w *watcher) watch(ctx context.Context) {
 	}
 }
 
-// findStalls reports the jobs that stay unfinished beside an idle node. All tasks are tiny or soon cancelled, so the
-// test need not trust filch's own account of whether such a job waits.
-func (w *watcher) findStalls(ctx context.Context) {
-	checkIdle := make(map[string]func() error)
-	for _, m := range w.machines {
-		checkIdle[m.Name] = sync.OnceValue(m.checkIdle)
-	}
-	waited := make(map[*job]time.Duration)
+func (w *watcher) unfinishedJobs() (jobs []*job) {
 	for _, value := range w.active.Range {
-		j := value.(*job)
-		if time.Since(j.begun) < watchInterval {
-			continue
-		}
-		waited[j] = w.waited[j]
-		idle := slices.IndexFunc(j.placement.eligible, func(name string) bool { return checkIdle[name]() == nil })
-		if idle < 0 {
-			continue
-		}
-		waited[j] += watchInterval
-		if waited[j] == w.stallTimeout {
-			w.fault("stall: %v has waited for %v, and %s is idle\n%s", j.plan, waited[j], j.placement.eligible[idle], j.explain(ctx))
-		}
+		jobs = append(jobs, value.(*job))
 	}
-	w.waited = waited
+	return jobs
 }
 
-// explain returns the home node's account of the job's tasks.
-func (j *job) explain(ctx context.Context) string {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	atHome := j.client
-	atHome.socket = j.home.Socket()
-	var account strings.Builder
-	first := 1 // the tasks of a run are numbered from 1
-	if j.kind.verb == verbSubmit {
-		first = 0
-	}
-	for index := range j.tasks {
-		result := atHome.run(ctx, "explain", fmt.Sprint(j.name, "/", first+index))
-		account.WriteString(result.stdout + result.stderr)
-	}
-	return account.String()
+// A runningTask is a task that holds a core of a long-lived node.
+type runningTask struct {
+	node    string
+	job     control.ActiveJob
+	index   uint64
+	command string
 }
 
-// findLostCores reports the tasks that outlive their jobs, before a restart hides them.
-func (w *watcher) findLostCores(ctx context.Context) {
+func (j *job) owns(running runningTask) bool { return j.isListedAs(running.job.Name, running.command) }
+
+func (w *watcher) runningTasks(ctx context.Context) (tasks []runningTask) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	outlived := make(map[string]time.Duration)
 	for _, m := range w.machines {
 		activities, _ := m.Client().Activities(ctx, m.Name) // the node may be restarting
 		for _, activity := range activities.Nodes {
 			for _, running := range activity.Running {
-				owner := activity.Jobs[running.Job]
-				if _, unfinished := w.active.Load(owner.Name); unfinished {
-					continue
-				}
-				description := fmt.Sprintf("task %d of %s (%s) on %s", running.Task, owner.Name, owner.ID, activity.Node)
-				outlived[description] = w.outlived[description] + watchInterval
-				if outlived[description] == w.stallTimeout {
-					w.fault("lost core: %s is still running after %v", description, w.stallTimeout)
-				}
+				tasks = append(tasks, runningTask{m.Name, activity.Jobs[running.Job], running.Task, running.Runs})
 			}
+		}
+	}
+	return tasks
+}
+
+// findLostCores reports the tasks that outlive their jobs, before a restart hides them.
+func (w *watcher) findLostCores(unfinished []*job, tasks []runningTask) {
+	outlived := make(map[string]time.Duration)
+	for _, running := range tasks {
+		if slices.ContainsFunc(unfinished, func(j *job) bool { return j.owns(running) }) {
+			continue
+		}
+		description := fmt.Sprintf("task %d of %s (%s) on %s", running.index, running.job.Name, running.job.ID, running.node)
+		outlived[description] = w.outlived[description] + watchInterval
+		if outlived[description] == w.stallTimeout {
+			w.fault("lost core: %s has outlived its job by %v", description, w.stallTimeout)
 		}
 	}
 	w.outlived = outlived

@@ -1,0 +1,91 @@
+//go:build system
+
+package soak
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+const (
+	leaseTime = 10 * time.Second // how long a task must wait after its node was killed
+	longWait  = 16 * time.Second // not a fault yet, but worth an explanation in waits.log
+)
+
+// findStalls reports the jobs that have no running task although a node that could run them is idle.
+func (w *watcher) findStalls(ctx context.Context, unfinished []*job, tasks []runningTask) {
+	checkIdle := make(map[string]func() error)
+	for _, m := range w.machines {
+		checkIdle[m.Name] = sync.OnceValue(m.checkIdle)
+	}
+	for _, j := range unfinished {
+		if slices.ContainsFunc(tasks, j.owns) { // if that task hangs, the job's timeout reports it
+			continue
+		}
+		if j.stalled || time.Since(j.begun) < watchInterval {
+			continue
+		}
+		idle := slices.IndexFunc(j.placement.eligible, func(name string) bool { return checkIdle[name]() == nil })
+		if idle >= 0 {
+			j.waited += watchInterval
+			w.judgeWait(ctx, j, j.placement.eligible[idle])
+		}
+	}
+}
+
+// judgeWait reports a stall if the job has waited too long. A task that has lost several nodes gets a lease's time for
+// each further node.
+func (w *watcher) judgeWait(ctx context.Context, j *job, idleNode string) {
+	if j.waited != longWait && j.waited < w.stallTimeout {
+		return
+	}
+	story, losses := j.explain(ctx)
+	description := fmt.Sprintf("%v has waited for %v, and %s is idle\n%s", j.plan, j.waited, idleNode, story)
+	w.evidence.appendLine("waits.log", description)
+	if j.waited >= w.stallTimeout+time.Duration(max(0, losses-1))*leaseTime {
+		j.stalled = true
+		w.fault("stall: %s", description)
+	}
+}
+
+// explain returns the home node's account of the job's tasks, and the most nodes that one task has lost.
+func (j *job) explain(ctx context.Context) (story string, losses int) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	id, first := j.findAtHome(ctx)
+	if id == "" {
+		return j.home.Name + " does not list the job", 0
+	}
+	for index := first; index < first+j.tasks; index++ {
+		explanation, err := j.home.Client().Explain(ctx, fmt.Sprint(id, "/", index))
+		if err != nil {
+			return story + err.Error(), losses
+		}
+		story += fmt.Sprintf("task %d: %s\n\t%s\n", index, explanation.State, strings.Join(explanation.Story, "\n\t"))
+		for _, account := range explanation.Accounts {
+			losses = max(losses, account.Losses)
+		}
+	}
+	return story, losses
+}
+
+// findAtHome returns filch's ID of the job, or "", and the number of its first task.
+func (j *job) findAtHome(ctx context.Context) (id string, firstTask int) {
+	runs, _ := j.home.Client().Runs(ctx)
+	for _, run := range runs {
+		if j.isListedAs(run.Name, run.Runs) {
+			return run.ID, 1
+		}
+	}
+	jobs, _ := j.home.Client().Jobs(ctx)
+	for _, job := range jobs {
+		if job.Name == j.name {
+			return job.ID, 0
+		}
+	}
+	return "", 0
+}
