@@ -22,6 +22,14 @@ import (
 // evicted.
 const maxCacheBytes = 512 << 20
 
+// cacheLimit returns maxCacheBytes, or a tenth of a small disk. diskBytes is 0 if the disk's size is unknown.
+func cacheLimit(diskBytes uint64) int64 {
+	if diskBytes == 0 {
+		return maxCacheBytes
+	}
+	return int64(min(maxCacheBytes, diskBytes/10))
+}
+
 // cacheDirName is the name of the directory of compiled programs.
 const cacheDirName = "filch-wasm"
 
@@ -58,7 +66,7 @@ func firstPrivateDir(places []string) string {
 }
 
 // compile compiles a program and returns it with its runtime. A damaged or full cache does not make it fail.
-func compile(ctx context.Context, program []byte, cache string) (wazero.Runtime, wazero.CompiledModule, error) {
+func compile(ctx context.Context, program []byte, cache string, cacheBytes int64) (wazero.Runtime, wazero.CompiledModule, error) {
 	config := wazero.NewRuntimeConfig().WithDebugInfoEnabled(false)
 	if cache == "" {
 		return compileWith(ctx, program, config)
@@ -69,7 +77,7 @@ func compile(ctx context.Context, program []byte, cache string) (wazero.Runtime,
 	if kept, err := wazero.NewCompilationCacheWithDir(dir); err == nil {
 		if r, compiled, err := compileWith(ctx, program, config.WithCompilationCache(kept)); err == nil {
 			if sealNewFiles(dir, intact) {
-				evictOldest(cache, maxCacheBytes)
+				evictOldest(cache, cacheBytes)
 			}
 			return r, compiled, nil
 		}

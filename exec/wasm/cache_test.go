@@ -26,7 +26,7 @@ func TestDamagedCacheIsReplaced(t *testing.T) {
 	steady.Needs(t, steady.Feature("a processor for which programs are compiled", runtime.GOARCH == "amd64" || runtime.GOARCH == "arm64"))
 	dir := t.TempDir()
 	start := func() (file string, code []byte) {
-		r, m, err := compile(context.Background(), []byte(tiny), dir)
+		r, m, err := compile(context.Background(), []byte(tiny), dir, maxCacheBytes)
 		if err != nil || checkModule(m) != nil {
 			t.Fatal("the program does not start:", err)
 		}
@@ -54,6 +54,14 @@ func TestDamagedCacheIsReplaced(t *testing.T) {
 		}
 		if _, again := start(); !slices.Equal(again, code) {
 			t.Fatalf("the damage at byte %d stays in the cache", at)
+		}
+	}
+}
+
+func TestCacheSuitsItsDisk(t *testing.T) {
+	for disk, want := range map[uint64]int64{0: maxCacheBytes, 1e9: 1e8, 1e12: maxCacheBytes} {
+		if got := cacheLimit(disk); got != want {
+			t.Errorf("the limit on a disk of %d bytes is %d, want %d", disk, got, want)
 		}
 	}
 }

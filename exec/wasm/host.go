@@ -90,6 +90,7 @@ func (h *programRunner) run(args, env []string) (int, proc.After) {
 // nil.
 func (h *programRunner) load(j *invocation) (code int, err error) {
 	cache := cacheDir()
+	cacheBytes := cacheLimit(diskSize(cache)) // a confined process cannot measure the disk
 	if j.allowedDirs != nil {
 		compiling := j.allowedDirs
 		if cache != "" {
@@ -103,7 +104,7 @@ func (h *programRunner) load(j *invocation) (code int, err error) {
 		return proc.ExitNotExecutable, err
 	}
 	ctx := experimental.WithCompilationWorkers(context.Background(), runtime.GOMAXPROCS(0))
-	if h.runtime, h.compiled, err = compile(ctx, h.program, cache); err == nil {
+	if h.runtime, h.compiled, err = compile(ctx, h.program, cache, cacheBytes); err == nil {
 		err = checkModule(h.compiled)
 	}
 	if err != nil {

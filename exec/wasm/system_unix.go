@@ -70,3 +70,12 @@ func (m *mappedMemory) Free() {
 	}
 	m.size = maxRetainedMemory
 }
+
+// diskSize returns the size in bytes of the disk that holds dir, or 0 if it is unknown.
+func diskSize(dir string) uint64 {
+	var disk unix.Statfs_t
+	if unix.Statfs(dir, &disk) != nil {
+		return 0
+	}
+	return uint64(disk.Blocks) * uint64(disk.Bsize)
+}

@@ -13,3 +13,5 @@ type mappedMemory struct{}
 
 // Allocate implements experimental.MemoryAllocator.
 func (*mappedMemory) Allocate(uint64, uint64) experimental.LinearMemory { return &heapMemory{} }
+
+func diskSize(string) uint64 { return 0 }
