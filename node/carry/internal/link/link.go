@@ -121,3 +121,14 @@ func (m *Meter) KnowsRate(now time.Time) bool {
 	m.advance(now)
 	return max(m.current.rate, m.previous.rate) > 0
 }
+
+// RoundTrip returns the shortest recent round trip, or 0 if there is none.
+func (m *Meter) RoundTrip(now time.Time) time.Duration {
+	if m == nil {
+		return 0
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.advance(now)
+	return shortest(m.current.roundTrip, m.previous.roundTrip)
+}

@@ -11,9 +11,9 @@ import (
 const (
 	// idleTimeout is how long an idle view or sandbox is retained.
 	idleTimeout = time.Minute
-	// slowLinkIdleTimeout applies instead to a view behind a slow link, where listing the home's directories again takes
-	// several seconds.
-	slowLinkIdleTimeout = 10 * time.Minute
+	// distantIdleTimeout applies instead to a view whose home is at least distantRoundTrip away, because listing its
+	// directories again takes several seconds.
+	distantIdleTimeout, distantRoundTrip = 10 * time.Minute, 20 * time.Millisecond
 
 	// A node retains one idle view for each memoryPerIdleView bytes of its machine's memory, within the bounds below. The
 	// same limits apply to the carried directories that have idle sandboxes.

@@ -78,3 +78,24 @@ func TestASpillFileExpiresOnlyAfterItIsClosed(t *testing.T) {
 		}
 	})
 }
+
+// TestOnlyAViewOfADistantHomeStaysLonger has a link that counts as slow in both cases, as Wi-Fi and busy machines do.
+func TestOnlyAViewOfADistantHomeStaysLonger(t *testing.T) {
+	for roundTrip, want := range map[time.Duration]time.Duration{5 * time.Millisecond: time.Minute, 50 * time.Millisecond: 10 * time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			room := func() (string, func(), error) { return t.TempDir(), func() {}, nil }
+			s := &Sandboxes{Plain: true, Rooms: []func() (string, func(), error){room}}
+			s.Distance = func(string) (time.Duration, bool) { return roundTrip, true }
+			view, err := s.acquireView(Place{Home: "home"}, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			view.remote.client.homeHandlesSlowLinks.Store(true)
+			s.releaseView(view)
+			s.liveSandboxes.Wait()
+			if got := time.Since(view.idleSince); got != want {
+				t.Errorf("with a round trip of %v, the view stays for %v, want %v", roundTrip, got, want)
+			}
+		})
+	}
+}

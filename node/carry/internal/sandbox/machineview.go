@@ -177,8 +177,8 @@ func (s *Sandboxes) releaseViewLocked(c *machineView) {
 		return
 	}
 	patience := idleTimeout
-	if c.remote.client.linkVerdict().IsSlow() {
-		patience = slowLinkIdleTimeout
+	if c.remote.client.link.RoundTrip(time.Now()) >= distantRoundTrip {
+		patience = distantIdleTimeout
 	}
 	if s.closed || c.retired || c.openErr != nil && !errors.Is(c.openErr, errors.ErrUnsupported) {
 		c.retired, patience = true, 0
