@@ -90,10 +90,14 @@ func (c *Cluster) queueAnnouncement(t core.Tag) {
 
 // announceLoop passes the queued versions (tags) of this node's record to Serf, one at a time, because SetTags must not
 // be called concurrently. SetTags blocks until the tag has been sent or broadcastTimeout has passed, which does no harm
-// on this goroutine.
+// on this goroutine. The loop also renews the addresses from other members' records.
 func (c *Cluster) announceLoop(ctx context.Context) {
+	renewal := time.NewTicker(addrRenewalInterval)
+	defer renewal.Stop()
 	for {
 		select {
+		case <-renewal.C:
+			c.renewAddrs()
 		case a := <-c.pendingTag:
 			c.announceTag(ctx, c.signTag(a.tag))
 		case <-ctx.Done():

@@ -323,3 +323,38 @@ func TestAServerThatCrashesInALoopLeavesNoLiveMembersBehind(t *testing.T) {
 		}
 	}
 }
+
+// TestADayLaterAHostKnowsTheAddressesOfItsMembersAndNoOthers lets the timers of addresses and of departed members expire.
+func TestADayLaterAHostKnowsTheAddressesOfItsMembersAndNoOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nw := &simnet.Simnet{LatencyFunc: simnet.StaticLatency(time.Millisecond), Logger: slog.New(slog.DiscardHandler)}
+		nw.Start()
+		defer nw.Close()
+		secret := identity.Secret(sha256.Sum256([]byte("a day")))
+		var nodes []*hostNode
+		for i := range 3 {
+			config := simulatedHost(nw, i)
+			config.Listen = append(config.Listen, net.JoinHostPort(simnet.IntToPublicIPv4(i).String(), "8001"))
+			nodes = append(nodes, startHost(t, i, secret, config, &logBuffer{}))
+		}
+		observer, member, crashed := nodes[0], nodes[1], nodes[2]
+		for _, n := range nodes[1:] {
+			if err := n.cluster.Join(t.Context(), []peer.AddrInfo{observer.info()}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(time.Minute)
+		crashed.stop()
+		time.Sleep(25 * time.Hour)
+		store := observer.host.Libp2p().Peerstore()
+		if got, want := store.Addrs(member.host.ID()), member.host.Addrs(); len(got) != len(want) {
+			t.Errorf("the member's addresses are %v, want %v", got, want)
+		}
+		if _, isKnown := observer.cluster.Member(crashed.host.ID()); isKnown || len(store.Peers()) != 2 {
+			t.Errorf("the crashed member is known: %v; the host stores %v", isKnown, store.Peers())
+		}
+		observer.stop()
+		member.stop()
+		time.Sleep(time.Minute) // for the timers of Serf and QUIC
+	})
+}

@@ -199,6 +199,20 @@ func (c *Cluster) checkRecord(encoded []byte) error {
 	return nil
 }
 
+// addrRenewalInterval is shorter than the time for which any Network stores an address.
+const addrRenewalInterval = 10 * time.Minute
+
+// renewAddrs gives the network the members' addresses again, because a record may stay unchanged for months.
+func (c *Cluster) renewAddrs() {
+	for _, m := range c.Members() {
+		if !m.Self && m.State != core.Left {
+			c.mu.Lock()
+			c.learnAddrs(core.ID(m.ID))
+			c.mu.Unlock()
+		}
+	}
+}
+
 // learnAddrs gives the network the addresses in a member's newly accepted record, and returns the member's name. c.mu
 // must be held, so that no later effect sends to the member before the network can reach it.
 func (c *Cluster) learnAddrs(owner core.ID) (name string) {

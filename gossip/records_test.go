@@ -173,3 +173,23 @@ func TestAddressAndVersionsAreChecked(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// TestARecordIsBelievedLongAfterItsCertificateHasExpired models a node that has been up for a year when others join.
+func TestARecordIsBelievedLongAfterItsCertificateHasExpired(t *testing.T) {
+	attackedWorld(t, 2, func(w *world) {
+		veteran := &simNode{w: w, i: 2, identity: simIdentity(99, 0)}
+		w.nodes = append(w.nodes, veteran)
+		veteran.net = w.net.Node(veteran.identity.ID())
+		cfg := veteran.config()
+		started := time.Now().AddDate(-1, 0, 0)
+		cfg.Record.Certificate = w.secret.Issue(veteran.identity.ID(), started, started.Add(certificateLifetime)).Marshal()
+		veteran.startWith(cfg)
+		if err := veteran.cluster.Join(context.Background(), []peer.AddrInfo{w.seed(0)}); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		if m, _ := w.nodes[1].cluster.Member(veteran.identity.ID()); m.Record == nil {
+			t.Error("the record was refused")
+		}
+	})
+}

@@ -69,12 +69,15 @@ type arrivalLog struct {
 // minReportedArrivalBytes is the smallest measurement that is reported. The gap between two packets is mostly noise.
 const minReportedArrivalBytes = 4 << 10
 
+// maxArrivalPeers limits an arrivalLog, in which departed peers leave measurements that were too small to report.
+const maxArrivalPeers = 1024
+
 // recorder returns a function that adds measurements of the link from a peer.
 func (a *arrivalLog) recorder(from core.PeerID) func(wire.Arrival) {
 	return func(arrival wire.Arrival) {
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		if a.byPeer == nil {
+		if a.byPeer == nil || len(a.byPeer) >= maxArrivalPeers {
 			a.byPeer = make(map[core.PeerID]wire.Arrival)
 		}
 		a.byPeer[from] = a.byPeer[from].Plus(arrival)

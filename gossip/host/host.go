@@ -403,6 +403,9 @@ func (h *Host) Forget(id peer.ID) {
 	h.packets.forget(id)
 	h.packets.streams.recordResult(id, nil)
 	h.peerstore.ClearAddrs(id)
+	if id != h.ID() {
+		h.peerstore.RemovePeer(id) // its key and protocols
+	}
 	h.staleAddrs.forget(id)
 	h.dialLimiter.resetBackoff(id)
 	h.book.forget(id)
