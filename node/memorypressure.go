@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"runtime/debug"
 	"time"
 
 	"github.com/filchsched/filch/exec/proc"
@@ -36,6 +37,7 @@ func (w *work) reportMemoryPressure(ctx context.Context, n *Node, short func(now
 		}
 		is := short(proc.Clock())
 		if is && !was {
+			debug.FreeOSMemory()
 			n.log.Warn("this machine is low on memory: until memory is freed, the node takes no tasks from other nodes; commands submitted with \"--yield requeue\" are stopped and queued again")
 		}
 		if was = is; is && w.driver.Tell(core.Scarce{}) != nil {

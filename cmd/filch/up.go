@@ -18,6 +18,7 @@ import (
 
 	"github.com/filchsched/filch/cmd/filch/internal/background"
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/heap"
 	"github.com/filchsched/filch/cmd/filch/internal/hosts"
 	"github.com/filchsched/filch/cmd/filch/internal/processors"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
@@ -152,7 +153,8 @@ func runNode(ctx context.Context, o *upOptions, cmd *cobra.Command) error {
 		return err
 	}
 	service.notifyReady(ctx, n)
-	<-wiring.Ending(n)
+	heap.Limit()
+	heap.ReleaseWhenIdle(wiring.Ending(n))
 	service.notifyStopping()
 	<-n.Done()
 	if ctx.Err() == nil && n.Err() == nil { // neither a signal nor a failure has ended the node

@@ -1,0 +1,21 @@
+package heap
+
+import "testing"
+
+func TestMemoryIsReleasedTwiceAfterEachPeriodOfWork(t *testing.T) {
+	const (
+		work = "WW.......W..W......"
+		want = "..R...R...R..R...R."
+	)
+	var detector idleDetector
+	var allocated uint64
+	for i := range len(work) {
+		allocated += maxIdleBytes / 10
+		if work[i] == 'W' {
+			allocated += maxIdleBytes
+		}
+		if got := detector.shouldRelease(allocated); got != (want[i] == 'R') {
+			t.Errorf("check %d of %q: shouldRelease = %v", i, work, got)
+		}
+	}
+}
