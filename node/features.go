@@ -55,7 +55,7 @@ func (w *work) newFailover(n *Node) *failover.Replicas {
 			id, _, err := n.parseJob(name, false)
 			return id, err
 		},
-		CheckAvailable: n.checkAvailable, AsUser: n.asSubmitter, Outputs: api{n}.outputsAnywhere, Cancel: api{n}.cancelAnywhere,
+		IsAlive: n.isAlive, CheckAvailable: n.checkAvailable, AsUser: n.asSubmitter, Outputs: api{n}.outputsAnywhere, Cancel: api{n}.cancelAnywhere,
 		RenewDirProof: func(j *home.Job, at *core.Where) *steal.Proof { return recreateDirProof(n, j, at) },
 	}
 }

@@ -30,7 +30,7 @@ func (n *Node) parseJob(s string, withTask bool) (id core.JobID, index uint64, e
 		return id, 0, fmt.Errorf("%q is not a job ID: %w", clipForError(s), apierr.ErrBadJobID)
 	}
 	id = core.JobID{Home: core.PeerID(n.self.identity.ID().String()), Seq: seq}
-	if len(parts) == 2 {
+	if len(parts) == 2 && parts[0] != string(id.Home) {
 		id.Home, err = n.findPeer(parts[0])
 	}
 	return id, index, err

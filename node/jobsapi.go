@@ -143,12 +143,22 @@ func (a api) checkDir(s *control.Submission) error {
 
 // Jobs implements control.Backend.
 func (a api) Jobs(ctx context.Context) ([]control.Job, error) {
+	return a.listJobs(ctx, func(*home.Job) bool { return false })
+}
+
+// UnfinishedJobs is like Jobs, but omits the finished jobs of the job table.
+func (a api) UnfinishedJobs(ctx context.Context) ([]control.Job, error) {
+	return a.listJobs(ctx, func(j *home.Job) bool { return !j.Ended().IsZero() })
+}
+
+func (a api) listJobs(ctx context.Context, omit func(*home.Job) bool) ([]control.Job, error) {
 	all, members := []control.Job{}, a.node.Members()
 	if err := a.checkReady(); err != nil {
 		return all, err
 	}
 	cores, shares := memberCoresFunc(members), a.node.jobShares(ctx, members)
-	jobs := a.node.work.table.Jobs()
+	jobs := slices.DeleteFunc(a.node.work.table.Jobs(), omit)
+	all = slices.Grow(all, len(jobs))
 	a.node.work.failover.FindFormerOutput(ctx, jobs...)
 	for _, j := range jobs {
 		v := a.node.viewJob(j)
@@ -354,10 +364,10 @@ func (n *Node) viewJob(j *home.Job) control.Job {
 		at := apiview.ToCurrentClock(ended)
 		v.Ended, v.State, v.NoOutput, v.OutputRead = &at, control.JobDone, !j.HasOutput(), j.OutputRead.Load()
 	}
-	if h := apiview.HeaderOf(j); h != nil {
-		if v.User = command.NameOf(h.By); h.Carry != nil {
-			n.work.files.Describe(j, h.Carry, &v)
-		}
+	summary := apiview.SummaryOf(j)
+	v.User = summary.User
+	if summary.IsCarried {
+		n.work.files.Describe(j, &command.Carry{Key: summary.Key, Away: summary.Away}, &v)
 	}
 	if v.Ended == nil {
 		if v.Paused = j.Paused(); v.Paused == "" {

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/filchsched/filch/gossip"
 	"github.com/filchsched/filch/gossip/core"
 	"github.com/filchsched/filch/internal/feature"
@@ -31,8 +33,9 @@ func (n *Node) Members() []Member {
 	if n.network == nil {
 		return []Member{n.standaloneMember()}
 	}
-	all := []Member{}
-	for _, m := range n.network.cluster.Members() {
+	members := n.network.cluster.Members()
+	all := make([]Member, 0, len(members))
+	for _, m := range members {
 		all = append(all, n.viewMember(m))
 	}
 	slices.SortFunc(all, func(a, b Member) int {
@@ -88,6 +91,16 @@ func (n *Node) standaloneMember() Member {
 		Cores: n.cores(), MemoryBytes: n.memory, Kinds: nonNilList(n.taskKinds()), Has: formatSupplies(n.supplies()),
 		FreeCores: &free, Load: &control.Load{}, AgeSeconds: &age,
 	}
+}
+
+// isAlive reports whether gossip considers the member with the given ID to be working.
+func (n *Node) isAlive(id string) bool {
+	decoded, err := peer.Decode(id)
+	if err != nil || !n.isReady() || n.network == nil {
+		return false
+	}
+	m, ok := n.network.cluster.Member(decoded)
+	return ok && m.State == core.Alive
 }
 
 // viewMember converts a member to the control API's type.

@@ -99,13 +99,16 @@ func (w *work) notifyActivity() {
 	w.recorder.Stir()
 }
 
+// historyMemoryDivisor gives the part of the machine's memory that the tasks and outputs of finished jobs may occupy.
+const historyMemoryDivisor = 16
+
 // newWork creates and connects the components that schedule and run tasks, but does not start them. n.network must
 // already be set up.
 func (n *Node) newWork() (*work, error) {
 	w := &work{load: newLoadReporter(), coreCount: n.cores, drainTimeout: n.config.DrainTimeout, membersChanged: make(chan struct{}, 1)}
 	self := core.PeerID(n.self.identity.ID().String())
 	w.table = home.New(w.notifyActivity)
-	w.table.Remember = n.config.Remember
+	w.table.Remember, w.table.HistoryBytes = n.config.Remember, n.memory/historyMemoryDivisor
 	w.table.NameOf = func(p core.PeerID) string { return memberName(n, p) }
 	w.table.Wanted = func() { n.exporter.notifyDemand(w.tally.BusyCores() > 0) }
 	var tally atomic.Pointer[recorder.Tally] // the engine reports idle workers before the tally exists

@@ -79,13 +79,22 @@ func (s *Server) handleWork(w http.ResponseWriter, r *http.Request) error {
 	return writeJSON(w, all, nil)
 }
 
+// An unfinishedJobLister is a Backend that can skip most finished jobs, of which it may have thousands.
+type unfinishedJobLister interface {
+	UnfinishedJobs(context.Context) ([]Job, error)
+}
+
 // localWork returns the local node's unfinished jobs and runs.
 func (s *Server) localWork(ctx context.Context) (own Work, err error) {
 	n, err := s.backend.Node(ctx)
 	if err != nil {
 		return own, err
 	}
-	jobs, err := s.jobs.Jobs(ctx)
+	list := s.jobs.Jobs
+	if b, ok := s.backend.(unfinishedJobLister); ok {
+		list = b.UnfinishedJobs
+	}
+	jobs, err := list(ctx)
 	if err != nil {
 		return own, err
 	}

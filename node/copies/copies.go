@@ -385,7 +385,7 @@ func (c *Copies) HeadsOf(home string) (all []Head) {
 	files := maps.Clone(c.files)
 	c.mu.Unlock()
 	for job, f := range files {
-		if HomeOf(job) == home {
+		if strings.HasPrefix(job, home+"/") {
 			f.mu.Lock()
 			all = append(all, f.head)
 			f.mu.Unlock()

@@ -186,5 +186,5 @@ func (j *Job) acceptedEntry() LostJob {
 func (t *Table) Lost() []LostJob {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	return t.lostJobs
+	return slices.DeleteFunc(slices.Clone(t.lostJobs), func(j LostJob) bool { return time.Since(j.Lost) > lostJobTTL })
 }

@@ -51,12 +51,14 @@ type Job struct {
 	hasHandle       atomic.Bool                // see NoteHandle
 	cancelSuccessor atomic.Pointer[CancelFunc] // set by StartMirroring
 
-	isListed bool // the job has been added to Table.jobs, which may be after its end; guarded by Table.mu
+	isListed   bool // the job has been added to Table.jobs, which may be after its end; guarded by Table.mu
+	isArchived bool // archiveFinished has seen the job; guarded by Table.mu
 
 	pauseMu       sync.Mutex // held while tellDriverPauseState tells the driver whether tasks may start
 	terms         core.Terms
-	encodedHeader []byte
-	guardLabel    string // see Table.GuardLabel
+	encodedHeader atomic.Pointer[storedHeader]
+	summary       atomic.Value // see Summary
+	guardLabel    string       // see Table.GuardLabel
 	tasks         taskBodies
 	size          int64 // bytes of the encoded tasks and of the records of retained files
 	formatTask    func([]byte) string
@@ -74,7 +76,8 @@ type Job struct {
 	formerOutputSizes    map[string]int64 // see SetFormerOutputSize
 	cut                  cutCount
 	counts               JobCounts
-	pace                 Pace
+	pace                 *Pace         // nil before the first outcome and after the last
+	finishedSize         int64         // caches memorySize; 0 if unknown
 	firstFailed          []int         // indices of the first failed tasks, at most FirstFailed
 	lastFailureAfter     time.Duration // time of the latest failure, relative to Submitted
 	endedAt              time.Time
@@ -124,10 +127,19 @@ type JobCounts struct{ Done, Failed, Cancelled int }
 // Ended counts the tasks that have an outcome.
 func (c JobCounts) Ended() int { return c.Done + c.Failed + c.Cancelled }
 
-func (j *Job) header() ([]byte, error) { return j.encodedHeader, nil }
+func (j *Job) header() ([]byte, error) { return j.Header(), nil }
 
 // Header returns the encoded data that all tasks of the job share. The caller must not change it.
-func (j *Job) Header() []byte { return j.encodedHeader }
+func (j *Job) Header() []byte { return j.encodedHeader.Load().bytes() }
+
+// Summary returns the result of summarise, and remembers it for later calls. Lists of jobs use it for the few facts that
+// they need from each header.
+func (j *Job) Summary(summarise func(*Job) any) any {
+	if j.summary.Load() == nil {
+		j.summary.Store(summarise(j))
+	}
+	return j.summary.Load()
+}
 
 func (j *Job) body(b []byte, i uint64) ([]byte, error) {
 	if i >= uint64(j.N) {

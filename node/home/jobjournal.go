@@ -133,6 +133,7 @@ func (t *Table) Enlist(j *Job, terms core.Terms) error {
 	closed := t.closed
 	if !closed {
 		t.addRestored(j)
+		t.scheduleArchiving()
 	}
 	t.mu.Unlock()
 	if closed {

@@ -81,11 +81,14 @@ func (j *Job) publishOutcome(e *spanOutcome) {
 	j.mu.Lock()
 	j.storeOutcome(e)
 	if e.state != task.Cancelled {
+		if j.pace == nil {
+			j.pace = new(Pace)
+		}
 		j.pace.Add(time.Now(), e.Len(), e.runTime)
 	}
 	last := j.counts.Ended() == j.N && j.endedAt.IsZero() && !j.interrupted
 	if last {
-		j.endedAt = wallClock()
+		j.endedAt, j.pace = wallClock(), nil
 	}
 	close(j.newOutcome)
 	j.newOutcome = make(chan struct{})

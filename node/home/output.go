@@ -205,7 +205,7 @@ func excerpt(r io.Reader, size int64) (text []byte, missing int64, err error) {
 func excerptOfCut(r io.Reader, size, omitted int64) (text []byte, missing int64, err error) {
 	if size <= MaxKept {
 		text, err = io.ReadAll(io.LimitReader(r, MaxKept+1)) // reading to the end reveals whether the end was lost
-		return text, omitted, err
+		return append([]byte{}, text...), omitted, err       // ReadAll's buffer has 512 bytes even for no text
 	}
 	head := make([]byte, MaxKept/2)
 	n, err := io.ReadFull(r, head)
@@ -338,7 +338,7 @@ func (j *Job) retainBytes(k *output, to *[]byte, b []byte) {
 func (j *Job) dropOutputs() (size int64) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.cut = cutCount{}
+	j.cut, j.finishedSize = cutCount{}, 0
 	for _, k := range j.outputs.All() {
 		size += k.size()
 		k.dropped = k.dropped || k.size() > 0

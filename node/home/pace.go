@@ -109,6 +109,9 @@ func (p *Pace) Left(now time.Time, open, running int) (l Left, ok bool) {
 func (j *Job) Left(running int) (l Left, ok bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+	if j.pace == nil {
+		return l, false
+	}
 	return j.pace.Left(time.Now(), j.N-j.counts.Ended(), running)
 }
 

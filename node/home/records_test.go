@@ -69,7 +69,7 @@ func TestJournalsOfEachReleaseAreRead(t *testing.T) {
 		t.Fatalf("%d jobs", len(jobs))
 	}
 	j := jobs[0]
-	if !reflect.DeepEqual(j.terms, goldenTerms()) || j.Title != "golden" || string(j.encodedHeader) != "header" || j.Submitted.Unix() != 1_800_000_000 || j.ID != (core.JobID{Home: "me", Seq: 1<<32 | 1}) {
+	if !reflect.DeepEqual(j.terms, goldenTerms()) || j.Title != "golden" || string(j.Header()) != "header" || j.Submitted.Unix() != 1_800_000_000 || j.ID != (core.JobID{Home: "me", Seq: 1<<32 | 1}) {
 		t.Errorf("%+v", j)
 	}
 	want := []string{

@@ -19,6 +19,7 @@ func (t *Table) jobEnded(j *Job) {
 	if t.entries[j.ID] == tableEntry(j) { // otherwise Part has removed the job
 		t.finished = append(t.finished, j)
 	}
+	t.scheduleArchiving()
 	postponed := t.activeCancels > 0
 	if t.expiryTimer == nil {
 		t.scheduleExpiry(t.Remember) // jobs that end later also expire later

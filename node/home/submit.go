@@ -138,9 +138,10 @@ func (t *Table) Withdraw(j *Job) {
 func (t *Table) newJob(s *Submission, at time.Time) *Job {
 	j := &Job{
 		Title: s.Title, Name: s.Terms.Name, Kind: s.Terms.Kind, N: s.Len(), Nice: int(s.Terms.Nice), Submitted: at,
-		table: t, terms: s.Terms, encodedHeader: s.Header, tasks: taskBodies{bodies: s.Bodies, series: s.Series}, formatTask: s.Show, parsePrinted: s.Open, files: s.Files, dependsOn: s.After, retryOf: s.Again,
+		table: t, terms: s.Terms, tasks: taskBodies{bodies: s.Bodies, series: s.Series}, formatTask: s.Show, parsePrinted: s.Open, files: s.Files, dependsOn: s.After, retryOf: s.Again,
 		outcomes: newOutcomes(s.Len()), newOutcome: make(chan struct{}), done: make(chan struct{}), nodeCrashes: 1,
 	}
+	j.encodedHeader.Store(&storedHeader{whole: s.Header})
 	j.notBefore.Store(toUnixNano(s.At))
 	j.terms.Receipts = j.terms.Durable || j.terms.Carries
 	for _, b := range s.Bodies {

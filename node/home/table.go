@@ -83,6 +83,9 @@ type Table struct {
 	// reached. It must be set before Begin.
 	Remember    time.Duration
 	expiryTimer *time.Timer // runs forgetExpired; nil if no job can expire; guarded by mu
+	// HistoryBytes, if not 0, limits the memory for the tasks and outputs of finished jobs. It must be set before Begin.
+	HistoryBytes int64
+	archiveTimer *time.Timer // runs archiveFinished; nil if that has nothing to do; guarded by mu
 
 	// Wanted, if not nil, is called when offers of peers are waiting for work. It must be set before Begin and must not
 	// block.
@@ -121,6 +124,9 @@ func (t *Table) Run(ctx context.Context) error {
 		go t.store.run()
 	}
 	t.forgetExpired()
+	t.mu.Lock()
+	t.scheduleArchiving()
+	t.mu.Unlock()
 	for _, j := range t.Jobs() { // the jobs that were restored
 		j.scheduleStart()
 	}
@@ -146,6 +152,9 @@ func (t *Table) shutdown() {
 	t.closed = true
 	if t.expiryTimer != nil {
 		t.expiryTimer.Stop()
+	}
+	if t.archiveTimer != nil {
+		t.archiveTimer.Stop()
 	}
 	all := make([]tableEntry, 0, len(t.entries))
 	for _, r := range t.entries {

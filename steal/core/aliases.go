@@ -65,6 +65,7 @@ type (
 	Files           = proto.Files
 	Finished        = proto.Finished
 	Forget          = proto.Forget
+	Archive         = proto.Archive
 	Functions       = proto.Functions
 	HedgeTask       = proto.HedgeTask
 	HomeUse         = proto.HomeUse

@@ -21,6 +21,7 @@ func (c *Core) ExplainTask(id JobID, index uint64) Story {
 	c.explainHeld(&s)
 	j := c.localJob(id)
 	if j == nil {
+		c.archive.explain(&s)
 		return s
 	}
 	s.Home, s.Older = true, j.Log().DroppedCount

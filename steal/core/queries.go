@@ -251,5 +251,8 @@ func (c *home) Notice(id JobID) string {
 	if j := c.localJob(id); j != nil {
 		return j.notice
 	}
+	if j := c.archive.byID[id]; j != nil {
+		return j.notice
+	}
 	return ""
 }

@@ -287,7 +287,11 @@ func (w *world) randomUserAction() {
 		w.cancelJob(f)
 	case 2:
 		if !f.terms.Receipts || !slices.ContainsFunc(f.tasks, func(t taskState) bool { return !t.synced }) { // a job is forgotten only once its outcomes are on disk
-			f.home.step(core.Forget{Job: f.id})
+			if f.id.Seq%2 == 0 {
+				f.home.step(core.Forget{Job: f.id})
+			} else {
+				f.home.step(core.Archive{Jobs: []core.JobID{f.id}})
+			}
 		}
 	case 3:
 		if b := w.specs[f.id]; !f.cancelAccepted && !b.terms.Durable && !w.hasGangs && f.home.core.Knows(f.id) && !f.home.frozen {

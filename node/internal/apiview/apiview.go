@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/home"
@@ -87,6 +88,29 @@ func ParseSeq(s string) (seq uint64, ok bool) {
 	inc, bad1 := strconv.ParseUint(start, 10, 32)
 	num, bad2 := strconv.ParseUint(number, 10, 32)
 	return inc<<32 | num, ok && bad1 == nil && bad2 == nil
+}
+
+// A Summary is the part of a job's header that lists of jobs need.
+type Summary struct {
+	User string
+	// IsCarried is set for a job that was submitted with --carry. Key and Away are then those of its command.Carry.
+	IsCarried bool
+	Key       carry.Key
+	Away      *command.Away
+}
+
+// SummaryOf returns the Summary of a job. It decodes the job's header only once.
+func SummaryOf(j *home.Job) Summary { return j.Summary(summarise).(Summary) }
+
+func summarise(j *home.Job) any {
+	var s Summary
+	if h := HeaderOf(j); h != nil {
+		s.User = command.NameOf(h.By)
+		if h.Carry != nil {
+			s.IsCarried, s.Key, s.Away = true, h.Carry.Key, h.Carry.Away
+		}
+	}
+	return s
 }
 
 // HeaderOf returns the header that all commands of a job share. It returns nil if the job does not run commands, or if

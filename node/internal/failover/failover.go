@@ -36,6 +36,7 @@ type Replicas struct {
 	Files *jobfiles.Files
 
 	Members  func() []control.Member
+	IsAlive  func(id string) bool // reports whether gossip considers a member to be working
 	NameOf   func(id string) string
 	FindNode func(name string) (core.PeerID, error)
 	ParseJob func(name string) (core.JobID, error)
@@ -265,8 +266,7 @@ func (f *Replicas) MovedOrCutOffJobs() (all []control.Job) {
 	}
 	heads, next := f.Logs.Heads()
 	for i, h := range heads {
-		id, err := f.ParseJob(h.Job)
-		if err != nil || f.Table.Job(id) != nil {
+		if f.ownJob(h.Job) != nil {
 			continue
 		}
 		v := viewHead(h)
@@ -278,6 +278,12 @@ func (f *Replicas) MovedOrCutOffJobs() (all []control.Job) {
 		all = append(all, v)
 	}
 	return all
+}
+
+// ownJob returns the job of one of this node's own logs, or nil if it is not in the job table.
+func (f *Replicas) ownJob(id string) *home.Job {
+	seq, _ := apiview.ParseSeq(strings.TrimPrefix(id, f.ID+"/"))
+	return f.Table.Job(core.JobID{Home: core.PeerID(f.ID), Seq: seq})
 }
 
 // viewHead describes a job that is cut off, and of which only the log's metadata is at hand.

@@ -13,7 +13,6 @@ import (
 	"github.com/filchsched/filch/node/copies"
 	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/node/internal/apiview"
-	"github.com/filchsched/filch/steal/core"
 )
 
 // This file connects a job to what it has left behind in a takeover: output on its former home nodes, the handle of a
@@ -61,8 +60,7 @@ func (f *Replicas) serveOutput(job string, part *home.OutputPart) (a answer) {
 // checkResults calls freeObsoleteResults if the job has finished, and returns the pause before the next check. Results may
 // wait for months, so the pause grows with their age.
 func (f *Replicas) checkResults(ctx context.Context, head copies.Head) (pause time.Duration) {
-	seq, _ := apiview.ParseSeq(head.Job[len(f.ID)+1:])
-	j := f.Table.Job(core.JobID{Home: core.PeerID(f.ID), Seq: seq})
+	j := f.ownJob(head.Job)
 	if j == nil || j.Ended().IsZero() {
 		return choreInterval
 	}

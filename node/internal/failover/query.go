@@ -112,7 +112,7 @@ func errorText(err error) string {
 
 // isAlive reports whether gossip considers a node to be working.
 func (f *Replicas) isAlive(node string) bool {
-	return node == f.ID || control.MemberNamed(f.Members(), node).State == control.StateAlive
+	return node == f.ID || f.IsAlive(node)
 }
 
 // sleep waits for the given time, and returns false if ctx is done first.

@@ -7,8 +7,6 @@ import (
 )
 
 const (
-	// surveyInterval is how long a survey is used while no log is added, deleted or finished.
-	surveyInterval = time.Minute
 	// expiryInterval is how often the node looks for replicas that have been unused for a month.
 	expiryInterval = time.Hour
 	// maxResultCheckInterval is the longest pause between two inquiries about the unfetched results of a job.
@@ -18,8 +16,7 @@ const (
 // A survey lists the logs that may need attention. Most logs on a node belong to finished jobs whose home node is well,
 // and an idle node should not look at each of them every second.
 type survey struct {
-	takenAt    time.Time
-	generation uint64                    // the value of Copies.Generation at takenAt
+	generation uint64                    // the value of Copies.Generation when the survey was taken
 	own        []copies.Head             // this node's jobs that are unfinished, or have unfetched results
 	byHome     map[string]replicasOfHome // the replicas of other nodes' jobs that may move by themselves
 }
@@ -32,16 +29,17 @@ type replicasOfHome struct {
 // refresh takes the survey again if it is outdated.
 func (s *survey) refresh(f *Replicas) {
 	generation := f.Logs.Generation()
-	if generation == s.generation && time.Since(s.takenAt) < surveyInterval {
+	if generation == s.generation && s.byHome != nil {
 		return
 	}
-	*s = survey{takenAt: time.Now(), generation: generation, byHome: make(map[string]replicasOfHome)}
+	*s = survey{generation: generation, byHome: make(map[string]replicasOfHome)}
 	for _, status := range f.Logs.Statuses() {
 		head := status.Head
 		switch home := copies.HomeOf(head.Job); {
 		case status.Copy.Decided:
 		case home == f.ID:
-			if !f.Logs.IsResting(head.Job) || f.Files.HasResults(head.Files) {
+			mayRebuildResults := head.Of != "" && head.Files != ""
+			if !f.Logs.IsResting(head.Job) || mayRebuildResults || f.Files.HasResults(head.Files) {
 				s.own = append(s.own, head)
 			}
 		case head.TakeoverAfter > 0:

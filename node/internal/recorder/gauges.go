@@ -170,10 +170,8 @@ func (n *Config) addJobsToReading(ctx context.Context, r *gauge.Reading, failed 
 			}
 		}
 	}
-	for _, k := range n.Runs.All() {
-		if k.Ended == nil {
-			order, open[k.JobID.Seq] = append(order, k.JobID.Seq), func() control.Job { return k.AsJob(ctx, n.Ask) }
-		}
+	for _, k := range n.Runs.Active() {
+		order, open[k.JobID.Seq] = append(order, k.JobID.Seq), func() control.Job { return k.AsJob(ctx, n.Ask) }
 	}
 	slices.Sort(order)
 	r.Open, r.Failed = len(order), len(failed)

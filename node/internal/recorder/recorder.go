@@ -177,15 +177,26 @@ func (r *Recorder) restorePage(p *ledger, page shelf.Page, running *history.Shee
 	return err
 }
 
+// idleRoundsPerRefresh is how many measurements of an idle node share one search of its jobs for failures. Failures can
+// only expire while the node is idle.
+const idleRoundsPerRefresh = 15
+
 // Run measures the node and saves its history until ctx is done. It does so every activeInterval while the node is
 // busy, and every idleInterval otherwise.
 func (r *Recorder) Run(ctx context.Context) error {
 	n := r.node
 	pause := time.NewTimer(activeInterval)
 	defer pause.Stop()
-	for {
+	var failed []FailedJob
+	for idleRounds := 0; ; idleRounds++ {
 		idle := !r.signal.Clear() && n.Tally.BusyCores() == 0
-		r.meter.measure(ctx, n, r.failed.refresh(ctx, n))
+		if !idle {
+			idleRounds = 0
+		}
+		if idleRounds <= 1 || idleRounds%idleRoundsPerRefresh == 0 {
+			failed = r.failed.refresh(ctx, n)
+		}
+		r.meter.measure(ctx, n, failed)
 		wake, period := (<-chan struct{})(nil), activeInterval
 		if r.saveIfDue(idle) && idle {
 			wake, period = r.signal.Wake, idleInterval

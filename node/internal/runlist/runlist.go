@@ -117,11 +117,23 @@ func (r *List) TasksAway(c *core.Core) (tasks uint64) {
 	return tasks
 }
 
+// Active returns copies of the runs that have not ended, oldest first.
+func (r *List) Active() (active []Run) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, k := range r.order {
+		if k.Ended == nil {
+			active = append(active, *k)
+		}
+	}
+	return active
+}
+
 // All returns copies of all runs, oldest first.
 func (r *List) All() []Run {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	all := []Run{}
+	all := make([]Run, 0, len(r.order))
 	for _, k := range r.order {
 		all = append(all, *k)
 	}

@@ -204,6 +204,12 @@ func (l *Ledger) NewJob(id proto.JobID, t proto.Terms, policy any) *Job {
 	return j
 }
 
+// IsSettled reports whether every task has an outcome that its owner has received, and none may still be running.
+func (j *Job) IsSettled() bool {
+	mayBeRunning := j.ledger.hasHolders(j.id) || len(j.lostPieces) > 0 || j.hasUnknownHolders
+	return j.done && !mayBeRunning && len(j.awaitingOwner.In(j.AllTasks())) == 0
+}
+
 // Forget deletes a job if it is done or empty and no node holds any of its tasks, and reports whether it did.
 func (j *Job) Forget() bool {
 	if j.done && j.inherited && !j.cancelled {

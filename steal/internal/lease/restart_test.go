@@ -179,6 +179,24 @@ func TestOutcomesOfDurableJobsWaitForTheirHome(t *testing.T) {
 	}
 }
 
+func TestAHolderForgetsAnOutcomeAfterAWeekWithoutItsHomeNode(t *testing.T) {
+	const day = 24 * time.Hour
+	w, run := sleeper(t)
+	cutOff(w, true)
+	w.Done("thief", time.Second)
+	isKept := func() bool { return len(w.Nodes["thief"].ExplainTask(run.Piece.Job, 0).Attempts) > 0 }
+	w.Pass(time.Hour)
+	w.Nodes["thief"].Leases.Uplink("home").BackdateRenewal(7*day - time.Hour - time.Minute)
+	w.Pass(30 * time.Second)
+	if !isKept() {
+		t.Error("the outcome is gone before a week has passed")
+	}
+	w.Pass(2 * time.Minute)
+	if isKept() {
+		t.Error("the outcome is still there after a week")
+	}
+}
+
 // TestARestartedHomeCompletesACancel: the journal has only a part of it, since the home ended while the cancel was being written.
 func TestARestartedHomeCompletesACancel(t *testing.T) {
 	w := NewConcert(t, map[PeerID]int{"home": 1})

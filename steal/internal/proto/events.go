@@ -87,6 +87,9 @@ type (
 	Marked struct{ Job JobID }
 	// Forget deletes the home node's record of a finished job.
 	Forget struct{ Job JobID }
+	// Archive reduces the records of finished jobs to what explanations need. No task may be added to these jobs, and no
+	// outcome discarded. A job that may still run somewhere is archived at a later Archive event.
+	Archive struct{ Jobs []JobID }
 	// Finished reports that a Run has ended on this node. If State is Cancelled, the run was stopped by Halt or by its
 	// leash, it has no outcome, and all its processes are dead. Cancelled with a Reason means that the run did not
 	// begin, and may be tried again soon on this node or another.
@@ -356,6 +359,7 @@ func (Inputs) event()        {}
 func (Kept) event()          {}
 func (Marked) event()        {}
 func (Forget) event()        {}
+func (Archive) event()       {}
 func (Finished) event()      {}
 func (Curtailed) event()     {}
 func (Candidates) event()    {}

@@ -70,6 +70,12 @@ func (s *EventLog) Record(now time.Duration, e Entry) {
 	s.DroppedCount++
 }
 
+// Size returns the number of entries and refusal counters.
+func (s *EventLog) Size() int { return len(s.entries) + len(s.Refusals.ByKey) }
+
+// Discard frees all entries and refusal counters, and adds the entries to DroppedCount.
+func (s *EventLog) Discard() { *s = EventLog{DroppedCount: s.DroppedCount + uint64(len(s.entries))} }
+
 // LinesForTask returns the events that concern a task, in order.
 func (s *EventLog) LinesForTask(index uint64) (lines []Line) {
 	for e := range s.allEntries() {

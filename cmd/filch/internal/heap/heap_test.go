@@ -1,6 +1,12 @@
 package heap
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/filchsched/filch/testbed/steady"
+)
+
+func TestMain(m *testing.M) { steady.Tests(m).Run() }
 
 func TestMemoryIsReleasedTwiceAfterEachPeriodOfWork(t *testing.T) {
 	const (

@@ -82,7 +82,7 @@ func ColumnWidths(columns []Column, rows [][]Cell, width int) []int {
 		}
 		widths[i] = ansi.StringWidth(c.Head)
 		for _, r := range rows {
-			widths[i] = max(widths[i], ansi.StringWidth(r[i].Text))
+			widths[i] = max(widths[i], textWidth(r[i].Text))
 		}
 	}
 	if width <= 0 {
@@ -134,6 +134,17 @@ func HeaderCells(columns []Column) []Cell {
 	return heads
 }
 
+// textWidth returns the columns that text occupies on a terminal. A table may have a hundred thousand cells, most of
+// them in plain ASCII.
+func textWidth(text string) int {
+	for i := range len(text) {
+		if text[i] < ' ' || text[i] > '~' {
+			return ansi.StringWidth(text)
+		}
+	}
+	return len(text)
+}
+
 // RowLine draws one row in columns of the given widths.
 func RowLine(columns []Column, widths []int, row []Cell) string {
 	var b strings.Builder
@@ -142,12 +153,15 @@ func RowLine(columns []Column, widths []int, row []Cell) string {
 			continue
 		}
 		text := row[i].Text
-		if columns[i].Shorten == CutMiddle {
+		switch {
+		case textWidth(text) <= w:
+		case columns[i].Shorten == CutMiddle:
 			text = ShortenMiddle(text, w)
-		} else if columns[i].Shorten == CutEnd {
+		case columns[i].Shorten == CutEnd:
 			text = ansi.Truncate(text, w, "…")
 		}
-		b.WriteString(text + strings.Repeat(" ", w-ansi.StringWidth(text)+columnGap))
+		b.WriteString(text)
+		b.WriteString(strings.Repeat(" ", w-textWidth(text)+columnGap))
 	}
 	return strings.TrimRight(b.String(), " ")
 }

@@ -1,0 +1,143 @@
+package home
+
+import (
+	"time"
+	"unique"
+
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// This file keeps the finished jobs small in memory, so that a device can remember thousands of them.
+
+const (
+	// archiveInterval is how long the table collects finished jobs before it archives them together.
+	archiveInterval = 10 * time.Second
+	// unreadJobGrace is how long Table.HistoryBytes spares a job whose output nobody has read.
+	unreadJobGrace = 24 * time.Hour
+	// bytesPerOutcome and bytesPerOutput approximate the memory of a finished task, and of its record of output.
+	bytesPerOutcome, bytesPerOutput = 64, 256
+)
+
+// scheduleArchiving arranges for archiveFinished to run. t.mu must be held.
+func (t *Table) scheduleArchiving() {
+	if t.archiveTimer == nil && !t.closed {
+		t.archiveTimer = time.AfterFunc(archiveInterval, func() { t.backgroundQueue.push(t.archiveFinished) })
+	}
+}
+
+// archiveFinished frees what the finished jobs needed only while they ran, and then applies Table.HistoryBytes.
+func (t *Table) archiveFinished() {
+	var ids []core.JobID
+	t.mu.Lock()
+	t.archiveTimer = nil
+	for _, j := range t.finished {
+		if !j.isArchived {
+			j.isArchived = true
+			j.encodedHeader.Store(&storedHeader{chunks: internChunks(j.Header())})
+			ids = append(ids, j.ID)
+		}
+	}
+	t.mu.Unlock()
+	if len(ids) == 0 {
+		return
+	}
+	_ = t.driver.Tell(core.Archive{Jobs: ids}) // a stopped driver has no jobs
+	if t.HistoryBytes > 0 {
+		t.trimHistory()
+	}
+}
+
+// trimHistory brings the finished jobs within Table.HistoryBytes. It first drops the oldest excerpts of output that is
+// also on disk, and then forgets the oldest jobs. The job that ended last always stays as it is, and does not count.
+func (t *Table) trimHistory() {
+	t.mu.Lock()
+	older := t.finished[:max(len(t.finished)-1, 0)]
+	excess := -t.HistoryBytes
+	for _, j := range older {
+		excess += j.memorySize()
+	}
+	for _, j := range older {
+		if excess > 0 && j.Kind == task.KindProc {
+			freed := j.dropStoredExcerpts()
+			t.outputBytes -= freed
+			excess -= freed
+		}
+	}
+	t.mu.Unlock()
+	t.forgetJobs(func(j *Job) (due, enough bool) {
+		enough = excess <= 0
+		excess -= j.memorySize()
+		return j.mayGiveWay(), enough
+	})
+}
+
+// mayGiveWay reports whether a finished job may be forgotten to save memory. The results of functions exist nowhere else,
+// and the submitter of commands needs time to look at them.
+func (j *Job) mayGiveWay() bool {
+	return j.Kind == task.KindProc && (j.OutputRead.Load() || time.Since(j.Ended()) > unreadJobGrace)
+}
+
+// memorySize estimates the bytes that a finished job's tasks and outputs occupy.
+func (j *Job) memorySize() int64 {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.finishedSize == 0 {
+		j.finishedSize = j.size + int64(j.N)*bytesPerOutcome
+		for _, k := range j.outputs.All() {
+			j.finishedSize += bytesPerOutput + k.size()
+		}
+	}
+	return j.finishedSize
+}
+
+// dropStoredExcerpts discards the excerpts of the streams that are in the job's file, and returns their size in bytes.
+func (j *Job) dropStoredExcerpts() (freed int64) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for _, k := range j.outputs.All() {
+		for i, excerpt := range k.streams {
+			if len(excerpt) > 0 && j.table.Outputs.Has(j.ID.Seq, k.extents[i]) {
+				freed += int64(len(excerpt))
+				k.streams[i], k.dropped = nil, true
+			}
+		}
+	}
+	j.finishedSize -= freed
+	return freed
+}
+
+// A storedHeader is the encoded header of a job. Most of a header is the submitter's environment, which hardly differs
+// from job to job, so archived jobs share the chunks that they have in common.
+type storedHeader struct {
+	whole  []byte
+	chunks []unique.Handle[string] // replaces whole in an archived job
+}
+
+func (h *storedHeader) bytes() []byte {
+	if h == nil {
+		return nil
+	}
+	whole := h.whole
+	for _, chunk := range h.chunks {
+		whole = append(whole, chunk.Value()...)
+	}
+	return whole
+}
+
+// internChunks splits data into chunks of about 256 bytes. A boundary depends only on the four bytes before it, so equal
+// passages give equal chunks at any offset.
+func internChunks(data []byte) (chunks []unique.Handle[string]) {
+	const minChunkLen, goldenRatio = 32, 0x9e3779b1
+	var window uint32
+	start := 0
+	for i, b := range data {
+		window = window<<8 | uint32(b)
+		isBoundary := window*goldenRatio>>24 == 0 && i-start >= minChunkLen
+		if isBoundary || i == len(data)-1 {
+			chunks = append(chunks, unique.Make(string(data[start:i+1])))
+			start = i + 1
+		}
+	}
+	return chunks
+}

@@ -1,0 +1,81 @@
+package home_test
+
+import (
+	"bytes"
+	"io"
+	"math/rand/v2"
+	"path/filepath"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/outputfiles"
+	"github.com/filchsched/filch/steal/core"
+)
+
+func TestFinishedJobsGiveWayOnASmallMachine(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		text := make([]byte, 3000)
+		rand.NewChaCha8([32]byte{}).Read(text) // never fails
+		table, _ := restart(t, newLog())
+		table.HistoryBytes = 2000
+		table.Outputs = outputfiles.Open(filepath.Join(t.TempDir(), "outputs"), 1<<20)
+		defer begin(t, table, core.Config{Incarnation: 1}, func(core.JobID, []byte, []byte) ([]byte, error) { return text[:100], nil })()
+		finish := func(tasks int) *home.Job {
+			s := durable(slices.Repeat([]string{"x"}, tasks)...)
+			s.Header = text
+			j, err := table.Submit(t.Context(), s)
+			if err != nil {
+				t.Fatal(err)
+			}
+			<-j.Done()
+			time.Sleep(time.Minute)
+			return j
+		}
+		pinned, large := finish(1), finish(10)
+		pinned.Hold(1)
+		small := finish(1)
+
+		if !bytes.Equal(large.Header(), text) {
+			t.Error("the header of an archived job has changed")
+		}
+		if o, _ := large.Outcome(0); !bytes.Equal(o.Stdout, text[:100]) || o.OutputDropped {
+			t.Errorf("the output has changed with its move to the disk: %+v", o)
+		}
+		r, _, err := large.OpenOutput(0, 0, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, _ := io.ReadAll(r); !bytes.Equal(got, text[:100]) {
+			t.Error("the output on disk has changed")
+		}
+		r.Close()
+		if c, err := large.Cancel(t.Context()); err != nil || !c.Stopped {
+			t.Errorf("cancelling an archived job: %+v, %v", c, err)
+		}
+
+		time.Sleep(25 * time.Hour)
+		last := finish(1)
+		if got := table.Jobs(); !slices.Equal(got, []*home.Job{pinned, small, last}) {
+			t.Errorf("a day later, %d jobs are left, want all but the large one", len(got))
+		}
+	})
+}
+
+func TestARunningNodeForgetsLostJobsAfterAMonth(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		list := filepath.Join(t.TempDir(), "accepted")
+		submitThree(t, newLog(), list)
+		table, _ := restartAs(t, newLog(), "me", list)
+		time.Sleep(29 * 24 * time.Hour)
+		if got := len(table.Lost()); got != 3 {
+			t.Errorf("after 29 days, %d jobs are listed as lost, want 3", got)
+		}
+		time.Sleep(2 * 24 * time.Hour)
+		if got := lostOf(table); got != "" {
+			t.Errorf("after 31 days, these are still listed: %s", got)
+		}
+	})
+}
