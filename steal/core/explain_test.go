@@ -292,3 +292,20 @@ func TestCommandsFreezeForTheShareOfAnother(t *testing.T) {
 		t.Errorf("%d of 4 have an outcome", r.CommittedCount())
 	}
 }
+
+// TestARefusedProofEndsWithItsJob: a job deletes its proof file when it ends, so a peer may refuse a late challenge
+// although it shares the directory. That says nothing about later jobs.
+func TestARefusedProofEndsWithItsJob(t *testing.T) {
+	w := inDir(t)
+	home := w.Nodes["home"]
+	w.Step("home", CancelJob{Job: home.Jobs()[0].ID})
+	explore(w, "b", nil)
+	w.Pass(3 * time.Second)
+	w.Submit("home", 20, Terms{Estimate: time.Minute, Where: Where{Dir: &Dir{Path: "/work", File: "later", Nonce: nonce}}})
+	w.Settle()
+	explore(w, "b", nonce[:])
+	jobs := home.Jobs()
+	if _, lacks, _ := home.Lacking(jobs[len(jobs)-1].ID); len(lacks) > 0 {
+		t.Errorf("b runs %d tasks of the later job, but is said to lack its directory: %v", len(w.Runs["b"]), lacks)
+	}
+}

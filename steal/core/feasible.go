@@ -38,7 +38,7 @@ func (c *Core) isAvailableFor(m *Member, j *job) bool {
 	if why := d.lastOffer.CannotRunReason(m.Peer, t); d.lastOffer.N > 0 && why != cause.None && !why.Is(cause.NotFree) {
 		return false
 	}
-	return d.dirs.MissingDirReason(j.id, t) == cause.None && !d.dirs.IgnoresChallenges(j.id, t)
+	return d.dirs.MissingDirReason(j.id, t, c.hasWaitingTasks) == cause.None && !d.dirs.IgnoresChallenges(j.id, t)
 }
 
 func (c *Core) hasAvailableMember(j *job) bool {

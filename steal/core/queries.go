@@ -239,7 +239,7 @@ func (c *Core) Lacking(id JobID) (t Terms, lacks []Lack, ok bool) {
 		return t, nil, ok
 	}
 	for d := range c.holders {
-		if why := d.dirs.MissingDirReason(id, &t); why != cause.None {
+		if why := d.dirs.MissingDirReason(id, &t, c.hasWaitingTasks); why != cause.None {
 			lacks = append(lacks, Lack{d.peer, why})
 		}
 	}

@@ -247,10 +247,16 @@ func (v *Verifier) ReportedNoDir(id proto.JobID, t *proto.Terms) (refused bool) 
 	return refused
 }
 
-// MissingDirReason returns the reason that the peer has given for lacking a job's directory, or cause.None.
-func (v *Verifier) MissingDirReason(id proto.JobID, t *proto.Terms) cause.Cause {
+// MissingDirReason returns the reason that the peer has given for lacking a job's directory, or cause.None. A
+// refusal for another job counts only while that job has waiting tasks. A job deletes its proof file when it ends, so
+// even a peer that shares the directory refuses a late challenge.
+func (v *Verifier) MissingDirReason(id proto.JobID, t *proto.Terms, hasWaitingTasks func(proto.JobID) bool) cause.Cause {
 	k := slices.IndexFunc(v.proofs, func(p dirProof) bool {
-		return t.Where.Dir != nil && p.refusalCount > 0 && p.state != proofVerified && p.appliesTo(id, t)
+		refused := p.refusalCount > 0 && p.state != proofVerified
+		if !refused || t.Where.Dir == nil || !p.appliesTo(id, t) {
+			return false
+		}
+		return p.job == id || hasWaitingTasks(p.job)
 	})
 	if k < 0 || v.proofs[k].reason == cause.NoAnswer || v.proofs[k].reason == cause.TooManyProofs {
 		return cause.None
