@@ -13,6 +13,7 @@ import (
 	"github.com/filchsched/filch/node/fit"
 	"github.com/filchsched/filch/node/internal/apierr"
 	"github.com/filchsched/filch/node/internal/jobfiles"
+	"github.com/filchsched/filch/steal/core"
 )
 
 // This file has the handlers of the control API for jobs that move to another node together with their files. Package
@@ -62,7 +63,8 @@ func (a api) receiveSubmission(ctx context.Context, s *control.Submission, all [
 	n := a.node
 	files, err := n.work.files.Expect(s)
 	if err == nil {
-		files.Keepers, err = a.chooseFileReplicas(all, s.From)
+		files.ChooseKeepers = func(failed []string) ([]string, error) { return a.chooseFileReplicas(all, s.From, failed) }
+		files.Keepers, err = files.ChooseKeepers(nil)
 	}
 	if err != nil {
 		return j, apierr.From(err)
@@ -83,8 +85,8 @@ func (a api) receiveSubmission(ctx context.Context, s *control.Submission, all [
 }
 
 // chooseFileReplicas checks that this node may store the files of jobs from sender. It returns the members that get
-// replicas of the files, or nil if the jobs ask for none.
-func (a api) chooseFileReplicas(all []control.Submission, sender string) (keepers []string, err error) {
+// replicas of the files, or nil if the jobs ask for none. It passes over the members in failed.
+func (a api) chooseFileReplicas(all []control.Submission, sender string, failed []string) (keepers []string, err error) {
 	n := a.node
 	for i := range all {
 		t, err := n.terms(&all[i].Demands)
@@ -93,6 +95,9 @@ func (a api) chooseFileReplicas(all []control.Submission, sender string) (keeper
 			err = cmp.Or(fit.MayKeepFiles(&t, n.Members()), fit.CheckFeatures(&t, n.Members()))
 		}
 		if err == nil && all[i].Copies != 0 {
+			for _, id := range failed {
+				t.Where.Avoid = append(t.Where.Avoid, core.PeerID(id))
+			}
 			keepers, err = n.work.failover.ChooseKeepers(&t, all[i].Copies, sender)
 		}
 		if err != nil {

@@ -394,3 +394,12 @@ func TestTheLaptopSaysWhatHasNotCome(t *testing.T) {
 		t.Errorf("fetch: exit %d: %s", code, errs)
 	}
 }
+
+// TestAFailingReplicaNodeIsReplaced: a submission succeeds if the node that it prefers for a replica has just died, and
+// still counts as alive.
+func TestAFailingReplicaNodeIsReplaced(t *testing.T) {
+	h := newHousehold(t, 3, map[string]string{"in": "text"})
+	h.nodes[1].switchOff()
+	jobs, _ := h.submit("--copies", "1", "--on", "n0", "--on", "n1", "--", "cat in >out")
+	h.until(h.nodes[0], jobs[0], "the job is done", func(j control.Job) bool { return j.State == control.JobDone })
+}

@@ -125,6 +125,18 @@ func (f *Feed) await(ctx context.Context, members int, givesUp bool) error {
 	}
 }
 
+// Failing returns the members to which the last attempt to send files has failed.
+func (f *Feed) Failing() (members []string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for i, err := range f.memberErrs {
+		if err != nil {
+			members = append(members, f.members[i])
+		}
+	}
+	return members
+}
+
 // Lacks describes the members that fail to store the job's files, if too few members remain for a majority. It returns
 // "" if enough remain or the Feed is closed.
 func (f *Feed) Lacks() string {

@@ -152,9 +152,15 @@ func (f *Files) UseReplicas(logs *copies.Copies) {
 // does not answer. That happens if the home node was lost during the submission, or if the log has expired.
 const orphanPartsTTL = 24 * time.Hour
 
-// replicateNew sends a new snapshot to keepers, the members that store the job's replicas, and returns the records to
+// maxKeeperChoices limits how often a submission chooses nodes for its replicas, so that files which fit nowhere are not
+// offered to a whole cluster.
+const maxKeeperChoices = 4
+
+// replicateNew sends a new snapshot to files.Keepers, which store the job's replicas, and returns the records to
 // put in the job's log. It periodically calls report with the number of bytes sent.
-func (s *snapshotStore) replicateNew(ctx context.Context, id string, keepers []string, report func(bytes int64)) ([]home.KeptFile, error) {
+// It replaces keepers that fail, because a node counts as alive for some seconds after it has died.
+func (s *snapshotStore) replicateNew(ctx context.Context, files *Received, report func(bytes int64)) ([]home.KeptFile, error) {
+	id := files.Snapshot
 	dir := filepath.Join(s.dir, id)
 	p, err := s.parts.Add(id, func(w io.Writer) error { return carry.PackSnapshot(dir, w) })
 	if err == nil {
@@ -163,8 +169,24 @@ func (s *snapshotStore) replicateNew(ctx context.Context, id string, keepers []s
 	if err != nil {
 		return nil, err
 	}
-	feed := s.startFeed(id, keepers, []parts.Part{p}, 0)
-	return []home.KeptFile{(&partRecord{Part: p}).encode()}, awaitFeed(ctx, feed, len(keepers), report)
+	var failed []string
+	for attempt := 1; ; attempt++ {
+		feed := s.startFeed(id, files.Keepers, []parts.Part{p}, 0)
+		err := awaitFeed(ctx, feed, len(files.Keepers), report)
+		if err == nil {
+			return []home.KeptFile{(&partRecord{Part: p}).encode()}, nil
+		}
+		if ctx.Err() != nil || attempt == maxKeeperChoices {
+			return nil, err
+		}
+		failed = append(failed, feed.Failing()...)
+		others, choiceErr := files.ChooseKeepers(failed)
+		if choiceErr != nil {
+			return nil, err // the member's failure tells the user more than the lack of a substitute
+		}
+		feed.Close()
+		files.Keepers = others
+	}
 }
 
 // startFeed starts sending the parts of a snapshot to the given members, including parts that are added later.

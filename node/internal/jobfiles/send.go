@@ -29,6 +29,9 @@ type Received struct {
 	command.Away
 	Keepers []string        // the members that store replicas of the files; nil without replicas
 	Parts   []home.KeptFile // the records of the snapshot's replicated parts, for the job's log
+
+	// ChooseKeepers chooses Keepers again, without the members that have failed to store the files.
+	ChooseKeepers func(failed []string) ([]string, error)
 }
 
 // Send submits jobs to the node home together with their files, and passes its progress to report. Nothing is submitted
@@ -173,7 +176,7 @@ func (f *Files) Receive(ctx context.Context, files *Received, all []control.Subm
 		f.config.Go(func() { stock(); f.snapshots.release(id) })
 	}()
 	if files.Keepers != nil {
-		files.Parts, err = f.snapshots.replicateNew(ctx, id, files.Keepers, func(bytes int64) {
+		files.Parts, err = f.snapshots.replicateNew(ctx, files, func(bytes int64) {
 			progress.Done, progress.Copied = progress.Size, bytes
 			report(progress)
 		})
