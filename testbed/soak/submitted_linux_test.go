@@ -35,7 +35,7 @@ func (j *job) runSubmitted(ctx context.Context) error {
 	}
 	result := j.betweenRestarts(ctx, "attach", "-k", id)
 	if j.fate == cancelled {
-		if result.exit > j.tasks {
+		if result.exit > j.tasks && !j.lostResults(ctx, id) {
 			return result.err()
 		}
 		return j.checkPartialOutput(result)
@@ -55,6 +55,12 @@ func (j *job) submit(ctx context.Context) result {
 		return j.client.interrupt(ctx, syscall.SIGKILL, j.fateDelay, args...)
 	}
 	return j.client.run(ctx, args...)
+}
+
+// lostResults reports whether the job's cancellation has deleted unfetched results, for which "filch attach" fails.
+func (j *job) lostResults(ctx context.Context, id string) bool {
+	state, err := j.home.Client().Wait(ctx, id)
+	return err == nil && state.ResultsDeleted > 0
 }
 
 // awaitEnd waits until the job has ended. Its nodes may restart meanwhile.
