@@ -2,6 +2,7 @@
 
 import sys
 import time
+from typing import Any
 
 import filch
 
@@ -16,7 +17,7 @@ def work(name: str, index: int, failing: int, seconds: float) -> str:
 def main() -> int:
     """Print a line for each call, and return the number of calls that failed."""
     name, tasks, failing, seconds, *flags = sys.argv[1:]
-    placement = {flag.lstrip("-"): [value] for flag, value in zip(flags[::2], flags[1::2])}
+    placement: dict[str, Any] = {flag.lstrip("-"): [value] for flag, value in zip(flags[::2], flags[1::2])}
     failures = 0
     with filch.Executor(max_workers=2, name=name, **placement) as pool:
         futures = [pool.submit(work, name, index, int(failing), float(seconds)) for index in range(int(tasks))]
