@@ -14,24 +14,34 @@ import (
 // MaxChunkSize is the most data in one chunk, in bytes.
 const MaxChunkSize = 512 << 10
 
-// The encoder and the decoder are shared by all streams. Their options are valid, so there is no error.
+// The encoders and the decoder are shared by all streams. Their options are valid, so there is no error.
 var (
-	chunkEncoder = sync.OnceValue(func() *zstd.Encoder {
-		e, _ := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(2), zstd.WithWindowSize(MaxChunkSize), zstd.WithEncoderCRC(false))
+	// An encoder takes 3 MB, so encoderSlots limits how many are in use, and the pool lets an idle node free them.
+	encoderSlots  = make(chan struct{}, 2)
+	chunkEncoders = sync.Pool{New: func() any {
+		e, _ := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(MaxChunkSize), zstd.WithEncoderCRC(false))
 		return e
-	})
+	}}
 	chunkDecoder = sync.OnceValue(func() *zstd.Decoder {
 		d, _ := zstd.NewReader(nil, zstd.WithDecoderConcurrency(2), zstd.WithDecoderMaxMemory(MaxChunkSize))
 		return d
 	})
 )
 
+func compressChunk(data []byte) []byte {
+	encoderSlots <- struct{}{}
+	defer func() { <-encoderSlots }()
+	encoder := chunkEncoders.Get().(*zstd.Encoder)
+	defer chunkEncoders.Put(encoder)
+	return encoder.EncodeAll(data, nil)
+}
+
 // A Compressor writes its data as chunks.
 type Compressor struct{ To io.Writer }
 
 func (c Compressor) Write(b []byte) (n int, err error) {
 	for data := range slices.Chunk(b, MaxChunkSize) {
-		body, isFrame := chunkEncoder().EncodeAll(data, nil), uint64(1)
+		body, isFrame := compressChunk(data), uint64(1)
 		if len(body) >= len(data) {
 			body, isFrame = data, 0
 		}
