@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -21,6 +22,8 @@ type job struct {
 	home   *machine
 	begun  time.Time
 	digest string // the expected contents of each result file
+
+	postponed atomic.Bool // the test itself is holding the job up, until a restart is over
 
 	// Only the watcher uses these fields.
 	waited  time.Duration // how long the job has had an idle node

@@ -26,7 +26,7 @@ func (w *watcher) findStalls(ctx context.Context, unfinished []*job, tasks []run
 		if slices.ContainsFunc(tasks, j.owns) { // if that task hangs, the job's timeout reports it
 			continue
 		}
-		if j.stalled || time.Since(j.begun) < watchInterval {
+		if j.stalled || j.postponed.Load() || time.Since(j.begun) < watchInterval {
 			continue
 		}
 		idle := slices.IndexFunc(j.placement.eligible, func(name string) bool { return checkIdle[name]() == nil })

@@ -88,6 +88,8 @@ func (j *job) postponeRestarts() (allow func()) {
 	if restartable.Name == "home" {
 		restartable = j.home
 	}
+	j.postponed.Store(true)
 	restartable.restarting.RLock()
+	j.postponed.Store(false)
 	return restartable.restarting.RUnlock
 }
