@@ -138,8 +138,10 @@ func (n *HostNetwork) Doubt(id peer.ID) { n.host.Doubt(id) }
 // Predecessors returns the peers that have connected from the same IP address as a newcomer, the latest first.
 func (n *HostNetwork) Predecessors(newcomer peer.ID) []peer.ID { return n.host.Predecessors(newcomer) }
 
-// HasEnded reports whether a peer's port is closed, or belongs to another peer by now.
-func (n *HostNetwork) HasEnded(ctx context.Context, id peer.ID) bool { return n.host.HasEnded(ctx, id) }
+// HasEnded reports whether a peer's port is closed, or belongs to the newcomer by now.
+func (n *HostNetwork) HasEnded(ctx context.Context, id, newcomer peer.ID) bool {
+	return n.host.HasEnded(ctx, id, newcomer)
+}
 
 // Hinted gives the host a packet's source address if it has no address for that peer. That lets this node answer a
 // newcomer's probe before it has fetched the newcomer's record.

@@ -324,8 +324,8 @@ func TestAServerThatCrashesInALoopLeavesNoLiveMembersBehind(t *testing.T) {
 	}
 }
 
-// TestADayLaterAHostKnowsTheAddressesOfItsMembersAndNoOthers lets the timers of addresses and of departed members expire.
-func TestADayLaterAHostKnowsTheAddressesOfItsMembersAndNoOthers(t *testing.T) {
+// TestADayLaterAHostStillKnowsItsMembersAndHasForgottenTheDead lets the timers of addresses and of departed members expire.
+func TestADayLaterAHostStillKnowsItsMembersAndHasForgottenTheDead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nw := &simnet.Simnet{LatencyFunc: simnet.StaticLatency(time.Millisecond), Logger: slog.New(slog.DiscardHandler)}
 		nw.Start()
@@ -350,8 +350,8 @@ func TestADayLaterAHostKnowsTheAddressesOfItsMembersAndNoOthers(t *testing.T) {
 		if got, want := store.Addrs(member.host.ID()), member.host.Addrs(); len(got) != len(want) {
 			t.Errorf("the member's addresses are %v, want %v", got, want)
 		}
-		if _, isKnown := observer.cluster.Member(crashed.host.ID()); isKnown || len(store.Peers()) != 2 {
-			t.Errorf("the crashed member is known: %v; the host stores %v", isKnown, store.Peers())
+		if _, isKnown := observer.cluster.Member(crashed.host.ID()); isKnown || len(store.PeersWithKeys()) != 2 {
+			t.Errorf("the crashed member is known: %v; the host stores the keys of %v", isKnown, store.PeersWithKeys())
 		}
 		observer.stop()
 		member.stop()

@@ -17,7 +17,7 @@ import (
 // A successionDetector is a Network that can tell when one process has followed another. See host.Host for its methods.
 type successionDetector interface {
 	Predecessors(newcomer peer.ID) []peer.ID
-	HasEnded(ctx context.Context, id peer.ID) bool
+	HasEnded(ctx context.Context, id, newcomer peer.ID) bool
 }
 
 // maxPredecessorChecks limits the checks for one newcomer, because a machine may run hundreds of healthy nodes.
@@ -42,7 +42,7 @@ func (c *Cluster) checkPredecessors(newcomer peer.ID) {
 		incarnation := max(member.incarnation, member.suspectIncarnation, 1)
 		c.spawnLocked(func() {
 			_, err := c.serf.Memberlist().Ping(id.String(), &net.UDPAddr{IP: transport.IP(id), Port: transport.Port})
-			if err != nil && detector.HasEnded(c.ctx, id) {
+			if err != nil && detector.HasEnded(c.ctx, id, newcomer) {
 				c.transport.DeclareFailed(id, incarnation)
 			}
 		})

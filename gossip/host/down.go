@@ -150,17 +150,14 @@ func (h *Host) Predecessors(newcomer peer.ID) []peer.ID {
 	return slices.DeleteFunc(peers, func(id peer.ID) bool { return id == newcomer })
 }
 
-// HasEnded reports whether the process of a peer that does not answer has ended. It has if the peer is Down, or if
-// another peer at the same IP address has announced the same port. Either of those two may be the survivor, so the answer
-// means nothing for a peer that still answers, and no lease may rely on it.
-func (h *Host) HasEnded(ctx context.Context, id peer.ID) bool {
+// HasEnded reports whether the process of one of a newcomer's Predecessors has ended. It has if that peer is Down, or if
+// the newcomer has announced its port. An announced port may be outdated, so no lease may rely on the answer.
+func (h *Host) HasEnded(ctx context.Context, id, newcomer peer.ID) bool {
 	at, _ := h.lastIP(id, time.Now())
 	ports := h.tcpListenAddrsAt(id, at)
-	for _, other := range h.Predecessors(id) {
-		for _, port := range h.tcpListenAddrsAt(other, at) {
-			if slices.Contains(ports, port) {
-				return true
-			}
+	for _, port := range h.tcpListenAddrsAt(newcomer, at) {
+		if slices.Contains(ports, port) {
+			return true
 		}
 	}
 	return h.Down(ctx, id)

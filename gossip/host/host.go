@@ -400,6 +400,12 @@ func (h *Host) learnAddrs(id peer.ID, addrs []ma.Multiaddr, on network.Conn) {
 // Forget drops a peer's addresses, what is known about sending packets to it, and its entry in the address book. It
 // does not close connections.
 func (h *Host) Forget(id peer.ID) {
+	h.forgetPaths(id)
+	h.book.forget(id)
+}
+
+// forgetPaths is like Forget, but leaves the peer in the address book.
+func (h *Host) forgetPaths(id peer.ID) {
 	h.packets.forget(id)
 	h.packets.streams.recordResult(id, nil)
 	h.peerstore.ClearAddrs(id)
@@ -408,7 +414,6 @@ func (h *Host) Forget(id peer.ID) {
 	}
 	h.staleAddrs.forget(id)
 	h.dialLimiter.resetBackoff(id)
-	h.book.forget(id)
 }
 
 // Known returns the peers in the address book, including those from before a restart, with their last working

@@ -13,7 +13,12 @@ const maintenanceInterval = 15 * time.Second
 // maintenanceLoop periodically closes idle connections, tries to replace tunnels, follows changes of the machine's
 // addresses, and saves the address book, until the host is closed.
 func (h *Host) maintenanceLoop() {
+	lastPruned := time.Now()
 	for range again.Every(h.ctx, maintenanceInterval) {
+		if time.Since(lastPruned) >= time.Hour {
+			lastPruned = time.Now()
+			h.prunePeers()
+		}
 		h.closeIdleConns()
 		h.dialTunnelledPeers()
 		if fresh := h.listenOnNewAddrs(); h.refreshAddrs() || fresh {
@@ -24,6 +29,16 @@ func (h *Host) maintenanceLoop() {
 		}
 		h.saveBook()
 		h.logPathChanges()
+	}
+}
+
+// prunePeers drops the state of the peers whose addresses have expired. Gossip forgets members, but nobody forgets a former
+// member that was dialled once more, and a full table would keep new members out.
+func (h *Host) prunePeers() {
+	for _, id := range h.packets.peerIDs() {
+		if len(h.peerstore.Addrs(id)) == 0 && len(h.swarm.ConnsToPeer(id)) == 0 {
+			h.forgetPaths(id)
+		}
 	}
 }
 

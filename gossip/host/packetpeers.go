@@ -1,6 +1,7 @@
 package host
 
 import (
+	"maps"
 	"net/netip"
 	"slices"
 	"time"
@@ -31,6 +32,13 @@ func (p *packetMux) hasPeer(id peer.ID) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.peers[id] != nil
+}
+
+// peerIDs returns the peers for which the packetMux has an entry.
+func (p *packetMux) peerIDs() []peer.ID {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.Collect(maps.Keys(p.peers))
 }
 
 // fitsDatagram reports whether a datagram of n bytes is short enough for the path to the peer.
