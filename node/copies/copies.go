@@ -129,6 +129,7 @@ func Open(c Config) (*Copies, error) {
 		}
 		f.log.ReleaseFiles() // most logs belong to finished jobs
 		s.files[f.head.Job] = f
+		s.lastTouched[f.head.Job] = time.Now().Add(-max(0, time.Since(info.ModTime())))
 	}
 	return s, nil
 }

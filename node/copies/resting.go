@@ -2,7 +2,6 @@ package copies
 
 import (
 	"maps"
-	"os"
 	"slices"
 	"time"
 )
@@ -84,15 +83,11 @@ func (c *Copies) Expire(hasResults func(Head) bool) {
 	}
 }
 
-// isUnused reports whether the last request for a log came more than replicaTTL ago. It prefers the monotonic clock,
+// isUnused reports whether the last request for a log came more than replicaTTL ago. It uses the monotonic clock,
 // since the date of a device without a battery may jump by years.
 func (c *Copies) isUnused(job string) bool {
 	c.mu.Lock()
+	defer c.mu.Unlock()
 	touchedAt, isKnown := c.lastTouched[job]
-	c.mu.Unlock()
-	if isKnown {
-		return time.Since(touchedAt) > replicaTTL
-	}
-	info, err := os.Stat(c.path(job))
-	return err == nil && time.Since(info.ModTime()) > replicaTTL
+	return isKnown && time.Since(touchedAt) > replicaTTL
 }

@@ -73,6 +73,7 @@ func (l *Log) watch(h Hooks, wasReady bool) {
 				h.Run(false)
 			}
 			l.Close()
+			l.copies.touch(l.file.head.Job, l.file) // the log expires replicaTTL from now
 			h.Moved(next)
 			return
 		}

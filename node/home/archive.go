@@ -1,6 +1,8 @@
 package home
 
 import (
+	"cmp"
+	"slices"
 	"time"
 	"unique"
 
@@ -13,8 +15,8 @@ import (
 const (
 	// archiveInterval is how long the table collects finished jobs before it archives them together.
 	archiveInterval = 10 * time.Second
-	// unreadJobGrace is how long Table.HistoryBytes spares a job whose output nobody has read.
-	unreadJobGrace = 24 * time.Hour
+	// finishedJobGrace is how long Table.HistoryBytes spares a finished job.
+	finishedJobGrace = 24 * time.Hour
 	// bytesPerOutcome and bytesPerOutput approximate the memory of a finished task, and of its record of output.
 	bytesPerOutcome, bytesPerOutput = 64, 256
 )
@@ -49,7 +51,8 @@ func (t *Table) archiveFinished() {
 }
 
 // trimHistory brings the finished jobs within Table.HistoryBytes. It first drops the oldest excerpts of output that is
-// also on disk, and then forgets the oldest jobs. The job that ended last always stays as it is, and does not count.
+// also on disk, and then forgets the largest jobs. The job that ended last always stays as it is, and does not count.
+// A job that has to stay displaces no other job.
 func (t *Table) trimHistory() {
 	t.mu.Lock()
 	older := t.finished[:max(len(t.finished)-1, 0)]
@@ -64,18 +67,27 @@ func (t *Table) trimHistory() {
 			excess -= freed
 		}
 	}
+	var candidates []*Job
+	if excess > 0 {
+		candidates = slices.DeleteFunc(slices.Clone(older), func(j *Job) bool { return !j.mayGiveWay() })
+	}
 	t.mu.Unlock()
-	t.forgetJobs(func(j *Job) (due, enough bool) {
-		enough = excess <= 0
-		excess -= j.memorySize()
-		return j.mayGiveWay(), enough
-	})
+	slices.Reverse(candidates) // among equally large jobs, the latest stay
+	slices.SortStableFunc(candidates, func(a, b *Job) int { return cmp.Compare(a.memorySize(), b.memorySize()) })
+	room, isDue := t.HistoryBytes, make(map[*Job]bool)
+	for _, j := range candidates {
+		room -= j.memorySize()
+		isDue[j] = room < 0
+	}
+	t.forgetJobs(func(j *Job) (due, enough bool) { return isDue[j], room >= 0 })
 }
 
 // mayGiveWay reports whether a finished job may be forgotten to save memory. The results of functions exist nowhere else,
-// and the submitter of commands needs time to look at them.
+// and the submitter of commands needs time to read their output and to retry them.
 func (j *Job) mayGiveWay() bool {
-	return j.Kind == task.KindProc && (j.OutputRead.Load() || time.Since(j.Ended()) > unreadJobGrace)
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.Kind == task.KindProc && j.pins == 0 && time.Since(j.endedAt) > finishedJobGrace
 }
 
 // memorySize estimates the bytes that a finished job's tasks and outputs occupy.

@@ -34,9 +34,9 @@ func TestFinishedJobsGiveWayOnASmallMachine(t *testing.T) {
 			time.Sleep(time.Minute)
 			return j
 		}
-		pinned, large := finish(1), finish(10)
+		small, pinned := finish(1), finish(10)
 		pinned.Hold(1)
-		small := finish(1)
+		large, later := finish(10), finish(1)
 
 		if !bytes.Equal(large.Header(), text) {
 			t.Error("the header of an archived job has changed")
@@ -58,7 +58,7 @@ func TestFinishedJobsGiveWayOnASmallMachine(t *testing.T) {
 
 		time.Sleep(25 * time.Hour)
 		last := finish(1)
-		if got := table.Jobs(); !slices.Equal(got, []*home.Job{pinned, small, last}) {
+		if got := table.Jobs(); !slices.Equal(got, []*home.Job{small, pinned, later, last}) {
 			t.Errorf("a day later, %d jobs are left, want all but the large one", len(got))
 		}
 	})

@@ -111,7 +111,8 @@ def check(script: Script, settings: tuple[str, ...]) -> list[str]:
         must_warn = "warns" in script.tags and "remote" in setting
         warns_rightly = must_warn == ("run only on this machine" in done.stderr) and "workers lack" not in done.stderr
         if done.returncode or not re.fullmatch(pattern, done.stdout.strip()) or not warns_rightly:
-            problems.append(f"{setting}: expected\n{expected}\nbut got\n{done.stdout}{done.stderr}")
+            got = f"exit code {done.returncode} and\n{done.stdout}{done.stderr}"
+            problems.append(f"{setting}: expected\n{expected}\nbut got {got}")
     return problems
 
 
