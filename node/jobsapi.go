@@ -14,6 +14,7 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/cause"
+	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/fit"
@@ -405,7 +406,7 @@ func (n *Node) viewJob(j *home.Job) control.Job {
 func (n *Node) viewTask(j *home.Job, o TaskOutcome) control.Task {
 	v := control.Task{
 		ID: fmt.Sprintf("%v/%d", j.ID, o.Index), Index: o.Index, Runs: j.Show(o.Index), State: control.TaskWaiting,
-		Reason: cause.Reword(o.Reason), HostID: o.Host, Attempt: o.Attempt, Tries: o.Tries, RanSeconds: o.Ran.Seconds(), PeakBytes: o.Peak, OutputLost: o.OutputLost,
+		Reason: carry.RewordAdvice(cause.Reword(o.Reason)), HostID: o.Host, Attempt: o.Attempt, Tries: o.Tries, RanSeconds: o.Ran.Seconds(), PeakBytes: o.Peak, OutputLost: o.OutputLost,
 	}
 	if v.Runs == "" {
 		v.Runs = j.Name

@@ -9,6 +9,7 @@ import (
 
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/fit"
@@ -156,6 +157,9 @@ func (x *Explainer) localTaskEvents(ctx context.Context, id core.JobID, index ui
 				s.Attempts[k].State = "ready, and waits"
 			}
 		}
+	}
+	for k := range s.Lines {
+		s.Lines[k].Why = carry.RewordAdvice(s.Lines[k].Why)
 	}
 	if fromOne || session.IsRun(id.Home) {
 		story.FromOne(s.Lines)
