@@ -50,12 +50,15 @@ func (c *Core) Surplus() time.Duration {
 	return sum
 }
 
+// stepQueries has the methods that programs may call on a Core itself, and not only on a pointer to it.
+type stepQueries struct{ current *proto.Step }
+
 // Stats returns the current values of the counters.
-func (c *Core) Stats() Stats { return c.step.Stats }
+func (q stepQueries) Stats() Stats { return q.current.Stats }
 
 // Next returns the time by which the driver must deliver a Tick. ok is false if no timer is pending.
-func (c *Core) Next() (at time.Duration, ok bool) {
-	return c.step.NextTickAt, c.step.NextTickAt != proto.Never
+func (q stepQueries) Next() (at time.Duration, ok bool) {
+	return q.current.NextTickAt, q.current.NextTickAt != proto.Never
 }
 
 // Running estimates how many tasks of a local job are running on any node. Holders do not report each start, but they

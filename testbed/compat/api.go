@@ -26,6 +26,9 @@ const engine = "exec"
 
 var stableInEngine = []string{"Bag", "Define", "Engine", "Job", "New", "NewBag"}
 
+// scheduler is an unstable package whose types appear in the stable API. Programs can name them only through this package.
+const scheduler = "steal/core"
+
 // answers is the package whose types are the JSON of the control API.
 const answers = "node/control"
 
@@ -41,11 +44,11 @@ func Exported(dir string) ([]string, error) {
 	if slices.Contains(folders, "exec/fork") { // the first release promised nothing about the engine
 		folders = append(folders, engine)
 	}
-	packages, err := load(dir, folders)
+	packages, err := load(dir, append([]string{scheduler}, folders...))
 	if err != nil {
 		return nil, err
 	}
-	return exportedBy(packages), nil
+	return exportedBy(packages[1:], packages[0]), nil
 }
 
 // Importable is like Exported for every package that other modules can import. Each line begins with its package. It
@@ -78,12 +81,16 @@ func Importable(dir string) ([]string, error) {
 	return sorted(lines), nil
 }
 
-func exportedBy(packages []*types.Package) []string {
+// exportedBy lists packages. A type of an internal package is called by its alias in one of facades, if it has one.
+func exportedBy(packages []*types.Package, facades ...*types.Package) []string {
 	l := newListing()
 	for _, p := range packages {
 		if p.Path() != module+"/exec/fork" && p.Path() != module+"/"+engine { // the first release shows their types by their full names
 			l.name(p)
 		}
+	}
+	for _, p := range facades {
+		l.nameInternalTypes(p)
 	}
 	for _, p := range packages {
 		l.scope(p)
@@ -235,6 +242,30 @@ func (l *listing) name(p *types.Package) {
 	}
 }
 
+// nameInternalTypes names the types of internal packages after their aliases in p, unless they have a name already.
+func (l *listing) nameInternalTypes(p *types.Package) {
+	for _, name := range p.Scope().Names() {
+		alias, ok := p.Scope().Lookup(name).(*types.TypeName)
+		if !ok || !alias.Exported() {
+			continue
+		}
+		target, ok := types.Unalias(alias.Type()).(*types.Named)
+		if ok && l.called[target.Obj()] == "" && strings.Contains(target.Obj().Pkg().Path(), "/internal/") {
+			l.called[target.Obj()] = p.Path() + "." + name
+		}
+	}
+}
+
+// declaredType returns the type of a declaration. For a generic alias, that is the generic type and not an instance of it.
+func declaredType(o *types.TypeName) types.Type {
+	alias, isAlias := o.Type().(*types.Alias)
+	target, isNamed := types.Unalias(o.Type()).(*types.Named)
+	if isAlias && isNamed && alias.TypeParams().Len() > 0 {
+		return target.Origin()
+	}
+	return o.Type()
+}
+
 // scope lists what a package exports.
 func (l *listing) scope(p *types.Package) {
 	for _, name := range p.Scope().Names() {
@@ -255,7 +286,7 @@ func (l *listing) scope(p *types.Package) {
 		case *types.Func:
 			l.add("func %s%s", called, l.text(o.Type()))
 		case *types.TypeName:
-			l.add("type %s is %s", called, l.text(o.Type()))
+			l.add("type %s is %s", called, l.text(declaredType(o)))
 		}
 	}
 }
