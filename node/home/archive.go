@@ -17,6 +17,8 @@ const (
 	archiveInterval = 10 * time.Second
 	// finishedJobGrace is how long Table.HistoryBytes spares a finished job.
 	finishedJobGrace = 24 * time.Hour
+	// maxDeliveredBytes limits the jobs of functions that are remembered although their results have been read.
+	maxDeliveredBytes = 4 << 20
 	// bytesPerOutcome and bytesPerOutput approximate the memory of a finished task, and of its record of output.
 	bytesPerOutcome, bytesPerOutput = 64, 256
 )
@@ -67,14 +69,23 @@ func (t *Table) trimHistory() {
 			excess -= freed
 		}
 	}
-	var candidates []*Job
-	if excess > 0 {
-		candidates = slices.DeleteFunc(slices.Clone(older), func(j *Job) bool { return !j.mayGiveWay() })
-	}
 	t.mu.Unlock()
+	if excess > 0 {
+		t.forgetLargest((*Job).mayGiveWay, t.HistoryBytes)
+	}
+	t.forgetLargest((*Job).isDelivered, maxDeliveredBytes)
+}
+
+// forgetLargest forgets the largest of the finished jobs that are eligible, until the others fit into room bytes. It
+// ignores the job that ended last.
+func (t *Table) forgetLargest(isEligible func(*Job) bool, room int64) {
+	t.mu.RLock()
+	candidates := slices.Clone(t.finished[:max(len(t.finished)-1, 0)])
+	t.mu.RUnlock()
+	candidates = slices.DeleteFunc(candidates, func(j *Job) bool { return !isEligible(j) })
 	slices.Reverse(candidates) // among equally large jobs, the latest stay
 	slices.SortStableFunc(candidates, func(a, b *Job) int { return cmp.Compare(a.memorySize(), b.memorySize()) })
-	room, isDue := t.HistoryBytes, make(map[*Job]bool)
+	isDue := make(map[*Job]bool)
 	for _, j := range candidates {
 		room -= j.memorySize()
 		isDue[j] = room < 0
@@ -88,6 +99,28 @@ func (j *Job) mayGiveWay() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.Kind == task.KindProc && j.pins == 0 && time.Since(j.endedAt) > finishedJobGrace
+}
+
+// isDelivered reports whether the program has read all results of a finished job of functions that is not durable. If the
+// table forgets such a job, the results stay in the Job for as long as the program refers to it.
+func (j *Job) isDelivered() bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.Kind == task.KindFunc && !j.terms.Durable && j.outputsRead > 0 && j.outputsRead == j.outputs.Len()
+}
+
+// releaseOutputs returns the size of the outputs of a job that the table forgets, and discards them unless the job is
+// delivered.
+func (j *Job) releaseOutputs() (size int64) {
+	if !j.isDelivered() {
+		return j.dropOutputs()
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for _, k := range j.outputs.All() {
+		size += k.size()
+	}
+	return size
 }
 
 // memorySize estimates the bytes that a finished job's tasks and outputs occupy.

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/node/internal/outputfiles"
 	"github.com/filchsched/filch/steal/core"
@@ -61,6 +62,39 @@ func TestFinishedJobsGiveWayOnASmallMachine(t *testing.T) {
 		if got := table.Jobs(); !slices.Equal(got, []*home.Job{small, pinned, later, last}) {
 			t.Errorf("a day later, %d jobs are left, want all but the large one", len(got))
 		}
+	})
+}
+
+func TestResultsThatAProgramHasReadBelongToTheProgram(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		result := make([]byte, 3<<20)
+		table := home.New(nil)
+		table.HistoryBytes = 1 << 30
+		defer begin(t, table, core.Config{Incarnation: 1}, func(core.JobID, []byte, []byte) ([]byte, error) { return result, nil })()
+		var jobs []*home.Job
+		for range 4 {
+			s := command("x")
+			s.Terms.Kind = task.KindFunc
+			j, err := table.Submit(t.Context(), s)
+			if err != nil {
+				t.Fatal(err)
+			}
+			<-j.Done()
+			jobs = append(jobs, j)
+		}
+		read := func(jobs []*home.Job) {
+			for _, j := range jobs {
+				if o, _ := j.Outcome(0); len(o.Result) != len(result) {
+					t.Errorf("the result of job %v has %d bytes", j.ID, len(o.Result))
+				}
+			}
+		}
+		read(jobs[1:])
+		time.Sleep(time.Minute)
+		if got := table.Jobs(); !slices.Equal(got, []*home.Job{jobs[0], jobs[2], jobs[3]}) {
+			t.Errorf("%d jobs are left, want the unread one and the latest two", len(got))
+		}
+		read(jobs)
 	})
 }
 

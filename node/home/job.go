@@ -73,6 +73,7 @@ type Job struct {
 	newOutcome           chan struct{}
 	executingNodes       []core.PeerID
 	outputs              indexmap.Map[*output]
+	outputsRead          int              // the number of outputs with wasRead
 	formerOutputSizes    map[string]int64 // see SetFormerOutputSize
 	cut                  cutCount
 	counts               JobCounts
@@ -395,6 +396,10 @@ func (j *Job) outcome(i int, whole bool) Outcome {
 	o.Stored, o.OutputLost = j.storedStreams(k)
 	if whole {
 		o.Result, o.Stdout, o.Stderr = k.result, k.streams[0], k.streams[1]
+		if j.Kind == task.KindFunc && !j.terms.Durable && !k.wasRead {
+			k.wasRead = true
+			j.outputsRead++
+		}
 	}
 	return o
 }

@@ -109,6 +109,7 @@ type output struct {
 	extents      [2]outputfiles.Extent // where each stream is in the job's file
 	former       *formerOutput         // replaces extents if the streams are on a former home node
 	dropped      bool                  // the output did not fit within MaxAllKept, or was evicted later
+	wasRead      bool                  // the program has received the result; see Job.isDelivered
 	signalExit   int                   // 128 plus the signal that ended a command, or 0
 	reason       string
 	storeError   string // why a stream could not be written to the job's file, or ""

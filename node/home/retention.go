@@ -100,7 +100,7 @@ func (t *Table) forgetJobs(which func(*Job) (due, enough bool)) {
 		}
 		t.numTasks -= j.N
 		t.bodyBytes -= j.size
-		t.outputBytes -= j.dropOutputs()
+		t.outputBytes -= j.releaseOutputs()
 		forgotten, files = append(forgotten, core.Forget{Job: j.ID}), append(files, j.ID.Seq)
 		if j.terms.Durable {
 			j.store.forget(j) // may trigger a compaction of the journal
