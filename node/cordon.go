@@ -69,7 +69,7 @@ func (n *Node) cordonStatus(ctx context.Context) (control.Cordon, error) {
 	is := control.Cordon{Node: n.config.Name, NodeID: n.self.identity.ID().String(), Cordoned: n.work.cordoned.Load(), Busy: []control.Busy{}}
 	var busy []core.Busy
 	var held uint64
-	err := n.work.driver.Ask(ctx, func(c *core.Core) { busy, held = c.Busy(maxCordonPiecesListed), c.Held() })
+	err := n.work.driver.Ask(ctx, func(c *core.Core) { busy, held = c.Busy(maxCordonPiecesListed), c.Owed() })
 	if err != nil {
 		return is, err
 	}

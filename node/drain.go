@@ -69,7 +69,7 @@ func interruptCalls(ctx context.Context, w *work) {
 	defer cancel()
 	_ = again.Until(ctx, time.Millisecond, 20*time.Millisecond, func() (bool, error) {
 		var held uint64
-		if err := w.driver.Ask(ctx, func(c *core.Core) { held = c.Held() }); err != nil {
+		if err := w.driver.Ask(ctx, func(c *core.Core) { held = c.Owed() }); err != nil {
 			return false, err
 		}
 		return held == 0, nil

@@ -293,7 +293,7 @@ func (w *work) drain(ctx context.Context) error {
 	others := ""
 	if again.Until(ctx, time.Millisecond, 50*time.Millisecond, func() (bool, error) {
 		var held uint64
-		if w.driver.Ask(ctx, func(c *core.Core) { held = c.Held() + w.runs.TasksAway(c) }) != nil {
+		if w.driver.Ask(ctx, func(c *core.Core) { held = c.Owed() + w.runs.TasksAway(c) }) != nil {
 			return ctx.Err() == nil, ctx.Err() // the driver may still write to held; unless ctx is done, it has stopped
 		}
 		others = fmt.Sprintf(", and %d tasks of other nodes were unfinished", held)

@@ -28,6 +28,9 @@ func (c *Core) Asks() map[uint8]Histogram { return c.thief.Latencies() }
 // Handed returns how many tasks were granted to peers, by distance level. The result is a copy.
 func (c *Core) Handed() map[uint8]uint64 { return maps.Clone(c.grantedByLevel) }
 
+// Owed returns the number of other nodes' tasks for which this node should wait before it stops.
+func (c *Core) Owed() uint64 { return c.leases.Owed() }
+
 // Knows reports whether this home node still remembers a job.
 func (c *home) Knows(id JobID) bool { return c.localJob(id) != nil }
 

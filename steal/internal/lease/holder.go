@@ -240,6 +240,28 @@ func (l *Ledger) Holding(from proto.PeerID, p proto.Piece) bool {
 	return false
 }
 
+// Owed is like Held, but counts only the tasks for which a draining node should wait. A grantor that has been silent for a
+// whole lease is dead or has queued its tasks again, so only those count that are still running or sub-granted, and the
+// outcomes of durable jobs.
+func (l *Ledger) Owed() uint64 {
+	n := l.Held()
+	for _, u := range l.activeUplinks {
+		if u.abandoned || l.Now < u.lastAckAt+proto.LeaseTTL {
+			continue
+		}
+		for _, h := range u.jobList {
+			for _, slot := range h.slots {
+				isActive := slot.State == proto.ClaimRunning || slot.State == proto.ClaimSub
+				isDurableOutcome := slot.State == proto.ClaimEnded && h.terms.Durable
+				if !isActive && !isDurableOutcome {
+					n -= slot.Len()
+				}
+			}
+		}
+	}
+	return n
+}
+
 // Held returns the number of tasks that this node holds for other nodes. For a home node that this node has given up
 // on, it counts only sub-granted tasks, which would end together with this node.
 func (l *Ledger) Held() (n uint64) {

@@ -197,6 +197,26 @@ func TestAHolderForgetsAnOutcomeAfterAWeekWithoutItsHomeNode(t *testing.T) {
 	}
 }
 
+func TestADrainDoesNotWaitForAHomeNodeThatHasDiedWithItsJob(t *testing.T) {
+	for isDurable, want := range map[bool]uint64{false: 0, true: 1} {
+		w := NewConcert(t, map[PeerID]int{"home": 0, "thief": 1})
+		w.Members()
+		w.Pass(5 * time.Second)
+		w.Submit("home", 1, Terms{Kind: task.KindProc, Durable: isDurable})
+		w.Settle()
+		cutOff(w, true)
+		w.Done("thief", time.Second)
+		thief := w.Nodes["thief"]
+		if got := thief.Owed(); got != 1 {
+			t.Errorf("durable %v: %d tasks are owed during the lease, want 1", isDurable, got)
+		}
+		w.Pass(2 * LeaseTTL)
+		if got := thief.Owed(); got != want || thief.Held() != 1 {
+			t.Errorf("durable %v: %d of %d tasks are owed after the lease, want %d of 1", isDurable, got, thief.Held(), want)
+		}
+	}
+}
+
 // TestARestartedHomeCompletesACancel: the journal has only a part of it, since the home ended while the cancel was being written.
 func TestARestartedHomeCompletesACancel(t *testing.T) {
 	w := NewConcert(t, map[PeerID]int{"home": 1})
