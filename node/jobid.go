@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/filchsched/filch/node/fit"
 	"github.com/filchsched/filch/node/internal/apierr"
 	"github.com/filchsched/filch/node/internal/apiview"
@@ -30,7 +32,7 @@ func (n *Node) parseJob(s string, withTask bool) (id core.JobID, index uint64, e
 		return id, 0, fmt.Errorf("%q is not a job ID: %w", clipForError(s), apierr.ErrBadJobID)
 	}
 	id = core.JobID{Home: core.PeerID(n.self.identity.ID().String()), Seq: seq}
-	if len(parts) == 2 && parts[0] != string(id.Home) {
+	if len(parts) == 2 {
 		id.Home, err = n.findPeer(parts[0])
 	}
 	return id, index, err
@@ -38,6 +40,9 @@ func (n *Node) parseJob(s string, withTask bool) (id core.JobID, index uint64, e
 
 // findPeer finds a node by its peer ID, a suffix of that ID, or its name.
 func (n *Node) findPeer(name string) (core.PeerID, error) {
+	if _, err := peer.Decode(name); err == nil {
+		return core.PeerID(name), nil // a list of jobs resolves thousands of IDs, and needs no members for that
+	}
 	ids, err := searchMembersWithRetry(n, func(all []Member) ([]core.PeerID, error) { return fit.Named([]string{name}, all) })
 	switch {
 	case err != nil:
