@@ -171,7 +171,9 @@ func (m *activityCache) get(member string) *cachedActivity {
 	if m.entries[member] == nil {
 		for name, old := range m.entries {
 			if old.mu.TryLock() {
-				if time.Since(old.fetchedAt) > activityIdleTimeout || len(m.entries) >= maxCachedActivities {
+				// An entry that was never fetched has just been created for another request.
+				isIdle := !old.fetchedAt.IsZero() && time.Since(old.fetchedAt) > activityIdleTimeout
+				if isIdle || len(m.entries) >= maxCachedActivities {
 					delete(m.entries, name)
 				}
 				old.mu.Unlock()

@@ -85,6 +85,11 @@ func viewersShareOneQuestion(t *testing.T) {
 		ask(fmt.Sprint("?node=m", k))
 	}
 	s := new(activityCache)
+	first := s.get("first")
+	s.get("second")
+	if s.get("first") != first {
+		t.Error("an entry was evicted before its member was asked")
+	}
 	for k := range 2 * maxCachedActivities {
 		s.get(fmt.Sprint(k))
 	}
