@@ -389,7 +389,8 @@ func (v *runSession) sendLocked(f frame) {
 	v.writeCond.Signal()
 }
 
-// writeLoop sends the queued frames, interleaved with chunks of outcomes, until the session is closed.
+// writeLoop sends the queued frames, interleaved with chunks of outcomes, until the session is closed or a write
+// fails.
 func (v *runSession) writeLoop() {
 	var out []byte
 	var now outcomeSender
@@ -416,7 +417,8 @@ func (v *runSession) writeLoop() {
 			continue
 		}
 		if _, err := v.conn.Write(out); err != nil {
-			v.close()
+			// The run has disconnected. Its last frames may still be unread, so readLoop ends the session.
+			return
 		}
 	}
 }

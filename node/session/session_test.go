@@ -183,6 +183,50 @@ func TestARunThatLeavesFreesItsCores(t *testing.T) {
 	})
 }
 
+// A deafConn fails every write once deaf is set, like a socket whose other end was closed with frames still in transit.
+type deafConn struct {
+	net.Conn
+	deaf atomic.Bool
+}
+
+func (c *deafConn) Write(p []byte) (int, error) {
+	if c.deaf.Load() {
+		return 0, io.ErrClosedPipe
+	}
+	return c.Conn.Write(p)
+}
+
+// TestTheLastFramesOfARunCount checks that the node reads all that a run has sent, even if it can no longer answer.
+func TestTheLastFramesOfARunCount(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServer(t, 1)
+		here, there := net.Pipe()
+		conn, streams := &deafConn{Conn: there}, make(chan *home.Stream, 1)
+		desk := &Desk{Table: s.table, Came: func(job *home.Stream, _ About) func() {
+			streams <- job
+			return func() {}
+		}}
+		s.parts.Go(func() { _ = desk.Serve(t.Context(), conn) })
+		ends := make(chan func(steal.End), 1)
+		j := opened(t, here, termsOf(1), solo{func(_ core.Run, end func(steal.End)) { ends <- end }, func(bool) {}})
+		if err := j.Add(0, 1); err != nil {
+			t.Fatal(err)
+		}
+		end := <-ends
+		conn.deaf.Store(true)
+		if err := j.send(frame{kind: framePing}); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait() // the node has failed to answer
+		end(steal.End{Finished: core.Finished{State: task.Failed, Exit: 3}})
+		j.Close()
+		synctest.Wait()
+		if got := (<-streams).Counts(); got != (home.JobCounts{Failed: 1}) {
+			t.Errorf("the node counts %+v, want one failed task", got)
+		}
+	})
+}
+
 // An idler is told when no peer has a task.
 type idler struct {
 	solo
