@@ -16,8 +16,10 @@ import (
 )
 
 const (
-	// maxReadBytes is the size of the largest read request, in bytes. Linux has the same limit.
-	maxReadBytes = 1 << 20
+	// maxReadBytes is the size of the largest read request, in bytes. It is the kernel's readahead window for a file that
+	// is read sequentially, so a higher limit would hardly be used. It would cost memory, because go-fuse gives each
+	// thread that waits for a request a buffer of this size.
+	maxReadBytes = 256 << 10
 	// minSpliceBytes is the read size, in bytes, from which splicing from a descriptor is cheaper than copying.
 	minSpliceBytes = 1 << 16
 	// cacheTTL is how long the kernel may cache names and attributes: in effect, until they are invalidated.
