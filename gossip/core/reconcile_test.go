@@ -342,3 +342,28 @@ func TestALonelyNodeDialsItsFirstSeedInEveryRound(t *testing.T) {
 		t.Errorf("the first seed was dialled in %d of %d rounds", dialled[idOf(1)], len(rounds))
 	}
 }
+
+// TestAnOldClusterLooksForTheOtherSideOfAPartition lets 100 members fail for good, and then three more in a partition.
+func TestAnOldClusterLooksForTheOtherSideOfAPartition(t *testing.T) {
+	const gone, cutOff = 100, 3
+	for _, remaining := range []int{0, 2} {
+		m := alone(t)
+		for i := 1; i <= gone+cutOff+remaining; i++ {
+			r := recordOf(i, 0)
+			b := must(r.Encode())
+			m.Step(0, MemberSeen{ID: idOf(i), State: Alive, Tag: Tag{Hash: HashOf(b)}})
+			m.Step(0, RecordArrived{From: idOf(i), Encoded: b})
+		}
+		for i := 1; i <= gone+cutOff; i++ {
+			m.Step(0, MemberGone{idOf(i), Failed})
+		}
+		rounds, dialled := redials(m, 0, 10*time.Minute)
+		found := 0
+		for i := gone + 1; i <= gone+cutOff; i++ {
+			found += dialled[idOf(i)]
+		}
+		if len(rounds) == 0 || found < len(rounds) {
+			t.Errorf("with %d remaining members, the other side was dialled %d times in %d rounds", remaining, found, len(rounds))
+		}
+	}
+}

@@ -31,6 +31,9 @@ const (
 	// round while the node is alone. They are its latest contacts before it started, whereas a random seed of an old
 	// cluster has probably departed.
 	numPreferredSeeds = 3
+	// numLatestFailures is how many of the members that failed last get an extra dial. After a partition, they are the
+	// other side, which would otherwise be hard to find among the many members of an old cluster that are gone for good.
+	numLatestFailures = 3
 )
 
 type seedState struct {
@@ -96,7 +99,7 @@ func (m *Machine) redialIfDue() {
 		s.backoff = min(2*s.backoff, maxRedialDelayJoined)
 	}
 	s.redialAt = m.now + m.jitter(s.backoff, redialJitterPercent)
-	if chosen := m.absentSeeds(most); len(chosen) > 0 {
+	if chosen := m.withLatestFailure(m.absentSeeds(most)); len(chosen) > 0 {
 		m.stats.Redials++
 		m.emit(Redial{Seeds: chosen})
 	}
@@ -118,4 +121,22 @@ func (m *Machine) absentSeeds(most int) (chosen []Seed) {
 		}
 	}
 	return chosen
+}
+
+// withLatestFailure adds one of the members that failed last to the chosen seeds, unless one of these is among them.
+func (m *Machine) withLatestFailure(chosen []Seed) []Seed {
+	var latest []Seed
+	for _, p := range slices.Backward(m.roster.departed) {
+		if p.state == Failed && p.record != nil && len(latest) < numLatestFailures {
+			latest = append(latest, Seed{p.id, p.record.Addrs})
+		}
+	}
+	isLatest := func(s Seed) bool {
+		return slices.ContainsFunc(latest, func(other Seed) bool { return other.ID == s.ID })
+	}
+	if len(latest) == 0 || slices.ContainsFunc(chosen, isLatest) {
+		return chosen
+	}
+	s := latest[m.rand.IntN(len(latest))]
+	return append(chosen, Seed{s.ID, slices.Clone(s.Addrs)})
 }
