@@ -34,12 +34,14 @@ type cluster struct {
 	mu     sync.Mutex // guards the rest
 	serves map[string]func(core.PeerID, steal.Stream)
 	is     map[string]bool // "a down", "a full", "a needs", "a replaced"
+
+	streamsFrom map[string]int // the streams that each node has opened
 }
 
 func inCluster(t *testing.T, test func(*cluster)) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		test(&cluster{t: t, dir: dir, serves: make(map[string]func(core.PeerID, steal.Stream)), is: map[string]bool{"home needs": true}})
+		test(&cluster{t: t, dir: dir, streamsFrom: make(map[string]int), serves: make(map[string]func(core.PeerID, steal.Stream)), is: map[string]bool{"home needs": true}})
 	})
 }
 
@@ -78,6 +80,7 @@ func (w wire) Open(_ context.Context, to core.PeerID, _ string) (steal.Stream, e
 	if f == nil || w.is[string(to)+" down"] || w.is[w.self+" down"] {
 		return nil, errors.New("no route")
 	}
+	w.streamsFrom[w.self]++
 	here, there := net.Pipe()
 	go f(core.PeerID(w.self), stream{there})
 	return stream{here}, nil
@@ -225,6 +228,31 @@ func TestASetStaysWhileAHomeMayNeedIt(t *testing.T) {
 		c.set("home down", true)
 		c.set("home replaced", true)
 		after("the job has another home", 0)
+	})
+}
+
+// TestAnOldSetCostsFewQueries checks that results which wait for a day do not keep the members busy, and that they
+// are still deleted as soon as their home no longer needs them.
+func TestAnOldSetCostsFewQueries(t *testing.T) {
+	inCluster(t, func(c *cluster) {
+		home, _ := c.start("home")
+		a, _ := c.start("a")
+		f := home.Feed(name, []string{"a"}, c.add(home, "one"))
+		time.Sleep(time.Minute)
+		f.Close()
+		time.Sleep(24 * time.Hour)
+		c.mu.Lock()
+		queries := c.streamsFrom["a"]
+		c.mu.Unlock()
+		if queries > 200 || a.Size() == 0 {
+			t.Errorf("after a day, the member has asked %d times and stores %d bytes", queries, a.Size())
+		}
+		c.set("home needs", false)
+		f.Close()
+		time.Sleep(time.Second)
+		if a.Size() != 0 {
+			t.Error("the member still stores the set")
+		}
 	})
 }
 

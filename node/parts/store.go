@@ -92,7 +92,9 @@ type partSet struct {
 	size  int64
 	// lastOfferByHome holds the home nodes that have offered these files, with the time of their last offer.
 	lastOfferByHome map[string]time.Time
-	activeOffers    int // how many transfers of these files from a home node are in progress
+	activeOffers    int       // how many transfers of these files from a home node are in progress
+	knownSince      time.Time // when this process first saw the set
+	askAt           time.Time // when the homes are next asked whether they need the set
 }
 
 const (
@@ -100,8 +102,9 @@ const (
 	homeFilePrefix   = "for-"
 
 	// sweepInterval is how often a member asks the home nodes whether they still need the files that it stores for
-	// them.
-	sweepInterval = 10 * time.Second
+	// them. Results may wait for months, so the pause grows with the age of a set, up to maxAskInterval.
+	sweepInterval  = 10 * time.Second
+	maxAskInterval = 10 * time.Minute
 	// setOverhead is the assumed disk space, in bytes, of a set's directory and its partly filled blocks. Only space
 	// limits the number of sets, because a finished job keeps its set until the results are fetched.
 	setOverhead = 16 << 10
@@ -144,7 +147,7 @@ func (s *Store) Path(set string, p Part) string {
 // getOrCreateSet returns the set of job files with the given name, creating it if necessary. s.mu must be held.
 func (s *Store) getOrCreateSet(name string) *partSet {
 	if s.sets[name] == nil {
-		s.sets[name] = &partSet{parts: make(map[Part]bool), lastOfferByHome: make(map[string]time.Time)}
+		s.sets[name] = &partSet{parts: make(map[Part]bool), lastOfferByHome: make(map[string]time.Time), knownSince: time.Now()}
 	}
 	return s.sets[name]
 }
@@ -341,12 +344,31 @@ func (s *Store) Sweep() {
 	}
 }
 
+// sweepSet is like Sweep, but also makes Run ask the homes of the given set, however recently it has asked them.
+func (s *Store) sweepSet(name string) {
+	s.mu.Lock()
+	if of := s.sets[name]; of != nil {
+		of.askAt = time.Time{}
+	}
+	s.mu.Unlock()
+	s.Sweep()
+}
+
+// homesToAsk returns the homes of the set with their last offers if it is time to ask them, and schedules the next time.
+func (of *partSet) homesToAsk(now time.Time) map[string]time.Time {
+	if now.Before(of.askAt) {
+		return nil
+	}
+	of.askAt = now.Add(min(max(now.Sub(of.knownSince)/10, sweepInterval), maxAskInterval))
+	return maps.Clone(of.lastOfferByHome)
+}
+
 // sweep deletes a job's set of files if no home node needs it. It does not query the homes marked in silent, and marks
 // any home that fails to respond.
 func (s *Store) sweep(ctx context.Context, name string, silent map[string]bool) {
 	s.mu.Lock()
 	of := s.sets[name]
-	over := maps.Clone(of.lastOfferByHome)
+	over := of.homesToAsk(time.Now())
 	s.mu.Unlock()
 	maps.DeleteFunc(over, func(home string, offered time.Time) bool {
 		if !silent[home] {

@@ -147,7 +147,7 @@ func (s *Store) serve(ctx context.Context) {
 			}
 			return s.sendAll(t, q.Set, without(q.Parts, lacked))
 		case q.Kind == requestSweep:
-			s.Sweep()
+			s.sweepSet(q.Set)
 		}
 		return t.send(response{Needs: s.Needs(q.Set)})
 	})
