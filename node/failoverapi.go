@@ -26,7 +26,7 @@ func (w *work) openReplicas(n *Node, self core.PeerID) (err error) {
 		return nil
 	}
 	w.replicas, err = copies.Open(copies.Config{
-		Self: string(self), Dir: filepath.Join(n.self.dir, replicasDir), Network: peerStreams{n.network.wire}, Clock: proc.Clock, Log: n.log,
+		Self: string(self), Dir: filepath.Join(n.self.dir, replicasDir), Network: n.network.streams, Clock: proc.Clock, Log: n.log,
 		Accepts: slices.Contains(n.config.Accept, KindExec), Name: n.nameOf, Until: w.commands.Leash,
 		Answer: func(query []byte) []byte { return w.failover.Answer(query) },
 	})

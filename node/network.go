@@ -11,6 +11,7 @@ import (
 	"github.com/filchsched/filch/gossip"
 	"github.com/filchsched/filch/gossip/core"
 	"github.com/filchsched/filch/gossip/identity"
+	"github.com/filchsched/filch/node/internal/absent"
 	"github.com/filchsched/filch/node/internal/apiview"
 	"github.com/filchsched/filch/node/internal/datadir"
 	"github.com/filchsched/filch/node/internal/peerapi"
@@ -39,6 +40,7 @@ type membership interface {
 // A network holds the parts of a node that communicate with other nodes. A standalone node has none.
 type network struct {
 	wire     netTransport
+	streams  peerStreams
 	cluster  membership
 	peers    *peerapi.Peers
 	rotation *rotation.Rotator // distributes new secrets of the cluster; nil if the node uses Config.Host
@@ -91,9 +93,10 @@ func (n *Node) openNetwork(dir *datadir.Dir) (*network, error) {
 		r.SetCluster(cluster)
 	}
 	cluster.SetLoad(core.Load{FreeCores: n.workers}) // nothing runs yet
-	peers := &peerapi.Peers{Network: w, Streams: peerStreams{w}, Cluster: cluster, NameOf: n.nameOf, Log: n.log}
+	streams := peerStreams{wire: w, cluster: cluster, throttle: new(absent.Throttle)}
+	peers := &peerapi.Peers{Network: w, Streams: streams, Cluster: cluster, NameOf: n.nameOf, Log: n.log}
 	j := &joiner{self: &n.self, joinStringPeers: n.joinInfo.peers, wire: w, cluster: cluster, log: n.log, problems: &n.problems, joined: &n.joined}
-	return &network{wire: w, cluster: cluster, joiner: j, peers: peers, rotation: r, viewLabels: apiview.ViewLabels(&record)}, nil
+	return &network{wire: w, streams: streams, cluster: cluster, joiner: j, peers: peers, rotation: r, viewLabels: apiview.ViewLabels(&record)}, nil
 }
 
 // orderSeeds returns the peers of the address book, followed by the other members in the join strings. The address book

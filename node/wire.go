@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	libp2phost "github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -15,6 +16,7 @@ import (
 	"github.com/filchsched/filch/gossip/host"
 	"github.com/filchsched/filch/gossip/identity"
 	"github.com/filchsched/filch/internal/feature"
+	"github.com/filchsched/filch/node/internal/absent"
 	"github.com/filchsched/filch/node/internal/apierr"
 	"github.com/filchsched/filch/node/internal/datadir"
 	"github.com/filchsched/filch/node/internal/follower"
@@ -209,7 +211,11 @@ func (w memoryWire) Close() error {
 
 // peerStreams adapts a node's network transport to steal.Network. The peer at the other end of a stream is always a
 // member, because the transport admits no other connections. A core.PeerID is the text form of a peer ID.
-type peerStreams struct{ wire gossip.Network }
+type peerStreams struct {
+	wire     gossip.Network
+	cluster  membership
+	throttle *absent.Throttle
+}
 
 // Open implements steal.Network.
 func (p peerStreams) Open(ctx context.Context, to core.PeerID, name string) (steal.Stream, error) {
@@ -217,7 +223,17 @@ func (p peerStreams) Open(ctx context.Context, to core.PeerID, name string) (ste
 	if err != nil {
 		return nil, fmt.Errorf("invalid node ID %q: %w", clipForError(string(to)), err)
 	}
-	return p.wire.OpenStream(ctx, id, protocol.ID(name))
+	if err := p.throttle.Skip(string(to), time.Now()); err != nil && !p.isPresent(id) {
+		return nil, err
+	}
+	s, err := p.wire.OpenStream(ctx, id, protocol.ID(name))
+	p.throttle.Record(string(to), err, time.Now())
+	return s, err
+}
+
+func (p peerStreams) isPresent(id peer.ID) bool {
+	m, ok := p.cluster.Member(id)
+	return ok && m.State.Present()
 }
 
 // Handle implements steal.Network.

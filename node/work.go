@@ -132,7 +132,7 @@ func (n *Node) newWork() (*work, error) {
 	}
 	var streams steal.Network = noStreams{}
 	if n.network != nil {
-		streams = peerStreams{n.network.wire}
+		streams = n.network.streams
 	}
 	w.files = jobfiles.New(jobfiles.Config{
 		ID: string(self), Name: n.config.Name, Dir: n.self.dir, Limit: n.config.Snapshots, Log: n.log,

@@ -1,0 +1,67 @@
+// Package absent spares a node the cost of dialling members that have been gone for a long time.
+//
+// Several parts of a node wait for a member for a day or longer, such as a worker with an outcome for a home node that
+// is off. Each retries within seconds, because most outages are short. A failed dial may cost two handshakes, and an old
+// node has many such members. A Throttle lets all of these retries share one dial now and then. It does not apply to
+// gossip, which finds a returning member by itself and thereby ends the throttling.
+//
+// This package is internal and is not stable API.
+package absent
+
+import (
+	"maps"
+	"sync"
+	"time"
+)
+
+const (
+	// shortOutage is how long every retry is dialled.
+	shortOutage = 5 * time.Minute
+	// dialInterval is the time between two dials after that.
+	dialInterval = 30 * time.Second
+	// forgetAfter is how long after its last dial an outage is forgotten, because nothing seems to wait for the member.
+	forgetAfter = 4 * dialInterval
+)
+
+// A Throttle tracks the peers that cannot be dialled. The zero value is ready to use, and it is safe for concurrent use.
+type Throttle struct {
+	mu      sync.Mutex
+	outages map[string]outage // by peer ID
+}
+
+// An outage is a series of failed dials to one peer.
+type outage struct {
+	begunAt, lastDialAt time.Time
+	err                 error // the error of the last dial
+}
+
+// Skip returns the error of the last dial if the peer should not be dialled now, and otherwise nil.
+func (t *Throttle) Skip(peer string, now time.Time) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	o := t.outages[peer]
+	if o.lastDialAt.Sub(o.begunAt) >= shortOutage && now.Sub(o.lastDialAt) < dialInterval {
+		return o.err
+	}
+	return nil
+}
+
+// Record records the result of a dial.
+func (t *Throttle) Record(peer string, err error, now time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if err == nil {
+		delete(t.outages, peer)
+		return
+	}
+	maps.DeleteFunc(t.outages, func(_ string, o outage) bool { return now.Sub(o.lastDialAt) > forgetAfter })
+	if t.outages == nil {
+		t.outages = make(map[string]outage)
+	}
+	o, isKnown := t.outages[peer]
+	if !isKnown {
+		o.begunAt = now
+	}
+	o.lastDialAt, o.err = now, err
+	t.outages[peer] = o
+}
