@@ -4,6 +4,7 @@
 package heap
 
 import (
+	"math"
 	"os"
 	"runtime"
 	"runtime/debug"
@@ -26,12 +27,11 @@ const (
 // Limit makes the garbage collector keep the process within half of the memory of its machine or cgroup, as far as the
 // live data allows. It does nothing if the user has set GOMEMLIMIT.
 func Limit() {
-	machine, _ := topology.Read() // the memory is 0 if it is unknown
-	memory := machine.Memory
-	if limit := proc.MemoryLimit(); limit > 0 {
-		memory = min(memory, limit)
+	memory := proc.MemoryLimit()
+	if machine, err := topology.Read(); err == nil && machine.Memory > 0 {
+		memory = min(memory, machine.Memory)
 	}
-	if memory > 0 && os.Getenv("GOMEMLIMIT") == "" {
+	if memory < math.MaxInt64 && os.Getenv("GOMEMLIMIT") == "" {
 		debug.SetMemoryLimit(memory / 2)
 	}
 }
