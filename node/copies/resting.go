@@ -4,6 +4,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/filchsched/filch/exec/again"
 )
 
 // A node remembers thousands of finished jobs, so their logs must cost no goroutines and no timers. The goroutines of
@@ -30,12 +32,7 @@ func (l *Log) startReplicating(i int) {
 // retryFinishedLogs periodically sends the records of finished jobs to the members that lack them, until Run ends. A
 // member that is silent may be gone for good, so it gets only one request in each round.
 func (c *Copies) retryFinishedLogs() {
-	for {
-		select {
-		case <-time.After(finishedRetryInterval):
-		case <-c.ctx.Done():
-			return
-		}
+	for range again.Every(c.ctx, finishedRetryInterval) {
 		c.mu.Lock()
 		logs := slices.Collect(maps.Values(c.logs))
 		c.mu.Unlock()
