@@ -136,7 +136,7 @@ func (n *Node) newWork() (*work, error) {
 	}
 	w.files = jobfiles.New(jobfiles.Config{
 		ID: string(self), Name: n.config.Name, Dir: n.self.dir, Limit: n.config.Snapshots, Log: n.log,
-		Table: w.table, Sandboxes: w.commands.Sandboxes, Network: streams, Homes: api{n},
+		Table: w.table, Sandboxes: w.commands.Sandboxes, Network: streams, Homes: api{n}, Cache: &n.files.storage,
 		Members: n.Members, NameOf: n.nameOf, Tell: w.tellDriver, Go: w.goTracked, OnActivity: w.load.Stir,
 	})
 	w.table.GuardLabel = func(t *core.Terms) string { return fit.GuardLabel(t, n.Members()) }

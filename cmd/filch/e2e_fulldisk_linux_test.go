@@ -3,6 +3,7 @@
 package main
 
 import (
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -209,5 +210,46 @@ func TestADiskWithoutInodesIsNamed(t *testing.T) {
 	}
 	if _, errs, code := home.jobVerb(t, "logs", job+"/0"); code == 0 || !strings.Contains(errs, cause) || strings.Contains(errs, "--outputs") {
 		t.Errorf("logs: exit %d: %s", code, errs)
+	}
+}
+
+// TestTheFileCacheGivesWayToNewWork fills a disk until only its node's file cache could make room, and then gives that
+// node the output of a command, and the snapshot of another machine's job.
+func TestTheFileCacheGivesWayToNewWork(t *testing.T) {
+	const inputBytes = 20 << 20
+	disk, dir := smallDisk(t, 200), t.TempDir()
+	laptop := startCluster(t, 1)[0]
+	server := startUp(t, filepath.Join(disk, "data"), laptop.join,
+		"--listen", "127.0.0.1:0", "--name", "server", "--accept", "exec", "--join-file", "-", "--cache", "100M", "--outputs", "50M", "--snapshots", "50M")
+	laptop.until(t, "both know both", func(m map[string]control.Member) bool { return count(m, control.StateAlive) == 2 })
+	writeRandom := func(path string, size int) {
+		data := make([]byte, size)
+		rand.Read(data)
+		if err := os.WriteFile(path, data, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, name := range []string{"a", "b", "c", "d"} {
+		writeRandom(filepath.Join(dir, name), inputBytes)
+	}
+	if _, errs, code := finish(t, laptop.filchRun(t, dir, "--carry", "--on", "server", "cksum", ":::", "a", "b", "c", "d")); code != 0 {
+		t.Fatalf("run: exit %d: %s", code, errs)
+	}
+
+	leaveFree(t, disk, 1<<20)
+	job := server.submitIn(t, t.TempDir(), "--on", "server", "--anywhere", "yes | head -c 10000000")
+	if _, errs, code := server.jobVerb(t, "wait", job); code != 0 {
+		t.Fatalf("wait: exit %d: %s", code, errs)
+	}
+	if out, errs, code := server.jobVerb(t, "logs", job); code != 0 || len(out) != 10_000_000 {
+		t.Errorf("logs: exit %d, %d bytes: %s", code, len(out), errs)
+	}
+
+	leaveFree(t, disk, 1<<20)
+	project := t.TempDir()
+	writeRandom(filepath.Join(project, "input"), inputBytes/2)
+	job = laptop.submitIn(t, project, "--home", "server", "--carry", "--on", "server", "test -s input")
+	if _, errs, code := laptop.jobVerb(t, "wait", job); code != 0 {
+		t.Errorf("wait for the job with a snapshot: exit %d: %s", code, errs)
 	}
 }

@@ -56,33 +56,39 @@ func (t *Table) archiveFinished() {
 // also on disk, and then forgets the largest jobs. The job that ended last always stays as it is, and does not count.
 // A job that has to stay displaces no other job.
 func (t *Table) trimHistory() {
-	t.mu.Lock()
-	older := t.finished[:max(len(t.finished)-1, 0)]
+	older := t.olderFinishedJobs()
 	excess := -t.HistoryBytes
 	for _, j := range older {
 		excess += j.memorySize()
 	}
 	for _, j := range older {
-		if excess > 0 && j.Kind == task.KindProc {
-			freed := j.dropStoredExcerpts()
-			t.outputBytes -= freed
-			excess -= freed
+		// The journal's next compaction omits dropped excerpts, so the job's file must survive a power failure by then.
+		if excess <= 0 || !j.hasStoredExcerpts() || t.Outputs.Flush(j.ID.Seq) != nil {
+			continue
 		}
+		t.mu.Lock()
+		freed := j.dropStoredExcerpts()
+		t.outputBytes -= freed
+		t.mu.Unlock()
+		excess -= freed
 	}
-	t.mu.Unlock()
 	if excess > 0 {
 		t.forgetLargest((*Job).mayGiveWay, t.HistoryBytes)
 	}
 	t.forgetLargest((*Job).isDelivered, maxDeliveredBytes)
 }
 
+// olderFinishedJobs returns the finished jobs in the order in which they ended, without the last one.
+func (t *Table) olderFinishedJobs() []*Job {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return slices.Clone(t.finished[:max(len(t.finished)-1, 0)])
+}
+
 // forgetLargest forgets the largest of the finished jobs that are eligible, until the others fit into room bytes. It
 // ignores the job that ended last.
 func (t *Table) forgetLargest(isEligible func(*Job) bool, room int64) {
-	t.mu.RLock()
-	candidates := slices.Clone(t.finished[:max(len(t.finished)-1, 0)])
-	t.mu.RUnlock()
-	candidates = slices.DeleteFunc(candidates, func(j *Job) bool { return !isEligible(j) })
+	candidates := slices.DeleteFunc(t.olderFinishedJobs(), func(j *Job) bool { return !isEligible(j) })
 	slices.Reverse(candidates) // among equally large jobs, the latest stay
 	slices.SortStableFunc(candidates, func(a, b *Job) int { return cmp.Compare(a.memorySize(), b.memorySize()) })
 	isDue := make(map[*Job]bool)
@@ -136,13 +142,30 @@ func (j *Job) memorySize() int64 {
 	return j.finishedSize
 }
 
+// hasStoredExcerpts reports whether dropStoredExcerpts would free any memory.
+func (j *Job) hasStoredExcerpts() bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for _, k := range j.outputs.All() {
+		if j.isExcerptStored(k, 0) || j.isExcerptStored(k, 1) {
+			return true
+		}
+	}
+	return false
+}
+
+// isExcerptStored reports whether k has an excerpt of a stream that is also in the job's file. j.mu must be held.
+func (j *Job) isExcerptStored(k *output, stream int) bool {
+	return len(k.streams[stream]) > 0 && j.table.Outputs.Has(j.ID.Seq, k.extents[stream])
+}
+
 // dropStoredExcerpts discards the excerpts of the streams that are in the job's file, and returns their size in bytes.
 func (j *Job) dropStoredExcerpts() (freed int64) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for _, k := range j.outputs.All() {
 		for i, excerpt := range k.streams {
-			if len(excerpt) > 0 && j.table.Outputs.Has(j.ID.Seq, k.extents[i]) {
+			if j.isExcerptStored(k, i) {
 				freed += int64(len(excerpt))
 				k.streams[i], k.dropped = nil, true
 			}

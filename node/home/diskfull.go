@@ -26,9 +26,10 @@ import (
 // cancellation takes only a few spans.
 
 const (
-	// maxReservedOutput is how many bytes of the disk space that the journal reserves for a full disk may go to
-	// outcomes with output. The reserved space is about twice as large.
-	maxReservedOutput = 8 << 20
+	// diskReserveBytes is about the disk space that the journal reserves for a full disk. maxReservedOutput is how many of
+	// these bytes may go to outcomes with output.
+	diskReserveBytes  = 16 << 20
+	maxReservedOutput = diskReserveBytes / 2
 	// minReserveSize is the size in bytes from which a new job reserves its disk space in advance. Otherwise a partly
 	// written job could keep the disk full.
 	minReserveSize = 1 << 20
@@ -62,6 +63,9 @@ func (s *jobStore) appendUsingDiskReserve(record []byte, apply func()) error {
 // them once that space is reserved again. It also pauses them while the disk refuses their output. Call it only if the
 // last write to the journal succeeded.
 func (s *jobStore) checkSpace() {
+	if s.Full() != "" {
+		s.table.Outputs.FreeDisk(diskReserveBytes)
+	}
 	if err := s.log.Reserve(0); err != nil {
 		s.pauseJobs(journalName, err)
 		return

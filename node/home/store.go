@@ -109,6 +109,7 @@ type jobChange struct {
 
 // saveJob writes a new job to the journal and returns when it is on disk.
 func (s *jobStore) saveJob(j *Job) error {
+	s.table.Outputs.FreeDisk(diskReserveBytes + j.size)
 	if j.Kind == task.KindProc {
 		if err := s.table.Outputs.Check(); err != nil {
 			return journalWriteError(err)

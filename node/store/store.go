@@ -187,6 +187,20 @@ func (s *Store) Evict(bytes int64) bool {
 	return bytes <= s.idleBytes && s.evictLocked(bytes) == nil
 }
 
+// Evictable returns how many bytes Shrink could free.
+func (s *Store) Evictable() int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.idleBytes
+}
+
+// Shrink is like Evict, but frees as much as it can if too much is pinned.
+func (s *Store) Shrink(bytes int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	_ = s.evictLocked(min(bytes, s.idleBytes)) // the caller finds that the disk is still full
+}
+
 // evictLocked evicts at least the given number of bytes, which must not exceed idleBytes. s.mu must be held.
 func (s *Store) evictLocked(bytes int64) error {
 	for bytes > 0 {

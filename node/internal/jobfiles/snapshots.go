@@ -96,7 +96,7 @@ func newSnapshotStore(n *Config) *snapshotStore {
 }
 
 // diskUsage returns three sizes in bytes: the configured limit for all snapshots, the effective limit given the free
-// disk space, and the space in use. The installed files of past jobs count as free space.
+// disk space, and the space in use. The installed files of past jobs and the file cache count as free space.
 func (s *snapshotStore) diskUsage() (limit, usable, used int64, err error) {
 	total, free, err := store.DiskOf(filepath.Dir(s.dir))
 	if err != nil {
@@ -105,12 +105,23 @@ func (s *snapshotStore) diskUsage() (limit, usable, used int64, err error) {
 	used, idle := s.installed.Size()
 	used, free = used+s.parts.Size(), free+idle
 	s.mu.Lock()
-	defer s.mu.Unlock()
 	for _, k := range s.byID {
 		used += k.size
 	}
-	limit = cmp.Or(s.configuredLimit, total/diskLimitDivisor)
-	return limit, min(limit, used+max(0, free-total/diskReserveDivisor)), used, nil
+	s.mu.Unlock()
+	limit, free = cmp.Or(s.configuredLimit, total/diskLimitDivisor), free-total/diskReserveDivisor
+	if used+free < limit && s.config.Cache != nil { // asking the cache may make it read its directory
+		free += s.config.Cache.Evictable()
+	}
+	return limit, min(limit, used+max(0, free)), used, nil
+}
+
+// shrinkCacheFor evicts cached files until the disk can take need more bytes.
+func (s *snapshotStore) shrinkCacheFor(need int64) {
+	total, free, err := store.DiskOf(filepath.Dir(s.dir))
+	if lacking := need + total/diskReserveDivisor - free; err == nil && lacking > 0 && s.config.Cache != nil {
+		s.config.Cache.Shrink(lacking)
+	}
 }
 
 // isEmpty reports whether there are no snapshots.
@@ -120,13 +131,15 @@ func (s *snapshotStore) isEmpty() bool {
 	return len(s.byID) == 0
 }
 
-// noSpaceReason explains why the store cannot take need more bytes. It returns "" if there is enough space.
+// noSpaceReason explains why the store cannot take need more bytes. It returns "" if there is enough space, which
+// it may have taken from the file cache.
 func (s *snapshotStore) noSpaceReason(need int64) string {
 	limit, usable, used, err := s.diskUsage()
 	switch {
 	case err != nil:
 		return err.Error()
 	case used+need < usable:
+		s.shrinkCacheFor(need)
 	case usable < limit:
 		return fmt.Sprintf("the disk of %s is nearly full: free up space there%s", s.nodeName, s.fetchToFreeSpaceHint())
 	default:
@@ -190,6 +203,7 @@ func (s *snapshotStore) create(ctx context.Context, jobs []control.Submission, f
 		if why := s.noSpaceReason(more); !known && why != "" {
 			return noSpaceError(why)
 		}
+		s.shrinkCacheFor(c.Size - c.Done + more)
 		progress := control.Sent{Size: c.Size, Done: c.Done}
 		if c.Offer != nil {
 			report(control.Sent{Comparing: true})

@@ -7,9 +7,10 @@
 // A stream is written in blocks that are each followed by a checksum. The checksum also covers the stream's identity and
 // the block's position in it, so a reader never returns damaged bytes or the bytes of another stream.
 //
-// The files together have a limit. If a stream does not fit, the oldest files that the caller gives up are deleted. If
-// it would not fit even then, nothing is deleted, and only its beginning and its end are stored. They take at most half
-// of the free room, so that a command that prints without end costs neither earlier nor later tasks their output.
+// The files together have a limit. If the disk is nearly full, the node's file cache gives way first. If a stream still
+// does not fit, the oldest files that the caller gives up are deleted. If it would not fit even then, nothing is
+// deleted, and only its beginning and its end are stored. They take at most half of the free room, so that a command
+// that prints without end costs neither earlier nor later tasks their output.
 //
 // This package is internal and is not stable API.
 package outputfiles
@@ -19,6 +20,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -49,6 +51,9 @@ const (
 // A Store holds the output files of a node's jobs, which it identifies by their core.JobID.Seq. Its methods may be
 // called concurrently. A nil *Store stores nothing.
 type Store struct {
+	// ShrinkCache, if not nil, frees up to the given number of bytes on the store's disk. Set it before the store is used.
+	ShrinkCache func(bytes int64)
+
 	dir   string
 	limit int64
 
@@ -203,20 +208,36 @@ func (s *Store) room() int64 {
 	s.mu.Lock()
 	room := s.limit - s.used
 	s.mu.Unlock()
-	if total, free, err := store.DiskOf(filepath.Dir(s.dir)); err == nil {
-		room = min(room, free-min(total/20, maxDiskMargin))
+	return min(room, s.diskRoom())
+}
+
+// diskRoom returns how many bytes the disk can take beyond its margin. It may be negative.
+func (s *Store) diskRoom() int64 {
+	total, free, err := store.DiskOf(filepath.Dir(s.dir))
+	if err != nil {
+		return math.MaxInt64
 	}
-	return room
+	return free - min(total/20, maxDiskMargin)
+}
+
+// FreeDisk shrinks the file cache until the disk can take the given number of bytes beyond the margin for the journal.
+func (s *Store) FreeDisk(bytes int64) {
+	if s == nil || s.ShrinkCache == nil {
+		return
+	}
+	if room := s.diskRoom(); room < bytes {
+		s.ShrinkCache(bytes - room)
+	}
 }
 
 // makeRoom deletes the oldest files that may be deleted until n bytes fit. If that is impossible, it deletes nothing and
 // returns false.
 func (s *Store) makeRoom(n int64, mayDelete func(job uint64) bool) bool {
-	lacking := n - s.room()
-	if lacking <= 0 {
+	if n <= s.room() {
 		return true
 	}
-	all := s.Jobs()
+	s.FreeDisk(min(n, s.limit))
+	lacking, all := n-s.room(), s.Jobs()
 	var victims []uint64
 	for ; lacking > 0 && len(all) > 0; all = all[1:] {
 		if mayDelete(all[0]) {
@@ -273,6 +294,19 @@ func (s *Store) Sync(job uint64) error {
 		return err
 	}
 	return durable.SyncFolder(s.dir)
+}
+
+// Flush is like Sync, but also flushes the streams that were saved without NeedsSync, or by an earlier process.
+func (s *Store) Flush(job uint64) error {
+	if s == nil {
+		return nil
+	}
+	s.mu.Lock()
+	if f := s.files[job]; f != nil {
+		f.unsynced = true
+	}
+	s.mu.Unlock()
+	return s.Sync(job)
 }
 
 // Jobs returns the jobs that have a file, oldest first.
