@@ -70,6 +70,14 @@ func (a api) Follow(name string) string {
 	return a.node.work.failover.Follow(name)
 }
 
+// KnownSuccessor implements jobfiles.Homes.
+func (a api) KnownSuccessor(id string) string {
+	if a.checkReady() != nil {
+		return ""
+	}
+	return a.node.work.failover.KnownSuccessor(id)
+}
+
 // ExplainOutage implements control.TakeoverBackend.
 func (a api) ExplainOutage(ctx context.Context, name string, e *control.Error) {
 	e.Job = a.node.work.failover.Want(ctx, name)

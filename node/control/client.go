@@ -180,9 +180,13 @@ func (c *Client) callWithBody(ctx context.Context, method, path string, content 
 	}
 	defer body.Close()
 	if err := json.NewDecoder(io.LimitReader(body, maxResponseBytes)).Decode(out); err != nil {
-		return fmt.Errorf("the node at %s answered the request for %s with invalid JSON: %w", c.socket, path, err)
+		return c.invalidJSONError(path, err)
 	}
 	return nil
+}
+
+func (c *Client) invalidJSONError(path string, err error) error {
+	return fmt.Errorf("the node at %s answered the request for %s with invalid JSON: %w", c.socket, path, err)
 }
 
 // open sends a request and returns the body of a successful response. It returns an *Error if the node refuses the
@@ -293,15 +297,6 @@ func homeQuery(home string) string {
 		return ""
 	}
 	return "?" + url.Values{"home": {home}}.Encode()
-}
-
-// Jobs lists the submitted jobs of the node.
-func (c *Client) Jobs(ctx context.Context) ([]Job, error) { return c.JobsAt(ctx, "") }
-
-// JobsAt lists the jobs of the member home, given by name or ID. "" means the client's own node.
-func (c *Client) JobsAt(ctx context.Context, home string) ([]Job, error) {
-	j, err := get[Jobs](ctx, c, "/v1/jobs"+homeQuery(home))
-	return j.Jobs, err
 }
 
 // Job returns a job and a page of its tasks.

@@ -404,18 +404,6 @@ func (c *Client) fetch(ctx context.Context, id string, q url.Values) (Fetched, e
 	return callJobEndpoint[Fetched](ctx, newClient(c.socket, patience, c.dial), http.MethodPost, id, "fetch", q)
 }
 
-// Left returns the jobs that the node has sent to other nodes with their files. Older releases return none.
-func (c *Client) Left(ctx context.Context) ([]Job, error) {
-	j, err := get[Jobs](ctx, c, "/v1/jobs")
-	return j.Left, err
-}
-
-// Room returns the number of bytes that a member has available for the files of jobs, or 0 if it accepts none.
-func (c *Client) Room(ctx context.Context, member string) (int64, error) {
-	j, err := get[Jobs](ctx, c, "/v1/jobs"+homeQuery(member))
-	return j.Room, err
-}
-
 // handleJobFiles serves the verbs that concern the files of a sent job. It returns false for any other verb.
 func (s *Server) handleJobFiles(w http.ResponseWriter, r *http.Request, id, verb string) (bool, error) {
 	switch verb {

@@ -29,6 +29,11 @@ func TestJobsOverTheSocket(t *testing.T) {
 	if j, err := c.Jobs(ctx); err != nil || len(j) != 1 {
 		t.Errorf("list: %+v, %v", j, err)
 	}
+	for only, want := range map[string]int{"": 0, "1.1": 1, "1.2,n/1.1": 1, "1.11": 0} {
+		if all, err := c.listJobs(ctx, "?only="+only); err != nil || len(all.Jobs) != want {
+			t.Errorf("only=%s: %+v, %v", only, all, err)
+		}
+	}
 	if j, err := c.Retry(ctx, "n/1.1", Retrying{Tasks{{1, 2}}, []string{"failed", "done"}}); err != nil || j.ID != "n/1.1" || j.Name != "1-2 failed done" {
 		t.Errorf("retry: %+v, %v", j, err)
 	}

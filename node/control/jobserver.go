@@ -140,18 +140,6 @@ func bodyTooLargeError() error {
 	return &Error{Status: http.StatusRequestEntityTooLarge, Message: "the request body is too large or incomplete", Reason: ReasonTooLarge}
 }
 
-func (s *Server) handleListJobs(w http.ResponseWriter, r *http.Request) error {
-	if away, err := s.forward(w, r, r.URL.Query().Get("home")); away || err != nil {
-		return err
-	}
-	j, err := s.jobs.Jobs(r.Context())
-	all := Jobs{Jobs: j, Left: s.jobs.Left(), Room: s.jobs.Room()}
-	if sender := s.senderFor(r); sender != nil && err == nil && r.URL.Query().Get("sent") == "true" {
-		all.Sent, all.Unreported = sender.SentJobs(r.Context())
-	}
-	return writeJSON(w, all, err)
-}
-
 // handleJob serves requests about one job.
 func (s *Server) handleJob(w http.ResponseWriter, r *http.Request) error {
 	id, verb := splitJobPath(r)

@@ -111,16 +111,6 @@ func (s *Submitted) Jobs() []Job {
 	return []Job{s.Job}
 }
 
-// maxJobListBytes limits a member's response that lists jobs or a page of tasks.
-const maxJobListBytes = 64 << 20
-
-// JobsOver requests the list of a member's own jobs over the transport way.
-func JobsOver(ctx context.Context, way http.RoundTripper) ([]Job, error) {
-	var all Jobs
-	err := queryMember(ctx, way, "/"+Version+"/jobs", maxJobListBytes, &all)
-	return all.Jobs, err
-}
-
 // TasksOver is like Client.TasksIn, but asks a member over the transport way. It calls visit for each task, in order.
 func TasksOver(ctx context.Context, way http.RoundTripper, id string, states []string, visit func(*Task)) error {
 	for from := 0; ; {
@@ -141,10 +131,4 @@ func TasksOver(ctx context.Context, way http.RoundTripper, id string, states []s
 		}
 		from = d.Next
 	}
-}
-
-// JobsAndSent is like Jobs, but returns the whole response, including the jobs that were submitted through this node to
-// other nodes.
-func (c *Client) JobsAndSent(ctx context.Context) (Jobs, error) {
-	return get[Jobs](ctx, c, "/v1/jobs?sent=true")
 }

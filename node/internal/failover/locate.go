@@ -135,7 +135,7 @@ func (f *Replicas) Follow(name string) (current string) {
 	job := f.resolve(name)
 	for range copies.MaxMoves {
 		home := copies.HomeOf(job)
-		next := cmp.Or(f.lastSearch(home)[job].Latest, f.Logs.Next(job), f.Files.Remote.Successor(job))
+		next := f.KnownSuccessor(job)
 		if next == "" && home != "" && !f.isAlive(home) {
 			next = f.search(home)[job].Latest
 		}
@@ -145,6 +145,14 @@ func (f *Replicas) Follow(name string) (current string) {
 		job, current = next, next
 	}
 	return current
+}
+
+// KnownSuccessor returns a later ID of a job, or "" if this node has not heard of a takeover. It asks no other node.
+func (f *Replicas) KnownSuccessor(job string) string {
+	if f.Logs == nil {
+		return ""
+	}
+	return cmp.Or(f.lastSearch(copies.HomeOf(job))[job].Latest, f.Logs.Next(job), f.Files.Remote.Successor(job))
 }
 
 // resolve returns the full ID for a name that Follow accepts, or "". The logs remember the names of lost nodes.

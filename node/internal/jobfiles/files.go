@@ -95,6 +95,7 @@ type Cache interface {
 type Homes interface {
 	Way(member string) (http.RoundTripper, error)
 	Follow(id string) string
+	KnownSuccessor(id string) string // like Follow, without asking other members
 	Job(ctx context.Context, name string, from, limit int) (control.JobDetail, error)
 	Results(ctx context.Context, name string, to control.Sender, send func(control.Result, io.Reader) error) error
 	Taken(ctx context.Context, name string, by control.Sender, r control.Receipt) error

@@ -77,18 +77,23 @@ func newRemoteJobs(n *Config, files *Files) *RemoteJobs {
 	if n.Dir != "" {
 		l.dir = filepath.Join(n.Dir, dirRemoteJobs)
 	}
-	follow := func(id string) string { return n.Homes.Follow(id) }
+	follow := func(id string, maySearch bool) string {
+		if maySearch {
+			return n.Homes.Follow(id)
+		}
+		return n.Homes.KnownSuccessor(id)
+	}
 	l.Sent = sentjobs.Open(sentjobs.Config{ID: n.ID, Dir: n.Dir, Log: n.Log, Members: n.Members, NameOf: n.NameOf, Follow: follow, JobsAt: l.jobsAt})
 	return l
 }
 
-// jobsAt returns the jobs of another member.
-func (l *RemoteJobs) jobsAt(ctx context.Context, member string) ([]control.Job, error) {
+// jobsAt implements sentjobs.Config.JobsAt.
+func (l *RemoteJobs) jobsAt(ctx context.Context, member string, ids []string) ([]control.Job, error) {
 	way, err := l.config.Homes.Way(member)
 	if way == nil {
 		return nil, err
 	}
-	return control.JobsOver(ctx, way)
+	return control.SomeJobsOver(ctx, way, ids)
 }
 
 // find returns the first job for which match returns true, or nil. It calls match with l.mu held.

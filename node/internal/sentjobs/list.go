@@ -41,10 +41,11 @@ type Config struct {
 
 	Members func() []control.Member
 	NameOf  func(id string) string // returns a member's name, or id if the name is unknown or ambiguous
-	// Follow returns the ID under which a job continues after a takeover, or "" if the node knows of none.
-	Follow func(id string) string
-	// JobsAt returns the jobs of the member with the given ID.
-	JobsAt func(ctx context.Context, member string) ([]control.Job, error)
+	// Follow returns the ID under which a job continues after a takeover, or "" if the node knows of none. It asks the other
+	// members only if maySearch is set.
+	Follow func(id string, maySearch bool) string
+	// JobsAt returns those of the given jobs that the member with the given ID has. It may return other jobs too.
+	JobsAt func(ctx context.Context, member string, ids []string) ([]control.Job, error)
 }
 
 // A List holds the jobs that were submitted from this machine to other nodes. It is safe for concurrent use.
@@ -233,18 +234,18 @@ type answer map[string]control.Job
 
 // ask stores in answers the jobs of the nodes that are present and are the home of one of ids.
 func (l *List) ask(ctx context.Context, ids []string, answers map[string]answer) {
-	isHome := make(map[string]bool)
+	byHome := make(map[string][]string)
 	for _, id := range ids {
-		isHome[copies.HomeOf(id)] = true
+		byHome[copies.HomeOf(id)] = append(byHome[copies.HomeOf(id)], id)
 	}
 	homes := slices.DeleteFunc(slices.Clone(l.config.Members()), func(m control.Member) bool {
-		return !isHome[m.ID] || m.State == control.StateFailed || m.State == control.StateLeft
+		return byHome[m.ID] == nil || m.State == control.StateFailed || m.State == control.StateLeft
 	})
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	got := make([]answer, len(homes))
 	control.AtOnce(len(homes), askAtOnce, func(i int) {
-		if jobs, err := l.config.JobsAt(ctx, homes[i].ID); err == nil {
+		if jobs, err := l.config.JobsAt(ctx, homes[i].ID, byHome[homes[i].ID]); err == nil {
 			got[i] = make(answer, len(jobs))
 			for _, j := range jobs {
 				got[i][j.ID] = j
@@ -256,15 +257,27 @@ func (l *List) ask(ctx context.Context, ids []string, answers map[string]answer)
 	}
 }
 
+// settledJobs returns the jobs that have finished, and have no results to fetch. Such a job moves only if somebody asks for
+// it, so a listing need not search the cluster on behalf of each home node that has ever departed.
+func (l *List) settledJobs() map[string]bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	isSettled := make(map[string]bool, len(l.jobs))
+	for _, e := range l.jobs {
+		isSettled[e.Job.ID] = e.Job.Ended != nil && e.Job.Results == 0
+	}
+	return isSettled
+}
+
 // apply updates the jobs with the given IDs from the answers of their home nodes. It reports whether a job has moved to
 // another node, which has yet to be asked.
 func (l *List) apply(ids []string, answers map[string]answer) (moved bool) {
-	next := make(map[string]string)
+	next, isSettled := make(map[string]string), l.settledJobs()
 	for _, id := range ids {
 		if j, listed := answers[copies.HomeOf(id)][id]; listed && j.State != control.JobCutOff {
 			next[id] = j.Next
 		} else {
-			next[id] = l.config.Follow(id)
+			next[id] = l.config.Follow(id, !isSettled[id])
 		}
 	}
 	l.mu.Lock()

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -21,18 +22,26 @@ type cluster struct {
 	jobs   map[string][]control.Job
 	moved  map[string]string
 	asking func() // called during each request
+
+	searched []string // the jobs for which the list has let Follow ask other members
 }
 
 func (c *cluster) open() *List {
 	return Open(Config{
-		ID: "own", Dir: c.dir, Log: slog.New(slog.DiscardHandler), NameOf: strings.ToUpper, Follow: func(id string) string { return c.moved[id] },
+		ID: "own", Dir: c.dir, Log: slog.New(slog.DiscardHandler), NameOf: strings.ToUpper,
+		Follow: func(id string, maySearch bool) string {
+			if maySearch {
+				c.searched = append(c.searched, id)
+			}
+			return c.moved[id]
+		},
 		Members: func() []control.Member { return []control.Member{{ID: "a"}, {ID: "b"}} },
-		JobsAt: func(_ context.Context, member string) ([]control.Job, error) {
+		JobsAt: func(_ context.Context, member string, ids []string) ([]control.Job, error) {
 			if c.asking != nil {
 				c.asking()
 			}
 			if jobs, ok := c.jobs[member]; ok {
-				return jobs, nil
+				return slices.DeleteFunc(slices.Clone(jobs), func(j control.Job) bool { return !slices.Contains(ids, j.ID) }), nil
 			}
 			return nil, errors.New("no answer")
 		},
@@ -81,6 +90,17 @@ func TestAJobThatIsAddedDuringAListingIsNotLost(t *testing.T) {
 	l.Add(c.jobs["a"])
 	c.asking = func() { l.Add([]control.Job{job("a/1.2", "running")}) }
 	expect(t, l, "a/1.1 running, a/1.2 running")
+}
+
+func TestOnlyJobsThatCanMoveAreSearchedFor(t *testing.T) {
+	c, unfetched := new(cluster), job("a/1.3", "done")
+	unfetched.Results = 1
+	l := c.open()
+	l.Add([]control.Job{job("a/1.1", "done"), job("a/1.2", "running"), unfetched})
+	l.Jobs(t.Context())
+	if want := []string{"a/1.2", "a/1.3"}; !slices.Equal(c.searched, want) {
+		t.Errorf("the list searched for %v, want %v", c.searched, want)
+	}
 }
 
 func TestTimesAreThoseOfThisMachine(t *testing.T) {

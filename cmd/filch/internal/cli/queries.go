@@ -22,7 +22,10 @@ func JobsFromHere(ctx context.Context, c *control.Client) (jobs []control.Job, u
 	if err != nil {
 		return nil, nil, err
 	}
-	jobs, unreported = append(append([]control.Job{}, all.Jobs...), all.Sent...), all.Unreported // never nil, which JSON prints as null
+	jobs, unreported = append(all.Jobs, all.Sent...), all.Unreported
+	if jobs == nil {
+		jobs = []control.Job{} // JSON prints nil as null
+	}
 	if len(all.Sent)+len(all.Left) == 0 {
 		return jobs, unreported, nil
 	}

@@ -145,9 +145,13 @@ func textWidth(text string) int {
 	return len(text)
 }
 
+// usualLineBytes is enough for most rows of a table.
+const usualLineBytes = 128
+
 // RowLine draws one row in columns of the given widths.
 func RowLine(columns []Column, widths []int, row []Cell) string {
 	var b strings.Builder
+	b.Grow(usualLineBytes)
 	for i, w := range widths {
 		if w == 0 {
 			continue
@@ -186,17 +190,28 @@ func StdoutTerminal(wide bool) (p Page) {
 	return p
 }
 
-// Table draws a header and the rows, fitted to the width of the page.
+// Table draws a header and the rows, fitted to the width of the page. It may change the cells.
 func (p Page) Table(columns []Column, rows [][]Cell) string {
-	widths := ColumnWidths(columns, rows, p.Width)
-	var b strings.Builder
-	for _, row := range append([][]Cell{HeaderCells(columns)}, rows...) {
-		b.WriteString(TruncateLine(RowLine(columns, widths, row), p.Width) + "\n")
-	}
 	if !p.Colour {
-		return ansi.Strip(b.String())
+		removeColours(rows)
 	}
-	return b.String()
+	widths := ColumnWidths(columns, rows, p.Width)
+	lines := make([]string, 0, len(rows)+1)
+	for _, row := range append([][]Cell{HeaderCells(columns)}, rows...) {
+		lines = append(lines, TruncateLine(RowLine(columns, widths, row), p.Width))
+	}
+	return strings.Join(lines, "\n") + "\n"
+}
+
+// removeColours replaces the text of each cell with its plain text.
+func removeColours(rows [][]Cell) {
+	for _, row := range rows {
+		for i, cell := range row {
+			if strings.ContainsRune(cell.Text, ansi.ESC) {
+				row[i].Text = ansi.Strip(cell.Text)
+			}
+		}
+	}
 }
 
 // TruncateLine truncates a line to the given width. A width of 0 means no limit.

@@ -1,0 +1,120 @@
+package control
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"io"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+)
+
+// This file serves and requests the list of a node's jobs. An old node lists thousands of jobs in more than a megabyte,
+// so a client that needs only some of them names these in the parameter "only".
+
+const (
+	jobsPath = "/" + Version + "/jobs"
+	// maxJobListBytes limits a member's response that lists jobs or a page of tasks.
+	maxJobListBytes = 64 << 20
+	// maxOnlyBytes limits the parameter "only", so that the request stays within maxHeaderBytes.
+	maxOnlyBytes = 12 << 10
+)
+
+func (s *Server) handleListJobs(w http.ResponseWriter, r *http.Request) error {
+	q := r.URL.Query()
+	if away, err := s.forward(w, r, q.Get("home")); away || err != nil {
+		return err
+	}
+	jobs, err := s.jobs.Jobs(r.Context())
+	if q.Has("only") {
+		jobs = selectJobs(jobs, strings.Split(q.Get("only"), ","))
+	}
+	all := Jobs{Jobs: jobs, Left: s.jobs.Left(), Room: s.jobs.Room()}
+	if sender := s.senderFor(r); sender != nil && err == nil && q.Get("sent") == "true" {
+		all.Sent, all.Unreported = sender.SentJobs(r.Context())
+	}
+	return writeJSON(w, all, err)
+}
+
+// selectJobs returns the jobs that have one of the given IDs, each of which may lack its home node.
+func selectJobs(jobs []Job, ids []string) []Job {
+	isWanted := make(map[string]bool)
+	for _, id := range ids {
+		isWanted[withoutHome(id)] = true
+	}
+	return slices.DeleteFunc(slices.Clone(jobs), func(j Job) bool { return !isWanted[withoutHome(j.ID)] })
+}
+
+// withoutHome returns the part START.NUMBER of a job's ID.
+func withoutHome(id string) string { return id[strings.LastIndexByte(id, '/')+1:] }
+
+// listJobs requests GET /v1/jobs with a query, which is empty or begins with "?".
+func (c *Client) listJobs(ctx context.Context, query string) (all Jobs, err error) {
+	path := jobsPath + query
+	body, err := c.open(ctx, http.MethodGet, path)
+	if err != nil {
+		return all, err
+	}
+	defer body.Close()
+	text, err := io.ReadAll(io.LimitReader(body, maxResponseBytes))
+	if err == nil {
+		// A Job is large, and the decoder would spend a third of its time on growing the slice.
+		all.Jobs = slices.Grow(all.Jobs, bytes.Count(text, []byte(`"submitted":`)))
+		err = json.Unmarshal(text, &all)
+	}
+	if err != nil {
+		return Jobs{}, c.invalidJSONError(path, err)
+	}
+	return all, nil
+}
+
+// Jobs lists the submitted jobs of the node.
+func (c *Client) Jobs(ctx context.Context) ([]Job, error) { return c.JobsAt(ctx, "") }
+
+// JobsAt lists the jobs of the member home, given by name or ID. "" means the client's own node.
+func (c *Client) JobsAt(ctx context.Context, home string) ([]Job, error) {
+	all, err := c.listJobs(ctx, homeQuery(home))
+	return all.Jobs, err
+}
+
+// JobsAndSent is like Jobs, but returns the whole response, including the jobs that were submitted through this node to
+// other nodes.
+func (c *Client) JobsAndSent(ctx context.Context) (Jobs, error) {
+	return c.listJobs(ctx, "?sent=true")
+}
+
+// Left returns the jobs that the node has sent to other nodes with their files. Older releases return none.
+func (c *Client) Left(ctx context.Context) ([]Job, error) {
+	all, err := c.listJobs(ctx, "?only=")
+	return all.Left, err
+}
+
+// Room returns the number of bytes that a member has available for the files of jobs, or 0 if it accepts none.
+func (c *Client) Room(ctx context.Context, member string) (int64, error) {
+	all, err := c.listJobs(ctx, "?only=&home="+url.QueryEscape(member))
+	return all.Room, err
+}
+
+// JobsOver requests the list of a member's own jobs over the transport way.
+func JobsOver(ctx context.Context, way http.RoundTripper) ([]Job, error) {
+	var all Jobs
+	err := queryMember(ctx, way, jobsPath, maxJobListBytes, &all)
+	return all.Jobs, err
+}
+
+// SomeJobsOver is like JobsOver, but requests only the jobs with the given IDs. The answer may have other jobs too.
+func SomeJobsOver(ctx context.Context, way http.RoundTripper, ids []string) ([]Job, error) {
+	short := make([]string, len(ids))
+	for i, id := range ids {
+		short[i] = url.QueryEscape(withoutHome(id))
+	}
+	only := strings.Join(short, ",")
+	if len(only) > maxOnlyBytes {
+		return JobsOver(ctx, way)
+	}
+	var all Jobs
+	err := queryMember(ctx, way, jobsPath+"?only="+only, maxJobListBytes, &all)
+	return all.Jobs, err
+}
