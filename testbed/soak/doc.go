@@ -11,7 +11,7 @@
 //	caller  a Go program that makes calls
 //	laptop  submits jobs with --carry --home; restarts
 //	fast    a worker that is also the home node of some jobs; restarts
-//	slow    a worker with a third of a core; restarts
+//	slow    a worker with a third of a core; restarts, and loses its link for up to 20 s
 //	callee  a Go program that runs calls; restarts
 //
 // The first three are not restarted until the last measurement, which is the time that a node needs to be back.

@@ -91,9 +91,9 @@ func (s *soak) requireWork(m *machine, name string) {
 	}
 }
 
-// restartNodes restarts one node at a time, evenly spread over the run.
+// restartNodes restarts one node at a time, evenly spread over the run. Some restarts are followed by an outage.
 func (s *soak) restartNodes() {
-	random := s.random("restarts")
+	random, outages := s.random("restarts"), s.random("outages")
 	count := s.jobs / jobsPerRestart
 	for number := range count {
 		if !s.awaitProgress(float64(number+1) / float64(count+1)) {
@@ -105,7 +105,37 @@ func (s *soak) restartNodes() {
 			s.requireWork(m, fmt.Sprint("r", number))
 		}
 		s.restarts.Add(1)
+		if number%restartsPerOutage == 0 {
+			s.cutOff(s.named("slow"), time.Duration(outages.Int64N(int64(maxOutage))))
+			s.requireWork(s.named("slow"), fmt.Sprint("o", number))
+		}
 	}
+}
+
+// cutOff drops a worker's link for the given time, and waits until it and all long-lived nodes see each other again.
+func (s *soak) cutOff(m *machine, outage time.Duration) {
+	s.evidence.note("%s loses its link for %v", m.Name, outage)
+	spaces.Run(s.t, "ip link set v-"+m.Space+" nomaster")
+	time.Sleep(outage)
+	spaces.Run(s.t, "ip link set v-"+m.Space+" master seg0")
+	begun := time.Now()
+	if err := s.awaitReunion(m); err != nil {
+		s.fault("%s is not back %v after an outage of %v: %v", m.Name, s.stallTimeout, outage, err)
+	}
+	s.evidence.note("%s is back %v after its outage", m.Name, time.Since(begun))
+	s.outages.Add(1)
+}
+
+// awaitReunion waits until a node and all long-lived nodes see each other.
+func (s *soak) awaitReunion(m *machine) error {
+	return eventually(s.stallTimeout, func() error {
+		for _, other := range s.machines {
+			if err := cmp.Or(m.sees(other), other.sees(m)); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
 }
 
 // restart restarts a node without a join string, and waits until it and all long-lived nodes see each other.
@@ -115,14 +145,7 @@ func (s *soak) restart(m *machine, kill bool) {
 	s.stop(m, kill)
 	begun := time.Now()
 	m.start(s.t, "")
-	err := eventually(s.stallTimeout, func() error {
-		for _, other := range s.machines {
-			if err := cmp.Or(m.sees(other), other.sees(m)); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
+	err := s.awaitReunion(m)
 	m.rejoinTimes = append(m.rejoinTimes, time.Since(begun))
 	if err != nil {
 		s.fault("%s is not back %v after its restart: %v", m.Name, s.stallTimeout, err)

@@ -28,6 +28,9 @@ const (
 	jobsPerMember  = 50
 	jobsPerRestart = 100
 	jobsAtOnce     = 10
+
+	restartsPerOutage = 4
+	maxOutage         = 20 * time.Second // twice the time after which a node counts as lost
 )
 
 // settings are the test's variables.

@@ -31,6 +31,7 @@ type soak struct {
 	started  atomic.Int64 // the number of planned jobs that have started
 	departed atomic.Int64 // the number of members that have come and gone
 	restarts atomic.Int64
+	outages  atomic.Int64
 	active   sync.Map // each unfinished *job, by name
 }
 
@@ -128,8 +129,8 @@ func (s *soak) awaitProgress(part float64) bool {
 }
 
 func (s *soak) reportProgress() {
-	s.t.Logf("seed %d, %v: %d jobs, %d departed members, %d restarts, %d faults", s.seed, time.Since(s.begun).Round(time.Second),
-		s.started.Load(), s.departed.Load(), s.restarts.Load(), s.evidence.faults.Load())
+	s.t.Logf("seed %d, %v: %d jobs, %d departed members, %d restarts, %d outages, %d faults", s.seed, time.Since(s.begun).Round(time.Second),
+		s.started.Load(), s.departed.Load(), s.restarts.Load(), s.outages.Load(), s.evidence.faults.Load())
 }
 
 // random returns a generator that depends only on the seed and the name, and not on the order of goroutines.
