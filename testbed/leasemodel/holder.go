@@ -11,6 +11,7 @@ func (w *world) holderReceives(id linkID, m message) {
 		h.stream, h.awaitsAck = open, false
 		if m.extends && !h.hasMissedDeadline {
 			h.hasLease, h.isLeaseSpent = true, false
+			w.resume(id)
 		}
 	case m.kind == msgGrant:
 		w.applyGrant(id, m)
@@ -34,6 +35,16 @@ func (w *world) holderReceives(id linkID, m message) {
 	}
 }
 
+// resume continues the suspended commands of a link, whose lease has been renewed.
+func (w *world) resume(id linkID) {
+	for i, s := range w.link[id].slots {
+		if s.phase == suspended {
+			w.checkSingleCopy(i, s.attempt)
+			w.link[id].slots[i].phase = running
+		}
+	}
+}
+
 func (w *world) applyGrant(id linkID, m message) {
 	l := &w.link[id]
 	l.holder.number = m.number
@@ -54,7 +65,7 @@ func (w *world) drop(id linkID, i int) {
 	switch s := &w.link[id].slots[i]; s.phase {
 	case unstarted:
 		w.release(id, i, endDropped)
-	case running:
+	case running, suspended:
 		w.release(id, i, endKilled)
 	case subGranted:
 		if !s.isDropping {
@@ -101,14 +112,20 @@ func (w *world) claims(id linkID) (all [maxTasks]claim) {
 		if !s.phase.hasOutcome() || w.follows(ruleDoneHeld) {
 			all[i] = s.claim
 		}
+		if s.phase == suspended {
+			all[i].phase = running
+		}
 	}
 	return all
 }
 
+// isSuspended reports whether a holder's commands, and those that it has granted on, may be waiting for a new lease.
+func (w *world) isSuspended(id linkID) bool { return w.patient && w.commands && !w.hasValidLease(id) }
+
 func (w *world) sendHeartbeat(id linkID) {
 	h := &w.link[id].holder
 	h.awaitsAck = true
-	w.sendUp(id, message{kind: msgHeartbeat, grantMark: h.grantMark, claims: w.claims(id)})
+	w.sendUp(id, message{kind: msgHeartbeat, grantMark: h.grantMark, claims: w.claims(id), isSuspended: w.isSuspended(id)})
 }
 
 // mayUseLease reports whether the holder believes that it may start tasks or grant them.
@@ -117,7 +134,7 @@ func (w *world) mayUseLease(id linkID) bool {
 	return h.hasLease && (!h.hasMissedDeadline || !w.follows(ruleGuard))
 }
 
-// lapse drops the unstarted tasks and kills the commands of a lease that has expired.
+// lapse drops the unstarted tasks and kills or suspends the commands of a lease that has expired.
 func (w *world) lapse(id linkID) {
 	l := &w.link[id]
 	l.holder.hasLease, l.holder.hasMissedDeadline, l.holder.isLeaseSpent = false, false, false
@@ -126,7 +143,9 @@ func (w *world) lapse(id linkID) {
 	}
 	for i, s := range l.slots {
 		isKilled := s.phase == running && w.commands
-		if isKilled && w.follows(ruleKilled) {
+		if isKilled && w.patient {
+			l.slots[i].phase = suspended
+		} else if isKilled && w.follows(ruleKilled) {
 			l.slots[i] = newSlot(killed, s.attempt)
 		} else if isKilled || s.phase == unstarted {
 			l.slots[i] = slot{}
@@ -159,7 +178,7 @@ func (w *world) reconnect(id linkID) {
 	}
 	w.closeStream(id)
 	h.grantMark, h.stream, h.peerIncarnation = grantMark{epoch: h.epoch + 1}, helloSent, incarnation
-	w.sendUp(id, message{kind: msgHello, incarnation: w.shownIncarnation(id), claims: w.claims(id)})
+	w.sendUp(id, message{kind: msgHello, incarnation: w.shownIncarnation(id), claims: w.claims(id), isSuspended: w.isSuspended(id)})
 	for i := range w.tasks {
 		s := &w.link[id].slots[i]
 		s.hasAskedStart, s.mayStart = false, false

@@ -8,7 +8,7 @@ func (w *world) homeReceives(id linkID, m message, hasRestarted bool) {
 	case msgHello, msgHeartbeat:
 		for i := range w.tasks {
 			w.reconcileHolds(id, i, m, hasRestarted)
-			w.homeReceivesClaim(id, i, m.claims[i])
+			w.homeReceivesClaim(id, i, m.claims[i], m.isSuspended)
 		}
 	case msgOutcome:
 		w.homeReceivesOutcome(id, i, m.attempt, m.isSuccess)
@@ -56,7 +56,7 @@ func (w *world) disowns(a attempt) bool {
 	return w.isJobLost || !w.follows(ruleOldIncarnation) && a.incarnation() != w.nodes[home].incarnation
 }
 
-func (w *world) homeReceivesClaim(id linkID, i int, c claim) {
+func (w *world) homeReceivesClaim(id linkID, i int, c claim, isSuspended bool) {
 	switch c.phase {
 	case absent:
 	case done, failed:
@@ -66,7 +66,8 @@ func (w *world) homeReceivesClaim(id linkID, i int, c claim) {
 	case lost:
 		w.homeReceivesEnd(id, endOf(i, c.attempt, endLost))
 	default:
-		if w.disowns(c.attempt) || !w.acceptClaim(id, i, c) {
+		mayBeOutdated := isSuspended && w.isInGrace && w.follows(ruleResume)
+		if w.disowns(c.attempt) || mayBeOutdated || !w.acceptClaim(id, i, c) {
 			w.sendDown(id, about(msgDrop, i, c.attempt))
 		}
 	}
@@ -81,7 +82,7 @@ func (w *world) acceptClaim(id linkID, i int, c claim) bool {
 	case h != nil && c.phase == running: // the node that runs an attempt becomes its holder
 		w.sendDown(h.link, about(msgDrop, i, c.attempt))
 		h.link, h.grantMark, h.isInLimbo, h.isKnownStarted = id, mark, false, true
-	case h != nil || t.status == held:
+	case h != nil || t.status == held && !w.mayRace(t, c):
 		return false
 	default:
 		if t.addHold(hold{attempt: c.attempt, link: id, grantMark: mark, isKnownStarted: c.phase != unstarted}) {
@@ -92,6 +93,12 @@ func (w *world) acceptClaim(id linkID, i int, c claim) bool {
 		}
 	}
 	return t.status != committed
+}
+
+// mayRace reports whether a returning copy may continue beside the attempt that has replaced it.
+func (w *world) mayRace(t *task, c claim) bool {
+	hasOneHold := t.holds[0].isUsed() != t.holds[1].isUsed()
+	return w.patient && !w.commands && c.phase == running && hasOneHold
 }
 
 func (w *world) homeReceivesOutcome(id linkID, i int, a attempt, isSuccess bool) {

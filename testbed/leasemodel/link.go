@@ -95,6 +95,7 @@ type message struct {
 	isRefusal   bool    // of an end
 	isSuccess   bool    // of an outcome
 	isSuspect   bool    // of a grant
+	isSuspended bool    // the sender of a hello or a heartbeat has no lease for its commands
 	extends     bool    // an ack extends the lease
 }
 

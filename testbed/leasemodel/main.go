@@ -15,6 +15,9 @@
 // Messages keep their order within an epoch of a link, and the end of an epoch may be lost. A limited number of faults
 // break or cut links, and crash or freeze nodes. Time is only an order of events, which time.go defines.
 //
+// With -patient, a grantor whose lease has expired gives up each task in a step of its own, or never if the holder returns
+// first. That covers every rule for how long to wait. Tasks other than -commands stand for all tasks that may run twice.
+//
 // # The promises
 //
 //   - A task is committed once, unless its owner discards the outcome. A discarded outcome is never committed again.
@@ -50,6 +53,7 @@ type config struct {
 
 	grantsDirectly bool // the direct link carries grants, and not only orphans
 	commands       bool
+	patient        bool
 	durable        bool
 	homeRuns       bool
 	homeFaults     bool
@@ -78,6 +82,7 @@ func parseConfig(args []string) (*config, error) {
 	links := flags.String("links", "ul", "the links: u (upper), l (lower), d (direct), o (direct, for orphans only)")
 	flags.StringVar(&c.faultKinds, "kinds", "bcxf", "the kinds of faults: b (break), c (cut), x (crash), f (freeze)")
 	flags.BoolVar(&c.commands, "commands", false, "the tasks are commands, which are killed when their lease expires")
+	flags.BoolVar(&c.patient, "patient", false, "grantors wait for silent holders, and commands are suspended instead of killed")
 	flags.BoolVar(&c.durable, "durable", false, "the home node has a journal")
 	flags.BoolVar(&c.homeRuns, "homeruns", false, "the home node runs tasks too")
 	flags.BoolVar(&c.homeFaults, "homefaults", false, "the home node crashes and freezes too")

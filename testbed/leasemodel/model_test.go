@@ -30,6 +30,11 @@ func TestPromisesHold(t *testing.T) {
 		"-commands -homeruns -reruns 1 -kinds c":                                67260,
 		"-links u -commands -homeruns -reruns 1 -cancels 1 -faults 2":           22026,
 		"-links u -commands -homeruns -reruns 1 -durable -homefaults -faults 2": 25213,
+
+		"-patient -commands -homeruns -kinds c":                      50660,
+		"-patient -links u -commands -homeruns -tasks 2 -kinds c":    3989,
+		"-patient -links u -commands -homeruns -cancels 1 -faults 2": 22015,
+		"-patient -links u -homeruns -fails 2 -kinds c -faults 2":    5416,
 	} {
 		if states, err := checkBound(t, flags); err != nil || states != want {
 			t.Errorf("%s: %d states, want %d: %v", flags, states, want, err)
@@ -46,6 +51,8 @@ func TestRulesAreNeeded(t *testing.T) {
 		{"nest", "-commands -homeruns -kinds c", "two copies"},
 		{"limbo freshinc", "-commands -homeruns -kinds x", "two copies"},
 		{"acklast", "-commands -homeruns -kinds f", "two copies"},
+		{"acklast", "-patient -commands -homeruns -kinds c", "two copies"},
+		{"resume", "-patient -links ud -commands -durable -homefaults -kinds cx -faults 2", "two copies"},
 		{"amnesia", "-commands -homeruns -kinds f", "runs twice"},
 		{"lostup killed", "-commands -kinds c", "runs twice"},
 		{"orphmark", "-links ulo -kinds c", "runs twice"},

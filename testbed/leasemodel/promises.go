@@ -24,17 +24,23 @@ func (w *world) checkIssue(i int, a attempt) {
 }
 
 func (w *world) checkStart(i int, a attempt, isSuspect bool) {
-	h, local := w.table[i].holdOf(a), w.table[i].holdOn(homeCores)
-	hasOtherCopy := w.runsOnPeer(i) || local != nil && local != h
-	switch {
-	case w.started[i].has(a):
+	if w.started[i].has(a) {
 		w.breakPromise("attempt %v of task %d runs twice", a, i)
-	case w.commands && hasOtherCopy:
-		w.breakPromise("two copies of command %d run at the same time", i)
-	case isSuspect && h != nil && !h.isStartRecorded:
+	}
+	w.checkSingleCopy(i, a)
+	if h := w.table[i].holdOf(a); isSuspect && h != nil && !h.isStartRecorded {
 		w.breakPromise("suspect %d starts without a record", i)
 	}
 	w.started[i].add(a)
+}
+
+// checkSingleCopy is called before an attempt starts or resumes.
+func (w *world) checkSingleCopy(i int, a attempt) {
+	local := w.table[i].holdOn(homeCores)
+	hasOtherCopy := w.runsOnPeer(i) || local != nil && local.attempt != a
+	if w.commands && hasOtherCopy {
+		w.breakPromise("two copies of command %d run at the same time", i)
+	}
 }
 
 func (w *world) runsOnPeer(i int) bool {

@@ -39,6 +39,7 @@ const (
 	ruleSupervisor
 	ruleAmnesia
 	ruleDiscard
+	ruleResume
 	ruleCount
 )
 
@@ -72,6 +73,7 @@ var ruleNames = [ruleCount]string{
 	ruleSupervisor:       "supervisor",
 	ruleAmnesia:          "amnesia",
 	ruleDiscard:          "discard",
+	ruleResume:           "resume",
 }
 
 func (c *config) follows(r rule) bool { return !c.without[r] }

@@ -102,6 +102,7 @@ const (
 	absent phase = iota
 	unstarted
 	running
+	suspended // the command waits for a new lease, and is claimed as running
 	subGranted
 	done // this phase and those after it last until the grantor has recorded them
 	failed
@@ -111,7 +112,7 @@ const (
 )
 
 func (p phase) String() string {
-	return [...]string{"absent", "unstarted", "running", "sub-granted", "done", "failed", "killed", "lost", "gone up"}[p]
+	return [...]string{"absent", "unstarted", "running", "suspended", "sub-granted", "done", "failed", "killed", "lost", "gone up"}[p]
 }
 
 func (p phase) hasEnded() bool       { return p >= done }

@@ -104,6 +104,11 @@ func (s *stepper) grantorSteps(id linkID) {
 	if s.mayExpire(id) {
 		s.try(label{n, "ends the lease of the", id.holder()}, reliable, func(w *world) { w.expire(id) })
 	}
+	for i := range s.tasks {
+		if s.patient && !l.grantor.isOpen && s.mayExpire(id) && s.isGranted(id, i) {
+			s.try(label{n, "stops waiting for task", i}, reliable, func(w *world) { w.stopWaiting(id, i) })
+		}
+	}
 	hasRefusals := s.anyTask(func(i int) bool { return *s.refusal(id, i) })
 	if hasRefusals && l.up.length == 0 && l.down.length == 0 {
 		s.try(label{n, "forgets the refusals of the", id.holder()}, reliable, func(w *world) {

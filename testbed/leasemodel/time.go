@@ -62,15 +62,21 @@ func (w *world) passDeadline(id linkID) {
 	for i, s := range l.slots {
 		if s.phase == running && w.commands && w.follows(ruleSupervisor) {
 			l.slots[i] = newSlot(killed, s.attempt)
+			if w.patient {
+				l.slots[i].phase = suspended
+			}
 		}
 	}
 }
 
+// isGranted reports whether the grantor of a link records its holder as having a task.
+func (w *world) isGranted(id linkID, i int) bool {
+	return w.table[i].holdOn(id) != nil || id == lower && w.middleSlot(i).phase == subGranted
+}
+
 func (w *world) mayExpire(id linkID) bool {
 	l := &w.link[id]
-	hasGrants := w.anyTask(func(i int) bool {
-		return w.table[i].holdOn(id) != nil || id == lower && w.middleSlot(i).phase == subGranted
-	})
+	hasGrants := w.anyTask(func(i int) bool { return w.isGranted(id, i) })
 	switch {
 	case !l.grantor.isOpen && !hasGrants:
 		return false
@@ -86,6 +92,9 @@ func (w *world) mayExpire(id linkID) bool {
 // expire ends a lease at its grantor.
 func (w *world) expire(id linkID) {
 	w.link[id].grantor.isOpen = false
+	if w.patient {
+		return // see stopWaiting
+	}
 	if id != lower {
 		w.loseHolds(func(h *hold) bool { return h.link == id })
 		return
@@ -95,6 +104,16 @@ func (w *world) expire(id linkID) {
 			w.loseSubGrant(i)
 		}
 	}
+}
+
+// stopWaiting takes one task back from a holder whose lease has expired.
+func (w *world) stopWaiting(id linkID, i int) {
+	if id == lower {
+		w.loseSubGrant(i)
+		return
+	}
+	w.loseHold(i, w.table[i].holdOn(id))
+	w.table[i].requeueIfUnheld()
 }
 
 // mayEndGrace reports whether every lease from before the home node's restart has expired or has been renewed.
