@@ -34,6 +34,7 @@ type (
 	Restored              = proto.Restored
 	Span                  = proto.Span
 	Spans[V comparable]   = proto.Spans[V]
+	Started               = proto.Started
 	Stats                 = proto.Stats
 	StealCount            = report.StealCount
 	Story                 = report.Story
@@ -197,6 +198,8 @@ const (
 	EndStarted     = proto.EndStarted
 	HolderTTL      = proto.HolderTTL
 	LeaseTTL       = proto.LeaseTTL
+	MaxLostAfter   = proto.MaxLostAfter
+	MaxPatience    = proto.MaxPatience
 	MaxUse         = proto.MaxUse
 	MaxUses        = proto.MaxUses
 )

@@ -19,6 +19,7 @@ import (
 func (c *Core) ExplainTask(id JobID, index uint64) Story {
 	s := Story{Job: id, Index: index, State: "unknown"}
 	c.explainHeld(&s)
+	s.Waits = append(s.Waits, c.silentHolderReasons(id, Span{Lo: index, Hi: index + 1})...)
 	j := c.localJob(id)
 	if j == nil {
 		c.archive.explain(&s)
@@ -84,6 +85,9 @@ func (c *Core) explainHeld(s *Story) {
 			s.Attempts = append(s.Attempts, Live{Peer: c.step.Config.ID, Attempt: q.Attempt(), State: q.State.String(), To: q.SubHolder})
 			if c.machine.IsWaitingForGang(h.Piece(q)) {
 				s.Attempts[len(s.Attempts)-1].State = "ready, and waits for the others of its gang"
+			}
+			if q.State == ClaimRunning && h.terms.NeedsFencing() && !q.HasLease(c.step.Now) {
+				s.Waits = append(s.Waits, "the command is stopped, because this node has no valid lease from the task's home node")
 			}
 			if q.State == ClaimUnstarted {
 				s.Waits = append(s.Waits, c.heldWaitReasons(h, q)...)

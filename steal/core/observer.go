@@ -22,6 +22,8 @@ func (c ledgersView) RunSuspended(p Piece, on bool) {
 	}
 }
 
+func (c ledgersView) IsInTheWay(p Piece) bool { return c.machine.HoldsShortResource(p) }
+
 func (c ledgersView) TasksMoved(record *lease.Job, to lease.TaskState) {
 	j := jobFor(record)
 	j.leaveCohort()

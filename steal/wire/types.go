@@ -63,14 +63,31 @@ func (c *coder) codeWarrant(w *core.Warrant) {
 }
 
 func (c *coder) codeClaim(q *core.Claim) {
-	x := c.Open(3)
+	later := 0
+	if q.Suspended {
+		later = 1
+	}
+	x := c.OpenLater(3, later)
 	c.codePiece(&q.Piece)
 	if c.U8((*uint8)(&q.State)); c.Reading && (q.State < core.ClaimUnstarted || q.State > core.ClaimGoneUp) {
 		c.Failf("a task is reported in the unknown state %d", q.State)
 	}
 	c.codeWarrant(&q.Warrant)
+	if x > 0 {
+		c.Bool(&q.Suspended)
+		x--
+	}
 	c.Close(x)
 }
+
+func (c *coder) codeStarted(s *core.Started) {
+	x := c.Open(2)
+	c.codePiece(&s.Piece)
+	c.Duration(&s.Ran)
+	c.Close(x)
+}
+
+var beatStartsField = perJobListField(func(m *core.Beat) *[]core.Started { return &m.Starts }, 1+minPieceSize+1, (*coder).codeStarted)
 
 func (c *coder) codeClaims(q *[]core.Claim) {
 	codeList(c, q, maxClaimsPerFrame, minClaimSize, (*coder).codeClaim)
@@ -140,7 +157,14 @@ func (c *coder) codeTerms(t *core.Terms) {
 	if x >= fieldsThroughMayYield {
 		c.Bool(&t.MayYield)
 	}
-	for _, known := range []int{fieldsThroughMayYield, fieldsThroughRoot, fieldsThroughGang, fieldsThroughPlacement, fieldsThroughTenant, fieldsThroughNeeds} {
+	if x >= fieldsThroughPatience {
+		c.Bool(&t.Patient)
+		c.Duration(&t.LostAfter)
+		if t.LostAfter < 0 || t.LostAfter > core.MaxLostAfter {
+			c.Failf("a job would wait %v for a silent node", t.LostAfter)
+		}
+	}
+	for _, known := range []int{fieldsThroughPatience, fieldsThroughMayYield, fieldsThroughRoot, fieldsThroughGang, fieldsThroughPlacement, fieldsThroughTenant, fieldsThroughNeeds} {
 		if x >= known {
 			c.Close(x - known)
 			return
@@ -150,7 +174,7 @@ func (c *coder) codeTerms(t *core.Terms) {
 
 // The number of optional fields of Terms, up to and including each group. They follow Child and Sleep, which every
 // release since the second writes. The groups are the exact needs, the tenant, the placement options that only the home
-// node uses, the gang size, the job that is charged for spawned tasks (Root), and MayYield.
+// node uses, the gang size, the job that is charged for spawned tasks (Root), MayYield, and the patience.
 const (
 	fieldsThroughNeeds     = 1
 	fieldsThroughTenant    = fieldsThroughNeeds + 2
@@ -158,12 +182,15 @@ const (
 	fieldsThroughGang      = fieldsThroughPlacement + 1
 	fieldsThroughRoot      = fieldsThroughGang + 3
 	fieldsThroughMayYield  = fieldsThroughRoot + 1
+	fieldsThroughPatience  = fieldsThroughMayYield + 2
 )
 
 // optionalTermsFields returns the number of optional fields needed to encode t. Trailing groups that are not set are
 // omitted.
 func optionalTermsFields(t *core.Terms) int {
 	switch {
+	case t.Patient || t.LostAfter != 0:
+		return fieldsThroughPatience
 	case t.MayYield:
 		return fieldsThroughMayYield
 	case t.Root != core.JobID{}:
@@ -260,6 +287,7 @@ func equalTerms(a, b *core.Terms) bool {
 	v, w := &a.Where, &b.Where
 	return a.Name == b.Name && a.Kind == b.Kind && a.Idempotent == b.Idempotent && a.Keep == b.Keep && a.Durable == b.Durable &&
 		a.Retries == b.Retries && a.CrashLimit == b.CrashLimit && a.Estimate == b.Estimate && a.Needs.Equal(&b.Needs) && a.Nice == b.Nice &&
+		a.Patient == b.Patient && a.LostAfter == b.LostAfter &&
 		a.Root == b.Root && a.Hops == b.Hops && a.Child == b.Child && a.Sleep == b.Sleep && a.As == b.As && a.Yield == b.Yield && a.Spread == b.Spread && a.Every == b.Every && a.Gang == b.Gang && slices.Equal(a.Prefer, b.Prefer) && a.InBytes == b.InBytes && a.OutBytes == b.OutBytes && v.Local == w.Local && v.MaxRunning == w.MaxRunning &&
 		slices.Equal(v.Require, w.Require) && slices.Equal(v.On, w.On) && slices.Equal(v.Avoid, w.Avoid) && equalDirs(v.Dir, w.Dir)
 }

@@ -64,6 +64,9 @@ func fill(v reflect.Value, n *uint64) {
 			if v.Type() == reflect.TypeFor[core.Terms]() && v.Type().Field(k).Name == "Hops" {
 				continue // TestReportsOnJobsTravel covers it
 			}
+			if slices.Contains([]string{"Patient", "LostAfter", "Suspended", "Starts"}, v.Type().Field(k).Name) {
+				continue // TestPatienceTravels has these
+			}
 			if slices.Contains([]string{"As", "Yield", "Safe", "Prefer", "Spread", "Every", "Gang", "Hosts", "preferredLabels", "Service", "Below",
 				"Weight", "Root", "Descendants", "Occupants", "Jobs", "Reclaim", "Speeds", "MayYield", "Stalled", "Preempt", "For", "HasBids"}, v.Type().Field(k).Name) {
 				continue // TestTenantsTravelBehindWhatOlderReleasesRead has these
@@ -177,6 +180,26 @@ func TestGolden(t *testing.T) {
 		if got != string(want) {
 			t.Errorf("%s is written differently:\n%s", nameOf(r), got)
 		}
+	}
+}
+
+// TestPatienceTravels checks that the fields for short outages come back, and that they follow those of earlier releases.
+func TestPatienceTravels(t *testing.T) {
+	piece, terms := core.Piece{Job: core.JobID{Home: "a"}, Span: core.Span{Hi: 1}}, core.Terms{Patient: true, LostAfter: core.MaxLostAfter}
+	for _, m := range []core.Message{
+		core.Grant{Parts: []core.Part{{Piece: piece, Terms: terms}, {Piece: piece, Terms: core.Terms{Patient: true}}}},
+		core.Hello{Claims: []core.Claim{{Piece: piece, State: core.ClaimRunning, Suspended: true}}},
+		core.Beat{Starts: []core.Started{{Piece: piece, Ran: core.MaxPatience}}},
+	} {
+		r := Frame{Frame: core.Frame{Msg: m}}
+		if back, err := NewDecoder().Decode(encoded(t, r)); err != nil || !reflect.DeepEqual(r, back) {
+			t.Errorf("%v\n%+v\n%+v", err, r, back)
+		}
+	}
+	patient, _ := AppendTerms(nil, &terms)
+	plain, _ := AppendTerms(nil, &core.Terms{})
+	if len(plain) <= 3 || !bytes.HasPrefix(patient[min(3, len(patient)):], plain[3:]) {
+		t.Errorf("an earlier release does not read\n%x\nas\n%x", patient, plain)
 	}
 }
 

@@ -45,8 +45,8 @@ var journalFaults = []fault{
 	{
 		name: "a peer forgets the outcomes of a home that is away",
 		file: "steal/internal/lease/abandon.go",
-		old:  `case h.terms.Durable && h.id.Home == u.peer && !over &&`,
-		new:  `case over &&`,
+		old:  `isRetained = l.Now < h.retainedUntil() || !u.abandoned`,
+		new:  `isRetained = false`,
 		test: leaseTest("TestOutcomesOfDurableJobsWaitForTheirHome"),
 		says: "left",
 	},

@@ -189,6 +189,9 @@ func (c *checker) checkWake(x *execution) {
 	f := c.job(x.Piece.Job)
 	for i := x.Piece.Lo; i < x.Piece.Hi; i++ {
 		c.checkSingleCopy(f, i, x, "goes on")
+		if f.runJob != nil {
+			f.runJob.run.checkSingleCopy(f.runJob.run.rows[i], x, "goes on")
+		}
 		if f.stopped && !f.isLost() {
 			c.failTask(f, i, "stopped: task %d of %v goes on at %s after Stopped", i, f.id, x.n.name)
 		}

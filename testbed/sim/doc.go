@@ -11,6 +11,7 @@
 //   - engine.go: cores and run times. Commands are killed when their lease expires even if their node is frozen, but
 //     functions are not.
 //   - faults.go: the fault injector.
+//   - flaps.go: links that drop repeatedly, and jobs that wait for silent nodes (theme "flaps", and all seeds from 2³²).
 //   - journal.go: the journals of durable jobs. In the theme "journals", crashes lose unsynced writes and disks fill
 //     up.
 //   - variations.go: scarce memory, missing programs, functions that leave cores idle, and cancellation of single

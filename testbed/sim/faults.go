@@ -189,6 +189,8 @@ func (w *world) injectFault(kinds []string) {
 				w.after(lasts, func() { w.unblock(n, p); w.unblock(p, n) })
 			}
 		}
+	case "flap":
+		w.flap(n, live)
 	case "split":
 		var left, right []*node
 		for _, p := range live {

@@ -266,9 +266,7 @@ func (r *run) recordOutcome(x *row, s task.State) {
 
 // checkStart checks and records the start of a row, whether in the run's process or on a peer.
 func (r *run) checkStart(x *row, e *execution) {
-	for _, o := range x.running {
-		r.w.check.fail("copies: row %d of %s starts at %s while it runs at %s", x.index, r.name, e.n.name, o.n.name)
-	}
+	r.checkSingleCopy(x, e, "starts")
 	if x.state != 0 {
 		r.w.check.fail("kept: row %d of %s starts at %s, and the run has its outcome", x.index, r.name, e.n.name)
 	}
@@ -277,6 +275,15 @@ func (r *run) checkStart(x *row, e *execution) {
 	}
 	x.starts++
 	x.running = append(x.running, e)
+}
+
+// checkSingleCopy checks that no other copy of a row is running when e starts or resumes, under whichever job.
+func (r *run) checkSingleCopy(x *row, e *execution, how string) {
+	for _, o := range x.running {
+		if o != e && !o.asleep {
+			r.w.check.fail("copies: row %d of %s %s at %s while it runs at %s", x.index, r.name, how, e.n.name, o.n.name)
+		}
+	}
 }
 
 func (r *run) recordEnd(x *row, e *execution) {

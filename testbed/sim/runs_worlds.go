@@ -17,6 +17,7 @@ import (
 // or lose contact with its peers.
 func newRunsWorld(seed uint64, trace, gentle bool) *world {
 	w := &world{seed: seed, rng: rand.New(rand.NewPCG(seed, 0x54)), specs: make(map[core.JobID]*jobSpec), blocked: make(map[[2]string]int), tracing: trace, restartsOnly: gentle, lastRef: 100}
+	w.isPatient, w.extraRand = seed >= firstPatientSeed, rand.New(rand.NewPCG(seed, 0x53))
 	w.stepCore = newStepper("runs", seed)
 	w.check = checker{w: w, jobs: make(map[core.JobID]*jobState), proofs: make(map[proofKey]bool)}
 	for k := range 2 + w.rng.IntN(4) {
@@ -72,6 +73,7 @@ func (w *world) addRandomRun(k int) {
 		return
 	}
 	terms := core.Terms{Name: fmt.Sprintf("run%d", k), Kind: task.KindProc, Receipts: true, Retries: uint8(w.rng.IntN(3)), Here: uint32(1 + w.rng.IntN(3))}
+	w.addPatience(&terms)
 	mean := math.Exp(w.rng.Float64()*4.4 - 3) // 50 ms to 4 s
 	natures := make([]taskBehavior, 1+w.rng.IntN(40))
 	for i := range natures {

@@ -33,6 +33,7 @@ var themes = map[string][]string{
 	"freezes":  {"freeze", "suspend", "coma", "freeze", "jump"},
 	"restarts": {"restart", "crash", "restart", "break"},
 	"cuts":     {"cut", "half-cut", "split", "split", "isolate", "exile", "break"},
+	"flaps":    {"flap", "flap", "flap", "flap", "cut", "restart", "forget", "suspend", "leave"},
 	"frames":   {"break", "slow", "twice", "break", "half-cut"},
 	"lies":     {"lie", "lie", "mute", "twice"},
 	"chains":   {"chain", "cut", "isolate", "break", "suspend", "freeze", "isolate"},
@@ -68,6 +69,8 @@ func newWorld(seed uint64, trace bool, theme ...string) *world {
 	w.hasRecursions = slices.Contains(theme, "recursions")
 	w.hasCarriedJobs = slices.Contains(theme, "carried") || w.hasOperators || w.hasReplicas
 	w.scarceResources = seed%5 == 0 && (len(theme) == 0 || w.hasOperators)
+	w.hasFlaps = slices.Contains(theme, "flap")
+	w.isPatient = seed >= firstPatientSeed || w.hasFlaps
 	w.hasGangs = slices.Contains(theme, "gangs")
 	w.stepCore = newStepper(themeName(theme), seed)
 	w.check = checker{w: w, jobs: make(map[core.JobID]*jobState), proofs: make(map[proofKey]bool)}
@@ -222,6 +225,9 @@ func (w *world) submit(home *node, ref uint64) {
 		b.terms = core.Terms{Name: b.terms.Name, Kind: task.KindProc, Retries: b.terms.Retries, Durable: true, Sleep: true}
 		n, mean, short = 1+w.rng.IntN(15), 9, false
 	}
+	if w.hasFlaps && b.terms.Kind == task.KindProc {
+		n, mean = 1+w.rng.IntN(15), 15
+	}
 	if w.hasPlacement {
 		w.addPlacementTerms(&b.terms)
 	}
@@ -250,6 +256,7 @@ func (w *world) submit(home *node, ref uint64) {
 		}
 		b.behaviors = append(b.behaviors, nat)
 	}
+	w.addPatience(&b.terms)
 	w.adaptToTheme(b)
 	w.specs[core.JobID{Seq: ref}] = b
 	w.logf("%s submits job %d: %d tasks %+v", home.name, ref, len(b.behaviors), b.terms)
@@ -377,7 +384,7 @@ func (w *world) play() string {
 // too long. It allows for duplicates to finish and for the tasks of a lost home to be given up.
 func (w *world) awaitNoHolders() {
 	var holder *node
-	for end := w.now + giveUpTimeout + 2*core.LeaseTTL + maxTaskTime; w.now < end && w.check.violation == ""; {
+	for end := w.now + giveUpTimeout + 2*core.LeaseTTL + w.longestPatience() + maxTaskTime; w.now < end && w.check.violation == ""; {
 		w.run(w.now+time.Second, func() bool { return false })
 		holder = nil
 		for _, n := range w.nodes {
@@ -450,7 +457,7 @@ func (w *world) piggybackedWork() (work time.Duration) {
 }
 
 // completionBound returns the time within which all tasks must have outcomes once the faults have ended. It is three
-// lease periods, plus the remaining work on a single slow core, plus a round trip for each attempt, plus five seconds
+// lease periods and the patience, plus the remaining work on a single slow core, plus a round trip for each attempt, plus five seconds
 // for backoffs. Only one core counts, because all others may be too slow, draining or busy with something else.
 // The work of a carried task includes its reruns and its waits for files.
 func (w *world) completionBound() time.Duration {
@@ -475,5 +482,5 @@ func (w *world) completionBound() time.Duration {
 			}
 		}
 	}
-	return recoveryTime + work + 5*time.Second
+	return recoveryTime + w.longestPatience() + work + 5*time.Second
 }

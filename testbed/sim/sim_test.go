@@ -55,6 +55,20 @@ func TestThemes(t *testing.T) {
 	}
 }
 
+// TestPatientWorlds runs a few worlds of each kind with commands that wait for silent nodes.
+func TestPatientWorlds(t *testing.T) {
+	for seed := uint64(firstPatientSeed); seed < firstPatientSeed+uint64(*flagSeeds/10); seed++ {
+		for _, theme := range append(slices.Sorted(maps.Keys(themes)), "") {
+			if why := newWorld(seed, false, themes[theme]...).playWithinMemory(); why != "" {
+				t.Fatalf("seed %d: %s\nagain: go test ./testbed/sim -run TestSimulation -seed %d -theme %q", seed, why, seed, theme)
+			}
+		}
+		if why := newRunsWorld(seed, false, false).playRuns(); why != "" {
+			t.Fatalf("seed %d: %s\nagain: go test ./testbed/sim -run TestRuns/rough -seed %d", seed, why, seed)
+		}
+	}
+}
+
 // TestKeptSeeds runs worlds that have found faults which few others find.
 func TestKeptSeeds(t *testing.T) {
 	for _, kept := range []struct {

@@ -20,6 +20,8 @@ type world struct {
 	scarceResources bool         // nodes have little memory and two GPUs
 	shares          []task.Share // the tenants' shares, in the theme "tenants"
 	hasPlacement    bool         // jobs have preferences and rate limits
+	isPatient       bool         // grantors wait for the commands of silent holders
+	hasFlaps        bool         // links drop again and again, and most commands are long
 	hasGangs        bool         // tasks start in gangs
 	longOutages     bool         // homes go down for a long time
 	hasIdleCores    bool         // functions may leave cores idle, and some jobs are children
@@ -327,7 +329,7 @@ func (n *node) gossip(life int) {
 func (w *world) members(of *node) (list []core.Member) {
 	for k, n := range w.nodes {
 		if n.alive && !n.draining {
-			m := core.Member{Peer: n.id, Place: fmt.Sprintf("z/r%d", k%2), Labels: n.labels, Cores: int32(n.cores), Has: n.supplies(), TakesBids: true}
+			m := core.Member{Peer: n.id, Place: fmt.Sprintf("z/r%d", k%2), Labels: n.labels, Cores: int32(n.cores), Has: n.supplies(), TakesBids: true, Incarnation: n.incarnation}
 			m.IsClosed = n.isCordoned || n.isNotLending
 			if w.asksNearPeers() && k%2 != slices.Index(w.nodes, of)%2 {
 				m.Level = 1

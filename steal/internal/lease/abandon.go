@@ -9,12 +9,31 @@ import (
 )
 
 // This file handles grantors that have been silent for a long time or have left the cluster. Their tasks are stopped,
-// except for tasks of durable jobs that have already started. The outcomes of these tasks are kept for the grantor's
-// return.
+// except for started tasks that are worth keeping for the grantor's return; see retainedUntil.
 
 // outcomeRetention is how long a holder keeps outcomes of durable jobs for an unreachable home node. Their number
 // is limited to the tasks that the home node had granted at one time.
-const outcomeRetention = 7 * 24 * time.Hour
+const outcomeRetention = proto.MaxLostAfter
+
+// retainedUntil returns until when the started tasks of a job, and their outcomes, are kept for a silent grantor. Only the
+// home node can resume a command at any later time. A middle's grantor takes the task back when its patience ends.
+func (h *HeldJob) retainedUntil() time.Duration {
+	u, t := h.uplink, &h.terms
+	switch isFromHome := h.id.Home == u.peer; {
+	case t.Durable && isFromHome:
+		return u.ackedBeatSentAt + outcomeRetention
+	case !t.IsPatient():
+		return 0
+	case t.NeedsFencing() && isFromHome:
+		return h.suspendedUntil()
+	}
+	return max(u.ackedBeatSentAt, h.middleHeardAt) + t.LostAfter
+}
+
+// suspendedUntil returns when the job's suspended commands are killed if their grantor stays silent.
+func (h *HeldJob) suspendedUntil() time.Duration {
+	return h.uplink.ackedBeatSentAt + max(MaxSuspendTime, h.terms.LostAfter)
+}
 
 // abandonGrantorIfSilent abandons a grantor once it has been silent for so long (Config.GiveUp) that no home node can still
 // want its tasks. If the grantor comes back, it may see this node as a new incarnation; see abandonGrantor.
@@ -29,38 +48,49 @@ func (l *Ledger) abandonGrantorIfSilent(u *Uplink) {
 	}
 	at := u.lastAckAt + l.Config.GiveUp
 	if u.abandoned {
-		at = u.ackedBeatSentAt + outcomeRetention
-		if tired := u.ackedBeatSentAt + MaxSuspendTime; l.Now >= tired {
-			u.killSuspended()
-		} else {
-			l.WakeAt(tired)
+		at = proto.Never
+		for _, h := range u.jobList {
+			at = min(at, h.retainedUntil())
+			if tired := h.suspendedUntil(); l.Now >= tired {
+				h.killSuspended()
+			} else {
+				l.WakeAt(tired)
+			}
 		}
 	}
 	if l.Now < at {
 		l.WakeAt(at)
 		return
 	}
-	l.abandonGrantor(u)
+	l.abandonGrantor(u, false)
 }
 
 // abandonGrantor stops the tasks of a silent grantor. Started tasks of the grantor's durable jobs are kept, because it
-// has these jobs on disk and wants the outcomes when it comes back. Their sub-granted tasks are kept too, if the
-// commands may outlive the home node.
+// has these jobs on disk and wants the outcomes when it comes back. So are those of patient jobs, unless the grantor
+// has left. Sub-granted tasks are kept if their commands can resume.
 //
 // If abandonGrantor forgets a task that may still be running, it starts a new session. The grantor then treats this
 // node as a new incarnation, and waits for the old lease to expire before it grants the task again.
-func (l *Ledger) abandonGrantor(u *Uplink) {
+func (l *Ledger) abandonGrantor(u *Uplink, hasLeft bool) {
 	l.Logf("%s is silent for too long: its work is stopped", u.peer)
-	over, forgets := u.abandoned && l.Now >= u.ackedBeatSentAt+outcomeRetention, false
+	forgets := false
 	for _, h := range u.jobList {
+		isRetained := l.Now < h.retainedUntil() && !hasLeft
+		if h.terms.Durable && h.id.Home == u.peer {
+			isRetained = l.Now < h.retainedUntil() || !u.abandoned
+		}
+		mayResume := u.outlivesHome(h) || u.suspendsOnExpiry(h) && !hasLeft
 		keep := h.slots[:0]
 		for k := range h.slots {
 			q := h.slots[k]
 			switch {
-			case h.terms.Durable && h.id.Home == u.peer && !over && (q.State == proto.ClaimRunning || q.State == proto.ClaimEnded || q.State == proto.ClaimKilled):
+			case isRetained && (q.State == proto.ClaimRunning || q.State == proto.ClaimEnded || q.State == proto.ClaimKilled):
+				if q.State == proto.ClaimRunning && u.suspendsOnExpiry(h) && !mayResume {
+					l.observer.StopRun(h.pieceOf(&q))
+				}
 				keep = append(keep, q)
 				continue
-			case q.State == proto.ClaimSub && u.suspendsOnExpiry(h) && !over:
+			case isRetained && q.State == proto.ClaimSub && mayResume:
 				l.forwardRecall(h.pieceOf(&q), &q)
 				keep = append(keep, q)
 				continue
@@ -96,10 +126,11 @@ func (l *Ledger) abandonGrantor(u *Uplink) {
 // run twice at the same time. A command must wait for the end of the lease.
 func (l *Ledger) HandlePeerLeft(p proto.PeerID) {
 	if u := l.uplinks[p]; u != nil {
-		l.abandonGrantor(u)
+		l.abandonGrantor(u, true)
 	}
 	if d := l.downlinks[p]; d != nil {
-		d.disconnected = true
+		d.disconnected, d.hasExited = true, true
+		l.reconsider(d)
 		l.observer.HolderDisconnected(d)
 		notCalls := func(id proto.JobID) bool { return l.jobsByID[id] == nil || l.jobsByID[id].terms.Kind != task.KindFunc }
 		if !d.HoldsNothing() && !slices.ContainsFunc(d.jobIDs, notCalls) {

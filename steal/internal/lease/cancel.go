@@ -135,6 +135,7 @@ func (l *Ledger) forwardDrop(p proto.Piece, q *Slot) {
 	q.flags |= slotDropPending
 	if d := l.downlinks[q.SubHolder]; d != nil {
 		d.queuePiece(&d.pendingDrops, p)
+		l.reconsider(d)
 	}
 }
 
@@ -180,6 +181,7 @@ func (l *Ledger) DropHolds(id proto.JobID, s proto.Span) {
 		for _, h := range d.holdsOf(id) {
 			if both, ok := h.Intersect(s); ok && h.LimboUntil == 0 {
 				d.queuePiece(&d.pendingDrops, proto.Piece{Job: id, Span: both, Attempt: h.Attempt})
+				l.reconsider(d)
 			}
 		}
 	}

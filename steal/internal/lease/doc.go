@@ -11,9 +11,18 @@
 //   - A command gets a new attempt only while no node is recorded as holding it (mayAttempt in grant.go).
 //   - A holder starts it only under a valid lease, and with a leash (HeldJob.Start in holder.go). The supervisor process
 //     stops the command when the lease ends, 7 s after the last acknowledged heartbeat was sent, even if filch hangs.
-//   - The grantor keeps its record until the holder has reported the command's end, or has been silent for 10 s
+//   - The grantor keeps its record until the holder has reported the command's end, or has been silent for at least 10 s
 //     (expire.go). A middle never grants more time than it has itself (lanes.go).
+//   - A command that was stopped by suspending it resumes only with a new lease, which follows the order to drop it if
+//     another attempt has replaced it (suspend.go).
 //   - After a restart of either side, the grantor first waits for the old leases to end (adopt.go, expire.go).
+//
+// # Short outages
+//
+// The lease is always short, so that a cancellation or a takeover need not wait long for commands to stop. How long the
+// work survives is a separate decision, on which no guarantee depends. The holder suspends its commands when the lease
+// expires (suspend.go), and the grantor waits about as long as each had run before it takes the task back (patience.go).
+// A loss counts as a crash only until the same process returns (retrybudget.go).
 //
 // # Terms
 //
@@ -126,10 +135,13 @@
 //	            (abandon.go).
 //	discard     An outcome that the owner has discarded is ignored when its holder sends it again: discardedSpans
 //	            (steal/core/rerun.go).
+//	resume      A restarted home node drops suspended commands during its grace period: mayResume (suspend.go).
 //
 // The implementation adds the following to the model:
 //
 //   - Warrants.
+//   - The reports of starts, the length of the wait for a silent holder, and the refund of a loss.
+//   - A restarted home node does resume the commands of holders that its journal lists (grantmark.go).
 //   - Heartbeats carry a digest instead of the full set while both sides agree.
 //   - A holder resends an outcome or end that has been unacknowledged for a heartbeat interval, because peers can lose
 //     messages even though streams do not. A missing frame ends the epoch.

@@ -29,6 +29,13 @@ type Downlink struct {
 	ackedBeatAt       time.Duration // when the last acknowledged heartbeat arrived
 	leaseExtendedOnce bool          // the lease got its one extension for a suspected local outage
 
+	// The wait for a holder whose lease has expired (patience.go).
+	isAwaited            bool          // the lease has expired, but some started commands are still recorded as held
+	hasExited            bool          // the process that sent the last Hello has left the cluster, or a probe has not found it
+	announcedName        string        // Member.Name, because a silent peer soon leaves the list of members
+	announcedIncarnation uint64        // Member.Incarnation when the peer last reported a start
+	probeAt              time.Duration // when to check next whether the peer's process has ended
+
 	holdsByJob   map[proto.JobID][]Hold // the peer's pieces, sorted; may overlap after an outcome
 	holdsOverlap bool                   // some pieces in holdsByJob overlap, or once did
 	jobIDs       []proto.JobID
@@ -193,6 +200,8 @@ func (l *Ledger) handleHello(d *Downlink, at epochStamp, seq uint64, m *proto.He
 	d.expiresAt = max(d.expiresAt, l.Now+proto.LeaseTTL)
 	l.scheduleExpiryCheck(d.expiresAt)
 	d.helloStamp, d.epoch, d.helloReceived, d.epochOpen, d.disconnected = at, at.epoch, true, true, false
+	d.isAwaited, d.hasExited, d.probeAt = false, false, 0
+	l.refundSilentLosses(d)
 	d.lastSentSeq, d.lastGrantNumber, d.lastAppliedGrant = 0, 0, 0
 	d.lastReceivedSeq = [2]uint64{seq, 0}
 	l.observer.HolderConnected(d)
@@ -206,6 +215,9 @@ func (l *Ledger) handleHello(d *Downlink, at epochStamp, seq uint64, m *proto.He
 // handleHeartbeat handles a heartbeat, and compares the holder's list of pieces, or its digest, with the local records.
 func (l *Ledger) handleHeartbeat(d *Downlink, m *proto.Beat) {
 	d.lastAppliedGrant = m.Applied
+	for _, s := range m.Starts {
+		l.recordStart(d, s)
+	}
 	if m.Full {
 		d.receivedClaims, d.claimsFirstMessage = m.Claims, *m
 		if !m.More {

@@ -22,7 +22,7 @@ func (l *Ledger) expireHolders() {
 	defer l.unlistIdleDownlinks()
 	doubt := l.suspectsOwnNetwork()
 	for _, d := range l.activeDownlinks {
-		if !d.epochOpen && d.HoldsNothing() {
+		if d.isAwaited || !d.epochOpen && d.HoldsNothing() {
 			continue
 		}
 		if l.Now < d.expiresAt {
@@ -63,7 +63,7 @@ func (l *Ledger) unlistIdleDownlinks() {
 func (l *Ledger) suspectsOwnNetwork() bool {
 	silent, all := 0, 0
 	for _, d := range l.activeDownlinks {
-		if d.HoldsNothing() {
+		if d.HoldsNothing() || d.isAwaited {
 			continue
 		}
 		all++
@@ -82,13 +82,8 @@ func (l *Ledger) expireHolder(d *Downlink) {
 	}
 	d.epochOpen = false
 	l.observer.HolderDisconnected(d)
-	for _, id := range slices.Clone(d.jobIDs) {
-		for _, h := range slices.Clone(d.holdsByJob[id]) {
-			for _, part := range d.removeHolds(id, h.Span, func(o *Hold) bool { return o.Attempt == h.Attempt && o.LimboUntil == 0 }) {
-				l.handleHoldEnded(d, proto.Piece{Job: id, Span: part.Span, Attempt: part.Attempt}, part, proto.EndLost, cause.None)
-			}
-		}
-	}
+	d.isAwaited = true
+	l.takeBackOverdue(d)
 }
 
 // scheduleLimboCheck schedules a call of expireLimboHolds no later than until, when the commands of a restarted holder
@@ -132,8 +127,12 @@ func (l *Ledger) PostponeDeadlines(gap time.Duration) {
 		d.lastHeardAt += gap
 		for _, id := range d.jobIDs {
 			for k := range d.holdsByJob[id] {
-				if h := &d.holdsByJob[id][k]; h.LimboUntil != 0 {
+				h := &d.holdsByJob[id][k]
+				if h.LimboUntil != 0 {
 					h.LimboUntil += gap
+				}
+				if h.stake != nil {
+					h.stake = &stake{h.stake.startedAt + gap, h.stake.lostAfter}
 				}
 			}
 		}

@@ -35,7 +35,7 @@ func (j *Job) PendingGrantMark() *proto.Granted { return j.pendingGrantMark }
 
 func (h *HeldJob) SplitSlotAt(i uint64) { h.splitSlotAt(i) }
 
-func (l *Ledger) AbandonGrantor(u *Uplink) { l.abandonGrantor(u) }
+func (l *Ledger) AbandonGrantor(u *Uplink) { l.abandonGrantor(u, false) }
 
 func (l *Ledger) IssueWarrant(job proto.JobID, s proto.Span, a proto.Attempt, holder proto.PeerID) proto.Warrant {
 	return l.issueWarrant(job, s, a, holder)

@@ -47,7 +47,19 @@ func (j *Job) JournaledPrefix(d *Downlink, s proto.Span) proto.Span {
 // may come back with suspended commands. Once their tasks have gone to other peers, these commands must not be mistaken
 // for the current attempts after a restart.
 func (l *Ledger) journalListsLostHolder(j *Job) bool {
-	return j.terms.Sleep && slices.ContainsFunc(j.grantMark.Peers, func(h proto.Holder) bool { return !l.mayStillHold(h) })
+	return j.terms.Sleep && slices.ContainsFunc(j.grantMark.Peers, func(h proto.Holder) bool { return !l.mayStillHold(h) && !isPlaceholder(h) })
+}
+
+// isPlaceholder reports whether a journaled holder stands for a peer that was awaited when the entry was written. Some of
+// its commands may have been replaced since, and others may have resumed. The entry matches no process, so a restarted
+// home node drops these commands, and waits for its whole grace period.
+func isPlaceholder(h proto.Holder) bool { return h.Incarnation == 0 }
+
+// relistHolder replaces the placeholder of a peer that has returned, and has received the drops of its outdated commands.
+func (j *Job) relistHolder(d *Downlink) {
+	if slices.Contains(j.grantMark.Peers, proto.Holder{Peer: d.peer}) {
+		j.ledger.writeGrantMark(j, d.holder(), 0)
+	}
 }
 
 // isOutdatedHolder reports whether a peer returns with commands that this home node had given up on before it
@@ -70,8 +82,13 @@ func (l *Ledger) writeGrantMark(j *Job, to proto.Holder, below uint64) {
 	}
 	next := &proto.Granted{Below: max(j.grantMark.Below, min(j.taskCount, below+below/grantMarkHeadroom))}
 	for _, h := range j.grantMark.Peers {
-		if h != to && l.mayStillHold(h) {
+		d, placeholder := l.downlinks[h.Peer], proto.Holder{Peer: h.Peer}
+		switch {
+		case h == to || placeholder == h && h.Peer == to.Peer:
+		case l.mayStillHold(h):
 			next.Peers = append(next.Peers, h)
+		case d != nil && d.HoldsJob(j.id) && (d.isAwaited || isPlaceholder(h)):
+			next.Peers = append(next.Peers, placeholder)
 		}
 	}
 	next.Peers = append(next.Peers, to)
@@ -104,7 +121,7 @@ func (l *Ledger) mayStillHold(h proto.Holder) bool {
 		return l.Now < l.startTime+proto.LeaseTTL
 	case d.isSameProcess(h):
 		// The session does not matter, because a holder that gives up on its grantor keeps its started tasks.
-		return d.epochOpen || !d.HoldsNothing()
+		return d.epochOpen || !d.HoldsNothing() && !d.isAwaited
 	}
 	return l.Now < d.oldLeaseExpiresAt
 }

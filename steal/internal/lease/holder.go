@@ -85,7 +85,7 @@ func (h *HeldJob) Start(i, n uint64) (run proto.Run, ok bool) {
 	}
 	u, s := h.uplink, &h.slots[h.searchSlot(q.Lo)]
 	h.adjustCounts(s, false)
-	s.State = proto.ClaimRunning
+	s.State, s.startedAt = proto.ClaimRunning, u.Now
 	run = proto.Run{Piece: h.pieceOf(s), Terms: h.terms, Sleeps: u.suspendsOnExpiry(h), Suspect: s.suspect, Fails: s.failureCount, Safe: s.minRunBeforePreempt, From: u.peer, Depth: s.leaseDepth}
 	if h.terms.NeedsFencing() {
 		run.Leash = s.lane.ensureLeash(u.ledger)
@@ -263,13 +263,16 @@ func (l *Ledger) Owed() uint64 {
 }
 
 // Held returns the number of tasks that this node holds for other nodes. For a home node that this node has given up
-// on, it counts only sub-granted tasks, which would end together with this node.
+// on, it counts only sub-granted tasks, which would end together with this node. Nor does it count commands that have
+// been suspended for that long.
 func (l *Ledger) Held() (n uint64) {
 	for _, u := range l.activeUplinks {
 		for _, h := range u.jobList {
 			for k := range h.slots {
-				if !u.abandoned || h.slots[k].State == proto.ClaimSub {
-					n += h.slots[k].Len()
+				q := &h.slots[k]
+				isForsaken := h.terms.Patient && h.isSuspended(q) && l.Now >= q.lane.expiredAt+l.Config.GiveUp
+				if !isForsaken && (!u.abandoned || q.State == proto.ClaimSub) {
+					n += q.Len()
 				}
 			}
 		}

@@ -31,6 +31,7 @@ type Hold struct {
 	RecalledAt       time.Duration  // when the piece was last recalled, or 0
 	SubHolders       []proto.PeerID // peers to which the holder has passed the piece on; shared slice
 	LimboUntil       time.Duration  // if not 0, the holder has restarted, and its old commands are dead by this time
+	stake            *stake         // nil unless the piece is a started command for which the grantor would wait
 }
 
 func (d *Downlink) holdsOf(id proto.JobID) []Hold { return d.holdsByJob[id] }
@@ -97,6 +98,14 @@ func (d *Downlink) removeHolds(id proto.JobID, s proto.Span, match func(*Hold) b
 	d.jobIDs = slices.DeleteFunc(d.jobIDs, func(o proto.JobID) bool { return o == id })
 	d.holdsOverlap = d.holdsOverlap && !d.HoldsNothing()
 	return out
+}
+
+// confirmHolds records that the peer still has p, although it may have begun a new session.
+func (d *Downlink) confirmHolds(p proto.Piece) {
+	for _, part := range d.removeHolds(p.Job, p.Span, func(h *Hold) bool { return h.Attempt == p.Attempt }) {
+		part.LimboUntil = 0
+		d.addHold(p.Job, part)
+	}
 }
 
 // HoldsNothing reports whether the peer holds no tasks from this node.

@@ -41,11 +41,13 @@ func (l *Ledger) handleClaimAtHome(d *Downlink, q *proto.Claim) {
 		}
 	}
 	for _, s := range mine {
-		for _, part := range d.removeHolds(j.id, s, func(h *Hold) bool { return h.Attempt == q.Attempt }) {
-			part.LimboUntil = 0
-			d.addHold(j.id, part)
-		}
-		l.tellHolderToDropUnwanted(j, d, proto.Piece{Job: j.id, Span: s, Attempt: q.Attempt})
+		p := proto.Piece{Job: j.id, Span: s, Attempt: q.Attempt}
+		d.confirmHolds(p)
+		l.tellHolderToDropUnwanted(j, d, p)
+	}
+	if q.Suspended && !j.mayResume() {
+		d.queuePiece(&d.pendingDrops, q.Piece)
+		return
 	}
 	for _, s := range q.Span.Subtract(mine) {
 		l.handleUnrecordedClaim(j, d, q, s)
@@ -102,7 +104,8 @@ func (l *Ledger) moveHolds(j *Job, d *Downlink, q *proto.Claim, s proto.Span) (m
 }
 
 // adoptClaim records the claiming peer as the holder of tasks that are queued, or that this node may have granted
-// before it restarted. If another peer holds the tasks under another attempt, the claiming peer is told to drop them.
+// before it restarted. If another peer holds the tasks under another attempt, the claiming peer is told to drop them,
+// unless the two copies may race.
 func (l *Ledger) adoptClaim(j *Job, d *Downlink, q *proto.Claim, s proto.Span) {
 	forged := !l.verifyWarrant(q.Piece, &q.Warrant)
 	if forged {
@@ -119,7 +122,7 @@ func (l *Ledger) adoptClaim(j *Job, d *Downlink, q *proto.Claim, s proto.Span) {
 	}
 	for _, r := range j.state.In(s) {
 		p := proto.Piece{Job: j.id, Span: r.Span, Attempt: q.Attempt}
-		if r.Value == Held || j.hasCountedFailure(p) {
+		if r.Value == Held && !j.acceptsRacer(q) || j.hasCountedFailure(p) {
 			d.queuePiece(&d.pendingDrops, p)
 			continue
 		}
@@ -138,6 +141,13 @@ func (l *Ledger) adoptClaim(j *Job, d *Downlink, q *proto.Claim, s proto.Span) {
 		}
 	}
 	l.requeueOrCancelUnheld(j, s)
+}
+
+// acceptsRacer reports whether a claimed command may continue beside the one attempt that has replaced it. The returning
+// copy is usually closer to its end, and the first result counts.
+func (j *Job) acceptsRacer(q *proto.Claim) bool {
+	attempts, _ := j.holdCounts.Get(q.Lo)
+	return j.terms.MayRace() && q.State == proto.ClaimRunning && q.Len() == 1 && attempts == 1
 }
 
 // hasCountedFailure reports whether a failure has already been counted for any task of p, under the same attempt or a

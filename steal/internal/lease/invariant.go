@@ -11,7 +11,8 @@ func (l *Ledger) assertLinkLists() {
 	for _, d := range l.downlinks {
 		proto.Assertf(len(d.pendingDrops)+len(d.pendingGones)+len(d.pendingRecorded)+len(d.pendingRecalls) == 0, "flush: something for %s was not sent", d.peer)
 		proto.Assertf(d.inActiveList || d.isIdle(), "asleep: %s holds something", d.peer)
-		proto.Assertf(d.isIdle() || l.expiryCheckAt <= d.expiresAt, "expiry: the lease of %s ends at %v, and is checked at %v", d.peer, d.expiresAt, l.expiryCheckAt)
+		proto.Assertf(d.isIdle() || d.isAwaited || l.expiryCheckAt <= d.expiresAt, "expiry: the lease of %s ends at %v, and is checked at %v", d.peer, d.expiresAt, l.expiryCheckAt)
+		proto.Assertf(!d.isAwaited || d.HoldsNothing() || l.patienceCheckAt <= d.probeAt, "patience: the wait for %s is not checked by %v", d.peer, d.probeAt)
 	}
 	for _, u := range l.uplinks {
 		proto.Assertf(len(u.pendingReport.Outcomes)+len(u.pendingReport.Ends) == 0 || u.dirty && u.shouldDelayReport() && l.NextTickAt <= u.outcomesSentAt+ReportBatchDelay, "flush: something for %s was not sent", u.peer)

@@ -21,6 +21,7 @@ const (
 // uplink and can never be extended again, although held pieces may still point to it.
 type leaseLane struct {
 	expiresAt time.Duration // when the lease ends, after which its tasks may not start; 0 if there is no lease
+	expiredAt time.Duration // when the lease last ended
 	// leashKey is the key under which the supervisor enforces the deadline (Leash); 0 until one is needed.
 	leashKey            uint64
 	numberForSubHolders uint32 // the number by which this node's own holders know this lease; 0 until one is needed
@@ -62,7 +63,7 @@ func (l *Ledger) handleAck(u *Uplink, m *proto.Ack) bool {
 	if !ok {
 		return false
 	}
-	u.lastAckAt, u.abandoned = l.Now, false
+	u.lastAckAt, u.abandoned, u.hasExited = l.Now, false, false
 	u.recordRTT(l.Now - sent)
 	u.state = linkOpen
 	u.redialBackoff = minRedialDelay
@@ -116,7 +117,7 @@ func (u *Uplink) extendLane(l *leaseLane, until time.Duration) {
 }
 
 // checkLeaseExpiry handles expired leases, and reports whether any of them covered tasks. Unstarted tasks are dropped,
-// commands are stopped, functions keep running, and tasks from a middle turn to their home node. The channel is then
+// commands are stopped or suspended, functions keep running, and tasks from a middle turn to their home node. The channel is then
 // closed: the list of held pieces has changed without the grantor's knowledge, so a new connection must be opened
 // before this node counts as a holder again.
 func (l *Ledger) checkLeaseExpiry(u *Uplink) bool {

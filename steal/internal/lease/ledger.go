@@ -36,6 +36,8 @@ type Ledger struct {
 	dirtyDownlinks  []*Downlink // downlinks with pieces to send at the end of the step
 	// No lease of a holder, and no wait for a restarted holder's commands to die, ends before the respective time.
 	expiryCheckAt, limboCheckAt time.Duration
+	patienceCheckAt             time.Duration // nothing is due for an awaited holder before this time
+	silentLosses                []silentLoss  // the latest losses that may turn out to be outages of a link
 	pruneLinksAt                time.Duration // earliest time of the next scan for idle links to delete
 	lastLaneNumber              uint32
 
@@ -55,7 +57,7 @@ func New(step *proto.Step, observer Observer) *Ledger {
 		Step: step, observer: observer, startTime: step.Now,
 		jobsByID: make(map[proto.JobID]*Job), downlinks: make(map[proto.PeerID]*Downlink), uplinks: make(map[proto.PeerID]*Uplink),
 		localHolds: newDownlink(step.Config.ID), graceHolds: newDownlink(""),
-		deferredAckDeadline: proto.Never, expiryCheckAt: proto.Never, limboCheckAt: proto.Never,
+		deferredAckDeadline: proto.Never, expiryCheckAt: proto.Never, limboCheckAt: proto.Never, patienceCheckAt: proto.Never,
 	}
 }
 
@@ -78,6 +80,7 @@ func (l *Ledger) Uplinks() iter.Seq[*Uplink] { return slices.Values(l.activeUpli
 // It calls after for each channel to a grantor that it has maintained.
 func (l *Ledger) RunTimers(beats bool, after func(*Uplink)) {
 	l.expireHolders()
+	l.checkAwaitedHolders()
 	l.expireLimboHolds()
 	l.checkGracePeriod()
 	l.ResumeDeferredClaimLists()
@@ -85,7 +88,9 @@ func (l *Ledger) RunTimers(beats bool, after func(*Uplink)) {
 		l.checkLeaseExpiry(u)
 		l.abandonGrantorIfSilent(u)
 		l.maintainLink(u, beats)
-		u.probeHomeIfDue()
+		u.probeGrantorIfDue()
+		u.killIfGrantorExited()
+		u.makeRoomBesideSuspended()
 		after(u)
 	}
 	l.activeUplinks = slices.DeleteFunc(l.activeUplinks, func(u *Uplink) bool {

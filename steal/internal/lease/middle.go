@@ -52,6 +52,9 @@ func (l *Ledger) handleClaimAtMiddle(d *Downlink, q *proto.Claim) {
 		}
 		return true
 	})
+	for _, s := range mine {
+		d.confirmHolds(proto.Piece{Job: q.Job, Span: s, Attempt: q.Attempt})
+	}
 	for _, rest := range q.Span.Subtract(mine) {
 		d.queuePiece(&d.pendingGones, proto.Piece{Job: q.Job, Span: rest, Attempt: q.Attempt})
 	}

@@ -19,6 +19,7 @@ type RunObserver interface {
 	StopRun(proto.Piece)                 // stops a piece, if it is running
 	PreemptionRequested(proto.Piece)     // the grantor asks for a filler to be preempted
 	RunSuspended(p proto.Piece, on bool) // the command is suspended because its lease has expired, or it resumes
+	IsInTheWay(proto.Piece) bool         // reports whether another task needs the memory or devices of a piece
 }
 
 // A JobObserver follows the local jobs.

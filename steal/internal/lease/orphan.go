@@ -46,6 +46,7 @@ func (l *Ledger) isUndialable(home proto.PeerID) bool {
 func (l *Ledger) claimFromHome(u *Uplink, h *HeldJob, q Slot) {
 	root := l.UplinkTo(h.id.Home)
 	rh := root.ensureJob(h.id, &h.terms)
+	rh.middleHeardAt = max(rh.middleHeardAt, u.ackedBeatSentAt)
 	// Remove the unacknowledged ends of earlier attempts, which the home node has given up on; see AlreadyHolds.
 	rh.slots = slices.DeleteFunc(rh.slots, func(o Slot) bool {
 		_, ok := o.Intersect(q.Span)

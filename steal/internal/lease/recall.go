@@ -124,7 +124,8 @@ func (h *HeldJob) HandBack(p proto.Piece, why cause.Cause) {
 	})
 }
 
-// Leave hands back all unstarted tasks, also those that peers return later, and kills the suspended commands.
+// Leave hands back all unstarted tasks, also those that peers return later, kills the suspended commands, and stops
+// waiting for silent holders.
 func (l *Ledger) Leave() {
 	l.isLeaving = true
 	for _, u := range l.activeUplinks {
@@ -133,7 +134,10 @@ func (l *Ledger) Leave() {
 				l.handleRecall(u, h.pieceOf(&q))
 			}
 		}
-		u.killSuspended()
+		for _, h := range u.jobList {
+			h.killSuspended()
+		}
 		u.PruneEmptyJobs()
 	}
+	l.ReconsiderAwaited()
 }

@@ -1,6 +1,8 @@
 package lease
 
 import (
+	"slices"
+
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal/internal/proto"
@@ -91,6 +93,58 @@ func (l *Ledger) chargeLoss(j *Job, from proto.PeerID, a proto.Attempt, s proto.
 		if j.updateNote(i, func(n *proto.Note) bool { n.Losses++; return n.Losses >= j.terms.EffectiveCrashLimit() }) {
 			l.commit(j, proto.Commit{Piece: proto.Piece{Job: j.id, Span: proto.Single(i), Attempt: a}, State: task.Failed, Reason: cause.CrashLimit, Host: from})
 		}
+	}
+}
+
+// A silentLoss is a piece that was taken back because its holder was silent. That looks like a crash, and is charged like
+// one, since a task may also hang or power off its machine. The charge is refunded if the same process returns.
+type silentLoss struct {
+	proto.Piece
+	holder    proto.Holder
+	isCounted bool // the loss counts towards the crash limit; otherwise it has only made the tasks suspects
+}
+
+// maxSilentLosses limits the losses that can still be refunded.
+const maxSilentLosses = 4096
+
+// recordSilentLoss must be called after p has been removed from d, and before it is reported as lost.
+func (l *Ledger) recordSilentLoss(d *Downlink, p proto.Piece, h Hold) {
+	j := l.jobsByID[p.Job]
+	if j == nil {
+		return
+	}
+	attempts, _ := j.holdCounts.Get(p.Lo)
+	isCounted := h.Suspect && h.StartRecorded && attempts == 1
+	if h.Suspect && !isCounted {
+		return
+	}
+	l.silentLosses = append(l.silentLosses, silentLoss{p, d.holder(), isCounted})
+	l.silentLosses = l.silentLosses[max(0, len(l.silentLosses)-maxSilentLosses):]
+}
+
+// refundSilentLosses clears the tasks that were lost with a holder which has just sent a Hello, if it has not restarted.
+func (l *Ledger) refundSilentLosses(d *Downlink) {
+	l.silentLosses = slices.DeleteFunc(l.silentLosses, func(loss silentLoss) bool {
+		if j := l.jobsByID[loss.Job]; j != nil && d.isSameProcess(loss.holder) {
+			j.refund(loss)
+		}
+		return loss.holder.Peer == d.peer
+	})
+}
+
+func (j *Job) refund(loss silentLoss) {
+	for _, r := range j.state.In(loss.Span) {
+		if r.Value == Committed {
+			continue
+		}
+		j.updateNotes(r.Span, func(n proto.Note) proto.Note {
+			if loss.isCounted {
+				n.Losses -= min(n.Losses, 1)
+			} else {
+				n.Suspect = n.Losses > 0
+			}
+			return n
+		})
 	}
 }
 

@@ -14,11 +14,13 @@ type slotState = proto.ClaimState
 
 // Flags of a slot, the holder's record of a leased piece.
 const (
-	slotStartAsked    = 1 << iota // StartAsk was sent for this task, which may have crashed a node
-	slotStartAllowed              // the home node has allowed the start
-	slotDropPending               // forget the piece as soon as it has ended, on this node or at a peer
-	slotRecallPending             // hand the piece back to the grantor if it returns unstarted
-	slotAckOverdue                // the piece has ended, and was already unacknowledged at the last heartbeat
+	slotStartAsked       = 1 << iota // StartAsk was sent for this task, which may have crashed a node
+	slotStartAllowed                 // the home node has allowed the start
+	slotDropPending                  // forget the piece as soon as it has ended, on this node or at a peer
+	slotRecallPending                // hand the piece back to the grantor if it returns unstarted
+	slotAckOverdue                   // the piece has ended, and was already unacknowledged at the last heartbeat
+	slotSubHolderStarted             // the peer to which the piece was granted on has reported its start
+	slotStartReported                // the grantor has been told on this connection that the command has started
 )
 
 // A grantInfo holds the properties that all pieces of one granted Part share, however it is split.
@@ -48,6 +50,7 @@ type Slot struct {
 	flags     uint8
 	SubHolder proto.PeerID   // the peer to which this node has granted the piece on, if any
 	outcome   *proto.Outcome // the piece's outcome, if it has ended; it covers exactly the span
+	startedAt time.Duration  // when the piece started, if it is running or has slotSubHolderStarted
 }
 
 // IsLive reports whether the piece is unstarted, running or granted on. Heartbeat digests cover only such pieces.
@@ -68,6 +71,8 @@ type HeldJob struct {
 	pendingStartAsks    int               // unstarted tasks that have asked for permission to start
 	unstartedIndexFloor uint64            // no unstarted task has a lower index
 
+	// middleHeardAt is when a middle last renewed the lease of a piece that has since moved to this uplink, or 0.
+	middleHeardAt time.Duration
 }
 
 func (h *HeldJob) pieceOf(s *Slot) proto.Piece {

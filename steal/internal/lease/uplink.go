@@ -58,7 +58,8 @@ type Uplink struct {
 	ackedBeatSentAt     time.Duration // when the last acknowledged heartbeat was sent
 	rtt                 time.Duration // smoothed round-trip time of heartbeats
 	lastAckAt           time.Duration // when the peer last acknowledged anything
-	abandoned           bool          // this node gave up on the peer, but retains its durable jobs' started tasks
+	abandoned           bool          // this node gave up on the peer, but retains some started tasks
+	hasExited           bool          // a probe has not found the peer's process since the last Ack
 	mustListAllClaims   bool          // the next heartbeat lists all held pieces
 	// nextResendAt is the earliest time at which outcomes are resent, since the home node's disk may be slow or full.
 	nextResendAt  time.Duration
@@ -117,7 +118,7 @@ func (u *Uplink) dial() {
 	u.sendClaimPages(rest)
 	for _, h := range u.jobList {
 		for k := range h.slots {
-			h.slots[k].flags &^= slotStartAsked | slotStartAllowed
+			h.slots[k].flags &^= slotStartAsked | slotStartAllowed | slotStartReported
 		}
 		h.pendingStartAsks = 0
 	}
@@ -192,6 +193,7 @@ func (l *Ledger) HandleBrokenLink(ev proto.Broken) {
 	if d := l.downlinks[ev.Peer]; d != nil && d.epoch == ev.Epoch {
 		d.disconnected = true // no grants until the peer's next Hello
 		l.observer.HolderDisconnected(d)
+		d.probeIfWorthAwaiting()
 	}
 }
 
@@ -256,6 +258,7 @@ func (u *Uplink) sendHeartbeat() {
 	u.nextHeartbeatAt = u.Now + every
 	u.unackedHeartbeats = append(u.unackedHeartbeats, sentHeartbeat{u.heartbeatCount, u.Now})
 	b := proto.Beat{N: u.heartbeatCount, Applied: u.lastAppliedGrant, Digest: u.heldPiecesChecksum(), Full: u.mustListAllClaims, Descendants: u.ledger.observer.CoresForHeartbeat(u)}
+	b.Starts = u.unreportedStarts()
 	var rest []proto.Claim
 	if u.shouldResend() || u.mustListAllClaims {
 		b.Full, u.mustListAllClaims = true, false
@@ -317,7 +320,7 @@ func (u *Uplink) claims() (all []proto.Claim) {
 	for _, h := range u.jobList {
 		for k := range h.slots {
 			q := &h.slots[k]
-			all = append(all, proto.Claim{Piece: h.pieceOf(q), State: q.State, Warrant: q.warrant})
+			all = append(all, proto.Claim{Piece: h.pieceOf(q), State: q.State, Warrant: q.warrant, Suspended: h.terms.Patient && h.isSuspended(q)})
 		}
 	}
 	return all

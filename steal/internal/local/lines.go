@@ -279,6 +279,14 @@ func (m *Machine) longestRunInLine(i int) time.Duration {
 	return longest
 }
 
+// HoldsShortResource reports whether a waiting task lacks memory or a named resource of which a running piece holds some.
+// Every piece holds memory if the machine is running out of it.
+func (m *Machine) HoldsShortResource(p proto.Piece) bool {
+	r := m.runs[p]
+	isShort := func(use resourceUse) bool { return m.lines[m.lineIndex(use.resourceIndex)].shortUntil == proto.Never }
+	return r != nil && (m.isMemoryLow() || slices.ContainsFunc(r.resources, isShort))
+}
+
 // IsInShortLine reports whether any limit that a tenant's tasks must pass is short. A tenant that is alone in
 // its line, on a machine without spare cores, really competes for cores.
 func (m *Machine) IsInShortLine(x *Tenant) bool {

@@ -26,7 +26,10 @@ type Config struct {
 	// Guests reports whether a process that holds jobs can be reached only through the node to which it is attached, as
 	// is the case for a `filch run` attached to a node of the first release. It may be nil if there are no such
 	// processes.
-	Guests    func(PeerID) bool
+	Guests func(PeerID) bool
+	// HasQuorum reports whether a job with replicas may run at this moment. After a freeze of this process, the PauseJob
+	// that says otherwise may come too late to keep suspended commands from resuming. It may be nil.
+	HasQuorum func(JobID) bool
 	Kinds     []task.Kind  // kinds of tasks that this node runs for peers
 	PeersNice int          // nice value (−20..19) of all peers' work together, relative to local jobs
 	Shares    []task.Share // tenant shares; an entry for task.PeersTenant overrides PeersNice

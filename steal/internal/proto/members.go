@@ -30,6 +30,8 @@ type Member struct {
 	Has    []task.Supply // named resources, as in Config.Has
 	Memory int64         // bytes available to tasks; 0 if unknown
 
+	Incarnation uint64 // the member's start count according to gossip; 0 if unknown
+
 	IsClosed  bool // the member is cordoned, or is not lending its cores
 	TakesBids bool // the member has feature.Bids
 }

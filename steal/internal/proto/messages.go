@@ -58,6 +58,15 @@ type Claim struct {
 	Piece
 	State   ClaimState
 	Warrant Warrant
+	// Suspended means that the piece's lease has expired, and that an Ack would resume its command. It is set only with
+	// Terms.Patient.
+	Suspended bool
+}
+
+// Started reports that the command of a piece has started, on the sender or on a node to which it has granted the piece.
+type Started struct {
+	Piece
+	Ran time.Duration // the time since the start
 }
 
 // A LaneLeft is the remaining time of one of the leases on a connection (a lane), counted from when the holder sent the
@@ -168,6 +177,7 @@ type (
 		More    bool
 
 		Descendants []JobCores // the cores that jobs hold beyond their leases because of spawned tasks (core/descendants.go)
+		Starts      []Started  // commands with Terms.Patient, each once per connection
 	}
 	// Page continues a holder's list of pieces that did not fit into the Hello or Beat.
 	Page struct {

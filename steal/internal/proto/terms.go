@@ -49,6 +49,11 @@ type Terms struct {
 	// MayYield is set in a grant if the holder may hand the commands back because it lacks their files (core/coldpeers.go).
 	MayYield bool
 
+	// Patient lets commands survive a short outage of a link; see IsPatient. LostAfter, unless it is 0, replaces the
+	// result of Patience.
+	Patient   bool
+	LostAfter time.Duration
+
 	// Only the home node acts on the remaining fields; see WithoutHomeFields.
 	Prefer []string      // "key=value" labels of the nodes that get tasks first (core/prefer.go)
 	Spread string        // a label key; tasks are spread evenly over its values
@@ -149,6 +154,25 @@ func (t *Terms) NeedsFencing() bool {
 
 // ForbidsDuplicates reports whether two copies of a task must never run at the same time.
 func (t *Terms) ForbidsDuplicates() bool { return t.NeedsFencing() && !t.Idempotent }
+
+// MayRace reports whether a command that returns after an outage may continue beside the copy that has replaced it.
+func (t *Terms) MayRace() bool {
+	return t.Kind == task.KindProc && !t.ForbidsDuplicates() && !t.Carries && t.Where.Dir == nil
+}
+
+// IsPatient reports whether a grantor waits for a silent holder's started commands, and the holder suspends them instead
+// of killing them (lease/patience.go).
+func (t *Terms) IsPatient() bool { return t.Patient && t.CanBePatient() }
+
+// CanBePatient reports whether Patient has an effect. A gang or a worker has lost its connections after an outage, and a
+// suspended command would keep a cluster-wide resource that its home node may give to another command.
+func (t *Terms) CanBePatient() bool {
+	isClusterWide := func(n task.Need) bool { return task.IsClusterWide(n.Name) }
+	return t.Kind == task.KindProc && t.Gang == 0 && !t.StartsWorkers() && !slices.ContainsFunc(t.Needs.Named, isClusterWide)
+}
+
+// Patience returns how long after a holder's last heartbeat its grantor takes back a command that had run for ran.
+func Patience(ran time.Duration) time.Duration { return LeaseTTL + min(max(ran, 0), MaxPatience) }
 
 // MayRunTwice reports whether a task may get a second attempt only to finish sooner.
 func (t *Terms) MayRunTwice() bool { return t.Kind == task.KindFunc || t.Idempotent }

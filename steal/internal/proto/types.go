@@ -68,6 +68,10 @@ const (
 	// HolderTTL is how long a holder may run its tasks, counted from when it sent the last acknowledged heartbeat. The
 	// margin to LeaseTTL allows for clock drift and for commands that take a moment to die.
 	HolderTTL = 7 * time.Second
+	// MaxPatience limits how long a grantor waits beyond the lease, unless the job has a Terms.LostAfter.
+	MaxPatience = 5 * time.Minute
+	// MaxLostAfter limits Terms.LostAfter. Holders keep nothing for longer than this for a silent home node.
+	MaxLostAfter = 7 * 24 * time.Hour
 	// BeatEvery is the heartbeat interval of a holder that holds tasks.
 	BeatEvery = time.Second
 	// MaxLeaseDepth limits how many times in a row a task may be granted from node to node.

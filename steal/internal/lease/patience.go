@@ -1,0 +1,200 @@
+package lease
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/filchsched/filch/internal/cause"
+	"github.com/filchsched/filch/steal/internal/proto"
+)
+
+// This file lets a grantor wait for a holder whose lease has expired (Terms.Patient), because links at the edge drop for
+// seconds or minutes, and a command may have run for hours.
+//
+// A holder reports each command's start with a heartbeat, and a middle passes the report on. When the lease expires, the
+// grantor takes back all other tasks as usual, but keeps its records of these commands for about as long as they had run.
+// If the holder returns in time, its claims match the records, and the Ack resumes the commands (suspend.go).
+//
+// Waiting cannot break a guarantee, because it only delays the moment at which a task is taken back. The grantor may
+// therefore stop waiting on any hint that the holder's process is gone. Holders of earlier releases report no starts,
+// so nobody waits for them.
+//
+// Longer leases for older commands were rejected. A cancellation or a takeover would have to wait for them too.
+
+const (
+	// silentHolderProbeInterval is the interval between checks of whether an awaited holder's process has ended.
+	silentHolderProbeInterval = 5 * time.Second
+	// maxStartsPerHeartbeat keeps a heartbeat within one frame. Further starts wait for the next heartbeat.
+	maxStartsPerHeartbeat = 128
+)
+
+// unreportedStarts returns the commands whose start the grantor has not been told on this connection, and marks them as
+// reported.
+func (u *Uplink) unreportedStarts() (starts []proto.Started) {
+	for _, h := range u.jobList {
+		if !h.terms.IsPatient() {
+			continue
+		}
+		for k := range h.slots {
+			q := &h.slots[k]
+			hasStarted := q.State == proto.ClaimRunning || q.State == proto.ClaimSub && q.flags&slotSubHolderStarted != 0
+			if hasStarted && q.flags&slotStartReported == 0 && len(starts) < maxStartsPerHeartbeat {
+				q.flags |= slotStartReported
+				starts = append(starts, proto.Started{Piece: h.pieceOf(q), Ran: u.Now - q.startedAt})
+			}
+		}
+	}
+	return starts
+}
+
+// recordStart records a holder's report that a command has started.
+func (l *Ledger) recordStart(d *Downlink, s proto.Started) {
+	startedAt := l.Now - min(max(s.Ran, 0), proto.MaxPatience)
+	var terms *proto.Terms
+	if j := l.jobsByID[s.Job]; j != nil && d.HoldsPiece(s.Piece) {
+		terms = &j.terms
+		j.relistHolder(d)
+	}
+	l.forEachSubGrant(s.Piece, d.peer, func(_ *Uplink, h *HeldJob, q *Slot) bool {
+		terms, q.startedAt = &h.terms, startedAt
+		q.flags |= slotSubHolderStarted
+		return true
+	})
+	if terms == nil || !terms.IsPatient() {
+		return
+	}
+	for _, part := range d.removeHolds(s.Job, s.Span, func(h *Hold) bool { return h.Attempt == s.Attempt }) {
+		part.stake = &stake{startedAt, terms.LostAfter}
+		d.addHold(s.Job, part)
+	}
+	if member, ok := l.Cluster.Find(d.peer); ok {
+		d.announcedName, d.announcedIncarnation = member.Name, member.Incarnation
+	}
+}
+
+// A stake describes a started command for which its grantor would wait. It is immutable.
+type stake struct {
+	startedAt time.Duration
+	lostAfter time.Duration // Terms.LostAfter
+}
+
+// AwaitedUntil returns when the grantor will take back a piece of a holder whose lease has expired. ok is false if it is
+// not waiting for the piece.
+func (d *Downlink) AwaitedUntil(h Hold) (until time.Duration, ok bool) {
+	switch {
+	case !d.isAwaited || h.stake == nil:
+		return 0, false
+	case h.stake.lostAfter > 0:
+		return d.lastHeardAt + h.stake.lostAfter, true
+	}
+	return d.lastHeardAt + proto.Patience(d.lastHeardAt-h.stake.startedAt), true
+}
+
+// LastHeardAt returns when the holder last renewed its lease, plus the time for which this process was frozen since.
+func (d *Downlink) LastHeardAt() time.Duration { return d.lastHeardAt }
+
+// Name returns the name of an awaited holder, or its ID if the name is unknown.
+func (d *Downlink) Name() string { return cmp.Or(d.announcedName, d.NameOf(d.peer)) }
+
+// takeBackOverdue takes back the pieces of a holder without a lease, except those that are still worth waiting for.
+func (l *Ledger) takeBackOverdue(d *Downlink) {
+	isGone := l.isLeaving || d.hasExited || l.hasRestarted(d)
+	isWaiting := false
+	for _, id := range slices.Clone(d.jobIDs) {
+		for _, h := range slices.Clone(d.holdsByJob[id]) {
+			until, ok := d.AwaitedUntil(h)
+			if ok && l.Now < until && !isGone && l.isWanted(d, id, h) {
+				isWaiting = true
+				l.schedulePatienceCheck(until)
+				continue
+			}
+			for _, part := range d.removeHolds(id, h.Span, func(o *Hold) bool { return o.Attempt == h.Attempt && o.LimboUntil == 0 }) {
+				p := proto.Piece{Job: id, Span: part.Span, Attempt: part.Attempt}
+				l.recordSilentLoss(d, p, part)
+				l.handleHoldEnded(d, p, part, proto.EndLost, cause.None)
+			}
+		}
+	}
+	d.isAwaited = isWaiting
+	if !isWaiting {
+		return
+	}
+	if l.Now >= d.probeAt {
+		d.probeAt = l.Now + silentHolderProbeInterval
+		l.Emit(proto.Probe{Peer: d.peer})
+	}
+	l.schedulePatienceCheck(d.probeAt)
+}
+
+// hasRestarted reports whether gossip knows a newer process of a holder. The two layers usually count starts alike, but
+// gossip skips numbers if the holder's data directory is older than the members' memory.
+func (l *Ledger) hasRestarted(d *Downlink) bool {
+	member, _ := l.Cluster.Find(d.peer)
+	return member.Incarnation > max(d.helloStamp.incarnation, d.announcedIncarnation)
+}
+
+// isWanted reports whether a command that d holds would resume if d returned now.
+func (l *Ledger) isWanted(d *Downlink, id proto.JobID, h Hold) (wanted bool) {
+	if j := l.jobsByID[id]; j != nil {
+		return !j.halted && j.StateOf(h.Lo) == Held
+	}
+	l.forEachSubGrant(proto.Piece{Job: id, Span: h.Span, Attempt: h.Attempt}, d.peer, func(_ *Uplink, _ *HeldJob, q *Slot) bool {
+		wanted = q.flags&slotDropPending == 0
+		return true
+	})
+	return wanted
+}
+
+// schedulePatienceCheck schedules a call of checkAwaitedHolders no later than at.
+func (l *Ledger) schedulePatienceCheck(at time.Duration) {
+	l.patienceCheckAt = min(l.patienceCheckAt, at)
+	l.WakeAt(l.patienceCheckAt)
+}
+
+// reconsider makes the next tick decide again whether to wait for a holder, if this node is doing so.
+func (l *Ledger) reconsider(d *Downlink) {
+	if d.isAwaited {
+		l.schedulePatienceCheck(l.Now)
+	}
+}
+
+// ReconsiderAwaited calls reconsider for every holder. It must be called when the list of members has changed.
+func (l *Ledger) ReconsiderAwaited() {
+	for _, d := range l.activeDownlinks {
+		l.reconsider(d)
+	}
+}
+
+// checkAwaitedHolders takes back the pieces for which the wait is over.
+func (l *Ledger) checkAwaitedHolders() {
+	if l.Now < l.patienceCheckAt {
+		l.WakeAt(l.patienceCheckAt)
+		return
+	}
+	l.patienceCheckAt = proto.Never
+	for _, d := range l.activeDownlinks {
+		if d.isAwaited {
+			l.takeBackOverdue(d)
+		}
+	}
+}
+
+// probeIfWorthAwaiting probes a holder whose connection has just ended. Later probes may fail to notice that its process has
+// exited, because the driver trusts the address of a disconnected peer only for a few seconds.
+func (d *Downlink) probeIfWorthAwaiting() {
+	hasStake := func(id proto.JobID) bool {
+		return slices.ContainsFunc(d.holdsByJob[id], func(h Hold) bool { return h.stake != nil })
+	}
+	if slices.ContainsFunc(d.jobIDs, hasStake) {
+		d.Emit(proto.Probe{Peer: d.peer})
+	}
+}
+
+// HandleHolderDown records that a probe has found a holder not to be running, so that nobody waits beyond its lease.
+func (l *Ledger) HandleHolderDown(ev proto.Down) {
+	if d := l.downlinks[ev.Peer]; d != nil && ev.Since >= d.lastHeardAt {
+		d.hasExited = true
+		l.reconsider(d)
+	}
+}
