@@ -199,7 +199,7 @@ differential-fs: ## 200 seeds of the differential test on each of ext4 with coar
 differential-nfs: ## 200 seeds of the differential test on NFSv4, in a virtual machine (root, Debian, QEMU)
 	FILCH_DIFFERENTIAL=200 FILCH_DIFFERENTIAL_SEED=$(SEED) testbed/differential/nfs-guest
 
-chaos: ## ROUNDS (50) rounds of lost, sleeping and cut off machines against real nodes at work, from SEED on: with commands, with functions, with submitted jobs, and with automatic takeovers (root)
+chaos: ## ROUNDS (50) rounds of lost, sleeping and cut off machines against real nodes at work, from SEED on: with commands, with functions, with short outages, with submitted jobs, and with automatic takeovers (root)
 	FILCH_CHAOS=$(ROUNDS) FILCH_CHAOS_SEED=$(SEED) $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/chaos
 
 churn: ## a job with replicas loses its home node for good every two minutes, LOSSES (10) times, while workers come and go (root)

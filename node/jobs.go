@@ -84,6 +84,9 @@ type CommandJob struct {
 	// that runs out of memory is restarted with twice as much.
 	AutoMemory bool
 	Keep       bool // let a node that loses contact with the home node continue its running commands
+	// LostAfter is how long a node may be silent before its running commands start again elsewhere. It must be between
+	// ten seconds and a week. Zero means ten seconds plus the time for which the command had run, up to five minutes.
+	LostAfter time.Duration
 	// Durable makes the job survive a restart of the node, which must have a Config.DataDir. The next node with that
 	// directory resumes the job under the same ID. Commands with a recorded outcome do not run again, but commands that
 	// were running on the node when it stopped do.
@@ -174,6 +177,9 @@ func (n *Node) submitCommands(ctx context.Context, c CommandJob) (*home.Job, err
 		return nil, errDependentReplicas
 	}
 	if err := c.applyGang(&t); err != nil {
+		return nil, err
+	}
+	if err := fit.SetPatience(&t, c.LostAfter); err != nil {
 		return nil, err
 	}
 	if c.Private {

@@ -115,6 +115,7 @@ func (a api) submit(ctx context.Context, s control.Submission, after []home.Link
 		return nil, apierr.From(fmt.Errorf("timeout: %v is not between 0 (no timeout) and %v seconds", s.TimeoutSeconds, most))
 	}
 	c.Timeout = time.Duration(s.TimeoutSeconds * float64(time.Second))
+	c.LostAfter = time.Duration(min(max(s.LostAfterSeconds, -1), math.MaxInt32) * float64(time.Second))
 	c.TakeoverAfter = time.Duration(min(max(s.TakeoverSeconds, -1), math.MaxInt32) * float64(time.Second))
 	if err := c.setCommands(&s); err != nil {
 		return nil, apierr.From(err)
@@ -295,11 +296,11 @@ func (n *Node) addProgress(ctx context.Context, j *home.Job, v *control.Job, mem
 	n.work.failover.DescribeReplicas(v, members)
 	var why, next []string
 	var running uint64
-	var passedOver, notice string
+	var passedOver, notice, silent string
 	var terms core.Terms
 	if n.work.driver.Ask(ctx, func(c *core.Core) {
 		running, why, passedOver = c.Running(j.ID, cores), c.WaitsFor(j.ID), c.PassedOver(j.ID)
-		notice = c.Notice(j.ID)
+		notice, silent = c.Notice(j.ID), c.WaitsForSilentNodes(j.ID)
 		if terms, _ = c.Terms(j.ID); len(why) == 0 {
 			next = lastTaskWaitReasons(c, j.ID)
 		}
@@ -316,6 +317,9 @@ func (n *Node) addProgress(ctx context.Context, j *home.Job, v *control.Job, mem
 		if err := fit.Check(&terms, members).Err(); err != nil {
 			why = []string{err.Error()} // no member can run the job, so the other reasons do not matter
 		}
+	}
+	if silent != "" {
+		why = append(why, silent)
 	}
 	if v.State == control.JobRunning {
 		v.Waits = cmp.Or(v.Waits, n.formatReasons(why...))

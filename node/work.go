@@ -173,6 +173,7 @@ func (n *Node) newWork() (*work, error) {
 		return nil, fmt.Errorf("jobs: %w", err)
 	}
 	config := n.coreConfig(self)
+	config.HasQuorum = func(id core.JobID) bool { return w.replicas != nil && w.replicas.MayRun(id.String()) }
 	for k := range restored {
 		restored[k].Terms.Where.Require = fit.Requirements(&restored[k].Terms)
 	}

@@ -122,7 +122,7 @@ var besideRows = []besideRow{
 	{line: `-j1 --results out --joblog log 'echo {}; echo e >&2; exit {#}' ::: a b/c 'd e'`, code: 3},
 	{line: `-j1 -o json --retries 2 --timeout 2 {} ::: 'echo a >&2; exit 2' 'kill -9 $$; :' 'exec sleep 1000' 'printf "\377"' no-such-program`, code: 4, anyOrder: true},
 	{line: `-k --group --gnu --will-cite --silent --bar --eta --quiet sh -c 'exit 1' ::: a b`},
-	{line: `-k --private --idempotent --cut-off keep --crash-limit 2 'head -c 300000 /dev/zero | tr "\0" {}' ::: a b`},
+	{line: `-k --private --idempotent --cut-off keep --lost-after 1m --crash-limit 2 'head -c 300000 /dev/zero | tr "\0" {}' ::: a b`},
 
 	{line: `-j1 -v --verbose --tag 'echo {}; echo e >&2' ::: a b`},
 	{line: `-k --color --color-failed --progress 'echo {}; exit {}' ::: 0 1`, code: 1},

@@ -51,7 +51,7 @@ var (
 	NoRlimits   = define("no_rlimits", "cannot give a command the resource limits of its caller")
 	Signalled   = define("signalled", "ended by signal %s") // the Subject begins with the signal's number
 	Cancelled   = define("cancelled", "cancelled")
-	CrashLimit  = define("crash_limit", "crash-limit")
+	CrashLimit  = define("crash_limit", "too many nodes were lost while running the task, so it may be crashing them")
 	GangBroken  = define("gang_broken", "a task of its gang was lost after another had finished, so the gang cannot be restarted")
 	NoHolder    = define("no_holder", "the home node restarted, and no node has the task")
 )
@@ -77,8 +77,8 @@ var (
 
 // These are the reasons why a holder hands tasks back.
 var (
-	Draining       = define("draining", "draining")
-	Cordoned       = define("cordoned", "cordoned")
+	Draining       = define("draining", "the node is draining")
+	Cordoned       = define("cordoned", "the node is cordoned")
 	Evicted        = define("evicted", "the task was stopped because its node was drained by force")
 	NotLending     = define("not_lending", "the node is not lending its cores")
 	OutputBacklog  = define("output_backlog", "the node has too much output waiting to be delivered to home nodes")

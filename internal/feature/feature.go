@@ -32,6 +32,7 @@ var (
 	LiveOutput = ofJobs("live-output", "pass on output for --line-buffer and --ungroup", fourth)
 	Channels   = ofJobs("channels", "run the workers of Python programs", announced)
 	Pinning    = ofJobs("pinning", "run commands with --pin", announced)
+	LostAfter  = ofJobs("lost-after", "run commands with --lost-after", announced)
 )
 
 // These are the features that decide how other nodes talk to a node.

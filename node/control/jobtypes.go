@@ -51,6 +51,9 @@ type Submission struct {
 	// TakeoverSeconds is how long the home node of a job with two or more Copies must be unreachable before another node
 	// takes the job over. 0 means a minute, and a negative value means never.
 	TakeoverSeconds float64 `json:"takeover_after_seconds,omitempty"`
+	// LostAfterSeconds is how long a node may be silent before its running commands start again elsewhere. With 0, it
+	// depends on how long each command had run.
+	LostAfterSeconds float64 `json:"lost_after_seconds,omitempty"`
 	// Show lists further paths that carried commands may read and write, or is "all". A path with the prefix
 	// "read-only:" may only be read.
 	Show []string `json:"show,omitempty"`
@@ -401,6 +404,8 @@ type Run struct {
 	// are waiting for a transfer.
 	RunningOnPeers  int `json:"running_on_peers,omitempty"`
 	WaitingForFiles int `json:"waiting_for_files,omitempty"`
+	// SilentNodes says for which silent nodes tasks are waiting, and for how much longer. It is empty if there are none.
+	SilentNodes string `json:"silent_nodes,omitempty"`
 	// LeftSeconds and LeftRange are as in Job, for the inputs read so far. NextWaits explains why the last of these has
 	// not started, or is empty if it has.
 	LeftSeconds *float64    `json:"left_seconds,omitempty"`

@@ -308,6 +308,17 @@ func (c *Copies) Waiting() string {
 // maxWaitingListed is the maximum number of jobs that Waiting lists.
 const maxWaitingListed = 5
 
+// MayRun reports whether a majority lets this node run one of its jobs at this moment.
+func (c *Copies) MayRun(job string) bool {
+	l := c.logOf(job)
+	if l == nil {
+		return false
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return !l.closed && l.mayRun()
+}
+
 // Keep notes that the new job has been accepted under its ID. From then on, Append waits without a timeout.
 func (l *Log) Keep() {
 	l.mu.Lock()

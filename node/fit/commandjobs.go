@@ -18,6 +18,7 @@ var commandJobWords = strings.NewReplacer(
 	" --gang", " CommandJob.Gang",
 	" --keep", " CommandJob.Keep",
 	" --local", " CommandJob.Local",
+	"--lost-after", "CommandJob.LostAfter",
 	" --max-running", " CommandJob.MaxRunning",
 	" --rate", " CommandJob.Rate",
 	" --spread", " CommandJob.Spread",

@@ -25,6 +25,7 @@ func Requirements(t *core.Terms) []string {
 	add(feature.Private, t.Kind != task.KindFunc && strings.TrimPrefix(t.Name, "exec ") == control.Private)
 	add(feature.Carry, t.Carries)
 	add(feature.Gang, t.Gang > 0)
+	add(feature.LostAfter, t.LostAfter > 0)
 	return require
 }
 

@@ -88,6 +88,8 @@ type termsRecord struct {
 	Gang       uint32        `msgpack:"G,omitempty"`
 	Rest       time.Duration `msgpack:"b,omitempty"`
 	Longest    time.Duration `msgpack:"B,omitempty"` // longest delay before a retry (core.Terms.LongestRest)
+	Patient    bool          `msgpack:"W,omitempty"`
+	LostAfter  time.Duration `msgpack:"L,omitempty"`
 }
 
 func newTermsRecord(t *core.Terms) termsRecord {
@@ -96,7 +98,7 @@ func newTermsRecord(t *core.Terms) termsRecord {
 		Cores: t.Needs.Cores.Ceil(), Memory: t.Needs.MostMemory(), Nice: t.Nice,
 		Require: t.Where.Require, On: convertStrings[string](t.Where.On), Avoid: convertStrings[string](t.Where.Avoid), Local: t.Where.Local, MaxRunning: t.Where.MaxRunning, Sleep: t.Sleep,
 		As: t.As, Yield: uint8(t.Yield), Prefer: t.Prefer, Spread: t.Spread, Every: t.Every, Gang: t.Gang,
-		Rest: t.Rest, Longest: t.LongestRest,
+		Rest: t.Rest, Longest: t.LongestRest, Patient: t.Patient, LostAfter: t.LostAfter,
 	}
 	if t.Where.Dir != nil {
 		r.Dir = t.Where.Dir.Path
@@ -111,7 +113,7 @@ func (r *termsRecord) terms() core.Terms {
 	t := core.Terms{
 		Name: r.Name, Kind: task.Kind(r.Kind), Idempotent: r.Idempotent, Keep: r.Keep, Retries: r.Retries, CrashLimit: r.CrashLimit, Estimate: r.Estimate,
 		Needs: task.Resources{Cores: task.Count(r.Cores), Memory: r.Memory}, Nice: r.Nice, Durable: true, Receipts: true, Sleep: r.Sleep, As: r.As, Yield: task.Yield(r.Yield), Prefer: r.Prefer, Spread: r.Spread, Every: r.Every, Gang: r.Gang,
-		Rest: r.Rest, LongestRest: r.Longest,
+		Rest: r.Rest, LongestRest: r.Longest, Patient: r.Patient, LostAfter: r.LostAfter,
 		Where: core.Where{Require: r.Require, On: convertStrings[core.PeerID](r.On), Avoid: convertStrings[core.PeerID](r.Avoid), Local: r.Local, MaxRunning: r.MaxRunning},
 	}
 	if r.Dir != "" {

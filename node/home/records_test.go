@@ -137,6 +137,7 @@ func TestTermsSurviveInTheJournal(t *testing.T) {
 	terms.Sleep, terms.As, terms.Yield = true, "lab/vision", task.YieldRequeue // since the golden file
 	terms.Prefer, terms.Spread, terms.Every, terms.Gang = []string{"gpu=yes"}, "rack", time.Second, 4
 	terms.Rest, terms.LongestRest = time.Second, time.Minute
+	terms.Patient, terms.LostAfter = true, time.Hour
 	// The other fields belong to runs, functions or single grants, or follow from the job's header or the home's own experience.
 	others := []string{"InBytes", "OutBytes", "Here", "Over", "Child", "Carries", "Origin", "Near", "Root", "Hops", "ImmutableArg", "MayYield"}
 	v := reflect.ValueOf(terms)

@@ -21,7 +21,7 @@
 //   - if filch run was killed, in every other round a second one with --resume runs the tasks that the log of the first one lacks;
 //   - every task has one line in the job log, and ran to its end somewhere; every call returns once to its caller, with the right
 //     result, and ran to its end somewhere (the log has the number of calls that began more than once);
-//   - no command ran twice at the same time (each holds a lock on a file of its own). One exception: the successor of a
+//   - no command ran twice at the same time (each keeps appending to a file of its own). One exception: the successor of a
 //     command on a machine that stands still may begin meanwhile, and the old one may live until its supervisor has read the clock;
 //   - when the job has ended no process of it is left, and when filch run or a node was
 //     killed, no process of theirs is left once their leases are over;
@@ -102,6 +102,12 @@ func TestChaosLeases(t *testing.T) {
 	chaos(t, func(r *rig, t *testing.T, seed uint64) { r.round(t, newLeasePlan(seed)) }, "../../cmd/filch", "./work")
 }
 
+// TestChaosOutages: a long command survives a short outage, and starts only once.
+func TestChaosOutages(t *testing.T) {
+	limitRounds(t)
+	chaos(t, func(r *rig, t *testing.T, seed uint64) { r.round(t, newOutagePlan(seed)) }, "../../cmd/filch", "./work")
+}
+
 // TestChaosSubmitted: submitted jobs outlive their home.
 func TestChaosSubmitted(t *testing.T) {
 	chaos(t, func(r *rig, t *testing.T, seed uint64) { r.besiege(t, newSiege(seed)) }, "../../cmd/filch", "./work")
@@ -109,14 +115,18 @@ func TestChaosSubmitted(t *testing.T) {
 
 // TestChaosTakeovers: a job with replicas moves by itself, and its old home node follows it there.
 func TestChaosTakeovers(t *testing.T) {
-	if rounds, _ := strconv.Atoi(os.Getenv(roundsVariable)); rounds > maxTakeoverRounds {
-		t.Setenv(roundsVariable, strconv.Itoa(maxTakeoverRounds))
-	}
+	limitRounds(t)
 	chaos(t, func(r *rig, t *testing.T, seed uint64) { r.besiege(t, newUnattendedSiege(seed)) }, "../../cmd/filch", "./work")
 }
 
-// maxTakeoverRounds limits TestChaosTakeovers, because each of its rounds takes a minute. It covers each fault twice.
-const maxTakeoverRounds = 12
+// maxLongRounds limits the tests in which each round takes a minute. It covers each of their faults at least twice.
+const maxLongRounds = 12
+
+func limitRounds(t *testing.T) {
+	if rounds, _ := strconv.Atoi(os.Getenv(roundsVariable)); rounds > maxLongRounds {
+		t.Setenv(roundsVariable, strconv.Itoa(maxLongRounds))
+	}
+}
 
 // chaos does rounds with a cluster. The last of three packages is a program that the nodes are, instead of filch.
 func chaos(t *testing.T, round func(*rig, *testing.T, uint64), packages ...string) {

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -47,6 +48,9 @@ func (r *rig) run(t *testing.T, p *plan, dir string) *job {
 	args := []string{r.filch, "run", "-k", "--joblog", log}
 	if p.saves {
 		args = append(args, "--resume", "--results", filepath.Join(dir, "results"))
+	}
+	if slices.ContainsFunc(p.faults, func(f fault) bool { return f.kind == renewed }) {
+		args = append(args, "--lost-after", "10s") // suspended commands would wait for a node that never returns
 	}
 	home := r.members[p.home]
 	var out, said bytes.Buffer
@@ -98,6 +102,9 @@ func (r *rig) run(t *testing.T, p *plan, dir string) *job {
 		for i := range p.tasks {
 			if r.count("starts of commands of finished runs", began[i+1]); ended[i+1] == 0 {
 				t.Errorf("task %d has a result and never ran to its end", i+1)
+			}
+			if p.startsOnce && began[i+1] != 1 {
+				t.Errorf("task %d began %d times, although the outage was short", i+1, began[i+1])
 			}
 		}
 		r.count("commands with the right result", len(p.tasks))
@@ -182,7 +189,7 @@ func perTask(file string) map[int]int {
 // An event is what a copy of a command recorded about itself.
 type event struct {
 	task          int
-	what, machine string // began, ended, or second: another copy held the lock
+	what, machine string // began, ended, or second: another copy was running
 	at            time.Time
 }
 

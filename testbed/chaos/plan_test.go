@@ -12,12 +12,13 @@ import (
 
 // A plan is the schedule of a round, derived from its seed alone.
 type plan struct {
-	seed     uint64
-	home     int // the member from which the commands start
-	tasks    []time.Duration
-	faults   []fault
-	patience time.Duration // how long the jobs may take
-	saves    bool          // results, for a run that completes this one if it is killed
+	seed       uint64
+	home       int // the member from which the commands start
+	tasks      []time.Duration
+	faults     []fault
+	patience   time.Duration // how long the jobs may take
+	saves      bool          // results, for a run that completes this one if it is killed
+	startsOnce bool          // the faults are too short to make a command start again
 
 	caller   int // the member that calls functions
 	calls    []time.Duration
@@ -100,6 +101,20 @@ func newLeasePlan(seed uint64) *plan {
 		// a node with two cores gets a long task and a short one, so there is room for a second copy of a long one
 		p.tasks, p.faults = slices.Repeat([]time.Duration{30 * time.Second, 8 * time.Second}, members), []fault{{kind: unplugged, a: 1, at: 3 * time.Second, lasts: 15 * time.Second}}
 	}
+	return p
+}
+
+// newOutagePlan makes a plan in which a member is away for longer than a lease, but not for as long as its commands have
+// run. One core of the cluster is idle.
+func newOutagePlan(seed uint64) *plan {
+	rng := rand.New(rand.NewPCG(seed, 4))
+	f := fault{kind: []kind{unplugged, apart, asleep, frozen}[seed%4], a: rng.IntN(members), at: 20 * time.Second, lasts: 14 * time.Second}
+	f.b = (f.a + 1) % members
+	p := &plan{seed: seed, home: rng.IntN(members), patience: perRound, startsOnce: true}
+	if f.kind == frozen && f.a == p.home { // a run continues without a node that does not answer
+		f.kind = asleep
+	}
+	p.tasks, p.faults = slices.Repeat([]time.Duration{40 * time.Second}, 2*members-1), []fault{f}
 	return p
 }
 

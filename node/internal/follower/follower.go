@@ -198,6 +198,7 @@ func (f *follower) reportMembers(all []gossip.Member) {
 				a.Labels = append(a.Labels, apiview.ViewLabels(m.Record)...)
 				a.Name, a.Speed = m.Record.Name, announcedSpeed(m.Record, own)
 				a.Kinds, a.Cores, a.Has = fit.Kinds(m.Record.Kinds), int32(m.Record.Cores), task.ParseSupplies(m.Record.Has)
+				a.Incarnation = m.Record.Incarnation
 				a.Memory, a.TakesBids = m.Record.Memory, m.Evidence().Has(feature.Bids)
 			}
 		}

@@ -30,7 +30,7 @@ func (k *Run) AddProgress(v *control.Run, c *core.Core, cores func(core.PeerID) 
 	if k.Ended == nil {
 		v.Running = int(c.Running(k.JobID, cores))
 		v.RunningOnPeers = v.Running - int(c.Running(k.JobID, func(core.PeerID) int { return 0 }))
-		v.WaitingForFiles = c.WaitingForFiles(k.JobID)
+		v.WaitingForFiles, v.SilentNodes = c.WaitingForFiles(k.JobID), c.WaitsForSilentNodes(k.JobID)
 		v.LeftSeconds, v.LeftRange = apiview.TimeLeft(k.Stream.Left(v.Tasks-int(ended), v.Running))
 	}
 }
@@ -43,7 +43,13 @@ func (k *Run) AsJob(ctx context.Context, ask func(context.Context, func(*core.Co
 		Tasks: c.Ended(), Done: c.Done, Failed: c.Failed, Cancelled: c.Cancelled, Submitted: k.Started, Ended: k.Ended, User: k.User, Tenant: k.Tenant,
 	}
 	var tasks, ended uint64
-	if k.Stream != nil && ask(ctx, func(c *core.Core) { _, _, ended = c.Counts(k.JobID); tasks = c.Tasks(k.JobID) }) == nil {
+	var silent string
+	query := func(c *core.Core) {
+		_, _, ended = c.Counts(k.JobID)
+		tasks, silent = c.Tasks(k.JobID), c.WaitsForSilentNodes(k.JobID)
+	}
+	if k.Stream != nil && ask(ctx, query) == nil {
+		v.Waits = silent
 		v.Tasks, v.Done = max(v.Tasks, int(tasks)), max(v.Done, int(ended)-c.Failed-c.Cancelled)
 	}
 	if k.Ended != nil {

@@ -1,20 +1,19 @@
 //go:build linux
 
 // Command work is a task for testbed/chaos: it records in DIR/history when it began and ended, and whether another
-// copy of it held its lock meanwhile, and prints a result that depends on its number. Every third task spends its time in a child process.
+// copy of it ran meanwhile, and prints a result that depends on its number. Every third task spends its time in a child process.
 //
 //	work DIR "TASK MILLISECONDS"
 package main
 
 import (
-	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/filchsched/filch/testbed/nodes"
@@ -45,17 +44,16 @@ func work(args []string) error {
 	if err != nil {
 		return err
 	}
-	lock, err := os.OpenFile(filepath.Join(dir, "lock."+number), os.O_CREATE|os.O_RDWR, 0o600)
+	ticks, err := os.OpenFile(filepath.Join(dir, "ticks."+number), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	if err != nil {
 		return err
 	}
-	defer lock.Close()
-	if err = syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); errors.Is(err, syscall.EWOULDBLOCK) {
-		err = note(dir, task, "second")
-	}
-	if err == nil {
-		err = note(dir, task, "began")
-	}
+	go func() {
+		if awaitOverlap(ticks) {
+			_ = note(dir, task, "second") // the other notes report a history that cannot be written
+		}
+	}()
+	err = note(dir, task, "began")
 	if err == nil {
 		err = spend(dir, task, ms)
 	}
@@ -64,6 +62,30 @@ func work(args []string) error {
 	}
 	fmt.Println("result of", task, "is", nodes.Sum(task))
 	return note(dir, task, "ended")
+}
+
+const (
+	tickInterval = 5 * time.Millisecond
+	// maxTickGap is far shorter than the time between the suspension of one copy and the start of the next.
+	maxTickGap = 500 * time.Millisecond
+)
+
+// awaitOverlap appends a byte to ticks again and again. It returns true once another copy has done so between two of its own
+// ticks that are close together. A lock would not do, because a suspended copy keeps its locks.
+func awaitOverlap(ticks *os.File) bool {
+	var lastEnd int64
+	var lastTick time.Time
+	for ; ; time.Sleep(tickInterval) {
+		now := time.Now()
+		if _, err := ticks.Write([]byte{0}); err != nil {
+			return false
+		}
+		end, err := ticks.Seek(0, io.SeekCurrent)
+		if err == nil && end > lastEnd+1 && time.Since(lastTick) < maxTickGap {
+			return true
+		}
+		lastEnd, lastTick = end, now
+	}
 }
 
 // nap is the task name of such a child.

@@ -168,7 +168,7 @@ type OpenJob struct {
 func RunAsJob(r *control.Run) control.Job {
 	return control.Job{
 		ID: r.Job, Name: r.Name, Runs: r.Runs, State: control.JobRunning, Tasks: r.Tasks, Done: r.Done, Failed: r.Failed, Cancelled: r.Cancelled, Running: r.Running,
-		LeftRange: r.LeftRange, Submitted: r.Started, Ended: r.Ended, User: r.User, Tenant: r.Tenant, Share: r.Share, PassedOver: r.PassedOver,
+		LeftRange: r.LeftRange, Submitted: r.Started, Ended: r.Ended, User: r.User, Tenant: r.Tenant, Share: r.Share, PassedOver: r.PassedOver, Waits: r.SilentNodes,
 	}
 }
 

@@ -252,6 +252,13 @@ func (d *distributor) makeTerms() (core.Terms, error) {
 	t.Name, t.Kind, t.Needs, t.Yield = "exec "+d.run.publicProgramName(), task.KindProc, d.run.plan.needs, d.run.yieldPolicy()
 	t.Keep, t.Retries, t.CrashLimit = o.cutOffAction == cutOffKeep, uint8(d.run.options.job.retries-1), uint8(o.crashLimit)
 	t.Carries = o.files.carriesFiles()
+	lostAfter, _ := o.parseLostAfter() // resolveTerms has checked it
+	if err := checkLostAfterSupport(lostAfter.Seconds(), control.MemberNamed(d.cluster.members, "")); err != nil {
+		return t, err
+	}
+	if err := fit.SetPatience(&t, lostAfter); err != nil {
+		return t, err
+	}
 	if print := &d.run.options.print; d.run.liveOutput != nil || d.run.options.stdin != nil || print.ungroup || print.lineBuffer {
 		t.Idempotent = false // two attempts would both print their output, or share the standard input
 	}

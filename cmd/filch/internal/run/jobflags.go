@@ -33,6 +33,7 @@ type jobOptions struct {
 	retries, gangSize      int
 	home, timeout, workdir string
 	startAt, cutOffAction  string
+	lostAfter              string
 	env                    []string
 	anywhere, private, pin bool
 }
@@ -107,7 +108,10 @@ func (o *jobOptions) register(f *pflag.FlagSet, detached string) {
 			"node, or restart it without waiting until the first copy is known to have stopped")
 	f.StringVar(&o.cutOffAction, "cut-off", cutOffStop,
 		"choose what a node does with your commands if it loses contact with the job's home node: the `ACTION` \"stop\" "+
-			"terminates them, and \"keep\" lets them finish, at the risk that they run twice")
+			"suspends or terminates them, and \"keep\" lets them finish, at the risk that they run twice")
+	f.Var((*cli.NonEmptyString)(&o.lostAfter), "lost-after",
+		"restart the commands of a node elsewhere once it has been silent for `TIME`, such as 10s or 8h; by default, filch "+
+			"waits 10s plus as long as the command had run, up to 5m more")
 	f.BoolVar(&o.private, "private", false,
 		"hide the job's commands and output from other users and from listings on other nodes, leaving only its "+
 			"name and task counts visible; nodes that run a command still see it")
@@ -118,7 +122,7 @@ func (o *jobOptions) registerCompletions(c *cobra.Command) {
 	cli.CompleteWords(c, map[string][]string{
 		"cores": nil, "mem": {autoMemory, "500M", "1G", "2G", "4G"}, "need": {"gpu=1"}, "require": nil, "as": nil,
 		"yield": {"beside", "freeze", "requeue"}, "prefer": nil, "spread": {"rack", "zone"}, "rate": nil, "gang": nil,
-		"at": nil, "max-running": nil, "nice": nil, "retries": nil, "env": nil, "cut-off": {cutOffStop, cutOffKeep},
+		"at": nil, "max-running": nil, "nice": nil, "retries": nil, "env": nil, "lost-after": nil, "cut-off": {cutOffStop, cutOffKeep},
 	})
 	for _, name := range []string{"on", "avoid"} {
 		cli.CompleteFlag(c, name, o.node.CompleteNodes(0))
@@ -134,6 +138,9 @@ func (o *jobOptions) registerCompletions(c *cobra.Command) {
 func (o *jobOptions) parseDemands() (d control.Demands, t core.Terms, err error) {
 	if !slices.Contains([]string{"", cutOffStop, cutOffKeep}, o.cutOffAction) {
 		return d, t, fmt.Errorf("--cut-off: %q is neither stop nor keep", o.cutOffAction)
+	}
+	if _, err := o.parseLostAfter(); err != nil {
+		return d, t, err
 	}
 	d, d.Needs = o.demands, nil
 	if o.cores != "" {
@@ -156,6 +163,29 @@ func (o *jobOptions) parseDemands() (d control.Demands, t core.Terms, err error)
 		d.Yield = "" // earlier releases know the default only as an empty string
 	}
 	return d, t, nil
+}
+
+// parseLostAfter returns the value of --lost-after, or 0 if the flag is not given.
+func (o *jobOptions) parseLostAfter() (time.Duration, error) {
+	if o.lostAfter == "" {
+		return 0, nil
+	}
+	d, err := parallel.ParseDuration(o.lostAfter)
+	if err != nil || d <= 0 {
+		return 0, fmt.Errorf("--lost-after: %q is not a delay: use a time such as 30s or 8h", o.lostAfter)
+	}
+	return d, fit.CheckLostAfter(d)
+}
+
+// checkLostAfterSupport returns an error if one of the nodes that handle the job would ignore a --lost-after of the
+// given seconds. Older nodes never wait, which is what the minimum asks for.
+func checkLostAfterSupport(seconds float64, nodes ...control.Member) error {
+	for _, m := range nodes {
+		if seconds > core.LeaseTTL.Seconds() && feature.LostAfter.MissingFrom(m.Features) {
+			return feature.LostAfter.Refusal(m.Name)
+		}
+	}
+	return nil
 }
 
 // autoMemory is the value of --mem that estimates the memory from earlier commands of the same program.

@@ -160,8 +160,12 @@ func progressWithTransfers(p parallel.Progress, transfers string, width int) str
 
 func (s *statusLine) showsOnlyTransfers() bool { return s.format == nil }
 
-// setRemoteWork records the transfers, and the node's counts of the commands on other nodes.
+// setRemoteWork records the transfers, and the node's counts of the commands on other nodes. The silent nodes for
+// which the run is waiting are shown in place of the transfers.
 func (s *statusLine) setRemoteWork(transfers string, run control.Run) {
+	if run.SilentNodes != "" {
+		transfers = render.Sanitize(run.SilentNodes)
+	}
 	s.update(func(p *parallel.Progress) {
 		s.transfers, p.Remote, p.WaitingForFiles = transfers, int64(run.RunningOnPeers), int64(run.WaitingForFiles)
 	}, false)

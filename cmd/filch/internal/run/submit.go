@@ -236,6 +236,11 @@ func (o *submitOptions) submitAll(ctx context.Context, all []control.Submission,
 	if err := o.checkTakeoverSupport(&all[0], members); err != nil {
 		return err
 	}
+	for i := range all {
+		if err := checkLostAfterSupport(all[i].LostAfterSeconds, control.MemberNamed(members, ""), control.MemberNamed(members, o.home)); err != nil {
+			return err
+		}
+	}
 	if local := control.MemberNamed(members, ""); machine.HasReadOnly(all[0].Show) && feature.ReadOnlyPaths.MissingFrom(local.Features) {
 		return feature.ReadOnlyPaths.Refusal(local.Name)
 	}
@@ -284,7 +289,8 @@ func (o *submitOptions) baseSubmission() (s control.Submission, err error) {
 	if s.Demands, _, err = o.parseDemands(); err != nil {
 		return s, err
 	}
-	s.Retries = o.retries - 1
+	lostAfter, _ := o.parseLostAfter() // parseDemands has checked it
+	s.Retries, s.LostAfterSeconds = o.retries-1, lostAfter.Seconds()
 	if s.TakeoverSeconds, err = o.parseTakeoverAfter(); err != nil {
 		return s, err
 	}
