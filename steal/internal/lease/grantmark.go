@@ -62,10 +62,16 @@ func (j *Job) relistHolder(d *Downlink) {
 	}
 }
 
-// isOutdatedHolder reports whether a peer returns with commands that this home node had given up on before it
-// restarted. The current attempts at these tasks may be on other nodes.
+// isOutdatedHolder reports whether a peer returns with commands that cannot be adopted, because the journal no longer
+// lists it. If this home node has restarted since, the current attempts at these tasks may be on other nodes. Otherwise
+// its next process would not wait for the peer.
 func (j *Job) isOutdatedHolder(d *Downlink) bool {
-	return j.terms.Sleep && j.inGrace && !slices.ContainsFunc(j.grantMark.Peers, d.isSameProcess)
+	isListed := slices.ContainsFunc(j.grantMark.Peers, d.isSameProcess)
+	if j.inGrace {
+		return j.terms.Sleep && !isListed
+	}
+	staysListed := j.pendingGrantMark == nil || slices.ContainsFunc(j.pendingGrantMark.Peers, d.isSameProcess)
+	return j.terms.Durable && j.terms.NeedsFencing() && !(isListed && staysListed)
 }
 
 // isSameProcess reports whether the peer is the same process as h, even if it has given up on this grantor and

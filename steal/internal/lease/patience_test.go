@@ -379,6 +379,20 @@ func TestTheJournalDoesNotVouchForAnAwaitedHolder(t *testing.T) {
 	}
 }
 
+// TestAHolderThatTheJournalHasDroppedDoesNotResume leaves its task in the queue. After a restart, the home node would
+// grant that task again without waiting for the holder's lease.
+func TestAHolderThatTheJournalHasDroppedDoesNotResume(t *testing.T) {
+	o := newOutage(t, time.Second, func(t *Terms) { t.Durable, t.Sleep = true, true })
+	o.Step("spare", Cordon{On: true})
+	isolate(o.Concert, "thief", 2*LeaseTTL)
+	leases := o.Nodes["home"].Leases
+	leases.WriteGrantMark(leases.Job(o.run.Piece.Job), Holder{Peer: "spare", Incarnation: 1}, 1)
+	o.Pass(reconnectTime)
+	if hasResumed(o.Concert, o.run) {
+		t.Error("the command resumes")
+	}
+}
+
 func TestUsersLearnWhichNodeIsAwaited(t *testing.T) {
 	o := newOutage(t, 0, func(t *Terms) { t.LostAfter = 10 * time.Minute })
 	o.Step("home", Members{List: []Member{{Peer: "home"}, {Peer: "thief", Name: "pi"}}})
