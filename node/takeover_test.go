@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -113,6 +114,41 @@ func TestAJobThatLosesEachHomeAtOnceIsPaused(t *testing.T) {
 			if why := (*jobtable.Job)(c.Node(home).Jobs()[0]).Paused(); strings.Contains(why, "may be crashing them") != wantsPause {
 				t.Fatalf("the reason for a pause is %q; want one: %v", why, wantsPause)
 			}
+		}
+	})
+}
+
+// TestJobsMoveTogetherAndInOrder: the jobs of a lost node, more than a replica moves at once, arrive on one node in the
+// order of their submission. A finished job and a job that never moves hold up none of them.
+func TestJobsMoveTogetherAndInOrder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startKeepers(t, 4)
+		submitForTomorrow(t, c.Node(0), "stays", -1)
+		if _, err := submitForTomorrow(t, c.Node(0), "finished", 0).Cancel(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		var want []string
+		for i := range 36 {
+			time.Sleep(time.Millisecond) // the clock of a bubble stands still otherwise
+			want = append(want, strconv.Itoa(i))
+			submitForTomorrow(t, c.Node(0), want[i], 0)
+		}
+		time.Sleep(5 * time.Second)
+		c.Kill(0)
+		time.Sleep(2 * time.Minute)
+		homes := homesOf(c, "0")
+		if len(homes) != 1 {
+			t.Fatalf("the first job is on the nodes %v", homes)
+		}
+		var got []string
+		for _, j := range c.Node(homes[0]).Jobs() {
+			got = append(got, j.Title)
+			if (*jobtable.Job)(j).Halted() {
+				t.Errorf("job %s is still halted", j.Title)
+			}
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("the new home node has the jobs %v, want %v", got, want)
 		}
 	})
 }

@@ -9,6 +9,8 @@
 // first find a node that is able to run the job (suitability.go). A finished job moves only if it has unfetched results
 // or a user asks for it, because otherwise a laptop would lose a thousand old jobs whenever it sleeps.
 //
+// The jobs of one lost node move to the same node where they can, and start in the order of their submission (order.go).
+//
 // A job may be what crashes its home nodes. It is paused when it has lost three in a row while its first unfinished
 // task stayed the same, or two if the second lasted less than ten minutes and finished no task.
 //

@@ -69,6 +69,7 @@ type Replicas struct {
 	watches  map[string]*watch  // by job; mu guards this and the fields below
 	attempts int                // the calls of attempt in progress
 	searches map[string]*search // by the ID or name of a home node
+	convoys  map[string]*convoy // by the ID of a lost home node
 }
 
 // maxReplicas limits the replicas of a job. More replicas tolerate more simultaneous failures, but each costs the home
@@ -79,14 +80,14 @@ const maxReplicas = 6
 // call Resume and then Run.
 func (f *Replicas) Resume() {
 	f.ctx, f.stop = context.WithCancel(context.Background())
-	f.searches = make(map[string]*search)
+	f.searches, f.convoys = make(map[string]*search), make(map[string]*convoy)
 	f.Files.OnDamage(func(ctx context.Context, job string) error {
 		defer f.Logs.Renounce(job)()
 		_, err := f.Take(ctx, job, false)
 		return err
 	})
 	for _, l := range f.Logs.Own() {
-		f.superviseJob(l, nil)
+		f.superviseJob(l, nil, nil)
 	}
 }
 
@@ -116,7 +117,7 @@ func (f *Replicas) Submit(ctx context.Context, s home.Submission, dir string, re
 	(*log).Keep()
 	f.updateMarker(j, head)
 	f.Files.SetReplicatedJob(head.Files, j.ID.String())
-	f.superviseJob(*log, j)
+	f.superviseJob(*log, j, nil)
 	return j, nil
 }
 
@@ -182,19 +183,24 @@ func (f *Replicas) journalForLog(log **copies.Log, open func(record func([]byte)
 
 // superviseJob starts a goroutine that suspends, resumes or removes a job as the state of its log changes. If j is nil,
 // the job is first restored from the log. The returned channel is closed once the log is ready and the job is restored.
-func (f *Replicas) superviseJob(l *copies.Log, j *home.Job) (ready chan struct{}) {
+// turn is nil unless the job has just been taken over automatically.
+func (f *Replicas) superviseJob(l *copies.Log, j *home.Job, turn *place) (ready chan struct{}) {
 	ready = make(chan struct{})
 	f.Go(func() {
 		l.Watch(copies.Hooks{
 			Running: j != nil,
 			Ready: func() {
 				if j == nil {
-					j = f.restoreJob(l)
+					turn.pass(f.ctx, stageEnlisted, func() { j = f.restoreJob(l) })
+				}
+				if j == nil {
+					turn.leave()
 				}
 				if j != nil {
 					f.updateMarker(j, l.Head())
 					f.Go(func() {
 						<-j.Done()
+						turn.leave()
 						if !j.Ended().IsZero() {
 							f.updateMarker(j, l.Head())
 						}
@@ -210,7 +216,7 @@ func (f *Replicas) superviseJob(l *copies.Log, j *home.Job) (ready chan struct{}
 				if !on {
 					f.Log.Warn("a job is suspended until a majority of its replicas can be reached", "job", j.ID, "silent", l.Missing())
 				}
-				j.Halt(!on)
+				turn.setMayRun(on, j.Halt)
 			},
 			Moved: func(next string) {
 				f.Log.Info("another node has taken over a job", "job", l.Head().Job, "as", next)

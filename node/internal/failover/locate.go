@@ -24,10 +24,19 @@ type sighting struct {
 	Latest    string // the newest ID, or "" if the job has not moved
 	Moves     int    // how often the job has moved in all
 
+	// Keepers are the nodes that store the replicas of Job. They may be unknown if the job has moved.
+	Keepers []string
+
 	// The remaining fields are set only if the job has not moved.
-	Delay    time.Duration
-	Obstacle string
-	Keepers  []string
+	Delay     time.Duration
+	Obstacle  string
+	IsDormant bool // see watch.isDormant
+}
+
+// isAboutToMove reports whether nothing is known to keep a job from moving once its home node has been silent for the
+// given time.
+func (s *sighting) isAboutToMove(silence time.Duration) bool {
+	return s.Delay > 0 && s.Delay <= silence && s.Obstacle == "" && !s.IsDormant
 }
 
 // sightingsOf returns what this node's logs say about the jobs of the node with the given ID or name.
@@ -46,10 +55,17 @@ func (f *Replicas) sightingsOf(home string) (all []sighting) {
 				continue
 			}
 			one := sighting{Job: alias.Job, Title: cmp.Or(head.Title, head.Runs), Submitted: head.Submitted, Moves: head.Moves}
+			switch alias.Job {
+			case head.Job:
+				one.Keepers = head.Members
+			case head.Of:
+				one.Keepers = head.OfMembers
+			}
 			if last := len(aliases) - 1; i < last {
 				one.Next, one.Latest = aliases[i+1].Job, aliases[last].Job
 			} else {
-				one.Delay, one.Obstacle, one.Keepers = head.TakeoverAfter, f.watchOf(head.Job).obstacle, head.Members
+				w := f.watchOf(head.Job)
+				one.Delay, one.Obstacle, one.IsDormant = head.TakeoverAfter, w.obstacle, w.isDormant()
 			}
 			all = append(all, one)
 		}
@@ -119,8 +135,13 @@ func (f *Replicas) collectSightings(home string, earlier map[string]sighting) ma
 		for _, s := range a.Sightings {
 			best, isKnown := found[s.Job]
 			if !isKnown || cmp.Or(s.Moves-best.Moves, len(s.Obstacle)-len(best.Obstacle)) > 0 {
-				found[s.Job] = s
+				best, s = s, best
 			}
+			if best.Keepers == nil {
+				best.Keepers = s.Keepers
+			}
+			best.IsDormant = best.IsDormant || s.IsDormant
+			found[best.Job] = best
 		}
 	}
 	return found

@@ -171,6 +171,14 @@ const (
 	penaltyOutdated // as a replica, it would prevent the next automatic takeover
 )
 
+// formerHomePenalty returns penaltyFormerHome if the node has been the job's home, and otherwise 0.
+func formerHomePenalty(head copies.Head, node string) int {
+	if slices.ContainsFunc(head.Aliases(), func(e copies.Alias) bool { return copies.HomeOf(e.Job) == node }) {
+		return penaltyFormerHome
+	}
+	return 0
+}
+
 // rankCandidates asks the other nodes that may store a job whether they could be its home, and returns those that
 // answer, best first. Gossip takes some seconds to notice a failure, so its word is not enough.
 func (f *Replicas) rankCandidates(ctx context.Context, head copies.Head, job *jobSummary, excluded []string) (all []candidate) {
@@ -189,9 +197,7 @@ func (f *Replicas) rankCandidates(ctx context.Context, head copies.Head, job *jo
 		case a.Refusal != "":
 			c.refusal, c.penalty = errors.New(a.Refusal), penaltyUnsuitable
 		}
-		if slices.ContainsFunc(head.Aliases(), func(e copies.Alias) bool { return copies.HomeOf(e.Job) == c.id }) {
-			c.penalty += penaltyFormerHome
-		}
+		c.penalty += formerHomePenalty(head, c.id)
 		all = append(all, c)
 	}
 	slices.SortStableFunc(all, func(a, b candidate) int { return a.penalty - b.penalty })

@@ -74,7 +74,7 @@ func (f *Replicas) Take(ctx context.Context, name string, force bool) (t control
 			t.Silent = append(t.Silent, f.NameOf(m))
 		}
 		if from.Next == "" {
-			return t, f.becomeSuccessor(context.WithoutCancel(ctx), &t, from, false)
+			return t, f.becomeSuccessor(context.WithoutCancel(ctx), &t, from, nil)
 		}
 		if t.Job, err = from.Propose(ctx, nil); err != nil {
 			return t, apierr.Refused(err.Error(), "try again")
@@ -91,6 +91,13 @@ func (f *Replicas) Take(ctx context.Context, name string, force bool) (t control
 // takeAutomatically takes a job over at the request of one of its replicas. Unlike Take, it never uses force, and leaves
 // a successor to that successor's own replicas.
 func (f *Replicas) takeAutomatically(head copies.Head) error {
+	var taken control.Taken
+	turn := f.joinConvoy(f.ctx, head)
+	defer func() {
+		if taken.WaitSeconds == 0 { // the job has not become this node's
+			turn.leave()
+		}
+	}()
 	ctx, cancel := context.WithTimeout(f.ctx, copies.TakeTimeout)
 	defer cancel()
 	done, err := f.awaitOtherTakeover(ctx, cmp.Or(head.Files, head.Job))
@@ -109,7 +116,7 @@ func (f *Replicas) takeAutomatically(head copies.Head) error {
 		return err
 	}
 	f.Log.Info("taking over a job whose home node is unreachable", "job", head.Job, "home", head.HomeName)
-	return f.becomeSuccessor(f.ctx, new(control.Taken), from, true)
+	return f.becomeSuccessor(f.ctx, &taken, from, turn)
 }
 
 // awaitOtherTakeover waits until this node makes no other attempt to take over the job with the given key, and keeps
@@ -207,8 +214,9 @@ func noteLoss(head *copies.Head, j *home.Job) (pause string) {
 
 // becomeSuccessor creates a job on this node from the records of a log that this node has ended, and proposes to the
 // replicas that the new job replace the old job. ctx should have no deadline, because transfers of records and files may
-// take arbitrarily long. They fail if they stall.
-func (f *Replicas) becomeSuccessor(ctx context.Context, t *control.Taken, from *copies.Taking, isAutomatic bool) error {
+// take arbitrarily long. They fail if they stall. turn is nil if a user has asked for the takeover.
+func (f *Replicas) becomeSuccessor(ctx context.Context, t *control.Taken, from *copies.Taking, turn *place) error {
+	isAutomatic := turn != nil
 	of, source := from.Head, f.journalOfRecords(from.Records)
 	oldJob, err := f.Table.RestoreApart(source) // its terms determine which nodes may store replicas
 	if err != nil {
@@ -231,7 +239,8 @@ func (f *Replicas) becomeSuccessor(ctx context.Context, t *control.Taken, from *
 		defer done()
 	}
 	journal, log := f.newJournal(head)
-	j, err := f.Table.Succeed(ctx, source, journal, pause)
+	var j *home.Job
+	turn.pass(ctx, stageSaved, func() { j, err = f.Table.Succeed(ctx, source, journal, pause) })
 	if err != nil {
 		return apierr.Refused(fmt.Sprintf("cannot save job %s on this node and its replicas: %v", of.Job, err), "try again")
 	}
@@ -240,7 +249,7 @@ func (f *Replicas) becomeSuccessor(ctx context.Context, t *control.Taken, from *
 	l := *log
 	l.Keep()
 	f.Files.SetReplicatedJob(head.Files, j.ID.String())
-	ready := f.superviseJob(l, nil)
+	ready := f.superviseJob(l, nil, turn)
 	if t.Job, err = from.Propose(ctx, l); err != nil {
 		l.Conclude()
 		return apierr.Refused(fmt.Sprintf("it is not known yet whether this node has taken over job %s: %v", of.Job, err), "if the takeover has succeeded, the job will appear in \"filch jobs\"")

@@ -1,9 +1,11 @@
 package failover
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -150,6 +152,7 @@ func (f *Replicas) startAttempts(ctx context.Context, orphans []copies.Status, r
 	defer f.mu.Unlock()
 	previous := f.watches
 	f.watches = make(map[string]*watch, len(orphans))
+	slices.SortFunc(orphans, func(a, b copies.Status) int { return a.Head.Submitted.Compare(b.Head.Submitted) })
 	for _, s := range orphans {
 		head, w := s.Head, previous[s.Head.Job]
 		if w == nil {
@@ -196,21 +199,47 @@ func (f *Replicas) attempt(ctx context.Context, head copies.Head) (err error) {
 		return errors.New("its commands may run only on that node")
 	}
 	f.updateWatch(head.Job, func(w *watch) { w.isTaking = true })
-	if refusal == nil {
-		if refusal = f.nominate(ctx, f.ID, head); refusal == nil {
-			return nil
-		}
-	}
-	refusals := []string{f.Name + ": " + refusal.Error()}
-	for _, c := range f.rankCandidates(ctx, head, job, []string{copies.HomeOf(head.Job)}) {
+	var refusals []string
+	for c := range f.nominees(ctx, head, job, refusal) {
 		if c.refusal == nil {
 			if c.refusal = f.nominate(ctx, c.id, head); c.refusal == nil {
 				return nil
 			}
 		}
-		refusals = append(refusals, f.NameOf(c.id)+": "+c.refusal.Error())
+		if c.id == f.ID {
+			refusals = slices.Insert(refusals, 0, f.Name+": "+c.refusal.Error())
+		} else {
+			refusals = append(refusals, f.NameOf(c.id)+": "+c.refusal.Error())
+		}
 	}
 	return fmt.Errorf("no node is suitable (%s)", strings.Join(refusals[:min(len(refusals), maxRefusalsListed)], "; "))
+}
+
+// nominees yields the nodes that might take a job over, best first. refusal is why this node cannot, or nil. The other
+// nodes are asked only if this one is not the first choice, or has failed.
+func (f *Replicas) nominees(ctx context.Context, head copies.Head, job *jobSummary, refusal error) iter.Seq[candidate] {
+	return func(yield func(candidate) bool) {
+		preferred := slices.DeleteFunc(f.preferredHomes(head), func(id string) bool { return !f.isAlive(id) })
+		self := candidate{id: f.ID, refusal: refusal, penalty: formerHomePenalty(head, f.ID)}
+		if refusal != nil {
+			self.penalty += penaltyUnsuitable
+		}
+		var all []candidate
+		if self.penalty > 0 || slices.Index(preferred, f.ID) != 0 {
+			all = append(all, self)
+		} else if !yield(self) {
+			return
+		}
+		all = append(all, f.rankCandidates(ctx, head, job, []string{copies.HomeOf(head.Job)})...)
+		rank := func(c candidate) int {
+			if i := slices.Index(preferred, c.id); i >= 0 {
+				return i
+			}
+			return len(preferred)
+		}
+		slices.SortStableFunc(all, func(a, b candidate) int { return cmp.Or(a.penalty-b.penalty, rank(a)-rank(b)) })
+		slices.Values(all)(yield)
+	}
 }
 
 // report returns this node's answer to a poll.
