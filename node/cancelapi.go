@@ -27,6 +27,7 @@ func (a api) Cancel(ctx context.Context, name string) (control.Cancelled, error)
 	if err != nil {
 		return control.Cancelled{}, err
 	}
+	defer a.node.work.liveOutput.SaveForCancel(ctx, j)()
 	ctx, cancel := contextForCancelRequest(ctx)
 	defer cancel()
 	a.node.work.files.BeginCancel(j)
@@ -51,6 +52,7 @@ func (a api) CancelJobs(ctx context.Context, names []string) (map[string]control
 	if len(jobs) == 0 {
 		return answers, a.checkReady()
 	}
+	defer a.node.work.liveOutput.SaveForCancel(ctx, jobs...)()
 	ctx, cancel := contextForCancelRequest(ctx)
 	defer cancel()
 	all, err := a.node.work.table.CancelAll(ctx, jobs)
@@ -65,10 +67,11 @@ func (a api) CancelJobs(ctx context.Context, names []string) (map[string]control
 	return answers, nil
 }
 
-// finishCancel deletes the results of a cancelled job that were not fetched, and returns the answer for the API.
+// finishCancel holds back the results of a cancelled job that were not fetched, and returns the answer for the API.
 func (n *Node) finishCancel(j *home.Job, c Cancelled) control.Cancelled {
 	n.work.files.FinishCancel(j)
-	v := control.Cancelled{Accepted: c.Accepted, Stopped: c.Stopped, Unknown: c.Unknown, Unconfirmed: []string{}, ResultsDeleted: n.viewJob(j).ResultsDeleted}
+	job := n.viewJob(j)
+	v := control.Cancelled{Accepted: c.Accepted, Stopped: c.Stopped, Unknown: c.Unknown, Unconfirmed: []string{}, ResultsDeleted: job.ResultsDeleted, ResultsHeld: job.ResultsHeld}
 	for _, p := range c.Unconfirmed {
 		v.Unconfirmed = append(v.Unconfirmed, n.nameOf(p))
 	}

@@ -149,7 +149,7 @@ func (a api) Taken(_ context.Context, name string, by control.Sender, r control.
 }
 
 // Fetch implements control.Backend.
-func (a api) Fetch(ctx context.Context, name string, quiet bool) (control.Fetched, error) {
+func (a api) Fetch(ctx context.Context, name string, options control.FetchOptions) (control.Fetched, error) {
 	if err := a.checkReady(); err != nil {
 		return control.Fetched{}, err
 	}
@@ -161,7 +161,7 @@ func (a api) Fetch(ctx context.Context, name string, quiet bool) (control.Fetche
 			return control.Fetched{}, apierr.From(err)
 		}
 	}
-	return a.node.work.files.Remote.Fetch(ctx, name, quiet)
+	return a.node.work.files.Remote.Fetch(ctx, name, options)
 }
 
 // Left implements control.Backend.

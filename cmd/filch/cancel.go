@@ -34,8 +34,9 @@ func newCancelCmd() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "cancel job…",
 		Short: "Cancel jobs",
-		Long: `Cancel jobs and stop their running tasks. Finished tasks keep their outcomes. If a job was
-submitted with --carry and --home, cancelling it deletes the results that you have not fetched.
+		Long: `Cancel jobs and stop their running tasks. Finished tasks keep their outcomes, and "filch logs" still shows what the
+running tasks had printed. If a job was submitted with --carry and --home, the results that you have not fetched arrive
+only through "filch fetch JOB". They are kept for a week, or until their space is needed.
 
 ` + selector.Help + ` A range or "all" cancels only unfinished jobs.
 
@@ -45,7 +46,7 @@ filch reports the progress of each job with these words:
   stopped            No task is running on any node.
   unconfirmed: NODE  NODE did not answer within --timeout. It may still be
                      running tasks of the job, if they are Go functions or if
-                     the job was submitted with --keep.`,
+                     the job was submitted with --cut-off keep.`,
 		Args:              cli.Arguments(1, math.MaxInt, "a job"),
 		ValidArgsFunction: local.CompleteJobs(0),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -85,6 +86,9 @@ filch reports the progress of each job with these words:
 				}
 				if err := writeCancelResult(c.OutOrStdout(), link.jobDisplayName, a, output, len(links) > 1 || len(args) > 1); err != nil {
 					return err
+				}
+				if a.ResultsHeld > 0 {
+					fmt.Fprintf(c.ErrOrStderr(), "filch: cancel: %s\n", render.HeldResultsNotice(a.ResultsHeld, link.jobDisplayName))
 				}
 				if a.ResultsDeleted > 0 {
 					fmt.Fprintf(c.ErrOrStderr(), "filch: cancel: deleted the results of %d tasks, which had not been fetched\n", a.ResultsDeleted)

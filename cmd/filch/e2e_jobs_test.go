@@ -4,6 +4,7 @@ package main
 
 import (
 	"encoding/json"
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -104,6 +105,54 @@ func TestJobsOnANode(t *testing.T) {
 	}
 }
 
+// TestCancelKeepsTheOutput: the short and the long output of running tasks outlast their cancellation and a restart of
+// the home node, wherever the tasks ran.
+func TestCancelKeepsTheOutput(t *testing.T) {
+	nodes := startCluster(t, 2)
+	dir := t.TempDir()
+	want := make(map[string]string)
+	for _, on := range []string{"n0", "n1"} {
+		for _, lines := range []int{2, 100000} {
+			script := fmt.Sprintf("seq %d; echo problem >&2; sleep 600", lines)
+			c := withoutNodeEnv(filch(t, "submit", "--socket", nodes[0].socket, "--on", on, "--max-running", "1", "--", script+" # {}", ":::", "1", "2"))
+			c.Dir = dir
+			out, errs, code := finish(t, c)
+			if code != 0 {
+				t.Fatalf("submit: exit %d: %s", code, errs)
+			}
+			job := strings.TrimSpace(out)
+			steady.Until(t, "the task has printed everything", func() bool {
+				_, errs, _ = nodes[0].jobVerb(t, "logs", job)
+				return strings.Contains(errs, "problem")
+			}, &errs)
+			nodes[0].jobVerb(t, "cancel", job)
+			want[job] = numberedLines(lines)
+		}
+	}
+	check := func(when string) {
+		for job, text := range want {
+			out, errs, code := nodes[0].jobVerb(t, "logs", job)
+			if code != 0 || out != text || !strings.Contains(errs, "problem\n") {
+				t.Errorf("%s: logs %s: exit %d, %d bytes instead of %d: %s", when, job, code, len(out), len(text), errs)
+			}
+		}
+	}
+	check("after the cancellation")
+	nodes[0].Process.Kill()
+	_ = nodes[0].waited()
+	nodes[0] = startUp(t, nodes[0].dir, "", "--listen", "127.0.0.1:0", "--name", "n0")
+	check("after a restart")
+}
+
+// numberedLines returns the output of "seq n".
+func numberedLines(n int) string {
+	var b strings.Builder
+	for i := range n {
+		fmt.Fprintln(&b, i+1)
+	}
+	return b.String()
+}
+
 // TestTheThreeAnswersOfCancel are all there: stopped, of what a living node ran; accepted, while it is not known what a
 // node that vanished does; unconfirmed and its name, when it never will be.
 func TestTheThreeAnswersOfCancel(t *testing.T) {
@@ -128,7 +177,7 @@ func TestTheThreeAnswersOfCancel(t *testing.T) {
 	}
 	one := submit("one")
 	cancel(one, "25s", "stopped")
-	if _, errs, code := nodes[0].jobVerb(t, "logs", one); code != 0 || !strings.Contains(errs, "no output is stored for cancelled tasks (1)") {
+	if _, errs, code := nodes[0].jobVerb(t, "logs", one); code != 0 || !strings.Contains(errs, "the output of cancelled tasks (1) ends") {
 		t.Errorf("logs of a cancelled task: exit %d: %s", code, errs)
 	}
 	two := submit("two")

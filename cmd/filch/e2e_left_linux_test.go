@@ -331,7 +331,9 @@ func TestAnOutcomeWaitsForCopiesOfItsFiles(t *testing.T) {
 	if _, errs, code := h.laptop.jobVerb(t, "cancel", job); code != 0 {
 		t.Errorf("cancel: exit %d: %s", code, errs)
 	}
-	h.emptied(h.nodes...)
+	h.emptied(h.nodes[1])
+	h.fetched(job)
+	h.emptied(h.nodes[0])
 }
 
 // TestARefusedTakeDoesNotStopTheJob: a node without room has ended the job's log before it finds that out. The home goes on with the job when it is back.
@@ -355,7 +357,7 @@ func TestARefusedTakeDoesNotStopTheJob(t *testing.T) {
 	h.emptied(append(h.nodes, small)...)
 }
 
-// TestTheLaptopSaysWhatHasNotCome: results wait for a folder that was moved; tasks that have failed are counted, and so are results that a cancel has deleted.
+// TestTheLaptopSaysWhatHasNotCome: results wait for a folder that was moved; tasks that have failed are counted, and the results of a cancelled job arrive only on request.
 func TestTheLaptopSaysWhatHasNotCome(t *testing.T) {
 	h := newHousehold(t, 1, map[string]string{"in": "x\n"})
 	script := fmt.Sprintf("sleep 0; until test {} = 1 -o -e %s{}; do sleep 0.1; done; test {} != 1 && echo {} >>in", h.gate)
@@ -383,16 +385,22 @@ func TestTheLaptopSaysWhatHasNotCome(t *testing.T) {
 	h.laptop.switchOff()
 	h.write(h.gate+"3", "")
 	h.until(h.nodes[0], job, "a result waits", func(j control.Job) bool { return j.Ended != nil && j.Results == 1 })
-	if _, errs, _ := h.nodes[0].jobVerb(t, "cancel", job); !strings.Contains(errs, "deleted the results of 1 tasks, which had not been fetched") {
+	if _, errs, _ := h.nodes[0].jobVerb(t, "cancel", job); !strings.Contains(errs, "the results of 1 task are kept") {
 		t.Errorf("cancel says %q", errs)
 	}
 	port := h.nodes[0].port(t)
 	h.nodes[0].switchOff()
 	h.nodes[0] = startUp(t, h.nodes[0].dir, "", "--listen", port, "--name", "n0", "--workers", "1", "--accept", "exec")
 	h.openLaptop()
-	if _, errs, code := h.laptop.jobVerb(t, "fetch", job); code == 0 || !strings.Contains(errs, "the results of 1 tasks were deleted") {
-		t.Errorf("fetch: exit %d: %s", code, errs)
+	for _, verb := range [][]string{{"wait", job}, {"fetch"}, {"retry", job}} {
+		if _, errs, _ := h.laptop.jobVerb(t, verb[0], verb[1:]...); !strings.Contains(errs, `"filch fetch `) || h.read("in") != "x\n2\n" {
+			t.Errorf("%s says %q, and the file has %q", verb, errs, h.read("in"))
+		}
 	}
+	if said := h.fetched(job); h.read("in") != "x\n2\n3\n" {
+		t.Errorf("fetch says %q, and the file has %q", said, h.read("in"))
+	}
+	h.emptied(h.nodes...)
 }
 
 // TestAFailingReplicaNodeIsReplaced: a submission succeeds if the node that it prefers for a replica has just died, and

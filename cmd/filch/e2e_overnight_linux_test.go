@@ -385,7 +385,7 @@ func TestResultsOfALostLaptopCanBeRescued(t *testing.T) {
 	h.project = filepath.Join(into, h.project)
 	h.expectFiles(map[string]string{"in": "", "out1": "text", "out2": "text", "log": "1\n2\n", "last": "2\n"})
 	h.nodes[0].jobVerb(t, "cancel", short)
-	h.emptied(h.nodes[0])
+	h.until(h.nodes[0], job, "the results no longer wait for the laptop", func(j control.Job) bool { return j.Results == 0 && j.ResultsHeld == 2 })
 }
 
 // TestALateTakeoverFreesFetchedResults takes over a job from a replica that was off while the results were fetched.

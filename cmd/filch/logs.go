@@ -41,8 +41,8 @@ If you select several tasks, the output of each failed task is followed by a lin
 task and its command.
 
 The job's home node stores the whole output on its disk, up to the total that you set with "filch up --outputs". If
-a part of the output is missing, filch prints a notice on standard error. The output of cancelled tasks is not
-stored, which a notice also says.
+a part of the output is missing, filch prints a notice on standard error. The output of a cancelled task ends
+just before its cancellation, which a notice also says.
 
 The exit code is 0 if the whole output was printed, even if tasks failed or were cancelled, and ` + fmt.Sprint(parallel.ExitError) + ` otherwise.`,
 		Example: `  filch logs 3.7
@@ -215,7 +215,7 @@ func (o *outputOptions) print(c *cobra.Command, client *control.Client, verb str
 		err = errors.Join(err, broken)
 	}
 	if verb == "logs" && shown.cancelledTasks > 0 {
-		link.printNotice("no output is stored for cancelled tasks (%d), even if they had started", shown.cancelledTasks)
+		link.printNotice("the output of cancelled tasks (%d) ends just before their cancellation, and is missing if their node did not answer", shown.cancelledTasks)
 	}
 	if verb == "attach" && err == nil {
 		err = link.checkResultFiles(s.StartCtx)

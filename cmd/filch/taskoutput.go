@@ -25,7 +25,7 @@ type outputPrinter struct {
 	labelsFailures bool   // the output of each failed task is followed by a line that names the task
 	isIncomplete   bool   // some of the output could not be printed
 	storeError     string // why the home node could not write some of that output to its disk, or ""
-	cancelledTasks int    // how many of the printed tasks were cancelled, and so have no output
+	cancelledTasks int    // how many of the printed tasks were cancelled
 }
 
 // fetchPage returns the next page of output. after and seen are the cursors from the previous page; see

@@ -53,6 +53,7 @@ var (
 	Requirements  = ofNodes("requirements", "read the labels of features", announced)
 	Takeover      = ofNodes("takeover", "take part in an automatic takeover", announced)
 	ReadOnlyPaths = ofNodes("read-only-paths", "share a path with --allow-read", announced)
+	HeldResults   = ofNodes("held-results", "fetch the results of a cancelled job", announced)
 )
 
 // A Feature is something that not every release can do.

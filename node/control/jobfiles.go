@@ -56,6 +56,7 @@ type Fetched struct {
 	Lost      bool     `json:"lost,omitempty"`     // the home node forgot the job before all results arrived
 	Failed    int      `json:"failed,omitempty"`   // number of failed tasks
 	Deleted   int      `json:"deleted,omitempty"`  // tasks that lost unfetched results to a cancellation
+	Held      int      `json:"held,omitempty"`     // tasks of a cancelled job whose results wait for FetchOptions.Held
 	Missing   []string `json:"missing,omitempty"`  // IDs of the tasks with results that the home node has lost
 	Waits     string   `json:"waits,omitempty"`    // why the job is not progressing
 	Over      bool     `json:"over"`               // the job has ended, and nothing remains to be fetched
@@ -64,6 +65,12 @@ type Fetched struct {
 	// Postponed reports that nothing was fetched now, because one of the job's commands is running on this machine.
 	Postponed bool  `json:"postponed,omitempty"`
 	Rerun     Rerun `json:"rerun,omitzero"`
+}
+
+// FetchOptions modify a request to fetch the results of a job.
+type FetchOptions struct {
+	Quiet bool // the next response still counts the results as recent
+	Held  bool // fetch the results even if the job was cancelled
 }
 
 // A Rerun describes the one attempt of the submitting node to run tasks with lost results again. These tasks stay in
@@ -136,9 +143,8 @@ type FilesBackend interface {
 	// of them.
 	Results(ctx context.Context, id string, to Sender, send func(Result, io.Reader) error) error
 	Taken(ctx context.Context, id string, by Sender, r Receipt) error
-	// Fetch copies the waiting results from a job's home into the job's local directory. If quiet is set, the next
-	// response still counts them as recent.
-	Fetch(ctx context.Context, id string, quiet bool) (Fetched, error)
+	// Fetch copies the waiting results from a job's home into the job's local directory.
+	Fetch(ctx context.Context, id string, options FetchOptions) (Fetched, error)
 	// Left returns the jobs that this machine has sent to other nodes with their files.
 	Left() []Job
 	// Room returns the number of bytes available for the files of other machines' jobs.
@@ -394,6 +400,11 @@ func parseReceipt(q url.Values) (r Receipt, err error) {
 // Fetch makes the node copy the waiting results from a job's home into the job's local directory.
 func (c *Client) Fetch(ctx context.Context, id string) (Fetched, error) { return c.fetch(ctx, id, nil) }
 
+// FetchHeld is like Fetch, but also copies the results of a job that was cancelled.
+func (c *Client) FetchHeld(ctx context.Context, id string) (Fetched, error) {
+	return c.fetch(ctx, id, url.Values{"held": {"true"}})
+}
+
 // FetchQuietly is like Fetch, but the next Fetch still reports the results as recent.
 func (c *Client) FetchQuietly(ctx context.Context, id string) (Fetched, error) {
 	return c.fetch(ctx, id, url.Values{"quiet": {"true"}})
@@ -421,7 +432,8 @@ func (s *Server) handleJobFiles(w http.ResponseWriter, r *http.Request, id, verb
 		return true, writeJSON(w, struct{}{}, s.jobs.Taken(r.Context(), id, by, receipt))
 	case "fetch":
 		defer liftWriteDeadline(w)()
-		l, err := s.jobs.Fetch(r.Context(), id, r.URL.Query().Get("quiet") == "true")
+		query := r.URL.Query()
+		l, err := s.jobs.Fetch(r.Context(), id, FetchOptions{Quiet: query.Get("quiet") == "true", Held: query.Get("held") == "true"})
 		return true, writeJSON(w, l, err)
 	}
 	return false, nil

@@ -161,7 +161,9 @@ type Job struct {
 	FilesKept bool `json:"files_kept,omitempty"`
 	// Upload describes the installed files of an unfinished job's snapshot.
 	Upload *Upload `json:"upload,omitempty"`
-	// ResultsDeleted counts the tasks whose unfetched results were deleted by a cancellation.
+	// ResultsHeld replaces Results if the job was cancelled. These results are fetched only at the user's request.
+	ResultsHeld int `json:"results_held,omitempty"`
+	// ResultsDeleted counts the tasks whose unfetched results were deleted after a cancellation.
 	ResultsDeleted int `json:"results_deleted,omitempty"`
 	// NoOutput reports that the job has ended, and that its home node keeps no output of its tasks.
 	NoOutput bool `json:"no_output,omitempty"`
@@ -270,6 +272,7 @@ type Cancelled struct {
 	Unknown     bool     `json:"unknown"` // a task may still be running on an unidentified node
 
 	ResultsDeleted int `json:"results_deleted,omitempty"` // tasks that lost their unfetched results
+	ResultsHeld    int `json:"results_held,omitempty"`    // see Job.ResultsHeld
 }
 
 // Explanation is the response to GET /v1/explain. It describes a task's history and the reasons for it.

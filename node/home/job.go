@@ -51,6 +51,8 @@ type Job struct {
 	hasHandle       atomic.Bool                // see NoteHandle
 	cancelSuccessor atomic.Pointer[CancelFunc] // set by StartMirroring
 
+	partialOutputs atomic.Pointer[map[int]*PartialOutput] // see KeepIfCancelled
+
 	isListed   bool // the job has been added to Table.jobs, which may be after its end; guarded by Table.mu
 	isArchived bool // archiveFinished has seen the job; guarded by Table.mu
 
@@ -179,6 +181,10 @@ func (j *Job) handleCommit(c core.Commit, outputs []steal.Output) func() {
 func (j *Job) recordCommit(c core.Commit, outputs []steal.Output) {
 	if n := c.Piece.Len(); n > 1 && uint64(len(c.Values)) == n && j.exporter() != nil {
 		j.recordEach(c, outputs)
+		return
+	}
+	j.recordPartialOutputs(&c)
+	if c.Piece.Len() == 0 {
 		return
 	}
 	ran := c.Ran / time.Duration(c.Piece.Len())

@@ -148,7 +148,7 @@ func TestLeftJobsSurviveAnUpgrade(t *testing.T) {
 		server.awaitJob(t, job, "the result of task 2 waits", resultWaits)
 		server.awaitJob(t, cancelled, "the result of task 2 waits", resultWaits)
 		released.command(t, server, "cancel", cancelled)
-		server.awaitJob(t, cancelled, "the result is deleted", func(j control.Job) bool { return j.ResultsDeleted == 1 })
+		server.awaitJob(t, cancelled, "the result is deleted or held", func(j control.Job) bool { return j.ResultsDeleted+j.ResultsHeld == 1 })
 		server.kill()
 
 		server = current.up(t, "server", server.dir, "")
@@ -171,8 +171,8 @@ func TestLeftJobsSurviveAnUpgrade(t *testing.T) {
 			"out1": "mine\n", "out1.filch-0": "as submitted\n", "out2": "as submitted\n", "out3": "as submitted\n",
 			"in": "edited\n", "out4": "edited\n", "signed": "secret\n", "log": "1\n2\n3\n4\n",
 		})
-		if got := current.fetchAll(t, laptop, cancelled); got.Results != 1 || got.Deleted != 1 {
-			t.Errorf("filch fetch reports %+v for the cancelled job, want 1 result fetched and 1 deleted", got)
+		if got := current.fetchAll(t, laptop, cancelled); got.Results+got.Deleted != 2 || got.Results == 0 {
+			t.Errorf("filch fetch reports %+v for the cancelled job, want 1 result fetched, and 1 fetched or deleted", got)
 		}
 		server.awaitCleanup(t)
 	})

@@ -35,8 +35,13 @@ func (j *job) runSubmitted(ctx context.Context) error {
 	}
 	result := j.betweenRestarts(ctx, "attach", "-k", id)
 	if j.fate == cancelled {
-		if result.exit > j.tasks && !j.lostResults(ctx, id) {
+		if result.exit > j.tasks {
 			return result.err()
+		}
+		if j.kind.files == snapshotFiles { // the home node keeps the results until they are asked for
+			if err := j.betweenRestarts(ctx, "fetch", id).err(); err != nil {
+				return err
+			}
 		}
 		return j.checkPartialOutput(result)
 	}
@@ -55,12 +60,6 @@ func (j *job) submit(ctx context.Context) result {
 		return j.client.interrupt(ctx, syscall.SIGKILL, j.fateDelay, args...)
 	}
 	return j.client.run(ctx, args...)
-}
-
-// lostResults reports whether the job's cancellation has deleted unfetched results, for which "filch attach" fails.
-func (j *job) lostResults(ctx context.Context, id string) bool {
-	state, err := j.home.Client().Wait(ctx, id)
-	return err == nil && state.ResultsDeleted > 0
 }
 
 // awaitEnd waits until the job has ended. Its nodes may restart meanwhile.

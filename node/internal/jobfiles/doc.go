@@ -8,6 +8,7 @@
 //   - Another machine has sent the job to this node with --home. This node stores a snapshot of the directory, and the
 //     results, until that machine fetches them (snapshots.go, results.go). If the job has replicas, other members store
 //     the parts of the snapshot (replicas.go). Damage is found and repaired in snapshotrepair.go and resultrepair.go.
+//     The results of a cancelled job are held until the user asks for them (cancelled.go).
 //   - This machine has sent a job to another node. [RemoteJobs] records the job, fetches its results, and runs the
 //     commands that need files which must not leave this machine (send.go, remote.go, remoterecord.go, delivery.go,
 //     origin.go). It also runs tasks again (resend.go, rerun.go).

@@ -1,6 +1,7 @@
 package jobfiles
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"io"
@@ -212,9 +213,10 @@ func (f *Files) Describe(j *home.Job, c *command.Carry, v *control.Job) {
 		v.Sender = c.Away.Name
 		f.snapshots.describeUpload(j, c.Away, v)
 		v.Results, v.ResultsDeleted, v.FilesKept = f.snapshots.resultCounts(c.Away.Snapshot)
+		f.snapshots.describeHeld(c.Away, v)
 	}
 	if v.Ended != nil {
-		v.Waits = f.unappliedReason(j)
+		v.Waits = cmp.Or(f.unappliedReason(j), v.Waits)
 	}
 }
 

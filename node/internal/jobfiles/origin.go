@@ -117,7 +117,7 @@ func (l *RemoteJobs) handleForwarded(ctx context.Context, from core.PeerID, s st
 		j.fetchMu.Lock() // results that arrived during the command would be mistaken for its changes
 		defer j.fetchMu.Unlock()
 		// Fetch all waiting results first, because the command may need the output files of earlier commands.
-		if err := l.poll(ctx, j, true); err != nil || j.header == nil || copies.HomeOf(j.currentID()) != string(from) {
+		if err := l.poll(ctx, j, pollUrgently); err != nil || j.header == nil || copies.HomeOf(j.currentID()) != string(from) {
 			l.config.Log.Info("a command cannot start until this machine has fetched the result files of the job's earlier commands", "job", j.id, "err", err)
 			return proc.Result{Outcome: task.Outcome{State: task.Cancelled}}, nil
 		}

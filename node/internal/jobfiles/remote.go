@@ -49,13 +49,14 @@ type remoteJob struct {
 	resendMu sync.Mutex
 
 	// fetchMu is held while results are fetched, or while a command of the job runs on this machine. It guards the next
-	// five fields.
+	// six fields.
 	fetchMu             sync.Mutex
 	fetchedIDs          map[uint64]bool  // IDs of fetched results and hashes of their paths and versions; nil until loaded
 	commands            []storedCommands // the submitted commands; nil until loaded
 	replicaNodes        []string         // the nodes that have replicas of the job; nil if unknown
 	lastSuccessorSearch time.Time        // when members were last asked whether another node has taken the job over
 	writeFailure        writeFailure     // the results that the last fetch could not write
+	lastPoll            time.Time        // when poll was last called
 
 	// To write the fields below, hold both fetchMu and RemoteJobs.mu. To read them, hold either.
 	remoteRecord
@@ -70,6 +71,8 @@ const (
 	// pollInterval is how often the home nodes of remote jobs are polled. successorSearchInterval is how often other
 	// nodes are asked whether they have taken over a job from an unresponsive home node.
 	pollInterval, successorSearchInterval = 2 * time.Second, 10 * time.Second
+	// heldPollInterval replaces pollInterval for a job with held results, which can only expire.
+	heldPollInterval = 10 * time.Minute
 )
 
 func newRemoteJobs(n *Config, files *Files) *RemoteJobs {
@@ -144,7 +147,9 @@ func (l *RemoteJobs) pollLoop(ctx context.Context) {
 			if j.header != nil && j.fetchMu.TryLock() {
 				asking.Go(func() {
 					defer j.fetchMu.Unlock()
-					_ = l.poll(ctx, j, false) // the error is recorded in j.pollError
+					if j.Fetched.Held == 0 || time.Since(j.lastPoll) > heldPollInterval {
+						_ = l.poll(ctx, j, pollInBackground) // the error is recorded in j.pollError
+					}
 				})
 			} else if j.isRerunDue() && j.resendMu.TryLock() {
 				asking.Go(func() {
@@ -188,17 +193,29 @@ func (l *RemoteJobs) homeClientFor(id string) (h homeClient, err error) {
 	return h, nil
 }
 
-// poll updates the status of a job from its home node and fetches any waiting results. If urgent is true, it may ask
-// whether another node has taken the job over even within successorSearchInterval of the last time. The caller must
-// hold j.fetchMu.
-func (l *RemoteJobs) poll(ctx context.Context, j *remoteJob, urgent bool) (err error) {
+// A pollMode says who is waiting for a poll.
+type pollMode uint8
+
+const (
+	pollInBackground pollMode = iota
+	pollUrgently              // asks for a successor even within successorSearchInterval of the last time
+	pollWithHeld              // like pollUrgently, and also fetches the results of a cancelled job
+)
+
+// poll updates the status of a job from its home node and fetches any waiting results. The caller must hold j.fetchMu.
+func (l *RemoteJobs) poll(ctx context.Context, j *remoteJob, mode pollMode) (err error) {
 	if j.header == nil {
 		return nil
 	}
+	urgent := mode != pollInBackground
+	j.lastPoll = time.Now()
 	home, d, err := l.queryHome(ctx, j, urgent)
 	evidence := feature.Evidence{HasSender: d.Sender != "" || d.Runs == control.Private}
 	if err == nil && !evidence.Has(feature.Carry) {
 		err = errOlderHome
+	}
+	if mode == pollWithHeld {
+		d.Results += d.ResultsHeld
 	}
 	if err == nil && d.Results > 0 {
 		if err = l.fetchResults(ctx, j, home, d.Results, urgent); err != nil {
@@ -223,6 +240,7 @@ func (l *RemoteJobs) poll(ctx context.Context, j *remoteJob, urgent bool) (err e
 		j.pollError = err.Error()
 	} else {
 		all[len(all)-1], j.statuses, j.Fetched.Deleted, j.Fetched.Failed = d.Job, all, d.ResultsDeleted, 0
+		j.Fetched.Held = d.ResultsHeld
 		for _, one := range all {
 			j.Fetched.Failed += one.Failed
 		}
@@ -230,6 +248,9 @@ func (l *RemoteJobs) poll(ctx context.Context, j *remoteJob, urgent bool) (err e
 	l.mu.Unlock()
 	if err == nil {
 		l.Sent.Update(slices.DeleteFunc(slices.Clone(all), func(one control.Job) bool { return one.Tasks == 0 }), j.Submitted) // some may never have been reported
+	}
+	if j.Fetched.Held > 0 && d.Ended != nil {
+		l.files.Close(j.header.Carry) // no command needs the directory, and a fetch opens it again
 	}
 	if j.Fetched.Lost {
 		l.config.Log.Warn("a job that was submitted with --home is no longer known to its home node", "job", j.id)
@@ -345,7 +366,7 @@ func mergePaths(all, more []string) []string {
 
 // Fetch fetches the waiting results of the job with the given ID. It returns a summary of all results fetched so far,
 // and of those that have arrived since the previous call that was not quiet.
-func (l *RemoteJobs) Fetch(ctx context.Context, id string, quiet bool) (f control.Fetched, err error) {
+func (l *RemoteJobs) Fetch(ctx context.Context, id string, options control.FetchOptions) (f control.Fetched, err error) {
 	j := l.find(func(j *remoteJob) bool { return slices.Contains(j.Names, id) })
 	if j == nil { // id may come from a takeover that this node has not noticed yet
 		j = l.findBySuccessorID(ctx, id)
@@ -355,13 +376,13 @@ func (l *RemoteJobs) Fetch(ctx context.Context, id string, quiet bool) (f contro
 	}
 	postponed := l.isRunningLocally(j)
 	if !postponed {
-		if err = l.fetchNow(ctx, j); err == nil {
+		if err = l.fetchNow(ctx, j, options.Held); err == nil {
 			err = l.advanceRerun(ctx, j)
 		}
 		if err != nil {
 			return f, err
 		}
-		if !quiet {
+		if !options.Quiet {
 			j.fetchMu.Lock()
 			defer j.fetchMu.Unlock()
 			defer l.markReported(j)
@@ -389,10 +410,14 @@ func (l *RemoteJobs) isRunningLocally(j *remoteJob) bool {
 }
 
 // fetchNow polls a job at the user's request.
-func (l *RemoteJobs) fetchNow(ctx context.Context, j *remoteJob) error {
+func (l *RemoteJobs) fetchNow(ctx context.Context, j *remoteJob, withHeld bool) error {
 	j.fetchMu.Lock()
 	defer j.fetchMu.Unlock()
-	err := l.poll(ctx, j, true)
+	mode := pollUrgently
+	if withHeld {
+		mode = pollWithHeld
+	}
+	err := l.poll(ctx, j, mode)
 	if err == nil {
 		return nil
 	}
@@ -449,7 +474,7 @@ func (l *RemoteJobs) List() (all []control.Job) {
 		case len(f.Missing) > 0:
 			v.Waits = fmt.Sprintf(`the result files of %d tasks were lost on its home node: "filch fetch" lists them`, len(f.Missing))
 		case f.Deleted > 0:
-			v.Waits = fmt.Sprintf("the results of %d tasks were deleted when the job was cancelled", f.Deleted)
+			v.Waits = fmt.Sprintf("the results of %d tasks were deleted after the job was cancelled", f.Deleted)
 		case j.Untold && v.Waits == "" && len(f.Conflicts)+len(f.Refused) > 0:
 			v.Waits = fmt.Sprintf(`%d result files were not written to this machine: "filch fetch" lists them`, len(f.Conflicts)+len(f.Refused))
 		}

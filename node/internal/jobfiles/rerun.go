@@ -179,7 +179,7 @@ func (l *RemoteJobs) advanceRerun(ctx context.Context, j *remoteJob) error {
 		j.resendMu.Unlock()
 	}
 	if rerun := l.find(func(o *remoteJob) bool { return o.RerunOf == j.id && !o.runningLocally }); rerun != nil {
-		return l.fetchNow(ctx, rerun)
+		return l.fetchNow(ctx, rerun, false)
 	}
 	return nil
 }

@@ -109,9 +109,15 @@ func (l *RemoteJobs) Resend(ctx context.Context, which *control.Resend, env []st
 	}
 	if !l.isRunningLocally(r.remoteJob) {
 		r.fetchMu.Lock()
-		err = l.poll(ctx, r.remoteJob, true)
-		if r.fetchMu.Unlock(); err != nil {
+		err = l.poll(ctx, r.remoteJob, pollUrgently)
+		held := r.Fetched.Held
+		r.fetchMu.Unlock()
+		if err != nil {
 			return j, apierr.From(err)
+		}
+		if held > 0 {
+			return j, apierr.Refused(fmt.Sprintf("the job was cancelled before the results of %d tasks had arrived, and its other tasks may need them", held),
+				fmt.Sprintf(`get them with "filch fetch %s" and retry again, or submit a new job`, r.currentID))
 		}
 	}
 	s := withTasks(r.submission, tasks)

@@ -12,7 +12,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 
@@ -105,7 +104,7 @@ func makeSelfContained(folder *carry.Folder, file string) error {
 	return err
 }
 
-// resultCounts returns how many results of a snapshot await fetching, how many a cancellation has deleted, and whether
+// resultCounts returns how many results of a snapshot await fetching, how many were deleted after a cancellation, and whether
 // the snapshot still exists.
 func (s *snapshotStore) resultCounts(id string) (waiting, deleted int, exists bool) {
 	s.mu.Lock()
@@ -114,62 +113,6 @@ func (s *snapshotStore) resultCounts(id string) (waiting, deleted int, exists bo
 		waiting, exists = len(k.resultFiles), true
 	}
 	return waiting, s.deletedResults[id], exists
-}
-
-// BeginCancel records that a job is being cancelled. From then on, its log records no longer wait for its files to be
-// replicated.
-func (f *Files) BeginCancel(j *home.Job) {
-	s, c := f.snapshots, apiview.CarriedBy(j)
-	if c == nil || c.Away == nil {
-		return
-	}
-	s.update(c.Away.Snapshot, func(k *storedSnapshot) {
-		if k.cancelled == nil {
-			k.cancelled = make(map[*home.Job]bool)
-		}
-		k.cancelled[j] = true
-	})
-	if feed := s.feedOf(c.Away.Snapshot); feed != nil {
-		feed.Close()
-	}
-}
-
-// FinishCancel deletes the unfetched results in a job's snapshot, provided that all jobs that share the snapshot were
-// cancelled and have ended.
-func (f *Files) FinishCancel(j *home.Job) {
-	s, c := f.snapshots, apiview.CarriedBy(j)
-	if c == nil || c.Away == nil {
-		return
-	}
-	s.update(c.Away.Snapshot, func(k *storedSnapshot) {
-		if len(k.resultFiles) > 0 && !k.hasUnfinishedJob() && !slices.ContainsFunc(k.jobs, func(j *home.Job) bool { return !k.cancelled[j] && j.Counts().Cancelled == 0 }) {
-			id, dir := c.Away.Snapshot, filepath.Join(filepath.Dir(s.dir), dirDeletedResultCounts)
-			s.deletedResults[id], k.resultFiles = len(k.resultFiles), nil
-			if os.MkdirAll(dir, 0o700) == nil {
-				// If this write fails, the count is merely lost on restart.
-				_ = os.WriteFile(filepath.Join(dir, fmt.Sprint(id, "-", s.deletedResults[id])), nil, 0o600)
-			}
-		}
-	})
-}
-
-// dirDeletedResultCounts is a subdirectory of the data directory. It has an empty file named SNAPSHOT-COUNT for each entry of
-// snapshotStore.deletedResults.
-const dirDeletedResultCounts = "deleted"
-
-// restoreDeletedCounts loads s.deletedResults from dirDeletedResultCounts, and removes the files of snapshots for which remembered
-// returns false.
-func (s *snapshotStore) restoreDeletedCounts(remembered func(id string) bool) {
-	dir := filepath.Join(filepath.Dir(s.dir), dirDeletedResultCounts)
-	found, _ := os.ReadDir(dir)
-	for _, d := range found {
-		id, count, _ := strings.Cut(d.Name(), "-")
-		if n, err := strconv.Atoi(count); err == nil && remembered(id) {
-			s.deletedResults[id] = n
-		} else {
-			_ = os.Remove(filepath.Join(dir, d.Name())) // a leftover empty file does no harm
-		}
-	}
 }
 
 // authorizedFiles returns the description of a job's snapshot. It returns an error if the job has none, or if sender is

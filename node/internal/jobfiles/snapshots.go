@@ -33,8 +33,8 @@ import (
 )
 
 // A snapshotStore holds the snapshots (see package snapshot) of jobs that other machines have sent to this node, and
-// the results of their commands. A snapshot is retained until the submitting machine has fetched the results or the job
-// is cancelled.
+// the results of their commands. A snapshot is retained until the submitting machine has fetched the results. For a
+// cancelled job, see cancelled.go.
 type snapshotStore struct {
 	config             *Config
 	dir                string // where snapshots are stored; "" without a data directory
@@ -51,7 +51,7 @@ type snapshotStore struct {
 
 	mu             sync.Mutex // guards the fields below
 	byID           map[string]*storedSnapshot
-	deletedResults map[string]int // by snapshot, how many results a cancellation deleted; shown to the submitter
+	deletedResults map[string]int // by snapshot, how many held results were deleted; shown to the submitter
 }
 
 // A storedSnapshot is the in-memory state of one snapshot on disk. snapshotStore.mu guards the fields from jobs on.
@@ -72,6 +72,7 @@ type storedSnapshot struct {
 	resultFiles    []string           // the names of the result files that await fetching, oldest first
 	nextResult     uint64             // the sequence number for the next entry of resultFiles
 	cancelled      map[*home.Job]bool // jobs that were cancelled
+	cancelledAt    time.Time          // the time of fileCancelMarker, or zero
 	upload         *upload            // the transfer of the installed files; nil until it is planned or resumed
 
 	replicaState
@@ -96,14 +97,15 @@ func newSnapshotStore(n *Config) *snapshotStore {
 }
 
 // diskUsage returns three sizes in bytes: the configured limit for all snapshots, the effective limit given the free
-// disk space, and the space in use. The installed files of past jobs and the file cache count as free space.
-func (s *snapshotStore) diskUsage() (limit, usable, used int64, err error) {
+// disk space, and the space in use. The installed files of past jobs and the file cache count as free space, and so do
+// reclaimable bytes of the snapshots.
+func (s *snapshotStore) diskUsage(reclaimable int64) (limit, usable, used int64, err error) {
 	total, free, err := store.DiskOf(filepath.Dir(s.dir))
 	if err != nil {
 		return 0, 0, 0, err
 	}
 	used, idle := s.installed.Size()
-	used, free = used+s.parts.Size(), free+idle
+	used, free = used+s.parts.Size()-reclaimable, free+idle+reclaimable
 	s.mu.Lock()
 	for _, k := range s.byID {
 		used += k.size
@@ -132,9 +134,11 @@ func (s *snapshotStore) isEmpty() bool {
 }
 
 // noSpaceReason explains why the store cannot take need more bytes. It returns "" if there is enough space, which
-// it may have taken from the file cache.
+// it may have taken from the file cache. Held results count as free space, because maintain deletes them when the
+// store is full.
 func (s *snapshotStore) noSpaceReason(need int64) string {
-	limit, usable, used, err := s.diskUsage()
+	_, held := s.heldSnapshots()
+	limit, usable, used, err := s.diskUsage(held)
 	switch {
 	case err != nil:
 		return err.Error()
@@ -165,7 +169,8 @@ func (f *Files) FreeSpace() int64 {
 	if f.resultsDir == "" {
 		return 0
 	}
-	_, usable, used, err := f.snapshots.diskUsage()
+	_, held := f.snapshots.heldSnapshots()
+	_, usable, used, err := f.snapshots.diskUsage(held)
 	if err != nil {
 		return 0
 	}
@@ -204,6 +209,9 @@ func (s *snapshotStore) create(ctx context.Context, jobs []control.Submission, f
 			return noSpaceError(why)
 		}
 		s.shrinkCacheFor(c.Size - c.Done + more)
+		if !known {
+			s.deleteHeldResults(more)
+		}
 		progress := control.Sent{Size: c.Size, Done: c.Done}
 		if c.Offer != nil {
 			report(control.Sent{Comparing: true})
@@ -347,6 +355,10 @@ func (s *snapshotStore) attachJob(id string, j *home.Job) {
 	if k := s.byID[id]; k != nil {
 		j.Hold(1)
 		k.jobs = append(k.jobs, j)
+		if !k.cancelledAt.IsZero() && j.Ended().IsZero() { // a retry of the cancelled tasks, whose results are wanted
+			k.cancelledAt = time.Time{}
+			_ = os.Remove(filepath.Join(s.dir, id, fileCancelMarker)) // on failure, "filch fetch JOB" still gets them
+		}
 	}
 	s.wakeUploads()
 }
@@ -389,7 +401,7 @@ func (s *snapshotStore) restore(jobs []*home.Job, logs map[string]string) (done 
 		if lost {
 			s.log.Warn("found result files of a job that this node no longer has a record of: they were never fetched, so they are kept in this directory", "dir", dir)
 		}
-		k.size = dirSize(dir)
+		k.size, k.cancelledAt = dirSize(dir), cancelTimeOf(dir)
 		s.byID[id] = k
 		for _, j := range k.jobs {
 			j.Hold(1)
@@ -418,7 +430,8 @@ func dirSize(dir string) (size int64) {
 }
 
 // maintain runs until ctx is done. It periodically requeues the tasks that need files which their snapshot lacks, if
-// the submitting machine is reachable. It also drops the snapshots of jobs that another node has taken over.
+// the submitting machine is reachable. It also drops the snapshots of jobs that another node has taken over, and
+// held results whose time is up or whose space is needed.
 func (s *snapshotStore) maintain(ctx context.Context) {
 	for {
 		select {
@@ -430,6 +443,7 @@ func (s *snapshotStore) maintain(ctx context.Context) {
 			continue
 		}
 		s.dropMovedJobSnapshots(s.replicaLogs)
+		s.deleteHeldResults(0)
 		alive := make(map[string]bool)
 		for _, m := range s.config.Members() {
 			alive[m.ID] = m.State == control.StateAlive

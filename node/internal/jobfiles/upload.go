@@ -103,7 +103,8 @@ func (s *snapshotStore) planUpload(ctx context.Context, q *uploadRequest) (*cont
 	if err != nil {
 		return nil, fmt.Errorf("cannot list the installed programs: %w", err)
 	}
-	_, usable, used, err := s.diskUsage()
+	_, held := s.heldSnapshots()
+	_, usable, used, err := s.diskUsage(held)
 	var plan installed.Plan
 	if err == nil { // half of the free space stays for the results
 		plan, err = set.Plan(ctx, job, installed.Budget{Wish: q.wish, Room: (usable - used) / 2, Replicas: q.replicas})
@@ -163,7 +164,7 @@ func mustChooseError(why string) error {
 // trimInstalled deletes the installed files of past jobs as far as necessary to make room for need more bytes.
 func (s *snapshotStore) trimInstalled(need int64) {
 	if _, idle := s.installed.Size(); idle > 0 {
-		if _, usable, used, err := s.diskUsage(); err == nil {
+		if _, usable, used, err := s.diskUsage(0); err == nil {
 			s.installed.Trim(usable - used - need)
 		}
 	}

@@ -111,5 +111,13 @@ func jobFileNotes(j *control.Job, ref, node string) (text string) {
 	} else if j.Results > 0 {
 		text += fmt.Sprintf("%s: the results of %d tasks are stored on %s until %s fetches them\n", ref, j.Results, cmp.Or(node, "this node"), Sanitize(j.Sender))
 	}
+	if j.ResultsHeld > 0 {
+		text += fmt.Sprintf("%s: %s\n", ref, HeldResultsNotice(j.ResultsHeld, ref))
+	}
 	return text
+}
+
+// HeldResultsNotice tells the user how to get the results of the given number of tasks of a cancelled job.
+func HeldResultsNotice(tasks int, job string) string {
+	return fmt.Sprintf(`the results of %s are kept for up to a week: to get them, run "filch fetch %s" on the machine that submitted the job`, TaskCount(tasks), job)
 }

@@ -41,6 +41,9 @@ func AwaitResults(ctx context.Context, client *control.Client, j *control.Job, o
 		case f.Rerun.InProgress():
 			notice = fmt.Sprintf("the result files of %d tasks were damaged or deleted on %s, so these tasks run again", len(f.Rerun.Tasks), render.Sanitize(f.Home))
 		default:
+			if f.Held > 0 {
+				say(render.HeldResultsNotice(f.Held, jobRef(&f, j.ID)))
+			}
 			return errors.Join(lossErrors(&f, jobRef(&f, j.ID))...)
 		}
 		if notice != said {

@@ -33,7 +33,7 @@ files have arrived since you last asked. JOB is an ID, a name or "last". Without
 except those that it has already reported as finished.
 
 Results are also copied back automatically whenever this machine's node and the job's home node are both running.
-Use this command to get them immediately.
+Use this command to get them immediately. The results of a cancelled job arrive only if you name that job.
 
 If you have changed a file in the meantime, filch keeps your version and saves the job's version under another
 name.
@@ -55,7 +55,9 @@ continue, and --run-here restarts it on this machine.`,
 			if err := consent.apply(ctx, client, args, resolve, c.ErrOrStderr()); err != nil {
 				return err
 			}
+			fetch := client.FetchHeld
 			if len(args) == 0 {
+				fetch = client.Fetch
 				listed, err := client.JobsAndSent(ctx)
 				if err != nil {
 					return err
@@ -76,7 +78,7 @@ continue, and --run-here restarts it on this machine.`,
 				var f control.Fetched
 				id, err := resolve(ctx, client, job)
 				if err == nil {
-					f, err = client.Fetch(ctx, id)
+					f, err = fetch(ctx, id)
 				}
 				if err != nil {
 					failed = errors.Join(failed, fmt.Errorf("fetch: %w", err))
@@ -114,7 +116,7 @@ continue, and --run-here restarts it on this machine.`,
 // lossErrors returns an error for each way in which results of a job are lost. job is its name for messages.
 func lossErrors(f *control.Fetched, job string) (all []error) {
 	if f.Deleted > 0 {
-		all = append(all, fmt.Errorf("job %s was cancelled, so the results of %d tasks were deleted from %s", job, f.Deleted, render.Sanitize(f.Home)))
+		all = append(all, fmt.Errorf("job %s was cancelled, and the results of %d tasks were deleted from %s before you fetched them", job, f.Deleted, render.Sanitize(f.Home)))
 	}
 	if err := missingResultsError(f); err != nil {
 		all = append(all, err)
@@ -165,7 +167,9 @@ func printFetched(out, notices io.Writer, f *control.Fetched, several bool) {
 	if f.Failed > 0 {
 		fmt.Fprintf(notices, "filch: fetch: %d tasks failed: run \"filch jobs %s\" to see why\n", f.Failed, f.Job)
 	}
-	if !f.Over {
+	if f.Held > 0 {
+		fmt.Fprintf(notices, "filch: fetch: %s\n", render.HeldResultsNotice(f.Held, jobRef(f, f.Job)))
+	} else if !f.Over {
 		fmt.Fprintf(notices, "filch: fetch: the job is still in progress on %s\n", render.Sanitize(strings.TrimSuffix(f.Home+": "+f.Waits, ": ")))
 	}
 }

@@ -1,0 +1,77 @@
+package home
+
+import (
+	"bytes"
+	"io"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// This file keeps the output of commands that are cancelled while they run. A cancellation records their outcomes at
+// once, without waiting for their nodes, so the caller collects the output first.
+
+// A PartialOutput is the output that a running command has printed so far.
+type PartialOutput struct {
+	Mark, Attempt uint32    // identify the attempt, as for Job.Counted
+	Streams       [2][]byte // standard output and standard error
+	// Length is the full length of each stream. If Missing is positive, the stream is an excerpt from Next.
+	Length, Missing [2]int64
+}
+
+// KeepIfCancelled sets the output, by task index, that the tasks retain if they are cancelled before forget is called.
+// The job takes ownership of the map.
+func (j *Job) KeepIfCancelled(outputs map[int]*PartialOutput) (forget func()) {
+	j.partialOutputs.Store(&outputs)
+	return func() {
+		// The outcomes of an accepted cancellation are ahead in this queue.
+		j.table.backgroundQueue.push(func() { j.partialOutputs.CompareAndSwap(&outputs, nil) })
+	}
+}
+
+// recordPartialOutputs records the cancellation of the tasks in c up to the last one with a PartialOutput, and removes
+// them from c.
+func (j *Job) recordPartialOutputs(c *core.Commit) {
+	all := j.partialOutputs.Load()
+	if all == nil || c.State != task.Cancelled {
+		return
+	}
+	record := func(end uint64, attempt, mark uint32, outputs map[uint32]*output) {
+		e := &spanOutcome{Span: core.Span{Lo: c.Piece.Lo, Hi: end}, outputs: outputs, outcome: outcome{
+			state: c.State, attempt: attempt, homeProcessMark: mark, endedAfter: time.Since(j.Submitted), reason: clipReason(c.Reason.String()),
+		}}
+		c.Piece.Lo = end
+		if !j.terms.Durable {
+			j.publishOutcome(e)
+			return
+		}
+		e.endedAfter = e.endedAfter.Truncate(time.Millisecond) // the journal's precision
+		j.store.enqueue(jobChange{job: j, outcome: e, onWritten: func() { j.publishOutcome(e) }})
+	}
+	for _, i := range slices.Sorted(maps.Keys(*all)) {
+		index, p := uint64(i), (*all)[i]
+		if index < c.Piece.Lo || index >= c.Piece.Hi {
+			continue
+		}
+		if index > c.Piece.Lo {
+			record(index, 0, 0, nil)
+		}
+		record(index+1, p.Attempt, p.Mark, map[uint32]*output{uint32(i): j.retainPartial(index, p)})
+	}
+}
+
+func (j *Job) retainPartial(index uint64, p *PartialOutput) *output {
+	k := new(output)
+	for stream, text := range p.Streams {
+		if p.Missing[stream] > 0 {
+			k.fullLength[stream], k.omittedBytes[stream] = p.Length[stream], p.Missing[stream]
+			j.retainBytes(k, &k.streams[stream], text)
+		} else {
+			j.retainStream(k, index, stream, printedStream{open: func() io.Reader { return bytes.NewReader(text) }, size: int64(len(text))})
+		}
+	}
+	return k
+}
