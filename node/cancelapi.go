@@ -35,7 +35,7 @@ func (a api) Cancel(ctx context.Context, name string) (control.Cancelled, error)
 	if err != nil {
 		return control.Cancelled{}, apierr.From(err)
 	}
-	return a.node.finishCancel(j, c), nil
+	return a.node.finishCancel(ctx, j, c), nil
 }
 
 // CancelJobs implements control.Backend.
@@ -61,14 +61,17 @@ func (a api) CancelJobs(ctx context.Context, names []string) (map[string]control
 	}
 	for k, c := range all {
 		if c.Accepted {
-			answers[found[k]] = a.node.finishCancel(jobs[k], c)
+			answers[found[k]] = a.node.finishCancel(ctx, jobs[k], c)
 		}
 	}
 	return answers, nil
 }
 
 // finishCancel holds back the results of a cancelled job that were not fetched, and returns the answer for the API.
-func (n *Node) finishCancel(j *home.Job, c Cancelled) control.Cancelled {
+func (n *Node) finishCancel(ctx context.Context, j *home.Job, c Cancelled) control.Cancelled {
+	if c.Stopped { // so that a retry can follow at once
+		n.work.files.AwaitCheckpoints(ctx, j)
+	}
 	n.work.files.FinishCancel(j)
 	job := n.viewJob(j)
 	v := control.Cancelled{Accepted: c.Accepted, Stopped: c.Stopped, Unknown: c.Unknown, Unconfirmed: []string{}, ResultsDeleted: job.ResultsDeleted, ResultsHeld: job.ResultsHeld}

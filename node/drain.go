@@ -51,8 +51,14 @@ func drainAndHandOver(n *Node, grace time.Duration) {
 	})
 	x, handed := retainedExchange(n), make(chan struct{})
 	background.Go(func() { defer close(handed); x.HandOver(ctx) })
+	// Commands that can resume get half of the time to finish, and their checkpoints get the rest.
+	sandboxes := n.work.commands.Sandboxes
+	defer time.AfterFunc(4*grace, sandboxes.StopResumable).Stop()
 	n.drain(n.drainCtx)
 	interruptCalls(ctx, n.work)
+	if sandboxes.AwaitLastVersions(ctx) != nil {
+		n.log.Warn("the node is shutting down before it has sent the last checkpoints of its commands")
+	}
 	<-handed
 	// The first HandOver has missed the results of calls with outcomes that were still on their way to the home node.
 	if lost := x.HandOver(ctx); lost > 0 {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
@@ -111,6 +112,7 @@ type CommandJob struct {
 	array         *control.Array        // if set, the only entry of Commands is repeated for each number
 	table         *control.CommandTable // a template that yields all commands; if set, Commands has only the first
 	results       [][]byte              // if set, the value of command.Body.Results for each of Commands
+	checkpoints   []string              // if set, the value of command.Body.Checkpoint for each of Commands
 	dependencies  []home.Link
 	deferStart    bool               // no task starts before home.Table.Start is called
 	extraPaths    []string           // with Carry, additional paths that commands may read and change
@@ -182,6 +184,9 @@ func (n *Node) submitCommands(ctx context.Context, c CommandJob) (*home.Job, err
 	if err := fit.SetPatience(&t, c.LostAfter); err != nil {
 		return nil, err
 	}
+	if err := c.applyCheckpoints(&t); err != nil {
+		return nil, err
+	}
 	if c.Private {
 		t.Name = control.Private
 	}
@@ -249,6 +254,9 @@ func (n *Node) submitCommands(ctx context.Context, c CommandJob) (*home.Job, err
 		if len(c.results) > 0 {
 			body.Results = string(c.results[i])
 		}
+		if len(c.checkpoints) > 0 {
+			body.Checkpoint = c.checkpoints[i]
+		}
 		b, err := body.Append(nil)
 		if err != nil {
 			return nil, fmt.Errorf("command %d: %w", i+1, err)
@@ -256,6 +264,22 @@ func (n *Node) submitCommands(ctx context.Context, c CommandJob) (*home.Job, err
 		s.Bodies = append(s.Bodies, b)
 	}
 	return n.prepareAndSubmit(ctx, &c, &header, s)
+}
+
+// applyCheckpoints validates the job's checkpoints, if it has any, and keeps the job from nodes that would ignore them.
+func (c *CommandJob) applyCheckpoints(t *core.Terms) error {
+	label := feature.Checkpoints.Label()
+	switch {
+	case len(c.checkpoints) == 0:
+		return nil
+	case len(c.checkpoints) != len(c.Commands) || c.array != nil || !c.Carry:
+		return errors.New("checkpoints: give one path for each command, in a job with carry that is no array")
+	case t.Keep || t.Idempotent:
+		return carry.ErrCheckpointWithDuplicates
+	case !slices.Contains(t.Where.Require, label):
+		t.Where.Require = append(t.Where.Require, label)
+	}
+	return nil
 }
 
 // checkClusterResources validates a job of commands that needs cluster-wide resources. It also makes the commands stop
@@ -298,6 +322,9 @@ func (n *Node) prepareAndSubmit(ctx context.Context, c *CommandJob, header *comm
 	}
 	s.Show, s.Open = command.Show, decodeCommandResult
 	s.Header, err = header.Append(nil)
+	if err == nil && len(c.checkpoints) > 0 {
+		err = n.work.files.CheckCheckpoints(header.Carry, c.checkpoints)
+	}
 	var proof *steal.Proof
 	if err == nil && header.Carry == nil && !c.Anywhere && !t.Where.Local && n.network != nil {
 		var unproved error

@@ -3,6 +3,7 @@ package view
 import (
 	"context"
 
+	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
 )
 
@@ -41,4 +42,30 @@ type salvageKey struct{}
 // the answer is true, the command fails, and Run collects all its changes and sets Result.IsSalvaged.
 func WithSalvage(ctx context.Context, isWanted func(Need) bool) context.Context {
 	return context.WithValue(ctx, salvageKey{}, isWanted)
+}
+
+// A LayerWatch observes the local directory that receives the writes of one command.
+type LayerWatch struct {
+	// BeforeRename, unless it is nil, is called while the command waits to rename one of its files.
+	BeforeRename func()
+	// Stop is called when the command has ended.
+	Stop func(*proc.Result)
+}
+
+// A StartLayerWatch is called before a command starts to write to dir. running is done once the command is being stopped.
+type StartLayerWatch func(running context.Context, dir string) LayerWatch
+
+type layerWatchKey struct{}
+
+// WithLayerWatch returns a context that makes Run and RunPlain call start.
+func WithLayerWatch(ctx context.Context, start StartLayerWatch) context.Context {
+	return context.WithValue(ctx, layerWatchKey{}, start)
+}
+
+// WatchLayer starts the LayerWatch of ctx, or returns one that does nothing. It is for commands that run without a View.
+func WatchLayer(ctx context.Context, dir string) LayerWatch {
+	if start, ok := ctx.Value(layerWatchKey{}).(StartLayerWatch); ok {
+		return start(ctx, dir)
+	}
+	return LayerWatch{Stop: func(*proc.Result) {}}
 }

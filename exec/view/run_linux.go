@@ -55,9 +55,14 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m fi
 		one.pause = pauseState{report: c.Paused, waitingThreads: m.Waiting}
 	}
 	handlers := seccompHandlers{mountPoint: at, appends: a}
-	if v.xattrPrefix == userXattrPrefix && m != nil {
+	watch := WatchLayer(ctx, a.upperDir)
+	checksRenames := v.xattrPrefix == userXattrPrefix && m != nil
+	if checksRenames || watch.BeforeRename != nil {
 		handlers.onRename = func(path string) {
-			if v.isDirFromHome(ctx, m, a.upperDir, path) {
+			if watch.BeforeRename != nil {
+				watch.BeforeRename()
+			}
+			if checksRenames && v.isDirFromHome(ctx, m, a.upperDir, path) {
 				one.abort(path, ErrRename)
 			}
 		}
@@ -84,6 +89,7 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m fi
 	handlers.onHiddenThread = func() { one.abort("/", files.ErrUnobservable) }
 	s, socket, err := newSeccompServer(handlers)
 	if err != nil {
+		watch.Stop(&res.Result)
 		return err
 	}
 	filter := seccompFilter{ids: v.mappedIDs, appends: m == nil, renames: handlers.onRename != nil, execs: v.checkArgument != nil, sockets: activity.WatchesNetwork}
@@ -96,6 +102,7 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m fi
 	}
 	stopChecking := one.checkWritesEarly(m)
 	res.Result = r.Run(ctx, c)
+	watch.Stop(&res.Result)
 	activity.End()
 	stopChecking()
 	socket.Close()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/node/carry/internal/checkpoint"
 	"github.com/filchsched/filch/node/carry/internal/filelist"
 	"github.com/filchsched/filch/node/carry/internal/folder"
 	"github.com/filchsched/filch/node/carry/internal/sandbox"
@@ -24,6 +25,7 @@ type (
 	Choice        = folder.Choice
 	ConflictError = folder.ConflictError
 	Folder        = folder.Folder
+	Inbox         = checkpoint.Inbox
 	JobHooks      = folder.JobHooks
 	Locator       = folder.Locator
 	Policy        = folder.Policy
@@ -45,10 +47,12 @@ type (
 
 // These types are used by both sides.
 type (
-	Consent  = wire.Consent
-	Key      = wire.Key
-	Touched  = wire.Touched
-	Withheld = wire.Withheld
+	Attempt         = checkpoint.Attempt
+	CheckpointPaths = checkpoint.Paths
+	Consent         = wire.Consent
+	Key             = wire.Key
+	Touched         = wire.Touched
+	Withheld        = wire.Withheld
 )
 
 // Nothing is the pattern that excludes everything, so that only files named by later patterns are selected.
@@ -62,6 +66,23 @@ const (
 
 // ErrMustWait is the error of Folder.Screen for results that have to wait for earlier results.
 var ErrMustWait = folder.ErrMustWait
+
+// ErrOutdatedAttempt is the error of Inbox.Locate for a task that has delivered its results.
+var ErrOutdatedAttempt = checkpoint.ErrOutdated
+
+// ErrCheckpointWithDuplicates refuses a job with checkpoints whose commands may run twice at once.
+var ErrCheckpointWithDuplicates = errors.New("--checkpoint cannot be combined with --cut-off keep or --idempotent, because two copies of a command would replace each other's checkpoint: remove one of the flags")
+
+// SharedCheckpointError refuses a job in which two tasks have the checkpoint with the given path.
+func SharedCheckpointError(name string) error {
+	return fmt.Errorf("--checkpoint: several tasks would resume from %q: give each task its own path, for example with {} or {#}", name)
+}
+
+// CheckCheckpoint returns an error unless name is a valid path for a checkpoint.
+func CheckCheckpoint(name string) error { return folder.CheckCheckpoint(name) }
+
+// CheckpointInterval returns how often the commands with an environment send their checkpoints home.
+func CheckpointInterval(env []string) (time.Duration, error) { return checkpoint.Interval(env) }
 
 // Sandboxes is the peer's side: it runs commands with the files of other nodes. Its methods may be called concurrently.
 // It is not an alias, because OpenSnapshot joins both sides, which do not import each other.
@@ -88,6 +109,20 @@ func (s *Sandboxes) OpenSnapshot(at, dir string, since time.Time, from Place) (*
 // Run executes c with the files of another node.
 func (s *Sandboxes) Run(ctx context.Context, r *proc.Runner, c proc.Command, at Place) (res proc.Result, changes *proc.Capture) {
 	return s.peer().Run(ctx, r, c, at)
+}
+
+// AwaitCheckpoint has the latest checkpoint installed for a command that runs in its job's own files. If ok is false, the
+// command must not start, and res is its result.
+func (s *Sandboxes) AwaitCheckpoint(ctx context.Context, c *proc.Command, at Place) (res proc.Result, ok bool) {
+	return s.peer().AwaitCheckpoint(ctx, c, at)
+}
+
+// StopResumable stops the commands that have checkpoints, for a node that shuts down.
+func (s *Sandboxes) StopResumable() { s.peer().StopResumable() }
+
+// AwaitLastVersions calls StopResumable, and waits until the checkpoints have been sent or ctx is done.
+func (s *Sandboxes) AwaitLastVersions(ctx context.Context) error {
+	return s.peer().AwaitLastVersions(ctx)
 }
 
 // CanMount reports whether this machine can mount the files of a home, which machine mode requires.

@@ -151,6 +151,8 @@
 // (sandbox/restart.go). The home is told why each command that is sent back has to run there (sandbox/returns.go). If
 // the user interrupts a command, the peer sends its files on a separate stream (sandbox/interrupt.go).
 //
+// The files of any other stopped command are discarded, except for the one that --checkpoint names (package checkpoint).
+//
 // A command that changes a forbidden path is stopped at once if it can restart at home (sandbox/forbidden.go). Otherwise it
 // finishes and fails, and the home keeps its files in a separate directory (folder/rejected.go).
 //

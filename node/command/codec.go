@@ -18,19 +18,20 @@ const (
 	// carryFields is the number of fields of a Carry, which come between Header.Nice and Header.By. A decoder assumes
 	// that a header has a Carry if it has more than carryFields optional fields, so optionalHeaderFields must never exceed
 	// carryFields.
-	carryFields   = 5
-	viewFields    = 2 // Carry.Env and Carry.Show, which follow Header.Grow
-	streamFields  = 5 // Carry.Input, Short, Joined and both Shows, which follow Carry.Show
-	awayFields    = 1 // Carry.Away, as a nested byte string that follows Carry.Shows
-	checksFields  = 1 // Carry.Checks, which is written only if it or a later field is set
-	projectFields = 1 // Carry.Project, which is written only if it or a later field is set
-	extrasFields  = 1 // the nested array of extras.go, which comes last in every Header that has it
-	bodyFields    = 4
-	processFields = 3 // optional fields of a Body for a running command: Process and Devices
-	resultsFields = 1 // Body.Results, which follows Body.Devices
-	resultFields  = 16
-	omittedFields = 2 // optional fields of a Result: both Omitted
-	noticeFields  = 1 // Result.Notice, which follows the code of Result.Reason if there is one
+	carryFields      = 5
+	viewFields       = 2 // Carry.Env and Carry.Show, which follow Header.Grow
+	streamFields     = 5 // Carry.Input, Short, Joined and both Shows, which follow Carry.Show
+	awayFields       = 1 // Carry.Away, as a nested byte string that follows Carry.Shows
+	checksFields     = 1 // Carry.Checks, which is written only if it or a later field is set
+	projectFields    = 1 // Carry.Project, which is written only if it or a later field is set
+	extrasFields     = 1 // the nested array of extras.go, which comes last in every Header that has it
+	bodyFields       = 4
+	processFields    = 3 // optional fields of a Body for a running command: Process and Devices
+	resultsFields    = 1 // Body.Results, which follows Body.Devices
+	checkpointFields = 1 // Body.Checkpoint, which follows Body.Results
+	resultFields     = 16
+	omittedFields    = 2 // optional fields of a Result: both Omitted
+	noticeFields     = 1 // Result.Notice, which follows the code of Result.Reason if there is one
 )
 
 // Append appends the encoding of h to b.
@@ -187,7 +188,9 @@ func DecodeBody(b []byte) (Body, error) { return unmarshal[Body](b, MaxBody) }
 
 func (b *Body) code(c *pack.Coder) {
 	later := 0
-	if b.Results != "" {
+	if b.Checkpoint != "" {
+		later = processFields + resultsFields + checkpointFields
+	} else if b.Results != "" {
 		later = processFields + resultsFields
 	} else if b.Process.Number > 0 || len(b.Devices) > 0 {
 		later = processFields
@@ -204,6 +207,10 @@ func (b *Body) code(c *pack.Coder) {
 		if later -= processFields; later >= resultsFields {
 			c.Text(&b.Results, maxPath)
 			later -= resultsFields
+			if later >= checkpointFields {
+				c.Text(&b.Checkpoint, maxPath)
+				later -= checkpointFields
+			}
 		}
 	}
 	c.Close(later)

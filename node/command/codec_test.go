@@ -59,6 +59,7 @@ var examples = []struct {
 	{"saved", &Body{Line: "a", Seq: 1, Results: "/out/1/a/"}, decodeBody},
 	{"limited", &Header{Dir: "/", Umask: -1, OutputLimit: 1 << 30}, decodeHeader},
 	{"limited-carried", &Header{Dir: NoDir, Umask: -1, OutputLimit: 1 << 30, Carry: &Carry{Root: "/home/a"}}, decodeHeader},
+	{"resumable", &Body{Line: "a", Seq: 1, Checkpoint: "s"}, decodeBody},
 }
 
 func decodeHeader(b []byte) (any, error) { v, err := DecodeHeader(b); return &v, err }
@@ -128,7 +129,7 @@ func TestFieldsThatANewerFilchAddsAreLeftOut(t *testing.T) {
 		if h, ok := x.value.(*Header); ok && !h.hasExtras() {
 			continue // its last field is left out, which a newer filch writes before its own
 		}
-		if b, ok := x.value.(*Body); ok && b.Process.Number > 0 && b.Results == "" {
+		if b, ok := x.value.(*Body); ok && (b.Process.Number > 0 || b.Results != "") && b.Checkpoint == "" {
 			continue
 		}
 		b, _ := x.value.Append(nil)

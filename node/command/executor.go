@@ -291,7 +291,13 @@ func (x *Executor) execute(
 	if h.Carry == nil {
 		return h.Run(ctx, x.runner, c), nil
 	}
+	attempt := carry.Attempt{Job: r.Piece.Job.String(), Incarnation: r.Piece.Attempt.Incarnation, N: r.Piece.Attempt.N}
 	if r.From == "" && h.Carry.Away == nil {
+		if b.Checkpoint != "" && x.Boxes != nil {
+			if res, ok := x.Boxes.AwaitCheckpoint(ctx, &c, carry.Place{Home: string(r.Piece.Job.Home), Key: h.Carry.Key, Task: index, Attempt: attempt}); !ok {
+				return res, nil
+			}
+		}
 		return h.withLocalDir().Run(ctx, x.runner, c), nil
 	}
 	if x.Boxes == nil {
@@ -308,6 +314,7 @@ func (x *Executor) execute(
 	}
 	res, files = x.Boxes.Run(ctx, x.runner, c, carry.Place{Cold: cold, Home: string(r.Piece.Job.Home), Folder: h.Carry.Folder, Key: h.Carry.Key, Dir: h.Carry.Dir, Path: h.Carry.Root, Env: h.Carry.Env, Input: h.Carry.Input, Short: h.Carry.Short, Shows: h.Carry.Shows, Live: h.Live != nil,
 		Task: index, OriginMayRun: x.originMayRun(ctx, &r.Terms, h.Carry.Away), Checks: h.Carry.Checks, WebAssembly: slices.Contains(r.Terms.Where.Require, task.WebAssembly),
+		Attempt: attempt, HasCheckpoint: b.Checkpoint != "",
 		Show: h.Carry.Show, Channel: slices.Contains(r.Terms.Where.Require, feature.Channels.Label())})
 	if h.Carry.Away != nil && r.From == "" && x.PassOn != nil && mustRunAtSnapshotOrigin(&res) {
 		return x.runAtSnapshotOrigin(ctx, &r.Terms, h.Carry.Away, Passed{Key: h.Carry.Away.Key, Body: r.Bodies[k], Try: try, Timeout: h.Timeout, Memory: h.Memory}, res)

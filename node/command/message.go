@@ -131,6 +131,8 @@ type Body struct {
 
 	// Results is the absolute path at which the home node writes the command's output (see ResultFilesAt), or "".
 	Results string
+	// Checkpoint is the path of --checkpoint relative to the working directory, or "". It requires feature.Checkpoints.
+	Checkpoint string
 }
 
 // A Result describes how a command ended. If Inline is set, Stdout and Stderr hold its output. Otherwise the output is

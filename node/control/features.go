@@ -52,11 +52,14 @@ func (c *Client) submitWithFallback(ctx context.Context, home string, s Submissi
 	members, _ := c.Members(ctx) // without members, nothing is known to be missing
 	all := append([]Submission{s}, s.Together...)
 	hasResults := slices.ContainsFunc(all, func(s Submission) bool { return len(s.Results) > 0 })
+	hasCheckpoints := slices.ContainsFunc(all, func(s Submission) bool { return len(s.Checkpoints) > 0 })
 	hasValues := slices.ContainsFunc(all, func(s Submission) bool { return s.Values != nil })
 	for _, m := range []Member{MemberNamed(members, ""), MemberNamed(members, home)} {
 		switch {
 		case hasResults && feature.ResultFiles.MissingFrom(m.Features):
 			return j, feature.ResultFiles.Refusal(m.Name)
+		case hasCheckpoints && feature.Checkpoints.MissingFrom(m.Features):
+			return j, feature.Checkpoints.Refusal(m.Name)
 		case hasValues && feature.Templates.MissingFrom(m.Features):
 			if err := s.Expand(); err != nil {
 				return j, err

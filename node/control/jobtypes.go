@@ -67,6 +67,8 @@ type Submission struct {
 	// Results, if not empty, has an absolute path for each task, to which the home node writes the task's output as
 	// "filch run --results" does. See command.ResultFilesAt.
 	Results [][]byte `json:"results_base64,omitempty"`
+	// Checkpoints, if not empty, has the path of --checkpoint for each task, relative to Dir. It requires Carry.
+	Checkpoints []string `json:"checkpoints,omitempty"`
 	// Together lists jobs that are submitted atomically instead of this one. In each of them, After and Along hold
 	// indices of earlier jobs in the list. A task starts only when all tasks of the After jobs have succeeded, as well
 	// as the task with its own index in each Along job.

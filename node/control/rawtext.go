@@ -37,6 +37,9 @@ func (s Submission) toWire() wireSubmission {
 	if len(s.Results) > 0 {
 		must("results_base64")
 	}
+	if len(s.Checkpoints) > 0 {
+		must("checkpoints")
+	}
 	if s.Values != nil {
 		must(valuesField)
 	}

@@ -13,6 +13,8 @@
 //     commands that need files which must not leave this machine (send.go, remote.go, remoterecord.go, delivery.go,
 //     origin.go). It also runs tasks again (resend.go, rerun.go).
 //
+// The checkpoints of a job are kept beside its files (checkpoints.go, checkpointreplicas.go).
+//
 // A node calls [New], [Files.Restore] and [Files.Run]. For each new job it calls [Files.Open] before it submits the
 // job, and then [Files.Attach], or [Files.Close] if the submission has failed. Package carry moves the files
 // themselves.

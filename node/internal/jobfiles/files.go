@@ -40,7 +40,7 @@ type Files struct {
 
 	snapshots *snapshotStore // snapshots of jobs that other machines have sent to this node
 	Remote    *RemoteJobs    // jobs that this machine has sent to other nodes
-	restored  []*home.Job    // unfinished jobs with files, which Restore passes to Run
+	restored  []*home.Job    // jobs with open files, which Restore passes to Run
 
 	mu        sync.Mutex // guards the fields below
 	folders   map[carry.Key]*carry.Folder
@@ -60,8 +60,9 @@ type Files struct {
 	pendingResults map[string]*pendingResult
 	lateFailures   map[core.JobID]string // see noteLateFailure
 
-	jobs     map[carry.Key]*home.Job // the unfinished jobs with files
-	warnings []jobWarning            // the latest warnings, the oldest first
+	jobs        map[carry.Key]*home.Job       // the unfinished jobs with files
+	checkpoints map[carry.Key]*jobCheckpoints // those of these jobs that have checkpoints
+	warnings    []jobWarning                  // the latest warnings, the oldest first
 }
 
 // Config lists what this package needs from its node.
@@ -115,7 +116,7 @@ func New(c Config) *Files {
 		config: &c, log: c.Log, onWaitReasonChange: c.Table.Steer, retryWake: make(chan struct{}, 1), folderIDSecret: rand.Text(),
 		folders: make(map[carry.Key]*carry.Folder), diskFullReasons: make(map[*home.Job]string), pendingResults: make(map[string]*pendingResult),
 		lateFailures: make(map[core.JobID]string), jobs: make(map[carry.Key]*home.Job),
-		replacedDirReasons: make(map[*home.Job]string), consents: make(map[carry.Key]carry.Consent),
+		replacedDirReasons: make(map[*home.Job]string), consents: make(map[carry.Key]carry.Consent), checkpoints: make(map[carry.Key]*jobCheckpoints),
 	}
 	if c.Dir != "" {
 		f.dataDir, f.resultsDir = c.Dir, filepath.Join(c.Dir, dirResults)
@@ -149,6 +150,7 @@ func (f *Files) Restore(jobs []*home.Job) {
 	logs, later := f.snapshots.replicatedJobs()
 	resumed := f.snapshots.restore(jobs, logs)
 	f.restoreStaged(jobs, later)
+	f.restoreCheckpoints(jobs, later)
 	resumed()
 	f.Remote.restore()
 	for _, j := range jobs {
@@ -193,12 +195,17 @@ func (f *Files) Attach(j *home.Job, c *command.Carry, commands []Command) {
 
 // closeWhenDone starts a goroutine that releases a job's files when the job ends.
 func (f *Files) closeWhenDone(j *home.Job, c *command.Carry) {
+	checkpoints := f.newCheckpoints(j, c)
 	f.mu.Lock()
 	f.jobs[c.Key] = j
+	if checkpoints != nil {
+		f.checkpoints[c.Key] = checkpoints
+	}
 	f.mu.Unlock()
 	f.config.Go(func() {
 		carry.RemoveExpiredResults(f.keepDir())
 		<-j.Done()
+		checkpoints.finish()
 		if j.Cancellation().Accepted {
 			f.FinishCancel(j)
 		}

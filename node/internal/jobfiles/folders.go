@@ -165,6 +165,7 @@ func (f *Files) Close(c *command.Carry) {
 		delete(f.folders, c.Key)
 		delete(f.consents, c.Key)
 		delete(f.jobs, c.Key)
+		delete(f.checkpoints, c.Key)
 	})
 	if folder != nil {
 		f.releaseFolder(c, folder)
@@ -232,12 +233,18 @@ func (f *Files) stageCarried(j *home.Job, c *command.Carry, o home.Outcome, chan
 	if c.Away != nil || f.resultsDir != "" && j.Durable() {
 		policy.Queue = queue
 	}
-	taken, err := folder.Commit(changes.Reader, policy)
+	checkpoints := f.checkpointsOf(c.Key)
+	results, release, err := checkpoints.stage(o, changes)
+	if err != nil {
+		return none, wrapSaveError(err)
+	}
+	defer release()
+	taken, err := folder.Commit(results, policy)
 	f.logWarnings(j, &taken)
 	if rejection := taken.Err(); rejection != nil && len(taken.Conflict) == 0 {
 		f.addWarning(c.Key, fmt.Sprintf("task %d: %v", o.Index, rejection))
 	}
-	return queue.markPending(), cmp.Or(wrapSaveError(err), taken.Err())
+	return checkpoints.dropAfter(o.Index, queue.markPending()), cmp.Or(wrapSaveError(err), taken.Err())
 }
 
 // wrapSaveError turns an error from applying result files into the task's failure. It returns nil, conflict errors

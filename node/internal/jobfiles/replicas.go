@@ -41,6 +41,9 @@ type replicaState struct {
 	packedFileListOffset int64
 	takingOver           bool // this node is taking the job over
 	replicasDamaged      bool // the replicas cannot repair the snapshot, because they are incomplete too
+	// checkpointSets has the sets of parts with the job's latest checkpoints. It is incomplete unless knowsCheckpoints is set.
+	checkpointSets   map[string]bool
+	knowsCheckpoints bool
 }
 
 // A partRecord is the entry in a job's log for one part of its replicated snapshot: an archive of files, or the file
@@ -58,6 +61,11 @@ type partRecord struct {
 	Attempt uint32        `msgpack:"a,omitempty"`
 	Ran     time.Duration `msgpack:"r,omitempty"`
 	Done    bool          `msgpack:"d,omitempty"`
+
+	// Set names the set of a part that is a stored checkpoint. Checkpoint is the unappliedResult.checkpoint of a result that
+	// installs one, and which is valid without an outcome. See checkpointRecord.
+	Set        string `msgpack:"s,omitempty"`
+	Checkpoint uint64 `msgpack:"c,omitempty"`
 }
 
 func (p *partRecord) encode() home.KeptFile {
@@ -73,7 +81,7 @@ func validParts(j *home.Job) (named []partRecord, all []parts.Part, grown int64,
 		if err := msgpack.Unmarshal(f.Record, &p); err != nil {
 			return nil, nil, 0, fmt.Errorf("cannot read the record of a job's replicated files: %w", err)
 		}
-		if p.Attempt > 0 {
+		if p.Attempt > 0 && p.Checkpoint == 0 {
 			if o, err := j.Outcome(p.Task); err != nil || o.State != task.Done && o.State != task.Failed || o.Attempt != p.Attempt || o.Ran != p.Ran {
 				continue
 			}
@@ -128,11 +136,9 @@ func (f *Files) UseReplicas(logs *copies.Copies) {
 	s.replicaLogs = logs
 	s.parts = parts.Open(parts.Config{
 		Dir: filepath.Join(n.Dir, dirParts), Network: logs.Network, Log: n.Log, Accepts: logs.Accepts, Name: n.NameOf, Full: s.noSpaceReason, Changed: s.onWaitReasonChange,
-		Needs: func(id string) bool {
-			_, _, here := s.resultCounts(id)
-			return here
-		},
-		Replaced: func(ctx context.Context, id, home string, offered time.Time) bool {
+		Needs: s.needsSet,
+		Replaced: func(ctx context.Context, set, home string, offered time.Time) bool {
+			id, _ := snapshotOfSet(set)
 			logged := false
 			for _, h := range logs.HeadsOf(home) {
 				if h.Files != id {
@@ -223,12 +229,12 @@ func (s *snapshotStore) underReplicatedReason(id string) string {
 }
 
 // publishPart queues a new part of a snapshot for the members that store its replicas, and then adds the part's record
-// to the job's log.
-func (s *snapshotStore) publishPart(j *home.Job, id string, p partRecord) {
+// to the job's log. written is closed when the log has the record.
+func (s *snapshotStore) publishPart(j *home.Job, id string, p partRecord) (written <-chan struct{}) {
 	if feed := s.feedOf(id); feed != nil {
 		feed.Add(p.Part)
 	}
-	j.NameFiles(p.encode())
+	return j.NameFiles(p.encode())
 }
 
 // replicateAddedFiles sends to the replicas the files that the snapshot has fetched from the submitting machine since
@@ -418,13 +424,15 @@ func (f *Files) Inherit(ctx context.Context, oldJob *home.Job, c *command.Carry,
 	}
 	group := append(slices.Clone(from.Head.Members), copies.HomeOf(from.Head.Job))
 	majorityAnswered := 2*len(from.Silent) < len(group)
-	err = s.parts.Gather(ctx, id, all, slices.DeleteFunc(group, func(m string) bool { return m == n.ID || slices.Contains(from.Silent, m) }))
+	sources := slices.DeleteFunc(group, func(m string) bool { return m == n.ID || slices.Contains(from.Silent, m) })
+	err = s.parts.Gather(ctx, id, all, sources)
 	// If the job has finished and its results were fetched or deleted, only its outcomes are taken over.
 	if errors.Is(err, parts.ErrNone) && majorityAnswered && oldJob.Counts().Ended() == oldJob.N {
 		s.drop(id)
 		return func() {}, nil
 	}
 	if err == nil {
+		s.gatherCheckpoints(ctx, oldJob, sources)
 		err = f.rebuildSnapshot(oldJob, c, named, grown)
 	}
 	if err == nil {
@@ -476,7 +484,7 @@ func (f *Files) rebuildSnapshot(oldJob *home.Job, c *command.Carry, named []part
 		if p.Attempt == 0 {
 			continue
 		}
-		u := unappliedResult{file: filepath.Join(dir, "result"), carry: c, job: oldJob, succeeded: p.Done, taskName: fmt.Sprint(p.Task)}
+		u := unappliedResult{file: filepath.Join(dir, "result"), carry: c, job: oldJob, succeeded: p.Done, taskName: fmt.Sprint(p.Task), checkpoint: p.Checkpoint}
 		if err = os.Link(s.parts.Path(id, p.Part), u.file); err == nil {
 			err = f.tryApplyChanges(folder, u)
 		}

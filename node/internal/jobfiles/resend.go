@@ -197,6 +197,7 @@ func countTasks(s *control.Submission) int {
 // withTasks returns a job that has the settings of s and its tasks with the given indices, and starts at once.
 func withTasks(s control.Submission, tasks []int) control.Submission {
 	var commands []control.Command
+	var checkpoints []string
 	for k, i := range tasks {
 		var c control.Command
 		if s.Array != nil {
@@ -209,7 +210,11 @@ func withTasks(s control.Submission, tasks []int) control.Submission {
 			c.Argv, c.Line = command.WithTaskID(c.Argv, c.Line, i+1)
 		}
 		commands = append(commands, c)
+		if len(s.Checkpoints) > 0 {
+			checkpoints = append(checkpoints, s.Checkpoints[i])
+		}
 	}
+	s.Checkpoints = checkpoints
 	s.Require = slices.DeleteFunc(s.Require, func(label string) bool { // Send adds these again
 		return label == "arch="+runtime.GOARCH || label == "os="+runtime.GOOS || strings.HasPrefix(label, native.LabelPrefix)
 	})

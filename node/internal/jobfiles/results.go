@@ -32,7 +32,11 @@ func resultFileName(number uint64, u *unappliedResult, sum string) string {
 	if u.succeeded {
 		done = 1
 	}
-	return fmt.Sprintf("%016d-%s-%d-%d-%s", number, u.taskName, done, resultID(u.carry, u.taskName), sum)
+	name := u.taskName
+	if u.checkpoint != 0 {
+		name += fmt.Sprint("+", u.checkpoint)
+	}
+	return fmt.Sprintf("%016d-%s-%d-%d-%s", number, u.taskName, done, resultID(u.carry, name), sum)
 }
 
 // resultID returns the control.Result.ID of a task. It is derived from the key of the job's files, which unlike the

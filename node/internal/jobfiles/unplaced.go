@@ -22,12 +22,13 @@ import (
 // An unappliedResult is the file changes of one command, which are stored in the data directory and still have to be
 // written to the job's directory. The outcome of the command's task is already recorded.
 type unappliedResult struct {
-	file      string
-	carry     *command.Carry
-	job       *home.Job
-	succeeded bool
-	taskName  string // the task's index in decimal
-	lastErr   error  // why the last attempt to write the changes failed
+	file       string
+	carry      *command.Carry
+	job        *home.Job
+	succeeded  bool
+	taskName   string // the task's index in decimal
+	checkpoint uint64 // if the changes install a checkpoint, a random number that tells them from the task's other results
+	lastErr    error  // why the last attempt to write the changes failed
 }
 
 func (u *unappliedResult) policy() carry.Policy {

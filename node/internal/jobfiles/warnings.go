@@ -31,7 +31,7 @@ type jobWarning struct {
 
 // hooksFor returns the hooks for a Folder that is opened for the job with the key opener.
 func (f *Files) hooksFor(opener carry.Key) carry.JobHooks {
-	return carry.JobHooks{MayRestart: f.mayRestart, Warn: func(job carry.Key, text string) {
+	return carry.JobHooks{MayRestart: f.mayRestart, Checkpoints: f.inboxOf, IsUnfinished: f.isUnfinished, Warn: func(job carry.Key, text string) {
 		f.addWarning(cmp.Or(job, opener), text)
 	}}
 }
@@ -45,6 +45,13 @@ func (f *Files) addWarning(job carry.Key, text string) {
 		f.warnings = slices.Delete(f.warnings, 0, 1)
 	}
 	f.warnings = append(f.warnings, jobWarning{job, text})
+}
+
+// hasWarning reports whether a job has the given warning already.
+func (f *Files) hasWarning(job carry.Key, text string) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.Contains(f.warnings, jobWarning{job, text})
 }
 
 // warningsOf returns the warnings of a job with one on each line.

@@ -30,12 +30,13 @@ via=in_login run 'filch submit ./simulate'
 is "$(in_login 'filch wait last && filch logs -k last')" '1 ann 2 ann 3 ann'
 
 # The filler holds one of the two GPUs until another job needs both.
-program train.sh 'echo "$1 $(hostname) $CUDA_VISIBLE_DEVICES"; test -n "$1" || sleep 1000'
+program train.sh 'echo "$1 $(hostname) $CUDA_VISIBLE_DEVICES"; test -n "$1" || { echo saved >new; mv new state.pt; echo renamed; sleep 1000; }'
 run 'filch submit --carry --nice 19'
 filler=$(cat "$OUT")
-await "filch logs $filler | grep server"
+await "filch logs $filler | grep renamed"
 is "$(filch run --carry --need gpu=2 ./train.sh ::: urgent)" 'urgent server 0,1'
 await "filch explain $filler/0 | grep 'stopped on server'"
+await 'grep saved state.pt'
 filch cancel "$filler"
 
 filch leave

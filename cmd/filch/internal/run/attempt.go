@@ -159,6 +159,9 @@ func (c *client) runAttempt(ctx context.Context, f *finishedTask) (again, elsewh
 		c.run.echoCommand(f.commandLine)
 	}
 	cmd, err := c.run.buildCommand(f.row, f.commandLine)
+	if err == nil {
+		err = c.run.checkpoints().beginLocally(ctx, f.row.Seq-1)
+	}
 	if err != nil {
 		f.result = notStartedResult(err)
 	} else {

@@ -27,7 +27,8 @@ type carryOptions struct {
 	carry       bool
 	send, fetch []string
 	showPaths   []string
-	callerPID   int // the process that requested the command; 0 means this process
+	checkpoint  cli.NonEmptyString // registered by jobOptions, because "filch exec" does not have it
+	callerPID   int                // the process that requested the command; 0 means this process
 
 	explicit explicitFlags
 
@@ -104,7 +105,7 @@ func (o *carryOptions) registerTransfer(f *pflag.FlagSet) {
 
 // carriesFiles reports whether the run transfers files. Each flag of carryOptions implies --carry.
 func (o *carryOptions) carriesFiles() bool {
-	return o.carry || o.transfer || len(o.send)+len(o.fetch)+len(o.showPaths)+len(o.transferFiles)+len(o.returnFiles)+len(o.baseFiles)+len(o.transferReturnFiles) > 0
+	return o.carry || o.transfer || o.checkpoint != "" || len(o.send)+len(o.fetch)+len(o.showPaths)+len(o.transferFiles)+len(o.returnFiles)+len(o.baseFiles)+len(o.transferReturnFiles) > 0
 }
 
 // applyCarryDefault turns on --carry if the configuration or the environment asks for it and no flag has decided the

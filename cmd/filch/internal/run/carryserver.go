@@ -31,6 +31,8 @@ type carryServer struct {
 	machineAccess   *machine.Machine
 	revokeArgAccess func() // revokes access to the paths on the command line
 
+	checkpoints *runCheckpoints // nil without --checkpoint
+
 	sentBack         sentBackStats // counts the commands that other nodes sent back
 	pendingTransfers atomic.Int32  // interrupted commands with files still in transit
 }
@@ -138,7 +140,22 @@ func (x *execution) shareRowFiles(row parallel.Row) (drop func(), err error) {
 	if x.distributor == nil {
 		return func() {}, nil
 	}
-	return x.distributor.carry.shareRowFiles(row, x.inputs.template)
+	if drop, err = x.distributor.carry.shareRowFiles(row, x.inputs.template); err != nil {
+		return nil, err
+	}
+	if err := x.checkpoints().addRow(row); err != nil {
+		drop()
+		return nil, err
+	}
+	return drop, nil
+}
+
+// checkpoints returns the receiver of the run's checkpoints, or nil.
+func (x *execution) checkpoints() *runCheckpoints {
+	if x.distributor == nil || x.distributor.carry == nil {
+		return nil
+	}
+	return x.distributor.carry.checkpoints
 }
 
 func (c *carryServer) close() {

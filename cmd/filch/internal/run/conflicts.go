@@ -24,11 +24,25 @@ func (d *distributor) applyChanges(c *client, o *outcome, index uint64, state ta
 	}
 	changes := o.takeStream(index, command.Files, nil)
 	defer changes.Close()
+	defer func() {
+		if !discarded && (state == task.Done || changes.Len() > 0) {
+			d.carry.checkpoints.drop(index)
+		}
+	}()
 	if changes.Len() == 0 {
 		return false, nil
 	}
+	results := changes.Reader
+	rebased, err := d.carry.checkpoints.seal(index, o.Piece.Attempt.N, changes.Reader())
+	if err != nil {
+		return false, fmt.Errorf("cannot save the files that the command wrote: %w", err)
+	}
+	if rebased != nil {
+		defer rebased.Close()
+		results = rebased.Reader
+	}
 	mayRerun := o.MayRerun && d.mayStartAgain()
-	t, err := d.carry.folder.Commit(changes.Reader, carry.Policy{Succeeded: state == task.Done, MayRerun: mayRerun, Name: fmt.Sprint(index + 1), KeepIn: carry.UserKeepDir()})
+	t, err := d.carry.folder.Commit(results, carry.Policy{Succeeded: state == task.Done, MayRerun: mayRerun, Name: fmt.Sprint(index + 1), KeepIn: carry.UserKeepDir()})
 	if t.Doubt != "" && d.carry.isNewNotice(doubtNoticeKey) {
 		d.run.notice("%s", t.Doubt)
 	}
@@ -64,6 +78,14 @@ func (d *distributor) setCarryHooks() {
 	d.carry.folder.SetHooks(carry.JobHooks{
 		MayRestart: func(carry.Key) bool { return d.canRunLocally && d.mayStartAgain() },
 		Warn:       func(_ carry.Key, text string) { d.run.notice("%s", text) },
+		Checkpoints: func(carry.Key) *carry.Inbox {
+			if d.carry.checkpoints == nil {
+				return nil
+			}
+			return &d.carry.checkpoints.inbox
+		},
+		// With --idempotent, a command is also stopped because its duplicate has finished.
+		IsUnfinished: func(carry.Key, uint64) bool { return d.run.stopper.StartCtx.Err() == nil && !d.terms.Idempotent },
 	})
 }
 

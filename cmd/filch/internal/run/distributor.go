@@ -358,6 +358,9 @@ func (d *distributor) encodeSharedSettings(runner *proc.Runner) (err error) {
 		if d.carry, err = newCarryServer(d.directory(), d.run.options.job.files.selection(d.run.options.literal)); err != nil {
 			return fmt.Errorf("--carry: %w", err)
 		}
+		if d.carry.checkpoints, err = d.run.newRunCheckpoints(d.carry.folder); err != nil {
+			return err
+		}
 		d.peerStreams = d.carry.streamServer
 		if channels := d.run.options.channels; channels != "" {
 			d.peerStreams.channels = channels
@@ -417,6 +420,9 @@ func (d *distributor) close() {
 		return
 	}
 	d.dirProof.Remove()
+	if d.carry != nil {
+		d.carry.checkpoints.close(d.run.stopper.RepeatedSignal)
+	}
 	d.peerStreams.stop()
 	d.carry.close()
 	d.cluster.tempNode.close()

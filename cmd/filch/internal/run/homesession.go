@@ -183,6 +183,8 @@ func (h *homeSession) Bodies(s core.Span, maxBytes int) ([][]byte, error) {
 		}
 		if !forPeer {
 			body.Process, body.Devices = u.processInfo.Process(), u.processInfo.Devices()
+		} else {
+			body.Checkpoint = h.client.run.checkpoints().sendRow(u.Row)
 		}
 		b, err := body.Append(nil)
 		if forPeer {

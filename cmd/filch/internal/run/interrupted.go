@@ -24,6 +24,7 @@ func (d *distributor) acceptFilesAfterSignal(c *client) {
 		if d.run.stopper.OutputCtx.Err() == nil || !c.claimOutcomeForPeer(index) {
 			return
 		}
+		d.carry.checkpoints.drop(index) // the files include it
 		d.carry.pendingTransfers.Add(1)
 		defer d.carry.pendingTransfers.Add(-1)
 		if err := d.carry.applyInterruptedFiles(index, receive); err != nil {

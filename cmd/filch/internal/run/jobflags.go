@@ -102,6 +102,9 @@ func (o *jobOptions) register(f *pflag.FlagSet, detached string) {
 		"run each command on any node, in an empty temporary directory, without your files and with only the "+
 			"variables that you pass with --env")
 	o.files.register(f)
+	f.Var(&o.files.checkpoint, "checkpoint",
+		"copy the file or directory `PATH` back every few minutes and when filch stops the command, so that its next "+
+			"attempt can resume from it; PATH may contain {}; implies --carry")
 	f.IntVar(&o.demands.MaxRunning, "max-running", 0, "run at most `N` commands at a time in the whole cluster")
 	f.BoolVar(&o.demands.Idempotent, "idempotent", false,
 		"declare that a command is safe to run twice at the same time, and to stop halfway, so that filch can repeat it on a faster "+
@@ -142,7 +145,13 @@ func (o *jobOptions) parseDemands() (d control.Demands, t core.Terms, err error)
 	if _, err := o.parseLostAfter(); err != nil {
 		return d, t, err
 	}
+	if err := o.checkCheckpoint(); err != nil {
+		return d, t, err
+	}
 	d, d.Needs = o.demands, nil
+	if o.files.checkpoint != "" {
+		d.Require = append(slices.Clip(d.Require), feature.Checkpoints.Label())
+	}
 	if o.cores != "" {
 		d.Needs = append(d.Needs, task.Cores+"="+o.cores)
 	}

@@ -208,6 +208,9 @@ func (o *submitOptions) setHomeToResourceManager(ctx context.Context, s *control
 
 // submitAll submits the jobs, either all of them or none, and prints their IDs.
 func (o *submitOptions) submitAll(ctx context.Context, all []control.Submission, out, notices io.Writer) error {
+	if err := checkGroupCheckpoints(all); err != nil {
+		return err
+	}
 	client, err := o.node.Find(ctx)
 	if err != nil {
 		return err
@@ -377,7 +380,8 @@ func (o *submitOptions) setCommands(s *control.Submission, words []string, sourc
 	if one {
 		warnOfIgnoredInput(notices, words, stdin)
 		results, err := o.parseResults(nil)
-		if err = errors.Join(err, addResults(s, results, parallel.Row{Seq: 1})); err != nil {
+		checkpoints, _ := newCheckpointNames(string(o.files.checkpoint), nil) // a literal name needs no parsing
+		if err = errors.Join(err, addResults(s, results, parallel.Row{Seq: 1}), checkpoints.addTo(s, parallel.Row{Seq: 1})); err != nil {
 			return err
 		}
 	}
@@ -414,6 +418,10 @@ func (o *submitOptions) setCommands(s *control.Submission, words []string, sourc
 	if err != nil {
 		return err
 	}
+	checkpoints, err := newCheckpointNames(string(o.files.checkpoint), in.language)
+	if err != nil {
+		return err
+	}
 	var all control.CommandList
 	t, values := in.template, make([]string, 0, control.MaxValues)
 	for {
@@ -430,7 +438,7 @@ func (o *submitOptions) setCommands(s *control.Submission, words []string, sourc
 		case all.Len() == wiring.MaxTasks:
 			return fmt.Errorf("there are more than %d inputs: submit them as several jobs", wiring.MaxTasks)
 		}
-		if err := errors.Join(files.addRowPaths(row, &o.fileChoice), addResults(s, results, row)); err != nil {
+		if err := errors.Join(files.addRowPaths(row, &o.fileChoice), addResults(s, results, row), checkpoints.addTo(s, row)); err != nil {
 			return err
 		}
 		line := t.Line(row)

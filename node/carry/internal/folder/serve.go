@@ -69,6 +69,8 @@ func (f *Folder) Serve(s io.ReadWriter) error {
 			err = f.receiveOutput(r, w)
 		case wire.RequestInterruptedUpload:
 			err = f.receiveInterruptedChanges(r, w)
+		case wire.RequestCheckpoint:
+			err = f.answerCheckpoint(r, w)
 		default:
 			err = wire.ErrProtocol
 		}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/filchsched/filch/node/carry/internal/checkpoint"
 	"github.com/filchsched/filch/node/carry/internal/filelist"
 	"github.com/filchsched/filch/node/carry/internal/wire"
 	"github.com/filchsched/filch/node/machine"
@@ -20,6 +21,10 @@ type JobHooks struct {
 	MayRestart func(job wire.Key) bool
 	// Warn shows a message to the job's user.
 	Warn func(job wire.Key, text string)
+	// Checkpoints returns the job's Inbox, or nil if it has none. IsUnfinished reports whether a task has no outcome yet.
+	// Both may be nil. Their key is never zero.
+	Checkpoints  func(job wire.Key) *checkpoint.Inbox
+	IsUnfinished func(job wire.Key, task uint64) bool
 }
 
 // SetHooks sets the Folder's hooks. Without them, peers send back every command that has made a forbidden change.
@@ -34,7 +39,9 @@ type warningTopic struct {
 var (
 	topicForbiddenWrite = warningTopic{4, "warning: further commands have changed files that they may not change"}
 	topicBrokenLink     = warningTopic{4, "warning: there are further links to cache files that are not copied back"}
-	topicSentSecret     = warningTopic{16, "further files that may contain secrets were sent to other nodes"}
+	topicDiscarded      = warningTopic{0, "a command was stopped after a long time, and any files that it had written were discarded: " +
+		"if it can resume from a file, name that file with --checkpoint"}
+	topicSentSecret = warningTopic{16, "further files that may contain secrets were sent to other nodes"}
 )
 
 // A warningLog records the warnings that jobs have been given.

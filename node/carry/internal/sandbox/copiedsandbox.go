@@ -258,7 +258,9 @@ func (s *copiedSandbox) Run(ctx context.Context, r *proc.Runner, c proc.Command)
 		if !view.ActivityOf(ctx).Begin(nil) {
 			<-ctx.Done() // the command must not start, and is about to be cancelled
 		}
+		watch := view.WatchLayer(ctx, s.Dir)
 		res.Result = r.Run(ctx, c)
+		watch.Stop(&res.Result)
 	}
 	ctx, wanted := view.Collection(ctx, res.State)
 	if !wanted || errors.As(res.Err, new(*proc.Failure)) {

@@ -271,6 +271,7 @@ func (s *Sandboxes) runInView(ctx context.Context, r *proc.Runner, c proc.Comman
 		}
 		ctx = view.WithWriteCheck(ctx, s.earlyWriteCheck(waiter))
 		ctx = s.withSalvage(ctx, &at)
+		ctx = at.checkpoint.withWatch(ctx, &c, true)
 		ran = s.runWatchingDisk(func() view.Result { return sc.view.Run(ctx, r, c) })
 		return &ran.Result
 	})

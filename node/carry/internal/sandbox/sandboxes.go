@@ -20,6 +20,7 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/node/carry/internal/checkpoint"
 	"github.com/filchsched/filch/node/carry/internal/wire"
 	"github.com/filchsched/filch/node/store"
 )
@@ -72,6 +73,8 @@ type Sandboxes struct {
 	views     []*machineView
 	lostViews int // how many views have lost their mounts since a command last finished in one
 
+	transfers transferGroup // sends checkpoints home
+
 	canaries            []canary // files in dir that reveal, by vanishing, that another program has cleaned it
 	numExternalCleanups int      // how often another program has cleaned dir
 	restarts            restartCounter
@@ -108,6 +111,10 @@ type Place struct {
 
 	Cold *ColdStart // nil if the command's home is this node
 
+	Attempt       checkpoint.Attempt
+	HasCheckpoint bool            // the task has a checkpoint, whose path the home knows
+	checkpoint    *openCheckpoint // set once the attempt of such a task has begun
+
 	WebAssembly bool // the command is a WebAssembly program; in a pooledSandbox, the sandbox is for runResident
 }
 
@@ -137,8 +144,10 @@ type pooledSandbox struct {
 // Run executes c with the files of another node. changes holds the command's results for folder.Folder.Commit at
 // the home, or is nil if there are none. The caller closes it.
 func (s *Sandboxes) Run(ctx context.Context, r *proc.Runner, c proc.Command, at Place) (res proc.Result, changes *proc.Capture) {
-	res, changes = s.runInterruptible(ctx, at, func(ctx context.Context) (proc.Result, *proc.Capture) {
-		return s.runOrRequestRestart(ctx, at.Key, func() (proc.Result, *proc.Capture) { return s.run(ctx, r, c, at) })
+	res, changes = s.runWithCheckpoint(ctx, &c, &at, func(ctx context.Context) (proc.Result, *proc.Capture) {
+		return s.runInterruptible(ctx, at, func(ctx context.Context) (proc.Result, *proc.Capture) {
+			return s.runOrRequestRestart(ctx, at.Key, func() (proc.Result, *proc.Capture) { return s.run(ctx, r, c, at) })
+		})
 	})
 	s.reportSendBack(ctx, at, res.Err)
 	res.Err = wire.PrintableError(res.Err)
@@ -147,8 +156,10 @@ func (s *Sandboxes) Run(ctx context.Context, r *proc.Runner, c proc.Command, at 
 
 // run chooses the kind of sandbox for a command, and executes the command in it.
 func (s *Sandboxes) run(ctx context.Context, r *proc.Runner, c proc.Command, at Place) (res proc.Result, changes *proc.Capture) {
-	if res, changes, ok := s.runResident(ctx, r, c, at); ok {
-		return res, changes
+	if !at.HasCheckpoint { // the sandbox of a resident is not watched
+		if res, changes, ok := s.runResident(ctx, r, c, at); ok {
+			return res, changes
+		}
 	}
 	at.WebAssembly = false
 	if path := s.pathNeededAtOrigin(&at); path != "" {
@@ -226,6 +237,7 @@ func (s *Sandboxes) runInSandbox(ctx context.Context, b *pooledSandbox, l *listi
 	}
 	end := b.startPrefetch(ctx, slices.Concat(known, b.recentInputs()))
 	unread := s.withStreams(ctx, at, c, false, func(ctx context.Context, c proc.Command) *proc.Result {
+		ctx = at.checkpoint.withWatch(ctx, &c, false)
 		ran = s.runWatchingDisk(func() view.Result { return b.sandbox.Run(ctx, r, c) })
 		return &ran.Result
 	})
@@ -513,6 +525,7 @@ func (s *Sandboxes) destroy(b *pooledSandbox) {
 
 // Close removes the sandboxes. It must not be called while a command is running.
 func (s *Sandboxes) Close() {
+	s.transfers.close()
 	s.mu.Lock()
 	s.closed = true
 	idle, scenes := s.idle, slices.Clone(s.views)

@@ -95,6 +95,9 @@ const RequestOutput = 'o'
 //	home   ends the stream when the files are in place
 const RequestInterruptedUpload = 'x'
 
+// RequestCheckpoint begins a stream with one message of package checkpoint. Earlier releases end the stream.
+const RequestCheckpoint = 'c'
+
 // RequestCompression makes the home compress all further replies on the stream, and gets no answer. It requires
 // feature.SlowLinks.
 //

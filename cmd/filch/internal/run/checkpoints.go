@@ -1,0 +1,240 @@
+package run
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"sync"
+	"unicode/utf8"
+
+	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/node/carry"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/machine"
+)
+
+// This file implements --checkpoint: it names the checkpoint of each task, and receives those of a run. See carry.Inbox.
+
+// checkCheckpoint validates the flags that --checkpoint, if it is set, depends on.
+func (o *jobOptions) checkCheckpoint() error {
+	switch {
+	case o.files.checkpoint == "":
+		return nil
+	case o.cutOffAction == cutOffKeep || o.demands.Idempotent:
+		return carry.ErrCheckpointWithDuplicates
+	}
+	_, err := carry.CheckpointInterval(os.Environ())
+	return err
+}
+
+// maxComparedCheckpoints limits the memory with which an endless run looks for tasks that share a checkpoint.
+const maxComparedCheckpoints = 1 << 20
+
+// checkpointNames yields the checkpoint of each task of a job.
+type checkpointNames struct {
+	text     string
+	template *parallel.Template // nil if text is the path itself
+	seen     map[uint64]bool    // the hashes of the paths that add has returned
+}
+
+// newCheckpointNames parses the value of --checkpoint, and returns nil if it is empty. language is nil for a job without
+// inputs, in which the value is taken literally.
+func newCheckpointNames(text string, language *parallel.Language) (*checkpointNames, error) {
+	if text == "" {
+		return nil, nil
+	}
+	n := &checkpointNames{text: text, seen: make(map[uint64]bool)}
+	if language == nil {
+		return n, nil
+	}
+	template, found, err := language.ParseName(text)
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("--checkpoint: %w", err)
+	case template.UsesSlot():
+		return nil, errors.New("--checkpoint: {%} changes when a task restarts: use {} or {#}")
+	case found:
+		n.template = template
+	}
+	return n, nil
+}
+
+// of returns the path of a row's checkpoint, or "" if n is nil.
+func (n *checkpointNames) of(row parallel.Row) string {
+	switch {
+	case n == nil:
+		return ""
+	case n.template == nil:
+		return filepath.Clean(n.text)
+	}
+	return filepath.Clean(n.template.Line(row))
+}
+
+// add validates the checkpoint of a new row. Calls must not be concurrent. n may be nil.
+func (n *checkpointNames) add(row parallel.Row) error {
+	if n == nil {
+		return nil
+	}
+	name := n.of(row)
+	if err := carry.CheckCheckpoint(name); err != nil {
+		return fmt.Errorf("--checkpoint: %w", err)
+	}
+	if !utf8.ValidString(name) {
+		return fmt.Errorf("--checkpoint: %q is not valid UTF-8: use {#} in place of {}", name)
+	}
+	hash := machine.HashName(name)
+	if n.seen[hash] {
+		return carry.SharedCheckpointError(name)
+	}
+	if len(n.seen) < maxComparedCheckpoints {
+		n.seen[hash] = true
+	}
+	return nil
+}
+
+// addTo appends the checkpoint of a row to a submission, unless n is nil.
+func (n *checkpointNames) addTo(s *control.Submission, row parallel.Row) error {
+	if n != nil {
+		s.Checkpoints = append(s.Checkpoints, n.of(row))
+	}
+	return n.add(row)
+}
+
+// checkGroupCheckpoints returns an error if tasks of different jobs in all have the same checkpoint.
+func checkGroupCheckpoints(all []control.Submission) error {
+	seen := make(map[string]bool)
+	for _, s := range all {
+		for _, name := range s.Checkpoints {
+			path := filepath.Join(s.Dir, name)
+			if seen[path] {
+				return carry.SharedCheckpointError(name)
+			}
+			seen[path] = true
+		}
+	}
+	return nil
+}
+
+// runCheckpoints receives the checkpoints of a run. Its methods do nothing if it is nil.
+type runCheckpoints struct {
+	inbox  carry.Inbox
+	names  *checkpointNames
+	folder *carry.Folder
+
+	mu     sync.Mutex
+	remote map[uint64]string // by index, the checkpoints of the rows that peers have received and that have no results
+}
+
+// newRunCheckpoints returns the receiver for a run whose files are in folder, or nil if the run has no checkpoints.
+func (x *execution) newRunCheckpoints(folder *carry.Folder) (*runCheckpoints, error) {
+	names, err := newCheckpointNames(string(x.options.job.files.checkpoint), x.inputs.language)
+	if names == nil {
+		return nil, err
+	}
+	dir, err := os.MkdirTemp("", "filch-checkpoints-")
+	if err != nil {
+		return nil, fmt.Errorf("--checkpoint: %w", err)
+	}
+	r := &runCheckpoints{names: names, folder: folder, remote: make(map[uint64]string)}
+	r.inbox.Dir = dir
+	r.inbox.Locate = func(index uint64) (carry.CheckpointPaths, error) {
+		if name := r.nameOf(index); name != "" {
+			return folder.LocateCheckpoint(name)
+		}
+		return carry.CheckpointPaths{}, carry.ErrOutdatedAttempt
+	}
+	r.inbox.Install = func(index uint64, archive *os.File) error {
+		if name := r.nameOf(index); name != "" {
+			return folder.InstallCheckpoint(name, archive)
+		}
+		return nil
+	}
+	r.inbox.Warn = func(index uint64, problem string) {
+		x.notice("task %d: its latest checkpoint was not saved: %s", index+1, carry.Printable(problem))
+	}
+	return r, nil
+}
+
+func (r *runCheckpoints) nameOf(index uint64) string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.remote[index]
+}
+
+// addRow validates the checkpoint of a new row. Calls must not be concurrent.
+func (r *runCheckpoints) addRow(row parallel.Row) error {
+	if r == nil {
+		return nil
+	}
+	if err := r.names.add(row); err != nil {
+		return err
+	}
+	if _, err := r.folder.LocateCheckpoint(r.names.of(row)); err != nil {
+		return fmt.Errorf("--checkpoint: %w", err)
+	}
+	return nil
+}
+
+// sendRow returns the checkpoint of a row that a peer is about to receive, and accepts its versions from then on.
+func (r *runCheckpoints) sendRow(row parallel.Row) string {
+	if r == nil {
+		return ""
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.remote[row.Seq-1] = r.names.of(row)
+	return r.remote[row.Seq-1]
+}
+
+// beginLocally installs the latest checkpoint of a row that is about to run in this process.
+func (r *runCheckpoints) beginLocally(ctx context.Context, index uint64) error {
+	if r == nil || r.nameOf(index) == "" {
+		return nil
+	}
+	if err := r.inbox.BeginAtHome(ctx, index); err != nil {
+		return err
+	}
+	r.drop(index)
+	return nil
+}
+
+// drop forgets the stored checkpoint of a row, because the run's own files have a later one.
+func (r *runCheckpoints) drop(index uint64) {
+	if r == nil {
+		return
+	}
+	r.mu.Lock()
+	delete(r.remote, index)
+	r.mu.Unlock()
+	r.inbox.Drop(index)
+}
+
+// seal prepares for the results of attempt n of a row. It returns their replacement, which the caller closes, or nil.
+func (r *runCheckpoints) seal(index uint64, n uint32, changes io.Reader) (results *proc.Capture, err error) {
+	if r == nil || !r.inbox.Seal(index, n) || r.nameOf(index) == "" {
+		return nil, nil
+	}
+	return r.folder.RebaseCheckpoint(r.nameOf(index), changes)
+}
+
+// close installs the last checkpoints of the rows that have no results, unless giveUp is closed first.
+func (r *runCheckpoints) close(giveUp <-chan struct{}) {
+	if r == nil {
+		return
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	go func() {
+		select {
+		case <-giveUp:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	r.inbox.Settle(ctx)
+	_ = r.inbox.Close() // any leftovers are in a temporary directory
+}

@@ -1,0 +1,207 @@
+package sandbox
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/filchsched/filch/exec/again"
+	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/node/carry/internal/checkpoint"
+)
+
+// This file connects package checkpoint to the commands that run on this node.
+
+const (
+	// longAttempt is the run time from which a stopped command without a checkpoint earns a hint.
+	longAttempt = time.Minute
+	// hintTimeout limits the delivery of that hint.
+	hintTimeout = 4 * time.Second
+	// leashCheckInterval is how often a command that waits for its checkpoint checks whether it has been preempted.
+	leashCheckInterval = 100 * time.Millisecond
+)
+
+// A transferGroup runs the transfers that outlast their commands. The zero value is ready for use.
+type transferGroup struct {
+	once    sync.Once
+	ctx     context.Context
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+	pending atomic.Int32 // the count of running
+
+	leaving      context.Context // done when the node is shutting down
+	stopCommands context.CancelFunc
+}
+
+func (g *transferGroup) init() {
+	g.once.Do(func() {
+		g.ctx, g.cancel = context.WithCancel(context.Background())
+		g.leaving, g.stopCommands = context.WithCancel(context.Background())
+	})
+}
+
+func (g *transferGroup) start(transfer func(context.Context)) {
+	g.init()
+	g.pending.Add(1)
+	g.running.Go(func() {
+		defer g.pending.Add(-1)
+		transfer(g.ctx)
+	})
+}
+
+// StopResumable stops the commands that have checkpoints and hands their tasks back, now and in future. A node that shuts
+// down calls it while it can still reach their homes.
+func (s *Sandboxes) StopResumable() {
+	s.transfers.init()
+	s.transfers.stopCommands()
+}
+
+// AwaitLastVersions calls StopResumable, and waits until the checkpoints have been sent or ctx is done.
+func (s *Sandboxes) AwaitLastVersions(ctx context.Context) error {
+	s.StopResumable()
+	return again.Until(ctx, time.Millisecond, 20*time.Millisecond, func() (bool, error) { return s.transfers.pending.Load() == 0, nil })
+}
+
+// close cancels the transfers and waits for them.
+func (g *transferGroup) close() {
+	g.init()
+	g.cancel()
+	g.running.Wait()
+}
+
+// An openCheckpoint is the checkpoint of an attempt that has begun.
+type openCheckpoint struct {
+	outbox *checkpoint.Outbox
+	paths  checkpoint.Paths
+}
+
+func (s *Sandboxes) newOutbox(at *Place) *checkpoint.Outbox {
+	home, key := at.Home, at.Key
+	dial := func(ctx context.Context) (io.ReadWriteCloser, error) { return s.Dial(ctx, home, key) }
+	return &checkpoint.Outbox{Dial: dial, Job: key, Task: at.Task, Attempt: at.Attempt}
+}
+
+// runWithCheckpoint calls run, which executes c, and saves the command's checkpoint if it has one.
+func (s *Sandboxes) runWithCheckpoint(ctx context.Context, c *proc.Command, at *Place, run func(context.Context) (proc.Result, *proc.Capture)) (proc.Result, *proc.Capture) {
+	if !at.HasCheckpoint {
+		res, changes := run(ctx)
+		if res.State == task.Cancelled && res.Wall >= min(checkpointInterval(c, at), longAttempt) {
+			outbox := s.newOutbox(at)
+			s.transfers.start(func(ctx context.Context) {
+				ctx, cancel := context.WithTimeout(ctx, hintTimeout)
+				defer cancel()
+				outbox.ReportDiscarded(ctx)
+			})
+		}
+		return res, changes
+	}
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	s.transfers.init()
+	defer context.AfterFunc(s.transfers.leaving, func() { stop(&Later{why: errors.New("its node is shutting down")}) })()
+	outbox := s.newOutbox(at)
+	paths, err := beginAttempt(ctx, outbox, c, false)
+	if err != nil {
+		return notStartedResult(err), nil
+	}
+	at.checkpoint = &openCheckpoint{outbox, paths}
+	interval := checkpointInterval(c, at)
+	s.transfers.start(func(ctx context.Context) { outbox.Run(ctx, interval) })
+	res, changes := run(ctx)
+	switch res.State {
+	case task.Done:
+		outbox.End(checkpoint.Succeeded)
+	case task.Cancelled:
+		outbox.End(checkpoint.Stopped)
+	default:
+		outbox.End(checkpoint.Failed)
+	}
+	return res, changes
+}
+
+func checkpointInterval(c *proc.Command, at *Place) time.Duration {
+	interval, _ := checkpoint.Interval(slices.Concat(at.Env, c.Env)) // the submitter has reported an invalid value
+	return interval
+}
+
+// AwaitCheckpoint has the latest checkpoint installed for a command that runs on its home node, in the job's own files. If
+// ok is false, the command must not start, and res is its result.
+func (s *Sandboxes) AwaitCheckpoint(ctx context.Context, c *proc.Command, at Place) (res proc.Result, ok bool) {
+	if _, err := beginAttempt(ctx, s.newOutbox(&at), c, true); err != nil {
+		return notStartedResult(err), false
+	}
+	return res, true
+}
+
+// beginAttempt calls Outbox.Begin, and returns an error for notStartedResult. It gives up when the command's resources are
+// taken back, because it may be waiting for a large transfer.
+func beginAttempt(ctx context.Context, outbox *checkpoint.Outbox, c *proc.Command, isAtHome bool) (checkpoint.Paths, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	var checking sync.WaitGroup
+	defer checking.Wait()
+	defer cancel()
+	checking.Go(func() {
+		defer cancel()
+		for ctx.Err() == nil && !hasExpired(c.Leash) {
+			select {
+			case <-time.After(leashCheckInterval):
+			case <-ctx.Done():
+			}
+		}
+	})
+	paths, err := outbox.Begin(ctx, isAtHome)
+	if err == nil {
+		return paths, nil
+	}
+	if errors.As(err, new(*checkpoint.RefusalError)) {
+		return paths, &proc.Failure{Op: "cannot get the command's checkpoint", Err: err}
+	}
+	select { // so that the task does not circle while its home is out of reach
+	case <-time.After(time.Second):
+	case <-ctx.Done():
+	}
+	return paths, &Later{why: fmt.Errorf("cannot get the command's checkpoint: %w", err)}
+}
+
+// hasExpired reports whether the commands on a leash, which may be nil, are being stopped or are suspended.
+func hasExpired(l *proc.Leash) bool { return l != nil && proc.Clock() >= l.Until() }
+
+// withWatch returns a context that makes a sandbox watch the checkpoint while it executes c. o may be nil.
+func (o *openCheckpoint) withWatch(ctx context.Context, c *proc.Command, isMachineMode bool) context.Context {
+	if o == nil {
+		return ctx
+	}
+	at := o.paths.InDir
+	if isMachineMode {
+		at = o.paths.InMachine
+	}
+	leash, timeout := c.Leash, c.Timeout
+	return view.WithLayerWatch(ctx, func(running context.Context, dir string) view.LayerWatch {
+		started, sleptBefore := proc.Clock(), sleptOn(leash)
+		w := o.outbox.Watch(dir, at, func() bool {
+			hasTimedOut := timeout > 0 && proc.Clock()-started-(sleptOn(leash)-sleptBefore) >= timeout
+			return running.Err() != nil || hasExpired(leash) || hasTimedOut
+		})
+		return view.LayerWatch{BeforeRename: w.CatchUp, Stop: func(res *proc.Result) { w.Stop(hasExited(res)) }}
+	})
+}
+
+func sleptOn(l *proc.Leash) time.Duration {
+	if l == nil {
+		return 0
+	}
+	return l.Slept()
+}
+
+// hasExited reports whether a command has ended by itself. A shell reports a killed program with a code above 128.
+func hasExited(res *proc.Result) bool {
+	isPlainFailure := errors.As(res.Err, new(*proc.ExitError)) && !errors.As(res.Err, new(*proc.MemoryError))
+	return res.State == task.Done || res.State == task.Failed && isPlainFailure && res.Signal == 0 && res.Exit < 128
+}
