@@ -61,6 +61,9 @@ func (f *Files) FinishCancel(j *home.Job) {
 			}
 		}
 	})
+	if feed := s.feedOf(c.Away.Snapshot); feed != nil {
+		feed.Close() // so that the members ask again whether their replicas are needed
+	}
 }
 
 // cancelTimeOf returns the time of the fileCancelMarker in a snapshot's directory, or zero.
@@ -76,6 +79,12 @@ func cancelTimeOf(dir string) time.Time {
 func (k *storedSnapshot) isHeld() bool {
 	isWanted := func(j *home.Job) bool { return !k.cancelled[j] && j.Counts().Cancelled == 0 }
 	return len(k.jobs) > 0 && (!k.cancelledAt.IsZero() || !slices.ContainsFunc(k.jobs, isWanted))
+}
+
+// hasGivenUpReplicas reports whether the snapshot is no longer replicated, because it was cancelled. Other nodes could not
+// tell that they may delete its replicas when they need the space. The caller must hold snapshotStore.mu.
+func (k *storedSnapshot) hasGivenUpReplicas() bool {
+	return !k.cancelledAt.IsZero() && !k.hasUnfinishedJob()
 }
 
 // heldSince returns when the snapshot began to exist only for its held results, or zero if it has another purpose. The

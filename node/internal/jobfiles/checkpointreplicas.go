@@ -50,10 +50,10 @@ func (s *snapshotStore) needsSet(set string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	k := s.byID[id]
-	if k == nil || !isCheckpoint {
-		return k != nil
+	if k == nil || k.hasGivenUpReplicas() {
+		return false
 	}
-	return !k.knowsCheckpoints || k.checkpointSets[set] && k.hasUnfinishedJob()
+	return !isCheckpoint || !k.knowsCheckpoints || k.checkpointSets[set] && k.hasUnfinishedJob()
 }
 
 // setNeeded records whether a set with a checkpoint must be retained.

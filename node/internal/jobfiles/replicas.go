@@ -324,8 +324,8 @@ func (s *snapshotStore) replicatedJobs() (logs map[string]string, later []uint64
 // members that store its replicas.
 func (f *Files) RestoreReplicated(j *home.Job, c *command.Carry, members []string) {
 	s, id := f.snapshots, c.Away.Snapshot
-	exists := false
-	s.update(id, func(k *storedSnapshot) { k.refs, exists = k.refs+1, true })
+	exists, isCancelled := false, false
+	s.update(id, func(k *storedSnapshot) { k.refs, exists, isCancelled = k.refs+1, true, !k.cancelledAt.IsZero() })
 	if !exists { // all results were fetched, so the snapshot is gone
 		return
 	}
@@ -334,7 +334,7 @@ func (f *Files) RestoreReplicated(j *home.Job, c *command.Carry, members []strin
 	_ = os.Remove(filepath.Join(s.dir, id, fileTakeoverMarker)) // the marker matters only while there is no log
 	if _, all, grown, err := validParts(j); err != nil {
 		s.log.Warn("cannot keep the replicas of a job's files up to date", "job", j.ID, "err", err)
-	} else if s.feedOf(id) == nil {
+	} else if s.feedOf(id) == nil && (!isCancelled || j.Ended().IsZero()) {
 		s.startFeed(id, members, all, grown)
 	}
 	if f.restoreJob(j, f.listStaged()[j.ID.Seq]); j.Ended().IsZero() {
