@@ -107,12 +107,14 @@ func (j *Job) mayGiveWay() bool {
 	return j.Kind == task.KindProc && j.pins == 0 && time.Since(j.endedAt) > finishedJobGrace
 }
 
-// isDelivered reports whether the program has read all results of a finished job of functions that is not durable. If the
-// table forgets such a job, the results stay in the Job for as long as the program refers to it.
+// isDelivered reports whether a finished job of functions that is not durable is of no further use to the program, because
+// the program has read all results or has cancelled the job. If the table forgets such a job, the results stay in the Job
+// for as long as the program refers to it.
 func (j *Job) isDelivered() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return j.Kind == task.KindFunc && !j.terms.Durable && j.outputsRead > 0 && j.outputsRead == j.outputs.Len()
+	isRead := j.outputsRead > 0 && j.outputsRead == j.outputs.Len()
+	return j.Kind == task.KindFunc && !j.terms.Durable && (isRead || j.counts.Cancelled > 0)
 }
 
 // releaseOutputs returns the size of the outputs of a job that the table forgets, and discards them unless the job is

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -95,6 +96,29 @@ func TestResultsThatAProgramHasReadBelongToTheProgram(t *testing.T) {
 			t.Errorf("%d jobs are left, want the unread one and the latest two", len(got))
 		}
 		read(jobs)
+	})
+}
+
+func TestTheArgumentsOfCancelledCallsDoNotAccumulate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		table := home.New(nil)
+		table.HistoryBytes = 1 << 30
+		defer begin(t, table, core.Config{Incarnation: 1}, func(core.JobID, []byte, []byte) ([]byte, error) { return nil, nil })()
+		for range 20 {
+			s := command(strings.Repeat("x", 1<<20))
+			s.Terms.Kind, s.At = task.KindFunc, time.Now().Add(time.Hour)
+			j, err := table.Submit(t.Context(), s)
+			if err == nil {
+				_, err = j.Cancel(t.Context())
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(time.Minute)
+		if left := len(table.Jobs()); left != 4 {
+			t.Errorf("%d cancelled jobs of 1 MiB are left, want the last one and the three that fit into 4 MiB", left)
+		}
 	})
 }
 
