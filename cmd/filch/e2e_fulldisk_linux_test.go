@@ -214,13 +214,13 @@ func TestADiskWithoutInodesIsNamed(t *testing.T) {
 }
 
 // TestTheFileCacheGivesWayToNewWork fills a disk until only its node's file cache could make room, and then gives that
-// node the output of a command, and the snapshot of another machine's job.
+// node the output of a command, and the snapshot and the result of another machine's job.
 func TestTheFileCacheGivesWayToNewWork(t *testing.T) {
 	const inputBytes = 20 << 20
-	disk, dir := smallDisk(t, 200), t.TempDir()
+	disk, dir := smallDisk(t, 400), t.TempDir()
 	laptop := startCluster(t, 1)[0]
 	server := startUp(t, filepath.Join(disk, "data"), laptop.join,
-		"--listen", "127.0.0.1:0", "--name", "server", "--accept", "exec", "--join-file", "-", "--cache", "100M", "--outputs", "50M", "--snapshots", "50M")
+		"--listen", "127.0.0.1:0", "--name", "server", "--accept", "exec", "--join-file", "-", "--cache", "300M", "--outputs", "50M", "--snapshots", "150M")
 	laptop.until(t, "both know both", func(m map[string]control.Member) bool { return count(m, control.StateAlive) == 2 })
 	writeRandom := func(path string, size int) {
 		data := make([]byte, size)
@@ -229,10 +229,11 @@ func TestTheFileCacheGivesWayToNewWork(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, name := range []string{"a", "b", "c", "d"} {
+	inputs := []string{"a", "b", "c", "d", "e", "f", "g", "h", "i", "j"}
+	for _, name := range inputs {
 		writeRandom(filepath.Join(dir, name), inputBytes)
 	}
-	if _, errs, code := finish(t, laptop.filchRun(t, dir, "--carry", "--on", "server", "cksum", ":::", "a", "b", "c", "d")); code != 0 {
+	if _, errs, code := finish(t, laptop.filchRun(t, dir, append([]string{"--carry", "--on", "server", "cksum", ":::"}, inputs...)...)); code != 0 {
 		t.Fatalf("run: exit %d: %s", code, errs)
 	}
 
@@ -248,8 +249,11 @@ func TestTheFileCacheGivesWayToNewWork(t *testing.T) {
 	leaveFree(t, disk, 1<<20)
 	project := t.TempDir()
 	writeRandom(filepath.Join(project, "input"), inputBytes/2)
-	job = laptop.submitIn(t, project, "--home", "server", "--carry", "--on", "server", "test -s input")
+	job = laptop.submitIn(t, project, "--home", "server", "--carry", "--on", "server", "cat input input input >result")
 	if _, errs, code := laptop.jobVerb(t, "wait", job); code != 0 {
 		t.Errorf("wait for the job with a snapshot: exit %d: %s", code, errs)
+	}
+	if info, err := os.Stat(filepath.Join(project, "result")); err != nil || info.Size() != 3*inputBytes/2 {
+		t.Errorf("the result: %v, %v", info, err)
 	}
 }

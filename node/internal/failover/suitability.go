@@ -104,6 +104,7 @@ func (f *Replicas) checkSuitable(n *needs) error {
 		}
 		return err
 	}
+	f.Table.Outputs.FreeDisk(n.LogBytes + logHeadroom)
 	if _, free, err := store.DiskOf(f.Logs.Dir); err == nil && free < n.LogBytes+logHeadroom {
 		return fmt.Errorf("its disk has %d MB free, but the job needs %d MB", free/1e6, (n.LogBytes+logHeadroom)/1e6)
 	}

@@ -178,6 +178,9 @@ func (f *Files) Stage(j *home.Job, o home.Outcome, changes steal.Blob, mayRerun 
 	if c == nil {
 		return func() {}, nil
 	}
+	if changes != nil {
+		f.snapshots.shrinkCacheFor(changes.Len())
+	}
 	place, err = f.stageCarried(j, c, o, changes, mayRerun)
 	if conflict := new(carry.ConflictError); mayRerun && errors.As(err, &conflict) {
 		f.log.Info("restarting a command, because its results conflict with other changes to its files", "job", j.ID, "task", o.Index, "reason", conflict)
@@ -186,6 +189,7 @@ func (f *Files) Stage(j *home.Job, o home.Outcome, changes steal.Blob, mayRerun 
 	if c.Away == nil {
 		return place, err
 	}
+	f.snapshots.shrinkCacheAfter(err) // for the next try
 	full := journal.IsFull(err)
 	f.mu.Lock()
 	_, was := f.diskFullReasons[j]

@@ -26,6 +26,7 @@ import (
 	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/node/internal/apiview"
 	"github.com/filchsched/filch/node/internal/installed"
+	"github.com/filchsched/filch/node/journal"
 	"github.com/filchsched/filch/node/parts"
 	"github.com/filchsched/filch/node/snapshot"
 	"github.com/filchsched/filch/node/store"
@@ -120,10 +121,25 @@ func (s *snapshotStore) diskUsage(reclaimable int64) (limit, usable, used int64,
 
 // shrinkCacheFor evicts cached files until the disk can take need more bytes.
 func (s *snapshotStore) shrinkCacheFor(need int64) {
+	if s.dir == "" || s.config.Cache == nil {
+		return
+	}
 	total, free, err := store.DiskOf(filepath.Dir(s.dir))
-	if lacking := need + total/diskReserveDivisor - free; err == nil && lacking > 0 && s.config.Cache != nil {
+	if lacking := need + total/diskReserveDivisor - free; err == nil && lacking > 0 {
 		s.config.Cache.Shrink(lacking)
 	}
+}
+
+// shrinkCacheAfter evicts a quarter of the file cache, and at least minEviction, if err says that the disk is full. It
+// reports whether the write is worth repeating. It is for data of unknown size.
+func (s *snapshotStore) shrinkCacheAfter(err error) bool {
+	const minEviction = 16 << 20
+	if !journal.IsFull(err) || s.config.Cache == nil {
+		return false
+	}
+	before := s.config.Cache.Evictable()
+	s.config.Cache.Shrink(max(before/4, minEviction))
+	return s.config.Cache.Evictable() < before
 }
 
 // isEmpty reports whether there are no snapshots.

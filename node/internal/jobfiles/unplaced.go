@@ -67,7 +67,18 @@ func (f *Files) queueRetry(u unappliedResult, why error) {
 	}
 }
 
+// tryApplyChanges writes a command's file changes to its job's directory. If that is a snapshot and its disk is full, the
+// file cache gives way.
 func (f *Files) tryApplyChanges(folder *carry.Folder, u unappliedResult) error {
+	for {
+		err := f.writeChanges(folder, u)
+		if u.carry.Away == nil || !f.snapshots.shrinkCacheAfter(err) {
+			return err
+		}
+	}
+}
+
+func (f *Files) writeChanges(folder *carry.Folder, u unappliedResult) error {
 	if u.carry.Away != nil {
 		placing := f.snapshots.applyChangesLock(u.carry.Away.Snapshot)
 		placing.Lock()

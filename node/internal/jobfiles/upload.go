@@ -111,6 +111,9 @@ func (s *snapshotStore) planUpload(ctx context.Context, q *uploadRequest) (*cont
 	}
 	if err == nil && plan.Coverage != installed.Ask {
 		err = set.Save()
+		for s.shrinkCacheAfter(err) {
+			err = set.Save()
+		}
 	}
 	if err != nil || plan.Coverage == installed.Ask {
 		set.Close()
