@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/testbed/steady"
 )
@@ -216,9 +217,10 @@ func TestADiskWithoutInodesIsNamed(t *testing.T) {
 // TestTheFileCacheGivesWayToNewWork fills a disk until only its node's file cache could make room, and then gives that
 // node the output of a command, and the snapshot and the result of another machine's job.
 func TestTheFileCacheGivesWayToNewWork(t *testing.T) {
+	steady.Needs(t, steady.Facility("views", view.Probe(t.TempDir())))
 	const inputBytes = 20 << 20
 	disk, dir := smallDisk(t, 400), t.TempDir()
-	laptop := startCluster(t, 1)[0]
+	laptop := startUp(t, memoryDir(t), "", "--listen", "127.0.0.1:0", "--name", "laptop", "--workers", "1")
 	server := startUp(t, filepath.Join(disk, "data"), laptop.join,
 		"--listen", "127.0.0.1:0", "--name", "server", "--accept", "exec", "--join-file", "-", "--cache", "300M", "--outputs", "50M", "--snapshots", "150M")
 	laptop.until(t, "both know both", func(m map[string]control.Member) bool { return count(m, control.StateAlive) == 2 })

@@ -224,7 +224,6 @@ func (s *snapshotStore) create(ctx context.Context, jobs []control.Submission, f
 		if why := s.noSpaceReason(more); !known && why != "" {
 			return noSpaceError(why)
 		}
-		s.shrinkCacheFor(c.Size - c.Done + more)
 		if !known {
 			s.deleteHeldResults(more)
 		}
@@ -235,6 +234,7 @@ func (s *snapshotStore) create(ctx context.Context, jobs []control.Submission, f
 				return err
 			}
 		}
+		s.shrinkCacheFor(2*(c.Size-c.Done) + more) // the files pass through the cache on their way into the snapshot
 		if report(progress); progress.Upload != nil && progress.Upload.Coverage == control.CoverageAsk {
 			return mustChooseError(progress.Upload.Why)
 		}
