@@ -149,7 +149,12 @@ func (a api) Taken(_ context.Context, name string, by control.Sender, r control.
 }
 
 // Fetch implements control.Backend.
-func (a api) Fetch(ctx context.Context, name string, options control.FetchOptions) (control.Fetched, error) {
+func (a api) Fetch(ctx context.Context, name string, quiet bool) (control.Fetched, error) {
+	return a.FetchWith(ctx, name, control.FetchOptions{Quiet: quiet})
+}
+
+// FetchWith is like Fetch, but accepts all options.
+func (a api) FetchWith(ctx context.Context, name string, options control.FetchOptions) (control.Fetched, error) {
 	if err := a.checkReady(); err != nil {
 		return control.Fetched{}, err
 	}
