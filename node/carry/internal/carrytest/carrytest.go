@@ -1,3 +1,5 @@
+//go:build unix
+
 // Package carrytest creates and describes files and results for the tests of both sides of package carry.
 package carrytest
 
