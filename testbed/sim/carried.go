@@ -170,8 +170,18 @@ func (f *jobState) awaitsOwner() bool {
 // that the task needs, the task fails, and its retries may run anywhere.
 func (f *jobState) mustRunAtHome(i uint64) bool {
 	t := &f.tasks[i]
-	hasOutgrownHome := f.home.hasEverLostGPU && f.terms.Needs.Of("gpu") > task.One
-	return !f.terms.Origin && len(t.discardedAttempts) > 0 && !hasOutgrownHome
+	return !f.terms.Origin && len(t.discardedAttempts) > 0 && !f.hasOutgrownHome()
+}
+
+// hasOutgrownHome reports whether the job's home node has at some time had fewer GPUs than a task needs.
+func (f *jobState) hasOutgrownHome() bool {
+	return f.home.hasEverLostGPU && f.terms.Needs.Of("gpu") > task.One
+}
+
+// cannotRerun reports whether a task has failed because its outcome was discarded, and its home node lacks the GPUs to
+// run it again.
+func (f *jobState) cannotRerun(i uint64, e *core.Commit) bool {
+	return e.Reason.Is(cause.AtHome) && len(f.tasks[i].discardedAttempts) > 0 && f.hasOutgrownHome()
 }
 
 // checkCarriedCommit checks that a discarded outcome does not return, and that it has not given its task extra retries.
