@@ -152,3 +152,40 @@ func TestJobsMoveTogetherAndInOrder(t *testing.T) {
 		}
 	})
 }
+
+// TestJobsKeepTheirOrderAfterFailedAttempts: a replica is out of reach when the takeovers are due, as an overloaded node
+// seems to be. The jobs have different delays, so that the next attempts at them do not coincide.
+func TestJobsKeepTheirOrderAfterFailedAttempts(t *testing.T) {
+	for _, away := range []time.Duration{100 * time.Second, 105 * time.Second, 110 * time.Second} {
+		t.Run(away.String(), func(t *testing.T) { testOrderAfterOutage(t, away) })
+	}
+}
+
+func testOrderAfterOutage(t *testing.T, away time.Duration) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startKeepers(t, 3)
+		var want []string
+		for i := range 8 {
+			time.Sleep(time.Millisecond)
+			want = append(want, strconv.Itoa(i))
+			submitForTomorrow(t, c.Node(0), want[i], time.Duration(10+3*i)*time.Second)
+		}
+		time.Sleep(5 * time.Second)
+		c.Kill(0)
+		c.Cut(2)
+		time.Sleep(away)
+		c.Heal()
+		time.Sleep(2 * time.Minute)
+		homes := homesOf(c, "0")
+		if len(homes) != 1 {
+			t.Fatalf("the first job is on the nodes %v", homes)
+		}
+		var got []string
+		for _, j := range c.Node(homes[0]).Jobs() {
+			got = append(got, j.Title)
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("the new home node has the jobs %v, want %v", got, want)
+		}
+	})
+}

@@ -31,12 +31,13 @@ type sighting struct {
 	Delay     time.Duration
 	Obstacle  string
 	IsDormant bool // see watch.isDormant
+	IsBlocked bool // see watch.isBlocked
 }
 
 // isAboutToMove reports whether nothing is known to keep a job from moving once its home node has been silent for the
 // given time.
 func (s *sighting) isAboutToMove(silence time.Duration) bool {
-	return s.Delay > 0 && s.Delay <= silence && s.Obstacle == "" && !s.IsDormant
+	return s.Delay > 0 && s.Delay <= silence && !s.IsBlocked && !s.IsDormant
 }
 
 // sightingsOf returns what this node's logs say about the jobs of the node with the given ID or name.
@@ -66,6 +67,7 @@ func (f *Replicas) sightingsOf(home string) (all []sighting) {
 			} else {
 				w := f.watchOf(head.Job)
 				one.Delay, one.Obstacle, one.IsDormant = head.TakeoverAfter, w.obstacle, w.isDormant()
+				one.IsBlocked = w.isBlocked
 			}
 			all = append(all, one)
 		}
@@ -75,9 +77,10 @@ func (f *Replicas) sightingsOf(home string) (all []sighting) {
 
 // A search holds the members' sightings of one node's jobs.
 type search struct {
-	turn    chan struct{} // holds a value while the members are asked; guards endedAt
-	endedAt time.Time
-	byJob   map[string]sighting // guarded by Replicas.mu; the map itself is never changed
+	turn       chan struct{} // holds a value while the members are asked; guards endedAt and isComplete
+	endedAt    time.Time
+	isComplete bool                // all live members have answered
+	byJob      map[string]sighting // guarded by Replicas.mu; the map itself is never changed
 }
 
 // maxSearches limits the nodes for which the results of a search are remembered.
@@ -95,6 +98,12 @@ func (f *Replicas) lastSearch(home string) map[string]sighting {
 
 // search asks the members about the jobs of the node with the given ID or name, unless it has just done so.
 func (f *Replicas) search(home string) map[string]sighting {
+	found, _ := f.searchAll(home)
+	return found
+}
+
+// searchAll is like search, and also reports whether all live members have answered.
+func (f *Replicas) searchAll(home string) (found map[string]sighting, isComplete bool) {
 	f.mu.Lock()
 	s := f.searches[home]
 	if s == nil {
@@ -108,17 +117,18 @@ func (f *Replicas) search(home string) map[string]sighting {
 	s.turn <- struct{}{}
 	defer func() { <-s.turn }()
 	if time.Since(s.endedAt) < lookupTTL {
-		return s.byJob
+		return s.byJob, s.isComplete
 	}
-	found := f.collectSightings(home, s.byJob)
+	found, s.isComplete = f.collectSightings(home, s.byJob)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	s.byJob, s.endedAt = found, time.Now()
-	return found
+	return found, s.isComplete
 }
 
 // collectSightings returns the newest sighting of each of a node's jobs. The moves in earlier remain true.
-func (f *Replicas) collectSightings(home string, earlier map[string]sighting) map[string]sighting {
+// isComplete reports that all live members have answered.
+func (f *Replicas) collectSightings(home string, earlier map[string]sighting) (found map[string]sighting, isComplete bool) {
 	asked := []string{f.ID}
 	for _, m := range f.Members() {
 		isOther := !m.Self && m.ID != home
@@ -126,12 +136,13 @@ func (f *Replicas) collectSightings(home string, earlier map[string]sighting) ma
 			asked = append(asked, m.ID)
 		}
 	}
-	found := make(map[string]sighting)
+	found, isComplete = make(map[string]sighting), true
 	maps.Copy(found, earlier)
 	maps.DeleteFunc(found, func(_ string, s sighting) bool { return s.Latest == "" })
 	ctx, cancel := context.WithTimeout(f.ctx, lookupTimeout)
 	defer cancel()
 	for _, a := range f.askAll(ctx, asked, query{Kind: queryLocate, Home: home}) {
+		isComplete = isComplete && a.err == nil
 		for _, s := range a.Sightings {
 			best, isKnown := found[s.Job]
 			if !isKnown || cmp.Or(s.Moves-best.Moves, len(s.Obstacle)-len(best.Obstacle)) > 0 {
@@ -140,11 +151,11 @@ func (f *Replicas) collectSightings(home string, earlier map[string]sighting) ma
 			if best.Keepers == nil {
 				best.Keepers = s.Keepers
 			}
-			best.IsDormant = best.IsDormant || s.IsDormant
+			best.IsDormant, best.IsBlocked = best.IsDormant || s.IsDormant, best.IsBlocked || s.IsBlocked
 			found[best.Job] = best
 		}
 	}
-	return found
+	return found, isComplete
 }
 
 // Follow returns the current ID of a job that has been taken over, or "" if it knows of no takeover. name is an ID, or

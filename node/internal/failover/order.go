@@ -3,6 +3,7 @@ package failover
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -18,14 +19,36 @@ import (
 // the same time, but pass each stage in the order of submission. Taking over one job after the other was rejected,
 // because every takeover waits some seconds for the lost node to answer.
 //
-// The order is a courtesy and never a condition. A job that does not arrive or gets stuck is left behind.
+// The order is a courtesy and never a condition. A job that does not arrive or gets stuck is left behind. One missing
+// answer is no reason for that, because an overloaded node misses many. The convoy therefore still expects a job whose
+// last attempt has failed in this way, and a takeover keeps its place while it is repeated.
 
 const (
 	// arrivalTimeout is how long a takeover waits for the nominations of earlier jobs.
 	arrivalTimeout = 30 * time.Second
 	// stageTimeout is how long a job may work on one stage before later jobs pass it. It exceeds quorum.Wait.
 	stageTimeout = time.Minute
+	// retryTimeout is how long a step is repeated if other nodes do not answer, and retryDelay is the pause in between.
+	retryTimeout, retryDelay = 20 * time.Second, time.Second
 )
+
+// A transientError is a failure that may only be due to a slow node or a competing attempt.
+type transientError struct{ error }
+
+func (e transientError) Unwrap() error { return e.error }
+
+func isTransient(err error) bool { return errors.As(err, new(transientError)) }
+
+// retryTransient calls try until it returns anything but a transientError, or until retryTimeout has passed.
+func retryTransient(ctx context.Context, try func() error) error {
+	deadline := time.Now().Add(retryTimeout)
+	for {
+		err := try()
+		if !isTransient(err) || time.Now().After(deadline) || !sleep(ctx, retryDelay) {
+			return err
+		}
+	}
+}
 
 // preferredHomes returns the nodes that store replicas of a lost node's jobs, those with the most replicas first. Jobs
 // that have moved still count, so that the ranking does not change while the others follow.
@@ -89,9 +112,14 @@ func (f *Replicas) joinConvoy(ctx context.Context, head copies.Head) *place {
 	f.mu.Unlock()
 
 	deadline := time.Now().Add(arrivalTimeout)
-	for p.expectsEarlierJobs(f.search(home), time.Now().After(deadline)) && sleep(ctx, nomineePollInterval) {
+	for {
+		jobs, isComplete := f.searchAll(home)
+		giveUp := time.Now().After(deadline)
+		mustWait := p.expectsEarlierJobs(jobs, giveUp) || !isComplete && !giveUp // a silent member may know of earlier jobs
+		if !mustWait || !sleep(ctx, nomineePollInterval) {
+			return p
+		}
 	}
-	return p
 }
 
 // expectsEarlierJobs reports whether a job that was submitted before p's is about to move, and has no place yet. With

@@ -98,6 +98,11 @@ func (f *Replicas) takeAutomatically(head copies.Head) error {
 			turn.leave()
 		}
 	}()
+	return retryTransient(f.ctx, func() error { return f.takeInTurn(head, turn, &taken) })
+}
+
+// takeInTurn is one try of takeAutomatically. It returns a transientError only before a successor has been proposed.
+func (f *Replicas) takeInTurn(head copies.Head, turn *place, taken *control.Taken) error {
 	ctx, cancel := context.WithTimeout(f.ctx, copies.TakeTimeout)
 	defer cancel()
 	done, err := f.awaitOtherTakeover(ctx, cmp.Or(head.Files, head.Job))
@@ -110,13 +115,13 @@ func (f *Replicas) takeAutomatically(head copies.Head) error {
 	case errors.Is(err, copies.ErrHomeAnswers):
 		return errors.New("it can still reach the home node")
 	case err != nil:
-		return f.takeoverError(head, err)
+		return transientError{f.takeoverError(head, err)}
 	case from.Next != "":
 		_, err = from.Propose(ctx, nil)
 		return err
 	}
 	f.Log.Info("taking over a job whose home node is unreachable", "job", head.Job, "home", head.HomeName)
-	return f.becomeSuccessor(f.ctx, &taken, from, turn)
+	return f.becomeSuccessor(f.ctx, taken, from, turn)
 }
 
 // awaitOtherTakeover waits until this node makes no other attempt to take over the job with the given key, and keeps
@@ -227,7 +232,7 @@ func (f *Replicas) becomeSuccessor(ctx context.Context, t *control.Taken, from *
 	head.MovedByItself = isAutomatic
 	if isAutomatic {
 		if len(head.Members) == 0 {
-			return errors.New("it reaches no node that could store a replica")
+			return transientError{errors.New("it reaches no node that could store a replica")}
 		}
 		pause = noteLoss(&head, oldJob)
 	}
@@ -242,7 +247,7 @@ func (f *Replicas) becomeSuccessor(ctx context.Context, t *control.Taken, from *
 	var j *home.Job
 	turn.pass(ctx, stageSaved, func() { j, err = f.Table.Succeed(ctx, source, journal, pause) })
 	if err != nil {
-		return apierr.Refused(fmt.Sprintf("cannot save job %s on this node and its replicas: %v", of.Job, err), "try again")
+		return transientError{apierr.Refused(fmt.Sprintf("cannot save job %s on this node and its replicas: %v", of.Job, err), "try again")}
 	}
 	ctx, cancel := context.WithTimeout(ctx, copies.TakeTimeout)
 	defer cancel()

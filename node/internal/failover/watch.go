@@ -36,11 +36,12 @@ const (
 
 // A watch is the state of a replica whose home node has been silent for the job's delay. Replicas.mu guards it.
 type watch struct {
-	schedule succession.Watch
-	job      *jobSummary // nil until the replica has been read
-	obstacle string      // why the last attempt has failed, or ""
-	isTaking bool        // see succession.Report
-	isWanted bool        // a user has asked for the job
+	schedule  succession.Watch
+	job       *jobSummary // nil until the replica has been read
+	obstacle  string      // why the last attempt has failed, or ""
+	isBlocked bool        // the obstacle is not a transientError, so later jobs need not wait for this one
+	isTaking  bool        // see succession.Report
+	isWanted  bool        // a user has asked for the job
 }
 
 // isDormant reports whether the job has no use for a new home.
@@ -164,14 +165,15 @@ func (f *Replicas) startAttempts(ctx context.Context, orphans []copies.Status, r
 		}
 		f.attempts++
 		running.Go(func() {
-			obstacle := errorText(f.attempt(ctx, head))
+			err := f.attempt(ctx, head)
+			obstacle := errorText(err)
 			f.mu.Lock()
 			defer f.mu.Unlock()
 			if obstacle != "" && obstacle != w.obstacle && ctx.Err() == nil {
 				f.Log.Warn("a job has lost its home node, and cannot be taken over yet", "job", head.Job, "why", obstacle)
 			}
 			f.attempts--
-			w.obstacle, w.isTaking = obstacle, false
+			w.obstacle, w.isBlocked, w.isTaking = obstacle, err != nil && !isTransient(err), false
 			w.schedule.End(f.Logs.Clock())
 		})
 	}
@@ -200,8 +202,10 @@ func (f *Replicas) attempt(ctx context.Context, head copies.Head) (err error) {
 	}
 	f.updateWatch(head.Job, func(w *watch) { w.isTaking = true })
 	var refusals []string
+	hasNominated := false
 	for c := range f.nominees(ctx, head, job, refusal) {
 		if c.refusal == nil {
+			hasNominated = true
 			if c.refusal = f.nominate(ctx, c.id, head); c.refusal == nil {
 				return nil
 			}
@@ -212,7 +216,11 @@ func (f *Replicas) attempt(ctx context.Context, head copies.Head) (err error) {
 			refusals = append(refusals, f.NameOf(c.id)+": "+c.refusal.Error())
 		}
 	}
-	return fmt.Errorf("no node is suitable (%s)", strings.Join(refusals[:min(len(refusals), maxRefusalsListed)], "; "))
+	err = fmt.Errorf("no node is suitable (%s)", strings.Join(refusals[:min(len(refusals), maxRefusalsListed)], "; "))
+	if hasNominated {
+		return transientError{err}
+	}
+	return err
 }
 
 // nominees yields the nodes that might take a job over, best first. refusal is why this node cannot, or nil. The other
@@ -230,7 +238,13 @@ func (f *Replicas) nominees(ctx context.Context, head copies.Head, job *jobSumma
 		} else if !yield(self) {
 			return
 		}
-		all = append(all, f.rankCandidates(ctx, head, job, []string{copies.HomeOf(head.Job)})...)
+		lost := []string{copies.HomeOf(head.Job)}
+		others := f.rankCandidates(ctx, head, job, lost)
+		if len(preferred) > 0 && preferred[0] != f.ID && !slices.ContainsFunc(others, func(c candidate) bool { return c.id == preferred[0] }) {
+			sleep(ctx, retryDelay) // the first choice may only have been slow, and the other jobs are moving there
+			others = f.rankCandidates(ctx, head, job, lost)
+		}
+		all = append(all, others...)
 		rank := func(c candidate) int {
 			if i := slices.Index(preferred, c.id); i >= 0 {
 				return i
@@ -278,7 +292,7 @@ func (f *Replicas) poll(ctx context.Context, head copies.Head) (proceed bool, er
 		f.Logs.NoteSuccessor(head.Job, next)
 	case succession.NoMajority:
 		f.learnSuccessor(head.Job)
-		err = tooFewReplicasError(unusable)
+		err = transientError{tooFewReplicasError(unusable)}
 	case succession.Unconfirmed:
 		winner, _ := f.Logs.Successor(ctx, head.Of, head.OfMembers)
 		return winner == head.Job, nil
@@ -286,12 +300,21 @@ func (f *Replicas) poll(ctx context.Context, head copies.Head) (proceed bool, er
 	return verdict == succession.Proceed, err
 }
 
-// nominate asks a node, which may be this one, to take a job over, and waits for the result.
+// nominate asks a node, which may be this one, to take a job over, and waits for the result. It tolerates missing answers
+// while the node seems alive, because a second nominee would compete with the first.
 func (f *Replicas) nominate(ctx context.Context, node string, head copies.Head) error {
 	for {
-		switch a := f.ask(ctx, node, query{Kind: queryTake, Head: &head}); {
-		case a.err != nil || a.Done:
+		var a answer
+		err := retryTransient(ctx, func() error {
+			a = f.ask(ctx, node, query{Kind: queryTake, Head: &head})
+			if a.err != nil && f.isAlive(node) {
+				return transientError{a.err}
+			}
 			return a.err
+		})
+		switch {
+		case err != nil || a.Done:
+			return err
 		case a.Refusal != "":
 			return errors.New(a.Refusal)
 		case !sleep(ctx, nomineePollInterval):
