@@ -319,7 +319,7 @@ func (n *Node) addProgress(ctx context.Context, j *home.Job, v *control.Job, mem
 		}
 	}
 	if silent != "" {
-		why = append(why, silent)
+		why, v.SilentNodes = append(why, silent), silent
 	}
 	if v.State == control.JobRunning {
 		v.Waits = cmp.Or(v.Waits, n.formatReasons(why...))

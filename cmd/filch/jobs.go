@@ -226,7 +226,7 @@ func sentJobNotes(jobs []control.Job, unreported []string) (text string) {
 const remoteWorkQueryTimeout = time.Second
 
 // summarizeRemoteWork returns a line that counts the unfinished jobs and runs of other nodes that are not among
-// listed, if there are any. It is preceded by notes on the local runs that pass over an idle node.
+// listed, if there are any. It is preceded by notes on the local runs.
 func summarizeRemoteWork(ctx context.Context, c *control.Client, listed []control.Job) string {
 	ctx, cancel := context.WithTimeout(ctx, remoteWorkQueryTimeout)
 	defer cancel()
@@ -239,7 +239,7 @@ func summarizeRemoteWork(ctx context.Context, c *control.Client, listed []contro
 	}
 	runs := control.AllWork{Nodes: slices.Clone(all.Nodes[:1])}
 	runs.Nodes[0].Jobs = nil // they have their own notes
-	notes := render.PassedOverNotes(render.OpenJobs(runs))
+	notes := render.OpenJobNotes(render.OpenJobs(runs))
 	n := 0
 	for _, w := range all.Nodes[1:] {
 		w.Jobs = slices.DeleteFunc(w.Jobs, func(j control.Job) bool {

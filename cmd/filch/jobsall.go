@@ -48,7 +48,7 @@ func (l *jobsOptions) listClusterJobs(ctx context.Context, c *control.Client, w,
 			n := &work.Nodes[i]
 			n.Jobs, n.Runs = slices.DeleteFunc(n.Jobs, l.excludesJob), slices.DeleteFunc(n.Runs, l.excludesRun)
 		}
-		all.AllWork, text = &work, l.page.ClusterJobTable(work)+render.PassedOverNotes(render.OpenJobs(work))+describeUnresponsiveNodes(members, work)
+		all.AllWork, text = &work, l.page.ClusterJobTable(work)+render.OpenJobNotes(render.OpenJobs(work))+describeUnresponsiveNodes(members, work)
 	}
 	if slices.Contains(l.states, control.JobFailed) || len(l.states) == 0 && !l.since.IsZero() {
 		failures, err := c.Failures(ctx, l.since.Time)

@@ -150,7 +150,9 @@ type Job struct {
 	NextWaits string `json:"next_waits,omitempty"`
 	// PassedOver names the idle nodes that get none of the waiting tasks because faster nodes will finish them sooner.
 	PassedOver string `json:"passed_over,omitempty"`
-	// Notice is set if tasks of the job have run with fewer cores than they asked for.
+	// SilentNodes is as in Run. Waits includes it.
+	SilentNodes string `json:"silent_nodes,omitempty"`
+	// Notice is set if tasks of the job have run with fewer cores than they asked for, or have lost their files with a node.
 	Notice string `json:"notice,omitempty"`
 	// Warning names the forbidden writes of carried commands, and the secrets that were sent to other nodes.
 	Warning string `json:"warning,omitempty"`

@@ -35,6 +35,7 @@ type (
 	Span                  = proto.Span
 	Spans[V comparable]   = proto.Spans[V]
 	Started               = proto.Started
+	Awaited               = proto.Awaited
 	Stats                 = proto.Stats
 	StealCount            = report.StealCount
 	Story                 = report.Story

@@ -5,6 +5,7 @@ import (
 	"iter"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/filchsched/filch/internal/cause"
@@ -252,10 +253,11 @@ func (c *Core) Lacking(id JobID) (t Terms, lacks []Lack, ok bool) {
 	return t, lacks, ok
 }
 
-// Notice returns a message for the submitter if tasks of a local job have got less than they asked for, or "".
+// Notice returns a message for the submitter if tasks of a local job have got less than they asked for, or have lost
+// their files. It returns "" if there is none.
 func (c *home) Notice(id JobID) string {
 	if j := c.localJob(id); j != nil {
-		return j.notice
+		return strings.Trim(j.notice+"; "+j.lostFilesHint(), "; ")
 	}
 	if j := c.archive.byID[id]; j != nil {
 		return j.notice

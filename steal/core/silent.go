@@ -2,10 +2,11 @@ package core
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
-	"github.com/filchsched/filch/steal/internal/proto"
+	"github.com/filchsched/filch/internal/feature"
 )
 
 // This file tells users for which silent holders their tasks are waiting (lease/patience.go).
@@ -19,28 +20,43 @@ func (c *Core) WaitsForSilentNodes(id JobID) string {
 	return ""
 }
 
-// silentHolderReasons returns a sentence for each awaited holder that has tasks of s.
-func (c *Core) silentHolderReasons(id JobID, s Span) (why []string) {
+// A silentNode sums up the tasks that wait for one node.
+type silentNode struct {
+	name                     string
+	tasks                    uint64
+	silence, soonest, latest time.Duration // soonest and latest are the times until its tasks are taken back
+}
+
+// silentNodes returns the silent nodes that have tasks of s, also those behind a middle.
+func (c *Core) silentNodes(id JobID, s Span) (all []silentNode) {
 	for d := range c.holders {
-		tasks, first, last := uint64(0), proto.Never, time.Duration(0)
-		for h := range d.Holds(id) {
-			both, overlaps := h.Intersect(s)
-			if until, ok := d.AwaitedUntil(h); ok && overlaps {
-				tasks, first, last = tasks+both.Len(), min(first, until), max(last, until)
+		for _, a := range d.AwaitedPieces(id) {
+			both, overlaps := a.Intersect(s)
+			if !overlaps {
+				continue
 			}
+			i := slices.IndexFunc(all, func(n silentNode) bool { return n.name == a.Name })
+			if i < 0 {
+				i, all = len(all), append(all, silentNode{name: a.Name, silence: a.Silence, soonest: a.Left})
+			}
+			n := &all[i]
+			n.tasks, n.soonest, n.latest = n.tasks+both.Len(), min(n.soonest, a.Left), max(n.latest, a.Left)
 		}
-		if tasks == 0 {
-			continue
+	}
+	return all
+}
+
+// silentHolderReasons returns a sentence for each silent node that has tasks of s.
+func (c *Core) silentHolderReasons(id JobID, s Span) (why []string) {
+	for _, n := range c.silentNodes(id, s) {
+		subject, left := "its task restarts", roundToSeconds(n.latest)
+		if n.tasks > 1 {
+			subject = fmt.Sprintf("its %d tasks restart", n.tasks)
 		}
-		subject, left := "its task restarts", roundToSeconds(last-c.step.Now)
-		if tasks > 1 {
-			subject = fmt.Sprintf("its %d tasks restart", tasks)
-		}
-		if soonest := roundToSeconds(first - c.step.Now); soonest != left {
+		if soonest := roundToSeconds(n.soonest); soonest != left {
 			left = soonest + " to " + left
 		}
-		silence := roundToSeconds(c.step.Now - d.LastHeardAt())
-		why = append(why, fmt.Sprintf("%s has been silent for %s: %s in %s unless it returns", d.Name(), silence, subject, left))
+		why = append(why, fmt.Sprintf("%s has been silent for %s: %s in %s unless it returns", n.name, roundToSeconds(n.silence), subject, left))
 	}
 	if more := len(why) - maxExplainedMachines; more > 0 {
 		why = append(why[:maxExplainedMachines], fmt.Sprintf("other nodes (%d) are silent too", more))
@@ -49,3 +65,12 @@ func (c *Core) silentHolderReasons(id JobID, s Span) (why []string) {
 }
 
 func roundToSeconds(d time.Duration) string { return max(d, 0).Round(time.Second).String() }
+
+// lostFilesHint names --checkpoint if that flag would have saved the work of a long attempt, and returns "" otherwise. A
+// node that stops such a command in an orderly way gives this hint itself.
+func (j *job) lostFilesHint() string {
+	if !j.HasLostLongAttempt() || !j.terms.Carries || slices.Contains(j.terms.Where.Require, feature.Checkpoints.Label()) {
+		return ""
+	}
+	return "a node was lost with the files that a long command had written: if the command can resume from a file, name that file with --checkpoint"
+}

@@ -89,6 +89,17 @@ func (c *coder) codeStarted(s *core.Started) {
 
 var beatStartsField = perJobListField(func(m *core.Beat) *[]core.Started { return &m.Starts }, 1+minPieceSize+1, (*coder).codeStarted)
 
+func (c *coder) codeAwaited(a *core.Awaited) {
+	x := c.Open(4)
+	c.codePiece(&a.Piece)
+	c.codeName(&a.Name)
+	c.Duration(&a.Silence)
+	c.Duration(&a.Left)
+	c.Close(x)
+}
+
+var beatAwaitedField = perJobListField(func(m *core.Beat) *[]core.Awaited { return &m.Awaited }, 1+minPieceSize+3, (*coder).codeAwaited)
+
 func (c *coder) codeClaims(q *[]core.Claim) {
 	codeList(c, q, maxClaimsPerFrame, minClaimSize, (*coder).codeClaim)
 }

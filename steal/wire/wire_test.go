@@ -64,7 +64,7 @@ func fill(v reflect.Value, n *uint64) {
 			if v.Type() == reflect.TypeFor[core.Terms]() && v.Type().Field(k).Name == "Hops" {
 				continue // TestReportsOnJobsTravel covers it
 			}
-			if slices.Contains([]string{"Patient", "LostAfter", "Suspended", "Starts"}, v.Type().Field(k).Name) {
+			if slices.Contains([]string{"Patient", "LostAfter", "Suspended", "Starts", "Awaited"}, v.Type().Field(k).Name) {
 				continue // TestPatienceTravels has these
 			}
 			if slices.Contains([]string{"As", "Yield", "Safe", "Prefer", "Spread", "Every", "Gang", "Hosts", "preferredLabels", "Service", "Below",
@@ -190,6 +190,7 @@ func TestPatienceTravels(t *testing.T) {
 		core.Grant{Parts: []core.Part{{Piece: piece, Terms: terms}, {Piece: piece, Terms: core.Terms{Patient: true}}}},
 		core.Hello{Claims: []core.Claim{{Piece: piece, State: core.ClaimRunning, Suspended: true}}},
 		core.Beat{Starts: []core.Started{{Piece: piece, Ran: core.MaxPatience}}},
+		core.Beat{Awaited: []core.Awaited{{Piece: piece, Name: "pi", Silence: core.LeaseTTL, Left: core.MaxPatience}}},
 	} {
 		r := Frame{Frame: core.Frame{Msg: m}}
 		if back, err := NewDecoder().Decode(encoded(t, r)); err != nil || !reflect.DeepEqual(r, back) {

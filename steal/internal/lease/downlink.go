@@ -36,6 +36,10 @@ type Downlink struct {
 	announcedIncarnation uint64        // Member.Incarnation when the peer last reported a start
 	probeAt              time.Duration // when to check next whether the peer's process has ended
 
+	// What the holder, as a middle, has said in its last heartbeat about its own silent holders.
+	awaitedBelow   []proto.Awaited
+	awaitedBelowAt time.Duration
+
 	holdsByJob   map[proto.JobID][]Hold // the peer's pieces, sorted; may overlap after an outcome
 	holdsOverlap bool                   // some pieces in holdsByJob overlap, or once did
 	jobIDs       []proto.JobID
@@ -215,6 +219,7 @@ func (l *Ledger) handleHello(d *Downlink, at epochStamp, seq uint64, m *proto.He
 // handleHeartbeat handles a heartbeat, and compares the holder's list of pieces, or its digest, with the local records.
 func (l *Ledger) handleHeartbeat(d *Downlink, m *proto.Beat) {
 	d.lastAppliedGrant = m.Applied
+	d.awaitedBelow, d.awaitedBelowAt = m.Awaited, l.Now
 	for _, s := range m.Starts {
 		l.recordStart(d, s)
 	}

@@ -32,6 +32,8 @@ type Job struct {
 	terms     proto.Terms
 	taskCount uint64
 
+	hasLostLongAttempt bool // see HasLostLongAttempt
+
 	state          proto.Spans[TaskState]
 	queue          proto.Spans[bool]       // the tasks in state Queued
 	needsOtherNode proto.Spans[bool]       // the tasks in state NeedsOtherNode

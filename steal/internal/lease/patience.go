@@ -27,6 +27,12 @@ const (
 	silentHolderProbeInterval = 5 * time.Second
 	// maxStartsPerHeartbeat keeps a heartbeat within one frame. Further starts wait for the next heartbeat.
 	maxStartsPerHeartbeat = 128
+	// maxAwaitedPerHeartbeat does the same for the pieces of silent holders. Explanations omit further ones.
+	maxAwaitedPerHeartbeat = 64
+	// maxAwaitedNameLen limits the name of such a holder, which package wire would refuse to send otherwise.
+	maxAwaitedNameLen = 128
+	// longAttempt is the run time from which a lost command counts for Job.HasLostLongAttempt.
+	longAttempt = time.Minute
 )
 
 // unreportedStarts returns the commands whose start the grantor has not been told on this connection, and marks them as
@@ -79,9 +85,9 @@ type stake struct {
 	lostAfter time.Duration // Terms.LostAfter
 }
 
-// AwaitedUntil returns when the grantor will take back a piece of a holder whose lease has expired. ok is false if it is
+// awaitedUntil returns when the grantor will take back a piece of a holder whose lease has expired. ok is false if it is
 // not waiting for the piece.
-func (d *Downlink) AwaitedUntil(h Hold) (until time.Duration, ok bool) {
+func (d *Downlink) awaitedUntil(h Hold) (until time.Duration, ok bool) {
 	switch {
 	case !d.isAwaited || h.stake == nil:
 		return 0, false
@@ -91,11 +97,56 @@ func (d *Downlink) AwaitedUntil(h Hold) (until time.Duration, ok bool) {
 	return d.lastHeardAt + proto.Patience(d.lastHeardAt-h.stake.startedAt), true
 }
 
+// AwaitedPieces returns the pieces of a job that wait for this holder, or for a silent node to which it has granted them on.
+func (d *Downlink) AwaitedPieces(id proto.JobID) (all []proto.Awaited) {
+	if !d.isAwaited {
+		age := d.Now - d.awaitedBelowAt
+		for _, a := range d.awaitedBelow {
+			if a.Job == id && d.HoldsPiece(a.Piece) {
+				a.Silence, a.Left = a.Silence+age, max(0, a.Left-age)
+				all = append(all, a)
+			}
+		}
+		return all
+	}
+	name := cmp.Or(d.announcedName, d.NameOf(d.peer))
+	for _, h := range d.holdsByJob[id] {
+		if until, ok := d.awaitedUntil(h); ok {
+			p := proto.Piece{Job: id, Span: h.Span, Attempt: h.Attempt}
+			all = append(all, proto.Awaited{Piece: p, Name: name, Silence: d.Now - d.lastHeardAt, Left: max(0, until-d.Now)})
+		}
+	}
+	return all
+}
+
+// awaitedBelow returns the pieces of this uplink that this node has granted on, and that wait for a silent node.
+func (u *Uplink) awaitedBelow() (all []proto.Awaited) {
+	for _, d := range u.ledger.activeDownlinks {
+		if !d.isAwaited && len(d.awaitedBelow) == 0 {
+			continue
+		}
+		for _, h := range u.jobList {
+			for _, a := range d.AwaitedPieces(h.id) {
+				if q, ok := h.SlotAt(a.Lo); ok && q.SubHolder == d.peer && len(all) < maxAwaitedPerHeartbeat {
+					a.Name = a.Name[:min(len(a.Name), maxAwaitedNameLen)]
+					all = append(all, a)
+				}
+			}
+		}
+	}
+	return all
+}
+
+// HasLostLongAttempt reports whether a command of the job was lost with its node after a long time.
+func (j *Job) HasLostLongAttempt() bool { return j.hasLostLongAttempt }
+
+// isLongAttempt reports whether a piece is a command that had run for a long time when d last renewed its lease.
+func (d *Downlink) isLongAttempt(h Hold) bool {
+	return h.stake != nil && d.lastHeardAt-h.stake.startedAt >= longAttempt
+}
+
 // LastHeardAt returns when the holder last renewed its lease, plus the time for which this process was frozen since.
 func (d *Downlink) LastHeardAt() time.Duration { return d.lastHeardAt }
-
-// Name returns the name of an awaited holder, or its ID if the name is unknown.
-func (d *Downlink) Name() string { return cmp.Or(d.announcedName, d.NameOf(d.peer)) }
 
 // takeBackOverdue takes back the pieces of a holder without a lease, except those that are still worth waiting for.
 func (l *Ledger) takeBackOverdue(d *Downlink) {
@@ -103,7 +154,7 @@ func (l *Ledger) takeBackOverdue(d *Downlink) {
 	isWaiting := false
 	for _, id := range slices.Clone(d.jobIDs) {
 		for _, h := range slices.Clone(d.holdsByJob[id]) {
-			until, ok := d.AwaitedUntil(h)
+			until, ok := d.awaitedUntil(h)
 			if ok && l.Now < until && !isGone && l.isWanted(d, id, h) {
 				isWaiting = true
 				l.schedulePatienceCheck(until)

@@ -195,9 +195,32 @@ func TestACommandResumesThroughAMiddle(t *testing.T) {
 		if !w.Nodes["home"].Leases.Entrusted("middle", run.Piece) {
 			t.Errorf("%s: the home node has taken the task back", side)
 		}
+		silent := map[PeerID]string{"thief": "thief", "middle": "middle", "home": "middle"}[side]
+		said := w.Nodes["home"].WaitsForSilentNodes(run.Piece.Job)
+		if !strings.HasPrefix(said, silent+" has been silent for 1m3") || strings.Contains(said, ";") || !strings.Contains(said, "unless it returns") {
+			t.Errorf("%s: the home node says %q", side, said)
+		}
 		w.Pass(reconnectTime + BeatEvery)
 		if !hasResumed(w, run) {
 			t.Errorf("%s: the command has not resumed", side)
+		}
+		w.Pass(BeatEvery)
+		if said := w.Nodes["home"].WaitsForSilentNodes(run.Piece.Job); said != "" {
+			t.Errorf("%s: after the outage, the home node says %q", side, said)
+		}
+	}
+}
+
+// TestALostLongAttemptNamesTheCheckpointFlag only if files were discarded that the flag would have saved.
+func TestALostLongAttemptNamesTheCheckpointFlag(t *testing.T) {
+	for name, row := range map[string]struct {
+		ran           time.Duration
+		carries, want bool
+	}{"long": {time.Minute + 2*BeatEvery, true, true}, "short": {40 * time.Second, true, false}, "not carried": {2 * time.Minute, false, false}} {
+		o := newOutage(t, row.ran, func(t *Terms) { t.Carries = row.carries })
+		o.timeUntilRestart()
+		if notice := o.Nodes["home"].Notice(o.run.Piece.Job); strings.Contains(notice, "--checkpoint") != row.want {
+			t.Errorf("%s: the notice is %q", name, notice)
 		}
 	}
 }

@@ -50,6 +50,7 @@ func markSuspect(n proto.Note) proto.Note { n.Suspect = true; return n }
 // handleLostAttempt handles an attempt after its holder has vanished. Whether the attempt had started is known only for
 // a task that was lost before (a suspect), because the home node records its start.
 func (l *Ledger) handleLostAttempt(j *Job, d *Downlink, p proto.Piece, h Hold) {
+	j.hasLostLongAttempt = j.hasLostLongAttempt || d.isLongAttempt(h)
 	if j.terms.Gang > 0 {
 		return // the whole gang restarts, and the loss is not charged
 	}

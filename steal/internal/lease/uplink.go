@@ -258,7 +258,7 @@ func (u *Uplink) sendHeartbeat() {
 	u.nextHeartbeatAt = u.Now + every
 	u.unackedHeartbeats = append(u.unackedHeartbeats, sentHeartbeat{u.heartbeatCount, u.Now})
 	b := proto.Beat{N: u.heartbeatCount, Applied: u.lastAppliedGrant, Digest: u.heldPiecesChecksum(), Full: u.mustListAllClaims, Descendants: u.ledger.observer.CoresForHeartbeat(u)}
-	b.Starts = u.unreportedStarts()
+	b.Starts, b.Awaited = u.unreportedStarts(), u.awaitedBelow()
 	var rest []proto.Claim
 	if u.shouldResend() || u.mustListAllClaims {
 		b.Full, u.mustListAllClaims = true, false

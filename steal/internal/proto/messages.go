@@ -69,6 +69,14 @@ type Started struct {
 	Ran time.Duration // the time since the start
 }
 
+// Awaited reports that a middle is waiting for a silent holder of a piece. It only serves explanations.
+type Awaited struct {
+	Piece
+	Name    string        // the silent holder
+	Silence time.Duration // the time since its last heartbeat
+	Left    time.Duration // the time until the piece is taken back
+}
+
 // A LaneLeft is the remaining time of one of the leases on a connection (a lane), counted from when the holder sent the
 // acknowledged heartbeat. Lane 0 carries the grantor's own jobs. Every other lane corresponds to a lease that the
 // grantor itself holds.
@@ -178,6 +186,7 @@ type (
 
 		Descendants []JobCores // the cores that jobs hold beyond their leases because of spawned tasks (core/descendants.go)
 		Starts      []Started  // commands with Terms.Patient, each once per connection
+		Awaited     []Awaited  // the pieces that wait for silent holders below the sender, in every heartbeat
 	}
 	// Page continues a holder's list of pieces that did not fit into the Hello or Beat.
 	Page struct {

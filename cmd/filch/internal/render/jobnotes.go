@@ -60,12 +60,13 @@ func JobNotes(jobs []control.Job, node string) string {
 	return text.String()
 }
 
-// PassedOverNotes returns a line for each of the first few jobs and runs that pass over an idle node.
-func PassedOverNotes(jobs []OpenJob) (text string) {
+// OpenJobNotes returns a line for each of the first few jobs and runs that wait for a silent node or pass over an idle one.
+func OpenJobNotes(jobs []OpenJob) (text string) {
 	lines := 0
 	for k := range jobs {
-		if j := &jobs[k]; j.PassedOver != "" && lines < maxWaitingReasons {
-			text += fmt.Sprintf("%s: %s\n", Sanitize(cmp.Or(j.Run[:min(len(j.Run), shortRunIDLength)], WithNodePrefix(j.Home, ShortJob(j.ID)))), Sanitize(j.PassedOver))
+		j := &jobs[k]
+		if note := cmp.Or(j.SilentNodes, j.PassedOver); note != "" && lines < maxWaitingReasons {
+			text += fmt.Sprintf("%s: %s\n", Sanitize(cmp.Or(j.Run[:min(len(j.Run), shortRunIDLength)], WithNodePrefix(j.Home, ShortJob(j.ID)))), Sanitize(note))
 			lines++
 		}
 	}

@@ -31,3 +31,11 @@ func TestNotesDoNotGrowWithTheWaitingJobs(t *testing.T) {
 		t.Errorf("different reasons:\n%.2000s", got)
 	}
 }
+
+// TestAListOfRunsNamesTheirSilentNodes, because a run has no other place in "filch jobs".
+func TestAListOfRunsNamesTheirSilentNodes(t *testing.T) {
+	work := control.AllWork{Nodes: []control.Work{{Node: "laptop", Runs: []control.Run{{ID: "run-1", SilentNodes: "pi has been silent for 13s"}}}}}
+	if got, want := OpenJobNotes(OpenJobs(work)), "run-1: pi has been silent for 13s\n"; got != want {
+		t.Errorf("the notes are %q, want %q", got, want)
+	}
+}

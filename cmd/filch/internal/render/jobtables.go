@@ -169,6 +169,7 @@ func RunAsJob(r *control.Run) control.Job {
 	return control.Job{
 		ID: r.Job, Name: r.Name, Runs: r.Runs, State: control.JobRunning, Tasks: r.Tasks, Done: r.Done, Failed: r.Failed, Cancelled: r.Cancelled, Running: r.Running,
 		LeftRange: r.LeftRange, Submitted: r.Started, Ended: r.Ended, User: r.User, Tenant: r.Tenant, Share: r.Share, PassedOver: r.PassedOver, Waits: r.SilentNodes,
+		SilentNodes: r.SilentNodes,
 	}
 }
 
