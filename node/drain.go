@@ -51,8 +51,10 @@ func drainAndHandOver(n *Node, grace time.Duration) {
 	})
 	x, handed := retainedExchange(n), make(chan struct{})
 	background.Go(func() { defer close(handed); x.HandOver(ctx) })
-	// Commands that can resume get half of the time to finish, and their checkpoints get the rest.
+	// Commands that can resume get half of the time to finish, and their last checkpoints get the rest. That may be too
+	// little for a large file or on a busy machine, so the versions that exist already leave at once.
 	sandboxes := n.work.commands.Sandboxes
+	sandboxes.SendCheckpoints()
 	defer time.AfterFunc(4*grace, sandboxes.StopResumable).Stop()
 	n.drain(n.drainCtx)
 	interruptCalls(ctx, n.work)

@@ -274,8 +274,6 @@ func (c *CommandJob) applyCheckpoints(t *core.Terms) error {
 		return nil
 	case len(c.checkpoints) != len(c.Commands) || c.array != nil || !c.Carry:
 		return errors.New("checkpoints: give one path for each command, in a job with carry that is no array")
-	case t.Keep || t.Idempotent:
-		return carry.ErrCheckpointWithDuplicates
 	case !slices.Contains(t.Where.Require, label):
 		t.Where.Require = append(t.Where.Require, label)
 	}

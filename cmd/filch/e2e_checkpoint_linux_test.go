@@ -143,6 +143,8 @@ func TestAStoppedCommandResumesFromItsCheckpoint(t *testing.T) {
 		{"home", "rename", "--home n0", ""},
 		{"directory with home", "directory", "--home n0", ""},
 		{"run", "rename", "--on n0", ""},
+		{"keep", "rename", "--on n0 --cut-off keep", ""},
+		{"idempotent", "rename", "--on n0 --idempotent", ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			h := newTraining(t, 1, c.saving)
@@ -265,6 +267,29 @@ func TestAHalfWrittenCheckpointStaysBehind(t *testing.T) {
 	h.until(h.laptop, job, "the job has a warning", func(j control.Job) bool { return strings.Contains(j.Warning, "checkpoint was not saved") })
 }
 
+// TestCtrlCCopiesOnlyACompleteCheckpoint, although it copies all other files as they are.
+func TestCtrlCCopiesOnlyACompleteCheckpoint(t *testing.T) {
+	for want, script := range map[string]string{"0\n": "exec 3>state; printf half >&3", "1\n": "echo 1 >new; mv new state"} {
+		t.Run(script, func(t *testing.T) {
+			h := newTraining(t, 1, "rename")
+			h.write("state", "0\n")
+			h.write("train.sh", fmt.Sprintf(`echo x >other; %s; echo 1 >>%s.saved; sleep 600`, script, h.gate))
+			run := h.command("run", "--on", "n0")
+			var errs lockedBuffer
+			run.Stderr = &errs
+			h.must(run.Start())
+			h.awaitSteps("1")
+			h.must(run.Process.Signal(os.Interrupt))
+			steady.Until(t, "the run asks for a second interrupt", func() bool { return strings.Contains(errs.String(), "interrupt again") })
+			h.must(run.Process.Signal(os.Interrupt))
+			_ = run.Wait() // it reports the signal
+			if h.read("state") != want || h.read("other") != "x\n" {
+				t.Errorf("%s: the checkpoint is %q, want %q; the other file is %q", script, h.read("state"), want, h.read("other"))
+			}
+		})
+	}
+}
+
 // TestDiscardedFilesNameTheFlag if their attempt was long.
 func TestDiscardedFilesNameTheFlag(t *testing.T) {
 	h := newTraining(t, 1, "rename")
@@ -282,8 +307,6 @@ func TestUnsafeCheckpointsAreRefused(t *testing.T) {
 	for flags, says := range map[string]string{
 		"--checkpoint state":             `several tasks would resume from "state"`,
 		"--checkpoint ../{}":             "is not a path below the working directory",
-		"--checkpoint {} --cut-off keep": "cannot be combined",
-		"--checkpoint {} --idempotent":   "cannot be combined",
 		"--checkpoint {}.pt --fetch out": "add it to --send and --fetch",
 		"--checkpoint .git/hooks/{}":     "may not change",
 		"--checkpoint {%}":               "changes when a task restarts",

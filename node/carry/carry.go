@@ -70,7 +70,9 @@ var ErrMustWait = folder.ErrMustWait
 // ErrOutdatedAttempt is the error of Inbox.Locate for a task that has delivered its results.
 var ErrOutdatedAttempt = checkpoint.ErrOutdated
 
-// ErrCheckpointWithDuplicates refuses a job with checkpoints whose commands may run twice at once.
+// ErrCheckpointWithDuplicates used to refuse a job with checkpoints whose commands may run twice at once.
+//
+// Deprecated: filch accepts such jobs.
 var ErrCheckpointWithDuplicates = errors.New("--checkpoint cannot be combined with --cut-off keep or --idempotent, because two copies of a command would replace each other's checkpoint: remove one of the flags")
 
 // SharedCheckpointError refuses a job in which two tasks have the checkpoint with the given path.
@@ -116,6 +118,9 @@ func (s *Sandboxes) Run(ctx context.Context, r *proc.Runner, c proc.Command, at 
 func (s *Sandboxes) AwaitCheckpoint(ctx context.Context, c *proc.Command, at Place) (res proc.Result, ok bool) {
 	return s.peer().AwaitCheckpoint(ctx, c, at)
 }
+
+// SendCheckpoints makes the running commands send their latest checkpoints now, for a node that begins to shut down.
+func (s *Sandboxes) SendCheckpoints() { s.peer().SendCheckpoints() }
 
 // StopResumable stops the commands that have checkpoints, for a node that shuts down.
 func (s *Sandboxes) StopResumable() { s.peer().StopResumable() }

@@ -71,6 +71,7 @@ func (f *Files) newCheckpoints(j *home.Job, c *command.Carry) *jobCheckpoints {
 	k := &jobCheckpoints{files: f, job: j, carry: c}
 	k.Dir = filepath.Join(f.dataDir, dirCheckpoints, fmt.Sprint(j.ID.Seq))
 	k.Locate, k.Install, k.Warn = k.locate, k.install, k.warn
+	k.MakeRoom = f.snapshots.shrinkCacheFor
 	if c.Away != nil && len(j.Files()) > 0 {
 		k.replicas, k.Stored = make(map[uint64]*checkpointReplica), k.startReplication
 		k.resumeReplication()
@@ -178,6 +179,9 @@ func (k *jobCheckpoints) install(index uint64, archive *os.File) error {
 	}
 	u := unappliedResult{file: k.Path(index) + durable.Unfinished, carry: k.carry, job: k.job, succeeded: true, taskName: fmt.Sprint(index), checkpoint: rand.Uint64() | 1}
 	defer os.Remove(u.file) // no effect once it has become a result
+	if stored, err := archive.Stat(); err == nil {
+		k.MakeRoom(stored.Size())
+	}
 	results, err := os.OpenFile(u.file, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
@@ -211,6 +215,13 @@ func (k *jobCheckpoints) stage(o home.Outcome, changes steal.Blob) (results func
 		return nil, nil, err
 	}
 	return rebased.Reader, func() { rebased.Close() }, nil
+}
+
+// unseal lets a task run again whose results have not been accepted. k may be nil.
+func (k *jobCheckpoints) unseal(index int) {
+	if k != nil {
+		k.Unseal(uint64(index))
+	}
 }
 
 // dropAfter returns a function that calls place, and then deletes the stored checkpoint of a task. k may be nil.

@@ -238,6 +238,11 @@ func (f *Files) stageCarried(j *home.Job, c *command.Carry, o home.Outcome, chan
 		policy.Queue = queue
 	}
 	checkpoints := f.checkpointsOf(c.Key)
+	defer func() {
+		if err != nil {
+			checkpoints.unseal(o.Index)
+		}
+	}()
 	results, release, err := checkpoints.stage(o, changes)
 	if err != nil {
 		return none, wrapSaveError(err)

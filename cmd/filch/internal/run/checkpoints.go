@@ -19,13 +19,10 @@ import (
 
 // This file implements --checkpoint: it names the checkpoint of each task, and receives those of a run. See carry.Inbox.
 
-// checkCheckpoint validates the flags that --checkpoint, if it is set, depends on.
+// checkCheckpoint validates the interval of --checkpoint, if that flag is set.
 func (o *jobOptions) checkCheckpoint() error {
-	switch {
-	case o.files.checkpoint == "":
+	if o.files.checkpoint == "" {
 		return nil
-	case o.cutOffAction == cutOffKeep || o.demands.Idempotent:
-		return carry.ErrCheckpointWithDuplicates
 	}
 	_, err := carry.CheckpointInterval(os.Environ())
 	return err
@@ -154,7 +151,11 @@ func (x *execution) newRunCheckpoints(folder *carry.Folder) (*runCheckpoints, er
 		return nil
 	}
 	r.inbox.Warn = func(index uint64, problem string) {
-		x.notice("task %d: its latest checkpoint was not saved: %s", index+1, carry.Printable(problem))
+		notice := x.notice
+		if x.stopper.OutputCtx.Err() != nil {
+			notice = x.noticeAfterSignal
+		}
+		notice("task %d: its latest checkpoint was not saved: %s", index+1, carry.Printable(problem))
 	}
 	return r, nil
 }
@@ -214,11 +215,33 @@ func (r *runCheckpoints) drop(index uint64) {
 }
 
 // seal prepares for the results of attempt n of a row. It returns their replacement, which the caller closes, or nil.
-func (r *runCheckpoints) seal(index uint64, n uint32, changes io.Reader) (results *proc.Capture, err error) {
-	if r == nil || !r.inbox.Seal(index, n) || r.nameOf(index) == "" {
+// drop or unseal must follow.
+func (r *runCheckpoints) seal(row parallel.Row, n uint32, changes io.Reader) (results *proc.Capture, err error) {
+	if r == nil {
 		return nil, nil
 	}
-	return r.folder.RebaseCheckpoint(r.nameOf(index), changes)
+	isOvertaken := r.inbox.Seal(row.Seq-1, n)
+	hasBegunLocally := r.nameOf(row.Seq-1) == ""
+	if !isOvertaken && !hasBegunLocally {
+		return nil, nil
+	}
+	return r.folder.RebaseCheckpoint(r.names.of(row), changes)
+}
+
+// unseal lets a row run again whose results have been discarded.
+func (r *runCheckpoints) unseal(index uint64) {
+	if r != nil {
+		r.inbox.Unseal(index)
+	}
+}
+
+// omitFrom returns the files of an interrupted row without its checkpoint, whose last complete version arrives separately.
+// The caller closes the result. It is nil if the row has no checkpoint.
+func (r *runCheckpoints) omitFrom(index uint64, changes io.Reader) (*proc.Capture, error) {
+	if r == nil || r.nameOf(index) == "" {
+		return nil, nil
+	}
+	return r.folder.OmitCheckpoint(r.nameOf(index), changes)
 }
 
 // close installs the last checkpoints of the rows that have no results, unless giveUp is closed first.

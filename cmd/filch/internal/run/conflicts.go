@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/command"
@@ -18,10 +19,11 @@ const doubtNoticeKey = "\x00doubt"
 
 // applyChanges applies the file changes of a remote outcome to this machine. If they conflict and the command may run
 // again, it queues the row again and returns discarded = true. The caller must treat an error as a failure of the task.
-func (d *distributor) applyChanges(c *client, o *outcome, index uint64, state task.State) (discarded bool, err error) {
+func (d *distributor) applyChanges(c *client, o *outcome, row parallel.Row, state task.State) (discarded bool, err error) {
 	if d.carry == nil {
 		return false, nil
 	}
+	index := row.Seq - 1
 	changes := o.takeStream(index, command.Files, nil)
 	defer changes.Close()
 	defer func() {
@@ -33,7 +35,7 @@ func (d *distributor) applyChanges(c *client, o *outcome, index uint64, state ta
 		return false, nil
 	}
 	results := changes.Reader
-	rebased, err := d.carry.checkpoints.seal(index, o.Piece.Attempt.N, changes.Reader())
+	rebased, err := d.carry.checkpoints.seal(row, o.Piece.Attempt.N, changes.Reader())
 	if err != nil {
 		return false, fmt.Errorf("cannot save the files that the command wrote: %w", err)
 	}
@@ -61,6 +63,7 @@ func (d *distributor) applyChanges(c *client, o *outcome, index uint64, state ta
 		return false, err
 	}
 	d.noteConflict(err.Error(), o.Ran)
+	d.carry.checkpoints.unseal(index)
 	c.requeueLocally(o, err.Error())
 	return true, nil
 }

@@ -24,7 +24,6 @@ func (d *distributor) acceptFilesAfterSignal(c *client) {
 		if d.run.stopper.OutputCtx.Err() == nil || !c.claimOutcomeForPeer(index) {
 			return
 		}
-		d.carry.checkpoints.drop(index) // the files include it
 		d.carry.pendingTransfers.Add(1)
 		defer d.carry.pendingTransfers.Add(-1)
 		if err := d.carry.applyInterruptedFiles(index, receive); err != nil {
@@ -53,7 +52,16 @@ func (c *carryServer) applyInterruptedFiles(index uint64, receive func() (*proc.
 		return err
 	}
 	defer changes.Close()
-	t, err := c.folder.Commit(changes.Reader, carry.Policy{Name: fmt.Sprint(index + 1), KeepIn: carry.UserKeepDir()})
+	files := changes.Reader
+	others, err := c.checkpoints.omitFrom(index, changes.Reader())
+	if err != nil {
+		return err
+	}
+	if others != nil {
+		defer others.Close()
+		files = others.Reader
+	}
+	t, err := c.folder.Commit(files, carry.Policy{Name: fmt.Sprint(index + 1), KeepIn: carry.UserKeepDir()})
 	if err != nil {
 		return err
 	}

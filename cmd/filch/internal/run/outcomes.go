@@ -148,7 +148,7 @@ func (d *distributor) commitOutcome(c *client, o *outcome) error {
 	if err != nil {
 		r = command.Result{State: task.Failed, Exit: proc.ExitFilchFailed, Reason: cause.Text(fmt.Sprintf("task %d: %v", u.Seq, err)), Start: time.Now()}
 	}
-	discarded, applyErr := d.applyChanges(c, o, index, r.State)
+	discarded, applyErr := d.applyChanges(c, o, u.Row, r.State)
 	if discarded {
 		return errDiscarded
 	}

@@ -20,6 +20,9 @@
 // unless that attempt stays silent, and accepts no version of an earlier attempt from then on. It stores the current
 // attempt on disk, because commands survive a restart of their home node.
 //
+// With --idempotent or --cut-off keep, an earlier attempt may still be running. It saves nothing more, but it may finish
+// first. Its results are then rebased onto the installed version, and no attempt begins while they are being committed.
+//
 // # Complete versions
 //
 // A file or directory is complete if the command has renamed it into place from the same directory, and has not changed

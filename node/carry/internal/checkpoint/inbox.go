@@ -26,6 +26,8 @@ const (
 	stallTimeout = 2 * time.Minute
 	// diskReserveDivisor keeps versions from taking the last twentieth of a disk.
 	diskReserveDivisor = 20
+	// evictionStep is how much room a version asks for at a time, because its size is unknown.
+	evictionStep = 16 << 20
 )
 
 // An Inbox receives the checkpoints of one job on its home node. Set its fields before the first use. Its methods may be
@@ -41,6 +43,11 @@ type Inbox struct {
 	Stored func(task uint64)
 	// Warn tells the job's user about a version that was lost.
 	Warn func(task uint64, problem string)
+	// MakeRoom, unless it is nil, evicts cached files until the disk can take the given number of bytes. It may be called
+	// concurrently.
+	MakeRoom func(bytes int64)
+
+	diskOf func(dir string) (total, free int64, err error) // replaces store.DiskOf in tests
 
 	mu       sync.Mutex
 	slots    map[uint64]*slot
@@ -52,6 +59,7 @@ type slot struct {
 	mu       sync.Mutex // held while the task's files change; guards the fields below
 	current  Attempt
 	isOpen   bool          // the current attempt may send another version
+	isSealed bool          // results are being committed, so no attempt may begin and install a version
 	arriving int           // the versions of the current attempt that are on their way
 	heardAt  time.Time     // when the last bytes of such a version arrived
 	changed  chan struct{} // closed and replaced when isOpen or arriving changes
@@ -157,7 +165,7 @@ func (in *Inbox) begin(ctx context.Context, task uint64, a Attempt, sendsVersion
 	if !a.isBefore(&s.current) && a != s.current {
 		s.awaitLastVersion(ctx, time.Now())
 	}
-	if a.isBefore(&s.current) || in.closed() {
+	if a.isBefore(&s.current) || s.isSealed || in.closed() {
 		return ErrOutdated
 	}
 	s.current, s.isOpen, s.arriving = a, false, 0
@@ -244,16 +252,17 @@ func (in *Inbox) receive(q *Request, r io.Reader) error {
 
 // download writes the version in r to a temporary file, which the caller removes even after an error.
 func (in *Inbox) download(s *slot, r io.Reader) (temporary string, err error) {
-	total, free, err := store.DiskOf(in.Dir)
+	total, free, err := in.disk()
 	if err != nil {
 		return "", err
 	}
+	room := free - min(total/diskReserveDivisor, free/2)
 	file, err := os.CreateTemp(in.Dir, durable.Unfinished)
 	if err != nil {
 		return "", err
 	}
 	defer file.Close()
-	for room := free - min(total/diskReserveDivisor, free/2); ; {
+	for {
 		chunk, err := framing.Read(r, maxChunkSize)
 		if err != nil {
 			return file.Name(), err
@@ -261,7 +270,12 @@ func (in *Inbox) download(s *slot, r io.Reader) (temporary string, err error) {
 		if len(chunk) == 0 {
 			return file.Name(), file.Sync()
 		}
-		if room -= int64(len(chunk)); room < 0 {
+		size := int64(len(chunk))
+		if room < size && in.MakeRoom != nil {
+			room += in.freeCache()
+		}
+		room -= size
+		if room < 0 {
 			return file.Name(), errors.New("the disk of the job's home node is nearly full")
 		}
 		if _, err := file.Write(chunk); err != nil {
@@ -273,17 +287,43 @@ func (in *Inbox) download(s *slot, r io.Reader) (temporary string, err error) {
 	}
 }
 
-// Seal accepts no further version of a task, because the results of attempt n are about to be committed. It reports
-// whether another attempt has begun since, which may have installed a version.
+// freeCache calls MakeRoom, and returns how many bytes the disk has gained.
+func (in *Inbox) freeCache() int64 {
+	_, before, errBefore := in.disk()
+	in.MakeRoom(evictionStep)
+	_, after, errAfter := in.disk()
+	if errBefore != nil || errAfter != nil {
+		return 0
+	}
+	return max(0, after-before)
+}
+
+func (in *Inbox) disk() (total, free int64, err error) {
+	if in.diskOf != nil {
+		return in.diskOf(in.Dir)
+	}
+	return store.DiskOf(in.Dir)
+}
+
+// Seal accepts no further version or attempt of a task, because the results of attempt n are about to be committed. It
+// reports whether another attempt has begun since, which may have installed a version. Drop or Unseal must follow.
 func (in *Inbox) Seal(task uint64, n uint32) (isOvertaken bool) {
 	s, err := in.lock(task)
 	if err != nil {
 		return false
 	}
 	defer s.mu.Unlock()
-	s.isOpen = false
+	s.isOpen, s.isSealed = false, true
 	s.wake()
 	return s.current.N != n
+}
+
+// Unseal lets attempts of a task begin again, because its results have not been committed after all.
+func (in *Inbox) Unseal(task uint64) {
+	if s, err := in.lock(task); err == nil {
+		s.isSealed = false
+		s.mu.Unlock()
+	}
 }
 
 // IsKnown reports whether an attempt of a task has begun with this Inbox's Dir.
@@ -299,7 +339,7 @@ func (in *Inbox) Drop(task uint64) {
 		return
 	}
 	defer s.mu.Unlock()
-	s.isOpen = false
+	s.isOpen, s.isSealed = false, true // for an attempt that is waiting to begin
 	s.wake()
 	_, _ = os.Remove(in.Path(task)), os.Remove(in.attemptPath(task)) // Close removes what remains
 	in.mu.Lock()

@@ -150,6 +150,55 @@ func TestAnAttemptWaitsForTheLastVersion(t *testing.T) {
 	})
 }
 
+// TestASecondAttemptInstallsNothingOverResults that are being committed, whether it has been waiting or has just begun.
+func TestASecondAttemptInstallsNothingOverResults(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newTestHome(t, t.TempDir())
+		h.upload(h.mustBegin(1), "halfway", false)(true)
+		time.AfterFunc(silenceTimeout/2, func() { h.Seal(0, 1) })
+		for n := range uint32(2) {
+			if _, err := h.begin(2 + n); !errors.Is(err, ErrOutdated) {
+				t.Errorf("attempt %d begins with %v", 2+n, err)
+			}
+		}
+		h.expectInstalled()
+		h.Unseal(0)
+		h.mustBegin(4)
+		h.expectInstalled("halfway")
+	})
+}
+
+// TestAVersionAsksForRoom before it gives up on a full disk.
+func TestAVersionAsksForRoom(t *testing.T) {
+	for _, cached := range []int64{0, 1000} {
+		h, free := newTestHome(t, t.TempDir()), int64(0)
+		h.diskOf = func(string) (int64, int64, error) { return 10000, free, nil }
+		h.MakeRoom = func(int64) { free = cached }
+		if a := h.upload(h.mustBegin(1), "state", false)(true); (a.Refusal == "") != (cached > 0) {
+			t.Errorf("with %d bytes in the cache, the version gets %+v", cached, a)
+		}
+	}
+}
+
+// TestAVersionLeavesAtOnceWhenItsNodeShutsDown, because little time remains once the command has been stopped.
+func TestAVersionLeavesAtOnceWhenItsNodeShutsDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h, hurry := newTestHome(t, t.TempDir()), make(chan struct{})
+		o := h.mustBegin(1)
+		o.Hurry = hurry
+		go o.Run(t.Context(), defaultInterval)
+		defer o.End(Succeeded)
+		empty := new(Version)
+		empty.refs.Store(1)
+		o.offer(empty, nil)
+		close(hurry)
+		time.Sleep(time.Second)
+		if _, err := os.Stat(h.Path(0)); err != nil {
+			t.Errorf("the home has no version: %v", err)
+		}
+	})
+}
+
 // FuzzFiles: an archive from a peer names nothing outside the checkpoint.
 func FuzzFiles(f *testing.F) {
 	for _, name := range []string{"a", "../a", "/a", "a/b"} {

@@ -49,6 +49,8 @@ type Outbox struct {
 	Job     wire.Key
 	Task    uint64
 	Attempt Attempt
+	// Hurry, unless it is nil, is closed when the latest version should not wait for the end of the interval.
+	Hurry <-chan struct{}
 
 	found chan struct{} // receives a value when unsent is set
 	ended chan struct{}
@@ -136,7 +138,14 @@ func (o *Outbox) Run(ctx context.Context, interval time.Duration) {
 }
 
 func (o *Outbox) sendPeriodically(ctx context.Context, interval time.Duration) {
-	for sleep(ctx, interval) {
+	for hurry := o.Hurry; ; {
+		select {
+		case <-time.After(interval):
+		case <-hurry:
+			hurry = nil
+		case <-ctx.Done():
+			return
+		}
 		select {
 		case <-o.found:
 		case <-ctx.Done():

@@ -9,10 +9,8 @@ import (
 	"os"
 	"path"
 	"path/filepath"
-	"slices"
 	"strings"
 
-	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/node/carry/internal/checkpoint"
 	"github.com/filchsched/filch/node/carry/internal/filelist"
@@ -197,79 +195,4 @@ func (f *Folder) InstallCheckpoint(name string, archive *os.File) error {
 		return encodeErr
 	}
 	return errors.Join(err, t.Err())
-}
-
-// RebaseCheckpoint copies the results of an attempt that has finished although a later attempt had begun. That attempt may
-// have installed a checkpoint, so the copy changes a checkpoint file as if the command had seen its present state. A
-// directory may still conflict, because the results do not have the files in it that the command has left alone. The
-// caller closes the copy.
-func (f *Folder) RebaseCheckpoint(name string, results io.Reader) (*proc.Capture, error) {
-	spool := proc.NewSpool(wire.MaxResultMemory)
-	err := f.rebaseCheckpoint(name, results, spool)
-	rebased := spool.Capture()
-	if err = errors.Join(err, rebased.Err()); err != nil {
-		rebased.Close()
-		return nil, err
-	}
-	return rebased, nil
-}
-
-func (f *Folder) rebaseCheckpoint(name string, results io.Reader, to io.Writer) error {
-	paths, err := f.LocateCheckpoint(name)
-	if err != nil {
-		return err
-	}
-	r, w := bufio.NewReaderSize(results, 64<<10), bufio.NewWriterSize(to, 64<<10)
-	first, _ := r.Peek(1)
-	hasPremises := len(first) == 1 && first[0] == wire.PremisesMarker
-	premises, err := readPremises(r)
-	if err != nil {
-		return err
-	}
-	target, at := f, paths.InDir
-	first, _ = r.Peek(1)
-	if len(first) == 1 && first[0] == wire.MachineResultsMarker && f.machineRoot != nil {
-		target, at = f.machineRoot, paths.InMachine
-	}
-	present := make(map[string]view.Entry)
-	if err := target.scanCheckpoint(at, present); err != nil {
-		return err
-	}
-	isFile := present[at].Path != "" && present[at].Mode.IsRegular()
-	if isFile {
-		premises.Files = slices.DeleteFunc(premises.Files, func(seen wire.FilePremise) bool { return seen.Path == at })
-		premises.Absent = slices.DeleteFunc(premises.Absent, func(p string) bool { return p == at || strings.HasPrefix(at, p+"/") })
-	}
-	if hasPremises {
-		_ = premises.Write(w) // Flush returns its error
-	}
-	_ = copyMarker(r, w)
-	err = eachChange(r, func(c *wire.FileChange, contents io.Reader) error {
-		isWhole := c.HasContents() && !c.IsAppend()
-		switch {
-		case !isFile || c.Path != at:
-		case isWhole:
-			c.Op, c.Was = view.Changed, present[at]
-		case c.Op == view.Deleted:
-			c.Was = present[at]
-		case c.IsAppend():
-			return errors.New("a later attempt has replaced the checkpoint to which this attempt has appended: run the task again")
-		}
-		_, _ = w.Write(c.AppendTo(nil))
-		if !c.IsSparse || !c.HasContents() {
-			_, err := io.Copy(w, contents)
-			return err
-		}
-		parts := &wire.SparseEncoder{Writer: w}
-		_, err := io.Copy(parts, contents)
-		return errors.Join(err, parts.Flush())
-	})
-	if err != nil {
-		return err
-	}
-	_ = w.WriteByte(wire.EndOfResults)
-	if _, err := io.Copy(w, r); err != nil { // the times of directories follow
-		return err
-	}
-	return w.Flush()
 }

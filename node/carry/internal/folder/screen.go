@@ -38,6 +38,20 @@ func eachChange(r *bufio.Reader, use func(c *wire.FileChange, contents io.Reader
 	}
 }
 
+// writeChange writes a change, followed by the contents that eachChange has yielded for it.
+func writeChange(w io.Writer, c *wire.FileChange, contents io.Reader) error {
+	if _, err := w.Write(c.AppendTo(nil)); err != nil || !c.HasContents() {
+		return err
+	}
+	if !c.IsSparse {
+		_, err := io.Copy(w, contents)
+		return err
+	}
+	parts := &wire.SparseEncoder{Writer: w}
+	_, err := io.Copy(parts, contents)
+	return errors.Join(err, parts.Flush())
+}
+
 // copyMarker copies the byte that precedes the changes of a command in machine mode, if r begins with it.
 func copyMarker(r *bufio.Reader, to io.Writer) error {
 	if b, err := r.Peek(1); err != nil || b[0] != wire.MachineResultsMarker && b[0] != wire.ObservedResultsMarker {
@@ -70,14 +84,7 @@ func (f *Folder) Screen(data io.Reader, to io.Writer, s Screening) (all []wire.T
 			waits, out.Writer = true, io.Discard
 		}
 		f.machineRoot.dateBeforeEdit(c, s.EditedAt)
-		_, _ = w.Write(c.AppendTo(nil))
-		if !c.IsSparse || !c.HasContents() {
-			_, err := io.Copy(w, contents)
-			return err
-		}
-		parts := &wire.SparseEncoder{Writer: w}
-		_, err := io.Copy(parts, contents)
-		return errors.Join(err, parts.Flush())
+		return writeChange(w, c, contents)
 	})
 	if err != nil {
 		return all, err

@@ -36,13 +36,16 @@ type transferGroup struct {
 	running sync.WaitGroup
 	pending atomic.Int32 // the count of running
 
-	leaving      context.Context // done when the node is shutting down
+	hurrying     context.Context // done when the node has begun to shut down
+	hurry        context.CancelFunc
+	leaving      context.Context // done when the node cannot wait any longer for commands that can resume
 	stopCommands context.CancelFunc
 }
 
 func (g *transferGroup) init() {
 	g.once.Do(func() {
 		g.ctx, g.cancel = context.WithCancel(context.Background())
+		g.hurrying, g.hurry = context.WithCancel(context.Background())
 		g.leaving, g.stopCommands = context.WithCancel(context.Background())
 	})
 }
@@ -54,6 +57,12 @@ func (g *transferGroup) start(transfer func(context.Context)) {
 		defer g.pending.Add(-1)
 		transfer(g.ctx)
 	})
+}
+
+// SendCheckpoints makes the running commands send their latest versions without waiting for the end of the interval.
+func (s *Sandboxes) SendCheckpoints() {
+	s.transfers.init()
+	s.transfers.hurry()
 }
 
 // StopResumable stops the commands that have checkpoints and hands their tasks back, now and in future. A node that shuts
@@ -107,6 +116,7 @@ func (s *Sandboxes) runWithCheckpoint(ctx context.Context, c *proc.Command, at *
 	s.transfers.init()
 	defer context.AfterFunc(s.transfers.leaving, func() { stop(&Later{why: errors.New("its node is shutting down")}) })()
 	outbox := s.newOutbox(at)
+	outbox.Hurry = s.transfers.hurrying.Done()
 	paths, err := beginAttempt(ctx, outbox, c, false)
 	if err != nil {
 		return notStartedResult(err), nil

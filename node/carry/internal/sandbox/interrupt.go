@@ -13,7 +13,7 @@ import (
 	"github.com/filchsched/filch/node/carry/internal/wire"
 )
 
-// This file sends home the files of a command that the user has interrupted, such as its checkpoints. A cancelled task
+// This file sends home the files of a command that the user has interrupted. A cancelled task
 // has no outcome that could carry them, and the peer does not know why the task was cancelled. So the peer offers the
 // files on a separate stream (see wire.RequestInterruptedUpload).
 
