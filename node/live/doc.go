@@ -2,7 +2,8 @@
 //
 // The node that runs a command captures all of its output for the outcome in any case. Follow reads that capture as it
 // grows, so a slow or absent reader never blocks the command, and nothing is lost if a stream breaks. The run skips the
-// part of the outcome that it has already shown. Settings say from which size a stream is passed on.
+// part of the outcome that it has already shown. Settings say from which size a stream is passed on. If that was much, and
+// Settings.Trims is set, the outcome of a successful command omits the part that the run has confirmed.
 //
 // # Dialogues
 //

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"math/rand/v2"
+	"sync/atomic"
 	"time"
 
 	"github.com/filchsched/filch/exec/input"
@@ -18,8 +19,8 @@ type Settings struct {
 	// beginning. 0 means never.
 	From     [2]int64
 	Dialogue bool // also pass on all output once the command waits for input
-	// Trims lets the node omit the output that it has passed on in a dialogue from the command's outcome. The outcome
-	// then says how many bytes are missing at the beginning of each stream.
+	// Trims lets the node omit the output that it has passed on from the command's outcome. The outcome then says how many
+	// bytes are missing at the beginning of each stream.
 	Trims bool
 }
 
@@ -52,6 +53,12 @@ type Receiver interface {
 	// Alive is called every HeartbeatInterval during a dialogue on another node, and once with ended set when the
 	// command has ended and its outcome is on the way.
 	Alive(a Attempt, ended bool)
+}
+
+// A TrimGuard is a Receiver that shows several attempts of a task, and so cannot always complete a trimmed outcome.
+type TrimGuard interface {
+	// AllowTrim is called when the command has ended, and reports whether its outcome may omit what has been shown.
+	AllowTrim(a Attempt) bool
 }
 
 // A sink is a Receiver behind a connection that can fail.
@@ -101,6 +108,7 @@ type follower struct {
 	waitsOnInput func() bool
 	to           sink
 	buffer       []byte
+	sentBytes    atomic.Int64 // the bytes that the sink has been given, of all attempts
 
 	start      int // the number of the command's start that attempt refers to; see proc.Printed.Snapshot
 	attempt    Attempt
@@ -201,6 +209,7 @@ func (f *follower) step(streams [2]*io.SectionReader) (more bool, err error) {
 			return false, err
 		}
 		f.passed[i] += int64(n)
+		f.sentBytes.Add(int64(n))
 		if f.inDialogue && f.settings.Trims {
 			f.printed.Discard(i, f.passed[i]-resendWindow)
 		}

@@ -25,6 +25,15 @@ func (r *recorder) has(stdout, stderr string) bool {
 
 // pushed runs a script and pushes its output to r. It closes the script's input once r has the given output.
 func pushed(t *testing.T, script string, s Settings, r *recorder, stdout, stderr string) (wasDialogue bool) {
+	_, wasDialogue = pushedTo(t, script, s, r, func() bool { return r.has(stdout, stderr) })
+	if r.hasGap {
+		t.Error("the output has a gap or a repetition")
+	}
+	return wasDialogue
+}
+
+// pushedTo is like pushed for any Receiver, and also returns the script's result.
+func pushedTo(t *testing.T, script string, s Settings, r Receiver, isShown func() bool) (result proc.Result, wasDialogue bool) {
 	steady.Needs(t, steady.Feature("Linux, which reveals what a process waits for", runtime.GOOS == "linux"))
 	runner, err := proc.New(proc.Config{})
 	if err != nil {
@@ -47,19 +56,17 @@ func pushed(t *testing.T, script string, s Settings, r *recorder, stdout, stderr
 		})
 		return here, nil
 	}, func(err error) { t.Error(err) })
-	var result proc.Result
 	running.Go(func() { result = runner.Run(t.Context(), c) })
-	steady.Until(t, "the output arrives while the command runs", func() bool { return r.has(stdout, stderr) })
+	steady.Until(t, "the output arrives while the command runs", isShown)
 	to.Close()
 	running.Wait()
 	wasDialogue = pusher.End(&result)
 	receiving.Wait()
-	result.Stdout.Close()
-	result.Stderr.Close()
-	if r.hasGap {
-		t.Error("the output has a gap or a repetition")
-	}
-	return wasDialogue
+	t.Cleanup(func() {
+		result.Stdout.Close()
+		result.Stderr.Close()
+	})
+	return result, wasDialogue
 }
 
 func TestOutputContinuesAfterABrokenStream(t *testing.T) {
@@ -78,5 +85,35 @@ func TestOnlyTheChosenStreamIsPushed(t *testing.T) {
 	r := new(recorder)
 	if pushed(t, "echo held; echo err >&2; cat", Settings{From: [2]int64{100, 1}}, r, "", "err\n") || !r.has("", "err\n") {
 		t.Errorf("%+v", r.streams)
+	}
+}
+
+// A refusingRecorder allows no outcome to be trimmed.
+type refusingRecorder struct{ *recorder }
+
+func (refusingRecorder) AllowTrim(Attempt) bool { return false }
+
+func TestStreamedOutputIsNotRepeatedInTheOutcome(t *testing.T) {
+	const size = 1_000_000
+	for _, c := range []struct {
+		name, ending     string
+		trims, isRefused bool
+		omitted          int64
+	}{
+		{name: "success", trims: true, omitted: size},
+		{name: "failure", ending: "; exit 1", trims: true},
+		{name: "a run of an earlier release"},
+		{name: "a second attempt", trims: true, isRefused: true},
+	} {
+		r := new(recorder)
+		var to Receiver = r
+		if c.isRefused {
+			to = refusingRecorder{r}
+		}
+		isShown := func() bool { return r.has(strings.Repeat("y\n", size/2), "") }
+		result, _ := pushedTo(t, "yes | head -c 1000000; cat"+c.ending, Settings{From: [2]int64{1, 1}, Trims: c.trims}, to, isShown)
+		if got := result.Stdout.Omitted(); got != c.omitted || got+result.Stdout.Len() != size {
+			t.Errorf("%s: the outcome omits %d bytes and has %d, but should omit %d", c.name, got, result.Stdout.Len(), c.omitted)
+		}
 	}
 }

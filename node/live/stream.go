@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/exec/task"
 )
 
 // Marker is the first byte of a stream of output. No request for files begins with it.
@@ -23,10 +24,17 @@ const (
 	frameEnded = 'e'
 )
 
-// farewellTimeout limits how long the outcome of a dialogue waits for the run to confirm frameEnded.
+// farewellTimeout limits how long an outcome waits for the run to confirm frameEnded.
 const farewellTimeout = 2 * time.Second
 
-var errProtocol = errors.New("live: malformed stream of output")
+// minTrimmedBytes is how much output must have been passed on outside a dialogue before the outcome waits for that confirmation.
+// Sending less a second time is faster than the round trip.
+const minTrimmedBytes = 64 << 10
+
+var (
+	errProtocol = errors.New("live: malformed stream of output")
+	errNoTrim   = errors.New("live: the outcome must have the whole output")
+)
 
 // A Dial opens a stream to the run. ctx limits only the time for connecting.
 type Dial func(ctx context.Context) (io.ReadWriteCloser, error)
@@ -41,10 +49,10 @@ type Pusher struct {
 
 // Push is like Follow for a run on another machine, which passes the streams that dial opens to Receive. It calls failed
 // with ErrRestarted if the command has to be stopped. The caller must call End.
-func Push(c *proc.Command, task uint64, s *Settings, dial Dial, failed func(error)) *Pusher {
+func Push(c *proc.Command, index uint64, s *Settings, dial Dial, failed func(error)) *Pusher {
 	ctx, disconnect := context.WithCancel(context.Background())
 	to := &remoteSink{ctx: ctx, dial: dial}
-	f := newFollower(c, task, s, to)
+	f := newFollower(c, index, s, to)
 	return &Pusher{follower: f, sink: to, stop: f.inBackground(failed), disconnect: disconnect}
 }
 
@@ -54,12 +62,15 @@ func Push(c *proc.Command, task uint64, s *Settings, dial Dial, failed func(erro
 func (p *Pusher) End(res *proc.Result) (wasDialogue bool) {
 	defer p.disconnect()
 	f := p.follower
-	if !f.printed.IsHurried() { // there is no dialogue, so the outcome must not wait for the stream
+	savesMuch := f.settings.Trims && res != nil && res.State == task.Done && f.sentBytes.Load() >= minTrimmedBytes
+	if !f.printed.IsHurried() && !savesMuch { // there is no dialogue, so the outcome must not wait for the stream
 		p.disconnect()
 	}
 	defer time.AfterFunc(farewellTimeout, p.disconnect).Stop()
 	p.stop()
-	if f.inDialogue && res != nil && p.sink.sayEnded() && f.begun && f.settings.Trims {
+	_, start, _ := f.printed.Snapshot()
+	saysEnded := f.inDialogue && res != nil || savesMuch && start == f.start
+	if saysEnded && p.sink.sayEnded() && f.begun && f.settings.Trims {
 		res.Stdout.Skip(f.passed[0])
 		res.Stderr.Skip(f.passed[1])
 	}
@@ -180,6 +191,9 @@ func (in *reception) handle(kind byte) (err error) {
 	case kind == frameAlive:
 		in.to.Alive(in.attempt, false)
 	case kind == frameEnded:
+		if guard, ok := in.to.(TrimGuard); ok && !guard.AllowTrim(in.attempt) {
+			return errNoTrim
+		}
 		in.to.Alive(in.attempt, true)
 		_, err = in.w.Write([]byte{frameEnded})
 	default:

@@ -40,7 +40,7 @@ type dialogue struct {
 // followRemote makes a peer that runs the command pass on its output.
 func (l *liveOutput) followRemote(d *distributor, h *command.Header) {
 	d.streamOutput(h, l.bytesBeforeStreaming, l)
-	h.Live.Dialogue, h.Live.Trims, h.Carry.Joined = l.stdin.IsStream(), l.stdin.IsStream(), l.streamsShareFile
+	h.Live.Dialogue, h.Carry.Joined = l.stdin.IsStream(), l.streamsShareFile
 	// Peers of earlier releases use Shows instead. They cannot tell when a command waits, so if a program is at both ends
 	// of the command, they have to pass on everything.
 	d.carry.folder.Show(l.show)

@@ -42,7 +42,7 @@ func (d *distributor) streamOutput(h *command.Header, from [2]int64, to live.Rec
 		d.peerStreams = newStreamServer(nil)
 	}
 	d.peerStreams.output = to
-	h.Live = &live.Settings{Key: d.peerStreams.runKey, From: from}
+	h.Live = &live.Settings{Key: d.peerStreams.runKey, From: from, Trims: true}
 }
 
 // A fileRelay is a node that forwards the streams of peers to the run. *control.Client implements it.

@@ -19,7 +19,7 @@ import (
 // This file implements --line-buffer and --ungroup for a run whose commands may run on other nodes.
 
 // watchedTasks prints the output of a run's commands while they run. It implements live.Receiver. The outcome of a remote
-// task has the task's whole output, of which finish prints the part that has not arrived before.
+// task has at least the output that has not arrived before, which finish prints.
 type watchedTasks struct {
 	// rowOf returns the row of a task, unless the task has its outcome. open returns the writers for a row's output, and
 	// a function that prints a last line without a newline. Both are set before any command starts.
@@ -40,12 +40,13 @@ type watchedTask struct {
 	flush     func() error
 	isMidLine [2]bool
 
-	attempt    uint64   // the ID of the remote attempt that is being shown, or noRemoteAttempt
-	superseded []uint64 // the IDs of earlier attempts, which may still be running on a node that was cut off
-	shown      [2]int64 // how many bytes of the latest attempt have been printed
-	hashes     [2]hash.Hash
-	isLocal    bool // the command is running in this process, so no other attempt is shown
-	isFinished bool
+	attempt      uint64   // the ID of the remote attempt that is being shown, or noRemoteAttempt
+	superseded   []uint64 // the IDs of earlier attempts, which may still be running on a node that was cut off
+	shown        [2]int64 // how many bytes of the latest attempt have been printed
+	hashes       [2]hash.Hash
+	mayBeTrimmed bool // the outcome of the attempt that is being shown may omit what has been printed
+	isLocal      bool // the command is running in this process, so no other attempt is shown
+	isFinished   bool
 }
 
 // noRemoteAttempt is the value of watchedTask.attempt before a remote attempt has begun, and for local attempts.
@@ -140,6 +141,22 @@ func (w *watchedTasks) Show(a live.Attempt, stream int, at int64, text []byte) e
 // Alive implements live.Receiver.
 func (*watchedTasks) Alive(live.Attempt, bool) {}
 
+// AllowTrim implements live.TrimGuard. Only a task's first attempt may be trimmed, because an outcome does not say from which
+// attempt it comes.
+func (w *watchedTasks) AllowTrim(a live.Attempt) bool {
+	t := w.taskAt(a.Task)
+	if t == nil {
+		return false
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if a.ID != t.attempt || len(t.superseded) > 0 {
+		return false
+	}
+	t.mayBeTrimmed = true
+	return true
+}
+
 // print prints the next part of the current attempt's output. t.mu must be held.
 func (t *watchedTask) print(stream int, text []byte) error {
 	if len(text) == 0 {
@@ -169,7 +186,7 @@ func (t *watchedTask) restart(id uint64) {
 		_, _ = io.WriteString(t.writers[i], notice) // the next write fails, too
 		t.hashes[i].Reset()
 	}
-	t.attempt, t.shown, t.isMidLine = id, [2]int64{}, [2]bool{}
+	t.attempt, t.shown, t.isMidLine, t.mayBeTrimmed = id, [2]int64{}, [2]bool{}, false
 }
 
 // beginLocal starts an attempt of a task in this process. It returns the writers for the command, and a function to call
@@ -243,6 +260,9 @@ func (t *watchedTask) printRest(f *finishedTask) error {
 	if f.result.State == task.Failed && f.result.Exit == proc.ExitFilchFailed && f.stdout.Len()+f.stderr.Len() == 0 {
 		return nil // filch has given up on the task, and has not restarted it
 	}
+	if f.omitted != [2]int64{} {
+		return t.printTrimmed(f)
+	}
 	for i, s := range streams {
 		if t.shown[i] > 0 && !(&streamSuffix{s, t.shown[i]}).prefixMatches(t.hashes[i]) {
 			t.restart(noRemoteAttempt)
@@ -256,4 +276,19 @@ func (t *watchedTask) printRest(f *finishedTask) error {
 		}
 	}
 	return nil
+}
+
+// printTrimmed is like printRest for an outcome that omits the beginning of its output. If another attempt has been shown since,
+// that beginning cannot be printed again, and the task fails.
+func (t *watchedTask) printTrimmed(f *finishedTask) error {
+	if !t.mayBeTrimmed || f.omitted != t.shown {
+		f.result.State, f.result.Exit, f.result.Signal = task.Failed, proc.ExitFilchFailed, 0
+		f.result.Err = errors.New("the command ran twice, and the output that was printed last does not belong to the attempt that counts: run it again")
+		return nil
+	}
+	if _, err := f.stdout.WriteTo(t.writers[0]); err != nil {
+		return err
+	}
+	_, err := f.stderr.WriteTo(t.writers[1])
+	return err
 }

@@ -64,3 +64,36 @@ func TestAWatchedTaskPrintsEachAttemptOnce(t *testing.T) {
 		}
 	}
 }
+
+func TestATrimmedOutcomeContinuesOnlyItsOwnAttempt(t *testing.T) {
+	first, second := live.Attempt{ID: 1}, live.Attempt{ID: 2}
+	for _, isRestarted := range []bool{false, true} {
+		var got strings.Builder
+		row := parallel.Row{Seq: 1}
+		w := &watchedTasks{
+			rowOf: func(uint64) (parallel.Row, bool) { return row, true },
+			open: func(parallel.Row) (io.Writer, io.Writer, func() error) {
+				return &got, io.Discard, func() error { return nil }
+			},
+		}
+		w.Begin(first, false)
+		w.Show(first, 0, 0, []byte("ab"))
+		if !w.AllowTrim(first) {
+			t.Fatal("the first attempt may not be trimmed")
+		}
+		want, state := "abc", task.Done
+		if isRestarted {
+			w.Begin(second, false)
+			w.Show(second, 0, 0, []byte("xy"))
+			if w.AllowTrim(first) || w.AllowTrim(second) {
+				t.Error("an attempt of a restarted task may be trimmed")
+			}
+			want, state = "ab\n"+render.RestartNotice+"xy", task.Failed
+		}
+		f := finishedTask{row: row, stdout: outputStream{inlineBlob("c")}, stderr: outputStream{inlineBlob("")}, omitted: [2]int64{2, 0}}
+		f.result.State = task.Done
+		if err := w.finish(&f); err != nil || got.String() != want || f.result.State != state {
+			t.Errorf("the task is %v and has printed %q, want %v and %q: %v", f.result.State, &got, state, want, err)
+		}
+	}
+}
