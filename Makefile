@@ -185,7 +185,7 @@ recipes: ## the recipes of docs/guide/tools.md with the real tools, on a node th
 	FILCH_RECIPES="$(RECIPES)" $(GO) test -tags system -count=1 -v -timeout 30m -run TestToolRecipes ./testbed/carried
 
 differential: ## SCENARIOS (2000) sets of file operations, from SEED on, must end with --carry as they could have locally, in each of MODES (run,submit) (root; 20 minutes)
-	FILCH_DIFFERENTIAL=$(SCENARIOS) FILCH_DIFFERENTIAL_SEED=$(SEED) FILCH_DIFFERENTIAL_MODE=$(MODES) $(GO) test -tags system -count=1 -v -timeout 0 -run TestCarried ./testbed/differential
+	FILCH_DIFFERENTIAL=$(SCENARIOS) FILCH_DIFFERENTIAL_SEED=$(SEED) FILCH_DIFFERENTIAL_MODE=$(MODES) $(GO) test -tags system -count=1 -v -timeout 0 -run 'TestCarried|TestInputsThatChange' ./testbed/differential
 
 differential-home: ## the differential test with filch submit --home (root; half an hour)
 	$(MAKE) differential MODES=home

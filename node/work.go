@@ -187,6 +187,7 @@ func (n *Node) newWork() (*work, error) {
 		Core: config, Network: streams, Executor: w.tally, Home: costLearningTable{w.table, w.decider}, Clock: proc.Clock, Logger: n.log, Speaks: n.protocolVersions,
 		Translator: &follower.Translator{Evidence: n.featureEvidence, Members: n.Members},
 		Spare:      freeTempBytes, Backlog: func(on bool) { w.reportBacklog(n, on) }, Uploaded: w.decider.learnUpload,
+		FetchAhead: func(ctx context.Context, r steal.Run) { command.FetchAhead(ctx, w.commands.Sandboxes, r) },
 	})
 	if err != nil {
 		w.close()

@@ -52,6 +52,17 @@ func (m *recordReader) Read(b []byte) (int, error) {
 // minThroughputSampleBytes is the smallest transfer that the core learns from.
 const minThroughputSampleBytes = 128 << 10
 
+// progressInterval is how much waiting time of a long transfer is reported to the core at once.
+const progressInterval = 100 * time.Millisecond
+
+// reportProgress is like finishTransfer for a transfer that goes on. The core must not wait for the end of a large result to
+// learn that the link is slow.
+func (m *recordReader) reportProgress(d *Driver, from core.PeerID) {
+	if m.total.Took >= progressInterval && m.total.Bytes >= minThroughputSampleBytes {
+		m.finishTransfer(d, from)
+	}
+}
+
 // finishTransfer reports the records that have arrived since its last call to the core, as one transfer.
 func (m *recordReader) finishTransfer(d *Driver, from core.PeerID) {
 	if m.total.Bytes >= minThroughputSampleBytes {
@@ -94,4 +105,56 @@ func (a *arrivalLog) take(from core.PeerID) wire.Arrival {
 	}
 	delete(a.byPeer, from)
 	return arrival
+}
+
+const (
+	// narrowRate is the rate in bytes per second below which outputs are compressed. Compression would hold back a faster link.
+	narrowRate = 15e6
+	// A verdict on a link needs widthSampleTime of waiting, or widthSampleBytes.
+	widthSampleTime, widthSampleBytes = 100 * time.Millisecond, 4 << 20
+)
+
+// A widthMeter judges whether the link on which outputs arrive is narrow.
+type widthMeter struct {
+	sample  wire.Arrival
+	verdict wire.LinkWidth
+}
+
+func (m *widthMeter) add(arrival wire.Arrival) {
+	m.sample = m.sample.Plus(arrival)
+	if m.sample.Took < widthSampleTime && m.sample.Bytes < widthSampleBytes {
+		return
+	}
+	m.verdict = wire.LinkWide
+	if float64(m.sample.Bytes) < narrowRate*m.sample.Took.Seconds() {
+		m.verdict = wire.LinkNarrow
+	}
+	m.sample = wire.Arrival{}
+}
+
+// narrowLinks is the set of peers that want their outputs compressed. It is safe for concurrent use.
+type narrowLinks struct {
+	mu    sync.Mutex
+	peers map[core.PeerID]bool
+}
+
+// record stores a peer's latest verdict.
+func (n *narrowLinks) record(p core.PeerID, verdict wire.LinkWidth) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	switch verdict {
+	case wire.LinkNarrow:
+		if n.peers == nil || len(n.peers) >= maxArrivalPeers {
+			n.peers = make(map[core.PeerID]bool)
+		}
+		n.peers[p] = true
+	case wire.LinkWide:
+		delete(n.peers, p)
+	}
+}
+
+func (n *narrowLinks) has(p core.PeerID) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.peers[p]
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/internal/compress"
 	"github.com/filchsched/filch/steal/core"
 	"github.com/filchsched/filch/steal/wire"
 )
@@ -51,6 +52,9 @@ type dataServer struct {
 
 	// silentFor is how long the current record has been arriving without a keepalive being sent for it.
 	silentFor time.Duration
+	width     widthMeter
+	// outputBytes is the size in which the outputs for the next report have arrived.
+	outputBytes int64
 
 	partialOutputs  map[partialOutputKey]*proc.Spool // the outputs that are still arriving
 	completeOutputs []completeOutput                 // complete outputs that are waiting for their report
@@ -85,6 +89,7 @@ func (v *dataServer) serve(r *bufio.Reader) error {
 		case wire.Fetch:
 			err = v.handleFetch(&rec)
 		case wire.Chunk:
+			in.reportProgress(v.driver, v.from)
 			if err = v.handleChunk(&rec); err == nil {
 				err = v.acknowledgeOutputs(wire.Missing{N: wire.Alive, Job: rec.Job})
 			}
@@ -105,6 +110,7 @@ func (v *dataServer) serve(r *bufio.Reader) error {
 // keepAliveWhileReceiving sends a keepalive every keepaliveInterval while a single record is arriving. On a slow link,
 // the sender would otherwise time out before the record is complete and can be acknowledged.
 func (v *dataServer) keepAliveWhileReceiving(arrival wire.Arrival) {
+	v.width.add(arrival)
 	v.silentFor += arrival.Took
 	if v.silentFor >= keepaliveInterval {
 		v.silentFor = 0
@@ -119,6 +125,7 @@ func (v *dataServer) sendKeepalive() {
 
 // acknowledgeOutputs acknowledges outputs to their sender.
 func (v *dataServer) acknowledgeOutputs(m wire.Missing) error {
+	m.Link = v.width.verdict
 	if err := writeRecord(v.w, v.enc, m); err != nil {
 		return err
 	}
@@ -138,6 +145,13 @@ func (v *dataServer) handleChunk(c *wire.Chunk) error {
 		v.partialOutputs[k] = s
 	case s == nil || s.Len() != c.Offset:
 		return wire.Garbage("part of an output arrived out of order")
+	}
+	v.outputBytes += int64(len(c.Data))
+	if c.IsCompressed {
+		var err error
+		if c.Data, err = compress.Expand(c.Data); err != nil {
+			return wire.Garbage("a compressed part of an output is damaged")
+		}
 	}
 	if !v.driver.outputs.reserve(len(c.Data)) {
 		v.driver.counters.overflows.Add(1)
@@ -190,7 +204,10 @@ func (v *dataServer) handleReport(f *wire.Frame, size int) error {
 		v.driver.outputs.unreserve(n)
 		v.reservedBytes -= n
 	}
-	v.completeOutputs = nil
+	for k := range m.Outcomes {
+		m.Outcomes[k].OutputBytes = v.outputBytes / int64(len(m.Outcomes))
+	}
+	v.completeOutputs, v.outputBytes = nil, 0
 	v.driver.counters.framesIn.Add(1)
 	v.mailboxQuota.acquire(size)
 	v.driver.mailbox.put(mail{streamQuota: v.mailboxQuota, quotaBytes: size, callback: func(l *loop) {
@@ -271,7 +288,7 @@ func (v *dataServer) sendBodies(f *wire.Fetch, data [][]byte) (why string) {
 		} else if n = 1; len(data[0]) > maxBodyBytes {
 			return fmt.Sprintf("the task is %d bytes long, and the limit is %d", len(data[0]), maxBodyBytes)
 		} else {
-			err = writeChunks(v.w, v.enc, make([]byte, wire.MaxChunk), wire.Chunk{Job: f.Job, Index: lo, Name: wire.NameBody}, Memory(data[0]))
+			err = writeChunks(v.w, v.enc, make([]byte, wire.MaxChunk), wire.Chunk{Job: f.Job, Index: lo, Name: wire.NameBody}, Memory(data[0]), func() bool { return false })
 		}
 		if err != nil {
 			return err.Error()

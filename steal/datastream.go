@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/filchsched/filch/internal/compress"
 	"github.com/filchsched/filch/steal/core"
 	"github.com/filchsched/filch/steal/wire"
 )
@@ -248,8 +249,9 @@ func (f *dataStream) writeRequest(w *bufio.Writer, enc *wire.Encoder, p dataRequ
 		return writeRecord(w, enc, *p.fetch)
 	}
 	buf := make([]byte, wire.MaxChunk)
+	isNarrow := func() bool { return f.driver.narrowLinks.has(f.key.peer) }
 	for _, s := range p.outputs {
-		if err := writeChunks(w, enc, buf, wire.Chunk{Job: s.key.job, Index: s.key.index, Attempt: s.key.attempt, Name: s.stored.Name}, s.stored.Data); err != nil {
+		if err := writeChunks(w, enc, buf, wire.Chunk{Job: s.key.job, Index: s.key.index, Attempt: s.key.attempt, Name: s.stored.Name}, s.stored.Data, isNarrow); err != nil {
 			return err
 		}
 		f.driver.counters.outputsOut.Add(1)
@@ -257,15 +259,19 @@ func (f *dataStream) writeRequest(w *bufio.Writer, enc *wire.Encoder, p dataRequ
 	return writeRecord(w, enc, wire.Frame{Frame: p.report, Outputs: uint32(len(p.outputs))})
 }
 
-// writeChunks writes a blob as a sequence of chunks. c is their template and identifies the task.
-func writeChunks(w *bufio.Writer, enc *wire.Encoder, buf []byte, c wire.Chunk, b Blob) error {
+// writeChunks writes a blob as a sequence of chunks. c is their template and identifies the task. It compresses
+// the chunks while isNarrow returns true.
+func writeChunks(w *bufio.Writer, enc *wire.Encoder, buf []byte, c wire.Chunk, b Blob, isNarrow func() bool) error {
 	r := b.Reader()
 	for size := b.Len(); ; {
 		n, err := io.ReadFull(r, buf[:min(int64(len(buf)), size-c.Offset)])
 		if err != nil && !(n == 0 && size == c.Offset && err == io.EOF) {
 			return err
 		}
-		c.Data = buf[:n]
+		c.Data, c.IsCompressed = buf[:n], false
+		if n > 0 && isNarrow() {
+			c.Data, c.IsCompressed = compress.Chunk(c.Data)
+		}
 		c.Last = c.Offset+int64(n) == size
 		if err := writeRecord(w, enc, c); err != nil || c.Last {
 			return err
@@ -328,6 +334,7 @@ func (f *dataStream) handleAnswer(rec wire.Record, long *partialBody) error {
 	case wire.Bodies:
 		f.driver.bodies.put(bodyKey{f.key.peer, rec.Job}, rec.Lo, rec.Data)
 	case wire.Missing:
+		f.driver.narrowLinks.record(f.key.peer, rec.Link)
 		if f.key.kind == outputStream || rec.N == wire.Alive { // an acknowledgement or a keepalive needs no action
 			return nil
 		}

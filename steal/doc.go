@@ -45,7 +45,8 @@
 //
 // Short values are sent inside reports. Longer outputs are sent ahead of their report on the data stream, so the home
 // node has the complete outcome when the report arrives (datastream.go, dataserver.go). A holder stores outputs
-// (outputstore.go) until its grantor has recorded the outcome.
+// (outputstore.go) until its grantor has recorded the outcome. A receiver that finds its link narrow asks in its
+// acknowledgements for compressed outputs (arrival.go).
 //
 // # Trust
 //

@@ -36,6 +36,9 @@ type Config struct {
 	Backlog func(on bool)
 	// Uploaded, if not nil, is called when a peer reports how fast task descriptions have reached it. It must not block.
 	Uploaded func(to core.PeerID, bytes int64, took time.Duration)
+	// FetchAhead, if not nil, fetches the inputs of a command that waits on this node. r has only the piece, its grantor and
+	// the descriptions. Each call has a goroutine of its own, and ctx ends when the node no longer holds the task.
+	FetchAhead func(ctx context.Context, r Run)
 	// Versions are the protocol versions that this process supports. The zero value means wire.Spoken.
 	Versions wire.Versions
 	// Speaks returns the protocol versions that a peer has announced, or the zero value if it has announced none. If
@@ -57,10 +60,11 @@ type Translator interface {
 // for concurrent use. They block only until the loop has handled the request, and return ErrEnded after Run has
 // returned.
 type Driver struct {
-	config   Config
-	mailbox  *mailbox
-	loop     *loop // the event loop; set by Run before anything reads it
-	counters counters
+	config      Config
+	mailbox     *mailbox
+	narrowLinks narrowLinks
+	loop        *loop // the event loop; set by Run before anything reads it
+	counters    counters
 
 	bodies     *bodyCache
 	outputs    *outputStore

@@ -52,6 +52,8 @@ type Run struct {
 	SetIdle func(bool)
 	// ReportWait reports that the command is waiting for files (see core.WaitingForFiles). It may be nil.
 	ReportWait func(stalled bool)
+	// ReportInputs reports how the command uses its inputs (see core.InputsRead). It may be nil.
+	ReportInputs func(use core.InputUse, waited time.Duration)
 }
 
 // An End is the result of a Run.

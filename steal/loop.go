@@ -66,12 +66,14 @@ type loop struct {
 	origins               map[core.JobID][]pieceOrigin
 	localJobHeaders       map[core.JobID][]byte // the cached shared descriptions (headers) of this process's own jobs
 	timers                map[*time.Timer]struct{}
+	aheadFetches          map[core.Piece]context.CancelFunc // the held tasks that were passed to Config.FetchAhead
 }
 
 func newLoop(d *Driver) *loop {
 	l := &loop{Driver: d, stateLock: newChanMutex(), enc: wire.NewEncoder(), grantorChannels: make(map[core.PeerID]*controlChannel), holderChannels: make(map[core.PeerID]*controlChannel),
 		dataStreams: make(map[dataStreamKey]*dataStream), pendingSubmits: make(map[uint64]chan core.JobID), origins: make(map[core.JobID][]pieceOrigin),
 		localJobHeaders: make(map[core.JobID][]byte), timers: make(map[*time.Timer]struct{}), batchReaches: make(map[core.Piece]*Reach)}
+	l.aheadFetches = make(map[core.Piece]context.CancelFunc)
 	l.now = d.config.Clock()
 	l.wakeTimer = time.NewTimer(time.Hour)
 	l.core = core.New(d.config.Core, l.now)
@@ -139,6 +141,9 @@ func (l *loop) handleMailAndTimers() (sleep time.Duration) {
 	l.spareBatch = nil
 	for k := range batch {
 		l.handleMail(&batch[k], k)
+	}
+	if len(batch) > 0 {
+		l.fetchInputsAhead()
 	}
 	due, ok := l.core.Next()
 	if ok && due <= l.now && (len(batch) == 0 || l.now-due > maxTimerPostponement) {

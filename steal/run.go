@@ -91,6 +91,9 @@ func (l *loop) passToExecutor(r Run) {
 	}
 	if piece := r.Piece; r.From != "" && r.Terms.Kind == task.KindProc {
 		r.ReportWait = func(stalled bool) { l.mailbox.put(mail{event: core.WaitingForFiles{Piece: piece, Stalled: stalled}}) }
+		r.ReportInputs = func(use core.InputUse, waited time.Duration) {
+			l.mailbox.put(mail{event: core.InputsRead{Piece: piece, Use: use, Waited: waited}})
+		}
 	}
 	l.config.Executor.Start(r, func(x End) {
 		if !l.mailbox.put(mail{runResult: &x}) {
@@ -131,6 +134,7 @@ func (l *loop) handleRunEnd(x End) {
 	} else {
 		x.Outputs = append(x.Outputs, extractLongValues(&x.Finished)...)
 		for _, o := range x.Outputs {
+			x.OutputBytes += o.Data.Len()
 			l.outputs.put(outputKey{p.Job, o.Index, p.Attempt}, o)
 		}
 	}

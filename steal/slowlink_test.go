@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"io"
+	"math/rand/v2"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -76,7 +77,12 @@ func (p *process) outcomesAfter(d time.Duration, job core.JobID) (int, map[uint6
 
 const slowBody = 600_000 // takes a minute in each direction
 
-func largeBody(i uint64) []byte { return bytes.Repeat([]byte{byte(i)}, slowBody) }
+// largeBody returns bytes that cannot be compressed.
+func largeBody(i uint64) []byte {
+	b := make([]byte, slowBody)
+	rand.NewChaCha8([32]byte{byte(i)}).Read(b)
+	return b
+}
 
 // TestSlowTransfersDoNotTimeOut sends two arguments and their results over a link on which even one record takes longer
 // than any timeout. The second argument waits behind the first. Nothing may be sent twice.
@@ -163,6 +169,29 @@ func TestOutputsCrossOnce(t *testing.T) {
 		job := home.submit(core.Terms{Kind: task.KindFunc, Name: "f", Receipts: true}, 1)
 		if n, _ := home.outcomesAfter(30*time.Second, job); n != 1 || worker.d.Stats().OutputsOut != 1 {
 			t.Errorf("there are %d outcomes, and the output was sent %d times", n, worker.d.Stats().OutputsOut)
+		}
+	})
+}
+
+// TestOutputsAreCompressedOnANarrowLink sends three outputs of text. The receiver asks for compression during the first one.
+func TestOutputsAreCompressedOnANarrowLink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := newMemNet()
+		up := &narrowPort{Network: net.Port("home")}
+		home, worker := startOn(t, up, "home", 0), start(t, net, "worker", 1)
+		home.body = func(i uint64) []byte { return bytes.Repeat([]byte{'a' + byte(i)}, slowBody) }
+		worker.x.work = func(p core.Piece, h, b []byte) ([]byte, []steal.Output) {
+			time.Sleep(2 * time.Minute)
+			return echo(p, h, b)
+		}
+		meet(home, worker)
+		job := home.submit(core.Terms{}, 3)
+		if n, failed := home.outcomesAfter(20*time.Minute, job); n != 3 || len(failed) > 0 {
+			t.Fatalf("%d of 3 tasks have an outcome; failures: %v", n, failed)
+		}
+		home.expect(job, 3)
+		if received := up.received.Load(); received > slowBody+20_000 {
+			t.Errorf("%d bytes arrived for three results of %d bytes", received, slowBody)
 		}
 	})
 }

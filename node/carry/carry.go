@@ -113,6 +113,11 @@ func (s *Sandboxes) Run(ctx context.Context, r *proc.Runner, c proc.Command, at 
 	return s.peer().Run(ctx, r, c, at)
 }
 
+// FetchAhead fetches the files that a command which has not started yet will read whole. job is its Place.Key.
+func (s *Sandboxes) FetchAhead(ctx context.Context, c *proc.Command, job Key, task uint64) {
+	s.peer().FetchAhead(ctx, c, job, task)
+}
+
 // AwaitCheckpoint has the latest checkpoint installed for a command that runs in its job's own files. If ok is false, the
 // command must not start, and res is its result.
 func (s *Sandboxes) AwaitCheckpoint(ctx context.Context, c *proc.Command, at Place) (res proc.Result, ok bool) {

@@ -117,6 +117,9 @@
 // (sandbox/prefetch.go). The home also records each program's trail, the directories and files that the program accesses. A
 // peer that starts the program requests all of them at once (sandbox/trail.go).
 //
+// The peer also learns which words of a job's command lines name files that are read whole (sandbox/namedinputs.go), and
+// fetches these files for commands that are still waiting for a core (sandbox/ahead.go).
+//
 // # Slow links
 //
 // A peer measures its link to each home (package link). If the link is far, the peer reads ahead in installed directories

@@ -310,7 +310,7 @@ func (x *Executor) execute(
 	defer leave()
 	var cold *carry.ColdStart
 	if r.ReportWait != nil {
-		cold = &carry.ColdStart{MayYield: r.Terms.MayYield, Idempotent: r.Terms.Idempotent, Report: r.ReportWait, Yield: begun.yield}
+		cold = &carry.ColdStart{MayYield: r.Terms.MayYield, Idempotent: r.Terms.Idempotent, Report: r.ReportWait, ReportInputs: r.ReportInputs, Yield: begun.yield}
 	}
 	res, files = x.Boxes.Run(ctx, x.runner, c, carry.Place{Cold: cold, Home: string(r.Piece.Job.Home), Folder: h.Carry.Folder, Key: h.Carry.Key, Dir: h.Carry.Dir, Path: h.Carry.Root, Env: h.Carry.Env, Input: h.Carry.Input, Short: h.Carry.Short, Shows: h.Carry.Shows, Live: h.Live != nil,
 		Task: index, OriginMayRun: x.originMayRun(ctx, &r.Terms, h.Carry.Away), Checks: h.Carry.Checks, WebAssembly: slices.Contains(r.Terms.Where.Require, task.WebAssembly),
@@ -320,6 +320,18 @@ func (x *Executor) execute(
 		return x.runAtSnapshotOrigin(ctx, &r.Terms, h.Carry.Away, Passed{Key: h.Carry.Away.Key, Body: r.Bodies[k], Try: try, Timeout: h.Timeout, Memory: h.Memory}, res)
 	}
 	return res, files
+}
+
+// FetchAhead fetches the inputs of a carried command that is waiting for a core, as steal.Config.FetchAhead asks. It ignores
+// other tasks.
+func FetchAhead(ctx context.Context, boxes *carry.Sandboxes, r steal.Run) {
+	h, err := DecodeHeader(r.Header)
+	if err != nil || h.Carry == nil {
+		return
+	}
+	if b, err := DecodeBody(r.Bodies[0]); err == nil {
+		boxes.FetchAhead(ctx, new(h.command(&b, 1)), h.Carry.Key, r.Piece.Lo)
+	}
 }
 
 // PinningOf returns the proc.Command.Pin for a job that requires the given labels. A job asks for pinning by requiring that

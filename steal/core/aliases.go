@@ -72,6 +72,9 @@ type (
 	HedgeTask       = proto.HedgeTask
 	HomeUse         = proto.HomeUse
 	Idle            = proto.Idle
+	InputsRead      = proto.InputsRead
+	InputUse        = proto.InputUse
+	JobBytes        = proto.JobBytes
 	Inputs          = proto.Inputs
 	Kept            = proto.Kept
 	Left            = proto.Left
@@ -233,3 +236,10 @@ func (c *Core) Frozen() []FrozenPiece { return c.machine.Frozen() }
 
 // Times returns how long tasks waited and ran, by kind. The result is a copy.
 func (c *Core) Times() map[task.Kind]KindTimes { return c.machine.Times() }
+
+// The uses of inputs, and the limit of Offer.Bytes.
+const (
+	InputsWhole      = proto.InputsWhole
+	InputsPartial    = proto.InputsPartial
+	MaxJobsWithBytes = proto.MaxJobsWithBytes
+)

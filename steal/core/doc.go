@@ -14,6 +14,7 @@
 //	local     Which task starts on this machine? It sees the waiting tasks through tenantwork.go.
 //	thief     Whom does this node ask for work? It makes its offers through ownoffers.go.
 //	share     How well is a job served in the whole cluster?
+//	traffic   How long do files and results take on the link to a peer?
 //	locality  Which peers have a task's files?
 //	dirproof  Does a peer see the job's directory?
 //
@@ -59,7 +60,8 @@
 //
 // Nodes may differ in speed (speeds.go), and forecast.go estimates when each would finish a task. Near the end of a job, a
 // node gets a task only if faster cores would not finish it first (finishtime.go). A peer that lacks the files of a
-// carried command hands it back (coldpeers.go).
+// carried command hands it back (coldpeers.go). A peer gets no more commands than its link can serve (bytes.go), and takes
+// some early so that their inputs travel while its cores are busy (ahead.go).
 //
 // A node on which too many outputs are waiting for delivery accepts no more work of any kind, because these outputs are
 // never deleted and every task may add another (cordon.go). A cordoned node does not start its own tasks either.

@@ -42,7 +42,7 @@ func (c *Core) PendingYields() (n int) {
 	return n
 }
 
-func (c *Core) TransferDelay(p PeerID, t *Terms) time.Duration { return c.transferDelay(p, t, 0) }
+func (c *Core) TransferDelay(p PeerID, t *Terms) time.Duration { return c.transferDelay(nil, p, t, 0) }
 
 func (c *Core) AddJob(id JobID, t Terms) *job { return c.addJob(id, t) }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal/cost"
 	"github.com/filchsched/filch/steal/internal/proto"
+	"github.com/filchsched/filch/steal/internal/traffic"
 	"github.com/filchsched/filch/steal/speed"
 )
 
@@ -64,14 +65,7 @@ func (f *forecast) startDelay(p PeerID) float64 {
 	if p == c.step.Config.ID {
 		return 0
 	}
-	missingBytes := int64(0)
-	if f.job != nil && f.job.inputs != nil {
-		for next := range f.job.queuedSpansFor(p) {
-			missingBytes = next.MissingBytes
-			break
-		}
-	}
-	delay := c.transferDelay(p, t, missingBytes) + c.rttTo(p)/2
+	delay := c.transferDelay(f.job, p, t, f.nextMissingBytes(p)) + c.rttTo(p)/2
 	switch {
 	case c.isColdStart(t, p, c.step.Now):
 		delay += coldStartCost
@@ -83,15 +77,32 @@ func (f *forecast) startDelay(p PeerID) float64 {
 	return delay.Seconds()
 }
 
+// nextMissingBytes returns how many bytes a peer would have to fetch for the next task that it gets.
+func (f *forecast) nextMissingBytes(p PeerID) int64 {
+	if f.job != nil && f.job.inputs != nil && f.core.sizesOf(f.job).Inputs != InputsPartial {
+		for next := range f.job.queuedSpansFor(p) {
+			return next.MissingBytes
+		}
+	}
+	return 0
+}
+
 // transferDelay estimates the delay caused by moving a task to peer p: half a round trip for the grant, plus the time
-// to transfer the task's arguments, its missing files and its result.
-func (c *Core) transferDelay(p PeerID, t *Terms, missingBytes int64) time.Duration {
-	way := c.linkEstimate(p)
-	return way.To(int64(t.InBytes)) + way.Pace.Of(missingBytes) + way.Pace.Of(c.step.Estimator.ResultBytes(t))
+// to transfer the task's arguments, its missing files and its result. j is nil for the tasks of another home node.
+func (c *Core) transferDelay(j *job, p PeerID, t *Terms, missingBytes int64) time.Duration {
+	inputs, result := c.timeToMove(j, p, traffic.ToPeer, missingBytes), c.timeToMove(j, p, traffic.FromPeer, c.resultBytes(j, t))
+	return c.linkEstimate(p).To(int64(t.InBytes)) + inputs + result
+}
+
+// resultBytes returns the expected size of a task's value, result files and output. j may be nil.
+func (c *Core) resultBytes(j *job, t *Terms) int64 {
+	sizes := c.sizesOf(j)
+	return c.step.Estimator.ResultBytes(t) + sizes.ResultBytes()
 }
 
 // A corePool is the cores of one node on which a job's tasks may run. All times are in seconds from now.
 type corePool struct {
+	peer    PeerID
 	each    float64   // the run time of a task
 	freeIn  []float64 // when each core can start its next task, in ascending order
 	running uint64    // the tasks that the cores are running
@@ -174,7 +185,7 @@ func (f *forecast) rivalPools(asking PeerID, own speed.Estimate) (faster, others
 		if d == c.self || d.IsConnected() {
 			p = f.busyPool(d, e)
 		}
-		p.each = f.runTimeAt(e)
+		p.peer, p.each = d.peer, f.runTimeAt(e)
 		idle, mustInvite := f.idleSlots(d, len(p.freeIn))
 		p.addCores(idle, f.startDelay(d.peer))
 		switch {
@@ -285,7 +296,9 @@ func (c *Core) sizeOf(j *job, factor float64) taskSize {
 	}
 	size := c.usualSize(&j.terms)
 	for d := range c.selfAndHolders {
-		size.raiseFor(c.runningOfProgram(j.terms.Name, d), c.step.Now, c.speedOf(j, j.terms.Name, d.peer), factor)
+		if !c.isDelivering(d, j) {
+			size.raiseFor(c.runningOfProgram(j.terms.Name, d), c.step.Now, c.speedOf(j, j.terms.Name, d.peer), factor)
+		}
 	}
 	return size
 }
@@ -363,6 +376,17 @@ func (s taskSize) secondsLeft(each, elapsed float64) float64 {
 	return max(math.Abs(each-elapsed), s.scatter*max(each, elapsed))
 }
 
+// largestAllowed returns the largest k up to n for which isAllowed(k) holds, or 0. If it holds for k, it must hold for all
+// smaller numbers.
+func largestAllowed(n uint64, isAllowed func(k uint64) bool) (allowed uint64) {
+	for step := uint64(1) << 31; step > 0; step /= 2 {
+		if allowed+step <= n && isAllowed(allowed+step) {
+			allowed += step
+		}
+	}
+	return allowed
+}
+
 func toDuration(seconds float64) time.Duration {
 	return time.Duration(min(seconds, proto.MaxRunTimeSample.Seconds()) * float64(time.Second))
 }
@@ -370,7 +394,7 @@ func toDuration(seconds float64) time.Duration {
 // finishAtThief estimates when the thief would finish one of the tasks in src, if it were as fast as the other nodes. A
 // thief without a free core is prefetching, and is assumed to have one after half a task's run time.
 func (s *grantBuilder) finishAtThief(src *taskSource) finish {
-	there := finish{move: s.core.transferDelay(s.link.peer, src.terms, src.missingBytes), run: s.runTime(src)}
+	there := finish{move: s.core.transferDelay(src.job, s.link.peer, src.terms, src.missingBytes), run: s.runTime(src)}
 	if s.offer.Cores <= 0 {
 		there.wait = cost.Ahead(there.run)
 	}

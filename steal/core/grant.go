@@ -26,6 +26,9 @@ func (s *grantBuilder) addFrom(src *taskSource) {
 		s.recordRefusal(src, why)
 		return
 	}
+	if src.missingBytes > 0 && s.core.sizesOf(src.job).Inputs == InputsPartial {
+		src.missingBytes = 0
+	}
 	for rest := src.span; rest.Len() > 0 && !s.isFull(); {
 		next, why := s.limit(src, rest)
 		if next.Len() == 0 {
@@ -45,7 +48,7 @@ func (s *grantBuilder) addFrom(src *taskSource) {
 // These are the rules of the three stages, in the order in which they apply.
 var (
 	jobFilters  = []jobFilter{lacksRoom, isCold, hasFailedToStartJob, wouldBreakRate, cannotRun, mustNotSubGrant, lacksDirectory}
-	limits      = []limit{inputFiles, withinBudget, prefetching, clusterLimits, offeredResources, worthMoving, finishedInTime}
+	limits      = []limit{inputFiles, withinBudget, prefetching, clusterLimits, offeredResources, worthMoving, withinLinkCapacity, finishedInTime}
 	taskFilters = []taskFilter{childrenTooYoung, suspectNotAlone, hasFailedToStartTask, needsWarmPeer, wasJustRefused, isNotJournaled}
 )
 
@@ -209,6 +212,7 @@ func (s *grantBuilder) grant(src *taskSource, span Span) {
 	if src.terms.Child {
 		s.core.children.record(s.core.step.Now, int64(hints.InBytes))
 	}
+	s.core.noteInputsOnLink(src.job, s.link.peer, src.missingBytes, span.Len())
 	if len(s.parts) == 0 {
 		s.firstProgram = src.terms.Name
 	}
@@ -294,7 +298,7 @@ func (s *grantBuilder) finish(rest time.Duration) {
 // outcome, although the decision counts only the time to transfer its bytes.
 func (s *grantBuilder) placementEstimates(src *taskSource) Choice {
 	c, t := s.core, src.terms
-	each, way, out := c.step.Estimator.MeanRunTime(t), c.linkEstimate(s.link.peer), c.step.Estimator.ResultBytes(t)
+	each, way, out := c.step.Estimator.MeanRunTime(t), c.linkEstimate(s.link.peer), c.resultBytes(src.job, t)
 	return Choice{
 		Level: c.step.Cluster.LevelOf(s.link.peer), Here: s.localQueueDelay, Queue: s.finishAtThief(src).wait, Transfer: way.To(int64(t.InBytes) + src.missingBytes), Task: each,
 		Return: way.Back(out), Age: c.step.Now - s.offeredAt,

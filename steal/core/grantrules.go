@@ -7,6 +7,7 @@ import (
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal/internal/proto"
+	"github.com/filchsched/filch/steal/internal/traffic"
 )
 
 // This file has the filters and limits of the pipeline in grant.go, in the order in which they apply.
@@ -181,7 +182,7 @@ func (s *grantBuilder) tasksSoonerAtThief(src *taskSource) uint64 {
 		c.step.ServeOffersAt(at)
 		return 0
 	}
-	files := c.transferRate(s.link.peer).Of(src.missingBytes)
+	files := c.timeToMove(src.job, s.link.peer, traffic.ToPeer, src.missingBytes)
 	extra := s.finishAtThief(src).total() - finish{wait: each / 2, run: each}.total() // compared with the first task here
 	// wait is the time that moving would save the last queued task, plus its own run time, summed over all cores.
 	wait := s.ungrantedLocalWork - extra*time.Duration(c.machine.Cores())

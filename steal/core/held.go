@@ -136,6 +136,7 @@ func (c *Core) finishHeldRun(ev Finished, o Outcome, r *local.ActiveRun) {
 			u.reclaim.extendInvitation(c.step.Now)
 		}
 		if outcome != nil {
+			h.lastResultBytes = ev.OutputBytes / int64(ev.Piece.Len())
 			c.learnRunTime(&h.terms, outcome)
 			c.recordStartResult(u, h, q, outcome)
 			u.PruneEmptyJobs()

@@ -12,6 +12,7 @@ import (
 	"github.com/filchsched/filch/steal/internal/proto"
 	"github.com/filchsched/filch/steal/internal/report"
 	"github.com/filchsched/filch/steal/internal/share"
+	"github.com/filchsched/filch/steal/internal/traffic"
 )
 
 // A job is what placement knows about a local job, in addition to the ledger's record.
@@ -42,6 +43,7 @@ type job struct {
 	homePassedOverUntil  time.Duration
 	holdBack             holdBack      // since when the queued tasks have waited for faster cores in vain
 	inputSizes           *Spans[int64] // the bytes that unfinished tasks read; nil if no task has had a large input
+	sizes                traffic.Sizes // the bytes that the commands have moved (bytes.go)
 	gang                 gangState
 	preferences          preferenceCache
 	failures             startFailures
@@ -275,6 +277,7 @@ func (c *Core) learnFromOutcome(d *downlink, o *Outcome) {
 		bytes += int64(len(v))
 	}
 	c.step.Estimator.RecordResultSize(j.terms.Name, bytes, o.Len())
+	c.learnResultSize(d, j, o)
 }
 
 // learnRunTime records the run time of an outcome's tasks, unless they failed to start.

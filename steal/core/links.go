@@ -28,10 +28,11 @@ type downlink struct {
 	dirs            dirproof.Verifier
 	uploaded        Uploaded // the discounted sum of the peer's measurements of the link from this node
 	waitReports     []waitReport
-	offerExamined   bool            // serveOffers left the peer's offer pending in this step
-	inOfferingList  bool            // the downlink is in grantor.offeringPeers
-	distanceLevel   uint8           // distance of the peer
-	transferRate    cost.Pace       // measured rate of transfers with the peer
+	offerExamined   bool      // serveOffers left the peer's offer pending in this step
+	inOfferingList  bool      // the downlink is in grantor.offeringPeers
+	distanceLevel   uint8     // distance of the peer
+	transferRate    cost.Pace // measured rate of transfers with the peer
+	results         resultFlow
 	recentEnds      []time.Duration // when the peer's latest outcomes arrived, oldest first
 	lastGrantAt     time.Duration
 	noPrefetchUntil time.Duration // tasks that waited at the peer have just been recalled
@@ -64,9 +65,10 @@ type heldJob struct {
 	id    JobID
 	terms Terms
 
-	tenant        *local.Tenant            // the job's place in the fair-share tree; nil until it has a task
-	capablePeers  map[PeerID]bool          // peers that have run tasks which this node granted on
-	startFailedAt map[PeerID]time.Duration // peers that failed to start a task, and when
+	tenant          *local.Tenant            // the job's place in the fair-share tree; nil until it has a task
+	capablePeers    map[PeerID]bool          // peers that have run tasks which this node granted on
+	startFailedAt   map[PeerID]time.Duration // peers that failed to start a task, and when
+	lastResultBytes int64                    // the size of the long outputs of the task that has ended last
 }
 
 // downlinkFor returns the downlink that has the given record, which may be nil.

@@ -55,6 +55,7 @@ func (c *Core) roomForTasks() int {
 			if !h.terms.Child || !c.children.haveLongArguments() { // the mean says nothing about the size of a subtree
 				ahead = max(ahead, c.prefetchCount(u, c.step.Estimator.MeanRunTime(&h.terms)))
 			}
+			ahead = max(ahead, c.tasksAheadFor(h))
 			if c.machine.NeedsOnlyCores(&h.terms) {
 				room -= int(h.UnstartedCount())
 			}
@@ -181,7 +182,7 @@ func (c *Core) sendOffer(u *uplink) {
 		w = 0 // the offer is only on behalf of other thieves
 	}
 	o := Offer{N: u.offer.Number, Standing: u.offer.Standing, Cores: int32(min(c.offeredCores(), c.machine.AllowedForPeers(local.ResCores).Ceil())) + more.cores, Tasks: min(w, uint32(room+c.machine.Cores()*proto.MaxPrefetchPerCore)) + more.tasks,
-		Time: time.Duration(c.machine.Cores())*thief.PrefetchHorizon + more.work, Memory: c.step.Config.Memory, Kinds: c.step.Config.Kinds, Labels: c.step.Config.Labels, Functions: c.machine.FunctionHashes(), Free: c.resourcesForOffer(u), Below: below}
+		Time: time.Duration(c.machine.Cores())*thief.PrefetchHorizon + more.work, Memory: c.step.Config.Memory, Kinds: c.step.Config.Kinds, Labels: c.step.Config.Labels, Functions: c.machine.FunctionHashes(), Free: c.resourcesForOffer(u), Below: below, Bytes: c.bytesForOffer(u)}
 	if c.thief.HasRoomSince() != proto.Never {
 		o.Waiting = c.step.Now - c.thief.HasRoomSince()
 	}

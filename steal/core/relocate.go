@@ -89,7 +89,7 @@ func (r *relocation) choose(t *placedTask, to idleNode) (move, float64) {
 	if r.isStalled(t, to) {
 		return stopIfStalled, math.Inf(1)
 	}
-	if r.mayRunTwice(t, to) {
+	if r.mayRunTwice(t, to) && !r.core.isDelivering(t.holder, r.job) {
 		gain := r.gainOverSlowNode(t, to)
 		switch {
 		case gain > 0 && r.job.usesFiles(): // two attempts would write to the same files

@@ -134,6 +134,9 @@ func (c *Core) surplusInOrderFor(p PeerID) (list []taskSource, sum, stays time.D
 	}
 	for u := range c.grantors {
 		for h := range u.heldJobs {
+			if c.keepsTasksOf(h) {
+				continue
+			}
 			s := taskSource{terms: &h.terms, uplink: u, held: h, queuePos: heldQueuePos, canRunLocally: c.machine.NeedsOnlyCores(&h.terms)}
 			count(&s, h.UnstartedCount())
 			most := len(list) + proto.MaxPartsPerGrant

@@ -188,6 +188,9 @@ func (c *Core) updateSpeeds(j *job) {
 	}
 	var running []speed.Sample
 	for _, d := range c.holdersOf(j.id) {
+		if c.isDelivering(d, j) {
+			continue
+		}
 		for _, r := range c.runningTasks(j, d) {
 			if !c.isColdStart(&j.terms, d.peer, r.startedAt) && c.trackSpeed(j, d.peer) {
 				running = append(running, speed.Sample{Node: string(d.peer), Index: r.index, Bytes: r.inputBytes, Ran: c.step.Now - r.startedAt})

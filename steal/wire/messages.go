@@ -111,7 +111,7 @@ func init() {
 		newRecordCodec(tagOffer, 10, (*coder).codeOffer, optionalField[core.Offer]{
 			func(m *core.Offer) bool { return len(m.Free) > 0 || m.Below > 0 },
 			func(c *coder, m *core.Offer) { codeList(c, &m.Free, task.MaxNamed+1, 3, (*coder).codeNeed) },
-		}, serviceField(func(m *core.Offer) *core.Service { return &m.Below }), offerOccupantsField, offerForField),
+		}, serviceField(func(m *core.Offer) *core.Service { return &m.Below }), offerOccupantsField, offerForField, offerBytesField),
 		newRecordCodec(tagWithdraw, 1, func(c *coder, m *core.Withdraw) { c.U64(&m.N) }),
 		newRecordCodec(tagProof, 4, (*coder).codeProof, causeField(func(m *core.Proof) *cause.Cause { return &m.Refused })),
 		newRecordCodec(tagAck, 3, (*coder).codeAck, serviceField(func(m *core.Ack) *core.Service { return &m.Service }), ackJobsField),
@@ -143,8 +143,8 @@ func init() {
 		newRecordCodec(tagHeader, 3, (*coder).codeHeader),
 		newRecordCodec(tagBodies, 4, (*coder).codeBodies),
 		newRecordCodec(tagFetch, 6, (*coder).codeFetch),
-		newRecordCodec(tagMissing, 4, (*coder).codeMissing),
-		newRecordCodec(tagChunk, 9, (*coder).codeChunk),
+		newRecordCodec(tagMissing, 4, (*coder).codeMissing, missingLinkField),
+		newRecordCodec(tagChunk, 9, (*coder).codeChunk, chunkCompressedField),
 	} {
 		codecByTag[k.tag], codecByType[k.typ] = &k, &k
 	}

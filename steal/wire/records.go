@@ -50,6 +50,8 @@ type (
 		N   uint64
 		Job core.JobID
 		Why string
+		// Link is the receiver's verdict on the link, in an acknowledgement of outputs.
+		Link LinkWidth
 	}
 	// Chunk is a part of a long output of a task, or of a long task description.
 	Chunk struct {
@@ -60,6 +62,8 @@ type (
 		Offset  int64
 		Last    bool
 		Data    []byte
+		// IsCompressed says that Data is compressed (package compress). Offset counts the original bytes.
+		IsCompressed bool
 	}
 )
 
@@ -156,8 +160,9 @@ func (c *coder) beginFields(tag uint64, fields, later int) int {
 	case tag < tagHeader:
 		return c.OpenLater(fields, later)
 	case !c.Reading:
-		c.Open(1 + fields)
+		c.Open(1 + fields + later)
 		c.U64(&tag)
+		return later
 	case c.recordFieldCount < fields:
 		c.Failf("a record of kind %d is too short", tag)
 	default:

@@ -67,6 +67,9 @@ func fill(v reflect.Value, n *uint64) {
 			if slices.Contains([]string{"Patient", "LostAfter", "Suspended", "Starts", "Awaited"}, v.Type().Field(k).Name) {
 				continue // TestPatienceTravels has these
 			}
+			if slices.Contains([]string{"Bytes", "OutputBytes", "Link", "IsCompressed"}, v.Type().Field(k).Name) {
+				continue // TestBytesTravel has these, except for OutputBytes, which the receiver sets
+			}
 			if slices.Contains([]string{"As", "Yield", "Safe", "Prefer", "Spread", "Every", "Gang", "Hosts", "preferredLabels", "Service", "Below",
 				"Weight", "Root", "Descendants", "Occupants", "Jobs", "Reclaim", "Speeds", "MayYield", "Stalled", "Preempt", "For", "HasBids"}, v.Type().Field(k).Name) {
 				continue // TestTenantsTravelBehindWhatOlderReleasesRead has these
@@ -271,6 +274,14 @@ func TestFieldsOfNewerPeersAreSkipped(t *testing.T) {
 		if f, ok := r.(Frame); ok { // a newer peer's fields follow the optional ones
 			f.Arrived = Arrival{Bytes: 5000, Took: time.Millisecond}
 			r = f
+		}
+		switch optional := r.(type) {
+		case Missing:
+			optional.Link = LinkWide
+			r = optional
+		case Chunk:
+			optional.IsCompressed = true
+			r = optional
 		}
 		b := encoded(t, r)
 		if b[0]>>4 != 9 {

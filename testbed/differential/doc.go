@@ -43,6 +43,11 @@
 // appended to it. Scenarios with hard links or full disks do not count. Neither does a command that starts at home after
 // another command of its job had a conflict, because filch then keeps the job at home on purpose.
 //
+// # Inputs that are fetched ahead
+//
+// The files of scenarios are too small to be fetched before their command starts. A second test therefore edits the next
+// input of a peer as soon as that peer has read it, and checks that the command sees the edit.
+//
 // # Limits
 //
 // The programs use no directories, symbolic links, ACLs or extended attributes. No node is killed or cut off; package

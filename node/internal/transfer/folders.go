@@ -194,7 +194,7 @@ type byteCounters struct{ in, out atomic.Uint64 }
 func (t *Transfers) meteredStream(s gossip.Stream) filesStream {
 	to := core.PeerID(s.Peer().String())
 	return filesStream{s, &t.rendezvous.traffic, &speedMeter{report: func(bytes int64, took time.Duration) {
-		_ = t.node.Tell(core.Moved{Peer: to, Bytes: bytes, Took: took}) // fails only during shutdown
+		_ = t.node.Tell(core.Moved{Peer: to, Bytes: bytes, Took: took, IsOutbound: true}) // fails only during shutdown
 	}}}
 }
 

@@ -22,6 +22,8 @@ const (
 	// maxSampleBytes.
 	minSampleBytes = 1 << 20
 	maxSampleBytes = 16 << 20
+	// On a slow link, a measurement is complete after slowSampleTime, provided that it covers minSlowSampleBytes.
+	slowSampleTime, minSlowSampleBytes = 250 * time.Millisecond, 128 << 10
 )
 
 // recordWrite records a write of n bytes that began at from and ended at to.
@@ -35,6 +37,10 @@ func (l *speedMeter) recordWrite(n int, from, to time.Time) {
 	}
 	l.bytes += int64(n)
 	l.lastWrite = to
+	if took := to.Sub(l.burstStart); took >= slowSampleTime && l.bytes >= minSlowSampleBytes {
+		l.report(l.bytes, took)
+		l.burstStart, l.bytes = to, 0
+	}
 }
 
 // flushLocked reports the current sample if it is large enough, and resets it. The caller must hold l.mu.

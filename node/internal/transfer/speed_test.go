@@ -24,7 +24,7 @@ func TestALineIsMeasuredWhileItIsBusy(t *testing.T) {
 		at = at.Add(time.Second)
 	}
 	l.flush()
-	if bytes != 8<<20 || took != 640*time.Millisecond {
+	if bytes != 100*64<<10 || took != 500*time.Millisecond { // after 250 ms, the rest of a burst is too short to count
 		t.Errorf("%d bytes in %v", bytes, took)
 	}
 }

@@ -102,8 +102,10 @@ type (
 		Values     [][]byte
 		Exceptions []Exception // for a batch, the tasks with a result other than State
 		Ran        time.Duration
-		Owner      bool // the job's owner has executed the task and has its outcome (core/owner.go)
-		Again      bool // with Owner: the owner wants the task to be retried
+		// OutputBytes is the size of the long outputs, including result files.
+		OutputBytes int64
+		Owner       bool // the job's owner has executed the task and has its outcome (core/owner.go)
+		Again       bool // with Owner: the owner wants the task to be retried
 	}
 	// Curtailed answers Curtail. The last Left tasks of the piece have not begun, and the engine has given them up. The
 	// run continues with the remaining tasks, and its Finished names only these.
@@ -180,12 +182,13 @@ type (
 		Restored
 		Paused bool
 	}
-	// Moved reports how long a transfer of arguments or outputs from a peer took. The scheduler estimates the link's
-	// bandwidth from it.
+	// Moved reports a transfer of arguments, files or outputs, or a part of one, that has just ended. The scheduler
+	// estimates the link's bandwidth from it.
 	Moved struct {
-		Peer  PeerID
-		Bytes int64
-		Took  time.Duration
+		Peer       PeerID
+		Bytes      int64
+		Took       time.Duration
+		IsOutbound bool // the bytes went to the peer
 	}
 	// Proved answers Prove. Refused is the reason why there is no proof, or cause.None on success.
 	Proved struct {
@@ -251,6 +254,14 @@ type ExportedChild struct {
 type WaitingForFiles struct {
 	Piece   Piece
 	Stalled bool
+}
+
+// InputsRead is an Event that reports how the command of a running piece uses the files that it names and that this node
+// lacked. Waited is how long it has waited for them.
+type InputsRead struct {
+	Piece  Piece
+	Use    InputUse
+	Waited time.Duration
 }
 
 // Spawning reports how jobs, together with the tasks that their calls spawn (children), have used the engine's workers
@@ -326,6 +337,7 @@ func (Uploaded) event() {}
 func (Exported) event() {}
 
 func (WaitingForFiles) event() {}
+func (InputsRead) event()      {}
 func (Spawning) event()        {}
 
 func (Lending) event()    {}

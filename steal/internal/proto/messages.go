@@ -147,7 +147,29 @@ type Outcome struct {
 	Exceptions []Exception
 	Ran        time.Duration // total run time of the tasks
 	Host       PeerID        // the node that ran the tasks
+	// OutputBytes is the size in which the long outputs have arrived. It is not sent: the receiving driver sets it.
+	OutputBytes int64
 }
+
+// An InputUse says how commands use the files that their command lines name.
+type InputUse uint8
+
+// These are the uses of inputs. Their numbers are part of the protocol.
+const (
+	InputsUnknown InputUse = iota
+	InputsWhole            // the commands read most of the bytes
+	InputsPartial          // the commands leave most of the bytes unread, as head does
+)
+
+// A JobBytes is what a holder knows about the bytes that a job's commands move.
+type JobBytes struct {
+	Job    JobID
+	Result int64 // the size of a result that the holder has yet to deliver, or 0
+	Inputs InputUse
+}
+
+// MaxJobsWithBytes limits Offer.Bytes.
+const MaxJobsWithBytes = 16
 
 // A Bid lets a job's queued tasks compete for the resources of another machine (core/bids.go).
 type Bid struct {
@@ -222,6 +244,8 @@ type (
 		Occupants []Occupant // the jobs on the thief's cores, if the receiver is reclaiming cores (core/reclaim.go)
 		// If For is set, the sender keeps room for one task of that job's Bid. Such an offer replaces no other.
 		For JobID
+		// Bytes describes the jobs of which the sender holds tasks from the receiver (core/ahead.go).
+		Bytes []JobBytes
 	}
 	// Standings reports on all bids of the receiver.
 	Standings struct{ List []Standing }

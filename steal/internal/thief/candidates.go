@@ -105,8 +105,13 @@ func (t *Thief) recordInvitation(c proto.Candidate) {
 func (t *Thief) knowsVictims() bool { return len(t.victims) > 0 }
 
 // KnowsOtherHomesWork reports whether another node has recently announced waiting tasks of its own jobs.
-func (t *Thief) KnowsOtherHomesWork() bool {
-	return slices.ContainsFunc(t.victims, func(b victimInfo) bool { return b.isHome && b.Surplus > 0 && t.Now-b.updatedAt < VictimInfoTTL })
+func (t *Thief) KnowsOtherHomesWork() bool { return t.KnowsWorkOfHomeOtherThan("") }
+
+// KnowsWorkOfHomeOtherThan is like KnowsOtherHomesWork, but ignores one home node.
+func (t *Thief) KnowsWorkOfHomeOtherThan(home proto.PeerID) bool {
+	return slices.ContainsFunc(t.victims, func(b victimInfo) bool {
+		return b.isHome && b.Peer != home && b.Surplus > 0 && t.Now-b.updatedAt < VictimInfoTTL
+	})
 }
 
 // IsSearching reports whether the thief is asking a peer for work, or is about to, and has not given up yet.

@@ -42,7 +42,8 @@ type machineClient struct {
 	// statAtHome returns the current state of a file, with times by the home's clock.
 	statAtHome func(context.Context, string) (view.Entry, error)
 	// appendOnly is the set of paths that commands have opened only for appending.
-	appendOnly sync.Map
+	appendOnly   sync.Map
+	inputWatches inputWatches
 
 	changedMu      sync.Mutex             // serializes the calls of Changed
 	pendingChanges map[string]tree.Folder // changes that Changed has received and not yet returned
@@ -375,6 +376,7 @@ func (o *machineClient) Open(ctx context.Context, path string, e *tree.Entry) (f
 		return o.open(ctx, &f)
 	}
 	o.cacheMatchingLocalFile(&f)
+	_, wasCached := o.client.knownHashes(&f)
 	g := o.client.newDownload(&f)
 	g.start()
 	if isSparse { // Seek needs all hashes to find its holes
@@ -386,7 +388,7 @@ func (o *machineClient) Open(ctx context.Context, path string, e *tree.Entry) (f
 			return nil, err
 		}
 	}
-	return &spillingDownload{download: g, remote: o}, nil
+	return &spillingDownload{download: g, remote: o, wasCached: wasCached}, nil
 }
 
 // exceedsDisk reports whether f is known to be larger than the whole disk that holds spillDir. allocatedBytes is the
@@ -469,7 +471,12 @@ func (o *machineClient) fetchOnce(ctx context.Context, f *view.Entry, name strin
 	}
 	o.mu.Unlock()
 	if first {
+		_, wasCached := o.client.knownHashes(f)
+		began := time.Now()
 		a.err = o.fetch(ctx, f, name, small)
+		if a.err == nil && !wasCached {
+			o.inputWatches.noteRead(f.Path, f.Size, f.Size, time.Since(began))
+		}
 		if _, appends := o.appendOnly.Load(f.Path); appends && a.err != nil && ctx.Err() == nil {
 			a.err = o.fetchLogPrefix(ctx, f, name)
 		}

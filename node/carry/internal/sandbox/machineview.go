@@ -262,6 +262,7 @@ func (s *Sandboxes) runInView(ctx context.Context, r *proc.Runner, c proc.Comman
 	if err != nil {
 		return notStartedResult(err), nil
 	}
+	endWatch := s.watchInputs(sc.remote, &inside, aheadPlan{place: at, inView: true}, sc.remote.filesAt)
 	var began homeStateAtStart
 	waiter := &consentWaiter{client: sc.remote, place: &at, started: time.Now(), report: c.Paused}
 	unread := s.withStreams(ctx, at, inside, true, func(ctx context.Context, c proc.Command) *proc.Result {
@@ -276,6 +277,7 @@ func (s *Sandboxes) runInView(ctx context.Context, r *proc.Runner, c proc.Comman
 		return &ran.Result
 	})
 	ended(ran.State != task.Cancelled)
+	endWatch(ran.State == task.Done)
 	collection, wanted := view.Collection(ctx, ran.State)
 	if !wanted {
 		collection = ctx

@@ -74,6 +74,7 @@ type Sandboxes struct {
 	lostViews int // how many views have lost their mounts since a command last finished in one
 
 	transfers transferGroup // sends checkpoints home
+	ahead     aheadTable
 
 	canaries            []canary // files in dir that reveal, by vanishing, that another program has cleaned it
 	numExternalCleanups int      // how often another program has cleaned dir
@@ -109,7 +110,8 @@ type Place struct {
 
 	Channel bool // the command's standard input is a channel to its run; see package channel
 
-	Cold *ColdStart // nil if the command's home is this node
+	Cold            *ColdStart // nil if the command's home is this node
+	wasFetchedAhead bool       // the command's inputs have arrived before it started
 
 	Attempt       checkpoint.Attempt
 	HasCheckpoint bool            // the task has a checkpoint, whose path the home knows
@@ -166,6 +168,9 @@ func (s *Sandboxes) run(ctx context.Context, r *proc.Runner, c proc.Command, at 
 		return notStartedResult(sendHome(&withheldError{readPath: path})), nil
 	}
 	return s.runUnlessStalled(ctx, &at, &c, func(ctx context.Context) (proc.Result, *proc.Capture) {
+		var release func()
+		at.wasFetchedAhead, release = s.ahead.claim(ctx, taskAt(&at))
+		defer release()
 		if len(at.Env) > 0 && s.CanMount() {
 			return s.runInView(ctx, r, c, at)
 		}
@@ -234,6 +239,10 @@ func (s *Sandboxes) runInSandbox(ctx context.Context, b *pooledSandbox, l *listi
 	known, release, err := s.prepare(ctx, b, l, &c)
 	if err != nil {
 		return ran, nil, err
+	}
+	if mounted, ok := b.sandbox.(*mountedSandbox); ok {
+		endWatch := s.watchInputs(mounted.remote, &c, aheadPlan{place: at}, b.filesAt)
+		defer func() { endWatch(ran.State == task.Done) }()
 	}
 	end := b.startPrefetch(ctx, slices.Concat(known, b.recentInputs()))
 	unread := s.withStreams(ctx, at, c, false, func(ctx context.Context, c proc.Command) *proc.Result {

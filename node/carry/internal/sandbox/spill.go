@@ -103,8 +103,9 @@ func (o *machineClient) trimSpillFiles(needBytes int64) bool {
 // has pinned its pieces. It implements files.Arriving.
 type spillingDownload struct {
 	*download
-	remote *machineClient
-	spill  atomic.Pointer[os.File] // nil while the store has room
+	remote    *machineClient
+	spill     atomic.Pointer[os.File] // nil while the store has room
+	wasCached bool                    // this node had the file before the download began
 }
 
 // Lacks implements files.Arriving.
@@ -117,7 +118,10 @@ func (d *spillingDownload) Lacks(at, size int64) func(context.Context) error {
 		return nil
 	}
 	return func(ctx context.Context) error {
-		if err := wait(ctx); !isDiskFull(err) {
+		began := time.Now()
+		err := wait(ctx)
+		d.noteRead(0, time.Since(began))
+		if !isDiskFull(err) {
 			return err
 		}
 		file, err := d.remote.open(ctx, &d.entry)
@@ -130,10 +134,18 @@ func (d *spillingDownload) Lacks(at, size int64) func(context.Context) error {
 
 // ReadAt implements files.Arriving.
 func (d *spillingDownload) ReadAt(b []byte, at int64) (int, error) {
+	d.noteRead(len(b), 0)
 	if file := d.spill.Load(); file != nil {
 		return file.ReadAt(b, at)
 	}
 	return d.download.ReadAt(b, at)
+}
+
+// noteRead tells the commands' watches that n bytes of the file are being read, or that a read has had to wait.
+func (d *spillingDownload) noteRead(n int, waited time.Duration) {
+	if !d.wasCached {
+		d.remote.inputWatches.noteRead(d.entry.Path, d.entry.Size, int64(n), waited)
+	}
 }
 
 // Close implements files.Contents.

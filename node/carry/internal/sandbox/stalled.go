@@ -27,6 +27,8 @@ type ColdStart struct {
 	Idempotent bool // the command may be restarted even after it has used the network
 	// Report is called every core.WaitReportInterval while the command is waiting for files.
 	Report func(stalled bool)
+	// ReportInputs, if not nil, is called when it has become clear how the command uses its inputs (see core.InputsRead).
+	ReportInputs func(use core.InputUse, waited time.Duration)
 	// Yield receives a value when the command should be stopped, provided that it is stalled.
 	Yield <-chan struct{}
 }

@@ -6,46 +6,24 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"sync"
 
-	"github.com/klauspost/compress/zstd"
+	"github.com/filchsched/filch/internal/compress"
 )
 
 // MaxChunkSize is the most data in one chunk, in bytes.
-const MaxChunkSize = 512 << 10
-
-// The encoders and the decoder are shared by all streams. Their options are valid, so there is no error.
-var (
-	// An encoder takes 3 MB, so encoderSlots limits how many are in use, and the pool lets an idle node free them.
-	encoderSlots  = make(chan struct{}, 2)
-	chunkEncoders = sync.Pool{New: func() any {
-		e, _ := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(MaxChunkSize), zstd.WithEncoderCRC(false))
-		return e
-	}}
-	chunkDecoder = sync.OnceValue(func() *zstd.Decoder {
-		d, _ := zstd.NewReader(nil, zstd.WithDecoderConcurrency(2), zstd.WithDecoderMaxMemory(MaxChunkSize))
-		return d
-	})
-)
-
-func compressChunk(data []byte) []byte {
-	encoderSlots <- struct{}{}
-	defer func() { <-encoderSlots }()
-	encoder := chunkEncoders.Get().(*zstd.Encoder)
-	defer chunkEncoders.Put(encoder)
-	return encoder.EncodeAll(data, nil)
-}
+const MaxChunkSize = compress.MaxChunkSize
 
 // A Compressor writes its data as chunks.
 type Compressor struct{ To io.Writer }
 
 func (c Compressor) Write(b []byte) (n int, err error) {
 	for data := range slices.Chunk(b, MaxChunkSize) {
-		body, isFrame := compressChunk(data), uint64(1)
-		if len(body) >= len(data) {
-			body, isFrame = data, 0
+		body, isCompressed := compress.Chunk(data)
+		header := 2 * uint64(len(body))
+		if isCompressed {
+			header++
 		}
-		if _, err := c.To.Write(append(binary.AppendUvarint(nil, 2*uint64(len(body))+isFrame), body...)); err != nil {
+		if _, err := c.To.Write(append(binary.AppendUvarint(nil, header), body...)); err != nil {
 			return n, err
 		}
 		n += len(data)
@@ -83,7 +61,7 @@ func (d *Decompressor) readChunk() error {
 		return err
 	}
 	if header%2 == 1 {
-		if body, err = chunkDecoder().DecodeAll(body, nil); err != nil {
+		if body, err = compress.Expand(body); err != nil {
 			return fmt.Errorf("%w: %w", ErrProtocol, err)
 		}
 	}

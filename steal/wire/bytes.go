@@ -1,0 +1,48 @@
+package wire
+
+import (
+	"math"
+
+	"github.com/filchsched/filch/exec/pack"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// This file encodes the fields that let bytes count in placement, and that compress outputs. Earlier releases skip them.
+
+// A LinkWidth says whether a receiver wants outputs compressed. Only a release that can expand them sends one.
+type LinkWidth uint8
+
+// These are the widths. Their numbers are part of the protocol.
+const (
+	LinkUnmeasured LinkWidth = iota
+	LinkNarrow               // compress the outputs
+	LinkWide
+)
+
+const minJobBytesSize = 1 + 4
+
+var (
+	offerBytesField = optionalField[core.Offer]{
+		func(m *core.Offer) bool { return len(m.Bytes) > 0 },
+		func(c *coder, m *core.Offer) {
+			codeList(c, &m.Bytes, core.MaxJobsWithBytes, minJobBytesSize, (*coder).codeJobBytes)
+		},
+	}
+	missingLinkField = optionalField[Missing]{
+		func(m *Missing) bool { return m.Link != LinkUnmeasured },
+		func(c *coder, m *Missing) { c.U8((*uint8)(&m.Link)) },
+	}
+	chunkCompressedField = optionalField[Chunk]{
+		func(m *Chunk) bool { return m.IsCompressed },
+		func(c *coder, m *Chunk) { c.Bool(&m.IsCompressed) },
+	}
+)
+
+func (c *coder) codeJobBytes(b *core.JobBytes) {
+	x := c.Open(4)
+	c.codeName((*string)(&b.Job.Home)) // a field that earlier releases skip must not get an index in c.seenPeers
+	c.U64(&b.Job.Seq)
+	pack.Between(&c.Coder, &b.Result, 0, math.MaxInt64/4)
+	c.U8((*uint8)(&b.Inputs))
+	c.Close(x)
+}

@@ -1,0 +1,21 @@
+package wire
+
+import (
+	"reflect"
+	"testing"
+
+	"github.com/filchsched/filch/steal/core"
+)
+
+func TestBytesTravel(t *testing.T) {
+	job := core.JobID{Home: "home", Seq: 3}
+	for _, r := range []Record{
+		Frame{Frame: core.Frame{Msg: core.Offer{N: 1, Bytes: []core.JobBytes{{Job: job, Result: 8 << 20, Inputs: core.InputsWhole}}}}},
+		Missing{Job: job, Link: LinkNarrow},
+		Chunk{Job: job, Attempt: core.Attempt{Incarnation: 1, N: 1}, Data: []byte("x"), IsCompressed: true},
+	} {
+		if back, err := NewDecoder().Decode(encoded(t, r)); err != nil || !reflect.DeepEqual(r, back) {
+			t.Errorf("%s: %v\n%+v\n%+v", nameOf(r), err, r, back)
+		}
+	}
+}
