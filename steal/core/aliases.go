@@ -65,6 +65,7 @@ type (
 	ExportedChild   = proto.ExportedChild
 	Extend          = proto.Extend
 	Files           = proto.Files
+	PartialFiles    = proto.PartialFiles
 	Finished        = proto.Finished
 	Forget          = proto.Forget
 	Archive         = proto.Archive

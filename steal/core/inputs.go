@@ -2,6 +2,7 @@ package core
 
 import (
 	"iter"
+	"time"
 
 	"github.com/filchsched/filch/steal/internal/lease"
 	"github.com/filchsched/filch/steal/internal/locality"
@@ -149,7 +150,7 @@ func (j *job) recordInputFiles(all []Files) {
 			j.leaveCohort()
 			j.inputs = new(locality.Inputs)
 		}
-		j.inputs.Record(&f)
+		j.inputs.Record(&f, j.mayGoTo)
 		for _, r := range j.StatesIn(f.Span) {
 			if r.Value == lease.Committed {
 				j.inputs.Forget(r.Span)
@@ -179,6 +180,67 @@ func (j *job) queuedSpansFor(p PeerID) iter.Seq[locality.QueuedSpan] {
 			}
 			return
 		}
-		j.inputs.YieldInOrderFor(p, j.QueuedSpansIn, yield)
+		j.inputs.YieldInOrderFor(p, j.nearnessTo(p), j.QueuedSpansIn, yield)
 	}
+}
+
+// mayGoTo reports whether a peer could get tasks of the job. The files of a peer that has left are still on record.
+func (j *job) mayGoTo(p PeerID) bool {
+	m, isKnown := j.Cluster.Find(p)
+	return len(j.Cluster.Members) == 0 || isKnown && !m.IsClosed && m.MayRun(&j.terms)
+}
+
+// nearnessTo returns a function that tells whether another peer is a nearer source of files for a thief than this node. Only
+// labels count, because this node does not know the round trips between its peers.
+func (j *job) nearnessTo(thief PeerID) func(PeerID) locality.Nearness {
+	labels := j.LabelsOf(thief)
+	ofHome := nearnessByLabels(labels, j.Config.Labels)
+	return func(source PeerID) locality.Nearness {
+		if len(labels) == 0 {
+			return locality.NoNearerThanHome
+		}
+		if nearness := nearnessByLabels(labels, j.LabelsOf(source)); nearness > ofHome {
+			return nearness
+		}
+		return locality.NoNearerThanHome
+	}
+}
+
+// nearnessByLabels returns whether two nodes are in the same rack or zone. Racks in different zones may have the same name.
+func nearnessByLabels(a, b []string) locality.Nearness {
+	zoneA, _ := labelValue(a, "zone")
+	zoneB, _ := labelValue(b, "zone")
+	rackA, _ := labelValue(a, "rack")
+	rackB, _ := labelValue(b, "rack")
+	switch {
+	case zoneA != "" && zoneB != "" && zoneA != zoneB:
+		return locality.NoNearerThanHome
+	case rackA != "" && rackA == rackB:
+		return locality.InRack
+	case zoneA != "" && zoneA == zoneB:
+		return locality.InZone
+	}
+	return locality.NoNearerThanHome
+}
+
+// grantReason completes the sentence "The tasks were sent to the thief because ...".
+func (s *taskSource) grantReason() string {
+	return [...]string{
+		locality.NoNearerThanHome: "it had spare capacity",
+		locality.InZone:           "it had spare capacity, and a node in its zone had the input files",
+		locality.InRack:           "it had spare capacity, and a node in its rack had the input files",
+		locality.OnThief:          "it had spare capacity and the input files",
+	}[s.nearness]
+}
+
+// waitForPeerWithFiles returns how long the tasks are left to another node that has their files, given their run time and the
+// time to transfer the files. A holder does not know the size of the files.
+func (s *taskSource) waitForPeerWithFiles(runTime, transfer time.Duration) time.Duration {
+	switch {
+	case !s.filesElsewhere:
+		return 0
+	case s.job == nil:
+		return runTime
+	}
+	return min(runTime, transfer)
 }

@@ -1,6 +1,7 @@
 package core_test
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -161,6 +162,40 @@ func TestEveryQueuedTaskIsOfferedOnce(t *testing.T) {
 					t.Fatalf("seed %d: %q lacks %d bytes of task %d, want about %d", seed, p, bytes, i, want)
 				}
 			}
+		}
+	}
+}
+
+// TestAThiefGetsTheNearestDataFirst also checks that a neighbour counts only if it is nearer than the home node, and that a
+// peer which has left keeps no task from others.
+func TestAThiefGetsTheNearestDataFirst(t *testing.T) {
+	c := NewNode(Config{ID: "home", Incarnation: 1, Labels: []string{"zone=a", "rack=1"}}, 0)
+	var members []Member
+	for name, place := range map[PeerID]string{"thief": "b1", "rack": "b1", "zone": "b2", "far": "c1", "beside": "a1", "local": "a1"} {
+		members = append(members, Member{Peer: name, Labels: []string{"zone=" + place[:1], "rack=" + place[1:]}})
+	}
+	j := c.AddJob(JobID{Home: "home", Seq: 1}, Terms{})
+	j.Cluster.SetMembers("home", members)
+	c.AppendTasks(j, 6)
+	for i, at := range []PeerID{"far", "beside", "left", "zone", "rack", "thief"} {
+		files := Files{Span: Span{Lo: uint64(i), Hi: uint64(i) + 1}, Bytes: 1000, At: []PeerID{at}}
+		if at == "far" {
+			files.Partly = []PartialFiles{{Peer: "thief", MissingBytes: 640}}
+		}
+		j.RecordInputFiles([]Files{files})
+	}
+	for thief, want := range map[PeerID]string{
+		"thief": "5:0 4:0 3:0 2:1024 0:640 1:1024 ",
+		"local": "2:1024 0:1024 1:1024 3:1024 4:1024 5:1024 ",
+	} {
+		got := ""
+		for r := range j.QueuedSpansFor(thief) {
+			for i := r.Lo; i < r.Hi; i++ {
+				got += fmt.Sprintf("%d:%d ", i, r.MissingBytes)
+			}
+		}
+		if got != want {
+			t.Errorf("%s gets these tasks with missing bytes: %s, want %s", thief, got, want)
 		}
 	}
 }

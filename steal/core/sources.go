@@ -8,6 +8,7 @@ import (
 
 	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal/internal/lease"
+	"github.com/filchsched/filch/steal/internal/locality"
 	"github.com/filchsched/filch/steal/internal/proto"
 )
 
@@ -23,11 +24,12 @@ type taskSource struct {
 	canRunLocally   bool     // the tasks could also start on this node
 	held            *heldJob // the tasks' job if they are held for another home node
 	span            Span
-	grant           lease.Slot // for held tasks, the piece that they were part of
-	tried           *triedTask // set for a task that failed to start on some node
-	isSecondAttempt bool       // the span is one task that another node is running
-	missingBytes    int64      // bytes of input files per task that the thief lacks
-	filesElsewhere  bool       // a peer other than the thief has the files; for held tasks, this node does
+	grant           lease.Slot        // for held tasks, the piece that they were part of
+	tried           *triedTask        // set for a task that failed to start on some node
+	isSecondAttempt bool              // the span is one task that another node is running
+	missingBytes    int64             // bytes of input files per task that the thief lacks
+	filesElsewhere  bool              // a peer other than the thief has the files; for held tasks, this node does
+	nearness        locality.Nearness // where the files are, as seen from the thief
 
 	// queuePos is the job's position in the queue; 0 for a task that waits for another node, and heldQueuePos for held
 	// tasks.
@@ -69,7 +71,7 @@ func (s taskSource) forCohortJob(j *job, p PeerID) taskSource {
 	}
 	if j.inputs != nil {
 		for r := range j.queuedSpansFor(p) { // a job with input files joins a cohort only if it has a single task
-			s.missingBytes, s.filesElsewhere = r.MissingBytes, r.FilesElsewhere
+			s.missingBytes, s.filesElsewhere, s.nearness = r.MissingBytes, r.FilesElsewhere, r.Nearness
 		}
 	}
 	return s
@@ -126,6 +128,7 @@ func (c *Core) surplusInOrderFor(p PeerID) (list []taskSource, sum, stays time.D
 				continue
 			}
 			s.span, s.missingBytes, s.filesElsewhere = Span{Lo: r.Lo, Hi: r.Lo + min(r.Len(), spare)}, r.MissingBytes, r.FilesElsewhere
+			s.nearness = r.Nearness
 			spare -= s.span.Len()
 			if list = append(list, s); spare == 0 || len(list) == most {
 				break

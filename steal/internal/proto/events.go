@@ -310,11 +310,21 @@ type Advancing struct {
 type Files struct {
 	Span
 	Bytes int64 // the total size of one task's files
-	// At lists the peers that have all the files. In a final entry with an empty span, it lists the peers that have
-	// finished reporting.
+	// At lists the peers that have the files, or most of them. In a final entry with an empty span, it lists the peers that
+	// have finished reporting.
 	At []PeerID
+	// Partly lists the peers that have some of the files, but not all.
+	Partly []PartialFiles
+	// NeedsNoReports says that the job's peers do not report their files, so no grant should wait for that.
+	NeedsNoReports bool
 	// IsShared says that the files are in a shared directory. Only their size counts then (core/inputs.go).
 	IsShared bool
+}
+
+// PartialFiles says how many bytes of a task's files a peer lacks.
+type PartialFiles struct {
+	Peer         PeerID
+	MissingBytes int64
 }
 
 // A Use is the amount of a resource that one home node's jobs hold under a tenant's cluster-wide limit (ceiling), or
