@@ -229,7 +229,7 @@ func (s *grantBuilder) grant(src *taskSource, span Span) {
 
 // lease enters a part of the grant into the ledger and the job's event log. ok is false if the ledger refuses it.
 func (s *grantBuilder) lease(src *taskSource, span Span, hints lease.GrantHints) (p Piece, ok bool) {
-	c, j, why, choice := s.core, src.job, "it had spare capacity", s.placementEstimates(src)
+	c, j, why, choice := s.core, src.job, src.grantReason(), s.placementEstimates(src)
 	if j == nil {
 		p, ok = s.link.SubGrant(src.held.HeldJob, span, hints)
 		if ok {

@@ -178,11 +178,11 @@ func (s *grantBuilder) tasksSoonerAtThief(src *taskSource) uint64 {
 	if src.job != nil {
 		since = src.job.tasksLastAddedAt
 	}
-	if at := since + each; src.filesElsewhere && c.step.Now < at {
+	files := c.timeToMove(src.job, s.link.peer, traffic.ToPeer, src.missingBytes)
+	if at := since + src.waitForPeerWithFiles(each, files); c.step.Now < at {
 		c.step.ServeOffersAt(at)
 		return 0
 	}
-	files := c.timeToMove(src.job, s.link.peer, traffic.ToPeer, src.missingBytes)
 	extra := s.finishAtThief(src).total() - finish{wait: each / 2, run: each}.total() // compared with the first task here
 	// wait is the time that moving would save the last queued task, plus its own run time, summed over all cores.
 	wait := s.ungrantedLocalWork - extra*time.Duration(c.machine.Cores())
