@@ -41,7 +41,7 @@ func (w *work) newTransfers(n *Node) *transfer.Transfers {
 		Folder: func(key carry.Key) *carry.Folder { return w.files.Folder(key) }, // w.files is created later
 	}
 	if n.network != nil {
-		c.Network, c.Distances = n.network.wire, n.network.cluster.Members
+		c.Network, c.Distances, c.Member = n.network.wire, n.network.cluster.Members, n.network.cluster.Member
 	}
 	return transfer.New(c)
 }

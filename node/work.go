@@ -137,7 +137,7 @@ func (n *Node) newWork() (*work, error) {
 	w.files = jobfiles.New(jobfiles.Config{
 		ID: string(self), Name: n.config.Name, Dir: n.self.dir, Limit: n.config.Snapshots, Log: n.log,
 		Table: w.table, Sandboxes: w.commands.Sandboxes, Network: streams, Homes: api{n}, Cache: &n.files.storage,
-		Members: n.Members, NameOf: n.nameOf, Tell: w.tellDriver, Go: w.goTracked, OnActivity: w.load.Stir,
+		Members: n.Members, NameOf: n.nameOf, Tell: w.tellDriver, Go: w.goTracked, OnActivity: w.load.Stir, Locations: &w.transfers.Locations,
 	})
 	w.table.GuardLabel = func(t *core.Terms) string { return fit.GuardLabel(t, n.Members()) }
 	w.table.Stage, w.table.RecodeHeader, w.commands.PassOn = w.files, command.RecodeHeader, w.files.Remote.ForwardToOrigin
@@ -376,6 +376,7 @@ func (n *Node) Session(ctx context.Context, conn net.Conn) error {
 		return errNotReady
 	}
 	desk := session.Desk{Table: n.work.table, Came: n.registerRun, Away: n.work.countTasksOnPeers, Past: n.earlierProcessJobID, Leaving: n.stopping, Check: n.prepareRunTerms}
+	desk.Locations = &n.work.transfers.Locations
 	return desk.Serve(ctx, conn)
 }
 

@@ -55,6 +55,7 @@ var (
 	Takeover      = ofNodes("takeover", "take part in an automatic takeover", announced)
 	ReadOnlyPaths = ofNodes("read-only-paths", "share a path with --allow-read", announced)
 	HeldResults   = ofNodes("held-results", "fetch the results of a cancelled job", announced)
+	FileLocations = ofNodes("file-locations", "remember who has which file, or pass on the files of earlier jobs", announced)
 )
 
 // A Feature is something that not every release can do.

@@ -51,7 +51,7 @@
 // command has its own home.
 //
 // For a large file, the home sends the hash of each piece while it reads the file, along with the other peers that have
-// requested it. Peers that need a file at the same time thus fetch most of it from each other, and verify each piece
+// it or have requested it. Peers that need a file at the same time thus fetch most of it from each other, and verify each piece
 // (sandbox/download.go). In machine mode, a command can read the pieces that have arrived while the rest is in transit.
 //
 // The holes of sparse files are not transferred, and remain holes (wire/holes.go). When a peer updates its listing of the
@@ -124,9 +124,9 @@
 //
 // A peer measures its link to each home (package link). If the link is far, the peer reads ahead in installed directories
 // (sandbox/neighbours.go). If it is narrow, the home compresses its replies (wire/compression.go), large installed
-// files arrive in blocks (sandbox/blocks.go), and the home refers a peer to another that has received the same contents
-// (folder/referral.go, sandbox/relay.go). A cold peer hands commands back (sandbox/warming.go), and stops one that only
-// waits if another node is idle (sandbox/stalled.go).
+// files arrive in blocks (sandbox/blocks.go), and the home refers a peer to the nearest other peer that has the file, also
+// from an earlier job (folder/referral.go, sandbox/relay.go). A cold peer hands commands back (sandbox/warming.go), and
+// stops one that only waits if another node is idle (sandbox/stalled.go).
 //
 // The home does not predict how long a cold start takes. That would need the contents of every peer's cache, and a
 // guess at the files of an unknown program. A peer that says "not yet" costs the job a round trip instead.
@@ -161,9 +161,10 @@
 //
 // # Locality
 //
-// A peer reports to the home which large files it has cached. The home passes that on to its scheduler, together with
-// the tasks that name these files (see Locator), so that tasks go to the nodes that have their files. Files that a
-// command reads but does not name in its arguments are unknown before it runs.
+// The home node has one table of which peers have which files (package node/internal/locations), and a Locator connects
+// each Folder to it. Peers report the large files that they have cached, and Commit records who has produced a result.
+// The Locator adds the files and directories that each task's command line names (folder/namedinputs.go), so that tasks
+// go to the nodes that have their files. Files that a command reads but does not name are unknown before it runs.
 //
 // # Clocks
 //

@@ -59,6 +59,8 @@ const (
 	// maxFetchedKeys is the maximum number of Keys under which files stay shared merely because this process has
 	// fetched them.
 	maxFetchedKeys = 1000
+	// maxFetchedPieces limits the pieces under one such key, which may be in use for as long as the process runs.
+	maxFetchedPieces = 200_000
 
 	// idleTimeout is how long the other side of a stream may stall while sending or reading.
 	idleTimeout = 20 * time.Second
@@ -87,6 +89,9 @@ func (x *Exchange) shareWhileFetching(key Key, f store.File) {
 	defer x.mu.Unlock()
 	_, known := x.shares[key]
 	s := x.shareOf(key)
+	if s.lruElem != nil && len(s.pieces) >= maxFetchedPieces {
+		clear(s.pieces)
+	}
 	s.add(f, nil)
 	switch {
 	case !known:

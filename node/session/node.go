@@ -15,6 +15,7 @@ import (
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/locations"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -45,6 +46,8 @@ type Desk struct {
 	Check func(t *core.Terms, header []byte) error
 	// Leaving, if not nil, is closed when the node begins to shut down.
 	Leaving <-chan struct{}
+	// Locations, if not nil, is the node's table of who has which file. Otherwise each run gets an empty table.
+	Locations *locations.Table
 }
 
 // Serve serves one run until the connection ends or ctx is done, and then closes the connection. It returns nil if the
@@ -74,6 +77,8 @@ func (d *Desk) Serve(ctx context.Context, conn net.Conn) error {
 		return err
 	}
 	v.job.Store(s)
+	v.locations.Store(d.openLocations(s.ID))
+	defer v.locations.Load().Close()
 	var parts sync.WaitGroup
 	defer parts.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -125,6 +130,8 @@ type runSession struct {
 	conn   net.Conn
 	report *Report
 	job    atomic.Pointer[home.Stream] // the run's job; nil until the run has opened it
+
+	locations atomic.Pointer[locations.Job] // the job's access to Desk.Locations; nil until the run has opened the job
 
 	lastHeard              time.Time // when data last arrived; only readLoop uses this and silenceTimeoutExtended
 	silenceTimeoutExtended bool      // the timeout for a silent run has been extended once; see Read
@@ -182,6 +189,9 @@ func (v *runSession) readLoop(ctx context.Context, r *bufio.Reader, s *home.Stre
 		case frameAnswer:
 			if f.nums[0] == inputSizeQueryID {
 				err = declareInputSize(s, &f)
+			}
+			if f.nums[0] == locationsQueryID {
+				err = v.handleLocate(&f)
 			}
 			if f.nums[0] == failedCommandQueryID {
 				v.report.addFailedCommand(f.text[0])
@@ -353,6 +363,9 @@ func splitBodies(text string) (all [][]byte, err error) {
 
 // Ended implements home.Owner. It does not report cancelled tasks to a run that has cancelled its job.
 func (v *runSession) Ended(c core.Commit, outputs []steal.Output) {
+	if job := v.locations.Load(); job != nil && c.State == task.Done {
+		job.Ran(c.Piece.Lo, string(c.Host))
+	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.closed || v.cancelRequested && c.State == task.Cancelled {

@@ -47,6 +47,9 @@ type Job struct {
 	shelf        proc.Shelf // stores the outputs from peers, which the owner may retain for a long time
 	ownerAcks    bool       // the owner acknowledges outcomes itself, by calling Kept
 
+	numLocateQueries atomic.Uint64
+	locateAnswers    sync.Map // by the number of an unanswered query of Locate, the chan string that receives the reply
+
 	queuedReplies []byte // frames to send before the next read from conn; only readLoop uses it
 
 	mu  sync.Mutex // guards buf and serializes writes to conn
@@ -310,6 +313,8 @@ func (j *Job) handleFrame(f *frame, arriving map[outputKey]*proc.Spool) {
 		if !j.ownerAcks {
 			j.queueReply(frame{kind: frameAck, nums: [5]uint64{i}})
 		}
+	case frameAnswer:
+		j.receiveSources(f)
 	case frameIdle:
 		j.owner.Idle()
 	case frameLeaving:

@@ -13,7 +13,7 @@
 //	Add         skips some task numbers that already have an outcome, and adds new tasks
 //	Ended       reports a task's state, exit code, run time in nanoseconds, endRetry or endNotStarted, and reason
 //	Answer      answers Describe with task bodies, or with nothing. Query ID 0 carries the command of a failed task,
-//	            and the highest query ID carries the size of a task's input
+//	            the highest query ID carries the size of a task's input, and the next lower one a locations.Request
 //	Ack         acknowledges that the run has stored an outcome from a peer
 //	Rerun       replaces Ack after an Outcome with mayRerunBit. It discards the outcome (state, run time, node),
 //	            gives a reason, and has the task start on this machine
@@ -34,6 +34,7 @@
 //	Output      carries a chunk of one output stream of a task that ran on a peer
 //	Outcome     gives a task's state, exit code, run time, earlier failures with mayRerunBit, node, reason and
 //	            value. The state Cancelled means that the task has no outcome and returns to the run
+//	Answer      lists the peers from which another peer can get a file, in reply to a locations.Request
 //	Leaving     announces a shutdown: the node starts no more tasks and waits for the tasks on peers
 //
 // The run also sends Ping, which the node echoes.

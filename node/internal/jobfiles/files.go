@@ -16,6 +16,7 @@ import (
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/node/internal/apiview"
+	"github.com/filchsched/filch/node/internal/locations"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -73,6 +74,7 @@ type Config struct {
 	Log      *slog.Logger
 
 	Table     *home.Table
+	Locations *locations.Table // who has which file; may be nil
 	Sandboxes *carry.Sandboxes
 	Network   steal.Network
 	Homes     Homes

@@ -44,6 +44,9 @@ func (f *Files) reopen(c *command.Carry, at time.Time) error {
 		return err
 	}
 	folder.SetHooks(f.hooksFor(c.Key))
+	if f.config.Locations != nil {
+		folder.UseLocations(f.config.Locations)
+	}
 	f.changeUse(func() {
 		if consent, ok := f.consents[c.Key]; ok {
 			folder.SetConsent(consent)
@@ -141,18 +144,21 @@ func (f *Files) Folder(key carry.Key) *carry.Folder {
 // run the commands near their files.
 func (f *Files) reportFileLocations(t *home.Table, id core.JobID, c *command.Carry, all []Command) {
 	folder := f.Folder(c.Key)
-	if folder == nil {
+	if folder == nil || len(all) == 0 {
 		return // the job has already ended
 	}
 	l := folder.Locate(func(all []core.Files) { _ = t.Reads(id, all) }) // fails only during shutdown
-	for i, one := range all {
-		words := one.Argv
-		if len(words) == 0 {
-			words = strings.Fields(one.Line)
-		}
-		l.Add(uint64(i), words)
+	words := func(i int) []string { return append([]string{all[i].Line}, all[i].Argv...) }
+	if len(all) > 1 {
+		l.SetCommon(words(0), words(len(all)-1))
+	}
+	for i := range min(len(all), maxLocatedTasks) {
+		l.Add(uint64(i), words(i))
 	}
 }
+
+// maxLocatedTasks limits the tasks of a job whose files are looked up. Further tasks are placed regardless of their files.
+const maxLocatedTasks = 100_000
 
 // Close closes the files that Open has opened. It does nothing if c is nil.
 func (f *Files) Close(c *command.Carry) {
@@ -224,10 +230,15 @@ func (f *Files) stageCarried(j *home.Job, c *command.Carry, o home.Outcome, chan
 			return none, fmt.Errorf("cannot replicate the files that the command read: %w", err)
 		}
 	}
+	peer := o.Host
+	if peer == f.config.ID {
+		peer = ""
+	}
+	folder.TaskRan(uint64(o.Index), peer)
 	if changes == nil {
 		return none, nil
 	}
-	policy := carry.Policy{Succeeded: o.State == task.Done, MayRerun: mayRerun, Name: fmt.Sprint(o.Index), KeepIn: f.keepDir()}
+	policy := carry.Policy{Peer: peer, Succeeded: o.State == task.Done, MayRerun: mayRerun, Name: fmt.Sprint(o.Index), KeepIn: f.keepDir()}
 	if c.Away != nil {
 		policy.KeptOn = f.config.Name
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/gossip"
 	gossipcore "github.com/filchsched/filch/gossip/core"
+	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/internal/apierr"
@@ -267,7 +268,7 @@ func (t *Transfers) fetchFromNearby(ctx context.Context, home string, key carry.
 	at := t.distancesByID()
 	near := slices.DeleteFunc(slices.Clone(others), func(id string) bool {
 		m, ok := at[id]
-		return !ok || m.State != gossipcore.Alive || isFarther(m, at[home]) || !t.reachability.Can(ctx, id, func() error {
+		return !ok || m.State != gossipcore.Alive || isFarther(m, at[home]) || isBehindSameLink(m, at[home]) || !t.reachability.Can(ctx, id, func() error {
 			ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 			defer cancel()
 			s, err := t.dialPieces(ctx, id)
@@ -305,6 +306,9 @@ func (t *Transfers) dialRelay(ctx context.Context, home, relay string, key carry
 	at := t.distancesByID()
 	if m, ok := at[relay]; !ok || m.State != gossipcore.Alive || isFarther(m, at[home]) || t.reachability.Failed(relay) {
 		return nil, errors.New("the node that has the files is unreachable, or farther away than the home node")
+	}
+	if key.IsOfHome() && at[relay].Lacks(feature.FileLocations) {
+		return nil, errors.ErrUnsupported
 	}
 	return t.dialFiles(ctx, relay, key)
 }
@@ -364,6 +368,13 @@ func isFarther(a, b gossip.Member) bool {
 		return a.Level >= max(b.Level, gossipcore.LevelZone) && a.RTT > 2*b.RTT+gossipcore.ZoneRTT
 	}
 	return a.Level > b.Level
+}
+
+// isBehindSameLink reports whether a member is in the home node's zone, and this node is not. Several nodes that fetched a
+// file from that member would each make it cross the link, whereas the home node refers them to each other.
+func isBehindSameLink(m, home gossip.Member) bool {
+	zone := home.Labels[gossipcore.LabelZone]
+	return zone != "" && m.Labels[gossipcore.LabelZone] == zone && m.Level == gossipcore.LevelRemote
 }
 
 // NewSandboxes returns the sandboxes in which this node runs carried commands. They are created in the temporary

@@ -49,6 +49,26 @@ func (t *Transfers) nearestFirst(ids []string) []pieces.Member {
 	return known
 }
 
+// rankSource implements locations.Table.Distance. Where labels are missing, it assumes that two members are as near to each
+// other as their round trips to this node allow.
+func (t *Transfers) rankSource(member, source string) (rank int, ok bool) {
+	from, to := t.memberByID(source), t.memberByID(member)
+	if from.Record == nil || from.Self || from.State != gossipcore.Alive {
+		return 0, false
+	}
+	level, reason := gossipcore.LevelBetween(from.Record, to.Record, max((from.RTT-to.RTT).Abs(), 1), 0)
+	isFartherThanHome := level > to.Level && reason == gossipcore.ByLabels && to.Reason == gossipcore.ByLabels
+	return int(level), !isFartherThanHome
+}
+
+// memberByID returns a member, or the zero value if it is unknown.
+func (t *Transfers) memberByID(id string) (m gossip.Member) {
+	if decoded, err := peer.Decode(id); err == nil {
+		m, _ = t.node.Member(decoded)
+	}
+	return m
+}
+
 // MembersByID returns the members with the given peer IDs, without duplicates and without this node.
 func (t *Transfers) MembersByID(ids []string) (all []pieces.Member) {
 	views := t.node.Members()

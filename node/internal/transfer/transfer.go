@@ -5,9 +5,12 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/filchsched/filch/gossip"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/internal/locations"
 	"github.com/filchsched/filch/node/pieces"
 	"github.com/filchsched/filch/node/store"
 	"github.com/filchsched/filch/steal/core"
@@ -20,9 +23,10 @@ type Config struct {
 	Memory   int64  // the machine's memory in bytes
 	Log      *slog.Logger
 
-	Network   gossip.Network          // nil for a standalone node
-	Distances func() []gossip.Member  // returns the members with their distances; not called on a standalone node
-	Members   func() []control.Member // returns the members with their names
+	Network   gossip.Network                      // nil for a standalone node
+	Distances func() []gossip.Member              // returns the members with their distances; not called on a standalone node
+	Member    func(peer.ID) (gossip.Member, bool) // returns one of the members of Distances; nil for a standalone node
+	Members   func() []control.Member             // returns the members with their names
 
 	OpenStore func() (*store.Store, error)
 	Folder    func(carry.Key) *carry.Folder // returns the open directory of a submitted job, or nil
@@ -33,6 +37,8 @@ type Config struct {
 type Transfers struct {
 	// Pieces shares the contents of the node's store with other members, and fetches contents from them.
 	Pieces *pieces.Exchange
+	// Locations records which members have the files of this node's jobs.
+	Locations locations.Table
 
 	node         Config
 	rendezvous   rendezvousTable
@@ -45,6 +51,9 @@ type Transfers struct {
 func New(c Config) *Transfers {
 	t := &Transfers{node: c}
 	t.Pieces = pieces.New(c.OpenStore, t.dialPieces)
+	if c.Member != nil {
+		t.Locations.Distance = t.rankSource
+	}
 	return t
 }
 

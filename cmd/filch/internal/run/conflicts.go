@@ -44,7 +44,7 @@ func (d *distributor) applyChanges(c *client, o *outcome, row parallel.Row, stat
 		results = rebased.Reader
 	}
 	mayRerun := o.MayRerun && d.mayStartAgain()
-	t, err := d.carry.folder.Commit(results, carry.Policy{Succeeded: state == task.Done, MayRerun: mayRerun, Name: fmt.Sprint(index + 1), KeepIn: carry.UserKeepDir()})
+	t, err := d.carry.folder.Commit(results, carry.Policy{Peer: string(o.Host), Succeeded: state == task.Done, MayRerun: mayRerun, Name: fmt.Sprint(index + 1), KeepIn: carry.UserKeepDir()})
 	if t.Doubt != "" && d.carry.isNewNotice(doubtNoticeKey) {
 		d.run.notice("%s", t.Doubt)
 	}

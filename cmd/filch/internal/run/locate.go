@@ -6,13 +6,15 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/carry"
+	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/session"
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A fileLocator tells the run's home which files each row reads and which peers have cached them, so that the home can
-// send rows to the peers that have their files.
+// A fileLocator tells the run's home which files each row reads, so that the home can send rows to the peers that have
+// their files. If the home runs an earlier release, the run itself remembers who has them.
 type fileLocator struct {
 	*carry.Locator
 	nodeJob atomic.Pointer[session.Job] // the job that currently receives the rows
@@ -43,9 +45,15 @@ func (h *homeSession) announceRowFiles(index uint64) {
 	case d.carry != nil:
 		l := d.carry.locator
 		if l.nodeJob.Swap(h.nodeJob) != h.nodeJob {
+			if !feature.FileLocations.MissingFrom(control.MemberNamed(d.cluster.members, d.cluster.node.ID).Features) {
+				l.ForwardTo(h.nodeJob.Locate)
+			}
+			l.SetCommon(d.run.commandWords, d.run.commandWords)
 			l.Again()
 		}
-		l.Add(index, row.Columns)
+		if len(row.Columns) > 0 {
+			l.Add(index, append([]string{d.run.inputs.template.Line(row.Row)}, row.Columns...))
+		}
 	case d.dirProof != nil:
 		if bytes := totalFileSize(d.dirProof.Dir.Path, row.Columns); bytes > core.MinInputSize {
 			_ = h.nodeJob.InputSize(index, bytes) // if this home has stopped, its successor gets all rows again

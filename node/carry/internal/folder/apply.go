@@ -33,6 +33,8 @@ type Policy struct {
 	// KeepIn, unless it is "", is the directory in which Commit keeps the files of a command whose results cannot be
 	// applied. KeptOn names this machine in the error, if the user may be on another one.
 	KeepIn, KeptOn string
+	// Peer, unless it is "", is the ID of the peer that has run the command, and has its results in its cache.
+	Peer string
 }
 
 // A Queue stores changes that have passed all checks, and later writes them with Folder.Take.
@@ -154,6 +156,9 @@ func (c *commit) attempt() (Taken, error) {
 	}
 	taken, err := c.folder.deliver(c.changes(), d)
 	c.keepsExisting = errors.Is(d.conflict, errCreated)
+	if err == nil {
+		c.recordResults(d.files)
+	}
 	return taken, err
 }
 

@@ -51,8 +51,7 @@ type Folder struct {
 	input         *input.Source                  // the standard input of commands, or nil
 	inputCtx      context.Context                // ends when input is no longer needed
 	onOutput      func(int, int64, []byte) error // receives the output of running commands; see Show; may be nil
-	seeders       seederTable
-	recipients    recipientTable
+	hashLists     hashListTable
 	scan          sharedScan
 	consent       atomic.Pointer[wire.Consent] // see SetConsent; may be nil
 	hooks         atomic.Pointer[JobHooks]     // see SetHooks; may be nil
@@ -134,6 +133,7 @@ func (f *Folder) Since(at time.Time) {
 func (f *Folder) Close() error {
 	f.isClosed.Store(true)
 	f.forgetStaging()
+	f.locator.close()
 	if f.machineRoot == nil {
 		return f.root.Close()
 	}

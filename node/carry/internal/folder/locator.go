@@ -1,6 +1,8 @@
 package folder
 
 import (
+	"bufio"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -8,166 +10,150 @@ import (
 
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/node/carry/internal/wire"
+	"github.com/filchsched/filch/node/internal/locations"
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A Locator tells a job's scheduler which large files each task reads, and which peers have already cached them (see
-// core.Files). It knows only the files that a task's arguments name. Peers report their cached files when they run a
-// command, if the job has more tasks to place. Its methods may be called concurrently.
+// A Locator connects a Folder to the table of who has which file (package locations). It declares the files that each task
+// names, passes on what peers report and produce, and asks where a peer can get a file. Until it is given the node's table,
+// it uses a table of its own. Its methods may be called concurrently.
 type Locator struct {
 	folder *Folder
 
-	mu          sync.Mutex // guards the fields below, up to peers
-	notify      func([]core.Files)
-	filesByTask map[uint64][]fileVersion
-	tasksByFile map[fileVersion][]uint64
-	peersByFile map[fileVersion]map[core.PeerID]bool
-	// peers lists the peers that have reported cached files, in the order of their first report, which keeps lists of
-	// peers deterministic.
-	peers []core.PeerID
-
-	endedMu    sync.Mutex // guards ended, and is only held briefly
-	endedTasks []uint64   // finished tasks that removeEnded has yet to remove
+	mu    sync.Mutex // guards the fields below, and is only held briefly
+	table *locations.Table
+	job   *locations.Job
+	// handle carries out a request. It is job.Handle, unless the table is in another process.
+	handle      func(*locations.Request) (sources []string)
+	commonNames map[string]bool // see SetCommon; never modified
+	hasInputs   bool            // some task names large files
+	numTasks    int
+	reported    []string // the peers that have reported their cached files
+	endedTasks  []uint64 // the finished tasks about which the table has yet to be told
 }
 
-// A fileVersion identifies a version of a file that a peer may have cached.
-type fileVersion struct {
-	path        string
-	size, mtime int64
-}
-
-const (
-	// maxLocatorEntries limits the tasks, and the files, that a Locator tracks. Further tasks are placed regardless of their
-	// files.
-	maxLocatorEntries = 100_000
-	// maxPeers limits the peers that a Locator tracks.
-	maxPeers = 256
-)
+// maxReportedPeers limits the peers whose reports Again repeats.
+const maxReportedPeers = 256
 
 func newLocator(f *Folder) *Locator {
-	return &Locator{folder: f, filesByTask: make(map[uint64][]fileVersion), tasksByFile: make(map[fileVersion][]uint64), peersByFile: make(map[fileVersion]map[core.PeerID]bool)}
+	l := &Locator{folder: f}
+	l.restart(new(locations.Table), func([]core.Files) {})
+	return l
+}
+
+// restart replaces the Locator's job. The caller holds mu.
+func (l *Locator) restart(table *locations.Table, tell func([]core.Files)) {
+	if l.job != nil {
+		l.job.Close()
+	}
+	l.table, l.job = table, table.NewJob(tell)
+	l.handle = l.job.Handle
+}
+
+// UseLocations makes the Folder use the table of the node in this process. It must be called before Locate.
+func (f *Folder) UseLocations(table *locations.Table) {
+	f.locator.mu.Lock()
+	defer f.locator.mu.Unlock()
+	if f.locator.table != table {
+		f.locator.restart(table, func([]core.Files) {})
+	}
 }
 
 // Locate returns the Folder's Locator, which calls tell with updates about unfinished tasks. The calls are never
-// concurrent. tell may block, but must not call Add.
+// concurrent. tell may block, but must not call the Locator.
 func (f *Folder) Locate(tell func([]core.Files)) *Locator {
 	f.locator.mu.Lock()
 	defer f.locator.mu.Unlock()
-	f.locator.notify = tell
+	f.locator.restart(f.locator.table, tell)
 	return f.locator
 }
 
-// Add registers a task before it can start. words are its arguments, or parts of them. Words that do not name a file
-// are ignored.
-func (l *Locator) Add(task uint64, words []string) {
+// ForwardTo sends all further requests to a node in another process, which also informs the scheduler.
+func (l *Locator) ForwardTo(handle func(*locations.Request) (sources []string)) {
 	l.mu.Lock()
-	full := len(l.filesByTask) >= maxLocatorEntries
-	l.mu.Unlock()
-	if full {
-		return
+	defer l.mu.Unlock()
+	l.handle = handle
+}
+
+// send carries out a request, and adds the tasks that have ended to it.
+func (l *Locator) send(r locations.Request) (sources []string) {
+	if strings.ContainsAny(r.Peer, " \n") || len(r.Peer) > locations.MaxPeerLen {
+		return nil
 	}
-	var reads []fileVersion
-	for _, w := range words {
-		if v, ok := l.lookUp(w); ok && !slices.Contains(reads, v) {
-			reads = append(reads, v)
-		}
+	l.mu.Lock()
+	handle := l.handle
+	r.Ended, l.endedTasks = l.endedTasks, nil
+	l.mu.Unlock()
+	return handle(&r)
+}
+
+// SetCommon makes Add ignore the names that two commands have in common, such as a program or a directory for results. Each
+// node fetches those only once, so they say nothing about where a task belongs. Until SetCommon is called, Add ignores all
+// directories.
+func (l *Locator) SetCommon(one, other []string) {
+	common, inOther := make(map[string]bool), namesIn(other)
+	for _, name := range namesIn(one) {
+		common[name] = slices.Contains(inOther, name)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.removeEnded()
-	l.removeTask(task)
-	if len(reads) == 0 {
+	l.commonNames = common
+}
+
+// Add registers a task before it can start. words are its arguments or shell lines. Words that do not name a file or a
+// directory are ignored.
+func (l *Locator) Add(task uint64, words []string) {
+	l.mu.Lock()
+	common := l.commonNames
+	l.numTasks++
+	l.mu.Unlock()
+	names := slices.DeleteFunc(namesIn(words), func(name string) bool { return common[name] })
+	files := l.folder.inputsNamed(names, common != nil)
+	if len(files) == 0 {
 		return
 	}
-	l.filesByTask[task] = reads
-	for _, v := range reads {
-		l.tasksByFile[v] = append(l.tasksByFile[v], task)
-	}
-	l.notify([]core.Files{l.taskFiles(task)})
+	l.mu.Lock()
+	l.hasInputs = true
+	l.mu.Unlock()
+	l.send(locations.Request{Task: task, Files: files})
 }
 
 // Again repeats which peers have reported their cached files. It is for a new scheduler, to which the caller adds the
 // tasks again.
 func (l *Locator) Again() {
 	l.mu.Lock()
-	defer l.mu.Unlock()
-	if len(l.peers) > 0 {
-		l.notify([]core.Files{{At: slices.Clone(l.peers)}})
+	peers := slices.Clone(l.reported)
+	l.mu.Unlock()
+	for _, peer := range peers {
+		l.send(locations.Request{Peer: peer, HasReported: true})
 	}
 }
 
-// lookUp returns the current version of the file that word names, if that is a large file in the carried directory.
-func (l *Locator) lookUp(word string) (v fileVersion, ok bool) {
-	path := word
-	if filepath.IsAbs(path) {
-		var err error
-		if path, err = filepath.Rel(l.folder.dir, path); err != nil {
-			return v, false
-		}
-	} else {
-		path = filepath.Join(l.folder.Dir(), path)
-	}
-	if word == "" || len(word) > wire.MaxPathLen || !filepath.IsLocal(path) {
-		return v, false
-	}
-	info, err := l.folder.root.Lstat(path)
-	if err != nil || !info.Mode().IsRegular() || info.Size() < wire.MinSizeForLocality {
-		return v, false
-	}
-	return fileVersion{filepath.ToSlash(path), info.Size(), info.ModTime().UnixNano()}, true
-}
-
-// relativePath converts a path that a peer has reported to a path relative to the carried directory. In machine mode,
-// peers report paths from the root of the file system.
-func (l *Locator) relativePath(path string) string {
-	if l.folder.machine == nil {
-		return path
-	}
-	if at, err := filepath.Rel(l.folder.dir, filepath.Join("/", path)); err == nil {
-		return at
-	}
-	return path
-}
+// maxEndedTasks is how many finished tasks a Locator collects for its next request. It drops further ones, which the table
+// then keeps until the job ends.
+const maxEndedTasks = 1 << 16
 
 // Ended removes a task that has its outcome. It does not block.
 func (l *Locator) Ended(task uint64) {
-	l.endedMu.Lock()
-	defer l.endedMu.Unlock()
-	l.endedTasks = append(l.endedTasks, task)
-}
-
-// removeEnded removes the tasks that Ended has queued. The caller holds mu.
-func (l *Locator) removeEnded() {
-	l.endedMu.Lock()
-	ended := l.endedTasks
-	l.endedTasks = nil
-	l.endedMu.Unlock()
-	for _, t := range ended {
-		l.removeTask(t)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.hasInputs && len(l.endedTasks) < maxEndedTasks {
+		l.endedTasks = append(l.endedTasks, task)
 	}
 }
 
-func (l *Locator) removeTask(task uint64) {
-	for _, v := range l.filesByTask[task] {
-		if l.tasksByFile[v] = slices.DeleteFunc(l.tasksByFile[v], func(t uint64) bool { return t == task }); len(l.tasksByFile[v]) == 0 {
-			delete(l.tasksByFile, v)
-		}
-	}
-	delete(l.filesByTask, task)
+// TaskRan tells the table of UseLocations which node has run a task. peer is "" for the home node.
+func (f *Folder) TaskRan(task uint64, peer string) {
+	f.locator.mu.Lock()
+	job := f.locator.job
+	f.locator.mu.Unlock()
+	job.Ran(task, peer)
 }
 
-// taskFiles returns the total size of a task's files, and the peers that have all of them. The caller holds mu.
-func (l *Locator) taskFiles(task uint64) core.Files {
-	f := core.Files{Span: core.Span{Lo: task, Hi: task + 1}}
-	for _, v := range l.filesByTask[task] {
-		f.Bytes += v.size
-	}
-	for _, p := range l.peers {
-		if !slices.ContainsFunc(l.filesByTask[task], func(v fileVersion) bool { return !l.peersByFile[v][p] }) {
-			f.At = append(f.At, p)
-		}
-	}
-	return f
+func (l *Locator) close() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.job.Close()
 }
 
 // wantsCachedFilesFlag returns wire.WantsCachedFiles if there are several tasks to place, and otherwise 0. A single
@@ -175,49 +161,81 @@ func (l *Locator) taskFiles(task uint64) core.Files {
 func (l *Locator) wantsCachedFilesFlag() byte {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.notify != nil && len(l.filesByTask) > 1 {
-		return 1
+	if l.hasInputs && l.numTasks > 1 {
+		return wire.WantsCachedFiles
 	}
 	return 0
 }
 
-// recordCached records that a peer has cached some files, and tells the scheduler about the tasks that read them. The
-// files may include results that have not arrived at home yet.
-func (l *Locator) recordCached(p core.PeerID, files []view.Entry) {
-	if p == "" || strings.ContainsAny(string(p), " \n") {
+// versionOf returns the table's name for a file that a peer has mentioned. In machine mode, the paths of inputs are
+// absolute, and those of results are relative to the root of the file system.
+func (l *Locator) versionOf(e *view.Entry) locations.File {
+	at, dir := e.Path, filepath.ToSlash(l.folder.dir)
+	switch {
+	case path.IsAbs(at):
+	case l.folder.machine != nil && strings.HasPrefix("/"+at, dir+"/"):
+		at = "/" + at
+	default:
+		at = path.Join(dir, l.folder.send.HomePath(at))
+	}
+	return locations.FileOf(at, e.Size, e.MTime)
+}
+
+// recordCached records that a peer has cached some files. They may include results that have not arrived at home yet.
+func (l *Locator) recordCached(peer string, files []view.Entry) {
+	if peer == "" {
 		return
 	}
+	r := locations.Request{Peer: peer, HasReported: true}
+	for i := range files {
+		r.Has = append(r.Has, l.versionOf(&files[i]).ID)
+	}
 	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.removeEnded()
-	if !slices.Contains(l.peers, p) {
-		if len(l.peers) >= maxPeers {
-			return
-		}
-		l.peers = append(l.peers, p)
+	if len(l.reported) < maxReportedPeers && !slices.Contains(l.reported, peer) {
+		l.reported = append(l.reported, peer)
 	}
-	var tasks []uint64
-	for _, e := range files {
-		v := fileVersion{l.relativePath(e.Path), e.Size, e.MTime}
-		if l.peersByFile[v] == nil {
-			if len(l.peersByFile) >= maxLocatorEntries {
-				continue
+	l.mu.Unlock()
+	l.send(r)
+}
+
+// recordResults records that the peer which has run a command has its large result files.
+func (c *commit) recordResults(files []stagedFile) {
+	r, dir := locations.Request{Peer: c.policy.Peer}, ""
+	for i := range files {
+		s := &files[i]
+		if r.Peer == "" || s.Size < wire.MinSizeForLocality || !s.HasContents() || s.IsAppend() || s.onlyForLinks {
+			continue
+		}
+		if dir == "" {
+			dir = c.folder.dir
+			if c.folder.readMachineMarker(bufio.NewReader(c.changes())) {
+				dir = "/"
 			}
-			l.peersByFile[v] = make(map[core.PeerID]bool)
 		}
-		if !l.peersByFile[v][p] {
-			l.peersByFile[v][p] = true
-			tasks = append(tasks, l.tasksByFile[v]...)
-		}
+		r.Has = append(r.Has, locations.FileOf(filepath.ToSlash(filepath.Join(dir, s.Path)), s.Size, s.MTime).ID)
 	}
-	slices.Sort(tasks)
-	var news []core.Files
-	for _, t := range slices.Compact(tasks) {
-		news = append(news, l.taskFiles(t))
+	if len(r.Has) > 0 {
+		c.folder.locator.send(r)
 	}
-	// This last element marks the end of the peer's report, which may reach the scheduler in parts.
-	news = append(news, core.Files{At: []core.PeerID{p}})
-	if l.notify != nil && len(l.filesByTask) > 0 {
-		l.notify(news)
+}
+
+// seeders records that a peer is about to fetch a large file, and returns the other peers that have it or are fetching it.
+func (l *Locator) seeders(e *view.Entry, peer string) []string {
+	if peer == "" { // the peer only wants the hashes
+		return nil
 	}
+	file := l.versionOf(e)
+	others := l.send(locations.Request{Peer: peer, Fetch: locations.Fetch{File: file.ID, Part: file.Arriving()}})
+	return others[:min(len(others), wire.MaxSeeders)]
+}
+
+// relayFor records that the holder of p is about to fetch a range of a file. It returns the nearest peer that has the range
+// or is receiving it, or "" if the home has to send it.
+func (l *Locator) relayFor(e *view.Entry, offset, length int64, p *referralPermit) string {
+	file := l.versionOf(e)
+	others := l.send(locations.Request{Peer: p.peer, Fetch: locations.Fetch{File: file.ID, Part: file.Part(offset, length), Avoid: p.avoid, Waits: true}})
+	if len(others) == 0 {
+		return ""
+	}
+	return others[0]
 }

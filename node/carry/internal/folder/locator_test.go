@@ -38,14 +38,13 @@ func TestTheSchedulerLearnsWhoHasTheFilesOfATask(t *testing.T) {
 	known := make(map[uint64]core.Files)
 	var said []core.PeerID
 	l := f.Locate(func(all []core.Files) {
-		said = nil
 		for _, x := range all {
 			if x.Len() == 0 {
-				said = x.At
+				said = append(said, x.At...)
 				continue
 			}
 			known[x.Lo] = x
-			if said != nil {
+			if slices.Contains(said, "p2") {
 				t.Errorf("%v have said what they have before the scheduler hears it: %v", said, all)
 			}
 		}
@@ -68,13 +67,14 @@ func TestTheSchedulerLearnsWhoHasTheFilesOfATask(t *testing.T) {
 	l.recordCached("p2", []view.Entry{a, b})
 	want := map[uint64]core.Files{
 		0: {Span: core.Span{Lo: 0, Hi: 1}, Bytes: a.Size, At: []core.PeerID{"p1", "p2"}},
-		1: {Span: core.Span{Lo: 1, Hi: 2}, Bytes: a.Size + b.Size, At: []core.PeerID{"p2"}},
+		1: {Span: core.Span{Lo: 1, Hi: 2}, Bytes: a.Size + b.Size, At: []core.PeerID{"p2"}, Partly: []core.PartialFiles{{Peer: "p1", MissingBytes: b.Size}}},
 		3: {Span: core.Span{Lo: 3, Hi: 4}, Bytes: b.Size, At: []core.PeerID{"p2"}},
 		4: {Span: core.Span{Lo: 4, Hi: 5}, Bytes: b.Size},
 	}
 	if !reflect.DeepEqual(known, want) {
 		t.Errorf("the scheduler knows\n%+v, want\n%+v", known, want)
 	}
+	said = nil
 	if l.Again(); !slices.Equal(said, []core.PeerID{"p1", "p2"}) {
 		t.Errorf("another scheduler hears of %v", said)
 	}

@@ -2,25 +2,22 @@ package folder
 
 import (
 	"errors"
-	"slices"
 	"sync"
 
 	"github.com/filchsched/filch/exec/view"
-	"github.com/filchsched/filch/node/carry/internal/wire"
 	"github.com/filchsched/filch/node/store"
 )
 
-// A seederTable records at the home which peers have requested each large file. These seeders have the file or will
-// have it soon, and can pass it on to other peers. It is safe for concurrent use.
-type seederTable struct {
+// A hashListTable holds the piece hashes of the large files that peers have requested, so that the home reads each file
+// only once. It is safe for concurrent use.
+type hashListTable struct {
 	mu     sync.Mutex
-	byPath map[string]*seededFile
+	byPath map[string]*hashedFile
 }
 
-// A seededFile is one version of a large file in a seederTable.
-type seededFile struct {
+// A hashedFile is one version of a large file in a hashListTable.
+type hashedFile struct {
 	view.Entry                // identifies the version
-	peers      []string       // the peers that have requested the file, with the most recent last
 	hashes     *pieceHashList // the hashes of the file's pieces; nil until a peer requests them
 }
 
@@ -41,7 +38,7 @@ var errNoListeners = errors.New("the transfer was stopped because no node needs 
 // streamHashes passes the piece hashes of a large file to tell, each as soon as it is known. It calls read, which
 // computes the hashes, only once for each version of the file. If the file changes and keeps its time, the peer notices
 // that when a piece does not match its hash.
-func (h *seederTable) streamHashes(e *view.Entry, read func(found func(store.Hash) error) error, tell func([]store.Hash) error) error {
+func (h *hashListTable) streamHashes(e *view.Entry, read func(found func(store.Hash) error) error, tell func([]store.Hash) error) error {
 	h.mu.Lock()
 	of := h.fileFor(e)
 	d, first := of.hashes, of.hashes == nil
@@ -121,31 +118,14 @@ func (d *pieceHashList) waitAfter(n int) ([]store.Hash, error) {
 }
 
 // fileFor returns the record of a file, and replaces it first if it is for another version. The caller holds mu.
-func (h *seederTable) fileFor(e *view.Entry) *seededFile {
+func (h *hashListTable) fileFor(e *view.Entry) *hashedFile {
 	of := h.byPath[e.Path]
 	if of == nil || of.Entry != *e {
 		if h.byPath == nil {
-			h.byPath = make(map[string]*seededFile)
+			h.byPath = make(map[string]*hashedFile)
 		}
-		of = &seededFile{Entry: *e}
+		of = &hashedFile{Entry: *e}
 		h.byPath[e.Path] = of
 	}
 	return of
-}
-
-// addPeer records that a peer has requested a file, and returns the other peers that did so before. It does not record
-// an empty name.
-func (h *seederTable) addPeer(e *view.Entry, peer string) (others []string) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	of := h.fileFor(e)
-	of.peers = slices.DeleteFunc(of.peers, func(p string) bool { return p == peer })
-	others = slices.Clone(of.peers)
-	if peer != "" {
-		of.peers = append(of.peers, peer)
-	}
-	if len(of.peers) > wire.MaxSeeders {
-		of.peers = of.peers[1:]
-	}
-	return others
 }

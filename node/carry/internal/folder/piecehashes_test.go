@@ -11,7 +11,7 @@ import (
 
 // TestALargeFileIsReadOnceForItsHashes: each version of it, and again if that has failed.
 func TestALargeFileIsReadOnceForItsHashes(t *testing.T) {
-	var h seederTable
+	var h hashListTable
 	read, fails := 0, true
 	ask := func(found func(store.Hash) error) error {
 		if read++; fails {
@@ -39,7 +39,7 @@ func TestALargeFileIsReadOnceForItsHashes(t *testing.T) {
 
 // TestAPeerHearsOfEachPieceWhileTheHomeReads the next one. For a peer that has gone the home does not read the rest.
 func TestAPeerHearsOfEachPieceWhileTheHomeReads(t *testing.T) {
-	var h seederTable
+	var h hashListTable
 	heard, gone := make(chan int), errors.New("the peer has gone")
 	n := 0
 	err := h.streamHashes(&view.Entry{Path: "large"}, func(found func(store.Hash) error) error {

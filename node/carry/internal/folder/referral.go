@@ -8,15 +8,14 @@ import (
 	"io"
 	"os"
 	"slices"
-	"sync"
 
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/node/carry/internal/wire"
 	"github.com/filchsched/filch/node/store"
 )
 
-// This file lets a home send each byte over a narrow link only once. It remembers which peer has received which
-// contents, and refers the next peer to that one (sandbox/relay.go).
+// This file lets a home send each byte over a narrow link only once. It refers a peer to the nearest other
+// peer that has the contents or is receiving them (Locator.relayFor and sandbox/relay.go).
 
 // minReferredSize is the size in bytes below which sending a range is cheaper than a referral.
 const minReferredSize = 256
@@ -55,38 +54,9 @@ func (p *referralPermit) take() *referralPermit {
 	return p
 }
 
-// maxRecipients limits the peers that are remembered for one range.
-const maxRecipients = 4
-
-// A recipientTable records which peers the home has sent some contents to. It is safe for concurrent use.
-type recipientTable struct {
-	mu     sync.Mutex
-	byHash map[store.Hash][]string
-}
-
-// refer returns a peer from which the holder of p can get the contents. If there is none, it returns "", and records that
-// the holder gets them from the home.
-func (t *recipientTable) refer(h store.Hash, p *referralPermit) string {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	recipients := t.byHash[h]
-	for _, peer := range recipients {
-		if peer != p.peer && !slices.Contains(p.avoid, peer) {
-			return peer
-		}
-	}
-	if t.byHash == nil || len(t.byHash) >= wire.MaxRecipientEntries {
-		t.byHash = make(map[store.Hash][]string)
-	}
-	if !slices.Contains(recipients, p.peer) {
-		t.byHash[h] = append([]string{p.peer}, recipients[:min(len(recipients), maxRecipients-1)]...)
-	}
-	return ""
-}
-
-// answerFromMemory reads size bytes from the current offset of a file and sends them. It sends only their hash if that
-// matches one of the peer's hash prefixes, or if p is not nil and another peer has them.
-func (f *Folder) answerFromMemory(w *bufio.Writer, file *os.File, e *view.Entry, size uint64, prefixes []byte, p *referralPermit) error {
+// answerFromMemory reads size bytes from a file, which is positioned at offset, and sends them. It sends only their hash if
+// that matches one of the peer's hash prefixes, or if p is not nil and another peer has them.
+func (f *Folder) answerFromMemory(w *bufio.Writer, file *os.File, e *view.Entry, offset, size uint64, prefixes []byte, p *referralPermit) error {
 	data := make([]byte, size)
 	_, err := io.ReadFull(file, data)
 	if err == nil {
@@ -95,9 +65,12 @@ func (f *Folder) answerFromMemory(w *bufio.Writer, file *os.File, e *view.Entry,
 	if err != nil {
 		return wire.WriteFailure(w, err)
 	}
-	mayRefer := p != nil && size >= minReferredSize
+	relay := ""
+	if p != nil && size >= minReferredSize {
+		relay = f.locator.relayFor(e, int64(offset), int64(size), p)
+	}
 	var h store.Hash
-	if len(prefixes) > 0 || mayRefer {
+	if len(prefixes) > 0 || relay != "" {
 		h = store.HashOf(data)
 	}
 	for prefix := range slices.Chunk(prefixes, wire.HashPrefixLen) {
@@ -106,11 +79,9 @@ func (f *Folder) answerFromMemory(w *bufio.Writer, file *os.File, e *view.Entry,
 			return err
 		}
 	}
-	if mayRefer {
-		if relay := f.recipients.refer(h, p); relay != "" {
-			_, err := w.Write(wire.AppendText(append([]byte{wire.ReplyReferral}, h[:]...), relay))
-			return err
-		}
+	if relay != "" {
+		_, err := w.Write(wire.AppendText(append([]byte{wire.ReplyReferral}, h[:]...), relay))
+		return err
 	}
 	_ = w.WriteByte(wire.ReplyBytes) // a bufio.Writer repeats its first error
 	_, _ = w.Write(data)

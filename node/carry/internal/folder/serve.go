@@ -13,7 +13,6 @@ import (
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/node/carry/internal/wire"
 	"github.com/filchsched/filch/node/store"
-	"github.com/filchsched/filch/steal/core"
 )
 
 // Serve answers the requests of a peer until the stream ends. The caller closes the stream.
@@ -158,7 +157,7 @@ func (f *Folder) readCachedFiles(r *bufio.Reader) error {
 		}
 		files = append(files, e)
 	}
-	f.locator.recordCached(core.PeerID(peer), files)
+	f.locator.recordCached(peer, files)
 	return nil
 }
 
@@ -172,11 +171,11 @@ func (f *Folder) answerPieceHashes(r *bufio.Reader, w *bufio.Writer) error {
 		return err
 	}
 	answered := false
-	err = f.seeders.streamHashes(&e, func(found func(store.Hash) error) error { return f.hashPieces(&e, found) }, func(more []store.Hash) error {
+	err = f.hashLists.streamHashes(&e, func(found func(store.Hash) error) error { return f.hashPieces(&e, found) }, func(more []store.Hash) error {
 		var b []byte
 		if !answered {
 			answered = true
-			others := f.seeders.addPeer(&e, peer)
+			others := f.locator.seeders(&e, peer)
 			b = binary.AppendUvarint([]byte{wire.ReplyPieceHashes}, uint64(len(others)))
 			for _, other := range others {
 				b = wire.AppendText(b, other)
@@ -242,7 +241,7 @@ func (f *Folder) answerRead(e *view.Entry, r *bufio.Reader, w *bufio.Writer, per
 	}
 	isSmallFile := part[1] == uint64(e.Size) && e.Size <= wire.LargeFileSize
 	if isSmallFile || permit != nil && part[1] <= store.PieceSize {
-		return f.answerFromMemory(w, file, e, part[1], has, permit)
+		return f.answerFromMemory(w, file, e, part[0], part[1], has, permit)
 	}
 	if err := w.WriteByte(wire.ReplyBytes); err != nil {
 		return err

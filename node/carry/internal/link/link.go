@@ -119,7 +119,7 @@ func (m *Meter) KnowsRate(now time.Time) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.advance(now)
-	return max(m.current.rate, m.previous.rate) > 0
+	return m.fixed != nil || max(m.current.rate, m.previous.rate) > 0
 }
 
 // RoundTrip returns the shortest recent round trip, or 0 if there is none.

@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 
 	"github.com/filchsched/filch/exec/view"
@@ -28,6 +29,8 @@ type download struct {
 	entry  view.Entry // the file, with times by the home's clock
 	reader *store.Reader
 
+	hasUselessPeers atomic.Bool // the peers that the home has named do not send anything, for example after evicting the file
+
 	runMu  sync.Mutex // guards cancel and done
 	cancel context.CancelFunc
 	done   chan struct{} // closed when run has returned; nil while the download is stopped
@@ -41,7 +44,7 @@ type download struct {
 	states            []pieceState
 	numPiecesFromHome int   // how many pieces of the file were fetched from the home
 	nextPiece         int   // the index of the file piece at which claimPiece starts its search
-	isOnlyDownloader  bool  // no other peer has requested the file, or the home uses referrals
+	isOnlyDownloader  bool  // see fetchesAlone
 	homePieceQuota    int   // how many more file pieces may be requested from the home, unless isOnlyDownloader
 	err               error // the error that has ended the download
 }
@@ -58,6 +61,8 @@ const (
 	// firstRoundPieces is how many pieces of a file are fetched before the download looks for other peers again, if it
 	// found none. The number doubles with each round, because most peers start at about the same time.
 	firstRoundPieces = 3
+	// maxFruitlessRounds is how often in a row the other peers may send nothing before the download stops counting on them.
+	maxFruitlessRounds = 2
 	// maxConcurrentPieceFetches is how many pieces of a file are requested at a time, so that the network stays busy while pieces
 	// are written to disk.
 	maxConcurrentPieceFetches = 3
@@ -181,17 +186,21 @@ func (g *download) run(ctx context.Context) error {
 		left, err := g.pinPieces()
 		if err == nil && left > 0 && skip <= 0 && g.cache.peerFetcher != nil {
 			before := left
-			g.cache.peerFetcher(ctx, g.folder.home, g.jobKey(), g.file, others)
+			if g.usesReferrals() {
+				others = nil // only offer the file, since a peer could send a piece over the slow link a second time
+			}
+			g.cache.peerFetcher(ctx, g.folder.home, wire.HomeKey(g.folder.home), g.file, others)
 			if left, err = g.pinPieces(); left < before {
 				fruitless = 0
 			} else {
 				fruitless++
 				skip = 1 << min(fruitless, 6) // back off from peers that had no useful parts of the file
 			}
+			g.hasUselessPeers.Store(fruitless >= maxFruitlessRounds)
 		}
 		if err == nil && left > 0 {
 			more := 1
-			if len(others) == 0 || g.usesReferrals() {
+			if g.fetchesAlone(others) {
 				more = together
 				together *= 2
 			}
@@ -207,6 +216,12 @@ func (g *download) run(ctx context.Context) error {
 	}
 }
 
+// fetchesAlone reports whether the download should take the pieces from the home in order, instead of exchanging them with
+// the other peers that have requested the file.
+func (g *download) fetchesAlone(others []string) bool {
+	return len(others) == 0 || g.usesReferrals() || g.hasUselessPeers.Load()
+}
+
 // setPieceHash records the hash that the home has sent for piece i of the file. others are the peers that have
 // requested the file.
 func (g *download) setPieceHash(others []string, i int, h store.Hash) {
@@ -216,7 +231,7 @@ func (g *download) setPieceHash(others []string, i int, h store.Hash) {
 	}
 	here := !g.lacksPiece(&p)
 	g.update(func() {
-		g.isOnlyDownloader = len(others) == 0 || g.usesReferrals()
+		g.isOnlyDownloader = g.fetchesAlone(others)
 		switch {
 		case i < g.numHashes && g.file.Pieces[i] != h:
 			g.err = wire.ErrChanged

@@ -25,7 +25,8 @@ type fileCache struct {
 	store       *store.Store // nil if the node has no store
 	peerFetcher Near         // fetches parts of files from other peers; nil if that is not possible
 	hashes      *store.Index // the hashes of the pieces of each cached file, by cacheKey; nil without a store
-	relays      relayTable
+	relays      relayTable   // by wire.HomeKey
+	relaysByJob relayTable   // the same sources by the keys of recent jobs, for peers of earlier releases
 
 	mu       sync.Mutex
 	listings map[folderID]*listing // the latest list of the files in each carried directory

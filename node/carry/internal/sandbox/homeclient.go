@@ -74,15 +74,20 @@ func (s *homeClient) switchJob(key wire.Key) {
 	if s.key != key {
 		s.key = key
 		s.closeIdleStreams()
-		s.unreportedCachedFiles, s.needsFullReport = nil, true
+		s.needsFullReport = true
 	}
 }
 
-// noteCached records that a file is cached. If it is large, reportCached tells the home's Locator about it.
+// noteCached records that a file is cached. If it is large, other peers may fetch it, and reportCached tells the home's
+// Locator about it.
 func (s *homeClient) noteCached(e view.Entry) {
+	if e.Size < wire.MinSizeForLocality || wire.IsBlockPath(e.Path) {
+		return
+	}
+	s.offerToPeers(&e)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if e.Size >= wire.MinSizeForLocality && len(s.unreportedCachedFiles) < wire.MaxReportedFiles {
+	if len(s.unreportedCachedFiles) < wire.MaxReportedFiles {
 		s.unreportedCachedFiles = append(s.unreportedCachedFiles, e)
 	}
 }
@@ -94,11 +99,16 @@ func (s *homeClient) reportCached(ctx context.Context, before func() []view.Entr
 	s.mu.Lock()
 	wanted, fresh, news := s.homeWantsCacheReport, s.needsFullReport, s.unreportedCachedFiles
 	s.mu.Unlock()
+	numUnreported := len(news)
 	if !wanted || !fresh && len(news) == 0 {
 		return
 	}
 	if fresh {
-		news = before()
+		news = append(before(), news...)
+		news = news[:min(len(news), wire.MaxReportedFiles)]
+		for i := range news {
+			s.offerToPeers(&news[i]) // this node may have restarted since it fetched the file
+		}
 	}
 	b := binary.AppendUvarint(wire.AppendText([]byte{wire.RequestCachedFiles}, s.self), uint64(len(news)))
 	for i := range news {
@@ -107,10 +117,9 @@ func (s *homeClient) reportCached(ctx context.Context, before func() []view.Entr
 	err := s.askOK(ctx, b)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err == nil && fresh {
-		s.needsFullReport = false
-	} else if err == nil {
-		s.unreportedCachedFiles = s.unreportedCachedFiles[min(len(news), len(s.unreportedCachedFiles)):]
+	if err == nil {
+		s.needsFullReport = s.needsFullReport && !fresh
+		s.unreportedCachedFiles = s.unreportedCachedFiles[min(numUnreported, len(s.unreportedCachedFiles)):]
 	}
 }
 
@@ -358,10 +367,10 @@ func (s *homeClient) fetch(ctx context.Context, e view.Entry, w io.Writer) error
 func (s *homeClient) rememberHashes(e *view.Entry, is store.File) {
 	if s.hasSettledMtime(e) {
 		s.cache.rememberHashes(s.folder, e, is)
-		s.noteCached(*e)
 	} else if s.cache.store != nil {
 		s.recentHashes.Remember(cacheKey(s.folder, e), e.MTime, is)
 	}
+	s.noteCached(*e)
 }
 
 // knownHashes returns the piece hashes of a file, if they are known. The times of e are by the home's clock.

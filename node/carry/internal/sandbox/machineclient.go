@@ -113,12 +113,12 @@ func (o *machineClient) ask(ctx context.Context, l wire.MachineQuery) (s wire.Qu
 	return s, o.storeListings(s.Of, s.Folders), nil
 }
 
-// largeCachedFiles returns the large files below dir that this node has cached.
-func (o *machineClient) largeCachedFiles(dir string) (all []view.Entry) {
+// largeCachedFiles returns the large files that this node has cached, apart from installed ones.
+func (o *machineClient) largeCachedFiles() (all []view.Entry) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for path, f := range o.listings {
-		if path != dir && !strings.HasPrefix(path, dir+"/") {
+		if f.inSystemOrProgramDir {
 			continue
 		}
 		for i := range f.Entries {

@@ -290,7 +290,7 @@ func (s *Sandboxes) runInView(ctx context.Context, r *proc.Runner, c proc.Comman
 	var telling sync.WaitGroup
 	telling.Go(func() {
 		sc.remote.reportTrail(soon, program)
-		sc.remote.client.reportCached(soon, func() []view.Entry { return sc.remote.largeCachedFiles(at.Path) })
+		sc.remote.client.reportCached(soon, sc.remote.largeCachedFiles)
 	})
 	defer telling.Wait()
 	if unread != nil {

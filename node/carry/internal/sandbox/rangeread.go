@@ -48,24 +48,36 @@ func (s *homeClient) readOneRange(ctx context.Context, read *rangeRead) error {
 }
 
 // maxReferralRounds is how often the home may refer a request to another peer before it has to send the data.
-const maxReferralRounds = 2
+const maxReferralRounds = 3
 
 // readRanges requests several ranges in one round trip. Unless it fails, each range has then arrived, is cached or was
 // refused.
 func (s *homeClient) readRanges(ctx context.Context, all []*rangeRead) error {
+	if len(all) == 0 {
+		return nil
+	}
+	if !s.mayReferRanges(all) {
+		return s.askForRanges(ctx, all, nil, nil)
+	}
 	var failedRelays []string
+	source := s.relaySource()
 	for round := 0; len(all) > 0; round++ {
-		if round == maxReferralRounds || !s.usesReferrals() {
-			return s.askForRanges(ctx, all, nil, nil)
+		if round == maxReferralRounds {
+			err := s.askForRanges(ctx, all, nil, nil)
+			for _, r := range rangesIn(rangeArrived, all) {
+				source.add(s.cache.storePiece(r.buf))
+			}
+			return err
 		}
-		source := s.cache.relays.sourceFor(s.jobKey())
 		arrived := source.expect()
-		err := s.askForRanges(ctx, all, source, append(s.relays.unusable(), failedRelays...))
+		err := s.askForRanges(ctx, all, source, append(failedRelays, s.relays.unusable()...))
+		referred := rangesIn(rangeReferred, all)
+		defer source.expectReferred(referred)()
 		arrived() // before waiting for other peers, which may be waiting for this one
 		if err != nil {
 			return err
 		}
-		failedRelays = append(failedRelays, s.fetchReferred(ctx, rangesIn(rangeReferred, all))...)
+		failedRelays = append(failedRelays, s.fetchReferred(ctx, referred)...)
 		all = rangesIn(rangePending, all)
 	}
 	return nil
@@ -93,6 +105,9 @@ func (s *homeClient) askForRanges(ctx context.Context, all []*rangeRead, source 
 			}
 			if source != nil && r.state == rangeArrived {
 				source.add(s.cache.storePiece(r.buf))
+			}
+			if source != nil && r.state == rangeCached {
+				source.add(r.hash)
 			}
 		}
 		return nil

@@ -2,6 +2,7 @@ package sandbox
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -12,21 +13,25 @@ import (
 	"sync"
 	"time"
 
+	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/node/carry/internal/wire"
 	"github.com/filchsched/filch/node/store"
 )
 
 // This file passes contents from peer to peer after a referral (folder/referral.go). The peer that has received them
-// from the home is the relay. Another peer opens a stream to it under the job's key, as it would to the home.
+// from the home is the relay. Another peer opens a stream to it under the wire.HomeKey, which is the same for all jobs
+// of the home. Peers of earlier releases use the job's key.
 
 const (
 	relayWaitInterval = time.Second
 	// maxRelayWait is how long a peer waits for a relay that does not have the contents of a request yet. The relay's own
 	// link may be much slower than the peer's.
 	maxRelayWait = 8 * time.Second
+	// relayWaitPerMiB is added to maxRelayWait for the largest range of a request, which shares the link with others.
+	relayWaitPerMiB = 5 * time.Second
 	// relaySilenceTimeout is how long a relay may send nothing, and relayRetryDelay is how long it is avoided after that.
 	relaySilenceTimeout, relayRetryDelay = 3 * time.Second, time.Minute
-	// maxRelayedJobs limits the jobs for which a node is a relay, and maxRelayedHashes the hashes in a request.
+	// maxRelayedJobs limits the homes and the jobs for which a node is a relay, and maxRelayedHashes the hashes in a request.
 	maxRelayedJobs, maxRelayedHashes = 256, 1024
 )
 
@@ -37,7 +42,32 @@ func (s *homeClient) usesReferrals() bool {
 	return s.linkVerdict().Narrow && s.cache.store != nil && s.relays.dial != nil
 }
 
-// A relayTable holds the contents that a node passes on, by the key of their job. It is safe for concurrent use.
+// mayReferRanges is like usesReferrals, but also allows referrals for large ranges while the link has not shown its rate.
+// Otherwise each new node of a site would fetch its first files from the home.
+func (s *homeClient) mayReferRanges(all []*rangeRead) bool {
+	if s.usesReferrals() {
+		return true
+	}
+	canRefer := s.link != nil && s.homeHandlesSlowLinks.Load() && s.cache.store != nil && s.relays.dial != nil
+	isLarge := func(r *rangeRead) bool { return len(r.buf) >= wire.MinSizeForLocality }
+	return canRefer && !s.link.KnowsRate(time.Now()) && slices.ContainsFunc(all, isLarge)
+}
+
+// relaySource returns the list of the contents that this node passes on for the client's home.
+func (s *homeClient) relaySource() *relaySource {
+	source := s.cache.relays.ensure(wire.HomeKey(s.folder.home), nil)
+	s.cache.relaysByJob.ensure(s.jobKey(), source)
+	return source
+}
+
+// offerToPeers lets other peers of the home fetch a cached file from this node.
+func (s *homeClient) offerToPeers(e *view.Entry) {
+	if is, ok := s.knownHashes(e); ok {
+		s.relaySource().add(is.Pieces...)
+	}
+}
+
+// A relayTable holds the contents that a node passes on, by key. It is safe for concurrent use.
 type relayTable struct {
 	mu    sync.Mutex
 	byKey map[wire.Key]*relaySource
@@ -50,12 +80,12 @@ func (t *relayTable) find(key wire.Key) *relaySource {
 	return t.byKey[key]
 }
 
-// sourceFor is like find, but creates the source if necessary.
-func (t *relayTable) sourceFor(key wire.Key) *relaySource {
+// ensure is like find, but if the key is unknown, it enters source, or a new one if that is nil.
+func (t *relayTable) ensure(key wire.Key, source *relaySource) *relaySource {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if source := t.byKey[key]; source != nil {
-		return source
+	if known := t.byKey[key]; known != nil {
+		return known
 	}
 	if t.byKey == nil {
 		t.byKey = make(map[wire.Key]*relaySource)
@@ -64,19 +94,22 @@ func (t *relayTable) sourceFor(key wire.Key) *relaySource {
 		delete(t.byKey, t.keys[0])
 		t.keys = t.keys[1:]
 	}
-	t.byKey[key] = &relaySource{hashes: make(map[store.Hash]bool), changed: make(chan struct{})}
-	t.keys = append(t.keys, key)
-	return t.byKey[key]
+	if source == nil {
+		source = &relaySource{hashes: make(map[store.Hash]bool), referred: make(map[store.Hash]int), changed: make(chan struct{})}
+	}
+	t.byKey[key], t.keys = source, append(t.keys, key)
+	return source
 }
 
-// A relaySource lists the contents that a node has received from the home of one job. Only these are passed on under the
-// job's key, so that it gives no access to the rest of the store. It is safe for concurrent use.
+// A relaySource lists the contents that a node has fetched or produced for the jobs of one home. Only these are passed
+// on, so that a key gives no access to the rest of the store. It is safe for concurrent use.
 type relaySource struct {
 	mu          sync.Mutex
 	hashes      map[store.Hash]bool
-	numRequests int           // how many requests have been sent to the home
-	unanswered  []int         // the numbers of the requests that may still bring contents, in ascending order
-	changed     chan struct{} // closed and replaced whenever hashes grows or unanswered shrinks
+	referred    map[store.Hash]int // how many reads are fetching each of some contents from other relays
+	numRequests int                // how many requests have been sent to the home
+	unanswered  []int              // the numbers of the requests that may still bring contents, in ascending order
+	changed     chan struct{}      // closed and replaced whenever a field changes
 }
 
 // expect records that a request is about to be sent to the home. The caller calls arrived after the last add for it.
@@ -91,12 +124,33 @@ func (s *relaySource) expect() (arrived func()) {
 	}
 }
 
-func (s *relaySource) add(h store.Hash) {
+// expectReferred records that some ranges are about to be fetched from other relays. The caller calls arrived after the last
+// add for them.
+func (s *relaySource) expectReferred(ranges []*rangeRead) (arrived func()) {
+	var hashes []store.Hash
+	for _, r := range ranges {
+		hashes = append(hashes, r.hash)
+	}
+	count := func(by int) {
+		for _, h := range hashes {
+			s.referred[h] += by
+			if s.referred[h] == 0 {
+				delete(s.referred, h)
+			}
+		}
+	}
+	s.update(func() { count(1) })
+	return func() { s.update(func() { count(-1) }) }
+}
+
+func (s *relaySource) add(hashes ...store.Hash) {
 	s.update(func() {
 		if len(s.hashes) >= wire.MaxRecipientEntries {
 			clear(s.hashes)
 		}
-		s.hashes[h] = true
+		for _, h := range hashes {
+			s.hashes[h] = true
+		}
 	})
 }
 
@@ -108,8 +162,8 @@ func (s *relaySource) update(change func()) {
 	s.changed = make(chan struct{})
 }
 
-// await reports whether the contents have arrived, after waiting for the requests that are unanswered now. Meanwhile it
-// calls keepAlive at once, and then every relayWaitInterval.
+// await reports whether the contents have arrived, after waiting for the requests that are unanswered now, and for
+// other relays. Meanwhile it calls keepAlive at once, and then every relayWaitInterval.
 func (s *relaySource) await(h store.Hash, keepAlive func() error) (bool, error) {
 	s.mu.Lock()
 	lastRequest := s.numRequests
@@ -118,6 +172,7 @@ func (s *relaySource) await(h store.Hash, keepAlive func() error) (bool, error) 
 	for {
 		s.mu.Lock()
 		has, mayArrive, changed := s.hashes[h], len(s.unanswered) > 0 && s.unanswered[0] <= lastRequest, s.changed
+		mayArrive = mayArrive || s.referred[h] > 0
 		s.mu.Unlock()
 		if has || !mayArrive {
 			return has, nil
@@ -134,20 +189,23 @@ func (s *relaySource) await(h store.Hash, keepAlive func() error) (bool, error) 
 }
 
 // Relay returns the function that answers another peer's requests for the contents that this node has fetched under key,
-// until the stream ends. It returns nil if there are none.
+// until the stream ends. It returns nil if key may belong to a run on this machine instead.
 func (s *Sandboxes) Relay(key wire.Key) (serve func(io.ReadWriter) error) {
 	s.mu.Lock()
 	cache := s.cache
 	s.mu.Unlock()
 	if cache == nil {
-		return nil
+		cache = new(fileCache)
 	}
 	return cache.relay(key)
 }
 
 // relay implements Sandboxes.Relay.
 func (s *fileCache) relay(key wire.Key) (serve func(io.ReadWriter) error) {
-	source := s.relays.find(key)
+	source := cmp.Or(s.relays.find(key), s.relaysByJob.find(key))
+	if source == nil && key.IsOfHome() { // this node has restarted, and must not keep the peer waiting
+		return func(io.ReadWriter) error { return fs.ErrNotExist }
+	}
 	if source == nil {
 		return nil
 	}
@@ -212,14 +270,20 @@ type relayClients struct {
 	failedAt map[string]time.Time // when a relay was last unreachable, silent, slow or wrong
 }
 
-func (c *relayClients) clientFor(relay string, key wire.Key) *homeClient {
+func (c *relayClients) clientFor(relay, home string, jobKey wire.Key) *homeClient {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.clients == nil {
 		c.clients = make(map[string]*homeClient)
 	}
 	if c.clients[relay] == nil {
-		c.clients[relay] = &homeClient{key: key, dial: func(ctx context.Context, key wire.Key) (io.ReadWriteCloser, error) { return c.dial(ctx, relay, key) }}
+		c.clients[relay] = &homeClient{key: wire.HomeKey(home), dial: func(ctx context.Context, key wire.Key) (io.ReadWriteCloser, error) {
+			stream, err := c.dial(ctx, relay, key)
+			if errors.Is(err, errors.ErrUnsupported) { // the relay runs an earlier release
+				return c.dial(ctx, relay, jobKey)
+			}
+			return stream, err
+		}}
 	}
 	return c.clients[relay]
 }
@@ -279,12 +343,14 @@ func (s *homeClient) fetchFromRelay(ctx context.Context, relay string, ranges []
 	defer cancel()
 	silence := time.AfterFunc(relaySilenceTimeout, cancel)
 	defer silence.Stop()
-	waitUntil := time.Now().Add(maxRelayWait)
+	largest := 0
 	question := binary.AppendUvarint([]byte{wire.RequestRelay}, uint64(len(ranges)))
 	for _, r := range ranges {
 		question = append(question, r.hash[:]...)
+		largest = max(largest, len(r.buf))
 	}
-	_, err := s.relays.clientFor(relay, s.jobKey()).askOnce(ctx, question, func(t *homeStream) error {
+	waitUntil := time.Now().Add(maxRelayWait + time.Duration(largest)*relayWaitPerMiB>>20)
+	_, err := s.relays.clientFor(relay, s.folder.home, s.jobKey()).askOnce(ctx, question, func(t *homeStream) error {
 		for _, r := range ranges {
 			err := r.readRelayed(t, waitUntil, func(bytes int) {
 				silence.Reset(relaySilenceTimeout)
@@ -292,6 +358,9 @@ func (s *homeClient) fetchFromRelay(ctx context.Context, relay string, ranges []
 			})
 			if err != nil && !errors.As(err, new(*wire.RemoteError)) {
 				return err
+			}
+			if r.state == rangeArrived { // at once, because another peer may be waiting for it
+				s.relaySource().add(s.cache.storePiece(r.buf))
 			}
 		}
 		return nil

@@ -237,13 +237,13 @@ func TestARelayPassesOnOnlyTheFilesOfTheJob(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cache := newStock(t, t.TempDir())
 		secret, late := cache.storePiece([]byte("secret")), store.HashOf([]byte("late"))
-		source := cache.relays.sourceFor(wire.Key{})
+		source := cache.relays.ensure(wire.HomeKey(""), nil)
 		arrived := source.expect()
 		time.AfterFunc(2*relaySilenceTimeout, func() {
 			source.add(cache.storePiece([]byte("late")))
 			arrived()
 		})
-		client := new(homeClient)
+		client := &homeClient{cache: newStock(t, t.TempDir())}
 		defer client.close()
 		client.relays.dial = func(_ context.Context, _ string, key wire.Key) (io.ReadWriteCloser, error) {
 			return serveOnPipe(cache.relay(key))

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"bufio"
+	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -126,3 +127,19 @@ func AppendReferralRequest(b []byte, self string, avoid []string, reads int) []b
 
 // A Key is a secret that identifies a carried directory. Only nodes that have a command of the job know it.
 type Key [16]byte
+
+// homeKeyPrefix begins every result of HomeKey.
+const homeKeyPrefix = "filch.hk"
+
+// HomeKey returns the key under which peers pass on the files of a home node to each other, whichever job has fetched them.
+// It requires feature.FileLocations. It is no secret, but a peer also needs the hash of the contents, which it gets only from
+// a home that lets it read the file.
+func HomeKey(home string) (key Key) {
+	sum := sha256.Sum256([]byte(home))
+	n := copy(key[:], homeKeyPrefix)
+	copy(key[n:], sum[:])
+	return key
+}
+
+// IsOfHome reports whether k is a result of HomeKey.
+func (k Key) IsOfHome() bool { return string(k[:len(homeKeyPrefix)]) == homeKeyPrefix }

@@ -25,7 +25,7 @@ const NameServiceTimeout = 10 * time.Second
 const (
 	// MaxAvoidedPeers limits the peers that one RequestReferrals excludes.
 	MaxAvoidedPeers = 64
-	// MaxRecipientEntries limits the ranges that a home or a relay remembers for referrals.
+	// MaxRecipientEntries limits the ranges that a relay remembers for one home.
 	MaxRecipientEntries = 200_000
 )
 
@@ -36,7 +36,7 @@ const MaxReportedWithheldPaths = 64
 const MaxResultMemory = 64 << 10
 
 const (
-	// MaxSeeders limits the peers that are remembered for one file.
+	// MaxSeeders limits the peers that a home names as sources of one file.
 	MaxSeeders = 16
 	// MaxPeerNameLen is the maximum length of a peer's name, in bytes.
 	MaxPeerNameLen = 128
