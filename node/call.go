@@ -13,6 +13,7 @@ import (
 	"github.com/filchsched/filch/node/function"
 	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/node/internal/envelope"
+	"github.com/filchsched/filch/node/internal/locations"
 	"github.com/filchsched/filch/node/internal/retained"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -129,6 +130,8 @@ type liveCall struct {
 	afterSettle  func()                       // called after the future has ended; may be nil
 	releaseSlot  func()                       // frees the call's slot under MaxInFlight; may be nil
 	beforeSettle func(node string, err error) // called just before the call ends; may be nil
+	inputFiles   []locations.File             // the large Files in arg
+	located      atomic.Pointer[locatedCall]  // nil if there are none
 }
 
 func newLiveCall(d *definition, n *Node, a any) *liveCall {
@@ -154,6 +157,9 @@ func (d *definition) submit(ctx context.Context, n *Node, above *attempt, a any,
 	}
 	u := newLiveCall(d, n, a)
 	u.beforeSettle, u.inputBytes = o.beforeSettle, o.inputBytes
+	if d.argFiles != nil && o.fetchArg == nil {
+		u.inputFiles = locationsOf(refsIn(d.argFiles, a))
+	}
 	if above != nil {
 		u.depth, u.id = above.depth+1, above.id()
 		if above.node == n {
@@ -486,6 +492,9 @@ func (u *liveCall) Settle(r home.Reply) {
 		// Record now that the result is wanted, because its node may ask as soon as it learns of the outcome.
 		u.step.claim(receipt)
 	}
+	if located := u.located.Load(); located != nil {
+		u.node.files.recordCall(located.job, located.index, &r) // before the caller can make its next call
+	}
 	u.futureState.mu.Lock()
 	switch {
 	case r.Err != nil:
@@ -508,6 +517,9 @@ func (u *liveCall) Settle(r home.Reply) {
 	}
 	f.settle()
 	u.futureState.mu.Unlock()
+	if located := u.located.Load(); located != nil {
+		located.job.Close() // DeclareInputs may have run meanwhile
+	}
 	if stop != nil {
 		stop()
 	}

@@ -223,6 +223,7 @@ func (k *fileTable) handleResultStream(ctx context.Context, s gossip.Stream) err
 // fetchResultFiles fetches and retains the Files for the result of a call that has no outcome yet.
 func (k *fileTable) fetchResultFiles(ctx context.Context, from string, job core.JobID, index uint64, refs []*fileRef) error {
 	members := func(r *fileRef) []pieces.Member { return k.transfers.MembersByID([]string{from, r.servingNode}) }
+	k.recordResults(from, refs)
 	call, waits := k.table.WaitingCall(job, index).(fileKeeper)
 	if !waits { // the call already has an outcome, or it is durable
 		return k.retainDurableResult(ctx, job, index, refs, members)

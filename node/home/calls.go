@@ -282,6 +282,9 @@ func (c *Calls) enqueue(ctx context.Context, p pendingCall) (Place, error) {
 	first := !c.announceQueued
 	c.announceQueued = true
 	c.mu.Unlock()
+	if declarer, ok := p.live.(InputDeclarer); ok {
+		declarer.DeclareInputs(c.ID, at)
+	}
 	if first {
 		c.table.notifyLoad()
 		c.announce()
