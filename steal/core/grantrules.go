@@ -179,7 +179,7 @@ func (s *grantBuilder) tasksSoonerAtThief(src *taskSource) uint64 {
 		since = src.job.tasksLastAddedAt
 	}
 	files := c.timeToMove(src.job, s.link.peer, traffic.ToPeer, src.missingBytes)
-	if at := since + src.waitForPeerWithFiles(each, files); c.step.Now < at {
+	if at := src.reservedUntil(each, files); c.step.Now < at {
 		c.step.ServeOffersAt(at)
 		return 0
 	}

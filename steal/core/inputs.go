@@ -233,14 +233,14 @@ func (s *taskSource) grantReason() string {
 	}[s.nearness]
 }
 
-// waitForPeerWithFiles returns how long the tasks are left to another node that has their files, given their run time and the
-// time to transfer the files. A holder does not know the size of the files.
-func (s *taskSource) waitForPeerWithFiles(runTime, transfer time.Duration) time.Duration {
+// reservedUntil returns until when the tasks are left to another node that has their files, given their run time and the time
+// to transfer the files. A holder does not know the size of the files.
+func (s *taskSource) reservedUntil(runTime, transfer time.Duration) time.Duration {
 	switch {
 	case !s.filesElsewhere:
 		return 0
 	case s.job == nil:
-		return runTime
+		return s.waitingSince + runTime
 	}
-	return min(runTime, transfer)
+	return s.job.arrivalTime(s.span.Lo) + min(runTime, transfer)
 }

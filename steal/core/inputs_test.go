@@ -199,3 +199,21 @@ func TestAThiefGetsTheNearestDataFirst(t *testing.T) {
 		}
 	}
 }
+
+// TestAnIdleThiefWaitsNoLongerThanTheTransfer: another peer has the files of long tasks, and does not ask for them. The
+// transfer is expected to take 100 ms. A task that is added meanwhile does not extend the wait.
+func TestAnIdleThiefWaitsNoLongerThanTheTransfer(t *testing.T) {
+	w := NewConcert(t, map[PeerID]int{"home": 1, "thief": 1, "other": 0})
+	w.Members()
+	w.Pass(5 * time.Second) // the thief waits at the home
+	feed(w, 4, time.Minute, Files{Span: Span{Lo: 0, Hi: 5}, Bytes: 10 << 20, At: []PeerID{"other"}})
+	w.Pass(90 * time.Millisecond)
+	w.Step("home", Extend{Job: w.Nodes["home"].Jobs()[0].ID, N: 1})
+	if len(w.Runs["thief"]) > 0 {
+		t.Errorf("the peer with the files has had no chance\n%v", w)
+	}
+	w.Pass(20 * time.Millisecond)
+	if len(w.Runs["thief"]) == 0 {
+		t.Errorf("the thief is still idle\n%v", w)
+	}
+}
