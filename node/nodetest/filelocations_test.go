@@ -22,7 +22,7 @@ var readAndRest = node.Define("files/where", func(ctx context.Context, f node.Fi
 // TestCallsGoToTheNodesThatHaveTheirFiles runs in virtual time. The first round spreads the files over two peers.
 func TestCallsGoToTheNodesThatHaveTheirFiles(t *testing.T) {
 	for _, form := range []string{"MapSlice", "Map"} {
-		synctest.Test(t, func(t *testing.T) {
+		round := func(t *testing.T) {
 			c := nodetest.Start(t, 3, nodetest.Workers(1))
 			home, peers := c.Node(0), []string{c.Node(1).ID(), c.Node(2).ID()}
 			var files []node.File
@@ -49,6 +49,7 @@ func TestCallsGoToTheNodesThatHaveTheirFiles(t *testing.T) {
 			if len(ranOn) != len(files) || numMoved > 4 {
 				t.Errorf("%s: %d of %d calls ran on the peer that lacked their file", form, numMoved, len(ranOn))
 			}
-		})
+		}
+		t.Run(form, func(t *testing.T) { synctest.Test(t, round) })
 	}
 }
