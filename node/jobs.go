@@ -317,6 +317,7 @@ func (n *Node) prepareAndSubmit(ctx context.Context, c *CommandJob, header *comm
 		if err := n.work.files.Open(header.Carry, time.Now()); err != nil {
 			return nil, fmt.Errorf("carry: %w", err)
 		}
+		s.DeclareInputs = n.work.files.InputDeclarer(header.Carry.Key, toJobfilesCommands(c.Commands))
 	}
 	s.Show, s.Open = command.Show, decodeCommandResult
 	s.Header, err = header.Append(nil)
@@ -350,7 +351,7 @@ func (n *Node) prepareAndSubmit(ctx context.Context, c *CommandJob, header *comm
 		return nil, err
 	}
 	if header.Carry != nil {
-		n.work.files.Attach(j, header.Carry, toJobfilesCommands(c.Commands))
+		n.work.files.Attach(j, header.Carry)
 	}
 	if proof != nil {
 		n.work.goTracked(func() { <-j.Done(); proof.Remove() })

@@ -11,9 +11,9 @@ import (
 	"github.com/filchsched/filch/testbed/steady"
 )
 
-// TestALaterJobBeginsWithTheFilesThatANodeHas lets one node read two files and write two, in two runs. Later jobs name these
-// files last, and the node must still get them early. The first two tasks may be granted before the others are known.
-func TestALaterJobBeginsWithTheFilesThatANodeHas(t *testing.T) {
+// TestALaterJobGoesToTheFilesThatANodeHas counts the tasks of submitted jobs that filch explain attributes to their files. The
+// node has read or written these files for runs that have ended.
+func TestALaterJobGoesToTheFilesThatANodeHas(t *testing.T) {
 	steady.Needs(t, steady.Facility("views", view.Probe(t.TempDir())))
 	c := newCarrier(t, nil)
 	must := func(args ...string) string {
@@ -22,31 +22,21 @@ func TestALaterJobBeginsWithTheFilesThatANodeHas(t *testing.T) {
 		if code != 0 {
 			t.Fatalf("%v: exit %d: %s", args, code, errs)
 		}
-		return out
+		return strings.TrimSpace(out)
 	}
-	var inputs []string
-	for i := range 12 {
-		inputs = append(inputs, fmt.Sprint("new", i))
-	}
-	inputs = append(inputs, "old-input1", "old-input2", "old-result1", "old-result2")
-	for _, name := range inputs[:14] {
+	inputs := []string{"new1", "read1", "written1", "new2", "read2", "written2"}
+	for _, name := range []string{"new1", "new2", "read1", "read2"} {
 		c.write("data/"+name, name+strings.Repeat("x", 300<<10)) // too large to be read ahead
 	}
-	must("run", "--carry", "--on", "n1", "cksum data/{}", ":::", "old-input1", "old-input2")
-	must("run", "--carry", "--on", "n1", "head -c 200000 /dev/urandom >data/{}", ":::", "old-result1", "old-result2")
+	must("run", "--carry", "--on", "n1", "cksum data/{}", ":::", "read1", "read2", "read1", "read2")
+	must("run", "--carry", "--on", "n1", "head -c 200000 /dev/urandom >data/{}", ":::", "written1", "written2")
 
-	order := strings.Fields(must(append([]string{"run", "--carry", "--on", "n1", "test -s data/{} && echo {}", ":::"}, inputs...)...))
-	if first := strings.Join(order[:6], " "); strings.Count(first, "old") != 4 {
-		t.Errorf("the tasks ran in the order %v", order)
-	}
-
-	c.write("data/new11", strings.Repeat("y", 300<<10)) // a version that no node has
-	job := strings.TrimSpace(must(append([]string{"submit", "--carry", "--on", "n1", "--", "test -s data/{}; true", ":::"}, inputs...)...))
+	job := must(append([]string{"submit", "--carry", "--on", "n1", "--", "cksum data/{}; true", ":::"}, inputs...)...)
 	must("wait", job)
-	for task, isPlacedForData := range map[int]bool{11: false, 15: true} {
+	for task, name := range inputs {
 		story := must("explain", fmt.Sprint(job, "/", task))
-		if strings.Contains(story, "and the input files") != isPlacedForData {
-			t.Errorf("task %d:\n%s", task, story)
+		if strings.Contains(story, "and the input files") == strings.HasPrefix(name, "new") {
+			t.Errorf("the task for %s:\n%s", name, story)
 		}
 	}
 }

@@ -21,7 +21,8 @@ var readAndRest = node.Define("files/where", func(ctx context.Context, f node.Fi
 
 // TestCallsGoToTheNodesThatHaveTheirFiles runs in virtual time. The first round spreads the files over two peers.
 func TestCallsGoToTheNodesThatHaveTheirFiles(t *testing.T) {
-	for _, form := range []string{"MapSlice", "Map"} {
+	// Map makes its calls one by one, so the first of them may be taken before the others exist.
+	for form, most := range map[string]int{"MapSlice": 2, "Map": 6} {
 		round := func(t *testing.T) {
 			c := nodetest.Start(t, 3, nodetest.Workers(1))
 			home, peers := c.Node(0), []string{c.Node(1).ID(), c.Node(2).ID()}
@@ -46,7 +47,7 @@ func TestCallsGoToTheNodesThatHaveTheirFiles(t *testing.T) {
 					numMoved++
 				}
 			}
-			if len(ranOn) != len(files) || numMoved > 4 {
+			if len(ranOn) != len(files) || numMoved > most {
 				t.Errorf("%s: %d of %d calls ran on the peer that lacked their file", form, numMoved, len(ranOn))
 			}
 		}

@@ -63,6 +63,7 @@ type Files struct {
 
 	jobs        map[carry.Key]*home.Job       // the unfinished jobs with files
 	checkpoints map[carry.Key]*jobCheckpoints // those of these jobs that have checkpoints
+	inputs      map[carry.Key]*jobInputs      // see InputDeclarer
 	warnings    []jobWarning                  // the latest warnings, the oldest first
 }
 
@@ -116,7 +117,7 @@ type Command struct {
 func New(c Config) *Files {
 	f := &Files{
 		config: &c, log: c.Log, onWaitReasonChange: c.Table.Steer, retryWake: make(chan struct{}, 1), folderIDSecret: rand.Text(),
-		folders: make(map[carry.Key]*carry.Folder), diskFullReasons: make(map[*home.Job]string), pendingResults: make(map[string]*pendingResult),
+		inputs: make(map[carry.Key]*jobInputs), folders: make(map[carry.Key]*carry.Folder), diskFullReasons: make(map[*home.Job]string), pendingResults: make(map[string]*pendingResult),
 		lateFailures: make(map[core.JobID]string), jobs: make(map[carry.Key]*home.Job),
 		replacedDirReasons: make(map[*home.Job]string), consents: make(map[carry.Key]carry.Consent), checkpoints: make(map[carry.Key]*jobCheckpoints),
 	}
@@ -187,11 +188,10 @@ func (f *Files) Run(ctx context.Context) error {
 
 // Attach passes ownership of the files that Open has opened to the job that was submitted with them. They are closed
 // when the job ends.
-func (f *Files) Attach(j *home.Job, c *command.Carry, commands []Command) {
+func (f *Files) Attach(j *home.Job, c *command.Carry) {
 	if c.Away != nil {
 		f.snapshots.attachJob(c.Away.Snapshot, j)
 	}
-	f.config.Go(func() { f.reportFileLocations(f.config.Table, j.ID, c, commands) })
 	f.closeWhenDone(j, c)
 }
 

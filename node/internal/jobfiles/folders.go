@@ -20,7 +20,6 @@ import (
 	"github.com/filchsched/filch/node/journal"
 	"github.com/filchsched/filch/node/machine"
 	"github.com/filchsched/filch/steal"
-	"github.com/filchsched/filch/steal/core"
 )
 
 // dirResults is the subdirectory of the data directory that stores the file changes of commands until they are written
@@ -140,26 +139,6 @@ func (f *Files) Folder(key carry.Key) *carry.Folder {
 	return f.folders[key]
 }
 
-// reportFileLocations tells the scheduler which files each command of a job names and where they are, so that it can
-// run the commands near their files.
-func (f *Files) reportFileLocations(t *home.Table, id core.JobID, c *command.Carry, all []Command) {
-	folder := f.Folder(c.Key)
-	if folder == nil || len(all) == 0 {
-		return // the job has already ended
-	}
-	l := folder.Locate(func(all []core.Files) { _ = t.Reads(id, all) }) // fails only during shutdown
-	words := func(i int) []string { return append([]string{all[i].Line}, all[i].Argv...) }
-	if len(all) > 1 {
-		l.SetCommon(words(0), words(len(all)-1))
-	}
-	for i := range min(len(all), maxLocatedTasks) {
-		l.Add(uint64(i), words(i))
-	}
-}
-
-// maxLocatedTasks limits the tasks of a job whose files are looked up. Further tasks are placed regardless of their files.
-const maxLocatedTasks = 100_000
-
 // Close closes the files that Open has opened. It does nothing if c is nil.
 func (f *Files) Close(c *command.Carry) {
 	if c == nil {
@@ -171,6 +150,7 @@ func (f *Files) Close(c *command.Carry) {
 		delete(f.folders, c.Key)
 		delete(f.consents, c.Key)
 		delete(f.jobs, c.Key)
+		delete(f.inputs, c.Key)
 		delete(f.checkpoints, c.Key)
 	})
 	if folder != nil {
