@@ -48,7 +48,7 @@ func (s *grantBuilder) addFrom(src *taskSource) {
 // These are the rules of the three stages, in the order in which they apply.
 var (
 	jobFilters  = []jobFilter{lacksRoom, isCold, hasFailedToStartJob, wouldBreakRate, cannotRun, mustNotSubGrant, lacksDirectory}
-	limits      = []limit{inputFiles, withinBudget, prefetching, clusterLimits, offeredResources, worthMoving, withinLinkCapacity, finishedInTime}
+	limits      = []limit{keepsDealtRound, inputFiles, withinBudget, prefetching, clusterLimits, offeredResources, worthMoving, withinLinkCapacity, finishedInTime}
 	taskFilters = []taskFilter{childrenTooYoung, suspectNotAlone, hasFailedToStartTask, needsWarmPeer, wasJustRefused, isNotJournaled}
 )
 
@@ -182,6 +182,7 @@ type grantBuilder struct {
 	// noPrefetchTaskCount is the number of granted tasks of jobs for which the thief gets only one task per free core.
 	noPrefetchTaskCount uint64
 	hasSuspect          bool // the grant has a task that may have crashed a node, which must be granted alone
+	isDeal              bool // the grant has the tasks that were planned for the peer (rounds.go)
 	grantedTasks        uint64
 	parts               []Piece
 	firstProgram        string // Terms.Name of the first part
@@ -243,6 +244,8 @@ func (s *grantBuilder) lease(src *taskSource, span Span, hints lease.GrantHints)
 	}
 	if src.isSecondAttempt {
 		why, choice = reasonSecondAttempt, Choice{}
+	} else if s.isDeal {
+		why = reasonDealt
 	}
 	s.hasSuspect = j.NoteAt(span.Lo).Suspect
 	c.noteAttempt(j, span, s.link.peer)
@@ -263,6 +266,7 @@ func (s *grantBuilder) hintsFor(src *taskSource, span Span) lease.GrantHints {
 	}
 	if j := src.job; j != nil {
 		hints.MayYield, hints.HasFiles, hints.Safe = c.mayYield(j), j.inputs.PeerHasFiles(s.link.peer, span.Lo), j.minRunBeforePreempt(span.Lo)
+		hints.HasFiles = hints.HasFiles || s.isDeal // the holder should not pass such a task on at once
 		hints.Not, hints.Anyway = j.failures.excludedForTask(span.Lo)
 	}
 	return hints

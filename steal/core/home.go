@@ -60,6 +60,7 @@ type job struct {
 	refusal              cause.Cause              // why the job's tasks can never start
 	newUntil             time.Duration            // when the job stops being new for hopelessReason; 0 until a task is ready
 	children             map[uint64]childRecord   // the exported children by index, at least until they have ended; nil for other jobs
+	round                *round                   // where the tasks have run; nil unless the job may be one of several rounds
 	hasSubtrees          bool                     // a task has been reported as advancing (subtrees.go)
 }
 
@@ -107,6 +108,7 @@ func (c *Core) extendJob(ev Extend) {
 // appendTasks adds n queued tasks to the end of a job.
 func (c *Core) appendTasks(j *job, n uint64) {
 	c.endPassOvers(j)
+	c.beginRound(j, n)
 	oldest := j.TaskCount()
 	for r := range j.QueuedSpans() {
 		oldest = r.Lo

@@ -109,6 +109,7 @@ func (c ledgersView) Committed(record *lease.Job, o Commit) {
 		c.learnFromLosers(j, o.Piece.Span)
 	}
 	j.forgetInputSizes(o.Piece.Span)
+	c.recordRound(j, &o)
 	if j.IsDone() {
 		c.finishLearning(j)
 	}
