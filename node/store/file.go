@@ -82,7 +82,10 @@ func splitPieces(r io.Reader, buf []byte, take func(Hash, []byte) error) (File, 
 }
 
 // ZeroPiece returns the hash of a full piece of zeros, which is common in large sparse files.
-var ZeroPiece = sync.OnceValue(func() Hash { return sha256.Sum256(make([]byte, PieceSize)) })
+var ZeroPiece = func() Hash { return zeroPiece }
+
+// zeroPiece is written out, because computing it would delay the first large file of every process.
+var zeroPiece, _ = parseHash("bb9f8df61474d25e71fa00722318cd387396ca1736605e1248821cc0de3d3af8")
 
 // Holes returns how many bytes of a file may be holes, which is its size minus its allocated space. Compression also
 // causes such a difference. Only the content shows where the holes are, because file systems have reported data as
