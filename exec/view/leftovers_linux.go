@@ -112,8 +112,15 @@ type process struct {
 
 // readProcess reads /proc/PID/stat for a process or a thread.
 func readProcess(pid int) (p process, ok bool) {
-	line, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
-	s, ok := procstat.Parse(line)
+	// os.ReadFile would take three times as many system calls, for each process of the machine.
+	fd, err := unix.Open("/proc/"+strconv.Itoa(pid)+"/stat", unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return p, false
+	}
+	defer unix.Close(fd)
+	var line [2048]byte
+	n, _ := unix.Read(fd, line[:])
+	s, ok := procstat.Parse(line[:max(n, 0)])
 	return process{name: s.Name, pid: s.PID, parent: s.Parent, isBusy: s.State == 'R' || s.State == 'D', cpuTicks: s.CPUTicks}, ok
 }
 

@@ -11,6 +11,7 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -23,11 +24,72 @@ import (
 
 // A caller is the thread that waits for the reply to a FUSE request.
 type caller struct {
-	threadID    uint32          // the thread ID, or 0 if the thread is outside this PID namespace
-	interrupted <-chan struct{} // closed at the thread's first signal or, if pid is 0, when the caller gives up
+	threadID      uint32          // the thread ID, or 0 if the thread is outside this PID namespace
+	interrupted   <-chan struct{} // closed at the thread's first signal or, if pid is 0, when the caller gives up
+	lastInspected *syscallFile    // may be nil
 }
 
-func callerOf(cancel <-chan struct{}, h *fuse.InHeader) caller { return caller{h.Pid, cancel} }
+func (s *Server) callerOf(cancel <-chan struct{}, h *fuse.InHeader) caller {
+	return caller{h.Pid, cancel, &s.lastInspected}
+}
+
+// A syscallFile keeps /proc/TID/syscall open for the thread that was inspected last. A program that works through many files
+// is inspected for each of them, and opening the file costs more than reading it. The kernel checks permissions at each read,
+// and a read fails once the thread has ended, even if its ID is reused.
+type syscallFile struct {
+	mu       sync.Mutex
+	threadID uint32 // 0 if no file is open
+	fd       int
+}
+
+// take returns the descriptor for a thread if it is open. The caller then owns it. f may be nil.
+func (f *syscallFile) take(threadID uint32) (fd int, ok bool) {
+	if f == nil || threadID == 0 {
+		return -1, false
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.threadID != threadID {
+		return -1, false
+	}
+	f.threadID = 0
+	return f.fd, true
+}
+
+// keep takes over the descriptor for a thread, and closes the previous one. f may be nil.
+func (f *syscallFile) keep(threadID uint32, fd int) {
+	if f == nil {
+		_ = unix.Close(fd)
+		return
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.threadID != 0 {
+		_ = unix.Close(f.fd)
+	}
+	f.threadID, f.fd = threadID, fd
+}
+
+func (f *syscallFile) close() { f.keep(0, -1) }
+
+// openSyscall opens the thread's file /proc/TID/syscall, and reads it into buf. The caller passes fd to syscallFile.keep.
+func (c caller) openSyscall(buf []byte) (fd, n int, err error) {
+	fd, isOpen := c.lastInspected.take(c.threadID)
+	if isOpen {
+		if n, err = unix.Pread(fd, buf, 0); err == nil {
+			return fd, n, nil
+		}
+		_ = unix.Close(fd)
+	}
+	fd, err = unix.Open("/proc/"+strconv.Itoa(int(c.threadID))+"/syscall", unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return -1, 0, err
+	}
+	if n, err = unix.Pread(fd, buf, 0); err != nil {
+		_ = unix.Close(fd)
+	}
+	return fd, n, err
+}
 
 var errKilled = errors.New("a process of the command was killed while it waited for a file from another node")
 
@@ -207,12 +269,11 @@ const maxYields = 4
 // The error wraps fs.ErrPermission if this process may not inspect the thread.
 func (c caller) currentSyscall() (name string, args [4]uint64, err error) {
 	var buf [256]byte
-	fd, err := unix.Open("/proc/"+strconv.Itoa(int(c.threadID))+"/syscall", unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	fd, n, err := c.openSyscall(buf[:])
 	if err != nil {
 		return "", args, err
 	}
-	defer unix.Close(fd)
-	n, err := unix.Pread(fd, buf[:], 0)
+	defer c.lastInspected.keep(c.threadID, fd)
 	for began, try := time.Now(), 0; err == nil && string(buf[:n]) == "running\n" && time.Since(began) < threadBlockTimeout; try++ {
 		if try < maxYields {
 			_, _, _ = unix.Syscall(unix.SYS_SCHED_YIELD, 0, 0, 0)

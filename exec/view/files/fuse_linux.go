@@ -35,7 +35,7 @@ type fuseHandler struct {
 func (k *fuseHandler) String() string { return "filch" }
 
 func (k *fuseHandler) Lookup(cancel <-chan struct{}, in *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
-	c := callerOf(cancel, in)
+	c := k.callerOf(cancel, in)
 	var n *tree.Node
 	err := k.askHomeUntilResolved(c, func() (q *tree.Question) {
 		n, q = k.tree.Lookup(in.NodeId, name)
@@ -155,7 +155,7 @@ func (k *fuseHandler) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *f
 	}
 	k.fillAttributes(&n, &out.Attr)
 	if k.outdated.has(nil, n.Path, accessContents) { // the kernel asks before it reads beyond the end of the file
-		return k.checkOutdated(callerOf(cancel, &in.InHeader), n.Path, accessContents)
+		return k.checkOutdated(k.callerOf(cancel, &in.InHeader), n.Path, accessContents)
 	}
 	out.SetTimeout(cacheTTL)
 	return fuse.OK
@@ -174,7 +174,7 @@ func (k *fuseHandler) Readlink(_ <-chan struct{}, in *fuse.InHeader) ([]byte, fu
 var dotEntries = [2]tree.Entry{{Name: ".", Mode: tree.TypeFolder}, {Name: "..", Mode: tree.TypeFolder}}
 
 func (k *fuseHandler) ReadDir(cancel <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {
-	return k.listDir(callerOf(cancel, &in.InHeader), in, func(e *tree.Entry) bool {
+	return k.listDir(k.callerOf(cancel, &in.InHeader), in, func(e *tree.Entry) bool {
 		return out.AddDirEntry(fuse.DirEntry{Name: e.Name, Mode: e.Mode, Ino: inodeNumber(e)})
 	})
 }
@@ -182,7 +182,7 @@ func (k *fuseHandler) ReadDir(cancel <-chan struct{}, in *fuse.ReadIn, out *fuse
 // ReadDirPlus lists a directory with attributes, which saves the kernel a lookup for each name.
 func (k *fuseHandler) ReadDirPlus(cancel <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {
 	dir, _ := k.node(in.NodeId)
-	return k.listDir(callerOf(cancel, &in.InHeader), in, func(e *tree.Entry) bool {
+	return k.listDir(k.callerOf(cancel, &in.InHeader), in, func(e *tree.Entry) bool {
 		one := out.AddDirLookupEntry(fuse.DirEntry{Name: e.Name, Mode: e.Mode, Ino: inodeNumber(e)})
 		if one == nil || e == &dotEntries[0] || e == &dotEntries[1] {
 			return one != nil
@@ -232,7 +232,7 @@ func (k *fuseHandler) listDir(c caller, in *fuse.ReadIn, add func(*tree.Entry) b
 }
 
 func (k *fuseHandler) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
-	c := callerOf(cancel, &in.InHeader)
+	c := k.callerOf(cancel, &in.InHeader)
 	f, n, status := k.openForRead(c, in.NodeId)
 	if status != fuse.OK {
 		return nil, status
@@ -278,7 +278,7 @@ func (k *fuseHandler) openForRead(c caller, id uint64) (*openFile, tree.Node, fu
 
 // Lseek finds the holes in a file, so that a copy of a sparse file is sparse, too.
 func (k *fuseHandler) Lseek(cancel <-chan struct{}, in *fuse.LseekIn, out *fuse.LseekOut) fuse.Status {
-	f, _, status := k.openForRead(callerOf(cancel, &in.InHeader), in.NodeId)
+	f, _, status := k.openForRead(k.callerOf(cancel, &in.InHeader), in.NodeId)
 	if status != fuse.OK {
 		return status
 	}

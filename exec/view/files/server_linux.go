@@ -46,6 +46,7 @@ type Server struct {
 	lateListings    sync.Map // by node ID, the []tree.Entry that awaitListing has received
 
 	watcher          atomic.Pointer[Watcher]
+	lastInspected    syscallFile
 	missingNames     missingNameCounter
 	looks            lookCounter
 	trueOwnerEntries trueOwnerEntries
@@ -106,6 +107,7 @@ func (s *Server) Close() error {
 	s.stopReading()
 	s.goroutines.Wait()
 	s.openFiles.closeAll()
+	s.lastInspected.close()
 	splice.ClearSplicePool() // go-fuse never closes its unused pipes
 	return unix.Close(s.fuseFD)
 }
@@ -211,6 +213,7 @@ func (m *Moment) Owner(e *tree.Entry) (mode, uid, gid uint32) {
 func (m *Moment) End() {
 	m.server.outdated.forget(m)
 	m.server.openFiles.endCommand(m)
+	m.server.lastInspected.close()
 	m.server.mu.Lock()
 	stale := m.server.tree.End(m.treeMoment)
 	m.server.mu.Unlock()

@@ -97,7 +97,7 @@ func (k *fuseHandler) reportCreation(c caller, dir *tree.Node, name string) bool
 // overlay is copying a file for writing. It avoids ENOSYS, which would stop the kernel from asking again.
 func (k *fuseHandler) ListXAttr(cancel <-chan struct{}, in *fuse.InHeader, _ []byte) (uint32, fuse.Status) {
 	n, ok := k.node(in.NodeId)
-	switch c, w := callerOf(cancel, in), k.watcher.Load(); {
+	switch c, w := k.callerOf(cancel, in), k.watcher.Load(); {
 	case !ok || w == nil:
 	case n.Entry.Type() == tree.TypeFile:
 		if n.Entry.Nlink > 1 {
