@@ -69,7 +69,7 @@ func writeSkippingZeros(w io.Writer, b []byte) (err error) {
 // CopyPieces copies size bytes of f, starting at offset from, to w and preserves holes. It calls take with each piece
 // that it has read.
 func CopyPieces(w io.Writer, f *os.File, from, size int64, take func(piece []byte)) error {
-	holes, buf := store.HasHoles(f), make([]byte, min(size, store.PieceSize))
+	holes, buf := size >= minHoleSize && store.HasHoles(f), make([]byte, min(size, store.PieceSize))
 	for at := int64(0); at < size; at += int64(len(buf)) {
 		buf = buf[:min(size-at, store.PieceSize)]
 		_, err := f.ReadAt(buf, from+at)
