@@ -42,12 +42,12 @@ func isFolded(name string) bool {
 
 // A nameSet is a set of file or directory name patterns. A pattern may include the name of the parent directory.
 type nameSet struct {
-	exact              map[[2]string]bool // patterns without wildcards, keyed by parent (or "" for any) and name
-	prefixes, suffixes []string           // the fixed parts of patterns like "name*" and "*.name"
+	parentsByName      map[string][]string // the patterns without wildcards; the parent "" stands for any
+	prefixes, suffixes []string            // the fixed parts of patterns like "name*" and "*.name"
 }
 
 func newNameSet(all string) (n nameSet) {
-	n.exact = make(map[[2]string]bool)
+	n.parentsByName = make(map[string][]string)
 	for _, p := range strings.Fields(all) {
 		if prefix, ok := strings.CutSuffix(p, "*"); ok {
 			n.prefixes = append(n.prefixes, prefix)
@@ -55,7 +55,7 @@ func newNameSet(all string) (n nameSet) {
 			n.suffixes = append(n.suffixes, suffix)
 		} else {
 			folder, name := path.Split(p)
-			n.exact[[2]string{strings.TrimSuffix(folder, "/"), name}] = true
+			n.parentsByName[name] = append(n.parentsByName[name], strings.TrimSuffix(folder, "/"))
 		}
 	}
 	return n
@@ -63,7 +63,8 @@ func newNameSet(all string) (n nameSet) {
 
 // has reports whether a name in the given parent directory is in the set. Both must be folded with foldName.
 func (n *nameSet) has(folder, name string) bool {
-	return n.exact[[2]string{"", name}] || n.exact[[2]string{folder, name}] ||
+	parents := n.parentsByName[name]
+	return slices.Contains(parents, "") || slices.Contains(parents, folder) ||
 		slices.ContainsFunc(n.prefixes, func(p string) bool { return strings.HasPrefix(name, p) }) ||
 		slices.ContainsFunc(n.suffixes, func(p string) bool { return strings.HasSuffix(name, p) })
 }

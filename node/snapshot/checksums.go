@@ -82,7 +82,7 @@ func (c *Checksums) describeAll() error {
 	}
 	defer root.Close()
 	var b batch
-	if err := c.describeTree(root, ".", "/", &b); err != nil {
+	if err := c.describeTrees(root, "/", []string{"."}, &b); err != nil {
 		return err
 	}
 	c.put(&b, aboutKey, entry{Exists: true, Data: string(about)})
@@ -90,22 +90,51 @@ func (c *Checksums) describeAll() error {
 	return nil
 }
 
-// describeTree records the path at, which has the given name in the directory parent, and everything below it.
-func (c *Checksums) describeTree(parent *os.Root, name, at string, b *batch) error {
-	e, err := describe(parent, name, entry{})
-	if c.put(b, at, e); err != nil || !e.Mode.IsDir() {
-		return err
+// describeWorkers is how many files of a directory are hashed at a time. The user is waiting for a new snapshot.
+const describeWorkers = 4
+
+// describeTrees records the given names in root, which is the directory at, and everything below them.
+func (c *Checksums) describeTrees(root *os.Root, at string, names []string, b *batch) error {
+	entries, errs := make([]entry, len(names)), make([]error, len(names))
+	var workers sync.WaitGroup
+	for first := range min(describeWorkers, len(names)) {
+		workers.Go(func() {
+			for i := first; i < len(names); i += describeWorkers {
+				entries[i], errs[i] = describe(root, names[i], entry{})
+			}
+		})
 	}
+	workers.Wait()
+	for i, name := range names {
+		err := errs[i]
+		c.put(b, path.Join(at, name), entries[i])
+		if err == nil && entries[i].Mode.IsDir() {
+			err = c.describeChildren(root, name, path.Join(at, name), b)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// describeChildren records everything below the directory at, which has the given name in parent.
+func (c *Checksums) describeChildren(parent *os.Root, name, at string, b *batch) error {
 	dir, err := parent.OpenRoot(name)
 	if err != nil {
 		return err
 	}
 	defer dir.Close()
-	children, err := fs.ReadDir(dir.FS(), ".")
-	for i := 0; i < len(children) && err == nil; i++ {
-		err = c.describeTree(dir, children[i].Name(), path.Join(at, children[i].Name()), b)
+	listing, err := dir.Open(".")
+	if err != nil {
+		return err
 	}
-	return err
+	names, err := listing.Readdirnames(-1) // ReadDir would stat each file once more
+	if err = errors.Join(err, listing.Close()); err != nil {
+		return err
+	}
+	slices.Sort(names)
+	return c.describeTrees(dir, at, names, b)
 }
 
 // describe returns the entry for a name in root. was is the previous entry. If a file is still the same inode, it has

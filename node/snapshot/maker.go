@@ -8,6 +8,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"syscall"
 	"time"
 
 	"github.com/filchsched/filch/exec/durable"
@@ -139,7 +140,7 @@ func (m *Maker) File(at string, e *tree.Entry, write func(*os.File) error) (err 
 	if err != nil {
 		return err
 	}
-	f, err := dir.OpenFile(name, os.O_WRONLY|os.O_CREATE, 0o600)
+	f, err := dir.OpenFile(name, os.O_WRONLY|os.O_CREATE|syscall.O_NONBLOCK, 0o600) // O_NONBLOCK saves package os four system calls
 	// A permission error means that a read-only placeholder for the file exists.
 	if errors.Is(err, fs.ErrPermission) && dir.Chmod(name, 0o600|Hollow) == nil {
 		f, err = dir.OpenFile(name, os.O_WRONLY, 0)

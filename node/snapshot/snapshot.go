@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 
 	"github.com/filchsched/filch/exec/view/tree"
 	"github.com/filchsched/filch/internal/cause"
@@ -205,7 +206,7 @@ func (s *Snapshot) Open(at string, e *tree.Entry) (*os.File, error) {
 	if err := s.verify(at, true); err != nil {
 		return nil, err
 	}
-	f, err := s.files.Open(relPath(at))
+	f, err := s.files.OpenFile(relPath(at), os.O_RDONLY|syscall.O_NONBLOCK, 0) // O_NONBLOCK saves package os four system calls
 	if err != nil {
 		if err = s.missingError(at); errors.Is(err, fs.ErrNotExist) {
 			err = &fs.PathError{Op: "read", Path: at, Err: machine.ErrChanged}

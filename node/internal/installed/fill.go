@@ -46,8 +46,12 @@ func (s *Set) missing(c Coverage) (all []file) {
 		return nil
 	}
 	var rest []file
-	covers := s.Partial.matcher()
-	for f := range s.index.files() {
+	covers, parents := s.Partial.matcher(), make(map[string]bool)
+	for _, at := range s.Partial.Paths {
+		parents[path.Dir(at)] = true
+	}
+	mayHaveCoveredFiles := func(dir string) bool { return c == Full || parents[dir] || covers(dir) }
+	for f := range s.index.filesIn(mayHaveCoveredFiles) {
 		switch _, ok := s.pool.find(s.versionOf(&f)); {
 		case ok:
 		case covers(f.path):

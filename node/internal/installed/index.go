@@ -216,12 +216,18 @@ func fileAt(at string, e *tree.Entry) file { return file{at, e.Size, e.MTime, e.
 func hasContents(e *tree.Entry) bool { return e.Type() == tree.TypeFile && !e.Withheld && e.Size > 0 }
 
 // files yields the files with contents that members may read, with those of a directory next to each other.
-func (x *index) files() iter.Seq[file] {
+func (x *index) files() iter.Seq[file] { return x.filesIn(func(string) bool { return true }) }
+
+// filesIn is like files, but decodes only the directories whose keys isWanted accepts.
+func (x *index) filesIn(isWanted func(key string) bool) iter.Seq[file] {
 	return func(yield func(file) bool) {
 		for _, chunk := range x.chunks {
 			for r := (decoder{rest: chunk}); len(r.rest) > 0; {
-				key := string(r.bytes())
-				d, _ := decodeDirectory(key, r.bytes())
+				key, encoded := string(r.bytes()), r.bytes()
+				if !isWanted(key) {
+					continue
+				}
+				d, _ := decodeDirectory(key, encoded)
 				for i := range d.entries {
 					if e := &d.entries[i]; hasContents(e) && !yield(fileAt(childKey(key, e.Name), e)) {
 						return
