@@ -26,7 +26,8 @@ const allCases = `
 	uts:9x1:testbed:labels uts:32x1:testbed:labels uts:32x4:testbed:labels
 	sort:32x1:testbed:labels sort:32x1:testbed:flat sort:9x1:wan:labels sort:9x1:wan:rtt sort:9x1:wan:flat
 	sort:32x1:wan:labels sort:32x1:wan:flat
-	loop:9x1:testbed:labels blocking:9x1:testbed:labels bigmap:9x1:testbed:labels kmeans:9x1:testbed:labels`
+	loop:9x1:testbed:labels blocking:9x1:testbed:labels bigmap:9x1:testbed:labels kmeans:9x1:testbed:labels
+	kmeans:32x1:testbed:labels`
 
 // TestBenchmark prints the figures of the selected cases. It fails only if a result is wrong.
 func TestBenchmark(t *testing.T) {
