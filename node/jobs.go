@@ -317,7 +317,7 @@ func (n *Node) prepareAndSubmit(ctx context.Context, c *CommandJob, header *comm
 		if err := n.work.files.Open(header.Carry, time.Now()); err != nil {
 			return nil, fmt.Errorf("carry: %w", err)
 		}
-		s.DeclareInputs = n.work.files.InputDeclarer(header.Carry.Key, toJobfilesCommands(c.Commands))
+		s.Inputs = n.work.files.InputsOf(header.Carry.Key, toJobfilesCommands(c.Commands))
 	}
 	s.Show, s.Open = command.Show, decodeCommandResult
 	s.Header, err = header.Append(nil)

@@ -275,8 +275,8 @@ func (l *depGraph) propagate(x *depJob, s core.Span, done bool) {
 			if j != nil {
 				all = append(all, core.Release{Job: j.ID, Span: free})
 			}
-			if j != nil && j.declareInputs != nil {
-				j.declareInputs(j.ID, free, false) // the dependencies may have written the files
+			if j != nil && j.inputs != nil {
+				j.inputs.Declare(j.ID, free, false) // the dependencies may have written the files
 			}
 		}
 		if len(all) > 0 && l.table.driver != nil { // without a driver yet, Job.Restored reports these tasks later

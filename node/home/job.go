@@ -65,8 +65,8 @@ type Job struct {
 	size          int64 // bytes of the encoded tasks and of the records of retained files
 	formatTask    func([]byte) string
 	parsePrinted  func([]byte) (Printed, error)
-	declareInputs func(core.JobID, core.Span, bool)
-	export        Exporter // set by the method exporter
+	inputs        TaskInputs // may be nil
+	export        Exporter   // set by the method exporter
 	exportOnce    sync.Once
 	excerptBytes  atomic.Int64 // the size of the excerpts that this process has made of the job's output
 

@@ -65,10 +65,13 @@ func (j *Job) stageChanges(c *core.Commit, ran time.Duration, outputs []steal.Ou
 	if i := slices.IndexFunc(outputs, func(o steal.Output) bool { return o.Name == Files && o.Data != nil && o.Data.Len() > 0 }); i >= 0 {
 		changes = outputs[i].Data
 	}
+	if j.inputs != nil && c.State == task.Done {
+		j.inputs.Ran(c.Piece.Lo, c.Host)
+	}
 	if j.table.Stage == nil || j.Kind != task.KindProc || c.State == task.Cancelled || changes == nil && len(j.Files()) == 0 {
 		return func() {}
 	}
-	place, err := j.table.Stage.Stage(j, Outcome{Index: int(c.Piece.Lo), State: c.State, Attempt: c.Piece.Attempt.N, Ran: ran}, changes, c.MayRerun)
+	place, err := j.table.Stage.Stage(j, Outcome{Index: int(c.Piece.Lo), State: c.State, Host: string(c.Host), Attempt: c.Piece.Attempt.N, Ran: ran}, changes, c.MayRerun)
 	discarded := new(Discarded)
 	switch waits := errors.Is(err, ErrNoRoom); {
 	case errors.As(err, &discarded):

@@ -22,9 +22,7 @@ type Submission struct {
 	After  []Link     // the jobs that the tasks depend on
 	Again  *Again     // the tasks of another job that this job retries, or nil
 	Later  bool       // no task starts until Table.Start is called
-	// DeclareInputs, if not nil, tells the scheduler which files some tasks read (Table.Reads). It is called for all tasks
-	// before they can start. It is called again, and must not block then, for tasks whose dependencies have finished.
-	DeclareInputs func(job core.JobID, tasks core.Span, mayBlock bool)
+	Inputs TaskInputs // knows the files that the tasks read; may be nil
 	// Show, if not nil, returns a human-readable description of an encoded task.
 	Show func(body []byte) string
 	// Open decodes the value of a command's outcome, which may contain its output. If Open is nil, the value is the
@@ -40,6 +38,15 @@ func (s *Submission) Len() int {
 		return s.Series.N
 	}
 	return len(s.Bodies)
+}
+
+// TaskInputs tells the scheduler which files the tasks of a job read (Table.Reads).
+type TaskInputs interface {
+	// Declare is called for all tasks before they can start. It is called again, and must not block then, for tasks whose
+	// dependencies have finished.
+	Declare(job core.JobID, tasks core.Span, mayBlock bool)
+	// Ran is called when a task has succeeded on the given node.
+	Ran(index uint64, host core.PeerID)
 }
 
 // Submit validates a submission and creates its job. The error wraps ErrTooMany if a limit is exceeded, and is ErrEnded
@@ -105,8 +112,8 @@ func (t *Table) Submit(ctx context.Context, s Submission) (*Job, error) {
 
 // Start starts a job that was submitted with Later set.
 func (t *Table) Start(j *Job) error {
-	if j.declareInputs != nil {
-		j.declareInputs(j.ID, core.Span{Hi: uint64(j.N)}, true)
+	if j.inputs != nil {
+		j.inputs.Declare(j.ID, core.Span{Hi: uint64(j.N)}, true)
 	}
 	j.scheduleStart()
 	if j.stageWaitReason() != "" {
@@ -145,7 +152,7 @@ func (t *Table) newJob(s *Submission, at time.Time) *Job {
 	j := &Job{
 		Title: s.Title, Name: s.Terms.Name, Kind: s.Terms.Kind, N: s.Len(), Nice: int(s.Terms.Nice), Submitted: at,
 		table: t, terms: s.Terms, tasks: taskBodies{bodies: s.Bodies, series: s.Series}, formatTask: s.Show, parsePrinted: s.Open, files: s.Files, dependsOn: s.After, retryOf: s.Again,
-		outcomes: newOutcomes(s.Len()), newOutcome: make(chan struct{}), done: make(chan struct{}), nodeCrashes: 1, declareInputs: s.DeclareInputs,
+		outcomes: newOutcomes(s.Len()), newOutcome: make(chan struct{}), done: make(chan struct{}), nodeCrashes: 1, inputs: s.Inputs,
 	}
 	j.encodedHeader.Store(&storedHeader{whole: s.Header})
 	j.notBefore.Store(toUnixNano(s.At))

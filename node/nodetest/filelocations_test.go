@@ -21,8 +21,9 @@ var readAndRest = node.Define("files/where", func(ctx context.Context, f node.Fi
 
 // TestCallsGoToTheNodesThatHaveTheirFiles runs in virtual time. The first round spreads the files over two peers.
 func TestCallsGoToTheNodesThatHaveTheirFiles(t *testing.T) {
-	// Map makes its calls one by one, so the first of them may be taken before the others exist.
-	for form, most := range map[string]int{"MapSlice": 2, "Map": 6} {
+	// Without the table, 12 calls move. With it, a few of the first and last calls may.
+	const most = 8
+	for _, form := range []string{"MapSlice", "Map"} {
 		round := func(t *testing.T) {
 			c := nodetest.Start(t, 3, nodetest.Workers(1))
 			home, peers := c.Node(0), []string{c.Node(1).ID(), c.Node(2).ID()}
@@ -35,9 +36,9 @@ func TestCallsGoToTheNodesThatHaveTheirFiles(t *testing.T) {
 			}
 			var ranOn []string
 			if form == "MapSlice" {
-				ranOn, _ = readAndRest.MapSlice(t.Context(), home, files)
+				ranOn, _ = readAndRest.MapSlice(t.Context(), home, files, node.Avoid(home.ID()))
 			} else {
-				for o := range readAndRest.Map(t.Context(), home, slices.Values(files)) {
+				for o := range readAndRest.Map(t.Context(), home, slices.Values(files), node.Avoid(home.ID())) {
 					ranOn = append(ranOn, o.Value)
 				}
 			}

@@ -63,7 +63,7 @@ type Files struct {
 
 	jobs        map[carry.Key]*home.Job       // the unfinished jobs with files
 	checkpoints map[carry.Key]*jobCheckpoints // those of these jobs that have checkpoints
-	inputs      map[carry.Key]*jobInputs      // see InputDeclarer
+	inputs      map[carry.Key]*jobInputs      // see InputsOf
 	warnings    []jobWarning                  // the latest warnings, the oldest first
 }
 

@@ -210,15 +210,10 @@ func (f *Files) stageCarried(j *home.Job, c *command.Carry, o home.Outcome, chan
 			return none, fmt.Errorf("cannot replicate the files that the command read: %w", err)
 		}
 	}
-	peer := o.Host
-	if peer == f.config.ID {
-		peer = ""
-	}
-	folder.TaskRan(uint64(o.Index), peer)
 	if changes == nil {
 		return none, nil
 	}
-	policy := carry.Policy{Peer: peer, Succeeded: o.State == task.Done, MayRerun: mayRerun, Name: fmt.Sprint(o.Index), KeepIn: f.keepDir()}
+	policy := carry.Policy{Peer: f.peerOrNone(o.Host), Succeeded: o.State == task.Done, MayRerun: mayRerun, Name: fmt.Sprint(o.Index), KeepIn: f.keepDir()}
 	if c.Away != nil {
 		policy.KeptOn = f.config.Name
 	}

@@ -2,6 +2,7 @@ package jobfiles
 
 import (
 	"github.com/filchsched/filch/node/carry"
+	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -24,21 +25,45 @@ func (in *jobInputs) words(task uint64) []string {
 	return append([]string{in.commands[task].Line}, in.commands[task].Argv...)
 }
 
-// InputDeclarer returns the home.Submission.DeclareInputs for a job whose files Open has opened under key.
-func (f *Files) InputDeclarer(key carry.Key, commands []Command) func(core.JobID, core.Span, bool) {
+// InputsOf returns the home.Submission.Inputs for a job whose files Open has opened under key.
+func (f *Files) InputsOf(key carry.Key, commands []Command) home.TaskInputs {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.inputs[key] = &jobInputs{commands: commands[:min(len(commands), maxLocatedTasks)]}
-	return func(id core.JobID, tasks core.Span, mayBlock bool) {
-		if mayBlock {
-			first := core.Span{Lo: tasks.Lo, Hi: min(tasks.Hi, tasks.Lo+maxAwaitedTasks)}
-			f.declareInputs(key, id, first)
-			tasks.Lo = first.Hi
-		}
-		if tasks.Len() > 0 {
-			f.config.Go(func() { f.declareInputs(key, id, tasks) })
-		}
+	return inputsRef{f, key}
+}
+
+// An inputsRef implements home.TaskInputs. It has only the key, because the node remembers a job long after it has ended.
+type inputsRef struct {
+	files *Files
+	key   carry.Key
+}
+
+// Declare implements home.TaskInputs.
+func (r inputsRef) Declare(id core.JobID, tasks core.Span, mayBlock bool) {
+	if mayBlock {
+		first := core.Span{Lo: tasks.Lo, Hi: min(tasks.Hi, tasks.Lo+maxAwaitedTasks)}
+		r.files.declareInputs(r.key, id, first)
+		tasks.Lo = first.Hi
 	}
+	if tasks.Len() > 0 {
+		r.files.config.Go(func() { r.files.declareInputs(r.key, id, tasks) })
+	}
+}
+
+// Ran implements home.TaskInputs.
+func (r inputsRef) Ran(index uint64, host core.PeerID) {
+	if folder := r.files.Folder(r.key); folder != nil {
+		folder.TaskRan(index, r.files.peerOrNone(string(host)))
+	}
+}
+
+// peerOrNone returns the ID of a node, or "" if it is this node, which has all files anyway.
+func (f *Files) peerOrNone(id string) string {
+	if id == f.config.ID {
+		return ""
+	}
+	return id
 }
 
 // declareInputs looks up the files of some tasks, unless their job has ended.
