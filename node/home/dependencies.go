@@ -272,11 +272,15 @@ func (l *depGraph) propagate(x *depJob, s core.Span, done bool) {
 		var all []core.Event
 		j := e.to.job.Load()
 		for _, free := range l.releaseReady(e.to, some) {
-			if j != nil {
+			switch {
+			case j == nil:
+			case j.inputs != nil: // the dependencies may have written the tasks' files
+				l.table.runLater(func() {
+					j.inputs.Declare(j.ID, free)
+					_ = l.table.driver.Tell(core.Release{Job: j.ID, Span: free}) // a stopped driver starts nothing
+				})
+			default:
 				all = append(all, core.Release{Job: j.ID, Span: free})
-			}
-			if j != nil && j.inputs != nil {
-				j.inputs.Declare(j.ID, free, false) // the dependencies may have written the files
 			}
 		}
 		if len(all) > 0 && l.table.driver != nil { // without a driver yet, Job.Restored reports these tasks later

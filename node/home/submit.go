@@ -42,9 +42,9 @@ func (s *Submission) Len() int {
 
 // TaskInputs tells the scheduler which files the tasks of a job read (Table.Reads).
 type TaskInputs interface {
-	// Declare is called for all tasks before they can start. It is called again, and must not block then, for tasks whose
-	// dependencies have finished.
-	Declare(job core.JobID, tasks core.Span, mayBlock bool)
+	// Declare is called for all tasks before they can start, and again for tasks whose dependencies have finished. It may
+	// block briefly.
+	Declare(job core.JobID, tasks core.Span)
 	// Ran is called when a task has succeeded on the given node.
 	Ran(index uint64, host core.PeerID)
 }
@@ -113,7 +113,7 @@ func (t *Table) Submit(ctx context.Context, s Submission) (*Job, error) {
 // Start starts a job that was submitted with Later set.
 func (t *Table) Start(j *Job) error {
 	if j.inputs != nil {
-		j.inputs.Declare(j.ID, core.Span{Hi: uint64(j.N)}, true)
+		j.inputs.Declare(j.ID, core.Span{Hi: uint64(j.N)})
 	}
 	j.scheduleStart()
 	if j.stageWaitReason() != "" {

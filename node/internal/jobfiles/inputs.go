@@ -11,7 +11,7 @@ import (
 const (
 	// maxLocatedTasks limits the tasks of a job whose files are looked up. Further tasks are placed regardless of their files.
 	maxLocatedTasks = 100_000
-	// maxAwaitedTasks is for how many tasks a submission waits until their files have been looked up.
+	// maxAwaitedTasks is how many tasks are looked up before any of them may start. The others follow in the background.
 	maxAwaitedTasks = 256
 )
 
@@ -40,12 +40,10 @@ type inputsRef struct {
 }
 
 // Declare implements home.TaskInputs.
-func (r inputsRef) Declare(id core.JobID, tasks core.Span, mayBlock bool) {
-	if mayBlock {
-		first := core.Span{Lo: tasks.Lo, Hi: min(tasks.Hi, tasks.Lo+maxAwaitedTasks)}
-		r.files.declareInputs(r.key, id, first)
-		tasks.Lo = first.Hi
-	}
+func (r inputsRef) Declare(id core.JobID, tasks core.Span) {
+	first := core.Span{Lo: tasks.Lo, Hi: min(tasks.Hi, tasks.Lo+maxAwaitedTasks)}
+	r.files.declareInputs(r.key, id, first)
+	tasks.Lo = first.Hi
 	if tasks.Len() > 0 {
 		r.files.config.Go(func() { r.files.declareInputs(r.key, id, tasks) })
 	}
