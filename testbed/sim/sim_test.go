@@ -118,6 +118,7 @@ func TestKeptSeeds(t *testing.T) {
 		{5400, "operators"},   // a home node regains a GPU for which its own job is waiting
 		{113, "restarts"},     // a holder restarts while its old command is still dying
 		{5000011043, "flaps"}, // a holder that the journal has dropped returns with a suspended command
+		{6200079320, "flaps"}, // the last peer that had a call's function has been silent for so long that it is forgotten
 	} {
 		if why := newWorld(kept.seed, false, themes[kept.theme]...).playWithinMemory(); why != "" {
 			t.Errorf("seed %d: %s\nagain: go test ./testbed/sim -run TestSimulation -seed %d -theme %q", kept.seed, why, kept.seed, kept.theme)

@@ -161,6 +161,7 @@ func (l *Ledger) pruneIdleLinks() {
 	for p, d := range l.downlinks {
 		if !d.inActiveList && d.isIdle() && !l.observer.RefersTo(d) && l.Now-d.lastHeardAt >= IdleLinkTTL {
 			delete(l.downlinks, p)
+			l.RecheckStartFailuresSoon() // the record said which functions the peer has
 		}
 	}
 }
