@@ -377,6 +377,7 @@ func (c *controlChannel) readLoop(s Stream, r *bufio.Reader, preface bool) {
 			return
 		}
 		c.peerIncarnation = p.Inc
+		c.driver.narrowLinks.forget(c.peer)
 	}
 	err := c.readFrames(r)
 	if err != io.EOF {
