@@ -119,6 +119,9 @@ func (w *watchedTasks) Begin(a live.Attempt, _ bool) (at [2]int64, v live.Verdic
 		return at, live.Stop
 	}
 	if a.ID != t.attempt {
+		if t.mayBeTrimmed { // the earlier attempt's outcome may still count, and continues what has been shown
+			return at, live.Stop
+		}
 		t.restart(a.ID)
 	}
 	return t.shown, live.Send
@@ -278,7 +281,7 @@ func (t *watchedTask) printRest(f *finishedTask) error {
 	return nil
 }
 
-// printTrimmed is like printRest for an outcome that omits the beginning of its output. If another attempt has been shown since,
+// printTrimmed is like printRest for an outcome that omits the beginning of its output. If a local attempt has been shown since,
 // that beginning cannot be printed again, and the task fails.
 func (t *watchedTask) printTrimmed(f *finishedTask) error {
 	if !t.mayBeTrimmed || f.omitted != t.shown {

@@ -81,10 +81,14 @@ func TestATrimmedOutcomeContinuesOnlyItsOwnAttempt(t *testing.T) {
 		if !w.AllowTrim(first) {
 			t.Fatal("the first attempt may not be trimmed")
 		}
+		if _, verdict := w.Begin(second, false); verdict != live.Stop {
+			t.Error("a second attempt is shown although the first one may be trimmed")
+		}
 		want, state := "abc", task.Done
 		if isRestarted {
-			w.Begin(second, false)
-			w.Show(second, 0, 0, []byte("xy"))
+			stdout, _, end := w.beginLocal(row)
+			io.WriteString(stdout, "xy")
+			end()
 			if w.AllowTrim(first) || w.AllowTrim(second) {
 				t.Error("an attempt of a restarted task may be trimmed")
 			}
