@@ -248,6 +248,11 @@ func (s *grantBuilder) mayHaveLargeResults(j *job) bool {
 func (s *grantBuilder) tasksForFreeCores() (uint64, cause.Cause) {
 	c, d := s.core, s.link
 	free, why := c.freeCoresOf(d, &s.offer), cause.FinishesLater
+	if c.isOutdated(d, &s.offer) {
+		free = c.coresWithoutGrants(d)
+	} else if s.offer.Standing && s.offer.Cores == 0 && len(d.offers) > 0 && c.step.Now < d.offers[0].receivedAt+maxIdleWait {
+		c.step.ServeOffersAt(d.offers[0].receivedAt + maxIdleWait)
+	}
 	if until := d.lastGrantAt + offerDeferTimeout; free > 0 && !d.HoldsNothing() && c.step.Now < until {
 		c.step.ServeOffersAt(until)
 		free, why = min(free, c.coresWithoutGrants(d)), cause.FilesUnreported
