@@ -228,3 +228,6 @@ func ShellWord(path string) string { return wire.ShellWord(path) }
 
 // Views reports whether commands with the environment env should see the home's whole machine on peers.
 func Views(env []string) bool { return wire.Views(env) }
+
+// HomeKey returns the key under which peers pass on the files of a home node to each other, whichever job has fetched them.
+func HomeKey(home string) Key { return wire.HomeKey(home) }

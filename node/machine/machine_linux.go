@@ -149,6 +149,10 @@ func (m *Machine) IsInstalled(at string) bool {
 	return m.scope.isInstalled(at)
 }
 
+// MayShare reports whether members could read an ordinary file at a path. It does not look at the file system, so it neither
+// follows links nor waits for a mount.
+func (m *Machine) MayShare(at string) bool { return m.accessTo(at, tree.TypeFile|0o644)&mayRead != 0 }
+
 // IsReadOnly reports whether the user has shared a path for reading only.
 func (m *Machine) IsReadOnly(at string) bool {
 	m.scopeMu.RLock()

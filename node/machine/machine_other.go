@@ -53,6 +53,9 @@ func (*Machine) IsPrivateCache(string) bool { return false }
 // IsInstalled returns false.
 func (*Machine) IsInstalled(string) bool { return false }
 
+// MayShare reports false.
+func (*Machine) MayShare(string) bool { return false }
+
 // IsReadOnly returns false.
 func (*Machine) IsReadOnly(string) bool { return false }
 

@@ -265,7 +265,10 @@ func (t *Transfers) fetchFromNearby(ctx context.Context, home string, key carry.
 	if t.node.Network == nil {
 		return
 	}
-	at := t.distancesByID()
+	var at map[string]gossip.Member
+	if len(others) > 0 {
+		at = t.distancesByID()
+	}
 	near := slices.DeleteFunc(slices.Clone(others), func(id string) bool {
 		m, ok := at[id]
 		return !ok || m.State != gossipcore.Alive || isFarther(m, at[home]) || isBehindSameLink(m, at[home]) || !t.reachability.Can(ctx, id, func() error {
@@ -278,9 +281,20 @@ func (t *Transfers) fetchFromNearby(ctx context.Context, home string, key carry.
 			return err
 		})
 	})
-	// An error is ignored. The parts of the file that did arrive stay in the store, and the home node sends the rest.
-	if pin, err := t.fetchFile(ctx, pieces.Key(key), f, near); err == nil {
-		pin.Release()
+	// Members of earlier releases know only the job's key. Each fetch also shares the file under its key.
+	byKey := make(map[carry.Key][]string)
+	for _, id := range near {
+		if at[id].Lacks(feature.FileLocations) {
+			byKey[key] = append(byKey[key], id)
+		} else {
+			byKey[carry.HomeKey(home)] = append(byKey[carry.HomeKey(home)], id)
+		}
+	}
+	for _, key := range []carry.Key{carry.HomeKey(home), key} {
+		// An error is ignored. The parts of the file that did arrive stay in the store, and the home node sends the rest.
+		if pin, err := t.fetchFile(ctx, pieces.Key(key), f, byKey[key]); err == nil {
+			pin.Release()
+		}
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/filchsched/filch/node/carry/internal/filelist"
 	"github.com/filchsched/filch/node/carry/internal/wire"
 	"github.com/filchsched/filch/node/internal/locations"
+	"github.com/filchsched/filch/node/machine"
 )
 
 // This file guesses from a command line which files the command reads. The guess affects only where the command runs.
@@ -84,7 +85,10 @@ func (f *Folder) inputsNamed(names []string, withDirs bool) []locations.File {
 		if !filepath.IsAbs(at) {
 			at = filepath.Join(workDir, at)
 		}
-		if f.machine != nil && f.servedSnapshot() == nil {
+		if m, isLive := f.machine.(*machine.Machine); isLive {
+			if !m.MayShare(at) { // looking at such a path could mount a file system, or wait for an unreachable one
+				continue
+			}
 			var err error
 			if at, err = filepath.EvalSymlinks(at); err != nil {
 				continue

@@ -24,6 +24,9 @@ const (
 	maxAheadPlans = 64
 	// maxFilesAhead limits the files that are fetched for one directory.
 	maxFilesAhead = 1024
+	// maxSizeFactor says how much larger than any file that was read whole a file may be, and still be fetched ahead. A command
+	// such as head reads a small file whole, but not a large one.
+	maxSizeFactor = 4
 )
 
 // An aheadPlan says which files to fetch for the commands of a job.
@@ -32,6 +35,12 @@ type aheadPlan struct {
 	user      *proc.User
 	inView    bool  // the commands run in machine mode
 	positions []int // the elements of namedPaths that commands read whole
+	largest   int64 // the size of the largest file that a command has read whole
+}
+
+// covers reports whether commands have shown that they read a file of the given size whole.
+func (p *aheadPlan) covers(size int64) bool {
+	return size <= max(maxSizeFactor*p.largest, wire.LargeFileSize)
 }
 
 // An aheadFetch is the transfer of one task's inputs.
@@ -39,6 +48,7 @@ type aheadFetch struct {
 	hasBegun bool          // guarded by aheadTable.mu
 	skip     chan struct{} // closed if the command has started before the transfer has begun
 	done     chan struct{}
+	isWhole  bool // no file was left out for its size; valid once done is closed
 }
 
 // An aheadTable holds the plans of jobs, and the transfers for waiting tasks.
@@ -65,6 +75,7 @@ func (t *aheadTable) learn(p aheadPlan) {
 		clear(t.plans)
 	}
 	p.positions = slices.Compact(slices.Sorted(slices.Values(slices.Concat(p.positions, t.plans[p.place.Key].positions))))
+	p.largest = max(p.largest, t.plans[p.place.Key].largest)
 	t.plans[p.place.Key] = p
 }
 
@@ -85,7 +96,7 @@ func (t *aheadTable) remove(key jobTask, f *aheadFetch) {
 }
 
 // fetchInTurn calls fetch for a task after the transfers of earlier tasks, unless its command starts first or ctx ends.
-func (t *aheadTable) fetchInTurn(ctx context.Context, key jobTask, fetch func()) {
+func (t *aheadTable) fetchInTurn(ctx context.Context, key jobTask, fetch func() (isWhole bool)) {
 	f := &aheadFetch{skip: make(chan struct{}), done: make(chan struct{})}
 	defer close(f.done)
 	t.lock()
@@ -110,24 +121,25 @@ func (t *aheadTable) fetchInTurn(ctx context.Context, key jobTask, fetch func())
 	f.hasBegun = t.fetches[key] == f
 	t.mu.Unlock()
 	if f.hasBegun {
-		fetch()
+		f.isWhole = fetch()
 	}
 }
 
 // claim is called before a command starts. It waits for a transfer that has begun, because the command would request the same
-// bytes again, and reports whether there was one. The caller calls release when the command has ended.
+// bytes again, and reports whether it has covered all inputs. The caller calls release when the command has ended.
 func (t *aheadTable) claim(ctx context.Context, key jobTask) (wasFetched bool, release func()) {
 	t.lock()
 	f := t.fetches[key]
 	t.fetches[key] = nil
-	wasFetched = f != nil && f.hasBegun
+	hasBegun := f != nil && f.hasBegun
 	t.mu.Unlock()
 	if f != nil {
 		close(f.skip)
 	}
-	if wasFetched {
+	if hasBegun {
 		select {
 		case <-f.done:
+			wasFetched = f.isWhole
 		case <-ctx.Done():
 		}
 	}
@@ -148,12 +160,18 @@ func (s *Sandboxes) FetchAhead(ctx context.Context, c *proc.Command, job wire.Ke
 			paths = append(paths, named[k])
 		}
 	}
-	s.ahead.fetchInTurn(ctx, taskAt(&Place{Key: job, Task: task}), func() {
-		if plan.inView {
-			s.fetchAheadInView(ctx, &plan, paths)
-		} else {
-			s.fetchAheadInDirMode(ctx, &plan, paths)
+	s.ahead.fetchInTurn(ctx, taskAt(&Place{Key: job, Task: task}), func() (isWhole bool) {
+		isWhole = true
+		isWanted := func(size int64) bool {
+			isWhole = isWhole && plan.covers(size)
+			return plan.covers(size)
 		}
+		if plan.inView {
+			s.fetchAheadInView(ctx, &plan, paths, isWanted)
+		} else {
+			s.fetchAheadInDirMode(ctx, &plan, paths, isWanted)
+		}
+		return isWhole
 	})
 }
 
@@ -171,7 +189,7 @@ func (p *aheadPlan) namedPaths(c *proc.Command) []string {
 	return paths
 }
 
-func (s *Sandboxes) fetchAheadInView(ctx context.Context, plan *aheadPlan, paths []string) {
+func (s *Sandboxes) fetchAheadInView(ctx context.Context, plan *aheadPlan, paths []string, isWanted func(size int64) bool) {
 	v, err := s.acquireView(plan.place, plan.user)
 	if err != nil {
 		return
@@ -187,7 +205,8 @@ func (s *Sandboxes) fetchAheadInView(ctx context.Context, plan *aheadPlan, paths
 	for _, at := range paths {
 		o.listIfDir(ctx, at)
 		for _, f := range o.filesAt(at) {
-			if e, isMissing := o.missingFile(f.path); isMissing && !isAttributeTool(f.path) && !o.isInstalledDir(path.Dir(f.path)) {
+			e, isMissing := o.missingFile(f.path)
+			if isMissing && !isAttributeTool(f.path) && !o.isInstalledDir(path.Dir(f.path)) && isWanted(f.size) {
 				o.noteRead(f.path)
 				missing = append(missing, e)
 			}
@@ -243,7 +262,7 @@ func (o *machineClient) filesAt(at string) (files []namedFile) {
 	return files
 }
 
-func (s *Sandboxes) fetchAheadInDirMode(ctx context.Context, plan *aheadPlan, paths []string) {
+func (s *Sandboxes) fetchAheadInDirMode(ctx context.Context, plan *aheadPlan, paths []string, isWanted func(size int64) bool) {
 	s.mu.Lock()
 	client := s.newClient(plan.place) // the command that the plan stems from has opened the cache
 	s.mu.Unlock()
@@ -257,7 +276,7 @@ func (s *Sandboxes) fetchAheadInDirMode(ctx context.Context, plan *aheadPlan, pa
 	var missing []view.Entry
 	for _, at := range paths {
 		for _, e := range entriesAt(list.entries, at) {
-			if _, isCached := client.knownHashes(&e); !isCached {
+			if _, isCached := client.knownHashes(&e); !isCached && isWanted(e.Size) {
 				e.MTime -= client.clockOffset
 				missing = append(missing, e)
 			}
@@ -329,9 +348,9 @@ func (s *Sandboxes) watchInputs(o *machineClient, c *proc.Command, plan aheadPla
 	}
 	plan.user, plan.place.Cold, plan.place.checkpoint, plan.place.OriginMayRun = c.User, nil, nil, nil
 	w := &inputWatch{paths: plan.namedPaths(c), bytesRead: make(map[string]int64)}
-	w.learn = func(positions []int, waited time.Duration) {
+	w.learn = func(positions []int, largest int64, waited time.Duration) {
 		learned := plan
-		learned.positions = positions
+		learned.positions, learned.largest = positions, largest
 		s.ahead.learn(learned)
 		cold.ReportInputs(core.InputsWhole, waited)
 	}

@@ -189,7 +189,7 @@ func (g *download) run(ctx context.Context) error {
 			if g.usesReferrals() {
 				others = nil // only offer the file, since a peer could send a piece over the slow link a second time
 			}
-			g.cache.peerFetcher(ctx, g.folder.home, wire.HomeKey(g.folder.home), g.file, others)
+			g.cache.peerFetcher(ctx, g.folder.home, g.jobKey(), g.file, others)
 			if left, err = g.pinPieces(); left < before {
 				fruitless = 0
 			} else {

@@ -90,8 +90,9 @@ type namedFile struct {
 // An inputWatch observes which of its named files a command fetches. Its methods may be called concurrently.
 type inputWatch struct {
 	paths []string // as from namedPaths, in the form in which the sandbox requests files
-	// learn receives the positions in paths of the inputs that the command reads whole, and how long it has waited for them.
-	learn func(positions []int, waited time.Duration)
+	// learn receives the positions in paths of the inputs that the command reads whole, the size of the largest, and how long
+	// the command has waited for them.
+	learn func(positions []int, largest int64, waited time.Duration)
 
 	mu        sync.Mutex
 	bytesRead map[string]int64 // by path, for the files that had to be fetched
@@ -112,7 +113,7 @@ func (w *inputWatch) noteRead(file string, size, n int64, waited time.Duration) 
 	waited = w.waited
 	w.mu.Unlock()
 	if passesMiddle := 2*before < size && 2*(before+n) >= size; position >= 0 && size >= minLearnedBytes && passesMiddle {
-		w.learn([]int{position}, waited)
+		w.learn([]int{position}, size, waited)
 	}
 }
 
@@ -123,13 +124,14 @@ func (w *inputWatch) finish(filesAt func(path string) []namedFile) (use core.Inp
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	var whole []int
-	var readInAll, abandoned int64
+	var readInAll, abandoned, largest int64
 	for position, at := range w.paths {
 		var read, unread int64
 		for _, f := range filesAt(at) {
 			n, wasOpened := w.bytesRead[f.path]
 			n = min(n, f.size)
 			read += n
+			largest = max(largest, n)
 			if wasOpened {
 				abandoned += f.size - n
 			}
@@ -148,7 +150,7 @@ func (w *inputWatch) finish(filesAt func(path string) []namedFile) (use core.Inp
 	case abandoned > max(readInAll, minLearnedBytes):
 		return core.InputsPartial, hasUntouched
 	case len(whole) > 0:
-		w.learn(whole, w.waited)
+		w.learn(whole, largest, w.waited)
 		return core.InputsWhole, hasUntouched
 	}
 	return use, hasUntouched

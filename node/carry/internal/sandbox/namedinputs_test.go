@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/node/carry/internal/wire"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -63,7 +64,9 @@ func TestOnlyInputsThatAreReadWholeAreLearned(t *testing.T) {
 	} {
 		var learned []int
 		w := inputWatch{paths: []string{"/in", "/out", "/dir"}, bytesRead: map[string]int64{}}
-		w.learn = func(positions []int, _ time.Duration) { learned = slices.Compact(append(learned, positions...)) }
+		w.learn = func(positions []int, _ int64, _ time.Duration) {
+			learned = slices.Compact(append(learned, positions...))
+		}
 		for file, n := range c.reads {
 			w.noteRead(file, size, n, time.Second)
 		}
@@ -80,9 +83,15 @@ func TestACommandAndItsTransferNeverFetchTogether(t *testing.T) {
 		var table aheadTable
 		first, second := jobTask{Is: 1}, jobTask{Is: 2}
 		ctx, cancel := context.WithCancel(t.Context())
-		go table.fetchInTurn(ctx, first, func() { time.Sleep(time.Minute) })
+		go table.fetchInTurn(ctx, first, func() bool {
+			time.Sleep(time.Minute)
+			return true
+		})
 		synctest.Wait()
-		go table.fetchInTurn(ctx, second, func() { t.Error("the inputs of a running command are fetched ahead") })
+		go table.fetchInTurn(ctx, second, func() bool {
+			t.Error("the inputs of a running command are fetched ahead")
+			return true
+		})
 		synctest.Wait()
 
 		began := time.Now()
@@ -102,4 +111,18 @@ func TestACommandAndItsTransferNeverFetchTogether(t *testing.T) {
 			t.Errorf("the table keeps %d finished tasks", len(table.fetches))
 		}
 	})
+}
+
+// TestASmallFileDoesNotVouchForALargeOne follows head, for which a small file arrives whole.
+func TestASmallFileDoesNotVouchForALargeOne(t *testing.T) {
+	var table aheadTable
+	w := inputWatch{paths: []string{"/log"}, bytesRead: map[string]int64{}}
+	w.learn = func(positions []int, largest int64, _ time.Duration) {
+		table.learn(aheadPlan{positions: positions, largest: largest})
+	}
+	w.noteRead("/log", 200<<10, 200<<10, time.Second)
+	plan, ok := table.planOf(wire.Key{})
+	if !ok || !plan.covers(300<<10) || plan.covers(5<<30) {
+		t.Errorf("after a file of 200 KiB, the plan is %+v", plan)
+	}
 }

@@ -62,8 +62,13 @@ func (s *homeClient) relaySource() *relaySource {
 
 // offerToPeers lets other peers of the home fetch a cached file from this node.
 func (s *homeClient) offerToPeers(e *view.Entry) {
-	if is, ok := s.knownHashes(e); ok {
-		s.relaySource().add(is.Pieces...)
+	file, ok := s.knownHashes(e)
+	if !ok {
+		return
+	}
+	s.relaySource().add(file.Pieces...)
+	if e.Size >= wire.LargeFileSize && s.cache.peerFetcher != nil { // peers on wide links use the exchange of pieces
+		s.cache.peerFetcher(context.Background(), s.folder.home, s.jobKey(), file, nil)
 	}
 }
 
