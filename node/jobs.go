@@ -19,6 +19,7 @@ import (
 	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/node/internal/jobfiles"
 	"github.com/filchsched/filch/node/internal/native"
+	"github.com/filchsched/filch/node/machine"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -219,6 +220,9 @@ func (n *Node) submitCommands(ctx context.Context, c CommandJob) (*home.Job, err
 			return nil, errors.New("--carry cannot be combined with --anywhere, and can be combined with --copies only if --home names another node")
 		}
 		header.Dir, header.Carry = command.NoDir, &command.Carry{Root: c.Dir, Choice: carry.Choice{Send: c.Send, Fetch: c.Fetch}}
+		for _, dir := range machine.NodeDirs(c.extraPaths) { // they apply in every mode
+			header.Carry.Show = append(header.Carry.Show, machine.NodeDir(dir))
+		}
 		if c.receivedFiles != nil {
 			header.Carry.Away, header.Carry.Env, runs = &c.receivedFiles.Away, c.Env, nil
 		} else if !slices.Contains(runs, task.WebAssembly) {

@@ -121,7 +121,7 @@ func (n *Node) newWork() (*work, error) {
 	w.decider = newDecider(n)
 	w.transfers = w.newTransfers(n)
 	n.files.enableSharing(n, w.transfers, w.table)
-	w.commands = &crews.Executor{Log: n.log, Name: n.config.Name, Sandboxes: w.transfers.NewSandboxes(), Has: n.supplies, Users: n.config.users, Names: n.namesOf, PeersNice: n.config.PeersNice}
+	w.commands = &crews.Executor{Log: n.log, Name: n.config.Name, Socket: n.config.Socket, Sandboxes: w.transfers.NewSandboxes(), Has: n.supplies, Users: n.config.users, Names: n.namesOf, PeersNice: n.config.PeersNice}
 	if err := proc.CheckNice(n.config.PeersNice); err != nil {
 		n.log.Warn("peers-nice: " + err.Error())
 		n.problems.Note("peers-nice", err.Error())

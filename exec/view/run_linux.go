@@ -54,7 +54,7 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m fi
 	if m != nil {
 		one.pause = pauseState{report: c.Paused, waitingThreads: m.Waiting}
 	}
-	handlers := seccompHandlers{mountPoint: at, appends: a}
+	handlers, local := seccompHandlers{mountPoint: at, appends: a}, localDirsOf(ctx)
 	watch := WatchLayer(ctx, a.upperDir)
 	checksRenames := v.xattrPrefix == userXattrPrefix && m != nil
 	if checksRenames || watch.BeforeRename != nil {
@@ -62,14 +62,14 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m fi
 			if watch.BeforeRename != nil {
 				watch.BeforeRename()
 			}
-			if checksRenames && v.isDirFromHome(ctx, m, a.upperDir, path) {
+			if checksRenames && !local.contain(path) && v.isDirFromHome(ctx, m, a.upperDir, path) {
 				one.abort(path, ErrRename)
 			}
 		}
 	}
 	locks := make(map[Lock]bool) // only the seccomp server uses this map until it has shut down
 	handlers.onLock = func(l Lock) {
-		if !locks[l] {
+		if !locks[l] && !local.contain(l.Path) {
 			locks[l] = true
 			v.checkLock(ctx, m, one, l)
 		}
@@ -80,9 +80,9 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m fi
 			if !activity.recordSocket() {
 				killAll(processesInNamespace(inode))
 			}
-		} else if need, ok := attributeCallNeedsHome(n, v.mappedIDs, at); ok {
+		} else if need, ok := attributeCallNeedsHome(n, v.mappedIDs, at); ok && !local.contain(need.Path) {
 			one.abort(need.Path, need.Why)
-		} else if need, ok := forbiddenArgument(n, v.checkArgument); ok {
+		} else if need, ok := forbiddenArgument(n, v.checkArgument); ok && !local.contain(need.Path) {
 			one.abort(need.Path, need.Why)
 		}
 	}

@@ -205,11 +205,16 @@ func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Res
 		return res
 	}
 	layers, err := v.lowerLayers(ctx, m, n)
+	local := localDirsOf(ctx)
+	if err == nil && len(local) > 0 {
+		err = v.makeMountPoints(ctx, m, local, scratch)
+		layers = append([]string{n + "/" + mountPointsLayer}, layers...)
+	}
 	if err != nil {
 		res.fail(err)
 		return res
 	}
-	mount := v.startMount(layers, n, c)
+	mount := v.startMount(layers, n, c, local)
 	select {
 	case <-mount.done:
 	case <-ctx.Done():
@@ -271,10 +276,15 @@ type pendingMount struct {
 }
 
 // startMount calls mountForCommand in the background.
-func (v *View) startMount(layers []string, n string, c proc.Command) *pendingMount {
+func (v *View) startMount(layers []string, n string, c proc.Command, local localDirs) *pendingMount {
 	mount := &pendingMount{done: make(chan struct{})}
 	go func() {
 		defer close(mount.done)
+		if len(local) > 0 {
+			mount.namespaces, mount.err = v.holder.RootWithLocalDirs(layers, n, local)
+			mount.workDir = c.Dir
+			return
+		}
 		var res Result
 		mount.namespaces, mount.at, mount.err = v.mountForCommand(layers, n, &c, &res)
 		mount.workDir, mount.aside = c.Dir, res.Aside

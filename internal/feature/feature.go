@@ -34,6 +34,7 @@ var (
 	Pinning     = ofJobs("pinning", "run commands with --pin", announced)
 	LostAfter   = ofJobs("lost-after", "run commands with --lost-after", announced)
 	Checkpoints = ofJobs("checkpoints", "run commands with --checkpoint", announced)
+	NodeDirs    = ofJobs("node-dir", "run commands with --node-dir", announced)
 )
 
 // These are the features that decide how other nodes talk to a node.

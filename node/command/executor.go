@@ -52,6 +52,7 @@ import (
 	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/live"
+	"github.com/filchsched/filch/node/machine"
 	"github.com/filchsched/filch/node/peaks"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
@@ -62,6 +63,8 @@ import (
 type Executor struct {
 	// Host is the name of this machine in results. NewExecutor sets it to the system's host name.
 	Host string
+	// Socket is the path of the node's control socket, or "" if it has none; see Header.AllowNesting.
+	Socket string
 	// Has lists the resources, other than cores and memory, that this node offers to tasks.
 	Has []task.Supply
 	// HasNow, if not nil, replaces Has on a node whose resources can change.
@@ -110,10 +113,11 @@ type Begun struct {
 	Attempt core.Attempt
 	At      time.Time
 
-	yield       chan struct{} // receives a value for steal.Yield
-	waitReason  atomic.Pointer[string]
-	isPaused    atomic.Bool
-	wasDialogue bool // the command has had a dialogue with its run (see package live); used only by its own goroutine
+	yield        chan struct{} // receives a value for steal.Yield
+	waitReason   atomic.Pointer[string]
+	isPaused     atomic.Bool
+	wasDialogue  bool // the command has had a dialogue with its run (see package live); used only by its own goroutine
+	usedNodeDirs bool // the command has started with --node-dir; used only by its own goroutine
 }
 
 // Waits returns the reason why the command is still waiting to start or is paused, or "" if it is running.
@@ -211,8 +215,8 @@ func (x *Executor) run(ctx context.Context, r steal.Run, piece *runningPiece, l 
 		b.Printed.End() // the buffered output is about to be handed over
 	}
 	e := endFromResults(r.Piece, results, x.Host)
-	// The failure of a command in a dialogue is its outcome, because no other node may start it again.
-	e.Smell = e.Smell && !piece.startedTasks[0].wasDialogue
+	// The failure of a command in a dialogue, or with --node-dir, is its outcome, because no other node may start it again.
+	e.Smell = e.Smell && !piece.startedTasks[0].wasDialogue && !piece.startedTasks[0].usedNodeDirs
 	if e.State == task.Cancelled {
 		steal.CloseAll(made)
 	} else {
@@ -267,6 +271,7 @@ func (x *Executor) execute(
 			return notStartedResult(err), nil
 		}
 	}
+	h.AllowNesting(&c, x.Socket)
 	x.log.Debug("starting a command", "home", r.Piece.Job.Home, "task", b.Seq, "try", try)
 	var pusher *live.Pusher
 	if h.Live != nil && r.From != "" && x.Boxes != nil {
@@ -290,6 +295,16 @@ func (x *Executor) execute(
 	}
 	if h.Carry == nil {
 		return h.Run(ctx, x.runner, c), nil
+	}
+	nodeDirs := machine.NodeDirs(h.Carry.Show)
+	if res, ok := CheckNodeDirs(x.Host, nodeDirs); !ok {
+		return res, nil
+	}
+	if len(nodeDirs) > 0 {
+		if x.Confined != nil && r.From != "" {
+			return notStartedResult(errors.New("--node-dir needs a node that was started with --accept exec")), nil
+		}
+		defer func() { begun.usedNodeDirs = forbidRestart(&res, c.Printed) }()
 	}
 	attempt := carry.Attempt{Job: r.Piece.Job.String(), Incarnation: r.Piece.Attempt.Incarnation, N: r.Piece.Attempt.N}
 	if r.From == "" && h.Carry.Away == nil {
@@ -315,7 +330,7 @@ func (x *Executor) execute(
 	res, files = x.Boxes.Run(ctx, x.runner, c, carry.Place{Cold: cold, Home: string(r.Piece.Job.Home), Folder: h.Carry.Folder, Key: h.Carry.Key, Dir: h.Carry.Dir, Path: h.Carry.Root, Env: h.Carry.Env, Input: h.Carry.Input, Short: h.Carry.Short, Shows: h.Carry.Shows, Live: h.Live != nil,
 		Task: index, OriginMayRun: x.originMayRun(ctx, &r.Terms, h.Carry.Away), Checks: h.Carry.Checks, WebAssembly: slices.Contains(r.Terms.Where.Require, task.WebAssembly),
 		Attempt: attempt, HasCheckpoint: b.Checkpoint != "",
-		Show: h.Carry.Show, Channel: slices.Contains(r.Terms.Where.Require, feature.Channels.Label())})
+		NodeDirs: nodeDirs, Show: h.Carry.Show, Channel: slices.Contains(r.Terms.Where.Require, feature.Channels.Label())})
 	if h.Carry.Away != nil && r.From == "" && x.PassOn != nil && mustRunAtSnapshotOrigin(&res) {
 		return x.runAtSnapshotOrigin(ctx, &r.Terms, h.Carry.Away, Passed{Key: h.Carry.Away.Key, Body: r.Bodies[k], Try: try, Timeout: h.Timeout, Memory: h.Memory}, res)
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -314,7 +313,7 @@ func (h *Header) prepareDir(u *proc.User) (dir string, env []string, leave func(
 // defaults for PATH, HOME and TMPDIR.
 func (h *Header) scratchEnv(dir string) []string {
 	env := []string{"PWD=" + dir}
-	for _, kv := range []string{"PATH=" + os.Getenv("PATH"), "HOME=" + dir, "TMPDIR=" + dir} {
+	for _, kv := range []string{"PATH=" + pathWithFilch(), "HOME=" + dir, "TMPDIR=" + dir} {
 		name, _, _ := strings.Cut(kv, "=")
 		if !slices.ContainsFunc(h.Env, func(have string) bool { return strings.HasPrefix(have, name+"=") }) {
 			env = append(env, kv)

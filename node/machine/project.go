@@ -41,6 +41,24 @@ func HasReadOnly(show []string) bool {
 	return slices.ContainsFunc(show, func(entry string) bool { return strings.HasPrefix(entry, readOnlyPrefix) })
 }
 
+// nodeDirPrefix marks the results of NodeDir.
+const nodeDirPrefix = "node-dir:"
+
+// NodeDir returns the entry of Project.Show that leaves an absolute path to the node that runs a command. Nothing below this path is
+// shared.
+func NodeDir(path string) string { return nodeDirPrefix + path }
+
+// NodeDirs returns the paths of the results of NodeDir in show, in sorted order.
+func NodeDirs(show []string) (dirs []string) {
+	for _, entry := range show {
+		if dir, ok := strings.CutPrefix(entry, nodeDirPrefix); ok && filepath.IsAbs(dir) && filepath.Clean(dir) != "/" {
+			dirs = append(dirs, filepath.Clean(dir))
+		}
+	}
+	slices.Sort(dirs)
+	return slices.Compact(dirs)
+}
+
 // CheckWithoutView returns an error if a job in directory mode has a value of Project.Show that only a Machine can enforce.
 func CheckWithoutView(show []string) error {
 	if !HasReadOnly(show) {
@@ -144,6 +162,8 @@ func (p *Project) scope() (s projectRules, err error) {
 			s.showAll = true
 		case strings.HasPrefix(show, venvPrefix+"/"):
 			s.addVenv(strings.TrimPrefix(show, venvPrefix))
+		case strings.HasPrefix(show, nodeDirPrefix):
+			s.excluded[realPath(strings.TrimPrefix(show, nodeDirPrefix))] = true
 		case strings.HasPrefix(show, readOnlyPrefix):
 			readOnlyPaths = append(readOnlyPaths, realPath(s.absolute(strings.TrimPrefix(show, readOnlyPrefix))))
 		default:

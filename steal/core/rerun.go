@@ -29,6 +29,9 @@ const (
 // rerunMayHelp reports whether another attempt could succeed if the files of an outcome cannot be applied.
 func (c *Core) rerunMayHelp(j *job, o *Commit) bool {
 	t := &j.terms
+	if t.HasLastingEffects() {
+		return false
+	}
 	mayHelp := t.Carries && c.step.IsRemoteHost(o.Host) && c.machine.CanRunLocally(t)
 	if t.Origin {
 		mayHelp = o.Piece.Len() == 1 && len(j.contention.discarded[o.Piece.Lo]) < maxDiscards

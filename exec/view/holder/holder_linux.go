@@ -180,6 +180,12 @@ func (h *Holder) Root(layers []string, n string) (namespaces []*os.File, err err
 	return h.requestNamespaces("root " + n + " " + strings.Join(layers, ":"))
 }
 
+// RootWithLocalDirs is like Root, but the command sees this machine's directories at the absolute paths dirs, which must exist in
+// the layers too.
+func (h *Holder) RootWithLocalDirs(layers []string, n string, dirs []string) (namespaces []*os.File, err error) {
+	return h.requestNamespaces("local " + n + " " + strings.Join(layers, ":") + "\x00" + strings.Join(dirs, "\x00"))
+}
+
 // Among is like Root, but the command retains this machine's root and finds the layers at the path at. dir is its
 // working directory below that path. If n is empty, the single layer is mounted directly, without an overlay.
 func (h *Holder) Among(layers []string, n, at, dir string) (namespaces []*os.File, err error) {

@@ -170,10 +170,14 @@ func (m *mounter) handleRequest(question string, made *[]int) error {
 		// Copy the slice, because a concurrent mountAsRoot may still be reading it.
 		m.hostMounts = append(slices.Clip(m.hostMounts), hostMount{from, to})
 		return nil
-	case "root":
+	case "root", "local":
 		n, layers, _ := strings.Cut(rest, " ")
 		layers, among, _ := strings.Cut(layers, "\x00")
-		namespace, err := m.newMountNamespace(n, strings.Split(layers, ":"), among)
+		var localDirs []string
+		if what == "local" {
+			localDirs, among = strings.Split(among, "\x00"), ""
+		}
+		namespace, err := m.newMountNamespace(n, strings.Split(layers, ":"), among, localDirs)
 		if err == nil {
 			*made = append(*made, namespace)
 		}
@@ -197,7 +201,7 @@ func disableFusePoll() error {
 // newMountNamespace returns a descriptor of a new mount namespace. If among is empty, the overlay is its root.
 // Otherwise, among holds a mount point and a working directory, separated by NUL, for mountIntoHostRoot. The work is
 // done on a dedicated thread, which exits afterwards.
-func (m *mounter) newMountNamespace(n string, layers []string, among string) (namespace int, err error) {
+func (m *mounter) newMountNamespace(n string, layers []string, among string, localDirs []string) (namespace int, err error) {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
@@ -211,7 +215,7 @@ func (m *mounter) newMountNamespace(n string, layers []string, among string) (na
 		if at, dir, ok := strings.Cut(among, "\x00"); ok {
 			err = m.mountIntoHostRoot(n, layers, at, dir)
 		} else {
-			err = m.mountAsRoot(n, layers)
+			err = m.mountAsRoot(n, layers, localDirs)
 		}
 		if err != nil {
 			unix.Close(namespace)
@@ -241,8 +245,8 @@ func (m *mounter) mountOverlay(n string, layers []string) (root string, err erro
 	return root, wrapError("mount an overlay ("+options+")", unix.Mount("overlay", root, "overlay", unix.MS_NOSUID|unix.MS_NODEV, options))
 }
 
-// mountAsRoot mounts an overlay, adds the host mounts, and makes it the root of the thread's namespace.
-func (m *mounter) mountAsRoot(n string, layers []string) error {
+// mountAsRoot mounts an overlay, adds the host mounts and localDirs, and makes it the root of the thread's namespace.
+func (m *mounter) mountAsRoot(n string, layers, localDirs []string) error {
 	root, err := m.mountOverlay(n, layers)
 	if err != nil {
 		return err
@@ -253,8 +257,14 @@ func (m *mounter) mountAsRoot(n string, layers []string) error {
 	}
 	defer unix.Close(top)
 	m.mu.Lock()
-	all := m.hostMounts
+	all := slices.Clip(m.hostMounts)
 	m.mu.Unlock()
+	for _, dir := range localDirs {
+		if _, err := os.Stat(dir); err != nil { // mountHostPath would leave the mount point empty
+			return err
+		}
+		all = append(all, hostMount{dir, dir})
+	}
 	for _, one := range all {
 		if err := mountHostPath(one, top); err != nil {
 			return err

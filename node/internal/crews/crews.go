@@ -30,6 +30,7 @@ import (
 type Executor struct {
 	Log         *slog.Logger
 	Name        string // the node's name
+	Socket      string // the path of the node's control socket, or ""
 	Sandboxes   *carry.Sandboxes
 	Has         func() []task.Supply // the node's named resources, such as GPUs
 	Users       *command.Users
@@ -116,6 +117,7 @@ func (c *Executor) acquireCrew(r steal.Run) (*supervisedRunner, error) {
 		w := &supervisedRunner{runner: runner, nice: nice, executor: command.NewExecutor(runner, c.Log)}
 		w.executor.Host, w.executor.Boxes, w.executor.HasNow, w.executor.Users, w.executor.Peaks, w.executor.Names = c.Name, c.Sandboxes, c.Has, c.Users, c.Peaks, c.Names
 		w.executor.Confined, w.executor.PassOn = c.Confinement, c.PassOn
+		w.executor.Socket = c.Socket
 		i = len(c.crews)
 		c.crews = append(c.crews, w)
 	}

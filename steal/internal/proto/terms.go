@@ -103,6 +103,10 @@ func (t *Terms) NeedsBids() bool { return t.NeedsScarce() || t.TaskCores() > tas
 // says nothing about its node, and a slow node helps as long as the job lasts.
 func (t *Terms) StartsWorkers() bool { return slices.Contains(t.Where.Require, channelsLabel) }
 
+// HasLastingEffects reports whether the commands change files of their node, which no discarded attempt can undo (--node-dir). Such a
+// command never restarts for speed or after a conflict.
+func (t *Terms) HasLastingEffects() bool { return slices.Contains(t.Where.Require, nodeDirsLabel) }
+
 // RootJob returns the job that is charged for a task of job id with these terms.
 func (t *Terms) RootJob(id JobID) JobID { return cmp.Or(t.Root, id) }
 
@@ -175,7 +179,9 @@ func (t *Terms) CanBePatient() bool {
 func Patience(ran time.Duration) time.Duration { return LeaseTTL + min(max(ran, 0), MaxPatience) }
 
 // MayRunTwice reports whether a task may get a second attempt only to finish sooner.
-func (t *Terms) MayRunTwice() bool { return t.Kind == task.KindFunc || t.Idempotent }
+func (t *Terms) MayRunTwice() bool {
+	return t.Kind == task.KindFunc || t.Idempotent && !t.HasLastingEffects()
+}
 
 // EffectiveCrashLimit returns CrashLimit, or the default if it is not set.
 func (t *Terms) EffectiveCrashLimit() uint8 {
@@ -185,7 +191,7 @@ func (t *Terms) EffectiveCrashLimit() uint8 {
 	return t.CrashLimit
 }
 
-var channelsLabel = feature.Channels.Label()
+var channelsLabel, nodeDirsLabel = feature.Channels.Label(), feature.NodeDirs.Label()
 
 // These are the classes of waiting jobs, in the order in which they are served.
 const (

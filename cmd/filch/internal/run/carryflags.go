@@ -6,8 +6,10 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"unicode/utf8"
 
 	"github.com/spf13/pflag"
@@ -55,7 +57,35 @@ func (o *carryOptions) register(f *pflag.FlagSet) {
 		"let other nodes read and change `PATH` on this machine; \"all\" grants access to everything, including "+
 			"secrets; implies --carry; may be repeated")
 	addAlias(f, "show", "allow-write")
+	f.Var(nodeDirsFlag{&o.showPaths}, "node-dir",
+		"let commands use the directory `PATH` of the node that runs them, in place of yours; nothing below it is copied "+
+			"or rolled back, and a node that lacks it runs no commands; implies --carry; may be repeated")
 }
+
+// nodeDirsFlag is the value of --node-dir. It appends to the same list as sharedPaths.
+type nodeDirsFlag struct{ entries *[]string }
+
+// Set implements pflag.Value.
+func (n nodeDirsFlag) Set(path string) error {
+	dir, err := filepath.Abs(path)
+	if err != nil {
+		return err
+	}
+	if workDir, _ := os.Getwd(); path == "" || strings.HasPrefix(workDir+"/", strings.TrimSuffix(dir, "/")+"/") {
+		return errors.New("name a directory that does not contain the current one, or use --anywhere to see all files of the node")
+	}
+	*n.entries = append(*n.entries, machine.NodeDir(dir))
+	return nil
+}
+
+// String implements pflag.Value.
+func (nodeDirsFlag) String() string { return "" }
+
+// Type implements pflag.Value.
+func (nodeDirsFlag) Type() string { return "stringArray" }
+
+// nodeDirs returns the values of --node-dir.
+func (o *carryOptions) nodeDirs() []string { return machine.NodeDirs(o.showPaths) }
 
 // addAlias adds a hidden flag that is another name for the flag current.
 func addAlias(f *pflag.FlagSet, alias, current string) {

@@ -97,6 +97,10 @@ func newDistributor(ctx context.Context, x *execution, runner *proc.Runner) (*di
 		d.explainEveryNodeFlag(everyNodeFlag, localFlag != "")
 	}
 	switch {
+	case d.cluster == nil && isNested() && d.run.unusableNodesErr != nil && len(o.demands.Require)+len(o.demands.On)+len(o.demands.Avoid) == 0:
+		fmt.Fprintf(d.notices(), "filch: commands run on this machine only, because this user may not use its node: %v\n", d.run.unusableNodesErr)
+		d.run.unusableNodesErr = nil
+		return nil, nil
 	case d.cluster == nil && wantsPeers && d.run.unusableNodesErr != nil:
 		return nil, d.run.unusableNodesErr
 	case d.cluster == nil && wantsPeers:
@@ -216,6 +220,9 @@ func (d *distributor) reportMissingNode() {
 	}
 	fmt.Fprintf(d.notices(), "filch: the cluster is not being used, because you have no node running on this machine: %s\n", remedy)
 }
+
+// isNested reports whether a node's command has started this run, and so holds one of that node's cores.
+func isNested() bool { return os.Getenv(command.NestedVariable) != "" }
 
 // anyPeerAcceptsCommands reports whether any other member accepts commands from its peers.
 func anyPeerAcceptsCommands(members []control.Member) bool {
@@ -401,7 +408,12 @@ func (d *distributor) encodeSharedSettings(runner *proc.Runner) (err error) {
 	}
 	d.watchOutput(h)
 	if h.Anywhere {
-		d.run.runCommand = func(ctx context.Context, c proc.Command) proc.Result { return h.Run(ctx, runner, c) }
+		d.run.runCommand = func(ctx context.Context, c proc.Command) proc.Result {
+			if node, ok := d.cluster.client.(*control.Client); ok {
+				h.AllowNesting(&c, node.Socket())
+			}
+			return h.Run(ctx, runner, c)
+		}
 	}
 	d.terms.Where.Require = append(d.terms.Where.Require, h.Features()...)
 	d.headerFeatures = feature.Required(h.Features())

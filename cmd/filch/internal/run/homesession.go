@@ -76,6 +76,10 @@ func (c *client) openNodeSession(node sessionDialer, past *session.Past, onOpen 
 		terms.Needs, terms.Where = needs, core.Where{Local: true}
 	}
 	terms.Here, terms.Over = uint32(max(1, c.run.maxJobs)), c.run.plan.hasExplicitJobLimit
+	if d := c.run.distributor; d != nil && isNested() && !terms.Over {
+		// The command that waits for this run leaves its core idle. Lending that core would start the next such command instead.
+		terms.Here, terms.Over = uint32(d.cluster.node.Workers+1), true
+	}
 	about := session.About{ID: c.runPeerID, Job: c.run.options.jobName, Runs: strings.Join(c.run.commandWords, " ")}
 	if c.run.options.job.private {
 		about.Runs = control.Private

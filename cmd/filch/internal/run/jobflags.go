@@ -152,6 +152,9 @@ func (o *jobOptions) parseDemands() (d control.Demands, t core.Terms, err error)
 	if o.files.checkpoint != "" {
 		d.Require = append(slices.Clip(d.Require), feature.Checkpoints.Label())
 	}
+	if len(o.files.nodeDirs()) > 0 {
+		d.Require = append(slices.Clip(d.Require), feature.NodeDirs.Label())
+	}
 	if o.cores != "" {
 		d.Needs = append(d.Needs, task.Cores+"="+o.cores)
 	}

@@ -334,6 +334,9 @@ func (x *execution) directoryOf(row parallel.Row) (string, error) {
 
 // runProcess runs c on this machine. The output is captured, or printed while c runs if the flags ask for that.
 func (x *execution) runProcess(ctx context.Context, c proc.Command, f *finishedTask) proc.Result {
+	if res, ok := command.CheckNodeDirs("this machine", x.options.job.files.nodeDirs()); !ok {
+		return res
+	}
 	if x.local.running.Add(1) > 1 {
 		x.raiseMaxProcs()
 	}

@@ -271,7 +271,7 @@ func (s *Sandboxes) runInView(ctx context.Context, r *proc.Runner, c proc.Comman
 			ctx = context.WithValue(ctx, consentWaiterKey{}, waiter)
 		}
 		ctx = view.WithWriteCheck(ctx, s.earlyWriteCheck(waiter))
-		ctx = s.withSalvage(ctx, &at)
+		ctx = s.withSalvage(view.WithLocalDirs(ctx, at.NodeDirs), &at)
 		ctx = at.checkpoint.withWatch(ctx, &c, true)
 		ran = s.runWatchingDisk(func() view.Result { return sc.view.Run(ctx, r, c) })
 		return &ran.Result
@@ -296,7 +296,8 @@ func (s *Sandboxes) runInView(ctx context.Context, r *proc.Runner, c proc.Comman
 	if unread != nil {
 		return *unread, nil
 	}
-	if errors.Is(ran.Err, view.ErrGone) && ctx.Err() == nil && s.markViewLost(sc) {
+	mayRestart := len(at.NodeDirs) == 0
+	if errors.Is(ran.Err, view.ErrGone) && ctx.Err() == nil && s.markViewLost(sc) && mayRestart {
 		closeOutput(&ran.Result)
 		release()
 		return s.runInView(ctx, r, c, at)
@@ -317,7 +318,7 @@ func (s *Sandboxes) runInView(ctx context.Context, r *proc.Runner, c proc.Comman
 		return res, nil
 	}
 	at.Checks = at.Checks || began.validatesSnapshot
-	if ran.State == task.Failed && ran.Exit == proc.ExitNotFound && sc.remote.isProgramLocalOnly(ctx, &c, at.Env) {
+	if isNotFound := ran.State == task.Failed && ran.Exit == proc.ExitNotFound; isNotFound && mayRestart && sc.remote.isProgramLocalOnly(ctx, &c, at.Env) {
 		closeOutput(&ran.Result)
 		release()
 		return s.runInDirMode(ctx, r, c, at)

@@ -90,12 +90,14 @@ type Place struct {
 	Key    wire.Key // the key under which the home serves the carried directory for this job
 	Dir    string   // the working directory, relative to the carried directory
 	// Path is the carried directory's absolute path at home, which commands also see if possible; "" for any path.
-	Path  string
-	Env   []string // the complete environment at home; set only if the home offers machine mode
-	Show  []string // the paths outside the project that the job shares
-	Task  uint64   // the index of the command in its job
-	Input bool     // the home has a standard input for the command
-	Short bool     // the standard input is a short file, which the peer fetches whole
+	Path string
+	Env  []string // the complete environment at home; set only if the home offers machine mode
+	Show []string // the paths outside the project that the job shares
+	// NodeDirs lists the absolute paths at which the command sees this node's own directories. It then starts at most once.
+	NodeDirs []string
+	Task     uint64 // the index of the command in its job
+	Input    bool   // the home has a standard input for the command
+	Short    bool   // the standard input is a short file, which the peer fetches whole
 	// Shows holds, for standard output and standard error, from how many bytes on the home displays the output while
 	// the command runs. Zero means never.
 	Shows [2]int64
@@ -151,7 +153,9 @@ func (s *Sandboxes) Run(ctx context.Context, r *proc.Runner, c proc.Command, at 
 			return s.runOrRequestRestart(ctx, at.Key, func() (proc.Result, *proc.Capture) { return s.run(ctx, r, c, at) })
 		})
 	})
-	s.reportSendBack(ctx, at, res.Err)
+	if len(at.NodeDirs) == 0 { // such a command fails instead
+		s.reportSendBack(ctx, at, res.Err)
+	}
 	res.Err = wire.PrintableError(res.Err)
 	return res, changes
 }
@@ -183,6 +187,11 @@ func (s *Sandboxes) runInDirMode(ctx context.Context, r *proc.Runner, c proc.Com
 	if at.Channel {
 		return cannotRunResult(errChannelNeedsView), nil
 	}
+	for _, dir := range at.NodeDirs {
+		if isAtOrBelow(dir, at.Path) {
+			return cannotRunResult(fmt.Errorf("--node-dir %s lies in the carried directory, which works only if commands see the job's whole machine", dir)), nil
+		}
+	}
 	if tool := attributeToolOf(&c); tool != "" {
 		return notStartedResult(sendHome(fmt.Errorf("%s: %w", tool, errAttributeTool))), nil
 	}
@@ -210,7 +219,7 @@ func (s *Sandboxes) runInDirMode(ctx context.Context, r *proc.Runner, c proc.Com
 	}
 	c.Dir = at.Dir
 	ran, release, err := s.runInSandbox(ctx, b, list, r, c, at)
-	if err == nil && needsPlainDir(&ran) { // rerun the command in a copy
+	if err == nil && needsPlainDir(&ran) && len(at.NodeDirs) == 0 { // rerun the command in a copy
 		ran.Close()
 		release()
 		ran.Stdout.Close()

@@ -1,0 +1,28 @@
+package view
+
+import (
+	"context"
+	"slices"
+	"strings"
+)
+
+type localDirsKey struct{}
+
+// WithLocalDirs returns a context for Run under which a command sees this machine's own directories at some absolute paths, in
+// place of the home node's. Whatever it does below them takes effect at once, and is not among its changes.
+func WithLocalDirs(ctx context.Context, dirs []string) context.Context {
+	return context.WithValue(ctx, localDirsKey{}, localDirs(dirs))
+}
+
+// localDirs is the list of directories from WithLocalDirs.
+type localDirs []string
+
+func localDirsOf(ctx context.Context) localDirs {
+	dirs, _ := ctx.Value(localDirsKey{}).(localDirs)
+	return dirs
+}
+
+// contain reports whether an absolute path is one of the directories, or lies below one.
+func (dirs localDirs) contain(path string) bool {
+	return slices.ContainsFunc(dirs, func(dir string) bool { return strings.HasPrefix(path+"/", dir+"/") })
+}
