@@ -104,6 +104,13 @@ var (
 	Advancing     = define("advancing", "the call's children are making progress")
 )
 
+// These are the reasons why a task fails that only one node may run.
+var (
+	NodeAway       = define("node_away", "the task's node has been away for too long")
+	NodeRemoved    = define("node_removed", "the task's node was removed from the cluster")
+	OutcomeUnknown = define("outcome_unknown", "outcome unknown, because the command may have started before it was lost")
+)
+
 // These are the reasons why an offer brings no tasks.
 var (
 	NoSurplus       = define("no_surplus", "no tasks to spare")
@@ -113,6 +120,7 @@ var (
 	ProofPending    = define("proof_pending", "the node has not confirmed yet that it has the job's directory")
 	FilesUnreported = define("files_unreported", "the node has not reported yet which files it has")
 	JournalStalled  = define("journal_stalled", "the home node cannot write its journal")
+	NoOwnTasks      = define("no_own_tasks", "the waiting tasks belong to other nodes")
 	RateNoFreeCore  = define("rate_no_free_core", "the job has a --rate, and the node could not start a task immediately")
 	MaxDepth        = define("max_depth", "the tasks have already been passed on four times")
 	LeaseExpiring   = define("lease_expiring", "the lease on the tasks is about to expire")

@@ -27,6 +27,7 @@ type (
 	Line                  = report.Line
 	Live                  = report.Live
 	Member                = proto.Member
+	NodeTasks             = proto.NodeTasks
 	Note                  = proto.Note
 	PeerID                = proto.PeerID
 	Piece                 = proto.Piece
@@ -72,6 +73,7 @@ type (
 	Functions       = proto.Functions
 	HedgeTask       = proto.HedgeTask
 	HomeUse         = proto.HomeUse
+	GiveUpOn        = proto.GiveUpOn
 	Idle            = proto.Idle
 	InputsRead      = proto.InputsRead
 	InputUse        = proto.InputUse

@@ -85,7 +85,8 @@ func (c *Core) handleWaitReport(d *downlink, e *End) {
 // mayYield reports whether peers may hand back a job's commands because they lack files.
 func (c *Core) mayYield(j *job) bool {
 	t := &j.terms
-	return t.Carries && t.Gang == 0 && c.machine.Cores() > 0 && c.jobExclusionReason(j) == cause.None && !t.HasLastingEffects()
+	mayMove := t.Gang == 0 && !j.isForEachNode() && !t.HasLastingEffects()
+	return t.Carries && mayMove && c.machine.Cores() > 0 && c.jobExclusionReason(j) == cause.None
 }
 
 // recordColdPeer records what the end of a granted piece says about the peer's files. The peer still holds the piece.

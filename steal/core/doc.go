@@ -87,6 +87,8 @@
 // its home node bids on the machines that fit (bids.go, turns.go). A line decides who gets memory, a device or room under
 // a limit next (local/lines.go, limitlines.go). Requests that no machine can meet are reduced or refused (feasible.go).
 //
+// Each task of a job can belong to one node (eachnode.go).
+//
 // A job can prefer some of the nodes that may run it (prefer.go), and can limit the rate at which its tasks start
 // (ratelimit.go). A cluster-wide resource is counted by the home node that has it (clusterresources.go). Home nodes
 // jointly enforce the ceilings of tenants (ceilings.go). Tasks can be required to start together (gang.go), and

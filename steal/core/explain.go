@@ -51,6 +51,9 @@ func (c *Core) ExplainTask(id JobID, index uint64) Story {
 	switch st {
 	case lease.Queued:
 		s.Waits, _ = c.jobWaitReasons(j)
+		if why := c.eachNodeWaitReason(j, index); why != "" {
+			s.Waits = []string{why}
+		}
 	case lease.Withheld:
 		if why := j.failures.submitterWaitReasons[index]; why != "" {
 			s.Waits = []string{why}

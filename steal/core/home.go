@@ -61,6 +61,7 @@ type job struct {
 	newUntil             time.Duration            // when the job stops being new for hopelessReason; 0 until a task is ready
 	children             map[uint64]childRecord   // the exported children by index, at least until they have ended; nil for other jobs
 	round                *round                   // where the tasks have run; nil unless the job may be one of several rounds
+	tasksByNode          map[PeerID]Span          // the tasks that Terms.Each gives to each node
 	hasSubtrees          bool                     // a task has been reported as advancing (subtrees.go)
 }
 
@@ -83,6 +84,7 @@ func (c *Core) addJob(id JobID, t Terms) *job {
 	j.usage = c.shares.Attach(id, &j.terms, j)
 	c.joinLimitLines(j)
 	c.trackChildJob(j)
+	c.trackEachNodeJob(j)
 	if j.gang.waitingSince = c.step.Now; t.Gang > 0 {
 		c.gangJobs = append(c.gangJobs, j)
 	}

@@ -163,6 +163,10 @@ func (j *job) recordInputFiles(all []Files) {
 // empty p means this home node.
 func (j *job) queuedSpansFor(p PeerID) iter.Seq[locality.QueuedSpan] {
 	return func(yield func(locality.QueuedSpan) bool) {
+		if j.isForEachNode() {
+			j.ownTasksOf(p, yield)
+			return
+		}
 		if j.terms.Gang > 0 {
 			s, _ := j.nextGang()
 			for r := range j.QueuedSpansIn(s) {

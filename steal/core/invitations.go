@@ -19,6 +19,7 @@ const (
 	forRecalledTasks                // tasks wait at a busy holder; only a grant closes such an invitation (relocate.go)
 	forBids                         // the peer should open a channel for bids (bids.go)
 	forOccupiedCores                // the peer should make room for a job that is far below its share (reclaim.go)
+	forOwnTasks                     // tasks belong to the peer (eachnode.go)
 )
 
 // An invitationQueue collects the invitations of a step, and remembers them until they are answered or expire.

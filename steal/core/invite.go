@@ -247,6 +247,7 @@ func (c *Core) wasJustInvited(p PeerID) bool {
 func (c *Core) noteGrantTo(p PeerID) {
 	c.invitations.close(p, forWaitingTasks)
 	c.invitations.close(p, forRecalledTasks)
+	c.invitations.close(p, forOwnTasks)
 	if c.inviter.hasInvited {
 		c.inviter.backoff, c.inviter.hasInvited = 0, false
 	}

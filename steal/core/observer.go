@@ -140,6 +140,7 @@ func (c ledgersView) HolderConnected(record *lease.Downlink) {
 
 func (c ledgersView) HolderDisconnected(record *lease.Downlink) {
 	downlinkFor(record).offers = nil
+	c.noteEachNodeProgress() // its tasks may no longer count against Where.MaxRunning
 	c.step.RecheckStartFailuresSoon()
 }
 

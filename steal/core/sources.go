@@ -56,6 +56,8 @@ func (s *taskSource) excludesPeer(p PeerID) bool {
 	switch {
 	case s.job == nil:
 		return s.held.excludesPeer(p, s.grant)
+	case s.job.isForEachNode():
+		return s.job.lacksTasksFor(p)
 	case s.tried != nil:
 		return s.job.failures.excludesPeer(s.tried, p)
 	}
@@ -113,11 +115,15 @@ func (c *Core) surplusInOrderFor(p PeerID) (list []taskSource, sum, stays time.D
 		if spare -= min(spare, j.SetAsideCount()); spare == 0 {
 			continue
 		}
+		if j.isForEachNode() && (p == "" || j.lacksTasksFor(p)) {
+			continue // such tasks are surplus only for their own node
+		}
 		t := c.effectiveTerms(j)
 		if t == &j.preferences.terms {
 			spare = min(spare, j.preferences.maxGrantTasks)
 		}
-		s := taskSource{waitingSince: j.submittedAt, terms: t, job: j, queuePos: j.queuePos, cohort: j.sharedCohort(), canRunLocally: t.Gang == 0 && c.jobExclusionReason(j) == cause.None && c.machine.NeedsOnlyCores(&j.terms)}
+		s := taskSource{waitingSince: j.submittedAt, terms: t, job: j, queuePos: j.queuePos, cohort: j.sharedCohort()}
+		s.canRunLocally = t.Gang == 0 && !j.isForEachNode() && c.jobExclusionReason(j) == cause.None && c.machine.NeedsOnlyCores(&j.terms)
 		count(&s, min(j.QueuedCount(), spare))
 		most := len(list) + proto.MaxPartsPerGrant
 		for r := range j.queuedSpansFor(p) {

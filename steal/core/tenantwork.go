@@ -29,7 +29,7 @@ func (w *localWork) StartNext() bool {
 	return w.core.startLocalTask(w.job)
 }
 func (w *localWork) IsBlockedOnRoom() bool {
-	if w.core.waitsForLargerMachine(w.job) {
+	if w.core.waitsForLargerMachine(w.job) || w.job.lacksTasksFor(w.core.step.Config.ID) {
 		return false
 	}
 	return w.HasPendingTasks() && !w.job.failures.avoidsLocalNode && !w.core.machine.IsCordonedFor(&w.job.terms) && w.core.machine.LocalExclusionReason(&w.job.terms) == cause.None
@@ -40,6 +40,9 @@ func (w *localWork) IsBlockedOnRoom() bool {
 func (w *localWork) MaxConcurrent() uint64 {
 	c, j, t := w.core, w.job, &w.job.terms
 	n := j.QueuedCount()
+	if j.isForEachNode() {
+		n = j.CountQueued(j.tasksByNode[c.step.Config.ID])
+	}
 	if n == 0 || c.waitsForLargerMachine(j) || c.machine.IsCordonedFor(t) || j.failures.avoidsLocalNode || c.machine.LocalExclusionReason(t) != cause.None {
 		return 0
 	}

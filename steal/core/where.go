@@ -16,6 +16,8 @@ func (c *Core) jobExclusionReason(j *job) cause.Cause {
 		return cause.Cordoned
 	case j.failures.avoidsLocalNode:
 		return cause.CannotStartJob
+	case j.lacksTasksFor(c.step.Config.ID):
+		return cause.NoOwnTasks
 	case c.waitsForLargerMachine(j):
 		return tooFewCores
 	}
@@ -25,12 +27,12 @@ func (c *Core) jobExclusionReason(j *job) cause.Cause {
 // allowedTasks returns how many of a job's queued tasks may leave the queue now.
 func (c *home) allowedTasks(j *job) uint64 {
 	c.examinedCount++
-	if j.paused || j.refusal != cause.None {
+	if j.paused || j.refusal != cause.None || c.waitsOnlyForAbsentNodes(j) {
 		return 0
 	}
 	n := min(j.allowedByRate(), c.allowedByClusterLimits(j), c.allowedByGang(j))
 	if most := j.maxRunning(); most > 0 {
-		n = min(n, most-min(most, j.ConcurrentTasks()))
+		n = min(n, most-min(most, c.concurrentTasks(j)))
 	}
 	return j.wholeGangOrZero(n)
 }

@@ -39,6 +39,12 @@ func (j *Job) mayAttempt(s proto.Span) bool {
 	return s.Len() == 1 || j.UniformPrefix(s) == s
 }
 
+// belongsTo reports whether Terms.Each allows a node to run the tasks in s.
+func (j *Job) belongsTo(s proto.Span, node proto.PeerID) bool {
+	each, k := j.terms.Each, j.terms.PositionInEach(s.Lo)
+	return len(each) == 0 || k < len(each) && each[k].Node == node && s.Hi <= each[k].End
+}
+
 // MayRepeat reports whether task i may run twice, and has exactly one attempt in progress.
 func (j *Job) MayRepeat(i uint64) bool {
 	if hasFailed, _ := j.failedInRace.Get(i); hasFailed {
@@ -46,13 +52,13 @@ func (j *Job) MayRepeat(i uint64) bool {
 	}
 	attempts, _ := j.holdCounts.Get(i)
 	knowsAllHolders := !j.inherited && len(j.ledger.graceHolds.holdsOf(j.id)) == 0
-	return j.terms.MayRunTwice() && j.StateOf(i) == Held && attempts == 1 && knowsAllHolders
+	return j.terms.MayRunTwice() && len(j.terms.Each) == 0 && j.StateOf(i) == Held && attempts == 1 && knowsAllHolders
 }
 
 // Grant adds tasks of a local job to the peer's next Grant. The caller must call SendGrant before any other command. ok is false
 // if the tasks may not get an attempt, or if the journal does not allow the grant yet.
 func (d *Downlink) Grant(j *Job, s proto.Span, hints GrantHints) (p proto.Piece, ok bool) {
-	if !d.hasRoomForPart() || !j.mayAttempt(s) || j.JournaledPrefix(d, s) != s {
+	if !d.hasRoomForPart() || !j.mayAttempt(s) || !j.belongsTo(s, d.peer) || j.JournaledPrefix(d, s) != s {
 		return p, false
 	}
 	note := j.NoteAt(s.Lo)
@@ -62,6 +68,9 @@ func (d *Downlink) Grant(j *Job, s proto.Span, hints GrantHints) (p proto.Piece,
 		Suspect: note.Suspect, Fails: note.Fails, Not: hints.Not, Anyway: hints.Anyway, Here: hints.HasFiles, Safe: hints.Safe,
 	}
 	part.Terms.MayYield = hints.MayYield
+	if len(j.terms.Each) > 0 { // the holder must not grant the tasks on
+		part.Terms.Where.On = []proto.PeerID{d.peer}
+	}
 	d.ledger.countHold(j, s)
 	d.addPart(part, nil, &hints)
 	return p, true

@@ -137,6 +137,9 @@ func (l *Ledger) handleTaskFailure(j *Job, d *Downlink, o *proto.Outcome, x *pro
 	one := proto.Single(x.Index)
 	st, _ := j.state.Get(x.Index)
 	others := j.LiveAttempts(x.Index)
+	if len(j.terms.Each) > 0 && st == Queued && !j.hasCountedFailure(proto.Piece{Job: j.id, Span: one, Attempt: o.Attempt}) {
+		live = true // the task was taken back, but its node would not start it again
+	}
 	if live && others == 0 && st != Committed {
 		j.updateNote(x.Index, func(n *proto.Note) bool { n.Failed = o.Attempt; return false })
 	}
@@ -215,6 +218,11 @@ func (j *Job) Fail(s proto.Span, why cause.Cause) {
 // RefuseQueued commits all queued tasks as having failed on this node, because they can never start.
 func (j *Job) RefuseQueued(why cause.Cause) {
 	for _, r := range slices.Collect(j.queue.Runs()) {
-		j.ledger.commit(j, proto.Commit{Piece: proto.Piece{Job: j.id, Span: r.Span, Attempt: j.issueAttempt()}, State: task.Failed, Reason: why, Host: j.Config.ID})
+		j.FailQueued(r.Span, why, j.Config.ID)
 	}
+}
+
+// FailQueued commits the tasks in s, which must be queued, as having failed on a node without an attempt.
+func (j *Job) FailQueued(s proto.Span, why cause.Cause, node proto.PeerID) {
+	j.ledger.commit(j, proto.Commit{Piece: proto.Piece{Job: j.id, Span: s, Attempt: j.issueAttempt()}, State: task.Failed, Reason: why, Host: node})
 }

@@ -19,7 +19,7 @@ func (j *Job) RequeueLocalPiece(p proto.Piece) {
 // StartAtHome begins an attempt at the tasks in s on this node, and returns the Run for the caller to emit. ok is false
 // if the tasks may not get an attempt; see mayAttempt.
 func (j *Job) StartAtHome(s proto.Span) (run proto.Run, ok bool) {
-	if !j.mayAttempt(s) {
+	if !j.mayAttempt(s) || !j.belongsTo(s, j.Config.ID) {
 		return run, false
 	}
 	note := j.NoteAt(s.Lo)

@@ -278,6 +278,13 @@ type WorkerUse struct {
 	Waiting bool        // tasks that the job has spawned wait in the engine's deques
 }
 
+// GiveUpOn is an Event that fails the queued tasks of a job that wait for Node (see core.NodeWait).
+type GiveUpOn struct {
+	Job    JobID
+	Node   PeerID
+	Reason cause.Cause
+}
+
 // Lending stops or resumes the work for peers. The node is not lending while Refusal is set, which says why.
 type Lending struct{ Refusal string }
 
@@ -353,7 +360,8 @@ func (Spawning) event()        {}
 func (Lending) event()    {}
 func (EvictPeers) event() {}
 
-func (Supply) event() {}
+func (Supply) event()   {}
+func (GiveUpOn) event() {}
 
 func (Idle) event() {}
 

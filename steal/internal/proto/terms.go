@@ -3,6 +3,7 @@ package proto
 import (
 	"cmp"
 	"slices"
+	"sort"
 	"time"
 
 	"github.com/filchsched/filch/exec/fair"
@@ -62,10 +63,33 @@ type Terms struct {
 	Origin bool          // tasks read a snapshot on the home node, as the submitter may be offline (core/origin.go)
 	Rest   time.Duration // delay before the first retry, doubled for each further one; 0 means none (lease/retry.go)
 
+	// Each, if not empty, assigns every task to the only node that may run it (core/eachnode.go). No node occurs twice.
+	Each []NodeTasks
+
 	LongestRest time.Duration
 	// ImmutableArg means that a call on the home node shares no memory with its caller. Only such a call may lose a race
 	// with a second attempt, because the caller may change the argument while the loser is still reading it.
 	ImmutableArg bool
+}
+
+// A NodeTasks gives a node the tasks from the End of the previous element of Terms.Each up to its own End, which is greater.
+type NodeTasks struct {
+	Node PeerID
+	Name string // for explanations while the node is away
+	End  uint64
+}
+
+// PositionInEach returns the position in Each of the node that task i belongs to, or len(t.Each) if there is none.
+func (t *Terms) PositionInEach(i uint64) int {
+	return sort.Search(len(t.Each), func(k int) bool { return t.Each[k].End > i })
+}
+
+// EachEnd returns how many tasks Each assigns.
+func (t *Terms) EachEnd() uint64 {
+	if len(t.Each) == 0 {
+		return 0
+	}
+	return t.Each[len(t.Each)-1].End
 }
 
 // Where restricts the nodes on which a job's tasks may run. The zero value allows all nodes. The slices are shared and
@@ -134,7 +158,7 @@ func (t *Terms) HasPreferences() bool { return len(t.Prefer) > 0 || t.Spread != 
 func (t *Terms) WithoutHomeFields() Terms {
 	less := *t
 	less.Prefer, less.Near, less.Spread, less.Every, less.Rest, less.LongestRest = nil, "", "", 0, 0, 0
-	less.ImmutableArg = false
+	less.ImmutableArg, less.Each = false, nil
 	return less
 }
 
