@@ -95,8 +95,11 @@ stealing: ## the efficiency of recursive jobs on real nodes in virtual time; CAS
 steal-levels: ## the engine's steals by distance, beside a flat order; RECORDING (/) is a directory with a machine's sys and proc
 	$(GO) test ./exec -count=1 -v -run TestStealsOnARecordedMachine -recording "$$(cd "$(or $(RECORDING),/)" && pwd)"
 
-scale: ## NODES (1000) nodes in virtual time, a million tasks on one of them at first (minutes); CASE: bag-1s, bag-50ms, tree-1s, tree-50ms
+scale: ## NODES (1000) nodes in virtual time, a million tasks on one of them at first (minutes); CASE: bag-1s, bag-50ms, tree-1s, tree-50ms, each
 	GOGC=300 $(GO) test ./testbed/sim -count=1 -timeout 0 -v -run "TestScale|TestNearStealsFirst|TestShares" -nodes $(NODES) -case "$(CASE)"
+
+devices: build ## --each on twenty nodes at three sites, two behind NAT, beside GNU parallel over ssh (root; two minutes)
+	FILCH=$$PWD/bin/filch testbed/lines/devices
 
 fair: ## fair shares in virtual time at full size: shares, short jobs, traffic, starvation (a minute); FROM is the seed
 	$(GO) test ./testbed/sim -count=1 -timeout 0 -v -run "TestJobsShare|TestShortJobs|TestSmallHome|TestNoJobStarves" -full -from $(FROM)

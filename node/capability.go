@@ -99,8 +99,9 @@ func (n *Node) failStrandedCallsLoop(ctx context.Context) error {
 	}
 }
 
-// memberChanged wakes failStrandedCallsLoop, which fails the calls that no remaining node can run.
+// memberChanged wakes failStrandedCallsLoop, which fails the calls that no remaining node can run, and the roster.
 func (w *work) memberChanged() {
+	w.roster.Stir()
 	select {
 	case w.membersChanged <- struct{}{}:
 	default:

@@ -59,8 +59,16 @@ func newRecord(c Config, workers int, memory int64) core.Record {
 		CPUQuota:    cpuQuota(),
 		CPUFeatures: native.Features(),
 		Stealing:    core.VersionRange(stealing.Spoken),
-		Features:    feature.Own(),
+		Features:    announcedFeatures(&c),
 	}
+}
+
+// announcedFeatures returns the features for the record of a node.
+func announcedFeatures(c *Config) []string {
+	if c.DataDir == "" {
+		return append(feature.Own(), feature.Temporary)
+	}
+	return feature.Own()
 }
 
 // cpuQuota returns the CPU time that this process may use, in thousandths of a CPU, or 0 if it is not limited. The

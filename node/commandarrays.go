@@ -51,7 +51,7 @@ func setCommandBuilder(s *home.Series) {
 // setCommands takes the commands from a submission. Templates are expanded when a task is needed, except in a job with
 // --carry, where any command may name files that must be known in advance, or with --results.
 func (c *CommandJob) setCommands(s *control.Submission) (err error) {
-	if c.results = s.Results; c.Carry || len(c.results) > 0 {
+	if c.results = s.Results; c.Carry || len(c.results)+len(s.TaskNodes) > 0 {
 		err = s.Expand()
 	} else if s.Values != nil {
 		if c.table, err = s.Table(); err == nil {
@@ -61,7 +61,7 @@ func (c *CommandJob) setCommands(s *control.Submission) (err error) {
 	for _, one := range s.Commands {
 		c.Commands = append(c.Commands, Command{Argv: one.Argv, Line: one.Line})
 	}
-	c.checkpoints = s.Checkpoints
+	c.checkpoints, c.taskNodes = s.Checkpoints, s.TaskNodes
 	if err == nil && len(c.results) > 0 && (len(c.results) != len(c.Commands) || c.array != nil || c.receivedFiles != nil) {
 		err = errors.New("results_base64: give one path for each command, in a job that is no array and does not send its files")
 	}

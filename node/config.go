@@ -128,6 +128,7 @@ type Config struct {
 	Logger *slog.Logger
 
 	inMemory        func(peer.ID) inmemory.Network // replaces the real network; set by package nodetest
+	rosterClock     func() time.Time               // replaces time.Now for the absence of members, in tests
 	sleepHoldsCores bool                           // see inmemory.SleepHoldsCores
 	shares          []task.Share                   // parsed from Shares
 	supplies        []task.Supply                  // parsed from Has, without cores and memory

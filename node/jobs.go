@@ -114,6 +114,7 @@ type CommandJob struct {
 	table         *control.CommandTable // a template that yields all commands; if set, Commands has only the first
 	results       [][]byte              // if set, the value of command.Body.Results for each of Commands
 	checkpoints   []string              // if set, the value of command.Body.Checkpoint for each of Commands
+	taskNodes     []control.TaskNode    // if set, the only node that may run each of Commands
 	dependencies  []home.Link
 	deferStart    bool               // no task starts before home.Table.Start is called
 	extraPaths    []string           // with Carry, additional paths that commands may read and change
@@ -161,7 +162,7 @@ func (n *Node) SubmitCommands(ctx context.Context, c CommandJob) (*Job, error) {
 }
 
 func (n *Node) submitCommands(ctx context.Context, c CommandJob) (*home.Job, error) {
-	t, err := n.terms(&c.Common)
+	t, err := n.commandTerms(ctx, &c)
 	if err != nil {
 		return nil, err
 	}
@@ -186,6 +187,9 @@ func (n *Node) submitCommands(ctx context.Context, c CommandJob) (*home.Job, err
 		return nil, err
 	}
 	if err := c.applyCheckpoints(&t); err != nil {
+		return nil, err
+	}
+	if err := n.applyTaskNodes(ctx, &c, &t); err != nil {
 		return nil, err
 	}
 	if c.Private {
@@ -237,7 +241,7 @@ func (n *Node) submitCommands(ctx context.Context, c CommandJob) (*home.Job, err
 	if c.Carry && c.receivedFiles == nil && slices.ContainsFunc(c.Commands, func(one Command) bool { return native.Flag(one.Line)+native.Flag(one.Argv...) != "" }) {
 		t.Where.Require = append(t.Where.Require, native.LabelPrefix+native.Features())
 	}
-	if c.Carry && c.receivedFiles == nil && len(header.Carry.Env) > 0 {
+	if c.Carry && c.receivedFiles == nil && len(header.Carry.Env) > 0 && len(t.Each) == 0 {
 		t.Where.Avoid, _ = fit.WithoutViews(&t, n.Members())
 	}
 	s := home.Submission{Title: c.Title, Terms: t, At: c.At, After: c.dependencies, Later: c.deferStart}
@@ -253,8 +257,15 @@ func (n *Node) submitCommands(ctx context.Context, c CommandJob) (*home.Job, err
 		}
 		c.Commands = nil
 	}
+	onceKey := ""
+	if len(t.Each) > 0 && !c.Idempotent {
+		onceKey = command.NewOnceKey()
+	}
 	for i, one := range c.Commands {
 		body := command.Body{Argv: one.Argv, Line: one.Line, Seq: uint64(i + 1)}
+		if len(t.Each) > 0 {
+			body.Assignment = command.Assignment{NodeID: c.taskNodes[i].ID, NodeName: c.taskNodes[i].Name, Once: onceKey}
+		}
 		if len(c.results) > 0 {
 			body.Results = string(c.results[i])
 		}
@@ -341,7 +352,7 @@ func (n *Node) prepareAndSubmit(ctx context.Context, c *CommandJob, header *comm
 		}
 	}
 	if err == nil && n.Joined() { // before joining, a capable member may still appear
-		err = fit.Admit(t, n.Members())
+		err = n.admit(ctx, t)
 	}
 	if err == nil {
 		err = n.checkCeilings(ctx, t)

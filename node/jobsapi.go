@@ -313,8 +313,10 @@ func (n *Node) addProgress(ctx context.Context, j *home.Job, v *control.Job, mem
 		why = append(why, busy)
 	}
 	v.NextWaits, v.PassedOver, v.Notice = n.formatReasons(next...), passedOver, notice
-	if len(why) > 0 && j.Kind == task.KindProc {
-		if err := fit.Check(&terms, members).Err(); err != nil {
+	if len(why) > 0 && j.Kind == task.KindProc && len(terms.Each) == 0 {
+		if err := fit.Check(&terms, members).Err(); err != nil && len(terms.Where.On) > 0 && terms.LostAfter > 0 {
+			why = []string{fmt.Sprintf("%s is away, and the job waits for up to %v", n.nameAmongMembers(members, string(terms.Where.On[0])), terms.LostAfter)}
+		} else if err != nil {
 			why = []string{err.Error()} // no member can run the job, so the other reasons do not matter
 		}
 	}
@@ -364,7 +366,7 @@ func (n *Node) viewJob(j *home.Job) control.Job {
 		ID: j.ID.String(), Name: j.Title, Runs: j.Name, Kind: string(j.Kind), State: control.JobRunning, Nice: j.Nice,
 		Tasks: j.N, Done: c.Done, Failed: c.Failed, Cancelled: c.Cancelled, Submitted: apiview.ToCurrentClock(j.Submitted), Durable: j.Durable(), MemoryBytes: j.Needs().Memory,
 	}
-	v.Tenant, v.OutputsCut = j.Terms().As, j.OutputsCut()
+	v.Tenant, v.OutputsCut, v.EachNode = j.Terms().As, j.OutputsCut(), len(j.Terms().Each) > 0
 	if !ended.IsZero() {
 		at := apiview.ToCurrentClock(ended)
 		v.Ended, v.State, v.NoOutput, v.OutputRead = &at, control.JobDone, !j.HasOutput(), j.OutputRead.Load()
@@ -415,12 +417,19 @@ func (n *Node) viewTask(j *home.Job, o TaskOutcome) control.Task {
 	if v.Runs == "" {
 		v.Runs = j.Name
 	}
+	if t := j.Terms(); uint64(o.Index) < t.EachEnd() {
+		own := t.Each[t.PositionInEach(uint64(o.Index))]
+		v.EachNode, v.HostID, v.Host = true, string(own.Node), own.Name
+	}
 	if o.State == 0 {
 		return v
 	}
+	if v.EachNode && o.State == task.Failed && o.Exit == 0 && o.Ran == 0 { // the node never came
+		o.Exit = proc.ExitFilchFailed
+	}
 	v.State = apiview.TaskState(o.State)
 	v.Exit, v.Ended = &o.Exit, &o.Ended
-	if o.Host != "" {
+	if o.Host != "" && !v.EachNode {
 		v.Host = n.nameOf(o.Host)
 	}
 	switch missing := o.Exit == proc.ExitNotFound || o.Exit == proc.ExitNotExecutable; {

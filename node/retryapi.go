@@ -72,10 +72,15 @@ func (n *Node) retry(ctx context.Context, of *home.Job, some []int) (*home.Job, 
 	if err != nil {
 		return nil, err
 	}
+	if len(s.Terms.Each) > 0 {
+		if s.Terms.Each, err = reassign(s.Bodies); err != nil {
+			return nil, err
+		}
+	}
 	if header.OutputLimit > 0 { // the user may have raised the limit in order to retry
 		header.OutputLimit = n.work.table.Outputs.StreamLimit()
 	}
-	c := CommandJob{Common: Common{Title: of.Title}, Commands: commands, Dir: header.Dir, Anywhere: header.Anywhere, Keep: s.Terms.Keep}
+	c := CommandJob{Common: Common{Title: of.Title}, Commands: commands, Dir: header.Dir, Anywhere: header.Anywhere, Keep: s.Terms.Keep && len(s.Terms.Each) == 0}
 	c.Copies, c.TakeoverAfter = n.work.failover.Settings(of)
 	if header.Carry != nil && c.Copies > 0 {
 		return nil, fmt.Errorf("job %v cannot be retried, because it was submitted with both --carry and --copies: submit the tasks as a new job on %s", of.ID, header.Carry.Away.Name)

@@ -32,6 +32,7 @@ import (
 	"github.com/filchsched/filch/node/internal/lending"
 	"github.com/filchsched/filch/node/internal/liveoutput"
 	"github.com/filchsched/filch/node/internal/recorder"
+	"github.com/filchsched/filch/node/internal/roster"
 	"github.com/filchsched/filch/node/internal/runlist"
 	"github.com/filchsched/filch/node/internal/slack"
 	"github.com/filchsched/filch/node/internal/speedfile"
@@ -54,6 +55,7 @@ type work struct {
 	runs           runlist.List
 	load           *loadReporter
 	recorder       *recorder.Recorder
+	roster         *roster.Roster // nil without a network
 	slack          *slack.Reporter
 	decider        *decider
 	files          *jobfiles.Files
@@ -132,7 +134,7 @@ func (n *Node) newWork() (*work, error) {
 	}
 	var streams steal.Network = noStreams{}
 	if n.network != nil {
-		streams = n.network.streams
+		streams, w.roster = n.network.streams, n.newRoster()
 	}
 	w.files = jobfiles.New(jobfiles.Config{
 		ID: string(self), Name: n.config.Name, Dir: n.self.dir, Limit: n.config.Snapshots, Log: n.log,
@@ -142,7 +144,9 @@ func (n *Node) newWork() (*work, error) {
 	w.table.GuardLabel = func(t *core.Terms) string { return fit.GuardLabel(t, n.Members()) }
 	w.table.Stage, w.table.RecodeHeader, w.commands.PassOn = w.files, command.RecodeHeader, w.files.Remote.ForwardToOrigin
 	w.table.ExporterOf = func(j *home.Job) home.Exporter { return n.config.users.Exporter(j.Header(), j.Body) }
+	w.commands.Starts = &command.Starts{NodeID: string(self)}
 	if n.self.dir != "" {
+		w.commands.Starts.Dir = filepath.Join(n.self.dir, command.StartsDir)
 		w.commands.Peaks = peaks.At(filepath.Join(n.self.dir, peaks.FileName))
 	}
 	kinds := map[task.Kind]steal.Executor{task.KindProc: w.commands}
@@ -272,6 +276,10 @@ func (w *work) startGoroutines(n *Node, begin func(string, func(context.Context)
 			begin("lending", w.lender.Run)
 		}
 		begin("former members", w.recorder.FollowMembers)
+		begin("roster", func(ctx context.Context) error { return n.whenReady(ctx, func() error { return w.roster.Run(ctx) }) })
+		begin("absent members", func(ctx context.Context) error {
+			return n.whenReady(ctx, func() error { return w.newWaiter().Run(ctx) })
+		})
 		begin("explain", w.explainer.Serve)
 		begin("questions of members", n.serveMembers)
 		begin("files for members", w.transfers.Serve)

@@ -164,7 +164,7 @@ type outputOptions struct {
 
 func (o *outputOptions) register(c *cobra.Command) {
 	c.Flags().BoolVarP(&o.keepOrder, "keep-order", "k", false, "print the output in the order of the task numbers")
-	c.Flags().BoolVar(&o.tag, "tag", false, "prefix each line of output with the task number and a tab")
+	c.Flags().BoolVar(&o.tag, "tag", false, "prefix each line of output with the task number, or the node's name for a job with --each, and a tab")
 }
 
 // parseTasks parses the task numbers that follow the job. An empty result selects all tasks. verb is the prefix for
@@ -201,7 +201,7 @@ func (o *outputOptions) print(c *cobra.Command, client *control.Client, verb str
 	s.HandleSignals(false, false, io.Discard)
 	defer s.Finish(nil)
 	one := tasks.Rank(link.job.Tasks) == 1
-	arrange := parallel.Arrange{KeepOrder: o.keepOrder && !one, Tag: o.tag, Pieces: o.ungroup || one && verb != "attach"}
+	arrange := parallel.Arrange{KeepOrder: o.keepOrder && !one, Tag: o.tag || link.job.EachNode && !one, Pieces: o.ungroup || one && verb != "attach"}
 	out := parallel.NewSequencer(s.CancelableWriter(c.OutOrStdout(), os.Stdout), s.CancelableWriter(c.ErrOrStderr(), os.Stderr), arrange)
 	defer out.Close()
 	shown := outputPrinter{client: link, tasks: tasks, sequencer: out, states: o.states, liveByIndex: make(map[int]*liveOutput)}

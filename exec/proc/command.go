@@ -62,6 +62,10 @@ type Command struct {
 	// Paused is like Waits for a running command in a view, which needs a file that its home cannot provide yet.
 	Paused func(why string)
 
+	// Starting, if not nil, is called just before each start of the command, when it no longer waits for anything. If it
+	// returns an error, the command fails without having started.
+	Starting func() error
+
 	// Foreground keeps the command in the caller's process group, so that it can use the caller's terminal. Terminal
 	// signals such as SIGINT and SIGTSTP then reach both, and a shell stops and resumes both as one job. Stopping the
 	// command signals only its first process; its descendants are left behind until Close terminates them.

@@ -229,6 +229,9 @@ func (r *Runner) runOnce(ctx context.Context, c Command) Result {
 	}
 	defer free()
 	l, err := r.prepare(&c)
+	if err == nil && c.Starting != nil {
+		err = c.Starting()
+	}
 	if err != nil {
 		res.setNotStarted(err)
 		return res

@@ -35,7 +35,11 @@ var (
 	LostAfter   = ofJobs("lost-after", "run commands with --lost-after", announced)
 	Checkpoints = ofJobs("checkpoints", "run commands with --checkpoint", announced)
 	NodeDirs    = ofJobs("node-dir", "run commands with --node-dir", announced)
+	EachNode    = ofJobs("each-node", "run commands with --each", announced)
 )
+
+// Temporary is listed among the features of a node without a data directory, which never comes back once it has stopped.
+const Temporary = "temporary"
 
 // These are the features that decide how other nodes talk to a node.
 var (

@@ -29,6 +29,7 @@ const (
 	processFields    = 3 // optional fields of a Body for a running command: Process and Devices
 	resultsFields    = 1 // Body.Results, which follows Body.Devices
 	checkpointFields = 1 // Body.Checkpoint, which follows Body.Results
+	assignmentFields = 5 // Body.Assignment and the real Argv and Line, which follow Body.Checkpoint
 	resultFields     = 16
 	omittedFields    = 2 // optional fields of a Result: both Omitted
 	noticeFields     = 1 // Result.Notice, which follows the code of Result.Reason if there is one
@@ -188,7 +189,12 @@ func DecodeBody(b []byte) (Body, error) { return unmarshal[Body](b, MaxBody) }
 
 func (b *Body) code(c *pack.Coder) {
 	later := 0
-	if b.Checkpoint != "" {
+	argv, line := &b.Argv, &b.Line
+	if b.NodeID != "" {
+		later = processFields + resultsFields + checkpointFields + assignmentFields
+		// An earlier release could run the command on the wrong node, so it gets a program that cannot exist.
+		argv, line = &[]string{feature.StrictDir}, new("")
+	} else if b.Checkpoint != "" {
 		later = processFields + resultsFields + checkpointFields
 	} else if b.Results != "" {
 		later = processFields + resultsFields
@@ -196,8 +202,8 @@ func (b *Body) code(c *pack.Coder) {
 		later = processFields
 	}
 	later = c.OpenLater(bodyFields, later)
-	pack.List(c, &b.Argv, maxArgs, 1, codeText)
-	c.Text(&b.Line, MaxBody)
+	pack.List(c, argv, maxArgs, 1, codeText)
+	c.Text(line, MaxBody)
 	c.U64(&b.Seq)
 	pack.Between(c, &b.Timeout, 0, math.MaxInt64)
 	if later >= processFields {
@@ -212,6 +218,17 @@ func (b *Body) code(c *pack.Coder) {
 				later -= checkpointFields
 			}
 		}
+	}
+	if later >= assignmentFields {
+		c.Text(&b.NodeID, maxNameBytes)
+		c.Text(&b.NodeName, maxNameBytes)
+		c.Text(&b.Once, maxNameBytes)
+		if c.Reading {
+			b.Argv = nil
+		}
+		pack.List(c, &b.Argv, maxArgs, 1, codeText)
+		c.Text(&b.Line, MaxBody)
+		later -= assignmentFields
 	}
 	c.Close(later)
 }

@@ -83,6 +83,8 @@ type Executor struct {
 	// PassOn forwards a command of this node's own jobs to the machine that the job's snapshot came from, if the
 	// command needs files outside that snapshot. If it is nil, such a command fails.
 	PassOn PassOn
+	// Starts guards the commands that belong to one node. If it is nil, such commands cannot start on this node.
+	Starts *Starts
 
 	runner *proc.Runner
 	log    *slog.Logger
@@ -272,6 +274,14 @@ func (x *Executor) execute(
 		}
 	}
 	h.AllowNesting(&c, x.Socket)
+	if b.NodeID != "" {
+		settle, err := x.Starts.guard(&c, &b, try)
+		if err != nil {
+			return proc.Result{Start: time.Now(), Outcome: task.Outcome{State: task.Failed, Exit: proc.ExitFilchFailed, Err: err}}, nil
+		}
+		r.Terms.MayYield = false
+		defer func(ctx context.Context) { settle(&res, restartCause(ctx, &res)) }(ctx)
+	}
 	x.log.Debug("starting a command", "home", r.Piece.Job.Home, "task", b.Seq, "try", try)
 	var pusher *live.Pusher
 	if h.Live != nil && r.From != "" && x.Boxes != nil {
@@ -327,11 +337,15 @@ func (x *Executor) execute(
 	if r.ReportWait != nil {
 		cold = &carry.ColdStart{MayYield: r.Terms.MayYield, Idempotent: r.Terms.Idempotent, Report: r.ReportWait, ReportInputs: r.ReportInputs, Yield: begun.yield}
 	}
+	originMayRun := x.originMayRun(ctx, &r.Terms, h.Carry.Away)
+	if b.NodeID != "" {
+		originMayRun = func() bool { return false }
+	}
 	res, files = x.Boxes.Run(ctx, x.runner, c, carry.Place{Cold: cold, Home: string(r.Piece.Job.Home), Folder: h.Carry.Folder, Key: h.Carry.Key, Dir: h.Carry.Dir, Path: h.Carry.Root, Env: h.Carry.Env, Input: h.Carry.Input, Short: h.Carry.Short, Shows: h.Carry.Shows, Live: h.Live != nil,
-		Task: index, OriginMayRun: x.originMayRun(ctx, &r.Terms, h.Carry.Away), Checks: h.Carry.Checks, WebAssembly: slices.Contains(r.Terms.Where.Require, task.WebAssembly),
+		Task: index, OriginMayRun: originMayRun, Checks: h.Carry.Checks, WebAssembly: slices.Contains(r.Terms.Where.Require, task.WebAssembly),
 		Attempt: attempt, HasCheckpoint: b.Checkpoint != "",
 		NodeDirs: nodeDirs, Show: h.Carry.Show, Channel: slices.Contains(r.Terms.Where.Require, feature.Channels.Label())})
-	if h.Carry.Away != nil && r.From == "" && x.PassOn != nil && mustRunAtSnapshotOrigin(&res) {
+	if h.Carry.Away != nil && r.From == "" && x.PassOn != nil && b.NodeID == "" && mustRunAtSnapshotOrigin(&res) {
 		return x.runAtSnapshotOrigin(ctx, &r.Terms, h.Carry.Away, Passed{Key: h.Carry.Away.Key, Body: r.Bodies[k], Try: try, Timeout: h.Timeout, Memory: h.Memory}, res)
 	}
 	return res, files

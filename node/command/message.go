@@ -132,6 +132,9 @@ type Body struct {
 	Results string
 	// Checkpoint is the path of --checkpoint relative to the working directory, or "". It requires feature.Checkpoints.
 	Checkpoint string
+
+	// Assignment is set for the commands of a job for each node. It requires feature.EachNode.
+	Assignment
 }
 
 // A Result describes how a command ended. If Inline is set, Stdout and Stderr hold its output. Otherwise the output is
@@ -226,7 +229,7 @@ func (b *Body) check() error {
 	case b.Timeout < 0:
 		return errors.New("the timeout must not be negative")
 	}
-	return nil
+	return b.Assignment.check()
 }
 
 func (r *Result) check() error {

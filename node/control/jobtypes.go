@@ -69,6 +69,8 @@ type Submission struct {
 	Results [][]byte `json:"results_base64,omitempty"`
 	// Checkpoints, if not empty, has the path of --checkpoint for each task, relative to Dir. It requires Carry.
 	Checkpoints []string `json:"checkpoints,omitempty"`
+	// TaskNodes, if not empty, has the only node that may run each task. The tasks of a node must be consecutive.
+	TaskNodes []TaskNode `json:"task_nodes,omitempty"`
 	// Together lists jobs that are submitted atomically instead of this one. In each of them, After and Along hold
 	// indices of earlier jobs in the list. A task starts only when all tasks of the After jobs have succeeded, as well
 	// as the task with its own index in each Along job.
@@ -135,10 +137,11 @@ type Job struct {
 
 	Nice      int        `json:"nice"`
 	Submitted time.Time  `json:"submitted"`
-	Ended     *time.Time `json:"ended"`             // nil until the job ends
-	Durable   bool       `json:"durable,omitempty"` // the job survives a restart of its node
-	Paused    string     `json:"paused,omitempty"`  // why the job is paused
-	Resumes   bool       `json:"resumes,omitempty"` // the pause ends automatically, without a user's action
+	Ended     *time.Time `json:"ended"`               // nil until the job ends
+	Durable   bool       `json:"durable,omitempty"`   // the job survives a restart of its node
+	Paused    string     `json:"paused,omitempty"`    // why the job is paused
+	Resumes   bool       `json:"resumes,omitempty"`   // the pause ends automatically, without a user's action
+	EachNode  bool       `json:"each_node,omitempty"` // every task belongs to one node (--each)
 	// Next is the ID under which the job continues on another node, if State is JobMoved.
 	Next string `json:"next,omitempty"`
 	// Begins is the earliest start time. It is nil once that time has passed or the job has been continued.
@@ -229,14 +232,15 @@ type Jobs struct {
 
 // Task describes a task's outcome, or its current state if it has none.
 type Task struct {
-	ID     string `json:"id"` // HOME/START.NUMBER/INDEX
-	Index  int    `json:"index"`
-	Runs   string `json:"runs"` // the command
-	State  string `json:"state"`
-	Exit   *int   `json:"exit"` // exit code; nil without an outcome; 128+n for signal n
-	Reason string `json:"reason,omitempty"`
-	Host   string `json:"host"` // name of the executing node, if any
-	HostID string `json:"host_id"`
+	ID       string `json:"id"` // HOME/START.NUMBER/INDEX
+	Index    int    `json:"index"`
+	Runs     string `json:"runs"` // the command
+	State    string `json:"state"`
+	Exit     *int   `json:"exit"` // exit code; nil without an outcome; 128+n for signal n
+	Reason   string `json:"reason,omitempty"`
+	Host     string `json:"host"` // name of the executing node, if any
+	HostID   string `json:"host_id"`
+	EachNode bool   `json:"each_node,omitempty"` // the task belongs to Host, even while it waits
 	// Attempt is the number of the attempt that produced the outcome. Attempts are numbered across the whole job.
 	Attempt    uint32     `json:"attempt"`
 	RanSeconds float64    `json:"ran_seconds"` // run time; so far, if the command is still running

@@ -151,6 +151,7 @@ func (s *Server) Handler(g *Guard) http.Handler {
 	if g == nil { // only the socket's permissions authenticate a run, or the user whose ssh the node may use
 		routes["/"+Version+"/tunnel"] = route{http.MethodPost, tunnelHandler(s.backend.OpenTunnel)}
 		routes["/"+Version+"/untunnel"] = route{http.MethodPost, tunnelHandler(s.backend.ForgetTunnel)}
+		routes["/"+Version+"/remove"] = route{http.MethodPost, s.handleRemove}
 		routes["/"+Version+"/guest"] = route{http.MethodPost, s.handleUpgrade}
 		addProfileRoutes(routes)
 	}
@@ -293,7 +294,11 @@ func (s *Server) handleIndex(w http.ResponseWriter, _ *http.Request) error {
 }
 
 func (s *Server) handleNodes(w http.ResponseWriter, r *http.Request) error {
-	m, err := s.backend.Members(r.Context())
+	list := s.backend.Members
+	if b, ok := s.backend.(RosterBackend); ok && r.URL.Query().Get("roster") == "true" {
+		list = b.RosterMembers
+	}
+	m, err := list(r.Context())
 	return writeJSON(w, Members{Nodes: m}, err)
 }
 

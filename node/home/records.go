@@ -62,34 +62,42 @@ type jobRecord struct {
 
 // A termsRecord stores the fields of core.Terms that a submission sets.
 type termsRecord struct {
-	Name       string        `msgpack:"n"`
-	Kind       string        `msgpack:"k"`
-	Idempotent bool          `msgpack:"i,omitempty"`
-	Keep       bool          `msgpack:"p,omitempty"`
-	Retries    uint8         `msgpack:"r,omitempty"`
-	CrashLimit uint8         `msgpack:"l,omitempty"`
-	Estimate   time.Duration `msgpack:"e,omitempty"`
-	Cores      int           `msgpack:"c,omitempty"`
-	Memory     int64         `msgpack:"m,omitempty"`
-	Nice       int8          `msgpack:"w,omitempty"`
-	Require    []string      `msgpack:"q,omitempty"`
-	On         []string      `msgpack:"o,omitempty"`
-	Avoid      []string      `msgpack:"a,omitempty"`
-	Local      bool          `msgpack:"h,omitempty"`
-	MaxRunning uint32        `msgpack:"x,omitempty"`
-	Sleep      bool          `msgpack:"z,omitempty"`
-	Dir        string        `msgpack:"d,omitempty"` // the directory that peers must share, without the proof
-	As         string        `msgpack:"A,omitempty"`
-	Yield      uint8         `msgpack:"Y,omitempty"`
-	Needs      []string      `msgpack:"N,omitempty"` // all resources, if Cores and Memory cannot express them
-	Prefer     []string      `msgpack:"P,omitempty"`
-	Spread     string        `msgpack:"S,omitempty"`
-	Every      time.Duration `msgpack:"R,omitempty"`
-	Gang       uint32        `msgpack:"G,omitempty"`
-	Rest       time.Duration `msgpack:"b,omitempty"`
-	Longest    time.Duration `msgpack:"B,omitempty"` // longest delay before a retry (core.Terms.LongestRest)
-	Patient    bool          `msgpack:"W,omitempty"`
-	LostAfter  time.Duration `msgpack:"L,omitempty"`
+	Name       string            `msgpack:"n"`
+	Kind       string            `msgpack:"k"`
+	Idempotent bool              `msgpack:"i,omitempty"`
+	Keep       bool              `msgpack:"p,omitempty"`
+	Retries    uint8             `msgpack:"r,omitempty"`
+	CrashLimit uint8             `msgpack:"l,omitempty"`
+	Estimate   time.Duration     `msgpack:"e,omitempty"`
+	Cores      int               `msgpack:"c,omitempty"`
+	Memory     int64             `msgpack:"m,omitempty"`
+	Nice       int8              `msgpack:"w,omitempty"`
+	Require    []string          `msgpack:"q,omitempty"`
+	On         []string          `msgpack:"o,omitempty"`
+	Avoid      []string          `msgpack:"a,omitempty"`
+	Local      bool              `msgpack:"h,omitempty"`
+	MaxRunning uint32            `msgpack:"x,omitempty"`
+	Sleep      bool              `msgpack:"z,omitempty"`
+	Dir        string            `msgpack:"d,omitempty"` // the directory that peers must share, without the proof
+	As         string            `msgpack:"A,omitempty"`
+	Yield      uint8             `msgpack:"Y,omitempty"`
+	Needs      []string          `msgpack:"N,omitempty"` // all resources, if Cores and Memory cannot express them
+	Prefer     []string          `msgpack:"P,omitempty"`
+	Spread     string            `msgpack:"S,omitempty"`
+	Every      time.Duration     `msgpack:"R,omitempty"`
+	Gang       uint32            `msgpack:"G,omitempty"`
+	Rest       time.Duration     `msgpack:"b,omitempty"`
+	Longest    time.Duration     `msgpack:"B,omitempty"` // longest delay before a retry (core.Terms.LongestRest)
+	Patient    bool              `msgpack:"W,omitempty"`
+	LostAfter  time.Duration     `msgpack:"L,omitempty"`
+	Each       []nodeTasksRecord `msgpack:"each,omitempty"`
+}
+
+// A nodeTasksRecord stores a core.NodeTasks.
+type nodeTasksRecord struct {
+	Node core.PeerID `msgpack:"i"`
+	Name string      `msgpack:"n"`
+	End  uint64      `msgpack:"e"`
 }
 
 func newTermsRecord(t *core.Terms) termsRecord {
@@ -99,6 +107,9 @@ func newTermsRecord(t *core.Terms) termsRecord {
 		Require: t.Where.Require, On: convertStrings[string](t.Where.On), Avoid: convertStrings[string](t.Where.Avoid), Local: t.Where.Local, MaxRunning: t.Where.MaxRunning, Sleep: t.Sleep,
 		As: t.As, Yield: uint8(t.Yield), Prefer: t.Prefer, Spread: t.Spread, Every: t.Every, Gang: t.Gang,
 		Rest: t.Rest, Longest: t.LongestRest, Patient: t.Patient, LostAfter: t.LostAfter,
+	}
+	for _, n := range t.Each {
+		r.Each = append(r.Each, nodeTasksRecord(n))
 	}
 	if t.Where.Dir != nil {
 		r.Dir = t.Where.Dir.Path
@@ -115,6 +126,9 @@ func (r *termsRecord) terms() core.Terms {
 		Needs: task.Resources{Cores: task.Count(r.Cores), Memory: r.Memory}, Nice: r.Nice, Durable: true, Receipts: true, Sleep: r.Sleep, As: r.As, Yield: task.Yield(r.Yield), Prefer: r.Prefer, Spread: r.Spread, Every: r.Every, Gang: r.Gang,
 		Rest: r.Rest, LongestRest: r.Longest, Patient: r.Patient, LostAfter: r.LostAfter,
 		Where: core.Where{Require: r.Require, On: convertStrings[core.PeerID](r.On), Avoid: convertStrings[core.PeerID](r.Avoid), Local: r.Local, MaxRunning: r.MaxRunning},
+	}
+	for _, n := range r.Each {
+		t.Each = append(t.Each, core.NodeTasks(n))
 	}
 	if r.Dir != "" {
 		t.Where.Dir = &core.Dir{Path: r.Dir}

@@ -71,3 +71,11 @@ func (t *Table) forgetUnacceptedJob(j *Job) {
 	t.releaseRoom(j)
 	_ = t.driver.Tell(core.Forget{Job: j.ID}) // a stopped driver has no jobs to forget
 }
+
+// EarliestStart returns the time of the job's submission or, if that is later, its start time.
+func (j *Job) EarliestStart() time.Time {
+	if at := fromUnixNano(j.notBefore.Load()); at.After(j.Submitted) {
+		return at
+	}
+	return j.Submitted
+}

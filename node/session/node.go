@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -62,6 +63,12 @@ func (d *Desk) Serve(ctx context.Context, conn net.Conn) error {
 		return err
 	}
 	f, err := decodeFrame(r)
+	var each []core.NodeTasks
+	if err == nil && f.kind == frameEach {
+		if err = json.Unmarshal([]byte(f.text[0]), &each); err == nil {
+			f, err = decodeFrame(r)
+		}
+	}
 	if err != nil || f.kind != frameOpen {
 		return fmt.Errorf("a \"filch run\" process connected but did not start a job: %w", errors.Join(err, errProtocol))
 	}
@@ -69,6 +76,7 @@ func (d *Desk) Serve(ctx context.Context, conn net.Conn) error {
 	if err != nil {
 		return err
 	}
+	terms.Each = each
 	if err := conn.SetReadDeadline(time.Time{}); err != nil {
 		return err
 	}

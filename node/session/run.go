@@ -2,6 +2,7 @@ package session
 
 import (
 	"bufio"
+	"encoding/json"
 	"errors"
 	"net"
 	"os"
@@ -93,6 +94,10 @@ func open(conn net.Conn, t core.Terms, header []byte, a About, p *Past, o Owner)
 	}
 	j := &Job{conn: conn, owner: o, closed: make(chan struct{}), pingTimer: time.NewTimer(pingInterval), ownerAcks: t.Carries}
 	j.reader = bufio.NewReaderSize(replyFlushingReader{j}, outputChunkSize)
+	if len(t.Each) > 0 {
+		each, _ := json.Marshal(t.Each) // never fails
+		_ = j.send(frame{kind: frameEach, text: [6]string{string(each)}})
+	}
 	err = j.send(f) // if this fails, the next read fails too
 	if p != nil {
 		if err == nil {

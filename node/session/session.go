@@ -7,6 +7,7 @@
 //
 // The connection is a Unix socket. Each frame has a kind, some numbers and some strings. The run sends these frames:
 //
+//	Each        precedes Open if every task belongs to one node, and has core.Terms.Each as JSON
 //	Open        opens the job: the limit on local tasks, whether they may start with too few cores, the run's ID,
 //	            its name and command line, the terms and the header. To resume a job of the node's earlier
 //	            process, it also has the job's number, its number of tasks, and the tasks without an outcome
@@ -104,6 +105,7 @@ const (
 	frameFreeze
 	frameTakeBack
 	frameRerun
+	frameEach
 	numFrameKinds
 )
 
@@ -125,6 +127,7 @@ const (
 
 var frameLayouts = [numFrameKinds]frameLayout{
 	frameOpen:       {4, []int{maxFrameTextLen, maxFrameTextLen, maxFrameTextLen, maxFrameDataLen, maxFrameDataLen, maxFrameDataLen}},
+	frameEach:       {0, []int{maxFrameDataLen}},
 	frameOpened:     {1, nil},
 	frameAdd:        {2, nil},
 	frameEnded:      {5, []int{maxFrameTextLen}},

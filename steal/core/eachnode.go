@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/filchsched/filch/internal/cause"
@@ -171,7 +172,7 @@ type NodeWait struct {
 	Limit time.Duration // Terms.LostAfter; 0 if the job has set none
 }
 
-// NodeWaits returns an element for each node that has queued tasks in a job with Terms.Each, and for each job with queued tasks
+// NodeWaits returns an element for each node that has queued tasks, or is silent and holds tasks, in a job with Terms.Each, and for each job with queued tasks
 // that has both Where.On and Terms.LostAfter.
 func (c *Core) NodeWaits() (all []NodeWait) {
 	for _, j := range c.waitingJobs {
@@ -185,10 +186,17 @@ func (c *Core) NodeWaits() (all []NodeWait) {
 			all = append(all, NodeWait{j.id, t.Where.On, t.LostAfter})
 		}
 	}
+	for _, j := range c.eachNode.jobs {
+		for d := range c.leases.Downlinks() {
+			if len(d.AwaitedPieces(j.id)) > 0 && j.lacksTasksFor(d.Peer()) {
+				all = append(all, NodeWait{j.id, []PeerID{d.Peer()}, j.terms.LostAfter})
+			}
+		}
+	}
 	return all
 }
 
-// handleGiveUpOn fails the queued tasks that wait for a node. A task that was lost with the node may have started.
+// handleGiveUpOn fails the tasks that wait for a node. A task that was lost with the node may have started.
 func (c *Core) handleGiveUpOn(ev GiveUpOn) {
 	j := c.localJob(ev.Job)
 	if j == nil {
@@ -197,6 +205,14 @@ func (c *Core) handleGiveUpOn(ev GiveUpOn) {
 	tasks := j.AllTasks()
 	if j.isForEachNode() {
 		tasks = j.tasksByNode[ev.Node]
+		for d := range c.leases.Downlinks() {
+			if d.Peer() != ev.Node {
+				continue
+			}
+			for _, awaited := range d.AwaitedPieces(j.id) {
+				j.Fail(awaited.Span, cause.OutcomeUnknown.With(ev.Reason.String()))
+			}
+		}
 	}
 	for _, r := range slices.Collect(j.QueuedSpansIn(tasks)) {
 		for rest := r.Span; rest.Len() > 0; {
@@ -225,4 +241,17 @@ func (c *Core) eachNodeWaitReason(j *job, index uint64) string {
 		return fmt.Sprintf("the task waits for %s, which starts no tasks at present", name)
 	}
 	return ""
+}
+
+// absentNodesReason names the nodes for which a job waits, if waitsOnlyForAbsentNodes is true.
+func (c *Core) absentNodesReason(j *job) string {
+	const most = 5
+	var names []string
+	for p := range j.nodesWithQueuedTasks() {
+		names = append(names, cmp.Or(j.terms.Each[j.terms.PositionInEach(j.tasksByNode[p].Lo)].Name, string(p)))
+	}
+	if more := len(names) - most; more > 0 {
+		names = append(names[:most], fmt.Sprintf("and %d more", more))
+	}
+	return "the remaining tasks belong to nodes that are away or start no tasks at present: " + strings.Join(names, ", ")
 }

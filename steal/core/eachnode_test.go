@@ -134,3 +134,23 @@ func TestATaskStartsOnItsNodeAlthoughThatIsBusy(t *testing.T) {
 		t.Errorf("only %d of 3 tasks have run beside the long ones", j.CommittedCount())
 	}
 }
+
+func TestGivingUpOnASilentNodeEndsTheTaskThatItHasStarted(t *testing.T) {
+	w := newFleet(t, 1)
+	j := w.submitEach(1, Terms{LostAfter: time.Hour})
+	w.Pass(3 * time.Second)
+	w.End("home", "each", time.Second)
+	w.Lost = func(f Flight) bool { return f.From == "d0" || f.To == "d0" }
+	w.Pass(time.Minute)
+	waits := w.Nodes["home"].NodeWaits()
+	if len(waits) != 1 || waits[0].Nodes[0] != "d0" {
+		t.Fatalf("the job waits for %v", waits)
+	}
+	w.Step("home", GiveUpOn{Job: waits[0].Job, Node: "d0", Reason: cause.NodeRemoved})
+	if !j.IsDone() {
+		t.Error("the task still waits for its node")
+	}
+	w.Lost = nil
+	w.End("d0", "each", time.Second) // a second outcome would be a panic
+	w.Pass(time.Minute)
+}

@@ -249,6 +249,9 @@ func (c *Core) idleJobReasons(j *job) (why []string, beginsWithExclusion bool) {
 	if j == nil || j.Outstanding() > 0 && !(j.gang.isGathering && len(j.gang.runningGangs) == 0) || !j.HasQueuedTasks() && !j.gang.isGathering {
 		return nil, false
 	}
+	if c.waitsOnlyForAbsentNodes(j) && !j.paused {
+		return []string{c.absentNodesReason(j)}, false
+	}
 	return c.jobWaitReasons(j)
 }
 

@@ -21,9 +21,10 @@ type workload struct {
 	nice         int8
 	tenant       string
 	where        core.Where
-	isCommand    bool     // the tasks are commands that may not run twice, and not calls
-	salt         uint64   // selects the run times of a bag's tasks
-	seeds        []uint64 // each task's seed in a tree; a bag derives seeds from indices
+	each         []core.NodeTasks // the value of core.Terms.Each, with one task for each node
+	isCommand    bool             // the tasks are commands that may not run twice, and not calls
+	salt         uint64           // selects the run times of a bag's tasks
+	seeds        []uint64         // each task's seed in a tree; a bag derives seeds from indices
 	depth        []uint8
 	tree         *taskTree
 	commitCounts []uint8     // how often each task was committed
@@ -156,12 +157,15 @@ func (p *scaleWorld) submit(m *scaleNode, n int32, l *workload) {
 	// Bypass the inbox. A busy loop would delay the submission, and children might be added to the job before it
 	// exists.
 	p.handle(m, n, inboxItem{frame: -1, ev: core.Submit{Ref: uint64(len(p.loads) - 1), N: l.n, Terms: core.Terms{
-		Name: l.name, Nice: l.nice, As: l.tenant, Where: l.where, Child: l.tree != nil && l.depth[0] > 0, Kind: kind, ImmutableArg: true, InBytes: uint32(p.argBytes), OutBytes: uint32(p.resultBytes)}, Files: l.files.describeAll(l.n)}})
+		Name: l.name, Nice: l.nice, As: l.tenant, Where: l.where, Each: l.each, Keep: l.each != nil, Patient: l.each != nil, Child: l.tree != nil && l.depth[0] > 0, Kind: kind, ImmutableArg: true, InBytes: uint32(p.argBytes), OutBytes: uint32(p.resultBytes)}, Files: l.files.describeAll(l.n)}})
 	p.scheduleTick(m, n)
 	p.noticeSurplus(m, n)
 }
 
 func (p *scaleWorld) recordStart(n int32, l *workload, w *runningPiece, at time.Duration) {
+	if l.each != nil && l.each[w.Piece.Lo].Node != p.nodes[n].id {
+		p.violation = "a task has started on a node to which it does not belong"
+	}
 	if l.starts == 0 {
 		l.firstStartDelay = at - l.submittedAt
 	}

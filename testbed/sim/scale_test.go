@@ -1,10 +1,13 @@
 package sim
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"testing"
 	"time"
+
+	"github.com/filchsched/filch/steal/core"
 )
 
 var (
@@ -184,4 +187,23 @@ func TestShares(t *testing.T) {
 	if most := 4 * time.Second; own.firstStartDelay > most {
 		t.Errorf("an owner's own tasks waited for %v behind its peers'", own.firstStartDelay)
 	}
+}
+
+// TestScaleOfAJobForEachNode: every node starts its own task exactly once.
+func TestScaleOfAJobForEachNode(t *testing.T) {
+	if *flagCase != "" && *flagCase != "each" {
+		t.Skip("-case selects another case")
+	}
+	nodes := cmp.Or(*flagNodes, 100)
+	p := newScaleWorld(atScale(nodes))
+	l := p.addBag("each", nodes/3, settled, uint64(nodes), 10*time.Millisecond, 0)
+	l.isCommand = true
+	for k := range p.nodes {
+		l.each = append(l.each, core.NodeTasks{Node: p.nodes[k].id, End: uint64(k + 1)})
+	}
+	p.run(settled + 5*time.Second)
+	if p.violation != "" || l.starts != l.n || l.committed != l.n {
+		t.Fatalf("of %d tasks, %d have started and %d have ended %s", l.n, l.starts, l.committed, p.violation)
+	}
+	t.Logf("%d nodes: the job takes %v", nodes, p.now-l.submittedAt)
 }

@@ -37,6 +37,7 @@ type Executor struct {
 	Confinement *command.Confinement // restricts commands from other nodes; nil for no restrictions
 	Names       func([]core.PeerID) []string
 	PassOn      command.PassOn
+	Starts      *command.Starts
 	Peaks       *peaks.Peaks // the measured peak memory of programs; nil without a data directory
 	PeersNice   int          // if positive, the kernel's nice value for the commands of other nodes
 
@@ -116,7 +117,7 @@ func (c *Executor) acquireCrew(r steal.Run) (*supervisedRunner, error) {
 		}
 		w := &supervisedRunner{runner: runner, nice: nice, executor: command.NewExecutor(runner, c.Log)}
 		w.executor.Host, w.executor.Boxes, w.executor.HasNow, w.executor.Users, w.executor.Peaks, w.executor.Names = c.Name, c.Sandboxes, c.Has, c.Users, c.Peaks, c.Names
-		w.executor.Confined, w.executor.PassOn = c.Confinement, c.PassOn
+		w.executor.Confined, w.executor.PassOn, w.executor.Starts = c.Confinement, c.PassOn, c.Starts
 		w.executor.Socket = c.Socket
 		i = len(c.crews)
 		c.crews = append(c.crews, w)

@@ -262,6 +262,9 @@ func (x *Explainer) addIdleNodeReasons(ctx context.Context, e *control.Explanati
 	if err != nil || !known || t.Kind != task.KindProc {
 		return
 	}
+	if len(t.Each) > 0 || len(t.Where.On) > 0 && t.LostAfter > 0 {
+		return // the job is meant to wait for its nodes, and ends by itself if they do not come
+	}
 	e.Unable = fit.Idle(&t, members, lacks)
 	if err := fit.Hopeless(&t, members, lacks); err != nil {
 		e.Hopeless = err.Error()

@@ -132,7 +132,7 @@ func (l *RemoteJobs) startRerun(ctx context.Context, j *remoteJob) {
 		return
 	}
 	switch r := l.findResendable(id); {
-	case r == nil || r.submission.Gang > 1:
+	case r == nil || r.submission.Gang > 1 || len(r.submission.TaskNodes) > 0:
 		rerun.Failure = "this machine cannot submit them on their own"
 	case slices.ContainsFunc(l.loadRetried(j)[r.firstID], func(i int) bool { return slices.Contains(rerun.Tasks, i) }):
 		rerun.Failure = "you have retried some of them already"

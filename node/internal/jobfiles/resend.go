@@ -198,6 +198,7 @@ func countTasks(s *control.Submission) int {
 func withTasks(s control.Submission, tasks []int) control.Submission {
 	var commands []control.Command
 	var checkpoints []string
+	var nodes []control.TaskNode
 	for k, i := range tasks {
 		var c control.Command
 		if s.Array != nil {
@@ -213,8 +214,11 @@ func withTasks(s control.Submission, tasks []int) control.Submission {
 		if len(s.Checkpoints) > 0 {
 			checkpoints = append(checkpoints, s.Checkpoints[i])
 		}
+		if len(s.TaskNodes) > 0 {
+			nodes = append(nodes, s.TaskNodes[i])
+		}
 	}
-	s.Checkpoints = checkpoints
+	s.Checkpoints, s.TaskNodes = checkpoints, nodes
 	s.Require = slices.DeleteFunc(s.Require, func(label string) bool { // Send adds these again
 		return label == "arch="+runtime.GOARCH || label == "os="+runtime.GOOS || strings.HasPrefix(label, native.LabelPrefix)
 	})

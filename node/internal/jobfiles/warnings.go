@@ -73,7 +73,7 @@ func (f *Files) mayRestart(job carry.Key) bool {
 	f.mu.Lock()
 	j := f.jobs[job]
 	f.mu.Unlock()
-	if j == nil {
+	if j == nil || len(j.Terms().Each) > 0 {
 		return false
 	}
 	terms, members := j.Terms(), f.config.Members()

@@ -39,6 +39,9 @@ filch refuses to remove a node that has the only copy of an unfinished job, of u
 output. With --force, filch removes the node anyway and deletes those jobs. If a deleted job is unfinished, filch
 stops the node without waiting for its running tasks.
 
+Jobs with --each no longer count or wait for a removed node. If its machine cannot be reached, --force has that
+effect too, and HOST may be the node's name.
+
 If the node does not belong to your cluster, filch asks before it removes the node.
 
 If the machine is lost or no longer trusted, add --expel. The other nodes then switch to a new secret, and all
@@ -84,6 +87,9 @@ func (r *removeOptions) remove(c *cobra.Command, host addedHost) error {
 	if isGone && r.force && r.forgetTunnel(c, host) {
 		fmt.Fprintf(c.ErrOrStderr(), "filch: this machine's node will not try to reach %s through ssh\n", hostName(target))
 	}
+	if isGone && r.force && r.dropFromRosters(ctx, host) {
+		fmt.Fprintf(c.ErrOrStderr(), "filch: jobs no longer wait for %s\n", hostName(target))
+	}
 	if err == nil {
 		defer h.close()
 		err = r.sudo.elevateIfNeeded(h)
@@ -112,10 +118,12 @@ const (
 	departurePollInterval = 100 * time.Millisecond
 )
 
-// forgetNode ends the local node's tunnel to a node that has been removed, once it has learned of the departure.
+// forgetNode ends the local node's tunnel to a node that has been removed, once it has learned of the departure. It also
+// drops the node from the rosters.
 func forgetNode(ctx context.Context, localNode *control.Client, id, target string) {
 	waitForDeparture(ctx, localNode, id)
-	_ = localNode.ForgetTunnel(ctx, id, target) // an earlier release has no tunnels
+	_ = localNode.ForgetTunnel(ctx, id, target)                      // an earlier release has no tunnels
+	_, _ = localNode.RemoveMember(ctx, cmp.Or(id, hostName(target))) // nor a roster
 }
 
 // forgetTunnel stops the local node from logging in to a machine whose node cannot be uninstalled, and reports whether it
@@ -124,6 +132,16 @@ func (r *removeOptions) forgetTunnel(c *cobra.Command, host addedHost) bool {
 	ctx := cli.ContextOf(c)
 	client, err := r.rotation.local.FindOrRestart(ctx, c.ErrOrStderr())
 	return err == nil && client.ForgetTunnel(ctx, host.nodeID, host.target) == nil // an earlier release has no tunnels
+}
+
+// dropFromRosters makes the cluster forget a node that cannot be uninstalled, and reports whether it was known.
+func (r *removeOptions) dropFromRosters(ctx context.Context, host addedHost) bool {
+	client, err := r.rotation.local.Find(ctx)
+	if err != nil {
+		return false
+	}
+	removed, _ := client.RemoveMember(ctx, cmp.Or(host.nodeID, hostName(host.target))) // an earlier release has no roster
+	return removed
 }
 
 // waitForDeparture waits until the local node no longer counts the node with the given ID as present. Until then, the

@@ -17,6 +17,9 @@ const RestartNotice = "[filch: the command was restarted; its output starts agai
 // TaskOutput converts the output of a task for a parallel.Sequencer. seq is its position in the order of printing.
 func TaskOutput(t *control.Output, seq int) parallel.Output {
 	o := parallel.Output{Seq: uint64(seq), Tag: fmt.Sprint(t.Index), Stdout: memoryStream(t.Stdout), Stderr: memoryStream(t.Stderr)}
+	if t.EachNode {
+		o.Tag = Sanitize(t.Host)
+	}
 	var notes []string
 	if t.Reason != "" {
 		notes = append(notes, "filch: "+strings.TrimPrefix(t.Reason, "filch: "))

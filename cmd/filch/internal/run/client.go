@@ -85,7 +85,7 @@ const maxReadAhead = 4096
 
 // readAheadLimit returns how many rows may be unfinished at a time.
 func (x *execution) readAheadLimit() int {
-	if x.plan.needsInputCount() {
+	if x.plan.needsInputCount() || x.options.job.each { // with --each, a slow node must not hold up the rows of others
 		return maxReadAheadForTotal
 	}
 	return maxReadAhead

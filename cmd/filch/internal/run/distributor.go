@@ -19,7 +19,6 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/inherited"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/cmd/filch/internal/wiring"
-	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/feature"
@@ -65,7 +64,7 @@ func newDistributor(ctx context.Context, x *execution, runner *proc.Runner) (*di
 	if o.demands.Local {
 		return nil, nil
 	}
-	wantsPeers := o.selectsNodes(x.options.isSet) || o.anywhere || o.hasJoinFlag()
+	wantsPeers := o.selectsNodes(x.options.isSet) || o.anywhere || o.each || o.hasJoinFlag()
 	localFlag := x.plan.localOnlyFlag(x.inputs.template, wantsPeers)
 	if localFlag != "" && wantsPeers {
 		return nil, fmt.Errorf("%s works only for commands on this machine: omit it, or omit the flags that send commands to other nodes", localFlag)
@@ -123,27 +122,45 @@ func newDistributor(ctx context.Context, x *execution, runner *proc.Runner) (*di
 	if !o.anywhere && d.cluster.node.Cluster != "" && anyPeerAcceptsCommands(d.cluster.members) {
 		o.files.applyCarryDefault(d.directory(), d.notices())
 	}
-	if d.terms, err = d.makeTerms(); err == nil {
-		err = d.encodeSharedSettings(runner)
-	}
-	if err == nil {
-		d.oversubscribedCores = d.countOversubscribedCores()
-		err = d.checkEligibleNodes()
-	}
-	if err == nil {
-		err = d.pinLocallyForDescriptors()
+	if o.each {
+		err = d.prepareEachNode(ctx, runner)
+	} else {
+		err = d.prepareAnyNode(runner)
 	}
 	if err != nil {
 		d.close()
 		return nil, err
 	}
-	d.pinLocallyAfterConflicts()
-	d.namePassedOverNodes()
-	d.passOverNodesWithoutViews()
 	x.node = d.cluster.client
 	d.nodeNames.init(d.cluster)
 	d.outcomes.init()
 	return d, nil
+}
+
+// prepareJob sets the job's terms and header.
+func (d *distributor) prepareJob(runner *proc.Runner) (err error) {
+	if d.terms, err = d.makeTerms(); err != nil {
+		return err
+	}
+	d.oversubscribedCores = d.countOversubscribedCores()
+	return d.encodeSharedSettings(runner)
+}
+
+// prepareAnyNode prepares a job whose tasks may run on any eligible node.
+func (d *distributor) prepareAnyNode(runner *proc.Runner) error {
+	if err := d.prepareJob(runner); err != nil {
+		return err
+	}
+	if err := d.checkEligibleNodes(); err != nil {
+		return err
+	}
+	if err := d.pinLocallyForDescriptors(); err != nil {
+		return err
+	}
+	d.pinLocallyAfterConflicts()
+	d.namePassedOverNodes()
+	d.passOverNodesWithoutViews()
+	return nil
 }
 
 // findOrJoinCluster returns the cluster of this machine's node. Without such a node, it joins the cluster that the
@@ -457,7 +474,9 @@ func (d *distributor) start(c *client) (end func()) {
 	d.peerStreams.serve(d.cluster.client)
 	d.watchers.Go(func() { d.watchDialogue(ctx) })
 	d.watchers.Go(func() { d.showRemoteWork(ctx, c) })
-	d.watchers.Go(func() { d.watchEligibility(ctx, c) })
+	if len(d.terms.Each) == 0 { // otherwise the node fails the tasks that cannot run
+		d.watchers.Go(func() { d.watchEligibility(ctx, c) })
+	}
 	return func() {
 		cancel()
 		d.watchers.Wait()
@@ -477,24 +496,4 @@ func (d *distributor) flushOutcomes() {
 		d.outcomes.close()
 		d.committer.Wait()
 	}
-}
-
-// commitIfUnrunnable records the outcome of a row that a Perl expression skips, or for which no command can be built,
-// so that such a row never reaches a peer. failed reports whether it has done so.
-func (x *execution) commitIfUnrunnable(row parallel.Row) (failed bool, err error) {
-	f := finishedTask{row: row, attempts: 1, skipped: x.inputs.template.Skips(row)}
-	if x.distributor == nil && !f.skipped {
-		return false, nil // without peers, an invalid row fails when its turn comes
-	}
-	f.commandLine = x.inputs.template.Line(row)
-	if _, why := x.buildCommand(row, f.commandLine); f.skipped {
-		f.result = notStartedResult(nil)
-	} else if why != nil {
-		f.result = notStartedResult(why)
-	} else {
-		return false, nil
-	}
-	x.statusLine.taskStarted()
-	x.statusLine.taskEnded(true, true)
-	return true, x.commit(f)
 }

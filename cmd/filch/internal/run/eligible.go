@@ -18,6 +18,7 @@ import (
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/fit"
+	"github.com/filchsched/filch/steal/core"
 )
 
 // checkEligibleNodes returns an error if no known node can run the commands, and sets canRunLocally. If the only
@@ -103,7 +104,7 @@ func (d *distributor) passOverNodesWithoutViews() {
 // view, and which nodes use their own programs. The node itself applies that rule.
 func nameNodesWithoutViews(s *control.Submission, members []control.Member, notices io.Writer) {
 	usesViews := s.Carry && len(s.Send)+len(s.Fetch) == 0 && carry.Views(s.Env)
-	if t, err := fit.TermsAmong(&s.Demands, members); err == nil && usesViews {
+	if t, err := fit.TermsAmong(&s.Demands, members); err == nil && usesViews && len(s.TaskNodes) == 0 {
 		t.Gang = uint32(max(s.Gang, 0))
 		_, lines := fit.WithoutViews(&t, members)
 		printNotices(notices, lines)
@@ -137,6 +138,9 @@ func passOverOlderNodes(all []control.Submission, home string, members []control
 		}
 		if err := fit.CheckHome(&t, home, members); err != nil {
 			return err
+		}
+		if len(s.TaskNodes) > 0 {
+			continue // assignNodes has named the nodes
 		}
 		for _, c := range fit.PassedOver(&t, members) {
 			if !named[c.Hint()] && fit.Check(&t, members).Err() == nil { // otherwise the refusal names them
@@ -272,8 +276,9 @@ func awaitReturningNodes(ctx context.Context, node interface {
 // returningNodesFor returns the names of the absent nodes that a submitted job has to wait for.
 func returningNodesFor(s *control.Submission, members []control.Member) []string {
 	t, err := fit.TermsAmong(&s.Demands, members)
-	if err != nil {
-		return nil // the node will reject the job
+	waitsByItself := len(s.TaskNodes) > 0 || len(s.On) > 0 && s.LostAfterSeconds > core.LeaseTTL.Seconds()
+	if err != nil || waitsByItself {
+		return nil // after an error, the node will reject the job
 	}
 	return fit.Returning(&t, members)
 }

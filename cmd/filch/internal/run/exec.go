@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/cmd/filch/internal/shell"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/cmd/filch/single"
@@ -29,7 +31,8 @@ Makefile.
   make -j12 CC='filch exec --carry gcc'    # compile across the cluster
   filch exec --carry --cores 16 --mem 32G ./align sample.fq
 
-The flags that choose a node, such as --on and --require, imply --carry. For tools that accept only one word,
+The flags that choose a node, such as --on and --require, imply --carry, so the command sees and changes your
+files. To work on the files of that node, as with ssh, add --anywhere. For tools that accept only one word,
 filch-carry is another name for "filch exec --carry".
 
 Put filch's flags before the command. If you give the command as one argument that does not name a program, such as
@@ -56,7 +59,7 @@ var nodeFlags = []string{"on", "avoid", "require", "prefer", "max-level", "as", 
 
 // isCarried reports whether the flags let the command run on another node.
 func (o *execOptions) isCarried() bool {
-	return o.files.carriesFiles() || slices.ContainsFunc(nodeFlags, o.files.explicit.has)
+	return o.anywhere || o.files.carriesFiles() || slices.ContainsFunc(nodeFlags, o.files.explicit.has)
 }
 
 // NewExecCmd returns the command "filch exec".
@@ -68,7 +71,7 @@ func NewExecCmd() *cobra.Command {
 		Long:              execLong,
 		ValidArgsFunction: completeCommand,
 		RunE: func(c *cobra.Command, args []string) error {
-			if o.isCarried() && o.files.explicit.has("carry") && !o.files.carriesFiles() {
+			if o.isCarried() && !o.anywhere && o.files.explicit.has("carry") && !o.files.carriesFiles() {
 				return cli.SetupError{Err: errors.New("--carry=false cannot be used with flags that choose a node, because that node needs the command's files")}
 			}
 			if o.isCarried() && len(args) > 0 {
@@ -96,6 +99,9 @@ func (o *execOptions) registerFlags(c *cobra.Command) {
 		"terminate the command if it runs longer than `TIME`, such as 10 (seconds), 1m30s or 2h")
 	f.StringVar(&o.workdir, "workdir", "", "run the command in the directory `DIR`")
 	f.IntVar(&o.demands.Nice, "nice", 0, "run the command with the nice value `N`, from -20 (highest priority) to 19 (lowest)")
+	f.BoolVar(&o.anywhere, "anywhere", false,
+		"run the command on any node, in an empty temporary directory, with that node's own files and without your "+
+			"environment or standard input")
 	o.files.register(f)
 	o.registerPlacement(f)
 	o.registerPin(f)
@@ -196,7 +202,11 @@ func checkNice(n int) error {
 func (o *execOptions) runCarried(ctx context.Context, args []string, std streams, runner *proc.Runner) error {
 	r := o.toRunOptions()
 	r.runner, r.input.quote = runner, !shell.IsLine(o.workdir, args)
-	if s := input.New(std.in); runner == nil || !s.IsTerminal() {
+	if o.anywhere && o.workdir != "" {
+		return cli.SetupError{Err: errors.New("--anywhere starts the command in an empty directory, so it cannot be used with --workdir: begin the command with cd")}
+	}
+	o.explainFiles(std)
+	if s := input.New(std.in); !o.anywhere && (runner == nil || !s.IsTerminal()) {
 		r.stdin = s
 		defer s.Close()
 	}
@@ -211,6 +221,17 @@ func (o *execOptions) runCarried(ctx context.Context, args []string, std streams
 	return err
 }
 
+// explainFiles warns of the two ways in which a command on another node differs from one that ssh runs.
+func (o *execOptions) explainFiles(std streams) {
+	if len(o.demands.On) > 0 && !o.anywhere && !o.files.carriesFiles() && render.IsTerminal(std.err) {
+		fmt.Fprintf(std.err, "filch: the command sees and changes your files, not those of %s: add --anywhere to use that node's own files, or --carry to hide this notice\n",
+			render.Sanitize(strings.Join(o.demands.On, " or ")))
+	}
+	if info, err := std.in.Stat(); o.anywhere && err == nil && (info.Mode()&os.ModeNamedPipe != 0 || info.Size() > 0) {
+		fmt.Fprintln(std.err, "filch: with --anywhere, the command does not get your standard input: use --carry to pass it on")
+	}
+}
+
 // toRunOptions returns the options of the run that executes the command. That run passes no input to the command, and
 // halts when the command fails, so that it exits with the command's exit code.
 func (o *execOptions) toRunOptions() *runOptions {
@@ -218,7 +239,7 @@ func (o *execOptions) toRunOptions() *runOptions {
 	r.literal, r.jobName, r.halt = true, "exec", "now,fail=1"
 	r.input.pack.maxArgs, r.descriptors = 0, o.descriptors
 	r.job.jobOptions, r.job.maxLevel = o.jobOptions, o.maxLevel
-	r.job.retries, r.job.cutOffAction, r.job.files.carry = 1, cutOffStop, true
+	r.job.retries, r.job.cutOffAction, r.job.files.carry = 1, cutOffStop, o.files.carry || !o.anywhere
 	r.explicit = func(name string) bool {
 		return name == "nice" && o.demands.Nice != 0 || name == "max-level" && o.files.explicit.has(name)
 	}

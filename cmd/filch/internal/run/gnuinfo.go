@@ -179,5 +179,5 @@ func (d *distributor) explainEveryNodeFlag(flag string, isLocal bool) {
 	if isLocal {
 		where = "on this machine"
 	}
-	fmt.Fprintf(d.notices(), "filch: %s runs each command only once, %s: to run it on every node, repeat it with --anywhere --on NODE for each node that \"filch nodes\" lists\n", flag, where)
+	fmt.Fprintf(d.notices(), "filch: %s runs each command only once, %s: to run it on every node, use --each instead\n", flag, where)
 }

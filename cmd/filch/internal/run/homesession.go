@@ -72,7 +72,7 @@ func (c *client) openNodeSession(node sessionDialer, past *session.Past, onOpen 
 		terms.Where = fit.ForHome(&d.terms, "", d.cluster.members)
 	}
 	// This run is nested in a command that has already reserved part of the needs on this machine, so stay here.
-	if needs := proc.BeyondKept(terms.Needs); !needs.Equal(&terms.Needs) {
+	if needs := proc.BeyondKept(terms.Needs); !needs.Equal(&terms.Needs) && len(terms.Each) == 0 {
 		terms.Needs, terms.Where = needs, core.Where{Local: true}
 	}
 	terms.Here, terms.Over = uint32(max(1, c.run.maxJobs)), c.run.plan.hasExplicitJobLimit
@@ -312,7 +312,7 @@ func (x *execution) remoteCommandBody(row parallel.Row) (*command.Body, error) {
 	if _, err := x.buildCommand(row, line); err != nil {
 		return nil, err
 	}
-	b := &command.Body{Seq: row.Seq, Timeout: x.timeouts.limit()}
+	b := &command.Body{Seq: row.Seq, Timeout: x.timeouts.limit(), Assignment: x.inputs.nodeRows.assignmentOf(row)}
 	b.Argv, b.Line = x.shell.RemoteCommand(x.rowEnv(&row), shell.WordsOf(x.inputs.template, row, line), line)
 	return b, nil
 }

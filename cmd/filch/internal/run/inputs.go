@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
@@ -31,6 +33,9 @@ type runInputs struct {
 	results         *resultStore       // nil without --results
 
 	templateFiles []templateFile // the files of --template
+
+	nodeRows     *nodeRows // the same as rows with --each, once the nodes are chosen; otherwise nil
+	onlyNodeTags bool      // with --each, the tag has nothing but the node's name
 }
 
 // An inputSettings holds the settings for reading inputs that do not come from the input flags.
@@ -240,6 +245,9 @@ func (o *runOptions) openInputs(command []string, sources []parallel.Source, std
 	if in.tagsOutput && (o.gnuCompat.onall || o.gnuCompat.nonall) && in.tagTemplate == nil && o.activeDialect().gnuQuirks {
 		in.tagTemplate, _, _ = in.language.ParseName(":") // the tag is the host name, which is ":" for this machine
 	}
+	if o.job.each && o.print.output != cli.OutputJSON && !o.dryRun {
+		in.tagsOutput, in.onlyNodeTags = true, !in.tagsOutput
+	}
 	if o.hasWorkdirTemplate() {
 		var e error
 		in.workdirTemplate, _, e = in.language.ParseName(o.job.workdir)
@@ -293,10 +301,18 @@ func (o *runOptions) activeDialect() *dialect {
 
 // tagOf returns the tag for the output of row. The tag and a tab are printed before each line.
 func (in *runInputs) tagOf(row parallel.Row) string {
+	tag := strings.Join(row.Columns, " ")
 	if in.tagTemplate != nil {
-		return in.tagTemplate.Line(row)
+		tag = in.tagTemplate.Line(row)
 	}
-	return strings.Join(row.Columns, " ")
+	if in.nodeRows == nil {
+		return tag
+	}
+	name := render.Sanitize(in.nodeRows.nodeOf(row).Name)
+	if in.onlyNodeTags || tag == "" {
+		return name
+	}
+	return name + "\t" + tag
 }
 
 // feedAll reads every row and gives it to the home, except for rows that are already done or cannot run.

@@ -36,6 +36,7 @@ type jobOptions struct {
 	lostAfter              string
 	env                    []string
 	anywhere, private, pin bool
+	each                   bool
 }
 
 // registerPlacement adds the flags that determine which nodes can run a command.
@@ -101,6 +102,9 @@ func (o *jobOptions) register(f *pflag.FlagSet, detached string) {
 	f.BoolVar(&o.anywhere, "anywhere", false,
 		"run each command on any node, in an empty temporary directory, without your files and with only the "+
 			"variables that you pass with --env")
+	f.BoolVar(&o.each, "each", false,
+		"run the command once on every node that the job may use, or once for each input on every such node; without "+
+			"--carry, it sees that node's own files, and $FILCH_NODE has the node's name")
 	o.files.register(f)
 	f.Var(&o.files.checkpoint, "checkpoint",
 		"copy the file or directory `PATH` back every few minutes and when filch stops the command, so that its next "+
@@ -114,7 +118,8 @@ func (o *jobOptions) register(f *pflag.FlagSet, detached string) {
 			"suspends or terminates them, and \"keep\" lets them finish, at the risk that they run twice")
 	f.Var((*cli.NonEmptyString)(&o.lostAfter), "lost-after",
 		"restart the commands of a node elsewhere once it has been silent for `TIME`, such as 10s or 8h; by default, filch "+
-			"waits 10s plus as long as the command had run, up to 5m more")
+			"waits 10s plus as long as the command had run, up to 5m more; with --each or --on, also wait that long for a node "+
+			"that is away (default with --each: a week for a submitted job, 1m for a run)")
 	f.BoolVar(&o.private, "private", false,
 		"hide the job's commands and output from other users and from listings on other nodes, leaving only its "+
 			"name and task counts visible; nodes that run a command still see it")

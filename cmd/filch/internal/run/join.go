@@ -98,6 +98,7 @@ func (i *joinRequest) checkLocalNode(own control.Node) error {
 type clusterNode interface {
 	Node(context.Context) (control.Node, error)
 	Members(context.Context) ([]control.Member, error)
+	Roster(context.Context) ([]control.Member, error)
 	sessionDialer
 	fileRelay
 }
@@ -189,6 +190,11 @@ func (o *tempNode) Node(ctx context.Context) (control.Node, error) { return o.no
 
 // Members implements clusterNode.
 func (o *tempNode) Members(context.Context) ([]control.Member, error) { return o.node.Members(), nil }
+
+// Roster implements clusterNode.
+func (o *tempNode) Roster(ctx context.Context) ([]control.Member, error) {
+	return o.node.Roster(ctx), nil
+}
 
 // Session implements clusterNode with an in-memory connection.
 func (o *tempNode) Session(context.Context) (net.Conn, error) {

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/cause"
@@ -331,4 +332,27 @@ func (n *nodeNames) joinNames(peers []core.PeerID) string {
 		all = append(all, name)
 	}
 	return strings.Join(all, ", ")
+}
+
+// commitIfUnrunnable records the outcome of a row that a Perl expression skips, or for which no command can be built,
+// so that such a row never reaches a peer. failed reports whether it has done so.
+func (x *execution) commitIfUnrunnable(row parallel.Row) (failed bool, err error) {
+	if isAway, err := x.commitIfAway(row); isAway {
+		return true, err
+	}
+	f := finishedTask{row: row, attempts: 1, skipped: x.inputs.template.Skips(row)}
+	if x.distributor == nil && !f.skipped {
+		return false, nil // without peers, an invalid row fails when its turn comes
+	}
+	f.commandLine = x.inputs.template.Line(row)
+	if _, why := x.buildCommand(row, f.commandLine); f.skipped {
+		f.result = notStartedResult(nil)
+	} else if why != nil {
+		f.result = notStartedResult(why)
+	} else {
+		return false, nil
+	}
+	x.statusLine.taskStarted()
+	x.statusLine.taskEnded(true, true)
+	return true, x.commit(f)
 }

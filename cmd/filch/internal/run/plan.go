@@ -82,6 +82,9 @@ func (p *runPlan) checkCompatibility() error {
 			return fmt.Errorf("--%s=false is not supported: use --ungroup or --line-buffer to change how output is grouped", name)
 		}
 	}
+	if err := o.checkEach(); err != nil {
+		return err
+	}
 	if err := o.job.check(o.isSet); err != nil {
 		return err
 	}

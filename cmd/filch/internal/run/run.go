@@ -50,6 +50,11 @@ These flags help when commands can fail:
   --retries 3 --timeout 1m  try up to three times, for a minute each time
   --joblog log --resume     keep a log, and skip the tasks that it lists
 
+With --each, filch runs the command once on every node that accepts commands, on that node's own files, and tags
+the output with the node's name. A node that is away counts as a failure:
+
+  filch run --each df -h /
+
 After the first Ctrl-C, filch starts no more commands and waits for the running commands. A second Ctrl-C
 terminates them.
 
@@ -120,7 +125,10 @@ func run(ctx context.Context, o *runOptions, args []string, std streams) error {
 	if o.usesSemaphore() {
 		return o.runWithSemaphore(ctx, plan, command, sources, std)
 	}
-	if o.gnuCompat.nonall {
+	if o.gnuCompat.nonall || o.job.each && len(sources) == 0 {
+		if len(command) == 0 && o.job.each {
+			return errors.New("--each: give a command")
+		}
 		sources, o.input.pack.maxArgs = []parallel.Source{{Values: []string{""}}}, 0
 	}
 	return plan.start(ctx, command, sources, std)

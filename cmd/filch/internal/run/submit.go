@@ -23,7 +23,6 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/shell"
 	"github.com/filchsched/filch/cmd/filch/internal/wiring"
 	"github.com/filchsched/filch/cmd/filch/parallel"
-	"github.com/filchsched/filch/internal/defaults"
 	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/control"
@@ -48,6 +47,8 @@ The node that stores the job is called its home node. Once the ID is printed, th
 restart of that node. To let the job continue while this machine is off, choose another home node with --home NODE,
 or let filch choose with --home auto. If that node lacks your directory, --home implies --carry. To let the job
 survive the permanent loss of its home node, use --copies 2: another node then takes the job over after ` + render.InWords(succession.DefaultDelay) + `.
+
+With --each, the job runs once on every node that accepts commands, and waits a week for those that are away.
 
 With --file, filch reads groups of tasks and their dependencies from a job file, and submits each group as a
 separate job. Other flags on the command line apply to all groups.`
@@ -176,7 +177,7 @@ func (o *submitOptions) applyPlacement(ctx context.Context, s *control.Submissio
 	}
 	o.refusesCarry = o.files.explicit.has("carry") && !o.files.carriesFiles()
 	s.Send, s.Fetch = o.fileChoice.Send, o.fileChoice.Fetch
-	return nil
+	return o.assignNodes(ctx, s, notices)
 }
 
 // setHomeToResourceManager makes the node that manages a cluster-wide resource, such as cluster:licence, the home of a job
@@ -275,7 +276,12 @@ func (o *submitOptions) submitAll(ctx context.Context, all []control.Submission,
 // baseSubmission validates the flags and returns a submission with the settings that all commands share, but without
 // commands.
 func (o *submitOptions) baseSubmission() (s control.Submission, err error) {
+	if err := o.applyEach(); err != nil {
+		return s, err
+	}
 	switch {
+	case o.each && o.results != "":
+		return s, errEachResults
 	case o.retries < 1 || o.retries > maxSubmittedTries:
 		return s, fmt.Errorf("--retries: %d is not between 1 and %d", o.retries, maxSubmittedTries)
 	case o.replicas < 0:
@@ -444,59 +450,4 @@ func (o *submitOptions) setCommands(s *control.Submission, words []string, sourc
 		line := t.Line(row)
 		all.Add(sh.SubmittedCommand(shell.WordsOf(t, row, line), line), t.AppendValues(values, row))
 	}
-}
-
-// These hints in foregroundOnlyFlags point to the commands that show a background job's output and outcomes.
-const (
-	attachAdvice = "pass it to \"filch attach JOB\" instead"
-	jobsAdvice   = "\"filch jobs JOB\" lists how each command ended"
-)
-
-// foregroundOnlyFlags lists the flags of "filch run" that cannot be used with --detach, and what to do instead.
-var foregroundOnlyFlags = []struct{ flag, instead string }{
-	{"keep-order", attachAdvice},
-	{"tag", attachAdvice},
-	{"line-buffer", attachAdvice},
-	{"ungroup", attachAdvice},
-	{"output", jobsAdvice + ", also with -o json"},
-	{"joblog", jobsAdvice},
-	{"resume", "the node already records which tasks have finished"},
-	{"bar", "\"filch jobs\" shows the job's progress"},
-	{"eta", "\"filch jobs\" shows the job's progress"},
-	{"halt", "use \"filch cancel JOB\" to stop the job"},
-	{"delay", "use --rate to limit how often commands start"},
-	{"jobs", "use --max-running to limit how many commands run at a time"},
-	{"max-procs", "use --max-running to limit how many commands run at a time"},
-	{"max-level", "use --local, --on, or --require with a label such as rack=r1"},
-	{"crash-limit", "a submitted command fails after " + strconv.Itoa(defaults.CrashLimit) + " nodes have been lost while running it"},
-	{"join", "start a node on this machine with \"filch up\""},
-	{"join-file", "start a node on this machine with \"filch up\""},
-}
-
-// detach submits the commands of a run to this machine's node, as "filch submit" does, and prints the job's ID.
-func (o *runOptions) detach(ctx context.Context, args []string, std streams) error {
-	cause := "--detach"
-	if !o.isSet("detach") {
-		cause = "--home, which starts a background job"
-	}
-	for _, f := range foregroundOnlyFlags {
-		if o.isSet(f.flag) {
-			return fmt.Errorf("--%s cannot be used with %s: %s", f.flag, cause, f.instead)
-		}
-	}
-	s := submitOptions{jobOptions: o.job.jobOptions, input: o.input, results: cli.NonEmptyString(o.print.results), taskPerInput: true}
-	if s.cores == "" {
-		s.cores = "1"
-	}
-	if o.isSet("job") {
-		s.demands.Title = o.jobName
-	}
-	notices := io.Writer(std.err)
-	if o.quiet {
-		notices = io.Discard
-	} else {
-		_, sources := o.input.splitArgs(args)
-		hintIfInputIsTerminal(sources, std)
-	}
-	return s.submit(ctx, args, std.in, std.out, notices)
 }

@@ -25,6 +25,9 @@ import (
 // maxJobFileSize limits the size of a job file in bytes.
 const maxJobFileSize = 16 << 20
 
+// eachNodeKey is the key for --each in a job file, where "each" lists the inputs of a group.
+const eachNodeKey = "each-node"
+
 // submitFile submits each group of a job file as a job.
 func (o *submitOptions) submitFile(ctx context.Context, args []string, stdin io.Reader, out, notices io.Writer) error {
 	if len(args) > 0 {
@@ -112,7 +115,11 @@ func (o *submitOptions) groupOptions(f *jobfile.File, i int) (*submitOptions, er
 	set := func(group int, flags []jobfile.Flag) error {
 		for _, one := range flags {
 			where := f.Where(group, one.Name)
-			known := c.Flags().Lookup(one.Name) != nil && (input.Lookup(one.Name) == nil || one.Name == jobfile.SkipBlankKey) && !slices.Contains([]string{"file", "name", "socket", "data-dir"}, one.Name)
+			flag := one.Name
+			if flag == eachNodeKey {
+				flag = "each"
+			}
+			known := c.Flags().Lookup(flag) != nil && one.Name != "each" && (input.Lookup(one.Name) == nil || one.Name == jobfile.SkipBlankKey) && !slices.Contains([]string{"file", "name", "socket", "data-dir"}, one.Name)
 			if group >= 0 && one.Name == "home" {
 				return fmt.Errorf("%s: home: all groups share one home node: put this key above the first [[task]]", where)
 			}
@@ -124,7 +131,7 @@ func (o *submitOptions) groupOptions(f *jobfile.File, i int) (*submitOptions, er
 			}
 			for _, v := range one.Values {
 				var invalid *pflag.InvalidValueError
-				err := c.Flags().Set(one.Name, v)
+				err := c.Flags().Set(flag, v)
 				if errors.As(err, &invalid) {
 					err = cli.ExplainFlagValue(v, invalid.Unwrap())
 				}
@@ -191,7 +198,7 @@ func (o *submitOptions) setArrayTasks(s *control.Submission, words []string, r j
 	// Build the command for two numbers that are unlikely to occur in it by chance, and compare the results.
 	numbers := []string{"7310482659", "8642097531"}
 	files := o.files.selection(false)
-	if !strings.Contains(strings.Join(words, " "), numbers[0]) && len(files.sendTemplates)+len(files.fetchTemplates) == 0 && o.files.checkpoint == "" {
+	if !strings.Contains(strings.Join(words, " "), numbers[0]) && len(files.sendTemplates)+len(files.fetchTemplates) == 0 && o.files.checkpoint == "" && !o.each {
 		if err := o.setCommands(s, words, []parallel.Source{{Values: numbers}}, nil, notices); err != nil {
 			return err
 		}

@@ -98,6 +98,9 @@ func (x *execution) runWithTimeout(ctx context.Context, f *finishedTask, perform
 // commit publishes a finished task. It saves the task's results, adds it to the job log, prints its output, and halts
 // the run if the task meets the --halt condition.
 func (x *execution) commit(f finishedTask) error {
+	if rows := x.inputs.nodeRows; rows != nil {
+		f.host = rows.nodeOf(f.row).Name
+	}
 	x.liveOutput.trimShown(&f)
 	if err := x.watched.finish(&f); err != nil {
 		return err
@@ -290,6 +293,9 @@ func (x *execution) buildCommand(row parallel.Row, line string) (proc.Command, e
 		c = x.shell.Command(nil, x.shell.WithDefinitions(x.plan.shellDefinitions, line))
 	}
 	c.Also = x.rowEnv(&row)
+	if rows := x.inputs.nodeRows; rows != nil {
+		c.Also = append(c.Also, command.NodeVariable+"="+rows.nodeOf(row).Name)
+	}
 	var err error
 	if c.Dir, err = x.directoryOf(row); err != nil {
 		return c, err

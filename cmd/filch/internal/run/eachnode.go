@@ -1,0 +1,238 @@
+package run
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/cmd/filch/internal/wiring"
+	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/feature"
+	"github.com/filchsched/filch/node/command"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/fit"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// This file implements --each. The nodes are chosen from the roster of this machine's node, and each gets a consecutive
+// copy of all tasks. The scheduler keeps a task on its node (core.Terms.Each), and that node keeps it from starting twice
+// (command.Assignment).
+
+// defaultRunLostAfter is how long a run with --each waits for a node that goes away, unless --lost-after is given.
+const defaultRunLostAfter = time.Minute
+
+// applyEach validates the job flags that are given together with --each, and sets those that it implies.
+func (o *jobOptions) applyEach() error {
+	if !o.each {
+		return nil
+	}
+	switch {
+	case o.demands.Local || o.gangSize > 0 || o.files.checkpoint != "":
+		return errors.New("--each cannot be used with --local, --gang or --checkpoint")
+	case o.workdir != "" && !o.files.carriesFiles():
+		return errors.New("--each starts the commands in an empty directory on each node, so --workdir needs --carry: to use a node's own directory, begin the command with cd")
+	}
+	o.anywhere = o.anywhere || !o.files.carriesFiles()
+	return nil
+}
+
+// errEachResults refuses --results, which has one place for each input.
+var errEachResults = errors.New("--results cannot be used with --each, because the nodes would write to the same files: redirect the output, which is tagged with their names")
+
+// checkEach returns an error for the flags of a run that cannot be used with --each.
+func (o *runOptions) checkEach() error {
+	switch {
+	case !o.job.each:
+	case o.print.results != "":
+		return errEachResults
+	case o.joblog.resume || o.joblog.resumeFailed || o.joblog.retryFailed:
+		return errors.New(`a run with --each cannot be resumed, because its nodes may have changed: select the remaining nodes with --on, or use "filch submit" and "filch retry"`)
+	case o.usesSemaphore() || o.gnuCompat.everyNodeFlag() != "" || o.job.maxLevel == levelHost || o.print.parset != "":
+		return errors.New("--each cannot be used with --semaphore, --nonall, --onall, --max-level host or parset")
+	}
+	return o.job.applyEach()
+}
+
+// A nodeRows is the feed of a run with --each. It repeats the rows of the inputs for each node. It is immutable once the
+// first row has been read, apart from next.
+type nodeRows struct {
+	nodes   []control.Member // those that are away come first
+	inputs  []parallel.Row
+	onceKey string
+	next    int
+}
+
+// Next implements parallel.Feed.
+func (r *nodeRows) Next() (parallel.Row, error) {
+	total := len(r.nodes) * len(r.inputs)
+	if r.next == total {
+		return parallel.Row{}, io.EOF
+	}
+	row := r.inputs[r.next%len(r.inputs)]
+	r.next++
+	row.Seq, row.Total = uint64(r.next), uint64(total)
+	return row, nil
+}
+
+// Close implements parallel.Feed.
+func (r *nodeRows) Close() error { return nil }
+
+func (r *nodeRows) nodeOf(row parallel.Row) *control.Member {
+	return &r.nodes[(row.Seq-1)/uint64(len(r.inputs))]
+}
+
+// assignmentOf returns the node of a row, as its command names it. r may be nil.
+func (r *nodeRows) assignmentOf(row parallel.Row) command.Assignment {
+	if r == nil {
+		return command.Assignment{}
+	}
+	m := r.nodeOf(row)
+	return command.Assignment{NodeID: m.ID, NodeName: m.Name, Once: r.onceKey}
+}
+
+// assignNodes chooses the nodes of a run with --each, reads all inputs, and completes the job's terms.
+func (d *distributor) assignNodes(selection core.Where) error {
+	x := d.run
+	chosen, skipped, err := fit.EachNode(selection, d.terms, d.withOversubscribedCores(d.cluster.members))
+	if err != nil {
+		return err
+	}
+	rows := new(nodeRows)
+	var present []control.Member
+	for _, m := range chosen {
+		switch {
+		case m.Gone != nil:
+			rows.nodes = append(rows.nodes, m)
+		case m.Cordoned:
+			skipped = append(skipped, m.Name+" is drained")
+		case m.NotLending != "" && !m.Self:
+			skipped = append(skipped, m.Name+" is not lending its cores: "+m.NotLending)
+		default:
+			present = append(present, m)
+		}
+	}
+	printSkipped(x.streams.err, skipped)
+	if rows.nodes = append(rows.nodes, present...); len(rows.nodes) == 0 {
+		return errors.New(`--each: no node starts commands at present: "filch submit --each" waits for them`)
+	}
+	for {
+		row, err := x.inputs.rows.Next()
+		if err == io.EOF {
+			break
+		}
+		if err != nil {
+			return err
+		}
+		if rows.inputs = append(rows.inputs, row); len(rows.inputs)*len(rows.nodes) > maxReadAheadForTotal {
+			return fmt.Errorf("--each: the inputs make more than %d tasks on %d nodes: split them into several runs", maxReadAheadForTotal, len(rows.nodes))
+		}
+	}
+	if !d.terms.Idempotent {
+		rows.onceKey, x.plan.memoryRetries = command.NewOnceKey(), 0
+	}
+	var each []core.NodeTasks
+	for k, m := range rows.nodes {
+		each = append(each, core.NodeTasks{Node: core.PeerID(m.ID), Name: m.Name, End: uint64((k + 1) * max(1, len(rows.inputs)))})
+	}
+	lostAfter, _ := x.options.job.parseLostAfter() // resolveTerms has checked it
+	fit.SetEach(&d.terms, each, selection.Require, cmp.Or(lostAfter, defaultRunLostAfter), d.cluster.members)
+	x.inputs.rows, x.inputs.nodeRows = rows, rows // start closes the original feed
+	return nil
+}
+
+// prepareEachNode prepares the job of a run with --each.
+func (d *distributor) prepareEachNode(ctx context.Context, runner *proc.Runner) (err error) {
+	if self := control.MemberNamed(d.cluster.members, ""); feature.EachNode.MissingFrom(self.Features) {
+		return feature.EachNode.Refusal(self.Name)
+	}
+	if d.cluster.members, err = d.cluster.client.Roster(ctx); err != nil {
+		return err
+	}
+	selection, err := d.run.options.job.resolveTerms(d.cluster.node, d.cluster.members)
+	if err != nil {
+		return err
+	}
+	if err := d.prepareJob(runner); err != nil {
+		return err
+	}
+	if d.terms.Where.Local {
+		return errors.New("--each: this command can run only on this machine")
+	}
+	return d.assignNodes(selection.Where)
+}
+
+// printSkipped names the nodes on which a job with --each does not run. --quiet does not suppress that.
+func printSkipped(w io.Writer, skipped []string) {
+	for _, why := range skipped {
+		printNotices(w, []string{"skipping a node: " + why})
+	}
+}
+
+// commitIfAway records a row of a node that is away as failed, and reports whether it has done so. Such a row does not
+// count towards --halt, or one device that is switched off would stop every rollout.
+func (x *execution) commitIfAway(row parallel.Row) (bool, error) {
+	rows := x.inputs.nodeRows
+	if rows == nil || rows.nodeOf(row).Gone == nil {
+		return false, nil
+	}
+	m := rows.nodeOf(row)
+	why := fmt.Errorf(`%s is away (last seen %s): "filch submit --each" waits for such nodes`, m.Name, m.Gone.Local().Format("2006-01-02 15:04"))
+	x.statusLine.taskStarted()
+	x.statusLine.taskEnded(true, true)
+	return true, x.commit(finishedTask{row: row, commandLine: x.inputs.template.Line(row), result: notStartedResult(why), countedForHalt: true})
+}
+
+// assignNodes repeats the commands of a submission for each node that --each selects. It does nothing without that flag.
+func (o *submitOptions) assignNodes(ctx context.Context, s *control.Submission, notices io.Writer) error {
+	if !o.each {
+		return nil
+	}
+	client, err := o.node.Find(ctx)
+	if err != nil {
+		return err
+	}
+	members, err := client.Roster(ctx)
+	if err != nil {
+		return err
+	}
+	for _, m := range []control.Member{control.MemberNamed(members, ""), control.MemberNamed(members, o.home)} {
+		if feature.EachNode.MissingFrom(m.Features) {
+			return feature.EachNode.Refusal(m.Name)
+		}
+	}
+	t, err := fit.TermsAmong(&s.Demands, members)
+	if err != nil {
+		return fmt.Errorf("--%w", err)
+	}
+	selection := t.Where
+	t.Carries, t.Needs.Named = s.Carry, slices.DeleteFunc(t.Needs.Named, func(n task.Need) bool { return task.IsClusterWide(n.Name) })
+	chosen, skipped, err := fit.EachNode(selection, t, members)
+	if err = cmp.Or(err, s.Expand()); err != nil {
+		return err
+	}
+	if len(chosen)*len(s.Commands) > wiring.MaxTasks {
+		return fmt.Errorf("--each: the inputs make more than %d tasks on %d nodes: submit them as several jobs", wiring.MaxTasks, len(chosen))
+	}
+	printSkipped(notices, skipped)
+	var away []string
+	for _, m := range chosen {
+		s.TaskNodes = append(s.TaskNodes, slices.Repeat([]control.TaskNode{{ID: m.ID, Name: m.Name}}, len(s.Commands))...)
+		if m.Gone != nil {
+			away = append(away, m.Name)
+		}
+	}
+	if len(away) > 0 {
+		printNotices(notices, []string{"the job waits for the nodes that are away: " + render.NameList(away)})
+	}
+	// With the label, a home node of an earlier release refuses the job.
+	s.Commands, s.On, s.Avoid = slices.Repeat(s.Commands, len(chosen)), nil, nil
+	s.Require = append(slices.Clip(s.Require), feature.EachNode.Label())
+	return nil
+}
