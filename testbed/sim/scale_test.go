@@ -192,7 +192,7 @@ func TestShares(t *testing.T) {
 // TestScaleOfAJobForEachNode: every node starts its own task exactly once.
 func TestScaleOfAJobForEachNode(t *testing.T) {
 	if *flagCase != "" && *flagCase != "each" {
-		t.Skip("-case selects another case")
+		return
 	}
 	nodes := cmp.Or(*flagNodes, 100)
 	p := newScaleWorld(atScale(nodes))

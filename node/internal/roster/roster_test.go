@@ -12,7 +12,10 @@ import (
 	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/steal/core"
+	"github.com/filchsched/filch/testbed/steady"
 )
+
+func TestMain(m *testing.M) { steady.Tests(m).Run() }
 
 // A fakeNode has a roster, a clock, and the members that gossip would report.
 type fakeNode struct {
