@@ -13,6 +13,7 @@ prints '^pc2.pc2 has 2 files' '^pc3.pc3 has 2 files'
 omits laptop
 run 'filch exec --anywhere'
 prints a.tmp
+on_terminal 'filch exec --on pc3 true' | grep "sees and changes your files"
 run 'filch submit --each'
 filch wait last
 run 'filch jobs last'
@@ -31,3 +32,7 @@ as_root() { root pc3 "$1"; }
 via=as_root run 'sudo systemctl' 'sudo ' '' # root needs no sudo
 await 'ssh pc2 test ! -e /srv/cam/b.tmp'
 await 'ssh pc3 "PATH=~/.local/bin:\$PATH; filch jobs cleanup" | grep -E "done +0 +pc2"'
+
+# A removed device no longer counts as away.
+filch remove pc2
+is "$(filch run --each hostname)" 'pc3 pc3'
