@@ -313,6 +313,16 @@ func same(a, b control.Task) bool {
 	return a.State == b.State && *a.Exit == *b.Exit && a.Reason == b.Reason && a.HostID == b.HostID && a.Ended.Equal(*b.Ended)
 }
 
+// withoutCancelledOutput removes the lines of cancelled tasks, which may have printed their result just before they were stopped.
+func (s *submitted) withoutCancelledOutput(output string) string {
+	for i := range s.plan.tasks {
+		if s.shown[i].State == control.TaskCancelled {
+			output = strings.Replace(output, fmt.Sprintf("result of %d is %d\n", i+1, nodes.Sum(i+1)), "", 1)
+		}
+	}
+	return output
+}
+
 // finish waits until all commands that follow the job have ended, and checks what they say.
 func (s *submitted) finish(t *testing.T, wait, attach, logs, cancel *follower) {
 	late := time.After(perRound)
@@ -341,7 +351,7 @@ func (s *submitted) finish(t *testing.T, wait, attach, logs, cancel *follower) {
 		code int
 		out  string
 	}{{wait, min(1, bad), ""}, {attach, min(101, bad), want.String()}, {logs, 0, want.String()}} {
-		if f.follower.code != f.code || f.follower.out.String() != f.out {
+		if f.follower.code != f.code || s.withoutCancelledOutput(f.follower.out.String()) != f.out {
 			t.Errorf("filch %s: exit %d, not %d: printed\n%s\nnot\n%s\n%s", f.verb, f.follower.code, f.code, &f.follower.out, f.out, &f.said)
 		}
 	}
