@@ -14,6 +14,11 @@ omits laptop
 run 'filch exec --anywhere'
 prints a.tmp
 on_terminal 'filch exec --on pc3 true' | grep "sees and changes your files"
+printf '#!/bin/sh\necho $(ls $1 | wc -l) files\n' >count && chmod +x count
+run 'filch run --each --carry'
+prints '^pc2.2 files' '^pc3.2 files'
+run "filch run --each 'cd"
+prints '^pc2.* update' '^pc3.* update'
 run 'filch submit --each'
 filch wait last
 run 'filch jobs last'
