@@ -87,6 +87,8 @@ type Roster struct {
 	changed   chan struct{} // wakes Run
 	exchanged chan struct{} // closed when the first exchange after the node's start is over
 
+	saveMu sync.Mutex // held while the file is written; lock it before mu
+
 	mu      sync.Mutex
 	byID    map[string]*entry // guarded by mu, like isDirty
 	isDirty bool              // byID has changed in more than the times at which present members were seen
@@ -202,6 +204,8 @@ func (r *Roster) entries(wanted func(*entry) bool) (all []entry) {
 
 // save writes the file if the roster has changed. With always, it also does so if only times have changed.
 func (r *Roster) save(always bool) {
+	r.saveMu.Lock()
+	defer r.saveMu.Unlock()
 	r.mu.Lock()
 	isDue := r.isDirty || always && len(r.byID) > 0
 	r.isDirty = false
@@ -232,6 +236,7 @@ func (r *Roster) Members(ctx context.Context) []control.Member {
 		}
 		members = r.update()
 	}
+	r.save(false) // a job that is submitted to these members survives a crash, and so must they
 	members = slices.DeleteFunc(members, func(m control.Member) bool { return m.Gone != nil && !m.Self })
 	isPresent := make(map[string]bool, len(members))
 	for _, m := range members {
