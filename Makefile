@@ -19,7 +19,7 @@ PASSES ?= 30
 BUBBLES ?= 300
 
 .POSIX:
-.PHONY: help build demo install dist test test-system test-users test-nightly repeat bubbles clusters race lint fuzz fuzz-short plant sim sim-figures stealing steal-levels scale fair gossip-sim cover figures bench forks embedding graphs peers rates startup real entitled polite uts netns carried carry-speed lines distcc recipes differential differential-home differential-copies differential-fs differential-nfs chaos churn soak hosts guide guests racks shares unequal crowd many-jobs decide offload gateways python page answers compare compare-quick wan testbed testbed-down arm64 installs nightly ci clean
+.PHONY: help build demo install dist test test-system test-users test-nightly repeat bubbles clusters race lint fuzz fuzz-short plant sim sim-figures stealing steal-levels scale fair gossip-sim metered cover figures bench forks embedding graphs peers rates startup real entitled polite uts netns carried carry-speed lines distcc recipes differential differential-home differential-copies differential-fs differential-nfs chaos churn soak hosts guide guests racks shares unequal crowd many-jobs decide offload gateways python page answers compare compare-quick wan testbed testbed-down arm64 installs nightly ci clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-13s %s\n", $$1, $$2 }' Makefile
@@ -157,6 +157,10 @@ entitled: ## a job comes beside commands that hold all cores: its wait and its s
 
 polite: build ## the speed of an owner's program beside other nodes' commands, and how soon --lend-while stops them (two minutes, on a quiet machine)
 	$(GO) run ./testbed/polite -filch bin/filch
+
+metered: build ## the traffic of idle metered nodes among 3 and 20 nodes, and how soon they start a task (root, nft; ten minutes)
+	FILCH=bin/filch testbed/metered/measure 3
+	FILCH=bin/filch testbed/metered/measure 20 4
 
 uts: ## UTS T1, T3 and T1L over 1, 2 and 4 nodes, exact, also when nodes are killed and added (minutes)
 	$(GO) test -tags system ./examples/uts -count=1 -timeout 0 -v -run TestTheCountIsExact -long

@@ -194,6 +194,9 @@ func New(cfg Config) (*Cluster, error) {
 	if n, ok := cfg.Network.(transport.Lagging); ok {
 		c.lag = n.Lag()
 	}
+	if n, ok := cfg.Network.(contactUser); ok {
+		n.UseContacts(sparing{c}.contactOf)
+	}
 	c.tagVerifier = newTagVerifier(cfg.Logger, id, func(id peer.ID) bool { return c.keys.Load().Ring.Expelled(id) })
 	keys := identity.OnlyKeys(cfg.Keyring)
 	c.keys.Store(&keys)

@@ -41,6 +41,11 @@
 // shortens a suspicion to a sixth when two members confirm it, which is no evidence when all are slow, while the
 // refutation waits in the same queue as the announcements of all newcomers.
 //
+// # Metered members
+//
+// A member on a paid link talks to one other member while it is idle, and all others spare it their probes and gossip.
+// See core/metered.go.
+//
 // # Checks
 //
 // A member's name is its peer ID, and its memberlist address is derived from the name, so neither can be forged. A tag

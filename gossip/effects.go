@@ -56,7 +56,11 @@ func (c *Cluster) isRunning() bool {
 func (c *Cluster) sendNews(e core.SendNews) {
 	to := peer.ID(e.To)
 	sealed := c.newsSeal.Seal(make([]byte, 0, len(e.Datagram)+transport.Overhead), to, e.Datagram)
-	if err := c.cfg.Network.SendPacket(to, newsPacketKind, sealed); err != nil {
+	send := Network.SendPacket
+	if e.OnStream {
+		send = transport.SendOnStream
+	}
+	if err := send(c.cfg.Network, to, newsPacketKind, sealed); err != nil {
 		c.counts.newsUnsent++ // the next datagram may get through
 	}
 }

@@ -62,6 +62,8 @@ var (
 	_ transport.Renumbering = (*HostNetwork)(nil)
 	_ transport.Connections = (*HostNetwork)(nil)
 	_ transport.Lagging     = (*HostNetwork)(nil)
+	_ transport.Streaming   = (*HostNetwork)(nil)
+	_ contactUser           = (*HostNetwork)(nil)
 	_ successionDetector    = (*HostNetwork)(nil)
 )
 
@@ -101,6 +103,14 @@ func (n *HostNetwork) Lag() *lag.Meter { return n.host.Lag() }
 func (n *HostNetwork) SendPacket(to peer.ID, kind byte, b []byte) error {
 	return n.host.SendPacket(to, kind, b)
 }
+
+// SendOnStream sends a packet on a stream.
+func (n *HostNetwork) SendOnStream(to peer.ID, kind byte, b []byte) error {
+	return n.host.SendOnStream(to, kind, b)
+}
+
+// UseContacts tells the host through which members it reaches metered ones.
+func (n *HostNetwork) UseContacts(contactOf func(peer.ID) peer.ID) { n.host.UseContacts(contactOf) }
 
 // HandlePackets registers f for packets of a kind.
 func (n *HostNetwork) HandlePackets(kind byte, f func(from Source, b []byte)) {

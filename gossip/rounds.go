@@ -73,9 +73,11 @@ func (c *Cluster) roundDelay() time.Duration {
 func (c *Cluster) gossipRound(ctx context.Context) (more bool) {
 	c.mu.Lock()
 	some, leaving := c.stateMachine.Some(roundFanout, gossipToFailedDuration), c.stateMachine.Leaving()
+	hasWards := len(c.stateMachine.Wards()) > 0
 	c.counts.rounds++
 	c.mu.Unlock()
-	if len(some) == 0 && leaving { // Serf waits until its messages have been sent, even if all other members have left.
+	// Serf waits until its messages have been sent, even if all other members have left. Wards get them in passing.
+	if len(some) == 0 && (leaving || hasWards) {
 		some = []core.ID{core.ID(c.id)}
 	}
 	for _, id := range some {

@@ -20,6 +20,7 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
 	gossiphost "github.com/filchsched/filch/gossip/host"
+	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/internal/inmemory"
@@ -48,6 +49,11 @@ type Config struct {
 	Host host.Host
 	// MDNS makes the node discover members on the local network, and advertise itself there.
 	MDNS bool
+	// Metered says that the node is on a paid link. While idle, it then talks to only one other member, which must not be
+	// metered, and its failure is noticed after about two minutes. It works for other nodes only if they name it or
+	// require one of its labels, and it holds no replicas and passes on no files or tasks. It gets the label
+	// "filch.metered=yes".
+	Metered bool
 	// Labels describe the node, so that jobs can select it. The labels "rack" and "zone" also determine its distance
 	// from other nodes. A key that begins with "!", as in "!gpu": "yes", reserves the node for jobs that require that
 	// label.
@@ -199,6 +205,10 @@ func (c Config) withDefaults() (Config, error) {
 	}
 	if err := c.parseGroups(); err != nil {
 		return c, fmt.Errorf("%w: group: %w", ErrConfig, err)
+	}
+	if c.Metered {
+		c.Labels = nonNilMap(c.Labels)
+		c.Labels[feature.MeteredKey] = feature.MeteredValue
 	}
 	if err := c.check(); err != nil {
 		return c, fmt.Errorf("%w: %w", ErrConfig, err)

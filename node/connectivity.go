@@ -36,6 +36,7 @@ func (n *Node) connectivityProblems() (all []string) {
 	for _, m := range members {
 		switch r, ok := n.network.wire.(reachabilityChecker); {
 		case m.Self || !m.State.Present() || n.isTunnelled(m.ID):
+		case m.Record.IsMetered() || n.config.Metered: // packets are too rare to tell
 		case ok && r.Unreached(m.ID):
 			dark = append(dark, memberNameOrID(m))
 		case isHost && w.host.PacketsOver(m.ID) == "stream":
@@ -49,6 +50,9 @@ func (n *Node) connectivityProblems() (all []string) {
 	if len(noUDP) > 0 {
 		slices.Sort(noUDP)
 		all = append(all, fmt.Sprintf("udp: UDP packets do not reach %s, so the node uses TCP, which is less efficient: open the port for UDP", apiview.JoinTruncated(noUDP)))
+	}
+	if problem := meteredProblem(members); problem != "" {
+		all = append(all, problem)
 	}
 	if missing := n.network.joiner.discoveryProblem(); missing != "" {
 		all = append(all, missing)

@@ -292,6 +292,9 @@ func (n *Node) startAndServe(parent context.Context) (err error) {
 		}
 		begin("join", n.network.joiner.run)
 		begin("addresses", n.announceAddrChanges)
+		if n.config.Metered {
+			begin("metered", n.logMeteredProblems)
+		}
 	} else {
 		n.joined.set()
 	}

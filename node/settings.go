@@ -124,6 +124,10 @@ func settings() []setting {
 			}
 			return err
 		}},
+		{name: "metered", set: func(c *Config, v []string) (err error) {
+			c.Metered, err = parseBool(v[0])
+			return err
+		}},
 		{name: "no-mdns", set: func(c *Config, v []string) error {
 			no, err := parseBool(v[0])
 			c.MDNS = c.MDNS && !no

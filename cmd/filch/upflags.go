@@ -75,6 +75,9 @@ var nodeSettingFlags = [...]struct{ name, help string }{
 	{"run-as",
 		"if the node runs as root, run the commands of other nodes as `USER`; by default they run as the " +
 			"submitting user, which filch cannot verify, so any member of the cluster can run commands as any user"},
+	{"metered",
+		"save traffic because this node is on a paid link: it moves a few megabytes a day while idle, works only for " +
+			"jobs that select it, and holds no replicas"},
 	{"socket", "create the control socket at `PATH` (default: control.sock in the data directory)"},
 	{"control-listen",
 		"also serve the control API over TCP on `HOST:PORT`; clients need the token from the file control-token in " +
@@ -115,9 +118,12 @@ func (o *upOptions) register(c *cobra.Command) {
 }
 
 func defineSettingFlag(f *pflag.FlagSet, name, help string) {
-	if isRepeatableFlag(name) {
+	switch {
+	case isRepeatableFlag(name):
 		f.StringArray(name, nil, help)
-	} else {
+	case name == "metered":
+		f.Bool(name, false, help)
+	default:
 		f.String(name, "", help)
 	}
 }
@@ -125,7 +131,7 @@ func defineSettingFlag(f *pflag.FlagSet, name, help string) {
 // addedNodeFlags returns the flags of "filch up" that "filch add" passes on to the nodes that it installs. It leaves out
 // the settings that "filch add" makes itself, and those that name files or users of a machine.
 func addedNodeFlags() *pflag.FlagSet {
-	passedOn := []string{"listen", "label", "name", "workers", "has", "peers-nice", "lend-while", "share", "snapshots", "outputs", "cache", "remember", "drain-timeout"}
+	passedOn := []string{"listen", "label", "name", "workers", "has", "peers-nice", "lend-while", "share", "metered", "snapshots", "outputs", "cache", "remember", "drain-timeout"}
 	ofAddedNode := strings.NewReplacer("this node", "the added node", "this machine", "the added machine")
 	f := pflag.NewFlagSet("settings", pflag.ContinueOnError)
 	for _, to := range nodeSettingFlags {

@@ -47,6 +47,8 @@ const (
 	BarMemory Bar = "not enough memory"
 	BarCores  Bar = "not enough cores"
 	BarNamed  Bar = "not enough " // followed by the name of the resource
+	// BarMetered applies to a node on a paid link, unless the job names it or requires a label that a user gave it.
+	BarMetered Bar = "the node is metered, and the job does not select it"
 	// BarKept is followed by the label that a job must require to use the node. It is checked last, because requiring
 	// that label helps only if no other reason applies.
 	BarKept Bar = "the node is reserved for jobs that require "
@@ -123,7 +125,21 @@ func (b *Bounds[ID]) checkIDAndLabels(s *Site[ID]) (why Bar, of string) {
 			return BarKept, label
 		}
 	}
+	if !s.Home && slices.Contains(labels, meteredLabel) && !b.SelectsNodes() {
+		return BarMetered, ""
+	}
 	return "", ""
+}
+
+// These repeat names of package feature, which this package does not import because every command would start later.
+const meteredLabel, featureKey = "filch.metered=yes", "filch.can"
+
+// SelectsNodes reports whether the job names its nodes, or requires a label other than those that filch adds by itself.
+func (b *Bounds[ID]) SelectsNodes() bool {
+	return len(b.On) > 0 || slices.ContainsFunc(b.Require, func(label string) bool {
+		key, _, _ := strings.Cut(label, "=")
+		return key != "os" && key != "arch" && key != "cpu-features" && label != WebAssembly && key != featureKey
+	})
 }
 
 const noViewPrefix = "filch.no-view="

@@ -59,6 +59,7 @@ func (m *Machine) handleRecordChanged(r Record) {
 	}
 	r = r.Clone()
 	r.ID, r.Incarnation, r.Sequence = m.self.id, m.self.record.Incarnation, m.self.record.Sequence
+	r.Contact = m.Contact()
 	if reflect.DeepEqual(r, m.self.record) {
 		m.self.pendingRecord, m.self.announceAt = nil, Never // the record is back to its announced value
 		return

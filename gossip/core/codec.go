@@ -171,7 +171,8 @@ func (r *Record) Encode() ([]byte, error) {
 	b = appendField(b, r.Coordinate)
 	b = appendUintField(b, uint64(r.Speed))
 	b = appendUintField(b, uint64(r.Stealing.Oldest)<<8|uint64(r.Stealing.Newest))
-	listsFeatures := len(r.Features) > 0 || r.CPUQuota > 0
+	statesQuota := r.CPUQuota > 0 || r.Contact != ""
+	listsFeatures := len(r.Features) > 0 || statesQuota
 	describesSystem := r.CPUFeatures != "" || r.MountStatus != "" || listsFeatures
 	if len(r.Has) > 0 || r.NotLending != "" || describesSystem {
 		b = appendList(b, r.Has)
@@ -185,8 +186,11 @@ func (r *Record) Encode() ([]byte, error) {
 	if listsFeatures {
 		b = appendList(b, r.Features)
 	}
-	if r.CPUQuota > 0 {
+	if statesQuota {
 		b = appendUintField(b, uint64(r.CPUQuota))
+	}
+	if r.Contact != "" {
+		b = appendField(b, r.Contact)
 	}
 	if err := checkLimit("the encoded record", len(b), MaxRecordLen); err != nil {
 		return nil, err
@@ -258,6 +262,9 @@ func decodeRecord(b []byte) (Record, error) {
 	}
 	if f.hasMore() {
 		r.CPUQuota = int(min(f.uintField(), MaxCPUQuota+1))
+	}
+	if f.hasMore() {
+		r.Contact = ID(f.text("contact", MaxIDLen))
 	}
 	for extra := 0; f.hasMore(); extra++ {
 		if extra == maxExtraFields {

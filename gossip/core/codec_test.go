@@ -100,7 +100,7 @@ func TestRecordsOfLaterVersionsAreRead(t *testing.T) {
 	r := goldenRecord()
 	r.Has, r.NotLending = []string{"gpu=0-1", "licence=3"}, "on battery"
 	r.CPUFeatures, r.MountStatus = "0123456789ab", MountsWork
-	r.Features, r.CPUQuota = []string{"carry"}, 200
+	r.Features, r.CPUQuota, r.Contact = []string{"carry"}, 200, "hub"
 	b, _ := r.Encode()
 	later := appendField(appendField(bytes.Clone(b), "new"), "")
 	if back, err := DecodeRecord(later); err != nil || !reflect.DeepEqual(back, r) {

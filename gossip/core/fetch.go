@@ -138,6 +138,9 @@ func (m *Machine) nextFetchBatch() (batch []*peer) {
 func (m *Machine) chooseFetchServer(batch []*peer) *peer {
 	most := slices.MaxFunc(batch, func(a, b *peer) int { return cmp.Compare(a.missingRecord.failedFetches, b.missingRecord.failedFetches) })
 	tries := most.missingRecord.failedFetches
+	if m.IsQuiet() {
+		return m.contact.peer
+	}
 	// Small clusters are soon fully connected.
 	if tries < fetchTriesBeforeDial && len(m.roster.present) >= meanFetchersFromOrigin {
 		if p := m.bestConnectedPeer(most); p != nil {
@@ -151,7 +154,7 @@ func (m *Machine) chooseFetchServer(batch []*peer) *peer {
 	case m.fetch.preferredServer != nil:
 		return m.fetch.preferredServer
 	}
-	return m.randomPeer()
+	return cmp.Or(m.randomPeer(), most)
 }
 
 // bestConnectedPeer returns a present member that can be asked without a handshake, or nil if there is none. It prefers
@@ -163,7 +166,7 @@ func (m *Machine) bestConnectedPeer(owner *peer) *peer {
 	}
 	var peers []*peer
 	for _, id := range m.connectedPeers() {
-		if p := m.roster.byID[id]; p != nil && p.state.Present() {
+		if p := m.roster.byID[id]; p != nil && p.state.Present() && !m.spares(p) {
 			peers = append(peers, p)
 		}
 	}
@@ -205,7 +208,8 @@ func (m *Machine) acceptRecord(encoded []byte) (owner *peer, first bool) {
 	first = p.record == nil || p.record.Incarnation != r.Incarnation
 	m.stats.RecordsTaken++
 	m.fetch.remove(p)
-	p.record = &r
+	p.record, p.lastSignOfLifeAt = &r, m.now
+	m.hasSeenContacts = m.hasSeenContacts || r.Contact != ""
 	m.cacheRecord(p, encoded)
 	m.emit(Changed{p.id, ChangedRecord})
 	m.updateLevel(p)

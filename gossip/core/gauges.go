@@ -102,7 +102,7 @@ type pendingGauge struct {
 // gaugesFor returns the members' published data (gauges) to send to a peer. If all is set, it returns every gauge.
 // Otherwise it returns those that have not been forwarded often enough, the least often sent first.
 func (m *Machine) gaugesFor(to *peer, all bool) (due []pendingGauge) {
-	if m.news.gauge.Data == nil || !to.supportsGauges {
+	if m.news.gauge.Data == nil || !to.supportsGauges || to.record.IsMetered() {
 		return nil
 	}
 	present := m.roster.present
@@ -113,6 +113,9 @@ func (m *Machine) gaugesFor(to *peer, all bool) (due []pendingGauge) {
 			own.incarnation, own.timesSent = uint16(m.self.tag.Incarnation), 0
 		}
 		due = append(due, pendingGauge{m.self.shortID, own})
+	}
+	if m.IsQuiet() {
+		return due
 	}
 	for k, first := 0, m.rand.IntN(len(present)); k < len(present); k++ {
 		if p := present[(first+k)%len(present)]; p != to && p.hasGauge() && (all || p.gauge.timesSent < times) {
@@ -179,7 +182,7 @@ func (m *Machine) sendGauges(to *peer, due []pendingGauge) {
 	if len(d.gauges.entries) < len(due) && due[len(due)-1].timesSent == 0 {
 		m.speedUpNews() // new gauges arrive faster than this node forwards them
 	}
-	m.sendDatagram(to, d.encode())
+	m.sendDatagram(to, d.encode(), false)
 }
 
 // receiveGauges stores the members' published data (gauges) from a datagram, where it is newer than the stored data. If
@@ -203,6 +206,9 @@ func (m *Machine) receiveGauges(from *peer, g gaugeSection) {
 			continue
 		}
 		p.gauge, p.supportsGauges = storedGauge{Gauge: Gauge{slices.Clone(l.data), m.now - l.age}, incarnation: l.incarnation, sequence: l.sequence}, true
+	}
+	if from.record.IsMetered() || m.IsQuiet() {
+		return
 	}
 	if !m.shouldDeferGauges() && g.senderGaugeCount < m.countGauges() && m.news.gaugeReplyLimit.take(m.now, gaugeReplyInterval, gaugeReplyBurst) {
 		m.sendGauges(from, m.gaugesFor(from, true))

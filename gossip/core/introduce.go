@@ -71,7 +71,8 @@ func (m *Machine) introduceIfDue() {
 		record = nil
 	}
 	for _, p := range batch {
-		if p.state.Present() {
+		// A quiet node sends all members its changed record, so that none has to dial it for that.
+		if p.state.Present() && (!m.spares(p) || m.IsQuiet() && p.introduction == recordOnly) {
 			m.emit(Introduce{To: p.id, Encoded: record, Announce: p.introduction == tagAndRecord})
 		}
 		p.introduction = notQueued

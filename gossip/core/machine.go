@@ -39,7 +39,10 @@ type Machine struct {
 	introductions introductions
 	sync          syncState
 	seeds         seedState
+	contact       contactState
 	stats         Stats
+
+	hasSeenContacts bool // some member has had a contact, so that members may have to be spared
 }
 
 // New returns the state machine of a node that has no peers yet. It fails if the record exceeds a limit.
@@ -256,6 +259,7 @@ type Effect interface{ effect() }
 type SendNews struct {
 	To       ID
 	Datagram []byte // at most MaxDatagramLen bytes
+	OnStream bool   // send it on a connection, and open one if necessary
 }
 
 // FetchRecords tells the driver to ask From, on one stream, for the records with these hashes. The driver reports each

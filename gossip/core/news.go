@@ -95,8 +95,9 @@ func (m *Machine) sendNewsIfDue() {
 		return
 	}
 	m.news.sendAt = Never
-	if len(m.roster.present) > 0 {
-		m.sendNews(m.pickNewsPeer())
+	m.tendContact()
+	if to := m.pickNewsPeer(); to != nil && !m.IsQuiet() {
+		m.sendNews(to)
 		m.syncIfIsolated()
 	}
 	m.scheduleNews(m.currentNewsInterval())
@@ -110,6 +111,7 @@ func (m *Machine) handleLoadChanged(l Load) {
 		return
 	}
 	m.speedUpNews()
+	m.tendContact()
 	m.emit(Changed{m.self.id, ChangedStanding})
 	if m.news.standing&Surplus != 0 && m.countSurplusPeers(nil, enoughSurplusPeers) < enoughSurplusPeers {
 		m.sendUrgentNews(nil)
@@ -138,7 +140,10 @@ func (m *Machine) handleNewsArrived(e NewsArrived) {
 		m.receiveStatusMark(k, statusMarkTimeTolerance)
 	}
 	m.receiveGauges(from, d.gauges)
-	m.compareDigest(from, d.digest)
+	if m.IsQuiet() || !m.spares(from) { // a metered member decides for itself when to pay for a member list
+		m.compareDigest(from, d.digest)
+	}
+	m.handleMeteredNews(from, e.From != "")
 }
 
 // validatedSender returns the sender of a datagram, given the datagram's first entry. It returns nil if the sender is not a
@@ -174,6 +179,9 @@ func (m *Machine) receiveLoadEntry(e Entry, from *peer) {
 // sendUrgentNews sends load reports (news) to up to urgentFanout peers at once, as far as the token bucket allows. The
 // argument not is the peer from which the news came, which is skipped.
 func (m *Machine) sendUrgentNews(not *peer) {
+	if m.IsQuiet() {
+		return
+	}
 	told := [urgentFanout + 1]*peer{not}
 	for i := range urgentFanout {
 		to := m.randomPeerExcept(told[:i+1])
@@ -192,7 +200,7 @@ func (m *Machine) randomPeerExcept(some []*peer) *peer {
 		return nil
 	}
 	for range 4 * len(some) {
-		if p := m.pickNewsPeer(); !slices.Contains(some, p) {
+		if p := m.pickNewsPeer(); p != nil && !slices.Contains(some, p) {
 			return p
 		}
 	}
@@ -201,7 +209,10 @@ func (m *Machine) randomPeerExcept(some []*peer) *peer {
 
 // sendNews sends a datagram of load reports (news) to a peer. It sends a second datagram if the members' published data
 // (gauges) that is due does not fit into the first.
-func (m *Machine) sendNews(to *peer) {
+func (m *Machine) sendNews(to *peer) { m.sendNewsOn(to, false) }
+
+// sendNewsOn is like sendNews, and sets SendNews.OnStream for the first datagram.
+func (m *Machine) sendNewsOn(to *peer, stream bool) {
 	m.news.sequence++
 	d := datagram{digest: m.Digest(), loadEntries: append([]Entry{m.ownLoadEntry()}, m.loadEntriesFor(to)...), quotaUses: m.quotaUseEntriesFor(to)}
 	b := d.encode()
@@ -212,16 +223,16 @@ func (m *Machine) sendNews(to *peer) {
 	if d.gauges.senderGaugeCount > 0 {
 		b = d.encode()
 	}
-	m.sendDatagram(to, b)
+	m.sendDatagram(to, b, stream)
 	if len(left) > 0 && !m.shouldDeferGauges() {
 		m.sendGauges(to, left)
 	}
 }
 
-func (m *Machine) sendDatagram(to *peer, b []byte) {
+func (m *Machine) sendDatagram(to *peer, b []byte, stream bool) {
 	m.stats.NewsSent++
 	m.stats.NewsSentBytes += uint64(len(b))
-	m.emit(SendNews{To: to.id, Datagram: b})
+	m.emit(SendNews{To: to.id, Datagram: b, OnStream: stream})
 }
 
 func (m *Machine) ownLoadEntry() Entry {
@@ -235,17 +246,22 @@ func (m *Machine) ownLoadEntry() Entry {
 	}
 }
 
-// pickNewsPeer picks a random present member, half of the time from the same machine or rack. At least one member must
-// be present.
+// pickNewsPeer picks a random present member, half of the time from the same machine or rack. It returns nil if all
+// are spared.
 func (m *Machine) pickNewsPeer() *peer {
-	if near := m.roster.near; len(near) > 0 && m.rand.IntN(100) < newsToNearPeerPercent {
+	if near := m.unspared(m.roster.near); len(near) > 0 && m.rand.IntN(100) < newsToNearPeerPercent {
 		return near[m.rand.IntN(len(near))]
 	}
 	return m.randomPeer()
 }
 
+// randomPeer picks a random present member that is not spared, or returns nil if there is none.
 func (m *Machine) randomPeer() *peer {
-	return m.roster.present[m.rand.IntN(len(m.roster.present))]
+	peers := m.unspared(m.roster.present)
+	if len(peers) == 0 {
+		return nil
+	}
+	return peers[m.rand.IntN(len(peers))]
 }
 
 // SealLen is the number of bytes that encryption adds to a datagram: a nonce of 12 bytes and an authentication tag of

@@ -114,7 +114,9 @@ func (m *Machine) syncIfIsolated() {
 	r := &m.sync
 	silent, lost := m.now-r.lastNewsAt >= Silence, !r.digestHasMatched && m.now-r.stoppedBeingAloneAt >= DigestPatience
 	if (silent || lost) && r.maySync(m.now) {
-		m.syncWith(m.randomPeer().id)
+		if p := m.randomPeer(); p != nil {
+			m.syncWith(p.id)
+		}
 	}
 }
 

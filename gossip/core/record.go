@@ -46,6 +46,8 @@ type Record struct {
 	// CPUQuota is the CPU time that the node's control groups allowed when it started, in thousandths of a CPU. It is 0
 	// if there is no limit, and for releases up to f44c5131.
 	CPUQuota int
+	// Contact is the member that watches over this metered member, or empty; set by the Machine. See metered.go.
+	Contact ID
 }
 
 // Evidence returns the parts of r that show the member's features.
@@ -128,6 +130,7 @@ func checkLimit(what string, got, most int) error {
 func (r *Record) Check() error {
 	bounds := []error{
 		checkLimit("id", len(r.ID), MaxIDLen),
+		checkLimit("contact", len(r.Contact), MaxIDLen),
 		checkLimit("name", len(r.Name), MaxNameLen),
 		checkLimit("addresses", len(r.Addrs), MaxAddrs),
 		checkLimit("labels", len(r.Labels), MaxLabels),

@@ -32,13 +32,14 @@ type peer struct {
 	level       Level
 	levelReason LevelReason
 
-	load            peerLoad
-	gauge           storedGauge
-	supportsGauges  bool   // the peer runs a release that accepts Gauges in datagrams
-	lastSequence    uint32 // the sequence number of the last datagram from the peer itself
-	hasLastSequence bool
-	presentIndex    int // index in roster.present, or -1
-	nearIndex       int // index in roster.near, or -1
+	load             peerLoad
+	gauge            storedGauge
+	supportsGauges   bool   // the peer runs a release that accepts Gauges in datagrams
+	lastSequence     uint32 // the sequence number of the last datagram from the peer itself
+	hasLastSequence  bool
+	lastSignOfLifeAt time.Duration // when the peer's own news or a record of it last arrived
+	presentIndex     int           // index in roster.present, or -1
+	nearIndex        int           // index in roster.near, or -1
 }
 
 // roster indexes all members other than this node.
@@ -243,9 +244,9 @@ func removeIndexed(all []*peer, p *peer, at func(*peer) *int) []*peer {
 }
 
 // Some returns up to n random members, chosen from those that are present and those that failed no longer ago than the
-// argument lost.
+// argument lost. It omits spared members.
 func (m *Machine) Some(n int, lost time.Duration) (some []ID) {
-	present, gone := m.roster.present, m.roster.departed
+	present, gone := m.unspared(m.roster.present), m.unspared(m.roster.departed)
 	all := len(present) + len(gone)
 	for at := range randomIndexes(m.rand, all, n) {
 		if at < len(present) {

@@ -99,6 +99,9 @@ func (m *Machine) redialIfDue() {
 		s.backoff = min(2*s.backoff, maxRedialDelayJoined)
 	}
 	s.redialAt = m.now + m.jitter(s.backoff, redialJitterPercent)
+	if m.IsQuiet() {
+		return
+	}
 	if chosen := m.withLatestFailure(m.absentSeeds(most)); len(chosen) > 0 {
 		m.stats.Redials++
 		m.emit(Redial{Seeds: chosen})

@@ -200,13 +200,30 @@ func (h *Host) dialOnce(ctx context.Context, id peer.ID) error {
 	return fmt.Errorf("cannot connect to %s: %w", id, err)
 }
 
+// UseContacts gives the host a function that returns the contact of a metered member, and "" for any other. The contact
+// is the one member that is connected to it. The function is called concurrently, with no lock of the host held.
+func (h *Host) UseContacts(contactOf func(peer.ID) peer.ID) { h.contactOf.Store(&contactOf) }
+
+// contact returns the contact of a metered member, and "" for any other.
+func (h *Host) contact(id peer.ID) peer.ID {
+	if contactOf := h.contactOf.Load(); contactOf != nil {
+		return (*contactOf)(id)
+	}
+	return ""
+}
+
 // dialBackRelays returns members that might be connected to the peer id, and could pass on a request that it dial this
 // node. It prefers members that are connected to this node, and adds members that UDP reaches.
 func (h *Host) dialBackRelays(id peer.ID) (some []peer.ID) {
-	some = slices.DeleteFunc(h.swarm.Peers(), func(p peer.ID) bool { return p == id })
+	if contact := h.contact(id); contact != "" && contact != h.ID() {
+		return []peer.ID{contact}
+	}
+	isUseless := func(p peer.ID) bool { return p == id || h.contact(p) != "" }
+	some = slices.DeleteFunc(h.swarm.Peers(), isUseless)
 	rand.Shuffle(len(some), func(i, k int) { some[i], some[k] = some[k], some[i] })
 	if len(some) < maxDialBackRelays {
 		some = append(some, h.packets.peersReachableByUDP(maxDialBackRelays-len(some), append(some, id))...)
+		some = slices.DeleteFunc(some, isUseless)
 	}
 	return some[:min(len(some), maxDialBackRelays)]
 }

@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	libp2phost "github.com/libp2p/go-libp2p/core/host"
@@ -54,6 +55,8 @@ type Host struct {
 	connWaiters       peerWaiters  // notified when a peer has connected to this node
 	addrWaiters       peerWaiters  // notified when addresses of a peer have been added
 	dialBackRequests  chan peer.ID // peers that have asked this node to dial them
+
+	contactOf atomic.Pointer[func(peer.ID) peer.ID] // set by UseContacts
 
 	// privateAddrsPort is the port on which the host listens at the machine's private addresses, or 0 if Config.Listen does
 	// not use Private. New sets it.
@@ -335,6 +338,14 @@ func (h *Host) Handle(p protocol.ID, f func(network.Stream)) {
 // encrypts nor signs datagrams.
 func (h *Host) SendPacket(to peer.ID, kind byte, b []byte) error {
 	return h.packets.send(to, kind, b)
+}
+
+// SendOnStream is like SendPacket, but always uses a stream. Regular packets thereby keep a connection open.
+func (h *Host) SendOnStream(to peer.ID, kind byte, b []byte) error {
+	if kind == 0 || kind > MaxKind || len(b) > MaxPacket {
+		return ErrPacketSize
+	}
+	return h.packets.streams.send(to, append([]byte{kind}, b...))
 }
 
 // HandlePackets registers f for the packets of a kind, or removes the handler if f is nil. It panics unless the kind is

@@ -38,6 +38,16 @@ func (n *Node) Connected() (ids []peer.ID) {
 	return ids
 }
 
+// SendOnStream is like SendPacket, but also opens a connection or keeps it open. That takes no time.
+func (n *Node) SendOnStream(to peer.ID, kind byte, b []byte) error {
+	_, isOpen := n.world.latencyIfOpen(n.id, to)
+	if d := n.world.nodeByID(to); d != nil && isOpen {
+		n.touchConnection(d)
+		d.touchConnection(n)
+	}
+	return n.SendPacket(to, kind, b)
+}
+
 // handshakeDelay returns how long the node must wait, beyond the round trip, before it can open a stream to d. If the
 // two are not connected, it charges both for a handshake.
 func (n *Node) handshakeDelay(d *Node) time.Duration {

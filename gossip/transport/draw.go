@@ -102,6 +102,7 @@ func (d *Drawer) EndProbes(ctx context.Context) {
 // too.
 func (d *Drawer) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
 	messages := splitCompound(b)
+	d.passToWards(messages[1:])
 	queued := d.announcements.dropSuppressed(messages[1:])
 	if !strings.HasSuffix(a.Addr, fakeProbeAddrSuffix) {
 		if len(queued) == 0 {
@@ -119,6 +120,9 @@ func (d *Drawer) WriteToAddress(b []byte, a memberlist.Address) (time.Time, erro
 		return time.Now(), nil
 	}
 	d.results <- dequeuedMessages
+	if d.passToContact(queued) {
+		return time.Now(), nil
+	}
 	to, err := PeerOf(a.Name)
 	if err != nil || to == d.net.ID() {
 		return time.Now(), err

@@ -30,6 +30,7 @@
 //
 // The transport also changes what memberlist sends, in two ways. It does not repeat the announcements of newcomers that
 // have introduced themselves (introduce.go), and it makes a slow node wait for late answers (lag.go).
+// It also spares the members on paid links (metered.go).
 //
 // This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package transport
@@ -96,6 +97,8 @@ type Config struct {
 	// Strange, unless nil, is called with the sender of each message that cannot be decrypted. The sender is "" for a
 	// datagram, which any machine can send. It must not block, and may be called concurrently.
 	Strange func(peer.ID)
+	// Sparing, unless nil, says which members are on paid links.
+	Sparing Sparing
 	// Lag measures how overloaded this node is. The Transport both feeds and consults it. If it is nil, the Transport
 	// uses a meter of its own.
 	Lag *lag.Meter
@@ -114,6 +117,7 @@ type Transport struct {
 	isMissing        func(string) bool
 	onDecryptFailure func(peer.ID)
 	lag              *lag.Meter
+	sparing          Sparing // may be nil
 
 	packets      chan *memberlist.Packet
 	streams      chan net.Conn
@@ -129,6 +133,7 @@ type Transport struct {
 	probesStopped  atomic.Bool // set by EndProbes at shutdown; new probes of members then fail
 	pendingPackets pendingPackets
 	announcements  announcements
+	passedOn       seenMessages // the messages that this node's wards have been sent
 	refusals       refusalLog
 	droppedPackets atomic.Uint64
 }
@@ -155,6 +160,7 @@ func New(cfg Config) (*Transport, error) {
 		isMissing:        cfg.Missing,
 		onDecryptFailure: cfg.Strange,
 		lag:              cmp.Or(cfg.Lag, new(lag.Meter)),
+		sparing:          cfg.Sparing,
 		packets:          make(chan *memberlist.Packet, packetQueueLen),
 		streams:          make(chan net.Conn),
 		streamSlots:      make(chan struct{}, maxInboundStreams),
@@ -246,6 +252,9 @@ func (t *Transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 		t.refusals.record("own packet", to.String(), err)
 	}
 	t.reportStateMessages(&s)
+	if to, err = t.reroute(to, &s); err != nil {
+		return now, err
+	}
 	t.probes.add(now, to, s.pings)
 	if len(s.indirectPings) > 0 {
 		if p, ok := t.probes.findLatest(func(p *probe) bool { return p.seq == s.indirectPings[0] }); ok && t.shouldAwaitLateAck(p.sentAt) {
@@ -282,6 +291,9 @@ func (t *Transport) DialAddressTimeout(a memberlist.Address, timeout time.Durati
 	if err != nil {
 		return nil, err
 	}
+	if t.sparing != nil && t.sparing.SkipsReconnect(to) {
+		return nil, errSpared
+	}
 	if timeout < ExchangeTimeout { // memberlist is repeating a probe on a stream
 		if p, ok := t.probes.findLatest(func(p *probe) bool { return p.to == to }); ok && t.shouldAwaitLateAck(p.sentAt) {
 			return &lateAckConn{t: t, to: to, deadline: time.Now().Add(timeout)}, nil
@@ -316,7 +328,7 @@ func (t *Transport) handlePacket(from Source, b []byte) {
 		t.announcements.suppress(s.stateMessages)
 	}
 	t.learnFromPacket(&s, from)
-	if d, ok := t.net.(Doubts); ok && from.ID != "" {
+	if d, ok := t.net.(Doubts); ok && from.ID != "" && !t.isQuietLink(from.ID) {
 		d.Doubt(from.ID) // the peer had to use a stream, so UDP may fail in this direction too
 	}
 	t.reportStateMessages(&s) // first, so that the observer sees the message before its consequences

@@ -61,6 +61,13 @@ var (
 	ReadOnlyPaths = ofNodes("read-only-paths", "share a path with --allow-read", announced)
 	HeldResults   = ofNodes("held-results", "fetch the results of a cancelled job", announced)
 	FileLocations = ofNodes("file-locations", "remember who has which file, or pass on the files of earlier jobs", announced)
+	Sparing       = ofNodes("sparing", "spare a metered node its probes and gossip", announced)
+)
+
+// A node on a paid link has the label Metered, which thus reaches every place that chooses nodes.
+const (
+	MeteredKey, MeteredValue = "filch.metered", "yes"
+	Metered                  = MeteredKey + "=" + MeteredValue
 )
 
 // A Feature is something that not every release can do.

@@ -57,6 +57,7 @@ const (
 	Avoid             // the job's Avoid list excludes the member
 	On                // the job is restricted to other nodes
 	Away              // the job must stay on its home node
+	Metered           // the member is metered, and the job does not select it
 )
 
 // A Count is the number of members that cannot take a job for one reason.
@@ -105,6 +106,9 @@ func UsableCores(t *core.Terms, members []control.Member, lacks []core.Lack) (co
 	return cores
 }
 
+// IsMetered reports whether a member is on a paid link.
+func IsMetered(m *control.Member) bool { return m.Labels[feature.MeteredKey] == feature.MeteredValue }
+
 // refusesToLend reports whether a member is not lending its cores to the node that has listed it.
 func refusesToLend(m *control.Member) bool { return m.NotLending != "" && !m.Self }
 
@@ -143,7 +147,7 @@ const (
 // reasonByBar maps the scheduler's reasons for excluding a node (task.Bar) to this package's Reasons.
 var reasonByBar = map[task.Bar]Reason{
 	"": 0, task.BarOn: On, task.BarAvoid: Avoid, task.BarLocal: Away, task.BarKind: Kind, task.BarLabel: Label, task.BarMemory: Memory, task.BarCores: Cores,
-	task.BarNamed: Resource, task.BarKept: Kept,
+	task.BarNamed: Resource, task.BarKept: Kept, task.BarMetered: Metered,
 }
 
 // checkMember returns the reason why m cannot take the job, with its detail, or 0 if m may be able to.
@@ -288,6 +292,9 @@ func (r *Refusal) Hint() string {
 		return ""
 	}
 	c := slices.MinFunc(r.Counts, func(a, b Count) int { return cmp.Compare(a.Reason, b.Reason) })
+	if slices.ContainsFunc(r.Counts, func(c Count) bool { return c.Reason == Metered }) {
+		c.Reason = Metered // nothing else keeps the job from that member
+	}
 	switch c.Reason {
 	case Directory, Unreadable:
 		switch {
@@ -318,6 +325,8 @@ func (r *Refusal) Hint() string {
 		return "start a node with --label " + c.Of + ", or require a label that a node has (see filch nodes)"
 	case Kept:
 		return "add --require " + c.Of + " if the job is meant to run there"
+	case Metered:
+		return "select it with --on or --require if the job is meant to run there"
 	case Version:
 		return "upgrade filch on all machines"
 	case Feature:
@@ -384,6 +393,8 @@ func (c Count) String() string {
 		return is("lacks", "lack") + " the label " + c.Of
 	case Kept:
 		return is("is", "are") + " reserved for jobs that require " + c.Of
+	case Metered:
+		return is("is", "are") + " metered"
 	case Version:
 		of := ""
 		if c.Of != "" {
@@ -441,9 +452,13 @@ func Keepers(t *core.Terms, members []control.Member, k int) (ids []string, err 
 	require := append(withoutFeatures(t.Where.Require), feature.Replicas.Label())
 	may := jobMatcher{terms: &core.Terms{Where: core.Where{Require: require, Avoid: t.Where.Avoid}}}
 	var outdated Verdict
-	others, left := 0, []control.Member{}
+	others, metered, left := 0, 0, []control.Member{}
 	for _, m := range members {
 		if m.Self || m.State != control.StateAlive || !slices.Contains(m.Kinds, kindExec) {
+			continue
+		}
+		if IsMetered(&m) {
+			metered++
 			continue
 		}
 		others++
@@ -459,6 +474,9 @@ func Keepers(t *core.Terms, members []control.Member, k int) (ids []string, err 
 		err = fmt.Errorf("copies: %d replicas need as many other nodes that accept commands (filch up --accept exec), but the cluster has %d", k, others)
 		if len(left) < others {
 			err = fmt.Errorf("%w, and --require and --avoid leave only %d of those nodes", err, len(left))
+		}
+		if metered > 0 {
+			err = fmt.Errorf("%w; metered nodes hold no replicas", err)
 		}
 		for _, c := range outdated.Counts {
 			err = fmt.Errorf("%v (%s); %w", c, c.Hint(), err)

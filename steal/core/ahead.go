@@ -40,9 +40,9 @@ func (c *Core) tasksAheadFor(h *heldJob) int {
 }
 
 // keepsTasksOf reports whether the unstarted tasks of a held job are no surplus, because their inputs are on the way. The home
-// node recalls them if a core runs out of work.
+// node recalls them if a core runs out of work. A metered node keeps all tasks, because it relays none.
 func (c *Core) keepsTasksOf(h *heldJob) bool {
-	return len(c.inputUses) > 0 && h.UnstartedCount() <= uint64(c.tasksAheadFor(h))
+	return c.step.IsMetered() || len(c.inputUses) > 0 && h.UnstartedCount() <= uint64(c.tasksAheadFor(h))
 }
 
 // TasksToFetchAhead returns the tasks that wait on this node and whose inputs should be fetched now, each as a piece of its own.

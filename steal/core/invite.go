@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -113,7 +114,7 @@ func (c *Core) sendInvitations() {
 		stays = 0
 	}
 	if sum == stays {
-		sources = nil
+		sources = slices.DeleteFunc(sources, func(s taskSource) bool { return !c.selectsMeteredMember(&s) })
 	}
 	sources = expandCohorts(sources, "")
 	looks := max(maxJobsPerRound, maxMembersPerRound/max(1, len(c.step.Cluster.Members)))
@@ -157,7 +158,7 @@ func (c *Core) inviteRoundRobin(r *inviteRound, sources []taskSource) {
 // inviteForSource invites members for the waiting tasks in s, if they cannot run locally and no pending offer fits
 // them. first is set in the job's first round of invitations.
 func (c *Core) inviteForSource(r *inviteRound, s *taskSource, first bool) {
-	if c.machine.Cores() > 0 && s.canRunLocally || s.terms.Where.Local || s.tried == nil && s.jobID() == r.lastJob || slices.Contains(r.invitedJobs, s.jobID()) || c.hasMatchingOffer(s) {
+	if c.canRunHere(s) && !c.selectsMeteredMember(s) || s.terms.Where.Local || s.tried == nil && s.jobID() == r.lastJob || slices.Contains(r.invitedJobs, s.jobID()) || c.hasMatchingOffer(s) {
 		return
 	}
 	r.needsInvitations, r.lastJob, r.remainingSearches = true, s.jobID(), r.remainingSearches-1
@@ -175,8 +176,19 @@ func (c *Core) inviteForSource(r *inviteRound, s *taskSource, first bool) {
 		}
 		m, _ := c.step.Cluster.Find(p)
 		missing -= max(1, int(m.Cores))
-		c.inviteToSteal(p, Invite{Surplus: r.surplus})
+		c.inviteToSteal(p, Invite{Surplus: cmp.Or(r.surplus, proto.DefaultRunTime)})
 	}
+}
+
+func (c *Core) canRunHere(s *taskSource) bool { return c.machine.Cores() > 0 && s.canRunLocally }
+
+// selectsMeteredMember reports whether a metered member may run the waiting tasks of a local job. Such a member does not look for
+// work, so it is invited even if this node can run the tasks too.
+func (c *Core) selectsMeteredMember(s *taskSource) bool {
+	bounds := s.terms.Where.ToBounds(nil)
+	return s.job != nil && bounds.SelectsNodes() && slices.ContainsFunc(c.step.Cluster.Members, func(m Member) bool {
+		return m.IsMetered() && m.Peer != c.step.Config.ID && m.MayRun(s.terms)
+	})
 }
 
 // hasMatchingOffer reports whether a peer that could run the waiting tasks in s already has a pending offer.
@@ -208,6 +220,9 @@ func (c *Core) pickInvitee(s *taskSource, uninvited bool) (PeerID, bool) {
 		m := &c.step.Cluster.Members[(first+k)%n]
 		if m.Peer == c.step.Config.ID || !s.job.mayRunAt(m, s.terms) || s.excludesPeer(m.Peer) || c.isFullOfGangMembers(m, s) || asked(m.Peer) {
 			continue
+		}
+		if c.canRunHere(s) && !m.IsMetered() {
+			continue // the member finds the work by itself
 		}
 		found++
 		if best == nil || m.Level < best.Level || m.Level == best.Level && m.Cores > best.Cores {

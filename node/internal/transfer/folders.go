@@ -271,7 +271,7 @@ func (t *Transfers) fetchFromNearby(ctx context.Context, home string, key carry.
 	}
 	near := slices.DeleteFunc(slices.Clone(others), func(id string) bool {
 		m, ok := at[id]
-		return !ok || m.State != gossipcore.Alive || isFarther(m, at[home]) || isBehindSameLink(m, at[home]) || !t.reachability.Can(ctx, id, func() error {
+		return !ok || !mayRelay(m) || isFarther(m, at[home]) || isBehindSameLink(m, at[home]) || !t.reachability.Can(ctx, id, func() error {
 			ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 			defer cancel()
 			s, err := t.dialPieces(ctx, id)
@@ -298,6 +298,9 @@ func (t *Transfers) fetchFromNearby(ctx context.Context, home string, key carry.
 	}
 }
 
+// mayRelay reports whether a member may be asked for the files of another node.
+func mayRelay(m gossip.Member) bool { return m.State == gossipcore.Alive && !m.Record.IsMetered() }
+
 // distancesByID returns the members with their distances, by peer ID.
 func (t *Transfers) distancesByID() map[string]gossip.Member {
 	all := make(map[string]gossip.Member)
@@ -318,8 +321,8 @@ func (t *Transfers) distanceTo(home string) (roundTrip time.Duration, isOtherMac
 // dialRelay implements carry.Sandboxes.DialRelay.
 func (t *Transfers) dialRelay(ctx context.Context, home, relay string, key carry.Key) (io.ReadWriteCloser, error) {
 	at := t.distancesByID()
-	if m, ok := at[relay]; !ok || m.State != gossipcore.Alive || isFarther(m, at[home]) || t.reachability.Failed(relay) {
-		return nil, errors.New("the node that has the files is unreachable, or farther away than the home node")
+	if m, ok := at[relay]; !ok || !mayRelay(m) || isFarther(m, at[home]) || t.reachability.Failed(relay) {
+		return nil, errors.New("the node that has the files is unreachable, metered, or farther away than the home node")
 	}
 	if key.IsOfHome() && at[relay].Lacks(feature.FileLocations) {
 		return nil, errors.ErrUnsupported

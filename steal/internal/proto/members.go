@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/feature"
 )
 
 const (
@@ -35,6 +36,12 @@ type Member struct {
 	IsClosed  bool // the member is cordoned, or is not lending its cores
 	TakesBids bool // the member has feature.Bids
 }
+
+// IsMetered reports whether the member is on a paid link. It then has no standing offers, and passes on no tasks.
+func (m *Member) IsMetered() bool { return slices.Contains(m.Labels, feature.Metered) }
+
+// IsMetered reports whether this node is on a paid link. It then asks for work only where it was invited.
+func (s *Step) IsMetered() bool { return slices.Contains(s.Config.Labels, feature.Metered) }
 
 // SpeedOrUsual returns the member's speed, or the usual 1000 if it has reported none.
 func (m *Member) SpeedOrUsual() int32 {

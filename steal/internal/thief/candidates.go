@@ -59,7 +59,7 @@ func (t *Thief) AcceptInvitation(from proto.PeerID, surplus time.Duration) {
 // RecordNews records a node that has announced surplus work as a possible victim. It reports whether the news is new.
 func (t *Thief) RecordNews(m *proto.News) bool {
 	key := newsKey{m.Source, m.Event}
-	if m.Source == t.Config.ID || slices.Contains(t.seenNews, key) {
+	if t.IsMetered() || m.Source == t.Config.ID || slices.Contains(t.seenNews, key) {
 		return false
 	}
 	if len(t.seenNews) == maxSeenNews {
@@ -160,6 +160,9 @@ func (t *Thief) BackOff(p proto.PeerID, reason cause.Cause) {
 // addSuggestedVictims adds the peers that a NoWork message suggests as possible victims, with low confidence. It does
 // not overwrite existing information about a peer.
 func (t *Thief) addSuggestedVictims(peers []proto.PeerID) {
+	if t.IsMetered() {
+		return
+	}
 	for _, p := range peers[:min(len(peers), maxSuggestedPeers)] {
 		_, member := t.Cluster.Find(p)
 		if member && p != t.Config.ID && !slices.ContainsFunc(t.victims, func(b victimInfo) bool { return b.Peer == p }) {

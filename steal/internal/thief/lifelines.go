@@ -91,7 +91,11 @@ func (t *Thief) SetLifelines(members []proto.Member, isSettling bool) {
 		_, isMember := t.Cluster.Find(p)
 		return !isMember
 	})
-	if !isSettling {
+	if !isSettling && !t.IsMetered() {
+		isMetered := func(m proto.Member) bool { return m.IsMetered() }
+		if slices.ContainsFunc(members, isMetered) {
+			members = slices.DeleteFunc(slices.Clone(members), isMetered)
+		}
 		lines = chooseLifelines(t.Config.ID, members)
 	}
 	if !slices.Equal(lines, t.lifelines) {

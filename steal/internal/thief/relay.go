@@ -45,6 +45,9 @@ func (t *Thief) grantsAtMaxDepth(p proto.PeerID) bool {
 // nextHopTo returns the peer to ask for the work that source has: source itself, or a nearer member that asks on behalf
 // of several thieves (a relay).
 func (t *Thief) nextHopTo(source proto.PeerID) proto.PeerID {
+	if t.IsMetered() {
+		return source
+	}
 	if t.failedTries >= MaxStealTries-1 && t.Rand.IntN(len(t.Cluster.Members)) < 2*relayFanout {
 		// The members that pass requests on may all have failed in the same way, so a few thieves bypass them.
 		return source
@@ -81,7 +84,7 @@ func (t *Thief) groupRelay(s uint64, g proto.DistanceGroup, apart bool) (p proto
 	least := relayRank(s, t.Config.ID)
 	for k := range g.Size(t.Step) {
 		m := g.Member(t.Step, k).Peer
-		if w := relayRank(s, m); w < least && m != t.Config.ID && !t.isBackingOff(m) {
+		if w := relayRank(s, m); w < least && t.mayRelay(g.Member(t.Step, k)) {
 			least, p = w, m
 		}
 	}
@@ -108,12 +111,17 @@ func (t *Thief) relayParent(s uint64, g proto.DistanceGroup) (p proto.PeerID, fi
 	// A pseudo-random start spreads the thieves evenly over the members above them.
 	at := int(relayRank(s+1, t.Config.ID) % uint64(n))
 	for range 4 * n / below {
-		if m := g.Member(t.Step, at).Peer; place(m) < below && m != t.Config.ID && !t.isBackingOff(m) {
+		if m := g.Member(t.Step, at).Peer; place(m) < below && t.mayRelay(g.Member(t.Step, at)) {
 			return m, false
 		}
 		at = (at + 1) % n
 	}
 	return "", true
+}
+
+// mayRelay reports whether another member may be asked to pass on a request.
+func (t *Thief) mayRelay(m *proto.Member) bool {
+	return m.Peer != t.Config.ID && !t.isBackingOff(m.Peer) && !m.IsMetered()
 }
 
 // precedesInRelayOrder reports whether a comes before b in the order in which members pass on requests for the work of
@@ -131,7 +139,7 @@ func relayRank(source uint64, p proto.PeerID) uint64 {
 
 // RelaysFor reports whether this node is asking for work, or is about to, and could pass it on to a peer.
 func (t *Thief) RelaysFor(p proto.PeerID) bool {
-	if !t.IsLargeCluster() || t.failedTries > 0 || t.Now < t.nextStealAt && t.currentVictim == "" {
+	if !t.IsLargeCluster() || t.IsMetered() || t.failedTries > 0 || t.Now < t.nextStealAt && t.currentVictim == "" {
 		return false
 	}
 	victim, source, ok := t.currentVictim, t.workSource, true

@@ -68,6 +68,7 @@ type Thief struct {
 	nextStealAt            time.Duration
 	failedTries            int
 	hasRoomSince           time.Duration // since when this node has had room for tasks; never if it has none
+	hadFreeCore            bool          // a core was free at the last search
 
 	lifelines        []proto.PeerID
 	lifelineOffer    uint64         // number of the standing offer at the lifelines; 0 if there is none
@@ -113,7 +114,7 @@ func (t *Thief) NoteRoom(d Demand) bool {
 		t.hasRoomSince = min(t.hasRoomSince, t.Now)
 		return true
 	}
-	t.hasRoomSince = proto.Never
+	t.hasRoomSince, t.hadFreeCore = proto.Never, false
 	if t.HasStandingOffer() {
 		t.WithdrawLifelineOffers()
 		t.nextStealAt = min(t.nextStealAt, t.Now+reofferDelay)
@@ -128,6 +129,12 @@ func (t *Thief) NoteRoom(d Demand) bool {
 // Search sends a steal request to the next victim, unless one is under way. After MaxStealTries failures, or if no peer
 // seems to have work, it gives up and leaves standing offers at the lifelines.
 func (t *Thief) Search(d Demand) (hasGivenUp bool) {
+	if d.HasFreeCore && !t.hadFreeCore && t.lastVictim != "" && t.IsMetered() {
+		// A metered node ignores gossip, and would otherwise wait for another invitation after each long task.
+		t.AcceptInvitation(t.lastVictim, proto.DefaultRunTime)
+		t.lastVictim = ""
+	}
+	t.hadFreeCore = d.HasFreeCore
 	t.updateOffers(d)
 	if t.currentVictim != "" || len(t.unaskedLifelines) > 0 {
 		return false

@@ -57,6 +57,8 @@ func obstacle(m control.Member, jobs []core.Terms) string {
 		return "does not answer"
 	case m.Labels[cli.LabelBattery] != "":
 		return "has a battery"
+	case fit.IsMetered(&m):
+		return "is metered"
 	case !slices.Contains(m.Kinds, node.KindExec):
 		return "was not started with --accept exec"
 	case m.Cordoned:

@@ -58,6 +58,9 @@ func (p Page) NodeTable(members []control.Member) string {
 		if m.NotLending != "" && m.State == control.StateAlive {
 			notes += fmt.Sprintf("%s is not lending its cores: %s\n", Sanitize(m.Name), Sanitize(m.NotLending))
 		}
+		if fit.IsMetered(m) && m.State == control.StateAlive {
+			notes += fmt.Sprintf("%s is metered, and works only for jobs that select it\n", Sanitize(m.Name))
+		}
 		if m.Via == control.ViaSSH {
 			notes += fmt.Sprintf("%s is connected through ssh\n", Sanitize(m.Name))
 		}

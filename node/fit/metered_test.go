@@ -1,0 +1,33 @@
+package fit_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/feature"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/fit"
+	"github.com/filchsched/filch/steal/core"
+)
+
+func metered(m *control.Member) {
+	m.Labels = map[string]string{feature.MeteredKey: feature.MeteredValue}
+}
+
+// A metered member holds no replicas, even of a job that names it.
+func TestAMeteredMemberHoldsNoReplicas(t *testing.T) {
+	terms := &core.Terms{Where: core.Where{On: []core.PeerID{"id-b"}}}
+	ids, err := fit.Keepers(terms, []control.Member{member("a", self), member("b", metered)}, 1)
+	if err == nil || !strings.Contains(err.Error(), "metered") {
+		t.Errorf("the replicas are on %v, with the error %v", ids, err)
+	}
+}
+
+// None of the labels that filch requires by itself selects a metered member.
+func TestImplicitLabelsSelectNoMeteredMember(t *testing.T) {
+	bounds := task.Bounds[string]{Require: append(fit.OwnLabels(nil), task.WebAssembly)}
+	if bounds.SelectsNodes() {
+		t.Errorf("%v select a metered member", bounds.Require)
+	}
+}
