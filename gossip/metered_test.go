@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -136,5 +137,17 @@ func TestAMeteredNodeWithJobsExchangesNews(t *testing.T) {
 			m, _ := metered.cluster.Member(n.identity.ID())
 			return m.Heard
 		})
+	})
+}
+
+// A metered node whose only peer has left looks for its cluster again, because it may not be reachable itself.
+func TestAMeteredNodeThatIsAloneIsNotQuiet(t *testing.T) {
+	inBubble(t, 6, 2, func(w *world) {
+		metered := w.startMetered(2)
+		if err := w.nodes[0].cluster.Leave(context.Background()); err != nil {
+			t.Fatal(err)
+		}
+		w.nodes[0].stop()
+		w.await(time.Minute, "that the contact is gone", func(*simNode) bool { return metered.contact() == "" })
 	})
 }

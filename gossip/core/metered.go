@@ -116,7 +116,7 @@ func (m *Machine) unspared(peers []*peer) []*peer {
 }
 
 // tendContact finds a contact for a metered node, replaces one that is silent, and sends it the news that is due. It is
-// called whenever ordinary news is due.
+// called at least whenever ordinary news is due.
 func (m *Machine) tendContact() {
 	if !m.self.record.IsMetered() {
 		return

@@ -160,6 +160,9 @@ func (m *Machine) handleMemberGone(e MemberGone) {
 		m.speedUpNews()
 	}
 	p.state, p.stateSince = e.State, m.now
+	if p == m.contact.peer {
+		m.tendContact() // no news is due if p was the last member
+	}
 	if e.State == Failed && p.record != nil {
 		m.addSeed(Seed{ID: p.id, Addrs: p.record.Addrs})
 	}
