@@ -169,7 +169,7 @@ var besideRows = []besideRow{
 func TestEachFlagOfRunIsInTheTable(t *testing.T) {
 	t.Parallel()
 	seen := map[string]bool{"detach": true, "home": true, "gang": true, "at": true} // a detached run is none here: TestADetachedRun
-	seen["each"] = true // it has no meaning without a cluster: TestARunOnEachNode
+	seen["each"] = true                                                             // it has no meaning without a cluster: TestARunOnEachNode
 	// This one is private: TestThePythonLibrary.
 	seen["python-channel"] = true
 	// These are for peers: TestNamedFilesTravel.
