@@ -132,11 +132,12 @@ func (b *Bounds[ID]) checkIDAndLabels(s *Site[ID]) (why Bar, of string) {
 }
 
 // These repeat names of package feature, which this package does not import because every command would start later.
-const meteredLabel, featureKey = "filch.metered=yes", "filch.can"
+const meteredLabel, featureKey, eachNodeLabel = "filch.metered=yes", "filch.can", "filch.can=each-node"
 
-// SelectsNodes reports whether the job names its nodes, or requires a label other than those that filch adds by itself.
+// SelectsNodes reports whether the job names its nodes, runs on each node, or requires a label other than those that filch adds
+// by itself.
 func (b *Bounds[ID]) SelectsNodes() bool {
-	return len(b.On) > 0 || slices.ContainsFunc(b.Require, func(label string) bool {
+	return len(b.On) > 0 || slices.Contains(b.Require, eachNodeLabel) || slices.ContainsFunc(b.Require, func(label string) bool {
 		key, _, _ := strings.Cut(label, "=")
 		return key != "os" && key != "arch" && key != "cpu-features" && label != WebAssembly && key != featureKey
 	})

@@ -159,6 +159,9 @@ func (j jobMatcher) checkMember(m *control.Member) (why Reason, of string) {
 		ID: core.PeerID(m.ID), Home: m.Self, Kinds: Kinds(m.Kinds), Labels: Labels(m.Labels, m.OS, m.Arch, m.CPUFeatures),
 		Cores: m.Cores, Memory: m.MemoryBytes, Has: task.ParseSupplies(m.Has),
 	})
+	if bar == task.BarMetered && slices.Contains(w.Require, feature.EachNode.Label()) {
+		bar = "" // this is the last check of Bar, which has not seen the label
+	}
 	switch why = reasonByBar[bar]; {
 	case why == On || why == Avoid || why == Away:
 		return why, of

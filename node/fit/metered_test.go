@@ -31,3 +31,10 @@ func TestImplicitLabelsSelectNoMeteredMember(t *testing.T) {
 		t.Errorf("%v select a metered member", bounds.Require)
 	}
 }
+
+func TestAJobForEachNodeSelectsAMeteredMember(t *testing.T) {
+	bounds := task.Bounds[string]{Require: []string{feature.EachNode.Label()}}
+	if !bounds.SelectsNodes() {
+		t.Errorf("%v does not select a metered member", bounds.Require)
+	}
+}
