@@ -3,6 +3,7 @@
 package main
 
 import (
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -56,6 +57,14 @@ func TestARunOnEachNode(t *testing.T) {
 	check(nodes[0], 0, "n0 n0,n1 n1,n2 n2", "", "--carry", "echo $FILCH_NODE | tee $FILCH_NODE.out")
 	if results, _ := filepath.Glob(filepath.Join(dir, "n?.out")); len(results) != 3 {
 		t.Errorf("the results of --carry are %v", results)
+	}
+
+	for _, p := range []*upProcess{nodes[0], client} {
+		started := filepath.Join(t.TempDir(), "started")
+		finish(t, p.filchRun(t, dir, "--each", "--max-running", "1", "--halt", "soon,fail=1", "echo $FILCH_NODE >>"+started+"; false"))
+		if names, _ := os.ReadFile(started); len(strings.Fields(string(names))) != 1 {
+			t.Errorf("a rollout that fails at once has reached %q", names)
+		}
 	}
 
 	exec := withoutNodeEnv(filch(t, "exec", "--anywhere", "--on", "n1", "ls; echo there; exit 3"), "FILCH_SOCKET="+client.socket)
@@ -164,5 +173,19 @@ func TestAJobForEachNodeSurvivesATakeover(t *testing.T) {
 	_, errs, code := nodes[1].jobVerb(t, "wait", job)
 	if ran, _ := os.ReadFile(filepath.Join(dir, "ran")); code != 0 || sortedLines(string(ran)) != "n1,n2,n3" {
 		t.Errorf("the job has run on %q: exit %d: %s", ran, code, errs)
+	}
+}
+
+func TestEachNodeIncludesAMeteredOne(t *testing.T) {
+	home, dir := startCluster(t, 1)[0], t.TempDir()
+	startUp(t, t.TempDir(), home.join, "--listen", "127.0.0.1:0", "--name", "cam", "--accept", "exec", "--metered", "--join-file", "-")
+	home.until(t, "the device has announced itself", func(m map[string]control.Member) bool {
+		return control.MemberNamed(slices.Collect(maps.Values(m)), "cam").Cores > 0
+	})
+	for flags, want := range map[string]string{"--each": "cam cam,n0 n0", "--each --on cam": "cam cam"} {
+		args := append(strings.Fields(flags), "echo $FILCH_NODE")
+		if out, errs, code := finish(t, home.filchRun(t, dir, args...)); code != 0 || sortedLines(out) != want {
+			t.Errorf("%s: exit %d: %s%s", flags, code, out, errs)
+		}
 	}
 }

@@ -307,7 +307,7 @@ func (x *Executor) execute(
 		return h.Run(ctx, x.runner, c), nil
 	}
 	nodeDirs := machine.NodeDirs(h.Carry.Show)
-	if res, ok := CheckNodeDirs(x.Host, nodeDirs); !ok {
+	if res, ok := CheckNodeDirs(x.Host, nodeDirs, c.User); !ok {
 		return res, nil
 	}
 	if len(nodeDirs) > 0 {

@@ -13,11 +13,15 @@ import (
 // This file has the rules for a carried command that works on directories of the node that runs it (--node-dir). Its effects on
 // them cannot be undone, so it does not start again as other carried commands may.
 
-// CheckNodeDirs returns false if this machine, which messages call host, lacks one of dirs. res is then the result of a command
-// that has not started, and that another node may try.
-func CheckNodeDirs(host string, dirs []string) (res proc.Result, ok bool) {
+// CheckNodeDirs returns false if this machine, which messages call host, lacks one of dirs, or if user cannot reach it. A nil user
+// stands for this process. res is then the result of a command that has not started, and that another node may try.
+func CheckNodeDirs(host string, dirs []string, user *proc.User) (res proc.Result, ok bool) {
 	for _, dir := range dirs {
-		info, err := os.Stat(dir)
+		var info os.FileInfo
+		err := proc.As(user, func() (err error) { // root may mount the directory, and the command does not see its real parents
+			info, err = os.Stat(dir)
+			return err
+		})
 		if err == nil && !info.IsDir() {
 			err = fmt.Errorf("%s is not a directory", dir)
 		}

@@ -31,8 +31,8 @@ const NodeVariable = "FILCH_NODE"
 const StartsDir = "started"
 
 // startRetention is how long a start is remembered. A job waits for at most a week for a silent node, and then for at most
-// another week for the task that it has taken back.
-const startRetention = 15 * 24 * time.Hour
+// another week for the task that it has taken back. But its home node may itself be switched off for much longer.
+const startRetention = 366 * 24 * time.Hour
 
 // An Assignment binds a command to one node. The zero value allows any node.
 type Assignment struct {

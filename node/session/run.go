@@ -92,7 +92,7 @@ func open(conn net.Conn, t core.Terms, header []byte, a About, p *Past, o Owner)
 	if p != nil {
 		f.nums[2], f.nums[3], f.text[5] = p.Job, p.Tasks, p.encodeSpans()
 	}
-	j := &Job{conn: conn, owner: o, closed: make(chan struct{}), pingTimer: time.NewTimer(pingInterval), ownerAcks: t.Carries}
+	j := &Job{conn: conn, owner: o, closed: make(chan struct{}), pingTimer: time.NewTimer(pingInterval), ownerAcks: t.Carries || len(t.Each) > 0}
 	j.reader = bufio.NewReaderSize(replyFlushingReader{j}, outputChunkSize)
 	if len(t.Each) > 0 {
 		each, _ := json.Marshal(t.Each) // never fails
@@ -139,7 +139,7 @@ func (j *Job) Reads(all []core.Files) error {
 }
 
 // Kept acknowledges to the node that the run has stored the whole outcome of a task. The owner calls it only if the
-// job's terms have Carries set, once the task's result files are in place. Write errors are ignored, because a node
+// job's terms have Carries or Each set, once the task's result files are in place. Write errors are ignored, because a node
 // that is gone needs no acknowledgement.
 func (j *Job) Kept(i uint64) { _ = j.send(frame{kind: frameAck, nums: [5]uint64{i}}) }
 

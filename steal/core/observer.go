@@ -121,12 +121,15 @@ func (c ledgersView) Committed(record *lease.Job, o Commit) {
 func (c ledgersView) OwnerReceived(record *lease.Job, s Span, wasAwaited bool) {
 	j := jobFor(record)
 	j.contention.keep(s)
-	if j.terms.Carries {
-		if wasAwaited {
-			j.failures.endStayHome()
-			c.inviter.noteOwnerAnswer(j)
-		}
+	if j.terms.Carries && wasAwaited {
+		j.failures.endStayHome()
+		c.inviter.noteOwnerAnswer(j)
+	}
+	if j.terms.Carries || j.isForEachNode() {
 		c.step.ServeOffersSoon()
+	}
+	if j.isForEachNode() && j.HasQueuedTasks() {
+		c.wakeJob(j)
 	}
 }
 

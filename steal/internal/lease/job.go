@@ -175,9 +175,10 @@ func (j *Job) CountCommitted(s proto.Span) (n uint64) {
 }
 
 // ConcurrentTasks returns how many of a job's tasks count against concurrency limits. A task that returns files counts
-// until they have been delivered, because the next task may start as soon as it ends and may need them.
+// until they have been delivered, because the next task may start as soon as it ends and may need them. A task of a job for
+// each node counts until its owner has seen it, who may halt a rollout.
 func (j *Job) ConcurrentTasks() uint64 {
-	if j.terms.Carries {
+	if j.terms.Carries || len(j.terms.Each) > 0 {
 		return j.outstanding + j.awaitingOwner.Len()
 	}
 	return j.outstanding

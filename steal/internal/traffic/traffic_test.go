@@ -6,7 +6,10 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/steal/internal/proto"
+	"github.com/filchsched/filch/testbed/steady"
 )
+
+func TestMain(m *testing.M) { steady.Tests(m).Run() }
 
 // transfer records ten seconds in which the peers send at the same time, with the given bytes per second.
 func transfer(table *Table, from time.Duration, zone string, rates map[proto.PeerID]int64) {

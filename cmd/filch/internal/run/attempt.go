@@ -170,9 +170,12 @@ func (c *client) runAttempt(ctx context.Context, f *finishedTask) (again, elsewh
 		if c.run.plan.removesTemplateCopies {
 			c.run.inputs.removeTemplateCopies(f.row)
 		}
-		elsewhere = c.run.distributor != nil && f.result.State == task.Failed && command.MayStartElsewhere(&f.result, true) && c.run.stopper.StartCtx.Err() == nil &&
-			// A command that did start may have consumed the run's standard input, so it cannot move.
-			(c.run.options.stdin == nil || errors.As(f.result.Err, new(*proc.StartError)))
+		// A command that did start may have consumed the run's standard input or changed a node directory, so it cannot move.
+		mayMove := c.run.options.stdin == nil || errors.As(f.result.Err, new(*proc.StartError))
+		if len(c.run.options.job.files.nodeDirs()) > 0 { // CheckNodeDirs returns a Failure
+			mayMove = errors.As(f.result.Err, new(*proc.StartError)) || mayMove && errors.As(f.result.Err, new(*proc.Failure))
+		}
+		elsewhere = c.run.distributor != nil && f.result.State == task.Failed && command.MayStartElsewhere(&f.result, true) && c.run.stopper.StartCtx.Err() == nil && mayMove
 		again = !elsewhere && f.result.State == task.Failed && f.attempts != c.run.options.job.retries && c.run.stopper.StartCtx.Err() == nil
 	}
 	over := !again && !elsewhere

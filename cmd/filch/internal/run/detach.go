@@ -59,7 +59,7 @@ func (o *runOptions) detach(ctx context.Context, args []string, std streams) err
 		s.demands.Title = o.jobName
 	}
 	notices := io.Writer(std.err)
-	if o.quiet {
+	if o.quiet && !s.each { // skipped nodes are always named
 		notices = io.Discard
 	} else if s.taskPerInput {
 		_, sources := o.input.splitArgs(args)

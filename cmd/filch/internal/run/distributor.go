@@ -95,8 +95,9 @@ func newDistributor(ctx context.Context, x *execution, runner *proc.Runner) (*di
 		}
 		d.explainEveryNodeFlag(everyNodeFlag, localFlag != "")
 	}
+	mayRunAlone := !o.each && len(o.demands.Require)+len(o.demands.On)+len(o.demands.Avoid) == 0
 	switch {
-	case d.cluster == nil && isNested() && d.run.unusableNodesErr != nil && len(o.demands.Require)+len(o.demands.On)+len(o.demands.Avoid) == 0:
+	case d.cluster == nil && isNested() && d.run.unusableNodesErr != nil && mayRunAlone:
 		fmt.Fprintf(d.notices(), "filch: commands run on this machine only, because this user may not use its node: %v\n", d.run.unusableNodesErr)
 		d.run.unusableNodesErr = nil
 		return nil, nil

@@ -221,8 +221,13 @@ func (h *homeSession) Ended(e core.Commit, outputs []steal.Output) {
 		h.recoveryGoroutines.Go(h.reclaimRows)
 	}
 	o := outcome{Commit: e, outputs: outputs, row: u, session: h}
-	if h.nodeJob != nil && h.client.run.distributor != nil && h.client.run.distributor.terms.Carries {
-		o.ack = func() { h.nodeJob.Kept(e.Piece.Lo) }
+	if d := h.client.run.distributor; h.nodeJob != nil && d != nil && (d.terms.Carries || len(d.terms.Each) > 0) {
+		o.ack = func() {
+			if len(d.terms.Each) > 0 && d.run.stopper.StartCtx.Err() != nil {
+				_ = h.nodeJob.Pause() // the acknowledgement would otherwise let a halted rollout reach one more node
+			}
+			h.nodeJob.Kept(e.Piece.Lo)
+		}
 	}
 	if mine && h.client.run.distributor != nil && e.State != task.Cancelled {
 		h.client.run.distributor.outcomes.put(o)

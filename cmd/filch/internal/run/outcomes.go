@@ -182,8 +182,10 @@ func (d *distributor) commitOutcome(c *client, o *outcome) error {
 	if applyErr != nil {
 		f.result.State, f.result.Exit, f.result.Err = task.Failed, proc.ExitFilchFailed, carry.PrintableError(applyErr)
 	}
-	// Acknowledge before printing the output, which may block.
-	o.acknowledge()
+	// Acknowledge before printing the output, which may block. With --each, the next node must wait for the decision of --halt.
+	if len(d.terms.Each) == 0 {
+		o.acknowledge()
+	}
 	if f.timedOut {
 		f.result.Err = fmt.Errorf("task %d %w: %s", u.Seq, timeoutError{u.remoteTimeout}, abbreviate(f.commandLine))
 	} else {

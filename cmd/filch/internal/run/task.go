@@ -200,6 +200,9 @@ func (c *client) commitLocal(u *unfinishedRow, f finishedTask, end core.Finished
 		end.Piece, end.Owner = u.piece, true
 		u.reportEnd, c.startsStopped = nil, true // the freed core must not start another command
 		c.mu.Unlock()
+		if c.run.options.job.each && f.nodeJob != nil {
+			_ = f.nodeJob.Pause() // nor may the next node of a rollout
+		}
 		if report != nil {
 			report(steal.End{Finished: end})
 		}
@@ -340,7 +343,7 @@ func (x *execution) directoryOf(row parallel.Row) (string, error) {
 
 // runProcess runs c on this machine. The output is captured, or printed while c runs if the flags ask for that.
 func (x *execution) runProcess(ctx context.Context, c proc.Command, f *finishedTask) proc.Result {
-	if res, ok := command.CheckNodeDirs("this machine", x.options.job.files.nodeDirs()); !ok {
+	if res, ok := command.CheckNodeDirs("this machine", x.options.job.files.nodeDirs(), nil); !ok {
 		return res
 	}
 	if x.local.running.Add(1) > 1 {
