@@ -11,7 +11,7 @@ import (
 )
 
 // slowOnMetered returns the name of the node that ran it. It takes much longer on n0.
-var slowOnMetered = node.Define("slow on metered", func(ctx context.Context, _ int) (string, error) {
+var slowOnMetered = node.Define("slow-on-metered", func(ctx context.Context, _ int) (string, error) {
 	name := node.Here(ctx).Name()
 	time.Sleep(10 * time.Millisecond)
 	if name == "n0" {
