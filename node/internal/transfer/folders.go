@@ -321,7 +321,7 @@ func (t *Transfers) distanceTo(home string) (roundTrip time.Duration, isOtherMac
 // dialRelay implements carry.Sandboxes.DialRelay.
 func (t *Transfers) dialRelay(ctx context.Context, home, relay string, key carry.Key) (io.ReadWriteCloser, error) {
 	at := t.distancesByID()
-	if m, ok := at[relay]; !ok || !mayRelay(m) || isFarther(m, at[home]) || t.reachability.Failed(relay) {
+	if m, ok := at[relay]; !ok || !mayRelay(m) || isTooFarToRelay(m, at[home]) || t.reachability.Failed(relay) {
 		return nil, errors.New("the node that has the files is unreachable, metered, or farther away than the home node")
 	}
 	if key.IsOfHome() && at[relay].Lacks(feature.FileLocations) {
@@ -385,6 +385,15 @@ func isFarther(a, b gossip.Member) bool {
 		return a.Level >= max(b.Level, gossipcore.LevelZone) && a.RTT > 2*b.RTT+gossipcore.ZoneRTT
 	}
 	return a.Level > b.Level
+}
+
+// relaySlack is how much longer than the home node's a relay's round trip may always be. A busy neighbour answers that slowly,
+// and a narrow link takes longer for any file that is worth a referral.
+const relaySlack = 50 * time.Millisecond
+
+// isTooFarToRelay reports whether this node should ignore a referral to a member, and use its narrow link to the home node.
+func isTooFarToRelay(m, home gossip.Member) bool {
+	return isFarther(m, home) && (m.Reason == gossipcore.ByLabels || m.RTT > home.RTT+relaySlack)
 }
 
 // isBehindSameLink reports whether a member is in the home node's zone, and this node is not. Several nodes that fetched a

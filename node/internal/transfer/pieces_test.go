@@ -96,3 +96,13 @@ func TestTheNearestMemberIsAskedFirst(t *testing.T) {
 		t.Errorf("the order is %q, want %q", got, want)
 	}
 }
+
+func TestABusyNeighbourStillRelays(t *testing.T) {
+	home := gossip.Member{Level: gossipcore.LevelRack, Reason: gossipcore.ByRTT, RTT: time.Millisecond}
+	for roundTrip, want := range map[time.Duration]bool{20 * time.Millisecond: false, 200 * time.Millisecond: true} {
+		relay := gossip.Member{Level: gossipcore.LevelRemote, Reason: gossipcore.ByRTT, RTT: roundTrip}
+		if got := isTooFarToRelay(relay, home); got != want {
+			t.Errorf("with a round trip of %v, isTooFarToRelay returns %v", roundTrip, got)
+		}
+	}
+}
