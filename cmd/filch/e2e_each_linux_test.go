@@ -61,7 +61,10 @@ func TestARunOnEachNode(t *testing.T) {
 
 	for _, p := range []*upProcess{nodes[0], client} {
 		started := filepath.Join(t.TempDir(), "started")
-		finish(t, p.filchRun(t, dir, "--each", "--max-running", "1", "--halt", "soon,fail=1", "echo $FILCH_NODE >>"+started+"; false"))
+		_, errs, _ := finish(t, p.filchRun(t, dir, "--each", "--max-running", "1", "--halt", "soon,fail=1", "echo $FILCH_NODE >>"+started+"; false"))
+		if !strings.Contains(errs, "\tfilch: the command has failed with exit code 1") || !strings.Contains(errs, "no command has finished on these nodes: n") {
+			t.Errorf("a halted rollout does not name its nodes: %s", errs)
+		}
 		if names, _ := os.ReadFile(started); len(strings.Fields(string(names))) != 1 {
 			t.Errorf("a rollout that fails at once has reached %q", names)
 		}

@@ -170,6 +170,7 @@ func TestEachFlagOfRunIsInTheTable(t *testing.T) {
 	t.Parallel()
 	seen := map[string]bool{"detach": true, "home": true, "gang": true, "at": true} // a detached run is none here: TestADetachedRun
 	seen["each"] = true                                                             // it has no meaning without a cluster: TestARunOnEachNode
+	seen["node-dir"] = true                                                         // it needs a node with its own files: TestANodeDirIsNeitherCopiedNorRolledBack
 	// This one is private: TestThePythonLibrary.
 	seen["python-channel"] = true
 	// These are for peers: TestNamedFilesTravel.

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
+	"sync"
 	"time"
 
 	"github.com/filchsched/filch/cmd/filch/internal/render"
@@ -61,12 +63,14 @@ func (o *runOptions) checkEach() error {
 }
 
 // A nodeRows is the feed of a run with --each. It repeats the rows of the inputs for each node. It is immutable once the
-// first row has been read, apart from next.
+// first row has been read, apart from next and hasEnded.
 type nodeRows struct {
 	nodes   []control.Member // those that are away come first
 	inputs  []parallel.Row
 	onceKey string
 	next    int
+	// hasEnded holds the ID of each node on which a command has ended.
+	hasEnded sync.Map
 }
 
 // Next implements parallel.Feed.
@@ -95,6 +99,32 @@ func (r *nodeRows) assignmentOf(row parallel.Row) command.Assignment {
 	}
 	m := r.nodeOf(row)
 	return command.Assignment{NodeID: m.ID, NodeName: m.Name, Once: r.onceKey}
+}
+
+// recordEnd notes that a task has ended, and returns the message for it, which is note unless that is empty. A command may fail
+// without a word, and only the tag of a message shows where. r may be nil.
+func (r *nodeRows) recordEnd(f *finishedTask, note string) string {
+	if r == nil {
+		return note
+	}
+	r.hasEnded.Store(r.nodeOf(f.row).ID, true)
+	if note == "" && f.result.State == task.Failed && f.result.Signal == 0 {
+		return fmt.Sprintf("filch: the command has failed with exit code %d", f.result.Exit)
+	}
+	return note
+}
+
+// printUnreached names the nodes on which no command has ended, after a run that was cut short. r may be nil.
+func (r *nodeRows) printUnreached(w io.Writer) {
+	var names []string
+	for k := 0; r != nil && k < len(r.nodes); k++ {
+		if _, hasEnded := r.hasEnded.Load(r.nodes[k].ID); !hasEnded {
+			names = append(names, r.nodes[k].Name)
+		}
+	}
+	if len(names) > 0 {
+		printNotices(w, []string{"no command has finished on these nodes: " + strings.Join(names, ",")})
+	}
 }
 
 // assignNodes chooses the nodes of a run with --each, reads all inputs, and completes the job's terms.

@@ -184,6 +184,7 @@ func (x *execution) execute(stdout, stderr io.Writer) error {
 	}
 	if x.wasCutShort() {
 		err = errors.Join(err, x.output.Drain())
+		x.inputs.nodeRows.printUnreached(x.stderr)
 	}
 	if err != nil {
 		return err

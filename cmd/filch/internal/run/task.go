@@ -114,6 +114,7 @@ func (x *execution) commit(f finishedTask) error {
 	}
 	x.memoryPeaks.Add(x.programName(), f.result.Usage.MaxMemory)
 	o := parallel.Output{Seq: f.row.Seq, Note: cmp.Or(failureMessage(f.result.Err), x.signalMessage(&f)), Tag: x.inputs.tagOf(f.row), Color: x.options.print.colorOf(f.row.Seq, failed)}
+	o.Note = x.inputs.nodeRows.recordEnd(&f, o.Note)
 	o.Stdout, o.Stderr = f.streams()
 	entry := f.joblogEntry()
 	if f.skipped {
