@@ -330,13 +330,14 @@ func (c *checker) checkCommit(f *jobState, i uint64, e *core.Commit) {
 		c.failTask(f, i, "forged: task %d of %v is committed, and never ran to its end", i, f.id)
 	case e.State == task.Failed && e.Reason == cause.CrashLimit && t.suspectStarts < 5:
 		c.failTask(f, i, "charge: task %d of %v has failed by crash-limit after %d recorded starts", i, f.id, t.suspectStarts)
+	case e.State == task.Failed && isGivenUp(e): // the driver has asked for that
 	case e.State == task.Failed && f.cannotRerun(i, e): // no retry could change that
 	case e.State == task.Failed && e.Reason != cause.CrashLimit && !f.failedWithGang(e) && t.chargeableFailures() <= int(f.terms.Retries):
 		c.failTask(f, i, "retries: task %d of %v has failed after %d failures, with %d retries", i, f.id, t.chargeableFailures(), f.terms.Retries)
 	}
 	c.checkCarriedCommit(f, i, e)
 	t.committedAttempt, t.committedHost = e.Piece.Attempt, e.Host
-	if t.committed = e.State; e.State == task.Failed {
+	if t.committed = e.State; e.State == task.Failed && !isGivenUp(e) {
 		c.checkMissingProgram(f, i, e)
 	}
 }

@@ -68,6 +68,9 @@ func (e *engine) reportWait(x *execution, home *node) {
 	if w.now >= x.filesArriveAt {
 		took := x.filesArriveAt - x.startedAt
 		home.step(core.Moved{Peer: n.id, Bytes: int64(took.Seconds() * bytesPerSecond), Took: took})
+		if !n.frozen {
+			n.step(core.InputsRead{Piece: x.Piece, Use: core.InputsWhole, Waited: took})
+		}
 		return
 	}
 	if !n.frozen {

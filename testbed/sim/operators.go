@@ -1,10 +1,13 @@
 package sim
 
 import (
+	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -56,6 +59,29 @@ func (w *world) restrictNode(n *node, kind string, lasts time.Duration) {
 		}
 	case "no-room":
 		n.rejectsOutputsUntil = w.now + lasts
+	}
+}
+
+// awayTooLong is the reason with which giveUpOn fails tasks.
+var awayTooLong = cause.Text("the task's node has been away for too long")
+
+// isGivenUp reports whether giveUpOn has caused a commit.
+func isGivenUp(e *core.Commit) bool {
+	return e.Reason == awayTooLong || e.Reason == cause.OutcomeUnknown.With(awayTooLong.String())
+}
+
+// giveUpOn ends the wait of a home node's jobs for another node, as node/internal/roster does after --lost-after (theme
+// "absences"). Their queued tasks fail, and the others must still get one outcome each.
+func (w *world) giveUpOn(home, absent *node) {
+	if !home.alive || home.frozen {
+		return
+	}
+	w.recordFault(0, "%s gives up on %s", home.name, absent.name)
+	byName := func(a, b core.JobID) int { return strings.Compare(a.String(), b.String()) }
+	for _, id := range slices.SortedFunc(maps.Keys(w.check.jobs), byName) {
+		if f := w.check.job(id); f.home == home && !f.awaitsRestore {
+			home.step(core.GiveUpOn{Job: id, Node: absent.id, Reason: awayTooLong})
+		}
 	}
 }
 

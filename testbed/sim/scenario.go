@@ -42,6 +42,7 @@ var themes = map[string][]string{
 	"gangs":    {"gangs", "freeze", "restart", "cut", "break", "suspend", "crash"},
 	"places":   {"places", "freeze", "restart", "cut", "break", "suspend", "crash"},
 	"tenants":  {"tenants", "freeze", "restart", "cut", "break", "suspend"},
+	"absences": {"give-up", "restart", "freeze", "cut", "break", "isolate"},
 	"returns":  {"forget", "forget", "forget", "leave", "leave", "freeze", "cut", "break"},
 
 	"carried":    {"carried", "restart", "crash", "freeze", "suspend", "cut", "half-cut", "isolate", "break", "slow", "twice", "drain"},
