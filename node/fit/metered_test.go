@@ -1,6 +1,7 @@
 package fit_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -24,9 +25,10 @@ func TestAMeteredMemberHoldsNoReplicas(t *testing.T) {
 	}
 }
 
-// None of the labels that filch requires by itself selects a metered member.
+// None of the labels that filch requires by itself selects a metered member, except for that of --each.
 func TestImplicitLabelsSelectNoMeteredMember(t *testing.T) {
-	bounds := task.Bounds[string]{Require: append(fit.OwnLabels(nil), task.WebAssembly)}
+	labels := slices.DeleteFunc(fit.OwnLabels(nil), func(label string) bool { return label == feature.EachNode.Label() })
+	bounds := task.Bounds[string]{Require: append(labels, task.WebAssembly)}
 	if bounds.SelectsNodes() {
 		t.Errorf("%v select a metered member", bounds.Require)
 	}

@@ -272,7 +272,7 @@ var leaseFaults = []fault{
 	{
 		name: "hedges may be of what must not run twice",
 		file: "steal/internal/lease/grant.go",
-		old:  `return j.terms.MayRunTwice() && j.StateOf(i) == Held`,
+		old:  `return j.terms.MayRunTwice() && len(j.terms.Each) == 0 && j.StateOf(i) == Held`,
 		new:  `return j.StateOf(i) == Held`,
 		test: leaseWorlds,
 		says: "hedge:",

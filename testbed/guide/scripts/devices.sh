@@ -17,7 +17,7 @@ on_terminal 'filch exec --on pc3 true' | grep "sees and changes your files"
 printf '#!/bin/sh\necho $(ls $1 | wc -l) files\n' >count && chmod +x count
 run 'filch run --each --carry'
 prints '^pc2.2 files' '^pc3.2 files'
-run "filch run --each 'cd"
+run 'filch run --each'
 prints '^pc2.* update' '^pc3.* update'
 run 'filch submit --each'
 filch wait last
