@@ -14,6 +14,7 @@ omits laptop
 run 'filch exec --anywhere'
 prints a.tmp
 on_terminal 'filch exec --on pc3 true' | grep "sees and changes your files"
+mkdir project && cd project
 printf '#!/bin/sh\necho $(ls $1 | wc -l) files\n' >count && chmod +x count
 run 'filch run --each --carry'
 prints '^pc2.2 files' '^pc3.2 files'
