@@ -119,8 +119,11 @@ func (m *Meter) KnowsRate(now time.Time) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.advance(now)
-	return m.fixed != nil || max(m.current.rate, m.previous.rate) > 0
+	return max(m.current.rate, m.previous.rate) > 0
 }
+
+// MayProveNarrow reports whether the verdict may still change to narrow because the rate has not been measured.
+func (m *Meter) MayProveNarrow(now time.Time) bool { return m.fixed == nil && !m.KnowsRate(now) }
 
 // RoundTrip returns the shortest recent round trip, or 0 if there is none.
 func (m *Meter) RoundTrip(now time.Time) time.Duration {

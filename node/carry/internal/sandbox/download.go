@@ -62,7 +62,8 @@ const (
 	// found none. The number doubles with each round, because most peers start at about the same time.
 	firstRoundPieces = 3
 	// maxFruitlessRounds is how often in a row the other peers may send nothing before the download stops counting on them.
-	maxFruitlessRounds = 2
+	// Peers that have started together often have nothing for each other in the first two rounds.
+	maxFruitlessRounds = 4
 	// maxConcurrentPieceFetches is how many pieces of a file are requested at a time, so that the network stays busy while pieces
 	// are written to disk.
 	maxConcurrentPieceFetches = 3

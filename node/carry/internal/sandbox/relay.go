@@ -50,7 +50,7 @@ func (s *homeClient) mayReferRanges(all []*rangeRead) bool {
 	}
 	canRefer := s.link != nil && s.homeHandlesSlowLinks.Load() && s.cache.store != nil && s.relays.dial != nil
 	isLarge := func(r *rangeRead) bool { return len(r.buf) >= wire.MinSizeForLocality }
-	return canRefer && !s.link.KnowsRate(time.Now()) && slices.ContainsFunc(all, isLarge)
+	return canRefer && s.link.MayProveNarrow(time.Now()) && slices.ContainsFunc(all, isLarge)
 }
 
 // relaySource returns the list of the contents that this node passes on for the client's home.
