@@ -27,7 +27,12 @@ const maxAmount = 1 << 40
 func Count(n int) Amount { return Amount(n) * One }
 
 // Ceil returns a in whole units, rounded up.
-func (a Amount) Ceil() int { return int((a + One - 1) / One) }
+func (a Amount) Ceil() int {
+	if a < 0 {
+		return int(a / One) // division rounds towards zero
+	}
+	return int((a + One - 1) / One)
+}
 
 // String renders a as a decimal number: "0.25".
 func (a Amount) String() string {
