@@ -14,6 +14,7 @@ import (
 
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/cause"
+	"github.com/filchsched/filch/internal/compress"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
 	"github.com/filchsched/filch/steal/wire"
@@ -194,4 +195,10 @@ func TestOutputsAreCompressedOnANarrowLink(t *testing.T) {
 			t.Errorf("%d bytes arrived for three results of %d bytes", received, slowBody)
 		}
 	})
+}
+
+// The compressor creates its channels at its first use, which must not happen in the bubble of one test.
+func init() {
+	chunk, _ := compress.Chunk(make([]byte, slowBody/10))
+	_, _ = compress.Expand(chunk)
 }
