@@ -105,7 +105,9 @@ func TestASubmittedJobWaitsForEachNode(t *testing.T) {
 		t.Errorf("a waiting task names the node %q", host)
 	}
 
-	// After its restart, the home node knows the devices only from its disk.
+	// After its restart, the home node knows the devices only from its disk. Its own task has to finish before the
+	// crash, because the outcome and the output of that task would otherwise be unknown.
+	home.untilPrints(t, "1 done", "jobs", job)
 	home.killed()
 	home = startUp(t, home.dir, "", "--listen", "127.0.0.1:0", "--name", "n0", "--workers", "1", "--accept", "exec")
 	single := home.submitIn(t, dir, "--anywhere", "--on", "n1", "--lost-after", "1h", "true")
@@ -123,7 +125,8 @@ func TestASubmittedJobWaitsForEachNode(t *testing.T) {
 		t.Fatalf("expel: exit %d: %s%s", code, out, errs)
 	}
 	home.jobVerb(t, "wait", job)
-	if tasks := home.tasksOf(t, job); !strings.Contains(tasks[2].Reason, "was removed") || !strings.Contains(tasks[3].Reason, "expelled") {
+	tasks := home.tasksOf(t, job)
+	if tasks[0].Reason != "" || !strings.Contains(tasks[2].Reason, "was removed") || !strings.Contains(tasks[3].Reason, "expelled") {
 		t.Errorf("the tasks have ended as %+v", tasks)
 	}
 	if out, _, _ := home.jobVerb(t, "logs", job); sortedLines(out) != "n0 n0,n1 n1" || ran("job") != "n0,n1" || ran("cancelled") != "" {
