@@ -66,9 +66,9 @@ test-users: ## tier 2 as an ordinary user, with and without FUSE and user namesp
 		.ci/test system -timeout 30m -exec "$$PWD/.ci/as-user restricted"
 
 clusters: ## 40 real nodes, two sites over a high-latency link, and a testbed of containers (root, Docker)
-	FILCH_CROWD=small $(GO) test -tags system -count=1 -v -timeout 15m -run TestCrowd ./testbed/crowd
+	FILCH_CROWD=small $(GO) test -tags system -count=1 -v -timeout 15m -run TestCrowd ./testbed/benchmarks/largecluster
 	FILCH_WAN=short $(GO) test -tags system -count=1 -v -timeout 10m ./testbed/wan
-	FILCH_COMPOSE=1 $(GO) test -tags system -count=1 -v -timeout 20m ./testbed/compose
+	FILCH_COMPOSE=1 $(GO) test -tags system -count=1 -v -timeout 20m ./testbed/tests/compose
 
 race: ## tiers 1 and 2 under the race detector (needs a C compiler)
 	.ci/race -tags system -timeout 50m
@@ -99,13 +99,13 @@ scale: ## NODES (1000) nodes in virtual time, a million tasks on one of them at 
 	GOGC=300 $(GO) test ./testbed/sim -count=1 -timeout 0 -v -run "TestScale|TestNearStealsFirst|TestShares" -nodes $(NODES) -case "$(CASE)"
 
 devices: build ## --each on twenty nodes at three sites, two behind NAT, beside GNU parallel over ssh (root; two minutes)
-	FILCH=$$PWD/bin/filch testbed/lines/devices
+	FILCH=$$PWD/bin/filch testbed/benchmarks/slowlinks/devices
 
 fair: ## fair shares in virtual time at full size: shares, short jobs, traffic, starvation (a minute); FROM is the seed
 	$(GO) test ./testbed/sim -count=1 -timeout 0 -v -run "TestJobsShare|TestShortJobs|TestSmallHome|TestNoJobStarves" -full -from $(FROM)
 
 plant: ## each planted fault must be found by its test
-	FILCH_PLANT=1 $(GO) test -tags system -count=1 -v -timeout 30m ./testbed/plant/
+	FILCH_PLANT=1 $(GO) test -tags system -count=1 -v -timeout 30m ./testbed/tests/plantedfaults/
 
 gossip-sim: ## the cluster's simulations at full size, 20 seeds (half an hour of two cores)
 	GOSSIP_SIM=1 GOGC=300 $(GO) test -tags system,nightly -count=1 -v -timeout 2h -run TestSim ./gossip
@@ -117,79 +117,79 @@ cover: ## coverage of the tests, in bin/cover.html
 	$(GO) tool cover -func=bin/cover.out | tail -n 1
 
 figures: ## the measurements of docs/reference/benchmarks.md, in bin/figures; FIGURES selects some; LUA as for distcc (root, Docker, a quiet machine; two hours)
-	LUA="$(LUA)" testbed/figures.sh $(FIGURES)
+	LUA="$(LUA)" testbed/benchmarks/figures.sh $(FIGURES)
 
 peers: ## stealing between two real nodes, on loopback and over a line of 10 ms (root)
-	cd testbed/bench && $(GO) build -o bin/peers ./peers && bin/peers && bin/peers -delay 10ms -only spin,first
+	cd testbed/benchmarks/rivals && $(GO) build -o bin/peers ./peers && bin/peers && bin/peers -delay 10ms -only spin,first
 
 bench: ## filch beside its rivals in one run, as ratios (some minutes)
-	cd testbed/bench && $(GO) run .
+	cd testbed/benchmarks/rivals && $(GO) run .
 
 forks: ## recursion that forks at every step beside the same without forks, oneTBB, and a call to another node beside a stream (minutes, on a quiet machine)
-	$(GO) run ./testbed/forks
-	cd testbed/bench && $(GO) run . -only fib -rounds 9
-	cd testbed/bench && $(GO) build -o bin/peers ./peers && bin/peers -only echo
+	$(GO) run ./testbed/benchmarks/forks
+	cd testbed/benchmarks/rivals && $(GO) run . -only fib -rounds 9
+	cd testbed/benchmarks/rivals && $(GO) build -o bin/peers ./peers && bin/peers -only echo
 
 embedding: ## what each Define adds to a program, and the heap over ten million mixed calls (ten minutes)
 	$(GO) test -tags system,nightly ./node -count=1 -v -run TestADefineAddsLittle
 	GOGC=800 $(GO) test ./node/nodetest -count=1 -cpu 1 -timeout 0 -v -run TestTheHeapStaysFlat -heap-calls 10000000
 
 graphs: ## stencil and butterfly graphs on two processes, beside dask if it is installed: the shortest task with 50 % efficiency (under two minutes, on a quiet machine)
-	$(GO) run ./testbed/graphs
+	$(GO) run ./testbed/benchmarks/graphs
 
 compare: ## filch beside xargs, GNU parallel, dask, goroutine pools: writes the comparison in docs/reference/benchmarks.md (some ten minutes)
-	cd testbed/bench && $(GO) run . -only compare -rounds 5 -tasks 2000000 -docs ../../docs/reference/benchmarks.md -plot ../../docs/reference/comparison.svg
+	cd testbed/benchmarks/rivals && $(GO) run . -only compare -rounds 5 -tasks 2000000 -docs ../../../docs/reference/benchmarks.md -plot ../../../docs/reference/comparison.svg
 
 compare-quick: ## whether all contests of compare run; measures nothing (a minute)
-	cd testbed/bench && $(GO) run . -only compare -quick
+	cd testbed/benchmarks/rivals && $(GO) run . -only compare -quick
 
 rates: ## how fast commands start, beside xargs -P and GNU parallel (some minutes)
-	testbed/rates.sh
+	testbed/benchmarks/rates.sh
 
 startup: ## how long filch exec and filch run take for a command that does nothing, beside a Go program that does nothing
-	$(GO) run ./testbed/startup
+	$(GO) run ./testbed/benchmarks/startup
 
 real: ## checksum and compress a real tree, beside a sequential run and xargs -P
-	testbed/real.sh
+	testbed/benchmarks/real.sh
 
 entitled: ## a job comes beside commands that hold all cores: its wait and its share of the CPU
-	$(GO) run ./testbed/entitled
+	$(GO) run ./testbed/benchmarks/newjob
 
 polite: build ## the speed of an owner's program beside other nodes' commands, and how soon --lend-while stops them (two minutes, on a quiet machine)
-	$(GO) run ./testbed/polite -filch bin/filch
+	$(GO) run ./testbed/benchmarks/ownerspeed -filch bin/filch
 
 metered: build ## the traffic of idle metered nodes among 3 and 20 nodes, and how soon they start a task (root, nft; ten minutes)
-	FILCH=bin/filch testbed/metered/measure 3
-	FILCH=bin/filch testbed/metered/measure 20 4
+	FILCH=bin/filch testbed/benchmarks/metered/measure 3
+	FILCH=bin/filch testbed/benchmarks/metered/measure 20 4
 
 uts: ## UTS T1, T3 and T1L over 1, 2 and 4 nodes, exact, also when nodes are killed and added (minutes)
 	$(GO) test -tags system ./examples/uts -count=1 -timeout 0 -v -run TestTheCountIsExact -long
 
 netns: ## 20 nodes in network namespaces, with what can happen to them (root; some minutes)
-	FILCH_NETNS=20 $(GO) test -tags system -count=1 -v -timeout 12m ./testbed/netns
+	FILCH_NETNS=20 $(GO) test -tags system -count=1 -v -timeout 12m ./testbed/tests/membership
 
 wan: ## two sites of real nodes over a long line: delay, loss, a rate, address translation, no UDP (root; some minutes)
 	FILCH_WAN=full $(GO) test -tags system -count=1 -v -timeout 30m ./testbed/wan/...
 
 carried: ## files follow commands to nodes that share nothing: daily work, speed, and nodes killed, disks full (root; some minutes)
-	FILCH_CARRIED=1 $(GO) test -tags system -count=1 -v -timeout 60m ./testbed/carried
+	FILCH_CARRIED=1 $(GO) test -tags system -count=1 -v -timeout 60m ./testbed/tests/carry
 
 carry-speed: ## what --carry costs, as a table: a build, single commands, many results, large and small files, each beside the same without it (root; some minutes)
-	FILCH_CARRIED=1 $(GO) test -tags system -count=1 -v -timeout 60m -run 'TestSpeed$$' ./testbed/carried
+	FILCH_CARRIED=1 $(GO) test -tags system -count=1 -v -timeout 60m -run 'TestSpeed$$' ./testbed/tests/carry
 
 lines: build ## what --carry costs over slow links, as tables: cold starts, jobs beside --local, and five workers (root, SciPy, pandas, R; 40 minutes)
 	export FILCH=$$PWD/bin/filch CORES=2 && \
-		testbed/lines/measure wan limit python r gcc long short && \
-		CORES=1 INPUT_MB=50 testbed/lines/measure wan five && \
-		testbed/lines/measure wifi python long short && \
-		testbed/lines/measure 100:5:20 long short && \
-		LOSS=1 testbed/lines/measure wan gcc long
+		testbed/benchmarks/slowlinks/measure wan limit python r gcc long short && \
+		CORES=1 INPUT_MB=50 testbed/benchmarks/slowlinks/measure wan five && \
+		testbed/benchmarks/slowlinks/measure wifi python long short && \
+		testbed/benchmarks/slowlinks/measure 100:5:20 long short && \
+		LOSS=1 testbed/benchmarks/slowlinks/measure wan gcc long
 
 distcc: ## a build of Lua's interpreter with filch and with distcc; LUA is the directory with its C files (root; two minutes)
-	FILCH_CARRIED=1 FILCH_LUA=$(LUA) $(GO) test -tags system -count=1 -v -timeout 30m -run TestBesideDistcc ./testbed/carried
+	FILCH_CARRIED=1 FILCH_LUA=$(LUA) $(GO) test -tags system -count=1 -v -timeout 30m -run TestBesideDistcc ./testbed/tests/carry
 
 recipes: ## the recipes of docs/guide/tools.md with the real tools, on a node that lacks them; RECIPES (all) selects some (root; two minutes)
-	FILCH_RECIPES="$(RECIPES)" $(GO) test -tags system -count=1 -v -timeout 30m -run TestToolRecipes ./testbed/carried
+	FILCH_RECIPES="$(RECIPES)" $(GO) test -tags system -count=1 -v -timeout 30m -run TestToolRecipes ./testbed/tests/carry
 
 differential: ## SCENARIOS (2000) sets of file operations, from SEED on, must end with --carry as they could have locally, in each of MODES (run,submit) (root; 20 minutes)
 	FILCH_DIFFERENTIAL=$(SCENARIOS) FILCH_DIFFERENTIAL_SEED=$(SEED) FILCH_DIFFERENTIAL_MODE=$(MODES) $(GO) test -tags system -count=1 -v -timeout 0 -run 'TestCarried|TestInputsThatChange' ./testbed/differential
@@ -207,39 +207,39 @@ differential-nfs: ## 200 seeds of the differential test on NFSv4, in a virtual m
 	FILCH_DIFFERENTIAL=200 FILCH_DIFFERENTIAL_SEED=$(SEED) testbed/differential/nfs-guest
 
 chaos: ## ROUNDS (50) rounds of lost, sleeping and cut off machines against real nodes at work, from SEED on: with commands, with functions, with short outages, with submitted jobs, and with automatic takeovers (root)
-	FILCH_CHAOS=$(ROUNDS) FILCH_CHAOS_SEED=$(SEED) $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/chaos
+	FILCH_CHAOS=$(ROUNDS) FILCH_CHAOS_SEED=$(SEED) $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/tests/chaos
 
 churn: ## a job with replicas loses its home node for good every two minutes, LOSSES (10) times, while workers come and go (root)
-	FILCH_CHURN=$(or $(LOSSES),10) $(GO) test -tags system -count=1 -v -timeout 0 -run TestChurn ./testbed/chaos
+	FILCH_CHURN=$(or $(LOSSES),10) $(GO) test -tags system -count=1 -v -timeout 0 -run TestChurn ./testbed/tests/chaos
 
-soak: ## one cluster ages through JOBS (10000) mixed jobs from SEED while MEMBERS (one for 50 jobs) come and go; "go doc ./testbed/soak" has more variables (root; 40 minutes)
+soak: ## one cluster ages through JOBS (10000) mixed jobs from SEED while MEMBERS (one for 50 jobs) come and go; "go doc ./testbed/tests/soak" has more variables (root; 40 minutes)
 	FILCH_SOAK=$(or $(MODE),measure) FILCH_SOAK_SEED=$(SEED) FILCH_SOAK_JOBS="$(JOBS)" FILCH_SOAK_MEMBERS="$(MEMBERS)" FILCH_SOAK_DURATION="$(DURATION)" \
-		FILCH_SOAK_KINDS="$(KINDS)" FILCH_SOAK_BINARY="$(BINARY)" $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/soak
+		FILCH_SOAK_KINDS="$(KINDS)" FILCH_SOAK_BINARY="$(BINARY)" $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/tests/soak
 
 hosts: ## "filch add", "upgrade" and "remove" with sshd and systemd on bare machines, in namespaces (root, openssh-server, busybox-static; some minutes)
-	FILCH_HOSTS=1 $(GO) test -tags system,nightly -count=1 -v -timeout 30m -skip TestGuide ./testbed/hosts
+	FILCH_HOSTS=1 $(GO) test -tags system,nightly -count=1 -v -timeout 30m -skip TestGuide ./testbed/tests/addhosts
 
 guide: ## the commands of the README and the guide, as they are written; SCRIPTS (all) selects some of testbed/guide/scripts (root, what "make hosts" needs, Docker, jq, r-base-core, python3-sklearn; 20 minutes)
-	FILCH_HOSTS=1 FILCH_GUIDE="$(SCRIPTS)" $(GO) test -tags system -count=1 -v -p 1 -timeout 60m -run TestGuide ./testbed/hosts ./testbed/guide ./testbed/compose
+	FILCH_HOSTS=1 FILCH_GUIDE="$(SCRIPTS)" $(GO) test -tags system -count=1 -v -p 1 -timeout 60m -run TestGuide ./testbed/tests/addhosts ./testbed/guide ./testbed/tests/compose
 
 guests: ## the README's commands as an ordinary user, with Debian machines under QEMU; CASES selects some of user, sudo, no-userns, ssh and nfs (root, Debian, a quiet machine; under an hour)
-	for case in $(or $(CASES),user sudo no-userns ssh nfs); do testbed/guests/check $$case || exit; done
+	for case in $(or $(CASES),user sudo no-userns ssh nfs); do testbed/tests/guests/check $$case || exit; done
 
 racks: ## real nodes in three racks: what crosses racks, and who waits for whom (root; some minutes)
-	FILCH_RACKS=3 $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/racks
+	FILCH_RACKS=3 $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/tests/racks
 
 shares: ## how jobs divide 16 workers or four GPUs of real nodes, also beside long commands, after faults and with older releases (root; some minutes)
-	FILCH_SHARES=1 $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/shares
+	FILCH_SHARES=1 $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/tests/fairshares
 
 unequal: ## jobs on machines of different speeds: simulated, then on three real nodes beside Dask and GNU parallel; BINARY selects another filch (root; 20 minutes)
 	$(GO) test ./testbed/sim -count=1 -timeout 0 -v -run 'TestASlowMachine|TestALongJob|TestTasksThatMayRunTwice|TestHeavyTails' -full
-	FILCH_UNEQUAL=1 FILCH_UNEQUAL_BINARY="$(BINARY)" $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/unequal
+	FILCH_UNEQUAL=1 FILCH_UNEQUAL_BINARY="$(BINARY)" $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/benchmarks/unequal
 
 crowd: ## CROWD (100) real nodes beside as many Serf agents: forming, idling, a job, failures; ROWS selects measurements, BINARY another filch (root; some minutes)
-	FILCH_CROWD=$(CROWD) FILCH_CROWD_ROWS="$(ROWS)" FILCH_CROWD_BINARY="$(BINARY)" $(GO) test -tags system -count=1 -v -timeout 0 -run TestCrowd ./testbed/crowd
+	FILCH_CROWD=$(CROWD) FILCH_CROWD_ROWS="$(ROWS)" FILCH_CROWD_BINARY="$(BINARY)" $(GO) test -tags system -count=1 -v -timeout 0 -run TestCrowd ./testbed/benchmarks/largecluster
 
 many-jobs: ## CPU and memory of real nodes for 400 and 4,000 waiting jobs and for a million tasks; ROWS and BINARY as for crowd (root; two minutes)
-	FILCH_MANY_JOBS=1 FILCH_CROWD_ROWS="$(ROWS)" FILCH_CROWD_BINARY="$(BINARY)" $(GO) test -tags system -count=1 -v -timeout 0 -run TestManyJobs ./testbed/crowd
+	FILCH_MANY_JOBS=1 FILCH_CROWD_ROWS="$(ROWS)" FILCH_CROWD_BINARY="$(BINARY)" $(GO) test -tags system -count=1 -v -timeout 0 -run TestManyJobs ./testbed/benchmarks/largecluster
 
 decide: ## Decide in worlds that drift: how often right, regret, beside simple rules; where it breaks
 	$(GO) test ./testbed/decide -count=1 -v
@@ -247,16 +247,16 @@ decide: ## Decide in worlds that drift: how often right, regret, beside simple r
 offload: ## a gateway with failing peers, overload, slow links and a battery: in virtual time, then with real processes (root, a quiet machine)
 	$(GO) test -tags system,nightly ./node/nodetest -count=1 -v -run 'Outages|HealthyPeer' -gateway-seeds 10
 	FILCH_OFFLOAD=1 $(GO) test -tags system ./examples/offload -count=1 -v -run RealProcesses
-	FILCH_OFFLOAD=rivals $(GO) test -tags system,nightly ./testbed/gateway -count=1 -v -timeout 30m -seeds 10 -rivals
+	FILCH_OFFLOAD=rivals $(GO) test -tags system,nightly ./testbed/benchmarks/gateway -count=1 -v -timeout 30m -seeds 10 -rivals
 
 gateways: ## Offload on 200 random gateways in virtual time, beside always local and always remote; FROM is the first seed (three minutes)
-	GOGC=400 $(GO) test ./testbed/gateway/random -count=1 -cpu 1 -timeout 0 -v -gateways 200 -from $(FROM)
+	GOGC=400 $(GO) test ./testbed/benchmarks/gateway/random -count=1 -cpu 1 -timeout 0 -v -gateways 200 -from $(FROM)
 
 python: build ## the Python library: scripts beside process pools, CPython's and joblib's tests, then its speed beside Dask and loky (root, a quiet machine, 25 minutes; python3-distributed, python3-sklearn, python3-pytest, libpython3.11-testsuite)
 	FILCH_PYTHON=/usr/bin/python3 bin/filch python cmd/filch/python/tests/differential.py
 	FILCH_PYTHON=/usr/bin/python3 bin/filch python cmd/filch/python/tests/conformance.py
 	FILCH_PYTHON=/usr/bin/python3 bin/filch python cmd/filch/python/tests/measure.py
-	FILCH=$$PWD/bin/filch CORES=2 testbed/lines/measure wifi executor
+	FILCH=$$PWD/bin/filch CORES=2 testbed/benchmarks/slowlinks/measure wifi executor
 
 page: ## the page of "filch web" in a browser: every view, keys, contrast, with real nodes and with 1,000 (Chromium)
 	$(GO) test -tags system ./cmd/filch ./cmd/filch/page -count=1 -v -run 'ThePage|OtherSites'

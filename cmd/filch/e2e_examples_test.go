@@ -77,7 +77,7 @@ func TestHelpExamplesAreAccepted(t *testing.T) {
 }
 
 // TestTestbedExamplePrintsHostNames carries out the run in the example of "filch testbed". hostname must get no
-// argument, with which it would rename a container. Package testbed/compose runs the whole example with Docker.
+// argument, with which it would rename a container. Package testbed/tests/compose runs the whole example with Docker.
 func TestTestbedExamplePrintsHostNames(t *testing.T) {
 	t.Parallel()
 	calls := callsOfExample(t, newTestbedCmd())

@@ -79,7 +79,7 @@
 // cores, and suspended stacks.
 //
 // Most tasks in the scenarios never finish, so a worker that becomes free later cannot mask a lost wake-up. In the
-// final state, no task may be waiting while a worker sleeps. testbed/plant breaks steps of the protocol and shows
+// final state, no task may be waiting while a worker sleeps. testbed/tests/plantedfaults breaks steps of the protocol and shows
 // that a scenario detects each fault.
 //
 // # Rejected alternatives

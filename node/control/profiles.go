@@ -8,7 +8,7 @@ import (
 	"runtime/pprof"
 )
 
-// addProfileRoutes adds the routes from which testbed/soak collects profiles. They need the build tag "profiles",
+// addProfileRoutes adds the routes from which testbed/tests/soak collects profiles. They need the build tag "profiles",
 // because a program that links the heap profiler samples its allocations all the time.
 func addProfileRoutes(routes map[string]route) {
 	routes["/debug/goroutines"] = route{http.MethodGet, func(w http.ResponseWriter, _ *http.Request) error {

@@ -23,9 +23,9 @@ type attribution struct {
 
 var runElsewhere = []attribution{
 	// TestTheReadmesTranscript
-	{"README.md", "filch add pc2", "testbed/hosts/readme_test.go", `(filch add.*?)`},
-	{"README.md", "cd examples/collatz", "testbed/hosts/readme_test.go", `(cd .*?)`},
-	{"README.md", "filch run --carry python3 collatz.py", "testbed/hosts/readme_test.go", `(filch run.*?)`},
+	{"README.md", "filch add pc2", "testbed/tests/addhosts/readme_test.go", `(filch add.*?)`},
+	{"README.md", "cd examples/collatz", "testbed/tests/addhosts/readme_test.go", `(cd .*?)`},
+	{"README.md", "filch run --carry python3 collatz.py", "testbed/tests/addhosts/readme_test.go", `(filch run.*?)`},
 	// TestDemo
 	{"README.md", "make demo ", "cmd/filch/e2e_manual_linux_test.go", `codeBlocks(t, "README.md")`},
 	// The first step of CI
@@ -33,7 +33,7 @@ var runElsewhere = []attribution{
 	// TestTutorial
 	{"docs/guide/tutorial.md", "", "cmd/filch/e2e_manual_linux_test.go", `codeBlocks(t, "docs/guide/tutorial.md")`},
 	// TestToolRecipes; TestEveryRecipeHasASample notices a new section.
-	{"docs/guide/tools.md", "", "testbed/carried/recipes_test.go", `"../../docs/guide/tools.md"`},
+	{"docs/guide/tools.md", "", "testbed/tests/carry/recipes_test.go", `"../../../docs/guide/tools.md"`},
 	// TestTheExamplesOfTheManual
 	{"docs/guide/lending.md", "lend-while = '''", "node/internal/lending/hook_unix_test.go", `"../../../docs/guide/lending.md"`},
 }

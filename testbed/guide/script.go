@@ -21,12 +21,12 @@ type Place string
 
 const (
 	// Laptop is the home directory of the ordinary user ann, on a machine from which she can log in to the script's other
-	// machines. TestGuide in testbed/hosts provides it.
+	// machines. TestGuide in testbed/tests/addhosts provides it.
 	Laptop Place = "laptop"
 	// Toolchain is an empty directory and an empty network, with the Go caches of the user who runs the test. An account
 	// without these caches would compile filch for minutes. TestGuideWithGo in this package provides it.
 	Toolchain Place = "toolchain"
-	// Docker is an empty directory on a machine with a Docker engine. TestGuideWithDocker in testbed/compose provides it.
+	// Docker is an empty directory on a machine with a Docker engine. TestGuideWithDocker in testbed/tests/compose provides it.
 	Docker Place = "docker"
 )
 

@@ -84,10 +84,10 @@ func TestASlowMachineIsKnownAfterItsFirstTask(t *testing.T) {
 	checkDelayedJobs(t, "the first job", results, 0)
 }
 
-// xzSeconds has the CPU times that xz -6 has needed for the files of testbed/unequal, which are all of one size.
+// xzSeconds has the CPU times that xz -6 has needed for the files of testbed/benchmarks/unequal, which are all of one size.
 var xzSeconds = []float64{1.18, 0.74, 0.38, 0.51, 0.58, 0.72, 1.06, 0.95, 0.90, 0.75, 0.61, 0.57, 0.74, 0.86, 0.82, 0.89, 0.85, 1.03, 0.96, 0.87}
 
-// TestASlowMachineRarelyDelaysSmallJobs repeats the compression jobs of testbed/unequal.
+// TestASlowMachineRarelyDelaysSmallJobs repeats the compression jobs of testbed/benchmarks/unequal.
 func TestASlowMachineRarelyDelaysSmallJobs(t *testing.T) {
 	counts, results := []int{2, 3, 6, 20}, make(map[int][]float64)
 	for seed := range laptopSeeds() {

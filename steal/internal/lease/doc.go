@@ -88,7 +88,7 @@
 //
 // # Rules
 //
-// The model checker in testbed/leasemodel checks the protocol, and can switch off each rule except owner and noend to show
+// The model checker in testbed/tests/leasemodel checks the protocol, and can switch off each rule except owner and noend to show
 // why it is needed. The table gives each rule's name, its meaning, and the code that implements it.
 //
 //	nest        An Ack grants no more time than is left of the grantor's own lease: remainingLease (lanes.go).

@@ -1,0 +1,118 @@
+#!/bin/bash
+# Measures the figures of docs/reference/benchmarks.md, one measurement after another.
+#
+#   testbed/benchmarks/figures.sh [NAME...]
+#
+# Each NAME selects one of the measurements below, and the default is all of them. A measurement leaves out long tests that
+# the page does not quote; the Makefile's targets run them. Its output goes to bin/figures/NAME.log. The script prints the
+# share of the CPU time that was in use in the second before each measurement, and the share that the hypervisor took
+# during it. Figures are comparable only if both are close to zero. A measurement fails if its test does, which includes
+# some that miss a goal; its log still has the figures.
+#
+# It needs root, Docker, and the Debian packages that .ci/run installs, as well as distcc, g++, libtbb-dev,
+# netcat-openbsd, python3-distributed, python3-pandas, python3-scipy, python3-sklearn, r-base-core, rsync, strace,
+# xz-utils and zstd. For distcc, LUA must name the directory with the C files from a source release of Lua.
+set -uo pipefail
+cd "$(dirname "$0")/../.." || exit 1
+export CGO_ENABLED=0 FILCH=$PWD/bin/filch
+
+all=(readme compare startup forks peers wan graphs racks crowd churn shares unequal carry distcc lines wasm offload python
+	polite netns reload testbed simulations)
+
+# system_test PACKAGE PATTERN runs the tests of a package in testbed whose names match the pattern.
+system_test() { go test -tags system,nightly -count=1 -v -timeout 0 -run "$2" "./testbed/$1"; }
+
+measure_readme() { FILCH_HOSTS=1 system_test hosts TestTheReadmesTranscript; }
+measure_compare() { make compare; }
+measure_startup() { make startup; }
+measure_peers() { make peers; }
+measure_wan() { FILCH_WAN=full FILCH_WAN_ROUNDS=3 system_test wan TestFarSitesAreWorthIt; }
+measure_graphs() { make graphs; }
+measure_racks() { FILCH_RACKS=3 system_test racks TestRealNodesStealNearFirst; }
+measure_crowd() { make crowd CROWD=100 ROWS=form,idle,power-cut; }
+measure_churn() { make churn LOSSES=3; }
+measure_unequal() { FILCH_UNEQUAL=1 system_test unequal .; }
+measure_distcc() { make distcc LUA="${LUA:?set it to the directory with the C files of Lua}"; }
+measure_wasm() { testbed/benchmarks/wasm.sh "$FILCH"; }
+measure_offload() { FILCH_OFFLOAD=rivals system_test gateway TestWithRealProcesses; }
+measure_polite() { go run ./testbed/benchmarks/ownerspeed -filch "$FILCH" -only speed,baseline; }
+measure_netns() { FILCH_NETNS=20 system_test netns TestNamespaces; }
+measure_reload() { go test ./node/home -run - -bench AMillionTasks; }
+
+measure_forks() {
+	go run ./testbed/benchmarks/forks
+	go run -C testbed/benchmarks/rivals . -only fib -rounds 9
+}
+
+measure_shares() {
+	FILCH_SHARES='two home nodes' system_test shares TestRealNodesShareTheClusterFairly
+	FILCH_SHARES=1 system_test shares TestASmallJobGetsItsShare
+	FILCH_SHARES=1 system_test shares TestRealNodesShareGPUsFairly
+}
+
+measure_carry() {
+	FILCH_CARRIED=1 system_test carried 'TestSpeed$|TestFilesOnTheirWayToANewHome|TestAJobFinishesWithoutTheLaptop'
+}
+
+measure_lines() {
+	export CORES=2 STATES=cold PROGRAMS='python r gcc'
+	testbed/benchmarks/slowlinks/measure wan limit python r gcc long short
+	testbed/benchmarks/slowlinks/measure wifi long short
+	testbed/benchmarks/slowlinks/measure 100:5:20 long short
+}
+
+measure_python() {
+	FILCH_PYTHON=/usr/bin/python3 "$FILCH" python cmd/filch/python/tests/measure.py calls first grid files argument
+	CORES=2 testbed/benchmarks/slowlinks/measure wifi executor
+}
+
+measure_testbed() {
+	trap '"$FILCH" testbed down --dir bin/testbed' EXIT
+	"$FILCH" testbed up --dir bin/testbed
+	for workload in bag search gateway; do
+		(cd bin && "$FILCH" testbed run "$workload" --rounds 5)
+	done
+	"$FILCH" testbed link --zone-link rtt=100ms,rate=10mbit
+	(cd bin && "$FILCH" testbed run sort --rounds 5)
+}
+
+# Simulations run in virtual time from fixed seeds, so the machine has no influence on their figures.
+measure_simulations() {
+	make fair decide scale stealing
+	GOSSIP_SIM=1 go test -tags system,nightly ./gossip -count=1 -timeout 0 -v -run TestSimCost
+	go test -tags system,nightly ./node/nodetest -count=1 -v -run Outages -gateway-seeds 10
+	go test ./testbed/sim -count=1 -timeout 0 -v -full -run 'TestASlowMachine|TestALongJob|TestTasksThatMayRunTwice|TestHeavyTails'
+}
+
+# cpu_ticks prints the machine's total, busy and stolen CPU time.
+cpu_ticks() { awk '$1 == "cpu" { busy = $2 + $3 + $4 + $7 + $8; print busy + $5 + $6 + $9, busy, $9 }' /proc/stat; }
+
+# percent_since TICKS COLUMN prints the busy (2) or stolen (3) percentage of the CPU time since cpu_ticks printed TICKS.
+percent_since() { echo "$1 $(cpu_ticks)" | awk -v k="$2" '{ printf "%.1f", 100 * ($(k + 3) - $k) / ($4 - $1 + 1) }'; }
+
+[ $# -gt 0 ] || set -- "${all[@]}"
+for name; do
+	if ! declare -F "measure_$name" >/dev/null; then
+		echo "there is no measurement $name; choose from: ${all[*]}" >&2
+		exit 2
+	fi
+done
+mkdir -p bin/figures && go build -o "$FILCH" ./cmd/filch || exit 1
+echo "$(nproc) cores of $(sed -n 's/^model name\s*: //p' /proc/cpuinfo | head -n 1), Linux $(uname -r), $(go env GOVERSION)"
+status=0
+for name; do
+	ticks=$(cpu_ticks) began=$SECONDS result=ok
+	sleep 1
+	busy=$(percent_since "$ticks" 2)
+	# A failed step does not stop the later steps of its measurement.
+	(
+		set -E
+		trap 'failed=1' ERR
+		"measure_$name"
+		exit "${failed:-0}"
+	) >"bin/figures/$name.log" 2>&1 </dev/null
+	# shellcheck disable=SC2181 # inside a condition, the trap would not run
+	[ $? -eq 0 ] || result=FAIL status=1
+	printf '%-4s %5ds  %-12s %s %% busy before, %s %% stolen\n' "$result" $((SECONDS - began)) "$name" "$busy" "$(percent_since "$ticks" 3)"
+done
+exit $status
