@@ -17,18 +17,33 @@ RECIPES ?= all
 SCRIPTS ?= all
 PASSES ?= 30
 BUBBLES ?= 300
+FS_SCENARIOS ?= 200
+GATEWAY_SEEDS ?= 10
+GOSSIP_SEEDS ?= 20
+SHORT_FUZZTIME ?= 10s
 
 .POSIX:
-.PHONY: help build demo install dist test test-system test-users test-nightly repeat bubbles clusters race lint fuzz fuzz-short plant sim sim-figures stealing steal-levels scale fair gossip-sim metered cover figures bench forks embedding graphs peers rates startup real entitled polite uts netns carried carry-speed lines distcc recipes differential differential-home differential-copies differential-fs differential-nfs chaos churn soak hosts guide guests racks shares unequal crowd many-jobs decide offload gateways python page answers compare compare-quick wan testbed testbed-down arm64 installs nightly ci clean
+.PHONY: help
+.PHONY: demo build install testbed testbed-down clean
+.PHONY: test test-system lint ci nightly cover dist
+.PHONY: repeat bubbles test-nightly test-users race fuzz fuzz-short plant answers
+.PHONY: sim sim-figures scale fair gossip-sim stealing steal-levels decide gateways
+.PHONY: clusters netns wan racks shares chaos churn soak uts devices hosts guide guests page arm64 installs
+.PHONY: carried recipes differential differential-home differential-copies differential-fs differential-nfs
+.PHONY: figures compare compare-quick bench peers forks embedding graphs rates startup real entitled polite metered unequal crowd many-jobs carry-speed lines distcc offload python
 
-help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-13s %s\n", $$1, $$2 }' Makefile
+help:
+	@awk -F ':.*## ' '/^## / { printf "\n%s\n", substr($$0, 4) } /^[a-z0-9-]+:.*## / { printf "  %-20s %s\n", $$1, $$2 }' Makefile
 
-build: ## bin/filch, static
-	CGO_ENABLED=0 $(GO) build -v $(BUILDFLAGS) -o bin/filch ./cmd/filch
+## Use filch
 
 demo: build ## start three nodes on this machine, run a job, show which node stole which tasks, and clean up
 	@testbed/demo.sh bin/filch
+
+build: ## build the static binary bin/filch
+	@echo 'Building bin/filch. The first build downloads the libraries, and takes a few minutes.'
+	@$(GO) mod download
+	@CGO_ENABLED=0 $(GO) build $(BUILDFLAGS) -o bin/filch ./cmd/filch
 
 install: ## copy bin/filch and its manual pages below $(PREFIX); builds only if a source is newer, since sudo has another cache
 	test -x bin/filch && test -z "$$(find cmd exec gossip internal node steal topology go.mod -type f -newer bin/filch)" || $(MAKE) build
@@ -39,8 +54,17 @@ install: ## copy bin/filch and its manual pages below $(PREFIX); builds only if 
 	ln -sf filch $(DESTDIR)$(PREFIX)/bin/filch-carry
 	bin/filch help --man $(DESTDIR)$(PREFIX)/share/man/man1
 
-dist: ## binaries for Linux on amd64, arm64, armv6, armv7 and riscv64 and for macOS, and Debian packages, in bin/dist; TARGETS selects some
-	BUILDFLAGS="$(BUILDFLAGS)" TARGETS="$(TARGETS)" .ci/dist
+testbed: build ## RACKS (3) racks of PERRACK (3) nodes in containers, and leave them running; testbed-down removes them (Docker)
+	bin/filch testbed up --racks $(RACKS) --nodes $(PERRACK) --dir bin/testbed
+
+testbed-down: ## end what testbed started
+	bin/filch testbed down --dir bin/testbed
+
+clean: ## remove what these targets made; a testbed ends first, as its containers know it by its directory
+	-test ! -e bin/testbed/docker-compose.yml || bin/filch testbed down --dir bin/testbed
+	rm -rf bin
+
+## Check a change, and make a release
 
 test: ## tier 1: the tests that run inside one process, on any machine and for any user (two minutes)
 	$(GO) test ./...
@@ -49,7 +73,25 @@ test-system: ## tier 2: tests with processes, sockets, compilers or privileges, 
 	.ci/test system -timeout 30m
 	$(GO) test -tags stepper ./exec/deque/... ./exec/park/... ./exec/stepper/...
 
-nightly: repeat bubbles test-nightly test-users race clusters racks shares unequal many-jobs chaos churn soak hosts guide guests carried differential differential-home differential-copies differential-fs differential-nfs recipes offload lines python page arm64 installs plant sim fair gossip-sim uts fuzz-short ## tier 3: hours in all, but each part takes less than one (root)
+lint: ## gofmt, vet and staticcheck, for every build tag and system
+	.ci/lint
+
+ci: ## what every change has to pass
+	.ci/run
+
+nightly: ## tier 3: all parts that have not passed on this commit, or those in PARTS, and a table of the results (root; hours)
+	@.ci/nightly $(PARTS)
+
+cover: ## coverage of the tests, in bin/cover.html
+	mkdir -p bin
+	$(GO) test -tags system -coverprofile=bin/cover.out ./...
+	$(GO) tool cover -html=bin/cover.out -o bin/cover.html
+	$(GO) tool cover -func=bin/cover.out | tail -n 1
+
+dist: ## binaries for Linux on amd64, arm64, armv6, armv7 and riscv64 and for macOS, with Debian packages, licences and checksums, in bin/dist; TARGETS selects some
+	BUILDFLAGS="$(BUILDFLAGS)" TARGETS="$(TARGETS)" .ci/dist
+
+## Repeat and vary the tests
 
 repeat: ## tier 1, PASSES (30) times in shuffled order
 	$(GO) test -count=$(PASSES) -shuffle=on -timeout 0 ./...
@@ -65,22 +107,22 @@ test-users: ## tier 2 as an ordinary user, with and without FUSE and user namesp
 		.ci/test system -timeout 30m -exec "$$PWD/.ci/as-user" && \
 		.ci/test system -timeout 30m -exec "$$PWD/.ci/as-user restricted"
 
-clusters: ## 40 real nodes, two sites over a high-latency link, and a testbed of containers (root, Docker)
-	FILCH_CROWD=small $(GO) test -tags system -count=1 -v -timeout 15m -run TestCrowd ./testbed/benchmarks/largecluster
-	FILCH_WAN=short $(GO) test -tags system -count=1 -v -timeout 10m ./testbed/wan
-	FILCH_COMPOSE=1 $(GO) test -tags system -count=1 -v -timeout 20m ./testbed/tests/compose
-
 race: ## tiers 1 and 2 under the race detector (needs a C compiler)
 	.ci/race -tags system -timeout 50m
-
-lint: ## gofmt, vet and staticcheck, for every build tag and system
-	.ci/lint
 
 fuzz: ## every fuzz target for FUZZTIME (10m) each
 	.ci/fuzz $(FUZZTIME)
 
-fuzz-short: ## every fuzz target for ten seconds
-	.ci/fuzz 10s
+fuzz-short: ## every fuzz target for SHORT_FUZZTIME (10s) each
+	.ci/fuzz $(SHORT_FUZZTIME)
+
+plant: ## each planted fault must be found by its test
+	FILCH_PLANT=1 $(GO) test -tags system -count=1 -v -timeout 30m ./testbed/tests/plantedfaults/
+
+answers: ## GNU parallel is asked whether the answers that tests expect are its own (needs parallel)
+	FILCH_ASK_PARALLEL=1 $(GO) test -tags system ./cmd/filch ./cmd/filch/parallel -count=1 -v -run 'Oracle|LikeParallel'
+
+## Simulate clusters in virtual time
 
 sim: ## SEEDS (10000) clusters in virtual time, broken by seed; go on at FROM
 	$(GO) test ./testbed/sim -count=1 -timeout 0 -v -run "TestSimulation|TestThemes|TestNobody|TestRuns|TestEveryWaitingTask|TestATreeOfCalls" -seeds $(SEEDS) -from $(FROM)
@@ -89,41 +131,120 @@ sim: ## SEEDS (10000) clusters in virtual time, broken by seed; go on at FROM
 sim-figures: ## recompute testbed/sim/figures.txt, and fail if a figure has moved; MODE=record rewrites it (under a minute)
 	GOGC=300 $(GO) test ./testbed/sim -count=1 -run TestNoFigureMoves -figures $(or $(MODE),check)
 
+scale: ## NODES (1000) nodes in virtual time, a million tasks on one of them at first (minutes); CASE: bag-1s, bag-50ms, tree-1s, tree-50ms, each
+	GOGC=300 $(GO) test ./testbed/sim -count=1 -timeout 0 -v -run "TestScale|TestNearStealsFirst|TestShares" -nodes $(NODES) -case "$(CASE)"
+
+fair: ## fair shares in virtual time at full size: shares, short jobs, traffic, starvation (a minute); FROM is the seed
+	$(GO) test ./testbed/sim -count=1 -timeout 0 -v -run "TestJobsShare|TestShortJobs|TestSmallHome|TestNoJobStarves" -full -from $(FROM)
+
+gossip-sim: ## the cluster's simulations at full size, with GOSSIP_SEEDS (20) seeds (half an hour of two cores)
+	GOSSIP_SIM=1 GOSSIP_SEEDS=$(GOSSIP_SEEDS) GOGC=300 $(GO) test -tags system,nightly -count=1 -v -timeout 2h -run TestSim ./gossip
+
 stealing: ## the efficiency of recursive jobs on real nodes in virtual time; CASES, such as sort:9x1:wan:flat, selects some (five minutes)
 	GOGC=400 $(GO) test ./node/internal/stealbench -count=1 -cpu 1 -timeout 0 -v -run TestBenchmark -cases "$(or $(CASES),all)"
 
 steal-levels: ## the engine's steals by distance, beside a flat order; RECORDING (/) is a directory with a machine's sys and proc
 	$(GO) test ./exec -count=1 -v -run TestStealsOnARecordedMachine -recording "$$(cd "$(or $(RECORDING),/)" && pwd)"
 
-scale: ## NODES (1000) nodes in virtual time, a million tasks on one of them at first (minutes); CASE: bag-1s, bag-50ms, tree-1s, tree-50ms, each
-	GOGC=300 $(GO) test ./testbed/sim -count=1 -timeout 0 -v -run "TestScale|TestNearStealsFirst|TestShares" -nodes $(NODES) -case "$(CASE)"
+decide: ## Decide in worlds that drift: how often right, regret, beside simple rules; where it breaks
+	$(GO) test ./testbed/decide -count=1 -v
+
+gateways: ## Offload on 200 random gateways in virtual time, beside always local and always remote; FROM is the first seed (three minutes)
+	GOGC=400 $(GO) test ./testbed/benchmarks/gateway/random -count=1 -cpu 1 -timeout 0 -v -gateways 200 -from $(FROM)
+
+## Test real nodes
+
+clusters: ## 40 real nodes, two sites over a high-latency link, and a testbed of containers (root, Docker)
+	FILCH_CROWD=small $(GO) test -tags system -count=1 -v -timeout 15m -run TestCrowd ./testbed/benchmarks/largecluster
+	FILCH_WAN=short $(GO) test -tags system -count=1 -v -timeout 10m ./testbed/wan
+	FILCH_COMPOSE=1 $(GO) test -tags system -count=1 -v -timeout 20m ./testbed/tests/compose
+
+netns: ## 20 nodes in network namespaces, with what can happen to them (root; some minutes)
+	FILCH_NETNS=20 $(GO) test -tags system -count=1 -v -timeout 12m ./testbed/tests/membership
+
+wan: ## two sites of real nodes over a long line: delay, loss, a rate, address translation, no UDP (root; some minutes)
+	FILCH_WAN=full $(GO) test -tags system -count=1 -v -timeout 30m ./testbed/wan/...
+
+racks: ## real nodes in three racks: what crosses racks, and who waits for whom (root; some minutes)
+	FILCH_RACKS=3 $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/tests/racks
+
+shares: ## how jobs divide 16 workers or four GPUs of real nodes, also beside long commands, after faults and with older releases (root; some minutes)
+	FILCH_SHARES=1 $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/tests/fairshares
+
+chaos: ## ROUNDS (50) rounds of lost, sleeping and cut off machines against real nodes at work, from SEED on: with commands, with functions, with short outages, with submitted jobs, and with automatic takeovers (root)
+	FILCH_CHAOS=$(ROUNDS) FILCH_CHAOS_SEED=$(SEED) $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/tests/chaos
+
+churn: ## a job with replicas loses its home node for good every two minutes, LOSSES (10) times, while workers come and go (root)
+	FILCH_CHURN=$(or $(LOSSES),10) $(GO) test -tags system -count=1 -v -timeout 0 -run TestChurn ./testbed/tests/chaos
+
+soak: ## one cluster ages through JOBS (10000) mixed jobs from SEED while MEMBERS (one for 50 jobs) come and go; "go doc ./testbed/tests/soak" has more variables (root; 40 minutes)
+	FILCH_SOAK=$(or $(MODE),measure) FILCH_SOAK_SEED=$(SEED) FILCH_SOAK_JOBS="$(JOBS)" FILCH_SOAK_MEMBERS="$(MEMBERS)" FILCH_SOAK_DURATION="$(DURATION)" \
+		FILCH_SOAK_KINDS="$(KINDS)" FILCH_SOAK_BINARY="$(BINARY)" $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/tests/soak
+
+uts: ## UTS T1, T3 and T1L over 1, 2 and 4 nodes, exact, also when nodes are killed and added (minutes)
+	$(GO) test -tags system ./examples/uts -count=1 -timeout 0 -v -run TestTheCountIsExact -long
 
 devices: build ## --each on twenty nodes at three sites, two behind NAT, beside GNU parallel over ssh (root; two minutes)
 	FILCH=$$PWD/bin/filch testbed/benchmarks/slowlinks/devices
 
-fair: ## fair shares in virtual time at full size: shares, short jobs, traffic, starvation (a minute); FROM is the seed
-	$(GO) test ./testbed/sim -count=1 -timeout 0 -v -run "TestJobsShare|TestShortJobs|TestSmallHome|TestNoJobStarves" -full -from $(FROM)
+hosts: ## "filch add", "upgrade" and "remove" with sshd and systemd on bare machines, in namespaces (root, openssh-server, busybox-static; some minutes)
+	FILCH_HOSTS=1 $(GO) test -tags system,nightly -count=1 -v -timeout 30m -skip TestGuide ./testbed/tests/addhosts
 
-plant: ## each planted fault must be found by its test
-	FILCH_PLANT=1 $(GO) test -tags system -count=1 -v -timeout 30m ./testbed/tests/plantedfaults/
+guide: ## the commands of the README and the guide, as they are written; SCRIPTS (all) selects some of testbed/guide/scripts (root, what "make hosts" needs, Docker, jq, r-base-core, python3-sklearn; 20 minutes)
+	FILCH_HOSTS=1 FILCH_GUIDE="$(SCRIPTS)" $(GO) test -tags system -count=1 -v -p 1 -timeout 60m -run TestGuide ./testbed/tests/addhosts ./testbed/guide ./testbed/tests/compose
 
-gossip-sim: ## the cluster's simulations at full size, 20 seeds (half an hour of two cores)
-	GOSSIP_SIM=1 GOGC=300 $(GO) test -tags system,nightly -count=1 -v -timeout 2h -run TestSim ./gossip
+guests: ## the README's commands as an ordinary user, with Debian machines under QEMU; CASES selects some of user, sudo, no-userns, ssh and nfs (root, Debian, a quiet machine; under an hour)
+	for case in $(or $(CASES),user sudo no-userns ssh nfs); do testbed/tests/guests/check $$case || exit; done
 
-cover: ## coverage of the tests, in bin/cover.html
-	mkdir -p bin
-	$(GO) test -tags system -coverprofile=bin/cover.out ./...
-	$(GO) tool cover -html=bin/cover.out -o bin/cover.html
-	$(GO) tool cover -func=bin/cover.out | tail -n 1
+page: ## the page of "filch web" in a browser: every view, keys, contrast, with real nodes and with 1,000 (Chromium)
+	$(GO) test -tags system ./cmd/filch ./cmd/filch/page -count=1 -v -run 'ThePage|OtherSites'
+
+arm64: ## a WebAssembly program on a node of this processor and one of arm64 (qemu-user; minutes)
+	FILCH_ARM64=build $(GO) test -tags system,nightly -count=1 -v -timeout 30m -run TwoProcessors ./testbed/compat
+
+installs: ## an armv7 node under qemu-user beside one of this processor, a job with the installed Debian package, and 32-bit programs in a view (root, qemu-user; minutes)
+	FILCH_ARMV7=build FILCH_PACKAGE=build $(GO) test -tags system,nightly -count=1 -v -timeout 60m -run 'Armv7|DebianPackage' ./testbed/compat
+	FILCH_CALL32=build $(GO) test -tags system,nightly -count=1 -v -run 32Bits ./exec/view ./exec/input
+
+## Test --carry
+
+carried: ## files follow commands to nodes that share nothing: daily work, speed, and nodes killed, disks full (root; some minutes)
+	FILCH_CARRIED=1 $(GO) test -tags system -count=1 -v -timeout 60m ./testbed/tests/carry
+
+recipes: ## the recipes of docs/guide/tools.md with the real tools, on a node that lacks them; RECIPES (all) selects some (root; two minutes)
+	FILCH_RECIPES="$(RECIPES)" $(GO) test -tags system -count=1 -v -timeout 30m -run TestToolRecipes ./testbed/tests/carry
+
+differential: ## SCENARIOS (2000) sets of file operations, from SEED on, must end with --carry as they could have locally, in each of MODES (run,submit) (root; 20 minutes)
+	FILCH_DIFFERENTIAL=$(SCENARIOS) FILCH_DIFFERENTIAL_SEED=$(SEED) FILCH_DIFFERENTIAL_MODE=$(MODES) $(GO) test -tags system -count=1 -v -timeout 0 -run 'TestCarried|TestInputsThatChange' ./testbed/differential
+
+differential-home: ## the differential test with filch submit --home (root; half an hour)
+	$(MAKE) differential MODES=home
+
+differential-copies: ## the differential test with filch submit --home --copies (root; under an hour)
+	$(MAKE) differential MODES=copies
+
+differential-fs: ## FS_SCENARIOS (200) seeds of the differential test on each of ext4 with coarse timestamps, btrfs, XFS and tmpfs (root, btrfs-progs, xfsprogs)
+	for fs in coarse btrfs xfs tmpfs; do FILCH_DIFFERENTIAL_FS=$$fs $(MAKE) differential SCENARIOS=$(FS_SCENARIOS) || exit; done
+
+differential-nfs: ## FS_SCENARIOS (200) seeds of the differential test on NFSv4, in a virtual machine (root, Debian, QEMU)
+	FILCH_DIFFERENTIAL=$(FS_SCENARIOS) FILCH_DIFFERENTIAL_SEED=$(SEED) testbed/differential/nfs-guest
+
+## Measure
 
 figures: ## the measurements of docs/reference/benchmarks.md, in bin/figures; FIGURES selects some; LUA as for distcc (root, Docker, a quiet machine; two hours)
 	LUA="$(LUA)" testbed/benchmarks/figures.sh $(FIGURES)
 
-peers: ## stealing between two real nodes, on loopback and over a line of 10 ms (root)
-	cd testbed/benchmarks/rivals && $(GO) build -o bin/peers ./peers && bin/peers && bin/peers -delay 10ms -only spin,first
+compare: ## filch beside xargs, GNU parallel, dask, goroutine pools: writes the comparison in docs/reference/benchmarks.md (some ten minutes)
+	cd testbed/benchmarks/rivals && $(GO) run . -only compare -rounds 5 -tasks 2000000 -docs ../../../docs/reference/benchmarks.md -plot ../../../docs/reference/comparison.svg
+
+compare-quick: ## whether all contests of compare run; measures nothing (a minute)
+	cd testbed/benchmarks/rivals && $(GO) run . -only compare -quick
 
 bench: ## filch beside its rivals in one run, as ratios (some minutes)
 	cd testbed/benchmarks/rivals && $(GO) run .
+
+peers: ## stealing between two real nodes, on loopback and over a line of 10 ms (root)
+	cd testbed/benchmarks/rivals && $(GO) build -o bin/peers ./peers && bin/peers && bin/peers -delay 10ms -only spin,first
 
 forks: ## recursion that forks at every step beside the same without forks, oneTBB, and a call to another node beside a stream (minutes, on a quiet machine)
 	$(GO) run ./testbed/benchmarks/forks
@@ -136,12 +257,6 @@ embedding: ## what each Define adds to a program, and the heap over ten million 
 
 graphs: ## stencil and butterfly graphs on two processes, beside dask if it is installed: the shortest task with 50 % efficiency (under two minutes, on a quiet machine)
 	$(GO) run ./testbed/benchmarks/graphs
-
-compare: ## filch beside xargs, GNU parallel, dask, goroutine pools: writes the comparison in docs/reference/benchmarks.md (some ten minutes)
-	cd testbed/benchmarks/rivals && $(GO) run . -only compare -rounds 5 -tasks 2000000 -docs ../../../docs/reference/benchmarks.md -plot ../../../docs/reference/comparison.svg
-
-compare-quick: ## whether all contests of compare run; measures nothing (a minute)
-	cd testbed/benchmarks/rivals && $(GO) run . -only compare -quick
 
 rates: ## how fast commands start, beside xargs -P and GNU parallel (some minutes)
 	testbed/benchmarks/rates.sh
@@ -162,17 +277,15 @@ metered: build ## the traffic of idle metered nodes among 3 and 20 nodes, and ho
 	FILCH=bin/filch testbed/benchmarks/metered/measure 3
 	FILCH=bin/filch testbed/benchmarks/metered/measure 20 4
 
-uts: ## UTS T1, T3 and T1L over 1, 2 and 4 nodes, exact, also when nodes are killed and added (minutes)
-	$(GO) test -tags system ./examples/uts -count=1 -timeout 0 -v -run TestTheCountIsExact -long
+unequal: ## jobs on machines of different speeds: simulated, then on three real nodes beside Dask and GNU parallel; BINARY selects another filch (root; 20 minutes)
+	$(GO) test ./testbed/sim -count=1 -timeout 0 -v -run 'TestASlowMachine|TestALongJob|TestTasksThatMayRunTwice|TestHeavyTails' -full
+	FILCH_UNEQUAL=1 FILCH_UNEQUAL_BINARY="$(BINARY)" $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/benchmarks/unequal
 
-netns: ## 20 nodes in network namespaces, with what can happen to them (root; some minutes)
-	FILCH_NETNS=20 $(GO) test -tags system -count=1 -v -timeout 12m ./testbed/tests/membership
+crowd: ## CROWD (100) real nodes beside as many Serf agents: forming, idling, a job, failures; ROWS selects measurements, BINARY another filch (root; some minutes)
+	FILCH_CROWD=$(CROWD) FILCH_CROWD_ROWS="$(ROWS)" FILCH_CROWD_BINARY="$(BINARY)" $(GO) test -tags system -count=1 -v -timeout 0 -run TestCrowd ./testbed/benchmarks/largecluster
 
-wan: ## two sites of real nodes over a long line: delay, loss, a rate, address translation, no UDP (root; some minutes)
-	FILCH_WAN=full $(GO) test -tags system -count=1 -v -timeout 30m ./testbed/wan/...
-
-carried: ## files follow commands to nodes that share nothing: daily work, speed, and nodes killed, disks full (root; some minutes)
-	FILCH_CARRIED=1 $(GO) test -tags system -count=1 -v -timeout 60m ./testbed/tests/carry
+many-jobs: ## CPU and memory of real nodes for 400 and 4,000 waiting jobs and for a million tasks; ROWS and BINARY as for crowd (root; two minutes)
+	FILCH_MANY_JOBS=1 FILCH_CROWD_ROWS="$(ROWS)" FILCH_CROWD_BINARY="$(BINARY)" $(GO) test -tags system -count=1 -v -timeout 0 -run TestManyJobs ./testbed/benchmarks/largecluster
 
 carry-speed: ## what --carry costs, as a table: a build, single commands, many results, large and small files, each beside the same without it (root; some minutes)
 	FILCH_CARRIED=1 $(GO) test -tags system -count=1 -v -timeout 60m -run 'TestSpeed$$' ./testbed/tests/carry
@@ -188,98 +301,13 @@ lines: build ## what --carry costs over slow links, as tables: cold starts, jobs
 distcc: ## a build of Lua's interpreter with filch and with distcc; LUA is the directory with its C files (root; two minutes)
 	FILCH_CARRIED=1 FILCH_LUA=$(LUA) $(GO) test -tags system -count=1 -v -timeout 30m -run TestBesideDistcc ./testbed/tests/carry
 
-recipes: ## the recipes of docs/guide/tools.md with the real tools, on a node that lacks them; RECIPES (all) selects some (root; two minutes)
-	FILCH_RECIPES="$(RECIPES)" $(GO) test -tags system -count=1 -v -timeout 30m -run TestToolRecipes ./testbed/tests/carry
-
-differential: ## SCENARIOS (2000) sets of file operations, from SEED on, must end with --carry as they could have locally, in each of MODES (run,submit) (root; 20 minutes)
-	FILCH_DIFFERENTIAL=$(SCENARIOS) FILCH_DIFFERENTIAL_SEED=$(SEED) FILCH_DIFFERENTIAL_MODE=$(MODES) $(GO) test -tags system -count=1 -v -timeout 0 -run 'TestCarried|TestInputsThatChange' ./testbed/differential
-
-differential-home: ## the differential test with filch submit --home (root; half an hour)
-	$(MAKE) differential MODES=home
-
-differential-copies: ## the differential test with filch submit --home --copies (root; under an hour)
-	$(MAKE) differential MODES=copies
-
-differential-fs: ## 200 seeds of the differential test on each of ext4 with coarse timestamps, btrfs, XFS and tmpfs (root, btrfs-progs, xfsprogs)
-	for fs in coarse btrfs xfs tmpfs; do FILCH_DIFFERENTIAL_FS=$$fs $(MAKE) differential SCENARIOS=200 || exit; done
-
-differential-nfs: ## 200 seeds of the differential test on NFSv4, in a virtual machine (root, Debian, QEMU)
-	FILCH_DIFFERENTIAL=200 FILCH_DIFFERENTIAL_SEED=$(SEED) testbed/differential/nfs-guest
-
-chaos: ## ROUNDS (50) rounds of lost, sleeping and cut off machines against real nodes at work, from SEED on: with commands, with functions, with short outages, with submitted jobs, and with automatic takeovers (root)
-	FILCH_CHAOS=$(ROUNDS) FILCH_CHAOS_SEED=$(SEED) $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/tests/chaos
-
-churn: ## a job with replicas loses its home node for good every two minutes, LOSSES (10) times, while workers come and go (root)
-	FILCH_CHURN=$(or $(LOSSES),10) $(GO) test -tags system -count=1 -v -timeout 0 -run TestChurn ./testbed/tests/chaos
-
-soak: ## one cluster ages through JOBS (10000) mixed jobs from SEED while MEMBERS (one for 50 jobs) come and go; "go doc ./testbed/tests/soak" has more variables (root; 40 minutes)
-	FILCH_SOAK=$(or $(MODE),measure) FILCH_SOAK_SEED=$(SEED) FILCH_SOAK_JOBS="$(JOBS)" FILCH_SOAK_MEMBERS="$(MEMBERS)" FILCH_SOAK_DURATION="$(DURATION)" \
-		FILCH_SOAK_KINDS="$(KINDS)" FILCH_SOAK_BINARY="$(BINARY)" $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/tests/soak
-
-hosts: ## "filch add", "upgrade" and "remove" with sshd and systemd on bare machines, in namespaces (root, openssh-server, busybox-static; some minutes)
-	FILCH_HOSTS=1 $(GO) test -tags system,nightly -count=1 -v -timeout 30m -skip TestGuide ./testbed/tests/addhosts
-
-guide: ## the commands of the README and the guide, as they are written; SCRIPTS (all) selects some of testbed/guide/scripts (root, what "make hosts" needs, Docker, jq, r-base-core, python3-sklearn; 20 minutes)
-	FILCH_HOSTS=1 FILCH_GUIDE="$(SCRIPTS)" $(GO) test -tags system -count=1 -v -p 1 -timeout 60m -run TestGuide ./testbed/tests/addhosts ./testbed/guide ./testbed/tests/compose
-
-guests: ## the README's commands as an ordinary user, with Debian machines under QEMU; CASES selects some of user, sudo, no-userns, ssh and nfs (root, Debian, a quiet machine; under an hour)
-	for case in $(or $(CASES),user sudo no-userns ssh nfs); do testbed/tests/guests/check $$case || exit; done
-
-racks: ## real nodes in three racks: what crosses racks, and who waits for whom (root; some minutes)
-	FILCH_RACKS=3 $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/tests/racks
-
-shares: ## how jobs divide 16 workers or four GPUs of real nodes, also beside long commands, after faults and with older releases (root; some minutes)
-	FILCH_SHARES=1 $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/tests/fairshares
-
-unequal: ## jobs on machines of different speeds: simulated, then on three real nodes beside Dask and GNU parallel; BINARY selects another filch (root; 20 minutes)
-	$(GO) test ./testbed/sim -count=1 -timeout 0 -v -run 'TestASlowMachine|TestALongJob|TestTasksThatMayRunTwice|TestHeavyTails' -full
-	FILCH_UNEQUAL=1 FILCH_UNEQUAL_BINARY="$(BINARY)" $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/benchmarks/unequal
-
-crowd: ## CROWD (100) real nodes beside as many Serf agents: forming, idling, a job, failures; ROWS selects measurements, BINARY another filch (root; some minutes)
-	FILCH_CROWD=$(CROWD) FILCH_CROWD_ROWS="$(ROWS)" FILCH_CROWD_BINARY="$(BINARY)" $(GO) test -tags system -count=1 -v -timeout 0 -run TestCrowd ./testbed/benchmarks/largecluster
-
-many-jobs: ## CPU and memory of real nodes for 400 and 4,000 waiting jobs and for a million tasks; ROWS and BINARY as for crowd (root; two minutes)
-	FILCH_MANY_JOBS=1 FILCH_CROWD_ROWS="$(ROWS)" FILCH_CROWD_BINARY="$(BINARY)" $(GO) test -tags system -count=1 -v -timeout 0 -run TestManyJobs ./testbed/benchmarks/largecluster
-
-decide: ## Decide in worlds that drift: how often right, regret, beside simple rules; where it breaks
-	$(GO) test ./testbed/decide -count=1 -v
-
 offload: ## a gateway with failing peers, overload, slow links and a battery: in virtual time, then with real processes (root, a quiet machine)
-	$(GO) test -tags system,nightly ./node/nodetest -count=1 -v -run 'Outages|HealthyPeer' -gateway-seeds 10
+	$(GO) test -tags system,nightly ./node/nodetest -count=1 -v -run 'Outages|HealthyPeer' -gateway-seeds $(GATEWAY_SEEDS)
 	FILCH_OFFLOAD=1 $(GO) test -tags system ./examples/offload -count=1 -v -run RealProcesses
-	FILCH_OFFLOAD=rivals $(GO) test -tags system,nightly ./testbed/benchmarks/gateway -count=1 -v -timeout 30m -seeds 10 -rivals
-
-gateways: ## Offload on 200 random gateways in virtual time, beside always local and always remote; FROM is the first seed (three minutes)
-	GOGC=400 $(GO) test ./testbed/benchmarks/gateway/random -count=1 -cpu 1 -timeout 0 -v -gateways 200 -from $(FROM)
+	FILCH_OFFLOAD=rivals $(GO) test -tags system,nightly ./testbed/benchmarks/gateway -count=1 -v -timeout 30m -seeds $(GATEWAY_SEEDS) -rivals
 
 python: build ## the Python library: scripts beside process pools, CPython's and joblib's tests, then its speed beside Dask and loky (root, a quiet machine, 25 minutes; python3-distributed, python3-sklearn, python3-pytest, libpython3.11-testsuite)
 	FILCH_PYTHON=/usr/bin/python3 bin/filch python cmd/filch/python/tests/differential.py
 	FILCH_PYTHON=/usr/bin/python3 bin/filch python cmd/filch/python/tests/conformance.py
 	FILCH_PYTHON=/usr/bin/python3 bin/filch python cmd/filch/python/tests/measure.py
 	FILCH=$$PWD/bin/filch CORES=2 testbed/benchmarks/slowlinks/measure wifi executor
-
-page: ## the page of "filch web" in a browser: every view, keys, contrast, with real nodes and with 1,000 (Chromium)
-	$(GO) test -tags system ./cmd/filch ./cmd/filch/page -count=1 -v -run 'ThePage|OtherSites'
-
-answers: ## GNU parallel is asked whether the answers that tests expect are its own (needs parallel)
-	FILCH_ASK_PARALLEL=1 $(GO) test -tags system ./cmd/filch ./cmd/filch/parallel -count=1 -v -run 'Oracle|LikeParallel'
-
-testbed: build ## RACKS (3) racks of PERRACK (3) nodes in containers, and leave them running; testbed-down removes them (Docker)
-	bin/filch testbed up --racks $(RACKS) --nodes $(PERRACK) --dir bin/testbed
-
-testbed-down: ## end what testbed started
-	bin/filch testbed down --dir bin/testbed
-
-arm64: ## a WebAssembly program on a node of this processor and one of arm64 (qemu-user; minutes)
-	FILCH_ARM64=build $(GO) test -tags system,nightly -count=1 -v -timeout 30m -run TwoProcessors ./testbed/compat
-
-installs: ## an armv7 node under qemu-user beside one of this processor, a job with the installed Debian package, and 32-bit programs in a view (root, qemu-user; minutes)
-	FILCH_ARMV7=build FILCH_PACKAGE=build $(GO) test -tags system,nightly -count=1 -v -timeout 60m -run 'Armv7|DebianPackage' ./testbed/compat
-	FILCH_CALL32=build $(GO) test -tags system,nightly -count=1 -v -run 32Bits ./exec/view ./exec/input
-
-ci: ## what every change has to pass
-	.ci/run
-
-clean: ## remove what these targets made; a testbed ends first, as its containers know it by its directory
-	-test ! -e bin/testbed/docker-compose.yml || bin/filch testbed down --dir bin/testbed
-	rm -rf bin

@@ -3,10 +3,13 @@
 package gossip
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
+	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -278,7 +281,11 @@ func TestSimSurplusBecomesKnown(t *testing.T) {
 func TestSimLossIsNotFailure(t *testing.T) {
 	seeds, span, n := 1, 2*time.Minute, 20
 	if simulateAll() {
-		seeds, span, n = 20, 30*time.Minute, 50
+		span, n = 30*time.Minute, 50
+		var err error
+		if seeds, err = strconv.Atoi(cmp.Or(os.Getenv("GOSSIP_SEEDS"), "20")); err != nil {
+			t.Fatal("GOSSIP_SEEDS: ", err)
+		}
 	}
 	for seed := range uint64(seeds) {
 		inBubble(t, 100+seed, n, func(w *world) {

@@ -22,21 +22,21 @@ all=(readme compare startup forks peers wan graphs racks crowd churn shares uneq
 # system_test PACKAGE PATTERN runs the tests of a package in testbed whose names match the pattern.
 system_test() { go test -tags system,nightly -count=1 -v -timeout 0 -run "$2" "./testbed/$1"; }
 
-measure_readme() { FILCH_HOSTS=1 system_test hosts TestTheReadmesTranscript; }
+measure_readme() { FILCH_HOSTS=1 system_test tests/addhosts TestTheReadmesTranscript; }
 measure_compare() { make compare; }
 measure_startup() { make startup; }
 measure_peers() { make peers; }
 measure_wan() { FILCH_WAN=full FILCH_WAN_ROUNDS=3 system_test wan TestFarSitesAreWorthIt; }
 measure_graphs() { make graphs; }
-measure_racks() { FILCH_RACKS=3 system_test racks TestRealNodesStealNearFirst; }
+measure_racks() { FILCH_RACKS=3 system_test tests/racks TestRealNodesStealNearFirst; }
 measure_crowd() { make crowd CROWD=100 ROWS=form,idle,power-cut; }
 measure_churn() { make churn LOSSES=3; }
-measure_unequal() { FILCH_UNEQUAL=1 system_test unequal .; }
+measure_unequal() { FILCH_UNEQUAL=1 system_test benchmarks/unequal .; }
 measure_distcc() { make distcc LUA="${LUA:?set it to the directory with the C files of Lua}"; }
 measure_wasm() { testbed/benchmarks/wasm.sh "$FILCH"; }
-measure_offload() { FILCH_OFFLOAD=rivals system_test gateway TestWithRealProcesses; }
+measure_offload() { FILCH_OFFLOAD=rivals system_test benchmarks/gateway TestWithRealProcesses; }
 measure_polite() { go run ./testbed/benchmarks/ownerspeed -filch "$FILCH" -only speed,baseline; }
-measure_netns() { FILCH_NETNS=20 system_test netns TestNamespaces; }
+measure_netns() { FILCH_NETNS=20 system_test tests/membership TestNamespaces; }
 measure_reload() { go test ./node/home -run - -bench AMillionTasks; }
 
 measure_forks() {
@@ -45,13 +45,13 @@ measure_forks() {
 }
 
 measure_shares() {
-	FILCH_SHARES='two home nodes' system_test shares TestRealNodesShareTheClusterFairly
-	FILCH_SHARES=1 system_test shares TestASmallJobGetsItsShare
-	FILCH_SHARES=1 system_test shares TestRealNodesShareGPUsFairly
+	FILCH_SHARES='two home nodes' system_test tests/fairshares TestRealNodesShareTheClusterFairly
+	FILCH_SHARES=1 system_test tests/fairshares TestASmallJobGetsItsShare
+	FILCH_SHARES=1 system_test tests/fairshares TestRealNodesShareGPUsFairly
 }
 
 measure_carry() {
-	FILCH_CARRIED=1 system_test carried 'TestSpeed$|TestFilesOnTheirWayToANewHome|TestAJobFinishesWithoutTheLaptop'
+	FILCH_CARRIED=1 system_test tests/carry 'TestSpeed$|TestFilesOnTheirWayToANewHome|TestAJobFinishesWithoutTheLaptop'
 }
 
 measure_lines() {
