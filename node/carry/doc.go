@@ -69,9 +69,9 @@
 // file is never half written under its final name, and a full disk changes nothing. Commit then checks that each file
 // is as the command saw it and is not in use (folder/commit.go), and replaces the files in steps that can be undone
 // (package replace). Deletions come afterwards, so that a moved file always exists under one of its names
-// (folder/moves.go). They are applied only if the command succeeded or has rewritten a file. After a conflict nothing
-// has changed, and the command can run at home. If it cannot, Commit applies what it can, and saves a conflicting file
-// under another name.
+// (folder/moves.go). They are applied only if the command succeeded or has rewritten a file, because they may be part of
+// that change, as with a database and its journal. After a conflict nothing has changed, and the command can run at home.
+// If it cannot, Commit applies what it can, and saves a conflicting file under another name.
 //
 // A durable job must record an outcome before its files change. Commit then only checks the changes and hands them to
 // a Queue, and Folder.Take writes them later with the same code.
@@ -85,7 +85,9 @@
 //
 // A command can learn from its descriptor that a file is empty. An append therefore conflicts if the command saw an
 // empty file, wrote several lines, and began with the line with which the file begins by now. On a peer that copies the
-// whole directory, this is the only check of appends.
+// whole directory, this is the only check of appends. Calls of tell and fstat cannot count as reading the file, because
+// libraries make them for every append. Neither can a directory listing, because interpreters list directories when
+// they start.
 //
 // If a command may not run at home, a default ACL is applied to the permissions that the program requested. That misses
 // a chmod to the mode that the umask gives. The request is unknown if the program first tested for the name or created
