@@ -249,12 +249,12 @@ func (c *Config) check() error {
 		return errors.New("mdns: other nodes cannot discover a node that does not listen; set a listen address too")
 	}
 	for _, l := range c.Listen {
-		if err := CheckListen(l); err != nil {
+		if err := checkListen(l); err != nil {
 			return fmt.Errorf("listen: %w", err)
 		}
 	}
 	if c.ControlListen != "" {
-		if err := CheckListen(c.ControlListen); err != nil {
+		if err := checkListen(c.ControlListen); err != nil {
 			return fmt.Errorf("control listen: %w", err)
 		}
 		if strings.HasPrefix(c.ControlListen, gossiphost.Private+":") {
@@ -274,11 +274,8 @@ func (c *Config) check() error {
 	return checkLabels(c.Labels)
 }
 
-// CheckListen returns an error if s is not a valid HOST:PORT address for Config.Listen. HOST must be an IP address,
-// "localhost", "private", or empty for all addresses.
-//
-// Deprecated: Only the filch command needs it.
-func CheckListen(s string) error {
+// checkListen returns an error if s is not a valid HOST:PORT address to listen on.
+func checkListen(s string) error {
 	host, port, err := net.SplitHostPort(s)
 	if err != nil {
 		return fmt.Errorf("%q is not HOST:PORT (an IPv6 address goes in brackets, as in [::1]:7447)", clipForError(s))

@@ -72,18 +72,6 @@ func readIdentity(dir *datadir.Dir, invited *identity.Secret) (nodeIdentity, err
 // ErrDataDirInUse is wrapped by the error for a data directory that another node is using.
 var ErrDataDirInUse = datadir.ErrInUse
 
-// ChangeOver locks the data directory at path in preparation for giving its node a join string. If a node is using
-// the directory, the error identifies that node.
-//
-// Call end to unlock the directory. If joins is true and the node has never met another member, end discards the node's
-// own cluster, so that it can join a new one. Otherwise the stored cluster remains, and the node refuses to start with
-// a join string for a different cluster.
-//
-// Deprecated: Only the filch command needs it.
-func ChangeOver(path string) (end func(joins bool) error, err error) {
-	return datadir.LockForHandover(path)
-}
-
 // A joinInfo holds the combined contents of all join strings.
 type joinInfo struct {
 	secret *identity.Secret // nil without a join string
@@ -120,18 +108,6 @@ func parseJoinStrings(texts []string) (joinInfo, error) {
 		}
 	}
 	return all, nil
-}
-
-// InvitedTo returns the public ID of the cluster that the join strings are for, as [Node.About] reports it. It returns
-// an error if a string is invalid, or if they are for different clusters.
-//
-// Deprecated: Only the filch command needs it.
-func InvitedTo(joinStrings []string) (cluster string, err error) {
-	i, err := parseJoinStrings(joinStrings)
-	if err != nil || i.secret == nil {
-		return "", err
-	}
-	return i.secret.Cluster().ID(), nil
 }
 
 // JoinString returns the string with which another node can join this node's cluster; see Config.Join. It contains the

@@ -6,9 +6,7 @@ import (
 	"iter"
 	"time"
 
-	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/node/home"
-	"github.com/filchsched/filch/steal/core"
 )
 
 // A Job is a set of tasks that were submitted to a node together. Its methods wait for the job, cancel it, and return
@@ -71,90 +69,3 @@ func (j *Job) OpenOutput(index, stream int, from int64) (r io.ReadCloser, n int6
 
 // Durable reports whether the job survives a restart of its node.
 func (j *Job) Durable() bool { return j.inner().Durable() }
-
-// Deprecated: Abandon is internal wiring.
-func (j *Job) Abandon() { j.inner().Abandon() }
-
-// Deprecated: Anew is internal wiring.
-func (j *Job) Anew(index int) bool { return j.inner().Anew(index) }
-
-// Deprecated: Await is internal wiring.
-func (j *Job) Await(ctx context.Context) error { return j.inner().Await(ctx) }
-
-// Deprecated: Begins is internal wiring.
-func (j *Job) Begins() time.Time { return j.inner().Begins() }
-
-// Deprecated: Body is internal wiring.
-func (j *Job) Body(index int) ([]byte, error) { return j.inner().Body(index) }
-
-// Deprecated: Cancellation is internal wiring.
-func (j *Job) Cancellation() Cancelled { return j.inner().Cancellation() }
-
-// Deprecated: Continue is internal wiring.
-func (j *Job) Continue(ctx context.Context) error { return j.inner().Continue(ctx) }
-
-// Deprecated: Counted is internal wiring.
-func (j *Job) Counted(index int, start, n uint32) bool { return j.inner().Counted(index, start, n) }
-
-// Deprecated: Failures is internal wiring.
-func (j *Job) Failures() (first []TaskOutcome, latest time.Time) { return j.inner().Failures() }
-
-// Deprecated: Files is internal wiring.
-func (j *Job) Files() []home.KeptFile { return j.inner().Files() }
-
-// Deprecated: Follows is internal wiring.
-func (j *Job) Follows() bool { return j.inner().Follows() }
-
-// Deprecated: Halt is internal wiring.
-func (j *Job) Halt(on bool) { j.inner().Halt(on) }
-
-// Deprecated: Halted is internal wiring.
-func (j *Job) Halted() bool { return j.inner().Halted() }
-
-// Deprecated: Has is internal wiring.
-func (j *Job) Has(bodies [][]byte, same func(have, want []byte) bool) bool {
-	return j.inner().Has(bodies, same)
-}
-
-// Deprecated: HasOutput is internal wiring.
-func (j *Job) HasOutput() bool { return j.inner().HasOutput() }
-
-// Deprecated: Header is internal wiring.
-func (j *Job) Header() []byte { return j.inner().Header() }
-
-// Deprecated: Hold is internal wiring.
-func (j *Job) Hold(n int) { j.inner().Hold(n) }
-
-// Deprecated: KeepFiles is internal wiring.
-func (j *Job) KeepFiles(ctx context.Context, files []home.KeptFile) error {
-	return j.inner().KeepFiles(ctx, files)
-}
-
-// Deprecated: Left is internal wiring.
-func (j *Job) Left(running int) (l home.Left, ok bool) { return j.inner().Left(running) }
-
-// Deprecated: Links is internal wiring.
-func (j *Job) Links() (waits string, stuck bool) { return j.inner().Links() }
-
-// Deprecated: NameFiles is internal wiring.
-func (j *Job) NameFiles(files ...home.KeptFile) (done <-chan struct{}) {
-	return j.inner().NameFiles(files...)
-}
-
-// Deprecated: Needs is internal wiring.
-func (j *Job) Needs() task.Resources { return j.inner().Needs() }
-
-// Deprecated: OutputsCut is internal wiring.
-func (j *Job) OutputsCut() int { return j.inner().OutputsCut() }
-
-// Deprecated: Paused is internal wiring.
-func (j *Job) Paused() string { return j.inner().Paused() }
-
-// Deprecated: Restored is internal wiring.
-func (j *Job) Restored() core.Restored { return j.inner().Restored() }
-
-// Deprecated: Terms is internal wiring.
-func (j *Job) Terms() core.Terms { return j.inner().Terms() }
-
-// Deprecated: Waits is internal wiring.
-func (j *Job) Waits() string { return j.inner().Waits() }

@@ -45,16 +45,6 @@ var ErrCancelled = home.ErrCancelled
 // ErrTooMany is wrapped by the errors for requests that exceed a limit, such as that on the tasks of a job.
 var ErrTooMany = home.ErrTooMany
 
-// MaxTasks is the maximum number of tasks in a job.
-//
-// Deprecated: Only the filch command needs it.
-const MaxTasks = home.MaxTasks
-
-// MaxJobs is the maximum number of unfinished jobs on a node.
-//
-// Deprecated: Only the filch command needs it.
-const MaxJobs = home.MaxJobs
-
 // Where restricts the nodes on which tasks may run. The zero value allows all nodes.
 type Where = control.Where
 
@@ -516,12 +506,4 @@ func (n *Node) Jobs() []*Job {
 		all = append(all, (*Job)(j))
 	}
 	return all
-}
-
-// CheckPlaces validates the labels that a job prefers, and the label key over which it spreads its tasks.
-//
-// Deprecated: Submitting the job returns the same error.
-func CheckPlaces(prefer []string, spread string) error {
-	_, err := fit.Terms(&control.Demands{Prefer: prefer, Spread: spread})
-	return err
 }

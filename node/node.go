@@ -73,13 +73,6 @@ type Node struct {
 // ErrEnded is the error for using a node that has stopped, or that was stopped before it was ready.
 var ErrEnded = home.ErrEnded
 
-// ErrCopied is wrapped by the error of a node that has stopped because an older node has the same identity, usually
-// after a data directory was copied. Restarting fails in the same way until the node gets a new identity. The error
-// message explains how to do that.
-//
-// Deprecated: Only the filch command needs it.
-var ErrCopied = gossip.ErrTwice
-
 // New validates the configuration and returns a node that has not started yet. Call [Node.Run] to start it. All errors
 // wrap [ErrConfig].
 func New(c Config) (*Node, error) {
@@ -150,12 +143,6 @@ func (n *Node) Run(ctx context.Context) error {
 // Ready returns a channel that is closed when the node is listening and its control socket answers. The node may not
 // have joined its cluster yet; see [Node.Joined]. The channel is never closed if the node fails to start.
 func (n *Node) Ready() <-chan struct{} { return n.ready }
-
-// Ending returns a channel that is closed when the node begins to shut down for any reason, before it announces its
-// departure.
-//
-// Deprecated: Only the filch command needs it.
-func (n *Node) Ending() <-chan struct{} { return n.stopping }
 
 // Done returns a channel that is closed when Run has returned.
 func (n *Node) Done() <-chan struct{} { return n.ended }

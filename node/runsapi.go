@@ -25,20 +25,6 @@ func (n *Node) registerRun(job *home.Stream, about session.About) (left func()) 
 	}
 }
 
-// Runs returns the current and recent "filch run" invocations that have this node as their home node, oldest first.
-//
-// Deprecated: Only the filch command needs it.
-func (n *Node) Runs() []control.Run {
-	all := []control.Run{}
-	if !n.isReady() {
-		return all
-	}
-	for _, k := range n.work.runs.All() {
-		all = append(all, k.View(n.config.Name, n.ID()))
-	}
-	return all
-}
-
 // Runs implements control.Backend.
 func (a api) Runs(ctx context.Context) ([]control.Run, error) {
 	if err := a.checkReady(); err != nil {

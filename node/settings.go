@@ -18,13 +18,6 @@ import (
 	"github.com/filchsched/filch/node/internal/outputfiles"
 )
 
-// Settings holds a node's settings by name, such as "listen" or "data-dir", as read from flags, the environment or a
-// file. Each setting records its source, so that an error can point to it. The zero value is empty and ready to use.
-// Settings is not safe for concurrent use.
-//
-// Deprecated: Only the filch command needs it.
-type Settings struct{ values map[string]settingValue }
-
 // A settingValue holds the values that one source gives for a setting.
 type settingValue struct {
 	values []string
@@ -157,7 +150,7 @@ func parseDays(s string) (time.Duration, error) {
 
 func setListen(c *Config, v []string) error {
 	for _, l := range v {
-		if err := CheckListen(l); err != nil {
+		if err := checkListen(l); err != nil {
 			return err
 		}
 	}
@@ -239,7 +232,7 @@ func (s Settings) Over(under Settings) Settings {
 // and FILCH_JOIN_FILE is an error. "filch testbed" passes its settings to a program in this way.
 func ConfigFromEnvironment() (Config, error) {
 	var c Config
-	settings := EnvironmentSettings(os.LookupEnv)
+	settings := environmentSettings(os.LookupEnv)
 	if _, where, isSet := settings.Said("join-file"); isSet {
 		return c, fmt.Errorf("%s: only the filch program reads this file; put the join string into FILCH_JOIN", where)
 	}
@@ -247,11 +240,8 @@ func ConfigFromEnvironment() (Config, error) {
 	return c, err
 }
 
-// EnvironmentSettings reads settings from the environment variables that begin with FILCH_. For example, FILCH_DATA_DIR
-// sets data-dir. Empty variables are ignored. lookup is usually os.LookupEnv.
-//
-// Deprecated: Only the filch command needs it.
-func EnvironmentSettings(lookup func(string) (string, bool)) Settings {
+// environmentSettings reads settings from the environment variables that begin with FILCH_, and ignores empty ones.
+func environmentSettings(lookup func(string) (string, bool)) Settings {
 	var s Settings
 	for _, to := range settings() {
 		variable := "FILCH_" + strings.ToUpper(strings.ReplaceAll(to.name, "-", "_"))
@@ -275,11 +265,8 @@ const maxSettingsFile = 1 << 20
 // change it.
 const settingsFormat = 1
 
-// FileSettings reads settings from a TOML file with the names of the settings as keys. Labels may be given either in
-// the list "label" or in the table "labels". An unknown key is an error.
-//
-// Deprecated: Only the filch command needs it.
-func FileSettings(path string) (Settings, error) {
+// fileSettings reads settings from a TOML file. An unknown key is an error.
+func fileSettings(path string) (Settings, error) {
 	text, err := datadir.ReadFile(path, maxSettingsFile)
 	if err != nil {
 		return Settings{}, err

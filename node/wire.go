@@ -51,13 +51,6 @@ func announcedAddrs(addrs []multiaddr.Multiaddr) []string {
 // DefaultPort is the UDP and TCP port on which "filch up" listens by default.
 const DefaultPort = host.DefaultPort
 
-// PrivateListen returns a HOST:PORT address for each of this machine's current addresses that is not routed on the
-// Internet, or for the loopback address if there are none. In Config.Listen, "private:PORT" stands for the same
-// addresses, and also for those that the machine gets later.
-//
-// Deprecated: Only the filch command needs it.
-func PrivateListen(port int) ([]string, error) { return host.PrivateListen(port) }
-
 // openWire opens the node's port. dir is nil if there is no data directory.
 func openWire(n *Node, dir *datadir.Dir) (netTransport, error) {
 	if open := n.config.inMemory; open != nil {

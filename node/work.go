@@ -360,25 +360,19 @@ func (w *work) closeFunctions() {
 }
 
 // Session implements control.Backend.
-func (a api) Session(ctx context.Context, conn net.Conn) error { return a.node.Session(ctx, conn) }
+func (a api) Session(ctx context.Context, conn net.Conn) error { return a.node.serveSession(ctx, conn) }
 
 // Files implements control.Backend.
-func (a api) Files(ctx context.Context, conn net.Conn) error { return a.node.Files(ctx, conn) }
+func (a api) Files(ctx context.Context, conn net.Conn) error { return a.node.serveFiles(ctx, conn) }
 
-// Files serves a connection from a "filch run" process that offers files to peers. It waits for one peer and relays the
-// data between the two. Files closes conn before it returns.
-//
-// Deprecated: Only the filch command needs it.
-func (n *Node) Files(ctx context.Context, conn net.Conn) error {
+// serveFiles relays files between a "filch run" process and one peer. It closes conn before it returns.
+func (n *Node) serveFiles(ctx context.Context, conn net.Conn) error {
 	defer conn.Close()
 	return n.whenReady(ctx, func() error { return n.work.transfers.HandOver(ctx, conn) })
 }
 
-// Session serves a connection from a "filch run" process that uses this node as its job's home node, until the run ends
-// or ctx is done. Session closes conn before it returns.
-//
-// Deprecated: Only the filch command needs it.
-func (n *Node) Session(ctx context.Context, conn net.Conn) error {
+// serveSession serves a "filch run" process that uses this node as its home node. It closes conn before it returns.
+func (n *Node) serveSession(ctx context.Context, conn net.Conn) error {
 	if !n.isReady() {
 		conn.Close()
 		return errNotReady
@@ -407,14 +401,6 @@ func (n *Node) earlierProcessJobID(number uint64) (core.JobID, bool) {
 func (w *work) countTasksOnPeers(ctx context.Context, id core.JobID) (tasks uint64, err error) {
 	err = w.driver.Ask(ctx, func(c *core.Core) { tasks = c.Away(id) })
 	return tasks, err
-}
-
-// Guest refuses a connection from a "filch run" of the first release, which then runs its commands by itself.
-//
-// Deprecated: Only the filch command needs it.
-func (n *Node) Guest(_ context.Context, conn net.Conn) error {
-	conn.Close()
-	return errors.New(`this node does not support "filch run" from the first release of filch: upgrade the filch program that you ran`)
 }
 
 // cores returns the current number of cores for tasks.
