@@ -62,6 +62,15 @@ func TestThePageWithAThousandNodes(t *testing.T) {
 	}
 }
 
+// TestThePageCountsBusyCoresFromRunningTasks, so that its headline agrees with its chart although gossip is older.
+func TestThePageCountsBusyCoresFromRunningTasks(t *testing.T) {
+	t.Parallel()
+	b, c := startBrowser(t), newCrowd(20)
+	c.members = c.members[:10] // each of these runs one task on eight cores, and announces another load
+	b.visit(t, c)
+	b.shows(t, "h1", "80 of ")
+}
+
 // TestThePageShowsStealsByRack in a cluster that is too large for one request, and tells a user's number from a count.
 func TestThePageShowsStealsByRack(t *testing.T) {
 	t.Parallel()

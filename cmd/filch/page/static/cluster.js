@@ -66,11 +66,13 @@ function uncut(announced) {
   return all.size === 1 ? [...all][0] : announced
 }
 
-// busyCores are those that tasks have; null: not known. A node that is cordoned or not lending announces that none is free, so its running tasks count.
+// busyCores returns the number of a member's cores that run tasks, or null if that is unknown. It prefers the list of running tasks, from which
+// the page's other figures come too, because gossip is seconds old. A node that is cordoned or not lending announces that no core is free.
 function busyCores(m, activity) {
   if (!alive(m)) return null
-  if (!m.cordoned && !m.not_lending) return m.free_cores === null ? null : m.cores - Math.min(m.cores, m.free_cores)
-  if (activity) return Math.min(m.cores, sum(activity.running, r => sum(r.cores || [], ([, rows]) => rows)))
+  const isClosed = m.cordoned || m.not_lending
+  if (activity && (isClosed || activity.more === 0)) return Math.min(m.cores, sum(activity.running, r => sum(r.cores || [], ([, rows]) => rows)))
+  if (!isClosed) return m.free_cores === null ? null : m.cores - Math.min(m.cores, m.free_cores)
   return m.gauges?.busy_percent?.length ? Math.round(m.gauges.busy_percent.at(-1) * m.cores / 100) : null
 }
 
