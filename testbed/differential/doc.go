@@ -51,5 +51,5 @@
 // # Limits
 //
 // The programs use no directories, symbolic links, ACLs or extended attributes. No node is killed or cut off; package
-// carried tests those cases, and edits that are made while a job with --home runs.
+// testbed/tests/carry tests those cases, and edits that are made while a job with --home runs.
 package differential

@@ -2,7 +2,7 @@
 //
 //	func TestMain(m *testing.M) { steady.Tests(m).Run() }
 //
-// The house rules require this in each package that has tests.
+// The source rules require this in each package that has tests.
 //
 // A test that hangs does not hide the results of other tests. Go runs tests one after another, and then runs the
 // parallel tests together, so a hanging test would normally block all later tests until -timeout. This package turns a

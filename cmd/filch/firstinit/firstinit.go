@@ -4,7 +4,7 @@
 //
 // The init functions of libp2p, Serf and others take longer than a short command. Go initialises packages in the order
 // of their import paths, as far as their imports allow. This code must therefore be a package of its own, and neither
-// it nor its imports may use anything but the standard library and golang.org/x/sys. A house rule enforces that.
+// it nor its imports may use anything but the standard library and golang.org/x/sys. A rule in testbed/tests/sourcerules enforces that.
 //
 // In a filch that runs commands, the package starts the supervisor early, so that both processes initialise at the same
 // time. That does not pay off for a single command, so its supervisor starts together with the command
