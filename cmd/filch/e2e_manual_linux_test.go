@@ -197,6 +197,9 @@ func TestDemo(t *testing.T) {
 	if err != nil || strings.Count(out, " is done\n") < 9 {
 		t.Errorf("the demo did not finish its nine tasks: %v", err)
 	}
+	if strings.Contains(out, "--carry") {
+		t.Error("the demo gives advice about --carry, which it does not use")
+	}
 	for _, want := range []string{"\nn1 ran tasks ", "\nn2 stole tasks ", "\nn3 stole tasks ", "THIEF"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("the demo did not print %q", want)
