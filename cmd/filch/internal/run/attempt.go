@@ -170,12 +170,8 @@ func (c *client) runAttempt(ctx context.Context, f *finishedTask) (again, elsewh
 		if c.run.plan.removesTemplateCopies {
 			c.run.inputs.removeTemplateCopies(f.row)
 		}
-		// A command that did start may have consumed the run's standard input or changed a node directory, so it cannot move.
-		mayMove := c.run.options.stdin == nil || errors.As(f.result.Err, new(*proc.StartError))
-		if len(c.run.options.job.files.nodeDirs()) > 0 { // CheckNodeDirs returns a Failure
-			mayMove = errors.As(f.result.Err, new(*proc.StartError)) || mayMove && errors.As(f.result.Err, new(*proc.Failure))
-		}
-		elsewhere = c.run.distributor != nil && f.result.State == task.Failed && command.MayStartElsewhere(&f.result, true) && c.run.stopper.StartCtx.Err() == nil && mayMove
+		elsewhere = c.run.distributor != nil && f.result.State == task.Failed && command.MayStartElsewhere(&f.result, true) && c.run.stopper.StartCtx.Err() == nil &&
+			c.run.options.mayMoveAfter(f.result.Err)
 		again = !elsewhere && f.result.State == task.Failed && f.attempts != c.run.options.job.retries && c.run.stopper.StartCtx.Err() == nil
 	}
 	over := !again && !elsewhere
@@ -184,4 +180,16 @@ func (c *client) runAttempt(ctx context.Context, f *finishedTask) (again, elsewh
 	}
 	c.run.statusLine.taskEnded(f.result.State == task.Failed && over, f.result.State != task.Cancelled && over)
 	return again, elsewhere
+}
+
+// mayMoveAfter reports whether a command that has failed with err may be tried on another node. A command that did start
+// may have consumed the run's standard input or changed a node directory, and then it cannot move.
+func (o *runOptions) mayMoveAfter(err error) bool {
+	switch {
+	case errors.As(err, new(*proc.StartError)):
+		return true
+	case o.stdin != nil:
+		return false
+	}
+	return len(o.job.files.nodeDirs()) == 0 || errors.As(err, new(*proc.Failure)) // CheckNodeDirs returns a Failure
 }

@@ -48,9 +48,10 @@ func (o *runOptions) detach(ctx context.Context, args []string, std streams) err
 			return fmt.Errorf("--%s cannot be used with %s: %s", f.flag, cause, f.instead)
 		}
 	}
-	s := submitOptions{jobOptions: o.job.jobOptions, input: o.input, results: cli.NonEmptyString(o.print.results), taskPerInput: true}
-	if _, sources := o.input.splitArgs(args); s.each && len(sources) == 0 {
-		s.taskPerInput = false
+	words, sources := o.input.splitArgs(args)
+	s := submitOptions{
+		jobOptions: o.job.jobOptions, input: o.input, results: cli.NonEmptyString(o.print.results),
+		taskPerInput: !o.job.each || len(sources) > 0, skipNotices: std.err,
 	}
 	if s.cores == "" {
 		s.cores = "1"
@@ -59,11 +60,10 @@ func (o *runOptions) detach(ctx context.Context, args []string, std streams) err
 		s.demands.Title = o.jobName
 	}
 	notices := io.Writer(std.err)
-	if o.quiet && !s.each { // skipped nodes are always named
+	if o.quiet {
 		notices = io.Discard
 	} else if s.taskPerInput {
-		_, sources := o.input.splitArgs(args)
 		hintIfInputIsTerminal(sources, std)
 	}
-	return s.submit(ctx, args, std.in, std.out, notices)
+	return s.submitCommand(ctx, words, sources, std.in, std.out, notices)
 }

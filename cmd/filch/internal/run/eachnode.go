@@ -250,7 +250,7 @@ func (o *submitOptions) assignNodes(ctx context.Context, s *control.Submission, 
 	if len(chosen)*len(s.Commands) > wiring.MaxTasks {
 		return fmt.Errorf("--each: the inputs make more than %d tasks on %d nodes: submit them as several jobs", wiring.MaxTasks, len(chosen))
 	}
-	printSkipped(notices, skipped)
+	printSkipped(cmp.Or(o.skipNotices, notices), skipped)
 	var away []string
 	for _, m := range chosen {
 		s.TaskNodes = append(s.TaskNodes, slices.Repeat([]control.TaskNode{{ID: m.ID, Name: m.Name}}, len(s.Commands))...)

@@ -73,6 +73,10 @@ type submitOptions struct {
 	isHomeImplied bool // a cluster-wide resource has chosen the home node, and the user has not
 	refusesCarry  bool // the user has given --carry=false
 
+	// skipNotices receives the names of the nodes that --each skips, which --quiet does not suppress. If it is nil, they
+	// are printed with the other notices.
+	skipNotices io.Writer
+
 	hints      *inputHints    // shared by the groups of a job file; nil for other jobs
 	flags      *pflag.FlagSet // the parsed flags; nil for "filch run --detach"
 	fileChoice carry.Choice   // the files to transfer; setCommands adds those of each command
@@ -152,11 +156,16 @@ func (o *submitOptions) submit(ctx context.Context, args []string, stdin io.Read
 	if o.jobFile != "" {
 		return o.submitFile(ctx, args, stdin, out, notices)
 	}
+	words, sources := o.input.splitArgs(args)
+	return o.submitCommand(ctx, words, sources, stdin, out, notices)
+}
+
+// submitCommand submits a job that runs the command words for the inputs in sources, and prints its ID.
+func (o *submitOptions) submitCommand(ctx context.Context, words []string, sources []parallel.Source, stdin io.Reader, out, notices io.Writer) error {
 	s, err := o.baseSubmission()
 	if err != nil {
 		return err
 	}
-	words, sources := o.input.splitArgs(args)
 	if err := o.setCommands(&s, words, sources, stdin, notices); err != nil {
 		return err
 	}
