@@ -105,6 +105,7 @@ type CommandJob struct {
 	results       [][]byte              // if set, the value of command.Body.Results for each of Commands
 	checkpoints   []string              // if set, the value of command.Body.Checkpoint for each of Commands
 	taskNodes     []control.TaskNode    // if set, the only node that may run each of Commands
+	crashLimit    uint8                 // the value of core.Terms.CrashLimit
 	dependencies  []home.Link
 	deferStart    bool               // no task starts before home.Table.Start is called
 	extraPaths    []string           // with Carry, additional paths that commands may read and change
@@ -163,7 +164,7 @@ func (n *Node) submitCommands(ctx context.Context, c CommandJob) (*home.Job, err
 	if c.array != nil && len(c.Commands) != 1 {
 		return nil, errors.New("array: an array job must have exactly one command")
 	}
-	t.Sleep = t.Durable && c.Copies == 0
+	t.Sleep, t.CrashLimit = t.Durable && c.Copies == 0, c.crashLimit
 	if err := n.checkClusterResources(&t, c.Copies); err != nil {
 		return nil, err
 	}

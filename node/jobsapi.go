@@ -114,6 +114,10 @@ func (a api) submit(ctx context.Context, s control.Submission, after []home.Link
 	if most := float64(1<<31 - 1); s.TimeoutSeconds < 0 || s.TimeoutSeconds > most {
 		return nil, apierr.From(fmt.Errorf("timeout: %v is not between 0 (no timeout) and %v seconds", s.TimeoutSeconds, most))
 	}
+	if s.CrashLimit < 0 || s.CrashLimit > math.MaxUint8 {
+		return nil, apierr.From(fmt.Errorf("crash_limit: %d is not between 0 (the default) and %d", s.CrashLimit, math.MaxUint8))
+	}
+	c.crashLimit = uint8(s.CrashLimit)
 	c.Timeout = time.Duration(s.TimeoutSeconds * float64(time.Second))
 	c.LostAfter = time.Duration(min(max(s.LostAfterSeconds, -1), math.MaxInt32) * float64(time.Second))
 	c.TakeoverAfter = time.Duration(min(max(s.TakeoverSeconds, -1), math.MaxInt32) * float64(time.Second))

@@ -92,7 +92,7 @@ func TestJobsOnANode(t *testing.T) {
 		"submit":                       "give a command",
 		"submit --on nobody -- true":   `no node is called "nobody"`,
 		"submit --require gpu -- true": "is not KEY=VALUE",
-		"submit --env A=b -- true":     "--env requires --anywhere",
+		"submit --env UNSET -- true":   "the variable UNSET is not set",
 		"submit --retries 0 -- true":   "is not between 1 and 256",
 		"submit -- echo {%} ::: 1":     "cannot be used in a submitted job",
 		"submit --anywher -- true":     "did you mean --anywhere?",

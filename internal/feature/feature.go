@@ -62,6 +62,7 @@ var (
 	HeldResults   = ofNodes("held-results", "fetch the results of a cancelled job", announced)
 	FileLocations = ofNodes("file-locations", "remember who has which file, or pass on the files of earlier jobs", announced)
 	Sparing       = ofNodes("sparing", "spare a metered node its probes and gossip", announced)
+	CrashLimit    = ofNodes("crash-limit", "accept a submitted job with --crash-limit", announced)
 )
 
 // A node on a paid link has the label Metered, which thus reaches every place that chooses nodes.

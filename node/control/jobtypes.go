@@ -54,6 +54,8 @@ type Submission struct {
 	// LostAfterSeconds is how long a node may be silent before its running commands start again elsewhere. With 0, it
 	// depends on how long each command had run.
 	LostAfterSeconds float64 `json:"lost_after_seconds,omitempty"`
+	// CrashLimit is how many nodes may be lost while running a task before the task fails, up to 255. 0 means the default.
+	CrashLimit int `json:"crash_limit,omitempty"`
 	// Show lists further paths that carried commands may read and write, or is "all". A path with the prefix
 	// "read-only:" may only be read.
 	Show []string `json:"show,omitempty"`

@@ -29,8 +29,8 @@ type carryOptions struct {
 	carry       bool
 	send, fetch []string
 	showPaths   []string
-	checkpoint  cli.NonEmptyString // registered by jobOptions, because "filch exec" does not have it
-	callerPID   int                // the process that requested the command; 0 means this process
+	checkpoint  cli.NonEmptyString
+	callerPID   int // the process that requested the command; 0 means this process
 
 	explicit explicitFlags
 
@@ -57,6 +57,9 @@ func (o *carryOptions) register(f *pflag.FlagSet) {
 		"let other nodes read and change `PATH` on this machine; \"all\" grants access to everything, including "+
 			"secrets; implies --carry; may be repeated")
 	addAlias(f, "show", "allow-write")
+	f.Var(&o.checkpoint, "checkpoint",
+		"copy the file or directory `PATH` back every few minutes and when filch stops the command, so that its next "+
+			"attempt can resume from it; PATH may contain {}; implies --carry")
 	f.Var(nodeDirsFlag{&o.showPaths}, "node-dir",
 		"let commands use the directory `PATH` of the node that runs them, in place of yours; nothing below it is copied "+
 			"or rolled back, and a node that lacks it runs no commands; implies --carry; may be repeated")

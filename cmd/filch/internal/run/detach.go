@@ -2,22 +2,42 @@ package run
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
-	"strconv"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
-	"github.com/filchsched/filch/internal/defaults"
 )
 
-// These hints in foregroundOnlyFlags point to the commands that show a background job's output and outcomes.
+// These hints in foregroundOnlyFlags apply to several flags.
 const (
 	attachAdvice = "pass it to \"filch attach JOB\" instead"
 	jobsAdvice   = "\"filch jobs JOB\" lists how each command ended"
+	joinAdvice   = "a background job needs a node that stays, so start one on this machine with \"filch up\""
 )
 
-// foregroundOnlyFlags lists the flags of "filch run" that cannot be used with --detach, and what to do instead.
-var foregroundOnlyFlags = []struct{ flag, instead string }{
+// A refusedFlag is a flag of "filch run" that makes no sense elsewhere, with the advice that the user gets.
+type refusedFlag struct{ flag, instead string }
+
+// explainRefusedFlags returns a function like cli.ExplainFlagError for a verb that lacks the flags in refused.
+func explainRefusedFlags(refused []refusedFlag) func(*cobra.Command, error) error {
+	return func(c *cobra.Command, err error) error {
+		if unknown := new(pflag.NotExistError); errors.As(err, &unknown) {
+			for _, f := range refused {
+				if f.flag == unknown.GetSpecifiedName() {
+					return fmt.Errorf("--%s cannot be used with %q: %s", f.flag, c.CommandPath(), f.instead)
+				}
+			}
+		}
+		return cli.ExplainFlagError(c, err)
+	}
+}
+
+// foregroundOnlyFlags lists the flags of "filch run" that cannot be used with --detach or "filch submit".
+var foregroundOnlyFlags = []refusedFlag{
 	{"keep-order", attachAdvice},
 	{"tag", attachAdvice},
 	{"line-buffer", attachAdvice},
@@ -31,10 +51,8 @@ var foregroundOnlyFlags = []struct{ flag, instead string }{
 	{"delay", "use --rate to limit how often commands start"},
 	{"jobs", "use --max-running to limit how many commands run at a time"},
 	{"max-procs", "use --max-running to limit how many commands run at a time"},
-	{"max-level", "use --local, --on, or --require with a label such as rack=r1"},
-	{"crash-limit", "a submitted command fails after " + strconv.Itoa(defaults.CrashLimit) + " nodes have been lost while running it"},
-	{"join", "start a node on this machine with \"filch up\""},
-	{"join-file", "start a node on this machine with \"filch up\""},
+	{"join", joinAdvice},
+	{"join-file", joinAdvice},
 }
 
 // detach submits the commands of a run to this machine's node, as "filch submit" does, and prints the job's ID.

@@ -27,7 +27,7 @@ func TestHowFarCommandsMayGo(t *testing.T) {
 		{level: levelZone, labels: labels, want: core.Where{Require: []string{"zone=z1"}}},
 		{level: levelRack, err: `has no label "rack": restart it with filch up --label rack=…`},
 	} {
-		o := clusterOptions{maxLevel: c.level}
+		o := clusterOptions{jobOptions: jobOptions{maxLevel: c.level}}
 		got, err := o.resolveTerms(control.Node{Labels: c.labels}, nil)
 		if c.err == "" && (err != nil || !slices.Equal(got.Where.Require, c.want.Require) ||
 			got.Where.Local != c.want.Local) ||

@@ -36,8 +36,8 @@ func (o *jobOptions) applyEach() error {
 		return nil
 	}
 	switch {
-	case o.demands.Local || o.gangSize > 0 || o.files.checkpoint != "":
-		return errors.New("--each cannot be used with --local, --gang or --checkpoint")
+	case o.demands.Local || o.maxLevel == levelHost || o.gangSize > 0 || o.files.checkpoint != "":
+		return errors.New("--each cannot be used with --local, --max-level host, --gang or --checkpoint")
 	case o.workdir != "" && !o.files.carriesFiles():
 		return errors.New("--each starts the commands in an empty directory on each node, so --workdir needs --carry: to use a node's own directory, begin the command with cd")
 	}
@@ -56,8 +56,8 @@ func (o *runOptions) checkEach() error {
 		return errEachResults
 	case o.joblog.resume || o.joblog.resumeFailed || o.joblog.retryFailed:
 		return errors.New(`a run with --each cannot be resumed, because its nodes may have changed: select the remaining nodes with --on, or use "filch submit" and "filch retry"`)
-	case o.usesSemaphore() || o.gnuCompat.everyNodeFlag() != "" || o.job.maxLevel == levelHost || o.print.parset != "":
-		return errors.New("--each cannot be used with --semaphore, --nonall, --onall, --max-level host or parset")
+	case o.usesSemaphore() || o.gnuCompat.everyNodeFlag() != "" || o.print.parset != "":
+		return errors.New("--each cannot be used with --semaphore, --nonall, --onall or parset")
 	}
 	return o.job.applyEach()
 }

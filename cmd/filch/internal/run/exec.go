@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
@@ -32,8 +33,8 @@ Makefile.
   filch exec --carry --cores 16 --mem 32G ./align sample.fq
 
 The flags that choose a node, such as --on and --require, imply --carry, so the command sees and changes your
-files. To work on the files of that node, as with ssh, add --anywhere. For tools that accept only one word,
-filch-carry is another name for "filch exec --carry".
+files. To work on the files of that node, as with ssh, add --anywhere; the command then gets no standard input.
+For tools that accept only one word, filch-carry is another name for "filch exec --carry".
 
 Put filch's flags before the command. If you give the command as one argument that does not name a program, such as
 'make && make test', your shell runs it. When the command exits, filch terminates any processes that it left in the
@@ -49,13 +50,28 @@ filch exits with the command's exit code, or with one of these codes:
 
 // execOptions are the flags of "filch exec".
 type execOptions struct {
-	clusterOptions // only the flags that registerFlags adds are set
+	clusterOptions
 
 	descriptors []proc.Descriptor // the caller's descriptors beyond the standard streams
 }
 
 // nodeFlags are the flags of "filch exec" that make sense only in a cluster, and therefore imply --carry.
-var nodeFlags = []string{"on", "avoid", "require", "prefer", "max-level", "as", "yield"}
+var nodeFlags = []string{"on", "avoid", "require", "prefer", "max-level", "as", "yield", "join", "join-file"}
+
+// refusedExecFlags lists the flags of "filch run" that make no sense for a single command whose streams are passed through.
+var refusedExecFlags = []refusedFlag{
+	{"spread", "one command cannot be spread over nodes: use --prefer or --require to choose its node"},
+	{"rate", `it limits the commands of one job, and each "filch exec" is a job of its own: use "filch run --rate"`},
+	{"max-running", `it limits the commands of one job, and each "filch exec" is a job of its own: use "filch run --max-running", ` +
+		"or share a resource with --need cluster:NAME=1"},
+	{"idempotent", `two copies of the command cannot share its input and output: use "filch run --idempotent"`},
+	{"retries", `a second attempt cannot read the same input again: use "filch run --retries"`},
+	{"checkpoint", `a resumed command cannot continue its input and output: use "filch submit --checkpoint"`},
+	{"each", `the command runs only once: use "filch run --each"`},
+	{"gang", `a gang needs several commands: use "filch submit --gang"`},
+	{"at", `only a background job can start later: use "filch submit --at"`},
+	{"home", `only a background job can be stored on another node: use "filch submit --home", or --on to run the command there`},
+}
 
 // isCarried reports whether the flags let the command run on another node.
 func (o *execOptions) isCarried() bool {
@@ -86,28 +102,26 @@ func NewExecCmd() *cobra.Command {
 	o.registerFlags(c)
 	o.registerCompletions(c)
 	c.SetFlagErrorFunc(func(c *cobra.Command, err error) error {
-		return cli.SetupError{Err: cli.ExplainFlagError(c, err)}
+		return cli.SetupError{Err: explainRefusedFlags(refusedExecFlags)(c, err)}
 	})
 	return c
 }
 
+// registerFlags adds --timeout and the job flags to c, except for refusedExecFlags.
 func (o *execOptions) registerFlags(c *cobra.Command) {
 	f := c.Flags()
 	f.SetInterspersed(false)
 	f.SortFlags = false
 	f.StringVar(&o.timeout, "timeout", "",
 		"terminate the command if it runs longer than `TIME`, such as 10 (seconds), 1m30s or 2h")
-	f.StringVar(&o.workdir, "workdir", "", "run the command in the directory `DIR`")
-	f.IntVar(&o.demands.Nice, "nice", 0, "run the command with the nice value `N`, from -20 (highest priority) to 19 (lowest)")
-	f.BoolVar(&o.anywhere, "anywhere", false,
-		"run the command on any node, in an empty temporary directory, with that node's own files and without your "+
-			"environment or standard input")
-	o.files.register(f)
-	o.registerPlacement(f)
-	o.registerPin(f)
-	o.cores = "" // without --cores, the command declares no core count
-	o.registerPreferences(f)
-	o.registerMaxLevel(f)
+	var all cobra.Command
+	all.Flags().SortFlags = false
+	o.register(&all)
+	all.Flags().VisitAll(func(flag *pflag.Flag) {
+		if !slices.ContainsFunc(refusedExecFlags, func(r refusedFlag) bool { return r.flag == flag.Name }) {
+			f.AddFlag(flag)
+		}
+	})
 }
 
 // exec runs the command on this machine. It returns the exit code, and an error for the caller to print. hasNice
@@ -131,9 +145,15 @@ func (o *execOptions) exec(args []string, hasNice bool) (int, error) {
 	return single.Run(c)
 }
 
-// apply sets the working directory, the resources and the timeout of c from the flags. If hasNice is true, it also sets
-// the nice value of this process.
+// apply sets the working directory, the resources and the timeout of c from the flags. It exports the variables of --env,
+// and if hasNice is true, it also sets the nice value of this process.
 func (o *execOptions) apply(c *proc.Command, hasNice bool) (err error) {
+	if err := o.check(o.files.explicit.has); err != nil {
+		return err
+	}
+	if err := o.exportEnv(); err != nil {
+		return err
+	}
 	if o.workdir != "" {
 		if c.Dir, err = checkWorkdir(o.workdir); err != nil {
 			return fmt.Errorf("--workdir: %w", err)
@@ -166,15 +186,15 @@ func (o *execOptions) apply(c *proc.Command, hasNice bool) (err error) {
 
 // applyResources gives c the limits, devices and CPUs that the flags ask for, if it runs without a node.
 func (o *execOptions) applyResources(c *proc.Command) error {
-	if o.cores == "" && o.mem == "" && len(o.demands.Needs) == 0 && !o.pin {
-		return nil
-	}
 	if o.mem == autoMemory {
 		return errors.New("--mem auto requires --carry: add that flag, or give a size such as 2G")
 	}
 	_, terms, err := o.parseDemands()
 	if err != nil {
 		return err
+	}
+	if o.cores == "" && o.mem == "" && len(o.demands.Needs) == 0 && !o.pin {
+		return nil
 	}
 	var devices []task.Supply
 	if len(terms.Needs.Named) > 0 {
@@ -238,10 +258,16 @@ func (o *execOptions) toRunOptions() *runOptions {
 	r := defaultRunOptions()
 	r.literal, r.jobName, r.halt = true, "exec", "now,fail=1"
 	r.input.pack.maxArgs, r.descriptors = 0, o.descriptors
-	r.job.jobOptions, r.job.maxLevel = o.jobOptions, o.maxLevel
-	r.job.retries, r.job.cutOffAction, r.job.files.carry = 1, cutOffStop, o.files.carry || !o.anywhere
+	r.job = o.clusterOptions
+	r.job.retries, r.job.files.carry = 1, o.files.carry || !o.anywhere
 	r.explicit = func(name string) bool {
-		return name == "nice" && o.demands.Nice != 0 || name == "max-level" && o.files.explicit.has(name)
+		switch name {
+		case "nice":
+			return o.demands.Nice != 0
+		case "max-level", "socket", "data-dir":
+			return o.files.explicit.has(name)
+		}
+		return false
 	}
 	return r
 }

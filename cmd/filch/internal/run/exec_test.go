@@ -38,7 +38,8 @@ func TestExecWithCarryIsARunOfOneTask(t *testing.T) {
 		return exec.toRunOptions()
 	}
 	const flags = "--timeout 5 --workdir d --nice 3 --on a --on b --send s --fetch f --show p --cores 2 --mem 1G --need gpu=1 " +
-		"--require k=v --avoid c --prefer k=w --max-level rack --as lab --yield freeze"
+		"--require k=v --avoid c --prefer k=w --max-level rack --as lab --yield freeze " +
+		"--env A=b --private --cut-off keep --lost-after 1m --crash-limit 2 --socket s --join-file j"
 	got := optionsOf(flags)
 	if !got.isSet("nice") || optionsOf("--nice 0").isSet("nice") {
 		t.Error("the run must change the nice value exactly if --nice is not 0")

@@ -2,7 +2,9 @@ package run
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -15,6 +17,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/defaults"
 	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/fit"
@@ -22,8 +25,8 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// jobOptions are the flags that describe which resources commands need and where they run. "filch run", "filch submit",
-// "filch decide" and job files share them.
+// jobOptions are the flags that describe which resources commands need and where they run. They are defined here once for
+// "filch run", "filch exec", "filch submit" and job files. refusedExecFlags lists the exceptions.
 type jobOptions struct {
 	demands control.Demands // does not include cores, mem and retries below
 	files   carryOptions
@@ -31,15 +34,22 @@ type jobOptions struct {
 
 	cores, mem             string // short forms of --need
 	retries, gangSize      int
+	crashLimit             int
 	home, timeout, workdir string
 	startAt, cutOffAction  string
-	lostAfter              string
+	lostAfter, maxLevel    string
 	env                    []string
 	anywhere, private, pin bool
 	each                   bool
 }
 
-// registerPlacement adds the flags that determine which nodes can run a command.
+// Values of --max-level and --cut-off.
+const (
+	levelHost, levelRack, levelZone, levelRemote = "host", "rack", "zone", "remote"
+	cutOffStop, cutOffKeep                       = "stop", "keep"
+)
+
+// registerPlacement adds the flags that determine which nodes can run a command. "filch decide" has only these.
 func (o *jobOptions) registerPlacement(f *pflag.FlagSet) {
 	o.cores = "1"
 	f.Var((*cli.NonEmptyString)(&o.cores), "cores",
@@ -53,12 +63,6 @@ func (o *jobOptions) registerPlacement(f *pflag.FlagSet) {
 	f.StringArrayVar(&o.demands.On, "on", nil, "use only `NODE`, given by name or ID; repeat the flag to allow several nodes")
 	f.StringArrayVar(&o.demands.Avoid, "avoid", nil,
 		"do not use `NODE`, given by name or ID; KEY=VALUE excludes all nodes with that label; may be repeated")
-}
-
-func (o *jobOptions) registerPin(f *pflag.FlagSet) {
-	f.BoolVar(&o.pin, "pin", false,
-		"confine each command to one CPU for each of its --cores; these CPUs are as close together as possible, and no "+
-			"other pinned command uses them")
 }
 
 // registerPreferences adds the flags that determine how a command competes for nodes with other jobs.
@@ -76,9 +80,10 @@ func (o *jobOptions) registerPreferences(f *pflag.FlagSet) {
 			"be repeated")
 }
 
-// register adds all job flags to f. detached is a prefix for the help text of the flags that apply only to background
+// register adds all job flags to c. detached is a prefix for the help text of the flags that apply only to background
 // jobs.
-func (o *jobOptions) register(f *pflag.FlagSet, detached string) {
+func (o *jobOptions) register(c *cobra.Command, detached string) {
+	f := c.Flags()
 	f.Var((*cli.NonEmptyString)(&o.home), "home",
 		"store the job on `NODE`, given by name or ID, so that it can continue in the background while this machine "+
 			"is off; auto picks a node that stays on; implies --carry if that node lacks your directory")
@@ -87,7 +92,14 @@ func (o *jobOptions) register(f *pflag.FlagSet, detached string) {
 		"run the commands with the nice value `N`, from -20 (highest priority) to 19 (lowest); a lower value also "+
 			"gives the job a larger share of the cores than other jobs of the same node")
 	o.registerPlacement(f)
-	o.registerPin(f)
+	f.StringVar(&o.maxLevel, "max-level", levelRemote,
+		"limit how far from this machine commands may run; `LEVEL` is host (only this machine's own node), rack "+
+			"(the same rack), zone (the same zone) or remote (any node)")
+	f.BoolVar(&o.demands.Local, "local", false,
+		"run all commands on this machine; only a background job then involves this machine's node")
+	f.BoolVar(&o.pin, "pin", false,
+		"confine each command to one CPU for each of its --cores; these CPUs are as close together as possible, and no "+
+			"other pinned command uses them")
 	o.registerPreferences(f)
 	f.Var((*cli.NonEmptyString)(&o.demands.Spread), "spread",
 		"group the nodes by their label `KEY`, such as rack, and distribute the commands evenly over these "+
@@ -100,15 +112,15 @@ func (o *jobOptions) register(f *pflag.FlagSet, detached string) {
 	f.Var((*cli.NonEmptyString)(&o.startAt), "at",
 		detached+"delay the start of the job until `TIME`, such as 18:30, \"2026-12-24 18:30\" or +2h30m")
 	f.BoolVar(&o.anywhere, "anywhere", false,
-		"run each command on any node, in an empty temporary directory, without your files and with only the "+
-			"variables that you pass with --env")
+		"run each command on any node, in an empty temporary directory, with that node's own files and with "+
+			"only the variables that you pass with --env")
+	f.StringArrayVar(&o.env, "env", nil,
+		"set the environment variable `NAME=VALUE` for the commands; NAME alone copies the value from your "+
+			"environment, which commands do not inherit under --anywhere; may be repeated")
 	f.BoolVar(&o.each, "each", false,
 		"run the command once on every node that the job may use, or once for each input on every such node; without "+
 			"--carry, it sees that node's own files, and $FILCH_NODE has the node's name")
 	o.files.register(f)
-	f.Var(&o.files.checkpoint, "checkpoint",
-		"copy the file or directory `PATH` back every few minutes and when filch stops the command, so that its next "+
-			"attempt can resume from it; PATH may contain {}; implies --carry")
 	f.IntVar(&o.demands.MaxRunning, "max-running", 0, "run at most `N` commands at a time in the whole cluster")
 	f.BoolVar(&o.demands.Idempotent, "idempotent", false,
 		"declare that a command is safe to run twice at the same time, and to stop halfway, so that filch can repeat it on a faster "+
@@ -120,9 +132,53 @@ func (o *jobOptions) register(f *pflag.FlagSet, detached string) {
 		"restart the commands of a node elsewhere once it has been silent for `TIME`, such as 10s or 8h; by default, filch "+
 			"waits 10s plus as long as the command had run, up to 5m more; with --each or --on, also wait that long for a node "+
 			"that is away (default with --each: a week for a submitted job, 1m for a run)")
+	f.IntVar(&o.crashLimit, "crash-limit", 0,
+		"stop restarting a command, and count it as failed, once `N` nodes have crashed or disconnected while "+
+			fmt.Sprintf("running it (default %d)", defaults.CrashLimit))
 	f.BoolVar(&o.private, "private", false,
 		"hide the job's commands and output from other users and from listings on other nodes, leaving only its "+
 			"name and task counts visible; nodes that run a command still see it")
+	o.node.Register(c)
+}
+
+// check returns an error for invalid or contradictory job flags. parseDemands checks the values that it parses.
+func (o *jobOptions) check() error {
+	switch {
+	case o.crashLimit < 0 || o.crashLimit > math.MaxUint8 || o.crashLimit == 0 && o.files.explicit.has("crash-limit"):
+		return fmt.Errorf("--crash-limit: %d is not between 1 and %d", o.crashLimit, math.MaxUint8)
+	case !slices.Contains([]string{"", levelHost, levelRack, levelZone, levelRemote}, o.maxLevel):
+		return fmt.Errorf("--max-level: %q is not a level: give host, rack, zone or remote", o.maxLevel)
+	case o.files.carriesFiles() && o.anywhere:
+		return errors.New("--carry and --anywhere cannot be used together: --carry sends this directory's files to other nodes, and --anywhere sends none")
+	}
+	for _, kv := range o.env {
+		if name, _, _ := strings.Cut(kv, "="); name == "" || strings.IndexByte(kv, 0) >= 0 {
+			return fmt.Errorf("--env: %q is neither NAME nor NAME=VALUE", kv)
+		}
+	}
+	return nil
+}
+
+// applyMaxLevel restricts d to the nodes that --max-level allows, given the labels of this machine's node.
+func (o *jobOptions) applyMaxLevel(d *control.Demands, node control.Node) error {
+	switch o.maxLevel {
+	// Other nodes on this machine share the same cores, so "host" can mean local. Such a run needs no node, and
+	// continues if its node stops.
+	case levelHost:
+		d.Local = true
+	case levelRack, levelZone:
+		value, ok := node.Labels[o.maxLevel]
+		if !ok {
+			return fmt.Errorf("--max-level %s: this machine's node has no label %q: restart it with filch up "+
+				"--label %[1]s=…", o.maxLevel, o.maxLevel)
+		}
+		d.Require = append(slices.Clone(d.Require), o.maxLevel+"="+value)
+		// Rack names are unique only within a zone.
+		if zone, ok := node.Labels[levelZone]; ok && o.maxLevel == levelRack {
+			d.Require = append(d.Require, levelZone+"="+zone)
+		}
+	}
+	return nil
 }
 
 // registerCompletions registers shell completions for the job flags that c has.
@@ -131,6 +187,7 @@ func (o *jobOptions) registerCompletions(c *cobra.Command) {
 		"cores": nil, "mem": {autoMemory, "500M", "1G", "2G", "4G"}, "need": {"gpu=1"}, "require": nil, "as": nil,
 		"yield": {"beside", "freeze", "requeue"}, "prefer": nil, "spread": {"rack", "zone"}, "rate": nil, "gang": nil,
 		"at": nil, "max-running": nil, "nice": nil, "retries": nil, "env": nil, "lost-after": nil, "cut-off": {cutOffStop, cutOffKeep},
+		"max-level": {levelHost, levelRack, levelZone, levelRemote}, "crash-limit": nil,
 	})
 	for _, name := range []string{"on", "avoid"} {
 		cli.CompleteFlag(c, name, o.node.CompleteNodes(0))

@@ -1,8 +1,17 @@
 package run
 
 import (
+	"cmp"
+	"slices"
+	"strings"
 	"testing"
 	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/filchsched/filch/internal/feature"
+	"github.com/filchsched/filch/node/control"
 )
 
 var noon = time.Date(2026, 12, 21, 12, 0, 0, 0, time.FixedZone("", 3600))
@@ -29,4 +38,31 @@ func FuzzParseAt(f *testing.F) {
 			t.Errorf("%q: %v", text, at)
 		}
 	})
+}
+
+// A job flag that a verb lacks must be in its list of refusals, which tells the user what to do.
+func TestEachVerbHasEachJobFlag(t *testing.T) {
+	var all cobra.Command
+	new(clusterOptions).register(&all)
+	for _, verb := range []struct {
+		*cobra.Command
+		refused []refusedFlag
+	}{{NewRunCmd(), nil}, {NewExecCmd(), refusedExecFlags}, {NewSubmitCmd(), foregroundOnlyFlags}} {
+		all.Flags().VisitAll(func(f *pflag.Flag) {
+			isRefused := slices.ContainsFunc(verb.refused, func(r refusedFlag) bool { return r.flag == f.Name })
+			if has := verb.Flags().Lookup(f.Name) != nil; has == isRefused {
+				t.Errorf("%s has --%s: %t, and refuses it: %t", verb.Name(), f.Name, has, isRefused)
+			}
+		})
+	}
+}
+
+func TestAnOlderNodeGetsNoCrashLimit(t *testing.T) {
+	current, older := control.Member{Name: "new", Features: feature.Own()}, control.Member{Name: "old", Features: []string{}}
+	if err := cmp.Or(checkCrashLimitSupport(0, older), checkCrashLimitSupport(2, current)); err != nil {
+		t.Error(err)
+	}
+	if err := checkCrashLimitSupport(2, current, older); err == nil || !strings.HasPrefix(err.Error(), "old runs an older release") {
+		t.Errorf("got %v, want a refusal that names the older node", err)
+	}
 }

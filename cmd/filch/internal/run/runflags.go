@@ -105,6 +105,7 @@ func (o *runOptions) register(c *cobra.Command) {
 	o.registerOutput(c, f)
 	o.print.register(f)
 	o.job.register(c)
+	o.job.files.registerTransfer(f)
 	o.semaphore.register(f)
 
 	// -P is an alias of -j.

@@ -12,6 +12,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -120,11 +121,7 @@ func (o *submitOptions) register(c *cobra.Command) {
 	f.IntVar(&o.retries, "retries", 1, "try each command up to `N` times in total until it succeeds, from 1 to "+strconv.Itoa(maxSubmittedTries))
 	f.StringVar(&o.timeout, "timeout", "",
 		"terminate a command that runs longer than `TIME`, such as 10 (seconds), 1m30s or 2h")
-	o.jobOptions.register(f, "")
-	f.StringArrayVar(&o.env, "env", nil,
-		"with --anywhere, set the environment variable `NAME=VALUE` for the commands; NAME alone copies the value "+
-			"from your environment; may be repeated")
-	f.BoolVar(&o.demands.Local, "local", false, "run all commands on this machine's node")
+	o.jobOptions.register(c, "")
 	f.BoolVar(&o.keepIfCutOff, "keep", false, "")
 	f.Lookup("keep").Hidden = true
 	o.input.register(f)
@@ -132,7 +129,6 @@ func (o *submitOptions) register(c *cobra.Command) {
 		f.Lookup(name).Hidden = true
 	}
 	o.flags = f
-	o.node.Register(c)
 	if err := c.MarkFlagFilename("file", "toml"); err != nil {
 		panic(err) // a bug: there is no such flag
 	}
@@ -145,7 +141,7 @@ func (o *submitOptions) register(c *cobra.Command) {
 	c.MarkFlagsMutuallyExclusive("anywhere", "workdir")
 	cli.CompleteWords(c, map[string][]string{"name": nil, "max-args": nil, "timeout": nil, "copies": nil, "takeover-after": {"never"}})
 	o.registerCompletions(c)
-	c.SetFlagErrorFunc(cli.ExplainFlagError)
+	c.SetFlagErrorFunc(explainRefusedFlags(foregroundOnlyFlags))
 }
 
 // submit builds a job from the command line, submits it to the node and prints its ID.
@@ -176,17 +172,39 @@ func (o *submitOptions) submitCommand(ctx context.Context, words []string, sourc
 }
 
 // applyPlacement completes the settings of s that determine where its commands can run: the home node for cluster-wide
-// resources, the default for --carry, and the files to transfer.
+// resources, --max-level, the default for --carry, and the files to transfer.
 func (o *submitOptions) applyPlacement(ctx context.Context, s *control.Submission, notices io.Writer) error {
 	if err := o.setHomeToResourceManager(ctx, s); err != nil {
 		return err
 	}
-	if s.Dir != "" && o.home == "" && o.replicas == 0 && !o.demands.Local {
+	if err := o.limitDistance(ctx, s); err != nil {
+		return err
+	}
+	if s.Dir != "" && o.home == "" && o.replicas == 0 && !s.Local {
 		s.Carry = o.files.applyCarryDefault(s.Dir, notices)
 	}
 	o.refusesCarry = o.files.explicit.has("carry") && !o.files.carriesFiles()
 	s.Send, s.Fetch = o.fileChoice.Send, o.fileChoice.Fetch
 	return o.assignNodes(ctx, s, notices)
+}
+
+// limitDistance applies --max-level to s. The job gets ordinary constraints, which a home node of any release understands.
+func (o *submitOptions) limitDistance(ctx context.Context, s *control.Submission) error {
+	switch {
+	case o.maxLevel == "" || o.maxLevel == levelRemote:
+		return nil
+	case o.maxLevel == levelHost && o.home != "":
+		return errors.New("--max-level host keeps the commands on this machine, so the job cannot have another home node: use --local to keep them on that node")
+	}
+	client, err := o.node.Find(ctx)
+	if err != nil {
+		return err
+	}
+	node, err := client.Node(ctx)
+	if err != nil {
+		return err
+	}
+	return o.applyMaxLevel(&s.Demands, node)
 }
 
 // setHomeToResourceManager makes the node that manages a cluster-wide resource, such as cluster:licence, the home of a job
@@ -249,12 +267,13 @@ func (o *submitOptions) submitAll(ctx context.Context, all []control.Submission,
 	if err := o.checkTakeoverSupport(&all[0], members); err != nil {
 		return err
 	}
+	local, home := control.MemberNamed(members, ""), control.MemberNamed(members, o.home)
 	for i := range all {
-		if err := checkLostAfterSupport(all[i].LostAfterSeconds, control.MemberNamed(members, ""), control.MemberNamed(members, o.home)); err != nil {
+		if err := cmp.Or(checkLostAfterSupport(all[i].LostAfterSeconds, local, home), checkCrashLimitSupport(all[i].CrashLimit, local, home)); err != nil {
 			return err
 		}
 	}
-	if local := control.MemberNamed(members, ""); machine.HasReadOnly(all[0].Show) && feature.ReadOnlyPaths.MissingFrom(local.Features) {
+	if machine.HasReadOnly(all[0].Show) && feature.ReadOnlyPaths.MissingFrom(local.Features) {
 		return feature.ReadOnlyPaths.Refusal(local.Name)
 	}
 	if err := passOverOlderNodes(all, o.home, members, notices); err != nil {
@@ -285,7 +304,7 @@ func (o *submitOptions) submitAll(ctx context.Context, all []control.Submission,
 // baseSubmission validates the flags and returns a submission with the settings that all commands share, but without
 // commands.
 func (o *submitOptions) baseSubmission() (s control.Submission, err error) {
-	if err := o.applyEach(); err != nil {
+	if err := cmp.Or(o.applyEach(), o.check()); err != nil {
 		return s, err
 	}
 	switch {
@@ -295,15 +314,11 @@ func (o *submitOptions) baseSubmission() (s control.Submission, err error) {
 		return s, fmt.Errorf("--retries: %d is not between 1 and %d", o.retries, maxSubmittedTries)
 	case o.replicas < 0:
 		return s, fmt.Errorf("--copies: %d must not be negative", o.replicas)
-	case o.files.carriesFiles() && o.anywhere:
-		return s, errors.New("--carry and --anywhere cannot be used together: --carry sends this directory's files to other nodes, and --anywhere sends none")
 	case o.files.carriesFiles() && o.replicas > 0 && o.home == "":
 		return s, errors.New("--carry with --copies requires --home: choose another node to store the job's files")
-	case len(o.env) > 0 && !o.anywhere:
-		return s, errors.New("--env requires --anywhere: without --anywhere, commands already get your whole environment")
 	}
 	s = control.Submission{Anywhere: o.anywhere, Keep: o.keepIfCutOff || o.cutOffAction == cutOffKeep, Copies: o.replicas, Carry: o.files.carriesFiles(), Show: o.files.showPaths, Private: o.private,
-		AutoMemory: o.mem == autoMemory}
+		AutoMemory: o.mem == autoMemory, CrashLimit: o.crashLimit}
 	if s.Demands, _, err = o.parseDemands(); err != nil {
 		return s, err
 	}
@@ -322,14 +337,20 @@ func (o *submitOptions) baseSubmission() (s control.Submission, err error) {
 		}
 		s.TimeoutSeconds = t.Seconds()
 	}
+	declared, missing := o.resolveEnv()
+	if len(missing) > 0 {
+		return s, fmt.Errorf("--env: the variable %s is not set; give it a value: %[1]s=VALUE", missing[0])
+	}
 	if o.anywhere {
-		var missing []string
-		if s.Env, missing = o.resolveEnv(); len(missing) > 0 {
-			err = fmt.Errorf("--env: the variable %s is not set; give it a value: %[1]s=VALUE", missing[0])
-		}
-		return s, err
+		s.Env = declared
+		return s, nil
 	}
 	s.Env, s.Umask = os.Environ(), umask()
+	for _, kv := range declared {
+		name, _, _ := strings.Cut(kv, "=")
+		s.Env = slices.DeleteFunc(s.Env, func(old string) bool { return strings.HasPrefix(old, name+"=") })
+		s.Env = append(s.Env, kv)
+	}
 	dir := o.workdir
 	if dir != "" {
 		if dir, err = checkWorkdir(dir); err != nil {
@@ -364,6 +385,16 @@ func (o *submitOptions) checkTakeoverSupport(s *control.Submission, members []co
 		return feature.Takeover.Refusal(home.Name)
 	case !isHomeOlder && s.TakeoverSeconds != 0 && feature.Takeover.MissingFrom(local.Features):
 		return feature.Takeover.Refusal(local.Name)
+	}
+	return nil
+}
+
+// checkCrashLimitSupport returns an error if one of the nodes that handle a submission would ignore its --crash-limit.
+func checkCrashLimitSupport(limit int, nodes ...control.Member) error {
+	for _, m := range nodes {
+		if limit > 0 && feature.CrashLimit.MissingFrom(m.Features) {
+			return feature.CrashLimit.Refusal(m.Name)
+		}
 	}
 	return nil
 }

@@ -102,7 +102,7 @@ func TestDetachRefusesFlagsThatNeedTheRun(t *testing.T) {
 	t.Parallel()
 	flags := NewRunCmd().Flags()
 	for _, f := range foregroundOnlyFlags {
-		given, value := "--"+f.flag, map[string]string{"output": "=json", "halt": "=never", "delay": "=1", "jobs": "=2", "max-procs": "=2", "max-level": "=rack", "crash-limit": "=1"}[f.flag]
+		given, value := "--"+f.flag, map[string]string{"output": "=json", "halt": "=never", "delay": "=1", "jobs": "=2", "max-procs": "=2"}[f.flag]
 		if value == "" && flags.Lookup(f.flag).Value.Type() != "bool" {
 			value = "=x"
 		}

@@ -149,7 +149,12 @@ func (o *submitOptions) groupOptions(f *jobfile.File, i int) (*submitOptions, er
 		return nil, err
 	}
 	var err error
+	of.files.showPaths = append(of.files.showPaths, o.files.showPaths...)
 	o.flags.Visit(func(flag *pflag.Flag) {
+		switch flag.Value.(type) {
+		case *sharedPaths, nodeDirsFlag: // these flags keep their values in showPaths
+			return
+		}
 		values := []string{flag.Value.String()}
 		if list, ok := flag.Value.(pflag.SliceValue); ok {
 			values = list.GetSlice()

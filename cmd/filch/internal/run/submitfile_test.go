@@ -2,8 +2,11 @@ package run
 
 import (
 	"io"
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/spf13/cobra"
 )
 
 // TestAJobFileNamesTheFlagsThatAreNotKeys: the refusal does not call a flag of "filch submit" unknown.
@@ -15,5 +18,24 @@ func TestAJobFileNamesTheFlagsThatAreNotKeys(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), "give --"+key+" on the command line") {
 			t.Errorf("%s: %v", key, err)
 		}
+	}
+}
+
+func TestSharedPathsOnTheCommandLineReachEachGroup(t *testing.T) {
+	o, c := new(submitOptions), new(cobra.Command)
+	o.register(c)
+	if err := c.ParseFlags(strings.Fields("--allow-read /data --allow-write /out --node-dir /scratch")); err != nil {
+		t.Fatal(err)
+	}
+	file, err := readJobFile("-", strings.NewReader("[[task]]\nrun = 'true'\nallow-write = '/own'\n"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	group, err := o.groupOptions(file, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if want := append([]string{"/own"}, o.files.showPaths...); !slices.Equal(group.files.showPaths, want) {
+		t.Errorf("the group shares %q, want %q", group.files.showPaths, want)
 	}
 }

@@ -297,6 +297,10 @@ func (x *execution) buildCommand(row parallel.Row, line string) (proc.Command, e
 		c = x.shell.Command(nil, x.shell.WithDefinitions(x.plan.shellDefinitions, line))
 	}
 	c.Also = x.rowEnv(&row)
+	if job := &x.options.job; job.files.carriesFiles() { // exportEnv has left this process unchanged
+		declared, _ := job.resolveEnv()
+		c.Also = append(declared, c.Also...)
+	}
 	if rows := x.inputs.nodeRows; rows != nil {
 		c.Also = append(c.Also, command.NodeVariable+"="+rows.nodeOf(row).Name)
 	}

@@ -1,0 +1,100 @@
+//go:build system && linux
+
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/filchsched/filch/testbed/steady"
+)
+
+// verbIn runs a command line in dir, with p as this machine's node.
+func (p *upProcess) verbIn(t *testing.T, dir, line string) (stdout, stderr string, code int) {
+	t.Helper()
+	c := withoutNodeEnv(filch(t, wordsOfLine(line)...), "FILCH_SOCKET="+p.socket, "WORD=old")
+	c.Dir = dir
+	return finish(t, c)
+}
+
+// TestJobFlagsWorkInEachVerb runs the flags that run, exec, submit and job files share on two nodes in different racks.
+func TestJobFlagsWorkInEachVerb(t *testing.T) {
+	near, far := startPair(t, []string{"near", "--label", "rack=a"}, []string{"far", "--label", "rack=b"})
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "job.toml"), []byte("max-level = 'rack'\ncrash-limit = 2\n[[task]]\nrun = 'true'\non = 'far'\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		line, out, refusal string
+	}{
+		{line: `exec --local --env WORD=new printenv WORD`, out: "new\n"},
+		{line: `exec --anywhere --on far --env WORD printenv WORD`, out: "old\n"},
+		{line: `exec --carry --on far --env WORD=new printenv WORD`, out: "new\n"},
+		{line: `exec --carry --on near --env WORD=new printenv WORD`, out: "new\n"},
+		{line: `run --carry --on near --env WORD=new printenv ::: WORD`, out: "new\n"},
+		{line: `exec --anywhere --on far --cut-off keep --lost-after 1m --crash-limit 1 --private echo hush`, out: "hush\n"},
+		{line: `exec --anywhere --socket ` + far.socket + ` --max-level rack --on near true`, refusal: "near lacks the label rack=b"},
+		{line: `submit --env WORD=new printenv WORD`, out: "new\n"},
+		{line: `run --detach --env WORD=new printenv ::: WORD`, out: "new\n"},
+		{line: `submit --max-level rack echo close`, out: "close\n"},
+		{line: `submit --max-level rack --on far true`, refusal: "far lacks the label rack=a"},
+		{line: `submit --max-level host --on far true`, refusal: "far is remote, and the job must stay on its home machine"},
+		{line: `submit --max-level zone true`, refusal: `has no label "zone"`},
+		{line: `submit --each --max-level rack printenv FILCH_NODE`, out: "near\n"},
+		{line: `run --detach --max-level rack --on far true ::: 1`, refusal: "far lacks the label rack=a"},
+		{line: `submit --file job.toml`, refusal: "far lacks the label rack=a"},
+	} {
+		out, errs, code := near.verbIn(t, dir, c.line)
+		if code == 0 && strings.HasPrefix(out, near.id(t)) { // a job's ID
+			out, errs, code = near.jobVerb(t, "attach", strings.TrimSpace(out))
+		}
+		if !strings.HasSuffix(out, c.out) || strings.Count(out, "\n") > 1 || (code != 0) != (c.refusal != "") || !strings.Contains(errs, c.refusal) {
+			t.Errorf("%s: exit %d, %q, %q", c.line, code, out, errs)
+		}
+	}
+	if out, _, _ := near.jobVerb(t, "jobs", "--runs", "-o", "json"); !strings.Contains(out, "(private)") {
+		t.Errorf("exec --private is not listed as private: %s", out)
+	}
+	out, errs, code := runVerb(t, "exec", "--join-file", near.joinFile(t), "--anywhere", "--on", "far", "echo", "joined")
+	if code != 0 || out != "joined\n" {
+		t.Errorf("exec --join-file: exit %d, %q, %q", code, out, errs)
+	}
+}
+
+// TestTheCrashLimitEndsASubmittedJobAndAnExec kills the node that runs both commands. With the default limit, they would
+// wait for that node to return.
+func TestTheCrashLimitEndsASubmittedJobAndAnExec(t *testing.T) {
+	nodes, dir := startCluster(t, 2), t.TempDir()
+	const flags = "--anywhere --on n1 --cores 0.5 --lost-after 10s --crash-limit 1 "
+	job, errs, code := nodes[0].verbIn(t, dir, "submit "+flags+"'touch "+dir+"/job; sleep 600'")
+	if code != 0 {
+		t.Fatalf("exit %d: %s", code, errs)
+	}
+	single := withoutNodeEnv(filch(t, wordsOfLine("exec "+flags+"'touch "+dir+"/exec; sleep 600'")...), "FILCH_SOCKET="+nodes[0].socket)
+	_, said := begin(t, single)
+	steady.Until(t, "both commands run", func() bool {
+		started, _ := os.ReadDir(dir)
+		return len(started) == 2
+	})
+	time.Sleep(3 * time.Second) // a start counts only once a heartbeat has reported it
+	nodes[1].Process.Kill()
+	const reason = "too many nodes were lost"
+	if single.Wait(); single.ProcessState.ExitCode() != 125 || !strings.Contains(said.String(), reason) {
+		t.Errorf("exec: %v: %s", single.ProcessState, said)
+	}
+	nodes[0].jobVerb(t, "wait", strings.TrimSpace(job))
+	if out, _, _ := nodes[0].jobVerb(t, "jobs", "-o", "json", strings.TrimSpace(job)); !strings.Contains(out, reason) {
+		t.Errorf("the job has not reached its crash limit: %s", out)
+	}
+}
+
+func TestAQuietDetachedRunNamesOnlySkippedNodes(t *testing.T) {
+	small, _ := startPair(t, []string{"small"}, []string{"large", "--has", "licence=1"})
+	_, errs, code := small.verbIn(t, t.TempDir(), "run --each --detach --quiet --need licence=1 --prefer disk=ssd true")
+	if want := "filch: skipping a node: small does not have licence=1\n"; code != 0 || errs != want {
+		t.Errorf("exit %d, %q, want %q", code, errs, want)
+	}
+}
