@@ -45,7 +45,7 @@ func (w *work) submitReplicated(ctx context.Context, c *CommandJob, s home.Submi
 		return w.table.Submit(ctx, s)
 	}
 	if c.Keep {
-		return nil, errors.New("copies: --copies cannot be combined with --keep, because a command could then run twice if another node takes over the job")
+		return nil, errors.New("copies: --copies cannot be combined with --cut-off keep, because a command could then run twice if another node takes over the job")
 	}
 	dir := c.Dir
 	if c.Anywhere {

@@ -23,7 +23,7 @@ func (c *CommandJob) applyGang(t *core.Terms) error {
 	case c.Rate != "":
 		return errors.New("gang: --gang cannot be combined with --rate")
 	case c.Keep || c.Copies > 0:
-		return errors.New("gang: --gang cannot be combined with --keep or --copies, because the whole gang stops when one of its nodes is unreachable")
+		return errors.New("gang: --gang cannot be combined with --cut-off keep or --copies, because the whole gang stops when one of its nodes is unreachable")
 	}
 	t.Gang, t.Sleep, t.Idempotent = uint32(c.Gang), false, false
 	return nil

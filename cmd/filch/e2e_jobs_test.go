@@ -74,7 +74,7 @@ func TestJobsOnANode(t *testing.T) {
 	out, _, _ = one.jobVerb(t, "submit", "--", "sleep", "600")
 	for _, patience := range []string{"0", "0.2"} {
 		out, errs, code := one.jobVerb(t, "wait", "--timeout", patience, strings.TrimSpace(out))
-		if code != 124 || !strings.Contains(errs, "timed out after") || !strings.Contains(errs, "of 1 tasks, 0 succeeded") {
+		if code != 124 || !strings.Contains(errs, "timed out after") || !strings.Contains(errs, "of 1 task, 0 succeeded") {
 			t.Errorf("wait: exit %d: %s%s", code, out, errs)
 		}
 	}
@@ -83,7 +83,7 @@ func TestJobsOnANode(t *testing.T) {
 	}
 	for args, says := range map[string]string{
 		"wait 1.9":                     "there is no job",
-		"wait one":                     `"one" is not a job ID: use an ID as shown by "filch jobs": NODE/START.NUMBER`,
+		"wait one":                     `"one": no job has this name: the latest names are sleep, `,
 		"jobs two/1.1":                 "two does not accept commands from other nodes",
 		"explain two/sums/0":           "two does not accept commands from other nodes",
 		"explain 1.1":                  "1.1 has 3 tasks: name one",

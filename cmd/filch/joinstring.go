@@ -2,6 +2,9 @@ package main
 
 import (
 	"fmt"
+	"io"
+	"os"
+	"runtime"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -43,10 +46,23 @@ Any machine that has the string can join the cluster as a full member, so protec
 					}
 				}
 			}
+			warnOfReadableOutput(cmd.ErrOrStderr())
 			return output.Write(cmd.OutOrStdout(), j, func() string { return j.JoinString + "\n" })
 		},
 	}
 	local.Register(cmd)
 	output.Register(cmd)
 	return cmd
+}
+
+// warnOfReadableOutput warns if standard output, which is about to get a join string, is a file whose mode lets other users
+// read it. A shell creates such files by default.
+func warnOfReadableOutput(notices io.Writer) {
+	info, err := os.Stdout.Stat()
+	if err != nil || !info.Mode().IsRegular() || runtime.GOOS == "windows" {
+		return
+	}
+	if mode := info.Mode().Perm(); mode&0o044 != 0 {
+		fmt.Fprintf(notices, "filch: the output file has mode %04o, so other users may be able to read the cluster's secret: run \"chmod 600\" on that file\n", mode)
+	}
 }

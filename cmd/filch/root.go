@@ -53,7 +53,24 @@ func commandForProgram(program string, args []string) (*cobra.Command, []string,
 	if len(args) > 0 && args[0] == "--version" {
 		args = append([]string{"version"}, args[1:]...)
 	}
+	if len(args) > 0 && adviceForVerb(args[0]) != "" {
+		return nil, nil, fmt.Errorf("unknown command %q: %s", args[0], adviceForVerb(args[0]))
+	}
 	return newRootCmd(args...), args, nil
+}
+
+// adviceForVerb returns what to use instead of a verb that users know from other tools, or "". The verb with the closest
+// spelling would mislead them, as "top" does for "stop".
+func adviceForVerb(verb string) string {
+	switch verb {
+	case "stop", "down", "kill":
+		return `use "filch leave" to shut down this machine's node, or "filch cancel JOB" to stop a job`
+	case "status", "ps", "ls", "list":
+		return `use "filch jobs" to list the jobs, "filch nodes" to list the nodes, or "filch top" to watch both`
+	case "start":
+		return `use "filch up" to start a node, or "filch submit" to start a background job`
+	}
+	return ""
 }
 
 // An errorTrackingWriter records the first write error, because cobra ignores such errors when it prints help.

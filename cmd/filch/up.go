@@ -149,7 +149,7 @@ func runNode(ctx context.Context, o *upOptions, cmd *cobra.Command) error {
 			others = discoverNearbyClusters(ctx)
 		}
 		fmt.Fprint(out, greetingText(members, others))
-	} else if err := printNodeInfo(ctx, out, n, service.isPresent()); err != nil {
+	} else if err := printNodeInfo(ctx, out, errs, n, service.isPresent()); err != nil {
 		return err
 	}
 	service.notifyReady(ctx, n)
@@ -185,7 +185,7 @@ func nodeExitError(err error, errs io.Writer) error {
 
 // printNodeInfo prints the node's name, its addresses and its join string. Under a service manager it omits the join
 // string, because the output is stored in logs.
-func printNodeInfo(ctx context.Context, w io.Writer, n *node.Node, managed bool) error {
+func printNodeInfo(ctx context.Context, w, notices io.Writer, n *node.Node, managed bool) error {
 	about, err := n.About(ctx)
 	if err != nil {
 		return err
@@ -215,6 +215,7 @@ func printNodeInfo(ctx context.Context, w io.Writer, n *node.Node, managed bool)
 		b.WriteString("join     run \"filch join-string\" to get the string that other machines join with\n")
 	default:
 		fmt.Fprintf(&b, "join     %s\n", join)
+		warnOfReadableOutput(notices)
 	}
 	_, err = io.WriteString(w, b.String())
 	return err

@@ -200,6 +200,9 @@ func (o *upOptions) buildConfig(lookup func(string) (string, bool), stdin io.Rea
 		}
 	}
 	all := flags.Over(environment.Over(file))
+	if err := cli.CheckJoinIsNoPath(&all); err != nil {
+		return c, nil, err
+	}
 	c.MDNS = true
 	if err := all.Apply(&c); err != nil {
 		return c, nil, err

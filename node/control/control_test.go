@@ -239,9 +239,9 @@ func TestAnotherUsersNodeIsNamed(t *testing.T) {
 	}{
 		{[]Another{{Socket: "/a/control.sock", User: "ann"}}, `a node of user ann is running on this machine; its socket is /a/control.sock: run this with sudo or as ann, or start a node of your own with "filch up"`},
 		{[]Another{{Socket: "/a/control.sock", User: "bob", Open: true}, {}, {}}, "a node is running on this machine with its socket at /a/control.sock: select it with --socket or FILCH_SOCKET (there are 2 more)"},
-		{nil, "no node is running on this machine (no socket at /b)"},
+		{nil, "no node is running on this machine (no socket at /b or /c)"},
 	} {
-		if got := (&NotRunningError{Tried: []string{"/b"}, Others: c.others}).Error(); !strings.HasPrefix(got, c.says) {
+		if got := (&NotRunningError{Tried: []string{"/b", "/c"}, Others: c.others}).Error(); !strings.HasPrefix(got, c.says) {
 			t.Errorf("%+v: %s, want %s", c.others, got, c.says)
 		}
 	}

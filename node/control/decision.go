@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -79,7 +80,7 @@ func (d *Decision) Text() string {
 		fmt.Fprintf(&b, "%s should run on %s: %s", d.Runs, d.Node, d.Reason)
 	}
 	if d.Placeable {
-		if d.countEligible() > 1 {
+		if d.countEligible() > 1 && d.isMarginOfTime() {
 			fmt.Fprintf(&b, " (%s than the next best node at the 90th percentile, %.0f %% confidence)", formatMargin(d.MarginSeconds), 100*d.Confidence)
 		}
 		b.WriteByte('\n')
@@ -99,6 +100,15 @@ func (d *Decision) Text() string {
 	}
 	w.Flush()
 	return b.String()
+}
+
+// isMarginOfTime reports whether MarginSeconds can be described as a difference in time. It cannot if the chosen node leads
+// although another is faster, because the margin then includes the cost of energy.
+func (d *Decision) isMarginOfTime() bool {
+	chosen := slices.IndexFunc(d.Candidates, func(c Candidate) bool { return c.ID == d.NodeID })
+	return chosen < 0 || d.MarginSeconds <= 0 || !slices.ContainsFunc(d.Candidates, func(c Candidate) bool {
+		return c.Rejected == "" && c.Total.P90Seconds < d.Candidates[chosen].Total.P90Seconds
+	})
 }
 
 // countEligible returns the number of nodes that were not rejected.

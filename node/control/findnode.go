@@ -91,6 +91,9 @@ func (e *NotRunningError) Error() string {
 	if e.Err != nil {
 		return fmt.Sprintf("no node answers: %v: %s", e.Err, todo)
 	}
+	if len(e.Tried) == 1 { // the user has chosen the socket, so a node may well be running elsewhere on this machine
+		return fmt.Sprintf(`no node is running at %s: check the path in --data-dir, --socket, FILCH_DATA_DIR or FILCH_SOCKET, or start a node with "filch up"`, e.Tried[0])
+	}
 	return fmt.Sprintf("no node is running on this machine (no socket at %s): %s", strings.Join(e.Tried, " or "), todo)
 }
 

@@ -16,7 +16,7 @@ var commandJobWords = strings.NewReplacer(
 	" --anywhere", " CommandJob.Anywhere",
 	" --copies", " CommandJob.Copies",
 	" --gang", " CommandJob.Gang",
-	" --keep", " CommandJob.Keep",
+	" --cut-off keep", " CommandJob.Keep",
 	" --local", " CommandJob.Local",
 	"--lost-after", "CommandJob.LostAfter",
 	" --max-running", " CommandJob.MaxRunning",

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -41,6 +42,23 @@ func Unpreferred(prefer []string, members []control.Member) string {
 		return ""
 	}
 	return fmt.Sprintf("--prefer: no node has the label %s, so commands start on any node: add it to nodes with filch up --label %s", joinNames(lacked), lacked[0])
+}
+
+// Unavoided returns a warning about avoided labels that no member has, or "" if there are none. It skips the labels that
+// nodes give themselves, because a job may avoid these as a precaution.
+func Unavoided(avoid []string, members []control.Member) string {
+	var lacked []string
+	for _, label := range avoid {
+		key, _, isLabel := strings.Cut(label, "=")
+		isAutomatic := slices.Contains([]string{"os", "arch", "battery", feature.MeteredKey}, key)
+		if isLabel && !isAutomatic && !anyMayHaveLabel(members, func(has string) bool { return strings.TrimPrefix(has, "!") == label }) {
+			lacked = append(lacked, label)
+		}
+	}
+	if len(lacked) == 0 {
+		return ""
+	}
+	return fmt.Sprintf(`--avoid: no node has the label %s, so it excludes no node: "filch nodes" lists the labels`, joinNames(lacked))
 }
 
 // Reduced returns a notice if every member that is large enough for a job's tasks is cordoned or not lending, so that

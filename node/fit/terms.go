@@ -191,6 +191,9 @@ var ErrNamesMissing = errors.New("the names of newly joined nodes are not known 
 
 func unknownNameError(name string, members []control.Member) error {
 	err := fmt.Errorf("no node is called %q: the nodes are %s", task.Clip(name, 60), joinNames(memberNames(members)))
+	if strings.Contains(name, ",") {
+		err = fmt.Errorf("%w; to name several nodes with --on or --avoid, repeat the flag for each node", err)
+	}
 	if slices.ContainsFunc(members, func(m control.Member) bool { return m.Name == "" && m.State == control.StateAlive }) {
 		return fmt.Errorf("%w; %w", err, ErrNamesMissing)
 	}

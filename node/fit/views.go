@@ -39,8 +39,9 @@ func WithoutViews(t *core.Terms, members []control.Member) (avoid []core.PeerID,
 	}
 	avoid = slices.Clone(t.Where.Avoid)
 	if len(t.Where.On) > 0 || Admit(t, others) != nil {
-		if len(unmountable) > 0 {
-			notices = append(notices, "commands on "+listNames(unmountable)+" use the programs that are installed there, and filch may not notice their file locks")
+		for _, group := range groupByFilesReason(unmountable) {
+			notices = append(notices, fmt.Sprintf("commands on %s use the programs that are installed there, and filch may not notice their file locks, "+
+				"because they cannot see this machine's file system: %s", listNames(group), group[0].FilesReason))
 		}
 		return avoid, notices
 	}
@@ -53,24 +54,23 @@ func WithoutViews(t *core.Terms, members []control.Member) (avoid []core.PeerID,
 			avoid = append(avoid, core.PeerID(m.ID))
 		}
 	}
-	return avoid, append(notices, describeUnmountable(unmountable)...)
+	for _, group := range groupByFilesReason(unmountable) {
+		notices = append(notices, fmt.Sprintf("not using %s, where commands cannot see your programs: %s; to use the programs that are installed there instead, set %s=folder",
+			listNames(group), group[0].FilesReason, carry.ViewVariable))
+	}
+	return avoid, notices
 }
 
-// describeUnmountable returns a notice for each reason why the members cannot mount a view.
-func describeUnmountable(members []control.Member) (notices []string) {
-	var reasons []string
-	byReason := make(map[string][]control.Member)
+// groupByFilesReason groups members by the reason why they cannot mount a view.
+func groupByFilesReason(members []control.Member) (groups [][]control.Member) {
 	for _, m := range members {
-		if byReason[m.FilesReason] == nil {
-			reasons = append(reasons, m.FilesReason)
+		if i := slices.IndexFunc(groups, func(g []control.Member) bool { return g[0].FilesReason == m.FilesReason }); i >= 0 {
+			groups[i] = append(groups[i], m)
+		} else {
+			groups = append(groups, []control.Member{m})
 		}
-		byReason[m.FilesReason] = append(byReason[m.FilesReason], m)
 	}
-	for _, reason := range reasons {
-		notices = append(notices, fmt.Sprintf("not using %s, where commands cannot see your programs: %s; to use the programs that are installed there instead, set %s=folder",
-			listNames(byReason[reason]), reason, carry.ViewVariable))
-	}
-	return notices
+	return groups
 }
 
 // maxListedNames is the most members that a notice names.

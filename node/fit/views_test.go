@@ -20,7 +20,8 @@ func TestNodesThatCannotMountAViewArePassedOver(t *testing.T) {
 	home, ubuntu, board := member("home", self, amd64), member("ubuntu", amd64, noView), member("board", arm, noView)
 	label := core.PeerID(task.NoViewLabel("linux", "amd64"))
 	const passedOver = "not using ubuntu, where commands cannot see your programs: no user namespaces; to use the programs that are installed there instead, set FILCH_VIEW=folder"
-	const used = "commands on ubuntu use the programs that are installed there, and filch may not notice their file locks"
+	const used = "commands on ubuntu use the programs that are installed there, and filch may not notice their file locks, " +
+		"because they cannot see this machine's file system: no user namespaces"
 	for _, c := range []struct {
 		name    string
 		members []control.Member

@@ -76,12 +76,19 @@ func (s *peerSearch) choiceFromResult() Choice {
 		why = TooLate
 	case s.rule == possiblyInTime:
 		why = Hurries
-	case why == Best && s.ask.Energy > 0 && s.runnerUp.Total.p90() < chosen.Total.p90():
+	case why == Best && s.ask.Energy > 0 && s.knowsFasterThan(chosen):
 		why = Saves
 	}
 	c.Why, c.Chosen, c.Peer, c.Local = why, *chosen, chosen.Peer, chosen.slot == s.model.selfSlot
 	c.compareWithBestOther(s)
 	return c
+}
+
+// knowsFasterThan reports whether the runner-up or this node would finish before the chosen candidate. The cost of energy
+// can rank this node below any number of slower peers.
+func (s *peerSearch) knowsFasterThan(chosen *Estimate) bool {
+	isFaster := func(e *Estimate) bool { return e.slot >= 0 && e.Total.p90() < chosen.Total.p90() }
+	return isFaster(&s.runnerUp) || isFaster(&s.localEstimate)
 }
 
 // compareWithBestOther sets Other, Confidence and Margin by comparing the chosen node with the best other candidate.

@@ -49,13 +49,22 @@ func (d *Dir) loadKeyring(invited *identity.Secret) (*identity.Keyring, error) {
 		ring = identity.NewKeyring(s)
 	}
 	if invited != nil && !ring.Had(*invited) {
-		return nil, fmt.Errorf("the join string is for cluster %s, but data directory %s belongs to cluster %s: use another --data-dir, or delete %s to move this node to the new cluster",
-			invited.Cluster().ID(), d.Path, ring.Cluster().ID(), d.File(fileSecret))
+		return nil, d.otherClusterError(invited.Cluster().ID(), ring.Cluster().ID())
 	}
 	if !ring.Secret().Equal(s) { // the node crashed between writing the two files
 		return ring, d.SaveKeyring(ring)
 	}
 	return ring, nil
+}
+
+// otherClusterError returns the error for a join string of the cluster invited, if the directory belongs to the cluster stored.
+func (d *Dir) otherClusterError(invited, stored string) error {
+	problem := fmt.Sprintf("the join string is for cluster %s, but data directory %s belongs to cluster %s", invited, d.Path, stored)
+	if isAlone, _ := d.isMissing(PeersFile); isAlone {
+		return fmt.Errorf("%s, in which this node has never met another node (a start without a join string creates such a cluster): "+
+			"to join the new cluster, run \"rm %s\" and start the node again", problem, shellQuote(d.File(fileSecret)))
+	}
+	return fmt.Errorf("%s: use another --data-dir, or delete %s to move this node to the new cluster", problem, d.File(fileSecret))
 }
 
 // LockForHandover implements node.ChangeOver. It locks the directory until end is called. If the node is about to join a

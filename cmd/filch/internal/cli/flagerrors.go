@@ -3,6 +3,7 @@ package cli
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -52,7 +53,9 @@ func ExplainFlagError(c *cobra.Command, err error) error {
 	var unknown *pflag.NotExistError
 	var invalid *pflag.InvalidValueError
 	help := fmt.Sprintf("(see %s --help)", c.CommandPath())
-	switch {
+	switch long := FlagWithOneDash(c, err); {
+	case long != "":
+		return fmt.Errorf("unknown flag -%s: did you mean --%[1]s?", long)
 	case errors.As(err, &invalid):
 		return fmt.Errorf("--%s: %w %s", invalid.GetFlag().Name, ExplainFlagValue(invalid.GetValue(), invalid.Unwrap()), help)
 	case !errors.As(err, &unknown):
@@ -64,6 +67,24 @@ func ExplainFlagError(c *cobra.Command, err error) error {
 		}
 	}
 	return fmt.Errorf("unknown flag %s %s", FlagAsTyped(unknown), help)
+}
+
+// FlagWithOneDash returns the name of a long flag of c, if the parser has failed with err because that flag had only one
+// dash. Otherwise it returns "".
+func FlagWithOneDash(c *cobra.Command, err error) string {
+	var unknown *pflag.NotExistError
+	var invalid *pflag.InvalidValueError
+	typed := ""
+	switch {
+	case errors.As(err, &unknown):
+		typed = unknown.GetSpecifiedShortnames()
+	case errors.As(err, &invalid) && invalid.GetFlag().Shorthand != "": // -on is parsed as -o n
+		typed = invalid.GetFlag().Shorthand + invalid.GetValue()
+	}
+	if name, _, _ := strings.Cut(typed, "="); slices.Contains(visibleFlagNames(c.Flags()), name) {
+		return name
+	}
+	return ""
 }
 
 // ExplainFlagValue returns an error that names the invalid value of a flag. It replaces the errors of package strconv,

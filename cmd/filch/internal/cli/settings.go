@@ -167,6 +167,17 @@ func ReadJoinFile(s *wiring.Settings, stdin io.Reader) error {
 	return nil
 }
 
+// CheckJoinIsNoPath returns an error if the setting "join" of s names a file instead of holding a join string.
+func CheckJoinIsNoPath(s *wiring.Settings) error {
+	join, where, _ := s.Said("join")
+	for _, text := range join {
+		if info, err := os.Stat(text); err == nil && !info.IsDir() {
+			return fmt.Errorf("%s: %s is a file, not a join string: use --join-file %[2]s", where, text)
+		}
+	}
+	return nil
+}
+
 // readJoinStrings returns the join strings in r, or an error if there are none. name identifies r in errors.
 func readJoinStrings(r io.Reader, name string) ([]string, error) {
 	text, err := usertext.ReadFrom(r, name, maxJoinFileSize)

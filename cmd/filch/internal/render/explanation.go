@@ -38,10 +38,11 @@ func (p Page) StealTable(s control.Steals) string {
 	for _, l := range order {
 		sums = append(sums, fmt.Sprintf("%s %d", l, byLevel[l]))
 	}
+	totals := "tasks stolen at each level: " + strings.Join(sums, ", ")
 	if len(sums) == 0 {
-		sums = []string{"no tasks were stolen"}
+		totals = "no tasks were stolen"
 	}
-	return p.Table(stealColumns, rows) + strings.Join(sums, ", ") + "\n" + formatWorkerSteals(s.Workers)
+	return p.Table(stealColumns, rows) + totals + "\n" + formatWorkerSteals(s.Workers)
 }
 
 // formatWorkerSteals returns a line with the steals between a node's workers at each level, or "" if there were none.

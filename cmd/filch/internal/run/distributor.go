@@ -381,7 +381,7 @@ func (d *distributor) encodeSharedSettings(runner *proc.Runner) (err error) {
 	switch {
 	case d.run.options.job.files.carriesFiles():
 		if d.carry, err = newCarryServer(d.directory(), d.run.options.job.files.selection(d.run.options.literal)); err != nil {
-			return fmt.Errorf("--carry: %w", err)
+			return d.run.options.explainCarryError(err)
 		}
 		if d.carry.checkpoints, err = d.run.newRunCheckpoints(d.carry.folder); err != nil {
 			return err
@@ -403,7 +403,7 @@ func (d *distributor) encodeSharedSettings(runner *proc.Runner) (err error) {
 			env, err = d.carry.enableView(cmp.Or(d.run.options.job.files.callerPID, os.Getpid()), d.run.commandWords, d.run.options.job.files.showPaths, slices.Concat(environ, declared))
 		}
 		if err != nil {
-			return fmt.Errorf("--carry: %w", err)
+			return d.run.options.explainCarryError(err)
 		}
 		h.Dir, h.Env, h.Carry = command.NoDir, append(command.Travelling(environ), declared...), &command.Carry{
 			Folder: d.carry.folderID, Key: d.carry.runKey, Root: d.carry.folder.Root(), Dir: d.carry.folder.Dir(),

@@ -195,6 +195,7 @@ func (d *distributor) prepareEachNode(ctx context.Context, runner *proc.Runner) 
 	if d.terms.Where.Local {
 		return errors.New("--each: this command can run only on this machine")
 	}
+	printNotices(d.notices(), unknownLabelNotices(&d.run.options.job.demands, d.cluster.members))
 	return d.assignNodes(selection.Where)
 }
 
@@ -251,6 +252,9 @@ func (o *submitOptions) assignNodes(ctx context.Context, s *control.Submission, 
 		return fmt.Errorf("--each: the inputs make more than %d tasks on %d nodes: submit them as several jobs", wiring.MaxTasks, len(chosen))
 	}
 	printSkipped(cmp.Or(o.skipNotices, notices), skipped)
+	if notice := fit.Unavoided(s.Avoid, members); notice != "" { // submitAll does not see Avoid, which is cleared below
+		printNotices(notices, []string{notice})
+	}
 	var away []string
 	for _, m := range chosen {
 		s.TaskNodes = append(s.TaskNodes, slices.Repeat([]control.TaskNode{{ID: m.ID, Name: m.Name}}, len(s.Commands))...)

@@ -33,9 +33,7 @@ func (d *distributor) checkEligibleNodes() error {
 	self := slices.DeleteFunc(slices.Clone(d.cluster.members), func(m control.Member) bool { return !m.Self })
 	d.canRunLocally = d.checkFit(self).Able > 0
 	if d.cluster.node.Joined {
-		if lacked := fit.Unpreferred(d.terms.Prefer, d.cluster.members); lacked != "" && !d.run.options.quiet {
-			fmt.Fprintf(d.run.streams.err, "filch: %s\n", lacked)
-		}
+		printNotices(d.notices(), unknownLabelNotices(&d.run.options.job.demands, d.cluster.members))
 		if notice := fit.Reduced(&d.terms, d.cluster.members); notice != "" {
 			fmt.Fprintf(d.notices(), "filch: %s\n", notice)
 		}

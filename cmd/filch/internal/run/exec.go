@@ -260,6 +260,9 @@ func (o *execOptions) toRunOptions() *runOptions {
 	r.input.pack.maxArgs, r.descriptors = 0, o.descriptors
 	r.job = o.clusterOptions
 	r.job.retries, r.job.files.carry = 1, o.files.carry || !o.anywhere
+	if i := slices.IndexFunc(nodeFlags, o.files.explicit.has); i >= 0 && !o.files.carriesFiles() {
+		r.carryImpliedBy = nodeFlags[i]
+	}
 	r.explicit = func(name string) bool {
 		switch name {
 		case "nice":
@@ -270,4 +273,12 @@ func (o *execOptions) toRunOptions() *runOptions {
 		return false
 	}
 	return r
+}
+
+// explainCarryError adds the responsible flag to the error for files that cannot be carried.
+func (o *runOptions) explainCarryError(err error) error {
+	if o.carryImpliedBy == "" {
+		return fmt.Errorf("--carry: %w", err)
+	}
+	return fmt.Errorf("--%s implies --carry, which sends your files to the node: %w; or add --anywhere to use the node's own files", o.carryImpliedBy, err)
 }

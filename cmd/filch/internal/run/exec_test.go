@@ -17,7 +17,7 @@ func parsedRunOptions(t *testing.T, flags string) *runOptions {
 		t.Fatal(err)
 	}
 	o.explicit, o.input.explicit, o.job.files.explicit = nil, nil, nil
-	o.alwaysOnFlagValues, o.input.renamedReplacements = nil, nil
+	o.alwaysOnFlagValues, o.input.renamedReplacements, o.input.flags = nil, nil, nil
 	return o
 }
 

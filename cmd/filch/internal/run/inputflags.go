@@ -49,6 +49,7 @@ type inputOptions struct {
 	// serve as replacement strings.
 	sourceFileNames []string
 	explicit        explicitFlags
+	flags           *pflag.FlagSet // all flags of the verb; nil if the options were not parsed from flags
 }
 
 // packOptions are the flags that say how many inputs each command gets.
@@ -70,7 +71,7 @@ var replacementFlags = []struct{ name, short, text string }{
 }
 
 func (o *inputOptions) register(f *pflag.FlagSet) {
-	o.explicit = f.Changed
+	o.explicit, o.flags = f.Changed, f
 	f.StringArrayVarP(&o.argFiles, "arg-file", "a", nil,
 		"read inputs from `FILE`, one per line, or from standard input if FILE is -; may be repeated")
 	f.BoolVarP(&o.nullDelimited, "null", "0", false, "separate inputs with NUL bytes instead of newlines, as find -print0 does")

@@ -58,12 +58,20 @@ type inputHints struct {
 	isJobFile    bool
 	printed      []string
 	sawEmptyLine bool
+	ifNoInputs   string // the hint for a run without any row; may be empty
 }
 
 func (h *inputHints) print(message string) {
 	if !slices.Contains(h.printed, message) {
 		h.printed = append(h.printed, message)
 		fmt.Fprintf(h.out, "filch: %s\n", message)
+	}
+}
+
+// noInputs reports that the run has no row at all. h may be nil.
+func (h *inputHints) noInputs() {
+	if h != nil && h.ifNoInputs != "" {
+		h.print(h.ifNoInputs)
 	}
 }
 
@@ -325,6 +333,9 @@ func (c *client) feedAll() error {
 	for n := int64(0); c.run.stopper.StartCtx.Err() == nil; n++ {
 		row, err := c.run.inputs.rows.Next()
 		if err == io.EOF {
+			if n == 0 {
+				c.run.inputs.hints.noInputs()
+			}
 			if total == 0 {
 				c.run.setTotal(n)
 			}

@@ -127,7 +127,8 @@ func (o *jobOptions) register(c *cobra.Command, detached string) {
 			"node, or restart it without waiting until the first copy is known to have stopped")
 	f.StringVar(&o.cutOffAction, "cut-off", cutOffStop,
 		"choose what a node does with your commands if it loses contact with the job's home node: the `ACTION` \"stop\" "+
-			"suspends or terminates them, and \"keep\" lets them finish, at the risk that they run twice")
+			"suspends them until contact returns, or terminates them if the node cannot suspend them, and \"keep\" lets "+
+			"them finish, at the risk that they run twice")
 	f.Var((*cli.NonEmptyString)(&o.lostAfter), "lost-after",
 		"restart the commands of a node elsewhere once it has been silent for `TIME`, such as 10s or 8h; by default, filch "+
 			"waits 10s plus as long as the command had run, up to 5m more; with --each or --on, also wait that long for a node "+

@@ -68,6 +68,9 @@ func (o *clusterOptions) parseJoinRequest(environment *wiring.Settings) (i joinR
 		}
 	}
 	all := flags.Over(env)
+	if err := cli.CheckJoinIsNoPath(&all); err != nil {
+		return i, err
+	}
 	i.joinStrings, i.source, _ = all.Said("join")
 	if len(i.joinStrings) == 0 {
 		return i, nil

@@ -147,6 +147,7 @@ func (p *runPlan) start(ctx context.Context, command []string, sources []paralle
 		return err
 	}
 	if !o.quiet && !o.literal && !o.activeDialect().noHints {
+		o.input.warnOfMisplacedWords(std.err, command, sources)
 		hintIfInputIsTerminal(sources, std)
 		if !o.input.quote {
 			shell.WarnOfSplitting(std.err, command)
@@ -155,6 +156,9 @@ func (p *runPlan) start(ctx context.Context, command []string, sources []paralle
 	in, err := o.openInputs(command, sources, std.in, std.err, sh.Syntax, jobs)
 	if err != nil {
 		return err
+	}
+	if in.hints != nil && len(sources) == 0 {
+		in.hints.ifNoInputs = o.noInputsHint(std.in)
 	}
 	s := cli.NewStopper(ctx)
 	switch {

@@ -29,6 +29,8 @@ type runOptions struct {
 	stdin  *input.Source // standard input of the single command, wherever it runs; nil means none
 	// descriptors are the further descriptors that the single command inherits if it runs on this machine.
 	descriptors []proc.Descriptor
+	// carryImpliedBy is the flag of "filch exec" that has turned on --carry, or "" if the user has asked for files.
+	carryImpliedBy string
 
 	input     inputOptions
 	pipe      pipeOptions
@@ -271,7 +273,7 @@ func resolveJobsFile(s string) string {
 // GNU parallel flags.
 func explainRunFlagError(c *cobra.Command, err error) error {
 	var unknown *pflag.NotExistError
-	if errors.As(err, &unknown) {
+	if errors.As(err, &unknown) && cli.FlagWithOneDash(c, err) == "" {
 		if instead := adviceForFlag(unknown.GetSpecifiedName()); instead != "" {
 			return fmt.Errorf("%s is a GNU parallel flag: %s", cli.FlagAsTyped(unknown), instead)
 		}

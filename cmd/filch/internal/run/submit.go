@@ -162,6 +162,7 @@ func (o *submitOptions) submitCommand(ctx context.Context, words []string, sourc
 	if err != nil {
 		return err
 	}
+	o.input.warnOfMisplacedWords(notices, words, sources)
 	if err := o.setCommands(&s, words, sources, stdin, notices); err != nil {
 		return err
 	}
@@ -244,7 +245,7 @@ func (o *submitOptions) submitAll(ctx context.Context, all []control.Submission,
 		return err
 	}
 	var members []control.Member
-	lastNotice := ""
+	hints := inputHints{out: notices} // prints each notice once for all groups
 	for i := range all {
 		s := &all[i]
 		// A job file may have thousands of groups, so fetch the member list again only when necessary.
@@ -253,9 +254,8 @@ func (o *submitOptions) submitAll(ctx context.Context, all []control.Submission,
 				fmt.Fprintf(notices, "filch: "+format+"\n", args...)
 			})
 		}
-		if lacked := fit.Unpreferred(s.Prefer, members); lacked != lastNotice {
-			lastNotice = lacked
-			fmt.Fprintf(notices, "filch: %s\n", lacked)
+		for _, notice := range unknownLabelNotices(&s.Demands, members) {
+			hints.print(notice)
 		}
 	}
 	if err := o.resolveHome(ctx, client, members, all, notices); err != nil {
@@ -285,6 +285,12 @@ func (o *submitOptions) submitAll(ctx context.Context, all []control.Submission,
 	jobs, err := o.submitToHome(ctx, client, all, notices)
 	if err != nil {
 		return err
+	}
+	for i := range all {
+		// Another home node has already checked that it shares the directory, or has been sent the files.
+		if notice := sharedDirNotice(&all[i], members); notice != "" && o.home == "" {
+			hints.print(render.Sanitize(notice))
+		}
 	}
 	for _, j := range jobs {
 		id := j.ID // scripts get the ID, because node names may change

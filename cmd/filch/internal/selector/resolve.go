@@ -98,6 +98,9 @@ func (r *Resolver) Resolve(ctx context.Context, word string, states States) (all
 		}
 		return all, nil
 	}
+	if s.IsName() && s.Node == "" {
+		return nil, unknownNameError(s.JobSpec, r.fromHere)
+	}
 	if job := s.SingleJobRef(); job != "" && len(states) == 0 {
 		return []Job{{ID: job, Name: job, Tasks: s.tasks, HasTaskSuffix: s.HasTaskSuffix}}, nil
 	}
@@ -118,6 +121,25 @@ func (r *Resolver) Resolve(ctx context.Context, word string, states States) (all
 		}
 	}
 	return all, nil
+}
+
+// ErrUnknownName is wrapped by the error for a name that no job has.
+var ErrUnknownName = errors.New("no job has this name")
+
+// unknownNameError returns the error for a name that none of the jobs has. It lists their names, newest first.
+func unknownNameError(name string, jobs []control.Job) error {
+	const maxNames = 10
+	var names []string
+	for _, j := range slices.Backward(jobs) {
+		if known := render.Sanitize(control.NameOrProgram(j.Name, j.Runs)); len(names) < maxNames && known != "" && !slices.Contains(names, known) {
+			names = append(names, known)
+		}
+	}
+	advice := `"filch jobs" lists the jobs`
+	if len(names) > 0 {
+		advice = "the latest names are " + strings.Join(names, ", ") + ", and " + advice
+	}
+	return fmt.Errorf("%q: %w: %s", name, ErrUnknownName, advice)
 }
 
 // findByName interprets the selector as a job's name, optionally followed by tasks. It returns the newest job with that
