@@ -51,44 +51,51 @@ func TestJobFlagsWorkInEachVerb(t *testing.T) {
 		if code == 0 && strings.HasPrefix(out, near.id(t)) { // a job's ID
 			out, errs, code = near.jobVerb(t, "attach", strings.TrimSpace(out))
 		}
-		if !strings.HasSuffix(out, c.out) || strings.Count(out, "\n") > 1 || (code != 0) != (c.refusal != "") || !strings.Contains(errs, c.refusal) {
+		if out != c.out || (code != 0) != (c.refusal != "") || !strings.Contains(errs, c.refusal) {
 			t.Errorf("%s: exit %d, %q, %q", c.line, code, out, errs)
 		}
 	}
 	if out, _, _ := near.jobVerb(t, "jobs", "--runs", "-o", "json"); !strings.Contains(out, "(private)") {
 		t.Errorf("exec --private is not listed as private: %s", out)
 	}
-	out, errs, code := runVerb(t, "exec", "--join-file", near.joinFile(t), "--anywhere", "--on", "far", "echo", "joined")
+	guest := filch(t, "exec", "--join-file", near.joinFile(t), "--anywhere", "--on", "far", "echo", "joined")
+	out, errs, code := finish(t, withoutNodeEnv(guest, "FILCH_DATA_DIR="+dir, "FILCH_LISTEN=127.0.0.1:0"))
 	if code != 0 || out != "joined\n" {
 		t.Errorf("exec --join-file: exit %d, %q, %q", code, out, errs)
 	}
 }
 
-// TestTheCrashLimitEndsASubmittedJobAndAnExec kills the node that runs both commands. With the default limit, they would
-// wait for that node to return.
+// TestTheCrashLimitEndsASubmittedJobAndAnExec kills the node that runs both commands twice, because the first loss only
+// makes a task a suspect. With the default limit, the commands would start a third time.
 func TestTheCrashLimitEndsASubmittedJobAndAnExec(t *testing.T) {
 	nodes, dir := startCluster(t, 2), t.TempDir()
 	const flags = "--anywhere --on n1 --cores 0.5 --lost-after 10s --crash-limit 1 "
-	job, errs, code := nodes[0].verbIn(t, dir, "submit "+flags+"'touch "+dir+"/job; sleep 600'")
+	command := "'mktemp " + dir + "/XXXXXX; sleep 600'"
+	job, errs, code := nodes[0].verbIn(t, dir, "submit "+flags+command)
 	if code != 0 {
 		t.Fatalf("exit %d: %s", code, errs)
 	}
-	single := withoutNodeEnv(filch(t, wordsOfLine("exec "+flags+"'touch "+dir+"/exec; sleep 600'")...), "FILCH_SOCKET="+nodes[0].socket)
+	single := withoutNodeEnv(filch(t, wordsOfLine("exec "+flags+command)...), "FILCH_SOCKET="+nodes[0].socket)
 	_, said := begin(t, single)
-	steady.Until(t, "both commands run", func() bool {
-		started, _ := os.ReadDir(dir)
-		return len(started) == 2
-	})
-	time.Sleep(3 * time.Second) // a start counts only once a heartbeat has reported it
-	nodes[1].Process.Kill()
+	for attempt := 1; attempt <= 2; attempt++ {
+		steady.Until(t, "both commands run", func() bool {
+			started, _ := os.ReadDir(dir)
+			return len(started) == 2*attempt
+		})
+		time.Sleep(2 * time.Second) // a loss counts only once a heartbeat has reported the start
+		nodes[1].Process.Kill()
+		nodes[1].waited()
+		nodes[1] = nodes[0].welcomeBack(t, nodes[1], "n1")
+	}
 	const reason = "too many nodes were lost"
-	if single.Wait(); single.ProcessState.ExitCode() != 125 || !strings.Contains(said.String(), reason) {
+	steady.Until(t, "exec gives up", func() bool { return strings.Contains(said.String(), reason) })
+	if single.Wait(); single.ProcessState.ExitCode() != 125 {
 		t.Errorf("exec: %v: %s", single.ProcessState, said)
 	}
-	nodes[0].jobVerb(t, "wait", strings.TrimSpace(job))
-	if out, _, _ := nodes[0].jobVerb(t, "jobs", "-o", "json", strings.TrimSpace(job)); !strings.Contains(out, reason) {
-		t.Errorf("the job has not reached its crash limit: %s", out)
-	}
+	steady.Until(t, "the job has failed", func() bool {
+		out, _, _ := nodes[0].jobVerb(t, "jobs", "-o", "json", strings.TrimSpace(job))
+		return strings.Contains(out, reason)
+	})
 }
 
 func TestAQuietDetachedRunNamesOnlySkippedNodes(t *testing.T) {

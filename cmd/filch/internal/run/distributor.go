@@ -400,12 +400,12 @@ func (d *distributor) encodeSharedSettings(runner *proc.Runner) (err error) {
 		var env []string
 		// A WebAssembly program needs only the carried files, and no view of this machine.
 		if !slices.Contains(d.terms.Where.Require, task.WebAssembly) {
-			env, err = d.carry.enableView(cmp.Or(d.run.options.job.files.callerPID, os.Getpid()), d.run.commandWords, d.run.options.job.files.showPaths, slices.Concat(environ, declared))
+			env, err = d.carry.enableView(cmp.Or(d.run.options.job.files.callerPID, os.Getpid()), d.run.commandWords, d.run.options.job.files.showPaths, overrideEnv(environ, declared))
 		}
 		if err != nil {
 			return d.run.options.explainCarryError(err)
 		}
-		h.Dir, h.Env, h.Carry = command.NoDir, append(command.Travelling(environ), declared...), &command.Carry{
+		h.Dir, h.Env, h.Carry = command.NoDir, overrideEnv(command.Travelling(environ), declared), &command.Carry{
 			Folder: d.carry.folderID, Key: d.carry.runKey, Root: d.carry.folder.Root(), Dir: d.carry.folder.Dir(),
 			Env: env, Input: d.run.options.stdin != nil, Short: d.run.options.stdin.IsShort(), Checks: true,
 			Show: d.run.options.job.files.showPaths,

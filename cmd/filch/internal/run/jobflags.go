@@ -294,6 +294,18 @@ func (o *jobOptions) resolveEnv() (env, missing []string) {
 	return env, missing
 }
 
+// overrideEnv returns a copy of env with the variables in declared. It removes their old values, because most programs read
+// the first value of a name.
+func overrideEnv(env, declared []string) []string {
+	env = slices.Clone(env)
+	for _, kv := range declared {
+		name, _, _ := strings.Cut(kv, "=")
+		env = slices.DeleteFunc(env, func(old string) bool { return strings.HasPrefix(old, name+"=") })
+		env = append(env, kv)
+	}
+	return env
+}
+
 // applyGangAndStartTime copies --gang and --at, which control when commands start, into s.
 func (o *jobOptions) applyGangAndStartTime(s *control.Submission, now time.Time) error {
 	if s.Gang = o.gangSize; o.gangSize < 0 {

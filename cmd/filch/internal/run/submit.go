@@ -12,7 +12,6 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -351,12 +350,7 @@ func (o *submitOptions) baseSubmission() (s control.Submission, err error) {
 		s.Env = declared
 		return s, nil
 	}
-	s.Env, s.Umask = os.Environ(), umask()
-	for _, kv := range declared {
-		name, _, _ := strings.Cut(kv, "=")
-		s.Env = slices.DeleteFunc(s.Env, func(old string) bool { return strings.HasPrefix(old, name+"=") })
-		s.Env = append(s.Env, kv)
-	}
+	s.Env, s.Umask = overrideEnv(os.Environ(), declared), umask()
 	dir := o.workdir
 	if dir != "" {
 		if dir, err = checkWorkdir(dir); err != nil {
