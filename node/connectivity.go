@@ -11,6 +11,7 @@ import (
 	"github.com/filchsched/filch/gossip"
 	"github.com/filchsched/filch/gossip/core"
 	"github.com/filchsched/filch/gossip/host"
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/internal/apiview"
 )
@@ -109,5 +110,6 @@ func isolationProblem(members []gossip.Member, known []peer.AddrInfo, tries uint
 	if lost == 0 || tries < minRedialRounds {
 		return ""
 	}
-	return fmt.Sprintf("lost: this node has lost contact with its cluster. None of the %d nodes it knows answers at %s: check that they are running and that their port is open. If their addresses have changed, run filch join-string on one of them, and restart this node with the result: filch up --join-file FILE", lost, apiview.JoinTruncated(at))
+	silence := plural.Choose(lost, "The only node that it knows does not answer", fmt.Sprintf("None of the %d nodes it knows answers", lost))
+	return fmt.Sprintf("lost: this node has lost contact with its cluster. %s at %s: check that they are running and that their port is open. If their addresses have changed, run filch join-string on one of them, and restart this node with the result: filch up --join-file FILE", silence, apiview.JoinTruncated(at))
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -17,7 +18,7 @@ func (c *CommandJob) applyGang(t *core.Terms) error {
 	case c.Gang < 0 || c.Gang > maxGangSize:
 		return fmt.Errorf("gang: %d is not between 1 and %d", c.Gang, maxGangSize)
 	case n%c.Gang != 0:
-		return fmt.Errorf("gang: %d commands cannot be split into gangs of %d: the number of commands must be a multiple of the gang size", n, c.Gang)
+		return fmt.Errorf("gang: %s cannot be split into gangs of %d: the number of commands must be a multiple of the gang size", plural.Count(n, "command"), c.Gang)
 	case c.Where.MaxRunning > 0 && c.Where.MaxRunning < c.Gang:
 		return fmt.Errorf("gang: %d commands must start together, but the job allows only %d at a time: raise --max-running", c.Gang, c.Where.MaxRunning)
 	case c.Rate != "":

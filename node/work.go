@@ -18,6 +18,7 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
 	gossipcore "github.com/filchsched/filch/gossip/core"
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/copies"
 	"github.com/filchsched/filch/node/fit"
@@ -306,10 +307,10 @@ func (w *work) drain(ctx context.Context) error {
 		if w.driver.Ask(ctx, func(c *core.Core) { held = c.Owed() + w.runs.TasksAway(c) }) != nil {
 			return ctx.Err() == nil, ctx.Err() // the driver may still write to held; unless ctx is done, it has stopped
 		}
-		others = fmt.Sprintf(", and %d tasks of other nodes were unfinished", held)
+		others = fmt.Sprintf(", and %s of other nodes had not finished", plural.Count(held, "task"))
 		return held == 0 && w.tally.BusyCores() == 0, nil
 	}) != nil {
-		return fmt.Errorf("stopped waiting for tasks to finish: tasks were still running on %d cores%s", w.tally.BusyCores(), others)
+		return fmt.Errorf("stopped waiting for tasks to finish: tasks were still running on %s%s", plural.Count(w.tally.BusyCores(), "core"), others)
 	}
 	return nil
 }

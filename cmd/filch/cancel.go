@@ -17,6 +17,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/selector"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/internal/defaults"
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -91,7 +92,7 @@ filch reports the progress of each job with these words:
 					fmt.Fprintf(c.ErrOrStderr(), "filch: cancel: %s\n", render.HeldResultsNotice(a.ResultsHeld, link.jobDisplayName))
 				}
 				if a.ResultsDeleted > 0 {
-					fmt.Fprintf(c.ErrOrStderr(), "filch: cancel: deleted the results of %d tasks, which had not been fetched\n", a.ResultsDeleted)
+					fmt.Fprintf(c.ErrOrStderr(), "filch: cancel: deleted the results of %s, which had not been fetched\n", plural.Count(a.ResultsDeleted, "task"))
 				}
 			}
 			return missing

@@ -15,6 +15,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -113,10 +114,10 @@ const maxBlockersListed = 5
 func describeDrainBlockers(status control.Cordon, members []control.Member) string {
 	names := describeRunningTasks(status, members)
 	if len(names) == 0 {
-		return fmt.Sprintf("the results of %s to reach their home nodes", render.TaskCount(status.Tasks))
+		return fmt.Sprintf("the results of %s to reach their home nodes", plural.Count(status.Tasks, "task"))
 	}
 	if more := len(names) - maxBlockersListed; more > 0 {
-		names = append(names[:maxBlockersListed], fmt.Sprintf("%d more jobs", more))
+		names = append(names[:maxBlockersListed], plural.Count(more, "more job"))
 	}
 	return strings.Join(names, "; ")
 }
@@ -132,7 +133,7 @@ func describeRunningTasks(status control.Cordon, members []control.Member) (name
 			continue // this job is already in the list
 		}
 		ran := time.Duration(b.RanSeconds * float64(time.Second)).Round(time.Second)
-		names = append(names, fmt.Sprintf("%s of job %s (%s), running for %v", render.TaskCount(running[b.Job]), render.JobRef(members, b.Job), render.Sanitize(b.Runs), ran))
+		names = append(names, fmt.Sprintf("%s of job %s (%s), running for %v", plural.Count(running[b.Job], "task"), render.JobRef(members, b.Job), render.Sanitize(b.Runs), ran))
 		delete(running, b.Job)
 	}
 	return names
@@ -165,7 +166,7 @@ func printDrainDryRun(ctx context.Context, out io.Writer, client *control.Client
 		if j.Ended != nil || j.State == control.JobMoved || remaining <= 0 {
 			continue
 		}
-		what := fmt.Sprintf("job %s (%s), with %s left", render.JobRef(members, j.ID), render.Sanitize(cmp.Or(j.Name, j.Runs)), render.TaskCount(remaining))
+		what := fmt.Sprintf("job %s (%s), with %s left", render.JobRef(members, j.ID), render.Sanitize(cmp.Or(j.Name, j.Runs)), plural.Count(remaining, "task"))
 		if j.Durable {
 			lines = append(lines, "delays         "+what+": it resumes when "+name+" is back, or on another node if it has replicas")
 		} else {

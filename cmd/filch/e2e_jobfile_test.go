@@ -56,7 +56,7 @@ retries = 2
 	stuck := func() {
 		t.Helper()
 		_, errs, code := node.jobVerb(t, "wait", jobs...)
-		again := regexp.MustCompile(`stuck: 1 of 3 tasks of sky/fetch \(1\.1\) did not succeed: run "filch retry [^/ ]+/1\.1" to rerun them`)
+		again := regexp.MustCompile(`stuck: 1 of 3 tasks of sky/fetch \(1\.1\) did not succeed: run "filch retry [^/ ]+/1\.1" to rerun it`)
 		if code != 1 || len(again.FindAllString(errs, -1)) != 2 {
 			t.Errorf("wait: exit %d: %s", code, errs)
 		}

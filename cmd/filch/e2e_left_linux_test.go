@@ -268,7 +268,7 @@ after = ["sign"]
 		return strings.Contains(j.Waits, ".ssh/key; --allow-write ")
 	})
 	h.openLaptop()
-	if said := h.fetched(jobs[0]); !strings.Contains(said, "1 commands could run only on this machine") || strings.Contains(said, "changed both") || h.read("last") != "10\n" {
+	if said := h.fetched(jobs[0]); !strings.Contains(said, "1 command could run only on this machine") || strings.Contains(said, "changed both") || h.read("last") != "10\n" {
 		t.Errorf("fetch says %q, and the last command has made %q", said, h.read("last"))
 	}
 	if out, errs, code := h.nodes[1].jobVerb(t, "logs", jobs[1]); out != "printed\n" || code != 0 {
@@ -378,7 +378,7 @@ func TestTheLaptopSaysWhatHasNotCome(t *testing.T) {
 	if err := os.Rename(h.project+"2", h.project); err != nil {
 		t.Fatal(err)
 	}
-	if said := h.fetched(job); h.read("in") != "x\n2\n" || !strings.Contains(said, "1 tasks failed") {
+	if said := h.fetched(job); h.read("in") != "x\n2\n" || !strings.Contains(said, "1 task failed") {
 		t.Errorf("fetch says %q, and the file has %q", said, h.read("in"))
 	}
 	job = begin("3")

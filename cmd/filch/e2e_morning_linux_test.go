@@ -119,7 +119,7 @@ func TestFetchCountsWhatIsNewAndRetrySendsTheFilesAgain(t *testing.T) {
 	h.expect("fetch", 0, "(?s): 1 new files, 0 changed\n.*still in progress")
 	h.write(h.gate, "")
 	h.emptied(h.nodes...)
-	h.expect("fetch", 0, `(?s): 0 new files, 1 changed since you last asked .*1 tasks failed`)
+	h.expect("fetch", 0, `(?s): 0 new files, 1 changed since you last asked .*1 task failed`)
 
 	h.laptop.switchOff()
 	h.openLaptop()

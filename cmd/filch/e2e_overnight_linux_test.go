@@ -127,7 +127,7 @@ func TestDamagedResultsAreRepairedOrReported(t *testing.T) {
 				h.openLaptop()
 				h.expect("wait "+job, 0, "")
 				h.expectFiles(map[string]string{"out1": "text", "out2": "text", "out3": "text", "out4": "text", "out5": "text", "log": "0\n1\n2\n3\n5\n4\n"})
-				h.expect("fetch "+job, 0, "the result files of 1 tasks were damaged or deleted on n0, so these tasks ran again as job n0/1.2")
+				h.expect("fetch "+job, 0, "the result files of 1 task were damaged or deleted on n0, so that task ran again as job n0/1.2")
 				h.expect("jobs n0/1.2", 0, `  if test 4 = 0`)
 				h.expect("jobs last", 0, `^\S+/1\.1 `)
 				h.emptied(h.nodes...)
@@ -139,7 +139,7 @@ func TestDamagedResultsAreRepairedOrReported(t *testing.T) {
 				t.Errorf("fetch does not name the task: %s", said)
 			}
 			h.expectFiles(map[string]string{"out1": "text", "out2": "text", "out3": "text", "out4": "", "out5": "text", "log": "0\n1\n2\n3\n5\n"})
-			h.expect("wait "+job, 1, "the result files of 1 tasks were damaged or deleted on n0")
+			h.expect("wait "+job, 1, "the result files of 1 task were damaged or deleted on n0")
 			h.emptied(h.nodes...)
 			out, errs, code := h.laptop.jobVerb(t, "retry", "--state", "done,failed", job+"/4") // the remedy that fetch prints
 			if code != 0 {

@@ -140,7 +140,7 @@ func TestAJobWithCopiesStopsWhenItsHomeIsCutOff(t *testing.T) {
 	}
 	home.Process.Kill()
 	home.waited()
-	if _, errs, code := member.jobVerb(t, "take", job); code != 255 || !strings.Contains(errs, "1 of the 2 nodes that hold job "+job+" do not answer: n0") {
+	if _, errs, code := member.jobVerb(t, "take", job); code != 255 || !strings.Contains(errs, "1 of the 2 nodes that hold job "+job+" does not answer: n0") {
 		t.Errorf("take without a majority: exit %d: %s", code, errs)
 	}
 	out, errs, code := member.jobVerb(t, "take", "--force", job)

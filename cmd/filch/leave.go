@@ -11,6 +11,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -84,7 +85,7 @@ func printUnfinishedJobs(w io.Writer, jobs []control.Job) {
 	lost := false
 	for k, j := range jobs {
 		if k == maxUnfinishedListed {
-			fmt.Fprintf(w, "filch: leave: %d more jobs had not finished and are not listed\n", len(jobs)-k)
+			fmt.Fprintf(w, "filch: leave: %s had not finished\n", plural.Count(len(jobs)-k, "more job"))
 			break
 		}
 		name := ""
@@ -96,7 +97,7 @@ func printUnfinishedJobs(w io.Writer, jobs []control.Job) {
 			becomes, lost = "is lost, because the node stored it only in memory", true
 		}
 		fmt.Fprintf(w, "filch: leave: job %s%s %s: %d of %s had not finished\n",
-			render.ShortJob(j.ID), name, becomes, j.Tasks-j.Done-j.Failed-j.Cancelled, render.TaskCount(j.Tasks))
+			render.ShortJob(j.ID), name, becomes, j.Tasks-j.Done-j.Failed-j.Cancelled, plural.Count(j.Tasks, "task"))
 	}
 	if lost {
 		fmt.Fprintln(w, `filch: leave: submit the lost jobs again on another node; next time, run "filch wait JOB" before "filch leave"`)

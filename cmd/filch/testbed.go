@@ -19,6 +19,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/compose"
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/internal/plural"
 )
 
 const testbedHelp = `Run a test cluster in containers on this machine, so that you can watch filch work and try
@@ -330,7 +331,7 @@ To start the testbed yourself, run "docker compose build" and "docker compose up
 			if err := t.plan.Write(t.dir, t.imageParts, ""); err != nil {
 				return err
 			}
-			_, err := fmt.Fprintf(c.OutOrStdout(), "wrote the files for %d racks of %d nodes to %s\n", t.plan.Racks, t.plan.PerRack, t.dir)
+			_, err := fmt.Fprintf(c.OutOrStdout(), "wrote the files for %s of %s to %s\n", plural.Count(t.plan.Racks, "rack"), plural.Count(t.plan.PerRack, "node"), t.dir)
 			return err
 		},
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/cmd/filch/internal/selector"
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -88,7 +89,7 @@ func traceJob(c *cobra.Command, client *control.Client, word string, newest int)
 		return err
 	}
 	if ran := job.Done + job.Failed; newest > 0 && ran > newest {
-		fmt.Fprintf(c.ErrOrStderr(), "filch: trace: the trace contains only the newest %d tasks; use --newest 0 to include all\n", len(spans))
+		fmt.Fprintf(c.ErrOrStderr(), "filch: trace: the trace contains only the newest %s; use --newest 0 to include all\n", plural.Count(len(spans), "task"))
 	}
 	return writeTrace(c.OutOrStdout(), map[string]any{"job": job.ID, "name": job.Name, "submitted": job.Submitted}, spans)
 }

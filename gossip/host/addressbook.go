@@ -18,6 +18,7 @@ import (
 	ma "github.com/multiformats/go-multiaddr"
 
 	"github.com/filchsched/filch/exec/durable"
+	"github.com/filchsched/filch/internal/plural"
 )
 
 const (
@@ -110,7 +111,7 @@ func (b *addressBook) parse(text []byte) error {
 		b.peers[id] = entry
 	}
 	if skipped > 0 {
-		return fmt.Errorf("%s: skipped %d unreadable entries of the address book", b.file, skipped)
+		return fmt.Errorf("%s: skipped %d unreadable %s of the address book", b.file, skipped, plural.Choose(skipped, "entry", "entries"))
 	}
 	return nil
 }

@@ -14,6 +14,8 @@ import (
 	ma "github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
 	"github.com/quic-go/quic-go"
+
+	"github.com/filchsched/filch/internal/plural"
 )
 
 // A shortDialError formats libp2p's error for a dial of several addresses as one short line. libp2p's own message has a
@@ -59,7 +61,7 @@ func (u shortDialError) Error() string {
 		parts = append(parts, cause+" at "+where)
 	}
 	if more := len(causes) - maxCausesShown; more > 0 {
-		parts = append(parts, fmt.Sprintf("%d other causes", more))
+		parts = append(parts, plural.Count(more, "other cause"))
 	}
 	return strings.Join(parts, "; ")
 }

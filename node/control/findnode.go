@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/internal/statedir"
 )
 
@@ -84,7 +85,7 @@ func (e *NotRunningError) Error() string {
 	if len(e.Others) > 0 {
 		more := ""
 		if n := len(e.Others) - 1; n > 0 {
-			more = fmt.Sprintf(" (there are %d more)", n)
+			more = fmt.Sprintf(" (there %s %d more)", plural.Choose(n, "is", "are"), n)
 		}
 		return e.Others[0].String() + more
 	}

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/copies/quorum"
 )
 
@@ -24,7 +25,7 @@ type MissingError struct {
 
 // Error implements error.
 func (e *MissingError) Error() string {
-	return fmt.Sprintf("%d of the %d nodes that hold job %s do not answer", len(e.Silent), len(e.Head.Members)+1, e.Head.Job)
+	return fmt.Sprintf("%d of the %d nodes that hold job %s %s not answer", len(e.Silent), len(e.Head.Members)+1, e.Head.Job, plural.Choose(len(e.Silent), "does", "do"))
 }
 
 // ErrHomeAnswers is returned by Take if the job's home is still reachable.

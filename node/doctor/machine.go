@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/topology"
 )
@@ -55,9 +56,9 @@ func judgeCPUQuota(usable, total int, quota float64, from string) Finding {
 	case quota > 0 && quota < 1:
 		return Finding{"quota", Warning, fmt.Sprintf("a cgroup allows only %.2f CPUs (%s): the node will be throttled, and other nodes may mark it as failed", quota, from), "allow at least one CPU"}
 	case quota > 0 && quota < float64(usable):
-		return Finding{"quota", OK, fmt.Sprintf("a cgroup allows %.2f of %d CPUs (%s)", quota, usable, from), ""}
+		return Finding{"quota", OK, fmt.Sprintf("a cgroup allows %.2f of %s (%s)", quota, plural.Count(usable, "CPU"), from), ""}
 	}
-	return Finding{"quota", OK, fmt.Sprintf("no CPU quota; %d of %d CPUs are usable", usable, total), ""}
+	return Finding{"quota", OK, fmt.Sprintf("no CPU quota; %d of %s %s usable", usable, plural.Count(total, "CPU"), plural.Choose(usable, "is", "are")), ""}
 }
 
 // judgeMemory reports whether the machine, or a cgroup that contains this process, is running out of memory.

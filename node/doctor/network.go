@@ -14,6 +14,7 @@ import (
 	"golang.org/x/net/ipv4"
 
 	"github.com/filchsched/filch/gossip/host"
+	"github.com/filchsched/filch/internal/plural"
 )
 
 // packetTimeout is the timeout for a packet that this machine sends to itself.
@@ -79,7 +80,7 @@ func checkUDP() Finding {
 	if len(blocked) > 0 {
 		return Finding{"udp", Wrong, "UDP test packets from this machine to itself did not arrive at " + strings.Join(blocked, ", "), "allow UDP in this machine's firewall; until then the node uses TCP, which is less efficient"}
 	}
-	return Finding{"udp", OK, fmt.Sprintf("not blocked on this machine (%d addresses tried)", len(addrs)), ""}
+	return Finding{"udp", OK, fmt.Sprintf("not blocked on this machine (%d %s tried)", len(addrs), plural.Choose(len(addrs), "address", "addresses")), ""}
 }
 
 // localAddrs returns up to eight of this machine's addresses. A machine may have hundreds, and testing them all is

@@ -21,6 +21,7 @@ import (
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/internal/feature"
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/internal/native"
@@ -278,7 +279,7 @@ func (r *Refusal) Message() string {
 	var parts []string
 	for k, c := range r.Counts {
 		if k == maxListedReasons {
-			parts = append(parts, fmt.Sprintf("and %d more reasons", len(r.Counts)-k))
+			parts = append(parts, "and "+plural.Count(len(r.Counts)-k, "more reason"))
 			break
 		}
 		parts = append(parts, c.String())
@@ -474,7 +475,8 @@ func Keepers(t *core.Terms, members []control.Member, k int) (ids []string, err 
 		}
 	}
 	if len(left) < k {
-		err = fmt.Errorf("copies: %d replicas need as many other nodes that accept commands (filch up --accept exec), but the cluster has %d", k, others)
+		err = fmt.Errorf("copies: %d %s commands (filch up --accept exec), but the cluster has %d",
+			k, plural.Choose(k, "replica needs another node that accepts", "replicas need as many other nodes that accept"), others)
 		if len(left) < others {
 			err = fmt.Errorf("%w, and --require and --avoid leave only %d of those nodes", err, len(left))
 		}

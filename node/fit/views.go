@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/steal/core"
@@ -82,7 +83,7 @@ func listNames(members []control.Member) string {
 		names = append(names, cmp.Or(m.Name, m.ID))
 	}
 	if more := len(members) - len(names); more > 0 {
-		return fmt.Sprintf("%s and %d more nodes", strings.Join(names, ", "), more)
+		return fmt.Sprintf("%s and %s", strings.Join(names, ", "), plural.Count(more, "more node"))
 	}
 	return strings.Join(names, ", ")
 }

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -148,7 +149,7 @@ func (l *depGraph) check(s *Submission) error {
 		case j == nil:
 			return fmt.Errorf("cannot depend on job %v, which this node does not know", a.Job)
 		case a.Along && j.N != s.Len():
-			return fmt.Errorf("%d tasks cannot depend one-to-one on the %d tasks of job %v: the jobs must have the same number of tasks", s.Len(), j.N, a.Job)
+			return fmt.Errorf("%s cannot depend one-to-one on the %s of job %v: the jobs must have the same number of tasks", plural.Count(s.Len(), "task"), plural.Count(j.N, "task"), a.Job)
 		}
 	}
 	return nil
@@ -400,8 +401,8 @@ func (x *depJob) stuckReasonMemo(known map[*depJob]string) (why string) {
 			never.Set(core.Span{Hi: x.numTasks}, true)
 		}
 		if failed := p.numFailed(); failed > 0 && before == "" {
-			before = fmt.Sprintf("%d of %d tasks of %s did not succeed: run \"filch retry %s\" to rerun them, and this "+
-				"job will continue", failed, p.numTasks, p.name, p.id)
+			before = fmt.Sprintf("%d of %s of %s did not succeed: run \"filch retry %s\" to rerun %s, and this "+
+				"job will continue", failed, plural.Count(p.numTasks, "task"), p.name, p.id, plural.Choose(failed, "it", "them"))
 		}
 		if before != "" && !e.oneToOne {
 			return before
@@ -440,7 +441,7 @@ func (j *Job) Links() (waits string, stuck bool) {
 	}
 	for _, e := range x.dependsOn {
 		if e.to.numDone < e.to.numTasks {
-			return fmt.Sprintf("it depends on %s, which has %d of %d tasks done", e.to.name, e.to.numDone, e.to.numTasks), false
+			return fmt.Sprintf("it depends on %s, which has %d of %s done", e.to.name, e.to.numDone, plural.Count(e.to.numTasks, "task")), false
 		}
 	}
 	return "", false

@@ -11,6 +11,7 @@ import (
 
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/indexmap"
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -285,7 +286,7 @@ type JobError struct {
 
 // Error returns the number of unsuccessful tasks and describes the first one.
 func (e *JobError) Error() string {
-	what := fmt.Sprintf("%d of %d tasks failed", e.Counts.Failed, e.Counts.Ended())
+	what := fmt.Sprintf("%d of %s failed", e.Counts.Failed, plural.Count(e.Counts.Ended(), "task"))
 	if e.Counts.Cancelled > 0 {
 		what += fmt.Sprintf(", %d were cancelled", e.Counts.Cancelled)
 	}

@@ -8,6 +8,7 @@ import (
 
 	gossipcore "github.com/filchsched/filch/gossip/core"
 	"github.com/filchsched/filch/internal/cause"
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -77,7 +78,7 @@ func Lines(accounts []control.Account) (lines []string) {
 func formatAccount(a *control.Account) (lines []string) {
 	say := func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) }
 	if a.Older > 0 {
-		say("the node no longer stores %s of the job", pluralize(a.Older, "older event"))
+		say("the node no longer stores %s of the job", plural.Count(a.Older, "older event"))
 	}
 	for k := range a.Events {
 		lines = append(lines, formatEvent(&a.Events[k]))
@@ -86,13 +87,13 @@ func formatAccount(a *control.Account) (lines []string) {
 		lines = append(lines, cmp.Or(homeStatePhrases[a.State], "the task is "+a.State))
 	}
 	if a.Failures > 0 {
-		say("%s failed", pluralize(a.Failures, "attempt"))
+		say("%s failed", plural.Count(a.Failures, "attempt"))
 	}
 	if a.Losses > 0 {
-		say("filch lost %s because the node running the task stopped or became unreachable", pluralize(a.Losses, "attempt"))
+		say("filch lost %s because the node running the task stopped or became unreachable", plural.Count(a.Losses, "attempt"))
 	}
 	if a.Blamed > 0 {
-		say("%s could not start, which does not count against --retries", pluralize(a.Blamed, "attempt"))
+		say("%s could not start, which does not count against --retries", plural.Count(a.Blamed, "attempt"))
 	}
 	if a.Suspect {
 		say("the task may have crashed a node, so it is no longer sent to nodes together with other tasks")
@@ -109,17 +110,9 @@ func formatAccount(a *control.Account) (lines []string) {
 	}
 	for _, r := range a.Refusals {
 		n := cmp.Or(r.Times, r.Tasks) // the home of an older release counts only tasks
-		say("%s did not take tasks of this job (%s): %s", cmp.Or(r.Node, "other nodes"), pluralize(n, "time"), cause.Reword(r.Reason))
+		say("%s did not take tasks of this job (%s): %s", cmp.Or(r.Node, "other nodes"), plural.Count(n, "time"), cause.Reword(r.Reason))
 	}
 	return lines
-}
-
-// pluralize returns a number with its noun, such as "1 attempt" or "2 attempts".
-func pluralize[N int | uint64](n N, noun string) string {
-	if n != 1 {
-		noun += "s"
-	}
-	return fmt.Sprintf("%d %s", n, noun)
 }
 
 func formatEvent(e *control.Incident) string {

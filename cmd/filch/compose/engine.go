@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -159,7 +160,7 @@ func (e *Engine) Write(ctx context.Context, p *Plan, dir string, parts Parts) er
 		return err
 	}
 	if most := max(p.CPUs, p.SlowCPUs); most > float64(e.CPUs) {
-		return fmt.Errorf("%g CPUs per node: the Docker engine has only %d CPUs, so ask for fewer", most, e.CPUs)
+		return fmt.Errorf("%g CPUs per node: the Docker engine has only %s, so ask for fewer", most, plural.Count(e.CPUs, "CPU"))
 	}
 	if err := e.checkNameFree(ctx, dir, p.Project); err != nil {
 		return err

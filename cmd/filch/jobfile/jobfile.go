@@ -32,6 +32,8 @@ import (
 	"time"
 
 	"github.com/BurntSushi/toml"
+
+	"github.com/filchsched/filch/internal/plural"
 )
 
 // A File is a parsed job file.
@@ -322,7 +324,7 @@ func (f *File) inheritInputs(p *parser) error {
 		}
 		for _, k := range g.Along {
 			if a, b := g.taskCount(), f.Groups[k].taskCount(); a != 0 && b != 0 && a != b {
-				return fmt.Errorf("%s: along: this group has %d tasks and %s has %d: the key \"along\" pairs tasks by number, so both groups need the same number of tasks", p.fileAndLineOf(g.indexInFile, ""), a, f.Groups[k].ID, b)
+				return fmt.Errorf("%s: along: this group has %s and %s has %d: the key \"along\" pairs tasks by number, so both groups need the same number of tasks", p.fileAndLineOf(g.indexInFile, ""), plural.Count(a, "task"), f.Groups[k].ID, b)
 			}
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/internal/projectdir"
@@ -32,7 +33,7 @@ type writeFailure struct {
 }
 
 func (w *writeFailure) Error() string {
-	return fmt.Sprintf("the result files of %d tasks could not be written, and stay on that node until they can; the other results have arrived: %v", w.count, w.err)
+	return fmt.Sprintf("the result files of %s could not be written, and stay on that node until they can; the other results have arrived: %v", plural.Count(w.count, "task"), w.err)
 }
 
 // writeRetryDelay is how long results that could not be written are not downloaded again, unless the user asks or more

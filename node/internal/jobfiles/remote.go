@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/internal/feature"
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
@@ -470,13 +471,13 @@ func (l *RemoteJobs) List() (all []control.Job) {
 		case f.Lost:
 			v.State, v.Waits = control.JobLost, "its home node no longer knows the job"
 		case f.Rerun.InProgress():
-			v.Waits = fmt.Sprintf("the result files of %d tasks were lost on its home node, so filch runs %d tasks again as a new job", len(f.Missing), len(f.Rerun.Tasks))
+			v.Waits = fmt.Sprintf("the result files of %s were lost on its home node, so filch runs %s again as a new job", plural.Count(len(f.Missing), "task"), plural.Count(len(f.Rerun.Tasks), "task"))
 		case len(f.Missing) > 0:
-			v.Waits = fmt.Sprintf(`the result files of %d tasks were lost on its home node: "filch fetch" lists them`, len(f.Missing))
+			v.Waits = fmt.Sprintf(`the result files of %s were lost on its home node: "filch fetch" lists them`, plural.Count(len(f.Missing), "task"))
 		case f.Deleted > 0:
-			v.Waits = fmt.Sprintf("the results of %d tasks were deleted after the job was cancelled", f.Deleted)
+			v.Waits = fmt.Sprintf("the results of %s were deleted after the job was cancelled", plural.Count(f.Deleted, "task"))
 		case j.Untold && v.Waits == "" && len(f.Conflicts)+len(f.Refused) > 0:
-			v.Waits = fmt.Sprintf(`%d result files were not written to this machine: "filch fetch" lists them`, len(f.Conflicts)+len(f.Refused))
+			v.Waits = fmt.Sprintf(`%s could not be written to this machine: "filch fetch" has the details`, plural.Count(len(f.Conflicts)+len(f.Refused), "result file"))
 		}
 		return false
 	})

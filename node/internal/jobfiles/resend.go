@@ -14,6 +14,7 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/filchsched/filch/exec/durable"
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/copies"
@@ -116,7 +117,7 @@ func (l *RemoteJobs) Resend(ctx context.Context, which *control.Resend, env []st
 			return j, apierr.From(err)
 		}
 		if held > 0 {
-			return j, apierr.Refused(fmt.Sprintf("the job was cancelled before the results of %d tasks had arrived, and its other tasks may need them", held),
+			return j, apierr.Refused(fmt.Sprintf("the job was cancelled before the results of %s had arrived, and its other tasks may need them", plural.Count(held, "task")),
 				fmt.Sprintf(`get them with "filch fetch %s" and retry again, or submit a new job`, r.currentID))
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/home"
@@ -233,5 +234,5 @@ func (f *Files) problem() string {
 	if len(f.unappliedResults) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("results: the result files of %d commands could not be written yet, for example to %s (%v): free up space or restore the directory; this node retries at least once a minute", len(f.unappliedResults), f.unappliedResults[0].carry.Root, f.unappliedResults[0].lastErr)
+	return fmt.Sprintf("results: the result files of %s could not be written yet, for example to %s (%v): free up space or restore the directory; this node retries at least once a minute", plural.Count(len(f.unappliedResults), "command"), f.unappliedResults[0].carry.Root, f.unappliedResults[0].lastErr)
 }

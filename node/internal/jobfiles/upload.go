@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
@@ -297,7 +298,7 @@ func (s *snapshotStore) runUpload(ctx context.Context, u *upload, j *home.Job, i
 			case err != nil:
 				v.Problem = err.Error()
 			case gap.Files > 0:
-				v.Problem, v.Over = fmt.Sprintf("%d files changed on %s before they were sent", gap.Files, from.Name), true
+				v.Problem, v.Over = fmt.Sprintf("%s changed on %s before %s sent", plural.Count(gap.Files, "file"), from.Name, plural.Choose(gap.Files, "it was", "they were")), true
 			}
 		})
 		if err == nil {

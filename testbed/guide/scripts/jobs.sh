@@ -19,7 +19,7 @@ mkfifo keys
 exec 4<>keys
 input=keys
 via=on_terminal start 'filch top'
-await 'grep "1 of 1 nodes up" "$log" && grep laptop "$log"'
+await 'grep "1 of 1 node up" "$log" && grep laptop "$log"'
 echo q >&4
 wait $pid
 

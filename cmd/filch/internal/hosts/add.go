@@ -20,6 +20,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/wiring"
 	"github.com/filchsched/filch/cmd/filch/machines"
 	"github.com/filchsched/filch/gossip/identity"
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node"
 	"github.com/filchsched/filch/node/control"
 )
@@ -359,7 +360,7 @@ func checkSameCluster(h *sshHost, clusterID string) error {
 // describeAddedNode returns the details that follow "joined" in the result: the node's cores, its architecture if it
 // differs from this machine's, how it is connected, and what carried commands get on it.
 func describeAddedNode(n machines.Node, m control.Member) string {
-	text := ", " + formatCores(n.Cores)
+	text := ", " + plural.Count(n.Cores, "core")
 	if n.Arch != "" && n.Arch != runtime.GOARCH {
 		text += ", " + n.Arch
 	}
@@ -380,13 +381,6 @@ func cannotMount(m control.Member) bool {
 	hasViews := m.OS == "linux" && (m.Arch == "amd64" || m.Arch == "arm64")
 	isAlike := m.OS == runtime.GOOS && m.Arch == runtime.GOARCH
 	return m.Files == control.FilesDirectory && hasViews && isAlike
-}
-
-func formatCores(n int) string {
-	if n == 1 {
-		return "1 core"
-	}
-	return fmt.Sprintf("%d cores", n)
 }
 
 // sendBinary copies a filch binary for the architecture of h to that machine.

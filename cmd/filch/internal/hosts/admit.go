@@ -21,6 +21,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/cmd/filch/internal/wiring"
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node"
 	"github.com/filchsched/filch/node/control"
 )
@@ -274,7 +275,7 @@ func (d *admitServer) addRequest(r *joinRequest) {
 	defer d.mu.Unlock()
 	d.pending = append(d.pending, r)
 	host, _, _ := net.SplitHostPort(r.remoteAddr)
-	fmt.Fprintf(d.out, "%s (%s, %s) asks to join. It will be able to run commands on every node that has --accept exec.\nType the three words that it shows: ", render.Clip(render.Sanitize(r.Other().Name)), host, formatCores(r.Other().Cores))
+	fmt.Fprintf(d.out, "%s (%s, %s) asks to join. It will be able to run commands on every node that has --accept exec.\nType the three words that it shows: ", render.Clip(render.Sanitize(r.Other().Name)), host, plural.Count(r.Other().Cores, "core"))
 }
 
 func (d *admitServer) removeRequest(r *joinRequest) {

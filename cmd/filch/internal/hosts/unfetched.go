@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -45,8 +46,8 @@ func warnOfUnfetchedResults(ctx context.Context, client *control.Client, expelle
 		for _, j := range jobs[i] {
 			if short, ok := strings.CutPrefix(j.ID, m.ID+"/"); ok && j.Results > 0 && (isExpelled(m.ID) || isExpelled(j.Sender)) {
 				warned = true
-				fmt.Fprintf(errs, "filch: warning: job %s/%s has unfetched results of %d tasks for %s: to get them after the expulsion, run \"filch fetch --into DIR %[2]s\" on %[1]s\n",
-					name, render.Sanitize(short), j.Results, render.Sanitize(j.Sender))
+				fmt.Fprintf(errs, "filch: warning: job %s/%s has unfetched results of %s for %s: to get them after the expulsion, run \"filch fetch --into DIR %[2]s\" on %[1]s\n",
+					name, render.Sanitize(short), plural.Count(j.Results, "task"), render.Sanitize(j.Sender))
 			}
 		}
 		for _, j := range sent {

@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/topology"
 )
@@ -79,7 +80,7 @@ func ExplanationText(e control.Explanation, members []control.Member) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s\n", short(e.Task))
 	if e.Job != nil {
-		fmt.Fprintf(&b, "job    %s: %s, %s\n", Sanitize(JobName(e.Job)), e.Job.State, TaskCount(e.Job.Tasks))
+		fmt.Fprintf(&b, "job    %s: %s, %s\n", Sanitize(JobName(e.Job)), e.Job.State, plural.Count(e.Job.Tasks, "task"))
 	}
 	if r := e.Run; r != nil {
 		state := "running"
@@ -114,7 +115,11 @@ func ExplanationText(e control.Explanation, members []control.Member) string {
 	}
 	for _, p := range e.Peers {
 		m := control.Member{Level: p.Level, LevelReason: p.LevelReason, RTTSeconds: p.RTTSeconds, FreeCores: p.FreeCores, AgeSeconds: p.AgeSeconds}
-		fmt.Fprintf(&b, "node   %s: %s, %s, rtt %s, %s cores free as of %s ago\n", Sanitize(p.Name), p.State, formatLevel(m), formatRTT(m), formatFreeCores(m), formatReportAge(m))
+		free, noun := formatFreeCores(m), "cores"
+		if free == "1" {
+			noun = "core"
+		}
+		fmt.Fprintf(&b, "node   %s: %s, %s, rtt %s, %s %s free as of %s ago\n", Sanitize(p.Name), p.State, formatLevel(m), formatRTT(m), free, noun, formatReportAge(m))
 	}
 	return b.String()
 }

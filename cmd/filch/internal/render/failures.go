@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -80,11 +81,11 @@ func (p Page) FailuresText(e *ExplainedFailures, members []control.Member, now t
 		text += "\n"
 	}
 	if e.More > 0 {
-		text += fmt.Sprintf("%d more jobs failed: list a node's failed jobs with \"filch jobs --home NODE --state failed\"\n", e.More)
+		text += fmt.Sprintf("%s failed: list a node's failed jobs with \"filch jobs --home NODE --state failed\"\n", plural.Count(e.More, "more job"))
 	}
 	text += UnresponsiveNodesText(e.Silent, "cannot list this node's failures")
 	if e.Unasked > 0 {
-		text += fmt.Sprintf("%d more nodes were not queried and may also have failures\n", e.Unasked)
+		text += fmt.Sprintf("%s %s not queried and may also have failures\n", plural.Count(e.Unasked, "more node"), plural.Choose(e.Unasked, "was", "were"))
 	}
 	return text + hint
 }
@@ -126,7 +127,7 @@ func JobsOfLostNode(l *control.LostNode) string {
 func UnresponsiveNodesText(all []control.Silent, consequence string) (text string) {
 	for i, s := range all {
 		if i == maxNodesListed {
-			return text + fmt.Sprintf("%d more nodes did not answer\n", len(all)-i)
+			return text + fmt.Sprintf("%s did not answer\n", plural.Count(len(all)-i, "more node"))
 		}
 		text += fmt.Sprintf("%s: %s: %s\n", NodeCell(s.Node).Text, consequence, Sanitize(s.Why))
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -104,7 +105,7 @@ func (p Page) UsageTable(all control.Usage, by []string) string {
 			rows[i] = slices.Delete(rows[i], without, without+1)
 		}
 	}
-	total := fmt.Sprintf("%s to %s, %d of %d nodes: %s core-hours, %s GPU-hours\n", Sanitize(all.From), Sanitize(all.To), all.Nodes, all.Nodes+len(all.Silent), formatHours(cores), formatHours(gpus))
+	total := fmt.Sprintf("%s to %s, %d of %s: %s core-hours, %s GPU-hours\n", Sanitize(all.From), Sanitize(all.To), all.Nodes, plural.Count(all.Nodes+len(all.Silent), "node"), formatHours(cores), formatHours(gpus))
 	return p.Table(columns, rows) + total + UnresponsiveNodesText(all.Silent, "this node's usage is not included")
 }
 

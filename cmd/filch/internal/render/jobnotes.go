@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -105,12 +106,12 @@ func jobStateNote(j *control.Job, ref, node string) string {
 // jobFileNotes returns lines about a job's stored output, its upload and the results that have yet to be fetched.
 func jobFileNotes(j *control.Job, ref, node string) (text string) {
 	if j.OutputsCut > 0 {
-		text += fmt.Sprintf("%s: the stored output of %s is incomplete\n", ref, TaskCount(j.OutputsCut))
+		text += fmt.Sprintf("%s: the stored output of %s is incomplete\n", ref, plural.Count(j.OutputsCut, "task"))
 	}
 	if text += UploadNotice(ref, j.Upload); j.Results > 0 && j.Home != "" {
-		text += fmt.Sprintf("%s: the results of %d tasks are ready to fetch\n", ref, j.Results)
+		text += fmt.Sprintf("%s: the results of %s are ready to fetch\n", ref, plural.Count(j.Results, "task"))
 	} else if j.Results > 0 {
-		text += fmt.Sprintf("%s: the results of %d tasks are stored on %s until %s fetches them\n", ref, j.Results, cmp.Or(node, "this node"), Sanitize(j.Sender))
+		text += fmt.Sprintf("%s: the results of %s are stored on %s until %s fetches them\n", ref, plural.Count(j.Results, "task"), cmp.Or(node, "this node"), Sanitize(j.Sender))
 	}
 	if j.ResultsHeld > 0 {
 		text += fmt.Sprintf("%s: %s\n", ref, HeldResultsNotice(j.ResultsHeld, ref))
@@ -120,5 +121,5 @@ func jobFileNotes(j *control.Job, ref, node string) (text string) {
 
 // HeldResultsNotice tells the user how to get the results of the given number of tasks of a cancelled job.
 func HeldResultsNotice(tasks int, job string) string {
-	return fmt.Sprintf(`the results of %s are kept for up to a week: to get them, run "filch fetch %s" on the machine that submitted the job`, TaskCount(tasks), job)
+	return fmt.Sprintf(`the results of %s are kept for up to a week: to get them, run "filch fetch %s" on the machine that submitted the job`, plural.Count(tasks, "task"), job)
 }

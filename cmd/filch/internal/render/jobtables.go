@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/fit"
 )
@@ -95,7 +96,7 @@ func (p Page) TaskTable(d *control.JobDetail, job string) string {
 		rows[i] = TaskCells(d, &d.Page[i], job)
 	}
 	id, name := d.ID, Sanitize(JobName(&d.Job))
-	counts := fmt.Sprintf("%s: %s, %d done, %d failed, %d cancelled", d.State, TaskCount(d.Tasks), d.Done, d.Failed, d.Cancelled)
+	counts := fmt.Sprintf("%s: %s, %d done, %d failed, %d cancelled", d.State, plural.Count(d.Tasks, "task"), d.Done, d.Failed, d.Cancelled)
 	if p.Width > 0 {
 		id, name = job, ShortenMiddle(name, max(PreferredNameWidth, p.Width-len(job+counts)-2*columnGap))
 	}
@@ -201,12 +202,12 @@ func (p Page) ClusterJobTable(all control.AllWork) string {
 	}, rows)
 	for _, n := range all.Nodes {
 		if n.More > 0 {
-			text += fmt.Sprintf("%s has %d more jobs that are not listed\n", Sanitize(n.Node), n.More)
+			text += fmt.Sprintf("%s has %s that %s not listed\n", Sanitize(n.Node), plural.Count(n.More, "more job"), plural.Choose(n.More, "is", "are"))
 		}
 	}
 	text += UnresponsiveNodesText(all.Silent, "cannot list this node's jobs")
 	if all.Unasked > 0 {
-		text += fmt.Sprintf("%d more nodes have jobs but were not queried\n", all.Unasked)
+		text += fmt.Sprintf("%d more %s not queried\n", all.Unasked, plural.Choose(all.Unasked, "node has jobs but was", "nodes have jobs but were"))
 	}
 	return text
 }
@@ -232,5 +233,6 @@ func JobRef(members []control.Member, id string) string {
 
 // JobProgress describes in words how many tasks of a job have succeeded, failed or been cancelled.
 func JobProgress(j control.Job) string {
-	return fmt.Sprintf("of %d tasks, %d succeeded, %d failed and %d were cancelled", j.Tasks, j.Done, j.Failed, j.Cancelled)
+	return fmt.Sprintf("of %s, %d succeeded, %d failed and %d %s cancelled",
+		plural.Count(j.Tasks, "task"), j.Done, j.Failed, j.Cancelled, plural.Choose(j.Cancelled, "was", "were"))
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/doctor"
@@ -149,7 +150,7 @@ func formatNodeTotals(members []control.Member) string {
 			parts = append(parts, fmt.Sprintf("%d %s", states[s], s))
 		}
 	}
-	text := fmt.Sprintf("%s; %d cores, %d known to be free", strings.Join(parts, ", "), cores, free)
+	text := fmt.Sprintf("%s; %s, %d known to be free", strings.Join(parts, ", "), plural.Count(cores, "core"), free)
 	if wasmOnly == 1 {
 		text += "; 1 node accepts only WebAssembly programs"
 	} else if wasmOnly > 1 {
@@ -256,7 +257,7 @@ func EventLine(e control.Event) string {
 		m := *e.Node
 		parts := []string{at, DashIfBlank(Sanitize(m.Name)), m.State}
 		if m.State == control.StateAlive || m.State == control.StateSuspect {
-			parts = append(parts, formatLevel(m), dashIfZero(m.Cores)+" cores", formatFreeCores(m)+" free", "load "+formatLoad(m))
+			parts = append(parts, formatLevel(m), dashIfZero(m.Cores)+plural.Choose(m.Cores, " core", " cores"), formatFreeCores(m)+" free", "load "+formatLoad(m))
 		}
 		return strings.Join(append(parts, m.ID), "  ") + "\n"
 	case control.EventGone:

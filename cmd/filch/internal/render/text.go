@@ -47,14 +47,6 @@ func formatMemoryUse(peak, reserved int64) string {
 // formatMebibytes formats a number of bytes in mebibytes, rounded up.
 func formatMebibytes(n int64) string { return fmt.Sprintf("%dM", (n+(1<<20)-1)>>20) }
 
-// TaskCount formats a number of tasks, as in "1 task" or "2 tasks".
-func TaskCount(n int) string {
-	if n == 1 {
-		return "1 task"
-	}
-	return fmt.Sprintf("%d tasks", n)
-}
-
 // ShortJob returns the short form of a job's ID, which is valid on the job's home node.
 func ShortJob(id string) string { return id[strings.LastIndexByte(id, '/')+1:] }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -39,7 +40,8 @@ func AwaitResults(ctx context.Context, client *control.Client, j *control.Job, o
 		case f.Postponed:
 			notice = "its result files follow when the command that is running on this machine has finished"
 		case f.Rerun.InProgress():
-			notice = fmt.Sprintf("the result files of %d tasks were damaged or deleted on %s, so these tasks run again", len(f.Rerun.Tasks), render.Sanitize(f.Home))
+			notice = fmt.Sprintf("the result files of %s were damaged or deleted on %s, so %s again",
+				plural.Count(len(f.Rerun.Tasks), "task"), render.Sanitize(f.Home), plural.Choose(len(f.Rerun.Tasks), "that task runs", "these tasks run"))
 		default:
 			if f.Held > 0 {
 				say(render.HeldResultsNotice(f.Held, jobRef(&f, j.ID)))

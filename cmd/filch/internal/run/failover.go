@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/session"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
@@ -78,7 +79,9 @@ func (h *homeSession) reconnect() {
 		return
 	}
 	if n := len(h.unclaimedRowIndexes(true)); n > 0 {
-		h.client.run.notice("restarting %d commands that were on other nodes, because this machine's node lost track of them and cannot collect their results", n)
+		h.client.run.notice("restarting %d %s", n, plural.Choose(n,
+			"command that was on another node, because this machine's node lost track of it and cannot collect its result",
+			"commands that were on other nodes, because this machine's node lost track of them and cannot collect their results"))
 		h.failOver(true)
 	}
 }

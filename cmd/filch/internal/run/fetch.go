@@ -12,6 +12,7 @@ import (
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -116,7 +117,7 @@ continue, and --run-here restarts it on this machine.`,
 // lossErrors returns an error for each way in which results of a job are lost. job is its name for messages.
 func lossErrors(f *control.Fetched, job string) (all []error) {
 	if f.Deleted > 0 {
-		all = append(all, fmt.Errorf("job %s was cancelled, and the results of %d tasks were deleted from %s before you fetched them", job, f.Deleted, render.Sanitize(f.Home)))
+		all = append(all, fmt.Errorf("job %s was cancelled, and the results of %s were deleted from %s before you fetched them", job, plural.Count(f.Deleted, "task"), render.Sanitize(f.Home)))
 	}
 	if err := missingResultsError(f); err != nil {
 		all = append(all, err)
@@ -159,13 +160,14 @@ func printFetched(out, notices io.Writer, f *control.Fetched, several bool) {
 		fmt.Fprintf(notices, "filch: fetch: %s was changed both on this machine and by the job: the job's version is saved as %[1]s.filch-…\n", render.Sanitize(path))
 	}
 	if f.Rerun.Done {
-		fmt.Fprintf(notices, "filch: fetch: the result files of %d tasks were damaged or deleted on %s, so these tasks ran again as job %s, whose files have arrived\n", len(f.Rerun.Tasks), render.Sanitize(f.Home), jobRef(f, f.Rerun.Job))
+		fmt.Fprintf(notices, "filch: fetch: the result files of %s were damaged or deleted on %s, so %s ran again as job %s, whose files have arrived\n",
+			plural.Count(len(f.Rerun.Tasks), "task"), render.Sanitize(f.Home), plural.Choose(len(f.Rerun.Tasks), "that task", "these tasks"), jobRef(f, f.Rerun.Job))
 	}
 	if f.RanHere > 0 {
-		fmt.Fprintf(notices, "filch: fetch: %d commands could run only on this machine, so they used its current files instead of the copies sent with the job; any edits since you submitted the job may have affected their results\n", f.RanHere)
+		fmt.Fprintf(notices, "filch: fetch: %s could run only on this machine, and so used its current files instead of the copies sent with the job; any edits since you submitted the job may have affected the results\n", plural.Count(f.RanHere, "command"))
 	}
 	if f.Failed > 0 {
-		fmt.Fprintf(notices, "filch: fetch: %d tasks failed: run \"filch jobs %s\" to see why\n", f.Failed, f.Job)
+		fmt.Fprintf(notices, "filch: fetch: %s failed: run \"filch jobs %s\" to see why\n", plural.Count(f.Failed, "task"), f.Job)
 	}
 	if f.Held > 0 {
 		fmt.Fprintf(notices, "filch: fetch: %s\n", render.HeldResultsNotice(f.Held, jobRef(f, f.Job)))

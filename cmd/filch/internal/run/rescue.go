@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/control"
 )
@@ -40,9 +41,9 @@ func rescueResults(ctx context.Context, client *control.Client, jobs []string, d
 	case written+len(lost) == 0:
 		return fmt.Errorf("fetch: no results of job %s are waiting on its home node", jobs[0])
 	}
-	fmt.Fprintf(out, "%s: the result files of %d tasks\n", dir, written)
+	fmt.Fprintf(out, "%s: the result files of %s\n", dir, plural.Count(written, "task"))
 	if len(lost) > 0 {
-		return fmt.Errorf("fetch: the result files of %d tasks were damaged or deleted on the home node: %s", len(lost), render.NameList(lost))
+		return fmt.Errorf("fetch: the result files of %s were damaged or deleted on the home node: %s", plural.Count(len(lost), "task"), render.NameList(lost))
 	}
 	return nil
 }
@@ -64,10 +65,10 @@ func missingResultsError(f *control.Fetched) error {
 	if len(f.Missing) == 0 {
 		return nil
 	}
-	lost := fmt.Sprintf("the result files of %d tasks were damaged or deleted on %s", len(f.Missing), render.Sanitize(f.Home))
+	lost := fmt.Sprintf("the result files of %s were damaged or deleted on %s", plural.Count(len(f.Missing), "task"), render.Sanitize(f.Home))
 	switch r := &f.Rerun; {
 	case r.InProgress():
-		return fmt.Errorf(`%s, so filch runs %d tasks again: "filch wait %s" returns when their files have arrived`, lost, len(r.Tasks), jobRef(f, f.Job))
+		return fmt.Errorf(`%s, so filch runs %s again: "filch wait %s" returns when the files have arrived`, lost, plural.Count(len(r.Tasks), "task"), jobRef(f, f.Job))
 	case r.Failure != "":
 		lost += ", and filch does not run these tasks again by itself, because " + render.Sanitize(r.Failure)
 	default:

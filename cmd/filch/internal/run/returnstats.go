@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/machine"
 )
@@ -133,7 +134,7 @@ func (r *sentBackStats) withheldPathsNotice(advise func([]machine.Need) []string
 		flags.WriteString(" " + sharingFlag(at, needs) + " " + withTilde(at))
 	}
 	if len(show) > maxSuggestedShowFlags {
-		fmt.Fprintf(&flags, " and %d more paths", len(show)-maxSuggestedShowFlags)
+		fmt.Fprintf(&flags, " and %s", plural.Count(len(show)-maxSuggestedShowFlags, "more path"))
 	}
 	line := fmt.Sprintf("%s %s: add%s to let other nodes run %s", subject, example, &flags, object)
 	if i := slices.IndexFunc(needs, func(n machine.Need) bool { return len(advise([]machine.Need{n})) == 0 }); i >= 0 {

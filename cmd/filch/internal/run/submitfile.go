@@ -18,6 +18,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/wiring"
 	"github.com/filchsched/filch/cmd/filch/jobfile"
 	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/usertext"
 )
@@ -61,7 +62,7 @@ func (o *submitOptions) submitFile(ctx context.Context, args []string, stdin io.
 		o.refusesCarry = o.refusesCarry || of.refusesCarry
 		for _, k := range s.Along {
 			if a, b := countTasks(&s), countTasks(&all[k]); a != b {
-				return fmt.Errorf("%s: along: this group has %d tasks and %s has %d: the key \"along\" pairs tasks by number, so both groups need the same number of tasks", f.Where(i, "along"), a, f.Groups[k].ID, b)
+				return fmt.Errorf("%s: along: this group has %s and %s has %d: the key \"along\" pairs tasks by number, so both groups need the same number of tasks", f.Where(i, "along"), plural.Count(a, "task"), f.Groups[k].ID, b)
 			}
 		}
 		s.Title = strings.Trim(of.demands.Title+"/"+f.Groups[i].ID, "/")

@@ -17,6 +17,7 @@ import (
 
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/plural"
 )
 
 // Options are the flags of "filch run" that delay or suspend commands while this machine is busy.
@@ -171,7 +172,7 @@ func (t *Throttle) busyReason() (why string, err error) {
 	if t.maxLoad > 0 {
 		running, err := countRunnableProcesses()
 		if err != nil || running >= t.maxLoad {
-			return fmt.Sprintf("%d processes are running, and --load allows %d", running, t.maxLoad), err
+			return fmt.Sprintf("%d %s running, and --load allows %d", running, plural.Choose(running, "process is", "processes are"), t.maxLoad), err
 		}
 	}
 	if t.minFreeBytes > 0 {

@@ -11,6 +11,7 @@ import (
 	"github.com/charmbracelet/x/ansi"
 
 	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -92,13 +93,13 @@ func jobAction(client *control.Client, j *control.Job, home, key string) *topAct
 	short := render.Sanitize(render.ShortNode(home)) + "/" + render.ShortJob(j.ID)
 	switch {
 	case key == "x" && j.Ended == nil:
-		extent := fmt.Sprintf("with %d of %s unfinished", render.OpenTasks(j), render.TaskCount(j.Tasks))
+		extent := fmt.Sprintf("with %d of %s unfinished", render.OpenTasks(j), plural.Count(j.Tasks, "task"))
 		return &topAction{"Cancel job", render.JobName(j), extent, "filch cancel " + short, func(ctx context.Context) (string, error) {
 			_, err := client.Cancel(ctx, j.ID, 0)
 			return short + " is cancelled", err
 		}}
 	case key == "R" && j.Failed > 0:
-		return &topAction{"Run", render.JobName(j), "again: " + render.TaskCount(j.Failed) + " that failed", "filch retry --state failed " + short, func(ctx context.Context) (string, error) {
+		return &topAction{"Run", render.JobName(j), "again: " + plural.Count(j.Failed, "task") + " that failed", "filch retry --state failed " + short, func(ctx context.Context) (string, error) {
 			again, err := client.Retry(ctx, j.ID, control.Retrying{States: []string{control.TaskFailed}})
 			return "the failed tasks were resubmitted as job " + render.ShortJob(again.ID), err
 		}}

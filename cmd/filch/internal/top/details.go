@@ -13,6 +13,7 @@ import (
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -161,7 +162,7 @@ func (p *screenState) heading(width int) (lines []string) {
 	case d.ID == "":
 		lines = []string{titled("")}
 	case p.kind == screenTasks:
-		lines = []string{titled(fmt.Sprintf(": %s, %d done, %s failed; shown: %s", render.TaskCount(d.Tasks), d.Done, render.FailedCell(d.Failed).Text, cmp.Or(p.taskState, "all")))}
+		lines = []string{titled(fmt.Sprintf(": %s, %d done, %s failed; shown: %s", plural.Count(d.Tasks, "task"), d.Done, render.FailedCell(d.Failed).Text, cmp.Or(p.taskState, "all")))}
 	default:
 		about := fmt.Sprintf(", task %d: %s", p.taskIndex, render.StateCell(o.State).Text)
 		if o.Host != "" {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -76,7 +77,7 @@ func (v *clusterState) troublePanel() panel {
 		}
 	}
 	if n := max(v.work.value.Unasked, failures.Unasked); n > 0 {
-		ofNode("", fmt.Sprint(n, " nodes"), nil, render.Yellow.Apply("jobs unknown"), "too many nodes have jobs to query them all")
+		ofNode("", plural.Count(n, "node"), nil, render.Yellow.Apply("jobs unknown"), "too many nodes have jobs to query them all")
 	}
 	if err := v.failures.err; err != nil && v.members.err == nil {
 		ofNode("", "failures", nil, render.Yellow.Apply("unknown"), err.Error())

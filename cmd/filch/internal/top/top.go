@@ -18,6 +18,7 @@ import (
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -280,9 +281,9 @@ func (v *clusterState) summaryLine() string {
 	if alive < len(v.members.value) {
 		nodes = render.Red
 	}
-	text := fmt.Sprintf("%s, %d of %d cores busy, ", nodes.Apply(fmt.Sprintf("%d of %d nodes up", alive, len(v.members.value))), busy, cores)
+	text := fmt.Sprintf("%s, %d of %s busy, ", nodes.Apply(fmt.Sprintf("%d of %s up", alive, plural.Count(len(v.members.value), "node"))), busy, plural.Count(cores, "core"))
 	if v.work.receivedAt.IsZero() {
 		return text + "loading jobs …"
 	}
-	return text + fmt.Sprintf("%s unfinished, %s failed in 24h", render.TaskCount(open), render.FailedCell(failed).Text)
+	return text + fmt.Sprintf("%s unfinished, %s failed in 24h", plural.Count(open, "task"), render.FailedCell(failed).Text)
 }

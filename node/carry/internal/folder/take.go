@@ -15,6 +15,7 @@ import (
 	"sync"
 
 	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/node/carry/internal/filelist"
 	"github.com/filchsched/filch/node/carry/internal/replace"
 	"github.com/filchsched/filch/node/carry/internal/wire"
@@ -53,7 +54,7 @@ func (t *Taken) Err() error {
 	}
 	more := ""
 	if n := len(t.Conflict) - 1; n > 0 {
-		more = fmt.Sprintf(" (and %d more files)", n)
+		more = fmt.Sprintf(" (and %s)", plural.Count(n, "more file"))
 	}
 	return fmt.Errorf("%s%s: another command wrote the same file, and filch does not merge changes; write a separate file for each input", wire.Printable(t.Conflict[0]), more)
 }
