@@ -221,3 +221,12 @@ func TestTasksAreSpreadOverALabelThatThereIs(t *testing.T) {
 		}
 	}
 }
+
+func TestALabelThatIsAvoidedAndMissingIsNamed(t *testing.T) {
+	all := []control.Member{member("a", self), member("b", func(m *control.Member) { m.Labels = map[string]string{"site": "a", "!gpu": "yes"} })}
+	for label, warns := range map[string]bool{"siet=a": true, "site=b": true, "site=a": false, "gpu=yes": false, "battery=yes": false, "arch=mips": false, "b": false} {
+		if got := fit.Unavoided([]string{label}, all); (got != "") != warns {
+			t.Errorf("%s: the notice is %q", label, got)
+		}
+	}
+}

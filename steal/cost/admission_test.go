@@ -302,3 +302,13 @@ func TestTheStragglersOfABurstAreNoSlowdown(t *testing.T) {
 		t.Errorf("three hard inputs have raised the estimate from %v to %v", usual, median)
 	}
 }
+
+func TestEnergyIsTheReasonAmongSeveralSlowerPeers(t *testing.T) {
+	g := &gateway{pair(time.Second, "there", "yonder"), time.Second}
+	g.ran(g.now, "here", 0, 50*ms, 20)
+	g.ran(g.now, "there", 0, 80*ms, 20)
+	g.ran(g.now, "yonder", 0, 120*ms, 20)
+	if c := g.race(time.Second, onBattery).Choice; c.Peer != "there" || c.Why != Saves {
+		t.Errorf("the call goes %s, because %v", c.Peer, c.Why)
+	}
+}
