@@ -59,7 +59,7 @@ func TestHomeImpliesCarryAndDetach(t *testing.T) {
 	if h.read("out") != "text\n" {
 		t.Errorf("when wait returns, the result is %q", h.read("out"))
 	}
-	h.expect("fetch last", 0, ": 1 new files, 0 changed\n")
+	h.expect("fetch last", 0, ": 1 new file, 0 changed\n")
 	if proofs, _ := filepath.Glob(filepath.Join(h.project, ".*")); len(proofs) > 0 {
 		t.Errorf("the project has the new files %q", proofs)
 	}
@@ -116,7 +116,7 @@ func TestFetchCountsWhatIsNewAndRetrySendsTheFilesAgain(t *testing.T) {
 	script := fmt.Sprintf("sleep 0; until test {} = 1 -o -e %s; do sleep 0.1; done; cat in{} >/dev/null && echo $FILCH_TASK_ID >>log", h.gate)
 	jobs, _ := h.submit("--max-running", "1", "--", script, ":::", "1", "2", "3")
 	h.until(h.nodes[0], jobs[0], "a result has been fetched", func(j control.Job) bool { return j.Done == 1 && j.Results == 0 && h.read("log") != "" })
-	h.expect("fetch", 0, "(?s): 1 new files, 0 changed\n.*still in progress")
+	h.expect("fetch", 0, "(?s): 1 new file, 0 changed\n.*still in progress")
 	h.write(h.gate, "")
 	h.emptied(h.nodes...)
 	h.expect("fetch", 0, `(?s): 0 new files, 1 changed since you last asked .*1 task failed`)

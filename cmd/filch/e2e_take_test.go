@@ -129,7 +129,7 @@ func TestAJobWithCopiesStopsWhenItsHomeIsCutOff(t *testing.T) {
 		}
 		steady.Until(t, "with its "+what+" frozen the command ends", func() bool { return !runs() })
 		if frozen == member {
-			if _, errs, code := home.jobVerb(t, "submit", "--copies", "1", "true"); code != 255 || !strings.Contains(errs, "n1") && !strings.Contains(errs, "need as many other nodes") {
+			if _, errs, code := home.jobVerb(t, "submit", "--copies", "1", "true"); code != 255 || !strings.Contains(errs, "n1") && !strings.Contains(errs, "needs another node") {
 				t.Errorf("submit: exit %d: %s", code, errs)
 			}
 		}

@@ -140,7 +140,7 @@ func jobRef(f *control.Fetched, id string) string {
 // the job if it is one of several.
 func formatArrivals(f *control.Fetched, several bool) string {
 	count := func(a *control.Arrivals) string {
-		return fmt.Sprintf("%d new files, %d changed", a.New, a.Changed-a.New)
+		return fmt.Sprintf("%s, %d changed", plural.Count(a.New, "new file"), a.Changed-a.New)
 	}
 	total := control.Arrivals{Results: f.Results, Changed: f.Changed, New: f.New}
 	text := count(&total)
