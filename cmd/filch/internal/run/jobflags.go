@@ -134,8 +134,8 @@ func (o *jobOptions) register(c *cobra.Command, detached string) {
 			"waits 10s plus as long as the command had run, up to 5m more; with --each or --on, also wait that long for a node "+
 			"that is away (default with --each: a week for a submitted job, 1m for a run)")
 	f.IntVar(&o.crashLimit, "crash-limit", 0,
-		"stop restarting a command, and count it as failed, once `N` nodes have crashed or disconnected while "+
-			fmt.Sprintf("running it (default %d)", defaults.CrashLimit))
+		"stop restarting a command, and count it as failed, once `N` nodes have crashed while running it, "+
+			fmt.Sprintf("not counting the first (default %d)", defaults.CrashLimit))
 	f.BoolVar(&o.private, "private", false,
 		"hide the job's commands and output from other users and from listings on other nodes, leaving only its "+
 			"name and task counts visible; nodes that run a command still see it")
