@@ -34,7 +34,8 @@ var besideRows = []besideRow{
 	{line: `-k ::: 'echo a  b' 'exit 3' 'echo c >&2; kill -9 $$; :' no-such-program`, code: 3},
 	{line: `-k`, stdin: "echo a  b | cat\nfalse\n\nno-such-program x", code: 2},
 	{line: `-k echo {1}{2}{3} ::: 1 2 :::: lines :::+ x y z`},
-	{line: `echo`},
+	{line: `echo`, here: true}, // with --on, a run without inputs prints a hint
+	{line: `echo`, over: "--socket SOCKET --avoid n0"},
 	{line: `-k -a lines --arg-file - echo ::: x`, stdin: "1\n2"},
 	{line: `-k -0 'printf "%s|" {} {#}'`, stdin: "a\nb\x00\x00c d"},
 	{line: `-k --tag 'cat; echo'`, stdin: "a\x00b\nc\n", code: 1},

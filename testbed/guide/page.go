@@ -7,8 +7,21 @@ import (
 	"strings"
 )
 
-// root is the root of the repository, seen from the directory of a package in testbed, where its tests run.
-const root = "../.."
+// root is the root of the repository, seen from the directory in which the tests of a package run.
+var root = findRoot()
+
+// findRoot returns the nearest directory above the working directory that has a go.mod file.
+func findRoot() string {
+	const maxDepth = 4
+	dir := ".."
+	for range maxDepth {
+		if _, err := os.Stat(filepath.Join(dir, "go.mod")); err == nil {
+			break
+		}
+		dir = filepath.Join(dir, "..")
+	}
+	return dir
+}
 
 // A snippet is one command of a page, or a whole block in a language other than the shell's.
 type snippet struct {
