@@ -1,13 +1,18 @@
 package main
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"io"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/exec/again"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -33,7 +38,7 @@ func newUncordonCmd() *cobra.Command {
 		Use:   "uncordon [node]",
 		Short: "Let a cordoned node start tasks again",
 		Long: `Let a node start tasks again after "filch cordon" or "filch drain". NODE defaults to this
-machine's node.`,
+machine's node. If NODE does not answer, for example because it is restarting, filch waits up to five minutes for it.`,
 	}, false, "%s can start tasks again")
 }
 
@@ -47,7 +52,12 @@ func configureCordonCmd(c *cobra.Command, on bool, successFormat string) *cobra.
 		if err != nil {
 			return err
 		}
-		status, err := client.Cordon(cli.ContextOf(c), strings.Join(args, ""), control.Cordoning{On: &on}, 0)
+		var status control.Cordon
+		if name := strings.Join(args, ""); on {
+			status, err = client.Cordon(cli.ContextOf(c), name, control.Cordoning{On: &on}, 0)
+		} else {
+			status, err = uncordon(cli.ContextOf(c), client, name, nodeRestartTimeout, c.ErrOrStderr())
+		}
 		if err != nil {
 			return err
 		}
@@ -56,4 +66,24 @@ func configureCordonCmd(c *cobra.Command, on bool, successFormat string) *cobra.
 	}
 	local.Register(c)
 	return c
+}
+
+// uncordon lets the named node start tasks again. People do that right after they have restarted the node, so it waits
+// up to timeout for a node that does not answer, and prints a notice about that.
+func uncordon(ctx context.Context, client *control.Client, name string, timeout time.Duration, notices io.Writer) (status control.Cordon, err error) {
+	giveUpAt, hasWaited := time.Now().Add(timeout), false
+	err = again.Until(ctx, 100*time.Millisecond, time.Second, func() (done bool, err error) {
+		status, err = client.Cordon(ctx, name, control.Cordoning{On: new(false)}, 0)
+		refusal := new(control.Error)
+		isAway := errors.As(err, &refusal) && refusal.Reason == control.ReasonUnreachable
+		if !isAway || !time.Now().Before(giveUpAt) {
+			return true, err
+		}
+		if !hasWaited {
+			fmt.Fprintf(notices, "filch: uncordon: waiting for %s, which does not answer\n", render.Sanitize(name))
+			hasWaited = true
+		}
+		return false, nil
+	})
+	return status, err
 }

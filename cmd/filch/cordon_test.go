@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -42,6 +43,29 @@ func TestAListOfJobsDoesNotWaitForOtherNodes(t *testing.T) {
 	var out strings.Builder
 	if err := new(jobsOptions).listJobs(t.Context(), node, &out); err != nil || !strings.Contains(out.String(), "own") || !strings.Contains(out.String(), "slow to respond, so the cluster may have more jobs: list them with \"filch jobs --all\"\n") {
 		t.Errorf("%v: %s", err, &out)
+	}
+}
+
+// TestUncordonWaitsForANodeThatRestarts, but not beyond its timeout.
+func TestUncordonWaitsForANodeThatRestarts(t *testing.T) {
+	for _, timeout := range []time.Duration{time.Hour, 0} {
+		var asked atomic.Int32
+		node := answering(t, func(w http.ResponseWriter, r *http.Request) {
+			if asked.Add(1) > 2 {
+				json.NewEncoder(w).Encode(control.Cordon{Node: "web2"})
+				return
+			}
+			w.WriteHeader(http.StatusBadGateway)
+			json.NewEncoder(w).Encode(control.Error{Message: "web2 does not answer", Reason: control.ReasonUnreachable})
+		})
+		var notices strings.Builder
+		status, err := uncordon(t.Context(), node, "web2", timeout, &notices)
+		if timeout == 0 && (err == nil || !strings.Contains(err.Error(), "does not answer")) {
+			t.Errorf("after its timeout, uncordon returns %v", err)
+		}
+		if timeout > 0 && (err != nil || status.Node != "web2" || strings.Count(notices.String(), "waiting for web2") != 1) {
+			t.Errorf("uncordon returns %+v and %v, and prints %q", status, err, &notices)
+		}
 	}
 }
 
