@@ -72,7 +72,7 @@ var journalFaults = []fault{
 		old:  `j.cancelInterrupted = r.Cancelled && !j.cancelled`,
 		new:  `j.cancelled = r.Cancelled`,
 		test: leaseTheme("journals"),
-		says: "has no outcome",
+		says: "after its cancel was accepted",
 	},
 	{
 		name: "records that are lost at the end are not missed",
