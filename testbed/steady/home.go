@@ -33,6 +33,10 @@ func usePrivateHome() (string, error) {
 	for _, name := range []string{"XDG_CACHE_HOME", "XDG_CONFIG_HOME", "XDG_DATA_HOME", "XDG_STATE_HOME"} {
 		os.Unsetenv(name)
 	}
+	// The make that has started the tests must not affect a make under test, or make filch think that it runs in a build.
+	for _, name := range []string{"MAKEFLAGS", "MAKELEVEL", "MFLAGS"} {
+		os.Unsetenv(name)
+	}
 	wasmCache := filepath.Join(home, ".cache", "filch-wasm") // by default, this cache ignores HOME
 	return home, errors.Join(os.Setenv("HOME", home), os.Setenv(homeVariable, home), os.Setenv("FILCH_WASM_CACHE", wasmCache))
 }

@@ -90,6 +90,14 @@ func inNamespaces(t *testing.T, inside func(t *testing.T, r *rig)) {
 	}, "../../../cmd/filch")
 }
 
+// useDefaultGoDirectories makes the go command keep its settings and caches below the test's home directory, as it does for
+// a user. Otherwise they would be in the real home directory, which a carried command may not read.
+func useDefaultGoDirectories(t *testing.T) {
+	for _, name := range []string{"GOCACHE", "GOENV", "GOMODCACHE", "GOPATH"} {
+		t.Setenv(name, "")
+	}
+}
+
 // cover has changes of a folder of this machine, the user's home directory, end with the test.
 func cover(t *testing.T, dir string) {
 	t.Helper()

@@ -146,9 +146,7 @@ func TestCommandsThatShareALogSpread(t *testing.T) {
 // TestDailyWork: what other nodes make is what the home makes alone.
 func TestDailyWork(t *testing.T) {
 	isolated(t, func(t *testing.T, r *rig) {
-		if cache, err := exec.Command("go", "env", "GOCACHE").Output(); err == nil { // that of the machine
-			t.Setenv("GOCACHE", strings.TrimSpace(string(cache)))
-		}
+		useDefaultGoDirectories(t)
 		for i, p := range pipelines() {
 			have := slices.DeleteFunc(slices.Clone(p.needs), func(name string) bool { _, err := exec.LookPath(name); return err != nil })
 			if len(have) < len(p.needs) {

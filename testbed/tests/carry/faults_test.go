@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -202,9 +203,11 @@ func (r *rig) undelivered(t *testing.T) {
 		t.Errorf("%s: %q", what, all)
 	}
 	t.Logf("%s: %s; then %d results are there", what, said, len(all))
-	for command, want := range map[string]string{"head -c 100000000 /dev/zero > large": "was full", "head -c 100000000 /dev/zero > large; true": "is full"} {
+	// The node notices the full disk either while the command runs, or when it saves the results.
+	namesTheDisk := regexp.MustCompile(`the disk of node loaded that holds \S+ (is|was) full`)
+	for _, command := range []string{"head -c 100000000 /dev/zero > large", "head -c 100000000 /dev/zero > large; true"} {
 		_, errs, code = r.run(t, dir, "run", "--carry", "--on", "loaded", command+" #", ":::", "1")
-		if _, err := os.Stat(filepath.Join(dir, "large")); code == 0 || err == nil || !strings.Contains(errs, want) {
+		if _, err := os.Stat(filepath.Join(dir, "large")); code == 0 || err == nil || !namesTheDisk.MatchString(errs) {
 			t.Errorf("%q, more than its node has room for: exit %d: %s", command, code, errs)
 		}
 		t.Logf("%q, more than its node has room for: %s", command, strings.TrimSpace(errs))

@@ -87,6 +87,7 @@ func (r *rig) shell(dir, script string) *exec.Cmd {
 // TestJobs: on a machine with nothing but filch, each job does what it does at home.
 func TestJobs(t *testing.T) {
 	isolated(t, func(t *testing.T, r *rig) {
+		useDefaultGoDirectories(t)
 		there := []string{"hidden", "far"}
 		if r.far == nil {
 			there = there[:1]

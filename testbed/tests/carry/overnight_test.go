@@ -222,7 +222,7 @@ func TestATaskPausesForTheLaptop(t *testing.T) {
 		n.write("project/task", "#!/bin/sh\necho $1 >>/dev/shm/starts\ncase $1 in\na|b) ./job 3; cat out3 >out$1; rm out3;;\nc) cat ~/data/table >outc;;\n*) ./job 1;;\nesac\n")
 		home := n.machine("bare", "10.99.0.31", busyboxSystem)
 		job, said := n.submit("FILCH_RESTART_WITHIN=1h FILCH_SNAPSHOT=partial filch submit --carry --home bare ./task ::: a b c d")
-		if n.laptop.Kill(); strings.Contains(said, "you can close") || !strings.Contains(said, "the whole packages of python3, Rscript") {
+		if n.laptop.Kill(); strings.Contains(said, "you can close") || !strings.Contains(said, "also has python3, Rscript, but perhaps not the whole packages") {
 			n.t.Errorf("submit says %q", said)
 		}
 		n.openGate()

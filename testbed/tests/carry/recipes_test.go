@@ -238,7 +238,6 @@ func (r *rig) runScript(t *testing.T, dir, scripts, name string) {
 	c.Dir, c.Stdout, c.Stderr = dir, output, output
 	c.Env = append(os.Environ(), "PATH="+filepath.Dir(r.program)+":"+toolPath(), "FILCH_SOCKET="+r.home.Socket(),
 		"RECIPE="+filepath.Join(scripts, "recipe"), "OUTPUT="+filepath.Join(scripts, "recipe.out"),
-		"MAKEFLAGS=", "MAKELEVEL=", // "make recipes" must not affect the make under test
 		"CI=true") // Snakemake then polls every second instead of every ten
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	c.Cancel = func() error { return syscall.Kill(-c.Process.Pid, syscall.SIGKILL) }
