@@ -13,7 +13,7 @@ import (
 // network partition.
 //
 // A restarted node does not know its predecessor's grants, so it grants nothing for one lease period. Callers must
-// ensure that such jobs are commands that stop when their lease expires (node/jobs.go).
+// ensure that such jobs are commands that stop when their lease expires (node/commandjob.go).
 //
 // Letting other home nodes lease licences for their own jobs was rejected. A licence would depend on two nested leases,
 // of which the outer must outlast the inner, and idle licences would have to be recalled.

@@ -1,0 +1,74 @@
+package fit
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/filchsched/filch/internal/feature"
+	"github.com/filchsched/filch/internal/plural"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// Keepers chooses k members to store replicas of a job's records. The records contain the job's commands and
+// environment, so only nodes that satisfy its Require and Avoid constraints qualify. In order of importance, it prefers
+// nodes named in On, nodes on other machines, nodes without a battery, and nearby nodes. On is only a preference, so
+// that a job restricted to one node can have replicas too.
+func Keepers(t *core.Terms, members []control.Member, k int) (ids []string, err error) {
+	require := append(withoutFeatures(t.Where.Require), feature.Replicas.Label())
+	may := jobMatcher{terms: &core.Terms{Where: core.Where{Require: require, Avoid: t.Where.Avoid}}}
+	var outdated Verdict
+	others, metered, left := 0, 0, []control.Member{}
+	for _, m := range members {
+		if m.Self || m.State != control.StateAlive || !slices.Contains(m.Kinds, kindExec) {
+			continue
+		}
+		if IsMetered(&m) {
+			metered++
+			continue
+		}
+		others++
+		switch why, of := may.checkMember(&m); why {
+		case 0:
+			left = append(left, m)
+		case Feature:
+			others--
+			outdated.addReason(why, of, &m)
+		}
+	}
+	if len(left) < k {
+		err = fmt.Errorf("copies: %d %s commands (filch up --accept exec), but the cluster has %d",
+			k, plural.Choose(k, "replica needs another node that accepts", "replicas need as many other nodes that accept"), others)
+		if len(left) < others {
+			err = fmt.Errorf("%w, and --require and --avoid leave only %d of those nodes", err, len(left))
+		}
+		if metered > 0 {
+			err = fmt.Errorf("%w; metered nodes hold no replicas", err)
+		}
+		for _, c := range outdated.Counts {
+			err = fmt.Errorf("%v (%s); %w", c, c.Hint(), err)
+		}
+		return nil, err
+	}
+	cost := func(m *control.Member) (c float64) {
+		if len(t.Where.On) > 0 && !slices.Contains(t.Where.On, core.PeerID(m.ID)) {
+			c += 4e6
+		}
+		if m.Level == "host" {
+			c += 2e6
+		}
+		if m.Labels["battery"] != "" {
+			c += 1e6
+		}
+		if m.RTTSeconds != nil {
+			c += *m.RTTSeconds
+		}
+		return c
+	}
+	slices.SortStableFunc(left, func(a, b control.Member) int { return cmp.Compare(cost(&a), cost(&b)) })
+	for _, m := range left[:k] {
+		ids = append(ids, m.ID)
+	}
+	return ids, nil
+}
