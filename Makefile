@@ -21,6 +21,8 @@ FS_SCENARIOS ?= 200
 GATEWAY_SEEDS ?= 10
 GOSSIP_SEEDS ?= 20
 SHORT_FUZZTIME ?= 10s
+XZ_ROUNDS ?= 5
+KILLS ?= 100
 
 .POSIX:
 .PHONY: help
@@ -277,9 +279,9 @@ metered: build ## the traffic of idle metered nodes among 3 and 20 nodes, and ho
 	FILCH=bin/filch testbed/benchmarks/metered/measure 3
 	FILCH=bin/filch testbed/benchmarks/metered/measure 20 4
 
-unequal: ## jobs on machines of different speeds: simulated, then on three real nodes beside Dask and GNU parallel; BINARY selects another filch (root; 20 minutes)
+unequal: ## jobs on machines of different speeds: simulated, then on three real nodes beside Dask and GNU parallel, with XZ_ROUNDS (5) rounds of compression; BINARY selects another filch (root; 20 minutes)
 	$(GO) test ./testbed/sim -count=1 -timeout 0 -v -run 'TestASlowMachine|TestALongJob|TestTasksThatMayRunTwice|TestHeavyTails' -full
-	FILCH_UNEQUAL=1 FILCH_UNEQUAL_BINARY="$(BINARY)" $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/benchmarks/unequal
+	FILCH_UNEQUAL=$(XZ_ROUNDS) FILCH_UNEQUAL_BINARY="$(BINARY)" $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/benchmarks/unequal
 
 crowd: ## CROWD (100) real nodes beside as many Serf agents: forming, idling, a job, failures; ROWS selects measurements, BINARY another filch (root; some minutes)
 	FILCH_CROWD=$(CROWD) FILCH_CROWD_ROWS="$(ROWS)" FILCH_CROWD_BINARY="$(BINARY)" $(GO) test -tags system -count=1 -v -timeout 0 -run TestCrowd ./testbed/benchmarks/largecluster
@@ -306,8 +308,8 @@ offload: ## a gateway with failing peers, overload, slow links and a battery: in
 	FILCH_OFFLOAD=1 $(GO) test -tags system ./examples/offload -count=1 -v -run RealProcesses
 	FILCH_OFFLOAD=rivals $(GO) test -tags system,nightly ./testbed/benchmarks/gateway -count=1 -v -timeout 30m -seeds $(GATEWAY_SEEDS) -rivals
 
-python: build ## the Python library: scripts beside process pools, CPython's and joblib's tests, then its speed beside Dask and loky (root, a quiet machine, 25 minutes; python3-distributed, python3-sklearn, python3-pytest, libpython3.11-testsuite)
+python: build ## the Python library: scripts beside process pools, CPython's and joblib's tests, then its speed beside Dask and loky, and KILLS (100) kills of a node (root, a quiet machine, 25 minutes; python3-distributed, python3-sklearn, python3-pytest, libpython3.11-testsuite)
 	FILCH_PYTHON=/usr/bin/python3 bin/filch python cmd/filch/python/tests/differential.py
 	FILCH_PYTHON=/usr/bin/python3 bin/filch python cmd/filch/python/tests/conformance.py
-	FILCH_PYTHON=/usr/bin/python3 bin/filch python cmd/filch/python/tests/measure.py
+	FILCH_PYTHON=/usr/bin/python3 KILLS=$(KILLS) bin/filch python cmd/filch/python/tests/measure.py
 	FILCH=$$PWD/bin/filch CORES=2 testbed/benchmarks/slowlinks/measure wifi executor

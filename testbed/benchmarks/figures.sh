@@ -31,7 +31,7 @@ measure_graphs() { make graphs; }
 measure_racks() { FILCH_RACKS=3 system_test tests/racks TestRealNodesStealNearFirst; }
 measure_crowd() { make crowd CROWD=100 ROWS=form,idle,power-cut; }
 measure_churn() { make churn LOSSES=3; }
-measure_unequal() { FILCH_UNEQUAL=1 system_test benchmarks/unequal .; }
+measure_unequal() { FILCH_UNEQUAL=5 system_test benchmarks/unequal .; }
 measure_distcc() { make distcc LUA="${LUA:?set it to the directory with the C files of Lua}"; }
 measure_wasm() { testbed/benchmarks/wasm.sh "$FILCH"; }
 measure_offload() { FILCH_OFFLOAD=rivals system_test benchmarks/gateway TestWithRealProcesses; }

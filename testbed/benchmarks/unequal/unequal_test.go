@@ -251,8 +251,14 @@ func (c *cluster) writeInputs(t *testing.T, files, size int) (names []string) {
 	return names
 }
 
-// compressionRounds is how often filch runs each job. The files take unequal times, so one placement can be unlucky.
-const compressionRounds = 5
+// compressionRounds returns how often filch runs each job. The files take unequal times, so one placement can be unlucky.
+func compressionRounds(t *testing.T) int {
+	rounds, err := strconv.Atoi(os.Getenv("FILCH_UNEQUAL"))
+	if err != nil || rounds < 1 {
+		t.Fatal("FILCH_UNEQUAL must be the number of rounds")
+	}
+	return rounds
+}
 
 // describePlacement returns the machine and the seconds of each command in a job log, in the order in which they ended.
 func describePlacement(t *testing.T, joblog string) string {
@@ -276,7 +282,7 @@ func TestCompressionUnderQuotas(t *testing.T) {
 			j := job{verb: "xz", inputs: inputs[:tasks], flags: []string{"--joblog", joblog}}
 			alone := c.onFastestAlone(t, j)
 			var ratios []float64
-			for range compressionRounds {
+			for range compressionRounds(t) {
 				took := c.withFilch(t, j)
 				ratios = append(ratios, took/alone)
 				t.Logf("    %.1f s: %s", took, describePlacement(t, joblog))

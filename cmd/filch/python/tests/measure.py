@@ -125,10 +125,11 @@ def kills(cluster: Cluster) -> None:
         cluster.kill("n2")
         cluster.start("n2")
 
-    for trial in range(100):
+    trials = int(os.environ.get("KILLS", 100))
+    for trial in range(trials):
         with filch.Executor(2) as pool:
             check_files(pool, [f"kill{trial}-{k}" for k in range(20)], kill_and_restart)
-    print("100 kills of the node: no result and no file is missing")
+    print(f"{trials} kills of the node: no result and no file is missing")
 
 
 def sharing(_: Cluster) -> None:
