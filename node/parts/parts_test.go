@@ -33,7 +33,7 @@ type cluster struct {
 
 	mu     sync.Mutex // guards the rest
 	serves map[string]func(core.PeerID, steal.Stream)
-	is     map[string]bool // "a down", "a full", "a needs", "a replaced"
+	is     map[string]bool // "a down", "a failed", "a full", "a needs", "a replaced"
 
 	streamsFrom map[string]int // the streams that each node has opened
 }
@@ -90,6 +90,7 @@ func (w wire) Open(_ context.Context, to core.PeerID, _ string) (steal.Stream, e
 func (c *cluster) start(node string) (s *Store, stop func()) {
 	s = Open(Config{
 		Dir: filepath.Join(c.dir, node), Network: wire{c, node}, Log: slog.New(slog.DiscardHandler), Accepts: true, Name: func(id string) string { return id }, Changed: func() {},
+		Failed:   func(id string) bool { return c.get(id + " failed") },
 		Needs:    func(string) bool { return c.get(node + " needs") },
 		Replaced: func(_ context.Context, _, home string, _ time.Time) bool { return c.get(home + " replaced") },
 		Full: func(int64) string {
@@ -142,6 +143,43 @@ func TestAwaitWaitsForMoreThanHalf(t *testing.T) {
 		go func() { got <- f.Await() }()
 		if stop(); <-got == nil {
 			t.Error("the node has ended, and a record may be written that names a part which no member has")
+		}
+	})
+}
+
+// TestAFailedMemberIsGivenUpSoon checks that a submission need not wait for idleTimeout when a member's link breaks.
+func TestAFailedMemberIsGivenUpSoon(t *testing.T) {
+	inCluster(t, func(c *cluster) {
+		home, _ := c.start("home")
+		wire{c, "silent"}.Handle(Protocol, func(_ core.PeerID, s steal.Stream) { io.Copy(io.Discard, s) })
+		const detectionTime = 10 * time.Second
+		time.AfterFunc(detectionTime, func() { c.set("silent failed", true) })
+		began := time.Now()
+		err := home.Feed(name, []string{"silent"}, c.add(home, "one")).Reach(c.t.Context(), 1)
+		took := time.Since(began)
+		if fmt.Sprint(err) != "silent: the node does not answer" || took < detectionTime || took > detectionTime+failureCheckInterval {
+			t.Errorf("Reach returned %q after %v", err, took)
+		}
+	})
+}
+
+// A slowStream reads a few kilobytes in a second.
+type slowStream struct{ steal.Stream }
+
+func (s slowStream) Read(b []byte) (int, error) {
+	time.Sleep(time.Second)
+	return s.Stream.Read(b[:min(len(b), 8<<10)])
+}
+
+func TestATransferThatMovesOutlastsAFalseFailure(t *testing.T) {
+	inCluster(t, func(c *cluster) {
+		home, _ := c.start("home")
+		c.start("slow")
+		serve := c.serves["slow"]
+		wire{c, "slow"}.Handle(Protocol, func(from core.PeerID, s steal.Stream) { serve(from, slowStream{s}) })
+		c.set("slow failed", true)
+		if err := home.Feed(name, []string{"slow"}, c.add(home, strings.Repeat("x", 1<<20))).Reach(c.t.Context(), 1); err != nil {
+			t.Error(err)
 		}
 	})
 }

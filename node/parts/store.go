@@ -62,6 +62,8 @@ type Config struct {
 	Log     *slog.Logger
 	Accepts bool                   // the node stores the files of other nodes' jobs
 	Name    func(id string) string // returns a node's display name
+	// Failed, if not nil, reports whether the cluster counts a member as failed.
+	Failed func(id string) bool
 	// Full explains why the given number of additional bytes does not fit on this node, or returns "" if it fits.
 	Full func(bytes int64) string
 	// Needs reports whether this node is the home of a job that needs the named set of files.

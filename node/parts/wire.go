@@ -99,8 +99,10 @@ func (t *timedStream) readResponse() (a response, err error) {
 
 // exchange sends a request to a member, and calls then with the first response to continue the exchange.
 func (s *Store) exchange(ctx context.Context, member string, q request, then func(*timedStream, response) error) error {
-	return steal.Ask(ctx, s.Network, core.PeerID(member), Protocol, func(stream steal.Stream) error {
-		t := newTimedStream(stream)
+	ctx, watch := s.watchForFailure(ctx, member)
+	defer watch.stop()
+	err := steal.Ask(ctx, s.Network, core.PeerID(member), Protocol, func(stream steal.Stream) error {
+		t := newTimedStream(watchedStream{stream, watch})
 		defer t.Stop()
 		if err := t.send(&q); err != nil {
 			return err
@@ -111,6 +113,10 @@ func (s *Store) exchange(ctx context.Context, member string, q request, then fun
 		}
 		return then(t, a)
 	})
+	if err != nil && context.Cause(ctx) == errMemberFailed {
+		return errMemberFailed
+	}
+	return err
 }
 
 // query is like exchange, with a short timeout, for a request that transfers no content.

@@ -18,6 +18,7 @@ import (
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/command"
+	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/copies"
 	"github.com/filchsched/filch/node/fit"
 	"github.com/filchsched/filch/node/home"
@@ -136,7 +137,8 @@ func (f *Files) UseReplicas(logs *copies.Copies) {
 	s.replicaLogs = logs
 	s.parts = parts.Open(parts.Config{
 		Dir: filepath.Join(n.Dir, dirParts), Network: logs.Network, Log: n.Log, Accepts: logs.Accepts, Name: n.NameOf, Full: s.noSpaceReason, Changed: s.onWaitReasonChange,
-		Needs: s.needsSet,
+		Needs:  s.needsSet,
+		Failed: func(id string) bool { return control.MemberNamed(n.Members(), id).State == control.StateFailed },
 		Replaced: func(ctx context.Context, set, home string, offered time.Time) bool {
 			id, _ := snapshotOfSet(set)
 			logged := false
