@@ -17,7 +17,7 @@ cd "$(dirname "$0")/../.." || exit 1
 export CGO_ENABLED=0 FILCH=$PWD/bin/filch
 
 all=(readme compare startup forks peers wan graphs racks crowd churn shares unequal carry distcc lines wasm offload python
-	polite netns reload testbed simulations)
+	polite netns reload testbed soak simulations)
 
 # system_test PACKAGE PATTERN runs the tests of a package in testbed whose names match the pattern.
 system_test() { go test -tags system,nightly -count=1 -v -timeout 0 -run "$2" "./testbed/$1"; }
@@ -37,6 +37,7 @@ measure_wasm() { testbed/benchmarks/wasm.sh "$FILCH"; }
 measure_offload() { FILCH_OFFLOAD=rivals system_test benchmarks/gateway TestWithRealProcesses; }
 measure_polite() { go run ./testbed/benchmarks/ownerspeed -filch "$FILCH" -only speed,baseline; }
 measure_netns() { FILCH_NETNS=20 system_test tests/membership TestNamespaces; }
+measure_soak() { make soak SEED=11; }
 measure_reload() { go test ./node/home -run - -bench AMillionTasks; }
 
 measure_forks() {
