@@ -174,7 +174,7 @@ func newSiege(seed uint64) *siege {
 		s.blows = append(s.blows, b)
 	}
 	s.hasty = rng.IntN(3) == 0
-	switch rng.IntN(8) {
+	switch seed % 8 { // so that any eight rounds have every kind
 	case 0, 1:
 		s.cancels = between(500*time.Millisecond, 8*time.Second)
 	case 2: // no task ends between the blows
