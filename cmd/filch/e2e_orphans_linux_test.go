@@ -31,7 +31,7 @@ sh -c 'echo $$ >$0/stopped; kill -STOP $$' $0 &
 
 const (
 	escapingAndStays = escaping + `echo $$ >$0/plain; exec sleep 1000`
-	escapingAndEnds  = escaping + `until [ $(cat $0/* | wc -l) -ge 5 ]; do sleep 0.1; done; exit 4`
+	escapingAndEnds  = escaping + `until [ -e $0/seen ]; do sleep 0.1; done; exit 4`
 )
 
 // filchModes are the ways of filch to run a command, by where its output goes.
@@ -42,7 +42,7 @@ var filchModes = map[string][]string{
 	"exec":              {"exec"},
 }
 
-// escapees runs script in filch and returns that and pidfds of its processes, n in all.
+// escapees runs script in filch and returns that and pidfds of its processes, n in all. It then creates the file $0/seen.
 func escapees(t *testing.T, mode []string, script string, n int) (*exec.Cmd, map[string]int) {
 	t.Helper()
 	dir := t.TempDir()
@@ -73,6 +73,9 @@ func escapees(t *testing.T, mode []string, script string, n int) (*exec.Cmd, map
 		}
 		return len(fds) == n
 	})
+	if err := os.WriteFile(filepath.Join(dir, "seen"), nil, 0o644); err != nil {
+		t.Fatal(err)
+	}
 	return cmd, fds
 }
 
