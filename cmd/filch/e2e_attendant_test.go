@@ -12,6 +12,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/filchsched/filch/cmd/filch/attendant"
 	"github.com/filchsched/filch/testbed/steady"
@@ -102,6 +103,25 @@ func TestCommandsShareAnAttendant(t *testing.T) {
 			_, err := os.Stat("/proc/" + strings.TrimSpace(string(pid)))
 			return err != nil
 		})
+	}
+}
+
+// TestAnAttendantIsIdleOnlyAfterItsCommand checks that the time of a command does not count towards the idle timeout.
+func TestAnAttendantIsIdleOnlyAfterItsCommand(t *testing.T) {
+	dir, err := filepath.EvalSymlinks(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	const commandSeconds = 3
+	c := withoutNodeEnv(filch(t, "exec", "--carry", "sleep", fmt.Sprint(commandSeconds)), "FILCH_SOCKET="+startCluster(t, 1)[0].socket)
+	c.Dir = dir
+	began := time.Now()
+	if _, errs, code := finish(t, c); code != 0 {
+		t.Fatalf("exit %d: %s", code, errs)
+	}
+	steady.Until(t, "the attendant has exited", func() bool { return len(attendantsIn(dir)) == 0 })
+	if lived := time.Since(began); lived < (commandSeconds+attendant.PatienceSeconds)*time.Second {
+		t.Errorf("the attendant exited after %v", lived)
 	}
 }
 

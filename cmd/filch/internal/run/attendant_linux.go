@@ -40,8 +40,9 @@ func ServeAttendant(socket *os.File) int {
 	var serving sync.WaitGroup
 	defer serving.Wait()
 	var served atomic.Int64 // number of connected clients
+	restartIdleTimer := func() { _ = clients.SetDeadline(time.Now().Add(attendant.PatienceSeconds * time.Second)) }
 	for {
-		_ = clients.SetDeadline(time.Now().Add(attendant.PatienceSeconds * time.Second))
+		restartIdleTimer()
 		conn, err := clients.AcceptUnix()
 		if errors.Is(err, os.ErrDeadlineExceeded) && served.Load() > 0 {
 			continue
@@ -52,6 +53,7 @@ func ServeAttendant(socket *os.File) int {
 		served.Add(1)
 		serving.Go(func() {
 			defer served.Add(-1)
+			defer restartIdleTimer()
 			defer conn.Close()
 			serveAttendantClient(conn, runner)
 		})
