@@ -109,6 +109,9 @@ func environmentOf(c *Command, own *environment) *environment {
 	if len(add) == 0 {
 		return e
 	}
+	if hasVariable(add, "PATH") {
+		return readEnvironment(withVariables(e.list, add))
+	}
 	with := *e
 	with.list = withVariables(e.list, add)
 	return &with

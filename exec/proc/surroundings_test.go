@@ -70,5 +70,8 @@ func TestVariables(t *testing.T) {
 		if _, out, _ := run(t, r, Command{Argv: []string{"hello"}, Dir: dir, Env: []string{"PATH=" + dir}}); out != "hello from "+dir+"\n" {
 			t.Errorf("with another PATH: %q", out)
 		}
+		if _, out, _ := run(t, r, Command{Argv: []string{"hello"}, Dir: dir, Also: []string{"PATH=" + dir}}); out != "hello from "+dir+"\n" {
+			t.Errorf("with PATH among the added variables: %q", out)
+		}
 	})
 }
