@@ -49,6 +49,7 @@ func TestMistakesWithoutANode(t *testing.T) {
 		{"run -carry echo ::: a", 255, "^$", `unknown flag -carry: did you mean --carry\?`},
 		{"run -on n2 echo ::: a", 255, "^$", `unknown flag -on: did you mean --on\?`},
 		{"run -local echo ::: a", 255, "^$", `did you mean --local\?`},
+		{"exec --socket typo true", 125, "^$", "^filch: --socket has no effect, .* add --carry or --anywhere\n$"},
 		{"exec -carry true", 125, "^$", `did you mean --carry\?`},
 		{"run --join join echo ::: a", 255, "^$", "^filch: --join: join is a file, not a join string: use --join-file join\n$"},
 		{"up --listen 127.0.0.1:0 --no-mdns --join join", 255, "^$", "^filch: --join: join is a file, not a join string: use --join-file join\n$"},

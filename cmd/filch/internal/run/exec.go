@@ -90,6 +90,11 @@ func NewExecCmd() *cobra.Command {
 			if o.isCarried() && !o.anywhere && o.files.explicit.has("carry") && !o.files.carriesFiles() {
 				return cli.SetupError{Err: errors.New("--carry=false cannot be used with flags that choose a node, because that node needs the command's files")}
 			}
+			for _, flag := range []string{"socket", "data-dir"} {
+				if !o.isCarried() && o.files.explicit.has(flag) {
+					return cli.SetupError{Err: fmt.Errorf("--%s has no effect, because this command uses no node: add --carry or --anywhere", flag)}
+				}
+			}
 			if o.isCarried() && len(args) > 0 {
 				o.descriptors = single.Descriptors()
 				return o.runCarried(c.Context(), args, streams{os.Stdin, os.Stdout, os.Stderr}, nil)
