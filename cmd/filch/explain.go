@@ -59,7 +59,7 @@ If several jobs or runs have the same name, filch uses the newest.`,
 				case resolveErr != nil && (cli.IsNodeUnavailable(resolveErr) || errors.As(resolveErr, &refusal) && refusal.Reason == control.ReasonForbidden || s.HasTaskSuffix && s.SingleJobRef() == ""):
 					return resolveErr
 				case errors.Is(resolveErr, selector.ErrUnknownName):
-					return resolveErr
+					return fmt.Errorf(`%w; name a task of a run as RUN/NUMBER, and find the run with "filch jobs --runs"`, resolveErr)
 				case resolveErr == nil && !job.HasTaskSuffix:
 					e, err = explainSingleTask(ctx, client, job)
 				case resolveErr == nil && job.Tasks != "":

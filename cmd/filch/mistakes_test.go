@@ -76,7 +76,7 @@ func TestMistakesWithTwoNodes(t *testing.T) {
 		{"submit --each --avoid siet=a true", 0, jobID, unknownLabel},
 		{"submit echo ::: a --on n1", 0, jobID, "--on is used as an input"},
 		{"logs sqaures", 255, "^$", `"sqaures": no job has this name: the latest names are echo, true, squares, and "filch jobs"`},
-		{"explain sqaures", 255, "^$", "no job has this name"},
+		{"explain sqaures", 255, "^$", "no job has this name.* RUN/NUMBER"},
 		{"run --on n0,n1 echo ::: a", 255, "^$", "repeat the flag for each node"},
 		{"submit --avoid n0,n1 true", 255, "^$", "repeat the flag for each node"},
 		{"exec --on n1 true", 125, "^$", "^filch: --on implies --carry, .* too broad .* add --anywhere"},
