@@ -17,7 +17,9 @@ const failureCheckInterval = time.Second
 
 // A failureWatch ends an exchange with a member that has failed. Otherwise a submission would wait for idleTimeout
 // before it chooses another member. The exchange must also have been silent for requestTimeout, because a member behind
-// a saturated link may wrongly count as failed, and an interrupted file is sent again from its beginning.
+// a saturated link may wrongly count as failed, and an interrupted file is sent again from its beginning. Bytes that
+// are still leaving the transport's buffers count as silence, so such a member can lose a file until it has refuted
+// its failure.
 type failureWatch struct {
 	hasMoved atomic.Bool // bytes have moved since the last check
 	stop     func()      // ends the watch and waits for it
