@@ -28,6 +28,7 @@ jobs:
           check-latest: true
           cache: false
       - run: make dist
-      - run: gh release create "$GITHUB_REF_NAME" --verify-tag --generate-notes bin/dist/*
+      - run: gh release create "$GITHUB_REF_NAME" --verify-tag --generate-notes --prerelease="$IS_PRERELEASE" bin/dist/*
         env:
           GH_TOKEN: ${{ github.token }}
+          IS_PRERELEASE: ${{ contains(github.ref_name, '-') }}
