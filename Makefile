@@ -199,6 +199,7 @@ guests: ## the README's commands as an ordinary user, with Debian machines under
 	for case in $(or $(CASES),user sudo no-userns ssh nfs); do testbed/tests/guests/check $$case || exit; done
 
 page: ## the page of "filch web" in a browser: every view, keys, contrast, with real nodes and with 1,000 (Chromium)
+	@command -v chromium || command -v chromium-browser || command -v google-chrome || { echo 'make page needs Chromium'; exit 1; }
 	$(GO) test -tags system ./cmd/filch ./cmd/filch/page -count=1 -v -run 'ThePage|OtherSites'
 
 arm64: ## a WebAssembly program on a node of this processor and one of arm64 (qemu-user; minutes)
