@@ -54,34 +54,20 @@
 // All three simulations can hash their steps, to compare the scheduler's behavior between two commits (stephash_test.go).
 // CONTRIBUTING.md explains the test flags -hashes and -steps.
 //
-// # Results of the large simulation
+// # The large simulation
 //
-// All work starts on one node, and run times are log-normal with σ = 0.5. The bag has a million independent tasks. The
-// tree has 1,070,256 tasks: the root has 100 children, and every other task has 3.6 on average, down to the eighth
-// generation. The lower bound on the makespan is max(total work ÷ cores, critical path) + diameter × round trip. The
-// column "list" is bound ÷ makespan for an ideal list scheduler, which sees every task and every core at once and has
-// no overhead.
+// "make scale" runs it, and docs/reference/benchmarks.md has its results. All work starts on one node, and run times are
+// log-normal with σ = 0.5. The bag has a million independent tasks. The tree has 1,070,256 tasks: the root has 100
+// children, and every other task has 3.6 on average, down to the eighth generation. The lower bound on the makespan is
+// max(total work ÷ cores, critical path) + diameter × round trip. The test compares filch with that bound, and with an
+// ideal list scheduler, which sees every task and every core at once and has no overhead.
 //
-//	nodes, case           makespan   bound     bound ÷ makespan   list     peers that home    frames to home   home's loop   frames    dials
-//	                                                                       granted to         a second         is busy       a task
-//	 1,000, bag, 1 s      254.6 s    250.0 s   0.982              0.983    69                  4,311           2.8 %          5.6       15,449
-//	 1,000, bag, 50 ms    12.87 s    12.51 s   0.972              0.978    68                 17,334           14 %           2.6       12,076
-//	 1,000, tree, 1 s     278.6 s    267.4 s   0.960              0.968    28                      8           0.1 %          4.6       24,871
-//	 1,000, tree, 50 ms   17.2 s     13.4 s    0.776              0.968    61                    431           2 %            2.6       22,810
-//	10,000, bag, 1 s      30.9 s     25.0 s    0.811              0.811    82                  9,070           7 %            7.9      171,599
-//	10,000, bag, 50 ms    2.56 s     1.25 s    0.490              0.779    86                 21,410           29 %           3.9      112,773
-//	10,000, tree, 1 s     50.4 s     26.7 s    0.530              0.720    35                     39           0.9 %         16.5      258,763
-//	10,000, tree, 50 ms   6.84 s     1.34 s    0.196              0.722    12                    191           0.8 %          8.3      236,000
-//
-// On 10,000 nodes, a million tasks of 1 s are only 25 tasks per core. From 0.22 s to 24.4 s, 99 % of the cores are
-// busy. The remaining time until 30.9 s is spent on long tasks that started late; the longest task takes 11.2 s. The
-// list scheduler has this tail too, so a ratio of 0.95 is out of reach for so few tasks on so many nodes.
+// On 10,000 nodes, a million tasks of 1 s are only 25 tasks per core, and a fifth of the time is spent on long tasks that
+// started late. The list scheduler has this tail too, so a ratio of 0.95 is out of reach for so few tasks on so many nodes.
 //
 // Short tasks and trees lose time in their tail, which consists of many small steals between nodes that each hold up to
-// a second of work. A node trusts a report of surplus for up to 10 s after the surplus is gone. On 10,000 nodes, two
-// thirds of the dials for the bag of 1 s therefore happen after its last task has started. The tree of 1 s has to grow
-// first, and occupies half of the cores after 5.3 s. It occupies 99 % of them until 10.6 s, and half of them until 37.5
-// s. The tree of 50 ms finishes before its work reaches most of the cores.
+// a second of work. A node trusts a report of surplus for up to 10 s after the surplus is gone, so many dials happen after
+// the last task has started. On 10,000 nodes, the tree of 50 ms finishes before its work reaches most of the cores.
 //
 // # Rejected alternatives
 //
