@@ -40,3 +40,10 @@ func (t *Thief) NoteRequestSent() { t.requestSentAt = t.Now }
 func (t *Thief) SetLastVictim(p proto.PeerID, at time.Duration) {
 	t.lastVictim, t.lastStealSource, t.lastStealAt = p, p, at
 }
+
+func (t *Thief) CurrentVictim() proto.PeerID { return t.currentVictim }
+
+// AskBelow sends a steal request with a service limit.
+func (t *Thief) AskBelow(p proto.PeerID, limit proto.Service) {
+	t.ask(request{victim: p, source: p, serviceLimit: limit})
+}

@@ -78,3 +78,21 @@ func TestAThiefDividesItsRequestsBetweenEarlierReleases(t *testing.T) {
 		}
 	}
 }
+
+// TestAGrantForAnEarlierOfferLeavesTheRequestPending checks that a thief does not replace a request whose answer is under
+// way. If it did, every answer would be stale, and a thief without room would refuse one grant after another.
+func TestAGrantForAnEarlierOfferLeavesTheRequestPending(t *testing.T) {
+	w := NewConcert(t, map[PeerID]int{"home": 0, "thief": 1})
+	w.Submit("home", 100, Terms{Estimate: time.Minute})
+	w.Know("thief", "home", 0, time.Hour)
+	w.Pass(time.Second)
+	thief := w.Nodes["thief"].Thief
+	if len(w.Runs["thief"]) != 1 {
+		t.Fatalf("the thief runs %d tasks on its one core", len(w.Runs["thief"]))
+	}
+	thief.AskBelow("home", proto.EncodeService(8))
+	thief.HandleOfferGranted("home", &Grant{Rest: time.Hour}, true)
+	if thief.CurrentVictim() != "home" {
+		t.Error("the thief has given up its request")
+	}
+}

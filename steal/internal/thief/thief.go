@@ -282,13 +282,21 @@ func (t *Thief) HandleOfferGranted(p proto.PeerID, m *proto.Grant, isStale bool)
 		t.WithdrawLifelineOffers()
 	}
 	t.recordLastVictim(p, m.Parts)
-	if t.currentVictim == p {
+	if t.currentVictim == p && !t.mustAwaitAnswer() {
 		t.observeLatency()
 		t.currentVictim, t.serviceLimit, t.serviceLimitMisses = "", 0, 0
 	}
 	t.failedTries, t.nextStealAt = 0, t.Now
 	t.endBackoff(p)
 	t.UpdateVictims([]proto.Candidate{{Peer: p, Level: t.Cluster.LevelOf(p), Surplus: m.Rest}})
+}
+
+// mustAwaitAnswer reports whether a node without room has a request that its victim has yet to answer. Such a node
+// refuses grants for earlier offers. If it replaced its request after each of them, every grant would be for an earlier
+// offer, and the node would request and refuse tasks for ever.
+func (t *Thief) mustAwaitAnswer() bool {
+	offer := t.node.OfferAt(t.currentVictim)
+	return t.hasRoomSince == proto.Never && offer.Number != 0 && !offer.Standing
 }
 
 // observeLatency records how long the current victim has taken to answer.
