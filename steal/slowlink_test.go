@@ -197,8 +197,4 @@ func TestOutputsAreCompressedOnANarrowLink(t *testing.T) {
 	})
 }
 
-// The compressor creates its channels at its first use, which must not happen in the bubble of one test.
-func init() {
-	chunk, _ := compress.Chunk(make([]byte, slowBody/10))
-	_, _ = compress.Expand(chunk)
-}
+func init() { compress.Preload() }

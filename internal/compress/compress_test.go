@@ -1,0 +1,30 @@
+package compress
+
+import (
+	"bytes"
+	"runtime"
+	"testing"
+	"testing/synctest"
+
+	"github.com/filchsched/filch/testbed/steady"
+)
+
+func TestMain(m *testing.M) { steady.Tests(m).Run() }
+
+func init() { Preload() }
+
+// TestBubblesShareTheCompressor crashes if one bubble creates an encoder or the decoder, and the next one uses it.
+func TestBubblesShareTheCompressor(t *testing.T) {
+	runtime.GC()
+	runtime.GC() // two collections empty a sync.Pool
+	data := bytes.Repeat([]byte("filch"), 1000)
+	for range 4 {
+		synctest.Test(t, func(t *testing.T) {
+			body, isCompressed := Chunk(data)
+			got, err := Expand(body)
+			if !isCompressed || err != nil || !bytes.Equal(got, data) {
+				t.Errorf("%d bytes became %d (compressed: %v), and then %d: %v", len(data), len(body), isCompressed, len(got), err)
+			}
+		})
+	}
+}
