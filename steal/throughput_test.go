@@ -3,8 +3,9 @@
 package steal_test
 
 import (
-	"bytes"
 	"context"
+	"crypto/rand"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -32,19 +33,29 @@ type slowStream struct {
 	rate int
 }
 
-func (s slowStream) Write(b []byte) (int, error) {
-	time.Sleep(time.Duration(len(b)) * time.Second / time.Duration(s.rate))
-	return s.Stream.Write(b)
+// Write delivers b in pieces, as a link does. A receiver measures the link by the gaps within a record.
+func (s slowStream) Write(b []byte) (written int, err error) {
+	for piece := range slices.Chunk(b, 16<<10) {
+		time.Sleep(time.Duration(len(piece)) * time.Second / time.Duration(s.rate))
+		n, err := s.Stream.Write(piece)
+		written += n
+		if err != nil {
+			return written, err
+		}
+	}
+	return written, nil
 }
 
 // TestTransfersAreMeasured: a receiver of long outputs over a slow line measures the line.
 func TestTransfersAreMeasured(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		output := make([]byte, 2<<20)
+		rand.Read(output) // compression would make the line look faster
 		net := newMemNet()
 		home, a := start(t, net, "home", 0), startOn(t, slowPort{net.Port("a"), 2 << 20}, "a", 1)
 		a.x.work = func(p core.Piece, h, b []byte) ([]byte, []steal.Output) {
 			v, _ := echo(p, h, b)
-			return v, []steal.Output{{Index: p.Lo, Name: 1, Data: steal.Memory(bytes.Repeat([]byte("o"), 2<<20))}}
+			return v, []steal.Output{{Index: p.Lo, Name: 1, Data: steal.Memory(output)}}
 		}
 		meet(home, a)
 		believed := func() (n int64) {

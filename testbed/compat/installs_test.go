@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"strings"
 	"testing"
@@ -103,7 +104,8 @@ func TestOneProgramOnTwoProcessors(t *testing.T) {
 	home := current.up(t, "home", dataDir(t), "")
 	assemble(t, home, current.up(t, "amd64", dataDir(t), home.join), built{filch: foreign, around: inside}.up(t, "arm64", dataDir(t), home.join))
 	nodes := current.command(t, home, "nodes").out
-	if t.Log("\n" + nodes); strings.Count(nodes, "arm64") != 2 { // its name and its processor
+	t.Log("\n" + nodes)
+	if !regexp.MustCompile(`(?m)^arm64 +alive .* arm64 `).MatchString(nodes) { // its name and its processor
 		t.Fatal("no node is on arm64")
 	}
 	os.WriteFile(filepath.Join(dir, "a"), []byte("text é"), 0o666)
