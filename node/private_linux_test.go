@@ -33,9 +33,10 @@ func TestPrivateHoldsInThePastAndInGauges(t *testing.T) {
 		defer j.Cancel(t.Context())
 		steady.Until(t, "the task has failed", func() bool { return j.Counts().Failed == 1 }, j.Counts)
 	}
-	steady.Until(t, "the gauges show both devices as held", func() bool {
+	// An earlier sample may show both devices with the first job, whose two tasks ran at once.
+	steady.Until(t, "the gauges show one device with each job", func() bool {
 		g := get[control.Members](t, nodes[0], "nodes").Nodes[1].Gauges
-		return g != nil && g.Devices[0].Held && g.Devices[1].Held
+		return g != nil && g.Devices[0].Held && g.Devices[1].Held && g.Devices[0].Job != g.Devices[1].Job
 	})
 	user := command.NameOf(command.Submitter())
 	asks := func(n *Node, group, path string) string {
