@@ -29,7 +29,7 @@ func TestAddKinds(t *testing.T) {
 		laptop.expect("filch nodes", "5 alive", "\npi  ", "\npi-2  ")
 		laptop.expect("filch add pc1 ann@pc2 pc3 bob@pc4", "pc1  is already a member", "pc2  is already a member", "pc3  is already a member", "pc4  is already a member")
 		laptop.expect("for node in pc1 pc2 pi pi-2; do filch run --anywhere --on $node 'echo {}: $(id -un)@$(hostname)' ::: $node; done",
-			"pc1: filch@pc1", "pc2: ann@pc2", "root@pi", "bob@pi")
+			"pc1: filch@pc1", "pc2: ann@pc2", "filch@pi", "bob@pi")
 	})
 }
 
