@@ -205,9 +205,9 @@ page: ## the page of "filch web" in a browser: every view, keys, contrast, with 
 arm64: ## a WebAssembly program on a node of this processor and one of arm64 (qemu-user; minutes)
 	FILCH_ARM64=build $(GO) test -tags system,nightly -count=1 -v -timeout 30m -run TwoProcessors ./testbed/compat
 
-installs: ## an armv7 node under qemu-user beside one of this processor, a job with the installed Debian package, and 32-bit programs in a view (root, qemu-user; minutes)
+installs: ## an armv7 node under qemu-user beside one of this processor, a job with the installed Debian package, and 32-bit programs in a view (root, qemu-user, and QEMU if the kernel runs no 32-bit programs; minutes)
 	FILCH_ARMV7=build FILCH_PACKAGE=build $(GO) test -tags system,nightly -count=1 -v -timeout 60m -run 'Armv7|DebianPackage' ./testbed/compat
-	FILCH_CALL32=build $(GO) test -tags system,nightly -count=1 -v -run 32Bits ./exec/view ./exec/input
+	testbed/tests/guests/programs32
 
 ## Test --carry
 
