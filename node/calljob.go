@@ -24,19 +24,26 @@ var errClusterResourceForCall = errors.New("Go functions cannot use cluster-wide
 // SubmitCalls submits a job of function calls, with this node as its home node. If the function is not registered on
 // this node, other nodes run the calls.
 func (n *Node) SubmitCalls(ctx context.Context, c CallJob) (*Job, error) {
-	if err := resolveNamesakes(ctx, n, &c.Common); err != nil {
-		return nil, err
-	}
-	t, err := n.terms(&c.Common)
+	t, err := n.termsForFunction(ctx, c.Function, &c.Common)
 	if err != nil {
-		return nil, err
-	}
-	if err := n.checkCallTerms(c.Function, &t); err != nil {
 		return nil, err
 	}
 	t.Kind, t.Name, t.Durable = task.KindFunc, c.Function, c.Durable
 	j, err := n.work.table.Submit(ctx, home.Submission{Title: c.Title, Terms: t, Header: []byte(c.Function), Bodies: c.Args})
 	return (*Job)(j), err
+}
+
+// termsForFunction returns the validated scheduling terms for calls of a function with the given settings.
+func (n *Node) termsForFunction(ctx context.Context, function string, settings *Common) (core.Terms, error) {
+	if err := resolveNamesakes(ctx, n, settings); err != nil {
+		return core.Terms{}, err
+	}
+	t, err := n.terms(settings)
+	if err != nil {
+		return core.Terms{}, err
+	}
+	err = n.checkCallTerms(function, &t)
+	return t, err
 }
 
 // checkCallTerms validates the terms of calls. If this node does not have the function, it also excludes this node,
@@ -73,14 +80,8 @@ type Calls = home.Calls
 // Calls returns a handle for calling a registered [Function], on this node or on any peer that steals the call. Reuse
 // the handle, because creating it costs more than a call.
 func (n *Node) Calls(ctx context.Context, o CallOptions) (*Calls, error) {
-	if err := resolveNamesakes(ctx, n, &o.Common); err != nil {
-		return nil, err
-	}
-	t, err := n.terms(&o.Common)
+	t, err := n.termsForFunction(ctx, o.Function, &o.Common)
 	if err != nil {
-		return nil, err
-	}
-	if err := n.checkCallTerms(o.Function, &t); err != nil {
 		return nil, err
 	}
 	t.Name = o.Function
