@@ -25,6 +25,9 @@ func Probe(dir string) error {
 	}
 	defer removeAll(at)
 	v, err := startView(newHolderPlan(at+"/view", &files.Owner{UID: uint32(os.Geteuid()), GID: uint32(os.Getegid())}, nil), &files.Owner{})
+	if errors.Is(err, errNoXattrs) {
+		return unfitDirError(dir, errNoXattrs)
+	}
 	if err != nil {
 		o := findMountObstacles()
 		return fmt.Errorf("%w%s", err, o.remedy())
@@ -35,8 +38,7 @@ func Probe(dir string) error {
 	}
 	namespaces, err := v.holder.Root([]string{"1/lower"}, "1")
 	if err != nil {
-		const what = "files of another machine cannot be modified in %s: %w (%w): put the node's data directory on another file system (in a container, on a volume)"
-		return fmt.Errorf(what, dir, err, errors.ErrUnsupported)
+		return unfitDirError(dir, fmt.Errorf("%w (%w)", err, errors.ErrUnsupported))
 	}
 	defer namespaces[len(namespaces)-1].Close()
 	s, socket, err := newSeccompServer(seccompHandlers{onLock: func(Lock) {}, onOtherSyscall: func(*seccompNotification) {}, onHiddenThread: func() {}})
@@ -49,6 +51,12 @@ func Probe(dir string) error {
 		return fmt.Errorf("%w (%w)", err, errors.ErrUnsupported)
 	}
 	return nil
+}
+
+// unfitDirError returns the error for a directory that cannot hold the upper layer of an overlay.
+func unfitDirError(dir string, cause error) error {
+	const remedy = "put the node's data directory on another file system (in a container, on a volume)"
+	return fmt.Errorf("files of another machine cannot be modified in %s: %w: %s", dir, cause, remedy)
 }
 
 // mountObstacles describes the system settings that may prevent this program from mounting file systems.

@@ -17,6 +17,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/exec/view/files"
@@ -28,6 +30,27 @@ func TestProbe(t *testing.T) {
 	newHome(t)
 	if err := Probe(t.TempDir()); err != nil {
 		t.Error(err)
+	}
+}
+
+// TestViewsRefuseAFileSystemWithoutExtendedAttributes uses ramfs, which stands for tmpfs before Linux 6.6. The kernel
+// mounts an overlay there, but appends go unnoticed and directories cannot be replaced.
+func TestViewsRefuseAFileSystemWithoutExtendedAttributes(t *testing.T) {
+	h, dir := newHome(t), t.TempDir()
+	steady.Needs(t, steady.Root(), steady.Facility("ramfs", unix.Mount("none", dir, "ramfs", 0, "")))
+	defer func() { _ = unix.Unmount(dir, unix.MNT_DETACH) }()
+	check := func(what string, err error) {
+		if !errors.Is(err, errors.ErrUnsupported) || !strings.Contains(err.Error(), "lacks extended attributes") {
+			t.Errorf("%s has returned %v, want an error that names the cause", what, err)
+		}
+	}
+	check("Probe", Probe(dir))
+	v, err := New(filepath.Join(dir, "view"), h, ann, &proc.User{Name: "guest", UID: 2345, GID: 2345})
+	if check("New", err); err == nil {
+		v.Close()
+	}
+	if left, _ := os.ReadDir(dir); len(left) > 0 {
+		t.Errorf("%s is left behind", left[0].Name())
 	}
 }
 
