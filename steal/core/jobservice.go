@@ -4,6 +4,10 @@ import (
 	"cmp"
 	"math"
 	"slices"
+
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/steal/internal/proto"
+	"github.com/filchsched/filch/steal/internal/share"
 )
 
 // This file informs every node how well the jobs that run on it are served in the whole cluster. Only a job's home node
@@ -34,6 +38,19 @@ func (c *Core) jobService(root JobID) (s JobService, ok bool) {
 		}
 	}
 	return s, ok
+}
+
+// HasCaughtUpWith implements local.WorkProvider. If b has half of its cores on this machine, it returns false, because
+// the machine's exact shares then say more than the estimates for the cluster.
+func (c machinesView) HasCaughtUpWith(a, b JobID) bool {
+	own, knowsOwn := c.jobService(a)
+	other, knowsOther := c.jobService(b)
+	if !knowsOwn || !knowsOther {
+		return false
+	}
+	here := float64(c.machine.CoresOfJob(b)) / float64(task.One)
+	inCluster := other.Service.Cores() * proto.RelativeWeight(int(other.Nice))
+	return inCluster > 2*here && share.HasCaughtUp(&own, &other)
 }
 
 // rootOf returns the job that is charged for the tasks of job id, which this node has granted: the job that spawned

@@ -68,6 +68,8 @@ type contest struct {
 	nodes, cores, perRack int // 0 means 16, 4 and 40
 	jobs                  []contender
 	lockstep              bool    // all tasks of a job take the same time, so that the cores of a node come free together
+	machines              []int   // the cores of each node, if they differ
+	commands              bool    // the tasks are commands, which can oversubscribe cores
 	fullOnly              bool    // it is too costly for a plain go test
 	tolerance             float64 // of each job's mean, as a fraction of all cores; 0 means 0.05
 	jain                  float64 // the least value of Jain's index; 0 means 0.99
@@ -107,6 +109,10 @@ func contests() []contest {
 		{name: "lockstep-one-home", fullOnly: true, nodes: 5, lockstep: true, jobs: []contender{a, {home: 3, part: 1, mean: 10 * s}}},
 		// A core that the long tasks gain by chance stays theirs for ten times as long, so they hold slightly more.
 		{name: "lockstep-two-homes", nodes: 5, lockstep: true, jobs: []contender{a, {home: 1, part: 1, mean: 10 * s}}},
+		// The short commands must not run beside the long ones on the small home node while they have their share elsewhere.
+		{name: "lockstep-commands", nodes: 5, machines: []int{2, 2, 4, 4, 4}, lockstep: true, commands: true, jobs: []contender{
+			{home: 0, part: 1}, {home: 0, part: 1, mean: 10 * s},
+		}},
 		{name: "short-and-long", fullOnly: true, jobs: []contender{{home: 3, part: 1, mean: 10 * s}, {home: 11, part: 1, mean: 20 * ms}}},
 		// The nearer home node may have a quarter more than the farther one.
 		{name: "far-home", nodes: 17, perRack: 16, jobs: []contender{{home: 3, part: 1.25}, {home: 16, part: 1}}},
@@ -135,7 +141,13 @@ func (c contest) play(t *testing.T, seed uint64) (worst, frames float64) {
 	s.seed = seed
 	s.cores, s.nodesPerRack = cmp.Or(c.cores, s.cores), cmp.Or(c.perRack, s.nodesPerRack)
 	s.shares = []task.Share{{Tenant: "lab", Weight: 3}, {Tenant: "team", Weight: 1}}
-	p, cores := newScaleWorld(s), float64(s.nodes*s.cores)
+	for _, n := range c.machines {
+		s.machines = append(s.machines, scaleMachine{cores: n, slowdown: 1})
+	}
+	p, cores := newScaleWorld(s), 0.0
+	for node := range s.nodes {
+		cores += float64(s.coresOf(node))
+	}
 	const step, second = 100 * time.Millisecond, settled + 10*time.Second
 	var loads []*workload
 	var parts float64
@@ -146,7 +158,7 @@ func (c contest) play(t *testing.T, seed uint64) (worst, frames float64) {
 		}
 		mean := cmp.Or(j.mean, time.Second)
 		l := p.addBag(fmt.Sprint("job", k), j.home, at, uint64(work/mean), mean, 0.5)
-		l.nice, l.tenant, l.where.MaxRunning = j.nice, j.as, j.most
+		l.nice, l.tenant, l.where.MaxRunning, l.isCommand = j.nice, j.as, j.most, c.commands
 		for _, n := range j.on {
 			l.where.On = append(l.where.On, p.nodes[n].id)
 		}

@@ -71,6 +71,8 @@ type WorkProvider interface {
 	VisitWaitingTenants(visit func(*Tenant) (tried bool)) // visits WaitingTenants, skipping visits that would do nothing
 	// Reports whether a job's calls share workers with tasks that another job has spawned.
 	SharesWorkers(proto.JobID, *proto.Terms) bool
+	// Reports whether job b runs mostly on other machines, and job a is served as well as b in the whole cluster.
+	HasCaughtUpWith(a, b proto.JobID) bool
 }
 
 // AllocateRun records a piece that is starting, and allocates its resources. It reports whether the piece must wait for

@@ -205,13 +205,6 @@ func (m *Machine) IsOwedRun(x *Tenant) bool {
 		return true
 	}
 	inner := x.inJobGroup
-	// A tenant may match other tenants' running tasks beyond its share of the real cores only if one of those tasks has
-	// outlasted its own last finished task. Otherwise two jobs that once ran beside each other would keep the machine
-	// oversubscribed forever.
-	outlasted := x.lastRunStart == 0
-	for p, r := range m.runs {
-		outlasted = outlasted || p.Job != x.jobID && r.startedAt < x.lastRunStart
-	}
 	for share, out := range x.leaf.Levels() {
 		if inner {
 			inner = false
@@ -224,7 +217,28 @@ func (m *Machine) IsOwedRun(x *Tenant) bool {
 				continue // gangs arrive one by one, and each would get only a fraction of its predecessors' runs
 			}
 		}
-		if others > 0 && share < 1 && float64(has)*wide+0.5 <= share/(1-share)*float64(others) && (outlasted || float64(has)*wide+0.5 <= float64(m.cores)*share) {
+		next := float64(has)*wide + 0.5
+		if others == 0 || share >= 1 || next > share/(1-share)*float64(others) {
+			continue
+		}
+		if next <= float64(m.cores)*share || m.mayMatchOtherJobs(x) {
+			return true
+		}
+	}
+	return false
+}
+
+// mayMatchOtherJobs reports whether a tenant may match other jobs' running tasks beyond its share of the real cores. One
+// of those tasks must have outlasted the tenant's last finished task, or else two jobs that once ran beside each other
+// would keep the machine oversubscribed forever. That task's job must also be ahead in the cluster. A job of short tasks
+// would otherwise match long ones on every machine where those happen to be in the majority, and both jobs would exceed
+// their shares.
+func (m *Machine) mayMatchOtherJobs(x *Tenant) bool {
+	if x.lastRunStart == 0 {
+		return true
+	}
+	for p, r := range m.runs {
+		if p.Job != x.jobID && r.startedAt < x.lastRunStart && !m.provider.HasCaughtUpWith(x.jobID, p.Job) {
 			return true
 		}
 	}

@@ -17,6 +17,9 @@ const (
 	// share the engine's workers, so nothing is oversubscribed, and reclaiming is the only way in which they compete
 	// with queued tasks.
 	MaxReclaimRatioForCalls = 0.9
+	// caughtUpRatio is the fraction of another job's service from which a job counts as equally well served. Without
+	// this margin, one of two equal jobs would count as behind at any time.
+	caughtUpRatio = 0.9
 	// catchUpWindow is how long a job counts as catching up after its cores have grown by a quarter. Beside short tasks, a
 	// job gets its share without reclaiming.
 	catchUpWindow = 2 * proto.BusyOfferDelay
@@ -72,17 +75,30 @@ func (r *ReclaimState) NextInviteCount(now time.Duration, cores, remote, fair fl
 	return n
 }
 
+// comparableServices returns the services of two jobs on one scale. Jobs of one tenant are compared with each other, and
+// otherwise their tenants are.
+func comparableServices(a, b *proto.JobService) (ofA, ofB float64) {
+	if a.SharesTenant(b) {
+		return a.Service.Cores(), b.Service.Cores()
+	}
+	return a.TenantService.Cores(), b.TenantService.Cores()
+}
+
 // reclaimServiceLimit returns the service up to which job a may take cores that job b occupies, and a's own service on that
-// scale. Jobs of one tenant are compared with each other, and otherwise their tenants are.
+// scale.
 func reclaimServiceLimit(a *proto.JobService, b *proto.JobService) (limit, service float64) {
 	part := MaxReclaimRatio
 	if a.Spawns || b.Spawns {
 		part = MaxReclaimRatioForCalls
 	}
-	if a.SharesTenant(b) {
-		return part * b.Service.Cores(), a.Service.Cores()
-	}
-	return part * b.TenantService.Cores(), a.TenantService.Cores()
+	own, other := comparableServices(a, b)
+	return part * other, own
+}
+
+// HasCaughtUp reports whether job a is served about as well as job b.
+func HasCaughtUp(a, b *proto.JobService) bool {
+	own, other := comparableServices(a, b)
+	return own >= caughtUpRatio*other
 }
 
 // ReclaimableCores returns how many cores a job may have on a machine where the jobs in occupants are running, and the

@@ -16,6 +16,7 @@ import (
 	"math"
 	"os"
 	"regexp"
+	"runtime"
 	"syscall"
 	"testing"
 	"time"
@@ -54,12 +55,18 @@ func selected(t *testing.T, name string) bool {
 	return pattern == "1" || matches
 }
 
+// seats limits the clusters that run at once. The processes of one cluster use a fifth of a core, in bursts, and time
+// that they spend waiting for a core counts against the shares.
+var seats = make(chan struct{}, runtime.NumCPU()+1)
+
 // sideBySide runs a selected case in parallel with the others.
 func sideBySide(t *testing.T, name string, test func(t *testing.T)) {
 	t.Helper()
 	if selected(t, name) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
+			seats <- struct{}{}
+			t.Cleanup(func() { <-seats }) // after the cleanups that end the cluster
 			test(t)
 		})
 	}
@@ -97,8 +104,7 @@ func killServer(_ *testing.T, c *cluster) { c.servers[0].Kill() }
 func stopServer(t *testing.T, c *cluster) { c.servers[0].Signal(t, syscall.SIGSTOP) }
 
 // TestRealNodesShareTheClusterFairly checks that each of two jobs holds its ideal share of the workers, give or take
-// 5 % of all workers. The same must hold after a node is killed or stopped. A job of 10 s tasks beside a job of 1 s
-// tasks is at that limit, and exceeds it in some runs.
+// 5 % of all workers. The same must hold after a node is killed or stopped.
 func TestRealNodesShareTheClusterFairly(t *testing.T) {
 	isolated(t, func(t *testing.T, program string) {
 		for _, c := range []struct {
