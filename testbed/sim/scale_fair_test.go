@@ -240,3 +240,22 @@ func TestNoJobStarves(t *testing.T) {
 	}
 	t.Logf("the longest starvation lasted %v", longest)
 }
+
+// TestThievesReturnToTheirRacks starts a job in each of three racks, one just after the other. The first job briefly has
+// the whole cluster, and its neighbours must return to it although they remember that.
+func TestThievesReturnToTheirRacks(t *testing.T) {
+	const argBytes = 64 << 10
+	for seed := range uint64(10) {
+		s := atScale(9)
+		s.seed, s.cores, s.nodesPerRack, s.argBytes = seed+1, 1, 3, argBytes
+		p := newScaleWorld(s)
+		for rack := range 3 {
+			p.addBag("bag", 3*rack, settled+time.Duration(rack)*time.Millisecond, 600, 60*time.Millisecond, 0.01)
+		}
+		p.mustRun(t, time.Hour)
+		crossed := (p.bytes[levelZone] + p.bytes[levelRemote]) / argBytes
+		if crossed > p.tasks/15 {
+			t.Errorf("seed %d: the arguments of %d of %d tasks have crossed racks", s.seed, crossed, p.tasks)
+		}
+	}
+}

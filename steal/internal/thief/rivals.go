@@ -23,6 +23,10 @@ const (
 	// nearHomeServiceTolerance is how much more service a nearer home node may have than a farther one, and still be
 	// preferred by a thief. It keeps thieves in their rack when several racks have jobs with similar service.
 	nearHomeServiceTolerance = 1.25
+	// nearReportAging is how much faster the report of a home node decays if that node is nearer than the thief's current
+	// one. The first of several jobs briefly has the whole cluster, and that report would keep its neighbours working for
+	// other racks for seconds. A wrong guess costs only a short round trip.
+	nearReportAging = 8
 	// localJobServiceTolerance is how much more service a node's own jobs must have than another home node before the node
 	// gives up cores that they could use. Two equally busy home nodes would otherwise swap tasks.
 	localJobServiceTolerance = 1.1
@@ -181,7 +185,11 @@ func (t *Thief) leastServedHome(current proto.Candidate, service proto.Service) 
 		if !mayMeet && t.isStranger(b) {
 			continue
 		}
-		guess := float64(b.service)*proto.DecayFactor(t.Now-b.reportedAt) + t.Rand.Float64()*float64(1+b.Level)
+		age := t.Now - b.reportedAt
+		if b.Level < current.Level {
+			age *= nearReportAging
+		}
+		guess := float64(b.service)*proto.DecayFactor(age) + t.Rand.Float64()*float64(1+b.Level)
 		below := float64(service) * math.Pow(nearHomeServiceTolerance, float64(cmp.Compare(current.Level, b.Level)))
 		if current.Peer == t.Config.ID {
 			below = float64(service) / localJobServiceTolerance

@@ -12,9 +12,8 @@
 // them into one rack do the same work: then all peers are equally near, and a thief chooses its victim at
 // random.
 //
-// Rounds differ much: chance sends 1.9 to 10.7 times as many bytes across racks in single rounds, 3.7 to 6.8 times in
-// series of two or three. At least 4 MB have to cross, since one rack has more work than another. The rest belongs to nodes
-// without the news that a neighbour has work, which can take seconds; in jobs of 3.5 s, not 14 s, it is 1.3 to 7.4 times.
+// At least 4 MB have to cross, because one rack has more work than another. Most of the rest crosses in the first
+// second, while the job that started first has the whole cluster.
 //
 // # Shares
 //
