@@ -128,10 +128,22 @@ func (t *Thief) recordGrantWithoutService(p proto.PeerID, g *proto.Grant) {
 	}
 }
 
-// competesWithoutService reports whether two peers grant the jobs of different home nodes and report no service. A thief
-// then chooses between them at random, because preferring the one with more work would starve the smaller job.
-func (r *serviceReport) competesWithoutService(other *serviceReport) bool {
-	return r.homeOfGrantWithoutService != "" && other.homeOfGrantWithoutService != "" && r.homeOfGrantWithoutService != other.homeOfGrantWithoutService
+// competesWithoutService reports whether two peers have the jobs of different home nodes, and at least one has granted
+// tasks without reporting its service. A thief then chooses between them at random, because preferring the one with more
+// work would starve the smaller job.
+func (b *victimInfo) competesWithoutService(other *victimInfo) bool {
+	if b.homeOfGrantWithoutService == "" && other.homeOfGrantWithoutService == "" {
+		return false
+	}
+	return b.homeOfWork() != "" && other.homeOfWork() != "" && b.homeOfWork() != other.homeOfWork()
+}
+
+// homeOfWork returns the home node of the tasks that a peer is expected to grant, or "" if that is unknown.
+func (b *victimInfo) homeOfWork() proto.PeerID {
+	if b.homeOfGrantWithoutService == "" && b.isHome {
+		return b.Peer
+	}
+	return b.homeOfGrantWithoutService
 }
 
 // handleServiceLimitDecline records that an offer with a service limit (Offer.Below) has brought nothing. It does not count as a

@@ -57,14 +57,18 @@ func TestDistantHomeNodesAreTriedRarely(t *testing.T) {
 // home nodes report no service, and that it still prefers the larger of two sources of one job.
 func TestAThiefDividesItsRequestsBetweenEarlierReleases(t *testing.T) {
 	for _, c := range []struct {
-		homeOfSmall PeerID
+		homeOfSmall PeerID // empty if the smaller source is a home node that has granted nothing yet
 		least, most int
-	}{{"small", 35, 65}, {"large", 0, 0}} {
+	}{{"small", 35, 65}, {"", 35, 65}, {"large", 0, 0}} {
 		w := NewConcert(t, map[PeerID]int{"thief": 0})
 		w.Know("thief", "large", 1, time.Hour)
 		w.Know("thief", "small", 1, time.Minute)
 		thief := w.Nodes["thief"]
 		for peer, home := range map[PeerID]PeerID{"large": "large", "small": c.homeOfSmall} {
+			if home == "" {
+				thief.Thief.UpdateVictims([]Candidate{{Peer: peer, Level: 1, Surplus: time.Minute, Home: true}})
+				continue
+			}
 			thief.Thief.RecordGrantWithoutService(peer, &Grant{Parts: []Part{{Piece: Piece{Job: JobID{Home: home}}}}})
 		}
 		small := 0
@@ -74,7 +78,7 @@ func TestAThiefDividesItsRequestsBetweenEarlierReleases(t *testing.T) {
 			}
 		}
 		if small < c.least || small > c.most {
-			t.Errorf("with a job of %s, the smaller source gets %d of 100 requests, want %d to %d", c.homeOfSmall, small, c.least, c.most)
+			t.Errorf("with a job of %q, the smaller source gets %d of 100 requests, want %d to %d", c.homeOfSmall, small, c.least, c.most)
 		}
 	}
 }

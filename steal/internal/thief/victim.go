@@ -55,7 +55,7 @@ func (t *Thief) pickVictim() (victimInfo, bool) {
 		if b >= a {
 			b++
 		}
-		if near[b].Surplus > near[a].Surplus && !near[b].competesWithoutService(&near[a].serviceReport) {
+		if near[b].Surplus > near[a].Surplus && !near[b].competesWithoutService(&near[a]) {
 			a = b
 		}
 	}
