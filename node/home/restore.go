@@ -73,7 +73,9 @@ func (t *Table) addRestored(j *Job) {
 	t.numTasks += j.N
 	t.bodyBytes += j.size
 	if j.counts.Ended() == j.N {
+		j.mu.Lock() // the owner of a replicated job's files already has the job
 		j.endedAt = j.Submitted.Add(j.outcomes.at(int(j.finishOrder[j.N-1])).endedAfter)
+		j.mu.Unlock()
 		t.addRestoredFinished(j)
 		close(j.done)
 	}
