@@ -12,6 +12,7 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/node/home"
@@ -416,6 +417,43 @@ func TestACancelOfADurableJobIsAcceptedOnDisk(t *testing.T) {
 	table, _ = restart(t, l)
 	if c := table.Job(j.ID).Counts(); c.Cancelled != 3 {
 		t.Errorf("after a restart: %+v", c)
+	}
+}
+
+// TestAFinishedJobCanBeInspectedWhileItIsEnlisted is a test for the race detector.
+func TestAFinishedJobCanBeInspectedWhileItIsEnlisted(t *testing.T) {
+	l := newLog()
+	table, _ := restart(t, l)
+	end := begin(t, table, core.Config{Incarnation: 1}, func(core.JobID, []byte, []byte) ([]byte, error) { return nil, nil })
+	j, err := table.Submit(t.Context(), durable("a"))
+	if err == nil {
+		err = j.Wait(t.Context())
+	}
+	if end(); err != nil {
+		t.Fatal(err)
+	}
+
+	table = home.New(nil)
+	defer begin(t, table, core.Config{Incarnation: 2}, nil)()
+	j, err = table.RestoreApart(home.Journal{
+		Home: "me", Describe: describeSeries, Warn: func(what string, err error) { t.Error(what, err) },
+		Open: func(record func([]byte), _ func(error)) (home.Log, error) {
+			for _, r := range l.records {
+				record(r)
+			}
+			return newLog(), nil
+		},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	inspected := make(chan time.Time)
+	go func() { inspected <- j.Ended() }()
+	if err := table.Enlist(j, j.Terms()); err != nil {
+		t.Error(err)
+	}
+	if <-inspected; j.Ended().IsZero() {
+		t.Error("the job does not count as finished")
 	}
 }
 
