@@ -69,6 +69,8 @@
 //     ESTALE. A command that fails on such a node after it has linked a file therefore runs on the home node.
 //   - A file that a command first appends to and then rewrites counts as appended to, if it still begins with the
 //     original contents.
+//   - Probe tries extended attributes only for this process's user. If root runs commands as another user in a
+//     directory on tmpfs before Linux 6.6, their appends count as ordinary changes, and they cannot replace directories.
 //   - Commands see the machine's real process IDs. A PID namespace was rejected because its first process cannot be
 //     killed from within (kill -9 $$), and package proc would see none of the other processes.
 //   - Pipes, sockets and devices are not transferred. Neither are owners, ACLs and extended attributes: a command that

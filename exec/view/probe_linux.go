@@ -15,6 +15,10 @@ import (
 	"github.com/filchsched/filch/exec/view/files"
 )
 
+// errNoXattrs describes a file system such as tmpfs, which before Linux 6.6 has no extended attributes for ordinary users.
+// The kernel mounts an overlay there, but does not mark the files that it copies up, and cannot replace directories.
+var errNoXattrs = errors.New("the file system lacks extended attributes")
+
 // Probe checks whether this machine can create a view in the directory dir. If not, the error gives the reason and
 // wraps errors.ErrUnsupported. Probe performs the same mounts as a real view and removes them again, which takes about
 // as long as starting this program.
@@ -25,9 +29,6 @@ func Probe(dir string) error {
 	}
 	defer removeAll(at)
 	v, err := startView(newHolderPlan(at+"/view", &files.Owner{UID: uint32(os.Geteuid()), GID: uint32(os.Getegid())}, nil), &files.Owner{})
-	if errors.Is(err, errNoXattrs) {
-		return unfitDirError(dir, errNoXattrs)
-	}
 	if err != nil {
 		o := findMountObstacles()
 		return fmt.Errorf("%w%s", err, o.remedy())
@@ -36,11 +37,15 @@ func Probe(dir string) error {
 	if err := v.makeDirs(at+"/view/1", "upper", "work", "root", "lower", "lower/dev"); err != nil {
 		return err
 	}
+	const unfitDir = "files of another machine cannot be modified in %s: %w (%w): put the node's data directory on another file system (in a container, on a volume)"
 	namespaces, err := v.holder.Root([]string{"1/lower"}, "1")
 	if err != nil {
-		return unfitDirError(dir, fmt.Errorf("%w (%w)", err, errors.ErrUnsupported))
+		return fmt.Errorf(unfitDir, dir, err, errors.ErrUnsupported)
 	}
 	defer namespaces[len(namespaces)-1].Close()
+	if syscall.Setxattr(at, v.xattrPrefix+"probe", nil, 0) == syscall.EOPNOTSUPP {
+		return fmt.Errorf(unfitDir, dir, errNoXattrs, errors.ErrUnsupported)
+	}
 	s, socket, err := newSeccompServer(seccompHandlers{onLock: func(Lock) {}, onOtherSyscall: func(*seccompNotification) {}, onHiddenThread: func() {}})
 	if err != nil {
 		return err
@@ -51,12 +56,6 @@ func Probe(dir string) error {
 		return fmt.Errorf("%w (%w)", err, errors.ErrUnsupported)
 	}
 	return nil
-}
-
-// unfitDirError returns the error for a directory that cannot hold the upper layer of an overlay.
-func unfitDirError(dir string, cause error) error {
-	const remedy = "put the node's data directory on another file system (in a container, on a volume)"
-	return fmt.Errorf("files of another machine cannot be modified in %s: %w: %s", dir, cause, remedy)
 }
 
 // mountObstacles describes the system settings that may prevent this program from mounting file systems.

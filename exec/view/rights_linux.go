@@ -3,7 +3,6 @@
 package view
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -46,24 +45,11 @@ func mapsAllIDs(path string, ids ...uint32) bool {
 	return len(ids) == 0
 }
 
-// errNoXattrs is the error for a file system that cannot hold the upper layer of an overlay. Before Linux 6.6, that
-// includes tmpfs in a user namespace.
-var errNoXattrs = fmt.Errorf("its file system lacks extended attributes (%w)", errors.ErrUnsupported)
-
-// chooseXattrPrefix returns the prefix of the extended attributes in which an overlay in dir keeps its state. A trial
-// mount would not tell whether they work: the kernel accepts it, but then does not mark the files that it copies up, and
-// fails when a command replaces a directory.
-func chooseXattrPrefix(dir string, inUserNamespace bool) (string, error) {
-	try := func(name string) error {
-		defer func() { _ = unix.Removexattr(dir, name) }()
-		return unix.Setxattr(dir, name, nil, 0)
-	}
-	prefix, err := rootXattrPrefix, try("trusted.filch")
-	if inUserNamespace || err == unix.EPERM {
-		prefix, err = userXattrPrefix, try("user.filch")
-	}
-	if err == unix.EOPNOTSUPP {
-		return "", errNoXattrs
-	}
-	return prefix, nil
+// maySetTrustedXattrs reports whether this process may set the extended attributes that an overlay uses by default. A
+// trial mount would not tell: older kernels accept it, and fail later when a command replaces a directory.
+func maySetTrustedXattrs(dir string) bool {
+	const name = "trusted.filch"
+	err := unix.Setxattr(dir, name, nil, 0)
+	_ = unix.Removexattr(dir, name)
+	return err != unix.EPERM
 }

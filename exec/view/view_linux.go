@@ -120,7 +120,7 @@ func startView(p *holder.Plan, o *files.Owner) (*View, error) {
 		return nil, err
 	}
 	p.Dir = dir
-	v := &View{dir: dir, running: make(map[uint64]*runningCommand)}
+	v := &View{dir: dir, xattrPrefix: rootXattrPrefix, running: make(map[uint64]*runningCommand)}
 	if p.Own {
 		// Root sees itself as the owner of all files.
 		v.mappedIDs = &mappedIDs{uid: o.UID, gid: o.GID, showsOverflowOwner: o.UID != 0}
@@ -144,10 +144,9 @@ func startView(p *holder.Plan, o *files.Owner) (*View, error) {
 		return nil, err
 	}
 	_ = unix.Removexattr(dir, defaultACL) // the commands' files must not inherit an ACL of this machine
-	if v.xattrPrefix, err = chooseXattrPrefix(dir, p.Own); err != nil {
-		return nil, errors.Join(unfitDirError(filepath.Dir(dir), err), os.RemoveAll(dir))
+	if p.UserXattr = p.Own || !maySetTrustedXattrs(dir); p.UserXattr {
+		v.xattrPrefix = userXattrPrefix
 	}
-	p.UserXattr = v.xattrPrefix == userXattrPrefix
 	if v.holder, err = holder.Start(p); err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}

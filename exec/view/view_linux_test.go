@@ -33,24 +33,14 @@ func TestProbe(t *testing.T) {
 	}
 }
 
-// TestViewsRefuseAFileSystemWithoutExtendedAttributes uses ramfs, which stands for tmpfs before Linux 6.6. The kernel
-// mounts an overlay there, but appends go unnoticed and directories cannot be replaced.
-func TestViewsRefuseAFileSystemWithoutExtendedAttributes(t *testing.T) {
-	h, dir := newHome(t), t.TempDir()
+// TestProbeRefusesAFileSystemWithoutExtendedAttributes uses ramfs, which stands for tmpfs before Linux 6.6.
+func TestProbeRefusesAFileSystemWithoutExtendedAttributes(t *testing.T) {
+	newHome(t)
+	dir := t.TempDir()
 	steady.Needs(t, steady.Root(), steady.Facility("ramfs", unix.Mount("none", dir, "ramfs", 0, "")))
 	defer func() { _ = unix.Unmount(dir, unix.MNT_DETACH) }()
-	check := func(what string, err error) {
-		if !errors.Is(err, errors.ErrUnsupported) || !strings.Contains(err.Error(), "lacks extended attributes") {
-			t.Errorf("%s has returned %v, want an error that names the cause", what, err)
-		}
-	}
-	check("Probe", Probe(dir))
-	v, err := New(filepath.Join(dir, "view"), h, ann, &proc.User{Name: "guest", UID: 2345, GID: 2345})
-	if check("New", err); err == nil {
-		v.Close()
-	}
-	if left, _ := os.ReadDir(dir); len(left) > 0 {
-		t.Errorf("%s is left behind", left[0].Name())
+	if err := Probe(dir); !errors.Is(err, errors.ErrUnsupported) || !errors.Is(err, errNoXattrs) {
+		t.Errorf("Probe has returned %v, want an error that names the cause", err)
 	}
 }
 
