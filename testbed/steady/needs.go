@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"os/exec"
+	"runtime/debug"
 	"slices"
 	"testing"
 )
@@ -16,6 +17,16 @@ const noSkipsVariable = "FILCH_TEST_NO_SKIPS"
 // them. Keep the list short.
 var coveredByNightly = []string{
 	"chromium", // "make page" opens the page in a browser
+}
+
+// lostWithCgo lists the facilities that a test binary with cgo lacks. The race detector needs cgo.
+var lostWithCgo = []string{"confinement of programs", "a static test binary"}
+
+// maySkip reports whether a test may skip itself for lack of a facility.
+func maySkip(facility string) bool {
+	info, ok := debug.ReadBuildInfo()
+	hasCgo := ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "CGO_ENABLED", Value: "1"})
+	return os.Getenv(noSkipsVariable) == "" || slices.Contains(coveredByNightly, facility) || hasCgo && slices.Contains(lostWithCgo, facility)
 }
 
 // A Need is something that a test requires of the machine or of its user.
@@ -35,7 +46,7 @@ func Needs(t testing.TB, needs ...Need) {
 		if need.missing == nil {
 			continue
 		}
-		if os.Getenv(noSkipsVariable) != "" && !slices.Contains(coveredByNightly, need.facility) {
+		if !maySkip(need.facility) {
 			t.Fatalf("this test needs %s (%v), and %s forbids skipping it", need.facility, need.missing, noSkipsVariable)
 		}
 		t.Skipf("this test needs %s (%v)", need.facility, need.missing)
