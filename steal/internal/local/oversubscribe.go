@@ -230,9 +230,9 @@ func (m *Machine) IsOwedRun(x *Tenant) bool {
 
 // mayMatchOtherJobs reports whether a tenant may match other jobs' running tasks beyond its share of the real cores. One
 // of those tasks must have outlasted the tenant's last finished task, or else two jobs that once ran beside each other
-// would keep the machine oversubscribed forever. That task's job must also be ahead in the cluster. A job of short tasks
-// would otherwise match long ones on every machine where those happen to be in the majority, and both jobs would exceed
-// their shares.
+// would keep the machine oversubscribed forever. Nor may the tenant have caught up with that task's job in the cluster. A
+// job of short tasks would otherwise match long ones on every machine where those happen to be in the majority, and both
+// jobs would exceed their shares.
 func (m *Machine) mayMatchOtherJobs(x *Tenant) bool {
 	if x.lastRunStart == 0 {
 		return true

@@ -23,10 +23,11 @@ const (
 	// nearHomeServiceTolerance is how much more service a nearer home node may have than a farther one, and still be
 	// preferred by a thief. It keeps thieves in their rack when several racks have jobs with similar service.
 	nearHomeServiceTolerance = 1.25
-	// nearReportAging is how much faster the report of a home node decays if that node is nearer than the thief's current
-	// one. The first of several jobs briefly has the whole cluster, and that report would keep its neighbours working for
-	// other racks for seconds. A wrong guess costs only a short round trip.
+	// nearReportAging is how much sooner a thief tries a home node again that is nearer than its current one. The first of
+	// several jobs briefly has the whole cluster, and that report would keep its neighbours working for other racks for
+	// seconds. Such an early try ranks at lastResortRatio, so that it does not displace a home node that seems behind.
 	nearReportAging = 8
+	lastResortRatio = 0.99
 	// localJobServiceTolerance is how much more service a node's own jobs must have than another home node before the node
 	// gives up cores that they could use. Two equally busy home nodes would otherwise swap tasks.
 	localJobServiceTolerance = 1.1
@@ -128,23 +129,18 @@ func (t *Thief) recordGrantWithoutService(p proto.PeerID, g *proto.Grant) {
 	}
 }
 
-// competesWithoutService reports whether two peers have the jobs of different home nodes, and at least one has granted
-// tasks without reporting its service. A thief then chooses between them at random, because preferring the one with more
-// work would starve the smaller job.
+// competesWithoutService reports whether two peers have the jobs of different home nodes, whose services cannot be
+// compared. A thief then chooses between them at random, because preferring the one with more work would starve the
+// smaller job.
 func (b *victimInfo) competesWithoutService(other *victimInfo) bool {
-	if b.homeOfGrantWithoutService == "" && other.homeOfGrantWithoutService == "" {
-		return false
+	if b.homeOfGrantWithoutService != "" && other.homeOfGrantWithoutService != "" {
+		return b.homeOfGrantWithoutService != other.homeOfGrantWithoutService
 	}
-	return b.homeOfWork() != "" && other.homeOfWork() != "" && b.homeOfWork() != other.homeOfWork()
+	return b.isHomeWithoutService() && other.isHome || other.isHomeWithoutService() && b.isHome
 }
 
-// homeOfWork returns the home node of the tasks that a peer is expected to grant, or "" if that is unknown.
-func (b *victimInfo) homeOfWork() proto.PeerID {
-	if b.homeOfGrantWithoutService == "" && b.isHome {
-		return b.Peer
-	}
-	return b.homeOfGrantWithoutService
-}
+// isHomeWithoutService reports whether a peer has granted its own job without reporting its service.
+func (b *victimInfo) isHomeWithoutService() bool { return b.homeOfGrantWithoutService == b.Peer }
 
 // handleServiceLimitDecline records that an offer with a service limit (Offer.Below) has brought nothing. It does not count as a
 // failed try.
@@ -198,9 +194,6 @@ func (t *Thief) leastServedHome(current proto.Candidate, service proto.Service) 
 			continue
 		}
 		age := t.Now - b.reportedAt
-		if b.Level < current.Level {
-			age *= nearReportAging
-		}
 		guess := float64(b.service)*proto.DecayFactor(age) + t.Rand.Float64()*float64(1+b.Level)
 		below := float64(service) * math.Pow(nearHomeServiceTolerance, float64(cmp.Compare(current.Level, b.Level)))
 		if current.Peer == t.Config.ID {
@@ -212,6 +205,9 @@ func (t *Thief) leastServedHome(current proto.Candidate, service proto.Service) 
 			// The home node adds half a core to its service (MarginalService). With shares of a few cores, that would
 			// cancel its advantage, and two thieves could keep working for each other's racks.
 			below += float64(proto.EncodeService(0.5 / b.weight.Value()))
+			if float64(b.service)*proto.DecayFactor(nearReportAging*age) < below {
+				guess = min(guess, lastResortRatio*below)
+			}
 		}
 		if guess/below < lowest {
 			best, limit, lowest = b.Peer, proto.Service(min(below, math.MaxUint32)), guess/below
