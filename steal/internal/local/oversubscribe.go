@@ -237,10 +237,15 @@ func (m *Machine) mayMatchOtherJobs(x *Tenant) bool {
 	if x.lastRunStart == 0 {
 		return true
 	}
+	var compared []proto.JobID
 	for p, r := range m.runs {
-		if p.Job != x.jobID && r.startedAt < x.lastRunStart && !m.provider.HasCaughtUpWith(x.jobID, p.Job) {
+		if p.Job == x.jobID || r.startedAt >= x.lastRunStart || slices.Contains(compared, p.Job) {
+			continue
+		}
+		if !m.provider.HasCaughtUpWith(x.jobID, p.Job) {
 			return true
 		}
+		compared = append(compared, p.Job)
 	}
 	return false
 }
