@@ -95,7 +95,7 @@ func TestRunFlags(t *testing.T) {
 	}
 }
 
-var cgroupNotice = regexp.MustCompile(`(?m)^filch: --(mem|cores) is .*: no cgroup: .*\n`)
+var cgroupNotice = regexp.MustCompile(`(?m)^filch: (on \S+, )?--(mem|cores) is .*: no cgroup: .*\n`)
 
 // withoutCgroupNotices removes the notices that an ordinary user gets on a machine that delegates no cgroups.
 func withoutCgroupNotices(stderr string) string {
