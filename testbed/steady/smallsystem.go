@@ -13,8 +13,8 @@ import (
 )
 
 // smallSystemTools are the programs that a small system has.
-const smallSystemTools = `sh bash dash zsh basename cat chmod cmp cp cut date dd dirname echo env false flock grep head id kill ln ls mkdir mv printf pwd rm rmdir sed seq sleep
-	sort stat tail tee test touch tr true uname wc`
+const smallSystemTools = `sh bash dash zsh basename cat chmod cmp cp cut date dd dirname echo env false flock grep head id kill ln ls mkdir mv printf pwd rm rmdir sed seq setpriv
+	sleep sort stat tail tee test touch tr true uname wc`
 
 // enterSmallSystem is a script that replaces the system directories by those below $0, hides the other installed files
 // including those that the environment names, and runs its arguments. /usr comes last, because it holds the program that
@@ -40,8 +40,20 @@ func OnSmallSystem(t testing.TB, args ...string) []string {
 	if dir == "" {
 		return args
 	}
+	if os.Geteuid() != 0 { // the capabilities were only needed for mounting
+		args = slices.Concat([]string{"setpriv", "--inh-caps=-all", "--ambient-caps=-all"}, args)
+	}
 	unshare, _ := exec.LookPath("unshare") // smallSystem has run it
-	return slices.Concat([]string{unshare, "-m", "sh", "-c", enterSmallSystem, dir}, args)
+	return slices.Concat([]string{unshare}, unshareFlags(), []string{"sh", "-c", enterSmallSystem, dir}, args)
+}
+
+// unshareFlags returns the flags with which unshare lets this user mount file systems. An ordinary user needs a user
+// namespace for that, and keeps their own ID in it.
+func unshareFlags() []string {
+	if os.Geteuid() == 0 {
+		return []string{"--mount"}
+	}
+	return []string{"--mount", "--map-current-user", "--keep-caps"}
 }
 
 // OnEmptySystem is like OnSmallSystem, but has no installed programs at all. It needs root.
@@ -58,7 +70,8 @@ func OnEmptySystem(t testing.TB, args ...string) []string {
 // directory is in the private home directory, so the processes of one test binary share it.
 var smallSystem = sync.OnceValues(func() (string, error) {
 	cache, err := os.UserCacheDir()
-	if bin, _ := filepath.EvalSymlinks("/bin"); err != nil || bin != "/usr/bin" || exec.Command("unshare", "-m", "true").Run() != nil {
+	tryMount := exec.Command("unshare", append(unshareFlags(), "mount", "-t", "tmpfs", "none", "/usr")...)
+	if bin, _ := filepath.EvalSymlinks("/bin"); err != nil || bin != "/usr/bin" || tryMount.Run() != nil {
 		return "", nil
 	}
 	dir := filepath.Join(cache, "small-system")
