@@ -40,10 +40,9 @@ func startBrowser(t *testing.T) *browser {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := exec.Command(program, "--headless=new", "--remote-debugging-pipe", "--disable-gpu", "--no-first-run", "--disable-background-networking", "--user-data-dir="+profile, "about:blank")
-	if os.Geteuid() == 0 {
-		c.Args = append(c.Args, "--no-sandbox") // its sandbox does not work for root
-	}
+	// The browser shows only our own page. Its sandbox works neither for root nor without user namespaces.
+	c := exec.Command(program, "--headless=new", "--no-sandbox", "--remote-debugging-pipe", "--disable-gpu", "--no-first-run", "--disable-background-networking",
+		"--user-data-dir="+profile, "about:blank")
 	commands, in, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)

@@ -94,7 +94,7 @@ func (row *besideRow) run(t *testing.T, at besidePlace) string {
 		c := withoutNodeEnv(filch(t, args...), "FILCH_SOCKET="+at.environment, "FILCH_LISTEN=127.0.0.1:0", "GREETING=hello")
 		c.Dir, c.Stdin = dir, strings.NewReader(row.stdin)
 		out, errs, code := finish(t, c)
-		errs = noClusterNotice.ReplaceAllString(errs, "")
+		errs = noClusterNotice.ReplaceAllString(withoutPrivilegeNotices(errs), "")
 		errs = onAllNotice.ReplaceAllString(errs, "")
 		all.Reset()
 		fmt.Fprintf(&all, "exit %d\n%s\n", code, besideTimes.ReplaceAllString(row.ordered(out), "$1"))

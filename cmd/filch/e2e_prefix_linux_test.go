@@ -36,7 +36,7 @@ func checkPrefixCases(t *testing.T, home *upProcess, cases []prefixCase) {
 		c.Env, c.Dir = self.Env, dir
 		withoutNodeEnv(c, "PATH="+bin+":"+os.Getenv("PATH"), "FILCH_SOCKET="+home.socket, "MAKEFLAGS=", "MAKELEVEL=")
 		out, errs, _ := finish(t, c)
-		errs = withoutCgroupNotices(errs)
+		errs = withoutPrivilegeNotices(errs)
 		if out != row.out || !strings.Contains(errs, row.errs) || row.errs == "" && errs != "" {
 			t.Errorf("%s: printed %q, want %q; standard error should have %q:\n%s", row.script, out, row.out, row.errs, errs)
 		}

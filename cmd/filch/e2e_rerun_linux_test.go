@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/testbed/steady"
 )
@@ -15,6 +16,7 @@ import (
 // TestAConflictRestartsACommandAtHome has two tasks overwrite a file that is open for writing at home. The one that starts
 // at home waits until the other has come back from the peer.
 func TestAConflictRestartsACommandAtHome(t *testing.T) {
+	steady.Needs(t, steady.Facility("views", view.Probe(t.TempDir())))
 	t.Parallel()
 	home := startUp(t, t.TempDir(), "", "--listen", "127.0.0.1:0", "--name", "home", "--workers", "1")
 	startUp(t, t.TempDir(), home.join, "--listen", "127.0.0.1:0", "--name", "peer", "--workers", "1", "--accept", "exec", "--join-file", "-")

@@ -87,7 +87,7 @@ func TestRunFlags(t *testing.T) {
 			cmd.Dir = t.TempDir()
 			cmd.Stdin = strings.NewReader(c.stdin)
 			out, errs, code := finish(t, cmd)
-			errs = withoutCgroupNotices(errs)
+			errs = withoutPrivilegeNotices(errs)
 			if !regexp.MustCompile(c.out).MatchString(out) || !regexp.MustCompile(c.err).MatchString(errs) || code != c.code {
 				t.Errorf("got %q, %q, exit code %d, want %q, %q, %d", short(out), short(errs), code, c.out, c.err, c.code)
 			}
@@ -96,13 +96,15 @@ func TestRunFlags(t *testing.T) {
 }
 
 var cgroupNotice = regexp.MustCompile(`(?m)^filch: (on \S+, )?--(mem|cores) is .*: no cgroup: .*\n`)
+var userNamespaceNotice = regexp.MustCompile(`(?m)^filch: commands on \S+ use the programs that are installed there, .*\(user namespaces\).*\n`)
 
-// withoutCgroupNotices removes the notices that an ordinary user gets on a machine that delegates no cgroups.
-func withoutCgroupNotices(stderr string) string {
+// withoutPrivilegeNotices removes the notices that an ordinary user gets on a machine that delegates no cgroups, or that
+// allows no user namespaces.
+func withoutPrivilegeNotices(stderr string) string {
 	if os.Geteuid() == 0 {
 		return stderr
 	}
-	return cgroupNotice.ReplaceAllString(stderr, "")
+	return userNamespaceNotice.ReplaceAllString(cgroupNotice.ReplaceAllString(stderr, ""), "")
 }
 
 // Lines come out while their commands run: the command waits until its line was read.
