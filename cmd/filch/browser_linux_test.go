@@ -40,9 +40,10 @@ func startBrowser(t *testing.T) *browser {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The browser shows only our own page. Its sandbox works neither for root nor without user namespaces.
-	c := exec.Command(program, "--headless=new", "--no-sandbox", "--remote-debugging-pipe", "--disable-gpu", "--no-first-run", "--disable-background-networking",
-		"--user-data-dir="+profile, "about:blank")
+	c := exec.Command(program, "--headless=new", "--remote-debugging-pipe", "--disable-gpu", "--no-first-run", "--disable-background-networking", "--user-data-dir="+profile, "about:blank")
+	if os.Geteuid() == 0 || !hasUserNamespaces() {
+		c.Args = append(c.Args, "--no-sandbox") // its sandbox works neither for root nor without user namespaces
+	}
 	commands, in, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -104,8 +105,16 @@ func withoutPrivilegeNotices(stderr string) string {
 	if os.Geteuid() == 0 {
 		return stderr
 	}
-	return userNamespaceNotice.ReplaceAllString(cgroupNotice.ReplaceAllString(stderr, ""), "")
+	if !hasUserNamespaces() {
+		stderr = userNamespaceNotice.ReplaceAllString(stderr, "")
+	}
+	return cgroupNotice.ReplaceAllString(stderr, "")
 }
+
+// hasUserNamespaces reports whether this user may create a user namespace and a mount namespace in it.
+var hasUserNamespaces = sync.OnceValue(func() bool {
+	return exec.Command("unshare", "--map-root-user", "--mount", "true").Run() == nil
+})
 
 // Lines come out while their commands run: the command waits until its line was read.
 func TestLinesComeAsTheyAre(t *testing.T) {
