@@ -16,7 +16,16 @@ func TestANodeTellsWhatItRuns(t *testing.T) {
 	here, began, goOn := gated()
 	there, beganThere, goOnThere := gated()
 	nodes := cluster(t, here, there)
-	j := submitWaits(t, nodes[0], "night shift", 3)
+	// Each node has a job that only it may run. An idle node could otherwise repeat a call that is late on the other.
+	var jobs []*Job
+	for k, tasks := range []int{2, 1} {
+		settings := Common{Where: Where{On: []string{nodes[k].ID()}}}
+		j, err := nodes[0].SubmitCalls(t.Context(), CallJob{Common: settings, Function: "wait", Args: make([][]byte, tasks)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		jobs = append(jobs, j)
+	}
 	<-began
 	<-beganThere
 	look := func(n *Node) control.Activity {
@@ -33,18 +42,20 @@ func TestANodeTellsWhatItRuns(t *testing.T) {
 		}
 		r := is.Running[0]
 		job := is.Jobs[r.Job]
-		if want := []string{"self", "host"}[k]; job.ID != j.ID.String() || job.Home != "n0" || job.Level != want || r.Runs != "wait" || fmt.Sprint(r.Cores) != "[[0 1]]" {
+		if want := []string{"self", "host"}[k]; job.ID != jobs[k].ID.String() || job.Home != "n0" || job.Level != want || r.Runs != "wait" || fmt.Sprint(r.Cores) != "[[0 1]]" {
 			t.Errorf("n%d: %+v of %+v", k, r, job)
 		}
 	}
 	steady.Until(t, "two tasks run", func() bool { // what has started elsewhere is reported after that
-		jobs, err := api{nodes[0]}.Jobs(t.Context())
-		return err == nil && jobs[0].Running == 2
-	}, j.Counts)
+		listed, err := api{nodes[0]}.Jobs(t.Context())
+		return err == nil && listed[0].Running == 1 && listed[1].Running == 1
+	}, jobs[0].Counts, jobs[1].Counts)
 	close(goOn)
 	close(goOnThere)
-	if err := j.Wait(t.Context()); err != nil {
-		t.Fatal(err)
+	for _, j := range jobs {
+		if err := j.Wait(t.Context()); err != nil {
+			t.Fatal(err)
+		}
 	}
 	ran := uint64(0)
 	for _, n := range nodes {
