@@ -108,8 +108,8 @@ node. The nearest nodes are listed first.
 
   LEVEL  how close the two nodes are: same host, rack or zone, or remote
   HOME   the node where the tasks were submitted
-  JOB    the name of the "filch run" that the tasks belong to
-  RUNS   the command of that run
+  JOB    the job of the latest task; a row counts the tasks of all jobs from its home node
+  RUNS   the command of that job
 
 If the node runs Go functions, the last line counts the steals between its own workers. Its levels are the smallest
 part that two CPUs share: a core, a last-level cache (llc), a NUMA node, a socket, or only the host.`,

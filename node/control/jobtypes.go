@@ -334,8 +334,8 @@ type Steal struct {
 	Level   string  `json:"level"` // distance between thief and victim
 	Home    string  `json:"home"`  // the tasks' home: a node's name, or the node of a "filch run"
 	HomeID  string  `json:"home_id"`
-	Job     string  `json:"job"`  // the name of the tasks' run; empty if unknown
-	Runs    string  `json:"runs"` // the command of the tasks' run
+	Job     string  `json:"job"`  // the name of the latest task's job; empty if unknown
+	Runs    string  `json:"runs"` // the command of that job
 	Tasks   uint64  `json:"tasks"`
 	Failed  uint64  `json:"failed"` // how many of Tasks failed
 	Seconds float64 `json:"ran_seconds"`
