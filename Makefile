@@ -106,11 +106,11 @@ test-nightly: ## tier 2 with all releases, and the tests with the tag nightly, s
 
 test-users: ## tier 2 as an ordinary user, with and without FUSE and user namespaces (root)
 	export FILCH_USER_GOCACHE=$$(mktemp -d) && trap 'rm -rf "$$FILCH_USER_GOCACHE"' EXIT && status=0 && \
-		for user in as-user 'as-user restricted'; do .ci/test system -timeout 30m -exec "$$PWD/.ci/$$user" || status=1; done && \
+		for user in as-user 'as-user restricted'; do .ci/test system -count=1 -timeout 30m -exec "$$PWD/.ci/$$user" || status=1; done && \
 		exit $$status
 
 race: ## tiers 1 and 2 under the race detector (needs a C compiler)
-	.ci/race -tags system -timeout 50m
+	.ci/race -tags system -count=1 -timeout 50m
 
 fuzz: ## every fuzz target for FUZZTIME (10m) each
 	.ci/fuzz $(FUZZTIME)
