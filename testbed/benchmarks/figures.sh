@@ -77,7 +77,7 @@ measure_testbed() {
 	(cd bin && "$FILCH" testbed run sort --rounds 5)
 }
 
-# Simulations run in virtual time from fixed seeds, so the machine has no influence on their figures.
+# Simulations run in virtual time, so the machine's speed has no influence on their figures.
 measure_simulations() {
 	make fair decide scale stealing
 	GOSSIP_SIM=1 go test -tags system,nightly ./gossip -count=1 -timeout 0 -v -run TestSimCost
