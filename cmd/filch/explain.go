@@ -108,7 +108,7 @@ node. The nearest nodes are listed first.
 
   LEVEL  how close the two nodes are: same host, rack or zone, or remote
   HOME   the node where the tasks were submitted
-  JOB    the job of the latest task; a row counts the tasks of all jobs from its home node
+  JOB    the job of the latest task; the row also counts earlier jobs from HOME
   RUNS   the command of that job
 
 If the node runs Go functions, the last line counts the steals between its own workers. Its levels are the smallest
