@@ -109,10 +109,11 @@ func Start(p *Plan) (*Holder, error) {
 	return h, nil
 }
 
-// environment returns the mount holder's environment, which includes the variables that Hides reads.
+// environment returns the mount holder's environment, which includes the variables that Hides reads. Without
+// GORACE, a build with the race detector would sleep for a second whenever a mount holder exits.
 func environment() []string {
 	env := []string{"GOMAXPROCS=2"}
-	for _, name := range []string{"HOME", "PATH", "TMPDIR"} {
+	for _, name := range []string{"HOME", "PATH", "TMPDIR", "GORACE"} {
 		if value, ok := os.LookupEnv(name); ok {
 			env = append(env, name+"="+value)
 		}
