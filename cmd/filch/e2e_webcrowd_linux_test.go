@@ -71,6 +71,28 @@ func TestThePageCountsBusyCoresFromRunningTasks(t *testing.T) {
 	b.shows(t, "h1", "80 of ")
 }
 
+// TestThePageDividesSharedCoresAmongJobs, so that the jobs never seem to use more cores than the cluster has.
+func TestThePageDividesSharedCoresAmongJobs(t *testing.T) {
+	t.Parallel()
+	b := startBrowser(t)
+	for _, test := range []struct {
+		reported, shown [2]float64
+	}{
+		{reported: [2]float64{240, 160}, shown: [2]float64{192, 128}},
+		{reported: [2]float64{24, 0.5}, shown: [2]float64{24, 0.5}},
+	} {
+		c := newCrowd(20)
+		c.members = c.members[:10] // these have 320 cores
+		for k, cores := range test.reported {
+			c.work.Nodes[k].Jobs[0].Share = &control.Share{Cores: cores, FairCores: 160}
+		}
+		b.visit(t, c)
+		for _, cores := range test.shown {
+			b.shows(t, "table[aria-label=Jobs]", fmt.Sprintf("%v cores, fair share 160", cores))
+		}
+	}
+}
+
 // TestThePageShowsStealsByRack in a cluster that is too large for one request, and tells a user's number from a count.
 func TestThePageShowsStealsByRack(t *testing.T) {
 	t.Parallel()

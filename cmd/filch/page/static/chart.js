@@ -14,7 +14,7 @@ let asTable = false
 // chart shows nodes core by core; with tabled also as a table, if the viewer prefers that.
 export function chart(members, tabled = true) {
   const running = watch(members, tabled && !asTable)
-  return section('what-runs', 'What runs where', [h('span', { class: 'soft' }, 'one row per core'),
+  return section('what-runs', 'What runs where', [h('span', { class: 'soft' }, 'one row per core, more if shared'),
     h('div', { class: 'legend push' }, levels.map(([level, says]) => h('span', { class: 'near' }, h('canvas', { 'data-keep': '', 'data-level': level, 'aria-hidden': 'true' }), says)),
       tabled && button('As a table', () => { asTable = !asTable; repaint() }, { 'aria-pressed': String(asTable) }))],
   tabled && asTable ? runningTable('What runs now', running) : [picture(members), story()])

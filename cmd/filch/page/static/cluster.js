@@ -14,6 +14,7 @@ export const cluster = {
   byID: new Map(),
   work: { nodes: [], silent: [], unasked: 0 },
   jobs: [], // unfinished jobs and runs, the oldest first, and then those of homes that are lost, as they last were
+  oversubscription: 1, // see the function of this name
   failures: { jobs: [], lost: [], silent: [], more: 0, unasked: 0 },
   feeds: {}, // of work and failures, for their age
   activity: new Map(), // by node ID: what it ran at a time; missed: it has not answered since
@@ -43,7 +44,8 @@ export function look() {
   cluster.members = [...listed.filter(m => m.state !== 'left'), ...forgotten].map(described).sort((a, b) => inOrder(a.name, b.name))
   cluster.byID = new Map(cluster.members.map(m => [m.id, m]))
   cluster.self = cluster.members.find(m => m.self)
-  cluster.jobs = [...openJobs().sort((a, b) => new Date(a.from) - new Date(b.from)), ...lostJobs()]
+  cluster.oversubscription = oversubscription()
+  cluster.jobs = [...reportedJobs().map(counted).sort((a, b) => new Date(a.from) - new Date(b.from)), ...lostJobs()]
 }
 
 // ---- nodes ----
@@ -126,7 +128,16 @@ function ofWork(w) {
   return [...w.jobs, ...w.runs.map(r => ({ ...r, id: r.job || r.id, run: r.id, state: 'running', submitted: r.started }))].map(j => ofHome(j, w.node))
 }
 
-const openJobs = () => cluster.work.nodes.filter(w => !cluster.byID.get(w.node_id)?.gone).flatMap(ofWork).map(counted)
+const reportedJobs = () => cluster.work.nodes.filter(w => !cluster.byID.get(w.node_id)?.gone).flatMap(ofWork)
+
+// oversubscription returns the factor by which the cores of all jobs exceed the cores of the cluster, because each home node counts a shared core
+// in full. It is 1 if the jobs fit, or if a member's number of cores is unknown.
+function oversubscription() {
+  const members = cluster.members.filter(alive)
+  if (members.length === 0 || members.some(m => !m.cores)) return 1
+  const heldCores = sum(reportedJobs(), j => j.share?.cores || 0)
+  return Math.max(1, heldCores / sum(members, m => m.cores))
+}
 
 const lastWork = new Map() // by node ID: its last answer, for as long as it is a member and may be the home of these jobs
 
@@ -147,12 +158,14 @@ function lostJobs() {
 }
 
 // counted adds how many tasks of a job run and wait. Its home estimates that; the nodes that run them know, if all busy ones have reported.
+// It also reduces the job's cores in proportion if jobs share cores.
 export function counted(j) {
   const open = j.tasks - j.done - j.failed - j.cancelled, all = [...cluster.activity.values()].filter(a => !a.missed)
   const exact = cluster.members.every(m => !alive(m) || m.busy === 0 || current(m.id)?.more === 0)
   const seen = sum(all, a => a.running.filter(r => a.jobs[r.job]?.id === j.id).length)
   j.running = Math.max(0, Math.min(open, exact ? seen : Math.max(seen, j.running || 0)))
   j.waiting = open - j.running
+  if (j.share) j.share = { ...j.share, cores: j.share.cores / cluster.oversubscription }
   return j
 }
 
