@@ -11,7 +11,7 @@ import (
 	"github.com/filchsched/filch/testbed/steady"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(steady.Tests(m)) }
+func TestMain(m *testing.M) { goleak.VerifyTestMain(steady.ComputingTests(m)) }
 
 // TestLibraryLines: lines of Serf and memberlist get the level of their importance.
 func TestLibraryLines(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 
 // This file gives the tests of package core_test access to private state.
 
-func TestMain(m *testing.M) { steady.Tests(m).Run() }
+func TestMain(m *testing.M) { steady.ComputingTests(m).Run() }
 
 func (c *Core) ExaminedCount() uint64 { return c.examinedCount }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"reflect"
+	"runtime"
 	"testing"
 )
 
@@ -41,13 +42,15 @@ func TestDecodingAllocatesAFewTimesTheInput(t *testing.T) {
 	spans = append(spans, 0xc2)
 	for _, b := range [][]byte{nils, spans} {
 		d := NewDecoder()
-		per := testing.Benchmark(func(bench *testing.B) {
-			bench.ReportAllocs()
-			for range bench.N {
-				d.Decode(b)
-			}
-		}).AllocedBytesPerOp()
-		if per > 32*int64(len(b)) {
+		const rounds = 100
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		for range rounds {
+			d.Decode(b)
+		}
+		runtime.ReadMemStats(&after)
+		per := (after.TotalAlloc - before.TotalAlloc) / rounds
+		if per > 32*uint64(len(b)) {
 			t.Errorf("%d bytes for a record of %d", per, len(b))
 		}
 	}

@@ -18,6 +18,7 @@ import (
 
 // TestEveryEventIsSimulated fails if the scheduler has an event that no world with seeded faults sends to it.
 func TestEveryEventIsSimulated(t *testing.T) {
+	t.Parallel()
 	missing := declaredEvents(t)
 	if !missing["Tick"] {
 		t.Fatal("the source has no method Tick.event; if the marker method was renamed, update declaredEvents")

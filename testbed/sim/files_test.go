@@ -8,6 +8,7 @@ import (
 // TestWorkGoesWhereItsFilesAre: three jobs one after the other read the same files. A home that knows which nodes have them sends fewer bytes than one that does
 // not, and is ready sooner.
 func TestWorkGoesWhereItsFilesAre(t *testing.T) {
+	t.Parallel()
 	var sent [2]int64
 	var took [2]time.Duration
 	for k, blind := range []bool{true, false} {

@@ -10,6 +10,7 @@ import (
 
 // TestAGangOfManyNodes starts, also where nodes ask for work by way of others: members of a gang go straight from their home.
 func TestAGangOfManyNodes(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		seed  uint64 // odd: all nodes ask near ones
 		nodes int

@@ -22,7 +22,7 @@ func TestMain(m *testing.M) {
 		stepHashes = &hashCollector{printedWorld: *flagSteps, output: os.Stdout}
 		newStepper = stepHashes.newWorld
 	}
-	steady.Tests(m).Run()
+	steady.ComputingTests(m).Run()
 	if *flagHashes != "" {
 		if err := os.WriteFile(*flagHashes, []byte(stepHashes.String()), 0o666); err != nil {
 			log.Fatal(err)

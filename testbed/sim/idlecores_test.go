@@ -15,6 +15,7 @@ import (
 // TestNobodyWaitsWithoutAReason runs many jobs in a row on one cluster of unequal machines, so that each job meets the
 // offers, speeds and backoffs that earlier jobs have left. No task may wait beside an idle core without a true reason.
 func TestNobodyWaitsWithoutAReason(t *testing.T) {
+	t.Parallel()
 	runSeries(t, uint64(max(50, *flagSeeds/20)), newSeriesWorld)
 }
 
@@ -24,11 +25,13 @@ func TestNobodyWaitsWithoutAReason(t *testing.T) {
 // A few seeds in a thousand fail, such as 92 and 550, so "make sim" does not run this test. In those two, a fast peer has
 // prefetched a task behind commands that wait for files, and nothing moves it to a slower idle node.
 func TestNoCarriedCommandWaitsWithoutAReason(t *testing.T) {
+	t.Parallel()
 	runSeries(t, uint64(max(10, *flagSeeds/20)), newCarriedSeriesWorld)
 }
 
 // TestKeptCarriedSeries runs series that have found faults which few others find.
 func TestKeptCarriedSeries(t *testing.T) {
+	t.Parallel()
 	for _, seed := range []uint64{
 		10,   // a stalled command is stopped for an idle core of a slow home node
 		34,   // a task has to run again on a slow home node

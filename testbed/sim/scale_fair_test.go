@@ -127,6 +127,7 @@ func contests() []contest {
 
 // TestJobsShareTheCluster checks that jobs which all want more cores divide the whole cluster by their weights.
 func TestJobsShareTheCluster(t *testing.T) {
+	t.Parallel()
 	for _, c := range contests() {
 		t.Run(c.name, func(t *testing.T) {
 			steady.OnRequest(t, !c.fullOnly || *flagFull, "make fair")
@@ -205,6 +206,7 @@ func (c contest) play(t *testing.T, seed uint64) (worst, frames float64) {
 // stay below half of its share for more than 10 s plus two run times of the slowest job, while another job is well
 // above its share.
 func TestNoJobStarves(t *testing.T) {
+	t.Parallel()
 	longest := time.Duration(0)
 	seeds := []uint64{
 		8500014, // a job is confined to busy home nodes, and another job of its home node runs elsewhere

@@ -59,6 +59,7 @@ func (p *scaleWorld) againstCentral(t *testing.T, loads []*workload) (median, p9
 // TestShortJobsBesideHugeOnes checks that short jobs finish almost as soon as under a central fair scheduler. On 32
 // simulated nodes at 90 % load, they may take at most 1.15 times as long.
 func TestShortJobsBesideHugeOnes(t *testing.T) {
+	t.Parallel()
 	s := fairShape(32)
 	p := newScaleWorld(s)
 	loads := p.planShortBesideHuge(sized(160*time.Second, 600*time.Second), everyNth(1, s.nodes))
@@ -73,6 +74,7 @@ func TestShortJobsBesideHugeOnes(t *testing.T) {
 // of small jobs. Arguments are small, so the traffic is mostly the cost of the protocol itself. Fair sharing must less
 // than double that traffic.
 func TestSmallHomeNodesStayInTheirRacks(t *testing.T) {
+	t.Parallel()
 	homes := everyNth(2, 200)
 	for _, c := range []struct {
 		name     string

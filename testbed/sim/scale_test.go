@@ -140,6 +140,7 @@ func since(at time.Duration, l *workload) string {
 // compares the traffic between racks with that of nodes without information about racks, which choose victims
 // at random, on the same work.
 func TestNearStealsFirst(t *testing.T) {
+	t.Parallel()
 	run := func(blind bool) *scaleWorld {
 		s := atScale(200)
 		s.nodesPerRack, s.racksPerZone, s.hideLevels, s.argBytes, s.resultBytes = 20, 5, blind, 64<<10, 4<<10

@@ -282,6 +282,7 @@ func TestWorkSpreads(t *testing.T) {
 // certain peer, all of a function that takes a microsecond once and half a minute the next time. However wrong
 // the estimates are, idle cores find waiting tasks.
 func TestNobodySleepsBesideWork(t *testing.T) {
+	t.Parallel()
 	worst := time.Duration(0)
 	first, last := uint64(1), uint64(max(steady.Rounds(7, 20), *flagSeeds/100))
 	if *flagSeed != 0 {

@@ -79,6 +79,7 @@ func startLab(t *testing.T, nodes ...core.Config) *lab {
 // TestScarceResourcesAreSharedFairly checks that jobs run as many tasks as their fair shares allow, within a tenth,
 // wherever they were submitted and however long the first job has had everything.
 func TestScarceResourcesAreSharedFairly(t *testing.T) {
+	t.Parallel()
 	gpu := func(home int) labJob { return streamOf(home, "gpu=1") }
 	type scenario struct {
 		nodes []core.Config

@@ -184,6 +184,7 @@ func forEachUnequalCase(base unequalCase, withSlowHomes bool, f func(unequalCase
 
 // TestASlowMachineNeverDelaysAJob runs commands and calls of one length on machines whose speeds are known.
 func TestASlowMachineNeverDelaysAJob(t *testing.T) {
+	t.Parallel()
 	for _, calls := range []bool{false, true} {
 		var toAlone, toBest ratios
 		forEachUnequalCase(unequalCase{calls: calls}, true, func(c unequalCase) {
@@ -198,6 +199,7 @@ func TestASlowMachineNeverDelaysAJob(t *testing.T) {
 
 // TestALongJobUsesEveryMachine compares the throughput with the sum of all speeds.
 func TestALongJobUsesEveryMachine(t *testing.T) {
+	t.Parallel()
 	var r ratios
 	for _, slowdown := range []float64{2, 5, 20} {
 		for _, machines := range slices.Concat(unequalClusters(slowdown)) {
@@ -224,6 +226,7 @@ func TestTasksThatMayRunTwiceNeedNoKnownSpeeds(t *testing.T) {
 
 // TestHeavyTailsAndThrottledMachines compares sums over several seeds, because luck decides where the longest task runs.
 func TestHeavyTailsAndThrottledMachines(t *testing.T) {
+	t.Parallel()
 	seeds, slowdowns, counts := uint64(3), []float64{5}, []uint64{20}
 	if *flagFull {
 		seeds, slowdowns, counts = 40, []float64{2, 5, 20}, []uint64{20, 40, 200}

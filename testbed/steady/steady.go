@@ -26,6 +26,7 @@ import (
 	"os"
 	"os/signal"
 	"reflect"
+	"runtime/debug"
 	"syscall"
 	"testing"
 	"time"
@@ -88,6 +89,15 @@ func WaitingTests(m *testing.M) *testing.M {
 		n.Value.Set("8")
 	}
 	return m
+}
+
+// ComputingTests is like Tests for a package with simulations, which allocate quickly but keep little. Unless GOGC is set,
+// the garbage collector runs a third as often, which saves about a fifth of their CPU time.
+func ComputingTests(m *testing.M) *testing.M {
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(300)
+	}
+	return Tests(m)
 }
 
 // Rounds returns how many seeds or cases a test should try: all if CI=true is set, and few otherwise.

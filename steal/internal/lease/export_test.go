@@ -11,7 +11,7 @@ import (
 
 // This file gives the tests of package lease_test access to private state.
 
-func TestMain(m *testing.M) { steady.Tests(m).Run() }
+func TestMain(m *testing.M) { steady.ComputingTests(m).Run() }
 
 func (u *Uplink) Lanes() map[uint32]*leaseLane { return u.lanes }
 

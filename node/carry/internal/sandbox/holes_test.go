@@ -54,6 +54,7 @@ func mustTake(t *testing.T, path string, text []byte, most int64) {
 
 // TestHolesOfResultsStay holes on their way and at home, also under another name. An earlier home gets all bytes.
 func TestHolesOfResultsStay(t *testing.T) {
+	t.Parallel()
 	f, dir := newFolder(t, nil)
 	made := t.TempDir()
 	text := image(t, filepath.Join(made, "disk"))
