@@ -37,6 +37,9 @@ const (
 	// noServiceReportBackoff is added to a thief's backoff from a home node that declined an offer without reporting its
 	// service. Such a node may have no waiting tasks, or run an earlier release.
 	noServiceReportBackoff = time.Second
+	// requestsPerFartherRival says that one in so many requests goes to a farther home node whose service cannot be compared
+	// with the nearer one's. Most work stays near, and the farther of two jobs still gets over half of its fair share.
+	requestsPerFartherRival = 3
 	// maxServiceLimitMisses is how many more home nodes a thief tries for one free core after finding one without suitable
 	// work. Small jobs often run out of tasks before the thief hears of it.
 	maxServiceLimitMisses = 2
@@ -141,6 +144,27 @@ func (b *victimInfo) competesWithoutService(other *victimInfo) bool {
 
 // isHomeWithoutService reports whether a peer has granted its own job without reporting its service.
 func (b *victimInfo) isHomeWithoutService() bool { return b.homeOfGrantWithoutService == b.Peer }
+
+// fartherRival sometimes returns a farther home node to ask in place of a near one, and otherwise nil. If either of them
+// reports no service, fairVictim cannot see that the farther job is behind, and asking the nearest peer would starve it.
+// The thieves of a large cluster stay near, because they would otherwise open connections between all racks.
+func (t *Thief) fartherRival(near *victimInfo) *victimInfo {
+	if t.IsLargeCluster() || !near.isHome || near.hasInvited {
+		return nil
+	}
+	var rivals []*victimInfo
+	for k := range t.victims {
+		other := &t.victims[k]
+		lacksService := near.isHomeWithoutService() || other.isHomeWithoutService()
+		if lacksService && other.Level > near.Level && t.isCompetingHome(other) {
+			rivals = append(rivals, other)
+		}
+	}
+	if len(rivals) == 0 || t.Rand.IntN(requestsPerFartherRival) != 0 {
+		return nil
+	}
+	return rivals[t.Rand.IntN(len(rivals))]
+}
 
 // handleServiceLimitDecline records that an offer with a service limit (Offer.Below) has brought nothing. It does not count as a
 // failed try.

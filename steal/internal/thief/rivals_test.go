@@ -83,6 +83,39 @@ func TestAThiefDividesItsRequestsBetweenEarlierReleases(t *testing.T) {
 	}
 }
 
+// TestAnEarlierReleaseDoesNotStarveTheFartherJob checks that a thief keeps asking the farther of two home nodes if either
+// reports no service, and that it still prefers the nearer one.
+func TestAnEarlierReleaseDoesNotStarveTheFartherJob(t *testing.T) {
+	for _, c := range []struct {
+		withoutService []PeerID
+		least, most    int
+	}{
+		{[]PeerID{"near"}, 75, 125},
+		{[]PeerID{"far"}, 75, 125},
+		{[]PeerID{"near", "far"}, 75, 125},
+		{nil, 0, 0}, // fairVictim compares their services instead
+	} {
+		w := NewConcert(t, map[PeerID]int{"thief": 0})
+		thief := w.Nodes["thief"].Thief
+		thief.UpdateVictims([]Candidate{
+			{Peer: "near", Level: 1, Surplus: time.Hour, Home: true},
+			{Peer: "far", Level: 2, Surplus: time.Hour, Home: true},
+		})
+		for _, peer := range c.withoutService {
+			thief.RecordGrantWithoutService(peer, &Grant{Parts: []Part{{Piece: Piece{Job: JobID{Home: peer}}}}})
+		}
+		far := 0
+		for range 300 {
+			if victim, _ := thief.PickVictim(); victim.Peer == "far" {
+				far++
+			}
+		}
+		if far < c.least || far > c.most {
+			t.Errorf("without a service from %v, the farther home node gets %d of 300 requests, want %d to %d", c.withoutService, far, c.least, c.most)
+		}
+	}
+}
+
 // TestAGrantForAnEarlierOfferLeavesTheRequestPending checks that a thief does not replace a request whose answer is under
 // way. If it did, every answer would be stale, and a thief without room would refuse one grant after another.
 func TestAGrantForAnEarlierOfferLeavesTheRequestPending(t *testing.T) {

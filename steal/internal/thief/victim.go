@@ -29,7 +29,8 @@ func (t *Thief) chooseVictim() (request, bool) {
 
 // pickVictim picks two random peers from the nearest distance level that is believed to have surplus work, and returns
 // the peer with more work (Mitzenmacher's power of two choices). A peer that has invited this node comes first, once
-// per invitation. Its tasks can start nowhere else, and it would never win against a peer with more work.
+// per invitation. Its tasks can start nowhere else, and it would never win against a peer with more work. Beside
+// earlier releases, a farther home node sometimes gets the request; see fartherRival.
 func (t *Thief) pickVictim() (victimInfo, bool) {
 	t.backoffs = slices.DeleteFunc(t.backoffs, func(s peerBackoff) bool { return t.Now >= s.retryAt+minStealBackoff<<maxStealBackoffShift })
 	t.victims = slices.DeleteFunc(t.victims, func(b victimInfo) bool { return t.Now-b.updatedAt > VictimInfoTTL })
@@ -58,6 +59,9 @@ func (t *Thief) pickVictim() (victimInfo, bool) {
 		if near[b].Surplus > near[a].Surplus && !near[b].competesWithoutService(&near[a]) {
 			a = b
 		}
+	}
+	if rival := t.fartherRival(&near[a]); rival != nil {
+		return *rival, true
 	}
 	return near[a], true
 }
