@@ -66,6 +66,8 @@ type serviceReport struct {
 	declineCount              uint8
 	retryAt                   time.Duration // the earliest time at which the peer gets another offer with a service limit
 	homeOfGrantWithoutService proto.PeerID  // the home node of the job in the peer's last grant, if that grant reported no service
+	// isHomeWithoutService is set if that job is the peer's own, and this release would have reported a service for it.
+	isHomeWithoutService bool
 }
 
 // findVictim returns the thief's information about a peer, or nil.
@@ -125,9 +127,10 @@ func (t *Thief) RecordGrantService(p proto.PeerID, g *proto.Grant, conditional b
 // releases.
 func (t *Thief) recordGrantWithoutService(p proto.PeerID, g *proto.Grant) {
 	if b := t.findVictim(p); b != nil {
-		b.homeOfGrantWithoutService = ""
+		b.homeOfGrantWithoutService, b.isHomeWithoutService = "", false
 		if g.Service == 0 && len(g.Parts) > 0 && !g.Parts[0].Terms.Child {
 			b.homeOfGrantWithoutService = g.Parts[0].Job.Home
+			b.isHomeWithoutService = g.Parts[0].Job.Home == p && !g.Parts[0].Terms.IsDescendant()
 		}
 	}
 }
@@ -139,11 +142,8 @@ func (b *victimInfo) competesWithoutService(other *victimInfo) bool {
 	if b.homeOfGrantWithoutService != "" && other.homeOfGrantWithoutService != "" {
 		return b.homeOfGrantWithoutService != other.homeOfGrantWithoutService
 	}
-	return b.isHomeWithoutService() && other.isHome || other.isHomeWithoutService() && b.isHome
+	return b.isHomeWithoutService && other.isHome || other.isHomeWithoutService && b.isHome
 }
-
-// isHomeWithoutService reports whether a peer has granted its own job without reporting its service.
-func (b *victimInfo) isHomeWithoutService() bool { return b.homeOfGrantWithoutService == b.Peer }
 
 // fartherRival sometimes returns a farther home node to ask in place of a near one, and otherwise nil. If either of them
 // reports no service, fairVictim cannot see that the farther job is behind, and asking the nearest peer would starve it.
@@ -155,7 +155,7 @@ func (t *Thief) fartherRival(near *victimInfo) *victimInfo {
 	var rivals []*victimInfo
 	for k := range t.victims {
 		other := &t.victims[k]
-		lacksService := near.isHomeWithoutService() || other.isHomeWithoutService()
+		lacksService := near.isHomeWithoutService || other.isHomeWithoutService
 		if lacksService && other.Level > near.Level && t.isCompetingHome(other) {
 			rivals = append(rivals, other)
 		}

@@ -88,12 +88,14 @@ func TestAThiefDividesItsRequestsBetweenEarlierReleases(t *testing.T) {
 func TestAnEarlierReleaseDoesNotStarveTheFartherJob(t *testing.T) {
 	for _, c := range []struct {
 		withoutService []PeerID
+		terms          Terms
 		least, most    int
 	}{
-		{[]PeerID{"near"}, 75, 125},
-		{[]PeerID{"far"}, 75, 125},
-		{[]PeerID{"near", "far"}, 75, 125},
-		{nil, 0, 0}, // fairVictim compares their services instead
+		{[]PeerID{"near"}, Terms{}, 75, 125},
+		{[]PeerID{"far"}, Terms{}, 75, 125},
+		{[]PeerID{"near", "far"}, Terms{}, 75, 125},
+		{[]PeerID{"near"}, Terms{Root: JobID{Home: "far"}}, 0, 0}, // no release reports a service for nested calls
+		{nil, Terms{}, 0, 0},                                      // fairVictim compares their services instead
 	} {
 		w := NewConcert(t, map[PeerID]int{"thief": 0})
 		thief := w.Nodes["thief"].Thief
@@ -102,7 +104,7 @@ func TestAnEarlierReleaseDoesNotStarveTheFartherJob(t *testing.T) {
 			{Peer: "far", Level: 2, Surplus: time.Hour, Home: true},
 		})
 		for _, peer := range c.withoutService {
-			thief.RecordGrantWithoutService(peer, &Grant{Parts: []Part{{Piece: Piece{Job: JobID{Home: peer}}}}})
+			thief.RecordGrantWithoutService(peer, &Grant{Parts: []Part{{Piece: Piece{Job: JobID{Home: peer}}, Terms: c.terms}}})
 		}
 		far := 0
 		for range 300 {
