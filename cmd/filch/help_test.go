@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/filchsched/filch/cmd/filch/compose"
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 )
 
@@ -174,4 +175,22 @@ func TestManualPages(t *testing.T) {
 func executeArgs(c *cobra.Command, args ...string) error {
 	c.SetArgs(args)
 	return c.Execute()
+}
+
+// TestDefaultsInTheHelpDoNotDependOnTheUser, because packages contain the help as manual pages and must be reproducible.
+func TestDefaultsInTheHelpDoNotDependOnTheUser(t *testing.T) {
+	var check func(c *cobra.Command)
+	check = func(c *cobra.Command) {
+		c.Flags().VisitAll(func(f *pflag.Flag) {
+			for _, personal := range []string{compose.Caller(), os.Getenv("HOME")} {
+				if personal != "" && strings.HasPrefix(f.DefValue, personal) {
+					t.Errorf("%s --%s shows the default %q", c.CommandPath(), f.Name, f.DefValue)
+				}
+			}
+		})
+		for _, sub := range c.Commands() {
+			check(sub)
+		}
+	}
+	check(newRootCmd())
 }

@@ -101,7 +101,8 @@ func (t *testbedOptions) registerPlanFlags(c *cobra.Command) {
 		"begin the names of the image, the containers and the networks with `NAME`")
 	f.StringVar(&t.subnet, "subnet", compose.DefaultSubnet,
 		"take the testbed's addresses from this /16 `NETWORK`, which must be unused on this machine")
-	f.StringVar(&t.plan.User, "user", compose.Caller(), "run the nodes and their commands as `UID:GID`")
+	f.StringVar(&t.plan.User, "user", compose.Caller(), "run the nodes and their commands as `UID:GID` (default: your own)")
+	f.Lookup("user").DefValue = "" // a manual page must not show the IDs of the user who generated it
 	f.StringVar(&t.imageParts.Filch, "binary", "",
 		"put the filch binary `FILE` into the image; it must be statically linked for the Docker engine's "+
 			"architecture (default: this program)")
