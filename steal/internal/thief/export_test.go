@@ -29,7 +29,7 @@ func (t *Thief) HandleServiceLimitDecline(p proto.PeerID, s proto.Service) {
 }
 
 func (t *Thief) RecordGrantWithoutService(p proto.PeerID, g *proto.Grant) {
-	t.recordGrantWithoutService(p, g)
+	t.recordGrantHistory(p, g)
 }
 
 func (t *Thief) SetNextStealAt(at time.Duration) { t.nextStealAt = at }

@@ -37,9 +37,6 @@ const (
 	// noServiceReportBackoff is added to a thief's backoff from a home node that declined an offer without reporting its
 	// service. Such a node may have no waiting tasks, or run an earlier release.
 	noServiceReportBackoff = time.Second
-	// requestsPerFartherRival says that one in so many requests goes to a farther home node whose service cannot be compared
-	// with the nearer one's. Most work stays near, and the farther of two jobs still gets over half of its fair share.
-	requestsPerFartherRival = 3
 	// maxServiceLimitMisses is how many more home nodes a thief tries for one free core after finding one without suitable
 	// work. Small jobs often run out of tasks before the thief hears of it.
 	maxServiceLimitMisses = 2
@@ -63,11 +60,9 @@ type serviceReport struct {
 	weight       proto.Weight  // the total weight of the peer's jobs, as last reported
 	reportedAt   time.Duration // when the peer last reported its service
 	// declineCount is the number of offers with a service limit that a distant peer has declined since its last grant.
-	declineCount              uint8
-	retryAt                   time.Duration // the earliest time at which the peer gets another offer with a service limit
-	homeOfGrantWithoutService proto.PeerID  // the home node of the job in the peer's last grant, if that grant reported no service
-	// isHomeWithoutService is set if that job is the peer's own, and this release would have reported a service for it.
-	isHomeWithoutService bool
+	declineCount uint8
+	retryAt      time.Duration // the earliest time at which the peer gets another offer with a service limit
+	grantHistory
 }
 
 // findVictim returns the thief's information about a peer, or nil.
@@ -102,7 +97,7 @@ func (t *Thief) recordWeight(p proto.PeerID, w proto.Weight) {
 // the limit.
 func (t *Thief) RecordGrantService(p proto.PeerID, g *proto.Grant, conditional bool) {
 	t.recordWeight(p, g.Weight)
-	t.recordGrantWithoutService(p, g)
+	t.recordGrantHistory(p, g)
 	s := g.Service
 	if s > 0 {
 		t.RecordService(p, s)
@@ -121,49 +116,6 @@ func (t *Thief) RecordGrantService(p proto.PeerID, g *proto.Grant, conditional b
 			b.retryAt = t.Now + VictimInfoTTL
 		}
 	}
-}
-
-// recordGrantWithoutService records the home node of the job in a grant, if the grant reports no service, as in earlier
-// releases.
-func (t *Thief) recordGrantWithoutService(p proto.PeerID, g *proto.Grant) {
-	if b := t.findVictim(p); b != nil {
-		b.homeOfGrantWithoutService, b.isHomeWithoutService = "", false
-		if g.Service == 0 && len(g.Parts) > 0 && !g.Parts[0].Terms.Child {
-			b.homeOfGrantWithoutService = g.Parts[0].Job.Home
-			b.isHomeWithoutService = g.Parts[0].Job.Home == p && !g.Parts[0].Terms.IsDescendant()
-		}
-	}
-}
-
-// competesWithoutService reports whether two peers have the jobs of different home nodes, whose services cannot be
-// compared. A thief then chooses between them at random, because preferring the one with more work would starve the
-// smaller job.
-func (b *victimInfo) competesWithoutService(other *victimInfo) bool {
-	if b.homeOfGrantWithoutService != "" && other.homeOfGrantWithoutService != "" {
-		return b.homeOfGrantWithoutService != other.homeOfGrantWithoutService
-	}
-	return b.isHomeWithoutService && other.isHome || other.isHomeWithoutService && b.isHome
-}
-
-// fartherRival sometimes returns a farther home node to ask in place of a near one, and otherwise nil. If either of them
-// reports no service, fairVictim cannot see that the farther job is behind, and asking the nearest peer would starve it.
-// The thieves of a large cluster stay near, because they would otherwise open connections between all racks.
-func (t *Thief) fartherRival(near *victimInfo) *victimInfo {
-	if t.IsLargeCluster() || !near.isHome || near.hasInvited {
-		return nil
-	}
-	var rivals []*victimInfo
-	for k := range t.victims {
-		other := &t.victims[k]
-		lacksService := near.isHomeWithoutService || other.isHomeWithoutService
-		if lacksService && other.Level > near.Level && t.isCompetingHome(other) {
-			rivals = append(rivals, other)
-		}
-	}
-	if len(rivals) == 0 || t.Rand.IntN(requestsPerFartherRival) != 0 {
-		return nil
-	}
-	return rivals[t.Rand.IntN(len(rivals))]
 }
 
 // handleServiceLimitDecline records that an offer with a service limit (Offer.Below) has brought nothing. It does not count as a

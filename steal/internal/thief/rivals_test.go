@@ -83,41 +83,6 @@ func TestAThiefDividesItsRequestsBetweenEarlierReleases(t *testing.T) {
 	}
 }
 
-// TestAnEarlierReleaseDoesNotStarveTheFartherJob checks that a thief keeps asking the farther of two home nodes if either
-// reports no service, and that it still prefers the nearer one.
-func TestAnEarlierReleaseDoesNotStarveTheFartherJob(t *testing.T) {
-	for _, c := range []struct {
-		withoutService []PeerID
-		terms          Terms
-		least, most    int
-	}{
-		{[]PeerID{"near"}, Terms{}, 75, 125},
-		{[]PeerID{"far"}, Terms{}, 75, 125},
-		{[]PeerID{"near", "far"}, Terms{}, 75, 125},
-		{[]PeerID{"near"}, Terms{Root: JobID{Home: "far"}}, 0, 0}, // no release reports a service for nested calls
-		{nil, Terms{}, 0, 0},                                      // fairVictim compares their services instead
-	} {
-		w := NewConcert(t, map[PeerID]int{"thief": 0})
-		thief := w.Nodes["thief"].Thief
-		thief.UpdateVictims([]Candidate{
-			{Peer: "near", Level: 1, Surplus: time.Hour, Home: true},
-			{Peer: "far", Level: 2, Surplus: time.Hour, Home: true},
-		})
-		for _, peer := range c.withoutService {
-			thief.RecordGrantWithoutService(peer, &Grant{Parts: []Part{{Piece: Piece{Job: JobID{Home: peer}}, Terms: c.terms}}})
-		}
-		far := 0
-		for range 300 {
-			if victim, _ := thief.PickVictim(); victim.Peer == "far" {
-				far++
-			}
-		}
-		if far < c.least || far > c.most {
-			t.Errorf("without a service from %v, the farther home node gets %d of 300 requests, want %d to %d", c.withoutService, far, c.least, c.most)
-		}
-	}
-}
-
 // TestAGrantForAnEarlierOfferLeavesTheRequestPending checks that a thief does not replace a request whose answer is under
 // way. If it did, every answer would be stale, and a thief without room would refuse one grant after another.
 func TestAGrantForAnEarlierOfferLeavesTheRequestPending(t *testing.T) {
@@ -133,5 +98,64 @@ func TestAGrantForAnEarlierOfferLeavesTheRequestPending(t *testing.T) {
 	thief.HandleOfferGranted("home", &Grant{Rest: time.Hour}, true)
 	if thief.CurrentVictim() != "home" {
 		t.Error("the thief has given up its request")
+	}
+}
+
+// TestAThiefBalancesTasksBesideAnEarlierRelease checks that neither distance nor the size of grants starves a job if a
+// home node reports no service. The first home node has more work, and grants four tasks at a time instead of one.
+func TestAThiefBalancesTasksBesideAnEarlierRelease(t *testing.T) {
+	type kind int
+	const (
+		current kind = iota
+		earlier
+		firstRelease // the home of a job is its run, and the node does not announce the job
+		nestedCalls  // no release reports a service for these
+	)
+	for _, c := range []struct {
+		name          string
+		first, second kind
+		levelOfSecond uint8
+		percent       int // of all tasks, from the second home node
+	}{
+		{"equal distances", earlier, current, 1, 50},
+		{"the nearer is earlier", earlier, current, 2, 33},
+		{"the farther is earlier", current, earlier, 2, 33},
+		{"both are earlier", earlier, earlier, 2, 33},
+		{"the first release", firstRelease, current, 1, 50},
+		{"the first release twice", firstRelease, firstRelease, 2, 33},
+		{"both are current", current, current, 2, 0}, // fairVictim compares their services instead
+		{"nested calls", nestedCalls, current, 2, 0},
+	} {
+		thief := NewConcert(t, map[PeerID]int{"thief": 0}).Nodes["thief"].Thief
+		thief.UpdateVictims([]Candidate{
+			{Peer: "first", Level: 1, Surplus: time.Hour, Home: c.first != firstRelease},
+			{Peer: "second", Level: c.levelOfSecond, Surplus: time.Minute, Home: c.second != firstRelease},
+		})
+		taken := make(map[PeerID]int)
+		take := func(peer PeerID) {
+			release, tasks := c.first, 4
+			if peer == "second" {
+				release, tasks = c.second, 1
+			}
+			grant := Grant{Parts: []Part{{Piece: Piece{Job: JobID{Home: peer}, Span: Span{Hi: uint64(tasks)}}, Depth: 1}}}
+			switch part := &grant.Parts[0]; release {
+			case current:
+				grant.Service = proto.EncodeService(1)
+			case firstRelease:
+				part.Job.Home, part.Depth = "the run of "+peer, 2
+			case nestedCalls:
+				part.Terms.Root = JobID{Home: "second"}
+			}
+			thief.RecordGrantService(peer, &grant, false)
+			taken[peer] += tasks
+		}
+		take("second")
+		for range 300 {
+			victim, _ := thief.PickVictim()
+			take(victim.Peer)
+		}
+		if percent := 100 * taken["second"] / (taken["first"] + taken["second"]); percent < c.percent-1 || percent > c.percent+1 {
+			t.Errorf("%s: the thief took %v, want %d %% from the second", c.name, taken, c.percent)
+		}
 	}
 }

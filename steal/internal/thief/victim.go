@@ -30,14 +30,14 @@ func (t *Thief) chooseVictim() (request, bool) {
 // pickVictim picks two random peers from the nearest distance level that is believed to have surplus work, and returns
 // the peer with more work (Mitzenmacher's power of two choices). A peer that has invited this node comes first, once
 // per invitation. Its tasks can start nowhere else, and it would never win against a peer with more work. Beside
-// earlier releases, a farther home node sometimes gets the request; see fartherRival.
+// earlier releases, another home node may get the request; see earlierreleases.go.
 func (t *Thief) pickVictim() (victimInfo, bool) {
 	t.backoffs = slices.DeleteFunc(t.backoffs, func(s peerBackoff) bool { return t.Now >= s.retryAt+minStealBackoff<<maxStealBackoffShift })
 	t.victims = slices.DeleteFunc(t.victims, func(b victimInfo) bool { return t.Now-b.updatedAt > VictimInfoTTL })
 	var near []victimInfo
 	plenty := t.failedTries > 0 && t.knowsLargeSurplus() || t.ExtraAnswerTimeout() > 0
 	for _, b := range t.victims {
-		if b.Surplus <= 0 || b.Peer == t.Config.ID || t.isBackingOff(b.Peer) || plenty && b.hasOnlyPrefetched() {
+		if !t.mayAsk(&b) || plenty && b.hasOnlyPrefetched() {
 			continue
 		}
 		if len(near) > 0 && (b.hasInvited && !near[0].hasInvited || b.hasInvited == near[0].hasInvited && b.Level < near[0].Level) {
@@ -60,10 +60,12 @@ func (t *Thief) pickVictim() (victimInfo, bool) {
 			a = b
 		}
 	}
-	if rival := t.fartherRival(&near[a]); rival != nil {
-		return *rival, true
-	}
-	return near[a], true
+	return *t.balanceEarlierReleases(&near[a]), true
+}
+
+// mayAsk reports whether a peer is believed to have surplus work, and may get a request now.
+func (t *Thief) mayAsk(victim *victimInfo) bool {
+	return victim.Surplus > 0 && victim.Peer != t.Config.ID && !t.isBackingOff(victim.Peer)
 }
 
 // routeToWork returns the next peer to ask for work, and the peer that is believed to have that work. They differ if
