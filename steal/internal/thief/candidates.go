@@ -196,7 +196,10 @@ func (t *Thief) HandleCatchUpInvite(from proto.PeerID, m proto.Invite) {
 	}
 	t.recordInvitation(proto.Candidate{Peer: from, Level: t.Cluster.LevelOf(from), Surplus: min(m.Surplus, time.Hour)})
 	b := t.findVictim(from)
-	b.serviceReport = serviceReport{isHome: true, isBelowShare: true, service: m.Service, isConfined: b.isConfined, weight: b.weight, reportedAt: t.Now}
+	b.serviceReport = serviceReport{
+		isHome: true, isBelowShare: true, service: m.Service, reportedAt: t.Now,
+		isConfined: b.isConfined, weight: b.weight, grantHistory: grantHistory{recentTasks: b.recentTasks, grantedAt: b.grantedAt},
+	}
 	t.nextStealAt = min(t.nextStealAt, t.Now)
 }
 

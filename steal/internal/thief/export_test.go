@@ -28,7 +28,7 @@ func (t *Thief) HandleServiceLimitDecline(p proto.PeerID, s proto.Service) {
 	t.handleServiceLimitDecline(p, s)
 }
 
-func (t *Thief) RecordGrantWithoutService(p proto.PeerID, g *proto.Grant) {
+func (t *Thief) RecordGrantHistory(p proto.PeerID, g *proto.Grant) {
 	t.recordGrantHistory(p, g)
 }
 
@@ -47,3 +47,5 @@ func (t *Thief) CurrentVictim() proto.PeerID { return t.currentVictim }
 func (t *Thief) AskBelow(p proto.PeerID, limit proto.Service) {
 	t.ask(request{victim: p, source: p, serviceLimit: limit})
 }
+
+func (t *Thief) ClearInviterPriority(p proto.PeerID) { t.clearInviterPriority(p) }

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/filchsched/filch/internal/cause"
 	. "github.com/filchsched/filch/steal/core"
 	. "github.com/filchsched/filch/steal/internal/coretest"
 	"github.com/filchsched/filch/steal/internal/proto"
@@ -69,7 +70,7 @@ func TestAThiefDividesItsRequestsBetweenEarlierReleases(t *testing.T) {
 				thief.Thief.UpdateVictims([]Candidate{{Peer: peer, Level: 1, Surplus: time.Minute, Home: true}})
 				continue
 			}
-			thief.Thief.RecordGrantWithoutService(peer, &Grant{Parts: []Part{{Piece: Piece{Job: JobID{Home: home}}}}})
+			thief.Thief.RecordGrantHistory(peer, &Grant{Parts: []Part{{Piece: Piece{Job: JobID{Home: home}}}}})
 		}
 		small := 0
 		for range 100 {
@@ -110,6 +111,7 @@ func TestAThiefBalancesTasksBesideAnEarlierRelease(t *testing.T) {
 		earlier
 		firstRelease // the home of a job is its run, and the node does not announce the job
 		nestedCalls  // no release reports a service for these
+		middle       // nor for tasks that a node grants on
 	)
 	for _, c := range []struct {
 		name          string
@@ -124,9 +126,10 @@ func TestAThiefBalancesTasksBesideAnEarlierRelease(t *testing.T) {
 		{"the first release", firstRelease, current, 1, 50},
 		{"the first release twice", firstRelease, firstRelease, 2, 33},
 		{"both are current", current, current, 2, 0}, // fairVictim compares their services instead
+		{"a middle", middle, current, 2, 0},
 		{"nested calls", nestedCalls, current, 2, 0},
 	} {
-		thief := NewConcert(t, map[PeerID]int{"thief": 0}).Nodes["thief"].Thief
+		thief := NewConcert(t, map[PeerID]int{"thief": 4}).Nodes["thief"].Thief
 		thief.UpdateVictims([]Candidate{
 			{Peer: "first", Level: 1, Surplus: time.Hour, Home: c.first != firstRelease},
 			{Peer: "second", Level: c.levelOfSecond, Surplus: time.Minute, Home: c.second != firstRelease},
@@ -142,7 +145,9 @@ func TestAThiefBalancesTasksBesideAnEarlierRelease(t *testing.T) {
 			case current:
 				grant.Service = proto.EncodeService(1)
 			case firstRelease:
-				part.Job.Home, part.Depth = "the run of "+peer, 2
+				part.Job.Home, part.Depth = "guest", 2
+			case middle:
+				part.Job.Home, part.Depth = "a node that has just joined", 2
 			case nestedCalls:
 				part.Terms.Root = JobID{Home: "second"}
 			}
@@ -156,6 +161,38 @@ func TestAThiefBalancesTasksBesideAnEarlierRelease(t *testing.T) {
 		}
 		if percent := 100 * taken["second"] / (taken["first"] + taken["second"]); percent < c.percent-1 || percent > c.percent+1 {
 			t.Errorf("%s: the thief took %v, want %d %% from the second", c.name, taken, c.percent)
+		}
+	}
+}
+
+// TestBalancingLeavesAnEarlierReleaseItsTurn although it grants many short tasks at once, or another home node fails to
+// grant anything, or keeps inviting the thief.
+func TestBalancingLeavesAnEarlierReleaseItsTurn(t *testing.T) {
+	grantOf := func(home PeerID, tasks uint64, service proto.Service) *Grant {
+		return &Grant{Service: service, Parts: []Part{{Piece: Piece{Job: JobID{Home: home}, Span: Span{Hi: tasks}}, Depth: 1}}}
+	}
+	for _, name := range []string{"short tasks", "silence", "invitation"} {
+		w := NewConcert(t, map[PeerID]int{"thief": 1, "earlier": 0, "other": 0})
+		w.Members()
+		thief := w.Nodes["thief"].Thief
+		thief.UpdateVictims([]Candidate{
+			{Peer: "earlier", Level: 0, Surplus: time.Hour, Home: true},
+			{Peer: "other", Level: 1, Surplus: time.Minute, Home: true},
+		})
+		thief.RecordGrantHistory("earlier", grantOf("earlier", 100, 0))
+		if name == "silence" {
+			thief.BackOff("other", cause.NoAnswer)
+			thief.Now += time.Second // the backoff has ended
+		} else {
+			thief.RecordGrantHistory("other", grantOf("other", 1, 1))
+			thief.RecordGrantHistory("other", grantOf("other", 1, 1))
+		}
+		if name == "invitation" {
+			thief.HandleCatchUpInvite("other", proto.Invite{Surplus: time.Minute, Service: 1})
+			thief.ClearInviterPriority("other") // an invitation comes first once
+		}
+		if victim, _ := thief.PickVictim(); victim.Peer != "earlier" {
+			t.Errorf("%s: the thief asks %q", name, victim.Peer)
 		}
 	}
 }
