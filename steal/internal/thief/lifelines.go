@@ -21,6 +21,9 @@ const (
 	// Otherwise a thief has up to this many lifelines at the nearest level, at each level in between, and at the farthest.
 	// Work thus spreads within a rack first, and still reaches other racks and zones.
 	nearLifelines, middleLifelines, farLifelines = 3, 2, 3
+	// maxMembersForHubs is the largest cluster in which one member may be the lifeline of all others. Each standing offer
+	// keeps a connection open, so larger clusters spread their lifelines evenly.
+	maxMembersForHubs = 32
 	// ExportDelay is how long a victim usually needs to take a child out of a deque. A thief waits for that before it asks
 	// the next lifeline, or a recursion would send it a child from each.
 	ExportDelay = time.Millisecond
@@ -40,12 +43,7 @@ func chooseLifelines(self proto.PeerID, members []proto.Member) []proto.PeerID {
 	if position < 0 || len(members) < 2 {
 		return nil
 	}
-	var byLevel [math.MaxUint8 + 1][]proto.PeerID
-	for k := 1; k < len(members); k++ {
-		m := &members[(position+k)%len(members)]
-		byLevel[m.Level] = append(byLevel[m.Level], m.Peer)
-	}
-	levels := slices.DeleteFunc(byLevel[:], func(peers []proto.PeerID) bool { return len(peers) == 0 })
+	levels := groupByDistance(members, position)
 	if len(levels) == 1 {
 		return atGrowingStrides(levels[0], maxLifelines)
 	}
@@ -55,13 +53,51 @@ func chooseLifelines(self proto.PeerID, members []proto.Member) []proto.PeerID {
 		if k == len(levels)-2 {
 			count = farLifelines
 		}
-		lifelines = append(lifelines, evenlySpaced(peers, count, nearer-1-position%nearer, nearer)...)
+		// If a few distant peers face many neighbours, only some of the neighbours make offers to them.
+		rank := nearer - 1 - position%nearer
+		if len(members) <= maxMembersForHubs || rank < max(len(peers), maxLifelines) {
+			lifelines = append(lifelines, evenlySpaced(peers, count, rank, nearer)...)
+		}
 		nearer += len(peers)
 	}
 	if next := members[(position+1)%len(members)].Peer; !slices.Contains(lifelines, next) {
 		lifelines = append(lifelines, next)
 	}
 	return lifelines
+}
+
+// groupByDistance groups the peers of the member at a position in the ring, nearest first. Beyond maxMembersForHubs it
+// ignores the levels that follow from round trips. A node has measured few of those, and always the one to the member
+// through which it joined, so that member would seem the nearest to everybody.
+func groupByDistance(ring []proto.Member, position int) [][]proto.PeerID {
+	groups := make([][]proto.PeerID, math.MaxUint8+1)
+	for k := 1; k < len(ring); k++ {
+		m := &ring[(position+k)%len(ring)]
+		distance := m.Level
+		if len(ring) > maxMembersForHubs {
+			distance = placeDistance(ring[position].Place, m.Place)
+		}
+		groups[distance] = append(groups[distance], m.Peer)
+	}
+	return slices.DeleteFunc(groups, func(peers []proto.PeerID) bool { return len(peers) == 0 })
+}
+
+// placeDistance compares two values of Member.Place. It returns 3 if their zones differ, 2 if their racks do, 1 if only
+// their hosts do, and otherwise 0.
+func placeDistance(a, b string) uint8 {
+	zoneA, restA, _ := strings.Cut(a, "/")
+	zoneB, restB, _ := strings.Cut(b, "/")
+	rackA, hostA, _ := strings.Cut(restA, "/")
+	rackB, hostB, _ := strings.Cut(restB, "/")
+	switch {
+	case zoneA != zoneB:
+		return 3
+	case rackA != rackB:
+		return 2
+	case hostA != hostB:
+		return 1
+	}
+	return 0
 }
 
 // atGrowingStrides picks up to count peers at exponentially growing strides. The diameter of the resulting graph is about

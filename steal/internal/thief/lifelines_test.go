@@ -137,3 +137,57 @@ func TestLifelinesReachAllMembers(t *testing.T) {
 		}
 	}
 }
+
+// TestNoMemberIsTheLifelineOfMany counts the standing offers that each member gets, because each keeps a connection open.
+func TestNoMemberIsTheLifelineOfMany(t *testing.T) {
+	const rack, zone, remote = 6, 7, 8
+	const maxOffers = 10
+	for name, describe := range map[string]func(viewer, k int) Member{
+		"only the round trip to the first node is measured": func(_, k int) Member {
+			if k == 0 {
+				return Member{Place: "//h0", Level: rack}
+			}
+			return Member{Place: fmt.Sprint("//h", k), Level: remote}
+		},
+		"racks are labelled, and only the first node is measured": func(viewer, k int) Member {
+			m := Member{Place: fmt.Sprintf("/r%d/h%d", k/10, k), Level: remote}
+			if k/10 == viewer/10 {
+				m.Level = rack
+			} else if k == 0 {
+				m.Level = zone
+			}
+			return m
+		},
+		"a laptop is alone in its zone": func(viewer, k int) Member {
+			m := Member{Place: fmt.Sprint("lab/r/h", k), Level: rack}
+			if k == 0 {
+				m.Place = "home//laptop"
+			}
+			if k == 0 || viewer == 0 {
+				m.Level = remote
+			}
+			return m
+		},
+	} {
+		for _, size := range []int{40, 100} {
+			offers := make(map[PeerID]int)
+			for viewer := range size {
+				list := make([]Member, size)
+				for k := range list {
+					list[k] = describe(viewer, k)
+					list[k].Peer = PeerID(fmt.Sprint("p", k))
+				}
+				c := NewNode(Config{ID: list[viewer].Peer, Incarnation: 1}, 0)
+				c.Step(0, Members{List: list})
+				for _, p := range c.Thief.Lifelines() {
+					offers[p]++
+				}
+			}
+			for k := range size {
+				if n := offers[PeerID(fmt.Sprint("p", k))]; n < 1 || n > maxOffers {
+					t.Errorf("%s: member %d of %d is the lifeline of %d others, want 1 to %d", name, k, size, n, maxOffers)
+				}
+			}
+		}
+	}
+}
