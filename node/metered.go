@@ -42,10 +42,17 @@ func meteredProblem(members []gossip.Member) string {
 
 // logMeteredProblems logs each new result of meteredProblem until ctx is done.
 func (n *Node) logMeteredProblems(ctx context.Context) error {
+	changes := n.network.cluster.Watch(ctx)
+	hasSeenMetered := slices.ContainsFunc(n.network.cluster.Members(), func(m gossip.Member) bool { return m.Record.IsMetered() })
 	logged := ""
-	for change := range n.network.cluster.Watch(ctx) {
+	for change := range changes {
 		if change.What&(core.ChangedState|core.ChangedRecord) == 0 {
 			continue
+		}
+		member, _ := n.network.cluster.Member(change.ID)
+		hasSeenMetered = hasSeenMetered || member.Record.IsMetered()
+		if !hasSeenMetered {
+			continue // listing all members at each change would slow down the start of a large cluster
 		}
 		problem := meteredProblem(n.network.cluster.Members())
 		if problem != "" && problem != logged {

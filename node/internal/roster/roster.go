@@ -43,8 +43,9 @@ const (
 	removalLag = time.Minute
 	// refreshInterval is how often the roster is saved and exchanged even if no member has changed.
 	refreshInterval = 6 * time.Hour
-	// settleTime is the shortest time between two updates, because a site that boots changes all the time.
-	settleTime = time.Second
+	// settleTime is the shortest time between two updates, because a site that boots changes all the time. An update
+	// reads and saves every member, so a large cluster waits settleTimePerMember for each, up to maxSettleTime.
+	settleTime, settleTimePerMember, maxSettleTime = time.Second, 200 * time.Millisecond, 15 * time.Second
 )
 
 // Config lists what a Roster needs from its node.
@@ -135,9 +136,13 @@ func (r *Roster) Run(ctx context.Context) error {
 		}
 		isBehind = isBehind || len(peers) == 0 // this node may be the one that is cut off
 		r.save(isDue)
+		pause := settleTime
+		if !isBehind {
+			pause = min(max(settleTime, time.Duration(len(peers))*settleTimePerMember), maxSettleTime)
+		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(settleTime):
+		case <-time.After(pause):
 		}
 		select {
 		case <-ctx.Done():
@@ -264,7 +269,7 @@ func (r *Roster) Remove(ctx context.Context, node string) (found bool) {
 	}
 	r.mu.Unlock()
 	if found {
-		r.Stir()
+		r.save(false)
 		r.exchangeWith(ctx, peers)
 	}
 	return found
