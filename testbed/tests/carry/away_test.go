@@ -276,10 +276,12 @@ func (r *rig) noRoom(t *testing.T) {
 // filledByOthers: another program fills the disk of the home to the last byte while commands run. No task fails, and all goes on when there is room.
 func (r *rig) filledByOthers(t *testing.T, small *nodes.Process) {
 	dir, names := r.inputsOf(t, "filled")
-	for _, name := range names[6:] {
+	// The second three commands may write their results before the disk is full, so more have to follow them.
+	const commands = 12
+	for _, name := range names[commands:] {
 		os.Remove(filepath.Join(dir, name))
 	}
-	names = names[:6]
+	names = names[:commands]
 	job, errs, code := r.run(t, dir, append([]string{"submit", "--carry", "--home", "small", "--max-running", "3", doubling + " && sleep 1", ":::"}, names...)...)
 	if code != 0 {
 		t.Fatalf("exit %d: %s", code, errs)
