@@ -79,7 +79,7 @@ measure_testbed() {
 
 # Simulations run in virtual time, so the machine's speed has no influence on their figures.
 measure_simulations() {
-	make fair decide scale stealing
+	make -k fair decide scale stealing
 	GOSSIP_SIM=1 go test -tags system,nightly ./gossip -count=1 -timeout 0 -v -run TestSimCost
 	go test -tags system,nightly ./node/nodetest -count=1 -v -run Outages -gateway-seeds 10
 	go test ./testbed/sim -count=1 -timeout 0 -v -full -run 'TestASlowMachine|TestALongJob|TestTasksThatMayRunTwice|TestHeavyTails'
