@@ -152,7 +152,7 @@ decide: ## Decide in worlds that drift: how often right, regret, beside simple r
 	$(GO) test ./testbed/decide -count=1 -v
 
 gateways: ## Offload on 200 random gateways in virtual time, beside always local and always remote; FROM is the first seed (three minutes)
-	GOGC=400 $(GO) test ./testbed/benchmarks/gateway/random -count=1 -cpu 1 -timeout 0 -v -gateways 200 -from $(FROM)
+	GOGC=400 $(GO) test -tags system ./testbed/benchmarks/gateway/random -count=1 -cpu 1 -timeout 0 -v -gateways 200 -from $(FROM)
 
 ## Test real nodes
 

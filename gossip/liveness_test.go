@@ -14,6 +14,7 @@ import (
 	"github.com/filchsched/filch/gossip/core"
 	"github.com/filchsched/filch/gossip/memnet"
 	"github.com/filchsched/filch/gossip/transport"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestMissedRefutationIsAskedFor: a node receives nothing for a few seconds, neither answers nor refutations, and suspects
@@ -231,7 +232,7 @@ func TestWhoOnlyDialsFailsWhenItIsGone(t *testing.T) {
 			}
 		}
 		w.await(5*time.Minute, "complete views", (*simNode).complete)
-		time.Sleep(20 * time.Minute)
+		time.Sleep(time.Duration(steady.Rounds(4, 20)) * time.Minute)
 		for _, n := range w.nodes {
 			if s := n.cluster.Stats(); s.Failures != 0 || s.Present != len(w.nodes) {
 				t.Errorf("node %d has live members as failed: %s", n.i, n.picture())

@@ -161,7 +161,8 @@ func Example_middleware() {
 
 // pair starts two members of a cluster in this process. Most programs have only one node.
 func pair(ctx context.Context) (a, b *node.Node) {
-	a, err := node.Start(ctx, node.Config{Listen: []string{"127.0.0.1:0"}, Workers: 1})
+	config := node.Config{Listen: []string{"127.0.0.1:0"}, Workers: 1, DrainTimeout: time.Second}
+	a, err := node.Start(ctx, config)
 	if err != nil {
 		panic(err)
 	}
@@ -169,7 +170,8 @@ func pair(ctx context.Context) (a, b *node.Node) {
 	if err != nil {
 		panic(err)
 	}
-	if b, err = node.Start(ctx, node.Config{Listen: []string{"127.0.0.1:0"}, Join: []string{join}, Workers: 1}); err != nil {
+	config.Join = []string{join}
+	if b, err = node.Start(ctx, config); err != nil {
 		panic(err)
 	}
 	return a, b

@@ -13,6 +13,7 @@ import (
 
 	"github.com/filchsched/filch/cmd/filch/compose"
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestHelpListsEachFlagOnce, and each verb, below the heading that was chosen for it.
@@ -78,7 +79,7 @@ func TestHelpIsWrapped(t *testing.T) {
 	t.Parallel()
 	var check func(c *cobra.Command)
 	check = func(c *cobra.Command) {
-		for width := 40; width <= maxHelpWidth; width += 7 {
+		for width := 40; width <= maxHelpWidth; width += steady.Rounds(29, 7) {
 			checkHelpLayout(t, c, helpText(c, width, true), width)
 		}
 		for line := range strings.SplitSeq(helpText(c, defaultHelpWidth, true), "\n") {

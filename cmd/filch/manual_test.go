@@ -24,7 +24,7 @@ var (
 func TestTheGuideQuotesRealVerbsAndFlags(t *testing.T) {
 	t.Parallel()
 	pages, _ := filepath.Glob("../../docs/guide/*.md")
-	checked := 0
+	checked := make(map[string]bool)
 	for _, page := range append(pages, "../../README.md") {
 		text, err := os.ReadFile(page)
 		if err != nil {
@@ -32,15 +32,18 @@ func TestTheGuideQuotesRealVerbsAndFlags(t *testing.T) {
 		}
 		for _, span := range codeSpan.FindAllStringSubmatch(fencedBlock.ReplaceAllString(string(text), ""), -1) {
 			for command := range strings.SplitSeq(span[1], " && ") {
-				checked++
+				if checked[command] {
+					continue
+				}
+				checked[command] = true
 				if err := checkQuotation(strings.Fields(command)); err != nil {
 					t.Errorf("%s: `%s`: %v", page, span[1], err)
 				}
 			}
 		}
 	}
-	if checked < 200 {
-		t.Errorf("only %d quotations were found", checked)
+	if len(checked) < 200 {
+		t.Errorf("only %d quotations were found", len(checked))
 	}
 	for _, wrong := range []string{"filch stats", "filch testbed start", "filch jobs --every", "filch help runs", "--carry --fast", "-Z"} {
 		if checkQuotation(strings.Fields(wrong)) == nil {

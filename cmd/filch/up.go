@@ -119,7 +119,7 @@ func runNode(ctx context.Context, o *upOptions, cmd *cobra.Command) error {
 	ctx, stop := cli.SignalContext(ctx)
 	defer stop()
 	config.ShareCores = true // tasks may use all cores, because Tune adds a processor for the network
-	processors.Tune(&config, cmp.Or(config.Workers, cli.UsableCPUs()))
+	config.OnBusy = processors.Tune(cmp.Or(config.Workers, cli.UsableCPUs()))
 	if config.Labels[cli.LabelBattery] == "" && hasBattery(powerSupplyDir) {
 		config.Labels = withLabel(config.Labels, cli.LabelBattery, "yes")
 	}

@@ -117,7 +117,7 @@ func within(t *testing.T, what string, got, model, share float64) {
 // of the cluster.
 func TestIdleCostIsTheModels(t *testing.T) {
 	for _, n := range sizes {
-		if testing.Short() && n > 50 {
+		if fewClusters() && n > 50 {
 			continue
 		}
 		w := quiet(t, n, 7)

@@ -145,6 +145,7 @@ func checkSum(t testing.TB, f node.File) {
 }
 
 func TestFilesAreReadInAnyOrder(t *testing.T) {
+	t.Parallel()
 	c := nodetest.Start(t, 2)
 	var b bytes.Buffer
 	z := zip.NewWriter(&b)

@@ -23,7 +23,15 @@ func TestEveryEventIsSimulated(t *testing.T) {
 	if !missing["Tick"] {
 		t.Fatal("the source has no method Tick.event; if the marker method was renamed, update declaredEvents")
 	}
-	for seed := uint64(1); seed <= 100 && len(missing) > 0; seed++ {
+	// The first seeds send the rarest events, so the search usually ends early.
+	seeds := []uint64{18, 10, 6, 4, 2}
+	for seed := range uint64(100) {
+		seeds = append(seeds, seed+1)
+	}
+	for _, seed := range seeds {
+		if len(missing) == 0 {
+			break
+		}
 		worlds := []*world{newRunsWorld(seed, false, false), newWorld(seed, false)}
 		for _, theme := range themes {
 			worlds = append(worlds, newWorld(seed, false, theme...))

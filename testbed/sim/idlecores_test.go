@@ -10,13 +10,14 @@ import (
 	"github.com/filchsched/filch/exec/task"
 	gossipcore "github.com/filchsched/filch/gossip/core"
 	"github.com/filchsched/filch/steal/core"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestNobodyWaitsWithoutAReason runs many jobs in a row on one cluster of unequal machines, so that each job meets the
 // offers, speeds and backoffs that earlier jobs have left. No task may wait beside an idle core without a true reason.
 func TestNobodyWaitsWithoutAReason(t *testing.T) {
 	t.Parallel()
-	runSeries(t, uint64(max(50, *flagSeeds/20)), newSeriesWorld)
+	runSeries(t, uint64(max(steady.Rounds(15, 50), *flagSeeds/20)), newSeriesWorld)
 }
 
 // TestNoCarriedCommandWaitsWithoutAReason adds carried jobs to such series, with cold peers, stalled commands and

@@ -33,6 +33,7 @@ const settled = 20 * time.Second
 func TestScale(t *testing.T) {
 	nodes, tasks := *flagNodes, *flagTasks
 	if nodes == 0 {
+		t.Parallel()
 		nodes, tasks = 100, 10_000
 	}
 	for _, c := range []struct {

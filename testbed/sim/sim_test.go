@@ -19,7 +19,7 @@ import (
 )
 
 var (
-	flagSeeds = flag.Int("seeds", steady.Rounds(50, 150), "how many seeds TestSimulation runs")
+	flagSeeds = flag.Int("seeds", steady.Rounds(12, 150), "how many seeds TestSimulation runs")
 	flagFrom  = flag.Uint64("from", 1, "the first of them")
 	flagTheme = flag.String("theme", "", "the theme of TestSimulation; empty for any trouble")
 	flagSeed  = flag.Uint64("seed", 0, "run this one only, and print everything that happens")
@@ -57,7 +57,7 @@ func TestThemes(t *testing.T) {
 
 // TestPatientWorlds runs a few worlds of each kind with commands that wait for silent nodes.
 func TestPatientWorlds(t *testing.T) {
-	for seed := uint64(firstPatientSeed); seed < firstPatientSeed+uint64(*flagSeeds/10); seed++ {
+	for seed := uint64(firstPatientSeed); seed < firstPatientSeed+uint64(max(1, *flagSeeds/10)); seed++ {
 		for _, theme := range append(slices.Sorted(maps.Keys(themes)), "") {
 			if why := newWorld(seed, false, themes[theme]...).playWithinMemory(); why != "" {
 				t.Fatalf("seed %d: %s\nagain: go test ./testbed/sim -run TestSimulation -seed %d -theme %q", seed, why, seed, theme)
@@ -284,7 +284,7 @@ func TestWorkSpreads(t *testing.T) {
 func TestNobodySleepsBesideWork(t *testing.T) {
 	t.Parallel()
 	worst := time.Duration(0)
-	first, last := uint64(1), uint64(max(steady.Rounds(7, 20), *flagSeeds/100))
+	first, last := uint64(1), uint64(max(steady.Rounds(2, 20), *flagSeeds/100))
 	if *flagSeed != 0 {
 		first, last = *flagSeed, *flagSeed
 	}

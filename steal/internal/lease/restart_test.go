@@ -8,6 +8,7 @@ import (
 	. "github.com/filchsched/filch/steal/core"
 	. "github.com/filchsched/filch/steal/internal/coretest"
 	"github.com/filchsched/filch/steal/internal/lease"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // between are the frames of two peers, either way.
@@ -138,7 +139,7 @@ func TestARestartedHomeKeepsWaitingForWhatItAdopts(t *testing.T) {
 	}
 }
 
-// TestOutcomesOfDurableJobsWaitForTheirHome: it is away for days, or says goodbye and comes back. Nothing runs a second time.
+// TestOutcomesOfDurableJobsWaitForTheirHome: it is away for over a day, or says goodbye and comes back. Nothing runs a second time.
 func TestOutcomesOfDurableJobsWaitForTheirHome(t *testing.T) {
 	for _, leaves := range []bool{false, true} {
 		for _, terms := range []Terms{
@@ -165,7 +166,7 @@ func TestOutcomesOfDurableJobsWaitForTheirHome(t *testing.T) {
 			if !terms.NeedsFencing() {
 				w.Done("peer", time.Hour)
 			}
-			w.Pass(3 * 24 * time.Hour)
+			w.Pass(time.Duration(steady.Rounds(25, 3*24)) * time.Hour)
 			if w.Nodes["peer"].Held() > 0 {
 				t.Errorf("%s: the end of the peer would wait for its home", terms.Name)
 			}

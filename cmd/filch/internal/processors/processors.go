@@ -14,21 +14,22 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/proc"
-	"github.com/filchsched/filch/node"
 )
 
 // idleDelay is how long a node stays idle before it gives up its processors. Each change stops all goroutines for a
 // moment, so it should not happen between the commands of a script.
 const idleDelay = 10 * time.Second
 
-// Tune prepares the Go runtime for a node with the given configuration and number of workers. While the node has work,
+// Tune prepares the Go runtime for a node with the given number of workers. While the node has work,
 // GOMAXPROCS is one more than the number of workers. Otherwise busy workers would starve the network goroutines, and
-// peers would declare the node failed. GOMAXPROCS in the environment takes precedence.
-func Tune(config *node.Config, workers int) {
+// peers would declare the node failed. GOMAXPROCS in the environment takes precedence. Tune returns the function for
+// node.Config.OnBusy, which may be nil.
+func Tune(workers int) (onBusy func(busy bool)) {
 	proc.RelaxTimers()
-	if os.Getenv("GOMAXPROCS") == "" {
-		config.OnBusy = govern(workers+1, proc.SetMaxProcs).setBusy
+	if os.Getenv("GOMAXPROCS") != "" {
+		return nil
 	}
+	return govern(workers+1, proc.SetMaxProcs).setBusy
 }
 
 // A governor sets GOMAXPROCS to 1 while a node is idle. It is safe for concurrent use.
