@@ -66,7 +66,7 @@ func (r *Roster) answer(_ context.Context, _ core.PeerID, s steal.Stream) error 
 	}
 	r.update()
 	r.Stir()
-	defer r.save(false) // the peer may have named a removal, and Run may be in a long pause
+	defer r.save(false) // the peer may have named a removal, and Run may delay its next save
 	return r.send(s)
 }
 

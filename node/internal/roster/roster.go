@@ -43,9 +43,10 @@ const (
 	removalLag = time.Minute
 	// refreshInterval is how often the roster is saved and exchanged even if no member has changed.
 	refreshInterval = 6 * time.Hour
-	// settleTime is the shortest time between two updates, because a site that boots changes all the time. An update
-	// reads and saves every member, so a large cluster waits settleTimePerMember for each, up to maxSettleTime.
-	settleTime, settleTimePerMember, maxSettleTime = time.Second, 200 * time.Millisecond, 15 * time.Second
+	// settleTime is the shortest time between two updates, because a site that boots changes all the time.
+	settleTime = time.Second
+	// The file lists every member, so Run pauses between two saves for savePausePerMember each, up to maxSavePause.
+	savePausePerMember, maxSavePause = 200 * time.Millisecond, 15 * time.Second
 )
 
 // Config lists what a Roster needs from its node.
@@ -128,6 +129,7 @@ func (r *Roster) Run(ctx context.Context) error {
 	refresh := time.NewTicker(refreshInterval)
 	defer refresh.Stop()
 	endFirstExchange := sync.OnceFunc(func() { close(r.exchanged) })
+	var savePause <-chan time.Time // nil unless the file was saved a moment ago
 	for isBehind, isDue := true, false; ctx.Err() == nil; {
 		peers := exchangePartners(r.update())
 		if isBehind && len(peers) > 0 {
@@ -135,19 +137,19 @@ func (r *Roster) Run(ctx context.Context) error {
 			endFirstExchange()
 		}
 		isBehind = isBehind || len(peers) == 0 // this node may be the one that is cut off
-		r.save(isDue)
-		pause := settleTime
-		if !isBehind {
-			pause = min(max(settleTime, time.Duration(len(peers))*settleTimePerMember), maxSettleTime)
+		if maySave := isDue || savePause == nil; maySave && r.save(isDue) {
+			savePause = time.After(min(time.Duration(len(peers))*savePausePerMember, maxSavePause))
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(pause):
+		case <-time.After(settleTime):
 		}
 		select {
 		case <-ctx.Done():
 		case <-r.changed:
 			isDue = false
+		case <-savePause:
+			savePause, isDue = nil, false
 		case <-refresh.C:
 			isBehind, isDue = true, true
 		}
@@ -207,8 +209,9 @@ func (r *Roster) entries(wanted func(*entry) bool) (all []entry) {
 	return all
 }
 
-// save writes the file if the roster has changed. With always, it also does so if only times have changed.
-func (r *Roster) save(always bool) {
+// save writes the file if the roster has changed. With always, it also does so if only times have changed. It
+// reports whether it has tried to write.
+func (r *Roster) save(always bool) bool {
 	r.saveMu.Lock()
 	defer r.saveMu.Unlock()
 	r.mu.Lock()
@@ -216,7 +219,7 @@ func (r *Roster) save(always bool) {
 	r.isDirty = false
 	r.mu.Unlock()
 	if !isDue || r.config.File == "" {
-		return
+		return false
 	}
 	text, err := json.Marshal(r.entries(func(*entry) bool { return true }))
 	if err == nil {
@@ -225,6 +228,7 @@ func (r *Roster) save(always bool) {
 	if err != nil {
 		r.config.Log.Warn("cannot save the list of members, so after a restart --each may miss those that are away", "err", err)
 	}
+	return true
 }
 
 // Members returns the members that are present, and those of the roster that are away. For the latter, Gone is the time
