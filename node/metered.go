@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/filchsched/filch/gossip"
 	"github.com/filchsched/filch/gossip/core"
@@ -40,25 +41,30 @@ func meteredProblem(members []gossip.Member) string {
 	return ""
 }
 
+// meteredCheckDelay is how long logMeteredProblems collects changes. Listing all members at each change would slow down
+// the start of a large cluster.
+const meteredCheckDelay = 5 * time.Second
+
 // logMeteredProblems logs each new result of meteredProblem until ctx is done.
 func (n *Node) logMeteredProblems(ctx context.Context) error {
 	changes := n.network.cluster.Watch(ctx)
-	hasSeenMetered := slices.ContainsFunc(n.network.cluster.Members(), func(m gossip.Member) bool { return m.Record.IsMetered() })
+	check := time.After(meteredCheckDelay) // nil while no member has changed
 	logged := ""
-	for change := range changes {
-		if change.What&(core.ChangedState|core.ChangedRecord) == 0 {
-			continue
+	for {
+		select {
+		case change, isOpen := <-changes:
+			if !isOpen {
+				return nil
+			}
+			if check == nil && change.What&(core.ChangedState|core.ChangedRecord) != 0 {
+				check = time.After(meteredCheckDelay)
+			}
+		case <-check:
+			problem := meteredProblem(n.network.cluster.Members())
+			if problem != "" && problem != logged {
+				n.log.Warn(problem)
+			}
+			check, logged = nil, problem
 		}
-		member, _ := n.network.cluster.Member(change.ID)
-		hasSeenMetered = hasSeenMetered || member.Record.IsMetered()
-		if !hasSeenMetered {
-			continue // listing all members at each change would slow down the start of a large cluster
-		}
-		problem := meteredProblem(n.network.cluster.Members())
-		if problem != "" && problem != logged {
-			n.log.Warn(problem)
-		}
-		logged = problem
 	}
-	return nil
 }
