@@ -33,7 +33,12 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/filchsched/filch/internal/compress"
 )
+
+// Nodes compress their results on a slow link, and each World of a test program may be in a bubble of its own.
+func init() { compress.Preload() }
 
 // World is a network of nodes. It may be used concurrently.
 type World struct {

@@ -25,13 +25,9 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/filchsched/filch/gossip/memnet"
-	"github.com/filchsched/filch/internal/compress"
 	"github.com/filchsched/filch/node"
 	"github.com/filchsched/filch/node/internal/inmemory"
 )
-
-// Results are compressed on a slow link, and the tests of one program may each have a bubble.
-func init() { compress.Preload() }
 
 // A Cluster is a set of in-memory nodes that form one cluster. Its methods may be called concurrently.
 type Cluster struct {
