@@ -46,14 +46,18 @@ func TestOffloadReportsWhereAndWhy(t *testing.T) {
 	})
 }
 
-// TestOffloadHasABudgetForDuplicates makes many calls overdue at once on every allowed node.
+// TestOffloadHasABudgetForDuplicates makes many calls overdue at once by slowing down the fastest peer. Hard inputs would
+// also delay a trial on the other peer, and a peer with an overdue call gets no duplicates.
 func TestOffloadHasABudgetForDuplicates(t *testing.T) {
 	manyCores := func(_ int, c *node.Config) { c.Workers = 64 }
 	withGateway(t, 3, func(t *testing.T, g *gateway) {
-		burst := func(call caller) (duplicates int) {
+		burst := func(detect node.Func[frame, string], avoided string) (duplicates int) {
+			call := g.offloading(detect, 0, node.Avoid(avoided))
+			g.setTime(detect, 2, 2*peerTime)
 			g.film(2*time.Second, call)
 			g.frames.Wait()
-			shots := g.burst(60, 10, call)
+			g.setTime(detect, 1, 10*peerTime)
+			shots := g.burst(60, 1, call)
 			for _, s := range shots {
 				duplicates += s.placement.Duplicates
 			}
@@ -62,10 +66,10 @@ func TestOffloadHasABudgetForDuplicates(t *testing.T) {
 			}
 			return duplicates
 		}
-		if got := burst(g.offloading(detectFaces, 0, node.Avoid("n0"))); got < 5 || got > 11 {
+		if got := burst(detectFaces, "n0"); got < 5 || got > 11 {
 			t.Errorf("%d duplicates on peers, want the reserve of ten", got)
 		}
-		if got := burst(g.offloading(detectCars, 0, node.Avoid("n2"))); got < 50 {
+		if got := burst(detectCars, "n2"); got < 50 {
 			t.Errorf("%d duplicates on idle local cores, which need no budget; want about 60", got)
 		}
 	}, manyCores)
