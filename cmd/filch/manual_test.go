@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/spf13/cobra"
@@ -52,13 +53,16 @@ func TestTheGuideQuotesRealVerbsAndFlags(t *testing.T) {
 	}
 }
 
+// unparsedRootCmd returns a shared tree of commands, in which flags are only looked up.
+var unparsedRootCmd = sync.OnceValue(func() *cobra.Command { return newRootCmd() })
+
 // checkQuotation returns an error if the words begin with "filch" or a flag, and name a verb or a flag that does not exist.
 func checkQuotation(words []string) error {
 	switch {
 	case len(words) == 0:
 		return nil
 	case strings.HasPrefix(words[0], "-"):
-		root := newRootCmd()
+		root := unparsedRootCmd()
 		for _, word := range words {
 			if isFlag(word) && !slices.Contains(foreignFlags, word) && !anyCommandHasFlag(root, word) {
 				return fmt.Errorf("no command has the flag %s", word)

@@ -41,7 +41,7 @@ func playLocally(t *testing.T, seed uint64) *History {
 // operations known, and with that order hidden as it is for remote commands.
 func TestOracleAcceptsLocalRuns(t *testing.T) {
 	defer syscall.Umask(syscall.Umask(0o022))
-	for seed := range uint64(steady.Rounds(100, 300)) {
+	for seed := range uint64(steady.Rounds(25, 300)) {
 		h := playLocally(t, seed)
 		if verdict, err := Judge(h); err != nil || verdict != Local {
 			t.Fatalf("seed %d: verdict %d, error %v\n%v", seed, verdict, err, h)

@@ -15,7 +15,7 @@ func TestWorkGoesWhereItsFilesAre(t *testing.T) {
 	var took [2]time.Duration
 	for k, blind := range []bool{true, false} {
 		s := atScale(20)
-		s.checkInvariants = steady.Rounds(0, 1) == 1 // the checks take most of the time
+		s.checkInvariants = steady.IsCI() // the checks take most of the time
 		p := newScaleWorld(s)
 		f := newInputFiles(400, 20<<20, blind)
 		var loads []*workload

@@ -60,6 +60,7 @@ func (p *scaleWorld) againstCentral(t *testing.T, loads []*workload) (median, p9
 // simulated nodes at 90 % load, they may take at most 1.15 times as long.
 func TestShortJobsBesideHugeOnes(t *testing.T) {
 	t.Parallel()
+	skipInQuickRun(t)
 	s := fairShape(32)
 	p := newScaleWorld(s)
 	loads := p.planShortBesideHuge(sized(160*time.Second, 600*time.Second), everyNth(1, s.nodes))
@@ -75,6 +76,7 @@ func TestShortJobsBesideHugeOnes(t *testing.T) {
 // than double that traffic.
 func TestSmallHomeNodesStayInTheirRacks(t *testing.T) {
 	t.Parallel()
+	skipInQuickRun(t)
 	homes := everyNth(2, 200)
 	for _, c := range []struct {
 		name     string
@@ -161,4 +163,10 @@ func central(loads []*workload, cores int) []time.Duration {
 			return took
 		}
 	}
+}
+
+// skipInQuickRun leaves a test to CI and to "make fair", because its figures mean nothing in a smaller or shorter world.
+func skipInQuickRun(t *testing.T) {
+	t.Helper()
+	steady.OnRequest(t, *flagFull || steady.IsCI(), "set CI=true, or run make fair")
 }

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"github.com/filchsched/filch/testbed/steady"
 	"math"
 	"slices"
 	"testing"
@@ -162,6 +163,8 @@ func forEachUnequalCase(base unequalCase, withSlowHomes bool, f func(unequalCase
 		counts = []uint64{2, 3, 4, 5, 7, 10, 15, 25, 40, 70, 100, 300, 1000}
 		lengths, latencies = []time.Duration{time.Second, 6 * time.Second, time.Minute}, []time.Duration{0, 2500 * time.Microsecond}
 	}
+	// A quick run tries every third case. Since there are four counts, it still meets each count and each cluster.
+	stride := uint64(sized(steady.Rounds(3, 1), 1))
 	for _, slowdown := range []float64{2, 5, 20} {
 		clusters, slowHomes := unequalClusters(slowdown)
 		if withSlowHomes {
@@ -172,6 +175,9 @@ func forEachUnequalCase(base unequalCase, withSlowHomes bool, f func(unequalCase
 				for _, base.mean = range lengths {
 					for _, base.latency = range latencies {
 						base.seed++
+						if base.seed%stride != 0 {
+							continue
+						}
 						if base.mean < time.Minute || base.tasks <= 15 { // heartbeats make long jobs slow to simulate
 							f(base)
 						}

@@ -100,9 +100,12 @@ func ComputingTests(m *testing.M) *testing.M {
 	return Tests(m)
 }
 
+// IsCI reports whether CI=true is set, which asks for the cases that are too slow for a plain "go test".
+func IsCI() bool { return os.Getenv("CI") == "true" }
+
 // Rounds returns how many seeds or cases a test should try: all if CI=true is set, and few otherwise.
 func Rounds(few, all int) int {
-	if os.Getenv("CI") == "true" {
+	if IsCI() {
 		return all
 	}
 	return few

@@ -7,7 +7,7 @@ import (
 	"github.com/filchsched/filch/testbed/steady"
 )
 
-func TestMain(m *testing.M) { steady.Tests(m).Run() }
+func TestMain(m *testing.M) { steady.ComputingTests(m).Run() }
 
 func checkBound(t *testing.T, flags string) (states int, err error) {
 	t.Helper()

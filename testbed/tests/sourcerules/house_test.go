@@ -128,7 +128,7 @@ func leftOut(name string) bool {
 	return name == "testdata" || name == "vendor" || strings.HasPrefix(name, ".") || strings.HasPrefix(name, "_")
 }
 
-func TestMain(m *testing.M) { steady.Tests(m).Run() }
+func TestMain(m *testing.M) { steady.ComputingTests(m).Run() }
 
 func TestHouse(t *testing.T) {
 	h, err := readHouse(repositoryRoot)
