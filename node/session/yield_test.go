@@ -3,6 +3,7 @@ package session
 import (
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
@@ -54,6 +55,10 @@ func (m *mild) end(i uint64, s task.State) {
 
 // TestARunGivesBackWhatItsCommandsHold: its node has it stop a command for another tenant's core, and end one for memory.
 func TestARunGivesBackWhatItsCommandsHold(t *testing.T) {
+	synctest.Test(t, testARunGivesBackWhatItsCommandsHold)
+}
+
+func testARunGivesBackWhatItsCommandsHold(t *testing.T) {
 	s := newServerOf(t, core.Config{Cores: 2, Memory: 100})
 	terms := termsOf(2)
 	terms.Over = false

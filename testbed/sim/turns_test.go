@@ -12,6 +12,7 @@ import (
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal/core"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // endless is more tasks than any test finishes.
@@ -112,6 +113,7 @@ func TestScarceResourcesAreSharedFairly(t *testing.T) {
 	}
 	for name, s := range all {
 		t.Run(name, func(t *testing.T) {
+			steady.OnRequest(t, name != "ten times the size" || steady.IsCI(), "set CI=true")
 			l := startLab(t, s.nodes...)
 			if name == "a slow link" {
 				l.latency = 100 * time.Millisecond

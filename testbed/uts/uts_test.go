@@ -62,6 +62,7 @@ func TestPublishedTreesHaveExactCounts(t *testing.T) {
 				t.Skip("takes half a second")
 			}
 			steady.OnRequest(t, !strings.HasSuffix(tree.Name, "L") || *long, "give -long for this tree of about 100 million nodes")
+			steady.OnRequest(t, tree.Name == "T1" || steady.IsCI() || *long, "set CI=true")
 			if got := mustParse(t, tree.Name).Search(); got != tree.Count {
 				t.Errorf("%s found %+v, want %+v", tree.Flags, got, tree.Count)
 			}

@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/filchsched/filch/exec/view"
@@ -104,7 +105,10 @@ func (l *laptop) snapshot(t *testing.T) *folder.Folder {
 
 // TestASnapshotHasTheProjectAndNothingElse: what is not in it is neither missing nor replaced, as long as the machine is off.
 func TestASnapshotHasTheProjectAndNothingElse(t *testing.T) {
-	t.Parallel()
+	synctest.Test(t, testASnapshotHasTheProjectAndNothingElse)
+}
+
+func testASnapshotHasTheProjectAndNothingElse(t *testing.T) {
 	l := newLaptop(t, map[string]string{"project/in": "input", "project/d/more": strings.Repeat("x", 5<<20), "project/.env": "SECRET=1", "notes": "private"})
 	f := l.snapshot(t)
 	o, _, _ := seenBy(t, f)
@@ -148,7 +152,10 @@ func TestASnapshotHasTheProjectAndNothingElse(t *testing.T) {
 
 // TestASnapshotGrowsWhileItsMachineIsThere: what the machine gives out comes when a command needs it, and what it withholds does not.
 func TestASnapshotGrowsWhileItsMachineIsThere(t *testing.T) {
-	t.Parallel()
+	synctest.Test(t, testASnapshotGrowsWhileItsMachineIsThere)
+}
+
+func testASnapshotGrowsWhileItsMachineIsThere(t *testing.T) {
 	l := newLaptop(t, map[string]string{"project/in": "input", ".local/lib/tool/a": "text", ".local/lib/tool/b": "more", "notes": "private"})
 	f := l.snapshot(t)
 	o, _, _ := seenBy(t, f)
