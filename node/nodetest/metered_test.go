@@ -46,3 +46,14 @@ func TestAMeteredNodeRunsAndOffloadsCalls(t *testing.T) {
 		}
 	})
 }
+
+func TestAClusterOfOnlyMeteredNodesIsLoggedOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log nodeLog
+		c := nodetest.Start(t, 1, log.attach, func(_ int, config *node.Config) { config.Metered = true })
+		time.Sleep(time.Minute) // the first check finds no problem
+		c.Add()
+		time.Sleep(time.Minute)
+		log.wantOnce(t, "because all running nodes are metered")
+	})
+}
