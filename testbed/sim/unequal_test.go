@@ -2,11 +2,12 @@ package sim
 
 import (
 	"fmt"
-	"github.com/filchsched/filch/testbed/steady"
 	"math"
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // This file measures jobs on clusters of unequal machines (make unequal). No node announces a speed, so a speed is

@@ -54,7 +54,7 @@ func TestShortTreesHaveExactCounts(t *testing.T) {
 }
 
 // TestPublishedTreesHaveExactCounts covers every type and, with the small
-// trees, every shape but ExpDec, which has no published tree.
+// trees, every shape but ExpDec, which has no published tree. Without CI=true, it searches only T1.
 func TestPublishedTreesHaveExactCounts(t *testing.T) {
 	for _, tree := range published {
 		t.Run(tree.Name, func(t *testing.T) {

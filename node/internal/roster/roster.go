@@ -45,7 +45,7 @@ const (
 	refreshInterval = 6 * time.Hour
 	// settleTime is the shortest time between two updates, because a site that boots changes all the time.
 	settleTime = time.Second
-	// The file lists every member, so Run pauses between two saves for savePausePerMember each, up to maxSavePause.
+	// The file lists every member, so the pause between two saves grows with their number, up to maxSavePause.
 	savePausePerMember, maxSavePause = 200 * time.Millisecond, 15 * time.Second
 )
 
