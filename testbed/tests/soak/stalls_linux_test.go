@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/filchsched/filch/node/control"
 )
 
 const (
@@ -67,10 +69,21 @@ func (j *job) explain(ctx context.Context) (story string, losses int) {
 		}
 		story += fmt.Sprintf("task %d: %s\n\t%s\n", index, explanation.State, strings.Join(explanation.Story, "\n\t"))
 		for _, account := range explanation.Accounts {
-			losses = max(losses, account.Losses)
+			losses = max(losses, countLostNodes(account))
 		}
 	}
 	return story, losses
+}
+
+// countLostNodes returns how often a task was lost with its node. Account.Losses has only the losses that count towards
+// the crash limit, which excludes the first loss and attempts that never started.
+func countLostNodes(account control.Account) (count int) {
+	for _, event := range account.Events {
+		if event.What == "ended at" && strings.HasPrefix(event.Why, "lost") {
+			count++
+		}
+	}
+	return count
 }
 
 // findAtHome returns filch's ID of the job, or "", and the number of its first task.
