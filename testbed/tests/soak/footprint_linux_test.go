@@ -9,9 +9,11 @@ import (
 )
 
 const (
-	startUpTime = 15 * time.Second // a new cluster gossips more than an idle one
+	startUpTime = 35 * time.Second // a new cluster gossips more than an idle one
 	settleTime  = 3 * time.Minute  // for idle processes, connections and memory to be released
-	idleWindow  = 20 * time.Second // the time over which idle CPU is measured
+	// idleWindow is the time over which idle CPU is measured. Go forces a garbage collection every two minutes, which a
+	// shorter window would either miss or count several times too high.
+	idleWindow = 2 * time.Minute
 )
 
 // A quantity is a row of the final table.
@@ -52,6 +54,10 @@ func (s *soak) measureSize(m *machine) footprint {
 
 // measureIdle returns the footprints of the idle nodes, by name.
 func (s *soak) measureIdle() map[string]footprint {
+	footprints := make(map[string]footprint)
+	for _, m := range s.machines {
+		footprints[m.Name] = s.measureSize(m)
+	}
 	processes := readProcesses()
 	before, used := make(map[int]time.Duration), make(map[int]time.Duration)
 	for _, process := range processes {
@@ -61,9 +67,7 @@ func (s *soak) measureIdle() map[string]footprint {
 	for pid := range before {
 		used[pid] = max(0, cpuTime(pid)-before[pid]) // the process may have ended
 	}
-	footprints := make(map[string]footprint)
 	for _, m := range s.machines {
-		footprints[m.Name] = s.measureSize(m)
 		for _, pid := range processes.family(m) {
 			footprints[m.Name][idleCPU] += 1000 * used[pid].Seconds() / idleWindow.Seconds()
 		}
