@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"testing"
 	"time"
 
 	"github.com/filchsched/filch/node/control"
@@ -101,4 +102,18 @@ func (j *job) findAtHome(ctx context.Context) (id string, firstTask int) {
 		}
 	}
 	return "", 0
+}
+
+func TestOnlyLostNodesExtendTheWait(t *testing.T) {
+	account := control.Account{Losses: 1, Events: []control.Incident{
+		{What: "granted to"},
+		{What: "ended at", Why: "lost"},
+		{What: "ended at", Why: "returned: cordoned"},
+		{What: "failed at", Why: "lost its input"},
+		{What: "ended at", Why: "lost"},
+		{What: "ended at", Why: "with its outcome"},
+	}}
+	if got := countLostNodes(account); got != 2 {
+		t.Errorf("the task has lost %d nodes, want 2", got)
+	}
 }
