@@ -5,7 +5,6 @@ import (
 	"errors"
 	"math"
 	"math/rand/v2"
-	"os"
 	"runtime"
 	"slices"
 	"sync"
@@ -175,7 +174,7 @@ func TestTooDeepIsAnError(t *testing.T) {
 		"plain calls that spawn": bottomlessPlain,
 	} {
 		t.Run(name, func(t *testing.T) {
-			steady.OnRequest(t, f == bottomless || os.Getenv("CI") == "true", "set CI=true; each case fills a stack of hundreds of megabytes")
+			steady.OnRequest(t, f == bottomless || steady.IsCI(), "set CI=true; each case fills a stack of hundreds of megabytes")
 			e := newEngine(t, Config{Workers: 1})
 			j := open(t, e, JobConfig{})
 			if _, err := f.Call(t.Context(), j, 0); !errors.Is(err, ErrTooDeep) {

@@ -36,7 +36,7 @@ func TestACrashIsNoCountOfFailures(t *testing.T) {
 func TestManyLines(t *testing.T) {
 	t.Parallel()
 	dry, wet := 100_000, 500
-	if os.Getenv("CI") == "true" && !testing.Short() { // under the race detector each start takes many times as long
+	if steady.IsCI() && !testing.Short() { // under the race detector each start takes many times as long
 		wet = 2000
 	}
 	for _, c := range []struct {
@@ -279,7 +279,7 @@ func TestEmptyCommand(t *testing.T) {
 
 // inTurn reports whether the row with this index of a long table runs, each of which starts filch several times: one in so many, or all of
 // them with CI=true.
-func inTurn(index, oneIn int) bool { return index%oneIn == 0 || os.Getenv("CI") == "true" }
+func inTurn(index, oneIn int) bool { return index%oneIn == 0 || steady.IsCI() }
 
 // aboutProcesses skips a test with -short, which the race detector is run with: the test is about what becomes of other processes, and
 // there each start of one takes many times as long.

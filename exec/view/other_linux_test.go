@@ -118,7 +118,7 @@ func TestAnOrdinaryUserHasViews(t *testing.T) {
 		}
 	}
 	for i, j := range jobs {
-		if !j.root && (i%4 == 0 || os.Getenv("CI") == "true") {
+		if !j.root && (i%4 == 0 || steady.IsCI()) {
 			t.Run(j.name, func(t *testing.T) {
 				j.compare(t, local, far, func(script string) end {
 					if e := o.see(t, script); e.Needs == "" {

@@ -59,7 +59,7 @@ func TestTwentyDriversOnASimulatedNetwork(t *testing.T) {
 	seeds := []uint64{1, 2}
 	if s, err := strconv.ParseUint(os.Getenv("STEALNET_SEED"), 10, 64); err == nil {
 		seeds = []uint64{s}
-	} else if testing.Short() || os.Getenv("CI") != "true" {
+	} else if testing.Short() || !steady.IsCI() {
 		seeds = seeds[:1]
 	}
 	for _, seed := range seeds {

@@ -15,6 +15,8 @@ import (
 	// go test compiles these first, so that TestSamplesCompile finds them. Else two go commands compile them at the same time.
 	_ "github.com/filchsched/filch/exec/fork"
 	_ "github.com/filchsched/filch/node/nodetest"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // program is a sample that is a whole program.
@@ -27,7 +29,7 @@ func TestSamplesCompile(t *testing.T) {
 		t.Skip("compiles all libraries once more where the race detector's tests have other settings")
 	}
 	ask := []string{"list", "-export"}
-	if os.Getenv("CI") == "true" {
+	if steady.IsCI() {
 		ask = []string{"vet"}
 	}
 	h, err := readHouse(repositoryRoot)
