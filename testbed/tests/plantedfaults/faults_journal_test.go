@@ -71,8 +71,8 @@ var journalFaults = []fault{
 		file: "steal/internal/lease/adopt.go",
 		old:  `j.cancelInterrupted = r.Cancelled && !j.cancelled`,
 		new:  `j.cancelled = r.Cancelled`,
-		test: leaseTheme("journals"),
-		says: "after its cancel was accepted",
+		test: leaseTest("TestARestartedHomeCompletesACancel"),
+		says: "of a cancelled job",
 	},
 	{
 		name: "records that are lost at the end are not missed",
