@@ -126,7 +126,7 @@ answers: ## GNU parallel is asked whether the answers that tests expect are its 
 
 ## Simulate clusters in virtual time
 
-sim: ## SEEDS (10000) clusters in virtual time, broken by seed; go on at FROM
+sim: ## SEEDS (10000) clusters with random faults in virtual time; FROM is the first seed
 	$(GO) test ./testbed/sim -count=1 -timeout 0 -v -run "TestSimulation|TestThemes|TestNobody|TestRuns|TestEveryWaitingTask|TestATreeOfCalls" -seeds $(SEEDS) -from $(FROM)
 	$(GO) test ./node/copies/succession -count=1 -timeout 0 -v -run TestTakeovers -seeds $(SEEDS) -from $(FROM)
 
@@ -148,7 +148,7 @@ stealing: ## the efficiency of recursive jobs on real nodes in virtual time, as 
 steal-levels: ## the engine's steals by distance, beside a flat order; RECORDING (/) is a directory with a machine's sys and proc
 	$(GO) test ./exec -count=1 -v -run TestStealsOnARecordedMachine -recording "$$(cd "$(or $(RECORDING),/)" && pwd)"
 
-decide: ## Decide in worlds that drift: how often right, regret, beside simple rules; where it breaks
+decide: ## how well Decide chooses while speeds and links change, beside simple rules
 	$(GO) test ./testbed/decide -count=1 -v
 
 gateways: ## Offload on 200 random gateways in virtual time, beside always local and always remote; FROM is the first seed (three minutes)
@@ -161,10 +161,10 @@ clusters: ## 40 real nodes, two sites over a high-latency link, and a testbed of
 	FILCH_WAN=short $(GO) test -tags system -count=1 -v -timeout 10m ./testbed/wan
 	FILCH_COMPOSE=1 $(GO) test -tags system -count=1 -v -timeout 20m ./testbed/tests/compose
 
-netns: ## 20 nodes in network namespaces, with what can happen to them (root; some minutes)
+netns: ## 20 nodes in network namespaces, with failures and partitions (root; some minutes)
 	FILCH_NETNS=20 $(GO) test -tags system -count=1 -v -timeout 12m ./testbed/tests/membership
 
-wan: ## two sites of real nodes over a long line: delay, loss, a rate, address translation, no UDP (root; some minutes)
+wan: ## two sites of real nodes over a high-latency link: delay, loss, a rate, address translation, no UDP (root; some minutes)
 	FILCH_WAN=full $(GO) test -tags system -count=1 -v -timeout 30m ./testbed/wan/...
 
 racks: ## real nodes in three racks: what crosses racks, and who waits for whom (root; some minutes)
@@ -234,7 +234,7 @@ differential-nfs: ## FS_SCENARIOS (200) seeds of the differential test on NFSv4,
 
 ## Measure
 
-figures: ## the measurements of docs/reference/benchmarks.md, in bin/figures; FIGURES selects some; LUA as for distcc (root, Docker, a quiet machine; two hours)
+figures: ## the named measurements of docs/reference/benchmarks.md, in bin/figures; FIGURES selects some; LUA as for distcc (root, Docker, a quiet machine; two hours)
 	LUA="$(LUA)" testbed/benchmarks/figures.sh $(FIGURES)
 
 compare: ## filch beside xargs, GNU parallel, dask, goroutine pools: writes the comparison in docs/reference/benchmarks.md (some ten minutes)
