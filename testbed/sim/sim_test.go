@@ -91,6 +91,7 @@ func TestKeptSeeds(t *testing.T) {
 		{91503134, ""},        // a command is put to sleep while a function runs beside it
 		{104, "chains"},       // a lease from a middle node runs out, and the holder turns to the home node
 		{16, "lies"},          // a peer reports the end of a command that another peer runs
+		{70, "journals"},      // a restart interrupts a cancellation, and a holder returns with a task
 		{120001165, ""},       // a held call is overdue and cannot start on the free core
 		{410015115, ""},       // a restarted home node got an outcome for a job that was in a cohort
 		{410029809, ""},       // the same
