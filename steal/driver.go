@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/filchsched/filch/exec/proc"
@@ -195,32 +196,17 @@ func (d *Driver) resetAllStreams() {
 
 // Submit creates a job of n tasks and returns its ID. n may be 0. The driver calls Home.Header and Home.Body to
 // describe a task when it is granted to a peer, or when it starts locally and the Executor wants the description.
-func (d *Driver) Submit(ctx context.Context, t core.Terms, n uint64) (core.JobID, error) {
-	got := make(chan core.JobID, 1)
-	ok := d.mailbox.put(mail{callback: func(l *loop) {
-		if ctx.Err() != nil {
-			return // the caller would never learn the job's ID, and so could never end the job
-		}
+// If Submit returns an error, it has created no job.
+func (d *Driver) Submit(ctx context.Context, t core.Terms, n uint64) (id core.JobID, err error) {
+	if ctx.Err() != nil {
+		return id, fmt.Errorf("steal: cannot submit the job: %w", ctx.Err())
+	}
+	err = d.callInLoop(ctx, "cannot submit the job", func(l *loop) {
 		l.lastSubmitRef++
-		l.pendingSubmits[l.lastSubmitRef] = got
 		l.step(core.Submit{Ref: l.lastSubmitRef, Terms: t, N: n})
-	}})
-	if !ok {
-		return core.JobID{}, ErrEnded
-	}
-	select {
-	case id := <-got:
-		return id, nil
-	case <-ctx.Done():
-		select {
-		case id := <-got: // the job was created before the cancellation
-			return id, nil
-		default:
-		}
-		return core.JobID{}, fmt.Errorf("steal: cannot submit the job: %w", ctx.Err())
-	case <-d.mailbox.done:
-		return core.JobID{}, ErrEnded
-	}
+		id = l.lastSubmittedJob
+	})
+	return id, err
 }
 
 // Tell queues events for the state machine, in order, and does not wait for their effects. Callers send Extend,
@@ -274,20 +260,39 @@ func (d *Driver) ExtendByChildren(job core.JobID, more func() []core.ExportedChi
 }
 
 // Ask calls f between two steps, so that f can read the core's state with methods such as Explain and Stats. f must not
-// retain c.
+// block or retain c. If Ask returns an error, it never calls f.
 func (d *Driver) Ask(ctx context.Context, f func(c *core.Core)) error {
+	return d.callInLoop(ctx, "gave up waiting for the scheduler to answer", func(l *loop) { f(l.core) })
+}
+
+// callInLoop has the loop call f. Either f has finished and the result is nil, or f never runs. The error is ErrEnded,
+// or the error of ctx after the text failure.
+func (d *Driver) callInLoop(ctx context.Context, failure string, f func(*loop)) error {
+	var isClaimed atomic.Bool // set by the loop when it begins the call, or by the caller when it gives up
 	done := make(chan struct{})
-	if !d.mailbox.put(mail{callback: func(l *loop) { f(l.core); close(done) }}) {
+	call := func(l *loop) {
+		if isClaimed.CompareAndSwap(false, true) {
+			f(l)
+			close(done)
+		}
+	}
+	if !d.mailbox.put(mail{callback: call}) {
 		return ErrEnded
 	}
+	var err error
 	select {
 	case <-done:
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("steal: gave up waiting for the scheduler to answer: %w", ctx.Err())
+		err = fmt.Errorf("steal: %s: %w", failure, ctx.Err())
 	case <-d.mailbox.done:
-		return ErrEnded
+		err = ErrEnded
 	}
+	if isClaimed.CompareAndSwap(false, true) {
+		return err
+	}
+	<-done
+	return nil
 }
 
 // noHome is the home of a process that submits no jobs.

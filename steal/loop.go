@@ -46,13 +46,13 @@ type loop struct {
 	dataStreams      map[dataStreamKey]*dataStream // outgoing data streams
 	lastDataFrameSeq uint64                        // last sequence number given to a frame from a data stream
 
-	lastSubmitRef  uint64
-	pendingSubmits map[uint64]chan core.JobID
-	waitingRuns    []*waitingRun // the pieces that cannot start until their task descriptions arrive
-	relayedFetches []*relayedFetch
-	pendingFetches []*pendingFetch
-	lastFetchID    uint64
-	deferredEvents []core.Event // the events to pass to the core after the effects of the current step
+	lastSubmitRef    uint64
+	lastSubmittedJob core.JobID    // the core answers each Submit within the same step
+	waitingRuns      []*waitingRun // the pieces that cannot start until their task descriptions arrive
+	relayedFetches   []*relayedFetch
+	pendingFetches   []*pendingFetch
+	lastFetchID      uint64
+	deferredEvents   []core.Event // the events to pass to the core after the effects of the current step
 
 	// batchReaches is the handle (Reach) of each running batch, through which unstarted tasks can be taken back.
 	batchReaches     map[core.Piece]*Reach
@@ -71,7 +71,7 @@ type loop struct {
 
 func newLoop(d *Driver) *loop {
 	l := &loop{Driver: d, stateLock: newChanMutex(), enc: wire.NewEncoder(), grantorChannels: make(map[core.PeerID]*controlChannel), holderChannels: make(map[core.PeerID]*controlChannel),
-		dataStreams: make(map[dataStreamKey]*dataStream), pendingSubmits: make(map[uint64]chan core.JobID), origins: make(map[core.JobID][]pieceOrigin),
+		dataStreams: make(map[dataStreamKey]*dataStream), origins: make(map[core.JobID][]pieceOrigin),
 		localJobHeaders: make(map[core.JobID][]byte), timers: make(map[*time.Timer]struct{}), batchReaches: make(map[core.Piece]*Reach)}
 	l.aheadFetches = make(map[core.Piece]context.CancelFunc)
 	l.now = d.config.Clock()
@@ -258,10 +258,7 @@ func (l *loop) applyEffect(e core.Effect) {
 			l.config.Executor.Leash(e.Key, e.Until)
 		}
 	case core.Submitted:
-		if got := l.pendingSubmits[e.Ref]; got != nil {
-			delete(l.pendingSubmits, e.Ref)
-			got <- e.Job
-		}
+		l.lastSubmittedJob = e.Job
 	case core.Commit:
 		l.passOutcomeToHome(e)
 	case core.Retain:
