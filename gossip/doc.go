@@ -55,7 +55,7 @@
 // tag, and its certificate was issued by this cluster for that member.
 //
 // A member can still announce a false capacity for itself, or claim that another member is suspect, dead or leaving. A
-// live member refutes such a claim within a second or two.
+// live member refutes such a claim within a second or two, and a report of its failure waits for that (hearsay.go).
 //
 // # Parts of Serf that are not used
 //

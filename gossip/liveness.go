@@ -20,15 +20,17 @@ import (
 // A memberLiveness is the state of one present member, as inferred from memberlist's messages about it. Its fields are
 // guarded by Cluster.mu.
 type memberLiveness struct {
-	id                 peer.ID
-	tag                core.Tag
-	incarnation        uint32 // the highest memberlist incarnation in which the member was alive
-	isSuspect          bool
-	suspectIncarnation uint32    // the memberlist incarnation in which the member was suspected
-	recheckAt          time.Time // when to exchange state with the member, if it is still suspect
-	announcedLeave     bool      // the member itself has announced that it is leaving
-	hasProbedThisNode  bool      // the member has probed this node, and has not been reported missing since
-	unsentProbes       int       // probes that could not be sent to the member since it last probed this node
+	id                  peer.ID
+	tag                 core.Tag
+	incarnation         uint32 // the highest memberlist incarnation in which the member was alive
+	isSuspect           bool
+	suspectIncarnation  uint32    // the memberlist incarnation in which the member was suspected
+	gossipedAt          time.Time // when that suspicion was first seen in a packet; zero if only a member list had it
+	disputedIncarnation uint32    // the highest incarnation in a report that disputeFailure has delayed
+	recheckAt           time.Time // when to exchange state with the member, if it is still suspect
+	announcedLeave      bool      // the member itself has announced that it is leaving
+	hasProbedThisNode   bool      // the member has probed this node, and has not been reported missing since
+	unsentProbes        int       // probes that could not be sent to the member since it last probed this node
 }
 
 // A livenessTable holds the state of each present member, keyed by its Serf name.
@@ -88,8 +90,18 @@ func (v livenessTable) applyMessage(p transport.Passing) (*memberLiveness, core.
 	case transport.Dead:
 		x.announcedLeave = x.announcedLeave || p.From == p.Node && p.Incarnation >= x.incarnation
 	case transport.Suspected:
-		if p.Incarnation >= x.incarnation && !x.isSuspect {
-			x.isSuspect, x.suspectIncarnation, x.recheckAt = true, p.Incarnation, time.Now().Add(suspectRecheckDelay(len(v)))
+		if p.Incarnation < x.incarnation {
+			break
+		}
+		isNew := !x.isSuspect
+		if isNew {
+			x.isSuspect, x.suspectIncarnation, x.gossipedAt = true, p.Incarnation, time.Time{}
+			x.recheckAt = time.Now().Add(suspectRecheckDelay(len(v)))
+		}
+		if p.From != "" && x.gossipedAt.IsZero() {
+			x.gossipedAt = time.Now()
+		}
+		if isNew {
 			return x, core.Suspect
 		}
 	}

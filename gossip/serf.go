@@ -21,7 +21,7 @@ func (c *Cluster) startSerf() (<-chan serf.Event, error) {
 	t, err := transport.New(transport.Config{
 		Network: c.cfg.Network, Key: c.cfg.Secret.GossipKey(), Logger: c.log,
 		Observe: c.observeMessage, Measured: c.recordProbeRTT, Probed: c.handleProbe, Missing: c.handleUnsentProbe, Strange: c.cfg.Strange, Lag: c.lag,
-		Sparing: sparing{c},
+		Sparing: sparing{c}, Disputes: c.disputeFailure,
 	})
 	if err != nil {
 		return nil, err

@@ -24,7 +24,7 @@
 // # Suspicions
 //
 // memberlist does not report which members it suspects. The check reads the kind and subject of each message anyway, so
-// it passes each suspicion to Config.Observe.
+// it passes each suspicion to Config.Observe. Config.Disputes can turn a report of a failure into a suspicion.
 //
 // # Load
 //
@@ -94,6 +94,9 @@ type Config struct {
 	// Missing, unless nil, is called with the name of a member to which a probe cannot be sent. If it returns true, the
 	// probe counts as failed. Otherwise memberlist skips the member. It must not block, and may be called concurrently.
 	Missing func(name string) bool
+	// Disputes, unless nil, is called for each received report that a member has failed. If it returns true, memberlist
+	// gets a suspicion instead. It must not block, and may be called concurrently.
+	Disputes func(Passing) bool
 	// Strange, unless nil, is called with the sender of each message that cannot be decrypted. The sender is "" for a
 	// datagram, which any machine can send. It must not block, and may be called concurrently.
 	Strange func(peer.ID)
@@ -115,6 +118,7 @@ type Transport struct {
 	onRTT            func(peer.ID, time.Duration)
 	onProbe          func(string)
 	isMissing        func(string) bool
+	disputes         func(Passing) bool // may be nil
 	onDecryptFailure func(peer.ID)
 	lag              *lag.Meter
 	sparing          Sparing // may be nil
@@ -158,6 +162,7 @@ func New(cfg Config) (*Transport, error) {
 		onRTT:            cfg.Measured,
 		onProbe:          cfg.Probed,
 		isMissing:        cfg.Missing,
+		disputes:         cfg.Disputes,
 		onDecryptFailure: cfg.Strange,
 		lag:              cmp.Or(cfg.Lag, new(lag.Meter)),
 		sparing:          cfg.Sparing,
@@ -323,6 +328,7 @@ func (t *Transport) handlePacket(from Source, b []byte) {
 		return
 	}
 	plain = t.dropSuspicionsIfLagging(plain, &s)
+	plain = t.demoteDisputedFailures(plain, &s)
 	t.announcements.noteHeard(s.stateMessages)
 	if plain[0] == typeAlive { // a newcomer sent this itself: memberlist never sends a bare announcement
 		t.announcements.suppress(s.stateMessages)
