@@ -224,9 +224,11 @@ func Counter(r *task.Resources, members []control.Member) (m control.Member, nee
 		return m, "", nil
 	}
 	need = fmt.Sprintf("%s=%v", needs[0].Name, needs[0].Amount)
-	for _, m := range members {
-		if m.State == control.StateAlive && task.HasAll(task.ParseSupplies(m.Has), needs) {
-			return m, need, nil
+	for _, state := range []string{control.StateAlive, control.StateSuspect} { // most suspicions are soon refuted
+		for _, m := range members {
+			if m.State == state && task.HasAll(task.ParseSupplies(m.Has), needs) {
+				return m, need, nil
+			}
 		}
 	}
 	return m, need, fmt.Errorf("no node has %s: declare this resource on one node with filch up --has %s=N", need, needs[0].Name)

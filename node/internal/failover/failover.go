@@ -131,9 +131,11 @@ func (f *Replicas) ChooseKeepers(t *core.Terms, k int, sender string) ([]string,
 		return nil, errors.New("copies: replicas require a node that has a data directory and belongs to a cluster")
 	}
 	members := slices.DeleteFunc(slices.Clone(f.Members()), func(m control.Member) bool { return m.ID == sender })
-	current := slices.DeleteFunc(slices.Clone(members), func(m control.Member) bool { return feature.Takeover.MissingFrom(m.Features) })
+	current := slices.DeleteFunc(slices.Clone(members), func(m control.Member) bool {
+		return m.State != control.StateAlive || feature.Takeover.MissingFrom(m.Features)
+	})
 	group, err := fit.Keepers(t, current, k)
-	if err != nil { // replicas on earlier releases serve only "filch take"
+	if err != nil { // fall back on suspect nodes, and on earlier releases, whose replicas serve only "filch take"
 		group, err = fit.Keepers(t, members, k)
 	}
 	if err != nil && sender != "" {
