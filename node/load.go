@@ -69,7 +69,7 @@ func (n *Node) loadNow(ctx context.Context) (gossipcore.Load, error) {
 	var uses []core.Use
 	err := n.work.driver.Ask(ctx, func(c *core.Core) { surplus, uses = c.Surplus(), c.Uses() })
 	if err != nil {
-		return gossipcore.Load{}, err // the driver may still write to surplus and uses
+		return gossipcore.Load{}, err
 	}
 	is := gossipcore.Load{FreeCores: max(0, n.work.cores()-n.work.tally.BusyCores()), Queued: surplus}
 	if _, homes := n.work.driver.Waiting(); len(homes) > 0 || n.work.lender.Refusal() != "" {

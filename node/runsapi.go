@@ -46,7 +46,7 @@ func (a api) Runs(ctx context.Context) ([]control.Run, error) {
 		}
 	})
 	if err != nil {
-		return []control.Run{}, apierr.From(err) // the driver may still write to all
+		return []control.Run{}, apierr.From(err)
 	}
 	return all, nil
 }

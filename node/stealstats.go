@@ -31,7 +31,7 @@ func (n *Node) readSchedulerStats(ctx context.Context) (schedulerStats, error) {
 	if err := n.work.driver.Ask(ctx, func(c *core.Core) {
 		p = schedulerStats{c.Stats(), c.Given(), c.Times(), c.Asks(), c.Handed()}
 	}); err != nil {
-		return schedulerStats{}, apierr.From(err) // the driver may still write to p
+		return schedulerStats{}, apierr.From(err)
 	}
 	return p, nil
 }

@@ -305,7 +305,7 @@ func (w *work) drain(ctx context.Context) error {
 	if again.Until(ctx, time.Millisecond, 50*time.Millisecond, func() (bool, error) {
 		var held uint64
 		if w.driver.Ask(ctx, func(c *core.Core) { held = c.Owed() + w.runs.TasksAway(c) }) != nil {
-			return ctx.Err() == nil, ctx.Err() // the driver may still write to held; unless ctx is done, it has stopped
+			return ctx.Err() == nil, ctx.Err() // unless ctx is done, the driver has stopped
 		}
 		others = fmt.Sprintf(", and %s of other nodes had not finished", plural.Count(held, "task"))
 		return held == 0 && w.tally.BusyCores() == 0, nil
