@@ -4,6 +4,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/filchsched/filch/gossip/core"
 	"github.com/filchsched/filch/gossip/transport"
 )
 
@@ -42,7 +43,7 @@ func (c *Cluster) disputeFailure(report transport.Passing) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	wait := c.liveness.timeLeftToRefute(report, time.Now())
-	if wait <= 0 || c.stateMachine.IsQuiet() { // a metered node hears no suspicions, and its contact has waited
+	if wait <= 0 || c.stateMachine.IsQuiet() { // a metered node hears no suspicions, and relies on its contact
 		return false
 	}
 	member := c.liveness[report.Node]
@@ -54,8 +55,8 @@ func (c *Cluster) disputeFailure(report transport.Passing) bool {
 }
 
 // failUnlessRefuted applies a report of a member's failure after the given time. Gossip can lose a refutation, so it
-// asks the member directly about halfway, unless this node is overloaded. The moment is random, because the first node
-// to get an answer tells the others.
+// asks the member directly about halfway, unless this node is overloaded or the member is metered. The moment is
+// random, because the first node to get an answer tells the others.
 func (c *Cluster) failUnlessRefuted(member *memberLiveness, incarnation uint32, wait time.Duration) {
 	ask, deadline := time.After(wait/4+rand.N(wait)/2), time.After(wait)
 	for {
@@ -63,8 +64,9 @@ func (c *Cluster) failUnlessRefuted(member *memberLiveness, incarnation uint32, 
 		case <-ask:
 			c.mu.Lock()
 			isStillSuspect := member.isSuspect && c.liveness[member.id.String()] == member
+			isMetered := c.stateMachine.ContactOf(core.ID(member.id)) != ""
 			c.mu.Unlock()
-			if isStillSuspect && c.lag.Patience(time.Now()) == 0 {
+			if isStillSuspect && !isMetered && c.lag.Patience(time.Now()) == 0 {
 				c.spawn(func() { c.exchangeState(member.id) })
 			}
 		case <-deadline:

@@ -31,7 +31,7 @@ func TestSimAnOutageRarelyFailsOthers(t *testing.T) {
 			}
 		})
 	}
-	if len(harmful) > 5 {
+	if len(harmful) > 3 { // memberlist is not seeded, so the limit must be beyond chance
 		t.Errorf("a healthy node counted as failed after outages of %v", harmful)
 	}
 }
