@@ -63,7 +63,7 @@ func (a api) receiveSubmission(ctx context.Context, s *control.Submission, all [
 	n := a.node
 	files, err := n.work.files.Expect(s)
 	if err == nil {
-		files.ChooseKeepers = func(failed []string) ([]string, error) { return a.chooseFileReplicas(all, s.From, failed) }
+		files.ChooseKeepers = func(failed []string) ([]string, error) { return a.chooseFileReplicas(ctx, all, s.From, failed) }
 		files.Keepers, err = files.ChooseKeepers(nil)
 	}
 	if err != nil {
@@ -86,7 +86,7 @@ func (a api) receiveSubmission(ctx context.Context, s *control.Submission, all [
 
 // chooseFileReplicas checks that this node may store the files of jobs from sender. It returns the members that get
 // replicas of the files, or nil if the jobs ask for none. It passes over the members in failed.
-func (a api) chooseFileReplicas(all []control.Submission, sender string, failed []string) (keepers []string, err error) {
+func (a api) chooseFileReplicas(ctx context.Context, all []control.Submission, sender string, failed []string) (keepers []string, err error) {
 	n := a.node
 	for i := range all {
 		t, err := n.terms(&all[i].Demands)
@@ -98,7 +98,7 @@ func (a api) chooseFileReplicas(all []control.Submission, sender string, failed 
 			for _, id := range failed {
 				t.Where.Avoid = append(t.Where.Avoid, core.PeerID(id))
 			}
-			keepers, err = n.work.failover.ChooseKeepers(&t, all[i].Copies, sender)
+			keepers, err = n.work.failover.ChooseKeepers(ctx, &t, all[i].Copies, sender)
 		}
 		if err != nil {
 			return nil, err

@@ -182,16 +182,15 @@ func TestCopiesLieOnlyWhereTheJobMayBe(t *testing.T) {
 	}
 }
 
-// TestASuspectNodeIsTheLastChoice checks that a suspicion, which a healthy node soon refutes, refuses no job.
-func TestASuspectNodeIsTheLastChoice(t *testing.T) {
+// TestASuspectNodeStillManagesItsResource checks that a suspicion, which a healthy node soon refutes, refuses no job.
+func TestASuspectNodeStillManagesItsResource(t *testing.T) {
 	hasLicence := func(m *control.Member) { m.Has = []string{"cluster:licence=2"} }
 	all := []control.Member{member("a", failed, hasLicence), member("b", suspect, hasLicence), member("c", hasLicence)}
-	terms := &core.Terms{Where: core.Where{On: []core.PeerID{"id-b"}}}
-	if ids, err := fit.Keepers(terms, all, 2); strings.Join(ids, " ") != "id-c id-b" {
-		t.Errorf("the replicas go to %v, with the error %v", ids, err)
-	}
 	needs := &task.Resources{Named: []task.Need{{Name: "cluster:licence", Amount: task.One}}}
-	for members, want := range map[int]string{1: "", 2: "b", 3: "c"} {
+	if _, _, err := fit.Counter(needs, all[:1]); err == nil || !strings.HasPrefix(err.Error(), "a manages cluster:licence, but does not answer") {
+		t.Errorf("the error for a failed node is %v", err)
+	}
+	for members, want := range map[int]string{2: "b", 3: "c"} {
 		if m, _, err := fit.Counter(needs, all[:members]); m.Name != want {
 			t.Errorf("among %d members, %q manages the resource instead of %q, with the error %v", members, m.Name, want, err)
 		}

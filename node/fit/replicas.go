@@ -13,16 +13,15 @@ import (
 
 // Keepers chooses k members to store replicas of a job's records. The records contain the job's commands and
 // environment, so only nodes that satisfy its Require and Avoid constraints qualify. In order of importance, it prefers
-// nodes that are not suspect, nodes named in On, nodes on other machines, nodes without a battery, and nearby nodes. On
-// is only a preference, so that a job restricted to one node can have replicas too.
+// nodes named in On, nodes on other machines, nodes without a battery, and nearby nodes. On is only a preference, so
+// that a job restricted to one node can have replicas too.
 func Keepers(t *core.Terms, members []control.Member, k int) (ids []string, err error) {
 	require := append(withoutFeatures(t.Where.Require), feature.Replicas.Label())
 	may := jobMatcher{terms: &core.Terms{Where: core.Where{Require: require, Avoid: t.Where.Avoid}}}
 	var outdated Verdict
 	others, metered, left := 0, 0, []control.Member{}
 	for _, m := range members {
-		isPresent := m.State == control.StateAlive || m.State == control.StateSuspect
-		if m.Self || !isPresent || !slices.Contains(m.Kinds, kindExec) {
+		if m.Self || m.State != control.StateAlive || !slices.Contains(m.Kinds, kindExec) {
 			continue
 		}
 		if IsMetered(&m) {
@@ -53,9 +52,6 @@ func Keepers(t *core.Terms, members []control.Member, k int) (ids []string, err 
 		return nil, err
 	}
 	cost := func(m *control.Member) (c float64) {
-		if m.State == control.StateSuspect {
-			c += 8e6
-		}
 		if len(t.Where.On) > 0 && !slices.Contains(t.Where.On, core.PeerID(m.ID)) {
 			c += 4e6
 		}

@@ -224,11 +224,17 @@ func Counter(r *task.Resources, members []control.Member) (m control.Member, nee
 		return m, "", nil
 	}
 	need = fmt.Sprintf("%s=%v", needs[0].Name, needs[0].Amount)
-	for _, state := range []string{control.StateAlive, control.StateSuspect} { // most suspicions are soon refuted
-		for _, m := range members {
-			if m.State == state && task.HasAll(task.ParseSupplies(m.Has), needs) {
-				return m, need, nil
-			}
+	for _, state := range []string{control.StateAlive, control.StateSuspect, control.StateFailed} {
+		i := slices.IndexFunc(members, func(m control.Member) bool {
+			return m.State == state && task.HasAll(task.ParseSupplies(m.Has), needs)
+		})
+		switch {
+		case i < 0:
+		case state == control.StateFailed:
+			return m, need, fmt.Errorf("%s manages %s, but does not answer: restart that node or, if it is gone for good, "+
+				"declare the resource on another node with filch up --has %[2]s=N", members[i].Name, needs[0].Name)
+		default: // most suspicions are soon refuted
+			return members[i], need, nil
 		}
 	}
 	return m, need, fmt.Errorf("no node has %s: declare this resource on one node with filch up --has %s=N", need, needs[0].Name)

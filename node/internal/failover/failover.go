@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/filchsched/filch/exec/again"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/command"
@@ -105,7 +106,7 @@ func (f *Replicas) Submit(ctx context.Context, s home.Submission, dir string, re
 	if files != nil {
 		head.Members, head.Files, s.Files = files.Keepers, files.Snapshot, files.Parts
 		head.Dir = command.NoDir // keeps nodes of earlier releases from taking the job over
-	} else if head.Members, err = f.ChooseKeepers(&s.Terms, replicas, ""); err != nil {
+	} else if head.Members, err = f.ChooseKeepers(ctx, &s.Terms, replicas, ""); err != nil {
 		return nil, err
 	}
 	journal, log := f.newJournal(head)
@@ -121,21 +122,36 @@ func (f *Replicas) Submit(ctx context.Context, s home.Submission, dir string, re
 	return j, nil
 }
 
+// refutationTimeout is how long ChooseKeepers waits for suspect members if there are too few others. Healthy members are
+// briefly suspect whenever a node returns from an outage.
+const refutationTimeout = 3 * time.Second
+
 // ChooseKeepers chooses the k members that store the replicas of a job. sender is the node that sent the job's files,
 // or "". It is never chosen, because it is expected to be switched off.
-func (f *Replicas) ChooseKeepers(t *core.Terms, k int, sender string) ([]string, error) {
+func (f *Replicas) ChooseKeepers(ctx context.Context, t *core.Terms, k int, sender string) (group []string, err error) {
 	switch {
 	case k < 0 || k > maxReplicas:
 		return nil, fmt.Errorf("copies: %d is not between 0 and %d", k, maxReplicas)
 	case f.Logs == nil:
 		return nil, errors.New("copies: replicas require a node that has a data directory and belongs to a cluster")
 	}
-	members := slices.DeleteFunc(slices.Clone(f.Members()), func(m control.Member) bool { return m.ID == sender })
-	current := slices.DeleteFunc(slices.Clone(members), func(m control.Member) bool {
-		return m.State != control.StateAlive || feature.Takeover.MissingFrom(m.Features)
+	ctx, cancel := context.WithTimeout(ctx, refutationTimeout)
+	defer cancel()
+	isSuspect := func(m control.Member) bool { return m.State == control.StateSuspect }
+	// After a timeout, the error of the last attempt says more than that of ctx.
+	_ = again.Until(ctx, 10*time.Millisecond, 100*time.Millisecond, func() (bool, error) {
+		members := f.Members()
+		group, err = f.chooseKeepersAmong(members, t, k, sender)
+		return err == nil || !slices.ContainsFunc(members, isSuspect), nil
 	})
+	return group, err
+}
+
+func (f *Replicas) chooseKeepersAmong(members []control.Member, t *core.Terms, k int, sender string) ([]string, error) {
+	members = slices.DeleteFunc(slices.Clone(members), func(m control.Member) bool { return m.ID == sender })
+	current := slices.DeleteFunc(slices.Clone(members), func(m control.Member) bool { return feature.Takeover.MissingFrom(m.Features) })
 	group, err := fit.Keepers(t, current, k)
-	if err != nil { // fall back on suspect nodes, and on earlier releases, whose replicas serve only "filch take"
+	if err != nil { // replicas on earlier releases serve only "filch take"
 		group, err = fit.Keepers(t, members, k)
 	}
 	if err != nil && sender != "" {

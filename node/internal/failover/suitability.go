@@ -185,8 +185,7 @@ func formerHomePenalty(head copies.Head, node string) int {
 func (f *Replicas) rankCandidates(ctx context.Context, head copies.Head, job *jobSummary, excluded []string) (all []candidate) {
 	members := slices.DeleteFunc(slices.Clone(f.Members()), func(m control.Member) bool {
 		_, err := fit.Keepers(&job.terms, []control.Member{m}, 1)
-		isEligible := err == nil && m.State == control.StateAlive
-		return !isEligible || m.ID == job.sender || slices.Contains(excluded, m.ID)
+		return err != nil || m.ID == job.sender || slices.Contains(excluded, m.ID)
 	})
 	ids, _ := fit.Keepers(&job.terms, members, len(members)) // all of them qualify, so this only sorts them
 	for i, a := range f.askAll(ctx, ids, query{Kind: queryCheck, Needs: &job.needs}) {
