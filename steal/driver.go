@@ -202,8 +202,7 @@ func (d *Driver) Submit(ctx context.Context, t core.Terms, n uint64) (id core.Jo
 		return id, fmt.Errorf("steal: cannot submit the job: %w", ctx.Err())
 	}
 	err = d.callInLoop(ctx, "cannot submit the job", func(l *loop) {
-		l.lastSubmitRef++
-		l.step(core.Submit{Ref: l.lastSubmitRef, Terms: t, N: n})
+		l.step(core.Submit{Terms: t, N: n})
 		id = l.lastSubmittedJob
 	})
 	return id, err

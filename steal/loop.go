@@ -46,7 +46,6 @@ type loop struct {
 	dataStreams      map[dataStreamKey]*dataStream // outgoing data streams
 	lastDataFrameSeq uint64                        // last sequence number given to a frame from a data stream
 
-	lastSubmitRef    uint64
 	lastSubmittedJob core.JobID    // the core answers each Submit within the same step
 	waitingRuns      []*waitingRun // the pieces that cannot start until their task descriptions arrive
 	relayedFetches   []*relayedFetch
