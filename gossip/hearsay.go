@@ -56,7 +56,7 @@ func (c *Cluster) disputeFailure(report transport.Passing) bool {
 
 // failUnlessRefuted applies a report of a member's failure after the given time. Gossip can lose a refutation, so it
 // asks the member directly about halfway, unless this node is overloaded or the member is metered. The moment is
-// random, because the first node to get an answer tells the others.
+// random, because the first node to get a refutation gossips it, and the remaining nodes then need not ask.
 func (c *Cluster) failUnlessRefuted(member *memberLiveness, incarnation uint32, wait time.Duration) {
 	ask, deadline := time.After(wait/4+rand.N(wait)/2), time.After(wait)
 	for {

@@ -2,8 +2,9 @@ package transport
 
 import "slices"
 
-// demoteDisputedFailures turns the failure reports in a checked packet into suspicions if Config.Disputes says so, and
-// returns the packet. It also updates s, which describes the packet. The two messages differ only in their first byte.
+// demoteDisputedFailures turns each failure report in a checked packet into a suspicion if Config.Disputes returns true
+// for the report. It returns the packet, and updates s, which describes the packet. A report and a suspicion differ only
+// in their first byte.
 func (t *Transport) demoteDisputedFailures(packet []byte, s *messageInfo) []byte {
 	if t.disputes == nil || !slices.ContainsFunc(s.stateMessages, Passing.isFailureReport) {
 		return packet

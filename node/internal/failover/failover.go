@@ -122,8 +122,8 @@ func (f *Replicas) Submit(ctx context.Context, s home.Submission, dir string, re
 	return j, nil
 }
 
-// refutationTimeout is how long ChooseKeepers waits for suspect members if there are too few others. Healthy members are
-// briefly suspect whenever a node returns from an outage.
+// refutationTimeout is how long ChooseKeepers waits for suspect members if too few live members qualify. Healthy
+// members are briefly suspect whenever a node returns from an outage.
 const refutationTimeout = 3 * time.Second
 
 // ChooseKeepers chooses the k members that store the replicas of a job. sender is the node that sent the job's files,
@@ -138,7 +138,7 @@ func (f *Replicas) ChooseKeepers(ctx context.Context, t *core.Terms, k int, send
 	ctx, cancel := context.WithTimeout(ctx, refutationTimeout)
 	defer cancel()
 	isSuspect := func(m control.Member) bool { return m.State == control.StateSuspect }
-	// After a timeout, the error of the last attempt says more than that of ctx.
+	// After a timeout, return the last attempt's error, which explains why too few members qualify.
 	_ = again.Until(ctx, 10*time.Millisecond, 100*time.Millisecond, func() (bool, error) {
 		members := f.Members()
 		group, err = f.chooseKeepersAmong(members, t, k, sender)
