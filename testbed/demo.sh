@@ -57,8 +57,9 @@ start_node n1
 "$filch" join-string >"$dir/join" 2>/dev/null
 start_node n2 --join-file "$dir/join"
 start_node n3 --join-file "$dir/join"
-printf '\n$ filch nodes\n'
-"$filch" nodes 2>&1 | grep -v '^with --carry' # the demo carries no files, so advice about FUSE would only distract
+printf '\n$ filch nodes    # the first five columns\n'
+# In a pipe, filch prints all columns. The demo carries no files, so advice about FUSE would only distract.
+"$filch" nodes 2>&1 | grep -v '^with --carry' | sed -E 's/^((([^ ]+ )+ +){4}[^ ]+).*/\1/' | fold -s -w 100
 
 printf '\nRunning nine tasks of one second each on n1. The idle nodes steal some of them.\n\n'
 echo "\$ filch run --name demo --joblog log 'sleep 1; echo task {} is done' ::: 1 2 3 4 5 6 7 8 9"

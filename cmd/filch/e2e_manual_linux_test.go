@@ -200,6 +200,11 @@ func TestDemo(t *testing.T) {
 	if strings.Contains(out, "--carry") {
 		t.Error("the demo gives advice about --carry, which it does not use")
 	}
+	for line := range strings.SplitSeq(out, "\n") {
+		if len([]rune(line)) > 100 {
+			t.Errorf("the demo printed a line of more than 100 columns: %s", line)
+		}
+	}
 	for _, want := range []string{"\nn1 ran tasks ", "\nn2 stole tasks ", "\nn3 stole tasks ", "THIEF"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("the demo did not print %q", want)
