@@ -12,12 +12,14 @@
 # It needs root, Docker, and the Debian packages that .ci/run installs, as well as distcc, g++, libtbb-dev,
 # netcat-openbsd, python3-distributed, python3-pandas, python3-scipy, python3-sklearn, r-base-core, rsync, strace,
 # xz-utils and zstd. For distcc, LUA must name the directory with the C files from a source release of Lua.
+# The measurements devices, data and metered need iptables, nftables and openssh-server, and recipes needs the programs that
+# docs/guide/files.md lists. For levels, RECORDING must name the unpacked 128arm-2pa2n8cluster4co of hwloc's test suite.
 set -uo pipefail
 cd "$(dirname "$0")/../.." || exit 1
 export CGO_ENABLED=0 FILCH=$PWD/bin/filch
 
 all=(readme compare startup forks peers wan graphs racks crowd churn shares unequal carry distcc lines wasm offload python
-	polite netns reload testbed soak simulations)
+	polite netns reload testbed soak devices data metered recipes size stealing levels scale gateways simulations)
 
 # system_test PACKAGE PATTERN runs the tests of a package in testbed whose names match the pattern.
 system_test() { go test -tags system,nightly -count=1 -v -timeout 0 -run "$2" "./testbed/$1"; }
@@ -39,6 +41,10 @@ measure_polite() { go run ./testbed/benchmarks/ownerspeed -filch "$FILCH" -only 
 measure_netns() { FILCH_NETNS=20 system_test tests/membership TestNamespaces; }
 measure_soak() { make soak SEED=11; }
 measure_reload() { go test ./node/home -run - -bench AMillionTasks; }
+measure_devices() { testbed/benchmarks/slowlinks/devices; }
+measure_recipes() { FILCH_RECIPES=all system_test tests/carry TestRealPrograms; }
+measure_levels() { make steal-levels RECORDING="${RECORDING:?set it to the directory with the recorded machine}"; }
+measure_gateways() { make gateways; }
 
 measure_forks() {
 	go run ./testbed/benchmarks/forks
@@ -77,9 +83,49 @@ measure_testbed() {
 	(cd bin && "$FILCH" testbed run sort --rounds 5)
 }
 
+measure_data() {
+	for workload in results results results overlap pipeline locality site; do
+		testbed/benchmarks/slowlinks/data "$workload"
+	done
+	go test ./node/internal/locations -run - -bench Millions
+}
+
+measure_metered() {
+	testbed/benchmarks/metered/measure 3
+	testbed/benchmarks/metered/measure 20 4
+	# Ordinary nodes exceed the limit for metered nodes, for which the script exits with 1.
+	METERED='' SPAN=60 testbed/benchmarks/metered/measure 3 || [ $? -eq 1 ]
+}
+
+measure_size() {
+	dir=$(mktemp -d)
+	trap 'rm -rf "$dir"' EXIT
+	sed -n '/^package main$/,/^}$/p' README.md >"$dir/main.go"
+	go build -o "$dir/plain" "$dir/main.go"
+	go build -o "$dir/stripped" -ldflags='-s -w' "$dir/main.go"
+	wc -c "$dir/plain" "$dir/stripped"
+	go test -tags system,nightly ./node -count=1 -v -run TestADefineAddsLittle
+}
+
+measure_stealing() {
+	local searches=(search:{9,32}x1:testbed:labels search:32x1:testbed:flat)
+	local programs=({two-homes,one-home,first-error}:{9,32}x1:testbed:labels {shares,rolling}:9x1:testbed:labels
+		{drain,crash}:32x1:testbed:labels)
+	make stealing
+	make stealing RUNS=21 CASES="${searches[*]}"
+	make stealing RUNS=9 CASES="${programs[*]}"
+}
+
+measure_scale() {
+	make scale
+	for seed in 2 3 4 5; do
+		GOGC=300 go test ./testbed/sim -count=1 -timeout 0 -v -run TestScale -nodes 1000 -case tree-50ms -from "$seed"
+	done
+}
+
 # Simulations run in virtual time, so the machine's speed has no influence on their figures.
 measure_simulations() {
-	make -k fair decide scale stealing
+	make -k fair decide
 	GOSSIP_SIM=1 go test -tags system,nightly ./gossip -count=1 -timeout 0 -v -run TestSimCost
 	go test -tags system,nightly ./node/nodetest -count=1 -v -run Outages -gateway-seeds 10
 	go test ./testbed/sim -count=1 -timeout 0 -v -full -run 'TestASlowMachine|TestALongJob|TestTasksThatMayRunTwice|TestHeavyTails'
