@@ -54,9 +54,10 @@ type Job struct {
 	// without a lock at the end of each batch, so some samples may be lost.
 	avgTaskNanos atomic.Int64
 
-	canSplit atomic.Bool  // see CanSplit
-	tasksRun atomic.Int64 // tasks that have run, excluding spawned child tasks
-	failures failures
+	hasOffloaded atomic.Bool  // see HasOffloaded
+	canSplit     atomic.Bool  // see CanSplit
+	tasksRun     atomic.Int64 // tasks that have run, excluding spawned child tasks
+	failures     failures
 }
 
 // failures collects the errors of a job's tasks.

@@ -193,7 +193,7 @@ func (n *Node) ownShareOfCores(usable int) int {
 	}
 	wants := 0
 	if n.work != nil {
-		wants = n.work.tally.BusyCores()
+		wants = n.work.coresInUse()
 	}
 	if n.config.Workers != 0 {
 		n.coreUse.Publish(n.cpus, min(wants, usable))

@@ -31,7 +31,7 @@ func (n *Node) Members() []Member { return n.members.Members() }
 
 // standaloneMember returns the Member that describes a node without a network.
 func (n *Node) standaloneMember() Member {
-	free, age := max(0, n.cores()-n.work.tally.BusyCores()), 0.0
+	free, age := max(0, n.cores()-n.work.coresInUse()), 0.0
 	return Member{
 		Name: n.config.Name, ID: n.self.identity.ID().String(), Self: true, State: control.StateAlive,
 		Addrs: []string{}, Labels: apiview.NonNilMap(n.config.Labels), Level: "self", LevelReason: core.BySelf.String(),

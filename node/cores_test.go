@@ -10,6 +10,7 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/node/internal/recorder"
+	"github.com/filchsched/filch/node/internal/slack"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -73,6 +74,7 @@ func TestNodesOfAMachineShareItsCores(t *testing.T) {
 	}
 	const all = 4096 // so that nodes beside this test make no difference
 	n.work, n.cpus, n.workers = &work{tally: recorder.NewTally("a", neverEnds{}, func() {})}, all, all
+	n.work.slack = slack.NewReporter(func() int { return all }, n.work.tally.FunctionCores)
 	defer n.coreUse.Close()
 	var other proc.CoreUse
 	other.Divide(all, 0)

@@ -144,7 +144,7 @@ func (d *decider) recordDecision(now time.Duration, a *cost.Ask, c *cost.Choice)
 
 // updateOwnLoad updates the model with this node's free cores. The caller must hold mu.
 func (d *decider) updateOwnLoad(now time.Duration) {
-	d.self.Load.Free, d.self.Load.At = max(0, d.self.Cores-d.node.work.tally.BusyCores()), now
+	d.self.Load.Free, d.self.Load.At = max(0, d.self.Cores-d.node.work.coresInUse()), now
 	d.model.Update(d.self)
 }
 

@@ -22,7 +22,7 @@ func (n *Node) loadNow(ctx context.Context) (gossipcore.Load, error) {
 	if err != nil {
 		return gossipcore.Load{}, err
 	}
-	is := gossipcore.Load{FreeCores: max(0, n.work.cores()-n.work.tally.BusyCores()), Queued: surplus}
+	is := gossipcore.Load{FreeCores: max(0, n.work.cores()-n.work.coresInUse()), Queued: surplus}
 	if _, homes := n.work.driver.Waiting(); len(homes) > 0 || n.work.lender.Refusal() != "" {
 		is.FreeCores = 0 // a node that has a backlog of output, or is not lending, takes no tasks from other nodes
 	}

@@ -96,7 +96,8 @@ func (a *attempt) addDescendantsAway(n int32) {
 // newSampler connects the reports on running subtrees to the node.
 func (w *work) newSampler(n *Node) *slack.Sampler {
 	return &slack.Sampler{
-		Executor: w.callExecutor, Tally: w.tally, Exported: n.exporter.reportedChildren, Advancing: n.subtrees.takeAdvancing, Tell: w.driver.Tell,
+		Executor: w.callExecutor, Reporter: w.slack, Tally: w.tally,
+		Exported: n.exporter.reportedChildren, Advancing: n.subtrees.takeAdvancing, Tell: w.driver.Tell,
 		OnReport: func(uses []core.WorkerUse) {
 			w.table.NoteRecursions(uses)
 			w.load.Stir() // children in the deques are surplus, although no task has started or ended

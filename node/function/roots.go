@@ -170,7 +170,8 @@ func (j *rootEngineJob) measureWorkerUse(now time.Time) core.WorkerUse {
 		return false
 	})
 	use.Queued = j.job.QueuedChildren()
-	j.spawnsChildren = j.spawnsChildren || use.Waiting || use.Cores > task.Count(j.peakPieces*j.settings.cores)+task.One/2
+	exceedsLeases := use.Cores > task.Count(j.peakPieces*j.settings.cores)+task.One/2
+	j.spawnsChildren = j.spawnsChildren || use.Waiting || exceedsLeases || j.job.HasOffloaded()
 	use.Spawns, j.measuredAt, j.lastServiceTime, j.peakPieces = j.spawnsChildren, now, served, j.runningPieces
 	return use
 }

@@ -33,6 +33,7 @@ type Source struct {
 	Dir         string // the data directory; empty if there is none
 	Incarnation uint64
 	Cores       int
+	CoresInUse  int
 	Joined      bool
 	Supplies    []task.Supply
 	Members     []control.Member

@@ -54,7 +54,7 @@ func (n *Source) collectTasks(m metricWriter) {
 	for k, count := range ended {
 		m.counter("executed_tasks_total", "Task attempts that finished on this node, including stolen tasks, by kind and state.", count, []string{"kind", "state"}, string(k.Kind), k.State.String())
 	}
-	m.gauge("busy_cores", "Cores in use by tasks.", float64(n.Tally.BusyCores()), nil)
+	m.gauge("busy_cores", "Cores in use by tasks.", float64(n.CoresInUse), nil)
 	ctx, cancel := context.WithTimeout(context.Background(), scrapeTimeout)
 	defer cancel()
 	if all, err := n.Steals(ctx); err == nil {

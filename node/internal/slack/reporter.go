@@ -17,6 +17,8 @@ type Reporter struct {
 	// These counters are the fields of a usage.
 	idleWorkers, transfers, waits, waitingTasks, resumingTasks atomic.Int64
 
+	waitingParents atomic.Int64 // as the Sampler has last counted them
+
 	isSpawning atomic.Bool  // calls have recently spawned children
 	reported   atomic.Int64 // the number of unused cores last reported; -1 while it is being recomputed
 	wakeup     chan struct{}
@@ -43,6 +45,12 @@ func (r *Reporter) SetSpawning(on bool) {
 	if r.isSpawning.Swap(on) != on {
 		r.wake()
 	}
+}
+
+// CoresOfWaitingParents returns the cores that are allocated to calls which wait for their children, and that no child uses.
+func (r *Reporter) CoresOfWaitingParents() int {
+	busyWorkers := r.cores() - int(r.idleWorkers.Load())
+	return max(0, min(int(r.waitingParents.Load()), r.functionCores()-busyWorkers))
 }
 
 func (r *Reporter) wake() {

@@ -22,6 +22,7 @@ const (
 // call, and it sleeps while nothing runs.
 type Sampler struct {
 	Executor *function.Executor
+	Reporter *Reporter
 	Tally    interface {
 		BusyCores() int
 		NextStart() <-chan struct{}
@@ -96,6 +97,7 @@ func (s *Sampler) reportParents() {
 	now := s.Executor.Parents()
 	if !slices.Equal(now.Waiting, s.parents.Waiting) || !slices.Equal(now.WithQueuedChildren, s.parents.WithQueuedChildren) {
 		s.parents = now
+		s.Reporter.waitingParents.Store(int64(len(now.Waiting)))
 		_ = s.Tell(now)
 	}
 }
