@@ -19,7 +19,7 @@
 //
 // A [Rotation] replaces the cluster's secret. It is signed by an [Operator], a key that is not stored on the nodes. A
 // node stores the rotations and secrets that it knows in a [Keyring], whose comment explains the rules, and exchanges
-// them with other members in a [Letter].
+// them with other members in a [Letter]. A rotation can also carry a [TrustList].
 //
 // # Expiry
 //

@@ -19,6 +19,7 @@ import (
 type Invitation struct {
 	Secret Secret
 	Peers  []peer.AddrInfo
+	Pin    *Pin // nil unless the cluster has a list of trusted members
 }
 
 // These are the limits of a join string. A few members with a few addresses each are enough for the first contact, and
@@ -43,7 +44,7 @@ func (inv Invitation) Encode() string {
 			b = appendField(b, a)
 		}
 	}
-	return joinStringKind.encode(b)
+	return joinStringKind.encodePinned(inv.Pin, b)
 }
 
 // addrsForJoinString returns the addresses of p for the join string, without the peer ID that
@@ -67,7 +68,7 @@ func appendField(b, field []byte) []byte { return append(append(b, byte(len(fiel
 // wrapped, and contains nothing of the text. Fields that a later version adds at
 // the end are skipped.
 func ParseInvitation(text string) (Invitation, error) {
-	payload, err := joinStringKind.decode(text)
+	pin, payload, err := joinStringKind.decodePinned(text)
 	if err != nil {
 		return Invitation{}, err
 	}
@@ -75,6 +76,7 @@ func ParseInvitation(text string) (Invitation, error) {
 	if err != nil {
 		return Invitation{}, fmt.Errorf("%s: %w", joinStringKind.name, err)
 	}
+	inv.Pin = pin
 	return inv, nil
 }
 

@@ -63,7 +63,7 @@ func TestJoinStringMistakes(t *testing.T) {
 		{"a digit that base32 has not", text[:60] + "8" + text[61:], ErrTyped},
 		{"a letter too many", text + "a", ErrTyped},
 		{"eight letters too many", text + "aaaaaaaa", ErrTyped},
-		{"a later version", "filch2" + text[6:], ErrTextVersion},
+		{"a later version", "filch3" + text[6:], ErrTextVersion},
 		{"the secret alone", known(3).Encode(), ErrTextKind},
 		{"the identity", string(FromSeed(known(1)).Marshal()), ErrTextKind},
 		{"something else", "hunter2", ErrTextKind},
@@ -127,7 +127,7 @@ func TestEachKindOfTextHasItsOwnVersion(t *testing.T) {
 	secret, id := known(3), FromSeed(known(1))
 	defer func(was textKind) { joinStringKind = was }(joinStringKind)
 	now := joinStringKind
-	joinStringKind.version++
+	joinStringKind.version = pinnedVersion + 1
 	next := invitation(t).Encode()
 	if _, err := ParseInvitation(next); err != nil {
 		t.Errorf("the next filch does not read its own join string: %v", err)

@@ -40,6 +40,7 @@ type Keyring struct {
 	initialSecret Secret         // the cluster's secret until it is first rotated
 	current       cachedSecret
 	olderSecrets  []cachedSecret // earlier secrets, newest first; they admit members that missed a rotation
+	awaited       *Pin           // the rotations that the keyring must get before it trusts anybody; nil once it has heads
 }
 
 // A headRotation is a replacement of the cluster's secret (a Rotation) that no later one has superseded, together with
@@ -108,6 +109,9 @@ func (k *Keyring) Equal(other *Keyring) bool {
 // Operator returns the public key that signs the rotations of the cluster's secret; ok is false if the cluster has no
 // such key yet.
 func (k *Keyring) Operator() (o OperatorKey, ok bool) {
+	if k.AwaitsTrustList() {
+		return k.awaited.operator, true
+	}
 	if len(k.heads) == 0 {
 		return o, false
 	}
@@ -210,7 +214,12 @@ func (k *Keyring) Rotate(o Operator, to Secret, members, expel []peer.ID) (Rotat
 // RotateOver is like Rotate, for a caller that has only the public part of a keyring: the public part of the first
 // secret (root), and the rotations in force.
 func RotateOver(o Operator, root Cluster, in []Rotation, to Secret, members, expel []peer.ID) (Rotation, error) {
-	r := Rotation{initialCluster: root, newCluster: to.Cluster(), members: slices.Clone(members), expelled: slices.Clone(expel)}
+	return RotateTrusting(o, root, in, to, members, expel, TrustListOf(in))
+}
+
+// RotateTrusting is like RotateOver, but replaces the list of trusted members, which need not be sorted.
+func RotateTrusting(o Operator, root Cluster, in []Rotation, to Secret, members, expel []peer.ID, trust TrustList) (Rotation, error) {
+	r := Rotation{initialCluster: root, newCluster: to.Cluster(), members: slices.Clone(members), expelled: slices.Clone(expel), trust: trust}
 	for _, h := range in {
 		if h.operator != o.Public() {
 			return Rotation{}, ErrOperator
@@ -233,7 +242,7 @@ func (k *Keyring) Adopt(r Rotation, to Secret) (*Keyring, error) {
 		return nil, ErrOtherCluster
 	case r.newCluster != to.Cluster():
 		return nil, fmt.Errorf("%w: the new cluster secret is not the one that the operator signed", ErrRotation)
-	case slices.ContainsFunc(k.heads, func(h headRotation) bool { return !r.replaces(h.id) }):
+	case k.AwaitsTrustList(), slices.ContainsFunc(k.heads, func(h headRotation) bool { return !r.replaces(h.id) }):
 		return nil, ErrStale
 	}
 	return k.mergedWith([]headRotation{{r, to}}, nil), nil
@@ -253,7 +262,12 @@ func (k *Keyring) Merge(theirs *Keyring) (*Keyring, error) {
 	if o, ok := k.Operator(); ok && o != theirs.heads[0].operator {
 		return nil, ErrOperator
 	}
-	if k.Root() != theirs.Root() && !theirs.Had(k.current.secret) {
+	if !theirs.Satisfies(k.awaited) {
+		return nil, errOlderTrustList
+	}
+	// Older secrets are not signed, so they prove nothing to a keyring that knows its root. One operator key may serve several clusters.
+	isNewcomer := len(k.heads) == 0 && theirs.Had(k.current.secret)
+	if k.Root() != theirs.Root() && !isNewcomer {
 		return nil, ErrOtherCluster
 	}
 	return k.mergedWith(theirs.heads, append([]cachedSecret{theirs.current}, theirs.olderSecrets...)), nil

@@ -84,18 +84,20 @@ type Rotation struct {
 	replaced       []RotationID // the earlier rotations that this one replaces, directly or through others
 	members        []peer.ID    // the peers that may exchange an older secret for the new one
 	expelled       []peer.ID    // the peers that never get the new secret
+	trust          TrustList
 	encoded        []byte
 }
 
 const (
-	rotationVersion = 1
+	// A rotation with a TrustList has a version that earlier releases refuse, because they could not enforce it.
+	rotationVersion, trustListVersion = 1, 2
 	// rotationSignaturePrefix keeps signatures of secret rotations distinct from signatures of other data.
 	rotationSignaturePrefix = "filch 1 secret rotation:"
 	// maxReplacedRotations limits the earlier rotations of the cluster's secret that one rotation replaces.
 	// maxListedPeers limits the members that a rotation lists, and separately the peers that it expels.
 	maxReplacedRotations, maxListedPeers = 4096, 20_000
 	// MaxRotation is the maximum size of an encoded Rotation, in bytes.
-	MaxRotation = 1 + 3*ed25519.PublicKeySize + 3*4 + maxReplacedRotations*len(RotationID{}) + 2*maxListedPeers*(1+maxPeerIDLen) + ed25519.SignatureSize
+	MaxRotation = 1 + 3*ed25519.PublicKeySize + 4*4 + maxReplacedRotations*len(RotationID{}) + 3*maxListedPeers*(1+maxPeerIDLen) + ed25519.SignatureSize
 )
 
 // ErrRotation is returned for bytes that are not a rotation of a supported version, or whose signature is invalid.
@@ -109,16 +111,21 @@ func (o Operator) signRotation(r Rotation) (Rotation, error) {
 	r.operator = o.Public()
 	r.replaced = sortedUnique(r.replaced, func(x, y RotationID) int { return bytes.Compare(x[:], y[:]) })
 	r.members, r.expelled = sortedPeers(r.members), sortedPeers(r.expelled)
-	if len(r.replaced) > maxReplacedRotations || len(r.members) > maxListedPeers || len(r.expelled) > maxListedPeers {
+	r.trust.Trusted = sortedPeers(r.trust.Trusted)
+	if len(r.replaced) > maxReplacedRotations || max(len(r.members), len(r.expelled), len(r.trust.Trusted)) > maxListedPeers {
 		return Rotation{}, ErrTooLong
 	}
-	b := append([]byte{rotationVersion}, r.operator[:]...)
+	version, lists := byte(rotationVersion), [][]peer.ID{r.members, r.expelled}
+	if r.trust.Exists {
+		version, lists = trustListVersion, append(lists, r.trust.Trusted)
+	}
+	b := append([]byte{version}, r.operator[:]...)
 	b = append(append(b, r.initialCluster.key[:]...), r.newCluster.key[:]...)
 	b = binary.BigEndian.AppendUint32(b, uint32(len(r.replaced)))
 	for _, id := range r.replaced {
 		b = append(b, id[:]...)
 	}
-	for _, list := range [][]peer.ID{r.members, r.expelled} {
+	for _, list := range lists {
 		b = binary.BigEndian.AppendUint32(b, uint32(len(list)))
 		for _, id := range list {
 			if id == "" || len(id) > maxPeerIDLen {
@@ -152,7 +159,7 @@ func sortedPeers(list []peer.ID) []peer.ID {
 func ParseRotation(b []byte) (Rotation, error) {
 	r := Rotation{encoded: bytes.Clone(b)}
 	body := len(b) - ed25519.SignatureSize
-	if body < 1 || len(b) > MaxRotation || b[0] != rotationVersion {
+	if body < 1 || len(b) > MaxRotation || b[0] < rotationVersion || b[0] > trustListVersion {
 		return Rotation{}, fmt.Errorf("%w: the message (%d bytes) has the wrong length or an unknown format version", ErrRotation, len(b))
 	}
 	in := rotationReader{fieldReader{b: b[1:body]}}
@@ -165,6 +172,9 @@ func ParseRotation(b []byte) (Rotation, error) {
 		r.replaced = append(r.replaced, id)
 	}
 	r.members, r.expelled = in.peers(), in.peers()
+	if b[0] == trustListVersion {
+		r.trust = TrustList{Exists: true, Trusted: in.peers()}
+	}
 	if in.failed || len(in.b) > 0 {
 		return Rotation{}, fmt.Errorf("%w: the message is truncated, or has extra bytes at its end", ErrRotation)
 	}

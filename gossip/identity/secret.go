@@ -38,19 +38,25 @@ func NewSecret() Secret {
 // matter. The error is one of [ErrTruncated], [ErrTyped], [ErrTextVersion] and
 // [ErrTextKind], wrapped, and contains nothing of the text.
 func ParseSecret(text string) (Secret, error) {
+	s, _, err := ParsePinnedSecret(text)
+	return s, err
+}
+
+// ParsePinnedSecret is like ParseSecret for the output of [Secret.EncodePinned].
+func ParsePinnedSecret(text string) (Secret, *Pin, error) {
 	var s Secret
-	payload, err := secretKind.decode(text)
+	pin, payload, err := secretKind.decodePinned(text)
 	if err != nil {
-		return s, err
+		return s, nil, err
 	}
 	if len(payload) < KeySize { // later releases may append fields
-		return s, fmt.Errorf("%s: %w", secretKind.name, ErrTyped)
+		return s, nil, fmt.Errorf("%s: %w", secretKind.name, ErrTyped)
 	}
 	copy(s[:], payload)
 	if s.IsZero() {
-		return s, fmt.Errorf("%s: all zeros is not a valid secret", secretKind.name)
+		return s, nil, fmt.Errorf("%s: all zeros is not a valid secret", secretKind.name)
 	}
-	return s, nil
+	return s, pin, nil
 }
 
 // Encode returns the secret as text, for a file that only its owner may read.
