@@ -127,7 +127,7 @@ answers: ## GNU parallel is asked whether the answers that tests expect are its 
 ## Simulate clusters in virtual time
 
 sim: ## SEEDS (10000) clusters with random faults in virtual time; FROM is the first seed
-	$(GO) test ./testbed/sim -count=1 -timeout 0 -v -run "TestSimulation|TestThemes|TestNobody|TestRuns|TestEveryWaitingTask|TestATreeOfCalls" -seeds $(SEEDS) -from $(FROM)
+	$(GO) test ./testbed/sim -count=1 -timeout 0 -v -run "TestSimulation|TestThemes|TestNobody|TestRuns|TestEveryWaitingTask|TestATreeOfCalls|TestRestrictedMembers" -seeds $(SEEDS) -from $(FROM)
 	$(GO) test ./node/copies/succession -count=1 -timeout 0 -v -run TestTakeovers -seeds $(SEEDS) -from $(FROM)
 
 sim-figures: ## recompute testbed/sim/figures.txt, and fail if a figure has moved; MODE=record rewrites it (under a minute)

@@ -144,12 +144,13 @@ func (b *bodyCache) get(k bodyKey, s core.Span) (header []byte, data [][]byte, m
 	return j.header, data, core.Span{Lo: s.Hi, Hi: s.Hi}, !j.hasHeader
 }
 
-// getFromAnyPeer is like get for a caller that does not know the grantor: it searches the entries of all peers.
-func (b *bodyCache) getFromAnyPeer(job core.JobID, s core.Span) (header []byte, data [][]byte, ok bool) {
+// getFromAnyPeer is like get for a caller that does not know the grantor: it searches the entries of all peers that may
+// speak for the job.
+func (b *bodyCache) getFromAnyPeer(job core.JobID, s core.Span, trust *core.Trust) (header []byte, data [][]byte, ok bool) {
 	b.mu.Lock()
 	var keys []bodyKey
 	for k := range b.byKey {
-		if k.job == job {
+		if k.job == job && trust.MaySpeakFor(k.peer, job) {
 			keys = append(keys, k)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/filchsched/filch/exec/proc"
@@ -70,6 +71,10 @@ type partialOutputKey struct {
 type completeOutput struct {
 	outputKey
 	Output
+}
+
+func (k outputKey) belongsTo(o core.Outcome) bool {
+	return o.Job == k.job && o.Attempt == k.attempt && o.Lo <= k.index && k.index < o.Hi
 }
 
 func (v *dataServer) serve(r *bufio.Reader) error {
@@ -190,18 +195,21 @@ func (v *dataServer) handleReport(f *wire.Frame, size int) error {
 		return wire.Garbage(fmt.Sprintf("a report lists %d outputs, but %d arrived", f.Outputs, len(v.completeOutputs)))
 	}
 	for _, o := range v.completeOutputs {
-		belongs := false
-		for k := range m.Outcomes {
-			x := &m.Outcomes[k]
-			belongs = belongs || x.Job == o.job && x.Attempt == o.attempt && x.Lo <= o.index && o.index < x.Hi
-		}
-		if !belongs {
+		if !slices.ContainsFunc(m.Outcomes, o.belongsTo) {
 			return wire.Garbage("an output does not belong to any reported task")
 		}
 	}
+	own, err := v.ownOutcomes(m.Outcomes)
+	if err != nil {
+		return err
+	}
 	for _, o := range v.completeOutputs {
 		n := o.Data.Len()
-		v.driver.outputs.put(o.outputKey, o.Output)
+		if slices.ContainsFunc(own, o.belongsTo) {
+			v.driver.outputs.put(o.outputKey, o.Output)
+		} else {
+			o.Data.Close()
+		}
 		v.driver.outputs.unreserve(n)
 		v.reservedBytes -= n
 	}
@@ -213,8 +221,8 @@ func (v *dataServer) handleReport(f *wire.Frame, size int) error {
 	v.mailboxQuota.acquire(size)
 	v.driver.mailbox.put(mail{streamQuota: v.mailboxQuota, quotaBytes: size, callback: func(l *loop) {
 		l.receiveFrame(core.Received{From: v.from, Up: true, Frame: f.Frame})
-		for k := range m.Outcomes {
-			p := m.Outcomes[k].Piece
+		for k := range own {
+			p := own[k].Piece
 			if p.Job.Home == l.config.Core.ID || len(l.core.HeldOf(p)) == 0 {
 				// Release the outputs that belong to no recorded outcome and will not be forwarded.
 				l.outputs.releaseClaim(p)
@@ -241,11 +249,10 @@ const maxTasksPerFetch = 4096
 // the key to its files, so a peer that cannot hold the task gets nothing.
 func (v *dataServer) sendDescriptions(f *wire.Fetch) (why string) {
 	d := v.driver
-	mayHold := false
-	if err := d.Ask(context.Background(), func(c *core.Core) { mayHold = c.MayHold(v.from, f.Job, f.Span.Lo) }); err != nil {
+	if err := d.Ask(context.Background(), func(c *core.Core) { f.Span = c.ReadableTasks(v.from, f.Job, f.Span) }); err != nil {
 		return err.Error()
 	}
-	if !mayHold {
+	if f.Span.Len() == 0 {
 		return "the task is not granted to the node that asked for it"
 	}
 	var header []byte
@@ -266,9 +273,9 @@ func (v *dataServer) sendDescriptions(f *wire.Fetch) (why string) {
 		var ok bool
 		s := f.Span
 		s.Hi = min(s.Hi, s.Lo+maxTasksPerFetch)
-		if header, data, ok = d.bodies.getFromAnyPeer(f.Job, s); !ok {
+		if header, data, ok = d.bodies.getFromAnyPeer(f.Job, s, d.trust.Load()); !ok {
 			d.fetchFromGrantorAndWait(f.Job, s, v.sendKeepalive)
-			header, data, ok = d.bodies.getFromAnyPeer(f.Job, s)
+			header, data, ok = d.bodies.getFromAnyPeer(f.Job, s, d.trust.Load())
 		}
 		if !ok {
 			return "this node does not have the task's definition"

@@ -174,7 +174,7 @@ func (f *dataStream) failRequests(parcels []dataRequest, err error) {
 		}
 		if p.fetch != nil {
 			n := p.fetch.N
-			f.driver.mailbox.put(mail{callback: func(l *loop) { l.finishFetch(n, err.Error()) }})
+			f.driver.mailbox.put(mail{callback: func(l *loop) { l.finishFetch(f.key.peer, n, err.Error()) }})
 		}
 	}
 }
@@ -338,7 +338,7 @@ func (f *dataStream) handleAnswer(rec wire.Record, long *partialBody) error {
 		if f.key.kind == outputStream || rec.N == wire.Alive { // an acknowledgement or a keepalive needs no action
 			return nil
 		}
-		f.driver.mailbox.put(mail{callback: func(l *loop) { l.finishFetch(rec.N, rec.Why) }})
+		f.driver.mailbox.put(mail{callback: func(l *loop) { l.finishFetch(f.key.peer, rec.N, rec.Why) }})
 	case wire.Chunk:
 		if rec.Name != wire.NameBody || rec.Offset != int64(len(long.data)) || rec.Offset > 0 && (long.lastChunk.Job != rec.Job || long.lastChunk.Index != rec.Index) || rec.Offset+int64(len(rec.Data)) > maxBodyBytes {
 			return wire.Garbage("part of a task definition arrived out of order")

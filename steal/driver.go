@@ -66,6 +66,7 @@ type Driver struct {
 	narrowLinks narrowLinks
 	loop        *loop // the event loop; set by Run before anything reads it
 	counters    counters
+	trust       atomic.Pointer[core.Trust] // never nil
 
 	bodies     *bodyCache
 	outputs    *outputStore
@@ -112,6 +113,7 @@ func New(c Config) (*Driver, error) {
 	}
 	d := &Driver{config: c, mailbox: newMailbox(), bodies: newBodyCache(), streams: make(map[Stream]struct{})}
 	d.outputs = newOutputStore()
+	d.trust.Store(new(core.Trust))
 	return d, nil
 }
 

@@ -297,6 +297,7 @@ func (l *loop) receiveFrame(r core.Received) {
 	switch m := r.Frame.Msg.(type) {
 	case core.Grant:
 		if !r.Up {
+			m.Parts = withoutForeignJobs(l.Driver, r.From, m.Parts, func(p core.Part) core.JobID { return p.Job }) // the core refuses those
 			l.recordOrigins(r.From, &m)
 			l.step(r)
 			l.prefetchDescriptions(r.From, &m)
@@ -305,7 +306,7 @@ func (l *loop) receiveFrame(r core.Received) {
 	case core.Recorded:
 		if !r.Up {
 			l.step(r)
-			l.releaseAckedPieces(m.Pieces)
+			l.releaseAckedPieces(withoutForeignJobs(l.Driver, r.From, m.Pieces, func(p core.Piece) core.JobID { return p.Job }))
 			return
 		}
 	}

@@ -77,7 +77,7 @@ func TestABodyThatComesLate(t *testing.T) {
 			l.bodies.putHeader(bodyKey{"home", p.Job}, nil)
 			l.bodies.put(bodyKey{"home", p.Job}, 0, [][]byte{nil})
 		}
-		l.finishFetch(n, "no answer")
+		l.finishFetch("home", n, "no answer")
 		if x.end == nil && len(l.waitingRuns) > 0 {
 			l.startWaitingRuns("home", p.Job) // after a while
 		}

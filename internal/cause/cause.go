@@ -63,16 +63,18 @@ const OnlyAtOrigin = "available only on the machine that submitted the job"
 
 // These are the reasons why a node may not run a job's tasks.
 var (
-	Placement       = define("placement", "") // the Detail describes a task.Bar
-	UnknownFunction = define("unknown_function", "the node does not have this function")
-	NotEnough       = define("not_enough", "not enough %s")
-	AboveCeiling    = define("above_ceiling", "") // the Detail names the tenant and the amounts
-	AtCeiling       = define("at_ceiling", "")    // the Detail names the tenant and the amounts
-	NotFree         = define("not_free", "not enough %s free")
-	CannotStartJob  = define("cannot_start_job", "earlier tasks of this job could not start on the node")
-	NoDir           = define("no_dir", "the node does not have the job's directory")
-	UnreadableDir   = define("unreadable_dir", "") // the Detail is the system's error
-	TooManyProofs   = define("too_many_proofs", "too many directories are being checked at once")
+	Placement        = define("placement", "") // the Detail describes a task.Bar
+	Restricted       = define("restricted", "the node is restricted, and the job does not have --allow-restricted")
+	RestrictedSource = define("restricted_source", "the task comes from a restricted node")
+	UnknownFunction  = define("unknown_function", "the node does not have this function")
+	NotEnough        = define("not_enough", "not enough %s")
+	AboveCeiling     = define("above_ceiling", "") // the Detail names the tenant and the amounts
+	AtCeiling        = define("at_ceiling", "")    // the Detail names the tenant and the amounts
+	NotFree          = define("not_free", "not enough %s free")
+	CannotStartJob   = define("cannot_start_job", "earlier tasks of this job could not start on the node")
+	NoDir            = define("no_dir", "the node does not have the job's directory")
+	UnreadableDir    = define("unreadable_dir", "") // the Detail is the system's error
+	TooManyProofs    = define("too_many_proofs", "too many directories are being checked at once")
 )
 
 // These are the reasons why a holder hands tasks back.

@@ -203,7 +203,7 @@ func (c *Core) linksForBid(j *job) (links []*downlink) {
 	source := taskSource{terms: terms, job: j}
 	for k, left := 0, maxBidMachines; k < len(members) && left > 0; k++ {
 		m := &members[(proto.HashPeerID(c.step.Config.ID)+uint64(k))%uint64(len(members))]
-		if m.Peer == c.step.Config.ID || !m.TakesBids || !j.mayRunAt(m, terms) || source.excludesPeer(m.Peer) {
+		if m.Peer == c.step.Config.ID || !c.step.TakesBids(m.Peer) || !j.mayRunAt(m, terms) || source.excludesPeer(m.Peer) {
 			continue
 		}
 		left--

@@ -214,7 +214,9 @@ func (c *home) Uses() (all []Use) {
 
 // setRemoteCeilingUses replaces the record of the resources that other home nodes hold for tenants.
 func (c *home) setRemoteCeilingUses(list []HomeUse) {
-	if c.shares.SetRemoteTenantUse(list); len(c.ceilings) == 0 {
+	list = slices.DeleteFunc(slices.Clone(list), func(u HomeUse) bool { return c.step.Trust.Restricts(u.Home) })
+	c.shares.SetRemoteTenantUse(list)
+	if len(c.ceilings) == 0 {
 		return
 	}
 	for _, x := range c.ceilings {

@@ -249,7 +249,7 @@ func (f *forecast) idleSlots(d *downlink, running int) (n int, mustInvite bool) 
 	invitedAt := c.invitations.openSince(d.peer, forFasterCores)
 	switch {
 	case d.isWaitingForWork() && d.offers[0].Cores > 0:
-		if d.offers[0].CannotRunReason(d.peer, f.terms) != cause.None {
+		if !d.canRun(&d.offers[0].Offer, f.terms) {
 			return 0, false
 		}
 		most = min(most, f.slotsOn(c.freeCoresOf(d, &d.offers[0].Offer)))

@@ -72,7 +72,7 @@ func (c *Core) consumeOffer(u *uplink, m *Grant) (stale bool) {
 
 // refusalReason returns the reason why this node refuses a granted part, or cause.None if it accepts the part.
 func (c *Core) refusalReason(u *uplink, p *Part) cause.Cause {
-	why := c.machine.NoWorkReason()
+	why := cmp.Or(c.trustRefusal(u, p), c.machine.NoWorkReason())
 	switch {
 	case p.Job.Home == c.step.Config.ID:
 		return cause.PeerIsUpstream

@@ -195,7 +195,7 @@ func (c *Core) selectsMeteredMember(s *taskSource) bool {
 func (c *Core) hasMatchingOffer(s *taskSource) bool {
 	id := s.jobID()
 	return slices.ContainsFunc(c.offeringPeers, func(d *downlink) bool {
-		if !d.isWaitingForWork() || s.excludesPeer(d.peer) || c.isTooSmallFor(d.peer, s) || d.offers[0].CannotRunReason(d.peer, s.terms) != cause.None {
+		if !d.isWaitingForWork() || s.excludesPeer(d.peer) || c.isTooSmallFor(d.peer, s) || !d.canRun(&d.offers[0].Offer, s.terms) {
 			return false
 		}
 		if d.offers[0].Cores <= 0 && c.onlyWaitsForFiles(d, s.terms.Name) {

@@ -67,7 +67,7 @@ func (c *Core) hasCapablePeer(j *job, not []PeerID, lacksDir func(*dirproof.Veri
 		}
 	}
 	for d := range c.holders { // gossip may not have announced every connected peer yet
-		if (d.IsConnected() && d.lastOffer.N > 0 && d.lastOffer.CannotRunReason(d.peer, t) == cause.None || d.isOnlyWaitingForDevices(t)) && may(d.peer) {
+		if (d.IsConnected() && d.lastOffer.N > 0 && d.canRun(&d.lastOffer, t) || d.isOnlyWaitingForDevices(t) && d.MayGrant(d.peer, t)) && may(d.peer) {
 			return true, 0
 		}
 	}

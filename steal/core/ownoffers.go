@@ -162,7 +162,7 @@ func (c thiefsView) ChildrenExpectedUntil() time.Duration { return c.children.ex
 func (c *Core) sendOffer(u *uplink) {
 	if u.offer.busyTaskLimit > 0 && !u.offer.sent {
 		u.offer.sent = true
-		u.Send(c.buildBusyOffer(u))
+		c.sendOfferTo(u, c.buildBusyOffer(u))
 		return
 	}
 	room := c.roomForTasks()
@@ -191,7 +191,7 @@ func (c *Core) sendOffer(u *uplink) {
 	if o.Standing && o.Cores <= 0 {
 		c.thief.NoteOfferWithoutCores()
 	}
-	u.Send(o)
+	c.sendOfferTo(u, o)
 }
 
 // hasUnsentOffer reports whether an offer is pending on an open channel, but has not been sent.

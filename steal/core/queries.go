@@ -45,9 +45,14 @@ func (c *home) Out(id JobID, index uint64) int {
 }
 
 // MayHold reports whether a peer may have been granted a task of a local or held job, and so needs its description. The
-// answer cannot be exact: a holder whose middle has failed asks the home node, which has no record of that holder.
+// answer is exact only for a restricted member. A trusted holder whose middle has failed may ask the home node, which has
+// no record of that holder.
 func (c *Core) MayHold(p PeerID, id JobID, index uint64) bool {
-	if d := c.leases.Downlink(p); d != nil && d.HoldsJob(id) {
+	d := c.leases.Downlink(p)
+	if c.step.Trust.Restricts(p) {
+		return d != nil && d.HeldPrefix(id, proto.Single(index)).Len() == 1
+	}
+	if d != nil && d.HoldsJob(id) {
 		return true
 	}
 	if j := c.localJob(id); j != nil {

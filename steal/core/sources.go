@@ -88,7 +88,7 @@ func (c *Core) surplus() (list []taskSource, sum, stays time.Duration) {
 // surplusInOrderFor is like surplus, but lists the tasks of each job in the order in which peer p should get them.
 func (c *Core) surplusInOrderFor(p PeerID) (list []taskSource, sum, stays time.Duration) {
 	count := func(s *taskSource, n uint64) {
-		if s.terms.Where.Local {
+		if s.terms.Where.Local || c.step.IsRestricted() && !c.step.IsOpenCall(s.terms) {
 			return // these tasks cannot move; they are listed only so that the refusal is counted
 		}
 		work := c.step.Estimator.TotalRunTime(s.terms, n)
@@ -143,7 +143,7 @@ func (c *Core) surplusInOrderFor(p PeerID) (list []taskSource, sum, stays time.D
 	}
 	for u := range c.grantors {
 		for h := range u.heldJobs {
-			if c.keepsTasksOf(h) {
+			if c.keepsTasksOf(h) || !c.step.Trust.MaySpeakFor(c.step.Config.ID, h.id) {
 				continue
 			}
 			s := taskSource{terms: &h.terms, uplink: u, held: h, queuePos: heldQueuePos, canRunLocally: c.machine.NeedsOnlyCores(&h.terms)}

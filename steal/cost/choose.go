@@ -211,6 +211,8 @@ type Ask struct {
 	Require  []string // labels, "key=value", that the node must have
 	On       []string // IDs of the only nodes that may run the task
 	Avoid    []string // IDs or labels of nodes to avoid
+	// AllowRestricted lets restricted members run the task. IsOpen lets a restricted member send it to trusted ones.
+	AllowRestricted, IsOpen bool
 	// Energy is the number of seconds of waiting that are worth one second of a busy core on this machine. A second of
 	// network transfer counts as RadioShare of a core second.
 	Energy float64
@@ -278,8 +280,12 @@ func (a *Ask) rejectionReason(p *peerStats, t *runTimeStats) string {
 		return string(bar)
 	case a.Zones != nil && !slices.Contains(a.Zones, p.Zone):
 		return RejectedZone
+	case p.Restricted && (p.Distrusts || !a.AllowRestricted):
+		return "is restricted"
 	case a.External:
 		return ""
+	case p.Distrusts && !a.IsOpen:
+		return "takes no such task from a restricted node"
 	case p.Self && a.NotHere:
 		return RejectedUnknown
 	case !p.Self && a.Kind == task.KindFunc && !p.hasFunction(a, t):

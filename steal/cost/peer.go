@@ -24,6 +24,9 @@ type Peer struct {
 	RTT       time.Duration // the round-trip time to the member; 0 if not measured
 	Pace      Pace
 	Load      Load
+
+	Restricted bool // the member is another node, and is not on the list of trusted members
+	Distrusts  bool // the member is another node, and this node is not on that list
 }
 
 // A Load is the load that a member has announced. The older it is, the more uncertain the estimate.

@@ -175,7 +175,10 @@ func (c *coder) codeTerms(t *core.Terms) {
 			c.Failf("a job would wait %v for a silent node", t.LostAfter)
 		}
 	}
-	for _, known := range []int{fieldsThroughPatience, fieldsThroughMayYield, fieldsThroughRoot, fieldsThroughGang, fieldsThroughPlacement, fieldsThroughTenant, fieldsThroughNeeds} {
+	if x >= fieldsThroughConsent {
+		c.Bool(&t.Where.AllowRestricted)
+	}
+	for _, known := range []int{fieldsThroughConsent, fieldsThroughPatience, fieldsThroughMayYield, fieldsThroughRoot, fieldsThroughGang, fieldsThroughPlacement, fieldsThroughTenant, fieldsThroughNeeds} {
 		if x >= known {
 			c.Close(x - known)
 			return
@@ -185,7 +188,8 @@ func (c *coder) codeTerms(t *core.Terms) {
 
 // The number of optional fields of Terms, up to and including each group. They follow Child and Sleep, which every
 // release since the second writes. The groups are the exact needs, the tenant, the placement options that only the home
-// node uses, the gang size, the job that is charged for spawned tasks (Root), MayYield, and the patience.
+// node uses, the gang size, the job that is charged for spawned tasks (Root), MayYield, the patience, and the consent to
+// restricted members.
 const (
 	fieldsThroughNeeds     = 1
 	fieldsThroughTenant    = fieldsThroughNeeds + 2
@@ -194,12 +198,15 @@ const (
 	fieldsThroughRoot      = fieldsThroughGang + 3
 	fieldsThroughMayYield  = fieldsThroughRoot + 1
 	fieldsThroughPatience  = fieldsThroughMayYield + 2
+	fieldsThroughConsent   = fieldsThroughPatience + 1
 )
 
 // optionalTermsFields returns the number of optional fields needed to encode t. Trailing groups that are not set are
 // omitted.
 func optionalTermsFields(t *core.Terms) int {
 	switch {
+	case t.Where.AllowRestricted:
+		return fieldsThroughConsent
 	case t.Patient || t.LostAfter != 0:
 		return fieldsThroughPatience
 	case t.MayYield:
@@ -298,7 +305,7 @@ func equalTerms(a, b *core.Terms) bool {
 	v, w := &a.Where, &b.Where
 	return a.Name == b.Name && a.Kind == b.Kind && a.Idempotent == b.Idempotent && a.Keep == b.Keep && a.Durable == b.Durable &&
 		a.Retries == b.Retries && a.CrashLimit == b.CrashLimit && a.Estimate == b.Estimate && a.Needs.Equal(&b.Needs) && a.Nice == b.Nice &&
-		a.Patient == b.Patient && a.LostAfter == b.LostAfter &&
+		a.Patient == b.Patient && a.LostAfter == b.LostAfter && v.AllowRestricted == w.AllowRestricted &&
 		a.Root == b.Root && a.Hops == b.Hops && a.Child == b.Child && a.Sleep == b.Sleep && a.As == b.As && a.Yield == b.Yield && a.Spread == b.Spread && a.Every == b.Every && a.Gang == b.Gang && slices.Equal(a.Prefer, b.Prefer) && a.InBytes == b.InBytes && a.OutBytes == b.OutBytes && v.Local == w.Local && v.MaxRunning == w.MaxRunning &&
 		slices.Equal(v.Require, w.Require) && slices.Equal(v.On, w.On) && slices.Equal(v.Avoid, w.Avoid) && equalDirs(v.Dir, w.Dir)
 }

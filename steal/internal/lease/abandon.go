@@ -124,8 +124,10 @@ func (l *Ledger) abandonGrantor(u *Uplink, hasLeft bool) {
 // HandlePeerLeft handles a peer that has left the cluster permanently, and stops the tasks held from it. If the peer
 // holds only calls of functions, its lease ends at once. That is safe even if the news is stale, because a function may
 // run twice at the same time. A command must wait for the end of the lease.
+//
+// A restricted member can forge the news. If there may be such members, a grantor whose channel is open keeps its tasks.
 func (l *Ledger) HandlePeerLeft(p proto.PeerID) {
-	if u := l.uplinks[p]; u != nil {
+	if u := l.uplinks[p]; u != nil && !(l.Trust.HasList && u.IsOpen()) {
 		l.abandonGrantor(u, true)
 	}
 	if d := l.downlinks[p]; d != nil {

@@ -415,7 +415,7 @@ func (l *Ledger) handleEnd(d *Downlink, e *proto.End) {
 	for _, part := range parts {
 		l.handleHoldEnded(d, proto.Piece{Job: e.Job, Span: part.Span, Attempt: part.Attempt}, part, e.Kind, e.Refused)
 	}
-	if e.Kind != proto.EndLost && e.Job.Home == l.Config.ID && (len(parts) > 0 || l.verifyWarrant(e.Piece, &e.Warrant)) {
+	if e.Kind != proto.EndLost && e.Job.Home == l.Config.ID && (len(parts) > 0 || l.acceptsWarrant(d.peer, e.Piece, &e.Warrant)) {
 		l.forgetLostPiece(e.Piece)
 	}
 }

@@ -78,7 +78,7 @@ func (l *Ledger) handleUnrecordedClaim(j *Job, d *Downlink, q *proto.Claim, s pr
 // or has finished the tasks. Otherwise it tells d to drop them. It returns the spans for which it found the attempt on
 // other channels. A claim without a valid warrant moves nothing.
 func (l *Ledger) moveHolds(j *Job, d *Downlink, q *proto.Claim, s proto.Span) (moved []proto.Span) {
-	if !l.verifyWarrant(q.Piece, &q.Warrant) {
+	if !l.acceptsWarrant(d.peer, q.Piece, &q.Warrant) {
 		return nil
 	}
 	for _, o := range l.activeDownlinks {
@@ -110,7 +110,7 @@ func (l *Ledger) moveHolds(j *Job, d *Downlink, q *proto.Claim, s proto.Span) (m
 // before it restarted. If another peer holds the tasks under another attempt, the claiming peer is told to drop them,
 // unless the two copies may race.
 func (l *Ledger) adoptClaim(j *Job, d *Downlink, q *proto.Claim, s proto.Span) {
-	forged := !l.verifyWarrant(q.Piece, &q.Warrant)
+	forged := !l.acceptsWarrant(d.peer, q.Piece, &q.Warrant)
 	if forged {
 		l.Stats.ForgedOutcomes++
 	}

@@ -98,7 +98,7 @@ func (l *Ledger) handleEndAtMiddle(d *Downlink, p proto.Piece, how proto.EndKind
 func (l *Ledger) handleOutcomeAtMiddle(d *Downlink, o *proto.Outcome) {
 	for _, u := range l.activeUplinks {
 		h := u.FindJob(o.Job)
-		if h == nil {
+		if h == nil || !l.MayReport(d.peer, o) {
 			continue
 		}
 		var mine []proto.Span

@@ -14,6 +14,9 @@ import (
 
 // handleOutcome records an outcome that a holder reports.
 func (l *Ledger) handleOutcome(d *Downlink, o *proto.Outcome) {
+	if l.Trust.Restricts(d.peer) {
+		o.Host = d.peer // a failure must not count against another node
+	}
 	l.observer.OutcomeArrived(d, o)
 	if o.Job.Home == l.Config.ID {
 		l.handleOutcomeAtHome(d, o)
@@ -31,7 +34,7 @@ func (l *Ledger) handleOutcomeAtHome(d *Downlink, o *proto.Outcome) {
 		return
 	}
 	onEdge := d.HoldsPiece(o.Piece)
-	if !onEdge && !l.verifyWarrant(o.Piece, &o.Warrant) {
+	if !onEdge && !l.acceptsWarrant(d.peer, o.Piece, &o.Warrant) {
 		l.Stats.ForgedOutcomes++
 		return
 	}

@@ -36,6 +36,8 @@ type Config struct {
 	Labels    []string
 	Memory    int64         // bytes available to tasks; 0 means unlimited
 	Has       []task.Supply // named resources available to tasks; names must be unique
+	// OpenFunctions names the functions that restricted members may call on trusted members.
+	OpenFunctions []string
 	// GPUsMayAppear lets Resupply add GPUs although Has lists none.
 	GPUsMayAppear bool
 	// Crowd is the cluster size from which thieves ask nearby members to steal for them (thief/relay.go); 0 means 64.

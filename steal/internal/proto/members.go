@@ -35,6 +35,8 @@ type Member struct {
 
 	IsClosed  bool // the member is cordoned, or is not lending its cores
 	TakesBids bool // the member has feature.Bids
+
+	observer *Step // the node whose list of trusted members applies, or nil; see WithTrust
 }
 
 // IsMetered reports whether the member is on a paid link. It then has no standing offers, and passes on no tasks.
@@ -175,10 +177,10 @@ func (s *Step) LabelsOf(p PeerID) []string {
 	return m.Labels
 }
 
-// TakesBids reports whether a peer's release knows bids.
+// TakesBids reports whether a peer's release knows bids, and neither that peer nor this node is restricted.
 func (s *Step) TakesBids(p PeerID) bool {
 	m, _ := s.Cluster.Find(p)
-	return m.TakesBids
+	return m.TakesBids && !s.IsRestricted() && !s.Trust.Restricts(p)
 }
 
 // HashPeerID returns a well-mixed FNV-1a hash of a peer's ID.

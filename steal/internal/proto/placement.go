@@ -50,6 +50,9 @@ func (t *Terms) ExclusionReason(s *task.Site[PeerID], needs *task.Resources) cau
 
 // MayRun reports whether a member can run a task, as far as its announcements show.
 func (m *Member) MayRun(t *Terms) bool {
+	if m.observer != nil && !m.observer.MayGrant(m.Peer, t) {
+		return false
+	}
 	s := task.Site[PeerID]{ID: m.Peer, Kinds: m.Kinds, Labels: m.Labels, Cores: int(m.Cores), Memory: m.Memory, Has: m.Has}
 	needs := &t.Needs
 	if m.Cores == 0 {

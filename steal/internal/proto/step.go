@@ -18,6 +18,7 @@ type Step struct {
 	Stats      Stats
 	Estimator  Estimator // run time estimates
 	Cluster    Cluster
+	Trust      Trust
 
 	OfferRecheck        Recheck // when to answer the pending offers; see core/offers.go
 	StartFailureRecheck Recheck // when to recheck tasks that wait for another node; see core's recheckStartFailures

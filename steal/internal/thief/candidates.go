@@ -35,6 +35,9 @@ type peerBackoff struct {
 // peers.
 func (t *Thief) UpdateVictims(list []proto.Candidate) {
 	for _, c := range list {
+		if !t.MayStealFrom(c.Peer) {
+			continue
+		}
 		var was victimInfo
 		if k := slices.IndexFunc(t.victims, func(b victimInfo) bool { return b.Peer == c.Peer }); k >= 0 {
 			was = t.victims[k]

@@ -128,9 +128,9 @@ func (t *Thief) SetLifelines(members []proto.Member, isSettling bool) {
 		return !isMember
 	})
 	if !isSettling && !t.IsMetered() {
-		isMetered := func(m proto.Member) bool { return m.IsMetered() }
-		if slices.ContainsFunc(members, isMetered) {
-			members = slices.DeleteFunc(slices.Clone(members), isMetered)
+		passesNothingOn := func(m proto.Member) bool { return m.IsMetered() || m.Peer != t.Config.ID && t.Trust.Restricts(m.Peer) }
+		if slices.ContainsFunc(members, passesNothingOn) {
+			members = slices.DeleteFunc(slices.Clone(members), passesNothingOn)
 		}
 		lines = chooseLifelines(t.Config.ID, members)
 	}

@@ -45,7 +45,7 @@ func (t *Thief) grantsAtMaxDepth(p proto.PeerID) bool {
 // nextHopTo returns the peer to ask for the work that source has: source itself, or a nearer member that asks on behalf
 // of several thieves (a relay).
 func (t *Thief) nextHopTo(source proto.PeerID) proto.PeerID {
-	if t.IsMetered() {
+	if t.IsMetered() || t.Trust.Restricts(source) {
 		return source
 	}
 	if t.failedTries >= MaxStealTries-1 && t.Rand.IntN(len(t.Cluster.Members)) < 2*relayFanout {
@@ -121,7 +121,7 @@ func (t *Thief) relayParent(s uint64, g proto.DistanceGroup) (p proto.PeerID, fi
 
 // mayRelay reports whether another member may be asked to pass on a request.
 func (t *Thief) mayRelay(m *proto.Member) bool {
-	return m.Peer != t.Config.ID && !t.isBackingOff(m.Peer) && !m.IsMetered()
+	return m.Peer != t.Config.ID && !t.isBackingOff(m.Peer) && !m.IsMetered() && !t.Trust.Restricts(m.Peer)
 }
 
 // precedesInRelayOrder reports whether a comes before b in the order in which members pass on requests for the work of

@@ -32,7 +32,7 @@ var leaseFaults = []fault{
 	{
 		name: "an outcome commits without its ticket",
 		file: "steal/internal/lease/outcome.go",
-		old:  `if !onEdge && !l.verifyWarrant(o.Piece, &o.Warrant) {`,
+		old:  `if !onEdge && !l.acceptsWarrant(d.peer, o.Piece, &o.Warrant) {`,
 		new:  `if false {`,
 		test: leaseTheme("lies"), // seed 1
 		says: "forged:",
@@ -248,8 +248,8 @@ var leaseFaults = []fault{
 	{
 		name: "claims of an earlier incarnation are dropped",
 		file: "steal/internal/lease/homeclaims.go",
-		old:  `forged := !l.verifyWarrant(q.Piece, &q.Warrant)`,
-		new:  `forged := q.Attempt.Incarnation != l.Config.Incarnation || !l.verifyWarrant(q.Piece, &q.Warrant)`,
+		old:  `forged := !l.acceptsWarrant(d.peer, q.Piece, &q.Warrant)`,
+		new:  `forged := q.Attempt.Incarnation != l.Config.Incarnation || !l.acceptsWarrant(d.peer, q.Piece, &q.Warrant)`,
 		test: leaseTest("TestARestartedHomeTakesWhatItGrantedBefore"),
 		says: "what runs is not adopted",
 	},
