@@ -31,7 +31,7 @@ func (n *Node) checkCapable(t *core.Terms) error {
 	err = fmt.Errorf("%w: %w", ErrNoCapableNode, err)
 	for k := range members {
 		m := &members[k]
-		able := fit.Check(t, members[k:k+1]).Err() == nil // the member fits if its functions are ignored
+		able := !m.Distrusts && fit.Check(t, members[k:k+1]).Err() == nil // the member fits if its functions are ignored
 		if yes, known := knows(m); able && known && !yes && !m.Self {
 			return fmt.Errorf("%w: %w", home.Failed(t.Name, core.PeerID(m.ID), 0, call.Unknown, home.ErrUnknownFunction.Error()), err)
 		}
@@ -58,17 +58,22 @@ func (n *Node) hasFunctionPredicate(wire string) func(*control.Member) (yes, kno
 		return func(*control.Member) (bool, bool) { return false, false }
 	}
 	digest, first, same := n.functionDigest(), n.legacyFormDigest(), make(map[string]bool)
+	isRestricted := n.network.Gate.Restricts(n.self.identity.ID())
 	for _, m := range n.network.Cluster.Members() {
 		if m.Record == nil {
 			continue
 		}
-		if same[m.ID.String()] = m.Record.Functions == digest; digest != first && m.Record.Functions == first {
+		same[m.ID.String()] = m.Record.Functions == digest
+		if digest != first && m.Record.Functions == first && !isRestricted { // that digest says nothing about open functions
 			told[m.ID.String()] = !strings.HasSuffix(wire, call.ExactMark) && n.functions.Lookup(wire) != nil
 		}
 	}
 	return func(m *control.Member) (yes, known bool) {
 		if m.Self {
 			return n.functions.Lookup(wire) != nil, true
+		}
+		if m.Distrusts && !n.isOpen(wire) {
+			return false, true
 		}
 		if same[m.ID] {
 			return n.functions.Lookup(wire) != nil, true

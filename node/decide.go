@@ -221,7 +221,9 @@ func (d *decider) gatherClusterView(ctx context.Context) (g clusterView, err err
 	for _, m := range n.network.Cluster.Members() {
 		if !m.Self {
 			id := m.ID.String()
-			g.peers = append(g.peers, toCostPeer(id, &m, digest, lines[core.PeerID(id)], g.at))
+			p := toCostPeer(id, &m, digest, lines[core.PeerID(id)], g.at)
+			p.Restricted, p.Distrusts = n.network.Gate.Restricts(m.ID), n.network.Gate.Restricts(n.self.identity.ID())
+			g.peers = append(g.peers, p)
 			g.levels[id] = m.Level.String()
 		}
 	}

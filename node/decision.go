@@ -170,6 +170,7 @@ func (n *Node) specToCostAsk(ctx context.Context, s *Spec) (a cost.Ask, err erro
 	}
 	a.Needs, a.Local, a.Require = t.Needs, t.Where.Local, t.Where.Require
 	a.On, a.Avoid = idStrings(t.Where.On), idStrings(t.Where.Avoid)
+	a.AllowRestricted, a.IsOpen = t.Where.AllowRestricted, a.Kind == task.KindFunc && n.isOpen(a.Function)
 	if at, ok := ctx.Deadline(); ok && a.Deadline == 0 {
 		a.Deadline = max(time.Until(at), 1)
 	}

@@ -40,6 +40,7 @@ type definition struct {
 	canonicalResultCodec call.Codec[any] // encodes results so that equal values have equal bytes, for their digests
 	hasImmutableArg      bool            // the function shares no memory with its caller's argument
 	isRecursive          bool            // the function is known to call itself
+	isOpen               bool            // see OpenToRestricted
 	hasCustomResultCodec bool            // the program has supplied the result's codec
 
 	pure           *salvage.Function  // nil unless results may be saved; see Pure
@@ -107,13 +108,13 @@ func (f Func[A, R]) Version() string {
 type DefOption func(*defOptions)
 
 type defOptions struct {
-	version               string
-	argCodec, resultCodec *customCodec
-	types                 []reflect.Type
-	errors                []error
-	pointerErrors         []error // registered error variables that are pointers, and of a type that is registered too
-	callOptions           []CallOption
-	isRecursive, isPure   bool
+	version                     string
+	argCodec, resultCodec       *customCodec
+	types                       []reflect.Type
+	errors                      []error
+	pointerErrors               []error // registered error variables that are pointers, and of a type that is registered too
+	callOptions                 []CallOption
+	isRecursive, isPure, isOpen bool
 }
 
 // recursive is the option of the functions that call themselves by definition.
@@ -319,7 +320,7 @@ func newDefinition(name string, s signature, options []DefOption) (*definition, 
 	}
 	d.resultFiles = fileFinder(append(slices.Clip(o.types), d.resultType)...)
 	d.argFiles = fileFinder(append(slices.Clip(o.types), d.argType)...)
-	d.isRecursive = o.isRecursive
+	d.isRecursive, d.isOpen = o.isRecursive, o.isOpen
 	d.defaultOptions = slices.Clip(o.callOptions)
 	if _, err := d.options(nil); err != nil {
 		return nil, fmt.Errorf("With: %w", err)

@@ -37,8 +37,9 @@ func (n *Node) newRoster() *roster.Roster {
 }
 
 // newWaiter connects the limit on waiting for absent members to the node.
-func (w *work) newWaiter() *roster.Waiter {
-	return &roster.Waiter{Roster: w.roster, Ask: w.askDriver, Tell: w.tellDriver, Began: func(id core.JobID) time.Time {
+func (w *work) newWaiter(n *Node) *roster.Waiter {
+	awaitsList := func() bool { return n.network.Keyring().AwaitsTrustList() }
+	return &roster.Waiter{Roster: w.roster, AwaitsTrustList: awaitsList, Ask: w.askDriver, Tell: w.tellDriver, Began: func(id core.JobID) time.Time {
 		if j := w.table.Job(id); j != nil {
 			return j.EarliestStart()
 		}
@@ -54,7 +55,7 @@ func (n *Node) Roster(ctx context.Context) []Member {
 	if members == nil || n.work.roster == nil {
 		return members
 	}
-	return n.work.roster.Members(ctx)
+	return n.members.WithRestrictions(n.work.roster.Members(ctx))
 }
 
 // newStarts returns the record of the commands that have started on this node.
@@ -84,7 +85,7 @@ func (n *Node) newStarts() *command.Starts {
 // serveStartPermits lets the devices of this node's jobs start their commands, until ctx is done.
 func (w *work) serveStartPermits(ctx context.Context, n *Node) error {
 	self := core.PeerID(n.peerID())
-	register := &startpermit.Register{IsUnfinished: func(seq uint64) bool {
+	register := &startpermit.Register{IsRestricted: n.members.IsRestricted, IsUnfinished: func(seq uint64) bool {
 		j := w.table.Job(core.JobID{Home: self, Seq: seq})
 		return j != nil && j.Ended().IsZero()
 	}}

@@ -18,7 +18,8 @@ import (
 func (w *work) newRecorder(n *Node) *recorder.Recorder {
 	c := recorder.Config{
 		ID: string(n.peerID()), Dir: n.self.dir, Supplies: n.supplies, InMemory: n.config.inMemory != nil, Log: n.log,
-		HideNames: !n.answersMembers(), // a node that refuses members' requests does not announce job names either
+		// A node that refuses the requests of some members does not announce job names either.
+		HideNames: func() bool { return !n.answersMembers() || n.network.Keyring().TrustList().Exists },
 		Tally:     w.tally, Table: w.table, Runs: &w.runs, Problems: &n.problems,
 		Ask: w.askDriver, ViewJob: n.api.ViewJob, ViewTask: n.api.ViewTask, NameOf: n.members.NameOf,
 		HasMoved: func(job string) bool { return w.replicas != nil && w.replicas.Next(job) != "" },
@@ -40,7 +41,8 @@ func (w *work) newTransfers(n *Node) *transfer.Transfers {
 		Folder: func(key carry.Key) *carry.Folder { return w.files.Folder(key) }, // w.files is created later
 	}
 	if n.network != nil {
-		c.Network, c.Distances, c.Member = n.network.Wire, n.network.Cluster.Members, n.network.Cluster.Member
+		c.Network, c.Distances, c.Member = n.network.Gate, n.network.Cluster.Members, n.network.Cluster.Member
+		c.Restricts = n.network.Gate.Restricts
 	}
 	return transfer.New(c)
 }
@@ -55,7 +57,7 @@ func (w *work) newFailover(n *Node) *failover.Replicas {
 			return id, err
 		},
 		IsAlive: n.members.IsAlive, CheckAvailable: n.checkAvailable, AsUser: w.submitter.AsUser, Outputs: n.api.OutputsAnywhere, Cancel: n.api.CancelAnywhere,
-		RenewDirProof: w.submitter.RenewProof,
+		RenewDirProof: w.submitter.RenewProof, IsRestricted: n.members.IsRestricted,
 	}
 }
 

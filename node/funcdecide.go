@@ -183,6 +183,7 @@ func (s Spec) constrained(o *callOptions) Spec {
 	s.Where.Require = slices.Concat(s.Where.Require, w.Require)
 	s.Where.On, s.Where.Avoid = slices.Concat(s.Where.On, w.On), slices.Concat(s.Where.Avoid, w.Avoid)
 	s.Where.Local = s.Where.Local || w.Local
+	s.Where.AllowRestricted = s.Where.AllowRestricted || w.AllowRestricted
 	s.Zones = slices.Concat(s.Zones, o.zones)
 	s.Needs = slices.Concat(s.Needs, c.Needs)
 	s.Cores, s.Memory = max(s.Cores, c.Cores), max(s.Memory, c.Memory)

@@ -60,8 +60,10 @@ func (n *Node) functionHashes() (hashes []uint32) {
 }
 
 // functionDigest returns a hash of the names of this node's functions, or 0 if it has none. Nodes compare digests to
-// find out whether they have the same functions.
-func (n *Node) functionDigest() uint64 { return digestOf(n.functions.Names()) }
+// find out whether they have the same functions, and open the same ones to restricted members.
+func (n *Node) functionDigest() uint64 {
+	return digestOf(slices.Concat(n.functions.Names(), n.openFunctions))
+}
 
 // legacyFormDigest returns the functionDigest of a node that has the same functions, but runs the first release, and so
 // names them without call.ExactMark.

@@ -34,7 +34,7 @@ func (n *Node) loadIdentity() (*datadir.Dir, error) {
 		if n.self.secret = identity.NewSecret(); n.joinInfo.Secret != nil {
 			n.self.secret = *n.joinInfo.Secret
 		}
-		n.self.ring = identity.NewKeyring(n.self.secret)
+		n.self.ring = identity.NewPinnedKeyring(n.self.secret, n.joinInfo.Pin)
 		n.self.cluster = n.self.ring.Cluster()
 		if n.config.Host == nil {
 			return nil, nil
@@ -46,7 +46,7 @@ func (n *Node) loadIdentity() (*datadir.Dir, error) {
 	if err != nil {
 		return nil, err
 	}
-	if n.self, err = readIdentity(dir, n.joinInfo.Secret); err == nil && n.config.Host != nil {
+	if n.self, err = readIdentity(dir, n.joinInfo.Secret, n.joinInfo.Pin); err == nil && n.config.Host != nil {
 		err = n.self.useHostIdentity(n.config.Host)
 	}
 	if err != nil {
@@ -57,8 +57,8 @@ func (n *Node) loadIdentity() (*datadir.Dir, error) {
 }
 
 // readIdentity reads a node's identity from its data directory, and increments its incarnation.
-func readIdentity(dir *datadir.Dir, invited *identity.Secret) (nodeIdentity, error) {
-	s, err := dir.Load(invited)
+func readIdentity(dir *datadir.Dir, invited *identity.Secret, pin *identity.Pin) (nodeIdentity, error) {
+	s, err := dir.Load(invited, pin)
 	if err != nil {
 		return nodeIdentity{}, err
 	}

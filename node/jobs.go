@@ -74,6 +74,8 @@ type Where = control.Where
 //	Local       bool      run only on the node to which the job is submitted
 //	MaxRunning  int       the most concurrent tasks in the whole cluster; 0 means no limit
 //
+// Its field AllowRestricted lets the members that "filch trust" has restricted run the tasks too.
+//
 // Its method Need sets Cores, Memory and Needs from parsed resources, and Plain reports whether there are no
 // requirements at all. [control.Demands] has further details.
 type Common = control.Demands

@@ -54,7 +54,8 @@ type Node struct {
 	network *network.Network // nil for a standalone node
 	work    *work
 
-	functions call.Registry
+	functions     call.Registry
+	openFunctions []string // see OpenToRestricted
 	// callCache caches the job table's entry (home.LiveCalls) for each function, keyed by name and version. It has
 	// other entries under keys of the types limiterKey and localOnlyWarnedKey.
 	callCache    sync.Map
@@ -94,7 +95,7 @@ func New(c Config) (*Node, error) {
 	n := &Node{
 		config: c, joinInfo: invite, log: names.Logger(c.Logger), names: names, started: time.Now(),
 		ready: make(chan struct{}), stopping: make(chan struct{}), ended: make(chan struct{}),
-		joined: network.NewJoinState(),
+		joined: network.NewJoinState(), openFunctions: definedFuncs.openFunctions(),
 	}
 	n.drainCtx, n.expireDrain = context.WithCancel(context.Background())
 	n.workers, n.cpus, n.memory = capacity(c)

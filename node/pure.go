@@ -32,7 +32,7 @@ func (w *work) newSalvage(n *Node) *salvage.Cache {
 		Peers: func() (all []core.PeerID) {
 			for _, m := range n.network.Cluster.Members() {
 				takesPart := m.Evidence().Has(feature.Salvage) && m.Labels[feature.MeteredKey] != feature.MeteredValue
-				if takesPart && !m.Self && m.State.Present() {
+				if takesPart && !m.Self && m.State.Present() && !n.network.Gate.Restricts(m.ID) {
 					all = append(all, core.PeerID(m.ID.String()))
 				}
 			}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -18,6 +19,7 @@ type definitionRegistry struct {
 	handlers       map[string]Function
 	argEncoders    map[string]encoder
 	resultDecoders map[string]func([]byte) (any, error)
+	openNames      []string // the wire names of the functions with OpenToRestricted
 
 	hasPure atomic.Bool // a function has the option Pure
 }
@@ -35,6 +37,9 @@ func addDefined(f *definition) error {
 	if d.handlers == nil {
 		d.types, d.handlers = make(map[string]func() *call.Types), make(map[string]Function)
 		d.argEncoders, d.resultDecoders = make(map[string]encoder), make(map[string]func([]byte) (any, error))
+	}
+	if f.isOpen {
+		d.openNames = append(d.openNames, f.wireName)
 	}
 	if f.pure != nil {
 		d.hasPure.Store(true)
@@ -67,6 +72,13 @@ func (d *definitionRegistry) registerAll(r *call.Registry) error {
 		}
 	}
 	return nil
+}
+
+// openFunctions returns the sorted wire names of the functions that restricted members may call.
+func (d *definitionRegistry) openFunctions() []string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.Sorted(slices.Values(d.openNames))
 }
 
 // decodeResult decodes a result of a function, which is named as in calls from other nodes.

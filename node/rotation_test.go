@@ -21,6 +21,11 @@ import (
 // rotate gives the cluster of a node another secret, and expels nodes, as "filch secret rotate" does.
 func rotate(t *testing.T, n *Node, key identity.Operator, expel ...*Node) {
 	t.Helper()
+	rotateTrusting(t, n, key, n.network.Keyring().TrustList(), expel...)
+}
+
+func rotateTrusting(t *testing.T, n *Node, key identity.Operator, list identity.TrustList, expel ...*Node) {
+	t.Helper()
 	is, err := n.api.Secret(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -37,7 +42,8 @@ func rotate(t *testing.T, n *Node, key identity.Operator, expel ...*Node) {
 		expelled = append(expelled, e.self.identity.ID())
 	}
 	secret := identity.NewSecret()
-	r, err := n.network.Keyring().Rotate(key, secret, members, expelled)
+	ring := n.network.Keyring()
+	r, err := identity.RotateTrusting(key, ring.Root(), ring.Rotations(), secret, members, expelled, list)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -124,6 +124,7 @@ var jobOptions = []jobOption{
 	{flag: "need=licence=1", python: "need='licence=1'", inGo: func(j *node.CommandJob) { j.Needs = []string{"licence=1"} }},
 	{flag: "require=rack=a", python: "require='rack=a'", inGo: func(j *node.CommandJob) { j.Require = []string{"rack=a"} }},
 	{flag: "avoid=arch=mips", python: "avoid='arch=mips'", inGo: func(j *node.CommandJob) { j.Avoid = []string{"arch=mips"} }},
+	{flag: "allow-restricted", python: "allow_restricted=True", inGo: func(j *node.CommandJob) { j.AllowRestricted = true }},
 	{flag: "prefer=rack=a", inGo: func(j *node.CommandJob) { j.Prefer = []string{"rack=a"} }},
 	{flag: "spread=rack", when: waysWithTasks, inGo: func(j *node.CommandJob) { j.Spread = "rack" }},
 	{flag: "rate=100/s", when: waysWithTasks, inGo: func(j *node.CommandJob) { j.Rate = "100/s" }},

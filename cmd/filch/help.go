@@ -23,7 +23,7 @@ var rootVerbSections = []helpSection{
 	{"Manage background jobs", []string{"attach", "wait", "cancel", "retry", "take", "fetch"}},
 	{"Monitor the cluster", []string{"top", "web", "explain", "history", "usage", "steals"}},
 	{"Maintain nodes", []string{"cordon", "drain", "uncordon", "leave"}},
-	{"Other commands", []string{"help", "version", "completion", "secret", "expel", "decide", "trace", "topology", "testbed"}},
+	{"Other commands", []string{"help", "version", "completion", "secret", "trust", "expel", "decide", "trace", "topology", "testbed"}},
 }
 
 // runFlagSections groups the flags for "filch help run", which shows only the first group unless it has --all.
@@ -41,7 +41,7 @@ var runFlagSections = []helpSection{
 	{"Resources and scheduling", []string{"pin", "load", "memfree", "noswap", "limit", "memsuspend", "delay", "rate", "nice", "workdir", "process-slot-var", "job", "as", "yield"}},
 	{`Using other machines (see "filch add")`, []string{
 		"send", "fetch", "checkpoint", "allow-write", "allow-state", "node-dir", "local", "anywhere", "each", "env", "avoid", "require", "prefer", "spread", "max-level", "max-running", "home", "gang", "at",
-		"join-file", "join", "idempotent", "private", "cut-off", "lost-after", "crash-limit", "socket", "data-dir",
+		"join-file", "join", "idempotent", "private", "allow-restricted", "cut-off", "lost-after", "crash-limit", "socket", "data-dir",
 	}},
 }
 

@@ -127,7 +127,7 @@ func newRootCmd(args ...string) *cobra.Command {
 	root.Flags().Bool("version", false, "print filch's version")
 	root.AddCommand(run.NewRunCmd(), run.NewExecCmd(), newTopologyCmd(), newVersionCmd())
 	root.AddCommand(run.NewSubmitCmd(), newJobsCmd(), newLogsCmd(), newAttachCmd(), newWaitCmd(), newCancelCmd(), newRetryCmd(), newTakeCmd(), run.NewFetchCmd(selector.ResolveSent), top.NewTopCmd(), newWebCmd(), newExplainCmd(), newStealsCmd(), run.NewDecideCmd(), newTraceCmd(), newHistoryCmd(), newUsageCmd())
-	root.AddCommand(newUpCmd(), hosts.NewAddCmd(addedNodeFlags()), hosts.NewAdmitCmd(), hosts.NewUpgradeCmd(), hosts.NewRemoveCmd(), newNodesCmd(), newLeaveCmd(), newCordonCmd(), newDrainCmd(), newUncordonCmd(), newJoinStringCmd(), newDoctorCmd(), hosts.NewSecretCmd(), hosts.NewExpelCmd(), hosts.NewDialStdioCmd())
+	root.AddCommand(newUpCmd(), hosts.NewAddCmd(addedNodeFlags()), hosts.NewAdmitCmd(), hosts.NewUpgradeCmd(), hosts.NewRemoveCmd(), newNodesCmd(), newLeaveCmd(), newCordonCmd(), newDrainCmd(), newUncordonCmd(), newJoinStringCmd(), newDoctorCmd(), hosts.NewSecretCmd(), hosts.NewTrustCmd(), hosts.NewExpelCmd(), hosts.NewDialStdioCmd())
 	root.AddCommand(newTestbedCmd(), python.NewCmd())
 	return root
 }

@@ -154,6 +154,7 @@ var besideRows = []besideRow{
 	{line: `-k --max-running 1 'mkdir one && sleep 0.02 && rmdir one #' ::: a b c d`},
 	{line: `-u -j4 --max-running 1 'mkdir one && sleep 0.02 && rmdir one #' ::: a b c d`, here: true},
 	{line: `-k echo ::: a b`, over: `--socket SOCKET --avoid n0`},
+	{line: `-k echo ::: a b`, over: `--socket SOCKET --avoid n0 --allow-restricted`},
 	{line: `-k echo ::: a b c d`, over: `--data-dir DIR --require rack=r1 --max-level rack`},
 	{line: `-k 'echo {} $GREETING #' ::: a b c d`, over: `--socket SOCKET --anywhere --env GREETING`},
 	{line: `-k --carry 'cat sub/here; echo {} > {}.made; cat {}.made' ::: a b`},

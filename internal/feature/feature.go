@@ -69,6 +69,7 @@ var (
 	ShellSettings = ofNodes("shell-settings", "raise the resource limits of a submitted job, or keep every variable of --env", announced)
 	Salvage       = ofNodes("salvage", "keep the results of pure calls when a node leaves", announced)
 	StartPermits  = ofNodes("start-permits", "record the start of a command on its home node too", announced)
+	Trust         = ofNodes("trust", "enforce a list of trusted nodes", announced)
 	CrashLimit    = ofNodes("crash-limit", "accept a submitted job with --crash-limit", announced)
 )
 

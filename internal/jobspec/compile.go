@@ -49,6 +49,7 @@ var rules = []func(*compilation) error{
 	(*compilation).requireCheckpoints,
 
 	// These rules decide which nodes take part (nodes.go).
+	(*compilation).implyConsent,
 	(*compilation).warnOfMistakes,
 	(*compilation).namePassedOverNodes,
 	(*compilation).avoidNodesWithoutViews,

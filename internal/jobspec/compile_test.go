@@ -91,6 +91,7 @@ var commonOptions = map[string]option{
 	"lost-after":  {func(s *Spec) { s.LostAfterSeconds = 3600 }, func(p *Plan) bool { return p.Terms.Patient && p.Terms.LostAfter == time.Hour }},
 	"crash-limit": {func(s *Spec) { s.CrashLimit = 7 }, func(p *Plan) bool { return p.Terms.CrashLimit == 7 }},
 	"private":     {func(s *Spec) { s.Private = true }, func(p *Plan) bool { return strings.HasSuffix(p.Terms.Name, control.Private) }},
+	"restricted":  {func(s *Spec) { s.AllowRestricted = true }, func(p *Plan) bool { return p.Terms.Where.AllowRestricted }},
 	"umask":       {func(s *Spec) { s.Umask = new(0o27) }, func(p *Plan) bool { return p.Header.Umask == 0o27 }},
 	"anywhere":    {func(s *Spec) { s.Anywhere = true }, func(p *Plan) bool { return p.Header.Anywhere }},
 	"carry":       {func(s *Spec) { s.Carry = true }, func(p *Plan) bool { return p.Terms.Carries && p.Header.Carry.Root == "/project" }},

@@ -12,10 +12,22 @@ import (
 
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/feature"
+	"github.com/filchsched/filch/internal/jobinput"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/fit"
 	"github.com/filchsched/filch/steal/core"
 )
+
+// implyConsent lets restricted members run a job that is addressed to them, if they learn nothing but its command line.
+func (c *compilation) implyConsent() error {
+	s, h := c.spec, &c.Header
+	isAddressed := s.choosesNodes || len(s.TaskNodes) > 0 || s.Run != nil && s.Run.IsExec && len(s.On) > 0
+	revealsMore := !s.Anywhere || len(h.Env) > 0 || h.Input.Kind != jobinput.None
+	if isAddressed && !revealsMore {
+		c.Terms.Where.AllowRestricted = true
+	}
+	return nil
+}
 
 // warnOfMistakes names the options that have no effect on this cluster, or a weaker one.
 func (c *compilation) warnOfMistakes() error {
@@ -64,7 +76,7 @@ func (c *compilation) warnOfOlderNodes(lacked feature.Feature, consequence strin
 	c.notify(fmt.Sprintf("an older release of filch cannot %s, so %s: %s", lacked.Ability, consequence, feature.Remedy(list)))
 }
 
-// namePassedOverNodes names the nodes that get no commands because they lack a feature.
+// namePassedOverNodes names the nodes that get no commands because they lack a feature, or trust.
 func (c *compilation) namePassedOverNodes() error {
 	if c.facts.Advice < AdviceOnUnusedNodes || c.spec.isForEachNode() { // ChooseNodes names the skipped nodes
 		return nil
@@ -108,7 +120,11 @@ func ChooseNodes(s Spec, facts Facts) (chosen []control.Member, skipped []string
 	selection := core.Where{Require: s.Require, On: t.Where.On, Avoid: t.Where.Avoid}
 	t.Where.Require = slices.DeleteFunc(t.Where.Require, func(label string) bool { return label == feature.JobInput.Label() })
 	t.Needs.Named = slices.DeleteFunc(slices.Clone(t.Needs.Named), func(n task.Need) bool { return task.IsClusterWide(n.Name) })
-	return fit.EachNode(selection, t, facts.Members)
+	chosen, skipped, err = fit.EachNode(selection, t, facts.Members)
+	if err == nil && s.Run == nil { // a run reports these tasks as failed, but nobody may be watching a submitted job
+		err = fit.CheckTrust(&t, chosen)
+	}
+	return chosen, skipped, err
 }
 
 // defaultRunLostAfter is how long a run with --each waits for a node that goes away, unless --lost-after is given.

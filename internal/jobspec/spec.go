@@ -57,6 +57,7 @@ type Run struct {
 	Rlimits []proc.Rlimit // the resource limits of the run's process
 	Input   jobinput.Description
 
+	IsExec        bool // the run is "filch exec"
 	NeedsShell    bool // only a shell can start the commands
 	NamesFiles    bool // each command adds paths to Send or Fetch
 	StreamsOutput bool // output must be printed while a command runs

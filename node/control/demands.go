@@ -32,13 +32,15 @@ type Demands struct {
 	Rate   string   `json:"rate,omitempty"`
 }
 
-// Where restricts the nodes on which tasks may run. The zero value allows any node.
+// Where restricts the nodes on which tasks may run. The zero value allows any trusted node.
 type Where struct {
 	Require    []string `json:"require,omitempty"`     // "key=value" labels that a node must have
 	On         []string `json:"on,omitempty"`          // only these nodes, by name or peer ID
 	Avoid      []string `json:"avoid,omitempty"`       // excluded nodes, or "key=value" labels that exclude a node
 	Local      bool     `json:"local,omitempty"`       // only the node that the job is submitted to
 	MaxRunning int      `json:"max_running,omitempty"` // concurrent tasks in the whole cluster; 0 means no limit
+	// AllowRestricted lets the members that "filch trust" has restricted run the tasks too.
+	AllowRestricted bool `json:"allow_restricted,omitempty"`
 }
 
 // Need sets the resources that each task holds. Older releases refuse a request with Needs, so it uses that field only
@@ -54,6 +56,6 @@ func (d *Demands) Need(r *task.Resources) {
 func (d *Demands) Plain() bool {
 	w := &d.Where
 	return d.Title == "" && d.Nice == 0 && d.Retries == 0 && d.Cores == 0 && d.Memory == 0 && !d.Idempotent &&
-		len(w.Require)+len(w.On)+len(w.Avoid) == 0 && !w.Local && w.MaxRunning == 0 &&
+		len(w.Require)+len(w.On)+len(w.Avoid) == 0 && !w.Local && !w.AllowRestricted && w.MaxRunning == 0 &&
 		len(d.Needs)+len(d.Prefer) == 0 && d.As == "" && d.Yield == "" && d.Spread == "" && d.Rate == ""
 }

@@ -16,7 +16,11 @@ import (
 func MemberNamed(members []Member, name string) (found Member) {
 	for _, m := range members {
 		matches := m.Self && name == "" || name != "" && (m.ID == name || m.Name == name)
-		if matches && (found.ID == "" || found.Gone != nil) {
+		switch {
+		case !matches:
+		case m.ID == name:
+			return m
+		case found.ID == "", found.Restricted && !m.Restricted, found.Gone != nil && found.Restricted == m.Restricted:
 			found = m
 		}
 	}

@@ -61,7 +61,7 @@ func (s *Server) proxy(w http.ResponseWriter, r *http.Request, member, job strin
 				p.Out.Body, p.Out.ContentLength = http.NoBody, 0
 			}
 		},
-		ModifyResponse: s.recordForwarded(r),
+		ModifyResponse: s.recordForwarded(r, way),
 		FlushInterval:  -1, // flush at once, so that streamed responses are not delayed
 		ErrorLog:       slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
 		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) {
@@ -76,6 +76,12 @@ func (s *Server) proxy(w http.ResponseWriter, r *http.Request, member, job strin
 		},
 	}).ServeHTTP(w, r)
 	return true, nil
+}
+
+// LeadsToRestricted reports whether a result of Backend.Way leads to a restricted member.
+func LeadsToRestricted(way http.RoundTripper) bool {
+	member, ok := way.(interface{ IsRestricted() bool })
+	return ok && member.IsRestricted()
 }
 
 // A member must start its response within forwardTimeout, or within forwardTimeoutSlack after the request's own timeout

@@ -48,7 +48,7 @@ func (g *Guard) check(r *http.Request) error {
 		return &Error{Status: http.StatusForbidden, Message: "the request comes from a web page of another site", Reason: ReasonForbidden}
 	case !g.hasToken(r.Header.Get("Authorization")):
 		return &Error{Status: http.StatusUnauthorized, Message: "the bearer token is missing or wrong", Reason: ReasonUnauthorized, Hint: `send "Authorization: Bearer TOKEN" with the token from the node's control token file`}
-	case r.Method == http.MethodPost && (r.URL.Path == "/"+Version+"/jobs" || r.URL.Path == sendJobPath):
+	case IsSubmission(r):
 		return &Error{Status: http.StatusForbidden, Message: "jobs cannot be submitted over TCP, where the token could be intercepted", Reason: ReasonForbidden, Hint: `use the Unix socket: run "filch submit" on the node's machine`}
 	case hasJobVerb(r, "allow"):
 		return &Error{Status: http.StatusForbidden, Message: "files cannot be shared with a job over TCP, where the token could be intercepted", Reason: ReasonForbidden, Hint: `use the Unix socket: run "filch fetch" on the node's machine`}
@@ -56,6 +56,11 @@ func (g *Guard) check(r *http.Request) error {
 		return &Error{Status: http.StatusForbidden, Message: "the cluster's secret is not available over TCP", Reason: ReasonForbidden, Hint: `use the Unix socket, as the filch command does on the node's machine`}
 	}
 	return nil
+}
+
+// IsSubmission reports whether a request contains a new job.
+func IsSubmission(r *http.Request) bool {
+	return r.Method == http.MethodPost && (r.URL.Path == "/"+Version+"/jobs" || r.URL.Path == sendJobPath)
 }
 
 // hasJobVerb reports whether a request applies one of the given verbs to a job.

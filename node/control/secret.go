@@ -15,6 +15,8 @@ type Secret struct {
 	Root      []byte         `json:"root"`      // the public part of the cluster's first secret
 	Rotations [][]byte       `json:"rotations"` // the signed replacements of the secret that are in force
 	Members   []SecretMember `json:"members"`   // sorted by name; includes departed and failed members
+	// AwaitsTrustList means that the cluster has rotations with a list of trusted members, which the node lacks.
+	AwaitsTrustList bool `json:"awaits_trust_list,omitempty"`
 }
 
 // SecretMember describes whether a member has the current secret.

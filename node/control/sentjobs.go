@@ -82,10 +82,14 @@ func (s *Server) checkRetry(r *http.Request, id, verb string) error {
 }
 
 // recordForwarded returns a function for httputil.ReverseProxy.ModifyResponse, which records the jobs that the
-// forwarded request r creates. It returns nil if r creates none.
-func (s *Server) recordForwarded(r *http.Request) func(*http.Response) error {
+// forwarded request r creates. It returns nil if r creates none. A restricted member could name the jobs of other nodes, so
+// its answer is not recorded.
+func (s *Server) recordForwarded(r *http.Request, way http.RoundTripper) func(*http.Response) error {
 	sender := s.senderFor(r)
 	if _, verb := splitJobPath(r); sender == nil || r.Method != http.MethodPost || verb != "retry" && r.URL.Path != "/"+Version+"/jobs" {
+		return nil
+	}
+	if LeadsToRestricted(way) {
 		return nil
 	}
 	return func(resp *http.Response) error {

@@ -58,6 +58,11 @@ type Member struct {
 	// Features names what the member's release can do, such as "carry". It is nil until the announcement arrives.
 	Features []string `json:"features,omitzero"`
 
+	// Restricted means that the cluster has a list of trusted members, and that this member is not on it. Distrusts means
+	// that the member takes no commands from the queried node, because that node is restricted.
+	Restricted bool `json:"restricted,omitempty"`
+	Distrusts  bool `json:"distrusts,omitempty"`
+
 	Cordoned bool `json:"cordoned,omitempty"` // the member starts no tasks
 	Working  bool `json:"working,omitempty"`  // the member is the home node of unfinished jobs or runs
 

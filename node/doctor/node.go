@@ -148,3 +148,11 @@ func isPortInUse(hostPort string) bool {
 	}
 	return errors.Is(errTCP, syscall.EADDRINUSE) && errors.Is(errUDP, syscall.EADDRINUSE)
 }
+
+// describeRestrictions names the members that are not on the cluster's list of trusted nodes.
+func describeRestrictions(members []control.Member) (all []Finding) {
+	for _, sentence := range fit.Restrictions(members) {
+		all = append(all, Finding{Check: "trust", Status: OK, Found: sentence})
+	}
+	return all
+}

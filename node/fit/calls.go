@@ -3,7 +3,6 @@ package fit
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/filchsched/filch/exec/task"
@@ -32,8 +31,7 @@ func (r callRefusal) Error() string {
 	for _, c := range r.Counts[:min(len(r.Counts), maxListedReasons)] {
 		reasons = append(reasons, c.callReason())
 	}
-	easiest := slices.MinFunc(r.Counts, func(a, b Count) int { return cmp.Compare(a.Reason, b.Reason) })
-	return strings.Join(reasons, ", ") + ": " + cmp.Or(easiest.callHint(), r.Hint())
+	return strings.Join(reasons, ", ") + ": " + cmp.Or(r.easiest().callHint(), r.Hint())
 }
 
 func (c Count) callReason() string {
@@ -69,6 +67,12 @@ func (c Count) callHint() string {
 		}
 	case Kept:
 		return fmt.Sprintf("add the option Require(%q) if the call is meant to run there", c.Of)
+	case Metered:
+		return "select it with the option At or Require if the call is meant to run there"
+	case Restricted:
+		return "add the option AllowRestricted if restricted nodes may see the argument"
+	case Distrusted:
+		return "call a trusted node, and define the function with OpenToRestricted in both programs"
 	case Resource:
 		return "request less, or add " + c.Of + " to the Config.Has of a node"
 	case Down, Gone:

@@ -12,6 +12,7 @@ var commandJobWords = strings.NewReplacer(
 	"add --require ", "add the CommandJob.Require entry ",
 	"see filch nodes", "see Node.Members",
 	", and can be combined with --copies only if --home names another node", " or CommandJob.Copies",
+	"add --allow-restricted", "set CommandJob.AllowRestricted",
 	"--carry", "CommandJob.Carry",
 	" --anywhere", " CommandJob.Anywhere",
 	" --copies", " CommandJob.Copies",

@@ -24,6 +24,7 @@ func AcceptsCommands(m *control.Member) bool {
 // asPresentPeer returns m as a member that is neither away nor has the privileges of a home node.
 func asPresentPeer(m control.Member) *control.Member {
 	m.Self, m.State = false, control.StateAlive
+	m.Restricted, m.Distrusts = false, false // such a member is not skipped: its tasks fail with its TrustObstacle
 	return &m
 }
 

@@ -57,9 +57,9 @@ func missingAbilities(required []feature.Feature, m *control.Member) string {
 	return strings.Join(abilities, "")
 }
 
-// PassedOver groups the members that could take a job if they did not lack a feature.
+// PassedOver groups the members that could take a job if they did not lack a feature, or trust.
 func PassedOver(t *core.Terms, members []control.Member) []Count {
-	return slices.DeleteFunc(Check(t, members).Counts, func(c Count) bool { return c.Reason != Feature })
+	return slices.DeleteFunc(Check(t, members).Counts, func(c Count) bool { return c.Reason != Feature && c.Reason < Restricted })
 }
 
 // CheckFeatures returns an error if the only members that could take a job lack one of its features.
@@ -133,10 +133,13 @@ func commonSystem(t *core.Terms, members []control.Member) string {
 	return best
 }
 
-// CheckHome returns an error if a job's home node, which is given by its ID or name, lacks one of the job's features.
-// No constraint keeps a job away from its own home node.
+// CheckHome returns an error if a job's home node, which is given by its ID or name, lacks one of the job's features,
+// or trust. No constraint keeps a job away from its own home node.
 func CheckHome(t *core.Terms, home string, members []control.Member) error {
 	m := control.MemberNamed(members, home)
+	if err := checkTrustedHome(&m); err != nil {
+		return err
+	}
 	for _, f := range feature.Required(Requirements(t)) {
 		if f.MissingFrom(m.Features) && slices.Contains(m.Kinds, kindExec) {
 			return f.Refusal(m.Name)

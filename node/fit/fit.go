@@ -57,6 +57,8 @@ const (
 	On                // the job is restricted to other nodes
 	Away              // the job must stay on its home node
 	Metered           // the member is metered, and the job does not select it
+	Restricted        // the member is restricted, and the job does not allow that
+	Distrusted        // the home node is restricted
 )
 
 // A Count is the number of members that cannot take a job for one reason.
@@ -192,9 +194,14 @@ func (j jobMatcher) checkMember(m *control.Member) (why Reason, of string) {
 	if missing := missingAbilities(featuresNeededOn(m, t), m); missing != "" {
 		return Feature, missing
 	}
+	if why := trustReason(t, m); why != 0 {
+		return why, ""
+	}
 	if j.hasFunction != nil {
 		if yes, known := j.hasFunction(m); !known {
 			return 0, detailUnknown
+		} else if !yes && m.Distrusts {
+			return Distrusted, ""
 		} else if !yes {
 			return Function, t.Name
 		}

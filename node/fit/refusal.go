@@ -43,15 +43,20 @@ func (r *Refusal) Message() string {
 	return "no node can take this job: " + strings.Join(parts, ", ")
 }
 
+// easiest returns the reason that is easiest to remedy. There must be one.
+func (r *Refusal) easiest() Count {
+	if i := slices.IndexFunc(r.Counts, func(c Count) bool { return c.Reason >= Metered }); i >= 0 {
+		return r.Counts[i] // nothing else keeps the job from those members
+	}
+	return slices.MinFunc(r.Counts, func(a, b Count) int { return cmp.Compare(a.Reason, b.Reason) })
+}
+
 // Hint returns advice for the reason that is easiest to remedy.
 func (r *Refusal) Hint() string {
 	if len(r.Counts) == 0 {
 		return ""
 	}
-	c := slices.MinFunc(r.Counts, func(a, b Count) int { return cmp.Compare(a.Reason, b.Reason) })
-	if slices.ContainsFunc(r.Counts, func(c Count) bool { return c.Reason == Metered }) {
-		c.Reason = Metered // nothing else keeps the job from that member
-	}
+	c := r.easiest()
 	switch c.Reason {
 	case Directory, Unreadable:
 		switch {
@@ -84,6 +89,10 @@ func (r *Refusal) Hint() string {
 		return "add --require " + c.Of + " if the job is meant to run there"
 	case Metered:
 		return "select it with --on or --require if the job is meant to run there"
+	case Restricted:
+		return "add --allow-restricted if restricted nodes may see the job's environment, input and files"
+	case Distrusted:
+		return useTrustedNode
 	case Version:
 		return "upgrade filch on all machines"
 	case Feature:
@@ -152,6 +161,10 @@ func (c Count) String() string {
 		return is("is", "are") + " reserved for jobs that require " + c.Of
 	case Metered:
 		return is("is", "are") + " metered"
+	case Restricted:
+		return is("is", "are") + " restricted"
+	case Distrusted:
+		return is("takes", "take") + " no such work from a restricted node like this one"
 	case Version:
 		of := ""
 		if c.Of != "" {

@@ -35,9 +35,13 @@ func Keepers(t *core.Terms, members []control.Member, k int) (ids []string, err 
 	require := append(withoutFeatures(where.Require), feature.Replicas.Label())
 	may := jobMatcher{terms: &core.Terms{Where: core.Where{Require: require, Avoid: where.Avoid}}}
 	var outdated Verdict
-	others, metered, left := 0, 0, []control.Member{}
+	others, metered, restricted, left := 0, 0, 0, []control.Member{}
 	for _, m := range members {
 		if m.Self || m.State != control.StateAlive || !AcceptsJobs(&m) {
+			continue
+		}
+		if !IsMutuallyTrusted(&m) {
+			restricted++
 			continue
 		}
 		if IsMetered(&m) {
@@ -58,6 +62,9 @@ func Keepers(t *core.Terms, members []control.Member, k int) (ids []string, err 
 			k, plural.Choose(k, "replica needs another node that accepts", "replicas need as many other nodes that accept"), others)
 		if len(left) < others {
 			err = fmt.Errorf("%w, and --require and --avoid leave only %d of those nodes", err, len(left))
+		}
+		if restricted > 0 {
+			err = fmt.Errorf("%w; restricted nodes can neither hold nor have replicas", err)
 		}
 		if metered > 0 {
 			err = fmt.Errorf("%w; metered nodes hold no replicas", err)

@@ -41,7 +41,7 @@ func Terms(d *control.Demands) (t core.Terms, err error) {
 	}
 	t = core.Terms{Nice: int8(d.Nice), Retries: uint8(d.Retries), Idempotent: d.Idempotent, As: d.As, Prefer: d.Prefer,
 		Spread: d.Spread}
-	t.Where = core.Where{Require: slices.Clone(d.Require), Local: d.Local, MaxRunning: uint32(min(d.MaxRunning, 1<<30))}
+	t.Where = core.Where{Require: slices.Clone(d.Require), Local: d.Local, MaxRunning: uint32(min(d.MaxRunning, 1<<30)), AllowRestricted: d.AllowRestricted}
 	if t.Needs, err = parseNeeds(d); err != nil {
 		return t, err
 	}
@@ -145,13 +145,18 @@ func TermsAmong(d *control.Demands, members []control.Member) (t core.Terms, err
 const minIDSuffixLen = 6
 
 // Named resolves node names, peer IDs and suffixes of peer IDs to peer IDs. If several nodes match, it chooses the one
-// that is present. If all of them have failed or left, it returns them all, since any of them may return.
+// that is present. If all of them have failed or left, it returns them all, since any of them may return. A restricted
+// member cannot stand in for a trusted one by taking its name.
 func Named(names []string, members []control.Member) (ids []core.PeerID, err error) {
 	for _, name := range names {
 		var there, away []core.PeerID
+		matches := func(m control.Member) bool {
+			return m.Name == name || m.ID == name || len(name) >= minIDSuffixLen && strings.HasSuffix(m.ID, name)
+		}
+		hasTrusted := slices.ContainsFunc(members, func(m control.Member) bool { return matches(m) && !m.Restricted })
 		for _, m := range members {
 			switch {
-			case m.Name != name && m.ID != name && (len(name) < minIDSuffixLen || !strings.HasSuffix(m.ID, name)):
+			case !matches(m) || hasTrusted && m.Restricted:
 			case m.State == control.StateLeft || m.State == control.StateFailed:
 				away = append(away, core.PeerID(m.ID))
 			default:
@@ -226,7 +231,7 @@ func Counter(r *task.Resources, members []control.Member) (m control.Member, nee
 	need = fmt.Sprintf("%s=%v", needs[0].Name, needs[0].Amount)
 	for _, state := range []string{control.StateAlive, control.StateSuspect, control.StateFailed} {
 		i := slices.IndexFunc(members, func(m control.Member) bool {
-			return m.State == state && task.HasAll(task.ParseSupplies(m.Has), needs)
+			return m.State == state && IsMutuallyTrusted(&m) && task.HasAll(task.ParseSupplies(m.Has), needs)
 		})
 		switch {
 		case i < 0:

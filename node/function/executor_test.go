@@ -137,3 +137,14 @@ func BenchmarkPiece(b *testing.B) {
 	}
 	b.ReportMetric(64*float64(b.N)/b.Elapsed().Seconds(), "calls/s")
 }
+
+// TestTheHeaderMustNameTheFunctionOfTheTerms: a restricted caller could otherwise pass off any function as an open one.
+func TestTheHeaderMustNameTheFunctionOfTheTerms(t *testing.T) {
+	x := newExecutor(t, map[string]call.Func{"closed": func(context.Context, []byte) ([]byte, error) {
+		t.Error("trust: a function has run that the scheduler has not checked")
+		return nil, nil
+	}})
+	r := piece("camera", 0, "closed", "a")
+	r.Terms.Name = "open"
+	start(x, r)
+}

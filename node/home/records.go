@@ -93,6 +93,8 @@ type termsRecord struct {
 	LostAfter  time.Duration     `msgpack:"L,omitempty"`
 	Each       []nodeTasksRecord `msgpack:"each,omitempty"`
 	Selection  *selectionRecord  `msgpack:"selection,omitempty"`
+
+	AllowRestricted bool `msgpack:"restricted,omitempty"`
 }
 
 // A selectionRecord stores core.Terms.Selection.
@@ -114,7 +116,7 @@ func newTermsRecord(t *core.Terms) termsRecord {
 		Cores: t.Needs.Cores.Ceil(), Memory: t.Needs.MostMemory(), Nice: t.Nice,
 		Require: t.Where.Require, On: convertStrings[string](t.Where.On), Avoid: convertStrings[string](t.Where.Avoid), Local: t.Where.Local, MaxRunning: t.Where.MaxRunning, Sleep: t.Sleep,
 		As: t.As, Yield: uint8(t.Yield), Prefer: t.Prefer, Spread: t.Spread, Every: t.Every, Gang: t.Gang,
-		Rest: t.Rest, Longest: t.LongestRest, Patient: t.Patient, LostAfter: t.LostAfter,
+		Rest: t.Rest, Longest: t.LongestRest, Patient: t.Patient, LostAfter: t.LostAfter, AllowRestricted: t.Where.AllowRestricted,
 	}
 	for _, n := range t.Each {
 		r.Each = append(r.Each, nodeTasksRecord(n))
@@ -138,6 +140,7 @@ func (r *termsRecord) terms() core.Terms {
 		Rest: r.Rest, LongestRest: r.Longest, Patient: r.Patient, LostAfter: r.LostAfter,
 		Where: core.Where{Require: r.Require, On: convertStrings[core.PeerID](r.On), Avoid: convertStrings[core.PeerID](r.Avoid), Local: r.Local, MaxRunning: r.MaxRunning},
 	}
+	t.Where.AllowRestricted = r.AllowRestricted
 	for _, n := range r.Each {
 		t.Each = append(t.Each, core.NodeTasks(n))
 	}

@@ -16,6 +16,9 @@ import (
 // Marker is the first byte of a stream of output. No request for files begins with it.
 const Marker = 1
 
+// RestrictedMarker, a member's ID and a newline precede each stream of a restricted member that a node relays to a run.
+const RestrictedMarker = 4
+
 // These bytes begin the frames that a node sends.
 const (
 	frameBegin = 'b'

@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/filchsched/filch/gossip"
 	"github.com/filchsched/filch/node/store"
 )
@@ -24,6 +26,9 @@ type Source func(i int) (io.ReadCloser, error)
 // An Exchange serves the pieces of files to other members and fetches pieces from them. Create it with New. Its methods
 // may be called concurrently.
 type Exchange struct {
+	// MayUseKey, if not nil, reports whether a member may read the files under a key. Set it before the first call of Serve.
+	MayUseKey func(peer.ID, Key) bool
+
 	openStore func() (*store.Store, error)
 	dial      func(ctx context.Context, member string) (gossip.Stream, error)
 
@@ -176,6 +181,9 @@ func (x *Exchange) serve(s gossip.Stream) error {
 	in := &timedStream{stream: s}
 	if _, err := io.ReadFull(in, key[:]); err != nil {
 		return err
+	}
+	if x.MayUseKey != nil && !x.MayUseKey(s.Peer(), key) {
+		return errNotShared
 	}
 	buf := make([]byte, 64<<10)
 	for {

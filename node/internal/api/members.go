@@ -6,6 +6,7 @@ import (
 	"net/http"
 
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/internal/apierr"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -52,6 +53,9 @@ func (a *Backend) RosterMembers(ctx context.Context) ([]control.Member, error) {
 func (a *Backend) RemoveMember(ctx context.Context, node string) (bool, error) {
 	if err := a.CheckReady(); err != nil || a.parts.Roster == nil {
 		return false, err
+	}
+	if a.members.IsRestricted(a.parts.ID) {
+		return false, apierr.Refused("this node is restricted, so it cannot remove other nodes", `run the command on a node that "filch trust" lists`)
 	}
 	return a.parts.Roster.Remove(ctx, node), nil
 }

@@ -36,7 +36,7 @@ func (a *Backend) Secret(ctx context.Context) (is control.Secret, err error) {
 	if err != nil {
 		return is, err
 	}
-	return r.Survey(ctx), nil
+	return r.Survey(ctx, a.node.Roster(ctx)), nil
 }
 
 // Rotate implements control.Backend.
@@ -48,5 +48,5 @@ func (a *Backend) Rotate(ctx context.Context, to control.Rotation) (is control.S
 	if err != nil {
 		return is, err
 	}
-	return r.Survey(ctx), nil
+	return r.Survey(ctx, a.node.Roster(ctx)), nil
 }

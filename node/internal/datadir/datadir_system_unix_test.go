@@ -29,7 +29,7 @@ func TestDataDirOfOthers(t *testing.T) {
 		if err != nil {
 			continue
 		}
-		if _, err := d.Load(nil); err != nil {
+		if _, err := d.Load(nil, nil); err != nil {
 			t.Errorf("mode %04o: %v", mode, err)
 		}
 		d.Close()

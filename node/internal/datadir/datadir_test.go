@@ -24,7 +24,7 @@ func TestADataDirectoryOfTheFirstRelease(t *testing.T) {
 			}
 			return text + change(file)
 		})
-		s, err := d.Load(nil)
+		s, err := d.Load(nil, nil)
 		if err != nil || s.Identity.ID().String() != id || s.Keyring.Cluster().ID() != cluster || s.Incarnation != 2 || s.TaskKey[0] != 0x78 || s.Fresh {
 			t.Errorf("%s: %v of %v, start %d, fresh %v: %v", name, s.Identity, s.Keyring.Cluster().ID(), s.Incarnation, s.Fresh, err)
 		}
@@ -36,7 +36,7 @@ func TestADataDirectoryOfTheFirstRelease(t *testing.T) {
 			}
 			return text
 		})
-		if _, err := d.Load(nil); err == nil || !strings.Contains(err.Error(), file+" has format 2, but this version of filch reads only format 1: use the newer filch") {
+		if _, err := d.Load(nil, nil); err == nil || !strings.Contains(err.Error(), file+" has format 2, but this version of filch reads only format 1: use the newer filch") {
 			t.Errorf("%s of the next format: %v", file, err)
 		}
 	}
@@ -134,7 +134,7 @@ func TestStartsAreCountedTwice(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer d.Close()
-			if _, err := d.Load(nil); err != nil {
+			if _, err := d.Load(nil, nil); err != nil {
 				t.Fatal(err)
 			}
 			if _, err := d.RaiseIncarnation(11); err != nil {
@@ -145,7 +145,7 @@ func TestStartsAreCountedTwice(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			s, err := d.Load(nil)
+			s, err := d.Load(nil, nil)
 			unknown := len(damaged) == 2 && what != "cut" && what != "lower"
 			if err != nil || len(damaged) == 1 && s.Incarnation != 13 || unknown && s.Incarnation < 1e9 {
 				t.Errorf("%s %v: start %d: %v", what, damaged, s.Incarnation, err)
@@ -164,7 +164,7 @@ func TestAnEarlierReleaseIsNoticed(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if s, err := d.Load(nil); err != nil || s.AfterOlderRelease != older {
+		if s, err := d.Load(nil, nil); err != nil || s.AfterOlderRelease != older {
 			t.Errorf("start %d: the last one was of an earlier release: %v, want %v (%v)", start, s.AfterOlderRelease, older, err)
 		}
 	}

@@ -22,7 +22,7 @@ func TestDataDir(t *testing.T) {
 			return State{}, err
 		}
 		defer d.Close()
-		return d.Load(invited)
+		return d.Load(invited, nil)
 	}
 	path := filepath.Join(t.TempDir(), "a", "b")
 	first, err := open(t, path, nil)

@@ -10,8 +10,9 @@ import (
 )
 
 // fileRotations stores the whole keyring: the current secret, the older secrets, and the rotations between them. It
-// does not exist if the secret was never rotated. fileSecret always contains just the current secret, so that earlier
-// releases can use the directory.
+// does not exist if the secret was never rotated. fileSecret contains just the current secret, so that earlier releases can
+// use the directory. If the cluster has a list of trusted members, it also has the identity.Pin, so that the node cannot lose
+// the list without noticing.
 const fileRotations = "rotations"
 
 // maxRotationsBytes limits the size of fileRotations.
@@ -22,40 +23,53 @@ const maxRotationsBytes = 32 << 20
 //
 // It refuses a join string for a different cluster, because a node that moves by accident abandons the work of its old
 // cluster. An existing member may use a join string with an older secret of its own cluster.
-func (d *Dir) loadKeyring(invited *identity.Secret) (*identity.Keyring, error) {
+func (d *Dir) loadKeyring(invited *identity.Secret, invitedPin *identity.Pin) (*identity.Keyring, error) {
 	text, ok, err := d.readPrivate(fileSecret)
 	if err != nil {
 		return nil, fmt.Errorf("secret: %w", err)
 	}
-	ring, err := d.readRotations()
-	if err != nil {
-		return nil, err
-	}
+	ring, ringErr := d.readRotations()
 	if !ok {
+		if ringErr != nil {
+			return nil, ringErr
+		}
 		s := identity.NewSecret()
 		if invited != nil {
 			s = *invited
 		}
-		if ring == nil || !ring.Had(s) {
-			ring = identity.NewKeyring(s)
-		}
+		ring = keyringFor(s, invitedPin, ring)
 		return ring, d.SaveKeyring(ring)
 	}
-	s, err := identity.ParseSecret(string(text))
+	s, pin, err := identity.ParsePinnedSecret(string(text))
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w; restore it from a backup, or delete it and join the cluster again", d.File(fileSecret), err)
 	}
-	if ring == nil || !ring.Had(s) { // no rotations, or fileSecret now belongs to another cluster
-		ring = identity.NewKeyring(s)
+	// With a pin, the node can safely fetch a damaged keyring again, which spares a visit to the device.
+	if ringErr != nil && (pin == nil || !errors.As(ringErr, new(damagedKeyringError))) {
+		return nil, ringErr
 	}
-	if invited != nil && !ring.Had(*invited) {
+	ring = keyringFor(s, pin, ring)
+	if invited != nil && !ring.Had(*invited) && !ring.AwaitsTrustList() { // the older secrets were lost with the list
 		return nil, d.otherClusterError(invited.Cluster().ID(), ring.Cluster().ID())
 	}
-	if !ring.Secret().Equal(s) { // the node crashed between writing the two files
+	if !ring.Secret().Equal(s) || pin == nil && ring.Pin() != nil { // the node crashed between writing the two files
 		return ring, d.SaveKeyring(ring)
 	}
 	return ring, nil
 }
+
+// keyringFor returns the stored keyring, unless that is nil, outdated, or belongs to another cluster than s.
+func keyringFor(s identity.Secret, pin *identity.Pin, stored *identity.Keyring) *identity.Keyring {
+	if stored == nil || !stored.Had(s) || !stored.Satisfies(pin) {
+		return identity.NewPinnedKeyring(s, pin)
+	}
+	return stored
+}
+
+// A damagedKeyringError reports that fileRotations was read, but cannot be parsed.
+type damagedKeyringError struct{ error }
+
+func (e damagedKeyringError) Unwrap() error { return e.error }
 
 // otherClusterError returns the error for a join string of the cluster invited, if the directory belongs to the cluster stored.
 func (d *Dir) otherClusterError(invited, stored string) error {
@@ -100,7 +114,7 @@ func (d *Dir) readRotations() (*identity.Keyring, error) {
 	}
 	ring, err := identity.ParseKeyring(text)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w; restore it from a backup, or delete it (without the file, this node cannot pass the cluster's new secret to nodes that missed a rotation, but other nodes can)", path, err)
+		return nil, fmt.Errorf("%s: %w; restore it from a backup, or delete it (without the file, this node cannot pass the cluster's new secret to nodes that missed a rotation, but other nodes can)", path, damagedKeyringError{err})
 	}
 	return ring, nil
 }
@@ -115,5 +129,5 @@ func (d *Dir) SaveKeyring(ring *identity.Keyring) error {
 	} else if err := os.Remove(d.File(fileRotations)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return d.write(fileSecret, []byte(ring.Secret().Encode()+"\n"))
+	return d.write(fileSecret, []byte(ring.Secret().EncodePinned(ring.Pin())+"\n"))
 }

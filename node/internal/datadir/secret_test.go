@@ -12,7 +12,7 @@ import (
 // older join string is still accepted, and that another cluster's secret invalidates the rotations.
 func TestADataDirectoryHasTheSecret(t *testing.T) {
 	d := oldDataDir(t, func(_, text string) string { return text })
-	old, err := d.loadKeyring(nil)
+	old, err := d.loadKeyring(nil, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,7 +35,7 @@ func TestADataDirectoryHasTheSecret(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, invited := range []*identity.Secret{nil, &before, &next} {
-		if got, err := d.loadKeyring(invited); err != nil || !got.Equal(ring) {
+		if got, err := d.loadKeyring(invited, nil); err != nil || !got.Equal(ring) {
 			t.Errorf("the directory has another secret than was stored: %v", err)
 		}
 	}
@@ -43,13 +43,13 @@ func TestADataDirectoryHasTheSecret(t *testing.T) {
 		t.Error("an earlier release would find the old secret")
 	}
 	other := identity.NewSecret()
-	if _, err := d.loadKeyring(&other); err == nil || !strings.Contains(err.Error(), "belongs to cluster "+ring.Cluster().ID()) {
+	if _, err := d.loadKeyring(&other, nil); err == nil || !strings.Contains(err.Error(), "belongs to cluster "+ring.Cluster().ID()) {
 		t.Errorf("a join string of another cluster: %v", err)
 	}
 	if err := os.Remove(d.File(fileSecret)); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := d.loadKeyring(&other); err != nil || !got.Secret().Equal(other) || got.Had(next) {
+	if got, err := d.loadKeyring(&other, nil); err != nil || !got.Secret().Equal(other) || got.Had(next) {
 		t.Errorf("the node does not change over: %v", err)
 	}
 	if _, err := os.Stat(d.File(fileRotations)); err == nil {

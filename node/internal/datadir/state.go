@@ -33,11 +33,11 @@ type State struct {
 
 // Load reads the state of the node, creates any missing files, and increments the incarnation. It checks the secret
 // first, so that a join string for another cluster is refused before anything is created or counted.
-func (d *Dir) Load(invited *identity.Secret) (s State, err error) {
+func (d *Dir) Load(invited *identity.Secret, pin *identity.Pin) (s State, err error) {
 	if s.Fresh, err = d.isMissing(fileSecret); err != nil {
 		return s, err
 	}
-	if s.Keyring, err = d.loadKeyring(invited); err != nil {
+	if s.Keyring, err = d.loadKeyring(invited, pin); err != nil {
 		return s, err
 	}
 	if s.Identity, err = d.loadIdentity(); err != nil {

@@ -47,6 +47,8 @@ type Replicas struct {
 	// Describe sets the functions of a submission that was read from a job's log, which cannot store them. See
 	// home.Journal.
 	Describe func(*home.Submission)
+	// IsRestricted reports whether the list of trusted members leaves a node out.
+	IsRestricted func(id string) bool
 	// RenewDirProof creates a new proof file for a restored job's directory and enters it in Where. Peers read that file
 	// to show that they share the directory. RenewDirProof returns nil if there is no proof.
 	RenewDirProof func(*home.Job, *core.Where) *steal.Proof

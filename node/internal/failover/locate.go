@@ -10,6 +10,7 @@ import (
 	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/copies"
+	"github.com/filchsched/filch/node/fit"
 )
 
 // This file finds a job whose home node is gone. A search covers all jobs of that node, because a listing may ask for
@@ -131,7 +132,7 @@ func (f *Replicas) searchAll(home string) (found map[string]sighting, isComplete
 func (f *Replicas) collectSightings(home string, earlier map[string]sighting) (found map[string]sighting, isComplete bool) {
 	asked := []string{f.ID}
 	for _, m := range f.Members() {
-		isOther := !m.Self && m.ID != home
+		isOther := !m.Self && m.ID != home && fit.IsMutuallyTrusted(&m)
 		if isOther && m.State == control.StateAlive && !feature.Takeover.MissingFrom(m.Features) {
 			asked = append(asked, m.ID)
 		}

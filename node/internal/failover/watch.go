@@ -192,6 +192,9 @@ func (f *Replicas) attempt(ctx context.Context, head copies.Head) (err error) {
 	if w := f.watchOf(head.Job); w.isDormant() {
 		return nil
 	}
+	if f.IsRestricted(copies.HomeOf(head.Job)) { // it could otherwise start its commands here just by being silent
+		return errors.New(`that node is restricted: if you trust the job, use "filch take"`)
+	}
 	// This comes before the poll, so that the other replicas do not wait for a node that hangs in a file system.
 	refusal := f.checkSuitable(&job.needs)
 	if proceed, err := f.poll(ctx, head); !proceed {

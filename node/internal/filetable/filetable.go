@@ -15,11 +15,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/filchsched/filch/gossip"
 	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/node/internal/transfer"
 	"github.com/filchsched/filch/node/pieces"
 	"github.com/filchsched/filch/node/store"
+	"github.com/filchsched/filch/steal/core"
 )
 
 // Config lists what a Table needs from its node.
@@ -29,6 +32,8 @@ type Config struct {
 	Wire      gossip.Network // nil for a standalone node
 	Transfers *transfer.Transfers
 	Jobs      *home.Table
+	// MayDeliver reports whether a member may deliver the Files of a call. It is set together with Wire.
+	MayDeliver func(ctx context.Context, from peer.ID, job core.JobID, index uint64) bool
 	// Transferring calls transfer. If ctx belongs to a running function, it lends that function's core meanwhile.
 	Transferring func(ctx context.Context, transfer func())
 }

@@ -161,6 +161,10 @@ func (k *Table) handleResultStream(ctx context.Context, s gossip.Stream) error {
 	if request.Stop(); err != nil {
 		return err
 	}
+	id := core.JobID{Home: core.PeerID(k.Self), Seq: job}
+	if !k.MayDeliver(ctx, s.Peer(), id, index) {
+		return errors.New("the call is not granted to that node")
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	over := make(chan struct{})
 	go func() { // the other node sends nothing more, so Read returns only when the stream ends
@@ -175,7 +179,7 @@ func (k *Table) handleResultStream(ctx context.Context, s gossip.Stream) error {
 	}()
 	fetched := make(chan error, 1)
 	go func() {
-		fetched <- k.fetchResultFiles(ctx, s.Peer().String(), core.JobID{Home: core.PeerID(k.Self), Seq: job}, index, refs)
+		fetched <- k.fetchResultFiles(ctx, s.Peer().String(), id, index, refs)
 	}()
 	beat := time.NewTicker(homeHeartbeatInterval)
 	defer beat.Stop()

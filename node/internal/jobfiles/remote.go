@@ -169,6 +169,8 @@ type homeClient struct {
 	job         func(ctx context.Context, id string) (control.JobDetail, error)
 	results     func(ctx context.Context, take func(control.Result, io.Reader) error) error
 	acknowledge func(ctx context.Context, r control.Receipt) error
+
+	isRestricted bool
 }
 
 func (l *RemoteJobs) homeClientFor(id string) (h homeClient, err error) {
@@ -182,6 +184,7 @@ func (l *RemoteJobs) homeClientFor(id string) (h homeClient, err error) {
 		h.acknowledge = func(ctx context.Context, r control.Receipt) error { return a.Taken(ctx, id, self, r) }
 		return h, err
 	}
+	h.isRestricted = control.LeadsToRestricted(way)
 	h.job = func(ctx context.Context, id string) (control.JobDetail, error) {
 		ctx, cancel := context.WithTimeout(ctx, control.MemberDialTimeout)
 		defer cancel()
@@ -217,6 +220,9 @@ func (l *RemoteJobs) poll(ctx context.Context, j *remoteJob, mode pollMode) (err
 	}
 	if mode == pollWithHeld {
 		d.Results += d.ResultsHeld
+	}
+	if err == nil && d.Results > 0 && !urgent && home.isRestricted {
+		err = errors.New(`the job's home node is restricted: if you trust its results, get them with "filch fetch"`)
 	}
 	if err == nil && d.Results > 0 {
 		if err = l.fetchResults(ctx, j, home, d.Results, urgent); err != nil {
@@ -309,7 +315,8 @@ func (l *RemoteJobs) findSuccessor(ctx context.Context, j *remoteJob, members []
 	}
 	asked := []string{}
 	for _, m := range members {
-		if !m.Self && m.State == control.StateAlive && (j.replicaNodes == nil || slices.Contains(j.replicaNodes, m.ID)) {
+		mayKnow := !m.Restricted && (j.replicaNodes == nil || slices.Contains(j.replicaNodes, m.ID))
+		if !m.Self && m.State == control.StateAlive && mayKnow {
 			asked = append(asked, m.ID)
 		}
 	}

@@ -106,6 +106,7 @@ func (view *View) viewMember(m gossip.Member) control.Member {
 		Addrs: apiview.NonNilList(m.Addrs), Labels: apiview.NonNilMap(m.Labels),
 		Kinds: []string{}, Cordoned: m.Marks&core.Cordoned != 0, Working: m.Marks&core.Working != 0,
 	}
+	view.markRestrictions(&v, m.ID)
 	if m.Level != 0 || m.Self {
 		v.Level, v.LevelReason = m.Level.String(), m.Reason.String()
 	}
@@ -135,6 +136,26 @@ func (view *View) viewMember(m gossip.Member) control.Member {
 		}
 	}
 	return v
+}
+
+// WithRestrictions sets the fields of remembered members that follow from the list of trusted members, and returns them.
+func (view *View) WithRestrictions(members []control.Member) []control.Member {
+	for k := range members {
+		id, _ := peer.Decode(members[k].ID) // no list has the ID of an error
+		view.markRestrictions(&members[k], id)
+	}
+	return members
+}
+
+func (view *View) markRestrictions(m *control.Member, id peer.ID) {
+	gate := view.Network.Gate
+	m.Restricted, m.Distrusts = gate.Restricts(id), !m.Self && gate.Restricts(gate.ID())
+}
+
+// IsRestricted reports whether the node with the given ID is restricted, even if it is no longer a known member.
+func (view *View) IsRestricted(id string) bool {
+	decoded, _ := peer.Decode(id) // no list has the ID of an error
+	return view.Network != nil && view.Network.Gate.Restricts(decoded)
 }
 
 // LongestRTT returns the round-trip time to the farthest member, or 0 if none has been measured.

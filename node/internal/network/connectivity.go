@@ -49,6 +49,9 @@ func (n *Network) ConnectivityProblems() (all []string) {
 		slices.Sort(noUDP)
 		all = append(all, fmt.Sprintf("udp: UDP packets do not reach %s, so the node uses TCP, which is less efficient: open the port for UDP", apiview.JoinTruncated(noUDP)))
 	}
+	if n.Keyring().AwaitsTrustList() {
+		all = append(all, "trust: this node lacks the cluster's list of trusted nodes, so it trusts nobody: it fetches the list as soon as it reaches another node")
+	}
 	if problem := meteredProblem(members); problem != "" {
 		all = append(all, problem)
 	}

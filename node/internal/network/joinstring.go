@@ -1,6 +1,7 @@
 package network
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -15,6 +16,7 @@ import (
 // A JoinInfo holds the combined contents of all join strings.
 type JoinInfo struct {
 	Secret *identity.Secret // nil without a join string
+	Pin    *identity.Pin
 	Peers  []peer.AddrInfo
 }
 
@@ -38,6 +40,7 @@ func ParseJoinStrings(texts []string) (JoinInfo, error) {
 		} else if !all.Secret.Equal(one.Secret) {
 			return all, fmt.Errorf("the %s is for cluster %s, but the earlier join strings are for %s: a node can join only one cluster", which, one.Secret.Cluster().ID(), all.Secret.Cluster().ID())
 		}
+		all.Pin = cmp.Or(all.Pin, one.Pin)
 		for _, p := range one.Peers {
 			same := func(q peer.AddrInfo) bool { return q.ID == p.ID }
 			if at := slices.IndexFunc(all.Peers, same); at >= 0 {
@@ -67,7 +70,7 @@ func parseMultiaddrs(texts []string) (all []multiaddr.Multiaddr) {
 // JoinString returns a join string with the addresses of this node and a few other members.
 func (n *Network) JoinString() control.JoinString {
 	ring := n.Keyring()
-	inv := identity.Invitation{Secret: ring.Secret()}
+	inv := identity.Invitation{Secret: ring.Secret(), Pin: ring.Pin()}
 	if addrs := n.Wire.Addrs(); len(addrs) > 0 {
 		inv.Peers = append(inv.Peers, peer.AddrInfo{ID: n.config.Identity.ID(), Addrs: addrs})
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/filchsched/filch/node/internal/absent"
 	"github.com/filchsched/filch/node/internal/apiview"
 	"github.com/filchsched/filch/node/internal/datadir"
+	"github.com/filchsched/filch/node/internal/gate"
 	"github.com/filchsched/filch/node/internal/inmemory"
 	"github.com/filchsched/filch/node/internal/peerapi"
 	"github.com/filchsched/filch/node/internal/problem"
@@ -70,8 +71,9 @@ type Config struct {
 
 // A Network holds the parts of a node that communicate with other nodes. A standalone node has none.
 type Network struct {
-	Wire     Transport
-	Streams  Streams
+	Wire     Transport  // only gossip and the rotation of secrets may use its streams
+	Gate     *gate.Gate // carries all other streams
+	Streams  Streams    // the Gate, in the form that package steal uses
 	Cluster  Membership
 	Peers    *peerapi.Peers
 	Rotation *rotation.Rotator // distributes new secrets of the cluster; nil if the node uses Config.Host
@@ -103,9 +105,11 @@ func Open(config Config, record core.Record) (*Network, error) {
 	if dir != nil {
 		c.RaiseIncarnation = dir.RaiseIncarnation
 	}
+	n.Gate = gate.New(w, config.Keyring.TrustList())
 	var r *rotation.Rotator
 	if n.config.Host == nil {
 		rc := rotation.Config{Self: n.config.Identity.ID(), Keyring: n.config.Keyring, Network: w, Known: w.Known, NameOf: n.config.NameOf, Log: n.config.Log}
+		rc.SetTrustList = n.Gate.SetList
 		if dir != nil {
 			rc.Save = dir.SaveKeyring
 		}
@@ -122,8 +126,8 @@ func Open(config Config, record core.Record) (*Network, error) {
 	}
 	cluster.SetLoad(core.Load{FreeCores: record.Cores}) // nothing runs yet
 	n.Wire, n.Cluster, n.Rotation, n.ViewLabels = w, cluster, r, apiview.ViewLabels(&record)
-	n.Streams = Streams{wire: w, cluster: cluster, throttle: &absent.Throttle{IsMetered: config.Metered}}
-	n.Peers = &peerapi.Peers{Network: w, Streams: n.Streams, Cluster: cluster, NameOf: config.NameOf, Log: config.Log}
+	n.Streams = Streams{wire: w, gate: n.Gate, cluster: cluster, throttle: &absent.Throttle{IsMetered: config.Metered}}
+	n.Peers = &peerapi.Peers{Network: n.Gate, Streams: n.Streams, Cluster: cluster, NameOf: config.NameOf, Log: config.Log}
 	n.Joiner = &Joiner{config: &n.config, wire: w, cluster: cluster}
 	return n, nil
 }

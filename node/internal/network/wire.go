@@ -17,6 +17,7 @@ import (
 	"github.com/filchsched/filch/node/internal/absent"
 	"github.com/filchsched/filch/node/internal/apierr"
 	"github.com/filchsched/filch/node/internal/datadir"
+	"github.com/filchsched/filch/node/internal/gate"
 	"github.com/filchsched/filch/node/internal/inmemory"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
@@ -153,6 +154,7 @@ func (w memoryWire) Close() error {
 // member, because the transport admits no other connections. A core.PeerID is the text form of a peer ID.
 type Streams struct {
 	wire     gossip.Network
+	gate     *gate.Gate
 	cluster  Membership
 	throttle *absent.Throttle
 }
@@ -166,7 +168,7 @@ func (p Streams) Open(ctx context.Context, to core.PeerID, name string) (steal.S
 	if err := p.throttle.Skip(string(to), time.Now()); err != nil && !p.isPresent(id) {
 		return nil, err
 	}
-	s, err := p.wire.OpenStream(ctx, id, protocol.ID(name))
+	s, err := p.gate.OpenStream(ctx, id, protocol.ID(name))
 	p.throttle.Record(string(to), err, time.Now())
 	return s, err
 }
@@ -179,10 +181,10 @@ func (p Streams) isPresent(id peer.ID) bool {
 // Handle implements steal.Network.
 func (p Streams) Handle(name string, f func(core.PeerID, steal.Stream)) {
 	if f == nil {
-		p.wire.HandleStreams(protocol.ID(name), nil)
+		p.gate.HandleStreams(protocol.ID(name), nil)
 		return
 	}
-	p.wire.HandleStreams(protocol.ID(name), func(s gossip.Stream) { f(core.PeerID(s.Peer().String()), s) })
+	p.gate.HandleStreams(protocol.ID(name), func(s gossip.Stream) { f(core.PeerID(s.Peer().String()), s) })
 }
 
 // An exitDetector is a network transport that can tell when a peer's process has exited; see host.Host.Down.

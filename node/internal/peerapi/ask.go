@@ -12,6 +12,7 @@ import (
 	gossipcore "github.com/filchsched/filch/gossip/core"
 	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/internal/gate"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -90,6 +91,10 @@ func (p *Peers) requestError(asked context.Context, id core.PeerID, err error) e
 	if refusal := new(control.Error); errors.As(context.Cause(asked), &refusal) || errors.As(err, &refusal) {
 		return refusal
 	}
+	if errors.Is(err, gate.ErrSelfRestricted) {
+		why := "this node is restricted, so it cannot send requests to " + p.NameOf(string(id))
+		return &control.Error{Status: http.StatusForbidden, Message: why, Reason: control.ReasonForbidden, Hint: `run the command on a node that "filch trust" lists`}
+	}
 	p.Log.Debug("a node does not answer", "member", id, "err", err)
 	if errors.Is(err, context.DeadlineExceeded) {
 		return p.NoAnswer(id, "it may be busy or unreachable")
@@ -106,12 +111,11 @@ type memberTransport struct {
 
 // RoundTrip implements http.RoundTripper.
 func (w memberTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	if w.peers.lacks(w.to, feature.Requests) {
+	if err := w.checkRequest(r); err != nil {
 		if r.Body != nil {
 			r.Body.Close()
 		}
-		why := feature.Requests.Refusal(w.peers.NameOf(string(w.to)))
-		return nil, &control.Error{Status: http.StatusBadGateway, Message: why.Error(), Reason: control.ReasonUnreachable}
+		return nil, err
 	}
 	asked, end := w.peers.requestContext(r.Context(), w.to)
 	resp, err := w.Transport.RoundTrip(r.WithContext(asked))
@@ -126,11 +130,24 @@ func (w memberTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-// lacks reports whether a member is known to lack a feature.
-func (p *Peers) lacks(id core.PeerID, f feature.Feature) bool {
-	member, _ := peer.Decode(string(id)) // on error the ID is empty, and matches no member
-	m, _ := p.Cluster.Member(member)
-	return m.Lacks(f)
+// IsRestricted reports whether the member is restricted. Package control asks before it relies on an answer.
+func (w memberTransport) IsRestricted() bool {
+	id, _ := peer.Decode(string(w.to)) // no list has the ID of an error
+	return w.peers.Network.Restricts(id)
+}
+
+// checkRequest returns an error if the member cannot answer a request, or must not see it.
+func (w memberTransport) checkRequest(r *http.Request) error {
+	id, _ := peer.Decode(string(w.to)) // on error the ID is empty, and matches no member
+	switch m, _ := w.peers.Cluster.Member(id); {
+	case m.Lacks(feature.Requests):
+		why := feature.Requests.Refusal(w.peers.NameOf(string(w.to)))
+		return &control.Error{Status: http.StatusBadGateway, Message: why.Error(), Reason: control.ReasonUnreachable}
+	case control.IsSubmission(r) && w.IsRestricted():
+		why := w.peers.NameOf(string(w.to)) + " is restricted, so it cannot be a job's home node"
+		return &control.Error{Status: http.StatusForbidden, Message: why, Reason: control.ReasonForbidden, Hint: `choose a node that "filch trust" lists`}
+	}
+	return nil
 }
 
 // A cancelOnCloseBody is a response body that cancels the request's context when it is closed.

@@ -14,13 +14,14 @@ import (
 	"github.com/filchsched/filch/gossip"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/internal/gate"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
 )
 
 // Peers connects a node to the control APIs of the other members. Set its fields before the first use.
 type Peers struct {
-	Network gossip.Network
+	Network *gate.Gate
 	Streams Streams
 	Cluster Cluster
 	NameOf  func(id string) string
@@ -69,14 +70,16 @@ func (p *Peers) Serve(ctx context.Context, server *control.Server, guard *contro
 const apiProtocol protocol.ID = "/filch/api/1"
 
 // A userHeaderTransport adds a header with this process's user to each request, because a job that is sent to another
-// node runs as that user.
-type userHeaderTransport struct{ http.RoundTripper }
+// node runs as that user. It removes the credentials for this node's API, which a forwarded request may have.
+type userHeaderTransport struct{ memberTransport }
 
 // RoundTrip implements http.RoundTripper.
 func (t userHeaderTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	r = r.Clone(r.Context())
 	r.Header.Set(control.ForSubmitter, command.Submitter())
-	return t.RoundTripper.RoundTrip(r)
+	r.Header.Del("Authorization")
+	r.Header.Del("Cookie")
+	return t.memberTransport.RoundTrip(r)
 }
 
 func (p *Peers) dialAPI(ctx context.Context, id string) (net.Conn, error) {

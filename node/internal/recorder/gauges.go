@@ -83,7 +83,7 @@ func (m *gaugeMeter) measure(ctx context.Context, n *Config, failed []FailedJob)
 	is := timedReading{r, time.Now()}
 	m.latest.Store(&is)
 	if n.Cluster != nil && (m.lastAnnounced.at.IsZero() || gauge.Due(&m.lastAnnounced.Reading, &r, is.at.Sub(m.lastAnnounced.at), n.Cluster.Stats().Present)) {
-		if n.HideNames {
+		if n.HideNames() {
 			r = r.Nameless()
 		}
 		n.Cluster.SetGauge(r.Encode())

@@ -71,8 +71,8 @@ type Config struct {
 	ID        string
 	Dir       string // the data directory, or "" if nothing is stored
 	Supplies  func() []task.Supply
-	InMemory  bool // the node is simulated, so there is no machine to measure
-	HideNames bool // omit the names of the node's jobs from the load summary that it announces
+	InMemory  bool        // the node is simulated, so there is no machine to measure
+	HideNames func() bool // reports whether the announced load summary omits the names of jobs; not called without Cluster
 	Log       *slog.Logger
 
 	Tally    *Tally

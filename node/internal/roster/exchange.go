@@ -10,6 +10,7 @@ import (
 
 	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/fit"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -33,7 +34,8 @@ type message struct {
 // exchangePartners returns the IDs of the other present members that have a roster, in random order.
 func exchangePartners(members []control.Member) (ids []core.PeerID) {
 	for _, m := range members {
-		if !m.Self && m.State == control.StateAlive && m.Features != nil && !feature.EachNode.MissingFrom(m.Features) {
+		hasRoster := m.Features != nil && !feature.EachNode.MissingFrom(m.Features)
+		if !m.Self && m.State == control.StateAlive && hasRoster && fit.IsMutuallyTrusted(&m) {
 			ids = append(ids, core.PeerID(m.ID))
 		}
 	}

@@ -27,6 +27,8 @@ type Waiter struct {
 	Tell   func(...core.Event) error
 	// Began returns when a submitted job was first allowed to start, or the zero time for a run.
 	Began func(core.JobID) time.Time
+	// AwaitsTrustList reports whether the node trusts nobody only because it has lost its list.
+	AwaitsTrustList func() bool
 
 	started time.Time
 	known   map[waitKey]waitTimes // the waits of the last poll
@@ -113,6 +115,9 @@ func (w *Waiter) decide(waits []core.NodeWait, terms map[core.JobID]core.Terms) 
 func (w *Waiter) obstacleOf(wait core.NodeWait, t *core.Terms, m *control.Member) (obstacle string, grace time.Duration) {
 	if isRun := w.Began(wait.Job).IsZero(); isRun && m.Cordoned {
 		return m.Name + " was drained before the command could finish or start", wait.Limit
+	}
+	if obstacle := fit.TrustObstacle(t, m); obstacle != "" && !w.AwaitsTrustList() {
+		return obstacle, 0
 	}
 	return fit.Obstacle(t, *m), unfitGrace
 }

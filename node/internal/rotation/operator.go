@@ -45,8 +45,8 @@ func refusedError(err error, hint string) error {
 }
 
 // Survey exchanges secrets with all present members, and reports for each known member whether it has the current
-// secret.
-func (r *Rotator) Survey(ctx context.Context) control.Secret {
+// secret. roster has further members that are away.
+func (r *Rotator) Survey(ctx context.Context, roster []control.Member) control.Secret {
 	members := r.cluster.Members()
 	has := make([]string, len(members))
 	control.AtOnce(len(members), maxConcurrentExchanges, func(i int) {
@@ -67,17 +67,20 @@ func (r *Rotator) Survey(ctx context.Context) control.Secret {
 	ring := r.Keyring()
 	root := ring.Root()
 	is := control.Secret{Cluster: ring.Cluster().ID(), Root: root.Key(), Rotations: [][]byte{}, Members: []control.SecretMember{}}
+	is.AwaitsTrustList = ring.AwaitsTrustList()
 	for _, rotation := range ring.Rotations() {
 		is.Rotations = append(is.Rotations, rotation.Marshal())
 	}
 	known := make(map[peer.ID]bool)
 	for i, m := range members {
 		known[m.ID] = true
-		is.Members = append(is.Members, control.SecretMember{ID: m.ID.String(), Name: r.node.NameOf(m.ID.String()), State: m.State.String(), Has: has[i]})
+		is.Members = append(is.Members, control.SecretMember{ID: m.ID.String(), Name: cmp.Or(m.Name, r.node.NameOf(m.ID.String())), State: m.State.String(), Has: has[i]})
 	}
-	for _, p := range r.node.Known() { // includes members that have been down for so long that gossip has dropped them
-		if !known[p.ID] && !ring.Expelled(p.ID) {
-			is.Members = append(is.Members, control.SecretMember{ID: p.ID.String(), Name: p.ID.String(), State: control.StateFailed, Has: control.LacksSecret})
+	for _, id := range r.rememberedMembers(ring, roster) {
+		if !known[id] && !ring.Expelled(id) {
+			known[id] = true
+			name := cmp.Or(control.MemberNamed(roster, id.String()).Name, r.node.NameOf(id.String()))
+			is.Members = append(is.Members, control.SecretMember{ID: id.String(), Name: name, State: control.StateFailed, Has: control.LacksSecret})
 		}
 	}
 	for _, rotation := range ring.Rotations() {
@@ -89,4 +92,19 @@ func (r *Rotator) Survey(ctx context.Context) control.Secret {
 		return cmp.Or(cmp.Compare(x.Name, y.Name), cmp.Compare(x.ID, y.ID))
 	})
 	return is
+}
+
+// rememberedMembers returns members that may have been down for so long that gossip has dropped them. A rotation must list
+// them, or they could not return.
+func (r *Rotator) rememberedMembers(ring *identity.Keyring, roster []control.Member) []peer.ID {
+	all := slices.Clone(ring.TrustList().Trusted)
+	for _, p := range r.node.Known() {
+		all = append(all, p.ID)
+	}
+	for _, m := range roster {
+		if id, err := peer.Decode(m.ID); err == nil {
+			all = append(all, id)
+		}
+	}
+	return all
 }

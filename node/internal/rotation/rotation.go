@@ -46,6 +46,8 @@ type Config struct {
 	Known   func() []peer.AddrInfo // returns the members that the node remembers from earlier starts
 	NameOf  func(id string) string
 	Log     *slog.Logger
+	// SetTrustList receives the list of each new keyring, before the node confirms that it has that keyring.
+	SetTrustList func(identity.TrustList)
 }
 
 // Cluster is the part of a gossip.Cluster that a Rotator uses.
@@ -146,6 +148,7 @@ func (r *Rotator) updateKeyring(settled bool, change func(*identity.Keyring) (*i
 		return false, err
 	}
 	r.turnover.Take(ring, settled, time.Now())
+	r.node.SetTrustList(ring.TrustList())
 	r.mu.Unlock()
 	another := ring.Cluster() != before.Cluster()
 	if another {
@@ -169,6 +172,10 @@ func wake(c chan struct{}) {
 func (r *Rotator) Distribute(ctx context.Context) error {
 	pause := minExchangeBackoff
 	for {
+		if r.Keyring().AwaitsTrustList() {
+			r.Doubt("") // the node can decrypt all messages, so nothing else would make it ask
+			pause = min(pause, exchangeTimeout/2)
+		}
 		select {
 		case <-r.spreadWake:
 			r.spreadSecret(ctx)

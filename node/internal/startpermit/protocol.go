@@ -42,8 +42,17 @@ func (r *Register) Serve(ctx context.Context, network steal.Network, isAssigned 
 		if !isAssigned(ctx, from, &q) {
 			return errors.New("the task does not belong to that node")
 		}
-		return json.NewEncoder(s).Encode(r.grant(&q))
+		return json.NewEncoder(s).Encode(r.grantTo(from, q))
 	})
+}
+
+// grantTo is like grant, but keeps the permits of a restricted member apart. It may have sent the key of another job, in
+// which the index belongs to another node.
+func (r *Register) grantTo(member core.PeerID, q Request) (mayStart bool) {
+	if r.IsRestricted(string(member)) {
+		q.Key += "/" + string(member)
+	}
+	return r.grant(&q)
 }
 
 // A Client asks for permits on behalf of one process of a device.

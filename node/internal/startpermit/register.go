@@ -59,6 +59,7 @@ func (p permit) next(process uint64, try uint32) (_ permit, mayStart bool) {
 type Register struct {
 	Dir          string                // "" if the node has no data directory
 	IsUnfinished func(seq uint64) bool // reports whether the submitted job with this sequence number may still start tasks
+	IsRestricted func(id string) bool  // reports whether a member is restricted
 
 	mu       sync.Mutex
 	inMemory map[taskKey]unsavedPermit // the permits that could not be written

@@ -58,3 +58,11 @@ func TestOnlyThePermitsOfEndedJobsExpire(t *testing.T) {
 		t.Errorf("%d files are left, want 1", len(left))
 	}
 }
+
+func TestARestrictedMemberCannotUseUpAnotherNodesPermit(t *testing.T) {
+	r := &Register{IsRestricted: func(id string) bool { return id == "camera" }}
+	r.grantTo("camera", Request{Key: "A", Try: 9, Process: 1})
+	if !r.grantTo("server", Request{Key: "A", Try: 1, Process: 2}) {
+		t.Error("trust: the camera has kept the server's command from starting")
+	}
+}

@@ -150,20 +150,19 @@ func proxy(a, b io.ReadWriteCloser) {
 func (t *Transfers) Serve(ctx context.Context) error {
 	t.node.Network.HandleStreams(piecesProtocol, t.Pieces.Serve)
 	defer t.node.Network.HandleStreams(piecesProtocol, nil)
-	t.node.Network.HandleStreams(setAsideProtocol, func(s gossip.Stream) {
-		t.SetAside.Serve(ctx, filesStream{Stream: s, traffic: &t.rendezvous.traffic})
-	})
+	t.node.Network.HandleStreams(setAsideProtocol, func(s gossip.Stream) { t.serveSetAside(ctx, s) })
 	defer t.node.Network.HandleStreams(setAsideProtocol, nil)
 	t.node.Network.HandleStreams(filesProtocol, func(s gossip.Stream) {
 		var key carry.Key
 		_ = s.SetReadDeadline(time.Now().Add(keyReadTimeout))
-		if _, err := io.ReadFull(s, key[:]); err != nil {
+		if _, err := io.ReadFull(s, key[:]); err != nil || !t.mayUseKey(s.Peer(), pieces.Key(key)) {
 			s.Reset()
 			return
 		}
 		_ = s.SetReadDeadline(time.Time{})
 		files := t.meteredStream(s)
 		if serve := t.serverFor(key); serve != nil {
+			t.noteServed(s.Peer())
 			_ = serve(files) // returns when the peer is done or the job has ended
 			files.Close()
 			return
@@ -173,7 +172,8 @@ func (t *Transfers) Serve(ctx context.Context) error {
 		late := time.NewTimer(runConnectTimeout)
 		defer late.Stop()
 		select {
-		case at.streams <- files:
+		case at.streams <- t.withRestrictedSender(files):
+			t.noteServed(s.Peer())
 		case <-late.C:
 			s.Reset()
 		case <-ctx.Done():
@@ -297,7 +297,7 @@ func (t *Transfers) fetchFromNearby(ctx context.Context, home string, key carry.
 	}
 	near := slices.DeleteFunc(slices.Clone(others), func(id string) bool {
 		m, ok := at[id]
-		return !ok || !mayRelay(m) || isFarther(m, at[home]) || isBehindSameLink(m, at[home]) || !t.reachability.Can(ctx, id, func() error {
+		return !ok || !t.mayRelay(m) || isFarther(m, at[home]) || isBehindSameLink(m, at[home]) || !t.reachability.Can(ctx, id, func() error {
 			ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 			defer cancel()
 			s, err := t.dialPieces(ctx, id)
@@ -325,7 +325,9 @@ func (t *Transfers) fetchFromNearby(ctx context.Context, home string, key carry.
 }
 
 // mayRelay reports whether a member may be asked for the files of another node.
-func mayRelay(m gossip.Member) bool { return m.State == gossipcore.Alive && !m.Record.IsMetered() }
+func (t *Transfers) mayRelay(m gossip.Member) bool {
+	return m.State == gossipcore.Alive && !m.Record.IsMetered() && t.sharesCachesWith(m.ID)
+}
 
 // distancesByID returns the members with their distances, by peer ID.
 func (t *Transfers) distancesByID() map[string]gossip.Member {
@@ -347,8 +349,8 @@ func (t *Transfers) distanceTo(home string) (roundTrip time.Duration, isOtherMac
 // dialRelay implements carry.Sandboxes.DialRelay.
 func (t *Transfers) dialRelay(ctx context.Context, home, relay string, key carry.Key) (io.ReadWriteCloser, error) {
 	at := t.distancesByID()
-	if m, ok := at[relay]; !ok || !mayRelay(m) || isTooFarToRelay(m, at[home]) || t.reachability.Failed(relay) {
-		return nil, errors.New("the node that has the files is unreachable, metered, or farther away than the home node")
+	if m, ok := at[relay]; !ok || !t.mayRelay(m) || isTooFarToRelay(m, at[home]) || t.reachability.Failed(relay) {
+		return nil, errors.New("the node that has the files is unreachable, metered, restricted, or farther away than the home node")
 	}
 	if key.IsOfHome() && at[relay].Lacks(feature.FileLocations) {
 		return nil, errors.ErrUnsupported

@@ -53,7 +53,7 @@ func (t *Transfers) nearestFirst(ids []string) []pieces.Member {
 // other as their round trips to this node allow.
 func (t *Transfers) rankSource(member, source string) (rank int, ok bool) {
 	from, to := t.memberByID(source), t.memberByID(member)
-	if from.Record == nil || from.Self || from.State != gossipcore.Alive {
+	if from.Record == nil || from.Self || from.State != gossipcore.Alive || t.restricts(from.ID) || t.restricts(to.ID) {
 		return 0, false
 	}
 	level, reason := gossipcore.LevelBetween(from.Record, to.Record, max((from.RTT-to.RTT).Abs(), 1), 0)
@@ -114,7 +114,7 @@ func (t *Transfers) SourcesOf(known string) []pieces.Member {
 	slices.SortStableFunc(all, func(a, b gossip.Member) int { return cmp.Or(cmp.Compare(a.Level, b.Level), cmp.Compare(a.RTT, b.RTT)) })
 	for _, m := range all {
 		switch {
-		case m.Self || !m.State.Present() || m.ID.String() == known:
+		case m.Self || !m.State.Present() || m.ID.String() == known || !t.sharesCachesWith(m.ID):
 		case m.Level < level && len(nearer) < maxNearerSources:
 			nearer = append(nearer, m.ID.String())
 		case len(others) < maxFallbackSources:

@@ -28,6 +28,7 @@ type Config struct {
 	Distances func() []gossip.Member              // returns the members with their distances; not called on a standalone node
 	Member    func(peer.ID) (gossip.Member, bool) // returns one of the members of Distances; nil for a standalone node
 	Members   func() []control.Member             // returns the members with their names
+	Restricts func(peer.ID) bool                  // reports whether a member is restricted; nil for a standalone node
 
 	OpenStore func() (*store.Store, error)
 	Folder    func(carry.Key) *carry.Folder // returns the open directory of a submitted job, or nil
@@ -50,12 +51,15 @@ type Transfers struct {
 	sandboxes    atomic.Pointer[carry.Sandboxes] // the result of NewSandboxes, or nil
 	reachability Reachability                    // which members accept streams of piecesProtocol
 	localServers sync.WaitGroup                  // the goroutines that dialLocalFiles starts
+
+	servedRestricted sync.Map // has the peer.ID of each restricted member that has been served files
 }
 
 // New returns the Transfers of a node. A node with a network also calls Serve.
 func New(c Config) *Transfers {
 	t := &Transfers{node: c}
 	t.Pieces = pieces.New(c.OpenStore, t.dialPieces)
+	t.Pieces.MayUseKey = t.mayUseKey
 	t.Keeper, t.SetAside.DataDir = t.newKeeper(), c.Dir
 	t.SetAside.HasRun = t.rendezvous.has
 	if c.Member != nil {

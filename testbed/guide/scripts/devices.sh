@@ -62,6 +62,12 @@ via=as_root run 'sudo systemctl' 'sudo ' '' # root needs no sudo
 await 'ssh pc2 test ! -e /srv/cam/b.tmp'
 await 'ssh pc3 "PATH=~/.local/bin:\$PATH; filch jobs cleanup" | grep -E "done +0 +pc2"'
 
+run 'filch trust'
+prints '^trusted: laptop$' '^restricted: pc2, pc3$' 'all nodes have the list'
+run 'filch run --each --allow-restricted'
+prints '^pc2.1 files' '^pc3.1 files'
+ssh pc2 'PATH=~/.local/bin:$PATH; ! filch exec --anywhere --on pc3 true'
+
 # A removed device no longer counts as away.
 filch remove pc2
 is "$(filch run --each hostname)" 'pc3 pc3'

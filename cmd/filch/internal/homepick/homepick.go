@@ -57,6 +57,10 @@ func obstacle(m control.Member, jobs []core.Terms) string {
 		return "does not answer"
 	case m.Labels[cli.LabelBattery] != "":
 		return "has a battery"
+	case m.Distrusts:
+		return "takes no jobs from a restricted node"
+	case m.Restricted:
+		return "is restricted"
 	case fit.IsMetered(&m):
 		return "is metered"
 	case !slices.Contains(m.Kinds, node.KindExec):

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/spf13/cobra"
@@ -30,7 +31,7 @@ type secretRotation struct {
 }
 
 const operatorKeyHelp = `The first time that you change the cluster's secret, filch creates a key file, the
-operator key. From then on, you need this key to change the secret or to expel a node. No node needs the key, so
+operator key. From then on, you need this key to change the secret, to trust a node or to expel one. No node needs the key, so
 move it off the machine and keep a backup. To use it on another machine, pass it with --key:
 
   ssh web1 filch expel web3 --key - < operator-key`
@@ -105,7 +106,7 @@ func (r *secretRotation) run(c *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	expelled, err := r.resolveExpelled(status)
+	expelled, err := resolveMembers(status, r.nodesToExpel)
 	if err != nil {
 		return err
 	}
@@ -122,11 +123,9 @@ func (r *secretRotation) run(c *cobra.Command) error {
 	}); len(lost) > 0 && !r.force {
 		return fmt.Errorf("%s: these nodes run an earlier release that cannot receive a new cluster secret, and would be cut off until they are upgraded: upgrade them first, or use --force", render.NameList(lost))
 	}
-	in := make([]identity.Rotation, len(status.Rotations))
-	for i, b := range status.Rotations {
-		if in[i], err = identity.ParseRotation(b); err != nil {
-			return err
-		}
+	in, err := rotationsOf(status)
+	if err != nil {
+		return err
 	}
 	if len(expelled) > 0 && !r.warned {
 		warnOfUnfetchedResults(ctx, client, r.nodesToExpel, errs)
@@ -135,7 +134,7 @@ func (r *secretRotation) run(c *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	after, err := rotateSecret(ctx, client, status, in, key, expelled)
+	after, err := rotateSecret(ctx, client, status, in, key, expelled, identity.TrustListOf(in))
 	if err != nil {
 		return err
 	}
@@ -151,9 +150,23 @@ func (r *secretRotation) run(c *cobra.Command) error {
 	return r.printResult(c.OutOrStdout(), after)
 }
 
+// rotationsOf returns the rotations that are in force.
+func rotationsOf(status control.Secret) (all []identity.Rotation, err error) {
+	if status.AwaitsTrustList {
+		return nil, errors.New("this node lacks the cluster's list of trusted nodes, so it trusts nobody: try again when it has reached another node")
+	}
+	all = make([]identity.Rotation, len(status.Rotations))
+	for i, b := range status.Rotations {
+		if all[i], err = identity.ParseRotation(b); err != nil {
+			return nil, err
+		}
+	}
+	return all, nil
+}
+
 // rotateSecret generates a new secret, authorises it with the operator key, and sends it to the local node. in holds
 // the cluster's earlier rotations.
-func rotateSecret(ctx context.Context, client *control.Client, status control.Secret, in []identity.Rotation, key identity.Operator, expelled []peer.ID) (after control.Secret, err error) {
+func rotateSecret(ctx context.Context, client *control.Client, status control.Secret, in []identity.Rotation, key identity.Operator, expelled []peer.ID, trust identity.TrustList) (after control.Secret, err error) {
 	root, err := identity.ClusterOf(status.Root)
 	if err != nil {
 		return after, err
@@ -163,7 +176,7 @@ func rotateSecret(ctx context.Context, client *control.Client, status control.Se
 		members[i] = memberPeerID(m)
 	}
 	secret := identity.NewSecret()
-	statement, err := identity.RotateOver(key, root, in, secret, members, expelled)
+	statement, err := identity.RotateTrusting(key, root, in, secret, members, expelled, trust)
 	if errors.Is(err, identity.ErrOperator) {
 		return after, fmt.Errorf("%w: use --key to give the operator key file that was created when the secret was first changed", err)
 	}
@@ -182,27 +195,25 @@ func memberPeerID(m control.SecretMember) peer.ID {
 	return id
 }
 
-// resolveExpelled converts the names and IDs in r.nodesToExpel to peer IDs.
-func (r *secretRotation) resolveExpelled(status control.Secret) (all []peer.ID, err error) {
-	for _, name := range r.nodesToExpel {
-		var found []control.SecretMember
+// resolveMembers converts names and IDs to peer IDs. Any member can take any name, even the ID of another node.
+func resolveMembers(status control.Secret, names []string) (all []peer.ID, err error) {
+	for _, name := range names {
+		if id, err := peer.Decode(name); err == nil {
+			all = append(all, id)
+			continue
+		}
+		var found []string
 		for _, m := range status.Members {
-			if m.ID == name || m.Name == name {
-				found = append(found, m)
+			if m.Name == name {
+				all, found = append(all, memberPeerID(m)), append(found, m.ID+" ("+m.State+")")
 			}
 		}
 		switch {
 		case len(found) > 1:
-			return nil, fmt.Errorf("%s: %d nodes have this name: give a node ID from \"filch nodes\" instead", render.Sanitize(name), len(found))
-		case len(found) == 1:
-			all = append(all, memberPeerID(found[0]))
-			continue
+			return nil, fmt.Errorf("%s: %d nodes have this name: give one of their IDs instead: %s", render.Sanitize(name), len(found), strings.Join(found, ", "))
+		case len(found) == 0:
+			return nil, fmt.Errorf("%q does not identify exactly one node: give a name or a node ID from \"filch nodes\"", name)
 		}
-		id, err := peer.Decode(name)
-		if err != nil {
-			return nil, fmt.Errorf("%q does not identify exactly one node: give a node ID from \"filch nodes\"", name)
-		}
-		all = append(all, id)
 	}
 	return all, nil
 }

@@ -69,6 +69,9 @@ func (p Page) NodeTable(members []control.Member) string {
 			notes += fmt.Sprintf("the disk of %s is filling up: %s\n", Sanitize(m.Name), DescribeDiskSpace(&g))
 		}
 	}
+	for _, sentence := range fit.Restrictions(members) {
+		notes += Sanitize(sentence) + "\n"
+	}
 	for _, c := range fit.Outdated(members) {
 		notes += Sanitize(c.String()+": "+c.Hint()) + "\n"
 	}

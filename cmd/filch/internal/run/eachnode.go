@@ -215,18 +215,35 @@ func printSkipped(w io.Writer, skipped []string) {
 	}
 }
 
-// commitIfAway records a row of a node that is away as failed, and reports whether it has done so. Such a row does not
-// count towards --halt, or one device that is switched off would stop every rollout.
+// commitIfAway records a row of a node that is away or lacks trust as failed, and reports whether it has done so. Such a row
+// does not count towards --halt, or one device that is switched off would stop every rollout.
 func (x *execution) commitIfAway(row parallel.Row) (bool, error) {
 	rows := x.inputs.nodeRows
-	if rows == nil || rows.nodeOf(row).Gone == nil {
+	if rows == nil {
 		return false, nil
 	}
-	m := rows.nodeOf(row)
-	why := fmt.Errorf(`%s is away (last seen %s): "filch submit --each" waits for such nodes`, rows.nameOf(row), m.Gone.Local().Format("2006-01-02 15:04"))
+	why := x.nodeObstacle(row)
+	if why == nil {
+		return false, nil
+	}
 	x.statusLine.taskStarted()
 	x.statusLine.taskEnded(true, true)
 	return true, x.commit(finishedTask{row: row, commandLine: x.inputs.template.Line(row), result: notStartedResult(why), countedForHalt: true})
+}
+
+// nodeObstacle returns the reason why the node of a row cannot start it, or nil.
+func (x *execution) nodeObstacle(row parallel.Row) error {
+	rows := x.inputs.nodeRows
+	m := rows.nodeOf(row)
+	switch obstacle := fit.TrustObstacle(&x.distributor.terms, m); {
+	case obstacle != "" && x.options.jobInput != nil && !m.Distrusts:
+		return fmt.Errorf("skipped, because %s; %s", obstacle, noInputRemedy)
+	case obstacle != "":
+		return fmt.Errorf("skipped, because %s", obstacle)
+	case m.Gone != nil:
+		return fmt.Errorf(`%s is away (last seen %s): "filch submit --each" waits for such nodes`, rows.nameOf(row), m.Gone.Local().Format("2006-01-02 15:04"))
+	}
+	return nil
 }
 
 // assignNodes repeats the commands of a submission for each node that --each selects. It does nothing without that flag.

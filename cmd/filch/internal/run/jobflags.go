@@ -66,6 +66,9 @@ func (o *jobOptions) registerPlacement(f *pflag.FlagSet) {
 	f.StringArrayVar(&o.demands.On, "on", nil, "use only `NODE`, given by name or ID; repeat the flag to allow several nodes")
 	f.StringArrayVar(&o.demands.Avoid, "avoid", nil,
 		"do not use `NODE`, given by name or ID; KEY=VALUE excludes all nodes with that label; may be repeated")
+	f.BoolVar(&o.demands.AllowRestricted, "allow-restricted", false,
+		"also use the nodes that \"filch trust\" has restricted; they can then read the job's environment, input and files, "+
+			"and change its results")
 }
 
 // registerPreferences adds the flags that determine how a command competes for nodes with other jobs.

@@ -82,6 +82,7 @@ func (d *distributor) describe() (*jobspec.Spec, error) {
 	program, streamsOutput := x.inputs.template.Program(), o.print.ungroup || o.print.lineBuffer
 	run := &jobspec.Run{
 		Name: o.jobName, Program: x.programName(), Nice: currentNice(), Rlimits: proc.CurrentRlimits(),
+		IsExec:        o.literal,
 		NeedsShell:    program == "" || strings.Contains(program, "="),
 		NamesFiles:    o.job.files.selection(o.literal).namesFiles(),
 		StreamsOutput: streamsOutput,

@@ -2,6 +2,7 @@ package run
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"crypto/rand"
 	"io"
@@ -14,6 +15,7 @@ import (
 	"github.com/filchsched/filch/node/carry/channel"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/live"
+	"github.com/filchsched/filch/steal/core"
 )
 
 // A streamServer accepts the streams that peers open to a run, to fetch files or input, or to send the output of running
@@ -24,6 +26,7 @@ type streamServer struct {
 	output   live.Receiver    // nil if output is printed only when a command ends
 	input    *jobinput.Source // nil unless the commands fetch their standard input from the run
 	channels channelDir       // empty unless the commands have channels
+	assigned core.Terms       // only Each is set, if the tasks belong to particular nodes
 
 	ctx     context.Context
 	cancel  context.CancelFunc
@@ -43,7 +46,7 @@ func (d *distributor) streamOutput(h *command.Header, from [2]int64, to live.Rec
 	if d.peerStreams == nil {
 		d.peerStreams = newStreamServer(nil)
 	}
-	d.peerStreams.output = to
+	d.peerStreams.output, d.peerStreams.assigned.Each = to, d.terms.Each
 	h.Live = &live.Settings{Key: d.peerStreams.runKey, From: from, Trims: true}
 }
 
@@ -86,15 +89,27 @@ func (s *streamServer) servePeer(relay fileRelay, conn net.Conn) bool {
 		return false
 	}
 	r := bufio.NewReader(conn)
-	first, err := r.Peek(1)
-	if err != nil {
+	if _, err := r.Peek(1); err != nil {
 		return false
 	}
 	s.serve(relay)
-	// The peer sees any error as the end of the stream, and connects again.
+	s.answer(r, conn)
+	return true
+}
+
+// answer serves a peer's stream. The peer sees any error as the end of the stream, and connects again.
+func (s *streamServer) answer(r *bufio.Reader, conn net.Conn) {
+	output := s.output
+	first, err := r.Peek(1)
+	if err == nil && first[0] == live.RestrictedMarker {
+		line, _ := r.ReadSlice('\n') // without a whole line, the sender has no tasks
+		output = confinedOutput{s.output, &s.assigned, core.PeerID(bytes.TrimSpace(line[1:]))}
+		first, err = r.Peek(1)
+	}
 	switch {
+	case err != nil:
 	case first[0] == live.Marker && s.output != nil:
-		_ = live.Receive(r, conn, s.output)
+		_ = live.Receive(r, conn, output)
 	case first[0] == channel.Marker && s.channels != "":
 		_ = channel.Serve(r, conn, s.channels.socket())
 	case first[0] == jobinput.Marker && s.input != nil:
@@ -105,7 +120,27 @@ func (s *streamServer) servePeer(relay fileRelay, conn net.Conn) bool {
 			io.Writer
 		}{r, conn})
 	}
-	return true
+}
+
+// A confinedOutput keeps a restricted node from printing in the name of another node of a run with --each.
+type confinedOutput struct {
+	live.Receiver
+	assigned *core.Terms
+	sender   core.PeerID
+}
+
+// Begin implements live.Receiver.
+func (c confinedOutput) Begin(a live.Attempt, isWaiting bool) (at [2]int64, v live.Verdict) {
+	if a.Task < c.assigned.EachEnd() && c.assigned.Each[c.assigned.PositionInEach(a.Task)].Node != c.sender {
+		return at, live.Stop
+	}
+	return c.Receiver.Begin(a, isWaiting)
+}
+
+// AllowTrim implements live.TrimGuard.
+func (c confinedOutput) AllowTrim(a live.Attempt) bool {
+	guard, ok := c.Receiver.(live.TrimGuard)
+	return !ok || guard.AllowTrim(a)
 }
 
 // stop closes all streams and waits for their goroutines. It is safe to call on nil, and more than once.

@@ -65,5 +65,8 @@ func (o *submitOptions) omitUnknownFields(s *control.Submission, members []contr
 		if feature.ShellSettings.MissingFrom(control.MemberNamed(members, name).Features) {
 			s.Declared, s.MinLimits = nil, nil
 		}
+		if feature.Trust.MissingFrom(control.MemberNamed(members, name).Features) {
+			s.AllowRestricted = false // such a node restricts nobody
+		}
 	}
 }

@@ -11,6 +11,8 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/copies"
+	"github.com/filchsched/filch/node/fit"
 )
 
 // A Job is a job that a command-line argument has selected.
@@ -83,7 +85,34 @@ func Resolve(ctx context.Context, client *control.Client, words []string, states
 }
 
 // Resolve returns the jobs that one selector matches, restricted to the given states.
-func (r *Resolver) Resolve(ctx context.Context, word string, states States) (all []Job, err error) {
+func (r *Resolver) Resolve(ctx context.Context, word string, states States) ([]Job, error) {
+	all, err := r.match(ctx, word, states)
+	node, _, hasSlash := strings.Cut(word, "/")
+	isElsewhere := func(j Job) bool { return !strings.HasPrefix(j.ID, node+"/") }
+	if err != nil || !hasSlash || !slices.ContainsFunc(all, isElsewhere) {
+		return all, err
+	}
+	members, err := r.client.Members(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return all, checkOwnJobs(all, node, members)
+}
+
+// checkOwnJobs returns an error if the named node is restricted, and has listed the job of another node as its own. The user
+// would cancel or retry that job on its behalf.
+func checkOwnJobs(listed []Job, node string, members []control.Member) error {
+	ids, _ := fit.Named([]string{node}, members) // the word may name a job instead
+	for _, id := range ids {
+		m := control.MemberNamed(members, string(id))
+		if m.Restricted && !m.Self && slices.ContainsFunc(listed, func(j Job) bool { return copies.HomeOf(j.ID) != m.ID }) {
+			return fmt.Errorf("%s is restricted, and lists the job of another node: give the full ID of the job that you mean", render.Sanitize(node))
+		}
+	}
+	return nil
+}
+
+func (r *Resolver) match(ctx context.Context, word string, states States) (all []Job, err error) {
 	s := Parse(word)
 	j, name, err := r.findByName(ctx, &s)
 	if err != nil {

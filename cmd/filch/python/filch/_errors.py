@@ -96,7 +96,7 @@ def in_python_terms(message: str) -> str:
     """Add to a message of filch how the flags that it names are spelt in Python, or a remedy that it lacks."""
     if re.search("is locked .*another process.*cannot be restarted", message):
         return f"{message} (close the file before you submit the call, or let on= and avoid= allow your machine)"
-    flag = re.search(r"--(allow-read|allow-write|allow-state|cores|mem|need|on|avoid|require|nice)\b", message)
+    flag = re.search(r"--(allow-(?:read|write|state|restricted)|cores|mem|need|on|avoid|require|nice)\b", message)
     if flag is None:
         return message
     return f"{message} (in Python, {flag[0]} is filch.Executor({flag[1].replace('-', '_')}=...))"

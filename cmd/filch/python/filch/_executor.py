@@ -50,7 +50,8 @@ class Executor(concurrent.futures.Executor):
     If mp_context is a context for "spawn" or "forkserver", each worker imports the script. It may also be the second
     positional argument, as in ProcessPoolExecutor. A worker runs at most max_tasks_per_child calls.
     The other options are the flags of "filch run" with the same names, and apply to each worker. show is another
-    name for allow_write.
+    name for allow_write. Results are unpickled, so with allow_restricted a restricted node can run code
+    in your program.
     """
 
     # BatchExecutor changes these.
@@ -75,6 +76,7 @@ class Executor(concurrent.futures.Executor):
         allow_read: Path | Sequence[Path] = (),
         allow_write: Path | Sequence[Path] = (),
         allow_state: Path | Sequence[Path] = (),
+        allow_restricted: bool = False,
         show: Path | Sequence[Path] = (),
         nice: int | None = None,
         name: str | None = None,
@@ -83,7 +85,7 @@ class Executor(concurrent.futures.Executor):
         _check_arguments(max_workers, initializer, cores)
         _check_count("max_tasks_per_child", max_tasks_per_child, "must be >= 1")
         _warn_of_untested_python()
-        cluster = survey_cluster()
+        cluster = survey_cluster(allow_restricted)
         if cluster.unusable:
             names = ", ".join(sorted(cluster.unusable.values()))
             warn(f"these nodes cannot run this machine's Python, and are not used: {names} (see \"filch nodes\")")
@@ -97,7 +99,7 @@ class Executor(concurrent.futures.Executor):
                 local_flags = flags + (_flags(on=cluster.own_names) if need else ["--local", f"--jobs={local_workers}"])
             flags += _flags(on=on, avoid=avoid, require=require) + _flags(avoid=list(cluster.unusable))
             flags += _flags(allow_read=allow_read, allow_write=allow_write) + _flags(allow_write=show)
-            flags += _flags(allow_state=allow_state)
+            flags += _flags(allow_state=allow_state) + (["--allow-restricted"] if allow_restricted else [])
         else:
             flags += ["--local", f"--jobs={self._max_workers}"]
         has_script = os.path.isfile(getattr(sys.modules["__main__"], "__file__", ""))

@@ -45,7 +45,7 @@ def _list_nodes(timeout: float | None) -> list[dict[str, Any]]:
     return list(json.loads(listing.stdout)) if listing.returncode == 0 and listing.stdout else []
 
 
-def survey_cluster() -> Cluster:
+def survey_cluster(allow_restricted: bool = False) -> Cluster:
     cluster = Cluster([], {}, [])
     if WORKER_VARIABLE in os.environ:  # a call that waited for other tasks could hold the last core that they need
         return cluster
@@ -56,6 +56,8 @@ def survey_cluster() -> Cluster:
             cluster.own_names.extend([node["name"], node["id"]])
             cluster.cores.append(node["cores"])
         elif node["state"] != "alive" or "exec" not in node["kinds"]:
+            continue
+        elif node.get("distrusts") or (node.get("restricted") and not allow_restricted):
             continue
         elif [(node["os"], node["arch"])] != platform or node.get("files") == "directory":
             cluster.unusable[node["id"]] = node["name"]

@@ -64,7 +64,8 @@ class FilchBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[misc
         from ._executor import count_workers
         from ._run import survey_cluster
 
-        return count_workers(survey_cluster(), self._options.get("cores", 1))
+        cluster = survey_cluster(self._options.get("allow_restricted", False))
+        return count_workers(cluster, self._options.get("cores", 1))
 
     def effective_n_jobs(self, n_jobs: int | None) -> int:
         if n_jobs == 0:
