@@ -97,6 +97,9 @@ func (d *Downlink) queuePiece(to *[]proto.Piece, p proto.Piece) {
 // kept only to order the peer's Hello messages.
 func (d *Downlink) isIdle() bool { return !d.epochOpen && d.HoldsNothing() && !d.dirty }
 
+// isForgettable reports whether the link has been idle for so long that none of its frames can still be in flight.
+func (d *Downlink) isForgettable() bool { return d.isIdle() && d.Now-d.lastHeardAt >= IdleLinkTTL }
+
 // send sends a message to the holder on the current connection.
 func (d *Downlink) send(m proto.Message) {
 	d.lastSentSeq++
@@ -130,7 +133,9 @@ func (l *Ledger) HandleHolderFrame(from proto.PeerID, f *proto.Frame) {
 	at := epochStamp{f.Inc, f.Session, f.Epoch}
 	d := l.downlinkTo(from)
 	if m, ok := f.Msg.(proto.Hello); ok {
-		if d.helloReceived && at.compare(d.helloStamp) <= 0 {
+		// A living process has a lower start count than a dead one if that was a clone, or if a backup was restored.
+		hasOutlivedLaterStart := at.incarnation < d.helloStamp.incarnation && d.isForgettable()
+		if d.helloReceived && at.compare(d.helloStamp) <= 0 && !hasOutlivedLaterStart {
 			return
 		}
 		l.handleHello(d, at, f.Seq, &m)

@@ -159,7 +159,7 @@ func (l *Ledger) pruneIdleLinks() {
 		}
 	}
 	for p, d := range l.downlinks {
-		if !d.inActiveList && d.isIdle() && !l.observer.RefersTo(d) && l.Now-d.lastHeardAt >= IdleLinkTTL {
+		if !d.inActiveList && d.isForgettable() && !l.observer.RefersTo(d) {
 			delete(l.downlinks, p)
 			l.RecheckStartFailuresSoon() // the record said which functions the peer has
 		}
