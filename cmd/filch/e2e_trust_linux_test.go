@@ -3,8 +3,10 @@
 package main
 
 import (
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -73,6 +75,14 @@ func TestAStolenCardCommandsNobody(t *testing.T) {
 	if _, err := os.Stat(dir + "/commanded"); err == nil {
 		t.Error("a restricted node has run a command elsewhere")
 	}
+
+	var serverID string
+	laptop.until(t, "the server is listed", func(m map[string]control.Member) bool {
+		serverID = control.MemberNamed(slices.Collect(maps.Values(m)), "n2").ID
+		return serverID != ""
+	})
+	laptop.seeOff(t, nodes[2], 3)
+	expect(laptop, 0, "filch expel "+serverID, "remove", serverID)
 
 	expect(camera, 0, "trusted: without-identity", "trust", key, "without-identity") // it stands for a new laptop
 	expect(camera, 0, "there", "exec", "--anywhere", "--on=n0", "echo", "there")

@@ -174,6 +174,7 @@ func (r *removeOptions) forgetAbsentNode(c *cobra.Command, id string) error {
 		return err
 	}
 	fmt.Fprintf(c.ErrOrStderr(), "filch: jobs no longer wait for the absent node named %s\n", render.Sanitize(node.Name))
+	warnIfStillTrusted(c, client, id)
 	return nil
 }
 

@@ -146,6 +146,14 @@ func surveyTrust(ctx context.Context, client *control.Client) (s *trustSurvey, e
 	return s, err
 }
 
+// warnIfStillTrusted tells the user if a node that has been removed is on the list of trusted nodes.
+func warnIfStillTrusted(c *cobra.Command, client *control.Client, id string) {
+	survey, err := surveyTrust(cli.ContextOf(c), client)
+	if err == nil && slices.Contains(survey.list.Trusted, memberPeerID(control.SecretMember{ID: id})) {
+		fmt.Fprintf(c.ErrOrStderr(), "filch: whoever has the node's data directory is still trusted: to end that, run: filch expel %s\n", id)
+	}
+}
+
 func (s *trustSurvey) isTooOld(m control.SecretMember) bool {
 	return m.Has != control.IsExpelled && feature.Trust.MissingFrom(control.MemberNamed(s.roster, m.ID).Features)
 }
@@ -214,7 +222,8 @@ func (s *trustSurvey) describeChange(wanted identity.TrustList) (text string) {
 		return wanted.Restricts(memberPeerID(m)) && !s.list.Restricts(memberPeerID(m))
 	}
 	text += s.line("will be trusted", func(m control.SecretMember) bool { return !wanted.Restricts(memberPeerID(m)) })
-	text += s.line("will be restricted", losesTrust) + s.describeLaggards()
+	text += s.line("will be restricted", func(m control.SecretMember) bool { return wanted.Restricts(memberPeerID(m)) })
+	text += s.describeLaggards()
 	if !s.list.Exists {
 		text += firstListNotice
 	}
