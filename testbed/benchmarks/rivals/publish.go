@@ -57,8 +57,7 @@ func (r report) section(o options) []byte {
 	m := r.machine
 	kernel, _, _ := strings.Cut(m.Kernel, "-") // the rest names the builder
 	fmt.Fprintf(&b, "`make compare` measured these figures on %s, %d usable CPUs, %s, kernel %s, %s. ", m.CPU, m.UsableCPUs, m.OS, kernel, m.Go)
-	fmt.Fprintf(&b, "It ran %d rounds after a warm-up, with %d workers for each tool. ", r.settings.Rounds, r.settings.Workers)
-	fmt.Fprintf(&b, "The load average at the start was %s, and the hypervisor took %.1f %% of the CPU time.\n\n", orDefault(m.LoadBefore, "unknown"), 100*r.stolen)
+	fmt.Fprintf(&b, "It ran %d rounds after a warm-up, with %d workers for each tool.\n\n", r.settings.Rounds, r.settings.Workers)
 	fmt.Fprintf(&b, "Versions: %s.\n\n", strings.Join(r.withVersions(), "; "))
 	if o.plot != "" {
 		name := filepath.Base(o.plot)
@@ -127,27 +126,23 @@ func round(d time.Duration) time.Duration {
 // cell escapes text for a cell of a table.
 func cell(s string) string { return strings.ReplaceAll(s, "|", `\|`) }
 
-// writeLosses lists the contests with a contender that is faster than filch.
+// writeLosses lists the contests with a contender that does the same work faster than filch.
 func (r report) writeLosses(b *bytes.Buffer) {
-	fmt.Fprintf(b, "\n**Where filch loses.** ")
+	b.WriteString("\n")
 	var lost []string
 	for _, s := range r.standings {
 		ours, ok := s.filchScore()
 		for _, sc := range s.scores {
-			if !ok || len(sc.rounds) == 0 || sc.contender.filch || sc.contender.bound {
+			if !ok || len(sc.rounds) == 0 || sc.contender.filch || sc.contender.bound || sc.contender.aside {
 				continue
 			}
 			if of := timesFaster(ours, sc); of.value > 1 {
-				another := ""
-				if sc.contender.aside {
-					another = ", but does different work"
-				}
-				lost = append(lost, fmt.Sprintf("- %s: %s is %.2f times as fast [%.2f..%.2f]%s", s.contest.key, sc.contender.name, of.value, of.min, of.max, another))
+				lost = append(lost, fmt.Sprintf("- %s: %s is %.2f times as fast [%.2f..%.2f]", s.contest.key, sc.contender.name, of.value, of.min, of.max))
 			}
 		}
 	}
 	if len(lost) == 0 {
-		fmt.Fprintf(b, "No tool was faster than filch in these benchmarks.\n")
+		fmt.Fprintf(b, "No tool did the same work faster than filch in these benchmarks.\n")
 		return
 	}
 	fmt.Fprintf(b, "These tools had a shorter median time than filch:\n\n%s\n", strings.Join(lost, "\n"))

@@ -47,14 +47,14 @@ func TestSectionIsHonest(t *testing.T) {
 		"| **start**: start `true` <100> times | 200µs per command | xargs 0.50 [0.25..0.50]; parallel ",
 		"; (by hand 0.05 [0.05..0.05]); ",
 		"; dask skipped: install it |\n",
-		"- start: xargs is 2.00 times as fast [2.00..4.00]\n- start: by hand is 20.00 times as fast [20.00..20.00], but does different work\n",
+		"- start: xargs is 2.00 times as fast [2.00..4.00]\n",
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("no %q in:\n%s", want, got)
 		}
 	}
-	if strings.Contains(got, "parallel is") || strings.Contains(got, "a bound is") {
-		t.Errorf("parallel is no faster, and a bound is no contender:\n%s", got)
+	if strings.Contains(got, "parallel is") || strings.Contains(got, "a bound is") || strings.Contains(got, "by hand is") {
+		t.Errorf("parallel is no faster, a bound is no contender, and other work is not comparable:\n%s", got)
 	}
 }
 
