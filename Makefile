@@ -29,7 +29,7 @@ KILLS ?= 100
 .PHONY: demo build install testbed testbed-down clean
 .PHONY: test test-system lint ci nightly cover dist
 .PHONY: repeat bubbles test-nightly test-users race fuzz fuzz-short plant answers
-.PHONY: sim sim-figures scale fair gossip-sim stealing steal-levels decide gateways
+.PHONY: sim sim-figures scale fair gossip-sim stealing random-graphs steal-levels decide gateways
 .PHONY: clusters netns wan racks shares chaos churn soak uts devices hosts guide guests page arm64 installs
 .PHONY: carried recipes differential differential-home differential-copies differential-fs differential-nfs
 .PHONY: figures compare compare-quick bench peers forks embedding graphs rates startup real entitled polite metered unequal crowd many-jobs carry-speed lines distcc offload python
@@ -142,8 +142,11 @@ fair: ## fair shares in virtual time at full size: shares, short jobs, traffic, 
 gossip-sim: ## the cluster's simulations at full size, with GOSSIP_SEEDS (20) seeds (half an hour of two cores)
 	GOSSIP_SIM=1 GOSSIP_SEEDS=$(GOSSIP_SEEDS) GOGC=300 $(GO) test -tags system,nightly -count=1 -v -timeout 2h -run TestSim ./gossip
 
-stealing: ## the efficiency of recursive jobs on real nodes in virtual time, as medians of RUNS (5); CASES, such as sort:9x1:wan:flat, selects some (ten minutes)
+stealing: ## the efficiency of recursive jobs and graphs on real nodes in virtual time, as medians of RUNS (5); CASES, such as sort:9x1:wan:flat, selects some (ten minutes)
 	GOGC=400 $(GO) test ./node/internal/stealbench -count=1 -cpu 1 -timeout 0 -v -run TestBenchmark -rounds $(or $(RUNS),5) -cases "$(or $(CASES),all)"
+
+random-graphs: ## 100 random graphs of futures on random links in virtual time, beside a greedy plan; FROM is the first seed (a minute)
+	GOGC=400 $(GO) test ./node/internal/stealbench -count=1 -cpu 1 -timeout 0 -v -run TestRandomGraphs -graphs 100 -from $(FROM)
 
 steal-levels: ## the engine's steals by distance, beside a flat order; RECORDING (/) is a directory with a machine's sys and proc
 	$(GO) test ./exec -count=1 -v -run TestStealsOnARecordedMachine -recording "$$(cd "$(or $(RECORDING),/)" && pwd)"

@@ -127,7 +127,6 @@ func (o *callOptions) applyDecision(n *Node, t core.Terms) (core.Terms, *core.Te
 		return t, nil
 	}
 	otherwise := t
-	t.Near = ""
 	if to == n.peerID() {
 		t.Where.Local = true
 	} else {

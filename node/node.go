@@ -24,6 +24,7 @@ import (
 	"github.com/filchsched/filch/node/internal/memberview"
 	"github.com/filchsched/filch/node/internal/network"
 	"github.com/filchsched/filch/node/internal/problem"
+	"github.com/filchsched/filch/steal/core"
 )
 
 // A Node runs tasks, either as a member of a cluster or standalone. Create one with [New] or [Start]. All its methods
@@ -59,6 +60,7 @@ type Node struct {
 	// callCache caches the job table's entry (home.LiveCalls) for each function, keyed by name and version. It has
 	// other entries under keys of the types limiterKey and localOnlyWarnedKey.
 	callCache    sync.Map
+	cachedPeerID atomic.Pointer[core.PeerID] // deriving it costs more than a short call
 	descendants  descendantCache
 	exporter     childExporter
 	subtrees     subtreeList
@@ -192,7 +194,7 @@ func (n *Node) ID() string {
 	if !n.isReady() {
 		return ""
 	}
-	return n.self.identity.ID().String()
+	return string(n.peerID())
 }
 
 // Name returns the node's name, which is Config.Name or else the machine's host name.

@@ -150,6 +150,7 @@ func (l *loop) handleMailAndTimers() (sleep time.Duration) {
 			l.counters.lateSteps.Add(1)
 		}
 		l.step(core.Tick{})
+		l.fetchInputsAhead()
 		l.flushDueChannels()
 	} else if len(batch) > 0 {
 		if !l.yieldToShortRun() {

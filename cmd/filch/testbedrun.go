@@ -93,7 +93,7 @@ func newTestbedFaultCmds() (all []*cobra.Command) {
 func newTestbedRunCmd() *cobra.Command {
 	var e experiment.Experiment
 	c := &cobra.Command{
-		Use:   "run [flags] bag|search|sort|gateway|-- command...",
+		Use:   "run [flags] bag|search|sort|pipeline|gateway|-- command...",
 		Short: "Measure a workload on a running testbed, with and without topology",
 		Long: `Run a workload on the node r1n1 of a running testbed, and compare three setups: "topology", in which the
 nodes know their racks and zones; "flat", in which they all claim to be in one rack while the links stay as they

@@ -68,6 +68,7 @@ var (
 	Sparing       = ofNodes("sparing", "spare a metered node its probes and gossip", announced)
 	ShellSettings = ofNodes("shell-settings", "raise the resource limits of a submitted job, or keep every variable of --env", announced)
 	Salvage       = ofNodes("salvage", "keep the results of pure calls when a node leaves", announced)
+	Referrals     = ofNodes("referrals", "fetch a shared result or File from a neighbour that is fetching it too", announced)
 	StartPermits  = ofNodes("start-permits", "record the start of a command on its home node too", announced)
 	Trust         = ofNodes("trust", "enforce a list of trusted nodes", announced)
 	CrashLimit    = ofNodes("crash-limit", "accept a submitted job with --crash-limit", announced)

@@ -1,6 +1,7 @@
 package pieces
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -13,12 +14,15 @@ import (
 	"sync"
 	"time"
 
+	"github.com/filchsched/filch/node/internal/referral"
 	"github.com/filchsched/filch/node/store"
 )
 
 const (
 	// dialTimeout is the timeout for opening a stream to a member.
 	dialTimeout = 10 * time.Second
+	// neighbourDialTimeout replaces it after a referral, because the member that has referred can send the file too.
+	neighbourDialTimeout = 2 * time.Second
 
 	// maxBufferedPieces is the number of file pieces that may be in memory while they are received, verified and
 	// written. Each takes up to PieceSize bytes.
@@ -33,9 +37,10 @@ type Member struct{ ID, Name string }
 
 // An activeFetch is a download of a file in progress, which several callers may wait for.
 type activeFetch struct {
-	key  Key
-	done chan struct{} // closed when the fetch ends
-	err  error         // the result of the fetch; set before done is closed
+	key    Key
+	pieces []store.Hash
+	done   chan struct{} // closed when the fetch ends
+	err    error         // the result of the fetch; set before done is closed
 }
 
 // Fetch copies a file into the store, and returns when it is complete. It calls from only if pieces are missing, and
@@ -72,7 +77,7 @@ func (x *Exchange) fetchOnce(ctx context.Context, key Key, f store.File, fetch f
 	id := store.Hash(all.Sum(nil))
 	x.mu.Lock()
 	other := x.activeFetches[id]
-	mine := &activeFetch{key: key, done: make(chan struct{})}
+	mine := &activeFetch{key: key, pieces: f.Pieces, done: make(chan struct{})}
 	if other == nil {
 		x.activeFetches[id] = mine
 	}
@@ -112,7 +117,9 @@ func (x *Exchange) fetch(ctx context.Context, s *store.Store, key Key, f store.F
 			if errors.Is(why[member], store.ErrDamaged) {
 				continue
 			}
-			err := x.fetchFrom(ctx, s, key, member.ID, missing)
+			err := referral.Follow(member.ID, func(node string) error {
+				return x.fetchFrom(ctx, s, key, node, missingPieces(s, f), node != member.ID)
+			})
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
@@ -155,8 +162,12 @@ type localError struct{ error }
 
 // fetchFrom fetches the given pieces of a file from one member, as far as it has them. An error explains why a piece is
 // still missing.
-func (x *Exchange) fetchFrom(ctx context.Context, s *store.Store, key Key, member string, pieces []store.Piece) error {
-	dialled, cancel := context.WithTimeout(ctx, dialTimeout)
+func (x *Exchange) fetchFrom(ctx context.Context, s *store.Store, key Key, member string, pieces []store.Piece, isReferred bool) error {
+	ask, timeout := key[:], dialTimeout
+	if isReferred {
+		ask, timeout = append(ask, referredMark[:]...), neighbourDialTimeout
+	}
+	dialled, cancel := context.WithTimeout(ctx, timeout)
 	stream, err := x.dial(dialled, member)
 	cancel()
 	if err != nil {
@@ -167,7 +178,6 @@ func (x *Exchange) fetchFrom(ctx context.Context, s *store.Store, key Key, membe
 	defer stream.Reset()
 	defer context.AfterFunc(ctx, func() { stream.Reset() })()
 	asking.Go(func() {
-		ask := key[:]
 		for _, piece := range pieces {
 			ask = append(ask, piece.Hash[:]...)
 		}
@@ -254,7 +264,7 @@ func readPiece(r io.Reader, buf []byte, size int64) ([]byte, error) {
 	if _, err := io.ReadFull(r, why); err != nil {
 		return buf, describeStreamError(err)
 	}
-	return buf, &refusal{string(why)}
+	return buf, cmp.Or[error](referral.Parse(string(why)), &refusal{string(why)})
 }
 
 // describeStreamError replaces the errors for a truncated or stalled stream with messages for users.

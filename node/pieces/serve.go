@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/filchsched/filch/gossip"
+	"github.com/filchsched/filch/node/internal/referral"
 	"github.com/filchsched/filch/node/store"
 )
 
@@ -28,6 +30,10 @@ type Source func(i int) (io.ReadCloser, error)
 type Exchange struct {
 	// MayUseKey, if not nil, reports whether a member may read the files under a key. Set it before the first call of Serve.
 	MayUseKey func(peer.ID, Key) bool
+	// RankNeighbour, if set before Serve, ranks a neighbour as a source for a member that asks for a file, nearest lowest. The
+	// member is referred to the best neighbour that has asked before it, and for which ok is true.
+	RankNeighbour func(member, neighbour string) (rank int, ok bool)
+	askers        referral.Table[wantedPiece]
 
 	openStore func() (*store.Store, error)
 	dial      func(ctx context.Context, member string) (gossip.Stream, error)
@@ -186,12 +192,26 @@ func (x *Exchange) serve(s gossip.Stream) error {
 		return errNotShared
 	}
 	buf := make([]byte, 64<<10)
-	for {
+	isReferred := false
+	for isFirst := true; ; isFirst = false {
 		var h store.Hash
 		if _, err := io.ReadFull(in, h[:]); err == io.EOF {
 			return nil
 		} else if err != nil {
 			return err
+		}
+		var referred error
+		switch {
+		case h == referredMark:
+			isReferred = true
+			continue
+		case isReferred:
+			referred = x.awaitPiece(key, h)
+		case isFirst && x.RankNeighbour != nil && x.sizeOf(key, h) >= minReferredSize:
+			referred = x.askers.Refer(wantedPiece{key, h}, s.Peer().String(), x.RankNeighbour)
+		}
+		if referred != nil {
+			return refuse(in, referred)
 		}
 		if err := x.send(in, key, h, buf); err != nil {
 			return err
@@ -199,15 +219,62 @@ func (x *Exchange) serve(s gossip.Stream) error {
 	}
 }
 
+// minReferredSize is the size in bytes from which a file is worth the detour of a referral.
+const minReferredSize = 64 << 10
+
+// referredMark precedes the hashes in the request of a member that follows a referral.
+var referredMark store.Hash
+
+type wantedPiece struct {
+	key  Key
+	hash store.Hash
+}
+
+// sizeOf returns the size of a piece that this node can send, and otherwise 0.
+func (x *Exchange) sizeOf(key Key, h store.Hash) int64 {
+	r, size, err := x.open(key, h)
+	if err != nil {
+		return 0
+	}
+	r.Close()
+	return size
+}
+
+// awaitPiece waits for a piece that this node may be fetching. It returns a referral if the member should ask again.
+func (x *Exchange) awaitPiece(key Key, h store.Hash) error {
+	const pollInterval = 10 * time.Millisecond
+	for began := time.Now(); x.isFetching(key, h) && x.sizeOf(key, h) == 0; time.Sleep(pollInterval) {
+		if time.Since(began) >= referral.MaxWait {
+			return referral.Referral{}
+		}
+	}
+	return nil
+}
+
+func (x *Exchange) isFetching(key Key, h store.Hash) bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	for _, fetch := range x.activeFetches {
+		if fetch.key == key && slices.Contains(fetch.pieces, h) {
+			return true
+		}
+	}
+	return false
+}
+
+// refuse writes the reason for not sending a piece.
+func refuse(to io.Writer, reason error) error {
+	why := reason.Error()
+	why = why[:min(len(why), maxReasonLen)]
+	_, err := to.Write(append(binary.BigEndian.AppendUint16(make([]byte, 4), uint16(len(why))), why...))
+	return err
+}
+
 // send writes the response for one piece of a file. An error aborts the stream.
 func (x *Exchange) send(to io.Writer, key Key, h store.Hash, buf []byte) error {
 	r, size, err := x.open(key, h)
 	if err != nil {
-		why := err.Error()
-		why = why[:min(len(why), maxReasonLen)]
-		b := binary.BigEndian.AppendUint16(make([]byte, 4), uint16(len(why)))
-		_, err = to.Write(append(b, why...))
-		return err
+		return refuse(to, err)
 	}
 	defer r.Close()
 	if _, err := to.Write(binary.BigEndian.AppendUint32(nil, uint32(size))); err != nil {

@@ -39,6 +39,7 @@ const (
 // A byteTracker holds what this node knows about links, and about the bytes that programs move.
 type byteTracker struct {
 	links     traffic.Table
+	tiers     traffic.Table // the links of package plan, each under its name (linkestimate.go)
 	byProgram map[string]traffic.Sizes
 }
 

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/steal/cost"
+	"github.com/filchsched/filch/steal/internal/plan"
 )
 
 // This file decides when a child with a long argument may cross a link. The child's run time is unknown, but its parent
@@ -25,8 +26,6 @@ import (
 
 // These constants serve recursions that move much data over slow links, such as a recursive sort across a WAN.
 const (
-	// bytesPerRoundTrip is the rate that a link is assumed to have until it has been measured: 10 Mbit/s at 100 ms.
-	bytesPerRoundTrip = 128 << 10
 	// maxUploadHistory is the number of bytes after which earlier measurements of a link count half.
 	maxUploadHistory = 4 << 20
 	// moveRoundTrips is about how many round trips a grant, the fetch of its argument and its result take together.
@@ -62,12 +61,12 @@ func (c *grantor) handleUploaded(ev Uploaded) {
 
 // assumedUploadTime returns how long an argument would take to reach a peer if only the round trip were known.
 func (c *Core) assumedUploadTime(d *downlink, bytes int64) time.Duration {
-	return c.rttTo(d.peer) * time.Duration(bytes) / bytesPerRoundTrip
+	return c.rttTo(d.peer) * time.Duration(bytes) / plan.BytesPerRoundTrip
 }
 
 // uploadTime estimates how long an argument takes to reach a peer.
 func (c *Core) uploadTime(d *downlink, bytes int64) time.Duration {
-	if d.uploaded.Bytes < bytesPerRoundTrip {
+	if d.uploaded.Bytes < plan.BytesPerRoundTrip {
 		return c.assumedUploadTime(d, bytes)
 	}
 	return d.uploaded.Took / time.Duration(d.uploaded.Bytes>>10) * time.Duration(bytes>>10)

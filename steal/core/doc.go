@@ -16,7 +16,7 @@
 //	share     How well is a job served in the whole cluster?
 //	traffic   How long do files and results take on the link to a peer?
 //	locality  Which peers have a task's files?
-//	rounds    Which node gets which task in the next round of a job with barriers?
+//	plan      Which node gets which task of a job with barriers, or which call of a graph?
 //	dirproof  Does a peer see the job's directory?
 //
 // # Terms
@@ -59,7 +59,8 @@
 // invited member asks that node next, even if other peers have more work, and even if commands hold all its cores
 // (busyoffer.go).
 //
-// A job that repeats the previous one, as in k-means, starts with grants to the nodes of that round (rounds.go).
+// A job that repeats the previous one, as in k-means, starts with grants to the nodes of that round (rounds.go). The calls
+// of a graph of futures go where they finish first, counting the transfers of their inputs (graphs.go).
 //
 // Nodes may differ in speed (speeds.go), and forecast.go estimates when each would finish a task. Near the end of a job, a
 // node gets a task only if faster cores would not finish it first (finishtime.go). A peer that lacks the files of a

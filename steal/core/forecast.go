@@ -8,6 +8,7 @@ import (
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal/cost"
+	"github.com/filchsched/filch/steal/internal/plan"
 	"github.com/filchsched/filch/steal/internal/proto"
 	"github.com/filchsched/filch/steal/internal/traffic"
 	"github.com/filchsched/filch/steal/speed"
@@ -15,16 +16,8 @@ import (
 
 // This file estimates when a node would finish a task: the wait for a core (corePool), the time to move the task there
 // (startDelay), and its size divided by the node's speed (runTimeAt). Grants (grantrules.go, finishtime.go) and
-// relocations (stragglers.go) compare nodes by this estimate.
-
-// A finish estimates when a node would finish a task.
-type finish struct {
-	wait time.Duration // for a core
-	move time.Duration // of the grant, the task's data and its result
-	run  time.Duration
-}
-
-func (f finish) total() time.Duration { return f.wait + f.move + f.run }
+// relocations (stragglers.go) compare nodes by this estimate, a plan.Finish. So does the plan of a graph (graphplan.go), which
+// adds the transfers between peers.
 
 // A forecast predicts when the nodes would finish the waiting tasks of a job.
 type forecast struct {
@@ -56,7 +49,7 @@ func (f *forecast) runTimeAt(e speed.Estimate) float64 {
 
 // finishOn returns in how many seconds an idle node would finish a task of the given size.
 func (f *forecast) finishOn(to idleNode, size float64) float64 {
-	return finish{move: toDuration(f.startDelay(to.link.peer)), run: toDuration(size / to.estimate.Factor())}.total().Seconds()
+	return plan.Finish{Move: toDuration(f.startDelay(to.link.peer)), Run: toDuration(size / to.estimate.Factor())}.Total().Seconds()
 }
 
 // startDelay returns how many seconds it takes to get a task started on an idle core of a node, and its result back.
@@ -393,10 +386,10 @@ func toDuration(seconds float64) time.Duration {
 
 // finishAtThief estimates when the thief would finish one of the tasks in src, if it were as fast as the other nodes. A
 // thief without a free core is prefetching, and is assumed to have one after half a task's run time.
-func (s *grantBuilder) finishAtThief(src *taskSource) finish {
-	there := finish{move: s.core.transferDelay(src.job, s.link.peer, src.terms, src.missingBytes), run: s.runTime(src)}
+func (s *grantBuilder) finishAtThief(src *taskSource) plan.Finish {
+	there := plan.Finish{Move: s.core.transferDelay(src.job, s.link.peer, src.terms, src.missingBytes), Run: s.runTime(src)}
 	if s.offer.Cores <= 0 {
-		there.wait = cost.Ahead(there.run)
+		there.Wait = cost.Ahead(there.Run)
 	}
 	return there
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/cause"
+	"github.com/filchsched/filch/steal/internal/plan"
 	"github.com/filchsched/filch/steal/internal/proto"
 	"github.com/filchsched/filch/steal/internal/traffic"
 )
@@ -151,6 +152,7 @@ func worthMoving(s *grantBuilder, src *taskSource, _ Span) (uint64, cause.Cause)
 	case src.hasExportedChildren():
 		wanted := uint64(s.core.childrenForOffer(&s.offer))
 		return wanted - min(wanted, s.grantedTasks), cause.None
+	case src.job.followsPlan(): // the plan has compared the nodes
 	case src.canRunLocally && !s.isAwaited(src) && !s.offer.IsTurn():
 		return s.tasksSoonerAtThief(src), cause.SoonerLocally
 	}
@@ -183,7 +185,7 @@ func (s *grantBuilder) tasksSoonerAtThief(src *taskSource) uint64 {
 		c.step.ServeOffersAt(at)
 		return 0
 	}
-	extra := s.finishAtThief(src).total() - finish{wait: each / 2, run: each}.total() // compared with the first task here
+	extra := s.finishAtThief(src).Total() - plan.Finish{Wait: each / 2, Run: each}.Total() // compared with the first task here
 	// wait is the time that moving would save the last queued task, plus its own run time, summed over all cores.
 	wait := s.ungrantedLocalWork - extra*time.Duration(c.machine.Cores())
 	if n := (wait - 1) / max(each, files); wait > 0 && n > 0 { // files of several tasks are transferred sequentially

@@ -1,9 +1,12 @@
 package core
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/filchsched/filch/steal/cost"
+	"github.com/filchsched/filch/steal/internal/plan"
+	"github.com/filchsched/filch/steal/internal/traffic"
 )
 
 // This file estimates the latency and bandwidth of the links to peers.
@@ -61,4 +64,49 @@ func (c *Core) Ways(yield func(p PeerID, w cost.Way, functions []uint32)) {
 	for d := range c.holders {
 		yield(d.peer, c.linkEstimate(d.peer), d.lastOffer.Functions)
 	}
+}
+
+// handleFetched passes the measurement of a transfer to the home node that has planned it.
+func (c *Core) handleFetched(ev Fetched) {
+	if ev.Home == c.step.Config.ID {
+		c.recordTransferTo(ev.Home, ev.Transfer)
+	} else if u := c.findUplink(ev.Home); u != nil {
+		u.ReportTransfer(ev.Transfer)
+		if ev.Took >= prefetchMargin { // the home node tells from the times of the reports which transfers have shared a link
+			u.BeatNow()
+		}
+	}
+}
+
+// recordTransferTo adds a transfer between any two members to the estimates of the links that it has crossed.
+func (c *Core) recordTransferTo(receiver PeerID, t Transfer) {
+	from, to := c.linkNamesOf(t.From), c.linkNamesOf(receiver)
+	tier := plan.TierBetween(from, to)
+	c.bytes.tiers.Record(PeerID(from[tier]), from[tier], traffic.FromPeer, t.Bytes, t.Took, c.step.Now)
+	c.bytes.tiers.Record(PeerID(to[tier]), to[tier], traffic.ToPeer, t.Bytes, t.Took, c.step.Now)
+}
+
+func (c *Core) linkNamesOf(p PeerID) [plan.Tiers]string {
+	m, _ := c.step.Cluster.Find(p)
+	home, _ := c.step.Cluster.Find(c.step.Config.ID)
+	return plan.LinkNames(&m, &home)
+}
+
+// siteOf describes a member's place in the network. links holds the links of the other sites by name, and gets the new ones.
+func (c *Core) siteOf(m *Member, links map[string]*plan.Link) plan.Site {
+	site := plan.Site{Peer: m.Peer}
+	if m.Peer != c.step.Config.ID {
+		site.RTT = cmp.Or(m.RTT, c.rttTo(m.Peer))
+	}
+	for tier, name := range c.linkNamesOf(m.Peer) {
+		if links[name] == nil {
+			links[name] = new(plan.Link)
+			if measured := c.bytes.tiers.LinkTo(PeerID(name)); measured != nil && !measured.IsOutdated(c.step.Now) {
+				links[name].SecondsPerByte[plan.Outbound] = c.bytes.tiers.Seconds(PeerID(name), traffic.FromPeer, 1)
+				links[name].SecondsPerByte[plan.Inbound] = c.bytes.tiers.Seconds(PeerID(name), traffic.ToPeer, 1)
+			}
+		}
+		site.Links[tier] = links[name]
+	}
+	return site
 }

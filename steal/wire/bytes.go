@@ -19,13 +19,19 @@ const (
 	LinkWide
 )
 
-const minJobBytesSize = 1 + 4
+const minJobBytesSize, minTransferSize = 1 + 4, 1 + 3
 
 var (
 	offerBytesField = optionalField[core.Offer]{
 		func(m *core.Offer) bool { return len(m.Bytes) > 0 },
 		func(c *coder, m *core.Offer) {
 			codeList(c, &m.Bytes, core.MaxJobsWithBytes, minJobBytesSize, (*coder).codeJobBytes)
+		},
+	}
+	beatTransfersField = optionalField[core.Beat]{
+		func(m *core.Beat) bool { return len(m.Transfers) > 0 },
+		func(c *coder, m *core.Beat) {
+			codeList(c, &m.Transfers, core.MaxTransfers, minTransferSize, (*coder).codeTransfer)
 		},
 	}
 	missingLinkField = optionalField[Missing]{
@@ -44,5 +50,13 @@ func (c *coder) codeJobBytes(b *core.JobBytes) {
 	c.U64(&b.Job.Seq)
 	pack.Between(&c.Coder, &b.Result, 0, math.MaxInt64/4)
 	c.U8((*uint8)(&b.Inputs))
+	c.Close(x)
+}
+
+func (c *coder) codeTransfer(t *core.Transfer) {
+	x := c.Open(3)
+	c.codeName((*string)(&t.From))
+	pack.Between(&c.Coder, &t.Bytes, 0, math.MaxInt64/4)
+	pack.Between(&c.Coder, (*int64)(&t.Took), 0, math.MaxInt64/4)
 	c.Close(x)
 }

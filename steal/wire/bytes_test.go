@@ -11,6 +11,7 @@ func TestBytesTravel(t *testing.T) {
 	job := core.JobID{Home: "home", Seq: 3}
 	for _, r := range []Record{
 		Frame{Frame: core.Frame{Msg: core.Offer{N: 1, Bytes: []core.JobBytes{{Job: job, Result: 8 << 20, Inputs: core.InputsWhole}}}}},
+		Frame{Frame: core.Frame{Msg: core.Beat{N: 1, Transfers: []core.Transfer{{From: "keeper", Bytes: 1 << 20, Took: 1e9}}}}},
 		Missing{Job: job, Link: LinkNarrow},
 		Chunk{Job: job, Attempt: core.Attempt{Incarnation: 1, N: 1}, Data: []byte("x"), IsCompressed: true},
 	} {

@@ -104,7 +104,7 @@ func init() {
 	claims := func(c *coder, claims *[]core.Claim, more *bool) { c.codeClaims(claims); c.Bool(more) }
 	for _, k := range []recordCodec{
 		newRecordCodec(tagHello, 2, func(c *coder, m *core.Hello) { claims(c, &m.Claims, &m.More) }),
-		newRecordCodec(tagBeat, 6, (*coder).codeBeat, beatDescendantsField, beatStartsField, beatAwaitedField),
+		newRecordCodec(tagBeat, 6, (*coder).codeBeat, beatDescendantsField, beatStartsField, beatAwaitedField, beatTransfersField),
 		newRecordCodec(tagPage, 2, func(c *coder, m *core.Page) { claims(c, &m.Claims, &m.More) }),
 		newRecordCodec(tagReport, 2, (*coder).codeReport),
 		newRecordCodec(tagStartAsk, 1, func(c *coder, m *core.StartAsk) { c.codePiece(&m.Piece) }),

@@ -27,8 +27,8 @@ var allFaultKinds = []string{
 }
 
 // themes maps the name of each theme to its faults. A world with a theme gets many faults of these kinds. The first
-// entries "chain", "gangs", "places", "tenants", "carried", "operators", "replicas" and "recursions" are not faults, but
-// select how the world is set up.
+// entries "chain", "gangs", "places", "tenants", "carried", "operators", "replicas", "graphs" and "recursions" are not
+// faults, but select how the world is set up.
 var themes = map[string][]string{
 	"freezes":  {"freeze", "suspend", "coma", "freeze", "jump"},
 	"restarts": {"restart", "crash", "restart", "break"},
@@ -48,6 +48,7 @@ var themes = map[string][]string{
 	"carried":    {"carried", "restart", "crash", "freeze", "suspend", "cut", "half-cut", "isolate", "break", "slow", "twice", "drain"},
 	"operators":  {"operators", "cordon", "cordon", "owner", "owner", "backlog", "scarce", "resize", "gpu", "no-room", "no-room", "restart", "freeze", "cut"},
 	"replicas":   {"replicas", "halt", "restart", "restart", "forget", "crash", "freeze", "cut", "break"},
+	"graphs":     {"graphs", "restart", "crash", "freeze", "cut", "break", "slow", "drain", "isolate"},
 	"recursions": {"recursions", "restart", "crash", "freeze", "cut", "break", "slow", "no-room"},
 }
 
@@ -67,6 +68,7 @@ func newWorld(seed uint64, trace bool, theme ...string) *world {
 	w := &world{seed: seed, rng: rand.New(rand.NewPCG(seed, 0x51)), extraRand: rand.New(rand.NewPCG(seed, 0x53)), specs: make(map[core.JobID]*jobSpec), blocked: make(map[[2]string]int), tracing: trace}
 	w.hasOperators = slices.Contains(theme, "operators")
 	w.hasReplicas = slices.Contains(theme, "replicas")
+	w.hasGraphs = slices.Contains(theme, "graphs")
 	w.hasRecursions = slices.Contains(theme, "recursions")
 	w.hasCarriedJobs = slices.Contains(theme, "carried") || w.hasOperators || w.hasReplicas
 	w.scarceResources = seed%5 == 0 && (len(theme) == 0 || w.hasOperators)
@@ -114,7 +116,7 @@ func newWorld(seed uint64, trace bool, theme ...string) *world {
 	if slices.Contains(theme, "tenants") {
 		w.declareTenants()
 	}
-	if slices.Contains(theme, "places") {
+	if slices.Contains(theme, "places") || w.hasGraphs && seed%4 == 0 {
 		w.assignRacks()
 	}
 	for _, n := range w.nodes {
@@ -162,7 +164,7 @@ func (w *world) planEvents(kinds []string) {
 		n *= int(w.seed % 2)
 	}
 	switch kinds[0] {
-	case "carried", "recursions":
+	case "carried", "recursions", "graphs":
 		kinds = kinds[1:]
 		n *= w.rng.IntN(2) // the checks are stricter without faults
 	case "operators", "replicas":
@@ -266,6 +268,9 @@ func (w *world) submit(home *node, ref uint64) {
 
 // adaptToTheme may give a job that is about to be submitted carried files, dependencies or permission to be requeued.
 func (w *world) adaptToTheme(b *jobSpec) {
+	if w.hasGraphs && w.chance(0.8) {
+		w.makeStage(b)
+	}
 	if w.hasCarriedJobs && w.chance(0.6) {
 		w.makeCarried(b)
 		w.addSubmitter(b)

@@ -117,6 +117,7 @@ func TestKeptSeeds(t *testing.T) {
 		{1289, "replicas"},    // each attempt at a slow task fails while the next one is running
 		{131, "operators"},    // an outcome is discarded while the losing attempt is still held
 		{5400, "operators"},   // a home node regains a GPU for which its own job is waiting
+		{399, "graphs"},       // a call is planned again and again for the node on which it has failed to start
 		{113, "restarts"},     // a holder restarts while its old command is still dying
 		{5000011043, "flaps"}, // a holder that the journal has dropped returns with a suspended command
 		{6200079320, "flaps"}, // the last peer that had a call's function has been silent for so long that it is forgotten

@@ -30,6 +30,7 @@ type world struct {
 	hasCarriedJobs  bool         // most jobs carry their files
 	hasOperators    bool         // nodes are cordoned, resized and otherwise restricted
 	hasReplicas     bool         // durable jobs are restored late, and may have dependencies
+	hasGraphs       bool         // the theme "graphs"
 	hasRecursions   bool         // functions spawn children
 	now             time.Duration
 	queue           eventHeap

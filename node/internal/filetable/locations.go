@@ -1,6 +1,7 @@
 package filetable
 
 import (
+	"encoding/binary"
 	"slices"
 
 	"github.com/filchsched/filch/node/home"
@@ -65,4 +66,14 @@ func (k *Table) recordResults(peer string, refs []*Ref) {
 		ids = append(ids, file.ID)
 	}
 	k.Transfers.Locations.Record(peer, ids)
+}
+
+// InputsOf describes the large files in the argument of a graph's call to the scheduler.
+func InputsOf(refs []*Ref) (inputs []core.StoredInput) {
+	for _, r := range refs {
+		if _, isLarge := r.location(); isLarge {
+			inputs = append(inputs, core.StoredInput{ID: binary.BigEndian.Uint64(r.Key[:]), Bytes: r.Contents.Size, At: core.PeerID(r.ServingNode)})
+		}
+	}
+	return inputs
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/filchsched/filch/exec/again"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/referral"
 	"github.com/filchsched/filch/node/internal/stall"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
@@ -22,8 +23,8 @@ import (
 //
 //	request  the key, a length byte, and the name of the function that takes the value as its argument; without a name,
 //	         the value is encoded as a result of the function that returned it
-//	answer   the uvarint length of the encoding, and the encoding; length 0 and a text if the value cannot be encoded;
-//	         nothing if the node does not have the result
+//	answer   the uvarint length of the encoding, and the encoding; length 0 and a text if the value cannot be encoded,
+//	         or for a referral; nothing if the node does not have the result
 const fetchProtocol = "/filch/held/1"
 
 // maxReasonBytes is the maximum length of a Refusal's text in bytes.
@@ -37,16 +38,26 @@ func (r *Refusal) Error() string { return r.Reason }
 // The timeouts for reaching a node in the first and the last attempt of Fetch. They double in between.
 const firstFetchTimeout, lastFetchTimeout = 2 * time.Second, 16 * time.Second
 
-// Fetch returns a result that another node keeps, encoded as the argument of the named function. If function is empty,
-// the value is encoded as a result.
+// A Request names a result to fetch.
+type Request struct {
+	Ref
+	Function string      // the function as whose argument the value is encoded; if empty, it is encoded as a result
+	Home     core.PeerID // the node that learns how fast the transfer is
+}
+
+// Fetch returns a result that another node keeps.
 //
 // A result that cannot be fetched has to be computed again, and may then differ. Fetch therefore keeps trying for about
 // half a minute while the node is a member of the cluster, but only once if the node is not Reachable.
-func (x Exchange) Fetch(ctx context.Context, node string, key Key, function string) ([]byte, error) {
-	at := Ref{node, key}
+func (x Exchange) Fetch(ctx context.Context, r Request) ([]byte, error) {
+	at, node := r.Ref, r.Node
 	for timeout := firstFetchTimeout; x.Host.Present(node); timeout *= 2 {
 		next := time.Now().Add(timeout)
-		b, err := x.fetchOnce(ctx, at, function, timeout)
+		var b []byte
+		err := referral.Follow(node, func(from string) (err error) {
+			b, err = x.fetchOnce(ctx, from, r, timeout)
+			return err
+		})
 		if err == nil {
 			x.markReachable(node)
 		}
@@ -79,13 +90,13 @@ func (x Exchange) hasExited(ctx context.Context, node string) bool {
 }
 
 // fetchOnce makes one attempt of Fetch. timeout applies to opening the stream.
-func (x Exchange) fetchOnce(ctx context.Context, at Ref, function string, timeout time.Duration) ([]byte, error) {
-	s, end, err := x.openStream(ctx, at.Node, fetchProtocol, timeout)
+func (x Exchange) fetchOnce(ctx context.Context, from string, r Request, timeout time.Duration) ([]byte, error) {
+	s, end, err := x.openStream(ctx, from, fetchProtocol, timeout)
 	if err != nil {
 		return nil, err
 	}
 	defer end()
-	if _, err := s.Write(append(append(at.Key[:], byte(len(function))), function...)); err != nil {
+	if _, err := s.Write(append(append(r.Key[:], byte(len(r.Function))), r.Function...)); err != nil {
 		return nil, err
 	}
 	size, err := binary.ReadUvarint(s)
@@ -94,11 +105,39 @@ func (x Exchange) fetchOnce(ctx context.Context, at Ref, function string, timeou
 		return nil, ErrGone
 	case size == 0:
 		reason, err := io.ReadAll(io.LimitReader(s, maxReasonBytes))
-		return nil, cmp.Or[error](err, &Refusal{string(reason)})
+		return nil, cmp.Or[error](err, referral.Parse(string(reason)), &Refusal{string(reason)})
 	case size > home.MaxResult:
 		return nil, fmt.Errorf("%w: the call's result is too large (%d bytes)", home.ErrTooMany, size)
 	}
-	return readGrowing(s, int(size))
+	meter := &meteredReader{stream: s, host: x.Host, since: time.Now(), sample: core.Fetched{Home: r.Home, Transfer: core.Transfer{From: core.PeerID(from)}}}
+	defer meter.report()
+	return readGrowing(meter, int(size))
+}
+
+// reportInterval is how often a long transfer is reported, so that no further calls are planned over a slow link meanwhile.
+const reportInterval = 200 * time.Millisecond
+
+// A meteredReader measures how fast a result arrives.
+type meteredReader struct {
+	stream io.Reader
+	host   Host
+	since  time.Time
+	sample core.Fetched
+}
+
+func (m *meteredReader) Read(b []byte) (int, error) {
+	n, err := m.stream.Read(b)
+	m.sample.Bytes += int64(n)
+	if time.Since(m.since) >= reportInterval {
+		m.report()
+	}
+	return n, err
+}
+
+func (m *meteredReader) report() {
+	m.sample.Took = max(time.Microsecond, time.Since(m.since))
+	m.host.Measured(m.sample)
+	m.sample.Bytes, m.since = 0, time.Now()
 }
 
 // readGrowing reads size bytes. It allocates memory as they arrive, instead of trusting the announced size.
@@ -115,7 +154,7 @@ func readGrowing(r io.Reader, size int) ([]byte, error) {
 	return b, nil
 }
 
-func (x Exchange) serveFetch(_ context.Context, _ core.PeerID, raw steal.Stream) error {
+func (x Exchange) serveFetch(_ context.Context, from core.PeerID, raw steal.Stream) error {
 	s := stall.Watch(raw, idleTimeout)
 	defer s.Stop()
 	var head [len(Key{}) + 1]byte
@@ -126,15 +165,10 @@ func (x Exchange) serveFetch(_ context.Context, _ core.PeerID, raw steal.Stream)
 	if _, err := io.ReadFull(s, function); err != nil {
 		return err
 	}
-	r := x.Take(Key(head[:]))
-	if r == nil {
-		return ErrGone
+	b, err := x.encodeFor(string(from), encodingKey{Key(head[:]), string(function)})
+	if err == ErrGone {
+		return err
 	}
-	encode := r.Encode
-	if len(function) > 0 {
-		encode = func() ([]byte, error) { return x.Host.EncodeArgument(string(function), r.Value) }
-	}
-	b, err := encode()
 	if err != nil {
 		_, err = s.Write(append([]byte{0}, task.Clip(err.Error(), maxReasonBytes-len("…"))...))
 		return err
@@ -144,4 +178,19 @@ func (x Exchange) serveFetch(_ context.Context, _ core.PeerID, raw steal.Stream)
 	}
 	_, err = s.Write(b)
 	return err
+}
+
+// encodeFor returns the encoding that a node has asked for. The error may be ErrGone or a referral.
+func (x Exchange) encodeFor(node string, id encodingKey) ([]byte, error) {
+	r := x.Take(id.key)
+	if r == nil {
+		return x.store.awaitCopy(id)
+	}
+	if referred := x.askers.Refer(id, node, x.Host.RankNeighbour); referred != nil {
+		return nil, referred
+	}
+	if id.function != "" {
+		return x.Host.EncodeArgument(id.function, r.Value)
+	}
+	return r.Encode()
 }

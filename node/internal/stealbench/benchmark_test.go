@@ -31,7 +31,18 @@ const allCases = `
 	reduce:9x1:testbed:labels nbody:9x1:testbed:labels unequal:9x1:testbed:labels tsp-broadcast:9x1:testbed:labels
 	two-homes:9x1:testbed:labels two-homes:32x1:testbed:labels one-home:9x1:testbed:labels one-home:32x1:testbed:labels
 	shares:9x1:testbed:labels first-error:9x1:testbed:labels first-error:32x1:testbed:labels
-	join:9x1:testbed:labels drain:32x1:testbed:labels crash:32x1:testbed:labels rolling:9x1:testbed:labels`
+	join:9x1:testbed:labels drain:32x1:testbed:labels crash:32x1:testbed:labels rolling:9x1:testbed:labels
+	video:9x1:testbed:labels video:9x1:wan:labels
+	video:32x1:testbed:labels video:32x1:wan:labels
+	ray-future:9x1:testbed:labels ray-future:9x1:wan:labels
+	ray-future:32x1:testbed:labels ray-future:32x1:wan:labels
+	wavefront-128k:9x1:testbed:labels wavefront-128k:9x1:wan:labels
+	wavefront-128k:32x1:testbed:labels wavefront-128k:32x1:wan:labels
+	stencil-128k:9x1:testbed:labels stencil-128k:9x1:wan:labels
+	stencil-128k:32x1:testbed:labels stencil-128k:32x1:wan:labels
+	shuffle-pick:9x1:testbed:labels shuffle-pick:9x1:wan:labels
+	shuffle-pick:32x1:testbed:labels shuffle-pick:32x1:wan:labels
+	ray-file:32x1:wan:labels video-one-home:9x1:wan:labels video-two-homes:9x1:wan:labels video-limited:9x1:wan:labels`
 
 // programs holds the cases that need more than one job on the first node. Each file of programs adds its own.
 var programs = map[string]program{}

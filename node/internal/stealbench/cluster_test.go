@@ -28,11 +28,12 @@ const (
 
 // A cluster is a set of nodes in a synctest bubble, with a record of their computation.
 type cluster struct {
-	t     *testing.T
-	net   *network
-	world *memnet.World
-	setup string
-	round int // counts the runs of a case, so that a program can vary its input
+	t         *testing.T
+	net       *network
+	world     *memnet.World
+	setup     string
+	configure []func(*node.Config)
+	round     int // counts the runs of a case, so that a program can vary its input
 
 	// Only one goroutine at a time may change the members.
 	nodes   []*node.Node          // by their place in the network
@@ -50,9 +51,9 @@ type cluster struct {
 var clusterOf sync.Map
 
 // startCluster starts a cluster, and waits until it has settled and measured its round trips.
-func startCluster(t *testing.T, s shape, links [3]link, setup string) *cluster {
+func startCluster(t *testing.T, s shape, links [3]link, setup string, configure ...func(*node.Config)) *cluster {
 	c := &cluster{
-		t: t, world: memnet.New(1), setup: setup, crashes: map[*node.Node]func(){},
+		t: t, world: memnet.New(1), setup: setup, configure: configure, crashes: map[*node.Node]func(){},
 		busy: map[*node.Node]int{}, steps: map[time.Duration]int{}, slowdown: map[*node.Node]time.Duration{},
 	}
 	c.net = &network{shape: s, links: links, index: map[peer.ID]int{}, busyUntil: map[[3]int]time.Time{}}
@@ -88,6 +89,9 @@ func (c *cluster) startNode(i int) *node.Node {
 			c.t.Fatal(err)
 		}
 		config.Join = []string{join}
+	}
+	for _, change := range c.configure {
+		change(&config)
 	}
 	var endpoint *memnet.Node
 	inmemory.Use(&config, func(id peer.ID) inmemory.Network {

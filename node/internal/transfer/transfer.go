@@ -8,6 +8,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/filchsched/filch/gossip"
+	"github.com/filchsched/filch/internal/feature"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/internal/locations"
@@ -64,8 +65,19 @@ func New(c Config) *Transfers {
 	t.SetAside.HasRun = t.rendezvous.has
 	if c.Member != nil {
 		t.Locations.Distance = t.rankSource
+		t.Pieces.RankNeighbour = t.RankNeighbour
 	}
 	return t
+}
+
+// RankNeighbour is a referral.Distance. It accepts a neighbour that is nearer to the node than this one, and may relay data.
+func (t *Transfers) RankNeighbour(node, neighbour string) (rank int, ok bool) {
+	to, from := t.memberByID(node), t.memberByID(neighbour)
+	if to.Record == nil || to.Lacks(feature.Referrals) || from.Lacks(feature.Referrals) || !t.mayRelay(from) {
+		return 0, false
+	}
+	rank, ok = t.rankSource(node, neighbour)
+	return rank, ok && rank < int(to.Level)
 }
 
 // FolderBytes returns how many bytes the node has received and sent for the directories of carried commands.

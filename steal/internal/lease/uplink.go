@@ -44,8 +44,9 @@ type Uplink struct {
 	Policy any // the caller's own record of the peer
 
 	peer            proto.PeerID
-	peerIncarnation uint64 // the peer's start count (incarnation), or 0 if unknown
-	session         uint32 // counts how often held tasks were forgotten; see abandonGrantor
+	peerIncarnation uint64           // the peer's start count (incarnation), or 0 if unknown
+	transfers       []proto.Transfer // for the next heartbeat
+	session         uint32           // counts how often held tasks were forgotten; see abandonGrantor
 	epoch           uint64
 	state           linkState
 
@@ -259,6 +260,7 @@ func (u *Uplink) sendHeartbeat() {
 	u.unackedHeartbeats = append(u.unackedHeartbeats, sentHeartbeat{u.heartbeatCount, u.Now})
 	b := proto.Beat{N: u.heartbeatCount, Applied: u.lastAppliedGrant, Digest: u.heldPiecesChecksum(), Full: u.mustListAllClaims, Descendants: u.ledger.observer.CoresForHeartbeat(u)}
 	b.Starts, b.Awaited = u.unreportedStarts(), u.awaitedBelow()
+	b.Transfers, u.transfers = u.transfers, nil
 	var rest []proto.Claim
 	if u.shouldResend() || u.mustListAllClaims {
 		b.Full, u.mustListAllClaims = true, false
@@ -538,3 +540,10 @@ func (u *Uplink) RenewedAt() time.Duration { return u.ackedBeatSentAt }
 
 // NextHeartbeatAt returns when the next heartbeat is due.
 func (u *Uplink) NextHeartbeatAt() time.Duration { return u.nextHeartbeatAt }
+
+// ReportTransfer adds a measurement to the next heartbeat, unless that is full.
+func (u *Uplink) ReportTransfer(t proto.Transfer) {
+	if len(u.transfers) < proto.MaxTransfers {
+		u.transfers = append(u.transfers, t)
+	}
+}

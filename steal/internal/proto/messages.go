@@ -168,6 +168,16 @@ type JobBytes struct {
 	Inputs InputUse
 }
 
+// A Transfer is a receiver's measurement of the link from another node.
+type Transfer struct {
+	From  PeerID
+	Bytes int64
+	Took  time.Duration
+}
+
+// MaxTransfers limits Beat.Transfers.
+const MaxTransfers = 16
+
 // MaxJobsWithBytes limits Offer.Bytes.
 const MaxJobsWithBytes = 16
 
@@ -209,6 +219,7 @@ type (
 		Descendants []JobCores // the cores that jobs hold beyond their leases because of spawned tasks (core/descendants.go)
 		Starts      []Started  // commands with Terms.Patient, each once per connection
 		Awaited     []Awaited  // the pieces that wait for silent holders below the sender, in every heartbeat
+		Transfers   []Transfer // the inputs that have arrived for the receiver's calls since the last heartbeat
 	}
 	// Page continues a holder's list of pieces that did not fit into the Hello or Beat.
 	Page struct {

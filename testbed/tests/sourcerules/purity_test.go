@@ -15,7 +15,7 @@ import (
 var pure = []string{
 	"cmd/filch/admission", "cmd/filch/machines", "exec/task", "exec/fair", "exec/pack", "exec/view/tree", "steal/core", "steal/cost", "steal/speed", "gossip/core",
 	"steal/internal/dirproof", "steal/internal/lease", "steal/internal/local", "steal/internal/locality", "steal/internal/proto", "steal/internal/report", "steal/internal/traffic",
-	"steal/internal/rounds", "steal/internal/share", "steal/internal/thief",
+	"steal/internal/plan", "steal/internal/share", "steal/internal/thief",
 	"internal/cause", "internal/decay", "internal/defaults", "internal/feature", "internal/line", "node/copies/quorum", "node/copies/succession", "node/gauge", "node/history", "node/internal/lending/policy", "testbed/decide", "testbed/sim", "testbed/uts",
 }
 

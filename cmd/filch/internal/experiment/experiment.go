@@ -68,7 +68,7 @@ func (e *Experiment) Check() error {
 	isUnknown := func(setup string) bool { return !slices.Contains(Setups(), setup) }
 	switch {
 	case !isBuiltIn && len(e.Command) == 0:
-		return errors.New(`testbed run: give one of the workloads bag, search, sort and gateway, or "--" and a command line`)
+		return errors.New(`testbed run: give one of the workloads bag, search, sort, pipeline and gateway, or "--" and a command line`)
 	case e.Rounds < 1:
 		return fmt.Errorf("--rounds %d: give at least 1", e.Rounds)
 	case len(e.Setups) == 0 || slices.ContainsFunc(e.Setups, isUnknown):

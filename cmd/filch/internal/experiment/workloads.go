@@ -29,6 +29,7 @@ func DescribeWorkloads() string {
 	return fmt.Sprintf("  bag       %d commands of %v, each with an input file of %d KiB\n", bagTasks, bagTaskTime, bagFileSize>>10) +
 		fmt.Sprintf("  search    a recursive search in Go: %d calls of %v and %d KiB each\n", searchCalls, searchStep, searchStateSize>>10) +
 		fmt.Sprintf("  sort      a merge sort in Go: %d records of %d KiB and %v each\n", sortRecords, sortRecordSize>>10, sortKeyTime) +
+		fmt.Sprintf("  pipeline  %d video frames of %d KiB, each decoded, filtered and encoded\n", pipelineFrames, decodedFrameSize>>10) +
 		fmt.Sprintf("  gateway   %d camera frames in %v, each offloaded if that is faster\n", gatewayFrames, gatewayFrames*frameInterval)
 }
 
@@ -97,7 +98,7 @@ type goWorkload func(context.Context, *node.Node) (outcomes, error)
 
 // goWorkloads has a function for each workload in Go, which defines the workload's functions. They are not defined
 // earlier, because every node of "filch up" would then offer them.
-var goWorkloads = map[string]func() goWorkload{"search": defineSearch, sortWorkload: defineSort, "gateway": defineGateway}
+var goWorkloads = map[string]func() goWorkload{"search": defineSearch, sortWorkload: defineSort, "pipeline": definePipeline, "gateway": defineGateway}
 
 const (
 	searchCalls     = 3000
@@ -143,6 +144,37 @@ func defineSearch() goWorkload {
 	}
 }
 
+const (
+	pipelineFrames                     = 180
+	decodedFrameSize, encodedFrameSize = 512 << 10, 8 << 10
+	decodeTime, filterTime, encodeTime = 50 * time.Millisecond, 200 * time.Millisecond, 100 * time.Millisecond
+)
+
+// definePipeline defines three stages that are chained with After. Only the two values between them are large.
+func definePipeline() goWorkload {
+	stage := func(name string, takes time.Duration, size int) node.Func[frame, frame] {
+		return node.Define("testbed-"+name, func(_ context.Context, f frame) (frame, error) {
+			occupyCore(takes)
+			return frame{Number: f.Number, Pixels: randomBytes(size)}, nil
+		})
+	}
+	decode, filter := stage("decode", decodeTime, decodedFrameSize), stage("filter", filterTime, decodedFrameSize)
+	encode := stage("encode", encodeTime, encodedFrameSize)
+	return func(ctx context.Context, n *node.Node) (outcomes, error) {
+		var encoded []*node.Future[frame]
+		for i := range pipelineFrames {
+			decoded := decode.After(ctx, n, node.Ready(frame{Number: i, Pixels: randomBytes(encodedFrameSize)}))
+			encoded = append(encoded, encode.After(ctx, n, filter.After(ctx, n, decoded)))
+		}
+		frames, err := node.All(encoded...).Wait(ctx)
+		var numbers []int
+		for _, f := range frames {
+			numbers = append(numbers, f.Number)
+		}
+		return judge(indices(pipelineFrames), numbers), err
+	}
+}
+
 // The gateway has the figures of examples/offload.
 const (
 	gatewayFrames = 200
@@ -152,7 +184,7 @@ const (
 	peerTime      = 40 * time.Millisecond
 )
 
-// A frame is the argument of a call of the gateway's detector.
+// A frame is the argument of a call of the gateway's detector, or of a stage of the pipeline.
 type frame struct {
 	Number  int
 	Gateway string // the ID of the slow node

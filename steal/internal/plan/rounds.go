@@ -1,10 +1,4 @@
-// Package rounds plans where the tasks of an iterative job run, such as k-means, which calls one function for the same
-// shards again and again with a barrier in between. A task stays on the node that ran it in the previous round, because that
-// node has its files. It moves only if the round then ends clearly sooner.
-//
-// Repeating the previous placement unchanged was rejected. The first round favours the nodes that are near the data, and
-// thieves find the last surplus tasks of a round too late to correct that.
-package rounds
+package plan
 
 import (
 	"cmp"
@@ -13,6 +7,13 @@ import (
 
 	"github.com/filchsched/filch/steal/internal/proto"
 )
+
+// This file plans where the tasks of an iterative job run, such as k-means, which calls one function for the same
+// shards again and again with a barrier in between. A task stays on the node that ran it in the previous round, because that
+// node has its files. It moves only if the round then ends clearly sooner.
+//
+// Repeating the previous placement unchanged was rejected. The first round favours the nodes that are near the data, and
+// thieves find the last surplus tasks of a round too late to correct that.
 
 const (
 	// maxGrowth limits a node's tasks to this multiple of those that it has finished in the previous round. It may have
@@ -53,11 +54,11 @@ func (s *share) add(task uint64, runTime time.Duration) {
 
 // endWith returns when the node would finish if it got a further task with the given run time.
 func (s *share) endWith(runTime time.Duration) time.Duration {
-	return s.Delay + max(s.longest, runTime, (s.work+runTime)/time.Duration(s.Slots))
+	return Finish{Move: s.Delay, Run: max(s.longest, runTime, (s.work+runTime)/time.Duration(s.Slots))}.Total()
 }
 
-// Plan returns the sorted indexes of the tasks for each of the nodes. It leaves out the tasks of nodes that are not listed.
-func Plan(previous []Task, nodes []Node) [][]uint64 {
+// Round returns the sorted indexes of the tasks for each of the nodes. It leaves out the tasks of nodes that are not listed.
+func Round(previous []Task, nodes []Node) [][]uint64 {
 	runTimes := expectedRunTimes(previous)
 	shares, byPeer := make([]*share, len(nodes)), make(map[proto.PeerID]*share)
 	for k, n := range nodes {

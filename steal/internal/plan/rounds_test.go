@@ -1,4 +1,4 @@
-package rounds
+package plan
 
 import (
 	"slices"
@@ -34,7 +34,7 @@ func TestPlan(t *testing.T) {
 		{"a node has left", slices.Concat(ran("a", 1, s, true), ran("gone", 1, s, true)), two, [][]uint64{{0}, nil}},
 		{"all nodes have left", ran("gone", 2, s, true), nil, nil},
 	} {
-		if got := Plan(c.previous, c.nodes); !slices.EqualFunc(got, c.want, slices.Equal) {
+		if got := Round(c.previous, c.nodes); !slices.EqualFunc(got, c.want, slices.Equal) {
 			t.Errorf("%s: the plan is %v, and should be %v", c.name, got, c.want)
 		}
 	}
